@@ -15,26 +15,26 @@ import (
 // A corrupt item on either replica, quarantined or not, must not block the repair of other items or
 // cause the healthy copy to be deleted. A quarantined item accepts incoming writes, but sessions
 // report it as different until Quarantine.Repair releases it.
-func TestDamagedItems(t *testing.T) {
-	p := newPair(t)
+func TestSessionWithCorruptItems(t *testing.T) {
+	p := newReplicaPair(t)
 	for i := range 200 {
-		p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.version("v"), 0, 1)
+		p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.newState("v"), 0, 1)
 	}
-	var aside []storage.Key
+	var quarantined []storage.Key
 	for i := range 8 {
-		k, on := itemKey(bucketA, fmt.Sprint(i), ""), i%2
-		if err := p.stores[on].FaultInjector().InjectCorruption(t.Context(), k); err != nil {
+		k, side := itemKey(bucketA, fmt.Sprint(i), ""), i%2
+		if err := p.stores[side].FaultInjector().InjectCorruption(t.Context(), k); err != nil {
 			t.Fatal(err)
 		}
 		if i < 4 {
-			if ok, err := p.stores[on].Quarantine().Isolate(t.Context(), storage.AppendKey(nil, k)); err != nil || !ok {
+			if ok, err := p.stores[side].Quarantine().AddCorruptRecord(t.Context(), storage.AppendKey(nil, k)); err != nil || !ok {
 				t.Fatal(ok, err)
 			}
-			aside = append(aside, k)
+			quarantined = append(quarantined, k)
 		}
 		// Add an item to the same leaf that only one side has.
 		k.Sort = []byte("lacked")
-		p.put(k, p.version("w"), i/4%2)
+		p.put(k, p.newState("w"), i/4%2)
 	}
 	for round := range 2 {
 		report := p.sync()
@@ -44,24 +44,24 @@ func TestDamagedItems(t *testing.T) {
 	}
 	for i := range 200 {
 		k := itemKey(bucketA, fmt.Sprint(i), "")
-		for on, s := range p.stores {
-			if i < 8 && on == i%2 {
+		for side, s := range p.stores {
+			if i < 8 && side == i%2 {
 				continue
 			}
 			if state, err := s.Get(t.Context(), k); err != nil || len(state.Versions) != 1 {
-				t.Errorf("item %d on %d: %v, %v", i, on, state, err)
+				t.Errorf("item %d on %d: %v, %v", i, side, state, err)
 			}
 		}
 		if k.Sort = []byte("lacked"); i < 8 {
-			for on, s := range p.stores {
+			for side, s := range p.stores {
 				if state, err := s.Get(t.Context(), k); err != nil || len(state.Versions) != 1 {
-					t.Errorf("the neighbor of item %d on %d: %v, %v", i, on, state, err)
+					t.Errorf("the neighbor of item %d on %d: %v, %v", i, side, state, err)
 				}
 			}
 		}
 	}
-	r := New(p.o)
-	look := func() []string {
+	r := New(p.opts)
+	differingKeys := func() []string {
 		report, err := r.Sync(t.Context(), responderID, Scope{DryRun: true})
 		if err != nil {
 			t.Fatal(err)
@@ -72,8 +72,8 @@ func TestDamagedItems(t *testing.T) {
 		}
 		return keys
 	}
-	before := look()
-	for i, k := range aside {
+	before := differingKeys()
+	for i, k := range quarantined {
 		if !slices.Contains(before, fmt.Sprint(k)) {
 			t.Errorf("item %d does not differ", i)
 		}
@@ -90,8 +90,8 @@ func TestDamagedItems(t *testing.T) {
 			t.Errorf("item %d was repaired to %v, %v", i, state, err)
 		}
 	}
-	for _, k := range aside {
-		if slices.Contains(look(), fmt.Sprint(k)) {
+	for _, k := range quarantined {
+		if slices.Contains(differingKeys(), fmt.Sprint(k)) {
 			t.Errorf("%q differs after it was repaired", k.Partition)
 		}
 	}
@@ -105,24 +105,24 @@ type corruptingStore struct {
 
 func (v corruptingStore) Get(ctx context.Context, k storage.Key) (causal.State, error) {
 	if string(storage.AppendKey(nil, k)) == string(v.key) {
-		return causal.State{}, &storage.CorruptRecordError{Key: v.key, What: "item", Err: errors.New("torn")}
+		return causal.State{}, &storage.CorruptRecordError{Key: v.key, RecordKind: "item", Err: errors.New("torn")}
 	}
 	return v.Store.Get(ctx, k)
 }
 
 // Both the initiator and the responder skip an item that becomes corrupt after it is listed.
 func TestCorruptAfterListing(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	k, other := itemKey(bucketA, "a", "1"), itemKey(bucketA, "a", "2")
-	p.put(k, p.version("v"), 0)
-	p.put(other, p.version("v"), 0)
-	torn := corruptingStore{p.stores[0], storage.AppendKey(nil, k)}
-	p.o.Store = torn
+	p.put(k, p.newState("v"), 0)
+	p.put(other, p.newState("v"), 0)
+	corrupting := corruptingStore{p.stores[0], storage.AppendKey(nil, k)}
+	p.opts.Store = corrupting
 	if report := p.sync(); report.Pushed != 1 {
 		t.Errorf("initiator: %+v", report)
 	}
 	leaf := uint32(storage.LeafOf(k.Token))
-	answer, err := Responder{Store: torn, Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
+	answer, err := Responder{Store: corrupting, Plan: p.plan}.CompareItems(t.Context(), &pb.CompareItems{
 		N: 3, Partition: uint32(k.Token >> (64 - partitionBits)), FirstLeaf: leaf, LastLeaf: leaf,
 	})
 	if err != nil || len(answer.Items) != 1 || len(answer.Lacks) != 0 {

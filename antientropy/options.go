@@ -83,9 +83,9 @@ type Peer interface {
 	// Push sends items to a node and returns one error per item: nil once the item is merged and
 	// fsynced, or ErrItemRejected if the node refuses that particular item.
 	Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error
-	// Observe advances the local clock to a timestamp received from a peer. If Observe returns an
+	// ObserveTimestamp advances the local clock to a timestamp received from a peer. If Observe returns an
 	// error, the caller must reject the data that carried the timestamp.
-	Observe(causal.HLC) error
+	ObserveTimestamp(causal.HLC) error
 }
 
 // ErrItemRejected indicates that a node refuses an item and that retrying will not help.
@@ -109,13 +109,13 @@ type Members interface {
 	FullyHealthy(ring.NodeID) bool
 }
 
-// StaleHandler is notified when a local replica is stale: the replica may have missed a delete, and
+// StaleReplicaHandler is notified when a local replica is stale: the replica may have missed a delete, and
 // another owner may already have purged the tombstone.
-type StaleHandler interface {
-	// OnStale is called when a peer's GC threshold for a partition exceeds the local low watermark.
+type StaleReplicaHandler interface {
+	// OnStaleReplica is called when a peer's GC threshold for a partition exceeds the local low watermark.
 	// The peer may then have purged tombstones that this replica never received. Unless this node
 	// is a new owner, this means that the local replica has lost data.
-	OnStale(part GroupPartition, gcThreshold causal.HLC)
+	OnStaleReplica(part GroupPartition, gcThreshold causal.HLC)
 }
 
 // Options configures a Runner.
@@ -124,7 +124,7 @@ type Options struct {
 	Peer         Peer
 	Planner      Planner
 	Members      Members
-	StaleHandler StaleHandler
+	StaleHandler StaleReplicaHandler
 	// Interval is the time between scheduled anti-entropy sessions with a peer, with 5% jitter.
 	// Zero disables scheduled sessions.
 	Interval time.Duration

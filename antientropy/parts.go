@@ -6,8 +6,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// PartsToProto converts partitions to their wire form, preserving their order.
-func PartsToProto(parts []GroupPartition) []*pb.Parts {
+// PartitionsToProto converts partitions to their wire form, preserving their order.
+func PartitionsToProto(parts []GroupPartition) []*pb.Parts {
 	var out []*pb.Parts
 	for _, p := range parts {
 		if len(out) == 0 || int(out[len(out)-1].GetN()) != p.Group {
@@ -19,10 +19,10 @@ func PartsToProto(parts []GroupPartition) []*pb.Parts {
 	return out
 }
 
-// ParseParts decodes and validates the partitions listed in a peer's request. To bound memory use,
+// PartitionsFromProto decodes and validates the partitions listed in a peer's request. To bound memory use,
 // it rejects a list that has more than about twice as many entries as the ring has pairs of
 // replication group and partition.
-func ParseParts(epoch *ring.Epoch, in []*pb.Parts) ([]GroupPartition, error) {
+func PartitionsFromProto(epoch *ring.Epoch, in []*pb.Parts) ([]GroupPartition, error) {
 	var out []GroupPartition
 	for _, parts := range in {
 		if parts.GetN() < 1 || int64(parts.GetN()) > int64(epoch.Columns()) {

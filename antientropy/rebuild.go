@@ -18,9 +18,9 @@ type Rebuild struct {
 type rebuildSource struct {
 	// lowWatermark is the owner's low watermark from before the sync.
 	lowWatermark causal.HLC
-	// trusted is false if the owner was rebuilding too. Such an owner may lack writes, so
+	// watermarkTrusted is false if the owner was rebuilding too. Such an owner may lack writes, so
 	// FinalWatermarks ignores its low watermark.
-	trusted bool
+	watermarkTrusted bool
 }
 
 // NewRebuild starts a rebuild. gcThreshold is the partition's highest tombstone GC threshold that
@@ -57,7 +57,7 @@ func (r *Rebuild) FinalWatermarks(others []ring.NodeID) (lowWatermark, gcThresho
 		if !done {
 			return 0, 0, false
 		}
-		if s.trusted {
+		if s.watermarkTrusted {
 			lowWatermark, anyTrusted = max(lowWatermark, s.lowWatermark), true
 		}
 	}

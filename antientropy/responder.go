@@ -22,7 +22,7 @@ type Responder struct {
 	Store Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
 	Plan         SyncPlan
-	StaleHandler StaleHandler // notified if a local replica may have missed a delete
+	StaleHandler StaleReplicaHandler // notified if a local replica may have missed a delete
 }
 
 // findGroup returns the replication group that req refers to. It fails unless both nodes own all
@@ -85,7 +85,7 @@ func (a Responder) DescendantHashes(req *pb.CompareNodes) (*pb.CompareNodesReply
 	}
 	hashes, err := merkle.DescendantHashes(buildTree(a.Store, a.Plan, shared, int(req.GetPartition())),
 		int(req.GetDepth()),
-		Ints(req.GetNodes()))
+		ToInts(req.GetNodes()))
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalidMessage, err)
 	}
@@ -101,7 +101,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	if err := validatePage(a.Plan, req); err != nil {
+	if err := validateItemsRequest(a.Plan, req); err != nil {
 		return nil, err
 	}
 	first, last := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
@@ -112,7 +112,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	part := GroupPartition{shared.Group, int(req.GetPartition())}
 	local := a.Store.WatermarksFor(part.Group, firstToken(a.Plan, part.Partition))
 	if gcThreshold := decodeWatermarks(req).PurgeLevel; gcThreshold > local.LowWatermark && !local.Rebuilding {
-		a.StaleHandler.OnStale(part, gcThreshold)
+		a.StaleHandler.OnStaleReplica(part, gcThreshold)
 		local = a.Store.WatermarksFor(part.Group, firstToken(a.Plan, part.Partition))
 	}
 	// peerHashes has a key for each item hash that the peer sent. The value becomes true when a
@@ -193,8 +193,8 @@ func missingHashes(hashes []uint64, found map[uint64]bool) []uint64 {
 	return out
 }
 
-// validatePage checks the Merkle leaf range, the number of item hashes and the key range of req.
-func validatePage(plan SyncPlan, req *pb.CompareItems) error {
+// validateItemsRequest checks the Merkle leaf range, the number of item hashes and the key range of req.
+func validateItemsRequest(plan SyncPlan, req *pb.CompareItems) error {
 	first, count := leafRange(plan, int(req.GetPartition()))
 	from, to := int(req.GetFirstLeaf()), int(req.GetLastLeaf())
 	switch {
@@ -241,8 +241,8 @@ func firstToken(plan SyncPlan, p int) uint64 { return uint64(p) << (64 - plan.Pa
 
 // outgoingWatermarks converts replica watermarks to the form that is sent to a peer: a causal.State
 // that has watermarks but no versions.
-func outgoingWatermarks(c storage.Watermarks) causal.State {
-	return storage.WithWatermarks(c, c, causal.State{})
+func outgoingWatermarks(watermarks storage.Watermarks) causal.State {
+	return storage.WithWatermarks(watermarks, watermarks, causal.State{})
 }
 
 // decodeWatermarks returns the low watermark (Floor) and tombstone GC threshold (PurgeLevel) of a
@@ -304,8 +304,8 @@ func rehashLeaves(ctx context.Context, s Store, shared SharedGroup, first, last 
 	return numWrong, nil
 }
 
-// Ints converts partition or Merkle node numbers from their wire type.
-func Ints(in []uint32) []int {
+// ToInts converts partition or Merkle node numbers from their wire type.
+func ToInts(in []uint32) []int {
 	out := make([]int, len(in))
 	for i, v := range in {
 		out[i] = int(v)
@@ -313,8 +313,8 @@ func Ints(in []uint32) []int {
 	return out
 }
 
-// Uint32s converts partition or Merkle node numbers to their wire type.
-func Uint32s(in []int) []uint32 {
+// ToUint32s converts partition or Merkle node numbers to their wire type.
+func ToUint32s(in []int) []uint32 {
 	out := make([]uint32, len(in))
 	for i, v := range in {
 		out[i] = uint32(v)

@@ -33,9 +33,9 @@ type OwnerPair struct {
 // owner has not restarted during the round. A restart changes the owner's process ID, so the owner
 // checks that its ID still equals ProcessID.
 type WatermarkUpdate struct {
-	Node      ring.NodeID // the owner that receives the update
-	ProcessID uint64
-	Parts     []GroupPartition // the owner's partitions for which the round succeeded
+	Node       ring.NodeID // the owner that receives the update
+	ProcessID  uint64
+	Partitions []GroupPartition // the owner's partitions for which the round succeeded
 	// GCThresholds[i] is the new GC threshold of Parts[i]. Thresholds are never lowered.
 	GCThresholds []causal.HLC
 }
@@ -49,9 +49,9 @@ type Round struct {
 	// LowWatermark is the timestamp to which a successful round advances the low watermarks.
 	LowWatermark causal.HLC
 	partitions   []*partitionState // progress of each partition that the round covers
-	// requestedPartitions lists, for each coordinator, the partitions in the CloseTimestamp request
+	// partitionsToCloseByNode lists, for each coordinator, the partitions in the CloseTimestamp request
 	// sent to it. The coordinator's reply refers to partitions by their index in this list.
-	requestedPartitions map[ring.NodeID][]*partitionState
+	partitionsToCloseByNode map[ring.NodeID][]*partitionState
 	// processIDs holds each coordinator's process ID at the start of the round. A different ID at
 	// the end shows that the coordinator restarted.
 	processIDs map[ring.NodeID]uint64
@@ -60,7 +60,7 @@ type Round struct {
 // partitionState is the progress of a watermark round for one partition.
 type partitionState struct {
 	RoundParticipants
-	failure string // why the round failed for this partition, or empty
+	failureReason string // why the round failed for this partition, or empty
 	// minOwnerLowWatermark is the lowest low watermark that the owners have reported in this round. If the
 	// round succeeds, it becomes the partition's tombstone GC threshold.
 	minOwnerLowWatermark causal.HLC
@@ -71,7 +71,7 @@ type partitionState struct {
 // be listed as a coordinator.
 func NewRound(lowWatermark causal.HLC, parts []RoundParticipants) *Round {
 	r := &Round{
-		LowWatermark: lowWatermark, requestedPartitions: make(map[ring.NodeID][]*partitionState),
+		LowWatermark: lowWatermark, partitionsToCloseByNode: make(map[ring.NodeID][]*partitionState),
 		processIDs: make(map[ring.NodeID]uint64),
 	}
 	for _, s := range parts {
@@ -116,10 +116,10 @@ func (r *Round) Coordinators() []ring.NodeID {
 // partition. OnTimestampClosed expects the reply to list the partitions in the same order.
 func (r *Round) PartitionsToClose(id ring.NodeID) []GroupPartition {
 	var out []GroupPartition
-	r.requestedPartitions[id] = nil
+	r.partitionsToCloseByNode[id] = nil
 	for _, p := range r.partitionsCoordinatedBy(id) {
-		if p.failure == "" {
-			r.requestedPartitions[id] = append(r.requestedPartitions[id], p)
+		if p.failureReason == "" {
+			r.partitionsToCloseByNode[id] = append(r.partitionsToCloseByNode[id], p)
 			out = append(out, p.GroupPartition)
 		}
 	}
@@ -140,8 +140,8 @@ func (r *Round) partitionsCoordinatedBy(id ring.NodeID) []*partitionState {
 
 // failf marks the watermark round as failed for this partition. Only the first reason is kept.
 func (p *partitionState) failf(format string, args ...any) {
-	if p.failure == "" {
-		p.failure = fmt.Sprintf(format, args...)
+	if p.failureReason == "" {
+		p.failureReason = fmt.Sprintf(format, args...)
 	}
 }
 
@@ -149,7 +149,7 @@ func (p *partitionState) failf(format string, args ...any) {
 // coordinator promises to reject new writes at or below r.LowWatermark. name is the node's display
 // name, used in failure reasons.
 func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestReply, err error) {
-	parts := r.requestedPartitions[id]
+	parts := r.partitionsToCloseByNode[id]
 	if err != nil {
 		parts = r.partitionsCoordinatedBy(id)
 	} else if len(reply.GetFloors()) != len(parts) || reply.GetProcess() == 0 {
@@ -195,8 +195,8 @@ func (r *Round) PairsToSync() []OwnerPair {
 	}
 	byPair := make(map[pairKey][]int)
 	for _, p := range r.partitions {
-		r.failUnlessAllClosed(p)
-		if p.failure != "" {
+		r.failUnlessTimestampClosed(p)
+		if p.failureReason != "" {
 			continue
 		}
 		for pair := range p.pendingPairs {
@@ -220,9 +220,9 @@ func (r *Round) PairsToSync() []OwnerPair {
 	return out
 }
 
-// failUnlessAllClosed fails the round for partition p unless all of p's coordinators have promised
+// failUnlessTimestampClosed fails the round for partition p unless all of p's coordinators have promised
 // to reject new writes at or below r.LowWatermark.
-func (r *Round) failUnlessAllClosed(p *partitionState) {
+func (r *Round) failUnlessTimestampClosed(p *partitionState) {
 	for _, id := range p.Coordinators {
 		if r.processIDs[id] == 0 {
 			p.failf("a node did not take part in the anti-entropy watermark round")
@@ -270,11 +270,11 @@ func (r *Round) FailIfRestarted(id ring.NodeID, name string, process uint64, err
 func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 	byNode := make(map[ring.NodeID]*WatermarkUpdate)
 	for _, p := range r.partitions {
-		r.failUnlessAllClosed(p)
-		if p.failure == "" && len(p.pendingPairs) > 0 {
+		r.failUnlessTimestampClosed(p)
+		if p.failureReason == "" && len(p.pendingPairs) > 0 {
 			p.failf("anti-entropy did not compare all replicas of the partition")
 		}
-		if p.failure != "" {
+		if p.failureReason != "" {
 			continue
 		}
 		for _, id := range p.Owners {
@@ -282,7 +282,7 @@ func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 				byNode[id] = &WatermarkUpdate{Node: id, ProcessID: r.processIDs[id]}
 			}
 			update := byNode[id]
-			update.Parts, update.GCThresholds = append(update.Parts, p.GroupPartition),
+			update.Partitions, update.GCThresholds = append(update.Partitions, p.GroupPartition),
 				append(update.GCThresholds, p.minOwnerLowWatermark)
 		}
 	}
@@ -299,8 +299,8 @@ func (r *Round) WatermarkUpdates() []WatermarkUpdate {
 func (r *Round) Failures() map[GroupPartition]string {
 	out := make(map[GroupPartition]string)
 	for _, p := range r.partitions {
-		if p.failure != "" {
-			out[p.GroupPartition] = p.failure
+		if p.failureReason != "" {
+			out[p.GroupPartition] = p.failureReason
 		}
 	}
 	return out

@@ -22,8 +22,8 @@ import (
 // RoundAssignment lists the partitions for which a node leads the watermark rounds at one epoch. A
 // partition's first reachable owner leads its rounds.
 type RoundAssignment struct {
-	Epoch uint64
-	Parts []RoundParticipants // the partitions, each with the nodes that take part in its rounds
+	Epoch      uint64
+	Partitions []RoundParticipants // the partitions, each with the nodes that take part in its rounds
 }
 
 // RoundPeer sends the requests of a watermark round to any node, including the local one. All
@@ -36,12 +36,12 @@ type RoundPeer interface {
 	) (*pb.AttestReply, error)
 	// ProcessID returns a node's process ID, which changes on every restart.
 	ProcessID(ctx context.Context, id ring.NodeID) (uint64, error)
-	// Sync runs anti-entropy between a pair of owners. It returns the partitions in which an item
+	// SyncPair runs anti-entropy between a pair of owners. It returns the partitions in which an item
 	// could not be repaired.
-	Sync(ctx context.Context, pair OwnerPair) (unresolved []uint32, err error)
-	// Advance asks the owner update.Node to raise its low watermarks and tombstone GC thresholds
+	SyncPair(ctx context.Context, pair OwnerPair) (unresolved []uint32, err error)
+	// AdvanceWatermarks asks the owner update.Node to raise its low watermarks and tombstone GC thresholds
 	// after a successful round.
-	Advance(ctx context.Context, epoch uint64, lowWatermark causal.HLC, update WatermarkUpdate) error
+	AdvanceWatermarks(ctx context.Context, epoch uint64, lowWatermark causal.HLC, update WatermarkUpdate) error
 }
 
 // RoundCluster is a round leader's view of its node and the cluster.
@@ -73,7 +73,7 @@ type RoundOptions struct {
 	Logger   *slog.Logger
 }
 
-var errDown = errors.New("the node is down")
+var errNodeDown = errors.New("the node is down")
 
 // RoundLeader runs periodic watermark rounds, one at a time. Create it with NewRoundLeader and
 // start it with Run.
@@ -175,7 +175,7 @@ func (r *RoundLeader) Failures() map[GroupPartition]RoundFailure {
 // Run leads rounds for partitions as they become due, until ctx is done.
 func (r *RoundLeader) Run(ctx context.Context) {
 	for r.opts.Interval > 0 && workers.SleepOrWake(ctx, pollInterval, r.wake) {
-		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Parts) > 0 && r.opts.Budget.InRepairWindow() {
+		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Partitions) > 0 && r.opts.Budget.InRepairWindow() {
 			r.runRound(ctx, due)
 		}
 	}
@@ -187,10 +187,10 @@ func (r *RoundLeader) duePartitions(all RoundAssignment) RoundAssignment {
 	now := r.opts.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	led := make(map[GroupPartition]bool, len(all.Parts))
+	led := make(map[GroupPartition]bool, len(all.Partitions))
 	firstDue := now.Add(time.Duration(r.opts.Rand.Float64() * float64(min(maxStartDelay, r.opts.Interval))))
 	out := RoundAssignment{Epoch: all.Epoch}
-	for _, s := range all.Parts {
+	for _, s := range all.Partitions {
 		led[s.GroupPartition] = true
 		dueAt, known := r.nextDue[s.GroupPartition]
 		if !known {
@@ -198,7 +198,7 @@ func (r *RoundLeader) duePartitions(all RoundAssignment) RoundAssignment {
 			r.nextDue[s.GroupPartition] = firstDue
 		}
 		if !dueAt.After(now) {
-			out.Parts = append(out.Parts, s)
+			out.Partitions = append(out.Partitions, s)
 		}
 	}
 	for p := range r.nextDue {
@@ -218,11 +218,11 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		r.opts.Logger.Warn("failed to start an anti-entropy watermark round", "error", err)
 		return
 	}
-	round := NewRound(causal.NewHLC(max(now.Millis()-r.opts.MaxWriteDuration.Milliseconds(), 0), 0), assignment.Parts)
+	round := NewRound(causal.NewHLC(max(now.Millis()-r.opts.MaxWriteDuration.Milliseconds(), 0), 0), assignment.Partitions)
 	coordinators := slices.DeleteFunc(round.Coordinators(), func(id ring.NodeID) bool {
 		up := r.opts.Cluster.MayBeUp(id)
 		if !up {
-			round.OnTimestampClosed(id, r.opts.Cluster.NodeName(id), nil, errDown)
+			round.OnTimestampClosed(id, r.opts.Cluster.NodeName(id), nil, errNodeDown)
 		}
 		return !up
 	})
@@ -236,7 +236,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		return func() { round.OnTimestampClosed(id, r.opts.Cluster.NodeName(id), a, err) }
 	})
 	for _, pair := range round.PairsToSync() {
-		unresolved, err := r.opts.Peer.Sync(ctx, pair)
+		unresolved, err := r.opts.Peer.SyncPair(ctx, pair)
 		round.OnSynced(pair, unresolved, err)
 	}
 	fanOut(coordinators, func(id ring.NodeID) func() {
@@ -245,7 +245,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 	})
 	updates := round.WatermarkUpdates()
 	for _, update := range updates {
-		if err := r.opts.Peer.Advance(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
+		if err := r.opts.Peer.AdvanceWatermarks(ctx, assignment.Epoch, round.LowWatermark, update); err != nil &&
 			ctx.Err() == nil {
 			// The round remains valid for the other owners. This owner keeps its older watermarks.
 			r.opts.Logger.Warn("failed to advance the anti-entropy low watermarks on a partition owner",
@@ -286,7 +286,7 @@ func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, fa
 	interval := r.opts.Interval
 	jitter := time.Duration(r.opts.Rand.Float64() * float64(interval) / 5)
 	r.stats.Rounds++
-	for _, s := range assignment.Parts {
+	for _, s := range assignment.Partitions {
 		reason, isFailed := failed[s.GroupPartition]
 		if !isFailed {
 			r.stats.PartitionsAdvanced++
@@ -305,7 +305,7 @@ func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, fa
 	}
 	if len(failed) > 0 {
 		r.opts.Logger.Info("anti-entropy watermark round failed for some partitions",
-			"partitions", len(failed), "of", len(assignment.Parts), "why", firstFailureReason(failed))
+			"partitions", len(failed), "of", len(assignment.Partitions), "why", firstFailureReason(failed))
 	}
 }
 

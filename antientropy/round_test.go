@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func nodeNumber(i int) ring.NodeID { return ring.NodeID{0: byte(i + 1)} }
+func testNodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i + 1)} }
 
 // randomParticipants generates n partitions, each with up to five random participants.
 func randomParticipants(rng *rand.Rand, n int) []RoundParticipants {
@@ -27,9 +27,9 @@ func randomParticipants(rng *rand.Rand, n int) []RoundParticipants {
 		count := 1 + rng.IntN(3)
 		s := RoundParticipants{GroupPartition: GroupPartition{Group: count, Partition: p}}
 		for k, i := range rng.Perm(5)[:min(2*count, 5)] {
-			s.Coordinators = append(s.Coordinators, nodeNumber(i))
+			s.Coordinators = append(s.Coordinators, testNodeID(i))
 			if k < count {
-				s.Owners = append(s.Owners, nodeNumber(i))
+				s.Owners = append(s.Owners, testNodeID(i))
 			}
 		}
 		out = append(out, s)
@@ -37,59 +37,59 @@ func randomParticipants(rng *rand.Rand, n int) []RoundParticipants {
 	return out
 }
 
-// TestRound injects random failures into rounds and checks that the watermarks advance exactly for
+// TestRoundSkipsFailedPartitions injects random failures into rounds and checks that the watermarks advance exactly for
 // the partitions that had no failure.
-func TestRound(t *testing.T) {
+func TestRoundSkipsFailedPartitions(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
-	raised, kept := 0, 0
+	advanced, notAdvanced := 0, 0
 	for range 3000 {
 		parts := randomParticipants(rng, 1+rng.IntN(6))
 		r := NewRound(100, parts)
-		wrong := map[GroupPartition]bool{}
-		floors := map[GroupPartition]causal.HLC{}
-		may := func(rate int) bool { return rng.IntN(rate) == 0 }
-		spoil := func(id ring.NodeID) {
+		wantFailed := map[GroupPartition]bool{}
+		lowWatermarks := map[GroupPartition]causal.HLC{}
+		oneIn := func(rate int) bool { return rng.IntN(rate) == 0 }
+		failPartitionsOf := func(id ring.NodeID) {
 			for _, s := range parts {
-				wrong[s.GroupPartition] = wrong[s.GroupPartition] || slices.Contains(s.Coordinators, id)
+				wantFailed[s.GroupPartition] = wantFailed[s.GroupPartition] || slices.Contains(s.Coordinators, id)
 			}
 		}
 		for _, s := range parts {
-			floors[s.GroupPartition] = causal.MaxHLC
+			lowWatermarks[s.GroupPartition] = causal.MaxHLC
 		}
-		guardians := r.Coordinators()
-		for _, id := range guardians {
-			if may(20) {
-				spoil(id) // the round gets no reply from this node
+		coordinators := r.Coordinators()
+		for _, id := range coordinators {
+			if oneIn(20) {
+				failPartitionsOf(id) // the round gets no reply from this node
 				continue
 			}
 			a := &pb.AttestReply{Process: uint64(id[0])}
 			var err error
-			if may(20) {
+			if oneIn(20) {
 				err = errors.New("away")
-				spoil(id)
+				failPartitionsOf(id)
 			}
 			for i, p := range r.PartitionsToClose(id) {
 				floor := causal.HLC(rng.IntN(90))
 				a.Floors = append(a.Floors, uint64(floor))
 				if s := parts[slices.IndexFunc(parts,
 					func(s RoundParticipants) bool { return s.GroupPartition == p })]; slices.Contains(s.Owners, id) {
-					floors[p] = min(floors[p], floor)
+					lowWatermarks[p] = min(lowWatermarks[p], floor)
 				}
-				if may(30) {
-					a.Hinted, wrong[p] = append(a.Hinted, uint32(i)), true
+				if oneIn(30) {
+					a.Hinted, wantFailed[p] = append(a.Hinted, uint32(i)), true
 				}
-				if may(30) {
-					a.Rebuilding, wrong[p] = append(a.Rebuilding, uint32(i)), true
+				if oneIn(30) {
+					a.Rebuilding, wantFailed[p] = append(a.Rebuilding, uint32(i)), true
 				}
 			}
-			if may(30) {
+			if oneIn(30) {
 				a.Floors = append(a.Floors, 1)
-				spoil(id)
+				failPartitionsOf(id)
 			}
 			r.OnTimestampClosed(id, id.String(), a, err)
 		}
-		before := maps.Clone(wrong)
+		before := maps.Clone(wantFailed)
 		for _, pair := range r.PairsToSync() {
 			if slices.Compare(pair.A[:], pair.B[:]) >= 0 {
 				t.Fatal("a pair is in the wrong order")
@@ -102,43 +102,43 @@ func TestRound(t *testing.T) {
 				}
 			}
 			switch {
-			case may(25):
+			case oneIn(25):
 				err = errors.New("broken off")
-				doubtful = Uint32s(pair.Partitions)
-			case may(15):
-				doubtful = Uint32s(pair.Partitions[:1])
-			case may(25):
+				doubtful = ToUint32s(pair.Partitions)
+			case oneIn(15):
+				doubtful = ToUint32s(pair.Partitions[:1])
+			case oneIn(25):
 				for _, p := range pair.Partitions {
-					wrong[GroupPartition{pair.Group, p}] = true
+					wantFailed[GroupPartition{pair.Group, p}] = true
 				}
 				continue // the round gets no sync result for this pair
 			}
 			for _, p := range doubtful {
-				wrong[GroupPartition{pair.Group, int(p)}] = true
+				wantFailed[GroupPartition{pair.Group, int(p)}] = true
 			}
 			r.OnSynced(pair, doubtful, err)
 		}
-		for _, id := range guardians {
+		for _, id := range coordinators {
 			process, err := uint64(id[0]), error(nil)
 			switch {
-			case may(25):
+			case oneIn(25):
 				process++
-				spoil(id)
-			case may(25):
+				failPartitionsOf(id)
+			case oneIn(25):
 				err = errors.New("away")
-				spoil(id)
+				failPartitionsOf(id)
 			}
 			r.FailIfRestarted(id, id.String(), process, err)
 		}
-		told := map[GroupPartition]int{}
-		for _, raise := range r.WatermarkUpdates() {
-			if raise.ProcessID != uint64(raise.Node[0]) || len(raise.Parts) != len(raise.GCThresholds) {
-				t.Fatalf("%+v", raise)
+		updateCounts := map[GroupPartition]int{}
+		for _, update := range r.WatermarkUpdates() {
+			if update.ProcessID != uint64(update.Node[0]) || len(update.Partitions) != len(update.GCThresholds) {
+				t.Fatalf("%+v", update)
 			}
-			for i, p := range raise.Parts {
-				told[p]++
-				if raise.GCThresholds[i] != floors[p] {
-					t.Fatalf("GC threshold is %v, want the lowest watermark %v", raise.GCThresholds[i], floors[p])
+			for i, p := range update.Partitions {
+				updateCounts[p]++
+				if update.GCThresholds[i] != lowWatermarks[p] {
+					t.Fatalf("GC threshold is %v, want the lowest watermark %v", update.GCThresholds[i], lowWatermarks[p])
 				}
 			}
 		}
@@ -146,25 +146,25 @@ func TestRound(t *testing.T) {
 		for _, s := range parts {
 			_, bad := failed[s.GroupPartition]
 			want := len(s.Owners)
-			if wrong[s.GroupPartition] {
+			if wantFailed[s.GroupPartition] {
 				want = 0
-				kept++
+				notAdvanced++
 			} else {
-				raised++
+				advanced++
 			}
-			if told[s.GroupPartition] != want || bad != wrong[s.GroupPartition] {
-				t.Fatalf("%d owners got an update for %v, want %d; failed: %q", told[s.GroupPartition], s.GroupPartition, want, failed[s.GroupPartition])
+			if updateCounts[s.GroupPartition] != want || bad != wantFailed[s.GroupPartition] {
+				t.Fatalf("%d owners got an update for %v, want %d; failed: %q", updateCounts[s.GroupPartition], s.GroupPartition, want, failed[s.GroupPartition])
 			}
 		}
 	}
-	if raised < 500 || kept < 500 {
-		t.Errorf("too little coverage: %d partitions advanced and %d did not", raised, kept)
+	if advanced < 500 || notAdvanced < 500 {
+		t.Errorf("too little coverage: %d partitions advanced and %d did not", advanced, notAdvanced)
 	}
 }
 
-func TestRebuild(t *testing.T) {
+func TestRebuildFinalWatermarks(t *testing.T) {
 	t.Parallel()
-	a, b := nodeNumber(0), nodeNumber(1)
+	a, b := testNodeID(0), testNodeID(1)
 	others := []ring.NodeID{a, b}
 	type pulled struct {
 		floor   causal.HLC
@@ -199,8 +199,8 @@ func TestRebuild(t *testing.T) {
 	}
 }
 
-// roundCluster is a fake that implements every node's side of a watermark round.
-type roundCluster struct {
+// fakeRoundCluster is a fake that implements every node's side of a watermark round.
+type fakeRoundCluster struct {
 	t             *testing.T
 	mu            sync.Mutex
 	rng           *rand.Rand
@@ -211,7 +211,7 @@ type roundCluster struct {
 }
 
 // recordStep records a step and returns an error if the node is down.
-func (c *roundCluster) recordStep(step string, id ring.NodeID) error {
+func (c *fakeRoundCluster) recordStep(step string, id ring.NodeID) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.steps = append(c.steps, step)
@@ -221,7 +221,7 @@ func (c *roundCluster) recordStep(step string, id ring.NodeID) error {
 	return nil
 }
 
-func (c *roundCluster) CloseTimestamp(
+func (c *fakeRoundCluster) CloseTimestamp(
 	_ context.Context, id ring.NodeID, _ uint64, at, through causal.HLC, parts []GroupPartition,
 ) (*pb.AttestReply, error) {
 	if through >= at || through == 0 {
@@ -230,34 +230,36 @@ func (c *roundCluster) CloseTimestamp(
 	return &pb.AttestReply{Process: 7, Floors: make([]uint64, len(parts))}, c.recordStep("attest", id)
 }
 
-func (c *roundCluster) ProcessID(_ context.Context, id ring.NodeID) (uint64, error) {
+func (c *fakeRoundCluster) ProcessID(_ context.Context, id ring.NodeID) (uint64, error) {
 	return 7, c.recordStep("confirm", id)
 }
 
-func (c *roundCluster) Sync(_ context.Context, pair OwnerPair) ([]uint32, error) {
+func (c *fakeRoundCluster) SyncPair(_ context.Context, pair OwnerPair) ([]uint32, error) {
 	return nil, c.recordStep("compare", pair.A)
 }
 
-func (c *roundCluster) Advance(_ context.Context, _ uint64, _ causal.HLC, raise WatermarkUpdate) error {
-	err := c.recordStep("raise", raise.Node)
+func (c *fakeRoundCluster) AdvanceWatermarks(_ context.Context, _ uint64, _ causal.HLC, update WatermarkUpdate) error {
+	err := c.recordStep("raise", update.Node)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, p := range raise.Parts {
+	for _, p := range update.Partitions {
 		c.advanceCounts[p]++
 	}
 	return err
 }
 
-func (c *roundCluster) ReadClock(context.Context) (causal.HLC, error) {
+func (c *fakeRoundCluster) ReadClock(context.Context) (causal.HLC, error) {
 	return causal.NewHLC(time.Now().UnixMilli(), 0), nil
 }
 
-func (c *roundCluster) Assignment() RoundAssignment    { return RoundAssignment{Epoch: 1, Parts: c.parts} }
-func (c *roundCluster) NodeName(id ring.NodeID) string { return id.String() }
-func (c *roundCluster) MayBeUp(ring.NodeID) bool       { return true }
+func (c *fakeRoundCluster) Assignment() RoundAssignment {
+	return RoundAssignment{Epoch: 1, Partitions: c.parts}
+}
+func (c *fakeRoundCluster) NodeName(id ring.NodeID) string { return id.String() }
+func (c *fakeRoundCluster) MayBeUp(ring.NodeID) bool       { return true }
 
-// run runs rounds until the test ends.
-func (c *roundCluster) run(t *testing.T, interval time.Duration) *RoundLeader {
+// startLeader runs rounds until the test ends.
+func (c *fakeRoundCluster) startLeader(t *testing.T, interval time.Duration) *RoundLeader {
 	c.t = t
 	r := NewRoundLeader(RoundOptions{
 		Peer: c, Cluster: c, Interval: interval, MaxWriteDuration: 15 * time.Second,
@@ -277,8 +279,8 @@ func TestScheduleAllAt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(3, 4))
-		c := &roundCluster{rng: rng, parts: randomParticipants(rng, 8), advanceCounts: map[GroupPartition]int{}}
-		r := c.run(t, 10*time.Minute)
+		c := &fakeRoundCluster{rng: rng, parts: randomParticipants(rng, 8), advanceCounts: map[GroupPartition]int{}}
+		r := c.startLeader(t, 10*time.Minute)
 		r.ScheduleAllAt(time.Now().Add(time.Minute))
 		for _, rounds := range []int{1, 2, 2} {
 			time.Sleep(50 * time.Second)
@@ -293,15 +295,15 @@ func TestScheduleAllAt(t *testing.T) {
 	})
 }
 
-// TestRounds checks that rounds repeat and run their steps in order. Partitions blocked by a down
+// TestRoundLeaderRepeatsAndRetries checks that rounds repeat and run their steps in order. Partitions blocked by a down
 // node are retried soon, without repeating the round for the others.
-func TestRounds(t *testing.T) {
+func TestRoundLeaderRepeatsAndRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(3, 4))
-		c := &roundCluster{rng: rng, parts: randomParticipants(rng, 8), downNodes: map[ring.NodeID]bool{}, advanceCounts: map[GroupPartition]int{}}
+		c := &fakeRoundCluster{rng: rng, parts: randomParticipants(rng, 8), downNodes: map[ring.NodeID]bool{}, advanceCounts: map[GroupPartition]int{}}
 		interval := 10 * time.Minute
-		r := c.run(t, interval)
+		r := c.startLeader(t, interval)
 		time.Sleep(35 * time.Second)
 		counts := func() (all map[GroupPartition]int, steps []string) {
 			c.mu.Lock()
@@ -320,35 +322,35 @@ func TestRounds(t *testing.T) {
 				t.Errorf("%d owners of %v advanced their watermarks", all[s.GroupPartition], s.GroupPartition)
 			}
 		}
-		gone := nodeNumber(2)
+		downNode := testNodeID(2)
 		c.mu.Lock()
-		c.downNodes[gone] = true
+		c.downNodes[downNode] = true
 		c.mu.Unlock()
 		time.Sleep(interval * 5 / 4)
 		all, _ = counts()
-		held := 0
+		blocked := 0
 		for _, s := range c.parts {
 			want := len(s.Owners)
-			if slices.Contains(s.Coordinators, gone) {
+			if slices.Contains(s.Coordinators, downNode) {
 				want = 0
-				held++
+				blocked++
 			}
 			if all[s.GroupPartition] != want {
 				t.Errorf("with a node down, %d owners of %v advanced their watermarks, want %d", all[s.GroupPartition], s.GroupPartition, want)
 			}
 		}
-		if back := r.Failures(); len(back) != held || held == 0 || held == len(c.parts) {
-			t.Errorf("%d failures for %d blocked partitions", len(back), held)
+		if failures := r.Failures(); len(failures) != blocked || blocked == 0 || blocked == len(c.parts) {
+			t.Errorf("%d failures for %d blocked partitions", len(failures), blocked)
 		}
 		c.mu.Lock()
-		c.downNodes[gone] = false
+		c.downNodes[downNode] = false
 		c.mu.Unlock()
 		r.ShortenBackoff()
 		time.Sleep(time.Minute)
 		all, _ = counts()
 		for _, s := range c.parts {
 			want := 0
-			if slices.Contains(s.Coordinators, gone) {
+			if slices.Contains(s.Coordinators, downNode) {
 				want = len(s.Owners)
 			}
 			if all[s.GroupPartition] != want {

@@ -46,11 +46,11 @@ type Stats struct {
 	Sessions, FailedSessions uint64 // anti-entropy sessions that this node initiated, and those that failed
 	// These fields count the partitions compared, the partitions and Merkle leaves that differed,
 	// and the local items compared.
-	Partitions, DifferingPartitions, Leaves, Items uint64
+	ComparedPartitions, DifferingPartitions, DifferingLeaves, ComparedItems uint64
 	// These fields count the items fetched from peers, pushed to peers and rejected by either side,
 	// and the bytes of item state transferred.
-	Fetched, Pushed, Rejected, Bytes uint64
-	CorrectedLeaves                  uint64 // local Merkle leaf hashes corrected
+	FetchedItems, PushedItems, RejectedItems, TransferredBytes uint64
+	CorrectedLeaves                                            uint64 // local Merkle leaf hashes corrected
 }
 
 // New returns a Runner that schedules no sessions until Run is called.
@@ -87,7 +87,7 @@ func (r *Runner) Run(ctx context.Context) {
 			if ctx.Err() != nil || !r.opts.Budget.InRepairWindow() {
 				break
 			}
-			if err := r.runScheduled(ctx, id); err != nil && !errors.Is(err, errWindowClosed) && ctx.Err() == nil {
+			if err := r.runScheduled(ctx, id); err != nil && !errors.Is(err, errRepairWindowClosed) && ctx.Err() == nil {
 				r.opts.Logger.Warn("anti-entropy exchange with a peer failed",
 					"peer", r.opts.Members.Name(id), "error", err)
 			}
@@ -103,12 +103,12 @@ func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 	// far.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
 	for _, shared := range r.opts.Planner.Plan(id).Groups {
-		unsynced := r.unsyncedSince(id, shared, since)
+		unsynced := r.partitionsUnsyncedSince(id, shared, since)
 		if len(unsynced) == 0 {
 			continue
 		}
 		_, err := r.runSession(ctx, id, Scope{Group: shared.Group, Partitions: unsynced}, true)
-		if errors.Is(err, errWindowClosed) {
+		if errors.Is(err, errRepairWindowClosed) {
 			// The time of day for background repair has ended. This is not a failure, so leave the
 			// peer due; it is synced when the repair window next opens.
 			return err
@@ -122,9 +122,9 @@ func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 	return nil
 }
 
-// unsyncedSince returns the group's partitions that have not been synced with the peer since the
+// partitionsUnsyncedSince returns the group's partitions that have not been synced with the peer since the
 // given time.
-func (r *Runner) unsyncedSince(id ring.NodeID, shared SharedGroup, since time.Time) (unsynced []int) {
+func (r *Runner) partitionsUnsyncedSince(id ring.NodeID, shared SharedGroup, since time.Time) (unsynced []int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range shared.Partitions {
@@ -216,18 +216,18 @@ func (r *Runner) Sync(ctx context.Context, id ring.NodeID, scope Scope) (*pb.Com
 func (r *Runner) runSession(
 	ctx context.Context, id ring.NodeID, scope Scope, scheduled bool,
 ) (*pb.CompareResponse, error) {
-	permit, err := r.opts.Budget.AcquireSlot(ctx)
+	permit, err := r.opts.Budget.AcquireAntiEntropySlot(ctx)
 	if err != nil {
 		return nil, err
 	}
 	defer permit.Release()
 	sess := &session{
 		opts: &r.opts, concurrencySlot: permit, peer: id, plan: r.opts.Planner.Plan(id), scope: scope,
-		partitionStartOffset: r.random(), scheduled: scheduled,
+		partitionStartOffset: r.random(), isScheduled: scheduled,
 		CompareResponse: new(pb.CompareResponse),
 	}
 	start := r.opts.Now()
-	if len(sess.plan.Groups) == 0 || scope.exceedsPlan(sess.plan) {
+	if len(sess.plan.Groups) == 0 || scope.hasUnsharedPartition(sess.plan) {
 		err = ErrNothingShared
 	} else {
 		err = sess.run(ctx)
@@ -237,7 +237,7 @@ func (r *Runner) runSession(
 	}
 	// Stopping at the end of the daily repair window is not a failure. The peer is not rescheduled,
 	// so it is still due when the window next opens.
-	windowClosed := errors.Is(err, errWindowClosed)
+	windowClosed := errors.Is(err, errRepairWindowClosed)
 	if scope.isFullRepair() && !windowClosed {
 		r.reschedule(id, err)
 	}
@@ -255,14 +255,14 @@ func (r *Runner) recordStats(sess *session, failed bool) {
 	defer r.mu.Unlock()
 	t := &r.stats
 	t.Sessions++
-	t.Partitions += sess.Partitions
+	t.ComparedPartitions += sess.Partitions
 	t.DifferingPartitions += sess.PartitionsDiffered
-	t.Leaves += sess.Leaves
-	t.Items += sess.Items
-	t.Fetched += sess.Fetched
-	t.Pushed += sess.Pushed
-	t.Rejected += sess.Refused
-	t.Bytes += sess.Bytes
+	t.DifferingLeaves += sess.Leaves
+	t.ComparedItems += sess.Items
+	t.FetchedItems += sess.Fetched
+	t.PushedItems += sess.Pushed
+	t.RejectedItems += sess.Refused
+	t.TransferredBytes += sess.Bytes
 	t.CorrectedLeaves += uint64(sess.numCorrectedLeaves)
 	if failed {
 		t.FailedSessions++

@@ -42,29 +42,29 @@ func (s Scope) isFullRepair() bool {
 }
 
 // requestOverheadBytes is the fixed cost of one anti-entropy request and its local reads, expressed
-// in bytes. session.yield charges this cost, plus the bytes transferred, to the budget that
+// in bytes. session.yieldToForeground charges this cost, plus the bytes transferred, to the budget that
 // throttles background work.
 const requestOverheadBytes = 4 << 10
 
-// errWindowClosed stops a scheduled session when the repair window (the time of day in which
+// errRepairWindowClosed stops a scheduled session when the repair window (the time of day in which
 // background repair may run) ends.
-var errWindowClosed = errors.New("antientropy: the repair window has closed")
+var errRepairWindowClosed = errors.New("antientropy: the repair window has closed")
 
-// yield pauses a background anti-entropy session (one with scope.Group set) before its next
+// yieldToForeground pauses a background anti-entropy session (one with scope.Group set) before its next
 // request, so that foreground work can run. If the repair window has closed, it returns
-// errWindowClosed, but only for scheduled sessions. Watermark rounds and rebuilds run to
+// errRepairWindowClosed, but only for scheduled sessions. Watermark rounds and rebuilds run to
 // completion.
-func (sess *session) yield(ctx context.Context) error {
+func (sess *session) yieldToForeground(ctx context.Context) error {
 	if sess.scope.Group == 0 {
 		return nil
 	}
-	cost := requestOverheadBytes + int(sess.Bytes-sess.chargedBytes)
-	sess.chargedBytes = sess.Bytes
+	cost := requestOverheadBytes + int(sess.Bytes-sess.bytesChargedToBudget)
+	sess.bytesChargedToBudget = sess.Bytes
 	if err := sess.concurrencySlot.Yield(ctx, cost); err != nil {
 		return err
 	}
-	if sess.scheduled && !sess.opts.Budget.InRepairWindow() {
-		return errWindowClosed
+	if sess.isScheduled && !sess.opts.Budget.InRepairWindow() {
+		return errRepairWindowClosed
 	}
 	return nil
 }

@@ -11,17 +11,17 @@ import (
 // A session scoped to one bucket repairs only that bucket, even in leaves that it shares with
 // another.
 func TestSessionScopedToBucket(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	for i := range 50 {
 		for _, bucket := range []uint64{bucketA, bucketB} {
 			k := itemKey(bucket, fmt.Sprint("item-", i), "")
-			p.put(k, p.version("both"), 0, 1)
+			p.put(k, p.newState("both"), 0, 1)
 			if i%5 == 0 {
-				p.put(k, p.version("one"), i%2)
+				p.put(k, p.newState("one"), i%2)
 			}
 		}
 	}
-	r := New(p.o)
+	r := New(p.opts)
 	got, err := r.Sync(t.Context(), responderID, Scope{Bucket: bucketA})
 	if err != nil || got.Items != 10 || got.Pushed != 5 {
 		t.Errorf("%+v, %v", got, err)
@@ -38,7 +38,7 @@ func TestSessionScopedToBucket(t *testing.T) {
 	p.requireEqual()
 }
 
-func TestForBucket(t *testing.T) {
+func TestSyncPlanForBucket(t *testing.T) {
 	plan := SyncPlan{Epoch: 1, Groups: []SharedGroup{
 		{Group: 2, Buckets: []uint64{1, 2}, Policies: []causal.Policy{causal.Siblings, causal.LastWriteWins}, Partitions: []int{7}},
 		{Group: 3, Buckets: []uint64{3}, Policies: []causal.Policy{causal.Siblings}, Partitions: []int{8}},

@@ -51,10 +51,10 @@ func (s Scope) selectPartitions(shared SharedGroup) []int {
 	return out
 }
 
-// exceedsPlan reports whether the scope requires a partition that the two nodes do not both own,
+// hasUnsharedPartition reports whether the scope requires a partition that the two nodes do not both own,
 // according to plan. If s.Group is zero, the result is always false, because the session then skips
 // unshared partitions.
-func (s Scope) exceedsPlan(plan SyncPlan) bool {
+func (s Scope) hasUnsharedPartition(plan SyncPlan) bool {
 	if s.Group == 0 {
 		return false
 	}
@@ -68,19 +68,19 @@ func (s Scope) exceedsPlan(plan SyncPlan) bool {
 // session is the initiator's state for one anti-entropy session with another owner.
 type session struct {
 	opts            *Options
-	concurrencySlot *budget.SessionSlot // this session's permit under the limit on concurrent sessions
+	concurrencySlot *budget.AntiEntropySlot // this session's permit under the limit on concurrent sessions
 	peer            ring.NodeID
 	plan            SyncPlan // all buckets and partitions that both nodes own
 	scope           Scope    // the part of the plan that this session compares
 	// partitionStartOffset is a random number that selects which differing partition is repaired first. If
 	// several nodes repair the same replica, they therefore start at different partitions.
 	partitionStartOffset uint64
-	partition            int // the partition being compared
-	// scheduled is true if the Runner's schedule started the session, rather than a caller.
-	scheduled bool
-	// chargedBytes is how many of the transferred bytes (CompareResponse.Bytes) have already been
-	// charged to the rate limit for background work. See session.yield.
-	chargedBytes uint64
+	currentPartition     int // the partition being compared
+	// isScheduled is true if the Runner's schedule started the session, rather than a caller.
+	isScheduled bool
+	// bytesChargedToBudget is how many of the transferred bytes (CompareResponse.Bytes) have already been
+	// charged to the rate limit for background work. See session.yieldToForeground.
+	bytesChargedToBudget uint64
 	// CompareResponse accumulates the session's results.
 	*pb.CompareResponse
 	// numCorrectedLeaves counts the wrong local Merkle leaf hashes that the session corrected.
@@ -109,10 +109,10 @@ var errReplyMismatch = fmt.Errorf("%w: the reply does not match the request", Er
 // syncPartitions compares the Merkle roots of the given partitions with the peer's roots in one
 // request, and then syncs each partition that differs.
 func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, partitions []int) error {
-	if err := sess.yield(ctx); err != nil {
+	if err := sess.yieldToForeground(ctx); err != nil {
 		return err
 	}
-	roots := &pb.CompareRoots{N: uint32(shared.Group), Partitions: Uint32s(partitions), BucketId: sess.scope.Bucket}
+	roots := &pb.CompareRoots{N: uint32(shared.Group), Partitions: ToUint32s(partitions), BucketId: sess.scope.Bucket}
 	for _, p := range partitions {
 		roots.Sums = merkle.AppendHashes(roots.Sums, rootHash(sess.opts.Store, sess.plan, shared, p))
 	}
@@ -130,7 +130,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, par
 	for _, p := range partitions {
 		requested[p] = true
 	}
-	differ := Ints(reply.GetCompareRoots().GetDiffer())
+	differ := ToInts(reply.GetCompareRoots().GetDiffer())
 	for _, p := range differ {
 		if !requested[p] {
 			return fmt.Errorf("%w: the reply includes partition %d, which was not requested", ErrInvalidMessage, p)
@@ -140,7 +140,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, par
 	for i := range differ {
 		p := differ[(uint64(i)+sess.partitionStartOffset)%uint64(len(differ))]
 		sess.PartitionsDiffered++
-		sess.partition = p
+		sess.currentPartition = p
 		if err := sess.syncPartition(ctx, shared); err != nil {
 			return fmt.Errorf("partition %d: %w", p, err)
 		}
@@ -152,15 +152,15 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, par
 func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) error {
 	walk := merkle.NewWalk(storage.LeafBits-sess.plan.PartitionBits, storage.LeafCount)
 	for {
-		depth, nodes := walk.Pending()
+		depth, nodes := walk.PendingNodes()
 		if len(nodes) == 0 {
 			break
 		}
 		var remote []merkle.Hash
 		for chunk := range slices.Chunk(nodes, MaxTreeNodesPerRequest) {
 			req := &pb.CompareNodes{
-				N: uint32(shared.Group), Partition: uint32(sess.partition), Depth: uint32(depth),
-				Nodes: Uint32s(chunk), BucketId: sess.scope.Bucket,
+				N: uint32(shared.Group), Partition: uint32(sess.currentPartition), Depth: uint32(depth),
+				Nodes: ToUint32s(chunk), BucketId: sess.scope.Bucket,
 			}
 			reply, err := sess.opts.Peer.Call(ctx, sess.peer, sess.plan.Epoch, &pb.PeerRequest{
 				Body: &pb.PeerRequest_CompareNodes{CompareNodes: req},
@@ -174,11 +174,11 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 			}
 			remote = append(remote, hashes...)
 		}
-		if err := walk.Compare(buildTree(sess.opts.Store, sess.plan, shared, sess.partition), remote); err != nil {
+		if err := walk.Compare(buildTree(sess.opts.Store, sess.plan, shared, sess.currentPartition), remote); err != nil {
 			return err
 		}
 	}
-	first, numLeaves := leafRange(sess.plan, sess.partition)
+	first, numLeaves := leafRange(sess.plan, sess.currentPartition)
 	local := sess.opts.Store.MerkleTrees().Leaves(make([]storage.Leaf, 0, numLeaves), shared.Buckets, first,
 		first+numLeaves-1)
 	isEmpty := func(leaf int) bool { return local[leaf] == storage.Leaf{} }
@@ -222,8 +222,8 @@ func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, last int) error {
 	differed := false
 	for after := []byte(nil); ; {
-		watermarks := sess.opts.Store.WatermarksFor(shared.Group, firstToken(sess.plan, sess.partition))
-		if err := sess.yield(ctx); err != nil {
+		watermarks := sess.opts.Store.WatermarksFor(shared.Group, firstToken(sess.plan, sess.currentPartition))
+		if err := sess.yieldToForeground(ctx); err != nil {
 			return err
 		}
 		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after,
@@ -269,7 +269,7 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, 
 // partition.
 func (sess *session) newItemsRequest(shared SharedGroup, first, last int) *pb.CompareItems {
 	return &pb.CompareItems{
-		N: uint32(shared.Group), Partition: uint32(sess.partition), FirstLeaf: uint32(first),
+		N: uint32(shared.Group), Partition: uint32(sess.currentPartition), FirstLeaf: uint32(first),
 		LastLeaf: uint32(last), BucketId: sess.scope.Bucket,
 	}
 }
@@ -341,9 +341,9 @@ func (sess *session) fetchItems(
 		sess.opts.Budget.ReportPeerClientsSlow()
 	}
 	if resp.GetDamaged() && !sess.scope.DryRun {
-		sess.markUnresolved()
+		sess.markPartitionUnresolved()
 	}
-	if err := sess.opts.Peer.Observe(causal.HLC(resp.GetFloor())); err != nil {
+	if err := sess.opts.Peer.ObserveTimestamp(causal.HLC(resp.GetFloor())); err != nil {
 		return nil, nil, fmt.Errorf("%w: %w", ErrInvalidMessage, err)
 	}
 	last := page.After
@@ -366,11 +366,11 @@ func (sess *session) fetchItems(
 		last = decoded.key
 		switch _, known := shared.policy(k.Bucket); {
 		case !known:
-			sess.markUnresolved()
-		case sess.opts.Peer.Observe(decoded.state.MaxHLC()) != nil:
+			sess.markPartitionUnresolved()
+		case sess.opts.Peer.ObserveTimestamp(decoded.state.MaxHLC()) != nil:
 			// The local clock rejected the item's timestamp. Skip this item, but keep the others.
 			sess.Refused++
-			sess.markUnresolved()
+			sess.markPartitionUnresolved()
 			// Mark the reply as incomplete. Otherwise, reconcile could mistake the skipped item for
 			// one that the peer has deleted and purged, and would drop the local versions.
 			resp.Damaged = true
@@ -419,7 +419,7 @@ func (sess *session) reconcile(
 	missing, peerWatermarks := keysMissingOnPeer(local, resp), decodeWatermarks(resp)
 	if peerWatermarks.PurgeLevel > watermarks.LowWatermark {
 		if !watermarks.Rebuilding {
-			sess.opts.StaleHandler.OnStale(GroupPartition{shared.Group, sess.partition}, peerWatermarks.PurgeLevel)
+			sess.opts.StaleHandler.OnStaleReplica(GroupPartition{shared.Group, sess.currentPartition}, peerWatermarks.PurgeLevel)
 		}
 		// The peer may lack an item because the item was deleted and the peer has purged the
 		// tombstone. Merge an empty state that carries the peer's watermarks, which drops the
@@ -472,7 +472,7 @@ func (sess *session) reconcile(
 				return err
 			}
 			push, size = nil, 0
-			if err := sess.yield(ctx); err != nil {
+			if err := sess.yieldToForeground(ctx); err != nil {
 				return err
 			}
 		}
@@ -523,7 +523,7 @@ func (sess *session) recordMerge(err error, counter *uint64, side string) error 
 		*counter++
 	case errors.Is(err, ErrItemRejected), errors.As(err, &limit), errors.As(err, &corrupt):
 		sess.Refused++
-		sess.markUnresolved()
+		sess.markPartitionUnresolved()
 		sess.opts.Logger.Warn("anti-entropy could not repair an item because a node rejected the item",
 			"where", side, "peer", sess.opts.Members.Name(sess.peer), "error", err)
 	default:
@@ -532,11 +532,11 @@ func (sess *session) recordMerge(err error, counter *uint64, side string) error 
 	return nil
 }
 
-// markUnresolved adds the current partition to sess.Doubtful, the list of partitions whose replicas
+// markPartitionUnresolved adds the current partition to sess.Doubtful, the list of partitions whose replicas
 // may still differ after the anti-entropy session.
-func (sess *session) markUnresolved() {
-	if n := len(sess.Doubtful); n == 0 || sess.Doubtful[n-1] != uint32(sess.partition) {
-		sess.Doubtful = append(sess.Doubtful, uint32(sess.partition))
+func (sess *session) markPartitionUnresolved() {
+	if n := len(sess.Doubtful); n == 0 || sess.Doubtful[n-1] != uint32(sess.currentPartition) {
+		sess.Doubtful = append(sess.Doubtful, uint32(sess.currentPartition))
 	}
 }
 

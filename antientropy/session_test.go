@@ -30,17 +30,17 @@ const (
 	partitionBits    = 4
 )
 
-// pair is two replicas of all partitions. The first initiates the sessions.
-type pair struct {
-	t            *testing.T
-	stores       [2]*storage.Store
-	o            Options
-	plan         SyncPlan
-	down         atomic.Bool
-	future       []causal.HLC // timestamps that Observe rejects
-	hlc          causal.HLC
-	messageCount int   // messages sent by the initiator
-	sent         int64 // request and reply bytes, excluding item states
+// replicaPair is two replicas of all partitions. The first initiates the sessions.
+type replicaPair struct {
+	t                *testing.T
+	stores           [2]*storage.Store
+	opts             Options
+	plan             SyncPlan
+	responderDown    atomic.Bool
+	futureTimestamps []causal.HLC // timestamps that Observe rejects
+	hlc              causal.HLC
+	messageCount     int   // messages sent by the initiator
+	overheadBytes    int64 // request and reply bytes, excluding item states
 	// mutateReply, if set, modifies a reply before it is delivered.
 	mutateReply func(*pb.CompareItemsReply)
 	// injectError, if set, returns the error to inject for each message. It may be replaced while
@@ -50,9 +50,9 @@ type pair struct {
 
 var responderID = ring.NodeID{2}
 
-func newPair(t *testing.T, change ...func(*Options)) *pair {
+func newReplicaPair(t *testing.T, change ...func(*Options)) *replicaPair {
 	t.Helper()
-	p := &pair{t: t, hlc: causal.NewHLC(1_700_000_000_000, 0)}
+	p := &replicaPair{t: t, hlc: causal.NewHLC(1_700_000_000_000, 0)}
 	for i := range p.stores {
 		s, err := storage.Open(storage.Options{Dir: fmt.Sprint("/node", i), FS: vfs.NewMem(), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
@@ -70,42 +70,42 @@ func newPair(t *testing.T, change ...func(*Options)) *pair {
 		share.Partitions = append(share.Partitions, i)
 	}
 	p.plan = SyncPlan{Epoch: 3, PartitionBits: partitionBits, Groups: []SharedGroup{share}}
-	p.o = Options{
+	p.opts = Options{
 		Store: p.stores[0], Peer: p, Planner: p, Members: p, StaleHandler: p, Interval: 10 * time.Minute,
 		Budget: budget.New(budget.Settings{Now: time.Now}), Now: time.Now, Rand: rand.New(rand.NewPCG(1, 1)),
 		Logger: slog.New(slog.DiscardHandler),
 	}
 	for _, c := range change {
-		c(&p.o)
+		c(&p.opts)
 	}
 	return p
 }
 
-func (p *pair) Plan(ring.NodeID) SyncPlan          { return p.plan }
-func (p *pair) ScheduledPeers() []ring.NodeID      { return []ring.NodeID{responderID} }
-func (p *pair) Name(id ring.NodeID) string         { return id.String() }
-func (p *pair) FullyHealthy(ring.NodeID) bool      { return !p.down.Load() }
-func (p *pair) OnStale(GroupPartition, causal.HLC) {}
+func (p *replicaPair) Plan(ring.NodeID) SyncPlan                 { return p.plan }
+func (p *replicaPair) ScheduledPeers() []ring.NodeID             { return []ring.NodeID{responderID} }
+func (p *replicaPair) Name(id ring.NodeID) string                { return id.String() }
+func (p *replicaPair) FullyHealthy(ring.NodeID) bool             { return !p.responderDown.Load() }
+func (p *replicaPair) OnStaleReplica(GroupPartition, causal.HLC) {}
 
-func (p *pair) Observe(h causal.HLC) error {
-	if slices.Contains(p.future, h) {
+func (p *replicaPair) ObserveTimestamp(h causal.HLC) error {
+	if slices.Contains(p.futureTimestamps, h) {
 		return causal.ErrClockOffset
 	}
 	return nil
 }
 
-// message counts a message and returns the injected failure, if any.
-func (p *pair) message(bytes int) error {
+// recordMessage counts a message and returns the injected failure, if any.
+func (p *replicaPair) recordMessage(bytes int) error {
 	p.messageCount++
-	p.sent += int64(bytes)
+	p.overheadBytes += int64(bytes)
 	if fail := p.injectError.Load(); fail != nil {
 		return (*fail)()
 	}
 	return nil
 }
 
-func (p *pair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	if err := p.message(proto.Size(req)); err != nil {
+func (p *replicaPair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
+	if err := p.recordMessage(proto.Size(req)); err != nil {
 		return nil, err
 	}
 	if epoch != p.plan.Epoch {
@@ -115,15 +115,15 @@ func (p *pair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.Pe
 	if items := reply.GetCompareItems(); items != nil && p.mutateReply != nil {
 		p.mutateReply(items)
 	}
-	p.sent += int64(proto.Size(reply))
+	p.overheadBytes += int64(proto.Size(reply))
 	for _, item := range reply.GetCompareItems().GetItems() {
-		p.sent -= int64(proto.Size(item))
+		p.overheadBytes -= int64(proto.Size(item))
 	}
 	return reply, err
 }
 
-func (p *pair) Push(ctx context.Context, _ ring.NodeID, items []storage.MergeRequest) []error {
-	if err := p.message(0); err != nil {
+func (p *replicaPair) Push(ctx context.Context, _ ring.NodeID, items []storage.MergeRequest) []error {
+	if err := p.recordMessage(0); err != nil {
 		return slices.Repeat([]error{err}, len(items))
 	}
 	return p.stores[1].Merge(ctx, items)
@@ -144,7 +144,7 @@ func respond(ctx context.Context, a Responder, req *pb.PeerRequest) (*pb.PeerRep
 	}
 }
 
-func (p *pair) fail(f func() error) { p.injectError.Store(&f) }
+func (p *replicaPair) setErrorInjector(f func() error) { p.injectError.Store(&f) }
 
 func itemKey(bucket uint64, partition, sort string) storage.Key {
 	return storage.Key{Bucket: bucket, Token: uint64(ring.TokenOf(bucket, []byte(partition))), Partition: []byte(partition), Sort: []byte(sort)}
@@ -155,17 +155,17 @@ func addressToKey(a *pb.ItemAddress) storage.Key {
 	return itemKey(a.BucketId, string(a.PartitionKey), string(a.SortKey))
 }
 
-// version returns a state that holds a single new version.
-func (p *pair) version(value string) causal.State {
+// newState returns a state that holds a single new version.
+func (p *replicaPair) newState(value string) causal.State {
 	p.hlc++
 	s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(p.hlc), p.hlc, causal.Write{Value: []byte(value)})
 	return s
 }
 
 // put merges s into the stores with the given indexes.
-func (p *pair) put(k storage.Key, s causal.State, on ...int) {
+func (p *replicaPair) put(k storage.Key, s causal.State, storeIndexes ...int) {
 	p.t.Helper()
-	for _, i := range on {
+	for _, i := range storeIndexes {
 		if err := errors.Join(p.stores[i].Merge(p.t.Context(),
 			[]storage.MergeRequest{{Key: k, State: s, Sync: false}})...); err != nil {
 			p.t.Fatal(err)
@@ -174,10 +174,10 @@ func (p *pair) put(k storage.Key, s causal.State, on ...int) {
 }
 
 // sync runs one anti-entropy session and fails the test on error.
-func (p *pair) sync() *pb.CompareResponse {
+func (p *replicaPair) sync() *pb.CompareResponse {
 	p.t.Helper()
-	r := New(p.o)
-	p.messageCount, p.sent = 0, 0
+	r := New(p.opts)
+	p.messageCount, p.overheadBytes = 0, 0
 	report, err := r.Sync(p.t.Context(), responderID, Scope{})
 	if err != nil {
 		p.t.Fatal(err)
@@ -186,21 +186,21 @@ func (p *pair) sync() *pb.CompareResponse {
 }
 
 // requireEqual checks that both stores have the same items and Merkle leaves.
-func (p *pair) requireEqual() {
+func (p *replicaPair) requireEqual() {
 	p.t.Helper()
 	for _, bucket := range []uint64{bucketA, bucketB} {
-		var held [2][]storage.RangeItem
+		var items [2][]storage.RangeItem
 		for i, s := range p.stores {
 			var err error
-			if held[i], _, err = s.Range(p.t.Context(), storage.RangeRequest{Bucket: bucket}); err != nil {
+			if items[i], _, err = s.Range(p.t.Context(), storage.RangeRequest{Bucket: bucket}); err != nil {
 				p.t.Fatal(err)
 			}
 		}
-		equal := slices.EqualFunc(held[0], held[1], func(a, b storage.RangeItem) bool {
+		equal := slices.EqualFunc(items[0], items[1], func(a, b storage.RangeItem) bool {
 			return string(a.Key) == string(b.Key) && a.State.Digest() == b.State.Digest()
 		})
 		if !equal {
-			p.t.Errorf("bucket %d: %d and %d items, and they differ", bucket, len(held[0]), len(held[1]))
+			p.t.Errorf("bucket %d: %d and %d items, and they differ", bucket, len(items[0]), len(items[1]))
 		}
 	}
 	buckets := []uint64{bucketA, bucketB}
@@ -212,7 +212,7 @@ func (p *pair) requireEqual() {
 // Arbitrarily diverged replicas converge after one session, without losing data.
 func TestSessionConverges(t *testing.T) {
 	for seed := range uint64(20) {
-		p := newPair(t)
+		p := newReplicaPair(t)
 		r := rand.New(rand.NewPCG(seed, 1))
 		want := map[string]causal.State{}
 		for range 1 + r.IntN(400) {
@@ -222,7 +222,7 @@ func TestSessionConverges(t *testing.T) {
 				bucket, policy = bucketB, causal.LastWriteWins
 			}
 			k := itemKey(bucket, fmt.Sprint(r.IntN(40)), fmt.Sprint(r.IntN(5)))
-			s := p.version(fmt.Sprint(r.Uint64()))
+			s := p.newState(fmt.Sprint(r.Uint64()))
 			on := [][]int{{0}, {1}, {0, 1}}[r.IntN(3)]
 			for _, i := range on {
 				if err := errors.Join(p.stores[i].Merge(t.Context(),
@@ -258,10 +258,10 @@ func TestSessionConverges(t *testing.T) {
 
 // Only differing items are transferred. Replicas that are in sync send 16 bytes per partition.
 func TestSessionSendsOnlyDifferences(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	const items, lost = 8_000, 80
 	for i := range items {
-		s := p.version(string(make([]byte, 1000)))
+		s := p.newState(string(make([]byte, 1000)))
 		k := itemKey(bucketA, fmt.Sprint(i), "")
 		if p.put(k, s, 0); i%(items/lost) != 0 {
 			p.put(k, s, 1)
@@ -271,22 +271,22 @@ func TestSessionSendsOnlyDifferences(t *testing.T) {
 	if report.Pushed != lost || report.Fetched != 0 || report.Refused != 0 {
 		t.Errorf("%+v", report)
 	}
-	if report.Bytes < lost*1000 || int64(report.Bytes)+p.sent > 2*lost*1000 {
-		t.Errorf("%d bytes of states and %d of overhead for %d bytes that were lost", report.Bytes, p.sent, lost*1000)
+	if report.Bytes < lost*1000 || int64(report.Bytes)+p.overheadBytes > 2*lost*1000 {
+		t.Errorf("%d bytes of states and %d of overhead for %d bytes that were lost", report.Bytes, p.overheadBytes, lost*1000)
 	}
 	p.requireEqual()
 	p.sync()
-	if most := int64(1<<partitionBits) * 18; p.sent > most {
-		t.Errorf("%d bytes when nothing differs, at most %d", p.sent, most)
+	if most := int64(1<<partitionBits) * 18; p.overheadBytes > most {
+		t.Errorf("%d bytes when nothing differs, at most %d", p.overheadBytes, most)
 	}
 }
 
 // All items with the same partition key share a leaf, so a leaf can be arbitrarily large and is
 // compared page by page.
 func TestSessionWithLargeLeaf(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	for i := range 2*MaxHashesPerPage + 500 {
-		s, k := p.version(fmt.Sprint(i)), itemKey(bucketA, "p", fmt.Sprintf("%05d", i))
+		s, k := p.newState(fmt.Sprint(i)), itemKey(bucketA, "p", fmt.Sprintf("%05d", i))
 		switch {
 		case i%100 == 0:
 			p.put(k, s, 0)
@@ -305,9 +305,9 @@ func TestSessionWithLargeLeaf(t *testing.T) {
 
 // Large states do not stall a session.
 func TestSessionWithLargeStates(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	for i := range 9 {
-		s := p.version(string(make([]byte, 700<<10)))
+		s := p.newState(string(make([]byte, 700<<10)))
 		p.put(itemKey(bucketA, "p", fmt.Sprint(i)), s, i%2)
 	}
 	if report := p.sync(); report.Fetched != 4 || report.Pushed != 5 {
@@ -319,15 +319,15 @@ func TestSessionWithLargeStates(t *testing.T) {
 // If the Merkle hashes differ but the items match, the side with the wrong hash recomputes it.
 func TestSessionRehashesLeaves(t *testing.T) {
 	for wrong := range 2 {
-		p := newPair(t)
+		p := newReplicaPair(t)
 		for i := range 50 {
-			p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.version("v"), 0, 1)
+			p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.newState("v"), 0, 1)
 		}
 		// Simulate a bug that changes a leaf's items without updating its hash.
 		corruptLeaf(t, p.stores[wrong], itemKey(bucketA, "3", ""))
-		r := New(p.o)
+		r := New(p.opts)
 		_, err := r.Sync(t.Context(), responderID, Scope{})
-		if got := r.Stats(); err != nil || got.Leaves != 1 || got.Fetched+got.Pushed != 0 ||
+		if got := r.Stats(); err != nil || got.DifferingLeaves != 1 || got.FetchedItems+got.PushedItems != 0 ||
 			got.CorrectedLeaves != uint64(1-wrong) {
 			t.Errorf("side %d: %+v, %v", wrong, got, err)
 		}
@@ -338,14 +338,14 @@ func TestSessionRehashesLeaves(t *testing.T) {
 // A session may fail at any message without losing data. The next session repairs the rest.
 func TestInterruptedSession(t *testing.T) {
 	broken := errors.New("broken")
-	p := newPair(t)
+	p := newReplicaPair(t)
 	for i := range 300 {
-		p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.version("v"), i%2)
+		p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.newState("v"), i%2)
 	}
-	runner := New(p.o)
+	runner := New(p.opts)
 	for after := 1; ; after *= 2 {
 		n := 0
-		p.fail(func() error {
+		p.setErrorInjector(func() error {
 			if n++; n > after {
 				return broken
 			}
@@ -361,7 +361,7 @@ func TestInterruptedSession(t *testing.T) {
 	}
 	p.requireEqual()
 	if totals := runner.Stats(); totals.FailedSessions == 0 || totals.Sessions != totals.FailedSessions+1 ||
-		totals.Fetched != 150 || totals.Pushed != 150 {
+		totals.FetchedItems != 150 || totals.PushedItems != 150 {
 		t.Errorf("%+v", totals)
 	}
 }
@@ -369,7 +369,7 @@ func TestInterruptedSession(t *testing.T) {
 // The initiator rejects malformed replies.
 func TestInvalidReplies(t *testing.T) {
 	foreign := itemKey(bucketA, "elsewhere", "")
-	for name, meddle := range map[string]func(*pb.CompareItemsReply){
+	for name, mutate := range map[string]func(*pb.CompareItemsReply){
 		"an item of another leaf": func(a *pb.CompareItemsReply) { a.Items[0].Key = storage.AppendKey(nil, foreign)[1:] },
 		"a token that does not match the key": func(a *pb.CompareItemsReply) {
 			k, _ := decodeKey(a.Items[0].Key)
@@ -381,10 +381,10 @@ func TestInvalidReplies(t *testing.T) {
 		"an empty page end key": func(a *pb.CompareItemsReply) { a.Through = []byte{} },
 	} {
 		t.Run(name, func(t *testing.T) {
-			p := newPair(t)
-			p.put(itemKey(bucketA, "0", ""), p.version("v"), 1)
-			p.mutateReply = meddle
-			r := New(p.o)
+			p := newReplicaPair(t)
+			p.put(itemKey(bucketA, "0", ""), p.newState("v"), 1)
+			p.mutateReply = mutate
+			r := New(p.opts)
 			if report, err := r.Sync(t.Context(), responderID, Scope{}); !errors.Is(err, ErrInvalidMessage) || report.GetFetched() != 0 {
 				t.Errorf("%+v, %v", report, err)
 			}
@@ -394,9 +394,9 @@ func TestInvalidReplies(t *testing.T) {
 
 // A reply of an unknown type is an error. It must not be interpreted as "no differences".
 func TestMismatchedReply(t *testing.T) {
-	p := newPair(t)
-	p.o.Peer = emptyReplies{p}
-	if _, err := New(p.o).Sync(t.Context(), responderID, Scope{}); !errors.Is(err, ErrInvalidMessage) {
+	p := newReplicaPair(t)
+	p.opts.Peer = emptyReplyPeer{p}
+	if _, err := New(p.opts).Sync(t.Context(), responderID, Scope{}); !errors.Is(err, ErrInvalidMessage) {
 		t.Error(err)
 	}
 }
@@ -404,11 +404,11 @@ func TestMismatchedReply(t *testing.T) {
 // An item with a timestamp too far in the future is skipped, and the rest of its page is merged.
 // The low watermark must not advance past it.
 func TestItemWithFutureTimestamp(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	for i := range 9 {
-		p.put(itemKey(bucketA, "p", fmt.Sprint(i)), p.version("v"), 1)
+		p.put(itemKey(bucketA, "p", fmt.Sprint(i)), p.newState("v"), 1)
 	}
-	p.future = []causal.HLC{p.hlc - 3, p.hlc}
+	p.futureTimestamps = []causal.HLC{p.hlc - 3, p.hlc}
 	if report := p.sync(); report.Fetched != 7 || report.Refused != 2 || len(report.Doubtful) == 0 {
 		t.Errorf("%+v", report)
 	}
@@ -416,7 +416,7 @@ func TestItemWithFutureTimestamp(t *testing.T) {
 
 // The responder rejects malformed requests.
 func TestInvalidRequests(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	a := Responder{Store: p.stores[1], Plan: p.plan}
 	sum := make([]byte, merkle.HashSize)
 	_, column := a.CompareRoots(&pb.CompareRoots{N: 2})
@@ -441,8 +441,8 @@ func TestInvalidRequests(t *testing.T) {
 func corruptLeaf(t *testing.T, s *storage.Store, k storage.Key) {
 	t.Helper()
 	k.Sort = []byte("lost")
-	p := &pair{hlc: causal.NewHLC(1_600_000_000_000, 0)}
-	err := errors.Join(s.Merge(t.Context(), []storage.MergeRequest{{Key: k, State: p.version("x")}})...)
+	p := &replicaPair{hlc: causal.NewHLC(1_600_000_000_000, 0)}
+	err := errors.Join(s.Merge(t.Context(), []storage.MergeRequest{{Key: k, State: p.newState("x")}})...)
 	if err = errors.Join(err, s.FaultInjector().InjectLoss(t.Context(), k, true)); err != nil {
 		t.Fatal(err)
 	}
@@ -450,19 +450,19 @@ func corruptLeaf(t *testing.T, s *storage.Store, k storage.Key) {
 
 // A dry run reports differences without repairing them.
 func TestDryRun(t *testing.T) {
-	p := newPair(t)
+	p := newReplicaPair(t)
 	for i := range 400 {
-		p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.version("v"), 0, 1)
+		p.put(itemKey(bucketA, fmt.Sprint(i), ""), p.newState("v"), 0, 1)
 	}
 	want := map[string]bool{}
 	for i := range 30 {
 		k := itemKey(bucketA, fmt.Sprint("other", i), "")
 		want[fmt.Sprint(k)] = true
-		if p.put(k, p.version("v"), i%2); i%3 == 0 { // on both sides, in different states
-			p.put(k, p.version("w"), 1-i%2)
+		if p.put(k, p.newState("v"), i%2); i%3 == 0 { // on both sides, in different states
+			p.put(k, p.newState("w"), 1-i%2)
 		}
 	}
-	r := New(p.o)
+	r := New(p.opts)
 	for range 2 {
 		report, err := r.Sync(t.Context(), responderID, Scope{DryRun: true})
 		if err != nil || report.Unlike != uint64(len(want)) || len(report.Keys) != len(want) ||
@@ -489,9 +489,9 @@ func TestDryRun(t *testing.T) {
 	p.requireEqual()
 }
 
-// emptyReplies is a Peer whose replies have no body.
-type emptyReplies struct{ Peer }
+// emptyReplyPeer is a Peer whose replies have no body.
+type emptyReplyPeer struct{ Peer }
 
-func (emptyReplies) Call(context.Context, ring.NodeID, uint64, *pb.PeerRequest) (*pb.PeerReply, error) {
+func (emptyReplyPeer) Call(context.Context, ring.NodeID, uint64, *pb.PeerRequest) (*pb.PeerReply, error) {
 	return new(pb.PeerReply), nil
 }

@@ -2,10 +2,10 @@ package causal
 
 import "slices"
 
-// maxOvertakingValues limits the siblings that a delayed put leaves under the AddWins policy. A
+// maxNewerSiblingsKept limits the siblings that a delayed put leaves under the AddWins policy. A
 // value overtakes a put if the value was requested later but stored first. The put does not replace
 // overtaking values, but it spares at most this many. See addWinsContext.
-const maxOvertakingValues = 16
+const maxNewerSiblingsKept = 16
 
 // addWinsContext returns the causal context to use when a put arrives without one under the AddWins
 // policy. id is the put's request ID. The context covers the values in s, so that repeated puts
@@ -24,7 +24,7 @@ func (s State) addWinsContext(id RequestID) Past {
 	// A version vector entry covers all earlier dots of its writer, so it cannot skip a value. The
 	// context therefore ends before the first value that must be omitted.
 	if i := slices.IndexFunc(values, func(v Version) bool { return v.RequestID.Millis() > id.Millis() }); i >= 0 {
-		values = values[:max(i, len(values)-maxOvertakingValues)]
+		values = values[:max(i, len(values)-maxNewerSiblingsKept)]
 	}
 	return State{Versions: values}.Context()
 }

@@ -6,7 +6,7 @@ func TestAddWins(t *testing.T) {
 	now := NewHLC(1000, 0)
 	write := func(s State, a Actor, requested int64, w Write) State {
 		now++
-		w.RequestID = writerAt(requested)
+		w.RequestID = writerIDAt(requested)
 		s, _ = Mint(AddWins, s, a, now, w)
 		return s
 	}
@@ -49,5 +49,5 @@ func TestAddWins(t *testing.T) {
 	for requested := int64(50); requested > 0; requested-- {
 		reversed = write(reversed, 1, requested, a)
 	}
-	want(reversed, "a", maxOvertakingValues+1)
+	want(reversed, "a", maxNewerSiblingsKept+1)
 }

@@ -12,19 +12,19 @@ func benchState(n, h int) State {
 	var ids []RequestID
 	for i := range h {
 		vector = append(vector, Dot{Actor(1 + i%3), NewHLC(1_700_000_000_000, uint16(i))})
-		ids = append(ids, rid(1+i))
+		ids = append(ids, testRequestID(1+i))
 	}
 	past := NewPast(vector, ids)
 	var s State
 	for i := range n {
-		v := ver(uint64(100+i), uint64(NewHLC(1_700_000_001_000, uint16(i))), 1000+i, past)
+		v := makeVersion(uint64(100+i), uint64(NewHLC(1_700_000_001_000, uint16(i))), 1000+i, past)
 		v.Value = make([]byte, 1024)
 		s.Versions = append(s.Versions, v)
 	}
 	return s
 }
 
-func eachSize(b *testing.B, run func(*testing.B, State)) {
+func benchStateSizes(b *testing.B, run func(*testing.B, State)) {
 	for _, size := range [][2]int{{1, 0}, {1, 100}, {3, 10}, {50, 100}} {
 		b.Run(fmt.Sprintf("siblings=%d/seen=%d", size[0], size[1]), func(b *testing.B) {
 			b.ReportAllocs()
@@ -34,7 +34,7 @@ func eachSize(b *testing.B, run func(*testing.B, State)) {
 }
 
 func BenchmarkMergeEqual(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
+	benchStateSizes(b, func(b *testing.B, s State) {
 		// Decode a copy that shares no memory with s, as if it came from the network.
 		o, err := DecodeState(AppendState(nil, s))
 		if err != nil {
@@ -47,9 +47,9 @@ func BenchmarkMergeEqual(b *testing.B) {
 }
 
 func BenchmarkMergeSuccessor(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
-		next := ver(500, uint64(NewHLC(1_700_000_002_000, 0)), 9999, s.Context())
-		o := state(next)
+	benchStateSizes(b, func(b *testing.B, s State) {
+		next := makeVersion(500, uint64(NewHLC(1_700_000_002_000, 0)), 9999, s.Context())
+		o := stateOf(next)
 		for b.Loop() {
 			Merge(Siblings, s, o)
 		}
@@ -57,8 +57,8 @@ func BenchmarkMergeSuccessor(b *testing.B) {
 }
 
 func BenchmarkMergeSibling(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
-		o := state(ver(500, uint64(NewHLC(1_700_000_002_000, 0)), 9999, Past{}))
+	benchStateSizes(b, func(b *testing.B, s State) {
+		o := stateOf(makeVersion(500, uint64(NewHLC(1_700_000_002_000, 0)), 9999, Past{}))
 		for b.Loop() {
 			Merge(Siblings, s, o)
 		}
@@ -66,7 +66,7 @@ func BenchmarkMergeSibling(b *testing.B) {
 }
 
 func BenchmarkMergeLastWriteWins(b *testing.B) {
-	s, o := benchState(1, 0), state(ver(500, uint64(NewHLC(1_700_000_002_000, 0)), 9999, Past{}))
+	s, o := benchState(1, 0), stateOf(makeVersion(500, uint64(NewHLC(1_700_000_002_000, 0)), 9999, Past{}))
 	b.ReportAllocs()
 	for b.Loop() {
 		Merge(LastWriteWins, s, o)
@@ -74,7 +74,7 @@ func BenchmarkMergeLastWriteWins(b *testing.B) {
 }
 
 func BenchmarkContext(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
+	benchStateSizes(b, func(b *testing.B, s State) {
 		for b.Loop() {
 			s.Context()
 		}
@@ -82,7 +82,7 @@ func BenchmarkContext(b *testing.B) {
 }
 
 func BenchmarkDigest(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
+	benchStateSizes(b, func(b *testing.B, s State) {
 		for b.Loop() {
 			s.Digest()
 		}
@@ -90,7 +90,7 @@ func BenchmarkDigest(b *testing.B) {
 }
 
 func BenchmarkAppendState(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
+	benchStateSizes(b, func(b *testing.B, s State) {
 		var buf []byte
 		for b.Loop() {
 			buf = AppendState(buf[:0], s)
@@ -100,7 +100,7 @@ func BenchmarkAppendState(b *testing.B) {
 }
 
 func BenchmarkDecodeState(b *testing.B) {
-	eachSize(b, func(b *testing.B, s State) {
+	benchStateSizes(b, func(b *testing.B, s State) {
 		buf := AppendState(nil, s)
 		b.SetBytes(int64(len(buf)))
 		for b.Loop() {
@@ -122,7 +122,7 @@ func BenchmarkSealer(b *testing.B) {
 }
 
 func BenchmarkClock(b *testing.B) {
-	c, _ := testClock(0)
+	c, _ := newManualClock(0)
 	c.RaiseBound(MaxHLC)
 	for b.Loop() {
 		if _, err := c.Now(); err != nil {

@@ -56,7 +56,7 @@ type Clock struct {
 
 	mu              sync.Mutex // guards latestTimestamp and bound; never held while calling now or blocking
 	latestTimestamp HLC        // highest timestamp issued or observed
-	bound           HLC        // persisted upper limit on issued timestamps
+	upperBound      HLC        // persisted upper limit on issued timestamps
 }
 
 // NewClock returns a clock that reads the wall time from the given function, which must be safe for
@@ -64,7 +64,7 @@ type Clock struct {
 // the upper bound persisted by the previous process, or zero for a new node. [Clock.Now] fails
 // until [Clock.RaiseBound] sets a higher bound.
 func NewClock(now func() time.Time, maxOffset time.Duration, bound HLC) *Clock {
-	return &Clock{now: now, maxOffset: maxOffset, latestTimestamp: bound, bound: bound}
+	return &Clock{now: now, maxOffset: maxOffset, latestTimestamp: bound, upperBound: bound}
 }
 
 // Now returns a timestamp greater than all earlier ones. If that timestamp would exceed the
@@ -89,8 +89,8 @@ func (c *Clock) next(wallTime time.Time, after HLC) (HLC, error) {
 	defer c.mu.Unlock()
 	lowerBound := max(c.latestTimestamp, after)
 	h := max(lowerBound.Next(), NewHLC(wallTime.UnixMilli(), 0))
-	if h > c.bound || h == lowerBound {
-		return 0, &BoundError{Wanted: h, Bound: c.bound}
+	if h > c.upperBound || h == lowerBound {
+		return 0, &BoundError{Wanted: h, Bound: c.upperBound}
 	}
 	c.latestTimestamp = h
 	return h, nil
@@ -147,7 +147,7 @@ func (c *Clock) MaxOffset() time.Duration { return c.maxOffset }
 func (c *Clock) Bound() HLC {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.bound
+	return c.upperBound
 }
 
 // RaiseBound lets the clock issue timestamps up to bound. It ignores a value below the current
@@ -159,7 +159,7 @@ func (c *Clock) Bound() HLC {
 func (c *Clock) RaiseBound(bound HLC) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.bound = max(c.bound, bound)
+	c.upperBound = max(c.upperBound, bound)
 }
 
 // AheadOfWallTime returns how far [Clock.Latest] is ahead of the wall time, or zero. It is meant

@@ -31,13 +31,13 @@ const (
 	// history. When the vector of a frequently written item grows, the item keeps fewer request
 	// IDs, so its size stays constant.
 	maxHistoryEntries = 128
-	// minRequestIDs is the number of request IDs that a history may keep regardless of the length
+	// minHistoryRequestIDs is the number of request IDs that a history may keep regardless of the length
 	// of its vector.
-	minRequestIDs = 64
-	// checkpointMinActors is the version vector length at which pruning of old entries begins (see
+	minHistoryRequestIDs = 64
+	// minActorsForPruning is the version vector length at which pruning of old entries begins (see
 	// addCheckpoint). Pruning first adds two bookkeeping entries to the vector, so it does not pay
 	// off for a shorter vector.
-	checkpointMinActors = 8
+	minActorsForPruning = 8
 )
 
 // Reserved reports whether a is a reserved ID rather than the ID of a real writer. The version
@@ -86,7 +86,7 @@ func (s State) EvictionHorizon() (ms int64) {
 // MayHaveEvictedIDs reports whether p holds so many request IDs that older ones may have been
 // evicted. Unlike [Past.EvictionHorizon], it counts an eviction even if the evicted ID is too old
 // to be retried.
-func (p Past) MayHaveEvictedIDs() bool { return len(p.requestIDs) >= minRequestIDs }
+func (p Past) MayHaveEvictedIDs() bool { return len(p.requestIDs) >= minHistoryRequestIDs }
 
 // LatestExcept returns the highest timestamp in p's version vector, ignoring writer a and the
 // reserved entries (see [Actor.Reserved]).
@@ -131,7 +131,7 @@ func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
 	if p.vectorEntry(evictionHorizonActor) == 0 {
 		numEntries++
 	}
-	excess := len(p.requestIDs) - max(maxHistoryEntries-numEntries, minRequestIDs)
+	excess := len(p.requestIDs) - max(maxHistoryEntries-numEntries, minHistoryRequestIDs)
 	if excess <= 0 {
 		return p
 	}
@@ -180,7 +180,7 @@ func (p Past) pruneByCheckpoint(s State) Past {
 // or already replaced. If p does not cover some version of s, the cutoff is lowered to stay below
 // that version.
 func (p Past) addCheckpoint(s State, h HLC) Past {
-	if len(p.vector) < checkpointMinActors || p.vectorEntry(checkpointTimeActor) != 0 {
+	if len(p.vector) < minActorsForPruning || p.vectorEntry(checkpointTimeActor) != 0 {
 		return p
 	}
 	replaced := s.Floor

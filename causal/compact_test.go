@@ -9,14 +9,14 @@ import (
 // hotItem is an item that one writer overwrites once a millisecond.
 type hotItem struct {
 	State
-	ms int
+	nowMillis int
 }
 
 func (it *hotItem) write(a Actor, w Write) Version {
-	it.ms++
-	w.RequestID = rid(it.ms)
+	it.nowMillis++
+	w.RequestID = testRequestID(it.nowMillis)
 	var v Version
-	it.State, v = Mint(Siblings, it.State, a, NewHLC(int64(it.ms), 0), w)
+	it.State, v = Mint(Siblings, it.State, a, NewHLC(int64(it.nowMillis), 0), w)
 	return v
 }
 
@@ -38,8 +38,8 @@ func TestHistoryIsBounded(t *testing.T) {
 			t.Fatalf("history has %d bytes after %d writes, and had %d after 200", got, i, size)
 		}
 		for n := 1; n <= i; n++ {
-			_, known := it.FindRequest(rid(n))
-			if known == (int64(n) <= it.EvictionHorizon()) || !known && i-n <= minRequestIDs {
+			_, known := it.FindRequest(testRequestID(n))
+			if known == (int64(n) <= it.EvictionHorizon()) || !known && i-n <= minHistoryRequestIDs {
 				t.Fatalf("after %d writes: request %d known = %t, horizon %d", i, n, known, it.EvictionHorizon())
 			}
 		}
@@ -51,7 +51,7 @@ func TestHorizonEndsWithRetryWindow(t *testing.T) {
 	for range 2 * maxHistoryEntries {
 		it.overwrite(1)
 	}
-	it.ms += int(RetryWindow.Milliseconds())
+	it.nowMillis += int(RetryWindow.Milliseconds())
 	if it.overwrite(1); it.EvictionHorizon() != 0 {
 		t.Errorf("horizon is %d, want none", it.EvictionHorizon())
 	}
@@ -79,13 +79,13 @@ func TestExpiredVersionStaysReplaced(t *testing.T) {
 	var it hotItem
 	expiring := it.write(1, Write{TTL: 2 * time.Millisecond})
 	persisted, _ := Touch(it.State, nil, expiring.Dot.HLC+1, 0)
-	it.ms += 2
+	it.nowMillis += 2
 	it.write(2, Write{})
 	for range 2 * maxHistoryEntries {
 		it.overwrite(2)
 	}
 	if got := Merge(Siblings, it.State, persisted); got.Has(expiring.Dot) {
-		t.Errorf("the replaced value reappears: %s", show(got))
+		t.Errorf("the replaced value reappears: %s", describeState(got))
 	}
 }
 
@@ -99,15 +99,15 @@ func TestExpiredVersionOfHotItemIsReplaced(t *testing.T) {
 	}
 	late := Write{Context: it.Context(), RequestID: RequestID{5: 1, 6: 0x70, 15: 1}, TTL: time.Millisecond}
 	it.write(2, Write{})
-	it.State, _ = Mint(Siblings, it.State, 2, NewHLC(int64(it.ms), 1), late)
-	it.ms++
+	it.State, _ = Mint(Siblings, it.State, 2, NewHLC(int64(it.nowMillis), 1), late)
+	it.nowMillis++
 	if it.write(3, Write{}); len(it.Versions) != 2 {
 		t.Errorf("the item has %d versions, want the sibling and the new one", len(it.Versions))
 	}
 }
 
 func TestPruneVector(t *testing.T) {
-	const actors = 2 * checkpointMinActors
+	const actors = 2 * minActorsForPruning
 	afterWindow := func(h HLC) HLC { return NewHLC(h.Millis()+RetryWindow.Milliseconds()+2, 0) }
 	// build returns an item that has just recorded a checkpoint, the version before it, and the checkpoint.
 	build := func() (it *hotItem, replaced Version, checkpoint HLC) {
@@ -117,7 +117,7 @@ func TestPruneVector(t *testing.T) {
 		}
 		it.Floor = replaced.Dot.HLC
 		checkpoint = it.overwrite(100).Dot.HLC
-		it.ms += 2 + int(RetryWindow.Milliseconds())
+		it.nowMillis += 2 + int(RetryWindow.Milliseconds())
 		return it, replaced, checkpoint
 	}
 
@@ -129,7 +129,7 @@ func TestPruneVector(t *testing.T) {
 		}
 		lagging := State{Versions: []Version{replaced}, Floor: it.Floor}
 		if got := Merge(Siblings, it.State, lagging); len(got.Versions) != 1 {
-			t.Errorf("a replaced version reappears: %s", show(got))
+			t.Errorf("a replaced version reappears: %s", describeState(got))
 		}
 	})
 	t.Run("afterwards", func(t *testing.T) {
@@ -139,8 +139,8 @@ func TestPruneVector(t *testing.T) {
 		if len(vector) != 1 || vector[0].Actor != 100 {
 			t.Errorf("the vector is %v, want actor 100 alone", vector)
 		}
-		if got := Merge(Siblings, it.State, state(replaced)); len(got.Versions) != 1 {
-			t.Errorf("a stale copy reappears: %s", show(got))
+		if got := Merge(Siblings, it.State, stateOf(replaced)); len(got.Versions) != 1 {
+			t.Errorf("a stale copy reappears: %s", describeState(got))
 		}
 	})
 	t.Run("not if a crash lost the checkpoint", func(t *testing.T) {
@@ -148,7 +148,7 @@ func TestPruneVector(t *testing.T) {
 		context := NewPast(it.Context().Vector(), nil)
 		it.State = State{Versions: []Version{replaced}, Floor: afterWindow(checkpoint), PurgeLevel: afterWindow(checkpoint)}
 		if it.write(101, Write{Context: context}); len(it.Versions) != 1 {
-			t.Errorf("a replaced version survives: %s", show(it.State))
+			t.Errorf("a replaced version survives: %s", describeState(it.State))
 		}
 	})
 	t.Run("not past a sibling", func(t *testing.T) {
@@ -156,11 +156,11 @@ func TestPruneVector(t *testing.T) {
 		sibling := it.write(50, Write{})
 		var last Version
 		for a := range Actor(actors) {
-			it.Floor = NewHLC(int64(it.ms), 0)
+			it.Floor = NewHLC(int64(it.nowMillis), 0)
 			last = it.write(a+1, Write{Context: contextOf(last)})
 		}
 		level := afterWindow(last.Dot.HLC)
-		it.ms, it.Floor, it.PurgeLevel = int(level.Millis()), level, level
+		it.nowMillis, it.Floor, it.PurgeLevel = int(level.Millis()), level, level
 		it.overwrite(100)
 		if v := it.overwrite(100); !v.Past.Covers(sibling.Dot) {
 			t.Errorf("the vector %v lacks a sibling that was replaced above the threshold", v.Past.Vector())

@@ -63,17 +63,17 @@ type CounterWrite struct {
 	ReadState State
 }
 
-// fold replaces the tallies (running totals) of expired writers with a single sum, which keeps a
+// foldedTallies replaces the tallies (running totals) of expired writers with a single sum, which keeps a
 // counter small. It includes every writer whose ID has a timestamp from firstMillis to lastMillis.
 // The zero value includes no writer. The sum is immutable, and may exceed 64 bits.
-type fold struct {
+type foldedTallies struct {
 	firstMillis, lastMillis int64 // earliest and latest expiration time of the writers, in Unix ms
 	sum                     *big.Int
 }
 
 // compare orders two sums of expired writers. The sum that includes the later-expiring writer is
 // greater. The other fields break ties, so that all replicas choose the same sum.
-func (f fold) compare(o fold) int {
+func (f foldedTallies) compare(o foldedTallies) int {
 	c := cmp.Or(cmp.Compare(f.lastMillis, o.lastMillis), cmp.Compare(f.firstMillis, o.firstMillis))
 	if c != 0 || f.lastMillis == 0 {
 		return c
@@ -84,7 +84,7 @@ func (f fold) compare(o fold) int {
 // tallySet is an immutable set of increments. It holds one sum for all expired writers (the fold),
 // and a running total (a Tally) for each other writer.
 type tallySet struct {
-	fold    fold
+	folded  foldedTallies
 	tallies []Tally // one per writer that is not included in fold, sorted by writer ID
 }
 
@@ -101,11 +101,11 @@ func splitTallies(tallies []Tally, ms int64) (upTo, after []Tally) {
 // join keeps the sum that includes the later-expiring writer. For each writer outside that sum,
 // join keeps the latest running total.
 func (s tallySet) join(o tallySet) tallySet {
-	if s.fold.compare(o.fold) < 0 {
+	if s.folded.compare(o.folded) < 0 {
 		s, o = o, s
 	}
 	a := s.tallies
-	_, b := splitTallies(o.tallies, s.fold.lastMillis)
+	_, b := splitTallies(o.tallies, s.folded.lastMillis)
 	joined := make([]Tally, 0, max(len(a), len(b))+1)
 	for len(a) > 0 && len(b) > 0 {
 		switch a[0].Writer.Compare(b[0].Writer) {
@@ -117,7 +117,7 @@ func (s tallySet) join(o tallySet) tallySet {
 			joined, a, b = append(joined, newerTally(a[0], b[0])), a[1:], b[1:]
 		}
 	}
-	return tallySet{s.fold, append(append(joined, a...), b...)}
+	return tallySet{s.folded, append(append(joined, a...), b...)}
 }
 
 // newerTally returns the newer of two running totals from the same writer, by sequence number. The
@@ -143,8 +143,8 @@ func (s tallySet) sequenceOf(writer RequestID) uint64 {
 // sum returns the total of all increments in s, including those of expired writers.
 func (s tallySet) sum() *big.Int {
 	var sum, total big.Int
-	if s.fold.sum != nil {
-		sum.Set(s.fold.sum)
+	if s.folded.sum != nil {
+		sum.Set(s.folded.sum)
 	}
 	for _, t := range s.tallies {
 		sum.Add(&sum, total.SetInt64(t.Total))
@@ -160,10 +160,10 @@ func (s tallySet) foldUpTo(ms int64) tallySet {
 	if len(ended) == 0 {
 		return s
 	}
-	return tallySet{tallies: active, fold: fold{
-		firstMillis: cmp.Or(s.fold.firstMillis, ended[0].Writer.Millis()),
+	return tallySet{tallies: active, folded: foldedTallies{
+		firstMillis: cmp.Or(s.folded.firstMillis, ended[0].Writer.Millis()),
 		lastMillis:  ended[len(ended)-1].Writer.Millis(),
-		sum:         tallySet{s.fold, ended}.sum(),
+		sum:         tallySet{s.folded, ended}.sum(),
 	}}
 }
 
@@ -171,45 +171,45 @@ func (s tallySet) foldUpTo(ms int64) tallySet {
 // canceled field holds those that a delete or put has undone. The counter's value is the difference
 // of their sums. A delete or put cancels only the increments that it has seen, so a concurrent
 // increment survives.
-type counterState struct{ added, canceled tallySet }
+type counterState struct{ increments, canceledIncrements tallySet }
 
 // join merges two states of the same counter.
 func (c counterState) join(o counterState) counterState {
-	c.added, c.canceled = c.added.join(o.added), c.canceled.join(o.canceled)
+	c.increments, c.canceledIncrements = c.increments.join(o.increments), c.canceledIncrements.join(o.canceledIncrements)
 	// Suppose that a counter is deleted, purged and then incremented again. Its new fold (the sum
 	// of expired writers) excludes the writers from before the delete. The deleted state may later
 	// return, for example from a backup. The old writers are then in c.canceled but not in c.added.
 	// Remove them from c.canceled too, or their increments would be subtracted without having been
 	// added.
-	first := c.added.fold.firstMillis
-	if c.canceled.fold.lastMillis < first {
-		c.canceled.fold = fold{}
-		_, c.canceled.tallies = splitTallies(c.canceled.tallies, first-1)
+	first := c.increments.folded.firstMillis
+	if c.canceledIncrements.folded.lastMillis < first {
+		c.canceledIncrements.folded = foldedTallies{}
+		_, c.canceledIncrements.tallies = splitTallies(c.canceledIncrements.tallies, first-1)
 	}
 	return c
 }
 
 // isDeleted reports whether every increment of the counter has been canceled.
 func (c counterState) isDeleted() bool {
-	return c.added.fold.compare(c.canceled.fold) == 0 && slices.Equal(c.added.tallies, c.canceled.tallies)
+	return c.increments.folded.compare(c.canceledIncrements.folded) == 0 && slices.Equal(c.increments.tallies, c.canceledIncrements.tallies)
 }
 
 // apply returns c with the write w applied. c must not include w's tally yet. apply also collapses
 // the writers whose lifetimes ended by foldMillis into one sum (see fold).
 func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (counterState, error) {
-	if w.Writer.Millis() <= max(foldMillis, c.added.fold.lastMillis) {
+	if w.Writer.Millis() <= max(foldMillis, c.increments.folded.lastMillis) {
 		return c, ErrWriterClosed
 	}
-	c.added = c.added.foldUpTo(foldMillis)
-	if len(c.added.tallies) >= MaxCounterWriters && c.added.sequenceOf(w.Writer) == 0 {
+	c.increments = c.increments.foldUpTo(foldMillis)
+	if len(c.increments.tallies) >= MaxCounterWriters && c.increments.sequenceOf(w.Writer) == 0 {
 		return c, ErrTooManyWriters
 	}
 	if w.Reset {
-		c.canceled = c.added
+		c.canceledIncrements = c.increments
 	}
-	c.added = c.added.join(tallySet{tallies: []Tally{w.Tally}})
+	c.increments = c.increments.join(tallySet{tallies: []Tally{w.Tally}})
 	if isDelete {
-		c.canceled = c.added // cancel the delete's own Tally too; it is stored only to recognize retries
+		c.canceledIncrements = c.increments // cancel the delete's own Tally too; it is stored only to recognize retries
 	}
 	return c, nil
 }
@@ -236,8 +236,8 @@ func CounterValue(s State) (*big.Int, error) {
 	if err != nil {
 		return nil, err
 	}
-	added := c.added.sum()
-	return added.Sub(added, c.canceled.sum()), nil
+	added := c.increments.sum()
+	return added.Sub(added, c.canceledIncrements.sum()), nil
 }
 
 // WriteCounter applies w.Counter to the counter s. It returns a version, with writer ID a and
@@ -253,7 +253,7 @@ func WriteCounter(s State, a Actor, h HLC, w Write, cutoff HLC) (v Version, repe
 	if err != nil {
 		return Version{}, false, err
 	}
-	if repeated = c.added.sequenceOf(w.Counter.Writer) >= w.Counter.Sequence; !repeated {
+	if repeated = c.increments.sequenceOf(w.Counter.Writer) >= w.Counter.Sequence; !repeated {
 		if c, err = c.apply(w.Counter, w.Tombstone, cutoff.Millis()); err != nil {
 			return Version{}, false, err
 		}
@@ -274,6 +274,6 @@ func isPurgeableCounter(s State, cutoff HLC) bool {
 		return false
 	}
 	c, err := joinCounter(s)
-	_, active := splitTallies(c.added.tallies, cutoff.Millis())
+	_, active := splitTallies(c.increments.tallies, cutoff.Millis())
 	return err == nil && c.isDeleted() && len(active) == 0
 }

@@ -16,7 +16,7 @@ import (
 // earliest expiration times, and their combined total as decimal text. If "last" is 0, there is no
 // such total, and the bracketed fields are omitted.
 const (
-	formatCounter = 1 // first byte of an encoded counter
+	counterFormat = 1 // first byte of an encoded counter
 	// minTallySize is the smallest encoded size of a writer's running total (Tally): a writer ID
 	// plus two one-byte varints.
 	minTallySize = requestIDSize + 2
@@ -26,8 +26,8 @@ const (
 )
 
 func encodeCounter(c counterState) []byte {
-	b := make([]byte, 0, 64+(minTallySize+2)*(len(c.added.tallies)+len(c.canceled.tallies)))
-	return appendTallySet(appendTallySet(append(b, formatCounter), c.added), c.canceled)
+	b := make([]byte, 0, 64+(minTallySize+2)*(len(c.increments.tallies)+len(c.canceledIncrements.tallies)))
+	return appendTallySet(appendTallySet(append(b, counterFormat), c.increments), c.canceledIncrements)
 }
 
 // appendTallySet appends the encoding of a set of counter increments to b.
@@ -36,11 +36,11 @@ func appendTallySet(b []byte, s tallySet) []byte {
 	for _, t := range s.tallies {
 		b = binary.AppendVarint(binary.AppendUvarint(append(b, t.Writer[:]...), t.Sequence), t.Total)
 	}
-	if b = binary.AppendUvarint(b, uint64(s.fold.lastMillis)); s.fold.lastMillis == 0 {
+	if b = binary.AppendUvarint(b, uint64(s.folded.lastMillis)); s.folded.lastMillis == 0 {
 		return b
 	}
-	sum := s.fold.sum.String()
-	b = binary.AppendUvarint(b, uint64(s.fold.firstMillis))
+	sum := s.folded.sum.String()
+	b = binary.AppendUvarint(b, uint64(s.folded.firstMillis))
 	return append(binary.AppendUvarint(b, uint64(len(sum))), sum...)
 }
 
@@ -55,10 +55,10 @@ func (v *Version) CounterWriters() int {
 
 func decodeCounter(b []byte) (counterState, error) {
 	d := decoder{errLabel: "counter", b: b}
-	if format := d.byte(); format != formatCounter {
-		d.fail(fmt.Sprintf("unsupported format %d (expected %d)", format, formatCounter))
+	if format := d.byte(); format != counterFormat {
+		d.fail(fmt.Sprintf("unsupported format %d (expected %d)", format, counterFormat))
 	}
-	c := counterState{added: d.tallySet(), canceled: d.tallySet()}
+	c := counterState{increments: d.tallySet(), canceledIncrements: d.tallySet()}
 	if d.pos != len(b) {
 		d.fail("unexpected trailing bytes")
 	}
@@ -78,26 +78,26 @@ func (d *decoder) tallySet() tallySet {
 			d.fail("tallies must be sorted and have sequence numbers")
 		}
 	}
-	f := d.fold()
+	f := d.foldedTallies()
 	if len(tallies) > 0 && tallies[0].Writer.Millis() <= f.lastMillis {
 		d.fail("a folded writer has a tally")
 	}
 	return tallySet{f, tallies}
 }
 
-// fold decodes the sum that replaces the separate totals of writers that can no longer increment
+// foldedTallies decodes the sum that replaces the separate totals of writers that can no longer increment
 // a counter.
-func (d *decoder) fold() fold {
+func (d *decoder) foldedTallies() foldedTallies {
 	last := d.uvarint()
 	if last == 0 {
-		return fold{}
+		return foldedTallies{}
 	}
 	first, text := d.uvarint(), d.take(d.listLen(1))
 	if first > 0 && first <= last && last <= maxHLCMillis && len(text) <= maxFoldSumBytes {
 		if sum, ok := new(big.Int).SetString(string(text), 10); ok && sum.String() == string(text) {
-			return fold{int64(first), int64(last), sum}
+			return foldedTallies{int64(first), int64(last), sum}
 		}
 	}
 	d.fail("invalid fold")
-	return fold{}
+	return foldedTallies{}
 }

@@ -9,10 +9,10 @@ import (
 	"testing"
 )
 
-func writerAt(ms int64) RequestID { return RequestID{15: 1}.WithMillis(ms) }
+func writerIDAt(ms int64) RequestID { return RequestID{15: 1}.WithMillis(ms) }
 
 func incrementAt(ms, total int64) Write {
-	return Write{Counter: &CounterWrite{Tally: Tally{writerAt(ms), 1, total}}}
+	return Write{Counter: &CounterWrite{Tally: Tally{writerIDAt(ms), 1, total}}}
 }
 
 func counterDeleteAt(ms int64) Write {
@@ -32,7 +32,7 @@ func applyToCounter(t testing.TB, s State, a Actor, w Write, foldMillis int64) S
 	return State{Versions: []Version{v}}
 }
 
-func wantCount(t *testing.T, s State, want int64) {
+func requireCounterValue(t *testing.T, s State, want int64) {
 	t.Helper()
 	if got, err := CounterValue(s); err != nil || !got.IsInt64() || got.Int64() != want {
 		t.Fatalf("the counter is %v (%v), want %d", got, err, want)
@@ -73,21 +73,21 @@ func TestCounterAgainstOracle(t *testing.T) {
 			case p < 6:
 				r.merge(&replicas[rng.IntN(3)])
 			default:
-				w := r.record(folded+1+rng.Int64N(12), 1+rng.Int64N(5))
+				w := r.recordWrite(folded+1+rng.Int64N(12), 1+rng.Int64N(5))
 				r.state = applyToCounter(t, r.state, Actor(at+1), w, rng.Int64N(folded+1))
 			}
 			want := int64(0)
 			for increment, amount := range r.added {
 				want += amount - r.canceled[increment]
 			}
-			wantCount(t, r.state, want)
+			requireCounterValue(t, r.state, want)
 		}
 	}
 }
 
-// record adds a writer's first sequence increments to the oracle and returns the matching Write.
+// recordWrite adds a writer's first sequence increments to the oracle and returns the matching Write.
 // Every seventh writer resets the counter with a put or a delete instead.
-func (r *counterOracle) record(writer, sequence int64) Write {
+func (r *counterOracle) recordWrite(writer, sequence int64) Write {
 	w := incrementAt(writer, 0)
 	if w.Counter.Reset = writer%7 == 0; w.Counter.Reset {
 		sequence, w.Tombstone = 1, writer%2 == 0
@@ -120,17 +120,17 @@ func TestCounterExceeds64Bits(t *testing.T) {
 func TestCounterWriterLimit(t *testing.T) {
 	var c counterState
 	for ms := range int64(MaxCounterWriters) {
-		c.added.tallies = append(c.added.tallies, Tally{writerAt(ms + 1), 1, 1})
+		c.increments.tallies = append(c.increments.tallies, Tally{writerIDAt(ms + 1), 1, 1})
 	}
 	full := State{Versions: []Version{{Dot: Dot{1, 1}, Value: encodeCounter(c)}}}
 	if _, _, err := WriteCounter(full, 1, 2, incrementAt(5000, 1), 0); !errors.Is(err, ErrTooManyWriters) {
 		t.Errorf("a new writer got %v", err)
 	}
-	known := Write{Counter: &CounterWrite{Tally: Tally{writerAt(7), 2, 3}}}
-	wantCount(t, applyToCounter(t, full, 1, known, 0), MaxCounterWriters+2)
+	known := Write{Counter: &CounterWrite{Tally: Tally{writerIDAt(7), 2, 3}}}
+	requireCounterValue(t, applyToCounter(t, full, 1, known, 0), MaxCounterWriters+2)
 
 	folded := applyToCounter(t, full, 1, incrementAt(5000, 1), 4999)
-	wantCount(t, folded, MaxCounterWriters+1)
+	requireCounterValue(t, folded, MaxCounterWriters+1)
 	if n := folded.Versions[0].CounterWriters(); n != 1 {
 		t.Errorf("%d writers remain after folding, want 1", n)
 	}
@@ -154,13 +154,13 @@ func TestPurgeCounter(t *testing.T) {
 		t.Error("a duplicate of a canceled increment keeps the counter from being purged")
 	}
 	concurrent := applyToCounter(t, base, 2, incrementAt(30, 5), 0)
-	wantCount(t, purge(Merge(Counter, deleted, concurrent), 99), 5)
+	requireCounterValue(t, purge(Merge(Counter, deleted, concurrent), 99), 5)
 
 	// A restore can merge the deleted counter with one created under the same key after the purge.
 	successor := applyToCounter(t, State{}, 3, incrementAt(100, 1), 0)
 	successor = applyToCounter(t, successor, 3, incrementAt(200, 2), 150)
-	wantCount(t, Merge(Counter, deleted, successor), 3)
-	wantCount(t, Merge(Counter, applyToCounter(t, base, 1, counterDeleteAt(60), 55), successor), 3)
+	requireCounterValue(t, Merge(Counter, deleted, successor), 3)
+	requireCounterValue(t, Merge(Counter, applyToCounter(t, base, 1, counterDeleteAt(60), 55), successor), 3)
 }
 
 func FuzzDecodeCounter(f *testing.F) {

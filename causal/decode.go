@@ -29,7 +29,7 @@ func (e *DecodeError) Is(target error) bool { return target == ErrMalformed }
 // allocates at most len(b) bytes, and p does not alias b.
 func DecodePast(b []byte) (p Past, rest []byte, err error) {
 	d := decoder{errLabel: "past", b: b}
-	p = d.past()
+	p = d.causalHistory()
 	if d.err != nil {
 		return Past{}, nil, d.err
 	}
@@ -42,12 +42,12 @@ func DecodePast(b []byte) (p Past, rest []byte, err error) {
 func DecodeState(b []byte) (State, error) {
 	d := decoder{errLabel: "state", b: b}
 	format := d.byte()
-	if d.err == nil && format != formatState && format != formatStateWithGCThreshold {
+	if d.err == nil && format != stateFormat && format != stateFormatWithGCThreshold {
 		d.pos = 0
-		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)", format, formatState, formatStateWithGCThreshold))
+		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)", format, stateFormat, stateFormatWithGCThreshold))
 	}
 	s := State{Floor: HLC(d.uvarint())}
-	if format == formatStateWithGCThreshold {
+	if format == stateFormatWithGCThreshold {
 		delta := HLC(d.uvarint())
 		if d.err == nil && delta >= s.Floor {
 			d.fail("tombstone GC threshold must be greater than zero")
@@ -150,8 +150,8 @@ func (d *decoder) requestID() (r RequestID) {
 	return r
 }
 
-// past decodes a causal history.
-func (d *decoder) past() Past {
+// causalHistory decodes a causal history.
+func (d *decoder) causalHistory() Past {
 	return Past{vector: d.vector(), requestIDs: d.requestIDs()}
 }
 
@@ -256,7 +256,7 @@ func (d *decoder) version(v *Version) {
 	if flags&flagExpires != 0 {
 		v.ExpiresAt = HLC(d.uint64())
 	}
-	if flags&flagTouched != 0 {
+	if flags&flagTTLUpdate != 0 {
 		v.Touched = HLC(d.uint64())
 		switch {
 		case d.err != nil:
@@ -267,7 +267,7 @@ func (d *decoder) version(v *Version) {
 		}
 	}
 	if flags&flagCausalHistory != 0 {
-		v.Past = d.past()
+		v.Past = d.causalHistory()
 	}
 	if flags&flagPaxosMeta != 0 {
 		v.Paxos = d.paxosMeta()

@@ -10,8 +10,8 @@ import (
 // counts and lengths are minimal unsigned varints.
 //
 //	state   = format(1) low watermark(varint) [GC threshold delta(varint)] count version*
-//	version = flags(1) dot(16) [request ID(16)] [expiry(8)] [touched(8)] [past] [paxos]
-//	          [transaction] [length value]
+//	version = flags(1) dot(16) [request ID(16)] [expiry(8)] [mustTouch(8)] [past] [paxos]
+//	          [transactionMeta] [length value]
 //	past    = count dot(16)* count request ID(16)*
 //	paxos   = ballot(16) fencing token(8) newest evicted(8) newest retried(8)
 //	          count rejected request ID(16)*
@@ -23,8 +23,8 @@ import (
 // replicas can compare states bytewise and invalid data is detected.
 
 const (
-	formatState                = 1 // format byte of a state whose tombstone GC threshold is zero
-	formatStateWithGCThreshold = 2 // format byte of a state that stores a tombstone GC threshold
+	stateFormat                = 1 // format byte of a state whose tombstone GC threshold is zero
+	stateFormatWithGCThreshold = 2 // format byte of a state that stores a tombstone GC threshold
 	dotSize                    = 16
 	requestIDSize              = 16
 	hlcSize                    = 8
@@ -46,7 +46,7 @@ const (
 	flagExpires
 	flagCausalHistory // the version has a causal history
 	flagPaxosMeta
-	flagTouched // the version has the timestamp of a TTL update
+	flagTTLUpdate // the version has the timestamp of a TTL update
 	flagTransaction
 	allFlags = 1<<iota - 1
 )
@@ -65,7 +65,7 @@ func (v *Version) flags() byte {
 		f |= flagExpires
 	}
 	if v.Touched != 0 {
-		f |= flagTouched
+		f |= flagTTLUpdate
 	}
 	if !v.Past.IsZero() {
 		f |= flagCausalHistory
@@ -145,9 +145,9 @@ func AppendPast(dst []byte, p Past) []byte {
 func AppendState(dst []byte, s State) []byte {
 	dst = slices.Grow(dst, s.Size())
 	if s.PurgeLevel == 0 {
-		dst = binary.AppendUvarint(append(dst, formatState), uint64(s.Floor))
+		dst = binary.AppendUvarint(append(dst, stateFormat), uint64(s.Floor))
 	} else {
-		dst = binary.AppendUvarint(append(dst, formatStateWithGCThreshold), uint64(s.Floor))
+		dst = binary.AppendUvarint(append(dst, stateFormatWithGCThreshold), uint64(s.Floor))
 		dst = binary.AppendUvarint(dst, uint64(s.Floor-s.PurgeLevel))
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(s.Versions)))

@@ -16,8 +16,8 @@ import (
 func goldenState() (State, string) {
 	tomb := Version{
 		Dot:       Dot{0x0102030405060708, NewHLC(1_700_000_000_000, 1)},
-		Past:      NewPast([]Dot{{1, 2}, {3, 4}}, []RequestID{rid(1)}),
-		RequestID: rid(2), Tombstone: true, ExpiresAt: 9,
+		Past:      NewPast([]Dot{{1, 2}, {3, 4}}, []RequestID{testRequestID(1)}),
+		RequestID: testRequestID(2), Tombstone: true, ExpiresAt: 9,
 	}
 	value := Version{Dot: Dot{1, NewHLC(1_700_000_000_001, 0)}, Value: []byte("hello")}
 	return State{Versions: []Version{tomb, value}, Floor: 300}, "01" + "ac02" + "02" +
@@ -37,27 +37,27 @@ func TestGoldenEncoding(t *testing.T) {
 	raw, _ := hex.DecodeString(want)
 	back, err := DecodeState(raw)
 	if err != nil || !sameState(back, s) {
-		t.Fatal(show(back), err)
+		t.Fatal(describeState(back), err)
 	}
 	if s.Size() != len(raw) {
 		t.Fatal(s.Size(), len(raw))
 	}
 }
 
-// TestGoldenPurged pins format 2, which adds the tombstone GC threshold.
-func TestGoldenPurged(t *testing.T) {
+// TestGoldenGCThreshold pins format 2, which adds the tombstone GC threshold.
+func TestGoldenGCThreshold(t *testing.T) {
 	s := State{Floor: 300, PurgeLevel: 100}
 	raw, _ := hex.DecodeString("02" + "ac02" + "c801" + "00")
 	if got := AppendState(nil, s); !bytes.Equal(got, raw) || s.Size() != len(raw) {
 		t.Fatalf("got %x of size %d, want %x", got, s.Size(), raw)
 	}
 	if back, err := DecodeState(raw); err != nil || !sameState(back, s) {
-		t.Fatal(show(back), err)
+		t.Fatal(describeState(back), err)
 	}
 	for _, wrong := range []string{"02ac02ac0200", "02ac02ad0200", "02000000", "02ac02"} {
 		raw, _ := hex.DecodeString(wrong)
 		if s, err := DecodeState(raw); err == nil {
-			t.Errorf("invalid input %s decoded as %s", wrong, show(s))
+			t.Errorf("invalid input %s decoded as %s", wrong, describeState(s))
 		}
 	}
 }
@@ -79,10 +79,10 @@ func randomStateWithValues(rng *rand.Rand) State {
 // TestGoldenPaxosMeta pins the encoding of a version's Paxos metadata.
 func TestGoldenPaxosMeta(t *testing.T) {
 	v := Version{Dot: Dot{1, 2}, Value: []byte("v"),
-		Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6, NewestRetriedMillis: 7, RejectedIDs: []RequestID{rid(1)}}}
+		Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6, NewestRetriedMillis: 7, RejectedIDs: []RequestID{testRequestID(1)}}}
 	raw, _ := hex.DecodeString("01" + "00" + "01" + "10" + "00000000000000010000000000000002" +
 		"00000000000000030000000000000004" + "0000000000000005" + "0000000000000006" + "0000000000000007" + "01" + "00000000000170008000000000000000" + "0176")
-	s := state(v)
+	s := stateOf(v)
 	if got := AppendState(nil, s); !bytes.Equal(got, raw) || s.Size() != len(raw) {
 		t.Fatalf("got %x of size %d, want %x", got, s.Size(), raw)
 	}
@@ -94,7 +94,7 @@ func TestGoldenPaxosMeta(t *testing.T) {
 	later.Dot.HLC++
 	none := v
 	none.Paxos = &PaxosMeta{}
-	for _, wrong := range []State{state(v, later), state(none)} {
+	for _, wrong := range []State{stateOf(v, later), stateOf(none)} {
 		if _, err := DecodeState(AppendState(nil, wrong)); err == nil {
 			t.Errorf("invalid state %+v was accepted", wrong.Versions)
 		}
@@ -108,7 +108,7 @@ func TestEncodingRoundTrip(t *testing.T) {
 		b := AppendState(nil, s)
 		back, err := DecodeState(b)
 		if err != nil || !sameState(s, back) || len(b) != s.Size() {
-			t.Fatalf("%s became %s: %v", show(s), show(back), err)
+			t.Fatalf("%s became %s: %v", describeState(s), describeState(back), err)
 		}
 		p := s.Context()
 		pb := AppendPast(nil, p)
@@ -120,7 +120,7 @@ func TestEncodingRoundTrip(t *testing.T) {
 }
 
 func TestDecodedValuesAliasTheInput(t *testing.T) {
-	b := AppendState(nil, state(ver(1, 10, 1, Past{})))
+	b := AppendState(nil, stateOf(makeVersion(1, 10, 1, Past{})))
 	s, err := DecodeState(b)
 	if err != nil {
 		t.Fatal(err)
@@ -134,7 +134,7 @@ func TestDecodedValuesAliasTheInput(t *testing.T) {
 	}
 }
 
-func TestEveryPrefixIsRejected(t *testing.T) {
+func TestDecodeRejectsTruncatedState(t *testing.T) {
 	s, _ := goldenState()
 	b := AppendState(nil, s)
 	for n := range b {
@@ -145,11 +145,11 @@ func TestEveryPrefixIsRejected(t *testing.T) {
 	}
 }
 
-func TestNonCanonicalIsRejected(t *testing.T) {
-	v1, v2 := ver(1, 10, 1, Past{}), ver(2, 20, 2, Past{})
-	encode := func(vs ...Version) []byte { return AppendState(nil, state(vs...)) }
+func TestDecodeRejectsNonCanonicalState(t *testing.T) {
+	v1, v2 := makeVersion(1, 10, 1, Past{}), makeVersion(2, 20, 2, Past{})
+	encode := func(vs ...Version) []byte { return AppendState(nil, stateOf(vs...)) }
 	withPast := func(p Past) []byte {
-		v := ver(9, 90, 9, Past{})
+		v := makeVersion(9, 90, 9, Past{})
 		v.Past = p
 		return encode(v)
 	}
@@ -162,17 +162,17 @@ func TestNonCanonicalIsRejected(t *testing.T) {
 		"count beyond input":   {1, 0, 0xff, 0xff, 0xff, 0xff, 0x0f},
 		"versions unordered":   encode(v2, v1),
 		"one dot twice":        encode(v1, v1),
-		"replaced version":     encode(v1, ver(2, 20, 2, contextOf(v1))),
-		"replaced by its id":   encode(v1, ver(2, 20, 2, NewPast(nil, []RequestID{rid(1)}))),
-		"one request twice":    encode(v1, ver(2, 20, 1, Past{})),
+		"replaced version":     encode(v1, makeVersion(2, 20, 2, contextOf(v1))),
+		"replaced by its id":   encode(v1, makeVersion(2, 20, 2, NewPast(nil, []RequestID{testRequestID(1)}))),
+		"one request twice":    encode(v1, makeVersion(2, 20, 1, Past{})),
 		"saw its own dot":      withPast(NewPast([]Dot{{9, 90}}, nil)),
-		"saw its own id":       withPast(NewPast(nil, []RequestID{rid(9)})),
-		"dot without HLC":      encode(ver(1, 0, 1, Past{})),
+		"saw its own id":       withPast(NewPast(nil, []RequestID{testRequestID(9)})),
+		"dot without HLC":      encode(makeVersion(1, 0, 1, Past{})),
 		"vector unordered":     withPast(Past{vector: []Dot{{2, 1}, {1, 1}}}),
 		"vector repeats":       withPast(Past{vector: []Dot{{2, 1}, {2, 2}}}),
 		"vector without HLC":   withPast(Past{vector: []Dot{{2, 0}}}),
-		"ids unordered":        withPast(Past{requestIDs: []RequestID{rid(2), rid(1)}}),
-		"ids repeat":           withPast(Past{requestIDs: []RequestID{rid(2), rid(2)}}),
+		"ids unordered":        withPast(Past{requestIDs: []RequestID{testRequestID(2), testRequestID(1)}}),
+		"ids repeat":           withPast(Past{requestIDs: []RequestID{testRequestID(2), testRequestID(2)}}),
 		"zero id in past":      withPast(Past{requestIDs: []RequestID{{}}}),
 		"unknown flag":         {1, 0, 1, 0x21, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1},
 		"flag and no expiry":   append([]byte{1, 0, 1, 0x05, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1}, make([]byte, 8)...),
@@ -181,7 +181,7 @@ func TestNonCanonicalIsRejected(t *testing.T) {
 		"value beyond the end": {1, 0, 1, 0x00, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0x90, 0x4e},
 	} {
 		if s, err := DecodeState(b); !errors.Is(err, ErrMalformed) {
-			t.Errorf("%s: %v, %s", name, err, show(s))
+			t.Errorf("%s: %v, %s", name, err, describeState(s))
 		}
 	}
 }
@@ -244,7 +244,7 @@ func FuzzDecodeState(f *testing.F) {
 		}
 		checkCanonical(t, s)
 		if m := Merge(Siblings, s, s); !sameState(m, s) {
-			t.Fatalf("merge with itself: %s became %s", show(s), show(m))
+			t.Fatalf("merge with itself: %s became %s", describeState(s), describeState(m))
 		}
 		s.Context()
 		s.Digest()

@@ -35,7 +35,7 @@ func expirationTime(h HLC, ttl time.Duration) HLC {
 // Expired reports whether v has expired at the given time, so that reads must omit it. Tombstones
 // and locked items do not expire.
 func (v *Version) Expired(now HLC) bool {
-	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transaction().Lock == nil
+	return v.ExpiresAt != 0 && v.ExpiresAt <= now && !v.Tombstone && v.transactionMeta().Lock == nil
 }
 
 // historyReplacingExpired returns a causal history that replaces the versions that have expired at

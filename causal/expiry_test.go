@@ -20,9 +20,9 @@ func TestTTLBounds(t *testing.T) {
 
 func TestExpiryIsCountedFromTheDot(t *testing.T) {
 	for _, c := range []struct {
-		minted HLC
-		ttl    time.Duration
-		want   HLC
+		createdAt HLC
+		ttl       time.Duration
+		want      HLC
 	}{
 		{NewHLC(1000, 7), 0, 0},
 		{NewHLC(1000, 7), time.Millisecond, NewHLC(1001, 0)},
@@ -34,9 +34,9 @@ func TestExpiryIsCountedFromTheDot(t *testing.T) {
 		{NewHLC(maxHLCMillis, 3), math.MaxInt64, MaxHLC},
 	} {
 		for _, p := range []Policy{Siblings, LastWriteWins} {
-			_, v := Mint(p, State{}, 1, c.minted, Write{RequestID: rid(1), Value: []byte("v"), TTL: c.ttl})
+			_, v := Mint(p, State{}, 1, c.createdAt, Write{RequestID: testRequestID(1), Value: []byte("v"), TTL: c.ttl})
 			if v.ExpiresAt != c.want {
-				t.Errorf("%v, %v for %v: expires at %v, want %v", p, c.minted, c.ttl, v.ExpiresAt, c.want)
+				t.Errorf("%v, %v for %v: expires at %v, want %v", p, c.createdAt, c.ttl, v.ExpiresAt, c.want)
 			}
 		}
 	}
@@ -58,7 +58,7 @@ func TestExpiredBoundary(t *testing.T) {
 	// Writes never create a tombstone with an expiration time. If one exists, it must count as
 	// deleted, not as expired.
 	tomb := Version{Dot: Dot{3, NewHLC(1000, 0)}, Tombstone: true, ExpiresAt: at}
-	if tomb.Expired(at) || state(tomb).LiveAt(0) {
+	if tomb.Expired(at) || stateOf(tomb).LiveAt(0) {
 		t.Error("a tombstone counts as expired or live")
 	}
 	for _, c := range []struct {
@@ -66,12 +66,12 @@ func TestExpiredBoundary(t *testing.T) {
 		before, after bool
 	}{
 		{State{}, false, false},
-		{state(v), true, false},
-		{state(v, forever), true, true},
-		{state(v, tomb), true, false},
+		{stateOf(v), true, false},
+		{stateOf(v, forever), true, true},
+		{stateOf(v, tomb), true, false},
 	} {
 		if c.s.LiveAt(at-1) != c.before || c.s.LiveAt(at) != c.after {
-			t.Errorf("%s: before %t, after %t", show(c.s), c.s.LiveAt(at-1), c.s.LiveAt(at))
+			t.Errorf("%s: before %t, after %t", describeState(c.s), c.s.LiveAt(at-1), c.s.LiveAt(at))
 		}
 	}
 }
@@ -79,30 +79,30 @@ func TestExpiredBoundary(t *testing.T) {
 // Expiration is applied at read time. Digests and contexts still include expired versions.
 func TestExpiredVersionIsRetained(t *testing.T) {
 	const now = HLC(100 << logicalCounterBits)
-	expired := ver(1, 10, 1, Past{})
+	expired := makeVersion(1, 10, 1, Past{})
 	expired.ExpiresAt = 20
-	live := ver(2, 30, 2, Past{})
-	both := mergeAll(Siblings, state(expired), state(live))
-	wantRequests(t, both, 1, 2)
-	if !both.Versions[0].Expired(now) || both.Digest() == state(live).Digest() {
+	live := makeVersion(2, 30, 2, Past{})
+	both := mergeAll(Siblings, stateOf(expired), stateOf(live))
+	requireVersions(t, both, 1, 2)
+	if !both.Versions[0].Expired(now) || both.Digest() == stateOf(live).Digest() {
 		t.Error("the digest leaves the expired version out")
 	}
 	if c := both.Context(); !c.Covers(expired.Dot) || !c.HasRequestID(expired.RequestID) {
 		t.Error("the context does not cover the expired version")
 	}
-	next, _ := Mint(Siblings, both, 3, now, Write{Context: both.Context(), RequestID: rid(3), Value: []byte("new")})
-	wantRequests(t, next, 3)
+	next, _ := Mint(Siblings, both, 3, now, Write{Context: both.Context(), RequestID: testRequestID(3), Value: []byte("new")})
+	requireVersions(t, next, 3)
 	// A retry of the expired write is still recognized as a duplicate.
-	if v, known := both.FindRequest(rid(1)); !known || v.ExpiresAt != 20 {
+	if v, known := both.FindRequest(testRequestID(1)); !known || v.ExpiresAt != 20 {
 		t.Errorf("the expired write is known: %t (%+v)", known, v)
 	}
-	if got := both.OverwriteContext(rid(4)); !got.Covers(expired.Dot) {
+	if got := both.OverwriteContext(testRequestID(4)); !got.Covers(expired.Dot) {
 		t.Error("a delete without context does not cover the expired version")
 	}
 	// Under last-write-wins, an older version stays replaced after its successor expires.
-	older := ver(3, 5, 5, Past{})
-	last := mergeAll(LastWriteWins, state(older), state(expired))
-	wantRequests(t, last, 1)
+	older := makeVersion(3, 5, 5, Past{})
+	last := mergeAll(LastWriteWins, stateOf(older), stateOf(expired))
+	requireVersions(t, last, 1)
 	if last.LiveAt(now) {
 		t.Error("an older value shows where the last one has expired")
 	}
@@ -113,12 +113,12 @@ func TestExpiredVersionIsRetained(t *testing.T) {
 func TestWritesReplaceExpiredVersions(t *testing.T) {
 	var s State
 	for i := range 20 {
-		s, _ = Mint(Siblings, s, 1, NewHLC(int64(100+10*i), 0), Write{RequestID: rid(i + 1), TTL: 25 * time.Millisecond, Value: []byte("v")})
+		s, _ = Mint(Siblings, s, 1, NewHLC(int64(100+10*i), 0), Write{RequestID: testRequestID(i + 1), TTL: 25 * time.Millisecond, Value: []byte("v")})
 		if want := min(i+1, 3); len(s.Versions) != want {
-			t.Errorf("after %d writes: %s, want %d versions", i+1, show(s), want)
+			t.Errorf("after %d writes: %s, want %d versions", i+1, describeState(s), want)
 		}
 	}
-	if _, known := s.FindRequest(rid(1)); !known {
+	if _, known := s.FindRequest(testRequestID(1)); !known {
 		t.Error("a retry of the first write would count as new")
 	}
 }
@@ -126,12 +126,12 @@ func TestWritesReplaceExpiredVersions(t *testing.T) {
 // If a retry creates a version with a TTL on both sides of a network partition, the later
 // expiration time wins in either merge order.
 func TestRetryAcrossPartitionExpiresLater(t *testing.T) {
-	w := Write{RequestID: rid(1), TTL: time.Minute, Value: []byte("v")}
+	w := Write{RequestID: testRequestID(1), TTL: time.Minute, Value: []byte("v")}
 	here, _ := Mint(Siblings, State{}, 1, NewHLC(1000, 0), w)
 	there, later := Mint(Siblings, State{}, 2, NewHLC(9000, 0), w)
-	for _, met := range []State{Merge(Siblings, here, there), Merge(Siblings, there, here)} {
-		if len(met.Versions) != 1 || met.Versions[0].ExpiresAt != later.ExpiresAt || later.ExpiresAt != NewHLC(69_000, 0) {
-			t.Errorf("%s expires at %v, want %v", show(met), met.Versions[0].ExpiresAt, later.ExpiresAt)
+	for _, merged := range []State{Merge(Siblings, here, there), Merge(Siblings, there, here)} {
+		if len(merged.Versions) != 1 || merged.Versions[0].ExpiresAt != later.ExpiresAt || later.ExpiresAt != NewHLC(69_000, 0) {
+			t.Errorf("%s expires at %v, want %v", describeState(merged), merged.Versions[0].ExpiresAt, later.ExpiresAt)
 		}
 	}
 }
@@ -146,7 +146,7 @@ func TestOnlyExpiredVersionsAreReplaced(t *testing.T) {
 		now := HLC(0)
 		for n := range 12 {
 			now = NewHLC(now.Millis()+1+int64(r.IntN(20)), 0)
-			w := Write{RequestID: rid(n + 1), Value: []byte("v")}
+			w := Write{RequestID: testRequestID(n + 1), Value: []byte("v")}
 			if r.IntN(3) > 0 {
 				w.TTL = time.Duration(1+r.IntN(60)) * time.Millisecond
 			}
@@ -155,16 +155,16 @@ func TestOnlyExpiredVersionsAreReplaced(t *testing.T) {
 			expires[v.RequestID] = v.ExpiresAt
 			want := 0
 			for id, at := range expires {
-				lives := at == 0 || at > now
-				if there, known := s.FindRequest(id); !known || lives != (there != nil) {
-					t.Fatalf("write %d: live: %t, present: %t, known: %t, in %s", ridNumber(id), lives, there != nil, known, show(s))
+				live := at == 0 || at > now
+				if there, known := s.FindRequest(id); !known || live != (there != nil) {
+					t.Fatalf("write %d: live: %t, present: %t, known: %t, in %s", requestNumber(id), live, there != nil, known, describeState(s))
 				}
-				if lives {
+				if live {
 					want++
 				}
 			}
 			if len(s.Versions) != want {
-				t.Fatalf("%s, want %d versions", show(s), want)
+				t.Fatalf("%s, want %d versions", describeState(s), want)
 			}
 		}
 	}
@@ -181,7 +181,7 @@ func TestNoReplicaReplacesLiveVersions(t *testing.T) {
 		for n := range 15 {
 			now = NewHLC(now.Millis()+1+int64(r.IntN(20)), 0)
 			at := r.IntN(len(replicas))
-			w := Write{RequestID: rid(n + 1), Value: []byte("v")}
+			w := Write{RequestID: testRequestID(n + 1), Value: []byte("v")}
 			if r.IntN(3) > 0 {
 				w.TTL = time.Duration(1+r.IntN(60)) * time.Millisecond
 			}
@@ -194,7 +194,7 @@ func TestNoReplicaReplacesLiveVersions(t *testing.T) {
 			all := mergeAll(Siblings, replicas[:]...)
 			for id, end := range expires {
 				if there, _ := all.FindRequest(id); there == nil && (end == 0 || end > now) {
-					t.Fatalf("unexpired write %d is missing: %s", ridNumber(id), show(all))
+					t.Fatalf("unexpired write %d is missing: %s", requestNumber(id), describeState(all))
 				}
 			}
 		}

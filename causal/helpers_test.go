@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// rid returns a request ID that sorts by n, or the zero ID if n is 0.
-func rid(n int) RequestID {
+// testRequestID returns a request ID that sorts by n, or the zero ID if n is 0.
+func testRequestID(n int) RequestID {
 	if n == 0 {
 		return RequestID{}
 	}
@@ -18,18 +18,18 @@ func rid(n int) RequestID {
 	return r
 }
 
-// ridNumber is the inverse of rid.
-func ridNumber(r RequestID) int { return int(r[4])<<8 | int(r[5]) }
+// requestNumber is the inverse of rid.
+func requestNumber(r RequestID) int { return int(r[4])<<8 | int(r[5]) }
 
-// ver returns a version for request n with the given dot and causal history.
-func ver(actor, hlc uint64, n int, past Past) Version {
+// makeVersion returns a version for request n with the given dot and causal history.
+func makeVersion(actor, hlc uint64, n int, past Past) Version {
 	return Version{
-		Dot: Dot{Actor(actor), HLC(hlc)}, RequestID: rid(n), Past: past,
+		Dot: Dot{Actor(actor), HLC(hlc)}, RequestID: testRequestID(n), Past: past,
 		Value: fmt.Appendf(nil, "value %d", n),
 	}
 }
 
-func state(vs ...Version) State { return State{Versions: vs} }
+func stateOf(vs ...Version) State { return State{Versions: vs} }
 
 // contextOf returns the causal history of a writer that has read vs.
 func contextOf(vs ...Version) Past { return State{Versions: vs}.Context() }
@@ -42,34 +42,34 @@ func mergeAll(p Policy, ss ...State) State {
 	return out
 }
 
-// requests lists the request numbers of a state's versions in ascending order.
-func requests(s State) []int {
+// requestNumbers lists the request numbers of a state's versions in ascending order.
+func requestNumbers(s State) []int {
 	var out []int
 	for i := range s.Versions {
-		out = append(out, ridNumber(s.Versions[i].RequestID))
+		out = append(out, requestNumber(s.Versions[i].RequestID))
 	}
 	slices.Sort(out)
 	return out
 }
 
-func wantRequests(t *testing.T, s State, want ...int) {
+func requireVersions(t *testing.T, s State, want ...int) {
 	t.Helper()
-	if got := requests(s); !slices.Equal(got, want) {
-		t.Fatalf("versions of requests %v, want %v in %s", got, want, show(s))
+	if got := requestNumbers(s); !slices.Equal(got, want) {
+		t.Fatalf("versions of requests %v, want %v in %s", got, want, describeState(s))
 	}
 }
 
-func show(s State) string {
+func describeState(s State) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "{floor %d, purged to %d", s.Floor, s.PurgeLevel)
 	for i := range s.Versions {
 		v := &s.Versions[i]
-		fmt.Fprintf(&b, "; r%d (%d,%d) tomb=%t saw", ridNumber(v.RequestID), v.Dot.Actor, v.Dot.HLC, v.Tombstone)
+		fmt.Fprintf(&b, "; r%d (%d,%d) tomb=%t saw", requestNumber(v.RequestID), v.Dot.Actor, v.Dot.HLC, v.Tombstone)
 		for _, d := range v.Past.Vector() {
 			fmt.Fprintf(&b, " (%d,%d)", d.Actor, d.HLC)
 		}
 		for _, r := range v.Past.Replaced() {
-			fmt.Fprintf(&b, " r%d", ridNumber(r))
+			fmt.Fprintf(&b, " r%d", requestNumber(r))
 		}
 	}
 	return b.String() + "}"
@@ -92,14 +92,14 @@ func checkCanonical(t *testing.T, s State) {
 	for i := range s.Versions {
 		v := &s.Versions[i]
 		if i > 0 && s.Versions[i-1].Dot.Compare(v.Dot) >= 0 {
-			t.Fatalf("out of order: %s", show(s))
+			t.Fatalf("out of order: %s", describeState(s))
 		}
 		if v.Past.Covers(v.Dot) || v.Past.HasRequestID(v.RequestID) {
-			t.Fatalf("a version has seen itself: %s", show(s))
+			t.Fatalf("a version has seen itself: %s", describeState(s))
 		}
 		for j := range s.Versions {
 			if i != j && s.Versions[j].Replaces(v) {
-				t.Fatalf("version %d replaces version %d: %s", j, i, show(s))
+				t.Fatalf("version %d replaces version %d: %s", j, i, describeState(s))
 			}
 		}
 	}

@@ -50,8 +50,8 @@ func TestDotOrder(t *testing.T) {
 	}
 }
 
-// testClock returns a clock and a pointer through which the test sets its wall time.
-func testClock(bound HLC) (*Clock, *time.Time) {
+// newManualClock returns a clock and a pointer through which the test sets its wall time.
+func newManualClock(bound HLC) (*Clock, *time.Time) {
 	now := time.UnixMilli(1000)
 	return NewClock(func() time.Time { return now }, 500*time.Millisecond, bound), &now
 }
@@ -66,7 +66,7 @@ func mustNow(t *testing.T, c *Clock) HLC {
 }
 
 func TestClockIsMonotonic(t *testing.T) {
-	c, now := testClock(0)
+	c, now := newManualClock(0)
 	c.RaiseBound(NewHLC(5000, 0))
 	if h := mustNow(t, c); h != NewHLC(1000, 0) {
 		t.Fatal(h)
@@ -92,7 +92,7 @@ func TestClockIsMonotonic(t *testing.T) {
 
 func TestClockStopsAtItsBound(t *testing.T) {
 	bound := NewHLC(1000, 5)
-	c, now := testClock(bound) // as after a restart, with the wall clock behind the saved bound
+	c, now := newManualClock(bound) // as after a restart, with the wall clock behind the saved bound
 	var e *BoundError
 	if _, err := c.Now(); !errors.Is(err, ErrClockBound) || !errors.As(err, &e) || e.Wanted != bound+1 ||
 		e.Bound != bound {
@@ -122,15 +122,15 @@ func TestClockStopsAtItsBound(t *testing.T) {
 }
 
 func TestClockEndsAtMaxHLC(t *testing.T) {
-	c, _ := testClock(MaxHLC)
+	c, _ := newManualClock(MaxHLC)
 	c.RaiseBound(MaxHLC)
 	if h, err := c.Now(); !errors.Is(err, ErrClockBound) {
 		t.Fatal(h, err)
 	}
 }
 
-func TestClockObserves(t *testing.T) {
-	c, now := testClock(0)
+func TestClockObserve(t *testing.T) {
+	c, now := newManualClock(0)
 	c.RaiseBound(MaxHLC)
 	if err := c.Observe(NewHLC(1500, 9)); err != nil {
 		t.Fatal(err)
@@ -162,7 +162,7 @@ func TestClockObserves(t *testing.T) {
 }
 
 func TestClockNowAfter(t *testing.T) {
-	c, _ := testClock(0)
+	c, _ := newManualClock(0)
 	c.RaiseBound(NewHLC(1400, 0))
 	if h, err := c.NowAfter(NewHLC(1300, 4)); err != nil || h != NewHLC(1300, 5) {
 		t.Fatal(h, err)
@@ -213,7 +213,7 @@ func TestClockIsUniqueAcrossGoroutines(t *testing.T) {
 
 // Peek is never behind the wall clock or Latest, and changes neither the clock nor its bound.
 func TestClockPeek(t *testing.T) {
-	c, now := testClock(NewHLC(900, 0))
+	c, now := newManualClock(NewHLC(900, 0))
 	if got := c.Peek(); got != NewHLC(1000, 0) || c.Latest() != NewHLC(900, 0) {
 		t.Errorf("%v, latest %v: Peek must ignore the bound and leave the clock unchanged", got, c.Latest())
 	}

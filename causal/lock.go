@@ -37,8 +37,8 @@ type TransactionMeta struct {
 	Lock *Lock
 }
 
-// transaction returns the transaction state of v, which is zero if it has none.
-func (v *Version) transaction() TransactionMeta {
+// transactionMeta returns the transaction state of v, which is zero if it has none.
+func (v *Version) transactionMeta() TransactionMeta {
 	if v.Paxos == nil || v.Paxos.Transaction == nil {
 		return TransactionMeta{}
 	}
@@ -50,7 +50,7 @@ func (s State) Transaction() TransactionMeta {
 	if len(s.Versions) == 0 {
 		return TransactionMeta{}
 	}
-	return s.Versions[0].transaction()
+	return s.Versions[0].transactionMeta()
 }
 
 // Lock returns the item's lock, or nil.
@@ -96,7 +96,7 @@ func (s State) withTransaction(now HLC, written bool, l *Lock) State {
 
 // A TransactionMeta has this encoding:
 //
-//	transaction = changed(8) written(1) kind(1) [record(16) attempt(16)] [fencing token(8)]
+//	transaction = changed(8) written(1) kind(1) [recordWrite(16) attempt(16)] [fencing token(8)]
 //	              [expiry(8) length value]
 //
 // The kind determines which bracketed groups are present: none for lockKindNone, the first for

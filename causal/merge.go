@@ -74,9 +74,9 @@ func Merge(p Policy, a, b State) State {
 	return out
 }
 
-// survivor is a version that the merge keeps. If both merged states have the version, v and
+// survivingVersion is a version that the merge keeps. If both merged states have the version, v and
 // otherCopy point to the two copies. Otherwise otherCopy is nil.
-type survivor struct{ v, otherCopy *Version }
+type survivingVersion struct{ v, otherCopy *Version }
 
 // mergeSiblings merges a and b, keeping all concurrent versions. It first selects the surviving
 // versions, and allocates a result only if they differ from both inputs.
@@ -85,27 +85,27 @@ type survivor struct{ v, otherCopy *Version }
 // no history on either side covers the shared version. A join of those histories does not cover it
 // either.
 func mergeSiblings(a, b State) []Version {
-	var buf [16]survivor
+	var buf [16]survivingVersion
 	survivors := buf[:0]
 	equalsA, equalsB := true, true
 	for i, j := 0, 0; i < len(a.Versions) || j < len(b.Versions); {
 		switch compareFirstDots(a.Versions[i:], b.Versions[j:]) {
 		case -1:
 			if v := &a.Versions[i]; survivesMerge(v, a, b) {
-				survivors, equalsB = append(survivors, survivor{v: v}), false
+				survivors, equalsB = append(survivors, survivingVersion{v: v}), false
 			} else {
 				equalsA = false
 			}
 			i++
 		case 1:
 			if v := &b.Versions[j]; survivesMerge(v, b, a) {
-				survivors, equalsA = append(survivors, survivor{v: v}), false
+				survivors, equalsA = append(survivors, survivingVersion{v: v}), false
 			} else {
 				equalsB = false
 			}
 			j++
 		default:
-			shared := survivor{&a.Versions[i], &b.Versions[j]}
+			shared := survivingVersion{&a.Versions[i], &b.Versions[j]}
 			if pa, pb := shared.v.Past, shared.otherCopy.Past; !pa.Equal(pb) {
 				equalsA, equalsB = equalsA && pa.includes(pb), equalsB && pb.includes(pa)
 			}
@@ -190,18 +190,18 @@ func indexOfDot(vs []Version, d Dot) int {
 // versions that either replica has purged, and keeps the one that the compare function ranks
 // highest.
 func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version {
-	va, vb := highestSurvivor(a, b), highestSurvivor(b, a)
+	va, vb := highestSurvivingVersion(a, b), highestSurvivingVersion(b, a)
 	switch c := compareNullable(va, vb, compare); {
 	case va == nil && vb == nil:
 		return nil
 	case c > 0:
-		return singleton(va, a.Versions)
+		return singleVersionSlice(va, a.Versions)
 	case c < 0:
-		return singleton(vb, b.Versions)
+		return singleVersionSlice(vb, b.Versions)
 	case va.Past.includes(vb.Past) && compareTTLUpdates(va, vb) >= 0:
-		return singleton(va, a.Versions)
+		return singleVersionSlice(va, a.Versions)
 	case vb.Past.includes(va.Past) && compareTTLUpdates(vb, va) >= 0:
-		return singleton(vb, b.Versions)
+		return singleVersionSlice(vb, b.Versions)
 	}
 	v := *va
 	v.Past = va.Past.Join(vb.Past)
@@ -209,9 +209,9 @@ func mergeKeepingHighest(a, b State, compare func(a, b *Version) int) []Version 
 	return []Version{v}
 }
 
-// highestSurvivor returns the local state's version with the highest dot, skipping versions that
+// highestSurvivingVersion returns the local state's version with the highest dot, skipping versions that
 // the other replica has replaced and purged. It returns nil if none remains.
-func highestSurvivor(local, other State) *Version {
+func highestSurvivingVersion(local, other State) *Version {
 	for i := len(local.Versions) - 1; i >= 0; i-- {
 		if survivesGC(&local.Versions[i], local, other) {
 			return &local.Versions[i]
@@ -242,9 +242,9 @@ func compareNullable(a, b *Version, compare func(a, b *Version) int) int {
 	return compare(a, b)
 }
 
-// singleton returns a list that contains only v, an element of vs. It reuses vs if v is its only
+// singleVersionSlice returns a list that contains only v, an element of vs. It reuses vs if v is its only
 // element.
-func singleton(v *Version, vs []Version) []Version {
+func singleVersionSlice(v *Version, vs []Version) []Version {
 	if len(vs) == 1 {
 		return vs
 	}

@@ -27,7 +27,7 @@ func naiveMerge(p Policy, a, b State) State {
 	}
 	out := State{Floor: max(a.Floor, b.Floor), PurgeLevel: max(a.PurgeLevel, b.PurgeLevel)}
 	for _, v := range union {
-		if !slices.ContainsFunc(values(union), func(o Version) bool { return naiveReplaces(p, o, v) }) {
+		if !slices.ContainsFunc(versionsOf(union), func(o Version) bool { return naiveReplaces(p, o, v) }) {
 			out.Versions = append(out.Versions, v)
 		}
 	}
@@ -35,7 +35,7 @@ func naiveMerge(p Policy, a, b State) State {
 	return out
 }
 
-func values(m map[Dot]Version) (out []Version) {
+func versionsOf(m map[Dot]Version) (out []Version) {
 	for _, v := range m {
 		out = append(out, v)
 	}
@@ -46,13 +46,13 @@ func naiveReplaces(p Policy, v, o Version) bool {
 	if p == LastWriteWins || v.RequestID == o.RequestID && !v.RequestID.IsZero() {
 		return v.Dot.Compare(o.Dot) > 0
 	}
-	if naiveSaw(v, o) && naiveSaw(o, v) {
+	if naiveHistoryCovers(v, o) && naiveHistoryCovers(o, v) {
 		return v.Dot.Compare(o.Dot) > 0
 	}
-	return naiveSaw(v, o)
+	return naiveHistoryCovers(v, o)
 }
 
-func naiveSaw(v, o Version) bool {
+func naiveHistoryCovers(v, o Version) bool {
 	for _, d := range v.Past.Vector() {
 		if d.Actor == o.Dot.Actor && d.HLC >= o.Dot.HLC {
 			return true
@@ -75,10 +75,10 @@ func randomState(rng *rand.Rand, p Policy) State {
 		for range rng.IntN(3) {
 			vector = append(vector, Dot{Actor(1 + rng.IntN(4)), HLC(rng.Uint64N(hlc))})
 			if x := rng.IntN(12); x != n {
-				ids = append(ids, rid(x))
+				ids = append(ids, testRequestID(x))
 			}
 		}
-		s = naiveMerge(p, s, state(ver(actor, hlc, n, NewPast(vector, ids))))
+		s = naiveMerge(p, s, stateOf(makeVersion(actor, hlc, n, NewPast(vector, ids))))
 	}
 	if rng.IntN(2) == 0 {
 		s.Floor = HLC(rng.IntN(9))
@@ -94,29 +94,29 @@ func TestMergeMatchesReference(t *testing.T) {
 			a, b := randomState(rng, p), randomState(rng, p)
 			got, want := Merge(p, a, b), naiveMerge(p, a, b)
 			if !sameState(got, want) {
-				t.Fatalf("%v:\na %s\nb %s\ngot  %s\nwant %s", p, show(a), show(b), show(got), show(want))
+				t.Fatalf("%v:\na %s\nb %s\ngot  %s\nwant %s", p, describeState(a), describeState(b), describeState(got), describeState(want))
 			}
 			if back := Merge(p, b, a); !sameState(got, back) {
-				t.Fatalf("%v: not commutative:\na %s\nb %s", p, show(a), show(b))
+				t.Fatalf("%v: not commutative:\na %s\nb %s", p, describeState(a), describeState(b))
 			}
 			checkCanonical(t, got)
 		}
 	}
 }
 
-// history is a sequence of writes to one item. Write i has HLC i+1 and a distinct actor.
-type history struct {
-	versions []Version
-	seen     []uint // per write, a transitively closed bitmask of the writes it has seen
+// writeHistory is a sequence of writes to one item. Write i has HLC i+1 and a distinct actor.
+type writeHistory struct {
+	versions  []Version
+	seenMasks []uint // per write, a transitively closed bitmask of the writes it has seen
 }
 
-func newHistory(rng *rand.Rand) history {
-	var h history
+func randomHistory(rng *rand.Rand) writeHistory {
+	var h writeHistory
 	for i := range 8 {
 		var seen uint
 		for j := range i {
 			if rng.IntN(3) == 0 {
-				seen |= h.seen[j] | 1<<j
+				seen |= h.seenMasks[j] | 1<<j
 			}
 		}
 		var past []Dot
@@ -125,27 +125,27 @@ func newHistory(rng *rand.Rand) history {
 				past = append(past, h.versions[j].Dot)
 			}
 		}
-		v := ver(uint64(i+1), uint64(i+1), i+1, NewPast(past, nil))
+		v := makeVersion(uint64(i+1), uint64(i+1), i+1, NewPast(past, nil))
 		v.Tombstone = seen != 0 && rng.IntN(2) == 0
-		h.versions, h.seen = append(h.versions, v), append(h.seen, seen)
+		h.versions, h.seenMasks = append(h.versions, v), append(h.seenMasks, seen)
 	}
 	return h
 }
 
-// state returns the state of a replica whose low watermark is floor and whose tombstone GC
+// replicaState returns the state of a replica whose low watermark is floor and whose tombstone GC
 // threshold is level. The replica has every write up to floor, plus the writes in the bitmask
 // knows.
-func (h history) state(knows uint, floor, level HLC) State {
+func (h writeHistory) replicaState(knows uint, floor, level HLC) State {
 	for i := range h.versions {
 		if knows>>i&1 == 1 || h.versions[i].Dot.HLC <= floor {
-			knows |= 1<<i | h.seen[i]
+			knows |= 1<<i | h.seenMasks[i]
 		}
 	}
 	s := State{Floor: floor, PurgeLevel: level}
 	for i, v := range h.versions {
 		replaced := false
 		for j := range h.versions {
-			replaced = replaced || knows>>j&1 == 1 && h.seen[j]>>i&1 == 1
+			replaced = replaced || knows>>j&1 == 1 && h.seenMasks[j]>>i&1 == 1
 		}
 		if knows>>i&1 == 1 && !replaced {
 			s.Versions = append(s.Versions, v)
@@ -160,12 +160,12 @@ func (h history) state(knows uint, floor, level HLC) State {
 func TestMergeWithAccurateWatermarksIsAJoin(t *testing.T) {
 	rng := newRand(2)
 	for range 6_000 {
-		h := newHistory(rng)
+		h := randomHistory(rng)
 		var all State
 		var knows uint
 		for range 2 + rng.IntN(3) {
 			k, floor := uint(rng.IntN(1<<8)), HLC(rng.IntN(9))
-			s := h.state(k, floor, HLC(rng.IntN(int(floor)+1)))
+			s := h.replicaState(k, floor, HLC(rng.IntN(int(floor)+1)))
 			knows |= k
 			if rng.IntN(2) == 0 {
 				all = Merge(Siblings, all, s)
@@ -174,38 +174,38 @@ func TestMergeWithAccurateWatermarksIsAJoin(t *testing.T) {
 			}
 		}
 		got, _ := Purge(all, all.PurgeLevel, all.PurgeLevel)
-		if want := h.state(knows, all.Floor, all.PurgeLevel); !sameState(got, want) {
-			t.Fatalf("got  %s\nwant %s", show(got), show(want))
+		if want := h.replicaState(knows, all.Floor, all.PurgeLevel); !sameState(got, want) {
+			t.Fatalf("got  %s\nwant %s", describeState(got), describeState(want))
 		}
 	}
 }
 
 func TestGCThresholdDropsPurgedVersions(t *testing.T) {
-	old, fresh := ver(1, 10, 1, Past{}), ver(2, 20, 2, Past{})
-	both := state(old, fresh)
+	old, fresh := makeVersion(1, 10, 1, Past{}), makeVersion(2, 20, 2, Past{})
+	both := stateOf(old, fresh)
 	purged := State{Versions: []Version{fresh}, Floor: 10, PurgeLevel: 10}
 	for _, p := range []Policy{Siblings, LastWriteWins} {
-		wantRequests(t, Merge(p, both, purged), 2)
-		wantRequests(t, Merge(p, state(old), State{Floor: 10, PurgeLevel: 10}))
-		wantRequests(t, Merge(p, state(old), State{Floor: 10, PurgeLevel: 9}), 1)
-		wantRequests(t, Merge(p, state(old), State{Versions: []Version{old}, Floor: 10, PurgeLevel: 10}), 1)
+		requireVersions(t, Merge(p, both, purged), 2)
+		requireVersions(t, Merge(p, stateOf(old), State{Floor: 10, PurgeLevel: 10}))
+		requireVersions(t, Merge(p, stateOf(old), State{Floor: 10, PurgeLevel: 9}), 1)
+		requireVersions(t, Merge(p, stateOf(old), State{Versions: []Version{old}, Floor: 10, PurgeLevel: 10}), 1)
 	}
 	// A version that the GC threshold drops must not replace others, even if its history covers
 	// them.
-	gone := ver(3, 9, 3, NewPast([]Dot{fresh.Dot}, nil))
-	wantRequests(t, Merge(Siblings, purged, state(gone)), 2)
+	gone := makeVersion(3, 9, 3, NewPast([]Dot{fresh.Dot}, nil))
+	requireVersions(t, Merge(Siblings, purged, stateOf(gone)), 2)
 }
 
-// TestLostCopy checks that Merge distinguishes a lost version from a purged one. A version that one
+// TestMergeRestoresLostVersion checks that Merge distinguishes a lost version from a purged one. A version that one
 // replica lacks survives if its holder's low watermark has reached that replica's GC threshold.
-func TestLostCopy(t *testing.T) {
-	v := ver(1, 10, 1, Past{})
+func TestMergeRestoresLostVersion(t *testing.T) {
+	v := makeVersion(1, 10, 1, Past{})
 	lost := State{Floor: 50, PurgeLevel: 30}
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		for floor, want := range map[HLC][]int{29: nil, 30: {1}, 50: {1}, 60: {1}} {
 			has := State{Versions: []Version{v}, Floor: floor, PurgeLevel: min(floor, 30)}
-			wantRequests(t, Merge(p, lost, has), want...)
-			wantRequests(t, Merge(p, has, lost), want...)
+			requireVersions(t, Merge(p, lost, has), want...)
+			requireVersions(t, Merge(p, has, lost), want...)
 		}
 	}
 }
@@ -222,25 +222,25 @@ func TestPurge(t *testing.T) {
 		t.Fatal("PurgeBefore is nonzero for a threshold within the safety margin")
 	}
 	past := NewPast([]Dot{{9, 1}}, nil)
-	version := func(actor uint64, h HLC) Version { return ver(actor, uint64(h), int(actor), past) }
+	version := func(actor uint64, h HLC) Version { return makeVersion(actor, uint64(h), int(actor), past) }
 	tomb, expired, expiring, young := version(1, before), version(2, before), version(3, before), version(4, before+1)
 	tomb.Tombstone, young.Tombstone = true, true
 	expired.ExpiresAt, expiring.ExpiresAt = level, level+1
-	s := state(tomb, expired, expiring, young)
+	s := stateOf(tomb, expired, expiring, young)
 	s.Floor, s.PurgeLevel = level, level
 	got, changed := Purge(s, level, before)
-	wantRequests(t, got, 3, 4)
+	requireVersions(t, got, 3, 4)
 	if !changed || got.Floor != level || !got.Versions[0].Past.IsZero() || got.Versions[1].Past.IsZero() {
-		t.Fatal(show(got))
+		t.Fatal(describeState(got))
 	}
 	if again, changed := Purge(got, level, before); changed || &again.Versions[0] != &got.Versions[0] {
 		t.Fatal("purged twice")
 	}
-	if got.PurgeableAt() != young.Dot.HLC || (State{}).PurgeableAt() != 0 || state(ver(1, 5, 1, Past{})).PurgeableAt() != 0 {
+	if got.PurgeableAt() != young.Dot.HLC || (State{}).PurgeableAt() != 0 || stateOf(makeVersion(1, 5, 1, Past{})).PurgeableAt() != 0 {
 		t.Fatal(got.PurgeableAt())
 	}
-	if s, _ := Purge(state(tomb), level, before); s.Versions != nil {
-		t.Fatal(show(s))
+	if s, _ := Purge(stateOf(tomb), level, before); s.Versions != nil {
+		t.Fatal(describeState(s))
 	}
 	if s.Versions[0].Past.IsZero() {
 		t.Fatal("the input was modified")
@@ -251,13 +251,13 @@ func TestPurge(t *testing.T) {
 // has a different digest at each ballot.
 func TestMergeLinearizable(t *testing.T) {
 	at := func(number, hlc uint64, n int) State {
-		v := ver(1, hlc, n, Past{})
+		v := makeVersion(1, hlc, n, Past{})
 		v.Paxos = &PaxosMeta{Ballot: Ballot{number, 7}}
-		return state(v)
+		return stateOf(v)
 	}
 	older, newer := at(5, 90, 1), at(6, 80, 2)
 	for _, sides := range [][2]State{{older, newer}, {newer, older}, {newer, {}}, {newer, newer}} {
-		wantRequests(t, Merge(Linear, sides[0], sides[1]), 2)
+		requireVersions(t, Merge(Linear, sides[0], sides[1]), 2)
 	}
 	again := at(7, 80, 2)
 	if again.Digest() == newer.Digest() {
@@ -269,13 +269,13 @@ func TestMergeLinearizable(t *testing.T) {
 }
 
 func TestMergeJoinsHistoriesOfSameDot(t *testing.T) {
-	a := ver(1, 10, 1, NewPast([]Dot{{2, 5}}, []RequestID{rid(2)}))
-	b := ver(1, 10, 1, NewPast([]Dot{{2, 4}, {3, 3}}, []RequestID{rid(3)}))
-	want := NewPast([]Dot{{2, 5}, {3, 3}}, []RequestID{rid(2), rid(3)})
+	a := makeVersion(1, 10, 1, NewPast([]Dot{{2, 5}}, []RequestID{testRequestID(2)}))
+	b := makeVersion(1, 10, 1, NewPast([]Dot{{2, 4}, {3, 3}}, []RequestID{testRequestID(3)}))
+	want := NewPast([]Dot{{2, 5}, {3, 3}}, []RequestID{testRequestID(2), testRequestID(3)})
 	for _, p := range []Policy{Siblings, LastWriteWins} {
-		got := Merge(p, state(a), state(b))
+		got := Merge(p, stateOf(a), stateOf(b))
 		if len(got.Versions) != 1 || !got.Versions[0].Past.Equal(want) {
-			t.Fatalf("%v: %s", p, show(got))
+			t.Fatalf("%v: %s", p, describeState(got))
 		}
 		// Merge must not modify its inputs.
 		if len(a.Past.Vector()) != 1 || len(b.Past.Vector()) != 2 {
@@ -285,21 +285,21 @@ func TestMergeJoinsHistoriesOfSameDot(t *testing.T) {
 }
 
 func TestMergeReusesInput(t *testing.T) {
-	v1 := ver(1, 10, 1, Past{})
-	v2 := ver(2, 20, 2, contextOf(v1))
-	v3 := ver(3, 15, 3, Past{})
-	older, newer := state(v1, v3), state(v3, v2)
+	v1 := makeVersion(1, 10, 1, Past{})
+	v2 := makeVersion(2, 20, 2, contextOf(v1))
+	v3 := makeVersion(3, 15, 3, Past{})
+	older, newer := stateOf(v1, v3), stateOf(v3, v2)
 	for name, in := range map[string][2]State{
-		"equal":        {newer, state(slices.Clone(newer.Versions)...)},
+		"equal":        {newer, stateOf(slices.Clone(newer.Versions)...)},
 		"subsumes":     {newer, older},
 		"against none": {newer, {}},
-		"a prefix":     {newer, state(v3)},
+		"a prefix":     {newer, stateOf(v3)},
 	} {
 		for _, side := range [][2]State{{in[0], in[1]}, {in[1], in[0]}} {
 			var got State
 			allocs := testing.AllocsPerRun(10, func() { got = Merge(Siblings, side[0], side[1]) })
 			if allocs != 0 || !sameState(got, newer) {
-				t.Errorf("%s: %v allocations, %s", name, allocs, show(got))
+				t.Errorf("%s: %v allocations, %s", name, allocs, describeState(got))
 			}
 		}
 	}
@@ -308,20 +308,20 @@ func TestMergeReusesInput(t *testing.T) {
 // TestReusedRequestID checks that Merge keeps the higher dot when a reused request ID makes two
 // versions appear to replace each other.
 func TestReusedRequestID(t *testing.T) {
-	x1 := ver(1, 10, 1, Past{})
-	y := ver(2, 20, 2, contextOf(x1))
-	x2 := ver(3, 30, 1, NewPast([]Dot{y.Dot}, []RequestID{y.RequestID}))
-	wantRequests(t, Merge(Siblings, state(y), state(x2)), 1)
-	wantRequests(t, Merge(Siblings, state(x2), state(y)), 1)
+	x1 := makeVersion(1, 10, 1, Past{})
+	y := makeVersion(2, 20, 2, contextOf(x1))
+	x2 := makeVersion(3, 30, 1, NewPast([]Dot{y.Dot}, []RequestID{y.RequestID}))
+	requireVersions(t, Merge(Siblings, stateOf(y), stateOf(x2)), 1)
+	requireVersions(t, Merge(Siblings, stateOf(x2), stateOf(y)), 1)
 	if y.Replaces(&x2) || !x2.Replaces(&y) {
 		t.Fatal("the higher dot should stay")
 	}
 }
 
 func TestZeroRequestIDsAreDifferentWrites(t *testing.T) {
-	s := Merge(Siblings, state(ver(1, 10, 0, Past{})), state(ver(2, 20, 0, Past{})))
+	s := Merge(Siblings, stateOf(makeVersion(1, 10, 0, Past{})), stateOf(makeVersion(2, 20, 0, Past{})))
 	if len(s.Versions) != 2 {
-		t.Fatal(show(s))
+		t.Fatal(describeState(s))
 	}
 	if _, known := s.FindRequest(RequestID{}); known {
 		t.Fatal("the zero id is known")

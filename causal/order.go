@@ -65,7 +65,7 @@ func (v *Version) ballot() Ballot {
 // The dot alone is not enough. When a linearizable item records a rejected conditional write, only
 // the ballot advances. The rejected request ID must still be kept for as long as it can be retried.
 func (v *Version) gcTimestamp() HLC {
-	return max(v.Dot.HLC, HLC(v.ballot().Number), v.transaction().Changed)
+	return max(v.Dot.HLC, HLC(v.ballot().Number), v.transactionMeta().Changed)
 }
 
 // withoutRequestIDs returns o without its retry deduplication state, for use after the retry window

@@ -13,17 +13,17 @@ func randomPast(rng *rand.Rand, n int) Past {
 		vector = append(vector, Dot{Actor(rng.IntN(n)), HLC(rng.IntN(5))})
 	}
 	for range rng.IntN(n) {
-		ids = append(ids, rid(rng.IntN(n)))
+		ids = append(ids, testRequestID(rng.IntN(n)))
 	}
 	return NewPast(vector, ids)
 }
 
 func TestNewPastNormalizes(t *testing.T) {
 	vector := []Dot{{3, 1}, {1, 5}, {3, 4}, {2, 0}, {1, 5}}
-	ids := []RequestID{rid(2), {}, rid(1), rid(2)}
+	ids := []RequestID{testRequestID(2), {}, testRequestID(1), testRequestID(2)}
 	before := slices.Clone(vector)
 	p := NewPast(vector, ids)
-	if !slices.Equal(p.Vector(), []Dot{{1, 5}, {3, 4}}) || !slices.Equal(p.Replaced(), []RequestID{rid(1), rid(2)}) {
+	if !slices.Equal(p.Vector(), []Dot{{1, 5}, {3, 4}}) || !slices.Equal(p.Replaced(), []RequestID{testRequestID(1), testRequestID(2)}) {
 		t.Fatal(p)
 	}
 	if !slices.Equal(vector, before) {
@@ -37,7 +37,7 @@ func TestNewPastNormalizes(t *testing.T) {
 			t.Errorf("covers %v: %t", d, !want)
 		}
 	}
-	if !p.HasRequestID(rid(1)) || p.HasRequestID(rid(3)) || p.HasRequestID(RequestID{}) {
+	if !p.HasRequestID(testRequestID(1)) || p.HasRequestID(testRequestID(3)) || p.HasRequestID(RequestID{}) {
 		t.Error("HasRequestID returned the wrong result")
 	}
 }
@@ -61,18 +61,18 @@ func TestPastJoin(t *testing.T) {
 }
 
 func TestPastJoinReusesSuperset(t *testing.T) {
-	big := NewPast([]Dot{{1, 5}, {2, 5}}, []RequestID{rid(1), rid(2)})
-	small := NewPast([]Dot{{2, 4}}, []RequestID{rid(2)})
+	big := NewPast([]Dot{{1, 5}, {2, 5}}, []RequestID{testRequestID(1), testRequestID(2)})
+	small := NewPast([]Dot{{2, 4}}, []RequestID{testRequestID(2)})
 	if n := testing.AllocsPerRun(10, func() { big.Join(small); small.Join(big); big.Join(big) }); n != 0 {
 		t.Fatal(n, "allocations")
 	}
 }
 
 func TestContextCoversAllVersions(t *testing.T) {
-	v1 := ver(1, 10, 1, NewPast([]Dot{{5, 3}}, []RequestID{rid(9)}))
-	v2 := ver(2, 20, 0, Past{})
-	want := NewPast([]Dot{{1, 10}, {2, 20}, {5, 3}}, []RequestID{rid(1), rid(9)})
-	s := state(v1, v2)
+	v1 := makeVersion(1, 10, 1, NewPast([]Dot{{5, 3}}, []RequestID{testRequestID(9)}))
+	v2 := makeVersion(2, 20, 0, Past{})
+	want := NewPast([]Dot{{1, 10}, {2, 20}, {5, 3}}, []RequestID{testRequestID(1), testRequestID(9)})
+	s := stateOf(v1, v2)
 	if got := s.Context(); !got.Equal(want) {
 		t.Fatal(got)
 	}
@@ -82,17 +82,17 @@ func TestContextCoversAllVersions(t *testing.T) {
 }
 
 func TestStateOverwriteContext(t *testing.T) {
-	own, over := NewPast([]Dot{{1, 10}}, []RequestID{rid(1)}), NewPast([]Dot{{1, 10}, {2, 20}}, []RequestID{rid(1), rid(2)})
-	s := State{Versions: []Version{{Dot: Dot{3, 30}, RequestID: rid(3), Past: own}, {Dot: Dot{4, 40}, RequestID: rid(4), Past: over}}}
+	own, over := NewPast([]Dot{{1, 10}}, []RequestID{testRequestID(1)}), NewPast([]Dot{{1, 10}, {2, 20}}, []RequestID{testRequestID(1), testRequestID(2)})
+	s := State{Versions: []Version{{Dot: Dot{3, 30}, RequestID: testRequestID(3), Past: own}, {Dot: Dot{4, 40}, RequestID: testRequestID(4), Past: over}}}
 	for _, c := range []struct {
 		name string
 		id   RequestID
 		want Past
 	}{
-		{"present", rid(3), own},
-		{"replaced", rid(2), over},
-		{"replaced by both", rid(1), own},
-		{"unknown", rid(9), s.Context()},
+		{"present", testRequestID(3), own},
+		{"replaced", testRequestID(2), over},
+		{"replaced by both", testRequestID(1), own},
+		{"unknown", testRequestID(9), s.Context()},
 		{"no id", RequestID{}, s.Context()},
 	} {
 		if got := s.OverwriteContext(c.id); !got.Equal(c.want) {
@@ -105,11 +105,11 @@ func TestStateOverwriteContext(t *testing.T) {
 // missed both, which creates a second tombstone with a context read from the others. The put must
 // survive on every replica.
 func TestDeleteRetriedAtStaleReplica(t *testing.T) {
-	old := ver(1, 10, 1, Past{})
-	behind := state(old)
-	done, _ := Mint(Siblings, behind, 2, 20, Write{Context: behind.OverwriteContext(rid(2)), RequestID: rid(2), Tombstone: true})
-	ahead, later := Mint(Siblings, done, 3, 30, Write{RequestID: rid(3), Value: []byte("later")})
-	again, _ := Mint(Siblings, behind, 4, 40, Write{Context: ahead.OverwriteContext(rid(2)), RequestID: rid(2), Tombstone: true})
+	old := makeVersion(1, 10, 1, Past{})
+	behind := stateOf(old)
+	done, _ := Mint(Siblings, behind, 2, 20, Write{Context: behind.OverwriteContext(testRequestID(2)), RequestID: testRequestID(2), Tombstone: true})
+	ahead, later := Mint(Siblings, done, 3, 30, Write{RequestID: testRequestID(3), Value: []byte("later")})
+	again, _ := Mint(Siblings, behind, 4, 40, Write{Context: ahead.OverwriteContext(testRequestID(2)), RequestID: testRequestID(2), Tombstone: true})
 	for _, merged := range []State{Merge(Siblings, ahead, again), Merge(Siblings, again, ahead)} {
 		if len(merged.Versions) != 2 || indexOfDot(merged.Versions, later.Dot) < 0 {
 			t.Errorf("the value written after the delete is gone: %v", merged)
@@ -120,37 +120,37 @@ func TestDeleteRetriedAtStaleReplica(t *testing.T) {
 	}
 }
 
-func TestStateLiveAndKnown(t *testing.T) {
-	dead := ver(1, 10, 1, NewPast(nil, []RequestID{rid(4)}))
+func TestStateLiveAndFindRequest(t *testing.T) {
+	dead := makeVersion(1, 10, 1, NewPast(nil, []RequestID{testRequestID(4)}))
 	dead.Tombstone = true
-	s := state(dead)
+	s := stateOf(dead)
 	if s.Live() || (State{}).Live() {
 		t.Fatal("a deleted or empty state counts as live")
 	}
-	s = state(dead, ver(2, 20, 2, Past{}))
+	s = stateOf(dead, makeVersion(2, 20, 2, Past{}))
 	if !s.Live() {
 		t.Fatal("a state with a live sibling does not count as live")
 	}
-	if v, known := s.FindRequest(rid(2)); !known || v != &s.Versions[1] {
+	if v, known := s.FindRequest(testRequestID(2)); !known || v != &s.Versions[1] {
 		t.Fatal(v, known)
 	}
-	if v, known := s.FindRequest(rid(4)); !known || v != nil {
+	if v, known := s.FindRequest(testRequestID(4)); !known || v != nil {
 		t.Fatal(v, known)
 	}
 }
 
 func TestDigest(t *testing.T) {
-	v1, v2 := ver(1, 10, 1, Past{}), ver(2, 20, 2, contextOf(ver(3, 5, 3, Past{})))
+	v1, v2 := makeVersion(1, 10, 1, Past{}), makeVersion(2, 20, 2, contextOf(makeVersion(3, 5, 3, Past{})))
 	if (State{Floor: 7}).Digest() != (Digest{}) {
 		t.Fatal("a state without versions must have the zero digest")
 	}
-	whole := state(v1, v2).Digest()
+	whole := stateOf(v1, v2).Digest()
 	pruned := v2
 	pruned.Past = Past{}
 	if whole != (State{Versions: []Version{v1, pruned}, Floor: 3}).Digest() {
 		t.Fatal("the digest depends on the causal history or the low watermark")
 	}
-	if whole == state(v1).Digest() || whole == state(v2).Digest() || whole == (Digest{}) {
+	if whole == stateOf(v1).Digest() || whole == stateOf(v2).Digest() || whole == (Digest{}) {
 		t.Fatal("different dots, equal digests")
 	}
 	// Nodes on different releases compare digests, so this value must not change.

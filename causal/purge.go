@@ -35,7 +35,7 @@ func Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 	retained := make([]Version, 0, len(s.Versions))
 	for _, v := range s.Versions {
 		if v.hasGarbage(gcThreshold, cutoff) {
-			if v.removable(gcThreshold, cutoff) {
+			if v.isRemovable(gcThreshold, cutoff) {
 				continue
 			}
 			v.Past, v.Paxos = Past{}, v.Paxos.withoutRequestIDs()
@@ -64,14 +64,14 @@ func (p Policy) Purge(s State, gcThreshold, cutoff HLC) (State, bool) {
 
 // hasGarbage reports whether [Purge] would remove v, its causal history or its request IDs.
 func (v *Version) hasGarbage(gcThreshold, cutoff HLC) bool {
-	return v.gcTimestamp() <= cutoff && v.transaction().Lock == nil &&
-		(v.removable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Paxos.hasRequestIDs())
+	return v.gcTimestamp() <= cutoff && v.transactionMeta().Lock == nil &&
+		(v.isRemovable(gcThreshold, cutoff) || !v.Past.IsZero() || v.Paxos.hasRequestIDs())
 }
 
-// removable reports whether v can be removed entirely. That requires a tombstone or an expired
+// isRemovable reports whether v can be removed entirely. That requires a tombstone or an expired
 // value. The value's last TTL update must also be at or below cutoff, which ensures that the update
 // has reached the backup archive.
-func (v *Version) removable(gcThreshold, cutoff HLC) bool {
+func (v *Version) isRemovable(gcThreshold, cutoff HLC) bool {
 	return v.Tombstone || v.Expired(gcThreshold) && v.Touched <= cutoff
 }
 
@@ -84,7 +84,7 @@ func (s State) PurgeableAt() HLC {
 		v := &s.Versions[i]
 		at := v.gcTimestamp()
 		switch {
-		case v.transaction().Lock != nil:
+		case v.transactionMeta().Lock != nil:
 			continue
 		case v.Tombstone || !v.Past.IsZero() || v.Paxos.hasRequestIDs():
 		case v.ExpiresAt != 0:

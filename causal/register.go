@@ -7,13 +7,13 @@ import (
 
 // A linearizable item remembers the IDs of applied and rejected requests, so that it can recognize
 // retries. Each ID adds 16 bytes to every copy of the item, so these constants limit their number.
-// The newest minRetainedIDs are kept for the whole RetryWindow. Further IDs, up to maxRetainedIDs
-// in total, are kept only for burstRetention, the period in which clients retry unanswered
+// The newest minRetainedRequestIDs are kept for the whole RetryWindow. Further IDs, up to maxRetainedRequestIDs
+// in total, are kept only for requestIDBurstRetention, the period in which clients retry unanswered
 // requests.
 const (
-	minRetainedIDs = 256
-	maxRetainedIDs = 1024
-	burstRetention = time.Second
+	minRetainedRequestIDs   = 256
+	maxRetainedRequestIDs   = 1024
+	requestIDBurstRetention = time.Second
 )
 
 // RequestStatus is the outcome that a linearizable item has recorded for a request ID.
@@ -166,7 +166,7 @@ func (s State) updatePaxosMeta(update func(*PaxosMeta)) State {
 }
 
 // keepNewestRequestIDs stores the IDs of applied and rejected requests in v. It evicts IDs that are
-// older than RetryWindow, and then the oldest IDs that exceed the size limits (see minRetainedIDs).
+// older than RetryWindow, and then the oldest IDs that exceed the size limits (see minRetainedRequestIDs).
 // Both lists must be sorted.
 func (v *Version) keepNewestRequestIDs(applied, rejected []RequestID, now HLC) {
 	o := v.Paxos
@@ -178,7 +178,7 @@ func (v *Version) keepNewestRequestIDs(applied, rejected []RequestID, now HLC) {
 		oldestMillis := (*oldest)[0].Millis()
 		n := len(applied) + len(rejected)
 		if oldestMillis >= retryWindowStart(now) &&
-			(n <= minRetainedIDs || n <= maxRetainedIDs && oldestMillis >= now.Millis()-burstRetention.Milliseconds()) {
+			(n <= minRetainedRequestIDs || n <= maxRetainedRequestIDs && oldestMillis >= now.Millis()-requestIDBurstRetention.Milliseconds()) {
 			break
 		}
 		*oldest, o.NewestEvictedMillis = (*oldest)[1:], max(o.NewestEvictedMillis, oldestMillis)

@@ -25,7 +25,7 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 	// The first attempt of a request in retried may still arrive late.
 	decided, retried := map[RequestID]RequestStatus{}, map[RequestID]bool{}
 	var ids []RequestID
-	now, forgot, recalled := int64(10_000_000), 0, 0
+	now, evicted, recognized := int64(10_000_000), 0, 0
 	last := HLC(0)
 	for i := range 20_000 {
 		if now += int64(rng.IntN(10)); rng.IntN(2000) == 0 {
@@ -36,21 +36,21 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 			// Unlike the default, this timestamp depends only on the state and the wall clock.
 			h = max(s.MaxHLC().Next(), NewHLC(now-int64(rng.IntN(500)), 0))
 		}
-		id, again := requestIDAt(h.Millis()-int64(rng.IntN(200)), i), rng.IntN(10) == 0
+		id, isRetry := requestIDAt(h.Millis()-int64(rng.IntN(200)), i), rng.IntN(10) == 0
 		if len(ids) > 0 && rng.IntN(2) == 0 {
 			id = ids[max(0, len(ids)-1-rng.IntN(3000))]
-			again = !retried[id] || rng.IntN(2) == 0
+			isRetry = !retried[id] || rng.IntN(2) == 0
 		}
-		memory := s.LookupRequest(id, h, again)
-		if was := decided[id]; was != memory && memory != RequestEvicted {
-			t.Fatalf("step %d: request %v is %d, but LookupRequest returned %d", i, id, was, memory)
+		status := s.LookupRequest(id, h, isRetry)
+		if want := decided[id]; want != status && status != RequestEvicted {
+			t.Fatalf("step %d: request %v is %d, but LookupRequest returned %d", i, id, want, status)
 		}
 		switch {
-		case memory == RequestEvicted:
-			forgot++
+		case status == RequestEvicted:
+			evicted++
 			continue
-		case memory != RequestUnseen:
-			recalled++
+		case status != RequestUnseen:
+			recognized++
 			continue
 		case rng.IntN(3) == 0:
 			s, decided[id] = RecordRejection(s, Dot{1, h}, id), RequestRejected
@@ -58,11 +58,11 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 			s, decided[id] = ApplyRegisterWrite(s, Dot{1, h}, Write{RequestID: id, Value: []byte("v")}, 0), RequestApplied
 			last = h
 		}
-		if ids = append(ids, id); again {
+		if ids = append(ids, id); isRetry {
 			s, retried[id] = s.MarkRetried(id), true
 		}
 		v := &s.Versions[0]
-		if n := len(v.Past.Replaced()) + len(v.Paxos.RejectedIDs); n > maxRetainedIDs || len(v.Past.Vector()) > 0 {
+		if n := len(v.Past.Replaced()) + len(v.Paxos.RejectedIDs); n > maxRetainedRequestIDs || len(v.Past.Vector()) > 0 {
 			t.Fatalf("step %d: %d request ids and %d dots are remembered", i, n, len(v.Past.Vector()))
 		}
 		s = s.WithBallot(Ballot{Number: uint64(h), Actor: 1})
@@ -72,8 +72,8 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 			}
 		}
 	}
-	if forgot == 0 || recalled == 0 {
-		t.Errorf("too little coverage: %d IDs evicted and %d recognized", forgot, recalled)
+	if evicted == 0 || recognized == 0 {
+		t.Errorf("too little coverage: %d IDs evicted and %d recognized", evicted, recognized)
 	}
 }
 
@@ -106,14 +106,14 @@ func TestPurgeKeepsRejectedIDs(t *testing.T) {
 	for _, tombstone := range []bool{false, true} {
 		s := ApplyRegisterWrite(State{}, Dot{1, old}, Write{Value: []byte("v"), Tombstone: tombstone}, 0)
 		s = RecordRejection(s, Dot{1, now}, requestIDAt(now.Millis(), 1)).WithBallot(Ballot{Number: uint64(now)})
-		if kept, some := Purge(s, now, now-1); some || s.PurgeableAt() != now {
-			t.Errorf("tombstone %t: purged to %s before its time, %v", tombstone, show(kept), s.PurgeableAt())
+		if kept, changed := Purge(s, now, now-1); changed || s.PurgeableAt() != now {
+			t.Errorf("tombstone %t: purged to %s before its time, %v", tombstone, describeState(kept), s.PurgeableAt())
 		}
 		if got := Merge(Linear, s, State{Floor: now - 1, PurgeLevel: now - 1}); len(got.Versions) != 1 {
 			t.Errorf("tombstone %t: merging with an empty replica dropped the version", tombstone)
 		}
-		if kept, some := Purge(s, now, now); !some || len(kept.Versions) == 1 == tombstone {
-			t.Errorf("tombstone %t: purged to %s", tombstone, show(kept))
+		if kept, changed := Purge(s, now, now); !changed || len(kept.Versions) == 1 == tombstone {
+			t.Errorf("tombstone %t: purged to %s", tombstone, describeState(kept))
 		}
 	}
 }

@@ -31,7 +31,7 @@ func TestRequestID(t *testing.T) {
 }
 
 func TestParseRequestIDRejectsInvalid(t *testing.T) {
-	good := rid(1)
+	good := testRequestID(1)
 	version4, variant, zero := good, good, RequestID{}
 	version4[6] = 0x40
 	variant[8] = 0xc0
@@ -46,7 +46,7 @@ func TestParseRequestIDRejectsInvalid(t *testing.T) {
 }
 
 func FuzzParseRequestID(f *testing.F) {
-	good := rid(77)
+	good := testRequestID(77)
 	f.Add(good[:])
 	f.Add([]byte{})
 	f.Add(make([]byte, 16))

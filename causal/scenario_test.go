@@ -11,21 +11,21 @@ type replica struct {
 	actor Actor
 }
 
-var scenarioActors Actor
+var lastScenarioActor Actor
 
 // newReplica models a newly created record, which always gets a new actor.
 func newReplica() *replica {
-	scenarioActors++
-	return &replica{actor: scenarioActors}
+	lastScenarioActor++
+	return &replica{actor: lastScenarioActor}
 }
 
 func (r *replica) put(hlc HLC, n int, ctx Past) State {
-	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{Context: ctx, RequestID: rid(n), Value: []byte{byte(n)}})
+	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{Context: ctx, RequestID: testRequestID(n), Value: []byte{byte(n)}})
 	return r.State
 }
 
 func (r *replica) del(hlc HLC, n int, ctx Past) State {
-	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{Context: ctx, RequestID: rid(n), Tombstone: true})
+	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{Context: ctx, RequestID: testRequestID(n), Tombstone: true})
 	return r.State
 }
 
@@ -35,9 +35,9 @@ func checkAllMergeOrders(t *testing.T, states []State, want ...int) {
 	t.Helper()
 	permute(states, func(order []State) {
 		s := mergeAll(Siblings, order...)
-		wantRequests(t, s, want...)
+		requireVersions(t, s, want...)
 		for _, again := range order {
-			wantRequests(t, Merge(Siblings, again, s), want...)
+			requireVersions(t, Merge(Siblings, again, s), want...)
 		}
 	})
 }
@@ -78,7 +78,7 @@ func TestRetryAtAnotherCoordinatorIsOneWrite(t *testing.T) {
 	first, second := a.put(10, 1, Past{}), b.put(20, 1, Past{})
 	checkAllMergeOrders(t, []State{first, second}, 1)
 	if s := Merge(Siblings, first, second); s.Versions[0].Dot.HLC != 20 {
-		t.Fatalf("the higher dot should stay: %s", show(s))
+		t.Fatalf("the higher dot should stay: %s", describeState(s))
 	}
 }
 
@@ -91,14 +91,14 @@ func TestRetryAfterOriginalWasReplaced(t *testing.T) {
 
 	deleted := c.del(25, 3, successor.Context())
 	s := mergeAll(Siblings, twin, late, deleted)
-	wantRequests(t, s, 3)
+	requireVersions(t, s, 3)
 	if s.Live() {
-		t.Fatalf("the deleted value is back: %s", show(s))
+		t.Fatalf("the deleted value is back: %s", describeState(s))
 	}
-	if v, known := s.FindRequest(rid(1)); v != nil || !known {
+	if v, known := s.FindRequest(testRequestID(1)); v != nil || !known {
 		t.Fatalf("a replaced request should be known: %v, %t", v, known)
 	}
-	if _, known := s.FindRequest(rid(9)); known {
+	if _, known := s.FindRequest(testRequestID(9)); known {
 		t.Fatal("a foreign request should not be known")
 	}
 }
@@ -158,10 +158,10 @@ func TestActorReuseAfterStateLossLosesData(t *testing.T) {
 	sb := reader.put(30, 2, sa.Context())
 	a.State = State{}
 	lost := a.put(15, 3, Past{}) // sb's vector wrongly covers this new write
-	wantRequests(t, Merge(Siblings, sb, lost), 2)
+	requireVersions(t, Merge(Siblings, sb, lost), 2)
 }
 
-func TestInterleavedWritersDontExplode(t *testing.T) {
+func TestInterleavedWritersBoundSiblings(t *testing.T) {
 	r := newReplica()
 	var ctx [2]Past
 	for n := 1; n <= 100; n++ {
@@ -173,7 +173,7 @@ func TestInterleavedWritersDontExplode(t *testing.T) {
 			t.Fatalf("%d siblings after %d writes of two clients", len(r.Versions), n)
 		}
 	}
-	wantRequests(t, r.State, 99, 100)
+	requireVersions(t, r.State, 99, 100)
 }
 
 func TestStaleContextReplacesOnlySeenVersions(t *testing.T) {
@@ -181,20 +181,20 @@ func TestStaleContextReplacesOnlySeenVersions(t *testing.T) {
 	old := a.put(10, 1, Past{}).Context()
 	a.put(20, 2, old)
 	a.put(30, 3, old) // a second writer with the same context
-	wantRequests(t, a.State, 2, 3)
+	requireVersions(t, a.State, 2, 3)
 	a.del(40, 4, old)
-	wantRequests(t, a.State, 2, 3, 4)
+	requireVersions(t, a.State, 2, 3, 4)
 }
 
 func TestLastWriteWinsKeepsTheHighestDot(t *testing.T) {
-	low, high := ver(9, 10, 1, Past{}), ver(1, 11, 2, Past{})
-	tie := ver(2, 11, 3, Past{})
-	permute([]State{state(low), state(high), state(tie)}, func(order []State) {
-		wantRequests(t, mergeAll(LastWriteWins, order...), 3)
+	low, high := makeVersion(9, 10, 1, Past{}), makeVersion(1, 11, 2, Past{})
+	tie := makeVersion(2, 11, 3, Past{})
+	permute([]State{stateOf(low), stateOf(high), stateOf(tie)}, func(order []State) {
+		requireVersions(t, mergeAll(LastWriteWins, order...), 3)
 	})
 }
 
-func TestMintNeverLetsAVersionSeeItself(t *testing.T) {
+func TestMintExcludesVersionFromOwnHistory(t *testing.T) {
 	r := newReplica()
 	seen := r.put(10, 1, Past{}).Context()
 	// The retry's context covers the first attempt, which this coordinator does not have.
@@ -205,10 +205,10 @@ func TestMintNeverLetsAVersionSeeItself(t *testing.T) {
 
 	// A forged context covers future timestamps of this actor.
 	forged := NewPast([]Dot{{other.actor, 1000}}, nil)
-	s, v := Mint(Siblings, State{}, other.actor, 30, Write{Context: forged, RequestID: rid(2)})
+	s, v := Mint(Siblings, State{}, other.actor, 30, Write{Context: forged, RequestID: testRequestID(2)})
 	checkCanonical(t, s)
 	if len(s.Versions) != 1 || !v.Past.Covers(Dot{other.actor, 29}) || forged.MaxHLC() != 1000 {
-		t.Fatalf("%s", show(s))
+		t.Fatalf("%s", describeState(s))
 	}
 	if _, v = Mint(Siblings, State{}, 7, 1, Write{Context: NewPast([]Dot{{7, 5}}, nil)}); !v.Past.IsZero() {
 		t.Fatal("a version at the lowest timestamp must have an empty history")
@@ -216,9 +216,9 @@ func TestMintNeverLetsAVersionSeeItself(t *testing.T) {
 }
 
 func TestMintKeepsWatermarks(t *testing.T) {
-	s, v := Mint(Siblings, State{Floor: 50, PurgeLevel: 45}, 1, 40, Write{RequestID: rid(1), Tombstone: true, Value: []byte("x")})
+	s, v := Mint(Siblings, State{Floor: 50, PurgeLevel: 45}, 1, 40, Write{RequestID: testRequestID(1), Tombstone: true, Value: []byte("x")})
 	if s.Floor != 50 || s.PurgeLevel != 45 || len(s.Versions) != 1 || v.Value != nil {
-		t.Fatalf("%s, %v", show(s), v)
+		t.Fatalf("%s, %v", describeState(s), v)
 	}
 }
 
@@ -227,7 +227,7 @@ func TestMintKeepsWatermarks(t *testing.T) {
 func TestLastWriteWinsRemembersRecentRequests(t *testing.T) {
 	var s State
 	id := func(ms int64) RequestID {
-		r, err := NewRequestID(ms, zeros{})
+		r, err := NewRequestID(ms, zeroReader{})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -255,6 +255,6 @@ func TestLastWriteWinsRemembersRecentRequests(t *testing.T) {
 	}
 }
 
-type zeros struct{}
+type zeroReader struct{}
 
-func (zeros) Read(b []byte) (int, error) { clear(b); return len(b), nil }
+func (zeroReader) Read(b []byte) (int, error) { clear(b); return len(b), nil }

@@ -9,7 +9,7 @@ import (
 var (
 	testSealer = NewSealer([]byte{1, 2, 3})
 	testItem   = ItemKey{Bucket: 7, Partition: []byte("ab"), Sort: []byte("c")}
-	testPast   = NewPast([]Dot{{1, 10}, {2, 20}}, []RequestID{rid(1)})
+	testPast   = NewPast([]Dot{{1, 10}, {2, 20}}, []RequestID{testRequestID(1)})
 )
 
 func TestSealerRoundTrip(t *testing.T) {

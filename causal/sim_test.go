@@ -28,29 +28,29 @@ func (s writeSet) list() []int {
 	return out
 }
 
-// rules configures the simulation. The oracle's tests use it to violate one design rule at a time.
-type rules struct {
-	policy      Policy
-	keepActor   bool // a restarted or emptied replica reuses its old actor
-	forgetIDs   bool // contexts carry vectors only
-	partialRead bool // a context covers versions whose values the read did not return
-	noRetries   bool
+// simRules configures the simulation. The oracle's tests use it to violate one design rule at a time.
+type simRules struct {
+	policy         Policy
+	reuseActor     bool // a restarted or emptied replica reuses its old actor
+	omitRequestIDs bool // contexts carry vectors only
+	partialRead    bool // a context covers versions whose values the read did not return
+	noRetries      bool
 }
 
 // tracksAllRequestIDs reports whether replicas must know the same request IDs as the oracle. That excludes
 // last-write-wins, which drops some IDs, and violated rules, which should be detected through lost
 // or resurrected data instead.
-func (r rules) tracksAllRequestIDs() bool { return r == rules{policy: Siblings} }
+func (r simRules) tracksAllRequestIDs() bool { return r == simRules{policy: Siblings} }
 
 type simToken struct {
-	ctx  Past
-	seen writeSet
+	ctx        Past
+	seenWrites writeSet
 }
 
 type simMessage struct {
-	to    int
-	state State
-	known writeSet
+	to          int
+	state       State
+	knownWrites writeSet
 }
 
 type simReplica struct {
@@ -60,9 +60,9 @@ type simReplica struct {
 
 	hasActor bool
 
-	state, durable      State
-	known, durableKnown writeSet
-	best, durableBest   Dot // the oracle's winner under last-write-wins
+	state, durableState         State
+	knownWrites, durableWrites  writeSet
+	lwwWinner, durableLWWWinner Dot // the oracle's winner under last-write-wins
 }
 
 type simWrite struct {
@@ -71,21 +71,21 @@ type simWrite struct {
 }
 
 type sim struct {
-	rules
-	rng      *rand.Rand
-	now      time.Time
-	replicas []*simReplica
-	messages []simMessage
-	tokens   []simToken
-	writes   []simWrite                       // by request number, starting at 1
-	seen     [64]writeSet                     // by request number: the writes its writer had read
-	trace    func(format string, args ...any) // set only to replay a failed seed
-	states   []State                          // inputs for checkJoin
-	problem  string
+	simRules
+	rng          *rand.Rand
+	now          time.Time
+	replicas     []*simReplica
+	messages     []simMessage
+	tokens       []simToken
+	writes       []simWrite                       // by request number, starting at 1
+	seenByWriter [64]writeSet                     // by request number: the writes its writer had read
+	trace        func(format string, args ...any) // set only to replay a failed seed
+	states       []State                          // inputs for checkSemilatticeLaws
+	firstFailure string
 }
 
-func newSim(seed uint64, r rules) *sim {
-	w := &sim{rules: r, rng: newRand(seed), now: time.UnixMilli(1_000_000), writes: make([]simWrite, 1)}
+func newSim(seed uint64, r simRules) *sim {
+	w := &sim{simRules: r, rng: newRand(seed), now: time.UnixMilli(1_000_000), writes: make([]simWrite, 1)}
 	for range 4 {
 		rep := &simReplica{skew: time.Duration(w.rng.IntN(400)) * time.Millisecond}
 		rep.clock = NewClock(func() time.Time { return w.now.Add(rep.skew) }, time.Hour, 0)
@@ -102,15 +102,15 @@ func (w *sim) log(format string, args ...any) {
 	}
 	for i := range args {
 		if s, ok := args[i].(State); ok {
-			args[i] = show(s)
+			args[i] = describeState(s)
 		}
 	}
 	w.trace(format, args...)
 }
 
 func (w *sim) fail(format string, args ...any) {
-	if w.problem == "" {
-		w.problem = fmt.Sprintf(format, args...)
+	if w.firstFailure == "" {
+		w.firstFailure = fmt.Sprintf(format, args...)
 	}
 }
 
@@ -118,7 +118,7 @@ func (w *sim) fail(format string, args ...any) {
 func (w *sim) siblings(known writeSet) []int {
 	var replaced writeSet
 	for _, n := range known.list() {
-		replaced |= w.seen[n]
+		replaced |= w.seenByWriter[n]
 	}
 	return (known &^ replaced).list()
 }
@@ -138,13 +138,13 @@ func (w *sim) step() {
 	case k < 19 && len(w.messages) > 0:
 		w.messages = slices.Delete(w.messages, 0, 1)
 	case k < 20:
-		w.send(i)
+		w.broadcast(i)
 	case k < 22:
-		w.sync(i)
+		w.syncToDisk(i)
 	case k < 23:
 		w.crash(i)
 	default:
-		w.drop(i)
+		w.dropRecord(i)
 	}
 }
 
@@ -161,9 +161,9 @@ func (w *sim) newPut(i int) {
 		tok = w.tokens[w.rng.IntN(n)]
 	}
 	n := len(w.writes)
-	w.seen[n] = tok.seen
+	w.seenByWriter[n] = tok.seenWrites
 	w.writes = append(w.writes, simWrite{tok, Write{
-		Context: tok.ctx, RequestID: rid(n), Tombstone: w.rng.IntN(3) == 0, Value: fmt.Appendf(nil, "%d", n),
+		Context: tok.ctx, RequestID: testRequestID(n), Tombstone: w.rng.IntN(3) == 0, Value: fmt.Appendf(nil, "%d", n),
 	}})
 	w.put(i, n)
 }
@@ -177,8 +177,8 @@ func (w *sim) retry(i int) {
 func (w *sim) put(i, n int) {
 	r, wr := w.replicas[i], w.writes[n].write
 	_, known := r.state.FindRequest(wr.RequestID)
-	if w.tracksAllRequestIDs() && known != w.oracleKnows(r.known, n) {
-		w.fail("replica %d: request %d known is %t in %s", i, n, known, show(r.state))
+	if w.tracksAllRequestIDs() && known != w.oracleKnows(r.knownWrites, n) {
+		w.fail("replica %d: request %d known is %t in %s", i, n, known, describeState(r.state))
 	}
 	if !known {
 		if !r.hasActor {
@@ -191,35 +191,35 @@ func (w *sim) put(i, n int) {
 		}
 		var v Version
 		r.state, v = Mint(w.policy, r.state, r.actor, h, wr)
-		r.known |= 1 << n
-		r.best = later(r.best, v.Dot)
-		w.log("put %d at %d, saw %b -> %s", n, i, w.seen[n], r.state)
+		r.knownWrites |= 1 << n
+		r.lwwWinner = maxDot(r.lwwWinner, v.Dot)
+		w.log("put %d at %d, saw %b -> %s", n, i, w.seenByWriter[n], r.state)
 	}
-	w.check(i)
-	w.send(i)
+	w.checkReplica(i)
+	w.broadcast(i)
 }
 
 func (w *sim) oracleKnows(known writeSet, n int) bool {
 	all := known
 	for _, x := range known.list() {
-		all |= w.seen[x]
+		all |= w.seenByWriter[x]
 	}
 	return all.has(n)
 }
 
-func later(a, b Dot) Dot {
+func maxDot(a, b Dot) Dot {
 	if a.Compare(b) < 0 {
 		return b
 	}
 	return a
 }
 
-// send queues replica i's state for all other replicas. Messages may be reordered or lost.
-func (w *sim) send(i int) {
+// broadcast queues replica i's state for all other replicas. Messages may be reordered or lost.
+func (w *sim) broadcast(i int) {
 	r := w.replicas[i]
 	for to := range w.replicas {
 		if to != i {
-			w.messages = append(w.messages, simMessage{to, r.state, r.known})
+			w.messages = append(w.messages, simMessage{to, r.state, r.knownWrites})
 		}
 	}
 }
@@ -243,16 +243,16 @@ func (w *sim) apply(m simMessage) {
 	} else {
 		r.state = Merge(w.policy, m.state, r.state)
 	}
-	r.known |= m.known
-	r.best = later(r.best, highest(m.state))
+	r.knownWrites |= m.knownWrites
+	r.lwwWinner = maxDot(r.lwwWinner, highestDot(m.state))
 	if err := r.clock.Observe(m.state.MaxHLC()); err != nil {
 		w.fail("observe: %v", err)
 	}
 	w.log("deliver %s to %d -> %s", m.state, m.to, r.state)
-	w.check(m.to)
+	w.checkReplica(m.to)
 }
 
-func highest(s State) Dot {
+func highestDot(s State) Dot {
 	if len(s.Versions) == 0 {
 		return Dot{}
 	}
@@ -264,7 +264,7 @@ func (w *sim) read() {
 	var known writeSet
 	for _, r := range w.replicas {
 		if w.rng.IntN(2) == 0 {
-			s, known = Merge(w.policy, s, r.state), known|r.known
+			s, known = Merge(w.policy, s, r.state), known|r.knownWrites
 		}
 	}
 	tok := simToken{ctx: s.Context()}
@@ -273,70 +273,70 @@ func (w *sim) read() {
 		siblings = siblings[:1]
 	}
 	for _, n := range siblings {
-		tok.seen |= 1<<n | w.seen[n]
+		tok.seenWrites |= 1<<n | w.seenByWriter[n]
 	}
-	if w.forgetIDs {
+	if w.omitRequestIDs {
 		tok.ctx = NewPast(tok.ctx.Vector(), nil)
 	}
-	if got := idSet(tok.ctx.Replaced()); w.tracksAllRequestIDs() && got != tok.seen {
-		w.fail("context names %v, want %v", got.list(), tok.seen.list())
+	if got := idSet(tok.ctx.Replaced()); w.tracksAllRequestIDs() && got != tok.seenWrites {
+		w.fail("context names %v, want %v", got.list(), tok.seenWrites.list())
 	}
-	w.log("read -> %s, context has seen %b", s, tok.seen)
+	w.log("read -> %s, context has seen %b", s, tok.seenWrites)
 	w.tokens = append(w.tokens, tok)
 }
 
 func idSet(ids []RequestID) (s writeSet) {
 	for _, id := range ids {
-		s |= 1 << ridNumber(id)
+		s |= 1 << requestNumber(id)
 	}
 	return s
 }
 
-func (w *sim) sync(i int) {
+func (w *sim) syncToDisk(i int) {
 	r := w.replicas[i]
-	r.durable, r.durableKnown, r.durableBest = r.state, r.known, r.best
+	r.durableState, r.durableWrites, r.durableLWWWinner = r.state, r.knownWrites, r.lwwWinner
 }
 
 // crash discards unsynced state. The clock is unaffected because its bound is durable.
 func (w *sim) crash(i int) {
 	r := w.replicas[i]
-	r.state, r.known, r.best = r.durable, r.durableKnown, r.durableBest
-	r.hasActor = r.hasActor && w.keepActor
+	r.state, r.knownWrites, r.lwwWinner = r.durableState, r.durableWrites, r.durableLWWWinner
+	r.hasActor = r.hasActor && w.reuseActor
 	w.log("crash %d -> %s", i, r.state)
-	w.check(i)
+	w.checkReplica(i)
 }
 
-// drop sends replica i's state to the others and deletes it, as a handoff does. If the messages are
+// dropRecord sends replica i's state to the others and deletes it, as a handoff does. If the messages are
 // lost, the only copy of a write may be lost too.
-func (w *sim) drop(i int) {
+func (w *sim) dropRecord(i int) {
 	r := w.replicas[i]
-	w.send(i)
-	r.state, r.known, r.best = State{}, 0, Dot{}
-	r.hasActor = r.hasActor && w.keepActor
-	w.sync(i)
+	w.broadcast(i)
+	r.state, r.knownWrites, r.lwwWinner = State{}, 0, Dot{}
+	r.hasActor = r.hasActor && w.reuseActor
+	w.syncToDisk(i)
 	w.log("drop %d", i)
 }
 
-// check compares a replica with the oracle.
-func (w *sim) check(i int) {
+// checkReplica compares a replica with the oracle.
+func (w *sim) checkReplica(i int) {
 	r := w.replicas[i]
 	w.states = append(w.states, r.state)
 	if w.policy == LastWriteWins {
-		if got := highest(r.state); len(r.state.Versions) > 1 || got != r.best {
-			w.fail("replica %d: has %v, want %v", i, got, r.best)
+		if got := highestDot(r.state); len(r.state.Versions) > 1 || got != r.lwwWinner {
+			w.fail("replica %d: has %v, want %v", i, got, r.lwwWinner)
 		}
 		return
 	}
-	if got, want := requests(r.state), w.siblings(r.known); !slices.Equal(got, want) {
+	if got, want := requestNumbers(r.state), w.siblings(r.knownWrites); !slices.Equal(got, want) {
 		w.fail("replica %d: has %v, want %v", i, got, want)
 	}
 }
 
-// heal exchanges states between all replicas and checks that they converge.
-func (w *sim) heal() {
+// converge exchanges states between all replicas and checks that they converge.
+func (w *sim) converge() {
 	for range 2 {
 		for i := range w.replicas {
-			w.send(i)
+			w.broadcast(i)
 		}
 		w.rng.Shuffle(len(w.messages), func(i, j int) {
 			w.messages[i], w.messages[j] = w.messages[j], w.messages[i]
@@ -347,9 +347,9 @@ func (w *sim) heal() {
 		w.messages = nil
 	}
 	for i, r := range w.replicas {
-		w.check(i)
+		w.checkReplica(i)
 		if !sameState(r.state, w.replicas[0].state) {
-			w.fail("replicas 0 and %d differ: %s and %s", i, show(w.replicas[0].state), show(r.state))
+			w.fail("replicas 0 and %d differ: %s and %s", i, describeState(w.replicas[0].state), describeState(r.state))
 		}
 		if r.state.Digest() != w.replicas[0].state.Digest() {
 			w.fail("replicas 0 and %d differ in their digests", i)
@@ -359,16 +359,16 @@ func (w *sim) heal() {
 
 func (w *sim) run(steps int) {
 	for range steps {
-		if w.problem == "" {
+		if w.firstFailure == "" {
 			w.step()
 		}
 	}
-	if w.problem == "" {
-		w.heal()
+	if w.firstFailure == "" {
+		w.converge()
 	}
 }
 
-func simRuns() uint64 {
+func numSimRuns() uint64 {
 	if testing.Short() {
 		return 50
 	}
@@ -379,13 +379,13 @@ func TestReplicasMatchOracle(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		t.Run(p.String(), func(t *testing.T) {
 			t.Parallel()
-			for seed := range simRuns() {
-				w := newSim(seed, rules{policy: p})
-				if w.run(20 + int(seed%100)); w.problem != "" {
-					again := newSim(seed, rules{policy: p})
+			for seed := range numSimRuns() {
+				w := newSim(seed, simRules{policy: p})
+				if w.run(20 + int(seed%100)); w.firstFailure != "" {
+					again := newSim(seed, simRules{policy: p})
 					again.trace = t.Logf
 					again.run(20 + int(seed%100))
-					t.Fatalf("seed %d: %s", seed, w.problem)
+					t.Fatalf("seed %d: %s", seed, w.firstFailure)
 				}
 			}
 		})
@@ -395,16 +395,16 @@ func TestReplicasMatchOracle(t *testing.T) {
 // TestOracleDetectsBrokenRules checks that violating each design rule makes the simulation find a
 // lost or resurrected write.
 func TestOracleDetectsBrokenRules(t *testing.T) {
-	for name, r := range map[string]rules{
-		"an actor is reused after its record was lost": {keepActor: true, noRetries: true},
-		"contexts without request ids":                 {forgetIDs: true},
+	for name, r := range map[string]simRules{
+		"an actor is reused after its record was lost": {reuseActor: true, noRetries: true},
+		"contexts without request ids":                 {omitRequestIDs: true},
 		"contexts that cover values not returned":      {partialRead: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(5000) {
 				w := newSim(seed, r)
-				if w.run(100); w.problem != "" {
+				if w.run(100); w.firstFailure != "" {
 					return
 				}
 			}
@@ -418,13 +418,13 @@ func TestMergeIsAJoin(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		t.Run(p.String(), func(t *testing.T) {
 			t.Parallel()
-			for seed := range simRuns() / 4 {
-				w := newSim(seed, rules{policy: p})
+			for seed := range numSimRuns() / 4 {
+				w := newSim(seed, simRules{policy: p})
 				w.run(80)
 				states, rng := w.states, newRand(seed)
 				for range 100 {
 					a, b, c := pick(rng, states), pick(rng, states), pick(rng, states)
-					checkJoin(t, p, a, b, c)
+					checkSemilatticeLaws(t, p, a, b, c)
 				}
 			}
 		})
@@ -433,21 +433,21 @@ func TestMergeIsAJoin(t *testing.T) {
 
 func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] }
 
-func checkJoin(t *testing.T, p Policy, a, b, c State) {
+func checkSemilatticeLaws(t *testing.T, p Policy, a, b, c State) {
 	t.Helper()
 	ab, ba := Merge(p, a, b), Merge(p, b, a)
 	if !sameState(ab, ba) {
-		t.Fatalf("not commutative:\na %s\nb %s\n%s\n%s", show(a), show(b), show(ab), show(ba))
+		t.Fatalf("not commutative:\na %s\nb %s\n%s\n%s", describeState(a), describeState(b), describeState(ab), describeState(ba))
 	}
 	if aa := Merge(p, a, a); !sameState(aa, a) {
-		t.Fatalf("not idempotent: %s became %s", show(a), show(aa))
+		t.Fatalf("not idempotent: %s became %s", describeState(a), describeState(aa))
 	}
 	if again := Merge(p, ab, b); !sameState(again, ab) {
-		t.Fatalf("not absorbing: %s and %s", show(ab), show(again))
+		t.Fatalf("not absorbing: %s and %s", describeState(ab), describeState(again))
 	}
 	left, right := Merge(p, ab, c), Merge(p, a, Merge(p, b, c))
 	if !sameState(left, right) {
-		t.Fatalf("not associative:\na %s\nb %s\nc %s\n%s\n%s", show(a), show(b), show(c), show(left), show(right))
+		t.Fatalf("not associative:\na %s\nb %s\nc %s\n%s\n%s", describeState(a), describeState(b), describeState(c), describeState(left), describeState(right))
 	}
 	checkCanonical(t, left)
 }

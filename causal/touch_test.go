@@ -7,31 +7,31 @@ import (
 	"time"
 )
 
-func second(n int64) HLC { return NewHLC(n*1000, 0) }
+func hlcAtSecond(n int64) HLC { return NewHLC(n*1000, 0) }
 
-// afterWrite returns s after a writer that has read s applies request n at the given second.
-func afterWrite(p Policy, s State, n int, at int64, w Write) State {
-	w.Context, w.RequestID = s.Context(), rid(n)
-	s, _ = Mint(p, s, Actor(n), second(at), w)
+// stateAfterWrite returns s after a writer that has read s applies request n at the given second.
+func stateAfterWrite(p Policy, s State, n int, at int64, w Write) State {
+	w.Context, w.RequestID = s.Context(), testRequestID(n)
+	s, _ = Mint(p, s, Actor(n), hlcAtSecond(at), w)
 	return s
 }
 
-func touched(t *testing.T, s State, at int64, ttl time.Duration) State {
+func mustTouch(t *testing.T, s State, at int64, ttl time.Duration) State {
 	t.Helper()
-	s, v := Touch(s, nil, second(at), ttl)
+	s, v := Touch(s, nil, hlcAtSecond(at), ttl)
 	if v == nil {
-		t.Fatalf("nothing to touch at second %d in %s", at, show(s))
+		t.Fatalf("nothing to touch at second %d in %s", at, describeState(s))
 	}
 	return s
 }
 
 func TestTouchMerges(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
-		base := afterWrite(p, State{}, 1, 10, Write{Value: []byte("v"), TTL: time.Minute})
-		long, short := touched(t, base, 30, time.Hour), touched(t, base, 31, time.Second)
-		deleted := afterWrite(p, base, 2, 20, Write{Tombstone: true})
-		replaced := afterWrite(p, base, 2, 20, Write{Value: []byte("w")})
-		purged := State{Floor: second(25), PurgeLevel: second(25)}
+		base := stateAfterWrite(p, State{}, 1, 10, Write{Value: []byte("v"), TTL: time.Minute})
+		long, short := mustTouch(t, base, 30, time.Hour), mustTouch(t, base, 31, time.Second)
+		deleted := stateAfterWrite(p, base, 2, 20, Write{Tombstone: true})
+		replaced := stateAfterWrite(p, base, 2, 20, Write{Value: []byte("w")})
+		purged := State{Floor: hlcAtSecond(25), PurgeLevel: hlcAtSecond(25)}
 		for name, c := range map[string]struct{ other, want State }{
 			"untouched copy":         {base, long},
 			"later, shorter touch":   {short, short},
@@ -41,17 +41,17 @@ func TestTouchMerges(t *testing.T) {
 		} {
 			for _, got := range []State{Merge(p, long, c.other), Merge(p, c.other, long)} {
 				if !sameState(got, c.want) {
-					t.Errorf("%v, %s: got %s, want %s", p, name, show(got), show(c.want))
+					t.Errorf("%v, %s: got %s, want %s", p, name, describeState(got), describeState(c.want))
 				}
 			}
 		}
 		// A touch from a state without watermarks, such as a hint, still extends the TTL of a
 		// version that is below the owner's GC threshold.
 		if got := Merge(p, base.WithWatermarksFrom(purged), long); !sameState(got.WithoutWatermarks(), long) {
-			t.Errorf("%v: the touch of an old version was dropped: %s", p, show(got))
+			t.Errorf("%v: the touch of an old version was dropped: %s", p, describeState(got))
 		}
-		tie := touched(t, base, 30, time.Minute)
-		checkJoin(t, p, long, tie, base)
+		tie := mustTouch(t, base, 30, time.Minute)
+		checkSemilatticeLaws(t, p, long, tie, base)
 		if long.Digest() == base.Digest() || long.Digest() == tie.Digest() {
 			t.Errorf("%v: the digest does not cover the touch", p)
 		}
@@ -59,10 +59,10 @@ func TestTouchMerges(t *testing.T) {
 }
 
 func TestTouchSelectsVersions(t *testing.T) {
-	live, other := ver(1, 1, 1, Past{}), ver(2, 2, 2, Past{})
-	expired, tombstone := ver(3, 3, 3, Past{}), ver(4, 4, 4, Past{})
-	expired.ExpiresAt, tombstone.Tombstone = second(5), true
-	s := state(live, other, expired, tombstone)
+	live, other := makeVersion(1, 1, 1, Past{}), makeVersion(2, 2, 2, Past{})
+	expired, tombstone := makeVersion(3, 3, 3, Past{}), makeVersion(4, 4, 4, Past{})
+	expired.ExpiresAt, tombstone.Tombstone = hlcAtSecond(5), true
+	s := stateOf(live, other, expired, tombstone)
 	for _, c := range []struct {
 		only []Dot
 		want []int
@@ -71,40 +71,40 @@ func TestTouchSelectsVersions(t *testing.T) {
 		{[]Dot{other.Dot, expired.Dot}, []int{2}},
 		{[]Dot{expired.Dot, tombstone.Dot, {9, 9}}, nil},
 	} {
-		after, last := Touch(s, c.only, second(5), time.Second)
+		after, last := Touch(s, c.only, hlcAtSecond(5), time.Second)
 		var got []int
 		for _, v := range after.Versions {
-			if v.Touched == second(5) && v.ExpiresAt == second(6) {
-				got = append(got, ridNumber(v.RequestID))
+			if v.Touched == hlcAtSecond(5) && v.ExpiresAt == hlcAtSecond(6) {
+				got = append(got, requestNumber(v.RequestID))
 			}
 		}
 		if !slices.Equal(got, c.want) || (last == nil) != (c.want == nil) || s.LastTouched() != 0 {
-			t.Errorf("only %v: touched %v, want %v; the argument is now %s", c.only, got, c.want, show(s))
+			t.Errorf("only %v: touched %v, want %v; the argument is now %s", c.only, got, c.want, describeState(s))
 		}
 	}
 }
 
 func TestPurgeWaitsForTouch(t *testing.T) {
-	base := afterWrite(Siblings, State{}, 1, 10, Write{TTL: time.Minute})
-	if _, some := Purge(touched(t, base, 30, time.Hour), second(500), second(400)); some {
+	base := stateAfterWrite(Siblings, State{}, 1, 10, Write{TTL: time.Minute})
+	if _, changed := Purge(mustTouch(t, base, 30, time.Hour), hlcAtSecond(500), hlcAtSecond(400)); changed {
 		t.Error("an extended value was purged by its first expiration time")
 	}
-	short := touched(t, base, 30, time.Second)
-	if _, some := Purge(short, second(90), second(29)); some {
+	short := mustTouch(t, base, 30, time.Second)
+	if _, changed := Purge(short, hlcAtSecond(90), hlcAtSecond(29)); changed {
 		t.Error("a value was purged before its touch was old enough")
 	}
-	if left, _ := Purge(short, second(92), short.PurgeableAt()); len(left.Versions) != 0 {
-		t.Errorf("an expired value was kept: %s", show(left))
+	if left, _ := Purge(short, hlcAtSecond(92), short.PurgeableAt()); len(left.Versions) != 0 {
+		t.Errorf("an expired value was kept: %s", describeState(left))
 	}
 }
 
 func TestTouchEncoding(t *testing.T) {
-	base := afterWrite(Siblings, State{}, 1, 10, Write{Value: []byte("v")})
+	base := stateAfterWrite(Siblings, State{}, 1, 10, Write{Value: []byte("v")})
 	for _, ttl := range []time.Duration{0, time.Hour} {
-		s := touched(t, base, 30, ttl)
+		s := mustTouch(t, base, 30, ttl)
 		b := AppendState(nil, s)
 		if got, err := DecodeState(b); err != nil || !sameState(got, s) || len(b) != s.Size() {
-			t.Errorf("%s came back as %s from %d bytes: %v", show(s), show(got), len(b), err)
+			t.Errorf("%s came back as %s from %d bytes: %v", describeState(s), describeState(got), len(b), err)
 		}
 	}
 	for name, v := range map[string]Version{
@@ -112,26 +112,26 @@ func TestTouchEncoding(t *testing.T) {
 		"tombstone":        {Dot: Dot{1, 5}, Touched: 6, Tombstone: true},
 		"linear":           {Dot: Dot{1, 5}, Touched: 6, Paxos: &PaxosMeta{Ballot: Ballot{1, 1}}},
 	} {
-		if _, err := DecodeState(AppendState(nil, state(v))); !errors.Is(err, ErrMalformed) {
+		if _, err := DecodeState(AppendState(nil, stateOf(v))); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
 }
 
-func TestKeptTTL(t *testing.T) {
-	until := func(s int64) Version { return Version{ExpiresAt: second(s)} }
+func TestRemainingTTL(t *testing.T) {
+	until := func(s int64) Version { return Version{ExpiresAt: hlcAtSecond(s)} }
 	for name, c := range map[string]struct {
 		s    State
 		want time.Duration
 	}{
 		"never written":      {State{}, time.Hour},
-		"deleted":            {state(Version{Tombstone: true}), time.Hour},
-		"expired":            {state(until(10)), time.Hour},
-		"live":               {state(until(15)), 5 * time.Second},
-		"siblings":           {state(until(17), until(15), Version{Tombstone: true}), 7 * time.Second},
-		"one never expiring": {state(until(15), Version{}), 0},
+		"deleted":            {stateOf(Version{Tombstone: true}), time.Hour},
+		"expired":            {stateOf(until(10)), time.Hour},
+		"live":               {stateOf(until(15)), 5 * time.Second},
+		"siblings":           {stateOf(until(17), until(15), Version{Tombstone: true}), 7 * time.Second},
+		"one never expiring": {stateOf(until(15), Version{}), 0},
 	} {
-		if got := c.s.RemainingTTL(second(10), time.Hour); got != c.want {
+		if got := c.s.RemainingTTL(hlcAtSecond(10), time.Hour); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}
@@ -142,8 +142,8 @@ func TestKeptTTL(t *testing.T) {
 func TestTouchesInSimulation(t *testing.T) {
 	for _, p := range []Policy{Siblings, LastWriteWins} {
 		survivors := 0
-		for seed := range simRuns() / 2 {
-			w := newSim(seed, rules{policy: p})
+		for seed := range numSimRuns() / 2 {
+			w := newSim(seed, simRules{policy: p})
 			for range 80 {
 				w.step()
 				if i := w.rng.IntN(3 * len(w.replicas)); i < len(w.replicas) {
@@ -153,8 +153,8 @@ func TestTouchesInSimulation(t *testing.T) {
 						t.Fatal(err)
 					}
 					r.state, _ = Touch(r.state, nil, h, time.Duration(w.rng.IntN(4))*time.Hour)
-					w.check(i)
-					w.send(i)
+					w.checkReplica(i)
+					w.broadcast(i)
 				}
 			}
 			latest := map[Dot]HLC{}
@@ -163,8 +163,8 @@ func TestTouchesInSimulation(t *testing.T) {
 					latest[v.Dot] = max(latest[v.Dot], v.Touched)
 				}
 			}
-			if w.heal(); w.problem != "" {
-				t.Fatalf("%v, seed %d: %s", p, seed, w.problem)
+			if w.converge(); w.firstFailure != "" {
+				t.Fatalf("%v, seed %d: %s", p, seed, w.firstFailure)
 			}
 			for _, v := range w.replicas[0].state.Versions {
 				if v.Touched < latest[v.Dot] {
@@ -175,7 +175,7 @@ func TestTouchesInSimulation(t *testing.T) {
 				}
 			}
 			for range 50 {
-				checkJoin(t, p, pick(w.rng, w.states), pick(w.rng, w.states), pick(w.rng, w.states))
+				checkSemilatticeLaws(t, p, pick(w.rng, w.states), pick(w.rng, w.states), pick(w.rng, w.states))
 			}
 		}
 		if survivors == 0 {

@@ -104,7 +104,7 @@ func (c *Client) RevokeRights(ctx context.Context, grants []Grant, opts ...CallO
 func changePermissions(
 	ctx context.Context, c *Client, op string, grants []Grant, revoke bool, opts []CallOption,
 ) error {
-	_, err := invokeCluster(ctx, c, adminCall(op, kindIdempotentWrite, opts), pb.ClusterClient.ChangeRights,
+	_, err := invokeCluster(ctx, c, newAdminCall(op, kindIdempotentWrite, opts), pb.ClusterClient.ChangeRights,
 		&pb.ChangeRightsRequest{
 			Revoke: revoke,
 			Grants: mapSlice(grants, func(g Grant) *pb.Grant {
@@ -128,7 +128,7 @@ type KeysChange struct {
 //
 // Supported options: [Timeout].
 func (c *Client) ChangeKeys(ctx context.Context, opts ...CallOption) (KeysChange, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("change keys", kindIdempotentWrite, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("change keys", kindIdempotentWrite, opts),
 		pb.ClusterClient.ChangeKeys, &pb.ChangeKeysRequest{})
 	if err != nil {
 		return KeysChange{}, err
@@ -140,7 +140,7 @@ func (c *Client) ChangeKeys(ctx context.Context, opts ...CallOption) (KeysChange
 //
 // Supported options: [Timeout].
 func (c *Client) ListRights(ctx context.Context, opts ...CallOption) ([]Grant, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("list rights", kindRead, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("list rights", kindRead, opts),
 		pb.ClusterClient.ListRights, &pb.ListRightsRequest{})
 	if err != nil {
 		return nil, err

@@ -107,7 +107,7 @@ func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...Call
 	if scope.Conflicts != nil {
 		req.Conflicts = &pb.ConflictQuery{SampleBucket: scope.Conflicts.SampleBucket}
 	}
-	reply, err := invokeCluster(ctx, c, adminCall("activity", kindRead, opts), pb.ClusterClient.GetActivity, req)
+	reply, err := invokeCluster(ctx, c, newAdminCall("activity", kindRead, opts), pb.ClusterClient.GetActivity, req)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...Call
 	}
 	return &Activity{
 		Conflicts: conflictReportFromProto(reply.Conflicts),
-		Intervals: mapSlice(reply.Intervals, activityIntervalFromProto), Step: fromMillis(reply.StepMs),
+		Intervals: mapSlice(reply.Intervals, activityIntervalFromProto), Step: durationFromMillis(reply.StepMs),
 		Nodes: mapSlice(reply.Nodes, nodeResourcesFromProto), Missing: reply.Missing,
 		Events: mapSlice(reply.Events, func(e *pb.NodeEvent) NodeEvent {
 			return NodeEvent{Time: time.UnixMilli(e.TimeMs), Node: e.Node, Message: e.Message, Warning: e.Warning}
@@ -129,7 +129,7 @@ func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...Call
 func activityIntervalFromProto(i *pb.ActivityInterval) ActivityInterval {
 	return ActivityInterval{
 		End: time.UnixMilli(i.EndMs), Nodes: int(i.Nodes), RequestRate: i.RequestRate, FailureRate: i.FailureRate,
-		P50: fromMicros(i.P50Us), P99: fromMicros(i.P99Us), Partial: i.Partial,
+		P50: durationFromMicros(i.P50Us), P99: durationFromMicros(i.P99Us), Partial: i.Partial,
 		CPUCores: i.CpuCores, MemoryBytes: i.MemoryBytes, DiskBytes: i.DiskBytes,
 	}
 }
@@ -144,7 +144,7 @@ func nodeResourcesFromProto(r *pb.NodeResources) NodeResources {
 		out.CertificateExpires = time.UnixMilli(r.CertificateExpiresMs)
 	}
 	if r.LastFullRepairAgeMs != nil {
-		out.LastFullRepairAge = new(fromMillis(*r.LastFullRepairAgeMs))
+		out.LastFullRepairAge = new(durationFromMillis(*r.LastFullRepairAgeMs))
 	}
 	return out
 }

@@ -149,7 +149,7 @@ type Restoration struct {
 //
 // Supported options: [Timeout].
 func (c *Client) SetArchiving(ctx context.Context, on bool, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, adminCall("set archiving", kindIdempotentWrite, opts),
+	_, err := invokeCluster(ctx, c, newAdminCall("set archiving", kindIdempotentWrite, opts),
 		pb.ClusterClient.SetArchiving, &pb.SetArchivingRequest{On: on})
 	return err
 }
@@ -166,14 +166,14 @@ func (c *Client) DescribeArchive(ctx context.Context, opts ...CallOption) (*Arch
 func describeArchive(
 	ctx context.Context, c *Client, request *pb.DescribeArchiveRequest, opts []CallOption,
 ) (*Archive, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("describe archive", kindRead, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("describe archive", kindRead, opts),
 		pb.ClusterClient.DescribeArchive, request)
 	if err != nil {
 		return nil, err
 	}
 	out := &Archive{
 		On: reply.On, Place: reply.Place, From: timeFromProto(reply.FromMs),
-		Until: timeFromProto(reply.UntilMs), Loss: fromMillis(reply.LossMs),
+		Until: timeFromProto(reply.UntilMs), Loss: durationFromMillis(reply.LossMs),
 		HeldBackBy: reply.HeldBackBy, Check: archiveCheckFromProto(reply.Check),
 		FullBackup: fullBackupFromProto(reply.FullBackup),
 		Nodes: mapSlice(reply.Nodes, func(n *pb.NodeArchive) ArchivingNode {
@@ -189,8 +189,8 @@ func describeArchive(
 		}),
 		Wishes: mapSlice(reply.Wishes, func(w *pb.RecoveryWish) RecoveryWish {
 			return RecoveryWish{
-				Bucket: w.Bucket, RPO: fromMillis(w.RpoMs), RTO: fromMillis(w.RtoMs),
-				Loss: fromMillis(reply.LossMs), Restore: fromMillis(w.RestoreMs),
+				Bucket: w.Bucket, RPO: durationFromMillis(w.RpoMs), RTO: durationFromMillis(w.RtoMs),
+				Loss: durationFromMillis(reply.LossMs), Restore: durationFromMillis(w.RestoreMs),
 			}
 		}),
 	}
@@ -233,7 +233,7 @@ func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...Ca
 	}
 	// Mark the call as non-idempotent so that a slow attempt is not retried. Reading a large
 	// archive takes long, and another node would have to start over.
-	op := adminCall("restore bucket", kindNonIdempotent, opts)
+	op := newAdminCall("restore bucket", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreBucket, request)
 	if err != nil {

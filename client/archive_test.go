@@ -44,7 +44,7 @@ func TestRestoreBucket(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.StartWith(t, configure, "default", "default", "default")
-		c := open(t, cluster)
+		c := openClient(t, cluster)
 		put := func(key, value string) {
 			t.Helper()
 			if _, err := c.Set(t.Context(), "carts", client.NewKey(key, ""), []byte(value)); err != nil {
@@ -123,7 +123,7 @@ func TestRestoreBucket(t *testing.T) {
 func TestDescribeArchive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 1)
-		c := open(t, cluster)
+		c := openClient(t, cluster)
 		if err := c.SetArchiving(t.Context(), true); !errors.Is(err, client.ErrArchive) {
 			t.Errorf("without an archive: %v", err)
 		}

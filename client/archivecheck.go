@@ -72,7 +72,7 @@ func (c *Client) CheckArchive(ctx context.Context, opts ...CallOption) (*Archive
 //
 // Supported options: [Timeout].
 func (c *Client) StartFullBackup(ctx context.Context, opts ...CallOption) (time.Time, error) {
-	op := adminCall("start full backup", kindIdempotentWrite, opts)
+	op := newAdminCall("start full backup", kindIdempotentWrite, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartFullBackup, &pb.StartFullBackupRequest{})
 	if e, ok := errors.AsType[*Error](err); ok &&
 		(e.Code == codes.Unimplemented || strings.Contains(e.Message, unknownRPCErrorText)) {

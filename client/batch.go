@@ -102,7 +102,7 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 	if o.isConditional() && o.optionErr == nil {
 		return putEachConditionally(ctx, c, name, bucket, items, o)
 	}
-	op := call{
+	op := callSpec{
 		opName: "batch " + name, retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
 		batchSize: len(items),
 		optionErr: o.validateWrite(),
@@ -129,14 +129,14 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 			index: i, partitionKey: key.Partition,
 			requestBytes: len(key.Partition) + len(key.Sort) + len(items[i].Value) +
 				len(items[i].Context.token) + 64,
-			callerSuppliedID: !items[i].RequestID.IsZero(),
-			overwritesAll:    items[i].effectiveContext(o) == overwriteAllContext,
+			hasCallerRequestID:    !items[i].RequestID.IsZero(),
+			overwritesAllVersions: items[i].effectiveContext(o) == overwriteAllContext,
 		})
 	}
 	send := func(ctx context.Context, e *endpoint, group []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.PutResponse], error) {
 		request := &pb.BatchPutRequest{
-			Bucket: bucket, Options: o.writeProto(c.opts.datacenter), Items: make([]*pb.BatchPutItem, len(group)),
+			Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter), Items: make([]*pb.BatchPutItem, len(group)),
 		}
 		for i, w := range group {
 			item := &items[w.index]
@@ -157,7 +157,7 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 // item's request ID as too old and it is safe to use another ID (see canRetryWithNewID), the item
 // is resent with a new ID.
 func runWriteBatch[R writeReply](
-	ctx context.Context, c *Client, op call, work []batchItem, ids []RequestID, outcomes []PutOutcome,
+	ctx context.Context, c *Client, op callSpec, work []batchItem, ids []RequestID, outcomes []PutOutcome,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	toWritten func(RequestID, R) *Written,
 ) {
@@ -171,7 +171,7 @@ func runWriteBatch[R writeReply](
 	}
 	ctx, cancel := c.opts.callContext(ctx, op.timeout)
 	defer cancel()
-	for numIDs := 0; len(work) > 0 && numIDs < c.opts.maxTries; numIDs++ {
+	for numIDs := 0; len(work) > 0 && numIDs < c.opts.maxAttempts; numIDs++ {
 		runBatch(ctx, c, op, work, send, done)
 		work = c.requestIDs.regenerateIDs(work, ids, outcomes)
 	}
@@ -186,7 +186,7 @@ func runWriteBatch[R writeReply](
 // concurrently for different keys.
 func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []GetOutcome {
 	o := getOptions.parse(opts)
-	op := call{
+	op := callSpec{
 		opName: "batch get", target: routeTarget{bucket: bucket}, timeout: o.timeout, batchSize: len(keys),
 		optionErr: o.validateRead(),
 	}
@@ -201,7 +201,7 @@ func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts .
 	send := func(ctx context.Context, e *endpoint, group []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.GetResponse], error) {
 		request := &pb.BatchGetRequest{
-			Bucket: bucket, Options: o.readProto(c.opts.datacenter), Keys: make([]*pb.ItemKey, len(group)),
+			Bucket: bucket, Options: o.readOptionsProto(c.opts.datacenter), Keys: make([]*pb.ItemKey, len(group)),
 		}
 		for i, w := range group {
 			request.Keys[i] = keys[w.index].proto()
@@ -237,10 +237,10 @@ type batchItem struct {
 	partitionKey []byte
 	// requestBytes is the item's approximate size in a request.
 	requestBytes int
-	// callerSuppliedID is true if the caller supplied the request ID.
-	callerSuppliedID bool
-	// overwritesAll is true if the write replaces all existing versions, as Set does.
-	overwritesAll bool
+	// hasCallerRequestID is true if the caller supplied the request ID.
+	hasCallerRequestID bool
+	// overwritesAllVersions is true if the write replaces all existing versions, as Set does.
+	overwritesAllVersions bool
 }
 
 // batchReply is the reply for one item. Exactly one field is set.
@@ -261,7 +261,7 @@ func toBatchReplies[T, R any](results []T, ok func(T) R, failure func(T) *status
 
 // runBatch groups the items by owner and sends up to maxParallelBatches groups concurrently. It
 // calls done exactly once per item; calls for different items may be concurrent.
-func runBatch[R any](ctx context.Context, c *Client, op call, items []batchItem,
+func runBatch[R any](ctx context.Context, c *Client, op callSpec, items []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	done func(index int, reply R, err error),
 ) {
@@ -289,7 +289,7 @@ func runBatch[R any](ctx context.Context, c *Client, op call, items []batchItem,
 
 // groupByNode groups items by their preferred node, the first node on each item's route. Each group
 // becomes one request. A node gets several groups if its items exceed the size limits of a request.
-func (d *discovery) groupByNode(op call, items []batchItem) [][]batchItem {
+func (d *discovery) groupByNode(op callSpec, items []batchItem) [][]batchItem {
 	var groups [][]batchItem
 	type open struct{ group, bytes int }
 	openByAddr := make(map[string]open)
@@ -312,12 +312,12 @@ func (d *discovery) groupByNode(op call, items []batchItem) [][]batchItem {
 // sendGroupWithRetries sends a group of items as one request, retrying until every item has
 // succeeded or failed permanently. Items with retryable errors are resent together, with the same
 // request IDs.
-func sendGroupWithRetries[R any](ctx context.Context, c *Client, op call, group []batchItem,
+func sendGroupWithRetries[R any](ctx context.Context, c *Client, op callSpec, group []batchItem,
 	send func(context.Context, *endpoint, []batchItem, ...grpc.CallOption) ([]batchReply[R], error),
 	done func(index int, reply R, err error),
 ) {
 	op.target.partitionKey = group[0].partitionKey
-	g := batchGroup[R]{retry: newRetryState(c, op), pendingItems: group, maybeApplied: make(map[int]bool),
+	g := nodeBatch[R]{retry: newRetryState(c, op), pendingItems: group, maybeApplied: make(map[int]bool),
 		onItemDone: done}
 	for {
 		sent := g.pendingItems
@@ -348,9 +348,9 @@ func sendGroupWithRetries[R any](ctx context.Context, c *Client, op call, group 
 	}
 }
 
-// batchGroup holds the retry state of a group: the items of a batch call that are sent to one node
+// nodeBatch holds the retry state of a group: the items of a batch call that are sent to one node
 // in a single request.
-type batchGroup[R any] struct {
+type nodeBatch[R any] struct {
 	retry *retryState
 	// addr is the address of the node that the last attempt was sent to.
 	addr         string
@@ -368,7 +368,7 @@ type batchGroup[R any] struct {
 // how to retry. It returns nil if no item is pending. If the items failed for different reasons, it
 // prefers a failure classified as retryOnceOnOtherNode, because that retry is immediate and happens
 // only once.
-func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
+func (g *nodeBatch[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 	var zero R
 	var failed *failedAttempt
 	var retry []batchItem
@@ -379,7 +379,7 @@ func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 			continue
 		}
 		a := failedAttempt{err: newError(g.retry.call.opName, g.addr, grpcstatus.FromProto(r.err)), maybeSent: true}
-		if item.overwritesAll && a.err.Reason == reasonInvalidContext {
+		if item.overwritesAllVersions && a.err.Reason == reasonInvalidContext {
 			a.err.markUnsupported()
 		}
 		if g.retry.mayHaveTakenEffect(a) {
@@ -404,7 +404,7 @@ func (g *batchGroup[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 
 // failPending completes all pending items with an error derived from last, the error of the final
 // attempt.
-func (g *batchGroup[R]) failPending(ctx context.Context, last *Error) {
+func (g *nodeBatch[R]) failPending(ctx context.Context, last *Error) {
 	var zero R
 	last = g.retry.finalError(ctx, last, false)
 	for _, item := range g.pendingItems {
@@ -414,8 +414,8 @@ func (g *batchGroup[R]) failPending(ctx context.Context, last *Error) {
 
 // itemError returns the error to report for an item: e itself, or an unknown-outcome error if an
 // earlier attempt may have taken effect.
-func (g *batchGroup[R]) itemError(item batchItem, e *Error) error {
-	if g.maybeApplied[item.index] || item.callerSuppliedID && e.Reason == reasonRequestTooOld {
+func (g *nodeBatch[R]) itemError(item batchItem, e *Error) error {
+	if g.maybeApplied[item.index] || item.hasCallerRequestID && e.Reason == reasonRequestTooOld {
 		return e.asOutcomeUnknown()
 	}
 	return e

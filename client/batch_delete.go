@@ -50,7 +50,7 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 
 // deleteChunk deletes keys with batch requests. Statistics and traces show one delete per key.
 func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *callOptions, outcomes []PutOutcome) {
-	op := call{opName: "delete", retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout}
+	op := callSpec{opName: "delete", retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout}
 	ids, work := make([]RequestID, len(keys)), make([]batchItem, 0, len(keys))
 	for i, key := range keys {
 		traceCtx, observer := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
@@ -64,7 +64,7 @@ func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *c
 	send := func(
 		ctx context.Context, e *endpoint, group []batchItem, opts ...grpc.CallOption,
 	) ([]batchReply[*pb.DeleteResponse], error) {
-		request := &pb.BatchDeleteRequest{Bucket: bucket, Options: o.writeProto(c.opts.datacenter)}
+		request := &pb.BatchDeleteRequest{Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter)}
 		for _, w := range group {
 			item := &pb.BatchDeleteItem{Key: keys[w.index].proto(), RequestId: ids[w.index][:]}
 			request.Items = append(request.Items, item)

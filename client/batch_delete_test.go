@@ -18,7 +18,7 @@ import (
 // It checks the outcomes and the client's statistics, and returns the number of keys.
 func checkBatchDelete(t *testing.T, cluster *memcluster.Cluster) int {
 	const numValid = 260
-	c := open(t, cluster)
+	c := openClient(t, cluster)
 	var keys []client.Key
 	var items []client.PutItem
 	for i := range numValid {
@@ -49,7 +49,7 @@ func checkBatchDelete(t *testing.T, cluster *memcluster.Cluster) int {
 
 func TestBatchDeleteSendsBatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		checkBatchDelete(t, cluster)
 		if n := cluster.Nodes[0]; n.Calls("BatchDelete") != 2 || n.Calls("Delete") != 0 {
 			t.Errorf("got %d batches and %d single deletes, want 2 and 0", n.Calls("BatchDelete"), n.Calls("Delete"))
@@ -59,7 +59,7 @@ func TestBatchDeleteSendsBatches(t *testing.T) {
 
 func TestBatchDeleteFallsBackForOldNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "BatchDelete" {
 				return status.Error(codes.Unimplemented, "unknown method BatchDelete")

@@ -12,21 +12,21 @@ import (
 
 func TestBatchSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		var items []client.PutItem
 		for _, sort := range []string{"new", "siblings", "context", "bad context"} {
 			items = append(items, client.PutItem{Key: client.NewKey("p", sort), Value: []byte("set")})
 		}
-		put(t, c, items[1].Key, "a")
-		put(t, c, items[1].Key, "b")
-		items[2].Context = put(t, c, items[2].Key, "seen").Context
-		put(t, c, items[2].Key, "unseen")
+		mustPut(t, c, items[1].Key, "a")
+		mustPut(t, c, items[1].Key, "b")
+		items[2].Context = mustPut(t, c, items[2].Key, "seen").Context
+		mustPut(t, c, items[2].Key, "unseen")
 		items[3].Context = items[2].Context
 
 		outcomes := c.BatchSet(t.Context(), bucket, items)
 		for i, want := range []int{1, 1, 2} {
-			got := get(t, c, items[i].Key).Versions
+			got := mustGet(t, c, items[i].Key).Versions
 			if outcomes[i].Err != nil || len(got) != want || string(got[want-1].Value) != "set" {
 				t.Errorf("%v: got %v and error %v, want %d versions", items[i].Key, got, outcomes[i].Err, want)
 			}

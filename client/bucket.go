@@ -108,7 +108,7 @@ type BucketChange struct {
 func (c *Client) CreateBucket(
 	ctx context.Context, b Bucket, opts ...CallOption,
 ) (made Bucket, created bool, err error) {
-	op := bucketCall("create bucket", kindIdempotentWrite, opts)
+	op := newBucketCall("create bucket", kindIdempotentWrite, opts)
 	op.optionErr = cmp.Or(op.optionErr, validateIndexUTF8(b.Indexes))
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateBucket,
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
@@ -169,7 +169,7 @@ func (c *Client) AlterBucket(
 	case change.TTL != 0:
 		request.Ttl = ttlProto(change.TTL)
 	}
-	reply, err := invokeCluster(ctx, c, bucketCall("alter bucket", kindIdempotentWrite, opts),
+	reply, err := invokeCluster(ctx, c, newBucketCall("alter bucket", kindIdempotentWrite, opts),
 		pb.ClusterClient.AlterBucket, request)
 	if err != nil {
 		return Bucket{}, err
@@ -198,7 +198,7 @@ func recoveryObjectiveProto(objective time.Duration, none bool) *int64 {
 // Supported options: [Timeout] and [WithUsage].
 func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket, error) {
 	req := &pb.ListBucketsRequest{Usage: newCallOptions(opts).includeUsage}
-	reply, err := invokeCluster(ctx, c, bucketCall("list buckets", kindRead, opts, optUsage),
+	reply, err := invokeCluster(ctx, c, newBucketCall("list buckets", kindRead, opts, optUsage),
 		pb.ClusterClient.ListBuckets, req)
 	if err != nil {
 		return nil, err
@@ -212,17 +212,17 @@ func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket,
 //
 // Supported options: [Timeout].
 func (c *Client) DropBucket(ctx context.Context, name string, opts ...CallOption) error {
-	op := bucketCall("drop bucket", kindNonIdempotent, opts)
+	op := newBucketCall("drop bucket", kindNonIdempotent, opts)
 	_, err := invokeCluster(ctx, c, op, pb.ClusterClient.DropBucket, &pb.DropBucketRequest{Name: name})
 	c.discovery.requestRefresh()
 	return err
 }
 
-// bucketCall describes a bucket management call, which any node can serve. It supports Timeout and
+// newBucketCall describes a bucket management call, which any node can serve. It supports Timeout and
 // the options in extra.
-func bucketCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
+func newBucketCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) callSpec {
 	o := adminOptions(extra).parse(opts)
-	return call{opName: op, retrySafety: kind, timeout: o.timeout, optionErr: o.optionErr}
+	return callSpec{opName: op, retrySafety: kind, timeout: o.timeout, optionErr: o.optionErr}
 }
 
 func bucketFromProto(b *pb.Bucket) Bucket {
@@ -232,7 +232,7 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		NextDatacenters: datacentersFromProto(b.GetNextDatacenters()),
 		R:               levelFromProto(b.GetR()), W: levelFromProto(b.GetW()),
 		Conflict: Conflict(b.GetConflict()), Durability: Durability(b.GetDurability()),
-		TTL: fromMillis(b.GetTtlMs()), RPO: fromMillis(b.GetRpoMs()), RTO: fromMillis(b.GetRtoMs()),
+		TTL: durationFromMillis(b.GetTtlMs()), RPO: durationFromMillis(b.GetRpoMs()), RTO: durationFromMillis(b.GetRtoMs()),
 		Created: causal.HLC(b.GetCreatedHlc()).Time(), Altered: causal.HLC(b.GetAlteredHlc()).Time(),
 		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
 		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),

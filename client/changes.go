@@ -241,7 +241,7 @@ func (s *changeStream) open(ctx context.Context, timeout time.Duration) (*pb.Wat
 	if !s.options.From.IsZero() {
 		request.FromMs = s.options.From.UnixMilli()
 	}
-	op := call{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: timeout,
+	op := callSpec{opName: "watch", target: routeTarget{bucket: s.bucket}, timeout: timeout,
 		optionErr: s.callOpts.validateRead()}
 	return invoke(ctx, s.client, op, func(tryCtx context.Context, e *endpoint,
 		_ ...grpc.CallOption) (*pb.WatchResponse, error) {

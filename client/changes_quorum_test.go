@@ -19,7 +19,7 @@ func TestWatchEndsWithoutAQuorum(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.StartWith(t, configure, "default")
-		c := open(t, cluster)
+		c := openClient(t, cluster)
 		if err := c.SetArchiving(t.Context(), true); err != nil {
 			t.Fatal(err)
 		}
@@ -30,7 +30,7 @@ func TestWatchEndsWithoutAQuorum(t *testing.T) {
 		}
 		cluster.InterceptReplies(func(_ context.Context, _ string, m any) error {
 			if reply, ok := m.(*pb.WatchResponse); ok && len(reply.GetChanges()) > 0 {
-				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few replicas")
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few replicas")
 			}
 			return nil
 		})
@@ -52,14 +52,14 @@ func TestWatchResumesWithinItsTimeout(t *testing.T) {
 		configure := withArchive(t)
 		synctest.Test(t, func(t *testing.T) {
 			cluster := memcluster.StartWith(t, configure, "default")
-			c := open(t, cluster)
+			c := openClient(t, cluster)
 			if err := c.SetArchiving(t.Context(), true); err != nil {
 				t.Fatal(err)
 			}
 			start := time.Now().Add(5 * time.Second)
 			cluster.InterceptReplies(func(_ context.Context, _ string, m any) error {
 				if _, ok := m.(*pb.WatchResponse); ok && time.Now().After(start) && time.Since(start) < outage {
-					return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "restarting")
+					return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "restarting")
 				}
 				return nil
 			})

@@ -18,7 +18,7 @@ import (
 // openArchivingClient starts a single node with archiving enabled and returns a client for it.
 func openArchivingClient(t *testing.T, configure func(*config.Config)) *client.Client {
 	t.Helper()
-	c := open(t, memcluster.StartWith(t, configure, "default"))
+	c := openClient(t, memcluster.StartWith(t, configure, "default"))
 	if err := c.SetArchiving(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ type watchStream struct {
 	next func() (client.Changes, error, bool)
 }
 
-func watch(t *testing.T, c *client.Client, o client.WatchOptions) *watchStream {
+func startWatch(t *testing.T, c *client.Client, o client.WatchOptions) *watchStream {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
 	next, stop := iter.Pull2(c.Watch(ctx, bucket, o))
@@ -91,7 +91,7 @@ func TestSlowWatcher(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := openArchivingClient(t, configure)
-		slow := watch(t, c, client.WatchOptions{})
+		slow := startWatch(t, c, client.WatchOptions{})
 		overflowWatchBuffers(t, c)
 		time.Sleep(2 * time.Hour)
 		if got := slow.consumeUntil(time.Now().Add(-time.Minute)); len(got) != 400 {
@@ -106,7 +106,7 @@ func TestStalledWatchExpires(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := openArchivingClient(t, configure)
-		slow := watch(t, c, client.WatchOptions{})
+		slow := startWatch(t, c, client.WatchOptions{})
 		overflowWatchBuffers(t, c)
 		time.Sleep(25 * time.Hour)
 		for {

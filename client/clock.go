@@ -9,9 +9,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxSampleRoundTrip limits the round-trip time of a sample of the server's clock. A slower sample
+// maxClockSampleRTT limits the round-trip time of a sample of the server's clock. A slower sample
 // is imprecise, so it is used only if there is no earlier sample.
-const maxSampleRoundTrip = time.Second
+const maxClockSampleRTT = time.Second
 
 // serverClock estimates the server's clock. Between samples it advances with the local monotonic
 // clock, so it is unaffected by an incorrect or adjusted wall clock.
@@ -33,7 +33,7 @@ func (s *serverClock) addSample(serverMillis int64, sent, received time.Time) {
 	roundTrip := received.Sub(sent)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if serverMillis <= 0 || (roundTrip > maxSampleRoundTrip && !s.sampledAt.IsZero()) {
+	if serverMillis <= 0 || (roundTrip > maxClockSampleRTT && !s.sampledAt.IsZero()) {
 		return
 	}
 	s.sampleMillis, s.sampledAt = serverMillis, sent.Add(roundTrip/2)

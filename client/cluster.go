@@ -250,14 +250,14 @@ type HintStatus struct {
 func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error) {
 	o := newCallOptions(opts)
 	req := &pb.StatusRequest{Local: o.localOnly, Partitions: o.includePartitionLags}
-	reply, err := invokeCluster(ctx, c, adminCall("status", kindRead, opts, optLocalOnly, optPartitionLags),
+	reply, err := invokeCluster(ctx, c, newAdminCall("status", kindRead, opts, optLocalOnly, optPartitionLags),
 		pb.ClusterClient.Status, req)
 	if err != nil {
 		return nil, err
 	}
 	s := &Status{
 		Cluster: reply.Cluster, ClusterID: reply.ClusterId, Epoch: reply.Epoch, Partitions: int(reply.Partitions),
-		Node: nodeID(reply.NodeId), Version: reply.Version, Time: time.UnixMilli(reply.ServerTimeMs),
+		Node: nodeIDFromBytes(reply.NodeId), Version: reply.Version, Time: time.UnixMilli(reply.ServerTimeMs),
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
 	}
 	if o.includePartitionLags {
@@ -268,12 +268,12 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 
 func nodeStatusFromProto(n *pb.NodeStatus) NodeStatus {
 	return NodeStatus{
-		ID: nodeID(n.Id), Name: n.Name, Zone: n.Zone, Liveness: Liveness(n.Liveness), Ready: n.Ready, Reason: n.Reason,
+		ID: nodeIDFromBytes(n.Id), Name: n.Name, Zone: n.Zone, Liveness: Liveness(n.Liveness), Ready: n.Ready, Reason: n.Reason,
 		ClientAddr: n.ClientAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr, HTTPAddr: n.HttpAddr,
 		Version:    n.Version,
 		Partitions: int(n.Partitions), Share: n.Share, Member: n.Member, HintsWaiting: n.HintsWaiting,
 		HintBytesWaiting: n.HintBytesWaiting,
-		OldestHint:       fromMillis(n.OldestHintMs), Silent: fromMillis(n.SilentMs),
+		OldestHint:       durationFromMillis(n.OldestHintMs), Silent: durationFromMillis(n.SilentMs),
 		Latency: time.Duration(n.LatencyUs) * time.Microsecond,
 		Lag:     lagFromProto(n.Lag), Troubles: healthCountersFromProto(n.Troubles),
 		MissingRanges: int(n.MissingRanges), Security: nodeSecurityFromProto(n.Security),
@@ -302,7 +302,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 		return nil
 	}
 	return &NodeTroubles{
-		Shed: t.Shed, ShedAgo: fromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
+		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
 		IndexBuilds: t.IndexBuilds,
 	}
@@ -312,7 +312,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 //
 // Supported options: [Timeout].
 func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("ring", kindRead, opts), pb.ClusterClient.Ring, &pb.RingRequest{})
+	reply, err := invokeCluster(ctx, c, newAdminCall("ring", kindRead, opts), pb.ClusterClient.Ring, &pb.RingRequest{})
 	if err != nil {
 		return nil, err
 	}
@@ -325,7 +325,7 @@ func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
 		Buckets: mapSlice(reply.Buckets, bucketFromProto),
 		Nodes: mapSlice(reply.Nodes, func(n *pb.NodeAddress) RingNode {
 			return RingNode{
-				ID: nodeID(n.Id), Name: n.Name, Zone: n.Zone, ClientAddr: n.ClientAddr,
+				ID: nodeIDFromBytes(n.Id), Name: n.Name, Zone: n.Zone, ClientAddr: n.ClientAddr,
 				Liveness: Liveness(n.Liveness),
 			}
 		}),
@@ -336,7 +336,7 @@ func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
 //
 // Supported options: [Timeout].
 func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, opts ...CallOption) (*Location, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("locate", kindRead, opts), pb.ClusterClient.Locate,
+	reply, err := invokeCluster(ctx, c, newAdminCall("locate", kindRead, opts), pb.ClusterClient.Locate,
 		&pb.LocateRequest{Bucket: bucket, PartitionKey: partition})
 	if err != nil {
 		return nil, err
@@ -345,7 +345,7 @@ func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, op
 		Token: reply.Token, Partition: int(reply.Partition), Epoch: reply.Epoch, N: int(reply.N),
 		Preference: mapSlice(reply.Preference, func(p *pb.Placement) Placement {
 			return Placement{
-				ID: nodeID(p.Id), Name: p.Name, Zone: p.Zone, Liveness: Liveness(p.Liveness), Owner: p.Owner,
+				ID: nodeIDFromBytes(p.Id), Name: p.Name, Zone: p.Zone, Liveness: Liveness(p.Liveness), Owner: p.Owner,
 				Guardian: p.Guardian,
 			}
 		}),
@@ -357,14 +357,14 @@ func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, op
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Hints(ctx context.Context, opts ...CallOption) (*Hints, error) {
 	req := &pb.HintsRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, adminCall("hints", kindRead, opts, optLocalOnly), pb.ClusterClient.Hints, req)
+	reply, err := invokeCluster(ctx, c, newAdminCall("hints", kindRead, opts, optLocalOnly), pb.ClusterClient.Hints, req)
 	if err != nil {
 		return nil, err
 	}
 	return &Hints{Missing: reply.Missing, Hints: mapSlice(reply.Hints, func(s *pb.HintStatus) HintStatus {
 		return HintStatus{
-			Holder: s.Holder, Target: s.Target, HolderID: nodeID(s.HolderId), TargetID: nodeID(s.TargetId),
-			Items: s.Items, Bytes: s.Bytes, Oldest: fromMillis(s.OldestMs),
+			Holder: s.Holder, Target: s.Target, HolderID: nodeIDFromBytes(s.HolderId), TargetID: nodeIDFromBytes(s.TargetId),
+			Items: s.Items, Bytes: s.Bytes, Oldest: durationFromMillis(s.OldestMs),
 		}
 	})}, nil
 }
@@ -416,7 +416,7 @@ func (c *Client) Compare(
 ) (*Comparison, error) {
 	// Mark the call as non-idempotent so that a slow attempt is not retried. Comparing a lot of
 	// data takes long, and another node would have to start over.
-	op := adminCall("compare", kindNonIdempotent, opts)
+	op := newAdminCall("compare", kindNonIdempotent, opts)
 	op.dryRun = scope.Look
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.Compare, &pb.CompareRequest{
 		NodeId: node[:], WithId: with[:], Look: scope.Look, BucketId: scope.Bucket,
@@ -444,16 +444,16 @@ func partitionsProto(partitions []int) []uint32 {
 	return mapSlice(partitions, func(p int) uint32 { return uint32(p) })
 }
 
-// adminCall describes an administrative call, which tries the addresses passed to Open first. It
+// newAdminCall describes an administrative call, which tries the addresses passed to Open first. It
 // supports Timeout and the options in extra.
-func adminCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
+func newAdminCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) callSpec {
 	o := adminOptions(extra).parse(opts)
-	return call{opName: op, retrySafety: kind, timeout: o.timeout, optionErr: o.optionErr,
+	return callSpec{opName: op, retrySafety: kind, timeout: o.timeout, optionErr: o.optionErr,
 		target: routeTarget{seedsFirst: true}}
 }
 
 // invokeCluster calls a method of the Cluster service.
-func invokeCluster[Request, Reply any](ctx context.Context, c *Client, op call,
+func invokeCluster[Request, Reply any](ctx context.Context, c *Client, op callSpec,
 	method func(pb.ClusterClient, context.Context, Request, ...grpc.CallOption) (Reply, error), request Request,
 ) (Reply, error) {
 	return invoke(ctx, c, op, func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (Reply, error) {
@@ -470,12 +470,12 @@ func mapSlice[From, To any](list []From, convert func(From) To) []To {
 	return out
 }
 
-// nodeID decodes a node ID. It returns the zero ID for an invalid length, which no server sends.
-func nodeID(b []byte) NodeID {
+// nodeIDFromBytes decodes a node ID. It returns the zero ID for an invalid length, which no server sends.
+func nodeIDFromBytes(b []byte) NodeID {
 	if len(b) != len(NodeID{}) {
 		return NodeID{}
 	}
 	return NodeID(b)
 }
 
-func fromMillis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }
+func durationFromMillis(ms int64) time.Duration { return time.Duration(ms) * time.Millisecond }

@@ -12,11 +12,11 @@ import (
 )
 
 // Query and BatchGet return complete results when a real node splits them over several responses.
-func TestMoreThanOneResponse(t *testing.T) {
+func TestLargeResultsSpanResponses(t *testing.T) {
 	long.Test(t)
 	c := testcluster.New(t, testcluster.Options{Nodes: 1, RealDisk: true}).Client()
 	t.Run("query", func(t *testing.T) {
-		fill(t, c)
+		fillPartition(t, c)
 		n := 0
 		for item, err := range client.Items(c.Query(t.Context(), bucket, []byte("p"), client.Range{})) {
 			if err != nil {

@@ -122,7 +122,7 @@ func (o *callOptions) effectiveCondition() (*pb.Condition, *Error) {
 func (c *Client) conditionalWrite(
 	ctx context.Context, name, bucket string, key Key, o *callOptions, request *pb.ChangeRequest,
 ) (*pb.ChangeResponse, *Written, error) {
-	op := writeCall(name, bucket, key, len(request.GetPut()), o)
+	op := newWriteCall(name, bucket, key, len(request.GetPut()), o)
 	condition, conditionErr := o.effectiveCondition()
 	op.optionErr = cmp.Or(conditionErr, op.optionErr, validateTTL(o.ttl))
 	id, err := c.requestIDs.forCall(o)
@@ -131,7 +131,7 @@ func (c *Client) conditionalWrite(
 	}
 	op.requestID = id
 	request.Bucket, request.Key, request.Condition, request.Fence = bucket, key.proto(), condition, o.fencingToken
-	request.RequestId, request.Options, request.Again = id[:], o.writeProto(c.opts.datacenter), op.callerSuppliedID
+	request.RequestId, request.Options, request.Again = id[:], o.writeOptionsProto(c.opts.datacenter), op.hasCallerRequestID
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {
 		// Mark any further attempt as a retry, because this attempt may take effect even if it
@@ -152,7 +152,7 @@ func (c *Client) conditionalWrite(
 		Acknowledged: int(reply.GetAcknowledged()),
 		Versions:     1, Expires: timeFromProto(reply.GetExpiresAtMs()), Repeated: reply.GetRepeated(),
 		Explain:     explainFromProto(reply.GetExplain()),
-		clockOffset: fromMillis(int64(reply.GetClockOffsetMs())),
+		clockOffset: durationFromMillis(int64(reply.GetClockOffsetMs())),
 	}, nil
 }
 

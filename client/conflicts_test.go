@@ -16,10 +16,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func TestConflictsOfHealthyCluster(t *testing.T) {
+func TestHealthyClusterReportsNoConflicts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster, ctx := start(t, 3), t.Context()
-		c := open(t, cluster)
+		cluster, ctx := startCluster(t, 3), t.Context()
+		c := openClient(t, cluster)
 		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "lww", Conflict: client.ConflictLWW}); err != nil {
 			t.Fatal(err)
 		}
@@ -28,7 +28,7 @@ func TestConflictsOfHealthyCluster(t *testing.T) {
 			items = append(items, client.PutItem{Key: client.NewKey(fmt.Sprint(i%3), "")})
 		}
 		// The writer rotates among the coordinators, and does not wait for replication.
-		var through []*client.Client
+		var nodeClients []*client.Client
 		for _, addr := range cluster.Addrs() {
 			conn, err := grpc.NewClient("passthrough:///"+addr, grpc.WithContextDialer(cluster.DialDirect),
 				grpc.WithTransportCredentials(insecure.NewCredentials()))
@@ -36,14 +36,14 @@ func TestConflictsOfHealthyCluster(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer conn.Close()
-			through = append(through, client.Through(conn))
+			nodeClients = append(nodeClients, client.Through(conn))
 		}
 		pauses := map[int]time.Duration{70: 2 * time.Second, 75: 61 * time.Second}
 		for i := range 80 {
 			time.Sleep(pauses[i])
-			batch := through[i%3].BatchPut(ctx, "lww", items, client.W(client.One))
-			_, putErr := through[(i+1)%3].Put(ctx, "lww", items[0].Key, nil, client.W(client.One))
-			_, getErr := through[(i+2)%3].Get(ctx, "lww", items[0].Key, client.R(client.All))
+			batch := nodeClients[i%3].BatchPut(ctx, "lww", items, client.W(client.One))
+			_, putErr := nodeClients[(i+1)%3].Put(ctx, "lww", items[0].Key, nil, client.W(client.One))
+			_, getErr := nodeClients[(i+2)%3].Get(ctx, "lww", items[0].Key, client.R(client.All))
 			if err := errors.Join(batch[0].Err, putErr, getErr); err != nil {
 				t.Fatal(err)
 			}

@@ -50,8 +50,8 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 		o.optionErr = invalidOptionError(reasonInvalidArgument,
 			"the request ID is zero: an increment can be repeated safely only if its first call had a request ID")
 	}
-	op := writeCall(incrementOp, n.bucket, n.key, 0, &o)
-	if op.optionErr != nil || op.callerSuppliedID || o.explain || o.session != nil || !c.increments.enabled {
+	op := newWriteCall(incrementOp, n.bucket, n.key, 0, &o)
+	if op.optionErr != nil || op.hasCallerRequestID || o.explain || o.session != nil || !c.increments.enabled {
 		reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.IncrementResponse] {
 			if o.session != nil {
 				return o.session.sendIncrement(n.request(id, delta, &o))
@@ -74,7 +74,7 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 func (n Counter) request(id RequestID, total int64, o *callOptions) *pb.IncrementRequest {
 	return &pb.IncrementRequest{
 		Bucket: n.bucket, Key: n.key.proto(), Total: total, RequestId: id[:],
-		Options: o.writeProto(n.client.opts.datacenter),
+		Options: o.writeOptionsProto(n.client.opts.datacenter),
 	}
 }
 

@@ -56,14 +56,14 @@ type incrementBatch struct {
 
 	cancel context.CancelFunc // aborts the request; nil until the batch is sent
 
-	waiting sync.WaitGroup // counts the callers that have not yet returned
-	done    chan struct{}  // closed when written or err is set
-	written *Written
-	err     error
+	waitingCallers sync.WaitGroup // counts the callers that have not yet returned
+	done           chan struct{}  // closed when written or err is set
+	result         *Written
+	err            error
 }
 
-// sumFor returns the sum that holds increments with the sign of delta.
-func (b *incrementBatch) sumFor(delta int64) *int64 {
+// sumWithSignOf returns the sum that holds increments with the sign of delta.
+func (b *incrementBatch) sumWithSignOf(delta int64) *int64 {
 	if delta < 0 {
 		return &b.negativeSum
 	}
@@ -80,11 +80,11 @@ func (ic *incrementCoalescer) add(ctx context.Context, n Counter, delta int64, o
 	if b == nil {
 		return nil, &Error{Op: incrementOp, Code: codes.Canceled, Message: ErrClosed.Error(), sentinels: []error{ErrClosed}}
 	}
-	defer b.waiting.Done()
+	defer b.waitingCallers.Done()
 	select {
 	case <-b.done:
 	case <-ctx.Done():
-		if ic.withdraw(q, b, delta) {
+		if ic.removeIfUnsent(q, b, delta) {
 			return nil, contextError(ctx, incrementOp)
 		}
 		return nil, contextError(ctx, incrementOp).asOutcomeUnknown()
@@ -95,7 +95,7 @@ func (ic *incrementCoalescer) add(ctx context.Context, n Counter, delta int64, o
 	} else if b.err != nil {
 		return nil, b.err
 	}
-	return new(*b.written), nil
+	return new(*b.result), nil
 }
 
 // enqueue adds an increment to the next batch of its queue. It returns nils if the Client is closed.
@@ -108,14 +108,14 @@ func (ic *incrementCoalescer) enqueue(
 	if ic.closed {
 		return nil, nil
 	}
-	q := ic.queueLocked(n.client, key)
-	if len(q.batches) == 0 || addOverflows(*q.batches[len(q.batches)-1].sumFor(delta), delta) {
+	q := ic.getOrCreateQueueLocked(n.client, key)
+	if len(q.batches) == 0 || addOverflows(*q.batches[len(q.batches)-1].sumWithSignOf(delta), delta) {
 		q.batches = append(q.batches, &incrementBatch{done: make(chan struct{})})
 	}
 	b := q.batches[len(q.batches)-1]
-	*b.sumFor(delta) += delta
+	*b.sumWithSignOf(delta) += delta
 	b.numCallers++
-	b.waiting.Add(1)
+	b.waitingCallers.Add(1)
 	if deadline.After(b.deadline) {
 		b.deadline = deadline
 	}
@@ -126,8 +126,8 @@ func (ic *incrementCoalescer) enqueue(
 	return q, b
 }
 
-// queueLocked finds or creates a queue. At the limit, it evicts arbitrary idle queues.
-func (ic *incrementCoalescer) queueLocked(c *Client, key incrementKey) *incrementQueue {
+// getOrCreateQueueLocked finds or creates a queue. At the limit, it evicts arbitrary idle queues.
+func (ic *incrementCoalescer) getOrCreateQueueLocked(c *Client, key incrementKey) *incrementQueue {
 	if q := ic.queues[key]; q != nil {
 		return q
 	}
@@ -149,8 +149,8 @@ func (ic *incrementCoalescer) queueLocked(c *Client, key incrementKey) *incremen
 	return ic.queues[key]
 }
 
-// withdraw removes an increment from its batch. It returns false if the batch was already sent.
-func (ic *incrementCoalescer) withdraw(q *incrementQueue, b *incrementBatch, delta int64) bool {
+// removeIfUnsent removes an increment from its batch. It returns false if the batch was already sent.
+func (ic *incrementCoalescer) removeIfUnsent(q *incrementQueue, b *incrementBatch, delta int64) bool {
 	ic.mu.Lock()
 	defer ic.mu.Unlock()
 	b.numCallers--
@@ -161,7 +161,7 @@ func (ic *incrementCoalescer) withdraw(q *incrementQueue, b *incrementBatch, del
 		}
 		return false
 	}
-	*b.sumFor(delta) -= delta
+	*b.sumWithSignOf(delta) -= delta
 	if b.numCallers == 0 {
 		q.batches = slices.Delete(q.batches, i, i+1)
 	}
@@ -175,13 +175,13 @@ func (ic *incrementCoalescer) drain(ctx context.Context, q *incrementQueue) {
 		if b == nil {
 			return
 		}
-		b.written, b.err = q.writer.add(ctx, b.positiveSum+b.negativeSum)
+		b.result, b.err = q.writer.add(ctx, b.positiveSum+b.negativeSum)
 		b.cancel()
 		close(b.done)
 		// Wait until the callers of batch b have woken up, so that callers that increment in a loop
 		// can join the next batch. Otherwise they would just miss it. The callers would then form
 		// two alternating groups, and each group would wait for the other's request.
-		b.waiting.Wait()
+		b.waitingCallers.Wait()
 	}
 }
 

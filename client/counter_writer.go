@@ -54,7 +54,7 @@ func (w *counterWriter) send(ctx context.Context, delta int64) (*Written, error)
 
 	// Do not expose the request ID in the result or error. The server deduplicates this request by
 	// writer ID, so a caller who retried with the request ID would count the increment twice.
-	op := writeCall(incrementOp, w.counter.bucket, w.counter.key, 0, &w.opts)
+	op := newWriteCall(incrementOp, w.counter.bucket, w.counter.key, 0, &w.opts)
 	reply, err := invokeWithRetries(ctx, c, op, sendIncrement(request))
 	if err == nil || errors.Is(err, ErrOutcomeUnknown) {
 		w.tally.Total += delta

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// issuer is a credential that issues the tokens "1", "2", ... on demand.
-type issuer struct {
+// fakeTokenIssuer is a credential that issues the tokens "1", "2", ... on demand.
+type fakeTokenIssuer struct {
 	credential
 	client      *Client
 	issuedCount int
@@ -20,8 +20,8 @@ type issuer struct {
 	err         error
 }
 
-func newIssuer(t *testing.T, ttl time.Duration) *issuer {
-	i := &issuer{ttl: ttl, client: &Client{opts: options{timeout: time.Minute}}}
+func newFakeTokenIssuer(t *testing.T, ttl time.Duration) *fakeTokenIssuer {
+	i := &fakeTokenIssuer{ttl: ttl, client: &Client{opts: options{timeout: time.Minute}}}
 	i.client.ctx, i.client.stop = context.WithCancel(t.Context())
 	i.fetchToken = func(ctx context.Context, _ *Client) (cachedToken, error) {
 		time.Sleep(100 * time.Millisecond)
@@ -34,7 +34,7 @@ func newIssuer(t *testing.T, ttl time.Duration) *issuer {
 	return i
 }
 
-func (i *issuer) want(t *testing.T, what, want string) {
+func (i *fakeTokenIssuer) checkToken(t *testing.T, what, want string) {
 	t.Helper()
 	if token, _, err := i.token(t.Context(), i.client); token.Reveal() != want || (err == nil) != (want != "") {
 		t.Errorf("%s: token %q, %v; want %q", what, token.Reveal(), err, want)
@@ -43,36 +43,36 @@ func (i *issuer) want(t *testing.T, what, want string) {
 
 func TestTokensAreRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		i := newIssuer(t, 12*time.Hour)
+		i := newFakeTokenIssuer(t, 12*time.Hour)
 		short, cancel := context.WithTimeout(t.Context(), time.Millisecond)
 		defer cancel()
 		if _, _, err := i.token(short, i.client); err == nil {
 			t.Error("got a token before the fetch finished")
 		}
-		i.want(t, "after a call that did not wait", "1")
+		i.checkToken(t, "after a call that did not wait", "1")
 		time.Sleep(9*time.Hour - time.Millisecond)
-		i.want(t, "before renewal is due", "1")
+		i.checkToken(t, "before renewal is due", "1")
 		time.Sleep(time.Second)
-		i.want(t, "during background renewal", "1")
+		i.checkToken(t, "during background renewal", "1")
 		time.Sleep(time.Second)
-		i.want(t, "renewed", "2")
+		i.checkToken(t, "renewed", "2")
 		time.Sleep(24 * time.Hour)
-		i.want(t, "after expiry", "3")
+		i.checkToken(t, "after expiry", "3")
 		if i.currentGeneration() != 3 || i.issuedCount != 3 {
 			t.Errorf("%d tokens were made, the last is number %d", i.issuedCount, i.currentGeneration())
 		}
 		i.close()
-		i.want(t, "closed", "")
+		i.checkToken(t, "closed", "")
 		i.client.wg.Wait()
 	})
 }
 
-// TestRejectedTokens checks that the calls that shared a rejected token fetch only one replacement,
+// TestRejectedTokenIsReplacedOnce checks that the calls that shared a rejected token fetch only one replacement,
 // and that a freshly issued token is not replaced.
-func TestRejectedTokens(t *testing.T) {
+func TestRejectedTokenIsReplacedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		i := newIssuer(t, 12*time.Hour)
-		i.want(t, "first", "1")
+		i := newFakeTokenIssuer(t, 12*time.Hour)
+		i.checkToken(t, "first", "1")
 		if i.invalidateTokenForRetry(1) {
 			t.Error("a token that was just made is replaced")
 		}
@@ -82,11 +82,11 @@ func TestRejectedTokens(t *testing.T) {
 				t.Error("a rejected token was not invalidated")
 			}
 		}
-		i.want(t, "after it was rejected", "2")
+		i.checkToken(t, "after it was rejected", "2")
 		if !i.invalidateTokenForRetry(1) {
 			t.Error("a call with the old token is not tried again")
 		}
-		i.want(t, "after a late rejection of the old one", "2")
+		i.checkToken(t, "after a late rejection of the old one", "2")
 
 		time.Sleep(minTokenAgeToReplace)
 		i.err = errors.New("wrong password")
@@ -97,14 +97,14 @@ func TestRejectedTokens(t *testing.T) {
 			t.Error("a rejected token was not invalidated")
 		}
 		for range 10 {
-			i.want(t, "while fetches fail", "")
+			i.checkToken(t, "while fetches fail", "")
 		}
 		if i.invalidateTokenForRetry(i.currentGeneration()) || i.issuedCount != 3 {
 			t.Errorf("%d tokens were fetched", i.issuedCount)
 		}
 		time.Sleep(renewRetryDelay)
 		i.err = nil
-		i.want(t, "after a while", "4")
+		i.checkToken(t, "after a while", "4")
 		i.client.wg.Wait()
 	})
 }

@@ -17,37 +17,37 @@ import (
 // non-owners, as long as one of those nodes is alive.
 func TestLocalDatacenterIsPreferred(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := memcluster.StartIn(t, "us/1", "us/2", "eu/1", "us/3", "eu/2", "other")
-		far := slices.Concat(cluster.Nodes[:2], cluster.Nodes[3:4], cluster.Nodes[5:])
-		c := open(t, cluster, client.InDatacenter("eu"), client.HedgeShare(0), client.MaxTries(1))
-		use := func() {
+		cluster := memcluster.StartInZones(t, "us/1", "us/2", "eu/1", "us/3", "eu/2", "other")
+		remote := slices.Concat(cluster.Nodes[:2], cluster.Nodes[3:4], cluster.Nodes[5:])
+		c := openClient(t, cluster, client.InDatacenter("eu"), client.HedgeShare(0), client.MaxTries(1))
+		putAndGet := func() {
 			for i := range 20 {
 				key := client.NewKey(fmt.Sprintf("k%d", i), "")
-				put(t, c, key, "v")
-				get(t, c, key)
+				mustPut(t, c, key, "v")
+				mustGet(t, c, key)
 			}
 		}
-		use()
-		if puts, gets := calls(far, "Put"), calls(far, "Get"); slices.Max(puts) > 0 || slices.Max(gets) > 0 {
+		putAndGet()
+		if puts, gets := callCounts(remote, "Put"), callCounts(remote, "Get"); slices.Max(puts) > 0 || slices.Max(gets) > 0 {
 			t.Errorf("remote nodes received calls: puts %v, gets %v", puts, gets)
 		}
-		for _, near := range []int{2, 4} {
-			cluster.SetLiveness(cluster.Nodes[near].Name, pb.Liveness_LIVENESS_DEAD)
+		for _, local := range []int{2, 4} {
+			cluster.SetLiveness(cluster.Nodes[local].Name, pb.Liveness_LIVENESS_DEAD)
 		}
-		c = open(t, cluster, client.InDatacenter("eu"), client.HedgeShare(0), client.MaxTries(1))
+		c = openClient(t, cluster, client.InDatacenter("eu"), client.HedgeShare(0), client.MaxTries(1))
 		before := cluster.Nodes[2].Calls("Put") + cluster.Nodes[4].Calls("Put")
-		use()
+		putAndGet()
 		if after := cluster.Nodes[2].Calls("Put") + cluster.Nodes[4].Calls("Put"); after != before {
 			t.Errorf("dead nodes took %d puts", after-before)
 		}
 	})
 }
 
-// TestRequestsNameTheDatacenter checks that requests carry the datacenter to which local
+// TestRequestsCarryDatacenter checks that requests carry the datacenter to which local
 // consistency levels refer.
-func TestRequestsNameTheDatacenter(t *testing.T) {
+func TestRequestsCarryDatacenter(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := memcluster.StartIn(t, "eu/1")
+		cluster := memcluster.StartInZones(t, "eu/1")
 		var named atomic.Int32
 		cluster.Nodes[0].Intercept(func(_ context.Context, _ string, request any) error {
 			var from string
@@ -65,7 +65,7 @@ func TestRequestsNameTheDatacenter(t *testing.T) {
 			}
 			return nil
 		})
-		c := open(t, cluster, client.InDatacenter("eu"))
+		c := openClient(t, cluster, client.InDatacenter("eu"))
 		if _, err := c.Put(t.Context(), bucket, client.NewKey("k", ""), nil, client.W(client.LocalQuorum)); err != nil {
 			t.Fatal(err)
 		}

@@ -24,8 +24,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// dataTypes is a cluster with a counter bucket and a merge bucket.
-type dataTypes struct {
+// dataTypeFixture is a cluster with a counter bucket and a merge bucket.
+type dataTypeFixture struct {
 	*testing.T
 	cluster *memcluster.Cluster
 	c       *client.Client
@@ -34,26 +34,26 @@ type dataTypes struct {
 
 var counterKey = client.NewKey("visits", "")
 
-func withDataTypes(t *testing.T, nodes int, test func(d dataTypes)) {
+func withDataTypes(t *testing.T, nodes int, test func(d dataTypeFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		d := dataTypes{T: t, cluster: memcluster.Start(t, nodes)}
+		d := dataTypeFixture{T: t, cluster: memcluster.Start(t, nodes)}
 		var err error
 		d.c, err = client.Open(t.Context(), d.cluster.Addrs(), client.DialWith(d.cluster.Dial))
 		d.must(nil, err)
 		defer d.c.Close()
-		d.create("counters", client.ConflictCounter)
-		d.create("sets", client.ConflictMerge)
+		d.createBucket("counters", client.ConflictCounter)
+		d.createBucket("sets", client.ConflictMerge)
 		d.counter = d.c.Counter("counters", counterKey)
 		test(d)
 	})
 }
 
-func (d dataTypes) create(name string, policy client.Conflict) {
+func (d dataTypeFixture) createBucket(name string, policy client.Conflict) {
 	_, _, err := d.c.CreateBucket(d.Context(), client.Bucket{Name: name, Conflict: policy})
 	d.must(nil, err)
 }
 
-func (d dataTypes) must(_ any, err error) {
+func (d dataTypeFixture) must(_ any, err error) {
 	d.Helper()
 	if err != nil {
 		d.Fatal(err)
@@ -61,7 +61,7 @@ func (d dataTypes) must(_ any, err error) {
 }
 
 // add increments the counter, and checks that the error matches want.
-func (d dataTypes) add(delta int64, want error, opts ...client.CallOption) {
+func (d dataTypeFixture) add(delta int64, want error, opts ...client.CallOption) {
 	d.Helper()
 	_, err := d.counter.Add(d.Context(), delta, opts...)
 	if !errors.Is(err, want) || errors.Is(err, client.ErrOutcomeUnknown) != (want == client.ErrOutcomeUnknown) {
@@ -69,20 +69,20 @@ func (d dataTypes) add(delta int64, want error, opts ...client.CallOption) {
 	}
 }
 
-func (d dataTypes) wantValue(want int64) {
+func (d dataTypeFixture) requireCounter(want int64) {
 	d.Helper()
 	if got, err := d.counter.Value(d.Context()); err != nil || got != want {
 		d.Fatalf("the counter is %d (%v), want %d", got, err, want)
 	}
 }
 
-func (d dataTypes) newID() client.CallOption {
+func (d dataTypeFixture) withNewRequestID() client.CallOption {
 	id, err := d.c.NewRequestID()
 	d.must(nil, err)
 	return client.WithRequestID(id)
 }
 
-func onIncrement(delay time.Duration, err error) memcluster.Intercept {
+func interceptIncrement(delay time.Duration, err error) memcluster.Intercept {
 	return func(_ context.Context, method string, _ any) error {
 		if method != "Increment" {
 			return nil
@@ -92,47 +92,47 @@ func onIncrement(delay time.Duration, err error) memcluster.Intercept {
 	}
 }
 
-func TestCounterCountsOnce(t *testing.T) {
-	withDataTypes(t, 3, func(d dataTypes) {
-		d.wantValue(0)
-		id := d.newID()
+func TestCounterDeduplicatesRetries(t *testing.T) {
+	withDataTypes(t, 3, func(d dataTypeFixture) {
+		d.requireCounter(0)
+		id := d.withNewRequestID()
 		d.add(1, nil, id)
 		d.add(1, nil, id)
 
-		d.cluster.InterceptReplies(onIncrement(0, status.Error(codes.Unavailable, "reply lost")))
+		d.cluster.InterceptReplies(interceptIncrement(0, status.Error(codes.Unavailable, "reply lost")))
 		d.add(10, client.ErrOutcomeUnknown) // every node applies it
 		d.cluster.InterceptReplies(nil)
-		d.cluster.Intercept(onIncrement(0, memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "starting")))
+		d.cluster.Intercept(interceptIncrement(0, memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "starting")))
 		d.add(100, client.ErrUnavailable)
-		d.cluster.Intercept(onIncrement(0, status.Error(codes.Unimplemented, "unknown method")))
+		d.cluster.Intercept(interceptIncrement(0, status.Error(codes.Unimplemented, "unknown method")))
 		d.add(100, client.ErrUnsupported)
 		d.cluster.Intercept(nil)
 		d.add(1000, nil)
-		d.wantValue(1011)
+		d.requireCounter(1011)
 
 		// The writer's running total must not restore counts removed by a delete, put or drop.
-		id = d.newID()
+		id = d.withNewRequestID()
 		d.must(d.c.Delete(d.Context(), "counters", counterKey, id))
 		if got, err := d.c.Get(d.Context(), "counters", counterKey); err != nil || got.Found() {
 			d.Errorf("the deleted counter reads as %v, %v", got, err)
 		}
 		d.add(-2, nil)
 		d.must(d.c.Delete(d.Context(), "counters", counterKey, id))
-		d.wantValue(-2)
+		d.requireCounter(-2)
 		d.must(d.c.Set(d.Context(), "counters", counterKey, []byte("40\n")))
 		d.add(2, nil)
-		d.wantValue(42)
+		d.requireCounter(42)
 		d.must(nil, d.c.DropBucket(d.Context(), "counters"))
-		d.create("counters", client.ConflictCounter)
+		d.createBucket("counters", client.ConflictCounter)
 		time.Sleep(time.Second) // fake time, for all nodes to learn of the new bucket
 		d.add(3, nil)
-		d.wantValue(3)
+		d.requireCounter(3)
 	})
 }
 
-func TestCounterCoalesces(t *testing.T) {
-	withDataTypes(t, 1, func(d dataTypes) {
-		d.cluster.Intercept(onIncrement(50*time.Millisecond, nil))
+func TestCounterCoalescesIncrements(t *testing.T) {
+	withDataTypes(t, 1, func(d dataTypeFixture) {
+		d.cluster.Intercept(interceptIncrement(50*time.Millisecond, nil))
 		var calls sync.WaitGroup
 		calls.Go(func() { d.add(1000, nil) })
 		synctest.Wait()
@@ -141,7 +141,7 @@ func TestCounterCoalesces(t *testing.T) {
 		}
 		d.add(5000, context.DeadlineExceeded, client.Timeout(time.Millisecond)) // expires in the queue
 		calls.Wait()
-		d.wantValue(1100)
+		d.requireCounter(1100)
 		if n := d.cluster.Nodes[0].Calls("Increment"); n != 2 {
 			d.Errorf("the client sent %d requests, want 2", n)
 		}
@@ -158,7 +158,7 @@ func TestCounterCoalesces(t *testing.T) {
 		}
 		time.Sleep(causal.CounterWriterLifetime)
 		d.add(1, nil)
-		d.wantValue(1101)
+		d.requireCounter(1101)
 
 		// A request that hangs ends when its last caller leaves, not at that caller's deadline.
 		d.cluster.Intercept(func(ctx context.Context, _ string, _ any) error { <-ctx.Done(); return ctx.Err() })
@@ -175,7 +175,7 @@ func TestCounterCoalesces(t *testing.T) {
 }
 
 func TestDataTypesRejectMisuse(t *testing.T) {
-	withDataTypes(t, 1, func(d dataTypes) {
+	withDataTypes(t, 1, func(d dataTypeFixture) {
 		ctx, one := d.Context(), []byte("1")
 		rejected := func(_ any, err error) {
 			d.Helper()
@@ -193,12 +193,12 @@ func TestDataTypesRejectMisuse(t *testing.T) {
 		rejected(d.counter.Add(ctx, 1, client.WithRequestID(client.RequestID{})))
 		rejected(d.c.Collection("default", "team").Add(ctx, "ann"))
 		rejected(d.c.Collection("", "team").Add(ctx, "ann"))
-		d.wantValue(7)
+		d.requireCounter(7)
 	})
 }
 
 func TestCollection(t *testing.T) {
-	withDataTypes(t, 1, func(d dataTypes) {
+	withDataTypes(t, 1, func(d dataTypeFixture) {
 		ctx, team := d.Context(), d.c.Collection("sets", "team")
 		for i := range 150 { // more than the sibling limit
 			d.must(team.Put(ctx, "ann", fmt.Append(nil, i)))
@@ -233,7 +233,7 @@ func TestCollection(t *testing.T) {
 // runs watermark rounds early and folds finished writers into the counter's sum.
 func TestCounterSustainsOneShotIncrements(t *testing.T) {
 	long.Test(t)
-	withDataTypes(t, 3, func(d dataTypes) {
+	withDataTypes(t, 3, func(d dataTypeFixture) {
 		// The second owner coordinates, whereas the first leads the watermark rounds.
 		at, err := d.c.Locate(d.Context(), "counters", counterKey.Partition)
 		d.must(nil, err)
@@ -244,12 +244,12 @@ func TestCounterSustainsOneShotIncrements(t *testing.T) {
 		pinned := client.Through(conn).Counter("counters", counterKey)
 		const total = 3 * causal.MaxCounterWriters
 		for range total {
-			d.must(pinned.Add(d.Context(), 1, d.newID()))
+			d.must(pinned.Add(d.Context(), 1, d.withNewRequestID()))
 			time.Sleep(time.Second / 20)
 		}
-		d.wantValue(total)
+		d.requireCounter(total)
 		for range causal.MaxCounterWriters {
-			if _, err := d.counter.Add(d.Context(), 1, d.newID()); errors.Is(err, client.ErrTooManySiblings) {
+			if _, err := d.counter.Add(d.Context(), 1, d.withNewRequestID()); errors.Is(err, client.ErrTooManySiblings) {
 				return
 			}
 		}

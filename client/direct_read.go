@@ -23,10 +23,10 @@ import (
 // fieldDirectRead is the SessionRequest field number of a client-coordinated read.
 const fieldDirectRead protowire.Number = 6
 
-// defaultOwnerWait is how long a client-coordinated read waits for the owners before it considers
+// defaultDirectReadWait is how long a client-coordinated read waits for the owners before it considers
 // falling back to a server-coordinated get. Once the Client has measured the typical latency, it
 // uses the hedge delay instead.
-const defaultOwnerWait = 100 * time.Millisecond
+const defaultDirectReadWait = 100 * time.Millisecond
 
 // directReader performs a Client's client-coordinated reads. Its circuit breaker suspends them
 // while too many fail.
@@ -70,7 +70,7 @@ type ownerCandidate struct {
 // get attempts a client-coordinated read. If the caller must fall back to a
 // server-coordinated get, it returns nil and updates op with the remaining time and the node to
 // avoid.
-func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callOptions, op *call) *pb.GetResponse {
+func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callOptions, op *callSpec) *pb.GetResponse {
 	c := d.client
 	start := time.Now()
 	if op.optionErr != nil || ctx.Err() != nil {
@@ -90,10 +90,10 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 	}
 	if err == nil {
 		reply := r.run(ctx, start, deadline)
-		slot.End(r.limiterOutcome)
+		slot.Release(r.limiterOutcome)
 		if reply != nil {
-			c.retryBudget.deposit()
-			c.hedges.deposit()
+			c.retryBudget.recordSuccess()
+			c.hedges.creditBudget()
 			d.breaker.onSuccess()
 			c.metrics.directReads.Add(1)
 			if onAttempt := c.opts.tracer.Attempt; onAttempt != nil {

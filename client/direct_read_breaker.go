@@ -50,9 +50,9 @@ func (r *directReadCooldown) startIfUnresponsive(now time.Time) (silent bool) {
 // directReadBreaker is a circuit breaker that suspends client-coordinated reads when they mostly
 // fail.
 type directReadBreaker struct {
-	// netFailures increases with each failed read, and decreases with each successful read until it
+	// failureScore increases with each failed read, and decreases with each successful read until it
 	// reaches zero.
-	netFailures         atomic.Int32
+	failureScore        atomic.Int32
 	suspendedUntilNanos atomic.Int64 // end of the suspension, in Unix nanoseconds
 }
 
@@ -61,14 +61,14 @@ func (p *directReadBreaker) allow(now time.Time) bool {
 }
 
 func (p *directReadBreaker) onSuccess() {
-	if p.netFailures.Load() > 0 {
-		p.netFailures.Add(-1)
+	if p.failureScore.Load() > 0 {
+		p.failureScore.Add(-1)
 	}
 }
 
 func (p *directReadBreaker) onFailure(now time.Time) {
-	if p.netFailures.Add(1) >= breakerThreshold {
-		p.netFailures.Store(breakerThreshold - breakerHalfOpenFailures)
+	if p.failureScore.Add(1) >= breakerThreshold {
+		p.failureScore.Store(breakerThreshold - breakerHalfOpenFailures)
 		p.suspendedUntilNanos.Store(now.Add(breakerCooldown).UnixNano())
 	}
 }
@@ -76,7 +76,7 @@ func (p *directReadBreaker) onFailure(now time.Time) {
 // servesDirectReads reports whether the node can serve a client-coordinated read now. That requires
 // an open KV.Session stream to the node.
 func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
-	return !e.directReadCooldown.active(now) && e.mux.hasStream() && e.mux.canCarry(0) &&
+	return !e.directReadCooldown.active(now) && e.mux.hasStream() && e.mux.canSend(0) &&
 		!e.mux.hasLargeValues(bucket)
 }
 
@@ -84,7 +84,7 @@ func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
 // fields set. It returns nil if the Client has not yet opened a KV.Session stream to some owner in
 // the client's datacenter. The caller then falls back to a server-coordinated get, which opens a
 // stream.
-func (p *pool) directReadOwners(owners []ownerCandidate, datacenter, bucket string, now time.Time) []ownerCandidate {
+func (p *endpointPool) directReadOwners(owners []ownerCandidate, datacenter, bucket string, now time.Time) []ownerCandidate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	usable := owners[:0]
@@ -94,7 +94,7 @@ func (p *pool) directReadOwners(owners []ownerCandidate, datacenter, bucket stri
 			o.endpoint, o.slow = e, e.shouldAvoid(now)
 			usable = append(usable, o)
 		} else if local := datacenter == "" || o.datacenter == datacenter; local && (e == nil ||
-			!e.mux.hasStream() && e.mux.canCarry(0) && !e.shouldAvoid(now)) {
+			!e.mux.hasStream() && e.mux.canSend(0) && !e.shouldAvoid(now)) {
 			return nil
 		}
 	}

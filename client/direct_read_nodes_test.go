@@ -33,19 +33,19 @@ type directReadNode struct {
 	addr     string
 	listener *bufconn.Listener
 	// directReadHandler, if set, overrides the default reply to a client-coordinated read.
-	directReadHandler    atomic.Pointer[func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)]
-	gets, copies         atomic.Int32
-	digests, misdirected atomic.Int32
+	directReadHandler           atomic.Pointer[func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)]
+	gets, fullReads             atomic.Int32
+	digestReads, misroutedReads atomic.Int32
 }
 
 // directReadCluster is a cluster of three fake nodes, each of which owns every partition.
 type directReadCluster struct {
-	nodes []*directReadNode
-	view  atomic.Pointer[pb.RingResponse]
+	nodes        []*directReadNode
+	ringResponse atomic.Pointer[pb.RingResponse]
 }
 
 // The fake nodes return these values to show whether a node or the client coordinated a read.
-const byGet, byClient = "by get", "by client"
+const nodeCoordinated, clientCoordinated = "by get", "by client"
 
 func startDirectReadCluster(t *testing.T) *directReadCluster {
 	t.Helper()
@@ -81,12 +81,12 @@ func startDirectReadCluster(t *testing.T) *directReadCluster {
 		t.Fatal(err)
 	}
 	view.Epoch = ring.AppendEpoch(nil, ring.Genesis(layout))
-	c.view.Store(view)
+	c.ringResponse.Store(view)
 	return c
 }
 
-// open opens a client that has a session with each node.
-func (c *directReadCluster) open(t *testing.T, opts ...client.Option) *client.Client {
+// openClient opens a client that has a session with each node.
+func (c *directReadCluster) openClient(t *testing.T, opts ...client.Option) *client.Client {
 	t.Helper()
 	dial := func(ctx context.Context, addr string) (net.Conn, error) {
 		for _, n := range c.nodes {
@@ -103,7 +103,7 @@ func (c *directReadCluster) open(t *testing.T, opts ...client.Option) *client.Cl
 	}
 	t.Cleanup(func() { _ = cl.Close() }) // Close never fails
 	for range c.nodes {
-		if got := value(t, cl); got != byGet {
+		if got := getValue(t, cl); got != nodeCoordinated {
 			t.Fatalf("a read before the sessions were open was served %s", got)
 		}
 	}
@@ -114,8 +114,8 @@ func (c *directReadCluster) open(t *testing.T, opts ...client.Option) *client.Cl
 func (c *directReadCluster) resetCounts() {
 	for _, n := range c.nodes {
 		n.gets.Store(0)
-		n.copies.Store(0)
-		n.digests.Store(0)
+		n.fullReads.Store(0)
+		n.digestReads.Store(0)
 	}
 }
 
@@ -123,8 +123,8 @@ func (c *directReadCluster) resetCounts() {
 func (c *directReadCluster) requestCounts(t *testing.T) (gets, copies, digests int32) {
 	t.Helper()
 	for _, n := range c.nodes {
-		gets, copies, digests = gets+n.gets.Load(), copies+n.copies.Load(), digests+n.digests.Load()
-		if n.misdirected.Load() > 0 {
+		gets, copies, digests = gets+n.gets.Load(), copies+n.fullReads.Load(), digests+n.digestReads.Load()
+		if n.misroutedReads.Load() > 0 {
 			t.Errorf("%s got a request that was meant for another node, or planned by another ring", n.addr)
 		}
 	}
@@ -132,13 +132,13 @@ func (c *directReadCluster) requestCounts(t *testing.T) (gets, copies, digests i
 }
 
 // setHandler sets the handler for client-coordinated reads on the given nodes.
-func (c *directReadCluster) setHandler(answer func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int) {
+func (c *directReadCluster) setHandler(handler func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int) {
 	for _, i := range nodes {
-		c.nodes[i].directReadHandler.Store(&answer)
+		c.nodes[i].directReadHandler.Store(&handler)
 	}
 }
 
-func value(t *testing.T, c *client.Client, opts ...client.CallOption) string {
+func getValue(t *testing.T, c *client.Client, opts ...client.CallOption) string {
 	t.Helper()
 	got, err := c.Get(t.Context(), bucket, client.NewKey("k", ""), opts...)
 	if err != nil {
@@ -148,12 +148,12 @@ func value(t *testing.T, c *client.Client, opts ...client.CallOption) string {
 }
 
 func (n *directReadNode) Ring(context.Context, *pb.RingRequest) (*pb.RingResponse, error) {
-	return n.cluster.view.Load(), nil
+	return n.cluster.ringResponse.Load(), nil
 }
 
 func (n *directReadNode) Get(context.Context, *pb.GetRequest) (*pb.GetResponse, error) {
 	n.gets.Add(1)
-	return getResponseWith(byGet, 0), nil
+	return getResponseWith(nodeCoordinated, 0), nil
 }
 
 func getResponseWith(value string, expires int64) *pb.GetResponse {
@@ -168,23 +168,23 @@ func directReadReply(r *pb.OwnRequest, digest byte, millis, expires int64) *pb.O
 	reply := &pb.OwnReply{Digest: make([]byte, 16), Hlc: uint64(causal.HLC(millis << 16))}
 	reply.Digest[0] = digest
 	if !r.GetDigestOnly() {
-		reply.Item = getResponseWith(byClient, expires)
+		reply.Item = getResponseWith(clientCoordinated, expires)
 	}
 	return reply
 }
 
-func (n *directReadNode) answer(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
+func (n *directReadNode) serveDirectRead(ctx context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 	if string(r.GetNodeId()) != string(n.id[:]) || r.GetBucketId() != 7 || r.GetColumn() != 3 ||
 		r.GetBucket() != bucket {
-		n.misdirected.Add(1)
+		n.misroutedReads.Add(1)
 	}
 	if r.GetDigestOnly() {
-		n.digests.Add(1)
+		n.digestReads.Add(1)
 	} else {
-		n.copies.Add(1)
+		n.fullReads.Add(1)
 	}
-	if own := n.directReadHandler.Load(); own != nil {
-		return (*own)(ctx, r)
+	if handler := n.directReadHandler.Load(); handler != nil {
+		return (*handler)(ctx, r)
 	}
 	return directReadReply(r, 1, 1000, 0), nil
 }
@@ -203,7 +203,7 @@ func (n *directReadNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests,
 			calls.Go(func() {
 				reply := &pb.SessionReply{Id: r.GetId()}
 				if r.GetOwn() != nil {
-					own, err := n.answer(st.Context(), r.GetOwn())
+					own, err := n.serveDirectRead(st.Context(), r.GetOwn())
 					reply.Body, reply.Error = &pb.SessionReply_Own{Own: own}, status.Convert(err).Proto()
 					if err == nil {
 						reply.Error = nil

@@ -80,7 +80,7 @@ func (r *directRead) cancelCalls() {
 func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 	delay := r.client.hedges.hedgeDelay(r.client.pool, start)
 	if delay == 0 {
-		delay = defaultOwnerWait
+		delay = defaultDirectReadWait
 	}
 	late := time.NewTimer(delay)
 	defer late.Stop()
@@ -98,7 +98,7 @@ func (r *directRead) wait(ctx context.Context, start, deadline time.Time) bool {
 			silent = !c.completed.Load() && c.endpoint.directReadCooldown.startIfUnresponsive(now) || silent
 		}
 		if r.group.remaining.Load() > 0 && (silent || r.client.retryBudget.hasHeadroom() &&
-			r.client.hedges.tryWithdraw()) {
+			r.client.hedges.trySpendToken()) {
 			return false
 		}
 		late.Reset(min(unresponsiveAfter, deadline.Sub(now)))

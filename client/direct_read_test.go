@@ -21,28 +21,28 @@ import (
 
 // A client-coordinated read contacts as many owners as its consistency level requires. It reads a
 // full copy from one and digests from the rest.
-func TestClientComparesCopies(t *testing.T) {
+func TestDirectReadFanOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t)
+		c := nodes.openClient(t)
 		for _, test := range []struct {
 			name          string
 			opts          []client.CallOption
 			want          string
 			gets, digests int32
 		}{
-			{"the bucket's level", nil, byClient, 0, 1},
-			{"quorum", []client.CallOption{client.R(client.Quorum), client.Strict()}, byClient, 0, 1},
-			{"one", []client.CallOption{client.R(client.One)}, byClient, 0, 0},
-			{"all", []client.CallOption{client.R(client.All)}, byClient, 0, 2},
-			{"three", []client.CallOption{client.R(client.Three)}, byClient, 0, 2},
-			{"four of three", []client.CallOption{client.R(client.Replicas(4))}, byGet, 1, 0},
-			{"a datacenter", []client.CallOption{client.R(client.LocalQuorum)}, byGet, 1, 0},
-			{"explain", []client.CallOption{client.WithExplain()}, byGet, 1, 0},
+			{"the bucket's level", nil, clientCoordinated, 0, 1},
+			{"quorum", []client.CallOption{client.R(client.Quorum), client.Strict()}, clientCoordinated, 0, 1},
+			{"one", []client.CallOption{client.R(client.One)}, clientCoordinated, 0, 0},
+			{"all", []client.CallOption{client.R(client.All)}, clientCoordinated, 0, 2},
+			{"three", []client.CallOption{client.R(client.Three)}, clientCoordinated, 0, 2},
+			{"four of three", []client.CallOption{client.R(client.Replicas(4))}, nodeCoordinated, 1, 0},
+			{"a datacenter", []client.CallOption{client.R(client.LocalQuorum)}, nodeCoordinated, 1, 0},
+			{"explain", []client.CallOption{client.WithExplain()}, nodeCoordinated, 1, 0},
 		} {
 			for range 3 { // once per owner that could serve the full copy
 				nodes.resetCounts()
-				got := value(t, c, test.opts...)
+				got := getValue(t, c, test.opts...)
 				gets, copies, digests := nodes.requestCounts(t)
 				if got != test.want || gets != test.gets || copies != 1-test.gets || digests != test.digests {
 					t.Errorf("%s: %s with %d gets, %d copies and %d digests", test.name, got, gets, copies, digests)
@@ -57,7 +57,7 @@ func TestClientComparesCopies(t *testing.T) {
 
 // A mismatch, error, timeout or malformed reply causes a fallback to a node-coordinated get.
 func TestDirectReadFallsBackToCoordinator(t *testing.T) {
-	for name, answer := range map[string]func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error){
+	for name, handler := range map[string]func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error){
 		"another digest": func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 			return directReadReply(r, 2, 1000, 0), nil
 		},
@@ -71,17 +71,17 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 			return reply, nil
 		},
 		"an unsupported-call error": func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
-			return nil, memcluster.Fault(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
+			return nil, memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				nodes := startDirectReadCluster(t)
-				c := nodes.open(t)
-				nodes.setHandler(answer, 0)
+				c := nodes.openClient(t)
+				nodes.setHandler(handler, 0)
 				begun := time.Now()
 				for range 3 {
-					if got := value(t, c, client.R(client.All)); got != byGet {
+					if got := getValue(t, c, client.R(client.All)); got != nodeCoordinated {
 						t.Errorf("one of three owners answers with %s: the read was served %s", name, got)
 					}
 				}
@@ -96,11 +96,11 @@ func TestDirectReadFallsBackToCoordinator(t *testing.T) {
 
 // If a value has expired by the clock of any contacted owner, the client falls back to a
 // coordinator, which uses the latest clock.
-func TestClientComparesClocks(t *testing.T) {
+func TestDirectReadFallsBackOnExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t)
-		say := func(ahead int64) {
+		c := nodes.openClient(t)
+		setClockAhead := func(ahead int64) {
 			for i := range int64(3) {
 				nodes.setHandler(func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 					if r.GetDigestOnly() {
@@ -110,8 +110,8 @@ func TestClientComparesClocks(t *testing.T) {
 				}, int(i))
 			}
 		}
-		for ahead, want := range map[int64]string{0: byClient, 999: byClient, 1000: byGet, 1500: byGet} {
-			if say(ahead); value(t, c) != want {
+		for ahead, want := range map[int64]string{0: clientCoordinated, 999: clientCoordinated, 1000: nodeCoordinated, 1500: nodeCoordinated} {
+			if setClockAhead(ahead); getValue(t, c) != want {
 				t.Errorf("the other owner's clock is %d ms ahead of one that shows 1000, and the value expires "+
 					"at 2000: the read was not served %s", ahead, want)
 			}
@@ -123,11 +123,11 @@ func TestClientComparesClocks(t *testing.T) {
 func TestNoDirectReadsDuringRebalance(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t, client.RefreshEvery(time.Second))
-		if got := value(t, c); got != byClient {
+		c := nodes.openClient(t, client.RefreshEvery(time.Second))
+		if got := getValue(t, c); got != clientCoordinated {
 			t.Fatalf("before the rebalance, a read was served %s", got)
 		}
-		view := proto.CloneOf(nodes.view.Load())
+		view := proto.CloneOf(nodes.ringResponse.Load())
 		stable, err := ring.DecodeEpoch(view.GetEpoch())
 		if err != nil {
 			t.Fatal(err)
@@ -143,9 +143,9 @@ func TestNoDirectReadsDuringRebalance(t *testing.T) {
 			t.Fatal(err)
 		}
 		view.Epoch, view.Number = ring.AppendEpoch(nil, joint), joint.Number
-		nodes.view.Store(view)
+		nodes.ringResponse.Store(view)
 		time.Sleep(2 * time.Second)
-		if got := value(t, c); got != byGet {
+		if got := getValue(t, c); got != nodeCoordinated {
 			t.Errorf("during the rebalance, a read was served %s", got)
 		}
 	})
@@ -153,29 +153,29 @@ func TestNoDirectReadsDuringRebalance(t *testing.T) {
 
 // In a healthy cluster, reads of a key always use the same owner for the full copy and the same
 // owner for the digest.
-func TestCopiesComeFromOneOwner(t *testing.T) {
+func TestDirectReadUsesSameOwners(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t)
+		c := nodes.openClient(t)
 		for range 10 {
-			if got := value(t, c); got != byClient {
+			if got := getValue(t, c); got != clientCoordinated {
 				t.Errorf("a read was served %s", got)
 			}
 		}
-		var asked [][2]int32
+		var requestCount [][2]int32
 		for _, n := range nodes.nodes {
-			asked = append(asked, [2]int32{n.copies.Load(), n.digests.Load()})
+			requestCount = append(requestCount, [2]int32{n.fullReads.Load(), n.digestReads.Load()})
 		}
-		slices.SortFunc(asked, func(a, b [2]int32) int { return cmp.Compare(a[0]*100+a[1], b[0]*100+b[1]) })
-		if !slices.Equal(asked, [][2]int32{{}, {0, 10}, {10, 0}}) {
-			t.Errorf("full and digest reads per owner: %v", asked)
+		slices.SortFunc(requestCount, func(a, b [2]int32) int { return cmp.Compare(a[0]*100+a[1], b[0]*100+b[1]) })
+		if !slices.Equal(requestCount, [][2]int32{{}, {0, 10}, {10, 0}}) {
+			t.Errorf("full and digest reads per owner: %v", requestCount)
 		}
 		nodes.resetCounts()
 		for range 9 {
-			value(t, c, client.R(client.One))
+			getValue(t, c, client.R(client.One))
 		}
 		for _, n := range nodes.nodes {
-			if got := n.copies.Load(); got != 3 {
+			if got := n.fullReads.Load(); got != 3 {
 				t.Errorf("%s served %d of 9 reads at R=1, want 3", n.addr, got)
 			}
 		}
@@ -187,37 +187,37 @@ func TestCopiesComeFromOneOwner(t *testing.T) {
 func TestDirectReadAvoidsRejectingOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unknown := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
-			return nil, memcluster.Fault(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
+			return nil, memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT, "unknown")
 		}
 		for _, test := range []struct {
-			answer func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)
-			rests  time.Duration
+			handler  func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error)
+			avoidFor time.Duration
 		}{{rejectDirectRead, time.Second}, {unknown, time.Minute}} {
 			nodes := startDirectReadCluster(t)
-			c := nodes.open(t)
-			value(t, c)
-			sends := slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.copies.Load() > 0 })
-			nodes.setHandler(test.answer, sends)
-			compared := func(reads int) (n int) {
+			c := nodes.openClient(t)
+			getValue(t, c)
+			copyOwner := slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.fullReads.Load() > 0 })
+			nodes.setHandler(test.handler, copyOwner)
+			countDirectReads := func(reads int) (n int) {
 				for range reads {
-					if value(t, c) == byClient {
+					if getValue(t, c) == clientCoordinated {
 						n++
 					}
 				}
 				return n
 			}
-			compared(3)
+			countDirectReads(3)
 			nodes.resetCounts()
-			if n := compared(6); n != 6 {
+			if n := countDirectReads(6); n != 6 {
 				t.Errorf("%d of 6 reads went directly to the other two owners", n)
 			}
-			if asked := nodes.nodes[sends].copies.Load() + nodes.nodes[sends].digests.Load(); asked != 0 {
-				t.Errorf("the rejecting owner got %d more requests", asked)
+			if requestCount := nodes.nodes[copyOwner].fullReads.Load() + nodes.nodes[copyOwner].digestReads.Load(); requestCount != 0 {
+				t.Errorf("the rejecting owner got %d more requests", requestCount)
 			}
-			time.Sleep(test.rests)
-			compared(3)
-			if asked := nodes.nodes[sends].copies.Load() + nodes.nodes[sends].digests.Load(); asked == 0 {
-				t.Errorf("after %v the node is still not asked", test.rests)
+			time.Sleep(test.avoidFor)
+			countDirectReads(3)
+			if requestCount := nodes.nodes[copyOwner].fullReads.Load() + nodes.nodes[copyOwner].digestReads.Load(); requestCount == 0 {
+				t.Errorf("after %v the node is still not asked", test.avoidFor)
 			}
 		}
 	})
@@ -227,21 +227,21 @@ func TestDirectReadAvoidsRejectingOwner(t *testing.T) {
 func TestDirectReadAvoidsOverloadedOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t)
-		value(t, c)
-		sends := nodes.nodes[slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.copies.Load() > 0 })]
+		c := nodes.openClient(t)
+		getValue(t, c)
+		copyOwner := nodes.nodes[slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.fullReads.Load() > 0 })]
 		busy := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
-			return nil, memcluster.Fault(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "too many")
+			return nil, memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "too many")
 		}
-		sends.directReadHandler.Store(&busy)
+		copyOwner.directReadHandler.Store(&busy)
 		nodes.resetCounts()
 		for range 9 {
-			value(t, c)
+			getValue(t, c)
 		}
-		if asked := sends.copies.Load() + sends.digests.Load(); asked != 1 {
-			t.Errorf("the overloaded owner got %d direct reads, want 1", asked)
+		if requestCount := copyOwner.fullReads.Load() + copyOwner.digestReads.Load(); requestCount != 1 {
+			t.Errorf("the overloaded owner got %d direct reads, want 1", requestCount)
 		}
-		if gets := sends.gets.Load(); gets > 4 {
+		if gets := copyOwner.gets.Load(); gets > 4 {
 			t.Errorf("the overloaded owner coordinated %d of 9 gets", gets)
 		}
 	})
@@ -252,11 +252,11 @@ func TestDirectReadAvoidsOverloadedOwner(t *testing.T) {
 func TestDirectReadErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t)
+		c := nodes.openClient(t)
 		nodes.setHandler(func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
-			return nil, memcluster.Fault(codes.PermissionDenied, pb.Reason_REASON_FORBIDDEN, "no right")
+			return nil, memcluster.ServerError(codes.PermissionDenied, pb.Reason_REASON_FORBIDDEN, "no right")
 		}, 0, 1, 2)
-		if got := value(t, c); got != byGet {
+		if got := getValue(t, c); got != nodeCoordinated {
 			t.Errorf("without permission for direct reads, a read was served %s", got)
 		}
 		nodes.setHandler(hangDirectRead, 0, 1, 2)
@@ -274,28 +274,28 @@ func TestDirectReadErrors(t *testing.T) {
 func TestDirectReadBreakerOpens(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := startDirectReadCluster(t)
-		c := nodes.open(t)
+		c := nodes.openClient(t)
 		for i := range 3 {
 			nodes.setHandler(func(_ context.Context, r *pb.OwnRequest) (*pb.OwnReply, error) {
 				return directReadReply(r, byte(i+1), 1000, 0), nil
 			}, i)
 		}
 		for range 500 {
-			value(t, c)
+			getValue(t, c)
 		}
 		if _, copies, _ := nodes.requestCounts(t); copies < 200 || copies > 300 {
 			t.Errorf("%d of 500 reads were tried directly while all digests mismatched", copies)
 		}
 		nodes.setHandler(delayedDirectRead(0), 0, 1, 2)
 		time.Sleep(time.Second)
-		if got := value(t, c); got != byClient {
+		if got := getValue(t, c); got != clientCoordinated {
 			t.Errorf("a second later a read was served %s", got)
 		}
 	})
 }
 
-// TestDirectReads checks client-coordinated reads of a changing item against real nodes.
-func TestDirectReads(t *testing.T) {
+// TestDirectReadsOnRealNodes checks client-coordinated reads of a changing item against real nodes.
+func TestDirectReadsOnRealNodes(t *testing.T) {
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true})
 	c := cluster.Client()
 	key := client.NewKey("k", "")
@@ -305,7 +305,7 @@ func TestDirectReads(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 3 {
-			if got, err := get(t, c, key).Value(); err != nil || string(got) != want {
+			if got, err := mustGet(t, c, key).Value(); err != nil || string(got) != want {
 				t.Fatalf("after %q was written a read returns %q, %v", want, got, err)
 			}
 		}
@@ -314,10 +314,10 @@ func TestDirectReads(t *testing.T) {
 		t.Fatal(err)
 	}
 	for range 3 {
-		if got := get(t, c, key); got.Found() || got.Context.IsZero() {
+		if got := mustGet(t, c, key); got.Found() || got.Context.IsZero() {
 			t.Errorf("after the delete: %+v", got)
 		}
-		if got := get(t, c, client.NewKey("never", "")); got.Found() || !got.Context.IsZero() || got.Answered != 2 {
+		if got := mustGet(t, c, client.NewKey("never", "")); got.Found() || !got.Context.IsZero() || got.Answered != 2 {
 			t.Errorf("read of a missing item: %+v", got)
 		}
 	}

@@ -22,7 +22,7 @@ type discovery struct {
 	seeds []string
 	// datacenter is the client's own datacenter.
 	datacenter string
-	pool       *pool
+	pool       *endpointPool
 	clock      *serverClock
 
 	topology atomic.Pointer[topology]
@@ -34,7 +34,7 @@ type discovery struct {
 }
 
 // newDiscovery returns a discovery that has the seed addresses but has not yet fetched the ring.
-func newDiscovery(seeds []string, datacenter string, p *pool, clock *serverClock) *discovery {
+func newDiscovery(seeds []string, datacenter string, p *endpointPool, clock *serverClock) *discovery {
 	d := &discovery{seeds: seeds, datacenter: datacenter, pool: p, clock: clock, refreshCh: make(chan struct{}, 1)}
 	d.topology.Store(&topology{})
 	return d

@@ -67,7 +67,7 @@ type FailoverDrill struct {
 func (c *Client) Disturb(
 	ctx context.Context, node string, how Disturbance, length time.Duration, opts ...CallOption,
 ) error {
-	_, err := invokeCluster(ctx, c, adminCall("disturb", kindNonIdempotent, opts), pb.ClusterClient.Disturb,
+	_, err := invokeCluster(ctx, c, newAdminCall("disturb", kindNonIdempotent, opts), pb.ClusterClient.Disturb,
 		&pb.DisturbRequest{Node: node, How: pb.Disturbance(how), Ms: length.Milliseconds()})
 	return err
 }
@@ -119,7 +119,7 @@ func (c *Client) RecordDrill(ctx context.Context, d Drill, opts ...CallOption) e
 			Writes: uint64(f.Writes), Reads: uint64(f.Reads), Failed: uint64(f.Failed), Missing: uint64(f.Missing),
 		}
 	}
-	_, err := invokeCluster(ctx, c, adminCall("record drill", kindIdempotentWrite, opts), pb.ClusterClient.RecordDrill, request)
+	_, err := invokeCluster(ctx, c, newAdminCall("record drill", kindIdempotentWrite, opts), pb.ClusterClient.RecordDrill, request)
 	return err
 }
 
@@ -133,7 +133,7 @@ func (c *Client) RecordDrill(ctx context.Context, d Drill, opts ...CallOption) e
 // Supported options: [Timeout].
 func (c *Client) ListDrills(ctx context.Context, cluster string, limit int, opts ...CallOption) ([]Drill, error) {
 	request := &pb.ListDrillsRequest{Cluster: cluster, Limit: uint32(max(limit, 0))}
-	reply, err := invokeCluster(ctx, c, adminCall("list drills", kindRead, opts), pb.ClusterClient.ListDrills, request)
+	reply, err := invokeCluster(ctx, c, newAdminCall("list drills", kindRead, opts), pb.ClusterClient.ListDrills, request)
 	if err != nil {
 		return nil, err
 	}
@@ -144,20 +144,20 @@ func drillFromProto(d *pb.Drill) Drill {
 	out := Drill{Began: timeFromProto(d.GetBegunMs()), Problems: d.GetProblems()}
 	if r := d.GetRestore(); r != nil {
 		out.Restore = &RestoreDrill{
-			Bucket: r.GetBucket(), At: timeFromProto(r.GetAtMs()), Loss: fromMillis(r.GetLossMs()),
-			Took:  fromMillis(r.GetTookMs()),
+			Bucket: r.GetBucket(), At: timeFromProto(r.GetAtMs()), Loss: durationFromMillis(r.GetLossMs()),
+			Took:  durationFromMillis(r.GetTookMs()),
 			Items: int64(r.GetItems()), Bytes: int64(r.GetBytes()), Compared: int64(r.GetCompared()),
 			Changed:   int64(r.GetChanged()),
 			Different: int64(r.GetDifferent()), ClusterBytes: int64(r.GetClusterBytes()),
-			ClusterTook: fromMillis(r.GetClusterTookMs()),
-			RPO:         fromMillis(r.GetRpoMs()), RTO: fromMillis(r.GetRtoMs()),
+			ClusterTook: durationFromMillis(r.GetClusterTookMs()),
+			RPO:         durationFromMillis(r.GetRpoMs()), RTO: durationFromMillis(r.GetRtoMs()),
 		}
 	}
 	if f := d.GetFailover(); f != nil {
 		out.Failover = &FailoverDrill{
-			Node: f.GetNode(), How: Disturbance(f.GetHow()), Length: fromMillis(f.GetLengthMs()),
-			Avoided: fromMillis(f.GetAvoidedMs()),
-			Gap:     fromMillis(f.GetGapMs()), Writes: int64(f.GetWrites()), Reads: int64(f.GetReads()),
+			Node: f.GetNode(), How: Disturbance(f.GetHow()), Length: durationFromMillis(f.GetLengthMs()),
+			Avoided: durationFromMillis(f.GetAvoidedMs()),
+			Gap:     durationFromMillis(f.GetGapMs()), Writes: int64(f.GetWrites()), Reads: int64(f.GetReads()),
 			Failed:  int64(f.GetFailed()),
 			Missing: int64(f.GetMissing()),
 		}

@@ -284,9 +284,9 @@ func newError(op, addr string, st *status.Status) *Error {
 		}
 		e.Reason = info.GetReason()
 		e.Metadata = info.GetMetadata()
-		e.Required = e.metadataCount("required")
-		e.Received = e.metadataCount("received")
-		e.Live = e.metadataCount("live")
+		e.Required = e.countFromMetadata("required")
+		e.Received = e.countFromMetadata("received")
+		e.Live = e.countFromMetadata("live")
 		e.Failures = parseFailures(e.Metadata)
 		break
 	}
@@ -299,9 +299,9 @@ func newError(op, addr string, st *status.Status) *Error {
 	return e
 }
 
-// metadataCount parses a replica count from the metadata. It returns 0 if the count is missing or
+// countFromMetadata parses a replica count from the metadata. It returns 0 if the count is missing or
 // invalid.
-func (e *Error) metadataCount(name string) int {
+func (e *Error) countFromMetadata(name string) int {
 	n, err := strconv.ParseUint(e.Metadata[name], 10, 16)
 	if err != nil {
 		return 0

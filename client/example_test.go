@@ -16,23 +16,23 @@ import (
 	"github.com/starling-db/starling/client/clienttest"
 )
 
-// examples returns the cluster shared by the examples. The first example starts it, and TestMain
+// exampleCluster returns the cluster shared by the examples. The first example starts it, and TestMain
 // closes it.
 var (
-	examples = sync.OnceValue(func() *clienttest.Cluster {
+	exampleCluster = sync.OnceValue(func() *clienttest.Cluster {
 		cluster, err := clienttest.Open(clienttest.Options{})
 		if err != nil {
 			log.Fatal(err)
 		}
-		examplesEnd = cluster.Close
+		closeExampleCluster = cluster.Close
 		return cluster
 	})
-	sharedClient = sync.OnceValue(func() *client.Client { return examples().Client() })
-	examplesEnd  = func() error { return nil }
+	sharedClient        = sync.OnceValue(func() *client.Client { return exampleCluster().Client() })
+	closeExampleCluster = func() error { return nil }
 )
 
 func ExampleOpen() {
-	addrs := examples().Addrs() // "10.0.0.1:7400", "10.0.0.2:7400", ...
+	addrs := exampleCluster().Addrs() // "10.0.0.1:7400", "10.0.0.2:7400", ...
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	c, err := client.Open(ctx, addrs)
@@ -93,7 +93,7 @@ func mergeSets(a, b []byte) ([]byte, error) {
 func ExampleBucketResolver() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	c, err := client.Open(ctx, examples().Addrs(),
+	c, err := client.Open(ctx, exampleCluster().Addrs(),
 		client.BucketResolver("default", client.MergeValues(mergeSets)))
 	if err != nil {
 		log.Fatal(err)
@@ -164,7 +164,7 @@ func Example_counter() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		visits := largest(res.Versions)
+		visits := largestCount(res.Versions)
 		var mu sync.Mutex // serializes writes, which could otherwise arrive out of order
 		return func() error {
 			mu.Lock()
@@ -192,15 +192,15 @@ func Example_counter() {
 		if err != nil {
 			log.Fatal(err)
 		}
-		sum += largest(item.Versions)
+		sum += largestCount(item.Versions)
 	}
 	fmt.Println(sum, "visits")
 	// Output: 20 visits
 }
 
-// largest returns the largest number among an item's versions. A delayed write may have left a
+// largestCount returns the largest number among an item's versions. A delayed write may have left a
 // sibling with a smaller number.
-func largest(versions []client.Version) (n int64) {
+func largestCount(versions []client.Version) (n int64) {
 	for _, v := range versions {
 		if v.Tombstone {
 			continue
@@ -392,7 +392,7 @@ func ExampleTrace() {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
 	type callKey struct{}
-	c, err := client.Open(ctx, examples().Addrs(), client.Trace(client.Tracer{
+	c, err := client.Open(ctx, exampleCluster().Addrs(), client.Trace(client.Tracer{
 		Begin: func(ctx context.Context, call client.TracedCall) context.Context {
 			return context.WithValue(ctx, callKey{}, call)
 		},

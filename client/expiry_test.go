@@ -14,52 +14,52 @@ import (
 // still covers it.
 func TestTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
 		key := client.NewKey("session", "")
-		w := put(t, c, key, "v", client.TTL(time.Minute))
+		w := mustPut(t, c, key, "v", client.TTL(time.Minute))
 		if want := w.Dot.HLC.Time().Add(time.Minute); !w.Expires.Equal(want) {
 			t.Fatalf("expires at %v, want %v", w.Expires, want)
 		}
-		if r := get(t, c, key); !r.Found() || !r.Versions[0].Expires.Equal(w.Expires) {
+		if r := mustGet(t, c, key); !r.Found() || !r.Versions[0].Expires.Equal(w.Expires) {
 			t.Fatalf("before: %+v", r)
 		}
-		again := put(t, c, key, "v", client.TTL(time.Hour), client.WithRequestID(w.RequestID))
+		again := mustPut(t, c, key, "v", client.TTL(time.Hour), client.WithRequestID(w.RequestID))
 		if !again.Repeated || !again.Expires.Equal(w.Expires) {
 			t.Fatalf("a retry: %+v", again)
 		}
 		time.Sleep(time.Minute)
-		r := get(t, c, key)
+		r := mustGet(t, c, key)
 		if _, err := r.Value(); !errors.Is(err, client.ErrNotFound) || r.Context.IsZero() {
 			t.Fatalf("after: %+v, %v", r, err)
 		}
-		next := put(t, c, key, "v", client.WithContext(r.Context))
+		next := mustPut(t, c, key, "v", client.WithContext(r.Context))
 		if next.Versions != 1 || !next.Expires.IsZero() {
 			t.Fatalf("write after expiry: %+v", next)
 		}
-		if r := get(t, c, key); !r.Found() || !r.Versions[0].Expires.IsZero() {
+		if r := mustGet(t, c, key); !r.Found() || !r.Versions[0].Expires.IsZero() {
 			t.Fatalf("write after expiry: %+v", r)
 		}
 	})
 }
 
 // When one of two siblings expires, the item has a single value and the Resolver is not called.
-func TestTTLOfASibling(t *testing.T) {
+func TestExpiredSiblingNeedsNoResolver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.BucketResolver(bucket, func(client.Key, []client.Version) ([]byte, error) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.BucketResolver(bucket, func(client.Key, []client.Version) ([]byte, error) {
 			return nil, errors.New("there is nothing to resolve")
 		}))
 		key := client.NewKey("k", "")
-		put(t, c, key, "stays")
-		if w := put(t, c, key, "goes", client.TTL(time.Second)); w.Versions != 2 {
+		mustPut(t, c, key, "stays")
+		if w := mustPut(t, c, key, "goes", client.TTL(time.Second)); w.Versions != 2 {
 			t.Fatalf("%+v", w)
 		}
 		if _, err := c.Get(t.Context(), bucket, key); !errors.Is(err, client.ErrSiblings) {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Second)
-		if value, err := get(t, c, key).Value(); err != nil || string(value) != "stays" {
+		if value, err := mustGet(t, c, key).Value(); err != nil || string(value) != "stays" {
 			t.Fatalf("%q, %v", value, err)
 		}
 	})
@@ -67,7 +67,7 @@ func TestTTLOfASibling(t *testing.T) {
 
 func TestTTLIsWholeMilliseconds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		key := client.NewKey("k", "")
 		for d, want := range map[time.Duration]time.Duration{
 			1:                            time.Millisecond,
@@ -96,14 +96,14 @@ func TestTTLIsWholeMilliseconds(t *testing.T) {
 }
 
 // A batch item's own TTL takes precedence over the call's.
-func TestTTLOfBatches(t *testing.T) {
+func TestBatchItemTTLPrecedence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		items := []client.PutItem{
 			{Key: client.NewKey("a", ""), Value: []byte("v"), TTL: time.Hour},
 			{Key: client.NewKey("b", ""), Value: []byte("v")},
 		}
-		lives := func(call string, want [2]time.Duration, opts ...client.CallOption) {
+		checkTTL := func(call string, want [2]time.Duration, opts ...client.CallOption) {
 			t.Helper()
 			for i, o := range c.BatchPut(t.Context(), bucket, items, opts...) {
 				if o.Err != nil {
@@ -118,9 +118,9 @@ func TestTTLOfBatches(t *testing.T) {
 				}
 			}
 		}
-		lives("no TTL option", [2]time.Duration{time.Hour, 0})
-		lives("a minute", [2]time.Duration{time.Hour, time.Minute}, client.TTL(time.Minute))
-		lives("none", [2]time.Duration{time.Hour, 0}, client.NoTTL())
+		checkTTL("no TTL option", [2]time.Duration{time.Hour, 0})
+		checkTTL("a minute", [2]time.Duration{time.Hour, time.Minute}, client.TTL(time.Minute))
+		checkTTL("none", [2]time.Duration{time.Hour, 0}, client.NoTTL())
 		items[0].TTL = -1
 		for i, o := range c.BatchPut(t.Context(), bucket, items) {
 			if refused := errors.Is(o.Err, client.ErrInvalidArgument); refused != (i == 0) {
@@ -130,15 +130,15 @@ func TestTTLOfBatches(t *testing.T) {
 	})
 }
 
-func TestTTLOfBuckets(t *testing.T) {
+func TestBucketDefaultTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		ctx := t.Context()
-		made, _, err := c.CreateBucket(ctx, client.Bucket{Name: "cache", TTL: time.Minute + 1})
-		if err != nil || made.TTL != time.Minute+time.Millisecond {
-			t.Fatalf("%+v, %v", made, err)
+		created, _, err := c.CreateBucket(ctx, client.Bucket{Name: "cache", TTL: time.Minute + 1})
+		if err != nil || created.TTL != time.Minute+time.Millisecond {
+			t.Fatalf("%+v, %v", created, err)
 		}
-		lives := func(want time.Duration, opts ...client.CallOption) {
+		checkTTL := func(want time.Duration, opts ...client.CallOption) {
 			t.Helper()
 			w, err := c.Put(ctx, "cache", client.NewKey("k", ""), []byte("v"), opts...)
 			if err != nil {
@@ -148,9 +148,9 @@ func TestTTLOfBuckets(t *testing.T) {
 				t.Errorf("written at %v, expires at %v, want %v", w.Dot.HLC.Time(), w.Expires, want)
 			}
 		}
-		lives(made.TTL)
-		lives(time.Second, client.TTL(time.Second))
-		lives(0, client.NoTTL())
+		checkTTL(created.TTL)
+		checkTTL(time.Second, client.TTL(time.Second))
+		checkTTL(0, client.NoTTL())
 		for _, step := range []struct {
 			change client.BucketChange
 			want   time.Duration
@@ -163,7 +163,7 @@ func TestTTLOfBuckets(t *testing.T) {
 			if err != nil || b.TTL != step.want {
 				t.Errorf("%+v: %+v, %v", step.change, b, err)
 			}
-			lives(step.want)
+			checkTTL(step.want)
 		}
 	})
 }
@@ -171,19 +171,19 @@ func TestTTLOfBuckets(t *testing.T) {
 // Touch sets a new TTL. For a missing item it returns an error whose Op is "touch".
 func TestTouch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
 		key := client.NewKey("session", "")
 		_, err := c.Touch(t.Context(), bucket, key, time.Hour)
 		if e, ok := errors.AsType[*client.Error](err); !errors.Is(err, client.ErrNotFound) || ok && e.Op != "touch" {
 			t.Errorf("Touch of a missing item: %v", err)
 		}
-		put(t, c, key, "v", client.TTL(time.Minute))
+		mustPut(t, c, key, "v", client.TTL(time.Minute))
 		if _, err := c.Touch(t.Context(), bucket, key, time.Hour); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if v, err := get(t, c, key).Value(); err != nil || string(v) != "v" {
+		if v, err := mustGet(t, c, key).Value(); err != nil || string(v) != "v" {
 			t.Errorf("after the original TTL: %q, %v", v, err)
 		}
 	})

@@ -61,16 +61,16 @@ func explainFromProto(x *pb.Explain) *Explain {
 		Coordinator: x.Coordinator, ReceivedBy: x.ReceivedBy, Token: x.Token, Partition: int(x.Partition),
 		Epoch: x.Epoch,
 		N:     int(x.N), Required: int(x.Required), Received: int(x.Received), Mode: Mode(x.Mode),
-		Duration: fromMicros(x.DurationUs),
+		Duration: durationFromMicros(x.DurationUs),
 		Replicas: mapSlice(x.Replicas, func(r *pb.ReplicaTrace) ReplicaTrace {
 			return ReplicaTrace{
 				Node: r.Node, Zone: r.Zone, Fallback: r.Fallback, HintFor: r.HintFor, Hedged: r.Hedged,
 				Action: r.Action,
-				Asked:  fromMicros(r.AskedUs), Answered: fromMicros(r.AnsweredUs), Outcome: r.Outcome,
+				Asked:  durationFromMicros(r.AskedUs), Answered: durationFromMicros(r.AnsweredUs), Outcome: r.Outcome,
 				Versions: mapSlice(r.Versions, dotFromProto), Repaired: r.Repaired,
 			}
 		}),
 	}
 }
 
-func fromMicros(us uint64) time.Duration { return time.Duration(us) * time.Microsecond }
+func durationFromMicros(us uint64) time.Duration { return time.Duration(us) * time.Microsecond }

@@ -4,11 +4,11 @@ import (
 	"math"
 )
 
-// WithoutSessions makes c send every call as a unary RPC.
-func (c *Client) WithoutSessions() {
+// DisableSessions makes c send every call as a unary RPC.
+func (c *Client) DisableSessions() {
 	for _, addr := range c.discovery.route(routeTarget{}) {
 		if e, err := c.pool.getOrCreate(addr); err == nil {
-			e.mux.unaryUntil.Store(math.MaxInt64)
+			e.mux.useUnaryUntilNanos.Store(math.MaxInt64)
 		}
 	}
 }

@@ -51,7 +51,7 @@ type Session struct {
 // NewSession starts a [Session]. It contacts no node.
 func (c *Client) NewSession() *Session { return new(Session) }
 
-// ResumeSession continues a session from its [Session.Token]. An empty token starts a new session.
+// ResumeSession continues a session from its [Session.UseSessionToken]. An empty token starts a new session.
 // To merge several sessions, pass the concatenation of their tokens. If the token is corrupt, the
 // error matches [ErrInvalidSession]. If the token is from another cluster, the session's first call
 // fails.
@@ -100,7 +100,7 @@ func (s *Session) send(
 	case *pb.IncrementRequest:
 		wrapper.Request = &pb.GuaranteedRequest_Increment{Increment: r}
 	}
-	reply, err := e.guarantees.Call(ctx, wrapper, opts...)
+	reply, err := e.sessionGuarantees.Call(ctx, wrapper, opts...)
 	if status.Code(err) == codes.Unimplemented {
 		return nil, sessionsUnsupportedError()
 	} else if err != nil {
@@ -109,7 +109,7 @@ func (s *Session) send(
 	received, err := sessiontoken.Parse(reply.GetSessionToken())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err != nil || reply.GetSessionToken() == "" || s.token.Advance(sent, received) != nil {
+	if err != nil || reply.GetSessionToken() == "" || s.token.MergeReply(sent, received) != nil {
 		return nil, status.Error(codes.Internal, "the node returned no valid session token")
 	}
 	return reply, nil

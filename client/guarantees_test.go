@@ -56,7 +56,7 @@ func TestSessionTokens(t *testing.T) {
 		wg.Wait()
 		token, err := sessiontoken.Parse(s.Token())
 		for i := range 8 {
-			if err != nil || token.Accepts(emptyCopy(fmt.Sprint(i))) {
+			if err != nil || token.IsSatisfiedBy(emptyCopy(fmt.Sprint(i))) {
 				t.Errorf("the token lacks parallel write %d: %v", i, err)
 			}
 		}
@@ -70,9 +70,9 @@ func TestSessionTokens(t *testing.T) {
 		expect("joined tokens", putWith(s.Token()+s.Token()), nil)
 		expect("corrupt token", putWith(s.Token()[1:]), client.ErrInvalidSession)
 		var foreign sessiontoken.Token
-		expect("bind", foreign.Bind([16]byte{1}), nil)
+		expect("bind", foreign.BindToCluster([16]byte{1}), nil)
 		expect("token of another cluster", putWith(foreign.String()), client.ErrInvalidSession)
-		token.RecordWrite(emptyCopy("k"), causal.Version{Dot: causal.Dot{Actor: 1, HLC: token.Latest()}})
+		token.RecordWrite(emptyCopy("k"), causal.Version{Dot: causal.Dot{Actor: 1, HLC: token.MaxObservedHLC()}})
 		expect("token with a lost write", putWith(token.String()), client.ErrSessionBehind)
 
 		cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {

@@ -12,13 +12,13 @@ import (
 
 func TestWaitersShareHeartbeats(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
-		line, ctx := createLinearizableBucket(t, c), timeoutContext(t)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		linearBucket, ctx := createLinearizableBucket(t, c), timeoutContext(t)
 		var waiters sync.WaitGroup
 		for range 50 {
 			// Each wait blocks until ctx is done.
-			waiters.Go(func() { _, _ = c.WaitChange(ctx, line, client.NewKey("k", ""), client.Dot{}) })
+			waiters.Go(func() { _, _ = c.WaitChange(ctx, linearBucket, client.NewKey("k", ""), client.Dot{}) })
 		}
 		waiters.Wait()
 		time.Sleep(time.Minute) // pings must end with the waits
@@ -33,10 +33,10 @@ func TestWaitersShareHeartbeats(t *testing.T) {
 // timeout.
 func TestWaitChangeOnASlowNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
-		line, key := createLinearizableBucket(t, c), client.NewKey("k", "")
-		w, err := c.Put(t.Context(), line, key, []byte("v"), client.IfAbsent())
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		linearBucket, key := createLinearizableBucket(t, c), client.NewKey("k", "")
+		w, err := c.Put(t.Context(), linearBucket, key, []byte("v"), client.IfAbsent())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -47,7 +47,7 @@ func TestWaitChangeOnASlowNode(t *testing.T) {
 			}
 			return nil
 		})
-		if v, err := c.WaitChange(timeoutContext(t), line, key, client.Dot{}); err != nil || v == nil || v.Dot != w.Dot {
+		if v, err := c.WaitChange(timeoutContext(t), linearBucket, key, client.Dot{}); err != nil || v == nil || v.Dot != w.Dot {
 			t.Errorf("got %+v, %v", v, err)
 		}
 	})

@@ -41,17 +41,17 @@ type hedgeState struct {
 	delay  cachedDuration // wait before hedging; 0 disables hedging
 }
 
-// deposit credits the hedging budget, a token bucket, after a successful read. Each read earns a
+// creditBudget credits the hedging budget, a token bucket, after a successful read. Each read earns a
 // fraction of a token (see HedgeShare), and each hedged read costs a whole one.
-func (h *hedgeState) deposit() {
+func (h *hedgeState) creditBudget() {
 	h.mu.Lock()
 	h.tokens = min(h.tokens+h.maxHedgeFraction, hedgeBurst)
 	h.mu.Unlock()
 }
 
-// tryWithdraw takes one token from the hedging budget, to pay for one hedged read. It returns false
+// trySpendToken takes one token from the hedging budget, to pay for one hedged read. It returns false
 // if the budget is exhausted.
-func (h *hedgeState) tryWithdraw() bool {
+func (h *hedgeState) trySpendToken() bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.tokens < 1 {
@@ -63,7 +63,7 @@ func (h *hedgeState) tryWithdraw() bool {
 
 // hedgeDelay returns how long to wait before hedging a read, or 0 if the typical latency is not yet
 // known.
-func (h *hedgeState) hedgeDelay(p *pool, now time.Time) time.Duration {
+func (h *hedgeState) hedgeDelay(p *endpointPool, now time.Time) time.Duration {
 	return h.delay.get(now, func() time.Duration {
 		return computeHedgeDelay(p.latencies(func(e *endpoint) time.Duration { return e.readLatency.value }))
 	})
@@ -141,7 +141,7 @@ func sendHedged[T any](
 		return reply, e, err
 	}
 	h := hedgedRequest[T]{client: c, addr: p.route[p.routeIndex]}
-	h.running.Add(1)
+	h.wg.Add(1)
 	timer := time.AfterFunc(delay, func() { h.run(ctx, cancel, send) })
 	reply, err = send(ctx, e, opts...)
 	took := time.Since(start)
@@ -149,7 +149,7 @@ func sendHedged[T any](
 		if err == nil {
 			cancel()
 		}
-		h.running.Wait()
+		h.wg.Wait()
 	}
 	if h.sent {
 		p.routeIndex = (p.routeIndex + 1) % len(p.route)
@@ -171,7 +171,7 @@ func sendHedged[T any](
 func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration, err error) {
 	if err == nil {
 		responder.recordReadLatency(took)
-		h.deposit()
+		h.creditBudget()
 	}
 }
 
@@ -180,9 +180,9 @@ func (h *hedgeState) recordCompletedRead(responder *endpoint, took time.Duration
 type hedgedRequest[T any] struct {
 	client *Client
 	addr   string
-	// running tracks the goroutine that sends the request. Wait for it before reading the fields
+	// wg tracks the goroutine that sends the request. Wait for it before reading the fields
 	// below.
-	running   sync.WaitGroup
+	wg        sync.WaitGroup
 	sent      bool
 	succeeded bool
 	endpoint  *endpoint
@@ -193,11 +193,11 @@ type hedgedRequest[T any] struct {
 // run sends the hedged request if the node is healthy and the retry and hedging budgets allow it.
 // If that request succeeds, run cancels the original one.
 func (h *hedgedRequest[T]) run(ctx context.Context, cancel context.CancelFunc, send attemptFunc[T]) {
-	defer h.running.Done()
+	defer h.wg.Done()
 	start := time.Now()
 	e, err := h.client.pool.getOrCreate(h.addr)
 	if err != nil || e.shouldAvoid(start) || ctx.Err() != nil || !h.client.retryBudget.hasHeadroom() ||
-		!h.client.hedges.tryWithdraw() {
+		!h.client.hedges.trySpendToken() {
 		return
 	}
 	h.sent, h.endpoint = true, e

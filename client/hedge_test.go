@@ -16,17 +16,17 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// hedgeRig is a client of three fake nodes whose replies the test controls.
-type hedgeRig struct {
+// hedgeFixture is a client of three fake nodes whose replies the test controls.
+type hedgeFixture struct {
 	*Client
-	nodes map[string]func(ctx context.Context) (string, error)
+	handlers map[string]func(ctx context.Context) (string, error)
 
 	mu        sync.Mutex
 	contacted []string // addresses contacted, in order
 }
 
-// newHedgeRig returns a client with a full hedge budget and a read latency estimate of 5 ms.
-func newHedgeRig(t *testing.T) *hedgeRig {
+// newHedgeFixture returns a client with a full hedge budget and a read latency estimate of 5 ms.
+func newHedgeFixture(t *testing.T) *hedgeFixture {
 	t.Helper()
 	o := defaultOptions()
 	o.dial = func(context.Context, string) (net.Conn, error) { return nil, errors.New("nobody is there") }
@@ -42,26 +42,26 @@ func newHedgeRig(t *testing.T) *hedgeRig {
 		}
 	}
 	c.hedges.tokens = hedgeBurst
-	return &hedgeRig{Client: c, nodes: map[string]func(context.Context) (string, error){}}
+	return &hedgeFixture{Client: c, handlers: map[string]func(context.Context) (string, error){}}
 }
 
 // call invokes op on the nodes a, b and c, in that order of preference. A node without a handler in
 // r.nodes replies immediately.
-func (r *hedgeRig) call(t *testing.T, op call) (string, error) {
+func (r *hedgeFixture) call(t *testing.T, op callSpec) (string, error) {
 	t.Helper()
 	return invoke(t.Context(), r.Client, op, func(ctx context.Context, e *endpoint,
 		_ ...grpc.CallOption) (string, error) {
 		r.mu.Lock()
 		r.contacted = append(r.contacted, e.addr)
 		r.mu.Unlock()
-		if f := r.nodes[e.addr]; f != nil {
+		if f := r.handlers[e.addr]; f != nil {
 			return f(ctx)
 		}
 		return "of " + e.addr, nil
 	})
 }
 
-var hedgedGet = call{
+var hedgedGet = callSpec{
 	opName: "get", allowHedge: true, attemptTimeout: baseAttemptTimeout, timeout: 10 * time.Second,
 	target: routeTarget{seedsFirst: true},
 }
@@ -81,7 +81,7 @@ func replyAfter(d time.Duration, reply string, err error) func(context.Context) 
 // errNodeUnreachable is the error from an unreachable node.
 var errNodeUnreachable = status.Error(codes.Unavailable, "gone")
 
-func TestHedge(t *testing.T) {
+func TestHedgedReadOutcomes(t *testing.T) {
 	const ms = time.Millisecond
 	for _, test := range []struct {
 		name  string
@@ -116,8 +116,8 @@ func TestHedge(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r := newHedgeRig(t)
-				r.nodes = test.nodes
+				r := newHedgeFixture(t)
+				r.handlers = test.nodes
 				begun := time.Now()
 				reply, err := r.call(t, hedgedGet)
 				if err != nil || reply != test.reply || !slices.Equal(r.contacted, test.asked) {
@@ -134,9 +134,9 @@ func TestHedge(t *testing.T) {
 // Whichever attempt replies first wins, and the other attempt is canceled.
 func TestHedgeCancelsLoser(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newHedgeRig(t)
+		r := newHedgeFixture(t)
 		ended := false
-		r.nodes["a"] = func(ctx context.Context) (string, error) {
+		r.handlers["a"] = func(ctx context.Context) (string, error) {
 			<-ctx.Done()
 			ended = true
 			return "", status.FromContextError(ctx.Err()).Err()
@@ -144,8 +144,8 @@ func TestHedgeCancelsLoser(t *testing.T) {
 		if reply, err := r.call(t, hedgedGet); reply != "of b" || err != nil || !ended {
 			t.Fatalf("%q, %v, ended %t", reply, err, ended)
 		}
-		r.nodes["b"] = r.nodes["a"]
-		r.nodes["a"], ended = replyAfter(20*time.Millisecond, "of a", nil), false
+		r.handlers["b"] = r.handlers["a"]
+		r.handlers["a"], ended = replyAfter(20*time.Millisecond, "of a", nil), false
 		if reply, err := r.call(t, hedgedGet); reply != "of a" || err != nil || !ended {
 			t.Fatalf("%q, %v, ended %t", reply, err, ended)
 		}
@@ -155,9 +155,9 @@ func TestHedgeCancelsLoser(t *testing.T) {
 // If the hedge also fails, the error counts both attempts.
 func TestHedgeCountsAsAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newHedgeRig(t)
-		r.opts.maxTries = 1
-		r.nodes["a"], r.nodes["b"] = replyAfter(20*time.Millisecond, "", errNodeUnreachable), replyAfter(5*time.Millisecond,
+		r := newHedgeFixture(t)
+		r.opts.maxAttempts = 1
+		r.handlers["a"], r.handlers["b"] = replyAfter(20*time.Millisecond, "", errNodeUnreachable), replyAfter(5*time.Millisecond,
 			"", errors.New("other"))
 		_, err := r.call(t, hedgedGet)
 		var e *Error
@@ -170,13 +170,13 @@ func TestHedgeCountsAsAttempt(t *testing.T) {
 // Only calls that allow hedging are hedged, and only up to the configured fraction.
 func TestHedgeBudget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newHedgeRig(t)
-		count := func(op call, n int) (second int) {
+		r := newHedgeFixture(t)
+		countHedges := func(op callSpec, n int) (numHedges int) {
 			r.contacted = nil
 			for range n {
 				// Model an occasional slow reply, which does not get a node ejected.
-				r.nodes["a"] = replyAfter(40*time.Millisecond, "of a", nil)
-				r.nodes["b"] = replyAfter(time.Millisecond, "of b", nil)
+				r.handlers["a"] = replyAfter(40*time.Millisecond, "of a", nil)
+				r.handlers["b"] = replyAfter(time.Millisecond, "of b", nil)
 				if _, err := r.call(t, op); err != nil {
 					t.Fatal(err)
 				}
@@ -190,31 +190,31 @@ func TestHedgeBudget(t *testing.T) {
 			}
 			for _, addr := range r.contacted {
 				if addr != "a" {
-					second++
+					numHedges++
 				}
 			}
-			return second
+			return numHedges
 		}
 		const reads = 1000
-		if n := count(hedgedGet, reads); n < reads/20 || n > reads/20+hedgeBurst {
+		if n := countHedges(hedgedGet, reads); n < reads/20 || n > reads/20+hedgeBurst {
 			t.Errorf("%d hedges of %d reads", n, reads)
 		}
-		write, once := hedgedGet, hedgedGet
+		write, nonIdempotent := hedgedGet, hedgedGet
 		write.retrySafety, write.allowHedge = kindIdempotentWrite, false
-		once.retrySafety, once.allowHedge = kindNonIdempotent, false
+		nonIdempotent.retrySafety, nonIdempotent.allowHedge = kindNonIdempotent, false
 		r.hedges.tokens = hedgeBurst
-		for _, op := range []call{write, once} {
-			if n := count(op, 20); n != 0 {
+		for _, op := range []callSpec{write, nonIdempotent} {
+			if n := countHedges(op, 20); n != 0 {
 				t.Errorf("%d hedges of kind %d", n, op.retrySafety)
 			}
 		}
 		r.hedges.maxHedgeFraction = 0
-		if n := count(hedgedGet, 20); n != 0 {
+		if n := countHedges(hedgedGet, 20); n != 0 {
 			t.Errorf("%d hedges with a share of 0", n)
 		}
 		// A client that has exhausted its retry budget does not hedge.
 		r.hedges.maxHedgeFraction, r.retryBudget.tokensSpent = DefaultHedgeShare, maxRetryBurst
-		if n := count(hedgedGet, 5); n != 0 {
+		if n := countHedges(hedgedGet, 5); n != 0 {
 			t.Errorf("%d hedges with an exhausted retry budget", n)
 		}
 	})
@@ -223,8 +223,8 @@ func TestHedgeBudget(t *testing.T) {
 // A call is not hedged unless another healthy node is available.
 func TestHedgeNeedsAnotherNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newHedgeRig(t)
-		r.nodes["a"] = replyAfter(40*time.Millisecond, "of a", nil)
+		r := newHedgeFixture(t)
+		r.handlers["a"] = replyAfter(40*time.Millisecond, "of a", nil)
 		b, err := r.pool.getOrCreate("b")
 		if err != nil {
 			t.Fatal(err)
@@ -239,9 +239,9 @@ func TestHedgeNeedsAnotherNode(t *testing.T) {
 		if reply, err := r.call(t, hedgedGet); reply != "of a" || err != nil || len(r.contacted) != 1 {
 			t.Fatalf("%q, %v from %v", reply, err, r.contacted)
 		}
-		alone := newHedgeRig(t)
+		alone := newHedgeFixture(t)
 		alone.discovery.seeds = alone.discovery.seeds[:1]
-		alone.nodes["a"] = r.nodes["a"]
+		alone.handlers["a"] = r.handlers["a"]
 		if reply, err := alone.call(t, hedgedGet); reply != "of a" || err != nil || len(alone.contacted) != 1 {
 			t.Fatalf("%q, %v from %v", reply, err, alone.contacted)
 		}
@@ -267,7 +267,7 @@ func TestHedgeDelay(t *testing.T) {
 }
 
 // The estimate stays close to the true p95, and tracks changes in the distribution.
-func TestQuantile(t *testing.T) {
+func TestP95Estimator(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	var q p95Estimator
 	for _, mean := range []time.Duration{time.Millisecond, 10 * time.Millisecond, time.Millisecond} {

@@ -44,7 +44,7 @@ func BenchmarkHedging(b *testing.B) {
 				return nil
 			})
 			asked := 0
-			for _, n := range calls(cluster.Nodes, "Get") {
+			for _, n := range callCounts(cluster.Nodes, "Get") {
 				asked -= n
 			}
 			times := make([]time.Duration, b.N)
@@ -53,7 +53,7 @@ func BenchmarkHedging(b *testing.B) {
 				times[i] = read()
 			}
 			b.StopTimer()
-			for _, n := range calls(cluster.Nodes, "Get") {
+			for _, n := range callCounts(cluster.Nodes, "Get") {
 				asked += n
 			}
 			slices.Sort(times)

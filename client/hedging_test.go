@@ -12,39 +12,39 @@ import (
 // Retries are disabled, so every extra request is a hedge.
 func TestReadsAreHedged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster, client.MaxTries(1))
-		without := open(t, cluster, client.MaxTries(1), client.HedgeShare(0))
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster, client.MaxTries(1))
+		unhedged := openClient(t, cluster, client.MaxTries(1), client.HedgeShare(0))
 		key := client.NewKey("k", "")
-		seen := func(method string) (n int) {
-			for _, calls := range calls(cluster.Nodes, method) {
+		totalCalls := func(method string) (n int) {
+			for _, calls := range callCounts(cluster.Nodes, method) {
 				n += calls
 			}
 			return n
 		}
-		cluster.Intercept(answersAfter(time.Millisecond))
+		cluster.Intercept(delayGetsAndPuts(time.Millisecond))
 		for range 150 { // warm up the latency estimates
-			get(t, c, key)
-			get(t, without, key)
+			mustGet(t, c, key)
+			mustGet(t, unhedged, key)
 		}
-		cluster.Owners(t, key.Partition)[0].Intercept(answersAfter(40 * time.Millisecond))
+		cluster.Owners(t, key.Partition)[0].Intercept(delayGetsAndPuts(40 * time.Millisecond))
 
-		before := seen("Get")
+		before := totalCalls("Get")
 		for range 30 {
-			get(t, without, key)
+			mustGet(t, unhedged, key)
 		}
-		if n := seen("Get") - before; n != 30 {
+		if n := totalCalls("Get") - before; n != 30 {
 			t.Errorf("%d requests for 30 gets with hedging disabled", n)
 		}
-		put(t, c, key, "v")
-		if n := seen("Put"); n != 1 {
+		mustPut(t, c, key, "v")
+		if n := totalCalls("Put"); n != 1 {
 			t.Errorf("%d requests for one put", n)
 		}
-		before = seen("Get")
+		before = totalCalls("Get")
 		deadline := time.Now().Add(30 * time.Second)
 		for n := 1; ; n++ {
-			get(t, c, key)
-			if seen("Get")-before > n {
+			mustGet(t, c, key)
+			if totalCalls("Get")-before > n {
 				return
 			}
 			if time.Now().After(deadline) {

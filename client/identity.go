@@ -38,8 +38,8 @@ type clusterIdentity struct {
 	// share one.
 	members map[string]bool
 	epoch   uint64
-	// header is the gRPC metadata that carries the cluster ID on every call.
-	header map[string]string
+	// grpcMetadata is the gRPC metadata that carries the cluster ID on every call.
+	grpcMetadata map[string]string
 }
 
 // matches reports whether a ring belongs to this cluster.
@@ -63,7 +63,7 @@ func (ci *clusterIdentity) withRing(r *pb.RingResponse) *clusterIdentity {
 	}
 	if len(next.id) == 0 && len(r.GetClusterId()) > 0 {
 		next.id = r.GetClusterId()
-		next.header = map[string]string{frames.ClusterHeader: hex.EncodeToString(next.id)}
+		next.grpcMetadata = map[string]string{frames.ClusterHeader: hex.EncodeToString(next.id)}
 	}
 	if ci == nil || r.GetNumber() > next.epoch {
 		next.epoch, next.members = r.GetNumber(), make(map[string]bool, len(r.GetNodes()))
@@ -116,10 +116,10 @@ type clusterVerifier struct {
 	verifySem chan struct{}
 }
 
-// verifyCallKey is a context key. It marks a Ring call as the verification of a connection (see
+// verifyCallContextKey is a context key. It marks a Ring call as the verification of a connection (see
 // clusterVerifier). Its value is a *uint64, in which GetRequestMetadata stores the connection's
 // sequence number.
-type verifyCallKey struct{}
+type verifyCallContextKey struct{}
 
 // countDials wraps a dial function so that every new connection starts unverified.
 func (k *clusterVerifier) countDials(dial func(context.Context, string) (net.Conn, error),
@@ -135,7 +135,7 @@ func (*clusterVerifier) RequireTransportSecurity() bool { return false }
 
 // GetRequestMetadata implements credentials.PerRPCCredentials. If it fails, the call is not sent.
 func (k *clusterVerifier) GetRequestMetadata(ctx context.Context, _ ...string) (map[string]string, error) {
-	if conn, probe := ctx.Value(verifyCallKey{}).(*uint64); probe {
+	if conn, probe := ctx.Value(verifyCallContextKey{}).(*uint64); probe {
 		*conn = k.numDials.Load()
 	} else if k.verifiedDialNumber.Load() != k.numDials.Load() {
 		if err := k.verify(ctx); err != nil {
@@ -143,7 +143,7 @@ func (k *clusterVerifier) GetRequestMetadata(ctx context.Context, _ ...string) (
 		}
 	}
 	if known := k.client.discovery.identity.Load(); known != nil {
-		return known.header, nil
+		return known.grpcMetadata, nil
 	}
 	return nil, nil
 }
@@ -201,7 +201,7 @@ func (k *clusterVerifier) verify(ctx context.Context) error {
 // the ring of another cluster. Its error is a gRPC status.
 func (k *clusterVerifier) fetchRingAndVerify(ctx context.Context, knownEpoch *uint64) (*pb.RingResponse, error) {
 	var conn uint64
-	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallKey{}, &conn),
+	reply, err := k.cluster.Ring(context.WithValue(ctx, verifyCallContextKey{}, &conn),
 		&pb.RingRequest{KnownEpoch: knownEpoch})
 	if err != nil {
 		return nil, err

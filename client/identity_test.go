@@ -27,9 +27,9 @@ import (
 
 type dialFunc = func(context.Context, string) (net.Conn, error)
 
-// startNamed starts a cluster and returns a dial function for it. If old is true, the nodes act
+// startNamedCluster starts a cluster and returns a dial function for it. If old is true, the nodes act
 // like earlier releases: they ignore a call's cluster ID and omit theirs from Ring responses.
-func startNamed(t *testing.T, name string, n int, old bool) (*memcluster.Cluster, dialFunc) {
+func startNamedCluster(t *testing.T, name string, n int, old bool) (*memcluster.Cluster, dialFunc) {
 	t.Helper()
 	cluster := memcluster.StartWith(t, func(c *config.Config) { c.Cluster = name }, strings.Split("a b c", " ")[:n]...)
 	if !old {
@@ -44,24 +44,24 @@ func startNamed(t *testing.T, name string, n int, old bool) (*memcluster.Cluster
 	return cluster, cluster.Dial
 }
 
-// switchboard is a fake network in which an address can be reassigned to another node.
-type switchboard struct {
-	mu       sync.Mutex
-	fallback dialFunc
-	routes   map[string]dialFunc
-	conns    map[string][]net.Conn
+// fakeNetwork is a fake network in which an address can be reassigned to another node.
+type fakeNetwork struct {
+	mu          sync.Mutex
+	defaultDial dialFunc
+	routes      map[string]dialFunc
+	conns       map[string][]net.Conn
 }
 
-func newSwitchboard(fallback dialFunc) *switchboard {
-	return &switchboard{fallback: fallback, routes: map[string]dialFunc{}, conns: map[string][]net.Conn{}}
+func newFakeNetwork(fallback dialFunc) *fakeNetwork {
+	return &fakeNetwork{defaultDial: fallback, routes: map[string]dialFunc{}, conns: map[string][]net.Conn{}}
 }
 
-func (s *switchboard) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (s *fakeNetwork) dial(ctx context.Context, addr string) (net.Conn, error) {
 	s.mu.Lock()
 	dial := s.routes[addr]
 	s.mu.Unlock()
 	if dial == nil {
-		dial = s.fallback
+		dial = s.defaultDial
 	}
 	conn, err := dial(ctx, addr)
 	if err == nil {
@@ -73,7 +73,7 @@ func (s *switchboard) dial(ctx context.Context, addr string) (net.Conn, error) {
 }
 
 // reassign breaks the connections to addr, and sends new ones to the first node behind dial.
-func (s *switchboard) reassign(addr string, dial dialFunc) {
+func (s *fakeNetwork) reassign(addr string, dial dialFunc) {
 	s.mu.Lock()
 	s.routes[addr] = func(ctx context.Context, _ string) (net.Conn, error) { return dial(ctx, "n1:7400") }
 	conns := s.conns[addr]
@@ -84,7 +84,7 @@ func (s *switchboard) reassign(addr string, dial dialFunc) {
 	synctest.Wait()
 }
 
-func openThrough(t *testing.T, dial dialFunc, addrs ...string) *client.Client {
+func openWithDialer(t *testing.T, dial dialFunc, addrs ...string) *client.Client {
 	t.Helper()
 	c, err := client.Open(t.Context(), addrs, client.DialWith(dial))
 	if err != nil {
@@ -104,19 +104,19 @@ func countItems(ctx context.Context, c *client.Client) (n int, err error) {
 	return n, nil
 }
 
-// useCluster checks that c reads from and writes to the named cluster. For each i in [from, to), it
+// checkClientUsesCluster checks that c reads from and writes to the named cluster. For each i in [from, to), it
 // writes three items: over a session, as a unary call and in a batch.
-func useCluster(t *testing.T, c *client.Client, name string, from, to int) {
+func checkClientUsesCluster(t *testing.T, c *client.Client, name string, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {
 		key := client.NewKey(fmt.Sprint("k", i), "")
-		put(t, c, key, "small")
-		put(t, c, client.NewKey(fmt.Sprint("large", i), ""), strings.Repeat("x", 300<<10))
+		mustPut(t, c, key, "small")
+		mustPut(t, c, client.NewKey(fmt.Sprint("large", i), ""), strings.Repeat("x", 300<<10))
 		batch := []client.PutItem{{Key: client.NewKey(fmt.Sprint("batch", i), ""), Value: []byte("v")}}
 		if err := c.BatchPut(t.Context(), bucket, batch)[0].Err; err != nil {
 			t.Fatalf("batch: %v", err)
 		}
-		if value, err := get(t, c, key).Value(); string(value) != "small" {
+		if value, err := mustGet(t, c, key).Value(); string(value) != "small" {
 			t.Fatalf("read %q, %v", value, err)
 		}
 		if n, err := countItems(t.Context(), c); n != 3*(i+1) || err != nil {
@@ -129,7 +129,7 @@ func useCluster(t *testing.T, c *client.Client, name string, from, to int) {
 	}
 }
 
-func forEachRelease(t *testing.T, test func(t *testing.T, ownOld, otherOld bool)) {
+func forEachReleasePair(t *testing.T, test func(t *testing.T, ownOld, otherOld bool)) {
 	for _, own := range []bool{false, true} {
 		for _, other := range []bool{false, true} {
 			t.Run(fmt.Sprintf("own old=%v, other old=%v", own, other), func(t *testing.T) {
@@ -140,28 +140,28 @@ func forEachRelease(t *testing.T, test func(t *testing.T, ownOld, otherOld bool)
 }
 
 func TestClientStaysInItsCluster(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, ownOld, otherOld bool) {
-		shop, dialShop := startNamed(t, "shop", 3, ownOld)
-		staging, dialStaging := startNamed(t, "staging", 1, otherOld)
-		network := newSwitchboard(dialShop)
+	forEachReleasePair(t, func(t *testing.T, ownOld, otherOld bool) {
+		shop, dialShop := startNamedCluster(t, "shop", 3, ownOld)
+		staging, dialStaging := startNamedCluster(t, "staging", 1, otherOld)
+		network := newFakeNetwork(dialShop)
 		network.reassign("stray:7400", dialStaging) // a seed that never was in the cluster
-		c := openThrough(t, network.dial, shop.Addrs()[0], "stray:7400")
-		useCluster(t, c, "shop", 0, 2)
+		c := openWithDialer(t, network.dial, shop.Addrs()[0], "stray:7400")
+		checkClientUsesCluster(t, c, "shop", 0, 2)
 		network.reassign(shop.Addrs()[0], dialStaging)
-		useCluster(t, c, "shop", 2, 8)
-		if n, err := countItems(t.Context(), open(t, staging)); n != 0 || err != nil {
+		checkClientUsesCluster(t, c, "shop", 2, 8)
+		if n, err := countItems(t.Context(), openClient(t, staging)); n != 0 || err != nil {
 			t.Errorf("the other cluster has %d items, %v", n, err)
 		}
 	})
 }
 
 func TestClientWithOnlyForeignNodes(t *testing.T) {
-	forEachRelease(t, func(t *testing.T, ownOld, otherOld bool) {
-		shop, dialShop := startNamed(t, "shop", 1, ownOld)
-		_, dialStaging := startNamed(t, "staging", 1, otherOld)
-		network, addr := newSwitchboard(dialShop), shop.Addrs()[0]
-		c, key := openThrough(t, network.dial, addr), client.NewKey("k", "")
-		put(t, c, key, "before")
+	forEachReleasePair(t, func(t *testing.T, ownOld, otherOld bool) {
+		shop, dialShop := startNamedCluster(t, "shop", 1, ownOld)
+		_, dialStaging := startNamedCluster(t, "staging", 1, otherOld)
+		network, addr := newFakeNetwork(dialShop), shop.Addrs()[0]
+		c, key := openWithDialer(t, network.dial, addr), client.NewKey("k", "")
+		mustPut(t, c, key, "before")
 		network.reassign(addr, dialStaging)
 		_, putErr := c.Put(t.Context(), bucket, key, nil)
 		_, getErr := c.Get(t.Context(), bucket, key)
@@ -177,7 +177,7 @@ func TestClientWithOnlyForeignNodes(t *testing.T) {
 			}
 		}
 		network.reassign(addr, dialShop)
-		if value, err := get(t, c, key).Value(); string(value) != "before" {
+		if value, err := mustGet(t, c, key).Value(); string(value) != "before" {
 			t.Errorf("after the node's return: %q, %v", value, err)
 		}
 	})
@@ -187,11 +187,11 @@ func TestClientWithOnlyForeignNodes(t *testing.T) {
 // ErrConnect, even if a seed that belongs to another cluster rejects the call.
 func TestForeignNodeDoesNotMaskAnOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		shop, dialShop := startNamed(t, "shop", 1, false)
-		_, dialStaging := startNamed(t, "staging", 1, false)
-		network := newSwitchboard(dialShop)
+		shop, dialShop := startNamedCluster(t, "shop", 1, false)
+		_, dialStaging := startNamedCluster(t, "staging", 1, false)
+		network := newFakeNetwork(dialShop)
 		network.reassign("stray:7400", dialStaging)
-		c := openThrough(t, network.dial, shop.Addrs()[0], "stray:7400")
+		c := openWithDialer(t, network.dial, shop.Addrs()[0], "stray:7400")
 		network.reassign(shop.Addrs()[0], func(context.Context, string) (net.Conn, error) {
 			return nil, syscall.ECONNREFUSED
 		})
@@ -205,7 +205,7 @@ func TestForeignNodeDoesNotMaskAnOutage(t *testing.T) {
 
 func TestNodeRejectsCallsForAnotherCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		conn, err := grpc.NewClient("passthrough:///"+cluster.Addrs()[0],
 			grpc.WithContextDialer(cluster.DialDirect), grpc.WithTransportCredentials(insecure.NewCredentials()))
 		if err != nil {

@@ -97,7 +97,7 @@ func (x Indexes) Create(
 		request.Fields = append(request.Fields, f.proto())
 		texts = append(texts, f.Pointer)
 	}
-	op := bucketCall(createIndexOp, kindIdempotentWrite, opts)
+	op := newBucketCall(createIndexOp, kindIdempotentWrite, opts)
 	reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.CreateIndex, request, texts...)
 	return reply.GetCreated(), err
 }
@@ -106,7 +106,7 @@ func (x Indexes) Create(
 //
 // Supported options: [Timeout].
 func (x Indexes) Drop(ctx context.Context, name string, opts ...CallOption) error {
-	_, err := invokeIndexes(ctx, x, bucketCall(dropIndexOp, kindNonIdempotent, opts), pb.IndexesClient.DropIndex,
+	_, err := invokeIndexes(ctx, x, newBucketCall(dropIndexOp, kindNonIdempotent, opts), pb.IndexesClient.DropIndex,
 		&pb.DropIndexRequest{Bucket: x.bucket, Index: name}, name)
 	return err
 }
@@ -115,7 +115,7 @@ func (x Indexes) Drop(ctx context.Context, name string, opts ...CallOption) erro
 //
 // Supported options: [Timeout].
 func (x Indexes) List(ctx context.Context, opts ...CallOption) ([]Index, error) {
-	reply, err := invokeIndexes(ctx, x, bucketCall(listIndexesOp, kindRead, opts), pb.IndexesClient.ListIndexes,
+	reply, err := invokeIndexes(ctx, x, newBucketCall(listIndexesOp, kindRead, opts), pb.IndexesClient.ListIndexes,
 		&pb.ListIndexesRequest{Bucket: x.bucket})
 	if err != nil {
 		return nil, err
@@ -198,7 +198,7 @@ func (x Indexes) Wait(ctx context.Context, name string, progress func(Index)) er
 // invokeIndexes calls a method of the Indexes service. texts lists the request's strings, which
 // protobuf can encode only if they are UTF-8.
 func invokeIndexes[Request, Reply any](
-	ctx context.Context, x Indexes, op call,
+	ctx context.Context, x Indexes, op callSpec,
 	method func(pb.IndexesClient, context.Context, Request, ...grpc.CallOption) (Reply, error),
 	request Request, texts ...string,
 ) (Reply, error) {

@@ -53,14 +53,14 @@ func (b *IndexBound) proto() *pb.IndexBound {
 // Supported options: [R], [Consistency] and [Timeout] (per page).
 func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...CallOption) iter.Seq2[Page, error] {
 	o := (optR | optConsistency | optTimeout).parse(opts)
-	op := call{opName: queryIndexOp, timeout: o.timeout, optionErr: o.validateRead()}
+	op := callSpec{opName: queryIndexOp, timeout: o.timeout, optionErr: o.validateRead()}
 	from, to := r.From.proto(), r.To.proto()
 	return func(yield func(Page, error) bool) {
 		texts := append([]string{name, r.Prefix, from.GetValue(), to.GetValue()}, r.Equal...)
 		for left, token := max(r.Limit, 0), r.Resume; ; {
 			reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.QueryIndex, &pb.QueryIndexRequest{
 				Bucket: x.bucket, Index: name, Equal: r.Equal, From: from, To: to, Prefix: r.Prefix, Reverse: r.Reverse,
-				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readProto(x.client.opts.datacenter),
+				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readOptionsProto(x.client.opts.datacenter),
 			}, texts...)
 			if err != nil {
 				yield(Page{}, err)

@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// wholeNumber is an index field for items whose entire value is a JSON number.
-var wholeNumber = client.IndexField{Type: client.IndexNumber}
+// rootNumberField is an index field for items whose entire value is a JSON number.
+var rootNumberField = client.IndexField{Type: client.IndexNumber}
 
 func buildIndex(t *testing.T, x client.Indexes, name string, fields ...client.IndexField) {
 	t.Helper()
@@ -48,8 +48,8 @@ func queryIndex(t *testing.T, x client.Indexes, name string, r client.IndexRange
 	}
 }
 
-// wantMatches queries the index "n". want lists the items as "key=value|sibling".
-func wantMatches(t *testing.T, x client.Indexes, want string, equal ...string) {
+// checkIndexMatches queries the index "n". want lists the items as "key=value|sibling".
+func checkIndexMatches(t *testing.T, x client.Indexes, want string, equal ...string) {
 	t.Helper()
 	items, err := queryIndex(t, x, "n", client.IndexRange{Equal: equal, Limit: 1})
 	var got []string
@@ -203,7 +203,7 @@ func writeRandomRows(t *testing.T, c *client.Client, rng *rand.Rand, rows map[st
 
 func TestIndexQueriesMatchOracle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, rng, rows := open(t, start(t, 4)), rand.New(rand.NewPCG(1, 2)), map[string]indexRow{}
+		c, rng, rows := openClient(t, startCluster(t, 4)), rand.New(rand.NewPCG(1, 2)), map[string]indexRow{}
 		x := c.Indexes(bucket)
 		for i, o := range []indexOracle{
 			{client.IndexNumber},
@@ -236,38 +236,38 @@ func TestIndexQueriesMatchOracle(t *testing.T) {
 
 func TestIndexReturnsEachDistinctSibling(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, key := open(t, start(t, 3)), client.NewKey("a", "")
+		c, key := openClient(t, startCluster(t, 3)), client.NewKey("a", "")
 		x := c.Indexes(bucket)
-		put(t, c, key, "1")
-		buildIndex(t, x, "n", wholeNumber)
-		put(t, c, key, "1.0")
-		put(t, c, key, "3")
-		put(t, c, client.NewKey("b", ""), "2")
-		wantMatches(t, x, "a=1|1.0|3 b=2 a=1|1.0|3")
-		wantMatches(t, x, "a=1|1.0|3", "1")
-		put(t, c, key, "3", client.WithContext(get(t, c, key).Context))
-		wantMatches(t, x, "b=2 a=3")
+		mustPut(t, c, key, "1")
+		buildIndex(t, x, "n", rootNumberField)
+		mustPut(t, c, key, "1.0")
+		mustPut(t, c, key, "3")
+		mustPut(t, c, client.NewKey("b", ""), "2")
+		checkIndexMatches(t, x, "a=1|1.0|3 b=2 a=1|1.0|3")
+		checkIndexMatches(t, x, "a=1|1.0|3", "1")
+		mustPut(t, c, key, "3", client.WithContext(mustGet(t, c, key).Context))
+		checkIndexMatches(t, x, "b=2 a=3")
 	})
 }
 
 // A merge bucket hides the older of two concurrent values until the newer one expires.
 func TestIndexFollowsMergedValue(t *testing.T) {
-	withDataTypes(t, 3, func(d dataTypes) {
+	withDataTypes(t, 3, func(d dataTypeFixture) {
 		ctx, x, key := d.Context(), d.c.Indexes("sets"), client.NewKey("a", "field")
-		buildIndex(d.T, x, "n", wholeNumber)
+		buildIndex(d.T, x, "n", rootNumberField)
 		first, err := d.c.Put(ctx, "sets", key, []byte("0"))
 		d.must(nil, err)
 		d.must(d.c.Put(ctx, "sets", key, []byte("1"), client.WithContext(first.Context)))
 		time.Sleep(time.Second)
 		d.must(d.c.Put(ctx, "sets", key, []byte("2"), client.WithContext(first.Context), client.TTL(2*time.Second)))
-		wantMatches(d.T, x, "a=2")
-		wantMatches(d.T, x, "", "1")
+		checkIndexMatches(d.T, x, "a=2")
+		checkIndexMatches(d.T, x, "", "1")
 		time.Sleep(3 * time.Second)
-		wantMatches(d.T, x, "a=1")
+		checkIndexMatches(d.T, x, "a=1")
 		d.must(d.c.Delete(ctx, "sets", key))
-		wantMatches(d.T, x, "")
+		checkIndexMatches(d.T, x, "")
 
-		_, err = d.c.Indexes("counters").Create(ctx, "n", []client.IndexField{wholeNumber})
+		_, err = d.c.Indexes("counters").Create(ctx, "n", []client.IndexField{rootNumberField})
 		if !errors.Is(err, client.ErrInvalidArgument) {
 			d.Errorf("indexing a counter bucket returned %v", err)
 		}

@@ -23,12 +23,12 @@ import (
 
 func TestIndexCallsOnOlderNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		ctx, x := t.Context(), open(t, cluster).Indexes(bucket)
+		cluster := startCluster(t, 1)
+		ctx, x := t.Context(), openClient(t, cluster).Indexes(bucket)
 		cluster.Intercept(func(context.Context, string, any) error {
 			return status.Error(codes.Unimplemented, "unknown service")
 		})
-		_, createErr := x.Create(ctx, "n", []client.IndexField{wholeNumber})
+		_, createErr := x.Create(ctx, "n", []client.IndexField{rootNumberField})
 		_, listErr := x.List(ctx)
 		_, queryErr := queryIndex(t, x, "n", client.IndexRange{})
 		for _, err := range []error{createErr, listErr, queryErr, x.Drop(ctx, "n")} {
@@ -43,18 +43,18 @@ func TestIndexCallsOnOlderNode(t *testing.T) {
 func TestIndexesAreRestored(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		_, c := startArchiving(t, configure, 1)
+		_, c := startArchivingCluster(t, configure, 1)
 		ctx, x := t.Context(), c.Indexes(bucket)
-		put(t, c, client.NewKey("a", ""), "10")
-		put(t, c, client.NewKey("b", ""), "9")
-		buildIndex(t, x, "n", wholeNumber)
-		buildIndex(t, x, "dropped", wholeNumber)
+		mustPut(t, c, client.NewKey("a", ""), "10")
+		mustPut(t, c, client.NewKey("b", ""), "9")
+		buildIndex(t, x, "n", rootNumberField)
+		buildIndex(t, x, "dropped", rootNumberField)
 		noError(t, x.Drop(ctx, "dropped"))
 		time.Sleep(5 * time.Second)
 		at := time.Now().Truncate(time.Second)
 		time.Sleep(time.Second)
-		put(t, c, client.NewKey("later", ""), "1")
-		buildIndex(t, x, "later", wholeNumber)
+		mustPut(t, c, client.NewKey("later", ""), "1")
+		buildIndex(t, x, "later", rootNumberField)
 		noError(t, x.Drop(ctx, "n"))
 		time.Sleep(20 * time.Second)
 
@@ -66,7 +66,7 @@ func TestIndexesAreRestored(t *testing.T) {
 			noError(t, err)
 			restored[to] = c.Indexes(to)
 		}
-		other := open(t, memcluster.StartWith(t, func(c *config.Config) {
+		other := openClient(t, memcluster.StartWith(t, func(c *config.Config) {
 			configure(c)
 			c.Cluster = "other"
 		}, "default", "default"))
@@ -78,14 +78,14 @@ func TestIndexesAreRestored(t *testing.T) {
 			if list, err := x.List(ctx); err != nil || len(list) != 1 || !list[0].Ready {
 				t.Errorf("%s: the indexes are %+v, %v", target, list, err)
 			}
-			wantMatches(t, x, "b=9 a=10")
+			checkIndexMatches(t, x, "b=9 a=10")
 		}
 	})
 }
 
-// rewindBuild resets a store's only index to the end of its first build step, and returns the number
+// rewindIndexBuild resets a store's only index to the end of its first build step, and returns the number
 // of indexed items. A test cannot interrupt the node's own build, which takes no simulated time.
-func rewindBuild(t *testing.T, s *storage.IndexStore) (items int) {
+func rewindIndexBuild(t *testing.T, s *storage.IndexStore) (items int) {
 	d, err := index.Compile(index.Field{Type: index.Number})
 	noError(t, err)
 	for id := range s.Progress() {
@@ -96,8 +96,8 @@ func rewindBuild(t *testing.T, s *storage.IndexStore) (items int) {
 	return items
 }
 
-// wantBuilding checks that List, Query and Status agree on whether n1 is building the index "n".
-func wantBuilding(t *testing.T, c *client.Client, want bool) {
+// checkIndexBuilding checks that List, Query and Status agree on whether n1 is building the index "n".
+func checkIndexBuilding(t *testing.T, c *client.Client, want bool) {
 	t.Helper()
 	list, err := c.Indexes(bucket).List(t.Context())
 	noError(t, err)
@@ -122,26 +122,26 @@ func TestIndexBuildResumesAfterRestart(t *testing.T) {
 		fs := vfs.NewCrashableMem()
 		onDisk := func(o *node.Options) { o.FS = fs }
 		cluster := memcluster.StartWithOptions(t, onDisk, "default")
-		c := open(t, cluster)
+		c := openClient(t, cluster)
 		for i := range total {
-			put(t, c, client.NewKey(fmt.Sprint(i), ""), fmt.Sprint(i))
+			mustPut(t, c, client.NewKey(fmt.Sprint(i), ""), fmt.Sprint(i))
 		}
-		buildIndex(t, c.Indexes(bucket), "n", wholeNumber)
+		buildIndex(t, c.Indexes(bucket), "n", rootNumberField)
 		synctest.Wait()
-		indexed := rewindBuild(t, cluster.Nodes[0].Real().Store().Indexes())
+		indexed := rewindIndexBuild(t, cluster.Nodes[0].Real().Store().Indexes())
 		// This write also makes the build position durable.
 		_, err := c.Set(t.Context(), bucket, client.NewKey("0", ""), []byte("-1"))
 		noError(t, err)
-		wantBuilding(t, c, true)
+		checkIndexBuilding(t, c, true)
 
 		fs = fs.CrashClone(vfs.CrashCloneCfg{})
 		cluster.Nodes[0].Stop()
-		c = open(t, memcluster.StartWithOptions(t, onDisk, "default"))
+		c = openClient(t, memcluster.StartWithOptions(t, onDisk, "default"))
 		x := c.Indexes(bucket)
 		noError(t, x.Wait(timeoutContext(t), "n", nil))
 		synctest.Wait()
-		wantBuilding(t, c, false)
-		wantMatches(t, x, "0=-1", "-1")
+		checkIndexBuilding(t, c, false)
+		checkIndexMatches(t, x, "0=-1", "-1")
 		if items, err := queryIndex(t, x, "n", client.IndexRange{}); err != nil || len(items) != total {
 			t.Errorf("got %d of %d items: %v", len(items), total, err)
 		}

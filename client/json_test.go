@@ -16,7 +16,7 @@ type persistedValues struct {
 
 // Contexts, request IDs and levels round-trip through JSON, and the encodings of earlier releases
 // still decode.
-func TestJSON(t *testing.T) {
+func TestPersistedValuesJSON(t *testing.T) {
 	id := RequestID{1, 2, 3, 4, 5, 6, 0x70, 8, 0x80}
 	want := persistedValues{ContextFromBytes([]byte("\x01seen\xff")), id, LocalQuorum}
 	text, err := json.Marshal(want)

@@ -51,14 +51,14 @@ func (c *Client) put(
 		})
 		return written, err
 	}
-	op := writeCall(name, bucket, key, len(value), o)
-	op.overwritesAll = o.causalContext == overwriteAllContext
+	op := newWriteCall(name, bucket, key, len(value), o)
+	op.overwritesAllVersions = o.causalContext == overwriteAllContext
 	op.optionErr = cmp.Or(op.optionErr, validateTTL(o.ttl))
 	reply, id, err := invokeWrite(ctx, c, op, o, func(id RequestID) attemptFunc[*pb.PutResponse] {
 		s := o.session // if the closure below captured o, o would escape to the heap
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
-			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter), Ttl: o.ttl,
+			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeOptionsProto(c.opts.datacenter), Ttl: o.ttl,
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 			if s != nil {
@@ -88,12 +88,12 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 		})
 		return written, err
 	}
-	op := writeCall("delete", bucket, key, 0, &o)
+	op := newWriteCall("delete", bucket, key, 0, &o)
 	reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.DeleteResponse] {
 		s := o.session
 		request := &pb.DeleteRequest{
 			Bucket: bucket, Key: key.proto(),
-			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeProto(c.opts.datacenter),
+			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeOptionsProto(c.opts.datacenter),
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.DeleteResponse, error) {
 			if s != nil {
@@ -118,7 +118,7 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
 	o := (getOptions | optSession).parse(opts)
 	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true}
-	op := call{
+	op := callSpec{
 		opName: "get", target: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), allowHedge: true,
 		optionErr: o.validateRead(),
 	}
@@ -130,7 +130,7 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 	}
 	if reply == nil {
 		s := o.session
-		request := &pb.GetRequest{Bucket: bucket, Key: key.proto(), Options: o.readProto(c.opts.datacenter)}
+		request := &pb.GetRequest{Bucket: bucket, Key: key.proto(), Options: o.readOptionsProto(c.opts.datacenter)}
 		reply, err = invokeWithRetries(ctx, c, op, func(ctx context.Context, e *endpoint,
 			opts ...grpc.CallOption) (*pb.GetResponse, error) {
 			if s != nil {
@@ -146,13 +146,13 @@ func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOp
 	return c.opts.resolverFor(bucket, &o).resolveResult("get", key, resultFromProto(reply))
 }
 
-// writeCall describes a put or delete of one item whose value has the given size in bytes. All
+// newWriteCall describes a put or delete of one item whose value has the given size in bytes. All
 // writes to an item are routed to the same live owner, which applies them one at a time.
-func writeCall(op, bucket string, key Key, bytes int, o *callOptions) call {
-	return call{
+func newWriteCall(op, bucket string, key Key, bytes int, o *callOptions) callSpec {
+	return callSpec{
 		opName: op, retrySafety: kindIdempotentWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
-		callerSuppliedID: !o.requestID.IsZero(),
-		target:           routeTarget{bucket: bucket, partitionKey: key.Partition},
-		optionErr:        cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),
+		hasCallerRequestID: !o.requestID.IsZero(),
+		target:             routeTarget{bucket: bucket, partitionKey: key.Partition},
+		optionErr:          cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),
 	}
 }

@@ -13,18 +13,18 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func TestRoundTrip(t *testing.T) {
+func TestPutGetDelete(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 3))
+		c := openClient(t, startCluster(t, 3))
 		key := client.NewKey("cart:42", "apples")
-		if r := get(t, c, key); r.Found() || r.Siblings() || !r.Context.IsZero() {
+		if r := mustGet(t, c, key); r.Found() || r.Siblings() || !r.Context.IsZero() {
 			t.Fatalf("an item that was never written: %+v", r)
 		}
-		w := put(t, c, key, "2", client.W(client.All), client.Strict(), client.WithDurability(client.DurabilitySync))
+		w := mustPut(t, c, key, "2", client.W(client.All), client.Strict(), client.WithDurability(client.DurabilitySync))
 		if w.Acknowledged != 3 || w.Versions != 1 || w.Repeated || w.Context.IsZero() {
 			t.Fatalf("%+v", w)
 		}
-		r := get(t, c, key)
+		r := mustGet(t, c, key)
 		value, err := r.Value()
 		if err != nil || string(value) != "2" {
 			t.Fatalf("%q, %v", value, err)
@@ -35,7 +35,7 @@ func TestRoundTrip(t *testing.T) {
 		if _, err := c.Delete(t.Context(), bucket, key); err != nil {
 			t.Fatal(err)
 		}
-		r = get(t, c, key)
+		r = mustGet(t, c, key)
 		if _, err := r.Value(); !errors.Is(err, client.ErrNotFound) {
 			t.Fatalf("a deleted item: %+v, %v", r, err)
 		}
@@ -47,13 +47,13 @@ func TestRoundTrip(t *testing.T) {
 
 func TestSiblingsAreResolvedByTheirContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		key := client.NewKey("k", "")
-		put(t, c, key, "one")
-		if w := put(t, c, key, "two"); w.Versions != 2 {
+		mustPut(t, c, key, "one")
+		if w := mustPut(t, c, key, "two"); w.Versions != 2 {
 			t.Fatalf("%d versions", w.Versions)
 		}
-		r := get(t, c, key)
+		r := mustGet(t, c, key)
 		if !r.Siblings() {
 			t.Fatalf("%+v", r)
 		}
@@ -65,10 +65,10 @@ func TestSiblingsAreResolvedByTheirContext(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if w := put(t, c, key, "both", client.WithContext(context)); w.Versions != 1 {
+		if w := mustPut(t, c, key, "both", client.WithContext(context)); w.Versions != 1 {
 			t.Fatalf("%d versions", w.Versions)
 		}
-		if value, err := get(t, c, key).Value(); err != nil || string(value) != "both" {
+		if value, err := mustGet(t, c, key).Value(); err != nil || string(value) != "both" {
 			t.Fatalf("%q, %v", value, err)
 		}
 	})
@@ -76,7 +76,7 @@ func TestSiblingsAreResolvedByTheirContext(t *testing.T) {
 
 func TestExplain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		cluster.Nodes[0].InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, ok := reply.(*pb.PutResponse); ok && r.GetExplain() != nil {
 				r.Explain = &pb.Explain{Required: 2, Mode: pb.QuorumMode_QUORUM_MODE_SLOPPY, DurationUs: 1500,
@@ -86,8 +86,8 @@ func TestExplain(t *testing.T) {
 			}
 			return nil
 		})
-		c := open(t, cluster)
-		w := put(t, c, client.NewKey("k", ""), "v", client.WithExplain())
+		c := openClient(t, cluster)
+		w := mustPut(t, c, client.NewKey("k", ""), "v", client.WithExplain())
 		x := w.Explain
 		if x == nil || x.Duration != 1500*time.Microsecond || x.Required != 2 || x.Mode != client.ModeSloppy ||
 			len(x.Replicas) != 2 {
@@ -97,16 +97,16 @@ func TestExplain(t *testing.T) {
 			r.Asked != 100*time.Microsecond {
 			t.Fatalf("%+v", r)
 		}
-		if get(t, c, client.NewKey("k", "")).Explain != nil {
+		if mustGet(t, c, client.NewKey("k", "")).Explain != nil {
 			t.Fatal("Explain is set without WithExplain")
 		}
 	})
 }
 
-func TestBatches(t *testing.T) {
+func TestBatchPutAndGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 2)
-		c := open(t, cluster)
+		cluster := startCluster(t, 2)
+		c := openClient(t, cluster)
 		const n = 2500 // needs more than one request per node
 		items := make([]client.PutItem, n)
 		keys := make([]client.Key, n)
@@ -133,7 +133,7 @@ func TestBatches(t *testing.T) {
 				}
 			}
 		}
-		if requests := calls(cluster.Nodes, "BatchPut"); slices.Min(requests) < 2 {
+		if requests := callCounts(cluster.Nodes, "BatchPut"); slices.Min(requests) < 2 {
 			t.Errorf("the nodes took the batch in %v requests", requests)
 		}
 		if outcomes := c.BatchPut(t.Context(), bucket, nil); len(outcomes) != 0 {
@@ -142,9 +142,9 @@ func TestBatches(t *testing.T) {
 	})
 }
 
-func TestBuckets(t *testing.T) {
+func TestBucketLifecycle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 3))
+		c := openClient(t, startCluster(t, 3))
 		ctx := t.Context()
 		logs := client.Bucket{Name: "logs", N: 2, W: client.One, Conflict: client.ConflictLWW}
 		made, created, err := c.CreateBucket(ctx, logs)
@@ -180,16 +180,16 @@ func TestBuckets(t *testing.T) {
 	})
 }
 
-func TestClusterCalls(t *testing.T) {
+func TestStatusRingLocateAndHints(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 4)
-		c := open(t, cluster)
+		cluster := startCluster(t, 4)
+		c := openClient(t, cluster)
 		s, err := c.Status(t.Context())
 		if err != nil || len(s.Nodes) != 4 || s.Nodes[3].Name != "n4" || s.Nodes[3].Liveness != client.Alive ||
 			s.Time.IsZero() {
 			t.Fatalf("%+v, %v", s, err)
 		}
-		if asked := calls(cluster.Nodes, "Status"); asked[0] != 1 {
+		if asked := callCounts(cluster.Nodes, "Status"); asked[0] != 1 {
 			t.Fatalf("Status did not go to the first seed: %v", asked)
 		}
 		r, err := c.Ring(t.Context())

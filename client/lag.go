@@ -103,8 +103,8 @@ func lagFromProto(l *pb.NodeLag) *Lag {
 	}
 	out := &Lag{
 		Severity: Severity(l.Severity), Rebuilding: int(l.Rebuilding), Hints: l.Hints,
-		OldestHint: fromMillis(l.OldestHintMs),
-		Exchange:   fromMillis(l.GetExchangeMs()), HasExchange: l.ExchangeMs != nil,
+		OldestHint: durationFromMillis(l.OldestHintMs),
+		Exchange:   durationFromMillis(l.GetExchangeMs()), HasExchange: l.ExchangeMs != nil,
 		Mended: l.Mended, Setback: l.Setback, SetbackPartitions: int(l.SetbackPartitions),
 		Findings: mapSlice(l.Findings,
 			func(f *pb.LagFinding) LagFinding { return LagFinding{Severity(f.Severity), f.What, f.Why} }),
@@ -118,7 +118,7 @@ func lagFromProto(l *pb.NodeLag) *Lag {
 
 func partitionLagFromProto(p *pb.PartitionLag) PartitionLag {
 	return PartitionLag{
-		N: int(p.N), Partition: int(p.Partition), Age: fromMillis(p.AgeMs), Rebuilding: p.Rebuilding,
+		N: int(p.N), Partition: int(p.Partition), Age: durationFromMillis(p.AgeMs), Rebuilding: p.Rebuilding,
 		Reason: p.Reason, Bucket: p.Bucket,
 	}
 }

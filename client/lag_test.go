@@ -11,10 +11,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func TestLagOfStatus(t *testing.T) {
+func TestStatusReportsLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 2)
-		c := open(t, cluster)
+		cluster := startCluster(t, 2)
+		c := openClient(t, cluster)
 		exchange := int64(1000)
 		lag := &pb.NodeLag{
 			Severity: pb.Severity_SEVERITY_RED, Rebuilding: 3, Hints: 4, OldestHintMs: 5000,

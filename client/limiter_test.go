@@ -16,16 +16,16 @@ import (
 // In a burst, calls beyond the adaptive concurrency limit wait in the client.
 func TestCallsWaitAtConcurrencyLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
-		var running, most atomic.Int64
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		var running, peak atomic.Int64
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method != "Put" {
 				return nil
 			}
 			n := running.Add(1)
 			defer running.Add(-1)
-			for seen := most.Load(); n > seen && !most.CompareAndSwap(seen, n); seen = most.Load() {
+			for seen := peak.Load(); n > seen && !peak.CompareAndSwap(seen, n); seen = peak.Load() {
 			}
 			time.Sleep(20 * time.Millisecond)
 			return nil
@@ -40,7 +40,7 @@ func TestCallsWaitAtConcurrencyLimit(t *testing.T) {
 		}
 		calls.Wait()
 		// The limit may have grown a little meanwhile.
-		if n := most.Load(); n > 150 {
+		if n := peak.Load(); n > 150 {
 			t.Errorf("%d calls of 300 were in flight at once", n)
 		}
 	})
@@ -49,9 +49,9 @@ func TestCallsWaitAtConcurrencyLimit(t *testing.T) {
 // A call that times out while waiting at the concurrency limit reports that it was not sent.
 func TestConcurrencyLimitTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
-		cluster.Intercept(hang)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		cluster.Intercept(hangExceptRing)
 		defer cluster.Intercept(nil)
 		const calls = 500
 		var running sync.WaitGroup

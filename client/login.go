@@ -52,7 +52,7 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 // Supported options: [AsAccessKey], [Timeout].
 func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration, opts ...CallOption) (Token, error) {
 	op := c.opts.tlsOnlyCall("create a token", kindRead, opts, optAccessKey)
-	accessKey := newCallOptions(opts).accessKey
+	accessKey := newCallOptions(opts).asAccessKey
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateToken,
 		&pb.CreateTokenRequest{User: user, TtlMs: ttl.Milliseconds(), AccessKey: accessKey})
 	if err != nil {
@@ -95,16 +95,16 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
 // login. The argument named present is the authenticated user's current password, and password is
 // the new password.
-func (c *Client) ChangePassword(ctx context.Context, user, present, password string, opts ...CallOption) error {
+func (c *Client) ChangePassword(ctx context.Context, user, oldPassword, password string, opts ...CallOption) error {
 	_, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts),
 		pb.ClusterClient.SetPassword,
-		&pb.SetPasswordRequest{User: user, Password: password, Present: present})
+		&pb.SetPasswordRequest{User: user, Password: password, Present: oldPassword})
 	return err
 }
 
 // tlsOnlyCall describes a call that sends or returns a secret, and therefore requires TLS.
-func (o *options) tlsOnlyCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) call {
-	out := adminCall(op, kind, opts, extra...)
+func (o *options) tlsOnlyCall(op string, kind retrySafety, opts []CallOption, extra ...optionSet) callSpec {
+	out := newAdminCall(op, kind, opts, extra...)
 	if o.tls == nil && out.optionErr == nil {
 		out.optionErr = invalidOptionError(reasonInvalidArgument,
 			"passwords and tokens are sent over TLS only: open the client with WithTLS")

@@ -20,7 +20,7 @@ type mainWithCleanup struct{ *testing.M }
 
 func (t mainWithCleanup) Run() int {
 	code := t.M.Run()
-	if err := examplesEnd(); err != nil {
+	if err := closeExampleCluster(); err != nil {
 		fmt.Fprintln(os.Stderr, "the cluster of the examples:", err)
 		return max(code, 1)
 	}
@@ -29,14 +29,14 @@ func (t mainWithCleanup) Run() int {
 
 const bucket = "default"
 
-// start starts an in-memory cluster of n nodes, for use in a synctest bubble.
-func start(t *testing.T, n int) *memcluster.Cluster {
+// startCluster starts an in-memory cluster of n nodes, for use in a synctest bubble.
+func startCluster(t *testing.T, n int) *memcluster.Cluster {
 	t.Helper()
 	return memcluster.Start(t, n)
 }
 
-// open opens a client seeded with all nodes of the cluster, and closes it when the test ends.
-func open(t *testing.T, cluster *memcluster.Cluster, opts ...client.Option) *client.Client {
+// openClient opens a client seeded with all nodes of the cluster, and closes it when the test ends.
+func openClient(t *testing.T, cluster *memcluster.Cluster, opts ...client.Option) *client.Client {
 	t.Helper()
 	c, err := client.Open(t.Context(), cluster.Addrs(),
 		append([]client.Option{client.DialWith(cluster.Dial)}, opts...)...)
@@ -51,7 +51,7 @@ func open(t *testing.T, cluster *memcluster.Cluster, opts ...client.Option) *cli
 	return c
 }
 
-func put(t *testing.T, c *client.Client, key client.Key, value string, opts ...client.CallOption) *client.Written {
+func mustPut(t *testing.T, c *client.Client, key client.Key, value string, opts ...client.CallOption) *client.Written {
 	t.Helper()
 	w, err := c.Put(t.Context(), bucket, key, []byte(value), opts...)
 	if err != nil {
@@ -60,7 +60,7 @@ func put(t *testing.T, c *client.Client, key client.Key, value string, opts ...c
 	return w
 }
 
-func get(t *testing.T, c *client.Client, key client.Key) *client.Result {
+func mustGet(t *testing.T, c *client.Client, key client.Key) *client.Result {
 	t.Helper()
 	r, err := c.Get(t.Context(), bucket, key)
 	if err != nil {
@@ -69,8 +69,8 @@ func get(t *testing.T, c *client.Client, key client.Key) *client.Result {
 	return r
 }
 
-// answersAfter returns an interceptor that delays each Get and Put by d.
-func answersAfter(d time.Duration) memcluster.Intercept {
+// delayGetsAndPuts returns an interceptor that delays each Get and Put by d.
+func delayGetsAndPuts(d time.Duration) memcluster.Intercept {
 	return func(ctx context.Context, method string, _ any) error {
 		if method == "Get" || method == "Put" {
 			select {

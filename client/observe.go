@@ -81,7 +81,7 @@ type callObserver struct {
 }
 
 // observeCall records the start of a call. The call must use the returned context.
-func (c *clientMetrics) observeCall(ctx context.Context, op *call, tracer *Tracer) (context.Context, callObserver) {
+func (c *clientMetrics) observeCall(ctx context.Context, op *callSpec, tracer *Tracer) (context.Context, callObserver) {
 	kind := slices.Index(statsOpNames[:], op.opName)
 	if kind < 0 {
 		kind = len(statsOpNames) - 1

@@ -68,8 +68,8 @@ func TestHedgesAreObserved(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				r, seen := newHedgeRig(t), &traceRecorder{}
-				r.nodes, r.opts.tracer = test.nodes, seen.tracer()
+				r, seen := newHedgeFixture(t), &traceRecorder{}
+				r.handlers, r.opts.tracer = test.nodes, seen.tracer()
 				if _, err := r.call(t, hedgedGet); err != nil {
 					t.Fatal(err)
 				}

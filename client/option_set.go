@@ -86,7 +86,7 @@ var optionKinds = []struct {
 	{optLocalOnly, "LocalOnly", func(o *callOptions) bool { return o.localOnly }},
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
-	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.accessKey }},
+	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.asAccessKey }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

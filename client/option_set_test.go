@@ -10,14 +10,14 @@ import (
 )
 
 // Watch rejects the R option with default WatchOptions, whereas Put and Get accept both R and W.
-func TestOptionsThatDependOnArguments(t *testing.T) {
+func TestConsistencyOptionsPerCall(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := open(t, start(t, 1)), t.Context()
+		c, ctx := openClient(t, startCluster(t, 1)), t.Context()
 		err := firstError(c.Watch(ctx, bucket, client.WatchOptions{}, client.R(client.All)))
-		checkRefused(t, err, "watch", client.ErrInvalidArgument, "unsupported option (R)")
+		checkRejectedLocally(t, err, "watch", client.ErrInvalidArgument, "unsupported option (R)")
 
 		levels := []client.CallOption{client.R(client.One), client.W(client.All)}
-		put(t, c, client.NewKey("k", ""), "v", levels...)
+		mustPut(t, c, client.NewKey("k", ""), "v", levels...)
 		if _, err := c.Get(ctx, bucket, client.NewKey("k", ""), levels...); err != nil {
 			t.Errorf("R and W together: %v", err)
 		}
@@ -26,7 +26,7 @@ func TestOptionsThatDependOnArguments(t *testing.T) {
 
 func TestBatchPutHonorsConditionsAndFences(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := open(t, start(t, 1)), t.Context()
+		c, ctx := openClient(t, startCluster(t, 1)), t.Context()
 		if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "b", Conflict: client.ConflictLinear}); err != nil {
 			t.Fatal(err)
 		}
@@ -66,11 +66,11 @@ func TestBatchPutHonorsConditionsAndFences(t *testing.T) {
 
 func TestResolverOfTheDefaultBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		for _, registered := range []string{"", "default"} {
-			c := open(t, cluster, client.BucketResolver(registered, client.SameValue))
-			put(t, c, client.NewKey("k", ""), "v")
-			put(t, c, client.NewKey("k", ""), "v")
+			c := openClient(t, cluster, client.BucketResolver(registered, client.SameValue))
+			mustPut(t, c, client.NewKey("k", ""), "v")
+			mustPut(t, c, client.NewKey("k", ""), "v")
 			for _, name := range []string{"", "default"} {
 				if r, err := c.Get(t.Context(), name, client.NewKey("k", "")); err != nil || len(r.Versions) != 1 {
 					t.Errorf("BucketResolver(%q), Get(%q): %+v, %v", registered, name, r, err)

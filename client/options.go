@@ -30,7 +30,7 @@ type Option func(*options)
 type options struct {
 	timeout         time.Duration
 	refreshInterval time.Duration
-	maxTries        int
+	maxAttempts     int
 	// hedgeShare is the maximum fraction of gets that are hedged.
 	hedgeShare float64
 	dial       func(ctx context.Context, addr string) (net.Conn, error)
@@ -50,7 +50,7 @@ func defaultOptions() options {
 	return options{
 		timeout:         DefaultTimeout,
 		refreshInterval: DefaultRefresh,
-		maxTries:        DefaultTries,
+		maxAttempts:     DefaultTries,
 
 		hedgeShare: DefaultHedgeShare,
 
@@ -90,7 +90,7 @@ func RefreshEvery(d time.Duration) Option {
 // MaxTries sets the maximum number of attempts per call. A value of 1 or less disables retries. The
 // default is [DefaultTries].
 func MaxTries(n int) Option {
-	return func(o *options) { o.maxTries = max(n, 1) }
+	return func(o *options) { o.maxAttempts = max(n, 1) }
 }
 
 // InDatacenter sets the client's datacenter. The Client prefers nodes in that datacenter, and
@@ -138,7 +138,7 @@ type callOptions struct {
 	localOnly            bool
 	includeUsage         bool
 	includePartitionLags bool
-	accessKey            bool // set by AsAccessKey
+	asAccessKey          bool // set by AsAccessKey
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.
 	requestIDSet bool
 	// resolverSet is true if the call uses WithResolver. resolver then overrides the bucket's
@@ -241,15 +241,15 @@ func WithUsage() CallOption { return func(o *callOptions) { o.includeUsage = tru
 // responding node owns.
 func PartitionLags() CallOption { return func(o *callOptions) { o.includePartitionLags = true } }
 
-// writeProto returns the wire options for a write sent from the given datacenter.
-func (o *callOptions) writeProto(from string) *pb.WriteOptions {
+// writeOptionsProto returns the wire options for a write sent from the given datacenter.
+func (o *callOptions) writeOptionsProto(datacenter string) *pb.WriteOptions {
 	return &pb.WriteOptions{
 		W: o.w.proto(), Mode: o.quorumMode.proto(), Durability: o.durability.proto(), Explain: o.explain,
-		Datacenter: from,
+		Datacenter: datacenter,
 		R:          o.r.proto(),
 	}
 }
 
-func (o *callOptions) readProto(from string) *pb.ReadOptions {
-	return &pb.ReadOptions{R: o.r.proto(), Mode: o.quorumMode.proto(), Explain: o.explain, Datacenter: from}
+func (o *callOptions) readOptionsProto(datacenter string) *pb.ReadOptions {
+	return &pb.ReadOptions{R: o.r.proto(), Mode: o.quorumMode.proto(), Explain: o.explain, Datacenter: datacenter}
 }

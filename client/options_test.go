@@ -18,13 +18,13 @@ import (
 
 func TestDialWith(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		var dialled atomic.Int32
 		dial := func(ctx context.Context, addr string) (net.Conn, error) {
 			dialled.Add(1)
 			return cluster.Dial(ctx, addr)
 		}
-		put(t, open(t, cluster, client.DialWith(dial)), client.NewKey("k", ""), "v")
+		mustPut(t, openClient(t, cluster, client.DialWith(dial)), client.NewKey("k", ""), "v")
 		if dialled.Load() == 0 {
 			t.Error("the custom dialer was not used")
 		}
@@ -39,13 +39,13 @@ func TestDialWith(t *testing.T) {
 }
 
 // A call ends at its earliest deadline, which is propagated to the server.
-func TestTimeouts(t *testing.T) {
+func TestEarliestDeadlineApplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		const short = time.Second
-		c := open(t, cluster, client.DefaultCallTimeout(time.Minute))
-		brief := open(t, cluster, client.DefaultCallTimeout(short))
-		told := make(chan time.Duration, 10)
+		c := openClient(t, cluster, client.DefaultCallTimeout(time.Minute))
+		shortTimeoutClient := openClient(t, cluster, client.DefaultCallTimeout(short))
+		serverTimeouts := make(chan time.Duration, 10)
 		cluster.Intercept(func(ctx context.Context, method string, _ any) error {
 			if method != "Get" {
 				return nil
@@ -54,7 +54,7 @@ func TestTimeouts(t *testing.T) {
 			if !ok {
 				t.Error("the server received no deadline")
 			}
-			told <- time.Until(deadline)
+			serverTimeouts <- time.Until(deadline)
 			<-ctx.Done()
 			return ctx.Err()
 		})
@@ -65,7 +65,7 @@ func TestTimeouts(t *testing.T) {
 			ctx  time.Duration // 0: none
 			opts []client.CallOption
 		}{
-			{"client timeout", brief, 0, nil},
+			{"client timeout", shortTimeoutClient, 0, nil},
 			{"context deadline", c, short, nil},
 			{"call timeout", c, 0, []client.CallOption{client.Timeout(short)}},
 			{"context deadline before call timeout", c, short, []client.CallOption{client.Timeout(time.Minute)}},
@@ -80,7 +80,7 @@ func TestTimeouts(t *testing.T) {
 			if !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s: %v", test.name, err)
 			}
-			if d := <-told; d > short {
+			if d := <-serverTimeouts; d > short {
 				t.Errorf("%s: the server received a timeout of %v", test.name, d)
 			}
 		}
@@ -93,13 +93,13 @@ func TestTimeouts(t *testing.T) {
 
 func TestRandomFrom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.RandomFrom(bytes.NewReader(make([]byte, 1<<10))))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.RandomFrom(bytes.NewReader(make([]byte, 1<<10))))
 		id, err := c.NewRequestID()
 		if err != nil || !bytes.Equal(id[10:], make([]byte, 6)) {
 			t.Errorf("%x, %v", id, err)
 		}
-		c = open(t, cluster, client.RandomFrom(iotest.ErrReader(errors.New("dry"))))
+		c = openClient(t, cluster, client.RandomFrom(iotest.ErrReader(errors.New("dry"))))
 		key := client.NewKey("k", "")
 		for _, write := range []func() error{
 			func() error { _, err := c.Put(t.Context(), bucket, key, nil); return err },
@@ -121,8 +121,8 @@ func TestRandomFrom(t *testing.T) {
 // Call options are sent to the server.
 func TestOptionsAreSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
 		five := client.Replicas(5)
 		var wrong atomic.Int32
 		expect := func(ok bool) error {
@@ -154,7 +154,7 @@ func TestOptionsAreSent(t *testing.T) {
 			}
 			return nil
 		})
-		put(t, c, client.NewKey("k", ""), "v", client.Consistency(five), client.Strict(),
+		mustPut(t, c, client.NewKey("k", ""), "v", client.Consistency(five), client.Strict(),
 			client.WithDurability(client.DurabilityMemory))
 		if _, err := c.Get(t.Context(), bucket, client.NewKey("k", ""), client.Consistency(five),
 			client.Sloppy()); err != nil {
@@ -173,18 +173,18 @@ func TestOptionsAreSent(t *testing.T) {
 }
 
 // A connection error includes the cause, and the expected format if the address is malformed.
-func TestCannotConnect(t *testing.T) {
-	for _, test := range []struct{ dialled, want string }{
+func TestConnectErrorMessage(t *testing.T) {
+	for _, test := range []struct{ dialErr, want string }{
 		{"dial tcp 10.0.0.1:7400: connect: connection refused",
 			"cannot connect: dial tcp 10.0.0.1:7400: connect: connection refused"},
 		{"dial tcp: address n1: missing port in address", `use the form "host:port"`},
 		{"dial tcp: address http://n1:7400: too many colons in address", `use the form "host:port"`},
 	} {
-		refuse := func(context.Context, string) (net.Conn, error) { return nil, errors.New(test.dialled) }
+		refuse := func(context.Context, string) (net.Conn, error) { return nil, errors.New(test.dialErr) }
 		_, err := client.Open(t.Context(), []string{"n1:7400"}, client.DialWith(refuse))
 		if !errors.Is(err, client.ErrConnect) || !strings.Contains(err.Error(), test.want) ||
 			strings.Contains(err.Error(), "desc") {
-			t.Errorf("%q: %v, want %q", test.dialled, err, test.want)
+			t.Errorf("%q: %v, want %q", test.dialErr, err, test.want)
 		}
 	}
 }
@@ -217,7 +217,7 @@ func TestErrorText(t *testing.T) {
 	}
 }
 
-func TestItemsEndWithAnError(t *testing.T) {
+func TestItemsYieldsPageError(t *testing.T) {
 	broken := errors.New("broken")
 	pages := func(yield func(client.Page, error) bool) {
 		_ = yield(client.Page{Items: make([]client.Item, 2)}, nil) && yield(client.Page{}, broken)
@@ -241,19 +241,19 @@ func TestItemsEndWithAnError(t *testing.T) {
 // A node ejected for being slow receives only the client's probes until it recovers.
 func TestSlowNodesAreProbed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		key := client.NewKey("k", "")
-		cluster.Intercept(answersAfter(time.Millisecond))
+		cluster.Intercept(delayGetsAndPuts(time.Millisecond))
 		for range 30 {
-			get(t, c, key) // warm up the latency estimates
+			mustGet(t, c, key) // warm up the latency estimates
 		}
 		slow := cluster.Owners(t, key.Partition)[0]
-		slow.Intercept(answersAfter(400 * time.Millisecond))
+		slow.Intercept(delayGetsAndPuts(400 * time.Millisecond))
 		deadline := time.Now().Add(30 * time.Second)
 		for idle := 0; idle < 9; idle++ { // enough to rotate through all owners
 			before := slow.Calls("Get")
-			get(t, c, key)
+			mustGet(t, c, key)
 			if slow.Calls("Get") != before {
 				idle = 0
 			}
@@ -261,9 +261,9 @@ func TestSlowNodesAreProbed(t *testing.T) {
 				t.Fatal("the slow node was never ejected")
 			}
 		}
-		slow.Intercept(answersAfter(time.Millisecond))
+		slow.Intercept(delayGetsAndPuts(time.Millisecond))
 		for before := slow.Calls("Get"); slow.Calls("Get") == before; {
-			get(t, c, key)
+			mustGet(t, c, key)
 			if time.Now().After(deadline) {
 				t.Fatal("the recovered node gets no reads")
 			}

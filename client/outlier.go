@@ -114,7 +114,7 @@ func (t *cachedDuration) get(now time.Time, compute func() time.Duration) time.D
 
 // medianLatency returns the median latency across nodes. It returns 0 until three nodes have
 // responded, because an outlier cannot be identified among fewer.
-func (p *pool) medianLatency(now time.Time) time.Duration {
+func (p *endpointPool) medianLatency(now time.Time) time.Duration {
 	return p.cachedMedianLatency.get(now, func() time.Duration {
 		return medianDuration(p.latencies(func(e *endpoint) time.Duration { return e.outlier.latency }), 3)
 	})

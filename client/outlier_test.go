@@ -49,8 +49,8 @@ func TestSlowNodeIsEjected(t *testing.T) {
 	}
 }
 
-func TestShortPauseCountsOnce(t *testing.T) {
-	for pause, aside := range map[time.Duration]bool{60 * time.Millisecond: false, maxToleratedPause: false,
+func TestShortPauseDoesNotEjectNode(t *testing.T) {
+	for pause, wantEjected := range map[time.Duration]bool{60 * time.Millisecond: false, maxToleratedPause: false,
 		maxToleratedPause +
 			1: true} {
 		now := time.Unix(1000, 0)
@@ -59,7 +59,7 @@ func TestShortPauseCountsOnce(t *testing.T) {
 			now = now.Add(10 * time.Microsecond)
 			s.recordLatency(pause, baselineLatency, now)
 		}
-		if s.ejected != aside {
+		if s.ejected != wantEjected {
 			t.Errorf("64 calls have waited for one pause of %v: ejected = %v", pause, s.ejected)
 		}
 	}
@@ -93,7 +93,7 @@ func TestUniformLatencyEjectsNoNode(t *testing.T) {
 	}
 }
 
-func TestMedianTime(t *testing.T) {
+func TestMedianDuration(t *testing.T) {
 	if got := medianDuration([]time.Duration{1, 1000}, 3); got != 0 {
 		t.Errorf("of two: %v", got)
 	}
@@ -105,7 +105,7 @@ func TestMedianTime(t *testing.T) {
 	}
 }
 
-func TestTimeoutReduction(t *testing.T) {
+func TestAttemptTimeoutReduction(t *testing.T) {
 	for typical, want := range map[time.Duration]time.Duration{
 		0: baseAttemptTimeout, time.Millisecond: minAttemptTimeout,
 		30 * time.Millisecond: 150 * time.Millisecond, time.Second: baseAttemptTimeout,

@@ -19,8 +19,8 @@ import (
 // numStoredItems is an item count that exceeds the server's default page size.
 const numStoredItems = 1050
 
-// fill writes items with sort keys 0000 to 1049 under one partition key.
-func fill(t *testing.T, c *client.Client) {
+// fillPartition writes items with sort keys 0000 to 1049 under one partition key.
+func fillPartition(t *testing.T, c *client.Client) {
 	t.Helper()
 	items := make([]client.PutItem, numStoredItems)
 	for i := range items {
@@ -35,8 +35,8 @@ func fill(t *testing.T, c *client.Client) {
 
 func TestQuery(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
-		fill(t, c)
+		c := openClient(t, startCluster(t, 1))
+		fillPartition(t, c)
 		tests := []struct {
 			name        string
 			r           client.Range
@@ -70,8 +70,8 @@ func TestQuery(t *testing.T) {
 
 func TestQueryResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
-		fill(t, c)
+		c := openClient(t, startCluster(t, 1))
+		fillPartition(t, c)
 		var token []byte
 		seen := 0
 		for page, err := range c.Query(t.Context(), bucket, []byte("p"), client.Range{}) {
@@ -96,9 +96,9 @@ func TestQueryResumes(t *testing.T) {
 
 func TestScanSurvivesBrokenStreams(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
-		fill(t, c)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
+		fillPartition(t, c)
 		var pages atomic.Int32
 		cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
 			// Let two pages through between failures, because the first page of a resumed scan may
@@ -128,8 +128,8 @@ func TestScanSurvivesBrokenStreams(t *testing.T) {
 
 func TestScanLimitAndResume(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
-		fill(t, c)
+		c := openClient(t, startCluster(t, 1))
+		fillPartition(t, c)
 		count := func(o client.ScanOptions) (n int, token []byte) {
 			for page, err := range c.Scan(t.Context(), bucket, o) {
 				if err != nil {
@@ -173,8 +173,8 @@ func TestScanLimitAndResume(t *testing.T) {
 // Breaking out of a scan must not leak goroutines. TestMain checks this with goleak.
 func TestScanEarlyBreak(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
-		fill(t, c)
+		c := openClient(t, startCluster(t, 1))
+		fillPartition(t, c)
 		for range c.Scan(t.Context(), bucket, client.ScanOptions{}) {
 			break
 		}
@@ -184,8 +184,8 @@ func TestScanEarlyBreak(t *testing.T) {
 // Older nodes ignore the prefix of a scan, and count the other items toward its limit.
 func TestScanPrefixOnOlderNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
 		for i := range 40 {
 			if _, err := c.Put(t.Context(), bucket, client.NewKey(fmt.Sprint(i%4, ":", i), ""), nil); err != nil {
 				t.Fatal(err)

@@ -18,8 +18,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// folderSize returns the size of a node's log objects.
-func folderSize(t *testing.T, dir string) (size int64) {
+// archivedLogSize returns the size of a node's log objects.
+func archivedLogSize(t *testing.T, dir string) (size int64) {
 	files, err := filepath.Glob(filepath.Join(dir, "*", "*"))
 	noError(t, err)
 	for _, file := range files {
@@ -35,7 +35,7 @@ func TestRestoreWithAllowPartial(t *testing.T) {
 	var settings config.Config
 	configure(&settings)
 	synctest.Test(t, func(t *testing.T) {
-		cluster, c := startArchiving(t, configure, 3)
+		cluster, c := startArchivingCluster(t, configure, 3)
 		for i := range 60 {
 			_, err := c.Set(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte("v"))
 			noError(t, err)
@@ -44,7 +44,7 @@ func TestRestoreWithAllowPartial(t *testing.T) {
 		logs, err := filepath.Glob(filepath.Join(settings.Archive, "*", "log", "*"))
 		noError(t, err)
 		busiest := slices.MaxFunc(logs, func(a, b string) int {
-			return cmp.Compare(folderSize(t, a), folderSize(t, b))
+			return cmp.Compare(archivedLogSize(t, a), archivedLogSize(t, b))
 		})
 		noError(t, os.RemoveAll(busiest))
 		lost := filepath.Base(busiest)

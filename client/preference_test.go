@@ -13,12 +13,12 @@ import (
 // old owners.
 func TestRoutesDuringRebalance(t *testing.T) {
 	var members []ring.Member
-	known := &topology{nodesByID: map[ring.NodeID]nodeRoute{},
+	topo := &topology{nodesByID: map[ring.NodeID]nodeRoute{},
 		buckets: map[string]bucketRoute{"b": {id: 7, replicationFactor: 3}}}
 	for i := range 7 {
 		id := ring.NodeID{byte(i + 1)}
 		members = append(members, ring.Member{ID: id, Weight: 1})
-		known.nodesByID[id] = nodeRoute{addr: fmt.Sprint(id)}
+		topo.nodesByID[id] = nodeRoute{addr: fmt.Sprint(id)}
 	}
 	plan := func(members []ring.Member, version uint64, previous *ring.Layout, partitions int) *ring.Layout {
 		t.Helper()
@@ -31,12 +31,12 @@ func TestRoutesDuringRebalance(t *testing.T) {
 		return l
 	}
 	from := plan(members[:5], 1, nil, 16)
-	cut, err := ring.Split(from, 32, 2)
+	split, err := ring.Split(from, 32, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for name, to := range map[string]*ring.Layout{"rebalance": plan(members[2:], 3, from, 16),
-		"with split": plan(members[2:], 3, cut, 32)} {
+		"with split": plan(members[2:], 3, split, 32)} {
 		joint, err := ring.Genesis(from).Begin(to)
 		if err != nil {
 			t.Fatal(err)
@@ -48,19 +48,19 @@ func TestRoutesDuringRebalance(t *testing.T) {
 			inBoth := func(r nodeRoute) bool {
 				in := func(ids []ring.NodeID) bool {
 					return slices.ContainsFunc(ids,
-						func(id ring.NodeID) bool { return known.nodesByID[id].addr == r.addr })
+						func(id ring.NodeID) bool { return topo.nodesByID[id].addr == r.addr })
 				}
 				return in(base) && in(next)
 			}
-			known.epoch = joint
-			rows, owners := known.preferenceList("b", key)
+			topo.epoch = joint
+			routes, owners := topo.preferenceList("b", key)
 			var want []string
 			for _, id := range append(slices.Clone(base), next...) {
-				want = append(want, known.nodesByID[id].addr)
+				want = append(want, topo.nodesByID[id].addr)
 			}
 			var got []string
 			both := 0
-			for at, r := range rows[:owners] {
+			for at, r := range routes[:owners] {
 				got = append(got, r.addr)
 				if inBoth(r) {
 					if both++; both != at+1 {
@@ -69,13 +69,13 @@ func TestRoutesDuringRebalance(t *testing.T) {
 				}
 			}
 			sorted := func(in []string) []string { return slices.Compact(slices.Sorted(slices.Values(in))) }
-			if len(rows) != 7 || len(sorted(got)) != owners || !slices.Equal(sorted(got), sorted(want)) {
-				t.Fatalf("%s, key %d: %d routes, owners %v, want %v", name, i, len(rows), got, want)
+			if len(routes) != 7 || len(sorted(got)) != owners || !slices.Equal(sorted(got), sorted(want)) {
+				t.Fatalf("%s, key %d: %d routes, owners %v, want %v", name, i, len(routes), got, want)
 			}
-			known.epoch = ring.Genesis(from)
-			if rows, owners := known.preferenceList("b", key); owners != 3 ||
-				rows[0].addr != known.nodesByID[base[0]].addr {
-				t.Fatalf("key %d with the old ring: %v", i, rows)
+			topo.epoch = ring.Genesis(from)
+			if routes, owners := topo.preferenceList("b", key); owners != 3 ||
+				routes[0].addr != topo.nodesByID[base[0]].addr {
+				t.Fatalf("key %d with the old ring: %v", i, routes)
 			}
 		}
 	}

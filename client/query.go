@@ -61,7 +61,7 @@ func (c *Client) Query(
 		for {
 			request := &pb.QueryRequest{
 				Bucket: bucket, PartitionKey: partition, From: r.From, To: r.To, Reverse: r.Reverse,
-				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readProto(c.opts.datacenter),
+				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readOptionsProto(c.opts.datacenter),
 			}
 			page, sent, err := queryPage(ctx, c, request, r.Prefix, &o)
 			if err != nil {
@@ -109,7 +109,7 @@ func queryPage(
 	ctx context.Context, c *Client, request *pb.QueryRequest, prefix []byte, o *callOptions,
 ) (page Page, numMatched int, err error) {
 	to := routeTarget{bucket: request.GetBucket(), partitionKey: request.GetPartitionKey(), roundRobin: true}
-	reply, err := invoke(ctx, c, call{opName: "query", target: to, timeout: o.timeout, optionErr: o.validateRead()},
+	reply, err := invoke(ctx, c, callSpec{opName: "query", target: to, timeout: o.timeout, optionErr: o.validateRead()},
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.QueryResponse, error) {
 			return e.kv.Query(ctx, request, opts...)
 		})

@@ -17,7 +17,7 @@ import (
 //
 // Supported options: [Timeout].
 func (c *Client) SkipNodes(ctx context.Context, nodes []string, acceptLoss, force bool, opts ...CallOption) error {
-	_, err := invokeCluster(ctx, c, adminCall("skip nodes", kindIdempotentWrite, opts), pb.ClusterClient.SkipNodes,
+	_, err := invokeCluster(ctx, c, newAdminCall("skip nodes", kindIdempotentWrite, opts), pb.ClusterClient.SkipNodes,
 		&pb.SkipNodesRequest{Nodes: nodes, AcceptLoss: acceptLoss, Force: force})
 	return err
 }
@@ -47,10 +47,10 @@ type Recovery struct {
 func (c *Client) Recover(
 	ctx context.Context, survivors []string, document []byte, opts ...CallOption,
 ) (*Recovery, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("recover", kindNonIdempotent, opts), pb.ClusterClient.Recover,
+	reply, err := invokeCluster(ctx, c, newAdminCall("recover", kindNonIdempotent, opts), pb.ClusterClient.Recover,
 		&pb.RecoverRequest{Survivors: survivors, Document: document})
 	if err != nil {
 		return nil, err
 	}
-	return &Recovery{Node: nodeID(reply.NodeId), Document: reply.Document, Incarnation: reply.Incarnation}, nil
+	return &Recovery{Node: nodeIDFromBytes(reply.NodeId), Document: reply.Document, Incarnation: reply.Incarnation}, nil
 }

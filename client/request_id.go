@@ -12,13 +12,13 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// idGenerator generates request IDs, which embed the estimated server time.
-type idGenerator struct {
+// requestIDGenerator generates request IDs, which embed the estimated server time.
+type requestIDGenerator struct {
 	clock *serverClock
 	rand  io.Reader // nil after RandomFrom(nil)
 }
 
-func (g *idGenerator) generate() (RequestID, error) {
+func (g *requestIDGenerator) generate() (RequestID, error) {
 	if g.rand == nil {
 		return RequestID{}, invalidOptionError(reasonInvalidArgument,
 			"cannot generate a request ID because the client was opened with RandomFrom(nil): "+
@@ -34,7 +34,7 @@ func (g *idGenerator) generate() (RequestID, error) {
 }
 
 // forCall returns the ID set in o, or generates one.
-func (g *idGenerator) forCall(o *callOptions) (RequestID, error) {
+func (g *requestIDGenerator) forCall(o *callOptions) (RequestID, error) {
 	if !o.requestID.IsZero() {
 		return o.requestID, nil
 	}
@@ -56,7 +56,7 @@ func canRetryWithNewID(err error) bool {
 }
 
 // regenerateIDs returns the batch items that need a new request ID, and stores the new IDs in ids.
-func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes []PutOutcome) []batchItem {
+func (g *requestIDGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes []PutOutcome) []batchItem {
 	return slices.DeleteFunc(work, func(item batchItem) bool {
 		if !canRetryWithNewID(outcomes[item.index].Err) {
 			return true
@@ -71,7 +71,7 @@ func (g *idGenerator) regenerateIDs(work []batchItem, ids []RequestID, outcomes 
 // canRetryWithNewID allows that. send(id) returns a function that makes one attempt with that
 // request ID. The result includes the ID of the attempt that succeeded.
 func invokeWrite[T any](
-	ctx context.Context, c *Client, op call, o *callOptions, send func(RequestID) attemptFunc[T],
+	ctx context.Context, c *Client, op callSpec, o *callOptions, send func(RequestID) attemptFunc[T],
 ) (reply T, id RequestID, err error) {
 	if op.requestID, err = c.requestIDs.forCall(o); err != nil {
 		return reply, id, err
@@ -81,7 +81,7 @@ func invokeWrite[T any](
 	deadline := c.opts.callDeadline(ctx, op.timeout, time.Now())
 	for numIDs := 1; ; numIDs++ {
 		reply, err = invokeWithRetries(ctx, c, op, send(op.requestID))
-		if err == nil || !canRetryWithNewID(err) || numIDs >= c.opts.maxTries {
+		if err == nil || !canRetryWithNewID(err) || numIDs >= c.opts.maxAttempts {
 			return reply, op.requestID, err
 		}
 		next, idErr := c.NewRequestID()

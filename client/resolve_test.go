@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// union merges sets of space-separated words.
-var union = client.MergeValues(func(a, b []byte) ([]byte, error) {
+// unionResolver merges sets of space-separated words.
+var unionResolver = client.MergeValues(func(a, b []byte) ([]byte, error) {
 	words := append(strings.Fields(string(a)), strings.Fields(string(b))...)
 	slices.Sort(words)
 	return []byte(strings.Join(slices.Compact(words), " ")), nil
@@ -26,19 +26,19 @@ func failingResolver(client.Key, []client.Version) ([]byte, error) { return nil,
 // deletingResolver is a Resolver that resolves any siblings to a delete.
 func deletingResolver(client.Key, []client.Version) ([]byte, error) { return nil, client.ErrDelete }
 
-func TestGetResolves(t *testing.T) {
+func TestGetResolvesSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1), client.BucketResolver(bucket, union))
+		c := openClient(t, startCluster(t, 1), client.BucketResolver(bucket, unionResolver))
 		key := client.NewKey("k", "")
-		if r := get(t, c, key); r.Found() || r.Resolved != nil {
+		if r := mustGet(t, c, key); r.Found() || r.Resolved != nil {
 			t.Fatalf("an item that was never written: %+v", r)
 		}
-		put(t, c, key, "b")
-		if r := get(t, c, key); r.Resolved != nil || r.Versions[0].RequestID.IsZero() {
+		mustPut(t, c, key, "b")
+		if r := mustGet(t, c, key); r.Resolved != nil || r.Versions[0].RequestID.IsZero() {
 			t.Fatalf("one version was resolved: %+v", r)
 		}
-		put(t, c, key, "c a")
-		r := get(t, c, key)
+		mustPut(t, c, key, "c a")
+		r := mustGet(t, c, key)
 		if value, err := r.Value(); err != nil || string(value) != "a b c" {
 			t.Fatalf("%q, %v", value, err)
 		}
@@ -56,24 +56,24 @@ func TestGetResolves(t *testing.T) {
 			t.Fatalf("%+v, %v", r, err)
 		}
 		// The context covers the siblings.
-		if w := put(t, c, key, "all", client.WithContext(r.Context)); w.Versions != 1 {
+		if w := mustPut(t, c, key, "all", client.WithContext(r.Context)); w.Versions != 1 {
 			t.Fatalf("%+v", w)
 		}
 	})
 }
 
-func TestGetDoesNotResolve(t *testing.T) {
+func TestGetReturnsResolverError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		key := client.NewKey("k", "")
-		put(t, c, key, "a")
-		put(t, c, key, "b")
+		mustPut(t, c, key, "a")
+		mustPut(t, c, key, "b")
 		_, err := c.Get(t.Context(), bucket, key, client.WithResolver(failingResolver))
 		var e *client.Error
 		if !errors.Is(err, client.ErrSiblings) || !errors.Is(err, errUnresolvable) || !errors.As(err, &e) || e.Op != "get" {
 			t.Fatal(err)
 		}
-		if r := get(t, c, key); !r.Siblings() {
+		if r := mustGet(t, c, key); !r.Siblings() {
 			t.Fatal("one call's resolver was applied to a later call")
 		}
 	})
@@ -82,10 +82,10 @@ func TestGetDoesNotResolve(t *testing.T) {
 // A Resolver may reorder its argument without affecting Result.Resolved.
 func TestResolverOwnsItsArgument(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		key := client.NewKey("k", "s")
-		put(t, c, key, "a")
-		put(t, c, key, "b")
+		mustPut(t, c, key, "a")
+		mustPut(t, c, key, "b")
 		reverse := func(k client.Key, siblings []client.Version) ([]byte, error) {
 			if k.String() != key.String() {
 				t.Errorf("the key is %v", k)
@@ -107,7 +107,7 @@ func writeSiblingRange(t *testing.T, c *client.Client) (keys []client.Key) {
 	for _, sort := range []string{"1", "2", "3"} {
 		keys = append(keys, client.NewKey("p", sort))
 		for n := range int(sort[0] - '0') {
-			put(t, c, keys[len(keys)-1], strings.Repeat("x", n+1))
+			mustPut(t, c, keys[len(keys)-1], strings.Repeat("x", n+1))
 		}
 	}
 	return keys
@@ -118,12 +118,12 @@ func mergeTwoDeleteThree(key client.Key, siblings []client.Version) ([]byte, err
 	if len(siblings) == 3 {
 		return deletingResolver(key, siblings)
 	}
-	return union(key, siblings)
+	return unionResolver(key, siblings)
 }
 
-func TestBatchGetResolves(t *testing.T) {
+func TestBatchGetResolvesSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		keys := writeSiblingRange(t, c)
 		o := c.BatchGet(t.Context(), bucket, keys, client.WithResolver(mergeTwoDeleteThree))
 		if o[0].Err != nil || o[0].Result.Resolved != nil || string(o[1].Result.Versions[0].Value) != "x xx" ||
@@ -144,7 +144,7 @@ func TestBatchGetResolves(t *testing.T) {
 
 func TestQueryAndScanResolveSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		writeSiblingRange(t, c)
 		read := func(what string, limit int, r client.Resolver) (items []client.Item) {
 			t.Helper()

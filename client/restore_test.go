@@ -19,14 +19,14 @@ func noError(t *testing.T, err error) {
 	}
 }
 
-// startArchiving starts a cluster with backups enabled, and creates buckets in it. Every bucket,
+// startArchivingCluster starts a cluster with backups enabled, and creates buckets in it. Every bucket,
 // including the default bucket, gets the item "k" with the bucket's name as its value.
-func startArchiving(
+func startArchivingCluster(
 	t *testing.T, configure func(*config.Config), nodes int, buckets ...client.Bucket,
 ) (*memcluster.Cluster, *client.Client) {
 	t.Helper()
 	cluster := memcluster.StartWith(t, configure, slices.Repeat([]string{"default"}, nodes)...)
-	c := open(t, cluster)
+	c := openClient(t, cluster)
 	noError(t, c.SetArchiving(t.Context(), true))
 	time.Sleep(2 * time.Second)
 	names := []string{"default"}
@@ -43,9 +43,9 @@ func startArchiving(
 	return cluster, c
 }
 
-// settingsOf returns the bucket settings that a restore copies. They are all nil if the bucket does
+// bucketSettings returns the bucket settings that a restore copies. They are all nil if the bucket does
 // not exist.
-func settingsOf(t *testing.T, c *client.Client, name string) (settings [8]any) {
+func bucketSettings(t *testing.T, c *client.Client, name string) (settings [8]any) {
 	t.Helper()
 	buckets, err := c.ListBuckets(t.Context())
 	noError(t, err)
@@ -62,11 +62,11 @@ func TestRestoreIntoAnEmptyBucket(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
-		_, c := startArchiving(t, configure, 1, client.Bucket{
+		_, c := startArchivingCluster(t, configure, 1, client.Bucket{
 			Name: "sessions", R: client.One, W: client.All, Conflict: client.ConflictLWW,
 			Durability: client.DurabilityMemory, TTL: time.Hour, RPO: 5 * time.Second, RTO: time.Minute,
 		})
-		want, at := settingsOf(t, c, "sessions"), time.Now().Truncate(time.Second)
+		want, at := bucketSettings(t, c, "sessions"), time.Now().Truncate(time.Second)
 		time.Sleep(time.Second)
 		_, err := c.AlterBucket(ctx, "sessions", client.BucketChange{TTL: time.Second})
 		noError(t, err)
@@ -76,7 +76,7 @@ func TestRestoreIntoAnEmptyBucket(t *testing.T) {
 		noError(t, err)
 		_, err = c.RestoreBucket(ctx, client.RestoreRequest{Bucket: "sessions", At: at, To: "empty", Apply: true})
 		noError(t, err)
-		if got := settingsOf(t, c, "empty"); got != want {
+		if got := bucketSettings(t, c, "empty"); got != want {
 			t.Errorf("the settings are %v, want %v", got, want)
 		}
 	})
@@ -86,7 +86,7 @@ func TestRestoresAreTasks(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
-		cluster, c := startArchiving(t, configure, 3, client.Bucket{Name: "carts"})
+		cluster, c := startArchivingCluster(t, configure, 3, client.Bucket{Name: "carts"})
 		start := func(to string) string {
 			t.Helper()
 			_, err := c.RestoreBucket(ctx, client.RestoreRequest{Bucket: "carts", To: to, Apply: true})
@@ -106,7 +106,7 @@ func TestRestoresAreTasks(t *testing.T) {
 			t.Errorf("cancel returned %+v, %v", got, err)
 		}
 		time.Sleep(5 * time.Second) // let the cancellation reach all nodes
-		if got := settingsOf(t, c, "canceled"); got[0] != nil {
+		if got := bucketSettings(t, c, "canceled"); got[0] != nil {
 			t.Errorf("the bucket of a canceled restore exists: %v", got)
 		}
 
@@ -126,7 +126,7 @@ func TestRestoresAreTasks(t *testing.T) {
 		noError(t, err)
 		time.Sleep(5 * time.Second)
 		if got, err := c.CancelTask(ctx, id); err != nil || got.State != client.TaskDone ||
-			settingsOf(t, c, "done")[0] == nil {
+			bucketSettings(t, c, "done")[0] == nil {
 			t.Errorf("canceling a finished restore returned %+v, %v", got, err)
 		}
 		for range 4 * len(cluster.Nodes) {

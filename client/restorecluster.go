@@ -70,7 +70,7 @@ func (c *Client) RestoreCluster(
 	if !r.At.IsZero() {
 		request.AtMs = max(r.At.UnixMilli(), 1) // 0 would select the latest second
 	}
-	op := adminCall("restore cluster", kindNonIdempotent, opts)
+	op := newAdminCall("restore cluster", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreCluster, request)
 	if e, ok := errors.AsType[*Error](err); ok && e.Code == codes.Unimplemented {

@@ -36,14 +36,14 @@ func TestRestoreCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		const drill = "drill-restore-20260504T120306Z"
-		_, old := startArchiving(t, configure, 3,
+		_, old := startArchivingCluster(t, configure, 3,
 			client.Bucket{Name: "carts", W: 3}, client.Bucket{Name: "drill-bits", Conflict: client.ConflictLinear},
 			client.Bucket{Name: "dropped"}, client.Bucket{Name: drill})
 		_, err := old.AlterBucket(ctx, "default", client.BucketChange{W: client.All, TTL: time.Hour})
 		noError(t, errors.Join(err, old.DropBucket(ctx, "dropped")))
 		time.Sleep(10 * time.Second) // the changes become restorable although the cluster is idle
 
-		c := open(t, memcluster.StartWith(t, func(c *config.Config) {
+		c := openClient(t, memcluster.StartWith(t, func(c *config.Config) {
 			configure(c)
 			c.Cluster = "new"
 		}, "default", "default"))
@@ -92,9 +92,9 @@ func TestRestoreCluster(t *testing.T) {
 				t.Errorf("bucket %s has %+v, %v", name, got, err)
 			}
 		}
-		want := settingsOf(t, old, "default")
-		if want[0] = 2; settingsOf(t, c, "default") != want {
-			t.Errorf("the settings of default are %v, want %v", settingsOf(t, c, "default"), want)
+		want := bucketSettings(t, old, "default")
+		if want[0] = 2; bucketSettings(t, c, "default") != want {
+			t.Errorf("the settings of default are %v, want %v", bucketSettings(t, c, "default"), want)
 		}
 
 		// Once the archive holds two clusters, a call without a cluster ID still reports the
@@ -125,7 +125,7 @@ func TestRestoreClusterOnAnOlderNode(t *testing.T) {
 			}
 			return nil
 		})
-		if _, err := open(t, cluster).RestoreCluster(t.Context(),
+		if _, err := openClient(t, cluster).RestoreCluster(t.Context(),
 			client.ClusterRestoreRequest{Apply: true}); !errors.Is(err, client.ErrUnsupported) {
 			t.Errorf("got %v", err)
 		}
@@ -138,7 +138,7 @@ func TestRestoreClusterWithDamagedData(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
-		_, old := startArchiving(t, configure, 1)
+		_, old := startArchivingCluster(t, configure, 1)
 		noise := make([]byte, 64<<10)
 		rand.Read(noise)
 		_, err := old.Set(ctx, "default", client.NewKey("large", ""), noise)
@@ -155,7 +155,7 @@ func TestRestoreClusterWithDamagedData(t *testing.T) {
 			}
 		}
 
-		c := open(t, memcluster.StartWith(t, func(c *config.Config) {
+		c := openClient(t, memcluster.StartWith(t, func(c *config.Config) {
 			configure(c)
 			c.Cluster = "new"
 		}, "default"))

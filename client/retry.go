@@ -151,8 +151,8 @@ type retryBudget struct {
 	tokensSpent float64
 }
 
-// deposit credits the budget for a successful call.
-func (b *retryBudget) deposit() {
+// recordSuccess credits the budget for a successful call.
+func (b *retryBudget) recordSuccess() {
 	b.mu.Lock()
 	b.tokensSpent = max(b.tokensSpent-retriesPerSuccess, 0)
 	b.mu.Unlock()
@@ -165,8 +165,8 @@ func (b *retryBudget) hasHeadroom() bool {
 	return b.tokensSpent < maxRetryBurst/2
 }
 
-// tryWithdraw spends one retry. It returns false if the budget is exhausted.
-func (b *retryBudget) tryWithdraw() bool {
+// trySpendToken spends one retry. It returns false if the budget is exhausted.
+func (b *retryBudget) trySpendToken() bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.tokensSpent+1 > maxRetryBurst {

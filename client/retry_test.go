@@ -18,7 +18,7 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-func TestServerErrors(t *testing.T) {
+func TestServerErrorMappingAndRetries(t *testing.T) {
 	tests := []struct {
 		reason  pb.Reason
 		code    codes.Code
@@ -44,16 +44,16 @@ func TestServerErrors(t *testing.T) {
 		{pb.Reason_REASON_INTERNAL, codes.Internal, []error{client.ErrOutcomeUnknown}, 1},
 	}
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
+		cluster := startCluster(t, 3)
 		for _, test := range tests {
-			c := open(t, cluster, client.MaxTries(4))
+			c := openClient(t, cluster, client.MaxTries(4))
 			var tries atomic.Int32
 			cluster.Intercept(func(_ context.Context, method string, _ any) error {
 				if method != "Put" {
 					return nil
 				}
 				tries.Add(1)
-				return memcluster.Fault(test.code, test.reason, "no luck", 2, 1, 0)
+				return memcluster.ServerError(test.code, test.reason, "no luck", 2, 1, 0)
 			})
 			_, err := c.Put(t.Context(), bucket, client.NewKey("k", ""), nil)
 			for _, match := range test.matches {
@@ -76,8 +76,8 @@ func TestServerErrors(t *testing.T) {
 // The request ID deduplicates a retry after a lost reply.
 func TestRetryAfterALostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		key := client.NewKey("k", "")
 		first := cluster.Owners(t, key.Partition)[0]
 		var mu sync.Mutex
@@ -94,14 +94,14 @@ func TestRetryAfterALostReply(t *testing.T) {
 			time.Sleep(time.Millisecond) // replicate first, or the retry creates a new version
 			return status.Error(codes.Unavailable, "lost")
 		})
-		w := put(t, c, key, "once")
+		w := mustPut(t, c, key, "once")
 		if !w.Repeated || w.Versions != 1 {
 			t.Fatalf("%+v", w)
 		}
 		if len(ids) != 1 || ids[string(w.RequestID[:])] != 2 {
 			t.Fatalf("request ids %x", ids)
 		}
-		if r := get(t, c, key); len(r.Versions) != 1 {
+		if r := mustGet(t, c, key); len(r.Versions) != 1 {
 			t.Fatalf("%+v", r)
 		}
 		// Retried batches are deduplicated too.
@@ -118,14 +118,14 @@ func TestRetryAfterALostReply(t *testing.T) {
 // If an attempt may have been applied, the outcome stays unknown even if a later one is rejected.
 func TestRejectionAfterUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		key := client.NewKey("k", "")
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method != "Put" {
 				return nil
 			}
-			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+			return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
 		})
 		cluster.Owners(t, key.Partition)[0].Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Ring" {
@@ -138,14 +138,14 @@ func TestRejectionAfterUnknownOutcome(t *testing.T) {
 			t.Fatal(err)
 		}
 		// Use a new client, which has not seen that node fail.
-		for _, o := range open(t, cluster).BatchPut(t.Context(), bucket, []client.PutItem{{Key: key}}) {
+		for _, o := range openClient(t, cluster).BatchPut(t.Context(), bucket, []client.PutItem{{Key: key}}) {
 			if !errors.Is(o.Err, client.ErrOutcomeUnknown) || errors.Is(o.Err, client.ErrUnavailable) {
 				t.Fatal(o.Err)
 			}
 		}
 		// A read never has an unknown outcome.
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_NOT_REACHED, "too few", 2, 1, 3)
+			return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_NOT_REACHED, "too few", 2, 1, 3)
 		})
 		if _, err := c.Get(t.Context(), bucket, key); !errors.Is(err, client.ErrQuorum) ||
 			errors.Is(err, client.ErrOutcomeUnknown) {
@@ -158,7 +158,7 @@ func TestRejectionAfterUnknownOutcome(t *testing.T) {
 // outcome is known.
 func TestFailedConditionAfterUnknownOutcome(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
+		cluster := startCluster(t, 3)
 		key := client.NewKey("k", "")
 		var tries atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
@@ -166,12 +166,12 @@ func TestFailedConditionAfterUnknownOutcome(t *testing.T) {
 				return nil
 			}
 			if tries.Add(1)%2 == 1 {
-				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN, "who knows", 2, 1, 3)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN, "who knows", 2, 1, 3)
 			}
-			return memcluster.Fault(codes.FailedPrecondition, pb.Reason_REASON_PRECONDITION_FAILED,
+			return memcluster.ServerError(codes.FailedPrecondition, pb.Reason_REASON_PRECONDITION_FAILED,
 				"others have written")
 		})
-		c := open(t, cluster)
+		c := openClient(t, cluster)
 		_, err := c.Put(t.Context(), bucket, key, nil)
 		if !errors.Is(err, client.ErrPrecondition) || errors.Is(err, client.ErrOutcomeUnknown) || tries.Load() != 2 {
 			t.Errorf("after %d tries: %v", tries.Load(), err)
@@ -182,8 +182,8 @@ func TestFailedConditionAfterUnknownOutcome(t *testing.T) {
 // Each item of a batch has its own outcome, although the items share requests and attempts.
 func TestBatchOutcomesAreSeparate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.MaxTries(2))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.MaxTries(2))
 		var tries atomic.Int32
 		cluster.Intercept(func(_ context.Context, _ string, request any) error {
 			put, ok := request.(*pb.PutRequest)
@@ -192,14 +192,14 @@ func TestBatchOutcomesAreSeparate(t *testing.T) {
 			}
 			switch string(put.GetKey().GetPartitionKey()) {
 			case "wrong":
-				return memcluster.Fault(codes.InvalidArgument, pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
+				return memcluster.ServerError(codes.InvalidArgument, pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
 			case "unknown":
-				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN, "who knows", 2, 1, 3)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_OUTCOME_UNKNOWN, "who knows", 2, 1, 3)
 			case "busy":
-				return memcluster.Fault(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "busy")
+				return memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "busy")
 			case "second":
 				if tries.Add(1) == 1 {
-					return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "wait")
+					return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "wait")
 				}
 			}
 			return nil
@@ -223,14 +223,14 @@ func TestBatchOutcomesAreSeparate(t *testing.T) {
 
 // Items that do not fit in a response are requested again, without counting against MaxTries or the
 // retry budget.
-func TestBatchGetOfManyResponses(t *testing.T) {
+func TestBatchGetRefetchesOverflow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.MaxTries(2))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.MaxTries(2))
 		cluster.Nodes[0].InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, ok := reply.(*pb.BatchGetResponse); ok {
 				full := status.Convert(
-					memcluster.Fault(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "the response is full"),
+					memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "the response is full"),
 				).Proto()
 				for _, result := range r.GetResults()[1:] {
 					result.Result = &pb.BatchGetResult_Error{Error: full}
@@ -241,7 +241,7 @@ func TestBatchGetOfManyResponses(t *testing.T) {
 		var keys []client.Key
 		for i := range 110 {
 			keys = append(keys, client.NewKey("k", strconv.Itoa(i)))
-			put(t, c, keys[i], "v")
+			mustPut(t, c, keys[i], "v")
 		}
 		for i, o := range c.BatchGet(t.Context(), bucket, keys, client.Timeout(time.Minute)) {
 			if o.Err != nil || len(o.Result.Versions) != 1 {
@@ -254,7 +254,7 @@ func TestBatchGetOfManyResponses(t *testing.T) {
 		// Requests that make no progress do count against MaxTries.
 		before := cluster.Nodes[0].Calls("BatchGet")
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
-			return memcluster.Fault(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "busy")
+			return memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "busy")
 		})
 		for _, o := range c.BatchGet(t.Context(), bucket, keys) {
 			if !errors.Is(o.Err, client.ErrOverloaded) {
@@ -270,17 +270,17 @@ func TestBatchGetOfManyResponses(t *testing.T) {
 // With the default timeout, a hung node delays a call only briefly.
 func TestFastFailoverFromHungNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
+		cluster := startCluster(t, 3)
 		key := client.NewKey("k", "")
 		for _, n := range cluster.Owners(t, key.Partition)[:2] {
-			n.Intercept(hang)
+			n.Intercept(hangExceptRing)
 		}
 		for name, do := range map[string]func(*client.Client) error{
 			"put":    func(c *client.Client) error { _, err := c.Put(t.Context(), bucket, key, nil); return err },
 			"delete": func(c *client.Client) error { _, err := c.Delete(t.Context(), bucket, key); return err },
 			"get":    func(c *client.Client) error { _, err := c.Get(t.Context(), bucket, key); return err },
 		} {
-			c := open(t, cluster) // a new client, which has not seen the nodes hang
+			c := openClient(t, cluster) // a new client, which has not seen the nodes hang
 			begun := time.Now()
 			if err := do(c); err != nil {
 				t.Fatalf("%s: %v", name, err)
@@ -294,12 +294,12 @@ func TestFastFailoverFromHungNode(t *testing.T) {
 
 func TestHangingNodeLeavesTimeForAnother(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		key := client.NewKey("k", "")
-		cluster.Owners(t, key.Partition)[0].Intercept(hang)
-		put(t, c, key, "v", client.Timeout(5*time.Second))
-		if r := get(t, c, key); !r.Found() {
+		cluster.Owners(t, key.Partition)[0].Intercept(hangExceptRing)
+		mustPut(t, c, key, "v", client.Timeout(5*time.Second))
+		if r := mustGet(t, c, key); !r.Found() {
 			t.Fatal("not found")
 		}
 	})
@@ -307,9 +307,9 @@ func TestHangingNodeLeavesTimeForAnother(t *testing.T) {
 
 func TestDeadlineAndCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
-		cluster.Intercept(hang)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		cluster.Intercept(hangExceptRing)
 		defer cluster.Intercept(nil)
 		key := client.NewKey("k", "")
 		_, err := c.Put(t.Context(), bucket, key, nil, client.Timeout(2*time.Second)) // long enough to be sent
@@ -329,7 +329,7 @@ func TestDeadlineAndCancel(t *testing.T) {
 	})
 }
 
-func hang(ctx context.Context, method string, _ any) error {
+func hangExceptRing(ctx context.Context, method string, _ any) error {
 	if method == "Ring" {
 		return nil
 	}
@@ -339,17 +339,17 @@ func hang(ctx context.Context, method string, _ any) error {
 
 // The client retries an unknown-bucket error for a bucket that it has just created, because other
 // nodes may not have learned of the bucket yet.
-func TestRecentlyCreatedBucket(t *testing.T) {
+func TestRetryOnRecentlyCreatedBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
 		if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: "new"}); err != nil {
 			t.Fatal(err)
 		}
 		var tries atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" && tries.Add(1) <= 2 {
-				return memcluster.Fault(codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET, "no such bucket")
+				return memcluster.ServerError(codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET, "no such bucket")
 			}
 			return nil
 		})
@@ -361,9 +361,9 @@ func TestRecentlyCreatedBucket(t *testing.T) {
 
 func TestRequestIDsFollowTheServersClock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		cluster.SetClock(5 * time.Hour)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		cluster.SetClockOffset(5 * time.Hour)
+		c := openClient(t, cluster)
 		id, err := c.NewRequestID()
 		if err != nil {
 			t.Fatal(err)
@@ -373,8 +373,8 @@ func TestRequestIDsFollowTheServersClock(t *testing.T) {
 			t.Fatalf("off by %v", off)
 		}
 		key := client.NewKey("k", "")
-		w := put(t, c, key, "v", client.WithRequestID(id))
-		if again := put(t, c, key, "v", client.WithRequestID(id)); w.RequestID != id || !again.Repeated {
+		w := mustPut(t, c, key, "v", client.WithRequestID(id))
+		if again := mustPut(t, c, key, "v", client.WithRequestID(id)); w.RequestID != id || !again.Repeated {
 			t.Fatalf("%+v, %+v", w, again)
 		}
 	})

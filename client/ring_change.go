@@ -99,7 +99,7 @@ type Staging struct {
 //
 // Supported options: [Timeout].
 func (c *Client) StageChanges(ctx context.Context, s Staging, opts ...CallOption) ([]RingChange, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("stage changes", kindIdempotentWrite, opts), pb.ClusterClient.StageChanges,
+	reply, err := invokeCluster(ctx, c, newAdminCall("stage changes", kindIdempotentWrite, opts), pb.ClusterClient.StageChanges,
 		&pb.StageChangesRequest{
 			Changes: mapSlice(s.Changes, RingChange.proto), Withdraw: s.Withdraw, WithdrawAll: s.WithdrawAll,
 			Force: s.Force,
@@ -161,7 +161,7 @@ type PlannedNode struct {
 //
 // Supported options: [Timeout].
 func (c *Client) PlanChanges(ctx context.Context, opts ...CallOption) (*RingPlan, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("plan changes", kindRead, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("plan changes", kindRead, opts),
 		pb.ClusterClient.PlanChanges, &pb.PlanChangesRequest{})
 	if err != nil {
 		return nil, err
@@ -201,7 +201,7 @@ func replicationPlanFromProto(by *pb.PlannedN) PlannedN {
 func (c *Client) ApplyChanges(
 	ctx context.Context, plan string, opts ...CallOption,
 ) (epoch uint64, task string, err error) {
-	op := adminCall("apply changes", kindNonIdempotent, opts)
+	op := newAdminCall("apply changes", kindNonIdempotent, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.ApplyChanges, &pb.ApplyChangesRequest{Plan: plan})
 	return reply.GetEpoch(), reply.GetTask(), err
 }
@@ -211,7 +211,7 @@ func (c *Client) ApplyChanges(
 //
 // Supported options: [Timeout].
 func (c *Client) AbortMove(ctx context.Context, opts ...CallOption) (epoch uint64, err error) {
-	reply, err := invokeCluster(ctx, c, adminCall("abort move", kindNonIdempotent, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("abort move", kindNonIdempotent, opts),
 		pb.ClusterClient.AbortMove, &pb.AbortMoveRequest{})
 	return reply.GetEpoch(), err
 }

@@ -123,7 +123,7 @@ type ResizedBucket struct {
 //
 // Supported options: [Timeout].
 func (c *Client) DescribeRing(ctx context.Context, opts ...CallOption) (*RingDescription, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("describe ring", kindRead, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("describe ring", kindRead, opts),
 		pb.ClusterClient.DescribeRing, &pb.DescribeRingRequest{})
 	if err != nil {
 		return nil, err
@@ -139,13 +139,13 @@ func (c *Client) DescribeRing(ctx context.Context, opts ...CallOption) (*RingDes
 
 func ringMemberFromProto(m *pb.RingMember) RingMember {
 	out := RingMember{
-		ID: nodeID(m.Id), Name: m.Name, Zone: m.Zone, Weight: int(m.Weight), Partitions: int(m.Partitions),
+		ID: nodeIDFromBytes(m.Id), Name: m.Name, Zone: m.Zone, Weight: int(m.Weight), Partitions: int(m.Partitions),
 		NextPartitions: int(m.NextPartitions), Departing: m.Departing,
 	}
 	if p := m.Progress; p != nil {
 		out.Progress = &MoveProgress{
 			Ranges: int(p.Ranges), RangesDone: int(p.RangesDone), Bytes: p.Bytes, BytesLeft: p.BytesLeft,
-			TimeLeft: fromMillis(p.TimeLeftMs), Error: p.Error, Leftovers: int(p.Leftovers), Hints: p.Hints,
+			TimeLeft: durationFromMillis(p.TimeLeftMs), Error: p.Error, Leftovers: int(p.Leftovers), Hints: p.Hints,
 		}
 	}
 	return out

@@ -18,26 +18,26 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-func TestWritesGoToTheFirstOwnerAndReadsToAll(t *testing.T) {
+func TestWritesUseFirstOwnerAndReadsRotate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 4)
-		c := open(t, cluster)
+		cluster := startCluster(t, 4)
+		c := openClient(t, cluster)
 		for i := range 20 { // let the client learn that these nodes do not serve direct reads
-			get(t, c, client.NewKey(fmt.Sprint(i), ""))
+			mustGet(t, c, client.NewKey(fmt.Sprint(i), ""))
 		}
 		for i := range 40 {
 			key := client.NewKey(fmt.Sprintf("k%d", i), "")
 			owners := cluster.Owners(t, key.Partition)
-			before := calls(owners, "Put")
-			put(t, c, key, "v")
-			if after := calls(owners, "Put"); after[0] != before[0]+1 {
+			before := callCounts(owners, "Put")
+			mustPut(t, c, key, "v")
+			if after := callCounts(owners, "Put"); after[0] != before[0]+1 {
 				t.Fatalf("%s: the first owner did not take the put: %v, then %v", key, before, after)
 			}
-			before = calls(owners, "Get")
+			before = callCounts(owners, "Get")
 			for range owners {
-				get(t, c, key)
+				mustGet(t, c, key)
 			}
-			for o, after := range calls(owners, "Get") {
+			for o, after := range callCounts(owners, "Get") {
 				if after != before[o]+1 {
 					t.Fatalf("%s: owner %d took %d gets of 3", key, o, after-before[o])
 				}
@@ -46,7 +46,7 @@ func TestWritesGoToTheFirstOwnerAndReadsToAll(t *testing.T) {
 	})
 }
 
-func calls(nodes []*memcluster.Node, method string) []int {
+func callCounts(nodes []*memcluster.Node, method string) []int {
 	counts := make([]int, len(nodes))
 	for i, n := range nodes {
 		counts[i] = n.Calls(method)
@@ -56,15 +56,15 @@ func calls(nodes []*memcluster.Node, method string) []int {
 
 func TestDeadAndSuspectOwnersAreAvoided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
+		cluster := startCluster(t, 3)
 		key := client.NewKey("k", "")
 		owners := cluster.Owners(t, key.Partition)
 		cluster.SetLiveness(owners[0].Name, pb.Liveness_LIVENESS_DEAD)
 		cluster.SetLiveness(owners[1].Name, pb.Liveness_LIVENESS_SUSPECT)
-		c := open(t, cluster)
-		put(t, c, key, "v")
-		get(t, c, key)
-		if puts, gets := calls(owners, "Put"), calls(owners, "Get"); puts[2] != 1 || gets[2] != 1 {
+		c := openClient(t, cluster)
+		mustPut(t, c, key, "v")
+		mustGet(t, c, key)
+		if puts, gets := callCounts(owners, "Put"), callCounts(owners, "Get"); puts[2] != 1 || gets[2] != 1 {
 			t.Fatalf("puts %v, gets %v", puts, gets)
 		}
 	})
@@ -72,18 +72,18 @@ func TestDeadAndSuspectOwnersAreAvoided(t *testing.T) {
 
 func TestFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		key := client.NewKey("k", "")
 		owners := cluster.Owners(t, key.Partition)
-		put(t, c, key, "before")
+		mustPut(t, c, key, "before")
 		owners[0].Stop()
 		for range 5 {
-			put(t, c, key, "after one")
-			get(t, c, key)
+			mustPut(t, c, key, "after one")
+			mustGet(t, c, key)
 		}
 		owners[1].Stop()
-		put(t, c, key, "after two", client.W(client.One))
+		mustPut(t, c, key, "after two", client.W(client.One))
 		owners[2].Stop()
 		// The outcome is unknown if the connection breaks mid-call, but not if the call was never
 		// sent.
@@ -107,8 +107,8 @@ func TestFailover(t *testing.T) {
 // no load, so they do not consume the retry budget.
 func TestFailoverOfManyCallsAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster, client.DialWith(func(ctx context.Context, addr string) (net.Conn, error) {
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster, client.DialWith(func(ctx context.Context, addr string) (net.Conn, error) {
 			select {
 			case <-time.After(time.Millisecond): // let all calls start before the first dial fails
 				return cluster.Dial(ctx, addr)
@@ -137,7 +137,7 @@ func TestFailoverOfManyCallsAtOnce(t *testing.T) {
 
 func TestOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
+		cluster := startCluster(t, 3)
 		dial := client.DialWith(cluster.Dial)
 		addrs := cluster.Addrs()
 		cluster.Nodes[0].Stop()
@@ -146,7 +146,7 @@ func TestOpen(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		put(t, c, client.NewKey("k", ""), "v")
+		mustPut(t, c, client.NewKey("k", ""), "v")
 		if err := c.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -173,7 +173,7 @@ func TestOpen(t *testing.T) {
 // The client uses nodes discovered from the ring after the seed passed to Open has stopped.
 func TestRingIsRefreshed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
+		cluster := startCluster(t, 3)
 		c, err := client.Open(timeoutContext(t), cluster.Addrs()[:1], client.DialWith(cluster.Dial),
 			client.RefreshEvery(10*time.Millisecond))
 		if err != nil {
@@ -186,7 +186,7 @@ func TestRingIsRefreshed(t *testing.T) {
 		}()
 		cluster.Nodes[0].Stop()
 		for i := range 20 {
-			put(t, c, client.NewKey(fmt.Sprintf("k%d", i), ""), "v")
+			mustPut(t, c, client.NewKey(fmt.Sprintf("k%d", i), ""), "v")
 		}
 		before := cluster.Nodes[1].Calls("Ring") + cluster.Nodes[2].Calls("Ring")
 		ctx := timeoutContext(t)
@@ -203,30 +203,30 @@ func TestRingIsRefreshed(t *testing.T) {
 // A partitioned node reports all other nodes as dead. The client must not route by that view.
 func TestPartitionedNodeIsAvoided(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 5)
-		cut := cluster.Nodes[2]
-		cut.InterceptReplies(func(_ context.Context, _ string, reply any) error {
+		cluster := startCluster(t, 5)
+		isolated := cluster.Nodes[2]
+		isolated.InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, is := reply.(*pb.RingResponse); is {
 				for _, n := range r.GetNodes() {
-					if n.GetName() != cut.Name {
+					if n.GetName() != isolated.Name {
 						n.Liveness = pb.Liveness_LIVENESS_DEAD
 					}
 				}
 			}
 			return nil
 		})
-		cut.Intercept(func(_ context.Context, method string, _ any) error {
+		isolated.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" {
-				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
 			}
 			return nil
 		})
-		c := open(t, cluster, client.RefreshEvery(time.Second))
+		c := openClient(t, cluster, client.RefreshEvery(time.Second))
 		for i := range 1000 {
-			put(t, c, client.NewKey(fmt.Sprint("k", i), ""), "v")
+			mustPut(t, c, client.NewKey(fmt.Sprint("k", i), ""), "v")
 			time.Sleep(10 * time.Millisecond)
 		}
-		if n := cut.Calls("Put"); n > 500 { // it should get only its usual share
+		if n := isolated.Calls("Put"); n > 500 { // it should get only its usual share
 			t.Errorf("the isolated node received %d of 1000 puts", n)
 		}
 	})

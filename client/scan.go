@@ -75,11 +75,11 @@ type scanStream struct {
 	cancel context.CancelFunc
 	// finished is true after the last page.
 	finished bool
-	// prefixIgnored is true once a node has returned an item that does not match
+	// serverIgnoresPrefix is true once a node has returned an item that does not match
 	// ScanOptions.Prefix. Older nodes ignore the prefix and count such items toward the limit. The
 	// client therefore stops sending ScanOptions.Limit and enforces that limit itself.
-	prefixIgnored bool
-	// rereadLimit is the item limit that is sent instead of ScanOptions.Limit once prefixIgnored is
+	serverIgnoresPrefix bool
+	// rereadLimit is the item limit that is sent instead of ScanOptions.Limit once serverIgnoresPrefix is
 	// true. It is normally 0 (no limit). If a page then has more matching items than the caller
 	// wants, the client requests the page again, with rereadLimit set so that the page ends at the
 	// last wanted item.
@@ -93,7 +93,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if r.finished {
 		return Page{}, io.EOF
 	}
-	op := call{opName: "scan", target: routeTarget{bucket: r.bucket}, timeout: r.callOpts.timeout,
+	op := callSpec{opName: "scan", target: routeTarget{bucket: r.bucket}, timeout: r.callOpts.timeout,
 		optionErr: r.callOpts.validateRead()}
 	reply, err := invoke(ctx, r.client, op,
 		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (*pb.ScanResponse, error) {
@@ -102,7 +102,7 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if err != nil {
 		return Page{}, err
 	}
-	if reply == nil && r.prefixIgnored && r.streamHasLimit {
+	if reply == nil && r.serverIgnoresPrefix && r.streamHasLimit {
 		r.close()
 		r.rereadLimit = 0
 		return r.next(ctx)
@@ -114,8 +114,8 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	items := slices.DeleteFunc(itemsFromProto(reply.GetItems()), func(item Item) bool {
 		return !bytes.HasPrefix(item.Key.Partition, r.options.Prefix)
 	})
-	r.prefixIgnored = r.prefixIgnored || len(items) < len(reply.GetItems())
-	if limit := r.options.Limit; r.prefixIgnored && limit > 0 && len(items) > limit {
+	r.serverIgnoresPrefix = r.serverIgnoresPrefix || len(items) < len(reply.GetItems())
+	if limit := r.options.Limit; r.serverIgnoresPrefix && limit > 0 && len(items) > limit {
 		// The page has more items than the limit allows. If the client dropped the surplus, a scan
 		// resumed from the page's token would skip those items. Request a shorter page instead.
 		r.close()
@@ -167,14 +167,14 @@ func (r *scanStream) receive(scanCtx, tryCtx context.Context, e *endpoint) (*pb.
 		var ctx context.Context
 		ctx, r.cancel = context.WithCancel(scanCtx)
 		limit := max(r.options.Limit, 0)
-		if r.prefixIgnored {
+		if r.serverIgnoresPrefix {
 			limit = r.rereadLimit
 		}
 		r.streamHasLimit = limit > 0
 		stream, err := e.kv.Scan(ctx, &pb.ScanRequest{
 			Bucket: r.bucket, ResumeToken: r.options.Resume, Limit: uint64(limit),
 			KeysOnly: r.options.KeysOnly, Prefix: r.options.Prefix,
-			Options: r.callOpts.readProto(r.client.opts.datacenter),
+			Options: r.callOpts.readOptionsProto(r.client.opts.datacenter),
 		})
 		if err != nil {
 			r.close()

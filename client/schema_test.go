@@ -19,7 +19,7 @@ import (
 
 func numberIndexes(names ...string) (out []client.Index) {
 	for _, name := range names {
-		out = append(out, client.Index{Name: name, Fields: []client.IndexField{wholeNumber}})
+		out = append(out, client.Index{Name: name, Fields: []client.IndexField{rootNumberField}})
 	}
 	return out
 }
@@ -37,7 +37,7 @@ func listedBucket(t *testing.T, c *client.Client, name string) client.Bucket {
 
 func TestCreateBucketWithSchemaAndIndexes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		ctx, c := t.Context(), open(t, start(t, 1))
+		ctx, c := t.Context(), openClient(t, startCluster(t, 1))
 		want := client.Bucket{Name: "t", Schema: "\xff", Indexes: numberIndexes("...", strings.Repeat("a_.-9", 51))}
 		for i, step := range []struct {
 			bucket client.Bucket
@@ -71,7 +71,7 @@ func TestCreateBucketWithSchemaAndIndexes(t *testing.T) {
 
 func TestAlterSchema(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		for _, step := range []struct {
 			change client.BucketChange
 			err    error
@@ -96,8 +96,8 @@ func TestAlterSchema(t *testing.T) {
 
 func TestSchemaOnOlderNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		ctx, c := t.Context(), open(t, cluster)
+		cluster := startCluster(t, 1)
+		ctx, c := t.Context(), openClient(t, cluster)
 		cluster.Intercept(func(_ context.Context, _ string, request any) error {
 			switch r := request.(type) {
 			case *pb.CreateBucketRequest:
@@ -122,7 +122,7 @@ func TestSchemaIsRestored(t *testing.T) {
 	long.Test(t)
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		_, c := startArchiving(t, configure, 1)
+		_, c := startArchivingCluster(t, configure, 1)
 		ctx := t.Context()
 		for name, schema := range map[string]string{"t": "first", "existing": "other"} {
 			_, _, err := c.CreateBucket(ctx, client.Bucket{Name: name, Schema: schema})
@@ -147,7 +147,7 @@ func TestSchemaIsRestored(t *testing.T) {
 				t.Errorf("bucket %s has schema %q, want %q", test.to, got, test.want)
 			}
 		}
-		other := open(t, memcluster.StartWith(t, func(c *config.Config) {
+		other := openClient(t, memcluster.StartWith(t, func(c *config.Config) {
 			configure(c)
 			c.Cluster = "other"
 		}, "default"))

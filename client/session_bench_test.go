@@ -16,7 +16,7 @@ import (
 // BenchmarkGet and BenchmarkPut run 64 callers against one in-process node, over a session and as
 // unary RPCs. cpu-µs/op is the combined CPU time of client and server.
 func BenchmarkGet(b *testing.B) {
-	benchmark(b, func(b *testing.B, c *client.Client, key client.Key, _ *client.Context) error {
+	benchSessionAndUnary(b, func(b *testing.B, c *client.Client, key client.Key, _ *client.Context) error {
 		_, err := c.Get(b.Context(), bucket, key)
 		return err
 	})
@@ -24,7 +24,7 @@ func BenchmarkGet(b *testing.B) {
 
 func BenchmarkPut(b *testing.B) {
 	value := make([]byte, 100)
-	benchmark(b, func(b *testing.B, c *client.Client, key client.Key, seen *client.Context) error {
+	benchSessionAndUnary(b, func(b *testing.B, c *client.Client, key client.Key, seen *client.Context) error {
 		w, err := c.Put(b.Context(), bucket, key, value, client.WithContext(*seen),
 			client.WithDurability(client.DurabilityMemory))
 		if err == nil {
@@ -34,7 +34,7 @@ func BenchmarkPut(b *testing.B) {
 	})
 }
 
-func benchmark(b *testing.B, call func(b *testing.B, c *client.Client, key client.Key, seen *client.Context) error) {
+func benchSessionAndUnary(b *testing.B, call func(b *testing.B, c *client.Client, key client.Key, seen *client.Context) error) {
 	const callers = 64
 	cluster := testcluster.New(b, testcluster.Options{Nodes: 1})
 	var keys atomic.Int64
@@ -42,7 +42,7 @@ func benchmark(b *testing.B, call func(b *testing.B, c *client.Client, key clien
 		b.Run(mode, func(b *testing.B) {
 			c := cluster.ForSubtest(b).Client()
 			if mode == "unary" {
-				c.WithoutSessions()
+				c.DisableSessions()
 			}
 			b.SetParallelism(callers / 2) // times GOMAXPROCS: run with -cpu 2
 			b.ReportAllocs()

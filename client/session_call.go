@@ -70,7 +70,7 @@ func (c *sessionCall) encode(kind protowire.Number, request proto.Message, size 
 const fieldTraceparent = 7
 
 // addTraceparent adds the caller's traceparent header, if any, to a call.
-func (s *session) addTraceparent(ctx context.Context, c *sessionCall) {
+func (s *sessionMux) addTraceparent(ctx context.Context, c *sessionCall) {
 	if s.traceparent == nil || c.err != nil {
 		return
 	}

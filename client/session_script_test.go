@@ -24,7 +24,7 @@ import (
 // every call.
 type scriptedNode struct {
 	pb.UnimplementedKVServer
-	script    chan func(*serverSide) error
+	scripts   chan func(*serverSession) error
 	unaryGets atomic.Int32 // number of unary gets
 }
 
@@ -33,28 +33,28 @@ func (n *scriptedNode) Get(_ context.Context, r *pb.GetRequest) (*pb.GetResponse
 	return &pb.GetResponse{Context: r.GetKey().GetPartitionKey()}, nil
 }
 
-// serverSide is a node's side of one session.
-type serverSide struct {
+// serverSession is a node's side of one session.
+type serverSession struct {
 	grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]
-	waiting []*pb.SessionRequest
+	bufferedCalls []*pb.SessionRequest
 }
 
-// next returns the next call and the number of calls that follow it in the same frame.
-func (s *serverSide) next() (call *pb.SessionRequest, behind int, err error) {
-	for len(s.waiting) == 0 {
+// nextCall returns the next call and the number of calls that follow it in the same frame.
+func (s *serverSession) nextCall() (call *pb.SessionRequest, remaining int, err error) {
+	for len(s.bufferedCalls) == 0 {
 		frame, err := s.Recv()
 		if err != nil {
 			return nil, 0, err
 		}
-		s.waiting = frame.GetRequests()
+		s.bufferedCalls = frame.GetRequests()
 	}
-	call = s.waiting[0]
-	s.waiting = s.waiting[1:]
-	return call, len(s.waiting), nil
+	call = s.bufferedCalls[0]
+	s.bufferedCalls = s.bufferedCalls[1:]
+	return call, len(s.bufferedCalls), nil
 }
 
 // answer replies to the gets in one frame, echoing each key as the reply's context.
-func (s *serverSide) answer(calls ...*pb.SessionRequest) error {
+func (s *serverSession) answer(calls ...*pb.SessionRequest) error {
 	frame := &pb.SessionReplies{}
 	for _, c := range calls {
 		frame.Replies = append(frame.Replies, &pb.SessionReply{Id: c.GetId(), Body: &pb.SessionReply_Get{
@@ -65,9 +65,9 @@ func (s *serverSide) answer(calls ...*pb.SessionRequest) error {
 }
 
 // serveAll answers every call until the client disconnects.
-func (s *serverSide) serveAll() error {
+func (s *serverSession) serveAll() error {
 	for {
-		call, _, err := s.next()
+		call, _, err := s.nextCall()
 		if err != nil {
 			return err
 		}
@@ -77,49 +77,49 @@ func (s *serverSide) serveAll() error {
 	}
 }
 
-// ignoreFirst returns a script that never answers the first call, but reports its arrival on the
+// ignoreFirstCall returns a script that never answers the first call, but reports its arrival on the
 // channel. The script answers all later calls.
-func ignoreFirst(came chan<- bool) func(*serverSide) error {
-	return func(s *serverSide) error {
-		if _, _, err := s.next(); err != nil {
+func ignoreFirstCall(received chan<- bool) func(*serverSession) error {
+	return func(s *serverSession) error {
+		if _, _, err := s.nextCall(); err != nil {
 			return err
 		}
-		came <- true
+		received <- true
 		return s.serveAll()
 	}
 }
 
 func (n *scriptedNode) Session(st grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
-	side := &serverSide{BidiStreamingServer: st}
+	side := &serverSession{BidiStreamingServer: st}
 	select {
-	case script := <-n.script:
+	case script := <-n.scripts:
 		return script(side)
 	default:
 		return side.serveAll()
 	}
 }
 
-// sessionRig is the client side of a session with a scripted node.
-type sessionRig struct {
+// sessionFixture is the client side of a session with a scripted node.
+type sessionFixture struct {
 	*endpoint
-	*session
+	*sessionMux
 	t    *testing.T
 	node *scriptedNode
-	all  sync.WaitGroup
-	// gate, if not nil, blocks new sessions until it is closed.
-	gate chan struct{}
+	wg   sync.WaitGroup
+	// openGate, if not nil, blocks new sessions until it is closed.
+	openGate chan struct{}
 }
 
-func newSessionRig(t *testing.T, scripts ...func(*serverSide) error) *sessionRig {
+func newSessionFixture(t *testing.T, scripts ...func(*serverSession) error) *sessionFixture {
 	t.Helper()
 	l := bufconn.Listen(64 << 10)
 	e := &endpoint{}
-	r := &sessionRig{
-		t: t, endpoint: e, session: &e.mux,
-		node: &scriptedNode{script: make(chan func(*serverSide) error, len(scripts))},
+	r := &sessionFixture{
+		t: t, endpoint: e, sessionMux: &e.mux,
+		node: &scriptedNode{scripts: make(chan func(*serverSession) error, len(scripts))},
 	}
 	for _, script := range scripts {
-		r.node.script <- script
+		r.node.scripts <- script
 	}
 	server := grpc.NewServer()
 	pb.RegisterKVServer(server, r.node)
@@ -132,11 +132,11 @@ func newSessionRig(t *testing.T, scripts ...func(*serverSide) error) *sessionRig
 		t.Fatal(err)
 	}
 	e.kv = pb.NewKVClient(conn)
-	e.mux.goroutines = &r.all
+	e.mux.goroutines = &r.wg
 	e.mux.openStream = func(ctx context.Context) (sessionStream, error) {
-		if r.gate != nil {
+		if r.openGate != nil {
 			select {
-			case <-r.gate:
+			case <-r.openGate:
 			case <-ctx.Done():
 				return nil, status.FromContextError(ctx.Err()).Err()
 			}
@@ -144,8 +144,8 @@ func newSessionRig(t *testing.T, scripts ...func(*serverSide) error) *sessionRig
 		return e.kv.Session(ctx)
 	}
 	t.Cleanup(func() {
-		r.session.close()
-		r.all.Wait()
+		r.sessionMux.close()
+		r.wg.Wait()
 		_ = conn.Close()
 		server.Stop()
 		served.Wait()
@@ -157,16 +157,16 @@ func getRequestFor(key string) *pb.GetRequest {
 	return &pb.GetRequest{Bucket: "b", Key: &pb.ItemKey{PartitionKey: []byte(key)}}
 }
 
-func (r *sessionRig) get(ctx context.Context, key string) (*pb.SessionReply, error) {
+func (r *sessionFixture) get(ctx context.Context, key string) (*pb.SessionReply, error) {
 	m := getRequestFor(key)
-	return r.do(ctx, newSessionCall(fieldGet, m, proto.Size(m)))
+	return r.roundTrip(ctx, newSessionCall(fieldGet, m, proto.Size(m)))
 }
 
 // testWaitTimeout is the timeout for expected events. It is long because the machine may be loaded.
 const testWaitTimeout = time.Minute
 
-// wantGet makes a call that must succeed.
-func (r *sessionRig) wantGet(key string) {
+// checkGet makes a call that must succeed.
+func (r *sessionFixture) checkGet(key string) {
 	r.t.Helper()
 	ctx, cancel := context.WithTimeout(r.t.Context(), testWaitTimeout)
 	defer cancel()
@@ -176,8 +176,8 @@ func (r *sessionRig) wantGet(key string) {
 	}
 }
 
-// wantFailed checks err's code and reason, and whether it reports that the call may have been sent.
-func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bool) {
+// checkCallError checks err's code and reason, and whether it reports that the call may have been sent.
+func checkCallError(t *testing.T, err error, code codes.Code, reason string, sent bool) {
 	t.Helper()
 	if got := newError("", "", status.Convert(err)); err == nil || got.Code != code || got.Reason != reason ||
 		maybeSentOnStream(err) != sent {
@@ -186,14 +186,14 @@ func wantFailed(t *testing.T, err error, code codes.Code, reason string, sent bo
 	}
 }
 
-// sizes returns the number of queued and in-flight calls.
-func (r *sessionRig) sizes() (queued, pending int) {
-	r.session.mu.Lock()
-	defer r.session.mu.Unlock()
+// queuedAndInFlight returns the number of queued and in-flight calls.
+func (r *sessionFixture) queuedAndInFlight() (queued, pending int) {
+	r.sessionMux.mu.Lock()
+	defer r.sessionMux.mu.Unlock()
 	return len(r.queue), len(r.inFlight)
 }
 
-func (r *sessionRig) eventually(what string, cond func() bool) {
+func (r *sessionFixture) eventually(what string, cond func() bool) {
 	r.t.Helper()
 	for deadline := time.Now().Add(testWaitTimeout); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
@@ -203,7 +203,7 @@ func (r *sessionRig) eventually(what string, cond func() bool) {
 }
 
 // startConcurrentGets starts n concurrent gets. The returned function waits for them and returns their errors.
-func (r *sessionRig) startConcurrentGets(ctx context.Context, n int) (wait func() []error) {
+func (r *sessionFixture) startConcurrentGets(ctx context.Context, n int) (wait func() []error) {
 	errs := make([]error, n)
 	var wg sync.WaitGroup
 	for i := range n {

@@ -17,7 +17,7 @@ import (
 )
 
 // submit queues a call without blocking. If it returns an error, nothing was sent.
-func (s *session) submit(c *sessionCall) error {
+func (s *sessionMux) submit(c *sessionCall) error {
 	if c.err != nil {
 		return c.err
 	}
@@ -45,7 +45,7 @@ func (s *session) submit(c *sessionCall) error {
 // abandon removes a queued or in-flight call whose caller has stopped waiting. The first result is
 // true if the request may have reached the node. The second is false if there was nothing to remove
 // because the call had already completed.
-func (s *session) abandon(c *sessionCall) (sent, removed bool) {
+func (s *sessionMux) abandon(c *sessionCall) (sent, removed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.inFlight[c.id] == c {
@@ -62,7 +62,7 @@ func (s *session) abandon(c *sessionCall) (sent, removed bool) {
 	return false, true
 }
 
-func (s *session) wakeWriter() {
+func (s *sessionMux) wakeWriter() {
 	workers.Notify(s.wakeWriterCh)
 }
 
@@ -82,11 +82,11 @@ func callErrorFromStreamStatus(end *status.Status, sent bool) error {
 }
 
 // run serves a stream until it breaks, then fails all remaining calls.
-func (s *session) run(ctx context.Context, cancel context.CancelFunc) {
+func (s *sessionMux) run(ctx context.Context, cancel context.CancelFunc) {
 	defer cancel()
 	end := s.runStream(ctx, cancel)
 	if end.Code() == codes.Unimplemented {
-		s.unaryUntil.Store(time.Now().Add(unaryFallbackDuration).UnixNano())
+		s.useUnaryUntilNanos.Store(time.Now().Add(unaryFallbackDuration).UnixNano())
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +106,7 @@ func (s *session) run(ctx context.Context, cancel context.CancelFunc) {
 }
 
 // runStream opens a stream, runs its reader and writer, and returns its final status.
-func (s *session) runStream(ctx context.Context, cancel context.CancelFunc) *status.Status {
+func (s *sessionMux) runStream(ctx context.Context, cancel context.CancelFunc) *status.Status {
 	st, err := s.openStream(ctx)
 	if err != nil {
 		return streamEndStatus(err)
@@ -139,7 +139,7 @@ func streamEndStatus(err error) *status.Status {
 }
 
 // writeLoop sends queued calls, one frame at a time, until the stream ends.
-func (s *session) writeLoop(ctx context.Context, st sessionStream) {
+func (s *sessionMux) writeLoop(ctx context.Context, st sessionStream) {
 	for ctx.Err() == nil {
 		frame := s.nextFrame()
 		if frame == nil {
@@ -160,7 +160,7 @@ func (s *session) writeLoop(ctx context.Context, st sessionStream) {
 
 // nextFrame moves one frame's worth of calls from queue to inFlight, after which they count as
 // sent. It returns nil if there is nothing to send.
-func (s *session) nextFrame() *pb.SessionRequests {
+func (s *sessionMux) nextFrame() *pb.SessionRequests {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	count, bytes := frames.BatchSize(s.queue, maxSessionCalls-len(s.inFlight), maxFrameBytes, func(c *sessionCall) int {
@@ -188,7 +188,7 @@ func (s *session) nextFrame() *pb.SessionRequests {
 }
 
 // readLoop delivers replies to their callers until the stream ends.
-func (s *session) readLoop(st sessionStream) error {
+func (s *sessionMux) readLoop(st sessionStream) error {
 	var done []*sessionCall
 	for {
 		frame, err := st.Recv()
@@ -205,7 +205,7 @@ func (s *session) readLoop(st sessionStream) error {
 }
 
 // matchReplies pairs replies with pending calls. It drops replies to abandoned calls.
-func (s *session) matchReplies(replies []*pb.SessionReply, done []*sessionCall) []*sessionCall {
+func (s *sessionMux) matchReplies(replies []*pb.SessionReply, done []*sessionCall) []*sessionCall {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.queue) > 0 && len(s.inFlight) >= maxSessionCalls {

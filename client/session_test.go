@@ -24,10 +24,10 @@ import (
 // Each call gets its own reply, despite reordered, duplicate and unsolicited replies.
 func TestSessionMatchesReplies(t *testing.T) {
 	const n = 50
-	r := newSessionRig(t, func(s *serverSide) error {
+	r := newSessionFixture(t, func(s *serverSession) error {
 		var calls []*pb.SessionRequest
 		for range n {
-			call, _, err := s.next()
+			call, _, err := s.nextCall()
 			if err != nil {
 				return err
 			}
@@ -43,42 +43,42 @@ func TestSessionMatchesReplies(t *testing.T) {
 	})
 	done := make(chan bool)
 	for i := range n {
-		go func() { r.wantGet("key" + strconv.Itoa(i)); done <- true }()
+		go func() { r.checkGet("key" + strconv.Itoa(i)); done <- true }()
 	}
 	for range n {
 		<-done
 	}
-	r.wantGet("one more")
+	r.checkGet("one more")
 }
 
 // Queued calls are batched into one frame if they fit.
-func TestSessionFillsFrames(t *testing.T) {
+func TestSessionBatchesCalls(t *testing.T) {
 	const n = 100
-	var behind []int
-	r := newSessionRig(t, func(s *serverSide) error {
+	var remaining []int
+	r := newSessionFixture(t, func(s *serverSession) error {
 		for range n {
-			call, more, err := s.next()
+			call, more, err := s.nextCall()
 			if err != nil {
 				return err
 			}
-			behind = append(behind, more)
+			remaining = append(remaining, more)
 			if err := s.answer(call); err != nil {
 				return err
 			}
 		}
 		return s.serveAll()
 	})
-	r.gate = make(chan struct{})
+	r.openGate = make(chan struct{})
 	wait := r.startConcurrentGets(t.Context(), n)
-	r.eventually("all calls queued", func() bool { queued, _ := r.sizes(); return queued == n })
-	close(r.gate)
+	r.eventually("all calls queued", func() bool { queued, _ := r.queuedAndInFlight(); return queued == n })
+	close(r.openGate)
 	for _, err := range wait() {
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	if behind[0] != n-1 || behind[n-1] != 0 {
-		t.Errorf("frames: %v", behind)
+	if remaining[0] != n-1 || remaining[n-1] != 0 {
+		t.Errorf("frames: %v", remaining)
 	}
 }
 
@@ -107,7 +107,7 @@ func testSessionFrameIsProtobuf(t *testing.T) {
 				Body: &pb.SessionRequest_Delete{Delete: &pb.DeleteRequest{Bucket: "b"}},
 			}},
 	}
-	s := session{inFlight: make(map[uint64]*sessionCall)}
+	s := sessionMux{inFlight: make(map[uint64]*sessionCall)}
 	want := &pb.SessionRequests{}
 	size := 0
 	for _, q := range requests {
@@ -141,14 +141,14 @@ func newCall(kind protowire.Number, m proto.Message) *sessionCall {
 
 func TestSessionDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		told := make(chan time.Duration, 1)
-		r := newSessionRig(t, func(s *serverSide) error {
-			call, _, err := s.next()
+		sentTimeout := make(chan time.Duration, 1)
+		r := newSessionFixture(t, func(s *serverSession) error {
+			call, _, err := s.nextCall()
 			if err != nil {
 				return err
 			}
-			told <- time.Duration(call.GetTimeoutUs()) * time.Microsecond
-			other, _, err := s.next()
+			sentTimeout <- time.Duration(call.GetTimeoutUs()) * time.Microsecond
+			other, _, err := s.nextCall()
 			if err != nil {
 				return err
 			}
@@ -158,44 +158,44 @@ func TestSessionDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		_, err := r.get(ctx, "slow")
-		wantFailed(t, err, codes.DeadlineExceeded, "", true)
-		if d := <-told; d != 50*time.Millisecond {
+		checkCallError(t, err, codes.DeadlineExceeded, "", true)
+		if d := <-sentTimeout; d != 50*time.Millisecond {
 			t.Errorf("the node received a timeout of %v", d)
 		}
-		r.wantGet("other")
-		r.wantGet("one more")
+		r.checkGet("other")
+		r.checkGet("one more")
 		// The deadline passes before the call starts.
 		_, err = r.get(ctx, "too late")
-		wantFailed(t, err, codes.DeadlineExceeded, "", false)
+		checkCallError(t, err, codes.DeadlineExceeded, "", false)
 		// The deadline passes while the session is opening.
-		closed := newSessionRig(t)
-		closed.gate = make(chan struct{})
+		closed := newSessionFixture(t)
+		closed.openGate = make(chan struct{})
 		ctx, cancel = context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
 		_, err = closed.get(ctx, "waits")
-		wantFailed(t, err, codes.DeadlineExceeded, "", false)
-		if queued, _ := closed.sizes(); queued != 0 {
+		checkCallError(t, err, codes.DeadlineExceeded, "", false)
+		if queued, _ := closed.queuedAndInFlight(); queued != 0 {
 			t.Errorf("%d abandoned calls are still queued", queued)
 		}
 	})
 }
 
 func TestSessionCancel(t *testing.T) {
-	came := make(chan bool, 1)
-	r := newSessionRig(t, ignoreFirst(came))
+	received := make(chan bool, 1)
+	r := newSessionFixture(t, ignoreFirstCall(received))
 	ctx, cancel := context.WithCancel(t.Context())
-	go func() { <-came; cancel() }()
+	go func() { <-received; cancel() }()
 	_, err := r.get(ctx, "canceled")
-	wantFailed(t, err, codes.Canceled, "", true)
-	r.wantGet("other")
-	if _, pending := r.sizes(); pending != 0 {
+	checkCallError(t, err, codes.Canceled, "", true)
+	r.checkGet("other")
+	if _, pending := r.queuedAndInFlight(); pending != 0 {
 		t.Errorf("%d abandoned calls are still in flight", pending)
 	}
 }
 
 // When a session breaks, its pending call gets the right error and the next call opens a new
 // session.
-func TestSessionBreaks(t *testing.T) {
+func TestSessionReopensAfterFailure(t *testing.T) {
 	invalid := func() error {
 		st, err := status.New(codes.InvalidArgument, "bad frame").WithDetails(&errdetails.ErrorInfo{
 			Domain: errorDomain, Reason: "INVALID_ARGUMENT",
@@ -217,8 +217,8 @@ func TestSessionBreaks(t *testing.T) {
 		{"not allowed", status.Error(codes.PermissionDenied, "no"), codes.PermissionDenied, ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			r := newSessionRig(t, func(s *serverSide) error {
-				first, _, err := s.next()
+			r := newSessionFixture(t, func(s *serverSession) error {
+				first, _, err := s.nextCall()
 				if err != nil {
 					return err
 				}
@@ -226,64 +226,64 @@ func TestSessionBreaks(t *testing.T) {
 					return err
 				}
 				for range 3 {
-					if _, _, err := s.next(); err != nil {
+					if _, _, err := s.nextCall(); err != nil {
 						return err
 					}
 				}
 				return test.end
 			})
-			r.wantGet("first")
+			r.checkGet("first")
 			for _, err := range r.startConcurrentGets(t.Context(), 3)() {
-				wantFailed(t, err, test.code, test.reason, true)
+				checkCallError(t, err, test.code, test.reason, true)
 			}
-			r.wantGet("next")
+			r.checkGet("next")
 		})
 	}
 }
 
 // A session that can't be opened fails its calls, which were never sent.
-func TestSessionDoesNotOpen(t *testing.T) {
-	r := newSessionRig(t)
-	works := r.openStream
+func TestSessionOpenFailure(t *testing.T) {
+	r := newSessionFixture(t)
+	realOpen := r.openStream
 	r.openStream = func(context.Context) (sessionStream, error) {
 		return nil, status.Error(codes.Unavailable, "connection refused")
 	}
 	for range 3 {
 		_, err := r.get(t.Context(), "k")
-		wantFailed(t, err, codes.Unavailable, "", false)
+		checkCallError(t, err, codes.Unavailable, "", false)
 	}
 	r.eventually("the last attempt is over", func() bool { return !r.hasStream() })
-	r.openStream = works
-	r.wantGet("k")
+	r.openStream = realOpen
+	r.checkGet("k")
 }
 
 // If a node does not support sessions, the client uses unary RPCs for a while before it tries a
 // session again.
 func TestSessionUnsupportedByNode(t *testing.T) {
-	r := newSessionRig(t, func(*serverSide) error { return status.Error(codes.Unimplemented, "unknown method Session") })
+	r := newSessionFixture(t, func(*serverSession) error { return status.Error(codes.Unimplemented, "unknown method Session") })
 	if _, err := r.get(t.Context(), "k"); !errors.Is(err, errUseUnary) {
 		t.Error(err)
 	}
-	if r.canCarry(1) {
+	if r.canSend(1) {
 		t.Error("the next call tries a session again")
 	}
-	r.unaryUntil.Store(time.Now().UnixNano())
-	if !r.canCarry(1) || !r.canCarry(maxSessionRequestBytes) || r.canCarry(maxSessionRequestBytes+1) {
+	r.useUnaryUntilNanos.Store(time.Now().UnixNano())
+	if !r.canSend(1) || !r.canSend(maxSessionRequestBytes) || r.canSend(maxSessionRequestBytes+1) {
 		t.Error("canCarry must accept exactly the sizes up to maxSessionRequestBytes")
 	}
 }
 
 func TestSessionQueueIsBounded(t *testing.T) {
-	r := newSessionRig(t)
-	r.gate = make(chan struct{})
+	r := newSessionFixture(t)
+	r.openGate = make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())
 	wait := r.startConcurrentGets(ctx, maxQueuedCalls)
-	r.eventually("all calls queued", func() bool { queued, _ := r.sizes(); return queued == maxQueuedCalls })
+	r.eventually("all calls queued", func() bool { queued, _ := r.queuedAndInFlight(); return queued == maxQueuedCalls })
 	_, err := r.get(t.Context(), "one too many")
-	wantFailed(t, err, codes.Unavailable, "", false)
+	checkCallError(t, err, codes.Unavailable, "", false)
 	cancel()
 	for _, err := range wait() {
-		wantFailed(t, err, codes.Canceled, "", false)
+		checkCallError(t, err, codes.Canceled, "", false)
 	}
 	// The queue is also bounded in bytes, although an empty queue would accept an oversized call.
 	full := 0
@@ -304,10 +304,10 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 	const n = maxSessionCalls + 10
 	got := make(chan *pb.SessionRequest, n)
 	reply := make(chan *pb.SessionRequest)
-	r := newSessionRig(t, func(s *serverSide) error {
+	r := newSessionFixture(t, func(s *serverSession) error {
 		go func() {
 			for {
-				call, _, err := s.next()
+				call, _, err := s.nextCall()
 				if err != nil {
 					close(got)
 					return
@@ -328,7 +328,7 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 		calls = append(calls, <-got)
 	}
 	r.eventually("excess calls queued", func() bool {
-		queued, pending := r.sizes()
+		queued, pending := r.queuedAndInFlight()
 		return queued == 10 && pending == maxSessionCalls
 	})
 	select {
@@ -356,7 +356,7 @@ func TestSessionCallsInFlightAreBounded(t *testing.T) {
 func TestSessionFramesAreBounded(t *testing.T) {
 	const n = 20
 	sizes := make(chan int, n)
-	r := newSessionRig(t, func(s *serverSide) error {
+	r := newSessionFixture(t, func(s *serverSession) error {
 		for calls := 0; calls < n; {
 			frame, err := s.Recv()
 			if err != nil {
@@ -378,16 +378,16 @@ func TestSessionFramesAreBounded(t *testing.T) {
 		close(sizes)
 		return s.serveAll()
 	})
-	r.gate = make(chan struct{})
+	r.openGate = make(chan struct{})
 	done := make(chan error)
 	for range n {
 		go func() {
-			_, err := r.do(t.Context(), newCall(fieldPut, &pb.PutRequest{Value: make([]byte, 200<<10)}))
+			_, err := r.roundTrip(t.Context(), newCall(fieldPut, &pb.PutRequest{Value: make([]byte, 200<<10)}))
 			done <- err
 		}()
 	}
-	r.eventually("all calls queued", func() bool { queued, _ := r.sizes(); return queued == n })
-	close(r.gate)
+	r.eventually("all calls queued", func() bool { queued, _ := r.queuedAndInFlight(); return queued == n })
+	close(r.openGate)
 	for range n {
 		if err := <-done; err != nil {
 			t.Error(err)
@@ -405,15 +405,15 @@ func TestSessionFramesAreBounded(t *testing.T) {
 }
 
 func TestSessionClose(t *testing.T) {
-	came := make(chan bool, 1)
-	r := newSessionRig(t, ignoreFirst(came))
+	received := make(chan bool, 1)
+	r := newSessionFixture(t, ignoreFirstCall(received))
 	wait := r.startConcurrentGets(t.Context(), 1)
-	<-came
-	r.session.close()
-	wantFailed(t, wait()[0], codes.Canceled, "", true)
-	r.all.Wait()
+	<-received
+	r.sessionMux.close()
+	checkCallError(t, wait()[0], codes.Canceled, "", true)
+	r.wg.Wait()
 	_, err := r.get(t.Context(), "k")
-	wantFailed(t, err, codes.Canceled, "", false)
+	checkCallError(t, err, codes.Canceled, "", false)
 }
 
 // A malformed reply is reported as an internal error for a call that may have been applied.
@@ -424,8 +424,8 @@ func TestSessionMalformedReplies(t *testing.T) {
 		"an error that is OK": {Error: &spb.Status{}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			r := newSessionRig(t, func(s *serverSide) error {
-				call, _, err := s.next()
+			r := newSessionFixture(t, func(s *serverSession) error {
+				call, _, err := s.nextCall()
 				if err != nil {
 					return err
 				}
@@ -433,7 +433,7 @@ func TestSessionMalformedReplies(t *testing.T) {
 				return errors.Join(s.Send(&pb.SessionReplies{Replies: []*pb.SessionReply{reply}}), s.serveAll())
 			})
 			_, err := r.sendGet(t.Context(), getRequestFor("k"))
-			wantFailed(t, err, codes.Internal, "", true)
+			checkCallError(t, err, codes.Internal, "", true)
 		})
 	}
 }
@@ -441,8 +441,8 @@ func TestSessionMalformedReplies(t *testing.T) {
 // A get whose reply is too large for a session is retried as a unary RPC. Later gets on that bucket
 // also bypass the session for a while.
 func TestSessionLargeReply(t *testing.T) {
-	r := newSessionRig(t, func(s *serverSide) error {
-		call, _, err := s.next()
+	r := newSessionFixture(t, func(s *serverSession) error {
+		call, _, err := s.nextCall()
 		if err != nil {
 			return err
 		}
@@ -455,12 +455,12 @@ func TestSessionLargeReply(t *testing.T) {
 	other := getRequestFor("k")
 	other.Bucket = "other"
 	for _, step := range []struct {
-		request *pb.GetRequest
-		alone   int32
+		request  *pb.GetRequest
+		numUnary int32
 	}{{getRequestFor("k"), 1}, {getRequestFor("k"), 2}, {other, 2}} {
 		got, err := r.sendGet(t.Context(), step.request)
-		if alone := r.node.unaryGets.Load(); err != nil || string(got.GetContext()) != "k" || alone != step.alone {
-			t.Errorf("%v, %v; %d unary gets, want %d", got, err, alone, step.alone)
+		if numUnary := r.node.unaryGets.Load(); err != nil || string(got.GetContext()) != "k" || numUnary != step.numUnary {
+			t.Errorf("%v, %v; %d unary gets, want %d", got, err, numUnary, step.numUnary)
 		}
 	}
 	r.unaryGetUntilByBucket.Store("b", time.Now())
@@ -472,11 +472,11 @@ func TestSessionLargeReply(t *testing.T) {
 // The session must not access a request's buffers after the call returns, whatever the outcome.
 // This test relies on the race detector.
 func TestSessionDoesNotRetainCallerBuffers(t *testing.T) {
-	r := newSessionRig(t)
+	r := newSessionFixture(t)
 	value := make([]byte, 100<<10)
 	for i := range 200 {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Duration(i)*10*time.Microsecond)
-		_, _ = r.do(ctx, newCall(fieldPut, &pb.PutRequest{Value: value})) // most time out
+		_, _ = r.roundTrip(ctx, newCall(fieldPut, &pb.PutRequest{Value: value})) // most time out
 		cancel()
 		copy(value, bytes.Repeat([]byte{byte(i)}, len(value)))
 	}

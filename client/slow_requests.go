@@ -50,7 +50,7 @@ type SlowRequests struct {
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) SlowRequests(ctx context.Context, opts ...CallOption) (*SlowRequests, error) {
 	req := &pb.ListSlowRequestsRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, adminCall("slow requests", kindRead, opts, optLocalOnly),
+	reply, err := invokeCluster(ctx, c, newAdminCall("slow requests", kindRead, opts, optLocalOnly),
 		pb.ClusterClient.ListSlowRequests, req)
 	if err != nil {
 		return nil, err
@@ -60,9 +60,9 @@ func (c *Client) SlowRequests(ctx context.Context, opts ...CallOption) (*SlowReq
 			return SlowRequest{
 				Time: time.UnixMilli(r.GetEndedMs()), Node: r.GetNode(), Op: r.GetOp(), Bucket: r.GetBucket(),
 				Token: r.GetToken(),
-				Took:  fromMicros(r.GetDurationUs()), Outcome: r.GetOutcome(), WaitedFor: r.GetWaitedFor(),
-				Room:        fromMicros(r.GetRoomUs()),
-				ForwardedTo: r.GetForwardedTo(), Forwarded: fromMicros(r.GetForwardedUs()),
+				Took:  durationFromMicros(r.GetDurationUs()), Outcome: r.GetOutcome(), WaitedFor: r.GetWaitedFor(),
+				Room:        durationFromMicros(r.GetRoomUs()),
+				ForwardedTo: r.GetForwardedTo(), Forwarded: durationFromMicros(r.GetForwardedUs()),
 				FromNode: r.GetForwarded(), Explain: explainFromProto(r.GetExplain()),
 			}
 		})}, nil

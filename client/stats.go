@@ -168,7 +168,7 @@ func (e *endpoint) stats(now time.Time) NodeStats {
 	defer e.mu.Unlock()
 	n.Latency = e.outlier.latency
 	switch {
-	case now.UnixNano() < e.avoidUntil.Load():
+	case now.UnixNano() < e.avoidUntilNanos.Load():
 		n.Avoided = "failed"
 	case e.outlier.ejected:
 		n.Avoided = "slow"

@@ -19,14 +19,14 @@ import (
 // Each call is counted once, by operation and by the outcome returned to the caller.
 func TestStatsCountCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c, ctx, key := open(t, cluster, client.MaxTries(1)), t.Context(), client.NewKey("k", "")
+		cluster := startCluster(t, 1)
+		c, ctx, key := openClient(t, cluster, client.MaxTries(1)), t.Context(), client.NewKey("k", "")
 		if s := c.Stats(); len(s.Calls) != 0 || s.InFlight != 0 {
 			t.Errorf("before the first call: %+v", s)
 		}
-		put(t, c, key, "a")
-		put(t, c, key, "b")
-		get(t, c, key)
+		mustPut(t, c, key, "a")
+		mustPut(t, c, key, "b")
+		mustGet(t, c, key)
 		conflict := errors.New("no way to merge")
 		refuse := func(client.Key, []client.Version) ([]byte, error) { return nil, conflict }
 		if _, err := c.Get(ctx, bucket, key, client.WithResolver(refuse)); !errors.Is(err, conflict) {
@@ -57,7 +57,7 @@ func TestStatsCountCalls(t *testing.T) {
 			{codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS},
 		} {
 			cluster.Intercept(func(context.Context, string, any) error {
-				return memcluster.Fault(fault.code, fault.reason, "no luck")
+				return memcluster.ServerError(fault.code, fault.reason, "no luck")
 			})
 			if _, err := c.Delete(ctx, bucket, key); err == nil {
 				t.Fatal(fault.reason)
@@ -91,8 +91,8 @@ func TestStatsCountCalls(t *testing.T) {
 
 func TestStatsShowCallsInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c, answer := open(t, cluster), make(chan struct{})
+		cluster := startCluster(t, 1)
+		c, answer := openClient(t, cluster), make(chan struct{})
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Get" {
 				<-answer
@@ -126,8 +126,8 @@ func TestStatsShowCallsInFlight(t *testing.T) {
 // reported by the cluster.
 func TestStatsShowNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 4)
-		c := open(t, cluster, client.RefreshEvery(time.Second), client.HedgeShare(0))
+		cluster := startCluster(t, 4)
+		c := openClient(t, cluster, client.RefreshEvery(time.Second), client.HedgeShare(0))
 		key := client.NewKey("k", "")
 		want := func(when string, avoided ...string) {
 			t.Helper()
@@ -152,9 +152,9 @@ func TestStatsShowNodes(t *testing.T) {
 			}
 		}
 		want("at first", "", "", "", "", "")
-		cluster.Intercept(answersAfter(time.Millisecond))
+		cluster.Intercept(delayGetsAndPuts(time.Millisecond))
 		for range 30 {
-			get(t, c, key) // warm up the latency estimates
+			mustGet(t, c, key) // warm up the latency estimates
 		}
 		owners := cluster.Owners(t, key.Partition)
 		if s := c.Stats(); s.Sessions != len(owners) {
@@ -167,16 +167,16 @@ func TestStatsShowNodes(t *testing.T) {
 			}
 			return out
 		}
-		owners[0].Intercept(answersAfter(400 * time.Millisecond))
+		owners[0].Intercept(delayGetsAndPuts(400 * time.Millisecond))
 		for range 6 { // two reads per owner
-			get(t, c, key)
+			mustGet(t, c, key)
 		}
 		want("one is slow", avoided(map[*memcluster.Node]string{owners[0]: "slow"})...)
 		owners[1].Intercept(func(context.Context, string, any) error {
-			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
+			return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
 		})
 		for range 2 {
-			get(t, c, key)
+			mustGet(t, c, key)
 		}
 		want("one takes no requests", avoided(map[*memcluster.Node]string{owners[0]: "slow", owners[1]: "failed"})...)
 		cluster.SetLiveness(owners[0].Name, pb.Liveness_LIVENESS_DEAD)

@@ -139,7 +139,7 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 		req.NodeId = scope.Node[:]
 	}
 	// Do not retry, because a second task would duplicate the work.
-	reply, err := invokeCluster(ctx, c, adminCall("start repair", kindNonIdempotent, opts),
+	reply, err := invokeCluster(ctx, c, newAdminCall("start repair", kindNonIdempotent, opts),
 		pb.ClusterClient.StartRepair, req)
 	if err != nil {
 		return nil, err
@@ -152,7 +152,7 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Tasks(ctx context.Context, opts ...CallOption) (*Tasks, error) {
 	req := &pb.ListTasksRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, adminCall("tasks", kindRead, opts, optLocalOnly), pb.ClusterClient.ListTasks, req)
+	reply, err := invokeCluster(ctx, c, newAdminCall("tasks", kindRead, opts, optLocalOnly), pb.ClusterClient.ListTasks, req)
 	if err != nil {
 		return nil, err
 	}
@@ -171,7 +171,7 @@ func (c *Client) Task(ctx context.Context, id string, opts ...CallOption) (*Task
 }
 
 func getTask(ctx context.Context, c *Client, req *pb.GetTaskRequest, opts []CallOption) (*Task, error) {
-	reply, err := invokeCluster(ctx, c, adminCall("task", kindRead, opts), pb.ClusterClient.GetTask, req)
+	reply, err := invokeCluster(ctx, c, newAdminCall("task", kindRead, opts), pb.ClusterClient.GetTask, req)
 	if err != nil {
 		return nil, err
 	}
@@ -180,11 +180,11 @@ func getTask(ctx context.Context, c *Client, req *pb.GetTaskRequest, opts []Call
 
 const (
 	// taskLongPollTime is how long a node holds a long poll for a task update, and taskCallTimeout
-	// is the default timeout of that call. The poll uses at most 1/taskWaitDivisor of the timeout,
+	// is the default timeout of that call. The poll uses at most 1/taskPollTimeoutDivisor of the timeout,
 	// which leaves time to try another node.
-	taskLongPollTime = 5 * time.Second
-	taskCallTimeout  = 20 * time.Second
-	taskWaitDivisor  = 4
+	taskLongPollTime       = 5 * time.Second
+	taskCallTimeout        = 20 * time.Second
+	taskPollTimeoutDivisor = 4
 	// taskPollInterval is the minimum interval between polls, which limits the request rate for a
 	// task that changes constantly.
 	taskPollInterval = 100 * time.Millisecond
@@ -196,13 +196,13 @@ const (
 // keeps running. Other errors are the same as for [Client.Task].
 //
 // Supported options: [Timeout], which applies to each request.
-func (c *Client) WaitTask(ctx context.Context, id string, seen func(*Task), opts ...CallOption) (*Task, error) {
+func (c *Client) WaitTask(ctx context.Context, id string, onProgress func(*Task), opts ...CallOption) (*Task, error) {
 	timeout := newCallOptions(opts).timeout
 	if timeout <= 0 {
 		timeout = taskCallTimeout
 	}
 	opts = append(slices.Clip(opts), Timeout(timeout))
-	req := &pb.GetTaskRequest{Id: id, WaitMs: min(taskLongPollTime, timeout/taskWaitDivisor).Milliseconds()}
+	req := &pb.GetTaskRequest{Id: id, WaitMs: min(taskLongPollTime, timeout/taskPollTimeoutDivisor).Milliseconds()}
 	pause := time.NewTimer(0)
 	defer pause.Stop()
 	for {
@@ -210,8 +210,8 @@ func (c *Client) WaitTask(ctx context.Context, id string, seen func(*Task), opts
 		if err != nil {
 			return nil, err
 		}
-		if seen != nil && (t.version != req.KnownVersion || t.State != TaskRunning) {
-			seen(t)
+		if onProgress != nil && (t.version != req.KnownVersion || t.State != TaskRunning) {
+			onProgress(t)
 		}
 		if t.State != TaskRunning {
 			return t, nil
@@ -232,7 +232,7 @@ func (c *Client) WaitTask(ctx context.Context, id string, seen func(*Task), opts
 //
 // Supported options: [Timeout].
 func (c *Client) CancelTask(ctx context.Context, id string, opts ...CallOption) (*Task, error) {
-	op := adminCall("cancel task", kindIdempotentWrite, opts)
+	op := newAdminCall("cancel task", kindIdempotentWrite, opts)
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CancelTask, &pb.CancelTaskRequest{Id: id})
 	if err != nil {
 		return nil, err
@@ -242,7 +242,7 @@ func (c *Client) CancelTask(ctx context.Context, id string, opts ...CallOption) 
 
 func taskFromProto(t *pb.Task) *Task {
 	out := &Task{
-		ID: t.GetId(), Kind: t.GetKind(), Node: nodeID(t.GetNodeId()), NodeName: t.GetNode(),
+		ID: t.GetId(), Kind: t.GetKind(), Node: nodeIDFromBytes(t.GetNodeId()), NodeName: t.GetNode(),
 		State:   TaskState(t.GetState()),
 		Started: time.UnixMilli(t.GetStartedMs()), Counters: countersFromProto(t.GetCounters()),
 		PartsLeftOut: int(t.GetPartsLeftOut()), Error: t.GetError(), version: t.GetVersion(),

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestTasks runs against real nodes, with delayed messages to keep the repair task running.
-func TestTasks(t *testing.T) {
+// TestRepairTaskLifecycle runs against real nodes, with delayed messages to keep the repair task running.
+func TestRepairTaskLifecycle(t *testing.T) {
 	long.Test(t)
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 3})
 	c := cluster.Client()
@@ -26,21 +26,21 @@ func TestTasks(t *testing.T) {
 	}
 	for from := range 3 {
 		for to := range 3 {
-			cluster.Delay(from, to, 100*time.Millisecond)
+			cluster.SetLinkDelay(from, to, 100*time.Millisecond)
 		}
 	}
-	began, err := c.StartRepair(t.Context(), client.RepairScope{Bucket: "default"})
-	if err != nil || began.State != client.TaskRunning || began.Kind != "repair" ||
-		began.Arguments[0] != (client.TaskArgument{Name: "bucket", Value: "default"}) {
-		t.Fatalf("%+v, %v", began, err)
+	started, err := c.StartRepair(t.Context(), client.RepairScope{Bucket: "default"})
+	if err != nil || started.State != client.TaskRunning || started.Kind != "repair" ||
+		started.Arguments[0] != (client.TaskArgument{Name: "bucket", Value: "default"}) {
+		t.Fatalf("%+v, %v", started, err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	if _, err := c.WaitTask(ctx, began.ID, func(*client.Task) { cancel() }); !errors.Is(err, context.Canceled) {
+	if _, err := c.WaitTask(ctx, started.ID, func(*client.Task) { cancel() }); !errors.Is(err, context.Canceled) {
 		t.Errorf("canceled WaitTask returned %v", err)
 	}
 	// The timeout applies to each poll, and is shorter than the task.
 	last := int64(0)
-	done, err := c.WaitTask(t.Context(), began.ID, func(now *client.Task) {
+	done, err := c.WaitTask(t.Context(), started.ID, func(now *client.Task) {
 		ranges := now.Counter("ranges")
 		if ranges.Done < last || ranges.Total != 3*64 {
 			t.Errorf("%+v after %d", ranges, last)
@@ -55,14 +55,14 @@ func TestTasks(t *testing.T) {
 		t.Errorf("%+v", p)
 	}
 	list, err := c.Tasks(t.Context())
-	if err != nil || len(list.Tasks) != 1 || list.Tasks[0].ID != began.ID ||
-		list.Tasks[0].NodeName != began.NodeName || len(list.Missing) != 0 {
+	if err != nil || len(list.Tasks) != 1 || list.Tasks[0].ID != started.ID ||
+		list.Tasks[0].NodeName != started.NodeName || len(list.Missing) != 0 {
 		t.Errorf("%+v, %v", list, err)
 	}
-	if got, err := c.CancelTask(t.Context(), began.ID); err != nil || got.State != client.TaskDone {
+	if got, err := c.CancelTask(t.Context(), started.ID); err != nil || got.State != client.TaskDone {
 		t.Errorf("CancelTask of a finished task: %+v, %v", got, err)
 	}
-	for _, id := range []string{"", "nobody:1", began.NodeName + ":nothing"} {
+	for _, id := range []string{"", "nobody:1", started.NodeName + ":nothing"} {
 		_, got := c.Task(t.Context(), id)
 		_, waited := c.WaitTask(t.Context(), id, nil)
 		_, cancelled := c.CancelTask(t.Context(), id)

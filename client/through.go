@@ -21,23 +21,23 @@ func Through(conn grpc.ClientConnInterface) *Client {
 	o := defaultOptions()
 	// The TLS configuration is never used to connect. It is set because calls such as Login refuse
 	// to send secrets without one.
-	o.maxTries, o.tls = 1, &tls.Config{MinVersion: tls.VersionTLS13}
+	o.maxAttempts, o.tls = 1, &tls.Config{MinVersion: tls.VersionTLS13}
 	c := newClient(o, []string{localAddr})
 	c.ctx, c.stop = context.Background(), func() {}
 	e := &endpoint{addr: localAddr, kv: pb.NewKVClient(conn), cluster: pb.NewClusterClient(conn)}
-	e.guarantees = pb.NewGuaranteesClient(conn)
+	e.sessionGuarantees = pb.NewGuaranteesClient(conn)
 	e.transactions = pb.NewTransactionsClient(conn)
 	e.indexes = pb.NewIndexesClient(conn)
 	e.mux.goroutines = &c.pool.sessionGoroutines
-	e.mux.unaryUntil.Store(math.MaxInt64)
+	e.mux.useUnaryUntilNanos.Store(math.MaxInt64)
 	c.pool.endpoints[localAddr] = e
 	return c
 }
 
-// gatewayTries is the maximum number of attempts per call through a Gateway. It is lower than
+// maxGatewayAttempts is the maximum number of attempts per call through a Gateway. It is lower than
 // DefaultTries because all attempts go to the same node. Failing sooner lets the remote caller try
 // another node.
-const gatewayTries = 3
+const maxGatewayAttempts = 3
 
 // Gateway is like [Through], but for a server that makes calls on behalf of many remote callers,
 // such as the HTTP API. The Client retries transient failures. Its concurrency limit is fixed at
@@ -49,7 +49,7 @@ const gatewayTries = 3
 // [Client.BatchDelete], the Client does not retry the keys one by one.
 func Gateway(conn grpc.ClientConnInterface) *Client {
 	c := Through(conn)
-	c.isGateway, c.opts.maxTries = true, gatewayTries
+	c.isGateway, c.opts.maxAttempts = true, maxGatewayAttempts
 	c.hedges.maxHedgeFraction = 0
 	c.limiter = adaptive.NewLimiter(adaptive.Options{
 		Min: maxConcurrency, Initial: maxConcurrency, Max: maxConcurrency,

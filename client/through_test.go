@@ -32,7 +32,7 @@ func TestGatewayAttempts(t *testing.T) {
 	}{
 		{codes.ResourceExhausted, reasonOverloaded, 1},
 		{codes.PermissionDenied, "FORBIDDEN", 1},
-		{codes.Unavailable, reasonNotReady, gatewayTries},
+		{codes.Unavailable, reasonNotReady, maxGatewayAttempts},
 	} {
 		s, err := status.New(test.code, "").WithDetails(&errdetails.ErrorInfo{Domain: errorDomain, Reason: test.reason})
 		if err != nil {

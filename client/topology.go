@@ -204,16 +204,16 @@ func (d *discovery) route(to routeTarget) []string {
 		}
 		r.addNodes(nodes, owners, offset, func(row *nodeRoute) bool { return row.liveness == g })
 	}
-	return append(r.preferred, r.avoided...)
+	return append(r.preferredAddrs, r.avoidedAddrs...)
 }
 
 // routeBuilder builds a route, the ordered list of distinct node addresses that a call tries.
 type routeBuilder struct {
-	now                time.Time
-	pool               *pool
-	avoidAddr          string // address of a node to try last
-	addedAddrs         map[string]bool
-	preferred, avoided []string // the route is preferred followed by avoided
+	now                          time.Time
+	pool                         *endpointPool
+	avoidAddr                    string // address of a node to try last
+	addedAddrs                   map[string]bool
+	preferredAddrs, avoidedAddrs []string // the route is preferred followed by avoided
 }
 
 func (r *routeBuilder) add(addr string) {
@@ -222,10 +222,10 @@ func (r *routeBuilder) add(addr string) {
 	}
 	r.addedAddrs[addr] = true
 	if addr == r.avoidAddr || r.pool.shouldAvoid(addr, r.now) {
-		r.avoided = append(r.avoided, addr)
+		r.avoidedAddrs = append(r.avoidedAddrs, addr)
 		return
 	}
-	r.preferred = append(r.preferred, addr)
+	r.preferredAddrs = append(r.preferredAddrs, addr)
 }
 
 // addNodes appends to the route the address of each node for which match returns true.

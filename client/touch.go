@@ -82,7 +82,7 @@ func (t touchCall) run(ctx context.Context, ttl CallOption, opts []CallOption) (
 			return nil, &Error{Op: t.opName, Code: codes.Aborted, Message: err.Error(), cause: err}
 		}
 		var versions []*pb.Dot
-		if try < maxTouchTries {
+		if try < maxTouchAttempts {
 			versions = liveDots(current)
 		}
 		w, err := t.send(ctx, versions, &o, &maybeApplied)
@@ -91,14 +91,14 @@ func (t touchCall) run(ctx context.Context, ttl CallOption, opts []CallOption) (
 			return &Updated{Value: value, Found: true, Written: w, Versions: w.Versions, Context: w.Context}, nil
 		case errors.Is(err, ErrUnsupported):
 			return t.touchViaUpdate(ctx, opts)
-		case !isWriteConflict(err) || try == maxTouchTries || !workers.Sleep(ctx, backoff.next()):
+		case !isWriteConflict(err) || try == maxTouchAttempts || !workers.Sleep(ctx, backoff.next()):
 			return nil, err
 		}
 	}
 }
 
-// maxTouchTries limits the attempts of a Touch that races with other writes.
-const maxTouchTries = 4
+// maxTouchAttempts limits the attempts of a Touch that races with other writes.
+const maxTouchAttempts = 4
 
 // liveDots returns the dots (version IDs) of the values in r, excluding tombstones. If a Resolver
 // merged siblings, it returns the dots of the original siblings.
@@ -119,7 +119,7 @@ func liveDots(r *Result) (dots []*pb.Dot) {
 // effect. It returns ErrUnsupported if a node in the cluster is too old to support Touch. In that
 // case no attempt has taken effect, even if *uncertain is set.
 func (t touchCall) send(ctx context.Context, versions []*pb.Dot, o *callOptions, uncertain *bool) (*Written, error) {
-	op := writeCall(t.opName, t.bucket, t.key, 0, o)
+	op := newWriteCall(t.opName, t.bucket, t.key, 0, o)
 	id, err := t.client.requestIDs.forCall(o)
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (t touchCall) send(ctx context.Context, versions []*pb.Dot, o *callOptions,
 	op.requestID = id
 	request := &pb.TouchRequest{
 		Bucket: t.bucket, Key: t.key.proto(), Ttl: o.ttl, Versions: versions, Fence: o.fencingToken,
-		RequestId: id[:], Again: op.callerSuppliedID, Options: o.writeProto(t.client.opts.datacenter),
+		RequestId: id[:], Again: op.hasCallerRequestID, Options: o.writeOptionsProto(t.client.opts.datacenter),
 	}
 	request.Options.R = o.r.proto() // the coordinator also reads the item
 	unsupported := false

@@ -28,11 +28,11 @@ type ttlItem struct {
 	key     client.Key
 }
 
-// eachPolicy runs f on three nodes for an item of each conflict policy.
-func eachPolicy(t *testing.T, f func(ttlItem)) {
+// forEachConflictPolicy runs f on three nodes for an item of each conflict policy.
+func forEachConflictPolicy(t *testing.T, f func(ttlItem)) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		for _, conflict := range []client.Conflict{client.ConflictSiblings, client.ConflictLWW, client.ConflictLinear} {
 			name := fmt.Sprint(conflict)
 			if _, _, err := c.CreateBucket(t.Context(), client.Bucket{Name: name, Conflict: conflict}); err != nil {
@@ -64,9 +64,9 @@ func (i ttlItem) touch(ttl time.Duration) (*client.Updated, error) {
 	return i.c.Touch(i.t.Context(), i.bucket, i.key, ttl)
 }
 
-// want checks the item's only value and its expiration time. An empty value means that the item
+// checkValue checks the item's only value and its expiration time. An empty value means that the item
 // must be absent.
-func (i ttlItem) want(value string, expires time.Time) {
+func (i ttlItem) checkValue(value string, expires time.Time) {
 	i.t.Helper()
 	r, err := i.c.Get(i.t.Context(), i.bucket, i.key)
 	switch {
@@ -91,13 +91,13 @@ func (i ttlItem) beforeNextWrite(f func()) {
 }
 
 func TestTouchRaces(t *testing.T) {
-	eachPolicy(t, func(i ttlItem) {
+	forEachConflictPolicy(t, func(i ttlItem) {
 		i.set("old")
 		i.beforeNextWrite(i.delete)
 		if _, err := i.touch(time.Hour); !errors.Is(err, client.ErrNotFound) {
 			i.t.Errorf("touch against a delete: %v", err)
 		}
-		i.want("", time.Time{})
+		i.checkValue("", time.Time{})
 
 		i.set("old")
 		i.beforeNextWrite(func() { i.set("new") })
@@ -105,13 +105,13 @@ func TestTouchRaces(t *testing.T) {
 		if err != nil || string(u.Value) != "new" {
 			i.t.Fatalf("touch against a set: %+v, %v", u, err)
 		}
-		i.want("new", u.Written.Expires)
+		i.checkValue("new", u.Written.Expires)
 
 		i.beforeNextWrite(func() { _, _ = i.touch(time.Minute) })
 		if u, err = i.touch(2 * time.Hour); err != nil || time.Until(u.Written.Expires) < time.Hour {
 			i.t.Fatalf("touch against a touch: %+v, %v", u, err)
 		}
-		i.want("new", u.Written.Expires)
+		i.checkValue("new", u.Written.Expires)
 	})
 }
 
@@ -119,8 +119,8 @@ func TestTouchRaces(t *testing.T) {
 // ErrOutcomeUnknown instead of ErrNotFound.
 func TestTouchWithLostReply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		i := ttlItem{t, cluster, open(t, cluster), bucket, client.NewKey("k", "")}
+		cluster := startCluster(t, 3)
+		i := ttlItem{t, cluster, openClient(t, cluster), bucket, client.NewKey("k", "")}
 		i.set("v")
 		cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
 			if !strings.HasSuffix(method, "Touch") {
@@ -138,7 +138,7 @@ func TestTouchWithLostReply(t *testing.T) {
 
 // A key that is overwritten before every attempt is still touched.
 func TestTouchOfAHotKey(t *testing.T) {
-	eachPolicy(t, func(i ttlItem) {
+	forEachConflictPolicy(t, func(i ttlItem) {
 		i.set("v")
 		i.cluster.Intercept(func(_ context.Context, _ string, m any) error {
 			if _, ok := m.(*pb.TouchRequest); ok {
@@ -151,18 +151,18 @@ func TestTouchOfAHotKey(t *testing.T) {
 		if err != nil || u.Written.Expires.IsZero() || !u.Context.IsZero() {
 			i.t.Fatalf("got %+v, %v; want an expiration time, and no context for a value that was not read", u, err)
 		}
-		i.want("v", u.Written.Expires)
+		i.checkValue("v", u.Written.Expires)
 	})
 }
 
 func TestTouchShortensAndPersists(t *testing.T) {
-	eachPolicy(t, func(i ttlItem) {
+	forEachConflictPolicy(t, func(i ttlItem) {
 		i.set("7", client.TTL(time.Second))
 		if u, err := i.c.Persist(i.t.Context(), i.bucket, i.key); err != nil || string(u.Value) != "7" {
 			i.t.Fatal(u, err)
 		}
 		time.Sleep(2 * time.Second)
-		i.want("7", time.Time{})
+		i.checkValue("7", time.Time{})
 		if u, err := i.touch(time.Second); err != nil || string(u.Value) != "7" {
 			i.t.Fatal(u, err)
 		}
@@ -175,9 +175,9 @@ func TestTouchShortensAndPersists(t *testing.T) {
 
 func TestTouchOfSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, key := open(t, start(t, 1)), client.NewKey("k", "")
-		put(t, c, key, "v", client.TTL(time.Second))
-		put(t, c, key, "v", client.TTL(time.Second))
+		c, key := openClient(t, startCluster(t, 1)), client.NewKey("k", "")
+		mustPut(t, c, key, "v", client.TTL(time.Second))
+		mustPut(t, c, key, "v", client.TTL(time.Second))
 		if _, err := c.Touch(t.Context(), bucket, key, time.Hour); !errors.Is(err, client.ErrSiblings) {
 			t.Errorf("without a resolver: %v", err)
 		}
@@ -185,33 +185,33 @@ func TestTouchOfSiblings(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(2 * time.Second)
-		if r := get(t, c, key); len(r.Versions) != 2 {
+		if r := mustGet(t, c, key); len(r.Versions) != 2 {
 			t.Errorf("got %+v, want both siblings", r.Versions)
 		}
 	})
 }
 
 func TestKeepTTL(t *testing.T) {
-	eachPolicy(t, func(i ttlItem) {
+	forEachConflictPolicy(t, func(i ttlItem) {
 		created := i.set("a", client.KeepTTL(), client.TTL(2*time.Second))
 		if got := created.Expires.Sub(created.Dot.HLC.Time()); got != 2*time.Second {
 			i.t.Fatalf("a new item lives for %v", got)
 		}
 		time.Sleep(time.Second)
 		i.set("b", client.TTL(time.Hour), client.KeepTTL())
-		i.want("b", created.Expires)
+		i.checkValue("b", created.Expires)
 		seen := i.set("b", client.KeepTTL()).Context
 		batch := []client.PutItem{{Key: i.key, Value: []byte("c"), TTL: time.Hour, Context: seen}}
 		if err := i.c.BatchPut(i.t.Context(), i.bucket, batch, client.KeepTTL())[0].Err; err != nil {
 			i.t.Fatal(err)
 		}
-		i.want("c", created.Expires)
+		i.checkValue("c", created.Expires)
 
 		time.Sleep(2 * time.Second)
 		i.set("d", client.KeepTTL())
-		i.want("d", time.Time{})
+		i.checkValue("d", time.Time{})
 		i.set("e", client.KeepTTL(), client.TTL(time.Hour))
-		i.want("e", time.Time{})
+		i.checkValue("e", time.Time{})
 	})
 }
 
@@ -219,7 +219,7 @@ func TestKeepTTL(t *testing.T) {
 // that the first one set.
 func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 3))
+		c := openClient(t, startCluster(t, 3))
 		limits, key := client.Bucket{Name: "limits", Conflict: client.ConflictLinear}, client.NewKey("k", "")
 		if _, _, err := c.CreateBucket(t.Context(), limits); err != nil {
 			t.Fatal(err)
@@ -237,7 +237,7 @@ func TestKeepTTLCountsInAFixedWindow(t *testing.T) {
 // Older nodes lack the Touch RPC and ignore a TTL's Keep field. Touch must fall back to a put, and
 // KeepTTL must fail with ErrUnsupported.
 func TestTTLOnOlderNodes(t *testing.T) {
-	eachPolicy(t, func(i ttlItem) {
+	forEachConflictPolicy(t, func(i ttlItem) {
 		var lost sync.Once
 		i.cluster.Intercept(func(_ context.Context, _ string, m any) (err error) {
 			switch m := m.(type) {
@@ -262,7 +262,7 @@ func TestTTLOnOlderNodes(t *testing.T) {
 		if !errors.Is(err, client.ErrUnsupported) {
 			i.t.Errorf("KeepTTL: %v", err)
 		}
-		i.want("v", u.Written.Expires)
+		i.checkValue("v", u.Written.Expires)
 	})
 }
 
@@ -272,16 +272,16 @@ func TestTouchIsArchived(t *testing.T) {
 	configure := withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c, key := openArchivingClient(t, configure), client.NewKey("k", "")
-		put(t, c, key, "v", client.TTL(3*time.Minute))
+		mustPut(t, c, key, "v", client.TTL(3*time.Minute))
 		time.Sleep(2 * time.Minute) // until the first full backup
-		changes := watch(t, c, client.WatchOptions{})
+		changes := startWatch(t, c, client.WatchOptions{})
 		u, err := c.Touch(t.Context(), bucket, key, time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(61 * time.Second)
 		at := time.Now().Truncate(time.Second)
-		put(t, c, client.NewKey("later", ""), "v")
+		mustPut(t, c, client.NewKey("later", ""), "v")
 
 		var events []client.Event
 		for len(events) == 0 {

@@ -64,8 +64,8 @@ func Trace(t Tracer) Option {
 	return func(o *options) { o.tracer = t }
 }
 
-// traceparent is the name of the W3C Trace Context header.
-const traceparent = "traceparent"
+// traceparentHeader is the name of the W3C Trace Context header.
+const traceparentHeader = "traceparent"
 
 // traceparentInterceptor is an interceptor that adds the traceparent header to unary RPCs.
 func (t *Tracer) traceparentInterceptor(
@@ -73,7 +73,7 @@ func (t *Tracer) traceparentInterceptor(
 	opts ...grpc.CallOption,
 ) error {
 	if parent := t.Parent(ctx); parent != "" {
-		ctx = metadata.AppendToOutgoingContext(ctx, traceparent, parent)
+		ctx = metadata.AppendToOutgoingContext(ctx, traceparentHeader, parent)
 	}
 	return invoke(ctx, method, req, reply, conn, opts...)
 }

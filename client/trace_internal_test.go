@@ -14,7 +14,7 @@ import (
 func TestSessionCarriesTraceparent(t *testing.T) {
 	request := &pb.GetRequest{Bucket: "b", Key: &pb.ItemKey{PartitionKey: []byte("k")}}
 	for _, parent := range []string{"", "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"} {
-		s := session{traceparent: func(context.Context) string { return parent }}
+		s := sessionMux{traceparent: func(context.Context) string { return parent }}
 		c := newSessionCall(fieldGet, request, proto.Size(request))
 		s.addTraceparent(t.Context(), c)
 		sent, got := &pb.SessionRequest{Id: 1<<64 - 1, TimeoutUs: 1<<64 - 1}, &pb.SessionRequest{}

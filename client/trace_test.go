@@ -28,8 +28,8 @@ func TestTrace(t *testing.T) {
 			seen = append(seen, fmt.Sprint(ctx.Value(traceKey{}), " ", what))
 		}
 		var ended error
-		cluster := start(t, 3)
-		c := open(t, cluster, client.Trace(client.Tracer{
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster, client.Trace(client.Tracer{
 			Begin: func(ctx context.Context, c client.TracedCall) context.Context {
 				return context.WithValue(ctx, traceKey{}, fmt.Sprintf("%s %s %d:", c.Op, c.Bucket, c.Items))
 			},
@@ -49,7 +49,7 @@ func TestTrace(t *testing.T) {
 		key := client.NewKey("k", "")
 		owners := cluster.Owners(t, key.Partition)
 		owners[0].Intercept(func(context.Context, string, any) error {
-			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
+			return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
 		})
 		_, err := c.Put(t.Context(), bucket, key, nil)
 		check(err, "put default 0: "+owners[0].Addr+" put at "+owners[0].Addr+": stopping (NOT_READY)",

@@ -86,7 +86,7 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 		return nil, invalidOptionError(reasonInvalidArgument, "a transaction needs at least one action").withOp(transactOp)
 	}
 	request := &pb.TransactRequest{Token: t.idempotencyToken, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero()}
-	op := writeCall(transactOp, actions[0].item.Bucket, actions[0].item.Key, 0, &o)
+	op := newWriteCall(transactOp, actions[0].item.Bucket, actions[0].item.Key, 0, &o)
 	// Do not use the short timeout of single-item attempts. A transaction can take longer, because
 	// the node retries it after conflicts.
 	op.attemptTimeout = 0
@@ -115,7 +115,7 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 	return &Commit{RequestID: id, Repeated: reply.GetRepeated()}, nil
 }
 
-func (t Transactions) send(ctx context.Context, op call, request *pb.TransactRequest) (*pb.TransactResponse, error) {
+func (t Transactions) send(ctx context.Context, op callSpec, request *pb.TransactRequest) (*pb.TransactResponse, error) {
 	return invoke(ctx, t.client, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.TransactResponse, error) {
 			// Mark any further attempt as a retry, because this attempt may take effect even if it
@@ -146,7 +146,7 @@ func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, 
 	if len(t.idempotencyToken) == 0 {
 		o.optionErr = invalidOptionError(reasonInvalidArgument, "an idempotency token is required")
 	}
-	op := call{opName: transactOp, timeout: o.timeout, optionErr: o.validateRead()}
+	op := callSpec{opName: transactOp, timeout: o.timeout, optionErr: o.validateRead()}
 	reply, err := t.send(ctx, op, &pb.TransactRequest{Token: t.idempotencyToken, Fingerprint: t.fingerprint})
 	return reply.GetCommitted(), err
 }
@@ -157,7 +157,7 @@ func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, 
 // Supported options: [Timeout].
 func (t Transactions) Get(ctx context.Context, items []ItemRef, opts ...CallOption) ([]*Result, error) {
 	o, request := optTimeout.parse(opts), new(pb.TransactGetRequest)
-	op := call{opName: transactGetOp, timeout: o.timeout, optionErr: o.validateRead()}
+	op := callSpec{opName: transactGetOp, timeout: o.timeout, optionErr: o.validateRead()}
 	for _, item := range items {
 		request.Items = append(request.Items, &pb.TransactItem{Bucket: item.Bucket, Key: item.Key.proto()})
 		op.target = routeTarget{bucket: item.Bucket, partitionKey: item.Key.Partition}

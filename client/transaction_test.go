@@ -19,12 +19,12 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// ledger is a test cluster with two linearizable buckets of account balances. It can stall a
+// bankFixture is a test cluster with two linearizable buckets of account balances. It can stall a
 // transaction coordinator after a given protocol step.
-type ledger struct {
-	dataTypes
-	tx    client.Transactions
-	stall atomic.Pointer[transaction.ProtocolStep]
+type bankFixture struct {
+	dataTypeFixture
+	tx         client.Transactions
+	stallAfter atomic.Pointer[transaction.ProtocolStep]
 }
 
 // stallDuration exceeds the deadline of an attempt and the interval of lock recovery.
@@ -35,30 +35,30 @@ var (
 	bob   = client.ItemRef{Bucket: "savings", Key: client.NewKey("bob", "")}
 )
 
-func (l *ledger) AfterStep(s transaction.ProtocolStep) {
-	if at := l.stall.Load(); at != nil && *at == s && l.stall.CompareAndSwap(at, nil) {
+func (l *bankFixture) AfterStep(s transaction.ProtocolStep) {
+	if at := l.stallAfter.Load(); at != nil && *at == s && l.stallAfter.CompareAndSwap(at, nil) {
 		time.Sleep(stallDuration)
 	}
 }
 
-func withLedger(t *testing.T, nodes int, test func(l *ledger)) {
+func withBank(t *testing.T, nodes int, test func(l *bankFixture)) {
 	synctest.Test(t, func(t *testing.T) {
-		l := &ledger{dataTypes: dataTypes{T: t}}
+		l := &bankFixture{dataTypeFixture: dataTypeFixture{T: t}}
 		l.cluster = memcluster.StartWithOptions(t, func(o *node.Options) { o.TransactionObserver = l },
 			slices.Repeat([]string{"default"}, nodes)...)
 		var err error
 		l.c, err = client.Open(t.Context(), l.cluster.Addrs(), client.DialWith(l.cluster.Dial))
 		l.must(nil, err)
 		defer l.c.Close()
-		l.create(alice.Bucket, client.ConflictLinear)
-		l.create(bob.Bucket, client.ConflictLinear)
+		l.createBucket(alice.Bucket, client.ConflictLinear)
+		l.createBucket(bob.Bucket, client.ConflictLinear)
 		l.tx = l.c.Transactions()
 		l.must(l.c.Put(t.Context(), alice.Bucket, alice.Key, []byte("100")))
 		test(l)
 	})
 }
 
-func transfer(n int64) []client.Action {
+func transferActions(n int64) []client.Action {
 	return []client.Action{bob.Add(n), alice.Add(-n, client.IfAtLeast(n))}
 }
 
@@ -67,8 +67,8 @@ func textOf(r *client.Result) string {
 	return string(value)
 }
 
-// want checks the balances with a snapshot. An absent item has the value "".
-func (l *ledger) want(a, b string) {
+// checkBalances checks the balances with a snapshot. An absent item has the value "".
+func (l *bankFixture) checkBalances(a, b string) {
 	l.Helper()
 	got, err := l.tx.Get(l.Context(), []client.ItemRef{alice, bob})
 	l.must(nil, err)
@@ -77,37 +77,37 @@ func (l *ledger) want(a, b string) {
 	}
 }
 
-// stalled starts a transaction that stalls after a step. The returned function waits for its result.
-func (l *ledger) stalled(at transaction.ProtocolStep, actions []client.Action) (wait func() error) {
-	l.stall.Store(&at)
+// startStalledWrite starts a transaction that stalls after a step. The returned function waits for its result.
+func (l *bankFixture) startStalledWrite(at transaction.ProtocolStep, actions []client.Action) (wait func() error) {
+	l.stallAfter.Store(&at)
 	result := make(chan error, 1)
 	go func() {
 		_, err := l.tx.Write(l.Context(), actions, client.Timeout(time.Minute))
 		result <- err
 	}()
-	for l.stall.Load() != nil && len(result) == 0 {
+	for l.stallAfter.Load() != nil && len(result) == 0 {
 		time.Sleep(time.Millisecond)
 	}
 	return func() error { return <-result }
 }
 
 func TestTransactionIsAtomic(t *testing.T) {
-	withLedger(t, 3, func(l *ledger) {
+	withBank(t, 3, func(l *bankFixture) {
 		absent, err := l.c.Get(l.Context(), bob.Bucket, bob.Key)
 		l.must(nil, err)
-		_, err = l.tx.Write(l.Context(), transfer(101))
+		_, err = l.tx.Write(l.Context(), transferActions(101))
 		if at, ok := client.FailedAction(err); !errors.Is(err, client.ErrPrecondition) || !ok || at != 1 {
 			l.Errorf("overdraft: got %v at action %d", err, at)
 		}
-		l.want("100", "")
+		l.checkBalances("100", "")
 		// The aborted transaction locked bob, which must not invalidate the context read before it.
 		l.must(l.tx.Write(l.Context(), []client.Action{bob.Put([]byte("1"), client.WithContext(absent.Context))}))
-		l.must(l.tx.Write(l.Context(), transfer(30)))
-		l.want("70", "31")
+		l.must(l.tx.Write(l.Context(), transferActions(30)))
+		l.checkBalances("70", "31")
 		l.must(l.tx.Write(l.Context(), []client.Action{alice.Touch(client.TTL(time.Second)), bob.Delete(client.WithFence(7))}))
-		l.want("70", "")
+		l.checkBalances("70", "")
 		time.Sleep(2 * time.Second)
-		l.want("", "")
+		l.checkBalances("", "")
 		if _, err := l.tx.Write(l.Context(), []client.Action{bob.Add(1, client.WithFence(6))}); !errors.Is(err, client.ErrStaleToken) {
 			l.Errorf("stale fencing token: got %v", err)
 		}
@@ -115,20 +115,20 @@ func TestTransactionIsAtomic(t *testing.T) {
 }
 
 func TestTransactionIdempotency(t *testing.T) {
-	withLedger(t, 3, func(l *ledger) {
+	withBank(t, 3, func(l *bankFixture) {
 		order := l.tx.WithToken("order-1")
 		for _, want := range []bool{false, true} {
 			if got, err := order.Committed(l.Context()); got != want || err != nil {
 				l.Errorf("Committed = %t, %v; want %t", got, err, want)
 			}
-			if got, err := order.Write(l.Context(), transfer(60)); err != nil || got.Repeated != want {
+			if got, err := order.Write(l.Context(), transferActions(60)); err != nil || got.Repeated != want {
 				l.Errorf("Write = %v, %v; want Repeated %t", got, err, want)
 			}
 		}
-		if _, err := order.Write(l.Context(), transfer(1)); !errors.Is(err, client.ErrIdempotencyMismatch) {
+		if _, err := order.Write(l.Context(), transferActions(1)); !errors.Is(err, client.ErrIdempotencyMismatch) {
 			l.Errorf("reused token: got %v", err)
 		}
-		l.want("40", "60")
+		l.checkBalances("40", "60")
 
 		// A retry with a rejected request ID is rejected again, but the idempotency token can be
 		// reused with a new ID.
@@ -136,18 +136,18 @@ func TestTransactionIdempotency(t *testing.T) {
 		l.must(nil, err)
 		order = l.tx.WithToken("order-2")
 		for range 2 {
-			if _, err := order.Write(l.Context(), transfer(50), client.WithRequestID(id)); !errors.Is(err, client.ErrPrecondition) {
+			if _, err := order.Write(l.Context(), transferActions(50), client.WithRequestID(id)); !errors.Is(err, client.ErrPrecondition) {
 				l.Errorf("got %v, want a rejection", err)
 			}
 			l.must(l.c.Add(l.Context(), alice.Bucket, alice.Key, 10))
 		}
-		l.must(order.Write(l.Context(), transfer(50)))
-		l.want("10", "110")
+		l.must(order.Write(l.Context(), transferActions(50)))
+		l.checkBalances("10", "110")
 	})
 }
 
 func TestTransactionRejectsBadInput(t *testing.T) {
-	withLedger(t, 1, func(l *ledger) {
+	withBank(t, 1, func(l *bankFixture) {
 		var many []client.Action
 		for i := range 101 {
 			many = append(many, client.ItemRef{Bucket: bob.Bucket, Key: client.NewKey(strconv.Itoa(i), "")}.Add(1))
@@ -172,7 +172,7 @@ func TestTransactionRejectsBadInput(t *testing.T) {
 		if err := l.c.DropBucket(l.Context(), "_transactions"); !errors.Is(err, client.ErrInvalidArgument) {
 			l.Errorf("dropping the records: got %v", err)
 		}
-		l.want("100", "")
+		l.checkBalances("100", "")
 	})
 }
 
@@ -180,11 +180,11 @@ func TestTransactionRejectsBadInput(t *testing.T) {
 // single-node case covers client-coordinated reads that have no digests to compare.
 func TestReadsDoNotWaitForStalledCoordinator(t *testing.T) {
 	for step, want := range map[transaction.ProtocolStep][2]string{
-		transaction.StepLocked: {"100", ""}, transaction.StepCommitted: {"90", "10"},
+		transaction.StepAllLocked: {"100", ""}, transaction.StepCommitted: {"90", "10"},
 	} {
 		for _, nodes := range []int{1, 3} {
-			withLedger(t, nodes, func(l *ledger) {
-				wait, start := l.stalled(step, transfer(10)), time.Now()
+			withBank(t, nodes, func(l *bankFixture) {
+				wait, start := l.startStalledWrite(step, transferActions(10)), time.Now()
 				single, err := l.c.Get(l.Context(), alice.Bucket, alice.Key)
 				l.must(nil, err)
 				got := [2]string{textOf(single)}
@@ -198,15 +198,15 @@ func TestReadsDoNotWaitForStalledCoordinator(t *testing.T) {
 					l.Errorf("%s, %d nodes: read %q after %v, want %q", step, nodes, got, time.Since(start), want)
 				}
 				l.must(nil, wait())
-				l.want("90", "10")
+				l.checkBalances("90", "10")
 			})
 		}
 	}
 }
 
 func TestWriteAbortsOverdueTransaction(t *testing.T) {
-	withLedger(t, 5, func(l *ledger) {
-		wait := l.stalled(transaction.StepLocked, transfer(10))
+	withBank(t, 5, func(l *bankFixture) {
+		wait := l.startStalledWrite(transaction.StepAllLocked, transferActions(10))
 		_, err := l.c.Put(l.Context(), bob.Bucket, bob.Key, []byte("7"), client.Timeout(time.Second))
 		if !errors.Is(err, client.ErrTransactionConflict) || errors.Is(err, client.ErrOutcomeUnknown) {
 			l.Errorf("write to a locked item: got %v", err)
@@ -215,15 +215,15 @@ func TestWriteAbortsOverdueTransaction(t *testing.T) {
 		if err := wait(); !errors.Is(err, client.ErrPrecondition) {
 			l.Errorf("the resumed transaction returned %v, want a rejection", err)
 		}
-		l.want("5", "")
+		l.checkBalances("5", "")
 	})
 }
 
 // Lock recovery applies a committed transaction's writes while its coordinator is stalled. The test
 // reads at R=1, which ignores locks and so sees the new value only after recovery.
 func TestRecoveryAppliesLocks(t *testing.T) {
-	withLedger(t, 3, func(l *ledger) {
-		wait := l.stalled(transaction.StepCommitted, transfer(10))
+	withBank(t, 3, func(l *bankFixture) {
+		wait := l.startStalledWrite(transaction.StepCommitted, transferActions(10))
 		l.must(nil, l.c.DropBucket(l.Context(), bob.Bucket))
 		for _, want := range []string{"100", "90"} {
 			got, err := l.c.Get(l.Context(), alice.Bucket, alice.Key, client.R(client.One))
@@ -237,7 +237,7 @@ func TestRecoveryAppliesLocks(t *testing.T) {
 }
 
 func TestTransactionUpdate(t *testing.T) {
-	withLedger(t, 5, func(l *ledger) {
+	withBank(t, 5, func(l *bankFixture) {
 		errEmpty := errors.New("insufficient funds")
 		move := func(tx client.Transactions) error {
 			_, err := tx.Update(context.Background(), []client.ItemRef{alice, bob}, func(r []*client.Result) ([]client.Action, error) {
@@ -263,6 +263,6 @@ func TestTransactionUpdate(t *testing.T) {
 		if err := move(l.tx); !errors.Is(err, errEmpty) {
 			l.Errorf("got %v, want the function's error", err)
 		}
-		l.want("0", "100")
+		l.checkBalances("0", "100")
 	})
 }

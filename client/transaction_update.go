@@ -71,7 +71,7 @@ func (t Transactions) tryUpdate(ctx context.Context, items []ItemRef, f func([]*
 	if err != nil || len(actions) == 0 {
 		return t.endWithoutWrite(ctx, err)
 	}
-	if actions, err = requireUnchanged(actions, items, contexts); err != nil {
+	if actions, err = addUnchangedConditions(actions, items, contexts); err != nil {
 		return nil, err
 	}
 	commit, err := t.Write(ctx, actions)
@@ -107,10 +107,10 @@ func (t Transactions) endWithoutWrite(ctx context.Context, err error) (*Commit, 
 	return &Commit{}, nil
 }
 
-// requireUnchanged returns a copy of actions that commits only if no item has changed since it was
+// addUnchangedConditions returns a copy of actions that commits only if no item has changed since it was
 // read. contexts[i] is the causal context from the read of items[i]. An item without an action gets
 // a Check action.
-func requireUnchanged(actions []Action, items []ItemRef, contexts []Context) ([]Action, error) {
+func addUnchangedConditions(actions []Action, items []ItemRef, contexts []Context) ([]Action, error) {
 	actions = slices.Clone(actions)
 	for i, item := range items {
 		at := slices.IndexFunc(actions, func(a Action) bool { return a.item.equal(item) })

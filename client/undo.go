@@ -91,7 +91,7 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 	}
 	// Mark the call as non-idempotent so that a slow attempt is not retried. Checking a large
 	// archive takes long, and another node would have to start over.
-	op := adminCall("start undo", kindNonIdempotent, opts)
+	op := newAdminCall("start undo", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartUndo, req)
 	if err != nil {
@@ -108,7 +108,7 @@ func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOptio
 func (c *Client) UndoItems(ctx context.Context, task string, opts ...CallOption) iter.Seq2[UndoItem, error] {
 	return func(yield func(UndoItem, error) bool) {
 		for req := (&pb.ListUndoItemsRequest{TaskId: task}); ; {
-			page, err := invokeCluster(ctx, c, adminCall("undo items", kindRead, opts),
+			page, err := invokeCluster(ctx, c, newAdminCall("undo items", kindRead, opts),
 				pb.ClusterClient.ListUndoItems, req)
 			if err != nil {
 				yield(UndoItem{}, err)

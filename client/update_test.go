@@ -16,8 +16,8 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// add returns an Update callback that adds a word to a set of words.
-func add(word string) func(*client.Result) ([]byte, error) {
+// appendWord returns an Update callback that adds a word to a set of words.
+func appendWord(word string) func(*client.Result) ([]byte, error) {
 	return func(current *client.Result) ([]byte, error) {
 		value, err := current.Value()
 		if err != nil && !errors.Is(err, client.ErrNotFound) {
@@ -27,7 +27,7 @@ func add(word string) func(*client.Result) ([]byte, error) {
 	}
 }
 
-func update(
+func mustUpdate(
 	t *testing.T, c *client.Client, key client.Key, f func(*client.Result) ([]byte, error),
 	opts ...client.CallOption,
 ) *client.Updated {
@@ -41,43 +41,43 @@ func update(
 
 func TestUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
 		key := client.NewKey("k", "")
 		drop := func(*client.Result) ([]byte, error) { return nil, client.ErrDelete }
-		if u := update(t, c, key, drop); u.Found || u.Written != nil {
+		if u := mustUpdate(t, c, key, drop); u.Found || u.Written != nil {
 			t.Fatalf("there was nothing to delete: %+v", u)
 		}
-		u := update(t, c, key, add("a"))
+		u := mustUpdate(t, c, key, appendWord("a"))
 		if string(u.Value) != "a" || !u.Found || u.Versions != 1 || u.Written == nil || u.Written.RequestID.IsZero() {
 			t.Fatalf("%+v", u)
 		}
 		// The returned context is valid for the next write.
-		if w := put(t, c, key, "b", client.WithContext(u.Context)); w.Versions != 1 {
+		if w := mustPut(t, c, key, "b", client.WithContext(u.Context)); w.Versions != 1 {
 			t.Fatalf("%+v", w)
 		}
-		if u = update(t, c, key, add("c")); string(u.Value) != "b c" || u.Versions != 1 {
+		if u = mustUpdate(t, c, key, appendWord("c")); string(u.Value) != "b c" || u.Versions != 1 {
 			t.Fatalf("%+v", u)
 		}
-		writes := calls(cluster.Nodes, "Put")
-		u = update(t, c, key, func(*client.Result) ([]byte, error) { return nil, client.ErrKeep })
+		writes := callCounts(cluster.Nodes, "Put")
+		u = mustUpdate(t, c, key, func(*client.Result) ([]byte, error) { return nil, client.ErrKeep })
 		if string(u.Value) != "b c" || u.Written != nil || u.Versions != 1 ||
-			fmt.Sprint(writes) != fmt.Sprint(calls(cluster.Nodes, "Put")) {
+			fmt.Sprint(writes) != fmt.Sprint(callCounts(cluster.Nodes, "Put")) {
 			t.Fatalf("%+v", u)
 		}
-		own := errors.New("not enough apples")
-		_, err := c.Update(t.Context(), bucket, key, func(*client.Result) ([]byte, error) { return nil, own })
+		callbackErr := errors.New("not enough apples")
+		_, err := c.Update(t.Context(), bucket, key, func(*client.Result) ([]byte, error) { return nil, callbackErr })
 		var e *client.Error
-		if !errors.Is(err, own) || !errors.As(err, &e) || e.Op != "update" {
+		if !errors.Is(err, callbackErr) || !errors.As(err, &e) || e.Op != "update" {
 			t.Fatal(err)
 		}
-		if u = update(t, c, key, drop); u.Found || u.Value != nil || u.Written == nil || u.Versions != 1 {
+		if u = mustUpdate(t, c, key, drop); u.Found || u.Value != nil || u.Written == nil || u.Versions != 1 {
 			t.Fatalf("%+v", u)
 		}
-		if r := get(t, c, key); r.Found() {
+		if r := mustGet(t, c, key); r.Found() {
 			t.Fatalf("%+v", r)
 		}
-		if u = update(t, c, key, add("again")); string(u.Value) != "again" || u.Versions != 1 {
+		if u = mustUpdate(t, c, key, appendWord("again")); string(u.Value) != "again" || u.Versions != 1 {
 			t.Fatalf("over a tombstone: %+v", u)
 		}
 	})
@@ -92,20 +92,20 @@ func TestUpdateWithConcurrentWriter(t *testing.T) {
 		value    string
 		versions int
 	}{
-		{"resolved", union, "a b", 1},
+		{"resolved", unionResolver, "a b", 1},
 		{"no resolver", nil, "a", 2},
 		{"a resolver that fails", failingResolver, "a", 2},
 		{"resolved to nothing", deletingResolver, "", 1},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				c := open(t, start(t, 1))
+				c := openClient(t, startCluster(t, 1))
 				key := client.NewKey(test.name, "")
 				changed := 0
-				u := update(t, c, key, func(current *client.Result) ([]byte, error) {
+				u := mustUpdate(t, c, key, func(current *client.Result) ([]byte, error) {
 					changed++
-					put(t, c, key, "b")
-					return add("a")(current)
+					mustPut(t, c, key, "b")
+					return appendWord("a")(current)
 				}, client.WithResolver(test.r))
 				if string(u.Value) != test.value || u.Found != (test.value != "") ||
 					u.Versions != test.versions || changed != 1 {
@@ -126,21 +126,21 @@ func TestUpdateWithConcurrentWriter(t *testing.T) {
 // Without a Resolver, the callback receives the siblings and its result replaces them all.
 func TestUpdateOfSiblings(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		key := client.NewKey("k", "")
-		put(t, c, key, "a")
-		put(t, c, key, "b")
-		if _, err := c.Update(t.Context(), bucket, key, add("c")); !errors.Is(err, client.ErrSiblings) {
+		mustPut(t, c, key, "a")
+		mustPut(t, c, key, "b")
+		if _, err := c.Update(t.Context(), bucket, key, appendWord("c")); !errors.Is(err, client.ErrSiblings) {
 			t.Fatal(err)
 		}
-		u := update(t, c, key, func(current *client.Result) ([]byte, error) {
-			return union(key, current.Versions)
+		u := mustUpdate(t, c, key, func(current *client.Result) ([]byte, error) {
+			return unionResolver(key, current.Versions)
 		})
 		if string(u.Value) != "a b" || u.Versions != 1 {
 			t.Fatalf("%+v", u)
 		}
-		put(t, c, key, "z")
-		if u = update(t, c, key, add("c"), client.WithResolver(union)); string(u.Value) != "a b z c" ||
+		mustPut(t, c, key, "z")
+		if u = mustUpdate(t, c, key, appendWord("c"), client.WithResolver(unionResolver)); string(u.Value) != "a b z c" ||
 			u.Versions != 1 {
 			t.Fatalf("%+v", u)
 		}
@@ -150,19 +150,19 @@ func TestUpdateOfSiblings(t *testing.T) {
 // None of many concurrent updates to one item is lost.
 func TestConcurrentUpdates(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.BucketResolver(bucket, union))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.BucketResolver(bucket, unionResolver))
 		key := client.NewKey("k", "")
 		var writers sync.WaitGroup
 		for i := range 12 {
 			writers.Go(func() {
-				if _, err := c.Update(t.Context(), bucket, key, add(fmt.Sprintf("%02d", i))); err != nil {
+				if _, err := c.Update(t.Context(), bucket, key, appendWord(fmt.Sprintf("%02d", i))); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		writers.Wait()
-		value, err := get(t, c, key).Value()
+		value, err := mustGet(t, c, key).Value()
 		if words := strings.Fields(string(value)); err != nil || len(words) != 12 {
 			t.Fatalf("%v, %v", words, err)
 		}
@@ -173,23 +173,23 @@ func TestConcurrentUpdates(t *testing.T) {
 // attempts.
 func TestUpdateTriesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c, rival := open(t, cluster), open(t, cluster)
+		cluster := startCluster(t, 1)
+		c, rival := openClient(t, cluster), openClient(t, cluster)
 		key := client.NewKey("k", "")
-		var turn atomic.Bool
+		var rivalWriting atomic.Bool
 		cluster.Intercept(func(ctx context.Context, method string, _ any) error {
-			if method != "Put" || !turn.CompareAndSwap(false, true) {
+			if method != "Put" || !rivalWriting.CompareAndSwap(false, true) {
 				return nil
 			}
-			defer turn.Store(false)
+			defer rivalWriting.Store(false)
 			_, err := rival.Put(ctx, bucket, key, []byte("x"))
 			return err
 		})
-		u := update(t, c, key, add("a"), client.WithResolver(union))
+		u := mustUpdate(t, c, key, appendWord("a"), client.WithResolver(unionResolver))
 		if u.Versions != 2 || string(u.Value) != "a x" || !u.Context.IsZero() {
 			t.Fatalf("%+v", u)
 		}
-		if reads := calls(cluster.Nodes, "Get")[0]; reads != 8 {
+		if reads := callCounts(cluster.Nodes, "Get")[0]; reads != 8 {
 			t.Fatalf("%d reads", reads)
 		}
 	})
@@ -198,19 +198,19 @@ func TestUpdateTriesAreBounded(t *testing.T) {
 // Once its write has succeeded, Update reports success even if resolving the siblings fails.
 func TestUpdateSucceedsWhenResolutionFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.MaxTries(1))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.MaxTries(1))
 		key := client.NewKey("k", "")
-		u := update(t, c, key, func(current *client.Result) ([]byte, error) {
-			put(t, c, key, "b")
+		u := mustUpdate(t, c, key, func(current *client.Result) ([]byte, error) {
+			mustPut(t, c, key, "b")
 			cluster.Intercept(func(_ context.Context, method string, _ any) error {
 				if method == "Get" {
 					return status.Error(codes.Unavailable, "gone")
 				}
 				return nil
 			})
-			return add("a")(current)
-		}, client.WithResolver(union))
+			return appendWord("a")(current)
+		}, client.WithResolver(unionResolver))
 		if u.Versions != 2 || string(u.Value) != "a" || u.Written == nil {
 			t.Fatalf("%+v", u)
 		}
@@ -220,8 +220,8 @@ func TestUpdateSucceedsWhenResolutionFails(t *testing.T) {
 // An Update whose reply was lost can be retried with the request ID from its error.
 func TestUpdateRetryIsIdempotent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.MaxTries(1))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.MaxTries(1))
 		key := client.NewKey("k", "")
 		cluster.Nodes[0].InterceptReplies(func(_ context.Context, method string, _ any) error {
 			if method == "Put" {
@@ -229,13 +229,13 @@ func TestUpdateRetryIsIdempotent(t *testing.T) {
 			}
 			return nil
 		})
-		_, err := c.Update(t.Context(), bucket, key, add("once"))
+		_, err := c.Update(t.Context(), bucket, key, appendWord("once"))
 		var e *client.Error
 		if !errors.Is(err, client.ErrOutcomeUnknown) || !errors.As(err, &e) || e.RequestID.IsZero() {
 			t.Fatal(err)
 		}
 		cluster.Nodes[0].InterceptReplies(nil)
-		u := update(t, c, key, add("twice"), client.WithRequestID(e.RequestID))
+		u := mustUpdate(t, c, key, appendWord("twice"), client.WithRequestID(e.RequestID))
 		if string(u.Value) != "once" || !u.Written.Repeated || u.Written.RequestID != e.RequestID ||
 			u.Context.IsZero() {
 			t.Fatalf("%+v, %+v", u, u.Written)
@@ -246,8 +246,8 @@ func TestUpdateRetryIsIdempotent(t *testing.T) {
 // Every failed write reports the request ID to retry with, even batch items that share an error.
 func TestErrorsIncludeRequestIDs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster, client.MaxTries(1))
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster, client.MaxTries(1))
 		key := client.NewKey("k", "")
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Ring" {
@@ -286,9 +286,9 @@ func TestErrorsIncludeRequestIDs(t *testing.T) {
 	})
 }
 
-func TestUpdateKeepsItsDeadline(t *testing.T) {
+func TestUpdateHonorsCancellation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := open(t, start(t, 1))
+		c := openClient(t, startCluster(t, 1))
 		ctx, cancel := context.WithCancel(t.Context())
 		_, err := c.Update(ctx, bucket, client.NewKey("k", ""), func(*client.Result) ([]byte, error) {
 			cancel()
@@ -297,7 +297,7 @@ func TestUpdateKeepsItsDeadline(t *testing.T) {
 		if !errors.Is(err, context.Canceled) {
 			t.Fatal(err)
 		}
-		if r := get(t, c, client.NewKey("k", "")); r.Found() {
+		if r := mustGet(t, c, client.NewKey("k", "")); r.Found() {
 			t.Fatalf("%+v", r)
 		}
 	})

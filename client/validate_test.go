@@ -13,7 +13,7 @@ import (
 
 func TestInvalidOpenOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		for _, test := range []struct {
 			option client.Option
 			want   string
@@ -35,12 +35,12 @@ func TestInvalidOpenOptions(t *testing.T) {
 	})
 }
 
-// methods lists the RPCs that are counted to detect whether a call was sent.
-var methods = []string{"Get", "Put", "Delete", "BatchGet", "BatchPut", "Query", "Scan", "Status", "ListBuckets"}
+// countedMethods lists the RPCs that are counted to detect whether a call was sent.
+var countedMethods = []string{"Get", "Put", "Delete", "BatchGet", "BatchPut", "Query", "Scan", "Status", "ListBuckets"}
 
-func requests(cluster *memcluster.Cluster) (n int) {
-	for _, method := range methods {
-		for _, calls := range calls(cluster.Nodes, method) {
+func totalRequests(cluster *memcluster.Cluster) (n int) {
+	for _, method := range countedMethods {
+		for _, calls := range callCounts(cluster.Nodes, method) {
 			n += calls
 		}
 	}
@@ -50,8 +50,8 @@ func requests(cluster *memcluster.Cluster) (n int) {
 // A call with an invalid option fails before anything is sent, with an error that names the option.
 func TestInvalidCallOptions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c, ctx, key := open(t, cluster), t.Context(), client.NewKey("k", "")
+		cluster := startCluster(t, 1)
+		c, ctx, key := openClient(t, cluster), t.Context(), client.NewKey("k", "")
 		read := map[string]func(...client.CallOption) error{
 			"get": func(o ...client.CallOption) error { _, err := c.Get(ctx, bucket, key, o...); return err },
 			"batch get": func(o ...client.CallOption) error {
@@ -89,36 +89,36 @@ func TestInvalidCallOptions(t *testing.T) {
 			calls  []map[string]func(...client.CallOption) error
 		}{
 			{client.R(client.Replicas(0)), client.ErrInvalidConsistency, "invalid consistency level (R = invalid)",
-				list(read)},
-			{client.Consistency(8), client.ErrInvalidConsistency, "invalid consistency level (R = 8)", list(read)},
+				sliceOf(read)},
+			{client.Consistency(8), client.ErrInvalidConsistency, "invalid consistency level (R = 8)", sliceOf(read)},
 			{client.W(client.Replicas(-1)), client.ErrInvalidConsistency, "invalid consistency level (W = invalid)",
-				list(put, remove)},
+				sliceOf(put, remove)},
 			{client.Consistency(8), client.ErrInvalidConsistency, "invalid consistency level (W = 8)",
-				list(put, remove)},
-			{client.TTL(0), client.ErrInvalidArgument, "invalid TTL of 0 ms", list(put)},
-			{client.TTL(-time.Second), client.ErrInvalidArgument, "invalid TTL of -1000 ms", list(put)},
-			{nil, client.ErrInvalidArgument, "call option 1 of 1 is nil", list(read, put, remove, other)},
+				sliceOf(put, remove)},
+			{client.TTL(0), client.ErrInvalidArgument, "invalid TTL of 0 ms", sliceOf(put)},
+			{client.TTL(-time.Second), client.ErrInvalidArgument, "invalid TTL of -1000 ms", sliceOf(put)},
+			{nil, client.ErrInvalidArgument, "call option 1 of 1 is nil", sliceOf(read, put, remove, other)},
 		} {
 			for _, calls := range test.calls {
 				for op, call := range calls {
-					checkRefused(t, call(test.option), op, test.kind, test.want)
+					checkRejectedLocally(t, call(test.option), op, test.kind, test.want)
 				}
 			}
 		}
 		want := "WithRequestID: " + damaged.String()
-		checkRefused(t, put["put"](client.WithRequestID(damaged)), "put", client.ErrInvalidArgument, want)
-		checkRefused(t, remove["delete"](client.WithRequestID(damaged)), "delete", client.ErrInvalidArgument, want)
+		checkRejectedLocally(t, put["put"](client.WithRequestID(damaged)), "put", client.ErrInvalidArgument, want)
+		checkRejectedLocally(t, remove["delete"](client.WithRequestID(damaged)), "delete", client.ErrInvalidArgument, want)
 		outcomes := c.BatchPut(ctx, bucket, []client.PutItem{{Key: key, RequestID: damaged}})
-		checkRefused(t, outcomes[0].Err, "batch put", client.ErrInvalidArgument, want)
-		if n := requests(cluster); n != 0 {
+		checkRejectedLocally(t, outcomes[0].Err, "batch put", client.ErrInvalidArgument, want)
+		if n := totalRequests(cluster); n != 0 {
 			t.Errorf("%d requests were sent", n)
 		}
 	})
 }
 
-func list[T any](all ...T) []T { return all }
+func sliceOf[T any](all ...T) []T { return all }
 
-func checkRefused(t *testing.T, err error, op string, kind error, want string) {
+func checkRejectedLocally(t *testing.T, err error, op string, kind error, want string) {
 	t.Helper()
 	var e *client.Error
 	if !errors.As(err, &e) || !errors.Is(err, kind) || !errors.Is(err, client.ErrInvalidArgument) ||
@@ -136,9 +136,9 @@ func firstError[T any](pages func(func(T, error) bool)) error {
 }
 
 // Unusual option values that applications may rely on must keep working.
-func TestOddOptionsWork(t *testing.T) {
+func TestUnusualOptionValuesAreAccepted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
+		cluster := startCluster(t, 1)
 		key := client.NewKey("k", "")
 		for _, opts := range [][]client.Option{
 			{client.MaxTries(0)}, {client.MaxTries(-1)}, {client.HedgeShare(-1)}, {client.HedgeShare(2)},
@@ -146,7 +146,7 @@ func TestOddOptionsWork(t *testing.T) {
 			{client.BucketResolver(bucket, nil)}, {client.BucketResolver("", client.SameValue)},
 			{client.Trace(client.Tracer{})},
 		} {
-			c := open(t, cluster, opts...)
+			c := openClient(t, cluster, opts...)
 			w, err := c.Set(t.Context(), bucket, key, []byte("v"), client.Timeout(0), client.WithResolver(nil))
 			if err != nil {
 				t.Fatal(err)
@@ -165,7 +165,7 @@ func TestOddOptionsWork(t *testing.T) {
 			}
 		}
 		// The TTL option applies only to items without their own TTL.
-		c := open(t, cluster)
+		c := openClient(t, cluster)
 		outcomes := c.BatchPut(t.Context(), bucket,
 			[]client.PutItem{{Key: key, TTL: time.Hour}, {Key: key}}, client.TTL(0))
 		if outcomes[0].Err != nil || !errors.Is(outcomes[1].Err, client.ErrInvalidArgument) {
@@ -178,27 +178,27 @@ func TestOddOptionsWork(t *testing.T) {
 // ID, still work.
 func TestRandomFromNil(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		id, err := open(t, cluster).NewRequestID()
+		cluster := startCluster(t, 1)
+		id, err := openClient(t, cluster).NewRequestID()
 		if err != nil {
 			t.Fatal(err)
 		}
-		c, key := open(t, cluster, client.RandomFrom(nil)), client.NewKey("k", "")
-		put(t, c, key, "v", client.WithRequestID(id))
-		if r := get(t, c, key); !r.Found() {
+		c, key := openClient(t, cluster, client.RandomFrom(nil)), client.NewKey("k", "")
+		mustPut(t, c, key, "v", client.WithRequestID(id))
+		if r := mustGet(t, c, key); !r.Found() {
 			t.Errorf("%+v", r)
 		}
 		_, err = c.Put(t.Context(), bucket, key, nil)
-		checkRefused(t, err, "request id", client.ErrInvalidArgument, "RandomFrom(nil)")
+		checkRejectedLocally(t, err, "request id", client.ErrInvalidArgument, "RandomFrom(nil)")
 	})
 }
 
 // DialWith(nil) uses the default dialer.
 func TestDialWithNil(t *testing.T) {
-	c, err := client.Open(timeoutContext(t), examples().Addrs(), client.DialWith(nil))
+	c, err := client.Open(timeoutContext(t), exampleCluster().Addrs(), client.DialWith(nil))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer c.Close()
-	put(t, c, client.NewKey("dialled with nothing", ""), "v")
+	mustPut(t, c, client.NewKey("dialled with nothing", ""), "v")
 }

@@ -39,7 +39,7 @@ func TestParseLevel(t *testing.T) {
 	}
 }
 
-func TestParsedNames(t *testing.T) {
+func TestParseDurabilityAndConflict(t *testing.T) {
 	if d, err := ParseDurability("memory"); err != nil || d != DurabilityMemory || d.String() != "memory" {
 		t.Error(d, err)
 	}
@@ -106,20 +106,20 @@ func TestParseFailures(t *testing.T) {
 	}
 }
 
-func TestBudget(t *testing.T) {
+func TestRetryBudget(t *testing.T) {
 	var b retryBudget
 	for i := range maxRetryBurst {
-		if !b.tryWithdraw() {
+		if !b.trySpendToken() {
 			t.Fatalf("no retry after %d", i)
 		}
 	}
-	if b.tryWithdraw() {
+	if b.trySpendToken() {
 		t.Fatal("more retries than the budget has")
 	}
 	for range 5 {
-		b.deposit()
+		b.recordSuccess()
 	}
-	if !b.tryWithdraw() || b.tryWithdraw() {
+	if !b.trySpendToken() || b.trySpendToken() {
 		t.Fatal("five deposits must allow exactly one retry")
 	}
 }
@@ -155,7 +155,7 @@ func TestServerClock(t *testing.T) {
 	}
 }
 
-func TestResultOfTombstones(t *testing.T) {
+func TestResultWithTombstoneSibling(t *testing.T) {
 	r := Result{Versions: []Version{{Tombstone: true}, {Value: []byte("v")}}}
 	if !r.Found() || !r.Siblings() {
 		t.Errorf("%+v", r)

@@ -44,7 +44,7 @@ func (c *Client) WaitChange(
 	if known != (Dot{}) {
 		request.Known = &pb.Dot{Actor: uint64(known.Actor), Hlc: uint64(known.HLC)}
 	}
-	op := call{
+	op := callSpec{
 		opName: "wait for a change", target: routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true},
 		timeout: longPollTimeout, optionErr: o.optionErr,
 	}
@@ -79,7 +79,7 @@ func (c *Client) WaitChange(
 // pollChange performs one long poll. If the node stops responding, it returns that node and no
 // error, and the caller fails over. Returning an error would trigger an ordinary retry instead. All
 // calls that wait on the node fail at once, so those retries would exhaust the retry budget.
-func pollChange(ctx context.Context, c *Client, op call, request *pb.WaitChangeRequest, maxSilence time.Duration,
+func pollChange(ctx context.Context, c *Client, op callSpec, request *pb.WaitChangeRequest, maxSilence time.Duration,
 ) (reply *pb.WaitChangeResponse, silent *endpoint, err error) {
 	reply, err = invoke(ctx, c, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (reply *pb.WaitChangeResponse, err error) {

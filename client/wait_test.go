@@ -24,7 +24,7 @@ func createLinearizableBucket(t *testing.T, c *client.Client) string {
 type waitChangeResult struct {
 	version *client.Version
 	err     error
-	after   time.Duration
+	elapsed time.Duration
 }
 
 // startWaitChange starts WaitChange in a goroutine and returns once the call is blocked.
@@ -43,8 +43,8 @@ func startWaitChange(ctx context.Context, c *client.Client, bucket string, key c
 // 10 s, so it cannot account for these wakeups.
 func TestWaitChange(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 3)
-		c := open(t, cluster)
+		cluster := startCluster(t, 3)
+		c := openClient(t, cluster)
 		bucket, key := createLinearizableBucket(t, c), client.NewKey("k", "")
 		ctx := t.Context()
 		for range 4 { // rotate through the owners
@@ -54,14 +54,14 @@ func TestWaitChange(t *testing.T) {
 				t.Fatal(err)
 			}
 			if got := <-waiting; got.err != nil || got.version == nil || got.version.Dot != w.Dot ||
-				got.version.Value == nil || got.after > 2*time.Second {
+				got.version.Value == nil || got.elapsed > 2*time.Second {
 				t.Fatalf("after the put of %v: %+v", w.Dot, got)
 			}
 			waiting = startWaitChange(ctx, c, bucket, key, w.Dot)
 			if _, err := c.Delete(ctx, bucket, key, client.IfVersion(w.Dot)); err != nil {
 				t.Fatal(err)
 			}
-			if got := <-waiting; got.err != nil || got.version != nil || got.after > 2*time.Second {
+			if got := <-waiting; got.err != nil || got.version != nil || got.elapsed > 2*time.Second {
 				t.Fatalf("after the delete: %+v", got)
 			}
 		}
@@ -70,26 +70,26 @@ func TestWaitChange(t *testing.T) {
 			t.Fatal(err)
 		}
 		if got := <-startWaitChange(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
-			got.after < 74*time.Second || got.after > 76*time.Second {
+			got.elapsed < 74*time.Second || got.elapsed > 76*time.Second {
 			t.Fatalf("after a value has expired: %+v", got)
 		}
 		// A change that precedes the call is returned immediately.
 		if got := <-startWaitChange(ctx, c, bucket, key, w.Dot); got.err != nil || got.version != nil ||
-			got.after > time.Second {
+			got.elapsed > time.Second {
 			t.Fatalf("the item was absent: %+v", got)
 		}
 	})
 }
 
-func TestWaitChangeEnds(t *testing.T) {
+func TestWaitChangeErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		cluster := start(t, 1)
-		c := open(t, cluster)
-		line, key := createLinearizableBucket(t, c), client.NewKey("k", "")
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		linearBucket, key := createLinearizableBucket(t, c), client.NewKey("k", "")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		if got := <-startWaitChange(ctx, c, line, key, client.Dot{}); !errors.Is(got.err, context.DeadlineExceeded) ||
-			got.after != 2*time.Minute {
+		if got := <-startWaitChange(ctx, c, linearBucket, key, client.Dot{}); !errors.Is(got.err, context.DeadlineExceeded) ||
+			got.elapsed != 2*time.Minute {
 			t.Errorf("nothing has changed: %+v", got)
 		}
 		if calls := cluster.Nodes[0].Calls("WaitChange"); calls > 6 {
@@ -102,7 +102,7 @@ func TestWaitChangeEnds(t *testing.T) {
 			client.Dot{}); !errors.Is(got.err, client.ErrUnknownBucket) {
 			t.Errorf("no bucket: %+v", got)
 		}
-		waiting := startWaitChange(t.Context(), c, line, key, client.Dot{})
+		waiting := startWaitChange(t.Context(), c, linearBucket, key, client.Dot{})
 		cluster.Nodes[0].Stop()
 		if got := <-waiting; got.err == nil {
 			t.Error("WaitChange returned no error although the only node has stopped")

@@ -20,7 +20,7 @@ func enforceDeadline(ctx context.Context) (context.Context, context.CancelFunc) 
 	return ctx, func() {}
 }
 
-func (m *asyncAdapter) wait(wait func(context.Context) error) func(context.Context, func(error)) {
+func (m *asyncAdapter) wrapWait(wait func(context.Context) error) func(context.Context, func(error)) {
 	return func(ctx context.Context, done func(error)) {
 		m.running.Go(func() {
 			ctx, cancel := enforceDeadline(ctx)
@@ -30,13 +30,13 @@ func (m *asyncAdapter) wait(wait func(context.Context) error) func(context.Conte
 	}
 }
 
-func (m *asyncAdapter) write(write func(context.Context, ring.NodeID, WriteRequest) error) func(context.Context, ring.NodeID, WriteRequest, func(error)) {
+func (m *asyncAdapter) wrapWrite(write func(context.Context, ring.NodeID, WriteRequest) error) func(context.Context, ring.NodeID, WriteRequest, func(error)) {
 	return func(ctx context.Context, id ring.NodeID, req WriteRequest, done func(error)) {
-		m.wait(func(ctx context.Context) error { return write(ctx, id, req) })(ctx, done)
+		m.wrapWait(func(ctx context.Context) error { return write(ctx, id, req) })(ctx, done)
 	}
 }
 
-func (m *asyncAdapter) read(read func(context.Context, ring.NodeID, ReadRequest) (ReadReply, error)) func(context.Context, ring.NodeID, ReadRequest, func(ReadReply, error)) {
+func (m *asyncAdapter) wrapRead(read func(context.Context, ring.NodeID, ReadRequest) (ReadReply, error)) func(context.Context, ring.NodeID, ReadRequest, func(ReadReply, error)) {
 	return func(ctx context.Context, id ring.NodeID, req ReadRequest, done func(ReadReply, error)) {
 		m.running.Go(func() {
 			ctx, cancel := enforceDeadline(ctx)

@@ -13,9 +13,9 @@ import (
 // all its owners are up, and every replica that is asked succeeds. They leave all other items to
 // Put and Get, so fallbacks, replanning, read repair and error reporting are implemented once.
 
-// maxBatchWait is the longest that a batch waits for a replica to answer. After that, the caller
+// maxBatchTimeout is the longest that a batch waits for a replica to answer. After that, the caller
 // retries the affected items with Put or Get, which can use other nodes.
-const maxBatchWait = 500 * time.Millisecond
+const maxBatchTimeout = 500 * time.Millisecond
 
 // BatchReplicas gives the coordinator access to many items of a replica at once. The asynchronous
 // methods follow the callback contract of Replicas.Write.
@@ -24,23 +24,23 @@ type BatchReplicas interface {
 	SupportsBatches() bool
 	// CreateVersions writes new versions to the local replica, and returns before they are durable.
 	// After an error, nothing was written, unless LocalReplica.IsDiskFailure is true.
-	CreateVersions(context.Context, BatchScope, []BatchWrite) (CreatedBatch, error)
+	CreateVersions(context.Context, BatchSettings, []BatchWrite) (CreatedBatch, error)
 	// WriteBatch merges states into another owner's replica. Unless the request fails as a whole,
 	// done receives one outcome per state.
 	WriteBatch(
-		ctx context.Context, to ring.NodeID, scope BatchScope, states []*BatchState, done func([]WriteOutcome, error),
+		ctx context.Context, to ring.NodeID, scope BatchSettings, states []*BatchItemState, done func([]WriteOutcome, error),
 	)
 	// ReadLocalBatch reads the durable states of items from the local replica. It skips large items.
-	ReadLocalBatch(context.Context, BatchScope, []causal.ItemKey) []BatchRead
+	ReadLocalBatch(context.Context, BatchSettings, []causal.ItemKey) []BatchReadReply
 	// ReadDigests reads the digests of items from another owner's replica. Unless the request fails
 	// as a whole, done receives one entry per item.
 	ReadDigests(
-		ctx context.Context, from ring.NodeID, scope BatchScope, items []causal.ItemKey, done func([]BatchRead, error),
+		ctx context.Context, from ring.NodeID, scope BatchSettings, items []causal.ItemKey, done func([]BatchReadReply, error),
 	)
 }
 
-// BatchScope holds the settings that all items of a batch share.
-type BatchScope struct {
+// BatchSettings holds the settings that all items of a batch share.
+type BatchSettings struct {
 	Bucket uint64        // bucket ID
 	Group  int           // the bucket's replication group at Epoch
 	Epoch  uint64        // ring epoch with which the request was routed
@@ -58,22 +58,22 @@ type BatchWrite struct {
 // CreatedBatch is the result of BatchReplicas.CreateVersions.
 type CreatedBatch struct {
 	// States has one entry per write.
-	States []BatchState
-	// NotifyWhenDurable calls done once the local writes are as durable as BatchScope.Sync
+	States []BatchItemState
+	// NotifyWhenDurable calls done once the local writes are as durable as BatchSettings.Sync
 	// requires. done receives one outcome for each state that was written.
 	NotifyWhenDurable func(done func([]WriteOutcome, error))
 }
 
-// BatchState is an item's state after a write in a batch.
-type BatchState struct {
+// BatchItemState is an item's state after a write in a batch.
+type BatchItemState struct {
 	// Written is false if the write was skipped and had no effect. The other fields are then unset.
-	Written bool
-	Item    causal.ItemKey
-	State   causal.State
-	Version causal.Version // the new version
-	Encoded []byte         // encoding of State, set by the first WriteBatch that sends it
+	Written      bool
+	Item         causal.ItemKey
+	State        causal.State
+	Version      causal.Version // the new version
+	EncodedState []byte         // encoding of State, set by the first WriteBatch that sends it
 
-	Predecessor []byte // identifies the overwritten state; see CreatedVersion.Predecessor
+	PredecessorHashes []byte // identifies the overwritten state; see CreatedVersion.PredecessorHashes
 }
 
 // WriteOutcome is a replica's answer for one write in a batch. Its values equal those of the
@@ -85,14 +85,14 @@ const (
 	WriteFailed WriteOutcome = iota
 	// WriteStored means that the replica holds the state with the requested durability.
 	WriteStored
-	// WriteOnlyVersion means the same as WriteStored, and also that the new version is the item's
+	// WriteStoredNoSiblings means the same as WriteStored, and also that the new version is the item's
 	// only version on the replica. Only a replica that counts toward read quorums gives this
 	// answer.
-	WriteOnlyVersion
+	WriteStoredNoSiblings
 )
 
-// BatchRead is a replica's answer for one read in a batch.
-type BatchRead struct {
+// BatchReadReply is a replica's answer for one read in a batch.
+type BatchReadReply struct {
 	// OK is false if the read failed or was skipped, or if the replica may be missing the item.
 	OK     bool
 	Digest causal.Digest
@@ -102,39 +102,39 @@ type BatchRead struct {
 // batchPlacer finds the placement (the owners and fallbacks) of each item in a batch, at one ring
 // epoch. Items with the same owners and fallbacks share one placement.
 type batchPlacer struct {
-	c           *Coordinator
-	epoch       *ring.Epoch
-	scope       BatchScope   // bucket and settings that all items share
-	placements  []*placement // the distinct placements found so far
-	byPartition map[int]int  // maps a ring partition to an index in placements
+	c                *Coordinator
+	epoch            *ring.Epoch
+	settings         BatchSettings // bucket and settings that all items share
+	placements       []*placement  // the distinct placements found so far
+	indexByPartition map[int]int   // maps a ring partition to an index in placements
 }
 
 // newBatchPlacer returns nil if batches cannot be used at present. It fills in the epoch of scope
 // and resolves its replication group.
-func (c *Coordinator) newBatchPlacer(scope BatchScope) *batchPlacer {
+func (c *Coordinator) newBatchPlacer(scope BatchSettings) *batchPlacer {
 	epoch := c.cluster.Epoch()
-	if epoch.Joint() || scope.Policy == causal.Linear || !c.batches.SupportsBatches() {
+	if epoch.Joint() || scope.Policy == causal.Linear || !c.batchReplicas.SupportsBatches() {
 		return nil
 	}
 	scope.Epoch, scope.Group = epoch.Number, epoch.Column(scope.Bucket, scope.Group)
-	return &batchPlacer{c: c, epoch: epoch, scope: scope, byPartition: make(map[int]int)}
+	return &batchPlacer{c: c, epoch: epoch, settings: scope, indexByPartition: make(map[int]int)}
 }
 
-// place finds the owners and fallbacks of a ring token, and returns the index of their entry in
+// placementIndexFor finds the owners and fallbacks of a ring token, and returns the index of their entry in
 // p.placements. It adds the entry if necessary.
-func (p *batchPlacer) place(token ring.Token) int {
+func (p *batchPlacer) placementIndexFor(token ring.Token) int {
 	partition := p.epoch.PartitionOf(token)
-	i, ok := p.byPartition[partition]
+	i, ok := p.indexByPartition[partition]
 	if ok {
 		return i
 	}
-	nodes := p.epoch.Guardians(partition, p.scope.Group)
+	nodes := p.epoch.Guardians(partition, p.settings.Group)
 	i = slices.IndexFunc(p.placements, func(pl *placement) bool { return slices.Equal(pl.nodes, nodes) })
 	if i < 0 {
 		i = len(p.placements)
-		p.placements = append(p.placements, p.c.tokenPlacement(p.scope.Bucket, token, p.scope.Group, nil))
+		p.placements = append(p.placements, p.c.tokenPlacement(p.settings.Bucket, token, p.settings.Group, nil))
 	}
-	p.byPartition[partition] = i
+	p.indexByPartition[partition] = i
 	return i
 }
 
@@ -145,11 +145,11 @@ func (p *batchPlacer) canBatch(pl *placement) bool {
 		!slices.ContainsFunc(pl.health[:pl.numOwners], func(h Health) bool { return h != Up })
 }
 
-// batchWait returns how long a batch waits for replicas to answer. It leaves at least half of the
+// batchTimeout returns how long a batch waits for replicas to answer. It leaves at least half of the
 // request's remaining time for retrying items with Put or Get.
-func batchWait(ctx context.Context) time.Duration {
+func batchTimeout(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
-		return min(maxBatchWait, time.Until(deadline)/2)
+		return min(maxBatchTimeout, time.Until(deadline)/2)
 	}
-	return maxBatchWait
+	return maxBatchTimeout
 }

@@ -30,16 +30,16 @@ type GetBatchResult struct {
 // those owners receives a single message that covers all of its items.
 func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBatchResult {
 	results := make([]GetBatchResult, len(req.Items))
-	placer := c.newBatchPlacer(BatchScope{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
+	placer := c.newBatchPlacer(BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy})
 	if placer == nil || c.beginRequest() != nil {
 		return results
 	}
 	defer c.runningWork.Done()
-	b := &getBatch{c: c, placer: placer, readLevel: req.R}
+	b := &inflightBatchGet{c: c, placer: placer, readLevel: req.R}
 	for i, item := range req.Items {
 		b.add(i, item)
 	}
-	ctx, cancel := context.WithTimeout(ctx, batchWait(ctx))
+	ctx, cancel := context.WithTimeout(ctx, batchTimeout(ctx))
 	defer cancel()
 	answers := b.requestDigests(ctx)
 	local, ok := b.readLocal(ctx)
@@ -49,17 +49,17 @@ func (c *Coordinator) GetBatch(ctx context.Context, req GetBatchRequest) []GetBa
 	b.compareDigests(ctx, answers, local)
 	now := c.clock.Peek()
 	for i, item := range b.items {
-		if local[i].OK && item.numMatches == len(item.plan.remoteOwners) {
+		if local[i].OK && item.numMatchingDigests == len(item.plan.remoteOwners) {
 			results[item.index] = GetBatchResult{
-				OK: true, GetResult: GetResult{State: local[i].State, AsOf: now, Count: item.plan.count},
+				OK: true, GetResult: GetResult{State: local[i].State, AsOf: now, Count: item.plan.quorumCount},
 			}
 		}
 	}
 	return results
 }
 
-// getBatch holds the state of one GetBatch call.
-type getBatch struct {
+// inflightBatchGet holds the state of one GetBatch call.
+type inflightBatchGet struct {
 	c      *Coordinator
 	placer *batchPlacer // finds each item's owners
 	// readLevel is the read consistency level, GetBatchRequest.R.
@@ -67,7 +67,7 @@ type getBatch struct {
 	// plans[i] names the owners to read for the items with placement placer.placements[i]. It is
 	// nil if those items must be read with Get instead.
 	plans    []*batchReadPlan
-	items    []getBatchItem   // the requested items that qualify for batching
+	items    []batchGetItem   // the requested items that qualify for batching
 	keys     []causal.ItemKey // keys[i] is the key of items[i]
 	messages []*digestMessage // one digest request per remote owner
 }
@@ -75,27 +75,27 @@ type getBatch struct {
 // batchReadPlan names the owners that form a read quorum together with this node.
 type batchReadPlan struct {
 	remoteOwners []ring.NodeID
-	count        quorum.Count // reply counts to report if all of these owners agree
+	quorumCount  quorum.Count // reply counts to report if all of these owners agree
 }
 
-// getBatchItem tracks the read of one item in a GetBatch call.
-type getBatchItem struct {
-	index      int            // position in GetBatchRequest.Items
-	plan       *batchReadPlan // the owners that must confirm the local state
-	numMatches int            // remote owners whose digest equals the local one
+// batchGetItem tracks the read of one item in a GetBatch call.
+type batchGetItem struct {
+	index              int            // position in GetBatchRequest.Items
+	plan               *batchReadPlan // the owners that must confirm the local state
+	numMatchingDigests int            // remote owners whose digest equals the local one
 }
 
 // digestMessage is a request to one owner for the digests of several items.
 type digestMessage struct {
-	from    ring.NodeID // the owner to read from
-	items   []int       // indexes in getBatch.items
-	digests []BatchRead // the answer, parallel to items; nil if the request failed
+	owner       ring.NodeID      // the owner to read from
+	itemIndexes []int            // indexes in inflightBatchGet.items
+	digests     []BatchReadReply // the answer, parallel to items; nil if the request failed
 }
 
 // add adds an item to the batch, unless the item must be read with Get. index is the item's
 // position in GetBatchRequest.Items.
-func (b *getBatch) add(index int, key causal.ItemKey) {
-	at := b.placer.place(ring.TokenOf(key.Bucket, key.Partition))
+func (b *inflightBatchGet) add(index int, key causal.ItemKey) {
+	at := b.placer.placementIndexFor(ring.TokenOf(key.Bucket, key.Partition))
 	if at == len(b.plans) {
 		b.plans = append(b.plans, b.plan(b.placer.placements[at]))
 	}
@@ -104,19 +104,19 @@ func (b *getBatch) add(index int, key causal.ItemKey) {
 		return
 	}
 	for _, owner := range plan.remoteOwners {
-		at := slices.IndexFunc(b.messages, func(m *digestMessage) bool { return m.from == owner })
+		at := slices.IndexFunc(b.messages, func(m *digestMessage) bool { return m.owner == owner })
 		if at < 0 {
-			at, b.messages = len(b.messages), append(b.messages, &digestMessage{from: owner})
+			at, b.messages = len(b.messages), append(b.messages, &digestMessage{owner: owner})
 		}
-		b.messages[at].items = append(b.messages[at].items, len(b.items))
+		b.messages[at].itemIndexes = append(b.messages[at].itemIndexes, len(b.items))
 	}
-	b.items, b.keys = append(b.items, getBatchItem{index: index, plan: plan}), append(b.keys, key)
+	b.items, b.keys = append(b.items, batchGetItem{index: index, plan: plan}), append(b.keys, key)
 }
 
 // plan chooses the replicas to read for the items with placement pl. To make the same choice as
 // Get, it runs a quorum.Get with simulated replies that all agree. It returns nil unless the full
 // state would come from this node and only digests from the others.
-func (b *getBatch) plan(pl *placement) *batchReadPlan {
+func (b *inflightBatchGet) plan(pl *placement) *batchReadPlan {
 	if !b.placer.canBatch(pl) {
 		return nil
 	}
@@ -135,22 +135,22 @@ func (b *getBatch) plan(pl *placement) *batchReadPlan {
 		}
 		tally.RecordReply(action.Replica, full, causal.Digest{})
 	}
-	if tally.Verdict() != quorum.Agreed {
+	if tally.Verdict() != quorum.ReadAgreed {
 		return nil
 	}
-	plan.count = pl.reportedCount(tally.WorstSetProgress(), tally.ProgressForSet)
+	plan.quorumCount = pl.quorumCountToReport(tally.WorstSetProgress(), tally.ProgressForSet)
 	return plan
 }
 
 // requestDigests sends the messages. The returned channel receives each one when it is answered.
-func (b *getBatch) requestDigests(ctx context.Context) <-chan *digestMessage {
+func (b *inflightBatchGet) requestDigests(ctx context.Context) <-chan *digestMessage {
 	answers, msgCtx := make(chan *digestMessage, len(b.messages)), b.c.messageContext(ctx)
 	for _, m := range b.messages {
-		keys := make([]causal.ItemKey, len(m.items))
-		for i, item := range m.items {
+		keys := make([]causal.ItemKey, len(m.itemIndexes))
+		for i, item := range m.itemIndexes {
 			keys[i] = b.keys[item]
 		}
-		b.c.batches.ReadDigests(msgCtx, m.from, b.placer.scope, keys, func(digests []BatchRead, err error) {
+		b.c.batchReplicas.ReadDigests(msgCtx, m.owner, b.placer.settings, keys, func(digests []BatchReadReply, err error) {
 			if err == nil {
 				m.digests = digests
 			}
@@ -162,9 +162,9 @@ func (b *getBatch) requestDigests(ctx context.Context) <-chan *digestMessage {
 
 // readLocal reads the items from the local replica. It gives up when ctx ends, even if the disk has
 // stalled, so that Get can read from the other owners.
-func (b *getBatch) readLocal(ctx context.Context) (_ []BatchRead, ok bool) {
-	done := make(chan []BatchRead, 1)
-	b.c.spawn(func() { done <- b.c.batches.ReadLocalBatch(ctx, b.placer.scope, b.keys) })
+func (b *inflightBatchGet) readLocal(ctx context.Context) (_ []BatchReadReply, ok bool) {
+	done := make(chan []BatchReadReply, 1)
+	b.c.spawn(func() { done <- b.c.batchReplicas.ReadLocalBatch(ctx, b.placer.settings, b.keys) })
 	select {
 	case reads := <-done:
 		return reads, true
@@ -175,13 +175,13 @@ func (b *getBatch) readLocal(ctx context.Context) (_ []BatchRead, ok bool) {
 
 // compareDigests counts, for each item, the remote digests that equal the local digest. It returns
 // when all owners have answered or ctx ends.
-func (b *getBatch) compareDigests(ctx context.Context, answers <-chan *digestMessage, local []BatchRead) {
+func (b *inflightBatchGet) compareDigests(ctx context.Context, answers <-chan *digestMessage, local []BatchReadReply) {
 	for range b.messages {
 		select {
 		case m := <-answers:
 			for i, remote := range m.digests {
-				if item := m.items[i]; remote.OK && remote.Digest == local[item].Digest {
-					b.items[item].numMatches++
+				if item := m.itemIndexes[i]; remote.OK && remote.Digest == local[item].Digest {
+					b.items[item].numMatchingDigests++
 				}
 			}
 		case <-ctx.Done():

@@ -38,12 +38,12 @@ type PutBatchRequest struct {
 type BatchStatus uint8
 
 const (
-	// NotAttempted means that the write had no effect.
-	NotAttempted BatchStatus = iota
-	// Attempted means that the write may take effect, but is not known to have reached its quorum.
-	Attempted
-	// Succeeded means that the write reached its quorum.
-	Succeeded
+	// BatchNotAttempted means that the write had no effect.
+	BatchNotAttempted BatchStatus = iota
+	// BatchOutcomeUnknown means that the write may take effect, but is not known to have reached its quorum.
+	BatchOutcomeUnknown
+	// BatchSucceeded means that the write reached its quorum.
+	BatchSucceeded
 )
 
 // PutBatchResult is the result of one write in a batch.
@@ -51,9 +51,9 @@ type PutBatchResult struct {
 	Status BatchStatus
 	// PutResult is valid if Status is Succeeded.
 	PutResult
-	// OnlyVersionAcks counts the owners that confirmed that the new version has no siblings on
+	// NoSiblingAcks counts the owners that confirmed that the new version has no siblings on
 	// their replica. It is zero if any owner acknowledged the write without confirming that.
-	OnlyVersionAcks int
+	NoSiblingAcks int
 }
 
 // PutBatch creates the versions of many writes in one storage batch, and sends each other owner one
@@ -66,7 +66,7 @@ type PutBatchResult struct {
 // fails after the write has succeeded.
 func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBatchResult {
 	results := make([]PutBatchResult, len(req.Writes))
-	placer := c.newBatchPlacer(BatchScope{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync})
+	placer := c.newBatchPlacer(BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync})
 	if placer == nil || c.beginRequest() != nil {
 		return results
 	}
@@ -80,7 +80,7 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 			chunks = append(chunks, chunk)
 		}
 	}
-	timer := time.NewTimer(batchWait(ctx))
+	timer := time.NewTimer(batchTimeout(ctx))
 	defer timer.Stop()
 	waitedTooLong := false
 	for _, chunk := range chunks {
@@ -108,8 +108,8 @@ func (p *batchPlacer) placeWrites(writes []BatchWrite) []placedWrite {
 	}
 	placed := make([]placedWrite, 0, len(writes))
 	for i := range writes {
-		token := ring.TokenOf(p.scope.Bucket, writes[i].Item.Partition)
-		at := p.place(token)
+		token := ring.TokenOf(p.settings.Bucket, writes[i].Item.Partition)
+		at := p.placementIndexFor(token)
 		if len(writes[i].Write.Value) <= maxValueBytes && p.canBatch(p.placements[at]) {
 			placed = append(placed, placedWrite{token: token, index: i, placementIndex: at})
 		}
@@ -135,12 +135,12 @@ type putChunk struct {
 	// messages, so they can share one quorum.Put.
 	tallies []*quorum.Put
 	items   []chunkItem
-	states  []BatchState // states[i] is the state of items[i] after the local write
+	states  []BatchItemState // states[i] is the state of items[i] after the local write
 
-	msgCtx   context.Context  // context of the messages to the owners; outlives the request
-	messages []*chunkMessage  // one message per owner
-	answers  chan chunkAnswer // the owners' answers; buffered so that no sender blocks
-	inFlight int              // number of unanswered messages
+	msgCtx      context.Context  // context of the messages to the owners; outlives the request
+	messages    []*chunkMessage  // one message per owner
+	answers     chan chunkAnswer // the owners' answers; buffered so that no sender blocks
+	numInFlight int              // number of unanswered messages
 }
 
 // chunkItem tracks the owners' answers for one write of a putChunk.
@@ -148,14 +148,14 @@ type chunkItem struct {
 	placedWrite
 	failed          bool // an owner failed to store the write
 	mayHaveSiblings bool // an owner stored the write without confirming that it is the only version
-	onlyVersionAcks int  // number of owners that confirmed that the new version has no siblings
+	noSiblingAcks   int  // number of owners that confirmed that the new version has no siblings
 }
 
 // chunkMessage is a chunk's write to one owner, which may be this node.
 type chunkMessage struct {
-	to       ring.NodeID
-	items    []int          // indexes in putChunk.items
-	outcomes []WriteOutcome // parallel to items; nil unless the owner answered successfully
+	to          ring.NodeID
+	itemIndexes []int          // indexes in putChunk.items
+	outcomes    []WriteOutcome // parallel to items; nil unless the owner answered successfully
 }
 
 // chunkAnswer is an owner's answer to a chunkMessage.
@@ -210,10 +210,10 @@ func (k *putChunk) start(ctx context.Context, results []PutBatchResult) bool {
 	for i := range k.items {
 		writes[i] = k.req.Writes[k.items[i].index]
 	}
-	created, err := k.c.batches.CreateVersions(ctx, k.placer.scope, writes)
+	created, err := k.c.batchReplicas.CreateVersions(ctx, k.placer.settings, writes)
 	for i := range k.items {
-		if err == nil && created.States[i].Written || err != nil && k.c.local.IsDiskFailure(err) {
-			results[k.items[i].index].Status = Attempted
+		if err == nil && created.States[i].Written || err != nil && k.c.localReplica.IsDiskFailure(err) {
+			results[k.items[i].index].Status = BatchOutcomeUnknown
 		}
 	}
 	if err != nil {
@@ -221,7 +221,7 @@ func (k *putChunk) start(ctx context.Context, results []PutBatchResult) bool {
 	}
 	k.states, k.msgCtx = created.States, k.c.messageContext(ctx)
 	k.groupByOwner()
-	k.answers, k.inFlight = make(chan chunkAnswer, len(k.messages)), len(k.messages)
+	k.answers, k.numInFlight = make(chan chunkAnswer, len(k.messages)), len(k.messages)
 	for _, m := range k.messages {
 		k.send(m, created)
 	}
@@ -240,7 +240,7 @@ func (k *putChunk) groupByOwner() {
 			if at < 0 {
 				at, k.messages = len(k.messages), append(k.messages, &chunkMessage{to: owner})
 			}
-			k.messages[at].items = append(k.messages[at].items, i)
+			k.messages[at].itemIndexes = append(k.messages[at].itemIndexes, i)
 		}
 	}
 }
@@ -258,11 +258,11 @@ func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
 		created.NotifyWhenDurable(done)
 		return
 	}
-	states := make([]*BatchState, len(m.items))
-	for i, item := range m.items {
+	states := make([]*BatchItemState, len(m.itemIndexes))
+	for i, item := range m.itemIndexes {
 		states[i] = &k.states[item]
 	}
-	k.c.batches.WriteBatch(k.msgCtx, m.to, k.placer.scope, states, done)
+	k.c.batchReplicas.WriteBatch(k.msgCtx, m.to, k.placer.settings, states, done)
 }
 
 // recordOwnerAnswer applies an owner's answer. If any owner fails to store an item, the item is
@@ -271,14 +271,14 @@ func (k *putChunk) send(m *chunkMessage, created CreatedBatch) {
 func (k *putChunk) recordOwnerAnswer(a chunkAnswer) {
 	m := a.message
 	m.outcomes = a.outcomes
-	k.inFlight--
-	for i, index := range m.items {
+	k.numInFlight--
+	for i, index := range m.itemIndexes {
 		item := &k.items[index]
 		switch {
 		case m.outcomes == nil || m.outcomes[i] == WriteFailed:
 			item.failed = true
-		case m.outcomes[i] == WriteOnlyVersion:
-			item.onlyVersionAcks++
+		case m.outcomes[i] == WriteStoredNoSiblings:
+			item.noSiblingAcks++
 		default:
 			item.mayHaveSiblings = true
 		}
@@ -293,10 +293,10 @@ func (k *putChunk) recordOwnerAnswer(a chunkAnswer) {
 	}
 }
 
-// isWaiting reports whether any item still needs acknowledgments. If skipSloppy is set, isWaiting
+// needsAcks reports whether any item still needs acknowledgments. If skipSloppy is set, needsAcks
 // ignores items that allow a sloppy quorum and have a fallback. Put can retry those items without
 // waiting for an unresponsive owner.
-func (k *putChunk) isWaiting(skipSloppy bool) bool {
+func (k *putChunk) needsAcks(skipSloppy bool) bool {
 	for i := range k.items {
 		item := &k.items[i]
 		pl := k.placer.placements[item.placementIndex]
@@ -314,7 +314,7 @@ func (k *putChunk) isWaiting(skipSloppy bool) bool {
 // share the timeout channel, which fires only once. The timedOut argument reports whether it fired
 // before this call, and the result reports whether it has fired by now.
 func (k *putChunk) awaitQuorums(ctx context.Context, timeout <-chan time.Time, timedOut bool) bool {
-	for len(k.answers) > 0 || k.isWaiting(timedOut) {
+	for len(k.answers) > 0 || k.needsAcks(timedOut) {
 		select {
 		case a := <-k.answers:
 			k.recordOwnerAnswer(a)
@@ -345,7 +345,7 @@ func (k *putChunk) fillResults(results []PutBatchResult) {
 	counts := make([]*quorum.Count, len(k.tallies)) // per placement; nil if its writes lack a quorum
 	for i, tally := range k.tallies {
 		if tally != nil && tally.Verdict() == quorum.PutSucceeded {
-			counts[i] = new(k.placer.placements[i].reportedCount(tally.WorstSetProgress(), tally.ProgressForSet))
+			counts[i] = new(k.placer.placements[i].quorumCountToReport(tally.WorstSetProgress(), tally.ProgressForSet))
 		}
 	}
 	for i := range k.items {
@@ -354,9 +354,9 @@ func (k *putChunk) fillResults(results []PutBatchResult) {
 			continue
 		}
 		r := &results[item.index]
-		r.Status, r.Version, r.State, r.Count = Succeeded, state.Version, state.State, *counts[item.placementIndex]
+		r.Status, r.Version, r.State, r.Count = BatchSucceeded, state.Version, state.State, *counts[item.placementIndex]
 		if !item.mayHaveSiblings {
-			r.OnlyVersionAcks = item.onlyVersionAcks
+			r.NoSiblingAcks = item.noSiblingAcks
 		}
 	}
 }
@@ -366,7 +366,7 @@ func (k *putChunk) finish() {
 	deadline, _ := k.msgCtx.Deadline()
 	timer := time.NewTimer(time.Until(deadline)) // the local disk may stall
 	defer timer.Stop()
-	for waiting := true; waiting && k.inFlight > 0; {
+	for waiting := true; waiting && k.numInFlight > 0; {
 		select {
 		case a := <-k.answers:
 			k.recordOwnerAnswer(a)
@@ -381,12 +381,12 @@ func (k *putChunk) finish() {
 			continue // the local replica has the writes, even if they are not yet durable
 		}
 		var missed []causal.ItemKey
-		for i, item := range m.items {
+		for i, item := range m.itemIndexes {
 			if m.outcomes == nil || m.outcomes[i] == WriteFailed {
 				missed = append(missed, k.states[item].Item)
 			}
 		}
 		// Store the hints concurrently, so that they can share fsyncs.
-		workers.ParallelFor(len(missed), func(i int) { k.c.storeHint(missed[i], m.to, k.placer.scope.Epoch) })
+		workers.ParallelFor(len(missed), func(i int) { k.c.storeHint(missed[i], m.to, k.placer.settings.Epoch) })
 	}
 }

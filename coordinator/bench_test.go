@@ -25,7 +25,7 @@ func BenchmarkRequests(b *testing.B) {
 	state := causal.State{Versions: []causal.Version{version}}
 	answer := ReadReply{State: state, Digest: state.Digest()}
 	c := newTestCoordinator(testOptions{
-		Cluster: &fakeView{
+		Cluster: &fakeClusterView{
 			self: members[0].ID, epoch: func() *ring.Epoch { return epoch },
 			health: func(ring.NodeID) Health { return Up }, latency: func(ring.NodeID) time.Duration { return 0 },
 		},
@@ -36,8 +36,8 @@ func BenchmarkRequests(b *testing.B) {
 			},
 			write: func(_ context.Context, _ ring.NodeID, _ WriteRequest, done func(error)) { done(nil) },
 			read:  func(_ context.Context, _ ring.NodeID, _ ReadRequest, done func(ReadReply, error)) { done(answer, nil) },
-			vote: func(_ context.Context, _ ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
-				done(register.Answer[causal.State]{Granted: true, Register: register.Register[causal.State]{Promised: req.Ballot}}, nil)
+			vote: func(_ context.Context, _ ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+				done(register.Reply[causal.State]{Granted: true, Register: register.Register[causal.State]{Promised: req.Ballot}}, nil)
 			},
 		},
 	})

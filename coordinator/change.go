@@ -87,12 +87,12 @@ func (c *Coordinator) enqueueChange(w *changeWaiter, fullErr error) {
 }
 
 // drainQueue runs Paxos rounds for an item until its queue is empty.
-func (c *Coordinator) drainQueue(key string, l *changeQueue) {
+func (c *Coordinator) drainQueue(key string, queue *changeQueue) {
 	for {
-		batch := c.changeQueues.nextBatch(key, l)
+		batch := c.changeQueues.nextBatch(key, queue)
 		if len(batch) == 0 {
 			return
 		}
-		newPaxosRound(c, key, l, batch).run()
+		newPaxosRound(c, key, queue, batch).run()
 	}
 }

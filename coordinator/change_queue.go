@@ -47,7 +47,7 @@ type changeQueues struct {
 
 // changeQueue holds an item's changes that await the next Paxos round, oldest first. It is guarded
 // by changeQueues.mu.
-type changeQueue struct{ waiting []*changeWaiter }
+type changeQueue struct{ waiters []*changeWaiter }
 
 // queueKey encodes an item key for use as a map key.
 func queueKey(item causal.ItemKey) string {
@@ -59,31 +59,31 @@ func queueKey(item causal.ItemKey) string {
 
 // enqueue adds a change to its item's queue. ok is false if the queue is full. If first is true,
 // the queue is new and the caller must start draining it.
-func (ls *changeQueues) enqueue(key string, w *changeWaiter) (l *changeQueue, first, ok bool) {
+func (ls *changeQueues) enqueue(key string, w *changeWaiter) (queue *changeQueue, first, ok bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	l, exists := ls.byKey[key]
+	queue, exists := ls.byKey[key]
 	if !exists {
 		if ls.byKey == nil {
 			ls.byKey = make(map[string]*changeQueue)
 		}
-		l = new(changeQueue)
-		ls.byKey[key] = l
+		queue = new(changeQueue)
+		ls.byKey[key] = queue
 	}
-	if len(l.waiting) >= maxQueuedChanges {
-		return l, false, false
+	if len(queue.waiters) >= maxQueuedChanges {
+		return queue, false, false
 	}
-	l.waiting = append(l.waiting, w)
-	return l, !exists, true
+	queue.waiters = append(queue.waiters, w)
+	return queue, !exists, true
 }
 
 // nextBatch dequeues the changes for the next Paxos round. If the queue is empty, nextBatch deletes
 // it and returns nil.
-func (ls *changeQueues) nextBatch(key string, l *changeQueue) []*changeWaiter {
+func (ls *changeQueues) nextBatch(key string, queue *changeQueue) []*changeWaiter {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
 	n, bytes := 0, 0
-	for _, w := range l.waiting {
+	for _, w := range queue.waiters {
 		bytes += len(w.req.Write.Value)
 		if n == maxBatchChanges || n > 0 && bytes > maxBatchBytes {
 			break
@@ -94,17 +94,17 @@ func (ls *changeQueues) nextBatch(key string, l *changeQueue) []*changeWaiter {
 		delete(ls.byKey, key)
 		return nil
 	}
-	batch := slices.Clone(l.waiting[:n])
-	l.waiting = slices.Delete(l.waiting, 0, n)
+	batch := slices.Clone(queue.waiters[:n])
+	queue.waiters = slices.Delete(queue.waiters, 0, n)
 	return batch
 }
 
 // removeOverdue dequeues the changes whose context has ended and returns when to check again.
-func (ls *changeQueues) removeOverdue(l *changeQueue, now time.Time) (ended []*changeWaiter, next time.Time) {
+func (ls *changeQueues) removeOverdue(queue *changeQueue, now time.Time) (ended []*changeWaiter, next time.Time) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	ended, next = overdueWaiters(l.waiting, now)
-	l.waiting = withoutWaiters(l.waiting, ended)
+	ended, next = overdueWaiters(queue.waiters, now)
+	queue.waiters = withoutWaiters(queue.waiters, ended)
 	return ended, next
 }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// request returns a request for ch whose ID is derived from the current time and seq.
-func request(item causal.ItemKey, seq int, ch Change) ChangeRequest {
+// changeRequest returns a request for ch whose ID is derived from the current time and seq.
+func changeRequest(item causal.ItemKey, seq int, ch Change) ChangeRequest {
 	id := requestIDAt(time.Now().UnixMilli(), byte(seq))
 	id[14] = byte(seq >> 8)
 	ch.Write.RequestID = id
@@ -26,7 +26,7 @@ func conditionalPut(value string, condition Condition) Change {
 	return Change{Write: causal.Write{Value: []byte(value)}, If: condition}
 }
 
-func change(t *testing.T, n *fakeNode, req ChangeRequest) ChangeResult {
+func mustChange(t *testing.T, n *fakeNode, req ChangeRequest) ChangeResult {
 	t.Helper()
 	res, err := n.coord.Change(t.Context(), req)
 	if err != nil {
@@ -43,7 +43,7 @@ func valueOf(s causal.State) string {
 	return ""
 }
 
-func wantValue(t *testing.T, res ChangeResult, refused Refusal, value string) {
+func requireChangeResult(t *testing.T, res ChangeResult, refused Refusal, value string) {
 	t.Helper()
 	if res.RefusalReason != refused || valueOf(res.State) != value {
 		t.Fatalf("refused for reason %d with value %q, want reason %d and %q", res.RefusalReason,
@@ -54,10 +54,10 @@ func wantValue(t *testing.T, res ChangeResult, refused Refusal, value string) {
 // TestChangeRoundTrips checks that an item's first change takes two round trips, and that each
 // later change or refusal takes one.
 func TestChangeRoundTrips(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.item("k", 3)
-		for _, n := range places {
+		item, nodes := c.itemAndNodes("k", 3)
+		for _, n := range nodes {
 			n.setFaults(10*time.Millisecond, false, false)
 		}
 		for i, step := range []struct {
@@ -72,8 +72,8 @@ func TestChangeRoundTrips(t *testing.T) {
 			{conditionalPut("d", Condition{Kind: IfValue, Value: []byte("b")}), 0, "d", 1},
 		} {
 			begun := time.Now()
-			res := change(t, places[0], request(item, i, step.change))
-			wantValue(t, res, step.refused, step.value)
+			res := mustChange(t, nodes[0], changeRequest(item, i, step.change))
+			requireChangeResult(t, res, step.refused, step.value)
 			if trips := time.Since(begun) / (10 * time.Millisecond); trips != step.trips {
 				t.Errorf("change %d took %d round trips, want %d", i, trips, step.trips)
 			}
@@ -82,34 +82,34 @@ func TestChangeRoundTrips(t *testing.T) {
 				t.Errorf("change %d: %+v", i, res)
 			}
 		}
-		if fallback := places[3].messageCount(register.Prepare) + places[3].messageCount(register.Accept); fallback != 0 {
+		if fallback := nodes[3].messageCount(register.Prepare) + nodes[3].messageCount(register.Accept); fallback != 0 {
 			t.Errorf("a fallback was asked %d times", fallback)
 		}
 	})
 }
 
-// TestClosedPreparedBallotIsNotUsed checks that a prepared ballot at or below the closed timestamp
+// TestClosedTimestampDiscardsBallot checks that a prepared ballot at or below the closed timestamp
 // is discarded. Owners would reject a proposal that used it, costing a third round trip.
-func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestClosedTimestampDiscardsBallot(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		var attested, lead causal.HLC
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: places[0].replicas(), ClosedTimestamp: func() causal.HLC { return attested }})
+		item, nodes := c.itemAndNodes("k", 3)
+		var closedTimestamp, prepared causal.HLC
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(), ClosedTimestamp: func() causal.HLC { return closedTimestamp }})
 		defer coord.Close()
 		for i, step := range []struct {
-			belowLead causal.HLC
-			prepares  int
+			belowPrepared causal.HLC
+			prepares      int
 		}{{0, 1}, {1, 1}, {0, 2}, {1, 2}} {
-			attested = lead - step.belowLead
-			res, err := coord.Change(t.Context(), request(item, i, Change{IsIncrement: true, Delta: 1}))
+			closedTimestamp = prepared - step.belowPrepared
+			res, err := coord.Change(t.Context(), changeRequest(item, i, Change{IsIncrement: true, Delta: 1}))
 			if err != nil {
 				t.Fatal(err)
 			}
-			wantValue(t, res, NotRefused, fmt.Sprint(i+1))
-			lead = causal.HLC(res.State.Ballot().Next().Number)
+			requireChangeResult(t, res, NotRefused, fmt.Sprint(i+1))
+			prepared = causal.HLC(res.State.Ballot().Next().Number)
 			synctest.Wait()
-			if got := places[1].messageCount(register.Prepare); got != step.prepares {
+			if got := nodes[1].messageCount(register.Prepare); got != step.prepares {
 				t.Errorf("after change %d an owner got %d prepare messages, want %d", i, got, step.prepares)
 			}
 		}
@@ -119,28 +119,28 @@ func TestClosedPreparedBallotIsNotUsed(t *testing.T) {
 // TestChangeWithOneOwnerDown checks that one unavailable owner of three neither fails nor delays a
 // conditional write.
 func TestChangeWithOneOwnerDown(t *testing.T) {
-	for _, away := range []struct {
+	for _, fault := range []struct {
 		name         string
 		delay        time.Duration
 		down, silent bool
 	}{{"down", 0, true, false}, {"silent", 0, false, true}, {"slow", time.Second, false, false}} {
 		for lost := 1; lost < 3; lost++ {
-			t.Run(fmt.Sprintf("%s %d", away.name, lost), func(t *testing.T) {
-				bubble(t, func(t *testing.T) {
+			t.Run(fmt.Sprintf("%s %d", fault.name, lost), func(t *testing.T) {
+				withFakeTime(t, func(t *testing.T) {
 					c := newFakeCluster(t, 3)
-					item, places := c.item("k", 3)
-					places[lost].setFaults(away.delay, away.down, away.silent)
+					item, nodes := c.itemAndNodes("k", 3)
+					nodes[lost].setFaults(fault.delay, fault.down, fault.silent)
 					begun := time.Now()
 					for i := range 5 {
-						wantValue(t, change(t, places[0], request(item, i, Change{IsIncrement: true, Delta: 1})),
+						requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, i, Change{IsIncrement: true, Delta: 1})),
 							0, fmt.Sprint(i+1))
 					}
 					if took := time.Since(begun); took != 0 {
 						t.Errorf("took %v", took)
 					}
 					time.Sleep(time.Minute)
-					if owed := places[0].hinted(item); (len(owed) == 1 && owed[0] == places[lost].id) != (away.delay == 0) {
-						t.Errorf("hints are stored for %v", owed)
+					if hintedOwners := nodes[0].hintTargets(item); (len(hintedOwners) == 1 && hintedOwners[0] == nodes[lost].id) != (fault.delay == 0) {
+						t.Errorf("hints are stored for %v", hintedOwners)
 					}
 				})
 			})
@@ -151,16 +151,16 @@ func TestChangeWithOneOwnerDown(t *testing.T) {
 // TestRejectingOwnerGetsHint checks that an owner that promised a higher ballot to a competing
 // coordinator still receives the chosen value after that coordinator disappears.
 func TestRejectingOwnerGetsHint(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 0, conditionalPut("a", Condition{})))
-		rival := register.Ballot{Number: uint64(wallClock()) + 1<<30, Actor: 1}
-		places[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: rival}})
-		wantValue(t, change(t, places[0], request(item, 1, conditionalPut("b", Condition{}))), 0, "b")
+		item, nodes := c.itemAndNodes("k", 3)
+		mustChange(t, nodes[0], changeRequest(item, 0, conditionalPut("a", Condition{})))
+		rival := register.Ballot{Number: uint64(wallClockHLC()) + 1<<30, Actor: 1}
+		nodes[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: rival}})
+		requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, 1, conditionalPut("b", Condition{}))), 0, "b")
 		synctest.Wait()
-		if owed := places[0].hinted(item); len(owed) != 1 || owed[0] != places[2].id {
-			t.Errorf("hints are stored for %v, want %v", owed, places[2].id)
+		if hintedOwners := nodes[0].hintTargets(item); len(hintedOwners) != 1 || hintedOwners[0] != nodes[2].id {
+			t.Errorf("hints are stored for %v, want %v", hintedOwners, nodes[2].id)
 		}
 	})
 }
@@ -170,10 +170,10 @@ func TestChangeWithReorderedReplies(t *testing.T) {
 	orders := [][3]time.Duration{{1, 2, 3}, {1, 3, 2}, {2, 1, 3}, {2, 3, 1}, {3, 1, 2}, {3, 2, 1}}
 	for _, first := range orders {
 		for _, second := range orders {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3)
-				item, places := c.item("k", 3)
-				for i, n := range places {
+				item, nodes := c.itemAndNodes("k", 3)
+				for i, n := range nodes {
 					n.setVoteHook(func(m register.Message[causal.State]) time.Duration {
 						if m.Kind == register.Prepare {
 							return first[i] * time.Millisecond
@@ -182,7 +182,7 @@ func TestChangeWithReorderedReplies(t *testing.T) {
 					})
 				}
 				for i := range 4 { // alternate between two coordinators
-					wantValue(t, change(t, places[i%2], request(item, i, Change{IsIncrement: true, Delta: 1})),
+					requireChangeResult(t, mustChange(t, nodes[i%2], changeRequest(item, i, Change{IsIncrement: true, Delta: 1})),
 						0, fmt.Sprint(i+1))
 				}
 				synctest.Wait()
@@ -194,24 +194,24 @@ func TestChangeWithReorderedReplies(t *testing.T) {
 // TestConcurrentAdds has 64 callers increment a counter and send half of their requests to several
 // nodes. Each request must count once, and its first attempt must return a unique number.
 func TestConcurrentAdds(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		for i, n := range places {
+		item, nodes := c.itemAndNodes("k", 3)
+		for i, n := range nodes {
 			n.setFaults(time.Duration(i+1)*time.Millisecond, false, false)
 		}
 		const callers, each = 64, 5
 		var mu sync.Mutex
-		told, untold := map[string]int{}, 0
+		sums, numWithoutSum := map[string]int{}, 0
 		var all sync.WaitGroup
 		for caller := range callers {
 			all.Go(func() {
 				for i := range each {
-					req := request(item, caller*each+i, Change{IsIncrement: true, Delta: 1})
+					req := changeRequest(item, caller*each+i, Change{IsIncrement: true, Delta: 1})
 					for try := range 1 + i%3 {
-						at := places[0]
+						at := nodes[0]
 						if caller%16 == 0 {
-							at = places[try%2]
+							at = nodes[try%2]
 						}
 						req.IsRetry = try > 0
 						res, err := at.coord.Change(t.Context(), req)
@@ -224,9 +224,9 @@ func TestConcurrentAdds(t *testing.T) {
 						switch {
 						case try > 0:
 						case res.IsDuplicate:
-							untold++ // preempted twice before it learned the result
+							numWithoutSum++ // preempted twice before it learned the result
 						default:
-							told[valueOf(res.State)]++
+							sums[valueOf(res.State)]++
 						}
 						mu.Unlock()
 					}
@@ -234,45 +234,45 @@ func TestConcurrentAdds(t *testing.T) {
 			})
 		}
 		all.Wait()
-		if len(told)+untold != callers*each || untold > callers {
-			t.Errorf("%d distinct sums and %d results without a sum, want %d in total", len(told), untold, callers*each)
+		if len(sums)+numWithoutSum != callers*each || numWithoutSum > callers {
+			t.Errorf("%d distinct sums and %d results without a sum, want %d in total", len(sums), numWithoutSum, callers*each)
 		}
-		if got := linearizableValue(t, places[2], item); got != fmt.Sprint(callers*each) {
+		if got := linearizableValue(t, nodes[2], item); got != fmt.Sprint(callers*each) {
 			t.Errorf("the number is %s, want %d", got, callers*each)
 		}
-		accepts := places[0].messageCount(register.Accept)
+		accepts := nodes[0].messageCount(register.Accept)
 		if accepts >= callers*each {
 			t.Errorf("%d rounds for %d changes: they were not batched", accepts, callers*each)
 		}
 	})
 }
 
-// TestRepeatedChange checks that a retry gets the original outcome from any coordinator, regardless
+// TestRetriedChangeGetsOriginalOutcome checks that a retry gets the original outcome from any coordinator, regardless
 // of later writes.
-func TestRepeatedChange(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestRetriedChangeGetsOriginalOutcome(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		applied := request(item, 1, conditionalPut("a", Condition{Kind: IfAbsent}))
-		refused := request(item, 2, conditionalPut("b", Condition{Kind: IfAbsent}))
+		item, nodes := c.itemAndNodes("k", 3)
+		applied := changeRequest(item, 1, conditionalPut("a", Condition{Kind: IfAbsent}))
+		refused := changeRequest(item, 2, conditionalPut("b", Condition{Kind: IfAbsent}))
 		refused.IsRetry = true // an earlier attempt may still take effect
-		dot := change(t, places[0], applied).Dot
-		if again := change(t, places[1], applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != dot {
+		dot := mustChange(t, nodes[0], applied).Dot
+		if again := mustChange(t, nodes[1], applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != dot {
 			t.Errorf("%+v, want dot %v", again, dot)
 		}
-		wantValue(t, change(t, places[0], refused), ConditionFalse, "a")
-		change(t, places[0], request(item, 3, Change{Write: causal.Write{Tombstone: true}}))
-		for _, n := range places {
-			if again := change(t, n, refused); !again.IsDuplicate || again.RefusalReason != PreviouslyRefused {
+		requireChangeResult(t, mustChange(t, nodes[0], refused), ConditionFalse, "a")
+		mustChange(t, nodes[0], changeRequest(item, 3, Change{Write: causal.Write{Tombstone: true}}))
+		for _, n := range nodes {
+			if again := mustChange(t, n, refused); !again.IsDuplicate || again.RefusalReason != PreviouslyRefused {
 				t.Errorf("retry of a refused change: %+v", again)
 			}
-			if again := change(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 ||
+			if again := mustChange(t, n, applied); !again.IsDuplicate || again.RefusalReason != 0 ||
 				again.Dot != (causal.Dot{}) {
 				t.Errorf("retry of an applied change: %+v", again)
 			}
 		}
 		applied.Write.RequestID = requestIDAt(time.Now().Add(-causal.RetryWindow-time.Second).UnixMilli(), 7)
-		if _, err := places[0].coord.Change(t.Context(), applied); !errors.Is(err, ErrRequestIDExpired) {
+		if _, err := nodes[0].coord.Change(t.Context(), applied); !errors.Is(err, ErrRequestIDExpired) {
 			t.Errorf("a request older than the retry window: %v", err)
 		}
 	})
@@ -281,35 +281,35 @@ func TestRepeatedChange(t *testing.T) {
 // TestDelayedFirstAttempt covers a hot item, which evicts request IDs early. A delayed first
 // attempt must still apply, unless a retry of the same request may have overtaken it.
 func TestDelayedFirstAttempt(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
+		item, nodes := c.itemAndNodes("k", 3)
 		add := Change{IsIncrement: true, Delta: 1}
-		stopped := request(item, 1, add) // a first attempt sent to a paused node
+		stopped := changeRequest(item, 1, add) // a first attempt sent to a paused node
 		again := stopped
 		again.IsRetry = true
-		change(t, places[1], again)
+		mustChange(t, nodes[1], again)
 		time.Sleep(time.Millisecond)
-		late := request(item, 2, add)
+		late := changeRequest(item, 2, add)
 		for i := range 22 {
 			time.Sleep(time.Second / 60)
 			var callers sync.WaitGroup
 			for k := range 50 {
 				callers.Go(func() {
-					if _, err := places[0].coord.Change(t.Context(), request(item, 3+50*i+k, add)); err != nil {
+					if _, err := nodes[0].coord.Change(t.Context(), changeRequest(item, 3+50*i+k, add)); err != nil {
 						t.Error(err)
 					}
 				})
 			}
 			callers.Wait()
 		}
-		if _, err := places[0].coord.Change(t.Context(), stopped); !errors.Is(err, ErrRequestIDExpired) {
+		if _, err := nodes[0].coord.Change(t.Context(), stopped); !errors.Is(err, ErrRequestIDExpired) {
 			t.Errorf("a first attempt that arrives after its retry: %v", err)
 		}
-		wantValue(t, change(t, places[0], late), 0, "1102")
-		change(t, places[0], request(item, 2000, add))
+		requireChangeResult(t, mustChange(t, nodes[0], late), 0, "1102")
+		mustChange(t, nodes[0], changeRequest(item, 2000, add))
 		late.IsRetry = true
-		if _, err := places[0].coord.Change(t.Context(), late); !errors.Is(err, ErrRequestIDExpired) {
+		if _, err := nodes[0].coord.Change(t.Context(), late); !errors.Is(err, ErrRequestIDExpired) {
 			t.Errorf("retry of the delayed request: %v", err)
 		}
 	})
@@ -319,27 +319,27 @@ func TestDelayedFirstAttempt(t *testing.T) {
 // one other owner accepted. The caller gets an unknown outcome, and a retry on another node gets
 // the true one.
 func TestChangeWithoutAMajority(t *testing.T) {
-	for _, taken := range []bool{false, true} {
-		t.Run(fmt.Sprintf("accepted %t", taken), func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+	for _, accepted := range []bool{false, true} {
+		t.Run(fmt.Sprintf("accepted %t", accepted), func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3)
-				item, places := c.item("k", 3)
-				change(t, places[0], request(item, 1, conditionalPut("0", Condition{})))
+				item, nodes := c.itemAndNodes("k", 3)
+				mustChange(t, nodes[0], changeRequest(item, 1, conditionalPut("0", Condition{})))
 				synctest.Wait() // let all owners accept the write
-				places[1].setFaults(0, true, false)
-				places[2].setFaults(0, true, false)
-				if taken {
-					places[1].setFaults(0, false, false)
-					places[1].setVoteHook(func(register.Message[causal.State]) time.Duration {
-						places[1].setFaults(0, true, false)
+				nodes[1].setFaults(0, true, false)
+				nodes[2].setFaults(0, true, false)
+				if accepted {
+					nodes[1].setFaults(0, false, false)
+					nodes[1].setVoteHook(func(register.Message[causal.State]) time.Duration {
+						nodes[1].setFaults(0, true, false)
 						return time.Hour // the answer is lost
 					})
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
 				begun := time.Now()
-				req := request(item, 2, Change{IsIncrement: true, Delta: 1})
-				_, err := places[0].coord.Change(ctx, req)
+				req := changeRequest(item, 2, Change{IsIncrement: true, Delta: 1})
+				_, err := nodes[0].coord.Change(ctx, req)
 				q, ok := errors.AsType[*QuorumError](err)
 				if !ok || !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) ||
 					q.Required != 2 || q.Received != 1 || len(q.Causes) == 0 {
@@ -348,45 +348,45 @@ func TestChangeWithoutAMajority(t *testing.T) {
 				if took := time.Since(begun); took != time.Second {
 					t.Errorf("Change returned after %v", took)
 				}
-				places[0].setFaults(0, true, false)
-				places[1].setFaults(0, false, false)
-				places[1].setVoteHook(nil)
-				places[2].setFaults(0, false, false)
+				nodes[0].setFaults(0, true, false)
+				nodes[1].setFaults(0, false, false)
+				nodes[1].setVoteHook(nil)
+				nodes[2].setFaults(0, false, false)
 				req.IsRetry = true
-				res := change(t, places[2], req)
-				if wantValue(t, res, 0, "1"); res.IsDuplicate != taken {
+				res := mustChange(t, nodes[2], req)
+				if requireChangeResult(t, res, 0, "1"); res.IsDuplicate != accepted {
 					t.Errorf("retry: %+v", res)
 				}
-				places[0].setFaults(0, false, false)
-				wantValue(t, change(t, places[0], request(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
+				nodes[0].setFaults(0, false, false)
+				requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
 			})
 		})
 	}
 }
 
-// TestChangeThatWasNotSent checks that a change that never had a majority is reported as having no
+// TestUnproposedChangeFailsDefinitely checks that a change that never had a majority is reported as having no
 // effect, immediately if the coordinator knows that the owners are down.
-func TestChangeThatWasNotSent(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestUnproposedChangeFailsDefinitely(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.item("k", 3)
-		places[1].setFaults(0, true, false)
-		places[2].setFaults(0, false, true)
-		for _, known := range []bool{false, true} {
+		item, nodes := c.itemAndNodes("k", 3)
+		nodes[1].setFaults(0, true, false)
+		nodes[2].setFaults(0, false, true)
+		for _, knownDown := range []bool{false, true} {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			begun := time.Now()
-			_, err := places[0].coord.Change(ctx, request(item, 1, conditionalPut("a", Condition{})))
-			if took := time.Since(begun); !errors.Is(err, ErrTooFewLiveReplicas) || known != (took == 0) {
-				t.Errorf("known %t: %v after %v", known, err, took)
+			_, err := nodes[0].coord.Change(ctx, changeRequest(item, 1, conditionalPut("a", Condition{})))
+			if took := time.Since(begun); !errors.Is(err, ErrTooFewLiveReplicas) || knownDown != (took == 0) {
+				t.Errorf("known %t: %v after %v", knownDown, err, took)
 			}
 			cancel()
-			c.setHealth(places[1].id, Down)
-			c.setHealth(places[2].id, Down)
+			c.setHealth(nodes[1].id, Down)
+			c.setHealth(nodes[2].id, Down)
 		}
-		if n := places[0].messageCount(register.Accept); n != 0 {
+		if n := nodes[0].messageCount(register.Accept); n != 0 {
 			t.Errorf("%d proposals were sent", n)
 		}
-		if _, err := places[3].coord.Change(t.Context(), request(item, 2, conditionalPut("a", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
+		if _, err := nodes[3].coord.Change(t.Context(), changeRequest(item, 2, conditionalPut("a", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("a fallback coordinates: %v", err)
 		}
 	})
@@ -395,10 +395,10 @@ func TestChangeThatWasNotSent(t *testing.T) {
 // TestCompetingProposers runs compare-and-set loops on two contending coordinators. Every write
 // must eventually apply, on top of the previous one.
 func TestCompetingProposers(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		for i, n := range places {
+		item, nodes := c.itemAndNodes("k", 3)
+		for i, n := range nodes {
 			n.setFaults(time.Duration(i+1)*300*time.Microsecond, false, false)
 		}
 		const each = 40
@@ -407,14 +407,14 @@ func TestCompetingProposers(t *testing.T) {
 			both.Go(func() {
 				for i := range each {
 					for try := 0; ; try++ { // compare and set
-						now := change(t, places[rival],
-							request(item, rival<<14|i<<7|try, Change{IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
+						now := mustChange(t, nodes[rival],
+							changeRequest(item, rival<<14|i<<7|try, Change{IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
 						value := valueOf(now.State)
 						condition := Condition{Kind: IfValue, Value: []byte(value)}
 						if value == "" {
 							condition = Condition{Kind: IfAbsent}
 						}
-						res := change(t, places[rival], request(item, rival<<14|1<<13|i<<7|try, conditionalPut(value+"x", condition)))
+						res := mustChange(t, nodes[rival], changeRequest(item, rival<<14|1<<13|i<<7|try, conditionalPut(value+"x", condition)))
 						if res.RefusalReason == 0 {
 							break
 						}
@@ -423,64 +423,64 @@ func TestCompetingProposers(t *testing.T) {
 			})
 		}
 		both.Wait()
-		res := change(t, places[2], request(item, 1<<15, conditionalPut("", Condition{Kind: IfAbsent})))
+		res := mustChange(t, nodes[2], changeRequest(item, 1<<15, conditionalPut("", Condition{Kind: IfAbsent})))
 		if got := len(valueOf(res.State)); got != 2*each {
 			t.Errorf("%d changes were applied, want %d", got, 2*each)
 		}
 	})
 }
 
-// TestOvertakenChange loses the answer to a proposal, which a competing coordinator then completes
+// TestChangeCompletedByOtherProposer loses the answer to a proposal, which a competing coordinator then completes
 // and overwrites. The first coordinator must find its request ID in the item's history and still
 // report the result of its change.
-func TestOvertakenChange(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestChangeCompletedByOtherProposer(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		places[2].setFaults(0, true, false)
-		places[1].setVoteHook(func(m register.Message[causal.State]) time.Duration {
+		item, nodes := c.itemAndNodes("k", 3)
+		nodes[2].setFaults(0, true, false)
+		nodes[1].setVoteHook(func(m register.Message[causal.State]) time.Duration {
 			if m.Kind != register.Accept {
 				return 0
 			}
-			places[1].setVoteHook(nil)
+			nodes[1].setVoteHook(nil)
 			return time.Hour
 		})
 		var first ChangeResult
-		places[0].coord.StartChange(t.Context(), request(item, 1, Change{IsIncrement: true, Delta: 1}),
+		nodes[0].coord.StartChange(t.Context(), changeRequest(item, 1, Change{IsIncrement: true, Delta: 1}),
 			func(res ChangeResult, err error) {
 				if first = res; err != nil {
 					t.Error(err)
 				}
 			})
 		time.Sleep(time.Millisecond)
-		wantValue(t, change(t, places[1], request(item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
+		requireChangeResult(t, mustChange(t, nodes[1], changeRequest(item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		time.Sleep(time.Second)
 		synctest.Wait()
-		wantValue(t, first, 0, "1")
+		requireChangeResult(t, first, 0, "1")
 		if first.IsDuplicate || first.Dot == (causal.Dot{}) {
 			t.Errorf("%+v", first)
 		}
 	})
 }
 
-// TestReportedStateIsChosen checks that a refused conditional write returns the value that Paxos
+// TestRefusalReportsChosenValue checks that a refused conditional write returns the value that Paxos
 // chose. The first proposal of the refusal reaches only one owner, and the second is based on a
 // competing value that is never chosen. The caller must not see that value.
-func TestReportedStateIsChosen(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestRefusalReportsChosenValue(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
+		item, nodes := c.itemAndNodes("k", 3)
 		rival := func(n *fakeNode, value string) { // makes one owner accept a value
 			a, _ := n.handleVote(&VoteRequest{Item: item})
 			b := a.Promised.Next()
-			state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 7, HLC: wallClock()}, causal.Write{Value: []byte(value)}, 0).WithBallot(b)
+			state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 7, HLC: wallClockHLC()}, causal.Write{Value: []byte(value)}, 0).WithBallot(b)
 			n.handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: state}})
 		}
 		var mu sync.Mutex
 		proposals := map[register.Ballot]bool{}
-		replicas := places[0].replicas()
+		replicas := nodes[0].replicas()
 		vote := replicas.vote
-		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
+		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
 			mu.Lock()
 			defer mu.Unlock()
 			isNew := req.Kind == register.Accept && !proposals[req.Ballot]
@@ -491,35 +491,35 @@ func TestReportedStateIsChosen(t *testing.T) {
 			switch n := len(proposals); {
 			case req.Kind == register.Accept && n == 1: // lost; a competitor commits "old"
 				if lost = true; isNew {
-					for _, p := range places {
+					for _, p := range nodes {
 						rival(p, "old")
 					}
 				}
 			case req.Kind == register.Accept && n == 2: // first attempt to record the refusal
-				if lost = to != places[0].id; isNew {
-					rival(places[2], "never")
+				if lost = to != nodes[0].id; isNew {
+					rival(nodes[2], "never")
 				}
 			case n == 2:
-				lost = to == places[0].id
+				lost = to == nodes[0].id
 			case req.Kind == register.Accept && n == 3: // second attempt
 				lost = true
 			case n >= 3:
-				lost = to == places[2].id
+				lost = to == nodes[2].id
 			}
 			if lost {
-				done(register.Answer[causal.State]{}, errDown)
+				done(register.Reply[causal.State]{}, errDown)
 				return
 			}
 			vote(ctx, to, req, done)
 		}
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
-		res, err := coord.Change(t.Context(), request(item, 1, conditionalPut("mine", Condition{Kind: IfAbsent})))
+		res, err := coord.Change(t.Context(), changeRequest(item, 1, conditionalPut("mine", Condition{Kind: IfAbsent})))
 		if err != nil || res.RefusalReason == 0 || valueOf(res.State) != "old" || len(proposals) != 4 {
 			t.Errorf("refused for reason %d with %q after %d proposals, %v", res.RefusalReason,
 				valueOf(res.State), len(proposals), err)
 		}
-		if got := linearizableValue(t, places[1], item); got != "old" {
+		if got := linearizableValue(t, nodes[1], item); got != "old" {
 			t.Errorf("the value is %q", got)
 		}
 	})
@@ -528,34 +528,34 @@ func TestReportedStateIsChosen(t *testing.T) {
 // TestChangeReevaluationFails makes the clock fail after a proposal was sent. The proposal can
 // still take effect, so Change must return ErrOutcomeUnknown.
 func TestChangeReevaluationFails(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		replicas, broken, readings := places[0].replicas(), errors.New("the clock is broken"), 0
+		item, nodes := c.itemAndNodes("k", 3)
+		replicas, broken, readings := nodes[0].replicas(), errors.New("the clock is broken"), 0
 		vote := replicas.vote
-		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
-			if readings == 1 && req.Kind == register.Accept && to != places[0].id {
-				done(register.Answer[causal.State]{}, errDown)
+		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+			if readings == 1 && req.Kind == register.Accept && to != nodes[0].id {
+				done(register.Reply[causal.State]{}, errDown)
 				return
 			}
 			vote(ctx, to, req, done)
 		}
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas, NowAfter: func(h causal.HLC) (causal.HLC, error) {
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas, NowAfter: func(h causal.HLC) (causal.HLC, error) {
 			if readings++; readings > 1 {
 				return 0, broken
 			}
-			return max(h, wallClock()).Next(), nil
+			return max(h, wallClockHLC()).Next(), nil
 		}})
 		defer coord.Close()
-		if _, err := coord.Change(t.Context(), request(item, 1, conditionalPut("a", Condition{}))); !errors.Is(err,
+		if _, err := coord.Change(t.Context(), changeRequest(item, 1, conditionalPut("a", Condition{}))); !errors.Is(err,
 			ErrOutcomeUnknown) || !errors.Is(err, broken) {
 			t.Errorf("%v", err)
 		}
-		if _, err := coord.Change(t.Context(), request(item, 2, conditionalPut("b", Condition{}))); err != broken {
+		if _, err := coord.Change(t.Context(), changeRequest(item, 2, conditionalPut("b", Condition{}))); err != broken {
 			t.Errorf("a change that was never evaluated: %v", err)
 		}
-		places[2].setFaults(0, true, false) // force a read from the owner that accepted "a"
-		if got := linearizableValue(t, places[1], item); got != "a" {
+		nodes[2].setFaults(0, true, false) // force a read from the owner that accepted "a"
+		if got := linearizableValue(t, nodes[1], item); got != "a" {
 			t.Errorf("got %q", got)
 		}
 	})
@@ -564,16 +564,16 @@ func TestChangeReevaluationFails(t *testing.T) {
 // TestChangeWithSlowClock checks that a coordinator with a slow clock exceeds another coordinator's
 // ballots as soon as it observes them.
 func TestChangeWithSlowClock(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
+		item, nodes := c.itemAndNodes("k", 3)
 		slow := newTestCoordinator(testOptions{
-			Cluster: places[1].cluster(), Replicas: places[1].replicas(), Now: func() time.Time { return time.Now().Add(-5 * time.Second) },
+			Cluster: nodes[1].clusterView(), Replicas: nodes[1].replicas(), Now: func() time.Time { return time.Now().Add(-5 * time.Second) },
 		})
 		defer slow.Close()
-		before := change(t, places[0], request(item, 1, conditionalPut("a", Condition{}))).Dot
+		before := mustChange(t, nodes[0], changeRequest(item, 1, conditionalPut("a", Condition{}))).Dot
 		begun := time.Now()
-		res, err := slow.Change(t.Context(), request(item, 2, conditionalPut("b", Condition{Kind: IfValue, Value: []byte("a")})))
+		res, err := slow.Change(t.Context(), changeRequest(item, 2, conditionalPut("b", Condition{Kind: IfValue, Value: []byte("a")})))
 		if err != nil || res.RefusalReason != 0 || res.Dot.HLC <= before.HLC ||
 			time.Since(begun) > 10*time.Millisecond {
 			t.Errorf("%+v, %v after %v", res, err, time.Since(begun))
@@ -581,33 +581,33 @@ func TestChangeWithSlowClock(t *testing.T) {
 	})
 }
 
-// TestChangeAfterAHighPromise has one owner promise a ballot far ahead of all clocks, as it does
+// TestFuturePromiseDoesNotDelayChanges has one owner promise a ballot far ahead of all clocks, as it does
 // after repairing an item. Owners reject such ballots, so the coordinator must use the other two
 // owners instead of outbidding it. No write to any item may wait for the clocks to catch up.
-func TestChangeAfterAHighPromise(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+func TestFuturePromiseDoesNotDelayChanges(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		replicas := places[0].replicas()
+		item, nodes := c.itemAndNodes("k", 3)
+		replicas := nodes[0].replicas()
 		vote := replicas.vote
-		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
+		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
 			if ahead := time.Until(causal.HLC(req.Ballot.Number).Time()); ahead > 500*time.Millisecond {
-				done(register.Answer[causal.State]{}, errors.New("the clock is too far ahead"))
+				done(register.Reply[causal.State]{}, errors.New("the clock is too far ahead"))
 				return
 			}
 			vote(ctx, to, req, done)
 		}
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
-		mended := register.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Second).UnixMilli(), 0)), Actor: 1}
-		places[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: mended}})
-		other, _ := c.item("other", 3)
+		futureBallot := register.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Second).UnixMilli(), 0)), Actor: 1}
+		nodes[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: futureBallot}})
+		other, _ := c.itemAndNodes("other", 3)
 		for i, it := range []causal.ItemKey{item, other, item} {
 			if i == 2 { // a competing proposer
-				places[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClock()) + 50, Actor: 1}}})
+				nodes[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClockHLC()) + 50, Actor: 1}}})
 			}
 			begun := time.Now()
-			if _, err := coord.Change(t.Context(), request(it, i, conditionalPut("a", Condition{}))); err != nil || time.Since(begun) > 10*time.Millisecond {
+			if _, err := coord.Change(t.Context(), changeRequest(it, i, conditionalPut("a", Condition{}))); err != nil || time.Since(begun) > 10*time.Millisecond {
 				t.Errorf("change %d: %v after %v", i, err, time.Since(begun))
 			}
 			synctest.Wait()
@@ -616,16 +616,16 @@ func TestChangeAfterAHighPromise(t *testing.T) {
 }
 
 func TestFencingTokens(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
+		item, nodes := c.itemAndNodes("k", 3)
 		for i, step := range []struct {
 			fence   causal.HLC
 			refused Refusal
 		}{{5, 0}, {7, 0}, {6, StaleFencingToken}, {0, 0}, {6, StaleFencingToken}, {7, 0}} {
 			ch := conditionalPut(fmt.Sprint(i), Condition{})
 			ch.FencingToken = step.fence
-			if res := change(t, places[i%3], request(item, i, ch)); res.RefusalReason != step.refused {
+			if res := mustChange(t, nodes[i%3], changeRequest(item, i, ch)); res.RefusalReason != step.refused {
 				t.Errorf("change %d with token %d: %+v", i, step.fence, res)
 			}
 		}
@@ -635,29 +635,29 @@ func TestFencingTokens(t *testing.T) {
 // TestChangeDuringRebalance changes the owners while a coordinator holds a prepared ballot. The
 // coordinator must learn the new epoch, contact both layouts and find the earlier write.
 func TestChangeDuringRebalance(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.base })
-		at := m.both[0]
-		change(t, at, request(m.item, 1, conditionalPut("1", Condition{})))
+	withFakeTime(t, func(t *testing.T) {
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.baseOwners })
+		at := m.commonOwners[0]
+		mustChange(t, at, changeRequest(m.item, 1, conditionalPut("1", Condition{})))
 		synctest.Wait()
-		for _, n := range m.base {
+		for _, n := range m.baseOwners {
 			if n != at {
 				n.setEpoch(m.joint)
 			}
 		}
 		begun := time.Now()
-		wantValue(t, change(t, at, request(m.item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
+		requireChangeResult(t, mustChange(t, at, changeRequest(m.item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		if at.epochFetches == 0 || at.currentEpoch() != m.joint || time.Since(begun) != 0 {
 			t.Errorf("fetched the epoch %d times, and took %v", at.epochFetches, time.Since(begun))
 		}
 		synctest.Wait()
-		for i, lost := range [][]*fakeNode{nodesExcept(m.base, m.next), nodesExcept(m.next, m.base)} {
+		for i, lost := range [][]*fakeNode{nodesExcept(m.baseOwners, m.nextOwners), nodesExcept(m.nextOwners, m.baseOwners)} {
 			for _, n := range lost {
 				n.setFaults(0, true, false)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			if res, err := at.coord.Change(ctx,
-				request(m.item, 3+i, Change{IsIncrement: true, Delta: 1})); !errors.Is(err, ErrQuorum) {
+				changeRequest(m.item, 3+i, Change{IsIncrement: true, Delta: 1})); !errors.Is(err, ErrQuorum) {
 				t.Errorf("with one layout alone: %+v, %v", res, err)
 			}
 			cancel()
@@ -672,13 +672,13 @@ func TestChangeDuringRebalance(t *testing.T) {
 		for _, n := range m.nodes {
 			n.setEpoch(committed)
 		}
-		if _, err := nodesExcept(m.base, m.next)[0].coord.Change(t.Context(), request(m.item, 5, conditionalPut("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
+		if _, err := nodesExcept(m.baseOwners, m.nextOwners)[0].coord.Change(t.Context(), changeRequest(m.item, 5, conditionalPut("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("an owner of the old layout coordinates: %v", err)
 		}
 		// The two increments that failed may or may not have been applied. The acknowledged one
 		// must have been.
-		if n, _ := parseNumber(&change(t, nodesExcept(m.next, m.base)[0],
-			request(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
+		if n, _ := parseNumber(&mustChange(t, nodesExcept(m.nextOwners, m.baseOwners)[0],
+			changeRequest(m.item, 6, Change{IsIncrement: true, Delta: 1})).State.Versions[0], true); n < 3 || n > 5 {
 			t.Errorf("the number is %d after the rebalance", n)
 		}
 	})

@@ -28,40 +28,40 @@ type fakeCluster struct {
 }
 
 type fakeNode struct {
-	c        *fakeCluster
-	id       ring.NodeID
-	coord    *Coordinator
-	messages asyncAdapter
+	c     *fakeCluster
+	id    ring.NodeID
+	coord *Coordinator
+	async asyncAdapter
 
-	mu     sync.Mutex
-	items  map[string]causal.State
-	hints  map[string]map[ring.NodeID]bool
-	health map[ring.NodeID]Health
-	actor  causal.Actor
-	owner  fakeAcceptor
+	mu       sync.Mutex
+	items    map[string]causal.State
+	hints    map[string]map[ring.NodeID]bool
+	health   map[ring.NodeID]Health
+	actor    causal.Actor
+	acceptor fakeAcceptor
 
 	epoch        *ring.Epoch // nil means the cluster's epoch
 	epochFetches int         // number of epoch fetches
 
-	delay   time.Duration // applied to every incoming message
-	down    bool          // refuses every message
-	silent  bool          // never answers
-	writes  int
-	syncErr error
+	delay        time.Duration // applied to every incoming message
+	down         bool          // refuses every message
+	unresponsive bool          // never answers
+	writes       int
+	syncErr      error
 
-	incomplete bool // marks its range replies as incomplete
+	rangeIncomplete bool // marks its range replies as incomplete
 }
 
 var errDown = errors.New("connection refused")
 
 func newFakeCluster(t *testing.T, nodes int) *fakeCluster {
 	t.Helper()
-	return newFakeClusterIn(t, 5, slices.Repeat([]string{"z"}, nodes)...)
+	return newFakeClusterInZones(t, 5, slices.Repeat([]string{"z"}, nodes)...)
 }
 
-// newFakeClusterIn returns a cluster with one node per entry of zones, and at most replicas owners
+// newFakeClusterInZones returns a cluster with one node per entry of zones, and at most replicas owners
 // per partition.
-func newFakeClusterIn(t *testing.T, replicas int, zones ...string) *fakeCluster {
+func newFakeClusterInZones(t *testing.T, replicas int, zones ...string) *fakeCluster {
 	t.Helper()
 	c := &fakeCluster{t: t, nodes: map[ring.NodeID]*fakeNode{}, hlc: causal.NewHLC(1_000, 0)}
 	var members []ring.Member
@@ -80,15 +80,15 @@ func newFakeClusterIn(t *testing.T, replicas int, zones ...string) *fakeCluster 
 			c: c, id: id, items: map[string]causal.State{}, hints: map[string]map[ring.NodeID]bool{},
 			health: map[ring.NodeID]Health{}, actor: causal.Actor(i + 1),
 		}
-		n.coord = newTestCoordinator(testOptions{Cluster: n.cluster(), Replicas: n.replicas()})
+		n.coord = newTestCoordinator(testOptions{Cluster: n.clusterView(), Replicas: n.replicas()})
 		c.nodes[id] = n
-		t.Cleanup(func() { n.coord.Close(); n.messages.running.Wait() })
+		t.Cleanup(func() { n.coord.Close(); n.async.running.Wait() })
 	}
 	return c
 }
 
-func (n *fakeNode) cluster() *fakeView {
-	return &fakeView{
+func (n *fakeNode) clusterView() *fakeClusterView {
+	return &fakeClusterView{
 		self:       n.id,
 		epoch:      n.currentEpoch,
 		fetchEpoch: n.fetchEpochFrom,
@@ -105,7 +105,7 @@ func (n *fakeNode) replicas() *fakeReplicas {
 	return &fakeReplicas{
 		createVersion: n.createLocalVersion,
 		vote:          n.vote,
-		write: n.messages.write(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
+		write: n.async.wrapWrite(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
 			to := n.c.nodes[id]
 			if !req.RelayVia.IsZero() {
 				if err := n.c.nodes[req.RelayVia].simulateDelivery(ctx); err != nil {
@@ -121,7 +121,7 @@ func (n *fakeNode) replicas() *fakeReplicas {
 			to.merge(req.Item, req.State, req.HintFor)
 			return nil
 		}),
-		read: n.messages.read(func(ctx context.Context, id ring.NodeID, req ReadRequest) (ReadReply, error) {
+		read: n.async.wrapRead(func(ctx context.Context, id ring.NodeID, req ReadRequest) (ReadReply, error) {
 			to := n.c.nodes[id]
 			if err := to.simulateDelivery(ctx); err != nil {
 				return ReadReply{}, err
@@ -183,7 +183,7 @@ func (n *fakeNode) fetchEpochFrom(ctx context.Context, from ring.NodeID, _ uint6
 	return nil
 }
 
-var errStale = errors.New("stale")
+var errStaleEpoch = errors.New("stale")
 
 func (n *fakeNode) checkItemEpoch(planned uint64, item causal.ItemKey, replicas int) error {
 	return n.checkTokenEpoch(planned, item.Bucket, ring.TokenOf(item.Bucket, item.Partition), replicas)
@@ -193,7 +193,7 @@ func (n *fakeNode) checkTokenEpoch(planned, bucket uint64, token ring.Token, rep
 	e := n.currentEpoch()
 	switch e.FenceBucket(planned, e.PartitionOf(token), bucket, replicas) {
 	case ring.Stale:
-		return &StaleEpochError{Node: n.id, Epoch: e.Number, Err: errStale}
+		return &StaleEpochError{Node: n.id, Epoch: e.Number, Err: errStaleEpoch}
 	case ring.Learn:
 		return errors.New("not learnt")
 	}
@@ -203,7 +203,7 @@ func (n *fakeNode) checkTokenEpoch(planned, bucket uint64, token ring.Token, rep
 // simulateDelivery simulates delivering a message to n, applying any injected failure or delay.
 func (n *fakeNode) simulateDelivery(ctx context.Context) error {
 	n.mu.Lock()
-	down, silent, delay := n.down, n.silent, n.delay
+	down, silent, delay := n.down, n.unresponsive, n.delay
 	n.mu.Unlock()
 	if down {
 		return errDown
@@ -239,7 +239,7 @@ func (n *fakeNode) createLocalVersion(_ context.Context, req CreateVersionReques
 	key := encodeItem(req.Item)
 	s := n.items[key]
 	if v, known := s.FindRequest(req.Write.RequestID); known {
-		m := CreatedVersion{State: s, IsDuplicate: true, NotifyWhenDurable: n.durable}
+		m := CreatedVersion{State: s, IsDuplicate: true, NotifyWhenDurable: n.notifyWhenDurable}
 		if v != nil {
 			m.Version = *v
 		}
@@ -248,15 +248,15 @@ func (n *fakeNode) createLocalVersion(_ context.Context, req CreateVersionReques
 	s, v := causal.Mint(req.Policy, s, n.actor, h, req.Write)
 	n.items[key] = s
 	if !req.HintFor.IsZero() {
-		n.hintLocked(key, req.HintFor)
+		n.addHintLocked(key, req.HintFor)
 	}
 	for _, owner := range req.HintTargets {
-		n.hintLocked(key, owner)
+		n.addHintLocked(key, owner)
 	}
-	return CreatedVersion{State: s, Version: v, NotifyWhenDurable: n.durable}, nil
+	return CreatedVersion{State: s, Version: v, NotifyWhenDurable: n.notifyWhenDurable}, nil
 }
 
-func (n *fakeNode) durable(_ context.Context, done func(error)) { done(n.syncErr) }
+func (n *fakeNode) notifyWhenDurable(_ context.Context, done func(error)) { done(n.syncErr) }
 
 func (n *fakeNode) merge(item causal.ItemKey, s causal.State, hintFor ring.NodeID) {
 	n.mu.Lock()
@@ -265,7 +265,7 @@ func (n *fakeNode) merge(item causal.ItemKey, s causal.State, hintFor ring.NodeI
 	n.items[key] = causal.Merge(n.c.policy, n.items[key], s)
 	n.writes++
 	if !hintFor.IsZero() {
-		n.hintLocked(key, hintFor)
+		n.addHintLocked(key, hintFor)
 	}
 }
 
@@ -278,17 +278,17 @@ func (n *fakeNode) state(item causal.ItemKey) causal.State {
 func (n *fakeNode) addHint(item causal.ItemKey, owner ring.NodeID) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.hintLocked(encodeItem(item), owner)
+	n.addHintLocked(encodeItem(item), owner)
 }
 
-func (n *fakeNode) hintLocked(key string, owner ring.NodeID) {
+func (n *fakeNode) addHintLocked(key string, owner ring.NodeID) {
 	if n.hints[key] == nil {
 		n.hints[key] = map[ring.NodeID]bool{}
 	}
 	n.hints[key][owner] = true
 }
 
-func (n *fakeNode) hinted(item causal.ItemKey) []ring.NodeID {
+func (n *fakeNode) hintTargets(item causal.ItemKey) []ring.NodeID {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	var out []ring.NodeID
@@ -311,7 +311,7 @@ func (n *fakeNode) scan(req RangeRequest) RangeReply {
 	if req.Reverse {
 		slices.Reverse(keys)
 	}
-	reply := RangeReply{Exhausted: len(keys) <= req.LimitItems, Incomplete: n.incomplete}
+	reply := RangeReply{Exhausted: len(keys) <= req.LimitItems, StillStreaming: n.rangeIncomplete}
 	for _, key := range keys[:min(len(keys), req.LimitItems)] {
 		reply.Items = append(reply.Items, RangeItem{Key: []byte(key), State: n.items[key]})
 	}
@@ -332,8 +332,8 @@ func decodeItem(bucket uint64, key []byte) causal.ItemKey {
 	return causal.ItemKey{Bucket: bucket, Partition: key[9 : 9+n], Sort: key[9+n:]}
 }
 
-// item returns an item key and its preference list, whose first n nodes are the owners.
-func (c *fakeCluster) item(name string, n int) (causal.ItemKey, []*fakeNode) {
+// itemAndNodes returns an item key and its preference list, whose first n nodes are the owners.
+func (c *fakeCluster) itemAndNodes(name string, n int) (causal.ItemKey, []*fakeNode) {
 	item := causal.ItemKey{Bucket: 1, Partition: []byte(name)}
 	p := c.epoch.Base.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
 	var out []*fakeNode
@@ -352,12 +352,12 @@ func (c *fakeCluster) setHealth(id ring.NodeID, h Health) {
 	}
 }
 
-func write(seq byte, value string, context causal.Past) causal.Write {
+func testWrite(seq byte, value string, context causal.Past) causal.Write {
 	id := causal.RequestID{15: seq, 6: 0x70, 8: 0x80}
 	return causal.Write{RequestID: id, Value: []byte(value), Context: context}
 }
 
-func values(s causal.State) []string {
+func sortedValues(s causal.State) []string {
 	var out []string
 	for _, v := range s.Versions {
 		out = append(out, string(v.Value))

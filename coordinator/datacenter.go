@@ -49,7 +49,7 @@ func (pl *placement) initDatacenterQuorums(op string, level int, self ring.NodeI
 			// By default, a read writes its result back to just enough owners to intersect every
 			// quorum. Here it must write to a full quorum, because rebalancing relies on a full
 			// quorum holding the result.
-			set.MinHolders = set.QuorumSize
+			set.WriteBackQuorum = set.QuorumSize
 			pl.dcQuorums = append(pl.dcQuorums, datacenterQuorum{set, g.Datacenter, layout})
 		}
 		if len(pl.dcQuorums) == numBefore {
@@ -102,14 +102,14 @@ func (pl *placement) datacenter(set int) string {
 	return pl.dcQuorums[set].name
 }
 
-// reportedCount returns the numbers of required, received and live replicas to report to the
+// quorumCountToReport returns the numbers of required, received and live replicas to report to the
 // client. worst is the count of the owner set that is farthest from its quorum, and countOn returns
 // the count of any one set.
 //
 // The result is worst unless the consistency level is per-datacenter. In that case it is the sum
 // over the datacenters. During a rebalance, each ring layout has its own sum, and the result is the
 // sum with fewer answers.
-func (pl *placement) reportedCount(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
+func (pl *placement) quorumCountToReport(worst quorum.Count, countOn func(set int) quorum.Count) quorum.Count {
 	if pl.dcQuorums == nil {
 		return worst
 	}
@@ -175,17 +175,17 @@ func (c *Coordinator) datacenterDistanceFunc(epoch *ring.Epoch) func(ring.NodeID
 	}
 }
 
-// maxLatencyAllowance caps the extra time granted to nodes in other datacenters.
-const maxLatencyAllowance = time.Second
+// maxCrossDCAllowance caps the extra time granted to nodes in other datacenters.
+const maxCrossDCAllowance = time.Second
 
-// latencyAllowance returns the extra time that a node in another datacenter gets before it is
+// crossDCAllowance returns the extra time that a node in another datacenter gets before it is
 // considered slow: its recent round-trip time. Without the allowance, every write would use
 // fallbacks for healthy remote owners.
-func (c *Coordinator) latencyAllowance(epoch *ring.Epoch, id ring.NodeID) time.Duration {
+func (c *Coordinator) crossDCAllowance(epoch *ring.Epoch, id ring.NodeID) time.Duration {
 	if c.datacenterDistanceFunc(epoch)(id) == 0 {
 		return 0
 	}
-	return min(c.cluster.Latency(id), maxLatencyAllowance)
+	return min(c.cluster.Latency(id), maxCrossDCAllowance)
 }
 
 // RouteByDatacenter is like Route, but for a write at a per-datacenter consistency level. Only

@@ -25,7 +25,7 @@ type Replicas interface {
 	// Vote sends a Paxos message to an owner and passes the owner's acceptor state for the item
 	// (its register) to done. That state is durable. An owner that is excluded from quorums returns
 	// an error. All owners share req, so Vote must not modify it.
-	Vote(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error))
+	Vote(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error))
 	// Range returns a replica's items between two storage keys.
 	Range(ctx context.Context, from ring.NodeID, req RangeRequest) (RangeReply, error)
 	// DecodeItemKey converts a key that Range returned to an item key.
@@ -46,9 +46,9 @@ type LocalReplica interface {
 	// ClosedTimestamp returns the timestamp at or below which the replica rejects all Paxos
 	// ballots.
 	ClosedTimestamp() causal.HLC
-	// ResolveProposal records the outcome of a Paxos proposal in this node's backup log. If chosen
+	// RecordProposalOutcome records the outcome of a Paxos proposal in this node's backup log. If chosen
 	// is true, a majority accepted the proposal. Otherwise no owner stored it. It must not block.
-	ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen bool)
+	RecordProposalOutcome(item causal.ItemKey, b causal.Ballot, chosen bool)
 }
 
 // Health is the reachability of a node, as seen by this node.

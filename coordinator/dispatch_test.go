@@ -59,12 +59,12 @@ func (f *timeoutForwarder) Classify(err error) FailureClass {
 }
 
 func TestDispatchReportsTraceOfEveryLocalAttempt(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		item, places := newFakeCluster(t, 3).item("k", 3)
+	withFakeTime(t, func(t *testing.T) {
+		item, nodes := newFakeCluster(t, 3).itemAndNodes("k", 3)
 		f := &timeoutForwarder{fakeForwarder{errs: []error{errDown, errDown}}}
 		last, err := workers.Await(func(done func(*Trace, error)) {
 			d := &inflightDispatch[*Trace]{
-				ctx: t.Context(), c: places[0].coord, forwarder: f, done: done,
+				ctx: t.Context(), c: nodes[0].coord, forwarder: f, done: done,
 				op:  &scriptedOperation{errs: []error{ErrNotCoordinator, nil}},
 				req: PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority},
 			}
@@ -78,13 +78,13 @@ func TestDispatchReportsTraceOfEveryLocalAttempt(t *testing.T) {
 }
 
 func TestDispatchReportsDiskFailureAsUnknown(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		item, places := newFakeCluster(t, 3).item("k", 3)
-		replicas := places[0].replicas()
+	withFakeTime(t, func(t *testing.T) {
+		item, nodes := newFakeCluster(t, 3).itemAndNodes("k", 3)
+		replicas := nodes[0].replicas()
 		replicas.createVersion = func(context.Context, CreateVersionRequest) (CreatedVersion, error) {
 			return CreatedVersion{}, errDiskFailed
 		}
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
 		_, err := workers.Await(func(done func(PutResult, error)) {
 			req := PutRequest{Item: item, Group: 3, N: 3, W: ring.Majority}
@@ -97,11 +97,11 @@ func TestDispatchReportsDiskFailureAsUnknown(t *testing.T) {
 }
 
 func TestDispatchMarksLaterAttemptsAsRetries(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		item, places := newFakeCluster(t, 4).item("k", 3)
+	withFakeTime(t, func(t *testing.T) {
+		item, nodes := newFakeCluster(t, 4).itemAndNodes("k", 3)
 		f := &fakeForwarder{errs: []error{errDown}}
 		_, err := workers.Await(func(done func(ChangeResult, error)) {
-			places[3].coord.DispatchChange(t.Context(), ChangeRequest{Item: item, Group: 3}, 3, f, done)
+			nodes[3].coord.DispatchChange(t.Context(), ChangeRequest{Item: item, Group: 3}, 3, f, done)
 		})
 		if want := []bool{false, true}; err != nil || !slices.Equal(f.retries, want) {
 			t.Errorf("got retries %v and error %v, want %v", f.retries, err, want)

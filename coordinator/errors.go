@@ -56,25 +56,25 @@ func (e *ClosedTimestampError) Error() string { return e.Err.Error() }
 // Unwrap returns the replica's error.
 func (e *ClosedTimestampError) Unwrap() error { return e.Err }
 
-// CannotAcceptError is returned by Replicas.Vote if an owner cannot accept a proposal
+// CannotAcceptProposalError is returned by Replicas.Vote if an owner cannot accept a proposal
 // from any coordinator, for example because its disk is full.
-type CannotAcceptError struct{ Err error }
+type CannotAcceptProposalError struct{ Err error }
 
 // Error returns the owner's message.
-func (e *CannotAcceptError) Error() string { return e.Err.Error() }
+func (e *CannotAcceptProposalError) Error() string { return e.Err.Error() }
 
 // Unwrap returns the owner's error.
-func (e *CannotAcceptError) Unwrap() error { return e.Err }
+func (e *CannotAcceptProposalError) Unwrap() error { return e.Err }
 
-// AbortError is returned by Replicas.Read or Replicas.Range to fail the whole request, regardless
+// AbortRequestError is returned by Replicas.Read or Replicas.Range to fail the whole request, regardless
 // of the other replicas' answers. The request returns Err immediately.
-type AbortError struct{ Err error }
+type AbortRequestError struct{ Err error }
 
 // Error returns the message of Err.
-func (e *AbortError) Error() string { return e.Err.Error() }
+func (e *AbortRequestError) Error() string { return e.Err.Error() }
 
 // Unwrap returns Err.
-func (e *AbortError) Unwrap() error { return e.Err }
+func (e *AbortRequestError) Unwrap() error { return e.Err }
 
 // NodeFailure pairs a node with the error that it contributed to a failed quorum.
 type NodeFailure struct {

@@ -44,8 +44,8 @@ type Condition struct {
 type ConditionKind uint8
 
 const (
-	// Always holds unconditionally.
-	Always ConditionKind = iota
+	// Unconditional holds unconditionally.
+	Unconditional ConditionKind = iota
 	IfAbsent
 	IfPresent
 	// IfVersion holds if the item is present and its dot (version ID) equals Condition.Version.
@@ -80,12 +80,12 @@ const (
 	IncrementOverflow
 	// PreviouslyRefused means that an earlier attempt with the same request ID was refused.
 	PreviouslyRefused
-	// Locked means that another transaction holds the item's lock. Only a transaction's lock
+	// LockedByOtherTxn means that another transaction holds the item's lock. Only a transaction's lock
 	// request gets this result; ordinary writes wait for the unlock.
-	Locked
-	// StaleAttempt means that a transaction's lock request was refused as a possible delayed
+	LockedByOtherTxn
+	// StaleTxnAttempt means that a transaction's lock request was refused as a possible delayed
 	// duplicate: the transaction may already have committed and written the item.
-	StaleAttempt
+	StaleTxnAttempt
 )
 
 // evaluation is the result of checking a linearizable write against the item's current state.
@@ -103,7 +103,7 @@ type evaluation struct {
 // identifies the new version, and its HLC serves as the current time. isRetry reports that an
 // earlier attempt may still take effect.
 func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) evaluation {
-	if ch.TxnStep.Kind != NoStep {
+	if ch.TxnStep.Kind != NoTransactionStep {
 		return ch.evaluateTransactionStep(base, dot)
 	}
 	last, present := lastVersion(base, dot.HLC)
@@ -124,7 +124,7 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 	// Check for a lock before checking the condition. The transaction that holds the lock may
 	// already have committed a new value, which base does not show yet.
 	if base.Lock() != nil && ch.If.Kind != alwaysFalse {
-		return evaluation{decision: register.Refuse, reason: Locked, state: base}
+		return evaluation{decision: register.Refuse, reason: LockedByOtherTxn, state: base}
 	}
 	write, reason := ch.Write, ch.checkCondition(last, present)
 	if reason == NotRefused && ch.IsIncrement {
@@ -168,7 +168,7 @@ func (ch *Change) checkCondition(last *causal.Version, present bool) Refusal {
 	}
 	holds := true
 	switch ch.If.Kind {
-	case Always:
+	case Unconditional:
 	case IfAbsent:
 		holds = !present
 	case IfPresent:

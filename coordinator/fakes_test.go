@@ -14,7 +14,7 @@ import (
 
 // testOptions selects the dependencies that a test controls. All fields are optional.
 type testOptions struct {
-	Cluster         *fakeView
+	Cluster         *fakeClusterView
 	Replicas        *fakeReplicas
 	Now             func() time.Time
 	NowAfter        func(causal.HLC) (causal.HLC, error)
@@ -23,7 +23,7 @@ type testOptions struct {
 }
 
 func newTestCoordinator(o testOptions) *Coordinator {
-	view, replicas := cmp.Or(o.Cluster, &fakeView{}), cmp.Or(o.Replicas, &fakeReplicas{})
+	view, replicas := cmp.Or(o.Cluster, &fakeClusterView{}), cmp.Or(o.Replicas, &fakeReplicas{})
 	replicas.checkSize, replicas.closedTimestamp = o.CheckSize, o.ClosedTimestamp
 	if o.Now == nil {
 		o.Now = time.Now
@@ -34,17 +34,17 @@ func newTestCoordinator(o testOptions) *Coordinator {
 		o.NowAfter = hlc.NowAfter
 	}
 	clock := &fakeClock{
-		physical: o.Now, nowAfter: o.NowAfter,
-		current: func() causal.HLC { return causal.NewHLC(o.Now().UnixMilli(), 0) },
+		wallTime: o.Now, nowAfter: o.NowAfter,
+		peek: func() causal.HLC { return causal.NewHLC(o.Now().UnixMilli(), 0) },
 	}
 	return New(Options{
 		Cluster: view, Peers: view, Replicas: replicas, Local: replicas, Clock: clock,
-		Admission: noAdmission{}, Workers: goroutines{}, Metrics: noMetrics{}, Log: slog.New(slog.DiscardHandler),
+		Admission: noopAdmission{}, Workers: goroutineWorkers{}, Metrics: noopMetrics{}, Log: slog.New(slog.DiscardHandler),
 	})
 }
 
-// fakeView implements Cluster and Peers. reportSlow and fetchEpoch may be nil.
-type fakeView struct {
+// fakeClusterView implements Cluster and Peers. reportSlow and fetchEpoch may be nil.
+type fakeClusterView struct {
 	self       ring.NodeID
 	epoch      func() *ring.Epoch
 	health     func(ring.NodeID) Health
@@ -53,19 +53,19 @@ type fakeView struct {
 	fetchEpoch func(context.Context, ring.NodeID, uint64) error
 }
 
-func (v *fakeView) Self() ring.NodeID                    { return v.self }
-func (v *fakeView) Epoch() *ring.Epoch                   { return v.epoch() }
-func (v *fakeView) Health(id ring.NodeID) Health         { return v.health(id) }
-func (v *fakeView) Latency(id ring.NodeID) time.Duration { return v.latency(id) }
-func (v *fakeView) HedgeDelay(ring.NodeID) time.Duration { return 25 * time.Millisecond }
+func (v *fakeClusterView) Self() ring.NodeID                    { return v.self }
+func (v *fakeClusterView) Epoch() *ring.Epoch                   { return v.epoch() }
+func (v *fakeClusterView) Health(id ring.NodeID) Health         { return v.health(id) }
+func (v *fakeClusterView) Latency(id ring.NodeID) time.Duration { return v.latency(id) }
+func (v *fakeClusterView) HedgeDelay(ring.NodeID) time.Duration { return 25 * time.Millisecond }
 
-func (v *fakeView) ReportSlow(id ring.NodeID) {
+func (v *fakeClusterView) ReportSlow(id ring.NodeID) {
 	if v.reportSlow != nil {
 		v.reportSlow(id)
 	}
 }
 
-func (v *fakeView) FetchEpoch(ctx context.Context, from ring.NodeID, epoch uint64) error {
+func (v *fakeClusterView) FetchEpoch(ctx context.Context, from ring.NodeID, epoch uint64) error {
 	if v.fetchEpoch == nil {
 		return nil
 	}
@@ -78,7 +78,7 @@ type fakeReplicas struct {
 	createVersion   func(context.Context, CreateVersionRequest) (CreatedVersion, error)
 	write           func(context.Context, ring.NodeID, WriteRequest, func(error))
 	read            func(context.Context, ring.NodeID, ReadRequest, func(ReadReply, error))
-	vote            func(context.Context, ring.NodeID, *VoteRequest, func(register.Answer[causal.State], error))
+	vote            func(context.Context, ring.NodeID, *VoteRequest, func(register.Reply[causal.State], error))
 	scan            func(context.Context, ring.NodeID, RangeRequest) (RangeReply, error)
 	storeHint       func(context.Context, causal.ItemKey, ring.NodeID, uint64) error
 	resolveProposal func(causal.ItemKey, causal.Ballot, bool)
@@ -103,7 +103,7 @@ func (r *fakeReplicas) Read(ctx context.Context, from ring.NodeID, req ReadReque
 }
 
 func (r *fakeReplicas) Vote(
-	ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error),
+	ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
 ) {
 	r.vote(ctx, to, req, done)
 }
@@ -120,7 +120,7 @@ func (r *fakeReplicas) StoreHint(ctx context.Context, item causal.ItemKey, owner
 	return r.storeHint(ctx, item, owner, epoch)
 }
 
-func (r *fakeReplicas) ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen bool) {
+func (r *fakeReplicas) RecordProposalOutcome(item causal.ItemKey, b causal.Ballot, chosen bool) {
 	if r.resolveProposal != nil {
 		r.resolveProposal(item, b, chosen)
 	}
@@ -141,28 +141,28 @@ func (r *fakeReplicas) ClosedTimestamp() causal.HLC {
 }
 
 type fakeClock struct {
-	physical func() time.Time
-	current  func() causal.HLC
+	wallTime func() time.Time
+	peek     func() causal.HLC
 	nowAfter func(causal.HLC) (causal.HLC, error)
 }
 
-func (c *fakeClock) WallTime() time.Time                       { return c.physical() }
-func (c *fakeClock) Peek() causal.HLC                          { return c.current() }
+func (c *fakeClock) WallTime() time.Time                       { return c.wallTime() }
+func (c *fakeClock) Peek() causal.HLC                          { return c.peek() }
 func (c *fakeClock) NowAfter(h causal.HLC) (causal.HLC, error) { return c.nowAfter(h) }
 
-type noAdmission struct{}
+type noopAdmission struct{}
 
-func (noAdmission) WaitingForMemory(context.Context) bool            { return false }
-func (noAdmission) WantsExplain(context.Context, time.Duration) bool { return false }
+func (noopAdmission) WaitingForMemory(context.Context) bool            { return false }
+func (noopAdmission) WantsExplain(context.Context, time.Duration) bool { return false }
 
-type goroutines struct{}
+type goroutineWorkers struct{}
 
-func (goroutines) Go(f func()) { go f() }
+func (goroutineWorkers) Go(f func()) { go f() }
 
-type noMetrics struct{}
+type noopMetrics struct{}
 
-func (noMetrics) RecordBlockingReadRepair() {}
-func (noMetrics) RecordAsyncReadRepair()    {}
-func (noMetrics) RecordHedgedRead()         {}
-func (noMetrics) RecordFallbackWrite()      {}
-func (noMetrics) RecordPaxosRound(bool)     {}
+func (noopMetrics) RecordBlockingReadRepair() {}
+func (noopMetrics) RecordAsyncReadRepair()    {}
+func (noopMetrics) RecordHedgedRead()         {}
+func (noopMetrics) RecordFallbackWrite()      {}
+func (noopMetrics) RecordPaxosRound(bool)     {}

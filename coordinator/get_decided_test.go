@@ -12,31 +12,31 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// The coordinator calls ResolveProposal, which informs the backup archiver, both when a majority
+// The coordinator calls RecordProposalOutcome, which informs the backup archiver, both when a majority
 // accepts a proposal and when no owner stores it.
 func TestProposalsAreResolved(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		replicas := places[0].replicas()
+		item, nodes := c.itemAndNodes("k", 3)
+		replicas := nodes[0].replicas()
 		vote, full := replicas.vote, false
 		var outcomes []bool
 		replicas.resolveProposal = func(_ causal.ItemKey, _ causal.Ballot, chosen bool) {
 			outcomes = append(outcomes, chosen)
 		}
 		replicas.vote = func(
-			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error),
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
 		) {
 			if full {
-				done(register.Answer[causal.State]{}, &CannotAcceptError{Err: errFull})
+				done(register.Reply[causal.State]{}, &CannotAcceptProposalError{Err: errDiskFull})
 				return
 			}
 			vote(ctx, to, req, done)
 		}
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
-		for i, want := range []error{nil, errFull} {
-			if _, err := coord.Change(t.Context(), request(item, i, conditionalPut("v", Condition{}))); !errors.Is(err, want) {
+		for i, want := range []error{nil, errDiskFull} {
+			if _, err := coord.Change(t.Context(), changeRequest(item, i, conditionalPut("v", Condition{}))); !errors.Is(err, want) {
 				t.Fatalf("change %d: %v, want %v", i, err, want)
 			}
 			synctest.Wait()
@@ -50,13 +50,13 @@ func TestProposalsAreResolved(t *testing.T) {
 
 // Once GetResolvingProposal has returned an older state, a delayed proposal cannot reach a majority.
 func TestGetResolvingProposalFencesDelayedProposal(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		replicas := places[0].replicas()
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+		item, nodes := c.itemAndNodes("k", 3)
+		replicas := nodes[0].replicas()
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
-		first, err := coord.Change(t.Context(), request(item, 0, conditionalPut("first", Condition{})))
+		first, err := coord.Change(t.Context(), changeRequest(item, 0, conditionalPut("first", Condition{})))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -68,11 +68,11 @@ func TestGetResolvingProposalFencesDelayedProposal(t *testing.T) {
 		}
 		req := &VoteRequest{Item: item, Group: 3, Epoch: coord.cluster.Epoch().Number}
 		req.Message = register.Message[causal.State]{Kind: register.Accept, Ballot: delayed, Value: first.State.WithBallot(delayed)}
-		req.Encoded = causal.AppendState(nil, req.Value)
+		req.EncodedValue = causal.AppendState(nil, req.Value)
 		accepted := 0
-		for _, owner := range places[:3] {
+		for _, owner := range nodes[:3] {
 			answer := make(chan bool, 1)
-			replicas.Vote(t.Context(), owner.id, req, func(a register.Answer[causal.State], _ error) { answer <- a.Granted })
+			replicas.Vote(t.Context(), owner.id, req, func(a register.Reply[causal.State], _ error) { answer <- a.Granted })
 			if <-answer {
 				accepted++
 			}

@@ -15,35 +15,35 @@ import (
 
 // This file implements reads and writes with session guarantees, for all conflict policies except
 // causal.Linear. A session token records the versions that a client session has read or written.
-// Callers must first advance this node's clock to Token.Latest. See
+// Callers must first advance this node's clock to Token.MaxObservedHLC. See
 // docs/internals/session-guarantees.md.
 
 // ErrSessionBehind means that the reachable replicas may lack a version that the session has
 // observed. Nothing was written.
 var ErrSessionBehind = errors.New("no reachable replica is known to have the session's earlier reads and writes")
 
-// searchBackoff is the delay between polls of the replicas while searchForSessionVersions looks for
+// sessionSearchBackoff is the delay between polls of the replicas while searchForSessionVersions looks for
 // versions that a session has already observed.
-var searchBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
+var sessionSearchBackoff = backoff.Policy{Min: 10 * time.Millisecond, Max: 250 * time.Millisecond}
 
-// maxSearchReads limits the concurrent reads of one call to searchForSessionVersions.
-const maxSearchReads = 32
+// maxSessionSearchReads limits the concurrent reads of one call to searchForSessionVersions.
+const maxSessionSearchReads = 32
 
 // GetWithToken is like Get, but its result reflects all versions that the session has observed. On
 // success, it records the result in token.
 func (c *Coordinator) GetWithToken(ctx context.Context, req GetRequest, token *sessiontoken.Token) (GetResult, error) {
-	result, found, err := c.readForToken(ctx, req, token)
+	result, found, err := c.readSatisfyingSession(ctx, req, token)
 	if err != nil {
 		return result, err
 	}
 	// The session token must list each observed version that is not known to be on a majority of
 	// the owners, so that later reads can search for it. If the token is too full for that, write
 	// the versions to a majority instead.
-	if !found.OnMajority && !token.CanList(req.Item, numAboveWatermark(found.State)) {
+	if !found.StoredOnMajority && !token.HasCapacityFor(req.Item, numVersionsAboveWatermark(found.State)) {
 		if err := c.writeBack(ctx, req, found.State, ring.Majority); err != nil {
 			return result, err
 		}
-		found.OnMajority = true
+		found.StoredOnMajority = true
 	}
 	token.RecordRead(found, result.AsOf)
 	return result, nil
@@ -57,13 +57,13 @@ func (c *Coordinator) PreReadWithToken(
 	if token == nil {
 		return c.Get(ctx, req)
 	}
-	result, _, err := c.readForToken(ctx, req, token)
+	result, _, err := c.readSatisfyingSession(ctx, req, token)
 	return result, err
 }
 
-// numAboveWatermark counts the versions of s that are newer than its low watermark. Some owners may
+// numVersionsAboveWatermark counts the versions of s that are newer than its low watermark. Some owners may
 // not have received those versions yet.
-func numAboveWatermark(s causal.State) (n int) {
+func numVersionsAboveWatermark(s causal.State) (n int) {
 	for i := range s.Versions {
 		if s.Versions[i].Dot.HLC > s.Floor {
 			n++
@@ -72,18 +72,18 @@ func numAboveWatermark(s causal.State) (n int) {
 	return n
 }
 
-// readForToken reads an item at the requested consistency level. If the result may lack a version
-// that the session has observed (see Token.Accepts), it reads further replicas and merges their
+// readSatisfyingSession reads an item at the requested consistency level. If the result may lack a version
+// that the session has observed (see Token.IsSatisfiedBy), it reads further replicas and merges their
 // states. The counts and the trace in the result describe only the first read.
-func (c *Coordinator) readForToken(
+func (c *Coordinator) readSatisfyingSession(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token,
 ) (GetResult, sessiontoken.ObservedState, error) {
 	result, err := c.Get(ctx, req)
 	found := sessiontoken.ObservedState{
 		Item: req.Item, Policy: req.Policy, State: result.State,
-		FromMajority: result.isMajorityRead, OnMajority: result.isMajorityRead,
+		ReadFromMajority: result.isMajorityRead, StoredOnMajority: result.isMajorityRead,
 	}
-	if err != nil || token.Accepts(found) {
+	if err != nil || token.IsSatisfiedBy(found) {
 		return result, found, err
 	}
 	if err := c.catchUpToSession(ctx, req, token, &found); err != nil {
@@ -120,13 +120,13 @@ func includesMajority(level, n int) bool {
 }
 
 // catchUpToSession merges the states of other replicas into found.State, until that state reflects
-// every version of the item that the client session has observed (see Token.Accepts).
+// every version of the item that the client session has observed (see Token.IsSatisfiedBy).
 func (c *Coordinator) catchUpToSession(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
 	// The session token omits some observed versions that are on a majority of the owners. If the
 	// state read so far may be too old to include the omitted versions, read from a majority.
-	if !token.CoversHorizon(*found) {
+	if !token.CoversEvictedVersions(*found) {
 		req.R, req.Strict, req.Explain = ring.Majority, true, false
 		got, err := c.Get(ctx, req)
 		if errors.Is(err, ErrQuorum) {
@@ -135,18 +135,18 @@ func (c *Coordinator) catchUpToSession(
 			return err
 		}
 		found.State = causal.Merge(req.Policy, found.State, got.State)
-		found.FromMajority, found.OnMajority = true, found.State.Digest() == got.State.Digest()
+		found.ReadFromMajority, found.StoredOnMajority = true, found.State.Digest() == got.State.Digest()
 	}
-	if token.Accepts(*found) {
+	if token.IsSatisfiedBy(*found) {
 		return nil
 	}
-	found.OnMajority = false
+	found.StoredOnMajority = false
 	return c.searchForSessionVersions(ctx, req, token, found)
 }
 
-// searchAnswer is a replica's answer to a read that looks for versions that a client session has
+// sessionSearchReply is a replica's answer to a read that looks for versions that a client session has
 // observed. epoch is the ring epoch with which the read was routed.
-type searchAnswer struct {
+type sessionSearchReply struct {
 	node  ring.NodeID
 	epoch uint64
 	state causal.State
@@ -159,23 +159,23 @@ type searchAnswer struct {
 func (c *Coordinator) searchForSessionVersions(
 	ctx context.Context, req GetRequest, token *sessiontoken.Token, found *sessiontoken.ObservedState,
 ) error {
-	answers, inFlight := make(chan searchAnswer, maxSearchReads), map[ring.NodeID]bool{}
-	delays, timer := searchBackoff.Start(), time.NewTimer(0)
+	answers, inFlight := make(chan sessionSearchReply, maxSessionSearchReads), map[ring.NodeID]bool{}
+	delays, timer := sessionSearchBackoff.Start(), time.NewTimer(0)
 	defer timer.Stop()
-	for !token.Accepts(*found) {
+	for !token.IsSatisfiedBy(*found) {
 		select {
 		case <-timer.C:
 			pl := c.itemPlacement(req.Item, req.Group, nil)
 			for i, id := range pl.nodes {
-				if pl.health[i] != Down && !inFlight[id] && len(inFlight) < maxSearchReads {
+				if pl.health[i] != Down && !inFlight[id] && len(inFlight) < maxSessionSearchReads {
 					inFlight[id] = true
-					c.startSearchRead(ctx, id, req.Item, pl, answers)
+					c.startSessionSearchRead(ctx, id, req.Item, pl, answers)
 				}
 			}
 			timer.Reset(delays.Next())
 		case a := <-answers:
 			delete(inFlight, a.node)
-			if abort, ok := errors.AsType[*AbortError](a.err); ok {
+			if abort, ok := errors.AsType[*AbortRequestError](a.err); ok {
 				return abort.Err
 			} else if a.err != nil {
 				c.refreshEpochForReplan(ctx, a.epoch, a.err)
@@ -191,13 +191,13 @@ func (c *Coordinator) searchForSessionVersions(
 	return nil
 }
 
-// startSearchRead reads an item's state from one node. answers must have space for the result.
-func (c *Coordinator) startSearchRead(
-	ctx context.Context, from ring.NodeID, item causal.ItemKey, pl *placement, answers chan<- searchAnswer,
+// startSessionSearchRead reads an item's state from one node. answers must have space for the result.
+func (c *Coordinator) startSessionSearchRead(
+	ctx context.Context, from ring.NodeID, item causal.ItemKey, pl *placement, answers chan<- sessionSearchReply,
 ) {
 	read := ReadRequest{Item: item, Group: pl.group, Epoch: pl.epoch.Number}
 	c.replicas.Read(c.messageContext(ctx), from, read, func(reply ReadReply, err error) {
-		answers <- searchAnswer{from, read.Epoch, reply.State, err}
+		answers <- sessionSearchReply{from, read.Epoch, reply.State, err}
 	})
 }
 
@@ -254,17 +254,17 @@ func (c *Coordinator) startPutWithToken(ctx context.Context, req PutRequest, don
 	req.SessionToken = nil
 	// If the token is too full to list the new version, the write must reach a majority of the
 	// owners, where later reads of the session can find it.
-	if !token.CanList(req.Item, 1) {
+	if !token.HasCapacityFor(req.Item, 1) {
 		req.W, req.Strict = atLeastMajority(req.W, pl.n), true
 	}
 	var err error
-	if req.sessionVersions, err = c.fetchDependencies(ctx, req, pl, token); err != nil {
+	if req.sessionVersions, err = c.fetchSessionVersions(ctx, req, pl, token); err != nil {
 		done(PutResult{}, err)
 		return
 	}
 	c.StartPut(ctx, req, func(result PutResult, err error) {
 		written := sessiontoken.ObservedState{
-			Item: req.Item, Policy: req.Policy, State: result.State, OnMajority: c.wroteMajority(req, pl, result),
+			Item: req.Item, Policy: req.Policy, State: result.State, StoredOnMajority: c.wroteMajority(req, pl, result),
 		}
 		switch {
 		case err != nil:
@@ -301,23 +301,23 @@ func (c *Coordinator) wroteMajority(req PutRequest, pl *placement, result PutRes
 	return strict && includesMajority(req.W, pl.n) || !pl.epoch.Joint() && result.Received-result.Fallbacks > pl.n/2
 }
 
-// fetchDependencies returns a state that reflects the write's dependencies: the versions of the
+// fetchSessionVersions returns a state that reflects the write's dependencies: the versions of the
 // item that the session has observed. The write merges that state together with its new version.
 // The result is nil if no such merge is needed.
 //
-// fetchDependencies returns the state even if the local replica already has it, because hinted
+// fetchSessionVersions returns the state even if the local replica already has it, because hinted
 // handoff or a rebalance may drop the local copy before the write.
-func (c *Coordinator) fetchDependencies(
+func (c *Coordinator) fetchSessionVersions(
 	ctx context.Context, req PutRequest, pl *placement, token *sessiontoken.Token,
 ) (*causal.State, error) {
 	found := sessiontoken.ObservedState{Item: req.Item, Policy: req.Policy}
 	// Under last-write-wins, nothing needs fetching. The new version has a later timestamp than
 	// every version that the session has observed, so it replaces them anyway.
-	if req.Policy == causal.LastWriteWins || token.Accepts(found) {
+	if req.Policy == causal.LastWriteWins || token.IsSatisfiedBy(found) {
 		return nil, nil
 	}
-	local := make(chan searchAnswer, 1)
-	c.startSearchRead(ctx, c.self, req.Item, pl, local)
+	local := make(chan sessionSearchReply, 1)
+	c.startSessionSearchRead(ctx, c.self, req.Item, pl, local)
 	select {
 	case a := <-local:
 		if a.err == nil { // otherwise the other replicas must provide the dependencies

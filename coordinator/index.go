@@ -32,9 +32,9 @@ type IndexPage struct {
 // IndexReply is one node's answer to an IndexRequest.
 type IndexReply struct {
 	IndexPage
-	// Excluded lists the partitions in which the node is excluded from quorums. Incomplete lists
+	// ExcludedPartitions lists the partitions in which the node is excluded from quorums. Incomplete lists
 	// the partitions whose data the node is still receiving. Both are sorted.
-	Excluded, Incomplete []uint32
+	ExcludedPartitions, StreamingPartitions []uint32
 }
 
 // indexAnswer is one node's reply to a secondary index read, or its error.
@@ -65,7 +65,7 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 	answers := make(chan indexAnswer, len(tally.setsByNode))
 	for node := range tally.setsByNode {
 		c.spawn(func() {
-			reply, err := c.indexes.ReadIndex(ctx, node, epoch.Number, req)
+			reply, err := c.indexReplicas.ReadIndex(ctx, node, epoch.Number, req)
 			answers <- indexAnswer{node, reply, err}
 		})
 	}

@@ -29,7 +29,7 @@ type indexOwnerSet struct {
 	partition         uint32
 	datacenter        string
 	numOwners         int  // number of owners in the set
-	pending           int  // owners that have not answered yet
+	numPendingOwners  int  // owners that have not answered yet
 	hasCompleteAnswer bool // an owner that has all its data has answered
 }
 
@@ -37,11 +37,11 @@ type indexOwnerSet struct {
 // lack entries. If only such owners have answered, they must be a majority, unless no other owner
 // can answer. Get uses the same rule to confirm that an item is absent.
 func (s *indexOwnerSet) isSatisfied() bool {
-	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || s.pending == 0)
+	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || s.numPendingOwners == 0)
 }
 
 // hasFailed reports whether the quorum is out of reach even if all pending owners answer.
-func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.pending < s.Required }
+func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.numPendingOwners < s.Required }
 
 func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error) error {
 	return &QuorumError{Op: indexQueryOpName, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
@@ -72,7 +72,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 		}
 		for _, i := range sets {
 			t.sets[i].Live++
-			t.sets[i].pending++
+			t.sets[i].numPendingOwners++
 		}
 	}
 	if worst := t.worstSet(); worst.hasFailed() {
@@ -101,14 +101,14 @@ func (t *indexTally) record(a indexAnswer) {
 	}
 	if t.lastErr = a.err; a.err != nil {
 		t.nodeFailures = append(t.nodeFailures, NodeFailure{a.node.String(), a.err})
-	} else if t.pages = append(t.pages, a.reply.IndexPage); len(a.reply.Excluded) > 0 {
+	} else if t.pages = append(t.pages, a.reply.IndexPage); len(a.reply.ExcludedPartitions) > 0 {
 		t.nodeFailures = append(t.nodeFailures, NodeFailure{a.node.String(), errPartitionsExcluded})
 	}
 	for _, i := range t.setsByNode[a.node] {
 		s := &t.sets[i]
-		s.pending--
-		if _, excluded := slices.BinarySearch(a.reply.Excluded, s.partition); a.err == nil && !excluded {
-			_, incomplete := slices.BinarySearch(a.reply.Incomplete, s.partition)
+		s.numPendingOwners--
+		if _, excluded := slices.BinarySearch(a.reply.ExcludedPartitions, s.partition); a.err == nil && !excluded {
+			_, incomplete := slices.BinarySearch(a.reply.StreamingPartitions, s.partition)
 			s.Received, s.hasCompleteAnswer = s.Received+1, s.hasCompleteAnswer || !incomplete
 		}
 	}

@@ -46,7 +46,7 @@ func (c *Coordinator) GetChosenState(ctx context.Context, req GetRequest) (GetRe
 			// Two attempts in a row found the same unfinished proposal, so no coordinator is
 			// completing it. This read cannot complete it either, because owners have promised a
 			// higher ballot, so a new Paxos round is needed.
-			return l.recommit()
+			return l.readViaPaxosRound()
 		}
 		prevBallot = state.Ballot()
 		l.votes = nil
@@ -65,7 +65,7 @@ func (l *linearizableRead) resultOrCommitExpiry(state causal.State) (GetResult, 
 	if !hasExpiredValue(state, result.AsOf) {
 		return result, nil
 	}
-	return l.recommit()
+	return l.readViaPaxosRound()
 }
 
 // hasExpiredValue reports whether the item holds an expired value. A tombstone must replace the
@@ -75,8 +75,8 @@ func hasExpiredValue(s causal.State, now causal.HLC) bool {
 	return last != nil && last.Expired(now)
 }
 
-// recommit runs a Paxos round that commits the current state, or a tombstone if it has expired.
-func (l *linearizableRead) recommit() (GetResult, error) {
+// readViaPaxosRound runs a Paxos round that commits the current state, or a tombstone if it has expired.
+func (l *linearizableRead) readViaPaxosRound() (GetResult, error) {
 	change, err := l.c.Change(l.ctx, ChangeRequest{
 		Item: l.req.Item, Group: l.req.Group, Change: Change{If: Condition{Kind: alwaysFalse}},
 		allowNonOwner: true, Explain: l.req.Explain,
@@ -148,7 +148,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 			return state, ringChanged, nil
 		case ok && newestStaleEpochError(v.err) != nil && !l.newerEpochOwners.Has(v.replica):
 			l.newerEpochOwners = l.newerEpochOwners.With(v.replica)
-			l.c.fetchEpochAndResendVote(l.ctx, l.pl, v, l.votes) // sends v to l.votes again when done
+			l.c.fetchEpochAndRequeueVote(l.ctx, l.pl, v, l.votes) // sends v to l.votes again when done
 			continue
 		case !ok && deadline.Before(attemptDeadline) && !l.pl.isMajority(l.answeredOwners.Has):
 			deadline = attemptDeadline // no majority has answered yet, so wait longer before the write-back
@@ -158,7 +158,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 			l.recorder.recordVote(v)
 			if v.err == nil {
 				l.answeredOwners = l.answeredOwners.With(v.replica)
-				step = read.OnAnswer(v.replica, v.answer)
+				step = read.OnReply(v.replica, v.answer)
 			} else {
 				l.nodeFailures = append(l.nodeFailures, NodeFailure{l.pl.nodes[v.replica].String(), v.err})
 			}
@@ -172,7 +172,7 @@ func (l *linearizableRead) attempt(timeout time.Duration) (state causal.State, o
 // newRepairObserver returns the observer that triggers read repair from the answers to a Paxos
 // query. It returns nil for other messages, and during a rebalance, when new owners are expected to
 // lack items.
-func (l *linearizableRead) newRepairObserver(kind register.Kind) voteObserver {
+func (l *linearizableRead) newRepairObserver(kind register.MessageKind) voteObserver {
 	if kind != register.Query || l.pl.epoch.Joint() {
 		return nil
 	}
@@ -182,7 +182,7 @@ func (l *linearizableRead) newRepairObserver(kind register.Kind) voteObserver {
 // expectedLatency returns the time within which all owners usually answer.
 func (l *linearizableRead) expectedLatency() (d time.Duration) {
 	for _, id := range l.pl.nodes[:l.pl.numOwners] {
-		d = max(d, l.c.cluster.HedgeDelay(id)+l.c.latencyAllowance(l.pl.epoch, id))
+		d = max(d, l.c.cluster.HedgeDelay(id)+l.c.crossDCAllowance(l.pl.epoch, id))
 	}
 	return d
 }

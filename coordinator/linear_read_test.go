@@ -29,13 +29,13 @@ func linearizableValue(t *testing.T, n *fakeNode, item causal.ItemKey) string {
 // TestGetLinearizableTakesOneRoundTrip checks that a linearizable read takes one round trip from any
 // node, even if one owner is unresponsive.
 func TestGetLinearizableTakesOneRoundTrip(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.item("k", 3)
+		item, places := c.itemAndNodes("k", 3)
 		if got := linearizableValue(t, places[0], item); got != "" {
 			t.Errorf("an item that was never written is %q", got)
 		}
-		change(t, places[0], request(item, 1, conditionalPut("a", Condition{})))
+		mustChange(t, places[0], changeRequest(item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
 		for _, away := range []int{3, 2, 1, 0} {
 			for i, n := range places {
@@ -58,16 +58,16 @@ func TestGetLinearizableTakesOneRoundTrip(t *testing.T) {
 // must get a second owner to accept it before returning, so that a later read without the first
 // owner sees it too.
 func TestGetLinearizableCompletesPartialWrite(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		change(t, places[0], request(item, 1, conditionalPut("a", Condition{})))
+		item, places := c.itemAndNodes("k", 3)
+		mustChange(t, places[0], changeRequest(item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
 		places[1].setFaults(0, true, false)
 		places[2].setFaults(0, true, false)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if _, err := places[0].coord.Change(ctx, request(item, 2, conditionalPut("b", Condition{}))); !errors.Is(err,
+		if _, err := places[0].coord.Change(ctx, changeRequest(item, 2, conditionalPut("b", Condition{}))); !errors.Is(err,
 			ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
@@ -100,12 +100,12 @@ func TestGetLinearizableUsesNewBallot(t *testing.T) {
 			{Promised: above, Accepted: b, Value: state, StoredWithoutVote: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				c := newFakeCluster(t, 5)
-				item, places := c.item("k", 3)
+				item, places := c.itemAndNodes("k", 3)
 				for i, r := range registers {
 					places[i].handleVote(&VoteRequest{Item: item, Group: 3})
-					*places[i].owner.registers[queueKey(item)] = r
+					*places[i].acceptor.registers[queueKey(item)] = r
 				}
 				places[2].setFaults(0, true, false)
 				for _, n := range []*fakeNode{places[1], places[4]} {
@@ -127,11 +127,11 @@ func TestGetLinearizableUsesNewBallot(t *testing.T) {
 func TestExpiredStaysGone(t *testing.T) {
 	for _, by := range []string{"owner", "other node", "page", "change"} {
 		t.Run(by, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				c := newFakeCluster(t, 5)
-				item, places := c.item("k", 3)
+				item, places := c.itemAndNodes("k", 3)
 				slow := newTestCoordinator(testOptions{
-					Cluster: places[1].cluster(), Replicas: places[1].replicas(), Now: func() time.Time { return time.Now().Add(-500 * time.Millisecond) },
+					Cluster: places[1].clusterView(), Replicas: places[1].replicas(), Now: func() time.Time { return time.Now().Add(-500 * time.Millisecond) },
 				})
 				defer slow.Close()
 				shown := func() string {
@@ -143,7 +143,7 @@ func TestExpiredStaysGone(t *testing.T) {
 				}
 				brief := conditionalPut("a", Condition{})
 				brief.Write.TTL = time.Second
-				change(t, places[0], request(item, 1, brief))
+				mustChange(t, places[0], changeRequest(item, 1, brief))
 				time.Sleep(time.Second)
 				if got := shown(); got != "a" {
 					t.Fatalf("the slow clock shows %q before anybody else has looked", got)
@@ -168,8 +168,8 @@ func TestExpiredStaysGone(t *testing.T) {
 							t.Errorf("a page has %+v, %v", page.Items, err)
 						}
 					case "change":
-						if res := change(t, places[0],
-							request(item, 2+i, conditionalPut("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
+						if res := mustChange(t, places[0],
+							changeRequest(item, 2+i, conditionalPut("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
 							t.Errorf("%+v", res)
 						}
 					}
@@ -187,12 +187,12 @@ func TestExpiredStaysGone(t *testing.T) {
 }
 
 func TestGetLinearizableDuringRebalance(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.base })
-		at := m.both[0]
-		change(t, at, request(m.item, 1, conditionalPut("a", Condition{})))
+	withFakeTime(t, func(t *testing.T) {
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.baseOwners })
+		at := m.commonOwners[0]
+		mustChange(t, at, changeRequest(m.item, 1, conditionalPut("a", Condition{})))
 		synctest.Wait()
-		for _, n := range m.base {
+		for _, n := range m.baseOwners {
 			if n != at {
 				n.setEpoch(m.joint)
 			}
@@ -206,18 +206,18 @@ func TestGetLinearizableDuringRebalance(t *testing.T) {
 // TestTraceAcrossRebalance replans a read after a rebalance has removed one of four owners. The
 // trace must list the nodes contacted under both epochs.
 func TestTraceAcrossRebalance(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 4, 4, 1, 2)
-		late, err := ring.Genesis(m.from).Begin(m.to)
+		late, err := ring.Genesis(m.baseLayout).Begin(m.nextLayout)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if m.epoch, err = late.Commit(); err != nil {
 			t.Fatal(err)
 		}
-		at := m.both[0]
+		at := m.commonOwners[0]
 		at.setEpoch(late)
-		for _, n := range m.next { // let the former owner reply first, with the new epoch
+		for _, n := range m.nextOwners { // let the former owner reply first, with the new epoch
 			n.setFaults(10*time.Millisecond, false, false)
 		}
 		got, err := at.coord.GetLinearizable(t.Context(), GetRequest{Item: m.item, Group: 3, Explain: true})
@@ -230,7 +230,7 @@ func TestTraceAcrossRebalance(t *testing.T) {
 		}
 		for id, n := range m.nodes {
 			want := 1
-			if slices.Contains(m.next, n) {
+			if slices.Contains(m.nextOwners, n) {
 				want = 2
 			}
 			if asked[id] != want {
@@ -245,10 +245,10 @@ func TestTraceAcrossRebalance(t *testing.T) {
 // once, no refused change may count, and reads must be monotonic.
 func TestCounterUnderFaults(t *testing.T) {
 	for seed := range uint64(40) {
-		bubble(t, func(t *testing.T) {
+		withFakeTime(t, func(t *testing.T) {
 			rng := rand.New(rand.NewPCG(seed, 5))
 			c := newFakeCluster(t, 3)
-			item, places := c.item("k", 3)
+			item, places := c.itemAndNodes("k", 3)
 			var over atomic.Bool
 			var trouble, all sync.WaitGroup
 			for _, n := range places {
@@ -275,7 +275,7 @@ func TestCounterUnderFaults(t *testing.T) {
 						if i%3 == 0 {
 							ch.If = Condition{Kind: IfAtLeast, Min: seen + int64(own.IntN(4))}
 						}
-						req := request(item, caller<<8|i, ch)
+						req := changeRequest(item, caller<<8|i, ch)
 						for {
 							before := made.Load()
 							ctx, cancel := context.WithTimeout(t.Context(), time.Duration(1+own.IntN(80))*time.Millisecond)

@@ -34,7 +34,7 @@ type divergenceDetector struct {
 }
 
 // observeVote implements voteObserver.
-func (d *divergenceDetector) observeVote(_ ring.NodeID, a register.Answer[causal.State], err error) {
+func (d *divergenceDetector) observeVote(_ ring.NodeID, a register.Reply[causal.State], err error) {
 	if err != nil {
 		return
 	}
@@ -67,7 +67,7 @@ func (c *Coordinator) startLinearizableRepair(item causal.ItemKey, group int) {
 	}
 	c.spawn(func() {
 		defer func() { <-c.linearRepairSem }()
-		ctx, cancel := context.WithTimeout(c.closeCtx, lingerTimeout)
+		ctx, cancel := context.WithTimeout(c.closeCtx, lateReplyTimeout)
 		defer cancel()
 		_, _ = c.Get(ctx, GetRequest{
 			Item: item, Group: group, R: ring.All, Policy: causal.Linear, Strict: true, Sync: true,

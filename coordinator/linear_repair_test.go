@@ -14,13 +14,13 @@ import (
 // An owner that rejects a chosen proposal because it has a newer epoch still needs the value. If
 // the rebalance is aborted, range streaming does not deliver it.
 func TestOwnerWithNewerEpochGetsHint(t *testing.T) {
-	bubble(t, func(t *testing.T) {
-		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.base[:2] })
-		proposer, rejecter := m.base[0], m.base[2]
+	withFakeTime(t, func(t *testing.T) {
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return m.baseOwners[:2] })
+		proposer, rejecter := m.baseOwners[0], m.baseOwners[2]
 		rejecter.setFaults(10*time.Millisecond, false, false) // answers after the majority
-		change(t, proposer, request(m.item, 1, conditionalPut("a", Condition{})))
+		mustChange(t, proposer, changeRequest(m.item, 1, conditionalPut("a", Condition{})))
 		time.Sleep(time.Second)
-		if got := proposer.hinted(m.item); !slices.Equal(got, []ring.NodeID{rejecter.id}) {
+		if got := proposer.hintTargets(m.item); !slices.Equal(got, []ring.NodeID{rejecter.id}) {
 			t.Errorf("hint targets = %v, want %v", got, rejecter.id)
 		}
 	})
@@ -39,10 +39,10 @@ func TestLinearizableReadRepairConditions(t *testing.T) {
 		"owner down":   {downDuringWrite: true, downDuringRead: true, writeAge: time.Minute},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
-				item, owners := newFakeCluster(t, 3).item("k", 3)
+			withFakeTime(t, func(t *testing.T) {
+				item, owners := newFakeCluster(t, 3).itemAndNodes("k", 3)
 				owners[2].setFaults(0, tc.downDuringWrite, false)
-				change(t, owners[0], request(item, 1, conditionalPut("a", Condition{})))
+				mustChange(t, owners[0], changeRequest(item, 1, conditionalPut("a", Condition{})))
 				time.Sleep(tc.writeAge)
 				owners[2].setFaults(0, tc.downDuringRead, false)
 
@@ -53,7 +53,7 @@ func TestLinearizableReadRepairConditions(t *testing.T) {
 					repaired.Store(true)
 					read(ctx, to, req, done)
 				}
-				coord := newTestCoordinator(testOptions{Cluster: owners[0].cluster(), Replicas: replicas})
+				coord := newTestCoordinator(testOptions{Cluster: owners[0].clusterView(), Replicas: replicas})
 				defer coord.Close()
 				if _, err := coord.GetLinearizable(t.Context(), GetRequest{Item: item, Group: 3}); err != nil {
 					t.Fatal(err)

@@ -20,10 +20,10 @@ import (
 // zero value means an ordinary change. All steps are idempotent.
 type TransactionStep struct {
 	Kind TransactionStepKind
-	// Record is the key of the transaction record, which stores whether the transaction has
+	// RecordKey is the key of the transaction record, which stores whether the transaction has
 	// committed. Attempt identifies one attempt to run the transaction. See causal.Lock.
-	Record  [16]byte
-	Attempt causal.RequestID
+	RecordKey [16]byte
+	AttemptID causal.RequestID
 }
 
 // TransactionStepKind is the operation of a TransactionStep. Its values are part of the peer
@@ -31,8 +31,8 @@ type TransactionStep struct {
 type TransactionStepKind uint8
 
 const (
-	// NoStep marks an ordinary write, which neither locks nor unlocks the item.
-	NoStep TransactionStepKind = iota
+	// NoTransactionStep marks an ordinary write, which neither locks nor unlocks the item.
+	NoTransactionStep TransactionStepKind = iota
 	// LockForWrite locks the item if the change's condition holds, and stores the change's write in
 	// the lock. It is refused as Locked, without waiting, if another attempt holds the lock.
 	LockForWrite
@@ -73,7 +73,7 @@ var lockPollBackoff = backoff.Policy{Min: 2 * time.Millisecond, Max: 100 * time.
 // evaluateTransactionStep is like evaluate, but for a change that locks or unlocks the item for a
 // transaction.
 func (ch *Change) evaluateTransactionStep(base causal.State, dot causal.Dot) evaluation {
-	held := base.Lock() != nil && base.Lock().Attempt == ch.TxnStep.Attempt
+	held := base.Lock() != nil && base.Lock().Attempt == ch.TxnStep.AttemptID
 	switch kind := ch.TxnStep.Kind; {
 	case kind == ApplyLock && held:
 		return evaluation{decision: register.Apply, state: causal.ApplyLock(base, dot)}
@@ -97,8 +97,8 @@ func (ch *Change) evaluateTransactionStep(base causal.State, dot causal.Dot) eva
 func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	// Refuse if the attempt may already have committed and written this item. If a delayed request
 	// locked the item again, the write would be applied twice.
-	if base.LookupRequest(ch.TxnStep.Attempt, dot.HLC, true) != causal.RequestUnseen {
-		return evaluation{decision: register.Refuse, reason: StaleAttempt, state: base}
+	if base.LookupRequest(ch.TxnStep.AttemptID, dot.HLC, true) != causal.RequestUnseen {
+		return evaluation{decision: register.Refuse, reason: StaleTxnAttempt, state: base}
 	}
 	plain := *ch
 	plain.TxnStep, plain.Write.RequestID = TransactionStep{}, causal.RequestID{}
@@ -111,7 +111,7 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 	if result.decision != register.Apply {
 		return result
 	}
-	lock := &causal.Lock{Record: ch.TxnStep.Record, Attempt: ch.TxnStep.Attempt}
+	lock := &causal.Lock{Record: ch.TxnStep.RecordKey, Attempt: ch.TxnStep.AttemptID}
 	if v := &result.state.Versions[0]; ch.TxnStep.Kind == LockForWrite {
 		lock.Pending = &causal.PendingWrite{
 			Tombstone: v.Tombstone, Value: v.Value, ExpiresAt: v.ExpiresAt, FencingToken: ch.FencingToken,
@@ -126,12 +126,12 @@ func (ch *Change) evaluateLock(base causal.State, dot causal.Dot) evaluation {
 // If an earlier Paxos proposal included the change, the change may still take effect, so it must
 // not fail with a definite error. The last argument is then the outcome-unknown error to report if
 // waiting or queueing fails. Otherwise that argument is nil.
-func (c *Coordinator) requeueAfterUnlock(w *changeWaiter, unknown error) {
+func (c *Coordinator) requeueAfterUnlock(w *changeWaiter, outcomeUnknownErr error) {
 	switch err := c.awaitUnlock(w.ctx, w.req.Item, w.state.Lock()); {
 	case err == nil:
-		c.enqueueChange(w, unknown)
-	case unknown != nil:
-		w.done(ChangeResult{}, unknown)
+		c.enqueueChange(w, outcomeUnknownErr)
+	case outcomeUnknownErr != nil:
+		w.done(ChangeResult{}, outcomeUnknownErr)
 	default:
 		w.done(ChangeResult{}, err)
 	}

@@ -12,25 +12,25 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// overtaken sends req to the first owner, but delays its proposal until the meanwhile callback has
+// changeWithDelayedProposal sends req to the first owner, but delays its proposal until the meanwhile callback has
 // run on the second owner. It returns the result of the delayed attempt.
-func overtaken(t *testing.T, places []*fakeNode, req ChangeRequest, meanwhile func(*fakeNode)) ChangeResult {
+func changeWithDelayedProposal(t *testing.T, nodes []*fakeNode, req ChangeRequest, meanwhile func(*fakeNode)) ChangeResult {
 	t.Helper()
-	replicas := places[0].replicas()
+	replicas := nodes[0].replicas()
 	vote := replicas.vote
 	var once sync.Once
 	replicas.vote = func(
-		ctx context.Context, to ring.NodeID, v *VoteRequest, done func(register.Answer[causal.State], error),
+		ctx context.Context, to ring.NodeID, v *VoteRequest, done func(register.Reply[causal.State], error),
 	) {
 		if v.Kind == register.Accept {
 			once.Do(func() {
 				time.Sleep(time.Millisecond) // so that the competing ballot is higher
-				meanwhile(places[1])
+				meanwhile(nodes[1])
 			})
 		}
 		vote(ctx, to, v, done)
 	}
-	first := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+	first := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 	defer first.Close()
 	res, err := first.Change(t.Context(), req)
 	if err != nil {
@@ -45,28 +45,28 @@ func overtaken(t *testing.T, places []*fakeNode, req ChangeRequest, meanwhile fu
 func TestRetryOvertakesFirstAttempt(t *testing.T) {
 	for name, writtenSince := range map[string]bool{"retry is the last write": false, "written since": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				c := newFakeCluster(t, 3)
-				item, places := c.item("k", 3)
-				req := request(item, 1, Change{IsIncrement: true, Delta: 1})
+				item, nodes := c.itemAndNodes("k", 3)
+				req := changeRequest(item, 1, Change{IsIncrement: true, Delta: 1})
 				var retried ChangeResult
-				got := overtaken(t, places, req, func(n *fakeNode) {
-					change(t, n, request(item, 2, Change{IsIncrement: true, Delta: 10}))
+				got := changeWithDelayedProposal(t, nodes, req, func(n *fakeNode) {
+					mustChange(t, n, changeRequest(item, 2, Change{IsIncrement: true, Delta: 10}))
 					retry := req
 					retry.IsRetry = true
-					retried = change(t, n, retry)
+					retried = mustChange(t, n, retry)
 					if writtenSince {
-						change(t, n, request(item, 3, Change{IsIncrement: true, Delta: 100}))
+						mustChange(t, n, changeRequest(item, 3, Change{IsIncrement: true, Delta: 100}))
 					}
 				})
-				wantValue(t, retried, NotRefused, "11")
+				requireChangeResult(t, retried, NotRefused, "11")
 				if writtenSince {
 					if got.RefusalReason != NotRefused || !got.IsDuplicate || got.Dot != (causal.Dot{}) {
 						t.Errorf("first attempt: sum %s, %+v; want a repeat without a dot", valueOf(got.State), got)
 					}
 					return
 				}
-				wantValue(t, got, NotRefused, "11")
+				requireChangeResult(t, got, NotRefused, "11")
 				if got.Dot != retried.Dot {
 					t.Errorf("first attempt has dot %v, want %v", got.Dot, retried.Dot)
 				}
@@ -77,17 +77,17 @@ func TestRetryOvertakesFirstAttempt(t *testing.T) {
 
 // Once a read has replaced an expired number with a tombstone, a retry has no sum to report.
 func TestRetryOfExpiredAddHasNoSum(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.item("k", 3)
-		req := request(item, 1, Change{IsIncrement: true, Delta: 5, Write: causal.Write{TTL: time.Second}})
-		wantValue(t, change(t, places[0], req), NotRefused, "5")
+		item, nodes := c.itemAndNodes("k", 3)
+		req := changeRequest(item, 1, Change{IsIncrement: true, Delta: 5, Write: causal.Write{TTL: time.Second}})
+		requireChangeResult(t, mustChange(t, nodes[0], req), NotRefused, "5")
 		time.Sleep(2 * time.Second)
-		if got := linearizableValue(t, places[0], item); got != "" {
+		if got := linearizableValue(t, nodes[0], item); got != "" {
 			t.Fatalf("read %q after the TTL", got)
 		}
 		req.IsRetry = true
-		if got := change(t, places[1], req); got.RefusalReason != NotRefused || !got.IsDuplicate ||
+		if got := mustChange(t, nodes[1], req); got.RefusalReason != NotRefused || !got.IsDuplicate ||
 			got.Dot != (causal.Dot{}) {
 			t.Errorf("retry: %+v; want a repeated write without a dot", got)
 		}

@@ -12,14 +12,14 @@ import (
 // fakeAcceptor holds a node's Paxos acceptor state for items in linearizable buckets.
 type fakeAcceptor struct {
 	registers     map[string]*register.Register[causal.State]
-	messageCounts map[register.Kind]int
+	messageCounts map[register.MessageKind]int
 	// onMessage is called for each message before the node handles it. It returns the delay of the answer.
 	onMessage func(register.Message[causal.State]) (back time.Duration)
 }
 
 // vote implements Replicas.Vote.
-func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, done func(register.Answer[causal.State], error)) {
-	n.messages.running.Go(func() {
+func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+	n.async.running.Go(func() {
 		ctx, cancel := enforceDeadline(ctx)
 		defer cancel()
 		to := n.c.nodes[id]
@@ -28,12 +28,12 @@ func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, d
 			err = to.checkItemEpoch(req.Epoch, req.Item, req.Group)
 		}
 		if err != nil {
-			done(register.Answer[causal.State]{}, err)
+			done(register.Reply[causal.State]{}, err)
 			return
 		}
-		answer, back := to.handleVote(req)
-		if err := simulateLatency(ctx, back); err != nil {
-			done(register.Answer[causal.State]{}, err)
+		answer, replyDelay := to.handleVote(req)
+		if err := simulateLatency(ctx, replyDelay); err != nil {
+			done(register.Reply[causal.State]{}, err)
 			return
 		}
 		done(answer, nil)
@@ -41,18 +41,18 @@ func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, d
 }
 
 // handleVote applies a Paxos message to the item's register, and returns the reply and its delay.
-func (n *fakeNode) handleVote(req *VoteRequest) (a register.Answer[causal.State], back time.Duration) {
+func (n *fakeNode) handleVote(req *VoteRequest) (a register.Reply[causal.State], replyDelay time.Duration) {
 	n.mu.Lock()
-	on := n.owner.onMessage
+	hook := n.acceptor.onMessage
 	n.mu.Unlock()
-	if on != nil {
-		back = on(req.Message)
+	if hook != nil {
+		replyDelay = hook(req.Message)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	o := &n.owner
+	o := &n.acceptor
 	if o.registers == nil {
-		o.registers, o.messageCounts = map[string]*register.Register[causal.State]{}, map[register.Kind]int{}
+		o.registers, o.messageCounts = map[string]*register.Register[causal.State]{}, map[register.MessageKind]int{}
 	}
 	r, ok := o.registers[queueKey(req.Item)]
 	if !ok {
@@ -72,26 +72,26 @@ func (n *fakeNode) handleVote(req *VoteRequest) (a register.Answer[causal.State]
 		a.Granted = r.Accept(req.Ballot, value, 0)
 	}
 	a.Register = *r
-	return a, back
+	return a, replyDelay
 }
 
 // messageCount returns the number of messages of the given kind that the node has handled.
-func (n *fakeNode) messageCount(kind register.Kind) int {
+func (n *fakeNode) messageCount(kind register.MessageKind) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.owner.messageCounts[kind]
+	return n.acceptor.messageCounts[kind]
 }
 
 // setVoteHook installs a hook that runs before each Paxos message and returns the delay of the reply.
-func (n *fakeNode) setVoteHook(on func(register.Message[causal.State]) time.Duration) {
+func (n *fakeNode) setVoteHook(hook func(register.Message[causal.State]) time.Duration) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.owner.onMessage = on
+	n.acceptor.onMessage = hook
 }
 
 // setFaults configures the faults injected into messages sent to n.
 func (n *fakeNode) setFaults(delay time.Duration, down, silent bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.delay, n.down, n.silent = delay, down, silent
+	n.delay, n.down, n.unresponsive = delay, down, silent
 }

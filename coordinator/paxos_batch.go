@@ -29,7 +29,7 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 		w.dot = causal.Dot{Actor: causal.Actor(r.c.ballots.proposerID), HLC: now}
 		w.evaluation = w.req.evaluate(state, w.dot, w.req.IsRetry || w.numProposals > 0)
 		if w.decision == register.Apply {
-			if w.err = r.c.local.CheckSize(state, w.state); w.err != nil {
+			if w.err = r.c.localReplica.CheckSize(state, w.state); w.err != nil {
 				w.evaluation = evaluation{decision: register.AlreadyApplied, state: state}
 				continue
 			}
@@ -61,7 +61,7 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 	accepted := r.lastMessage.Kind == register.Accept
 	if accepted {
 		r.hints.markChosen()
-		r.c.local.ResolveProposal(r.hints.item, r.lastMessage.Ballot, true)
+		r.c.localReplica.RecordProposalOutcome(r.hints.item, r.lastMessage.Ballot, true)
 		r.c.metrics.RecordPaxosRound(r.numBroadcasts == 1)
 	}
 	if l := step.Prepared; l != nil {
@@ -69,17 +69,17 @@ func (r *paxosRound) completeWaiters(step register.Step[causal.State]) {
 			l.Value = r.lastMessage.Value
 		}
 		r.c.ballots.observe(l.Ballot.Number)
-		r.c.preparedBallots.put(r.key, l)
+		r.c.preparedBallots.put(r.itemKey, l)
 	}
 	agreed := quorum.Count{
-		Required: r.pl.majoritySize(), Received: bits.OnesCount(uint(r.granted)), Live: r.pl.numLive(true),
+		Required: r.pl.majoritySize(), Received: bits.OnesCount(uint(r.grantingOwners)), Live: r.pl.numLive(true),
 	}
 	for _, w := range r.waiters {
 		if w.requestIDExpired && w.err == nil {
 			w.err = ErrRequestIDExpired
 		}
 		switch {
-		case w.err == nil && w.reason == Locked && w.req.TxnStep.Kind == NoStep:
+		case w.err == nil && w.reason == LockedByOtherTxn && w.req.TxnStep.Kind == NoTransactionStep:
 			var unknown error
 			if w.numProposals > 0 {
 				unknown = r.errorFor(w, ErrTransactionConflict)
@@ -152,7 +152,7 @@ func (r *paxosRound) failWaiters(waiters []*changeWaiter, cause error) {
 	r.waiters = withoutWaiters(r.waiters, waiters)
 }
 
-// failIfMajorityCannotAccept fails the round and returns true if err is a CannotAcceptError and the
+// failIfMajorityCannotAccept fails the round and returns true if err is a CannotAcceptProposalError and the
 // remaining owners cannot form a majority.
 //
 // If a proposal is in flight, it first waits for the outstanding votes, to learn whether all owners
@@ -160,12 +160,12 @@ func (r *paxosRound) failWaiters(waiters []*changeWaiter, cause error) {
 // gets a definite error instead of an unknown outcome.
 func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) bool {
 	able := func(replica int) bool { return !r.cannotAcceptOwners.Has(replica) }
-	unable, isUnable := errors.AsType[*CannotAcceptError](err)
+	unable, isUnable := errors.AsType[*CannotAcceptProposalError](err)
 	if !isUnable || r.pl.isMajority(able) {
 		return false
 	}
 	allUnable := func() bool { return r.cannotAcceptOwners == 1<<r.pl.numOwners-1 }
-	for r.lastMessage.Kind == register.Accept && r.granted == 0 && !allUnable() {
+	for r.lastMessage.Kind == register.Accept && r.grantingOwners == 0 && !allUnable() {
 		v, ok := r.awaitVote(r.votes, deadline)
 		if !ok {
 			break
@@ -175,7 +175,7 @@ func (r *paxosRound) failIfMajorityCannotAccept(err error, deadline time.Time) b
 		}
 	}
 	if r.lastMessage.Kind == register.Accept && allUnable() {
-		r.c.local.ResolveProposal(r.hints.item, r.lastMessage.Ballot, false)
+		r.c.localReplica.RecordProposalOutcome(r.hints.item, r.lastMessage.Ballot, false)
 	}
 	for _, w := range r.waiters {
 		if w.numProposals == 1 && r.lastMessage.Kind == register.Accept && w.proposedBallot == r.lastMessage.Ballot &&
@@ -193,7 +193,7 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 	if w.numProposals == 0 && (errors.Is(cause, ErrClosed) || errors.Is(cause, ErrNotCoordinator)) {
 		return cause
 	}
-	if unable, isUnable := errors.AsType[*CannotAcceptError](cause); isUnable && w.numProposals == 0 {
+	if unable, isUnable := errors.AsType[*CannotAcceptProposalError](cause); isUnable && w.numProposals == 0 {
 		return unable.Err
 	}
 	failed := &QuorumError{Op: "change", Kind: ErrTooFewLiveReplicas, Count: r.quorumCountForError(),
@@ -208,9 +208,9 @@ func (r *paxosRound) errorFor(w *changeWaiter, cause error) error {
 // majority granted the message, only Live is set.
 func (r *paxosRound) quorumCountForError() (count quorum.Count) {
 	count.Live = r.pl.numLive(true)
-	granted := r.granted
+	granted := r.grantingOwners
 	if granted == 0 {
-		granted = r.prevGranted
+		granted = r.prevGrantingOwners
 	}
 	if shortfalls := r.pl.majorityShortfalls(granted.Has); len(shortfalls) > 0 {
 		count.Required, count.Received = shortfalls[0][0], shortfalls[0][1]
@@ -222,18 +222,18 @@ func (r *paxosRound) quorumCountForError() (count quorum.Count) {
 func (r *paxosRound) recordVote(v vote) {
 	r.recorder.recordVote(v)
 	if v.answer.Granted {
-		r.granted = r.granted.With(v.replica)
+		r.grantingOwners = r.grantingOwners.With(v.replica)
 	}
-	if _, unable := errors.AsType[*CannotAcceptError](v.err); unable {
+	if _, unable := errors.AsType[*CannotAcceptProposalError](v.err); unable {
 		r.cannotAcceptOwners = r.cannotAcceptOwners.With(v.replica)
 	}
 	id := r.pl.nodes[v.replica]
-	if r.highestBallot[id] == unresponsiveBallot {
-		r.highestBallot[id] = 0
+	if r.highestBallotByOwner[id] == failedVoteSentinel {
+		r.highestBallotByOwner[id] = 0
 	}
-	if r.highestBallot[id] = max(r.highestBallot[id], v.answer.Promised.Number,
+	if r.highestBallotByOwner[id] = max(r.highestBallotByOwner[id], v.answer.Promised.Number,
 		v.answer.Accepted.Number); v.err != nil {
-		r.highestBallot[id] = unresponsiveBallot
+		r.highestBallotByOwner[id] = failedVoteSentinel
 	}
 	if v.err == nil && len(r.nodeFailures) == 0 {
 		return

@@ -28,50 +28,50 @@ const (
 // drains the item's queue may use it.
 type paxosRound struct {
 	c                *Coordinator
-	key              string                         // identifies the item; see queueKey
-	queue            *changeQueue                   // the item's writes that are waiting for the next Paxos round
-	waiters          []*changeWaiter                // this round's writes that have not been answered yet
-	proposer         *register.Change[causal.State] // CASPaxos state machine; decides what to send
-	backoff          backoff.Sequence               // growing delays between attempts
-	attemptTimeouts  backoff.Sequence               // growing limits on an attempt's wait for votes
+	itemKey          string                           // identifies the item; see queueKey
+	queue            *changeQueue                     // the item's writes that are waiting for the next Paxos round
+	waiters          []*changeWaiter                  // this round's writes that have not been answered yet
+	proposer         *register.Proposer[causal.State] // CASPaxos state machine; decides what to send
+	backoff          backoff.Sequence                 // growing delays between attempts
+	attemptTimeouts  backoff.Sequence                 // growing limits on an attempt's wait for votes
 	timer            *time.Timer
 	nextOverdueCheck time.Time // when to next check for timed-out or canceled changes
 
 	pl *placement // the item's owners in the current attempt
 	// lastMessage is the last message that was broadcast to the owners.
-	lastMessage register.Message[causal.State]
-	votes       chan vote         // responses to the last message sent
-	hints       *proposalHints    // collects the owners that need a hint for the last proposal
-	granted     quorum.ReplicaSet // owners that promised or accepted in response to the last message
-	// prevGranted is the last nonempty value of granted. Errors report its count if no owner has
+	lastMessage    register.Message[causal.State]
+	votes          chan vote         // responses to the last message sent
+	hints          *proposalHints    // collects the owners that need a hint for the last proposal
+	grantingOwners quorum.ReplicaSet // owners that promised or accepted in response to the last message
+	// prevGrantingOwners is the last nonempty value of granted. Errors report its count if no owner has
 	// granted the current message yet.
-	prevGranted        quorum.ReplicaSet
+	prevGrantingOwners quorum.ReplicaSet
 	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
 	nodeFailures       []NodeFailure     // latest error of each owner
 	recorder           voteRecorder      // records Paxos messages for the Trace
 	numBroadcasts      int               // number of Paxos messages broadcast, over all attempts
-	cannotAcceptOwners quorum.ReplicaSet // owners that returned a CannotAcceptError
-	// highestBallot holds the highest ballot number that each owner has reported, or
-	// unresponsiveBallot if its last vote was an error.
-	highestBallot map[ring.NodeID]uint64
+	cannotAcceptOwners quorum.ReplicaSet // owners that returned a CannotAcceptProposalError
+	// highestBallotByOwner holds the highest ballot number that each owner has reported, or
+	// failedVoteSentinel if its last vote was an error.
+	highestBallotByOwner map[ring.NodeID]uint64
 }
 
-func newPaxosRound(c *Coordinator, key string, l *changeQueue, waiters []*changeWaiter) *paxosRound {
+func newPaxosRound(c *Coordinator, key string, queue *changeQueue, waiters []*changeWaiter) *paxosRound {
 	r := &paxosRound{
-		c: c, key: key, queue: l, waiters: waiters, timer: time.NewTimer(cancelPollInterval),
-		recorder: newVoteRecorder(), highestBallot: make(map[ring.NodeID]uint64),
+		c: c, itemKey: key, queue: queue, waiters: waiters, timer: time.NewTimer(cancelPollInterval),
+		recorder: newVoteRecorder(), highestBallotByOwner: make(map[ring.NodeID]uint64),
 		backoff:         backoff.Policy{Min: minBackoff, Max: maxBackoff}.Start(),
 		attemptTimeouts: backoff.Policy{Min: initialAttemptTimeout, Max: maxAttemptTimeout}.Start(),
 	}
-	r.proposer = register.NewChange(r.evaluateBatch, false)
+	r.proposer = register.NewProposer(r.evaluateBatch, false)
 	return r
 }
 
 // run makes attempts until every change in the batch has succeeded or failed.
 func (r *paxosRound) run() {
 	defer r.timer.Stop()
-	prepared := r.c.preparedBallots.take(r.key)
-	if prepared != nil && causal.HLC(prepared.Ballot.Number) <= r.c.local.ClosedTimestamp() {
+	prepared := r.c.preparedBallots.take(r.itemKey)
+	if prepared != nil && causal.HLC(prepared.Ballot.Number) <= r.c.localReplica.ClosedTimestamp() {
 		prepared = nil // the ballot is too old for this replica, and so probably for all owners
 	}
 	for len(r.waiters) > 0 {
@@ -110,34 +110,34 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 		case newestStaleEpochError(v.err) != nil && !r.newerEpochOwners.Has(v.replica):
 			// The owner has a newer ring epoch. Fetch it; v then arrives on r.votes a second time.
 			r.newerEpochOwners = r.newerEpochOwners.With(v.replica)
-			r.c.fetchEpochAndResendVote(r.waiters[0].ctx, r.pl, v, r.votes)
+			r.c.fetchEpochAndRequeueVote(r.waiters[0].ctx, r.pl, v, r.votes)
 			step = register.Step[causal.State]{}
 		default:
 			r.recordVote(v)
 			if r.failIfMajorityCannotAccept(v.err, deadline) {
 				return false
 			}
-			step = r.proposer.OnAnswer(v.replica, v.answer)
+			step = r.proposer.OnReply(v.replica, v.answer)
 		}
 	}
 }
 
-// unresponsiveBallot is the value in highestBallot for an owner whose last vote was an error. It
+// failedVoteSentinel is the value in highestBallotByOwner for an owner whose last vote was an error. It
 // sorts above all ballot numbers.
-const unresponsiveBallot = math.MaxUint64
+const failedVoteSentinel = math.MaxUint64
 
 // nextBallot returns a ballot above those reported by a majority of the owners. It does not try to
 // exceed the highest ballot of all. Ballot numbers are timestamps, and one owner may have promised
 // a ballot far in the future. The other owners would reject a ballot that high.
 func (r *paxosRound) nextBallot() register.Ballot {
 	var ballotNum uint64
-	for _, n := range slices.Sorted(maps.Values(r.highestBallot)) {
-		if n == unresponsiveBallot {
+	for _, n := range slices.Sorted(maps.Values(r.highestBallotByOwner)) {
+		if n == failedVoteSentinel {
 			break
 		}
 		ballotNum = n
 		// An owner that has not reported a ballot counts as having reported ballot 0.
-		if r.pl.isMajority(func(replica int) bool { return r.highestBallot[r.pl.nodes[replica]] <= ballotNum }) {
+		if r.pl.isMajority(func(replica int) bool { return r.highestBallotByOwner[r.pl.nodes[replica]] <= ballotNum }) {
 			break
 		}
 	}
@@ -153,8 +153,8 @@ func (r *paxosRound) beginAttempt() bool {
 	item := &r.waiters[0].req
 	old := r.pl
 	r.pl, r.lastMessage = r.c.itemPlacement(item.Item, item.Group, nil), register.Message[causal.State]{}
-	if r.resetGranted(); old != nil && old.epoch != r.pl.epoch {
-		r.prevGranted = 0 // its replica indexes refer to the old ring
+	if r.resetGrantingOwners(); old != nil && old.epoch != r.pl.epoch {
+		r.prevGrantingOwners = 0 // its replica indexes refer to the old ring
 	}
 	r.failOverdue(time.Now())
 	switch {
@@ -174,13 +174,13 @@ func (r *paxosRound) filterWaiters(match func(*changeWaiter) bool) []*changeWait
 	return slices.DeleteFunc(slices.Clone(r.waiters), func(w *changeWaiter) bool { return !match(w) })
 }
 
-// resetGranted forgets which owners promised or accepted in response to the last Paxos message. If
-// there were any, it saves them in r.prevGranted for error reports.
-func (r *paxosRound) resetGranted() {
-	if r.granted != 0 {
-		r.prevGranted = r.granted
+// resetGrantingOwners forgets which owners promised or accepted in response to the last Paxos message. If
+// there were any, it saves them in r.prevGrantingOwners for error reports.
+func (r *paxosRound) resetGrantingOwners() {
+	if r.grantingOwners != 0 {
+		r.prevGrantingOwners = r.grantingOwners
 	}
-	r.granted = 0
+	r.grantingOwners = 0
 }
 
 // send broadcasts a Paxos message to the owners. For an accept message, it marks the included
@@ -195,7 +195,7 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 			}
 		}
 	}
-	r.resetGranted()
+	r.resetGrantingOwners()
 	r.lastMessage, r.newerEpochOwners, r.cannotAcceptOwners = m, 0, 0
 	r.votes = make(chan vote, 2*r.pl.numOwners) // a new channel discards votes on earlier messages
 	item := r.waiters[0].req.Item

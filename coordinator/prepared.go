@@ -17,43 +17,43 @@ const (
 // preparedBallot is a ballot that the owners have already promised, with the item's state.
 type preparedBallot = register.PreparedBallot[causal.State]
 
-// preparedCache holds each item's prepared ballot, which lets the next Paxos round skip the prepare
+// preparedBallotCache holds each item's prepared ballot, which lets the next Paxos round skip the prepare
 // phase. It approximates LRU eviction with two generations: when the young generation reaches half
 // of a limit, it replaces the old generation, which is dropped.
-type preparedCache struct {
-	mu         sync.Mutex
-	young, old map[string]*preparedBallot // the two generations, keyed by queueKey(item)
-	youngBytes int                        // size of the states in young
+type preparedBallotCache struct {
+	mu               sync.Mutex
+	youngGen, oldGen map[string]*preparedBallot // the two generations, keyed by queueKey(item)
+	youngGenBytes    int                        // size of the states in young
 }
 
 // take removes and returns an item's prepared ballot, or nil. A ballot must never be used twice.
-func (ls *preparedCache) take(key string) *preparedBallot {
+func (ls *preparedBallotCache) take(key string) *preparedBallot {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	l, young := ls.young[key]
+	ballot, young := ls.youngGen[key]
 	if young {
-		ls.youngBytes -= l.Value.Size()
+		ls.youngGenBytes -= ballot.Value.Size()
 	} else {
-		l = ls.old[key]
+		ballot = ls.oldGen[key]
 	}
-	delete(ls.young, key)
-	delete(ls.old, key)
-	return l
+	delete(ls.youngGen, key)
+	delete(ls.oldGen, key)
+	return ballot
 }
 
 // put caches an item's prepared ballot, unless the item's state is too large.
-func (ls *preparedCache) put(key string, l *preparedBallot) {
-	size := l.Value.Size()
+func (ls *preparedBallotCache) put(key string, ballot *preparedBallot) {
+	size := ballot.Value.Size()
 	if size > maxPreparedBytes/2 {
 		return
 	}
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.young == nil || len(ls.young) >= maxPreparedBallots/2 || ls.youngBytes+size > maxPreparedBytes/2 {
-		ls.old, ls.young, ls.youngBytes = ls.young, make(map[string]*preparedBallot), 0
+	if ls.youngGen == nil || len(ls.youngGen) >= maxPreparedBallots/2 || ls.youngGenBytes+size > maxPreparedBytes/2 {
+		ls.oldGen, ls.youngGen, ls.youngGenBytes = ls.youngGen, make(map[string]*preparedBallot), 0
 	}
-	ls.young[key] = l
-	ls.youngBytes += size
+	ls.youngGen[key] = ballot
+	ls.youngGenBytes += size
 }
 
 // ballotGenerator generates increasing Paxos ballots. Each new ballot is higher than every earlier
@@ -63,21 +63,21 @@ type ballotGenerator struct {
 	// the same ballot number.
 	proposerID uint64
 
-	mu      sync.Mutex
-	highest uint64 // highest ballot number generated or observed
+	mu            sync.Mutex
+	highestNumber uint64 // highest ballot number generated or observed
 }
 
 // next returns a new ballot whose number is at least the given timestamp.
 func (b *ballotGenerator) next(now causal.HLC) register.Ballot {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.highest = max(b.highest+1, uint64(now))
-	return register.Ballot{Number: b.highest, Actor: b.proposerID}
+	b.highestNumber = max(b.highestNumber+1, uint64(now))
+	return register.Ballot{Number: b.highestNumber, Actor: b.proposerID}
 }
 
 // observe ensures that all later ballots are higher than the given ballot number.
 func (b *ballotGenerator) observe(number uint64) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.highest = max(b.highest, number)
+	b.highestNumber = max(b.highestNumber, number)
 }

@@ -10,23 +10,23 @@ import (
 	"github.com/starling-db/starling/coordinator/quorum"
 )
 
-// collect reads the page from R replicas of each owner set (see quorum.OwnerSet), and from further
+// collectReplies reads the page from R replicas of each owner set (see quorum.OwnerSet), and from further
 // replicas if a read fails or is slow. In each set, at least one response must come from an owner,
 // because fallbacks hold only hinted writes and cannot show that a page is complete.
 //
 // quorum.Get likewise requires an owner's answer before it reports an item as absent. To reuse that
 // rule, collect reports every response with the digest of an absent item. Differences between the
 // responses are resolved later, per item.
-func (r *inflightRange) collect(ctx context.Context) ([]rangeAnswer, error) {
+func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.sendCtx, r.answers = ctx, make(chan rangeAnswer, len(r.candidates))
 	r.send(r.tally.Start(), false)
-	hedge := time.NewTimer(r.hedgeDelay(r.waiting[0]))
+	hedge := time.NewTimer(r.hedgeDelay(r.awaitedReplicas[0]))
 	defer hedge.Stop()
 	for {
 		switch r.tally.Verdict() {
-		case quorum.Agreed:
+		case quorum.ReadAgreed:
 			return r.replies, nil
 		case quorum.ReadFailed:
 			return nil, r.quorumError(ctx.Err())
@@ -39,13 +39,13 @@ func (r *inflightRange) collect(ctx context.Context) ([]rangeAnswer, error) {
 			actions := r.onAnswer(a)
 			// Restart the hedge timer for the new reads. With no replica waiting, the timer has
 			// either expired or was set for a replica that has since answered.
-			if len(actions) > 0 && len(r.waiting) == 0 {
+			if len(actions) > 0 && len(r.awaitedReplicas) == 0 {
 				hedge.Reset(r.hedgeDelay(actions[0].Replica))
 			}
 			r.send(actions, false)
 		case <-hedge.C:
-			if len(r.waiting) > 0 && r.c.admission.WaitingForMemory(ctx) {
-				hedge.Reset(r.hedgeDelay(r.waiting[0]))
+			if len(r.awaitedReplicas) > 0 && r.c.admission.WaitingForMemory(ctx) {
+				hedge.Reset(r.hedgeDelay(r.awaitedReplicas[0]))
 			} else if last := r.hedge(); last >= 0 {
 				hedge.Reset(r.hedgeDelay(last))
 			}
@@ -60,7 +60,7 @@ func (r *inflightRange) collect(ctx context.Context) ([]rangeAnswer, error) {
 // hedgeDelay returns how long a replica may take before it is considered slow.
 func (r *inflightRange) hedgeDelay(replica int) time.Duration {
 	id := r.candidates[replica].node
-	return r.c.cluster.HedgeDelay(id) + r.c.latencyAllowance(r.pl.epoch, id)
+	return r.c.cluster.HedgeDelay(id) + r.c.crossDCAllowance(r.pl.epoch, id)
 }
 
 // send sends the range request to the replica of each action. It always requests full states,
@@ -68,8 +68,8 @@ func (r *inflightRange) hedgeDelay(replica int) time.Duration {
 func (r *inflightRange) send(actions []quorum.Action, hedged bool) {
 	for _, a := range actions {
 		to := r.candidates[a.Replica]
-		handle := r.recorder.recordSend(traceEntry{replica: uint8(a.Replica), action: actionRange, hedged: hedged})
-		r.waiting = append(r.waiting, a.Replica)
+		handle := r.recorder.recordSend(traceEntry{replicaIndex: uint8(a.Replica), action: actionRange, hedged: hedged})
+		r.awaitedReplicas = append(r.awaitedReplicas, a.Replica)
 		r.c.spawn(func() {
 			reply, err := r.c.replicas.Range(r.sendCtx, to.node, r.request())
 			r.answers <- rangeAnswer{a.Replica, handle, reply, err}
@@ -82,11 +82,11 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	if a.err == nil && !a.reply.Exhausted && len(a.reply.Items) == 0 {
 		a.err = errEmptyPage
 	}
-	r.waiting = slices.DeleteFunc(r.waiting, func(replica int) bool { return replica == a.replica })
+	r.awaitedReplicas = slices.DeleteFunc(r.awaitedReplicas, func(replica int) bool { return replica == a.replica })
 	if a.err != nil {
 		r.nodeFailures = append(r.nodeFailures, NodeFailure{r.candidates[a.replica].node.String(), a.err})
 		r.recorder.recordAnswer(a.traceIndex, len(r.nodeFailures))
-		if abort, ok := errors.AsType[*AbortError](a.err); ok {
+		if abort, ok := errors.AsType[*AbortRequestError](a.err); ok {
 			r.abortErr = abort.Err
 			return nil
 		}
@@ -94,7 +94,7 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 	}
 	r.recorder.recordAnswer(a.traceIndex, 0)
 	r.replies = append(r.replies, a)
-	if a.reply.Incomplete {
+	if a.reply.StillStreaming {
 		r.tally.MarkStillStreaming(a.replica)
 	}
 	return r.tally.RecordReply(a.replica, true, causal.Digest{})
@@ -104,9 +104,9 @@ func (r *inflightRange) onAnswer(a rangeAnswer) []quorum.Action {
 // additional reads, and sends those reads. It returns the last replica contacted, or -1 if no
 // candidate is left.
 func (r *inflightRange) hedge() int {
-	for len(r.waiting) > 0 {
-		replica := r.waiting[0]
-		r.waiting = r.waiting[1:]
+	for len(r.awaitedReplicas) > 0 {
+		replica := r.awaitedReplicas[0]
+		r.awaitedReplicas = r.awaitedReplicas[1:]
 		if actions := r.tally.MarkSlow(replica); len(actions) > 0 {
 			r.c.metrics.RecordHedgedRead()
 			r.send(actions, true)

@@ -28,22 +28,22 @@ func TestPaginationOmitsNoItems(t *testing.T) {
 
 func checkPaginationOmitsNoItems(t *testing.T, rng *rand.Rand) {
 	c := newFakeCluster(t, 3)
-	item, places := c.item("p", 3)
+	item, nodes := c.itemAndNodes("p", 3)
 	want := map[string]bool{}
 	for i := range 40 + rng.IntN(60) {
 		at := item
 		at.Sort = fmt.Appendf(nil, "%03d", rng.IntN(1000))
-		w := write(byte(i), "v"+string(at.Sort), causal.Past{})
+		w := testWrite(byte(i), "v"+string(at.Sort), causal.Past{})
 		w.RequestID[14] = byte(i >> 4)
 		w.Tombstone = rng.IntN(3) == 0
 		if w.Tombstone {
-			w.Context = join(places, at).Context()
+			w.Context = mergedState(nodes, at).Context()
 		}
 		// The versions date from 1970, so a TTL of one hour has expired.
 		w.TTL = []time.Duration{0, time.Hour, causal.MaxTTL}[rng.IntN(3)]
-		state := createVersionOn(join(places, at), causal.Actor(100+i), int64(2000+i), w)
+		state := createVersionOn(mergedState(nodes, at), causal.Actor(100+i), int64(2000+i), w)
 		skip := rng.IntN(4) // one owner misses it, or none
-		for j, n := range places {
+		for j, n := range nodes {
 			if j != skip {
 				n.merge(at, state, ring.NodeID{})
 			}
@@ -61,20 +61,20 @@ func checkPaginationOmitsNoItems(t *testing.T, rng *rand.Rand) {
 	if reverse {
 		slices.Reverse(sorted)
 	}
-	if got := readAll(t, places[rng.IntN(3)], item, 1+rng.IntN(20), reverse); !slices.Equal(got, sorted) {
+	if got := readAllSortKeys(t, nodes[rng.IntN(3)], item, 1+rng.IntN(20), reverse); !slices.Equal(got, sorted) {
 		t.Errorf("read %v\nwant %v", got, sorted)
 	}
 }
 
-func join(places []*fakeNode, item causal.ItemKey) causal.State {
+func mergedState(nodes []*fakeNode, item causal.ItemKey) causal.State {
 	var out causal.State
-	for _, n := range places {
+	for _, n := range nodes {
 		out = causal.Merge(causal.Siblings, out, n.state(item))
 	}
 	return out
 }
 
-func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse bool) []string {
+func readAllSortKeys(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse bool) []string {
 	prefix := []byte(encodeItem(item))
 	req := PageRequest{
 		Bucket: item.Bucket, Group: 3, R: 2, Strict: true, Token: ring.TokenOf(item.Bucket, item.Partition),
@@ -109,10 +109,10 @@ func readAll(t *testing.T, n *fakeNode, item causal.ItemKey, limit int, reverse 
 // itemHeldBy creates an item with the sort key "a" on only the node at index holder of its
 // preference list.
 func (c *fakeCluster) itemHeldBy(holder, n int) (causal.ItemKey, []*fakeNode) {
-	item, places := c.item("p", n)
+	item, nodes := c.itemAndNodes("p", n)
 	item.Sort = []byte("a")
-	places[holder].merge(item, createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
-	return item, places
+	nodes[holder].merge(item, createVersionOn(causal.State{}, 9, 2000, testWrite(1, "v", causal.Past{})), ring.NodeID{})
+	return item, nodes
 }
 
 // firstPageRequest returns a request, with read quorum r, for the first page of item's partition key.
@@ -129,12 +129,12 @@ func firstPageRequest(item causal.ItemKey, r int) PageRequest {
 func TestRangeWritesBackDivergentItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.itemHeldBy(0, 3)
-		if got := readAll(t, places[0], causal.ItemKey{Bucket: 1, Partition: item.Partition}, 5, false); !slices.Equal(got, []string{"a"}) {
+		item, nodes := c.itemHeldBy(0, 3)
+		if got := readAllSortKeys(t, nodes[0], causal.ItemKey{Bucket: 1, Partition: item.Partition}, 5, false); !slices.Equal(got, []string{"a"}) {
 			t.Fatalf("read %v", got)
 		}
 		holders := 0
-		for _, n := range places {
+		for _, n := range nodes {
 			holders += len(n.state(item).Versions)
 		}
 		if holders < 2 {
@@ -148,23 +148,23 @@ func TestRangeWritesBackDivergentItems(t *testing.T) {
 func TestRangeRequiresOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.itemHeldBy(0, 5)
-		places[0].delay = 300 * time.Millisecond
-		c.setHealth(places[1].id, Down)
-		c.setHealth(places[2].id, Down)
+		item, nodes := c.itemHeldBy(0, 5)
+		nodes[0].delay = 300 * time.Millisecond
+		c.setHealth(nodes[1].id, Down)
+		c.setHealth(nodes[2].id, Down)
 		req := firstPageRequest(item, 2)
-		page, err := places[3].coord.Range(t.Context(), req)
+		page, err := nodes[3].coord.Range(t.Context(), req)
 		if err != nil || len(page.Items) != 1 || page.Fallbacks != 2 {
 			t.Errorf("a late owner: %d items, %d fallbacks, %v", len(page.Items), page.Fallbacks, err)
 		}
-		places[0].down = true
-		if page, err := places[4].coord.Range(t.Context(), req); !errors.Is(err, ErrAbsenceUnconfirmed) {
+		nodes[0].down = true
+		if page, err := nodes[4].coord.Range(t.Context(), req); !errors.Is(err, ErrAbsenceUnconfirmed) {
 			t.Errorf("no owner: %d items, %v, want %v", len(page.Items), err, ErrAbsenceUnconfirmed)
 		}
-		places[0].down, places[0].silent = false, true
+		nodes[0].down, nodes[0].unresponsive = false, true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if page, err := places[4].coord.Range(ctx, req); !errors.Is(err, ErrAbsenceUnconfirmed) ||
+		if page, err := nodes[4].coord.Range(ctx, req); !errors.Is(err, ErrAbsenceUnconfirmed) ||
 			!errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("a silent owner: %d items, %v", len(page.Items), err)
 		}
@@ -173,15 +173,15 @@ func TestRangeRequiresOwner(t *testing.T) {
 
 // A page from an owner that is still streaming the range does not satisfy a range read. The
 // coordinator asks a second owner, and waits a full hedge delay before it asks a third.
-func TestRangeGoesPastAnIncompleteOwner(t *testing.T) {
+func TestRangeSkipsIncompleteOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
-		item, places := c.itemHeldBy(2, 3)
-		patience := places[0].coord.cluster.HedgeDelay(places[1].id)
-		places[0].incomplete, places[0].delay, places[1].silent = true, patience/2, true
+		item, nodes := c.itemHeldBy(2, 3)
+		hedgeDelay := nodes[0].coord.cluster.HedgeDelay(nodes[1].id)
+		nodes[0].rangeIncomplete, nodes[0].delay, nodes[1].unresponsive = true, hedgeDelay/2, true
 		began := time.Now()
-		page, err := places[0].coord.Range(t.Context(), firstPageRequest(item, 1))
-		if took, want := time.Since(began), patience/2+patience; err != nil || len(page.Items) != 1 || took != want {
+		page, err := nodes[0].coord.Range(t.Context(), firstPageRequest(item, 1))
+		if took, want := time.Since(began), hedgeDelay/2+hedgeDelay; err != nil || len(page.Items) != 1 || took != want {
 			t.Errorf("%d items after %v, %v; want 1 after %v", len(page.Items), took, err, want)
 		}
 	})
@@ -192,21 +192,21 @@ func TestRangeGoesPastAnIncompleteOwner(t *testing.T) {
 func TestRangeWritesBackLateOwnerState(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.item("p", 5)
+		item, nodes := c.itemAndNodes("p", 5)
 		item.Sort = []byte("a")
-		both := createVersionOn(causal.State{}, 9, 2000, write(1, "x", causal.Past{}))
-		places[0].merge(item, createVersionOn(causal.State{}, 8, 3000, write(2, "y", causal.Past{})), ring.NodeID{})
-		places[0].delay = 300 * time.Millisecond
+		both := createVersionOn(causal.State{}, 9, 2000, testWrite(1, "x", causal.Past{}))
+		nodes[0].merge(item, createVersionOn(causal.State{}, 8, 3000, testWrite(2, "y", causal.Past{})), ring.NodeID{})
+		nodes[0].delay = 300 * time.Millisecond
 		for i := range 2 {
-			c.setHealth(places[1+i].id, Down)
-			places[3+i].merge(item, both, places[1+i].id)
+			c.setHealth(nodes[1+i].id, Down)
+			nodes[3+i].merge(item, both, nodes[1+i].id)
 		}
-		page, err := places[3].coord.Range(t.Context(), firstPageRequest(item, 2))
+		page, err := nodes[3].coord.Range(t.Context(), firstPageRequest(item, 2))
 		if err != nil || len(page.Items) != 1 || len(page.Items[0].State.Versions) != 2 {
 			t.Fatalf("%+v, %v", page, err)
 		}
 		holders := 0
-		for _, n := range []*fakeNode{places[0], places[3], places[4]} {
+		for _, n := range []*fakeNode{nodes[0], nodes[3], nodes[4]} {
 			if len(n.state(item).Versions) == 2 {
 				holders++
 			}
@@ -222,13 +222,13 @@ func TestRangeWritesBackLateOwnerState(t *testing.T) {
 func TestReadWaitsForSoleSlowOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 6)
-		item, places := c.item("p", 6)
-		places[0].merge(item, createVersionOn(causal.State{}, 9, 2000, write(1, "v", causal.Past{})), ring.NodeID{})
-		places[0].delay = 200 * time.Millisecond
-		c.setHealth(places[0].id, Slow)
-		c.setHealth(places[1].id, Down)
-		c.setHealth(places[2].id, Down)
-		got, err := places[4].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Sync: true})
+		item, nodes := c.itemAndNodes("p", 6)
+		nodes[0].merge(item, createVersionOn(causal.State{}, 9, 2000, testWrite(1, "v", causal.Past{})), ring.NodeID{})
+		nodes[0].delay = 200 * time.Millisecond
+		c.setHealth(nodes[0].id, Slow)
+		c.setHealth(nodes[1].id, Down)
+		c.setHealth(nodes[2].id, Down)
+		got, err := nodes[4].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Sync: true})
 		if err != nil || len(got.State.Versions) != 1 {
 			t.Errorf("%+v, %v", got, err)
 		}

@@ -57,7 +57,7 @@ func (pl *placement) requiredResponses(level int) int {
 func (pl *placement) putPlan(w int, strict bool) quorum.PutPlan {
 	return quorum.PutPlan{
 		N: pl.numOwners, W: pl.requiredResponses(w), OwnerSets: pl.ownerSets(w), Strict: strict,
-		Up: pl.usableReplicas(strict), Self: pl.selfIndex, Datacenters: pl.datacenterIDs(),
+		ReplicaUp: pl.usableReplicas(strict), SelfIndex: pl.selfIndex, Datacenters: pl.datacenterIDs(),
 	}
 }
 

@@ -14,7 +14,7 @@ import (
 // within the local datacenter are sent directly. So are small states, for which a relay message
 // would save little.
 func (r *inflightPut) planRelays(sends []quorum.Send) map[int]int {
-	if !isMultiDatacenter(r.pl.epoch) || r.created.State.Size() < minRelayBytes {
+	if !isMultiDatacenter(r.pl.epoch) || r.localWrite.State.Size() < minRelayBytes {
 		return nil
 	}
 	distance := r.c.datacenterDistanceFunc(r.pl.epoch)

@@ -15,30 +15,30 @@ import (
 // fakeRelay records how a write from "eu" reaches each owner in "us".
 type fakeRelay struct {
 	*fakeDatacenters
-	mu       sync.Mutex
-	via      map[ring.NodeID][]ring.NodeID // per receiver, the relay of each send (zero if direct)
-	expected int                           // total number of owners that relays should forward to
+	mu              sync.Mutex
+	relaysByOwner   map[ring.NodeID][]ring.NodeID // per receiver, the relay of each send (zero if direct)
+	numRelayTargets int                           // total number of owners that relays should forward to
 }
 
 func newFakeRelay(t *testing.T) *fakeRelay {
-	r := &fakeRelay{fakeDatacenters: newFakeDatacenters(t), via: make(map[ring.NodeID][]ring.NodeID)}
+	r := &fakeRelay{fakeDatacenters: newFakeDatacenters(t), relaysByOwner: make(map[ring.NodeID][]ring.NodeID)}
 	coord := r.eu[0].coord
 	send := coord.replicas.(*fakeReplicas).write
 	coord.replicas.(*fakeReplicas).write = func(ctx context.Context, to ring.NodeID, req WriteRequest, done func(error)) {
 		r.mu.Lock()
-		r.via[to] = append(r.via[to], req.RelayVia)
-		r.expected += req.NumRelayTargets
+		r.relaysByOwner[to] = append(r.relaysByOwner[to], req.RelayVia)
+		r.numRelayTargets += req.NumRelayTargets
 		r.mu.Unlock()
 		send(ctx, to, req, done)
 	}
-	coord.cluster.(*fakeView).latency = func(id ring.NodeID) time.Duration { // us[1] is the fastest
+	coord.cluster.(*fakeClusterView).latency = func(id ring.NodeID) time.Duration { // us[1] is the fastest
 		return time.Duration(10+(slices.Index(r.us, r.nodes[id])+2)%3) * time.Millisecond
 	}
 	return r
 }
 
-func (r *fakeRelay) write(size, level int) PutRequest {
-	req := r.put(1, level)
+func (r *fakeRelay) sizedPutRequest(size, level int) PutRequest {
+	req := r.putRequest(1, level)
 	req.Write.Value = []byte(strings.Repeat("v", size))
 	return req
 }
@@ -46,18 +46,18 @@ func (r *fakeRelay) write(size, level int) PutRequest {
 func TestRelaySendsStateOnce(t *testing.T) {
 	for name, size := range map[string]int{"large": 5000, "small": 1000} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				r := newFakeRelay(t)
-				res := put(t, r.eu[0], r.write(size, 6))
+				res := mustPut(t, r.eu[0], r.sizedPutRequest(size, 6))
 				relay, want := r.us[1].id, 0
 				for _, n := range r.us {
-					by := ring.NodeID{}
+					wantRelay := ring.NodeID{}
 					if size > 4<<10 && n.id != relay {
-						by = relay
+						wantRelay = relay
 						want++
 					}
-					if !slices.Equal(r.via[n.id], []ring.NodeID{by}) {
-						t.Errorf("%v received the write via %v, want %v", n.id, r.via[n.id], by)
+					if !slices.Equal(r.relaysByOwner[n.id], []ring.NodeID{wantRelay}) {
+						t.Errorf("%v received the write via %v, want %v", n.id, r.relaysByOwner[n.id], wantRelay)
 					}
 				}
 				relayed := 0
@@ -66,8 +66,8 @@ func TestRelaySendsStateOnce(t *testing.T) {
 						relayed++
 					}
 				}
-				if r.expected != want || relayed != want || res.Received != 6 {
-					t.Errorf("%d of %d relayed, %d in the trace; %+v", r.expected, want, relayed, res.Count)
+				if r.numRelayTargets != want || relayed != want || res.Received != 6 {
+					t.Errorf("%d of %d relayed, %d in the trace; %+v", r.numRelayTargets, want, relayed, res.Count)
 				}
 			})
 		})
@@ -77,26 +77,26 @@ func TestRelaySendsStateOnce(t *testing.T) {
 // TestRelayFailure checks that the state is sent directly: immediately if the relay fails, and
 // after half the write timeout if it does not respond.
 func TestRelayFailure(t *testing.T) {
-	for name, patience := range map[string]time.Duration{"down": 0, "silent": 50*time.Millisecond + 10*time.Millisecond} {
+	for name, wantDelay := range map[string]time.Duration{"down": 0, "silent": 50*time.Millisecond + 10*time.Millisecond} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				r := newFakeRelay(t)
-				r.us[1].down, r.us[1].silent = name == "down", name == "silent"
+				r.us[1].down, r.us[1].unresponsive = name == "down", name == "silent"
 				start := time.Now()
-				put(t, r.eu[0], r.write(5000, ring.EachQuorum))
-				if took := time.Since(start); took != patience {
-					t.Errorf("acknowledged after %v, want %v", took, patience)
+				mustPut(t, r.eu[0], r.sizedPutRequest(5000, ring.EachQuorum))
+				if took := time.Since(start); took != wantDelay {
+					t.Errorf("acknowledged after %v, want %v", took, wantDelay)
 				}
 				for _, n := range []*fakeNode{r.us[0], r.us[2]} {
-					if via := r.via[n.id]; len(via) != 2 || via[0] != r.us[1].id || !via[1].IsZero() {
+					if via := r.relaysByOwner[n.id]; len(via) != 2 || via[0] != r.us[1].id || !via[1].IsZero() {
 						t.Errorf("%v received the write via %v", n.id, via)
 					}
 				}
 				synctest.Wait()
 				r.eu[0].coord.Close()
 				synctest.Wait()
-				if owed := r.eu[0].hinted(r.item); !slices.Equal(owed, []ring.NodeID{r.us[1].id}) {
-					t.Errorf("hints for %v, want the relay's alone", owed)
+				if hintedOwners := r.eu[0].hintTargets(r.item); !slices.Equal(hintedOwners, []ring.NodeID{r.us[1].id}) {
+					t.Errorf("hints for %v, want the relay's alone", hintedOwners)
 				}
 			})
 		})

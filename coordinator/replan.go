@@ -102,8 +102,8 @@ type writeResult struct {
 	err     error
 }
 
-// errDownOwner is the cause recorded for an owner that was skipped because it is down.
-var errDownOwner = errors.New("the owner is down")
+// errOwnerDown is the cause recorded for an owner that was skipped because it is down.
+var errOwnerDown = errors.New("the owner is down")
 
 // WriteToOwnersRequest writes an existing state to the current owners of its item.
 type WriteToOwnersRequest struct {
@@ -138,7 +138,7 @@ func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRe
 	sent := 0
 	for replica, id := range pl.nodes[:pl.numOwners] {
 		if pl.health[replica] == Down {
-			failed.Causes = append(failed.Causes, NodeFailure{id.String(), errDownOwner})
+			failed.Causes = append(failed.Causes, NodeFailure{id.String(), errOwnerDown})
 			continue
 		}
 		sent++

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// resize starts changing the replication factor of a bucket that was created with N=3.
-func (c *fakeCluster) resize(bucket uint64, to int) {
+// beginResize starts changing the replication factor of a bucket that was created with N=3.
+func (c *fakeCluster) beginResize(bucket uint64, to int) {
 	c.t.Helper()
 	next, err := c.epoch.Begin(c.epoch.Base.Renumber(c.epoch.Base.Version()+1), ring.Resize{Bucket: bucket, Made: 3, To: to})
 	if err != nil {
@@ -39,13 +39,13 @@ func TestLevelsDuringResize(t *testing.T) {
 				{2, []int{0, 3}, false},
 				{1, []int{0}, true},
 			} {
-				bubble(t, func(t *testing.T) {
+				withFakeTime(t, func(t *testing.T) {
 					c := newFakeCluster(t, 6)
-					item, owners := c.item("cart", 5)
-					c.resize(item.Bucket, 5)
+					item, owners := c.itemAndNodes("cart", 5)
+					c.beginResize(item.Bucket, 5)
 					if shrinks {
 						c.epoch, _ = c.epoch.Commit() // cannot fail for a joint epoch
-						c.resize(item.Bucket, 3)
+						c.beginResize(item.Bucket, 3)
 					}
 					for i, n := range owners {
 						if !slices.Contains(test.up, i) {
@@ -54,7 +54,7 @@ func TestLevelsDuringResize(t *testing.T) {
 						}
 					}
 					// The caller may have read the bucket's settings before its N changed.
-					_, err := owners[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: test.level, Strict: true, Write: write(1, "a", causal.Past{})})
+					_, err := owners[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: test.level, Strict: true, Write: testWrite(1, "a", causal.Past{})})
 					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrTooFewLiveReplicas) {
 						t.Errorf("a write at %d with %v: %v", test.level, test.up, err)
 					}
@@ -71,14 +71,14 @@ func TestLevelsDuringResize(t *testing.T) {
 // TestResizeInvalidatesPlan checks that a coordinator unaware that N is growing to five learns
 // it from a replica and writes to all five owners.
 func TestResizeInvalidatesPlan(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 6)
-		item, owners := c.item("cart", 5)
+		item, owners := c.itemAndNodes("cart", 5)
 		before := c.epoch
-		c.resize(item.Bucket, 5)
+		c.beginResize(item.Bucket, 5)
 		owners[0].setEpoch(before)
-		put(t, owners[0], PutRequest{Item: item, Group: 3, W: ring.All, Strict: true, Write: write(1, "a", causal.Past{})})
-		if held := holders(owners, item, "a"); held != 5 {
+		mustPut(t, owners[0], PutRequest{Item: item, Group: 3, W: ring.All, Strict: true, Write: testWrite(1, "a", causal.Past{})})
+		if held := countHolders(owners, item, "a"); held != 5 {
 			t.Errorf("%d of 5 owners hold it", held)
 		}
 	})

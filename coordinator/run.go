@@ -22,18 +22,18 @@ type requestLoop struct {
 	msgDeadline time.Time
 
 	// The following fields are accessed only by the goroutine that owns the event loop.
-	inFlight   int         // number of unanswered messages
-	replied    bool        // the caller has received its reply
-	abandoned  bool        // no more messages are sent or awaited
-	slowTimers []slowTimer // when each contacted replica becomes overdue, earliest first
-	timeoutAt  time.Time   // scheduled timeout; zero if it must be recomputed
+	numInFlight int         // number of unanswered messages
+	replied     bool        // the caller has received its reply
+	abandoned   bool        // no more messages are sent or awaited
+	slowTimers  []slowTimer // when each contacted replica becomes overdue, earliest first
+	timeoutAt   time.Time   // scheduled timeout; zero if it must be recomputed
 
-	mu          sync.Mutex
-	events      []event
-	eventsBuf   [3]event // inline storage for events; avoids an allocation
-	numConsumed int      // index of the next unprocessed event
-	busy        bool     // a goroutine owns the event loop
-	finished    bool     // further events are dropped
+	mu             sync.Mutex
+	events         []event
+	eventsBuf      [3]event // inline storage for events; avoids an allocation
+	nextEventIndex int      // index of the next unprocessed event
+	isProcessing   bool     // a goroutine owns the event loop
+	finished       bool     // further events are dropped
 
 	// heapPos and heapDeadline are guarded by Coordinator.mu. heapPos is the 1-based position in
 	// the timeout heap, or 0 if the request is not in the heap.
@@ -70,10 +70,10 @@ type event struct {
 	typ     eventType
 	replica int // who answered: an index in inflightGet.candidates or, for a put, placement.nodes
 	// traceIndex is the index of the message's entry in the traceRecorder.
-	traceIndex int
-	kind       quorum.Kind // the message kind, for gets
-	reply      ReadReply
-	err        error
+	traceIndex  int
+	messageKind quorum.ActionKind // the message kind, for gets
+	reply       ReadReply
+	err         error
 }
 
 type eventType uint8
@@ -93,25 +93,25 @@ type slowTimer struct {
 
 // begin initializes the event loop. The calling goroutine owns it and must call processEvents.
 func (r *requestLoop) begin(ctx context.Context, c *Coordinator, handler requestHandler) {
-	r.c, r.handler, r.ctx, r.msgCtx, r.busy, r.events = c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
+	r.c, r.handler, r.ctx, r.msgCtx, r.isProcessing, r.events = c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
 	r.msgDeadline, _ = r.msgCtx.Deadline()
 	c.runningWork.Add(1)
 }
 
-// post queues an event and, if the event loop is idle, processes it on the calling goroutine. Any
+// postEvent queues an event and, if the event loop is idle, processes it on the calling goroutine. Any
 // goroutine may call it.
-func (r *requestLoop) post(ev event) {
+func (r *requestLoop) postEvent(ev event) {
 	r.mu.Lock()
 	if r.finished {
 		r.mu.Unlock()
 		return
 	}
 	r.events = append(r.events, ev)
-	if r.busy {
+	if r.isProcessing {
 		r.mu.Unlock()
 		return
 	}
-	r.busy = true
+	r.isProcessing = true
 	r.mu.Unlock()
 	r.processEvents()
 }
@@ -125,7 +125,7 @@ func (r *requestLoop) processEvents() {
 				r.respond(err)
 			}
 		}
-		if r.replied && r.inFlight == 0 {
+		if r.replied && r.numInFlight == 0 {
 			r.end()
 			return
 		}
@@ -139,7 +139,7 @@ func (r *requestLoop) processEvents() {
 		case eventClose:
 			r.abandon()
 		default:
-			r.inFlight--
+			r.numInFlight--
 			r.handler.onAnswer(ev)
 		}
 	}
@@ -150,16 +150,16 @@ func (r *requestLoop) processEvents() {
 func (r *requestLoop) nextEvent() (event, bool) {
 	for {
 		r.mu.Lock()
-		if r.numConsumed < len(r.events) {
-			ev := r.events[r.numConsumed]
-			r.events[r.numConsumed] = event{}
-			r.numConsumed++
+		if r.nextEventIndex < len(r.events) {
+			ev := r.events[r.nextEventIndex]
+			r.events[r.nextEventIndex] = event{}
+			r.nextEventIndex++
 			r.mu.Unlock()
 			return ev, true
 		}
-		r.events, r.numConsumed = r.events[:0], 0
+		r.events, r.nextEventIndex = r.events[:0], 0
 		if !r.timeoutAt.IsZero() && (len(r.slowTimers) == 0 || !r.slowTimers[0].deadline.Before(r.timeoutAt)) {
-			r.busy = false
+			r.isProcessing = false
 			r.mu.Unlock()
 			return event{}, false
 		}
@@ -259,7 +259,7 @@ func (r *requestLoop) abandon() {
 	for _, lost := range r.handler.failureEventsForInFlight() {
 		r.handler.onAnswer(lost)
 	}
-	r.inFlight = 0
+	r.numInFlight = 0
 }
 
 // end stops the event loop and starts any remaining read repairs or hints.

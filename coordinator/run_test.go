@@ -17,17 +17,17 @@ import (
 // own, so the race detector verifies that the loop serializes the callbacks.
 type fakeHandler struct {
 	requestLoop
-	outstandingAnswers, handledAnswers, lost, late int
-	requiredAnswers                                int // answers required before replying
-	outcome                                        error
-	replyCount                                     int
-	ended                                          chan struct{}
+	outstandingAnswers, handledAnswers, abandonedAnswers, slowEvents int
+	requiredAnswers                                                  int // answers required before replying
+	replyErr                                                         error
+	replyCount                                                       int
+	done                                                             chan struct{}
 }
 
-func newFakeHandler(ctx context.Context, c *Coordinator, due, enough int) *fakeHandler {
-	l := &fakeHandler{outstandingAnswers: due, requiredAnswers: enough, ended: make(chan struct{})}
+func newFakeHandler(ctx context.Context, c *Coordinator, numAnswers, required int) *fakeHandler {
+	l := &fakeHandler{outstandingAnswers: numAnswers, requiredAnswers: required, done: make(chan struct{})}
 	l.begin(ctx, c, l)
-	l.inFlight = due
+	l.numInFlight = numAnswers
 	return l
 }
 
@@ -35,16 +35,16 @@ func (l *fakeHandler) onAnswer(ev event) {
 	l.outstandingAnswers--
 	l.handledAnswers++
 	if errors.Is(ev.err, ErrClosed) {
-		l.lost++
+		l.abandonedAnswers++
 	}
 }
 
-func (l *fakeHandler) onSlow(int)                    { l.late++ }
+func (l *fakeHandler) onSlow(int)                    { l.slowEvents++ }
 func (l *fakeHandler) stalledLocally() bool          { return false }
 func (l *fakeHandler) checkOutcome() (bool, error)   { return l.handledAnswers >= l.requiredAnswers, nil }
 func (l *fakeHandler) quorumError(cause error) error { return cause }
-func (l *fakeHandler) reply(err error)               { l.replyCount, l.outcome = l.replyCount+1, err }
-func (l *fakeHandler) finish()                       { close(l.ended) }
+func (l *fakeHandler) reply(err error)               { l.replyCount, l.replyErr = l.replyCount+1, err }
+func (l *fakeHandler) finish()                       { close(l.done) }
 
 func (l *fakeHandler) failureEventsForInFlight() []event {
 	out := make([]event, l.outstandingAnswers)
@@ -54,26 +54,26 @@ func (l *fakeHandler) failureEventsForInFlight() []event {
 	return out
 }
 
-// TestRequestLoop checks that each answer is handled once, by one goroutine at a time, whether it arrives
+// TestRequestLoopHandlesEachAnswerOnce checks that each answer is handled once, by one goroutine at a time, whether it arrives
 // before or after the request loop becomes idle.
-func TestRequestLoop(t *testing.T) {
+func TestRequestLoopHandlesEachAnswerOnce(t *testing.T) {
 	c := newTestCoordinator(testOptions{})
 	defer c.Close()
-	const due = 8
+	const numAnswers = 8
 	for round := range 2000 {
-		l := newFakeHandler(t.Context(), c, due, round%(due+1))
+		l := newFakeHandler(t.Context(), c, numAnswers, round%(numAnswers+1))
 		var senders sync.WaitGroup
-		for i := range due {
-			senders.Go(func() { l.post(event{replica: i}) })
+		for i := range numAnswers {
+			senders.Go(func() { l.postEvent(event{replica: i}) })
 		}
 		l.processEvents()
 		senders.Wait()
-		<-l.ended
-		if l.handledAnswers != due || l.lost != 0 || l.replyCount != 1 || l.outcome != nil {
-			t.Fatalf("round %d: handled %d of %d, %d lost, replied %d times with %v", round, l.handledAnswers, due, l.lost, l.replyCount, l.outcome)
+		<-l.done
+		if l.handledAnswers != numAnswers || l.abandonedAnswers != 0 || l.replyCount != 1 || l.replyErr != nil {
+			t.Fatalf("round %d: handled %d of %d, %d lost, replied %d times with %v", round, l.handledAnswers, numAnswers, l.abandonedAnswers, l.replyCount, l.replyErr)
 		}
-		l.post(event{}) // a duplicate after the loop has finished
-		if l.handledAnswers != due {
+		l.postEvent(event{}) // a duplicate after the loop has finished
+		if l.handledAnswers != numAnswers {
 			t.Fatal("handled an event after the loop finished")
 		}
 	}
@@ -93,13 +93,13 @@ func TestRequestLoopDuringClose(t *testing.T) {
 		l := newFakeHandler(t.Context(), c, 3, 1+round%3)
 		c.runningWork.Done()
 		var others sync.WaitGroup
-		others.Go(func() { l.post(event{}) })
+		others.Go(func() { l.postEvent(event{}) })
 		others.Go(c.Close)
 		l.processEvents()
 		others.Wait() // Close waits for the loop to finish
-		<-l.ended
-		if l.handledAnswers != 3 || l.lost == 0 || l.replyCount != 1 {
-			t.Fatalf("round %d: handled %d of 3, %d lost, replied %d times", round, l.handledAnswers, l.lost, l.replyCount)
+		<-l.done
+		if l.handledAnswers != 3 || l.abandonedAnswers == 0 || l.replyCount != 1 {
+			t.Fatalf("round %d: handled %d of 3, %d lost, replied %d times", round, l.handledAnswers, l.abandonedAnswers, l.replyCount)
 		}
 	}
 }
@@ -108,22 +108,22 @@ func TestRequestLoopDuringClose(t *testing.T) {
 // answered on deadline or cancellation, and that outstanding messages are abandoned later.
 func TestRequestLoopTimeouts(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		leave time.Duration // when the caller cancels; 0 means never
-		want  error
-		after time.Duration
+		name        string
+		cancelAfter time.Duration // when the caller cancels; 0 means never
+		want        error
+		after       time.Duration
 	}{
 		{"deadline", 0, context.DeadlineExceeded, time.Second},
 		{"canceled", 310 * time.Millisecond, context.Canceled, 310*time.Millisecond + cancelPollInterval},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble(t, func(t *testing.T) {
+			withFakeTime(t, func(t *testing.T) {
 				coord := newTestCoordinator(testOptions{})
 				defer coord.Close()
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 				defer cancel()
-				if c.leave > 0 {
-					time.AfterFunc(c.leave, cancel)
+				if c.cancelAfter > 0 {
+					time.AfterFunc(c.cancelAfter, cancel)
 				}
 				begun := time.Now()
 				l := newFakeHandler(ctx, coord, 2, 1)
@@ -133,21 +133,21 @@ func TestRequestLoopTimeouts(t *testing.T) {
 				time.Sleep(15 * time.Millisecond)
 				synctest.Wait()
 				l.mu.Lock() // the loop is idle, and takes mu before it resumes
-				if l.late != 1 || l.replyCount != 0 {
-					t.Errorf("%d replicas are slow, and the loop has replied %d times", l.late, l.replyCount)
+				if l.slowEvents != 1 || l.replyCount != 0 {
+					t.Errorf("%d replicas are slow, and the loop has replied %d times", l.slowEvents, l.replyCount)
 				}
 				l.mu.Unlock()
 				time.Sleep(c.after - time.Since(begun) + time.Millisecond)
 				synctest.Wait()
 				l.mu.Lock()
-				if l.late != 2 || l.replyCount != 1 || !errors.Is(l.outcome, c.want) || l.handledAnswers != 0 {
-					t.Errorf("%d replicas are slow, and the loop has replied %d times with %v", l.late, l.replyCount, l.outcome)
+				if l.slowEvents != 2 || l.replyCount != 1 || !errors.Is(l.replyErr, c.want) || l.handledAnswers != 0 {
+					t.Errorf("%d replicas are slow, and the loop has replied %d times with %v", l.slowEvents, l.replyCount, l.replyErr)
 				}
 				l.mu.Unlock()
-				<-l.ended
-				if took := time.Since(begun); l.lost != 2 || took < lingerTimeout ||
-					took > lingerTimeout+cancelPollInterval {
-					t.Errorf("%d answers were abandoned after %v", l.lost, took)
+				<-l.done
+				if took := time.Since(begun); l.abandonedAnswers != 2 || took < lateReplyTimeout ||
+					took > lateReplyTimeout+cancelPollInterval {
+					t.Errorf("%d answers were abandoned after %v", l.abandonedAnswers, took)
 				}
 			})
 		})
@@ -158,20 +158,20 @@ func TestRequestLoopTimeouts(t *testing.T) {
 // fallback is used. The request loop waits for the fallback without a slow timer, because the reply
 // has been sent.
 func TestFallbackAfterReply(t *testing.T) {
-	bubble(t, func(t *testing.T) {
+	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
-		item, places := c.item("k", 3)
-		places[3].delay = 10 * time.Millisecond
-		replicas := places[0].replicas()
+		item, nodes := c.itemAndNodes("k", 3)
+		nodes[3].delay = 10 * time.Millisecond
+		replicas := nodes[0].replicas()
 		write := replicas.write
 		replicas.write = func(ctx context.Context, id ring.NodeID, req WriteRequest, done func(error)) {
-			if id == places[2].id {
+			if id == nodes[2].id {
 				time.AfterFunc(60*time.Millisecond, func() { done(errDown) })
 				return
 			}
 			write(ctx, id, req, done)
 		}
-		coord := newTestCoordinator(testOptions{Cluster: places[0].cluster(), Replicas: replicas})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
 		put, err := coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Write: causal.Write{RequestID: causal.RequestID{1}, Value: []byte("v")}})
 		if err != nil || put.Received != 2 {
@@ -179,8 +179,8 @@ func TestFallbackAfterReply(t *testing.T) {
 		}
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
-		if got := values(places[3].state(item)); len(got) != 1 || !slices.Contains(places[3].hinted(item), places[2].id) {
-			t.Errorf("the fallback has %v, and hints for %v", got, places[3].hinted(item))
+		if got := sortedValues(nodes[3].state(item)); len(got) != 1 || !slices.Contains(nodes[3].hintTargets(item), nodes[2].id) {
+			t.Errorf("the fallback has %v, and hints for %v", got, nodes[3].hintTargets(item))
 		}
 	})
 }

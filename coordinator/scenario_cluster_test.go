@@ -27,18 +27,18 @@ import (
 // It runs in a synctest bubble. A message to node nK takes K milliseconds, so that no two events
 // coincide and scenarios are deterministic.
 type scenarioCluster struct {
-	t         *testing.T
-	n         int
-	item      causal.ItemKey
-	layout    *ring.Layout
-	partition int
-	nodes     []*scenarioNode // in the order of the item's preference list
-	closing   sync.WaitGroup
+	t                 *testing.T
+	replicationFactor int
+	item              causal.ItemKey
+	layout            *ring.Layout
+	partition         int
+	nodes             []*scenarioNode // in the order of the item's preference list
+	closeWG           sync.WaitGroup
 
-	mu           sync.Mutex
-	blockedLinks map[[2]*scenarioNode]bool
-	held         map[*scenarioNode]chan struct{}
-	versions     map[causal.Dot]string
+	mu            sync.Mutex
+	blockedLinks  map[[2]*scenarioNode]bool
+	deliveryGates map[*scenarioNode]chan struct{}
+	versionNames  map[causal.Dot]string
 }
 
 // scenarioNode is a simulated machine, whose disk outlives its processes.
@@ -63,14 +63,14 @@ type process struct {
 	coord *Coordinator
 	dead  chan struct{}
 
-	messages asyncAdapter
+	async asyncAdapter
 
-	acks, diesAfter int // guarded by node.s.mu; a diesAfter of 0 means never
+	acks, crashAfterAcks int // guarded by node.s.mu; a crashAfterAcks of 0 means never
 }
 
 var (
-	errRefused = errors.New("connection refused")
-	errDied    = errors.New("the process died")
+	errConnRefused = errors.New("connection refused")
+	errProcessDied = errors.New("the process died")
 )
 
 // itemName is the key of a scenario's only item. Nodes are numbered in the order of its preference
@@ -80,8 +80,8 @@ const itemName = "cart"
 func newScenarioCluster(t *testing.T, nodes, n int) *scenarioCluster {
 	t.Helper()
 	s := &scenarioCluster{
-		t: t, n: n, item: causal.ItemKey{Bucket: 1, Partition: []byte(itemName)}, blockedLinks: map[[2]*scenarioNode]bool{},
-		held: map[*scenarioNode]chan struct{}{}, versions: map[causal.Dot]string{},
+		t: t, replicationFactor: n, item: causal.ItemKey{Bucket: 1, Partition: []byte(itemName)}, blockedLinks: map[[2]*scenarioNode]bool{},
+		deliveryGates: map[*scenarioNode]chan struct{}{}, versionNames: map[causal.Dot]string{},
 	}
 	var members []ring.Member
 	for i := range nodes {
@@ -111,7 +111,7 @@ func (s *scenarioCluster) close() {
 			p.close()
 		}
 	}
-	s.closing.Wait()
+	s.closeWG.Wait()
 }
 
 // start starts a new process from the node's disk.
@@ -126,7 +126,7 @@ func (n *scenarioNode) start() {
 	}
 	p.clock.RaiseBound(causal.MaxHLC)
 	store.UseClock(p.clock)
-	p.coord = newTestCoordinator(testOptions{Cluster: p.cluster(), Replicas: p.replicas()})
+	p.coord = newTestCoordinator(testOptions{Cluster: p.clusterView(), Replicas: p.replicas()})
 	n.s.mu.Lock()
 	n.proc, n.down = p, false
 	n.s.mu.Unlock()
@@ -141,12 +141,12 @@ func (n *scenarioNode) kill() {
 	n.fs = n.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0, RNG: rand.New(rand.NewPCG(1, 1))})
 	n.s.mu.Unlock()
 	close(p.dead)
-	n.s.closing.Go(p.close) // asynchronous, because kill may be called within a request
+	n.s.closeWG.Go(p.close) // asynchronous, because kill may be called within a request
 }
 
 func (p *process) close() {
 	p.coord.Close()
-	p.messages.running.Wait()
+	p.async.running.Wait()
 	if err := p.store.Close(); err != nil {
 		p.node.s.t.Error(err)
 	}
@@ -164,7 +164,7 @@ func (n *scenarioNode) isDown() bool {
 	return n.down
 }
 
-func (n *scenarioNode) ring() *ring.Epoch {
+func (n *scenarioNode) currentEpoch() *ring.Epoch {
 	n.s.mu.Lock()
 	defer n.s.mu.Unlock()
 	return n.epoch
@@ -189,11 +189,11 @@ func (s *scenarioCluster) node(id ring.NodeID) *scenarioNode {
 	return nil
 }
 
-func (p *process) cluster() *fakeView {
+func (p *process) clusterView() *fakeClusterView {
 	s := p.node.s
-	return &fakeView{
+	return &fakeClusterView{
 		self:  p.node.id,
-		epoch: p.node.ring,
+		epoch: p.node.currentEpoch,
 		health: func(id ring.NodeID) Health {
 			if s.node(id).isDown() {
 				return Down
@@ -207,7 +207,7 @@ func (p *process) cluster() *fakeView {
 // call simulates an RPC to a node. A dead process can neither send nor reply.
 func (p *process) call(ctx context.Context, to *scenarioNode, handle func(*process) error) error {
 	if p.died() {
-		return errDied
+		return errProcessDied
 	}
 	if to == p.node {
 		return handle(p)
@@ -215,7 +215,7 @@ func (p *process) call(ctx context.Context, to *scenarioNode, handle func(*proce
 	if err := p.node.s.simulateDelivery(ctx, p.node, to); err != nil {
 		return err
 	}
-	err := errRefused
+	err := errConnRefused
 	if target := to.process(); target != nil {
 		err = handle(target)
 	}
@@ -228,18 +228,18 @@ func (p *process) call(ctx context.Context, to *scenarioNode, handle func(*proce
 
 func (s *scenarioCluster) simulateDelivery(ctx context.Context, from, to *scenarioNode) error {
 	s.mu.Lock()
-	down, cut, held := to.down, s.blockedLinks[[2]*scenarioNode{from, to}], s.held[to]
+	down, blocked, gate := to.down, s.blockedLinks[[2]*scenarioNode{from, to}], s.deliveryGates[to]
 	s.mu.Unlock()
 	if down {
-		return errRefused
+		return errConnRefused
 	}
-	if cut {
+	if blocked {
 		<-ctx.Done()
 		return ctx.Err()
 	}
-	if held != nil {
+	if gate != nil {
 		select {
-		case <-held:
+		case <-gate:
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -262,13 +262,13 @@ func (p *process) replicas() *fakeReplicas {
 	s := p.node.s
 	return &fakeReplicas{
 		createVersion: p.createLocalVersion,
-		write: p.messages.write(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
+		write: p.async.wrapWrite(func(ctx context.Context, id ring.NodeID, req WriteRequest) error {
 			if err := p.call(ctx, s.node(id), func(to *process) error { return to.write(ctx, req) }); err != nil {
 				return err
 			}
 			return p.recordAck(ctx)
 		}),
-		read: p.messages.read(func(ctx context.Context, id ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
+		read: p.async.wrapRead(func(ctx context.Context, id ring.NodeID, req ReadRequest) (reply ReadReply, err error) {
 			err = p.call(ctx, s.node(id), func(to *process) error {
 				reply, err = to.read(ctx, req)
 				return err
@@ -283,19 +283,19 @@ func (p *process) replicas() *fakeReplicas {
 	}
 }
 
-// recordAck counts an acknowledgment to p's coordinator, and kills p when the count reaches diesAfter.
+// recordAck counts an acknowledgment to p's coordinator, and kills p when the count reaches crashAfterAcks.
 func (p *process) recordAck(ctx context.Context) error {
 	s := p.node.s
 	s.mu.Lock()
 	p.acks++
-	dies := p.diesAfter > 0 && p.acks == p.diesAfter
+	dies := p.crashAfterAcks > 0 && p.acks == p.crashAfterAcks
 	s.mu.Unlock()
 	if !dies {
 		return nil
 	}
 	p.node.kill()
 	<-ctx.Done()
-	return errDied
+	return errProcessDied
 }
 
 func storageKey(item causal.ItemKey) storage.Key {
@@ -304,7 +304,7 @@ func storageKey(item causal.ItemKey) storage.Key {
 
 func (p *process) createLocalVersion(ctx context.Context, req CreateVersionRequest) (CreatedVersion, error) {
 	if p.died() {
-		return CreatedVersion{}, errDied
+		return CreatedVersion{}, errProcessDied
 	}
 	put := storage.PutRequest{Key: storageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync,
 		Epoch: req.Epoch}
@@ -321,7 +321,7 @@ func (p *process) createLocalVersion(ctx context.Context, req CreateVersionReque
 	if !res.AlreadyApplied {
 		p.node.s.nameVersion(res.Version.Dot, p.node)
 	}
-	durable := p.messages.wait(func(ctx context.Context) error {
+	durable := p.async.wrapWait(func(ctx context.Context) error {
 		if err := commit.Wait(ctx); err != nil {
 			return err
 		}
@@ -358,7 +358,7 @@ func (p *process) read(ctx context.Context, req ReadRequest) (ReadReply, error) 
 
 // checkRequestEpoch returns an error if the node's epoch does not allow a request planned at the given one.
 func (p *process) checkRequestEpoch(planned uint64, n int) error {
-	epoch := p.node.ring()
+	epoch := p.node.currentEpoch()
 	if v := epoch.Fence(planned, p.node.s.partition, n); v != ring.Serve {
 		return fmt.Errorf("%v: planned at epoch %d, this node is at %d", v, planned, epoch.Number)
 	}
@@ -370,19 +370,19 @@ func (p *process) checkRequestEpoch(planned uint64, n int) error {
 func (s *scenarioCluster) nameVersion(d causal.Dot, by *scenarioNode) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.versions[d] = fmt.Sprintf("v%d@%s", len(s.versions)+1, by.name)
+	s.versionNames[d] = fmt.Sprintf("v%d@%s", len(s.versionNames)+1, by.name)
 }
 
-func (s *scenarioCluster) nameOf(d causal.Dot) string {
+func (s *scenarioCluster) versionName(d causal.Dot) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.versions[d]
+	return s.versionNames[d]
 }
 
 // hintSender delivers a process's hints and reports each delivery to a callback.
 type hintSender struct {
-	p    *process
-	note func(target *scenarioNode, state causal.State, err error)
+	p          *process
+	onDelivery func(target *scenarioNode, state causal.State, err error)
 }
 
 func (h hintSender) FullyHealthy(id ring.NodeID) bool { return !h.p.node.s.node(id).isDown() }
@@ -391,23 +391,23 @@ func (h hintSender) OwnersChanged(storage.Hint) bool  { return false }
 
 func (h hintSender) IsLocalOwner(storage.Key) bool {
 	n := h.p.node
-	return n.ring().Base.IsOwner(n.s.partition, n.s.n, n.id)
+	return n.currentEpoch().Base.IsOwner(n.s.partition, n.s.replicationFactor, n.id)
 }
 
 func (h hintSender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Handoff) []error {
 	p, s := h.p, h.p.node.s
 	errs := make([]error, len(batch))
 	for i, item := range batch {
-		req := WriteRequest{Item: s.item, Group: s.n, State: item.State, Sync: true, Epoch: p.node.ring().Number}
+		req := WriteRequest{Item: s.item, Group: s.replicationFactor, State: item.State, Sync: true, Epoch: p.node.currentEpoch().Number}
 		errs[i] = p.call(ctx, s.node(target), func(to *process) error { return to.write(ctx, req) })
-		h.note(s.node(target), item.State, errs[i])
+		h.onDelivery(s.node(target), item.State, errs[i])
 	}
 	return errs
 }
 
-// replay runs hinted handoff to the nodes that are up, and invokes the callback for each delivery.
-func (p *process) replay(note func(target *scenarioNode, state causal.State, err error)) {
-	sender := hintSender{p, note}
+// replayHints runs hinted handoff to the nodes that are up, and invokes the callback for each delivery.
+func (p *process) replayHints(onDelivery func(target *scenarioNode, state causal.State, err error)) {
+	sender := hintSender{p, onDelivery}
 	r := hinted.New(hinted.Options{
 		Store: p.store.HintStore(), Members: sender, Sender: sender,
 		Budget: background.New(background.Settings{Now: time.Now}),

@@ -41,7 +41,7 @@ import (
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
-			s := &scenario{contexts: map[string]causal.Past{}, ids: map[string]causal.RequestID{}, rand: rand.NewChaCha8([32]byte{1})}
+			s := &scenario{contexts: map[string]causal.Past{}, requestIDs: map[string]causal.RequestID{}, rand: rand.NewChaCha8([32]byte{1})}
 			datadriven.RunTest(t, path, s.run)
 		})
 	})
@@ -49,10 +49,10 @@ func TestScenarios(t *testing.T) {
 
 type scenario struct {
 	*scenarioCluster
-	contexts map[string]causal.Past
-	ids      map[string]causal.RequestID
-	rand     *rand.ChaCha8
-	moved    uint64 // the last epoch at which the item's owners changed
+	contexts        map[string]causal.Past
+	requestIDs      map[string]causal.RequestID
+	rand            *rand.ChaCha8
+	lastOwnerChange uint64 // the last epoch at which the item's owners changed
 }
 
 // deliveryTime is long enough for all messages that are not held or dropped to arrive.
@@ -68,8 +68,8 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	}
 	command, ok := map[string]func(*testing.T, *datadriven.TestData) string{
 		"put": s.put, "get": s.get, "show": s.show, "handoff": s.handoff, "wait": s.wait,
-		"down": s.setDown, "up": s.setUp, "crash": s.crash, "epoch": s.setEpoch,
-		"cut": s.setLinkBlocked, "mend": s.setLinkBlocked, "hold": s.hold, "deliver": s.deliver,
+		"down": s.markDown, "up": s.markUp, "crash": s.crash, "epoch": s.setEpoch,
+		"cut": s.setLinkBlocked, "mend": s.setLinkBlocked, "hold": s.holdMessages, "deliver": s.releaseMessages,
 	}[d.Cmd]
 	if !ok {
 		d.Fatalf(t, "unknown command %s", d.Cmd)
@@ -88,7 +88,7 @@ func positionalArg(t *testing.T, d *datadriven.TestData, i int) string {
 	return d.CmdArgs[i].Key
 }
 
-func (s *scenario) named(t *testing.T, d *datadriven.TestData, name string) *scenarioNode {
+func (s *scenario) nodeByName(t *testing.T, d *datadriven.TestData, name string) *scenarioNode {
 	i := slices.IndexFunc(s.nodes, func(n *scenarioNode) bool { return n.name == name })
 	if i < 0 {
 		d.Fatalf(t, "no node %s", name)
@@ -96,11 +96,11 @@ func (s *scenario) named(t *testing.T, d *datadriven.TestData, name string) *sce
 	return s.nodes[i]
 }
 
-// via returns the coordinator selected by the command's via argument, n1 by default.
-func (s *scenario) via(t *testing.T, d *datadriven.TestData) *process {
+// coordinatorFor returns the coordinator selected by the command's via argument, n1 by default.
+func (s *scenario) coordinatorFor(t *testing.T, d *datadriven.TestData) *process {
 	name := "n1"
 	d.MaybeScanArgs(t, "via", &name)
-	p := s.named(t, d, name).process()
+	p := s.nodeByName(t, d, name).process()
 	if p == nil {
 		d.Fatalf(t, "%s is dead", name)
 	}
@@ -108,9 +108,9 @@ func (s *scenario) via(t *testing.T, d *datadriven.TestData) *process {
 }
 
 func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
-	p := s.via(t, d)
+	p := s.coordinatorFor(t, d)
 	var context, id string
-	req := PutRequest{Item: s.item, Group: s.n, Strict: d.HasArg("strict"), Sync: true, Explain: true}
+	req := PutRequest{Item: s.item, Group: s.replicationFactor, Strict: d.HasArg("strict"), Sync: true, Explain: true}
 	d.ScanArgs(t, "w", &req.W)
 	d.MaybeScanArgs(t, "context", &context)
 	d.MaybeScanArgs(t, "id", &id)
@@ -130,18 +130,18 @@ func (s *scenario) put(t *testing.T, d *datadriven.TestData) string {
 	case err != nil:
 		b.WriteString(formatError(err))
 	case !res.IsDuplicate:
-		fmt.Fprintf(&b, "done: %s", s.nameOf(res.Version.Dot))
+		fmt.Fprintf(&b, "done: %s", s.versionName(res.Version.Dot))
 	case res.Version.Dot == causal.Dot{}:
 		b.WriteString("done: written before, and replaced since")
 	default:
-		fmt.Fprintf(&b, "done: written before, as %s", s.nameOf(res.Version.Dot))
+		fmt.Fprintf(&b, "done: written before, as %s", s.versionName(res.Version.Dot))
 	}
 	return s.formatTrace(&b, res.Trace, res.Fallbacks)
 }
 
 func (s *scenario) get(t *testing.T, d *datadriven.TestData) string {
-	p := s.via(t, d)
-	req := GetRequest{Item: s.item, Group: s.n, Strict: d.HasArg("strict"), Sync: true, Explain: true}
+	p := s.coordinatorFor(t, d)
+	req := GetRequest{Item: s.item, Group: s.replicationFactor, Strict: d.HasArg("strict"), Sync: true, Explain: true}
 	d.ScanArgs(t, "r", &req.R)
 	ctx, cancel := s.requestContext()
 	defer cancel()
@@ -155,7 +155,7 @@ func (s *scenario) get(t *testing.T, d *datadriven.TestData) string {
 	if d.MaybeScanArgs(t, "as", &as); as != "" {
 		s.contexts[as] = res.State.Context()
 	}
-	b.WriteString(s.versionsOf(res.State))
+	b.WriteString(s.formatVersions(res.State))
 	return s.formatTrace(&b, res.Trace, res.Fallbacks)
 }
 
@@ -167,13 +167,13 @@ func (s *scenario) requestContext() (context.Context, context.CancelFunc) {
 // requestID returns the request ID for name, generating it on first use. An empty name always gets
 // a new ID.
 func (s *scenario) requestID(t *testing.T, name string) causal.RequestID {
-	id, ok := s.ids[name]
+	id, ok := s.requestIDs[name]
 	if !ok || name == "" {
 		var err error
 		if id, err = causal.NewRequestID(time.Now().UnixMilli(), s.rand); err != nil {
 			t.Fatal(err)
 		}
-		s.ids[name] = id
+		s.requestIDs[name] = id
 	}
 	return id
 }
@@ -216,13 +216,13 @@ func (s *scenario) formatTrace(b *strings.Builder, trace *Trace, fallbacks int) 
 	return b.String()
 }
 
-func (s *scenario) versionsOf(state causal.State) string {
+func (s *scenario) formatVersions(state causal.State) string {
 	if len(state.Versions) == 0 {
 		return "nothing"
 	}
 	var names []string
 	for _, v := range state.Versions {
-		names = append(names, fmt.Sprintf("%s=%s", s.nameOf(v.Dot), v.Value))
+		names = append(names, fmt.Sprintf("%s=%s", s.versionName(v.Dot), v.Value))
 	}
 	return strings.Join(names, " ")
 }
@@ -231,7 +231,7 @@ func (s *scenario) show(t *testing.T, _ *datadriven.TestData) string {
 	var b strings.Builder
 	for i, n := range s.nodes {
 		role := "owner"
-		if i >= s.n {
+		if i >= s.replicationFactor {
 			role = "fallback"
 		}
 		fmt.Fprintf(&b, "%s %-8s ", n.name, role)
@@ -244,7 +244,7 @@ func (s *scenario) show(t *testing.T, _ *datadriven.TestData) string {
 		if err != nil {
 			t.Fatal(err)
 		}
-		b.WriteString(s.versionsOf(state))
+		b.WriteString(s.formatVersions(state))
 		for _, owner := range s.nodes {
 			hints, err := p.store.HintStore().List(storage.NodeID(owner.id), nil, 2)
 			if err != nil || len(hints) > 1 {
@@ -269,8 +269,8 @@ func (s *scenario) handoff(*testing.T, *datadriven.TestData) string {
 		if p == nil || n.isDown() {
 			continue
 		}
-		p.replay(func(target *scenarioNode, state causal.State, err error) {
-			fmt.Fprintf(&b, "%s hands %s: %s", n.name, target.name, s.versionsOf(state))
+		p.replayHints(func(target *scenarioNode, state causal.State, err error) {
+			fmt.Fprintf(&b, "%s hands %s: %s", n.name, target.name, s.formatVersions(state))
 			if err != nil {
 				fmt.Fprintf(&b, ": %v", err)
 			}
@@ -289,16 +289,16 @@ func (s *scenario) wait(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (s *scenario) setDown(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, positionalArg(t, d, 0))
+func (s *scenario) markDown(t *testing.T, d *datadriven.TestData) string {
+	n := s.nodeByName(t, d, positionalArg(t, d, 0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n.down = true
 	return ""
 }
 
-func (s *scenario) setUp(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, positionalArg(t, d, 0))
+func (s *scenario) markUp(t *testing.T, d *datadriven.TestData) string {
+	n := s.nodeByName(t, d, positionalArg(t, d, 0))
 	if n.process() == nil {
 		n.start()
 	}
@@ -309,7 +309,7 @@ func (s *scenario) setUp(t *testing.T, d *datadriven.TestData) string {
 }
 
 func (s *scenario) crash(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, positionalArg(t, d, 0))
+	n := s.nodeByName(t, d, positionalArg(t, d, 0))
 	var after string
 	if d.MaybeScanArgs(t, "after", &after); after == "" {
 		n.kill()
@@ -321,7 +321,7 @@ func (s *scenario) crash(t *testing.T, d *datadriven.TestData) string {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n.proc.acks, n.proc.diesAfter = 0, acks
+	n.proc.acks, n.proc.crashAfterAcks = 0, acks
 	return ""
 }
 
@@ -331,7 +331,7 @@ func (s *scenario) setLinkBlocked(t *testing.T, d *datadriven.TestData) string {
 		if !oneWay {
 			a, b, _ = strings.Cut(positionalArg(t, d, i), "-")
 		}
-		from, to := s.named(t, d, a), s.named(t, d, b)
+		from, to := s.nodeByName(t, d, a), s.nodeByName(t, d, b)
 		s.mu.Lock()
 		s.blockedLinks[[2]*scenarioNode{from, to}] = d.Cmd == "cut"
 		if !oneWay {
@@ -342,33 +342,33 @@ func (s *scenario) setLinkBlocked(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func (s *scenario) hold(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, positionalArg(t, d, 0))
+func (s *scenario) holdMessages(t *testing.T, d *datadriven.TestData) string {
+	n := s.nodeByName(t, d, positionalArg(t, d, 0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.held[n] = make(chan struct{})
+	s.deliveryGates[n] = make(chan struct{})
 	return ""
 }
 
-func (s *scenario) deliver(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, positionalArg(t, d, 0))
+func (s *scenario) releaseMessages(t *testing.T, d *datadriven.TestData) string {
+	n := s.nodeByName(t, d, positionalArg(t, d, 0))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	close(s.held[n])
-	delete(s.held, n)
+	close(s.deliveryGates[n])
+	delete(s.deliveryGates, n)
 	return ""
 }
 
 func (s *scenario) setEpoch(t *testing.T, d *datadriven.TestData) string {
-	n := s.named(t, d, positionalArg(t, d, 0))
+	n := s.nodeByName(t, d, positionalArg(t, d, 0))
 	number, err := strconv.ParseUint(positionalArg(t, d, 1), 10, 64)
 	if err != nil {
 		d.Fatalf(t, "%v", err)
 	}
 	if !d.HasArg("elsewhere") {
-		s.moved = number
+		s.lastOwnerChange = number
 	}
-	epoch := s.epochAt(number, s.moved)
+	epoch := s.epochAt(number, s.lastOwnerChange)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	n.epoch = epoch

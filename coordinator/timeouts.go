@@ -93,6 +93,6 @@ func (c *Coordinator) onTimer() {
 	}
 	c.mu.Unlock()
 	for _, r := range runs {
-		r.post(event{typ: eventTimeout})
+		r.postEvent(event{typ: eventTimeout})
 	}
 }

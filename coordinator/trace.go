@@ -55,9 +55,9 @@ type traceRecorder struct {
 // the request's list of nodes.
 type traceEntry struct {
 	sentMicros, answeredMicros uint32 // offsets from the start; answeredMicros is 0 until answered
-	replica                    uint8  // the node that received the message
-	owner                      uint8  // the owner that a fallback substitutes for
-	causeIndex                 uint8  // 1-based index into the request's list of replica errors; 0 if none
+	replicaIndex               uint8  // the node that received the message
+	ownerIndex                 uint8  // the owner that a fallback substitutes for
+	failureIndex               uint8  // 1-based index into the request's list of replica errors; 0 if none
 	action                     traceAction
 	hedged                     bool // the read was sent because another replica was slow
 	repaired                   bool // the replica was stale and was sent a read repair
@@ -105,7 +105,7 @@ func (r *traceRecorder) recordAnswer(handle, cause int) {
 		return
 	}
 	m := &r.entries[handle]
-	m.answeredMicros, m.causeIndex = max(r.elapsedMicros(), 1), uint8(min(cause, 255))
+	m.answeredMicros, m.failureIndex = max(r.elapsedMicros(), 1), uint8(min(cause, 255))
 }
 
 // recordVersions records the versions that a message or its answer carried.
@@ -126,7 +126,7 @@ func (r *traceRecorder) markRepaired(replica int) {
 		return
 	}
 	for i := len(r.entries) - 1; i >= 0; i-- {
-		if int(r.entries[i].replica) == replica {
+		if int(r.entries[i].replicaIndex) == replica {
 			r.entries[i].repaired = true
 			return
 		}
@@ -156,8 +156,8 @@ func (r *traceRecorder) finish(
 		out.SentAfter, out.AnsweredAfter = time.Duration(m.sentMicros)*time.Microsecond, time.Duration(
 			m.answeredMicros,
 		)*time.Microsecond
-		if m.causeIndex > 0 {
-			out.Err = causes[m.causeIndex-1].Err
+		if m.failureIndex > 0 {
+			out.Err = causes[m.failureIndex-1].Err
 		}
 		if i < len(r.versions) {
 			out.Versions = r.versions[i]

@@ -10,10 +10,10 @@ import (
 )
 
 // vote is an owner's response to a Paxos message. A vote with a StaleEpochError is delivered a
-// second time, after fetchEpochAndResendVote has tried to fetch the newer epoch.
+// second time, after fetchEpochAndRequeueVote has tried to fetch the newer epoch.
 type vote struct {
 	replica       int // index of the owner in placement.nodes
-	answer        register.Answer[causal.State]
+	answer        register.Reply[causal.State]
 	err           error
 	epochAdvanced bool // set on the second delivery if this node now has a newer ring epoch
 }
@@ -47,11 +47,11 @@ func (pl *placement) majoritySize() (need int) {
 // voteObserver receives each owner's response to a Paxos message, even after the request has ended.
 type voteObserver interface {
 	// observeVote may be called concurrently and must not block. If err is set, the answer is zero.
-	observeVote(owner ring.NodeID, answer register.Answer[causal.State], err error)
+	observeVote(owner ring.NodeID, answer register.Reply[causal.State], err error)
 }
 
 // broadcast sends a Paxos message to all owners and delivers their responses to votes, which must
-// have capacity for two votes per owner (see fetchEpochAndResendVote). observer may be nil.
+// have capacity for two votes per owner (see fetchEpochAndRequeueVote). observer may be nil.
 //
 // An accept message goes to this node first, because this node passes the proposal to the backup
 // archive. The archive must not lack a value that other owners have accepted.
@@ -62,13 +62,13 @@ func (c *Coordinator) broadcast(
 	req := &VoteRequest{Item: item, Group: pl.group, Message: m, Epoch: pl.epoch.Number}
 	if m.Kind == register.Accept {
 		req.Value = m.Value.WithBallot(m.Ballot)
-		req.Encoded = causal.AppendState(nil, req.Value)
+		req.EncodedValue = causal.AppendState(nil, req.Value)
 	}
 	msgCtx := c.messageContext(ctx)
 	send := func(replica int) {
-		c.replicas.Vote(msgCtx, pl.nodes[replica], req, func(a register.Answer[causal.State], err error) {
+		c.replicas.Vote(msgCtx, pl.nodes[replica], req, func(a register.Reply[causal.State], err error) {
 			if err != nil {
-				a = register.Answer[causal.State]{}
+				a = register.Reply[causal.State]{}
 			}
 			if observer != nil {
 				observer.observeVote(pl.nodes[replica], a, err)
@@ -82,7 +82,7 @@ func (c *Coordinator) broadcast(
 	case owner:
 		send(pl.selfIndex)
 	default: // this node is not an owner and cannot vote, but must still write the proposal to its backup log
-		c.replicas.Vote(msgCtx, c.self, req, func(register.Answer[causal.State], error) {})
+		c.replicas.Vote(msgCtx, c.self, req, func(register.Reply[causal.State], error) {})
 	}
 	for replica := range pl.numOwners {
 		if replica != pl.selfIndex {
@@ -94,10 +94,10 @@ func (c *Coordinator) broadcast(
 	}
 }
 
-// fetchEpochAndResendVote handles a vote that failed with a StaleEpochError. In the background, it
+// fetchEpochAndRequeueVote handles a vote that failed with a StaleEpochError. In the background, it
 // fetches the newer epoch and then puts the same vote on the votes channel again. It sets the
 // vote's epochAdvanced field if this node now has a newer epoch.
-func (c *Coordinator) fetchEpochAndResendVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
+func (c *Coordinator) fetchEpochAndRequeueVote(ctx context.Context, pl *placement, stale vote, votes chan<- vote) {
 	msgCtx := c.messageContext(ctx)
 	c.spawn(func() {
 		stale.epochAdvanced = c.refreshEpochForReplan(msgCtx, pl.epoch.Number, stale.err)
@@ -121,7 +121,7 @@ type proposalHints struct {
 // observeVote records a remote owner that lacks the proposal, whatever the reason. An owner that
 // promised a higher ballot to a competing coordinator may never get a value from that coordinator.
 // If a node is no longer an owner, hinted handoff redirects its hint to the current owners.
-func (m *proposalHints) observeVote(owner ring.NodeID, a register.Answer[causal.State], _ error) {
+func (m *proposalHints) observeVote(owner ring.NodeID, a register.Reply[causal.State], _ error) {
 	if owner == m.c.self || a.Granted || a.Accepted.Compare(m.ballot) >= 0 {
 		return
 	}

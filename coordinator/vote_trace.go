@@ -15,7 +15,7 @@ type voteRecorder struct {
 	traceRecorder
 	traceIndexes [ring.MaxReplicas * 2]int // per replica: trace entry of the last message
 	nodeFailures []NodeFailure
-	// nodes lists the recipients of the messages, and traceEntry.replica is an index into it.
+	// nodes lists the recipients of the messages, and traceEntry.replicaIndex is an index into it.
 	// Placement indexes cannot be used, because they refer to different nodes after a ring change.
 	nodes    []ring.NodeID
 	nodesBuf [ring.MaxReplicas]ring.NodeID // inline storage for nodes; avoids an allocation
@@ -26,12 +26,12 @@ func newVoteRecorder() voteRecorder {
 }
 
 // actionByKind maps each kind of Paxos message to its label in a trace.
-var actionByKind = map[register.Kind]traceAction{
+var actionByKind = map[register.MessageKind]traceAction{
 	register.Query: actionRead, register.Prepare: actionPrepare, register.Accept: actionAccept,
 }
 
 // recordBroadcast records a message to all owners.
-func (p *voteRecorder) recordBroadcast(pl *placement, kind register.Kind) {
+func (p *voteRecorder) recordBroadcast(pl *placement, kind register.MessageKind) {
 	if p.nodes == nil {
 		p.nodes = p.nodesBuf[:0]
 	}
@@ -41,7 +41,7 @@ func (p *voteRecorder) recordBroadcast(pl *placement, kind register.Kind) {
 			at = len(p.nodes)
 			p.nodes = append(p.nodes, id)
 		}
-		p.traceIndexes[replica] = p.recordSend(traceEntry{replica: uint8(at), action: actionByKind[kind]})
+		p.traceIndexes[replica] = p.recordSend(traceEntry{replicaIndex: uint8(at), action: actionByKind[kind]})
 	}
 }
 
@@ -62,6 +62,6 @@ func (p *voteRecorder) trace(
 ) *Trace {
 	p.explain = explain
 	return p.finish(ctx, c, pl, true, count, p.nodeFailures, func(m traceEntry) (node, hintFor ring.NodeID, fallback bool) {
-		return p.nodes[m.replica], ring.NodeID{}, false
+		return p.nodes[m.replicaIndex], ring.NodeID{}, false
 	})
 }

@@ -13,13 +13,13 @@ import (
 // and their age, and all must be delivered when the target returns.
 func TestHintsOutliveAnyOutage(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newReplayFixture(t, nil)
 		g.setDown(peer, true)
 		first := time.Now()
-		want := g.hints(peer, 20, 10)
+		want := g.addHints(peer, 20, 10)
 		for range 3 {
-			g.run()
-			pause(90 * time.Minute)
+			g.startReplayer()
+			advanceTime(90 * time.Minute)
 			stats := g.store.HintStore().Stats()
 			if len(stats) != 1 || stats[0].Target != storage.NodeID(peer) || stats[0].Items != 20 {
 				t.Fatalf("after %v: %+v", time.Since(first), stats)
@@ -31,17 +31,17 @@ func TestHintsOutliveAnyOutage(t *testing.T) {
 			if err := g.store.Close(); err != nil {
 				t.Fatal(err)
 			}
-			g.open()
-			g.o.Store = g.store.HintStore()
+			g.openStore()
+			g.opts.Store = g.store.HintStore()
 		}
-		g.run()
-		pause(time.Minute)
+		g.startReplayer()
+		advanceTime(time.Minute)
 		if got := g.deliveredTo(peer); len(got) != 0 {
 			t.Fatalf("%d were sent to a target that is down", len(got))
 		}
 		g.setDown(peer, false)
-		g.r.Wake(peer)
-		pause(time.Minute)
+		g.replayer.Wake(peer)
+		advanceTime(time.Minute)
 		if got := g.deliveredTo(peer); len(got) != len(want) || g.pendingHints(peer) != 0 {
 			t.Errorf("the target accepted %d of %d, %d are left", len(got), len(want), g.pendingHints(peer))
 		}

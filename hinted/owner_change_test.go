@@ -19,21 +19,21 @@ import (
 func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var change atomic.Bool
-		g := newRig(t, func(o *Options) {
-			rigOf(o).moved = func(h storage.Hint) bool { return change.Load() && h.Key.Sort[0] == 'm' }
+		g := newReplayFixture(t, func(o *Options) {
+			fixtureOf(o).ownersChangedFn = func(h storage.Hint) bool { return change.Load() && h.Key.Sort[0] == 'm' }
 		})
 		g.setDown(peer, true)
 		for _, sort := range []string{"m1", "stays1", "m2", "stays2"} {
-			g.hint(peer, sort, 10)
+			g.addHint(peer, sort, 10)
 		}
-		g.run()
+		g.startReplayer()
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if got := g.deliveredTo(peer); len(got) > 0 {
 			t.Fatalf("sent to a target that is down: %v", got)
 		}
 		change.Store(true)
-		g.r.RingChanged()
+		g.replayer.RingChanged()
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"m1", "m2"}) {
@@ -42,14 +42,14 @@ func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 		if got := g.store.HintStore().Stats(); len(got) != 1 || got[0].Items != 2 {
 			t.Errorf("left: %v", got)
 		}
-		sends := len(g.sends)
+		sends := len(g.sendTimes)
 		time.Sleep(time.Minute)
 		synctest.Wait()
-		if len(g.sends) != sends {
+		if len(g.sendTimes) != sends {
 			t.Error("sent more although nothing has changed")
 		}
 		g.setDown(peer, false)
-		g.r.Wake(peer)
+		g.replayer.Wake(peer)
 		time.Sleep(time.Second)
 		synctest.Wait()
 		if got := g.deliveredTo(peer); !slices.Equal(got[2:], []string{"stays1", "stays2"}) {
@@ -61,17 +61,17 @@ func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 // A redirected hint that fails to reach a quorum is retried without another ring change.
 func TestRedirectedHintsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(o *Options) { rigOf(o).moved = func(storage.Hint) bool { return true } })
+		g := newReplayFixture(t, func(o *Options) { fixtureOf(o).ownersChangedFn = func(storage.Hint) bool { return true } })
 		g.setDown(peer, true)
 		tries := 0
-		g.refuse = func(ring.NodeID, Handoff) error {
+		g.deliveryErr = func(ring.NodeID, Handoff) error {
 			if tries++; tries < 4 {
 				return errors.New("no quorum")
 			}
 			return nil
 		}
-		g.hint(peer, "a", 10)
-		g.run()
+		g.addHint(peer, "a", 10)
+		g.startReplayer()
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if got := g.store.HintStore().Stats(); tries != 4 || len(got) > 0 {
@@ -84,11 +84,11 @@ func TestRedirectedHintsAreRetried(t *testing.T) {
 // down and the ring does not change again.
 func TestRedirectedHintIsResentAfterItemChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, func(o *Options) { rigOf(o).moved = func(storage.Hint) bool { return true } })
+		g := newReplayFixture(t, func(o *Options) { fixtureOf(o).ownersChangedFn = func(storage.Hint) bool { return true } })
 		g.setDown(peer, true)
-		g.hint(peer, "a", 10)
-		g.during = sync.OnceFunc(func() { g.hint(peer, "a", 20) })
-		g.run()
+		g.addHint(peer, "a", 10)
+		g.onSend = sync.OnceFunc(func() { g.addHint(peer, "a", 20) })
+		g.startReplayer()
 		time.Sleep(time.Minute)
 		synctest.Wait()
 		if sent, left := g.deliveredTo(peer), g.store.HintStore().Stats(); len(sent) != 2 || len(left) > 0 {

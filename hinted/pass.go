@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// maxBatchFailures is how many times in a row a batch of hints may fail before the next [pass]
+// maxBatchFailures is how many times in a row a batch of hints may fail before the next [replayPass]
 // skips that batch. The target node may reject some items every time, and those items must not
 // block the hints behind them.
 const maxBatchFailures = 3
@@ -24,14 +24,14 @@ type passResult struct {
 	// that could not be delivered.
 	numDelivered, numAckedButChanged, numFailed int
 	// numCorrupt counts the hints that were skipped because they could not be read.
-	numCorrupt int64
-	complete   bool  // the pass ran from the oldest hint to the end
-	err        error // nil if the pass reached the end without failures
+	numCorrupt      int64
+	scannedAllHints bool  // the pass ran from the oldest hint to the end
+	err             error // nil if the pass reached the end without failures
 }
 
-// progress is the state that one [pass] over a target's hints leaves for the next. It lets the next
+// replayCursor is the state that one [replayPass] over a target's hints leaves for the next. It lets the next
 // pass skip a batch that keeps failing.
-type progress struct {
+type replayCursor struct {
 	// resumeAfter is the hint after which the next pass starts, or nil to start at the oldest hint.
 	resumeAfter *storage.Hint
 	// failedBatchFirstHint identifies the batch that has failed numBatchFailures times in a row.
@@ -39,9 +39,9 @@ type progress struct {
 	numBatchFailures     int
 }
 
-// pass is one iteration over a target's hints, oldest first. It sends each hint once. Items that
+// replayPass is one iteration over a target's hints, oldest first. It sends each hint once. Items that
 // change in the meantime are left to the next pass.
-type pass struct {
+type replayPass struct {
 	*Replayer
 	target ring.NodeID
 	// ringGen is the value of the ring change counter (Replayer.ringGen) at the start of the pass.
@@ -49,17 +49,17 @@ type pass struct {
 	// changedOwnersOnly is set if the target is down. The pass then sends only the hints whose
 	// items have new owners, and the Sender delivers them to those owners.
 	changedOwnersOnly bool
-	progress
+	replayCursor
 	passResult
 }
 
 // run executes the pass. It stops early if the target goes down, a whole batch fails, the store
 // fails, or ctx is done.
-func (p *pass) run(ctx context.Context) {
+func (p *replayPass) run(ctx context.Context) {
 	after := p.resumeAfter
 	p.resumeAfter = nil
 	for fromStart := after == nil; ; {
-		hints, err := p.o.Store.List(storage.NodeID(p.target), after, maxBatchItems)
+		hints, err := p.opts.Store.List(storage.NodeID(p.target), after, maxBatchItems)
 		if p.err = p.skipCorrupt(err); p.err != nil {
 			return
 		}
@@ -68,7 +68,7 @@ func (p *pass) run(ctx context.Context) {
 				after, fromStart = nil, true // no hints follow the skipped batch, so start over
 				continue
 			}
-			p.complete = fromStart
+			p.scannedAllHints = fromStart
 			if p.numFailed > 0 {
 				p.err = fmt.Errorf("failed to replay %d hints", p.numFailed)
 			}
@@ -85,7 +85,7 @@ func (p *pass) run(ctx context.Context) {
 }
 
 // deliver throttles and sends one batch, and deletes the acknowledged hints.
-func (p *pass) deliver(ctx context.Context, batch []Handoff, last *storage.Hint) error {
+func (p *replayPass) deliver(ctx context.Context, batch []Handoff, last *storage.Hint) error {
 	if len(batch) == 0 {
 		return nil
 	}
@@ -102,7 +102,7 @@ func (p *pass) deliver(ctx context.Context, batch []Handoff, last *storage.Hint)
 }
 
 // skipCorrupt counts and ignores corruption errors, and returns any other error.
-func (p *pass) skipCorrupt(err error) error {
+func (p *replayPass) skipCorrupt(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (p *pass) skipCorrupt(err error) error {
 		return fmt.Errorf("failed to read hints: %w", err)
 	}
 	p.numCorrupt++
-	p.o.Logger.Debug("failed to read hint", "target", p.o.Members.Name(p.target), "error", err)
+	p.opts.Logger.Debug("failed to read hint", "target", p.opts.Members.Name(p.target), "error", err)
 	return nil
 }
 
@@ -126,15 +126,15 @@ func (p *pass) skipCorrupt(err error) error {
 // maxBatchBytes. It processes at least one hint and returns the last hint processed. It deletes
 // obsolete hints and skips unreadable ones. If the target is down, it also skips hints whose items
 // still have the same owners.
-func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Handoff, last *storage.Hint, err error) {
+func (p *replayPass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Handoff, last *storage.Hint, err error) {
 	var bytes int64
 	var obsolete []storage.HintAck
 	for i := range hints {
-		if p.changedOwnersOnly && !p.o.Sender.OwnersChanged(hints[i]) {
+		if p.changedOwnersOnly && !p.opts.Sender.OwnersChanged(hints[i]) {
 			last = &hints[i]
 			continue
 		}
-		state, pending, err := p.o.Store.ItemState(ctx, hints[i])
+		state, pending, err := p.opts.Store.ItemState(ctx, hints[i])
 		switch size := int64(state.Size()); {
 		case err != nil:
 			if err := p.skipCorrupt(err); err != nil {
@@ -155,25 +155,25 @@ func (p *pass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Han
 
 // deleteObsolete deletes hints that became unnecessary after the pass listed them, because they
 // were delivered in the meantime or their bucket was dropped.
-func (p *pass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) error {
-	_, errs := p.o.Store.Ack(ctx, obsolete)
+func (p *replayPass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) error {
+	_, errs := p.opts.Store.Ack(ctx, obsolete)
 	return p.skipCorrupt(errors.Join(errs...))
 }
 
 // throttle waits until the rate limit admits the batch. It returns errTargetDown if the target goes
 // down in the meantime.
-func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
+func (p *replayPass) throttle(ctx context.Context, batch []Handoff) error {
 	size := 0
 	for _, h := range batch {
 		size += h.State.Size()
 	}
 	// All targets share one rate limit. Acquire the bytes in chunks and check the target's health
 	// after each, so that little of the limit is wasted on a target that goes down.
-	for chunk := max(p.o.Budget.Hints.Burst(), 1); size > 0; size -= chunk {
-		if err := p.o.Budget.Hints.WaitBytes(ctx, min(size, chunk)); err != nil {
+	for chunk := max(p.opts.Budget.Hints.Burst(), 1); size > 0; size -= chunk {
+		if err := p.opts.Budget.Hints.WaitBytes(ctx, min(size, chunk)); err != nil {
 			return err
 		}
-		if !p.changedOwnersOnly && !p.o.Members.FullyHealthy(p.target) {
+		if !p.changedOwnersOnly && !p.opts.Members.FullyHealthy(p.target) {
 			return errTargetDown
 		}
 	}
@@ -181,8 +181,8 @@ func (p *pass) throttle(ctx context.Context, batch []Handoff) error {
 }
 
 // send sends a batch and returns the acknowledged hints. If there are none, err gives the reason.
-func (p *pass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err error) {
-	errs := p.o.Sender.Send(ctx, p.target, batch)
+func (p *replayPass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err error) {
+	errs := p.opts.Sender.Send(ctx, p.target, batch)
 	if len(errs) != len(batch) {
 		return nil, fmt.Errorf("received %d delivery results for %d hints", len(errs), len(batch))
 	}
@@ -201,23 +201,23 @@ func (p *pass) send(ctx context.Context, batch []Handoff) (acked []Handoff, err 
 }
 
 // deleteDelivered deletes acknowledged hints, unless their items have changed since they were sent.
-func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
+func (p *replayPass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 	acks := make([]storage.HintAck, len(acked))
 	for i, h := range acked {
 		acks[i] = storage.HintAck{Hint: h.Hint, SentDigest: h.State.Digest(),
-			DropIfHandedOff: !p.o.Sender.IsLocalOwner(h.Hint.Key)}
+			DropIfHandedOff: !p.opts.Sender.IsLocalOwner(h.Hint.Key)}
 	}
-	deleted, errs := p.o.Store.Ack(ctx, acks)
+	deleted, errs := p.opts.Store.Ack(ctx, acks)
 	for i, h := range acked {
 		switch {
 		case errs[i] != nil:
 		case deleted[i]:
 			p.numDelivered++
 			p.counters.delivered.Add(1)
-			p.counters.bytes.Add(uint64(h.State.Size()))
+			p.counters.deliveredBytes.Add(uint64(h.State.Size()))
 		default:
 			p.numAckedButChanged++
-			p.counters.changed.Add(1)
+			p.counters.ackedButChanged.Add(1)
 		}
 	}
 	return p.skipCorrupt(errors.Join(errs...))
@@ -225,7 +225,7 @@ func (p *pass) deleteDelivered(ctx context.Context, acked []Handoff) error {
 
 // recordFailure records that no hint could be delivered in the batch from head to last. After
 // maxBatchFailures consecutive failures of the same batch, the next pass resumes after it.
-func (p *progress) recordFailure(head storage.Hint, last *storage.Hint) {
+func (p *replayCursor) recordFailure(head storage.Hint, last *storage.Hint) {
 	if !sameHint(p.failedBatchFirstHint, head) {
 		p.failedBatchFirstHint, p.numBatchFailures = head, 0
 	}

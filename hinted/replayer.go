@@ -14,7 +14,7 @@ import (
 
 // Replayer sends hints to their targets. Create it with New and start it with Run.
 type Replayer struct {
-	o        Options
+	opts     Options
 	counters counters
 
 	// pendingWakes holds the targets that were passed to Wake. Run cancels their backoff and clears
@@ -35,8 +35,8 @@ type targetState struct {
 	numFailedPasses int       // consecutive passes without progress
 	retryAt         time.Time // earliest start of the next pass
 	numCorruptHints int64     // unreadable hints found by the last complete pass
-	// progress is copied into each pass when it starts, and copied back when it ends.
-	progress progress
+	// cursor is copied into each pass when it starts, and copied back when it ends.
+	cursor replayCursor
 	// scannedRingGen is the value of the ring change counter (Replayer.ringGen) when all of the
 	// target's hints were last checked for changed owners.
 	scannedRingGen uint64
@@ -44,7 +44,7 @@ type targetState struct {
 
 // New returns a Replayer, which is idle until Run is called.
 func New(o Options) *Replayer {
-	r := &Replayer{o: o, wake: make(chan struct{}, 1)}
+	r := &Replayer{opts: o, wake: make(chan struct{}, 1)}
 	r.pendingWakes.targets = make(map[ring.NodeID]bool)
 	r.ringGen.Store(1)
 	return r
@@ -71,7 +71,7 @@ func (r *Replayer) Wake(id ring.NodeID) {
 // for its goroutines before returning.
 func (r *Replayer) Run(ctx context.Context) {
 	targets := make(map[ring.NodeID]*targetState)
-	results := make(chan *pass)
+	results := make(chan *replayPass)
 	var passes sync.WaitGroup
 	defer passes.Wait()
 	// Cancel before waiting, so that passes do not block on sending their results.
@@ -90,16 +90,16 @@ func (r *Replayer) Run(ctx context.Context) {
 	}
 }
 
-// startDuePasses starts a [pass] (one iteration over a node's hints) for each target that has hints
+// startDuePasses starts a [replayPass] (one iteration over a node's hints) for each target that has hints
 // and is not backing off, up to maxConcurrentTargets. A target that is down gets passes only after
 // a ring change, until all its hints have been checked for changed owners. It returns the delay
 // until it should be called again.
 func (r *Replayer) startDuePasses(
-	ctx context.Context, targets map[ring.NodeID]*targetState, results chan<- *pass, passes *sync.WaitGroup,
+	ctx context.Context, targets map[ring.NodeID]*targetState, results chan<- *replayPass, passes *sync.WaitGroup,
 ) time.Duration {
-	now, next, ringGen := r.o.Now(), pollInterval, r.ringGen.Load()
+	now, next, ringGen := r.opts.Now(), pollInterval, r.ringGen.Load()
 	listed := make(map[ring.NodeID]bool)
-	for _, s := range r.o.Store.Stats() {
+	for _, s := range r.opts.Store.Stats() {
 		id := ring.NodeID(s.Target)
 		listed[id] = true
 		t := targets[id]
@@ -107,7 +107,7 @@ func (r *Replayer) startDuePasses(
 			t = &targetState{}
 			targets[id] = t
 		}
-		up := r.o.Members.FullyHealthy(id)
+		up := r.opts.Members.FullyHealthy(id)
 		switch wait := t.retryAt.Sub(now); {
 		case t.passRunning || s.Items == 0 || !up && t.scannedRingGen == ringGen:
 		case wait > 0:
@@ -115,7 +115,7 @@ func (r *Replayer) startDuePasses(
 		case r.counters.activeTargets.Load() < maxConcurrentTargets:
 			t.passRunning = true
 			r.counters.activeTargets.Add(1)
-			p := &pass{Replayer: r, target: id, progress: t.progress, ringGen: ringGen, changedOwnersOnly: !up}
+			p := &replayPass{Replayer: r, target: id, replayCursor: t.cursor, ringGen: ringGen, changedOwnersOnly: !up}
 			passes.Go(func() {
 				p.run(ctx)
 				r.counters.activeTargets.Add(-1)
@@ -128,7 +128,7 @@ func (r *Replayer) startDuePasses(
 	}
 	for id, t := range targets {
 		if !listed[id] && !t.passRunning {
-			r.counters.corrupt.Add(-t.numCorruptHints)
+			r.counters.corruptHints.Add(-t.numCorruptHints)
 			delete(targets, id)
 		}
 	}
@@ -136,13 +136,13 @@ func (r *Replayer) startDuePasses(
 }
 
 // finishPass records the result of a pass and decides when the next may start.
-func (r *Replayer) finishPass(t *targetState, done *pass) {
-	t.passRunning, t.progress = false, done.progress
-	if done.complete && done.numCorrupt != t.numCorruptHints {
-		r.counters.corrupt.Add(done.numCorrupt - t.numCorruptHints)
+func (r *Replayer) finishPass(t *targetState, done *replayPass) {
+	t.passRunning, t.cursor = false, done.replayCursor
+	if done.scannedAllHints && done.numCorrupt != t.numCorruptHints {
+		r.counters.corruptHints.Add(done.numCorrupt - t.numCorruptHints)
 		t.numCorruptHints = done.numCorrupt
 		if done.numCorrupt > 0 {
-			r.o.Logger.Error("skipping corrupt hints", "target", r.o.Members.Name(done.target), "hints", done.numCorrupt)
+			r.opts.Logger.Error("skipping corrupt hints", "target", r.opts.Members.Name(done.target), "hints", done.numCorrupt)
 		}
 	}
 	if done.numDelivered > 0 {
@@ -151,22 +151,22 @@ func (r *Replayer) finishPass(t *targetState, done *pass) {
 	// Record that all hints have been checked against this ring, so that a target that is down gets
 	// no more passes until the ring changes again. Do not record it if a hint must be sent again,
 	// because its delivery failed or its item changed during delivery.
-	if done.complete && done.numFailed+done.numAckedButChanged == 0 && done.err == nil {
+	if done.scannedAllHints && done.numFailed+done.numAckedButChanged == 0 && done.err == nil {
 		t.scannedRingGen = done.ringGen
 	}
 	if done.err == nil {
 		t.numFailedPasses, t.retryAt = 0, time.Time{}
 		if done.numDelivered+done.numAckedButChanged == 0 {
-			t.retryAt = r.o.Now().Add(pollInterval) // nothing is deliverable, so do not spin
+			t.retryAt = r.opts.Now().Add(pollInterval) // nothing is deliverable, so do not spin
 		}
 		return
 	}
 	delay := backoff.EqualJitter(backoff.Policy{Min: backoffMin, Max: backoffMax}.Delay(t.numFailedPasses),
-		r.o.Rand.Uint64())
+		r.opts.Rand.Uint64())
 	t.numFailedPasses++
-	t.retryAt = r.o.Now().Add(delay)
+	t.retryAt = r.opts.Now().Add(delay)
 	if !errors.Is(done.err, context.Canceled) {
-		r.o.Logger.Warn("hinted handoff failed; will retry", "target", r.o.Members.Name(done.target), "settled",
+		r.opts.Logger.Warn("hinted handoff failed; will retry", "target", r.opts.Members.Name(done.target), "settled",
 			done.numDelivered, "failed", done.numFailed,
 			"error", done.err, "next_try_in", delay)
 	}

@@ -25,56 +25,58 @@ import (
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var (
-	peer  = ring.NodeID{1}
-	other = ring.NodeID{2}
+	peer      = ring.NodeID{1}
+	otherPeer = ring.NodeID{2}
 )
 
-// rig combines a hint store, a Replayer, and fake targets that record the items they accept.
-type rig struct {
-	t     *testing.T
-	fs    vfs.FS
-	store *storage.Store
-	clock *causal.Clock
-	o     Options
-	r     *Replayer
+// replayFixture combines a hint store, a Replayer, and fake targets that record the items they accept.
+type replayFixture struct {
+	t        *testing.T
+	fs       vfs.FS
+	store    *storage.Store
+	clock    *causal.Clock
+	opts     Options
+	replayer *Replayer
 
 	mu           sync.Mutex
 	down         map[ring.NodeID]bool
 	acceptedKeys map[ring.NodeID][]string // accepted sort keys, in order
-	sends        []time.Time
-	// refuse returns the delivery error for an item. If it is nil, all items are accepted.
-	refuse func(target ring.NodeID, h Handoff) error
-	// during runs while a batch is in flight, without mu held.
-	during func()
+	sendTimes    []time.Time
+	// deliveryErr returns the delivery error for an item. If it is nil, all items are accepted.
+	deliveryErr func(target ring.NodeID, h Handoff) error
+	// onSend runs while a batch is in flight, without mu held.
+	onSend func()
 
-	owner bool                    // the result of IsLocalOwner
-	moved func(storage.Hint) bool // implements OwnersChanged; may be nil
+	localIsOwner    bool                    // the result of IsLocalOwner
+	ownersChangedFn func(storage.Hint) bool // implements OwnersChanged; may be nil
 
 	stop func()
 }
 
-func rigOf(o *Options) *rig { return o.Sender.(*rig) }
+func fixtureOf(o *Options) *replayFixture { return o.Sender.(*replayFixture) }
 
-func (g *rig) FullyHealthy(id ring.NodeID) bool {
+func (g *replayFixture) FullyHealthy(id ring.NodeID) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return !g.down[id]
 }
 
-func (g *rig) Name(id ring.NodeID) string        { return id.String() }
-func (g *rig) IsLocalOwner(storage.Key) bool     { return g.owner }
-func (g *rig) OwnersChanged(h storage.Hint) bool { return g.moved != nil && g.moved(h) }
+func (g *replayFixture) Name(id ring.NodeID) string    { return id.String() }
+func (g *replayFixture) IsLocalOwner(storage.Key) bool { return g.localIsOwner }
+func (g *replayFixture) OwnersChanged(h storage.Hint) bool {
+	return g.ownersChangedFn != nil && g.ownersChangedFn(h)
+}
 
-func newRig(t *testing.T, tune func(*Options)) *rig {
-	g := &rig{t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), acceptedKeys: make(map[ring.NodeID][]string)}
-	g.open()
-	g.o = Options{
+func newReplayFixture(t *testing.T, tune func(*Options)) *replayFixture {
+	g := &replayFixture{t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), acceptedKeys: make(map[ring.NodeID][]string)}
+	g.openStore()
+	g.opts = Options{
 		Store:   g.store.HintStore(),
 		Members: g, Sender: g,
 		Now: time.Now, Rand: rand.New(rand.NewPCG(1, 2)), Logger: slog.New(slog.DiscardHandler), Budget: budget.New(budget.Settings{Now: time.Now}),
 	}
 	if tune != nil {
-		tune(&g.o)
+		tune(&g.opts)
 	}
 	t.Cleanup(func() {
 		if g.stop != nil {
@@ -94,7 +96,7 @@ func withRateLimit(o *Options) {
 	o.Budget = budget.New(budget.Settings{HintsRate: bytesPerSecond, Now: time.Now})
 }
 
-func (g *rig) open() {
+func (g *replayFixture) openStore() {
 	g.t.Helper()
 	s, err := storage.Open(storage.Options{Dir: "data", FS: g.fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err != nil {
@@ -110,11 +112,11 @@ func (g *rig) open() {
 	s.UseClock(g.clock)
 }
 
-// run starts the Replayer; g.stop ends it.
-func (g *rig) run() {
+// startReplayer starts the Replayer; g.stop ends it.
+func (g *replayFixture) startReplayer() {
 	g.t.Helper()
-	r := New(g.o)
-	g.r = r
+	r := New(g.opts)
+	g.replayer = r
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
 	running.Go(func() { r.Run(ctx) })
@@ -125,20 +127,20 @@ func (g *rig) run() {
 	}
 }
 
-func (g *rig) Send(_ context.Context, target ring.NodeID, batch []Handoff) []error {
+func (g *replayFixture) Send(_ context.Context, target ring.NodeID, batch []Handoff) []error {
 	g.mu.Lock()
-	during := g.during
+	during := g.onSend
 	g.mu.Unlock()
 	if during != nil {
 		during()
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.sends = append(g.sends, time.Now())
+	g.sendTimes = append(g.sendTimes, time.Now())
 	errs := make([]error, len(batch))
 	for i, h := range batch {
-		if g.refuse != nil {
-			errs[i] = g.refuse(target, h)
+		if g.deliveryErr != nil {
+			errs[i] = g.deliveryErr(target, h)
 		}
 		if errs[i] == nil {
 			g.acceptedKeys[target] = append(g.acceptedKeys[target], string(h.Hint.Key.Sort))
@@ -151,8 +153,8 @@ func key(sort string) storage.Key {
 	return storage.Key{Bucket: 7, Token: uint64(ring.TokenOf(7, []byte("p"))), Partition: []byte("p"), Sort: []byte(sort)}
 }
 
-// hint stores a new version of an item as a fallback copy, with a hint for target.
-func (g *rig) hint(target ring.NodeID, sort string, size int) {
+// addHint stores a new version of an item as a fallback copy, with a hint for target.
+func (g *replayFixture) addHint(target ring.NodeID, sort string, size int) {
 	g.t.Helper()
 	h, err := g.clock.Now()
 	if err != nil {
@@ -167,18 +169,18 @@ func (g *rig) hint(target ring.NodeID, sort string, size int) {
 	}
 }
 
-// hints stores n hints for the target and returns their sort keys, oldest first.
-func (g *rig) hints(target ring.NodeID, n, size int) (sorts []string) {
+// addHints stores n hints for the target and returns their sort keys, oldest first.
+func (g *replayFixture) addHints(target ring.NodeID, n, size int) (sorts []string) {
 	g.t.Helper()
 	for i := range n {
 		s := fmt.Sprintf("%03d", (i*37)%1000) // creation order differs from key order
-		g.hint(target, s, size)
+		g.addHint(target, s, size)
 		sorts = append(sorts, s)
 	}
 	return sorts
 }
 
-func (g *rig) pendingHints(target ring.NodeID) int64 {
+func (g *replayFixture) pendingHints(target ring.NodeID) int64 {
 	for _, s := range g.store.HintStore().Stats() {
 		if s.Target == storage.NodeID(target) {
 			return s.Items
@@ -187,41 +189,41 @@ func (g *rig) pendingHints(target ring.NodeID) int64 {
 	return 0
 }
 
-func (g *rig) setDown(id ring.NodeID, down bool) {
+func (g *replayFixture) setDown(id ring.NodeID, down bool) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.down[id] = down
 }
 
-func (g *rig) deliveredTo(id ring.NodeID) []string {
+func (g *replayFixture) deliveredTo(id ring.NodeID) []string {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return slices.Clone(g.acceptedKeys[id])
 }
 
-// pause advances fake time by d and waits for the bubble's goroutines to block.
-func pause(d time.Duration) {
+// advanceTime advances fake time by d and waits for the bubble's goroutines to block.
+func advanceTime(d time.Duration) {
 	time.Sleep(d)
 	synctest.Wait()
 }
 
 func TestHintsAreSentOldestFirstAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
-		want := g.hints(peer, 3*maxBatchItems, 10)
-		wantOther := g.hints(other, 5, 10)
-		g.run()
-		pause(10 * time.Millisecond)
+		g := newReplayFixture(t, nil)
+		want := g.addHints(peer, 3*maxBatchItems, 10)
+		wantOther := g.addHints(otherPeer, 5, 10)
+		g.startReplayer()
+		advanceTime(10 * time.Millisecond)
 		if got := g.deliveredTo(peer); !slices.Equal(got, want) {
 			t.Errorf("the target accepted %v, want %v", got, want)
 		}
-		if got := g.deliveredTo(other); !slices.Equal(got, wantOther) {
+		if got := g.deliveredTo(otherPeer); !slices.Equal(got, wantOther) {
 			t.Errorf("the other target accepted %v, want %v", got, wantOther)
 		}
-		if n := g.pendingHints(peer) + g.pendingHints(other); n != 0 {
+		if n := g.pendingHints(peer) + g.pendingHints(otherPeer); n != 0 {
 			t.Errorf("%d hints are left", n)
 		}
-		if s := g.r.Stats(); s.Delivered != 3*maxBatchItems+5 || s.Failed+s.Changed != 0 || s.Corrupt != 0 || s.Active != 0 || s.Bytes == 0 {
+		if s := g.replayer.Stats(); s.Delivered != 3*maxBatchItems+5 || s.Failed+s.AckedButChanged != 0 || s.CorruptHints != 0 || s.ActiveTargets != 0 || s.DeliveredBytes == 0 {
 			t.Errorf("stats are %+v", s)
 		}
 	})
@@ -229,29 +231,29 @@ func TestHintsAreSentOldestFirstAfterRestart(t *testing.T) {
 
 func TestHintsAreAcknowledgedIndividually(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newReplayFixture(t, nil)
 		refused := map[string]int{"037": 1, "111": 3}
-		g.refuse = func(_ ring.NodeID, h Handoff) error {
+		g.deliveryErr = func(_ ring.NodeID, h Handoff) error {
 			if s := string(h.Hint.Key.Sort); refused[s] > 0 {
 				refused[s]--
 				return errors.New("not now")
 			}
 			return nil
 		}
-		g.hints(peer, 10, 10)
-		g.run()
-		pause(10 * time.Millisecond)
+		g.addHints(peer, 10, 10)
+		g.startReplayer()
+		advanceTime(10 * time.Millisecond)
 		if n := g.pendingHints(peer); n != 2 {
 			t.Fatalf("%d hints are left after the first pass, want the two refused", n)
 		}
-		pause(2 * time.Second)
+		advanceTime(2 * time.Second)
 		if n := g.pendingHints(peer); n != 0 {
 			t.Errorf("%d hints are left", n)
 		}
 		if got := g.deliveredTo(peer); len(got) != 10 {
 			t.Errorf("the target accepted %v", got)
 		}
-		if s := g.r.Stats(); s.Delivered != 10 || s.Failed != 4 {
+		if s := g.replayer.Stats(); s.Delivered != 10 || s.Failed != 4 {
 			t.Errorf("stats are %+v", s)
 		}
 	})
@@ -259,15 +261,15 @@ func TestHintsAreAcknowledgedIndividually(t *testing.T) {
 
 func TestItemChangedInFlightIsResent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
-		g.hint(peer, "a", 10)
+		g := newReplayFixture(t, nil)
+		g.addHint(peer, "a", 10)
 		var once sync.Once
-		g.during = func() { once.Do(func() { g.hint(peer, "a", 20) }) }
+		g.onSend = func() { once.Do(func() { g.addHint(peer, "a", 20) }) }
 		var last causal.Digest
-		g.refuse = func(_ ring.NodeID, h Handoff) error { last = h.State.Digest(); return nil }
-		g.owner = true
-		g.run()
-		pause(10 * time.Millisecond)
+		g.deliveryErr = func(_ ring.NodeID, h Handoff) error { last = h.State.Digest(); return nil }
+		g.localIsOwner = true
+		g.startReplayer()
+		advanceTime(10 * time.Millisecond)
 		if got := g.deliveredTo(peer); !slices.Equal(got, []string{"a", "a"}) {
 			t.Fatalf("the target accepted %v", got)
 		}
@@ -275,7 +277,7 @@ func TestItemChangedInFlightIsResent(t *testing.T) {
 		if err != nil || state.Digest() != last {
 			t.Errorf("the last state sent is not the current state (%v)", err)
 		}
-		if s := g.r.Stats(); s.Changed != 1 || s.Delivered != 1 || g.pendingHints(peer) != 0 {
+		if s := g.replayer.Stats(); s.AckedButChanged != 1 || s.Delivered != 1 || g.pendingHints(peer) != 0 {
 			t.Errorf("stats are %+v", s)
 		}
 	})
@@ -283,23 +285,23 @@ func TestItemChangedInFlightIsResent(t *testing.T) {
 
 func TestReplayPausesWhileTargetIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, withRateLimit)
-		want := g.hints(peer, 4*maxBatchItems, 1000)
-		g.run()
-		pause(time.Second)
+		g := newReplayFixture(t, withRateLimit)
+		want := g.addHints(peer, 4*maxBatchItems, 1000)
+		g.startReplayer()
+		advanceTime(time.Second)
 		g.setDown(peer, true)
 		synctest.Wait()
 		before := len(g.deliveredTo(peer))
 		if before == 0 || before == len(want) {
 			t.Fatalf("%d hints were sent before the target went down", before)
 		}
-		pause(30 * time.Minute)
+		advanceTime(30 * time.Minute)
 		if now := len(g.deliveredTo(peer)); now != before {
 			t.Errorf("%d hints were sent to a target that is down", now-before)
 		}
 		g.setDown(peer, false)
-		g.r.Wake(peer)
-		pause(10 * time.Second)
+		g.replayer.Wake(peer)
+		advanceTime(10 * time.Second)
 		if got := g.deliveredTo(peer); !slices.Equal(got, want) {
 			t.Errorf("the target accepted %v, want %v", got, want)
 		}
@@ -310,19 +312,19 @@ func TestReplayIsThrottled(t *testing.T) {
 	for _, size := range []int{100, 5_000, 100_000} { // batches are limited to 64 items or 1 MiB
 		synctest.Test(t, func(t *testing.T) {
 			const total = 2_000_000
-			g := newRig(t, withRateLimit)
+			g := newReplayFixture(t, withRateLimit)
 			n := min(total/size, 400)
-			g.hints(peer, n, size)
+			g.addHints(peer, n, size)
 			start := time.Now()
-			g.run()
+			g.startReplayer()
 			for g.pendingHints(peer) > 0 {
-				pause(50 * time.Millisecond)
+				advanceTime(50 * time.Millisecond)
 				if time.Since(start) > time.Minute {
 					t.Fatalf("%d hints are left after a minute", g.pendingHints(peer))
 				}
 			}
-			took := g.sends[len(g.sends)-1].Sub(start).Seconds()
-			want := float64(g.r.Stats().Bytes) / bytesPerSecond
+			took := g.sendTimes[len(g.sendTimes)-1].Sub(start).Seconds()
+			want := float64(g.replayer.Stats().DeliveredBytes) / bytesPerSecond
 			if slack := 0.1*want + 0.05; took < want-slack || took > want+slack {
 				t.Errorf("%d hints of %d bytes took %.2f s, want %.2f s", n, size, took, want)
 			}
@@ -332,16 +334,16 @@ func TestReplayIsThrottled(t *testing.T) {
 
 func TestFailingTargetBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
-		g.refuse = func(ring.NodeID, Handoff) error { return errors.New("overloaded") }
-		g.hints(peer, 3, 10)
-		g.run()
-		pause(time.Minute)
-		if n := len(g.sends); n < 8 || n > 20 {
+		g := newReplayFixture(t, nil)
+		g.deliveryErr = func(ring.NodeID, Handoff) error { return errors.New("overloaded") }
+		g.addHints(peer, 3, 10)
+		g.startReplayer()
+		advanceTime(time.Minute)
+		if n := len(g.sendTimes); n < 8 || n > 20 {
 			t.Fatalf("%d tries in a minute", n)
 		}
-		for i, limit := 1, 100*time.Millisecond; i < len(g.sends); i, limit = i+1, min(2*limit, 10*time.Second) {
-			if gap := g.sends[i].Sub(g.sends[i-1]); gap < limit/2 || gap > limit {
+		for i, limit := 1, 100*time.Millisecond; i < len(g.sendTimes); i, limit = i+1, min(2*limit, 10*time.Second) {
+			if gap := g.sendTimes[i].Sub(g.sendTimes[i-1]); gap < limit/2 || gap > limit {
 				t.Errorf("try %d came %v after the one before, want %v to %v", i, gap, limit/2, limit)
 			}
 		}
@@ -353,16 +355,16 @@ func TestFailingTargetBacksOff(t *testing.T) {
 
 func TestRejectedItemsDoNotBlockReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
-		never := g.hints(peer, maxBatchItems+5, 10)[:maxBatchItems] // a whole batch
-		g.refuse = func(_ ring.NodeID, h Handoff) error {
-			if slices.Contains(never, string(h.Hint.Key.Sort)) {
+		g := newReplayFixture(t, nil)
+		rejected := g.addHints(peer, maxBatchItems+5, 10)[:maxBatchItems] // a whole batch
+		g.deliveryErr = func(_ ring.NodeID, h Handoff) error {
+			if slices.Contains(rejected, string(h.Hint.Key.Sort)) {
 				return errors.New("never")
 			}
 			return nil
 		}
-		g.run()
-		pause(5 * time.Second)
+		g.startReplayer()
+		advanceTime(5 * time.Second)
 		if n := g.pendingHints(peer); n != maxBatchItems {
 			t.Errorf("%d hints are left, want those refused", n)
 		}
@@ -372,17 +374,17 @@ func TestRejectedItemsDoNotBlockReplay(t *testing.T) {
 func TestOnlyOwnersKeepRecords(t *testing.T) {
 	for _, owner := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			g := newRig(t, func(o *Options) { rigOf(o).owner = owner })
-			g.hint(peer, "a", 10)
-			g.hint(other, "a", 10) // one record now has hints for two targets
-			g.setDown(other, true)
-			g.run()
-			pause(10 * time.Millisecond)
+			g := newReplayFixture(t, func(o *Options) { fixtureOf(o).localIsOwner = owner })
+			g.addHint(peer, "a", 10)
+			g.addHint(otherPeer, "a", 10) // one record now has hints for two targets
+			g.setDown(otherPeer, true)
+			g.startReplayer()
+			advanceTime(10 * time.Millisecond)
 			if state, err := g.store.Get(context.Background(), key("a")); err != nil || !state.Live() {
 				t.Fatalf("the record is gone before its last target has it (%v)", err)
 			}
-			g.setDown(other, false)
-			pause(2 * time.Second)
+			g.setDown(otherPeer, false)
+			advanceTime(2 * time.Second)
 			state, err := g.store.Get(context.Background(), key("a"))
 			if err != nil || state.Live() != owner {
 				t.Errorf("owner %v: record present: %v (%v)", owner, state.Live(), err)
@@ -393,19 +395,19 @@ func TestOnlyOwnersKeepRecords(t *testing.T) {
 
 func TestReplayResumesAfterRestart(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, withRateLimit)
-		want := g.hints(peer, 4*maxBatchItems, 1000)
-		g.run()
-		pause(time.Second)
+		g := newReplayFixture(t, withRateLimit)
+		want := g.addHints(peer, 4*maxBatchItems, 1000)
+		g.startReplayer()
+		advanceTime(time.Second)
 		g.stop()
 		if err := g.store.Close(); err != nil {
 			t.Fatal(err)
 		}
 		before := len(g.deliveredTo(peer))
-		g.open()
-		g.o.Store = g.store.HintStore()
-		g.run()
-		pause(10 * time.Second)
+		g.openStore()
+		g.opts.Store = g.store.HintStore()
+		g.startReplayer()
+		advanceTime(10 * time.Second)
 		got := g.deliveredTo(peer)
 		if before == 0 || before >= len(want) || g.pendingHints(peer) != 0 {
 			t.Fatalf("%d were sent before the restart, %d are left", before, g.pendingHints(peer))
@@ -427,29 +429,29 @@ func (s corruptHintStore) List(target storage.NodeID, after *storage.Hint, limit
 	n := len(list)
 	list = slices.DeleteFunc(list, func(h storage.Hint) bool { return string(h.Key.Sort) == s.hint })
 	if len(list) < n {
-		err = errors.Join(err, &storage.CorruptRecordError{What: "hint", Err: errors.New("torn")})
+		err = errors.Join(err, &storage.CorruptRecordError{RecordKind: "hint", Err: errors.New("torn")})
 	}
 	return list, err
 }
 
 func (s corruptHintStore) ItemState(ctx context.Context, h storage.Hint) (causal.State, bool, error) {
 	if string(h.Key.Sort) == s.record {
-		return causal.State{}, false, &storage.CorruptRecordError{What: "item", Err: errors.New("torn")}
+		return causal.State{}, false, &storage.CorruptRecordError{RecordKind: "item", Err: errors.New("torn")}
 	}
 	return s.HintStore.ItemState(ctx, h)
 }
 
 func TestCorruptHintsDoNotBlockReplay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
-		g.o.Store = corruptHintStore{HintStore: g.store.HintStore(), hint: "037", record: "111"}
-		g.hints(peer, 2*maxBatchItems+2, 10)
-		g.run()
-		pause(time.Minute)
+		g := newReplayFixture(t, nil)
+		g.opts.Store = corruptHintStore{HintStore: g.store.HintStore(), hint: "037", record: "111"}
+		g.addHints(peer, 2*maxBatchItems+2, 10)
+		g.startReplayer()
+		advanceTime(time.Minute)
 		if got := g.deliveredTo(peer); len(got) != 2*maxBatchItems {
 			t.Errorf("the target accepted %v, want the %d that can be read", got, 2*maxBatchItems)
 		}
-		if s := g.r.Stats(); s.Corrupt != 2 || s.Delivered != 2*maxBatchItems {
+		if s := g.replayer.Stats(); s.CorruptHints != 2 || s.Delivered != 2*maxBatchItems {
 			t.Errorf("stats are %+v", s)
 		}
 	})
@@ -457,28 +459,28 @@ func TestCorruptHintsDoNotBlockReplay(t *testing.T) {
 
 func TestConcurrentTargetsAreLimited(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newRig(t, nil)
+		g := newReplayFixture(t, nil)
 		var mu sync.Mutex
-		now, most := 0, 0
-		g.during = func() {
+		active, peak := 0, 0
+		g.onSend = func() {
 			mu.Lock()
-			now++
-			most = max(most, now)
+			active++
+			peak = max(peak, active)
 			mu.Unlock()
 			time.Sleep(time.Second)
 			mu.Lock()
-			now--
+			active--
 			mu.Unlock()
 		}
 		for i := range 6 {
-			g.hint(ring.NodeID{byte(i + 1)}, fmt.Sprint(i), 10)
+			g.addHint(ring.NodeID{byte(i + 1)}, fmt.Sprint(i), 10)
 		}
-		g.run()
-		pause(10 * time.Second)
-		if most != maxConcurrentTargets {
-			t.Errorf("%d targets were sent to at once, want %d", most, maxConcurrentTargets)
+		g.startReplayer()
+		advanceTime(10 * time.Second)
+		if peak != maxConcurrentTargets {
+			t.Errorf("%d targets were sent to at once, want %d", peak, maxConcurrentTargets)
 		}
-		if s := g.r.Stats(); s.Delivered != 6 {
+		if s := g.replayer.Stats(); s.Delivered != 6 {
 			t.Errorf("stats are %+v", s)
 		}
 	})

@@ -17,8 +17,8 @@ type Election struct {
 	name   string
 	opts   []Option
 
-	mu   sync.Mutex
-	held *Held // nil before the first successful campaign and after Resign
+	mu        sync.Mutex
+	heldLease *Held // nil before the first successful campaign and after Resign
 }
 
 // NewElection returns a handle to the named election. All participants must use the same name and
@@ -37,7 +37,7 @@ func (e *Election) Campaign(ctx context.Context) (*Held, error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.held = held
+	e.heldLease = held
 	return held, nil
 }
 
@@ -45,8 +45,8 @@ func (e *Election) Campaign(ctx context.Context) (*Held, error) {
 // if this process is not the leader.
 func (e *Election) Resign() error {
 	e.mu.Lock()
-	held := e.held
-	e.held = nil
+	held := e.heldLease
+	e.heldLease = nil
 	e.mu.Unlock()
 	if held == nil {
 		return nil

@@ -39,11 +39,11 @@ func TestElection(t *testing.T) {
 			}
 		}
 		expect("nobody")
-		var links []*partitionableClient
+		var clients []*partitionableClient
 		var elections []*Election
 		for i := range 2 {
-			links = append(links, connect(t, cluster))
-			elections = append(elections, NewElection(links[i].Client, "shop", Label(fmt.Sprint("n", i))))
+			clients = append(clients, connect(t, cluster))
+			elections = append(elections, NewElection(clients[i].Client, "shop", Label(fmt.Sprint("n", i))))
 		}
 		if _, err := elections[0].Campaign(ctx); err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func TestElection(t *testing.T) {
 		if leader, err := watcher.Leader(ctx); err != nil || leader == nil || leader.Label != "n0" {
 			t.Fatalf("leader = %+v, %v", leader, err)
 		}
-		links[0].setPartitioned(true)
+		clients[0].setPartitioned(true)
 		held := <-won
 		for got := range seen { // the observer may miss the brief period without a leader
 			if got == "n1" {

@@ -26,10 +26,10 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // partitionableClient is a client that a test can partition from the cluster.
 type partitionableClient struct {
 	*client.Client
-	cluster *memcluster.Cluster
-	mu      sync.Mutex
-	down    bool
-	conns   []net.Conn
+	cluster     *memcluster.Cluster
+	mu          sync.Mutex
+	partitioned bool
+	conns       []net.Conn
 }
 
 func connect(t *testing.T, cluster *memcluster.Cluster) *partitionableClient {
@@ -51,7 +51,7 @@ func connect(t *testing.T, cluster *memcluster.Cluster) *partitionableClient {
 func (l *partitionableClient) dial(ctx context.Context, addr string) (net.Conn, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.down {
+	if l.partitioned {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}
 	}
 	conn, err := l.cluster.Dial(ctx, addr)
@@ -64,14 +64,14 @@ func (l *partitionableClient) dial(ctx context.Context, addr string) (net.Conn, 
 func (l *partitionableClient) setPartitioned(down bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.down = down
+	l.partitioned = down
 	for _, conn := range l.conns {
 		_ = conn.Close() // it may be closed already
 	}
 	l.conns = nil
 }
 
-func acquire(t *testing.T, l *partitionableClient, name string, opts ...Option) *Held {
+func mustAcquire(t *testing.T, l *partitionableClient, name string, opts ...Option) *Held {
 	t.Helper()
 	held, err := Acquire(t.Context(), l.Client, name, opts...)
 	if err != nil {
@@ -80,7 +80,7 @@ func acquire(t *testing.T, l *partitionableClient, name string, opts ...Option) 
 	return held
 }
 
-func release(t *testing.T, held *Held) {
+func mustRelease(t *testing.T, held *Held) {
 	t.Helper()
 	if err := held.Release(); err != nil {
 		t.Error(err)
@@ -95,21 +95,21 @@ func TestTokensIncrease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := connect(t, memcluster.Start(t, 3))
 		ctx, last := t.Context(), uint64(0)
-		rises := func(how string, token uint64) {
+		checkIncreased := func(how string, token uint64) {
 			t.Helper()
 			if token <= last {
 				t.Errorf("after %s the token is %x, and was %x", how, token, last)
 			}
 			last = token
 		}
-		held := acquire(t, l, "job")
-		rises("nothing", held.Token())
+		held := mustAcquire(t, l, "job")
+		checkIncreased("nothing", held.Token())
 		time.Sleep(time.Minute)
 		if i, err := Get(ctx, l.Client, "job"); err != nil || i == nil || i.Token != last ||
 			i.dot.HLC == client.HLC(last) {
 			t.Errorf("after renewals the token has changed, or there were none: %+v, %v", i, err)
 		}
-		release(t, held)
+		mustRelease(t, held)
 		if i, err := Get(ctx, l.Client, "job"); err != nil || i != nil {
 			t.Errorf("a released lease is held: %+v, %v", i, err)
 		}
@@ -117,10 +117,10 @@ func TestTokensIncrease(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		rises("a release", taken.Token)
+		checkIncreased("a release", taken.Token)
 		began := time.Now()
-		held = acquire(t, l, "job") // blocks until the previous lease expires
-		rises("an expiry", held.Token())
+		held = mustAcquire(t, l, "job") // blocks until the previous lease expires
+		checkIncreased("an expiry", held.Token())
 		if waited := time.Since(began); waited < DefaultTTL || waited > DefaultTTL+3*time.Second {
 			t.Errorf("an unrenewed lease expired after %v", waited)
 		}
@@ -131,18 +131,18 @@ func TestTokensIncrease(t *testing.T) {
 		if cause := context.Cause(held.Context()); !errors.Is(cause, ErrLost) {
 			t.Errorf("a deleted lease has ended with %v", cause)
 		}
-		next := acquire(t, l, "job")
-		rises("a deletion", next.Token())
-		release(t, next)
+		next := mustAcquire(t, l, "job")
+		checkIncreased("a deletion", next.Token())
+		mustRelease(t, next)
 	})
 }
 
 // A holder that is partitioned from the cluster loses its lease before another client acquires it.
-func TestPartitionedHolder(t *testing.T) {
+func TestPartitionedHolderLosesLease(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		first, second := connect(t, cluster), connect(t, cluster)
-		held := acquire(t, first, "job", Label("first"))
+		held := mustAcquire(t, first, "job", Label("first"))
 		if _, err := Acquire(t.Context(), second.Client, "job", NoWait()); !errors.Is(err, ErrHeld) {
 			t.Fatalf("a second holder: %v", err)
 		}
@@ -151,7 +151,7 @@ func TestPartitionedHolder(t *testing.T) {
 			t.Fatalf("the lease has ended: %v", context.Cause(held.Context()))
 		}
 		first.setPartitioned(true)
-		next := acquire(t, second, "job", Label("second"))
+		next := mustAcquire(t, second, "job", Label("second"))
 		select {
 		case <-held.Context().Done():
 		default:
@@ -180,17 +180,17 @@ func TestPartitionedHolder(t *testing.T) {
 			i.Token != next.Token() || i.Label != "second" {
 			t.Errorf("it is held by %+v, %v", i, err)
 		}
-		release(t, next)
+		mustRelease(t, next)
 	})
 }
 
 // The holder keeps its lease, and can release it, if renewals take effect but their replies are
 // temporarily lost.
-func TestLostReplies(t *testing.T) {
+func TestLeaseSurvivesLostReplies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		l := connect(t, cluster)
-		held := acquire(t, l, "job")
+		held := mustAcquire(t, l, "job")
 		var lost atomic.Int32
 		for range 5 {
 			cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
@@ -210,8 +210,8 @@ func TestLostReplies(t *testing.T) {
 		if lost.Load() < 5 {
 			t.Errorf("only %d replies were lost", lost.Load())
 		}
-		release(t, held)
-		release(t, acquire(t, l, "job", NoWait()))
+		mustRelease(t, held)
+		mustRelease(t, mustAcquire(t, l, "job", NoWait()))
 	})
 }
 
@@ -275,7 +275,7 @@ func TestNeverTwoHolders(t *testing.T) {
 	})
 }
 
-func TestOptions(t *testing.T) {
+func TestInvalidOptionsAreRejected(t *testing.T) {
 	for name, opt := range map[string]Option{
 		"short": TTL(MinTTL - 1), "long": TTL(MaxTTL + 1), "label": Label(string(make([]byte, maxLabelBytes+1))),
 	} {
@@ -289,13 +289,13 @@ func TestOnExtendedMayCallUntil(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var held atomic.Pointer[Held]
 		var matches atomic.Int32
-		held.Store(acquire(t, connect(t, memcluster.Start(t, 3)), "job", OnExtended(func(until time.Time) {
+		held.Store(mustAcquire(t, connect(t, memcluster.Start(t, 3)), "job", OnExtended(func(until time.Time) {
 			if h := held.Load(); h != nil && h.Until().Equal(until) {
 				matches.Add(1)
 			}
 		})))
 		time.Sleep(time.Minute)
-		release(t, held.Load())
+		mustRelease(t, held.Load())
 		if matches.Load() == 0 {
 			t.Error("Until never returned the callback's argument")
 		}

@@ -29,8 +29,8 @@ type optionCase struct {
 	found, notified bool
 }
 
-// holder returns the lease stored in bucket, or the zero Info if it is not held.
-func (c *optionCase) holder(bucket string) Info {
+// leaseInfo returns the lease stored in bucket, or the zero Info if it is not held.
+func (c *optionCase) leaseInfo(bucket string) Info {
 	i, err := Get(c.t.Context(), c.client, c.name, Bucket(bucket))
 	if err != nil {
 		c.t.Fatal(err)
@@ -99,9 +99,9 @@ func TestOptionMatrix(t *testing.T) {
 		option  Option
 		honored func() bool
 	}{
-		"TTL":        {TTL(time.Hour), func() bool { return c.holder(DefaultBucket).TTL == time.Hour }},
-		"Label":      {Label("me"), func() bool { return c.holder(DefaultBucket).Label == "me" }},
-		"Bucket":     {Bucket("other"), func() bool { return c.found || c.holder("other").Token != 0 }},
+		"TTL":        {TTL(time.Hour), func() bool { return c.leaseInfo(DefaultBucket).TTL == time.Hour }},
+		"Label":      {Label("me"), func() bool { return c.leaseInfo(DefaultBucket).Label == "me" }},
+		"Bucket":     {Bucket("other"), func() bool { return c.found || c.leaseInfo("other").Token != 0 }},
 		"OnExtended": {OnExtended(func(time.Time) { c.notified = true }), func() bool { return c.notified }},
 		"NoWait":     {NoWait(), func() bool { return true }}, // must not block on a held lease
 	}

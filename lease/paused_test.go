@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// hang is an interceptor that makes a node unresponsive to clients while its connections stay open.
-func hang(ctx context.Context, _ string, _ any) error {
+// hangInterceptor is an interceptor that makes a node unresponsive to clients while its connections stay open.
+func hangInterceptor(ctx context.Context, _ string, _ any) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -22,7 +22,7 @@ func TestWaiterFailsOverFromPausedNode(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		for _, paused := range cluster.Nodes {
 			for _, delay := range []time.Duration{0, time.Second, 4 * time.Second} {
-				held := acquire(t, connect(t, cluster), "job", TTL(time.Hour))
+				held := mustAcquire(t, connect(t, cluster), "job", TTL(time.Hour))
 				waiter := connect(t, cluster)
 				var acquired time.Time
 				next := make(chan *Held)
@@ -34,10 +34,10 @@ func TestWaiterFailsOverFromPausedNode(t *testing.T) {
 					next <- held
 				}()
 				time.Sleep(time.Second)
-				paused.Intercept(hang)
-				paused.InterceptReplies(hang)
+				paused.Intercept(hangInterceptor)
+				paused.InterceptReplies(hangInterceptor)
 				time.Sleep(delay)
-				release(t, held)
+				mustRelease(t, held)
 				freed := time.Now()
 				if held = <-next; held == nil {
 					return
@@ -47,7 +47,7 @@ func TestWaiterFailsOverFromPausedNode(t *testing.T) {
 				}
 				cluster.Intercept(nil)
 				cluster.InterceptReplies(nil)
-				release(t, held)
+				mustRelease(t, held)
 			}
 		}
 	})

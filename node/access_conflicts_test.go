@@ -10,14 +10,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func conflictSamplesRequireRead(t *testing.T, g *secureNode) {
+func testConflictSamplesRequireRead(t *testing.T, g *secureNode) {
 	const bucket, name = "sampled", "conflict-viewer"
-	_, err := pb.NewClusterClient(g.conn(g.tlsConfigFor(user("admin"), time.Hour))).CreateBucket(t.Context(),
+	_, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).CreateBucket(t.Context(),
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: bucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	viewer := pb.NewClusterClient(g.conn(g.tlsConfigFor(user(name), time.Hour)))
+	viewer := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour)))
 	check := func(sampleBucket string, want codes.Code) {
 		t.Helper()
 		req := &pb.GetActivityRequest{Conflicts: &pb.ConflictQuery{SampleBucket: sampleBucket}}

@@ -13,8 +13,8 @@ func (n *Node) ChangeLocalGrant(g *pb.Grant, revoke bool) error {
 	return n.accessControl.Manager().GrantOrRevoke([]*pb.Grant{g}, revoke)
 }
 
-// PlanCluster plans a restore of all buckets and users to a time, or to the latest time if it is 0.
-func (n *Node) PlanCluster(ctx context.Context, atMs int64) (*backup.ClusterPlan, error) {
+// PlanClusterRestore plans a restore of all buckets and users to a time, or to the latest time if it is 0.
+func (n *Node) PlanClusterRestore(ctx context.Context, atMs int64) (*backup.ClusterPlan, error) {
 	return n.backup.Planner.PlanCluster(ctx, &pb.RestoreClusterRequest{AtMs: atMs})
 }
 

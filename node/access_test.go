@@ -22,20 +22,20 @@ func TestUsersWithLimitedPermissions(t *testing.T) {
 	t.Parallel()
 	g := startSecureNode(t, keepDefaultConfig)
 	for name, test := range map[string]func(*testing.T, *secureNode){
-		"write-only user cannot read":       writeOnlyUserCannotRead,
-		"revocation affects open streams":   revokedWhileOpen,
-		"certificate expiry ends a session": expiredWhileOpen,
-		"tokens are bound to their bucket":  tokensOfAnotherBucket,
-		"recreated bucket loses its grants": recreatedBucketLosesGrants,
-		"conflict samples require read":     conflictSamplesRequireRead,
+		"write-only user cannot read":       testWriteOnlyUserCannotRead,
+		"revocation affects open streams":   testRevokeDuringSession,
+		"certificate expiry ends a session": testCertExpiryEndsSession,
+		"tokens are bound to their bucket":  testCrossBucketTokens,
+		"recreated bucket loses its grants": testRecreatedBucketLosesGrants,
+		"conflict samples require read":     testConflictSamplesRequireRead,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
 }
 
-func (g *secureNode) bucket(name string) {
+func (g *secureNode) mustCreateBucket(name string) {
 	g.t.Helper()
-	_, err := pb.NewClusterClient(g.conn(g.tlsConfigFor(user("admin"), time.Hour))).CreateBucket(g.t.Context(), &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}})
+	_, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).CreateBucket(g.t.Context(), &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}})
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -48,12 +48,12 @@ func serializeResponse(reply proto.Message, err error) string {
 	return string(raw) + string(details)
 }
 
-// writeOnlyUserCannotRead sends valid and invalid writes, and the calls that must be denied, as a
+// testWriteOnlyUserCannotRead sends valid and invalid writes, and the calls that must be denied, as a
 // user with only the write permission. No response or error may reveal a stored value or sort key.
-func writeOnlyUserCannotRead(t *testing.T, g *secureNode) {
+func testWriteOnlyUserCannotRead(t *testing.T, g *secureNode) {
 	const secret = "PLANTED"
-	g.bucket("letters")
-	admin, app := g.kv("admin"), g.kv("writer")
+	g.mustCreateBucket("letters")
+	admin, app := g.kvClientFor("admin"), g.kvClientFor("writer")
 	g.grant(&pb.Grant{To: "writer", Right: pb.Right_RIGHT_WRITE, Bucket: "letters"}, &pb.Grant{To: "reader", Right: pb.Right_RIGHT_READ, Bucket: "letters"})
 	id := newRequestID(t)
 	for i := range 3 {
@@ -69,7 +69,7 @@ func writeOnlyUserCannotRead(t *testing.T, g *secureNode) {
 	if _, err := admin.Put(t.Context(), &pb.PutRequest{Bucket: "letters", Key: hidden, Value: []byte("x")}); err != nil {
 		t.Fatal(err)
 	}
-	got, err := g.kv("reader").Get(t.Context(), &pb.GetRequest{Bucket: "letters", Key: itemKey("box")})
+	got, err := g.kvClientFor("reader").Get(t.Context(), &pb.GetRequest{Bucket: "letters", Key: itemKey("box")})
 	if err != nil || len(got.GetVersions()) != 3 || !strings.Contains(serializeResponse(got, nil), secret) {
 		t.Fatalf("a reader sees %v, %v", got, err)
 	}
@@ -157,26 +157,26 @@ func newRequestID(t *testing.T) []byte {
 	return id[:]
 }
 
-// session is a user's session stream, used to read a single item repeatedly.
-type session struct {
+// userSession is a user's session stream, used to read a single item repeatedly.
+type userSession struct {
 	pb.KV_SessionClient
-	next uint64
+	lastID uint64
 }
 
-func (g *secureNode) session(kv pb.KVClient) *session {
+func (g *secureNode) openSession(kv pb.KVClient) *userSession {
 	g.t.Helper()
 	stream, err := kv.Session(g.t.Context())
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	return &session{KV_SessionClient: stream}
+	return &userSession{KV_SessionClient: stream}
 }
 
 // get returns the code of the reply, or the error with which the session has ended.
-func (s *session) get(bucket string) (codes.Code, error) {
-	s.next++
+func (s *userSession) get(bucket string) (codes.Code, error) {
+	s.lastID++
 	err := s.Send(&pb.SessionRequests{Requests: []*pb.SessionRequest{
-		{Id: s.next, Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: bucket, Key: itemKey("a")}}},
+		{Id: s.lastID, Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: bucket, Key: itemKey("a")}}},
 	}})
 	if err != nil {
 		return 0, err
@@ -188,11 +188,11 @@ func (s *session) get(bucket string) (codes.Code, error) {
 	return codes.Code(replies.GetReplies()[0].GetError().GetCode()), nil
 }
 
-// revokedWhileOpen checks that revoking a permission takes effect on an open session and on a scan
+// testRevokeDuringSession checks that revoking a permission takes effect on an open session and on a scan
 // in flight.
-func revokedWhileOpen(t *testing.T, g *secureNode) {
-	g.bucket("large")
-	admin := g.kv("admin")
+func testRevokeDuringSession(t *testing.T, g *secureNode) {
+	g.mustCreateBucket("large")
+	admin := g.kvClientFor("admin")
 	for i := range 24 { // more unread data than the connection can buffer
 		if _, err := admin.Put(t.Context(), &pb.PutRequest{Bucket: "large", Key: itemKey(fmt.Sprint(i)), Value: make([]byte, 1<<20)}); err != nil {
 			t.Fatal(err)
@@ -200,8 +200,8 @@ func revokedWhileOpen(t *testing.T, g *secureNode) {
 	}
 	right := &pb.Grant{To: "passing", Right: pb.Right_RIGHT_READ, Bucket: "large"}
 	g.grant(right)
-	app := g.kv("passing")
-	s := g.session(app)
+	app := g.kvClientFor("passing")
+	s := g.openSession(app)
 	if code, err := s.get("large"); code != codes.OK || err != nil {
 		t.Fatalf("a get in the session: %v, %v", code, err)
 	}
@@ -226,11 +226,11 @@ func revokedWhileOpen(t *testing.T, g *secureNode) {
 	}
 }
 
-// expiredWhileOpen checks that the node ends a session when the client's certificate expires.
-func expiredWhileOpen(t *testing.T, g *secureNode) {
+// testCertExpiryEndsSession checks that the node ends a session when the client's certificate expires.
+func testCertExpiryEndsSession(t *testing.T, g *secureNode) {
 	g.grant(&pb.Grant{To: "brief", Right: pb.Right_RIGHT_READ, Bucket: "default"})
-	app := pb.NewKVClient(g.conn(g.tlsConfigFor(user("brief"), 6*time.Second)))
-	s := g.session(app)
+	app := pb.NewKVClient(g.dialClientPort(g.tlsConfigFor(userIdentity("brief"), 6*time.Second)))
+	s := g.openSession(app)
 	if code, err := s.get("default"); code != codes.OK || err != nil {
 		t.Fatalf("a get in the session: %v, %v", code, err)
 	}
@@ -254,12 +254,12 @@ func expiredWhileOpen(t *testing.T, g *secureNode) {
 	}
 }
 
-// tokensOfAnotherBucket checks that the page tokens and causal contexts of one bucket are rejected
+// testCrossBucketTokens checks that the page tokens and causal contexts of one bucket are rejected
 // by another bucket with the same keys.
-func tokensOfAnotherBucket(t *testing.T, g *secureNode) {
-	g.bucket("theirs")
-	g.bucket("mine")
-	admin := g.kv("admin")
+func testCrossBucketTokens(t *testing.T, g *secureNode) {
+	g.mustCreateBucket("theirs")
+	g.mustCreateBucket("mine")
+	admin := g.kvClientFor("admin")
 	for _, bucket := range []string{"theirs", "mine"} {
 		for _, sort := range []string{"1", "2", "3"} {
 			key := &pb.ItemKey{PartitionKey: []byte("p"), SortKey: []byte(sort)}
@@ -270,10 +270,10 @@ func tokensOfAnotherBucket(t *testing.T, g *secureNode) {
 	}
 	g.grant(&pb.Grant{To: "owner", Right: pb.Right_RIGHT_READ, Bucket: "mine"}, &pb.Grant{To: "owner", Right: pb.Right_RIGHT_WRITE, Bucket: "mine"},
 		&pb.Grant{To: "owner", Right: pb.Right_RIGHT_DELETE, Bucket: "mine"})
-	app := g.kv("owner")
+	app := g.kvClientFor("owner")
 	for _, c := range []struct {
-		from, to         string
-		paged, contextOf codes.Code
+		from, to                      string
+		wantPageCode, wantContextCode codes.Code
 	}{
 		{"mine", "mine", codes.OK, codes.OK},
 		{"theirs", "mine", codes.InvalidArgument, codes.InvalidArgument},
@@ -288,34 +288,34 @@ func tokensOfAnotherBucket(t *testing.T, g *secureNode) {
 		item := page.GetItems()[0]
 		query.Bucket, query.PageToken = c.to, page.GetNextPageToken()
 		next, err := app.Query(t.Context(), query)
-		if status.Code(err) != c.paged {
+		if status.Code(err) != c.wantPageCode {
 			t.Errorf("a page token of %s in %s: %v, %v", c.from, c.to, next, err)
 		}
 		_, err = app.Put(t.Context(), &pb.PutRequest{Bucket: c.to, Key: item.GetKey(), Value: []byte("x"), Context: item.GetContext()})
-		if status.Code(err) != c.contextOf {
+		if status.Code(err) != c.wantContextCode {
 			t.Errorf("a put with a context of %s in %s: %v", c.from, c.to, err)
 		}
 		_, err = app.Delete(t.Context(), &pb.DeleteRequest{Bucket: c.to, Key: item.GetKey(), Context: item.GetContext()})
-		if status.Code(err) != c.contextOf {
+		if status.Code(err) != c.wantContextCode {
 			t.Errorf("a delete with a context of %s in %s: %v", c.from, c.to, err)
 		}
 	}
 }
 
-// recreatedBucketLosesGrants checks that a grant does not survive dropping a bucket and recreating it under the same
+// testRecreatedBucketLosesGrants checks that a grant does not survive dropping a bucket and recreating it under the same
 // name.
-func recreatedBucketLosesGrants(t *testing.T, g *secureNode) {
-	g.bucket("leased")
+func testRecreatedBucketLosesGrants(t *testing.T, g *secureNode) {
+	g.mustCreateBucket("leased")
 	g.grant(&pb.Grant{To: "tenant", Right: pb.Right_RIGHT_READ, Bucket: "leased"})
-	app := g.kv("tenant")
+	app := g.kvClientFor("tenant")
 	get := &pb.GetRequest{Bucket: "leased", Key: itemKey("a")}
 	if _, err := app.Get(t.Context(), get); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := pb.NewClusterClient(g.conn(g.tlsConfigFor(user("admin"), time.Hour))).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "leased"}); err != nil {
+	if _, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "leased"}); err != nil {
 		t.Fatal(err)
 	}
-	g.bucket("leased")
+	g.mustCreateBucket("leased")
 	if _, err := app.Get(t.Context(), get); status.Code(err) != codes.PermissionDenied {
 		t.Errorf("the old grant applies to the recreated bucket: %v", err)
 	}

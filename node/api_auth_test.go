@@ -54,8 +54,8 @@ func (p *apiProbe) requestContext(scheme string) context.Context {
 	return <-p.contexts
 }
 
-func (p *apiProbe) clientOf(name string) *client.Client {
-	c, err := client.Open(p.t.Context(), []string{p.Addrs().Client}, client.WithTLS(p.tlsConfigFor(user(name), time.Hour)))
+func (p *apiProbe) clientForUser(name string) *client.Client {
+	c, err := client.Open(p.t.Context(), []string{p.Addrs().Client}, client.WithTLS(p.tlsConfigFor(userIdentity(name), time.Hour)))
 	if err != nil {
 		p.t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestAccessKeyLifecycle(t *testing.T) {
 	long.Test(t)
 	p := startAPIProbe(t, config.TLSRequire)
 	p.waitUntil("the node has a key", func() bool { return len(p.accessControl.Manager().Keys()) > 0 })
-	admin, ctx := p.clientOf("admin"), p.requestContext("https")
+	admin, ctx := p.clientForUser("admin"), p.requestContext("https")
 	token, err := admin.CreateToken(t.Context(), "app", time.Hour, client.AsAccessKey())
 	if err != nil {
 		t.Fatal(err)
@@ -78,7 +78,7 @@ func TestAccessKeyLifecycle(t *testing.T) {
 		t.Fatalf("the lookup does not return the issued secret: %v", err)
 	}
 	_, err = p.backend.LookUpAccessKey(p.requestContext("http"), id)
-	if status.Code(err) != codes.Unauthenticated || p.logLines("event=refused", "requires TLS") != 1 {
+	if status.Code(err) != codes.Unauthenticated || p.countLogLines("event=refused", "requires TLS") != 1 {
 		t.Errorf("a lookup without TLS must be denied and logged: %v", err)
 	}
 	signed := metadata.NewIncomingContext(ctx, metadata.Pairs("authorization", "Bearer "+key.Token.Reveal()))
@@ -87,7 +87,7 @@ func TestAccessKeyLifecycle(t *testing.T) {
 		t.Errorf("the key must have the permissions of its user: %v", err)
 	}
 
-	if _, err := p.clientOf("bob").RevokeToken(t.Context(), id); !errors.Is(err, client.ErrPermission) {
+	if _, err := p.clientForUser("bob").RevokeToken(t.Context(), id); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("a user without the admin permission revokes an access key ID: %v", err)
 	}
 	if _, err := admin.RevokeToken(t.Context(), id); err != nil {
@@ -96,25 +96,25 @@ func TestAccessKeyLifecycle(t *testing.T) {
 	if _, err := p.backend.LookUpAccessKey(ctx, id); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("the lookup of a revoked key: %v", err)
 	}
-	if p.logLines("event=CreateToken", "access key for app", token.ID) != 1 ||
+	if p.countLogLines("event=CreateToken", "access key for app", token.ID) != 1 ||
 		strings.Contains(fmt.Sprintf("%s %#v %#v", p.log.String(), token, key), secretKey) {
 		t.Errorf("the creation must be audited, and the secret never printed:\n%s", p.log.String())
 	}
 }
 
-func TestInternalContext(t *testing.T) {
+func TestInternalContextActsAsNode(t *testing.T) {
 	for _, mode := range []string{config.TLSRequire, config.TLSAccept} {
 		p := startAPIProbe(t, mode)
 		ctx, cluster := p.backend.InternalContext(t.Context()), pb.NewClusterClient(p.backend.Conn)
 		_, err := cluster.CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "own"}})
-		if err != nil || p.logLines("event=CreateBucket", "user=node:n1") != 1 {
+		if err != nil || p.countLogLines("event=CreateBucket", "user=node:n1") != 1 {
 			t.Fatalf("%s: the call must succeed and be audited: %v\n%s", mode, err, p.log.String())
 		}
 		stream, err := pb.NewKVClient(p.backend.Conn).Scan(ctx, &pb.ScanRequest{Bucket: "own"})
 		for err == nil {
 			_, err = stream.Recv()
 		}
-		if !errors.Is(err, io.EOF) || p.logLines("event=refused") > 0 {
+		if !errors.Is(err, io.EOF) || p.countLogLines("event=refused") > 0 {
 			t.Errorf("%s: the scan ended with %v\n%s", mode, err, p.log.String())
 		}
 		_, err = cluster.CreateToken(ctx, &pb.CreateTokenRequest{User: "admin", TtlMs: 1000})
@@ -129,7 +129,7 @@ func TestAPIRequiresCredentials(t *testing.T) {
 	for mode, want := range map[string]bool{config.TLSRequire: true, config.TLSAccept: false} {
 		p := startAPIProbe(t, mode)
 		remote := p.requestContext("https")
-		if p.backend.RecordBadSignature(remote, errors.New("mismatch")); p.logLines("why=mismatch") != 1 {
+		if p.backend.RecordBadSignature(remote, errors.New("mismatch")); p.countLogLines("why=mismatch") != 1 {
 			t.Errorf("%s: a bad signature was not logged", mode)
 		}
 		for _, ctx := range []context.Context{remote, p.requestContext("http"), t.Context()} {

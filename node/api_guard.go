@@ -31,7 +31,7 @@ func (b *APIBackend) CheckOrigin(w http.ResponseWriter, r *http.Request) (status
 	h := w.Header()
 	maps.Copy(h, apiSecurityHeaders)
 	conn := tlsconn.FromContext(r.Context())
-	if (conn == nil || !conn.UsesTLS) && !nodehttp.AllowedHost(r.Host, b.Hosts) {
+	if (conn == nil || !conn.UsesTLS) && !nodehttp.IsAllowedHost(r.Host, b.Hosts) {
 		return http.StatusMisdirectedRequest, fmt.Errorf(
 			"unrecognized host name %.100q: use the node's IP address or TLS, or add the name to --api-hosts", r.Host)
 	}

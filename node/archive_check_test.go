@@ -18,17 +18,17 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// checkedArchive wraps a node's archive store so that a test can count, pad or block the listings
+// instrumentedArchive wraps a node's archive store so that a test can count, pad or block the listings
 // of the whole cluster folder.
-type checkedArchive struct {
-	dir      string
-	listings atomic.Int64
-	extra    atomic.Int64 // number of fake entries appended to each listing
-	hang     atomic.Bool
+type instrumentedArchive struct {
+	dir          string
+	listings     atomic.Int64
+	extraEntries atomic.Int64 // number of fake entries appended to each listing
+	hangListings atomic.Bool
 }
 
-func (a *checkedArchive) open(address string, o store.Options) (*store.Store, error) {
-	place, err := store.Open(address, o)
+func (a *instrumentedArchive) open(address string, o store.Options) (*store.Store, error) {
+	archiveStore, err := store.Open(address, o)
 	if err != nil {
 		return nil, err
 	}
@@ -36,29 +36,29 @@ func (a *checkedArchive) open(address string, o store.Options) (*store.Store, er
 	var out memarchive.Overrides
 	out.List = func(ctx context.Context, prefix, after string) iter.Seq2[store.Entry, error] {
 		if len(prefix) != len("0123456789abcdef0123456789abcdef/") {
-			return place.List(ctx, prefix, after)
+			return archiveStore.List(ctx, prefix, after)
 		}
 		return func(yield func(store.Entry, error) bool) {
-			if a.listings.Add(1); a.hang.Load() {
+			if a.listings.Add(1); a.hangListings.Load() {
 				<-ctx.Done()
 			}
-			for entry, err := range place.List(ctx, prefix, after) {
+			for entry, err := range archiveStore.List(ctx, prefix, after) {
 				if !yield(entry, err) {
 					return
 				}
 			}
-			for i := int64(0); i < a.extra.Load() && yield(store.Entry{Name: fmt.Sprintf("%sz%09d", prefix, i)}, nil); {
+			for i := int64(0); i < a.extraEntries.Load() && yield(store.Entry{Name: fmt.Sprintf("%sz%09d", prefix, i)}, nil); {
 				i++
 			}
 		}
 	}
-	return out.Apply(place), nil
+	return out.Apply(archiveStore), nil
 }
 
-func withCheckedArchive(t *testing.T, test func(*testing.T, *memcluster.Cluster, *client.Client, *checkedArchive)) {
-	configure := newArchive(t)
+func withInstrumentedArchive(t *testing.T, test func(*testing.T, *memcluster.Cluster, *client.Client, *instrumentedArchive)) {
+	configure := newArchiveConfigurer(t)
 	synctest.Test(t, func(t *testing.T) {
-		a := new(checkedArchive)
+		a := new(instrumentedArchive)
 		c := memcluster.StartWithOptions(t, func(o *node.Options) {
 			configure(0, &o.Config)
 			o.OpenArchive = a.open
@@ -73,7 +73,7 @@ func withCheckedArchive(t *testing.T, test func(*testing.T, *memcluster.Cluster,
 }
 
 func TestArchiveCheckHasBoundedCost(t *testing.T) {
-	withCheckedArchive(t, func(t *testing.T, c *memcluster.Cluster, cl *client.Client, a *checkedArchive) {
+	withInstrumentedArchive(t, func(t *testing.T, c *memcluster.Cluster, cl *client.Client, a *instrumentedArchive) {
 		poll := func(ask func()) int64 {
 			before := a.listings.Load()
 			for range 120 {
@@ -89,7 +89,7 @@ func TestArchiveCheckHasBoundedCost(t *testing.T) {
 		}); n != 0 {
 			t.Errorf("progress polls and scrapes listed the archive %d times", n)
 		}
-		a.extra.Store(200_000) // takes 200 list requests, so the result is cached for about 20 s
+		a.extraEntries.Store(200_000) // takes 200 list requests, so the result is cached for about 20 s
 		if n := poll(func() {
 			_, err := cl.CheckArchive(t.Context())
 			must(t, err)
@@ -100,8 +100,8 @@ func TestArchiveCheckHasBoundedCost(t *testing.T) {
 }
 
 func TestArchiveCheckRepliesWhileArchiveHangs(t *testing.T) {
-	withCheckedArchive(t, func(t *testing.T, _ *memcluster.Cluster, cl *client.Client, a *checkedArchive) {
-		a.hang.Store(true)
+	withInstrumentedArchive(t, func(t *testing.T, _ *memcluster.Cluster, cl *client.Client, a *instrumentedArchive) {
+		a.hangListings.Store(true)
 		hung := time.Now()
 		got, err := cl.CheckArchive(t.Context())
 		must(t, err)
@@ -118,7 +118,7 @@ func TestArchiveCheckRepliesWhileArchiveHangs(t *testing.T) {
 }
 
 func TestUnrestorableArchiveRaisesMetric(t *testing.T) {
-	withCheckedArchive(t, func(t *testing.T, c *memcluster.Cluster, cl *client.Client, a *checkedArchive) {
+	withInstrumentedArchive(t, func(t *testing.T, c *memcluster.Cluster, cl *client.Client, a *instrumentedArchive) {
 		want := func(when string, value float64) {
 			t.Helper()
 			if got := readMetric(t, c, "archive_unrestorable"); got != value {

@@ -18,12 +18,12 @@ import (
 
 var rewriteArchive = flag.Bool("rewrite-archive", false, "write testdata/archive-1.zip anew: never again once a release writes that format")
 
-// oldArchive holds the expected contents of a golden archive. It is stored with the archive as
+// goldenArchiveContents holds the expected contents of a golden archive. It is stored with the archive as
 // want.json.
-type oldArchive struct {
-	At     time.Time           `json:"at"`
-	AtThat map[string][]string `json:"atThat"`
-	Latest map[string][]string `json:"latest"`
+type goldenArchiveContents struct {
+	At          time.Time           `json:"at"`
+	PointInTime map[string][]string `json:"atThat"`
+	Latest      map[string][]string `json:"latest"`
 }
 
 // TestRestoreOldArchive checks that an archive written by an earlier release still restores to the
@@ -32,16 +32,16 @@ func TestRestoreOldArchive(t *testing.T) {
 	long.Test(t)
 	const file = "testdata/archive-1.zip"
 	if *rewriteArchive {
-		writeOldArchive(t, file)
+		writeGoldenArchive(t, file)
 	}
-	kept, err := zip.OpenReader(file)
+	zipFile, err := zip.OpenReader(file)
 	must(t, err)
-	defer kept.Close()
+	defer zipFile.Close()
 	dir := t.TempDir()
-	must(t, os.CopyFS(dir, kept))
+	must(t, os.CopyFS(dir, zipFile))
 	text, err := os.ReadFile(filepath.Join(dir, "want.json"))
 	must(t, err)
-	var want oldArchive
+	var want goldenArchiveContents
 	must(t, json.Unmarshal(text, &want))
 
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, IgnoreUnrelatedGoroutines: true,
@@ -49,7 +49,7 @@ func TestRestoreOldArchive(t *testing.T) {
 			c.Archive, c.ArchiveKey = filepath.Join(dir, "archive"), filepath.Join(dir, "key")
 		}})
 	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "carts", To: "then", AtMs: want.At.UnixMilli()})
-	c.wantContents(1, "then", want.AtThat)
+	c.wantContents(1, "then", want.PointInTime)
 	c.restoreAndWait(1, &pb.RestoreBucketRequest{Bucket: "carts", To: "latest"})
 	c.wantContents(2, "latest", want.Latest)
 	all, err := c.Admin(0).RestoreCluster(t.Context(), &pb.RestoreClusterRequest{Apply: true})
@@ -61,16 +61,16 @@ func TestRestoreOldArchive(t *testing.T) {
 		return len(c.describeArchive(0).GetRestores())+len(c.describeArchive(1).GetRestores())+len(c.describeArchive(2).GetRestores()) == 0
 	})
 	c.wantContents(0, "carts", want.Latest)
-	if len(want.AtThat) != 40 || len(want.Latest) != 30 {
-		t.Errorf("the archive has %d and %d items", len(want.AtThat), len(want.Latest))
+	if len(want.PointInTime) != 40 || len(want.Latest) != 30 {
+		t.Errorf("the archive has %d and %d items", len(want.PointInTime), len(want.Latest))
 	}
 }
 
-// writeOldArchive writes a golden archive that contains siblings, deletes, overwrites and full
+// writeGoldenArchive writes a golden archive that contains siblings, deletes, overwrites and full
 // backups.
-func writeOldArchive(t *testing.T, file string) {
+func writeGoldenArchive(t *testing.T, file string) {
 	var dir, secret string
-	configure := newArchive(t)
+	configure := newArchiveConfigurer(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3, Configure: func(i int, c *config.Config) {
 		configure(i, c)
 		c.ArchiveInterval, c.Partitions = 2*time.Second, 16
@@ -80,7 +80,7 @@ func writeOldArchive(t *testing.T, file string) {
 	contexts := map[string][]byte{}
 	write := func(from, to int, value string) {
 		for i := from; i < to; i++ {
-			k := numbered("k", i)
+			k := numberedName("k", i)
 			contexts[k] = c.put(i%3, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte(value + k), Context: contexts[k]}).GetContext()
 		}
 	}
@@ -96,13 +96,13 @@ func writeOldArchive(t *testing.T, file string) {
 		time.Sleep(time.Second)
 	}
 	c.put(0, &pb.PutRequest{Bucket: "carts", Key: key("k0001", ""), Value: []byte("sibling")})
-	want := oldArchive{AtThat: c.contents(0, "carts"), At: time.Now().Truncate(time.Second).Add(time.Second)}
+	want := goldenArchiveContents{PointInTime: c.bucketContents(0, "carts"), At: time.Now().Truncate(time.Second).Add(time.Second)}
 	time.Sleep(time.Until(want.At) + 100*time.Millisecond)
 	for i := range 10 {
-		c.delete(i%3, &pb.DeleteRequest{Bucket: "carts", Key: key(numbered("k", i), "")})
+		c.delete(i%3, &pb.DeleteRequest{Bucket: "carts", Key: key(numberedName("k", i), "")})
 	}
 	write(20, 25, "bad ")
-	want.Latest = c.contents(0, "carts")
+	want.Latest = c.bucketContents(0, "carts")
 	c.waitArchived(1)
 	text, err := json.MarshalIndent(want, "", "  ")
 	must(t, err)
@@ -112,10 +112,10 @@ func writeOldArchive(t *testing.T, file string) {
 	must(t, err)
 	must(t, os.WriteFile(filepath.Join(out, "key"), text, 0o600))
 	must(t, os.CopyFS(filepath.Join(out, "archive"), os.DirFS(dir)))
-	kept, err := os.Create(file)
+	zipFile, err := os.Create(file)
 	must(t, err)
-	w := zip.NewWriter(kept)
+	w := zip.NewWriter(zipFile)
 	must(t, w.AddFS(os.DirFS(out)))
 	must(t, w.Close())
-	must(t, kept.Close())
+	must(t, zipFile.Close())
 }

@@ -20,7 +20,7 @@ import (
 // TestArchiveMetrics checks the metrics that alerts rely on before, during and after an archive
 // outage.
 func TestArchiveMetrics(t *testing.T) {
-	configure := newArchive(t)
+	configure := newArchiveConfigurer(t)
 	dir := ""
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.StartWith(t, func(cfg *config.Config) {
@@ -30,40 +30,40 @@ func TestArchiveMetrics(t *testing.T) {
 		cl, err := client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial))
 		must(t, err)
 		defer func() { must(t, cl.Close()) }()
-		figure := func(name string) float64 { return readMetric(t, c, "archive_"+name) }
+		metric := func(name string) float64 { return readMetric(t, c, "archive_"+name) }
 		put := func() {
 			for i := range 20 {
-				_, err := cl.Put(t.Context(), "default", client.NewKey(numbered("k", i), ""), []byte("value"))
+				_, err := cl.Put(t.Context(), "default", client.NewKey(numberedName("k", i), ""), []byte("value"))
 				must(t, err)
 			}
 		}
 
 		put()
 		for _, name := range []string{"loss_seconds", "spool_bytes", "uploads_total", "uploads_failed_total", "base_age_seconds"} {
-			if got := figure(name); got != 0 {
+			if got := metric(name); got != 0 {
 				t.Errorf("without an archive: %s is %v", name, got)
 			}
 		}
 		must(t, cl.SetArchiving(t.Context(), true))
 		put()
 		time.Sleep(20 * time.Minute)
-		if loss, spool, uploads, failed := figure("loss_seconds"), figure("spool_bytes"), figure("uploads_total"), figure("uploads_failed_total"); loss != 0 ||
+		if loss, spool, uploads, failed := metric("loss_seconds"), metric("spool_bytes"), metric("uploads_total"), metric("uploads_failed_total"); loss != 0 ||
 			spool != 0 || uploads == 0 || failed != 0 {
 			t.Errorf("archive up to date: loss %v, spool %v, uploads %v, failed %v", loss, spool, uploads, failed)
 		}
-		if age := figure("base_age_seconds"); age < 60 || age > 20*60 {
+		if age := metric("base_age_seconds"); age < 60 || age > 20*60 {
 			t.Errorf("the first full backup is %v s old", age)
 		}
 
 		must(t, os.Rename(dir, dir+".away"))
-		uploads := figure("uploads_total")
+		uploads := metric("uploads_total")
 		put()
 		time.Sleep(5 * time.Minute)
 		// Allow an extra minute: idle nodes advance the latest restorable time only once a minute.
-		if loss := figure("loss_seconds"); loss < 290 || loss > 370 {
+		if loss := metric("loss_seconds"); loss < 290 || loss > 370 {
 			t.Errorf("loss is %v s after 300", loss)
 		}
-		if spool, failed := figure("spool_bytes"), figure("uploads_failed_total"); spool == 0 || failed == 0 || figure("uploads_total") != uploads {
+		if spool, failed := metric("spool_bytes"), metric("uploads_failed_total"); spool == 0 || failed == 0 || metric("uploads_total") != uploads {
 			t.Errorf("during the outage: spool %v, failed %v", spool, failed)
 		}
 		a, err := cl.DescribeArchive(t.Context())
@@ -74,7 +74,7 @@ func TestArchiveMetrics(t *testing.T) {
 
 		must(t, os.Rename(dir+".away", dir))
 		time.Sleep(time.Minute)
-		if loss, spool := figure("loss_seconds"), figure("spool_bytes"); loss != 0 || spool != 0 {
+		if loss, spool := metric("loss_seconds"), metric("spool_bytes"); loss != 0 || spool != 0 {
 			t.Errorf("the archive is back: loss %v, spool %v", loss, spool)
 		}
 	})

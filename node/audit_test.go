@@ -18,8 +18,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// logLines returns the number of lines in the node's log that contain all parts.
-func (g *loginNode) logLines(parts ...string) (n int) {
+// countLogLines returns the number of lines in the node's log that contain all parts.
+func (g *loginNode) countLogLines(parts ...string) (n int) {
 lines:
 	for line := range strings.Lines(g.log.String()) {
 		for _, part := range parts {
@@ -34,16 +34,16 @@ lines:
 
 func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
 	g := startLoginNode(t)
-	conn := g.conn(g.tlsConfigFor(user("app"), time.Hour))
+	conn := g.dialClientPort(g.tlsConfigFor(userIdentity("app"), time.Hour))
 	_, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("PLANTED")})
-	if status.Code(err) != codes.PermissionDenied || g.logLines("event=refused") != 1 || g.logLines("PLANTED") > 0 {
+	if status.Code(err) != codes.PermissionDenied || g.countLogLines("event=refused") != 1 || g.countLogLines("PLANTED") > 0 {
 		t.Errorf("a refused read must be logged without its key: %v\n%s", err, g.log.String())
 	}
 	refused := 0
-	for _, method := range g.methods() {
-		if strings.Contains(method, ".Cluster/") && status.Code(callEmpty(t, conn, method)) == codes.PermissionDenied {
+	for _, method := range g.grpcMethods() {
+		if strings.Contains(method, ".Cluster/") && status.Code(callWithEmptyRequest(t, conn, method)) == codes.PermissionDenied {
 			refused++
-			if n := g.logLines("WARN", "event="+path.Base(method)+" ", "user=app", "outcome=FORBIDDEN"); n != 1 {
+			if n := g.countLogLines("WARN", "event="+path.Base(method)+" ", "user=app", "outcome=FORBIDDEN"); n != 1 {
 				t.Errorf("%s has %d audit entries, want 1", method, n)
 			}
 		}
@@ -54,7 +54,7 @@ func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
 	for range 500 {
 		_, _ = pb.NewClusterClient(conn).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "default"})
 	}
-	if n := g.logLines("event=DropBucket target=default user=app"); n < 50 || n > 300 {
+	if n := g.countLogLines("event=DropBucket target=default user=app"); n < 50 || n > 300 {
 		t.Errorf("a flood of 500 calls has %d audit entries", n)
 	}
 }
@@ -71,18 +71,18 @@ func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 	}{
 		{identity.Name{}, pb.Cluster_ChangeRights_FullMethodName, "requires a user certificate"},
 		{identity.Name{}, pb.Cluster_Login_FullMethodName, "too large"},
-		{user("app"), pb.Cluster_ChangeRights_FullMethodName, "lacks the admin permission"},
-		{user("app"), pb.Cluster_CreateBucket_FullMethodName, "too large"},
-		{user("app"), pb.Cluster_Ring_FullMethodName, "too large"},
-		{user("admin"), pb.Cluster_ChangeRights_FullMethodName, "failed to decode"},
+		{userIdentity("app"), pb.Cluster_ChangeRights_FullMethodName, "lacks the admin permission"},
+		{userIdentity("app"), pb.Cluster_CreateBucket_FullMethodName, "too large"},
+		{userIdentity("app"), pb.Cluster_Ring_FullMethodName, "too large"},
+		{userIdentity("admin"), pb.Cluster_ChangeRights_FullMethodName, "failed to decode"},
 	} {
-		err := g.conn(g.tlsConfigFor(c.caller, time.Hour)).Invoke(t.Context(), c.method, request, &emptypb.Empty{})
+		err := g.dialClientPort(g.tlsConfigFor(c.caller, time.Hour)).Invoke(t.Context(), c.method, request, &emptypb.Empty{})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s by %q: got %v, want %q", c.method, c.caller.Name, err, c.want)
 		}
 	}
 	for _, event := range []string{"ChangeRights", "CreateBucket"} {
-		if n := g.logLines("event="+event, "user=app"); n != 1 {
+		if n := g.countLogLines("event="+event, "user=app"); n != 1 {
 			t.Errorf("the refused %s call has %d audit entries, want 1", event, n)
 		}
 	}
@@ -90,25 +90,25 @@ func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 
 func TestRevokeToken(t *testing.T) {
 	g, ctx := startLoginNode(t), t.Context()
-	admin := g.mustOpen(g.admin)
+	admin := g.mustOpenClient(g.adminCertDir)
 	create := func(c *client.Client, user string, ttl time.Duration) (client.Token, *client.Client) {
 		token, err := c.CreateToken(ctx, user, ttl)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return token, g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
+		return token, g.mustOpenClient(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
 	}
 	g.grant(&pb.Grant{To: "ann", Right: pb.Right_RIGHT_READ, Bucket: "default"})
 	stolen, thief := create(admin, "ann", time.Hour)
 	child, byChild := create(thief, "ann", time.Minute)
 	_, ann := create(admin, "ann", time.Hour)
 	_, bob := create(admin, "bob", time.Hour)
-	stream, err := pb.NewKVClient(g.conn(g.tlsConfigFor(identity.Name{}, 0))).Session(
+	stream, err := pb.NewKVClient(g.dialClientPort(g.tlsConfigFor(identity.Name{}, 0))).Session(
 		metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+stolen.Text()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	open := &session{KV_SessionClient: stream}
+	open := &userSession{KV_SessionClient: stream}
 
 	if _, err := bob.RevokeToken(ctx, stolen.ID); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("another user revokes the token: %v", err)
@@ -149,9 +149,9 @@ func TestRevokeToken(t *testing.T) {
 	if g.metadataManager.Snapshot().CheckCompatible(older) == nil {
 		t.Error("a node that would ignore the revocation can still join")
 	}
-	if g.logLines("event=CreateToken", " token_id="+child.ID, "caller_token_id="+stolen.ID) != 1 ||
-		g.logLines("event=RevokeToken", "user=ann", "outcome=done", " token_id="+stolen.ID) != 1 ||
-		g.logLines("slt1_") > 0 {
+	if g.countLogLines("event=CreateToken", " token_id="+child.ID, "caller_token_id="+stolen.ID) != 1 ||
+		g.countLogLines("event=RevokeToken", "user=ann", "outcome=done", " token_id="+stolen.ID) != 1 ||
+		g.countLogLines("slt1_") > 0 {
 		t.Errorf("the audit log must contain the token IDs and no token:\n%s", g.log.String())
 	}
 }

@@ -33,11 +33,11 @@ func TestBatchMatchesSingleRequests(t *testing.T) {
 			batched := &batchScript{t: t, kv: pb.NewKVClient(conn), bucket: bucket, batched: true}
 			single.run()
 			batched.run()
-			if len(batched.log) != len(single.log) {
-				t.Fatalf("%s: got %d results, want %d", bucket, len(batched.log), len(single.log))
+			if len(batched.results) != len(single.results) {
+				t.Fatalf("%s: got %d results, want %d", bucket, len(batched.results), len(single.results))
 			}
-			for i, want := range single.log {
-				if got := batched.log[i]; got != want {
+			for i, want := range single.results {
+				if got := batched.results[i]; got != want {
 					t.Errorf("%s:\n batch: %s\nsingle: %s", bucket, got, want)
 				}
 			}
@@ -52,36 +52,36 @@ type batchScript struct {
 	bucket  string
 	batched bool
 	keys    []*pb.ItemKey
-	log     []string
+	results []string
 }
 
 func (s *batchScript) run() {
 	for i := range 9 {
-		s.keys = append(s.keys, key(numbered("k", i), fmt.Sprint(s.batched)))
+		s.keys = append(s.keys, key(numberedName("k", i), fmt.Sprint(s.batched)))
 	}
-	first := s.items("a", nil)
+	first := s.makeItems("a", nil)
 	s.put("first write", first)
-	if !strings.Contains(s.log[0], "versions=1") {
-		s.t.Fatalf("%s: %s", s.bucket, s.log[0])
+	if !strings.Contains(s.results[0], "versions=1") {
+		s.t.Fatalf("%s: %s", s.bucket, s.results[0])
 	}
 	s.put("retry", first)
-	contexts := s.put("blind write", s.items("b", nil))
-	contexts = s.put("with context", s.items("c", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
-	s.put("with TTL", s.items("d", func(i int, w *pb.BatchPutItem) { w.Context, w.Ttl = contexts[i], ttl(time.Hour) }))
-	s.put("keep TTL", s.items("e", func(_ int, w *pb.BatchPutItem) {
+	contexts := s.put("blind write", s.makeItems("b", nil))
+	contexts = s.put("with context", s.makeItems("c", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
+	s.put("with TTL", s.makeItems("d", func(i int, w *pb.BatchPutItem) { w.Context, w.Ttl = contexts[i], ttl(time.Hour) }))
+	s.put("keep TTL", s.makeItems("e", func(_ int, w *pb.BatchPutItem) {
 		w.Context, w.Ttl = []byte("*"), &pb.TimeToLive{Keep: new(pb.KeepTimeToLive)}
 	}))
-	s.put("duplicate keys", append(s.items("f", nil), s.items("f", nil)...))
-	wildcard := s.items("g", func(_ int, w *pb.BatchPutItem) { w.Context = []byte("*") })
+	s.put("duplicate keys", append(s.makeItems("f", nil), s.makeItems("f", nil)...))
+	wildcard := s.makeItems("g", func(_ int, w *pb.BatchPutItem) { w.Context = []byte("*") })
 	contexts = s.put("wildcard", wildcard)
-	s.put("invalid items", s.items("h", invalidateEveryOtherItem))
+	s.put("invalid items", s.makeItems("h", invalidateEveryOtherItem))
 	s.put("wildcard retry", wildcard)
-	s.delete("delete with context", s.items("", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
-	s.put("large values", s.items("i", func(i int, w *pb.BatchPutItem) { w.Value = make([]byte, i%3*40<<10) }))
-	s.delete("invalid deletes", s.items("", invalidateEveryOtherItem))
-	deletes := s.items("", nil)
+	s.delete("delete with context", s.makeItems("", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
+	s.put("large values", s.makeItems("i", func(i int, w *pb.BatchPutItem) { w.Value = make([]byte, i%3*40<<10) }))
+	s.delete("invalid deletes", s.makeItems("", invalidateEveryOtherItem))
+	deletes := s.makeItems("", nil)
 	s.delete("delete", deletes)
-	s.put("after delete", s.items("j", nil))
+	s.put("after delete", s.makeItems("j", nil))
 	s.delete("delete retry", deletes)
 }
 
@@ -100,9 +100,9 @@ func invalidateEveryOtherItem(i int, w *pb.BatchPutItem) {
 	}
 }
 
-// items returns one write per key, after applying change if it is not nil.
-func (s *batchScript) items(value string, change func(int, *pb.BatchPutItem)) []*pb.BatchPutItem {
-	items := batchPutOf(s.keys, value, nil).GetItems()
+// makeItems returns one write per key, after applying change if it is not nil.
+func (s *batchScript) makeItems(value string, change func(int, *pb.BatchPutItem)) []*pb.BatchPutItem {
+	items := newBatchPutRequest(s.keys, value, nil).GetItems()
 	for i := 0; i < len(items) && change != nil; i++ {
 		change(i, items[i])
 	}
@@ -118,7 +118,7 @@ func (s *batchScript) put(step string, items []*pb.BatchPutItem) [][]byte {
 			s.t.Fatal(err)
 		}
 	}
-	start := len(s.log)
+	start := len(s.results)
 	for i, w := range items {
 		var r *pb.PutResponse
 		var err error
@@ -132,7 +132,7 @@ func (s *batchScript) put(step string, items []*pb.BatchPutItem) [][]byte {
 		s.record(step, i%len(s.keys), err, "versions=%d repeated=%t context=%t TTL=%v",
 			r.GetVersions(), r.GetRepeated(), len(r.GetContext()) > 0, remainingTTL(r.GetExpiresAtMs()))
 	}
-	slices.Sort(s.log[start:]) // a batch does not order the writes of one key
+	slices.Sort(s.results[start:]) // a batch does not order the writes of one key
 	return s.get(step)
 }
 
@@ -198,7 +198,7 @@ func (s *batchScript) record(step string, item int, err error, format string, ar
 	if err != nil {
 		result = fmt.Sprintf("%v (%s)", err, reasonOf(err))
 	}
-	s.log = append(s.log, fmt.Sprintf("%s, item %d: %s", step, item, result))
+	s.results = append(s.results, fmt.Sprintf("%s, item %d: %s", step, item, result))
 }
 
 func remainingTTL(expiresAtMs int64) time.Duration {

@@ -29,13 +29,13 @@ func dialFirstNode(t *testing.T, c *memcluster.Cluster) *grpc.ClientConn {
 
 func numberedKeys(prefix string, n int) (keys []*pb.ItemKey) {
 	for i := range n {
-		keys = append(keys, key(numbered(prefix, i), ""))
+		keys = append(keys, key(numberedName(prefix, i), ""))
 	}
 	return keys
 }
 
-// batchPutOf returns a request that writes value to each key in the default bucket.
-func batchPutOf(keys []*pb.ItemKey, value string, o *pb.WriteOptions) *pb.BatchPutRequest {
+// newBatchPutRequest returns a request that writes value to each key in the default bucket.
+func newBatchPutRequest(keys []*pb.ItemKey, value string, o *pb.WriteOptions) *pb.BatchPutRequest {
 	req := &pb.BatchPutRequest{Options: o}
 	for _, k := range keys {
 		req.Items = append(req.Items, &pb.BatchPutItem{Key: k, Value: []byte(value), RequestId: requestID()})

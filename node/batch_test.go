@@ -31,9 +31,9 @@ func TestBatchSendsOnePeerRequestPerOwner(t *testing.T) {
 				t.Errorf("%s of %d keys sent %d peer requests, want 1 to %d", what, len(keys), got, limit)
 			}
 		}
-		mustBatchPut(t, kv, batchPutOf(numberedKeys("warm-up", 20), "v", nil))
-		wantRequests("BatchPut", 1, func() { mustBatchPut(t, kv, batchPutOf(keys, "v", nil)) })
-		wantRequests("BatchGet", 1, func() { wantBatchGet(t, kv, keys, quorum, "v") })
+		mustBatchPut(t, kv, newBatchPutRequest(numberedKeys("warm-up", 20), "v", nil))
+		wantRequests("BatchPut", 1, func() { mustBatchPut(t, kv, newBatchPutRequest(keys, "v", nil)) })
+		wantRequests("BatchGet", 1, func() { wantBatchGet(t, kv, keys, levelQuorum, "v") })
 		wantRequests("BatchDelete", 2, func() { // reads the causal contexts, then writes
 			req := new(pb.BatchDeleteRequest)
 			for _, k := range keys {
@@ -43,7 +43,7 @@ func TestBatchSendsOnePeerRequestPerOwner(t *testing.T) {
 				t.Fatal(err)
 			}
 		})
-		wantBatchGet(t, kv, keys, all)
+		wantBatchGet(t, kv, keys, levelAll)
 	})
 }
 
@@ -78,7 +78,7 @@ func TestBatchGetRepairsStaleReplica(t *testing.T) {
 		c := memcluster.Start(t, 3)
 		kv := pb.NewKVClient(dialFirstNode(t, c))
 		// The first node coordinates, so a quorum read finds it stale whichever peer it asks.
-		for stale, r := range []*pb.Consistency{quorum, all} {
+		for stale, r := range []*pb.Consistency{levelQuorum, levelAll} {
 			keys := numberedKeys(c.Nodes[stale].Name, 10)
 			writeToReplicas(t, keys, "new", slices.Delete(slices.Clone(c.Nodes), stale, stale+1)...)
 			wantReplicaValues(t, c.Nodes[stale].Real(), keys)
@@ -89,7 +89,7 @@ func TestBatchGetRepairsStaleReplica(t *testing.T) {
 	})
 }
 
-func TestBatchPutOnlyVersion(t *testing.T) {
+func TestBatchPutSetsOnlyVersionFlag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.Start(t, 3)
 		kv := pb.NewKVClient(dialFirstNode(t, c))
@@ -99,18 +99,18 @@ func TestBatchPutOnlyVersion(t *testing.T) {
 			w       *pb.Consistency
 			want    bool
 		}{
-			"new item at quorum": {nil, quorum, true},
-			"new item at all":    {nil, all, true},
-			"on the coordinator": {c.Nodes[:1], quorum, false},
-			"on one peer":        {c.Nodes[2:], all, false},
-			"on both peers":      {c.Nodes[1:], quorum, false},
-			"on both peers, W=1": {c.Nodes[1:], one, false},
+			"new item at quorum": {nil, levelQuorum, true},
+			"new item at all":    {nil, levelAll, true},
+			"on the coordinator": {c.Nodes[:1], levelQuorum, false},
+			"on one peer":        {c.Nodes[2:], levelAll, false},
+			"on both peers":      {c.Nodes[1:], levelQuorum, false},
+			"on both peers, W=1": {c.Nodes[1:], levelOne, false},
 		} {
 			keys := numberedKeys(name, 5)
 			if test.holders != nil {
 				writeToReplicas(t, keys, "other", test.holders...)
 			}
-			for _, r := range mustBatchPut(t, kv, batchPutOf(keys, "v", &pb.WriteOptions{W: test.w})) {
+			for _, r := range mustBatchPut(t, kv, newBatchPutRequest(keys, "v", &pb.WriteOptions{W: test.w})) {
 				if r.GetOnlyVersion() != test.want {
 					t.Errorf("%s: got %v, want only_version=%t", name, r, test.want)
 				}
@@ -135,7 +135,7 @@ func validWriteBatch(t *testing.T, from *node.Node, prefix string, n int) *pb.Wr
 	}
 	m := &pb.WriteBatch{BucketId: from.BucketID("default"), N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS}
 	for i := range n {
-		m.PartitionKeys, m.SortKeys = append(m.PartitionKeys, []byte(numbered(prefix, i))), append(m.SortKeys, nil)
+		m.PartitionKeys, m.SortKeys = append(m.PartitionKeys, []byte(numberedName(prefix, i))), append(m.SortKeys, nil)
 		m.States = append(m.States, causal.AppendState(nil, singleVersionState(now, "v")))
 		m.Timestamps = append(m.Timestamps, uint64(now))
 	}

@@ -25,7 +25,7 @@ func Check(ctx context.Context, o Options) error {
 	n, err := newNode(o, undo)
 	if err == nil {
 		n.cfg.Name = "" // keep the name stored in the directory
-		_, err = n.openLocal(ctx, undo)
+		_, err = n.openLocalComponents(ctx, undo)
 	}
 	return errors.Join(err, undo.run())
 }

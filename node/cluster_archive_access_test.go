@@ -21,24 +21,24 @@ import (
 
 // A restore plan must warn if it may bring back a revoked permission, for example because the
 // revocation was never archived.
-func TestRevocationThatIsNotArchived(t *testing.T) {
+func TestRestoreWarnsOfMissingRevocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
+		w := &archiveProxyFixture{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
 		must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
 		_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 		must(t, err)
-		cluster, c := w.start("test", 1, func(string) *store.Store { return w.archiveBackend.Store() })
+		cluster, c := w.startCluster("test", 1, func(string) *store.Store { return w.archiveBackend.Store() })
 		must(t, c.SetArchiving(t.Context(), true))
 		time.Sleep(90 * time.Second) // for the first full backup
 		n := cluster.Nodes[0].Real()
 		expect := func(atMs int64, users []string, warning string) {
 			t.Helper()
 			time.Sleep(10 * time.Second)
-			p, err := n.PlanCluster(t.Context(), atMs)
+			p, err := n.PlanClusterRestore(t.Context(), atMs)
 			must(t, err)
 			got := strings.Join(p.Warnings, "; ")
-			if !slices.Equal(p.Users.Names(), users) || !strings.Contains(got, warning) || warning == "" && got != "" {
-				t.Errorf("the plan has the users %v and the warnings %q, want %v and %q", p.Users.Names(), got, users, warning)
+			if !slices.Equal(p.Users.PrincipalNames(), users) || !strings.Contains(got, warning) || warning == "" && got != "" {
+				t.Errorf("the plan has the users %v and the warnings %q, want %v and %q", p.Users.PrincipalNames(), got, users, warning)
 			}
 		}
 		denyCopies := func(operation, name string) error {
@@ -53,10 +53,10 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 			if revoke {
 				before, after = after, before
 			}
-			w.archiveBackend.Fail(denyCopies)
+			w.archiveBackend.SetFailureHook(denyCopies)
 			must(t, n.ChangeLocalGrant(grant, revoke))
 			expect(0, before, "never archived")
-			w.archiveBackend.Fail(nil)
+			w.archiveBackend.SetFailureHook(nil)
 			expect(0, after, "")
 		}
 
@@ -70,7 +70,7 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 		must(t, n.ChangeLocalGrant(grant, true))
 		expect(at, fired, "valid again for: fired")
 		copies := slices.DeleteFunc(w.archiveBackend.Names(), func(name string) bool { return !strings.Contains(name, archive.AccessPrefix) })
-		w.archiveBackend.Change(slices.Max(copies), func(b []byte) []byte { return b[:len(b)/2] })
+		w.archiveBackend.MutateObject(slices.Max(copies), func(b []byte) []byte { return b[:len(b)/2] })
 		expect(at, fired, "cannot be checked")
 	})
 }
@@ -78,11 +78,11 @@ func TestRevocationThatIsNotArchived(t *testing.T) {
 // No object may reveal users, grants or password hashes to a reader who lacks the archive key.
 func TestArchivedUsersAreEncrypted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &proxyWorld{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
+		w := &archiveProxyFixture{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
 		must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
 		_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 		must(t, err)
-		cluster, c := w.start("test", 1, func(string) *store.Store { return w.archiveBackend.Store() })
+		cluster, c := w.startCluster("test", 1, func(string) *store.Store { return w.archiveBackend.Store() })
 		n := cluster.Nodes[0].Real()
 		const user, hash = "confidential-user", "c2VjcmV0IHBhc3N3b3JkIGhhc2g"
 		must(t, n.ChangeLocalGrant(&pb.Grant{To: user, Right: pb.Right_RIGHT_ADMIN}, false))
@@ -91,15 +91,15 @@ func TestArchivedUsersAreEncrypted(t *testing.T) {
 		must(t, c.SetArchiving(t.Context(), true))
 		time.Sleep(90 * time.Second) // virtual time, for the first full backup
 
-		p, err := n.PlanCluster(t.Context(), 0)
+		p, err := n.PlanClusterRestore(t.Context(), 0)
 		must(t, err)
-		if !slices.Equal(p.Users.Names(), []string{user}) || len(p.Warnings) > 0 {
-			t.Errorf("the plan has the users %v and the warnings %q, want only %s", p.Users.Names(), p.Warnings, user)
+		if !slices.Equal(p.Users.PrincipalNames(), []string{user}) || len(p.Warnings) > 0 {
+			t.Errorf("the plan has the users %v and the warnings %q, want only %s", p.Users.PrincipalNames(), p.Warnings, user)
 		}
 		// A plaintext fingerprint would let a reader confirm a guess of the users and grants.
 		fingerprint := fmt.Sprintf("%016x", users.Fingerprint())
 		for _, name := range w.archiveBackend.Names() {
-			w.archiveBackend.Change(name, func(raw []byte) []byte {
+			w.archiveBackend.MutateObject(name, func(raw []byte) []byte {
 				for _, secret := range []string{user, hash, fingerprint} {
 					if strings.Contains(name+string(raw), secret) {
 						t.Errorf("%s reveals %q", name, secret)

@@ -21,7 +21,7 @@ var (
 // BenchmarkRestore restores a bucket into a new cluster. Its 1 KiB values compress by a third.
 func BenchmarkRestore(b *testing.B) {
 	items, copies := *restoreItems, min(*restoreNodes, 3)
-	options := archiveAndStop(b, newArchive(b))
+	options := archiveAndStop(b, newArchiveConfigurer(b))
 	c := &cluster{testcluster.New(b, options), b} // a new cluster, as after a total loss
 	b.ResetTimer()
 	before, began := processCPUTime(b), time.Now()

@@ -39,16 +39,16 @@ func TestExistingLogObjectDropsNoChanges(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				key, place := archive.Key{1}, memarchive.New()
+				key, backend := archive.Key{1}, memarchive.New()
 				var failing atomic.Bool
 				var s memarchive.Overrides
 				s.Create = func(ctx context.Context, name string, object io.Reader, size int64) error {
 					if failing.Load() && strings.Contains(name, "/log/") {
-						return fault(ctx, place.Store(), name, object, size)
+						return fault(ctx, backend.Store(), name, object, size)
 					}
-					return place.Store().Create(ctx, name, object, size)
+					return backend.Store().Create(ctx, name, object, size)
 				}
-				cl := archivingNode(t, s.Apply(place.Store()), key)
+				cl := startArchivingNode(t, s.Apply(backend.Store()), key)
 				failing.Store(true)
 				keys := []string{"a", "b", "c", "d", "e", "f", "g", "h"}
 				for _, k := range keys {
@@ -58,7 +58,7 @@ func TestExistingLogObjectDropsNoChanges(t *testing.T) {
 				}
 				failing.Store(false)
 				time.Sleep(30 * time.Second)
-				logged := loggedKeys(t, place, key)
+				logged := keysInArchivedLog(t, backend, key)
 				for _, k := range keys {
 					if n := strings.Count(logged, "existing-"+k); n != 1 {
 						t.Errorf("key %s is in the log %d times", k, n)
@@ -69,8 +69,8 @@ func TestExistingLogObjectDropsNoChanges(t *testing.T) {
 	}
 }
 
-// archivingNode starts a cluster of one node that archives to s.
-func archivingNode(t *testing.T, s *store.Store, key archive.Key) *client.Client {
+// startArchivingNode starts a cluster of one node that archives to s.
+func startArchivingNode(t *testing.T, s *store.Store, key archive.Key) *client.Client {
 	keyFile := filepath.Join(t.TempDir(), "key")
 	_, err := backup.Init(t.Context(), s, key, rand.Reader)
 	must(t, errors.Join(err, os.WriteFile(keyFile, []byte(key.Text()), 0o600)))
@@ -86,16 +86,16 @@ func archivingNode(t *testing.T, s *store.Store, key archive.Key) *client.Client
 	return cl
 }
 
-// loggedKeys concatenates the item keys in all intact log objects. It skips packs, which repeat
+// keysInArchivedLog concatenates the item keys in all intact log objects. It skips packs, which repeat
 // earlier log objects.
-func loggedKeys(t *testing.T, place *memarchive.Backend, key archive.Key) string {
+func keysInArchivedLog(t *testing.T, backend *memarchive.Backend, key archive.Key) string {
 	var keys strings.Builder
-	for _, path := range place.Names() {
+	for _, path := range backend.Names() {
 		folder, name, _ := strings.Cut(path, "/")
 		if n, ok := archive.ParseName(name); !ok || n.Kind != archive.KindLog || n.NumEarlierMerged > 0 {
 			continue
 		}
-		o, err := archived.Open(t.Context(), place.Store().Sub(folder), key, name)
+		o, err := archived.Open(t.Context(), backend.Store().Sub(folder), key, name)
 		if errors.As(err, new(*archive.DamagedError)) {
 			continue
 		}

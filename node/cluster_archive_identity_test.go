@@ -21,30 +21,30 @@ import (
 // different archive, even if the address and key match and no other peer is available.
 func TestArchiveProxyWithOtherArchive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w, other := newProxyArchive(t), memarchive.New()
+		w, other := newProxyFixture(t), memarchive.New()
 		_, err := backup.Init(t.Context(), other.Store(), w.key, rand.Reader)
 		must(t, err)
-		w.enable(2, func(node string) *store.Store {
+		w.startWithArchiving(2, func(node string) *store.Store {
 			if node == "n2" {
 				return other.Store()
 			}
-			return w.link(node)
+			return w.storeForNode(node)
 		})
 		w.createBuckets()
 		w.setFault(linkDenied, "n1")
 		w.write("plain", "k", "v")
 		time.Sleep(15 * time.Second)
 		w.wantProblems("failed to upload", "n1")
-		if n := uploaders(other); n != 1 {
+		if n := countUploaders(other); n != 1 {
 			t.Errorf("the other archive has objects of %d nodes, want only those of n2", n)
 		}
 	})
 }
 
-// uploaders counts the nodes that have log objects or full backups in an archive.
-func uploaders(place *memarchive.Backend) int {
+// countUploaders counts the nodes that have log objects or full backups in an archive.
+func countUploaders(backend *memarchive.Backend) int {
 	nodes := map[[16]byte]bool{}
-	for _, full := range place.Names() {
+	for _, full := range backend.Names() {
 		_, name, _ := strings.Cut(full, "/")
 		if n, ok := archive.ParseName(name); ok {
 			nodes[n.Node] = true
@@ -78,7 +78,7 @@ func TestArchiveProxyAfterRestart(t *testing.T) {
 		s.write()
 	}
 	t.Run("remembers its archive", func(t *testing.T) {
-		archives := []func(int, *config.Config){newArchive(t), newArchive(t)}
+		archives := []func(int, *config.Config){newArchiveConfigurer(t), newArchiveConfigurer(t)}
 		s := newSingleReplicaWorkload(t, 2, func(i int, cfg *config.Config) { archives[i](i, cfg) })
 		s.write()
 		s.waitArchived(0)
@@ -90,7 +90,7 @@ func TestArchiveProxyAfterRestart(t *testing.T) {
 		}
 	})
 	t.Run("follows the majority with a new address", func(t *testing.T) {
-		s := newSingleReplicaWorkload(t, 3, newArchive(t))
+		s := newSingleReplicaWorkload(t, 3, newArchiveConfigurer(t))
 		restart(s, t.TempDir()) // an unmounted volume
 		s.awaitArchiveProblem(0, "on its behalf")
 		s.waitArchived(0)

@@ -39,14 +39,14 @@ func newSingleReplicaWorkload(t *testing.T, nodes int, configure func(int, *conf
 
 func (s *singleReplicaWorkload) write() {
 	for range 30 {
-		k := numbered("k", len(s.want))
+		k := numberedName("k", len(s.want))
 		s.put(0, &pb.PutRequest{Bucket: "solo", Key: key(k, ""), Value: []byte(k)})
 		s.want[k] = []string{k}
 	}
 }
 
-// restoreAfterLoss waits for the archive, crashes all nodes and restores into a new cluster.
-func (s *singleReplicaWorkload) restoreAfterLoss() {
+// checkRestoreAfterLoss waits for the archive, crashes all nodes and restores into a new cluster.
+func (s *singleReplicaWorkload) checkRestoreAfterLoss() {
 	s.waitArchived(0)
 	for i := range s.Size() {
 		s.Crash(i)
@@ -61,7 +61,7 @@ func (s *singleReplicaWorkload) restoreAfterLoss() {
 // or key configured, and that no write is lost as each node crashes in turn.
 func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 	long.Test(t)
-	s := newSingleReplicaWorkload(t, 3, newArchive(t))
+	s := newSingleReplicaWorkload(t, 3, newArchiveConfigurer(t))
 	s.write()
 	s.Configure(2, func(cfg *config.Config) { cfg.Archive, cfg.ArchiveKey = "", "" })
 	for _, i := range []int{2, 2, 1, 0} {
@@ -78,7 +78,7 @@ func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 		}
 		return false
 	})
-	s.restoreAfterLoss()
+	s.checkRestoreAfterLoss()
 }
 
 // TestArchiveWithFullDisk fills a node's disk while it accepts writes. The node must still archive
@@ -86,7 +86,7 @@ func TestArchiveProxyUnconfiguredNode(t *testing.T) {
 func TestArchiveWithFullDisk(t *testing.T) {
 	long.Test(t)
 	const reserve = 64 << 20
-	configure := newArchive(t)
+	configure := newArchiveConfigurer(t)
 	s := newSingleReplicaWorkload(t, 3, func(i int, cfg *config.Config) {
 		configure(i, cfg)
 		cfg.DiskReserve = reserve
@@ -98,7 +98,7 @@ func TestArchiveWithFullDisk(t *testing.T) {
 	s.write()
 	s.SetDiskFree(2, reserve-1)
 	s.Eventually("the disk is full", func() bool {
-		k := numbered("k", len(s.want))
+		k := numberedName("k", len(s.want))
 		if _, err := s.tryPut(2, &pb.PutRequest{Key: key(k, time.Now().String()), Value: []byte(k), RequestId: requestID()}); err != nil {
 			t.Log(err)
 		}
@@ -107,24 +107,24 @@ func TestArchiveWithFullDisk(t *testing.T) {
 			return strings.Contains(n.GetReason(), "rejecting writes")
 		})
 	})
-	s.restoreAfterLoss()
+	s.checkRestoreAfterLoss()
 }
 
 // TestArchiveProxyWithS3 makes an S3 server hang or fail for the requests of one node of five.
 func TestArchiveProxyWithS3(t *testing.T) {
 	long.Test(t)
 	server, dir := faultys3.Start(t), t.TempDir()
-	keyFile, unlucky := filepath.Join(dir, "key"), filepath.Join(dir, "credentials")
+	keyFile, faultyCredentials := filepath.Join(dir, "key"), filepath.Join(dir, "credentials")
 	must(t, os.WriteFile(keyFile, []byte(archive.Key{1}.Text()), 0o600))
-	must(t, os.WriteFile(unlucky, []byte("[default]\naws_access_key_id = unlucky\naws_secret_access_key = dummy\n"), 0o600))
-	place, err := store.Open(server.Address, store.Options{CredentialsFile: server.Credentials})
+	must(t, os.WriteFile(faultyCredentials, []byte("[default]\naws_access_key_id = unlucky\naws_secret_access_key = dummy\n"), 0o600))
+	archiveStore, err := store.Open(server.ArchiveURL, store.Options{CredentialsFile: server.Credentials})
 	must(t, err)
-	_, err = backup.Init(t.Context(), place, archive.Key{1}, rand.Reader)
+	_, err = backup.Init(t.Context(), archiveStore, archive.Key{1}, rand.Reader)
 	must(t, err)
 	s := newSingleReplicaWorkload(t, 5, func(i int, cfg *config.Config) {
-		cfg.Archive, cfg.ArchiveKey, cfg.ArchiveCredentials = server.Address, keyFile, server.Credentials
+		cfg.Archive, cfg.ArchiveKey, cfg.ArchiveCredentials = server.ArchiveURL, keyFile, server.Credentials
 		if cfg.RequestTimeout = 2 * time.Second; i == 4 {
-			cfg.ArchiveCredentials = unlucky
+			cfg.ArchiveCredentials = faultyCredentials
 		}
 	})
 	for _, fault := range []faultys3.Fault{faultys3.Hang, faultys3.SlowDown} {
@@ -147,6 +147,6 @@ func TestArchiveProxyWithS3(t *testing.T) {
 		t.Logf("fault %d: writes were archived within %v", fault, lag)
 	}
 	s.write()
-	s.restoreAfterLoss()
+	s.checkRestoreAfterLoss()
 	server.CloseConnections() // the leak check would report the nodes' idle connections
 }

@@ -18,7 +18,7 @@ import (
 // a full backup.
 func TestSpoolOverflowSurvivesRestart(t *testing.T) {
 	long.Test(t)
-	configure, dir := newArchive(t), ""
+	configure, dir := newArchiveConfigurer(t), ""
 	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: func(i int, cfg *config.Config) {
 		configure(i, cfg)
 		cfg.ArchiveSpool, dir = 1<<20, cfg.Archive

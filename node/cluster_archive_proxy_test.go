@@ -38,7 +38,7 @@ const slowUpload = 3 * time.Second
 type linkFault int
 
 const (
-	linkWorks linkFault = iota
+	linkHealthy linkFault = iota
 	linkDenied
 	linkHangs
 	linkSlow // each upload takes slowUpload
@@ -46,48 +46,48 @@ const (
 	linkVerySlow
 	// linkTornWrite leaves one damaged log object in the archive, and then becomes linkDenied.
 	linkTornWrite
-	// linkDelays hangs like linkHangs, but keeps uploads for deliverLate.
-	linkDelays
+	// linkDeliversLate hangs like linkHangs, but keeps uploads for deliverDelayedUploads.
+	linkDeliversLate
 )
 
 var uploadDelays = map[linkFault]time.Duration{linkSlow: slowUpload, linkVerySlow: maxRPO + 2*time.Second}
 
-// proxyWorld is an in-memory cluster in which each node's link to the archive can fail separately.
+// archiveProxyFixture is an in-memory cluster in which each node's link to the archive can fail separately.
 // A node whose link fails uploads through a peer, its proxy.
-type proxyWorld struct {
+type archiveProxyFixture struct {
 	*testing.T
 	key            archive.Key
 	keyFile        string
 	archiveBackend *memarchive.Backend
 	cluster        *memcluster.Cluster
 	client         *client.Client
-	writes         []proxyWrite
-	damaged        bool // restores must skip damaged objects
+	writes         []ackedWrite
+	allowPartial   bool // restores must skip damaged objects
 
-	mu       sync.Mutex
-	faults   map[string]linkFault // by node name
-	attempts map[string]int       // Create calls by object name
-	writers  map[string]string    // node names by object name
-	late     map[string][]byte
+	mu             sync.Mutex
+	faults         map[string]linkFault // by node name
+	uploadAttempts map[string]int       // Create calls by object name
+	uploaders      map[string]string    // node names by object name
+	delayedUploads map[string][]byte
 }
 
-// proxyWrite is an acknowledged write. An empty value is a delete.
-type proxyWrite struct {
+// ackedWrite is an acknowledged write. An empty value is a delete.
+type ackedWrite struct {
 	bucket, key, value string
 	at                 time.Time
 }
 
-func newProxyWorld(t *testing.T) *proxyWorld {
-	w := newProxyArchive(t)
-	w.enable(5, w.link)
+func startProxyFixture(t *testing.T) *archiveProxyFixture {
+	w := newProxyFixture(t)
+	w.startWithArchiving(5, w.storeForNode)
 	return w
 }
 
-// newProxyArchive returns a proxyWorld that has an archive but no cluster yet.
-func newProxyArchive(t *testing.T) *proxyWorld {
-	w := &proxyWorld{
+// newProxyFixture returns a archiveProxyFixture that has an archive but no cluster yet.
+func newProxyFixture(t *testing.T) *archiveProxyFixture {
+	w := &archiveProxyFixture{
 		T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New(),
-		faults: map[string]linkFault{}, attempts: map[string]int{}, writers: map[string]string{}, late: map[string][]byte{},
+		faults: map[string]linkFault{}, uploadAttempts: map[string]int{}, uploaders: map[string]string{}, delayedUploads: map[string][]byte{},
 	}
 	must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
 	_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
@@ -95,14 +95,14 @@ func newProxyArchive(t *testing.T) *proxyWorld {
 	return w
 }
 
-// enable starts the cluster and enables backups.
-func (w *proxyWorld) enable(nodes int, open func(string) *store.Store) {
-	w.cluster, w.client = w.start("test", nodes, open)
+// startWithArchiving starts the cluster and enables backups.
+func (w *archiveProxyFixture) startWithArchiving(nodes int, open func(string) *store.Store) {
+	w.cluster, w.client = w.startCluster("test", nodes, open)
 	must(w, w.client.SetArchiving(w.Context(), true))
 	time.Sleep(5*time.Second + 300*time.Millisecond) // writes stay clear of second boundaries
 }
 
-func (w *proxyWorld) start(name string, nodes int, open func(string) *store.Store) (*memcluster.Cluster, *client.Client) {
+func (w *archiveProxyFixture) startCluster(name string, nodes int, open func(string) *store.Store) (*memcluster.Cluster, *client.Client) {
 	c := memcluster.StartWithOptions(w, func(o *node.Options) {
 		o.Config.Cluster, o.Config.Archive, o.Config.ArchiveKey = name, "memory", w.keyFile
 		o.Config.Partitions = 16
@@ -114,7 +114,7 @@ func (w *proxyWorld) start(name string, nodes int, open func(string) *store.Stor
 	return c, cl
 }
 
-func (w *proxyWorld) setFault(fault linkFault, nodes ...string) {
+func (w *archiveProxyFixture) setFault(fault linkFault, nodes ...string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, name := range nodes {
@@ -122,20 +122,20 @@ func (w *proxyWorld) setFault(fault linkFault, nodes ...string) {
 	}
 }
 
-func (w *proxyWorld) fault(node string) linkFault {
+func (w *archiveProxyFixture) fault(node string) linkFault {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.faults[node]
 }
 
-// link returns the archive store for one node, which applies that node's current linkFault.
-func (w *proxyWorld) link(node string) *store.Store {
+// storeForNode returns the archive store for one node, which applies that node's current linkFault.
+func (w *archiveProxyFixture) storeForNode(node string) *store.Store {
 	direct := w.archiveBackend.Store()
-	pass := func(ctx context.Context) error {
+	applyFault := func(ctx context.Context) error {
 		switch w.fault(node) {
 		case linkDenied:
 			return store.ErrDenied
-		case linkHangs, linkDelays:
+		case linkHangs, linkDeliversLate:
 			<-ctx.Done()
 		}
 		return ctx.Err()
@@ -147,12 +147,12 @@ func (w *proxyWorld) link(node string) *store.Store {
 			return err
 		}
 		w.mu.Lock()
-		if w.attempts[name]++; w.faults[node] == linkDelays {
-			w.late[name] = b
+		if w.uploadAttempts[name]++; w.faults[node] == linkDeliversLate {
+			w.delayedUploads[name] = b
 		}
 		if w.faults[node] == linkTornWrite && strings.Contains(name, "/log/") {
 			w.faults[node] = linkDenied
-			w.archiveBackend.Change(name, func([]byte) []byte { return b[:20] })
+			w.archiveBackend.MutateObject(name, func([]byte) []byte { return b[:20] })
 		}
 		w.mu.Unlock()
 		if delay, ok := uploadDelays[w.fault(node)]; ok {
@@ -161,22 +161,22 @@ func (w *proxyWorld) link(node string) *store.Store {
 			case <-ctx.Done():
 			}
 		}
-		if err := pass(ctx); err != nil {
+		if err := applyFault(ctx); err != nil {
 			return err
 		}
 		w.mu.Lock()
-		w.writers[name] = node
+		w.uploaders[name] = node
 		w.mu.Unlock()
 		return direct.Create(ctx, name, bytes.NewReader(b), size)
 	}
 	s.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
-		if err := pass(ctx); err != nil {
+		if err := applyFault(ctx); err != nil {
 			return nil, err
 		}
 		return direct.Read(ctx, name, from, size)
 	}
 	s.List = func(ctx context.Context, prefix, after string) iter.Seq2[store.Entry, error] {
-		if err := pass(ctx); err != nil {
+		if err := applyFault(ctx); err != nil {
 			return func(yield func(store.Entry, error) bool) { yield(store.Entry{}, err) }
 		}
 		return direct.List(ctx, prefix, after)
@@ -184,24 +184,24 @@ func (w *proxyWorld) link(node string) *store.Store {
 	return s.Apply(direct)
 }
 
-// deliverLate completes the delayed uploads, as a store without conditional writes would.
-func (w *proxyWorld) deliverLate() {
+// deliverDelayedUploads completes the delayed uploads, as a store without conditional writes would.
+func (w *archiveProxyFixture) deliverDelayedUploads() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if len(w.late) == 0 {
+	if len(w.delayedUploads) == 0 {
 		w.Fatal("no upload was delayed")
 	}
-	for name, b := range w.late {
-		w.archiveBackend.Change(name, func([]byte) []byte { return b })
+	for name, b := range w.delayedUploads {
+		w.archiveBackend.MutateObject(name, func([]byte) []byte { return b })
 	}
 }
 
-// nodes returns the node names, starting with the node that uploads the cluster metadata.
-func (w *proxyWorld) nodes() []string {
+// nodeNames returns the node names, starting with the node that uploads the cluster metadata.
+func (w *archiveProxyFixture) nodeNames() []string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	names := []string{"n1", "n2", "n3", "n4", "n5"}
-	for name, node := range w.writers {
+	for name, node := range w.uploaders {
 		if strings.Contains(name, archive.MetadataPrefix) {
 			at := slices.Index(names, node)
 			return slices.Concat(names[at:], names[:at])
@@ -213,7 +213,7 @@ func (w *proxyWorld) nodes() []string {
 
 var proxyBuckets = []client.Bucket{{Name: "plain"}, {Name: "single", N: 1}, {Name: "linear", Conflict: client.ConflictLinear}}
 
-func (w *proxyWorld) createBuckets() {
+func (w *archiveProxyFixture) createBuckets() {
 	for _, b := range proxyBuckets {
 		_, _, err := w.client.CreateBucket(w.Context(), b)
 		must(w, err)
@@ -221,7 +221,7 @@ func (w *proxyWorld) createBuckets() {
 }
 
 // write sets or deletes a key. Each key is set once and deleted at most once.
-func (w *proxyWorld) write(bucket, key, value string) {
+func (w *archiveProxyFixture) write(bucket, key, value string) {
 	var err error
 	if value == "" {
 		_, err = w.client.Delete(w.Context(), bucket, client.NewKey(key, ""))
@@ -229,18 +229,18 @@ func (w *proxyWorld) write(bucket, key, value string) {
 		_, err = w.client.Set(w.Context(), bucket, client.NewKey(key, ""), []byte(value))
 	}
 	must(w, err)
-	w.writes = append(w.writes, proxyWrite{bucket, key, value, time.Now()})
+	w.writes = append(w.writes, ackedWrite{bucket, key, value, time.Now()})
 }
 
 // runWorkload writes to all buckets once a second. It returns the worst RPO that it observed: the
 // lag of the archive's latest restorable time.
-func (w *proxyWorld) runWorkload(seconds int) (rpo time.Duration) {
+func (w *archiveProxyFixture) runWorkload(seconds int) (rpo time.Duration) {
 	for range seconds {
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1300 * time.Millisecond)))
 		for _, b := range proxyBuckets {
 			first := len(w.writes)
 			for range 4 {
-				w.write(b.Name, numbered("k", len(w.writes)), rand.Text())
+				w.write(b.Name, numberedName("k", len(w.writes)), rand.Text())
 			}
 			if old := w.writes[first/2]; old.value != "" {
 				w.write(old.bucket, old.key, "")
@@ -255,7 +255,7 @@ func (w *proxyWorld) runWorkload(seconds int) (rpo time.Duration) {
 	return rpo
 }
 
-func (w *proxyWorld) workWithinRPO(seconds int) {
+func (w *archiveProxyFixture) runWorkloadWithinRPO(seconds int) {
 	w.Helper()
 	rpo := w.runWorkload(seconds)
 	if w.Logf("RPO %v", rpo); rpo > maxRPO {
@@ -264,7 +264,7 @@ func (w *proxyWorld) workWithinRPO(seconds int) {
 }
 
 // wantProblems checks which nodes report a problem, and that each report contains text.
-func (w *proxyWorld) wantProblems(text string, nodes ...string) {
+func (w *archiveProxyFixture) wantProblems(text string, nodes ...string) {
 	w.Helper()
 	a, err := w.client.DescribeArchive(w.Context())
 	must(w, err)
@@ -275,17 +275,17 @@ func (w *proxyWorld) wantProblems(text string, nodes ...string) {
 	}
 }
 
-// restoreAfterLoss restores the current archive into a new cluster, and compares each bucket with
+// checkRestoreAfterLoss restores the current archive into a new cluster, and compares each bucket with
 // the acknowledged writes.
-func (w *proxyWorld) restoreAfterLoss() {
+func (w *archiveProxyFixture) checkRestoreAfterLoss() {
 	w.Helper()
-	lost, place := time.Now(), w.archiveBackend.Clone()
+	lost, backend := time.Now(), w.archiveBackend.Clone()
 	for _, n := range w.cluster.Nodes {
 		n.Stop()
 	}
-	_, cl := w.start("new", 1, func(string) *store.Store { return place.Store() })
+	_, cl := w.startCluster("new", 1, func(string) *store.Store { return backend.Store() })
 	for _, b := range proxyBuckets {
-		r, err := cl.RestoreBucket(w.Context(), client.RestoreRequest{Bucket: b.Name, To: b.Name, Apply: true, AllowPartial: w.damaged})
+		r, err := cl.RestoreBucket(w.Context(), client.RestoreRequest{Bucket: b.Name, To: b.Name, Apply: true, AllowPartial: w.allowPartial})
 		must(w, err)
 		if lost.Sub(r.At) > maxRPO || !r.Exact.IsZero() {
 			w.Errorf("bucket %s: restored %+v after a loss at %v", b.Name, r, lost)
@@ -341,13 +341,13 @@ func TestArchiveProxyTotalLoss(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%s-%d", test.name, test.nodes), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				w := newProxyWorld(t)
-				failing := w.nodes()[:test.nodes]
+				w := startProxyFixture(t)
+				failing := w.nodeNames()[:test.nodes]
 				w.setFault(test.fault, failing...)
 				w.createBuckets()
-				w.workWithinRPO(22)
+				w.runWorkloadWithinRPO(22)
 				w.wantProblems(test.problem, failing...)
-				w.restoreAfterLoss()
+				w.checkRestoreAfterLoss()
 			})
 		})
 	}
@@ -358,48 +358,48 @@ func TestArchiveProxyTotalLoss(t *testing.T) {
 // retry.
 func TestArchiveProxyLateUploads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
 		w.runWorkload(3)
-		nodes := w.nodes()
+		nodes := w.nodeNames()
 		w.setFault(linkDenied, nodes...)
-		w.setFault(linkDelays, nodes[0])
+		w.setFault(linkDeliversLate, nodes[0])
 		w.runWorkload(70) // longer than the deadline of an upload
-		w.setFault(linkWorks, nodes[1:]...)
+		w.setFault(linkHealthy, nodes[1:]...)
 		w.runWorkload(15)
-		w.workWithinRPO(15)
+		w.runWorkloadWithinRPO(15)
 		w.setFault(linkHangs, nodes[0])
 		w.runWorkload(6) // until a proxy has uploaded the last delayed object
 		before := w.archiveBackend.Names()
-		w.deliverLate()
+		w.deliverDelayedUploads()
 		for _, name := range w.archiveBackend.Names() {
 			if strings.Contains(name, "/log/") && !slices.Contains(before, name) {
 				t.Errorf("the abandoned upload %s was retried under another name", name)
 			}
 		}
-		w.restoreAfterLoss()
+		w.checkRestoreAfterLoss()
 	})
 }
 
 // TestArchiveProxyFailover breaks the link of a proxy that is in use, and then repairs all links.
 func TestArchiveProxyFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
 		w.setFault(linkHangs, "n1")
-		w.workWithinRPO(8)
+		w.runWorkloadWithinRPO(8)
 		a, err := w.client.DescribeArchive(t.Context())
 		must(t, err)
 		problem := a.Nodes[slices.IndexFunc(a.Nodes, func(n client.ArchivingNode) bool { return n.Name == "n1" })].Problem
 		_, proxy, _ := strings.Cut(problem, "(node ")
 		w.setFault(linkHangs, proxy[:2])
-		w.workWithinRPO(15)
+		w.runWorkloadWithinRPO(15)
 		w.wantProblems("on its behalf", "n1", proxy[:2])
-		w.setFault(linkWorks, "n1", proxy[:2])
+		w.setFault(linkHealthy, "n1", proxy[:2])
 		time.Sleep(25 * time.Second) // an idle cluster recovers too
 		w.wantProblems("")
 		w.runWorkload(4)
-		w.restoreAfterLoss()
+		w.checkRestoreAfterLoss()
 	})
 }
 
@@ -408,29 +408,29 @@ func TestArchiveProxyFailover(t *testing.T) {
 func TestArchiveProxyBulkObjects(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
 		w.setFault(linkDenied, "n1", "n2", "n3", "n4")
 		for i := range 64 {
 			value := make([]byte, 512<<10)
 			_, _ = rand.Read(value) // never fails
-			w.write("single", numbered("large", i), string(value))
+			w.write("single", numberedName("large", i), string(value))
 		}
 		time.Sleep(11 * time.Minute)
-		bases, packs := map[[16]byte]bool{}, map[[16]byte]bool{}
+		fullBackups, packs := map[[16]byte]bool{}, map[[16]byte]bool{}
 		for _, full := range w.archiveBackend.Names() {
 			_, name, _ := strings.Cut(full, "/")
 			if n, ok := archive.ParseName(name); ok && n.Kind == archive.KindFullBackup {
-				bases[n.Node] = true
+				fullBackups[n.Node] = true
 			} else if ok && n.NumEarlierMerged > 0 {
 				packs[n.Node] = true
 			}
 		}
-		if len(bases) != 5 || len(packs) != 5 {
-			t.Errorf("%d nodes have full backups and %d have packs, want 5 and 5", len(bases), len(packs))
+		if len(fullBackups) != 5 || len(packs) != 5 {
+			t.Errorf("%d nodes have full backups and %d have packs, want 5 and 5", len(fullBackups), len(packs))
 		}
 		w.runWorkload(6)
-		w.restoreAfterLoss()
+		w.checkRestoreAfterLoss()
 	})
 }
 
@@ -439,19 +439,19 @@ func TestArchiveProxyBulkObjects(t *testing.T) {
 func TestArchiveProxyAddsNoLoad(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
-		nodes := w.nodes()
+		nodes := w.nodeNames()
 		measure := func(fault linkFault) (requests, objects int) {
 			w.setFault(fault, nodes...)
 			w.runWorkload(15)
 			w.mu.Lock()
-			clear(w.attempts)
+			clear(w.uploadAttempts)
 			w.mu.Unlock()
 			w.runWorkload(30)
 			w.mu.Lock()
 			defer w.mu.Unlock()
-			for name, n := range w.attempts {
+			for name, n := range w.uploadAttempts {
 				if strings.Contains(name, "/log/") {
 					requests, objects = requests+n, objects+1
 				}
@@ -470,10 +470,10 @@ func TestArchiveProxyAddsNoLoad(t *testing.T) {
 			t.Errorf("an unavailable archive got %d requests in 30 s", requests)
 		}
 		w.wantProblems("failed to upload", nodes...)
-		w.setFault(linkWorks, nodes[1:]...)
+		w.setFault(linkHealthy, nodes[1:]...)
 		w.runWorkload(25)
 		w.wantProblems("on its behalf", nodes[0])
-		w.restoreAfterLoss()
+		w.checkRestoreAfterLoss()
 	})
 }
 
@@ -482,16 +482,16 @@ func TestArchiveProxyAddsNoLoad(t *testing.T) {
 func TestArchiveProxySlowLink(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
-		nodes := w.nodes()
+		nodes := w.nodeNames()
 		w.setFault(linkVerySlow, nodes...)
 		w.runWorkload(30)
-		w.setFault(linkWorks, nodes[1:]...)
+		w.setFault(linkHealthy, nodes[1:]...)
 		w.runWorkload(55)
-		w.workWithinRPO(30)
+		w.runWorkloadWithinRPO(30)
 		w.wantProblems("on its behalf", nodes[0])
-		w.restoreAfterLoss()
+		w.checkRestoreAfterLoss()
 	})
 }
 
@@ -501,21 +501,21 @@ func TestArchiveProxySlowLink(t *testing.T) {
 func TestArchiveSlowStoreGetsMetadata(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
-		nodes := w.nodes()
+		nodes := w.nodeNames()
 		w.setFault(linkDenied, nodes...)
 		w.runWorkload(5)
 		w.setFault(linkSlow, nodes...)
 		w.runWorkload(20)
 		w.wantProblems("")
-		documents := func() int {
+		countMetadataObjects := func() int {
 			return len(slices.DeleteFunc(w.archiveBackend.Names(), func(name string) bool { return !strings.Contains(name, archive.MetadataPrefix) }))
 		}
-		before := documents()
+		before := countMetadataObjects()
 		_, _, err := w.client.CreateBucket(t.Context(), client.Bucket{Name: "late"})
 		must(t, err)
-		if w.runWorkload(10); documents() == before {
+		if w.runWorkload(10); countMetadataObjects() == before {
 			t.Error("the new bucket's metadata is not in the archive")
 		}
 	})
@@ -525,7 +525,7 @@ func TestArchiveSlowStoreGetsMetadata(t *testing.T) {
 // write. The sender must upload the same changes under the next name.
 func TestArchiveProxyNameTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := newProxyWorld(t)
+		w := startProxyFixture(t)
 		w.createBuckets()
 		w.runWorkload(3)
 		w.setFault(linkTornWrite, "n1")
@@ -535,7 +535,7 @@ func TestArchiveProxyNameTaken(t *testing.T) {
 		if must(t, err); time.Since(a.Until) > maxRPO {
 			t.Errorf("the archive ends at %v, %v ago", a.Until, time.Since(a.Until))
 		}
-		w.damaged = true
-		w.restoreAfterLoss()
+		w.allowPartial = true
+		w.checkRestoreAfterLoss()
 	})
 }

@@ -25,7 +25,7 @@ import (
 // planning and Verify must report it.
 func TestLostLogBeforeADiskRollback(t *testing.T) {
 	long.Test(t)
-	configure := withLongRequestTimeout(newArchive(t))
+	configure := withLongRequestTimeout(newArchiveConfigurer(t))
 	var cfg config.Config
 	configure(0, &cfg)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: configure})
@@ -33,26 +33,26 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "b"})
 	c.Stop(1)
-	putBack := c.SnapshotDisk(1)
-	processes := func() []string {
+	rollBackDisk := c.SnapshotDisk(1)
+	logFolders := func() []string {
 		folders, err := filepath.Glob(filepath.Join(cfg.Archive, "*", "log", "*", "*"))
 		must(t, err)
 		return folders
 	}
-	earlier := processes()
+	earlier := logFolders()
 	c.startAndWaitReady(1)
 	c.waitArchived(0) // the first segments after a restart contain the writes of all nodes
-	nextSecond()
+	sleepUntilNextSecond()
 	c.put(1, &pb.PutRequest{Bucket: "b", Key: key("k", ""), Value: []byte("v")})
 	c.waitArchived(0)
 	c.waitArchived(0)
 	c.Stop(1)
-	lost := slices.DeleteFunc(processes(), func(folder string) bool { return slices.Contains(earlier, folder) })
+	lost := slices.DeleteFunc(logFolders(), func(folder string) bool { return slices.Contains(earlier, folder) })
 	if len(lost) != 1 {
 		t.Fatalf("new processes: %v, want one", lost)
 	}
 	at := time.Now()
-	putBack()
+	rollBackDisk()
 	c.startAndWaitReady(1)
 	c.waitArchived(0)
 	c.waitArchived(0)
@@ -61,10 +61,10 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 	must(t, err)
 	secret, err := archive.ParseKey(text)
 	must(t, err)
-	place, err := store.Open(cfg.Archive, store.Options{})
+	archiveStore, err := store.Open(cfg.Archive, store.Options{})
 	must(t, err)
 	a, err := maintenance.Open(t.Context(), maintenance.Options{
-		Store: place, Key: secret, Now: time.Now, Rand: rand.Reader, ParseMetadata: backup.SummarizeMetadata,
+		Store: archiveStore, Key: secret, Now: time.Now, Rand: rand.Reader, ParseMetadata: backup.SummarizeMetadata,
 	})
 	must(t, err)
 	clusters, err := a.Clusters(t.Context())
@@ -77,7 +77,7 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 	}
 	// Unlike a restore, this replay plan does not depend on when the full backups were taken.
 	replay := func() error {
-		h, err := archivehistory.Read(t.Context(), place.Sub(clusters[0]), secret)
+		h, err := archivehistory.Read(t.Context(), archiveStore.Sub(clusters[0]), secret)
 		must(t, err)
 		end := archive.BoundaryBefore(at)
 		_, err = h.PlanLogOnlyCut(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)

@@ -20,17 +20,17 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// newArchive initializes an archive in a temporary directory and returns a function that configures
+// newArchiveConfigurer initializes an archive in a temporary directory and returns a function that configures
 // a node to use it.
-func newArchive(t testing.TB) func(int, *config.Config) {
+func newArchiveConfigurer(t testing.TB) func(int, *config.Config) {
 	t.Helper()
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "key")
 	key, err := archive.NewKey(rand.Reader)
 	must(t, err)
 	must(t, os.WriteFile(file, []byte(key.Text()), 0o600))
-	place, err := store.Open(dir, store.Options{})
+	archiveStore, err := store.Open(dir, store.Options{})
 	must(t, err)
-	_, err = backup.Init(t.Context(), place, key, rand.Reader)
+	_, err = backup.Init(t.Context(), archiveStore, key, rand.Reader)
 	must(t, err)
 	return func(_ int, c *config.Config) {
 		c.Archive, c.ArchiveKey, c.ArchiveInterval = dir, file, 200*time.Millisecond
@@ -112,7 +112,7 @@ func (c *cluster) restoreAndWait(at int, req *pb.RestoreBucketRequest) *pb.Resto
 	})
 	c.Eventually("the bucket is restored", func() bool {
 		for i := range c.Size() {
-			if b := c.bucket(i, req.GetTo()); c.Node(i) != nil && (b == nil || b.GetRestoring()) {
+			if b := c.lookUpBucket(i, req.GetTo()); c.Node(i) != nil && (b == nil || b.GetRestoring()) {
 				return false
 			}
 		}
@@ -121,8 +121,8 @@ func (c *cluster) restoreAndWait(at int, req *pb.RestoreBucketRequest) *pb.Resto
 	return resp
 }
 
-// contents scans a bucket and returns the values of all items by partition key.
-func (c *cluster) contents(at int, bucket string) map[string][]string {
+// bucketContents scans a bucket and returns the values of all items by partition key.
+func (c *cluster) bucketContents(at int, bucket string) map[string][]string {
 	c.t.Helper()
 	out := map[string][]string{}
 	stream, err := c.KV(at).Scan(c.t.Context(), &pb.ScanRequest{Bucket: bucket})
@@ -143,7 +143,7 @@ func (c *cluster) contents(at int, bucket string) map[string][]string {
 
 func (c *cluster) wantContents(at int, bucket string, want map[string][]string) {
 	c.t.Helper()
-	if got := c.contents(at, bucket); !maps.EqualFunc(got, want, slices.Equal[[]string]) {
+	if got := c.bucketContents(at, bucket); !maps.EqualFunc(got, want, slices.Equal[[]string]) {
 		c.t.Errorf("bucket %s has %d items, want %d:\n%v\n%v", bucket, len(got), len(want), got, want)
 	}
 }
@@ -151,33 +151,33 @@ func (c *cluster) wantContents(at int, bucket string, want map[string][]string) 
 // TestPointInTimeRestore checks point-in-time restore: items that a bad deploy deleted or overwrote
 // are restored into a new bucket with their earlier values.
 func TestPointInTimeRestore(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: newArchive(t)})
+	c := newParallelCluster(t, testcluster.Options{Configure: newArchiveConfigurer(t)})
 	c.setArchiving(true)
 	c.waitArchived(0) // the first archived second cannot be restored exactly
 	c.createBucket(&pb.Bucket{Name: "carts"})
 	want := map[string][]string{}
 	contexts := map[string][]byte{}
 	for i := range 100 {
-		k := numbered("k", i)
+		k := numberedName("k", i)
 		contexts[k] = c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte(k)}).GetContext()
 		want[k] = []string{k}
 	}
 	for i := range 10 { // siblings
-		k := numbered("k", i)
+		k := numberedName("k", i)
 		c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte("other")})
 		want[k] = []string{k, "other"}
 	}
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	time.Sleep(time.Until(at) + 100*time.Millisecond)
 	for i := range 50 {
-		k := numbered("k", 2*i)
+		k := numberedName("k", 2*i)
 		if i%2 == 0 {
 			c.delete(i%5, &pb.DeleteRequest{Bucket: "carts", Key: key(k, "")})
 		} else {
 			c.put(i%5, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte("bad"), Context: contexts[k]})
 		}
 	}
-	now := c.contents(1, "carts")
+	now := c.bucketContents(1, "carts")
 	c.waitArchived(2)
 	resp := c.restoreAndWait(3, &pb.RestoreBucketRequest{Bucket: "carts", AtMs: at.UnixMilli(), To: "carts-noon"})
 	if resp.GetAtMs() != at.UnixMilli() || resp.GetExactMs() != 0 {
@@ -191,14 +191,14 @@ func TestPointInTimeRestore(t *testing.T) {
 // size and partition count.
 func TestRestoreIntoAnotherCluster(t *testing.T) {
 	long.Test(t)
-	configure := newArchive(t)
+	configure := newArchiveConfigurer(t)
 	before := newParallelCluster(t, testcluster.Options{Configure: configure})
 	before.setArchiving(true)
 	before.waitArchived(0)
 	before.createBucket(&pb.Bucket{Name: "last", N: 5, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	want, last := map[string][]string{}, map[string][]string{}
 	for i := range 200 {
-		k := numbered("k", i)
+		k := numberedName("k", i)
 		before.put(i%5, &pb.PutRequest{Key: key(k, ""), Value: []byte(k)})
 		before.put(i%5, &pb.PutRequest{Bucket: "last", Key: key(k, ""), Value: []byte("first")})
 		before.put(i%5, &pb.PutRequest{Bucket: "last", Key: key(k, ""), Value: []byte(k), Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: 3_600_000}}})
@@ -231,7 +231,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 		}
 	}
 	some := after.restoreAndWait(2, &pb.RestoreBucketRequest{Bucket: "last", To: "some", Prefix: []byte("k001")})
-	if got := after.contents(0, "some"); len(got) != 10 {
+	if got := after.bucketContents(0, "some"); len(got) != 10 {
 		t.Errorf("%d items begin with k001: %v, %v", len(got), got, some)
 	}
 	after.createBucket(&pb.Bucket{Name: "twice", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
@@ -247,7 +247,7 @@ func TestRestoreIntoAnotherCluster(t *testing.T) {
 }
 
 func TestRestoreRejectsBucketWithUnreachableItems(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: newArchive(t)})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: newArchiveConfigurer(t)})
 	c.createBucket(&pb.Bucket{Name: "live", N: 1})
 	c.put(0, &pb.PutRequest{Bucket: "live", Key: key("k", ""), Value: []byte("v")})
 	owners, others := c.Owners("live", []byte("k"))

@@ -14,7 +14,7 @@ import (
 // BenchmarkArchivedPut writes 1 KiB items to three nodes with archiving enabled. Its CPU profile
 // shows the cost of archiving; see docs/reference/benchmarks.md.
 func BenchmarkArchivedPut(b *testing.B) {
-	configure := newArchive(b)
+	configure := newArchiveConfigurer(b)
 	c := &cluster{testcluster.New(b, testcluster.Options{Nodes: 3, RealDisk: true,
 		IgnoreUnrelatedGoroutines: true, Configure: func(i int, c *config.Config) {
 			configure(i, c)

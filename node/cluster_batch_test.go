@@ -29,8 +29,8 @@ func (f ownerFault) inject(c *cluster, node int) {
 	}
 }
 
-// wantHandoff ends the fault, and checks that hinted handoff brings the node all keys.
-func (f ownerFault) wantHandoff(t *testing.T, c *cluster, node int, keys []*pb.ItemKey) {
+// healAndCheckHandoff ends the fault, and checks that hinted handoff brings the node all keys.
+func (f ownerFault) healAndCheckHandoff(t *testing.T, c *cluster, node int, keys []*pb.ItemKey) {
 	t.Helper()
 	c.Eventually("the reachable nodes hold a hint for every key", func() bool {
 		hints := 0
@@ -66,7 +66,7 @@ func forEachOwnerFault(t *testing.T, nodes int, test func(*testing.T, *cluster, 
 			})
 			c.Eventually("node 0 coordinates batches", func() bool { // only the batch path sets only_version
 				probe := key(string(keys[0].GetPartitionKey()), time.Now().String())
-				req := batchPutOf([]*pb.ItemKey{probe}, "v", &pb.WriteOptions{W: all})
+				req := newBatchPutRequest([]*pb.ItemKey{probe}, "v", &pb.WriteOptions{W: levelAll})
 				resp, _ := c.KV(0).BatchPut(t.Context(), req)
 				return len(resp.GetResults()) == 1 && resp.GetResults()[0].GetOk().GetOnlyVersion()
 			})
@@ -78,16 +78,16 @@ func forEachOwnerFault(t *testing.T, nodes int, test func(*testing.T, *cluster, 
 
 func TestBatchPutReachesQuorumWithoutAnOwner(t *testing.T) {
 	forEachOwnerFault(t, 3, func(t *testing.T, c *cluster, fault ownerFault, keys []*pb.ItemKey) {
-		mustBatchPut(t, c.KV(0), batchPutOf(keys, "v", &pb.WriteOptions{W: quorum}))
-		wantBatchGet(t, c.KV(0), keys, quorum, "v")
-		fault.wantHandoff(t, c, 1, keys)
+		mustBatchPut(t, c.KV(0), newBatchPutRequest(keys, "v", &pb.WriteOptions{W: levelQuorum}))
+		wantBatchGet(t, c.KV(0), keys, levelQuorum, "v")
+		fault.healAndCheckHandoff(t, c, 1, keys)
 	})
 }
 
 func TestSloppyBatchPutUsesFallback(t *testing.T) {
 	forEachOwnerFault(t, 4, func(t *testing.T, c *cluster, fault ownerFault, keys []*pb.ItemKey) {
-		sloppy := &pb.WriteOptions{W: replicas(3), Mode: pb.QuorumMode_QUORUM_MODE_SLOPPY}
-		for _, r := range mustBatchPut(t, c.KV(0), batchPutOf(keys, "v", sloppy)) {
+		sloppy := &pb.WriteOptions{W: consistencyReplicas(3), Mode: pb.QuorumMode_QUORUM_MODE_SLOPPY}
+		for _, r := range mustBatchPut(t, c.KV(0), newBatchPutRequest(keys, "v", sloppy)) {
 			if r.GetAcknowledged() != 3 || r.GetFallbacks() != 1 || r.GetVersions() != 1 || r.GetOnlyVersion() {
 				t.Fatalf("got %v, want one version, acknowledged by two owners and a fallback", r)
 			}
@@ -95,7 +95,7 @@ func TestSloppyBatchPutUsesFallback(t *testing.T) {
 				t.Fatalf("got %v, but the client sent the write only once", r)
 			}
 		}
-		fault.wantHandoff(t, c, 1, keys)
+		fault.healAndCheckHandoff(t, c, 1, keys)
 	})
 }
 
@@ -103,8 +103,8 @@ func TestSloppyBatchPutUsesFallback(t *testing.T) {
 // because a rejection guarantees that the write had no effect.
 func TestStrictBatchPutReportsUnknownOutcome(t *testing.T) {
 	forEachOwnerFault(t, 3, func(t *testing.T, c *cluster, _ ownerFault, keys []*pb.ItemKey) {
-		strict := &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
-		resp, err := c.KV(0).BatchPut(t.Context(), batchPutOf(keys, "v", strict))
+		strict := &pb.WriteOptions{W: levelAll, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
+		resp, err := c.KV(0).BatchPut(t.Context(), newBatchPutRequest(keys, "v", strict))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -32,7 +32,7 @@ func (c *cluster) clusterIDs() (ids []string) {
 // Nodes that start at different times report that they are waiting for the bootstrap node, and then
 // form a single cluster that survives a crash of all nodes.
 func TestBootstrap(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas, DeferredNodes: []int{0, 3}, NoWait: true})
+	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait, UnstartedNodes: []int{0, 3}, SkipWaitReady: true})
 	for _, i := range []int{1, 2, 4} {
 		c.Eventually(c.Name(i)+" says that it waits", func() bool { return strings.Contains(c.reasonNotReady(i), "waiting for") })
 		_, err := c.tryPut(i, &pb.PutRequest{Key: key("early", ""), Value: []byte("x")})
@@ -59,12 +59,12 @@ func TestBootstrap(t *testing.T) {
 	if again := c.clusterIDs(); !slices.Equal(again, ids) {
 		t.Errorf("after all nodes crashed, the cluster ID is %x, was %x", again, ids)
 	}
-	c.want(4, "", key("kept", ""), "kept")
+	c.checkValues(4, "", key("kept", ""), "kept")
 }
 
 // A node that restarts with an empty disk is rejected because its name is taken, even if it is the
 // bootstrap node. It neither joins nor bootstraps a new cluster, and its peers log the reason.
-func TestEmptyDisk(t *testing.T) {
+func TestNodeWithEmptyDiskIsRejected(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{})
 	ids := c.clusterIDs()
@@ -100,7 +100,7 @@ func TestEmptyDisk(t *testing.T) {
 
 // A node that restarts while all peers are down first tries to reach them, and then serves sloppy
 // writes at W=1 alone. The writes reach their owners later.
-func TestRestartAlone(t *testing.T) {
+func TestRestartWhileAllPeersAreDown(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{})
 	ids := c.clusterIDs()
@@ -112,13 +112,13 @@ func TestRestartAlone(t *testing.T) {
 	t.Logf("served after %v", took.Round(time.Millisecond))
 	var keys []*pb.ItemKey
 	for n := range 20 {
-		k := key(numbered("alone-", n), "")
+		k := key(numberedName("alone-", n), "")
 		keys = append(keys, k)
-		put := c.put(alone, &pb.PutRequest{Key: k, Value: []byte("alone"), Options: &pb.WriteOptions{W: one}})
+		put := c.put(alone, &pb.PutRequest{Key: k, Value: []byte("alone"), Options: &pb.WriteOptions{W: levelOne}})
 		if put.GetAcknowledged() != 1 {
 			t.Errorf("acknowledged %d times by one node", put.GetAcknowledged())
 		}
-		got := c.get(alone, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: one}})
+		got := c.get(alone, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelOne}})
 		if have := valuesOf(got.GetVersions()); !slices.Equal(have, []string{"alone"}) {
 			t.Errorf("%q: %q", k.GetPartitionKey(), have)
 		}
@@ -131,7 +131,7 @@ func TestRestartAlone(t *testing.T) {
 	}
 	c.waitHintsDrained()
 	for n, k := range keys {
-		c.want(n%c.Size(), "", k, "alone")
+		c.checkValues(n%c.Size(), "", k, "alone")
 	}
-	c.checkDisks(keys...)
+	c.stopAndCheckReplicas(keys...)
 }

@@ -13,14 +13,14 @@ import (
 
 // Buckets can be created, altered, listed and dropped through any node, and a node that was down
 // catches up.
-func TestBuckets(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
+func TestBucketLifecycle(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.DefaultTimeout)
 	defer cancel()
-	wanted := &pb.Bucket{Name: "birds", N: 5, R: replicas(2), W: all, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}
+	wanted := &pb.Bucket{Name: "birds", N: 5, R: consistencyReplicas(2), W: levelAll, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}
 	c.createBucket(wanted)
-	first := c.bucket(3, "birds")
-	if first.GetN() != 5 || !proto.Equal(first.GetR(), replicas(2)) || !proto.Equal(first.GetW(), all) ||
+	first := c.lookUpBucket(3, "birds")
+	if first.GetN() != 5 || !proto.Equal(first.GetR(), consistencyReplicas(2)) || !proto.Equal(first.GetW(), levelAll) ||
 		first.GetConflict() != wanted.GetConflict() || first.GetDurability() != pb.Durability_DURABILITY_SYNC {
 		t.Errorf("created bucket: %v", first)
 	}
@@ -30,11 +30,11 @@ func TestBuckets(t *testing.T) {
 	}
 	checkInvalidBucketRequests(ctx, c)
 
-	c.alterBucket(&pb.AlterBucketRequest{Name: "birds", W: quorum})
+	c.alterBucket(&pb.AlterBucketRequest{Name: "birds", W: levelQuorum})
 	for i := range c.Size() {
 		c.Eventually(c.Name(i)+" knows the change", func() bool {
-			b := c.bucket(i, "birds")
-			return proto.Equal(b.GetW(), quorum) && proto.Equal(b.GetR(), replicas(2)) && b.GetId() == first.GetId()
+			b := c.lookUpBucket(i, "birds")
+			return proto.Equal(b.GetW(), levelQuorum) && proto.Equal(b.GetR(), consistencyReplicas(2)) && b.GetId() == first.GetId()
 		})
 	}
 	dropBucketWhileNodeDown(ctx, c, first)
@@ -49,13 +49,13 @@ func checkInvalidBucketRequests(ctx context.Context, c *cluster) {
 		"with a name too long":   {Name: string(make([]byte, 256))},
 		"with N above the nodes": {Name: "big", N: 6},
 		"with N above seven":     {Name: "big", N: 8},
-		"with R above N":         {Name: "r", N: 3, R: replicas(4)},
+		"with R above N":         {Name: "r", N: 3, R: consistencyReplicas(4)},
 		"with a policy unknown":  {Name: "p", Conflict: 9},
 	} {
 		_, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: b})
 		wantReason(c.t, "a bucket "+name, err, pb.Reason_REASON_INVALID_ARGUMENT)
 	}
-	_, err = c.Admin(0).AlterBucket(ctx, &pb.AlterBucketRequest{Name: "nowhere", W: one})
+	_, err = c.Admin(0).AlterBucket(ctx, &pb.AlterBucketRequest{Name: "nowhere", W: levelOne})
 	wantReason(c.t, "altering an unknown bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
 	_, err = c.Admin(0).DropBucket(ctx, &pb.DropBucketRequest{Name: "nowhere"})
 	wantReason(c.t, "dropping an unknown bucket", err, pb.Reason_REASON_UNKNOWN_BUCKET)
@@ -68,16 +68,16 @@ func checkInvalidBucketRequests(ctx context.Context, c *cluster) {
 func dropBucketWhileNodeDown(ctx context.Context, c *cluster, first *pb.Bucket) {
 	c.t.Helper()
 	k := key("swift", "s")
-	c.put(0, &pb.PutRequest{Bucket: "birds", Key: k, Value: []byte("old"), Options: &pb.WriteOptions{W: all}})
-	const away = 4
-	c.crashAndWaitDead(away)
-	c.put(0, &pb.PutRequest{Bucket: "birds", Key: key("hint", ""), Value: []byte("a hint for the node that is away"), Options: &pb.WriteOptions{W: quorum}})
+	c.put(0, &pb.PutRequest{Bucket: "birds", Key: k, Value: []byte("old"), Options: &pb.WriteOptions{W: levelAll}})
+	const downNode = 4
+	c.crashAndWaitDead(downNode)
+	c.put(0, &pb.PutRequest{Bucket: "birds", Key: key("hint", ""), Value: []byte("a hint for the node that is away"), Options: &pb.WriteOptions{W: levelQuorum}})
 	c.Eventually("the bucket is dropped", func() bool { // a timed-out drop may still apply
 		_, err := c.Admin(1).DropBucket(ctx, &pb.DropBucketRequest{Name: "birds"})
 		return err == nil || reasonOf(err) == "UNKNOWN_BUCKET"
 	})
-	for i := range away {
-		c.Eventually(c.Name(i)+" knows of the drop", func() bool { return c.bucket(i, "birds") == nil })
+	for i := range downNode {
+		c.Eventually(c.Name(i)+" knows of the drop", func() bool { return c.lookUpBucket(i, "birds") == nil })
 		_, err := c.tryGet(i, &pb.GetRequest{Bucket: "birds", Key: k})
 		wantReason(c.t, "a get from a bucket that was dropped", err, pb.Reason_REASON_UNKNOWN_BUCKET)
 	}
@@ -85,15 +85,15 @@ func dropBucketWhileNodeDown(ctx context.Context, c *cluster, first *pb.Bucket) 
 	c.createBucket(&pb.Bucket{Name: "bats", N: 5})
 	c.put(2, &pb.PutRequest{Bucket: "bats", Key: k, Value: []byte("new")})
 
-	c.startAndWaitReady(away)
+	c.startAndWaitReady(downNode)
 	c.Eventually("the restarted node learns of all bucket changes", func() bool {
-		birds, bats := c.bucket(away, "birds"), c.bucket(away, "bats")
+		birds, bats := c.lookUpBucket(downNode, "birds"), c.lookUpBucket(downNode, "bats")
 		return bats.GetN() == 5 && birds.GetN() == 3 && birds.GetId() != first.GetId()
 	})
 	c.waitHintsDrained()
 	for i := range c.Size() {
-		c.want(i, "birds", k)
-		c.want(i, "bats", k, "new")
+		c.checkValues(i, "birds", k)
+		c.checkValues(i, "bats", k, "new")
 	}
 	for i := range c.Size() { // writes in flight during the drop are removed after their timeout
 		c.Eventually(c.Name(i)+" holds nothing of the bucket that was dropped", func() bool { return bucketIsEmpty(c.Node(i).Store(), first.GetId()) })

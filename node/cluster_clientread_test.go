@@ -18,20 +18,20 @@ import (
 // localReadRequest builds the request that a client-coordinated read sends to a node, using that node's
 // view of the ring.
 func (c *cluster) localReadRequest(at int, bucket string, k *pb.ItemKey) *pb.OwnRequest {
-	b, e, id := c.bucket(at, bucket), c.Node(at).Ring(), c.ID(at)
-	column := e.Column(b.GetId(), int(b.GetN()))
+	b, e, id := c.lookUpBucket(at, bucket), c.Node(at).Ring(), c.ID(at)
+	group := e.Column(b.GetId(), int(b.GetN()))
 	return &pb.OwnRequest{
-		Bucket: bucket, Key: k, NodeId: id[:], Epoch: e.Number, Column: uint32(column), BucketId: b.GetId(), Owners: uint32(e.Replicas(column)/2 + 1),
+		Bucket: bucket, Key: k, NodeId: id[:], Epoch: e.Number, Column: uint32(group), BucketId: b.GetId(), Owners: uint32(e.Replicas(group)/2 + 1),
 	}
 }
 
 // localRead reads a node's local replica. ok is false if the node tells the client to fall back to Get.
 func (c *cluster) localRead(at int, req *pb.OwnRequest) (reply *pb.OwnReply, ok bool) {
 	c.t.Helper()
-	s := c.session(at)
+	s := c.openSession(at)
 	defer s.cancel()
 	s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: req}})
-	r := s.next()
+	r := s.nextReply()
 	if r.GetError() != nil {
 		if !strings.Contains(r.GetError().String(), "ask_again_by") {
 			c.t.Errorf("%s returned %v, which does not make the client fall back to Get", c.Name(at), r.GetError())
@@ -55,10 +55,10 @@ func (c *cluster) wantLocalReadRejected(at int, req *pb.OwnRequest, what string,
 // TestClientCoordinatedReads checks that an owner serves its local replica to a client only if the
 // request matches its own view of the ring, the bucket and the consistency level.
 func TestClientCoordinatedReads(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) { waitForSlowReplicas(i, cfg); fewPartitions(i, cfg) }})
+	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) { withLongSlowReplicaWait(i, cfg); withFewPartitions(i, cfg) }})
 	e := c.Node(0).Ring()
 	k, other := key("own", "x"), key("own", "never")
-	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
+	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
 	owners, others := c.Owners("default", k.GetPartitionKey())
 	want := c.get(0, &pb.GetRequest{Key: k})
 	var digest []byte
@@ -70,9 +70,9 @@ func TestClientCoordinatedReads(t *testing.T) {
 			t.Fatalf("%s has %v, %v; a get returns %v", c.Name(at), got, ok, want)
 		}
 		req.DigestOnly = true
-		short, ok := c.localRead(at, req)
-		if !ok || short.GetItem() != nil || !bytes.Equal(short.GetDigest(), got.GetDigest()) || digest != nil && !bytes.Equal(digest, got.GetDigest()) {
-			t.Errorf("%s has the digest %v, %v; its copy comes with %x", c.Name(at), short, ok, got.GetDigest())
+		digestReply, ok := c.localRead(at, req)
+		if !ok || digestReply.GetItem() != nil || !bytes.Equal(digestReply.GetDigest(), got.GetDigest()) || digest != nil && !bytes.Equal(digest, got.GetDigest()) {
+			t.Errorf("%s has the digest %v, %v; its copy comes with %x", c.Name(at), digestReply, ok, got.GetDigest())
 		}
 		digest = got.GetDigest()
 		req.Key = other
@@ -99,16 +99,16 @@ func checkMismatchedReadPlans(c *cluster, owners []int, req *pb.OwnRequest) {
 		"for a bucket that was dropped": func(r *pb.OwnRequest) { r.BucketId++ },
 		"for no bucket":                 func(r *pb.OwnRequest) { r.Bucket = "nowhere" },
 		"with too few owners":           func(r *pb.OwnRequest) { r.Owners = 1 },
-		"at another level":              func(r *pb.OwnRequest) { r.R = all },
-		"at more than all":              func(r *pb.OwnRequest) { r.R, r.Owners = replicas(9), 9 },
-		"by datacenter":                 func(r *pb.OwnRequest) { r.R = level(pb.Level_LEVEL_LOCAL_QUORUM) },
+		"at another level":              func(r *pb.OwnRequest) { r.R = levelAll },
+		"at more than all":              func(r *pb.OwnRequest) { r.R, r.Owners = consistencyReplicas(9), 9 },
+		"by datacenter":                 func(r *pb.OwnRequest) { r.R = consistencyLevel(pb.Level_LEVEL_LOCAL_QUORUM) },
 		"without a key":                 func(r *pb.OwnRequest) { r.Key = nil },
 	} {
 		c.wantLocalReadRejected(at, req, what, change)
 	}
-	c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: all})
+	c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: levelAll})
 	c.Eventually("the owner knows the bucket's new R", func() bool { _, ok := c.localRead(at, req); return !ok })
-	c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: quorum})
+	c.alterBucket(&pb.AlterBucketRequest{Name: "default", R: levelQuorum})
 	c.Eventually("the owner knows the bucket's old R", func() bool { _, ok := c.localRead(at, req); return ok })
 }
 
@@ -117,10 +117,10 @@ func checkMismatchedReadPlans(c *cluster, owners []int, req *pb.OwnRequest) {
 // owners is informed of the rebalance.
 func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 	c.t.Helper()
-	joint := c.leaveEpoch(4, 1)
+	joint := c.jointEpochForLeave(4, 1)
 	moving, staying := c.keysByMovement(joint, true, 1)[0], c.keysByMovement(joint, false, 1)[0]
-	owners, _ := c.jointOwners(joint, c.bucket(0, "default").GetId(), moving)
-	stays, _ := c.jointOwners(joint, c.bucket(0, "default").GetId(), staying)
+	owners, _ := c.jointOwners(joint, c.lookUpBucket(0, "default").GetId(), moving)
+	stays, _ := c.jointOwners(joint, c.lookUpBucket(0, "default").GetId(), staying)
 	old, before := c.localReadRequest(owners[0], "default", moving), c.localReadRequest(stays[0], "default", staying)
 	behind := c.localReadRequest(owners[1], "default", moving)
 	c.deliverEpoch(joint, owners[0], stays[0])
@@ -149,9 +149,9 @@ func checkLocalReadsDuringRebalance(c *cluster, stable *ring.Epoch) {
 // TestClientCoordinatedReadAfterDiskRollback checks that a node rejects client-coordinated reads
 // after a disk rollback, because it may lack acknowledged writes.
 func TestClientCoordinatedReadAfterDiskRollback(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, ManualMoves: true, Configure: fewPartitions})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, ManualRebalance: true, Configure: withFewPartitions})
 	k := key("own", "")
-	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
+	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
 	req := c.localReadRequest(0, "default", k)
 	if _, ok := c.localRead(0, req); !ok {
 		t.Fatal("the node rejected a local read before the disk rollback")
@@ -169,9 +169,9 @@ func TestClientCoordinatedReadOfLargeItem(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
 	k := key("large", "")
 	c.put(0, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20)})
-	s := c.session(0)
+	s := c.openSession(0)
 	s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: c.localReadRequest(0, "default", k)}})
-	if r := s.want(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(status.FromProto(r.GetError()).Message(), "Get") {
+	if r := s.expectReply(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(status.FromProto(r.GetError()).Message(), "Get") {
 		t.Error(r)
 	}
 }

@@ -32,12 +32,12 @@ func (c *cluster) reasonNotReady(i int) string {
 func TestClockSkew(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 200 * time.Millisecond }})
-	const wrong = 2
+	const skewedNode = 2
 	for _, test := range []struct {
-		name    string
-		off     time.Duration
-		restart bool // starts with the wrong clock
-		again   bool // restarts after the clock is corrected
+		name            string
+		offset          time.Duration
+		restart         bool // starts with the wrong clock
+		restartAfterFix bool // restarts after the clock is corrected
 	}{
 		{"an hour ahead, at once", time.Hour, false, false},
 		{"an hour ahead, from the start", time.Hour, true, false},
@@ -47,27 +47,27 @@ func TestClockSkew(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			c := c.forSubtest(t)
 			if test.restart {
-				c.Stop(wrong)
+				c.Stop(skewedNode)
 			}
-			c.SetClock(wrong, test.off)
+			c.SetClockOffset(skewedNode, test.offset)
 			if test.restart {
-				c.Start(wrong)
+				c.Start(skewedNode)
 			}
 			c.Eventually("the node says that its clock is off", func() bool {
-				return strings.Contains(c.reasonNotReady(wrong), "its clock differs by")
+				return strings.Contains(c.reasonNotReady(skewedNode), "its clock differs by")
 			})
-			_, err := c.tryPut(wrong, &pb.PutRequest{Key: key("wrong", ""), Value: []byte("x")})
+			_, err := c.tryPut(skewedNode, &pb.PutRequest{Key: key("wrong", ""), Value: []byte("x")})
 			wantReason(t, "a put at a node whose clock is off", err, pb.Reason_REASON_NOT_READY)
-			_, err = c.tryGet(wrong, &pb.GetRequest{Key: key("wrong", "")})
+			_, err = c.tryGet(skewedNode, &pb.GetRequest{Key: key("wrong", "")})
 			wantReason(t, "a get at a node whose clock is off", err, pb.Reason_REASON_NOT_READY)
 			for i := range c.Size() {
-				if i == wrong {
+				if i == skewedNode {
 					continue
 				}
 				for n := range 20 {
-					k := key(t.Name()+numbered(c.Name(i), n), "")
+					k := key(t.Name()+numberedName(c.Name(i), n), "")
 					resp := c.put(i, &pb.PutRequest{Key: k, Value: []byte("fine"), Options: &pb.WriteOptions{Explain: true}})
-					if resp.GetExplain().GetCoordinator() == c.Name(wrong) {
+					if resp.GetExplain().GetCoordinator() == c.Name(skewedNode) {
 						t.Errorf("the node whose clock is off coordinated a write")
 					}
 					got := c.get(i, &pb.GetRequest{Key: k})
@@ -80,16 +80,16 @@ func TestClockSkew(t *testing.T) {
 					t.Errorf("a write through %s is dated %v ahead", c.Name(i), ahead)
 				}
 			}
-			if test.again {
+			if test.restartAfterFix {
 				time.Sleep(time.Second) // a watermark round with its skewed clock must not start either
-				c.Crash(wrong)
+				c.Crash(skewedNode)
 			}
-			c.SetClock(wrong, 0)
-			if test.again {
-				c.Start(wrong)
+			c.SetClockOffset(skewedNode, 0)
+			if test.restartAfterFix {
+				c.Start(skewedNode)
 			}
 			c.WaitReady()
-			resp := c.put(wrong, &pb.PutRequest{Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: all}})
+			resp := c.put(skewedNode, &pb.PutRequest{Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll}})
 			if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
 				t.Errorf("after the clock was corrected, a write's timestamp is %v ahead", ahead)
 			}
@@ -101,19 +101,19 @@ func TestClockSkew(t *testing.T) {
 func TestClockSkewWithHighLatency(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
-	const wrong = 2
-	c.delayAllLinks(wrong, 200*time.Millisecond)
-	c.SetClock(wrong, time.Hour)
-	c.waitClockSkewDetected(wrong)
-	c.SetClock(wrong, 0)
+	const skewedNode = 2
+	c.delayAllLinks(skewedNode, 200*time.Millisecond)
+	c.SetClockOffset(skewedNode, time.Hour)
+	c.waitClockSkewDetected(skewedNode)
+	c.SetClockOffset(skewedNode, 0)
 	c.WaitReady()
 }
 
 func (c *cluster) delayAllLinks(node int, d time.Duration) {
 	for i := range c.Size() {
 		if i != node {
-			c.Delay(i, node, d)
-			c.Delay(node, i, d)
+			c.SetLinkDelay(i, node, d)
+			c.SetLinkDelay(node, i, d)
 		}
 	}
 }

@@ -16,11 +16,11 @@ func TestClockJump(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{})
 	owners, _ := c.Owners("", key("jump", "").GetPartitionKey())
-	wrong := owners[0]
-	c.put(wrong, &pb.PutRequest{Key: key("jump", "before"), Value: []byte("x")})
-	c.SetClock(wrong, time.Hour)
+	skewedNode := owners[0]
+	c.put(skewedNode, &pb.PutRequest{Key: key("jump", "before"), Value: []byte("x")})
+	c.SetClockOffset(skewedNode, time.Hour)
 	for i := range 20 {
-		resp, err := c.tryPut(wrong, &pb.PutRequest{Key: key("jump", fmt.Sprint(i)), Value: []byte("x")})
+		resp, err := c.tryPut(skewedNode, &pb.PutRequest{Key: key("jump", fmt.Sprint(i)), Value: []byte("x")})
 		if err != nil {
 			wantReason(t, "a put at the node whose clock jumped", err, pb.Reason_REASON_NOT_READY)
 		} else if ahead := time.Until(writeTime(resp)); ahead > 2*time.Second {
@@ -32,11 +32,11 @@ func TestClockJump(t *testing.T) {
 			t.Fatalf("a write through another node is dated %v ahead", ahead)
 		}
 	}
-	c.SetClock(wrong, 0)
+	c.SetClockOffset(skewedNode, 0)
 	c.WaitReady()
-	resp := c.put(wrong, &pb.PutRequest{Key: key("jump", "after"), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
+	resp := c.put(skewedNode, &pb.PutRequest{Key: key("jump", "after"), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
 	if ahead := time.Until(writeTime(resp)); ahead > 2*time.Second || ahead < -time.Minute {
 		t.Errorf("a write after the clock was set right is dated %v ahead", ahead)
 	}
-	c.want(owners[1], "", key("jump", "after"), "x")
+	c.checkValues(owners[1], "", key("jump", "after"), "x")
 }

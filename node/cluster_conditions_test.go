@@ -21,7 +21,7 @@ var longCallTimeout = client.DefaultCallTimeout(testcluster.DefaultTimeout)
 
 // A conditional write applies if its condition holds. Otherwise its error reports the current
 // value.
-func TestConditions(t *testing.T) {
+func TestConditionalWrites(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(longCallTimeout), t.Context()
 	if _, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "accounts", Conflict: client.ConflictLinear}); err != nil {
@@ -73,9 +73,9 @@ func TestConditions(t *testing.T) {
 	}
 	id, err := cl.NewRequestID()
 	must(t, err)
-	for try := range 3 {
+	for attempt := range 3 {
 		if err := put("x", client.WithFence(6), client.WithRequestID(id)); !errors.Is(err, client.ErrStaleToken) {
-			t.Errorf("attempt %d of a write with a stale fencing token: %v", try, err)
+			t.Errorf("attempt %d of a write with a stale fencing token: %v", attempt, err)
 		}
 	}
 	calls := 0
@@ -119,19 +119,19 @@ func TestConcurrentLinearizableUpdates(t *testing.T) {
 	}
 	adding.Wait()
 	close(answers)
-	told := make(map[int64]bool)
+	seenSums := make(map[int64]bool)
 	for added := range answers {
 		// On a busy machine the client retries. If others have written since the first attempt, the
 		// retry returns no sum.
 		if added.Repeated && added.Dot == (client.Dot{}) && added.Number == 0 {
 			continue
 		}
-		if added.Number < 1 || added.Number > callers*each || told[added.Number] {
+		if added.Number < 1 || added.Number > callers*each || seenSums[added.Number] {
 			t.Errorf("Add returned the out-of-range or duplicate sum %d: %+v", added.Number, added.Written)
 		}
-		told[added.Number] = true
+		seenSums[added.Number] = true
 	}
-	if !told[callers*each] { // no write follows the last increment
+	if !seenSums[callers*each] { // no write follows the last increment
 		t.Errorf("no Add returned the final sum %d", callers*each)
 	}
 	seen := 0
@@ -225,10 +225,10 @@ func TestLinearizableBucketRejectsUnsupportedLevels(t *testing.T) {
 
 // In a linearizable bucket, a read that finds a value expired must store a tombstone, even with
 // N=1. Otherwise a node with a slower clock could return the value later.
-func TestExpiredWithOneReplica(t *testing.T) {
+func TestLinearizableExpiryWithOneReplica(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	cl, ctx := c.Client(longCallTimeout), t.Context()
-	made, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "brief", Conflict: client.ConflictLinear, N: 1})
+	bucket, _, err := cl.CreateBucket(ctx, client.Bucket{Name: "brief", Conflict: client.ConflictLinear, N: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -244,7 +244,7 @@ func TestExpiredWithOneReplica(t *testing.T) {
 			t.Fatalf("%v, %v", got, err)
 		}
 		owners, _ := c.Owners("brief", []byte(k))
-		at := storage.Key{Bucket: made.ID, Token: uint64(ring.TokenOf(made.ID, []byte(k))), Partition: []byte(k)}
+		at := storage.Key{Bucket: bucket.ID, Token: uint64(ring.TokenOf(bucket.ID, []byte(k))), Partition: []byte(k)}
 		a, _, err := c.Node(owners[0]).StartVote(ctx,
 			storage.VoteRequest{Key: at, Group: 1, Message: register.Message[causal.State]{Kind: register.Query}})
 		if err != nil || !a.Value.Versions[0].Tombstone {

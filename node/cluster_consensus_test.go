@@ -32,7 +32,7 @@ func (c *cluster) reweightEpoch(from *ring.Epoch, heavy int) *ring.Epoch {
 	return e
 }
 
-func (c *cluster) propose(at int, e *ring.Epoch) error {
+func (c *cluster) proposeEpoch(at int, e *ring.Epoch) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	_, err := c.Node(at).ProposeEpoch(ctx, e)
@@ -52,20 +52,20 @@ func (c *cluster) waitForEpoch(at int, e *ring.Epoch) {
 // aborted. All nodes learn the outcome, which survives a full restart. Without a majority no
 // rebalance starts.
 func TestEpochConsensus(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 4, ManualMoves: true})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, ManualRebalance: true})
 	first := c.Node(0).Epoch()
 	c.Stop(3)
 	c.WaitReady()
 	mine, theirs := c.reweightEpoch(first, 0), c.reweightEpoch(first, 1)
 	errs := make(chan error, 1)
-	go func() { errs <- c.propose(1, theirs) }()
-	won, lost := mine, c.propose(0, mine)
+	go func() { errs <- c.proposeEpoch(1, theirs) }()
+	won, lost := mine, c.proposeEpoch(0, mine)
 	other := <-errs
 	if lost != nil {
 		won, lost, other = theirs, other, lost
 	}
 	var l *consensus.ProposalLostError
-	if lost != nil || !errors.As(other, &l) || l.Number != 1 || !bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
+	if lost != nil || !errors.As(other, &l) || l.Epoch != 1 || !bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
 		t.Fatalf("competing proposals: the winner returned %v, the loser %v", lost, other)
 	}
 	aborted, err := won.Abort()
@@ -73,7 +73,7 @@ func TestEpochConsensus(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.waitForEpoch(2, won)
-	if err := c.propose(2, aborted); err != nil {
+	if err := c.proposeEpoch(2, aborted); err != nil {
 		t.Fatalf("abort: %v", err)
 	}
 	c.Start(3)
@@ -94,7 +94,7 @@ func TestEpochConsensus(t *testing.T) {
 	again := c.reweightEpoch(aborted, 0)
 	c.Eventually("a proposal without a majority is refused", func() bool {
 		var m *consensus.NoMajorityError
-		return errors.As(c.propose(0, again), &m) && m.Required == 3
+		return errors.As(c.proposeEpoch(0, again), &m) && m.Required == 3
 	})
 	if got := c.Node(0).Epoch().Number; got != 2 {
 		t.Errorf("a minority committed epoch %d", got)

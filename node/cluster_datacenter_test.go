@@ -19,10 +19,10 @@ func TestPartitionedDatacenters(t *testing.T) {
 		c.Zone = []string{"eu/1", "us/1", "eu/2", "us/2", "eu/3", "us/3"}[i]
 	}})
 	const eu, us = 0, 1 // even nodes are in eu, odd nodes in us
-	local, each := level(pb.Level_LEVEL_LOCAL_QUORUM), level(pb.Level_LEVEL_EACH_QUORUM)
+	local, each := consistencyLevel(pb.Level_LEVEL_LOCAL_QUORUM), consistencyLevel(pb.Level_LEVEL_EACH_QUORUM)
 	c.createBucket(&pb.Bucket{Name: "far", N: 6, R: local, W: local})
-	put := func(at int, name string, w *pb.Consistency, patience time.Duration) error {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+	put := func(at int, name string, w *pb.Consistency, timeout time.Duration) error {
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		defer cancel()
 		_, err := c.KV(at).Put(ctx, &pb.PutRequest{Bucket: "far", Key: key(name, ""), Value: []byte(name), Options: &pb.WriteOptions{W: w}})
 		return err
@@ -37,7 +37,7 @@ func TestPartitionedDatacenters(t *testing.T) {
 		t.Error("a local read missed a write at EACH_QUORUM")
 	}
 	large, relayed := make([]byte, 64<<10), 0
-	for _, m := range c.put(eu, &pb.PutRequest{Bucket: "far", Key: key("large", ""), Value: large, Options: &pb.WriteOptions{W: all, Explain: true}}).GetExplain().GetReplicas() {
+	for _, m := range c.put(eu, &pb.PutRequest{Bucket: "far", Key: key("large", ""), Value: large, Options: &pb.WriteOptions{W: levelAll, Explain: true}}).GetExplain().GetReplicas() {
 		if m.GetAction() == "relay" && m.GetOutcome() == "ok" && m.GetZone()[:2] == "us" {
 			relayed++
 		}
@@ -48,7 +48,7 @@ func TestPartitionedDatacenters(t *testing.T) {
 	for i := range c.Size() {
 		for j := range i {
 			if i%2 != j%2 {
-				c.CutBoth(i, j)
+				c.CutLinkBothWays(i, j)
 			}
 		}
 	}
@@ -64,7 +64,7 @@ func TestPartitionedDatacenters(t *testing.T) {
 	}
 	c.Eventually("the error reports no live replicas in datacenter us", func() bool {
 		// The put times out until the failure detector notices the partition.
-		info := infoOf(put(eu, "each", each, time.Second))
+		info := errorInfoOf(put(eu, "each", each, time.Second))
 		m := info.GetMetadata()
 		return info.GetReason() == "QUORUM_UNAVAILABLE" && m["datacenter"] == "us" && m["required"] == "2" && m["live"] == "0"
 	})

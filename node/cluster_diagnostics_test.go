@@ -27,7 +27,7 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 	}})
 	for i := range 150 { // some partitions stay empty
 		c.put(0, &pb.PutRequest{
-			Key: key(fmt.Sprint(i), ""), Value: make([]byte, 2000), Options: &pb.WriteOptions{W: all},
+			Key: key(fmt.Sprint(i), ""), Value: make([]byte, 2000), Options: &pb.WriteOptions{W: levelAll},
 		})
 	}
 	c.awaitLowWatermarks()
@@ -37,7 +37,7 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 		return e != nil && e.Number == 2
 	})
 	cl := c.Client()
-	lacking := func() (names []string) {
+	nodesMissingRanges := func() (names []string) {
 		s, err := cl.Status(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 		return names
 	}
 	c.Eventually("only the new node lacks data", func() bool {
-		return slices.Equal(lacking(), []string{c.Name(joiner)})
+		return slices.Equal(nodesMissingRanges(), []string{c.Name(joiner)})
 	})
 	for i := range c.Size() {
 		if code, body := c.httpGet(i, "/readyz?settled"); (code == http.StatusOK) != (i != joiner) {
@@ -66,7 +66,7 @@ func TestDiagnosticsDuringJoin(t *testing.T) {
 	c.startAndWaitReady(joiner)
 	c.Eventually("the new node is settled", func() bool {
 		code, _ := c.httpGet(joiner, "/readyz?settled")
-		return code == http.StatusOK && len(lacking()) == 0
+		return code == http.StatusOK && len(nodesMissingRanges()) == 0
 	})
 	for i := range joiner {
 		c.Eventually("the old owner deletes its ranges", func() bool {

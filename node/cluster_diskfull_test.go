@@ -17,15 +17,15 @@ import (
 // catches up once it has space again. Writes fail, with DISK_FULL, only when all disks are full.
 func TestFullDisks(t *testing.T) {
 	long.Test(t)
-	const reserve, room = 64 << 20, 1 << 30
+	const reserve, freeBytes = 64 << 20, 1 << 30
 	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
 		cfg.DiskReserve, cfg.SlowReplica = reserve, time.Second
 	}})
 	for i := range c.Size() {
-		c.SetDiskFree(i, room)
+		c.SetDiskFree(i, freeBytes)
 	}
 	c.stopAll()
-	c.startAndWaitReady(rangeOf(c.Size())...)
+	c.startAndWaitReady(indexesBelow(c.Size())...)
 	k := func(i int) *pb.ItemKey { return key("full", fmt.Sprint(i)) }
 	owners, others := c.Owners("", k(0).GetPartitionKey())
 	full, strict := owners[0], &pb.WriteOptions{Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
@@ -49,12 +49,12 @@ func TestFullDisks(t *testing.T) {
 		c.put(full, &pb.PutRequest{Key: k(i), Value: []byte("x"), Options: strict})
 	}
 	// The write still reaches three replicas, because a fallback replaces the full owner.
-	resp := c.put(full, &pb.PutRequest{Key: k(11), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
+	resp := c.put(full, &pb.PutRequest{Key: k(11), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
 	if resp.GetFallbacks() != 1 {
 		t.Errorf("the write used %d fallbacks, want 1", resp.GetFallbacks())
 	}
-	c.want(full, "", k(0), "before")
-	c.want(full, "", k(1), "x")
+	c.checkValues(full, "", k(0), "before")
+	c.checkValues(full, "", k(1), "x")
 
 	for _, i := range append(owners[1:], others...) {
 		c.SetDiskFree(i, reserve-1)
@@ -75,14 +75,14 @@ func TestFullDisks(t *testing.T) {
 			}
 			return reasonOf(err) == "DISK_FULL"
 		})
-		c.want(i, "", k(1), "x")
+		c.checkValues(i, "", k(1), "x")
 	}
 
 	for i := range c.Size() {
-		c.SetDiskFree(i, room)
+		c.SetDiskFree(i, freeBytes)
 	}
 	c.Eventually("writes resume", func() bool {
-		_, err := c.tryPut(full, &pb.PutRequest{Key: k(12), Value: []byte("x"), Options: &pb.WriteOptions{W: all, Mode: strict.Mode}})
+		_, err := c.tryPut(full, &pb.PutRequest{Key: k(12), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll, Mode: strict.Mode}})
 		return err == nil
 	})
 	c.Eventually("the node is caught up", func() bool {

@@ -17,20 +17,20 @@ import (
 // TestExpiry checks TTLs in a cluster. The nodes share a wall clock, but their hybrid logical
 // clocks may run slightly ahead of it, so a value can expire slightly early but never late.
 func TestExpiry(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
+	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
 	for _, test := range []struct {
 		name string
 		run  func(c *cluster)
 	}{
-		{"on all nodes", expiresEverywhere},
-		{"a delete without a context", deleteOfExpired},
-		{"a sibling", siblingExpires},
-		{"last write wins", lastWriteExpires},
-		{"pages count only live items", pagesSkipExpiredItems},
-		{"a retry", retryKeepsExpiry},
-		{"a bucket's default", bucketExpiry},
-		{"invalid TTL", invalidTTLIsRejected},
-		{"clocks that differ", expiryUnderSkew},
+		{"on all nodes", testExpiryOnAllNodes},
+		{"a delete without a context", testDeleteOfExpiredItem},
+		{"a sibling", testSiblingExpiry},
+		{"last write wins", testLWWExpiry},
+		{"pages count only live items", testPagesSkipExpiredItems},
+		{"a retry", testRetryKeepsExpiry},
+		{"a bucket's default", testBucketDefaultTTL},
+		{"invalid TTL", testInvalidTTLIsRejected},
+		{"clocks that differ", testExpiryUnderSkew},
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(c.forSubtest(t)) })
 	}
@@ -48,16 +48,16 @@ func ttl(d time.Duration) *pb.TimeToLive {
 
 func noTTL() *pb.TimeToLive { return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: true}} }
 
-// allOwners returns options that make a write wait for every owner, so that a later read on any
+// allOwnersWriteOptions returns options that make a write wait for every owner, so that a later read on any
 // node sees it.
-func allOwners() *pb.WriteOptions {
-	return &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
+func allOwnersWriteOptions() *pb.WriteOptions {
+	return &pb.WriteOptions{W: levelAll, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 }
 
 // putWithTTL writes a value with TTL d to all owners and checks that it expires d after its timestamp.
 func (c *cluster) putWithTTL(at int, d time.Duration, req *pb.PutRequest) *pb.PutResponse {
 	c.t.Helper()
-	req.Ttl, req.Options = ttl(d), allOwners()
+	req.Ttl, req.Options = ttl(d), allOwnersWriteOptions()
 	resp := c.put(at, req)
 	if want := writeTime(resp).Add(d).UnixMilli(); resp.GetExpiresAtMs() != want {
 		c.t.Errorf("timestamp %v, TTL %v: expires at %d, want %d", writeTime(resp), d, resp.GetExpiresAtMs(), want)
@@ -126,7 +126,7 @@ func (c *cluster) querySortKeys(at int, req *pb.QueryRequest) (keys []string, pa
 
 // A value reports its expiration time, after which no read on any node returns it. A write with the
 // context of such a read replaces it.
-func expiresEverywhere(c *cluster) {
+func testExpiryOnAllNodes(c *cluster) {
 	c.createBucket(&pb.Bucket{Name: "expiry"})
 	k := key("everywhere", "s")
 	forever := key("everywhere", "z")
@@ -136,14 +136,14 @@ func expiresEverywhere(c *cluster) {
 	if notYetExpired(written) && (len(got.GetVersions()) != 1 || got.GetVersions()[0].GetExpiresAtMs() != written.GetExpiresAtMs()) {
 		c.t.Errorf("before: %v", got.GetVersions())
 	}
-	if v := c.want(0, "expiry", forever, "kept").GetVersions(); len(v) != 1 || v[0].GetExpiresAtMs() != 0 {
+	if v := c.checkValues(0, "expiry", forever, "kept").GetVersions(); len(v) != 1 || v[0].GetExpiresAtMs() != 0 {
 		c.t.Errorf("a value without time to live: %v", v)
 	}
 	c.waitExpired(written)
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	for at := range c.Size() {
-		got := c.want(at, "expiry", k)
+		got := c.checkValues(at, "expiry", k)
 		if len(got.GetContext()) == 0 {
 			c.t.Errorf("through %s: no context", c.Name(at))
 		}
@@ -161,7 +161,7 @@ func expiresEverywhere(c *cluster) {
 				c.t.Errorf("scan through %s: %q", c.Name(at), keys)
 			}
 		}
-		resp := c.put(at, &pb.PutRequest{Bucket: "expiry", Key: k, Value: []byte("v"), Context: got.GetContext(), Ttl: ttl(time.Millisecond), Options: allOwners()})
+		resp := c.put(at, &pb.PutRequest{Bucket: "expiry", Key: k, Value: []byte("v"), Context: got.GetContext(), Ttl: ttl(time.Millisecond), Options: allOwnersWriteOptions()})
 		if resp.GetVersions() != 1 {
 			c.t.Errorf("%d versions: the context does not cover the expired version", resp.GetVersions())
 		}
@@ -169,55 +169,55 @@ func expiresEverywhere(c *cluster) {
 	}
 }
 
-func deleteOfExpired(c *cluster) {
+func testDeleteOfExpiredItem(c *cluster) {
 	k := key("expired-delete", "")
 	c.waitExpired(c.putWithTTL(0, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("v")}))
-	if resp := c.delete(3, &pb.DeleteRequest{Key: k, Options: allOwners()}); resp.GetVersions() != 1 {
+	if resp := c.delete(3, &pb.DeleteRequest{Key: k, Options: allOwnersWriteOptions()}); resp.GetVersions() != 1 {
 		c.t.Errorf("%d versions after the delete", resp.GetVersions())
 	}
-	c.want(4, "", k)
+	c.checkValues(4, "", k)
 }
 
 // An expired sibling is hidden from readers, but their causal context still covers it. An item with
 // only a tombstone and an expired sibling is absent.
-func siblingExpires(c *cluster) {
+func testSiblingExpiry(c *cluster) {
 	k := key("expired-sibling", "")
-	c.put(0, &pb.PutRequest{Key: k, Value: []byte("stays"), Options: allOwners()})
+	c.put(0, &pb.PutRequest{Key: k, Value: []byte("stays"), Options: allOwnersWriteOptions()})
 	written := c.putWithTTL(1, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes")})
 	if written.GetVersions() != 2 || len(written.GetContext()) != 0 {
 		c.t.Errorf("write that creates a sibling: %v", written)
 	}
 	c.waitExpired(written)
-	got := c.want(2, "", k, "stays")
-	if resp := c.put(3, &pb.PutRequest{Key: k, Value: []byte("new"), Context: got.GetContext(), Options: allOwners()}); resp.GetVersions() != 1 {
+	got := c.checkValues(2, "", k, "stays")
+	if resp := c.put(3, &pb.PutRequest{Key: k, Value: []byte("new"), Context: got.GetContext(), Options: allOwnersWriteOptions()}); resp.GetVersions() != 1 {
 		c.t.Errorf("%d versions after a write with the context", resp.GetVersions())
 	}
-	seen := c.want(4, "", k, "new")
+	seen := c.checkValues(4, "", k, "new")
 	written = c.putWithTTL(0, time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("goes, too")})
-	c.delete(1, &pb.DeleteRequest{Key: k, Context: seen.GetContext(), Options: allOwners()})
+	c.delete(1, &pb.DeleteRequest{Key: k, Context: seen.GetContext(), Options: allOwnersWriteOptions()})
 	c.waitExpired(written)
-	c.want(2, "", k)
+	c.checkValues(2, "", k)
 }
 
 // The expiry of a value does not resurrect the value that it overwrote.
-func lastWriteExpires(c *cluster) {
+func testLWWExpiry(c *cluster) {
 	const bucket = "expiry-lww"
 	c.createBucket(&pb.Bucket{Name: bucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	k := key("k", "")
-	c.put(0, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("old"), Options: allOwners()})
+	c.put(0, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("old"), Options: allOwnersWriteOptions()})
 	c.waitExpired(c.putWithTTL(1, time.Millisecond, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("last")}))
 	for at := range c.Size() {
-		c.want(at, bucket, k)
+		c.checkValues(at, bucket, k)
 	}
-	c.put(2, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("new"), Options: allOwners()})
-	c.want(3, bucket, k, "new")
+	c.put(2, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("new"), Options: allOwnersWriteOptions()})
+	c.checkValues(3, bucket, k, "new")
 }
 
 // Three of every four items expire. Only live items count toward a page's limit.
-func pagesSkipExpiredItems(c *cluster) {
+func testPagesSkipExpiredItems(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	batch := &pb.BatchPutRequest{Options: allOwners()}
+	batch := &pb.BatchPutRequest{Options: allOwnersWriteOptions()}
 	var want []string
 	for i := range 400 {
 		item := &pb.BatchPutItem{Key: key("expired-pages", fmt.Sprintf("%03d", i)), Value: []byte("v"), Ttl: ttl(time.Millisecond)}
@@ -245,7 +245,7 @@ func pagesSkipExpiredItems(c *cluster) {
 }
 
 // A retry keeps the original expiration time, even through another node and with a different TTL.
-func retryKeepsExpiry(c *cluster) {
+func testRetryKeepsExpiry(c *cluster) {
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), rand.Reader)
 	if err != nil {
 		c.t.Fatal(err)
@@ -261,20 +261,20 @@ func retryKeepsExpiry(c *cluster) {
 }
 
 // A put without a TTL uses the bucket's default TTL at the time of the put.
-func bucketExpiry(c *cluster) {
+func testBucketDefaultTTL(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	const bucket = "expiry-default"
 	c.createBucket(&pb.Bucket{Name: bucket, TtlMs: longTTL.Milliseconds()})
-	lives := func(what string, at int, want time.Duration, t *pb.TimeToLive) {
+	checkTTL := func(what string, at int, want time.Duration, t *pb.TimeToLive) {
 		c.t.Helper()
 		k := key(what, c.Name(at))
-		resp := c.put(at, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("v"), Ttl: t, Options: allOwners()})
+		resp := c.put(at, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("v"), Ttl: t, Options: allOwnersWriteOptions()})
 		expires := int64(0)
 		if want > 0 {
 			expires = writeTime(resp).Add(want).UnixMilli()
 		}
-		got := c.want(at, bucket, k, "v").GetVersions()
+		got := c.checkValues(at, bucket, k, "v").GetVersions()
 		if resp.GetExpiresAtMs() != expires || len(got) != 1 || got[0].GetExpiresAtMs() != expires {
 			c.t.Errorf("%s, through %s: expires at %d and %v, want %d", what, c.Name(at), resp.GetExpiresAtMs(), got, expires)
 		}
@@ -283,26 +283,26 @@ func bucketExpiry(c *cluster) {
 		c.t.Helper()
 		c.alterBucket(&pb.AlterBucketRequest{Name: bucket, Ttl: t})
 		for at := range c.Size() {
-			c.Eventually(c.Name(at)+" knows the change", func() bool { return c.bucket(at, bucket).GetTtlMs() == want.Milliseconds() })
+			c.Eventually(c.Name(at)+" knows the change", func() bool { return c.lookUpBucket(at, bucket).GetTtlMs() == want.Milliseconds() })
 		}
 	}
 	for at := range c.Size() {
-		lives("default", at, longTTL, nil)
-		lives("empty", at, longTTL, &pb.TimeToLive{})
-		lives("its own", at, 2*longTTL, ttl(2*longTTL))
-		lives("none", at, 0, noTTL())
+		checkTTL("default", at, longTTL, nil)
+		checkTTL("empty", at, longTTL, &pb.TimeToLive{})
+		checkTTL("its own", at, 2*longTTL, ttl(2*longTTL))
+		checkTTL("none", at, 0, noTTL())
 	}
 	alter(ttl(3*longTTL), 3*longTTL)
-	lives("altered", 4, 3*longTTL, nil)
+	checkTTL("altered", 4, 3*longTTL, nil)
 	alter(noTTL(), 0)
-	lives("no more", 4, 0, nil)
+	checkTTL("no more", 4, 0, nil)
 	alter(nil, 0)
 	_, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: bucket, TtlMs: 1}})
 	wantReason(c.t, "an existing bucket with a different TTL", err, pb.Reason_REASON_BUCKET_EXISTS)
 }
 
 // An invalid TTL is rejected, and nothing is written.
-func invalidTTLIsRejected(c *cluster) {
+func testInvalidTTLIsRejected(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	k := key("expiry-refused", "")
@@ -325,7 +325,7 @@ func invalidTTLIsRejected(c *cluster) {
 		_, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "refused", TtlMs: ms}})
 		wantReason(c.t, "a new bucket", err, pb.Reason_REASON_INVALID_ARGUMENT)
 	}
-	if got := c.want(0, "", k); len(got.GetContext()) != 0 {
+	if got := c.checkValues(0, "", k); len(got.GetContext()) != 0 {
 		c.t.Error("something was written")
 	}
 	longest := c.put(1, &pb.PutRequest{Key: k, Value: []byte("v"), Ttl: ttl(36_500 * 24 * time.Hour)})
@@ -337,17 +337,17 @@ func invalidTTLIsRejected(c *cluster) {
 // A node whose clock is behind may keep returning an expired value, but only for as long as its
 // skew. Expiry depends on the clocks of the reading node and of the node that timestamped the
 // write. The skew here is well within the maximum offset.
-func expiryUnderSkew(c *cluster) {
-	const behind, late = 2, 200 * time.Millisecond
+func testExpiryUnderSkew(c *cluster) {
+	const skewedNode, skew = 2, 200 * time.Millisecond
 	k := key("expiry-skew", "")
-	others := slices.DeleteFunc(rangeOf(c.Size()), func(i int) bool { return i == behind })
-	c.SetClock(behind, -late)
-	defer c.SetClock(behind, 0)
+	others := slices.DeleteFunc(indexesBelow(c.Size()), func(i int) bool { return i == skewedNode })
+	c.SetClockOffset(skewedNode, -skew)
+	defer c.SetClockOffset(skewedNode, 0)
 	written := c.putWithTTL(others[0], time.Millisecond, &pb.PutRequest{Key: k, Value: []byte("v")})
 	c.waitExpired(written)
 	for _, at := range others {
-		c.want(at, "", k)
+		c.checkValues(at, "", k)
 	}
-	time.Sleep(late)
-	c.want(behind, "", k)
+	time.Sleep(skew)
+	c.checkValues(skewedNode, "", k)
 }

@@ -21,28 +21,28 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{})
 	k := key("cut", "")
 	owners, others := c.Owners("", k.GetPartitionKey())
-	a, gone := owners[0], owners[2]
-	c.put(a, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
-	c.CutBoth(a, gone)
+	a, unreachable := owners[0], owners[2]
+	c.put(a, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll}})
+	c.CutLinkBothWays(a, unreachable)
 	probes := []*pb.ItemKey{k}
 	c.Eventually("writes bypass the unreachable owner", func() bool {
-		probe := key("cut", numbered("probe", len(probes)))
+		probe := key("cut", numberedName("probe", len(probes)))
 		probes = append(probes, probe)
 		resp, err := c.tryPut(a, &pb.PutRequest{Key: probe, Value: []byte("x"), Options: &pb.WriteOptions{Explain: true}})
-		return err == nil && resp.GetExplain().GetCoordinator() == c.Name(a) && c.traceOf(resp.GetExplain(), gone, "write") == nil
+		return err == nil && resp.GetExplain().GetCoordinator() == c.Name(a) && c.replicaTrace(resp.GetExplain(), unreachable, "write") == nil
 	})
 	for range 20 {
-		got := c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: quorum}})
-		resp := c.put(a, &pb.PutRequest{Key: k, Value: []byte("meanwhile"), Context: got.GetContext(), Options: &pb.WriteOptions{W: all, Explain: true}})
+		got := c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelQuorum}})
+		resp := c.put(a, &pb.PutRequest{Key: k, Value: []byte("meanwhile"), Context: got.GetContext(), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
 		if resp.GetAcknowledged() != 3 {
 			t.Errorf("%d acknowledged, want 3", resp.GetAcknowledged())
 		}
-		if x := resp.GetExplain(); x.GetCoordinator() == c.Name(a) && c.traceOf(x, gone, "write") != nil {
+		if x := resp.GetExplain(); x.GetCoordinator() == c.Name(a) && c.replicaTrace(x, unreachable, "write") != nil {
 			t.Errorf("a write was sent across the partition: %v", x)
 		}
 	}
 	for _, by := range append(slices.Clone(others), owners[1]) {
-		for _, of := range []int{a, gone} {
+		for _, of := range []int{a, unreachable} {
 			if l := c.Liveness(of, by); l == pb.Liveness_LIVENESS_DEAD {
 				t.Errorf("%s considers %s dead", c.Name(by), c.Name(of))
 			}
@@ -51,9 +51,9 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 	c.Heal()
 	c.waitHintsDrained()
 	for i := range c.Size() {
-		c.want(i, "", k, "meanwhile")
+		c.checkValues(i, "", k, "meanwhile")
 	}
-	c.checkDisks(probes...)
+	c.stopAndCheckReplicas(probes...)
 }
 
 // A forwarded write succeeds even if every owner takes longer than the per-owner timeout to
@@ -64,16 +64,16 @@ func TestSlowOwnersAreWaitedFor(t *testing.T) {
 	k := key("slow", "")
 	owners, others := c.Owners("", k.GetPartitionKey())
 	for _, o := range owners {
-		c.Delay(others[0], o, 2200*time.Millisecond)
+		c.SetLinkDelay(others[0], o, 2200*time.Millisecond)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	resp, err := c.KV(others[0]).Put(ctx, &pb.PutRequest{Key: k, Value: []byte("patience"), Options: &pb.WriteOptions{W: all}})
+	resp, err := c.KV(others[0]).Put(ctx, &pb.PutRequest{Key: k, Value: []byte("patience"), Options: &pb.WriteOptions{W: levelAll}})
 	if err != nil || resp.GetAcknowledged() != 3 {
 		t.Errorf("%d acknowledged, %v; want 3", resp.GetAcknowledged(), err)
 	}
 	c.Heal()
-	c.want(others[1], "", k, "patience")
+	c.checkValues(others[1], "", k, "patience")
 }
 
 // A fallback whose hint budget is exhausted rejects writes. A sloppy write that needs a fallback is
@@ -87,7 +87,7 @@ func TestHintBudgetExhausted(t *testing.T) {
 	k := func(sort string) *pb.ItemKey { return key("budget", sort) }
 	owners, _ := c.Owners("", k("").GetPartitionKey())
 	c.crashAndWaitDead(owners[2])
-	_, err := c.tryPut(owners[0], &pb.PutRequest{Key: k("all"), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
+	_, err := c.tryPut(owners[0], &pb.PutRequest{Key: k("all"), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
 	if reason := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "QUORUM_UNAVAILABLE" {
 		t.Errorf("a write that needs a fallback: %v (reason %q)", err, reason)
 	}
@@ -100,10 +100,10 @@ func TestHintBudgetExhausted(t *testing.T) {
 			t.Errorf("%d acknowledged, %d of fallbacks; want the two owners", resp.GetAcknowledged(), resp.GetFallbacks())
 		}
 	}
-	c.Eventually("the hints are stored", func() bool { return c.hints(owners[0]) >= 2 })
+	c.Eventually("the hints are stored", func() bool { return c.pendingHints(owners[0]) >= 2 })
 	c.startAndWaitReady(owners[2])
 	c.waitHintsDrained()
-	c.checkDisks(k("sloppy"), k("strict"))
+	c.stopAndCheckReplicas(k("sloppy"), k("strict"))
 }
 
 // Limits are enforced by the node that receives a request. A replica with lower limits must store a
@@ -121,16 +121,16 @@ func TestReplicasWithSmallerLimits(t *testing.T) {
 	for n := range 4 {
 		value := strings.Repeat(string(rune('a'+n)), large)
 		want = append(want, value)
-		resp := c.put(0, &pb.PutRequest{Key: k, Value: []byte(value), Options: &pb.WriteOptions{W: all, Explain: true}})
+		resp := c.put(0, &pb.PutRequest{Key: k, Value: []byte(value), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
 		if x := resp.GetExplain(); x.GetCoordinator() != c.Name(0) {
 			t.Fatalf("%s coordinated, want %s", x.GetCoordinator(), c.Name(0))
 		}
 	}
-	got := c.get(1, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: all}})
+	got := c.get(1, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll}})
 	if !slices.Equal(valuesOf(got.GetVersions()), want) {
 		t.Errorf("%d versions at a node with smaller limits, want %d", len(got.GetVersions()), len(want))
 	}
 	_, err := c.tryPut(1, &pb.PutRequest{Key: k, Value: []byte(want[0])})
 	wantReason(t, "a put of a large value at that node", err, pb.Reason_REASON_VALUE_TOO_LARGE)
-	c.checkDisks(k)
+	c.stopAndCheckReplicas(k)
 }

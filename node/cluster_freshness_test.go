@@ -25,12 +25,12 @@ var (
 
 // Parameters of TestFreshness.
 const (
-	freshWriters     = 12
-	freshReaders     = 12
-	freshTimeout     = time.Second // per attempt
-	freshMaxAttempts = 3           // maximum attempts per write
-	writesPerItem    = 60          // limits the causal history, which grows with overwrites
-	freshMaxOffset   = 100 * time.Millisecond
+	freshnessWriters     = 12
+	freshnessReaders     = 12
+	freshnessTimeout     = time.Second // per attempt
+	freshnessMaxAttempts = 3           // maximum attempts per write
+	writesPerItem        = 60          // limits the causal history, which grows with overwrites
+	freshnessMaxSkew     = 100 * time.Millisecond
 )
 
 // TestFreshness checks three invariants of strict quorums with R+W>N: a read that starts after a
@@ -48,64 +48,64 @@ func TestFreshness(t *testing.T) {
 	c := newCluster(t, testcluster.Options{})
 	rng := mathrand.New(mathrand.NewPCG(seed, 0))
 	for i := range c.Size() {
-		c.SetClock(i, time.Duration(rng.Int64N(int64(2*freshMaxOffset)))-freshMaxOffset)
+		c.SetClockOffset(i, time.Duration(rng.Int64N(int64(2*freshnessMaxSkew)))-freshnessMaxSkew)
 	}
-	f := &freshness{c: c, ops: int64(ops), items: make([]atomic.Pointer[freshItem], freshWriters)}
+	f := &freshnessWorkload{c: c, targetOps: int64(ops), items: make([]atomic.Pointer[trackedItem], freshnessWriters)}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	var workers, faults sync.WaitGroup
 	start := time.Now()
-	for w := range freshWriters {
-		f.items[w].Store(newFreshItem(w, 0))
-		workers.Go(func() { f.write(w, mathrand.New(mathrand.NewPCG(seed, uint64(1+w)))) })
+	for w := range freshnessWriters {
+		f.items[w].Store(newTrackedItem(w, 0))
+		workers.Go(func() { f.runWriter(w, mathrand.New(mathrand.NewPCG(seed, uint64(1+w)))) })
 	}
-	for r := range freshReaders {
-		workers.Go(func() { f.read(mathrand.New(mathrand.NewPCG(seed, uint64(100+r)))) })
+	for r := range freshnessReaders {
+		workers.Go(func() { f.runReader(mathrand.New(mathrand.NewPCG(seed, uint64(100+r)))) })
 	}
 	faults.Go(func() { f.injectFaults(ctx, rng) })
 	workers.Wait()
 	cancel()
 	faults.Wait()
 	t.Logf("%v: writes %d acknowledged, %d refused, %d unknown; reads %d answered, %d failed; with siblings %d; faults: %d cuts, %d delays, %d crashes",
-		time.Since(start).Round(time.Millisecond), f.acked.Load(), f.refused.Load(), f.unknown.Load(), f.answered.Load(), f.failed.Load(),
-		f.siblings.Load(), f.cuts.Load(), f.delays.Load(), f.crashes.Load())
+		time.Since(start).Round(time.Millisecond), f.ackedWrites.Load(), f.rejectedWrites.Load(), f.unknownWrites.Load(), f.successfulReads.Load(), f.failedReads.Load(),
+		f.siblingReads.Load(), f.netPartitions.Load(), f.delays.Load(), f.crashes.Load())
 	f.finalCheck(t)
 }
 
-// freshItem is an item's key and its operation history.
-type freshItem struct {
+// trackedItem is an item's key and its operation history.
+type trackedItem struct {
 	key     *pb.ItemKey
-	history *history
+	history *itemHistory
 }
 
-func newFreshItem(writer, n int) *freshItem {
-	return &freshItem{key: key(fmt.Sprintf("w%d-%d", writer, n), ""), history: newHistory()}
+func newTrackedItem(writer, n int) *trackedItem {
+	return &trackedItem{key: key(fmt.Sprintf("w%d-%d", writer, n), ""), history: newItemHistory()}
 }
 
-type freshness struct {
-	c     *cluster
-	ops   int64
-	done  atomic.Int64 // operations that succeeded
-	items []atomic.Pointer[freshItem]
+type freshnessWorkload struct {
+	c             *cluster
+	targetOps     int64
+	successfulOps atomic.Int64 // operations that succeeded
+	items         []atomic.Pointer[trackedItem]
 
-	mu         sync.Mutex
-	old        []*freshItem // items that are no longer written
-	violations int
-	stop       atomic.Bool
+	mu           sync.Mutex
+	retiredItems []*trackedItem // items that are no longer written
+	violations   int
+	stop         atomic.Bool
 
-	acked, refused, unknown, answered, failed, siblings atomic.Int64
+	ackedWrites, rejectedWrites, unknownWrites, successfulReads, failedReads, siblingReads atomic.Int64
 
-	cuts, delays, crashes atomic.Int64
+	netPartitions, delays, crashes atomic.Int64
 }
 
 // shouldContinue reports whether to continue. Unless stopped early, the run lasts until it has completed the
 // requested operations and injected at least one partition and one crash.
-func (f *freshness) shouldContinue() bool {
-	return (f.done.Load() < f.ops || f.cuts.Load() == 0 || f.crashes.Load() == 0) && !f.stop.Load()
+func (f *freshnessWorkload) shouldContinue() bool {
+	return (f.successfulOps.Load() < f.targetOps || f.netPartitions.Load() == 0 || f.crashes.Load() == 0) && !f.stop.Load()
 }
 
 // reportViolation reports a non-nil err as an invariant violation, and stops the run after five.
-func (f *freshness) reportViolation(item *freshItem, err error) {
+func (f *freshnessWorkload) reportViolation(item *trackedItem, err error) {
 	if err == nil {
 		return
 	}
@@ -117,24 +117,24 @@ func (f *freshness) reportViolation(item *freshItem, err error) {
 	}
 }
 
-// write is the loop of writer w. It writes increasing numbers to one item after another.
-func (f *freshness) write(w int, rng *mathrand.Rand) {
+// runWriter is the loop of writer w. It writes increasing numbers to one item after another.
+func (f *freshnessWorkload) runWriter(w int, rng *mathrand.Rand) {
 	for n := 0; f.shouldContinue(); n++ {
 		if n > 0 {
-			last := f.items[w].Swap(newFreshItem(w, n))
+			last := f.items[w].Swap(newTrackedItem(w, n))
 			f.mu.Lock()
-			f.old = append(f.old, last)
+			f.retiredItems = append(f.retiredItems, last)
 			f.mu.Unlock()
 		}
 		f.writeItem(f.items[w].Load(), rng)
 	}
 }
 
-func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
+func (f *freshnessWorkload) writeItem(item *trackedItem, rng *mathrand.Rand) {
 	var token []byte // causal context covering the writes in seen
 	var seen []int
 	for n := 1; n <= writesPerItem && f.shouldContinue(); n++ {
-		item.history.begin(n, seen)
+		item.history.beginWrite(n, seen)
 		resp, outcome := f.put(item, n, token, rng)
 		switch {
 		case outcome == nil && len(resp.GetContext()) > 0:
@@ -143,31 +143,31 @@ func (f *freshness) writeItem(item *freshItem, rng *mathrand.Rand) {
 		case outcome != nil && rng.IntN(2) == 0:
 			continue // keep the old context, possibly creating a sibling
 		}
-		if got, shown, ok := f.readOnce(item, rng); ok && len(shown) > 0 {
-			token, seen = got.GetContext(), shown
+		if got, returned, ok := f.readOnce(item, rng); ok && len(returned) > 0 {
+			token, seen = got.GetContext(), returned
 		}
 	}
 }
 
 // put writes one number. It retries failures with the same request ID, up to the attempt limit.
-func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand) (*pb.PutResponse, error) {
+func (f *freshnessWorkload) put(item *trackedItem, n int, token []byte, rng *mathrand.Rand) (*pb.PutResponse, error) {
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), rand.Reader)
 	if err != nil {
 		f.reportViolation(item, err)
 	}
 	req := &pb.PutRequest{
 		Key: item.key, Value: []byte(strconv.Itoa(n)), Context: token, RequestId: id[:],
-		Options: &pb.WriteOptions{W: quorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+		Options: &pb.WriteOptions{W: levelQuorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 	}
 	unknown, last := false, error(nil)
-	for range freshMaxAttempts {
-		ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
+	for range freshnessMaxAttempts {
+		ctx, cancel := context.WithTimeout(context.Background(), freshnessTimeout)
 		resp, err := f.c.KV(rng.IntN(f.c.Size())).Put(ctx, req)
 		cancel()
 		if err == nil {
-			item.history.acknowledge(n)
-			f.acked.Add(1)
-			f.done.Add(1)
+			item.history.recordAck(n)
+			f.ackedWrites.Add(1)
+			f.successfulOps.Add(1)
 			return resp, nil
 		}
 		unknown = unknown || !definitelyNotApplied(err)
@@ -175,11 +175,11 @@ func (f *freshness) put(item *freshItem, n int, token []byte, rng *mathrand.Rand
 		time.Sleep(time.Duration(rng.IntN(20)) * time.Millisecond)
 	}
 	if unknown {
-		f.unknown.Add(1)
+		f.unknownWrites.Add(1)
 		return nil, last
 	}
-	f.refused.Add(1)
-	f.reportViolation(item, item.history.refuse(n))
+	f.rejectedWrites.Add(1)
+	f.reportViolation(item, item.history.recordRejection(n))
 	return nil, last
 }
 
@@ -193,12 +193,12 @@ func definitelyNotApplied(err error) bool {
 	}
 }
 
-func (f *freshness) read(rng *mathrand.Rand) {
+func (f *freshnessWorkload) runReader(rng *mathrand.Rand) {
 	for f.shouldContinue() {
 		item := f.items[rng.IntN(len(f.items))].Load()
 		f.mu.Lock()
-		if len(f.old) > 0 && rng.IntN(10) == 0 {
-			item = f.old[rng.IntN(len(f.old))]
+		if len(f.retiredItems) > 0 && rng.IntN(10) == 0 {
+			item = f.retiredItems[rng.IntN(len(f.retiredItems))]
 		}
 		f.mu.Unlock()
 		if _, _, ok := f.readOnce(item, rng); !ok {
@@ -208,37 +208,37 @@ func (f *freshness) read(rng *mathrand.Rand) {
 }
 
 // readOnce reads an item at quorum and checks the result against its history.
-func (f *freshness) readOnce(item *freshItem, rng *mathrand.Rand) (*pb.GetResponse, []int, bool) {
-	demanded := item.history.requiredWrites()
-	ctx, cancel := context.WithTimeout(context.Background(), freshTimeout)
+func (f *freshnessWorkload) readOnce(item *trackedItem, rng *mathrand.Rand) (*pb.GetResponse, []int, bool) {
+	required := item.history.requiredWrites()
+	ctx, cancel := context.WithTimeout(context.Background(), freshnessTimeout)
 	defer cancel()
 	got, err := f.c.KV(rng.IntN(f.c.Size())).Get(ctx, &pb.GetRequest{
-		Key: item.key, Options: &pb.ReadOptions{R: quorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+		Key: item.key, Options: &pb.ReadOptions{R: levelQuorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 	})
 	if err != nil {
-		f.failed.Add(1)
+		f.failedReads.Add(1)
 		return nil, nil, false
 	}
-	var shown []int
+	var returned []int
 	for _, v := range got.GetVersions() {
 		n, err := strconv.Atoi(string(v.GetValue()))
 		if err != nil {
 			f.reportViolation(item, err)
 		}
-		shown = append(shown, n)
+		returned = append(returned, n)
 	}
-	f.reportViolation(item, item.history.checkRead(demanded, shown))
-	f.answered.Add(1)
-	f.done.Add(1)
-	if len(shown) > 1 {
-		f.siblings.Add(1)
+	f.reportViolation(item, item.history.checkRead(required, returned))
+	f.successfulReads.Add(1)
+	f.successfulOps.Add(1)
+	if len(returned) > 1 {
+		f.siblingReads.Add(1)
 	}
-	return got, shown, true
+	return got, returned, true
 }
 
 // injectFaults injects and heals faults until ctx is done. Before returning, it heals the network and
 // restarts the crashed nodes.
-func (f *freshness) injectFaults(ctx context.Context, rng *mathrand.Rand) {
+func (f *freshnessWorkload) injectFaults(ctx context.Context, rng *mathrand.Rand) {
 	var down []int
 	defer func() {
 		f.c.Heal()
@@ -256,14 +256,14 @@ func (f *freshness) injectFaults(ctx context.Context, rng *mathrand.Rand) {
 		}
 		switch order := rng.Perm(f.c.Size()); rng.IntN(10) {
 		case 0:
-			f.c.Cut(order[0], order[1])
-			f.cuts.Add(1)
+			f.c.CutLink(order[0], order[1])
+			f.netPartitions.Add(1)
 		case 1:
-			f.c.CutBoth(order[0], order[1])
-			f.cuts.Add(1)
+			f.c.CutLinkBothWays(order[0], order[1])
+			f.netPartitions.Add(1)
 		case 2: // delay each of one node's outgoing links by a different amount
 			for _, to := range order[1:] {
-				f.c.Delay(order[0], to, time.Duration(rng.IntN(150))*time.Millisecond)
+				f.c.SetLinkDelay(order[0], to, time.Duration(rng.IntN(150))*time.Millisecond)
 			}
 			f.delays.Add(1)
 		case 3, 4, 5:
@@ -288,7 +288,7 @@ func (f *freshness) injectFaults(ctx context.Context, rng *mathrand.Rand) {
 	}
 }
 
-func (f *freshness) restart(nodes []int) {
+func (f *freshnessWorkload) restart(nodes []int) {
 	for _, i := range nodes {
 		if err := f.c.TryStart(i); err != nil {
 			f.c.t.Errorf("restart %s: %v", f.c.Name(i), err)
@@ -298,13 +298,13 @@ func (f *freshness) restart(nodes []int) {
 }
 
 // finalCheck reads every item again after all faults have healed.
-func (f *freshness) finalCheck(t *testing.T) {
+func (f *freshnessWorkload) finalCheck(t *testing.T) {
 	f.c.WaitReady()
 	for w := range f.items {
-		f.old = append(f.old, f.items[w].Load())
+		f.retiredItems = append(f.retiredItems, f.items[w].Load())
 	}
 	rng := mathrand.New(mathrand.NewPCG(1, 1))
-	for _, item := range f.old {
+	for _, item := range f.retiredItems {
 		f.c.Eventually("a last read of every item", func() bool { _, _, ok := f.readOnce(item, rng); return ok })
 	}
 	if t.Failed() {

@@ -32,22 +32,22 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-const maxValue = 1 << 20 // the value size limit of the clusters in this file
+const testMaxValueBytes = 1 << 20 // the value size limit of the clusters in this file
 
 // Invalid client requests are rejected with a reason and have no effect.
 func TestBadRequests(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		waitForSlowReplicas(i, cfg)
-		cfg.MaxValueBytes = maxValue
+		withLongSlowReplicaWait(i, cfg)
+		cfg.MaxValueBytes = testMaxValueBytes
 	}})
 	for _, test := range []struct {
 		name string
 		run  func(c *cluster)
 	}{
-		{"keys, buckets and levels", badRequests},
-		{"contexts", badContexts},
-		{"request ids", badRequestIDs},
-		{"services of each port", servicesOfPorts},
+		{"keys, buckets and levels", testInvalidArguments},
+		{"contexts", testInvalidContexts},
+		{"request ids", testInvalidRequestIDs},
+		{"services of each port", testServicesPerPort},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := c.forSubtest(t)
@@ -59,19 +59,19 @@ func TestBadRequests(t *testing.T) {
 
 // Garbage sent to any port is rejected with a clear error or dropped, allocates little memory, and
 // does not affect other clients.
-func TestGarbage(t *testing.T) {
+func TestGarbageInputIsRejected(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{RealGossip: true, Configure: func(_ int, cfg *config.Config) {
-		cfg.MaxValueBytes = maxValue
+		cfg.MaxValueBytes = testMaxValueBytes
 	}})
 	for _, test := range []struct {
 		name  string
 		alloc uint64 // bytes that all five nodes and the test itself may allocate meanwhile
 		run   func(c *cluster)
 	}{
-		{"noise on every port", 256 << 20, noiseOnEveryPort},
-		{"frames that claim a gigabyte", 64 << 20, hugeLengthPrefixes},
-		{"values over the limit", 256 << 20, largeValues},
+		{"noise on every port", 256 << 20, testGarbageOnEveryPort},
+		{"frames that claim a gigabyte", 64 << 20, testHugeLengthPrefixes},
+		{"values over the limit", 256 << 20, testValueSizeLimit},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c := c.forSubtest(t)
@@ -96,12 +96,12 @@ func (c *cluster) checkAllNodesServe() {
 			c.t.Fatalf("%s stopped: %v", c.Name(i), err)
 		}
 		k := key(fmt.Sprintf("after-%s-%d", time.Now().Format(time.RFC3339Nano), i), "")
-		c.put(i, &pb.PutRequest{Key: k, Value: []byte("fine"), Options: &pb.WriteOptions{W: all}})
-		c.want((i+1)%c.Size(), "", k, "fine")
+		c.put(i, &pb.PutRequest{Key: k, Value: []byte("fine"), Options: &pb.WriteOptions{W: levelAll}})
+		c.checkValues((i+1)%c.Size(), "", k, "fine")
 	}
 }
 
-func noiseOnEveryPort(c *cluster) {
+func testGarbageOnEveryPort(c *cluster) {
 	rng := mathrand.NewChaCha8([32]byte{1})
 	silent := make([]net.Conn, 0, 4)
 	for _, addr := range []string{c.ClientAddr(1), c.PeerAddr(1), c.HTTPAddr(1), c.GossipAddr(1)} {
@@ -163,7 +163,7 @@ func sendTCP(t testing.TB, addr string, noise []byte) {
 	_, _ = io.Copy(io.Discard, io.LimitReader(conn, 1<<20))
 }
 
-func hugeLengthPrefixes(c *cluster) {
+func testHugeLengthPrefixes(c *cluster) {
 	for _, at := range []struct{ addr, method string }{
 		{c.ClientAddr(2), "/starling.v1.KV/Put"},
 		{c.PeerAddr(2), "/starling.v1.Replica/Requests"},
@@ -229,7 +229,7 @@ func sendLengthPrefix(t testing.TB, addr, method string, size uint32) codes.Code
 	}
 }
 
-func badRequests(c *cluster) {
+func testInvalidArguments(c *cluster) {
 	good := key("good", "")
 	long := strings.Repeat("k", 64<<10+1)
 	for _, bad := range []struct {
@@ -246,11 +246,11 @@ func badRequests(c *cluster) {
 		{"a long sort key", "", key("p", long), nil, codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT},
 		{"an unknown bucket", "nowhere", good, nil, codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET},
 		{"a bucket with a long name", strings.Repeat("b", 1<<20), good, nil, codes.NotFound, pb.Reason_REASON_UNKNOWN_BUCKET},
-		{"level 9 of 3", "", good, replicas(9), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
-		{"level 4 of 3", "", good, replicas(4), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
-		{"level 0", "", good, replicas(0), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
-		{"level 4294967295", "", good, replicas(1<<32 - 1), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
-		{"a level that does not exist", "", good, level(99), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"level 9 of 3", "", good, consistencyReplicas(9), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"level 4 of 3", "", good, consistencyReplicas(4), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"level 0", "", good, consistencyReplicas(0), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"level 4294967295", "", good, consistencyReplicas(1<<32 - 1), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"a level that does not exist", "", good, consistencyLevel(99), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
 	} {
 		for i, call := range []func() error{
 			func() error {
@@ -281,20 +281,20 @@ func badRequests(c *cluster) {
 	}
 	edge := key(long[1:], long[1:])
 	c.put(1, &pb.PutRequest{Key: edge, Value: []byte("the longest keys")})
-	c.want(2, "", edge, "the longest keys")
+	c.checkValues(2, "", edge, "the longest keys")
 }
 
-func largeValues(c *cluster) {
+func testValueSizeLimit(c *cluster) {
 	k := key("large", "")
-	value := bytes.Repeat([]byte("v"), maxValue+1)
+	value := bytes.Repeat([]byte("v"), testMaxValueBytes+1)
 	_, err := c.tryPut(0, &pb.PutRequest{Key: k, Value: value})
 	wantReason(c.t, "a value over the limit", err, pb.Reason_REASON_VALUE_TOO_LARGE)
-	c.put(0, &pb.PutRequest{Key: k, Value: value[1:], Options: &pb.WriteOptions{W: all}})
-	c.want(1, "", k, string(value[1:]))
+	c.put(0, &pb.PutRequest{Key: k, Value: value[1:], Options: &pb.WriteOptions{W: levelAll}})
+	c.checkValues(1, "", k, string(value[1:]))
 }
 
-// sealer returns a Sealer that encodes causal context tokens as this cluster's nodes do.
-func (c *cluster) sealer() causal.Sealer {
+// contextSealer returns a Sealer that encodes causal context tokens as this cluster's nodes do.
+func (c *cluster) contextSealer() causal.Sealer {
 	c.t.Helper()
 	st, err := c.Status(0)
 	if err != nil {
@@ -303,13 +303,13 @@ func (c *cluster) sealer() causal.Sealer {
 	return causal.NewSealer(st.GetClusterId())
 }
 
-func badContexts(c *cluster) {
+func testInvalidContexts(c *cluster) {
 	k, other := key("context", "bad"), key("context", "other")
 	token := c.put(0, &pb.PutRequest{Key: k, Value: []byte("1")}).GetContext()
 	foreign := c.put(0, &pb.PutRequest{Key: other, Value: []byte("1")}).GetContext()
 	forged := bytes.Clone(token)
 	forged[len(forged)/2] ^= 1
-	bucket := c.bucket(0, "default").GetId()
+	bucket := c.lookUpBucket(0, "default").GetId()
 	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey(), Sort: k.GetSortKey()}
 	ahead := causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)
 	future := causal.NewPast([]causal.Dot{{Actor: 1, HLC: ahead}}, nil)
@@ -324,7 +324,7 @@ func badContexts(c *cluster) {
 		{"a cut token", token[:len(token)-1]},
 		{"of another item", foreign},
 		{"of another cluster", causal.NewSealer([]byte{1}).Seal(item, future)},
-		{"from the future", c.sealer().Seal(item, future)},
+		{"from the future", c.contextSealer().Seal(item, future)},
 	} {
 		_, err := c.tryPut(1, &pb.PutRequest{Key: k, Value: []byte("2"), Context: bad.token})
 		wantReason(c.t, "a put with a context: "+bad.name, err, pb.Reason_REASON_INVALID_CONTEXT)
@@ -333,7 +333,7 @@ func badContexts(c *cluster) {
 		cancel()
 		wantReason(c.t, "a delete with a context: "+bad.name, err, pb.Reason_REASON_INVALID_CONTEXT)
 	}
-	c.want(2, "", k, "1")
+	c.checkValues(2, "", k, "1")
 	c.checkNoFutureTimestamps()
 }
 
@@ -358,7 +358,7 @@ func (c *cluster) checkNoFutureTimestamps() {
 	}
 }
 
-func badRequestIDs(c *cluster) {
+func testInvalidRequestIDs(c *cluster) {
 	k := key("request ids", "")
 	for _, bad := range []struct {
 		name   string
@@ -386,13 +386,13 @@ func badRequestIDs(c *cluster) {
 		_, err := c.tryPut(0, &pb.PutRequest{Key: k, Value: []byte("x"), RequestId: id})
 		wantReason(c.t, fmt.Sprintf("request id %x", id), err, pb.Reason_REASON_INVALID_ARGUMENT)
 	}
-	c.want(3, "", k)
+	c.checkValues(3, "", k)
 	c.checkNoFutureTimestamps()
 }
 
 // Each port exposes only its own services: reflection and health are on the client port, and the
 // Replica service is only on the peer port.
-func servicesOfPorts(c *cluster) {
+func testServicesPerPort(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	for _, service := range []string{"", "starling.v1.KV", "starling.v1.Cluster"} {
@@ -425,7 +425,7 @@ func servicesOfPorts(c *cluster) {
 	if _, err := pb.NewKVClient(peer).Get(ctx, &pb.GetRequest{Key: key("k", "")}); status.Code(err) != codes.Unimplemented {
 		c.t.Errorf("KV on the peer port: %v", err)
 	}
-	wrongCluster(ctx, c, peer)
+	checkWrongClusterRejected(ctx, c, peer)
 	for path, want := range map[string]int{"/healthz": 200, "/readyz": 200, "/metrics": 200, "/../etc/passwd": 404, "/debug/pprof/": 404} {
 		resp, err := http.Get("http://" + c.HTTPAddr(0) + path)
 		if err != nil {
@@ -461,8 +461,8 @@ func listServices(ctx context.Context, t testing.TB, conn *grpc.ClientConn) (ser
 	return services
 }
 
-// wrongCluster checks that the peer port rejects a Hello from another cluster.
-func wrongCluster(ctx context.Context, c *cluster, peer *grpc.ClientConn) {
+// checkWrongClusterRejected checks that the peer port rejects a Hello from another cluster.
+func checkWrongClusterRejected(ctx context.Context, c *cluster, peer *grpc.ClientConn) {
 	c.t.Helper()
 	id := c.ID(0)
 	for name, hello := range map[string]*pb.Hello{

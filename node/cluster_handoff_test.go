@@ -58,7 +58,7 @@ func (c *cluster) waitHintsQuiescent() {
 	since := time.Now()
 	c.Eventually("no new hints appear", func() bool {
 		for i := range c.Size() {
-			if c.Node(i) != nil && c.hints(i) != 0 {
+			if c.Node(i) != nil && c.pendingHints(i) != 0 {
 				since = time.Now()
 			}
 		}
@@ -70,7 +70,7 @@ func (c *cluster) waitHintsDrained() {
 	c.t.Helper()
 	c.Eventually("all hints are delivered", func() bool {
 		for i := range c.Size() {
-			if c.Node(i) != nil && c.hints(i) != 0 {
+			if c.Node(i) != nil && c.pendingHints(i) != 0 {
 				return false
 			}
 		}
@@ -106,11 +106,11 @@ func (c *cluster) storedStates(i int, bucket uint64, keys []*pb.ItemKey) (states
 	return states, hints
 }
 
-// checkDisks stops all nodes and checks that the owners of each item store identical versions, and
+// stopAndCheckReplicas stops all nodes and checks that the owners of each item store identical versions, and
 // that other nodes store none.
-func (c *cluster) checkDisks(keys ...*pb.ItemKey) {
+func (c *cluster) stopAndCheckReplicas(keys ...*pb.ItemKey) {
 	c.t.Helper()
-	bucket := c.bucket(0, "default").GetId()
+	bucket := c.lookUpBucket(0, "default").GetId()
 	owners := make([][]int, len(keys))
 	for at, k := range keys {
 		owners[at], _ = c.Owners("", k.GetPartitionKey())
@@ -138,8 +138,8 @@ func (c *cluster) checkDisks(keys ...*pb.ItemKey) {
 	}
 }
 
-// traceOf returns the trace of the given action on a node, or nil if there is none.
-func (c *cluster) traceOf(x *pb.Explain, node int, action string) *pb.ReplicaTrace {
+// replicaTrace returns the trace of the given action on a node, or nil if there is none.
+func (c *cluster) replicaTrace(x *pb.Explain, node int, action string) *pb.ReplicaTrace {
 	for _, r := range x.GetReplicas() {
 		if r.GetNode() == c.Name(node) && r.GetAction() == action {
 			return r
@@ -153,15 +153,15 @@ func (c *cluster) traceOf(x *pb.Explain, node int, action string) *pb.ReplicaTra
 // before the hint does triggers read repair.
 func TestHandoffOfOneOwner(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		waitForSlowReplicas(i, cfg)
+		withLongSlowReplicaWait(i, cfg)
 		cfg.RepairInterval = 0 // read repair must deliver the missed write
 	}})
 	k := key("handoff", "s")
 	owners, others := c.Owners("", k.GetPartitionKey())
-	a, b, gone, fallback := owners[0], owners[1], owners[2], others[0]
-	c.crashAndWaitDead(gone)
+	a, b, deadOwner, fallback := owners[0], owners[1], owners[2], others[0]
+	c.crashAndWaitDead(deadOwner)
 
-	put := c.put(a, &pb.PutRequest{Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: all, Explain: true}})
+	put := c.put(a, &pb.PutRequest{Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
 	if put.GetAcknowledged() != 3 || put.GetFallbacks() != 1 {
 		t.Errorf("acknowledged %d, of fallbacks %d; want 3 and 1", put.GetAcknowledged(), put.GetFallbacks())
 	}
@@ -169,53 +169,53 @@ func TestHandoffOfOneOwner(t *testing.T) {
 	if x.GetCoordinator() != c.Name(a) || x.GetReceivedBy() != "" || x.GetN() != 3 || x.GetRequired() != 3 || x.GetReceived() != 3 {
 		t.Errorf("explain: %v", x)
 	}
-	if m := c.traceOf(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(gone) || m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
+	if m := c.replicaTrace(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(deadOwner) || m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
 		t.Errorf("the fallback's trace: %v", m)
 	}
 	for _, owner := range []int{a, b} {
-		if m := c.traceOf(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" || m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
+		if m := c.replicaTrace(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" || m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
 			t.Errorf("an owner's trace: %v", m)
 		}
 	}
-	if m := c.traceOf(x, gone, "write"); m != nil {
+	if m := c.replicaTrace(x, deadOwner, "write"); m != nil {
 		t.Errorf("the dead owner was asked: %v", m)
 	}
-	c.wantHint(fallback, gone)
+	c.waitForHint(fallback, deadOwner)
 
-	got := c.get(others[1], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: all, Explain: true}})
+	got := c.get(others[1], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll, Explain: true}})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetAnswered() != 3 || got.GetFallbacks() != 1 {
 		t.Errorf("a sloppy read of all: %v", got)
 	}
 	asked := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
-		return m.GetNode() == c.Name(fallback) && m.GetFallback() && m.GetHintFor() == c.Name(gone)
+		return m.GetNode() == c.Name(fallback) && m.GetFallback() && m.GetHintFor() == c.Name(deadOwner)
 	})
 	if asked < 0 {
 		t.Errorf("the fallback does not show in the trace of the read: %v", got.GetExplain())
 	}
 
 	c.Stop(fallback) // so that its hint can't come before the read
-	c.startAndWaitReady(gone)
-	got = c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: all, Explain: true}})
+	c.startAndWaitReady(deadOwner)
+	got = c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelAll, Explain: true}})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"kept"}) || got.GetFallbacks() != 0 {
 		t.Errorf("a read that includes the restarted owner: %v", got)
 	}
 	repaired := slices.IndexFunc(got.GetExplain().GetReplicas(), func(m *pb.ReplicaTrace) bool {
-		return m.GetNode() == c.Name(gone) && m.GetRepaired()
+		return m.GetNode() == c.Name(deadOwner) && m.GetRepaired()
 	})
-	back := c.traceOf(got.GetExplain(), gone, "write-back")
+	back := c.replicaTrace(got.GetExplain(), deadOwner, "write-back")
 	if repaired < 0 || back == nil {
 		t.Errorf("the read did not repair the owner: %v", got.GetExplain())
 	}
 	c.startAndWaitReady(fallback)
 	c.waitHintsDrained()
-	c.checkDisks(k)
+	c.stopAndCheckReplicas(k)
 }
 
-// wantHint waits until every node reports the hint that one node holds for a down node. It polls,
+// waitForHint waits until every node reports the hint that one node holds for a down node. It polls,
 // because a busy holder may not reply in time.
-func (c *cluster) wantHint(holder, target int) {
+func (c *cluster) waitForHint(holder, target int) {
 	c.t.Helper()
-	for _, i := range c.alive() {
+	for _, i := range c.runningNodes() {
 		c.Eventually(c.Name(i)+" shows the hint that "+c.Name(holder)+" holds for "+c.Name(target), func() bool {
 			ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 			defer cancel()
@@ -235,18 +235,18 @@ func TestHandoffOfAllOwners(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{})
 	k := key("orphan", "s")
 	owners, others := c.Owners("", k.GetPartitionKey())
-	c.put(owners[0], &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
+	c.put(owners[0], &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll}})
 	c.crashAndWaitDead(owners[1])
 	c.crashAndWaitDead(owners[2])
 
 	// Use a strict read: on a busy machine, a sloppy read may also query others[0], which has no
 	// copy.
-	got := c.get(others[0], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: one, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
-	put := c.put(others[1], &pb.PutRequest{Key: k, Value: []byte("one owner"), Context: got.GetContext(), Options: &pb.WriteOptions{W: all, Explain: true}})
+	got := c.get(others[0], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelOne, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
+	put := c.put(others[1], &pb.PutRequest{Key: k, Value: []byte("one owner"), Context: got.GetContext(), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
 	if put.GetFallbacks() != 2 || put.GetExplain().GetCoordinator() != c.Name(owners[0]) || put.GetExplain().GetReceivedBy() != c.Name(others[1]) {
 		t.Errorf("a write with one owner left: %v", put)
 	}
-	c.wantValue(others[0], k, "one owner")
+	c.checkSloppyRead(others[0], k, "one owner")
 	c.wantStrictQuorumUnavailable(owners[0], k, "1")
 
 	c.crashAndWaitDead(owners[0])
@@ -261,21 +261,21 @@ func TestHandoffOfAllOwners(t *testing.T) {
 		}
 		hinted[m.GetHintFor()] = true
 	}
-	c.wantValue(others[1], k, "no owner")
+	c.checkSloppyRead(others[1], k, "no owner")
 	c.wantStrictQuorumUnavailable(others[0], k, "0")
 
 	c.startAndWaitReady(owners...)
 	c.waitHintsDrained()
 	for i := range c.Size() {
-		c.want(i, "", k, "no owner")
+		c.checkValues(i, "", k, "no owner")
 	}
-	c.checkDisks(k)
+	c.stopAndCheckReplicas(k)
 }
 
-// wantValue checks the value that a sloppy quorum read returns.
-func (c *cluster) wantValue(at int, k *pb.ItemKey, value string) {
+// checkSloppyRead checks the value that a sloppy quorum read returns.
+func (c *cluster) checkSloppyRead(at int, k *pb.ItemKey, value string) {
 	c.t.Helper()
-	got := c.get(at, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: quorum}})
+	got := c.get(at, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelQuorum}})
 	if have := valuesOf(got.GetVersions()); !slices.Equal(have, []string{value}) {
 		c.t.Errorf("%q through %s: %q, want %q", k.GetPartitionKey(), c.Name(at), have, value)
 	}
@@ -287,7 +287,7 @@ func (c *cluster) wantStrictQuorumUnavailable(at int, k *pb.ItemKey, live string
 	c.t.Helper()
 	_, err := c.tryPut(at, &pb.PutRequest{Key: k, Value: []byte("refused"), Options: &pb.WriteOptions{Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
 	wantReason(c.t, "a strict put", err, pb.Reason_REASON_QUORUM_UNAVAILABLE)
-	if m := infoOf(err).GetMetadata(); m["required"] != "2" || m["live"] != live {
+	if m := errorInfoOf(err).GetMetadata(); m["required"] != "2" || m["live"] != live {
 		c.t.Errorf("a strict put: %v, want required 2 and live %s", m, live)
 	}
 	_, err = c.tryGet(at, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})

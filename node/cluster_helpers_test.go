@@ -26,9 +26,9 @@ import (
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	told := false
-	flag.Visit(func(f *flag.Flag) { told = told || f.Name == "test.parallel" })
-	if !told { // the parallel tests mostly wait, so oversubscribe the CPUs
+	parallelSet := false
+	flag.Visit(func(f *flag.Flag) { parallelSet = parallelSet || f.Name == "test.parallel" })
+	if !parallelSet { // the parallel tests mostly wait, so oversubscribe the CPUs
 		if err := flag.Set("test.parallel", strconv.Itoa(2*runtime.GOMAXPROCS(0))); err != nil {
 			panic(err)
 		}
@@ -44,18 +44,18 @@ func key(partition, sort string) *pb.ItemKey {
 	return &pb.ItemKey{PartitionKey: []byte(partition), SortKey: []byte(sort)}
 }
 
-func replicas(n int) *pb.Consistency {
+func consistencyReplicas(n int) *pb.Consistency {
 	return &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: uint32(n)}}
 }
 
-func level(l pb.Level) *pb.Consistency {
+func consistencyLevel(l pb.Level) *pb.Consistency {
 	return &pb.Consistency{Kind: &pb.Consistency_Level{Level: l}}
 }
 
 var (
-	all    = level(pb.Level_LEVEL_ALL)
-	quorum = level(pb.Level_LEVEL_QUORUM)
-	one    = level(pb.Level_LEVEL_ONE)
+	levelAll    = consistencyLevel(pb.Level_LEVEL_ALL)
+	levelQuorum = consistencyLevel(pb.Level_LEVEL_QUORUM)
+	levelOne    = consistencyLevel(pb.Level_LEVEL_ONE)
 )
 
 // cluster wraps testcluster.Cluster with common helpers. Each helper sends its request to the node
@@ -79,9 +79,9 @@ func newParallelCluster(t *testing.T, o testcluster.Options) *cluster {
 	return newCluster(t, o)
 }
 
-// waitForSlowReplicas makes nodes wait for a slow owner instead of trying another node. On a busy machine any
+// withLongSlowReplicaWait makes nodes wait for a slow owner instead of trying another node. On a busy machine any
 // owner may be slow, and some tests check which nodes took part.
-func waitForSlowReplicas(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
+func withLongSlowReplicaWait(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
 
 // forSubtest returns a view of the cluster that reports failures to the subtest t.
 func (c *cluster) forSubtest(t *testing.T) *cluster { return &cluster{c.ForSubtest(t), t} }
@@ -140,10 +140,10 @@ func (c *cluster) get(at int, req *pb.GetRequest) *pb.GetResponse {
 	return resp
 }
 
-// want checks the values of an item, read from all its replicas through one node.
-func (c *cluster) want(at int, bucket string, k *pb.ItemKey, values ...string) *pb.GetResponse {
+// checkValues checks the values of an item, read from all its replicas through one node.
+func (c *cluster) checkValues(at int, bucket string, k *pb.ItemKey, values ...string) *pb.GetResponse {
 	c.t.Helper()
-	got := c.get(at, &pb.GetRequest{Bucket: bucket, Key: k, Options: &pb.ReadOptions{R: all}})
+	got := c.get(at, &pb.GetRequest{Bucket: bucket, Key: k, Options: &pb.ReadOptions{R: levelAll}})
 	if have := valuesOf(got.GetVersions()); !slices.Equal(have, slices.Sorted(slices.Values(values))) {
 		c.t.Errorf("%q through %s: %q, want %q", k.GetPartitionKey(), c.Name(at), have, values)
 	}
@@ -177,7 +177,7 @@ func (c *cluster) createBucket(b *pb.Bucket) {
 	}
 	for i := range c.Size() {
 		if c.Node(i) != nil {
-			c.Eventually(c.Name(i)+" knows bucket "+b.GetName(), func() bool { return c.bucket(i, b.GetName()) != nil })
+			c.Eventually(c.Name(i)+" knows bucket "+b.GetName(), func() bool { return c.lookUpBucket(i, b.GetName()) != nil })
 		}
 	}
 }
@@ -194,8 +194,8 @@ func (c *cluster) alterBucket(req *pb.AlterBucketRequest) {
 	}
 }
 
-// bucket returns a node's view of a bucket, or nil if the node does not list it.
-func (c *cluster) bucket(at int, name string) *pb.Bucket {
+// lookUpBucket returns a node's view of a bucket, or nil if the node does not list it.
+func (c *cluster) lookUpBucket(at int, name string) *pb.Bucket {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	list, err := c.Admin(at).ListBuckets(ctx, &pb.ListBucketsRequest{})
@@ -212,14 +212,14 @@ func (c *cluster) bucket(at int, name string) *pb.Bucket {
 
 // reasonOf returns the reason in an error's Starling ErrorInfo, or "" if it has none.
 func reasonOf(err error) string {
-	info := infoOf(err)
+	info := errorInfoOf(err)
 	if info.GetDomain() != "starling" {
 		return ""
 	}
 	return info.GetReason()
 }
 
-func infoOf(err error) *errdetails.ErrorInfo {
+func errorInfoOf(err error) *errdetails.ErrorInfo {
 	for _, d := range status.Convert(err).Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok {
 			return info
@@ -237,9 +237,9 @@ func wantReason(t testing.TB, what string, err error, reason pb.Reason) {
 	}
 }
 
-// hints returns the cluster's total pending hints, as reported by one node. It returns -1 if any
+// pendingHints returns the cluster's total pending hints, as reported by one node. It returns -1 if any
 // running node did not answer.
-func (c *cluster) hints(at int) int {
+func (c *cluster) pendingHints(at int) int {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	resp, err := c.Admin(at).Hints(ctx, &pb.HintsRequest{})
@@ -258,8 +258,8 @@ func (c *cluster) hints(at int) int {
 	return n
 }
 
-// permutations calls f with every permutation of 0 to n-1.
-func permutations(n int, f func(order []int)) {
+// forEachPermutation calls f with every permutation of 0 to n-1.
+func forEachPermutation(n int, f func(order []int)) {
 	var walk func(order, rest []int)
 	walk = func(order, rest []int) {
 		if len(rest) == 0 {
@@ -271,10 +271,10 @@ func permutations(n int, f func(order []int)) {
 			walk(append(slices.Clone(order), x), left)
 		}
 	}
-	walk(nil, rangeOf(n))
+	walk(nil, indexesBelow(n))
 }
 
-func rangeOf(n int) []int {
+func indexesBelow(n int) []int {
 	out := make([]int, n)
 	for i := range out {
 		out[i] = i
@@ -282,4 +282,4 @@ func rangeOf(n int) []int {
 	return out
 }
 
-func numbered(prefix string, i int) string { return fmt.Sprintf("%s%04d", prefix, i) }
+func numberedName(prefix string, i int) string { return fmt.Sprintf("%s%04d", prefix, i) }

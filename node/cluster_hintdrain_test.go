@@ -15,8 +15,8 @@ import (
 // although /readyz already succeeds. Hinted handoff is throttled to keep the hints pending.
 func TestReadyzSettled(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.HintRate = 100 << 10 }})
-	if code, said := c.httpGet(1, "/readyz?settled"); code != http.StatusOK {
-		t.Errorf("/readyz?settled without pending hints: %d, %s", code, said)
+	if code, body := c.httpGet(1, "/readyz?settled"); code != http.StatusOK {
+		t.Errorf("/readyz?settled without pending hints: %d, %s", code, body)
 	}
 	c.Stop(1)
 	for i := range 8 {
@@ -24,12 +24,12 @@ func TestReadyzSettled(t *testing.T) {
 	}
 	c.Start(1)
 	c.WaitReady()
-	code, said := c.httpGet(1, "/readyz?settled")
-	if code != http.StatusServiceUnavailable || !strings.Contains(said, "still holds") {
-		t.Errorf("/readyz?settled with pending hints: %d, %s", code, said)
+	code, body := c.httpGet(1, "/readyz?settled")
+	if code != http.StatusServiceUnavailable || !strings.Contains(body, "still holds") {
+		t.Errorf("/readyz?settled with pending hints: %d, %s", code, body)
 	}
-	if code, said := c.httpGet(1, "/readyz"); code != http.StatusOK {
-		t.Errorf("/readyz with pending hints: %d, %s", code, said)
+	if code, body := c.httpGet(1, "/readyz"); code != http.StatusOK {
+		t.Errorf("/readyz with pending hints: %d, %s", code, body)
 	}
 	c.Eventually("it is settled", func() bool { code, _ := c.httpGet(1, "/readyz?settled"); return code == http.StatusOK })
 	s, _ := c.status(1, &pb.StatusRequest{})

@@ -16,7 +16,7 @@ import (
 // Set and Delete read before they write. Both steps use the R and W of the request or bucket, so at
 // R=W=1 they succeed without a quorum.
 func TestSetAndDeleteWithoutQuorum(t *testing.T) {
-	for name, lose := range map[string]func(*testcluster.Cluster){
+	for name, loseQuorum := range map[string]func(*testcluster.Cluster){
 		"crash":     func(c *testcluster.Cluster) { c.Crash(1); c.Crash(2) },
 		"partition": func(c *testcluster.Cluster) { c.Isolate(0) },
 	} {
@@ -31,7 +31,7 @@ func TestSetAndDeleteWithoutQuorum(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			lose(c)
+			loseQuorum(c)
 			one, key := &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 1}}, &pb.ItemKey{PartitionKey: []byte("k")}
 			for bucket, o := range map[string]*pb.WriteOptions{"one": nil, "default": {R: one, W: one}} {
 				set, err := kv.Put(ctx, &pb.PutRequest{Bucket: bucket, Key: key, Context: []byte("*"), Options: o})

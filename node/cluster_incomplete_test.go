@@ -19,20 +19,20 @@ import (
 // A rebalance ends while a new owner still lacks its data. Reads at consistency level one must
 // still find every item on every read path.
 func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
-	const late, items = 2, 300
-	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
-		waitForSlowReplicas(i, cfg)
-		fewPartitions(i, cfg)
-		if cfg.RepairInterval = 0; i == late {
+	const slowNode, items = 2, 300
+	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) {
+		withLongSlowReplicaWait(i, cfg)
+		withFewPartitions(i, cfg)
+		if cfg.RepairInterval = 0; i == slowNode {
 			cfg.TransferRate = 1
 		}
 	}})
-	value, bucket := strings.Repeat("v", 1000), c.bucket(0, "default").GetId()
+	value, bucket := strings.Repeat("v", 1000), c.lookUpBucket(0, "default").GetId()
 	for i := range items {
-		c.put(0, &pb.PutRequest{Key: key(fmt.Sprint(i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: all}})
+		c.put(0, &pb.PutRequest{Key: key(fmt.Sprint(i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll}})
 	}
 	genesis := c.Node(0).Ring()
-	joint, err := genesis.Begin(c.reweightLayout(genesis.Base, c.ID(late)))
+	joint, err := genesis.Begin(c.reweightLayout(genesis.Base, c.ID(slowNode)))
 	c.propagateEpoch(0, joint, err)
 	c.Eventually("nothing blocks the commit", func() bool { return len(c.Node(0).RebalanceBlockers(t.Context())) == 0 })
 	e, err := joint.Commit()
@@ -45,32 +45,32 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 		}
 		partition := fmt.Append(nil, i)
 		token := ring.TokenOf(bucket, partition)
-		held := c.holders(storage.Key{Bucket: bucket, Token: uint64(token), Partition: partition})
-		if e.IsOwner(e.PartitionOf(token), 3, c.ID(late)) && !slices.Contains(held, c.ID(late)) {
+		holders := c.nodesStoring(storage.Key{Bucket: bucket, Token: uint64(token), Partition: partition})
+		if e.IsOwner(e.PartitionOf(token), 3, c.ID(slowNode)) && !slices.Contains(holders, c.ID(slowNode)) {
 			k = &pb.ItemKey{PartitionKey: partition}
 		}
 	}
-	ofOne := &pb.ReadOptions{R: one}
-	if keys, _ := c.querySortKeys(late, &pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: ofOne}); len(keys) != 1 {
+	readOne := &pb.ReadOptions{R: levelOne}
+	if keys, _ := c.querySortKeys(slowNode, &pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: readOne}); len(keys) != 1 {
 		t.Errorf("a query through the new owner finds %d items, want 1", len(keys))
 	}
-	own := c.localReadRequest(late, "default", k)
-	if _, ok := c.localRead(late, own); !ok {
+	localReq := c.localReadRequest(slowNode, "default", k)
+	if _, ok := c.localRead(slowNode, localReq); !ok {
 		t.Error("the new owner rejected a client-coordinated quorum read")
 	}
-	c.wantLocalReadRejected(late, own, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = one, 1 })
-	if got := c.get(late, &pb.GetRequest{Key: k, Options: ofOne}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
+	c.wantLocalReadRejected(slowNode, localReq, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = levelOne, 1 })
+	if got := c.get(slowNode, &pb.GetRequest{Key: k, Options: readOne}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
 		t.Errorf("a get through the new owner finds %d versions, want 1", len(got.GetVersions()))
 	}
 
 	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey()}
-	if read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(late), item); err != nil || !read || !scan {
+	if read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(slowNode), item); err != nil || !read || !scan {
 		t.Errorf("the new owner reports itself incomplete: read %t, range read %t; %v", read, scan, err)
 	}
 	for _, owner := range e.Owners(e.PartitionOf(ring.TokenOf(bucket, item.Partition)), 3) {
 		c.Eventually("no other owner says that it is incomplete", func() bool {
 			read, _, err := c.Node(0).PeerReportsIncomplete(t.Context(), owner, item)
-			return err == nil && read == (owner == c.ID(late))
+			return err == nil && read == (owner == c.ID(slowNode))
 		})
 	}
 	cl := c.Client()
@@ -81,11 +81,11 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 		}
 	}
 
-	c.Stop(late)
-	c.Configure(late, func(cfg *config.Config) { cfg.TransferRate = 0 })
-	c.startAndWaitReady(late)
+	c.Stop(slowNode)
+	c.Configure(slowNode, func(cfg *config.Config) { cfg.TransferRate = 0 })
+	c.startAndWaitReady(slowNode)
 	c.EventuallyWithin(time.Minute, "the new owner says that it is complete", func() bool {
-		read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(late), item)
+		read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(slowNode), item)
 		return err == nil && !read && !scan
 	})
 }

@@ -12,10 +12,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// jointPartitions is large enough that a rebalance moves some partitions but not all.
-const jointPartitions = 16
+// smallPartitionCount is large enough that a rebalance moves some partitions but not all.
+const smallPartitionCount = 16
 
-func fewPartitions(_ int, cfg *config.Config) { cfg.Partitions = jointPartitions }
+func withFewPartitions(_ int, cfg *config.Config) { cfg.Partitions = smallPartitionCount }
 
 // deliverEpoch delivers an epoch to the given nodes, as gossip would.
 func (c *cluster) deliverEpoch(e *ring.Epoch, nodes ...int) {
@@ -30,30 +30,30 @@ func (c *cluster) deliverEpoch(e *ring.Epoch, nodes ...int) {
 	}
 }
 
-// alive returns the indexes of the running nodes, excluding the given ones.
-func (c *cluster) alive(but ...int) (out []int) {
+// runningNodes returns the indexes of the running nodes, excluding the given ones.
+func (c *cluster) runningNodes(except ...int) (out []int) {
 	for i := range c.Size() {
-		if c.Node(i) != nil && !slices.Contains(but, i) {
+		if c.Node(i) != nil && !slices.Contains(except, i) {
 			out = append(out, i)
 		}
 	}
 	return out
 }
 
-// leaveEpoch returns the joint epoch in which one node gives its partitions to the others. A factor
+// jointEpochForLeave returns the joint epoch in which one node gives its partitions to the others. A factor
 // above 1 also splits each partition.
-func (c *cluster) leaveEpoch(gone, cut int) *ring.Epoch {
+func (c *cluster) jointEpochForLeave(leaving, splitFactor int) *ring.Epoch {
 	c.t.Helper()
-	stable := c.Node(c.alive()[0]).Ring()
+	stable := c.Node(c.runningNodes()[0]).Ring()
 	previous, version := stable.Base, stable.Base.Version()+1
-	if cut > 1 {
+	if splitFactor > 1 {
 		var err error
-		if previous, err = ring.Split(previous, cut*previous.Partitions(), version); err != nil {
+		if previous, err = ring.Split(previous, splitFactor*previous.Partitions(), version); err != nil {
 			c.t.Fatal(err)
 		}
 		version++
 	}
-	members := slices.DeleteFunc(slices.Clone(stable.Base.Members()), func(m ring.Member) bool { return m.ID == c.ID(gone) })
+	members := slices.DeleteFunc(slices.Clone(stable.Base.Members()), func(m ring.Member) bool { return m.ID == c.ID(leaving) })
 	next, err := ring.Plan(ring.PlanInput{
 		Members: members, Partitions: previous.Partitions(), Replicas: min(stable.Base.Replicas(), len(members)), Version: version, Previous: previous,
 	})
@@ -70,7 +70,7 @@ func (c *cluster) leaveEpoch(gone, cut int) *ring.Epoch {
 // keysByMovement returns count keys of the default bucket whose partitions change owners in e at N=3, or
 // keep their owners if moves is false.
 func (c *cluster) keysByMovement(e *ring.Epoch, moves bool, count int) (out []*pb.ItemKey) {
-	bucket := c.bucket(c.alive()[0], "default").GetId()
+	bucket := c.lookUpBucket(c.runningNodes()[0], "default").GetId()
 	for i := 0; len(out) < count; i++ {
 		k := key(fmt.Sprintf("moving-%v-%d", moves, i), "")
 		if e.Moves(e.PartitionOf(ring.TokenOf(bucket, k.GetPartitionKey())), 3) == moves {
@@ -95,23 +95,23 @@ func (c *cluster) jointOwners(e *ring.Epoch, bucket uint64, k *pb.ItemKey) (base
 }
 
 var (
-	strictWrite = &pb.WriteOptions{W: quorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
-	strictRead  = &pb.ReadOptions{R: quorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
+	strictWrite = &pb.WriteOptions{W: levelQuorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
+	strictRead  = &pb.ReadOptions{R: levelQuorum, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 )
 
-func (c *cluster) wantQuorum(by int, k *pb.ItemKey, want string) {
+func (c *cluster) checkQuorumRead(by int, k *pb.ItemKey, want string) {
 	c.t.Helper()
 	if got := valuesOf(c.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetVersions()); !slices.Equal(got, []string{want}) {
 		c.t.Errorf("%q through %s: %q, want %q", k.GetPartitionKey(), c.Name(by), got, want)
 	}
 }
 
-// wantQuorumOnAllNodes checks the value of each key with a strict quorum read through every running node.
-func (c *cluster) wantQuorumOnAllNodes(want string, keys []*pb.ItemKey) {
+// checkQuorumReadOnAllNodes checks the value of each key with a strict quorum read through every running node.
+func (c *cluster) checkQuorumReadOnAllNodes(want string, keys []*pb.ItemKey) {
 	c.t.Helper()
 	for _, k := range keys {
-		for _, i := range c.alive() {
-			c.wantQuorum(i, k, want)
+		for _, i := range c.runningNodes() {
+			c.checkQuorumRead(i, k, want)
 		}
 	}
 }
@@ -119,7 +119,7 @@ func (c *cluster) wantQuorumOnAllNodes(want string, keys []*pb.ItemKey) {
 // checkScanOnAllNodes checks that a scan finds every key once.
 func (c *cluster) checkScanOnAllNodes(e *ring.Epoch, keys []*pb.ItemKey) {
 	c.t.Helper()
-	for _, i := range c.alive() {
+	for _, i := range c.runningNodes() {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		stream, err := c.KV(i).Scan(ctx, &pb.ScanRequest{Options: strictRead})
 		seen := map[string]int{}

@@ -22,22 +22,22 @@ import (
 func TestNodesLearnEpochsFromRequests(t *testing.T) {
 	long.Test(t)
 	for name, c := range map[string]struct {
-		hears func(c *cluster, by int) []int
+		informedNodes func(c *cluster, via int) []int
 	}{
-		"replicas are late":       {func(_ *cluster, by int) []int { return []int{by} }},
-		"the coordinator is late": {func(c *cluster, by int) []int { return c.alive(by) }},
+		"replicas are late":       {func(_ *cluster, via int) []int { return []int{via} }},
+		"the coordinator is late": {func(c *cluster, via int) []int { return c.runningNodes(via) }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cl := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
-			joint := cl.leaveEpoch(4, 1)
+			cl := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFewPartitions})
+			joint := cl.jointEpochForLeave(4, 1)
 			k := cl.keysByMovement(joint, true, 1)[0]
-			base, next := cl.jointOwners(joint, cl.bucket(0, "default").GetId(), k)
-			by := base[0]
-			cl.put(by, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
-			cl.deliverEpoch(joint, c.hears(cl, by)...)
-			cl.put(by, &pb.PutRequest{
-				Key: k, Value: []byte("in it"), Context: cl.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext(),
-				Options: &pb.WriteOptions{W: all, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+			base, next := cl.jointOwners(joint, cl.lookUpBucket(0, "default").GetId(), k)
+			via := base[0]
+			cl.put(via, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll}})
+			cl.deliverEpoch(joint, c.informedNodes(cl, via)...)
+			cl.put(via, &pb.PutRequest{
+				Key: k, Value: []byte("in it"), Context: cl.get(via, &pb.GetRequest{Key: k, Options: strictRead}).GetContext(),
+				Options: &pb.WriteOptions{W: levelAll, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 			})
 			for _, i := range append(base, next...) {
 				if have := cl.Node(i).Ring().Number; have != joint.Number {
@@ -45,7 +45,7 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 				}
 			}
 			for i := range cl.Size() {
-				cl.wantQuorum(i, k, "in it")
+				cl.checkQuorumRead(i, k, "in it")
 			}
 			cl.stopAll()
 			for _, i := range append(base, next...) {
@@ -65,36 +65,36 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 func TestRequestsDuringRebalance(t *testing.T) {
 	long.Test(t)
 	for name, m := range map[string]struct {
-		cut int
-		end func(*ring.Epoch) (*ring.Epoch, error)
+		splitFactor int
+		end         func(*ring.Epoch) (*ring.Epoch, error)
 	}{
 		"committed":               {1, (*ring.Epoch).Commit},
 		"aborted":                 {1, (*ring.Epoch).Abort},
 		"committed, with a split": {2, (*ring.Epoch).Commit},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
-			joint := c.leaveEpoch(4, m.cut)
+			c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFewPartitions})
+			joint := c.jointEpochForLeave(4, m.splitFactor)
 			keys := append(c.keysByMovement(joint, true, 12), c.keysByMovement(joint, false, 4)...)
 			before, since := keys[:6], keys[6:]
 			for i, k := range before {
-				c.put(i%c.Size(), &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: all}})
+				c.put(i%c.Size(), &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll}})
 			}
-			const late, down = 0, 3
+			const staleNode, down = 0, 3
 			c.crashAndWaitDead(down)
-			c.deliverEpoch(joint, c.alive(late)...)
+			c.deliverEpoch(joint, c.runningNodes(staleNode)...)
 			for i, k := range since {
-				by := c.alive()[i%4]
-				c.put(by, &pb.PutRequest{Key: k, Value: []byte("since"), Options: strictWrite})
+				via := c.runningNodes()[i%4]
+				c.put(via, &pb.PutRequest{Key: k, Value: []byte("since"), Options: strictWrite})
 			}
-			c.wantQuorumOnAllNodes("before", before)
-			c.wantQuorumOnAllNodes("since", since)
+			c.checkQuorumReadOnAllNodes("before", before)
+			c.checkQuorumReadOnAllNodes("since", since)
 			for i, k := range before[:3] { // overwrite old values using a read's context
-				by := c.alive()[i%4]
-				token := c.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
-				c.put(by, &pb.PutRequest{Key: k, Value: []byte("replaced"), Context: token, Options: strictWrite})
+				via := c.runningNodes()[i%4]
+				token := c.get(via, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
+				c.put(via, &pb.PutRequest{Key: k, Value: []byte("replaced"), Context: token, Options: strictWrite})
 			}
-			c.wantQuorumOnAllNodes("replaced", before[:3])
+			c.checkQuorumReadOnAllNodes("replaced", before[:3])
 			c.checkScanOnAllNodes(joint, keys)
 
 			ended, err := m.end(joint)
@@ -103,23 +103,23 @@ func TestRequestsDuringRebalance(t *testing.T) {
 			}
 			// No ranges were streamed, so the next owners are only certain to have items that were
 			// written, or read at quorum, since the rebalance began.
-			c.deliverEpoch(ended, c.alive(late)...)
-			c.wantQuorumOnAllNodes("since", since)
-			c.wantQuorumOnAllNodes("replaced", before[:3])
-			c.wantQuorumOnAllNodes("before", before[3:])
+			c.deliverEpoch(ended, c.runningNodes(staleNode)...)
+			c.checkQuorumReadOnAllNodes("since", since)
+			c.checkQuorumReadOnAllNodes("replaced", before[:3])
+			c.checkQuorumReadOnAllNodes("before", before[3:])
 			for i, k := range since {
-				by := c.alive()[i%4]
-				token := c.get(by, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
-				c.put(by, &pb.PutRequest{Key: k, Value: []byte("after"), Context: token, Options: strictWrite})
+				via := c.runningNodes()[i%4]
+				token := c.get(via, &pb.GetRequest{Key: k, Options: strictRead}).GetContext()
+				c.put(via, &pb.PutRequest{Key: k, Value: []byte("after"), Context: token, Options: strictWrite})
 			}
-			c.wantQuorumOnAllNodes("after", since)
+			c.checkQuorumReadOnAllNodes("after", since)
 			c.startAndWaitReady(down)
 			c.Eventually("all nodes have the epoch that ended the rebalance", func() bool {
-				return !slices.ContainsFunc(c.alive(), func(i int) bool { return c.Node(i).Ring().Number != ended.Number })
+				return !slices.ContainsFunc(c.runningNodes(), func(i int) bool { return c.Node(i).Ring().Number != ended.Number })
 			})
-			c.wantQuorumOnAllNodes("after", since)
+			c.checkQuorumReadOnAllNodes("after", since)
 			c.waitHintsDrained()
-			c.wantQuorumOnAllNodes("after", since)
+			c.checkQuorumReadOnAllNodes("after", since)
 			c.checkScanOnAllNodes(ended, keys)
 		})
 	}
@@ -130,47 +130,47 @@ func TestRequestsDuringRebalance(t *testing.T) {
 // the hint, without waiting for the old owner.
 func TestHintsFollowRebalance(t *testing.T) {
 	long.Test(t)
-	for name, back := range map[string]bool{"former owner stays down": false, "former owner returns": true} {
+	for name, ownerReturns := range map[string]bool{"former owner stays down": false, "former owner returns": true} {
 		t.Run(name, func(t *testing.T) {
-			const gone = 4
-			c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
-				fewPartitions(i, cfg)
-				waitForSlowReplicas(i, cfg)
+			const leaving = 4
+			c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) {
+				withFewPartitions(i, cfg)
+				withLongSlowReplicaWait(i, cfg)
 			}})
-			bucket := c.bucket(0, "default").GetId()
-			joint := c.leaveEpoch(gone, 1)
+			bucket := c.lookUpBucket(0, "default").GetId()
+			joint := c.jointEpochForLeave(leaving, 1)
 			keys := c.keysByMovement(joint, true, 8)
-			c.crashAndWaitDead(gone)
+			c.crashAndWaitDead(leaving)
 			for i, k := range keys {
-				resp := c.put(i%4, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
+				resp := c.put(i%4, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
 				if resp.GetFallbacks() != 1 {
 					t.Fatalf("%q was written to %d fallbacks, want 1", k.GetPartitionKey(), resp.GetFallbacks())
 				}
 			}
-			if c.hints(0) < len(keys) {
-				t.Fatalf("%d hints", c.hints(0))
+			if c.pendingHints(0) < len(keys) {
+				t.Fatalf("%d hints", c.pendingHints(0))
 			}
-			c.deliverEpoch(joint, c.alive()...)
+			c.deliverEpoch(joint, c.runningNodes()...)
 			ended, err := joint.Commit()
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.deliverEpoch(ended, c.alive()...)
-			if back {
-				c.startAndWaitReady(gone)
+			c.deliverEpoch(ended, c.runningNodes()...)
+			if ownerReturns {
+				c.startAndWaitReady(leaving)
 			}
 			c.waitHintsDrained()
 			c.stopAll()
 			for _, k := range keys {
 				_, next := c.jointOwners(joint, bucket, k)
-				held := 0
+				numHolders := 0
 				for _, i := range next {
 					if state, _ := c.storedState(i, bucket, k); len(state.Versions) == 1 {
-						held++
+						numHolders++
 					}
 				}
-				if held < 2 {
-					t.Errorf("%q: %d of its owners hold it, and no hint is left", k.GetPartitionKey(), held)
+				if numHolders < 2 {
+					t.Errorf("%q: %d of its owners hold it, and no hint is left", k.GetPartitionKey(), numHolders)
 				}
 			}
 		})
@@ -180,10 +180,10 @@ func TestHintsFollowRebalance(t *testing.T) {
 // A stale ring view, on a client or a node, costs only an extra forwarding hop.
 func TestStaleRingViewIsForwarded(t *testing.T) {
 	long.Test(t)
-	const gone = 4
-	c := newCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
-	bucket := c.bucket(0, "default").GetId()
-	joint := c.leaveEpoch(gone, 1)
+	const leaving = 4
+	c := newCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFewPartitions})
+	bucket := c.lookUpBucket(0, "default").GetId()
+	joint := c.jointEpochForLeave(leaving, 1)
 	committed, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
@@ -191,17 +191,17 @@ func TestStaleRingViewIsForwarded(t *testing.T) {
 	keys := c.keysByMovement(joint, true, 12)
 	// A client's stale ring names a former owner, which learns of the change during the first
 	// write. Another node with a stale ring also forwards a write to that owner.
-	const late = 0
-	c.deliverEpoch(joint, c.alive(gone, late)...)
-	c.deliverEpoch(committed, c.alive(gone, late)...)
+	const staleNode = 0
+	c.deliverEpoch(joint, c.runningNodes(leaving, staleNode)...)
+	c.deliverEpoch(committed, c.runningNodes(leaving, staleNode)...)
 	for i, k := range keys {
-		c.put([]int{gone, late}[i%2], &pb.PutRequest{Key: k, Value: []byte("v"), Options: strictWrite})
+		c.put([]int{leaving, staleNode}[i%2], &pb.PutRequest{Key: k, Value: []byte("v"), Options: strictWrite})
 	}
-	c.wantQuorumOnAllNodes("v", keys)
+	c.checkQuorumReadOnAllNodes("v", keys)
 	for _, k := range keys {
 		_, next := c.jointOwners(joint, bucket, k)
-		if slices.Contains(next, gone) {
-			t.Fatalf("%q has not moved away from %s", k.GetPartitionKey(), c.Name(gone))
+		if slices.Contains(next, leaving) {
+			t.Fatalf("%q has not moved away from %s", k.GetPartitionKey(), c.Name(leaving))
 		}
 	}
 }
@@ -210,39 +210,39 @@ func TestStaleRingViewIsForwarded(t *testing.T) {
 // and finds the current owner.
 func TestStaleRingViewWithSingleOwner(t *testing.T) {
 	long.Test(t)
-	const gone, late = 4, 0
-	c := newCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
+	const leaving, staleNode = 4, 0
+	c := newCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFewPartitions})
 	c.createBucket(&pb.Bucket{Name: "single", N: 1})
-	bucket := c.bucket(0, "single").GetId()
-	joint := c.leaveEpoch(gone, 1)
+	bucket := c.lookUpBucket(0, "single").GetId()
+	joint := c.jointEpochForLeave(leaving, 1)
 	committed, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
 	}
 	var k *pb.ItemKey
 	for i := 0; k == nil; i++ {
-		p := joint.PartitionOf(ring.TokenOf(bucket, []byte(numbered("single", i))))
-		if joint.Owners(p, 1)[0] == c.ID(gone) && joint.NextOwners(p, 1)[0] != c.ID(late) {
-			k = key(numbered("single", i), "")
+		p := joint.PartitionOf(ring.TokenOf(bucket, []byte(numberedName("single", i))))
+		if joint.Owners(p, 1)[0] == c.ID(leaving) && joint.NextOwners(p, 1)[0] != c.ID(staleNode) {
+			k = key(numberedName("single", i), "")
 		}
 	}
-	c.deliverEpoch(joint, c.alive(late)...)
-	c.deliverEpoch(committed, c.alive(late)...)
-	c.put(late, &pb.PutRequest{Bucket: "single", Key: k, Value: []byte("v"), Options: strictWrite})
-	if have := c.Node(late).Ring().Number; have != committed.Number {
-		t.Errorf("%s has epoch %d", c.Name(late), have)
+	c.deliverEpoch(joint, c.runningNodes(staleNode)...)
+	c.deliverEpoch(committed, c.runningNodes(staleNode)...)
+	c.put(staleNode, &pb.PutRequest{Bucket: "single", Key: k, Value: []byte("v"), Options: strictWrite})
+	if have := c.Node(staleNode).Ring().Number; have != committed.Number {
+		t.Errorf("%s has epoch %d", c.Name(staleNode), have)
 	}
-	c.want(late, "single", k, "v")
+	c.checkValues(staleNode, "single", k, "v")
 }
 
 // A former owner rejects a hint sent with an old epoch, because the data would be stranded there.
 // It also rejects a hint with a nonexistent epoch, without affecting other requests.
 func TestStaleEpochHintsAreRejected(t *testing.T) {
 	long.Test(t)
-	const gone = 4
-	c := newCluster(t, testcluster.Options{ManualMoves: true, Configure: fewPartitions})
-	bucket := c.bucket(0, "default").GetId()
-	joint := c.leaveEpoch(gone, 1)
+	const leaving = 4
+	c := newCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFewPartitions})
+	bucket := c.lookUpBucket(0, "default").GetId()
+	joint := c.jointEpochForLeave(leaving, 1)
 	moves, stays := c.keysByMovement(joint, true, 1)[0], c.keysByMovement(joint, false, 1)[0]
 	send := func(to int, epoch uint64, k *pb.ItemKey) error {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
@@ -257,7 +257,7 @@ func TestStaleEpochHintsAreRejected(t *testing.T) {
 	if err := send(owner(moves), 0, moves); err != nil {
 		t.Errorf("before the rebalance: %v", err)
 	}
-	c.deliverEpoch(joint, c.alive()...)
+	c.deliverEpoch(joint, c.runningNodes()...)
 	_, next := c.jointOwners(joint, bucket, moves)
 	for _, to := range append(next, owner(moves)) {
 		if stale, ok := errors.AsType[*coordinator.StaleEpochError](send(to, 0, moves)); !ok ||
@@ -283,44 +283,44 @@ func TestStaleEpochHintsAreRejected(t *testing.T) {
 // members; later rounds need only each partition's eligible coordinators.
 func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: frequentWatermarkRounds})
+	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFrequentWatermarkRounds})
 	c.createBucket(&pb.Bucket{Name: "single", N: 1}) // two eligible coordinators per partition
 	for i := range 20 {
-		c.put(i%c.Size(), &pb.PutRequest{Key: key(numbered("item", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: all}})
+		c.put(i%c.Size(), &pb.PutRequest{Key: key(numberedName("item", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
 	}
-	c.Eventually("each partition has had a round", func() bool { return c.metricSum("round_partitions_total") >= 2*roundPartitions })
-	joint := c.leaveEpoch(4, 1)
-	c.deliverEpoch(joint, c.alive()...)
-	raised := c.metricSum("round_partitions_total")
-	floors := func() (highest causal.HLC) {
-		for _, i := range c.alive() {
-			for _, claim := range c.Node(i).Store().WatermarkStore().All() {
-				highest = max(highest, claim.LowWatermark)
+	c.Eventually("each partition has had a round", func() bool { return c.metricSum("round_partitions_total") >= 2*roundTestPartitions })
+	joint := c.jointEpochForLeave(4, 1)
+	c.deliverEpoch(joint, c.runningNodes()...)
+	advanced := c.metricSum("round_partitions_total")
+	maxLowWatermark := func() (highest causal.HLC) {
+		for _, i := range c.runningNodes() {
+			for _, marks := range c.Node(i).Store().WatermarkStore().All() {
+				highest = max(highest, marks.LowWatermark)
 			}
 		}
 		return highest
 	}
-	before := floors()
+	before := maxLowWatermark()
 	// Rounds pause for 7 s after any ring change, the longest that a write can be in flight. After
 	// that, the running rebalance blocks them.
 	time.Sleep(11 * time.Second)
 	// Rounds that were in flight when the rebalance began may finish, but must not advance a low
 	// watermark.
-	if now := c.metricSum("round_partitions_total"); floors() != before || now > raised+2*roundPartitions {
-		t.Errorf("low watermark went from %v to %v during a rebalance; %v partitions had rounds", before, floors(), now-raised)
+	if now := c.metricSum("round_partitions_total"); maxLowWatermark() != before || now > advanced+2*roundTestPartitions {
+		t.Errorf("low watermark went from %v to %v during a rebalance; %v partitions had rounds", before, maxLowWatermark(), now-advanced)
 	}
 	aborted, err := joint.Abort()
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.deliverEpoch(aborted, c.alive()...)
-	raised = c.metricSum("round_partitions_total")
+	c.deliverEpoch(aborted, c.runningNodes()...)
+	advanced = c.metricSum("round_partitions_total")
 	c.Eventually("watermark rounds resume", func() bool {
-		return c.metricSum("round_partitions_total") >= raised+4*roundPartitions && floors() > before
+		return c.metricSum("round_partitions_total") >= advanced+4*roundTestPartitions && maxLowWatermark() > before
 	})
 	c.crashAndWaitDead(4)
-	raised = c.metricSum("round_partitions_total") // counts only the running nodes
+	advanced = c.metricSum("round_partitions_total") // counts only the running nodes
 	c.Eventually("rounds continue where n5 is not an eligible coordinator", func() bool {
-		return c.metricSum("round_partitions_total") >= raised+2*roundPartitions
+		return c.metricSum("round_partitions_total") >= advanced+2*roundTestPartitions
 	})
 }

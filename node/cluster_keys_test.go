@@ -35,34 +35,34 @@ func withTLS(t *testing.T) func(int, *config.Config) {
 func TestKeyRotation(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 4, Configure: withTLS(t)})
-	var passed time.Duration
-	later := func(d time.Duration) {
-		passed += d
+	var clockOffset time.Duration
+	advanceClocks := func(d time.Duration) {
+		clockOffset += d
 		for i := range c.Size() {
-			c.SetClock(i, passed)
+			c.SetClockOffset(i, clockOffset)
 		}
 	}
-	uses := func(shared, inUse int, nodes ...int) {
+	waitForActiveKey := func(shared, inUse int, nodes ...int) {
 		t.Helper()
 		for _, i := range nodes {
 			c.Eventually(fmt.Sprintf("node %d uses key %d of %d", i, inUse, shared), func() bool {
-				got, used := c.Node(i).Keys()
+				got, used := c.Node(i).ClusterKeyState()
 				return got == shared && used == inUse
 			})
 		}
 	}
 	item := key("item", "")
-	put := func(at int, past []byte) ([]byte, error) { // no request ID: node clocks run ahead
+	put := func(at int, causalCtx []byte) ([]byte, error) { // no request ID: node clocks run ahead
 		ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 		defer cancel()
-		resp, err := c.KV(at).Put(ctx, &pb.PutRequest{Key: item, Value: []byte("x"), Context: past, Options: &pb.WriteOptions{W: all}})
+		resp, err := c.KV(at).Put(ctx, &pb.PutRequest{Key: item, Value: []byte("x"), Context: causalCtx, Options: &pb.WriteOptions{W: levelAll}})
 		return resp.GetContext(), err
 	}
 	first, err := put(0, nil)
 	must(t, err)
-	uses(1, 0, 0, 1, 2, 3)
-	later(2 * time.Minute)
-	uses(1, 1, 0, 1, 2, 3)
+	waitForActiveKey(1, 0, 0, 1, 2, 3)
+	advanceClocks(2 * time.Minute)
+	waitForActiveKey(1, 1, 0, 1, 2, 3)
 	c.WaitReady()
 	second, err := put(1, first)
 	must(t, err)
@@ -77,37 +77,37 @@ func TestKeyRotation(t *testing.T) {
 	if err := rotate(); status.Code(err) != codes.FailedPrecondition {
 		t.Errorf("key rotation during another rotation: %v", err)
 	}
-	uses(2, 1, 0, 1)
-	later(10 * time.Minute) // the first key is no longer accepted
-	uses(2, 2, 0, 1)
+	waitForActiveKey(2, 1, 0, 1)
+	advanceClocks(10 * time.Minute) // the first key is no longer accepted
+	waitForActiveKey(2, 2, 0, 1)
 	c.Heal()
 	c.Start(3)
-	uses(2, 2, 2, 3)
+	waitForActiveKey(2, 2, 2, 3)
 	c.WaitReady()
 	_, err = put(3, second)
 	must(t, err)
 
-	later(2 * time.Hour)
+	advanceClocks(2 * time.Hour)
 	c.WaitReady()
 	seen := causal.NewPast([]causal.Dot{{Actor: 1, HLC: causal.NewHLC(time.Now().UnixMilli(), 0)}}, nil)
-	bucket, probes := c.bucket(0, "default").GetId(), 0
-	refusesForged := func(refuses bool) {
+	bucket, probes := c.lookUpBucket(0, "default").GetId(), 0
+	waitForgedRejected := func(refuses bool) {
 		t.Helper()
 		c.Eventually(fmt.Sprintf("a context that a client has made is refused: %v", refuses), func() bool {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 			defer cancel()
 			probes++ // use a new item each time, because an accepted probe leaves a sibling
 			probe := key(fmt.Sprint("probe", probes), "")
-			forged := c.sealer().Seal(causal.ItemKey{Bucket: bucket, Partition: probe.GetPartitionKey()}, seen)
+			forged := c.contextSealer().Seal(causal.ItemKey{Bucket: bucket, Partition: probe.GetPartitionKey()}, seen)
 			_, err := c.KV(0).Delete(ctx, &pb.DeleteRequest{Key: probe, Context: forged})
 			return err == nil && !refuses || refuses && reasonOf(err) == "INVALID_CONTEXT"
 		})
 	}
-	refusesForged(true)
+	waitForgedRejected(true)
 
 	// Restart the nodes one by one with TLS optional, which disables the shared keys, and then with
 	// TLS required. Causal contexts from every node must stay valid throughout.
-	held, err := put(0, nil)
+	lastCtx, err := put(0, nil)
 	must(t, err)
 	for _, mode := range []string{config.TLSAccept, config.TLSRequire} {
 		for i := range c.Size() {
@@ -116,7 +116,7 @@ func TestKeyRotation(t *testing.T) {
 			c.Start(i)
 			c.WaitReady()
 			for j := range c.Size() {
-				if held, err = put(j, held); err != nil {
+				if lastCtx, err = put(j, lastCtx); err != nil {
 					t.Errorf("with %d nodes that %s TLS: a put through node %d: %v", i+1, mode, j, err)
 				}
 				ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
@@ -125,11 +125,11 @@ func TestKeyRotation(t *testing.T) {
 				}
 				cancel()
 			}
-			if later(2 * time.Minute); i == 1 {
-				refusesForged(false)
+			if advanceClocks(2 * time.Minute); i == 1 {
+				waitForgedRejected(false)
 			}
 		}
 	}
-	later(2 * time.Hour)
-	refusesForged(true)
+	advanceClocks(2 * time.Hour)
+	waitForgedRejected(true)
 }

@@ -32,8 +32,8 @@ func (c *cluster) status(at int, req *pb.StatusRequest) (*pb.StatusResponse, map
 	return s, byName
 }
 
-// probe returns the response of a node's /readyz endpoint.
-func (c *cluster) probe(i int) (code int, body string) {
+// getReadyz returns the response of a node's /readyz endpoint.
+func (c *cluster) getReadyz(i int) (code int, body string) {
 	c.t.Helper()
 	return c.httpGet(i, "/readyz")
 }
@@ -65,17 +65,17 @@ func TestLagNamesTheStoppedNode(t *testing.T) {
 	const stopped = 3
 	c.Eventually("every node reports its lag", func() bool {
 		_, nodes := c.status(0, &pb.StatusRequest{})
-		exchange := 0 // only one owner of each pair initiates anti-entropy
+		initiators := 0 // only one owner of each pair initiates anti-entropy
 		for i := range c.Size() {
 			lag := nodes[c.Name(i)].GetLag()
 			if lag.GetWorst() == nil {
 				return false
 			}
 			if lag.ExchangeMs != nil {
-				exchange++
+				initiators++
 			}
 		}
-		return exchange >= c.Size()-1
+		return initiators >= c.Size()-1
 	})
 	if _, nodes := c.status(0, &pb.StatusRequest{Local: true}); nodes[c.Name(0)].GetLag() == nil || nodes[c.Name(1)].GetLag() != nil {
 		t.Errorf("a local status must include only the node's own lag: %v", nodes)
@@ -124,18 +124,18 @@ func (c *cluster) checkLagReasons(at, stopped int) {
 	})
 	// Poll, because a watermark round may be in flight.
 	c.Eventually("the local status has a reason for the partitions that the node leads", func() bool {
-		leads := 0
+		numLed := 0
 		own, nodes := c.status(at, &pb.StatusRequest{Partitions: true, Local: true})
 		for _, p := range own.GetLags() {
 			if p.GetReason() != "" {
-				leads++
+				numLed++
 			}
 		}
 		lag := nodes[c.Name(at)].GetLag()
-		return leads > 0 && leads < len(own.GetLags()) && int(lag.GetSetbackPartitions()) == leads && strings.Contains(lag.GetSetback(), c.Name(stopped))
+		return numLed > 0 && numLed < len(own.GetLags()) && int(lag.GetSetbackPartitions()) == numLed && strings.Contains(lag.GetSetback(), c.Name(stopped))
 	})
 	c.Eventually("/readyz names the stopped node", func() bool {
-		code, body := c.probe(at)
+		code, body := c.getReadyz(at)
 		return code == http.StatusOK && strings.HasPrefix(body, "ready\nyellow: the replicas of partition ") && strings.Contains(body, c.Name(stopped)+" did not take part in the anti-entropy watermark round")
 	})
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// changeItem performs a linearizable write and fails the test if it is rejected.
-func (c *cluster) changeItem(at int, req *pb.ChangeRequest) *pb.ChangeResponse {
+// mustChange performs a linearizable write and fails the test if it is rejected.
+func (c *cluster) mustChange(at int, req *pb.ChangeRequest) *pb.ChangeResponse {
 	c.t.Helper()
 	if req.RequestId == nil {
 		req.RequestId = requestID()
@@ -47,41 +47,41 @@ func (c *cluster) mustVote(at int, item causal.ItemKey, from uint64, m register.
 // coordinator's own replica did not accept, and writes completed by a non-owner.
 func TestRestoreLinearizableBucket(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Configure: newArchive(t)})
+	c := newParallelCluster(t, testcluster.Options{Configure: newArchiveConfigurer(t)})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "stock", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR})
-	id := c.bucket(0, "stock").GetId()
+	id := c.lookUpBucket(0, "stock").GetId()
 	want := map[string][]string{}
 	for i := range 20 {
-		k := numbered("k", i)
-		c.changeItem(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(k)}, Fence: 1000})
+		k := numberedName("k", i)
+		c.mustChange(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(k)}, Fence: 1000})
 		want[k] = []string{k}
 	}
 	resent := &pb.ChangeRequest{Bucket: "stock", Key: key("k0000", ""), Action: &pb.ChangeRequest_Put{Put: []byte("resent")}}
-	c.changeItem(0, resent)
+	c.mustChange(0, resent)
 	want["k0000"] = []string{"resent"}
 
-	refused := causal.ItemKey{Bucket: id, Partition: []byte("refused")}
-	owners, _ := c.Owners("stock", refused.Partition)
+	rejectedLocally := causal.ItemKey{Bucket: id, Partition: []byte("refused")}
+	owners, _ := c.Owners("stock", rejectedLocally.Partition)
 	ahead := causal.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)), Actor: math.MaxUint64}
-	c.mustVote(owners[0], refused, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
+	c.mustVote(owners[0], rejectedLocally, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
 	_, err := c.Node(owners[0]).Change(t.Context(), coordinator.ChangeRequest{
-		Item: refused, Group: 3, Change: coordinator.Change{Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")}},
+		Item: rejectedLocally, Group: 3, Change: coordinator.Change{Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")}},
 	})
 	must(t, err)
 	want["refused"] = []string{"by two"}
 
-	left := causal.ItemKey{Bucket: id, Partition: []byte("left")}
-	owners, others := c.Owners("stock", left.Partition)
+	unfinished := causal.ItemKey{Bucket: id, Partition: []byte("left")}
+	owners, others := c.Owners("stock", unfinished.Partition)
 	now := causal.NewHLC(time.Now().UnixMilli(), 0)
 	b := causal.Ballot{Number: uint64(now), Actor: 9}
-	c.mustVote(owners[1], left, 9, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: causal.State{Versions: []causal.Version{{
+	c.mustVote(owners[1], unfinished, 9, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: causal.State{Versions: []causal.Version{{
 		Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
 		Paxos: &causal.PaxosMeta{Ballot: b},
 	}}}})
 	c.Eventually("a non-owner completes the proposal", func() bool {
-		got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: left, Group: 3})
+		got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: unfinished, Group: 3})
 		must(t, err)
 		return len(got.State.Versions) == 1
 	})
@@ -90,7 +90,7 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	time.Sleep(time.Until(at) + 100*time.Millisecond)
 	for i := range 10 {
-		c.changeItem(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(numbered("k", i), ""), Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000})
+		c.mustChange(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(numberedName("k", i), ""), Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000})
 	}
 	c.waitArchived(2)
 	for _, to := range []string{"noon", "again"} {
@@ -107,7 +107,7 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 // sent before the restore.
 func (c *cluster) checkWritesAfterRestore(bucket string, resent *pb.ChangeRequest) {
 	c.t.Helper()
-	if got := c.bucket(0, bucket).GetConflict(); got != pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
+	if got := c.lookUpBucket(0, bucket).GetConflict(); got != pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 		c.t.Errorf("%s is restored as %v", bucket, got)
 	}
 	put := func(value string) *pb.ChangeRequest {
@@ -120,7 +120,7 @@ func (c *cluster) checkWritesAfterRestore(bucket string, resent *pb.ChangeReques
 	}
 	next := put("next")
 	next.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte("k0001")}}
-	c.changeItem(2, next)
+	c.mustChange(2, next)
 	c.put(3, &pb.PutRequest{Bucket: bucket, Key: key("k0001", ""), Value: []byte("put")})
 	if got := valuesOf(c.get(4, &pb.GetRequest{Bucket: bucket, Key: key("k0001", "")}).GetVersions()); !slices.Equal(got, []string{"put"}) {
 		c.t.Errorf("after changes %s has %q", bucket, got)

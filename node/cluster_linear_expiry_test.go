@@ -12,47 +12,47 @@ import (
 // whose clock is behind. The key can be reused immediately.
 func TestLinearizableBucketExpiry(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
-	const behind, late, life = 2, 400 * time.Millisecond, 300 * time.Millisecond
+	const skewedNode, skew, lifetime = 2, 400 * time.Millisecond, 300 * time.Millisecond
 	c.createLinearizableBucket("line")
-	c.SetClock(behind, -late)
-	defer c.SetClock(behind, 0)
-	lend := func(k string) {
+	c.SetClockOffset(skewedNode, -skew)
+	defer c.SetClockOffset(skewedNode, 0)
+	putAndExpire := func(k string) {
 		t.Helper()
 		req := linearizablePut("line", k, "old")
-		req.Ttl = ttl(life)
-		expires := time.UnixMilli(c.changeItem(0, req).GetExpiresAtMs())
+		req.Ttl = ttl(lifetime)
+		expires := time.UnixMilli(c.mustChange(0, req).GetExpiresAtMs())
 		time.Sleep(time.Until(expires) + time.Millisecond)
 	}
 	ifAbsent := func(at int, k string) {
 		t.Helper()
 		req := linearizablePut("line", k, "new")
 		req.Condition = &pb.Condition{Is: &pb.Condition_Absent{Absent: true}}
-		c.changeItem(at, req)
+		c.mustChange(at, req)
 	}
 
-	lend("read")
-	c.wantLatest(0, "line", "read")
-	c.wantLatest(behind, "line", "read")
-	ifAbsent(behind, "read")
-	c.wantLatest(0, "line", "read", "new")
+	putAndExpire("read")
+	c.checkLinearizableRead(0, "line", "read")
+	c.checkLinearizableRead(skewedNode, "line", "read")
+	ifAbsent(skewedNode, "read")
+	c.checkLinearizableRead(0, "line", "read", "new")
 
-	lend("refused")
+	putAndExpire("refused")
 	req := linearizablePut("line", "refused", "new")
 	req.Condition = &pb.Condition{Is: &pb.Condition_Present{Present: true}}
 	if resp, err := c.tryChange(0, req); err != nil || resp.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED || resp.GetPresent() != nil {
 		t.Errorf("an expired item counts as present: %v, %v", resp, err)
 	}
-	c.wantLatest(behind, "line", "refused")
+	c.checkLinearizableRead(skewedNode, "line", "refused")
 
-	lend("scanned")
-	if got := c.contents(0, "line"); len(got) != 1 {
+	putAndExpire("scanned")
+	if got := c.bucketContents(0, "line"); len(got) != 1 {
 		t.Errorf("a scan shows %v", got)
 	}
-	if got := c.contents(behind, "line"); len(got) != 1 {
+	if got := c.bucketContents(skewedNode, "line"); len(got) != 1 {
 		t.Errorf("a scan by the node that is behind shows %v afterwards", got)
 	}
 
-	lend("taken")
+	putAndExpire("taken")
 	ifAbsent(0, "taken")
-	c.wantLatest(behind, "line", "taken", "new")
+	c.checkLinearizableRead(skewedNode, "line", "taken", "new")
 }

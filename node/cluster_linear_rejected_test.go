@@ -18,8 +18,8 @@ func conditionalPut(bucket, k, value, present string) *pb.ChangeRequest {
 	return req
 }
 
-// wantRejected sends a conditional write and fails the test unless its condition is false.
-func (c *cluster) wantRejected(at int, req *pb.ChangeRequest) {
+// checkConditionFails sends a conditional write and fails the test unless its condition is false.
+func (c *cluster) checkConditionFails(at int, req *pb.ChangeRequest) {
 	c.t.Helper()
 	resp, err := withRetries(c.tryChange, at, req)
 	if err != nil || resp.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
@@ -27,8 +27,8 @@ func (c *cluster) wantRejected(at int, req *pb.ChangeRequest) {
 	}
 }
 
-// nextSecond waits for the next whole second and returns it.
-func nextSecond() time.Time {
+// sleepUntilNextSecond waits for the next whole second and returns it.
+func sleepUntilNextSecond() time.Time {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	time.Sleep(time.Until(at) + 10*time.Millisecond)
 	return at
@@ -36,23 +36,23 @@ func nextSecond() time.Time {
 
 // Neither a watch nor a restore shows a conditional write that was proposed and then rejected.
 func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createLinearizableBucket("b")
-	from := c.Client()
-	live := c.watch(from, "b", client.WatchOptions{})
+	cl := c.Client()
+	live := c.startWatch(cl, "b", client.WatchOptions{})
 
 	// n1 keeps a prepared ballot while n2 overwrites the item, so n1 proposes on a stale value.
-	c.changeItem(0, linearizablePut("b", "stale", "first"))
-	c.changeItem(1, linearizablePut("b", "stale", "second"))
-	c.wantRejected(0, conditionalPut("b", "stale", "rejected", "first"))
+	c.mustChange(0, linearizablePut("b", "stale", "first"))
+	c.mustChange(1, linearizablePut("b", "stale", "second"))
+	c.checkConditionFails(0, conditionalPut("b", "stale", "rejected", "first"))
 
 	// A proposal reaches only its coordinator's replica, and the client's retry is rejected in a
 	// later second. Until then the proposal has the highest ballot in the archive.
-	c.changeItem(0, linearizablePut("b", "late", "first"))
+	c.mustChange(0, linearizablePut("b", "late", "first"))
 	late := conditionalPut("b", "late", "rejected", "first")
-	item := causal.ItemKey{Bucket: c.bucket(0, "b").GetId(), Partition: []byte("late")}
+	item := causal.ItemKey{Bucket: c.lookUpBucket(0, "b").GetId(), Partition: []byte("late")}
 	live.stop() // a running watch would complete the proposal
 	c.Isolate(0)
 	now, err := c.Node(0).NextHLC()
@@ -61,16 +61,16 @@ func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
 	write := causal.Write{RequestID: causal.RequestID(late.GetRequestId()), Value: []byte("rejected")}
 	proposal := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: now}, write, 0).WithBallot(ballot)
 	c.mustVote(0, item, 0, register.Message[causal.State]{Kind: register.Accept, Ballot: ballot, Value: proposal})
-	between := nextSecond()
-	c.changeItem(1, linearizablePut("b", "late", "second"))
+	between := sleepUntilNextSecond()
+	c.mustChange(1, linearizablePut("b", "late", "second"))
 	late.Again = true
-	c.wantRejected(1, late)
+	c.checkConditionFails(1, late)
 	c.Heal()
 
-	replay := c.watch(from, "b", client.WatchOptions{From: live.checkpoints()[0]})
+	replay := c.startWatch(cl, "b", client.WatchOptions{From: live.checkpoints()[0]})
 	replay.waitCheckpointAfter(time.Now())
 	replay.stop()
-	if replay.seen["rejected"] || live.seen["rejected"] {
+	if replay.seenValues["rejected"] || live.seenValues["rejected"] {
 		t.Error("a watch shows a rejected write")
 	}
 	if got, want := replay.values(), map[string]string{"stale": "second", "late": "second"}; !maps.Equal(got, want) {
@@ -84,26 +84,26 @@ func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
 // A watch from the past shows each second's committed value of a linearizable item, not only the
 // current one.
 func TestWatchReplaysLinearizableHistory(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createLinearizableBucket("b")
-	start := nextSecond()
+	start := sleepUntilNextSecond()
 	// Repeat until a write is proposed and decided within the same second. Otherwise the archive
 	// has no commit record for it.
 	var value string
 	for i, sameSecond := 0, false; !sameSecond; i++ {
-		value = numbered("v", i)
+		value = numberedName("v", i)
 		began := time.Now()
-		c.changeItem(0, linearizablePut("b", "k", value))
+		c.mustChange(0, linearizablePut("b", "k", value))
 		sameSecond = time.Now().Unix() == began.Unix()
-		nextSecond()
+		sleepUntilNextSecond()
 	}
-	c.changeItem(0, linearizablePut("b", "k", "current"))
-	w := c.watch(c.Client(), "b", client.WatchOptions{From: start})
+	c.mustChange(0, linearizablePut("b", "k", "current"))
+	w := c.startWatch(c.Client(), "b", client.WatchOptions{From: start})
 	w.waitCheckpointAfter(time.Now())
 	w.stop()
-	if !w.seen[value] || w.values()["k"] != "current" {
-		t.Errorf("the watch shows %v, want %q and then the current value", w.seen, value)
+	if !w.seenValues[value] || w.values()["k"] != "current" {
+		t.Errorf("the watch shows %v, want %q and then the current value", w.seenValues, value)
 	}
 }

@@ -20,7 +20,7 @@ func TestLinearizableReadRepairsOwners(t *testing.T) {
 		Nodes: 3, Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = 0 },
 	})
 	c.createLinearizableBucket("registers")
-	bucket := c.bucket(0, "registers").GetId()
+	bucket := c.lookUpBucket(0, "registers").GetId()
 	written := causal.NewHLC(time.Now().Add(-2*time.Second).UnixMilli(), 0)
 	ballot := causal.Ballot{Number: uint64(written), Actor: 9}
 	accept := register.Message[causal.State]{
@@ -29,7 +29,7 @@ func TestLinearizableReadRepairsOwners(t *testing.T) {
 			causal.State{}, causal.Dot{Actor: 9, HLC: written}, causal.Write{Value: []byte("a")}, 0,
 		).WithBallot(ballot),
 	}
-	c.Delay(2, 0, 20*time.Millisecond) // node 2 answers last
+	c.SetLinkDelay(2, 0, 20*time.Millisecond) // node 2 answers last
 	for name, acceptedBy := range map[string][]int{
 		"late owner is stale":       {0, 1},
 		"coordinator is stale":      {1, 2},

@@ -21,11 +21,11 @@ func TestLinearizableWrites(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	item := causal.ItemKey{Bucket: 4711, Partition: []byte("visits")}
 	var (
-		callers sync.WaitGroup
-		stop    atomic.Bool
-		mu      sync.Mutex
-		left    = make(map[string]bool)
-		added   int
+		callers  sync.WaitGroup
+		stop     atomic.Bool
+		mu       sync.Mutex
+		seenSums = make(map[string]bool)
+		added    int
 	)
 	defer callers.Wait()
 	defer stop.Store(true)
@@ -37,23 +37,23 @@ func TestLinearizableWrites(t *testing.T) {
 					t.Error(err)
 					return
 				}
-				got, err := c.add(item, id, at)
+				got, err := c.incrementWithRetry(item, id, at)
 				if err != nil {
 					t.Error(err)
 					return
 				}
 				mu.Lock()
 				number := string(got.State.Versions[0].Value)
-				if !got.IsDuplicate && left[number] {
+				if !got.IsDuplicate && seenSums[number] {
 					t.Errorf("two increments returned %s", number)
 				}
-				left[number] = left[number] || !got.IsDuplicate
+				seenSums[number] = seenSums[number] || !got.IsDuplicate
 				added++
 				mu.Unlock()
 			}
 		})
 	}
-	more := func() {
+	waitForProgress := func() {
 		mu.Lock()
 		enough := added + 10
 		mu.Unlock()
@@ -64,13 +64,13 @@ func TestLinearizableWrites(t *testing.T) {
 		})
 	}
 	for i := range 3 {
-		more()
+		waitForProgress()
 		c.Crash(i)
-		more()
+		waitForProgress()
 		c.Start(i)
 		c.WaitReady()
 	}
-	more()
+	waitForProgress()
 	stop.Store(true)
 	callers.Wait()
 	for i := range 3 {
@@ -84,23 +84,23 @@ func TestLinearizableWrites(t *testing.T) {
 	}
 }
 
-// add increments an item, retrying on successive nodes until the outcome is known.
-func (c *cluster) add(item causal.ItemKey, id causal.RequestID, at int) (coordinator.ChangeResult, error) {
-	var last error
-	for try := range 100 {
-		if n := c.Node((at + try) % 3); n != nil {
+// incrementWithRetry increments an item, retrying on successive nodes until the outcome is known.
+func (c *cluster) incrementWithRetry(item causal.ItemKey, id causal.RequestID, at int) (coordinator.ChangeResult, error) {
+	var lastErr error
+	for attempt := range 100 {
+		if n := c.Node((at + attempt) % 3); n != nil {
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			got, err := n.Change(ctx, coordinator.ChangeRequest{
-				Item: item, Group: 3, IsRetry: try > 0,
+				Item: item, Group: 3, IsRetry: attempt > 0,
 				Change: coordinator.Change{Write: causal.Write{RequestID: id}, IsIncrement: true, Delta: 1},
 			})
 			cancel()
 			if err == nil {
 				return got, nil
 			}
-			last = err
+			lastErr = err
 		}
 		time.Sleep(10 * time.Millisecond)
 	}
-	return coordinator.ChangeResult{}, fmt.Errorf("an addition fails: %w", last)
+	return coordinator.ChangeResult{}, fmt.Errorf("an addition fails: %w", lastErr)
 }

@@ -23,34 +23,34 @@ func TestRemoveLostNode(t *testing.T) {
 		command string // empty if the rebalance completes automatically
 	}{
 		"no loss": {buckets: []*pb.Bucket{
-			{Name: "pairs", N: 2}, {Name: "linear", N: 2, Conflict: linear}, {Name: "read-all", N: 3, R: all},
+			{Name: "pairs", N: 2}, {Name: "linear", N: 2, Conflict: linear}, {Name: "read-all", N: 3, R: levelAll},
 		}},
-		"reads at one":  {[]*pb.Bucket{{Name: "pairs", N: 2, R: one, W: all}}, "starling cluster skip n4"},
-		"writes at one": {[]*pb.Bucket{{Name: "pairs", N: 2, R: all, W: one}}, "starling cluster skip n4 --accept-loss"},
+		"reads at one":  {[]*pb.Bucket{{Name: "pairs", N: 2, R: levelOne, W: levelAll}}, "starling cluster skip n4"},
+		"writes at one": {[]*pb.Bucket{{Name: "pairs", N: 2, R: levelAll, W: levelOne}}, "starling cluster skip n4 --accept-loss"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: fewPartitions})
+			c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: withFewPartitions})
 			for _, b := range tc.buckets {
 				c.createBucket(b)
 				var options *pb.WriteOptions
-				if b.GetW() == one { // so that the survivors have all items
-					options = &pb.WriteOptions{W: all}
+				if b.GetW() == levelOne { // so that the survivors have all items
+					options = &pb.WriteOptions{W: levelAll}
 				}
 				for i := range items {
 					c.put(0, &pb.PutRequest{Bucket: b.GetName(), Key: key(fmt.Sprint(i), ""), Value: fmt.Append(nil, i), Options: options})
 				}
 			}
 			c.crashPermanently(3)
-			if err := c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
+			if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 3)); err != nil {
 				t.Fatal(err)
 			}
-			advised := func(lines []string) bool {
+			hasAdvice := func(lines []string) bool {
 				lines = slices.DeleteFunc(lines, func(l string) bool { return !strings.Contains(l, "cluster skip") })
 				return tc.command == "" && len(lines) == 0 || len(lines) == 1 && tc.command != "" && strings.HasSuffix(lines[0], tc.command)
 			}
 			c.Eventually("the plan has the right advice", func() bool {
 				plan, err := c.Admin(0).PlanChanges(t.Context(), &pb.PlanChangesRequest{})
-				return err == nil && advised(plan.GetWarnings())
+				return err == nil && hasAdvice(plan.GetWarnings())
 			})
 			c.Eventually("the rebalance begins", func() bool {
 				_, err := c.Admin(0).ApplyChanges(t.Context(), &pb.ApplyChangesRequest{})
@@ -59,7 +59,7 @@ func TestRemoveLostNode(t *testing.T) {
 			if tc.command != "" {
 				c.Eventually("the first line of the status, which doctor shows, names the command", func() bool {
 					r, err := c.Admin(0).DescribeRing(t.Context(), &pb.DescribeRingRequest{})
-					return err == nil && len(r.GetWaiting()) > 0 && advised(r.GetWaiting()[:1])
+					return err == nil && len(r.GetWaiting()) > 0 && hasAdvice(r.GetWaiting()[:1])
 				})
 				req := &pb.SkipNodesRequest{Nodes: []string{"n4"}, AcceptLoss: strings.HasSuffix(tc.command, "--accept-loss")}
 				if _, err := c.Admin(0).SkipNodes(t.Context(), req); err != nil {

@@ -35,8 +35,8 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 	kv, large, value := c.KV(0), key("large", ""), bytes.Repeat([]byte("v"), 2<<20)
 	c.put(0, &pb.PutRequest{Key: large, Value: value})
 	c.put(0, &pb.PutRequest{Bucket: "linear", Key: large, Value: value})
-	doomed := key("doomed", "")
-	c.put(0, &pb.PutRequest{Key: doomed, Value: value})
+	toDelete := key("doomed", "")
+	c.put(0, &pb.PutRequest{Key: toDelete, Value: value})
 	calls := map[string]func(ctx context.Context) error{
 		"small sibling": func(ctx context.Context) error {
 			_, err := kv.Put(ctx, &pb.PutRequest{Key: large, Value: []byte("v")})
@@ -58,7 +58,7 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 			return status.ErrorProto(got.GetResults()[0].GetError())
 		},
 		"batch delete": func(ctx context.Context) error {
-			got, err := kv.BatchDelete(ctx, &pb.BatchDeleteRequest{Items: []*pb.BatchDeleteItem{{Key: doomed}}})
+			got, err := kv.BatchDelete(ctx, &pb.BatchDeleteRequest{Items: []*pb.BatchDeleteItem{{Key: toDelete}}})
 			if err != nil {
 				return err
 			}
@@ -101,7 +101,7 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 // other.
 func TestMemoryLimitBoundsWaitingRequests(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: waitForSlowReplicas})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: withLongSlowReplicaWait})
 	bucket := &pb.Bucket{Name: "single", N: 1}
 	if _, err := c.Admin(0).CreateBucket(t.Context(), &pb.CreateBucketRequest{Bucket: bucket}); err != nil {
 		t.Fatal(err)

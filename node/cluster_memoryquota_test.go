@@ -59,7 +59,7 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 	c.put(0, &pb.PutRequest{Key: large, Value: value})
 	owners, others := c.Owners("", large.GetPartitionKey())
 	for _, i := range []int{owners[0], others[0]} {
-		giveBack := c.Node(i).ExhaustMemoryQuota(t)
+		release := c.Node(i).ExhaustMemoryQuota(t)
 		var wait sync.WaitGroup
 		for what, call := range calls {
 			wait.Go(func() { wantReason(t, what, call(t.Context(), i), pb.Reason_REASON_OVERLOADED) })
@@ -69,7 +69,7 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 		if _, err := c.KV(i).Query(t.Context(), &pb.QueryRequest{PartitionKey: small.GetPartitionKey()}); err != nil {
 			t.Errorf("a query of small values: %v", err)
 		}
-		giveBack()
+		release()
 		for what, call := range calls {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 			if err := call(ctx, i); err != nil {

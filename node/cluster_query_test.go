@@ -18,7 +18,7 @@ import (
 // TestQueries compares queries and scans with an oracle, on a healthy cluster and with one node
 // down.
 func TestQueries(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: waitForSlowReplicas})
+	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
 	rng := rand.New(rand.NewPCG(1, 1))
 	oracle := c.fillForQueries(rng)
 	check := func(what string) {
@@ -33,7 +33,7 @@ func TestQueries(t *testing.T) {
 		})
 	}
 	check("healthy")
-	t.Run("tokens", func(t *testing.T) { pageTokens(c.forSubtest(t)) })
+	t.Run("tokens", func(t *testing.T) { testPageTokens(c.forSubtest(t)) })
 	if testing.Short() {
 		return // the rest waits for the failure detector
 	}
@@ -63,7 +63,7 @@ func (c *cluster) fillForQueries(rng *rand.Rand) map[string]map[string]string {
 	c.t.Helper()
 	oracle := map[string]map[string]string{}
 	for p := range 4 {
-		partition := numbered("query-", p)
+		partition := numberedName("query-", p)
 		items := map[string]string{}
 		oracle[partition] = items
 		batch := &pb.BatchPutRequest{}
@@ -166,7 +166,7 @@ func (c *cluster) checkScan(rng *rand.Rand, oracle map[string]map[string]string)
 	progress := 0.0
 	for done := false; !done; {
 		req.Limit = uint64(rng.IntN(100))
-		done = c.scanPiece(rng, req, got, &progress)
+		done = c.runPartialScan(rng, req, got, &progress)
 	}
 	for partition, items := range oracle {
 		if !maps.Equal(got[partition], items) {
@@ -178,7 +178,7 @@ func (c *cluster) checkScan(rng *rand.Rand, oracle map[string]map[string]string)
 	}
 }
 
-func (c *cluster) scanPiece(rng *rand.Rand, req *pb.ScanRequest, got map[string]map[string]string, progress *float64) (done bool) {
+func (c *cluster) runPartialScan(rng *rand.Rand, req *pb.ScanRequest, got map[string]map[string]string, progress *float64) (done bool) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
@@ -216,7 +216,7 @@ func (c *cluster) scanPiece(rng *rand.Rand, req *pb.ScanRequest, got map[string]
 }
 
 // A page token is valid on any node, but only for the query that produced it.
-func pageTokens(c *cluster) {
+func testPageTokens(c *cluster) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	query := func(change func(*pb.QueryRequest)) (*pb.QueryResponse, error) {

@@ -17,13 +17,13 @@ func TestForwardToAStartingNode(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 4})
 	c.createBucket(&pb.Bucket{Name: "one", N: 1})
-	const owner, off = 2, 3
+	const owner, skewedNode = 2, 3
 	k := key("a", "")
-	for c.ownerOf(t, "one", k) != owner {
+	for c.firstOwnerOf(t, "one", k) != owner {
 		k.PartitionKey = append(k.GetPartitionKey(), 'a')
 	}
-	c.SetClock(off, time.Hour) // alive but not ready, so the starting owner waits for it
-	c.Eventually(c.Name(off)+" finds its clock off", func() bool { return strings.Contains(c.reasonNotReady(off), "its clock differs by") })
+	c.SetClockOffset(skewedNode, time.Hour) // alive but not ready, so the starting owner waits for it
+	c.Eventually(c.Name(skewedNode)+" finds its clock off", func() bool { return strings.Contains(c.reasonNotReady(skewedNode), "its clock differs by") })
 	for range 10 { // on a busy machine the rejection may miss the deadline
 		c.Stop(owner)
 		c.Start(owner)
@@ -46,7 +46,7 @@ func (c *cluster) putWithShortTimeout(k *pb.ItemKey) error {
 	return err
 }
 
-func (c *cluster) ownerOf(t *testing.T, bucket string, k *pb.ItemKey) int {
+func (c *cluster) firstOwnerOf(t *testing.T, bucket string, k *pb.ItemKey) int {
 	t.Helper()
 	owners, _ := c.Owners(bucket, k.GetPartitionKey())
 	return owners[0]

@@ -21,7 +21,7 @@ func (c *cluster) crashPermanently(nodes ...int) {
 		c.Crash(i)
 	}
 	c.Eventually("all nodes consider the crashed nodes dead", func() bool {
-		for _, by := range c.alive() {
+		for _, by := range c.runningNodes() {
 			for _, i := range nodes {
 				if c.Liveness(i, by) != pb.Liveness_LIVENESS_DEAD {
 					return false
@@ -34,10 +34,10 @@ func (c *cluster) crashPermanently(nodes ...int) {
 
 // With W=all and R=1, every old owner must learn of a rebalance. A permanently dead owner blocks
 // the rebalance until an operator skips it.
-func TestSkip(t *testing.T) {
+func TestSkipDeadOwnerUnblocksRebalance(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 4})
-	c.createBucket(&pb.Bucket{Name: "all", N: 3, R: one, W: all})
+	c.createBucket(&pb.Bucket{Name: "all", N: 3, R: levelOne, W: levelAll})
 	for i := range 60 {
 		c.put(0, &pb.PutRequest{Bucket: "all", Key: key(fmt.Sprint(i), ""), Value: fmt.Append(nil, i)})
 	}
@@ -49,7 +49,7 @@ func TestSkip(t *testing.T) {
 	}
 	c.crashPermanently(3)
 	wantReason(t, "skip without a rebalance", skip(3), pb.Reason_REASON_RING_CHANGE)
-	if err := c.stage(1, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
+	if err := c.stageRingChanges(1, c.ringChange(pb.RingChange_KIND_REMOVE, 3)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Admin(1).ApplyChanges(ctx, &pb.ApplyChangesRequest{}); err != nil {
@@ -70,23 +70,23 @@ func TestSkip(t *testing.T) {
 	}
 	c.waitRebalanced(0, 2)
 	for i := range 60 {
-		c.want(i%3, "all", key(fmt.Sprint(i), ""), fmt.Sprint(i))
+		c.checkValues(i%3, "all", key(fmt.Sprint(i), ""), fmt.Sprint(i))
 	}
 }
 
 // One owner is permanently dead while another rebuilds after a disk rollback. Neither the removal
 // nor the rebuild can finish until an operator accepts the loss of the dead node's data.
-func TestSkipWhileAnotherRebuilds(t *testing.T) {
+func TestSkipDeadNodeDuringRebuild(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{})
 	put := func(value string) {
 		for i := range 40 {
-			c.put(i%3, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: all}})
+			c.put(i%3, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll}})
 		}
 	}
 	put("old")
 	c.Stop(1)
-	putBack := c.SnapshotDisk(1)
+	rollBackDisk := c.SnapshotDisk(1)
 	c.startAndWaitReady(1)
 	put("new")
 	c.Eventually("the peers have recorded n2's clock bound", func() bool {
@@ -94,21 +94,21 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	})
 	c.Stop(1)
 	c.crashPermanently(3)
-	putBack()
+	rollBackDisk()
 	c.Start(1)
 	c.Eventually("n2 detects the disk rollback", func() bool {
 		return strings.Contains(c.Log(1), "disk rollback detected")
 	})
 	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Minute)
 	defer cancel()
-	if err := c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 3)); err != nil {
+	if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 3)); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{}); err != nil {
 		t.Fatal(err)
 	}
 	c.Eventually("all nodes know of the rebalance", func() bool {
-		return !slices.ContainsFunc(c.alive(), func(i int) bool { return !c.Node(i).Ring().Joint() })
+		return !slices.ContainsFunc(c.runningNodes(), func(i int) bool { return !c.Node(i).Ring().Joint() })
 	})
 	if _, err := c.Admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{c.Name(3)}, AcceptLoss: true}); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestSkipWhileAnotherRebuilds(t *testing.T) {
 	c.waitRebalanced(0, 2)
 	c.Eventually("n2 has rebuilt its copies", func() bool { return strings.Contains(c.Log(1), "finished rebuilding replicas") })
 	for i := range 40 {
-		c.want(i%3, "", key(fmt.Sprint("item-", i), ""), "new", "old")
+		c.checkValues(i%3, "", key(fmt.Sprint("item-", i), ""), "new", "old")
 	}
 }
 
@@ -140,11 +140,11 @@ func TestRunningNodeDeclaredDead(t *testing.T) {
 
 // Three of five nodes are permanently lost. After a forced recovery the other two continue, take
 // over their partitions, and reject a lost node that returns.
-func TestRecover(t *testing.T) {
+func TestRecoverFromMajorityLoss(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{})
 	for i := range 100 {
-		c.put(i%5, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%5, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 	}
 	kept := 0
 	for i := range 100 {
@@ -164,7 +164,7 @@ func TestRecover(t *testing.T) {
 	_, err = recover(0, &pb.RecoverRequest{Survivors: []string{"n1", "n2", "n3", "n4"}})
 	wantReason(t, "a majority is left", err, pb.Reason_REASON_RING_CHANGE)
 	c.crashPermanently(2, 3)
-	if err := c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 4)); err != nil {
+	if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 4)); err != nil {
 		t.Fatal(err)
 	}
 	_, err = c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
@@ -192,14 +192,14 @@ func TestRecover(t *testing.T) {
 		t.Helper()
 		found := 0
 		for i := range 100 {
-			found += len(c.get(i%2, &pb.GetRequest{Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: quorum}}).GetVersions())
+			found += len(c.get(i%2, &pb.GetRequest{Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelQuorum}}).GetVersions())
 		}
 		if found != kept {
 			t.Errorf("%d items are there, want the %d of which a survivor had a copy", found, kept)
 		}
 	}
 	check()
-	c.put(0, &pb.PutRequest{Key: key("new", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: replicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
+	c.put(0, &pb.PutRequest{Key: key("new", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
 	c.Start(2)
 	c.Eventually("the returning node is rejected", func() bool {
 		st, err := c.Status(2)

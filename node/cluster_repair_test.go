@@ -43,13 +43,13 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	keys := make([]*pb.ItemKey, items)
 	for i := range keys {
 		keys[i] = key(fmt.Sprint("item-", i), "")
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: keys[i], Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: keys[i], Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 	}
 	if got := c.get(0, &pb.GetRequest{Bucket: "default", Key: keys[0]}); len(got.GetVersions()) != 1 {
 		t.Fatal("nothing was written")
 	}
-	id := c.bucket(0, "default").GetId()
-	stored := func(k *pb.ItemKey) storage.Key {
+	id := c.lookUpBucket(0, "default").GetId()
+	storageKeyOf := func(k *pb.ItemKey) storage.Key {
 		return storage.Key{Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey(), Sort: k.GetSortKey()}
 	}
 	type copied struct {
@@ -61,15 +61,15 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 		c.crashAndWaitDead(i)
 		s := c.Storage(i)
 		for j, k := range keys {
-			state, err := s.Get(context.Background(), stored(k))
+			state, err := s.Get(context.Background(), storageKeyOf(k))
 			if err != nil {
 				t.Fatal(err)
 			}
 			if len(state.Versions) == 0 || j%4 != i%4 {
 				continue
 			}
-			lost = append(lost, copied{i, stored(k)})
-			if err := s.FaultInjector().InjectLoss(context.Background(), stored(k), i == 3 && j%8 == 3); err != nil {
+			lost = append(lost, copied{i, storageKeyOf(k)})
+			if err := s.FaultInjector().InjectLoss(context.Background(), storageKeyOf(k), i == 3 && j%8 == 3); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -88,15 +88,15 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 			return err != nil || len(state.Versions) == 0
 		})
 	})
-	again := func() {
+	waitForExchanges := func() {
 		exchanges := c.repairMetricSum("exchanges_total")
 		c.Eventually("anti-entropy has run again", func() bool { return c.repairMetricSum("exchanges_total") >= exchanges+30 })
 	}
-	again() // wait out the anti-entropy sessions that began before the last repair
-	settled := c.repairMetricSum("partitions_differed_total")
-	again()
-	if now := c.repairMetricSum("partitions_differed_total"); now != settled {
-		t.Errorf("%d partitions differed before, %d after the repair", settled, now)
+	waitForExchanges() // wait out the anti-entropy sessions that began before the last repair
+	differedBefore := c.repairMetricSum("partitions_differed_total")
+	waitForExchanges()
+	if now := c.repairMetricSum("partitions_differed_total"); now != differedBefore {
+		t.Errorf("%d partitions differed before, %d after the repair", differedBefore, now)
 	}
 	if n := c.repairMetricSum("items_refused_total"); n != 0 {
 		t.Errorf("%d items were refused", n)
@@ -106,7 +106,7 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 		c.Crash(i)
 		s := c.Storage(i)
 		for j, k := range keys {
-			state, err := s.Get(context.Background(), stored(k))
+			state, err := s.Get(context.Background(), storageKeyOf(k))
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -31,19 +31,19 @@ func (c *cluster) waitBucketOnlyOnOwners(bucket *pb.Bucket, n int, keys []*pb.It
 	}()
 	c.EventuallyWithin(3*time.Minute, fmt.Sprintf("all items of %s are on %d owners, and nowhere else",
 		bucket.GetName(), n), func() bool {
-		e := c.Node(c.alive()[0]).Ring()
+		e := c.Node(c.runningNodes()[0]).Ring()
 		for _, key := range keys {
 			k := storage.Key{Bucket: bucket.GetId(), Token: uint64(ring.TokenOf(bucket.GetId(), key.GetPartitionKey())), Partition: key.GetPartitionKey()}
-			var held []ring.NodeID
-			for _, i := range c.alive() {
+			var holders []ring.NodeID
+			for _, i := range c.runningNodes() {
 				if s, err := c.Node(i).Store().Get(context.Background(), k); err == nil && len(s.Versions) > 0 {
-					held = append(held, c.ID(i))
+					holders = append(holders, c.ID(i))
 				}
 			}
 			owners := slices.Clone(e.Owners(e.PartitionOf(ring.Token(k.Token)), e.Column(bucket.GetId(), int(bucket.GetN()))))
 			slices.SortFunc(owners, ring.NodeID.Compare)
-			if slices.SortFunc(held, ring.NodeID.Compare); !slices.Equal(owners, held) || len(owners) != n {
-				why = fmt.Sprintf("%s is on %v, its owners are %v", k.Partition, held, owners)
+			if slices.SortFunc(holders, ring.NodeID.Compare); !slices.Equal(owners, holders) || len(owners) != n {
+				why = fmt.Sprintf("%s is on %v, its owners are %v", k.Partition, holders, owners)
 				return false
 			}
 		}
@@ -58,12 +58,12 @@ const minCounterWrites = 20
 // nodes. It returns an error on a stale read.
 func (c *cluster) runCounterWorkload(ctx context.Context, bucket string, k *pb.ItemKey, by int) (writes int, err error) {
 	for last := 0; ctx.Err() == nil || writes < minCounterWrites; writes++ {
-		at := c.alive()[(by+writes)%len(c.alive())]
+		at := c.runningNodes()[(by+writes)%len(c.runningNodes())]
 		_, err := c.tryPut(at, &pb.PutRequest{Bucket: bucket, Key: k, Value: fmt.Append(nil, writes+1), Options: strictWrite})
 		if err == nil {
 			last = writes + 1
 		}
-		at = c.alive()[(by+writes/2+1)%len(c.alive())]
+		at = c.runningNodes()[(by+writes/2+1)%len(c.runningNodes())]
 		got, err := c.tryGet(at, &pb.GetRequest{Bucket: bucket, Key: k, Options: strictRead})
 		if err != nil {
 			continue // requests may time out during a rebalance
@@ -92,13 +92,13 @@ func TestResizeBucket(t *testing.T) {
 	for _, name := range []string{"carts", "other"} {
 		c.createBucket(&pb.Bucket{Name: name, N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
 	}
-	carts, other := c.bucket(0, "carts"), c.bucket(0, "other")
+	carts, other := c.lookUpBucket(0, "carts"), c.lookUpBucket(0, "other")
 	var keys []*pb.ItemKey
 	for i := range 40 {
 		k := key(fmt.Sprint("item-", i), "")
 		keys = append(keys, k)
 		for _, bucket := range []string{"carts", "other"} {
-			c.put(i%5, &pb.PutRequest{Bucket: bucket, Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+			c.put(i%5, &pb.PutRequest{Bucket: bucket, Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 		}
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -117,18 +117,18 @@ func TestResizeBucket(t *testing.T) {
 	check := func(n int) {
 		t.Helper()
 		for i := range c.Size() {
-			c.Eventually(fmt.Sprintf("%s has %d replicas at %s", carts.GetName(), n, c.Name(i)), func() bool { return c.bucket(i, "carts").GetN() == uint32(n) })
+			c.Eventually(fmt.Sprintf("%s has %d replicas at %s", carts.GetName(), n, c.Name(i)), func() bool { return c.lookUpBucket(i, "carts").GetN() == uint32(n) })
 		}
 		c.waitBucketOnlyOnOwners(carts, n, keys)
 		c.waitBucketOnlyOnOwners(other, 3, keys)
 		for i, k := range keys {
-			c.want(i%5, "carts", k, fmt.Sprint(i))
+			c.checkValues(i%5, "carts", k, fmt.Sprint(i))
 		}
 	}
-	wantReason(t, "more replicas than nodes", c.tryApply(replicationChange("carts", 6)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "an unknown bucket", c.stage(0, replicationChange("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(t, "more replicas than nodes", c.tryApplyRingChange(replicationChange("carts", 6)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "an unknown bucket", c.stageRingChanges(0, replicationChange("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
 	for _, n := range []int{5, 2} {
-		c.apply(n%5, replicationChange("carts", uint32(n)))
+		c.applyRingChanges(n%5, replicationChange("carts", uint32(n)))
 		check(n)
 	}
 	stop()
@@ -144,12 +144,12 @@ func TestResizeByDatacenter(t *testing.T) {
 		c.Zone = []string{"eu/1", "us/1", "eu/2", "us/2", "eu/3", "us/3"}[i]
 	}})
 	c.createBucket(&pb.Bucket{Name: "carts", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
-	carts := c.bucket(0, "carts")
+	carts := c.lookUpBucket(0, "carts")
 	var keys []*pb.ItemKey
 	for i := range 30 {
 		k := key(fmt.Sprint("item-", i), "")
 		keys = append(keys, k)
-		c.put(i%6, &pb.PutRequest{Bucket: "carts", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%6, &pb.PutRequest{Bucket: "carts", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var counters sync.WaitGroup
@@ -162,7 +162,7 @@ func TestResizeByDatacenter(t *testing.T) {
 	}
 	defer counters.Wait()
 	defer stop()
-	by := func(n, eu, us uint32) *pb.RingChange {
+	changeFor := func(n, eu, us uint32) *pb.RingChange {
 		change := replicationChange("carts", n)
 		change.Datacenters = make(map[string]uint32)
 		for name, n := range map[string]uint32{"eu": eu, "us": us} {
@@ -172,17 +172,17 @@ func TestResizeByDatacenter(t *testing.T) {
 		}
 		return change
 	}
-	wantReason(t, "more than there are nodes", c.tryApply(by(5, 4, 1)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "N differs from the sum over datacenters", c.tryApply(by(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "more than there are nodes", c.tryApplyRingChange(changeFor(5, 4, 1)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "N differs from the sum over datacenters", c.tryApplyRingChange(changeFor(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
 	for _, want := range []struct{ eu, us int }{{3, 2}, {0, 3}, {}} {
-		n, change := want.eu+want.us, by(0, uint32(want.eu), uint32(want.us))
+		n, change := want.eu+want.us, changeFor(0, uint32(want.eu), uint32(want.us))
 		if n == 0 {
 			n, change = 3, replicationChange("carts", 3)
 		}
-		c.apply(n, change)
+		c.applyRingChanges(n, change)
 		for i := range c.Size() {
 			c.Eventually("all nodes know "+fmt.Sprint(want), func() bool {
-				b := c.bucket(i, "carts")
+				b := c.lookUpBucket(i, "carts")
 				return b.GetN() == uint32(n) && b.GetDatacenters()["eu"] == uint32(want.eu) && b.GetDatacenters()["us"] == uint32(want.us)
 			})
 		}
@@ -196,7 +196,7 @@ func TestResizeByDatacenter(t *testing.T) {
 			}
 		}
 		for i, k := range keys {
-			c.want(i%6, "carts", k, fmt.Sprint(i))
+			c.checkValues(i%6, "carts", k, fmt.Sprint(i))
 		}
 	}
 }
@@ -205,44 +205,44 @@ func TestResizeByDatacenter(t *testing.T) {
 // resurrected from another node.
 func TestResizeKeepsWatermarks(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Configure: frequentWatermarkRounds})
+	c := newParallelCluster(t, testcluster.Options{Configure: withFrequentWatermarkRounds})
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
-	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
-	had := make([][]storage.Watermarks, c.Size())
-	claimed := 0
-	for i := range had {
-		had[i] = c.Node(i).Store().WatermarkStore().All()
-		claimed += len(had[i])
+	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundTestPartitions })
+	before := make([][]storage.Watermarks, c.Size())
+	numMarks := 0
+	for i := range before {
+		before[i] = c.Node(i).Store().WatermarkStore().All()
+		numMarks += len(before[i])
 	}
-	if claimed < 2*roundPartitions {
-		t.Fatalf("only %d replica watermarks", claimed)
+	if numMarks < 2*roundTestPartitions {
+		t.Fatalf("only %d replica watermarks", numMarks)
 	}
-	e := c.apply(0, replicationChange("default", 5))
-	column := e.Column(c.bucket(0, "default").GetId(), 3)
-	if column <= ring.MaxReplicas {
-		t.Fatalf("the bucket is in replication group %d", column)
+	e := c.applyRingChanges(0, replicationChange("default", 5))
+	group := e.Column(c.lookUpBucket(0, "default").GetId(), 3)
+	if group <= ring.MaxReplicas {
+		t.Fatalf("the bucket is in replication group %d", group)
 	}
-	for i, claims := range had { // no watermark round starts this soon after a rebalance
-		for _, claim := range claims {
-			first, _ := e.PartitionRange(claim.Partition)
-			if now := c.Node(i).Store().WatermarksFor(column, uint64(first)); now.LowWatermark < claim.LowWatermark || now.GCThreshold < claim.GCThreshold || now.Rebuilding {
-				t.Errorf("%s has watermarks %+v, had %+v", c.Name(i), now, claim)
+	for i, nodeMarks := range before { // no watermark round starts this soon after a rebalance
+		for _, marks := range nodeMarks {
+			first, _ := e.PartitionRange(marks.Partition)
+			if now := c.Node(i).Store().WatermarksFor(group, uint64(first)); now.LowWatermark < marks.LowWatermark || now.GCThreshold < marks.GCThreshold || now.Rebuilding {
+				t.Errorf("%s has watermarks %+v, had %+v", c.Name(i), now, marks)
 			}
 		}
 	}
 	c.Eventually("watermark rounds resume", func() bool {
 		first, _ := e.PartitionRange(0)
-		return c.Node(0).Store().WatermarksFor(column, uint64(first)).LowWatermark > had[0][0].LowWatermark
+		return c.Node(0).Store().WatermarksFor(group, uint64(first)).LowWatermark > before[0][0].LowWatermark
 	})
 }
 
 // A node detects a disk rollback just as a bucket's N changes. Its replica of that bucket must also
 // be excluded from quorums.
-func TestResizeWhileRebuilding(t *testing.T) { synctest.Test(t, resizeWhileRebuilding) }
+func TestResizeWhileRebuilding(t *testing.T) { synctest.Test(t, testResizeWhileRebuilding) }
 
-func resizeWhileRebuilding(t *testing.T) {
+func testResizeWhileRebuilding(t *testing.T) {
 	c := memcluster.StartWithOptions(t, func(o *node.Options) { o.ManualMoves = true }, "a", "b", "c")
 	// Stop the peers, which would otherwise rebuild the node at once.
 	c.Nodes[0].Stop()
@@ -267,19 +267,19 @@ func resizeWhileRebuilding(t *testing.T) {
 	release()
 	both.Wait()
 	for p := range begun.Partitions() {
-		column := begun.Column(id, 3)
+		group := begun.Column(id, 3)
 		first, _ := begun.PartitionRange(p)
-		if claim := n.Store().WatermarksFor(column, uint64(first)); begun.IsOwner(p, column, n.ID()) && !claim.Rebuilding {
-			t.Fatalf("partition %d is not excluded from quorums: %+v", p, claim)
+		if marks := n.Store().WatermarksFor(group, uint64(first)); begun.IsOwner(p, group, n.ID()) && !marks.Rebuilding {
+			t.Fatalf("partition %d is not excluded from quorums: %+v", p, marks)
 		}
 	}
 }
 
-// tryApply stages and applies a ring change, and withdraws it if it cannot be applied.
-func (c *cluster) tryApply(change *pb.RingChange) error {
+// tryApplyRingChange stages and applies a ring change, and withdraws it if it cannot be applied.
+func (c *cluster) tryApplyRingChange(change *pb.RingChange) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	if err := c.stage(0, change); err != nil {
+	if err := c.stageRingChanges(0, change); err != nil {
 		return err
 	}
 	_, err := c.Admin(0).ApplyChanges(ctx, &pb.ApplyChangesRequest{})

@@ -24,7 +24,7 @@ import (
 // includes any labels.
 func (c *cluster) metricValue(i int, name string) float64 {
 	c.t.Helper()
-	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).FindStringSubmatch(c.metrics(i))
+	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).FindStringSubmatch(c.fetchMetrics(i))
 	if found == nil {
 		c.t.Fatalf("%s has no metric %s", c.Name(i), name)
 	}
@@ -54,84 +54,84 @@ func (c *cluster) storedWatermarks(i int) map[int]storage.Watermarks {
 
 func watermarksByPartition(s *storage.Store) map[int]storage.Watermarks {
 	out := map[int]storage.Watermarks{}
-	for _, claim := range s.WatermarkStore().All() {
-		if claim.Group == 3 {
-			out[claim.Partition] = claim
+	for _, marks := range s.WatermarkStore().All() {
+		if marks.Group == 3 {
+			out[marks.Partition] = marks
 		}
 	}
 	return out
 }
 
-const roundPartitions = 32
+const roundTestPartitions = 32
 
-func frequentWatermarkRounds(_ int, cfg *config.Config) {
+func withFrequentWatermarkRounds(_ int, cfg *config.Config) {
 	cfg.RepairInterval = time.Second
 	cfg.RequestTimeout = 2 * time.Second
-	cfg.Partitions = roundPartitions
+	cfg.Partitions = roundTestPartitions
 }
 
 // Low watermarks advance while all eligible coordinators are up, stall while one is down, and
 // resume when it returns.
 func TestRoundsAdvanceLowWatermarks(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: frequentWatermarkRounds})
+	c := newParallelCluster(t, testcluster.Options{Configure: withFrequentWatermarkRounds})
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
 	// Each of the five nodes owns three fifths of the partitions, or one partition fewer.
 	c.EventuallyWithin(5*time.Minute, "each of n5's partitions has a low watermark",
-		func() bool { return len(watermarksByPartition(c.Node(4).Store())) >= roundPartitions*3/5-1 })
+		func() bool { return len(watermarksByPartition(c.Node(4).Store())) >= roundTestPartitions*3/5-1 })
 	c.crashAndWaitDead(4)
-	floors := c.storedWatermarks(4)
-	if len(floors) < roundPartitions*3/5-1 {
-		t.Errorf("only %d partitions have a low watermark on disk", len(floors))
+	stored := c.storedWatermarks(4)
+	if len(stored) < roundTestPartitions*3/5-1 {
+		t.Errorf("only %d partitions have a low watermark on disk", len(stored))
 	}
-	for p, claim := range floors {
-		if age := time.Since(claim.LowWatermark.Time()); claim.Rebuilding || claim.GCThreshold > claim.LowWatermark || age < 0 || age > time.Minute {
-			t.Errorf("partition %d: %+v, %v old", p, claim, age)
+	for p, marks := range stored {
+		if age := time.Since(marks.LowWatermark.Time()); marks.Rebuilding || marks.GCThreshold > marks.LowWatermark || age < 0 || age > time.Minute {
+			t.Errorf("partition %d: %+v, %v old", p, marks, age)
 		}
 	}
 	if testing.Short() {
 		return // the rest waits for more watermark rounds
 	}
 	failed := make([]float64, c.Size())
-	for _, i := range c.alive() {
+	for _, i := range c.runningNodes() {
 		failed[i] = c.metricValue(i, "round_partitions_failed_total")
 	}
 	// All five nodes are eligible coordinators of every partition. A node leads one round at a
 	// time, so once one of its rounds fails, those that began before the loss have ended.
-	for _, i := range c.alive() {
+	for _, i := range c.runningNodes() {
 		c.Eventually("a round of "+c.Name(i)+" fails", func() bool { return c.metricValue(i, "round_partitions_failed_total") > failed[i] })
 	}
-	raised := c.metricSum("round_partitions_total")
+	advanced := c.metricSum("round_partitions_total")
 	time.Sleep(3 * time.Second)
-	if now := c.metricSum("round_partitions_total"); now != raised {
-		t.Errorf("the watermarks of %v partitions advanced without n5", now-raised)
+	if now := c.metricSum("round_partitions_total"); now != advanced {
+		t.Errorf("the watermarks of %v partitions advanced without n5", now-advanced)
 	}
 	c.startAndWaitReady(4)
-	c.Eventually("low watermarks advance again", func() bool { return c.metricSum("round_partitions_total") >= raised+roundPartitions })
+	c.Eventually("low watermarks advance again", func() bool { return c.metricSum("round_partitions_total") >= advanced+roundTestPartitions })
 }
 
 // A node refuses to close a timestamp from before it learned the current ring. Until then it
 // accepted writes under the previous ring, whose replicas a watermark round may not contact.
 func TestClosedTimestampCoversCurrentRing(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
-		fewPartitions(i, cfg)
+	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) {
+		withFewPartitions(i, cfg)
 		cfg.RepairInterval = 0
 	}})
-	stamp := func() causal.HLC {
+	nextHLC := func() causal.HLC {
 		h, err := c.Node(0).NextHLC()
 		if err != nil {
 			t.Fatal(err)
 		}
 		return h
 	}
-	if err := c.Node(0).CloseTimestampThrough(t.Context(), stamp()); err != nil {
+	if err := c.Node(0).CloseTimestampThrough(t.Context(), nextHLC()); err != nil {
 		t.Fatalf("at the first epoch: %v", err)
 	}
-	joint := c.leaveEpoch(4, 1)
+	joint := c.jointEpochForLeave(4, 1)
 	c.deliverEpoch(joint, 0)
-	before := stamp()
+	before := nextHLC()
 	ended, err := joint.Commit()
 	if err != nil {
 		t.Fatal(err)
@@ -140,7 +140,7 @@ func TestClosedTimestampCoversCurrentRing(t *testing.T) {
 	if err := c.Node(0).CloseTimestampThrough(t.Context(), before); err == nil || !strings.Contains(err.Error(), "watermark round because the ring changed too recently") {
 		t.Errorf("a time before the present ring: %v", err)
 	}
-	if err := c.Node(0).CloseTimestampThrough(t.Context(), stamp()); err != nil {
+	if err := c.Node(0).CloseTimestampThrough(t.Context(), nextHLC()); err != nil {
 		t.Errorf("a time since then: %v", err)
 	}
 }
@@ -149,38 +149,38 @@ func TestClosedTimestampCoversCurrentRing(t *testing.T) {
 // quorums until they are rebuilt, and no data is lost or misread meanwhile.
 func TestStaleCopyIsRebuilt(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Configure: frequentWatermarkRounds})
+	c := newParallelCluster(t, testcluster.Options{Configure: withFrequentWatermarkRounds})
 	const items = 60
 	for i := range items {
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 	}
-	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundPartitions })
+	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundTestPartitions })
 	c.crashAndWaitDead(1)
 	s := c.Storage(1)
 	var stale []storage.Watermarks
 	// Partitions where peers can detect that a low watermark of 1 is stale.
-	levels := make(map[int]bool)
-	for _, claim := range s.WatermarkStore().All() {
-		if claim.GCThreshold > 1 {
-			levels[claim.Partition] = true
+	hasGCThreshold := make(map[int]bool)
+	for _, marks := range s.WatermarkStore().All() {
+		if marks.GCThreshold > 1 {
+			hasGCThreshold[marks.Partition] = true
 		}
-		stale = append(stale, storage.Watermarks{Group: claim.Group, Partition: claim.Partition, LowWatermark: 1})
+		stale = append(stale, storage.Watermarks{Group: marks.Group, Partition: marks.Partition, LowWatermark: 1})
 	}
-	if len(levels) == 0 {
+	if len(hasGCThreshold) == 0 {
 		t.Fatal("no partition has a GC threshold")
 	}
 	bits := 0
-	for p := roundPartitions; p > 1; p /= 2 {
+	for p := roundTestPartitions; p > 1; p /= 2 {
 		bits++
 	}
 	if err := s.WatermarkStore().Set(context.Background(), bits, stale); err != nil {
 		t.Fatal(err)
 	}
-	id := c.bucket(0, "default").GetId()
+	id := c.lookUpBucket(0, "default").GetId()
 	for i := range items / 2 { // also drop half of its items; reads must not expose the loss
 		k := key(fmt.Sprint("item-", i), "")
 		token := uint64(ring.TokenOf(id, k.GetPartitionKey()))
-		if !levels[int(token>>(64-bits))] {
+		if !hasGCThreshold[int(token>>(64-bits))] {
 			continue
 		}
 		err := s.FaultInjector().InjectLoss(context.Background(), storage.Key{Bucket: id, Token: token, Partition: k.GetPartitionKey(), Sort: k.GetSortKey()}, false)
@@ -193,16 +193,16 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	}
 	c.startAndWaitReady(1)
 	for i := range items {
-		got := c.get(1, &pb.GetRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: one}})
+		got := c.get(1, &pb.GetRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelOne}})
 		if len(got.GetVersions()) != 1 {
 			t.Errorf("item %d has %d versions", i, len(got.GetVersions()))
 		}
 	}
 	c.Eventually("everything is rebuilt", func() bool { return c.metricValue(1, "rebuilding_partitions") == 0 })
 	c.crashAndWaitDead(1)
-	for p, claim := range c.storedWatermarks(1) {
-		if claim.Rebuilding || claim.LowWatermark < 2 {
-			t.Errorf("partition %d: %+v", p, claim)
+	for p, marks := range c.storedWatermarks(1) {
+		if marks.Rebuilding || marks.LowWatermark < 2 {
+			t.Errorf("partition %d: %+v", p, marks)
 		}
 	}
 }
@@ -211,7 +211,7 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 // must block watermark rounds for all partitions, but keep serving requests.
 func TestHintOfAnUnknownBucket(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: frequentWatermarkRounds})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withFrequentWatermarkRounds})
 	c.crashAndWaitDead(1)
 	s := c.Storage(1)
 	clock := causal.NewClock(time.Now, time.Second, s.HLCBound())
@@ -238,12 +238,12 @@ func TestIdleWatermarkRoundTraffic(t *testing.T) {
 	long.Test(t)
 	const partitions = 256 // more partitions amortize the per-message overhead
 	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
-		frequentWatermarkRounds(i, cfg)
+		withFrequentWatermarkRounds(i, cfg)
 		cfg.Partitions, cfg.RepairInterval = partitions, 8*time.Second
 	}})
 	for i := range 1000 {
 		c.put(i%c.Size(), &pb.PutRequest{
-			Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: all},
+			Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll},
 		})
 	}
 	rounds := func(n float64, since float64) {
@@ -252,16 +252,16 @@ func TestIdleWatermarkRoundTraffic(t *testing.T) {
 	rounds(2, 0)
 	const pairs, want = 3, 64
 	begun, before := c.metricSum("round_partitions_total"), c.bulkBytes()
-	mended := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total")
+	repaired := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total")
 	rounds(3, begun)
-	bytes, raised := c.bulkBytes()-before, c.metricSum("round_partitions_total")-begun
-	each := bytes / raised / pairs
-	t.Logf("%.0f bytes for %.0f partitions: %.1f for each pair", bytes, raised, each)
+	bytes, advanced := c.bulkBytes()-before, c.metricSum("round_partitions_total")-begun
+	each := bytes / advanced / pairs
+	t.Logf("%.0f bytes for %.0f partitions: %.1f for each pair", bytes, advanced, each)
 	if each >= want || bytes == 0 {
 		t.Errorf("a quiet round sends %.1f bytes for each partition and pair, want less than %d", each, want)
 	}
-	if now := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total"); now != mended {
-		t.Errorf("%v items were repaired", now-mended)
+	if now := c.metricSum("repair_items_fetched_total") + c.metricSum("repair_items_pushed_total"); now != repaired {
+		t.Errorf("%v items were repaired", now-repaired)
 	}
 }
 
@@ -284,14 +284,14 @@ func TestDiskRollbackAfterFullOutage(t *testing.T) {
 	}
 	put("old")
 	c.stopAll()
-	putBack := c.SnapshotDisk(1)
+	rollBackDisk := c.SnapshotDisk(1)
 	c.startAndWaitReady(all...)
 	put("new")
 	c.Eventually("the peers have recorded n2's clock bound", func() bool {
 		return !slices.ContainsFunc([]int{0, 2, 3, 4}, func(i int) bool { return !c.Node(i).KnowsClockBoundOf(c.Node(1)) })
 	})
 	c.stopAll()
-	putBack()
+	rollBackDisk()
 	c.startAndWaitReady(all...)
 	c.Eventually("n2 detects the disk rollback", func() bool {
 		return strings.Contains(c.Log(1), "disk rollback detected")

@@ -26,12 +26,12 @@ func newFaultyArchive(t testing.TB) (*faultys3.Server, func(int, *config.Config)
 	key, err := archive.NewKey(rand.Reader)
 	must(t, err)
 	must(t, os.WriteFile(keyFile, []byte(key.Text()), 0o600))
-	place, err := store.Open(server.Address, store.Options{CredentialsFile: server.Credentials})
+	archiveStore, err := store.Open(server.ArchiveURL, store.Options{CredentialsFile: server.Credentials})
 	must(t, err)
-	_, err = backup.Init(t.Context(), place, key, rand.Reader)
+	_, err = backup.Init(t.Context(), archiveStore, key, rand.Reader)
 	must(t, err)
 	return server, func(_ int, c *config.Config) {
-		c.Archive, c.ArchiveKey, c.ArchiveCredentials = server.Address, keyFile, server.Credentials
+		c.Archive, c.ArchiveKey, c.ArchiveCredentials = server.ArchiveURL, keyFile, server.Credentials
 		c.ArchiveInterval, c.RequestTimeout = 200*time.Millisecond, 2*time.Second
 	}
 }
@@ -47,7 +47,7 @@ func (c *cluster) restoreWithoutRestart() {
 				c.t.Fatalf("the restore failed: %s", r.GetProblem())
 			}
 		}
-		b := c.bucket(0, "restored")
+		b := c.lookUpBucket(0, "restored")
 		return b != nil && !b.GetRestoring()
 	})
 }
@@ -60,7 +60,7 @@ func TestRestoreWithS3Faults(t *testing.T) {
 	c.createBucket(&pb.Bucket{Name: "carts", N: 1})
 	want := map[string][]string{}
 	for i := range 50 {
-		k := numbered("k", i)
+		k := numberedName("k", i)
 		want[k] = []string{rand.Text() + strings.Repeat(k, 100)}
 		c.put(0, &pb.PutRequest{Bucket: "carts", Key: key(k, ""), Value: []byte(want[k][0])})
 	}

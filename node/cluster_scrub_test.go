@@ -84,7 +84,7 @@ func TestScrubRepairs(t *testing.T) {
 	var keys []*pb.ItemKey
 	for i := range 60 {
 		k := key(fmt.Sprint("item-", i), "")
-		c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte(valueOf(k)), Options: &pb.WriteOptions{W: all}})
+		c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte(valueOf(k)), Options: &pb.WriteOptions{W: levelAll}})
 		if owners, _ := c.Owners("default", k.GetPartitionKey()); slices.Contains(owners, 1) {
 			keys = append(keys, k)
 		}
@@ -92,35 +92,35 @@ func TestScrubRepairs(t *testing.T) {
 	if len(keys) < 10 {
 		t.Fatalf("only %d items to damage", len(keys))
 	}
-	id := c.bucket(0, "default").GetId()
+	id := c.lookUpBucket(0, "default").GetId()
 	c.Crash(1)
 	c.corruptItems(1, id, keys...)
 	c.Start(1)
 	watched := keys[0]
-	right := valueOf(watched)
+	wantValue := valueOf(watched)
 	c.Eventually("all items are repaired", func() bool {
-		got, err := c.tryGet(0, &pb.GetRequest{Bucket: "default", Key: watched, Options: &pb.ReadOptions{R: all}})
-		if err == nil && !slices.Equal(valuesOf(got.GetVersions()), []string{right}) {
-			t.Errorf("read %q, want %s", valuesOf(got.GetVersions()), right)
+		got, err := c.tryGet(0, &pb.GetRequest{Bucket: "default", Key: watched, Options: &pb.ReadOptions{R: levelAll}})
+		if err == nil && !slices.Equal(valuesOf(got.GetVersions()), []string{wantValue}) {
+			t.Errorf("read %q, want %s", valuesOf(got.GetVersions()), wantValue)
 		}
 		return c.scrubMetric(1, "mended_total") >= len(keys)
 	})
 	for _, k := range keys {
-		c.want(2, "default", k, valueOf(k))
+		c.checkValues(2, "default", k, valueOf(k))
 	}
 	if n := c.countDifferences([]int{0, 1, 2, 3, 4}); n != 0 {
 		t.Errorf("%d differences after the repair", n)
 	}
-	passed := c.scrubMetric(1, "records_total")
-	c.Eventually("scrubbing continues", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
+	scrubbed := c.scrubMetric(1, "records_total")
+	c.Eventually("scrubbing continues", func() bool { return c.scrubMetric(1, "records_total") > scrubbed+2*len(keys) })
 	for name, want := range map[string]int{"damaged_total": len(keys), "mended_total": len(keys), "waiting": 0} {
 		if got := c.scrubMetric(1, name); got != want {
 			t.Errorf("%s is %d, want %d", name, got, want)
 		}
 	}
-	c.SetClock(1, -time.Hour)
-	passed = c.scrubMetric(1, "records_total")
-	c.Eventually("scrubbing continues after the clock is set back", func() bool { return c.scrubMetric(1, "records_total") > passed+2*len(keys) })
+	c.SetClockOffset(1, -time.Hour)
+	scrubbed = c.scrubMetric(1, "records_total")
+	c.Eventually("scrubbing continues after the clock is set back", func() bool { return c.scrubMetric(1, "records_total") > scrubbed+2*len(keys) })
 }
 
 // While another owner is down, a corrupt item is excluded from quorums but still stores writes
@@ -131,15 +131,15 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 	c := newScrubCluster(t, false)
 	k := key("item", "")
 	owners, _ := c.Owners("default", k.GetPartitionKey())
-	hurt, away, third := owners[0], owners[1], owners[2]
+	corrupt, downOwner, third := owners[0], owners[1], owners[2]
 	strict := pb.QuorumMode_QUORUM_MODE_STRICT
-	c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("first"), Options: &pb.WriteOptions{W: all}})
+	c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("first"), Options: &pb.WriteOptions{W: levelAll}})
 	c.waitHintsDrained() // a hint for a slow owner would restore the item
-	id := c.bucket(0, "default").GetId()
-	for _, i := range []int{hurt, third} {
+	id := c.lookUpBucket(0, "default").GetId()
+	for _, i := range []int{corrupt, third} {
 		c.Crash(i)
 	}
-	c.crashAndWaitDead(away)
+	c.crashAndWaitDead(downOwner)
 	s := c.Storage(third)
 	stored := storage.Key{Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey()}
 	if err := s.FaultInjector().InjectLoss(context.Background(), stored, false); err != nil {
@@ -148,33 +148,35 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 	if err := s.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c.corruptItems(hurt, id, k)
-	c.startAndWaitReady(hurt, third)
-	noVote := func() {
+	c.corruptItems(corrupt, id, k)
+	c.startAndWaitReady(corrupt, third)
+	checkNoQuorum := func() {
 		t.Helper()
-		for _, at := range []int{hurt, third} {
-			got, err := c.tryGet(at, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: quorum, Mode: strict}})
+		for _, at := range []int{corrupt, third} {
+			got, err := c.tryGet(at, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: levelQuorum, Mode: strict}})
 			if err == nil {
 				t.Errorf("a quorum read counted the corrupt replica: %q", valuesOf(got.GetVersions()))
 			}
 		}
 	}
-	noVote()
-	c.Eventually("the item awaits repair", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
-	noVote()
-	c.put(hurt, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("second"), Options: &pb.WriteOptions{W: replicas(2), Mode: strict}})
-	noVote()
-	got := c.get(hurt, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: one, Mode: strict}})
+	checkNoQuorum()
+	c.Eventually("the item awaits repair", func() bool { return c.scrubMetric(corrupt, "waiting") == 1 })
+	checkNoQuorum()
+	c.put(corrupt, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("second"), Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: strict}})
+	checkNoQuorum()
+	got := c.get(corrupt, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: levelOne, Mode: strict}})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"second"}) {
 		t.Errorf("the intact replica returned %q", valuesOf(got.GetVersions()))
 	}
-	c.Crash(hurt)
-	c.startAndWaitReady(hurt)
-	c.Eventually("the item awaits repair after a restart", func() bool { return c.scrubMetric(hurt, "waiting") == 1 })
-	noVote()
-	c.startAndWaitReady(away)
-	c.Eventually("the item is repaired", func() bool { return c.scrubMetric(hurt, "mended_total") == 1 && c.scrubMetric(hurt, "waiting") == 0 })
-	c.want(hurt, "default", k, "first", "second")
+	c.Crash(corrupt)
+	c.startAndWaitReady(corrupt)
+	c.Eventually("the item awaits repair after a restart", func() bool { return c.scrubMetric(corrupt, "waiting") == 1 })
+	checkNoQuorum()
+	c.startAndWaitReady(downOwner)
+	c.Eventually("the item is repaired", func() bool {
+		return c.scrubMetric(corrupt, "mended_total") == 1 && c.scrubMetric(corrupt, "waiting") == 0
+	})
+	c.checkValues(corrupt, "default", k, "first", "second")
 	// Poll, because a hint may still be in flight.
 	c.Eventually("all replicas are equal", func() bool { return c.countDifferences(owners) == 0 })
 }
@@ -184,11 +186,11 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 func TestCorruptionOfOnlyReplica(t *testing.T) {
 	long.Test(t)
 	c := newScrubCluster(t, true)
-	c.createBucket(&pb.Bucket{Name: "single", N: 1, R: replicas(1), W: replicas(1)})
+	c.createBucket(&pb.Bucket{Name: "single", N: 1, R: consistencyReplicas(1), W: consistencyReplicas(1)})
 	k := key("item", "")
 	c.put(0, &pb.PutRequest{Bucket: "single", Key: k, Value: []byte("v")})
 	owners, _ := c.Owners("single", k.GetPartitionKey())
-	id := c.bucket(0, "single").GetId()
+	id := c.lookUpBucket(0, "single").GetId()
 	c.Crash(owners[0])
 	c.corruptItems(owners[0], id, k)
 	c.startAndWaitReady(owners[0])

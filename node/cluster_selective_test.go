@@ -20,12 +20,12 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// TestNodesIndexWhatTheyArchive checks that nodes index their archive objects: reading a bucket
+// TestArchiveReadSkipsOtherBuckets checks that nodes index their archive objects: reading a bucket
 // with 1% of the data must fetch at most 10% of the archive. Half of the data is in full backups,
 // and half is in the log.
-func TestNodesIndexWhatTheyArchive(t *testing.T) {
+func TestArchiveReadSkipsOtherBuckets(t *testing.T) {
 	long.Test(t)
-	configure, settings := newArchive(t), new(config.Config)
+	configure, settings := newArchiveConfigurer(t), new(config.Config)
 	configure(0, settings)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: configure})
 	c.createBucket(&pb.Bucket{Name: "small"})
@@ -35,7 +35,7 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 			for bucket, size := range map[string]int{"default": 19_800, "small": 200} {
 				value := make([]byte, size)
 				_, _ = rand.Read(value) // never fails
-				c.put(i%3, &pb.PutRequest{Bucket: bucket, Key: key(numbered(prefix, i), ""), Value: value})
+				c.put(i%3, &pb.PutRequest{Bucket: bucket, Key: key(numberedName(prefix, i), ""), Value: value})
 			}
 		}
 	}
@@ -52,15 +52,15 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 	must(t, err)
 	k, err := archive.ParseKey(text)
 	must(t, err)
-	place, err := store.Open(settings.Archive, store.Options{})
+	archiveStore, err := store.Open(settings.Archive, store.Options{})
 	must(t, err)
-	folders, err := archived.ListClusterFolders(t.Context(), place)
+	folders, err := archived.ListClusterFolders(t.Context(), archiveStore)
 	must(t, err)
-	place = place.Sub(folders[0])
+	archiveStore = archiveStore.Sub(folders[0])
 	var read, found atomic.Int64
 	var metered memarchive.Overrides
 	metered.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
-		r, err := place.Read(ctx, name, from, size)
+		r, err := archiveStore.Read(ctx, name, from, size)
 		if err != nil {
 			return nil, err
 		}
@@ -69,13 +69,13 @@ func TestNodesIndexWhatTheyArchive(t *testing.T) {
 		read.Add(int64(len(b)))
 		return io.NopCloser(bytes.NewReader(b)), err
 	}
-	h, err := archived.Read(t.Context(), metered.Apply(place), k)
+	h, err := archived.Read(t.Context(), metered.Apply(archiveStore), k)
 	must(t, err)
-	cut, err := h.PlanCut(t.Context(), archived.Bucket{ID: c.bucket(0, "small").GetId()}, h.Frontier, 1)
+	cut, err := h.PlanCut(t.Context(), archived.Bucket{ID: c.lookUpBucket(0, "small").GetId()}, h.Frontier, 1)
 	must(t, err)
 	must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { found.Add(1); return nil }))
 	size := int64(0)
-	for entry, err := range place.List(t.Context(), "", "") {
+	for entry, err := range archiveStore.List(t.Context(), "", "") {
 		must(t, err)
 		size += entry.Size
 	}

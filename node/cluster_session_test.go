@@ -21,15 +21,15 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// session is a raw Session stream to one node that bypasses the client library.
-type session struct {
+// rawSession is a raw Session stream to one node that bypasses the client library.
+type rawSession struct {
 	grpc.BidiStreamingClient[pb.SessionRequests, pb.SessionReplies]
-	t       testing.TB
-	cancel  context.CancelFunc
-	waiting []*pb.SessionReply // received but not yet consumed by the test
+	t             testing.TB
+	cancel        context.CancelFunc
+	unreadReplies []*pb.SessionReply // received but not yet consumed by the test
 }
 
-func (c *cluster) session(at int) *session {
+func (c *cluster) openSession(at int) *rawSession {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 2*callTimeout)
 	c.t.Cleanup(cancel)
@@ -37,10 +37,10 @@ func (c *cluster) session(at int) *session {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	return &session{BidiStreamingClient: st, t: c.t, cancel: cancel}
+	return &rawSession{BidiStreamingClient: st, t: c.t, cancel: cancel}
 }
 
-func (s *session) send(calls ...*pb.SessionRequest) {
+func (s *rawSession) send(calls ...*pb.SessionRequest) {
 	s.t.Helper()
 	if err := s.Send(&pb.SessionRequests{Requests: calls}); err != nil {
 		s.t.Fatal(err)
@@ -48,7 +48,7 @@ func (s *session) send(calls ...*pb.SessionRequest) {
 }
 
 // sendRaw sends arbitrary bytes as a frame.
-func (s *session) sendRaw(b []byte) {
+func (s *rawSession) sendRaw(b []byte) {
 	s.t.Helper()
 	m := new(pb.SessionRequests)
 	m.ProtoReflect().SetUnknown(b)
@@ -57,25 +57,25 @@ func (s *session) sendRaw(b []byte) {
 	}
 }
 
-func (s *session) next() *pb.SessionReply {
+func (s *rawSession) nextReply() *pb.SessionReply {
 	s.t.Helper()
-	for len(s.waiting) == 0 {
+	for len(s.unreadReplies) == 0 {
 		frame, err := s.Recv()
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		s.waiting = frame.GetReplies()
+		s.unreadReplies = frame.GetReplies()
 	}
-	r := s.waiting[0]
-	s.waiting = s.waiting[1:]
+	r := s.unreadReplies[0]
+	s.unreadReplies = s.unreadReplies[1:]
 	return r
 }
 
-// want receives the next reply and checks its call ID and error reason. REASON_UNSPECIFIED means
+// expectReply receives the next reply and checks its call ID and error reason. REASON_UNSPECIFIED means
 // that the call must succeed.
-func (s *session) want(id uint64, reason pb.Reason) *pb.SessionReply {
+func (s *rawSession) expectReply(id uint64, reason pb.Reason) *pb.SessionReply {
 	s.t.Helper()
-	r := s.next()
+	r := s.nextReply()
 	got := reasonOf(status.FromProto(r.GetError()).Err())
 	want := strings.TrimPrefix(reason.String(), "REASON_")
 	if reason == pb.Reason_REASON_UNSPECIFIED {
@@ -89,8 +89,8 @@ func (s *session) want(id uint64, reason pb.Reason) *pb.SessionReply {
 
 const reasonOK = pb.Reason_REASON_UNSPECIFIED
 
-// wantEnd drains the stream and checks that it ends with the given code and reason.
-func (s *session) wantEnd(code codes.Code, reason string) {
+// expectEnd drains the stream and checks that it ends with the given code and reason.
+func (s *rawSession) expectEnd(code codes.Code, reason string) {
 	s.t.Helper()
 	for {
 		if _, err := s.Recv(); err != nil {
@@ -110,7 +110,7 @@ func getCall(id uint64, k string, r *pb.Consistency) *pb.SessionRequest {
 
 func putCall(id uint64, k, value string) *pb.SessionRequest {
 	return &pb.SessionRequest{Id: id, Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{
-		Bucket: "default", Key: key(k, ""), Value: []byte(value), Options: &pb.WriteOptions{W: all},
+		Bucket: "default", Key: key(k, ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll},
 	}}}
 }
 
@@ -119,20 +119,20 @@ func deleteCall(id uint64, k string) *pb.SessionRequest {
 }
 
 func TestSessions(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: waitForSlowReplicas})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongSlowReplicaWait})
 	for _, test := range []struct {
 		name string
 		run  func(c *cluster)
 	}{
-		{"calls", sessionCalls},
-		{"errors match unary calls", sessionErrors},
-		{"a slow call does not block others", sessionOrder},
-		{"deadlines", sessionDeadlines},
-		{"bad calls", sessionBadCalls},
-		{"bad frames", sessionBadFrames},
-		{"large values", sessionLarge},
-		{"a client that does not read", sessionSlowReader},
-		{"client disconnects", sessionClientDisconnect},
+		{"calls", testSessionCalls},
+		{"errors match unary calls", testSessionErrorsMatchUnary},
+		{"a slow call does not block others", testSessionOutOfOrderReplies},
+		{"deadlines", testSessionDeadlines},
+		{"bad calls", testSessionInvalidCalls},
+		{"bad frames", testSessionInvalidFrames},
+		{"large values", testSessionLargeValues},
+		{"a client that does not read", testSessionSlowReader},
+		{"client disconnects", testSessionClientDisconnect},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			test.run(c.forSubtest(t))
@@ -141,18 +141,18 @@ func TestSessions(t *testing.T) {
 	}
 }
 
-func sessionCalls(c *cluster) {
-	s := c.session(0)
+func testSessionCalls(c *cluster) {
+	s := c.openSession(0)
 	s.send(putCall(7, "calls", "v"))
-	if put := s.want(7, reasonOK).GetPut(); put.GetAcknowledged() != 3 {
+	if put := s.expectReply(7, reasonOK).GetPut(); put.GetAcknowledged() != 3 {
 		c.t.Errorf("%v", put)
 	}
-	s.send(getCall(8, "calls", all))
-	if got := s.want(8, reasonOK).GetGet(); len(got.GetVersions()) != 1 || string(got.GetVersions()[0].GetValue()) != "v" {
+	s.send(getCall(8, "calls", levelAll))
+	if got := s.expectReply(8, reasonOK).GetGet(); len(got.GetVersions()) != 1 || string(got.GetVersions()[0].GetValue()) != "v" {
 		c.t.Errorf("%v", got)
 	}
 	s.send(deleteCall(9, "calls"))
-	if s.want(9, reasonOK).GetDelete() == nil {
+	if s.expectReply(9, reasonOK).GetDelete() == nil {
 		c.t.Error("a delete is answered with something else")
 	}
 	// Each of many calls in one frame is answered exactly once.
@@ -160,30 +160,30 @@ func sessionCalls(c *cluster) {
 	var many []*pb.SessionRequest
 	missing := make(map[uint64]bool)
 	for id := range uint64(calls) {
-		many = append(many, getCall(id, fmt.Sprint("many", id), one))
+		many = append(many, getCall(id, fmt.Sprint("many", id), levelOne))
 		missing[id] = true
 	}
 	s.send(many...)
 	for range calls {
-		r := s.next()
+		r := s.nextReply()
 		if !missing[r.GetId()] || r.GetGet() == nil {
 			c.t.Fatalf("%v", r)
 		}
 		delete(missing, r.GetId())
 	}
 	// In-flight calls are still answered after the client half-closes the stream.
-	s.send(getCall(1, "calls", all), getCall(2, "calls", one))
+	s.send(getCall(1, "calls", levelAll), getCall(2, "calls", levelOne))
 	if err := s.CloseSend(); err != nil {
 		c.t.Fatal(err)
 	}
-	if a, b := s.next(), s.next(); a.GetId()+b.GetId() != 3 || a.GetGet() == nil || b.GetGet() == nil {
+	if a, b := s.nextReply(), s.nextReply(); a.GetId()+b.GetId() != 3 || a.GetGet() == nil || b.GetGet() == nil {
 		c.t.Errorf("%v and %v", a, b)
 	}
 	if _, err := s.Recv(); !errors.Is(err, io.EOF) {
 		c.t.Errorf("the session ended with %v", err)
 	}
 	c.Eventually("the metrics show it", func() bool {
-		shown := c.metrics(0)
+		shown := c.fetchMetrics(0)
 		for _, line := range []string{
 			"starling_session_frames_total 5", fmt.Sprint("starling_session_calls_total ", calls+5),
 			"starling_sessions 0", "starling_session_reply_bytes 0",
@@ -196,8 +196,8 @@ func sessionCalls(c *cluster) {
 	})
 }
 
-// metrics returns the body of a node's /metrics page.
-func (c *cluster) metrics(at int) string {
+// fetchMetrics returns the body of a node's /metrics page.
+func (c *cluster) fetchMetrics(at int) string {
 	c.t.Helper()
 	defer http.DefaultClient.CloseIdleConnections()
 	resp, err := http.Get("http://" + c.HTTPAddr(at) + "/metrics")
@@ -212,13 +212,13 @@ func (c *cluster) metrics(at int) string {
 	return string(page)
 }
 
-func sessionErrors(c *cluster) {
-	s := c.session(1)
+func testSessionErrorsMatchUnary(c *cluster) {
+	s := c.openSession(1)
 	ctx := c.t.Context()
 	for id, call := range []*pb.SessionRequest{
 		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "none", Key: key("k", "")}}},
 		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "default"}}},
-		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "default", Key: key("k", ""), Options: &pb.ReadOptions{R: replicas(9)}}}},
+		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "default", Key: key("k", ""), Options: &pb.ReadOptions{R: consistencyReplicas(9)}}}},
 		{Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Bucket: "default", Key: key("k", ""), Context: []byte("no context")}}},
 		{Body: &pb.SessionRequest_Delete{Delete: &pb.DeleteRequest{Bucket: "default", Key: key("k", ""), RequestId: []byte("short")}}},
 	} {
@@ -233,81 +233,81 @@ func sessionErrors(c *cluster) {
 			_, err = c.KV(1).Delete(ctx, body.Delete)
 		}
 		s.send(call)
-		if got := s.next(); got.GetId() != uint64(id) || !proto.Equal(got.GetError(), status.Convert(err).Proto()) || reasonOf(err) == "" {
+		if got := s.nextReply(); got.GetId() != uint64(id) || !proto.Equal(got.GetError(), status.Convert(err).Proto()) || reasonOf(err) == "" {
 			c.t.Errorf("session reply %v, unary error %v", got, err)
 		}
 	}
 }
 
 // sendBlockedCall isolates the node and sends a call that blocks while the partition lasts.
-func (c *cluster) sendBlockedCall(s *session, at int, id uint64) {
+func (c *cluster) sendBlockedCall(s *rawSession, at int, id uint64) {
 	c.t.Helper()
 	c.Isolate(at)
-	s.send(getCall(id, "hangs", all))
+	s.send(getCall(id, "hangs", levelAll))
 }
 
-func sessionOrder(c *cluster) {
-	s := c.session(0)
+func testSessionOutOfOrderReplies(c *cluster) {
+	s := c.openSession(0)
 	s.send(putCall(1, "hangs", "v"))
-	s.want(1, reasonOK)
+	s.expectReply(1, reasonOK)
 	c.sendBlockedCall(s, 0, 2)
 	for id := range uint64(20) {
-		s.send(getCall(10+id, "hangs", one))
-		s.want(10+id, reasonOK)
+		s.send(getCall(10+id, "hangs", levelOne))
+		s.expectReply(10+id, reasonOK)
 	}
 	c.Heal()
-	if r := s.next(); r.GetId() != 2 {
+	if r := s.nextReply(); r.GetId() != 2 {
 		c.t.Errorf("%v", r)
 	}
 }
 
-func sessionDeadlines(c *cluster) {
+func testSessionDeadlines(c *cluster) {
 	c.WaitReady()
-	s := c.session(0)
+	s := c.openSession(0)
 	c.Isolate(0)
-	late := getCall(1, "deadline", all)
+	late := getCall(1, "deadline", levelAll)
 	late.TimeoutUs = 50_000
 	s.send(late)
-	if r := s.next(); r.GetId() != 1 || reasonOf(status.FromProto(r.GetError()).Err()) == "" {
+	if r := s.nextReply(); r.GetId() != 1 || reasonOf(status.FromProto(r.GetError()).Err()) == "" {
 		c.t.Errorf("%v", r)
 	}
 	// Try a timeout that expires before the node reads the call, and then the largest possible
 	// timeout.
 	late.TimeoutUs = 1
 	s.send(late)
-	if r := s.next(); r.GetId() != 1 || r.GetError() == nil {
+	if r := s.nextReply(); r.GetId() != 1 || r.GetError() == nil {
 		c.t.Errorf("%v", r)
 	}
 	c.Heal()
 	c.WaitReady()
 	late.TimeoutUs = 1<<64 - 1
 	s.send(late)
-	s.want(1, reasonOK)
+	s.expectReply(1, reasonOK)
 }
 
-func sessionBadCalls(c *cluster) {
+func testSessionInvalidCalls(c *cluster) {
 	c.WaitReady()
-	s := c.session(0)
+	s := c.openSession(0)
 	s.send(&pb.SessionRequest{Id: 1})
-	s.want(1, pb.Reason_REASON_INVALID_ARGUMENT)
+	s.expectReply(1, pb.Reason_REASON_INVALID_ARGUMENT)
 	// Send a call type that this version does not know.
 	unknown := protowire.AppendTag([]byte{8, 2}, 99, protowire.BytesType)
 	unknown = protowire.AppendBytes(unknown, []byte("news"))
 	s.sendRaw(protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), unknown))
-	s.want(2, pb.Reason_REASON_INVALID_ARGUMENT)
+	s.expectReply(2, pb.Reason_REASON_INVALID_ARGUMENT)
 	// The ID of an in-flight call is rejected, but can be reused once that call is answered.
 	c.sendBlockedCall(s, 0, 3)
-	s.send(getCall(3, "other", one))
-	s.want(3, pb.Reason_REASON_INVALID_ARGUMENT)
+	s.send(getCall(3, "other", levelOne))
+	s.expectReply(3, pb.Reason_REASON_INVALID_ARGUMENT)
 	c.Heal()
-	if r := s.next(); r.GetId() != 3 {
+	if r := s.nextReply(); r.GetId() != 3 {
 		c.t.Errorf("%v", r)
 	}
-	s.send(getCall(3, "other", one))
-	s.want(3, reasonOK)
+	s.send(getCall(3, "other", levelOne))
+	s.expectReply(3, reasonOK)
 }
 
-func sessionBadFrames(c *cluster) {
+func testSessionInvalidFrames(c *cluster) {
 	item := func(b []byte) []byte {
 		return protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), b)
 	}
@@ -320,9 +320,9 @@ func sessionBadFrames(c *cluster) {
 		"too many bytes":   append(item(make([]byte, 1<<20)), item(nil)...),
 		"text not in UTF8": item([]byte("\x1a\x03\x0a\x01\xff")),
 	} {
-		s := c.session(2)
-		s.send(getCall(1, "k", one))
-		s.want(1, reasonOK)
+		s := c.openSession(2)
+		s.send(getCall(1, "k", levelOne))
+		s.expectReply(1, reasonOK)
 		s.sendRaw(frame)
 		_, err := s.Recv()
 		if status.Code(err) != codes.InvalidArgument || reasonOf(err) != "INVALID_ARGUMENT" {
@@ -331,33 +331,33 @@ func sessionBadFrames(c *cluster) {
 	}
 }
 
-func sessionLarge(c *cluster) {
+func testSessionLargeValues(c *cluster) {
 	long.Test(c.t)
-	s := c.session(0)
+	s := c.openSession(0)
 	value := strings.Repeat("x", 3<<20)
 	s.send(putCall(1, "large", value))
-	s.want(1, reasonOK)
-	s.send(getCall(2, "large", quorum))
-	r := s.want(2, pb.Reason_REASON_VALUE_TOO_LARGE)
-	if by := infoOf(status.FromProto(r.GetError()).Err()).GetMetadata()["ask_again_by"]; by != "Get" {
+	s.expectReply(1, reasonOK)
+	s.send(getCall(2, "large", levelQuorum))
+	r := s.expectReply(2, pb.Reason_REASON_VALUE_TOO_LARGE)
+	if by := errorInfoOf(status.FromProto(r.GetError()).Err()).GetMetadata()["ask_again_by"]; by != "Get" {
 		c.t.Errorf("%v", r)
 	}
-	c.want(0, "default", key("large", ""), value)
+	c.checkValues(0, "default", key("large", ""), value)
 }
 
 // A client that sends calls without reading the replies does not block other clients.
-func sessionSlowReader(c *cluster) {
+func testSessionSlowReader(c *cluster) {
 	long.Test(c.t)
 	value := strings.Repeat("x", 256<<10)
-	c.put(0, &pb.PutRequest{Bucket: "default", Key: key("slow", ""), Value: []byte(value), Options: &pb.WriteOptions{W: all}})
-	s := c.session(0)
+	c.put(0, &pb.PutRequest{Bucket: "default", Key: key("slow", ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll}})
+	s := c.openSession(0)
 	sent := make(chan error, 1)
 	const frames, calls = 8, 50 // 100 MiB of replies
 	go func() {
 		for f := range frames {
 			var frame pb.SessionRequests
 			for i := range calls {
-				frame.Requests = append(frame.Requests, getCall(uint64(f*calls+i), "slow", one))
+				frame.Requests = append(frame.Requests, getCall(uint64(f*calls+i), "slow", levelOne))
 			}
 			if err := s.Send(&frame); err != nil {
 				sent <- err
@@ -366,17 +366,17 @@ func sessionSlowReader(c *cluster) {
 		}
 		sent <- nil
 	}()
-	other := c.session(0)
+	other := c.openSession(0)
 	for id := range uint64(50) {
-		other.send(getCall(id, "slow", one))
-		if r := other.next(); r.GetId() != id {
+		other.send(getCall(id, "slow", levelOne))
+		if r := other.nextReply(); r.GetId() != id {
 			c.t.Fatalf("%v", r)
 		}
 	}
 	// When the client finally reads, each reply is either a complete value or OVERLOADED.
 	values := 0
 	for range frames * calls {
-		r := s.next()
+		r := s.nextReply()
 		if v := r.GetGet().GetVersions(); len(v) == 1 && string(v[0].GetValue()) == value {
 			values++
 		} else if reasonOf(status.FromProto(r.GetError()).Err()) != "OVERLOADED" {
@@ -389,46 +389,46 @@ func sessionSlowReader(c *cluster) {
 }
 
 // A client's in-flight calls are canceled when it disconnects.
-func sessionClientDisconnect(c *cluster) {
+func testSessionClientDisconnect(c *cluster) {
 	c.WaitReady()
-	s := c.session(0)
+	s := c.openSession(0)
 	c.sendBlockedCall(s, 0, 1)
-	s.send(getCall(2, "hangs", one))
-	s.want(2, reasonOK)
+	s.send(getCall(2, "hangs", levelOne))
+	s.expectReply(2, reasonOK)
 	s.cancel()
-	s.wantEnd(codes.Canceled, "")
+	s.expectEnd(codes.Canceled, "")
 }
 
 // A stopping node answers in-flight calls and rejects new ones with NOT_READY.
 func TestSessionDuringGracefulShutdown(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3})
-	s, idle := c.session(0), c.session(0)
+	s, idle := c.openSession(0), c.openSession(0)
 	s.send(putCall(1, "hangs", "v"))
-	s.want(1, reasonOK)
-	idle.send(getCall(1, "k", one))
-	idle.want(1, reasonOK)
+	s.expectReply(1, reasonOK)
+	idle.send(getCall(1, "k", levelOne))
+	idle.expectReply(1, reasonOK)
 	c.sendBlockedCall(s, 0, 2)
-	s.send(getCall(3, "hangs", one))
-	s.want(3, reasonOK) // call 2 is now known to be in flight
+	s.send(getCall(3, "hangs", levelOne))
+	s.expectReply(3, reasonOK) // call 2 is now known to be in flight
 	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		c.Stop(0)
 	}()
-	idle.wantEnd(codes.Unavailable, "NOT_READY")
+	idle.expectEnd(codes.Unavailable, "NOT_READY")
 	// The node starts no new call, whether or not it already reports itself as not ready.
 	s.send(putCall(4, "after", "v"))
-	s.want(4, pb.Reason_REASON_NOT_READY)
+	s.expectReply(4, pb.Reason_REASON_NOT_READY)
 	c.Heal()
-	if r := s.next(); r.GetId() != 2 || len(r.GetGet().GetVersions()) != 1 {
+	if r := s.nextReply(); r.GetId() != 2 || len(r.GetGet().GetVersions()) != 1 {
 		t.Errorf("reply to the in-flight call: %v", r)
 	}
-	s.wantEnd(codes.Unavailable, "NOT_READY")
+	s.expectEnd(codes.Unavailable, "NOT_READY")
 	<-stopped
 	c.Start(0)
 	c.WaitReady()
-	c.want(0, "default", key("after", ""))
+	c.checkValues(0, "default", key("after", ""))
 }
 
 // At its shutdown deadline a node aborts in-flight calls. It must not report NOT_READY, which would
@@ -436,12 +436,12 @@ func TestSessionDuringGracefulShutdown(t *testing.T) {
 func TestSessionAtShutdownDeadline(t *testing.T) {
 	long.Test(t)
 	c := newCluster(t, testcluster.Options{Nodes: 3})
-	s := c.session(0)
-	s.send(getCall(1, "k", one))
-	s.want(1, reasonOK)
+	s := c.openSession(0)
+	s.send(getCall(1, "k", levelOne))
+	s.expectReply(1, reasonOK)
 	c.sendBlockedCall(s, 0, 2)
-	s.send(getCall(3, "hangs", one))
-	s.want(3, reasonOK)
+	s.send(getCall(3, "hangs", levelOne))
+	s.expectReply(3, reasonOK)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Millisecond)
 	defer cancel()
 	_ = c.Node(0).Close(ctx) // Close only returns an earlier fatal error, and there was none

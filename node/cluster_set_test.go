@@ -34,7 +34,7 @@ func TestSet(t *testing.T) {
 	}
 	for _, bucket := range []string{"default", "last"} {
 		k := client.NewKey("k", "")
-		wants := func(want string) {
+		checkValue := func(want string) {
 			t.Helper()
 			r, err := cl.Get(ctx, bucket, k, client.R(client.All))
 			if err != nil {
@@ -49,7 +49,7 @@ func TestSet(t *testing.T) {
 			}
 		}
 		must(cl.Set(ctx, bucket, k, []byte("first")))
-		wants("first")
+		checkValue("first")
 		must(cl.Put(ctx, bucket, k, []byte("beside")))
 		id, err := cl.NewRequestID()
 		if err != nil {
@@ -59,16 +59,16 @@ func TestSet(t *testing.T) {
 		if set.Versions != 1 || set.Context.IsZero() {
 			t.Errorf("%s: %+v", bucket, set)
 		}
-		wants("over both")
+		checkValue("over both")
 		must(cl.Delete(ctx, bucket, k))
-		wants("")
+		checkValue("")
 		must(cl.Set(ctx, bucket, k, []byte("again")))
-		wants("again")
+		checkValue("again")
 		// A retry of an applied write does not overwrite later writes.
 		if w := must(cl.Set(ctx, bucket, k, []byte("over both"), client.WithRequestID(id))); !w.Repeated {
 			t.Errorf("%s: a retry was written: %+v", bucket, w)
 		}
-		wants("again")
+		checkValue("again")
 	}
 }
 
@@ -169,7 +169,7 @@ func TestQueryProgressesPastTombstones(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, of := range []int{1, 2} {
-		c.Delay(0, of, 400*time.Millisecond)
+		c.SetLinkDelay(0, of, 400*time.Millisecond)
 	}
 	var token []byte
 	for range 20 {

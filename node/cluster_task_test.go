@@ -18,8 +18,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// task fetches a task's current state through a node.
-func (c *cluster) task(at int, id string) (*pb.Task, error) {
+// getTask fetches a task's current state through a node.
+func (c *cluster) getTask(at int, id string) (*pb.Task, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	reply, err := c.Admin(at).GetTask(ctx, &pb.GetTaskRequest{Id: id})
@@ -69,10 +69,10 @@ func TestRepairIsATask(t *testing.T) {
 	const items = 10
 	for _, b := range buckets {
 		for i := range items {
-			c.put(0, &pb.PutRequest{Bucket: b, Key: key(fmt.Sprint("item-", i), ""), Value: []byte("v"), Options: &pb.WriteOptions{W: all}})
+			c.put(0, &pb.PutRequest{Bucket: b, Key: key(fmt.Sprint("item-", i), ""), Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
 		}
 	}
-	ids := []uint64{c.bucket(0, "default").GetId(), c.bucket(0, "other").GetId()}
+	ids := []uint64{c.lookUpBucket(0, "default").GetId(), c.lookUpBucket(0, "other").GetId()}
 	c.crashAndWaitDead(2)
 	s := c.Storage(2)
 	for _, id := range ids {
@@ -158,7 +158,7 @@ func TestRepairIsATask(t *testing.T) {
 		_, err = c.Admin(0).StartRepair(t.Context(), &pb.StartRepairRequest{NodeId: make([]byte, 16)})
 		wantReason(t, "repair of an unknown node", err, pb.Reason_REASON_INVALID_ARGUMENT)
 		for _, id := range []string{"", "n1", "n1:", ":1", "n1:nothing", "n2:nothing", "nobody:1"} {
-			_, err := c.task(0, id)
+			_, err := c.getTask(0, id)
 			wantReason(t, "get "+id, err, pb.Reason_REASON_UNKNOWN_TASK)
 			_, err = c.Admin(0).CancelTask(t.Context(), &pb.CancelTaskRequest{Id: id})
 			wantReason(t, "cancel "+id, err, pb.Reason_REASON_UNKNOWN_TASK)
@@ -170,7 +170,7 @@ func TestRepairIsATask(t *testing.T) {
 	t.Run("lists", func(t *testing.T) {
 		c := c.forSubtest(t)
 		var list *pb.ListTasksResponse
-		c.Eventually("all nodes report their tasks", func() (told bool) { // a busy node may time out
+		c.Eventually("all nodes report their tasks", func() (ok bool) { // a busy node may time out
 			var err error
 			list, err = c.Admin(2).ListTasks(t.Context(), &pb.ListTasksRequest{})
 			return err == nil && len(list.GetMissing()) == 0
@@ -190,8 +190,8 @@ func TestRepairIsATask(t *testing.T) {
 	t.Run("cancelled by way of another node", func(t *testing.T) {
 		c := c.forSubtest(t)
 		for _, other := range []int{0, 2} {
-			c.Delay(1, other, time.Second)
-			c.Delay(other, 1, time.Second)
+			c.SetLinkDelay(1, other, time.Second)
+			c.SetLinkDelay(other, 1, time.Second)
 		}
 		defer c.Heal()
 		task := c.startRepair(2, &pb.StartRepairRequest{})
@@ -210,7 +210,7 @@ func TestRepairIsATask(t *testing.T) {
 		task := c.startRepair(1, &pb.StartRepairRequest{})
 		c.waitTask(1, task.GetId())
 		c.crashAndWaitDead(1)
-		_, err := c.task(0, task.GetId())
+		_, err := c.getTask(0, task.GetId())
 		wantReason(t, "get", err, pb.Reason_REASON_NOT_READY)
 		if !strings.Contains(err.Error(), c.Name(1)) {
 			t.Error(err)
@@ -230,18 +230,18 @@ func TestStopEndsTasks(t *testing.T) {
 	}})
 	for from := range 3 {
 		for to := range 3 {
-			c.Delay(from, to, 300*time.Millisecond)
+			c.SetLinkDelay(from, to, 300*time.Millisecond)
 		}
 	}
 	const wait = 30 * time.Second
 	task := c.startRepair(0, &pb.StartRepairRequest{})
-	waited := make(chan error, 1)
+	pollErr := make(chan error, 1)
 	conn := c.Admin(0)
 	go func() {
 		for known := uint64(0); ; {
 			reply, err := conn.GetTask(t.Context(), &pb.GetTaskRequest{Id: task.GetId(), WaitMs: wait.Milliseconds(), KnownVersion: known})
 			if err != nil {
-				waited <- err
+				pollErr <- err
 				return
 			}
 			known = reply.GetTask().GetVersion()
@@ -252,7 +252,7 @@ func TestStopEndsTasks(t *testing.T) {
 	if took := time.Since(began); took >= wait {
 		t.Errorf("Stop took %v: it waited for the long poll", took)
 	}
-	if err := <-waited; status.Code(err) != codes.Unavailable {
+	if err := <-pollErr; status.Code(err) != codes.Unavailable {
 		t.Errorf("the long poll returned %v", err)
 	}
 }

@@ -25,23 +25,23 @@ func (c *cluster) startSpareNodes(nodes ...int) {
 		c.Start(i)
 	}
 	for _, i := range nodes {
-		for _, by := range c.alive(i) {
+		for _, by := range c.runningNodes(i) {
 			c.Eventually(c.Name(i)+" is seen", func() bool { return c.Liveness(i, by) == pb.Liveness_LIVENESS_ALIVE })
 		}
 	}
 }
 
-func (c *cluster) stage(at int, changes ...*pb.RingChange) error {
+func (c *cluster) stageRingChanges(at int, changes ...*pb.RingChange) error {
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	_, err := c.Admin(at).StageChanges(ctx, &pb.StageChangesRequest{Changes: changes})
 	return err
 }
 
-// apply stages and applies ring changes, and waits for the rebalance to finish.
-func (c *cluster) apply(at int, changes ...*pb.RingChange) *ring.Epoch {
+// applyRingChanges stages and applies ring changes, and waits for the rebalance to finish.
+func (c *cluster) applyRingChanges(at int, changes ...*pb.RingChange) *ring.Epoch {
 	c.t.Helper()
-	if err := c.stage(at, changes...); err != nil {
+	if err := c.stageRingChanges(at, changes...); err != nil {
 		c.t.Fatalf("stage %v: %v", changes, err)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
@@ -64,29 +64,29 @@ func (c *cluster) waitRebalanced(at int, epoch uint64) {
 	c.t.Helper()
 	c.EventuallyWithin(2*time.Minute, fmt.Sprintf("the rebalance to epoch %d has ended", epoch),
 		func() bool { return c.Node(at).Ring().Number >= epoch })
-	for _, i := range c.alive() {
+	for _, i := range c.runningNodes() {
 		c.Eventually(c.Name(i)+" knows it", func() bool { return c.Node(i).Ring().Number >= epoch })
 	}
 }
 
-func (c *cluster) change(kind pb.RingChange_Kind, i int) *pb.RingChange {
+func (c *cluster) ringChange(kind pb.RingChange_Kind, i int) *pb.RingChange {
 	return &pb.RingChange{Kind: kind, Node: c.Name(i)}
 }
 
-// waitOnlyOnOwners waits until each item is on its owners, and nowhere else.
-func (c *cluster) waitOnlyOnOwners(keys []storage.Key) {
+// waitItemsOnlyOnOwners waits until each item is on its owners, and nowhere else.
+func (c *cluster) waitItemsOnlyOnOwners(keys []storage.Key) {
 	c.t.Helper()
 	c.EventuallyWithin(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
-		e := c.Node(c.alive()[0]).Ring()
+		e := c.Node(c.runningNodes()[0]).Ring()
 		for _, k := range keys {
-			var held []ring.NodeID
-			for _, i := range c.alive() {
+			var holders []ring.NodeID
+			for _, i := range c.runningNodes() {
 				if s, err := c.Node(i).Store().Get(context.Background(), k); err == nil && len(s.Versions) > 0 {
-					held = append(held, c.ID(i))
+					holders = append(holders, c.ID(i))
 				}
 			}
 			owners := slices.SortedFunc(slices.Values(e.Owners(e.PartitionOf(ring.Token(k.Token)), 3)), ring.NodeID.Compare)
-			if slices.SortFunc(held, ring.NodeID.Compare); !slices.Equal(owners, held) {
+			if slices.SortFunc(holders, ring.NodeID.Compare); !slices.Equal(owners, holders) {
 				return false
 			}
 		}
@@ -100,11 +100,11 @@ func (c *cluster) startAndAbortJoin(at int, nodes ...int) {
 	c.t.Helper()
 	var changes []*pb.RingChange
 	for _, i := range nodes {
-		changes = append(changes, c.change(pb.RingChange_KIND_ADD, i))
+		changes = append(changes, c.ringChange(pb.RingChange_KIND_ADD, i))
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	err := c.stage(at, changes...)
+	err := c.stageRingChanges(at, changes...)
 	if err == nil {
 		_, err = c.Admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 	}
@@ -133,26 +133,26 @@ func TestTopologyChanges(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 2})
 	var keys []storage.Key
-	id := c.bucket(0, "default").GetId()
+	id := c.lookUpBucket(0, "default").GetId()
 	for i := range 200 {
 		k := key(fmt.Sprint("item-", i), "")
-		c.put(i%3, &pb.PutRequest{Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%3, &pb.PutRequest{Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 		keys = append(keys, storage.Key{Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey()})
 	}
 	check := func() {
 		t.Helper()
 		for i := range keys {
-			at := c.alive()[i%len(c.alive())]
-			c.wantQuorum(at, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
+			at := c.runningNodes()[i%len(c.runningNodes())]
+			c.checkQuorumRead(at, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 		}
 	}
 	c.startSpareNodes(3, 4)
 	c.startAndAbortJoin(0, 3, 4)
-	grown := c.apply(1, c.change(pb.RingChange_KIND_ADD, 3), c.change(pb.RingChange_KIND_ADD, 4))
+	grown := c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_ADD, 3), c.ringChange(pb.RingChange_KIND_ADD, 4))
 	if n := len(grown.Base.Members()); n != 5 || grown.Joint() {
 		t.Fatalf("%d members after two have joined", n)
 	}
-	c.waitOnlyOnOwners(keys)
+	c.waitItemsOnlyOnOwners(keys)
 	check()
 
 	// n2 loses its disk. It cannot rejoin under its old name until an operator stages its
@@ -160,11 +160,11 @@ func TestTopologyChanges(t *testing.T) {
 	c.Crash(1)
 	c.Wipe(1)
 	c.Eventually("n2 is dead", func() bool { return c.Liveness(1, 0) == pb.Liveness_LIVENESS_DEAD })
-	wantReason(t, "a leave of a dead node", c.stage(0, c.change(pb.RingChange_KIND_LEAVE, 1)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "a removal of a live node", c.stage(0, c.change(pb.RingChange_KIND_REMOVE, 2)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "an unknown node", c.stage(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: "n9"}), pb.Reason_REASON_UNKNOWN_NODE)
+	wantReason(t, "a leave of a dead node", c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 1)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "a removal of a live node", c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 2)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "an unknown node", c.stageRingChanges(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: "n9"}), pb.Reason_REASON_UNKNOWN_NODE)
 	lost := c.ID(1)
-	if err := c.stage(0, c.change(pb.RingChange_KIND_REPLACE, 1)); err != nil {
+	if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REPLACE, 1)); err != nil {
 		t.Fatal(err)
 	}
 	c.Start(1)
@@ -174,14 +174,14 @@ func TestTopologyChanges(t *testing.T) {
 			return n.GetName() == "n2" && !n.GetMember() && n.GetLiveness() == pb.Liveness_LIVENESS_ALIVE
 		})
 	})
-	replaced := c.apply(0, c.change(pb.RingChange_KIND_REPLACE, 1))
+	replaced := c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_REPLACE, 1))
 	if _, there := replaced.Base.Member(lost); there || c.ID(1) == lost || len(replaced.Base.Members()) != 5 {
 		t.Fatal("n2 was not replaced by a new node of the same name")
 	}
-	c.waitOnlyOnOwners(keys)
+	c.waitItemsOnlyOnOwners(keys)
 	check()
 
-	shrunk := c.apply(2, c.change(pb.RingChange_KIND_LEAVE, 0), c.change(pb.RingChange_KIND_LEAVE, 3))
+	shrunk := c.applyRingChanges(2, c.ringChange(pb.RingChange_KIND_LEAVE, 0), c.ringChange(pb.RingChange_KIND_LEAVE, 3))
 	if n := len(shrunk.Base.Members()); n != 3 {
 		t.Fatalf("%d members after two have left", n)
 	}
@@ -196,7 +196,7 @@ func TestTopologyChanges(t *testing.T) {
 		}
 		c.Stop(i)
 	}
-	c.waitOnlyOnOwners(keys)
+	c.waitItemsOnlyOnOwners(keys)
 	check()
 }
 
@@ -208,15 +208,15 @@ func TestConflictingRingChangesAcrossPartition(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{})
 	for _, i := range []int{0, 1} {
 		for _, j := range []int{2, 3, 4} {
-			c.CutBoth(i, j)
+			c.CutLinkBothWays(i, j)
 		}
 	}
-	weigh := func(at, node int) error {
+	reweight := func(at, node int) error {
 		ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 		defer cancel()
-		change := c.change(pb.RingChange_KIND_WEIGHT, node)
+		change := c.ringChange(pb.RingChange_KIND_WEIGHT, node)
 		change.Weight = 3
-		if err := c.stage(at, change); err != nil {
+		if err := c.stageRingChanges(at, change); err != nil {
 			return err
 		}
 		_, err := c.Admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
@@ -225,12 +225,12 @@ func TestConflictingRingChangesAcrossPartition(t *testing.T) {
 	c.Eventually("the minority detects the partition", func() bool {
 		return c.Liveness(2, 0)+c.Liveness(3, 0)+c.Liveness(4, 0) == 3*pb.Liveness_LIVENESS_DEAD
 	})
-	refused := weigh(0, 1)
-	if err := weigh(3, 2); err != nil {
+	minorityErr := reweight(0, 1)
+	if err := reweight(3, 2); err != nil {
 		t.Fatalf("the majority was refused: %v", err)
 	}
-	wantReason(t, "the minority", refused, pb.Reason_REASON_QUORUM_UNAVAILABLE)
-	if info := infoOf(refused).GetMetadata(); info["required"] != "3" || info["live"] != "2" {
+	wantReason(t, "the minority", minorityErr, pb.Reason_REASON_QUORUM_UNAVAILABLE)
+	if info := errorInfoOf(minorityErr).GetMetadata(); info["required"] != "3" || info["live"] != "2" {
 		t.Errorf("error metadata: %v", info)
 	}
 	c.Heal()
@@ -252,7 +252,7 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{})
 	c.Crash(4)
 	c.Eventually("n5 is dead", func() bool {
-		for _, i := range c.alive() {
+		for _, i := range c.runningNodes() {
 			if c.Liveness(4, i) != pb.Liveness_LIVENESS_DEAD {
 				return false
 			}
@@ -260,18 +260,18 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 		return true
 	})
 	for i := range 100 {
-		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 	}
-	if c.hints(0) == 0 {
+	if c.pendingHints(0) == 0 {
 		t.Fatal("no node holds hints for n5")
 	}
-	c.apply(1, c.change(pb.RingChange_KIND_LEAVE, 0))
+	c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_LEAVE, 0))
 	c.Eventually("all live owners have their items", func() bool {
-		id, e := c.bucket(1, "default").GetId(), c.Node(1).Ring()
+		id, e := c.lookUpBucket(1, "default").GetId(), c.Node(1).Ring()
 		for i := range 100 {
 			k := storage.Key{Bucket: id, Partition: fmt.Append(nil, "item-", i)}
 			k.Token = uint64(ring.TokenOf(id, k.Partition))
-			for _, at := range c.alive(0) {
+			for _, at := range c.runningNodes(0) {
 				s, err := c.Node(at).Store().Get(context.Background(), k)
 				if slices.Contains(e.Owners(e.PartitionOf(ring.Token(k.Token)), 3), c.ID(at)) && (err != nil || len(s.Versions) == 0) {
 					return false
@@ -288,7 +288,7 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 			t.Error("n1 no longer holds hints for n5")
 		}
 	}
-	c.apply(1, c.change(pb.RingChange_KIND_REMOVE, 4))
+	c.applyRingChanges(1, c.ringChange(pb.RingChange_KIND_REMOVE, 4))
 	select {
 	case <-c.Node(0).Done():
 	case <-time.After(time.Minute):
@@ -296,7 +296,7 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 	}
 	c.Stop(0)
 	for i := range 100 {
-		c.wantQuorum(1+i%3, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
+		c.checkQuorumRead(1+i%3, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 	}
 	c.Start(4)
 	select {
@@ -308,7 +308,7 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 		t.Errorf("n5 has stopped with %v", err)
 	}
 	back := &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: c.ID(4).String()}
-	if err := c.stage(1, back); reasonOf(err) != "RING_CHANGE" && reasonOf(err) != "UNKNOWN_NODE" {
+	if err := c.stageRingChanges(1, back); reasonOf(err) != "RING_CHANGE" && reasonOf(err) != "UNKNOWN_NODE" {
 		t.Errorf("n5 may join again: %v", err)
 	}
 }
@@ -327,13 +327,13 @@ func TestAutoJoin(t *testing.T) {
 }
 
 // A change that is withdrawn while ApplyChanges waits for a node to become ready is not applied.
-func TestUnstagedWhileApplying(t *testing.T) {
+func TestWithdrawnChangeIsNotApplied(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, ManualMoves: true})
-	c.CutBoth(2, 3)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, ManualRebalance: true})
+	c.CutLinkBothWays(2, 3)
 	c.Start(3)
 	join := &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: c.Name(3)}
-	c.Eventually("the join is staged", func() bool { return c.stage(0, join) == nil })
+	c.Eventually("the join is staged", func() bool { return c.stageRingChanges(0, join) == nil })
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
 	applied := make(chan error, 1)

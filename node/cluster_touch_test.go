@@ -37,10 +37,10 @@ func TestTouchAcrossAPartition(t *testing.T) {
 	}
 	keys := []*pb.ItemKey{key("deleted", ""), key("set", ""), key("touched", "")}
 	for b, policy := range buckets {
-		c.createBucket(&pb.Bucket{Name: b, Conflict: policy, R: one, W: one})
+		c.createBucket(&pb.Bucket{Name: b, Conflict: policy, R: levelOne, W: levelOne})
 		for _, k := range keys {
 			c.put(0, &pb.PutRequest{
-				Bucket: b, Key: k, Value: []byte("old"), Ttl: ttlOf(time.Hour), Options: &pb.WriteOptions{W: all},
+				Bucket: b, Key: k, Value: []byte("old"), Ttl: ttlOf(time.Hour), Options: &pb.WriteOptions{W: levelAll},
 			})
 		}
 	}
@@ -66,7 +66,7 @@ func TestTouchAcrossAPartition(t *testing.T) {
 	c.WaitReady()
 	for b := range buckets {
 		read := func(k *pb.ItemKey) []*pb.Version {
-			return c.get(2, &pb.GetRequest{Bucket: b, Key: k, Options: &pb.ReadOptions{R: all}}).GetVersions()
+			return c.get(2, &pb.GetRequest{Bucket: b, Key: k, Options: &pb.ReadOptions{R: levelAll}}).GetVersions()
 		}
 		if got := read(keys[0]); len(got) != 0 {
 			t.Errorf("%s: a touch undid a delete: %v", b, got)

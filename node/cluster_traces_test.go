@@ -18,10 +18,10 @@ import (
 // TestTraces sends traced requests directly, through forwarding and in a session, and checks the
 // spans that the nodes add.
 func TestTraces(t *testing.T) {
-	to := collector.Start(t)
+	spanCollector := collector.Start(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
-		waitForSlowReplicas(i, cfg)
-		cfg.TraceEndpoint, cfg.TraceSample = to.Addr, 0
+		withLongSlowReplicaWait(i, cfg)
+		cfg.TraceEndpoint, cfg.TraceSample = spanCollector.Addr, 0
 	}})
 	k := key("planted", "")
 	owners, others := c.Owners("", k.GetPartitionKey())
@@ -38,7 +38,7 @@ func TestTraces(t *testing.T) {
 			t.Fatalf("%v, %v", got, err)
 		}
 	}
-	alone := func(at int) func(string) {
+	unaryPut := func(at int) func(string) {
 		return func(trace string) {
 			put, err := c.KV(at).Put(metadata.AppendToOutgoingContext(t.Context(), "traceparent", trace), &pb.PutRequest{Key: k, Value: []byte("v"), Context: []byte("*")})
 			if err != nil || put.GetExplain() != nil {
@@ -51,15 +51,15 @@ func TestTraces(t *testing.T) {
 		make func(trace string)
 		want []string // expected span names
 	}{
-		{"put", alone(owners[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
-		{"put that is forwarded", alone(others[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
+		{"put", unaryPut(owners[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
+		{"put that is forwarded", unaryPut(others[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
 		{"get in a session", inSession, []string{"get default", "coordinate"}},
 	} {
 		id := [16]byte{15: byte(i + 1)}
 		call.make("00-" + hex.EncodeToString(id[:]) + "-b7ad6b7169203331-01")
 		c.Eventually("the trace of a "+call.name, func() bool {
 			var names []string
-			for _, s := range to.Traces()[id] {
+			for _, s := range spanCollector.Traces()[id] {
 				names = append(names, s.GetName())
 			}
 			return !slices.ContainsFunc(call.want, func(name string) bool { return !slices.Contains(names, name) })
@@ -69,10 +69,10 @@ func TestTraces(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if traces := to.Traces(); len(traces) != 3 {
+	if traces := spanCollector.Traces(); len(traces) != 3 {
 		t.Errorf("%d traces", len(traces))
 	}
-	for _, m := range to.Messages() {
+	for _, m := range spanCollector.Messages() {
 		if text := m.String(); strings.Contains(text, "planted") || strings.Contains(text, hex.EncodeToString([]byte("planted"))) {
 			t.Errorf("a trace has a key: %s", text)
 		}

@@ -34,8 +34,8 @@ func (c *cluster) reweightLayout(base *ring.Layout, node ring.NodeID) *ring.Layo
 	return l
 }
 
-// holders returns the nodes that store a version of an item.
-func (c *cluster) holders(k storage.Key) (out []ring.NodeID) {
+// nodesStoring returns the nodes that store a version of an item.
+func (c *cluster) nodesStoring(k storage.Key) (out []ring.NodeID) {
 	c.t.Helper()
 	for i := range c.Size() {
 		s, err := c.Node(i).Store().Get(context.Background(), k)
@@ -81,11 +81,11 @@ func (c *cluster) checkStreamingEligibility(joint *ring.Epoch) {
 			if !joint.Moves(p, 3) || slices.Contains(old, c.ID(from)) {
 				continue
 			}
-			ask := func(to ring.NodeID, epoch uint64) error { return c.Node(from).FetchFirstPage(ctx, to, epoch, p) }
-			if err := ask(old[0], joint.Number-1); err == nil {
+			fetch := func(to ring.NodeID, epoch uint64) error { return c.Node(from).FetchFirstPage(ctx, to, epoch, p) }
+			if err := fetch(old[0], joint.Number-1); err == nil {
 				c.t.Fatalf("a page of partition %d was served for a stale epoch", p)
 			}
-			if err := ask(old[0], joint.Number); (err == nil) != slices.Contains(next, c.ID(from)) {
+			if err := fetch(old[0], joint.Number); (err == nil) != slices.Contains(next, c.ID(from)) {
 				c.t.Fatalf("a page of partition %d for node %d, of owners %v and %v: %v", p, from, old, next, err)
 			} else if err == nil {
 				served++
@@ -93,7 +93,7 @@ func (c *cluster) checkStreamingEligibility(joint *ring.Epoch) {
 			for _, to := range next {
 				if to != c.ID(from) && !slices.Contains(old, to) {
 					refused++
-					if ask(to, joint.Number) == nil {
+					if fetch(to, joint.Number) == nil {
 						c.t.Fatalf("a page of partition %d was served by a node that has not streamed it yet", p)
 					}
 				}
@@ -113,12 +113,12 @@ func (c *cluster) checkStreamingEligibility(joint *ring.Epoch) {
 // owners.
 func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{ManualMoves: true})
+	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true})
 	var keys []storage.Key
-	id := c.bucket(0, "default").GetId()
+	id := c.lookUpBucket(0, "default").GetId()
 	for i := range 300 {
 		k := key(fmt.Sprint("item-", i), "")
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 		keys = append(keys, storage.Key{
 			Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey(), Sort: k.GetSortKey(),
 		})
@@ -140,9 +140,9 @@ func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 		if !joint.Moves(p, 3) {
 			continue
 		}
-		held := c.holders(k)
+		holders := c.nodesStoring(k)
 		for _, owner := range joint.NextOwners(p, 3) {
-			if slices.Contains(held, owner) && !slices.Contains(joint.Owners(p, 3), owner) {
+			if slices.Contains(holders, owner) && !slices.Contains(joint.Owners(p, 3), owner) {
 				moved++
 			}
 		}
@@ -155,29 +155,29 @@ func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 	c.EventuallyWithin(3*time.Minute, "all items are on their owners, and nowhere else", func() bool {
 		for _, k := range keys {
 			owners := slices.Clone(committed.Owners(committed.PartitionOf(ring.Token(k.Token)), 3))
-			held := c.holders(k)
+			holders := c.nodesStoring(k)
 			slices.SortFunc(owners, ring.NodeID.Compare)
-			slices.SortFunc(held, ring.NodeID.Compare)
-			if !slices.Equal(owners, held) {
+			slices.SortFunc(holders, ring.NodeID.Compare)
+			if !slices.Equal(owners, holders) {
 				return false
 			}
 		}
 		return true
 	})
 	for i := range 300 {
-		c.want(i%c.Size(), "default", key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
+		c.checkValues(i%c.Size(), "default", key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 	}
-	if p := c.Node(2).StreamingProgress(); len(p.Sources) > 0 || p.Done != p.Ranges {
+	if p := c.Node(2).StreamingProgress(); len(p.ActiveSources) > 0 || p.CompletedRanges != p.PlannedRanges {
 		t.Errorf("node 2: %+v", p)
 	}
-	if p := c.Node(2).ProgressAtStart(); p.GetRanges() != 0 {
+	if p := c.Node(2).InitialRebalanceProgress(); p.GetRanges() != 0 {
 		t.Errorf("initial progress of a node with nothing to stream: %v", p)
 	}
 	marks, err := c.Node(2).Store().TransferLog().Completed()
 	for _, m := range marks {
 		err = errors.Join(err, c.Node(2).Store().TransferLog().Delete(context.Background(), m.Transfer))
 	}
-	if p := c.Node(2).ProgressAtStart(); err != nil || p.GetRanges() == 0 || p.GetRangesDone() != 0 {
+	if p := c.Node(2).InitialRebalanceProgress(); err != nil || p.GetRanges() == 0 || p.GetRangesDone() != 0 {
 		t.Errorf("initial progress of a node with ranges to stream: %v, %v", p, err)
 	}
 }
@@ -186,15 +186,15 @@ func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 // request timeout.
 func TestDeadNodesAreNotAskedForProgress(t *testing.T) {
 	long.Test(t)
-	const away, timeout = 4, time.Minute
-	c := newParallelCluster(t, testcluster.Options{ManualMoves: true, Configure: func(i int, cfg *config.Config) {
-		fewPartitions(i, cfg)
+	const isolated, timeout = 4, time.Minute
+	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) {
+		withFewPartitions(i, cfg)
 		cfg.RequestTimeout = timeout
 	}})
-	c.Isolate(away)
-	c.Eventually("n5 is dead", func() bool { return c.Liveness(away, 0) == pb.Liveness_LIVENESS_DEAD })
+	c.Isolate(isolated)
+	c.Eventually("n5 is dead", func() bool { return c.Liveness(isolated, 0) == pb.Liveness_LIVENESS_DEAD })
 	// Peers learn the epoch from the poll, so they have streamed nothing yet.
-	c.deliverEpoch(c.leaveEpoch(3, 1), 0)
+	c.deliverEpoch(c.jointEpochForLeave(3, 1), 0)
 	began := time.Now()
 	if len(c.Node(0).RebalanceBlockers(t.Context())) == 0 {
 		t.Error("the rebalance has no blockers")

@@ -15,15 +15,15 @@ import (
 func TestUndoReadsAllOwners(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	const keys = 30
-	r := client.UndoRequest{From: nextSecond()}
+	r := client.UndoRequest{From: sleepUntilNextSecond()}
 	for i := range keys {
-		c.set(numbered("k", i), "bad")
+		c.set(numberedName("k", i), "bad")
 	}
-	r.To = nextSecond()
-	nextSecond()
-	bucket, want := c.bucket(0, "b").GetId(), make(map[string]string)
+	r.To = sleepUntilNextSecond()
+	sleepUntilNextSecond()
+	bucket, want := c.lookUpBucket(0, "b").GetId(), make(map[string]string)
 	for i := range keys {
-		k := numbered("k", i)
+		k := numberedName("k", i)
 		owners, _ := c.Owners("b", []byte(k))
 		owner := c.Node(owners[i%len(owners)])
 		_, err := owner.NextHLC() // raises the clock bound
@@ -37,5 +37,5 @@ func TestUndoReadsAllOwners(t *testing.T) {
 		must(t, commit.Wait(t.Context()))
 		want[k] = "created skipped written-since"
 	}
-	wantEqual(t, "report", c.undo(0, r), want)
+	checkMapsEqual(t, "report", c.runUndo(0, r), want)
 }

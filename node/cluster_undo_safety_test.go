@@ -27,15 +27,15 @@ import (
 // the archived log reveals the write.
 func TestUndoSeesRecentWritesInTheLog(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_LWW)
-	r := client.UndoRequest{From: nextSecond()}
+	r := client.UndoRequest{From: sleepUntilNextSecond()}
 	c.set("k", "bad")
-	r.To = nextSecond()
-	c.Node(0).RepeatUndoReads()
-	wantEqual(t, "dry run", c.undo(0, r), map[string]string{"k": "created would-revert"})
+	r.To = sleepUntilNextSecond()
+	c.Node(0).MakeUndoReadsStale()
+	checkMapsEqual(t, "dry run", c.runUndo(0, r), map[string]string{"k": "created would-revert"})
 	c.set("k", "good")
 	r.Apply = true
-	wantEqual(t, "report", c.undo(0, r), map[string]string{"k": "created skipped written-since"})
-	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
+	checkMapsEqual(t, "report", c.runUndo(0, r), map[string]string{"k": "created skipped written-since"})
+	checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
 }
 
 // TestInterruptedUndoKeepsALiveSibling checks that a sibling that was not overwritten in the undo
@@ -43,30 +43,30 @@ func TestUndoSeesRecentWritesInTheLog(t *testing.T) {
 func TestInterruptedUndoKeepsALiveSibling(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	c.set("k", "lost")
-	seen := c.get(0, &pb.GetRequest{Bucket: "b", Key: key("k", ""), Options: &pb.ReadOptions{R: all}}).GetContext()
+	seen := c.get(0, &pb.GetRequest{Bucket: "b", Key: key("k", ""), Options: &pb.ReadOptions{R: levelAll}}).GetContext()
 	c.addSibling("k", "kept")
-	r := client.UndoRequest{From: nextSecond(), Apply: true}
+	r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("k", ""), Value: []byte("bad"), Context: seen})
-	r.To = nextSecond()
+	r.To = sleepUntilNextSecond()
 	writes := 0
-	c.Node(0).BeforeUndoWrites(func(string, causal.Write) error {
+	c.Node(0).SetUndoWriteHook(func(string, causal.Write) error {
 		if writes++; writes > 1 {
 			return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
 		}
 		return nil
 	})
-	id, err := c.start(0, r)
+	id, err := c.startUndo(0, r)
 	must(t, err)
-	c.await(id, client.TaskFailed)
-	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"kept"}})
-	c.undo(1, r)
-	wantEqual(t, "contents after the second run", c.sortedContents(), map[string][]string{"k": {"kept", "lost"}})
+	c.waitForUndo(id, client.TaskFailed)
+	checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"kept"}})
+	c.runUndo(1, r)
+	checkMapsEqual(t, "contents after the second run", c.sortedContents(), map[string][]string{"k": {"kept", "lost"}})
 }
 
 // TestUndoRefusesInexactTimes checks that an undo rejects windows that overlap a spool overflow.
 // The overflow leaves one log segment that spans many seconds and lacks intermediate values.
 func TestUndoRefusesInexactTimes(t *testing.T) {
-	configure, dir := newArchive(t), ""
+	configure, dir := newArchiveConfigurer(t), ""
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.StartWith(t, func(cfg *config.Config) {
 			configure(0, cfg)
@@ -135,15 +135,15 @@ func TestConcurrentUndos(t *testing.T) {
 func testConcurrentUndos(t *testing.T, nodes int) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	c.set("k", "good")
-	r := client.UndoRequest{From: nextSecond(), Apply: true}
+	r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	c.set("k", "bad")
-	r.To = nextSecond()
-	c.undo(0, client.UndoRequest{From: r.From, To: r.To}) // waits until the window is archived
+	r.To = sleepUntilNextSecond()
+	c.runUndo(0, client.UndoRequest{From: r.From, To: r.To}) // waits until the window is archived
 	var writes atomic.Int32
 	stalled, resume := context.WithCancel(t.Context())
 	defer resume()
 	for i := range nodes {
-		c.Node(i).BeforeUndoWrites(func(string, causal.Write) error {
+		c.Node(i).SetUndoWriteHook(func(string, causal.Write) error {
 			writes.Add(1)
 			<-stalled.Done()
 			return nil
@@ -154,7 +154,7 @@ func testConcurrentUndos(t *testing.T, nodes int) {
 	for i := range ids {
 		starting.Go(func() {
 			var err error
-			if ids[i], err = c.start(i%nodes, r); err != nil {
+			if ids[i], err = c.startUndo(i%nodes, r); err != nil {
 				t.Error(err)
 			}
 		})
@@ -164,7 +164,7 @@ func testConcurrentUndos(t *testing.T, nodes int) {
 		t.Errorf("%d nodes started the tasks %v", nodes, ids)
 	}
 	c.Eventually("an undo writes", func() bool { return writes.Load() > 0 })
-	nextSecond() // give the other tasks time to reach their writes
+	sleepUntilNextSecond() // give the other tasks time to reach their writes
 	resume()
 	for _, id := range ids {
 		done, err := c.db.WaitTask(t.Context(), id, nil)
@@ -176,5 +176,5 @@ func testConcurrentUndos(t *testing.T, nodes int) {
 	if n := writes.Load(); n != 1 {
 		t.Errorf("%d tasks wrote the item %d times, want once", len(ids), n)
 	}
-	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
+	checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"k": {"good"}})
 }

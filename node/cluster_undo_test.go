@@ -32,19 +32,19 @@ var undoPolicies = []pb.ConflictPolicy{
 // undoCluster is a cluster with backups and the bucket "b".
 type undoCluster struct {
 	*cluster
-	db  *client.Client
-	dir string // the archive directory
+	db         *client.Client
+	archiveDir string // the archive directory
 }
 
 func newUndoCluster(t *testing.T, policy pb.ConflictPolicy, more ...func(int, *config.Config)) *undoCluster {
 	long.Test(t)
-	c, configure := new(undoCluster), withLongRequestTimeout(newArchive(t))
+	c, configure := new(undoCluster), withLongRequestTimeout(newArchiveConfigurer(t))
 	c.cluster = newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(i int, cfg *config.Config) {
 		configure(i, cfg)
 		for _, f := range more {
 			f(i, cfg)
 		}
-		c.dir = cfg.Archive
+		c.archiveDir = cfg.Archive
 	}})
 	c.setArchiving(true)
 	c.waitArchived(0)
@@ -75,16 +75,16 @@ func (c *undoCluster) versions(k string) []*pb.Version {
 	return c.get(1, &pb.GetRequest{Bucket: "b", Key: key(k, "")}).GetVersions()
 }
 
-// start starts an undo on a node and returns its task ID.
-func (c *undoCluster) start(at int, r client.UndoRequest) (string, error) {
+// startUndo starts an undo on a node and returns its task ID.
+func (c *undoCluster) startUndo(at int, r client.UndoRequest) (string, error) {
 	resp, err := c.Admin(at).StartUndo(c.t.Context(), &pb.StartUndoRequest{
 		Bucket: "b", FromMs: r.From.UnixMilli(), ToMs: r.To.UnixMilli(), Prefix: r.Prefix, Fence: r.Fence, Apply: r.Apply,
 	})
 	return resp.GetTask().GetId(), err
 }
 
-// await waits for an undo to reach a state, and returns "CHANGE OUTCOME [REASON]" by key.
-func (c *undoCluster) await(id string, want client.TaskState) map[string]string {
+// waitForUndo waits for an undo to reach a state, and returns "CHANGE OUTCOME [REASON]" by key.
+func (c *undoCluster) waitForUndo(id string, want client.TaskState) map[string]string {
 	c.t.Helper()
 	done, err := c.db.WaitTask(c.t.Context(), id, nil)
 	if err != nil || done.State != want {
@@ -101,14 +101,14 @@ func (c *undoCluster) await(id string, want client.TaskState) map[string]string 
 	return items
 }
 
-func (c *undoCluster) undo(at int, r client.UndoRequest) map[string]string {
+func (c *undoCluster) runUndo(at int, r client.UndoRequest) map[string]string {
 	c.t.Helper()
-	id, err := c.start(at, r)
+	id, err := c.startUndo(at, r)
 	must(c.t, err)
-	return c.await(id, client.TaskDone)
+	return c.waitForUndo(id, client.TaskDone)
 }
 
-func wantEqual[V any](t testing.TB, what string, got, want map[string]V) {
+func checkMapsEqual[V any](t testing.TB, what string, got, want map[string]V) {
 	t.Helper()
 	keys := maps.Clone(got)
 	maps.Copy(keys, want)
@@ -121,7 +121,7 @@ func wantEqual[V any](t testing.TB, what string, got, want map[string]V) {
 
 // sortedContents returns the contents of the bucket, with siblings in lexical order.
 func (c *undoCluster) sortedContents() map[string][]string {
-	all := c.contents(1, "b")
+	all := c.bucketContents(1, "b")
 	for _, values := range all {
 		slices.Sort(values)
 	}
@@ -143,7 +143,7 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 	write := func(phase string, writes int) (written map[string]bool, state map[string][]string) {
 		written = make(map[string]bool)
 		for i := range writes {
-			k, value := numbered("k", random.IntN(keys)), numbered(phase, i)
+			k, value := numberedName("k", random.IntN(keys)), numberedName(phase, i)
 			switch op := random.IntN(4); {
 			case op == 0 && oracle[k] != nil:
 				c.remove(k)
@@ -160,9 +160,9 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 		return written, maps.Clone(oracle)
 	}
 	_, before := write("a", 300)
-	r := client.UndoRequest{From: nextSecond()}
+	r := client.UndoRequest{From: sleepUntilNextSecond()}
 	bad, after := write("b", 250)
-	r.To = nextSecond()
+	r.To = sleepUntilNextSecond()
 	since, live := write("c", 40)
 
 	plan := make(map[string]string)
@@ -185,12 +185,12 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 			plan[k], oracle[k] = change+" would-revert", before[k]
 		}
 	}
-	wantEqual(t, "dry run", c.undo(0, r), plan)
-	wantEqual(t, "contents after a dry run", c.sortedContents(), live)
+	checkMapsEqual(t, "dry run", c.runUndo(0, r), plan)
+	checkMapsEqual(t, "contents after a dry run", c.sortedContents(), live)
 	r.Prefix = []byte("k001")
 	some := maps.Clone(plan)
 	maps.DeleteFunc(some, func(k, _ string) bool { return !strings.HasPrefix(k, "k001") })
-	wantEqual(t, "dry run with a prefix", c.undo(1, r), some)
+	checkMapsEqual(t, "dry run with a prefix", c.runUndo(1, r), some)
 
 	// Each writer writes its keys once, at some point during the undo.
 	var writers sync.WaitGroup
@@ -208,9 +208,9 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 	release := sync.OnceFunc(func() { close(begin) })
 	defer writers.Wait()
 	defer release()
-	c.Node(2).BeforeUndoWrites(func(string, causal.Write) error { release(); return nil })
+	c.Node(2).SetUndoWriteHook(func(string, causal.Write) error { release(); return nil })
 	r.Prefix, r.Apply = nil, true
-	report := c.undo(2, r)
+	report := c.runUndo(2, r)
 	writers.Wait()
 	got := c.sortedContents()
 	for _, k := range racing {
@@ -227,19 +227,19 @@ func testUndoMatchesOracle(t *testing.T, policy pb.ConflictPolicy) {
 	for k := range plan {
 		plan[k] = strings.Replace(plan[k], "would-revert", "reverted", 1)
 	}
-	wantEqual(t, "report", report, plan)
-	wantEqual(t, "contents", got, oracle)
+	checkMapsEqual(t, "report", report, plan)
+	checkMapsEqual(t, "contents", got, oracle)
 
-	nextSecond()
+	sleepUntilNextSecond()
 	c.waitArchived(3) // the reverts are in the log now
-	again := c.undo(3, r)
+	again := c.runUndo(3, r)
 	for k := range plan {
 		if plan[k] = strings.Replace(plan[k], " reverted", " already-reverted", 1); slices.Contains(racing, k) {
 			plan[k] = again[k]
 		}
 	}
-	wantEqual(t, "second run", again, plan)
-	wantEqual(t, "contents after the second run", c.sortedContents(), oracle)
+	checkMapsEqual(t, "second run", again, plan)
+	checkMapsEqual(t, "contents after the second run", c.sortedContents(), oracle)
 }
 
 // TestUndoRacesWithAWrite writes each item exactly between the undo's read and its write.
@@ -256,12 +256,12 @@ func TestUndoRacesWithAWrite(t *testing.T) {
 			c := newUndoCluster(t, undoPolicies[i])
 			c.set("updated", "old")
 			c.set("deleted", "old")
-			r := client.UndoRequest{From: nextSecond(), Apply: true}
+			r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 			c.set("updated", "bad")
 			c.set("created", "bad")
 			c.remove("deleted")
-			r.To = nextSecond()
-			c.Node(0).BeforeUndoWrites(func(k string, _ causal.Write) error {
+			r.To = sleepUntilNextSecond()
+			c.Node(0).SetUndoWriteHook(func(k string, _ causal.Write) error {
 				var everywhere []client.CallOption
 				if undoPolicies[i] != pb.ConflictPolicy_CONFLICT_POLICY_LINEAR {
 					everywhere = append(everywhere, client.W(client.All))
@@ -269,7 +269,7 @@ func TestUndoRacesWithAWrite(t *testing.T) {
 				_, err := c.db.Set(t.Context(), "b", client.NewKey(k, ""), []byte("good"), everywhere...)
 				return err
 			})
-			wantEqual(t, "report", c.undo(0, r), map[string]string{
+			checkMapsEqual(t, "report", c.runUndo(0, r), map[string]string{
 				"updated": "updated " + want.outcome, "created": "created " + want.outcome, "deleted": "deleted " + want.outcome,
 			})
 			got := make(map[string][]string)
@@ -280,7 +280,7 @@ func TestUndoRacesWithAWrite(t *testing.T) {
 					}
 				}
 			}
-			wantEqual(t, "contents", got, map[string][]string{"updated": want.updated, "deleted": want.updated, "created": want.created})
+			checkMapsEqual(t, "contents", got, map[string][]string{"updated": want.updated, "deleted": want.updated, "created": want.created})
 		})
 	}
 }
@@ -290,37 +290,37 @@ func TestUndoRacesWithAWrite(t *testing.T) {
 func TestUndoResumes(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	for i := range 100 {
-		c.set(numbered("k", i), "first", client.TTL(time.Hour))
-		c.addSibling(numbered("k", i), "second")
+		c.set(numberedName("k", i), "first", client.TTL(time.Hour))
+		c.addSibling(numberedName("k", i), "second")
 	}
-	want, r := c.sortedContents(), client.UndoRequest{From: nextSecond(), Apply: true}
+	want, r := c.sortedContents(), client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	for k := range want {
 		c.remove(k)
 	}
-	r.To = nextSecond()
+	r.To = sleepUntilNextSecond()
 	stall := func(at int) string {
-		var seconds atomic.Int64
-		c.Node(at).BeforeUndoWrites(func(_ string, w causal.Write) error {
-			if string(w.Value) == "second" && seconds.Add(1) > 10 {
+		var secondSiblingWrites atomic.Int64
+		c.Node(at).SetUndoWriteHook(func(_ string, w causal.Write) error {
+			if string(w.Value) == "second" && secondSiblingWrites.Add(1) > 10 {
 				return rpcerr.NotReady("stalled")
 			}
 			return nil
 		})
-		id, err := c.start(at, r)
+		id, err := c.startUndo(at, r)
 		must(t, err)
-		c.Eventually("the undo stalls", func() bool { return seconds.Load() > 20 })
+		c.Eventually("the undo stalls", func() bool { return secondSiblingWrites.Load() > 20 })
 		return id
 	}
 
 	id := stall(0)
-	if same, err := c.start(1, r); err != nil || same != id {
+	if same, err := c.startUndo(1, r); err != nil || same != id {
 		t.Errorf("the same undo on another node is task %q, %v; want %q", same, err, id)
 	}
-	_, err := c.start(1, client.UndoRequest{From: r.From, To: r.To, Prefix: []byte("k"), Apply: true})
+	_, err := c.startUndo(1, client.UndoRequest{From: r.From, To: r.To, Prefix: []byte("k"), Apply: true})
 	wantReason(t, "a different undo of the bucket", err, pb.Reason_REASON_ARCHIVE)
 	_, err = c.db.CancelTask(t.Context(), id)
 	must(t, err)
-	c.await(id, client.TaskCancelled)
+	c.waitForUndo(id, client.TaskCancelled)
 
 	stall(3)
 	c.Crash(3)
@@ -328,35 +328,35 @@ func TestUndoResumes(t *testing.T) {
 	c.WaitReady()
 	c.waitArchived(2)
 	counts := make(map[string]int)
-	for _, outcome := range c.undo(2, r) {
+	for _, outcome := range c.runUndo(2, r) {
 		counts[outcome]++
 	}
 	if done := counts["deleted already-reverted"]; done < 10 || done+counts["deleted reverted"] != 100 {
 		t.Errorf("the last run reports %v", counts)
 	}
-	wantEqual(t, "contents", c.sortedContents(), want)
+	checkMapsEqual(t, "contents", c.sortedContents(), want)
 }
 
 // TestUndoReportsFailures checks that an item that cannot be written does not stop the others.
 func TestUndoReportsFailures(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_LWW)
-	r := client.UndoRequest{From: nextSecond(), Apply: true}
+	r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	c.set("fine", "bad")
 	c.set("stuck", "bad")
-	r.To = nextSecond()
-	c.Node(0).BeforeUndoWrites(func(k string, _ causal.Write) error {
+	r.To = sleepUntilNextSecond()
+	c.Node(0).SetUndoWriteHook(func(k string, _ causal.Write) error {
 		if k == "stuck" {
 			return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
 		}
 		return nil
 	})
-	id, err := c.start(0, r)
+	id, err := c.startUndo(0, r)
 	must(t, err)
-	if got := c.await(id, client.TaskFailed); got["fine"] != "created reverted" || !strings.HasPrefix(got["stuck"], "created failed") {
+	if got := c.waitForUndo(id, client.TaskFailed); got["fine"] != "created reverted" || !strings.HasPrefix(got["stuck"], "created failed") {
 		t.Errorf("the report is %q", got)
 	}
 	c.Stop(3) // a majority is enough
-	wantEqual(t, "second run", c.undo(1, r), map[string]string{"fine": "created already-reverted", "stuck": "created reverted"})
+	checkMapsEqual(t, "second run", c.runUndo(1, r), map[string]string{"fine": "created already-reverted", "stuck": "created reverted"})
 }
 
 // TestUndoKeepsExpiration checks that reverted values keep their original expiration times.
@@ -373,18 +373,18 @@ func TestUndoKeepsExpiration(t *testing.T) {
 			gone := time.Now().Add(3 * time.Second)
 			expires := c.versions("deleted")[0].GetExpiresAtMs()
 			c.alterBucket(&pb.AlterBucketRequest{Name: "b", Ttl: &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: 600_000}}})
-			r := client.UndoRequest{From: nextSecond(), Apply: true}
+			r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 			c.remove("deleted")
 			c.remove("forever")
 			c.set("expired", "bad")
 			_, err := c.db.Touch(t.Context(), "b", client.NewKey("touched", ""), 9*time.Hour)
 			must(t, err)
 			time.Sleep(time.Until(gone))
-			r.To = nextSecond()
-			if got := c.undo(0, r); len(got) != 4 {
+			r.To = sleepUntilNextSecond()
+			if got := c.runUndo(0, r); len(got) != 4 {
 				t.Errorf("the report is %q", got)
 			}
-			wantEqual(t, "contents", c.sortedContents(), map[string][]string{"deleted": {"old"}, "touched": {"old"}, "forever": {"old"}})
+			checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"deleted": {"old"}, "touched": {"old"}, "forever": {"old"}})
 			if off := c.versions("deleted")[0].GetExpiresAtMs() - expires; off < -2 || off > 2500 {
 				t.Errorf("the deleted value expires %d ms later than before", off)
 			}
@@ -394,7 +394,7 @@ func TestUndoKeepsExpiration(t *testing.T) {
 			if at := c.versions("forever")[0].GetExpiresAtMs(); at != 0 {
 				t.Errorf("the value without a TTL expires at %d", at)
 			}
-			for k, outcome := range c.undo(1, r) {
+			for k, outcome := range c.runUndo(1, r) {
 				if !strings.HasSuffix(outcome, " already-reverted") {
 					t.Errorf("the second run reports %s as %s", k, outcome)
 				}
@@ -408,20 +408,20 @@ func TestUndoRespectsFences(t *testing.T) {
 	c.set("same", "old", client.WithFence(5))
 	c.set("raised", "old", client.WithFence(5))
 	c.set("plain", "old")
-	r := client.UndoRequest{From: nextSecond(), Apply: true}
+	r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	c.set("same", "bad", client.WithFence(5))
 	c.set("raised", "bad", client.WithFence(9))
 	c.set("plain", "bad")
-	r.To = nextSecond()
+	r.To = sleepUntilNextSecond()
 
 	r.Prefix = []byte("same")
-	wantEqual(t, "the same token", c.undo(0, r), map[string]string{"same": "updated reverted"})
+	checkMapsEqual(t, "the same token", c.runUndo(0, r), map[string]string{"same": "updated reverted"})
 	r.Prefix = []byte("raised")
 	for _, r.Fence = range []uint64{0, 8} {
-		wantEqual(t, "a stale token", c.undo(0, r), map[string]string{"raised": "updated skipped fenced"})
+		checkMapsEqual(t, "a stale token", c.runUndo(0, r), map[string]string{"raised": "updated skipped fenced"})
 	}
 	r.Prefix, r.Fence = nil, 10
-	wantEqual(t, "a newer token", c.undo(0, r), map[string]string{
+	checkMapsEqual(t, "a newer token", c.runUndo(0, r), map[string]string{
 		"same": "updated already-reverted", "raised": "updated reverted", "plain": "updated reverted",
 	})
 	for k, stale := range map[string]uint64{"same": 4, "raised": 9} {
@@ -441,34 +441,34 @@ func TestUndoRespectsFences(t *testing.T) {
 // TestUndoSeesPurgedDeletes checks that an item deleted after the undo window stays deleted, even
 // if its tombstone has been purged from all replicas.
 func TestUndoSeesPurgedDeletes(t *testing.T) {
-	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, frequentWatermarkRounds)
+	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, withFrequentWatermarkRounds)
 	c.set("closed", "old")
 	c.set("lost", "old")
-	r := client.UndoRequest{From: nextSecond(), Apply: true}
+	r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	c.remove("closed")
 	c.remove("lost")
-	r.To = nextSecond()
+	r.To = sleepUntilNextSecond()
 	c.set("closed", "good")
 	c.remove("closed")
 	c.EventuallyWithin(3*time.Minute, "the tombstones are purged", func() bool {
-		resp := c.get(0, &pb.GetRequest{Bucket: "b", Key: key("closed", ""), Options: &pb.ReadOptions{R: all}})
+		resp := c.get(0, &pb.GetRequest{Bucket: "b", Key: key("closed", ""), Options: &pb.ReadOptions{R: levelAll}})
 		return len(resp.GetContext()) == 0
 	})
-	wantEqual(t, "report", c.undo(0, r), map[string]string{"closed": "deleted skipped written-since", "lost": "deleted reverted"})
-	wantEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}})
+	checkMapsEqual(t, "report", c.runUndo(0, r), map[string]string{"closed": "deleted skipped written-since", "lost": "deleted reverted"})
+	checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}})
 }
 
-// TestUndoEndsWithinASecond checks that the end of the window is exact to the millisecond.
-func TestUndoEndsWithinASecond(t *testing.T) {
+// TestUndoWindowEndIsExact checks that the end of the window is exact to the millisecond.
+func TestUndoWindowEndIsExact(t *testing.T) {
 	for _, policy := range undoPolicies {
 		t.Run(policy.String(), func(t *testing.T) {
 			c := newUndoCluster(t, policy)
 			for _, k := range []string{"lost", "updated", "repaired"} {
 				c.set(k, "old")
 			}
-			r := client.UndoRequest{From: nextSecond(), Apply: true}
+			r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 			c.set("repaired", "bad")
-			nextSecond()
+			sleepUntilNextSecond()
 			c.remove("lost")
 			for i := range 4 { // the delete's timestamp can be ahead of the wall clock
 				now, err := c.Node(i).NextHLC()
@@ -480,26 +480,26 @@ func TestUndoEndsWithinASecond(t *testing.T) {
 			time.Sleep(time.Until(r.To))
 			c.set("updated", "good")
 			c.set("repaired", "good")
-			wantEqual(t, "report", c.undo(0, r), map[string]string{"lost": "deleted reverted", "repaired": "updated skipped written-since"})
-			wantEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}, "updated": {"good"}, "repaired": {"good"}})
+			checkMapsEqual(t, "report", c.runUndo(0, r), map[string]string{"lost": "deleted reverted", "repaired": "updated skipped written-since"})
+			checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}, "updated": {"good"}, "repaired": {"good"}})
 		})
 	}
 }
 
 // TestUndoSurvivesDamagedFullBackups checks that an undo falls back to the log.
 func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
-	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, frequentWatermarkRounds, func(_ int, cfg *config.Config) {
+	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, withFrequentWatermarkRounds, func(_ int, cfg *config.Config) {
 		cfg.BaseInterval = 2 * time.Second
 	})
 	random := rand.NewChaCha8([32]byte{})
 	for i := range 40 {
 		value := make([]byte, 10_000)
 		_, _ = random.Read(value) // it never fails
-		c.set(numbered("k", i), fmt.Sprintf("%x", value))
+		c.set(numberedName("k", i), fmt.Sprintf("%x", value))
 	}
 	want := c.sortedContents()
 	large := func() (paths []string) {
-		must(t, filepath.WalkDir(c.dir, func(path string, e fs.DirEntry, err error) error {
+		must(t, filepath.WalkDir(c.archiveDir, func(path string, e fs.DirEntry, err error) error {
 			if err == nil && strings.Contains(filepath.ToSlash(path), "/base/") && !strings.HasPrefix(e.Name(), ".") {
 				if info, err := e.Info(); err == nil && info.Mode().IsRegular() && info.Size() > 20_000 {
 					paths = append(paths, path)
@@ -510,64 +510,64 @@ func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
 		return paths
 	}
 	c.eventuallyWithWrites("a full backup has the items", func() bool { return len(large()) > 0 })
-	nextSecond()
-	r := client.UndoRequest{From: nextSecond(), Apply: true}
+	sleepUntilNextSecond()
+	r := client.UndoRequest{From: sleepUntilNextSecond(), Apply: true}
 	for k := range want {
 		c.remove(k)
 	}
-	r.To = nextSecond()
+	r.To = sleepUntilNextSecond()
 	for _, path := range large() {
 		object, err := os.ReadFile(path)
 		must(t, err)
 		object[len(object)/2]++
 		must(t, errors.Join(os.Remove(path), os.WriteFile(path, object, 0o600)))
 	}
-	c.undo(0, r)
+	c.runUndo(0, r)
 	if got := c.sortedContents(); !maps.EqualFunc(got, want, slices.Equal) {
 		t.Errorf("%d of %d items are back, or some have other values", len(got), len(want))
 	}
 }
 
-func TestUndoRefusals(t *testing.T) {
+func TestUndoRejectsInvalidRequests(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
-	refused := func(r client.UndoRequest, reason pb.Reason, text string) {
+	checkRejected := func(r client.UndoRequest, reason pb.Reason, text string) {
 		t.Helper()
-		if _, err := c.start(0, r); reasonOf(err) != rpcerr.ReasonName(reason) || !strings.Contains(err.Error(), text) {
+		if _, err := c.startUndo(0, r); reasonOf(err) != rpcerr.ReasonName(reason) || !strings.Contains(err.Error(), text) {
 			t.Errorf("got %v, want %v with %q", err, reason, text)
 		}
 	}
-	const invalid, noCut = pb.Reason_REASON_INVALID_ARGUMENT, pb.Reason_REASON_ARCHIVE
-	from := nextSecond()
+	const invalid, archiveReason = pb.Reason_REASON_INVALID_ARGUMENT, pb.Reason_REASON_ARCHIVE
+	from := sleepUntilNextSecond()
 	c.set("k", "bad")
-	to := nextSecond()
-	refused(client.UndoRequest{To: to}, invalid, "must be set")
-	refused(client.UndoRequest{From: to, To: from}, invalid, "before its end")
-	refused(client.UndoRequest{From: from, To: from}, invalid, "before its end")
-	refused(client.UndoRequest{From: from, To: to.Add(time.Hour)}, invalid, "in the future")
-	refused(client.UndoRequest{From: from, To: to, Fence: 1}, invalid, "not linearizable")
-	refused(client.UndoRequest{From: from.Add(-time.Hour), To: to}, noCut, "when backups were enabled")
+	to := sleepUntilNextSecond()
+	checkRejected(client.UndoRequest{To: to}, invalid, "must be set")
+	checkRejected(client.UndoRequest{From: to, To: from}, invalid, "before its end")
+	checkRejected(client.UndoRequest{From: from, To: from}, invalid, "before its end")
+	checkRejected(client.UndoRequest{From: from, To: to.Add(time.Hour)}, invalid, "in the future")
+	checkRejected(client.UndoRequest{From: from, To: to, Fence: 1}, invalid, "not linearizable")
+	checkRejected(client.UndoRequest{From: from.Add(-time.Hour), To: to}, archiveReason, "when backups were enabled")
 
 	_, err := c.Admin(0).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "b"})
 	must(t, err)
-	refused(client.UndoRequest{From: from, To: to}, pb.Reason_REASON_UNKNOWN_BUCKET, "does not exist")
+	checkRejected(client.UndoRequest{From: from, To: to}, pb.Reason_REASON_UNKNOWN_BUCKET, "does not exist")
 	c.createBucket(&pb.Bucket{Name: "b"})
-	refused(client.UndoRequest{From: from, To: to}, noCut, "created after")
+	checkRejected(client.UndoRequest{From: from, To: to}, archiveReason, "created after")
 
-	empty := nextSecond()
+	empty := sleepUntilNextSecond()
 	c.waitArchived(0)
 	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "b", To: "b", AtMs: to.UnixMilli()})
-	from = nextSecond()
-	refused(client.UndoRequest{From: empty, To: from}, noCut, "a restore into")
+	from = sleepUntilNextSecond()
+	checkRejected(client.UndoRequest{From: empty, To: from}, archiveReason, "a restore into")
 	c.remove("k")
-	r := client.UndoRequest{From: from, To: nextSecond()}
-	wantEqual(t, "a window after the restore", c.undo(0, r), map[string]string{"k": "deleted would-revert"})
+	r := client.UndoRequest{From: from, To: sleepUntilNextSecond()}
+	checkMapsEqual(t, "a window after the restore", c.runUndo(0, r), map[string]string{"k": "deleted would-revert"})
 
-	nextSecond()
+	sleepUntilNextSecond()
 	c.waitArchived(0)
-	removeLogsAround(t, c.dir, r.To)
-	refused(r, noCut, "missing")
+	removeLogsAround(t, c.archiveDir, r.To)
+	checkRejected(r, archiveReason, "missing")
 	c.setArchiving(false)
-	refused(r, noCut, "not enabled")
+	checkRejected(r, archiveReason, "not enabled")
 }
 
 // removeLogsAround deletes the log objects that cover the second before at.

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// watchAt opens a raw watch stream on one node and reads its first response.
-func (c *cluster) watchAt(at int, req *pb.WatchRequest) (pb.KV_WatchClient, error) {
+// openRawWatch opens a raw watch stream on one node and reads its first response.
+func (c *cluster) openRawWatch(at int, req *pb.WatchRequest) (pb.KV_WatchClient, error) {
 	ctx, cancel := context.WithTimeout(c.t.Context(), testcluster.DefaultTimeout)
 	c.t.Cleanup(cancel)
 	stream, err := c.KV(at).Watch(ctx, req)
@@ -25,8 +25,8 @@ func (c *cluster) watchAt(at int, req *pb.WatchRequest) (pb.KV_WatchClient, erro
 	return stream, err
 }
 
-// endOf reads a stream to its end and returns the error.
-func endOf(stream pb.KV_WatchClient) error {
+// drainWatchStream reads a stream to its end and returns the error.
+func drainWatchStream(stream pb.KV_WatchClient) error {
 	for {
 		if _, err := stream.Recv(); err != nil {
 			return err
@@ -39,30 +39,30 @@ func endOf(stream pb.KV_WatchClient) error {
 func TestWatchOnAPartitionedNode(t *testing.T) {
 	for name, partition := range map[string]func(*cluster){
 		"minority":        func(c *cluster) { c.Isolate(2) },
-		"one broken link": func(c *cluster) { c.CutBoth(1, 2) },
+		"one broken link": func(c *cluster) { c.CutLinkBothWays(1, 2) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+			c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 			c.setArchiving(true)
 			c.waitArchived(2)
 			start := time.Now()
-			stream, err := c.watchAt(2, &pb.WatchRequest{})
+			stream, err := c.openRawWatch(2, &pb.WatchRequest{})
 			must(t, err)
 			partition(c)
-			wantReason(t, "a running watch", endOf(stream), pb.Reason_REASON_NOT_READY)
-			_, err = c.watchAt(2, &pb.WatchRequest{})
+			wantReason(t, "a running watch", drainWatchStream(stream), pb.Reason_REASON_NOT_READY)
+			_, err = c.openRawWatch(2, &pb.WatchRequest{})
 			wantReason(t, "a new watch", err, pb.Reason_REASON_NOT_READY)
 
 			c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v")})
-			w := c.watch(c.Client(), "", client.WatchOptions{From: start})
+			w := c.startWatch(c.Client(), "", client.WatchOptions{From: start})
 			c.Eventually("a client gets the write from another node", func() bool {
-				must(t, w.failed())
+				must(t, w.lastErr())
 				return w.values()["k"] == "v"
 			})
 
 			c.Heal()
 			c.Eventually("the node serves watches again", func() bool {
-				_, err := c.watchAt(2, &pb.WatchRequest{})
+				_, err := c.openRawWatch(2, &pb.WatchRequest{})
 				return err == nil
 			})
 		})
@@ -73,13 +73,13 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 // node, the watch ends before any checkpoint passes the member's new writes.
 func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.Crash(2)
-	c.CutBoth(0, 2)
+	c.CutLinkBothWays(0, 2)
 	down := c.waitArchived(0)
-	stream, err := c.watchAt(0, &pb.WatchRequest{FromMs: down.UnixMilli()})
+	stream, err := c.openRawWatch(0, &pb.WatchRequest{FromMs: down.UnixMilli()})
 	must(t, err)
 	c.waitArchived(0)
 	for until := int64(0); until <= down.UnixMilli(); {
@@ -111,16 +111,16 @@ func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 // After a bucket is dropped and recreated, a watch can resume from a checkpoint of the new bucket
 // but not from one of the old bucket.
 func TestWatchOfARecreatedBucket(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	beforeAll := c.waitArchived(0).Add(time.Second)
 	c.waitArchived(0)
-	from := c.Client()
+	cl := c.Client()
 	c.createBucket(&pb.Bucket{Name: "b"})
 	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("old", ""), Value: []byte("v")})
-	early := c.watch(from, "b", client.WatchOptions{From: beforeAll})
-	must(t, early.failed()) // allowed, because no earlier bucket had this name
-	running := c.watch(from, "b", client.WatchOptions{})
+	early := c.startWatch(cl, "b", client.WatchOptions{From: beforeAll})
+	must(t, early.lastErr()) // allowed, because no earlier bucket had this name
+	running := c.startWatch(cl, "b", client.WatchOptions{})
 	checkpoint := running.checkpoints()[0]
 
 	_, err := c.Admin(0).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "b"})
@@ -128,24 +128,24 @@ func TestWatchOfARecreatedBucket(t *testing.T) {
 	c.createBucket(&pb.Bucket{Name: "b"})
 	created := time.Now()
 	c.put(0, &pb.PutRequest{Bucket: "b", Key: key("new", ""), Value: []byte("v")})
-	err = c.watch(from, "b", client.WatchOptions{From: checkpoint}).failed()
+	err = c.startWatch(cl, "b", client.WatchOptions{From: checkpoint}).lastErr()
 	if !errors.Is(err, client.ErrWatchTooOld) {
 		t.Errorf("from a checkpoint of the dropped bucket: %v, want ErrWatchTooOld", err)
 	}
-	fresh := c.watch(from, "b", client.WatchOptions{From: created})
-	must(t, fresh.failed())
+	fresh := c.startWatch(cl, "b", client.WatchOptions{From: created})
+	must(t, fresh.lastErr())
 	for name, w := range map[string]*watchRecorder{
 		"from the creation":         fresh,
-		"from its first checkpoint": c.watch(from, "b", client.WatchOptions{From: fresh.checkpoints()[0]}),
-		"from the beginning":        c.watch(from, "b", client.WatchOptions{Beginning: true}),
+		"from its first checkpoint": c.startWatch(cl, "b", client.WatchOptions{From: fresh.checkpoints()[0]}),
+		"from the beginning":        c.startWatch(cl, "b", client.WatchOptions{Beginning: true}),
 	} {
 		w.waitCheckpointAfter(time.Now())
 		if got, want := w.values(), map[string]string{"new": "v"}; !maps.Equal(got, want) {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}
 	}
-	c.Eventually("the watch of the dropped bucket ends", func() bool { return running.failed() != nil })
-	if err := running.failed(); !errors.Is(err, client.ErrUnknownBucket) {
+	c.Eventually("the watch of the dropped bucket ends", func() bool { return running.lastErr() != nil })
+	if err := running.lastErr(); !errors.Is(err, client.ErrUnknownBucket) {
 		t.Errorf("the watch of the dropped bucket ends with %v, want ErrUnknownBucket", err)
 	}
 }
@@ -156,7 +156,7 @@ func TestScanOfADroppedBucket(t *testing.T) {
 	c.createBucket(&pb.Bucket{Name: "b"})
 	value := make([]byte, 1<<20)
 	for i := range 32 { // more than flow control lets the node send ahead
-		c.put(0, &pb.PutRequest{Bucket: "b", Key: key(numbered("k", i), ""), Value: value})
+		c.put(0, &pb.PutRequest{Bucket: "b", Key: key(numberedName("k", i), ""), Value: value})
 	}
 	stream, err := c.KV(0).Scan(t.Context(), &pb.ScanRequest{Bucket: "b"})
 	must(t, err)
@@ -173,23 +173,23 @@ func TestScanOfADroppedBucket(t *testing.T) {
 // The spool of a node whose disk was rolled back lacks its later writes, so a watch reads them from
 // the archive.
 func TestWatchAfterADiskRollback(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.Stop(1)
-	putBack := c.SnapshotDisk(1)
+	rollBackDisk := c.SnapshotDisk(1)
 	c.startAndWaitReady(1)
 	c.waitArchived(0) // the first log segments after a restart contain the writes of all nodes
-	start := nextSecond()
-	c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: replicas(3)}})
+	start := sleepUntilNextSecond()
+	c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: consistencyReplicas(3)}})
 	c.waitArchived(0)
 	c.Stop(1)
-	putBack()
+	rollBackDisk()
 	c.startAndWaitReady(1)
 	c.Eventually("n2 detects the rollback", func() bool {
 		return strings.Contains(c.Log(1), "the data directory is older")
 	})
-	w := c.watch(c.Client(), "", client.WatchOptions{From: start})
+	w := c.startWatch(c.Client(), "", client.WatchOptions{From: start})
 	w.waitCheckpointAfter(time.Now())
 	if got := w.values()["k"]; got != "v" {
 		t.Errorf("the watch shows %q, want the write that n2 coordinated", got)

@@ -24,25 +24,25 @@ type watchRecorder struct {
 	done   chan struct{}
 
 	mu              sync.Mutex
-	last            map[string]client.Event // latest event by partition key
-	seen            map[string]bool         // every value delivered so far
+	latestEvents    map[string]client.Event // latest event by partition key
+	seenValues      map[string]bool         // every value delivered so far
 	checkpointTimes []time.Time
 	err             error
 }
 
-// watch starts watching a bucket and waits for the first checkpoint or an error.
-func (c *cluster) watch(from *client.Client, bucket string, o client.WatchOptions) *watchRecorder {
+// startWatch starts watching a bucket and waits for the first checkpoint or an error.
+func (c *cluster) startWatch(cl *client.Client, bucket string, o client.WatchOptions) *watchRecorder {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watchRecorder{c: c, cancel: cancel, done: make(chan struct{}), last: map[string]client.Event{}, seen: map[string]bool{}}
+	w := &watchRecorder{c: c, cancel: cancel, done: make(chan struct{}), latestEvents: map[string]client.Event{}, seenValues: map[string]bool{}}
 	go func() {
 		defer close(w.done)
-		for changes, err := range from.Watch(ctx, bucket, o, client.Timeout(callTimeout)) {
+		for changes, err := range cl.Watch(ctx, bucket, o, client.Timeout(callTimeout)) {
 			w.recordChanges(changes, err)
 		}
 	}()
 	c.t.Cleanup(w.stop)
-	c.Eventually("the stream begins", func() bool { return len(w.checkpoints()) > 0 || w.failed() != nil })
+	c.Eventually("the stream begins", func() bool { return len(w.checkpoints()) > 0 || w.lastErr() != nil })
 	return w
 }
 
@@ -51,11 +51,11 @@ func (w *watchRecorder) recordChanges(changes client.Changes, err error) {
 	defer w.mu.Unlock()
 	for _, e := range changes.Events {
 		k := string(e.Key.Partition)
-		if e.Last().Compare(w.last[k].Last()) >= 0 {
-			w.last[k] = e
+		if e.Last().Compare(w.latestEvents[k].Last()) >= 0 {
+			w.latestEvents[k] = e
 		}
 		for _, v := range e.Versions {
-			w.seen[string(v.Value)] = true
+			w.seenValues[string(v.Value)] = true
 		}
 	}
 	if !changes.Until.IsZero() {
@@ -69,7 +69,7 @@ func (w *watchRecorder) stop() {
 	<-w.done
 }
 
-func (w *watchRecorder) failed() error {
+func (w *watchRecorder) lastErr() error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.err
@@ -86,7 +86,7 @@ func (w *watchRecorder) values() map[string]string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	out := map[string]string{}
-	for k, e := range w.last {
+	for k, e := range w.latestEvents {
 		if value, err := e.Value(); err == nil {
 			out[k] = string(value)
 		}
@@ -98,7 +98,7 @@ func (w *watchRecorder) values() map[string]string {
 func (w *watchRecorder) waitCheckpointAfter(at time.Time) {
 	w.c.t.Helper()
 	w.c.eventuallyWithWrites("a checkpoint after "+at.Format(time.TimeOnly), func() bool {
-		if err := w.failed(); err != nil {
+		if err := w.lastErr(); err != nil {
 			w.c.t.Fatal(err)
 		}
 		all := w.checkpoints()
@@ -109,11 +109,11 @@ func (w *watchRecorder) waitCheckpointAfter(at time.Time) {
 // TestWatchMissesNothing checks that all acknowledged writes of several writers arrive while one
 // node is killed and another restarts, also when resuming from any checkpoint.
 func TestWatchMissesNothing(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.createBucket(&pb.Bucket{Name: "b", Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW})
-	from := c.Client()
-	w := c.watch(from, "b", client.WatchOptions{})
+	cl := c.Client()
+	w := c.startWatch(cl, "b", client.WatchOptions{})
 
 	type write struct {
 		key, value string
@@ -127,7 +127,7 @@ func TestWatchMissesNothing(t *testing.T) {
 		writers.Go(func() {
 			for n := 0; ctx.Err() == nil; n++ {
 				key, at := fmt.Sprintf("k%d-%d", i, n), time.Now()
-				if _, err := from.Set(context.Background(), "b", client.NewKey(key, ""), []byte("v"+key)); err == nil {
+				if _, err := cl.Set(context.Background(), "b", client.NewKey(key, ""), []byte("v"+key)); err == nil {
 					mu.Lock()
 					acknowledged = append(acknowledged, write{key, "v" + key, at})
 					mu.Unlock()
@@ -136,7 +136,7 @@ func TestWatchMissesNothing(t *testing.T) {
 			}
 		})
 	}
-	grows := func() {
+	waitForMoreWrites := func() {
 		t.Helper()
 		mu.Lock()
 		want := len(acknowledged) + 200
@@ -144,12 +144,12 @@ func TestWatchMissesNothing(t *testing.T) {
 		c.Eventually("more writes", func() bool { mu.Lock(); defer mu.Unlock(); return len(acknowledged) >= want })
 	}
 	c.Eventually("some checkpoints", func() bool { return len(w.checkpoints()) >= 3 })
-	grows()
+	waitForMoreWrites()
 	c.Crash(3)
-	grows()
+	waitForMoreWrites()
 	c.Stop(4)
 	c.Start(4)
-	grows()
+	waitForMoreWrites()
 	cancel()
 	writers.Wait()
 	end := time.Now()
@@ -168,7 +168,7 @@ func TestWatchMissesNothing(t *testing.T) {
 	}
 	var again []*watchRecorder
 	for _, at := range checkpoints {
-		again = append(again, c.watch(from, "b", client.WatchOptions{From: at}))
+		again = append(again, c.startWatch(cl, "b", client.WatchOptions{From: at}))
 	}
 	for i, at := range checkpoints {
 		again[i].waitCheckpointAfter(end)
@@ -186,24 +186,24 @@ func TestWatchMissesNothing(t *testing.T) {
 // log, are read from the archive.
 func TestWatchWhenANodeLeaves(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.waitArchived(0) // initially each node also archives writes that other nodes coordinated
-	from := c.Client()
-	w := c.watch(from, "", client.WatchOptions{})
+	cl := c.Client()
+	w := c.startWatch(cl, "", client.WatchOptions{})
 	want := map[string]string{}
 	write := func(first, at int) {
 		for i := first; i < first+100; i++ {
-			want[numbered("k", i)] = "v"
-			c.put(at, &pb.PutRequest{Key: key(numbered("k", i), ""), Value: []byte("v")})
+			want[numberedName("k", i)] = "v"
+			c.put(at, &pb.PutRequest{Key: key(numberedName("k", i), ""), Value: []byte("v")})
 		}
 	}
 	write(0, 3)
-	c.apply(0, c.change(pb.RingChange_KIND_LEAVE, 3))
+	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 3))
 	<-c.Node(3).Done()
 	write(100, 0)
 	end := time.Now()
-	late := c.watch(from, "", client.WatchOptions{From: w.checkpoints()[0]})
+	late := c.startWatch(cl, "", client.WatchOptions{From: w.checkpoints()[0]})
 	for who, w := range map[string]*watchRecorder{"the continuous watch": w, "the resumed watch": late} {
 		w.waitCheckpointAfter(end)
 		if got := w.values(); !maps.Equal(got, want) {
@@ -215,28 +215,28 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 // TestWatchFromTheBeginning builds a copy of a bucket from a watch: first the existing items, then
 // updates, deletes and expirations.
 func TestWatchFromTheBeginning(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchive(t))})
-	from := c.Client()
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	cl := c.Client()
 	set := func(key, value string, opts ...client.CallOption) {
 		t.Helper()
-		_, err := from.Set(t.Context(), "", client.NewKey(key, ""), []byte(value), append(opts, client.Timeout(callTimeout))...)
+		_, err := cl.Set(t.Context(), "", client.NewKey(key, ""), []byte(value), append(opts, client.Timeout(callTimeout))...)
 		must(t, err)
 	}
 	want := map[string]string{}
 	for i := range 50 {
-		want[numbered("a", i)] = "old"
-		set(numbered("a", i), "old")
+		want[numberedName("a", i)] = "old"
+		set(numberedName("a", i), "old")
 	}
 	set("b", "another prefix")
 	for _, o := range []client.WatchOptions{{}, {Beginning: true}} {
-		for _, err := range from.Watch(t.Context(), "", o) {
+		for _, err := range cl.Watch(t.Context(), "", o) {
 			if e, ok := errors.AsType[*client.Error](err); !ok || e.Reason != "ARCHIVE" {
 				t.Errorf("without an archive: %v", err)
 			}
 		}
 	}
 	c.setArchiving(true)
-	w := c.watch(from, "", client.WatchOptions{Beginning: true, Prefix: []byte("a")})
+	w := c.startWatch(cl, "", client.WatchOptions{Beginning: true, Prefix: []byte("a")})
 	if got := w.values(); !maps.Equal(got, want) {
 		t.Errorf("%d items at first, want %d", len(got), len(want))
 	}
@@ -244,7 +244,7 @@ func TestWatchFromTheBeginning(t *testing.T) {
 	want["a0007"] = "new"
 	set("a0050", "created")
 	want["a0050"] = "created"
-	_, err := from.Delete(t.Context(), "", client.NewKey("a0008", ""))
+	_, err := cl.Delete(t.Context(), "", client.NewKey("a0008", ""))
 	must(t, err)
 	delete(want, "a0008")
 	expires := time.Now().Add(time.Hour)
@@ -258,13 +258,13 @@ func TestWatchFromTheBeginning(t *testing.T) {
 	if got := w.values(); !maps.Equal(got, want) {
 		t.Errorf("%d items, want %d", len(got), len(want))
 	}
-	if e := w.last["a0008"]; len(e.Versions) != 1 || !e.Versions[0].Tombstone || e.Versions[0].Time().IsZero() {
+	if e := w.latestEvents["a0008"]; len(e.Versions) != 1 || !e.Versions[0].Tombstone || e.Versions[0].Time().IsZero() {
 		t.Errorf("deleted: %+v", e)
 	}
-	if left := w.last["a0009"].Versions[0].Expires.Sub(expires).Abs(); left > time.Minute {
+	if left := w.latestEvents["a0009"].Versions[0].Expires.Sub(expires).Abs(); left > time.Minute {
 		t.Errorf("expires %v from when it should", left)
 	}
-	if _, seen := w.last["b"]; seen {
+	if _, seen := w.latestEvents["b"]; seen {
 		t.Error("the watch delivered an item outside its prefix")
 	}
 }
@@ -272,17 +272,17 @@ func TestWatchFromTheBeginning(t *testing.T) {
 // TestWatchOfALargeItem does not run in parallel, because under the race detector its value starves
 // other test clusters for seconds.
 func TestWatchOfALargeItem(t *testing.T) {
-	c := newCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
-	from := c.Client()
+	cl := c.Client()
 	large := strings.Repeat("large", 1<<20) // exceeds gRPC's default message size limit
 	set := func(value string) {
 		t.Helper()
-		_, err := from.Set(t.Context(), "", client.NewKey("a", ""), []byte(value), client.Timeout(callTimeout))
+		_, err := cl.Set(t.Context(), "", client.NewKey("a", ""), []byte(value), client.Timeout(callTimeout))
 		must(t, err)
 	}
 	set(large)
-	w := c.watch(from, "", client.WatchOptions{Beginning: true})
+	w := c.startWatch(cl, "", client.WatchOptions{Beginning: true})
 	if w.values()["a"] != large {
 		t.Error("the initial events lack the large item")
 	}
@@ -294,9 +294,9 @@ func TestWatchOfALargeItem(t *testing.T) {
 }
 
 func TestWatchRejectsInvalidRequests(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
-	from := c.Client()
+	cl := c.Client()
 	for what, o := range map[string]struct {
 		bucket string
 		client.WatchOptions
@@ -309,7 +309,7 @@ func TestWatchRejectsInvalidRequests(t *testing.T) {
 		"two beginnings":     {"", client.WatchOptions{From: time.Now(), Beginning: true}, client.ErrInvalidArgument},
 		"no such bucket":     {"none", client.WatchOptions{}, client.ErrUnknownBucket},
 	} {
-		for changes, err := range from.Watch(t.Context(), o.bucket, o.WatchOptions) {
+		for changes, err := range cl.Watch(t.Context(), o.bucket, o.WatchOptions) {
 			if !errors.Is(err, o.want) {
 				t.Errorf("%s: %+v, %v", what, changes, err)
 				break
@@ -321,7 +321,7 @@ func TestWatchRejectsInvalidRequests(t *testing.T) {
 // TestWatchOfARestoredBucket checks that a watch cannot resume from before a restore, because
 // restored items produce no events.
 func TestWatchOfARestoredBucket(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchive(t))})
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "from"})
@@ -329,13 +329,13 @@ func TestWatchOfARestoredBucket(t *testing.T) {
 	c.put(0, &pb.PutRequest{Bucket: "from", Key: key("k", ""), Value: []byte("v")})
 	c.waitArchived(0)
 	c.restoreAndWait(0, &pb.RestoreBucketRequest{Bucket: "from", To: "to"})
-	from := c.Client()
-	for changes, err := range from.Watch(t.Context(), "to", client.WatchOptions{From: before}) {
+	cl := c.Client()
+	for changes, err := range cl.Watch(t.Context(), "to", client.WatchOptions{From: before}) {
 		if !errors.Is(err, client.ErrWatchTooOld) {
 			t.Fatalf("from before the restore: %+v, %v", changes, err)
 		}
 	}
-	w := c.watch(from, "to", client.WatchOptions{Beginning: true})
+	w := c.startWatch(cl, "to", client.WatchOptions{Beginning: true})
 	c.put(0, &pb.PutRequest{Bucket: "to", Key: key("new", ""), Value: []byte("v")})
 	w.waitCheckpointAfter(time.Now())
 	if got, want := w.values(), map[string]string{"k": "v", "new": "v"}; !maps.Equal(got, want) {

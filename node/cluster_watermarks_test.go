@@ -13,34 +13,34 @@ import (
 // partitions.
 func TestWatermarksDuringPartitionSplit(t *testing.T) {
 	long.Test(t)
-	c := newCluster(t, testcluster.Options{Nodes: 4, ManualMoves: true, Configure: fewPartitions})
+	c := newCluster(t, testcluster.Options{Nodes: 4, ManualRebalance: true, Configure: withFewPartitions})
 	n := c.Node(0)
 	const changed = 5
 	stable := n.Ring()
 	first, last := stable.PartitionRange(changed)
-	c.deliverEpoch(c.leaveEpoch(3, 2), 0)
-	cut := n.Ring()
-	if cut.Partitions() != 2*jointPartitions {
-		t.Fatalf("%d partitions", cut.Partitions())
+	c.deliverEpoch(c.jointEpochForLeave(3, 2), 0)
+	split := n.Ring()
+	if split.Partitions() != 2*smallPartitionCount {
+		t.Fatalf("%d partitions", split.Partitions())
 	}
-	floor, err := n.NextHLC()
+	lowWatermark, err := n.NextHLC()
 	if err != nil {
 		t.Fatal(err)
 	}
 	want := func(within bool) {
 		t.Helper()
-		for p := range cut.Partitions() {
-			at, _ := cut.PartitionRange(p)
-			if got := n.LowWatermarkAt(at) == floor; got != (within == (at >= first && at <= last)) {
-				t.Errorf("partition %d of %d has the new low watermark: %v", p, cut.Partitions(), got)
+		for p := range split.Partitions() {
+			at, _ := split.PartitionRange(p)
+			if got := n.LowWatermarkAt(at) == lowWatermark; got != (within == (at >= first && at <= last)) {
+				t.Errorf("partition %d of %d has the new low watermark: %v", p, split.Partitions(), got)
 			}
 		}
 	}
-	if err := n.AdvanceLowWatermark(t.Context(), first, last, floor); err != nil {
+	if err := n.AdvanceLowWatermark(t.Context(), first, last, lowWatermark); err != nil {
 		t.Fatal(err)
 	}
 	want(true)
-	if err := n.AdvanceLowWatermark(t.Context(), 0, math.MaxUint64, floor); err != nil {
+	if err := n.AdvanceLowWatermark(t.Context(), 0, math.MaxUint64, lowWatermark); err != nil {
 		t.Fatal(err)
 	}
 	_ = n.DropPartition(t.Context(), stable, changed) // the epoch is stale, so the items are kept
@@ -51,17 +51,17 @@ func TestWatermarksDuringPartitionSplit(t *testing.T) {
 // must not count for the new partition 5.
 func TestRebuildDuringPartitionSplit(t *testing.T) {
 	long.Test(t)
-	c := newCluster(t, testcluster.Options{Nodes: 3, ManualMoves: true, Configure: fewPartitions})
+	c := newCluster(t, testcluster.Options{Nodes: 3, ManualRebalance: true, Configure: withFewPartitions})
 	n := c.Node(0)
 	c.Stop(1)
 	c.Stop(2)
 	n.SimulateDiskRollback()
 	stable := n.Ring()
-	cut, err := ring.Split(stable.Base, 2*jointPartitions, stable.Base.Version()+1)
+	split, err := ring.Split(stable.Base, 2*smallPartitionCount, stable.Base.Version()+1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	joint, err := stable.Begin(cut)
+	joint, err := stable.Begin(split)
 	if err != nil {
 		t.Fatal(err)
 	}

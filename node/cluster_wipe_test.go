@@ -16,7 +16,7 @@ import (
 
 // waitDeparted waits until a node stops because it has left the cluster, and reports whether its data
 // directory was then wiped.
-func (c *cluster) waitDeparted(i int) (renewed bool) {
+func (c *cluster) waitDeparted(i int) (wiped bool) {
 	c.t.Helper()
 	n := c.Node(i)
 	select {
@@ -27,12 +27,12 @@ func (c *cluster) waitDeparted(i int) (renewed bool) {
 	if !errors.Is(n.Err(), node.ErrDeparted) {
 		c.t.Fatalf("%s has stopped with %v", c.Name(i), n.Err())
 	}
-	renewed, err := n.Renew()
+	wiped, err := n.Renew()
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	c.Stop(i)
-	return renewed
+	return wiped
 }
 
 // startAndCheckNotWiped starts a node and checks that it keeps running, and keeps its data, over several ring check
@@ -53,7 +53,7 @@ func (c *cluster) startAndCheckNotWiped(i int, why string) {
 		c.t.Errorf("%s: %s has stopped: %v", why, c.Name(i), n.Err())
 	case <-time.After(5 * topology.RingCheckInterval):
 	}
-	if renewed, err := n.Renew(); renewed || err != nil || c.ID(i) != id {
+	if wiped, err := n.Renew(); wiped || err != nil || c.ID(i) != id {
 		c.t.Errorf("%s: the data of %s was deleted, %v", why, c.Name(i), err)
 	}
 }
@@ -62,20 +62,20 @@ func (c *cluster) startAndCheckNotWiped(i int, why string) {
 // after a member has learned of its departure, and can then rejoin.
 func TestWipeAndRejoin(t *testing.T) {
 	long.Test(t)
-	archived := withLongRequestTimeout(newArchive(t))
+	archived := withLongRequestTimeout(newArchiveConfigurer(t))
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(i int, cfg *config.Config) {
 		archived(i, cfg)
 		cfg.Renew = true
 	}})
 	c.setArchiving(true)
 	c.startSpareNodes(3)
-	c.apply(0, c.change(pb.RingChange_KIND_ADD, 3))
+	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_ADD, 3))
 	for i := range 50 {
-		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 	}
 	c.Crash(3)
 	c.startAndCheckNotWiped(3, "a member that was dead")
-	c.apply(0, c.change(pb.RingChange_KIND_LEAVE, 3))
+	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 3))
 	if c.waitDeparted(3) {
 		t.Error("the data was deleted by the process that was a member")
 	}
@@ -90,11 +90,11 @@ func TestWipeAndRejoin(t *testing.T) {
 	if c.ID(3) == before {
 		t.Error("the node has its old id")
 	}
-	if e := c.apply(0, c.change(pb.RingChange_KIND_ADD, 3)); len(e.Base.Members()) != 4 {
+	if e := c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_ADD, 3)); len(e.Base.Members()) != 4 {
 		t.Errorf("%d members", len(e.Base.Members()))
 	}
 	for i := range 50 {
-		c.wantQuorum(i%4, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
+		c.checkQuorumRead(i%4, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 	}
 }
 
@@ -104,8 +104,8 @@ func TestNoWipeInAnotherCluster(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, SpareNodes: 1, Configure: func(_ int, cfg *config.Config) { cfg.Renew = true }})
 	c.startSpareNodes(3)
-	c.apply(0, c.change(pb.RingChange_KIND_ADD, 3))
-	c.apply(0, c.change(pb.RingChange_KIND_LEAVE, 3))
+	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_ADD, 3))
+	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 3))
 	c.waitDeparted(3)
 	for i := range 3 {
 		c.Stop(i)
@@ -128,23 +128,23 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 				// n4 and n5 share no partition.
 				cfg.Renew, cfg.Zone = true, []string{"a", "b", "c", "c", "c"}[i]
 			}})
-			dead := func(i int) {
+			crashAndWait := func(i int) {
 				c.Crash(i)
-				for _, by := range c.alive() {
+				for _, by := range c.runningNodes() {
 					c.Eventually(c.Name(i)+" is dead", func() bool { return c.Liveness(i, by) == pb.Liveness_LIVENESS_DEAD })
 				}
 			}
-			dead(4)
+			crashAndWait(4)
 			for i := range 200 {
-				c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: all}})
+				c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
 			}
-			if c.hints(3) == 0 {
+			if c.pendingHints(3) == 0 {
 				t.Fatal("n4 holds no hints for n5")
 			}
 			if kind == pb.RingChange_KIND_REMOVE {
-				dead(3)
+				crashAndWait(3)
 			}
-			c.apply(0, c.change(kind, 3))
+			c.applyRingChanges(0, c.ringChange(kind, 3))
 			for range 2 {
 				c.Stop(3)
 				c.startAndCheckNotWiped(3, "it keeps hints for n5")
@@ -158,7 +158,7 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 				}
 			}
 			for i := range 200 {
-				c.wantQuorum(i%3, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
+				c.checkQuorumRead(i%3, key(fmt.Sprint("item-", i), ""), fmt.Sprint(i))
 			}
 		})
 	}

@@ -46,7 +46,7 @@ func (n *Node) newConsole() http.Handler {
 	return n.opts.Console(Inside{
 		Conn: inprocess.NewConn(n.admission,
 			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
-			inprocess.Service{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewGuarantees(n.kv)},
+			inprocess.Service{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewSessionGuarantees(n.kv)},
 			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),
 		Private: func(ctx context.Context) bool {
 			c := tlsconn.FromContext(ctx)
@@ -59,7 +59,7 @@ func (n *Node) newConsole() http.Handler {
 			}
 			return caller.Name
 		},
-		History: n.activity.Moments,
+		History: n.activity.LastHourLoad,
 		Rights:  n.cfg.Rights(), Hosts: localHostnames(n.cfg), Cluster: n.cfg.Cluster, Node: n.cfg.Name,
 	})
 }

@@ -16,7 +16,7 @@ import (
 // TestDrillMetrics records the results of restore and failover drills, also through other nodes,
 // and checks the metrics for drill age, failed drills, and missed RPOs and RTOs.
 func TestDrillMetrics(t *testing.T) {
-	configure, dir := newArchive(t), ""
+	configure, dir := newArchiveConfigurer(t), ""
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.StartWith(t, func(cfg *config.Config) {
 			configure(0, cfg)

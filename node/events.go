@@ -98,7 +98,7 @@ func (r *eventRouter) onGossipUpdate(peer membership.Node) {
 }
 
 // onHealthChange is called when the failure detector changes a peer's state. It must not block.
-func (r *eventRouter) onHealthChange(c membership.Change) {
+func (r *eventRouter) onHealthChange(c membership.StateChange) {
 	level := slog.LevelInfo
 	if c.To == membership.Dead && c.From != membership.Left && r.view.Snapshot().IsMember(c.Node) {
 		level = slog.LevelWarn

@@ -66,7 +66,7 @@ func (n *Node) SendHint(ctx context.Context, to ring.NodeID, epoch uint64, item 
 // RebalanceBlockers polls the other nodes and returns the conditions that block the commit of the current
 // rebalance.
 func (n *Node) RebalanceBlockers(ctx context.Context) []ring.Block {
-	return n.rangeStreamer.PollCommitBlockers(ctx, transfer.NewTracker(n.metadataManager.Epoch(),
+	return n.rangeStreamer.PollCommitBlockers(ctx, transfer.NewCompletionTracker(n.metadataManager.Epoch(),
 		n.metadataManager.Snapshot().DistinctQuorums()))
 }
 
@@ -90,7 +90,7 @@ func (n *Node) PeerReportsIncomplete(ctx context.Context, by ring.NodeID, item c
 		return false, false, err
 	}
 	all, err := n.replicas.Range(ctx, by, coordinator.RangeRequest{Bucket: item.Bucket, Group: 3, Epoch: epoch})
-	return one.Incomplete, all.Incomplete, err
+	return one.StillStreaming, all.StillStreaming, err
 }
 
 // StreamingProgress returns the progress of the node's range streaming.
@@ -130,16 +130,16 @@ func (n *Node) SimulateDiskRollback() {
 
 // AdvanceLowWatermark advances the low watermark of a token range at N=3, as if the range had been fully
 // streamed.
-func (n *Node) AdvanceLowWatermark(ctx context.Context, first, last ring.Token, floor causal.HLC) error {
-	w := transfer.Task{Transfer: storage.Transfer{First: uint64(first), Last: uint64(last), Group: 3}}
-	return n.watermarks.AdvanceStreamedWatermarks(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: floor}})
+func (n *Node) AdvanceLowWatermark(ctx context.Context, first, last ring.Token, lowWatermark causal.HLC) error {
+	w := transfer.Task{Transfer: storage.Transfer{FirstToken: uint64(first), LastToken: uint64(last), Group: 3}}
+	return n.watermarks.AdvanceStreamedWatermarks(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: lowWatermark}})
 }
 
 // DropPartition drops partition p at N=3, as if the drop had been planned at epoch e.
 func (n *Node) DropPartition(ctx context.Context, e *ring.Epoch, p int) error {
 	first, last := e.PartitionRange(p)
-	_, err := n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, First: uint64(first),
-		Last: uint64(last)})
+	_, err := n.rangeStreamer.DropRange(ctx, e, transfer.Range{Partition: p, Group: 3, FirstToken: uint64(first),
+		LastToken: uint64(last)})
 	return err
 }
 
@@ -161,15 +161,15 @@ func (n *Node) ResumeRebuild(ctx context.Context, e *ring.Epoch, p int) bool {
 	return n.store.WatermarksFor(3, uint64(first)).Rebuilding
 }
 
-// ProgressAtStart returns the rebalance progress that the node reports before it has planned which
+// InitialRebalanceProgress returns the rebalance progress that the node reports before it has planned which
 // ranges to stream.
-func (n *Node) ProgressAtStart() *pb.MoveProgress {
+func (n *Node) InitialRebalanceProgress() *pb.MoveProgress {
 	return n.rangeStreamer.ProgressForEpochs(0, 0)
 }
 
 // ExhaustMemoryQuota reserves the entire memory quota for large requests, and returns a function
 // that releases it.
-func (n *Node) ExhaustMemoryQuota(t interface{ Fatal(...any) }) (giveBack func()) {
+func (n *Node) ExhaustMemoryQuota(t interface{ Fatal(...any) }) (release func()) {
 	var s inflight.Reservation
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
@@ -179,9 +179,9 @@ func (n *Node) ExhaustMemoryQuota(t interface{ Fatal(...any) }) (giveBack func()
 	return s.Release
 }
 
-// Keys returns the number of shared cluster keys and the 1-based index of the key that encrypts
+// ClusterKeyState returns the number of shared cluster keys and the 1-based index of the key that encrypts
 // gossip, or 0 if gossip is not encrypted.
-func (n *Node) Keys() (shared, inUse int) {
+func (n *Node) ClusterKeyState() (shared, inUse int) {
 	keys := n.accessControl.Manager().Keys()
 	if k, used := keys.Active(n.opts.Now()); used && n.membership.Stats().Encrypted {
 		inUse = len(keys) - slices.Index(keys, k)
@@ -202,7 +202,7 @@ func (n *Node) ReadLinearizable(ctx context.Context, req coordinator.GetRequest)
 // StartVote delivers a Paxos message to the node's local acceptor.
 func (n *Node) StartVote(
 	ctx context.Context, v storage.VoteRequest,
-) (register.Answer[causal.State], storage.Commit, error) {
+) (register.Reply[causal.State], storage.Commit, error) {
 	return n.store.Acceptor().StartVote(ctx, v)
 }
 

@@ -10,15 +10,15 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// TestGuaranteesPermissions checks that a request with a session token needs the permission of its
+// TestSessionGuaranteePermissions checks that a request with a session token needs the permission of its
 // KV method.
-func TestGuaranteesPermissions(t *testing.T) {
+func TestSessionGuaranteePermissions(t *testing.T) {
 	t.Parallel()
 	g, key := startSecureNode(t, keepDefaultConfig), itemKey("k")
 	for _, granted := range []pb.Right{pb.Right_RIGHT_READ, pb.Right_RIGHT_WRITE, pb.Right_RIGHT_DELETE} {
 		name := "user" + string(rune('a'+granted))
 		g.grant(&pb.Grant{To: name, Right: granted, Bucket: "default"})
-		service := pb.NewGuaranteesClient(g.conn(g.tlsConfigFor(user(name), time.Hour)))
+		service := pb.NewGuaranteesClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour)))
 		for req, needed := range map[*pb.GuaranteedRequest]pb.Right{
 			{}: pb.Right_RIGHT_UNSPECIFIED,
 			{Request: &pb.GuaranteedRequest_Get{Get: &pb.GetRequest{Key: key}}}:          pb.Right_RIGHT_READ,

@@ -24,7 +24,7 @@ type secureNode struct {
 	*Node
 	t         testing.TB
 	authority *identity.Authority
-	ca        []byte
+	caCertPEM []byte
 }
 
 func startSecureNode(t testing.TB, change func(*config.Config)) *secureNode {
@@ -48,7 +48,7 @@ func startSecureNodeWith(t testing.TB, o Options, change func(*config.Config)) *
 			t.Fatal(err)
 		}
 	}
-	n := startOne(t, o, func(c *config.Config) {
+	n := startSingleNode(t, o, func(c *config.Config) {
 		c.Certs = dir
 		change(c)
 	})
@@ -64,12 +64,12 @@ func keepDefaultConfig(*config.Config) {}
 
 // forSubtest returns a view of the node that reports failures to the subtest t.
 func (g *secureNode) forSubtest(t testing.TB) *secureNode {
-	return &secureNode{g.Node, t, g.authority, g.ca}
+	return &secureNode{g.Node, t, g.authority, g.caCertPEM}
 }
 
-// kv returns a KV client that authenticates as the named user.
-func (g *secureNode) kv(name string) pb.KVClient {
-	return pb.NewKVClient(g.conn(g.tlsConfigFor(user(name), time.Hour)))
+// kvClientFor returns a KV client that authenticates as the named user.
+func (g *secureNode) kvClientFor(name string) pb.KVClient {
+	return pb.NewKVClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour)))
 }
 
 func (g *secureNode) grant(all ...*pb.Grant) {
@@ -83,24 +83,24 @@ func itemKey(partition string) *pb.ItemKey {
 	return &pb.ItemKey{PartitionKey: []byte(partition)}
 }
 
-// user returns the certificate identity of a user of the test cluster.
-func user(name string) identity.Name {
+// userIdentity returns the certificate identity of a user of the test cluster.
+func userIdentity(name string) identity.Name {
 	return identity.Name{Cluster: "starling", Kind: identity.User, Name: name}
 }
 
-func member(name string) identity.Name {
+func nodeIdentity(name string) identity.Name {
 	return identity.Name{Cluster: "starling", Kind: identity.Node, Name: name}
 }
 
 // tlsConfigFor returns a client TLS configuration with a certificate for who, issued by the cluster's CA. If
 // who is zero, it has no certificate.
-func (g *secureNode) tlsConfigFor(who identity.Name, life time.Duration) *tls.Config {
+func (g *secureNode) tlsConfigFor(who identity.Name, validity time.Duration) *tls.Config {
 	g.t.Helper()
 	c := &tls.Config{InsecureSkipVerify: true}
 	if who.IsZero() {
 		return c
 	}
-	pair, err := g.authority.Issue(who, nil, time.Now(), life)
+	pair, err := g.authority.Issue(who, nil, time.Now(), validity)
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -114,8 +114,8 @@ func (g *secureNode) tlsConfigFor(who identity.Name, life time.Duration) *tls.Co
 	return c
 }
 
-// conn opens a connection to the client port.
-func (g *secureNode) conn(c *tls.Config) *grpc.ClientConn {
+// dialClientPort opens a connection to the client port.
+func (g *secureNode) dialClientPort(c *tls.Config) *grpc.ClientConn {
 	g.t.Helper()
 	conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(c)))
 	if err != nil {
@@ -125,16 +125,16 @@ func (g *secureNode) conn(c *tls.Config) *grpc.ClientConn {
 	return conn
 }
 
-// ports returns the node's listening addresses by port name.
-func (g *secureNode) ports() map[string]string {
+// addrsByPort returns the node's listening addresses by port name.
+func (g *secureNode) addrsByPort() map[string]string {
 	a := g.Addrs()
 	return map[string]string{"client": a.Client, "peer": a.Peer, "gossip": a.Gossip, "http": a.HTTP}
 }
 
 // closedWithin reports whether the peer closes a connection within the timeout. It discards any data
 // received.
-func closedWithin(conn net.Conn, in time.Duration) bool {
-	_ = conn.SetReadDeadline(time.Now().Add(in))
+func closedWithin(conn net.Conn, timeout time.Duration) bool {
+	_ = conn.SetReadDeadline(time.Now().Add(timeout))
 	_, err := io.Copy(io.Discard, conn)
 	return !errors.Is(err, os.ErrDeadlineExceeded)
 }

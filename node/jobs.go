@@ -8,7 +8,7 @@ import (
 // A job is a background task. It runs in its own goroutine and returns promptly once ctx is done.
 type job func(ctx context.Context)
 
-// jobs lists every background job of the node. Node.startJobs starts them all, and shutDown cancels
+// jobs lists every background job of the node. Node.startJobs starts them all, and stopComponents cancels
 // them and waits for them before it closes the storage.
 func (n *Node) jobs() []job {
 	jobs := []job{
@@ -56,7 +56,7 @@ func (n *Node) jobs() []job {
 		n.afterReady(n.watermarkRounds.Run),
 		n.afterReady(n.rebuilder.Run),
 		n.afterReady(n.scrubber.RunRepairLoop),
-		n.afterReady(n.scrubber.RunIndexLoop),
+		n.afterReady(n.scrubber.RunIndexScrubLoop),
 		n.afterReady(func(ctx context.Context) {
 			if err := n.topology.Run(ctx); err != nil {
 				n.reportFatalError(err)

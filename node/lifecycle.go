@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// startJobs starts the background jobs. shutDown cancels them and waits for them to exit.
+// startJobs starts the background jobs. stopComponents cancels them and waits for them to exit.
 func (n *Node) startJobs() {
 	ctx, cancel := context.WithCancel(context.Background())
 	n.cancelJobs = cancel
@@ -30,7 +30,7 @@ func (n *Node) shutDownOnFatalError() {
 		n.log.Log(context.Background(), level, "node is stopping", "reason", err)
 		ctx, cancel := context.WithTimeout(context.Background(), n.cfg.DrainTimeout)
 		defer cancel()
-		_ = n.close(ctx, err)
+		_ = n.closeWithCause(ctx, err)
 	case <-n.done:
 	}
 }
@@ -45,25 +45,25 @@ func (n *Node) reportFatalError(err error) {
 
 // Close drains and stops the node. It rejects new requests, notifies peers, waits for in-flight
 // requests until ctx is canceled, and closes storage last. It returns when the node has stopped.
-func (n *Node) Close(ctx context.Context) error { return n.close(ctx, nil) }
+func (n *Node) Close(ctx context.Context) error { return n.closeWithCause(ctx, nil) }
 
-// close shuts the node down once and waits for it. cause is the fatal error, or nil for Close.
-func (n *Node) close(ctx context.Context, cause error) error {
+// closeWithCause shuts the node down once and waits for it. cause is the fatal error, or nil for Close.
+func (n *Node) closeWithCause(ctx context.Context, cause error) error {
 	n.closeOnce.Do(func() {
 		n.err = cause
 		n.beginStopping()
 		go func() {
 			defer close(n.done)
-			n.shutDown(ctx)
+			n.stopComponents(ctx)
 		}()
 	})
 	<-n.done
 	return n.err
 }
 
-// shutDown stops the API and client ports first, then the background jobs and the peer
+// stopComponents stops the API and client ports first, then the background jobs and the peer
 // connections, and finally closes the storage.
-func (n *Node) shutDown(ctx context.Context) {
+func (n *Node) stopComponents(ctx context.Context) {
 	n.status.SetNotServing("stopping")
 	n.clientSrv.setServing(false)
 	if err := n.membership.Leave(ctx); err != nil {
@@ -83,7 +83,7 @@ func (n *Node) shutDown(ctx context.Context) {
 	n.workers.Close()
 	n.backgroundWG.Wait()
 	n.flushArchive(ctx)
-	if n.wipeState.eligible {
+	if n.wipeState.wipeAllowed {
 		// This node has left the cluster, and [Node.Renew] may wipe its data directory next. Record
 		// whether other nodes still need any local data, in which case Renew refuses. All writers
 		// have stopped, so the result cannot change.

@@ -21,7 +21,7 @@ func TestStalledHandshakesTimeOut(t *testing.T) {
 	}
 	var all []open
 	began := time.Now()
-	for name, addr := range g.ports() {
+	for name, addr := range g.addrsByPort() {
 		for what, first := range map[string]string{"silent": "", "one byte of TLS": "\x16", "half a hello": "\x16\x03\x01\x02\x00\x01"} {
 			conn, err := net.Dial("tcp", addr)
 			if err != nil {

@@ -108,7 +108,7 @@ func (l *listeners) chooseAdvertised(bound Addrs, cfg config.Config) (err error)
 			return err
 		}
 	}
-	httpAddr := nodehttp.Addr(bound.HTTP, l.clientAdvertise, l.peerAdvertise)
+	httpAddr := nodehttp.DialAddr(bound.HTTP, l.clientAdvertise, l.peerAdvertise)
 	l.httpAdvertise, err = config.Advertise(httpAddr, cfg.HTTPAdvertise, net.InterfaceAddrs)
 	return err
 }
@@ -125,7 +125,7 @@ func (n *Node) selfAttributes(l *listeners) metadata.NodeAttributes {
 	return metadata.NodeAttributes{
 		ID: n.id, Name: n.cfg.Name, Zone: n.cfg.Zone, ClientAddr: l.clientAdvertise,
 		PeerAddr: l.peerAdvertise, GossipAddr: l.gossipAdvertise,
-		HTTPAddr: l.httpAdvertise, Version: Version, FeatureLevel: metadata.FeatureLevel,
+		HTTPAddr: l.httpAdvertise, Version: Version, FeatureLevel: metadata.CurrentFeatureLevel,
 	}
 }
 

@@ -55,25 +55,25 @@ type loginNode struct {
 	log lockedBuffer
 	// Certificate directories. Both contain the CA certificate; the first also contains the admin
 	// user's certificate and key.
-	admin, caOnlyDir string
+	adminCertDir, caOnlyDir string
 }
 
 func startLoginNode(t *testing.T, changes ...func(*config.Config)) *loginNode {
 	t.Helper()
-	g := &loginNode{admin: t.TempDir(), caOnlyDir: t.TempDir()}
+	g := &loginNode{adminCertDir: t.TempDir(), caOnlyDir: t.TempDir()}
 	logger := slog.New(slog.NewTextHandler(&g.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	g.secureNode = startSecureNodeWith(t, Options{Logger: logger}, func(c *config.Config) {
 		for _, change := range changes {
 			change(c)
 		}
 	})
-	admin, err := g.authority.Issue(user("admin"), nil, time.Now(), time.Hour)
+	admin, err := g.authority.Issue(userIdentity("admin"), nil, time.Now(), time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for path, text := range map[string][]byte{
-		filepath.Join(g.caOnlyDir, "ca.crt"): g.ca, filepath.Join(g.admin, "ca.crt"): g.ca,
-		filepath.Join(g.admin, "admin.crt"): admin.Cert, filepath.Join(g.admin, "admin.key"): admin.Key,
+		filepath.Join(g.caOnlyDir, "ca.crt"): g.caCertPEM, filepath.Join(g.adminCertDir, "ca.crt"): g.caCertPEM,
+		filepath.Join(g.adminCertDir, "admin.crt"): admin.Cert, filepath.Join(g.adminCertDir, "admin.key"): admin.Key,
 	} {
 		if err := os.WriteFile(path, text, 0o600); err != nil {
 			t.Fatal(err)
@@ -83,45 +83,45 @@ func startLoginNode(t *testing.T, changes ...func(*config.Config)) *loginNode {
 	return g
 }
 
-func (g *loginNode) waitUntil(what string, is func() bool) {
+func (g *loginNode) waitUntil(what string, cond func() bool) {
 	g.t.Helper()
-	for began := time.Now(); !is(); time.Sleep(10 * time.Millisecond) {
+	for began := time.Now(); !cond(); time.Sleep(10 * time.Millisecond) {
 		if time.Since(began) > time.Minute {
 			g.t.Fatalf("timed out waiting until %s", what)
 		}
 	}
 }
 
-// open opens a client with a directory of certificates.
-func (g *loginNode) open(dir string, opts ...client.Option) (*client.Client, error) {
-	security, err := client.LoadTLS(dir)
+// openClient opens a client with a directory of certificates.
+func (g *loginNode) openClient(dir string, opts ...client.Option) (*client.Client, error) {
+	tlsConfig, err := client.LoadTLS(dir)
 	if err != nil {
 		return nil, err
 	}
-	c, err := client.Open(g.t.Context(), []string{g.Addrs().Client}, append(opts, client.WithTLS(security))...)
+	c, err := client.Open(g.t.Context(), []string{g.Addrs().Client}, append(opts, client.WithTLS(tlsConfig))...)
 	if err == nil {
 		g.t.Cleanup(func() { _ = c.Close() }) // never fails
 	}
 	return c, err
 }
 
-func (g *loginNode) mustOpen(dir string, opts ...client.Option) *client.Client {
+func (g *loginNode) mustOpenClient(dir string, opts ...client.Option) *client.Client {
 	g.t.Helper()
-	c, err := g.open(dir, opts...)
+	c, err := g.openClient(dir, opts...)
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	return c
 }
 
-// get sends a GET request to the HTTP port, with a bearer token unless token is empty.
-func (g *loginNode) get(path, token string) (code int, body string) {
+// httpGet sends a GET request to the HTTP port, with a bearer token unless token is empty.
+func (g *loginNode) httpGet(path, token string) (code int, body string) {
 	g.t.Helper()
-	security, err := client.LoadTLS(g.caOnlyDir)
+	tlsConfig, err := client.LoadTLS(g.caOnlyDir)
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	web := &http.Client{Transport: &http.Transport{TLSClientConfig: security}}
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: tlsConfig}}
 	defer web.CloseIdleConnections()
 	request, err := http.NewRequestWithContext(g.t.Context(), http.MethodGet, "https://"+g.Addrs().HTTP+path, nil)
 	if err != nil {
@@ -141,14 +141,14 @@ func (g *loginNode) get(path, token string) (code int, body string) {
 	return reply.StatusCode, string(raw)
 }
 
-// stream opens a raw stream with a fixed token that is never refreshed.
-func (g *loginNode) stream(token string) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
+// openReflectionStream opens a raw stream with a fixed token that is never refreshed.
+func (g *loginNode) openReflectionStream(token string) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
 	g.t.Helper()
-	security, err := client.LoadTLS(g.caOnlyDir)
+	tlsConfig, err := client.LoadTLS(g.caOnlyDir)
 	if err != nil {
 		g.t.Fatal(err)
 	}
-	conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(security)))
+	conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(tlsConfig)))
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -169,7 +169,7 @@ func staticSecret(s string) func(context.Context) (string, error) {
 func TestTokenAuthentication(t *testing.T) {
 	const password = "correct horse battery"
 	g, ctx := startLoginNode(t), t.Context()
-	admin := g.mustOpen(g.admin)
+	admin := g.mustOpenClient(g.adminCertDir)
 	if err := admin.SetPassword(ctx, "ann", password); err != nil {
 		t.Fatal(err)
 	}
@@ -178,7 +178,7 @@ func TestTokenAuthentication(t *testing.T) {
 		t.Fatal(err)
 	}
 	var logins int
-	ann := g.mustOpen(g.caOnlyDir, client.WithLogin("ann", func(context.Context) (string, error) { logins++; return password, nil }))
+	ann := g.mustOpenClient(g.caOnlyDir, client.WithLogin("ann", func(context.Context) (string, error) { logins++; return password, nil }))
 	key := client.Key{Partition: []byte("k")}
 	for range 20 {
 		if _, err := ann.Put(ctx, "default", key, []byte("v")); err != nil {
@@ -192,10 +192,10 @@ func TestTokenAuthentication(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if code, _ := g.get("/metrics", token.Text()); code != http.StatusOK {
+	if code, _ := g.httpGet("/metrics", token.Text()); code != http.StatusOK {
 		t.Errorf("/metrics with a token: %d", code)
 	}
-	if code, _ := g.get("/metrics", ""); code != http.StatusUnauthorized {
+	if code, _ := g.httpGet("/metrics", ""); code != http.StatusUnauthorized {
 		t.Errorf("/metrics without a token: %d", code)
 	}
 	for what, err := range map[string]error{
@@ -205,12 +205,12 @@ func TestTokenAuthentication(t *testing.T) {
 		"her own password":  ann.SetPassword(ctx, "ann", password),
 		"with a wrong one":  ann.ChangePassword(ctx, "ann", "battery horse", password),
 		"a wrong password": func() error {
-			_, err := g.open(g.caOnlyDir, client.WithLogin("ann", staticSecret("wrong")))
+			_, err := g.openClient(g.caOnlyDir, client.WithLogin("ann", staticSecret("wrong")))
 			return err
 		}(),
-		"no token": func() error { _, err := g.mustOpen(g.caOnlyDir).Get(ctx, "default", key); return err }(),
+		"no token": func() error { _, err := g.mustOpenClient(g.caOnlyDir).Get(ctx, "default", key); return err }(),
 		"a forged token": func() error {
-			_, err := g.open(g.caOnlyDir, client.WithToken(staticSecret(token.Text()+"A")))
+			_, err := g.openClient(g.caOnlyDir, client.WithToken(staticSecret(token.Text()+"A")))
 			return err
 		}(),
 	} {
@@ -220,20 +220,20 @@ func TestTokenAuthentication(t *testing.T) {
 	}
 	// A token determines the caller's identity, even if the connection has another user's
 	// certificate.
-	if _, err := g.mustOpen(g.admin, client.WithToken(staticSecret(token.Text()))).ListRights(ctx); !errors.Is(err, client.ErrPermission) {
+	if _, err := g.mustOpenClient(g.adminCertDir, client.WithToken(staticSecret(token.Text()))).ListRights(ctx); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("admin's certificate with ann's token: %v", err)
 	}
 
-	byToken := g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
-	stream := g.stream(token.Text())
-	ask := func() error {
+	byToken := g.mustOpenClient(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
+	stream := g.openReflectionStream(token.Text())
+	listServices := func() error {
 		if err := stream.Send(&reflectionpb.ServerReflectionRequest{MessageRequest: &reflectionpb.ServerReflectionRequest_ListServices{}}); err != nil {
 			return err
 		}
 		_, err := stream.Recv()
 		return err
 	}
-	if err := ask(); err != nil {
+	if err := listServices(); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := byToken.Get(ctx, "default", key); err != nil {
@@ -245,7 +245,7 @@ func TestTokenAuthentication(t *testing.T) {
 	if _, err := byToken.Get(ctx, "default", key); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("with an invalidated token: %v", err)
 	}
-	if err := ask(); status.Code(err) != codes.Unauthenticated {
+	if err := listServices(); status.Code(err) != codes.Unauthenticated {
 		t.Errorf("stream with an invalidated token: %v", err)
 	}
 }
@@ -255,12 +255,12 @@ func TestTokenAuthentication(t *testing.T) {
 func TestTokenRefresh(t *testing.T) {
 	long.Test(t)
 	g, ctx := startLoginNode(t), t.Context()
-	admin := g.mustOpen(g.admin)
-	asked := 0
-	c := g.mustOpen(g.caOnlyDir, client.WithToken(func(ctx context.Context) (string, error) {
-		asked++
+	admin := g.mustOpenClient(g.adminCertDir)
+	tokenRequests := 0
+	c := g.mustOpenClient(g.caOnlyDir, client.WithToken(func(ctx context.Context) (string, error) {
+		tokenRequests++
 		ttl := time.Hour
-		if asked == 1 {
+		if tokenRequests == 1 {
 			ttl = 12 * time.Second // exceeds the minimum age at which a client refreshes a token
 		}
 		token, err := admin.CreateToken(ctx, "admin", ttl)
@@ -272,11 +272,11 @@ func TestTokenRefresh(t *testing.T) {
 	}
 	for began := time.Now(); time.Since(began) < 15*time.Second; time.Sleep(20 * time.Millisecond) {
 		if _, err := c.Get(ctx, "default", key); err != nil {
-			t.Fatalf("after %v and %d tokens: %v", time.Since(began), asked, err)
+			t.Fatalf("after %v and %d tokens: %v", time.Since(began), tokenRequests, err)
 		}
 	}
-	if asked != 2 {
-		t.Errorf("%d tokens were asked for", asked)
+	if tokenRequests != 2 {
+		t.Errorf("%d tokens were asked for", tokenRequests)
 	}
 }
 
@@ -285,52 +285,52 @@ func TestTokenRefresh(t *testing.T) {
 func TestSecretsAreNotDisclosed(t *testing.T) {
 	const password, wrong = "planted-password-1", "planted-wrong-password-2"
 	g, ctx := startLoginNode(t), t.Context()
-	admin := g.mustOpen(g.admin)
-	var told strings.Builder
-	tell := func(v any) { fmt.Fprintf(&told, "%v %+v %#v\n", v, v, v) }
-	tell(admin.SetPassword(ctx, "ann", password))
-	tell(admin.SetPassword(ctx, "ann lee", password))
-	tell(admin.SetPassword(ctx, "ann", "planted"))
+	admin := g.mustOpenClient(g.adminCertDir)
+	var output strings.Builder
+	record := func(v any) { fmt.Fprintf(&output, "%v %+v %#v\n", v, v, v) }
+	record(admin.SetPassword(ctx, "ann", password))
+	record(admin.SetPassword(ctx, "ann lee", password))
+	record(admin.SetPassword(ctx, "ann", "planted"))
 	token, err := admin.CreateToken(ctx, "ann", time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	tell(token)
-	anybody := g.mustOpen(g.caOnlyDir)
+	record(token)
+	anonymous := g.mustOpenClient(g.caOnlyDir)
 	for range 7 {
-		_, err := anybody.Login(ctx, "ann", wrong)
-		tell(err)
+		_, err := anonymous.Login(ctx, "ann", wrong)
+		record(err)
 	}
 	forged := token.Text()[:len(token.Text())-4] + "AAAA"
 	for _, text := range []string{token.Text(), forged, token.Text() + " " + password} {
-		c, err := g.open(g.caOnlyDir, client.WithToken(func(context.Context) (string, error) { return text, nil }))
-		tell(err)
+		c, err := g.openClient(g.caOnlyDir, client.WithToken(func(context.Context) (string, error) { return text, nil }))
+		record(err)
 		if err == nil {
 			_, err := c.ListRights(ctx)
-			tell(err)
-			tell(c.SetPassword(ctx, "bob", password))
+			record(err)
+			record(c.SetPassword(ctx, "bob", password))
 		}
-		_, body := g.get("/metrics", text)
-		told.WriteString(body)
+		_, body := g.httpGet("/metrics", text)
+		output.WriteString(body)
 	}
 	plain, err := client.Open(ctx, []string{g.Addrs().Client})
-	tell(err)
+	record(err)
 	if err == nil {
 		_, err = plain.Login(ctx, "ann", password)
-		tell(err)
-		tell(plain.Close())
+		record(err)
+		record(plain.Close())
 	}
 	shown, err := admin.Status(ctx)
-	tell(err)
-	tell(shown)
+	record(err)
+	record(shown)
 	rights, err := admin.ListRights(ctx)
-	tell(err)
-	tell(rights)
-	_, metrics := g.get("/metrics", "")
-	told.WriteString(metrics)
-	tell(g.accessControl.Manager())
-	told.WriteString(g.log.String())
-	if !strings.Contains(told.String(), "event=SetPassword") {
+	record(err)
+	record(rights)
+	_, metrics := g.httpGet("/metrics", "")
+	output.WriteString(metrics)
+	record(g.accessControl.Manager())
+	output.WriteString(g.log.String())
+	if !strings.Contains(output.String(), "event=SetPassword") {
 		t.Error("the log has no SetPassword audit entry")
 	}
 	planted := map[string]string{"the password": password, "the wrong password": wrong, "the token": token.Text(), "a forged token": forged}
@@ -341,8 +341,8 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 		}
 	}
 	for name, secret := range planted {
-		if at := strings.Index(told.String(), secret); at >= 0 {
-			t.Errorf("%s is disclosed: %q", name, told.String()[max(0, at-200):min(told.Len(), at+len(secret)+50)])
+		if at := strings.Index(output.String(), secret); at >= 0 {
+			t.Errorf("%s is disclosed: %q", name, output.String()[max(0, at-200):min(output.Len(), at+len(secret)+50)])
 		}
 	}
 }
@@ -357,11 +357,11 @@ func TestTokenCreationPermissions(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g, ctx := startLoginNode(t, change), t.Context()
-			security, err := client.LoadTLS(g.caOnlyDir)
+			tlsConfig, err := client.LoadTLS(g.caOnlyDir)
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, transport := range []credentials.TransportCredentials{insecure.NewCredentials(), credentials.NewTLS(security)} {
+			for _, transport := range []credentials.TransportCredentials{insecure.NewCredentials(), credentials.NewTLS(tlsConfig)} {
 				conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(transport))
 				if err != nil {
 					t.Fatal(err)
@@ -379,12 +379,12 @@ func TestTokenCreationPermissions(t *testing.T) {
 					t.Error(err)
 				}
 			}
-			admin := g.mustOpen(g.admin)
+			admin := g.mustOpenClient(g.adminCertDir)
 			token, err := admin.CreateToken(ctx, "ann", time.Hour)
 			if err != nil {
 				t.Fatal(err)
 			}
-			ann := g.mustOpen(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
+			ann := g.mustOpenClient(g.caOnlyDir, client.WithToken(staticSecret(token.Text())))
 			if _, err := ann.ListRights(ctx); err != nil {
 				t.Errorf("ListRights without permission enforcement: %v", err)
 			}

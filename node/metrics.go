@@ -17,17 +17,17 @@ func (m metricSource) Sample() telemetry.Sample {
 	n := m.n
 	replay, gossip := n.hintReplayer.Stats(), n.membership.Stats()
 	s := telemetry.Sample{
-		Info: []telemetry.Info{{Cluster: n.cfg.Cluster, Name: n.cfg.Name, Version: Version, Zone: n.cfg.Zone, One: 1}},
+		Info: []telemetry.NodeInfo{{Cluster: n.cfg.Cluster, Name: n.cfg.Name, Version: Version, Zone: n.cfg.Zone, One: 1}},
 		Node: m.nodeStats(), Peers: m.peerCounts(), Hints: m.hintStats(),
 		HintedHandoff: telemetry.HintedHandoff{
-			Delivered: replay.Delivered, Bytes: replay.Bytes, Failed: replay.Failed,
-			Corrupt: uint64(max(0, replay.Corrupt)),
+			Delivered: replay.Delivered, Bytes: replay.DeliveredBytes, Failed: replay.Failed,
+			Corrupt: uint64(max(0, replay.CorruptHints)),
 		},
 		Repairs: m.RepairStats(), Scrubs: m.ScrubStats(), Rebalance: m.RebalanceStats(),
 		Lag: m.LagStats(), Watermarks: m.Watermarks(),
 		Archive: telemetry.Archive(n.backup.Monitor.Stats()),
 		Gossip: telemetry.Gossip{
-			ForeignCluster: gossip.ForeignCluster, InvalidMessages: gossip.InvalidTraffic,
+			ForeignCluster: gossip.ForeignClusterTraffic, InvalidMessages: gossip.InvalidTraffic,
 			RefusedNodes:     gossip.RefusedNodes,
 			AddressConflicts: gossip.AddressConflicts, Rejoins: gossip.Rejoins, Encrypted: gossip.Encrypted,
 			Stalls: n.failureDetector.NumStalls(),
@@ -54,7 +54,7 @@ func (m metricSource) nodeStats() telemetry.Node {
 		Ready: m.n.status.NotReadyReason() == "", ClockAhead: m.n.clock.AheadOfWallTime(),
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
 	}
-	out.AuditDropped = m.n.audit.Dropped()
+	out.AuditDropped = m.n.audit.NumDropped()
 	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()
 	if certManager := m.n.tls.certs; certManager != nil {
 		v, now := certManager.Validity(), m.n.opts.Now()
@@ -66,7 +66,7 @@ func (m metricSource) nodeStats() telemetry.Node {
 	return out
 }
 
-func (m metricSource) peerCounts() (out []telemetry.Peers) {
+func (m metricSource) peerCounts() (out []telemetry.PeerStateCount) {
 	counts := make(map[membership.State]int)
 	for _, member := range m.n.metadataManager.Snapshot().Members() {
 		if member.ID != m.n.id {
@@ -74,7 +74,7 @@ func (m metricSource) peerCounts() (out []telemetry.Peers) {
 		}
 	}
 	for _, state := range []membership.State{membership.Alive, membership.Suspect, membership.Dead, membership.Left} {
-		out = append(out, telemetry.Peers{State: state.String(), Nodes: counts[state]})
+		out = append(out, telemetry.PeerStateCount{State: state.String(), Nodes: counts[state]})
 	}
 	return out
 }
@@ -90,16 +90,16 @@ func (m metricSource) hintStats() []telemetry.Hints {
 }
 
 func (m metricSource) storageStats() telemetry.Storage {
-	s, space := m.n.store.Metrics(), m.n.store.Space()
+	s, space := m.n.store.Metrics(), m.n.store.SpaceStats()
 	return telemetry.Storage{
-		DiskBytes: s.DiskBytes, WALBytes: s.LogBytes, MemTableBytes: s.MemTableBytes, CacheBytes: s.CacheBytes,
-		WALWritten: s.LogWritten, FlushWritten: s.BytesFlushed, CompactionWritten: s.BytesCompacted,
+		DiskBytes: s.DiskBytes, WALBytes: s.WALBytes, MemTableBytes: s.MemTableBytes, CacheBytes: s.CacheBytes,
+		WALWritten: s.WALBytesWritten, FlushWritten: s.BytesFlushed, CompactionWritten: s.BytesCompacted,
 		Fsyncs: s.Fsync.Count, FsyncTime: s.Fsync.Sum,
 		CacheHits: s.CacheHits, CacheMisses: s.CacheMisses, Flushes: s.Flushes, Compactions: s.Compactions,
 		ReadAmplification: s.ReadAmplification, L0Files: s.LevelZeroTables, CompactionDebtBytes: s.CompactionDebtBytes,
 		WriteDelay:     s.WriteDelay,
 		ItemCacheBytes: s.ItemCacheBytes, ItemCacheHits: s.ItemCacheHits, ItemCacheMisses: s.ItemCacheMisses,
-		DiskFree: space.Free, DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
+		DiskFree: space.FreeBytes, DiskFull: space.Full, DiskFullRejections: space.RejectedWrites,
 		Failed: m.n.store.Err() != nil,
 	}
 }
@@ -115,9 +115,9 @@ func (m metricSource) transportStats() telemetry.Transport {
 	}
 }
 
-func (m metricSource) streamStats() []telemetry.Stream {
+func (m metricSource) streamStats() []telemetry.StreamTraffic {
 	requests, bulk := m.n.peerPool.Stats(false), m.n.peerPool.Stats(true)
-	return []telemetry.Stream{
+	return []telemetry.StreamTraffic{
 		{Stream: "requests", Sent: requests.BytesSent, Received: requests.BytesReceived},
 		{Stream: "bulk", Sent: bulk.BytesSent, Received: bulk.BytesReceived},
 	}

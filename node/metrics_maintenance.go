@@ -16,9 +16,9 @@ func (m metricSource) RepairStats() telemetry.Repairs {
 	t := m.n.repairSessions.Stats()
 	out := telemetry.Repairs{
 		Exchanges: t.Sessions, Failed: t.FailedSessions,
-		Partitions: t.Partitions, PartitionsDiffered: t.DifferingPartitions, Leaves: t.Leaves, Items: t.Items,
-		Fetched: t.Fetched, Pushed: t.Pushed, ItemsRefused: t.Rejected, LeavesRehashed: t.CorrectedLeaves,
-		Bytes: t.Bytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(), Rate: m.n.backgroundBudget.RepairRate(),
+		Partitions: t.ComparedPartitions, PartitionsDiffered: t.DifferingPartitions, Leaves: t.DifferingLeaves, Items: t.ComparedItems,
+		Fetched: t.FetchedItems, Pushed: t.PushedItems, ItemsRefused: t.RejectedItems, LeavesRehashed: t.CorrectedLeaves,
+		Bytes: t.TransferredBytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(), Rate: m.n.backgroundBudget.RepairRate(),
 	}
 	if oldest, ok := m.n.repairSessions.OldestSyncTime(); ok {
 		out.MaxExchangeAge = m.n.opts.Now().Sub(oldest)
@@ -30,8 +30,8 @@ func (m metricSource) RepairStats() telemetry.Repairs {
 func (m metricSource) RebalanceStats() telemetry.Rebalance {
 	p, e := m.n.rangeStreamer.StreamProgress(), m.n.metadataManager.Epoch()
 	return telemetry.Rebalance{
-		InProgress: e != nil && e.Joint(), Ranges: p.Ranges, RangesDone: p.Done, Items: p.Items,
-		Bytes: p.Bytes, Errors: p.Errors, BytesRemaining: p.BytesLeft,
+		InProgress: e != nil && e.Joint(), Ranges: p.PlannedRanges, RangesDone: p.CompletedRanges, Items: p.Items,
+		Bytes: p.BytesSinceStartup, Errors: p.Errors, BytesRemaining: p.BytesLeft,
 		RangesMissing: m.n.rangeStreamer.MissingRanges().Total,
 	}
 }
@@ -53,7 +53,7 @@ func (m metricSource) RebuildingPartitions() (count int) {
 // Watermarks returns the age of the low watermark for every partition that this node currently
 // owns. It skips leftover watermarks of formerly owned partitions. Repairs no longer advance those
 // watermarks, so their age says nothing about repair lag.
-func (m metricSource) Watermarks() (out []telemetry.Watermark) {
+func (m metricSource) Watermarks() (out []telemetry.WatermarkAge) {
 	parts := m.n.watermarks.LocalPartitions()
 	// Load the metadata after parts, so that it knows every replication group that parts refers to.
 	snap := m.n.metadataManager.Snapshot()
@@ -63,7 +63,7 @@ func (m metricSource) Watermarks() (out []telemetry.Watermark) {
 			!slices.Contains(snap.Epoch.Owners(p.Partition, p.Group), m.n.id) {
 			continue
 		}
-		out = append(out, telemetry.Watermark{
+		out = append(out, telemetry.WatermarkAge{
 			N: snap.GroupName(p.Group), Partition: strconv.Itoa(p.Partition), Age: m.n.watermarks.Lag(p),
 		})
 	}
@@ -71,9 +71,9 @@ func (m metricSource) Watermarks() (out []telemetry.Watermark) {
 }
 
 // LagStats returns the metrics of watermark rounds and tombstone garbage collection.
-func (m metricSource) LagStats() telemetry.Lag {
+func (m metricSource) LagStats() telemetry.RepairLag {
 	t := m.n.watermarkRounds.Stats()
-	out := telemetry.Lag{
+	out := telemetry.RepairLag{
 		Rounds: t.Rounds, WatermarksAdvanced: t.PartitionsAdvanced, AdvanceFailures: t.PartitionsFailed,
 		LeavesAwaitingGC: uint64(m.n.store.Purger().NumScheduledLeaves()),
 	}

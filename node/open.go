@@ -47,7 +47,7 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	if err := o.Config.Validate(); err != nil {
 		return nil, err
 	}
-	audit, err := telemetry.OpenAudit(o.Config, o.Logger)
+	audit, err := telemetry.OpenAuditLog(o.Config, o.Logger)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +70,7 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	if err := n.openTracing(); err != nil {
 		return nil, err
 	}
-	n.stopping, n.beginStopping = context.WithCancel(context.Background())
+	n.stoppingCtx, n.beginStopping = context.WithCancel(context.Background())
 	undo.add(n.closeTracing)
 	undo.add(func() error { n.workers.Close(); return nil })
 	return n, nil
@@ -94,7 +94,7 @@ func (c *cleanupStack) run() error {
 // one of two ways: a setter passes the later component to the earlier one, or the earlier one uses
 // an adapter (such as metadataPeers) that looks up the later one in the Node on each call.
 func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
-	listeners, err := n.openLocal(ctx, undo)
+	listeners, err := n.openLocalComponents(ctx, undo)
 	if err != nil {
 		return err
 	}
@@ -104,7 +104,7 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	// Wiping the data is allowed only if the node had left the cluster before this process started.
 	// No peer has been contacted yet, so the metadata here is still what was on disk. cfg.Renew is
 	// the --wipe-and-rejoin setting.
-	n.wipeState.eligible = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
+	n.wipeState.wipeAllowed = n.cfg.Renew && leftPermanently(n.metadataManager.Snapshot(), n.id)
 	// The backup service records changes for the archive, so it must start before the first write.
 	if err := n.openBackup(ctx); err != nil {
 		return err
@@ -126,8 +126,8 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	return nil
 }
 
-// openLocal creates the components that do not need to contact other nodes.
-func (n *Node) openLocal(ctx context.Context, undo *cleanupStack) (*listeners, error) {
+// openLocalComponents creates the components that do not need to contact other nodes.
+func (n *Node) openLocalComponents(ctx context.Context, undo *cleanupStack) (*listeners, error) {
 	if err := n.openStorage(undo); err != nil {
 		return nil, err
 	}

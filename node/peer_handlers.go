@@ -51,7 +51,7 @@ func (h peerHandlers) serveBootstrapRequest(ctx context.Context, from ring.NodeI
 
 // serveEpochPaxos serves a Paxos request for a ring epoch.
 func (h peerHandlers) serveEpochPaxos(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	reply, err := h.n.epochConsensus.Handle(ctx, from, m.GetDecide())
+	reply, err := h.n.epochConsensus.HandleAcceptorRequest(ctx, from, m.GetDecide())
 	return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: reply}}, consensus.RPCError(err)
 }
 

@@ -24,9 +24,9 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 
 		// Anti-entropy, watermark rounds and rebalancing.
 		unaryRoute[pb.PeerRequest_Compare](serveWhenReady, h.runAntiEntropy),
-		unaryRoute[pb.PeerRequest_CompareRoots](serveWhenReady, n.repairSessions.HandleSession),
-		unaryRoute[pb.PeerRequest_CompareNodes](serveWhenReady, n.repairSessions.HandleSession),
-		unaryRoute[pb.PeerRequest_CompareItems](serveWhenReady, n.repairSessions.HandleSession),
+		unaryRoute[pb.PeerRequest_CompareRoots](serveWhenReady, n.repairSessions.HandleSessionRequest),
+		unaryRoute[pb.PeerRequest_CompareNodes](serveWhenReady, n.repairSessions.HandleSessionRequest),
+		unaryRoute[pb.PeerRequest_CompareItems](serveWhenReady, n.repairSessions.HandleSessionRequest),
 		unaryRoute[pb.PeerRequest_Attest](serveWhenReady, h.closeTimestamp),
 		unaryRoute[pb.PeerRequest_RaiseFloors](serveWhenReady, h.advanceWatermarks),
 		unaryRoute[pb.PeerRequest_PullRange](serveWhenReady, h.pullRange),

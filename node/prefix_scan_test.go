@@ -36,7 +36,7 @@ func scanKeys(t *testing.T, kv pb.KVClient, req *pb.ScanRequest) (pages []*pb.Sc
 
 func TestPrefixScan(t *testing.T) {
 	g := startSecureNode(t, func(c *config.Config) { c.Partitions = 8 })
-	admin, app, prefix := g.kv("admin"), g.kv("app"), []byte("mine:")
+	admin, app, prefix := g.kvClientFor("admin"), g.kvClientFor("app"), []byte("mine:")
 	g.grant(&pb.Grant{To: "app", Right: pb.Right_RIGHT_READ, Bucket: "default", Prefix: prefix})
 	for batch := range 12 { // each ring partition gets more than one page of items
 		req := &pb.BatchPutRequest{}

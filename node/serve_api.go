@@ -83,7 +83,7 @@ func (b *APIBackend) CheckAccess(ctx context.Context, route string) error {
 // the body are still unknown. It returns an error unless the caller has the given permission on at
 // least some keys of the bucket. An empty bucket name matches any bucket.
 func (b *APIBackend) CheckUpload(ctx context.Context, right pb.Right, bucket string) error {
-	return b.node.admission.CheckAccess(ctx, auth.UploadMethod, auth.Upload{Right: right, Bucket: bucket})
+	return b.node.admission.CheckAccess(ctx, auth.UploadMethod, auth.UploadRequest{Permission: right, Bucket: bucket})
 }
 
 // CheckRequest returns an error if the caller lacks a permission for a gRPC request.
@@ -143,7 +143,7 @@ type apiServer struct {
 	http           *http.Server
 	conn           *inprocess.Conn
 	cancelRequests context.CancelFunc
-	running        sync.WaitGroup // tracks the accept loop, open connections and APIJob.Run
+	wg             sync.WaitGroup // tracks the accept loop, open connections and APIJob.Run
 }
 
 // serveAPI starts the HTTP API of n on l.
@@ -169,9 +169,9 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn),
 	}
 	if job, ok := s.http.Handler.(APIJob); ok {
-		s.running.Go(func() { job.Run(ctx) })
+		s.wg.Go(func() { job.Run(ctx) })
 	}
-	s.running.Go(func() {
+	s.wg.Go(func() {
 		if err := s.http.Serve(n.tls.api.Listener(l)); !errors.Is(err, http.ErrServerClosed) {
 			n.reportFatalError(fmt.Errorf("API port: %w", err))
 		}
@@ -182,9 +182,9 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 func (s *apiServer) trackConn(_ net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
-		s.running.Add(1)
+		s.wg.Add(1)
 	case http.StateClosed, http.StateHijacked:
-		s.running.Done()
+		s.wg.Done()
 	}
 }
 
@@ -195,6 +195,6 @@ func (s *apiServer) drain(ctx context.Context) {
 		_ = s.http.Close() // reports only errors of the listener, which is already closed
 	}
 	s.cancelRequests()
-	s.running.Wait()
+	s.wg.Wait()
 	s.conn.Wait()
 }

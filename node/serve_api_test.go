@@ -15,7 +15,7 @@ func TestAPIConnectionLimit(t *testing.T) {
 		FileLimit: 1 << 20, MemoryLimit: 256 << 20,
 		API: func(*APIBackend) http.Handler { return http.NotFoundHandler() },
 	}
-	n := startOne(t, o, func(c *config.Config) { c.APIAddr = "127.0.0.1:0" })
+	n := startSingleNode(t, o, func(c *config.Config) { c.APIAddr = "127.0.0.1:0" })
 	var conns []net.Conn
 	for range minAPIConns + 1 {
 		conn, err := net.Dial("tcp", n.Addrs().API)

@@ -19,7 +19,7 @@ import (
 
 // On the client port, a node certificate authorizes only its own renewal. No other caller can have
 // a certificate signed.
-func TestSign(t *testing.T) {
+func TestSignRenewsOnlyNodeCertificates(t *testing.T) {
 	dir, now := t.TempDir(), time.Now()
 	ca, err := identity.NewAuthority("starling", now)
 	if err != nil {
@@ -41,9 +41,9 @@ func TestSign(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct {
-		name      string
-		holder    identity.Name // zero for no certificate
-		sign, get string        // expected error substrings; empty for success
+		name                    string
+		holder                  identity.Name // zero for no certificate
+		wantSignErr, wantGetErr string        // expected error substrings; empty for success
 	}{
 		{"a node", identity.Name{Cluster: "starling", Kind: identity.Node, Name: "n4"}, "", "requires a user certificate"},
 		{"all nodes", identity.Name{Cluster: "starling", Kind: identity.Node, Name: identity.WildcardName},
@@ -51,7 +51,7 @@ func TestSign(t *testing.T) {
 		{"a user", identity.Name{Cluster: "starling", Kind: identity.User, Name: "admin"}, "certificate renewal requires a valid node certificate", ""},
 		{"nobody", identity.Name{}, "certificate renewal requires a valid node certificate", "requires a user certificate"},
 	} {
-		security := &tls.Config{InsecureSkipVerify: true}
+		tlsConfig := &tls.Config{InsecureSkipVerify: true}
 		if !c.holder.IsZero() {
 			pair, err := authority.Issue(c.holder, nil, now, time.Hour)
 			if err != nil {
@@ -61,14 +61,14 @@ func TestSign(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			security.Certificates = []tls.Certificate{cert}
+			tlsConfig.Certificates = []tls.Certificate{cert}
 		}
-		conn, err := grpc.NewClient(n.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(security)))
+		conn, err := grpc.NewClient(n.Addrs().Client, grpc.WithTransportCredentials(credentials.NewTLS(tlsConfig)))
 		if err != nil {
 			t.Fatal(err)
 		}
 		reply, err := pb.NewClusterClient(conn).Sign(t.Context(), &pb.SignRequest{PublicKey: public})
-		if (err == nil) != (c.sign == "") || err != nil && !strings.Contains(err.Error(), c.sign) {
+		if (err == nil) != (c.wantSignErr == "") || err != nil && !strings.Contains(err.Error(), c.wantSignErr) {
 			t.Errorf("%s signs: %v", c.name, err)
 		}
 		if err == nil {
@@ -81,7 +81,7 @@ func TestSign(t *testing.T) {
 			}
 		}
 		_, err = pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: &pb.ItemKey{PartitionKey: []byte("a")}})
-		if (err == nil) != (c.get == "") || err != nil && !strings.Contains(err.Error(), c.get) {
+		if (err == nil) != (c.wantGetErr == "") || err != nil && !strings.Contains(err.Error(), c.wantGetErr) {
 			t.Errorf("%s reads: %v", c.name, err)
 		}
 		if err := conn.Close(); err != nil {

@@ -33,12 +33,12 @@ func (n *Node) becomeReady(ctx context.Context) {
 	n.membership.TriggerRejoin() // the metadata may list nodes that gossip has not discovered yet
 	n.status.SetNotServing("updating cluster metadata")
 	n.catchUpMetadata(ctx)
-	n.prober.ProbeLive(ctx)
+	n.prober.ProbeLivePeers(ctx)
 	n.status.SetNotServing("comparing this node's clock with the clocks of other nodes")
 	start := n.opts.Elapsed()
 	for !n.prober.HasMajorityOfClockReadings() && n.opts.Elapsed()-start < metadataCatchUpTimeout &&
 		workers.Sleep(ctx, startupPollInterval) {
-		n.prober.ProbeLive(ctx)
+		n.prober.ProbeLivePeers(ctx)
 	}
 	n.status.SetNotServing("querying other nodes to check whether this node's disk was rolled back")
 	n.rollbackDetector.CheckWithPeers(ctx, n.repairSessions)
@@ -48,7 +48,7 @@ func (n *Node) becomeReady(ctx context.Context) {
 			return
 		}
 	}
-	n.clockGuard.AcceptWallClock()
+	n.clockGuard.MarkWallClockVerified()
 	if !n.status.StartServingPeers() {
 		return
 	}

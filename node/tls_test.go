@@ -31,13 +31,13 @@ func (publicAddrConn) RemoteAddr() net.Addr {
 // startWithPublicClients starts a single-node cluster whose clients appear to have a public address.
 func startWithPublicClients(t *testing.T, change func(*config.Config)) *Node {
 	t.Helper()
-	return startOne(t, Options{Listen: func(network, addr string) (net.Listener, error) {
+	return startSingleNode(t, Options{Listen: func(network, addr string) (net.Listener, error) {
 		l, err := net.Listen(network, addr)
 		return publicAddrListener{l}, err
 	}}, change)
 }
 
-func startOne(t testing.TB, o Options, change func(*config.Config)) *Node {
+func startSingleNode(t testing.TB, o Options, change func(*config.Config)) *Node {
 	t.Helper()
 	c := config.Default()
 	c.Name, c.Dir, c.BootstrapExpect, c.Partitions = "n1", t.TempDir(), 1, 16
@@ -58,9 +58,9 @@ func startOne(t testing.TB, o Options, change func(*config.Config)) *Node {
 	return n
 }
 
-// TestPublicAddresses checks that a new cluster without TLS rejects clients at public addresses
+// TestPublicClientsRequireTLS checks that a new cluster without TLS rejects clients at public addresses
 // unless Insecure is set.
-func TestPublicAddresses(t *testing.T) {
+func TestPublicClientsRequireTLS(t *testing.T) {
 	for _, insecurely := range []bool{false, true} {
 		n := startWithPublicClients(t, func(c *config.Config) { c.Insecure = insecurely })
 		select {

@@ -32,7 +32,7 @@ func TestTransactionPermissions(t *testing.T) {
 		}
 	}
 	g.grant(grants...)
-	ann := pb.NewTransactionsClient(g.conn(g.tlsConfigFor(user("ann"), time.Hour)))
+	ann := pb.NewTransactionsClient(g.dialClientPort(g.tlsConfigFor(userIdentity("ann"), time.Hour)))
 	allowed := &pb.TransactAction{Bucket: "ledger", Key: itemKey("7/first"), Write: &pb.TransactAction_Add{Add: 1}}
 	for granted := range all + 1 {
 		key := itemKey(fmt.Sprint(granted, "/k"))
@@ -64,7 +64,7 @@ func TestTransactionPermissions(t *testing.T) {
 
 	// Each user has separate idempotency tokens.
 	for _, name := range []string{"ann", "admin"} {
-		service, token := pb.NewTransactionsClient(g.conn(g.tlsConfigFor(user(name), time.Hour))), []byte("shared")
+		service, token := pb.NewTransactionsClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour))), []byte("shared")
 		for _, used := range []bool{false, true} {
 			got, err := service.Transact(ctx, &pb.TransactRequest{Token: token})
 			if err != nil || got.GetCommitted() != used {

@@ -43,7 +43,7 @@ func TestUnauthorizedClients(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
-	if _, err := g.kv("admin").Put(t.Context(), &pb.PutRequest{Key: itemKey("afterwards"), Value: []byte("fine")}); err != nil {
+	if _, err := g.kvClientFor("admin").Put(t.Context(), &pb.PutRequest{Key: itemKey("afterwards"), Value: []byte("fine")}); err != nil {
 		t.Errorf("the node no longer serves writes: %v", err)
 	}
 }
@@ -59,12 +59,12 @@ func TestNoSettingAllowsAnonymousAccess(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			g := startSecureNode(t, change)
-			conn := g.conn(g.tlsConfigFor(identity.Name{}, 0))
-			for _, method := range g.methods() {
+			conn := g.dialClientPort(g.tlsConfigFor(identity.Name{}, 0))
+			for _, method := range g.grpcMethods() {
 				if strings.HasPrefix(method, "/grpc.health.") || method == pb.Cluster_Login_FullMethodName {
 					continue // open to all
 				}
-				if err := callEmpty(t, conn, method); status.Code(err) != codes.Unauthenticated {
+				if err := callWithEmptyRequest(t, conn, method); status.Code(err) != codes.Unauthenticated {
 					t.Errorf("%s: %v", method, err)
 				}
 			}
@@ -77,12 +77,12 @@ func TestNoSettingAllowsAnonymousAccess(t *testing.T) {
 func TestPermissionTableCoversHTTPPaths(t *testing.T) {
 	g := startSecureNode(t, func(c *config.Config) { c.Pprof = true })
 	open := []string{"GET /healthz", "GET /readyz"}
-	if len(g.httpSrv.Patterns) < 4 {
-		t.Errorf("the port serves %v", g.httpSrv.Patterns)
+	if len(g.httpSrv.RoutePatterns) < 4 {
+		t.Errorf("the port serves %v", g.httpSrv.RoutePatterns)
 	}
-	for who, want := range map[identity.Name]int{user("admin"): http.StatusOK, user("nothing"): http.StatusForbidden, {}: http.StatusUnauthorized} {
+	for who, want := range map[identity.Name]int{userIdentity("admin"): http.StatusOK, userIdentity("nothing"): http.StatusForbidden, {}: http.StatusUnauthorized} {
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.withALPN(g.tlsConfigFor(who, time.Hour), "http")}}
-		for _, pattern := range g.httpSrv.Patterns {
+		for _, pattern := range g.httpSrv.RoutePatterns {
 			want := want
 			if slices.Contains(open, pattern) {
 				want = http.StatusOK
@@ -107,32 +107,32 @@ func testCertificatesPerPort(t *testing.T, g *secureNode) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stranger := secureNode{Node: g.Node, t: t}
-	if stranger.authority, err = identity.LoadAuthority(ca.Cert, ca.Key); err != nil {
+	otherCA := secureNode{Node: g.Node, t: t}
+	if otherCA.authority, err = identity.LoadAuthority(ca.Cert, ca.Key); err != nil {
 		t.Fatal(err)
 	}
-	elsewhere := func(n identity.Name) identity.Name { n.Cluster = "other"; return n }
+	inOtherCluster := func(n identity.Name) identity.Name { n.Cluster = "other"; return n }
 	for _, c := range []struct {
 		name string
 		tls  *tls.Config
 		open string // the ports that keep the connection open
 	}{
-		{"a user", g.tlsConfigFor(user("app"), time.Hour), "client http"},
-		{"a node", g.tlsConfigFor(member("n2"), time.Hour), "client peer gossip"}, // the client port is for certificate renewal
-		{"nobody", g.tlsConfigFor(identity.Name{}, 0), "client http"},             // for health checks
-		{"a user of another cluster", g.tlsConfigFor(elsewhere(user("admin")), time.Hour), ""},
-		{"a node of another cluster", g.tlsConfigFor(elsewhere(member("n2")), time.Hour), ""},
-		{"a user of another CA", stranger.tlsConfigFor(user("admin"), time.Hour), ""},
-		{"a node of another CA", stranger.tlsConfigFor(member("n2"), time.Hour), ""},
+		{"a user", g.tlsConfigFor(userIdentity("app"), time.Hour), "client http"},
+		{"a node", g.tlsConfigFor(nodeIdentity("n2"), time.Hour), "client peer gossip"}, // the client port is for certificate renewal
+		{"nobody", g.tlsConfigFor(identity.Name{}, 0), "client http"},                   // for health checks
+		{"a user of another cluster", g.tlsConfigFor(inOtherCluster(userIdentity("admin")), time.Hour), ""},
+		{"a node of another cluster", g.tlsConfigFor(inOtherCluster(nodeIdentity("n2")), time.Hour), ""},
+		{"a user of another CA", otherCA.tlsConfigFor(userIdentity("admin"), time.Hour), ""},
+		{"a node of another CA", otherCA.tlsConfigFor(nodeIdentity("n2"), time.Hour), ""},
 	} {
-		for port, addr := range g.ports() {
+		for port, addr := range g.addrsByPort() {
 			want := strings.Contains(c.open, port)
-			patience := 4 * time.Second // silent connections are closed after 5s anyway
+			timeout := 4 * time.Second // silent connections are closed after 5s anyway
 			if want {
-				patience = 200 * time.Millisecond
+				timeout = 200 * time.Millisecond
 			}
 			conn, err := tls.Dial("tcp", addr, g.withALPN(c.tls, port))
-			open := err == nil && !closedWithin(conn, patience)
+			open := err == nil && !closedWithin(conn, timeout)
 			if err == nil {
 				_ = conn.Close()
 			}
@@ -142,12 +142,12 @@ func testCertificatesPerPort(t *testing.T, g *secureNode) {
 		}
 	}
 	// Callers without a user certificate can connect, but their requests are rejected.
-	for _, who := range []identity.Name{{}, member("n1"), member("admin")} {
-		conn := g.conn(g.tlsConfigFor(who, time.Hour))
+	for _, who := range []identity.Name{{}, nodeIdentity("n1"), nodeIdentity("admin")} {
+		conn := g.dialClientPort(g.tlsConfigFor(who, time.Hour))
 		if _, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("a")}); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("%v gets an item: %v", who, err)
 		}
-		if err := callEmpty(t, conn, pb.Cluster_ListRights_FullMethodName); status.Code(err) != codes.Unauthenticated {
+		if err := callWithEmptyRequest(t, conn, pb.Cluster_ListRights_FullMethodName); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("ListRights as %v: %v", who, err)
 		}
 	}
@@ -169,7 +169,7 @@ func (*secureNode) withALPN(c *tls.Config, port string) *tls.Config {
 // the client and HTTP ports answer every plaintext request with an authentication error.
 func testPlaintextRejected(t *testing.T, g *secureNode) {
 	for _, port := range []string{"peer", "gossip"} {
-		conn, err := net.Dial("tcp", g.ports()[port])
+		conn, err := net.Dial("tcp", g.addrsByPort()[port])
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -184,8 +184,8 @@ func testPlaintextRejected(t *testing.T, g *secureNode) {
 		t.Fatal(err)
 	}
 	defer func() { _ = conn.Close() }()
-	for _, method := range g.methods() {
-		if err := callEmpty(t, conn, method); status.Code(err) != codes.Unauthenticated {
+	for _, method := range g.grpcMethods() {
+		if err := callWithEmptyRequest(t, conn, method); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("%s: %v", method, err)
 		}
 	}
@@ -201,8 +201,8 @@ func testPlaintextRejected(t *testing.T, g *secureNode) {
 	http.DefaultClient.CloseIdleConnections()
 }
 
-// methods returns the full names of all gRPC methods on the client port.
-func (g *secureNode) methods() (all []string) {
+// grpcMethods returns the full names of all gRPC methods on the client port.
+func (g *secureNode) grpcMethods() (all []string) {
 	for service, info := range g.clientSrv.GetServiceInfo() {
 		for _, m := range info.Methods {
 			all = append(all, "/"+service+"/"+m.Name)
@@ -212,8 +212,8 @@ func (g *secureNode) methods() (all []string) {
 	return all
 }
 
-// callEmpty makes a call with an empty request, and returns its error, or that of its first reply.
-func callEmpty(t *testing.T, conn *grpc.ClientConn, method string) error {
+// callWithEmptyRequest makes a call with an empty request, and returns its error, or that of its first reply.
+func callWithEmptyRequest(t *testing.T, conn *grpc.ClientConn, method string) error {
 	t.Helper()
 	stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
 	if err != nil {
@@ -231,17 +231,17 @@ func callEmpty(t *testing.T, conn *grpc.ClientConn, method string) error {
 // testNonCanonicalPaths calls every method through non-canonical variants of its path, as an administrator. No
 // variant may reach the handler.
 func testNonCanonicalPaths(t *testing.T, g *secureNode) {
-	by := g.dialRawHTTP2()
-	if code := by.call(pb.Cluster_ListBuckets_FullMethodName); code != codes.OK {
+	rawClient := g.dialRawHTTP2()
+	if code := rawClient.call(pb.Cluster_ListBuckets_FullMethodName); code != codes.OK {
 		t.Fatalf("the canonical path: %v", code)
 	}
-	for _, method := range g.methods() {
+	for _, method := range g.grpcMethods() {
 		service, name, _ := strings.Cut(strings.TrimPrefix(method, "/"), "/")
 		for _, path := range []string{
 			service + "/" + name, "//" + service + "/" + name, "/" + service + "//" + name, method + "/", method + "?x", method + "#x", method + " ",
 			"/./" + service + "/" + name, "/x/../" + service + "/" + name, "/" + service + "%2F" + name, strings.ToUpper(method), "/" + service + "/", "/" + name, "*",
 		} {
-			if code := by.call(path); code != codes.Unimplemented {
+			if code := rawClient.call(path); code != codes.Unimplemented {
 				t.Errorf(":path %q: %v", path, code)
 			}
 		}
@@ -250,22 +250,22 @@ func testNonCanonicalPaths(t *testing.T, g *secureNode) {
 
 // rawHTTP2Client is a raw HTTP/2 client for requests that a gRPC client would never send.
 type rawHTTP2Client struct {
-	t       *testing.T
-	framer  *http2.Framer
-	headers bytes.Buffer
-	encoder *hpack.Encoder
-	stream  uint32
+	t        *testing.T
+	framer   *http2.Framer
+	headers  bytes.Buffer
+	encoder  *hpack.Encoder
+	streamID uint32
 }
 
 func (g *secureNode) dialRawHTTP2() *rawHTTP2Client {
 	g.t.Helper()
-	conn, err := tls.Dial("tcp", g.Addrs().Client, g.withALPN(g.tlsConfigFor(user("admin"), time.Hour), "client"))
+	conn, err := tls.Dial("tcp", g.Addrs().Client, g.withALPN(g.tlsConfigFor(userIdentity("admin"), time.Hour), "client"))
 	if err != nil {
 		g.t.Fatal(err)
 	}
 	g.t.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
-	h := &rawHTTP2Client{t: g.t.(*testing.T), framer: http2.NewFramer(conn, conn), stream: 1}
+	h := &rawHTTP2Client{t: g.t.(*testing.T), framer: http2.NewFramer(conn, conn), streamID: 1}
 	h.encoder, h.framer.ReadMetaHeaders = hpack.NewEncoder(&h.headers), hpack.NewDecoder(4096, nil)
 	if _, err := io.WriteString(conn, http2.ClientPreface); err != nil {
 		g.t.Fatal(err)
@@ -288,18 +288,18 @@ func (h *rawHTTP2Client) call(path string) codes.Code {
 		}
 	}
 	err := errors.Join(
-		h.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: h.stream, BlockFragment: h.headers.Bytes(), EndHeaders: true}),
-		h.framer.WriteData(h.stream, true, make([]byte, 5)))
+		h.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: h.streamID, BlockFragment: h.headers.Bytes(), EndHeaders: true}),
+		h.framer.WriteData(h.streamID, true, make([]byte, 5)))
 	for err == nil {
 		var frame http2.Frame
 		if frame, err = h.framer.ReadFrame(); err != nil {
 			break
 		}
 		answer, is := frame.(*http2.MetaHeadersFrame)
-		if !is || answer.StreamID != h.stream || !answer.StreamEnded() {
+		if !is || answer.StreamID != h.streamID || !answer.StreamEnded() {
 			continue
 		}
-		h.stream += 2
+		h.streamID += 2
 		for _, field := range answer.Fields {
 			var code codes.Code
 			if field.Name == "grpc-status" && code.UnmarshalJSON([]byte(field.Value)) == nil {
@@ -316,40 +316,40 @@ func (h *rawHTTP2Client) call(path string) codes.Code {
 // over TLS with a valid certificate.
 func testGarbageOnConnect(t *testing.T, g *secureNode) {
 	noise := rand.NewChaCha8([32]byte{7})
-	for port, addr := range g.ports() {
-		who := g.tlsConfigFor(user("app"), time.Hour)
+	for port, addr := range g.addrsByPort() {
+		who := g.tlsConfigFor(userIdentity("app"), time.Hour)
 		if port == "peer" || port == "gossip" {
-			who = g.tlsConfigFor(member("n2"), time.Hour)
+			who = g.tlsConfigFor(nodeIdentity("n2"), time.Hour)
 		}
 		for round := range 48 {
-			words := make([]byte, 1+round*50)
-			_, _ = noise.Read(words) // never fails
+			garbage := make([]byte, 1+round*50)
+			_, _ = noise.Read(garbage) // never fails
 			switch round % 6 {
 			case 1:
-				words = append([]byte(http2.ClientPreface), words...)
+				garbage = append([]byte(http2.ClientPreface), garbage...)
 			case 2:
-				words = append([]byte("GET /metrics HTTP/1.1\r\n"), words...)
+				garbage = append([]byte("GET /metrics HTTP/1.1\r\n"), garbage...)
 			case 3: // HTTP/2 frames of various types with a correct length field
-				frame := binary.BigEndian.AppendUint32(nil, uint32(len(words))<<8|uint32(round/6))
-				words = append(append(append([]byte(http2.ClientPreface), frame...), byte(round), 0, 0, 0, 1), words...)
+				frame := binary.BigEndian.AppendUint32(nil, uint32(len(garbage))<<8|uint32(round/6))
+				garbage = append(append(append([]byte(http2.ClientPreface), frame...), byte(round), 0, 0, 0, 1), garbage...)
 			case 4:
-				words = append([]byte("\xf4\x08starling"), words...) // this cluster's gossip label
+				garbage = append([]byte("\xf4\x08starling"), garbage...) // this cluster's gossip label
 			case 5:
-				words[0] = tlsconn.HandshakeRecordType
+				garbage[0] = tlsconn.HandshakeRecordType
 			}
-			bare, err := net.Dial("tcp", addr)
+			tcpConn, err := net.Dial("tcp", addr)
 			if err != nil {
 				t.Fatal(err)
 			}
-			_, _ = bare.Write(words) // the server may close the connection mid-write
-			_ = bare.Close()
-			spoken, err := tls.Dial("tcp", addr, g.withALPN(who, port))
+			_, _ = tcpConn.Write(garbage) // the server may close the connection mid-write
+			_ = tcpConn.Close()
+			tlsConn, err := tls.Dial("tcp", addr, g.withALPN(who, port))
 			if err != nil {
 				t.Fatalf("%s port, round %d: %v", port, round, err)
 			}
-			_, _ = spoken.Write(words)
-			closedWithin(spoken, 5*time.Millisecond)
-			_ = spoken.Close()
+			_, _ = tlsConn.Write(garbage)
+			closedWithin(tlsConn, 5*time.Millisecond)
+			_ = tlsConn.Close()
 		}
 	}
 	if err := g.Err(); err != nil {
@@ -367,8 +367,8 @@ func testCrossSiteRequests(t *testing.T, g *secureNode) {
 		want int // expected status of /metrics
 	}{
 		{"nobody", g.tlsConfigFor(identity.Name{}, 0), http.StatusUnauthorized},
-		{"a user without permissions", g.tlsConfigFor(user("nothing"), time.Hour), http.StatusForbidden},
-		{"an administrator", g.tlsConfigFor(user("admin"), time.Hour), http.StatusOK},
+		{"a user without permissions", g.tlsConfigFor(userIdentity("nothing"), time.Hour), http.StatusForbidden},
+		{"an administrator", g.tlsConfigFor(userIdentity("admin"), time.Hour), http.StatusOK},
 	} {
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.withALPN(c.tls, "http")}}
 		for _, method := range []string{http.MethodGet, http.MethodPost, http.MethodPut, http.MethodDelete, http.MethodOptions} {
@@ -426,7 +426,7 @@ func testAdminOnlyMethods(t *testing.T, g *secureNode) {
 	users := map[string]*grpc.ClientConn{}
 	for _, grant := range all {
 		if users[grant.GetTo()] == nil {
-			users[grant.GetTo()] = g.conn(g.tlsConfigFor(user(grant.GetTo()), time.Hour))
+			users[grant.GetTo()] = g.dialClientPort(g.tlsConfigFor(userIdentity(grant.GetTo()), time.Hour))
 		}
 	}
 	for _, method := range []string{
@@ -435,12 +435,12 @@ func testAdminOnlyMethods(t *testing.T, g *secureNode) {
 		pb.Cluster_ChangeKeys_FullMethodName, pb.Cluster_RestoreCluster_FullMethodName,
 	} {
 		for name, conn := range users {
-			if err := callEmpty(t, conn, method); status.Code(err) != codes.PermissionDenied {
+			if err := callWithEmptyRequest(t, conn, method); status.Code(err) != codes.PermissionDenied {
 				t.Errorf("%s, %s: %v", name, method, err)
 			}
 		}
 	}
-	if err := callEmpty(t, users["user-all"], pb.Cluster_Status_FullMethodName); err != nil {
+	if err := callWithEmptyRequest(t, users["user-all"], pb.Cluster_Status_FullMethodName); err != nil {
 		t.Errorf("status: %v", err) // confirms that the grants took effect
 	}
 }

@@ -9,18 +9,18 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 )
 
-// BeforeUndoWrites makes later undos call hook between their read and each write of an item. If
+// SetUndoWriteHook makes later undos call hook between their read and each write of an item. If
 // hook returns an error, the write fails with it.
-func (n *Node) BeforeUndoWrites(hook func(partition string, w causal.Write) error) {
-	n.undoKV.ItemStore = hookedItems{n.kv, hook}
+func (n *Node) SetUndoWriteHook(hook func(partition string, w causal.Write) error) {
+	n.undoItemStore.ItemStore = hookedItemStore{n.kv, hook}
 }
 
-type hookedItems struct {
+type hookedItemStore struct {
 	undo.ItemStore
 	hook func(partition string, w causal.Write) error
 }
 
-func (h hookedItems) Replace(
+func (h hookedItemStore) Replace(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey, read causal.State, w causal.Write, fence causal.HLC,
 ) (causal.Past, error) {
 	if err := h.hook(string(key.Partition), w); err != nil {
@@ -29,22 +29,22 @@ func (h hookedItems) Replace(
 	return h.ItemStore.Replace(ctx, b, key, read, w, fence)
 }
 
-// RepeatUndoReads caches the first undo read of each item and returns it for all later undo reads,
+// MakeUndoReadsStale caches the first undo read of each item and returns it for all later undo reads,
 // as if the replicas with newer writes were unreachable.
-func (n *Node) RepeatUndoReads() {
-	n.undoKV.ItemStore = &staleItems{ItemStore: n.kv}
+func (n *Node) MakeUndoReadsStale() {
+	n.undoItemStore.ItemStore = &staleItemStore{ItemStore: n.kv}
 }
 
-type staleItems struct {
+type staleItemStore struct {
 	undo.ItemStore
-	first sync.Map // causal.State by partition key
+	firstReads sync.Map // causal.State by partition key
 }
 
-func (s *staleItems) ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error) {
+func (s *staleItemStore) ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error) {
 	live, now, err := s.ItemStore.ReadState(ctx, b, key)
 	if err != nil {
 		return live, now, err
 	}
-	first, _ := s.first.LoadOrStore(string(key.Partition), live)
+	first, _ := s.firstReads.LoadOrStore(string(key.Partition), live)
 	return first.(causal.State), now, nil
 }

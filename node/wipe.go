@@ -13,9 +13,9 @@ import (
 // wipeState holds the conditions that determine whether a node may wipe its data and rejoin. See
 // docs/internals/membership.md for why these conditions are sufficient.
 type wipeState struct {
-	// eligible is true if wiping is enabled and the node had permanently left the cluster before
+	// wipeAllowed is true if wiping is enabled and the node had permanently left the cluster before
 	// this process started.
-	eligible bool
+	wipeAllowed bool
 	// pendingHandoffReason describes the local data that peers may still need, or is "" if there is
 	// none. It is valid only if handoffChecked is set, which happens during shutdown after all
 	// writers have stopped.
@@ -46,7 +46,7 @@ func (n *Node) pendingHandoffReason() string {
 // this process started. If Renew returns true, a new node can start in the directory. An error
 // explains what prevented the wipe.
 func (n *Node) Renew() (renewed bool, err error) {
-	if !n.wipeState.eligible || !errors.Is(n.Err(), ErrDeparted) ||
+	if !n.wipeState.wipeAllowed || !errors.Is(n.Err(), ErrDeparted) ||
 		!leftPermanently(n.metadataManager.Snapshot(), n.id) {
 		return false, nil
 	}

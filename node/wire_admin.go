@@ -11,14 +11,14 @@ import (
 // openAdmin creates the admin service and the registry of long-running tasks. Gossip must be running.
 func (n *Node) openAdmin() {
 	n.tasks = task.New(n.cfg.Name, n.opts.Now)
-	n.undoKV.ItemStore = n.kv
+	n.undoItemStore.ItemStore = n.kv
 	undoRunner := undo.New(undo.Options{
-		FS: n.opts.FS, Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir), Items: &n.undoKV, Tasks: n.tasks,
+		FS: n.opts.FS, Dir: n.opts.FS.PathJoin(n.cfg.Dir, backup.UndoDir), Items: &n.undoItemStore, Tasks: n.tasks,
 		Metadata: n.metadataManager, Clock: n.clock, Rand: n.opts.Rand, Log: n.log,
 	})
 	n.activity = activity.NewRecorder(n.cfg.Name, Version, n.opts.Now)
 	n.admin = admin.New(admin.Options{
-		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stopping,
+		Config: n.cfg, Version: Version, Log: n.log, Stopping: n.stoppingCtx,
 		Store: n.store, Clock: n.clock, Status: n.status, Admission: n.admission, Tasks: n.tasks,
 		SlowLog: n.slowLog, Faults: n.faults, Activity: n.activity, Transactions: n.transactions,
 		Metadata: n.metadataManager, View: n.view, Buckets: n.buckets, Gossip: n.membership,

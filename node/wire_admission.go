@@ -17,6 +17,6 @@ func (n *Node) openAdmission() {
 		Latency:            n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),
-		Stopping: n.stopping, ReportOptions: n.reportOptions(),
+		Stopping: n.stoppingCtx, ReportOptions: n.requestReportOptions(),
 	})
 }

@@ -10,9 +10,9 @@ import (
 // openBackup creates the backup service and starts recording changes.
 func (n *Node) openBackup(ctx context.Context) error {
 	n.backup = backup.New(backup.Options{
-		Config: backupConfig(n.cfg), Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager,
+		Config: backupConfig(n.cfg), Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager,
 		Log: n.log, FS: n.opts.FS, Now: n.opts.Now, Rand: n.opts.Rand,
-		Open: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
+		OpenStore: n.opts.OpenArchive, Access: n.accessControl.Manager(), Budget: n.backgroundBudget,
 		Members: n.view, Status: n.status, Peers: n.peers, Prober: n.prober, Replicas: n.replicas,
 		Rounds: n.watermarkRounds, Sessions: n.repairSessions, Purger: n.tombstonePurger,
 	})
@@ -21,9 +21,9 @@ func (n *Node) openBackup(ctx context.Context) error {
 
 func backupConfig(c config.Config) backup.Config {
 	return backup.Config{
-		Name: c.Name, Dir: c.Dir, Archive: c.Archive, ArchiveKey: c.ArchiveKey, ArchiveCA: c.ArchiveCA,
-		ArchiveCredentials: c.ArchiveCredentials, ArchiveCredentialsSource: c.ArchiveCredentialsSource,
-		ArchiveInterval: c.ArchiveInterval, ArchiveLock: c.ArchiveLock, ArchiveSpool: int64(c.ArchiveSpool),
-		BaseInterval: c.BaseInterval, RepairWindow: c.RepairWindow,
+		NodeName: c.Name, DataDir: c.Dir, ArchiveLocation: c.Archive, ArchiveKeyFile: c.ArchiveKey, ArchiveCAFile: c.ArchiveCA,
+		ArchiveCredentialsFile: c.ArchiveCredentials, ArchiveCredentialsSource: c.ArchiveCredentialsSource,
+		ArchiveInterval: c.ArchiveInterval, ObjectLockDuration: c.ArchiveLock, MaxSpoolBytes: int64(c.ArchiveSpool),
+		FullBackupInterval: c.BaseInterval, RepairWindow: c.RepairWindow,
 	}
 }

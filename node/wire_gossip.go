@@ -9,7 +9,7 @@ import (
 // openGossip starts gossip, which makes this node visible to its peers.
 func (n *Node) openGossip(ctx context.Context, l *listeners, undo *cleanupStack) error {
 	members, err := membership.New(ctx, membership.Options{
-		ID: n.id, Local: n.status, Cluster: n.cfg.Cluster, Advertise: l.gossipAdvertise,
+		ID: n.id, Local: n.status, Cluster: n.cfg.Cluster, AdvertiseAddr: l.gossipAdvertise,
 		Transport: l.gossip, TLS: n.tls.peers,
 		DropPacketsUntilKeys: true, Seeds: n.cfg.Join, Roster: n.view,
 		Table: n.gossipTable, Detector: n.failureDetector, Logger: n.log, Now: n.opts.Now,

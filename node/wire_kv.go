@@ -10,10 +10,10 @@ import (
 func (n *Node) openKV() {
 	n.kv = kv.New(kv.Options{
 		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, Metadata: n.metadataManager, Cluster: n.view,
-		Buckets: n.buckets,
-		Keys:    n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
+		Buckets:        n.buckets,
+		SealerProvider: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
-		Stopping: n.stopping, Memory: n.memory,
+		Stopping: n.stoppingCtx, Memory: n.memory,
 	})
 	registers := kv.NewRegisters(n.kv)
 	if n.opts.WrapRegisters != nil {
@@ -30,7 +30,7 @@ func (n *Node) openKV() {
 func (n *Node) dataServices() []inprocess.Service {
 	return []inprocess.Service{
 		{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
-		{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewGuarantees(n.kv)},
+		{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewSessionGuarantees(n.kv)},
 		{ServiceDesc: n.admission.IndexesServiceDesc(), Impl: kv.NewIndexes(n.kv, n.indexes)},
 		{ServiceDesc: n.admission.TransactionsServiceDesc(), Impl: kv.NewTransactions(n.kv, n.transactions)},
 	}

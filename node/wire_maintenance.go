@@ -26,8 +26,8 @@ func (n *Node) prepareMaintenance() {
 		StreamRate: int64(n.cfg.TransferRate), ScrubRate: int64(n.cfg.ScrubRate), MaxSlowdown: n.cfg.RepairMaxSlowdown,
 		InRepairWindow: func(t time.Time) bool { return n.cfg.RepairWindow.Contains(t.Local()) }, Now: n.opts.Now,
 	})
-	n.jitterRand = rand.New(readerSource{n.opts.Rand})
-	n.watermarkGuard = watermark.NewGuard(n.stopping, n.store)
+	n.jitterRand = rand.New(readerRandSource{n.opts.Rand})
+	n.watermarkGuard = watermark.NewGuard(n.stoppingCtx, n.store)
 	n.bucketReaper = gc.NewBucketReaper(gc.ReaperOptions{
 		Store: n.store, Clock: n.clock, RequestTimeout: n.cfg.RequestTimeout, Logger: n.log,
 	})
@@ -37,13 +37,13 @@ func (n *Node) prepareMaintenance() {
 // before the first peer connection.
 func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 	n.watermarks = watermark.NewTable(watermark.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Guard: n.watermarkGuard,
-		Stopping: n.stopping,
+		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Guard: n.watermarkGuard,
+		Stopping: n.stoppingCtx,
 		Logger:   n.log,
 	})
 	n.rollbackDetector, err = rollback.Open(rollback.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Watermarks: n.watermarks,
-		Listener: rollbackListener{n}, Ready: n.status.Ready(), Stopping: n.stopping, Background: &n.backgroundWG,
+		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Members: n.view, Watermarks: n.watermarks,
+		Listener: rollbackListener{n}, Ready: n.status.Ready(), Stopping: n.stoppingCtx, Background: &n.backgroundWG,
 		Logger: n.log,
 	}, startClockBound)
 	return err
@@ -64,12 +64,12 @@ func (l rollbackListener) OnRollback() error {
 func (n *Node) openAntiEntropy() {
 	n.tombstonePurger = gc.NewPurger(n.store, n.metadataManager, n.log)
 	n.repairSessions = repair.NewSessions(repair.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, State: n.metadataManager,
-		Detector: n.failureDetector,
-		Members:  n.view, Peers: n.peers, Watermarks: n.watermarks, Rollback: n.rollbackDetector,
+		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,
+		FailureDetector: n.failureDetector,
+		Members:         n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
 		Purger: n.tombstonePurger,
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
-		Stopping: n.stopping, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
+		Stopping: n.stoppingCtx, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})
 	n.watermarkRounds, n.rebuilder = repair.NewRounds(n.repairSessions), repair.NewRebuilder(n.repairSessions)
 }
@@ -86,7 +86,7 @@ func (n *Node) openRangeStreamer() {
 
 func (n *Node) openScrubber() {
 	n.scrubber = scrub.New(scrub.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, State: n.metadataManager, Members: n.view, Replicas: n.replicas,
+		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Members: n.view, Replicas: n.replicas,
 		Budget: n.backgroundBudget, Interval: n.cfg.ScrubInterval, Disabled: n.cfg.ScrubRate == 0,
 		RequestTimeout: n.cfg.RequestTimeout, Logger: n.log,
 	})
@@ -95,16 +95,16 @@ func (n *Node) openScrubber() {
 func (n *Node) openTopology() {
 	n.topology = topology.New(topology.Options{
 		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, View: n.view, Peers: n.peers,
-		Decider: n.epochConsensus, Mover: n.rangeStreamer, Archive: n.backup.Archiver,
+		EpochConsensus: n.epochConsensus, RangeStreamer: n.rangeStreamer, Archive: n.backup.Archiver,
 		DisableAutomation: n.opts.ManualMoves,
-		RequestTimeout:    n.cfg.RequestTimeout, Stopping: n.stopping, Logger: n.log,
+		RequestTimeout:    n.cfg.RequestTimeout, Stopping: n.stoppingCtx, Logger: n.log,
 	})
 }
 
-// readerSource adapts an io.Reader to rand.Source. It is safe for concurrent use if the reader is.
-type readerSource struct{ io.Reader }
+// readerRandSource adapts an io.Reader to rand.Source. It is safe for concurrent use if the reader is.
+type readerRandSource struct{ io.Reader }
 
-func (s readerSource) Uint64() uint64 {
+func (s readerRandSource) Uint64() uint64 {
 	var b [8]byte
 	if _, err := io.ReadFull(s, b[:]); err != nil {
 		return rand.Uint64()

@@ -40,7 +40,7 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 	undo.add(func() error { manager.Close(); return nil })
 	n.metadataManager = manager
 	n.view = cluster.NewView(cluster.Options{
-		Self: n.id, State: n.metadataManager, Gossip: n.gossipTable, Detector: n.failureDetector,
+		Self: n.id, Metadata: n.metadataManager, Gossip: n.gossipTable, Detector: n.failureDetector,
 		Hedge: n.cfg.Hedge, MonotonicNow: n.opts.Elapsed,
 	})
 	return nil
@@ -91,7 +91,7 @@ func (n *Node) openMetadataFetcher() {
 	n.metadataFetcher = propagation.New(propagation.Options{
 		Source: metadataPeers{n}, Rand: n.jitterRand, Logger: n.log,
 	})
-	n.peers.SetFetcher(n.metadataFetcher)
+	n.peers.SetMetadataFetcher(n.metadataFetcher)
 }
 
 // Fingerprint returns the hash of this node's cluster metadata.

@@ -11,7 +11,7 @@ func (n *Node) openPeers(undo *cleanupStack) {
 	n.peerPool = transport.NewPool(n.transportOptions())
 	undo.add(func() error { n.peerPool.Close(); return nil })
 	n.peers = peers.New(peers.Options{
-		View: n.view, State: n.metadataManager, Detector: n.failureDetector, Pool: n.peerPool,
+		View: n.view, Metadata: n.metadataManager, Detector: n.failureDetector, Pool: n.peerPool,
 		Metrics: n.metrics, Now: n.opts.Now,
 		RequestTimeout: n.cfg.RequestTimeout,
 	})
@@ -21,7 +21,7 @@ func (n *Node) openPeers(undo *cleanupStack) {
 func (n *Node) openReplicas() {
 	n.replicas = replica.New(replica.Options{
 		Cluster: n.view, Store: n.store, Clock: n.clock, ClockGuard: n.clockGuard, Gate: n.admission, Peers: n.peers,
-		Workers: n.workers, Metrics: n.metrics, StreamingTracker: n.rangeStreamer, Waiters: &n.changeWaiters,
-		Rounds: n.watermarkRounds,
+		Workers: n.workers, Metrics: n.metrics, StreamingTracker: n.rangeStreamer, ChangeWaiters: &n.changeWaiters,
+		WatermarkRounds: n.watermarkRounds,
 	})
 }

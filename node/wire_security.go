@@ -93,7 +93,7 @@ func (n *Node) openAccessControl() (err error) {
 	n.accessControl, err = security.OpenAccess(security.Options{
 		Config: n.cfg, PeersAuthenticated: n.tls.peers != nil && !n.tls.peers.AllowPlaintext,
 		Store: n.store, ClockGuard: n.clockGuard, View: n.view, Status: n.status,
-		Buckets: n.buckets, Peers: n.peers, Prober: n.prober, BackgroundWG: &n.backgroundWG, ShutdownCtx: n.stopping,
+		Buckets: n.buckets, Peers: n.peers, Prober: n.prober, BackgroundWG: &n.backgroundWG, ShutdownCtx: n.stoppingCtx,
 		Now: n.opts.Now, Rand: n.opts.Rand, Log: n.log,
 	})
 	if err != nil {

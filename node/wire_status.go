@@ -10,7 +10,7 @@ import (
 func (n *Node) openStatus() {
 	n.clockSkew = clockguard.NewSkewTracker(n.clock, n.view)
 	n.status = cluster.NewServingStatus(cluster.ServingStatusOptions{
-		Store: n.store, State: n.metadataManager, ClockGuard: n.clockGuard, Skew: n.clockSkew, Stopping: n.stopping,
+		Store: n.store, Metadata: n.metadataManager, ClockGuard: n.clockGuard, Skew: n.clockSkew, Stopping: n.stoppingCtx,
 		AutoJoin: n.cfg.AutoJoin,
 	})
 }

@@ -18,8 +18,8 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		ItemCacheBytes:     itemCacheBytes(n.cfg.ItemCacheBytes),
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),
 		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: int64(n.cfg.MaxStateBytes),
-		DiskReserve: int64(n.cfg.DiskReserve), RecordLoadBytes: int64(n.memory.RecordLoads),
-		OpenFiles: min(n.opts.FileLimit/8, storage.DefaultOpenFiles),
+		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
+		MaxOpenFiles: min(n.opts.FileLimit/8, storage.DefaultMaxOpenFiles),
 	})
 	if err != nil {
 		return err

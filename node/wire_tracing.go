@@ -30,8 +30,8 @@ func (n *Node) closeTracing() error {
 	return n.traceExporter.Close()
 }
 
-// reportOptions returns where the admission gate reports slow requests and traced requests.
-func (n *Node) reportOptions() admission.ReportOptions {
+// requestReportOptions returns where the admission gate reports slow requests and traced requests.
+func (n *Node) requestReportOptions() admission.ReportOptions {
 	t := admission.ReportOptions{SlowThreshold: n.cfg.SlowRequest, SlowLog: n.slowLog}
 	if n.traceExporter != nil {
 		t.Tracer = n.traceExporter

@@ -60,7 +60,9 @@ func (c peerClock) HLC() uint64 { return uint64(c.clock.Latest()) }
 
 func (c peerClock) ObserveHLC(h uint64) error { return c.guard.Observe(h) }
 
-func (c peerClock) OnClockOffset(id transport.NodeID, ahead time.Duration) { c.skew.Record(id, ahead) }
+func (c peerClock) OnClockOffset(id transport.NodeID, ahead time.Duration) {
+	c.skew.RecordOffset(id, ahead)
+}
 
 // logPositions implements transport.LogPositions. A log position marks how far a store's durable
 // writes have progressed, so a node that restarts at an earlier position has had its disk rolled

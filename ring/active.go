@@ -66,15 +66,15 @@ func (e *Epoch) ActiveOwners(p, group int) []NodeID {
 // their fallbacks.
 func (e *Epoch) Preference(p, group int) []NodeID {
 	if !e.Joint() {
-		return e.basePlacement(group).preference(p)
+		return e.basePlacement(group).preferenceList(p)
 	}
 	out := slices.Clone(e.ActiveOwners(p, group))
 	seen := make(map[NodeID]bool, len(out))
 	for _, id := range out {
 		seen[id] = true
 	}
-	for _, list := range [][]NodeID{e.basePlacement(group).preference(e.basePartition(p)),
-		e.nextPlacement(group).preference(p)} {
+	for _, list := range [][]NodeID{e.basePlacement(group).preferenceList(e.basePartition(p)),
+		e.nextPlacement(group).preferenceList(p)} {
 		for _, id := range list {
 			if !seen[id] {
 				seen[id] = true

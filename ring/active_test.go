@@ -14,11 +14,11 @@ func TestEpochAgreesWithActiveLayouts(t *testing.T) {
 	}
 	from := mustPlan(t, PlanInput{Members: seven[:5], Partitions: 16, Replicas: 3, Version: 1})
 	to := mustPlan(t, PlanInput{Members: seven, Partitions: 16, Replicas: 3, Version: 2, Previous: from})
-	cut, err := Split(to, 32, 2)
+	split, err := Split(to, 32, 2)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for name, next := range map[string]*Layout{"stable": nil, "rebalance": to, "rebalance and split": cut} {
+	for name, next := range map[string]*Layout{"stable": nil, "rebalance": to, "rebalance and split": split} {
 		t.Run(name, func(t *testing.T) {
 			e := Genesis(from)
 			if next != nil {
@@ -27,13 +27,13 @@ func TestEpochAgreesWithActiveLayouts(t *testing.T) {
 				}
 			}
 			for p := range e.Partitions() {
-				checkActive(t, e, p)
+				checkActiveOwners(t, e, p)
 			}
 		})
 	}
 }
 
-func checkActive(t *testing.T, e *Epoch, p int) {
+func checkActiveOwners(t *testing.T, e *Epoch, p int) {
 	t.Helper()
 	first, _ := e.PartitionRange(p)
 	layouts := []*Layout{e.Base}
@@ -41,11 +41,11 @@ func checkActive(t *testing.T, e *Epoch, p int) {
 		layouts = append(layouts, e.Next)
 	}
 	const n = 3
-	var union, everyone []NodeID
+	var union, allNodes []NodeID
 	for i := range 7 {
-		everyone = append(everyone, NodeID{byte(i + 1)})
+		allNodes = append(allNodes, NodeID{byte(i + 1)})
 	}
-	for _, id := range everyone {
+	for _, id := range allNodes {
 		owner, guardian := false, false
 		for _, l := range layouts {
 			owner = owner || l.IsOwner(l.PartitionOf(first), n, id)
@@ -57,7 +57,7 @@ func checkActive(t *testing.T, e *Epoch, p int) {
 		if e.IsOwner(p, n, id) != owner || e.IsGuardian(p, n, id) != guardian {
 			t.Fatalf("partition %d, node %v: owner %v, guardian %v", p, id, !owner, !guardian)
 		}
-		for _, other := range everyone {
+		for _, other := range allNodes {
 			want := false
 			for _, l := range layouts {
 				at := l.PartitionOf(first)
@@ -69,7 +69,7 @@ func checkActive(t *testing.T, e *Epoch, p int) {
 		}
 	}
 	active := e.ActiveOwners(p, n)
-	grade := func(id NodeID) int {
+	rank := func(id NodeID) int {
 		switch in := slices.Contains(e.Owners(p, n), id); {
 		case in && slices.Contains(e.NextOwners(p, n), id):
 			return 0
@@ -78,7 +78,7 @@ func checkActive(t *testing.T, e *Epoch, p int) {
 		}
 		return 2
 	}
-	if !slices.IsSortedFunc(active, func(a, b NodeID) int { return grade(a) - grade(b) }) {
+	if !slices.IsSortedFunc(active, func(a, b NodeID) int { return rank(a) - rank(b) }) {
 		t.Fatalf("partition %d: active owners %v", p, active)
 	}
 	preference := e.Preference(p, n)

@@ -77,18 +77,18 @@ func TestReplaceMovesNothingElse(t *testing.T) {
 		l := threeZoneLayout(t, size, 256)
 		for old := range size {
 			gone, _ := l.Member(NodeID{byte(old + 1)})
-			by := NodeID{200}
+			replacement := NodeID{200}
 			if old%2 == 0 { // also cover an ID that sorts first
-				by = NodeID{0, 1}
+				replacement = NodeID{0, 1}
 			}
-			next, err := PlanChanges(l, []Change{{Kind: ReplaceNode, Node: gone.ID, With: by, Zone: gone.Zone}}, 2)
+			next, err := PlanChanges(l, []Change{{Kind: ReplaceNode, Node: gone.ID, With: replacement, Zone: gone.Zone}}, 2)
 			if err != nil {
 				t.Fatal(err)
 			}
 			for p := range l.Partitions() {
 				want := slices.Clone(l.Owners(p, MaxReplicas))
 				if i := slices.Index(want, gone.ID); i >= 0 {
-					want[i] = by
+					want[i] = replacement
 				}
 				if got := next.Owners(p, MaxReplicas); !slices.Equal(got, want) {
 					t.Fatalf("%d nodes, node %d replaced: partition %d has %v, want %v", size, old+1, p, got, want)
@@ -126,11 +126,11 @@ func TestPlanChangesRejectsInvalid(t *testing.T) {
 		"replaced node changes zone":  {[]Change{{Kind: ReplaceNode, Node: one, With: new1}, {Kind: SetZone, Node: one, Zone: "x"}}, 1},
 	} {
 		_, err := PlanChanges(l, test.changes, 2)
-		about := "cannot change the ring: "
+		wantPrefix := "cannot change the ring: "
 		if test.index >= 0 {
-			about += test.changes[test.index].String() + ": "
+			wantPrefix += test.changes[test.index].String() + ": "
 		}
-		if !errors.Is(err, ErrInvalidChange) || !strings.HasPrefix(err.Error(), about) {
+		if !errors.Is(err, ErrInvalidChange) || !strings.HasPrefix(err.Error(), wantPrefix) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

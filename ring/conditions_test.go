@@ -12,7 +12,7 @@ import (
 func fiveNodeJointEpoch(t *testing.T) *Epoch {
 	var members []Member
 	for i := range 5 {
-		members = append(members, Member{ID: worldID(i), Weight: 1})
+		members = append(members, Member{ID: simNodeID(i), Weight: 1})
 	}
 	e, err := Genesis(newLayout(0, members, 2, 3, []uint16{0, 1, 2, 0, 1, 2})).Begin(newLayout(1, members, 2, 3, []uint16{2, 0, 1, 2, 3, 4}))
 	if err != nil {
@@ -26,20 +26,20 @@ func fiveNodeJointEpoch(t *testing.T) *Epoch {
 func makeFacts(at, complete []int) Facts {
 	return Facts{
 		Epoch: func(id NodeID) uint64 {
-			if slices.Contains(at, worldIndex(id)) {
+			if slices.Contains(at, simNodeIndex(id)) {
 				return 1
 			}
 			return 0
 		},
 		Complete: func(id NodeID, p, n int, origin uint64) bool {
-			return p == 1 && origin == 1 && slices.Contains(complete, worldIndex(id))
+			return p == 1 && origin == 1 && slices.Contains(complete, simNodeIndex(id))
 		},
 	}
 }
 
 func nodeIDs(of ...int) (ids []NodeID) {
 	for _, i := range of {
-		ids = append(ids, worldID(i))
+		ids = append(ids, simNodeID(i))
 	}
 	return ids
 }
@@ -75,7 +75,7 @@ func TestMayCommit(t *testing.T) {
 		}
 	}
 	s := fenced(1, 2, 1).String()
-	if want := "partition 1 at N=3: 1 of the required 2 old owners have acknowledged the rebalance; waiting for 1 more from the nodes [" + worldID(1).String() + "]"; s != want {
+	if want := "partition 1 at N=3: 1 of the required 2 old owners have acknowledged the rebalance; waiting for 1 more from the nodes [" + simNodeID(1).String() + "]"; s != want {
 		t.Errorf("got %q, want %q", s, want)
 	}
 	if got := complete(0, 1).String(); !slices.Contains([]string{"partition 1 at N=3: 0 of the required 1 new owners have received all their data; waiting for 1 more from the nodes []"}, got) || Rule(9).String() != "unknown" {
@@ -117,7 +117,7 @@ func TestMayCommitIsMonotonic(t *testing.T) {
 			t.Fatalf("%+v: at %v, complete %v blocks a commit that a subset allows", q, at, complete)
 		}
 		for i := range 5 {
-			if stable.MayDrop(worldID(i), 1, 3, less) && !stable.MayDrop(worldID(i), 1, 3, makeFacts(at, complete)) {
+			if stable.MayDrop(simNodeID(i), 1, 3, less) && !stable.MayDrop(simNodeID(i), 1, 3, makeFacts(at, complete)) {
 				t.Fatalf("more progress revoked node %d's permission to drop", i)
 			}
 		}
@@ -148,7 +148,7 @@ func TestMayDrop(t *testing.T) {
 	} {
 		var got []int
 		for i := range 5 {
-			if c.e.MayDrop(worldID(i), c.p, 3, makeFacts(nil, c.complete)) {
+			if c.e.MayDrop(simNodeID(i), c.p, 3, makeFacts(nil, c.complete)) {
 				got = append(got, i)
 			}
 		}
@@ -158,12 +158,12 @@ func TestMayDrop(t *testing.T) {
 	}
 	// Ownership depends on N: a node that is an owner only at a larger N may drop the data of a
 	// smaller N.
-	if joint.MayDrop(worldID(2), 1, 3, makeFacts(nil, nil)) || !joint.MayDrop(worldID(4), 1, 2, makeFacts(nil, nil)) {
+	if joint.MayDrop(simNodeID(2), 1, 3, makeFacts(nil, nil)) || !joint.MayDrop(simNodeID(4), 1, 2, makeFacts(nil, nil)) {
 		t.Error("MayDrop ignores N")
 	}
 }
 
-func TestPull(t *testing.T) {
+func TestPullSources(t *testing.T) {
 	joint := fiveNodeJointEpoch(t)
 	stable, err := joint.Commit()
 	if err != nil {
@@ -184,7 +184,7 @@ func TestPull(t *testing.T) {
 			for q, need := range map[Quorums]int{
 				{3, 1, 1}: 3, {3, 2, 1}: 3, {3, 3, 1}: 3, {3, 1, 2}: 2, {3, 2, 2}: 2, {3, 3, 2}: 3, {3, 1, 3}: 1, {3, 2, 3}: 2, {3, 3, 3}: 3,
 			} {
-				got, ok := c.e.Pull(worldID(i), c.p, q)
+				got, ok := c.e.Pull(simNodeID(i), c.p, q)
 				if ok != slices.Contains(c.pullers, i) || ok && !reflect.DeepEqual(got, Pull{1, c.from, need}) {
 					t.Errorf("epoch %d, partition %d, %+v: node %d pulls %+v, %v", c.e.Number, c.p, q, i, got, ok)
 				}

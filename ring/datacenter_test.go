@@ -67,7 +67,7 @@ func randomMultiDCMembers(r *rand.Rand) []Member {
 func checkDatacenterSpread(t *testing.T, l *Layout, list []NodeID) {
 	t.Helper()
 	zones := zonesOf(l)
-	size, held := make(map[string]int), make(map[string]int) // keyed by zone or by datacenter + "!"
+	size, used := make(map[string]int), make(map[string]int) // keyed by zone or by datacenter + "!"
 	names := func(id NodeID) [2]string { return [2]string{zones[id], Datacenter(zones[id]) + "!"} }
 	for _, m := range l.Members() {
 		for _, name := range names(m.ID) {
@@ -79,14 +79,14 @@ func checkDatacenterSpread(t *testing.T, l *Layout, list []NodeID) {
 			t.Fatalf("%v is on the list twice", id)
 		}
 		for _, name := range names(id) {
-			held[name]++
+			used[name]++
 		}
 		for a := range size {
 			for b := range size {
-				isCenter := a[len(a)-1] == '!'
-				together := isCenter == (b[len(b)-1] == '!') && (isCenter || Datacenter(a) == Datacenter(b))
-				if together && held[a] > held[b]+1 && held[b] < size[b] {
-					t.Fatalf("the first %d hold %d of %s and %d of %s (%v)", i+1, held[a], a, held[b], b, size)
+				isDatacenter := a[len(a)-1] == '!'
+				together := isDatacenter == (b[len(b)-1] == '!') && (isDatacenter || Datacenter(a) == Datacenter(b))
+				if together && used[a] > used[b]+1 && used[b] < size[b] {
+					t.Fatalf("the first %d hold %d of %s and %d of %s (%v)", i+1, used[a], a, used[b], b, size)
 				}
 			}
 		}
@@ -128,7 +128,7 @@ func TestPlanBalancesDatacenters(t *testing.T) {
 			if d := countImbalance(l, n); d > 1 {
 				t.Errorf("%v, N=%d: counts differ by %d", centers, n, d)
 			}
-			if got, least := moved(l, grown, n); got > 2*least {
+			if got, least := countMovedReplicas(l, grown, n); got > 2*least {
 				t.Errorf("%v, N=%d: adding a node makes %d new owners, the minimum is %d", centers, n, got, least)
 			}
 		}

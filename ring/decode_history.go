@@ -11,15 +11,15 @@ import (
 // than the partition's last ownership change.
 func (d *decoder) history(e *Epoch, cells int) (t ownerHistory) {
 	t.lastChanged = d.epochTable("changed", cells, e.Number)
-	t.origin = d.epochTable("origin", cells, e.Number)
+	t.ownersSince = d.epochTable("origin", cells, e.Number)
 	if e.Joint() {
-		t.nextOrigin = d.epochTable("next origin", cells, e.Number)
+		t.nextOwnersSince = d.epochTable("next origin", cells, e.Number)
 	}
-	if d.Err != nil || t.lastChanged == nil && t.origin == nil && t.nextOrigin == nil {
+	if d.Err != nil || t.lastChanged == nil && t.ownersSince == nil && t.nextOwnersSince == nil {
 		return t
 	}
 	for i := range cells {
-		if t.origin.cell(i) > t.lastChanged.cell(i) || t.nextOrigin.cell(i) > t.lastChanged.cell(i) {
+		if t.ownersSince.cell(i) > t.lastChanged.cell(i) || t.nextOwnersSince.cell(i) > t.lastChanged.cell(i) {
 			d.Fail("ownership history entry %d has an origin epoch later than its last ownership change", i)
 			return t
 		}

@@ -24,7 +24,7 @@ import (
 //
 // The format, kind, log2 partitions and all replica counts are one byte each. Node IDs are 16 bytes
 // and bucket IDs are 8. IDs and owner indexes are big-endian, and every other number is an unsigned
-// varint. The history tables are lastChanged, origin and nextOrigin, in that order. Only a joint
+// varint. The history tables are lastChanged, origin and nextOwnersSince, in that order. Only a joint
 // epoch (one with a rebalance in progress) has the second layout (with at least as many
 // partitions), the third table and the next N.
 //
@@ -100,9 +100,9 @@ func appendReplicas(dst []byte, n int, centers Centers, format byte) []byte {
 // appendHistory encodes the tables that record when partitions changed owners. cells is the number
 // of entries per table. joint is true if a rebalance is in progress.
 func appendHistory(dst []byte, t *ownerHistory, cells int, joint bool) []byte {
-	dst = appendEpochTable(appendEpochTable(dst, t.lastChanged, cells), t.origin, cells)
+	dst = appendEpochTable(appendEpochTable(dst, t.lastChanged, cells), t.ownersSince, cells)
 	if joint {
-		dst = appendEpochTable(dst, t.nextOrigin, cells)
+		dst = appendEpochTable(dst, t.nextOwnersSince, cells)
 	}
 	return dst
 }

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/strict"
 )
 
-// testEpochs returns encoded genesis and rebalance epochs of various sizes.
-func testEpochs(t testing.TB) [][]byte {
+// encodedTestEpochs returns encoded genesis and rebalance epochs of various sizes.
+func encodedTestEpochs(t testing.TB) [][]byte {
 	r := rand.New(rand.NewPCG(51, 1))
 	var all [][]byte
 	for range 4 {
@@ -28,17 +28,17 @@ func testEpochs(t testing.TB) [][]byte {
 	} {
 		all = append(all, AppendEpoch(nil, Genesis(mustPlan(t, in))))
 	}
-	for _, e := range newOperator(r).run(8) {
+	for _, e := range newChangeGenerator(r).generateHistory(8) {
 		all = append(all, AppendEpoch(nil, e))
 	}
-	o := newOperator(r)
+	o := newChangeGenerator(r)
 	o.buckets = testBuckets
-	for _, e := range o.run(8) {
+	for _, e := range o.generateHistory(8) {
 		all = append(all, AppendEpoch(nil, e))
 	}
-	o = newOperator(r)
+	o = newChangeGenerator(r)
 	o.buckets, o.useDatacenters = testBuckets, true
-	for _, e := range o.run(8) {
+	for _, e := range o.generateHistory(8) {
 		all = append(all, AppendEpoch(nil, e))
 	}
 	return all
@@ -49,9 +49,9 @@ func testEpochs(t testing.TB) [][]byte {
 func TestEncodingIsFixed(t *testing.T) {
 	members := []Member{{ID: NodeID{2}, Zone: "b", Weight: 300}, {ID: NodeID{1}, Zone: "a", Weight: 1}, {ID: NodeID{3}, Zone: "b", Weight: 1}}
 	l := newLayout(7, []Member{members[1], members[0], members[2]}, 2, 2, []uint16{1, 0, 0, 2})
-	e := &Epoch{Number: 5, Base: l, Next: l, ownerHistory: ownerHistory{lastChanged: make(epochTable, 14), origin: make(epochTable, 14), nextOrigin: make(epochTable, 14)}}
-	e.lastChanged[13], e.nextOrigin[13] = 5, 5
-	e.lastChanged[0], e.origin[0], e.nextOrigin[0] = 4, 3, 3
+	e := &Epoch{Number: 5, Base: l, Next: l, ownerHistory: ownerHistory{lastChanged: make(epochTable, 14), ownersSince: make(epochTable, 14), nextOwnersSince: make(epochTable, 14)}}
+	e.lastChanged[13], e.nextOwnersSince[13] = 5, 5
+	e.lastChanged[0], e.ownersSince[0], e.nextOwnersSince[0] = 4, 3, 3
 	layout := "07" + "0102" + "02" + "0161" + "0162" + "03" +
 		"01000000000000000000000000000000" + "00" + "01" +
 		"02000000000000000000000000000000" + "01" + "ac02" +
@@ -82,7 +82,7 @@ func TestDatacenterReplicasEncodingIsFixed(t *testing.T) {
 }
 
 func TestEpochRoundTrip(t *testing.T) {
-	for _, b := range testEpochs(t) {
+	for _, b := range encodedTestEpochs(t) {
 		got, err := DecodeEpoch(b)
 		if err != nil {
 			t.Fatalf("DecodeEpoch: %v", err)
@@ -113,7 +113,7 @@ func TestEpochRoundTrip(t *testing.T) {
 // TestDecodeEpochRejectsCorruption checks that truncated or extended input is rejected. Input with
 // a modified byte must be rejected or be the canonical encoding of another epoch.
 func TestDecodeEpochRejectsCorruption(t *testing.T) {
-	for _, b := range testEpochs(t)[:12] {
+	for _, b := range encodedTestEpochs(t)[:12] {
 		for i := range b {
 			if _, err := DecodeEpoch(b[:i]); !errors.Is(err, ErrEncoding) {
 				t.Fatalf("the first %d of %d bytes: %v", i, len(b), err)
@@ -189,7 +189,7 @@ func TestDecodeEpochRejectsInvalidFields(t *testing.T) {
 }
 
 func FuzzDecodeEpoch(f *testing.F) {
-	for _, b := range testEpochs(f) {
+	for _, b := range encodedTestEpochs(f) {
 		f.Add(b)
 	}
 	f.Add([]byte{1, 1, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 1, 16, 7, 0xff, 0x1f})

@@ -96,7 +96,7 @@ func (e *Epoch) Changed(p, group int) uint64 {
 // stored number no longer matches, so the node must stream again.
 func (e *Epoch) Origin(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
-	return t.origin.cell(cell)
+	return t.ownersSince.cell(cell)
 }
 
 // NextOrigin returns a version number for the set of owners that partition p will have after the
@@ -105,9 +105,9 @@ func (e *Epoch) Origin(p, group int) uint64 {
 func (e *Epoch) NextOrigin(p, group int) uint64 {
 	t, cell := e.historyCell(p, group)
 	if !e.Joint() {
-		return t.origin.cell(cell)
+		return t.ownersSince.cell(cell)
 	}
-	return t.nextOrigin.cell(cell)
+	return t.nextOwnersSince.cell(cell)
 }
 
 // Verdict is the result of a replica's epoch check on a request.

@@ -6,13 +6,13 @@ import (
 	"testing"
 )
 
-// history is a sequence of consecutive epochs starting at genesis.
-type history []*Epoch
+// epochHistory is a sequence of consecutive epochs starting at genesis.
+type epochHistory []*Epoch
 
-func (h history) last() *Epoch { return h[len(h)-1] }
+func (h epochHistory) last() *Epoch { return h[len(h)-1] }
 
-// end commits or aborts the current rebalance.
-func (h *history) end(commit bool) {
+// endRebalance commits or aborts the current rebalance.
+func (h *epochHistory) endRebalance(commit bool) {
 	e, err := h.last().Abort()
 	if commit {
 		e, err = h.last().Commit()
@@ -23,7 +23,7 @@ func (h *history) end(commit bool) {
 	*h = append(*h, e)
 }
 
-func (h *history) begin(next *Layout, resizes ...Resize) {
+func (h *epochHistory) beginRebalance(next *Layout, resizes ...Resize) {
 	e, err := h.last().Begin(next, resizes...)
 	if err != nil {
 		panic(err) // the test builds only valid layouts
@@ -33,7 +33,7 @@ func (h *history) begin(next *Layout, resizes ...Resize) {
 
 // randomHistory generates a history of rebalances over a fixed pool of nodes. Each rebalance is
 // randomly committed or aborted.
-func randomHistory(r *rand.Rand, epochs int) history {
+func randomHistory(r *rand.Rand, epochs int) epochHistory {
 	members := testMembers(r, 7, 2)
 	version := uint64(0)
 	layout := func() *Layout {
@@ -52,12 +52,12 @@ func randomHistory(r *rand.Rand, epochs int) history {
 		}
 		return newLayout(version, l.members, 4, l.replicas, owners)
 	}
-	h := history{Genesis(layout())}
+	h := epochHistory{Genesis(layout())}
 	for len(h) < epochs {
 		if h.last().Joint() {
-			h.end(r.IntN(2) == 0)
+			h.endRebalance(r.IntN(2) == 0)
 		} else {
-			h.begin(layout())
+			h.beginRebalance(layout())
 		}
 	}
 	return h

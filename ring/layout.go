@@ -41,8 +41,8 @@ type Layout struct {
 	replicas       int      // length of each owner list
 	partitionShift uint     // token >> partitionShift is the partition
 	topology
-	owners []uint16 // owner lists of all partitions, concatenated, as member indexes
-	ids    []NodeID // the same owner lists, as node IDs
+	owners   []uint16 // owner lists of all partitions, concatenated, as member indexes
+	ownerIDs []NodeID // the same owner lists, as node IDs
 
 	// preferenceCache holds, for each partition, the first nodes of its preference list: the owners
 	// and their fallbacks. It is filled lazily without a lock, because concurrent callers store
@@ -61,11 +61,11 @@ func newLayout(version uint64, members []Member, partitions, replicas int, owner
 		replicas:        replicas,
 		partitionShift:  uint(64 - bits.TrailingZeros(uint(partitions))),
 		owners:          owners,
-		ids:             make([]NodeID, len(owners)),
+		ownerIDs:        make([]NodeID, len(owners)),
 		preferenceCache: make([]atomic.Pointer[[]NodeID], partitions),
 	}
 	for i, o := range owners {
-		l.ids[i] = members[o].ID
+		l.ownerIDs[i] = members[o].ID
 	}
 	return l
 }
@@ -118,7 +118,7 @@ func (l *Layout) Owners(p, n int) []NodeID {
 	_ = &l.preferenceCache[p]
 	n = min(max(n, 0), l.replicas)
 	start := p * l.replicas
-	return l.ids[start : start+n : start+n]
+	return l.ownerIDs[start : start+n : start+n]
 }
 
 // IsOwner reports whether id is among the first n owners of a partition.

@@ -9,14 +9,14 @@ type layoutDiff struct {
 	a, b *Layout // the old and the new layout
 	// memberIndexInB maps a member index in a to the same node's index in b. A node that left the
 	// ring or changed datacenter gets an index that no member of b has.
-	memberIndexInB []int
-	unmatched      []int // scratch space: members seen in only one of the two compared owner lists
+	memberIndexInB   []int
+	unmatchedMembers []int // scratch space: members seen in only one of the two compared owner lists
 }
 
 // compareLayouts matches the members of the old layout a with those of the new layout b, so that
 // their owner lists can be compared.
 func compareLayouts(a, b *Layout) *layoutDiff {
-	d := &layoutDiff{a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatched: make([]int, 0, 2*MaxReplicas)}
+	d := &layoutDiff{a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatchedMembers: make([]int, 0, 2*MaxReplicas)}
 	common := make([][2]int, 0, len(a.members)) // old and new datacenter index of each node in both layouts
 	for i, m := range a.members {
 		j, ok := b.memberIndex(m.ID)
@@ -55,12 +55,12 @@ func matchDatacenters(old, next []string, pairs [][2]int) map[[2]int]bool {
 	return same
 }
 
-// diffPrefixes compares partition pa of the old layout with partition pb of the new layout.
+// ownersDifferByN compares partition pa of the old layout with partition pb of the new layout.
 // differs[N-1] is true if their first N owners differ. The owners are compared as sets, because
 // quorums do not depend on order.
-func (d *layoutDiff) diffPrefixes(pa, pb int) (differs [MaxReplicas]bool) {
+func (d *layoutDiff) ownersDifferByN(pa, pb int) (differs [MaxReplicas]bool) {
 	a, b := d.a.ownerIndexes(pa), d.b.ownerIndexes(pb)
-	d.unmatched = d.unmatched[:0]
+	d.unmatchedMembers = d.unmatchedMembers[:0]
 	for i := range MaxReplicas {
 		if i < len(a) {
 			d.toggleUnmatched(d.memberIndexInB[a[i]])
@@ -68,7 +68,7 @@ func (d *layoutDiff) diffPrefixes(pa, pb int) (differs [MaxReplicas]bool) {
 		if i < len(b) {
 			d.toggleUnmatched(int(b[i]))
 		}
-		differs[i] = len(d.unmatched) > 0
+		differs[i] = len(d.unmatchedMembers) > 0
 	}
 	return differs
 }
@@ -76,25 +76,25 @@ func (d *layoutDiff) diffPrefixes(pa, pb int) (differs [MaxReplicas]bool) {
 // setsDiffer reports whether two lists of member indexes, one from each layout, contain different
 // nodes.
 func (d *layoutDiff) setsDiffer(a, b []uint16) bool {
-	d.unmatched = d.unmatched[:0]
+	d.unmatchedMembers = d.unmatchedMembers[:0]
 	for _, m := range a {
 		d.toggleUnmatched(d.memberIndexInB[m])
 	}
 	for _, m := range b {
 		d.toggleUnmatched(int(m))
 	}
-	return len(d.unmatched) > 0
+	return len(d.unmatchedMembers) > 0
 }
 
-// toggleUnmatched adds member to d.unmatched, or removes it if it is already there. After a call
-// for every member of two owner lists, d.unmatched holds the members that are in only one list.
+// toggleUnmatched adds member to d.unmatchedMembers, or removes it if it is already there. After a call
+// for every member of two owner lists, d.unmatchedMembers holds the members that are in only one list.
 func (d *layoutDiff) toggleUnmatched(member int) {
-	for i, other := range d.unmatched {
+	for i, other := range d.unmatchedMembers {
 		if other == member {
-			d.unmatched[i] = d.unmatched[len(d.unmatched)-1]
-			d.unmatched = d.unmatched[:len(d.unmatched)-1]
+			d.unmatchedMembers[i] = d.unmatchedMembers[len(d.unmatchedMembers)-1]
+			d.unmatchedMembers = d.unmatchedMembers[:len(d.unmatchedMembers)-1]
 			return
 		}
 	}
-	d.unmatched = append(d.unmatched, member)
+	d.unmatchedMembers = append(d.unmatchedMembers, member)
 }

@@ -7,27 +7,27 @@ import (
 	"slices"
 )
 
-// operator generates realistic topology changes, one at a time. It sometimes aborts a rebalance and
+// changeGenerator generates realistic topology changes, one at a time. It sometimes aborts a rebalance and
 // then retries it.
-type operator struct {
+type changeGenerator struct {
 	r              *rand.Rand
 	members        []Member
 	version        uint64
 	abortedLayout  *Layout // target of the last rebalance, if it was aborted
-	spare          []Member
+	spareMembers   []Member
 	buckets        []Resize // buckets to resize, with their original N
 	useDatacenters bool     // use datacenters and per-datacenter replica counts
 }
 
-func newOperator(r *rand.Rand) *operator {
+func newChangeGenerator(r *rand.Rand) *changeGenerator {
 	all := testMembers(r, 14, 1+r.IntN(4))
 	n := 1 + r.IntN(6)
-	return &operator{r: r, members: slices.Clone(all[:n]), spare: all[n:]}
+	return &changeGenerator{r: r, members: slices.Clone(all[:n]), spareMembers: all[n:]}
 }
 
-// next returns a random target layout. It adds, removes or replaces a node, changes a weight, a
+// nextLayout returns a random target layout. It adds, removes or replaces a node, changes a weight, a
 // zone or the length of the owner lists, splits partitions, or retries the last aborted layout.
-func (o *operator) next(e *Epoch) *Layout {
+func (o *changeGenerator) nextLayout(e *Epoch) *Layout {
 	prev := e.Base
 	o.version++
 	if again := o.abortedLayout; again != nil && again.Partitions() >= prev.Partitions() && again.Version() > prev.Version() && o.r.IntN(2) == 0 {
@@ -36,11 +36,11 @@ func (o *operator) next(e *Epoch) *Layout {
 	members := slices.Clone(prev.Members())
 	i := o.r.IntN(len(members))
 	switch kind := o.r.IntN(7); {
-	case kind == 0 && len(o.spare) > 0:
+	case kind == 0 && len(o.spareMembers) > 0:
 		members = append(members, o.takeSpare())
 	case kind == 1 && len(members) > 1:
 		members = slices.Delete(members, i, i+1)
-	case kind == 2 && len(o.spare) > 0:
+	case kind == 2 && len(o.spareMembers) > 0:
 		members[i] = o.takeSpare()
 	case kind == 3:
 		members[i].Weight = 1 + o.r.Uint32N(5)
@@ -73,8 +73,8 @@ func (o *operator) next(e *Epoch) *Layout {
 	return l
 }
 
-// resizes returns replication changes for a random subset of the buckets.
-func (o *operator) resizes(e *Epoch) (out []Resize) {
+// randomResizes returns replication changes for a random subset of the buckets.
+func (o *changeGenerator) randomResizes(e *Epoch) (out []Resize) {
 	for _, b := range o.buckets {
 		if b.To = 1 + o.r.IntN(MaxReplicas); o.useDatacenters && o.r.IntN(3) > 0 {
 			b.Centers = randomDCReplicas(o.r)
@@ -88,21 +88,21 @@ func (o *operator) resizes(e *Epoch) (out []Resize) {
 	return out
 }
 
-func (o *operator) takeSpare() Member {
-	m := o.spare[0]
-	o.spare = o.spare[1:]
+func (o *changeGenerator) takeSpare() Member {
+	m := o.spareMembers[0]
+	o.spareMembers = o.spareMembers[1:]
 	return m
 }
 
-func (o *operator) run(epochs int) history {
+func (o *changeGenerator) generateHistory(epochs int) epochHistory {
 	first, err := Plan(PlanInput{Members: o.members, Partitions: 1 << o.r.IntN(3), Replicas: 1 + o.r.IntN(len(o.members))})
 	if err != nil {
 		panic(err) // the test generates only valid input
 	}
-	h := history{Genesis(first)}
+	h := epochHistory{Genesis(first)}
 	for len(h) < epochs {
 		if e := h.last(); !e.Joint() {
-			h.begin(o.next(e), o.resizes(e)...)
+			h.beginRebalance(o.nextLayout(e), o.randomResizes(e)...)
 			continue
 		}
 		o.abortedLayout = nil
@@ -110,38 +110,38 @@ func (o *operator) run(epochs int) history {
 		if !commit {
 			o.abortedLayout = h.last().Next
 		}
-		h.end(commit)
+		h.endRebalance(commit)
 	}
 	return h
 }
 
-// oracleCells is the number of equal token ranges (cells) that the oracle tracks. It is at least
+// numOracleCells is the number of equal token ranges (cells) that the oracle tracks. It is at least
 // the partition count of every generated layout, so a cell never spans two partitions.
-const oracleCells = 32
+const numOracleCells = 32
 
 func cellToken(c int) Token { return Token(c) << (64 - 5) }
 
-// oracle stores the owner sets of every epoch as bitmasks.
-type oracle struct {
-	h    history
-	sets [][oracleCells][MaxReplicas][2]uint32 // by epoch
-	last [][oracleCells][MaxReplicas]uint64    // by epoch: when the sets of a cell last changed
+// ownerOracle stores the owner sets of every epoch as bitmasks.
+type ownerOracle struct {
+	epochs      epochHistory
+	ownerSets   [][numOracleCells][MaxReplicas][2]uint32 // by epoch
+	lastChanged [][numOracleCells][MaxReplicas]uint64    // by epoch: when the sets of a cell last changed
 }
 
-func newOracle(h history) *oracle {
-	o := &oracle{h: h, sets: make([][oracleCells][MaxReplicas][2]uint32, len(h)), last: make([][oracleCells][MaxReplicas]uint64, len(h))}
-	set := ownerBits()
+func newOwnerOracle(h epochHistory) *ownerOracle {
+	o := &ownerOracle{epochs: h, ownerSets: make([][numOracleCells][MaxReplicas][2]uint32, len(h)), lastChanged: make([][numOracleCells][MaxReplicas]uint64, len(h))}
+	set := newOwnerMaskFunc()
 	for i, e := range h {
-		for c := range oracleCells {
+		for c := range numOracleCells {
 			for n := range MaxReplicas {
-				sets := &o.sets[i][c][n]
+				sets := &o.ownerSets[i][c][n]
 				sets[0] = set(e.Base, c, n+1)
 				if sets[1] = sets[0]; e.Joint() {
 					sets[1] = set(e.Next, c, n+1)
 				}
 				for k := 1; k <= i; k++ {
-					if o.sets[k][c][n] != o.sets[k-1][c][n] {
-						o.last[i][c][n] = uint64(k)
+					if o.ownerSets[k][c][n] != o.ownerSets[k-1][c][n] {
+						o.lastChanged[i][c][n] = uint64(k)
 					}
 				}
 			}
@@ -150,15 +150,15 @@ func newOracle(h history) *oracle {
 	return o
 }
 
-// ownerBits returns a function that computes the bitmask of a cell's owners.
-func ownerBits() func(l *Layout, c, n int) uint32 {
-	bits := nodeBits()
+// newOwnerMaskFunc returns a function that computes the bitmask of a cell's owners.
+func newOwnerMaskFunc() func(l *Layout, c, n int) uint32 {
+	bits := newNodeMaskFunc()
 	return func(l *Layout, c, n int) uint32 { return bits(l, l.Owners(l.PartitionOf(cellToken(c)), n)) }
 }
 
-// nodeBits returns a function that converts nodes to a bitmask. A node gets a different bit when it
+// newNodeMaskFunc returns a function that converts nodes to a bitmask. A node gets a different bit when it
 // changes datacenter.
-func nodeBits() func(*Layout, []NodeID) uint32 {
+func newNodeMaskFunc() func(*Layout, []NodeID) uint32 {
 	type placed struct {
 		id         NodeID
 		datacenter string
@@ -179,14 +179,14 @@ func nodeBits() func(*Layout, []NodeID) uint32 {
 	}
 }
 
-// changed returns the last epoch up to i in which the owner sets of cell c changed.
-func (o *oracle) changed(i, c, n int) uint64 { return o.last[i][c][n-1] }
+// lastChangeEpoch returns the last epoch up to i in which the owner sets of cell c changed.
+func (o *ownerOracle) lastChangeEpoch(i, c, n int) uint64 { return o.lastChanged[i][c][n-1] }
 
-// origin returns the epoch since which an owner set of epoch i has been continuously active. side
+// originEpoch returns the epoch since which an owner set of epoch i has been continuously active. side
 // is 0 for the base layout and 1 for the next.
-func (o *oracle) origin(i, c, n, side int) uint64 {
-	set := o.sets[i][c][n-1][side]
-	for i > 0 && slices.Contains(o.sets[i-1][c][n-1][:], set) {
+func (o *ownerOracle) originEpoch(i, c, n, side int) uint64 {
+	set := o.ownerSets[i][c][n-1][side]
+	for i > 0 && slices.Contains(o.ownerSets[i-1][c][n-1][:], set) {
 		i--
 	}
 	return uint64(i)

@@ -3,33 +3,35 @@ package ring
 // ownerHistory records the epochs in which partitions changed owners. Each table has one row per
 // partition and one column per replication group. A cell is one entry of a table.
 type ownerHistory struct {
-	lastChanged epochTable // epoch in which a rebalance of the partition last began or ended
-	origin      epochTable // epoch that introduced the current owners; see Epoch.Origin
-	nextOrigin  epochTable // like origin, for the future owners; set only during a rebalance
+	lastChanged     epochTable // epoch in which a rebalance of the partition last began or ended
+	ownersSince     epochTable // epoch that introduced the current owners; see Epoch.Origin
+	nextOwnersSince epochTable // like origin, for the future owners; set only during a rebalance
 }
 
-// begin returns the ownership history for the epoch that starts a rebalance. The caller must then
+// beginRebalance returns the ownership history for the epoch that starts a rebalance. The caller must then
 // call markMoved on the result for each partition whose owners change. The tables that markMoved
 // modifies are copies, so t is unaffected.
 //
 // The rebalance divides each partition into the given number of parts (1 means no split). columns
 // is the number of replication groups, and cells is the number of entries per table after the
 // split.
-func (t *ownerHistory) begin(parts, columns, cells int) ownerHistory {
-	origin := t.origin.split(parts, columns)
-	return ownerHistory{lastChanged: t.lastChanged.split(parts, columns).clone(cells), origin: origin,
-		nextOrigin: origin.clone(cells)}
+func (t *ownerHistory) beginRebalance(parts, columns, cells int) ownerHistory {
+	origin := t.ownersSince.split(parts, columns)
+	return ownerHistory{lastChanged: t.lastChanged.split(parts, columns).clone(cells), ownersSince: origin,
+		nextOwnersSince: origin.clone(cells)}
 }
 
 // markMoved records that the owners for a table entry (one partition of one replication group)
 // start to change in the given epoch.
 func (t *ownerHistory) markMoved(cell int, epoch uint64) {
-	t.lastChanged[cell], t.nextOrigin[cell] = epoch, epoch
+	t.lastChanged[cell], t.nextOwnersSince[cell] = epoch, epoch
 }
 
 // isMoving reports whether the owners for a table entry (one partition of one replication group)
 // are changing in the current rebalance.
-func (t *ownerHistory) isMoving(cell int) bool { return t.origin.cell(cell) != t.nextOrigin.cell(cell) }
+func (t *ownerHistory) isMoving(cell int) bool {
+	return t.ownersSince.cell(cell) != t.nextOwnersSince.cell(cell)
+}
 
 // lastChangedAfterRebalance returns the table of last ownership changes for the epoch that commits
 // or aborts a rebalance. During a rebalance, a moving partition has both old and new owners. Ending
@@ -45,17 +47,17 @@ func (t *ownerHistory) lastChangedAfterRebalance(cells int, epoch uint64) epochT
 	return changed
 }
 
-// commit returns the history for the epoch that completes a rebalance and adopts the new owners.
+// commitRebalance returns the history for the epoch that completes a rebalance and adopts the new owners.
 // cells is the number of entries per table.
-func (t *ownerHistory) commit(cells int, epoch uint64) ownerHistory {
-	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch), origin: t.nextOrigin}
+func (t *ownerHistory) commitRebalance(cells int, epoch uint64) ownerHistory {
+	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch), ownersSince: t.nextOwnersSince}
 }
 
-// abort returns the history for the epoch that cancels a rebalance. That epoch restores the old
+// abortRebalance returns the history for the epoch that cancels a rebalance. That epoch restores the old
 // owners and undoes any partition split. parts is the number of pieces into which each partition
 // was split, columns is the number of replication groups, and cells is the number of entries in
 // each table of t.
-func (t *ownerHistory) abort(parts, columns, cells int, epoch uint64) ownerHistory {
+func (t *ownerHistory) abortRebalance(parts, columns, cells int, epoch uint64) ownerHistory {
 	return ownerHistory{lastChanged: t.lastChangedAfterRebalance(cells, epoch).unsplit(parts, columns),
-		origin: t.origin.unsplit(parts, columns)}
+		ownersSince: t.ownersSince.unsplit(parts, columns)}
 }

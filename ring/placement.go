@@ -27,7 +27,7 @@ type dcPlacement struct {
 
 // memberList is a list of nodes, both as member indexes and as IDs.
 type memberList struct {
-	members []uint16 // indexes into Layout.members
+	indexes []uint16 // indexes into Layout.members
 	ids     []NodeID
 }
 
@@ -61,7 +61,7 @@ func (s placement) ownerIndexes(p int) []uint16 {
 	if s.byDC == nil {
 		return s.layout.ownerIndexes(p)[:min(s.n, s.layout.replicas)]
 	}
-	return s.selectOwners(p).members
+	return s.selectOwners(p).indexes
 }
 
 // owners returns the owners of partition p. The caller must not modify the slice.
@@ -78,7 +78,7 @@ func (s placement) selectOwners(p int) *memberList {
 	if cached := s.byDC.owners[p].Load(); cached != nil {
 		return cached
 	}
-	owners := s.layout.newMemberList(s.layout.firstPerDatacenter(p, s.byDC.replicasPerDC, s.byDC.numOwningMembers))
+	owners := s.layout.newMemberList(s.layout.firstNodesPerDC(p, s.byDC.replicasPerDC, s.byDC.numOwningMembers))
 	s.byDC.owners[p].Store(owners)
 	return owners
 }
@@ -99,7 +99,7 @@ func (s placement) coordinators(p int) []NodeID {
 		quota[d] = min(2*n, s.layout.dcSize[d])
 	}
 	list := slices.Clone(s.ownerIndexes(p))
-	for _, m := range s.layout.firstPerDatacenter(p, quota, s.byDC.numOwningMembers) {
+	for _, m := range s.layout.firstNodesPerDC(p, quota, s.byDC.numOwningMembers) {
 		if !slices.Contains(list, m) {
 			list = append(list, m)
 		}
@@ -109,9 +109,9 @@ func (s placement) coordinators(p int) []NodeID {
 	return coordinators.ids
 }
 
-// preference returns every member once: first the eligible coordinators, then the rest of the
+// preferenceList returns every member once: first the eligible coordinators, then the rest of the
 // preference list. The caller owns the slice.
-func (s placement) preference(p int) []NodeID {
+func (s placement) preferenceList(p int) []NodeID {
 	all := s.layout.Preference(p)
 	if s.byDC == nil {
 		return all

@@ -43,7 +43,7 @@ func sameSet(a, b []NodeID) bool {
 
 func TestPlacementAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(91, 1))
-	beyond := 0
+	outsideOwnerList := 0
 	for range 300 {
 		in := PlanInput{Members: randomMultiDCMembers(r), Partitions: 1 << r.IntN(7)}
 		in.Replicas = 1 + r.IntN(min(MaxReplicas, len(in.Members)))
@@ -53,24 +53,24 @@ func TestPlacementAgainstOracle(t *testing.T) {
 			t.Fatal(err)
 		}
 		centers := randomDCReplicas(r)
-		s, cut := newPlacement(l, centers.Replicas(), centers), newPlacement(split, centers.Replicas(), centers)
+		s, splitPlacement := newPlacement(l, centers.Replicas(), centers), newPlacement(split, centers.Replicas(), centers)
 		for range 8 {
 			p := r.IntN(l.Partitions())
-			owners, guardians, all := s.owners(p), s.coordinators(p), s.preference(p)
+			owners, coordinators, all := s.owners(p), s.coordinators(p), s.preferenceList(p)
 			if want := oraclePlacement(l, p, centers, 1); !sameSet(owners, want) {
 				t.Fatalf("%v of %v: %v, want %v", centers, l.Preference(p), owners, want)
 			}
-			if want := oraclePlacement(l, p, centers, 2); !sameSet(guardians, want) || !slices.Equal(guardians[:len(owners)], owners) {
-				t.Fatalf("%v: coordinators %v of owners %v, want %v", centers, guardians, owners, want)
+			if want := oraclePlacement(l, p, centers, 2); !sameSet(coordinators, want) || !slices.Equal(coordinators[:len(owners)], owners) {
+				t.Fatalf("%v: coordinators %v of owners %v, want %v", centers, coordinators, owners, want)
 			}
-			if !sameSet(all, l.Preference(p)) || !slices.Equal(all[:len(guardians)], guardians) {
-				t.Fatalf("%v: preference %v, coordinators %v", centers, all, guardians)
+			if !sameSet(all, l.Preference(p)) || !slices.Equal(all[:len(coordinators)], coordinators) {
+				t.Fatalf("%v: preference %v, coordinators %v", centers, all, coordinators)
 			}
-			if part := 4*p + r.IntN(4); !slices.Equal(cut.owners(part), owners) || !slices.Equal(cut.coordinators(part), guardians) {
-				t.Fatalf("%v: a part of partition %d has owners %v, and the whole %v", centers, p, cut.owners(part), owners)
+			if part := 4*p + r.IntN(4); !slices.Equal(splitPlacement.owners(part), owners) || !slices.Equal(splitPlacement.coordinators(part), coordinators) {
+				t.Fatalf("%v: a part of partition %d has owners %v, and the whole %v", centers, p, splitPlacement.owners(part), owners)
 			}
 			if slices.ContainsFunc(owners, func(id NodeID) bool { return !slices.Contains(l.Owners(p, MaxReplicas), id) }) {
-				beyond++
+				outsideOwnerList++
 			}
 			for _, g := range s.ownersByDC(p) {
 				if want := min(int(centers[g.Datacenter]), l.NodesIn(g.Datacenter)); s.byDC != nil && len(g.Owners) != want {
@@ -79,8 +79,8 @@ func TestPlacementAgainstOracle(t *testing.T) {
 			}
 		}
 	}
-	if beyond < 300 {
-		t.Errorf("only %d partitions had owners that are not on their list", beyond)
+	if outsideOwnerList < 300 {
+		t.Errorf("only %d partitions had owners that are not on their list", outsideOwnerList)
 	}
 }
 

@@ -24,8 +24,8 @@ const (
 	attemptsPerRow, attemptsPerPartition, maxAttemptsPerPass = 1 << 10, 1 << 10, 1 << 22
 
 	// If the layout still moves more data than necessary after a pass, annealing restarts with
-	// twice the budget, for at most maxPasses passes and maxTotalAttempts attempts in all.
-	maxPasses, maxTotalAttempts = 5, 2 * maxAttemptsPerPass
+	// twice the budget, for at most maxAnnealPasses passes and maxTotalAttempts attempts in all.
+	maxAnnealPasses, maxTotalAttempts = 5, 2 * maxAttemptsPerPass
 
 	// A random change that increases the data movement cost by d is accepted with probability
 	// 2^-(inverseTemp*d). The inverse temperature starts at initialInverseTemp, and the temperature
@@ -69,9 +69,9 @@ type annealer struct {
 	// owner at position m. It allows removal from that list in constant time.
 	indexInRowsByNode []int
 
-	// pairCounts[node*len(zoneSize)+zone] counts how often the node shares a partition with a node
+	// nodeZonePairCounts[node*len(zoneSize)+zone] counts how often the node shares a partition with a node
 	// of that zone. It is nil unless diversifyZonePairs is running.
-	pairCounts []int
+	nodeZonePairCounts []int
 
 	inverseTemp              int              // the higher, the less often a cost increase is accepted
 	scratchRowP, scratchRowQ [MaxReplicas]int // scratch space for two modified owner lists
@@ -85,14 +85,14 @@ func (pl *planner) anneal() {
 	}
 	initialCells, best, bestCost := slices.Clone(pl.cells), slices.Clone(pl.cells), math.MaxInt
 	baseAttempts, totalBudget := attemptsPerPartition*pl.partitions, maxTotalAttempts
-	for pass := 0; pass < maxPasses && totalBudget > 0; pass++ {
+	for pass := 0; pass < maxAnnealPasses && totalBudget > 0; pass++ {
 		copy(pl.cells, initialCells)
 		a := newAnnealer(pl, pass)
 		budget := min(maxAttemptsPerPass, baseAttempts<<pass, totalBudget)
 		totalBudget -= budget
 		attempts := min(budget, attemptsPerRow*len(a.nonzeroCostRows.rows))
 		for ; attempts > 0 && attempts <= budget; attempts *= 2 {
-			if a.coolDown(attempts); a.totalCost < bestCost {
+			if a.runCoolingSchedule(attempts); a.totalCost < bestCost {
 				copy(best, a.cells)
 				bestCost = a.totalCost
 			}
@@ -121,7 +121,7 @@ func (a *annealer) avoidableMoves() int {
 	}
 	// When nodes are only added, an existing node rarely needs more partitions than it had. Treat a
 	// gain as necessary only if the node was below its minimum partition count (minSlots).
-	oldCounts := a.prefixCounts(a.countColumns(a.previousCells))
+	oldCounts := a.cumulativeColumnCounts(a.countNodesPerColumn(a.previousCells))
 	for node, isNew := range a.isNew {
 		if idx := (prefix-1)*len(a.members) + node; !isNew {
 			n -= max(0, a.minSlots[idx]-oldCounts[idx])
@@ -134,8 +134,8 @@ func (a *annealer) avoidableMoves() int {
 // layout, and sums the increases. Element N-1 of the result is the sum for replication factor N.
 func (pl *planner) partitionsGained() []int {
 	sum := make([]int, pl.replicas)
-	oldCounts := pl.prefixCounts(pl.countColumns(pl.previousCells))
-	for idx, count := range pl.prefixCounts(pl.countColumns(pl.cells)) {
+	oldCounts := pl.cumulativeColumnCounts(pl.countNodesPerColumn(pl.previousCells))
+	for idx, count := range pl.cumulativeColumnCounts(pl.countNodesPerColumn(pl.cells)) {
 		if !pl.isNew[idx%len(pl.members)] {
 			sum[idx/len(pl.members)] += max(0, count-oldCounts[idx])
 		}
@@ -143,9 +143,9 @@ func (pl *planner) partitionsGained() []int {
 	return sum
 }
 
-// coolDown tries the given number of random changes to the layout while it lowers the annealing
+// runCoolingSchedule tries the given number of random changes to the layout while it lowers the annealing
 // temperature to almost zero. It stops early if the data movement cost reaches its lower bound.
-func (a *annealer) coolDown(attempts int) {
+func (a *annealer) runCoolingSchedule(attempts int) {
 	lowerBound := a.minCost()
 	for i := range coolingSteps {
 		a.inverseTemp = initialInverseTemp * coolingSteps / (coolingSteps - i)
@@ -161,12 +161,12 @@ func (a *annealer) coolDown(attempts int) {
 // newAnnealer returns an annealer that modifies pl's owner lists in place. pass seeds the random
 // number generator, so that each annealing pass tries different changes.
 func newAnnealer(pl *planner, pass int) *annealer {
-	counts := pl.countColumns(pl.cells)
+	counts := pl.countNodesPerColumn(pl.cells)
 	a := &annealer{
 		planner:           pl,
 		slotBounds:        pl.computeBounds(counts),
 		rng:               splitMix(hashInts(uint64(pl.partitions), uint64(len(pl.members)), uint64(pass))),
-		surplusSlots:      pl.prefixCounts(counts),
+		surplusSlots:      pl.cumulativeColumnCounts(counts),
 		rowCosts:          make([]int, pl.partitions),
 		nonzeroCostRows:   newRowSet(pl.partitions),
 		highCostRows:      newRowSet(pl.partitions),
@@ -325,7 +325,7 @@ func (a *annealer) randomNonzeroCostRow() int {
 }
 
 // trySwap tries to exchange the nodes at position m of the owner lists of partitions p and q. If an
-// exchanged node conflicts with the node at another position (see planner.conflicts), that position
+// exchanged node conflicts with the node at another position (see planner.placementsConflict), that position
 // is exchanged too, and so on.
 func (a *annealer) trySwap(p, q, m int) {
 	// p0 and q0 are the owner lists before the swap, and p1 and q1 are the lists after it.
@@ -345,7 +345,7 @@ func (a *annealer) trySwap(p, q, m int) {
 		costP += a.cellCost(p, x, p1[x]) - a.cellCost(p, x, p0[x])
 		costQ += a.cellCost(q, x, q1[x]) - a.cellCost(q, x, q0[x])
 		for y := range a.replicas {
-			if (swapped|todo)>>y&1 == 0 && (a.conflicts(x, p1[x], y, p1[y]) || a.conflicts(x, q1[x], y, q1[y])) {
+			if (swapped|todo)>>y&1 == 0 && (a.placementsConflict(x, p1[x], y, p1[y]) || a.placementsConflict(x, q1[x], y, q1[y])) {
 				todo |= 1 << y
 			}
 		}
@@ -354,7 +354,7 @@ func (a *annealer) trySwap(p, q, m int) {
 		return
 	}
 	delta := costP + costQ - a.rowCosts[p] - a.rowCosts[q]
-	if a.pairCounts != nil && (delta > 0 || !a.tryUpdatePairCounts(p0, q0, p1, q1)) || !a.acceptsMove(delta) {
+	if a.nodeZonePairCounts != nil && (delta > 0 || !a.tryUpdatePairCounts(p0, q0, p1, q1)) || !a.acceptsMove(delta) {
 		return
 	}
 	for ; swapped != 0; swapped &= swapped - 1 {
@@ -406,9 +406,9 @@ func (a *annealer) tryAssign(p, m, node int) {
 	}
 	for x := from; x < to; x++ {
 		gainer, loser := x*len(a.members)+in, x*len(a.members)+out
-		if a.exchangePool[gainer] != a.exchangePool[loser] || a.surplusSlots[loser] <= 0 ||
+		if a.swapGroupIDs[gainer] != a.swapGroupIDs[loser] || a.surplusSlots[loser] <= 0 ||
 			a.surplusSlots[gainer] >= 1 ||
-			a.surplusSlots[gainer] == 0 && !a.allowExtra[gainer] {
+			a.surplusSlots[gainer] == 0 && !a.allowsExtraSlot[gainer] {
 			return
 		}
 	}
@@ -421,7 +421,7 @@ func (a *annealer) tryAssign(p, m, node int) {
 		cost += a.cellCost(p, y, other) - a.cellCost(p, y, node)
 	}
 	for x := range next {
-		if x != m && a.conflicts(m, node, x, next[x]) || y >= 0 && x != y && a.conflicts(y, other, x, next[x]) {
+		if x != m && a.placementsConflict(m, node, x, next[x]) || y >= 0 && x != y && a.placementsConflict(y, other, x, next[x]) {
 			return
 		}
 	}

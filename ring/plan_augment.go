@@ -10,7 +10,7 @@ import "slices"
 // node in some list, the second node takes the place of a third, and so on until a node fits an
 // empty position. It returns the remaining holes and reports whether it placed node.
 func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
-	steps := make([]pathStep, len(pl.members))
+	steps := make([]augmentingStep, len(pl.members))
 	for i := range steps {
 		steps[i].row = emptyCell
 	}
@@ -18,8 +18,8 @@ func (pl *planner) placeByAugmenting(m, node int, holes []int) ([]int, bool) {
 	for queue := []int{node}; len(queue) > 0; queue = queue[1:] {
 		next := queue[0]
 		for i, p := range holes {
-			if pl.fitsPrefix(p, m, next) {
-				pl.applyPath(m, node, next, p, steps)
+			if pl.canPlaceAfterPrefix(p, m, next) {
+				pl.applyAugmentingPath(m, node, next, p, steps)
 				holes[i] = holes[len(holes)-1]
 				return holes[:len(holes)-1], true
 			}
@@ -50,14 +50,14 @@ func (pl *planner) rowsOwnedByOthers(m, node int) []int {
 //
 // remaining lists the partitions that were ruled out because queue[0] is already among their
 // earlier owners. Another node of the same zone may still fit there.
-func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (newQueue, remaining []int) {
+func (pl *planner) expandSearch(m int, queue, rows []int, steps []augmentingStep) (newQueue, remaining []int) {
 	next := queue[0]
 	remaining = rows[:0]
 	for _, p := range rows {
 		switch owner := pl.row(p)[m]; {
 		case steps[owner].row != emptyCell:
-		case pl.fitsPrefix(p, m, next):
-			steps[owner] = pathStep{row: p, replacement: next}
+		case pl.canPlaceAfterPrefix(p, m, next):
+			steps[owner] = augmentingStep{row: p, replacement: next}
 			queue = append(queue, owner)
 		case slices.Contains(pl.row(p)[:m], next):
 			remaining = append(remaining, p)
@@ -66,15 +66,15 @@ func (pl *planner) expandSearch(m int, queue, rows []int, steps []pathStep) (new
 	return queue, remaining
 }
 
-// pathStep is one link in the chain of replacements that placeByAugmenting searches for. row is the
+// augmentingStep is one link in the chain of replacements that placeByAugmenting searches for. row is the
 // partition in which a node loses its position, and replacement is the node that takes it.
-type pathStep struct{ row, replacement int }
+type augmentingStep struct{ row, replacement int }
 
-// applyPath applies the chain of replacements that placeByAugmenting found, all at position m of
+// applyAugmentingPath applies the chain of replacements that placeByAugmenting found, all at position m of
 // the owner lists. For example, in the chain A, B, C, node A replaces B in one list, B replaces C
 // in another, and C fills the empty position in partition p's list. The node argument is then A,
 // and last is C. steps[n] records where node n is replaced, and by which node.
-func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
+func (pl *planner) applyAugmentingPath(m, node, last, p int, steps []augmentingStep) {
 	pl.forceSetCell(p, m, last)
 	for last != node {
 		s := steps[last]
@@ -83,11 +83,11 @@ func (pl *planner) applyPath(m, node, last, p int, steps []pathStep) {
 	}
 }
 
-// fitsPrefix reports whether node can take position m of partition p's owner list without
+// canPlaceAfterPrefix reports whether node can take position m of partition p's owner list without
 // conflicting with a node at an earlier position. Unlike fits, it ignores later positions.
-func (pl *planner) fitsPrefix(p, m, node int) bool {
+func (pl *planner) canPlaceAfterPrefix(p, m, node int) bool {
 	for x, other := range pl.row(p)[:m] {
-		if pl.conflicts(m, node, x, other) {
+		if pl.placementsConflict(m, node, x, other) {
 			return false
 		}
 	}

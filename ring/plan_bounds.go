@@ -10,11 +10,11 @@ import (
 // 16 partitions, any one of them may own 6 instead of 5. All slices are indexed by
 // (N-1)*len(members)+node.
 type slotBounds struct {
-	minSlots   []int  // the fewest partitions that the node may own
-	allowExtra []bool // whether the node may also own minSlots+1 partitions
-	// exchangePool holds a pool ID for each node. Nodes in the same pool may trade partitions
-	// without unbalancing the layout. See exchangePools.
-	exchangePool []int
+	minSlots        []int  // the fewest partitions that the node may own
+	allowsExtraSlot []bool // whether the node may also own minSlots+1 partitions
+	// swapGroupIDs holds a pool ID for each node. Nodes in the same pool may trade partitions
+	// without unbalancing the layout. See assignSwapGroups.
+	swapGroupIDs []int
 }
 
 // computeBounds returns how many partitions each node may own in a balanced layout. quota describes
@@ -28,8 +28,8 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 		for i := range members {
 			total[i] += quota[m*members+i]
 		}
-		pool := pl.exchangePools(m, total)
-		b.exchangePool = append(b.exchangePool, pool...)
+		pool := pl.assignSwapGroups(m, total)
+		b.swapGroupIDs = append(b.swapGroupIDs, pool...)
 		// Partitions are assigned in ascending order of slotPriority. For each pool of nodes, find
 		// the priority of the last assignment that was made and of the first that was not. If they
 		// tie, the choice between the tied nodes was arbitrary, so any of them may own the extra
@@ -47,9 +47,9 @@ func (pl *planner) computeBounds(quota []int) *slotBounds {
 			idx := m*members + i
 			switch {
 			case n > 0 && pl.slotPriority(i, n-1) >= nextPriority[pool[i]]:
-				b.minSlots[idx], b.allowExtra[idx] = n-1, true
+				b.minSlots[idx], b.allowsExtraSlot[idx] = n-1, true
 			default:
-				b.minSlots[idx], b.allowExtra[idx] = n,
+				b.minSlots[idx], b.allowsExtraSlot[idx] = n,
 					n < pl.partitions && pl.slotPriority(i, n) <= lastPriority[pool[i]]
 			}
 		}
@@ -67,12 +67,12 @@ func (pl *planner) zoneCapacity(m, z int) int {
 	return pl.partitions * (pl.zonePassByDC[pl.zoneDC[z]][pl.dcPassByColumn[m]] + 1)
 }
 
-// exchangePools returns a pool ID for each node. Nodes in the same pool may trade partitions at
+// assignSwapGroups returns a pool ID for each node. Nodes in the same pool may trade partitions at
 // replication factor m+1. total holds each node's partition count at that factor.
 //
 // The weight of a zone or datacenter can entitle it to more replicas than zoneCapacity or
 // dcCapacity allows. Its nodes then form a separate pool. All other nodes are in pool 0.
-func (pl *planner) exchangePools(m int, total []int) (pool []int) {
+func (pl *planner) assignSwapGroups(m int, total []int) (pool []int) {
 	zones, numDCs := len(pl.zoneSize), len(pl.dcSize)
 	zoneSlots, dcSlots := make([]int, zones), make([]int, numDCs)
 	zoneNext, dcNext := slices.Repeat([]float64{math.Inf(1)}, zones), slices.Repeat([]float64{math.Inf(1)}, numDCs)
@@ -102,7 +102,7 @@ func (pl *planner) exchangePools(m int, total []int) (pool []int) {
 
 // slotPriority ranks a node for receiving another partition. slots is the number of partitions that
 // the node already has. The node with the lowest value is next, which keeps partition counts
-// proportional to weights (the Sainte-Laguë apportionment method; see planner.quotas).
+// proportional to weights (the Sainte-Laguë apportionment method; see planner.nodeQuotasPerColumn).
 func (pl *planner) slotPriority(node, slots int) float64 {
 	return float64(2*slots+1) / float64(pl.members[node].Weight)
 }

@@ -3,10 +3,10 @@ package ring
 const (
 	// diversifyAttempts is the number of swaps that diversifyZonePairs tries per partition.
 	diversifyAttempts = 64
-	// maxPairCounts limits the number of (node, zone) pairs that diversifyZonePairs tracks. Above
+	// maxNodeZonePairs limits the number of (node, zone) pairs that diversifyZonePairs tracks. Above
 	// the limit, diversifyZonePairs does nothing. Such a ring has so many zones that each zone is
 	// already absent from plenty of owner lists, which leaves room for a node that joins the zone.
-	maxPairCounts = 1 << 20
+	maxNodeZonePairs = 1 << 20
 )
 
 // diversifyZonePairs prepares the layout for future joins, so that a join moves data only to the
@@ -24,11 +24,11 @@ const (
 //     similar mix of small and large zones.
 func (pl *planner) diversifyZonePairs() {
 	pairs := len(pl.members) * len(pl.zoneSize)
-	if pl.replicas < typicalReplicas || len(pl.zoneSize) == 1 || pairs > maxPairCounts {
+	if pl.replicas < typicalReplicas || len(pl.zoneSize) == 1 || pairs > maxNodeZonePairs {
 		return
 	}
-	a := newAnnealer(pl, maxPasses)
-	a.pairCounts = make([]int, pairs)
+	a := newAnnealer(pl, maxAnnealPasses)
+	a.nodeZonePairCounts = make([]int, pairs)
 	for p := range pl.partitions {
 		a.adjustPairCounts(a.row(p), 1)
 	}
@@ -37,7 +37,7 @@ func (pl *planner) diversifyZonePairs() {
 	}
 }
 
-// adjustPairCounts adds the owner list row to pairCounts if sign is 1, or removes it if sign is -1.
+// adjustPairCounts adds the owner list row to nodeZonePairCounts if sign is 1, or removes it if sign is -1.
 // It returns the change in the imbalance score that diversifyZonePairs minimizes. The score is a
 // sum of squares. It is lowest if every node shares partitions equally often with every zone, and
 // all owner lists have a similar mix of small and large zones.
@@ -49,7 +49,7 @@ func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
 		size += min(16, (4*a.zoneSize[a.memberZone[node]]*len(a.zoneSize)+len(a.members)/2)/len(a.members))
 		for y, other := range row[:typicalReplicas] {
 			if x != y {
-				n := &a.pairCounts[node*len(a.zoneSize)+int(a.memberZone[other])]
+				n := &a.nodeZonePairCounts[node*len(a.zoneSize)+int(a.memberZone[other])]
 				delta += (2**n + sign) * sign
 				*n += sign
 			}
@@ -58,7 +58,7 @@ func (a *annealer) adjustPairCounts(row []int, sign int) (delta int) {
 	return delta + sign*size*size*a.partitions/16
 }
 
-// tryUpdatePairCounts updates pairCounts for a swap that turns the owner lists p0 and q0 into p1
+// tryUpdatePairCounts updates nodeZonePairCounts for a swap that turns the owner lists p0 and q0 into p1
 // and q1. If the swap would increase the imbalance score (see adjustPairCounts), it leaves the
 // counts unchanged and returns false.
 func (a *annealer) tryUpdatePairCounts(p0, q0, p1, q1 []int) bool {

@@ -101,7 +101,7 @@ func (pl *planner) groupByNewOwnerCount(rows []int) [][]int {
 // partitions with the fewest new owners come first. pass seeds the choice within a group.
 func (pl *planner) findOpenRow(m, node int, lost []int, open [][]int, pass uint64) (p int, ok bool) {
 	for _, p := range lost {
-		if pl.isReassignable(p, m) && pl.fits(p, m, node) {
+		if pl.isReassignable(p, m) && pl.canPlace(p, m, node) {
 			return p, true
 		}
 	}
@@ -133,7 +133,7 @@ func (pl *planner) probeOpenRows(m, node int, open *[]int, pass uint64) (p int, 
 			rows[i] = rows[len(rows)-1]
 			rows = rows[:len(rows)-1]
 			*open = rows
-		case pl.fits(p, m, node):
+		case pl.canPlace(p, m, node):
 			return p, true
 		default:
 			i++
@@ -152,10 +152,10 @@ func hashInts(numbers ...uint64) uint64 {
 	return h
 }
 
-// releaseSurplus handles nodes that hold position m in more owner lists than a balanced layout
+// clearOverQuotaCells handles nodes that hold position m in more owner lists than a balanced layout
 // allows. It empties the position in the excess lists. These are the positions that assignOpenCells
 // could not give directly to other nodes.
-func (pl *planner) releaseSurplus(m int) {
+func (pl *planner) clearOverQuotaCells(m int) {
 	for p := range pl.partitions {
 		if node := pl.row(p)[m]; node != emptyCell && *pl.unmetQuotaAt(m, node) < 0 {
 			pl.setCell(p, m, emptyCell)
@@ -171,7 +171,7 @@ func (pl *planner) releaseSurplus(m int) {
 func (pl *planner) fillColumn(m int) {
 	pl.reorderRows(m)
 	pl.assignOpenCells(m)
-	pl.releaseSurplus(m)
+	pl.clearOverQuotaCells(m)
 	holes := pl.reassignableRows(m)
 	for _, node := range pl.nodesBelowQuota(m) {
 		for placed := true; placed && len(holes) > 0 && *pl.unmetQuotaAt(m, node) > 0; {
@@ -180,21 +180,21 @@ func (pl *planner) fillColumn(m int) {
 			}
 		}
 	}
-	pl.fillRemainingHoles(m)
+	pl.fillRemainingEmptyCells(m)
 }
 
-// fillRemainingHoles assigns position m in the owner lists where it is still empty, even if that
+// fillRemainingEmptyCells assigns position m in the owner lists where it is still empty, even if that
 // unbalances the layout. Among the nodes that the placement constraints allow, it picks the one
 // furthest below its target number of partitions (its quota). If no node is allowed, it makes room
 // by removing conflicting nodes from later positions. Finally, it adjusts each node's quota for
 // position m+1 to compensate for any surplus or shortfall at m.
-func (pl *planner) fillRemainingHoles(m int) {
+func (pl *planner) fillRemainingEmptyCells(m int) {
 	for p := range pl.partitions {
 		if pl.row(p)[m] != emptyCell {
 			continue
 		}
 		best := emptyCell
-		for _, fits := range []func(p, m, node int) bool{pl.fits, pl.fitsPrefix} {
+		for _, fits := range []func(p, m, node int) bool{pl.canPlace, pl.canPlaceAfterPrefix} {
 			for node := range pl.members {
 				if fits(p, m, node) && (best == emptyCell || pl.quotaDeficit(m, node) > pl.quotaDeficit(m, best)) {
 					best = node

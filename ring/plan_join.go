@@ -7,9 +7,9 @@ const (
 	// partitions. These constants bound the number of candidates. The more partitions the new nodes
 	// need, the fewer candidates are compared each time.
 	minCandidates, maxCandidates = 8, 100
-	// maxJoinWork limits the total number of owner lists that a newNodeInserter examines while
+	// maxJoinRowsExamined limits the total number of owner lists that a newNodeInserter examines while
 	// inserting new nodes.
-	maxJoinWork = 1 << 22
+	maxJoinRowsExamined = 1 << 22
 
 	// The planner scores each way to insert a new node into an owner list, and picks the highest
 	// score. These two terms outweigh all others. emptyCellBonus favors filling an empty position.
@@ -29,7 +29,7 @@ const (
 type newNodeInserter struct {
 	*planner
 	*slotBounds
-	rowsExamined int // owner lists examined so far; limited by maxJoinWork
+	rowsExamined int // owner lists examined so far; limited by maxJoinRowsExamined
 	// surplusSlots[(N-1)*len(members)+node] is the number of partitions that an existing node owns
 	// at replication factor N, minus the fewest that it may own in a balanced layout.
 	surplusSlots []int
@@ -65,15 +65,15 @@ func (pl *planner) insertNewNodes() {
 	if !pl.onlyAddsNodes || len(pl.newNodes) == 0 || len(pl.newNodes) == len(pl.members) || !pl.initialCellsValid() {
 		return
 	}
-	quota := pl.quotas()
+	quota := pl.nodeQuotasPerColumn()
 	j := newInserter(pl, quota)
 	if slices.Min(j.surplusSlots) < 0 {
 		return
 	}
 	j.insertAll(quota)
-	pl.initialCounts = pl.countColumns(pl.initialCells)
+	pl.initialColumnCounts = pl.countNodesPerColumn(pl.initialCells)
 	if j.isBalanced() && !slices.Contains(pl.initialCells, emptyCell) {
-		pl.unmetQuota = slices.Clone(pl.initialCounts)
+		pl.unmetQuota = slices.Clone(pl.initialColumnCounts)
 	}
 }
 
@@ -84,7 +84,7 @@ func (pl *planner) initialCellsValid() bool {
 		row := pl.initialCells[p*pl.replicas : (p+1)*pl.replicas]
 		for y, b := range row {
 			for x, a := range row[:y] {
-				if pl.conflicts(x, a, y, b) {
+				if pl.placementsConflict(x, a, y, b) {
 					return false
 				}
 			}
@@ -104,17 +104,17 @@ func newInserter(pl *planner, quota []int) *newNodeInserter {
 		remainingSlots: make([]int, pl.replicas),
 		insertedPerRow: make([]int, pl.partitions),
 	}
-	for idx, count := range pl.prefixCounts(pl.initialCounts) {
+	for idx, count := range pl.cumulativeColumnCounts(pl.initialColumnCounts) {
 		if !pl.isNew[idx%members] {
 			j.surplusSlots[idx] = count - j.minSlots[idx]
 		}
 	}
-	for idx, slots := range pl.prefixCounts(quota) {
+	for idx, slots := range pl.cumulativeColumnCounts(quota) {
 		if pl.isNew[idx%members] {
 			j.remainingSlots[idx/members] += slots
 		}
 	}
-	j.numCandidates = min(maxCandidates, max(minCandidates, maxJoinWork/4/max(1, j.remainingSlots[pl.replicas-1])))
+	j.numCandidates = min(maxCandidates, max(minCandidates, maxJoinRowsExamined/4/max(1, j.remainingSlots[pl.replicas-1])))
 	return j
 }
 
@@ -143,7 +143,7 @@ func (j *newNodeInserter) insertAll(slots []int) {
 // owns its fair share, up to rounding (see slotBounds).
 func (j *newNodeInserter) isBalanced() bool {
 	for idx, surplus := range j.surplusSlots {
-		if surplus != 0 && !(surplus == 1 && j.allowExtra[idx]) {
+		if surplus != 0 && !(surplus == 1 && j.allowsExtraSlot[idx]) {
 			return false
 		}
 	}
@@ -164,13 +164,13 @@ func (j *newNodeInserter) insert(m, node, seed int) bool {
 	for _, j.maxBalancedN = range []int{j.replicas, typicalReplicas, 0} {
 		j.best.row = emptyCell
 		for i, numValidRows := 0, 0; i < j.partitions && numValidRows < j.numCandidates &&
-			j.rowsExamined < maxJoinWork; i++ {
+			j.rowsExamined < maxJoinRowsExamined; i++ {
 			if j.evaluateRow((start+i)%j.partitions, m, node) {
 				numValidRows++
 			}
 		}
 		if j.best.row != emptyCell {
-			j.applyBest(m)
+			j.applyBestChain(m)
 			return true
 		}
 	}
@@ -199,7 +199,7 @@ func (j *newNodeInserter) evaluateRow(p, m, node int) bool {
 func (j *newNodeInserter) extendChain(m, displaced int, score int64) (fits bool) {
 	t := &j.current
 	for x := range m {
-		if j.conflicts(m, t.newRow[m], x, t.newRow[x]) {
+		if j.placementsConflict(m, t.newRow[m], x, t.newRow[x]) {
 			return false
 		}
 	}
@@ -239,7 +239,7 @@ func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	// minimum. Losing one partition reduces it by s² - (s-1)² = 2s - 1. If the node may also own
 	// one more than its minimum, its ideal count is 0.5 higher, which lowers the gain by 1.
 	gain = 2*int64(j.surplusSlots[idx]) - 1
-	if j.allowExtra[idx] {
+	if j.allowsExtraSlot[idx] {
 		gain--
 	}
 	if j.surplusSlots[idx] <= 0 {
@@ -250,9 +250,9 @@ func (j *newNodeInserter) displacementScore(m, node int) (gain int64, ok bool) {
 	return gain << 20 / int64(j.remainingSlots[m]), m >= j.maxBalancedN || j.surplusSlots[idx] > 0
 }
 
-// applyBest applies j.best, which inserts a new node at position m of an owner list, and updates
+// applyBestChain applies j.best, which inserts a new node at position m of an owner list, and updates
 // the partition counts.
-func (j *newNodeInserter) applyBest(m int) {
+func (j *newNodeInserter) applyBestChain(m int) {
 	b := &j.best
 	copy(b.oldRow, b.newRow[:])
 	j.insertedPerRow[b.row]++

@@ -2,7 +2,7 @@ package ring
 
 import "container/heap"
 
-// quotas returns how often each node should appear at each position (column) of the owner lists.
+// nodeQuotasPerColumn returns how often each node should appear at each position (column) of the owner lists.
 // The result is indexed by column*len(members)+node.
 //
 // Each column has one slot per partition. The slots are distributed like parliamentary seats, by
@@ -11,7 +11,7 @@ import "container/heap"
 // a slot when the total grows. No node gets more slots than there are partitions, and no datacenter
 // or zone exceeds its capacity. Ties go to a node that owned more in the previous layout, and then
 // to the lower ID.
-func (pl *planner) quotas() []int {
+func (pl *planner) nodeQuotasPerColumn() []int {
 	quota := make([]int, pl.replicas*len(pl.members))
 	slots := slotHeap{weight: make([]uint64, len(pl.members)), assignedSlots: make([]int, len(pl.members)),
 		previousSlots: make([]int, len(pl.members))}
@@ -22,7 +22,7 @@ func (pl *planner) quotas() []int {
 	for m := range pl.replicas {
 		row := quota[m*len(pl.members) : (m+1)*len(pl.members)]
 		for i := range pl.members {
-			slots.previousSlots[i] += pl.initialCounts[m*len(pl.members)+i]
+			slots.previousSlots[i] += pl.initialColumnCounts[m*len(pl.members)+i]
 		}
 		slots.nodes = slots.nodes[:0]
 		for i := range pl.members {

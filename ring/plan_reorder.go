@@ -75,7 +75,7 @@ func (pl *planner) trySetCellPair(p, x, a, y, b int) bool {
 	row := pl.row(p)
 	oldX, oldY := row[x], row[y]
 	row[x], row[y] = a, b
-	fits := pl.fits(p, x, a) && pl.fits(p, y, b)
+	fits := pl.canPlace(p, x, a) && pl.canPlace(p, y, b)
 	row[x], row[y] = oldX, oldY
 	if fits {
 		pl.setCell(p, x, a)

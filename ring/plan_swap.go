@@ -57,7 +57,7 @@ func (pl *planner) swapCandidates(m, node, limit int) []int {
 	for i := 0; i < pl.partitions && len(rows) < limit; i++ {
 		q := (start + i) % pl.partitions
 		owner := pl.row(q)[m]
-		if !pl.interchangeable(m, node, owner) && pl.fitsPrefix(q, m, node) {
+		if !pl.nodesInterchangeable(m, node, owner) && pl.canPlaceAfterPrefix(q, m, node) {
 			rows = append(rows, q)
 		}
 	}
@@ -94,7 +94,7 @@ func (pl *planner) planSwap(p, q, m, node int) (t rowSwap, ok bool) {
 		x := bits.TrailingZeros(todo)
 		todo &^= 1 << x
 		for y := range m + 1 {
-			if y == x || !pl.conflicts(x, a[x], y, a[y]) && (x == m || !pl.conflicts(x, b[x], y, b[y])) {
+			if y == x || !pl.placementsConflict(x, a[x], y, a[y]) && (x == m || !pl.placementsConflict(x, b[x], y, b[y])) {
 				continue
 			}
 			if p == q || moved>>y&1 != 0 {
@@ -119,7 +119,7 @@ func (pl *planner) planSwap(p, q, m, node int) (t rowSwap, ok bool) {
 func (pl *planner) clearConflicts(row []int, m int) {
 	for y := m + 1; y < len(row); y++ {
 		for x := range m + 1 {
-			if pl.conflicts(x, row[x], y, row[y]) {
+			if pl.placementsConflict(x, row[x], y, row[y]) {
 				row[y] = emptyCell
 			}
 		}

@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// oracleCounts computes each node's replica count by brute force. Each replica goes to the eligible
+// oracleReplicaCounts computes each node's replica count by brute force. Each replica goes to the eligible
 // node that has the fewest relative to its weight.
-func oracleCounts(in PlanInput, n int) map[NodeID]int {
+func oracleReplicaCounts(in PlanInput, n int) map[NodeID]int {
 	sizes := make(map[string]int)
 	for _, m := range in.Members {
 		sizes[m.Zone]++
@@ -24,18 +24,18 @@ func oracleCounts(in PlanInput, n int) map[NodeID]int {
 	got := make(map[NodeID]int)
 	zone := make(map[string]int)
 	for prefix := 1; prefix <= n; prefix++ {
-		most := 0
-		for room := 0; room < prefix; {
-			most++
-			room = 0
+		maxPerZone := 0
+		for capacity := 0; capacity < prefix; {
+			maxPerZone++
+			capacity = 0
 			for _, size := range sizes {
-				room += min(size, most)
+				capacity += min(size, maxPerZone)
 			}
 		}
 		for range in.Partitions {
 			best := -1
 			for i, m := range in.Members {
-				if got[m.ID] == in.Partitions || zone[m.Zone] == most*in.Partitions {
+				if got[m.ID] == in.Partitions || zone[m.Zone] == maxPerZone*in.Partitions {
 					continue
 				}
 				if best < 0 || (float64(got[m.ID])+.5)/float64(m.Weight) < (float64(got[in.Members[best].ID])+.5)/float64(in.Members[best].Weight) {
@@ -52,7 +52,7 @@ func oracleCounts(in PlanInput, n int) map[NodeID]int {
 func TestPlanSpreadsAndBalances(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 1))
 	for range 300 {
-		in := randomInput(r)
+		in := randomPlanInput(r)
 		l := mustPlan(t, in)
 		for p := range l.Partitions() {
 			checkZoneSpread(t, l, l.Owners(p, in.Replicas))
@@ -72,7 +72,7 @@ func checkBalance(t *testing.T, in PlanInput, l *Layout, n int) {
 	if zones > 1 && n > zones {
 		slack = 2 + in.Partitions/8
 	}
-	want, got := oracleCounts(in, n), counts(l, n)
+	want, got := oracleReplicaCounts(in, n), partitionCounts(l, n)
 	for _, m := range in.Members {
 		if d := got[m.ID] - want[m.ID]; d < -slack || d > slack {
 			t.Fatalf("%d nodes, zones %v, %d partitions, N=%d: a node of weight %d in %s owns %d, want %d",
@@ -88,7 +88,7 @@ func TestPlanMeetsQuotas(t *testing.T) {
 	r := rand.New(rand.NewPCG(13, 13))
 	misses := 0
 	for range long.Rounds(400) {
-		in := randomInput(r)
+		in := randomPlanInput(r)
 		if r.IntN(2) == 0 {
 			in.Previous = mustPlan(t, in)
 			in.Members = append(testMembers(r, 2+r.IntN(6), 2), in.Members[r.IntN(2)*r.IntN(len(in.Members)):]...)
@@ -96,18 +96,18 @@ func TestPlanMeetsQuotas(t *testing.T) {
 		}
 		l := mustPlan(t, in)
 		pl := newPlanner(l.Members(), in)
-		pl.initialCounts = pl.countColumns(pl.previousCells)
-		quota := pl.quotas()
+		pl.initialColumnCounts = pl.countNodesPerColumn(pl.previousCells)
+		quota := pl.nodeQuotasPerColumn()
 		bounds := pl.computeBounds(quota)
-		quota = pl.prefixCounts(quota)
+		quota = pl.cumulativeColumnCounts(quota)
 		zones := len(zoneSizes(l))
 		for n := 1; n <= in.Replicas; n++ {
-			exact, got := zones == 1 || n <= zones, counts(l, n)
+			exact, got := zones == 1 || n <= zones, partitionCounts(l, n)
 			groups := make(map[int]int) // total surplus over the quotas, by exchange pool
 			for i, m := range l.Members() {
 				at := (n-1)*len(l.Members()) + i
-				groups[bounds.exchangePool[at]] += got[m.ID] - quota[at]
-				if d := got[m.ID] - bounds.minSlots[at]; d == 0 || d == 1 && bounds.allowExtra[at] {
+				groups[bounds.swapGroupIDs[at]] += got[m.ID] - quota[at]
+				if d := got[m.ID] - bounds.minSlots[at]; d == 0 || d == 1 && bounds.allowsExtraSlot[at] {
 					continue
 				}
 				if misses++; exact {
@@ -126,9 +126,9 @@ func TestPlanMeetsQuotas(t *testing.T) {
 	}
 }
 
-// TestPlanFillsLongerLists checks that the counts of equal nodes still differ by at most one when a
+// TestPlanBalancesLongerOwnerLists checks that the counts of equal nodes still differ by at most one when a
 // join also lengthens the owner lists.
-func TestPlanFillsLongerLists(t *testing.T) {
+func TestPlanBalancesLongerOwnerLists(t *testing.T) {
 	for seed := range uint64(20) {
 		members := testMembers(rand.New(rand.NewPCG(seed, 16)), 15, 1)
 		in := PlanInput{Members: members[:8], Partitions: 8, Replicas: 2}
@@ -136,7 +136,7 @@ func TestPlanFillsLongerLists(t *testing.T) {
 		in.Members, in.Replicas = members, 5
 		l := mustPlan(t, in)
 		for n := 1; n <= in.Replicas; n++ {
-			owned := slices.Sorted(maps.Values(counts(l, n)))
+			owned := slices.Sorted(maps.Values(partitionCounts(l, n)))
 			if len(owned) == 15 && owned[14]-owned[0] > 1 || len(owned) < 15 && owned[len(owned)-1] > 1 {
 				t.Errorf("N=%d: nodes own %v", n, owned)
 			}
@@ -163,7 +163,7 @@ func TestPlanEqualNodesDifferByOne(t *testing.T) {
 
 // countImbalance returns the gap between the largest and smallest per-member partition counts.
 func countImbalance(l *Layout, n int) int {
-	c := counts(l, n)
+	c := partitionCounts(l, n)
 	low, high := math.MaxInt, 0
 	for _, m := range l.Members() {
 		low, high = min(low, c[m.ID]), max(high, c[m.ID])
@@ -198,7 +198,7 @@ func TestPlanWeights(t *testing.T) {
 func TestPlanIsDeterministic(t *testing.T) {
 	r := rand.New(rand.NewPCG(4, 4))
 	for range 50 {
-		in := randomInput(r)
+		in := randomPlanInput(r)
 		if r.IntN(2) == 0 {
 			in.Previous = mustPlan(t, in)
 			in.Members = append(slices.Clone(in.Members), testMembers(r, 1, 1)...)
@@ -212,9 +212,9 @@ func TestPlanIsDeterministic(t *testing.T) {
 	}
 }
 
-// moved returns the number of replicas that move between a and b at N=n, and the lower bound
+// countMovedReplicas returns the number of replicas that move between a and b at N=n, and the lower bound
 // implied by the per-node counts.
-func moved(a, b *Layout, n int) (got, least int) {
+func countMovedReplicas(a, b *Layout, n int) (got, least int) {
 	for p := range b.Partitions() {
 		for _, id := range b.Owners(p, n) {
 			if !a.IsOwner(p, n, id) {
@@ -222,22 +222,22 @@ func moved(a, b *Layout, n int) (got, least int) {
 			}
 		}
 	}
-	before, after := counts(a, n), counts(b, n)
+	before, after := partitionCounts(a, n), partitionCounts(b, n)
 	for id, c := range after {
 		least += max(0, c-before[id])
 	}
 	return got, least
 }
 
-func TestPlanWithNothingNewMovesNothing(t *testing.T) {
+func TestReplanMovesNothing(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 5))
 	again := func(in PlanInput) {
-		if got, _ := moved(in.Previous, mustPlan(t, in), in.Replicas); got > 0 {
+		if got, _ := countMovedReplicas(in.Previous, mustPlan(t, in), in.Replicas); got > 0 {
 			t.Errorf("%d nodes, zones %v, %d partitions of %d: %d moved", len(in.Members), zoneSizes(in.Previous), in.Partitions, in.Replicas, got)
 		}
 	}
 	for range 200 {
-		in := randomInput(r)
+		in := randomPlanInput(r)
 		in.Previous = mustPlan(t, in)
 		again(in)
 	}
@@ -268,11 +268,11 @@ func TestPlanMovesLittle(t *testing.T) {
 		grown := plan(members, first)
 		shrunk := plan(members[1:], grown)
 		for n := 1; n <= 3; n++ {
-			got, least := moved(first, grown, n)
+			got, least := countMovedReplicas(first, grown, n)
 			if got > least {
 				t.Errorf("%+v, N=%d: adding a node makes %d new owners, the minimum is %d", c, n, got, least)
 			}
-			got, least = moved(grown, shrunk, n)
+			got, least = countMovedReplicas(grown, shrunk, n)
 			if got > least+least/4+2 {
 				t.Errorf("%+v, N=%d: removing a node makes %d new owners, the minimum is %d", c, n, got, least)
 			}
@@ -305,7 +305,7 @@ func TestPlanChangesMoveLittle(t *testing.T) {
 		{"one leaves", members[1:50]}, {"three leave", members[3:50]}, {"one is replaced", members[1:]}, {"one has twice the weight", heavy},
 	} {
 		in.Members = c.members
-		got, least := moved(in.Previous, mustPlan(t, in), 3)
+		got, least := countMovedReplicas(in.Previous, mustPlan(t, in), 3)
 		if t.Logf("%s: %d new owners, the minimum is %d", c.change, got, least); got > least+least/5 {
 			t.Errorf("%s: %d new owners, the minimum is %d", c.change, got, least)
 		}
@@ -321,7 +321,7 @@ func TestPlanJoinMovesItsShare(t *testing.T) {
 	} {
 		for _, partitions := range []int{256, 4096, 16384}[:long.Rounds(3)] {
 			for seed := range uint64(min(3, 16384/partitions)) {
-				if own, others := joinOne(t, rand.New(rand.NewPCG(seed, 6)), c.nodes, c.zones, partitions); others > 1 {
+				if own, others := measureJoin(t, rand.New(rand.NewPCG(seed, 6)), c.nodes, c.zones, partitions); others > 1 {
 					t.Errorf("%d nodes in %d zones, %d partitions: a join moves %d replicas to existing nodes, its share is %d", c.nodes, c.zones, partitions, others, own)
 				}
 			}
@@ -329,16 +329,16 @@ func TestPlanJoinMovesItsShare(t *testing.T) {
 	}
 }
 
-// joinOne adds a node to a ring and returns the numbers of replicas gained at N=3 by that node and
+// measureJoin adds a node to a ring and returns the numbers of replicas gained at N=3 by that node and
 // by the existing nodes.
-func joinOne(t *testing.T, r *rand.Rand, nodes, zones, partitions int) (own, others int) {
+func measureJoin(t *testing.T, r *rand.Rand, nodes, zones, partitions int) (own, others int) {
 	members := testMembers(r, nodes+1, zones)
 	in := PlanInput{Members: members[:nodes], Partitions: partitions, Replicas: min(MaxReplicas, nodes)}
 	in.Previous = mustPlan(t, in)
 	in.Members, in.Replicas = members, min(MaxReplicas, nodes+1)
 	grown := mustPlan(t, in)
-	got, _ := moved(in.Previous, grown, 3)
-	own = counts(grown, 3)[members[nodes].ID]
+	got, _ := countMovedReplicas(in.Previous, grown, 3)
+	own = partitionCounts(grown, 3)[members[nodes].ID]
 	return own, got - own
 }
 
@@ -353,7 +353,7 @@ func TestPlanJoinInAnyZones(t *testing.T) {
 	for range rings {
 		zones := 1 + r.IntN(7)
 		nodes, partitions := max(zones, 3)+r.IntN([]int{5, 30, 300, 1000}[r.IntN(4)]), 64<<r.IntN(7)
-		own, others := joinOne(t, r, nodes, zones, partitions)
+		own, others := measureJoin(t, r, nodes, zones, partitions)
 		if others > 1 {
 			t.Logf("%d nodes in %d zones, %d partitions: %d replicas moved to existing nodes; the new node got %d", nodes, zones, partitions, others, own)
 			inexact++
@@ -375,8 +375,8 @@ func joinSequentially(t *testing.T, members []Member, from, partitions int, join
 	for n := from + 1; n <= len(members); n++ {
 		in.Members, in.Replicas = members[:n], min(MaxReplicas, n)
 		grown := mustPlan(t, in)
-		got, _ := moved(in.Previous, grown, 3)
-		own := counts(grown, 3)[members[n-1].ID]
+		got, _ := countMovedReplicas(in.Previous, grown, 3)
+		own := partitionCounts(grown, 3)[members[n-1].ID]
 		joined(n, own, got-own)
 		in.Previous = grown
 	}
@@ -413,7 +413,7 @@ func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	r := rand.New(rand.NewPCG(16, 16))
-	joins, inexact, shares, beside := 0, 0, 0, 0
+	joins, inexact, shares, extraMoves := 0, 0, 0, 0
 	for range 25 {
 		zones, from := 4+r.IntN(4), 3+r.IntN(4)
 		members := testMembers(r, from+12, zones)
@@ -425,14 +425,14 @@ func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 		joinSequentially(t, members, from, 64<<r.IntN(4), func(_, own, others int) {
 			joins++
 			shares += own
-			beside += others
+			extraMoves += others
 			if others > 1 {
 				inexact++
 			}
 		})
 	}
-	t.Logf("%d of %d joins moved several replicas to existing nodes; %d went to existing nodes, %d to new ones", inexact, joins, beside, shares)
-	if inexact > joins/25 || beside > shares/100 {
+	t.Logf("%d of %d joins moved several replicas to existing nodes; %d went to existing nodes, %d to new ones", inexact, joins, extraMoves, shares)
+	if inexact > joins/25 || extraMoves > shares/100 {
 		t.Error("too many replicas moved to existing nodes")
 	}
 }
@@ -464,7 +464,7 @@ func TestPlanSpreadsNewOwners(t *testing.T) {
 		members := testMembers(r, c.nodes+c.more, c.zones)
 		first := mustPlan(t, PlanInput{Members: members[:c.nodes], Partitions: c.partitions, Replicas: 5})
 		grown := mustPlan(t, PlanInput{Members: members, Partitions: c.partitions, Replicas: 5, Previous: first})
-		all, seconds := 0, 0
+		all, extraNewOwners := 0, 0
 		for p := range c.partitions {
 			n := 0
 			for _, id := range grown.Owners(p, 3) {
@@ -473,10 +473,10 @@ func TestPlanSpreadsNewOwners(t *testing.T) {
 				}
 			}
 			all += n
-			seconds += max(0, n-1)
+			extraNewOwners += max(0, n-1)
 		}
-		if least := max(0, all-c.partitions); seconds > least+c.partitions/20 {
-			t.Errorf("%+v: %d of %d new owners are not the first of their partition, the minimum is %d", c, seconds, all, least)
+		if least := max(0, all-c.partitions); extraNewOwners > least+c.partitions/20 {
+			t.Errorf("%+v: %d of %d new owners are not the first of their partition, the minimum is %d", c, extraNewOwners, all, least)
 		}
 	}
 }
@@ -486,10 +486,10 @@ func TestPlanSpreadsNewOwners(t *testing.T) {
 func TestPlanAfterRandomChanges(t *testing.T) {
 	r := rand.New(rand.NewPCG(7, 7))
 	for range long.Rounds(40) {
-		in := randomInput(r)
+		in := randomPlanInput(r)
 		for range 4 {
 			in.Previous = mustPlan(t, in)
-			next := randomInput(r)
+			next := randomPlanInput(r)
 			keep := min(r.IntN(len(in.Members)+1), len(next.Members))
 			copy(next.Members, in.Members[:keep])
 			for i := range keep {
@@ -527,7 +527,7 @@ func TestPlanScatterWidth(t *testing.T) {
 	}
 }
 
-func TestPlanAtTheBounds(t *testing.T) {
+func TestPlanSmallestAndLargeRings(t *testing.T) {
 	r := rand.New(rand.NewPCG(9, 9))
 	one := mustPlan(t, PlanInput{Members: testMembers(r, 1, 1), Partitions: 1, Replicas: 1})
 	if got := one.Preference(0); len(got) != 1 || one.PartitionOf(math.MaxUint64) != 0 {
@@ -589,8 +589,8 @@ func TestPlanRejectsInvalidInput(t *testing.T) {
 	}
 	other := mustPlan(t, PlanInput{Members: testMembers(r, 4, 2), Partitions: 32, Replicas: 3})
 	for name, c := range map[string]struct {
-		field string
-		spoil func(*PlanInput)
+		field  string
+		mutate func(*PlanInput)
 	}{
 		"no members":              {"Members", func(in *PlanInput) { in.Members = nil }},
 		"too many members":        {"Members", func(in *PlanInput) { in.Members = make([]Member, MaxMembers+1) }},
@@ -607,7 +607,7 @@ func TestPlanRejectsInvalidInput(t *testing.T) {
 		"partition count changed": {"Previous", func(in *PlanInput) { in.Previous = other }},
 	} {
 		in := good()
-		c.spoil(&in)
+		c.mutate(&in)
 		l, err := Plan(in)
 		if l != nil || !errors.Is(err, ErrInvalidPlanInput) ||
 			!strings.HasPrefix(err.Error(), "cannot plan a ring layout: "+c.field+": ") {

@@ -26,7 +26,7 @@ type planner struct {
 	topology
 	partitions int // number of partitions, and so the number of rows
 	replicas   int // length of each owner list, and so the number of columns
-	// An owner list takes nodes from the datacenters in round-robin passes (see assignPasses).
+	// An owner list takes nodes from the datacenters in round-robin passes (see assignRoundRobinPasses).
 	// dcPassByColumn[m] is the number of the pass that position m belongs to.
 	dcPassByColumn []int
 	// The nodes that one datacenter supplies to an owner list come from its zones in round-robin
@@ -38,12 +38,12 @@ type planner struct {
 	onlyAddsNodes bool // whether all previous members remain, unchanged
 	// previousCells holds the previous layout's owner lists, concatenated, as member indexes. Nodes
 	// that have left the ring appear as emptyCell.
-	previousCells []int
-	isNew         []bool // for each node, whether it owned nothing in the previous layout
-	newNodes      []int  // the nodes for which isNew is true
-	initialCells  []int  // where planning starts: previousCells with the new nodes inserted
-	initialCounts []int  // how often each node holds each list position in initialCells
-	cells         []int  // the owner lists being planned, concatenated, as member indexes
+	previousCells       []int
+	isNew               []bool // for each node, whether it owned nothing in the previous layout
+	newNodes            []int  // the nodes for which isNew is true
+	initialCells        []int  // where planning starts: previousCells with the new nodes inserted
+	initialColumnCounts []int  // how often each node holds each list position in initialCells
+	cells               []int  // the owner lists being planned, concatenated, as member indexes
 	// unmetQuota[m*len(members)+node] is the number of additional owner lists in which the node
 	// needs position m for the layout to be balanced. It is negative if the node has too many.
 	unmetQuota []int
@@ -58,13 +58,13 @@ func newPlanner(members []Member, in PlanInput) *planner {
 		previousCells: slices.Repeat([]int{emptyCell}, in.Partitions*in.Replicas),
 		cells:         slices.Repeat([]int{emptyCell}, in.Partitions*in.Replicas),
 	}
-	pl.dcPassByColumn = assignPasses(pl.dcSize, in.Replicas)
+	pl.dcPassByColumn = assignRoundRobinPasses(pl.dcSize, in.Replicas)
 	for _, zones := range pl.dcZones {
 		sizes := make([]int, len(zones))
 		for i, z := range zones {
 			sizes[i] = pl.zoneSize[z]
 		}
-		pl.zonePassByDC = append(pl.zonePassByDC, assignPasses(sizes, in.Replicas))
+		pl.zonePassByDC = append(pl.zonePassByDC, assignRoundRobinPasses(sizes, in.Replicas))
 	}
 	if in.Previous != nil {
 		pl.hasPrevious = true
@@ -82,20 +82,20 @@ func newPlanner(members []Member, in PlanInput) *planner {
 		}
 	}
 	pl.initialCells = slices.Clone(pl.previousCells)
-	pl.initialCounts = pl.countColumns(pl.initialCells)
+	pl.initialColumnCounts = pl.countNodesPerColumn(pl.initialCells)
 	pl.insertNewNodes()
 	if pl.unmetQuota == nil {
-		pl.unmetQuota = pl.quotas()
+		pl.unmetQuota = pl.nodeQuotasPerColumn()
 	}
 	return pl
 }
 
-// assignPasses divides the positions of an owner list into round-robin passes over datacenters or
+// assignRoundRobinPasses divides the positions of an owner list into round-robin passes over datacenters or
 // zones, and returns the pass number of each position. sizes holds the node count of each
 // datacenter or zone. A pass takes one node from each that still has an unused node. For example,
 // sizes [3 1] give the passes [0 0 1 2]. Once all nodes are used, each further position is a
 // separate pass.
-func assignPasses(sizes []int, positions int) []int {
+func assignRoundRobinPasses(sizes []int, positions int) []int {
 	round := make([]int, 0, positions)
 	for r := 0; len(round) < positions; r++ {
 		roundStart := len(round)
@@ -130,9 +130,9 @@ func (pl *planner) loadPrevious(prev *Layout) {
 	}
 }
 
-// countColumns counts how often each node occurs at each position (column) of the owner lists in
+// countNodesPerColumn counts how often each node occurs at each position (column) of the owner lists in
 // cells. The result is indexed by column*len(members)+node.
-func (pl *planner) countColumns(cells []int) []int {
+func (pl *planner) countNodesPerColumn(cells []int) []int {
 	counts := make([]int, pl.replicas*len(pl.members))
 	for i, node := range cells {
 		if node != emptyCell {
@@ -142,10 +142,10 @@ func (pl *planner) countColumns(cells []int) []int {
 	return counts
 }
 
-// prefixCounts turns the result of countColumns into running totals over the columns. Element
+// cumulativeColumnCounts turns the result of countNodesPerColumn into running totals over the columns. Element
 // (N-1)*len(members)+node is then the number of partitions that the node owns at replication factor
 // N.
-func (pl *planner) prefixCounts(counts []int) []int {
+func (pl *planner) cumulativeColumnCounts(counts []int) []int {
 	sums := slices.Clone(counts)
 	for idx := len(pl.members); idx < len(sums); idx++ {
 		sums[idx] += sums[idx-len(pl.members)]
@@ -172,11 +172,11 @@ func (pl *planner) setCell(p, m, node int) {
 	}
 }
 
-// conflicts reports whether an owner list would violate the placement constraints by having node a
+// placementsConflict reports whether an owner list would violate the placement constraints by having node a
 // at position x and node b at position y. The constraints are that a list contains each node at
 // most once, each datacenter at most once per round-robin pass over the datacenters, and each zone
-// at most once per pass over its datacenter's zones (see assignPasses).
-func (pl *planner) conflicts(x, a, y, b int) bool {
+// at most once per pass over its datacenter's zones (see assignRoundRobinPasses).
+func (pl *planner) placementsConflict(x, a, y, b int) bool {
 	if a == emptyCell || b == emptyCell || a == b {
 		return a == b && a != emptyCell
 	}
@@ -189,13 +189,13 @@ func (pl *planner) conflicts(x, a, y, b int) bool {
 	return roundX == roundY || zoneA == zoneB && pl.zonePassByDC[d][roundX] == pl.zonePassByDC[d][roundY]
 }
 
-// interchangeable reports whether the placement constraints treat nodes a and b alike at position m
+// nodesInterchangeable reports whether the placement constraints treat nodes a and b alike at position m
 // of an owner list, so that exchanging them cannot resolve a conflict. That is true if a == b.
 //
-// An owner list uses each datacenter once per round-robin pass (see assignPasses). Two nodes of one
+// An owner list uses each datacenter once per round-robin pass (see assignRoundRobinPasses). Two nodes of one
 // datacenter are therefore also alike, unless m starts a new pass. The same rule applies to two
 // nodes of one zone and the passes over the zones.
-func (pl *planner) interchangeable(m, a, b int) bool {
+func (pl *planner) nodesInterchangeable(m, a, b int) bool {
 	if a == emptyCell || b == emptyCell || a == b {
 		return a == b
 	}
@@ -210,11 +210,11 @@ func (pl *planner) interchangeable(m, a, b int) bool {
 	return zoneA == zoneB && r > 0 && pl.zonePassByDC[d][r-1] == pl.zonePassByDC[d][r]
 }
 
-// fits reports whether node can take position m of partition p's owner list without violating the
+// canPlace reports whether node can take position m of partition p's owner list without violating the
 // placement constraints (see conflicts).
-func (pl *planner) fits(p, m, node int) bool {
+func (pl *planner) canPlace(p, m, node int) bool {
 	for x, other := range pl.row(p) {
-		if x != m && pl.conflicts(m, node, x, other) {
+		if x != m && pl.placementsConflict(m, node, x, other) {
 			return false
 		}
 	}
@@ -227,7 +227,7 @@ func (pl *planner) fits(p, m, node int) bool {
 func (pl *planner) copyValidInitialCells() {
 	for p := range pl.partitions {
 		for m := range pl.replicas {
-			if node := pl.initialCells[p*pl.replicas+m]; node != emptyCell && pl.fits(p, m, node) {
+			if node := pl.initialCells[p*pl.replicas+m]; node != emptyCell && pl.canPlace(p, m, node) {
 				pl.setCell(p, m, node)
 			}
 		}

@@ -43,7 +43,7 @@ func oraclePreference(l *Layout, p int) []NodeID {
 func TestPreferenceAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(21, 1))
 	for range 120 {
-		l := mustPlan(t, randomInput(r))
+		l := mustPlan(t, randomPlanInput(r))
 		for range 4 {
 			p := r.IntN(l.Partitions())
 			got := l.Preference(p)
@@ -81,7 +81,7 @@ func TestPreferenceOfUnevenLayout(t *testing.T) {
 	}
 }
 
-func TestPreflistForEveryMask(t *testing.T) {
+func TestPreflistForEveryDownSet(t *testing.T) {
 	r := rand.New(rand.NewPCG(23, 1))
 	for nodes := 1; nodes <= 9; nodes++ {
 		l := mustPlan(t, PlanInput{Members: testMembers(r, nodes, 3), Partitions: 4, Replicas: min(MaxReplicas, nodes)})
@@ -99,8 +99,8 @@ func TestPreflistForEveryMask(t *testing.T) {
 
 func checkPreflist(t *testing.T, l *Layout, p, n int, up func(NodeID) bool) {
 	t.Helper()
-	asked := make(map[NodeID]int)
-	got := l.Preflist(p, n, func(id NodeID) bool { asked[id]++; return up(id) })
+	upCalls := make(map[NodeID]int)
+	got := l.Preflist(p, n, func(id NodeID) bool { upCalls[id]++; return up(id) })
 	owners, guardians := l.Owners(p, n), l.Guardians(p, n)
 	var want []Target
 	var down []NodeID
@@ -113,8 +113,8 @@ func checkPreflist(t *testing.T, l *Layout, p, n int, up func(NodeID) bool) {
 	}
 	reachable := 0
 	for i, id := range guardians {
-		if asked[id] > 1 {
-			t.Fatalf("checked one node's liveness %d times", asked[id])
+		if upCalls[id] > 1 {
+			t.Fatalf("checked one node's liveness %d times", upCalls[id])
 		}
 		if !up(id) {
 			continue
@@ -134,7 +134,7 @@ func checkPreflist(t *testing.T, l *Layout, p, n int, up func(NodeID) bool) {
 // checkTargets checks the order-independent invariants of a target list.
 func checkTargets(t *testing.T, l *Layout, p, n int, got []Target, up func(NodeID) bool) {
 	t.Helper()
-	nodes, stoodFor := make(map[NodeID]bool), make(map[NodeID]bool)
+	nodes, hasFallback := make(map[NodeID]bool), make(map[NodeID]bool)
 	for _, target := range got {
 		if nodes[target.Node] || !up(target.Node) || !l.IsGuardian(p, n, target.Node) {
 			t.Fatalf("target %v is a duplicate, is down or is not an eligible coordinator", target)
@@ -146,10 +146,10 @@ func checkTargets(t *testing.T, l *Layout, p, n int, got []Target, up func(NodeI
 			}
 			continue
 		}
-		if stoodFor[target.HintFor] || up(target.HintFor) || !l.IsOwner(p, n, target.HintFor) || l.IsOwner(p, n, target.Node) {
+		if hasFallback[target.HintFor] || up(target.HintFor) || !l.IsOwner(p, n, target.HintFor) || l.IsOwner(p, n, target.Node) {
 			t.Fatalf("target %v: want a fallback for one unreachable owner", target)
 		}
-		stoodFor[target.HintFor] = true
+		hasFallback[target.HintFor] = true
 	}
 }
 

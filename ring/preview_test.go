@@ -14,12 +14,12 @@ import (
 func TestPreviewAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(91, 1))
 	for range 25 {
-		op := newOperator(r)
-		for _, e := range op.run(8) {
+		op := newChangeGenerator(r)
+		for _, e := range op.generateHistory(8) {
 			if e.Joint() {
 				continue
 			}
-			next := op.next(e)
+			next := op.nextLayout(e)
 			if next.Version() <= e.Base.Version() {
 				continue
 			}
@@ -94,10 +94,10 @@ func checkPreview(t *testing.T, base, next *Layout, by PreviewN) {
 	if len(by.Nodes) != len(want) || math.Abs(before-1) > 1e-9 || math.Abs(after-1) > 1e-9 {
 		t.Fatalf("N=%d: %d of %d nodes, shares add up to %v and %v", by.N, len(by.Nodes), len(want), before, after)
 	}
-	checkSpread(t, next, by)
+	checkPreviewZones(t, next, by)
 }
 
-func checkSpread(t *testing.T, l *Layout, by PreviewN) {
+func checkPreviewZones(t *testing.T, l *Layout, by PreviewN) {
 	t.Helper()
 	zones, sizes := zonesOf(l), zoneSizes(l)
 	misses := func(p, prefix int) (covered, want int) {

@@ -6,7 +6,7 @@ import "testing"
 // streamed even though it has the same owners. Suppose that a write is on nodes a and c of
 // datacenter {a, b, c}. If c swaps datacenters with f, then {b, f} is a local quorum that lacks the
 // write. Renaming a datacenter to an unused name needs no streaming.
-func TestOwnersThatChangeDatacenterMove(t *testing.T) {
+func TestDatacenterChangeMovesPartition(t *testing.T) {
 	layout := func(version uint64, zones [6]string) *Layout {
 		var members []Member
 		for i, zone := range zones {
@@ -14,29 +14,29 @@ func TestOwnersThatChangeDatacenterMove(t *testing.T) {
 		}
 		return newLayout(version, members, 2, 6, []uint16{0, 3, 1, 4, 2, 5, 5, 2, 4, 1, 3, 0})
 	}
-	two := [6]string{"eu/1", "eu/2", "eu/3", "us/1", "us/2", "us/3"}
+	twoDCs := [6]string{"eu/1", "eu/2", "eu/3", "us/1", "us/2", "us/3"}
 	for _, c := range []struct {
-		what     string
-		from, to [6]string
-		from3    bool // whether the first three owners of partition 0, nodes 1, 4 and 2, move
-		all      bool
+		what         string
+		from, to     [6]string
+		wantMoveAtN3 bool // whether the first three owners of partition 0, nodes 1, 4 and 2, move
+		wantMoveAtN6 bool
 	}{
-		{"zones change within datacenters", two, [6]string{"eu/2", "eu/1", "eu/1", "us/7", "us/2", "us/3"}, false, false},
-		{"two nodes swap datacenters", two, [6]string{"eu/1", "eu/2", "us/3", "us/1", "us/2", "eu/3"}, false, true},
-		{"one node changes datacenter", two, [6]string{"eu/1", "us/2", "eu/3", "us/1", "us/2", "us/3"}, true, true},
-		{"datacenters swap names", two, [6]string{"us/1", "us/2", "us/3", "eu/1", "eu/2", "eu/3"}, true, true},
-		{"datacenter renamed", two, [6]string{"eu/1", "eu/2", "eu/3", "asia/1", "asia/2", "asia/3"}, false, false},
+		{"zones change within datacenters", twoDCs, [6]string{"eu/2", "eu/1", "eu/1", "us/7", "us/2", "us/3"}, false, false},
+		{"two nodes swap datacenters", twoDCs, [6]string{"eu/1", "eu/2", "us/3", "us/1", "us/2", "eu/3"}, false, true},
+		{"one node changes datacenter", twoDCs, [6]string{"eu/1", "us/2", "eu/3", "us/1", "us/2", "us/3"}, true, true},
+		{"datacenters swap names", twoDCs, [6]string{"us/1", "us/2", "us/3", "eu/1", "eu/2", "eu/3"}, true, true},
+		{"datacenter renamed", twoDCs, [6]string{"eu/1", "eu/2", "eu/3", "asia/1", "asia/2", "asia/3"}, false, false},
 		{"unnamed datacenter gets a name", [6]string{"1", "2", "3", "1", "2", "3"}, [6]string{"eu/1", "eu/2", "eu/3", "eu/1", "eu/2", "eu/3"}, false, false},
-		{"datacenter splits", [6]string{"1", "2", "3", "1", "2", "3"}, two, true, true},
-		{"datacenters merge", two, [6]string{"1", "2", "3", "1", "2", "3"}, true, true},
+		{"datacenter splits", [6]string{"1", "2", "3", "1", "2", "3"}, twoDCs, true, true},
+		{"datacenters merge", twoDCs, [6]string{"1", "2", "3", "1", "2", "3"}, true, true},
 	} {
 		e, err := Genesis(layout(1, c.from)).Begin(layout(2, c.to))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if e.Moves(0, 3) != c.from3 || e.Moves(0, 6) != c.all || e.Moves(1, 6) != c.all {
+		if e.Moves(0, 3) != c.wantMoveAtN3 || e.Moves(0, 6) != c.wantMoveAtN6 || e.Moves(1, 6) != c.wantMoveAtN6 {
 			t.Errorf("%s: partition 0 moves at N=3: %v, want %v; both at N=6: %v and %v, want %v",
-				c.what, e.Moves(0, 3), c.from3, e.Moves(0, 6), e.Moves(1, 6), c.all)
+				c.what, e.Moves(0, 3), c.wantMoveAtN3, e.Moves(0, 6), e.Moves(1, 6), c.wantMoveAtN6)
 		}
 	}
 }

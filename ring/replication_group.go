@@ -167,7 +167,7 @@ func (e *Epoch) beginDedicatedGroups(prev *Epoch, resizes []Resize) error {
 	parts, cells := e.Partitions()/prev.Partitions(), e.Partitions()
 	for _, c := range prev.dedicatedGroups {
 		e.dedicatedGroups = append(e.dedicatedGroups,
-			dedicatedGroup{c.Resized, c.ownerHistory.begin(parts, 1, cells), c.base, placement{}})
+			dedicatedGroup{c.Resized, c.ownerHistory.beginRebalance(parts, 1, cells), c.base, placement{}})
 	}
 	resizes = slices.SortedFunc(slices.Values(resizes),
 		func(a, b Resize) int { return cmp.Compare(a.Bucket, b.Bucket) })

@@ -12,48 +12,48 @@ var testBuckets = []Resize{{Bucket: 9, Made: 3}, {Bucket: 5, Made: 3}, {Bucket: 
 // replicaConfig is an owner set with the replication factor that determines its quorums, and the requested
 // replica counts per datacenter.
 type replicaConfig struct {
-	set     uint32
-	n       int
-	centers string
+	ownerMask  uint32
+	n          int
+	dcReplicas string
 }
 
 // bucketOracle stores a bucket's owners, indexed by epoch, cell and layout (base or next).
-type bucketOracle [][oracleCells][2]replicaConfig
+type bucketOracle [][numOracleCells][2]replicaConfig
 
-func newBucketOracle(h history, b Resize) (o bucketOracle) {
-	bits := nodeBits()
+func newBucketOracle(h epochHistory, b Resize) (o bucketOracle) {
+	bits := newNodeMaskFunc()
 	for _, e := range h {
 		c := e.Column(b.Bucket, b.Made)
-		var at [oracleCells][2]replicaConfig
-		of := func(l *Layout, cell, n int, centers Centers) replicaConfig {
+		var at [numOracleCells][2]replicaConfig
+		configOf := func(l *Layout, cell, n int, centers Centers) replicaConfig {
 			p := l.PartitionOf(cellToken(cell))
 			if centers == nil {
 				return replicaConfig{bits(l, l.Owners(p, n)), n, ""}
 			}
 			return replicaConfig{bits(l, oraclePlacement(l, p, centers, 1)), n, centers.String()}
 		}
-		own, _ := e.Resized(c)
+		group, _ := e.Resized(c)
 		for i := range at {
-			at[i] = [2]replicaConfig{of(e.Base, i, e.Replicas(c), own.Centers),
-				of(e.partitioningLayout(), i, e.NextReplicas(c), own.NextCenters)}
+			at[i] = [2]replicaConfig{configOf(e.Base, i, e.Replicas(c), group.Centers),
+				configOf(e.partitioningLayout(), i, e.NextReplicas(c), group.NextCenters)}
 		}
 		o = append(o, at)
 	}
 	return o
 }
 
-// changed returns the last epoch up to i in which the cell's owners or N changed.
-func (o bucketOracle) changed(i, cell int) uint64 {
+// lastChangeEpoch returns the last epoch up to i in which the cell's owners or N changed.
+func (o bucketOracle) lastChangeEpoch(i, cell int) uint64 {
 	for ; i > 0 && o[i][cell] == o[i-1][cell]; i-- {
 	}
 	return uint64(i)
 }
 
-// origin returns the epoch since which the cell's owners and N at epoch i have been continuously
+// originEpoch returns the epoch since which the cell's owners and N at epoch i have been continuously
 // active.
-func (o bucketOracle) origin(i, cell, side int) uint64 {
-	is := o[i][cell][side]
-	for i > 0 && slices.Contains(o[i-1][cell][:], is) {
+func (o bucketOracle) originEpoch(i, cell, side int) uint64 {
+	current := o[i][cell][side]
+	for i > 0 && slices.Contains(o[i-1][cell][:], current) {
 		i--
 	}
 	return uint64(i)
@@ -66,12 +66,12 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(85, 1))
 	resized, aborted := 0, 0
 	for i := range 120 {
-		o := newOperator(r)
+		o := newChangeGenerator(r)
 		o.buckets, o.useDatacenters = testBuckets, i%2 == 1
-		h := o.run(14)
-		shared := newOracle(h)
+		h := o.generateHistory(14)
+		shared := newOwnerOracle(h)
 		for _, b := range testBuckets {
-			of := newBucketOracle(h, b)
+			ref := newBucketOracle(h, b)
 			for i, e := range h {
 				c := e.Column(b.Bucket, b.Made)
 				if c == b.Made {
@@ -84,24 +84,24 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 					}
 				}
 				for p := range e.Partitions() {
-					checkReplicationGroup(t, e, p, c, of, i)
+					checkReplicationGroup(t, e, p, c, ref, i)
 				}
 			}
 		}
 		for i, e := range h {
 			for n := 1; n <= MaxReplicas; n++ {
-				for cell := range oracleCells {
+				for cell := range numOracleCells {
 					p := e.PartitionOf(cellToken(cell))
 					want := uint64(0)
-					for k := range oracleCells {
+					for k := range numOracleCells {
 						if e.PartitionOf(cellToken(k)) == p {
-							want = max(want, shared.changed(i, k, n))
+							want = max(want, shared.lastChangeEpoch(i, k, n))
 						}
 					}
 					if got := e.Changed(p, n); got != want {
 						t.Fatalf("epoch %d, partition %d, N=%d: changed at %d, want %d", i, p, n, got, want)
 					}
-					if got, want := e.Origin(p, n), shared.origin(i, cell, n, 0); got != want {
+					if got, want := e.Origin(p, n), shared.originEpoch(i, cell, n, 0); got != want {
 						t.Fatalf("epoch %d, partition %d, N=%d: origin %d, want %d", i, p, n, got, want)
 					}
 				}
@@ -117,7 +117,7 @@ func TestReplicationGroupsAgainstOracle(t *testing.T) {
 }
 
 // oracleDepartureEpoch returns the last epoch in which a bucket left the shared replication group n.
-func oracleDepartureEpoch(h history, n int) (at uint64) {
+func oracleDepartureEpoch(h epochHistory, n int) (at uint64) {
 	for i, e := range h {
 		for _, b := range testBuckets {
 			if b.Made == n && i > 0 && e.Column(b.Bucket, n) != h[i-1].Column(b.Bucket, n) {
@@ -128,30 +128,30 @@ func oracleDepartureEpoch(h history, n int) (at uint64) {
 	return at
 }
 
-func checkReplicationGroup(t *testing.T, e *Epoch, p, c int, of bucketOracle, i int) {
+func checkReplicationGroup(t *testing.T, e *Epoch, p, c int, ref bucketOracle, i int) {
 	t.Helper()
 	changed, cell := uint64(0), -1
-	for k := range oracleCells {
+	for k := range numOracleCells {
 		if e.PartitionOf(cellToken(k)) == p {
-			changed, cell = max(changed, of.changed(i, k)), k
+			changed, cell = max(changed, ref.lastChangeEpoch(i, k)), k
 		}
 	}
 	if got := e.Changed(p, c); got != changed {
 		t.Fatalf("epoch %d, partition %d, group %d: changed at %d, want %d", i, p, c, got, changed)
 	}
-	if got, want := e.Origin(p, c), of.origin(i, cell, 0); got != want {
+	if got, want := e.Origin(p, c), ref.originEpoch(i, cell, 0); got != want {
 		t.Fatalf("epoch %d, partition %d, group %d: origin %d, want %d", i, p, c, got, want)
 	}
-	if got, want := e.NextOrigin(p, c), of.origin(i, cell, 1); got != want {
+	if got, want := e.NextOrigin(p, c), ref.originEpoch(i, cell, 1); got != want {
 		t.Fatalf("epoch %d, partition %d, group %d: next origin %d, want %d", i, p, c, got, want)
 	}
-	own, _ := e.Resized(c)
-	if own.Centers == nil && !slices.Equal(e.Owners(p, c), e.Base.Owners(e.basePartition(p), e.Replicas(c))) ||
-		own.NextCenters == nil && !slices.Equal(e.NextOwners(p, c),
+	group, _ := e.Resized(c)
+	if group.Centers == nil && !slices.Equal(e.Owners(p, c), e.Base.Owners(e.basePartition(p), e.Replicas(c))) ||
+		group.NextCenters == nil && !slices.Equal(e.NextOwners(p, c),
 			e.partitioningLayout().Owners(p, e.NextReplicas(c))) ||
-		own.Centers != nil && !sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), own.Centers, 1)) ||
-		own.NextCenters != nil && !sameSet(e.NextOwners(p, c),
-			oraclePlacement(e.partitioningLayout(), p, own.NextCenters, 1)) {
+		group.Centers != nil && !sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), group.Centers, 1)) ||
+		group.NextCenters != nil && !sameSet(e.NextOwners(p, c),
+			oraclePlacement(e.partitioningLayout(), p, group.NextCenters, 1)) {
 		t.Fatalf("epoch %d, partition %d, group %d: owners differ from the layouts'", i, p, c)
 	}
 }
@@ -162,9 +162,9 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 	r := rand.New(rand.NewPCG(86, 1))
 	forged := 0
 	for i := range 80 {
-		o := newOperator(r)
+		o := newChangeGenerator(r)
 		o.buckets, o.useDatacenters = testBuckets, i%2 == 1
-		h := o.run(10)
+		h := o.generateHistory(10)
 		for i, next := range h[1:] {
 			decoded, err := DecodeEpoch(AppendEpoch(nil, next))
 			if err != nil {
@@ -183,8 +183,8 @@ func TestFollowsWithDedicatedGroups(t *testing.T) {
 				"N":       func(c *dedicatedGroup) { c.N = c.N%MaxReplicas + 1 },
 				"centers": func(c *dedicatedGroup) { c.Centers = Centers{"nowhere": uint32(c.N)} },
 				"since":   func(c *dedicatedGroup) { c.Since++ },
-				"changed": func(c *dedicatedGroup) { corrupt(r, &c.lastChanged, next.Partitions()) },
-				"origin":  func(c *dedicatedGroup) { corrupt(r, &c.origin, next.Partitions()) },
+				"changed": func(c *dedicatedGroup) { corruptEpochTable(r, &c.lastChanged, next.Partitions()) },
+				"origin":  func(c *dedicatedGroup) { corruptEpochTable(r, &c.ownersSince, next.Partitions()) },
 			} {
 				e := *decoded
 				e.dedicatedGroups = slices.Clone(decoded.dedicatedGroups)
@@ -213,9 +213,9 @@ func TestResizeRejectsInvalid(t *testing.T) {
 	plan := func(partitions int, version uint64) *Layout {
 		return mustPlan(t, PlanInput{Members: members, Partitions: partitions, Replicas: 5, Version: version})
 	}
-	h := history{Genesis(plan(4, 0))}
-	h.begin(plan(4, 1), Resize{Bucket: 9, Made: 3, To: 5})
-	h.end(true)
+	h := epochHistory{Genesis(plan(4, 0))}
+	h.beginRebalance(plan(4, 1), Resize{Bucket: 9, Made: 3, To: 5})
+	h.endRebalance(true)
 	for name, resizes := range map[string][]Resize{
 		"no bucket":                  {{Bucket: 0, Made: 3, To: 5}},
 		"unchanged N":                {{Bucket: 8, Made: 3, To: 3}},
@@ -241,8 +241,8 @@ func TestResizeRejectsInvalid(t *testing.T) {
 	if _, err := h.last().Begin(plan(4, 2), many...); !errors.Is(err, ErrInvalidTransition) {
 		t.Errorf("%d dedicated groups: %v", 1+len(many), err)
 	}
-	h.begin(plan(4, 2), many[1:]...)
-	h.end(true)
+	h.beginRebalance(plan(4, 2), many[1:]...)
+	h.endRebalance(true)
 	if got := h.last().Columns(); got != 255 {
 		t.Errorf("%d columns", got)
 	}
@@ -258,8 +258,8 @@ func TestResizeMovesEverything(t *testing.T) {
 	r := rand.New(rand.NewPCG(88, 1))
 	l := mustPlan(t, PlanInput{Members: testMembers(r, 3, 1), Partitions: 4, Replicas: 3})
 	again := mustPlan(t, PlanInput{Members: l.Members(), Partitions: 4, Replicas: 3, Previous: l, Version: 1})
-	h := history{Genesis(l)}
-	h.begin(again, Resize{Bucket: 9, Made: 3, To: 5}) // N exceeds the node count, so the owners stay
+	h := epochHistory{Genesis(l)}
+	h.beginRebalance(again, Resize{Bucket: 9, Made: 3, To: 5}) // N exceeds the node count, so the owners stay
 	j := h.last()
 	c := j.Column(9, 3)
 	if c != MaxReplicas+1 || j.Column(9, c) != c || j.Column(8, 3) != 3 || j.Replicas(c) != 3 || j.NextReplicas(c) != 5 {

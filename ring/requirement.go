@@ -4,8 +4,8 @@ import "slices"
 
 // ownerRequirement is a set of owners and the number of them that must satisfy some condition.
 type ownerRequirement struct {
-	owners []NodeID
-	need   int
+	owners      []NodeID
+	numRequired int
 }
 
 // addRequirement appends ownerRequirement{owners, need} to reqs, with need clamped to [1,
@@ -15,7 +15,7 @@ func addRequirement(reqs []ownerRequirement, owners []NodeID, need int) []ownerR
 	need = clampQuorum(len(owners), need)
 	for i := range reqs {
 		if slices.Equal(reqs[i].owners, owners) {
-			reqs[i].need = max(reqs[i].need, need)
+			reqs[i].numRequired = max(reqs[i].numRequired, need)
 			return reqs
 		}
 	}
@@ -40,7 +40,7 @@ func (s placement) quorumRequirements(p, level int) (reqs []ownerRequirement) {
 func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	for _, level := range []int{q.R, q.W} {
 		for _, req := range e.basePlacement(q.N).quorumRequirements(e.basePartition(p), level) {
-			reqs = addRequirement(reqs, req.owners, len(req.owners)-req.need+1)
+			reqs = addRequirement(reqs, req.owners, len(req.owners)-req.numRequired+1)
 		}
 	}
 	return reqs
@@ -53,11 +53,11 @@ func (e *Epoch) oldOwnerRequirements(p int, q Quorums) (reqs []ownerRequirement)
 func (e *Epoch) streamRequirements(p int, q Quorums) (reqs []ownerRequirement) {
 	next := e.nextPlacement(q.N)
 	for _, req := range next.quorumRequirements(p, q.W) {
-		reqs = addRequirement(reqs, req.owners, req.need)
+		reqs = addRequirement(reqs, req.owners, req.numRequired)
 	}
 	if IsPerDatacenter(q.R) && q.R != LocalOne {
 		for _, req := range next.quorumRequirements(p, q.R) {
-			reqs = addRequirement(reqs, req.owners, req.need)
+			reqs = addRequirement(reqs, req.owners, req.numRequired)
 		}
 	}
 	return reqs
@@ -85,8 +85,8 @@ func (s placement) minQuorum(p, level int) int {
 	}
 	smallest, sum := s.n, 0
 	for _, req := range s.quorumRequirements(p, level) {
-		smallest = min(smallest, req.need)
-		sum += req.need
+		smallest = min(smallest, req.numRequired)
+		sum += req.numRequired
 	}
 	if level == EachQuorum {
 		return sum

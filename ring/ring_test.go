@@ -19,9 +19,9 @@ func testMembers(r *rand.Rand, n, zones int) []Member {
 	return members
 }
 
-// randomInput generates a PlanInput with up to 24 nodes and 256 partitions. Zone sizes and weights
+// randomPlanInput generates a PlanInput with up to 24 nodes and 256 partitions. Zone sizes and weights
 // may be uniform or random.
-func randomInput(r *rand.Rand) PlanInput {
+func randomPlanInput(r *rand.Rand) PlanInput {
 	n := 1 + r.IntN(24)
 	zones := 1 + r.IntN(8)
 	members := testMembers(r, n, zones)
@@ -52,8 +52,8 @@ func mustPlan(t testing.TB, in PlanInput) *Layout {
 	return l
 }
 
-// counts returns the number of partitions that each member owns at N=n.
-func counts(l *Layout, n int) map[NodeID]int {
+// partitionCounts returns the number of partitions that each member owns at N=n.
+func partitionCounts(l *Layout, n int) map[NodeID]int {
 	c := make(map[NodeID]int)
 	for p := range l.Partitions() {
 		for _, id := range l.Owners(p, n) {
@@ -93,17 +93,17 @@ func checkZoneSpread(t *testing.T, l *Layout, list []NodeID) {
 		}
 		seen[id] = true
 		held[zones[id]]++
-		most, room := 0, 0
-		for room < i+1 {
-			most++
-			room = 0
+		maxPerZone, capacity := 0, 0
+		for capacity < i+1 {
+			maxPerZone++
+			capacity = 0
 			for _, size := range sizes {
-				room += min(size, most)
+				capacity += min(size, maxPerZone)
 			}
 		}
 		for zone, n := range held {
-			if n > most {
-				t.Fatalf("zone %s holds %d of the first %d, want at most %d (zones %v)", zone, n, i+1, most, sizes)
+			if n > maxPerZone {
+				t.Fatalf("zone %s holds %d of the first %d, want at most %d (zones %v)", zone, n, i+1, maxPerZone, sizes)
 			}
 		}
 	}

@@ -34,13 +34,13 @@ func (e *Epoch) Begin(next *Layout, resizes ...Resize) (*Epoch, error) {
 	}
 	parts := next.Partitions() / e.Base.Partitions()
 	j := &Epoch{Number: e.Number + 1, Base: e.Base, Next: next}
-	j.ownerHistory = e.ownerHistory.begin(parts, MaxReplicas, j.numHistoryCells())
+	j.ownerHistory = e.ownerHistory.beginRebalance(parts, MaxReplicas, j.numHistoryCells())
 	if err := j.beginDedicatedGroups(e, resizes); err != nil {
 		return nil, err
 	}
 	compare := compareLayouts(e.Base, next)
 	for p := range j.Partitions() {
-		differs := compare.diffPrefixes(j.basePartition(p), p)
+		differs := compare.ownersDifferByN(j.basePartition(p), p)
 		for i, d := range differs {
 			if d {
 				j.markMoved(p*MaxReplicas+i, j.Number)
@@ -65,10 +65,10 @@ func (e *Epoch) Commit() (*Epoch, error) {
 		return nil, err
 	}
 	next := &Epoch{Number: e.Number + 1, Base: e.Next}
-	next.ownerHistory = e.ownerHistory.commit(e.numHistoryCells(), next.Number)
+	next.ownerHistory = e.ownerHistory.commitRebalance(e.numHistoryCells(), next.Number)
 	for _, c := range e.dedicatedGroups {
 		c.N, c.Centers, c.base, c.next = c.Next, c.NextCenters, c.next, placement{}
-		c.ownerHistory = c.ownerHistory.commit(e.Partitions(), next.Number)
+		c.ownerHistory = c.ownerHistory.commitRebalance(e.Partitions(), next.Number)
 		next.dedicatedGroups = append(next.dedicatedGroups, c)
 	}
 	return next, nil
@@ -82,10 +82,10 @@ func (e *Epoch) Abort() (*Epoch, error) {
 		return nil, err
 	}
 	next, parts := &Epoch{Number: e.Number + 1, Base: e.Base}, e.Next.Partitions()/e.Base.Partitions()
-	next.ownerHistory = e.ownerHistory.abort(parts, MaxReplicas, e.numHistoryCells(), next.Number)
+	next.ownerHistory = e.ownerHistory.abortRebalance(parts, MaxReplicas, e.numHistoryCells(), next.Number)
 	for _, c := range e.dedicatedGroups {
 		c.Next, c.NextCenters, c.next = c.N, c.Centers, placement{}
-		c.ownerHistory = c.ownerHistory.abort(parts, 1, e.Partitions(), next.Number)
+		c.ownerHistory = c.ownerHistory.abortRebalance(parts, 1, e.Partitions(), next.Number)
 		next.dedicatedGroups = append(next.dedicatedGroups, c)
 	}
 	return next, nil

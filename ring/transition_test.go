@@ -15,16 +15,16 @@ func TestTransitionsAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(71, 1))
 	split, aborted := 0, 0
 	for range 40 {
-		o := newOracle(newOperator(r).run(16))
-		for i, e := range o.h {
-			if i > 0 && e.Partitions() != o.h[i-1].Partitions() {
+		o := newOwnerOracle(newChangeGenerator(r).generateHistory(16))
+		for i, e := range o.epochs {
+			if i > 0 && e.Partitions() != o.epochs[i-1].Partitions() {
 				split++
 			}
-			if i > 1 && !e.Joint() && e.Base == o.h[i-2].Base {
+			if i > 1 && !e.Joint() && e.Base == o.epochs[i-2].Base {
 				aborted++
 			}
-			for c := range oracleCells {
-				checkCell(t, o, i, c)
+			for c := range numOracleCells {
+				checkCellAgainstOracle(t, o, i, c)
 			}
 		}
 	}
@@ -33,26 +33,26 @@ func TestTransitionsAgainstOracle(t *testing.T) {
 	}
 }
 
-func checkCell(t *testing.T, o *oracle, i, c int) {
+func checkCellAgainstOracle(t *testing.T, o *ownerOracle, i, c int) {
 	t.Helper()
-	e := o.h[i]
+	e := o.epochs[i]
 	p := e.PartitionOf(cellToken(c))
 	first, last := e.PartitionRange(p)
 	for n := 1; n <= MaxReplicas; n++ {
 		want := uint64(0)
-		for k := c &^ (oracleCells/e.Partitions() - 1); k < oracleCells && cellToken(k) >= first && cellToken(k) <= last; k++ {
-			want = max(want, o.changed(i, k, n))
+		for k := c &^ (numOracleCells/e.Partitions() - 1); k < numOracleCells && cellToken(k) >= first && cellToken(k) <= last; k++ {
+			want = max(want, o.lastChangeEpoch(i, k, n))
 		}
 		if got := e.Changed(p, n); got != want {
 			t.Fatalf("epoch %d, partition %d of %d, N=%d: changed at %d, want %d", i, p, e.Partitions(), n, got, want)
 		}
-		if got, want := e.Origin(p, n), o.origin(i, c, n, 0); got != want {
+		if got, want := e.Origin(p, n), o.originEpoch(i, c, n, 0); got != want {
 			t.Fatalf("epoch %d, partition %d of %d, N=%d: origin %d, want %d", i, p, e.Partitions(), n, got, want)
 		}
-		if got, want := e.NextOrigin(p, n), o.origin(i, c, n, 1); got != want {
+		if got, want := e.NextOrigin(p, n), o.originEpoch(i, c, n, 1); got != want {
 			t.Fatalf("epoch %d, partition %d of %d, N=%d: next origin %d, want %d", i, p, e.Partitions(), n, got, want)
 		}
-		sets := o.sets[i][c][n-1]
+		sets := o.ownerSets[i][c][n-1]
 		if got := e.Moves(p, n); got != (sets[0] != sets[1]) {
 			t.Fatalf("epoch %d, partition %d of %d, N=%d: moves is %v", i, p, e.Partitions(), n, got)
 		}
@@ -69,9 +69,9 @@ func checkCell(t *testing.T, o *oracle, i, c int) {
 func TestFenceRangeAgainstOracle(t *testing.T) {
 	r := rand.New(rand.NewPCG(72, 1))
 	for range 15 {
-		o := newOracle(newOperator(r).run(12))
-		for at, e := range o.h {
-			for request, planned := range o.h {
+		o := newOwnerOracle(newChangeGenerator(r).generateHistory(12))
+		for at, e := range o.epochs {
+			for request, planned := range o.epochs {
 				p := r.IntN(planned.Partitions())
 				first, last := planned.PartitionRange(p)
 				for n := 1; n <= MaxReplicas; n++ {
@@ -79,8 +79,8 @@ func TestFenceRangeAgainstOracle(t *testing.T) {
 					// If the replica's partitions are coarser, widen the range to their bounds.
 					lo, _ := e.PartitionRange(e.PartitionOf(first))
 					_, hi := e.PartitionRange(e.PartitionOf(last))
-					for c := range oracleCells {
-						if cellToken(c) >= lo && cellToken(c) <= hi && o.changed(at, c, n) > uint64(request) {
+					for c := range numOracleCells {
+						if cellToken(c) >= lo && cellToken(c) <= hi && o.lastChangeEpoch(at, c, n) > uint64(request) {
 							want = Stale
 						}
 					}
@@ -100,7 +100,7 @@ func TestFenceRangeAgainstOracle(t *testing.T) {
 func TestFollows(t *testing.T) {
 	r := rand.New(rand.NewPCG(73, 1))
 	for range 30 {
-		h := newOperator(r).run(10)
+		h := newChangeGenerator(r).generateHistory(10)
 		for i, e := range h {
 			decoded, err := DecodeEpoch(AppendEpoch(nil, e))
 			if err != nil {
@@ -129,12 +129,12 @@ func TestFollows(t *testing.T) {
 func TestFollowsRejectsForgery(t *testing.T) {
 	r := rand.New(rand.NewPCG(74, 1))
 	for range 30 {
-		h := newOperator(r).run(8)
+		h := newChangeGenerator(r).generateHistory(8)
 		for i, next := range h[1:] {
 			e := h[i]
 			forge := map[string]func(f *Epoch){
-				"changed":    func(f *Epoch) { corrupt(r, &f.lastChanged, f.numHistoryCells()) },
-				"origin":     func(f *Epoch) { corrupt(r, &f.origin, f.numHistoryCells()) },
+				"changed":    func(f *Epoch) { corruptEpochTable(r, &f.lastChanged, f.numHistoryCells()) },
+				"origin":     func(f *Epoch) { corruptEpochTable(r, &f.ownersSince, f.numHistoryCells()) },
 				"number":     func(f *Epoch) { f.Number++ },
 				"old number": func(f *Epoch) { f.Number-- },
 				"base":       func(f *Epoch) { f.Base = corruptLayout(r, f.Base) },
@@ -143,7 +143,7 @@ func TestFollowsRejectsForgery(t *testing.T) {
 				},
 			}
 			if next.Joint() {
-				forge["next origin"] = func(f *Epoch) { corrupt(r, &f.nextOrigin, f.numHistoryCells()) }
+				forge["next origin"] = func(f *Epoch) { corruptEpochTable(r, &f.nextOwnersSince, f.numHistoryCells()) }
 				forge["kind"] = func(f *Epoch) { f.Next = nil }
 				forge["old version"] = func(f *Epoch) {
 					f.Next = newLayout(f.Base.version, f.Next.members, f.Next.Partitions(), f.Next.replicas, f.Next.owners)
@@ -162,7 +162,7 @@ func TestFollowsRejectsForgery(t *testing.T) {
 	}
 }
 
-func corrupt(r *rand.Rand, m *epochTable, cells int) {
+func corruptEpochTable(r *rand.Rand, m *epochTable, cells int) {
 	*m = m.clone(cells)
 	(*m)[r.IntN(len(*m))]++
 }
@@ -191,12 +191,12 @@ func TestRetriedRebalanceGetsNewOrigin(t *testing.T) {
 	members := testMembers(r, 4, 1)
 	v := mustPlan(t, PlanInput{Members: members[:3], Partitions: 1, Replicas: 3})
 	w := mustPlan(t, PlanInput{Members: members[1:], Partitions: 1, Replicas: 3, Previous: v, Version: 1})
-	h := history{Genesis(v)}
+	h := epochHistory{Genesis(v)}
 	for i, step := range []struct{ changed, origin, next uint64 }{{1, 0, 1}, {2, 0, 0}, {3, 0, 3}, {4, 3, 3}} {
 		if !h.last().Joint() {
-			h.begin(w)
+			h.beginRebalance(w)
 		} else {
-			h.end(i == 3)
+			h.endRebalance(i == 3)
 		}
 		e := h.last()
 		if e.Changed(0, 3) != step.changed || e.Origin(0, 3) != step.origin || e.NextOrigin(0, 3) != step.next {
@@ -245,7 +245,7 @@ func TestInvalidTransitionsAreRejected(t *testing.T) {
 func TestSplit(t *testing.T) {
 	r := rand.New(rand.NewPCG(77, 1))
 	for range 50 {
-		l := mustPlan(t, randomInput(r))
+		l := mustPlan(t, randomPlanInput(r))
 		parts := 2 << r.IntN(3)
 		s, err := Split(l, l.Partitions()*parts, l.Version())
 		if err != nil {
@@ -279,8 +279,8 @@ func TestSplitMovesNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.begin(s)
-	h.end(true)
+	h.beginRebalance(s)
+	h.endRebalance(true)
 	for _, e := range h[len(h)-2:] {
 		for p := range e.Partitions() {
 			for n := 1; n <= MaxReplicas; n++ {
@@ -298,7 +298,7 @@ func TestSplitMovesNothing(t *testing.T) {
 func TestEncodingOfSplits(t *testing.T) {
 	r := rand.New(rand.NewPCG(79, 1))
 	for range 20 {
-		for _, e := range newOperator(r).run(12) {
+		for _, e := range newChangeGenerator(r).generateHistory(12) {
 			b := AppendEpoch(nil, e)
 			got, err := DecodeEpoch(b)
 			if err != nil {
@@ -306,8 +306,8 @@ func TestEncodingOfSplits(t *testing.T) {
 			}
 			cells := e.Partitions() * MaxReplicas
 			if got.Partitions() != e.Partitions() || !got.Base.Equal(e.Base) || got.Joint() != e.Joint() || got.Joint() && !got.Next.Equal(e.Next) ||
-				!slices.Equal(got.lastChanged.clone(cells), e.lastChanged.clone(cells)) || !slices.Equal(got.origin.clone(cells), e.origin.clone(cells)) ||
-				!slices.Equal(got.nextOrigin.clone(cells), e.nextOrigin.clone(cells)) {
+				!slices.Equal(got.lastChanged.clone(cells), e.lastChanged.clone(cells)) || !slices.Equal(got.ownersSince.clone(cells), e.ownersSince.clone(cells)) ||
+				!slices.Equal(got.nextOwnersSince.clone(cells), e.nextOwnersSince.clone(cells)) {
 				t.Fatalf("epoch %d changed in the round trip", e.Number)
 			}
 			if !bytes.Equal(AppendEpoch(nil, got), b) {

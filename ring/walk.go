@@ -18,12 +18,12 @@ func (l *Layout) nodeIDs(members []uint16) []NodeID {
 	return ids
 }
 
-// firstPerDatacenter returns the first quota[d] nodes of each datacenter d in partition p's
+// firstNodesPerDC returns the first quota[d] nodes of each datacenter d in partition p's
 // preference list. Each datacenter must have at least that many nodes. numListed is the number of
 // members that appear in some owner list; the ring walk stops once it has visited them all.
-func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 {
+func (l *Layout) firstNodesPerDC(p int, quota []int, numListed int) []uint16 {
 	w := newPreferenceWalker(l, l.replicas)
-	w.quota = quota
+	w.quotaPerDC = quota
 	w.walk(p, numListed, w.belowQuota)
 	remaining := slices.Clone(quota)
 	return slices.DeleteFunc(w.list, func(m uint16) bool {
@@ -39,18 +39,18 @@ func (l *Layout) firstPerDatacenter(p int, quota []int, numListed int) []uint16 
 // datacenter or zone has already supplied a node in the current pass, the node is deferred to a
 // later pass.
 type preferenceWalker struct {
-	layout     *Layout
-	visited    []bool           // whether the walk has reached each member, by member index
-	zoneCounts []int            // number of nodes in the preference list so far, by zone index
-	dcCounts   []int            // number of nodes in the preference list so far, by datacenter index
-	zonePasses []roundRobinPass // current round-robin pass over the zones of each datacenter
-	dcPass     roundRobinPass   // current round-robin pass over the datacenters
-	deferred   []uint16         // visited members that are waiting for a later pass
-	list       []uint16         // the preference list so far, as member indexes
-	// quota[d] is the number of nodes that the caller needs from datacenter d. If quota is not nil,
+	layout          *Layout
+	visited         []bool           // whether the walk has reached each member, by member index
+	zoneCounts      []int            // number of nodes in the preference list so far, by zone index
+	dcCounts        []int            // number of nodes in the preference list so far, by datacenter index
+	zonePasses      []roundRobinPass // current round-robin pass over the zones of each datacenter
+	dcPass          roundRobinPass   // current round-robin pass over the datacenters
+	deferredMembers []uint16         // visited members that are waiting for a later pass
+	list            []uint16         // the preference list so far, as member indexes
+	// quotaPerDC[d] is the number of nodes that the caller needs from datacenter d. If quota is not nil,
 	// the walker does not alternate between datacenters. This does not affect the order of the
 	// nodes within each datacenter.
-	quota []int
+	quotaPerDC []int
 }
 
 func newPreferenceWalker(l *Layout, size int) *preferenceWalker {
@@ -98,17 +98,17 @@ func (w *preferenceWalker) resetPasses() {
 	w.dcPass = nextPass(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
 }
 
-// visit adds member m to w.deferred, and then moves every eligible node (see isEligible) from
-// w.deferred to the preference list. It does nothing if m was already visited.
+// visit adds member m to w.deferredMembers, and then moves every eligible node (see isEligible) from
+// w.deferredMembers to the preference list. It does nothing if m was already visited.
 func (w *preferenceWalker) visit(m uint16) {
 	if w.visited[m] {
 		return
 	}
 	w.visited[m] = true
-	w.deferred = append(w.deferred, m)
-	for i := slices.IndexFunc(w.deferred, w.isEligible); i >= 0; i = slices.IndexFunc(w.deferred, w.isEligible) {
-		w.add(w.deferred[i])
-		w.deferred = slices.Delete(w.deferred, i, i+1)
+	w.deferredMembers = append(w.deferredMembers, m)
+	for i := slices.IndexFunc(w.deferredMembers, w.isEligible); i >= 0; i = slices.IndexFunc(w.deferredMembers, w.isEligible) {
+		w.add(w.deferredMembers[i])
+		w.deferredMembers = slices.Delete(w.deferredMembers, i, i+1)
 	}
 }
 
@@ -117,12 +117,12 @@ func (w *preferenceWalker) visit(m uint16) {
 func (w *preferenceWalker) isEligible(m uint16) bool {
 	z := w.layout.memberZone[m]
 	d := w.layout.zoneDC[z]
-	return (w.quota != nil || w.dcCounts[d] == w.dcPass.startCount) && w.zoneCounts[z] == w.zonePasses[d].startCount
+	return (w.quotaPerDC != nil || w.dcCounts[d] == w.dcPass.startCount) && w.zoneCounts[z] == w.zonePasses[d].startCount
 }
 
 // belowQuota reports whether the preference list still needs more nodes from some datacenter.
 func (w *preferenceWalker) belowQuota() bool {
-	for d, n := range w.quota {
+	for d, n := range w.quotaPerDC {
 		if w.dcCounts[d] < n {
 			return true
 		}
@@ -138,10 +138,10 @@ func (w *preferenceWalker) add(m uint16) {
 	w.zoneCounts[z]++
 	w.dcCounts[d]++
 	w.list = append(w.list, m)
-	if w.zonePasses[d].remaining--; w.zonePasses[d].remaining == 0 {
+	if w.zonePasses[d].remainingGroups--; w.zonePasses[d].remainingGroups == 0 {
 		w.zonePasses[d] = nextPass(w.layout.dcZones[d], w.zoneCounts, w.layout.zoneSize)
 	}
-	if w.dcPass.remaining--; w.dcPass.remaining == 0 {
+	if w.dcPass.remainingGroups--; w.dcPass.remainingGroups == 0 {
 		w.dcPass = nextPass(w.layout.allDCs, w.dcCounts, w.layout.dcSize)
 	}
 }
@@ -151,7 +151,7 @@ func (w *preferenceWalker) add(m uint16) {
 // preference list take part and supply one node each. startCount is the number of nodes that each
 // participant had in the list when the pass began. remaining is the number of participants that
 // have yet to supply a node.
-type roundRobinPass struct{ startCount, remaining int }
+type roundRobinPass struct{ startCount, remainingGroups int }
 
 // nextPass returns the next round-robin pass over groups, which are datacenter or zone indexes.
 // Group g has sizes[g] nodes, of which used[g] are already in the preference list.
@@ -159,10 +159,10 @@ func nextPass(groups, used, sizes []int) (r roundRobinPass) {
 	for _, g := range groups {
 		switch {
 		case used[g] == sizes[g]:
-		case r.remaining == 0 || used[g] < r.startCount:
+		case r.remainingGroups == 0 || used[g] < r.startCount:
 			r = roundRobinPass{used[g], 1}
 		case used[g] == r.startCount:
-			r.remaining++
+			r.remainingGroups++
 		}
 	}
 	return r

@@ -115,7 +115,7 @@ func formatZoneCount(n int) string {
 // densestDatacenter returns the datacenter whose replica count most exceeds its number of zones.
 // The replica counts come from centers or, if that is nil, from spreading n replicas evenly.
 func (l *Layout) densestDatacenter(n int, centers Centers) (name string, replicas, zones int) {
-	maxPerDC := assignPasses(l.dcSize, n)[n-1] + 1
+	maxPerDC := assignRoundRobinPasses(l.dcSize, n)[n-1] + 1
 	for d, dcZones := range l.dcZones {
 		c := maxPerDC
 		if centers != nil {

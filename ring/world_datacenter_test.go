@@ -6,32 +6,34 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// worldDatacenters holds the bitmask of each datacenter's nodes, for datacenter-aware quorums.
-var worldDatacenters = [2]uint{1<<(worldNodes/2) - 1, 1<<worldNodes - 1<<(worldNodes/2)}
+// simDatacenterMasks holds the bitmask of each datacenter's nodes, for datacenter-aware quorums.
+var simDatacenterMasks = [2]uint{1<<(numSimNodes/2) - 1, 1<<numSimNodes - 1<<(numSimNodes/2)}
 
-func (w *world) isDatacenterAware() bool { return IsPerDatacenter(w.q.R) || IsPerDatacenter(w.q.W) }
+func (w *simulation) isDatacenterAware() bool {
+	return IsPerDatacenter(w.quorums.R) || IsPerDatacenter(w.quorums.W)
+}
 
 // datacenterIndex returns the datacenter index of node i, or 0 if the quorums are not datacenter-aware.
-func (w *world) datacenterIndex(i int) int {
+func (w *simulation) datacenterIndex(i int) int {
 	if !w.isDatacenterAware() {
 		return 0
 	}
-	return 2 * i / worldNodes
+	return 2 * i / numSimNodes
 }
 
-func (w *world) zone(i int) string {
-	if !w.isDatacenterAware() && w.sizes == nil {
+func (w *simulation) zone(i int) string {
+	if !w.isDatacenterAware() && w.replicaChoices == nil {
 		return ""
 	}
-	return [2]string{"a/", "b/"}[2*i/worldNodes]
+	return [2]string{"a/", "b/"}[2*i/numSimNodes]
 }
 
 // rebalanceQuorums returns the quorums that govern streaming and commits during a rebalance.
-func (w *world) rebalanceQuorums(e *Epoch) Quorums {
+func (w *simulation) rebalanceQuorums(e *Epoch) Quorums {
 	if w.disabled.globalMajority {
-		return Quorums{w.q.N, w.q.N/2 + 1, w.q.N/2 + 1}
+		return Quorums{w.quorums.N, w.quorums.N/2 + 1, w.quorums.N/2 + 1}
 	}
-	return Quorums{w.bucketGroup(e), w.q.R, w.q.W}
+	return Quorums{w.bucketGroup(e), w.quorums.R, w.quorums.W}
 }
 
 // containsQuorum reports whether set contains a quorum of owners. by is the index of the coordinator.
@@ -39,7 +41,7 @@ func containsQuorum(set, owners uint, level, by int) bool {
 	if !IsPerDatacenter(level) {
 		return popCount(set&owners) >= level
 	}
-	for _, center := range worldDatacenters {
+	for _, center := range simDatacenterMasks {
 		switch in := owners & center; {
 		case IsLocal(level) && center>>by&1 == 0:
 		case in == 0 && IsLocal(level):
@@ -54,33 +56,33 @@ func containsQuorum(set, owners uint, level, by int) bool {
 // isOnQuorum reports whether the nodes in copies, which store a write, form a quorum of owners. If
 // a rebalance left no owners in the coordinator's datacenter, a local quorum is required in the
 // other datacenter.
-func (w *world) isOnQuorum(copies, owners uint, level, by int) bool {
-	if IsLocal(level) && owners&worldDatacenters[w.datacenterIndex(by)] == 0 {
-		by = worldNodes - 1 - by
+func (w *simulation) isOnQuorum(copies, owners uint, level, by int) bool {
+	if IsLocal(level) && owners&simDatacenterMasks[w.datacenterIndex(by)] == 0 {
+		by = numSimNodes - 1 - by
 	}
 	return containsQuorum(copies, owners, level, by)
 }
 
 // minCopiesAfterRead returns how many of the owners must store a value returned by a read so that no later
 // read misses it.
-func (w *world) minCopiesAfterRead(owners int) int {
-	if w.isDatacenterAware() && !IsPerDatacenter(w.q.R) {
-		return max(1, owners-RequiredResponses(w.q.R, w.replicas(w.log.last())[0])+1) // there may be fewer than N owners, and a non-numeric W does not compensate
+func (w *simulation) minCopiesAfterRead(owners int) int {
+	if w.isDatacenterAware() && !IsPerDatacenter(w.quorums.R) {
+		return max(1, owners-RequiredResponses(w.quorums.R, w.replicationFactors(w.epochs.last())[0])+1) // there may be fewer than N owners, and a non-numeric W does not compensate
 	}
-	return min(w.readRepairQuorum(w.replicas(w.log.last())[0]), owners)
+	return min(w.readRepairQuorum(w.replicationFactors(w.epochs.last())[0]), owners)
 }
 
 // requiredWrites returns the writes that a read coordinated by the given node must see: all acknowledged
 // or previously read writes, except those at local levels in the other datacenter.
-func (w *world) requiredWrites(by, k int) uint64 {
-	acked, shown := w.acked[0][k]|w.acked[1][k], w.observed[0][k]|w.observed[1][k]
-	if IsLocal(w.q.R) && IsLocal(w.q.W) {
-		acked = w.acked[w.datacenterIndex(by)][k]
+func (w *simulation) requiredWrites(by, k int) uint64 {
+	acked, observed := w.ackedWrites[0][k]|w.ackedWrites[1][k], w.observedWrites[0][k]|w.observedWrites[1][k]
+	if IsLocal(w.quorums.R) && IsLocal(w.quorums.W) {
+		acked = w.ackedWrites[w.datacenterIndex(by)][k]
 	}
-	if IsLocal(w.q.R) {
-		shown = w.observed[w.datacenterIndex(by)][k]
+	if IsLocal(w.quorums.R) {
+		observed = w.observedWrites[w.datacenterIndex(by)][k]
 	}
-	return acked | shown
+	return acked | observed
 }
 
 var datacenterQuorums = []Quorums{
@@ -94,10 +96,10 @@ func TestMultiDCRebalancesLoseNoWrites(t *testing.T) {
 	long.Test(t)
 	commits, reads := 0, 0
 	for seed := range uint64(300) {
-		w := newWorld(seed, datacenterQuorums[seed%uint64(len(datacenterQuorums))], disabledRules{})
+		w := newSimulation(seed, datacenterQuorums[seed%uint64(len(datacenterQuorums))], disabledRules{})
 		w.checkDrops = true
 		if w.run(2000); w.violation != "" {
-			t.Fatalf("seed %d, %+v: %s", seed, w.q, w.violation)
+			t.Fatalf("seed %d, %+v: %s", seed, w.quorums, w.violation)
 		}
 		commits += w.commits
 		reads += w.reads
@@ -113,14 +115,14 @@ func TestMultiDCRebalancesLoseNoWrites(t *testing.T) {
 func TestDatacenterRulesAreNeeded(t *testing.T) {
 	for name, off := range map[string]disabledRules{
 		"majorities of all owners":          {globalMajority: true},
-		"commit before streaming completes": {commitIncomplete: true},
-		"one source is enough":              {oneSource: true},
+		"commit before streaming completes": {commitBeforeStreamed: true},
+		"one source is enough":              {streamFromOneSource: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range uint64(300) {
-				w := newWorld(seed, datacenterQuorums[seed%3], off)
+				w := newSimulation(seed, datacenterQuorums[seed%3], off)
 				if w.run(2000); w.violation != "" {
-					t.Logf("seed %d, %+v: %s", seed, w.q, w.violation)
+					t.Logf("seed %d, %+v: %s", seed, w.quorums, w.violation)
 					return
 				}
 			}

@@ -7,7 +7,7 @@ import "slices"
 // acknowledged at q.W is stored on an owner outside that set.
 func (e *Epoch) HoldsWriteQuorum(p int, q Quorums, in func(NodeID) bool) bool {
 	hasQuorum := func(d ownerRequirement) bool {
-		return countMatching(d.owners, in) >= clampQuorum(len(d.owners), d.need)
+		return countMatching(d.owners, in) >= clampQuorum(len(d.owners), d.numRequired)
 	}
 	reqs := e.basePlacement(q.N).quorumRequirements(e.basePartition(p), q.W)
 	if q.W == EachQuorum {

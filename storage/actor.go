@@ -19,13 +19,13 @@ import (
 // crash, because the versions of a durable actor are replicated only after the local fsync. See
 // docs/internals/causality.md.
 const (
-	// durableActorStartVectorLen is the number of version vector entries at which an item switches
+	// vectorLenToUseDurableActor is the number of version vector entries at which an item switches
 	// to a durable actor: a writer ID that is reused after a restart, so that restarts stop adding
 	// entries.
-	durableActorStartVectorLen = 48
-	// durableActorStopVectorLen is the version vector length below which a record stops using its
+	vectorLenToUseDurableActor = 48
+	// vectorLenToKeepDurableActor is the version vector length below which a record stops using its
 	// durable actor.
-	durableActorStopVectorLen = 24
+	vectorLenToKeepDurableActor = 24
 )
 
 // ActorAllocator chooses the actor of each new version. An actor is the writer ID in a version's
@@ -72,7 +72,7 @@ func (a *ActorAllocator) assignActor(ctx context.Context, it *itemUpdate) error 
 		vectorLen = max(vectorLen, len(it.old.state.Versions[i].Past.Vector()))
 	}
 	if it.new.actorProcessID == durable {
-		if trusted && vectorLen >= durableActorStopVectorLen {
+		if trusted && vectorLen >= vectorLenToKeepDurableActor {
 			return nil
 		}
 		// The record is about to switch from a durable actor (reused across restarts) to an actor
@@ -88,7 +88,7 @@ func (a *ActorAllocator) assignActor(ctx context.Context, it *itemUpdate) error 
 		return err
 	}
 	it.new.actorProcessID, it.new.actor = a.engine.processID, actor
-	if trusted && vectorLen >= durableActorStartVectorLen {
+	if trusted && vectorLen >= vectorLenToUseDurableActor {
 		it.new.actorProcessID = durable
 	}
 	return nil

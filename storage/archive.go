@@ -43,7 +43,7 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 func (sl *SegmentLog) ForEachItemInLeaves(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {
-	if err := sl.engine.enter(); err != nil {
+	if err := sl.engine.enterOp(); err != nil {
 		return 0, err
 	}
 	defer sl.engine.ops.exit()
@@ -58,7 +58,7 @@ func (sl *SegmentLog) ForEachItemInLeaves(
 			err = errors.New("the item is quarantined and awaiting repair")
 		}
 		if err != nil {
-			return false, &CorruptRecordError{Key: slices.Clone(key), What: "item", Err: err}
+			return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "item", Err: err}
 		}
 		if read += len(key) + len(value); read >= throttleIntervalBytes {
 			if err := errors.Join(ctx.Err(), throttle(read)); err != nil {

@@ -17,7 +17,7 @@ import (
 // crashImage is a file system after a crash, and the number of batches acknowledged before it.
 type crashImage struct {
 	fs           *vfs.MemFS
-	acknowledged int
+	ackedBatches int
 }
 
 // crashRecorder is an errorfs.Injector that simulates a crash before every write operation.
@@ -27,7 +27,7 @@ type crashRecorder struct {
 
 	mu           sync.Mutex
 	rng          *rand.Rand // nil while not recording
-	acknowledged int
+	ackedBatches int
 	images       []crashImage
 }
 
@@ -44,10 +44,10 @@ func (r *crashRecorder) MaybeError(op errorfs.Op) error {
 func (r *crashRecorder) record(newlyAcknowledged int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.acknowledged += newlyAcknowledged
+	r.ackedBatches += newlyAcknowledged
 	if r.rng != nil {
 		fs := r.mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: r.unsyncedPercent, RNG: r.rng})
-		r.images = append(r.images, crashImage{fs, r.acknowledged})
+		r.images = append(r.images, crashImage{fs, r.ackedBatches})
 	}
 }
 
@@ -66,33 +66,33 @@ func (s *testStore) mergeBatch(t testing.TB, puts []PutRequest) {
 		must(t, err)
 		state, _ := causal.Mint(p.Policy, causal.State{}, causal.Actor(testSeeds.Add(1)), h, p.Write)
 		merges[i] = MergeRequest{
-			Key: p.Key, Policy: p.Policy, State: state, NewWriteTimestamp: h, Batched: true, Sync: true,
+			Key: p.Key, Policy: p.Policy, State: state, NewWriteTimestamp: h, FromClientBatch: true, Sync: true,
 		}
 	}
 	must(t, errors.Join(s.Merge(t.Context(), merges)...))
 }
 
-// Batch number i adds a sibling to the items of all earlier batches, and creates crashBatchStep more.
+// Batch number i adds a sibling to the items of all earlier batches, and creates newItemsPerCrashBatch more.
 // The larger batches span several blocks of the write-ahead log.
-const crashBatches, crashBatchStep = 3, 20
+const crashBatches, newItemsPerCrashBatch = 3, 20
 
 func crashBatchValue(i int) string { return `"` + strings.Repeat(fmt.Sprint(i), 498) + `"` }
 
 // countWholeBatches returns the number of batches that s holds, and fails if any is incomplete.
 func (s *testStore) countWholeBatches(t *testing.T) int {
 	t.Helper()
-	numItems := len(s.records(t))
-	if numItems%crashBatchStep != 0 {
+	numItems := len(s.itemRecords(t))
+	if numItems%newItemsPerCrashBatch != 0 {
 		t.Fatalf("%d items survived, which is a partial batch", numItems)
 	}
-	numBatches := numItems / crashBatchStep
+	numBatches := numItems / newItemsPerCrashBatch
 	for i := range numItems {
-		got, want := map[string]bool{}, numBatches-i/crashBatchStep
-		versions := s.get(t, key(fmt.Sprint("k", i), "")).Versions
+		got, want := map[string]bool{}, numBatches-i/newItemsPerCrashBatch
+		versions := s.get(t, testKey(fmt.Sprint("k", i), "")).Versions
 		for _, v := range versions {
 			got[string(v.Value)] = true
 		}
-		for batch := i / crashBatchStep; batch < numBatches; batch++ {
+		for batch := i / newItemsPerCrashBatch; batch < numBatches; batch++ {
 			if !got[crashBatchValue(batch)] || len(versions) != want {
 				t.Fatalf("item %d has %d versions, want one from each of %d batches", i, len(versions), want)
 			}
@@ -114,11 +114,11 @@ func testCrashDuringBatches(t *testing.T, setUp, check func(*testStore, testing.
 					t.Skip("Pebble takes seconds to search torn log records for flipped bits")
 				}
 				r := &crashRecorder{mem: vfs.NewCrashableMem(), unsyncedPercent: percent}
-				s := open(t, errorfs.Wrap(r.mem, r))
+				s := openTestStore(t, errorfs.Wrap(r.mem, r))
 				setUp(s, t)
 				for i := range crashBatches {
 					r.setRNG(rand.New(rand.NewPCG(uint64(i), 3)))
-					write(s, t, s.newPuts("k", (i+1)*crashBatchStep, crashBatchValue(i)))
+					write(s, t, s.newPuts("k", (i+1)*newItemsPerCrashBatch, crashBatchValue(i)))
 					r.record(1)
 					r.setRNG(nil)
 					if i == 0 {
@@ -126,11 +126,11 @@ func testCrashDuringBatches(t *testing.T, setUp, check func(*testStore, testing.
 					}
 				}
 				for i, image := range r.images {
-					recovered := open(t, image.fs)
-					if n := recovered.countWholeBatches(t); n < image.acknowledged {
-						t.Fatalf("crash %d: %d of %d acknowledged batches survived", i, n, image.acknowledged)
+					recovered := openTestStore(t, image.fs)
+					if n := recovered.countWholeBatches(t); n < image.ackedBatches {
+						t.Fatalf("crash %d: %d of %d acknowledged batches survived", i, n, image.ackedBatches)
 					}
-					recovered.checkTrees(t)
+					recovered.checkMerkleLeaves(t)
 					check(recovered, t)
 					mustClose(t, recovered)
 				}

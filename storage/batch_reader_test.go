@@ -13,12 +13,12 @@ import (
 
 // The batch reader's iterator returns the same results as point lookups, for any key order and with
 // missing items.
-func TestReadMany(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestBatchReaderMatchesPointReads(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	r := rand.New(rand.NewPCG(1, 2))
 	var merges []MergeRequest
 	for i := range 300 {
-		m := MergeRequest{Key: key(fmt.Sprint("p", i/3), fmt.Sprint(i%3)), State: s.remoteState(t, fmt.Sprint(i))}
+		m := MergeRequest{Key: testKey(fmt.Sprint("p", i/3), fmt.Sprint(i%3)), State: s.remoteState(t, fmt.Sprint(i))}
 		merges = append(merges, m)
 		if r.IntN(3) == 0 {
 			s.merge(t, m)

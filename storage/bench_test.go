@@ -17,7 +17,7 @@ import (
 // openBenchStore opens a store on the real file system.
 func openBenchStore(b *testing.B) *testStore {
 	dir := b.TempDir()
-	return open(b, vfs.Default, func(o *Options) {
+	return openTestStore(b, vfs.Default, func(o *Options) {
 		o.Dir, o.MemTableBytes, o.CacheBytes, o.Rand = dir, 0, 0, nil
 	})
 }
@@ -33,7 +33,7 @@ func BenchmarkPut(b *testing.B) {
 			b.SetParallelism(32) // 64 writers on two cores
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					k := key(strconv.FormatUint(n.Add(1), 10), "")
+					k := testKey(strconv.FormatUint(n.Add(1), 10), "")
 					_, c, err := s.Put(context.Background(),
 						PutRequest{Key: k, Write: causal.Write{Value: value}, Sync: sync})
 					if err == nil {
@@ -61,7 +61,7 @@ func BenchmarkMerge(b *testing.B) {
 				merges := make([]MergeRequest, size)
 				for pb.Next() {
 					for i := range merges {
-						merges[i] = MergeRequest{Key: key(strconv.FormatUint(n.Add(1), 10), ""), State: state,
+						merges[i] = MergeRequest{Key: testKey(strconv.FormatUint(n.Add(1), 10), ""), State: state,
 							Sync: true}
 					}
 					for _, err := range s.Merge(context.Background(), merges) {
@@ -80,7 +80,7 @@ func BenchmarkGet(b *testing.B) {
 	s := openBenchStore(b)
 	const items = 10_000
 	for i := range items {
-		s.merge(b, MergeRequest{Key: key(strconv.Itoa(i), ""), State: s.remoteState(b, string(make([]byte, 512)))})
+		s.merge(b, MergeRequest{Key: testKey(strconv.Itoa(i), ""), State: s.remoteState(b, string(make([]byte, 512)))})
 	}
 	must(b, s.engine.db.Flush())
 	for _, hit := range []bool{true, false} {
@@ -89,7 +89,7 @@ func BenchmarkGet(b *testing.B) {
 			b.ReportAllocs()
 			b.RunParallel(func(pb *testing.PB) {
 				for pb.Next() {
-					k := key(strconv.FormatUint(n.Add(1)%items, 10), "")
+					k := testKey(strconv.FormatUint(n.Add(1)%items, 10), "")
 					if !hit {
 						k.Sort = []byte("none")
 					}
@@ -107,25 +107,25 @@ func BenchmarkGet(b *testing.B) {
 func BenchmarkColdKeys(b *testing.B) {
 	dir := b.TempDir()
 	const items, cache = 300_000, 8 << 20
-	s := open(b, vfs.Default, func(o *Options) {
+	s := openTestStore(b, vfs.Default, func(o *Options) {
 		o.Dir, o.MemTableBytes, o.CacheBytes, o.Rand, o.ItemCacheBytes = dir, 32<<20, cache, nil, -1
 	})
 	state := s.remoteState(b, string(make([]byte, 512)))
 	for i := 0; i < items; i += 1000 {
 		merges := make([]MergeRequest, 1000)
 		for j := range merges {
-			merges[j] = MergeRequest{Key: key(strconv.Itoa(i+j), ""), State: state}
+			merges[j] = MergeRequest{Key: testKey(strconv.Itoa(i+j), ""), State: state}
 		}
 		must(b, errors.Join(s.Merge(b.Context(), merges)...))
 	}
 	next := items
-	settle := func() {
+	flushAndCompact := func() {
 		must(b, s.engine.db.Flush())
 		must(b, s.engine.db.Compact(b.Context(), []byte{0}, []byte{255}, true))
 	}
 	value := make([]byte, 100)
 	put := func(i int) error {
-		_, _, err := s.Put(b.Context(), PutRequest{Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
+		_, _, err := s.Put(b.Context(), PutRequest{Key: testKey(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
 			Write: causal.Write{Value: value}})
 		return err
 	}
@@ -135,12 +135,12 @@ func BenchmarkColdKeys(b *testing.B) {
 	}{
 		{"put new", func() error { next++; return put(next) }},
 		{"put again", func() error { return put(rand.N(items)) }},
-		{"get", func() error { _, err := s.Get(b.Context(), key(strconv.Itoa(rand.N(items)), "")); return err }},
+		{"get", func() error { _, err := s.Get(b.Context(), testKey(strconv.Itoa(rand.N(items)), "")); return err }},
 	} {
 		for round := range 4 {
 			filters := round%2 == 1
 			b.Run(fmt.Sprintf("%s/filters=%t", op.name, filters), func(b *testing.B) {
-				settle()
+				flushAndCompact()
 				if s.engine.opts.CacheBytes = 0; filters { // the filters are used only if they fit in the cache
 					s.engine.opts.CacheBytes = cache
 				}

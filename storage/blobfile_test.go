@@ -16,7 +16,7 @@ import (
 // largeValue returns a JSON string that is large enough for a flush to store it in a blob file.
 func largeValue(i int) string {
 	b := make([]byte, defaultValueSeparation.MinimumSize/2)
-	_, _ = io.ReadFull(seeded(uint64(i)), b)
+	_, _ = io.ReadFull(seededReader(uint64(i)), b)
 	return `"` + hex.EncodeToString(b[1:]) + `"`
 }
 
@@ -39,9 +39,9 @@ func blobFiles(t testing.TB, fs vfs.FS) (paths []string) {
 func newFSWithBlobFile(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 	t.Helper()
 	mem = vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	for i := range items {
-		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
 	mustClose(t, s)
@@ -56,7 +56,7 @@ func newFSWithBlobFile(t *testing.T, items int) (mem *vfs.MemFS, blob string) {
 // on the first read of a lost value. All other values are correct.
 func TestDamagedBlob(t *testing.T) {
 	const items = 40
-	killed, blob := newFSWithBlobFile(t, items)
+	intactFS, blob := newFSWithBlobFile(t, items)
 	flip := func(at func(size int) int) func(b []byte) []byte {
 		return func(b []byte) []byte { b[at(len(b))] ^= 1; return b }
 	}
@@ -76,7 +76,7 @@ func TestDamagedBlob(t *testing.T) {
 	readers := map[string]func(s *testStore) error{
 		"get": func(s *testStore) error {
 			for i := range items {
-				state, err := s.Get(context.Background(), key(fmt.Sprint(i), ""))
+				state, err := s.Get(context.Background(), testKey(fmt.Sprint(i), ""))
 				if err != nil {
 					return err
 				}
@@ -101,13 +101,13 @@ func TestDamagedBlob(t *testing.T) {
 	for damage, change := range damages {
 		for reader, read := range readers {
 			t.Run(damage+"/"+reader, func(t *testing.T) {
-				mem := cloneWithUnsynced(killed)
+				mem := cloneWithUnsynced(intactFS)
 				if change == nil {
 					must(t, mem.Remove(blob))
 				} else {
-					rewrite(t, mem, blob, change)
+					editFile(t, mem, blob, change)
 				}
-				s, err := tryOpen(mem)
+				s, err := tryOpenTestStore(mem)
 				if err == nil {
 					err = read(s)
 					if s.Err() == nil {
@@ -128,11 +128,11 @@ func TestDamagedBlob(t *testing.T) {
 
 func TestSegmentWithDamagedBlob(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
-	s.nextSegment(t)
-	s.merge(t, MergeRequest{Key: key("k", ""), State: s.remoteState(t, largeValue(0)), SenderProcessID: 9})
-	segment := s.nextSegment(t)
+	s.finishSegment(t)
+	s.merge(t, MergeRequest{Key: testKey("k", ""), State: s.remoteState(t, largeValue(0)), SenderProcessID: 9})
+	segment := s.finishSegment(t)
 	must(t, s.engine.db.Flush())
 	blob, err := mem.OpenReadWrite(blobFiles(t, mem)[0], vfs.WriteCategoryUnspecified)
 	must(t, err)

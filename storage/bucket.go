@@ -25,7 +25,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	// back afterward. A writer could also resize a record while its hint is being removed, and the
 	// drop would then release the wrong amount of hint quota.
 	hadItems := false
-	err := s.engine.commitSync(ctx, func() (c *commit, err error) {
+	err := s.engine.commitSync(ctx, func() (c *inFlightCommit, err error) {
 		c, hadItems, err = s.applyDrop(ctx, bucket, all)
 		return c, err
 	}, all...)
@@ -33,7 +33,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 	if err != nil || !hadItems {
 		return err
 	}
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return err
 	}
 	defer s.engine.ops.exit()
@@ -49,7 +49,7 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 // between: a hint without an item is harmless (see HintStore.deleteOrphan), but an item stored for
 // another node would never be handed off without its hint. hadItems reports whether there was
 // anything to remove.
-func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c *commit, hadItems bool, err error) {
+func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c *inFlightCommit, hadItems bool, err error) {
 	b := s.engine.newBatch()
 	b.invalidatesWholeCache, b.droppedBucket = true, &bucket
 	for _, start := range [][]byte{
@@ -83,7 +83,7 @@ func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c 
 			}
 		}
 		if h, err := decodeHint(key, value); err == nil {
-			s.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -h.QuotaBytes})
+			s.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -h.QuotaUsedBytes})
 		}
 		return true, b.Delete(key, nil)
 	})

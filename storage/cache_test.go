@@ -22,7 +22,7 @@ func withItemCache(n int64) func(*Options) { return func(o *Options) { o.ItemCac
 
 // checkCache verifies the cache's accounting, compares its entries with the database, and returns
 // the number of entries. No write may be in flight.
-func (s *testStore) checkCache(t testing.TB) (shown int) {
+func (s *testStore) checkCache(t testing.TB) (cached int) {
 	t.Helper()
 	var size int64
 	for i := range s.engine.cache.shards {
@@ -30,7 +30,7 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 		if sh.seqlock%2 != 0 {
 			t.Errorf("shard %d: seqlock %d is odd with no write in flight", i, sh.seqlock)
 		}
-		shown += sh.count
+		cached += sh.count
 		size += sh.bytes
 		counted, taken, free := int64(0), 0, 0
 		for at := sh.freeHead; at != 0; at = sh.slots[at].next {
@@ -67,15 +67,15 @@ func (s *testStore) checkCache(t testing.TB) (shown int) {
 	if have := s.engine.cache.bytes.Load(); have != size {
 		t.Errorf("%d bytes accounted, %d stored", have, size)
 	}
-	return shown
+	return cached
 }
 
 // Items that were read or written by any path are served from the cache, but only while they are
 // current.
 func TestCacheMatchesDatabase(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(8<<20))
-	k := key("p", "a")
-	s.put(t, k, s.write("one"))
+	s := openTestStore(t, vfs.NewMem(), withItemCache(8<<20))
+	k := testKey("p", "a")
+	s.put(t, k, s.newWrite("one"))
 	before := s.engine.cache.hits.Load()
 	wantValues(t, s.get(t, k), "one")
 	if s.engine.cache.hits.Load() == before {
@@ -83,43 +83,43 @@ func TestCacheMatchesDatabase(t *testing.T) {
 	}
 	s.overwrite(t, k, "two")
 	wantValues(t, s.get(t, k), "two")
-	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "three"), FallbackFor: node(1), Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: s.remoteState(t, "three"), FallbackFor: testNodeID(1), Sync: true})
 	wantValues(t, s.get(t, k), "two,three")
 	if d, _, _, err := s.StartGetDigest(k); err != nil || d != s.get(t, k).Digest() {
 		t.Errorf("digest %v, %v", d, err)
 	}
-	hints := s.hints(t, node(1))
-	if settled, err := s.AckHint(context.Background(), hints[0], s.get(t, k).Digest(), true); err != nil ||
-		!settled {
-		t.Fatalf("AckHint = %v, %v", settled, err)
+	hints := s.hints(t, testNodeID(1))
+	if deleted, err := s.AckHint(context.Background(), hints[0], s.get(t, k).Digest(), true); err != nil ||
+		!deleted {
+		t.Fatalf("AckHint = %v, %v", deleted, err)
 	}
 	wantValues(t, s.get(t, k), "")
-	s.put(t, k, s.write("four"))
+	s.put(t, k, s.newWrite("four"))
 	s.checkCache(t)
 	must(t, s.DropBucket(context.Background(), k.Bucket))
 	wantValues(t, s.get(t, k), "")
-	if shown := s.checkCache(t); shown != 0 {
-		t.Errorf("%d items of a bucket that was dropped", shown)
+	if cached := s.checkCache(t); cached != 0 {
+		t.Errorf("%d items of a bucket that was dropped", cached)
 	}
 }
 
 func TestCacheOff(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(-1))
-	s.put(t, key("p", "a"), s.write("one"))
-	wantValues(t, s.get(t, key("p", "a")), "one")
-	s.overwrite(t, key("p", "a"), "two")
-	wantValues(t, s.get(t, key("p", "a")), "two")
+	s := openTestStore(t, vfs.NewMem(), withItemCache(-1))
+	s.put(t, testKey("p", "a"), s.newWrite("one"))
+	wantValues(t, s.get(t, testKey("p", "a")), "one")
+	s.overwrite(t, testKey("p", "a"), "two")
+	wantValues(t, s.get(t, testKey("p", "a")), "two")
 	must(t, s.DropBucket(context.Background(), 7))
-	wantValues(t, s.get(t, key("p", "a")), "")
+	wantValues(t, s.get(t, testKey("p", "a")), "")
 	if m := s.Metrics(); m.ItemCacheBytes != 0 {
 		t.Errorf("%+v", m)
 	}
 }
 
 // A digest read caches only the digest, and a later full read still returns the item.
-func TestCacheOfDigests(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(8<<20))
-	k := key("p", "a")
+func TestDigestReadCachesOnlyDigest(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem(), withItemCache(8<<20))
+	k := testKey("p", "a")
 	s.put(t, k, causal.Write{Value: make([]byte, 1000)})
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
 	s.engine.cache.remove(&s.engine.cache.shards[stripe], dbKey)
@@ -147,17 +147,17 @@ func TestCacheOfDigests(t *testing.T) {
 
 // The cache stays within its byte limit and does not admit oversized items.
 func TestCacheBound(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(2<<20))
+	s := openTestStore(t, vfs.NewMem(), withItemCache(2<<20))
 	for i := range 4000 {
-		s.put(t, key(fmt.Sprint(i), ""), causal.Write{Value: make([]byte, i%1200)})
+		s.put(t, testKey(fmt.Sprint(i), ""), causal.Write{Value: make([]byte, i%1200)})
 		if i%500 == 0 {
 			s.checkCache(t)
 		}
 	}
-	if shown := s.checkCache(t); shown < 500 {
-		t.Errorf("only %d items are cached", shown)
+	if cached := s.checkCache(t); cached < 500 {
+		t.Errorf("only %d items are cached", cached)
 	}
-	big := key("big", "")
+	big := testKey("big", "")
 	s.put(t, big, causal.Write{Value: make([]byte, 4<<10)})
 	s.get(t, big)
 	if _, _, found := s.engine.cache.get(stripeIndex(big.Token), AppendKey(nil, big), true); found {
@@ -170,11 +170,11 @@ func TestCacheBound(t *testing.T) {
 func TestCacheWithConcurrentWriters(t *testing.T) {
 	const items, rounds = 12, 400
 	// The items share a partition key and therefore a shard, which can hold only some of them.
-	s := open(t, vfs.NewMem(), withItemCache(stripeCount*4096))
-	var floor [items]atomic.Uint64
+	s := openTestStore(t, vfs.NewMem(), withItemCache(stripeCount*4096))
+	var minVisible [items]atomic.Uint64
 	keys := make([]Key, items)
 	for i := range keys {
-		keys[i] = key("p", fmt.Sprint(i))
+		keys[i] = testKey("p", fmt.Sprint(i))
 	}
 	newest := func(state causal.State) uint64 {
 		if len(state.Versions) == 0 {
@@ -200,7 +200,7 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 					t.Errorf("put: %v", err)
 					return
 				}
-				floor[i].Store(v)
+				minVisible[i].Store(v)
 			}
 		})
 	}
@@ -208,15 +208,15 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 		readers.Go(func() {
 			for n := 0; !stop.Load(); n++ {
 				i := n % items
-				before := floor[i].Load()
+				before := minVisible[i].Load()
 				state, _, _, err := s.StartGet(keys[i], 0)
 				if got := newest(state); err != nil || got < before {
 					t.Errorf("item %d: read %d after %d was visible: %v", i, got, before, err)
 					return
 				}
 				for { // later reads must be at least as new as this one
-					now := floor[i].Load()
-					if now >= newest(state) || floor[i].CompareAndSwap(now, newest(state)) {
+					now := minVisible[i].Load()
+					if now >= newest(state) || minVisible[i].CompareAndSwap(now, newest(state)) {
 						break
 					}
 				}
@@ -239,14 +239,14 @@ func TestCacheWithConcurrentWriters(t *testing.T) {
 
 // A read that races with a write does not put the stale record into the cache.
 func TestCacheRejectsStaleFill(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(8<<20))
-	k := key("p", "a")
-	s.put(t, k, s.write("old"))
+	s := openTestStore(t, vfs.NewMem(), withItemCache(8<<20))
+	k := testKey("p", "a")
+	s.put(t, k, s.newWrite("old"))
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
 	s.engine.cache.remove(&s.engine.cache.shards[stripe], dbKey)
 	_, _, _, err := s.engine.cache.load(stripe, dbKey, func(key []byte) ([]byte, error) {
 		old, err := s.engine.read(key)
-		s.put(t, k, s.write("new"))
+		s.put(t, k, s.newWrite("new"))
 		return old, err
 	})
 	must(t, err)
@@ -262,30 +262,30 @@ func TestCacheRejectsStaleFill(t *testing.T) {
 // A read does not populate the cache while a write has been started but not yet published to the
 // cache.
 func TestCacheNotFilledDuringWrite(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(8<<20))
-	k := key("p", "a")
+	s := openTestStore(t, vfs.NewMem(), withItemCache(8<<20))
+	k := testKey("p", "a")
 	stripe, dbKey := stripeIndex(k.Token), AppendKey(nil, k)
-	shown := func() bool {
+	cached := func() bool {
 		_, _, found := s.engine.cache.get(stripe, dbKey, true)
 		return found
 	}
-	s.put(t, k, s.write("old"))
+	s.put(t, k, s.newWrite("old"))
 	b := s.engine.newBatch()
 	b.recordChanges = append(b.recordChanges, recordChange{stripe: stripe,
 		cacheEntry: newCacheEntry(dbKey, []byte("whatever"), causal.Digest{})})
-	fails := errors.New("no")
+	errInjected := errors.New("no")
 	err := s.engine.applyAndPublish(b, func() error {
-		if shown() {
+		if cached() {
 			t.Error("the item stayed cached during the write")
 		}
 		wantValues(t, s.get(t, k), "old")
-		if shown() {
+		if cached() {
 			t.Error("a read filled the cache during the write")
 		}
-		return fails
+		return errInjected
 	})
-	if !errors.Is(err, fails) || shown() {
-		t.Errorf("%v; cached after a failed write: %v", err, shown())
+	if !errors.Is(err, errInjected) || cached() {
+		t.Errorf("%v; cached after a failed write: %v", err, cached())
 	}
 	must(t, b.Close())
 	s.checkCache(t)
@@ -387,20 +387,20 @@ func TestCacheCollision(t *testing.T) {
 
 // A crowded shard admits a small new item only on its second access, but a larger item immediately.
 func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
-	const room = 4
-	s := open(t, vfs.NewMem(), withItemCache(stripeCount*room*minCapacityPerSmallEntry))
+	const capacity = 4
+	s := openTestStore(t, vfs.NewMem(), withItemCache(stripeCount*capacity*minCapacityPerSmallEntry))
 	want := func(k Key, cached bool) {
 		t.Helper()
-		if _, _, _, is := s.GetCached(k, false); is != cached {
-			t.Errorf("item %s is cached: %t, want %t", k.Sort, is, cached)
+		if _, _, _, got := s.GetCached(k, false); got != cached {
+			t.Errorf("item %s is cached: %t, want %t", k.Sort, got, cached)
 		}
 	}
-	for i := range room + 1 { // items with the same partition key share a shard
-		k := key("p", fmt.Sprint(i))
-		s.put(t, k, s.write("sixteen bytes..."))
-		want(k, i < room)
+	for i := range capacity + 1 { // items with the same partition key share a shard
+		k := testKey("p", fmt.Sprint(i))
+		s.put(t, k, s.newWrite("sixteen bytes..."))
+		want(k, i < capacity)
 	}
-	put, merged, large := key("p", fmt.Sprint(room)), key("p", "merged"), key("p", "large")
+	put, merged, large := testKey("p", fmt.Sprint(capacity)), testKey("p", "merged"), testKey("p", "large")
 	s.merge(t, MergeRequest{Key: merged, State: s.remoteState(t, "sixteen bytes..."), Sync: true})
 	want(merged, false)
 	s.put(t, large, causal.Write{Value: make([]byte, 200)})
@@ -414,41 +414,41 @@ func TestCacheAdmitsFewNewSmallItems(t *testing.T) {
 
 // A background merge does not cache a new item, but keeps an already cached item up to date.
 func TestBackgroundMergeIsNotCached(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(8<<20))
-	popular := MergeRequest{Key: key("p", "popular"), State: s.remoteState(t, "one"), Sync: true}
+	s := openTestStore(t, vfs.NewMem(), withItemCache(8<<20))
+	popular := MergeRequest{Key: testKey("p", "popular"), State: s.remoteState(t, "one"), Sync: true}
 	s.merge(t, popular)
 	popular.State, popular.Background = s.remoteState(t, "two"), true
 	merges := []MergeRequest{popular}
 	for i := range 2 * minItemsForIterator {
-		merges = append(merges, MergeRequest{Key: key("p", fmt.Sprint(i)), State: s.remoteState(t, "moved"),
+		merges = append(merges, MergeRequest{Key: testKey("p", fmt.Sprint(i)), State: s.remoteState(t, "moved"),
 			Background: true,
 			Sync:       true})
 	}
 	if err := errors.Join(s.Merge(t.Context(), merges)...); err != nil {
 		t.Fatal(err)
 	}
-	if shown := s.checkCache(t); shown != 1 {
-		t.Errorf("%d items are cached", shown)
+	if cached := s.checkCache(t); cached != 1 {
+		t.Errorf("%d items are cached", cached)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	if n := len(s.get(t, popular.Key).Versions); n != 2 {
 		t.Errorf("%d versions, want both", n)
 	}
 	wantValues(t, s.get(t, merges[1].Key), "moved")
-	if shown := s.checkCache(t); shown != 2 {
-		t.Errorf("%d items are cached after reading a background-merged item, want 2", shown)
+	if cached := s.checkCache(t); cached != 2 {
+		t.Errorf("%d items are cached after reading a background-merged item, want 2", cached)
 	}
 }
 
 // Memtables do not reduce the block cache's capacity, so hot items are read from disk only once.
 func TestMemtablesDoNotShrinkBlockCache(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
+	s := openTestStore(t, vfs.NewMem(), withItemCache(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
 	const items, popular = 10_000, 200
 	for first := 0; first < items; first += 500 {
 		var merges []MergeRequest
 		state := s.remoteState(t, string(make([]byte, 1500)))
 		for i := range 500 {
-			merges = append(merges, MergeRequest{Key: key(fmt.Sprint(first+i), ""), State: state})
+			merges = append(merges, MergeRequest{Key: testKey(fmt.Sprint(first+i), ""), State: state})
 		}
 		for _, err := range s.Merge(context.Background(), merges) {
 			must(t, err)
@@ -457,7 +457,7 @@ func TestMemtablesDoNotShrinkBlockCache(t *testing.T) {
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); { // memtables awaiting a flush use cache capacity temporarily
 		before := s.Metrics().CacheMisses
 		for i := range popular {
-			s.get(t, key(fmt.Sprint(i), ""))
+			s.get(t, testKey(fmt.Sprint(i), ""))
 		}
 		if missed := s.Metrics().CacheMisses - before; missed == 0 {
 			return

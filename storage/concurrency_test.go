@@ -18,34 +18,34 @@ import (
 )
 
 // walSyncBlocker is an errorfs.Injector that blocks WAL fsyncs until it can receive from hold.
-type walSyncBlocker struct{ hold chan struct{} }
+type walSyncBlocker struct{ unblock chan struct{} }
 
 func (f *walSyncBlocker) String() string { return "slow log" }
 
 func (f *walSyncBlocker) MaybeError(op errorfs.Op) error {
 	if strings.HasSuffix(op.Path, ".log") && (op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData) {
-		<-f.hold
+		<-f.unblock
 	}
 	return nil
 }
 
 // openWithBlockedWAL opens a store whose log doesn't sync until release is called.
 func openWithBlockedWAL(t *testing.T) (s *testStore, release func()) {
-	f := &walSyncBlocker{hold: make(chan struct{})}
+	f := &walSyncBlocker{unblock: make(chan struct{})}
 	passed := make(chan struct{})
 	go func() { // let Open's own syncs pass
 		for {
 			select {
-			case f.hold <- struct{}{}:
+			case f.unblock <- struct{}{}:
 			case <-passed:
 				return
 			}
 		}
 	}()
-	s = open(t, errorfs.Wrap(vfs.NewMem(), f))
+	s = openTestStore(t, errorfs.Wrap(vfs.NewMem(), f))
 	close(passed)
 	synctest.Wait()
-	return s, func() { close(f.hold) }
+	return s, func() { close(f.unblock) }
 }
 
 // A write is neither acknowledged nor visible until its fsync completes. It does not block other
@@ -54,38 +54,38 @@ func TestWriteIsInvisibleUntilDurable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := openWithBlockedWAL(t)
 		ctx := context.Background()
-		k := key("a", "")
-		w := s.write("x")
+		k := testKey("a", "")
+		w := s.newWrite("x")
 		_, commit, err := s.Put(ctx, PutRequest{Key: k, Write: w, Sync: true})
 		must(t, err)
-		_, second, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("y"), Sync: true})
+		_, second, err := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("y"), Sync: true})
 		must(t, err)
 		repeated, third, err := s.Put(ctx, PutRequest{Key: k, Write: w, Sync: true})
 		if err != nil || !repeated.AlreadyApplied {
 			t.Fatalf("got %+v, %v", repeated, err)
 		}
 
-		soon, cancel := context.WithTimeout(ctx, time.Second)
+		shortCtx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
 		for name, wait := range map[string]func() error{
-			"commit":   func() error { return commit.Wait(soon) },
-			"repeated": func() error { return third.Wait(soon) },
-			"get":      func() error { _, err := s.Get(soon, k); return err },
-			"range":    func() error { _, _, err := s.Range(soon, RangeRequest{Bucket: 7}); return err },
-			"hint":     func() error { _, _, err := s.HintStore().ItemState(soon, Hint{Key: k}); return err },
-			"merge":    func() error { return s.Merge(soon, []MergeRequest{{Key: k, State: repeated.State, Sync: true}})[0] },
+			"commit":   func() error { return commit.Wait(shortCtx) },
+			"repeated": func() error { return third.Wait(shortCtx) },
+			"get":      func() error { _, err := s.Get(shortCtx, k); return err },
+			"range":    func() error { _, _, err := s.Range(shortCtx, RangeRequest{Bucket: 7}); return err },
+			"hint":     func() error { _, _, err := s.HintStore().ItemState(shortCtx, Hint{Key: k}); return err },
+			"merge":    func() error { return s.Merge(shortCtx, []MergeRequest{{Key: k, State: repeated.State, Sync: true}})[0] },
 		} {
 			if err := wait(); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s did not wait: %v", name, err)
 			}
 		}
 		// An unsynced write does not wait for the fsync.
-		_, memory, err := s.Put(ctx, PutRequest{Key: key("b", ""), Write: s.write("z")})
+		_, memory, err := s.Put(ctx, PutRequest{Key: testKey("b", ""), Write: s.newWrite("z")})
 		must(t, errors.Join(err, memory.Wait(ctx)))
-		wantValues(t, s.get(t, key("b", "")), "z")
+		wantValues(t, s.get(t, testKey("b", "")), "z")
 
 		got := make(chan string)
-		go func() { got <- values(s.get(t, k)) }()
+		go func() { got <- joinedValues(s.get(t, k)) }()
 		synctest.Wait()
 		release()
 		if v := <-got; v != "x,y" {
@@ -97,14 +97,14 @@ func TestWriteIsInvisibleUntilDurable(t *testing.T) {
 }
 
 // Close waits for in-flight commits, which then succeed.
-func TestCloseWaits(t *testing.T) {
+func TestCloseWaitsForCommits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, release := openWithBlockedWAL(t)
 		ctx := context.Background()
-		_, commit, err := s.Put(ctx, PutRequest{Key: key("a", ""), Write: s.write("x"), Sync: true})
+		_, commit, err := s.Put(ctx, PutRequest{Key: testKey("a", ""), Write: s.newWrite("x"), Sync: true})
 		must(t, err)
 		reader := make(chan error)
-		go func() { _, err := s.Get(ctx, key("a", "")); reader <- err }()
+		go func() { _, err := s.Get(ctx, testKey("a", "")); reader <- err }()
 		synctest.Wait()
 		closed := make(chan error)
 		go func() { closed <- s.Close() }()
@@ -121,8 +121,8 @@ func TestCloseWaits(t *testing.T) {
 
 // This test runs a mix of concurrent operations on a few items. Every acknowledged write must be in
 // the final state, the hint accounting must be correct, and nothing may deadlock.
-func TestConcurrency(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestConcurrentOpsLoseNoWrites(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	const workers, rounds, items = 8, 60, 5
 	var mu sync.Mutex
@@ -132,7 +132,7 @@ func TestConcurrency(t *testing.T) {
 		wg.Go(func() {
 			r := rand.New(rand.NewPCG(uint64(w), 11))
 			for range rounds {
-				k := key(fmt.Sprint(r.IntN(items)), "")
+				k := testKey(fmt.Sprint(r.IntN(items)), "")
 				dot, err := s.randomOp(ctx, r, k)
 				if err != nil {
 					t.Errorf("got %v", err)
@@ -151,7 +151,7 @@ func TestConcurrency(t *testing.T) {
 	}
 	wg.Wait()
 	for i := range items {
-		state := s.get(t, key(fmt.Sprint(i), ""))
+		state := s.get(t, testKey(fmt.Sprint(i), ""))
 		want := written[fmt.Sprint(i)]
 		for _, v := range state.Versions {
 			delete(want, v.Dot)
@@ -168,8 +168,8 @@ func TestConcurrency(t *testing.T) {
 func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.Dot, error) {
 	switch r.IntN(7) {
 	case 0, 1:
-		p, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("p"), Sync: r.IntN(2) == 0,
-			FallbackFor: []NodeID{node(byte(1 + r.IntN(3)))}})
+		p, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("p"), Sync: r.IntN(2) == 0,
+			FallbackFor: []NodeID{testNodeID(byte(1 + r.IntN(3)))}})
 		if err == nil {
 			err = c.Wait(ctx)
 		}
@@ -185,10 +185,10 @@ func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.D
 		}
 		state, v := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(testSeeds.Add(1)), h,
 			causal.Write{Value: []byte("m")})
-		other := key(fmt.Sprint(r.IntN(5)), "")
+		other := testKey(fmt.Sprint(r.IntN(5)), "")
 		errs := s.Merge(ctx, []MergeRequest{
-			{Key: k, State: state, Sync: true, FallbackFor: node(1)},
-			{Key: other, State: s.peek(other), Sync: true},
+			{Key: k, State: state, Sync: true, FallbackFor: testNodeID(1)},
+			{Key: other, State: s.getIgnoringError(other), Sync: true},
 		})
 		return v.Dot, errors.Join(errs...)
 	case 3:
@@ -198,26 +198,26 @@ func (s *testStore) randomOp(ctx context.Context, r *rand.Rand, k Key) (causal.D
 		_, _, err := s.Range(ctx, RangeRequest{Bucket: k.Bucket, LimitItems: 3})
 		return causal.Dot{}, err
 	case 5:
-		return causal.Dot{}, s.HintStore().Add(ctx, k, node(byte(1+r.IntN(3))), 1)
+		return causal.Dot{}, s.HintStore().Add(ctx, k, testNodeID(byte(1+r.IntN(3))), 1)
 	default:
-		hints, err := s.HintStore().List(node(byte(1+r.IntN(3))), nil, 4)
+		hints, err := s.HintStore().List(testNodeID(byte(1+r.IntN(3))), nil, 4)
 		var batch []HintAck
 		for _, h := range hints {
-			batch = append(batch, HintAck{Hint: h, SentDigest: s.peek(h.Key).Digest()})
+			batch = append(batch, HintAck{Hint: h, SentDigest: s.getIgnoringError(h.Key).Digest()})
 		}
 		_, errs := s.HintStore().Ack(ctx, batch)
 		return causal.Dot{}, errors.Join(append(errs, err)...)
 	}
 }
 
-func (s *testStore) peek(k Key) causal.State {
+func (s *testStore) getIgnoringError(k Key) causal.State {
 	state, _ := s.Get(context.Background(), k)
 	return state
 }
 
 // Stripe locks are acquired in a fixed order regardless of item order, and are released if the wait
 // is canceled.
-func TestStripes(t *testing.T) {
+func TestStripeLockOrderAndCancel(t *testing.T) {
 	s := newStripes()
 	ctx := context.Background()
 	tokens := []uint64{5, stripeCount + 5, 3, 5, 2*stripeCount + 900}
@@ -226,9 +226,9 @@ func TestStripes(t *testing.T) {
 		t.Fatalf("got %v", got)
 	}
 	must(t, s.lock(ctx, 900))
-	over, cancel := context.WithCancel(ctx)
+	canceledCtx, cancel := context.WithCancel(ctx)
 	cancel()
-	if err := s.lock(over, got...); !errors.Is(err, context.Canceled) {
+	if err := s.lock(canceledCtx, got...); !errors.Is(err, context.Canceled) {
 		t.Fatalf("got %v", err)
 	}
 	must(t, s.lock(ctx, 3, 5))

@@ -26,9 +26,9 @@ const (
 type Conflict struct {
 	// Key is the item's key. If Truncated is set, it holds only the first bytes of a long partition
 	// key or sort key.
-	Key       Key
-	Truncated bool
-	Detected  time.Time
+	Key          Key
+	KeyTruncated bool
+	DetectedAt   time.Time
 
 	Discarded, Winner causal.Dot // IDs of the lost version and of the version that replaced it
 }
@@ -65,7 +65,7 @@ func (l *ConflictLog) Samples(bucket uint64) []Conflict {
 
 // add records c with a copy of its key, unless the discarded version is already in the sample.
 func (l *ConflictLog) add(c Conflict) {
-	c.Truncated = max(len(c.Key.Partition), len(c.Key.Sort)) > maxSampledKeyBytes
+	c.KeyTruncated = max(len(c.Key.Partition), len(c.Key.Sort)) > maxSampledKeyBytes
 	c.Key.Partition = bytes.Clone(c.Key.Partition[:min(len(c.Key.Partition), maxSampledKeyBytes)])
 	c.Key.Sort = bytes.Clone(c.Key.Sort[:min(len(c.Key.Sort), maxSampledKeyBytes)])
 	l.mu.Lock()
@@ -146,5 +146,5 @@ func detectConflict(old *record, m *MergeRequest, gcThreshold causal.HLC, now ti
 		// that replication failed in both directions.
 		found = hasOverdueHint && (m.FromHint || winner.Dot.HLC < overdue)
 	}
-	return Conflict{Key: m.Key, Detected: now, Discarded: discarded, Winner: winner.Dot}, found
+	return Conflict{Key: m.Key, DetectedAt: now, Discarded: discarded, Winner: winner.Dot}, found
 }

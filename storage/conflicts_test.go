@@ -17,7 +17,7 @@ import (
 type lwwReplicas []*testStore
 
 func openLWWReplicas(t testing.TB) lwwReplicas {
-	return lwwReplicas{open(t, vfs.NewMem()), open(t, vfs.NewMem()), open(t, vfs.NewMem())}
+	return lwwReplicas{openTestStore(t, vfs.NewMem()), openTestStore(t, vfs.NewMem()), openTestStore(t, vfs.NewMem())}
 }
 
 func (r lwwReplicas) advance(d time.Duration) {
@@ -26,7 +26,7 @@ func (r lwwReplicas) advance(d time.Duration) {
 	}
 }
 
-func (r lwwReplicas) conflicts(bucket uint64) (n uint64) {
+func (r lwwReplicas) conflictCount(bucket uint64) (n uint64) {
 	for _, s := range r {
 		n += s.Conflicts().Count(bucket)
 	}
@@ -51,12 +51,12 @@ func TestSingleWriterCausesNoConflicts(t *testing.T) {
 		to    *testStore
 		merge MergeRequest
 	}
-	r, k, rng := openLWWReplicas(t), key("hot", ""), rand.New(rand.NewPCG(1, 2))
+	r, k, rng := openLWWReplicas(t), testKey("hot", ""), rand.New(rand.NewPCG(1, 2))
 	var pending []delivery
 	var history []MergeRequest
 	for range 2000 {
 		s, now := r[rng.IntN(3)], r[0].time.ms.Load()
-		m := s.putLWW(t, k, s.write("v"))
+		m := s.putLWW(t, k, s.newWrite("v"))
 		history = append(history, m)
 		for _, to := range r {
 			pending = append(pending, delivery{now + rng.Int64N(400), to, m})
@@ -73,7 +73,7 @@ func TestSingleWriterCausesNoConflicts(t *testing.T) {
 		}
 		r.advance(time.UnixMilli(now + pause).Sub(s.time.now()))
 	}
-	if n := r.conflicts(k.Bucket); n != 0 {
+	if n := r.conflictCount(k.Bucket); n != 0 {
 		t.Errorf("got %d conflicts, want 0", n)
 	}
 }
@@ -117,13 +117,13 @@ func TestConflictDetection(t *testing.T) {
 		{name: "expired value", gap: short, change: func(l, _ *causal.Write) { l.TTL = time.Second }},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			k, first, second := bucketKey(uint64(i+1), "k", ""), r[0].write("loser"), causal.Write{}
+			k, first, second := bucketKey(uint64(i+1), "k", ""), r[0].newWrite("loser"), causal.Write{}
 			if c.change != nil {
 				c.change(&first, &second)
 			}
 			var hints []NodeID
 			if c.hinted {
-				hints = []NodeID{node(1)}
+				hints = []NodeID{testNodeID(1)}
 			}
 			loser := r[0].putLWW(t, k, first, hints...)
 			r[2].merge(t, loser)
@@ -133,7 +133,7 @@ func TestConflictDetection(t *testing.T) {
 			r.advance(c.gap + time.Millisecond)
 			m, to := r[1].putLWW(t, k, second), r[0]
 			for range c.overwrites {
-				m = r[1].putLWW(t, k, r[1].write("winner"))
+				m = r[1].putLWW(t, k, r[1].newWrite("winner"))
 			}
 			r.advance(c.delay)
 			if h := m.State.MaxHLC(); c.purged {
@@ -146,7 +146,7 @@ func TestConflictDetection(t *testing.T) {
 			for _, s := range []*testStore{to, to, r[2]} { // duplicates and other replicas add nothing
 				s.merge(t, m)
 			}
-			if got := r.conflicts(k.Bucket); got != c.want {
+			if got := r.conflictCount(k.Bucket); got != c.want {
 				t.Errorf("got %d conflicts, want %d", got, c.want)
 			}
 		})
@@ -154,10 +154,10 @@ func TestConflictDetection(t *testing.T) {
 }
 
 func TestConflictLogIsBounded(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	log, hot := s.Conflicts(), key("hot", strings.Repeat("s", 1000))
+	s := openTestStore(t, vfs.NewMem())
+	log, hot := s.Conflicts(), testKey("hot", strings.Repeat("s", 1000))
 	for i := range 50 {
-		log.add(Conflict{Key: key(fmt.Sprint(i), "")})
+		log.add(Conflict{Key: testKey(fmt.Sprint(i), "")})
 		log.add(Conflict{Key: hot, Discarded: causal.Dot{HLC: causal.HLC(i)}})
 	}
 	clear(hot.Partition) // callers reuse their buffers
@@ -165,7 +165,7 @@ func TestConflictLogIsBounded(t *testing.T) {
 	if n := log.Count(hot.Bucket); n != 100 || len(got) != maxConflictSamples || string(got[0].Key.Partition) != "31" {
 		t.Fatalf("got %d conflicts and the samples %v", n, got)
 	}
-	if c := got[len(got)-1]; string(c.Key.Partition) != "hot" || len(c.Key.Sort) != maxSampledKeyBytes || !c.Truncated {
+	if c := got[len(got)-1]; string(c.Key.Partition) != "hot" || len(c.Key.Sort) != maxSampledKeyBytes || !c.KeyTruncated {
 		t.Errorf("got %v, want a truncated copy of the hot key", c)
 	}
 	must(t, s.DropBucket(t.Context(), hot.Bucket))
@@ -177,10 +177,10 @@ func TestConflictLogIsBounded(t *testing.T) {
 // BenchmarkConflictCheck compares the cost of the conflict check for an ordinary overwrite with
 // that of a whole unsynced merge.
 func BenchmarkConflictCheck(b *testing.B) {
-	r, k := openLWWReplicas(b), key("k", "")
-	first := r[0].putLWW(b, k, r[0].write("first"))
+	r, k := openLWWReplicas(b), testKey("k", "")
+	first := r[0].putLWW(b, k, r[0].newWrite("first"))
 	r[1].merge(b, first)
-	m := r[1].putLWW(b, k, r[1].write("second"))
+	m := r[1].putLWW(b, k, r[1].newWrite("second"))
 	for name, actor := range map[string]causal.Actor{"replica": 0, "creator": first.State.Versions[0].Dot.Actor} {
 		b.Run(name, func(b *testing.B) {
 			old := record{state: first.State, actor: actor}
@@ -203,10 +203,10 @@ func BenchmarkConflictCheck(b *testing.B) {
 func TestDelayedAttemptIsAConflict(t *testing.T) {
 	r := openLWWReplicas(t)
 	for i, bothDelayed := range []bool{false, true} {
-		k, retried := bucketKey(uint64(i+1), "k", ""), r[0].write("retried")
-		r[0].putLWW(t, k, retried, node(1))
+		k, retried := bucketKey(uint64(i+1), "k", ""), r[0].newWrite("retried")
+		r[0].putLWW(t, k, retried, testNodeID(1))
 		r.advance(time.Second)
-		lost := r[1].write("lost")
+		lost := r[1].newWrite("lost")
 		r[1].putLWW(t, k, lost)
 		if r.advance(time.Second); bothDelayed {
 			r[0].putLWW(t, k, lost)

@@ -10,13 +10,13 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// TestCounterFollowsWatermarks checks that a counter's per-writer tallies are compacted, and a
+// TestCounterGCWaitsForWatermarks checks that a counter's per-writer tallies are compacted, and a
 // deleted counter is purged, only below the GC threshold. A rebuilding replica must reject counter
 // writes.
-func TestCounterFollowsWatermarks(t *testing.T) {
-	s, k := open(t, vfs.NewMem()), key("a", "visits")
+func TestCounterGCWaitsForWatermarks(t *testing.T) {
+	s, k := openTestStore(t, vfs.NewMem()), testKey("a", "visits")
 	write := func(isDelete bool) (writers int, err error) {
-		w := s.write("")
+		w := s.newWrite("")
 		w.Tombstone = isDelete
 		w.Counter = &causal.CounterWrite{Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}, Reset: isDelete}
 		result, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: causal.Counter, Group: 3, Write: w})

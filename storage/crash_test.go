@@ -13,21 +13,21 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// afterCrash simulates a power loss and runs check on the recovered store. It does so twice,
+// checkAfterCrash simulates a power loss and runs check on the recovered store. It does so twice,
 // keeping 0% and 50% of the unsynced data.
-func afterCrash(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, s *testStore)) {
+func checkAfterCrash(t *testing.T, fs *vfs.MemFS, check func(t *testing.T, s *testStore)) {
 	t.Helper()
 	for _, percent := range []int{0, 50} {
 		clone := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent,
 			RNG: rand.New(rand.NewPCG(uint64(percent), 1))})
-		t.Run(fmt.Sprintf("keeping %d%%", percent), func(t *testing.T) { check(t, open(t, clone)) })
+		t.Run(fmt.Sprintf("keeping %d%%", percent), func(t *testing.T) { check(t, openTestStore(t, clone)) })
 	}
 }
 
 // Every acknowledged operation survives an immediate power loss.
 func TestAcknowledgedIsDurable(t *testing.T) {
 	ctx := context.Background()
-	k := key("a", "1")
+	k := testKey("a", "1")
 	for name, step := range map[string]func(t *testing.T, s *testStore) func(t *testing.T, s *testStore){
 		"open": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			id := s.Identity()
@@ -38,24 +38,24 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			}
 		},
 		"bind to cluster": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			must(t, s.BindToCluster(node(3), "birds"))
+			must(t, s.BindToCluster(testNodeID(3), "birds"))
 			return func(t *testing.T, s *testStore) {
-				if id := s.Identity(); id.ClusterID != node(3) || id.Cluster != "birds" {
+				if id := s.Identity(); id.ClusterID != testNodeID(3) || id.Cluster != "birds" {
 					t.Errorf("got %+v", id)
 				}
 			}
 		},
 		"put": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			s.put(t, k, s.write("x"), node(1))
+			s.put(t, k, s.newWrite("x"), testNodeID(1))
 			return func(t *testing.T, s *testStore) {
 				wantValues(t, s.get(t, k), "x")
-				if len(s.hints(t, node(1))) != 1 {
+				if len(s.hints(t, testNodeID(1))) != 1 {
 					t.Error("the hint is gone")
 				}
 			}
 		},
 		"put again, synced": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			w := s.write("x")
+			w := s.newWrite("x")
 			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: w})
 			must(t, err)
 			if r := s.put(t, k, w); !r.AlreadyApplied {
@@ -74,23 +74,23 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			return func(t *testing.T, s *testStore) { wantValues(t, s.get(t, k), "x") }
 		},
 		"add hint": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("x")})
+			_, _, err := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("x")})
 			must(t, err)
-			must(t, s.HintStore().Add(ctx, k, node(1), 1))
+			must(t, s.HintStore().Add(ctx, k, testNodeID(1), 1))
 			return func(t *testing.T, s *testStore) {
 				wantValues(t, s.get(t, k), "x")
-				if len(s.hints(t, node(1))) != 1 {
+				if len(s.hints(t, testNodeID(1))) != 1 {
 					t.Error("the hint is gone")
 				}
 			}
 		},
 		"ack hint": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			s.put(t, k, s.write("x"), node(1))
-			if !s.mustAck(t, s.hints(t, node(1))[0], s.get(t, k).Digest(), true) {
+			s.put(t, k, s.newWrite("x"), testNodeID(1))
+			if !s.mustAckHint(t, s.hints(t, testNodeID(1))[0], s.get(t, k).Digest(), true) {
 				t.Fatal("the hint was not deleted")
 			}
 			return func(t *testing.T, s *testStore) {
-				if len(s.hints(t, node(1))) != 0 || len(s.get(t, k).Versions) != 0 {
+				if len(s.hints(t, testNodeID(1))) != 0 || len(s.get(t, k).Versions) != 0 {
 					t.Error("the delivered hint or its item reappeared")
 				}
 			}
@@ -105,10 +105,10 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 			}
 		},
 		"drop": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
-			s.put(t, k, s.write("x"), node(1))
+			s.put(t, k, s.newWrite("x"), testNodeID(1))
 			must(t, s.DropBucket(ctx, k.Bucket))
 			return func(t *testing.T, s *testStore) {
-				if len(s.hints(t, node(1))) != 0 || len(s.get(t, k).Versions) != 0 {
+				if len(s.hints(t, testNodeID(1))) != 0 || len(s.get(t, k).Versions) != 0 {
 					t.Error("the dropped bucket is back")
 				}
 			}
@@ -116,8 +116,8 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewCrashableMem()
-			check := step(t, open(t, fs))
-			afterCrash(t, fs, check)
+			check := step(t, openTestStore(t, fs))
+			checkAfterCrash(t, fs, check)
 		})
 	}
 }
@@ -130,43 +130,43 @@ func TestCrashDuringFirstOpen(t *testing.T) {
 		mem := vfs.NewCrashableMem()
 		rng := rand.New(rand.NewPCG(uint64(percent), 2))
 		type moment struct {
-			fs      *vfs.MemFS
-			id      NodeID // zero until Open has returned
-			adopted bool
+			fs    *vfs.MemFS
+			id    NodeID // zero until Open has returned
+			bound bool
 		}
 		var mu sync.Mutex // operations come from Pebble's goroutines too
-		var moments []moment
+		var images []moment
 		var now moment
-		s := open(t, errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		s := openTestStore(t, errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 				mu.Lock()
 				defer mu.Unlock()
 				m := now
 				m.fs = mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent, RNG: rng})
-				moments = append(moments, m)
+				images = append(images, m)
 			}
 			return nil
 		})))
-		tell := func(change func()) {
+		withLock := func(change func()) {
 			mu.Lock()
 			defer mu.Unlock()
 			change()
 		}
-		tell(func() { now.id = s.Identity().NodeID })
-		must(t, s.BindToCluster(node(3), "birds"))
-		tell(func() { now.adopted = true })
-		s.put(t, key("a", ""), s.write("x"))
+		withLock(func() { now.id = s.Identity().NodeID })
+		must(t, s.BindToCluster(testNodeID(3), "birds"))
+		withLock(func() { now.bound = true })
+		s.put(t, testKey("a", ""), s.newWrite("x"))
 		mustClose(t, s)
-		for i, m := range moments {
-			re, err := tryOpen(m.fs)
+		for i, m := range images {
+			recovered, err := tryOpenTestStore(m.fs)
 			if err != nil {
-				t.Fatalf("crash %d of %d: %v", i, len(moments), err)
+				t.Fatalf("crash %d of %d: %v", i, len(images), err)
 			}
-			id := re.Identity()
-			if m.id != (NodeID{}) && id.NodeID != m.id || m.adopted && id.ClusterID != node(3) {
-				t.Fatalf("crash %d of %d: %+v", i, len(moments), id)
+			id := recovered.Identity()
+			if m.id != (NodeID{}) && id.NodeID != m.id || m.bound && id.ClusterID != testNodeID(3) {
+				t.Fatalf("crash %d of %d: %+v", i, len(images), id)
 			}
-			mustClose(t, re)
+			mustClose(t, recovered)
 		}
 	}
 }
@@ -177,9 +177,9 @@ func TestCrashUnderLoad(t *testing.T) { withAndWithoutIndex(t, testCrashUnderLoa
 
 func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB)) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	setUp(s, t)
-	s.put(t, key("first", ""), s.write(`"v"`)) // no crash image is empty
+	s.put(t, testKey("first", ""), s.newWrite(`"v"`)) // no crash image is empty
 	const writers = 8
 	var mu sync.Mutex
 	acknowledged := map[string]causal.Dot{}
@@ -188,8 +188,8 @@ func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB))
 	for w := range writers {
 		wg.Go(func() {
 			for i := range 40 {
-				k := key(fmt.Sprint(w), fmt.Sprint(i))
-				r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write(`"v"`), Sync: true})
+				k := testKey(fmt.Sprint(w), fmt.Sprint(i))
+				r, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.newWrite(`"v"`), Sync: true})
 				if err == nil && i%2 == 0 {
 					err = c.Wait(context.Background())
 				} else if err == nil {
@@ -215,15 +215,15 @@ func testCrashUnderLoad(t *testing.T, setUp, check func(*testStore, testing.TB))
 		mu.Unlock()
 		clone := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 30 * (round % 2),
 			RNG: rand.New(rand.NewPCG(uint64(round), 1))})
-		re := open(t, clone)
+		recovered := openTestStore(t, clone)
 		for k, d := range want {
 			at, err := DecodeKey([]byte(k))
 			must(t, err)
-			if vs := re.get(t, at).Versions; len(vs) != 1 || vs[0].Dot != d {
+			if vs := recovered.get(t, at).Versions; len(vs) != 1 || vs[0].Dot != d {
 				t.Fatalf("round %d: %q lost: %+v", round, k, vs)
 			}
 		}
-		check(re, t)
-		mustClose(t, re)
+		check(recovered, t)
+		mustClose(t, recovered)
 	}
 }

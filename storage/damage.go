@@ -94,7 +94,7 @@ func (it *itemUpdate) stageQuarantineIndex(b *batch) error {
 // List returns up to limit quarantined items in key order. It resumes after the given key, or
 // starts at the beginning if after is nil.
 func (q *Quarantine) List(after *Key, limit int) ([]Key, error) {
-	if err := q.engine.enter(); err != nil {
+	if err := q.engine.enterOp(); err != nil {
 		return nil, err
 	}
 	defer q.engine.ops.exit()
@@ -163,7 +163,7 @@ func (t *itemTable) readRecordAllowQuarantined(dbKey []byte) (record, error) {
 	}
 	r, err := decodeRecord(dbKey, value)
 	if err != nil {
-		return record{}, t.engine.trackCorruption(&CorruptRecordError{Key: dbKey, What: "item", Err: err})
+		return record{}, t.engine.trackCorruption(&CorruptRecordError{Key: dbKey, RecordKind: "item", Err: err})
 	}
 	return r, nil
 }
@@ -192,7 +192,7 @@ func (q *Quarantine) Repair(ctx context.Context, m RepairRequest) (repaired bool
 	if err := m.Key.Validate(); err != nil {
 		return false, err
 	}
-	err = q.engine.commitSync(ctx, func() (c *commit, err error) {
+	err = q.engine.commitSync(ctx, func() (c *inFlightCommit, err error) {
 		c, err = q.applyRepair(&m)
 		repaired = c != nil
 		return c, err
@@ -202,7 +202,7 @@ func (q *Quarantine) Repair(ctx context.Context, m RepairRequest) (repaired bool
 
 // applyRepair merges m.State into a quarantined item and lifts the quarantine. It returns a nil
 // commit if the item is not quarantined. The caller must hold the item's latch.
-func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
+func (q *Quarantine) applyRepair(m *RepairRequest) (*inFlightCommit, error) {
 	it, err := q.items.loadAllowQuarantined(m.Key, q.engine.read)
 	if err != nil || !it.old.quarantined {
 		return nil, err
@@ -214,13 +214,13 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
 	if m.Policy == causal.Linear {
 		it.new.storedWithoutVote = len(it.new.state.Versions) > 0
 		err := errors.Join(q.engine.upgradeFormatForLinearizable(), q.promises.load(it),
-			q.promises.promiseAboveAllClocks(it))
+			q.promises.promiseFutureBallot(it))
 		if err != nil {
 			return nil, err
 		}
 	}
 	if n := len(it.new.state.Versions); n > causal.MaxVersions {
-		return nil, &ItemLimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
+		return nil, &ItemLimitError{LimitName: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
 	remove := len(it.new.hintTargets) == 0 && (m.DropIfHandedOff || len(it.new.state.Versions) == 0)
 	if !remove {
@@ -234,7 +234,7 @@ func (q *Quarantine) applyRepair(m *RepairRequest) (*commit, error) {
 // HasQuarantinedItems reports whether the given buckets have a quarantined item in the Merkle
 // leaves first through last.
 func (mt *MerkleTrees) HasQuarantinedItems(buckets []uint64, first, last int) (found bool, err error) {
-	if err := mt.engine.enter(); err != nil {
+	if err := mt.engine.enterOp(); err != nil {
 		return false, err
 	}
 	defer mt.engine.ops.exit()

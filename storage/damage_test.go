@@ -18,7 +18,7 @@ func (s *testStore) quarantineCorrupt(t testing.TB) int {
 	t.Helper()
 	n := 0
 	for _, k := range s.Quarantine().TakeCorruptKeys() {
-		damaged, err := s.Quarantine().Isolate(context.Background(), k)
+		damaged, err := s.Quarantine().AddCorruptRecord(context.Background(), k)
 		must(t, err)
 		if damaged {
 			n++
@@ -46,9 +46,9 @@ func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	_, getErr := s.Get(ctx, k)
 	_, _, _, digestErr := s.StartGetDigest(k)
 	_, _, rangeErr := s.Range(ctx, RangeRequest{Bucket: k.Bucket})
-	_, _, putErr := s.Put(ctx, PutRequest{Key: k, Write: s.write("z")})
+	_, _, putErr := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("z")})
 	for what, err := range map[string]error{
-		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr, "add hint": s.HintStore().Add(ctx, k, node(1),
+		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr, "add hint": s.HintStore().Add(ctx, k, testNodeID(1),
 			1),
 	} {
 		var corrupt *CorruptRecordError
@@ -62,7 +62,7 @@ func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 // correction, no new corruption is found, and the given number of items are quarantined.
 func (s *testStore) wantCleanRecount(t testing.TB, damaged int) {
 	t.Helper()
-	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
+	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{WholeStore: true}, noDelay)
 	if err != nil || found.CorrectedLeaves != 0 || found.CorruptItems != 0 || found.QuarantinedItems != damaged {
 		t.Fatalf("recount: %+v, %v; want %d damaged and nothing wrong", found, err, damaged)
 	}
@@ -72,11 +72,11 @@ func (s *testStore) wantCleanRecount(t testing.TB, damaged int) {
 // also returns the quarantined item's key and corrupt bytes.
 func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) {
 	t.Helper()
-	s := open(t, fs)
-	k := sameLeaf("p", 0)
-	s.put(t, k, s.write("lost"))
-	s.put(t, sameLeaf("p", 1), s.write("sound"))
-	s.put(t, key("elsewhere", ""), s.write("sound"))
+	s := openTestStore(t, fs)
+	k := keyInSameLeaf("p", 0)
+	s.put(t, k, s.newWrite("lost"))
+	s.put(t, keyInSameLeaf("p", 1), s.newWrite("sound"))
+	s.put(t, testKey("elsewhere", ""), s.newWrite("sound"))
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
 	must(t, s.engine.db.Flush()) // move the corrupt value into a blob file
 	bad, err := s.engine.read(AppendKey(nil, k))
@@ -93,7 +93,7 @@ func openWithQuarantinedItem(t *testing.T, fs vfs.FS) (*testStore, Key, []byte) 
 
 // Until it is repaired, a quarantined record accepts merges but fails reads and puts, and is left
 // out of the Merkle tree. The test checks this again after a power loss at every step.
-func TestDamagedRecord(t *testing.T) {
+func TestQuarantinedRecordLifecycle(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s, k, bad := openWithQuarantinedItem(t, fs)
 	check := func(t *testing.T, s *testStore) {
@@ -101,15 +101,15 @@ func TestDamagedRecord(t *testing.T) {
 		s.wantCorruptRecordErrors(t, k)
 		s.wantCleanRecount(t, 1)
 		s.wantQuarantined(t, k)
-		s.checkTrees(t)
+		s.checkMerkleLeaves(t)
 		items, _, _, err := s.MerkleTrees().LeafItems(context.Background(), []uint64{k.Bucket}, LeafOf(k.Token),
 			LeafOf(k.Token), nil, 10)
 		if err != nil || len(items) != 1 {
 			t.Errorf("%d items in the leaf, %v", len(items), err)
 		}
-		var kept []Quarantined
-		must(t, s.quarantined(func(q Quarantined) error {
-			kept = append(kept, Quarantined{bytes.Clone(q.Key), bytes.Clone(q.Value)})
+		var kept []QuarantinedRecord
+		must(t, s.forEachQuarantined(func(q QuarantinedRecord) error {
+			kept = append(kept, QuarantinedRecord{bytes.Clone(q.Key), bytes.Clone(q.Value)})
 			return nil
 		}))
 		if len(kept) != 1 || !bytes.Equal(kept[0].Key, AppendKey(nil, k)) || !bytes.Equal(kept[0].Value, bad) {
@@ -120,42 +120,42 @@ func TestDamagedRecord(t *testing.T) {
 		}
 	}
 	check(t, s)
-	afterCrash(t, fs, check)
+	checkAfterCrash(t, fs, check)
 	theirs := s.remoteState(t, "merged")
 	s.merge(t, MergeRequest{Key: k, State: theirs, Sync: true})
 	check(t, s)
-	afterCrash(t, fs, check)
-	if again, err := s.Quarantine().Isolate(context.Background(), AppendKey(nil, k)); err != nil || again {
+	checkAfterCrash(t, fs, check)
+	if again, err := s.Quarantine().AddCorruptRecord(context.Background(), AppendKey(nil, k)); err != nil || again {
 		t.Errorf("quarantined again: %v, %v", again, err)
 	}
-	mended, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.remoteState(t, "fetched")})
-	if err != nil || !mended {
-		t.Fatalf("repaired %v, %v", mended, err)
+	repaired, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.remoteState(t, "fetched")})
+	if err != nil || !repaired {
+		t.Fatalf("repaired %v, %v", repaired, err)
 	}
-	sound := func(t *testing.T, s *testStore) {
+	checkRepaired := func(t *testing.T, s *testStore) {
 		t.Helper()
 		wantValues(t, s.get(t, k), "merged,fetched")
 		s.wantQuarantined(t)
-		s.checkTrees(t)
+		s.checkMerkleLeaves(t)
 		s.wantCleanRecount(t, 0)
 	}
-	sound(t, s)
-	afterCrash(t, fs, sound)
-	if mended, err := s.Quarantine().Repair(context.Background(),
-		RepairRequest{Key: k, State: s.remoteState(t, "late")}); err != nil || mended {
-		t.Errorf("an intact item was repaired: %v, %v", mended, err)
+	checkRepaired(t, s)
+	checkAfterCrash(t, fs, checkRepaired)
+	if repaired, err := s.Quarantine().Repair(context.Background(),
+		RepairRequest{Key: k, State: s.remoteState(t, "late")}); err != nil || repaired {
+		t.Errorf("an intact item was repaired: %v, %v", repaired, err)
 	}
-	s.put(t, k, s.write("new"))
+	s.put(t, k, s.newWrite("new"))
 	wantValues(t, s.get(t, k), "merged,fetched,new")
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 // A corrupt record rejects repairs and merges until it is quarantined, so that neither its bytes
 // nor the incoming state are silently lost.
 func TestRepairRequiresQuarantine(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
-	s.put(t, k, s.write("x"))
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
+	s.put(t, k, s.newWrite("x"))
 	must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
 	var corrupt *CorruptRecordError
 	if _, err := s.Quarantine().Repair(context.Background(),
@@ -173,7 +173,7 @@ func TestRepairRequiresQuarantine(t *testing.T) {
 }
 
 // Repair deletes a quarantined item if no replica has it, or if this node does not need to keep it.
-func TestRepairRemoves(t *testing.T) {
+func TestRepairDeletesUnneededItem(t *testing.T) {
 	for name, m := range map[string]func(*testStore) RepairRequest{
 		"nobody has it": func(*testStore) RepairRequest { return RepairRequest{} },
 		"not an owner": func(s *testStore) RepairRequest {
@@ -182,10 +182,10 @@ func TestRepairRemoves(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			s, k, _ := openWithQuarantinedItem(t, vfs.NewMem())
-			mend := m(s)
-			mend.Key = k
-			if mended, err := s.Quarantine().Repair(context.Background(), mend); err != nil || !mended {
-				t.Fatalf("repaired %v, %v", mended, err)
+			req := m(s)
+			req.Key = k
+			if repaired, err := s.Quarantine().Repair(context.Background(), req); err != nil || !repaired {
+				t.Fatalf("repaired %v, %v", repaired, err)
 			}
 			if n := len(s.get(t, k).Versions); n != 0 {
 				t.Errorf("%d versions", n)
@@ -194,7 +194,7 @@ func TestRepairRemoves(t *testing.T) {
 				t.Errorf("left: %x, %v", value, err)
 			}
 			s.wantQuarantined(t)
-			s.checkTrees(t)
+			s.checkMerkleLeaves(t)
 		})
 	}
 }
@@ -203,17 +203,17 @@ func TestRepairRemoves(t *testing.T) {
 // the record is repaired.
 func TestHintsOfQuarantinedRecord(t *testing.T) {
 	ctx := context.Background()
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
-	s.put(t, k, s.write("lost"), node(1))
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
+	s.put(t, k, s.newWrite("lost"), testNodeID(1))
 	must(t, s.FaultInjector().InjectCorruption(ctx, k))
 	_, err := s.Get(ctx, k)
 	if s.quarantineCorrupt(t); err == nil {
 		t.Fatal("the corruption was not detected")
 	}
 	state := s.remoteState(t, "merged")
-	s.merge(t, MergeRequest{Key: k, State: state, FallbackFor: node(2), Sync: true})
-	old, fresh := s.hints(t, node(1))[0], s.hints(t, node(2))[0]
+	s.merge(t, MergeRequest{Key: k, State: state, FallbackFor: testNodeID(2), Sync: true})
+	old, fresh := s.hints(t, testNodeID(1))[0], s.hints(t, testNodeID(2))[0]
 	var corrupt *CorruptRecordError
 	if _, _, err := s.HintStore().ItemState(ctx, old); !errors.As(err, &corrupt) {
 		t.Errorf("hint created before the quarantine: %v", err)
@@ -221,9 +221,9 @@ func TestHintsOfQuarantinedRecord(t *testing.T) {
 	if ok, err := s.AckHint(ctx, old, state.Digest(), true); ok || !errors.As(err, &corrupt) {
 		t.Errorf("ack of the hint created before the quarantine: %v, %v", ok, err)
 	}
-	got, owed, err := s.HintStore().ItemState(ctx, fresh)
-	if err != nil || !owed || got.Digest() != state.Digest() {
-		t.Fatalf("hint created after the quarantine: %v, %v, %v", got, owed, err)
+	got, pending, err := s.HintStore().ItemState(ctx, fresh)
+	if err != nil || !pending || got.Digest() != state.Digest() {
+		t.Fatalf("hint created after the quarantine: %v, %v, %v", got, pending, err)
 	}
 	if ok, err := s.AckHint(ctx, fresh, state.Digest(), true); !ok || err != nil {
 		t.Errorf("the hint created after the quarantine was not deleted: %v", err)
@@ -233,8 +233,8 @@ func TestHintsOfQuarantinedRecord(t *testing.T) {
 	if ok, err := s.Quarantine().Repair(ctx, RepairRequest{Key: k, DropIfHandedOff: true}); err != nil || !ok {
 		t.Fatal(ok, err)
 	}
-	if _, owed, err := s.HintStore().ItemState(ctx, old); owed || err != nil {
-		t.Errorf("after it was repaired: %v, %v", owed, err)
+	if _, pending, err := s.HintStore().ItemState(ctx, old); pending || err != nil {
+		t.Errorf("after it was repaired: %v, %v", pending, err)
 	}
 	if ok, err := s.AckHint(ctx, old, state.Digest(), true); !ok || err != nil {
 		t.Errorf("after it was repaired: %v, %v", ok, err)
@@ -246,10 +246,10 @@ func TestHintsOfQuarantinedRecord(t *testing.T) {
 
 // A record that is corrupt on disk but intact in the cache is rewritten from the cache.
 func TestQuarantineRestoresFromCache(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := sameLeaf("p", 0)
-	s.put(t, k, s.write("x"))
-	s.put(t, sameLeaf("p", 1), s.write("y"))
+	s := openTestStore(t, vfs.NewMem())
+	k := keyInSameLeaf("p", 0)
+	s.put(t, k, s.newWrite("x"))
+	s.put(t, keyInSameLeaf("p", 1), s.newWrite("y"))
 	b := s.engine.newBatch() // bypasses cache invalidation
 	must(t, b.Set(AppendKey(nil, k), []byte("nonsense"), nil))
 	_, err := s.engine.apply(b, true, stripeIndex(k.Token))
@@ -265,25 +265,25 @@ func TestQuarantineRestoresFromCache(t *testing.T) {
 	s.engine.cache.beginWrite(&batch{invalidatesWholeCache: true})
 	s.engine.cache.endWrite(&batch{invalidatesWholeCache: true}, false)
 	wantValues(t, s.get(t, k), "x")
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	s.wantCleanRecount(t, 0)
 	s.wantQuarantined(t)
 }
 
 // A record with an invalid item key is moved to the quarantine and leaves no item to repair.
 func TestQuarantineInvalidKey(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	bad := append(AppendKey(nil, key("a", "")), 'x')
+	s := openTestStore(t, vfs.NewMem())
+	bad := append(AppendKey(nil, testKey("a", "")), 'x')
 	s.setRaw(t, bad, []byte("nonsense"))
-	if damaged, err := s.Quarantine().Isolate(context.Background(), bad); err != nil || !damaged {
+	if damaged, err := s.Quarantine().AddCorruptRecord(context.Background(), bad); err != nil || !damaged {
 		t.Fatal(damaged, err)
 	}
 	s.wantQuarantined(t)
 	if _, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil {
 		t.Error(err)
 	}
-	for _, k := range [][]byte{nil, []byte("d"), []byte("hint"), AppendKey(nil, key("none", ""))} {
-		if damaged, err := s.Quarantine().Isolate(context.Background(), k); err != nil || damaged {
+	for _, k := range [][]byte{nil, []byte("d"), []byte("hint"), AppendKey(nil, testKey("none", ""))} {
+		if damaged, err := s.Quarantine().AddCorruptRecord(context.Background(), k); err != nil || damaged {
 			t.Errorf("%x: %v, %v", k, damaged, err)
 		}
 	}
@@ -293,20 +293,20 @@ func TestQuarantineInvalidKey(t *testing.T) {
 // restart.
 func TestQuarantineIsBounded(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	s.quarantine.savedRecords.maxBytes = 8 << 10
 	ctx := context.Background()
 	damage := func(name string, size int) {
 		t.Helper()
-		k := key(name, "")
-		s.put(t, k, s.write(strings.Repeat("v", size)))
+		k := testKey(name, "")
+		s.put(t, k, s.newWrite(strings.Repeat("v", size)))
 		must(t, s.FaultInjector().InjectCorruption(ctx, k))
-		if damaged, err := s.Quarantine().Isolate(ctx, AppendKey(nil, k)); err != nil || !damaged {
+		if damaged, err := s.Quarantine().AddCorruptRecord(ctx, AppendKey(nil, k)); err != nil || !damaged {
 			t.Fatal(damaged, err)
 		}
 	}
 	names := func() (got []string) {
-		must(t, s.quarantined(func(q Quarantined) error {
+		must(t, s.forEachQuarantined(func(q QuarantinedRecord) error {
 			k, err := DecodeKey(q.Key)
 			got = append(got, string(k.Partition))
 			return err
@@ -324,7 +324,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 	mustClose(t, s)
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	s.quarantine.savedRecords.maxBytes = 8 << 10
 	damage("4", 1500)
 	if got := names(); !slices.Equal(got, []string{"2", "3", "4"}) {
@@ -340,7 +340,7 @@ func TestQuarantineIsBounded(t *testing.T) {
 // The set of detected corrupt keys is bounded, and List resumes after the last key of the previous
 // page.
 func TestCorruptKeyLimitAndListPaging(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	for i := range maxCorruptKeys + 10 {
 		s.engine.corruptKeys.add(fmt.Append(nil, i))
 	}
@@ -348,10 +348,10 @@ func TestCorruptKeyLimitAndListPaging(t *testing.T) {
 		t.Errorf("%d corrupt keys recorded", n)
 	}
 	for i := range 5 {
-		k := sameLeaf("p", i)
-		s.put(t, k, s.write("x"))
+		k := keyInSameLeaf("p", i)
+		s.put(t, k, s.newWrite("x"))
 		must(t, s.FaultInjector().InjectCorruption(context.Background(), k))
-		_, err := s.Quarantine().Isolate(context.Background(), AppendKey(nil, k))
+		_, err := s.Quarantine().AddCorruptRecord(context.Background(), AppendKey(nil, k))
 		must(t, err)
 	}
 	seen := map[string]bool{}
@@ -375,11 +375,11 @@ func TestCorruptKeyLimitAndListPaging(t *testing.T) {
 // incorrect leaves.
 func TestScrub(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	ctx := context.Background()
 	const items = 400
 	for i := range items {
-		s.put(t, bucketKey(uint64(7+i%2*30), fmt.Sprint(i), ""), s.write("v"))
+		s.put(t, bucketKey(uint64(7+i%2*30), fmt.Sprint(i), ""), s.newWrite("v"))
 	}
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(7, "20", "")))
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(37, "21", "")))
@@ -388,7 +388,7 @@ func TestScrub(t *testing.T) {
 	s.engine.merkleLeaves.set(miscounted, s.engine.merkleLeaves.get(miscounted).plus(Leaf{Items: 1}))
 	var all RecountStats
 	var read int
-	progress := ScrubProgress{CurrentStartMillis: start, LastStartMillis: start - 5, LastEndMillis: start - 1}
+	progress := ScrubProgress{CurrentStartMillis: testStartMillis, LastStartMillis: testStartMillis - 5, LastEndMillis: testStartMillis - 1}
 	for steps := 0; ; steps++ {
 		found, next, more, err := s.MerkleTrees().Scrub(ctx, progress.Position, func(n int) error { read += n; return nil })
 		must(t, err)
@@ -400,7 +400,7 @@ func TestScrub(t *testing.T) {
 		if steps%100 == 0 {
 			must(t, s.MerkleTrees().SaveScrubProgress(progress))
 			mustClose(t, s)
-			s = open(t, fs)
+			s = openTestStore(t, fs)
 			again, err := s.MerkleTrees().ScrubProgress()
 			if err != nil || again != progress {
 				t.Fatalf("after a restart %+v, want %+v, %v", again, progress, err)
@@ -422,8 +422,8 @@ func TestScrub(t *testing.T) {
 }
 
 // If the saved scrub progress is corrupt, the pass restarts from the beginning.
-func TestScrubProgressDamaged(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestCorruptScrubProgressIsIgnored(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	if p, err := s.MerkleTrees().ScrubProgress(); err != nil || p != (ScrubProgress{}) {
 		t.Errorf("%+v, %v", p, err)
 	}
@@ -436,12 +436,12 @@ func TestScrubProgressDamaged(t *testing.T) {
 // A scrub that hits a corrupt Pebble block fails the store, like any other read of that block.
 func TestScrubOfACorruptBlock(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem)
-	s.put(t, key("a", ""), s.write(strings.Repeat("x", 1000)))
+	s := openTestStore(t, mem)
+	s.put(t, testKey("a", ""), s.newWrite(strings.Repeat("x", 1000)))
 	must(t, s.engine.db.Flush())
 	mustClose(t, s)
-	damageTables(t, mem)
-	s, err := tryOpen(mem)
+	corruptTables(t, mem)
+	s, err := tryOpenTestStore(mem)
 	if err != nil {
 		return // Open already detected the corruption
 	}
@@ -459,7 +459,7 @@ func FuzzDecodeQuarantined(f *testing.F) {
 	f.Add(append(appendHeader(nil, quarantineFormat), 1, 'd', 'v'))
 	f.Add(append(appendHeader(nil, quarantineFormat), 0xFF, 0x01))
 	f.Fuzz(func(t *testing.T, value []byte) {
-		value = reseal(k, value)
+		value = withValidChecksum(k, value)
 		q, err := decodeQuarantined(k, value)
 		if err == nil && len(q.Key)+len(q.Value) >= len(value) {
 			t.Fatalf("%d and %d bytes out of %d", len(q.Key), len(q.Value), len(value))
@@ -467,33 +467,33 @@ func FuzzDecodeQuarantined(f *testing.F) {
 	})
 }
 
-// Quarantined holds the key and raw bytes of a quarantined record.
-type Quarantined struct{ Key, Value []byte }
+// QuarantinedRecord holds the key and raw bytes of a quarantined record.
+type QuarantinedRecord struct{ Key, Value []byte }
 
-// quarantined visits the saved bytes of quarantined records, by bucket and then oldest first. visit
+// forEachQuarantined visits the saved bytes of quarantined records, by bucket and then oldest first. visit
 // must not retain them.
-func (s *testStore) quarantined(visit func(Quarantined) error) error {
+func (s *testStore) forEachQuarantined(visit func(QuarantinedRecord) error) error {
 	return s.engine.forEachRecord([]byte{quarantinePrefix}, []byte{quarantinePrefix + 1},
 		func(key, value []byte) (bool, error) {
 			q, err := decodeQuarantined(key, value)
 			if err != nil {
-				return false, &CorruptRecordError{Key: slices.Clone(key), What: "entry of the quarantine", Err: err}
+				return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "entry of the quarantine", Err: err}
 			}
 			return true, visit(q)
 		})
 }
 
-func decodeQuarantined(key, value []byte) (Quarantined, error) {
+func decodeQuarantined(key, value []byte) (QuarantinedRecord, error) {
 	body, err := verifyHeader(key, value, quarantineFormat)
 	if err != nil {
-		return Quarantined{}, err
+		return QuarantinedRecord{}, err
 	}
 	n, body, err := decodeUvarint(body)
 	if err != nil {
-		return Quarantined{}, err
+		return QuarantinedRecord{}, err
 	}
 	if n > uint64(len(body)) {
-		return Quarantined{}, fmt.Errorf("a key of %d bytes in %d", n, len(body))
+		return QuarantinedRecord{}, fmt.Errorf("a key of %d bytes in %d", n, len(body))
 	}
-	return Quarantined{Key: body[:n], Value: body[n:]}, nil
+	return QuarantinedRecord{Key: body[:n], Value: body[n:]}, nil
 }

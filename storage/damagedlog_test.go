@@ -14,8 +14,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// databaseFiles returns the paths of the WAL ('l') or MANIFEST ('m') files, oldest first.
-func databaseFiles(t *testing.T, fs vfs.FS, kind byte) []string {
+// walOrManifestPaths returns the paths of the WAL ('l') or MANIFEST ('m') files, oldest first.
+func walOrManifestPaths(t *testing.T, fs vfs.FS, kind byte) []string {
 	t.Helper()
 	dir := "/data/node/" + databaseDir
 	names, err := fs.List(dir)
@@ -39,7 +39,7 @@ func cloneWithUnsynced(fs *vfs.MemFS) *vfs.MemFS {
 
 // blockFlushes wraps mem to block the creation of SSTables and blob files until the returned
 // function is called, so that all writes stay in the WAL.
-func blockFlushes(mem *vfs.MemFS) (fs vfs.FS, letGo func()) {
+func blockFlushes(mem *vfs.MemFS) (fs vfs.FS, unblock func()) {
 	gate := make(chan struct{})
 	return errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind == errorfs.OpCreate && isSSTableOrBlob(op.Path) {
@@ -55,8 +55,8 @@ func (s *testStore) putMany(t *testing.T, items, size int) {
 	t.Helper()
 	var commits []Commit
 	for i := range items {
-		_, c, err := s.Put(t.Context(), PutRequest{Key: key(fmt.Sprint(i), ""),
-			Write: s.write(strings.Repeat("v", size)),
+		_, c, err := s.Put(t.Context(), PutRequest{Key: testKey(fmt.Sprint(i), ""),
+			Write: s.newWrite(strings.Repeat("v", size)),
 			Sync:  true})
 		must(t, err)
 		commits = append(commits, c)
@@ -69,7 +69,7 @@ func (s *testStore) putMany(t *testing.T, items, size int) {
 func (s *testStore) countItems(t *testing.T, items int) (found int) {
 	t.Helper()
 	for i := range items {
-		if len(s.get(t, key(fmt.Sprint(i), "")).Versions) > 0 {
+		if len(s.get(t, testKey(fmt.Sprint(i), "")).Versions) > 0 {
 			found++
 		}
 	}
@@ -78,24 +78,24 @@ func (s *testStore) countItems(t *testing.T, items int) (found int) {
 
 // Open reports corruption in the synced part of a write-ahead log or the MANIFEST, instead of
 // dropping acknowledged writes.
-func TestDamagedLog(t *testing.T) {
+func TestOpenDetectsCorruptWAL(t *testing.T) {
 	for _, load := range []struct{ items, size, logs int }{{10, 100, 1}, {300, 8_000, 3}, {30, 80_000, 3}} {
 		mem := vfs.NewCrashableMem()
-		fs, letGo := blockFlushes(mem)
-		s := open(t, fs)
+		fs, unblock := blockFlushes(mem)
+		s := openTestStore(t, fs)
 		s.putMany(t, load.items, load.size)
-		killed := cloneWithUnsynced(mem)
-		letGo()
+		crashedFS := cloneWithUnsynced(mem)
+		unblock()
 		mustClose(t, s)
-		wantItemsAfterOpen(t, cloneWithUnsynced(killed), load.items)
+		wantItemsAfterOpen(t, cloneWithUnsynced(crashedFS), load.items)
 
-		logs, manifests := databaseFiles(t, killed, 'l'), databaseFiles(t, killed, 'm')
+		logs, manifests := walOrManifestPaths(t, crashedFS, 'l'), walOrManifestPaths(t, crashedFS, 'm')
 		if len(logs) < load.logs {
 			t.Fatalf("%d logs, want %d", len(logs), load.logs)
 		}
 		for _, file := range slices.Compact([]string{logs[0], logs[len(logs)-1], manifests[len(manifests)-1]}) {
 			t.Run(fmt.Sprintf("%d bytes/%s", load.size, path.Base(file)), func(t *testing.T) {
-				checkCorruptionDetected(t, killed, file, load.items)
+				checkCorruptionDetected(t, crashedFS, file, load.items)
 			})
 		}
 	}
@@ -103,7 +103,7 @@ func TestDamagedLog(t *testing.T) {
 
 func wantItemsAfterOpen(t *testing.T, fs vfs.FS, items int) {
 	t.Helper()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	if found := s.countItems(t, items); found != items {
 		t.Fatalf("%d of %d items", found, items)
 	}
@@ -112,7 +112,7 @@ func wantItemsAfterOpen(t *testing.T, fs vfs.FS, items int) {
 
 // checkCorruptionDetected corrupts file in several ways and at several offsets, each in a fresh clone of the
 // file system, and checks that Open reports the corruption.
-func checkCorruptionDetected(t *testing.T, killed *vfs.MemFS, file string, items int) {
+func checkCorruptionDetected(t *testing.T, crashedFS *vfs.MemFS, file string, items int) {
 	for name, damage := range map[string]func(b []byte, at int) []byte{
 		"a changed byte": func(b []byte, at int) []byte { b[at] ^= 0x10; return b },
 		"a zeroed page":  func(b []byte, at int) []byte { clear(b[at&^4095 : min(at&^4095+4096, len(b))]); return b },
@@ -120,15 +120,15 @@ func checkCorruptionDetected(t *testing.T, killed *vfs.MemFS, file string, items
 	} {
 		const places = 8
 		for place := range places {
-			fs := cloneWithUnsynced(killed)
-			rewrite(t, fs, file, func(b []byte) []byte {
+			fs := cloneWithUnsynced(crashedFS)
+			editFile(t, fs, file, func(b []byte) []byte {
 				end := len(b)
 				for b[end-1] == 0 { // skip preallocated space
 					end--
 				}
 				return damage(b, end*place/places)
 			})
-			s, err := tryOpen(fs)
+			s, err := tryOpenTestStore(fs)
 			if err == nil {
 				t.Errorf("%s at %d/%d: opened with %d of %d items", name, place, places, s.countItems(t, items), items)
 				mustClose(t, s)
@@ -145,33 +145,33 @@ func checkCorruptionDetected(t *testing.T, killed *vfs.MemFS, file string, items
 
 // A truncated MANIFEST must be detected, because it would omit SSTables whose WAL files are already
 // deleted.
-func TestDamagedManifest(t *testing.T) {
+func TestOpenDetectsCorruptManifest(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	for range 3 {
 		s.putMany(t, 10, 100)
 		must(t, s.engine.db.Flush())
 	}
-	killed := cloneWithUnsynced(mem)
-	manifests := databaseFiles(t, killed, 'm')
-	checkCorruptionDetected(t, killed, manifests[len(manifests)-1], 10)
+	crashedFS := cloneWithUnsynced(mem)
+	manifests := walOrManifestPaths(t, crashedFS, 'm')
+	checkCorruptionDetected(t, crashedFS, manifests[len(manifests)-1], 10)
 }
 
 // Open tolerates arbitrary bytes after the synced offset, because they can belong only to an
 // unacknowledged write.
 func TestTornWriteAfterSyncedOffset(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	s.putMany(t, 10, 100)
-	killed := cloneWithUnsynced(mem)
-	noted := s.engine.syncLog.files[len(s.engine.syncLog.files)-1]
+	crashedFS := cloneWithUnsynced(mem)
+	synced := s.engine.syncLog.files[len(s.engine.syncLog.files)-1]
 	for name, tail := range map[string][]byte{
 		"nothing": nil, "zeros": make([]byte, 5000), "noise": slices.Repeat([]byte{0xa5}, 300),
-		"half a record": {0x11, 0x22, 0x33, 0x44, 0x60, 0, 9, byte(noted.number), 0, 0, 0, 1, 2, 3},
+		"half a record": {0x11, 0x22, 0x33, 0x44, 0x60, 0, 9, byte(synced.number), 0, 0, 0, 1, 2, 3},
 	} {
 		t.Run(name, func(t *testing.T) {
-			fs := cloneWithUnsynced(killed)
-			rewrite(t, fs, lastLog(t, fs), func(b []byte) []byte { return append(b[:noted.size:noted.size], tail...) })
+			fs := cloneWithUnsynced(crashedFS)
+			editFile(t, fs, newestWALPath(t, fs), func(b []byte) []byte { return append(b[:synced.size:synced.size], tail...) })
 			wantItemsAfterOpen(t, fs, 10)
 		})
 	}
@@ -182,35 +182,35 @@ func TestTornWriteAfterSyncedOffset(t *testing.T) {
 // offsets.
 func TestSyncLogAfterPowerLoss(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem, func(o *Options) { o.MemTableBytes = 16 << 20 })
+	s := openTestStore(t, mem, func(o *Options) { o.MemTableBytes = 16 << 20 })
 	s.putMany(t, 1, 100)
 	for range 3 {
 		s.putMany(t, 60, 32<<10)
 	}
 	for percent := range 5 {
-		cut := func() *vfs.MemFS {
+		crashClone := func() *vfs.MemFS {
 			return mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 25 * percent,
 				RNG: rand.New(rand.NewPCG(uint64(percent), 1))})
 		}
-		wantItemsAfterOpen(t, cut(), 60)
-		fs := cut()
-		rewrite(t, fs, lastLog(t, fs), func(b []byte) []byte { b[100<<10] ^= 1; return b })
-		if s, err := tryOpen(fs); err == nil {
+		wantItemsAfterOpen(t, crashClone(), 60)
+		fs := crashClone()
+		editFile(t, fs, newestWALPath(t, fs), func(b []byte) []byte { b[100<<10] ^= 1; return b })
+		if s, err := tryOpenTestStore(fs); err == nil {
 			t.Errorf("keeping %d%% of unsynced data: Open missed corruption early in the WAL", 25*percent)
 			mustClose(t, s)
 		}
 	}
 }
 
-func TestMissingLog(t *testing.T) {
+func TestOpenDetectsMissingWAL(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	s.putMany(t, 10, 100)
-	killed := cloneWithUnsynced(mem)
-	log := lastLog(t, killed)
-	must(t, killed.Remove(log))
+	crashedFS := cloneWithUnsynced(mem)
+	log := newestWALPath(t, crashedFS)
+	must(t, crashedFS.Remove(log))
 	var damaged *CorruptFileError
-	if s, err := tryOpen(killed); !errors.As(err, &damaged) || damaged.Path != log {
+	if s, err := tryOpenTestStore(crashedFS); !errors.As(err, &damaged) || damaged.Path != log {
 		t.Errorf("got %v", err)
 		if err == nil {
 			mustClose(t, s)
@@ -219,20 +219,20 @@ func TestMissingLog(t *testing.T) {
 }
 
 // A corrupt sync log is ignored and rewritten.
-func TestDamagedSyncLog(t *testing.T) {
+func TestCorruptSyncLogIsRewritten(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	s.putMany(t, 10, 100)
-	note := "/data/node/" + databaseDir + "/" + syncLogFile
+	syncLogPath := "/data/node/" + databaseDir + "/" + syncLogFile
 	for _, change := range []func([]byte) []byte{
 		func(b []byte) []byte { b[9] ^= 1; return b },
 		func(b []byte) []byte { return b[:len(b)-1] },
 		func([]byte) []byte { return nil },
 	} {
 		fs := cloneWithUnsynced(mem)
-		rewrite(t, fs, note, change)
+		editFile(t, fs, syncLogPath, change)
 		wantItemsAfterOpen(t, fs, 10)
-		rewrite(t, fs, note, func(b []byte) []byte {
+		editFile(t, fs, syncLogPath, func(b []byte) []byte {
 			if files, err := decodeSyncLog(b); err != nil || len(files) == 0 {
 				t.Errorf("the sync log was not rewritten: %v, %v", files, err)
 			}
@@ -245,7 +245,7 @@ func TestDamagedSyncLog(t *testing.T) {
 // rotations.
 func TestSyncLogIsBounded(t *testing.T) {
 	r, fs := &syncLog{}, vfs.NewMem()
-	note := func(name string) {
+	recordSync := func(name string) {
 		g, ok := parseAppendOnlyName(name)
 		if !ok {
 			t.Fatal(name)
@@ -253,8 +253,8 @@ func TestSyncLogIsBounded(t *testing.T) {
 		must(t, r.record(g.extend([]byte(name)), func() (vfs.File, error) { return openSyncLog(fs, "/") }))
 	}
 	for i := range 3 * syncLogMaxFiles {
-		note(fmt.Sprintf("%06d.log", 2+i))
-		note("MANIFEST-000001")
+		recordSync(fmt.Sprintf("%06d.log", 2+i))
+		recordSync("MANIFEST-000001")
 	}
 	must(t, r.close())
 	got, err := readSyncLog(fs, "/", nil)

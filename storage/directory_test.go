@@ -13,7 +13,7 @@ import (
 // that are lost at shutdown.
 func TestDirectoryDeletedWhileOpen(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "data")
-	s := open(t, vfs.Default, func(o *Options) { o.Dir = dir })
+	s := openTestStore(t, vfs.Default, func(o *Options) { o.Dir = dir })
 	s.engine.checkDiskSpace()
 	if err := s.Err(); err != nil {
 		t.Fatal(err)

@@ -30,7 +30,7 @@ type DropStats struct {
 func (s *Store) DropRange(
 	ctx context.Context, buckets []uint64, first, last int, canDrop func() bool, throttle func(bytes int) error,
 ) (stats DropStats, err error) {
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return stats, err
 	}
 	defer s.engine.ops.exit()

@@ -31,7 +31,7 @@ type engine struct {
 	space           *spaceMonitor    // rejects writes when the disk is nearly full
 	valueSeparation *valueSeparation // policy for storing large values in blob files
 	throttle        writeThrottle    // delays writes while compactions are behind
-	summaries       summaryState     // validity of the value-less copies of large records
+	summaries       summaryValidity  // validity of the value-less copies of large records
 	clock           atomic.Pointer[causal.Clock]
 	hlcBound        monotonicValue // persisted upper bound on the clock; see Store.SetHLCBound
 
@@ -42,7 +42,7 @@ type engine struct {
 	randMu          sync.Mutex          // serializes reads of opts.Rand
 	stripes         *stripes            // striped locks (latches) that serialize changes to items
 	corruptKeys     *corruptKeySet      // corrupt records that await quarantine
-	largeReadMemory *semaphore.Weighted // enforces Options.RecordLoadBytes
+	largeReadMemory *semaphore.Weighted // enforces Options.LargeReadMemoryBytes
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
@@ -52,8 +52,8 @@ type engine struct {
 	logPosition  *LogPosition // write-ahead log position, to detect disk rollbacks
 
 	ops opTracker // in-flight operations, which Store.Close waits for
-	// commits queues the applied batches for syncLoop, which waits for their fsyncs.
-	commits        chan *commit
+	// syncQueue queues the applied batches for syncLoop, which waits for their fsyncs.
+	syncQueue      chan *inFlightCommit
 	syncLoopDone   chan struct{}
 	watchSpaceDone chan struct{}
 }
@@ -67,9 +67,9 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(), largeReadMemory: semaphore.NewWeighted(o.RecordLoadBytes),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(), largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
 		cache: newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
-		ops: newOpTracker(), commits: make(chan *commit, commitQueueSize),
+		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
 	}
 	e.segments, e.logPosition = newSegmentLog(e), &LogPosition{engine: e}
@@ -94,7 +94,7 @@ func openEngine(o Options) (*engine, error) {
 // shutdown stops the goroutines, closes the database and unlocks the directory.
 func (e *engine) shutdown() error {
 	segmentErr := e.segments.closeAll()
-	close(e.commits)
+	close(e.syncQueue)
 	<-e.syncLoopDone
 	close(e.closed)
 	<-e.watchSpaceDone
@@ -224,8 +224,8 @@ func (e *engine) upgradeFormat(format uint64) error {
 	})
 }
 
-// enter registers an in-flight operation. On success, the caller must call e.ops.exit.
-func (e *engine) enter() error {
+// enterOp registers an in-flight operation. On success, the caller must call e.ops.exit.
+func (e *engine) enterOp() error {
 	if err := e.Err(); err != nil {
 		return err
 	}

@@ -122,17 +122,17 @@ func (e *ClusterMismatchError) Error() string {
 // CorruptRecordError indicates that a record cannot be decoded. The message may be sent to clients
 // or peers, so it identifies an item by token rather than by key.
 type CorruptRecordError struct {
-	Key  []byte // the database key
-	What string // the kind of record, such as "item" or "hint"
-	Err  error
+	Key        []byte // the database key
+	RecordKind string // the kind of record, such as "item" or "hint"
+	Err        error
 }
 
 func (e *CorruptRecordError) Error() string {
-	return fmt.Sprintf("storage: corrupt %s%s: %v", e.What, keyLocation(e.Key), e.Err)
+	return fmt.Sprintf("storage: corrupt %s%s: %v", e.RecordKind, describeKeyRedacted(e.Key), e.Err)
 }
 
-// keyLocation describes an item key without revealing user data. It returns "" for other keys.
-func keyLocation(key []byte) string {
+// describeKeyRedacted describes an item key without revealing user data. It returns "" for other keys.
+func describeKeyRedacted(key []byte) string {
 	k, err := DecodeKey(key)
 	if err != nil {
 		return ""
@@ -157,15 +157,15 @@ func (e *KeySizeError) Error() string {
 // ItemLimitError indicates that an item would exceed a limit on siblings or bytes. To recover, read
 // the item and write a single version with the context of that read.
 type ItemLimitError struct {
-	What  string // the limited quantity, such as "siblings" or "bytes"
-	Value int64  // the quantity that the write would have produced
-	Limit int64
+	LimitName string // the limited quantity, such as "siblings" or "bytes"
+	Value     int64  // the quantity that the write would have produced
+	Limit     int64
 }
 
 func (e *ItemLimitError) Error() string {
 	return fmt.Sprintf(
 		"storage: the item would have %d %s (maximum %d); read the item and write a single merged version with the returned context",
-		e.Value, e.What, e.Limit)
+		e.Value, e.LimitName, e.Limit)
 }
 
 // ErrRequestIDEvicted is returned for a request ID that may have been evicted from the causal
@@ -246,14 +246,14 @@ func (e *HintQuotaError) Error() string {
 // below the reserve.
 type DiskFullError struct {
 	Dir string
-	// Free is the available space and Reserve is the space that the store keeps free, in bytes.
-	Free, Reserve uint64
+	// FreeBytes is the available space and Reserve is the space that the store keeps free, in bytes.
+	FreeBytes, ReserveBytes uint64
 }
 
 func (e *DiskFullError) Error() string {
 	return fmt.Sprintf(
 		"storage: the disk holding %s has %d MiB free, and %d MiB are kept in reserve; writes will resume automatically after you free up space",
-		e.Dir, e.Free>>20, e.Reserve>>20)
+		e.Dir, e.FreeBytes>>20, e.ReserveBytes>>20)
 }
 
 // Is reports true for ErrDiskFull.

@@ -24,7 +24,7 @@ func TestFailureMarkerTime(t *testing.T) {
 func TestFailureMarkerSurvivesCrashButNotWipe(t *testing.T) {
 	const dir = "/data/node"
 	mem := vfs.NewCrashableMem()
-	id := filledDirectory(t, mem)
+	id := createPopulatedDir(t, mem)
 	must(t, WriteFailureMarker(mem, dir, time.Minute))
 	if _, err := mem.CrashClone(vfs.CrashCloneCfg{}).Stat(mem.PathJoin(dir, failureMarkerFile)); err != nil {
 		t.Errorf("after a crash: %v", err)

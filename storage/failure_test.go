@@ -16,16 +16,16 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// faults is an errorfs.Injector that fails the selected operations while it is enabled.
-type faults struct {
-	on         atomic.Bool
+// faultInjector is an errorfs.Injector that fails the selected operations while it is enabled.
+type faultInjector struct {
+	enabled    atomic.Bool
 	shouldFail func(op errorfs.Op) bool
 }
 
-func (f *faults) String() string { return "faults" }
+func (f *faultInjector) String() string { return "faults" }
 
-func (f *faults) MaybeError(op errorfs.Op) error {
-	if f.on.Load() && f.shouldFail(op) {
+func (f *faultInjector) MaybeError(op errorfs.Op) error {
+	if f.enabled.Load() && f.shouldFail(op) {
 		return errorfs.ErrInjected
 	}
 	return nil
@@ -35,14 +35,14 @@ func (f *faults) MaybeError(op errorfs.Op) error {
 // and Close returns. Previously acknowledged writes survive a restart on a healthy disk.
 func TestFailedFsync(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	f := &faults{shouldFail: func(op errorfs.Op) bool {
+	f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
 		return strings.HasSuffix(op.Path, ".log") &&
 			(op.Kind == errorfs.OpFileSync || op.Kind == errorfs.OpFileSyncData)
 	}}
-	s := open(t, errorfs.Wrap(mem, f))
-	s.put(t, key("before", ""), s.write("x"))
-	f.on.Store(true)
-	_, c, err := s.Put(context.Background(), PutRequest{Key: key("after", ""), Write: s.write("y"), Sync: true})
+	s := openTestStore(t, errorfs.Wrap(mem, f))
+	s.put(t, testKey("before", ""), s.newWrite("x"))
+	f.enabled.Store(true)
+	_, c, err := s.Put(context.Background(), PutRequest{Key: testKey("after", ""), Write: s.newWrite("y"), Sync: true})
 	if err == nil {
 		err = c.Wait(context.Background())
 	}
@@ -55,7 +55,7 @@ func TestFailedFsync(t *testing.T) {
 	default:
 		t.Fatal("the Failed channel was not closed")
 	}
-	f.on.Store(false) // the store stays failed even if the disk recovers
+	f.enabled.Store(false) // the store stays failed even if the disk recovers
 	for i, err := range s.allOpErrors(context.Background()) {
 		if !errors.Is(err, ErrFailed) {
 			t.Errorf("operation %d: %v", i, err)
@@ -64,18 +64,18 @@ func TestFailedFsync(t *testing.T) {
 	if err := s.Close(); !errors.Is(err, ErrFailed) {
 		t.Errorf("close: %v", err)
 	}
-	afterCrash(t, mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, key("before", "")), "x") })
-	wantValues(t, open(t, mem).get(t, key("before", "")), "x")
+	checkAfterCrash(t, mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, testKey("before", "")), "x") })
+	wantValues(t, openTestStore(t, mem).get(t, testKey("before", "")), "x")
 }
 
 // This test fails the nth disk operation for increasing n, once or permanently, under enough load
 // for WAL rotations, flushes and compactions. Nothing may crash, hang or leak, Close must return,
 // and all acknowledged writes must survive a restart.
-func TestEveryFault(t *testing.T) {
-	const most = 4000
+func TestDiskFaultsLoseNoAckedWrites(t *testing.T) {
+	const maxOps = 4000
 	failedRuns := 0
-	for nth := int64(1); nth < most; nth += 1 + nth/4 {
-		if !faultRun(t, nth, failedRuns%2 == 0) {
+	for nth := int64(1); nth < maxOps; nth += 1 + nth/4 {
+		if !runWithDiskFault(t, nth, failedRuns%2 == 0) {
 			t.Logf("the load has fewer than %d operations; the store failed in %d runs", nth, failedRuns)
 			if failedRuns < 12 {
 				t.Error("too few runs failed to prove anything")
@@ -87,13 +87,13 @@ func TestEveryFault(t *testing.T) {
 	t.Logf("the store failed in %d runs", failedRuns)
 }
 
-// faultRun fails the nth disk operation and, unless once is set, all later ones. It reports whether
+// runWithDiskFault fails the nth disk operation and, unless once is set, all later ones. It reports whether
 // the store failed before the workload ended.
-func faultRun(t *testing.T, nth int64, once bool) bool {
+func runWithDiskFault(t *testing.T, nth int64, once bool) bool {
 	t.Helper()
 	mem := vfs.NewCrashableMem()
 	var count atomic.Int64
-	f := &faults{shouldFail: func(op errorfs.Op) bool {
+	f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
 		switch op.Kind {
 		case errorfs.OpFileRead, errorfs.OpFileReadAt, errorfs.OpStat, errorfs.OpFileStat, errorfs.OpList,
 			errorfs.OpOpen, errorfs.OpGetDiskUsage, errorfs.OpFileClose, errorfs.OpFilePreallocate, errorfs.OpLock:
@@ -102,15 +102,15 @@ func faultRun(t *testing.T, nth int64, once bool) bool {
 		n := count.Add(1)
 		return n == nth || n > nth && !once
 	}}
-	s := open(t, errorfs.Wrap(mem, f))
-	f.on.Store(true)
-	acknowledged := loadUntilFailure(t, s)
+	s := openTestStore(t, errorfs.Wrap(mem, f))
+	f.enabled.Store(true)
+	acknowledged := writeUntilFailure(t, s)
 	err := s.Close() // Close also writes to disk
 	failed := s.Err() != nil
 	if (err != nil) != failed {
 		t.Fatalf("operation %d: failed %t, close: %v", nth, failed, err)
 	}
-	afterCrash(t, mem, func(t *testing.T, s *testStore) {
+	checkAfterCrash(t, mem, func(t *testing.T, s *testStore) {
 		for k := range acknowledged {
 			at, err := DecodeKey([]byte(k))
 			must(t, err)
@@ -118,14 +118,14 @@ func faultRun(t *testing.T, nth int64, once bool) bool {
 				t.Fatalf("operation %d: %q was acknowledged and is lost", nth, k)
 			}
 		}
-		s.put(t, key("new", ""), s.write("x"))
+		s.put(t, testKey("new", ""), s.newWrite("x"))
 	})
 	return failed
 }
 
-// loadUntilFailure writes from several goroutines until the store fails, or enough is written, and returns
+// writeUntilFailure writes from several goroutines until the store fails, or enough is written, and returns
 // the keys acknowledged.
-func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
+func writeUntilFailure(t *testing.T, s *testStore) map[string]bool {
 	t.Helper()
 	var mu sync.Mutex
 	acknowledged := map[string]bool{}
@@ -134,7 +134,7 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 	for w := range 4 {
 		wg.Go(func() {
 			for i := range 12 {
-				k := key(fmt.Sprint(w), fmt.Sprint(i))
+				k := testKey(fmt.Sprint(w), fmt.Sprint(i))
 				err := s.Merge(context.Background(),
 					[]MergeRequest{{Key: k, State: s.remoteState(t, value), Sync: true}})[0]
 				if err == nil {
@@ -158,17 +158,17 @@ func loadUntilFailure(t *testing.T, s *testStore) map[string]bool {
 // Close may block forever.
 func TestFailedFlushUnblocksWriters(t *testing.T) {
 	mem := vfs.NewMem()
-	f := &faults{shouldFail: func(op errorfs.Op) bool {
+	f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
 		return isSSTableOrBlob(op.Path) &&
 			op.Kind.ReadOrWrite() == errorfs.OpIsWrite
 	}}
-	s := open(t, errorfs.Wrap(mem, f))
-	f.on.Store(true)
+	s := openTestStore(t, errorfs.Wrap(mem, f))
+	f.enabled.Store(true)
 	value := strings.Repeat("v", 300<<10)
 	var wg sync.WaitGroup
 	for i := range 40 {
 		wg.Go(func() {
-			m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, value), Sync: true}
+			m := MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, value), Sync: true}
 			if err := s.Merge(context.Background(), []MergeRequest{m})[0]; err != nil && !errors.Is(err, ErrFailed) {
 				t.Errorf("got %v", err)
 			}
@@ -189,30 +189,30 @@ func TestFailedBlobFile(t *testing.T) {
 			errorfs.OpFileSyncData, errorfs.OpFileSyncTo},
 	} {
 		mem := vfs.NewCrashableMem()
-		f := &faults{shouldFail: func(op errorfs.Op) bool { return isBlob(op.Path) && slices.Contains(kinds, op.Kind) }}
-		s := open(t, errorfs.Wrap(mem, f))
-		s.put(t, key("a", ""), s.write(largeValue(1)))
-		f.on.Store(true)
+		f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return isBlob(op.Path) && slices.Contains(kinds, op.Kind) }}
+		s := openTestStore(t, errorfs.Wrap(mem, f))
+		s.put(t, testKey("a", ""), s.newWrite(largeValue(1)))
+		f.enabled.Store(true)
 		must(t, s.engine.db.Flush())
 		if err := s.Close(); !errors.Is(err, ErrFailed) {
 			t.Errorf("%s: close: %v", name, err)
 		}
-		afterCrash(t, mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, key("a", "")), largeValue(1)) })
+		checkAfterCrash(t, mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, testKey("a", "")), largeValue(1)) })
 	}
 }
 
 // This test fails each disk write of Open in turn. A failed Open must leave a usable directory.
-func TestFaultsDuringOpen(t *testing.T) {
+func TestFailedOpenLeavesUsableDir(t *testing.T) {
 	for nth := int64(1); ; nth++ {
 		var count atomic.Int64
-		f := &faults{shouldFail: func(op errorfs.Op) bool {
+		f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
 			return op.Kind.ReadOrWrite() == errorfs.OpIsWrite && op.Kind != errorfs.OpFileClose &&
 				op.Kind != errorfs.OpFilePreallocate && op.Kind != errorfs.OpRemove && count.Add(1) == nth
 		}}
-		f.on.Store(true)
+		f.enabled.Store(true)
 		mem := vfs.NewMem()
-		s, err := tryOpen(errorfs.Wrap(mem, f))
-		f.on.Store(false)
+		s, err := tryOpenTestStore(errorfs.Wrap(mem, f))
+		f.enabled.Store(false)
 		if err == nil {
 			done := count.Load() < nth
 			_ = s.Close()
@@ -222,20 +222,20 @@ func TestFaultsDuringOpen(t *testing.T) {
 			continue // the fault was harmless or occurred after Open
 		}
 		// The directory can be opened once the disk is healthy again.
-		mustClose(t, open(t, mem))
+		mustClose(t, openTestStore(t, mem))
 	}
 }
 
 // A corrupt SSTable fails the store. Reads neither return its data nor report the item as absent.
 func TestCorruptTable(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem)
-	k := key("a", "")
-	s.put(t, k, s.write(strings.Repeat("x", 1000)))
+	s := openTestStore(t, mem)
+	k := testKey("a", "")
+	s.put(t, k, s.newWrite(strings.Repeat("x", 1000)))
 	must(t, s.engine.db.Flush())
 	mustClose(t, s)
-	damageTables(t, mem)
-	s, err := tryOpen(mem)
+	corruptTables(t, mem)
+	s, err := tryOpenTestStore(mem)
 	if err != nil {
 		return // Open already detected the corruption
 	}
@@ -248,7 +248,7 @@ func TestCorruptTable(t *testing.T) {
 	}
 }
 
-func damageTables(t *testing.T, mem *vfs.MemFS) {
+func corruptTables(t *testing.T, mem *vfs.MemFS) {
 	t.Helper()
 	names, err := mem.List("/data/node/" + databaseDir)
 	must(t, err)
@@ -265,12 +265,12 @@ func damageTables(t *testing.T, mem *vfs.MemFS) {
 // Whichever disk operation fails first during Open, Open returns promptly, and any store that it
 // returns can be closed. The database has enough backlog for Pebble to start compacting
 // immediately.
-func TestDiskFailsInOpen(t *testing.T) {
+func TestOpenDoesNotHangOnDiskFailure(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	for i := range 4 {
 		for k := range 20 {
-			s.put(t, key(fmt.Sprint(k), ""), s.write(fmt.Sprint(i)))
+			s.put(t, testKey(fmt.Sprint(k), ""), s.newWrite(fmt.Sprint(i)))
 		}
 		if err := s.engine.db.Flush(); err != nil {
 			t.Fatal(err)
@@ -282,7 +282,7 @@ func TestDiskFailsInOpen(t *testing.T) {
 	}
 	for nth := range 60 {
 		var count atomic.Int64
-		f := &faults{shouldFail: func(op errorfs.Op) bool {
+		f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
 			switch op.Kind.ReadOrWrite() {
 			case errorfs.OpIsWrite:
 				return count.Add(1) > int64(nth)
@@ -290,11 +290,11 @@ func TestDiskFailsInOpen(t *testing.T) {
 				return false
 			}
 		}}
-		f.on.Store(true)
+		f.enabled.Store(true)
 		disk := after.CrashClone(vfs.CrashCloneCfg{})
 		done := make(chan error, 1)
 		go func() {
-			s, err := tryOpen(errorfs.Wrap(disk, f))
+			s, err := tryOpenTestStore(errorfs.Wrap(disk, f))
 			if err == nil {
 				err = s.Close()
 			}

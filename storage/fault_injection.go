@@ -21,7 +21,7 @@ func (f *FaultInjector) InjectLoss(ctx context.Context, k Key, keepLeaf bool) er
 		return err
 	}
 	stripe := stripeIndex(k.Token)
-	return f.engine.commitSync(ctx, func() (*commit, error) {
+	return f.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		it, err := f.items.load(k, f.engine.read)
 		if err != nil || !it.exists {
 			return nil, err
@@ -59,7 +59,7 @@ func (f *FaultInjector) corruptIf(ctx context.Context, k Key, match func(value [
 		return false, err
 	}
 	key, stripe := AppendKey(nil, k), stripeIndex(k.Token)
-	err = f.engine.commitSync(ctx, func() (*commit, error) {
+	err = f.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		value, err := f.engine.read(key)
 		if err != nil || value == nil || !match(value) {
 			return nil, err
@@ -81,7 +81,7 @@ func (f *FaultInjector) corruptIf(ctx context.Context, k Key, match func(value [
 // InjectLeafError adds delta to a Merkle leaf, in memory and in the database, so that the leaf
 // disagrees with its items. It is for tests and drills of leaf verification.
 func (f *FaultInjector) InjectLeafError(ctx context.Context, bucket uint64, leaf int, delta Leaf) error {
-	if err := f.engine.enter(); err != nil {
+	if err := f.engine.enterOp(); err != nil {
 		return err
 	}
 	defer f.engine.ops.exit()

@@ -12,34 +12,34 @@ import (
 // An injected leaf error survives a restart, and a recount corrects it.
 func TestInjectLeafError(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
-	k := key("p", "")
-	s.put(t, k, s.write("a"))
+	s := openTestStore(t, fs)
+	k := testKey("p", "")
+	s.put(t, k, s.newWrite("a"))
 	ctx := context.Background()
 	right := s.inMemoryLeaves()
-	by := itemContribution([]byte("nobody's"), causal.Digest{1})
-	must(t, s.FaultInjector().InjectLeafError(ctx, k.Bucket, LeafOf(k.Token), by))
-	must(t, s.FaultInjector().InjectLeafError(ctx, k.Bucket, LeafOf(k.Token)+1, by))
+	delta := leafDeltaForItem([]byte("nobody's"), causal.Digest{1})
+	must(t, s.FaultInjector().InjectLeafError(ctx, k.Bucket, LeafOf(k.Token), delta))
+	must(t, s.FaultInjector().InjectLeafError(ctx, k.Bucket, LeafOf(k.Token)+1, delta))
 	mustClose(t, s)
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	defer mustClose(t, s)
 	if got := s.inMemoryLeaves()[leafIDForItem(AppendKey(nil, k))]; got != right[leafIDForItem(AppendKey(nil,
-		k))].plus(by) {
+		k))].plus(delta) {
 		t.Errorf("the leaf is %+v", got)
 	}
-	found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay)
+	found, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, noDelay)
 	if err != nil || found.CorrectedLeaves != 2 {
 		t.Errorf("recount: %+v, %v; want 2 wrong leaves", found, err)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 // InjectCorruptionIf corrupts an item only if it has the expected digest.
 func TestInjectCorruptionIf(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	defer mustClose(t, s)
-	k := key("p", "")
-	s.put(t, k, s.write("a"))
+	k := testKey("p", "")
+	s.put(t, k, s.newWrite("a"))
 	ctx := context.Background()
 	old := s.get(t, k).Digest()
 	s.overwrite(t, k, "b")

@@ -31,7 +31,7 @@ func (s *Store) StartGet(k Key, maxBytes int) (state causal.State, unvoted bool,
 	if err := k.Validate(); err != nil {
 		return state, false, c, err
 	}
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return state, false, c, err
 	}
 	defer s.engine.ops.exit()
@@ -44,7 +44,7 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 	if err := k.Validate(); err != nil {
 		return digest, false, c, err
 	}
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return digest, false, c, err
 	}
 	defer s.engine.ops.exit()
@@ -56,7 +56,7 @@ func (s *Store) StartGetDigest(k Key) (digest causal.Digest, unvoted bool, c Com
 // digestOnly, the state is empty. ok is false if the item is not cached, or if it is a linearizable
 // item that this node stored without casting a Paxos vote for it.
 func (s *Store) GetCached(k Key, digestOnly bool) (state causal.State, digest causal.Digest, c Commit, ok bool) {
-	if k.Validate() != nil || s.engine.enter() != nil {
+	if k.Validate() != nil || s.engine.enterOp() != nil {
 		return state, digest, c, false
 	}
 	defer s.engine.ops.exit()

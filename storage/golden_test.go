@@ -8,22 +8,22 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// TestGolden pins the on-disk encodings. Changing them requires a new format number, and code that
+// TestOnDiskEncodingsAreFixed pins the on-disk encodings. Changing them requires a new format number, and code that
 // still reads the old format.
-func TestGolden(t *testing.T) {
+func TestOnDiskEncodingsAreFixed(t *testing.T) {
 	k := Key{Bucket: 0x0102030405060708, Token: 0xF0F1F2F3F4F5F6F7, Partition: []byte("a\x00b"), Sort: []byte("s")}
-	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: node(9), kind: kindHintOnly,
+	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: testNodeID(9), kind: kindHintOnly,
 		createdAt: 3, epoch: 300}}}
 	r.state = causal.State{Versions: []causal.Version{{
 		Dot:       causal.Dot{Actor: 2, HLC: 7},
 		RequestID: causal.RequestID{1},
 		Value:     []byte("value"),
 	}}}
-	late := record{storedWithoutVote: true, state: causal.State{Versions: []causal.Version{{
+	unvoted := record{storedWithoutVote: true, state: causal.State{Versions: []causal.Version{{
 		Dot: causal.Dot{Actor: 2, HLC: 7}, Tombstone: true, Paxos: &causal.PaxosMeta{Ballot: causal.Ballot{Number: 3,
 			Actor: 4}},
 	}}}}
-	dbKey, hint := AppendKey(nil, k), appendHintKey(nil, node(9), 3, k)
+	dbKey, hint := AppendKey(nil, k), appendHintKey(nil, testNodeID(9), 3, k)
 	for name, c := range map[string]struct {
 		got  []byte
 		want string
@@ -34,7 +34,7 @@ func TestGolden(t *testing.T) {
 			"0100010200000000000000020000000000000007010000000000000000000000000000000576616c7565"},
 		"quarantined record": {appendRecord(nil, dbKey, &record{quarantined: true}),
 			"02858ce67b0000000000000000000000000000000000010000"},
-		"record stored without a vote": {appendRecord(nil, dbKey, &late), "03267445db000000000000000000000000000000000001000111000000000000000200000000000000070000000000000003" +
+		"record stored without a vote": {appendRecord(nil, dbKey, &unvoted), "03267445db000000000000000000000000000000000001000111000000000000000200000000000000070000000000000003" +
 			"000000000000000400000000000000000000000000000000000000000000000000"},
 		"promise": {appendPromise(nil, promiseKey(dbKey), causal.Ballot{Number: 5, Actor: 6}),
 			"01afe4943d00000000000000050000000000000006"},
@@ -47,7 +47,7 @@ func TestGolden(t *testing.T) {
 			t.Errorf("%s is\n%s, not\n%s", name, got, c.want)
 		}
 	}
-	id := identityRecord{Identity: Identity{Format: 1, NodeID: node(9), Name: "n1", ClusterID: node(8), Cluster: "c"},
+	id := identityRecord{Identity: Identity{Format: 1, NodeID: testNodeID(9), Name: "n1", ClusterID: testNodeID(8), Cluster: "c"},
 		DatabaseCreated: true}
 	const file = `starling data directory, written by the server: do not edit
 format: 1

@@ -19,23 +19,23 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// start is the initial time of the fake clock, in Unix milliseconds.
-const start = int64(1_700_000_000_000)
+// testStartMillis is the initial time of the fake clock, in Unix milliseconds.
+const testStartMillis = int64(1_700_000_000_000)
 
 // fakeTime is a manually advanced clock.
 type fakeTime struct{ ms atomic.Int64 }
 
 func newFakeTime() *fakeTime {
 	f := &fakeTime{}
-	f.ms.Store(start)
+	f.ms.Store(testStartMillis)
 	return f
 }
 
 func (f *fakeTime) now() time.Time          { return time.UnixMilli(f.ms.Load()) }
 func (f *fakeTime) advance(d time.Duration) { f.ms.Add(d.Milliseconds()) }
 
-// seeded returns a reader of reproducible random bytes. It is not safe for concurrent use.
-func seeded(seed uint64) io.Reader {
+// seededReader returns a reader of reproducible random bytes. It is not safe for concurrent use.
+func seededReader(seed uint64) io.Reader {
 	var key [32]byte
 	binary.LittleEndian.PutUint64(key[:], seed)
 	return rand.NewChaCha8(key)
@@ -50,10 +50,10 @@ type testStore struct {
 	time  *fakeTime
 }
 
-// open opens a store on fs with a fake clock. Test cleanup closes the store if it is still open.
-func open(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
+// openTestStore opens a store on fs with a fake clock. Test cleanup closes the store if it is still open.
+func openTestStore(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	t.Helper()
-	ts, err := tryOpen(fs, change...)
+	ts, err := tryOpenTestStore(fs, change...)
 	if err != nil {
 		t.Fatalf("open: %v", err)
 	}
@@ -65,9 +65,9 @@ func open(t testing.TB, fs vfs.FS, change ...func(*Options)) *testStore {
 	return ts
 }
 
-func tryOpen(fs vfs.FS, change ...func(*Options)) (*testStore, error) {
+func tryOpenTestStore(fs vfs.FS, change ...func(*Options)) (*testStore, error) {
 	o := Options{
-		Dir: "/data/node", FS: fs, Rand: seeded(testSeeds.Add(1)), Logger: slog.New(slog.DiscardHandler),
+		Dir: "/data/node", FS: fs, Rand: seededReader(testSeeds.Add(1)), Logger: slog.New(slog.DiscardHandler),
 		CacheBytes: 1 << 20, MemTableBytes: 1 << 20, valueSeparation: defaultValueSeparation,
 	}
 	o.valueSeparation.MinimumSize = 1 // exercise value separation in all tests, even with small values
@@ -92,8 +92,8 @@ func mustClose(t testing.TB, s *testStore) {
 	}
 }
 
-// key returns an item key in bucket 7, the default test bucket. Its token is a hash of partition.
-func key(partition, sort string) Key { return bucketKey(7, partition, sort) }
+// testKey returns an item key in bucket 7, the default test bucket. Its token is a hash of partition.
+func testKey(partition, sort string) Key { return bucketKey(7, partition, sort) }
 
 func bucketKey(bucket uint64, partition, sort string) Key {
 	token := uint64(14695981039346656037)
@@ -104,9 +104,9 @@ func bucketKey(bucket uint64, partition, sort string) Key {
 	return Key{Bucket: bucket, Token: token, Partition: []byte(partition), Sort: []byte(sort)}
 }
 
-// write returns a write of value with a fresh request id.
-func (s *testStore) write(value string) causal.Write {
-	id, err := causal.NewRequestID(s.time.ms.Load(), seeded(testSeeds.Add(1)))
+// newWrite returns a write of value with a fresh request id.
+func (s *testStore) newWrite(value string) causal.Write {
+	id, err := causal.NewRequestID(s.time.ms.Load(), seededReader(testSeeds.Add(1)))
 	if err != nil {
 		panic(err)
 	}
@@ -129,7 +129,7 @@ func (s *testStore) put(t testing.TB, k Key, w causal.Write, hintFor ...NodeID) 
 // overwrite puts a value that supersedes all existing versions.
 func (s *testStore) overwrite(t testing.TB, k Key, value string) PutResult {
 	t.Helper()
-	w := s.write(value)
+	w := s.newWrite(value)
 	w.Context = s.get(t, k).Context()
 	return s.put(t, k, w)
 }
@@ -157,12 +157,12 @@ func (s *testStore) remoteState(t testing.TB, value string) causal.State {
 	if err != nil {
 		t.Fatal(err)
 	}
-	state, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(testSeeds.Add(1)), h, s.write(value))
+	state, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(testSeeds.Add(1)), h, s.newWrite(value))
 	return state
 }
 
-// values returns the values of a state's versions in dot order, separated by commas.
-func values(s causal.State) string {
+// joinedValues returns the values of a state's versions in dot order, separated by commas.
+func joinedValues(s causal.State) string {
 	var parts [][]byte
 	for _, v := range s.Versions {
 		parts = append(parts, v.Value)
@@ -172,12 +172,12 @@ func values(s causal.State) string {
 
 func wantValues(t testing.TB, s causal.State, want string) {
 	t.Helper()
-	if got := values(s); got != want {
+	if got := joinedValues(s); got != want {
 		t.Fatalf("values %q, want %q", got, want)
 	}
 }
 
-func node(b byte) NodeID { return NodeID{0: b, 15: b} }
+func testNodeID(b byte) NodeID { return NodeID{0: b, 15: b} }
 
 // setRaw writes a key and value directly to the engine, bypassing the store's encoding and
 // bookkeeping.
@@ -198,7 +198,7 @@ func (s *testStore) setRaw(t testing.TB, key, value []byte) {
 }
 
 // AckHint acknowledges the delivery of a single hint.
-func (s *testStore) AckHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (settled bool, err error) {
+func (s *testStore) AckHint(ctx context.Context, h Hint, sent causal.Digest, drop bool) (deleted bool, err error) {
 	done, errs := s.HintStore().Ack(ctx, []HintAck{{Hint: h, SentDigest: sent, DropIfHandedOff: drop}})
 	return done[0], errs[0]
 }

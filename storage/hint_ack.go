@@ -26,7 +26,7 @@ func (hs *HintStore) Ack(ctx context.Context, acks []HintAck) (acked []bool, err
 		return acked, errs
 	}
 	indexes := sortedStripes(len(acks), func(i int) uint64 { return acks[i].Hint.Key.Token })
-	err := hs.engine.commitSync(ctx, func() (*commit, error) {
+	err := hs.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		b := hs.engine.newBatch()
 		seen := make(map[string]*itemUpdate, len(acks))
 		for i := range acks {
@@ -61,7 +61,7 @@ func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (b
 		}
 		if it.old.quarantined {
 			// The record is quarantined, so its original hint targets are unknown. Keep the hint.
-			return false, &CorruptRecordError{Key: it.dbKey, What: "item", Err: errQuarantined}
+			return false, &CorruptRecordError{Key: it.dbKey, RecordKind: "item", Err: errQuarantined}
 		}
 		it.dirty = true
 		return true, hs.deleteOrphan(b, h)
@@ -95,8 +95,8 @@ func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
 	}
 	stored, err := decodeHint(key, value)
 	if err != nil {
-		return &CorruptRecordError{Key: key, What: "hint", Err: err}
+		return &CorruptRecordError{Key: key, RecordKind: "hint", Err: err}
 	}
-	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -stored.QuotaBytes})
+	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -stored.QuotaUsedBytes})
 	return b.Delete(key, nil)
 }

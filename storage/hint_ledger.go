@@ -51,7 +51,7 @@ func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 		}
 	}
 	for _, e := range entries {
-		l.add(e)
+		l.applyLocked(e)
 	}
 	return nil
 }
@@ -60,10 +60,10 @@ func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 func (l *hintUsage) apply(e hintUsageDelta) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.add(e)
+	l.applyLocked(e)
 }
 
-func (l *hintUsage) add(e hintUsageDelta) {
+func (l *hintUsage) applyLocked(e hintUsageDelta) {
 	a := l.targets[e.target]
 	a.Target, a.Items, a.Bytes = e.target, a.Items+e.numHints, a.Bytes+e.bytes
 	l.targets[e.target] = a

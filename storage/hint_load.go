@@ -12,16 +12,16 @@ func (hs *HintStore) loadUsage() error {
 		h, err := decodeHint(key, value)
 		if err != nil {
 			hs.engine.logger.Warn("corrupt hint", "key", key, "error", err)
-			return true, hs.restoreCorruptHint(slices.Clone(key))
+			return true, hs.repairCorruptHint(slices.Clone(key))
 		}
-		hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: 1, bytes: h.QuotaBytes})
+		hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: 1, bytes: h.QuotaUsedBytes})
 		return true, nil
 	})
 }
 
-// restoreCorruptHint rewrites or deletes a corrupt hint. It runs during Open, so it needs no latch.
+// repairCorruptHint rewrites or deletes a corrupt hint. It runs during Open, so it needs no latch.
 // It leaves an unrecoverable hint in place for List to report.
-func (hs *HintStore) restoreCorruptHint(key []byte) error {
+func (hs *HintStore) repairCorruptHint(key []byte) error {
 	h, err := decodeHintKey(key)
 	if err != nil {
 		return nil

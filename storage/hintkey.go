@@ -24,8 +24,8 @@ type Hint struct {
 	Key       Key
 	// Epoch is the oldest ring epoch in which Target missed a write.
 	Epoch uint64
-	// QuotaBytes is the number of bytes of the hint quota that this hint uses.
-	QuotaBytes int64
+	// QuotaUsedBytes is the number of bytes of the hint quota that this hint uses.
+	QuotaUsedBytes int64
 
 	kind hintKind // whether this node stores the item only on Target's behalf
 }
@@ -54,7 +54,7 @@ func decodeHintKey(b []byte) (Hint, error) {
 }
 
 // appendHintValue appends a hint's database value: the format byte, the checksum, kind, epoch and
-// charge (Hint.QuotaBytes).
+// charge (Hint.QuotaUsedBytes).
 func appendHintValue(dst, key []byte, kind hintKind, epoch uint64, charge int64) []byte {
 	start := len(dst)
 	dst = append(appendHeader(dst, hintFormat), byte(kind))
@@ -90,7 +90,7 @@ func decodeHint(key, value []byte) (Hint, error) {
 	if charge > 1<<50 || len(b) > 0 {
 		return Hint{}, errors.New("malformed size")
 	}
-	h.QuotaBytes = int64(charge)
+	h.QuotaUsedBytes = int64(charge)
 	return h, nil
 }
 

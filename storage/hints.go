@@ -29,7 +29,7 @@ type HintStats struct {
 // Stats returns statistics for each target that has hints, sorted by node ID. It returns nil if
 // the store is closed or has failed.
 func (hs *HintStore) Stats() []HintStats {
-	if hs.engine.enter() != nil {
+	if hs.engine.enterOp() != nil {
 		return nil
 	}
 	defer hs.engine.ops.exit()
@@ -51,7 +51,7 @@ func (hs *HintStore) Stats() []HintStats {
 // Undecodable hints are omitted and reported as joined *CorruptRecordError values; the returned
 // list is still valid. The next Open rebuilds such hints from their items' records.
 func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error) {
-	if err := hs.engine.enter(); err != nil {
+	if err := hs.engine.enterOp(); err != nil {
 		return nil, err
 	}
 	defer hs.engine.ops.exit()
@@ -61,7 +61,7 @@ func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error)
 		key = slices.Clone(key)
 		h, err := decodeHint(key, value)
 		if err != nil {
-			corrupt = append(corrupt, &CorruptRecordError{Key: key, What: "hint", Err: err})
+			corrupt = append(corrupt, &CorruptRecordError{Key: key, RecordKind: "hint", Err: err})
 			return len(corrupt) < maxCorruptHints, nil
 		}
 		hints = append(hints, h)
@@ -91,7 +91,7 @@ func (hs *HintStore) forEachHint(target NodeID, after *Hint, visit visitor) erro
 // ItemState returns the current state of a hint's item, and waits for durability as Store.Get does.
 // It returns false if the hint is obsolete: the item is gone, or no longer lists the hint's target.
 func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool, error) {
-	if err := hs.engine.enter(); err != nil {
+	if err := hs.engine.enterOp(); err != nil {
 		return causal.State{}, false, err
 	}
 	defer hs.engine.ops.exit()
@@ -131,7 +131,7 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 		return ErrNoClock
 	}
 	stripe := stripeIndex(k.Token)
-	return hs.engine.commitSync(ctx, func() (*commit, error) {
+	return hs.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		it, err := hs.items.load(k, hs.engine.read)
 		if err != nil || !it.exists {
 			return nil, err
@@ -156,14 +156,14 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) error {
-	if err := hs.engine.enter(); err != nil {
+	if err := hs.engine.enterOp(); err != nil {
 		return err
 	}
 	defer hs.engine.ops.exit()
 	return hs.engine.forEachRecord([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, _ []byte) (bool, error) {
 		hint, err := decodeHintKey(key)
 		if err != nil {
-			return false, &CorruptRecordError{Key: slices.Clone(key), What: "hint", Err: err}
+			return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "hint", Err: err}
 		}
 		if !want(hint.Key.Bucket, hint.Key.Token) {
 			return true, ctx.Err()

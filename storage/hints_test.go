@@ -22,50 +22,50 @@ func (s *testStore) hints(t testing.TB, target NodeID) []Hint {
 	return hints
 }
 
-func (s *testStore) mustAck(t testing.TB, h Hint, sent causal.Digest, drop bool) bool {
+func (s *testStore) mustAckHint(t testing.TB, h Hint, sent causal.Digest, drop bool) bool {
 	t.Helper()
-	settled, err := s.AckHint(context.Background(), h, sent, drop)
+	deleted, err := s.AckHint(context.Background(), h, sent, drop)
 	if err != nil {
 		t.Fatalf("ack: %v", err)
 	}
-	return settled
+	return deleted
 }
 
 func TestHintLifeCycle(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "1")
-	s.put(t, k, s.write("x"), node(1), node(2))
-	hints := s.hints(t, node(1))
-	if len(hints) != 1 || !reflect.DeepEqual(hints[0].Key, k) || hints[0].Epoch != 5 || hints[0].QuotaBytes <= 0 {
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "1")
+	s.put(t, k, s.newWrite("x"), testNodeID(1), testNodeID(2))
+	hints := s.hints(t, testNodeID(1))
+	if len(hints) != 1 || !reflect.DeepEqual(hints[0].Key, k) || hints[0].Epoch != 5 || hints[0].QuotaUsedBytes <= 0 {
 		t.Fatalf("got %+v", hints)
 	}
 	h := hints[0]
-	sent, owes, err := s.HintStore().ItemState(context.Background(), h)
-	if err != nil || !owes {
-		t.Fatalf("got %t, %v", owes, err)
+	sent, pending, err := s.HintStore().ItemState(context.Background(), h)
+	if err != nil || !pending {
+		t.Fatalf("got %t, %v", pending, err)
 	}
 	// If the item changes during handoff, the hint remains and keeps its position in the queue.
-	s.put(t, k, s.write("y"))
-	if s.mustAck(t, h, sent.Digest(), true) {
+	s.put(t, k, s.newWrite("y"))
+	if s.mustAckHint(t, h, sent.Digest(), true) {
 		t.Fatal("acknowledging an older state deleted the hint")
 	}
-	if now := s.hints(t, node(1)); len(now) != 1 || now[0].CreatedAt != h.CreatedAt ||
-		now[0].QuotaBytes <= h.QuotaBytes {
+	if now := s.hints(t, testNodeID(1)); len(now) != 1 || now[0].CreatedAt != h.CreatedAt ||
+		now[0].QuotaUsedBytes <= h.QuotaUsedBytes {
 		t.Fatalf("got %+v", now)
 	}
 	now := s.get(t, k).Digest()
-	if !s.mustAck(t, h, now, true) || len(s.hints(t, node(1))) != 0 {
+	if !s.mustAckHint(t, h, now, true) || len(s.hints(t, testNodeID(1))) != 0 {
 		t.Fatal("the hint was not deleted")
 	}
 	// Another target still has a hint, so the record is kept despite DropIfHandedOff.
 	wantValues(t, s.get(t, k), "x,y")
-	if _, owes, _ := s.HintStore().ItemState(context.Background(), h); owes {
+	if _, pending, _ := s.HintStore().ItemState(context.Background(), h); pending {
 		t.Error("a deleted hint is still pending")
 	}
-	if !s.mustAck(t, h, causal.Digest{}, true) {
+	if !s.mustAckHint(t, h, causal.Digest{}, true) {
 		t.Error("acknowledging an already deleted hint failed")
 	}
-	if !s.mustAck(t, s.hints(t, node(2))[0], now, false) {
+	if !s.mustAckHint(t, s.hints(t, testNodeID(2))[0], now, false) {
 		t.Fatal("the hint was not deleted")
 	}
 	wantValues(t, s.get(t, k), "x,y")
@@ -75,24 +75,24 @@ func TestHintLifeCycle(t *testing.T) {
 }
 
 func TestStoreHint(t *testing.T) {
-	s := open(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget, o.HintBytesTotal = 1, 1 })
-	k := key("a", "")
+	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget, o.HintBytesTotal = 1, 1 })
+	k := testKey("a", "")
 	ctx := context.Background()
-	must(t, s.HintStore().Add(ctx, k, node(1), 3))
-	if len(s.hints(t, node(1))) != 0 {
+	must(t, s.HintStore().Add(ctx, k, testNodeID(1), 3))
+	if len(s.hints(t, testNodeID(1))) != 0 {
 		t.Fatal("a hint was stored for a missing item")
 	}
-	s.put(t, k, s.write("x"))
-	must(t, s.HintStore().Add(ctx, k, node(1), 3))
-	since := s.hints(t, node(1))[0].CreatedAt
-	s.put(t, k, s.write("y"))
-	must(t, s.HintStore().Add(ctx, k, node(1), 2))
-	must(t, s.HintStore().Add(ctx, k, node(1), 9))
-	hints := s.hints(t, node(1))
+	s.put(t, k, s.newWrite("x"))
+	must(t, s.HintStore().Add(ctx, k, testNodeID(1), 3))
+	since := s.hints(t, testNodeID(1))[0].CreatedAt
+	s.put(t, k, s.newWrite("y"))
+	must(t, s.HintStore().Add(ctx, k, testNodeID(1), 2))
+	must(t, s.HintStore().Add(ctx, k, testNodeID(1), 9))
+	hints := s.hints(t, testNodeID(1))
 	if len(hints) != 1 || hints[0].CreatedAt != since || hints[0].Epoch != 2 || hints[0].kind != kindHintOnly {
 		t.Fatalf("got %+v", hints)
 	}
-	if !s.mustAck(t, hints[0], s.get(t, k).Digest(), false) {
+	if !s.mustAckHint(t, hints[0], s.get(t, k).Digest(), false) {
 		t.Fatal("the hint was not deleted")
 	}
 	wantValues(t, s.get(t, k), "x,y")
@@ -101,31 +101,31 @@ func TestStoreHint(t *testing.T) {
 // A strict-quorum write stores the hint for a down owner together with the item, even if that
 // exceeds the hint quota.
 func TestPutStoresHintsBeyondBudget(t *testing.T) {
-	s := open(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget = 1 })
-	k := key("a", "1")
-	put := PutRequest{Key: k, Write: s.write("x"), Sync: true, HintTargets: []NodeID{node(1)}, Epoch: 5}
+	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget = 1 })
+	k := testKey("a", "1")
+	put := PutRequest{Key: k, Write: s.newWrite("x"), Sync: true, HintTargets: []NodeID{testNodeID(1)}, Epoch: 5}
 	_, c, err := s.Put(context.Background(), put)
 	if err != nil || c.Wait(context.Background()) != nil {
 		t.Fatalf("a put with a hint was rejected: %v", err)
 	}
-	if hints := s.hints(t, node(1)); len(hints) != 1 {
+	if hints := s.hints(t, testNodeID(1)); len(hints) != 1 {
 		t.Fatalf("got %+v", hints)
 	}
 	s.checkHintUsage(t)
 }
 
 func TestHintsOldestFirstInPages(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	const n = 25
 	for i := range n {
 		// Write the keys in descending order, so that key order differs from creation order.
-		s.put(t, key("p", fmt.Sprintf("%03d", n-i)), s.write("v"), node(1))
+		s.put(t, testKey("p", fmt.Sprintf("%03d", n-i)), s.newWrite("v"), testNodeID(1))
 	}
-	s.put(t, key("p", "other"), s.write("v"), node(2))
+	s.put(t, testKey("p", "other"), s.newWrite("v"), testNodeID(2))
 	var after *Hint
 	var all []Hint
 	for {
-		page, err := s.HintStore().List(node(1), after, 4)
+		page, err := s.HintStore().List(testNodeID(1), after, 4)
 		must(t, err)
 		if len(page) == 0 {
 			break
@@ -148,43 +148,43 @@ func TestHintsOldestFirstInPages(t *testing.T) {
 }
 
 func TestHintBudget(t *testing.T) {
-	s := open(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget, o.HintBytesTotal = 3000, 4500 })
+	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget, o.HintBytesTotal = 3000, 4500 })
 	ctx := context.Background()
 	value := string(make([]byte, 1000))
 	merge := func(k string, target NodeID) error {
-		return s.Merge(ctx, []MergeRequest{{Key: key(k, ""), State: s.remoteState(t, value), FallbackFor: target}})[0]
+		return s.Merge(ctx, []MergeRequest{{Key: testKey(k, ""), State: s.remoteState(t, value), FallbackFor: target}})[0]
 	}
-	must(t, merge("1", node(1)))
-	must(t, merge("2", node(1)))
+	must(t, merge("1", testNodeID(1)))
+	must(t, merge("2", testNodeID(1)))
 	var budget *HintQuotaError
-	if err := merge("3", node(1)); !errors.As(err, &budget) || budget.NodeWide || budget.Target != node(1) {
+	if err := merge("3", testNodeID(1)); !errors.As(err, &budget) || budget.NodeWide || budget.Target != testNodeID(1) {
 		t.Fatalf("got %v", err)
 	}
-	if len(s.get(t, key("3", "")).Versions) != 0 {
+	if len(s.get(t, testKey("3", "")).Versions) != 0 {
 		t.Error("a rejected fallback copy was stored")
 	}
 	// Adding a sibling to an existing fallback copy also grows it, and is rejected too.
-	if err := merge("1", node(1)); !errors.As(err, &budget) {
+	if err := merge("1", testNodeID(1)); !errors.As(err, &budget) {
 		t.Fatalf("got %v", err)
 	}
-	must(t, merge("4", node(2)))
-	if err := merge("5", node(2)); !errors.As(err, &budget) || !budget.NodeWide {
+	must(t, merge("4", testNodeID(2)))
+	if err := merge("5", testNodeID(2)); !errors.As(err, &budget) || !budget.NodeWide {
 		t.Fatalf("got %v", err)
 	}
-	_, _, err := s.Put(ctx, PutRequest{Key: key("6", ""), Write: s.write(value),
-		FallbackFor: []NodeID{node(3), node(1)}})
+	_, _, err := s.Put(ctx, PutRequest{Key: testKey("6", ""), Write: s.newWrite(value),
+		FallbackFor: []NodeID{testNodeID(3), testNodeID(1)}})
 	if !errors.As(err, &budget) {
 		t.Fatalf("got %v", err)
 	}
 	// A strict-quorum write still succeeds, and its hint is stored.
-	s.put(t, key("7", ""), s.write(value))
-	must(t, s.HintStore().Add(ctx, key("7", ""), node(1), 1))
+	s.put(t, testKey("7", ""), s.newWrite(value))
+	must(t, s.HintStore().Add(ctx, testKey("7", ""), testNodeID(1), 1))
 	// Released quota can be reused.
-	k := key("1", "")
-	if !s.mustAck(t, s.hints(t, node(1))[0], s.get(t, k).Digest(), true) {
+	k := testKey("1", "")
+	if !s.mustAckHint(t, s.hints(t, testNodeID(1))[0], s.get(t, k).Digest(), true) {
 		t.Fatal("the hint was not deleted")
 	}
-	must(t, merge("3", node(1)))
+	must(t, merge("3", testNodeID(1)))
 	s.checkHintUsage(t)
 }
 
@@ -195,12 +195,12 @@ func (s *testStore) checkHintUsage(t testing.TB) {
 	for _, stat := range s.HintStore().Stats() {
 		var items, bytes int64
 		for _, h := range s.hints(t, stat.Target) {
-			items, bytes = items+1, bytes+h.QuotaBytes
+			items, bytes = items+1, bytes+h.QuotaUsedBytes
 			k := AppendKey(nil, h.Key)
 			value, err := s.engine.read(k)
 			must(t, err)
 			r, err := decodeRecord(k, value)
-			if _, owes := r.findTarget(h.Target); err != nil || !owes {
+			if _, pending := r.findTarget(h.Target); err != nil || !pending {
 				t.Errorf("hint %+v has no matching record: %v", h, err)
 			}
 		}
@@ -219,14 +219,14 @@ func (s *testStore) checkHintUsage(t testing.TB) {
 // hints, and every hint must be listed in its item's record.
 func TestHintUsageOracle(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	r := rand.New(rand.NewPCG(9, 10))
 	ctx := context.Background()
 	for i := range 1500 {
-		k, target := bucketKey(uint64(7+r.IntN(2)), fmt.Sprint(r.IntN(12)), ""), node(byte(1+r.IntN(3)))
+		k, target := bucketKey(uint64(7+r.IntN(2)), fmt.Sprint(r.IntN(12)), ""), testNodeID(byte(1+r.IntN(3)))
 		switch r.IntN(8) {
 		case 0, 1:
-			s.put(t, k, s.write(string(make([]byte, r.IntN(50)))), target)
+			s.put(t, k, s.newWrite(string(make([]byte, r.IntN(50)))), target)
 		case 2:
 			s.overwrite(t, k, "short")
 		case 3:
@@ -234,13 +234,13 @@ func TestHintUsageOracle(t *testing.T) {
 		case 4:
 			must(t, s.HintStore().Add(ctx, k, target, 1))
 		case 5, 6:
-			s.ackSome(t, r, target)
+			s.ackHintsRandomly(t, r, target)
 		case 7:
 			if i%5 == 0 {
 				must(t, s.DropBucket(ctx, k.Bucket))
 			} else if i%7 == 0 {
 				mustClose(t, s)
-				s = open(t, fs)
+				s = openTestStore(t, fs)
 			}
 		}
 		if i%50 == 0 {
@@ -250,8 +250,8 @@ func TestHintUsageOracle(t *testing.T) {
 	s.checkHintUsage(t)
 }
 
-// ackSome acknowledges the target's hints in one batch, some of them with a mismatched digest.
-func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
+// ackHintsRandomly acknowledges the target's hints in one batch, some of them with a mismatched digest.
+func (s *testStore) ackHintsRandomly(t testing.TB, r *rand.Rand, target NodeID) {
 	t.Helper()
 	var batch []HintAck
 	for _, h := range s.hints(t, target) {
@@ -264,23 +264,23 @@ func (s *testStore) ackSome(t testing.TB, r *rand.Rand, target NodeID) {
 			batch = append(batch, st)
 		}
 	}
-	settled, errs := s.HintStore().Ack(context.Background(), batch)
+	deleted, errs := s.HintStore().Ack(context.Background(), batch)
 	for i, st := range batch {
 		if errs[i] != nil {
 			t.Fatalf("ack: %v", errs[i])
 		}
-		if _, owes, err := s.HintStore().ItemState(context.Background(), st.Hint); err != nil || owes == settled[i] {
-			t.Fatalf("deleted %t, pending %t, %v", settled[i], owes, err)
+		if _, pending, err := s.HintStore().ItemState(context.Background(), st.Hint); err != nil || pending == deleted[i] {
+			t.Fatalf("deleted %t, pending %t, %v", deleted[i], pending, err)
 		}
 	}
 }
 
 func TestDropBucket(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	for i := range 20 {
 		k := bucketKey(uint64(7+i%2), fmt.Sprint(i), "")
-		s.put(t, k, s.write("x"), node(1))
+		s.put(t, k, s.newWrite("x"), testNodeID(1))
 	}
 	must(t, s.DropBucket(ctx, 7))
 	must(t, s.DropBucket(ctx, 99))
@@ -297,12 +297,12 @@ func TestDropBucket(t *testing.T) {
 }
 
 // DropBucket deletes all of a bucket's hints, even if that takes several batches.
-func TestDropManyHints(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestDropBucketWithManyHints(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	b := s.engine.newBatch()
 	const n = 2*dropHintBatchSize + 5
 	for i := range n {
-		k := appendHintKey(nil, node(1), causal.HLC(i), bucketKey(uint64(7+i%2), "p", ""))
+		k := appendHintKey(nil, testNodeID(1), causal.HLC(i), bucketKey(uint64(7+i%2), "p", ""))
 		must(t, b.Set(k, appendHintValue(nil, k, kindHintOnly, 1, 10), nil))
 	}
 	_, err := s.engine.apply(b, false)
@@ -313,7 +313,7 @@ func TestDropManyHints(t *testing.T) {
 		t.Fatalf("got %+v", stats)
 	}
 	must(t, s.DropBucket(context.Background(), 8))
-	if stats := s.HintStore().Stats(); len(stats) != 0 || len(s.hints(t, node(1))) != 0 {
+	if stats := s.HintStore().Stats(); len(stats) != 0 || len(s.hints(t, testNodeID(1))) != 0 {
 		t.Fatalf("got %+v", stats)
 	}
 }
@@ -321,43 +321,43 @@ func TestDropManyHints(t *testing.T) {
 // A corrupt hint does not block other hints, and the next Open rebuilds it from the item's record.
 func TestCorruptHint(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	for i := range 3 {
-		s.put(t, key(fmt.Sprint(i), ""), s.write("x"), node(1))
+		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite("x"), testNodeID(1))
 	}
-	h := s.hints(t, node(1))[1]
+	h := s.hints(t, testNodeID(1))[1]
 	s.setRaw(t, appendHintKey(nil, h.Target, h.CreatedAt, h.Key), []byte("damaged"))
-	nothing := appendHintKey(nil, node(1), 1, key("nothing", ""))
-	s.setRaw(t, nothing, []byte("damaged too, and of no record"))
-	hints, err := s.HintStore().List(node(1), nil, 10)
+	orphanKey := appendHintKey(nil, testNodeID(1), 1, testKey("nothing", ""))
+	s.setRaw(t, orphanKey, []byte("damaged too, and of no record"))
+	hints, err := s.HintStore().List(testNodeID(1), nil, 10)
 	var corrupt *CorruptRecordError
-	if len(hints) != 2 || !errors.As(err, &corrupt) || corrupt.What != "hint" {
+	if len(hints) != 2 || !errors.As(err, &corrupt) || corrupt.RecordKind != "hint" {
 		t.Fatalf("got %+v, %v", hints, err)
 	}
 	mustClose(t, s)
-	s = open(t, fs)
-	if hints := s.hints(t, node(1)); len(hints) != 3 || !reflect.DeepEqual(hints[1], h) {
+	s = openTestStore(t, fs)
+	if hints := s.hints(t, testNodeID(1)); len(hints) != 3 || !reflect.DeepEqual(hints[1], h) {
 		t.Fatalf("got %+v", hints)
 	}
 	s.checkHintUsage(t)
 	// An orphaned hint is deleted when it is acknowledged.
-	s.setRaw(t, nothing, appendHintValue(nil, nothing, kindFallbackCopy, 1, 500))
-	s.items.hintUsage.apply(hintUsageDelta{target: node(1), numHints: 1, bytes: 500})
-	if !s.mustAck(t, s.hints(t, node(1))[0], causal.Digest{}, true) || len(s.hints(t, node(1))) != 3 {
+	s.setRaw(t, orphanKey, appendHintValue(nil, orphanKey, kindFallbackCopy, 1, 500))
+	s.items.hintUsage.apply(hintUsageDelta{target: testNodeID(1), numHints: 1, bytes: 500})
+	if !s.mustAckHint(t, s.hints(t, testNodeID(1))[0], causal.Digest{}, true) || len(s.hints(t, testNodeID(1))) != 3 {
 		t.Error("the orphaned hint was not deleted")
 	}
 	s.checkHintUsage(t)
 }
 
-func TestTooManyTargets(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
-	s.put(t, k, s.write("x"))
+func TestHintTargetLimit(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
+	s.put(t, k, s.newWrite("x"))
 	for i := range maxHintTargets {
-		must(t, s.HintStore().Add(context.Background(), k, node(byte(i+1)), 1))
+		must(t, s.HintStore().Add(context.Background(), k, testNodeID(byte(i+1)), 1))
 	}
 	var limit *ItemLimitError
-	if err := s.HintStore().Add(context.Background(), k, node(200), 1); !errors.As(err, &limit) {
+	if err := s.HintStore().Add(context.Background(), k, testNodeID(200), 1); !errors.As(err, &limit) {
 		t.Fatalf("got %v", err)
 	}
 }

@@ -19,9 +19,9 @@ func (s *testStore) evictRequestIDs(t *testing.T, k Key) {
 }
 
 func TestEvictedRequestID(t *testing.T) {
-	fs, k := vfs.NewMem(), key("hot", "")
-	s := open(t, fs)
-	applied, overtaken, other := s.write("applied"), s.write("overtaken"), s.write("other")
+	fs, k := vfs.NewMem(), testKey("hot", "")
+	s := openTestStore(t, fs)
+	applied, delayed, other := s.newWrite("applied"), s.newWrite("overtaken"), s.newWrite("other")
 	s.put(t, k, applied)
 	s.evictRequestIDs(t, k)
 	if _, known := s.get(t, k).FindRequest(applied.RequestID); known {
@@ -33,7 +33,7 @@ func TestEvictedRequestID(t *testing.T) {
 	if r := s.put(t, k, applied); !r.AlreadyApplied {
 		t.Error("a retry created a second version")
 	}
-	if r := s.put(t, k, overtaken); r.AlreadyApplied {
+	if r := s.put(t, k, delayed); r.AlreadyApplied {
 		t.Error("a first attempt was taken for a retry")
 	}
 	wantValues(t, s.get(t, k), "hot,overtaken")
@@ -54,7 +54,7 @@ func TestEvictedRequestID(t *testing.T) {
 
 	now := s.time.ms.Load()
 	mustClose(t, s)
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	s.time.ms.Store(now)
 	wantEvicted(s, applied, "after a restart")
 	s.overwrite(t, k, "again")
@@ -63,13 +63,13 @@ func TestEvictedRequestID(t *testing.T) {
 	// A replica that missed the writes learns from the causal context of a quorum read that request
 	// IDs this old have been evicted.
 	applied.Context = s.get(t, k).BoundedContext()
-	stale := open(t, vfs.NewMem())
+	stale := openTestStore(t, vfs.NewMem())
 	stale.time.ms.Store(now)
 	wantEvicted(stale, applied, "on a stale replica")
 }
 
 func TestRequestLogIsBounded(t *testing.T) {
-	s, k := open(t, vfs.NewMem()), key("hot", "")
+	s, k := openTestStore(t, vfs.NewMem()), testKey("hot", "")
 	s.evictRequestIDs(t, k)
 	state := s.get(t, k)
 	v := state.Versions[0]
@@ -86,7 +86,7 @@ func TestRequestLogIsBounded(t *testing.T) {
 		t.Errorf("lookup of an evicted request = %v, want RequestEvicted", got)
 	}
 	s.time.advance(2 * causal.RetryWindow)
-	s.overwrite(t, key("other", ""), "v")
+	s.overwrite(t, testKey("other", ""), "v")
 	if len(s.requests.queue) > 0 || len(s.requests.items) > 0 {
 		t.Errorf("%d entries of %d items outlive the retry window", len(s.requests.queue), len(s.requests.items))
 	}
@@ -96,12 +96,12 @@ func TestRequestLogIsBounded(t *testing.T) {
 // gets a durable actor, which is reused after crashes. That actor's versions must therefore survive
 // a crash even if the put did not ask for a sync.
 func TestDurableActor(t *testing.T) {
-	fs, k := vfs.NewCrashableMem(), key("hot", "")
-	s := open(t, fs)
+	fs, k := vfs.NewCrashableMem(), testKey("hot", "")
+	s := openTestStore(t, fs)
 	crash := func(trusted bool) {
 		now, crashed := s.time.ms.Load(), fs.CrashClone(vfs.CrashCloneCfg{})
 		mustClose(t, s)
-		fs, s = crashed, open(t, crashed)
+		fs, s = crashed, openTestStore(t, crashed)
 		s.time.ms.Store(now + 1)
 		if trusted {
 			s.ActorAllocator().AllowDurableActors()
@@ -109,15 +109,15 @@ func TestDurableActor(t *testing.T) {
 	}
 	actor := func() causal.Actor { return s.overwrite(t, k, "v").Version.Dot.Actor }
 	actors := map[causal.Actor]bool{}
-	for range durableActorStartVectorLen + 10 {
+	for range vectorLenToUseDurableActor + 10 {
 		actors[actor()] = true
 		crash(true)
 	}
-	if len(actors) != durableActorStartVectorLen+2 {
-		t.Fatalf("the item has had %d actors, want %d", len(actors), durableActorStartVectorLen+2)
+	if len(actors) != vectorLenToUseDurableActor+2 {
+		t.Fatalf("the item has had %d actors, want %d", len(actors), vectorLenToUseDurableActor+2)
 	}
 
-	unsynced, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: s.write("unsynced")})
+	unsynced, _, err := s.Put(t.Context(), PutRequest{Key: k, Write: s.newWrite("unsynced")})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,7 +17,7 @@ const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
 	initialDirFormat = 1
 	// linearizableDirFormat adds the data of linearizable buckets: Paxos promises, versions with
-	// ballots, and records that were stored without a Paxos vote (unvotedFormat).
+	// ballots, and records that were stored without a Paxos vote (storedWithoutVoteFormat).
 	linearizableDirFormat = 2
 	// ttlUpdateDirFormat adds versions whose expiration time was changed by causal.Touch.
 	ttlUpdateDirFormat = 3
@@ -47,7 +47,7 @@ func (i Identity) HasCluster() bool { return i.ClusterID != [16]byte{} }
 const (
 	identityFile         = "STARLING"
 	maxIdentityFileBytes = 4096
-	identityTitle        = "starling data directory, written by the server: do not edit\n"
+	identityFileHeader   = "starling data directory, written by the server: do not edit\n"
 )
 
 // identityRecord is the content of the identity file. DatabaseCreated is set once the database has
@@ -58,12 +58,12 @@ type identityRecord struct {
 	DatabaseCreated bool
 }
 
-// identityFields are the lines of the file between its title and its checksum.
-const identityFields = "format: %d\nnode-id: %s\nnode-name: %q\ncluster-id: %s\ncluster-name: %q\nready: %t\n"
+// identityBodyFormat are the lines of the file between its title and its checksum.
+const identityBodyFormat = "format: %d\nnode-id: %s\nnode-name: %q\ncluster-id: %s\ncluster-name: %q\nready: %t\n"
 
 // encode returns the file's content, which ends with a CRC-32C of all preceding lines.
 func (r identityRecord) encode() []byte {
-	b := fmt.Appendf([]byte(identityTitle), identityFields, r.Format, uuid.UUID(r.NodeID), r.Name,
+	b := fmt.Appendf([]byte(identityFileHeader), identityBodyFormat, r.Format, uuid.UUID(r.NodeID), r.Name,
 		uuid.UUID(r.ClusterID), r.Cluster, r.DatabaseCreated)
 	return fmt.Appendf(b, "checksum: %08x\n", crc32.Checksum(b, castagnoli))
 }
@@ -72,7 +72,7 @@ func (r identityRecord) encode() []byte {
 // file from a newer release always yields a *UnsupportedFormatError.
 func decodeIdentity(path string, b []byte) (identityRecord, error) {
 	var r identityRecord
-	fields, ok := strings.CutPrefix(string(b), identityTitle)
+	fields, ok := strings.CutPrefix(string(b), identityFileHeader)
 	if _, err := fmt.Sscanf(fields, "format: %d\n", &r.Format); !ok || err != nil || r.Format == 0 {
 		return identityRecord{}, &IdentityError{Path: path, Detail: "not a starling identity file"}
 	}
@@ -80,7 +80,7 @@ func decodeIdentity(path string, b []byte) (identityRecord, error) {
 		return identityRecord{}, &UnsupportedFormatError{Path: path, Found: r.Format, MaxSupported: MaxDirFormat}
 	}
 	var node, cluster string
-	_, err := fmt.Sscanf(fields, identityFields, &r.Format, &node, &r.Name, &cluster, &r.Cluster, &r.DatabaseCreated)
+	_, err := fmt.Sscanf(fields, identityBodyFormat, &r.Format, &node, &r.Name, &cluster, &r.Cluster, &r.DatabaseCreated)
 	if err == nil {
 		r.NodeID, err = uuid.Parse(node)
 	}

@@ -12,7 +12,7 @@ import (
 
 func sampleIdentity() identityRecord {
 	return identityRecord{Identity: Identity{
-		Format: MaxDirFormat, NodeID: node(9), Name: "node \"1\"\n", ClusterID: node(8), Cluster: "ästhetik",
+		Format: MaxDirFormat, NodeID: testNodeID(9), Name: "node \"1\"\n", ClusterID: testNodeID(8), Cluster: "ästhetik",
 	}, DatabaseCreated: true}
 }
 
@@ -25,7 +25,7 @@ func TestIdentityRoundTrip(t *testing.T) {
 	}
 }
 
-func TestIdentityDamage(t *testing.T) {
+func TestDecodeIdentityDetectsCorruption(t *testing.T) {
 	good := sampleIdentity().encode()
 	for i := range len(good) * 8 {
 		bad := bytes.Clone(good)
@@ -43,7 +43,7 @@ func TestIdentityDamage(t *testing.T) {
 
 // A newer format yields an *UnsupportedFormatError, regardless of the rest of the file.
 func TestIdentityNewerFormat(t *testing.T) {
-	b := []byte(identityTitle + "format: 5\nsomething: else\n")
+	b := []byte(identityFileHeader + "format: 5\nsomething: else\n")
 	_, err := decodeIdentity("file", b)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) || format.Found != MaxDirFormat+1 || format.MaxSupported != MaxDirFormat {
@@ -53,7 +53,7 @@ func TestIdentityNewerFormat(t *testing.T) {
 
 func FuzzDecodeIdentity(f *testing.F) {
 	f.Add(sampleIdentity().encode())
-	f.Add([]byte(identityTitle + "format: 99999999999999999999\n"))
+	f.Add([]byte(identityFileHeader + "format: 99999999999999999999\n"))
 	f.Add([]byte{})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if r, err := decodeIdentity("file", b); err == nil && !bytes.Equal(r.encode(), b) {
@@ -86,9 +86,9 @@ func editIdentityFile(t *testing.T, fs vfs.FS, change func(string) string) {
 
 func TestOpenRefusesNewerFormat(t *testing.T) {
 	fs := vfs.NewMem()
-	mustClose(t, open(t, fs))
+	mustClose(t, openTestStore(t, fs))
 	editIdentityFile(t, fs, func(s string) string { return strings.Replace(s, "format: 1", "format: 5", 1) })
-	_, err := tryOpen(fs)
+	_, err := tryOpenTestStore(fs)
 	var format *UnsupportedFormatError
 	if !errors.As(err, &format) {
 		t.Fatalf("got %v", err)
@@ -97,7 +97,7 @@ func TestOpenRefusesNewerFormat(t *testing.T) {
 
 func TestOpenRejectsInconsistentDirectory(t *testing.T) {
 	other := vfs.NewMem()
-	mustClose(t, open(t, other))
+	mustClose(t, openTestStore(t, other))
 	for name, damage := range map[string]func(t *testing.T, fs vfs.FS){
 		"edited":           func(t *testing.T, fs vfs.FS) { editIdentityFile(t, fs, func(s string) string { return s + "\n" }) },
 		"identity missing": func(t *testing.T, fs vfs.FS) { must(t, fs.Remove("/data/node/"+identityFile)) },
@@ -111,9 +111,9 @@ func TestOpenRejectsInconsistentDirectory(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
-			mustClose(t, open(t, fs))
+			mustClose(t, openTestStore(t, fs))
 			damage(t, fs)
-			s, err := tryOpen(fs)
+			s, err := tryOpenTestStore(fs)
 			if err == nil {
 				mustClose(t, s)
 				t.Fatal("opened")

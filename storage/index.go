@@ -46,21 +46,21 @@ type localIndex struct {
 	id         IndexID
 	definition *index.Definition
 	prefix     []byte // common prefix of the database keys of the index's entries
-	// resumeAt is the key of the next item to index (see AppendRangeKey), or nil once the build has
+	// buildResumeKey is the key of the next item to index (see AppendRangeKey), or nil once the build has
 	// finished.
-	resumeAt atomic.Pointer[[]byte]
+	buildResumeKey atomic.Pointer[[]byte]
 }
 
 func newLocalIndex(id IndexID, d *index.Definition) *localIndex {
 	return &localIndex{id: id, definition: d, prefix: id.key(indexEntryPrefix)}
 }
 
-func (ix *localIndex) isBuilt() bool { return ix.resumeAt.Load() == nil }
+func (ix *localIndex) isBuilt() bool { return ix.buildResumeKey.Load() == nil }
 
 // progress estimates the completed fraction of the build from the token of the next item. The build
 // visits items in token order, and tokens are evenly distributed.
 func (ix *localIndex) progress() float64 {
-	at := ix.resumeAt.Load()
+	at := ix.buildResumeKey.Load()
 	if at == nil {
 		return 1
 	}
@@ -124,7 +124,7 @@ func (is *IndexStore) Drop(ctx context.Context, id IndexID) error { return is.re
 // becomes the new index with that ID.
 func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex) error {
 	all := LeafRange{Last: LeafCount - 1}.stripes()
-	return is.engine.commitSync(ctx, func() (*commit, error) {
+	return is.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		b, prefix := is.engine.newBatch(), id.key(indexEntryPrefix)
 		err := errors.Join(b.DeleteRange(prefix, prefixEnd(prefix), nil), b.Delete(id.key(indexStatePrefix), nil))
 		indexes := slices.DeleteFunc(slices.Clone(is.all()[id.Bucket]), func(ix *localIndex) bool { return ix.id == id })
@@ -147,9 +147,9 @@ func (is *IndexStore) stageNewIndex(b *batch, ix *localIndex) error {
 	items := bucketPrefix(itemPrefix, ix.id.Bucket)
 	hasItems, err := is.engine.hasKeys(items, prefixEnd(items))
 	if hasItems {
-		ix.resumeAt.Store(new([]byte))
+		ix.buildResumeKey.Store(new([]byte))
 	}
-	return errors.Join(err, is.engine.upgradeFormat(indexAndLockDirFormat), ix.stageState(b, ix.resumeAt.Load()))
+	return errors.Join(err, is.engine.upgradeFormat(indexAndLockDirFormat), ix.stageState(b, ix.buildResumeKey.Load()))
 }
 
 // setBucketIndexes replaces the in-memory list of a bucket's indexes.

@@ -14,9 +14,9 @@ const (
 
 // itemChunk is a run of consecutive items of one bucket.
 type itemChunk struct {
-	keys  []Key
-	bytes int     // total size of the items' keys and records
-	next  *[]byte // key of the item after the chunk (see AppendRangeKey), or nil at the end
+	keys    []Key
+	bytes   int     // total size of the items' keys and records
+	nextKey *[]byte // key of the item after the chunk (see AppendRangeKey), or nil at the end
 }
 
 // nextChunk lists the items for one step of an index build or scrub, starting at the given key (see
@@ -27,7 +27,7 @@ func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err er
 	lower, upper := slices.Concat(prefix, from), prefixEnd(prefix)
 	err = is.engine.forEachValueSize(lower, upper, func(key []byte, size int) (bool, error) {
 		if key = slices.Clone(key); len(c.keys) == indexStepItems || c.bytes >= indexStepBytes {
-			c.next = new(key[bucketPrefixSize:])
+			c.nextKey = new(key[bucketPrefixSize:])
 			return false, nil
 		}
 		if k, err := DecodeKey(key); err == nil { // an invalid key belongs to no item
@@ -38,14 +38,14 @@ func (is *IndexStore) nextChunk(bucket uint64, from []byte) (c itemChunk, err er
 	return c, err
 }
 
-// update takes the latches of keys, calls fill to populate a batch, and applies the batch without
+// applyWithLatches takes the latches of keys, calls fill to populate a batch, and applies the batch without
 // an fsync. It returns ErrIndexNotBuilt if ix has been dropped.
-func (is *IndexStore) update(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
+func (is *IndexStore) applyWithLatches(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	latches := sortedStripes(len(keys), func(i int) uint64 { return keys[i].Token })
 	if len(latches) == 0 {
 		latches = []int{0} // any one latch keeps Drop, which needs them all, from running
 	}
-	return is.engine.commitSync(ctx, func() (*commit, error) {
+	return is.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		if is.find(ix.id) != ix {
 			return nil, ErrIndexNotBuilt
 		}
@@ -76,7 +76,7 @@ func (is *IndexStore) expectedEntries(ix *localIndex, k Key) (entries indexEntry
 // Errors include *DiskFullError, ErrIndexNotBuilt if the index does not exist, and
 // *CorruptRecordError if the step meets a corrupt record that is not yet quarantined.
 func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, progress float64, err error) {
-	if err := is.engine.enter(); err != nil {
+	if err := is.engine.enterOp(); err != nil {
 		return 0, 0, err
 	}
 	defer is.engine.ops.exit()
@@ -87,11 +87,11 @@ func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, pro
 	case ix.isBuilt():
 		return 0, 1, nil
 	}
-	chunk, err := is.nextChunk(id.Bucket, *ix.resumeAt.Load())
+	chunk, err := is.nextChunk(id.Bucket, *ix.buildResumeKey.Load())
 	if err != nil {
 		return 0, 0, err
 	}
-	err = is.update(ctx, ix, chunk.keys, func(b *batch) error {
+	err = is.applyWithLatches(ctx, ix, chunk.keys, func(b *batch) error {
 		var changes indexEntryChanges
 		for _, k := range chunk.keys {
 			entries, _, err := is.expectedEntries(ix, k)
@@ -100,11 +100,11 @@ func (is *IndexStore) BuildStep(ctx context.Context, id IndexID) (items int, pro
 			}
 			changes.added = append(changes.added, entries...)
 		}
-		return errors.Join(changes.stage(b), ix.stageState(b, chunk.next))
+		return errors.Join(changes.stage(b), ix.stageState(b, chunk.nextKey))
 	})
 	if err != nil {
 		return 0, 0, err
 	}
-	ix.resumeAt.Store(chunk.next)
+	ix.buildResumeKey.Store(chunk.nextKey)
 	return len(chunk.keys), ix.progress(), nil
 }

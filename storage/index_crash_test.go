@@ -15,7 +15,7 @@ import (
 )
 
 // stringIndex covers the values that are JSON strings in the default test bucket.
-var stringIndex = IndexID{Bucket: key("", "").Bucket, Index: 1}
+var stringIndex = IndexID{Bucket: testKey("", "").Bucket, Index: 1}
 
 func (s *testStore) addIndex(t testing.TB) {
 	t.Helper()
@@ -43,7 +43,7 @@ func (s *testStore) checkIndex(t testing.TB) {
 			break
 		}
 	}
-	for dbKey := range s.records(t) {
+	for dbKey := range s.itemRecords(t) {
 		k, err := DecodeKey([]byte(dbKey))
 		must(t, err)
 		for _, v := range s.get(t, k).Versions {
@@ -72,15 +72,15 @@ func withAndWithoutIndex(t *testing.T, test func(t *testing.T, setUp, check func
 // every disk write of a bulk merge, of the build and of overwrites made during the build.
 func TestCrashDuringIndexBuild(t *testing.T) {
 	r := &crashRecorder{mem: vfs.NewCrashableMem()}
-	s := open(t, errorfs.Wrap(r.mem, r))
+	s := openTestStore(t, errorfs.Wrap(r.mem, r))
 	s.putBatch(t, s.newPuts("k", indexStepItems, `"old"`))
-	merges := bulkMerges(t, s)
+	merges := newBulkMergeRequests(t, s)
 	for i, m := range merges {
-		merges[i].State = s.remoteState(t, strconv.Quote(values(m.State)))
+		merges[i].State = s.remoteState(t, strconv.Quote(joinedValues(m.State)))
 	}
 	s.addIndex(t)
 	r.setRNG(rand.New(rand.NewPCG(1, 3)))
-	if s.mergeMany(t, merges) {
+	if s.bulkMerge(t, merges) {
 		t.Error("an indexed bucket used SSTable ingestion")
 	}
 	for step, done := 0, false; !done; step++ {
@@ -93,7 +93,7 @@ func TestCrashDuringIndexBuild(t *testing.T) {
 	r.setRNG(nil)
 	positions := map[float64]bool{}
 	for _, image := range r.images {
-		recovered := open(t, image.fs)
+		recovered := openTestStore(t, image.fs)
 		positions[recovered.Indexes().Progress()[stringIndex]] = true
 		for done := false; !done; {
 			done = recovered.buildIndexStep(t)

@@ -110,7 +110,7 @@ func (c *indexEntryChanges) stage(b *batch) (err error) {
 func (is *IndexStore) Entries(
 	ctx context.Context, id IndexID, r index.Range, limit int,
 ) (entries [][]byte, exhausted bool, err error) {
-	if err := is.engine.enter(); err != nil {
+	if err := is.engine.enterOp(); err != nil {
 		return nil, false, err
 	}
 	defer is.engine.ops.exit()
@@ -140,7 +140,7 @@ func (is *IndexStore) Entries(
 
 // ForEachToken calls visit with the token of each quarantined item in a bucket.
 func (q *Quarantine) ForEachToken(bucket uint64, visit func(token uint64)) error {
-	if err := q.engine.enter(); err != nil {
+	if err := q.engine.enterOp(); err != nil {
 		return err
 	}
 	defer q.engine.ops.exit()

@@ -28,7 +28,7 @@ type indexScrubStep func(
 // entries and deletes stale ones. It passes the number of bytes read to throttle, which may block.
 // After an error or a restart, it resumes at the interrupted step. Calls must not overlap.
 func (is *IndexStore) Scrub(ctx context.Context, throttle func(bytes int) error) error {
-	if err := is.engine.enter(); err != nil {
+	if err := is.engine.enterOp(); err != nil {
 		return err
 	}
 	defer is.engine.ops.exit()
@@ -86,7 +86,7 @@ func (is *IndexStore) NumRepaired() uint64 { return is.numRepaired.Load() }
 // corrections to a batch, applies the batch, and counts the corrections in numRepaired.
 func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	var changes uint32
-	err := is.update(ctx, ix, keys, func(b *batch) error {
+	err := is.applyWithLatches(ctx, ix, keys, func(b *batch) error {
 		err := fill(b)
 		changes = b.Count()
 		return err
@@ -112,7 +112,7 @@ func (is *IndexStore) addMissingEntries(
 		}
 		return err
 	})
-	return chunk.next, errors.Join(err, throttle(chunk.bytes))
+	return chunk.nextKey, errors.Join(err, throttle(chunk.bytes))
 }
 
 func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error {

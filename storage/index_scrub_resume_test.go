@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/internal/index"
 )
 
-func addScrubbedIndex(t *testing.T, s *testStore, id IndexID) *localIndex {
+func addNumberIndex(t *testing.T, s *testStore, id IndexID) *localIndex {
 	d, err := index.Compile(index.Field{Type: index.Number})
 	must(t, err)
 	must(t, s.Indexes().Add(t.Context(), id, d))
@@ -20,10 +20,10 @@ func addScrubbedIndex(t *testing.T, s *testStore, id IndexID) *localIndex {
 func TestIndexScrubResumesAfterRestart(t *testing.T) {
 	const items = 2*indexStepItems + 1
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	indexes := []*localIndex{addScrubbedIndex(t, s, IndexID{7, 2}), addScrubbedIndex(t, s, IndexID{7, 1})}
+	s := openTestStore(t, fs)
+	indexes := []*localIndex{addNumberIndex(t, s, IndexID{7, 2}), addNumberIndex(t, s, IndexID{7, 1})}
 	for i := range items {
-		k := key(fmt.Sprint(i), "")
+		k := testKey(fmt.Sprint(i), "")
 		s.overwrite(t, k, "1")
 		for _, ix := range indexes {
 			must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
@@ -47,7 +47,7 @@ func TestIndexScrubResumesAfterRestart(t *testing.T) {
 			}
 			repaired += int(s.Indexes().NumRepaired())
 			must(t, s.Close())
-			s = open(t, fs)
+			s = openTestStore(t, fs)
 		}
 		if want := []int{2 * items, 0}[pass]; repaired != want {
 			t.Errorf("pass %d repaired %d entries, want %d", pass, repaired, want)
@@ -56,16 +56,16 @@ func TestIndexScrubResumesAfterRestart(t *testing.T) {
 }
 
 func TestIndexScrubCountsOnlyAppliedRepairs(t *testing.T) {
-	fs, k := vfs.NewMem(), key("a", "")
+	fs, k := vfs.NewMem(), testKey("a", "")
 	s := openWithDiskReserve(t, fs)
-	ix := addScrubbedIndex(t, s, IndexID{7, 1})
+	ix := addNumberIndex(t, s, IndexID{7, 1})
 	s.overwrite(t, k, "1")
 	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 	s.setRaw(t, ix.entryKeysFor(AppendKey(nil, k), s.remoteState(t, "2"))[0], []byte("stale"))
-	setFree(fs, testReserve-1)
+	setFreeDiskBytes(fs, testDiskReserve-1)
 	s.engine.space.tick()
-	wantFull(t, s.Indexes().Scrub(t.Context(), noThrottle))
-	setFree(fs, 1<<30)
+	wantDiskFull(t, s.Indexes().Scrub(t.Context(), noThrottle))
+	setFreeDiskBytes(fs, 1<<30)
 	s.engine.space.tick()
 	must(t, s.Indexes().Scrub(t.Context(), noThrottle))
 	if got := s.Indexes().NumRepaired(); got != 2 {

@@ -55,7 +55,7 @@ func decodeIndexState(id IndexID, body []byte) (*localIndex, error) {
 	ix := newLocalIndex(id, d)
 	switch {
 	case len(body) > 0 && body[0] == 1:
-		ix.resumeAt.Store(new(slices.Clone(body[1:])))
+		ix.buildResumeKey.Store(new(slices.Clone(body[1:])))
 	case len(body) != 1 || body[0] != 0:
 		return nil, errors.New("invalid build position")
 	}

@@ -14,7 +14,7 @@ import (
 
 func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 	fs, id := vfs.NewCrashableMem(), IndexID{7, 1}
-	s := open(t, fs, func(o *Options) { o.ItemCacheBytes = -1 })
+	s := openTestStore(t, fs, func(o *Options) { o.ItemCacheBytes = -1 })
 	d, err := index.Compile(index.Field{Pointer: "/0", Type: index.Number})
 	must(t, err)
 	check := func(t *testing.T, s *testStore) {
@@ -42,14 +42,14 @@ func TestIndexEqualsRecordsAfterCrashAndScrub(t *testing.T) {
 			must(t, err)
 		}
 		// Pad every other value so that its record also gets a summary (a copy without the value).
-		s.overwrite(t, key(fmt.Sprint(i%200), ""), fmt.Sprintf("[%d]%s", i, strings.Repeat(" ", i%2*5000)))
+		s.overwrite(t, testKey(fmt.Sprint(i%200), ""), fmt.Sprintf("[%d]%s", i, strings.Repeat(" ", i%2*5000)))
 	}
 	if _, _, err := s.Indexes().Entries(t.Context(), id, index.Range{}, 1); err != ErrIndexNotBuilt {
 		t.Fatalf("read during the build: %v", err)
 	}
-	afterCrash(t, fs, check)
+	checkAfterCrash(t, fs, check)
 	check(t, s)
-	ix, k := s.Indexes().find(id), key("0", "")
+	ix, k := s.Indexes().find(id), testKey("0", "")
 	must(t, s.engine.db.Delete(ix.entryKeysFor(AppendKey(nil, k), s.get(t, k))[0], nil))
 	s.setRaw(t, ix.entryKeysFor(AppendKey(nil, k), s.remoteState(t, "[-1]"))[0], []byte("stale"))
 	must(t, s.Indexes().Scrub(t.Context(), noThrottle))

@@ -20,13 +20,13 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// bulkMerges returns merges of new items, sorted by key and large enough for SSTable ingestion.
-func bulkMerges(t testing.TB, s *testStore) []MergeRequest {
+// newBulkMergeRequests returns merges of new items, sorted by key and large enough for SSTable ingestion.
+func newBulkMergeRequests(t testing.TB, s *testStore) []MergeRequest {
 	t.Helper()
 	var merges []MergeRequest
 	for i := range 160 {
 		merges = append(merges, MergeRequest{
-			Key: key(fmt.Sprint(i), ""), State: s.remoteState(t,
+			Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t,
 				strings.Repeat(fmt.Sprint(i%10), 1000)), Group: 3, Background: i%2 == 0, Sync: true,
 		})
 	}
@@ -34,8 +34,8 @@ func bulkMerges(t testing.TB, s *testStore) []MergeRequest {
 	return merges
 }
 
-// mergeMany runs a bulk merge, waits for its commit, and reports whether it used SSTable ingestion.
-func (s *testStore) mergeMany(t testing.TB, merges []MergeRequest) (tables bool) {
+// bulkMerge runs a bulk merge, waits for its commit, and reports whether it used SSTable ingestion.
+func (s *testStore) bulkMerge(t testing.TB, merges []MergeRequest) (ingested bool) {
 	t.Helper()
 	before := s.engine.ingestWriter.numFilesCreated.Load()
 	errs, c := s.StartBulkMerge(context.Background(), merges)
@@ -45,8 +45,8 @@ func (s *testStore) mergeMany(t testing.TB, merges []MergeRequest) (tables bool)
 	return s.engine.ingestWriter.numFilesCreated.Load() > before
 }
 
-// records returns the encoded records of all items, by database key.
-func (s *testStore) records(t testing.TB) map[string]string {
+// itemRecords returns the encoded records of all items, by database key.
+func (s *testStore) itemRecords(t testing.TB) map[string]string {
 	t.Helper()
 	all := make(map[string]string)
 	must(t, s.engine.forEachRecord([]byte{itemPrefix}, []byte{itemPrefix + 1}, func(key, value []byte) (bool, error) {
@@ -59,7 +59,7 @@ func (s *testStore) records(t testing.TB) map[string]string {
 // A bulk merge has the same result as a regular merge, regardless of the existing data.
 func TestIngestMatchesMerge(t *testing.T) {
 	ctx := context.Background()
-	theirs := open(t, vfs.NewMem())
+	theirs := openTestStore(t, vfs.NewMem())
 	for name, c := range map[string]struct {
 		before func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest
 		tables bool
@@ -104,19 +104,19 @@ func TestIngestMatchesMerge(t *testing.T) {
 				levels = append(levels, m.State.MaxHLC())
 			}
 			slices.Sort(levels)
-			for p := range 1 << testBits { // the ten oldest items are rejected
-				must(t, s.WatermarkStore().Set(ctx, testBits,
+			for p := range 1 << testPartitionBits { // the ten oldest items are rejected
+				must(t, s.WatermarkStore().Set(ctx, testPartitionBits,
 					[]Watermarks{{Group: 3, Partition: p, LowWatermark: levels[9], GCThreshold: levels[9]}}))
 			}
 			return merges
 		}},
 		"fallback copy": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
-			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State, FallbackFor: node(1)})
+			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State, FallbackFor: testNodeID(1)})
 			return merges
 		}},
 		"hint": {before: func(t *testing.T, s *testStore, merges []MergeRequest) []MergeRequest {
 			s.merge(t, MergeRequest{Key: merges[3].Key, State: merges[4].State})
-			must(t, s.HintStore().Add(ctx, merges[3].Key, node(1), 1))
+			must(t, s.HintStore().Add(ctx, merges[3].Key, testNodeID(1), 1))
 			return merges
 		}},
 		"duplicate key": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest {
@@ -127,17 +127,17 @@ func TestIngestMatchesMerge(t *testing.T) {
 		"small batch": {before: func(_ *testing.T, _ *testStore, merges []MergeRequest) []MergeRequest { return merges[:20] }},
 	} {
 		t.Run(name, func(t *testing.T) {
-			merges := bulkMerges(t, theirs)
-			one, other := open(t, vfs.NewMem()), open(t, vfs.NewMem())
+			merges := newBulkMergeRequests(t, theirs)
+			one, other := openTestStore(t, vfs.NewMem()), openTestStore(t, vfs.NewMem())
 			want, got := c.before(t, one, merges), c.before(t, other, merges)
 			must(t, errors.Join(one.Merge(ctx, want)...))
-			if tables := other.mergeMany(t, got); tables != c.tables {
+			if tables := other.bulkMerge(t, got); tables != c.tables {
 				t.Errorf("used ingestion: %t, want %t", tables, c.tables)
 			}
-			if all := one.records(t); !maps.Equal(all, other.records(t)) || len(all) < 20 {
+			if all := one.itemRecords(t); !maps.Equal(all, other.itemRecords(t)) || len(all) < 20 {
 				t.Errorf("the result differs from a regular merge, which stored %d items", len(all))
 			}
-			other.checkTrees(t)
+			other.checkMerkleLeaves(t)
 			for _, m := range merges { // also compare reads through the cache
 				want, wantErr := one.Get(ctx, m.Key)
 				got, err := other.Get(ctx, m.Key)
@@ -151,8 +151,8 @@ func TestIngestMatchesMerge(t *testing.T) {
 
 // Ingested SSTables do not span buckets, so they do not overlap and Pebble need not compact them.
 func TestIngestedTablesDoNotOverlap(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	all := bulkMerges(t, s)
+	s := openTestStore(t, vfs.NewMem())
+	all := newBulkMergeRequests(t, s)
 	for _, part := range [][]MergeRequest{all[:80], all[80:]} {
 		var merges []MergeRequest
 		for bucket := range uint64(3) {
@@ -162,20 +162,20 @@ func TestIngestedTablesDoNotOverlap(t *testing.T) {
 				merges = append(merges, m)
 			}
 		}
-		if !s.mergeMany(t, merges) {
+		if !s.bulkMerge(t, merges) {
 			t.Fatal("the bulk merge did not use ingestion")
 		}
 	}
 	if m := s.engine.db.Metrics(); m.Levels[6].TablesCount != 12 || m.Total().TablesCount != 12 {
 		t.Errorf("%d of %d tables are in the last level, want all 12", m.Levels[6].TablesCount, m.Total().TablesCount)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 // Ingestion and concurrent puts to the same items do not lose each other's versions.
 func TestIngestWithConcurrentWrites(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	merges := bulkMerges(t, s)
+	s := openTestStore(t, vfs.NewMem())
+	merges := newBulkMergeRequests(t, s)
 	var writers sync.WaitGroup
 	var wrote atomic.Int64
 	for w := range 4 {
@@ -196,29 +196,29 @@ func TestIngestWithConcurrentWrites(t *testing.T) {
 	for wrote.Load() < 20 {
 		runtime.Gosched()
 	}
-	s.mergeMany(t, merges)
+	s.bulkMerge(t, merges)
 	writers.Wait()
 	for _, m := range merges {
 		if state := s.get(t, m.Key); len(state.Versions) != 2 {
 			t.Fatalf("%d versions, want the ingested one and the put one", len(state.Versions))
 		}
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 // The commit of a bulk merge also makes items durable that were already present but unsynced.
 func TestIngestSyncsExistingItems(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
-	merges := bulkMerges(t, s)
-	there := merges[7]
-	there.Sync = false
-	s.merge(t, there)
-	if !s.mergeMany(t, merges) {
+	s := openTestStore(t, fs)
+	merges := newBulkMergeRequests(t, s)
+	existing := merges[7]
+	existing.Sync = false
+	s.merge(t, existing)
+	if !s.bulkMerge(t, merges) {
 		t.Fatal("the bulk merge did not use ingestion")
 	}
-	afterCrash(t, fs, func(t *testing.T, s *testStore) {
-		if n := len(s.records(t)); n != len(merges) {
+	checkAfterCrash(t, fs, func(t *testing.T, s *testStore) {
+		if n := len(s.itemRecords(t)); n != len(merges) {
 			t.Errorf("%d of %d items", n, len(merges))
 		}
 	})
@@ -236,59 +236,59 @@ func TestCrashDuringIngest(t *testing.T) {
 			acknowledged bool
 		}
 		var mu sync.Mutex // operations come from Pebble's goroutines too
-		var moments []moment
+		var images []moment
 		var on, acknowledged bool
-		s := open(t, errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		s := openTestStore(t, errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 			mu.Lock()
 			defer mu.Unlock()
 			if on && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
-				moments = append(moments, moment{mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent,
+				images = append(images, moment{mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent,
 					RNG: rng}), acknowledged})
 			}
 			return nil
 		})))
-		tell := func(change func()) {
+		withLock := func(change func()) {
 			mu.Lock()
 			defer mu.Unlock()
 			change()
 		}
-		merges := bulkMerges(t, s)
+		merges := newBulkMergeRequests(t, s)
 		// An earlier unsynced write to the same leaf, which may be lost even if the ingested
 		// SSTables survive.
 		before := merges[0].Key
 		before.Token, before.Partition = before.Token^1, []byte("before")
 		must(t, errors.Join(s.Merge(context.Background(), []MergeRequest{{Key: before, State: s.remoteState(t, "x")}})...))
-		tell(func() { on = true })
-		if !s.mergeMany(t, merges) {
+		withLock(func() { on = true })
+		if !s.bulkMerge(t, merges) {
 			t.Fatal("the bulk merge did not use ingestion")
 		}
-		tell(func() { acknowledged = true })
-		move := Transfer{First: 0, Last: 1<<64 - 1, Group: 3, OriginEpoch: 1}
+		withLock(func() { acknowledged = true })
+		transfer := Transfer{FirstToken: 0, LastToken: 1<<64 - 1, Group: 3, OriginEpoch: 1}
 		must(t, s.TransferLog().SetProgress(context.Background(),
-			TransferProgress{Transfer: move, Source: node(1), Done: true}))
-		must(t, s.TransferLog().MarkComplete(context.Background(), CompletedTransfer{Transfer: move, NumSources: 1}))
-		tell(func() { on = false })
+			TransferProgress{Transfer: transfer, Source: testNodeID(1), Done: true}))
+		must(t, s.TransferLog().MarkComplete(context.Background(), CompletedTransfer{Transfer: transfer, NumSources: 1}))
+		withLock(func() { on = false })
 		seen := make(map[bool]int)
-		for i, m := range moments {
-			re := open(t, m.fs)
-			all := re.records(t)
+		for i, m := range images {
+			recovered := openTestStore(t, m.fs)
+			all := recovered.itemRecords(t)
 			delete(all, string(AppendKey(nil, before)))
-			marks, err := re.TransferLog().Completed()
+			completed, err := recovered.TransferLog().Completed()
 			must(t, err)
-			pulled, err := re.TransferLog().Progress(move)
+			progress, err := recovered.TransferLog().Progress(transfer)
 			must(t, err)
 			whole := len(all) == len(merges)
-			if seen[whole]++; !whole && (len(all) > 0 || m.acknowledged || len(marks)+len(pulled) > 0) {
-				t.Fatalf("crash %d of %d: %d of %d items, acknowledged %t, %d completed transfers", i, len(moments), len(all),
-					len(merges), m.acknowledged, len(marks))
+			if seen[whole]++; !whole && (len(all) > 0 || m.acknowledged || len(completed)+len(progress) > 0) {
+				t.Fatalf("crash %d of %d: %d of %d items, acknowledged %t, %d completed transfers", i, len(images), len(all),
+					len(merges), m.acknowledged, len(completed))
 			}
-			if !re.MerkleTrees().NeedsRecount() {
+			if !recovered.MerkleTrees().NeedsRecount() {
 				t.Fatal("NeedsRecount is false after a crash")
 			}
-			_, err = re.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
+			_, err = recovered.MerkleTrees().Recount(context.Background(), LeafRange{WholeStore: true}, noDelay)
 			must(t, err)
-			re.checkTrees(t)
-			mustClose(t, re)
+			recovered.checkMerkleLeaves(t)
+			mustClose(t, recovered)
 		}
 		if seen[true] < 3 || seen[false] < 3 {
 			t.Errorf("the items survived %d crashes and not %d others, want at least 3 of each", seen[true],
@@ -300,20 +300,20 @@ func TestCrashDuringIngest(t *testing.T) {
 // Open deletes SSTables that a crash left behind before they were ingested.
 func TestOpenRemovesLeftoverIngestFiles(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	merges := bulkMerges(t, s)
-	s.mergeMany(t, merges)
+	s := openTestStore(t, fs)
+	merges := newBulkMergeRequests(t, s)
+	s.bulkMerge(t, merges)
 	s.wantCleanRecount(t, 0) // the recount marks the new store's leaves as verified
 	mustClose(t, s)
 	left, err := fs.Create("/data/node/db/"+ingestFilePrefix+"1.sst", vfs.WriteCategoryUnspecified)
 	must(t, errors.Join(err, left.Close()))
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	names, err := fs.List("/data/node/db")
 	must(t, err)
 	if slices.ContainsFunc(names, isIngestFile) {
 		t.Errorf("ingest files remain in %v", names)
 	}
-	if n := len(s.records(t)); n != len(merges) || s.MerkleTrees().NeedsRecount() {
+	if n := len(s.itemRecords(t)); n != len(merges) || s.MerkleTrees().NeedsRecount() {
 		t.Errorf("%d of %d items, NeedsRecount %t", n, len(merges), s.MerkleTrees().NeedsRecount())
 	}
 }
@@ -326,7 +326,7 @@ func TestIngestOnFailingDisk(t *testing.T) {
 	for nth := int64(1); ; nth++ {
 		mem := vfs.NewCrashableMem()
 		var count atomic.Int64
-		f := &faults{shouldFail: func(op errorfs.Op) bool {
+		f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
 			if op.Kind.ReadOrWrite() != errorfs.OpIsWrite || op.Kind == errorfs.OpFileClose ||
 				op.Kind == errorfs.OpFilePreallocate {
 				return false
@@ -334,22 +334,22 @@ func TestIngestOnFailingDisk(t *testing.T) {
 			n := count.Add(1)
 			return n == nth || n > nth && nth%2 == 0
 		}}
-		s := open(t, errorfs.Wrap(mem, f))
-		s.put(t, key("before", ""), s.write("x"))
-		merges := bulkMerges(t, s)
-		f.on.Store(true)
+		s := openTestStore(t, errorfs.Wrap(mem, f))
+		s.put(t, testKey("before", ""), s.newWrite("x"))
+		merges := newBulkMergeRequests(t, s)
+		f.enabled.Store(true)
 		errs, c := s.StartBulkMerge(context.Background(), merges)
 		err := errors.Join(append(errs, c.Wait(context.Background()))...)
-		f.on.Store(false)
+		f.enabled.Store(false)
 		if err != nil && !errors.Is(err, ErrFailed) {
 			t.Fatalf("operation %d: %v", nth, err)
 		}
 		if closed := s.Close(); (closed != nil) != (s.Err() != nil) {
 			t.Fatalf("operation %d: closed with %v", nth, closed)
 		}
-		afterCrash(t, mem, func(t *testing.T, s *testStore) {
-			wantValues(t, s.get(t, key("before", "")), "x")
-			if n := len(s.records(t)) - 1; n != len(merges) && (n > 0 || err == nil) {
+		checkAfterCrash(t, mem, func(t *testing.T, s *testStore) {
+			wantValues(t, s.get(t, testKey("before", "")), "x")
+			if n := len(s.itemRecords(t)) - 1; n != len(merges) && (n > 0 || err == nil) {
 				t.Fatalf("operation %d, %v: %d of %d items", nth, err, n, len(merges))
 			}
 		})

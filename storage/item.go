@@ -27,7 +27,7 @@ type itemUpdate struct {
 	exists    bool // the item had a record before this update
 	dirty     bool // changed by the current batch
 	// oldRecordInferred is set if the stored record was not read: oldDigest came from the
-	// coordinator, and old is empty. See inferFromPredecessor.
+	// coordinator, and old is empty. See inferItemWithoutRead.
 	oldRecordInferred bool
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
@@ -59,7 +59,7 @@ func (it *itemUpdate) addHintTarget(node NodeID, kind hintKind, since causal.HLC
 	i, found := it.new.findTarget(node)
 	if !found {
 		if len(it.new.hintTargets) == maxHintTargets {
-			return false, &ItemLimitError{What: "hint targets", Value: maxHintTargets + 1, Limit: maxHintTargets}
+			return false, &ItemLimitError{LimitName: "hint targets", Value: maxHintTargets + 1, Limit: maxHintTargets}
 		}
 		t := hintTarget{node: node, kind: kind, createdAt: since, epoch: epoch}
 		it.new.hintTargets = slices.Insert(slices.Clone(it.new.hintTargets), i, t)
@@ -148,10 +148,10 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	// difference.
 	var delta Leaf
 	if it.exists && !it.old.quarantined {
-		delta = delta.minus(itemContribution(it.dbKey, it.oldDigest))
+		delta = delta.minus(leafDeltaForItem(it.dbKey, it.oldDigest))
 	}
 	if !remove && !it.new.quarantined {
-		delta = delta.plus(itemContribution(it.dbKey, ch.digest))
+		delta = delta.plus(leafDeltaForItem(it.dbKey, ch.digest))
 	}
 	if delta != (Leaf{}) {
 		b.addLeafDelta(leafIDForItem(it.dbKey), delta)
@@ -163,7 +163,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 
 // writeItem writes a single item in its own batch, or deletes it if remove is set. The hint quota
 // is enforced for the nodes in quotaTargets (see stage), and sync requests an fsync.
-func (t *itemTable) writeItem(it *itemUpdate, quotaTargets []NodeID, remove, sync bool) (*commit, error) {
+func (t *itemTable) writeItem(it *itemUpdate, quotaTargets []NodeID, remove, sync bool) (*inFlightCommit, error) {
 	b := t.engine.newBatch()
 	b.segmentLogLocked = it.segmentLogLocked
 	if err := t.stage(b, it, quotaTargets, remove); err != nil {

@@ -159,20 +159,20 @@ func QueryBounds(token uint64, partition []byte, from, to *[]byte) (start, end [
 // therefore never looks like a terminator, and "a" sorts before "ab" no matter which key component
 // follows.
 const (
-	escape     = 0x00
-	escapedNul = 0xFF
-	terminator = 0x01
+	escapeByte     = 0x00
+	escapedNul     = 0xFF
+	terminatorByte = 0x01
 )
 
 func appendEscaped(dst, s []byte) []byte {
 	for {
-		i := bytes.IndexByte(s, escape)
+		i := bytes.IndexByte(s, escapeByte)
 		if i < 0 {
 			dst = append(dst, s...)
-			return append(dst, escape, terminator)
+			return append(dst, escapeByte, terminatorByte)
 		}
 		dst = append(dst, s[:i]...)
-		dst = append(dst, escape, escapedNul)
+		dst = append(dst, escapeByte, escapedNul)
 		s = s[i+1:]
 	}
 }
@@ -182,7 +182,7 @@ func appendEscaped(dst, s []byte) []byte {
 func decodeEscaped(b []byte, limit int) (s, rest []byte, err error) {
 	var copied []byte
 	for start := 0; ; {
-		i := bytes.IndexByte(b[start:], escape)
+		i := bytes.IndexByte(b[start:], escapeByte)
 		if i < 0 || start+i+1 >= len(b) {
 			return nil, nil, errors.New("missing terminator")
 		}
@@ -191,7 +191,7 @@ func decodeEscaped(b []byte, limit int) (s, rest []byte, err error) {
 			return nil, nil, fmt.Errorf("longer than %d bytes", limit)
 		}
 		switch b[i+1] {
-		case terminator:
+		case terminatorByte:
 			if copied == nil {
 				return b[:i:i], b[i+2:], nil
 			}

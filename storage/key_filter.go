@@ -13,9 +13,9 @@ const (
 	// keyFilterCacheDivisor sets the size of the key filter to 1/keyFilterCacheDivisor of the block
 	// cache. With a cache of 32 MiB, the filter has 4 MiB, or 10 bits for each of 3.3 million keys.
 	keyFilterCacheDivisor = 8
-	// keyFilterScanPerItem sets how fast the filter is populated. A batch of n writes also scans
-	// n*keyFilterScanPerItem existing keys into the filter.
-	keyFilterScanPerItem = 16
+	// keysScannedPerWrite sets how fast the filter is populated. A batch of n writes also scans
+	// n*keysScannedPerWrite existing keys into the filter.
+	keysScannedPerWrite = 16
 )
 
 // keyFilter is an in-memory Bloom filter of all item keys. It lets a bulk load write new items
@@ -27,7 +27,7 @@ const (
 // forget deleted keys. An overfull filter has more false positives, which only cost extra Pebble
 // lookups.
 //
-// Invariant: the filter contains every stored item key below scannedTo. A writer adds its keys
+// Invariant: the filter contains every stored item key below scanResumeKey. A writer adds its keys
 // after applying them and before releasing their latches. If the filter does not exist yet, the
 // writer adds nothing. Its keys are then in the database before the scan begins, so the scan adds
 // them.
@@ -35,16 +35,16 @@ type keyFilter struct {
 	seed  maphash.Seed
 	words []atomic.Uint64 // each key sets up to five bits of one word
 
-	scanMu    sync.Mutex             // held while advancing the scan; only acquired with TryLock
-	scannedTo atomic.Pointer[[]byte] // the database key at which the scan resumes
+	scanMu        sync.Mutex             // held while advancing the scan; only acquired with TryLock
+	scanResumeKey atomic.Pointer[[]byte] // the database key at which the scan resumes
 }
 
-// All database keys of items are in the range [itemsStart, itemsEnd).
-var itemsStart, itemsEnd = []byte{itemPrefix}, []byte{itemPrefix + 1}
+// All database keys of items are in the range [itemKeysStart, itemKeysEnd).
+var itemKeysStart, itemKeysEnd = []byte{itemPrefix}, []byte{itemPrefix + 1}
 
 func newKeyFilter(sizeBytes int64) *keyFilter {
 	f := &keyFilter{seed: maphash.MakeSeed(), words: make([]atomic.Uint64, sizeBytes/8)}
-	f.scannedTo.Store(&itemsStart)
+	f.scanResumeKey.Store(&itemKeysStart)
 	return f
 }
 
@@ -63,7 +63,7 @@ func (f *keyFilter) add(key []byte) {
 // isAbsent reports whether key is certainly not stored. The caller must hold the key's latch. f may
 // be nil.
 func (f *keyFilter) isAbsent(key []byte) bool {
-	if f == nil || bytes.Compare(key, *f.scannedTo.Load()) >= 0 {
+	if f == nil || bytes.Compare(key, *f.scanResumeKey.Load()) >= 0 {
 		return false
 	}
 	word, mask := f.locate(key)
@@ -82,12 +82,12 @@ func (e *engine) extendKeyFilter(numItems int) {
 		e.keyFilter.CompareAndSwap(nil, newKeyFilter(sizeBytes))
 		f = e.keyFilter.Load()
 	}
-	if bytes.Equal(*f.scannedTo.Load(), itemsEnd) || !f.scanMu.TryLock() {
+	if bytes.Equal(*f.scanResumeKey.Load(), itemKeysEnd) || !f.scanMu.TryLock() {
 		return
 	}
 	defer f.scanMu.Unlock()
-	next, remaining := itemsEnd, numItems*keyFilterScanPerItem
-	err := e.forEachValueSize(*f.scannedTo.Load(), itemsEnd, func(key []byte, _ int) (bool, error) {
+	next, remaining := itemKeysEnd, numItems*keysScannedPerWrite
+	err := e.forEachValueSize(*f.scanResumeKey.Load(), itemKeysEnd, func(key []byte, _ int) (bool, error) {
 		if remaining == 0 {
 			next = slices.Clone(key)
 			return false, nil
@@ -97,7 +97,7 @@ func (e *engine) extendKeyFilter(numItems int) {
 		return true, nil
 	})
 	if err == nil { // after an error, the next call scans the same keys again
-		f.scannedTo.Store(&next)
+		f.scanResumeKey.Store(&next)
 	}
 }
 

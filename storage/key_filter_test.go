@@ -12,7 +12,7 @@ import (
 // checkKeyFilter fails if the key filter reports a stored key as absent. No write may be in flight.
 func (s *testStore) checkKeyFilter(t testing.TB) {
 	t.Helper()
-	for k := range s.records(t) {
+	for k := range s.itemRecords(t) {
 		if s.engine.keyFilter.Load().isAbsent([]byte(k)) {
 			t.Fatalf("the filter reports the stored key %q as absent", k)
 		}
@@ -21,21 +21,21 @@ func (s *testStore) checkKeyFilter(t testing.TB) {
 
 func (s *testStore) isKeyScanComplete() bool {
 	f := s.engine.keyFilter.Load()
-	return f != nil && bytes.Equal(*f.scannedTo.Load(), itemsEnd)
+	return f != nil && bytes.Equal(*f.scanResumeKey.Load(), itemKeysEnd)
 }
 
 // keysPerScanStep is the number of existing keys that the store scans into the key filter for each
 // batch of minItemsForIterator writes, the smallest batch that uses the filter.
-const keysPerScanStep = minItemsForIterator * keyFilterScanPerItem
+const keysPerScanStep = minItemsForIterator * keysScannedPerWrite
 
 func TestKeyFilterScansExistingKeys(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	for i := range 3 {
 		s.putBatch(t, s.newPuts(fmt.Sprint("old", i, "-"), keysPerScanStep, "v"))
 	}
 	mustClose(t, s)
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	s.putBatch(t, s.newPuts("small", minItemsForIterator-1, "v"))
 	if s.engine.keyFilter.Load() != nil {
 		t.Fatal("a small batch created the filter")
@@ -43,7 +43,7 @@ func TestKeyFilterScansExistingKeys(t *testing.T) {
 	steps := 0
 	for ; !s.isKeyScanComplete() && steps < 10; steps++ {
 		s.putBatch(t, s.newPuts(fmt.Sprint("new", steps, "-"), minItemsForIterator, "v"))
-		s.put(t, key(fmt.Sprint("single", steps), ""), s.write("v"))
+		s.put(t, testKey(fmt.Sprint("single", steps), ""), s.newWrite("v"))
 		s.checkKeyFilter(t)
 	}
 	if steps != 4 {
@@ -52,7 +52,7 @@ func TestKeyFilterScansExistingKeys(t *testing.T) {
 	for _, r := range s.putBatch(t, s.newPuts("old1-", keysPerScanStep, "v")) {
 		wantValues(t, r.State, "v,v")
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
@@ -62,12 +62,12 @@ func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
 		t.Fatal("a batched merge did not build the filter")
 	}
 	s.putBatch(t, s.newPuts("batched put", minItemsForIterator, "v"))
-	s.put(t, key("put", ""), s.write("v"))
-	s.merge(t, MergeRequest{Key: key("merge", ""), State: s.remoteState(t, "v")})
-	if !s.accept(t, key("vote", ""), ballot(1, 1), "v") {
+	s.put(t, testKey("put", ""), s.newWrite("v"))
+	s.merge(t, MergeRequest{Key: testKey("merge", ""), State: s.remoteState(t, "v")})
+	if !s.accept(t, testKey("vote", ""), ballot(1, 1), "v") {
 		t.Fatal("the proposal was rejected")
 	}
-	if !s.mergeMany(t, bulkMerges(t, s)) {
+	if !s.bulkMerge(t, newBulkMergeRequests(t, s)) {
 		t.Fatal("the bulk merge was not ingested")
 	}
 	s.checkKeyFilter(t)
@@ -77,12 +77,12 @@ func TestKeyFilterIncludesEveryKindOfWrite(t *testing.T) {
 // key that is wrongly reported as absent also loses a sibling.
 func TestKeyFilterWithConcurrentWriters(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	for i := range 3 {
 		s.putBatch(t, s.newPuts(fmt.Sprint("old", i, "-"), MaxBatchPuts, "v"))
 	}
 	mustClose(t, s)
-	s = open(t, fs, withItemCache(-1))
+	s = openTestStore(t, fs, withItemCache(-1))
 	var wg sync.WaitGroup
 	for writer := range 8 {
 		size := []int{1, minItemsForIterator}[writer%2]
@@ -98,13 +98,13 @@ func TestKeyFilterWithConcurrentWriters(t *testing.T) {
 	wg.Wait()
 	s.checkKeyFilter(t)
 	for i := range 4 * 10 {
-		wantValues(t, s.get(t, key(fmt.Sprint(i/10, "-", i%10, "-0"), "")), "v,v")
+		wantValues(t, s.get(t, testKey(fmt.Sprint(i/10, "-", i%10, "-0"), "")), "v,v")
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 func TestKeyFilterAvoidsReads(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.putBatch(t, s.newPuts("old", MaxBatchPuts, "v"))
 	reads := 0
 	for _, p := range s.newPuts("new", 1000, "v") {
@@ -125,13 +125,13 @@ func TestKeyFilterAvoidsReads(t *testing.T) {
 func TestKeyFilterFalsePositiveRate(t *testing.T) {
 	const keys = 20_000
 	f := newKeyFilter(keys * 10 / 8)
-	f.scannedTo.Store(&itemsEnd)
+	f.scanResumeKey.Store(&itemKeysEnd)
 	for i := range keys {
-		f.add(AppendKey(nil, key(fmt.Sprint(i), "stored")))
+		f.add(AppendKey(nil, testKey(fmt.Sprint(i), "stored")))
 	}
 	falsePositives := 0
 	for i := range keys {
-		if !f.isAbsent(AppendKey(nil, key(fmt.Sprint(i), "absent"))) {
+		if !f.isAbsent(AppendKey(nil, testKey(fmt.Sprint(i), "absent"))) {
 			falsePositives++
 		}
 	}

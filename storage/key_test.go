@@ -17,9 +17,9 @@ func compareKeys(a, b Key) int {
 
 // edgeCaseBytes generates a string of the bytes that matter for escaping. The strings are short, so
 // that many are prefixes of others.
-func edgeCaseBytes(r *rand.Rand, least int) []byte {
+func edgeCaseBytes(r *rand.Rand, minLen int) []byte {
 	alphabet := []byte{0x00, 0x01, 0x02, 'a', 0xFE, 0xFF}
-	b := make([]byte, least+r.IntN(5))
+	b := make([]byte, minLen+r.IntN(5))
 	for i := range b {
 		b[i] = alphabet[r.IntN(len(alphabet))]
 	}
@@ -80,7 +80,7 @@ func TestQueryBounds(t *testing.T) {
 	}
 }
 
-func TestPartitionBounds(t *testing.T) {
+func TestTokenRangeBounds(t *testing.T) {
 	for _, c := range []struct{ first, last, token uint64 }{
 		{0, 0, 0}, {0, 0, 1}, {5, 9, 4}, {5, 9, 5}, {5, 9, 9}, {5, 9, 10},
 		{1 << 63, math.MaxUint64, math.MaxUint64}, {1 << 63, math.MaxUint64, 1<<63 - 1},
@@ -94,7 +94,7 @@ func TestPartitionBounds(t *testing.T) {
 	}
 }
 
-func TestKeyBounds(t *testing.T) {
+func TestKeySizeLimits(t *testing.T) {
 	long := bytes.Repeat([]byte{0}, MaxPartitionKeyBytes)
 	if err := (Key{Partition: long, Sort: long}).Validate(); err != nil {
 		t.Error(err)
@@ -114,7 +114,7 @@ func TestKeyBounds(t *testing.T) {
 }
 
 func FuzzDecodeKey(f *testing.F) {
-	f.Add(AppendKey(nil, key("partition", "sort")))
+	f.Add(AppendKey(nil, testKey("partition", "sort")))
 	f.Add(AppendKey(nil, Key{Partition: []byte{0, 0xFF, 0}, Sort: []byte{0}}))
 	f.Add([]byte{itemPrefix})
 	f.Add([]byte{})
@@ -130,7 +130,7 @@ func FuzzDecodeKey(f *testing.F) {
 }
 
 func FuzzDecodeRangeKey(f *testing.F) {
-	f.Add(AppendRangeKey(nil, key("partition", "")))
+	f.Add(AppendRangeKey(nil, testKey("partition", "")))
 	f.Add(AppendRangeKey(nil, Key{Partition: []byte{0, 1}, Sort: []byte{0xFF, 0}}))
 	f.Add(bytes.Repeat([]byte{0, 0xFF}, 70_000))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -145,7 +145,7 @@ func FuzzDecodeRangeKey(f *testing.F) {
 }
 
 func BenchmarkAppendKey(b *testing.B) {
-	k := key("some partition key", "some sort key")
+	k := testKey("some partition key", "some sort key")
 	buf := make([]byte, 0, 128)
 	b.ReportAllocs()
 	for b.Loop() {

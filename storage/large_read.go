@@ -7,14 +7,14 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// largeRecordBytes is the size above which loading a record counts toward Options.RecordLoadBytes.
+// largeRecordBytes is the size above which loading a record counts toward Options.LargeReadMemoryBytes.
 const largeRecordBytes = 1 << 20
 
 // RecordSize returns the size of an item's record without loading a large one. It returns 0 if the
 // item does not exist or cannot be read.
 func (s *Store) RecordSize(k Key) int {
 	e := s.engine
-	if k.Validate() != nil || e.enter() != nil {
+	if k.Validate() != nil || e.enterOp() != nil {
 		return 0
 	}
 	defer e.ops.exit()
@@ -42,7 +42,7 @@ func (s *Store) RecordSize(k Key) int {
 }
 
 // viewWithinBudget calls visit with the value under key, within the memory limit
-// Options.RecordLoadBytes. It must know the size of a value before loading it, which Pebble's Get
+// Options.LargeReadMemoryBytes. It must know the size of a value before loading it, which Pebble's Get
 // does not allow, so it uses an iterator. A large value is in a blob file or a memtable, so the
 // seek does not load it. If maxBytes is positive, a larger value yields *TooLargeError.
 func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) error) error {
@@ -56,12 +56,12 @@ func (e *engine) viewWithinBudget(key []byte, maxBytes int, visit func([]byte) e
 	if found && maxBytes > 0 && r.valueSize() > maxBytes {
 		return &TooLargeError{Bytes: r.valueSize()}
 	}
-	return r.view(key, found, visit)
+	return r.viewValue(key, found, visit)
 }
 
-// view calls visit with the current value, unless the last seek found nothing. visit must not
+// viewValue calls visit with the current value, unless the last seek found nothing. visit must not
 // retain the value or read another record. key is used only in error messages.
-func (r *pointReader) view(key []byte, found bool, visit func([]byte) error) error {
+func (r *pointReader) viewValue(key []byte, found bool, visit func([]byte) error) error {
 	e := r.engine
 	if !found {
 		if err := r.it.Error(); err != nil {
@@ -69,11 +69,11 @@ func (r *pointReader) view(key []byte, found bool, visit func([]byte) error) err
 		}
 		return nil
 	}
-	if size := int64(r.valueSize()); size > largeRecordBytes && e.opts.RecordLoadBytes > 0 {
+	if size := int64(r.valueSize()); size > largeRecordBytes && e.opts.LargeReadMemoryBytes > 0 {
 		// Waiting here cannot deadlock, even if the caller holds a latch, because goroutines that
 		// hold the semaphore wait only for the disk. Acquire cannot fail, because the context never
 		// ends.
-		size = min(size, e.opts.RecordLoadBytes)
+		size = min(size, e.opts.LargeReadMemoryBytes)
 		_ = e.largeReadMemory.Acquire(context.Background(), size)
 		defer e.largeReadMemory.Release(size)
 	}

@@ -15,9 +15,9 @@ const largeValueBytes = 4 << 20
 // openWithLargeItem returns a store with a 2 MiB memory budget for large reads, and the key of a
 // larger item in a blob file.
 func openWithLargeItem(t *testing.T) (*testStore, Key) {
-	s := open(t, vfs.NewMem(), func(o *Options) { o.RecordLoadBytes, o.CacheBytes = 2<<20, 1<<20 })
-	k := key("large", "")
-	s.put(t, k, s.write(strings.Repeat("v", largeValueBytes)))
+	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.LargeReadMemoryBytes, o.CacheBytes = 2<<20, 1<<20 })
+	k := testKey("large", "")
+	s.put(t, k, s.newWrite(strings.Repeat("v", largeValueBytes)))
 	if err := s.engine.db.Flush(); err != nil {
 		t.Fatal(err)
 	}
@@ -52,14 +52,14 @@ func TestSizeOfLargeRecordIsKnownWithoutLoading(t *testing.T) {
 			t.Errorf("%s reported %d bytes and allocated %d", name, got, allocated)
 		}
 	}
-	if got := s.RecordSize(key("absent", "")); got != 0 {
+	if got := s.RecordSize(testKey("absent", "")); got != 0 {
 		t.Errorf("an absent item has %d bytes", got)
 	}
 }
 
 func TestLargeLoadsWaitForBudget(t *testing.T) {
 	s, k := openWithLargeItem(t)
-	s.put(t, key("small", ""), s.write("v"))
+	s.put(t, testKey("small", ""), s.newWrite("v"))
 	if !s.engine.largeReadMemory.TryAcquire(1) {
 		t.Fatal("the budget is in use")
 	}
@@ -75,7 +75,7 @@ func TestLargeLoadsWaitForBudget(t *testing.T) {
 	if len(loaded) > 0 {
 		t.Error("the large read did not wait")
 	}
-	if small, err := s.engine.read(AppendKey(nil, key("small", ""))); small == nil {
+	if small, err := s.engine.read(AppendKey(nil, testKey("small", ""))); small == nil {
 		t.Errorf("a small read failed meanwhile: %v", err)
 	}
 	s.engine.largeReadMemory.Release(1)
@@ -84,8 +84,8 @@ func TestLargeLoadsWaitForBudget(t *testing.T) {
 	}
 }
 
-func TestBatchOfLargeRecordIsNotDoubled(t *testing.T) {
-	b := open(t, vfs.NewMem()).engine.newBatch()
+func TestLargeBatchDoesNotOverallocate(t *testing.T) {
+	b := openTestStore(t, vfs.NewMem()).engine.newBatch()
 	err := errors.Join(b.Set([]byte("a"), nil, nil), b.reserve(largeValueBytes),
 		b.Set([]byte("b"), make([]byte, largeValueBytes), nil))
 	if got := cap(b.Repr()); err != nil || b.Count() != 2 || got > largeValueBytes*11/10 {
@@ -95,8 +95,8 @@ func TestBatchOfLargeRecordIsNotDoubled(t *testing.T) {
 }
 
 func TestRecordSizeIsNotACacheHit(t *testing.T) {
-	s, k := open(t, vfs.NewMem()), key("small", "")
-	s.put(t, k, s.write("v"))
+	s, k := openTestStore(t, vfs.NewMem()), testKey("small", "")
+	s.put(t, k, s.newWrite("v"))
 	if _, err := s.Get(t.Context(), k); err != nil {
 		t.Fatal(err)
 	}

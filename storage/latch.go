@@ -19,7 +19,7 @@ type stripe struct {
 	// lastSyncCommit is the stripe's last commit that requested an fsync; it may not be durable
 	// yet. It is set before the commit is applied, so a reader that sees the write also sees the
 	// commit. Commits finish in log order, so waiting for the last one covers all earlier ones.
-	lastSyncCommit atomic.Pointer[commit]
+	lastSyncCommit atomic.Pointer[inFlightCommit]
 	// hasUnsyncedWrite is set if the last write to the stripe was not synced. It is guarded by
 	// latch.
 	hasUnsyncedWrite bool

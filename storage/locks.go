@@ -54,7 +54,7 @@ func (acc *Acceptor) ForEachLockedItem(ctx context.Context, visit func(Key, caus
 func (acc *Acceptor) nextLockIndexEntry(
 	ctx context.Context, lower []byte,
 ) (entry []byte, key Key, state causal.State, err error) {
-	if err := acc.engine.enter(); err != nil {
+	if err := acc.engine.enterOp(); err != nil {
 		return nil, key, state, err
 	}
 	defer acc.engine.ops.exit()

@@ -21,18 +21,18 @@ func TestLockIndex(t *testing.T) {
 		}
 	}
 	b := ballot(1, 1)
-	locked := causal.AcquireLock(proposed(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
-	s.accept(t, key("p", "plain"), b, "v")
+	locked := causal.AcquireLock(proposedState(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
+	s.accept(t, testKey("p", "plain"), b, "v")
 	before := s.Identity().Format
-	s.vote(t, key("p", "voted"), register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
+	s.vote(t, testKey("p", "voted"), register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
 	if after := s.Identity().Format; before != linearizableDirFormat || after != indexAndLockDirFormat {
 		t.Errorf("the first lock changed the directory format from %d to %d", before, after)
 	}
-	s.merge(t, MergeRequest{Key: key("p", "repaired"), Policy: causal.Linear, Group: 3, State: locked})
+	s.merge(t, MergeRequest{Key: testKey("p", "repaired"), Policy: causal.Linear, Group: 3, State: locked})
 	want("repaired", "voted")
-	s.accept(t, key("p", "voted"), ballot(2, 1), "w")
+	s.accept(t, testKey("p", "voted"), ballot(2, 1), "w")
 	want("repaired")
-	must(t, s.DropBucket(t.Context(), key("p", "").Bucket))
+	must(t, s.DropBucket(t.Context(), testKey("p", "").Bucket))
 	want()
 	if left, err := s.engine.hasKeys([]byte{lockIndexPrefix}, []byte{lockIndexPrefix + 1}); left || err != nil {
 		t.Errorf("stale entries remain: %t, %v", left, err)
@@ -41,13 +41,13 @@ func TestLockIndex(t *testing.T) {
 
 // A read of a locked item may have to unlock it, so a full disk must not prevent that.
 func TestUnlockUsesDiskReserve(t *testing.T) {
-	mem, k, b := vfs.NewMem(), key("p", ""), ballot(1, 1)
+	mem, k, b := vfs.NewMem(), testKey("p", ""), ballot(1, 1)
 	s := openWithDiskReserve(t, mem)
-	locked := causal.AcquireLock(proposed(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
+	locked := causal.AcquireLock(proposedState(b, "v"), causal.Dot{HLC: causal.HLC(b.Number)}, &causal.Lock{})
 	s.vote(t, k, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: locked})
-	setFree(mem, testReserve-1)
+	setFreeDiskBytes(mem, testDiskReserve-1)
 	s.engine.space.tick()
-	wantFull(t, s.tryPut(key("other", ""), "v"))
+	wantDiskFull(t, s.tryPut(testKey("other", ""), "v"))
 	if !s.prepare(t, k, ballot(2, 1)) || !s.accept(t, k, ballot(2, 1), "w") {
 		t.Error("the unlock was not granted")
 	}

@@ -13,10 +13,10 @@ import (
 )
 
 func TestMergeBatch(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	var merges []MergeRequest
 	for i := range 100 {
-		merges = append(merges, MergeRequest{Key: key(fmt.Sprint(i%40), ""), State: s.remoteState(t, fmt.Sprint(i)),
+		merges = append(merges, MergeRequest{Key: testKey(fmt.Sprint(i%40), ""), State: s.remoteState(t, fmt.Sprint(i)),
 			Sync: i%3 == 0})
 	}
 	merges = append(merges, MergeRequest{State: s.remoteState(t, "no key")})
@@ -31,15 +31,15 @@ func TestMergeBatch(t *testing.T) {
 		t.Errorf("got %v", errs[100])
 	}
 	// If a key occurs several times in a batch, all of its states are merged.
-	wantValues(t, s.get(t, key("7", "")), "7,47,87")
+	wantValues(t, s.get(t, testKey("7", "")), "7,47,87")
 	if errs := s.Merge(context.Background(), nil); len(errs) != 0 {
 		t.Errorf("got %v", errs)
 	}
 }
 
 func TestMergeIsIdempotent(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k, state := key("a", ""), s.remoteState(t, "x")
+	s := openTestStore(t, vfs.NewMem())
+	k, state := testKey("a", ""), s.remoteState(t, "x")
 	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
 	written := s.engine.db.Metrics().WAL.BytesIn
 	s.merge(t, MergeRequest{Key: k, State: state, Sync: true})
@@ -47,7 +47,7 @@ func TestMergeIsIdempotent(t *testing.T) {
 		t.Errorf("%d bytes written for nothing new", more)
 	}
 	wantValues(t, s.get(t, k), "x")
-	s.merge(t, MergeRequest{Key: key("b", "")})
+	s.merge(t, MergeRequest{Key: testKey("b", "")})
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil || len(items) != 1 {
 		t.Errorf("an empty state made a record: %v, %v", items, err)
 	}
@@ -55,8 +55,8 @@ func TestMergeIsIdempotent(t *testing.T) {
 
 // A merge is rejected if its result would have too many versions to be decoded.
 func TestMergeTooManyVersions(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
 	fill := func(first int) causal.State {
 		var state causal.State
 		for i := range causal.MaxVersions {
@@ -76,12 +76,12 @@ func TestMergeTooManyVersions(t *testing.T) {
 	}
 }
 
-// TestDigest checks that StartGetDigest returns the digest of StartGet's state, and the same
+// TestGetDigestMatchesGet checks that StartGetDigest returns the digest of StartGet's state, and the same
 // commit.
-func TestDigest(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	s.put(t, key("there", ""), s.write("x"))
-	for _, k := range []Key{key("there", ""), key("missing", "")} {
+func TestGetDigestMatchesGet(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	s.put(t, testKey("there", ""), s.newWrite("x"))
+	for _, k := range []Key{testKey("there", ""), testKey("missing", "")} {
 		state, _, want, err := s.StartGet(k, 0)
 		if err != nil {
 			t.Fatal(err)
@@ -99,24 +99,24 @@ func TestDigest(t *testing.T) {
 // TestCommitOnDone checks that each OnDone callback runs once, whether it is registered before or after the
 // commit completes.
 func TestCommitOnDone(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	for range 100 {
-		_, c, err := s.Put(context.Background(), PutRequest{Key: key("k", ""), Write: s.write("x"), Sync: true})
+		_, c, err := s.Put(context.Background(), PutRequest{Key: testKey("k", ""), Write: s.newWrite("x"), Sync: true})
 		if err != nil {
 			t.Fatal(err)
 		}
-		told := make(chan error, 3)
+		results := make(chan error, 3)
 		for range 2 {
-			c.OnDone(func(err error) { told <- err })
+			c.OnDone(func(err error) { results <- err })
 		}
 		for range 2 {
-			if err := <-told; err != nil {
+			if err := <-results; err != nil {
 				t.Fatal(err)
 			}
 		}
-		c.OnDone(func(err error) { told <- err })
-		if len(told) != 1 {
-			t.Fatalf("%d callbacks ran immediately on a completed commit, want 1", len(told))
+		c.OnDone(func(err error) { results <- err })
+		if len(results) != 1 {
+			t.Fatalf("%d callbacks ran immediately on a completed commit, want 1", len(results))
 		}
 	}
 	called := false
@@ -129,10 +129,10 @@ func TestCommitOnDone(t *testing.T) {
 // A corrupt record yields an error that identifies its key, never an empty item. The rest of the
 // batch is unaffected.
 func TestCorruptRecord(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	bad, good := key("bad", ""), key("good", "")
-	s.put(t, bad, s.write("x"))
-	s.put(t, good, s.write("y"))
+	s := openTestStore(t, vfs.NewMem())
+	bad, good := testKey("bad", ""), testKey("good", "")
+	s.put(t, bad, s.newWrite("x"))
+	s.put(t, good, s.newWrite("y"))
 	s.setRaw(t, AppendKey(nil, bad), []byte{recordFormat, 1, 2, 3, 4, 5})
 	check := func(what string, err error) {
 		t.Helper()
@@ -146,7 +146,7 @@ func TestCorruptRecord(t *testing.T) {
 	check("get", err)
 	_, _, _, err = s.StartGetDigest(bad)
 	check("digest", err)
-	_, _, err = s.Put(ctx, PutRequest{Key: bad, Write: s.write("z")})
+	_, _, err = s.Put(ctx, PutRequest{Key: bad, Write: s.newWrite("z")})
 	check("put", err)
 	errs := s.Merge(ctx, []MergeRequest{{Key: bad, State: s.remoteState(t, "f")},
 		{Key: good, State: s.remoteState(t, "f"), Sync: true}})
@@ -157,7 +157,7 @@ func TestCorruptRecord(t *testing.T) {
 	wantValues(t, s.get(t, good), "y,f")
 	_, _, err = s.Range(ctx, RangeRequest{Bucket: 7})
 	check("range", err)
-	check("add hint", s.HintStore().Add(ctx, bad, node(1), 1))
+	check("add hint", s.HintStore().Add(ctx, bad, testNodeID(1), 1))
 	_, _, err = s.HintStore().ItemState(ctx, Hint{Key: bad})
 	check("hint", err)
 	_, err = s.AckHint(ctx, Hint{Key: bad}, causal.Digest{}, false)
@@ -170,7 +170,7 @@ func TestCorruptRecord(t *testing.T) {
 func TestMergeReportsOnlyVersion(t *testing.T) {
 	s, quarantined, _ := openWithQuarantinedItem(t, vfs.NewMem())
 	a, b := s.remoteState(t, "a"), s.remoteState(t, "b")
-	w := s.write("replaces a")
+	w := s.newWrite("replaces a")
 	w.Context = a.Context()
 	successor, _ := causal.Mint(causal.Siblings, a, 1000, s.advanceClock(t, time.Millisecond), w)
 	both := causal.Merge(causal.Siblings, a, b)
@@ -190,15 +190,15 @@ func TestMergeReportsOnlyVersion(t *testing.T) {
 		"lww winner":           {policy: causal.LastWriteWins, stored: a, incoming: b, want: true},
 		"lww loser":            {policy: causal.LastWriteWins, stored: b, incoming: a},
 	} {
-		s.merge(t, MergeRequest{Key: key(name, ""), Policy: c.policy, State: c.stored})
-		merges := []MergeRequest{{Key: key(name, ""), Policy: c.policy, State: c.incoming, OnlyVersion: !c.want}}
-		if err := s.Merge(t.Context(), merges)[0]; err != nil || merges[0].OnlyVersion != c.want {
-			t.Errorf("%s: got %t, %v; want %t", name, merges[0].OnlyVersion, err, c.want)
+		s.merge(t, MergeRequest{Key: testKey(name, ""), Policy: c.policy, State: c.stored})
+		merges := []MergeRequest{{Key: testKey(name, ""), Policy: c.policy, State: c.incoming, IsSoleVersion: !c.want}}
+		if err := s.Merge(t.Context(), merges)[0]; err != nil || merges[0].IsSoleVersion != c.want {
+			t.Errorf("%s: got %t, %v; want %t", name, merges[0].IsSoleVersion, err, c.want)
 		}
 	}
 	// A quarantined item may have lost siblings.
 	merges := []MergeRequest{{Key: quarantined, State: a}}
-	if err := s.Merge(t.Context(), merges)[0]; err != nil || merges[0].OnlyVersion {
-		t.Errorf("quarantined item: got %t, %v; want false", merges[0].OnlyVersion, err)
+	if err := s.Merge(t.Context(), merges)[0]; err != nil || merges[0].IsSoleVersion {
+		t.Errorf("quarantined item: got %t, %v; want false", merges[0].IsSoleVersion, err)
 	}
 }

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	metaFormat = 1
-	maxNameLen = 255
+	metaFormat     = 1
+	maxMetaNameLen = 255
 	// MaxMetaSize is the maximum size of a metadata record, in bytes.
 	MaxMetaSize = 64 << 20
 )
@@ -63,8 +63,8 @@ func (e *engine) setMeta(name string, value []byte, sync bool) error {
 }
 
 func checkMeta(name string, value []byte) error {
-	if n := len(name); n < 1 || n > maxNameLen {
-		return &KeySizeError{Part: "metadata record name", Size: n, Min: 1, Max: maxNameLen}
+	if n := len(name); n < 1 || n > maxMetaNameLen {
+		return &KeySizeError{Part: "metadata record name", Size: n, Min: 1, Max: maxMetaNameLen}
 	}
 	if n := len(value); n > MaxMetaSize {
 		return &KeySizeError{Part: "document", Size: n, Max: MaxMetaSize}
@@ -77,7 +77,7 @@ func (s *Store) Meta(name string) ([]byte, error) { return s.engine.getMeta(name
 
 // getMeta reads a metadata record and waits until it is durable.
 func (e *engine) getMeta(name string) ([]byte, error) {
-	if err := e.enter(); err != nil {
+	if err := e.enterOp(); err != nil {
 		return nil, err
 	}
 	defer e.ops.exit()
@@ -140,7 +140,7 @@ func (e *engine) commitMeta(ctx context.Context, sync bool, fill func(*batch) er
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	return e.commitSync(context.WithoutCancel(ctx), func() (*commit, error) {
+	return e.commitSync(context.WithoutCancel(ctx), func() (*inFlightCommit, error) {
 		b := e.newBatch()
 		if err := fill(b); err != nil {
 			return nil, errors.Join(err, b.Close())
@@ -172,7 +172,7 @@ func (e *engine) readMeta(key []byte) ([]byte, error) {
 	}
 	b, err := verifyHeader(key, value, metaFormat)
 	if err != nil {
-		return nil, &CorruptRecordError{Key: key, What: "document", Err: err}
+		return nil, &CorruptRecordError{Key: key, RecordKind: "document", Err: err}
 	}
 	return b, nil
 }
@@ -206,7 +206,7 @@ func (e *engine) viewValue(key []byte, visit func([]byte) error) error {
 // viewValueUpTo is like viewValue, but returns *TooLargeError for a value larger than maxBytes. Zero
 // means no limit.
 func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) error) error {
-	if e.opts.RecordLoadBytes > 0 {
+	if e.opts.LargeReadMemoryBytes > 0 {
 		return e.viewWithinBudget(key, maxBytes, visit)
 	}
 	value, closer, err := e.db.Get(key)
@@ -232,7 +232,7 @@ var errEmptyValue = errors.New("the stored value is empty or its blob file is un
 // unreadable file would otherwise keep failing requests that other replicas can serve. The message
 // may be sent to clients or peers, so it omits the key.
 func (e *engine) readError(key []byte, err error) error {
-	err = fmt.Errorf("failed to read a record%s: %w", keyLocation(key), err)
+	err = fmt.Errorf("failed to read a record%s: %w", describeKeyRedacted(key), err)
 	if isTransient(err) {
 		return fmt.Errorf("storage: %w", err)
 	}

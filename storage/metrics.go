@@ -10,8 +10,8 @@ import (
 
 // Metrics holds storage engine statistics. Counters start at zero on Open.
 type Metrics struct {
-	// DiskBytes is the database's total size on disk, and LogBytes is the write-ahead log's share.
-	DiskBytes, LogBytes uint64
+	// DiskBytes is the database's total size on disk, and WALBytes is the write-ahead log's share.
+	DiskBytes, WALBytes uint64
 	MemTableBytes       uint64
 	// CacheBytes is the size of the block cache. CacheHits and CacheMisses count its lookups.
 	CacheBytes             int64
@@ -27,17 +27,17 @@ type Metrics struct {
 	ReadAmplification int
 	// LevelZeroTables is the number of L0 SSTables. It grows when compactions fall behind.
 	LevelZeroTables int64
-	// LogWritten, BytesFlushed and BytesCompacted count the bytes written to the write-ahead log,
+	// WALBytesWritten, BytesFlushed and BytesCompacted count the bytes written to the write-ahead log,
 	// by flushes, and by compactions. They include blob files, but not blob file rewrites.
-	LogWritten, BytesFlushed, BytesCompacted uint64
+	WALBytesWritten, BytesFlushed, BytesCompacted uint64
 	// WriteDelay is the total time for which writes were delayed because compactions were behind.
 	WriteDelay time.Duration
 	// Fsync is the latency of the log's fsyncs.
-	Fsync Latency
+	Fsync LatencyHistogram
 }
 
-// Latency is a histogram of durations.
-type Latency struct {
+// LatencyHistogram is a histogram of durations.
+type LatencyHistogram struct {
 	Count uint64
 	Sum   time.Duration
 	// Buckets maps each upper bound, in seconds, to the cumulative number of samples.
@@ -58,7 +58,7 @@ func (s *Store) Metrics() Metrics {
 		compacted += l.TableBytesCompacted + l.BlobBytesCompacted - l.BlobBytesFlushed
 	}
 	return Metrics{
-		DiskBytes: diskBytes(m), LogBytes: m.WAL.PhysicalSize,
+		DiskBytes: diskBytes(m), WALBytes: m.WAL.PhysicalSize,
 		MemTableBytes: m.MemTable.Size,
 		CacheBytes:    m.BlockCache.Size, CacheHits: m.BlockCache.Hits, CacheMisses: m.BlockCache.Misses,
 		ItemCacheBytes: s.engine.cache.bytes.Load(), ItemCacheHits: s.engine.cache.hits.Load(),
@@ -66,7 +66,7 @@ func (s *Store) Metrics() Metrics {
 		Flushes:         m.Flush.Count, Compactions: m.Compact.Count,
 		CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReadAmplification:   m.ReadAmp(), LevelZeroTables: m.Levels[0].TablesCount,
-		LogWritten: m.WAL.BytesWritten, BytesFlushed: flushed, BytesCompacted: compacted,
+		WALBytesWritten: m.WAL.BytesWritten, BytesFlushed: flushed, BytesCompacted: compacted,
 		WriteDelay: time.Duration(s.engine.throttle.totalDelay.Load()),
 		Fsync:      latencyFromHistogram(m.LogWriter.FsyncLatency),
 	}
@@ -78,12 +78,12 @@ func diskBytes(m *pebble.Metrics) uint64 {
 }
 
 // latencyFromHistogram converts a Pebble histogram, whose unit is nanoseconds.
-func latencyFromHistogram(h prometheus.Histogram) Latency {
+func latencyFromHistogram(h prometheus.Histogram) LatencyHistogram {
 	var m dto.Metric
 	if h == nil || h.Write(&m) != nil {
-		return Latency{}
+		return LatencyHistogram{}
 	}
-	l := Latency{
+	l := LatencyHistogram{
 		Count:   m.GetHistogram().GetSampleCount(),
 		Sum:     time.Duration(m.GetHistogram().GetSampleSum()),
 		Buckets: make(map[float64]uint64, len(m.GetHistogram().GetBucket())),

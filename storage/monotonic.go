@@ -15,7 +15,7 @@ type monotonicValue struct {
 
 // raiseMonotonic durably sets m to the given value, unless m is already higher.
 func (e *engine) raiseMonotonic(ctx context.Context, m *monotonicValue, to uint64) error {
-	err := e.commitSync(ctx, func() (*commit, error) {
+	err := e.commitSync(ctx, func() (*inFlightCommit, error) {
 		if to <= m.applied {
 			return e.syncBarrier(metaStripe)
 		}
@@ -40,7 +40,7 @@ func (e *engine) loadMonotonic(m *monotonicValue, key []byte) error {
 		return err
 	}
 	if len(b) != 8 {
-		return e.fail(&CorruptRecordError{Key: key, What: "mark", Err: errTruncated})
+		return e.fail(&CorruptRecordError{Key: key, RecordKind: "mark", Err: errTruncated})
 	}
 	m.applied = binary.BigEndian.Uint64(b)
 	m.durable.Store(m.applied)

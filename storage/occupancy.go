@@ -14,19 +14,19 @@ const leavesPerBlock = 64
 // leafOccupancy counts nonempty Merkle leaves by bucket and block (leavesPerBlock consecutive
 // leaves). During a rebalance, a node checks many times per second for data in partitions that it
 // does not own; checking each leaf would be hundreds of times slower.
-type leafOccupancy struct{ buckets sync.Map } // bucket ID -> *blockCounts
+type leafOccupancy struct{ buckets sync.Map } // bucket ID -> *occupiedLeafCounts
 
-// blockCounts holds the number of nonempty leaves in each block of one bucket.
-type blockCounts [LeafCount / leavesPerBlock]atomic.Int32
+// occupiedLeafCounts holds the number of nonempty leaves in each block of one bucket.
+type occupiedLeafCounts [LeafCount / leavesPerBlock]atomic.Int32
 
 // add adjusts the number of nonempty leaves in the block that contains leaf k. n is 1 if the leaf
 // became nonempty, and -1 if it became empty.
 func (f *leafOccupancy) add(k leafID, n int32) {
 	b, ok := f.buckets.Load(k.bucket)
 	if !ok {
-		b, _ = f.buckets.LoadOrStore(k.bucket, new(blockCounts))
+		b, _ = f.buckets.LoadOrStore(k.bucket, new(occupiedLeafCounts))
 	}
-	b.(*blockCounts)[k.leaf/leavesPerBlock].Add(n)
+	b.(*occupiedLeafCounts)[k.leaf/leavesPerBlock].Add(n)
 }
 
 // drop removes a bucket's counters. The bucket must not change concurrently.
@@ -47,7 +47,7 @@ func (f *leafOccupancy) nonemptyBuckets() (buckets []uint64) {
 // anyOccupied reports whether any leaf in [first, last] is nonempty. It calls isOccupied only for
 // leaves in blocks that the range covers partially.
 func (f *leafOccupancy) anyOccupied(bucket uint64, first, last int, isOccupied func(leaf int) bool) (found bool) {
-	f.eachOccupied(bucket, first, last, func(first, last int) bool {
+	f.forEachOccupiedBlock(bucket, first, last, func(first, last int) bool {
 		found = last-first == leavesPerBlock-1
 		for ; !found && first <= last; first++ {
 			found = isOccupied(first)
@@ -57,16 +57,16 @@ func (f *leafOccupancy) anyOccupied(bucket uint64, first, last int, isOccupied f
 	return found
 }
 
-// eachOccupied calls visit for each nonempty block of leaves that overlaps [first, last], passing
+// forEachOccupiedBlock calls visit for each nonempty block of leaves that overlaps [first, last], passing
 // the bounds of the overlap. It stops when visit returns false.
-func (f *leafOccupancy) eachOccupied(bucket uint64, first, last int, visit func(first, last int) bool) {
+func (f *leafOccupancy) forEachOccupiedBlock(bucket uint64, first, last int, visit func(first, last int) bool) {
 	b, ok := f.buckets.Load(bucket)
 	if !ok {
 		return
 	}
 	for end := 0; first <= last; first = end + 1 {
 		end = min(first|(leavesPerBlock-1), last)
-		if b.(*blockCounts)[first/leavesPerBlock].Load() != 0 && !visit(first, end) {
+		if b.(*occupiedLeafCounts)[first/leavesPerBlock].Load() != 0 && !visit(first, end) {
 			return
 		}
 	}

@@ -13,30 +13,30 @@ func (t *leafIndex) hasOccupiedLeaf(bucket uint64, first, last int) bool {
 // The occupancy index agrees with a scan of every leaf in the range.
 func TestLeafOccupancy(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	trees, there := newLeafIndex(), make(map[leafID]bool)
+	trees, occupied := newLeafIndex(), make(map[leafID]bool)
 	found := 0
 	for step := range 20_000 {
 		k := leafID{uint64(rng.IntN(3)), uint16(rng.IntN(8 * leavesPerBlock))}
 		switch {
 		case step%5000 == 4999:
 			trees.drop(k.bucket)
-			for other := range there {
+			for other := range occupied {
 				if other.bucket == k.bucket {
-					delete(there, other)
+					delete(occupied, other)
 				}
 			}
 		case rng.IntN(20) == 0:
 			trees.set(k, Leaf{Items: int64(1 + rng.IntN(3))})
-			there[k] = true
+			occupied[k] = true
 		default:
 			trees.set(k, Leaf{})
-			delete(there, k)
+			delete(occupied, k)
 		}
 		first := rng.IntN(8 * leavesPerBlock)
 		last := min(first+rng.IntN(3*leavesPerBlock), 8*leavesPerBlock-1)
 		want := false
 		for leaf := first; leaf <= last; leaf++ {
-			want = want || there[leafID{k.bucket, uint16(leaf)}]
+			want = want || occupied[leafID{k.bucket, uint16(leaf)}]
 		}
 		if got := trees.hasOccupiedLeaf(k.bucket, first, last); got != want {
 			t.Fatalf("step %d, bucket %d, leaves %d to %d: %v, want %v", step, k.bucket, first, last, got, want)

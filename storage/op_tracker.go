@@ -9,12 +9,12 @@ import (
 // opTracker counts in-flight operations and rejects new ones once it is closed. It ensures that
 // nothing uses Pebble after Close.
 type opTracker struct {
-	inFlight *atomic.Int64 // number of in-flight operations, plus the trackerClosed bit
+	inFlight *atomic.Int64 // number of in-flight operations, plus the trackerClosedBit bit
 	drained  chan struct{} // signaled once the tracker is closed and no operation is in flight
 }
 
-// trackerClosed is the bit of opTracker.inFlight that close sets.
-const trackerClosed = 1 << 62
+// trackerClosedBit is the bit of opTracker.inFlight that close sets.
+const trackerClosedBit = 1 << 62
 
 func newOpTracker() opTracker {
 	return opTracker{inFlight: new(atomic.Int64), drained: make(chan struct{}, 1)}
@@ -22,7 +22,7 @@ func newOpTracker() opTracker {
 
 // enter registers an operation, or returns ErrClosed. On success, the caller must call exit.
 func (g opTracker) enter() error {
-	if g.inFlight.Add(1)&trackerClosed != 0 {
+	if g.inFlight.Add(1)&trackerClosedBit != 0 {
 		g.exit()
 		return ErrClosed
 	}
@@ -30,7 +30,7 @@ func (g opTracker) enter() error {
 }
 
 func (g opTracker) exit() {
-	if g.inFlight.Add(-1) == trackerClosed {
+	if g.inFlight.Add(-1) == trackerClosedBit {
 		// The tracker is closed and no operation is in flight. Each rejected call to enter also
 		// calls exit, so this branch can run many times. Notify drops the extra signals.
 		workers.Notify(g.drained)
@@ -42,10 +42,10 @@ func (g opTracker) exit() {
 func (g opTracker) close() bool {
 	for {
 		n := g.inFlight.Load()
-		if n&trackerClosed != 0 {
+		if n&trackerClosedBit != 0 {
 			return false
 		}
-		if g.inFlight.CompareAndSwap(n, n|trackerClosed) {
+		if g.inFlight.CompareAndSwap(n, n|trackerClosedBit) {
 			if n > 0 {
 				<-g.drained
 			}

@@ -13,10 +13,10 @@ import (
 // position at startup is therefore at least that of every synced change, unless the directory was
 // rolled back or the log lost data.
 type LogPosition struct {
-	engine     *engine
-	openSeqNum uint64 // Pebble's sequence number at Open
-	// openPosition is the log position at Open: openSeqNum plus offset.
-	openPosition uint64
+	engine       *engine
+	seqNumAtOpen uint64 // Pebble's sequence number at Open
+	// positionAtOpen is the log position at Open: seqNumAtOpen plus offset.
+	positionAtOpen uint64
 	// offset is added to Pebble's sequence numbers to form positions. AdvanceTo raises it after a
 	// disk rollback. Only its durable value is used.
 	offset monotonicValue
@@ -26,7 +26,7 @@ type LogPosition struct {
 }
 
 // AtOpen is the position of the log when the directory was opened.
-func (p *LogPosition) AtOpen() uint64 { return p.openPosition }
+func (p *LogPosition) AtOpen() uint64 { return p.positionAtOpen }
 
 // Acknowledged returns the log position after the last item write that this process made durable,
 // or 0 if there is none or the store has failed. Barring a rollback, the log position will be at
@@ -42,7 +42,7 @@ func (p *LogPosition) Acknowledged() uint64 {
 // directory is opened again. A node calls it after detecting a disk rollback, because its peers
 // still remember the higher position.
 func (p *LogPosition) AdvanceTo(to uint64) error {
-	return p.engine.raiseMonotonic(context.Background(), &p.offset, max(to, p.openSeqNum)-p.openSeqNum)
+	return p.engine.raiseMonotonic(context.Background(), &p.offset, max(to, p.seqNumAtOpen)-p.seqNumAtOpen)
 }
 
 // load determines the log position during Open. It applies an empty batch, which receives
@@ -55,8 +55,8 @@ func (p *LogPosition) load() error {
 	if err := errors.Join(probe.LogData(nil, nil), p.engine.db.Apply(probe, pebble.NoSync)); err != nil {
 		return p.engine.fail(err)
 	}
-	p.openSeqNum = uint64(probe.SeqNum())
-	p.openPosition = p.openSeqNum + p.offset.durable.Load()
+	p.seqNumAtOpen = uint64(probe.SeqNum())
+	p.positionAtOpen = p.seqNumAtOpen + p.offset.durable.Load()
 	return probe.Close()
 }
 
@@ -64,7 +64,7 @@ func (p *LogPosition) load() error {
 // larger than half a memtable, Pebble takes over its contents, and the batch no longer reports a
 // sequence number. In that case, setEndSeqNum applies an empty marker batch and uses that batch's
 // number.
-func (e *engine) setEndSeqNum(c *commit) error {
+func (e *engine) setEndSeqNum(c *inFlightCommit) error {
 	switch seqNum := uint64(c.batch.SeqNum()); {
 	case len(c.batch.recordChanges) == 0 && len(c.batch.promiseChanges) == 0:
 	case seqNum > 0:

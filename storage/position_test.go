@@ -15,11 +15,11 @@ import (
 func TestPositionDetectsRollback(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	fs := vfs.NewCrashableMem()
-	told := uint64(0)
+	acked := uint64(0)
 	for run := range 40 {
-		s := open(t, fs)
-		if s.LogPosition().AtOpen() < told {
-			t.Fatalf("run %d: the log is at %d, and %d was acknowledged", run, s.LogPosition().AtOpen(), told)
+		s := openTestStore(t, fs)
+		if s.LogPosition().AtOpen() < acked {
+			t.Fatalf("run %d: the log is at %d, and %d was acknowledged", run, s.LogPosition().AtOpen(), acked)
 		}
 		if s.LogPosition().Acknowledged() != 0 {
 			t.Fatalf("run %d has acknowledged %d before any write", run, s.LogPosition().Acknowledged())
@@ -33,19 +33,19 @@ func TestPositionDetectsRollback(t *testing.T) {
 			if rng.IntN(80) == 0 {
 				value = strings.Repeat("x", 700<<10) // over half a memtable, so Pebble takes its large-batch path
 			}
-			s.overwrite(t, key("a", fmt.Sprint(i)), value)
-			if now := s.LogPosition().Acknowledged(); now <= told {
-				t.Fatalf("run %d: the position went from %d to %d with a write", run, told, now)
+			s.overwrite(t, testKey("a", fmt.Sprint(i)), value)
+			if now := s.LogPosition().Acknowledged(); now <= acked {
+				t.Fatalf("run %d: the position went from %d to %d with a write", run, acked, now)
 			}
-			told = s.LogPosition().Acknowledged()
+			acked = s.LogPosition().Acknowledged()
 			if rng.IntN(10) == 0 {
 				must(t, s.engine.db.Flush())
 			}
 		}
-		old := open(t, copied)
-		if old.LogPosition().AtOpen() >= told {
+		old := openTestStore(t, copied)
+		if old.LogPosition().AtOpen() >= acked {
 			t.Errorf("run %d: a copy without the last write opens at %d, and %d was acknowledged", run,
-				old.LogPosition().AtOpen(), told)
+				old.LogPosition().AtOpen(), acked)
 		}
 		mustClose(t, old)
 		switch rng.IntN(3) {
@@ -64,8 +64,8 @@ func TestPositionDetectsRollback(t *testing.T) {
 // Neither a later call with a lower value nor an immediate crash undoes that.
 func TestLogPositionAdvanceTo(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
-	s.overwrite(t, key("a", ""), "x")
+	s := openTestStore(t, fs)
+	s.overwrite(t, testKey("a", ""), "x")
 	before := s.LogPosition().Acknowledged()
 	must(t, s.LogPosition().AdvanceTo(before+1000))
 	must(t, s.LogPosition().AdvanceTo(before+500))
@@ -73,11 +73,11 @@ func TestLogPositionAdvanceTo(t *testing.T) {
 	if now := s.LogPosition().Acknowledged(); now < before+900 {
 		t.Errorf("the position is %d, after %d was asked for", now, before+1000)
 	}
-	afterCrash(t, fs, func(t *testing.T, again *testStore) {
+	checkAfterCrash(t, fs, func(t *testing.T, again *testStore) {
 		if again.LogPosition().AtOpen() < before+1000 {
 			t.Errorf("opened at %d, want %d or more", again.LogPosition().AtOpen(), before+1000)
 		}
-		again.overwrite(t, key("a", ""), "y")
+		again.overwrite(t, testKey("a", ""), "y")
 		if again.LogPosition().Acknowledged() <= again.LogPosition().AtOpen() {
 			t.Errorf("acknowledged %d, opened at %d", again.LogPosition().Acknowledged(),
 				again.LogPosition().AtOpen())
@@ -88,10 +88,10 @@ func TestLogPositionAdvanceTo(t *testing.T) {
 // A SetMetaNoSync write becomes durable with the next synced write.
 func TestSetMetaNoSync(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	must(t, s.SetMetaNoSync("a", []byte("1")))
-	s.overwrite(t, key("a", ""), "x")
-	afterCrash(t, fs, func(t *testing.T, again *testStore) {
+	s.overwrite(t, testKey("a", ""), "x")
+	checkAfterCrash(t, fs, func(t *testing.T, again *testStore) {
 		if b, err := again.Meta("a"); err != nil || string(b) != "1" {
 			t.Errorf("%q, %v", b, err)
 		}

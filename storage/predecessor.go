@@ -17,9 +17,9 @@ import (
 // If the leaf hashes ever matched although the items differ, the replica could discard a version.
 // The Siblings policy must never do that, so it does not use predecessors.
 
-const predecessorSize = merkle.HashSize + len(causal.Digest{})
+const predecessorHashesSize = merkle.HashSize + len(causal.Digest{})
 
-// predecessor returns PutResult.Predecessor for a put that is about to replace it.old. The result
+// predecessorHashes returns PutResult.PredecessorHashes for a put that is about to replace it.old. The result
 // is the hash of the item's Merkle leaf followed by the digest of the old state, or nil if replicas
 // must read the item. The caller must hold the item's latch.
 //
@@ -27,31 +27,31 @@ const predecessorSize = merkle.HashSize + len(causal.Digest{})
 // values, see summary.go), and a replica that skipped the read would not know to delete the
 // summary. The result is also nil once this process has found corruption, because a leaf's hash may
 // then omit a corrupt item that is still served from the cache.
-func (s *Store) predecessor(it *itemUpdate, p *PutRequest) []byte {
+func (s *Store) predecessorHashes(it *itemUpdate, p *PutRequest) []byte {
 	if p.Policy != causal.LastWriteWins || p.TTLUpdate.IsTouch() || !it.exists ||
 		s.trees.NeedsRecount() || s.engine.corruptKeys.sawCorruption.Load() ||
 		it.old.isSummary || recordSize(&it.old) >= s.engine.opts.minSummarizedBytes {
 		return nil
 	}
 	leaf := s.engine.merkleLeaves.get(leafIDForItem(it.dbKey))
-	return append(merkle.AppendHashes(make([]byte, 0, predecessorSize), leaf.Hash), it.oldDigest[:]...)
+	return append(merkle.AppendHashes(make([]byte, 0, predecessorHashesSize), leaf.Hash), it.oldDigest[:]...)
 }
 
-// inferFromPredecessor prepares to overwrite an item without reading it. If the Merkle leaf hash in
-// m.Predecessor equals the local one, this replica holds the state that the coordinator replaced.
+// inferItemWithoutRead prepares to overwrite an item without reading it. If the Merkle leaf hash in
+// m.PredecessorHashes equals the local one, this replica holds the state that the coordinator replaced.
 // The result then has that state's digest, but not the state itself.
 //
 // The result is nil if the item must be read after all. That is always so while the node has any
 // hints, because a blind overwrite would lose the record's list of hint targets. The caller must
 // hold the item's latch, and must not change the item twice in one batch.
-func (s *Store) inferFromPredecessor(m *MergeRequest) *itemUpdate {
-	if len(m.Predecessor) != predecessorSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
+func (s *Store) inferItemWithoutRead(m *MergeRequest) *itemUpdate {
+	if len(m.PredecessorHashes) != predecessorHashesSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
 		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {
 		return nil
 	}
 	leaf := s.engine.merkleLeaves.get(leafID{m.Key.Bucket, uint16(LeafOf(m.Key.Token))})
 	var buf [merkle.HashSize]byte
-	digest, equal := bytes.CutPrefix(m.Predecessor, merkle.AppendHashes(buf[:0], leaf.Hash))
+	digest, equal := bytes.CutPrefix(m.PredecessorHashes, merkle.AppendHashes(buf[:0], leaf.Hash))
 	if !equal {
 		return nil
 	}

@@ -12,30 +12,30 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// openRecounted opens an uncached store whose Merkle leaves are verified.
-func openRecounted(t *testing.T) *testStore {
+// openWithVerifiedLeaves opens an uncached store whose Merkle leaves are verified.
+func openWithVerifiedLeaves(t *testing.T) *testStore {
 	t.Helper()
-	s := open(t, vfs.NewMem(), withItemCache(-1))
-	_, err := s.MerkleTrees().Recount(t.Context(), LeafRange{All: true}, noDelay)
+	s := openTestStore(t, vfs.NewMem(), withItemCache(-1))
+	_, err := s.MerkleTrees().Recount(t.Context(), LeafRange{WholeStore: true}, noDelay)
 	must(t, err)
 	return s
 }
 
-// coordinate writes a value, and returns the merge that replicates the write.
-func (s *testStore) coordinate(t *testing.T, k Key, policy causal.Policy, value string) MergeRequest {
+// coordinatePut writes a value, and returns the merge that replicates the write.
+func (s *testStore) coordinatePut(t *testing.T, k Key, policy causal.Policy, value string) MergeRequest {
 	t.Helper()
-	r, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: policy, Write: s.write(value)})
+	r, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: policy, Write: s.newWrite(value)})
 	must(t, err)
 	return MergeRequest{
-		Key: k, Policy: policy, State: r.State, NewWriteTimestamp: r.Version.Dot.HLC, Predecessor: r.Predecessor,
+		Key: k, Policy: policy, State: r.State, NewWriteTimestamp: r.Version.Dot.HLC, PredecessorHashes: r.PredecessorHashes,
 	}
 }
 
 // A replica can skip reading the record that a merge overwrites if the coordinator's Predecessor
 // shows that both nodes had the same Merkle leaf. To detect a read, the test corrupts the replica's
 // old record.
-func TestPredecessorReplacesRead(t *testing.T) {
-	k := sameLeaf("p", 0)
+func TestPredecessorAvoidsRecordRead(t *testing.T) {
+	k := keyInSameLeaf("p", 0)
 	for _, c := range []struct {
 		name     string
 		policy   causal.Policy
@@ -45,10 +45,10 @@ func TestPredecessorReplacesRead(t *testing.T) {
 		{"equal leaves", causal.LastWriteWins, func(*testing.T, *testStore, *testStore) {}, false},
 		{"siblings", causal.Siblings, func(*testing.T, *testStore, *testStore) {}, true},
 		{"another item differs", causal.LastWriteWins, func(t *testing.T, _, r *testStore) {
-			r.put(t, sameLeaf("p", 1), r.write("v"))
+			r.put(t, keyInSameLeaf("p", 1), r.newWrite("v"))
 		}, true},
 		{"the replica has a hint", causal.LastWriteWins, func(t *testing.T, _, r *testStore) {
-			r.put(t, bucketKey(8, "hinted", ""), r.write("v"), node(1))
+			r.put(t, bucketKey(8, "hinted", ""), r.newWrite("v"), testNodeID(1))
 		}, true},
 		{"the replica's leaves are unverified", causal.LastWriteWins, func(_ *testing.T, _, r *testStore) {
 			r.trees.needsRecount.Store(true)
@@ -58,7 +58,7 @@ func TestPredecessorReplacesRead(t *testing.T) {
 		}, true},
 		{"the coordinator has found corruption", causal.LastWriteWins, func(t *testing.T, c, _ *testStore) {
 			other := bucketKey(8, "corrupt", "")
-			c.put(t, other, c.write("v"))
+			c.put(t, other, c.newWrite("v"))
 			must(t, c.FaultInjector().InjectCorruption(t.Context(), other))
 			c.wantCorruptRecordErrors(t, other)
 		}, true},
@@ -67,37 +67,37 @@ func TestPredecessorReplacesRead(t *testing.T) {
 		}, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			coordinator, replica := openRecounted(t), openRecounted(t)
-			replica.merge(t, coordinator.coordinate(t, k, c.policy, "old"))
+			coordinator, replica := openWithVerifiedLeaves(t), openWithVerifiedLeaves(t)
+			replica.merge(t, coordinator.coordinatePut(t, k, c.policy, "old"))
 			must(t, replica.FaultInjector().InjectCorruption(t.Context(), k))
 			c.prepare(t, coordinator, replica)
-			err := replica.Merge(t.Context(), []MergeRequest{coordinator.coordinate(t, k, c.policy, "new")})[0]
+			err := replica.Merge(t.Context(), []MergeRequest{coordinator.coordinatePut(t, k, c.policy, "new")})[0]
 			if read := errors.As(err, new(*CorruptRecordError)); read != c.wantRead {
 				t.Fatalf("got error %v; want a read of the old record: %t", err, c.wantRead)
 			}
 			if !c.wantRead {
 				wantValues(t, replica.get(t, k), "new")
-				replica.checkTrees(t)
+				replica.checkMerkleLeaves(t)
 			}
 		})
 	}
 }
 
-// MergeRequest.Predecessor is only an optimization: a replica that uses it must match one that does
+// MergeRequest.PredecessorHashes is only an optimization: a replica that uses it must match one that does
 // not receive it. Two coordinators write to items of one Merkle leaf, and their messages are
 // delayed, repeated and batched.
 func TestPredecessorsDoNotChangeResults(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	coordinators := []*testStore{openRecounted(t), openRecounted(t)}
-	replica, oracle := openRecounted(t), openRecounted(t)
+	coordinators := []*testStore{openWithVerifiedLeaves(t), openWithVerifiedLeaves(t)}
+	replica, oracle := openWithVerifiedLeaves(t), openWithVerifiedLeaves(t)
 	var sent, pending []MergeRequest
 	inferred := 0
 	for step := range 2000 {
 		for _, c := range coordinators {
 			c.time.advance(time.Millisecond)
 		}
-		k := sameLeaf("p", rng.IntN(3))
-		m := coordinators[rng.IntN(2)].coordinate(t, k, causal.LastWriteWins, fmt.Sprint(step))
+		k := keyInSameLeaf("p", rng.IntN(3))
+		m := coordinators[rng.IntN(2)].coordinatePut(t, k, causal.LastWriteWins, fmt.Sprint(step))
 		sent, pending = append(sent, m), append(pending, m)
 		if rng.IntN(3) == 0 {
 			continue
@@ -106,23 +106,23 @@ func TestPredecessorsDoNotChangeResults(t *testing.T) {
 			pending = append(pending, sent[max(0, len(sent)-1-rng.IntN(5))])
 		}
 		rng.Shuffle(len(pending), func(i, j int) { pending[i], pending[j] = pending[j], pending[i] })
-		if len(pending) == 1 && replica.inferFromPredecessor(&pending[0]) != nil {
+		if len(pending) == 1 && replica.inferItemWithoutRead(&pending[0]) != nil {
 			inferred++
 		}
 		for _, s := range append(coordinators, replica) {
 			must(t, errors.Join(s.Merge(t.Context(), pending)...))
 		}
 		for _, m := range pending {
-			m.Predecessor = nil
+			m.PredecessorHashes = nil
 			oracle.merge(t, m)
 		}
 		for _, m := range pending {
-			wantValues(t, replica.get(t, m.Key), values(oracle.get(t, m.Key)))
-			wantValues(t, coordinators[0].get(t, m.Key), values(replica.get(t, m.Key)))
+			wantValues(t, replica.get(t, m.Key), joinedValues(oracle.get(t, m.Key)))
+			wantValues(t, coordinators[0].get(t, m.Key), joinedValues(replica.get(t, m.Key)))
 		}
 		pending = nil
 	}
-	replica.checkTrees(t)
+	replica.checkMerkleLeaves(t)
 	if inferred < 100 {
 		t.Errorf("only %d merges could use their predecessor", inferred)
 	}

@@ -84,7 +84,7 @@ func (pt *promiseTable) load(it *itemUpdate) error {
 			if it.promise.storedBallot, err = decodePromise(key, value); err != nil {
 				pt.engine.logger.Error("corrupt Paxos promise; replacing it with a promise for a higher ballot",
 					"key", key, "error", err)
-				if err := pt.promiseAboveAllClocks(it); err != nil {
+				if err := pt.promiseFutureBallot(it); err != nil {
 					return err
 				}
 			}
@@ -95,10 +95,10 @@ func (pt *promiseTable) load(it *itemUpdate) error {
 	return nil
 }
 
-// promiseAboveAllClocks promises a ballot higher than any that a node can have proposed so far.
+// promiseFutureBallot promises a ballot higher than any that a node can have proposed so far.
 // Ballot numbers are timestamps, so it uses the current time plus the maximum clock offset. It is
 // called when the item's promises may have been lost.
-func (pt *promiseTable) promiseAboveAllClocks(it *itemUpdate) error {
+func (pt *promiseTable) promiseFutureBallot(it *itemUpdate) error {
 	clock := pt.engine.clock.Load()
 	if clock == nil {
 		return ErrNoClock

@@ -14,33 +14,33 @@ import (
 func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
-	s.nextSegment(t)
+	s.finishSegment(t)
 	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Peek()) + 2*n, Actor: 1} }
 	first, second := ballot(1), ballot(2)
 	for _, name := range []string{"undecided", "chosen", "overwritten", "both chosen", "discarded"} {
-		s.accept(t, key(name, ""), first, "x")
+		s.accept(t, testKey(name, ""), first, "x")
 		if name != "undecided" {
-			s.SegmentLog().ResolveProposal(key(name, ""), first, true)
+			s.SegmentLog().ResolveProposal(testKey(name, ""), first, true)
 		}
 	}
-	s.accept(t, key("overwritten", ""), second, "y")
-	s.accept(t, key("both chosen", ""), second, "y")
-	s.SegmentLog().ResolveProposal(key("both chosen", ""), second, true)
+	s.accept(t, testKey("overwritten", ""), second, "y")
+	s.accept(t, testKey("both chosen", ""), second, "y")
+	s.SegmentLog().ResolveProposal(testKey("both chosen", ""), second, true)
 	for name, chosen := range map[string]bool{"discarded": false, "stored elsewhere": true} {
-		s.SegmentLog().RecordState(key(name, ""), proposed(second, "y"))
-		s.SegmentLog().ResolveProposal(key(name, ""), second, chosen)
+		s.SegmentLog().RecordState(testKey(name, ""), proposedState(second, "y"))
+		s.SegmentLog().ResolveProposal(testKey(name, ""), second, chosen)
 	}
-	shown := s.segmentItems(t, s.nextSegment(t), s.ProcessID())
+	states := s.segmentItems(t, s.finishSegment(t), s.ProcessID())
 	for name, want := range map[string][]string{
 		"undecided": {"x"}, "chosen": {"x", "commit"}, "overwritten": {"x", "commit", "y"},
 		"both chosen": {"y", "commit"}, "discarded": {"x", "commit"}, "stored elsewhere": {"y", "commit"},
 	} {
 		var got []string
-		for i, state := range shown[name] {
-			if i > 0 && IsCommitRecord(state, shown[name][i-1]) {
+		for i, state := range states[name] {
+			if i > 0 && IsCommitRecord(state, states[name][i-1]) {
 				got = append(got, "commit")
 			} else {
-				got = append(got, values(state))
+				got = append(got, joinedValues(state))
 			}
 		}
 		if !slices.Equal(got, want) {
@@ -48,7 +48,7 @@ func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 		}
 	}
 	must(t, s.SegmentLog().Disable(t.Context()))
-	if notes := s.segments.numEntries.Load(); notes != 0 {
-		t.Errorf("%d segment log entries remain", notes)
+	if entries := s.segments.numEntries.Load(); entries != 0 {
+		t.Errorf("%d segment log entries remain", entries)
 	}
 }

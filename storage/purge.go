@@ -66,7 +66,7 @@ type BucketLookup func(bucket uint64) (group int, policy causal.Policy)
 // PurgeStats is the result of Purge.
 type PurgeStats struct {
 	LeavesScanned int // Merkle leaves whose items were scanned
-	Items         int // items rewritten or removed
+	PurgedItems   int // items rewritten or removed
 	RemovedItems  int // items removed entirely
 }
 
@@ -80,7 +80,7 @@ type PurgeStats struct {
 func (p *Purger) Purge(
 	ctx context.Context, buckets BucketLookup, throttle func(bytes int) error,
 ) (PurgeStats, error) {
-	if err := p.engine.enter(); err != nil {
+	if err := p.engine.enterOp(); err != nil {
 		return PurgeStats{}, err
 	}
 	defer p.engine.ops.exit()
@@ -187,7 +187,7 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLook
 	if _, err := p.items.writeItem(it, nil, len(remaining.Versions) == 0, false); err != nil {
 		return err
 	}
-	stats.Items++
+	stats.PurgedItems++
 	if len(remaining.Versions) == 0 {
 		stats.RemovedItems++
 	}

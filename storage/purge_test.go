@@ -11,8 +11,8 @@ import (
 // A tombstone GC pass can scan a Merkle leaf after a tombstone is added to a batch but before the
 // batch is applied. The pass misses that tombstone, so the leaf must stay scheduled for GC.
 func TestWriteDuringPurge(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
 	it, err := s.items.load(k, s.engine.read)
 	must(t, err)
 	it.new.state = causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: 5}, Tombstone: true}}}

@@ -19,10 +19,10 @@ type PutRequest struct {
 	// touch, which changes only the item's expiration time and can fail with ErrNothingToTouch, or
 	// a put that keeps the current expiration time.
 	TTLUpdate *causal.TTLUpdate
-	// Base, if not nil, is a state that Put merges into the item before it creates the version,
+	// BaseState, if not nil, is a state that Put merges into the item before it creates the version,
 	// such as the earlier writes that a client's session guarantees require. It must be nil for a
 	// touch and in a batch.
-	Base *causal.State
+	BaseState *causal.State
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool
@@ -59,9 +59,9 @@ type PutResult struct {
 	// AlreadyApplied is set if the request ID was already applied. No version was then created,
 	// unless the item is a counter.
 	AlreadyApplied bool
-	// Predecessor, if not nil, identifies the state that the write replaced. A replica that has the
+	// PredecessorHashes, if not nil, identifies the state that the write replaced. A replica that has the
 	// same state can merge State without reading the item. See predecessor.go.
-	Predecessor []byte
+	PredecessorHashes []byte
 
 	// syncBeforeReplicating is set if State must be durable before it leaves this node.
 	syncBeforeReplicating bool
@@ -100,7 +100,7 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	if (p.Policy == causal.Counter) != (p.Write.Counter != nil) {
 		return PutResult{}, Commit{}, errors.New("storage: Write.Counter does not match the conflict policy")
 	}
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return PutResult{}, Commit{}, err
 	}
 	defer s.engine.ops.exit()
@@ -148,25 +148,25 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	// A retry creates no version, so there is normally nothing to store. However, this replica may
 	// have just received the earlier attempt's version through the merge with p.Base, and must then
 	// store it.
-	if !changed && p.Base != nil && len(result.State.Versions) > 0 {
+	if !changed && p.BaseState != nil && len(result.State.Versions) > 0 {
 		it.new.state, changed = result.State, !sameState(before, result.State)
 	}
 	c, err := s.applyPut(it, p, changed, clock.Latest())
 	if err != nil {
 		return PutResult{}, Commit{}, err
 	}
-	s.completePut(&p, before, &result)
+	s.afterPutApplied(&p, before, &result)
 	return result, Commit{engine: s.engine, c: c}, nil
 }
 
-// completePut runs after a put has been applied. It remembers the request ID to detect retries (see
+// afterPutApplied runs after a put has been applied. It remembers the request ID to detect retries (see
 // requestLog), and attaches the replica's watermarks to the result. The argument before is the
 // item's previous state. The caller must still hold the item's latch.
-func (s *Store) completePut(p *PutRequest, before causal.State, result *PutResult) {
+func (s *Store) afterPutApplied(p *PutRequest, before causal.State, result *PutResult) {
 	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
 		s.requests.add(before, &result.Version)
 	}
-	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).forSending())
+	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).stateForSending())
 }
 
 // createVersion computes the new version and the item's new state, or detects a repeated request.
@@ -177,7 +177,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	if p.Policy == causal.Counter {
 		return s.writeCounter(clock, it, p)
 	}
-	state := s.mergeBase(it, &p)
+	state := s.mergeWithBaseState(it, &p)
 	switch v, known := state.FindRequest(p.Write.RequestID); {
 	case known && v == nil:
 		return PutResult{State: state, AlreadyApplied: true}, nil
@@ -194,7 +194,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	// The low watermark (Floor) asserts that the state reflects every write up to that time.
 	// Reading it after the state is safe only because the item's latch is held, so no write can
 	// have been merged in between.
-	watermarks := s.watermarks.For(p.Group, p.Key.Token).forSending()
+	watermarks := s.watermarks.For(p.Group, p.Key.Token).stateForSending()
 	after := max(state.MaxHLC(), watermarks.Floor, p.Write.Context.MaxHLC(), s.watermarks.ClosedTimestamp(),
 		p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
@@ -210,16 +210,16 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		return PutResult{}, err
 	}
 	it.new.state, it.processID = next, s.engine.processID
-	return PutResult{State: next, Version: v, Predecessor: s.predecessor(it, &p)}, nil
+	return PutResult{State: next, Version: v, PredecessorHashes: s.predecessorHashes(it, &p)}, nil
 }
 
-// mergeBase returns the state on which the put builds: the stored state, merged with any earlier
+// mergeWithBaseState returns the state on which the put builds: the stored state, merged with any earlier
 // writes that the caller supplied in p.Base.
-func (s *Store) mergeBase(it *itemUpdate, p *PutRequest) causal.State {
-	if p.Base == nil {
+func (s *Store) mergeWithBaseState(it *itemUpdate, p *PutRequest) causal.State {
+	if p.BaseState == nil {
 		return it.old.state
 	}
-	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: *p.Base, Group: p.Group})
+	return s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: *p.BaseState, Group: p.Group})
 }
 
 // requestTimestamp returns the timestamp for a new version. The timestamp is greater than the
@@ -248,17 +248,17 @@ func requestTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID
 // item can be fixed.
 func (s *Store) CheckLimits(before, after causal.State) error {
 	if n := len(after.Versions); n > s.engine.opts.MaxSiblings && n > len(before.Versions) {
-		return &ItemLimitError{What: "siblings", Value: int64(n), Limit: int64(s.engine.opts.MaxSiblings)}
+		return &ItemLimitError{LimitName: "siblings", Value: int64(n), Limit: int64(s.engine.opts.MaxSiblings)}
 	}
 	if n := int64(after.Size()); n > s.engine.opts.MaxStateBytes && n > int64(before.Size()) {
-		return &ItemLimitError{What: "bytes", Value: n, Limit: s.engine.opts.MaxStateBytes}
+		return &ItemLimitError{LimitName: "bytes", Value: n, Limit: s.engine.opts.MaxStateBytes}
 	}
 	return nil
 }
 
 // applyPut adds hints for the owners in p.FallbackFor and p.HintTargets, and writes the item if its
 // state or its hints changed. The argument since is the creation time of new hints.
-func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*commit, error) {
+func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*inFlightCommit, error) {
 	addTargets := func(nodes []NodeID, kind hintKind) error {
 		for _, node := range nodes {
 			added, err := it.addHintTarget(node, kind, since, p.Epoch)

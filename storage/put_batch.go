@@ -41,7 +41,7 @@ func (s *Store) PutBatch(ctx context.Context, puts []PutRequest) ([]BatchPutResu
 	if !isValidBatch(puts) {
 		return nil, Commit{}, errors.New("storage: invalid batch of puts")
 	}
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return nil, Commit{}, err
 	}
 	defer s.engine.ops.exit()
@@ -155,7 +155,7 @@ func (s *Store) createVersions(clock *causal.Clock, items []*itemUpdate, puts []
 // results. It clears Written if the disk has no space for an item.
 func (s *Store) applyPutBatch(
 	items []*itemUpdate, puts []PutRequest, results []BatchPutResult, stripes []int,
-) (*commit, error) {
+) (*inFlightCommit, error) {
 	stateBytes := 0
 	for i := range results {
 		stateBytes += results[i].State.Size()
@@ -182,7 +182,7 @@ func (s *Store) applyPutBatch(
 	}
 	for i := range results {
 		if results[i].Written {
-			s.completePut(&puts[i], before[i], &results[i].PutResult)
+			s.afterPutApplied(&puts[i], before[i], &results[i].PutResult)
 		}
 	}
 	return c, nil

@@ -24,7 +24,7 @@ func sortPuts(puts []PutRequest) {
 func (s *testStore) newPuts(prefix string, n int, value string) []PutRequest {
 	puts := make([]PutRequest, n)
 	for i := range puts {
-		puts[i] = PutRequest{Key: key(fmt.Sprint(prefix, i), ""), Write: s.write(value), Sync: true}
+		puts[i] = PutRequest{Key: testKey(fmt.Sprint(prefix, i), ""), Write: s.newWrite(value), Sync: true}
 	}
 	sortPuts(puts)
 	return puts
@@ -89,15 +89,15 @@ func newPutBatchModel(t *testing.T, seed uint64, policy causal.Policy) *putBatch
 		}
 	}
 	m := &putBatchModel{
-		store: open(t, vfs.NewMem(), options), oracle: open(t, vfs.NewMem(), options),
+		store: openTestStore(t, vfs.NewMem(), options), oracle: openTestStore(t, vfs.NewMem(), options),
 		rng: rand.New(rand.NewPCG(seed, 1)), policy: policy, outcomes: map[string]int{},
 	}
-	hinted := m.store.write("hinted")
+	hinted := m.store.newWrite("hinted")
 	for _, s := range []*testStore{m.store, m.oracle} {
-		s.put(t, key("0", "0"), s.write("quarantined"))
-		s.put(t, key("1", "0"), hinted, node(1))
-		must(t, s.FaultInjector().InjectCorruption(t.Context(), key("0", "0")))
-		s.wantCorruptRecordErrors(t, key("0", "0"))
+		s.put(t, testKey("0", "0"), s.newWrite("quarantined"))
+		s.put(t, testKey("1", "0"), hinted, testNodeID(1))
+		must(t, s.FaultInjector().InjectCorruption(t.Context(), testKey("0", "0")))
+		s.wantCorruptRecordErrors(t, testKey("0", "0"))
 		s.quarantineCorrupt(t)
 	}
 	return m
@@ -106,8 +106,8 @@ func newPutBatchModel(t *testing.T, seed uint64, policy causal.Policy) *putBatch
 func (m *putBatchModel) randomPut() pairedPut {
 	r := m.rng
 	p := PutRequest{
-		Key:    key(fmt.Sprint(r.IntN(15)), fmt.Sprint(r.IntN(3))),
-		Policy: m.policy, Write: m.store.write(fmt.Sprint(r.Uint32())), Sync: true,
+		Key:    testKey(fmt.Sprint(r.IntN(15)), fmt.Sprint(r.IntN(3))),
+		Policy: m.policy, Write: m.store.newWrite(fmt.Sprint(r.Uint32())), Sync: true,
 	}
 	switch r.IntN(16) {
 	case 0, 1:
@@ -124,16 +124,16 @@ func (m *putBatchModel) randomPut() pairedPut {
 		p.Key.Sort = make([]byte, 1<<17)
 	}
 	pair := pairedPut{p, p}
-	if r.IntN(2) == 0 && p.Key.Validate() == nil && p.Key.compare(new(key("0", "0"))) != 0 {
-		pair.batched.Write.Context = m.store.peek(p.Key).Context()
-		pair.single.Write.Context = m.oracle.peek(p.Key).Context()
+	if r.IntN(2) == 0 && p.Key.Validate() == nil && p.Key.compare(new(testKey("0", "0"))) != 0 {
+		pair.batched.Write.Context = m.store.getIgnoringError(p.Key).Context()
+		pair.single.Write.Context = m.oracle.getIgnoringError(p.Key).Context()
 	}
 	m.history = append(m.history, pair)
 	return pair
 }
 
-// step writes one batch, passes the skipped puts to Put, and compares every outcome with the oracle's.
-func (m *putBatchModel) step(t *testing.T) {
+// checkRandomBatch writes one batch, passes the skipped puts to Put, and compares every outcome with the oracle's.
+func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 	pairs := make([]pairedPut, 1+m.rng.IntN(40))
 	for i := range pairs {
 		pairs[i] = m.randomPut()
@@ -161,7 +161,7 @@ func (m *putBatchModel) step(t *testing.T) {
 		}
 		m.outcomes[outcome]++
 	}
-	m.store.checkTrees(t)
+	m.store.checkMerkleLeaves(t)
 }
 
 func (s *testStore) putAndWait(t testing.TB, p PutRequest) (PutResult, error) {
@@ -176,9 +176,9 @@ func (s *testStore) putAndWait(t testing.TB, p PutRequest) (PutResult, error) {
 // states, and that no other record has changed.
 func (s *testStore) putBatchAndCheckRecords(t *testing.T, puts []PutRequest) []BatchPutResult {
 	t.Helper()
-	before := s.records(t)
+	before := s.itemRecords(t)
 	results := s.putBatch(t, puts)
-	after := s.records(t)
+	after := s.itemRecords(t)
 	for i, r := range results {
 		if !r.Written {
 			continue
@@ -202,7 +202,7 @@ func TestPutBatchMatchesSinglePuts(t *testing.T) {
 		t.Run(fmt.Sprint(policy, "/", seed), func(t *testing.T) {
 			m := newPutBatchModel(t, uint64(seed), policy)
 			for i := range 30 {
-				m.step(t)
+				m.checkRandomBatch(t)
 				if i%10 == 5 {
 					must(t, m.store.engine.db.Flush())
 				}
@@ -221,14 +221,14 @@ func TestPutBatchMatchesSinglePuts(t *testing.T) {
 }
 
 func TestPutBatchRejectsInvalidBatches(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	linear := s.newPuts("k", 1, "v")
 	linear[0].Policy = causal.Linear
 	for name, puts := range map[string][]PutRequest{
 		"empty": nil, "too large": s.newPuts("k", MaxBatchPuts+1, "v"), "linearizable": linear,
 	} {
-		if _, _, err := s.PutBatch(t.Context(), puts); err == nil || len(s.records(t)) != 0 {
-			t.Errorf("%s: error %v, %d records", name, err, len(s.records(t)))
+		if _, _, err := s.PutBatch(t.Context(), puts); err == nil || len(s.itemRecords(t)) != 0 {
+			t.Errorf("%s: error %v, %d records", name, err, len(s.itemRecords(t)))
 		}
 	}
 	if n := countWritten(s.putBatch(t, s.newPuts("k", MaxBatchPuts, "v"))); n != MaxBatchPuts {
@@ -237,7 +237,7 @@ func TestPutBatchRejectsInvalidBatches(t *testing.T) {
 }
 
 func TestPutBatchBoundsLoadedBytes(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.putBatch(t, s.newPuts("k", 3, strings.Repeat("v", maxBatchReadBytes/2)))
 	if results := s.putBatch(t, s.newPuts("k", 3, "v")); countWritten(results) != 2 || results[2].Written {
 		t.Errorf("wrote %d items, want the first 2", countWritten(results))
@@ -247,12 +247,12 @@ func TestPutBatchBoundsLoadedBytes(t *testing.T) {
 // A durable actor is reused after a crash, so its versions must be synced before they are returned.
 // PutBatch returns before the fsync, and must therefore skip items that use one.
 func TestPutBatchSkipsDurableActors(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.actors.AllowDurableActors()
 	puts := s.newPuts("k", 3, "v")
 	var state causal.State
-	for i := range durableActorStartVectorLen + 1 {
-		w := s.write("old")
+	for i := range vectorLenToUseDurableActor + 1 {
+		w := s.newWrite("old")
 		w.Context, w.KeepFullHistory = state.Context(), true
 		state, _ = causal.Mint(causal.Siblings, state, causal.Actor(1000+i), s.advanceClock(t, time.Millisecond), w)
 	}
@@ -265,7 +265,7 @@ func TestPutBatchSkipsDurableActors(t *testing.T) {
 func TestPutBatchOnFullDisk(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openWithDiskReserve(t, mem)
-	setFree(mem, testReserve/2)
+	setFreeDiskBytes(mem, testDiskReserve/2)
 	s.engine.space.poll(0)
 	if n := countWritten(s.putBatchAndCheckRecords(t, s.newPuts("k", 20, "v"))); n != 0 {
 		t.Errorf("wrote %d items", n)
@@ -273,9 +273,9 @@ func TestPutBatchOnFullDisk(t *testing.T) {
 }
 
 func TestPutBatchAtClockBoundWritesNothing(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	clock := causal.NewClock(s.time.now, time.Second, 0)
-	clock.RaiseBound(causal.NewHLC(start, 9)) // enough for half of the batch
+	clock.RaiseBound(causal.NewHLC(testStartMillis, 9)) // enough for half of the batch
 	s.engine.clock.Store(clock)
 	puts := s.newPuts("k", 20, "v")
 	if _, _, err := s.PutBatch(t.Context(), puts); !errors.As(err, new(*causal.BoundError)) {
@@ -284,37 +284,37 @@ func TestPutBatchAtClockBoundWritesNothing(t *testing.T) {
 	if clock.Latest() != clock.Bound() {
 		t.Fatal("the batch did not use the timestamps below the bound")
 	}
-	if n := len(s.records(t)); n != 0 {
+	if n := len(s.itemRecords(t)); n != 0 {
 		t.Fatalf("the failed batch wrote %d items", n)
 	}
 	clock.RaiseBound(causal.MaxHLC)
 	if n := countWritten(s.putBatch(t, puts)); n != len(puts) {
 		t.Errorf("the retry wrote %d of %d items", n, len(puts))
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
 	const size = 20
 	for _, crossing := range []int{0, 1, size / 2, size - 1} {
-		s := open(t, vfs.NewMem())
+		s := openTestStore(t, vfs.NewMem())
 		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
-		must(t, s.nextSegment(t).Close()) // the first segment is found by scanning
+		must(t, s.finishSegment(t).Close()) // the first segment is found by scanning
 		s.time.advance(900 * time.Millisecond)
 		s.putBatch(t, s.newPuts("earlier", size, "v"))
 		puts := s.newPuts("k", size, "v")
 		puts[crossing].TimestampAbove = causal.NewHLC(s.time.ms.Load()+200, 0)
 		s.putBatch(t, puts)
 		s.time.advance(200 * time.Millisecond)
-		s.nextSegment(t)
+		s.finishSegment(t)
 		var counts []int
 		for _, segment := range s.SegmentLog().FinishedSegments() {
 			items := s.segmentItems(t, segment, s.ProcessID())
 			counts = append(counts, len(items))
 			for k, states := range items {
-				if h := states[0].MaxHLC(); h <= segment.From || h > segment.End {
+				if h := states[0].MaxHLC(); h <= segment.Start || h > segment.End {
 					t.Fatalf("crossing at %d: %s has timestamp %v in segment (%v, %v]", crossing, k, h,
-						segment.From, segment.End)
+						segment.Start, segment.End)
 				}
 			}
 		}
@@ -326,7 +326,7 @@ func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
 
 func TestBatchesFillOnlyFreeCacheCapacity(t *testing.T) {
 	const capacity = 16 << 20
-	s := open(t, vfs.NewMem(), withItemCache(capacity))
+	s := openTestStore(t, vfs.NewMem(), withItemCache(capacity))
 	isCached := func(p PutRequest) bool { _, _, _, ok := s.GetCached(p.Key, false); return ok }
 	for i := range 64 { // twice the capacity
 		puts := s.newPuts(fmt.Sprint(i, "-"), MaxBatchPuts, strings.Repeat("v", 1<<10))

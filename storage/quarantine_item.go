@@ -18,14 +18,14 @@ type Quarantine struct {
 	savedRecords quarantineLog
 }
 
-// Isolate isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
+// AddCorruptRecord isolates the undecodable record under key, a database key from TakeCorruptKeys. In one
 // durable batch, it saves the corrupt bytes and replaces the record with one marked as quarantined.
 // Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes
 // the item.
 //
 // Isolate returns false if the record is intact, missing or already quarantined. If the item cache
 // still has a good copy, Isolate restores the record from that copy and also returns false.
-func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool, err error) {
+func (q *Quarantine) AddCorruptRecord(ctx context.Context, key []byte) (quarantined bool, err error) {
 	if len(key) < minItemKeySize || key[0] != itemPrefix {
 		return false, nil
 	}
@@ -36,8 +36,8 @@ func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool,
 	}
 	defer q.engine.stripes.unlock(leafMaintenanceStripe)
 	stripe := stripeIndex(binary.BigEndian.Uint64(key[9:]))
-	err = q.engine.commitSync(ctx, func() (c *commit, err error) {
-		c, quarantined, err = q.applyIsolate(ctx, key, stripe)
+	err = q.engine.commitSync(ctx, func() (c *inFlightCommit, err error) {
+		c, quarantined, err = q.applyQuarantine(ctx, key, stripe)
 		return c, err
 	}, stripe)
 	return quarantined && err == nil, err
@@ -46,9 +46,9 @@ func (q *Quarantine) Isolate(ctx context.Context, key []byte) (quarantined bool,
 // minItemKeySize is the length of an item key up to and including its token.
 const minItemKeySize = 1 + 8 + 8
 
-// applyIsolate writes the batch that replaces the corrupt record under key, and reports whether the
+// applyQuarantine writes the batch that replaces the corrupt record under key, and reports whether the
 // item was quarantined. The caller must hold the item's latch.
-func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (*commit, bool, error) {
+func (q *Quarantine) applyQuarantine(ctx context.Context, key []byte, stripe int) (*inFlightCommit, bool, error) {
 	value, err := q.engine.read(key)
 	if err != nil {
 		return nil, false, err
@@ -75,7 +75,7 @@ func (q *Quarantine) applyIsolate(ctx context.Context, key []byte, stripe int) (
 		err = b.Delete(key, nil)
 	case cached != nil:
 		quarantined = false
-		actual = actual.plus(itemContribution(key, cached.oldDigest))
+		actual = actual.plus(leafDeltaForItem(key, cached.oldDigest))
 		err = q.items.stage(b, cached, nil, false)
 	default:
 		err = q.items.stage(b, &itemUpdate{key: itemKey, dbKey: key, new: record{quarantined: true}}, nil, false)
@@ -126,7 +126,7 @@ func (mt *MerkleTrees) sumLeafExcluding(ctx context.Context, k leafID, excludeKe
 	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
 	err = mt.engine.forEachItemInLeaves(ctx, mt.engine.db, r, noThrottle, func(key, value []byte) {
 		if r, err := decodeRecord(key, value); err == nil && !r.quarantined && !bytes.Equal(key, excludeKey) {
-			sum = sum.plus(itemContribution(key, r.state.Digest()))
+			sum = sum.plus(leafDeltaForItem(key, r.state.Digest()))
 		}
 	})
 	return sum, err

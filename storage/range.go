@@ -33,16 +33,16 @@ type RangeItem struct {
 	// Key is the item's encoded token, partition key and sort key. See DecodeRangeKey.
 	Key   []byte
 	State causal.State
-	// Unvoted is set if this node stored a linearizable item's version without accepting it in
+	// StoredWithoutVote is set if this node stored a linearizable item's version without accepting it in
 	// Paxos, so the version does not count as this node's vote.
-	Unvoted bool
+	StoredWithoutVote bool
 }
 
 // Range returns the requested items in order from a consistent snapshot, and reports whether it
 // reached the end of the range. Like Get, it waits until the results are durable. It never skips an
 // item: an undecodable record fails the call with *CorruptRecordError.
 func (s *Store) Range(ctx context.Context, r RangeRequest) (items []RangeItem, exhausted bool, err error) {
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return nil, false, err
 	}
 	defer s.engine.ops.exit()
@@ -99,13 +99,13 @@ func (s *Store) collectRange(
 func rangeItem(key, value []byte) (RangeItem, error) {
 	key = slices.Clone(key)
 	if _, err := DecodeKey(key); err != nil {
-		return RangeItem{}, &CorruptRecordError{Key: key, What: "item key", Err: err}
+		return RangeItem{}, &CorruptRecordError{Key: key, RecordKind: "item key", Err: err}
 	}
 	r, err := decodeItem(key, slices.Clone(value))
 	if err != nil {
 		return RangeItem{}, err
 	}
-	return RangeItem{Key: key[9:], State: r.state, Unvoted: r.storedWithoutVote}, nil
+	return RangeItem{Key: key[9:], State: r.state, StoredWithoutVote: r.storedWithoutVote}, nil
 }
 
 // awaitItemCommits waits for the pending commits on the items' stripes. It covers only the returned

@@ -18,13 +18,13 @@ import (
 
 // TestRangeOracle compares Range with a map, using random buckets, bounds, limits and directions.
 func TestRangeOracle(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	r := rand.New(rand.NewPCG(7, 8))
 	oracle := map[string]string{} // by stored key
 	for i := range 600 {
 		k := edgeCaseKey(r)
 		state := s.remoteState(t, fmt.Sprint(i))
-		oracle[string(AppendKey(nil, k))] = values(mergedState(s, t, k, state))
+		oracle[string(AppendKey(nil, k))] = joinedValues(mergeAndGet(s, t, k, state))
 	}
 	for range 2000 {
 		req := RangeRequest{Bucket: edgeCaseKey(r).Bucket, Reverse: r.IntN(2) == 0}
@@ -46,7 +46,7 @@ func TestRangeOracle(t *testing.T) {
 	}
 }
 
-func mergedState(s *testStore, t *testing.T, k Key, state causal.State) causal.State {
+func mergeAndGet(s *testStore, t *testing.T, k Key, state causal.State) causal.State {
 	t.Helper()
 	s.merge(t, MergeRequest{Key: k, State: state})
 	return s.get(t, k)
@@ -75,20 +75,20 @@ func checkRange(t *testing.T, oracle map[string]string, req RangeRequest, items 
 		t.Fatalf("%+v: %d items", req, len(items))
 	}
 	for i, item := range items {
-		if string(item.Key) != want[i] || values(item.State) != oracle[string(prefix)+want[i]] {
-			t.Fatalf("%+v: item %d is %x, %q", req, i, item.Key, values(item.State))
+		if string(item.Key) != want[i] || joinedValues(item.State) != oracle[string(prefix)+want[i]] {
+			t.Fatalf("%+v: item %d is %x, %q", req, i, item.Key, joinedValues(item.State))
 		}
 	}
 }
 
 // A caller that resumes after the last key of each page sees every item once.
 func TestRangePages(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	const n = 50
 	for i := range n {
-		s.merge(t, MergeRequest{Key: key("p", fmt.Sprintf("%03d", i)), State: s.remoteState(t, "v")})
+		s.merge(t, MergeRequest{Key: testKey("p", fmt.Sprintf("%03d", i)), State: s.remoteState(t, "v")})
 	}
-	k := key("p", "")
+	k := testKey("p", "")
 	start, end := QueryBounds(k.Token, k.Partition, nil, nil)
 	var seen []string
 	for {
@@ -111,7 +111,7 @@ func TestRangePages(t *testing.T) {
 }
 
 func TestRangeWithDamagedKey(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.setRaw(t, append(bucketPrefix(itemPrefix, 7), "not a range key"...), []byte("x"))
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err == nil {
 		t.Fatalf("got %v", items)
@@ -124,25 +124,25 @@ func TestRangeWithDamagedKey(t *testing.T) {
 
 // A read with a size limit reports the size of an oversized record. Range first returns the items
 // before that record.
-func TestLargeRecords(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	const most, size = 1000, 10_000
+func TestReadsReportOversizedRecords(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	const maxBytes, size = 1000, 10_000
 	for name, bytes := range map[string]int{"a": 1, "b": size, "c": 1} {
-		s.merge(t, MergeRequest{Key: key("p", name), State: s.remoteState(t, strings.Repeat("v", bytes))})
+		s.merge(t, MergeRequest{Key: testKey("p", name), State: s.remoteState(t, strings.Repeat("v", bytes))})
 	}
-	isLarge := func(what string, err error) {
+	wantTooLarge := func(what string, err error) {
 		t.Helper()
 		if large, ok := errors.AsType[*TooLargeError](err); !ok || large.Bytes < size || large.Bytes > size+200 {
 			t.Errorf("%s: error %v", what, err)
 		}
 	}
-	_, _, _, err := s.Store.StartGet(key("p", "b"), most)
-	isLarge("read", err)
-	if got, _, _, err := s.Store.StartGet(key("p", "b"), 0); err != nil || len(got.Versions[0].Value) != size {
+	_, _, _, err := s.Store.StartGet(testKey("p", "b"), maxBytes)
+	wantTooLarge("read", err)
+	if got, _, _, err := s.Store.StartGet(testKey("p", "b"), 0); err != nil || len(got.Versions[0].Value) != size {
 		t.Errorf("read without a limit: %v", err)
 	}
 	for _, reverse := range []bool{false, true} {
-		r := RangeRequest{Bucket: key("p", "").Bucket, MaxItemBytes: most, Reverse: reverse}
+		r := RangeRequest{Bucket: testKey("p", "").Bucket, MaxItemBytes: maxBytes, Reverse: reverse}
 		items, exhausted, err := s.Range(t.Context(), r)
 		if err != nil || len(items) != 1 || exhausted {
 			t.Errorf("%d items before the large one, exhausted %t: %v", len(items), exhausted, err)
@@ -153,6 +153,6 @@ func TestLargeRecords(t *testing.T) {
 			r.Start = append(items[0].Key, 0)
 		}
 		_, _, err = s.Range(t.Context(), r)
-		isLarge("range", err)
+		wantTooLarge("range", err)
 	}
 }

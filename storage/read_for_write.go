@@ -84,7 +84,7 @@ func (r *pointReader) valueSize() int {
 // value returns a copy of the current value, or nil if the last seek found nothing. key is used
 // only in error messages.
 func (r *pointReader) value(key []byte, found bool) (value []byte, err error) {
-	err = r.view(key, found, func(b []byte) error {
+	err = r.viewValue(key, found, func(b []byte) error {
 		value = cloneExact(b)
 		return nil
 	})

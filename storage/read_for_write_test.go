@@ -10,7 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-func TestFiltersFit(t *testing.T) {
+func TestBloomFiltersFitCache(t *testing.T) {
 	for _, c := range []struct {
 		items, cache int64
 		want         bool
@@ -26,9 +26,9 @@ func TestFiltersFit(t *testing.T) {
 
 // Writes of new keys use Bloom filters to avoid reads, even if all existing items are in the last
 // level.
-func TestNewKeysAreFiltered(t *testing.T) {
+func TestNewKeyWritesUseBloomFilters(t *testing.T) {
 	const items = 300
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.putMany(t, items, 100)
 	must(t, s.engine.db.Flush())
 	must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
@@ -37,16 +37,16 @@ func TestNewKeysAreFiltered(t *testing.T) {
 	}
 	before := s.engine.db.Metrics().Filter.Hits
 	for i := range items {
-		k := key(strconv.Itoa(i), "new")
-		s.put(t, k, s.write("v"))
-		s.merge(t, MergeRequest{Key: key(strconv.Itoa(i), "merged"), State: s.remoteState(t, "w")})
+		k := testKey(strconv.Itoa(i), "new")
+		s.put(t, k, s.newWrite("v"))
+		s.merge(t, MergeRequest{Key: testKey(strconv.Itoa(i), "merged"), State: s.remoteState(t, "w")})
 	}
 	if n := s.engine.db.Metrics().Filter.Hits - before; n < 2*items*9/10 {
 		t.Errorf("Bloom filters avoided only %d of %d reads", n, 2*items)
 	}
-	s.overwrite(t, key("7", ""), "again")
-	wantValues(t, s.get(t, key("7", "")), "again")
-	must(t, s.DropBucket(t.Context(), key("", "").Bucket))
+	s.overwrite(t, testKey("7", ""), "again")
+	wantValues(t, s.get(t, testKey("7", "")), "again")
+	must(t, s.DropBucket(t.Context(), testKey("", "").Bucket))
 	if n := s.engine.merkleLeaves.numItems.Load(); n != 0 {
 		t.Errorf("%d items are counted when the bucket is dropped", n)
 	}
@@ -55,12 +55,12 @@ func TestNewKeysAreFiltered(t *testing.T) {
 // If a write's lookup hits an unreadable SSTable, both the write and the store fail. The item must
 // not be mistaken for a new one.
 func TestUnreadableTableFailsWrites(t *testing.T) {
-	f := &faults{shouldFail: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
-	s := open(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })
-	k := key("a", "")
-	s.put(t, k, s.write(strings.Repeat("v", 1000)))
+	f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
+	s := openTestStore(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })
+	k := testKey("a", "")
+	s.put(t, k, s.newWrite(strings.Repeat("v", 1000)))
 	must(t, s.engine.db.Flush())
-	f.on.Store(true)
+	f.enabled.Store(true)
 	if err := s.tryPut(k, "w"); !errors.Is(err, ErrFailed) || !errors.Is(err, errorfs.ErrInjected) {
 		t.Errorf("got %v", err)
 	}

@@ -17,9 +17,9 @@ const (
 	// quarantinedFormat marks a quarantined record, which holds only the states merged since the
 	// item was quarantined.
 	quarantinedFormat = 2
-	// unvotedFormat marks a linearizable item's record whose version this node stored without
+	// storedWithoutVoteFormat marks a linearizable item's record whose version this node stored without
 	// casting a Paxos vote for it.
-	unvotedFormat = 3
+	storedWithoutVoteFormat = 3
 	// summaryFormat marks a summary, a record whose values are omitted. See summary.go.
 	summaryFormat = 4
 	// maxHintTargets bounds the hint targets of one record. An item has at most seven owners, or
@@ -94,7 +94,7 @@ func (r *record) format() byte {
 	case r.quarantined:
 		return quarantinedFormat
 	case r.storedWithoutVote:
-		return unvotedFormat
+		return storedWithoutVoteFormat
 	case r.isSummary:
 		return summaryFormat
 	}
@@ -129,7 +129,7 @@ func appendRecord(dst, key []byte, r *record) []byte {
 func decodeRecord(key, b []byte) (record, error) {
 	var r record
 	if len(b) > 0 {
-		r.quarantined, r.storedWithoutVote, r.isSummary = b[0] == quarantinedFormat, b[0] == unvotedFormat, b[0] == summaryFormat
+		r.quarantined, r.storedWithoutVote, r.isSummary = b[0] == quarantinedFormat, b[0] == storedWithoutVoteFormat, b[0] == summaryFormat
 	}
 	b, err := verifyHeader(key, b, r.format())
 	if err != nil {

@@ -10,27 +10,27 @@ import (
 )
 
 func sampleRecord(targets int) record {
-	state, _ := causal.Mint(causal.Siblings, causal.State{}, 11, causal.NewHLC(start, 3), causal.Write{
+	state, _ := causal.Mint(causal.Siblings, causal.State{}, 11, causal.NewHLC(testStartMillis, 3), causal.Write{
 		Context:   causal.NewPast([]causal.Dot{{Actor: 4, HLC: 9}}, []causal.RequestID{{1, 2, 3}}),
 		RequestID: causal.RequestID{7}, Value: []byte("value"),
 	})
 	r := record{actorProcessID: 1, actor: 11, state: state}
 	for i := range targets {
-		r.hintTargets = append(r.hintTargets, hintTarget{node: node(byte(i + 1)), kind: kindFallbackCopy,
+		r.hintTargets = append(r.hintTargets, hintTarget{node: testNodeID(byte(i + 1)), kind: kindFallbackCopy,
 			createdAt: 77, epoch: 300})
 	}
 	return r
 }
 
 func TestRecordRoundTrip(t *testing.T) {
-	dbKey := AppendKey(nil, key("p", "s"))
+	dbKey := AppendKey(nil, testKey("p", "s"))
 	damaged := sampleRecord(2)
 	damaged.actorProcessID, damaged.actor, damaged.quarantined = 0, 0, true
-	late := sampleRecord(1)
-	late.storedWithoutVote = true
+	unvoted := sampleRecord(1)
+	unvoted.storedWithoutVote = true
 	for _, want := range []record{{}, sampleRecord(0), sampleRecord(1), sampleRecord(maxHintTargets),
 		{quarantined: true},
-		damaged, late} {
+		damaged, unvoted} {
 		b := appendRecord([]byte("before"), dbKey, &want)[6:]
 		got, err := decodeRecord(dbKey, b)
 		if err != nil {
@@ -47,8 +47,8 @@ func TestRecordRoundTrip(t *testing.T) {
 
 // Decoding detects flipped bits, truncation, trailing bytes and a record stored under the wrong
 // key.
-func TestRecordDamage(t *testing.T) {
-	dbKey := AppendKey(nil, key("p", "s"))
+func TestDecodeRecordDetectsCorruption(t *testing.T) {
+	dbKey := AppendKey(nil, testKey("p", "s"))
 	r := sampleRecord(2)
 	good := appendRecord(nil, dbKey, &r)
 	for i := range len(good) * 8 {
@@ -66,13 +66,13 @@ func TestRecordDamage(t *testing.T) {
 	if _, err := decodeRecord(dbKey, append(bytes.Clone(good), 0)); err == nil {
 		t.Fatal("a trailing byte was not detected")
 	}
-	if _, err := decodeRecord(AppendKey(nil, key("p", "other")), good); err == nil {
+	if _, err := decodeRecord(AppendKey(nil, testKey("p", "other")), good); err == nil {
 		t.Fatal("a record under the wrong key was not detected")
 	}
 }
 
-// reseal returns a copy of b with a valid checksum, so that fuzzing reaches the decoder.
-func reseal(key, b []byte) []byte {
+// withValidChecksum returns a copy of b with a valid checksum, so that fuzzing reaches the decoder.
+func withValidChecksum(key, b []byte) []byte {
 	b = bytes.Clone(b)
 	if len(b) >= headerSize {
 		setChecksum(b, key)
@@ -81,7 +81,7 @@ func reseal(key, b []byte) []byte {
 }
 
 func FuzzDecodeRecord(f *testing.F) {
-	dbKey := AppendKey(nil, key("p", "s"))
+	dbKey := AppendKey(nil, testKey("p", "s"))
 	for _, n := range []int{0, 1, 3} {
 		r := sampleRecord(n)
 		f.Add(appendRecord(nil, dbKey, &r))
@@ -90,7 +90,7 @@ func FuzzDecodeRecord(f *testing.F) {
 	f.Add(appendRecord(nil, dbKey, &record{quarantined: true}))
 	f.Add(appendRecord(nil, dbKey, &record{storedWithoutVote: true}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		b = reseal(dbKey, b)
+		b = withValidChecksum(dbKey, b)
 		r, err := decodeRecord(dbKey, b)
 		if err != nil {
 			return
@@ -102,12 +102,12 @@ func FuzzDecodeRecord(f *testing.F) {
 }
 
 func FuzzDecodeHint(f *testing.F) {
-	k := appendHintKey(nil, node(3), 5, key("p", "s"))
+	k := appendHintKey(nil, testNodeID(3), 5, testKey("p", "s"))
 	f.Add(k, appendHintValue(nil, k, kindFallbackCopy, 1, 1000))
 	f.Add(k, appendHintValue(nil, k, kindHintOnly, 1<<40, 0))
 	f.Add([]byte{hintPrefix}, []byte{hintFormat})
 	f.Fuzz(func(t *testing.T, k, value []byte) {
-		value = reseal(k, value)
+		value = withValidChecksum(k, value)
 		h, err := decodeHint(k, value)
 		if err != nil {
 			return
@@ -115,7 +115,7 @@ func FuzzDecodeHint(f *testing.F) {
 		if back := appendHintKey(nil, h.Target, h.CreatedAt, h.Key); !bytes.Equal(back, k) {
 			t.Fatalf("key %x is not the encoding of what it decodes to: %x", k, back)
 		}
-		if back := appendHintValue(nil, k, h.kind, h.Epoch, h.QuotaBytes); !bytes.Equal(back, value) {
+		if back := appendHintValue(nil, k, h.kind, h.Epoch, h.QuotaUsedBytes); !bytes.Equal(back, value) {
 			t.Fatalf("value %x is not the encoding of what it decodes to: %x", value, back)
 		}
 	})
@@ -126,11 +126,11 @@ func TestHintKeyOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 20_000 {
 		sa, sb := causal.HLC(r.Uint64()>>r.IntN(64)), causal.HLC(r.Uint64()>>r.IntN(64))
-		a, b := appendHintKey(nil, node(1), sa, edgeCaseKey(r)), appendHintKey(nil, node(1), sb, edgeCaseKey(r))
+		a, b := appendHintKey(nil, testNodeID(1), sa, edgeCaseKey(r)), appendHintKey(nil, testNodeID(1), sb, edgeCaseKey(r))
 		if sa != sb && (bytes.Compare(a, b) < 0) != (sa < sb) {
 			t.Fatalf("%d and %d are out of order", sa, sb)
 		}
-		lower, upper := hintBounds(node(1))
+		lower, upper := hintBounds(testNodeID(1))
 		if bytes.Compare(a, lower) < 0 || bytes.Compare(a, upper) >= 0 {
 			t.Fatalf("%x is out of its target's bounds", a)
 		}

@@ -20,17 +20,17 @@ import (
 func TestRedactKeys(t *testing.T) {
 	const key = "planted"
 	stored := AppendKey(nil, Key{Bucket: 1, Token: 255, Partition: []byte(key)})
-	ofPebble := pebbleError(t, []byte(key))
-	if !strings.Contains(ofPebble.Error(), key) {
-		t.Fatalf("Pebble's error has no key: %v", ofPebble)
+	pebbleErr := pebbleErrorWithKey(t, []byte(key))
+	if !strings.Contains(pebbleErr.Error(), key) {
+		t.Fatalf("Pebble's error has no key: %v", pebbleErr)
 	}
 	for want, value := range map[string]any{
 		"redacted":   stored,
 		"(redacted)": LoggedKey(stored),
-		"at token 00000000000000ff of bucket 1": &CorruptRecordError{Key: stored, What: "item",
+		"at token 00000000000000ff of bucket 1": &CorruptRecordError{Key: stored, RecordKind: "item",
 			Err: errors.New("torn")},
 		"the disk: storage: the store has failed": fmt.Errorf("the disk: %w",
-			&FailedError{fmt.Errorf("in the background: %w", ofPebble)}),
+			&FailedError{fmt.Errorf("in the background: %w", pebbleErr)}),
 		"open /data/x: file does not exist": &fs.PathError{Op: "open", Path: "/data/x", Err: fs.ErrNotExist},
 		"two\nlines":                        errors.Join(errors.New("two"), errors.New("lines")),
 		"n1":                                "n1",
@@ -44,7 +44,7 @@ func TestRedactKeys(t *testing.T) {
 			t.Errorf("%q, want %q", text, want)
 		}
 	}
-	if text := (&FailedError{ofPebble}).Error(); strings.Contains(text, key) ||
+	if text := (&FailedError{pebbleErr}).Error(); strings.Contains(text, key) ||
 		!strings.Contains(text, "keys must be added") {
 		t.Error(text)
 	}
@@ -55,9 +55,9 @@ func TestRedactKeys(t *testing.T) {
 	}
 }
 
-// pebbleError returns a Pebble error that contains key. It provokes one by writing SSTable keys out
+// pebbleErrorWithKey returns a Pebble error that contains key. It provokes one by writing SSTable keys out
 // of order.
-func pebbleError(t *testing.T, key []byte) error {
+func pebbleErrorWithKey(t *testing.T, key []byte) error {
 	t.Helper()
 	file, err := vfs.NewMem().Create("table", vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -65,10 +65,10 @@ func pebbleError(t *testing.T, key []byte) error {
 	}
 	w := sstable.NewWriter(objstorageprovider.NewFileWritable(file), sstable.WriterOptions{})
 	err = errors.Join(w.Set(append(key, 'b'), nil), w.Set(append(key, 'a'), nil))
-	if closing := w.Close(); err == nil {
-		err = closing
+	if closeErr := w.Close(); err == nil {
+		err = closeErr
 	}
-	if joined, is := err.(interface{ Unwrap() []error }); is {
+	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return joined.Unwrap()[0]
 	}
 	return err
@@ -78,7 +78,7 @@ func TestReadErrorOmitsKey(t *testing.T) {
 	const key = "planted"
 	stored := AppendKey(nil, Key{Bucket: 1, Token: 255, Partition: []byte(key)})
 	for _, cause := range []error{syscall.EMFILE, syscall.EIO} { // transient and fatal
-		err := open(t, vfs.NewMem()).engine.readError(stored, cause)
+		err := openTestStore(t, vfs.NewMem()).engine.readError(stored, cause)
 		text := err.Error()
 		if strings.Contains(text, key) || strings.Contains(text, fmt.Sprintf("%x", key)) ||
 			!strings.Contains(text, "at token 00000000000000ff of bucket 1") || !errors.Is(err, cause) {

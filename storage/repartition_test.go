@@ -13,32 +13,32 @@ import (
 // After a partition split, each part inherits the partition's watermarks. Undoing a split combines
 // the parts' watermarks conservatively. The new partition count survives a restart.
 func TestRepartitionWatermarks(t *testing.T) {
-	claim := func(p, floor, purge int) Watermarks {
-		return Watermarks{Group: 3, Partition: p, LowWatermark: causal.HLC(floor), GCThreshold: causal.HLC(purge)}
+	marks := func(p, low, gcThreshold int) Watermarks {
+		return Watermarks{Group: 3, Partition: p, LowWatermark: causal.HLC(low), GCThreshold: causal.HLC(gcThreshold)}
 	}
-	again := func(p, purge int) Watermarks {
-		return Watermarks{Group: 3, Partition: p, GCThreshold: causal.HLC(purge), Rebuilding: true}
+	rebuilding := func(p, gcThreshold int) Watermarks {
+		return Watermarks{Group: 3, Partition: p, GCThreshold: causal.HLC(gcThreshold), Rebuilding: true}
 	}
 	for name, c := range map[string]struct {
 		from, to     int
 		before, want []Watermarks
 	}{
-		"same partition count": {2, 2, []Watermarks{claim(1, 20, 10)}, []Watermarks{claim(1, 20, 10)}},
-		"split": {2, 4, []Watermarks{claim(1, 20, 10)},
-			[]Watermarks{claim(4, 20, 10), claim(5, 20, 10), claim(6, 20, 10), claim(7, 20, 10)}},
-		"split while rebuilding": {2, 3, []Watermarks{again(0, 10)}, []Watermarks{again(0, 10), again(1, 10)}},
-		"split undone": {3, 2, []Watermarks{claim(2, 20, 10), claim(3, 20, 10)},
-			[]Watermarks{claim(1, 20, 10)}},
-		"lowest low watermark wins": {3, 2, []Watermarks{claim(2, 20, 10), claim(3, 30, 10)},
-			[]Watermarks{claim(1, 20, 10)}},
-		"one part has no watermarks": {3, 2, []Watermarks{claim(2, 20, 0)}, nil},
-		"one part has a higher GC threshold": {3, 2, []Watermarks{claim(2, 20, 5), claim(3, 30, 25)},
-			[]Watermarks{again(1, 25)}},
-		"one part is rebuilding": {3, 2, []Watermarks{claim(2, 20, 5), again(3, 7)}, []Watermarks{again(1, 7)}},
+		"same partition count": {2, 2, []Watermarks{marks(1, 20, 10)}, []Watermarks{marks(1, 20, 10)}},
+		"split": {2, 4, []Watermarks{marks(1, 20, 10)},
+			[]Watermarks{marks(4, 20, 10), marks(5, 20, 10), marks(6, 20, 10), marks(7, 20, 10)}},
+		"split while rebuilding": {2, 3, []Watermarks{rebuilding(0, 10)}, []Watermarks{rebuilding(0, 10), rebuilding(1, 10)}},
+		"split undone": {3, 2, []Watermarks{marks(2, 20, 10), marks(3, 20, 10)},
+			[]Watermarks{marks(1, 20, 10)}},
+		"lowest low watermark wins": {3, 2, []Watermarks{marks(2, 20, 10), marks(3, 30, 10)},
+			[]Watermarks{marks(1, 20, 10)}},
+		"one part has no watermarks": {3, 2, []Watermarks{marks(2, 20, 0)}, nil},
+		"one part has a higher GC threshold": {3, 2, []Watermarks{marks(2, 20, 5), marks(3, 30, 25)},
+			[]Watermarks{rebuilding(1, 25)}},
+		"one part is rebuilding": {3, 2, []Watermarks{marks(2, 20, 5), rebuilding(3, 7)}, []Watermarks{rebuilding(1, 7)}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
-			s := open(t, fs)
+			s := openTestStore(t, fs)
 			ctx := context.Background()
 			must(t, s.WatermarkStore().Set(ctx, c.from, c.before))
 			if got := s.WatermarkStore().AllForPartitionBits(c.to); !slices.Equal(got, c.want) {
@@ -54,7 +54,7 @@ func TestRepartitionWatermarks(t *testing.T) {
 				t.Errorf("after it: %v, want %v", got, want)
 			}
 			mustClose(t, s)
-			s = open(t, fs)
+			s = openTestStore(t, fs)
 			if got := s.WatermarkStore().All(); !slices.Equal(got, want) {
 				t.Errorf("after a restart: %v, want %v", got, want)
 			}

@@ -19,12 +19,12 @@ const maxLoggedRequests = 1 << 18
 // item. The zero value is ready, and safe for concurrent use.
 type requestLog struct {
 	mu    sync.Mutex
-	items map[causal.Actor]*loggedItem
+	items map[causal.Actor]*itemRequestIDs
 	queue []loggedRequest // in the order of insertion, which is the order of eviction
 }
 
-// loggedItem holds the request IDs that the requestLog remembers for one item.
-type loggedItem struct {
+// itemRequestIDs holds the request IDs that the requestLog remembers for one item.
+type itemRequestIDs struct {
 	actor causal.Actor // this replica's writer ID for the item, and the key in requestLog.items
 	ids   map[causal.RequestID]struct{}
 	// evictedUpToMillis is the Unix time in milliseconds up to which request IDs may be missing
@@ -35,7 +35,7 @@ type loggedItem struct {
 // loggedRequest is an entry in the eviction queue: a request ID and the item that the request
 // wrote.
 type loggedRequest struct {
-	item *loggedItem
+	item *itemRequestIDs
 	id   causal.RequestID
 }
 
@@ -46,10 +46,10 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	defer l.mu.Unlock()
 	item := l.items[v.Dot.Actor]
 	if item == nil && v.Past.EvictionHorizon() != 0 {
-		item = &loggedItem{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{},
+		item = &itemRequestIDs{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{},
 			evictedUpToMillis: before.EvictionHorizon()}
 		if l.items == nil {
-			l.items = map[causal.Actor]*loggedItem{}
+			l.items = map[causal.Actor]*itemRequestIDs{}
 		}
 		l.items[item.actor] = item
 		for _, id := range before.Context().Replaced() {
@@ -69,7 +69,7 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	l.trim(v.Dot.HLC.Millis() - causal.RetryWindow.Milliseconds())
 }
 
-func (l *requestLog) push(item *loggedItem, id causal.RequestID) {
+func (l *requestLog) push(item *itemRequestIDs, id causal.RequestID) {
 	if _, logged := item.ids[id]; !logged {
 		item.ids[id] = struct{}{}
 		l.queue = append(l.queue, loggedRequest{item, id})

@@ -29,7 +29,7 @@ const (
 func (mt *MerkleTrees) Scrub(
 	ctx context.Context, pos ScrubPosition, throttle func(bytes int) error,
 ) (stats RecountStats, next ScrubPosition, more bool, err error) {
-	if err := mt.engine.enter(); err != nil {
+	if err := mt.engine.enterOp(); err != nil {
 		return stats, pos, false, err
 	}
 	defer mt.engine.ops.exit()

@@ -80,7 +80,7 @@ func newSegmentLog(e *engine) *SegmentLog {
 // Segment holds this node's changes for continuous backup, between the timestamps From and End. The
 // reader must close it.
 type Segment struct {
-	From, End causal.HLC
+	Start, End causal.HLC
 
 	segmentLog *SegmentLog
 	snapshot   *pebble.Snapshot // the database at End
@@ -143,7 +143,7 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if sl.openSegment == nil {
-		sl.openSegment = &Segment{From: from, segmentLog: sl}
+		sl.openSegment = &Segment{Start: from, segmentLog: sl}
 		sl.openSegment.needsScan.Store(true)
 		// Before a restart, the node may have stored timestamps that are ahead of the clock. A
 		// segment's database snapshot must contain nothing newer than the segment's end, so make
@@ -160,8 +160,8 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
-	if sl.openSegment != nil && from < sl.openSegment.From {
-		sl.openSegment.From = from
+	if sl.openSegment != nil && from < sl.openSegment.Start {
+		sl.openSegment.Start = from
 		sl.openSegment.needsScan.Store(true)
 	}
 }
@@ -171,7 +171,7 @@ func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 // persisted bound (see Store.SetHLCBound), so that the next process issues only timestamps after
 // the boundary.
 func (sl *SegmentLog) FinishOpenSegment() error {
-	if err := sl.engine.enter(); err != nil {
+	if err := sl.engine.enterOp(); err != nil {
 		return err
 	}
 	defer sl.engine.ops.exit()
@@ -234,7 +234,7 @@ func (sl *SegmentLog) FinishedSegments() []*Segment {
 // boundary. Call it periodically, because an idle store has no writes that would finish the
 // segment.
 func (sl *SegmentLog) MaybeRotate() error {
-	if err := sl.engine.enter(); err != nil {
+	if err := sl.engine.enterOp(); err != nil {
 		return err
 	}
 	defer sl.engine.ops.exit()
@@ -281,7 +281,7 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 	}
 	sl.openSegment.End, sl.openSegment.snapshot = end, sl.engine.db.NewSnapshot()
 	sl.finished = append(sl.finished, sl.openSegment)
-	next := &Segment{From: end, segmentLog: sl}
+	next := &Segment{Start: end, segmentLog: sl}
 	for i := range next.shards { // expect about as many entries as in the previous segment
 		next.shards[i].entries = make([]segmentEntry, 0, len(sl.openSegment.shards[i].entries)*5/4)
 	}
@@ -319,7 +319,7 @@ func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	switch {
-	case ch.removedState != nil && (*word&bit != 0 || needsScan && ch.removedState.MaxHLC() > sl.openSegment.From):
+	case ch.removedState != nil && (*word&bit != 0 || needsScan && ch.removedState.MaxHLC() > sl.openSegment.Start):
 	case ch.removedState != nil || needsScan:
 		return
 	}
@@ -341,7 +341,7 @@ func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
 // RecordState adds an item's state to the open backup log segment, whether or not the state is
 // stored locally. Use it for a state that this process wrote and that other nodes may hold.
 func (sl *SegmentLog) RecordState(k Key, state causal.State) {
-	if sl.engine.enter() != nil {
+	if sl.engine.enterOp() != nil {
 		return // the process is exiting, so other nodes will archive its writes
 	}
 	defer sl.engine.ops.exit()
@@ -449,7 +449,7 @@ func (l *Segment) ForEachItem(
 func (l *Segment) forEachItem(
 	ctx context.Context, match func(process uint64) bool, emit func(bucket uint64, key, state []byte) error,
 ) error {
-	if err := l.segmentLog.engine.enter(); err != nil {
+	if err := l.segmentLog.engine.enterOp(); err != nil {
 		return err
 	}
 	defer l.segmentLog.engine.ops.exit()
@@ -560,7 +560,7 @@ func (l *Segment) emitByScan(
 		err := l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false,
 			func(key, value []byte) (bool, error) {
 				r, err := decodeRecord(key, value)
-				if err == nil && maxStoreTime(r.state) <= l.From {
+				if err == nil && storedAtUpperBound(r.state) <= l.Start {
 					return true, nil
 				}
 				return true, l.segmentLog.emitRecord(key, value, emit)
@@ -572,10 +572,10 @@ func (l *Segment) emitByScan(
 	return emitExtraStates(entries, emit)
 }
 
-// maxStoreTime returns an upper bound on the time at which s was stored. A linearizable version
+// storedAtUpperBound returns an upper bound on the time at which s was stored. A linearizable version
 // gets its timestamp before the owners accept it, possibly in a later Paxos round. For such a
 // version, the bound is the later of its timestamp and its ballot's time, plus causal.RetryWindow.
-func maxStoreTime(s causal.State) causal.HLC {
+func storedAtUpperBound(s causal.State) causal.HLC {
 	b := stateBallot(s)
 	if b.IsZero() {
 		return s.MaxHLC()
@@ -593,7 +593,7 @@ func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
 	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
 		func(key, value []byte) (bool, error) {
 			k, _, written, err := decodeLeaf(key, value)
-			if len(key) == leafKeySize && (err != nil || cmp.Or(written, untimed) > l.From) {
+			if len(key) == leafKeySize && (err != nil || cmp.Or(written, untimed) > l.Start) {
 				out = append(out, k)
 			}
 			return true, nil

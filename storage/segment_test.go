@@ -45,16 +45,16 @@ func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]s
 	got := map[string]string{}
 	for k, states := range s.segmentItems(t, l, s.ProcessID()) {
 		for _, state := range states {
-			got[k] += values(state)
+			got[k] += joinedValues(state)
 		}
 	}
 	if !maps.Equal(got, want) {
-		t.Errorf("the segment from %v to %v contains %v, want %v", l.From, l.End, got, want)
+		t.Errorf("the segment from %v to %v contains %v, want %v", l.Start, l.End, got, want)
 	}
 }
 
-// nextSegment advances the clock past the next boundary and returns the segment that ends there.
-func (s *testStore) nextSegment(t testing.TB) *Segment {
+// finishSegment advances the clock past the next boundary and returns the segment that ends there.
+func (s *testStore) finishSegment(t testing.TB) *Segment {
 	t.Helper()
 	s.time.advance(time.Second)
 	must(t, s.SegmentLog().MaybeRotate())
@@ -66,24 +66,24 @@ func (s *testStore) nextSegment(t testing.TB) *Segment {
 }
 
 func TestSegmentContainsItsChanges(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	must(t, s.SegmentLog().MaybeRotate()) // a no-op before Start
-	s.overwrite(t, key("old", ""), "0")
+	s.overwrite(t, testKey("old", ""), "0")
 	from := s.clock.Latest()
-	s.overwrite(t, key("before", ""), "1")
+	s.overwrite(t, testKey("before", ""), "1")
 	must(t, s.SegmentLog().Start(t.Context(), from))
-	s.overwrite(t, key("a", ""), "1")
-	first := s.nextSegment(t)
-	s.overwrite(t, key("a", ""), "2")
-	s.overwrite(t, key("a", ""), "3")
-	s.overwrite(t, key("b", ""), "1")
+	s.overwrite(t, testKey("a", ""), "1")
+	first := s.finishSegment(t)
+	s.overwrite(t, testKey("a", ""), "2")
+	s.overwrite(t, testKey("a", ""), "3")
+	s.overwrite(t, testKey("b", ""), "1")
 	received := s.remoteState(t, "x")
-	s.merge(t, MergeRequest{Key: key("c", ""), State: received, SenderProcessID: 9})
-	second := s.nextSegment(t)
-	s.overwrite(t, key("b", ""), "2")
-	s.put(t, key("both", ""), s.write("own"))
-	s.merge(t, MergeRequest{Key: key("both", ""), State: s.remoteState(t, "theirs"), SenderProcessID: 9})
-	third := s.nextSegment(t)
+	s.merge(t, MergeRequest{Key: testKey("c", ""), State: received, SenderProcessID: 9})
+	second := s.finishSegment(t)
+	s.overwrite(t, testKey("b", ""), "2")
+	s.put(t, testKey("both", ""), s.newWrite("own"))
+	s.merge(t, MergeRequest{Key: testKey("both", ""), State: s.remoteState(t, "theirs"), SenderProcessID: 9})
+	third := s.finishSegment(t)
 	for range 2 { // first from the retained records, then from the snapshot
 		s.wantSegmentItems(t, first, map[string]string{"before": "1", "a": "1"})
 		s.wantSegmentItems(t, second, map[string]string{"a": "3", "b": "1"})
@@ -93,9 +93,9 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 		got["c"][0].Digest() != received.Digest() {
 		t.Errorf("process 9 changed %v", got)
 	}
-	if first.From != from || first.End != second.From || second.End != third.From ||
+	if first.Start != from || first.End != second.Start || second.End != third.Start ||
 		third.End.Next().Millis()%1000 != 0 {
-		t.Errorf("segments from %v to %v to %v to %v to %v", first.From, first.End, second.From, second.End, third.End)
+		t.Errorf("segments from %v to %v to %v to %v to %v", first.Start, first.End, second.Start, second.End, third.End)
 	}
 	must(t, second.Close())
 	must(t, second.Close())
@@ -103,40 +103,40 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 		t.Errorf("%d segments are left", len(got))
 	}
 	must(t, s.SegmentLog().Disable(t.Context()))
-	s.overwrite(t, key("a", ""), "4")
-	if got, notes, held := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(),
-		s.segments.retainedBytes.Load(); len(got) > 0 || notes != 0 || held != 0 {
-		t.Errorf("%d segments, %d entries and %d bytes of records are left", len(got), notes, held)
+	s.overwrite(t, testKey("a", ""), "4")
+	if got, entries, retainedBytes := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(),
+		s.segments.retainedBytes.Load(); len(got) > 0 || entries != 0 || retainedBytes != 0 {
+		t.Errorf("%d segments, %d entries and %d bytes of records are left", len(got), entries, retainedBytes)
 	}
 }
 
 // TestSegmentKeepsRemovedItems checks that a segment includes a fallback copy that was handed off
 // and deleted, although no snapshot contains it.
 func TestSegmentKeepsRemovedItems(t *testing.T) {
-	for _, vague := range []bool{false, true} {
-		s := open(t, vfs.NewMem())
+	for _, needsScan := range []bool{false, true} {
+		s := openTestStore(t, vfs.NewMem())
 		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
-		if !vague {
-			s.nextSegment(t)
+		if !needsScan {
+			s.finishSegment(t)
 		}
-		s.put(t, key("a", ""), s.write("kept"), node(1))
-		s.overwrite(t, key("b", ""), "here")
-		h := s.hints(t, node(1))[0]
+		s.put(t, testKey("a", ""), s.newWrite("kept"), testNodeID(1))
+		s.overwrite(t, testKey("b", ""), "here")
+		h := s.hints(t, testNodeID(1))[0]
 		state, _, err := s.HintStore().ItemState(t.Context(), h)
 		must(t, err)
-		if !s.mustAck(t, h, state.Digest(), true) {
+		if !s.mustAckHint(t, h, state.Digest(), true) {
 			t.Fatal("the copy was not dropped")
 		}
-		s.wantSegmentItems(t, s.nextSegment(t), map[string]string{"a": "kept", "b": "here"})
+		s.wantSegmentItems(t, s.finishSegment(t), map[string]string{"a": "kept", "b": "here"})
 	}
 }
 
-func TestUnreadSegmentsWiden(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestSegmentGrowsWhenBacklogIsFull(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	must(t, s.SegmentLog().Start(t.Context(), 0))
 	for i := range maxFinishedSegments + 5 {
 		s.time.advance(time.Second)
-		s.overwrite(t, key(strconv.Itoa(i), ""), "x")
+		s.overwrite(t, testKey(strconv.Itoa(i), ""), "x")
 	}
 	all := s.SegmentLog().FinishedSegments()
 	if len(all) != maxFinishedSegments {
@@ -145,46 +145,46 @@ func TestUnreadSegmentsWiden(t *testing.T) {
 	for _, l := range all {
 		must(t, l.Close())
 	}
-	wide := s.nextSegment(t)
-	if got := len(s.segmentItems(t, wide, s.ProcessID())); got != 6 || wide.From != all[maxFinishedSegments-1].End ||
-		wide.End.Time().Sub(wide.From.Time()) != 6*time.Second {
-		t.Errorf("%d items from %v to %v", got, wide.From, wide.End)
+	wide := s.finishSegment(t)
+	if got := len(s.segmentItems(t, wide, s.ProcessID())); got != 6 || wide.Start != all[maxFinishedSegments-1].End ||
+		wide.End.Time().Sub(wide.Start.Time()) != 6*time.Second {
+		t.Errorf("%d items from %v to %v", got, wide.Start, wide.End)
 	}
 }
 
 func TestSegmentEntryOverflow(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.segments.maxEntries = 20
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
-	s.nextSegment(t)
+	s.finishSegment(t)
 	want := map[string]string{}
 	for i := range 50 {
 		want[strconv.Itoa(i)] = "x"
-		s.overwrite(t, key(strconv.Itoa(i), ""), "x")
+		s.overwrite(t, testKey(strconv.Itoa(i), ""), "x")
 	}
-	s.wantSegmentItems(t, s.nextSegment(t), want)
+	s.wantSegmentItems(t, s.finishSegment(t), want)
 }
 
 // TestSegmentsAfterCrash checks that recovery finds changes through the leaves' modification times,
 // and scans only the changed leaves.
 func TestSegmentsAfterCrash(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	for i := range 50 {
-		s.overwrite(t, key(fmt.Sprintf("old %d", i), ""), "0")
+		s.overwrite(t, testKey(fmt.Sprintf("old %d", i), ""), "0")
 	}
 	must(t, s.SegmentLog().Start(t.Context(), 0))
-	s.nextSegment(t)
-	s.overwrite(t, key("a", ""), "1")
-	archived := s.nextSegment(t).End
-	s.overwrite(t, key("b", ""), "1")
-	s.nextSegment(t)
-	s.overwrite(t, key("c", ""), "1")
-	again := open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+	s.finishSegment(t)
+	s.overwrite(t, testKey("a", ""), "1")
+	archived := s.finishSegment(t).End
+	s.overwrite(t, testKey("b", ""), "1")
+	s.finishSegment(t)
+	s.overwrite(t, testKey("c", ""), "1")
+	again := openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	again.time.ms.Store(s.time.ms.Load())
 	must(t, again.SegmentLog().Start(t.Context(), archived))
-	again.overwrite(t, key("d", ""), "1")
-	second := again.nextSegment(t)
+	again.overwrite(t, testKey("d", ""), "1")
+	second := again.finishSegment(t)
 	first := again.SegmentLog().FinishedSegments()[0]
 	again.wantSegmentItems(t, first, map[string]string{"b": "1", "c": "1"})
 	again.wantSegmentItems(t, second, map[string]string{"d": "1"})
@@ -193,10 +193,10 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	}
 	must(t, again.SegmentLog().Disable(t.Context()))
 	mustClose(t, again)
-	last := open(t, again.engine.opts.FS)
+	last := openTestStore(t, again.engine.opts.FS)
 	last.time.ms.Store(again.time.ms.Load())
 	must(t, last.SegmentLog().Start(t.Context(), archived))
-	last.nextSegment(t)
+	last.finishSegment(t)
 	if leaves, err := last.SegmentLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil ||
 		len(leaves) < 50 {
 		t.Errorf("stale leaf modification times were used after Disable: %d leaves, %v", len(leaves), err)
@@ -206,7 +206,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 // TestSnapshotsMatchSegmentBoundaries writes at full speed across segment boundaries. Each snapshot must contain
 // exactly the writes up to its boundary.
 func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
-	s := open(t, vfs.NewMem(), func(o *Options) { o.ItemCacheBytes = -1 })
+	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.ItemCacheBytes = -1 })
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	const writers, keys = 8, 4
 	var mu sync.Mutex
@@ -217,9 +217,9 @@ func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 		writing.Go(func() {
 			for i := 0; !stop.Load(); i++ {
 				k := fmt.Sprintf("%d-%d", w, i%keys)
-				state := s.peek(key(k, ""))
+				state := s.getIgnoringError(testKey(k, ""))
 				put, c, err := s.Put(context.Background(),
-					PutRequest{Key: key(k, ""), Write: causal.Write{Value: []byte("x"), Context: state.Context()}})
+					PutRequest{Key: testKey(k, ""), Write: causal.Write{Value: []byte("x"), Context: state.Context()}})
 				if err == nil {
 					err = c.Wait(context.Background())
 				}
@@ -248,7 +248,7 @@ func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 	stop.Store(true)
 	writing.Wait()
 	for _, l := range taken[:20] {
-		shown := s.segmentItems(t, l, s.ProcessID())
+		statesByKey := s.segmentItems(t, l, s.ProcessID())
 		for k, dots := range newest {
 			last := causal.HLC(0)
 			for h := range dots {
@@ -256,11 +256,11 @@ func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 					last = max(last, h)
 				}
 			}
-			switch states := shown[k]; {
-			case last > l.From && (len(states) != 1 || states[0].MaxHLC() != last):
+			switch states := statesByKey[k]; {
+			case last > l.Start && (len(states) != 1 || states[0].MaxHLC() != last):
 				t.Errorf("segment to %v: %s is %v, want a state of %v", l.End, k, states, last)
-			case last <= l.From && len(states) > 0:
-				t.Errorf("segment from %v: %s has not changed since %v, and is there", l.From, k, last)
+			case last <= l.Start && len(states) > 0:
+				t.Errorf("segment from %v: %s has not changed since %v, and is there", l.Start, k, last)
 			}
 		}
 	}
@@ -269,12 +269,12 @@ func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 // BenchmarkPutWithSegmentLog compares puts with and without the segment log. Finished segments are read
 // back once per simulated second.
 func BenchmarkPutWithSegmentLog(b *testing.B) {
-	for _, kept := range []bool{false, true} {
-		b.Run(fmt.Sprintf("slices=%t", kept), func(b *testing.B) {
+	for _, enabled := range []bool{false, true} {
+		b.Run(fmt.Sprintf("slices=%t", enabled), func(b *testing.B) {
 			s := openBenchStore(b)
 			seconds := make(chan struct{}, 1000)
 			var reading sync.WaitGroup
-			if kept {
+			if enabled {
 				must(b, s.SegmentLog().Start(b.Context(), s.clock.Latest()))
 				reading.Go(func() {
 					for range seconds {
@@ -298,7 +298,7 @@ func BenchmarkPutWithSegmentLog(b *testing.B) {
 						s.time.advance(time.Second)
 						seconds <- struct{}{}
 					}
-					if _, _, err := s.Put(context.Background(), PutRequest{Key: key(strconv.FormatUint(i, 10), ""),
+					if _, _, err := s.Put(context.Background(), PutRequest{Key: testKey(strconv.FormatUint(i, 10), ""),
 						Write: causal.Write{Value: value}}); err != nil {
 						b.Fatal(err)
 					}
@@ -313,21 +313,21 @@ func BenchmarkPutWithSegmentLog(b *testing.B) {
 // The first segment after a restart must cover the whole downtime, even if the first write to
 // arrive has a timestamp from within the downtime.
 func TestFirstSegmentSpansDowntime(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	s.overwrite(t, key("a", ""), "1")
+	s := openTestStore(t, vfs.NewMem())
+	s.overwrite(t, testKey("a", ""), "1")
 	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
 	s.time.advance(time.Minute)
 	old := s.remoteState(t, "x")
 	s.time.advance(time.Minute)
 	must(t, s.clock.Observe(s.clock.Peek())) // the sender's HLC
-	s.merge(t, MergeRequest{Key: key("b", ""), State: old, SenderProcessID: 9})
+	s.merge(t, MergeRequest{Key: testKey("b", ""), State: old, SenderProcessID: 9})
 	if got, want := s.SegmentLog().FinishedSegments()[0].End, s.clock.Peek().Boundary(); got != want {
 		t.Errorf("the first segment ends at %v, want %v", got, want)
 	}
 }
 
 func TestEmptyRecordIsNotEmitted(t *testing.T) {
-	log := &SegmentLog{engine: open(t, vfs.NewMem()).engine}
+	log := &SegmentLog{engine: openTestStore(t, vfs.NewMem()).engine}
 	must(t, log.emitRecord(bucketPrefix(itemPrefix, 1), nil, func(uint64, []byte, []byte) error {
 		t.Error("a corrupt record was emitted")
 		return nil

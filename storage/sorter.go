@@ -97,10 +97,10 @@ func (s *Sorter) writeRun(path string, pairs []keyValue) error {
 	return nil
 }
 
-// Each iterates over the keys in order. For each key, it passes each of the key's values to the
+// ForEachSorted iterates over the keys in order. For each key, it passes each of the key's values to the
 // value callback, and then passes the key to the end callback. The arguments are valid only during
 // the call.
-func (s *Sorter) Each(ctx context.Context, value func(b []byte) error, end func(key []byte) error) (err error) {
+func (s *Sorter) ForEachSorted(ctx context.Context, value func(b []byte) error, end func(key []byte) error) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.buffer) > 0 {

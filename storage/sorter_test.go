@@ -17,7 +17,7 @@ func TestSorter(t *testing.T) {
 	s, err := NewSorter(fs, "/sort")
 	must(t, err)
 	nothing := func([]byte) error { return errors.New("there is nothing") }
-	must(t, s.Each(t.Context(), nothing, nothing))
+	must(t, s.ForEachSorted(t.Context(), nothing, nothing))
 	s.maxBytes = 10_000 // force several run files
 	want := map[string][]string{}
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -31,7 +31,7 @@ func TestSorter(t *testing.T) {
 	}
 	var keys []string
 	var got []string
-	must(t, s.Each(t.Context(), func(value []byte) error {
+	must(t, s.ForEachSorted(t.Context(), func(value []byte) error {
 		got = append(got, string(value))
 		return nil
 	}, func(key []byte) error {

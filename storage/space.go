@@ -28,9 +28,9 @@ const (
 	flushHeadroomMemTables = maxMemTables + 1
 )
 
-// automaticReserve returns the default amount of space to keep free for the given disk and memtable
+// defaultDiskReserve returns the default amount of space to keep free for the given disk and memtable
 // sizes, in bytes.
-func automaticReserve(disk, memTable uint64) uint64 {
+func defaultDiskReserve(disk, memTable uint64) uint64 {
 	reserve := min(max(disk/20, minDiskReserveBytes), maxDiskReserveBytes)
 	return min(max(reserve, flushHeadroomMemTables*memTable), disk/4)
 }

@@ -23,7 +23,7 @@ type spaceMonitor struct {
 	fs                vfs.FS
 	dir               string
 	logger            *slog.Logger
-	configuredReserve uint64 // bytes to keep free; 0 selects automaticReserve
+	configuredReserve uint64 // bytes to keep free; 0 selects defaultDiskReserve
 	memTableBytes     uint64
 
 	ballast *ballast // placeholder file that is deleted to free space on a full disk
@@ -67,7 +67,7 @@ func (w *spaceMonitor) reserveFor(u vfs.DiskUsage) uint64 {
 	if w.configuredReserve > 0 {
 		return w.configuredReserve
 	}
-	return automaticReserve(u.TotalBytes, w.memTableBytes)
+	return defaultDiskReserve(u.TotalBytes, w.memTableBytes)
 }
 
 // poll measures free space and updates the spaceLevel, treating extraBytes as already written.
@@ -176,30 +176,30 @@ func (w *spaceMonitor) admitUpToLevel(maxLevel spaceLevel, extraBytes int) error
 		w.addWritten(extraBytes)
 		return nil
 	}
-	return &DiskFullError{Dir: w.dir, Free: w.freeBytes.Load(), Reserve: w.effectiveReserve.Load()}
+	return &DiskFullError{Dir: w.dir, FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load()}
 }
 
-// critical reports whether free space has fallen below a quarter of the disk reserve.
-func (w *spaceMonitor) critical() bool { return spaceLevel(w.level.Load()) == spaceCritical }
+// isCritical reports whether free space has fallen below a quarter of the disk reserve.
+func (w *spaceMonitor) isCritical() bool { return spaceLevel(w.level.Load()) == spaceCritical }
 
-// nearlyFull reports whether free space is below twice the reserve.
-func (w *spaceMonitor) nearlyFull() bool { return w.freeBytes.Load() < 2*w.effectiveReserve.Load() }
+// isNearlyFull reports whether free space is below twice the reserve.
+func (w *spaceMonitor) isNearlyFull() bool { return w.freeBytes.Load() < 2*w.effectiveReserve.Load() }
 
 // SpaceStats describes the free space on the store's disk.
 type SpaceStats struct {
-	// Free and Reserve are in bytes, as of the last poll. They are 0 if unknown.
-	Free, Reserve uint64
+	// FreeBytes and ReserveBytes are in bytes, as of the last poll. They are 0 if unknown.
+	FreeBytes, ReserveBytes uint64
 	// Full is set while writes are rejected.
 	Full bool
 	// RejectedWrites counts the writes rejected for lack of space.
 	RejectedWrites uint64
 }
 
-// Space returns the disk statistics as of the last poll.
-func (s *Store) Space() SpaceStats {
+// SpaceStats returns the disk statistics as of the last poll.
+func (s *Store) SpaceStats() SpaceStats {
 	w := s.engine.space
 	return SpaceStats{
-		Free: w.freeBytes.Load(), Reserve: w.effectiveReserve.Load(), Full: spaceLevel(w.level.Load()) != spaceOK,
+		FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load(), Full: spaceLevel(w.level.Load()) != spaceOK,
 		RejectedWrites: w.rejectedWrites.Load(),
 	}
 }

@@ -14,37 +14,37 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-const testReserve = 80 << 20
+const testDiskReserve = 80 << 20
 
-func setFree(mem *vfs.MemFS, free uint64) {
+func setFreeDiskBytes(mem *vfs.MemFS, free uint64) {
 	const total = 4 << 30
 	mem.TestingSetDiskUsage(vfs.DiskUsage{AvailBytes: free, TotalBytes: total, UsedBytes: total - free})
 }
 
-func withDiskReserve(o *Options) { o.DiskReserve = testReserve }
+func withDiskReserve(o *Options) { o.DiskReserve = testDiskReserve }
 
 // openWithDiskReserve opens a store with a disk reserve on a simulated disk that has 1 GiB free.
 func openWithDiskReserve(t *testing.T, mem *vfs.MemFS) *testStore {
 	t.Helper()
-	setFree(mem, 1<<30)
-	return open(t, mem, withDiskReserve)
+	setFreeDiskBytes(mem, 1<<30)
+	return openTestStore(t, mem, withDiskReserve)
 }
 
 func (s *testStore) tryPut(k Key, value string) error {
-	_, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.write(value), Sync: true})
+	_, c, err := s.Put(context.Background(), PutRequest{Key: k, Write: s.newWrite(value), Sync: true})
 	if err != nil {
 		return err
 	}
 	return c.Wait(context.Background())
 }
 
-func wantFull(t *testing.T, err error) {
+func wantDiskFull(t *testing.T, err error) {
 	t.Helper()
 	var full *DiskFullError
 	if !errors.Is(err, ErrDiskFull) || !errors.As(err, &full) {
 		t.Fatalf("got %v", err)
 	}
-	if full.Dir != "/data/node" || full.Reserve != testReserve || full.Free >= full.Reserve*2 {
+	if full.Dir != "/data/node" || full.ReserveBytes != testDiskReserve || full.FreeBytes >= full.ReserveBytes*2 {
 		t.Errorf("got %+v", full)
 	}
 }
@@ -56,34 +56,34 @@ func TestFullDisk(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openWithDiskReserve(t, mem)
 	s.engine.space.tick() // creates the ballast
-	a := key("a", "")
-	first := s.write("x")
-	s.put(t, a, first, node(9))
-	hints, err := s.HintStore().List(node(9), nil, 10)
+	a := testKey("a", "")
+	first := s.newWrite("x")
+	s.put(t, a, first, testNodeID(9))
+	hints, err := s.HintStore().List(testNodeID(9), nil, 10)
 	must(t, err)
 	state := s.get(t, a)
 
-	setFree(mem, testReserve-1)
+	setFreeDiskBytes(mem, testDiskReserve-1)
 	s.engine.space.tick()
-	wantFull(t, s.tryPut(a, "y"))
-	wantFull(t, s.tryPut(key("new", ""), "y"))
-	news := MergeRequest{Key: key("b", ""), State: s.remoteState(t, "z"), Sync: true}
+	wantDiskFull(t, s.tryPut(a, "y"))
+	wantDiskFull(t, s.tryPut(testKey("new", ""), "y"))
+	unseen := MergeRequest{Key: testKey("b", ""), State: s.remoteState(t, "z"), Sync: true}
 	known := MergeRequest{Key: a, State: state, Sync: true}
-	errs := s.Merge(ctx, []MergeRequest{news, known})
-	wantFull(t, errs[0])
+	errs := s.Merge(ctx, []MergeRequest{unseen, known})
+	wantDiskFull(t, errs[0])
 	must(t, errs[1]) // already stored
 	hinted := known
-	hinted.FallbackFor = node(8)
-	wantFull(t, s.Merge(ctx, []MergeRequest{hinted})[0])
-	if r := s.put(t, a, first, node(9)); !r.AlreadyApplied { // retries are still recognized
+	hinted.FallbackFor = testNodeID(8)
+	wantDiskFull(t, s.Merge(ctx, []MergeRequest{hinted})[0])
+	if r := s.put(t, a, first, testNodeID(9)); !r.AlreadyApplied { // retries are still recognized
 		t.Error("the retry was not recognized")
 	}
-	if got := s.Space(); got != (SpaceStats{Free: testReserve - 1, Reserve: testReserve, Full: true,
+	if got := s.SpaceStats(); got != (SpaceStats{FreeBytes: testDiskReserve - 1, ReserveBytes: testDiskReserve, Full: true,
 		RejectedWrites: 4}) {
 		t.Errorf("got %+v", got)
 	}
 	wantValues(t, s.get(t, a), "x")
-	if len(s.get(t, key("b", "")).Versions)+len(s.get(t, key("new", "")).Versions) > 0 {
+	if len(s.get(t, testKey("b", "")).Versions)+len(s.get(t, testKey("new", "")).Versions) > 0 {
 		t.Error("a rejected write was stored")
 	}
 	if stats := s.HintStore().Stats(); len(stats) != 1 || stats[0].Items != 1 {
@@ -92,21 +92,21 @@ func TestFullDisk(t *testing.T) {
 	// Small writes and operations that free space still succeed.
 	must(t, s.SetHLCBound(1<<60))
 	must(t, s.SetMeta("doc", []byte("text")))
-	must(t, s.HintStore().Add(ctx, a, node(7), 5))
-	settled, err := s.AckHint(ctx, hints[0], state.Digest(), false)
-	if err != nil || !settled {
-		t.Errorf("hint deleted: %t, %v", settled, err)
+	must(t, s.HintStore().Add(ctx, a, testNodeID(7), 5))
+	deleted, err := s.AckHint(ctx, hints[0], state.Digest(), false)
+	if err != nil || !deleted {
+		t.Errorf("hint deleted: %t, %v", deleted, err)
 	}
 	must(t, s.DropBucket(ctx, 99))
 
-	setFree(mem, testReserve+testReserve/8-1)
+	setFreeDiskBytes(mem, testDiskReserve+testDiskReserve/8-1)
 	s.engine.space.tick()
-	wantFull(t, s.tryPut(a, "y")) // still below the resume threshold
-	setFree(mem, testReserve+testReserve/8)
+	wantDiskFull(t, s.tryPut(a, "y")) // still below the resume threshold
+	setFreeDiskBytes(mem, testDiskReserve+testDiskReserve/8)
 	s.engine.space.tick()
-	must(t, s.tryPut(key("new", ""), "y"))
+	must(t, s.tryPut(testKey("new", ""), "y"))
 	mustClose(t, s)
-	wantValues(t, open(t, mem, withDiskReserve).get(t, key("new", "")), "y")
+	wantValues(t, openTestStore(t, mem, withDiskReserve).get(t, testKey("new", "")), "y")
 }
 
 // When disk space is critical, records are no longer rewritten to update their hints, but can still
@@ -115,24 +115,24 @@ func TestCriticalDiskSpace(t *testing.T) {
 	ctx := context.Background()
 	mem := vfs.NewMem()
 	s := openWithDiskReserve(t, mem)
-	a, b := key("a", ""), key("b", "")
-	s.put(t, a, s.write("x"), node(9))
-	s.put(t, b, s.write("x"), node(9))
-	hints, err := s.HintStore().List(node(9), nil, 10)
+	a, b := testKey("a", ""), testKey("b", "")
+	s.put(t, a, s.newWrite("x"), testNodeID(9))
+	s.put(t, b, s.newWrite("x"), testNodeID(9))
+	hints, err := s.HintStore().List(testNodeID(9), nil, 10)
 	must(t, err)
-	setFree(mem, testReserve/4-1)
+	setFreeDiskBytes(mem, testDiskReserve/4-1)
 	s.engine.space.tick()
-	wantFull(t, s.HintStore().Add(ctx, a, node(7), 5))
+	wantDiskFull(t, s.HintStore().Add(ctx, a, testNodeID(7), 5))
 	digest := func(h Hint) [16]byte { return s.get(t, h.Key).Digest() }
-	settled, errs := s.HintStore().Ack(ctx, []HintAck{
+	deleted, errs := s.HintStore().Ack(ctx, []HintAck{
 		{Hint: hints[0], SentDigest: digest(hints[0])},
 		{Hint: hints[1], SentDigest: digest(hints[1]), DropIfHandedOff: true},
 	})
-	wantFull(t, errs[0])
-	if settled[0] || !settled[1] || errs[1] != nil {
-		t.Errorf("hint deleted: %t, errors %v", settled, errs)
+	wantDiskFull(t, errs[0])
+	if deleted[0] || !deleted[1] || errs[1] != nil {
+		t.Errorf("hint deleted: %t, errors %v", deleted, errs)
 	}
-	if left, err := s.HintStore().List(node(9), nil, 10); err != nil || len(left) != 1 ||
+	if left, err := s.HintStore().List(testNodeID(9), nil, 10); err != nil || len(left) != 1 ||
 		left[0].Key.Token != hints[0].Key.Token {
 		t.Errorf("hints %+v, %v", left, err)
 	}
@@ -147,57 +147,57 @@ func TestWriterCannotOutrunSpacePoll(t *testing.T) {
 	s := openWithDiskReserve(t, mem)
 	s.engine.space.tick() // creates the ballast
 	const value = 1 << 20
-	setFree(mem, testReserve+10*value+value/2)
+	setFreeDiskBytes(mem, testDiskReserve+10*value+value/2)
 	s.engine.space.poll(0)
 	write := func(i int) error {
-		m := MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, strings.Repeat("v", value))}
+		m := MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, strings.Repeat("v", value))}
 		return s.Merge(context.Background(), []MergeRequest{m})[0]
 	}
 	for i := range 5 {
 		must(t, write(i))
 	}
 	// Reduce the free space without a tick, so that one more value would cut into the reserve.
-	setFree(mem, testReserve+value/2)
-	taken := 0
+	setFreeDiskBytes(mem, testDiskReserve+value/2)
+	accepted := 0
 	for i := range 20 {
 		err := write(100 + i)
 		if err != nil {
-			wantFull(t, err)
+			wantDiskFull(t, err)
 			break
 		}
-		taken++
+		accepted++
 	}
-	if taken > 5 {
-		t.Fatalf("%d values were accepted between two polls, want at most 5", taken)
+	if accepted > 5 {
+		t.Fatalf("%d values were accepted between two polls, want at most 5", accepted)
 	}
 	// If the disk has space, the count of written bytes alone rejects no write.
 	s2 := openWithDiskReserve(t, vfs.NewMem())
 	for i := range 100 {
 		s2.engine.space.addWritten(100 << 20)
-		s2.put(t, key(fmt.Sprint(i), ""), s2.write("x"))
+		s2.put(t, testKey(fmt.Sprint(i), ""), s2.newWrite("x"))
 	}
 }
 
 // Writes are allowed while the amount of free space is unknown.
-func TestUnknownSpace(t *testing.T) {
+func TestUnknownFreeSpaceAllowsWrites(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, withDiskReserve)
-	s.put(t, key("a", ""), s.write("x"))
-	if got := s.Space(); got != (SpaceStats{}) {
+	s := openTestStore(t, mem, withDiskReserve)
+	s.put(t, testKey("a", ""), s.newWrite("x"))
+	if got := s.SpaceStats(); got != (SpaceStats{}) {
 		t.Errorf("got %+v", got)
 	}
 	mustClose(t, s)
 
-	setFree(mem, 0)
-	f := &faults{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpGetDiskUsage }}
-	s = open(t, errorfs.Wrap(mem, f), withDiskReserve)
-	wantFull(t, s.tryPut(key("b", ""), "x"))
-	f.on.Store(true)
+	setFreeDiskBytes(mem, 0)
+	f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpGetDiskUsage }}
+	s = openTestStore(t, errorfs.Wrap(mem, f), withDiskReserve)
+	wantDiskFull(t, s.tryPut(testKey("b", ""), "x"))
+	f.enabled.Store(true)
 	s.engine.space.tick()
-	must(t, s.tryPut(key("b", ""), "x"))
-	f.on.Store(false)
+	must(t, s.tryPut(testKey("b", ""), "x"))
+	f.enabled.Store(false)
 	s.engine.space.tick()
-	wantFull(t, s.tryPut(key("b", ""), "x"))
+	wantDiskFull(t, s.tryPut(testKey("b", ""), "x"))
 	must(t, s.Err())
 }
 
@@ -205,18 +205,18 @@ func TestUnknownSpace(t *testing.T) {
 // until the ballast is deleted.
 type fullDiskFS struct {
 	vfs.FS
-	mem *vfs.MemFS
-	on  atomic.Bool
+	mem     *vfs.MemFS
+	enabled atomic.Bool
 	// opsAfterBallast is the number of operations that succeed once the ballast is deleted.
 	opsAfterBallast atomic.Int64
 }
 
 func newFullDiskFS(after int64) *fullDiskFS {
 	q := &fullDiskFS{mem: vfs.NewCrashableMem()}
-	setFree(q.mem, 1<<30)
+	setFreeDiskBytes(q.mem, 1<<30)
 	q.opsAfterBallast.Store(after)
 	q.FS = errorfs.Wrap(q.mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if !q.on.Load() || op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpCreate {
+		if !q.enabled.Load() || op.Kind != errorfs.OpFileWrite && op.Kind != errorfs.OpCreate {
 			return nil
 		}
 		if q.hasBallast() || q.opsAfterBallast.Add(-1) < 0 {
@@ -236,50 +236,50 @@ func (q *fullDiskFS) hasBallast() bool {
 // succeeds. The next write is rejected, and the store does not fail.
 func TestBallastSavesAWrite(t *testing.T) {
 	q := newFullDiskFS(1000)
-	s := open(t, q, withDiskReserve)
+	s := openTestStore(t, q, withDiskReserve)
 	s.engine.space.tick()
 	if !q.hasBallast() {
 		t.Fatal("no ballast")
 	}
-	s.put(t, key("before", ""), s.write("x"))
-	q.on.Store(true)
-	setFree(q.mem, 0)
-	must(t, s.tryPut(key("during", ""), "x"))
+	s.put(t, testKey("before", ""), s.newWrite("x"))
+	q.enabled.Store(true)
+	setFreeDiskBytes(q.mem, 0)
+	must(t, s.tryPut(testKey("during", ""), "x"))
 	if q.hasBallast() {
 		t.Error("the ballast was not deleted")
 	}
-	wantFull(t, s.tryPut(key("after", ""), "x"))
-	wantValues(t, s.get(t, key("during", "")), "x")
+	wantDiskFull(t, s.tryPut(testKey("after", ""), "x"))
+	wantValues(t, s.get(t, testKey("during", "")), "x")
 	must(t, s.Err())
-	q.on.Store(false)
-	setFree(q.mem, testReserve+testReserve/8) // too little to recreate the ballast and keep the reserve
+	q.enabled.Store(false)
+	setFreeDiskBytes(q.mem, testDiskReserve+testDiskReserve/8) // too little to recreate the ballast and keep the reserve
 	s.engine.space.tick()
-	wantFull(t, s.tryPut(key("after", ""), "x"))
-	setFree(q.mem, 1<<30)
+	wantDiskFull(t, s.tryPut(testKey("after", ""), "x"))
+	setFreeDiskBytes(q.mem, 1<<30)
 	s.engine.space.tick()
-	must(t, s.tryPut(key("after", ""), "x"))
+	must(t, s.tryPut(testKey("after", ""), "x"))
 	if !q.hasBallast() {
 		t.Error("the ballast was not recreated")
 	}
 	mustClose(t, s)
-	afterCrash(t, q.mem, func(t *testing.T, s *testStore) {
+	checkAfterCrash(t, q.mem, func(t *testing.T, s *testStore) {
 		for _, k := range []string{"before", "during", "after"} {
-			wantValues(t, s.get(t, key(k, "")), "x")
+			wantValues(t, s.get(t, testKey(k, "")), "x")
 		}
 	})
 }
 
 // If deleting the ballast frees no space or too little, ENOSPC fails the store like any other write
 // error.
-func TestNoFreeSpace(t *testing.T) {
+func TestENOSPCAfterBallastFailsStore(t *testing.T) {
 	for _, after := range []int64{0, 3} {
 		q := newFullDiskFS(after)
-		s := open(t, q, withDiskReserve)
+		s := openTestStore(t, q, withDiskReserve)
 		s.engine.space.tick()
-		s.put(t, key("before", ""), s.write("x"))
-		q.on.Store(true)
+		s.put(t, testKey("before", ""), s.newWrite("x"))
+		q.enabled.Store(true)
 		for i := range 100 {
-			if err := s.tryPut(key(fmt.Sprint(i), ""), "x"); err != nil {
+			if err := s.tryPut(testKey(fmt.Sprint(i), ""), "x"); err != nil {
 				if !errors.Is(err, ErrFailed) || !errors.Is(err, syscall.ENOSPC) {
 					t.Fatalf("got %v", err)
 				}
@@ -290,17 +290,17 @@ func TestNoFreeSpace(t *testing.T) {
 			t.Error("the store did not fail")
 		}
 		_ = s.Close()
-		q.on.Store(false)
-		afterCrash(t, q.mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, key("before", "")), "x") })
+		q.enabled.Store(false)
+		checkAfterCrash(t, q.mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, testKey("before", "")), "x") })
 	}
 }
 
 // After a crash on a full disk, Open succeeds by deleting the ballast.
 func TestOpenOnFullDisk(t *testing.T) {
 	q := newFullDiskFS(1000)
-	s := open(t, q, withDiskReserve)
+	s := openTestStore(t, q, withDiskReserve)
 	s.engine.space.tick()
-	s.put(t, key("a", ""), s.write(strings.Repeat("x", 100<<10)))
+	s.put(t, testKey("a", ""), s.newWrite(strings.Repeat("x", 100<<10)))
 	crashed := q.mem.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(t, s)
 
@@ -312,30 +312,30 @@ func TestOpenOnFullDisk(t *testing.T) {
 		}
 		return nil
 	}))
-	setFree(crashed, 0)
+	setFreeDiskBytes(crashed, 0)
 	if !full.hasBallast() {
 		t.Fatal("the ballast did not survive the crash")
 	}
-	s = open(t, full, withDiskReserve)
-	wantFull(t, s.tryPut(key("b", ""), "x"))
-	if got := len(values(s.get(t, key("a", "")))); got != 100<<10 {
+	s = openTestStore(t, full, withDiskReserve)
+	wantDiskFull(t, s.tryPut(testKey("b", ""), "x"))
+	if got := len(joinedValues(s.get(t, testKey("a", "")))); got != 100<<10 {
 		t.Errorf("%d bytes", got)
 	}
 	if full.hasBallast() {
 		t.Error("Open did not delete the ballast")
 	}
-	setFree(crashed, 1<<30)
+	setFreeDiskBytes(crashed, 1<<30)
 	s.engine.space.tick()
-	must(t, s.tryPut(key("b", ""), "x"))
+	must(t, s.tryPut(testKey("b", ""), "x"))
 }
 
 // If the disk is too full to flush the replayed WAL, Open must report ENOSPC. Reporting missing
 // blob files instead would lead the operator to wipe an intact directory.
 func TestFailedRecoveryFlushIsNotDataLoss(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	s := open(t, mem)
+	s := openTestStore(t, mem)
 	value := strings.Repeat("x", 1<<10) // large enough for a blob file
-	s.put(t, key("a", ""), s.write(value))
+	s.put(t, testKey("a", ""), s.newWrite(value))
 	crashed := mem.CrashClone(vfs.CrashCloneCfg{})
 	mustClose(t, s)
 
@@ -349,8 +349,8 @@ func TestFailedRecoveryFlushIsNotDataLoss(t *testing.T) {
 	if !errors.Is(err, syscall.ENOSPC) || errors.As(err, new(*CorruptFileError)) {
 		t.Fatalf("got %v, want ENOSPC", err)
 	}
-	s = open(t, crashed)
-	if got := values(s.get(t, key("a", ""))); got != value {
+	s = openTestStore(t, crashed)
+	if got := joinedValues(s.get(t, testKey("a", ""))); got != value {
 		t.Errorf("got %d bytes after space was freed, want %d", len(got), len(value))
 	}
 }
@@ -370,25 +370,25 @@ func TestBallastFromPreviousRun(t *testing.T) {
 		must(t, err)
 		return info.Size()
 	}
-	setFree(mem, testReserve-1)
-	s = open(t, mem, withDiskReserve)
+	setFreeDiskBytes(mem, testDiskReserve-1)
+	s = openTestStore(t, mem, withDiskReserve)
 	if s.engine.space.tick(); s.engine.space.ballast.missing() || size() > 0 {
 		t.Errorf("without free space: ballast missing %t, %d bytes", s.engine.space.ballast.missing(), size())
 	}
-	setFree(mem, 1<<30)
+	setFreeDiskBytes(mem, 1<<30)
 	if s.engine.space.tick(); s.engine.space.ballast.missing() || size() == 0 {
 		t.Errorf("with free space: ballast missing %t, %d bytes", s.engine.space.ballast.missing(), size())
 	}
 }
 
-// noPreallocate is a file system that does not support preallocation.
-type noPreallocate struct{ vfs.FS }
+// noPreallocateFS is a file system that does not support preallocation.
+type noPreallocateFS struct{ vfs.FS }
 
 type noPreallocateFile struct{ vfs.File }
 
 func (noPreallocateFile) Preallocate(int64, int64) error { return syscall.EOPNOTSUPP }
 
-func (n noPreallocate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
+func (n noPreallocateFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := n.FS.Create(name, c)
 	return noPreallocateFile{f}, err
 }
@@ -396,27 +396,27 @@ func (n noPreallocate) Create(name string, c vfs.DiskWriteCategory) (vfs.File, e
 // If no ballast can be created, no space is reserved for one.
 func TestNoBallastWithoutPreallocation(t *testing.T) {
 	mem := vfs.NewMem()
-	setFree(mem, 1<<30)
-	s := open(t, noPreallocate{mem}, withDiskReserve)
+	setFreeDiskBytes(mem, 1<<30)
+	s := openTestStore(t, noPreallocateFS{mem}, withDiskReserve)
 	s.engine.space.tick()
 	if s.engine.space.ballast.missing() || s.engine.space.ballast.exists.Load() {
 		t.Error("the ballast is reported as present or missing, want disabled")
 	}
-	setFree(mem, testReserve+1<<10)
+	setFreeDiskBytes(mem, testDiskReserve+1<<10)
 	s.engine.space.tick()
-	must(t, s.tryPut(key("a", ""), "x"))
+	must(t, s.tryPut(testKey("a", ""), "x"))
 }
 
 // Compactions wait while disk space is critical, but do not block Close.
 func TestCompactionsWaitForSpace(t *testing.T) {
-	for _, eased := range []bool{true, false} {
+	for _, spaceFreed := range []bool{true, false} {
 		mem := vfs.NewMem()
 		s := openWithDiskReserve(t, mem)
 		s.engine.space.tick()
-		s.put(t, key("a", ""), s.write("x"))
+		s.put(t, testKey("a", ""), s.newWrite("x"))
 		must(t, s.engine.db.Flush())
-		s.overwrite(t, key("a", ""), "y")
-		setFree(mem, 0)
+		s.overwrite(t, testKey("a", ""), "y")
+		setFreeDiskBytes(mem, 0)
 		s.engine.space.tick()
 		ctx, cancel := context.WithCancel(context.Background())
 		done := make(chan error, 1)
@@ -426,15 +426,15 @@ func TestCompactionsWaitForSpace(t *testing.T) {
 			t.Fatalf("compacted: %v", err)
 		case <-time.After(50 * time.Millisecond):
 		}
-		if eased {
-			setFree(mem, 1<<30)
+		if spaceFreed {
+			setFreeDiskBytes(mem, 1<<30)
 			s.engine.space.tick()
 			must(t, <-done)
 		}
 		must(t, s.Err())
 		mustClose(t, s)
 		cancel()
-		if !eased {
+		if !spaceFreed {
 			<-done
 		}
 	}
@@ -446,22 +446,22 @@ func TestRewritesWaitForSpace(t *testing.T) {
 	const items = 40
 	mem := vfs.NewMem()
 	writeAndOverwriteHalf(t, mem, items)
-	setFree(mem, testReserve/4-1)
-	s := open(t, mem, withEagerBlobRewrites, withDiskReserve)
+	setFreeDiskBytes(mem, testDiskReserve/4-1)
+	s := openTestStore(t, mem, withEagerBlobRewrites, withDiskReserve)
 	garbage := func() bool { m := s.engine.db.Metrics().BlobFiles; return m.ReferencedValueSize < m.ValueSize }
 	for range 3 {
 		s.engine.checkDiskSpace()
 		time.Sleep(compactionCheckInterval / 2)
 	}
-	wantFull(t, s.tryPut(key("new", ""), "x"))
+	wantDiskFull(t, s.tryPut(testKey("new", ""), "x"))
 	s.wantHalfOverwritten(t, items)
 	if !garbage() {
 		t.Fatal("a blob file was rewritten on a full disk")
 	}
-	setFree(mem, 1<<30)
+	setFreeDiskBytes(mem, 1<<30)
 	s.engine.checkDiskSpace()
-	s.awaitRewrites(t)
-	must(t, s.tryPut(key("new", ""), "x"))
+	s.awaitBlobRewrites(t)
+	must(t, s.tryPut(testKey("new", ""), "x"))
 	s.wantHalfOverwritten(t, items)
 }
 
@@ -470,8 +470,8 @@ func TestFullDiskReclaimsGarbage(t *testing.T) {
 	const items = 40
 	mem := vfs.NewMem()
 	writeAndOverwriteHalf(t, mem, items)
-	setFree(mem, 1<<30)
-	s := open(t, mem, withDiskReserve, func(o *Options) {
+	setFreeDiskBytes(mem, 1<<30)
+	s := openTestStore(t, mem, withDiskReserve, func(o *Options) {
 		withEagerBlobRewrites(o)
 		o.valueSeparation.TargetGarbageRatio = .9
 	})
@@ -482,7 +482,7 @@ func TestFullDiskReclaimsGarbage(t *testing.T) {
 	if n := s.engine.db.Metrics().Compact.BlobFileRewriteCount; n != 0 {
 		t.Fatalf("%d rewrites while there is room", n)
 	}
-	setFree(mem, testReserve/2)
+	setFreeDiskBytes(mem, testDiskReserve/2)
 	eventually(t, "blob files are rewritten", func() bool {
 		s.engine.checkDiskSpace()
 		return s.engine.db.Metrics().Compact.BlobFileRewriteCount > 0

@@ -17,7 +17,7 @@ func TestAutomaticReserve(t *testing.T) {
 		{1 << 44, 64 * mib, gib},            // the maximum
 		{1 << 44, gib, 5 * gib},             // the memtables override the maximum
 	} {
-		if got := automaticReserve(c.disk, c.memTable); got != c.want {
+		if got := defaultDiskReserve(c.disk, c.memTable); got != c.want {
 			t.Errorf("disk of %d, memtable of %d: %d, want %d", c.disk, c.memTable, got, c.want)
 		}
 	}
@@ -26,10 +26,10 @@ func TestAutomaticReserve(t *testing.T) {
 func TestSpaceLevels(t *testing.T) {
 	r := spaceThresholds{reserve: 800, ballast: 100}
 	for _, c := range []struct {
-		now   spaceLevel
-		free  uint64
-		spent bool
-		want  spaceLevel
+		now       spaceLevel
+		free      uint64
+		noBallast bool
+		want      spaceLevel
 	}{
 		{spaceOK, math.MaxUint64, false, spaceOK},
 		{spaceOK, 800, false, spaceOK},
@@ -53,8 +53,8 @@ func TestSpaceLevels(t *testing.T) {
 		{spaceCritical, 899, false, spaceFull},
 		{spaceCritical, 900, false, spaceOK},
 	} {
-		if got := r.nextLevel(c.now, c.free, c.spent); got != c.want {
-			t.Errorf("level %d, %d free, spent %t: %d, want %d", c.now, c.free, c.spent, got, c.want)
+		if got := r.nextLevel(c.now, c.free, c.noBallast); got != c.want {
+			t.Errorf("level %d, %d free, spent %t: %d, want %d", c.now, c.free, c.noBallast, got, c.want)
 		}
 	}
 }
@@ -65,9 +65,9 @@ func TestBallastDoesNotCauseOscillation(t *testing.T) {
 	r := spaceThresholds{reserve: 800, ballast: 500}
 	for free := uint64(0); free < 3000; free++ {
 		for _, now := range []spaceLevel{spaceOK, spaceFull, spaceCritical} {
-			kept, spent := r.nextLevel(now, free, false), r.nextLevel(now, free+r.ballast, true)
-			if (kept == spaceOK) != (spent == spaceOK) {
-				t.Fatalf("level %d, %d free: %d with the ballast, %d without", now, free, kept, spent)
+			kept, noBallast := r.nextLevel(now, free, false), r.nextLevel(now, free+r.ballast, true)
+			if (kept == spaceOK) != (noBallast == spaceOK) {
+				t.Fatalf("level %d, %d free: %d with the ballast, %d without", now, free, kept, noBallast)
 			}
 		}
 	}
@@ -94,7 +94,7 @@ func TestCriticalThresholdFitsRewrite(t *testing.T) {
 			base--
 		}
 		need := uint64(po.TargetFileSize(6, base)) + largest
-		if free := (spaceThresholds{reserve: automaticReserve(disk, memTable)}).criticalThreshold(); free < need {
+		if free := (spaceThresholds{reserve: defaultDiskReserve(disk, memTable)}).criticalThreshold(); free < need {
 			t.Errorf("a %d MiB disk has a critical threshold of %d MiB, but a rewrite may need %d MiB", disk>>20, free>>20,
 				need>>20)
 		}

@@ -23,8 +23,8 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 	for name, policy := range map[string]causal.Policy{"siblings": causal.Siblings, "lww": causal.LastWriteWins} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()
-			s := open(t, fs)
-			k := key("a", "")
+			s := openTestStore(t, fs)
+			k := testKey("a", "")
 			try := func(w causal.Write) (causal.State, error) {
 				r, c, err := s.Put(t.Context(), PutRequest{Key: k, Policy: policy, Write: w, Sync: true})
 				if err != nil {
@@ -38,29 +38,29 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 				must(t, err)
 				return state
 			}
-			value := put(s.write("old"))
-			remove := s.write("")
+			value := put(s.newWrite("old"))
+			remove := s.newWrite("")
 			remove.Tombstone, remove.Context = true, value.Context()
 			tomb := put(remove)
 			mustClose(t, s)
 
-			s = open(t, fs)
-			back := func(d time.Duration) { // no persisted HLC bound, so the record alone must suffice
-				s.time.ms.Store(start - d.Milliseconds())
+			s = openTestStore(t, fs)
+			rewindClock := func(d time.Duration) { // no persisted HLC bound, so the record alone must suffice
+				s.time.ms.Store(testStartMillis - d.Milliseconds())
 				clock := causal.NewClock(s.time.now, 500*time.Millisecond, 0)
 				clock.RaiseBound(causal.MaxHLC)
 				s.Store.engine.clock.Store(clock)
 			}
-			back(24 * time.Hour)
-			if _, err := try(s.write("lost")); !errors.Is(err, causal.ErrClockOffset) {
+			rewindClock(24 * time.Hour)
+			if _, err := try(s.newWrite("lost")); !errors.Is(err, causal.ErrClockOffset) {
 				t.Fatalf("a write under a clock that is a day behind the item: %v", err)
 			}
 			wantValues(t, s.get(t, k), "")
-			back(400 * time.Millisecond)
-			anew := s.write("new")
-			anew.Context = tomb.Context()
-			made := put(anew)
-			for _, order := range [][]causal.State{{value, tomb, made}, {made, tomb, value}, {tomb, made, value}} {
+			rewindClock(400 * time.Millisecond)
+			newWrite := s.newWrite("new")
+			newWrite.Context = tomb.Context()
+			recreated := put(newWrite)
+			for _, order := range [][]causal.State{{value, tomb, recreated}, {recreated, tomb, value}, {tomb, recreated, value}} {
 				var got causal.State
 				for _, one := range order {
 					got = causal.Merge(policy, got, one)
@@ -73,7 +73,7 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 
 // A power loss tears the last write in the log and leaves stale data after it. The store opens,
 // keeps everything before the tear, and accepts writes.
-func TestTornLog(t *testing.T) {
+func TestOpenToleratesTornWAL(t *testing.T) {
 	for name, tear := range map[string]func(log []byte) []byte{
 		"cut short":        func(log []byte) []byte { return log[:len(log)-40] },
 		"cut in a header":  func(log []byte) []byte { return log[:len(log)-3] },
@@ -87,30 +87,30 @@ func TestTornLog(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			running := vfs.NewCrashableMem()
-			s := open(t, running)
+			s := openTestStore(t, running)
 			for i := range 10 {
-				s.put(t, key(fmt.Sprint(i), ""), s.write("v"))
+				s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite("v"))
 			}
-			s.put(t, key("last", ""), s.write(strings.Repeat("v", 500)))
+			s.put(t, testKey("last", ""), s.newWrite(strings.Repeat("v", 500)))
 			fs := running.CrashClone(vfs.CrashCloneCfg{})
-			rewrite(t, fs, lastLog(t, fs), tear)
+			editFile(t, fs, newestWALPath(t, fs), tear)
 
-			re := open(t, fs)
+			recovered := openTestStore(t, fs)
 			for i := range 10 {
-				wantValues(t, re.get(t, key(fmt.Sprint(i), "")), "v")
+				wantValues(t, recovered.get(t, testKey(fmt.Sprint(i), "")), "v")
 			}
-			if n := len(re.get(t, key("last", "")).Versions); n != 0 {
+			if n := len(recovered.get(t, testKey("last", "")).Versions); n != 0 {
 				t.Errorf("the write that was torn has %d versions: the tear has missed it", n)
 			}
-			re.put(t, key("next", ""), re.write("w"))
-			mustClose(t, re)
-			wantValues(t, open(t, fs).get(t, key("next", "")), "w")
+			recovered.put(t, testKey("next", ""), recovered.newWrite("w"))
+			mustClose(t, recovered)
+			wantValues(t, openTestStore(t, fs).get(t, testKey("next", "")), "w")
 		})
 	}
 }
 
-// lastLog returns the path of the newest WAL file.
-func lastLog(t *testing.T, fs vfs.FS) string {
+// newestWALPath returns the path of the newest WAL file.
+func newestWALPath(t *testing.T, fs vfs.FS) string {
 	t.Helper()
 	dir := "/data/node/" + databaseDir
 	names, err := fs.List(dir)
@@ -122,7 +122,7 @@ func lastLog(t *testing.T, fs vfs.FS) string {
 	return path.Join(dir, slices.Max(names))
 }
 
-func rewrite(t *testing.T, fs vfs.FS, name string, change func([]byte) []byte) {
+func editFile(t *testing.T, fs vfs.FS, name string, change func([]byte) []byte) {
 	t.Helper()
 	f, err := fs.Open(name)
 	must(t, err)
@@ -139,22 +139,22 @@ func rewrite(t *testing.T, fs vfs.FS, name string, change func([]byte) []byte) {
 
 // The first start creates the data directory but fails before syncing it. The node's identity and
 // the writes after the second start must still survive a power loss.
-func TestDirectoryOfAFailedStart(t *testing.T) {
-	for _, above := range []string{"/", "/data"} {
+func TestDirIsSyncedAfterFailedOpen(t *testing.T) {
+	for _, parent := range []string{"/", "/data"} {
 		mem := vfs.NewCrashableMem()
-		f := &faults{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileSync && op.Path == above }}
-		f.on.Store(true)
-		if s, err := tryOpen(errorfs.Wrap(mem, f)); err == nil {
+		f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileSync && op.Path == parent }}
+		f.enabled.Store(true)
+		if s, err := tryOpenTestStore(errorfs.Wrap(mem, f)); err == nil {
 			mustClose(t, s)
-			t.Fatalf("a start that can't sync %s has succeeded", above)
+			t.Fatalf("a start that can't sync %s has succeeded", parent)
 		}
-		f.on.Store(false)
-		s := open(t, errorfs.Wrap(mem, f))
-		s.put(t, key("a", ""), s.write("v"))
-		re := open(t, mem.CrashClone(vfs.CrashCloneCfg{}))
-		if re.Identity().NodeID != s.Identity().NodeID {
-			t.Errorf("after a failed sync of %s, the node ID did not survive a crash", above)
+		f.enabled.Store(false)
+		s := openTestStore(t, errorfs.Wrap(mem, f))
+		s.put(t, testKey("a", ""), s.newWrite("v"))
+		recovered := openTestStore(t, mem.CrashClone(vfs.CrashCloneCfg{}))
+		if recovered.Identity().NodeID != s.Identity().NodeID {
+			t.Errorf("after a failed sync of %s, the node ID did not survive a crash", parent)
 		}
-		wantValues(t, re.get(t, key("a", "")), "v")
+		wantValues(t, recovered.get(t, testKey("a", "")), "v")
 	}
 }

@@ -33,9 +33,9 @@ import (
 // writing the summary costs more than it saves in reads. See BenchmarkSummaries.
 const defaultMinSummarizedBytes = 4 << 10
 
-// summaryState tracks whether the database has valid summaries (large records without their
+// summaryValidity tracks whether the database has valid summaries (large records without their
 // values).
-type summaryState struct {
+type summaryValidity struct {
 	// inUse is false if the database has no summaries, so that reads need not look for one.
 	inUse atomic.Bool
 	// A marker identifies one opening of the database (see summaryMarker). currentMarker is from

@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-func summarizedValue(prefix string) string {
+func padToSummaryThreshold(prefix string) string {
 	return prefix + strings.Repeat(".", defaultMinSummarizedBytes)
 }
 
@@ -50,9 +50,9 @@ func (s *testStore) wantDigest(t testing.TB, k Key, want causal.State) {
 // Digest reads and overwrites of a large item use its summary (a copy of the record without the
 // values) instead of reading the old value. To detect such a read, the test corrupts the value.
 func TestSummaryReplacesReadOfOldValue(t *testing.T) {
-	k := key("a", "")
+	k := testKey("a", "")
 	replacing := func(s *testStore, old causal.State) causal.Write {
-		w := s.write("new")
+		w := s.newWrite("new")
 		w.Context = old.Context()
 		return w
 	}
@@ -67,18 +67,18 @@ func TestSummaryReplacesReadOfOldValue(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := open(t, vfs.NewMem(), withItemCache(-1))
-			old := s.put(t, k, s.write(summarizedValue("old"))).State
+			s := openTestStore(t, vfs.NewMem(), withItemCache(-1))
+			old := s.put(t, k, s.newWrite(padToSummaryThreshold("old"))).State
 			must(t, s.FaultInjector().InjectCorruption(t.Context(), k))
 			s.wantDigest(t, k, old)
-			sibling := PutRequest{Key: k, Write: s.write("sibling")}
+			sibling := PutRequest{Key: k, Write: s.newWrite("sibling")}
 			if _, _, err := s.Put(t.Context(), sibling); !errors.As(err, new(*CorruptRecordError)) {
 				t.Fatalf("a write that keeps the old value: got error %v, want a corrupt record", err)
 			}
 			overwrite(t, s, old)
 			wantValues(t, s.get(t, k), "new")
 			s.wantSummaries(t, 0)
-			s.checkTrees(t)
+			s.checkMerkleLeaves(t)
 		})
 	}
 }
@@ -93,11 +93,11 @@ type summaryWorkload struct {
 }
 
 func (w *summaryWorkload) randomPut(t *testing.T, k Key, base causal.State) PutRequest {
-	id, err := causal.NewRequestID(w.time.ms.Load(), seeded(w.rng.Uint64()))
+	id, err := causal.NewRequestID(w.time.ms.Load(), seededReader(w.rng.Uint64()))
 	must(t, err)
 	p := PutRequest{Key: k, Policy: w.policy, Write: causal.Write{RequestID: id, Value: []byte(id.String())}}
 	if w.rng.IntN(5) > 0 {
-		p.Write.Value = []byte(summarizedValue(id.String()))
+		p.Write.Value = []byte(padToSummaryThreshold(id.String()))
 	}
 	if w.rng.IntN(4) > 0 {
 		p.Write.Context = base.Context()
@@ -106,9 +106,9 @@ func (w *summaryWorkload) randomPut(t *testing.T, k Key, base causal.State) PutR
 	return p
 }
 
-func (w *summaryWorkload) step(t *testing.T) string {
+func (w *summaryWorkload) applyRandomOp(t *testing.T) string {
 	name := fmt.Sprint(w.rng.IntN(6))
-	k, states := key(name, ""), append(w.history[name], w.get(t, key(name, "")))
+	k, states := testKey(name, ""), append(w.history[name], w.get(t, testKey(name, "")))
 	w.history[name] = states
 	w.wantDigest(t, k, states[len(states)-1])
 	base := states[max(0, len(states)-1-w.rng.IntN(3))]
@@ -131,25 +131,25 @@ func (w *summaryWorkload) step(t *testing.T) string {
 		p.TTLUpdate = &causal.TTLUpdate{} // keep the TTL
 	case 7:
 		if name == "0" {
-			p.FallbackFor = []NodeID{node(1)}
+			p.FallbackFor = []NodeID{testNodeID(1)}
 		}
 	case 8:
 		if r := w.putBatch(t, []PutRequest{p}); r[0].Written {
 			w.puts = append(w.puts, p)
-			return "written" + values(r[0].State)
+			return "written" + joinedValues(r[0].State)
 		}
 	}
 	w.puts = append(w.puts, p)
 	r, _, err := w.Put(t.Context(), p)
-	return putOutcome(r, err) + values(r.State)
+	return putOutcome(r, err) + joinedValues(r.State)
 }
 
 func TestSummariesDoNotChangeResults(t *testing.T) {
 	for seed := range uint64(4) {
 		var both [2]*summaryWorkload
 		for i, change := range []func(*Options){func(*Options) {}, withoutSummaries} {
-			s := open(t, vfs.NewMem(), withItemCache(-1), change, func(o *Options) {
-				o.Rand, o.MaxStateBytes = seeded(seed), 4*defaultMinSummarizedBytes
+			s := openTestStore(t, vfs.NewMem(), withItemCache(-1), change, func(o *Options) {
+				o.Rand, o.MaxStateBytes = seededReader(seed), 4*defaultMinSummarizedBytes
 			})
 			both[i] = &summaryWorkload{
 				testStore: s, rng: rand.New(rand.NewPCG(seed, 1)), policy: causal.Policy(seed % 2),
@@ -157,12 +157,12 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 			}
 		}
 		for step := range 500 {
-			if got, want := both[0].step(t), both[1].step(t); got != want {
+			if got, want := both[0].applyRandomOp(t), both[1].applyRandomOp(t); got != want {
 				t.Fatalf("seed %d, step %d: got %.200q, want %.200q", seed, step, got, want)
 			}
 		}
 		for name := range both[0].history {
-			got, want := both[0].get(t, key(name, "")), both[1].get(t, key(name, ""))
+			got, want := both[0].get(t, testKey(name, "")), both[1].get(t, testKey(name, ""))
 			if describeVersions(got) != describeVersions(want) {
 				t.Errorf("seed %d: item %s differs", seed, name)
 			}
@@ -170,19 +170,19 @@ func TestSummariesDoNotChangeResults(t *testing.T) {
 		if !both[0].engine.summaries.inUse.Load() || both[1].engine.summaries.inUse.Load() {
 			t.Errorf("seed %d: only the first store must have summaries", seed)
 		}
-		both[0].checkTrees(t)
+		both[0].checkMerkleLeaves(t)
 	}
 }
 
 func TestSummariesSurviveRestarts(t *testing.T) {
-	fs, k := vfs.NewCrashableMem(), key("a", "")
-	s := open(t, fs)
-	state := s.put(t, k, s.write(summarizedValue("v"))).State
+	fs, k := vfs.NewCrashableMem(), testKey("a", "")
+	s := openTestStore(t, fs)
+	state := s.put(t, k, s.newWrite(padToSummaryThreshold("v"))).State
 	must(t, s.FaultInjector().InjectCorruption(t.Context(), k))
 	for range 2 {
-		afterCrash(t, fs, func(t *testing.T, s *testStore) { s.wantDigest(t, k, state) })
+		checkAfterCrash(t, fs, func(t *testing.T, s *testStore) { s.wantDigest(t, k, state) })
 		mustClose(t, s)
-		s = open(t, fs)
+		s = openTestStore(t, fs)
 		s.wantDigest(t, k, state)
 	}
 	must(t, s.DropBucket(t.Context(), k.Bucket))
@@ -192,19 +192,19 @@ func TestSummariesSurviveRestarts(t *testing.T) {
 // An older release overwrites items without updating their summaries, so the next Open must delete
 // all summaries.
 func TestSummariesAreDeletedAfterADowngrade(t *testing.T) {
-	fs, k := vfs.NewMem(), key("a", "")
-	s := open(t, fs)
-	s.put(t, k, s.write(summarizedValue("old")))
-	newer := record{state: s.remoteState(t, summarizedValue("new"))}
+	fs, k := vfs.NewMem(), testKey("a", "")
+	s := openTestStore(t, fs)
+	s.put(t, k, s.newWrite(padToSummaryThreshold("old")))
+	newer := record{state: s.remoteState(t, padToSummaryThreshold("new"))}
 	mustClose(t, s)
 
 	db, err := pebble.Open("/data/node/"+databaseDir, &pebble.Options{FS: fs, Logger: pebbleLogger{s.engine.health}})
 	must(t, err)
 	must(t, errors.Join(db.Set(AppendKey(nil, k), appendRecord(nil, AppendKey(nil, k), &newer), nil), db.Close()))
 
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	s.wantSummaries(t, 0)
-	s.put(t, key("b", ""), s.write(summarizedValue("b")))
+	s.put(t, testKey("b", ""), s.newWrite(padToSummaryThreshold("b")))
 	s.wantDigest(t, k, newer.state)
 }
 
@@ -212,30 +212,30 @@ func TestSummariesAreDeletedAfterADowngrade(t *testing.T) {
 // summaries of records below it would no longer be updated.
 func TestSummariesAreDeletedIfTheLimitChanges(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	s.put(t, key("a", ""), s.write(summarizedValue("v")))
+	s := openTestStore(t, fs)
+	s.put(t, testKey("a", ""), s.newWrite(padToSummaryThreshold("v")))
 	s.wantSummaries(t, 1)
 	mustClose(t, s)
-	open(t, fs, withoutSummaries).wantSummaries(t, 0)
+	openTestStore(t, fs, withoutSummaries).wantSummaries(t, 0)
 }
 
 func TestCorruptSummaryIsIgnored(t *testing.T) {
-	s, k := open(t, vfs.NewMem(), withItemCache(-1)), key("a", "")
-	state := s.put(t, k, s.write(summarizedValue("v"))).State
+	s, k := openTestStore(t, vfs.NewMem(), withItemCache(-1)), testKey("a", "")
+	state := s.put(t, k, s.newWrite(padToSummaryThreshold("v"))).State
 	summary, err := s.engine.read(summaryKey(AppendKey(nil, k)))
 	must(t, err)
 	summary[len(summary)/2] ^= 1
 	s.setRaw(t, summaryKey(AppendKey(nil, k)), summary)
 	s.wantDigest(t, k, state)
 	wantValues(t, s.overwrite(t, k, "new").State, "new")
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 func TestIngestedItemsHaveSummaries(t *testing.T) {
-	s := open(t, vfs.NewMem(), withItemCache(-1))
+	s := openTestStore(t, vfs.NewMem(), withItemCache(-1))
 	merges := make([]MergeRequest, 2*minIngestBytes/defaultMinSummarizedBytes)
 	for i := range merges {
-		merges[i] = MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, summarizedValue("v"))}
+		merges[i] = MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, padToSummaryThreshold("v"))}
 	}
 	slices.SortFunc(merges, func(a, b MergeRequest) int { return bytes.Compare(AppendKey(nil, a.Key), AppendKey(nil, b.Key)) })
 	errs, c := s.StartBulkMerge(t.Context(), merges)
@@ -248,15 +248,15 @@ func TestIngestedItemsHaveSummaries(t *testing.T) {
 }
 
 func TestLeafIsCorrectAfterOverwritingACorruptRecord(t *testing.T) {
-	s, k := open(t, vfs.NewMem(), withItemCache(-1)), key("a", "")
-	w := s.write("new")
-	w.Context = s.put(t, k, s.write(summarizedValue("old"))).State.Context()
+	s, k := openTestStore(t, vfs.NewMem(), withItemCache(-1)), testKey("a", "")
+	w := s.newWrite("new")
+	w.Context = s.put(t, k, s.newWrite(padToSummaryThreshold("old"))).State.Context()
 	must(t, s.FaultInjector().InjectCorruption(t.Context(), k))
-	if stats, err := s.MerkleTrees().Recount(t.Context(), LeafRange{All: true}, noDelay); err != nil || stats.CorruptItems != 1 {
+	if stats, err := s.MerkleTrees().Recount(t.Context(), LeafRange{WholeStore: true}, noDelay); err != nil || stats.CorruptItems != 1 {
 		t.Fatalf("recount: got %+v and error %v, want one corrupt item", stats, err)
 	}
 	s.put(t, k, w)
 	s.quarantineCorrupt(t)
 	wantValues(t, s.get(t, k), "new")
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }

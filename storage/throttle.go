@@ -33,9 +33,9 @@ const (
 	// throttleDeadlineMargin keeps throttling from making a request time out. A delay always ends
 	// at least this long before the request's deadline, even if the request makes many writes.
 	throttleDeadlineMargin = 500 * time.Millisecond
-	// If no blob file rewrite has run for rewriteStarvedAfter, the throttle assumes that other
+	// If no blob file rewrite has run for blobRewriteStarvedAfter, the throttle assumes that other
 	// compactions are crowding rewrites out.
-	rewriteStarvedAfter = time.Second
+	blobRewriteStarvedAfter = time.Second
 )
 
 // compactionBacklog describes the background work that the LSM tree needs.
@@ -73,12 +73,12 @@ func nextDelayPerKiB(current, elapsed time.Duration, backlog compactionBacklog) 
 // writes. Merges from other nodes are not delayed, because a lagging replica would cause extra
 // work, such as hints and repairs.
 type writeThrottle struct {
-	start       time.Time    // when the database was opened
-	lastSample  atomic.Int64 // when the backlog was last sampled, as a time.Duration since start
-	delayPerKiB atomic.Int64 // current delay per KiB written, as a time.Duration
-	totalDelay  atomic.Int64 // sum of the delays of all writes, as a time.Duration
+	start           time.Time    // when the database was opened
+	lastSampleNanos atomic.Int64 // when the backlog was last sampled, as a time.Duration since start
+	delayPerKiB     atomic.Int64 // current delay per KiB written, as a time.Duration
+	totalDelay      atomic.Int64 // sum of the delays of all writes, as a time.Duration
 
-	sampling sync.Mutex // guards the fields below; only acquired with TryLock
+	sampleMu sync.Mutex // guards the fields below; only acquired with TryLock
 	// flushedBytes is the total size of the blob files that flushes had written as of the last
 	// sample. recentBlobBytes estimates how many of those bytes are in files that are too recent for
 	// Pebble to rewrite (see RewriteMinimumAge). It is an exponentially decaying sum.
@@ -90,11 +90,11 @@ type writeThrottle struct {
 func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 	t := &e.throttle
 	now := time.Since(t.start)
-	if elapsed := now - time.Duration(t.lastSample.Load()); elapsed >= throttleSampleInterval && t.sampling.TryLock() {
-		t.lastSample.Store(int64(now))
+	if elapsed := now - time.Duration(t.lastSampleNanos.Load()); elapsed >= throttleSampleInterval && t.sampleMu.TryLock() {
+		t.lastSampleNanos.Store(int64(now))
 		next := nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))
 		t.delayPerKiB.Store(int64(next))
-		t.sampling.Unlock()
+		t.sampleMu.Unlock()
 	}
 	delay := min(time.Duration(t.delayPerKiB.Load()*int64(sizeBytes)>>10), maxWriteDelay)
 	if deadline, ok := ctx.Deadline(); ok && delay > 0 {
@@ -107,7 +107,7 @@ func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 }
 
 // sampleBacklog returns the current backlog. elapsed is the time since the previous call. The caller
-// must hold throttle.sampling.
+// must hold throttle.sampleMu.
 //
 // Obsolete values in blob files count toward the backlog only if delaying writes would help to
 // reclaim them. A delay does not help if blob file rewrites are already running, for example after
@@ -120,7 +120,7 @@ func (e *engine) sampleBacklog(elapsed time.Duration) compactionBacklog {
 	b := compactionBacklog{
 		sublevels: int(m.Levels[0].Sublevels), readAmp: m.ReadAmp(), valueBytes: m.BlobFiles.ValueSize,
 	}
-	if e.valueSeparation.rewritesIdleFor(rewriteStarvedAfter) {
+	if e.valueSeparation.rewritesIdleFor(blobRewriteStarvedAfter) {
 		b.garbageBytes = saturatingSub(m.BlobFiles.ValueSize, m.BlobFiles.ReferencedValueSize+t.recentBlobBytes)
 	}
 	return b

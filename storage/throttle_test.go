@@ -65,7 +65,7 @@ func (s *testStore) putDelay(ctx context.Context, t *testing.T, sizeBytes int) t
 	t.Helper()
 	time.Sleep(throttleSampleInterval)
 	begin := time.Now()
-	p := PutRequest{Key: key(fmt.Sprint(begin.UnixNano()), ""), Write: s.write(strings.Repeat("v", sizeBytes))}
+	p := PutRequest{Key: testKey(fmt.Sprint(begin.UnixNano()), ""), Write: s.newWrite(strings.Repeat("v", sizeBytes))}
 	_, _, err := s.Put(ctx, p)
 	must(t, err)
 	return time.Since(begin)
@@ -74,13 +74,13 @@ func (s *testStore) putDelay(ctx context.Context, t *testing.T, sizeBytes int) t
 // openThrottled opens a store whose compactions are suspended, and writes until the delay is at its
 // maximum. It must run in a synctest bubble.
 func openThrottled(t *testing.T) *testStore {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	s.engine.valueSeparation.blobsVerified.Store(false) // the scheduler now grants no compactions
 	for range maxHealthySublevels + 1 {
 		if d := s.putDelay(t.Context(), t, 1<<10); d != 0 {
 			t.Fatalf("a write was delayed by %v with %+v", d, s.engine.sampleBacklog(0))
 		}
-		s.overwrite(t, key("overlap", ""), "v")
+		s.overwrite(t, testKey("overlap", ""), "v")
 		must(t, s.engine.db.Flush())
 	}
 	for previous := time.Duration(0); previous < maxDelayPerKiB; {

@@ -19,14 +19,14 @@ var ErrNothingToTouch = errors.New(
 func (s *Store) updateTTL(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	state := s.mergeReadState(it, p)
 	if n := len(state.Versions); n > causal.MaxVersions {
-		return PutResult{}, &ItemLimitError{What: "siblings", Value: int64(n), Limit: causal.MaxVersions}
+		return PutResult{}, &ItemLimitError{LimitName: "siblings", Value: int64(n), Limit: causal.MaxVersions}
 	}
 	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)
 	h, err := s.segments.nextTimestamp(clock, after, p.Write.RequestID)
 	if err != nil {
 		return PutResult{}, err
 	}
-	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTouch(state, p.Write.RequestID, h) {
+	if len(p.TTLUpdate.OnlyDots) > 0 && isStaleTTLUpdate(state, p.Write.RequestID, h) {
 		return PutResult{}, ErrNothingToTouch
 	}
 	dots := p.TTLUpdate.OnlyDots
@@ -56,18 +56,18 @@ func withHiddenSiblings(s causal.State, dots []causal.Dot) []causal.Dot {
 	return all
 }
 
-// staleTouchAge is the age of a request ID above which a TTL update counts as delayed: the client
+// staleTTLUpdateAge is the age of a request ID above which a TTL update counts as delayed: the client
 // may already have completed its call through another node. Clients wait twice this long before
 // they try another node.
-const staleTouchAge = 50 * time.Millisecond
+const staleTTLUpdateAge = 50 * time.Millisecond
 
-// isStaleTouch reports whether a TTL update that runs at time h must be rejected. That is the case
-// if its request ID is older than staleTouchAge, and the item's TTL has been updated since the ID
+// isStaleTTLUpdate reports whether a TTL update that runs at time h must be rejected. That is the case
+// if its request ID is older than staleTTLUpdateAge, and the item's TTL has been updated since the ID
 // was generated. The client may have completed this call through another node and then set a
 // different TTL, which this delayed attempt would overwrite. If the client is still waiting
 // instead, it retries with a new request ID.
-func isStaleTouch(state causal.State, id causal.RequestID, h causal.HLC) bool {
-	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTouchAge.Milliseconds()
+func isStaleTTLUpdate(state causal.State, id causal.RequestID, h causal.HLC) bool {
+	return state.LastTouched().Millis() >= id.Millis() && h.Millis()-id.Millis() > staleTTLUpdateAge.Milliseconds()
 }
 
 // mergeReadState returns the item merged with the state that the coordinator read from the

@@ -13,7 +13,7 @@ import (
 // putWithTTLUpdate runs a touch (a TTL-only update) or a put that keeps the TTL, and waits until it
 // is durable.
 func (s *testStore) putWithTTLUpdate(t *testing.T, k Key, ttl time.Duration, r causal.TTLUpdate) (PutResult, error) {
-	w := s.write("kept")
+	w := s.newWrite("kept")
 	w.TTL = ttl
 	res, c, err := s.Put(t.Context(), PutRequest{Key: k, Write: w, TTLUpdate: &r, Sync: true, Group: 3})
 	if err == nil {
@@ -27,7 +27,7 @@ func (s *testStore) putWithTTLUpdate(t *testing.T, k Key, ttl time.Duration, r c
 // open it.
 func TestTouchIsDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s, k := open(t, fs), key("a", "")
+	s, k := openTestStore(t, fs), testKey("a", "")
 	if _, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true}); !errors.Is(err, ErrNothingToTouch) {
 		t.Fatalf("touch of an absent item: %v", err)
 	}
@@ -36,7 +36,7 @@ func TestTouchIsDurable(t *testing.T) {
 	}
 	res, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: s.remoteState(t, "v")})
 	must(t, err)
-	s = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+	s = openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	got := s.get(t, k)
 	wantValues(t, got, "v")
 	if v := got.Versions[0]; v.Touched != res.Version.Touched || v.ExpiresAt.Time().Sub(v.Touched.Time()) != time.Hour {
@@ -45,12 +45,12 @@ func TestTouchIsDurable(t *testing.T) {
 	if got := s.engine.dir.identity.Load().Format; got != ttlUpdateDirFormat {
 		t.Errorf("format %d after a touch", got)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 // A touch below the closed timestamp is rejected: the replica may be about to purge the version.
 func TestLateTouchIsRejected(t *testing.T) {
-	s, k := open(t, vfs.NewMem()), key("a", "")
+	s, k := openTestStore(t, vfs.NewMem()), testKey("a", "")
 	held := s.remoteState(t, "v")
 	s.merge(t, MergeRequest{Key: k, State: held})
 	touchAt := func(h causal.HLC) error {
@@ -70,8 +70,8 @@ func TestLateTouchIsRejected(t *testing.T) {
 // Touching a stale replica must not resurrect a value whose tombstone the other replicas have
 // purged.
 func TestTouchOfAPurgedValue(t *testing.T) {
-	s, k := open(t, vfs.NewMem()), key("a", "")
-	s.put(t, k, s.write("deleted elsewhere"))
+	s, k := openTestStore(t, vfs.NewMem()), testKey("a", "")
+	s.put(t, k, s.newWrite("deleted elsewhere"))
 	level := s.advanceClock(t, time.Hour)
 	read := causal.State{Floor: level, PurgeLevel: level}
 	if _, err := s.putWithTTLUpdate(t, k, time.Hour, causal.TTLUpdate{TouchOnly: true, ReadState: read}); !errors.Is(err,
@@ -80,13 +80,13 @@ func TestTouchOfAPurgedValue(t *testing.T) {
 	}
 }
 
-func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestKeepTTLOfRemoteVersion(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	read := s.remoteState(t, "v")
 	want := causal.NewHLC(s.time.ms.Load()+5000, 0)
 	read.Versions[0].ExpiresAt = want
 	s.time.advance(time.Second)
-	res, err := s.putWithTTLUpdate(t, key("a", ""), time.Hour, causal.TTLUpdate{ReadState: read})
+	res, err := s.putWithTTLUpdate(t, testKey("a", ""), time.Hour, causal.TTLUpdate{ReadState: read})
 	if err != nil || res.Version.ExpiresAt != want {
 		t.Errorf("expires at %v, want %v: %v", res.Version.ExpiresAt, want, err)
 	}
@@ -95,9 +95,9 @@ func TestKeepTTLOfAVersionThatWasOnlyRead(t *testing.T) {
 // A delayed touch, such as one held up on a paused node, must not override a touch that was issued
 // later.
 func TestStaleTouchDoesNotOverrideLaterOnes(t *testing.T) {
-	s, k := open(t, vfs.NewMem()), key("a", "")
+	s, k := openTestStore(t, vfs.NewMem()), testKey("a", "")
 	touch := causal.TTLUpdate{TouchOnly: true, OnlyDots: []causal.Dot{s.overwrite(t, k, "v").Version.Dot}}
-	stale := s.write("")
+	stale := s.newWrite("")
 	stale.TTL = time.Second
 	s.time.advance(200 * time.Millisecond)
 	_, err := s.putWithTTLUpdate(t, k, 0, touch)

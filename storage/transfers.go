@@ -21,17 +21,17 @@ type TransferLog struct {
 // OriginEpoch is the ring epoch in which the range got its current set of owners (see
 // ring.Epoch.Origin). This node may also have owned the range before that epoch.
 type Transfer struct {
-	First, Last uint64
-	Group       int // replication group, from 1 to 255
-	OriginEpoch uint64
+	FirstToken, LastToken uint64
+	Group                 int // replication group, from 1 to 255
+	OriginEpoch           uint64
 }
 
 // Validate returns an error if the token range or the replication group is invalid.
 func (m Transfer) Validate() error {
 	const leafOffsetMask = 1<<(64-LeafBits) - 1
-	if m.First > m.Last || m.First&leafOffsetMask != 0 || m.Last&leafOffsetMask != leafOffsetMask ||
+	if m.FirstToken > m.LastToken || m.FirstToken&leafOffsetMask != 0 || m.LastToken&leafOffsetMask != leafOffsetMask ||
 		m.Group < 1 || m.Group > 255 {
-		return fmt.Errorf("storage: invalid range transfer: tokens %016x to %016x in replication group %d", m.First, m.Last, m.Group)
+		return fmt.Errorf("storage: invalid range transfer: tokens %016x to %016x in replication group %d", m.FirstToken, m.LastToken, m.Group)
 	}
 	return nil
 }
@@ -75,8 +75,8 @@ const (
 // Progress records append the source's node ID.
 func transferKey(kind byte, m Transfer) []byte {
 	key := binary.BigEndian.AppendUint64([]byte{transferPrefix, kind, byte(m.Group)}, m.OriginEpoch)
-	key = binary.BigEndian.AppendUint64(key, m.First)
-	return binary.BigEndian.AppendUint64(key, m.Last)
+	key = binary.BigEndian.AppendUint64(key, m.FirstToken)
+	return binary.BigEndian.AppendUint64(key, m.LastToken)
 }
 
 func decodeTransferKey(key []byte) (Transfer, error) {
@@ -85,7 +85,7 @@ func decodeTransferKey(key []byte) (Transfer, error) {
 	}
 	m := Transfer{
 		Group: int(key[2]), OriginEpoch: binary.BigEndian.Uint64(key[3:]),
-		First: binary.BigEndian.Uint64(key[11:]), Last: binary.BigEndian.Uint64(key[19:]),
+		FirstToken: binary.BigEndian.Uint64(key[11:]), LastToken: binary.BigEndian.Uint64(key[19:]),
 	}
 	return m, m.Validate()
 }
@@ -207,7 +207,7 @@ func (tl *TransferLog) InProgress() ([]Transfer, error) {
 // forEachRecord calls decode for each transfer record with the given prefix. It logs and skips
 // corrupt records, because the work that they describe can be repeated.
 func (tl *TransferLog) forEachRecord(prefix []byte, decode func(m Transfer, key, body []byte) error) error {
-	if err := tl.engine.enter(); err != nil {
+	if err := tl.engine.enterOp(); err != nil {
 		return err
 	}
 	defer tl.engine.ops.exit()

@@ -16,22 +16,22 @@ import (
 // halfRingTransfer returns a Transfer for the first or second half of the token space.
 func halfRingTransfer(second bool, n int, origin uint64) Transfer {
 	if second {
-		return Transfer{First: 1 << 63, Last: math.MaxUint64, Group: n, OriginEpoch: origin}
+		return Transfer{FirstToken: 1 << 63, LastToken: math.MaxUint64, Group: n, OriginEpoch: origin}
 	}
-	return Transfer{Last: 1<<63 - 1, Group: n, OriginEpoch: origin}
+	return Transfer{LastToken: 1<<63 - 1, Group: n, OriginEpoch: origin}
 }
 
 // Transfer records survive a crash. Completing a transfer deletes its progress records, but not
 // those of other transfers.
 func TestTransfersAreDurable(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	ctx := context.Background()
 	a, b := halfRingTransfer(false, 3, 5), halfRingTransfer(true, 3, 5)
-	of := TransferProgress{Transfer: a, Source: node(1), Epoch: 6, LowWatermark: 7, GCThreshold: 8,
+	progress := TransferProgress{Transfer: a, Source: testNodeID(1), Epoch: 6, LowWatermark: 7, GCThreshold: 8,
 		Cursor: []byte("some key"), Done: true}
-	other := TransferProgress{Transfer: b, Source: node(2), Epoch: 6}
-	for _, p := range []TransferProgress{of, other} {
+	other := TransferProgress{Transfer: b, Source: testNodeID(2), Epoch: 6}
+	for _, p := range []TransferProgress{progress, other} {
 		if err := s.TransferLog().SetProgress(ctx, p); err != nil {
 			t.Fatal(err)
 		}
@@ -40,55 +40,55 @@ func TestTransfersAreDurable(t *testing.T) {
 	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{c, 2}); err != nil { // also syncs the unsynced progress records
 		t.Fatal(err)
 	}
-	after := open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+	after := openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	got, err := after.TransferLog().Progress(a)
-	if err != nil || len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(of) {
-		t.Fatalf("got %+v, %v, want %+v", got, err, of)
+	if err != nil || len(got) != 1 || fmt.Sprint(got[0]) != fmt.Sprint(progress) {
+		t.Fatalf("got %+v, %v, want %+v", got, err, progress)
 	}
-	if moves, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(moves, []Transfer{a, b}) {
-		t.Fatalf("transfers in progress: %+v, %v", moves, err)
+	if transfers, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(transfers, []Transfer{a, b}) {
+		t.Fatalf("transfers in progress: %+v, %v", transfers, err)
 	}
 	if err := s.TransferLog().MarkComplete(ctx, CompletedTransfer{a, 2}); err != nil {
 		t.Fatal(err)
 	}
-	after = open(t, fs.CrashClone(vfs.CrashCloneCfg{}))
-	marks, err := after.TransferLog().Completed()
-	if err != nil || !slices.Equal(marks, []CompletedTransfer{{c, 2}, {a, 2}}) {
-		t.Fatalf("complete %+v, %v", marks, err)
+	after = openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
+	completed, err := after.TransferLog().Completed()
+	if err != nil || !slices.Equal(completed, []CompletedTransfer{{c, 2}, {a, 2}}) {
+		t.Fatalf("complete %+v, %v", completed, err)
 	}
-	if moves, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(moves, []Transfer{b}) {
-		t.Fatalf("transfers in progress: %+v, %v", moves, err)
+	if transfers, err := after.TransferLog().InProgress(); err != nil || !slices.Equal(transfers, []Transfer{b}) {
+		t.Fatalf("transfers in progress: %+v, %v", transfers, err)
 	}
 	if err := s.TransferLog().Delete(ctx, a, b, c); err != nil {
 		t.Fatal(err)
 	}
-	marks, err = s.TransferLog().Completed()
-	moves, merr := s.TransferLog().InProgress()
-	if err := errors.Join(err, merr); err != nil || len(marks)+len(moves) > 0 {
-		t.Fatalf("%v and %v are left, %v", marks, moves, err)
+	completed, err = s.TransferLog().Completed()
+	transfers, merr := s.TransferLog().InProgress()
+	if err := errors.Join(err, merr); err != nil || len(completed)+len(transfers) > 0 {
+		t.Fatalf("%v and %v are left, %v", completed, transfers, err)
 	}
 }
 
 // Corrupt transfer records are ignored, and invalid transfers are rejected.
 func TestInvalidTransfers(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	m := halfRingTransfer(false, 3, 5)
 	if err := errors.Join(s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 2}), s.TransferLog().SetProgress(ctx,
-		TransferProgress{Transfer: halfRingTransfer(true, 3, 5), Source: node(1)})); err != nil {
+		TransferProgress{Transfer: halfRingTransfer(true, 3, 5), Source: testNodeID(1)})); err != nil {
 		t.Fatal(err)
 	}
 	s.setRaw(t, transferKey(transferCompleteKind, m), []byte("no record"))
 	s.setRaw(t, append(transferKey(transferProgressKind, halfRingTransfer(true, 3, 5)), 1, 2), []byte("no record"))
-	if marks, err := s.TransferLog().Completed(); err != nil || len(marks) != 0 {
-		t.Errorf("a corrupt completion record was returned: %v, %v", marks, err)
+	if completed, err := s.TransferLog().Completed(); err != nil || len(completed) != 0 {
+		t.Errorf("a corrupt completion record was returned: %v, %v", completed, err)
 	}
 	if list, err := s.TransferLog().Progress(halfRingTransfer(true, 3, 5)); err != nil || len(list) != 1 {
 		t.Errorf("one of two records can be read, got %v, %v", list, err)
 	}
 	for _, m := range []Transfer{
-		{First: 1, Last: 1<<63 - 1, Group: 3}, {Last: 1 << 63, Group: 3}, {First: 1 << 63, Last: 1<<63 - 1,
-			Group: 3}, {Last: math.MaxUint64},
+		{FirstToken: 1, LastToken: 1<<63 - 1, Group: 3}, {LastToken: 1 << 63, Group: 3}, {FirstToken: 1 << 63, LastToken: 1<<63 - 1,
+			Group: 3}, {LastToken: math.MaxUint64},
 	} {
 		if s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 1}) == nil ||
 			s.TransferLog().SetProgress(ctx, TransferProgress{Transfer: m}) == nil {
@@ -100,12 +100,12 @@ func TestInvalidTransfers(t *testing.T) {
 // DropRange removes a range and its leaves. It keeps other buckets, other tokens, items with hints
 // and damaged items.
 func TestDropRange(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	var inside, outside []Key
 	for i := range 600 {
-		k := key(fmt.Sprint("p", i), "s")
-		s.put(t, k, s.write("v"))
+		k := testKey(fmt.Sprint("p", i), "s")
+		s.put(t, k, s.newWrite("v"))
 		if k.Token < 1<<63 {
 			inside = append(inside, k)
 		} else {
@@ -113,9 +113,9 @@ func TestDropRange(t *testing.T) {
 		}
 	}
 	other := bucketKey(8, "p0", "s")
-	s.put(t, other, s.write("v"))
-	owing, broken := inside[0], inside[1]
-	if err := errors.Join(s.HintStore().Add(ctx, owing, node(9), 3),
+	s.put(t, other, s.newWrite("v"))
+	hinted, broken := inside[0], inside[1]
+	if err := errors.Join(s.HintStore().Add(ctx, hinted, testNodeID(9), 3),
 		s.FaultInjector().InjectCorruption(ctx, broken)); err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +136,7 @@ func TestDropRange(t *testing.T) {
 			t.Fatalf("an item is still there: %v", err)
 		}
 	}
-	for _, k := range append(outside, owing, other) {
+	for _, k := range append(outside, hinted, other) {
 		if got, err := s.Get(ctx, k); err != nil || len(got.Versions) != 1 {
 			t.Fatalf("DropRange deleted an item that it must keep: %v", err)
 		}
@@ -156,23 +156,23 @@ func TestDropRange(t *testing.T) {
 // A replica that has a GC threshold but no low watermark reports zero watermarks, yet rejects
 // versions that may have been purged elsewhere.
 func TestGCThresholdWithoutLowWatermark(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
 	if err := s.WatermarkStore().Set(ctx, 0, []Watermarks{{Group: 3, GCThreshold: 9}}); err != nil {
 		t.Fatal(err)
 	}
-	k := key("p", "s")
-	r, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.write("v"), Group: 3, Sync: true})
+	k := testKey("p", "s")
+	r, c, err := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("v"), Group: 3, Sync: true})
 	if err = errors.Join(err, c.Wait(ctx)); err != nil || r.State.Floor != 0 || r.State.PurgeLevel != 0 {
 		t.Fatalf("reported low watermark %v and GC threshold %v, want zero: %v", r.State.Floor, r.State.PurgeLevel, err)
 	}
-	old, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 5, s.write("old"))
+	old, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 5, s.newWrite("old"))
 	for _, c := range []struct {
-		floor causal.HLC
-		want  string
+		lowWatermark causal.HLC
+		want         string
 	}{{8, ""}, {9, "old"}} { // the sender's low watermark must reach the GC threshold
-		late := key(fmt.Sprint("late", c.floor), "s")
-		merge := MergeRequest{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.floor}), Group: 3,
+		late := testKey(fmt.Sprint("late", c.lowWatermark), "s")
+		merge := MergeRequest{Key: late, State: old.WithWatermarksFrom(causal.State{Floor: c.lowWatermark}), Group: 3,
 			Sync: true}
 		if err := errors.Join(s.Merge(ctx, []MergeRequest{merge})...); err != nil {
 			t.Fatal(err)
@@ -188,12 +188,12 @@ func TestGCThresholdWithoutLowWatermark(t *testing.T) {
 // A bucket is listed as long as it has an item, even a quarantined one that its leaf does not
 // count.
 func TestBucketsWithDamagedItems(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	ctx := context.Background()
-	only := key("only", "")
+	only := testKey("only", "")
 	only.Bucket++
-	for _, k := range []Key{key("p", ""), only} {
-		s.put(t, k, s.write("v"))
+	for _, k := range []Key{testKey("p", ""), only} {
+		s.put(t, k, s.newWrite("v"))
 	}
 	want := func(buckets ...uint64) {
 		t.Helper()
@@ -203,7 +203,7 @@ func TestBucketsWithDamagedItems(t *testing.T) {
 	}
 	want(only.Bucket-1, only.Bucket)
 	must(t, s.FaultInjector().InjectCorruption(ctx, only))
-	if _, err := s.Quarantine().Isolate(ctx, AppendKey(nil, only)); err != nil {
+	if _, err := s.Quarantine().AddCorruptRecord(ctx, AppendKey(nil, only)); err != nil {
 		t.Fatal(err)
 	}
 	if s.MerkleTrees().HasItems([]uint64{only.Bucket}, 0, LeafCount-1) {

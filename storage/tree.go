@@ -41,8 +41,8 @@ type Leaf struct {
 func (l Leaf) plus(o Leaf) Leaf  { return Leaf{l.Hash.Add(o.Hash), l.Items + o.Items} }
 func (l Leaf) minus(o Leaf) Leaf { return Leaf{l.Hash.Sub(o.Hash), l.Items - o.Items} }
 
-// itemContribution returns the amount that an item adds to its Merkle leaf's hash and item count.
-func itemContribution(dbKey []byte, digest causal.Digest) Leaf {
+// leafDeltaForItem returns the amount that an item adds to its Merkle leaf's hash and item count.
+func leafDeltaForItem(dbKey []byte, digest causal.Digest) Leaf {
 	return Leaf{ItemHash(dbKey[1:], digest), 1}
 }
 
@@ -181,7 +181,7 @@ type leafChange struct {
 func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 	// Search backward. A batch's items are usually sorted, so a matching leaf tends to be the last
 	// one added.
-	for i := len(b.leafChanges) - 1; i >= 0 && k.leaf <= b.maxLeaf; i-- {
+	for i := len(b.leafChanges) - 1; i >= 0 && k.leaf <= b.maxChangedLeaf; i-- {
 		if b.leafChanges[i].leafID == k {
 			b.leafChanges[i].delta = b.leafChanges[i].delta.plus(delta)
 			return
@@ -190,7 +190,7 @@ func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 	if b.leafChanges == nil {
 		b.leafChanges = b.leafBuf[:0]
 	}
-	b.maxLeaf = max(b.maxLeaf, k.leaf)
+	b.maxChangedLeaf = max(b.maxChangedLeaf, k.leaf)
 	b.leafChanges = append(b.leafChanges, leafChange{leafID: k, delta: delta})
 }
 
@@ -343,7 +343,7 @@ func (mt *MerkleTrees) Leaves(dst []Leaf, buckets []uint64, first, last int) []L
 	at := len(dst)
 	dst = append(dst, make([]Leaf, max(last-first+1, 0))...)
 	for _, bucket := range buckets {
-		mt.engine.merkleLeaves.occupancy.eachOccupied(bucket, first, last, func(from, to int) bool {
+		mt.engine.merkleLeaves.occupancy.forEachOccupiedBlock(bucket, first, last, func(from, to int) bool {
 			mt.engine.merkleLeaves.sumLeavesInto(dst[at+from-first:at+to-first+1], bucket, from)
 			return true
 		})
@@ -367,7 +367,7 @@ func (mt *MerkleTrees) HasItems(buckets []uint64, first, last int) bool {
 type LeafRange struct {
 	Bucket      uint64
 	First, Last int
-	All         bool // if set, the other fields are ignored
+	WholeStore  bool // if set, the other fields are ignored
 }
 
 // bounds returns the database key range [lower, upper) that r covers. kind is the key prefix of a
@@ -408,11 +408,11 @@ func (r RecountStats) plus(o RecountStats) RecountStats {
 // Recount periodically calls throttle with the number of bytes read since the previous call.
 // throttle may block, and its error aborts the recount.
 func (mt *MerkleTrees) Recount(ctx context.Context, r LeafRange, throttle func(bytes int) error) (RecountStats, error) {
-	if err := mt.engine.enter(); err != nil {
+	if err := mt.engine.enterOp(); err != nil {
 		return RecountStats{}, err
 	}
 	defer mt.engine.ops.exit()
-	if !r.All {
+	if !r.WholeStore {
 		return mt.recount(ctx, r, throttle)
 	}
 	var all RecountStats
@@ -469,7 +469,7 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 		}
 	}
 	mt.engine.stripes.unlock(stripes...)
-	found, err := mt.subtractItems(ctx, snapshot, r, drift, throttle)
+	found, err := mt.computeLeafDrift(ctx, snapshot, r, drift, throttle)
 	if cerr := snapshot.Close(); err == nil && cerr != nil {
 		err = mt.engine.readError(nil, cerr)
 	}
@@ -488,10 +488,10 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 	return found, nil
 }
 
-// subtractItems reads the items of r from a snapshot, and subtracts each item's contribution from
+// computeLeafDrift reads the items of r from a snapshot, and subtracts each item's contribution from
 // its Merkle leaf's entry in drift. The map initially holds the stored leaves, so a nonzero
 // remainder is the amount by which a leaf is wrong.
-func (mt *MerkleTrees) subtractItems(
+func (mt *MerkleTrees) computeLeafDrift(
 	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]Leaf, throttle func(int) error,
 ) (found RecountStats, err error) {
 	err = mt.engine.forEachItemInLeaves(ctx, from, r, throttle, func(key, value []byte) {
@@ -506,7 +506,7 @@ func (mt *MerkleTrees) subtractItems(
 			found.QuarantinedItems++
 		default:
 			k := leafIDForItem(key)
-			drift[k] = drift[k].minus(itemContribution(key, rec.state.Digest()))
+			drift[k] = drift[k].minus(leafDeltaForItem(key, rec.state.Digest()))
 		}
 	})
 	return found, err

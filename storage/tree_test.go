@@ -25,7 +25,7 @@ func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 			return true, err
 		}
 		k := leafIDForItem(key)
-		leaves[k] = leaves[k].plus(itemContribution(key, r.state.Digest()))
+		leaves[k] = leaves[k].plus(leafDeltaForItem(key, r.state.Digest()))
 		return true, err
 	}))
 	return leaves
@@ -35,8 +35,8 @@ func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 func (s *testStore) inMemoryLeaves() map[leafID]Leaf {
 	leaves := make(map[leafID]Leaf)
 	for i := range s.engine.merkleLeaves.shards {
-		for bucket, of := range s.engine.merkleLeaves.shards[i].leaves {
-			for leaf, l := range of {
+		for bucket, bucketLeaves := range s.engine.merkleLeaves.shards[i].leaves {
+			for leaf, l := range bucketLeaves {
 				leaves[leafID{bucket, uint16(leaf)}] = l
 			}
 		}
@@ -44,9 +44,9 @@ func (s *testStore) inMemoryLeaves() map[leafID]Leaf {
 	return leaves
 }
 
-// checkTrees checks that the Merkle leaves in memory and on disk match the items. No write may be
+// checkMerkleLeaves checks that the Merkle leaves in memory and on disk match the items. No write may be
 // in flight.
-func (s *testStore) checkTrees(t testing.TB) {
+func (s *testStore) checkMerkleLeaves(t testing.TB) {
 	t.Helper()
 	want := s.recountedLeaves(t)
 	if have := s.inMemoryLeaves(); !maps.Equal(have, want) {
@@ -63,54 +63,54 @@ func (s *testStore) checkTrees(t testing.TB) {
 	}
 }
 
-// sameLeaf returns the key of the ith other item in the same leaf as key(p, "").
-func sameLeaf(p string, i int) Key {
-	k := key(p, "")
+// keyInSameLeaf returns the key of the ith other item in the same leaf as key(p, "").
+func keyInSameLeaf(p string, i int) Key {
+	k := testKey(p, "")
 	k.Token ^= uint64(i + 1)
 	k.Partition = fmt.Appendf(nil, "%s-%d", p, i)
 	return k
 }
 
 // The Merkle leaves stay consistent with the items through every kind of change.
-func TestTreesFollowItems(t *testing.T) {
+func TestMerkleLeavesMatchItems(t *testing.T) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	ctx := context.Background()
-	k := key("p", "a")
-	s.put(t, k, s.write("one"))
-	s.checkTrees(t)
-	w := s.write("two")
-	s.put(t, k, w, node(1))
+	k := testKey("p", "a")
+	s.put(t, k, s.newWrite("one"))
+	s.checkMerkleLeaves(t)
+	w := s.newWrite("two")
+	s.put(t, k, w, testNodeID(1))
 	s.put(t, k, w) // a retry
 	s.overwrite(t, k, "three")
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	var merges []MergeRequest
 	for i := range 20 {
-		merges = append(merges, MergeRequest{Key: sameLeaf("p", i%5), State: s.remoteState(t, fmt.Sprint(i)),
-			FallbackFor: node(2), Sync: i%2 == 0})
+		merges = append(merges, MergeRequest{Key: keyInSameLeaf("p", i%5), State: s.remoteState(t, fmt.Sprint(i)),
+			FallbackFor: testNodeID(2), Sync: i%2 == 0})
 	}
 	must(t, errors.Join(s.Merge(ctx, merges)...))
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	if l := s.MerkleTrees().Leaves(nil, []uint64{k.Bucket, 99}, LeafOf(k.Token), LeafOf(k.Token)); len(l) != 1 ||
 		l[0].Items != 6 {
 		t.Errorf("%+v, want one leaf of 6 items", l)
 	}
-	for _, h := range s.hints(t, node(2)) {
+	for _, h := range s.hints(t, testNodeID(2)) {
 		if ok, err := s.AckHint(ctx, h, s.get(t, h.Key).Digest(), true); err != nil || !ok {
 			t.Fatalf("AckHint = %v, %v", ok, err)
 		}
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	other := bucketKey(8, "p", "a")
-	s.put(t, other, s.write("x"))
+	s.put(t, other, s.newWrite("x"))
 	must(t, s.DropBucket(ctx, k.Bucket))
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	if n := len(s.inMemoryLeaves()); n != 1 {
 		t.Errorf("%d leaves, want that of the other bucket", n)
 	}
 	mustClose(t, s)
-	s = open(t, fs)
-	s.checkTrees(t)
+	s = openTestStore(t, fs)
+	s.checkMerkleLeaves(t)
 }
 
 // After a power loss, the leaves are consistent with the items, and NeedsRecount reports the
@@ -119,27 +119,27 @@ func TestTreesAfterACrash(t *testing.T) { withAndWithoutIndex(t, testTreesAfterA
 
 func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB)) {
 	fs := vfs.NewCrashableMem()
-	s := open(t, fs)
-	if found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay); err != nil ||
+	s := openTestStore(t, fs)
+	if found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{WholeStore: true}, noDelay); err != nil ||
 		found != (RecountStats{}) || s.MerkleTrees().NeedsRecount() {
 		t.Fatalf("a new store: %+v, %v, NeedsRecount %v", found, err, s.MerkleTrees().NeedsRecount())
 	}
 	setUp(s, t)
 	for i := range 50 {
 		_, c, err := s.Put(context.Background(),
-			PutRequest{Key: sameLeaf("p", i%7), Write: s.write(fmt.Sprintf(`"%d"`, i)), Sync: i%10 == 0})
+			PutRequest{Key: keyInSameLeaf("p", i%7), Write: s.newWrite(fmt.Sprintf(`"%d"`, i)), Sync: i%10 == 0})
 		must(t, errors.Join(err, c.Wait(context.Background())))
 	}
-	afterCrash(t, fs, func(t *testing.T, s *testStore) {
-		s.checkTrees(t)
+	checkAfterCrash(t, fs, func(t *testing.T, s *testStore) {
+		s.checkMerkleLeaves(t)
 		check(s, t)
 		if !s.MerkleTrees().NeedsRecount() {
 			t.Error("NeedsRecount is false after a crash")
 		}
 	})
 	mustClose(t, s)
-	s = open(t, fs)
-	if s.checkTrees(t); s.MerkleTrees().NeedsRecount() {
+	s = openTestStore(t, fs)
+	if s.checkMerkleLeaves(t); s.MerkleTrees().NeedsRecount() {
 		t.Error("NeedsRecount is true after a clean shutdown")
 	}
 }
@@ -147,15 +147,15 @@ func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB
 func noDelay(int) error { return nil }
 
 // Recount finds and corrects incorrect leaves during concurrent writes.
-func TestRecount(t *testing.T) {
+func TestRecountCorrectsLeaves(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	ctx := context.Background()
 	for i := range 300 {
-		s.put(t, key(fmt.Sprint(i%40), fmt.Sprint(i)), s.write("v"))
+		s.put(t, testKey(fmt.Sprint(i%40), fmt.Sprint(i)), s.newWrite("v"))
 	}
 	// Break three leaves: one overcounts, one is cleared, and one exists without any items.
-	wrong := []leafID{leafIDForItem(AppendKey(nil, key("1", ""))), leafIDForItem(AppendKey(nil, key("2", ""))),
+	wrong := []leafID{leafIDForItem(AppendKey(nil, testKey("1", ""))), leafIDForItem(AppendKey(nil, testKey("2", ""))),
 		{bucket: 7, leaf: 4711}}
 	s.engine.merkleLeaves.set(wrong[0], s.engine.merkleLeaves.get(wrong[0]).plus(Leaf{ItemHash([]byte("x"),
 		causal.Digest{}), 3}))
@@ -177,47 +177,47 @@ func TestRecount(t *testing.T) {
 				return
 			default:
 			}
-			s.put(t, key(fmt.Sprint(r.IntN(40)), fmt.Sprint(r.IntN(300))), causal.Write{Value: []byte("w")})
+			s.put(t, testKey(fmt.Sprint(r.IntN(40)), fmt.Sprint(r.IntN(300))), causal.Write{Value: []byte("w")})
 			if i == 100 {
 				close(begun)
 			}
 		}
 	})
-	found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, func(int) error { <-begun; return nil })
+	found, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, func(int) error { <-begun; return nil })
 	close(stop)
 	writers.Wait()
 	if err != nil || found.CorrectedLeaves != 2 || found.Items < 300 {
 		t.Errorf("all: %+v, %v", found, err)
 	}
-	s.checkTrees(t)
-	if found, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, noDelay); err != nil ||
+	s.checkMerkleLeaves(t)
+	if found, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, noDelay); err != nil ||
 		found.CorrectedLeaves != 0 ||
 		s.MerkleTrees().NeedsRecount() {
 		t.Errorf("once more: %+v, %v", found, err)
 	}
-	tired := errors.New("tired")
-	if _, err := s.MerkleTrees().Recount(ctx, LeafRange{All: true}, func(int) error { return tired }); !errors.Is(err,
-		tired) {
+	errStop := errors.New("tired")
+	if _, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, func(int) error { return errStop }); !errors.Is(err,
+		errStop) {
 		t.Errorf("got %v", err)
 	}
 }
 
 // Corrupt leaves and items are left out of the tree and reported.
-func TestTreesDamaged(t *testing.T) {
+func TestRecountWithCorruptRecords(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	s.put(t, key("p", "a"), s.write("one"))
-	s.put(t, key("q", "b"), s.write("two"))
-	_, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
+	s := openTestStore(t, fs)
+	s.put(t, testKey("p", "a"), s.newWrite("one"))
+	s.put(t, testKey("q", "b"), s.newWrite("two"))
+	_, err := s.MerkleTrees().Recount(context.Background(), LeafRange{WholeStore: true}, noDelay)
 	must(t, err)
-	s.setRaw(t, leafIDForItem(AppendKey(nil, key("p", "a"))).dbKey(), []byte("nonsense"))
+	s.setRaw(t, leafIDForItem(AppendKey(nil, testKey("p", "a"))).dbKey(), []byte("nonsense"))
 	mustClose(t, s)
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	if n := len(s.inMemoryLeaves()); n != 1 || !s.MerkleTrees().NeedsRecount() {
 		t.Errorf("%d leaves, NeedsRecount %v", n, s.MerkleTrees().NeedsRecount())
 	}
-	s.setRaw(t, AppendKey(nil, key("q", "b")), []byte("nonsense"))
-	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{All: true}, noDelay)
+	s.setRaw(t, AppendKey(nil, testKey("q", "b")), []byte("nonsense"))
+	found, err := s.MerkleTrees().Recount(context.Background(), LeafRange{WholeStore: true}, noDelay)
 	if err != nil || found != (RecountStats{Items: 2, CorrectedLeaves: 2, CorruptItems: 1}) ||
 		!s.MerkleTrees().NeedsRecount() {
 		t.Errorf("%+v, %v, NeedsRecount %v", found, err, s.MerkleTrees().NeedsRecount())
@@ -250,18 +250,18 @@ func TestLeafRange(t *testing.T) {
 // Concurrent recounts of the same leaves correct each leaf once, without applying stale
 // corrections.
 func TestConcurrentRecounts(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := openTestStore(t, vfs.NewMem())
 	for i := range 100 {
-		s.put(t, key(fmt.Sprint(i), ""), s.write("v"))
+		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite("v"))
 	}
 	for i := range 20 {
-		k := leafIDForItem(AppendKey(nil, key(fmt.Sprint(i), "")))
+		k := leafIDForItem(AppendKey(nil, testKey(fmt.Sprint(i), "")))
 		s.engine.merkleLeaves.set(k, s.engine.merkleLeaves.get(k).plus(Leaf{ItemHash([]byte("x"), causal.Digest{}), 1}))
 	}
-	var both sync.WaitGroup
+	var wg sync.WaitGroup
 	var wrong [3]int
-	for i, r := range []LeafRange{{All: true}, {Bucket: 7, Last: LeafCount - 1}, {Bucket: 7, Last: LeafCount - 1}} {
-		both.Go(func() {
+	for i, r := range []LeafRange{{WholeStore: true}, {Bucket: 7, Last: LeafCount - 1}, {Bucket: 7, Last: LeafCount - 1}} {
+		wg.Go(func() {
 			found, err := s.MerkleTrees().Recount(context.Background(), r,
 				func(int) error { runtime.Gosched(); return nil })
 			if err != nil {
@@ -270,9 +270,9 @@ func TestConcurrentRecounts(t *testing.T) {
 			wrong[i] = found.CorrectedLeaves
 		})
 	}
-	both.Wait()
+	wg.Wait()
 	if wrong[0]+wrong[1]+wrong[2] != 20 {
 		t.Errorf("%v leaves were wrong, want 20 in all", wrong)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }

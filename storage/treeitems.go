@@ -34,7 +34,7 @@ func DecodeLeafItemKey(b []byte) (Key, error) {
 func (mt *MerkleTrees) LeafItems(
 	ctx context.Context, buckets []uint64, first, last int, after []byte, limit int,
 ) (items []LeafItem, more, damaged bool, err error) {
-	if err := mt.engine.enter(); err != nil {
+	if err := mt.engine.enterOp(); err != nil {
 		return nil, false, false, err
 	}
 	defer mt.engine.ops.exit()

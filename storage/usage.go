@@ -23,7 +23,7 @@ const (
 
 // Usage counts a bucket's items and estimates their total size from a sample.
 func (s *Store) Usage(bucket uint64) (Usage, error) {
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return Usage{}, err
 	}
 	defer s.engine.ops.exit()
@@ -67,7 +67,7 @@ func (t *leafIndex) countItems(bucket uint64) (n int64) {
 
 // Buckets returns the sorted IDs of the buckets that have an item or a nonempty Merkle leaf.
 func (s *Store) Buckets() ([]uint64, error) {
-	if err := s.engine.enter(); err != nil {
+	if err := s.engine.enterOp(); err != nil {
 		return nil, err
 	}
 	defer s.engine.ops.exit()

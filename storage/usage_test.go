@@ -12,18 +12,18 @@ import (
 )
 
 // Usage estimates a bucket's size without a full scan, and excludes other buckets.
-func TestUsage(t *testing.T) {
-	s := open(t, vfs.NewMem())
+func TestBucketUsageEstimate(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
 	const items, small, large = 3000, 100, 1000
 	for i := range items {
-		k := key(fmt.Sprint(i), "")
+		k := testKey(fmt.Sprint(i), "")
 		s.put(t, k, causal.Write{Value: make([]byte, small+i%2*(large-small))})
 		k.Bucket++
 		if i%10 == 0 {
 			s.put(t, k, causal.Write{Value: make([]byte, 1<<12)})
 		}
 	}
-	used, err := s.Usage(key("", "").Bucket)
+	used, err := s.Usage(testKey("", "").Bucket)
 	must(t, err)
 	about := int64(items * (small + large) / 2)
 	if used.Items != items || used.Bytes < about || used.Bytes > about*3/2 {
@@ -37,13 +37,13 @@ func TestUsage(t *testing.T) {
 // The space of a dropped bucket is reclaimed even without further writes.
 func TestDropBucketReclaimsSpace(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, withEagerBlobRewrites)
+	s := openTestStore(t, mem, withEagerBlobRewrites)
 	for i := range 2000 {
-		s.put(t, key(fmt.Sprint(i), ""), s.write(largeValue(i)))
+		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite(largeValue(i)))
 	}
 	must(t, s.engine.db.Flush())
 	before := diskUsage(t, mem)
-	must(t, s.DropBucket(context.Background(), key("", "").Bucket))
+	must(t, s.DropBucket(context.Background(), testKey("", "").Bucket))
 	var after uint64
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(10 * time.Millisecond) {
 		if after = diskUsage(t, mem); after < before/4 {

@@ -31,8 +31,8 @@ var defaultValueSeparation = pebble.ValueSeparationPolicy{
 type valueSeparation struct {
 	policy pebble.ValueSeparationPolicy
 	space  *spaceMonitor
-	// rewriteInput is the name of the blob file being rewritten.
-	rewriteInput atomic.Pointer[string]
+	// blobBeingRewritten is the name of the blob file being rewritten.
+	blobBeingRewritten atomic.Pointer[string]
 	// pausedUntil is the time at which rewrites resume after a failed one.
 	pausedUntil atomic.Pointer[time.Time]
 	// isRewriting is set while a rewrite runs, and lastRewriteEnd is when the latest one ended.
@@ -46,15 +46,15 @@ type valueSeparation struct {
 // lowSpaceGarbageRatio is the garbage ratio that triggers a rewrite when the disk is nearly full.
 const lowSpaceGarbageRatio = .02
 
-// rewritePause is the backoff after a failed rewrite. Pebble would retry in a tight loop.
-const rewritePause = time.Minute
+// blobRewriteBackoff is the backoff after a failed rewrite. Pebble would retry in a tight loop.
+const blobRewriteBackoff = time.Minute
 
 // currentPolicy returns the blob file policy that Pebble should apply now. The policy reclaims
 // space sooner on a nearly full disk, and disables blob file rewrites for a while after one has
 // failed.
 func (s *valueSeparation) currentPolicy() pebble.ValueSeparationPolicy {
 	p := s.policy
-	if s.space != nil && s.space.nearlyFull() {
+	if s.space != nil && s.space.isNearlyFull() {
 		p.TargetGarbageRatio = min(p.TargetGarbageRatio, lowSpaceGarbageRatio)
 	}
 	if s.isPaused() {
@@ -79,7 +79,7 @@ func (s *valueSeparation) rewritesIdleFor(d time.Duration) bool {
 func (s *valueSeparation) onRewriteBegin(i pebble.BlobFileRewriteInfo) {
 	s.isRewriting.Store(true)
 	name := i.Input.DiskFileNum.String() + blobSuffix
-	s.rewriteInput.Store(&name)
+	s.blobBeingRewritten.Store(&name)
 }
 
 // onRewriteEnd pauses rewrites after one fails. A disk error has already failed the store (see
@@ -90,8 +90,8 @@ func (s *valueSeparation) onRewriteEnd(i pebble.BlobFileRewriteInfo, h *health) 
 	if i.Err == nil || errors.Is(i.Err, pebble.ErrCancelledCompaction) || h.hasFailed() {
 		return
 	}
-	pausedUntil := time.Now().Add(rewritePause)
+	pausedUntil := time.Now().Add(blobRewriteBackoff)
 	s.pausedUntil.Store(&pausedUntil)
 	h.logger.Error("failed to reclaim disk space from overwritten values; will retry",
-		"in", rewritePause, "error", i.Err)
+		"in", blobRewriteBackoff, "error", i.Err)
 }

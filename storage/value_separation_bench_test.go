@@ -24,42 +24,42 @@ var separationBenchItems = flag.Int("items", 60_000, "how many items of 1 KiB th
 
 // populatedStore returns a store on the real disk with a minimal cache, with or without value
 // separation. Every third item has been overwritten.
-func populatedStore(b *testing.B, apart bool, written *vfs.DiskWriteStatsCollector) *testStore {
+func populatedStore(b *testing.B, separated bool, written *vfs.DiskWriteStatsCollector) *testStore {
 	b.Helper()
 	dir := b.TempDir()
 	fs, watch := vfs.WithDiskHealthChecks(vfs.Default, time.Hour, written, func(vfs.DiskSlowInfo) {})
 	b.Cleanup(func() { _ = watch.Close() })
-	s := open(b, fs, withItemCache(-1), func(o *Options) {
+	s := openTestStore(b, fs, withItemCache(-1), func(o *Options) {
 		o.Dir, o.MemTableBytes, o.Rand, o.valueSeparation = dir, 16<<20, nil, defaultValueSeparation
-		if !apart {
+		if !separated {
 			o.valueSeparation = pebble.ValueSeparationPolicy{TargetGarbageRatio: 1}
 		}
 	})
 	for i := range *separationBenchItems {
-		s.update(b, i)
+		s.overwriteBenchItem(b, i)
 	}
 	s.compact(b)
 	for i := 0; i < *separationBenchItems; i += 3 {
-		s.update(b, i)
+		s.overwriteBenchItem(b, i)
 	}
 	s.compact(b)
 	return s
 }
 
-// noise holds incompressible bytes.
-var noise = func() []byte {
+// incompressibleBytes holds incompressible bytes.
+var incompressibleBytes = func() []byte {
 	b := make([]byte, 4<<20)
-	_, _ = io.ReadFull(seeded(1), b)
+	_, _ = io.ReadFull(seededReader(1), b)
 	return b
 }()
 
-// update overwrites item i. It has little overhead, because the benchmarks measure CPU time.
-func (s *testStore) update(b *testing.B, i int) {
+// overwriteBenchItem overwrites item i. It has little overhead, because the benchmarks measure CPU time.
+func (s *testStore) overwriteBenchItem(b *testing.B, i int) {
 	h, err := s.clock.Now()
 	must(b, err)
-	at := rand.N(len(noise) - 1<<10)
-	version := causal.Version{Dot: causal.Dot{Actor: 1, HLC: h}, Value: noise[at : at+1<<10]}
-	m := MergeRequest{Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
+	at := rand.N(len(incompressibleBytes) - 1<<10)
+	version := causal.Version{Dot: causal.Dot{Actor: 1, HLC: h}, Value: incompressibleBytes[at : at+1<<10]}
+	m := MergeRequest{Key: testKey(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
 		State: causal.State{Versions: []causal.Version{version}}}
 	must(b, errors.Join(s.Merge(b.Context(), []MergeRequest{m})...))
 }
@@ -67,8 +67,8 @@ func (s *testStore) update(b *testing.B, i int) {
 // BenchmarkReadsApart interleaves uncached reads from stores with and without value separation.
 func BenchmarkReadsApart(b *testing.B) {
 	var stores []*testStore
-	for _, apart := range []bool{false, true} {
-		stores = append(stores, populatedStore(b, apart, nil))
+	for _, separated := range []bool{false, true} {
+		stores = append(stores, populatedStore(b, separated, nil))
 	}
 	from := func() []byte { start, _ := TokenRangeBounds(rand.Uint64(), 0); return start }
 	for _, op := range []struct {
@@ -76,11 +76,11 @@ func BenchmarkReadsApart(b *testing.B) {
 		do   func(s *testStore) error
 	}{
 		{"get", func(s *testStore) error {
-			_, err := s.Get(b.Context(), key(strconv.Itoa(rand.N(*separationBenchItems)), ""))
+			_, err := s.Get(b.Context(), testKey(strconv.Itoa(rand.N(*separationBenchItems)), ""))
 			return err
 		}},
 		{"digest", func(s *testStore) error {
-			_, _, _, err := s.StartGetDigest(key(strconv.Itoa(rand.N(*separationBenchItems)), ""))
+			_, _, _, err := s.StartGetDigest(testKey(strconv.Itoa(rand.N(*separationBenchItems)), ""))
 			return err
 		}},
 		{"page of 100", func(s *testStore) error {
@@ -118,27 +118,27 @@ func BenchmarkUpdatesApart(b *testing.B) {
 			written := vfs.NewDiskWriteStatsCollector()
 			s := populatedStore(b, round%2 == 1, written)
 			wrote := func() (n uint64) {
-				for _, of := range written.GetStats() {
-					if of.Category != "pebble-wal" {
-						n += of.BytesWritten
+				for _, stat := range written.GetStats() {
+					if stat.Category != "pebble-wal" {
+						n += stat.BytesWritten
 					}
 				}
 				return n
 			}
-			before, begun, most := wrote(), processCPUTime(b), uint64(0)
+			before, begun, peakBytes := wrote(), processCPUTime(b), uint64(0)
 			b.ResetTimer()
 			for i := range b.N {
-				s.update(b, rand.N(*separationBenchItems))
+				s.overwriteBenchItem(b, rand.N(*separationBenchItems))
 				if i%1024 == 0 {
 					m := s.Metrics()
-					most = max(most, m.DiskBytes-m.LogBytes)
+					peakBytes = max(peakBytes, m.DiskBytes-m.WALBytes)
 				}
 			}
 			must(b, s.engine.db.Flush())
 			eventually(b, "compactions end", func() bool { return s.engine.db.Metrics().Compact.NumInProgress == 0 })
 			b.ReportMetric(float64(wrote()-before)/float64(b.N), "written-B/op")
 			b.ReportMetric(float64((processCPUTime(b)-begun).Microseconds())/float64(b.N), "cpu-µs/op")
-			b.ReportMetric(float64(most)/float64(*separationBenchItems*(1<<10+100)), "space")
+			b.ReportMetric(float64(peakBytes)/float64(*separationBenchItems*(1<<10+100)), "space")
 		})
 	}
 }
@@ -156,18 +156,18 @@ func BenchmarkSummaries(b *testing.B) {
 		items := 128 << 20 / size
 		overwrite := func(b *testing.B, s *testStore, i int) {
 			_, _, err := s.Put(b.Context(), PutRequest{
-				Key: key(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
-				Write: causal.Write{Value: noise[rand.N(len(noise)-size):][:size]},
+				Key: testKey(strconv.Itoa(i), ""), Policy: causal.LastWriteWins,
+				Write: causal.Write{Value: incompressibleBytes[rand.N(len(incompressibleBytes)-size):][:size]},
 			})
 			must(b, err)
 		}
 		digest := func(b *testing.B, s *testStore, i int) {
-			_, _, _, err := s.StartGetDigest(key(strconv.Itoa(i), ""))
+			_, _, _, err := s.StartGetDigest(testKey(strconv.Itoa(i), ""))
 			must(b, err)
 		}
 		var stores []*testStore
 		for _, minBytes := range []int{math.MaxInt, 1} {
-			s := open(b, vfs.Default, withItemCache(-1), func(o *Options) {
+			s := openTestStore(b, vfs.Default, withItemCache(-1), func(o *Options) {
 				o.Dir, o.CacheBytes, o.MemTableBytes = b.TempDir(), 8<<20, 16<<20
 				o.valueSeparation, o.minSummarizedBytes = defaultValueSeparation, minBytes
 			})

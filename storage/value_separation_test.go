@@ -44,13 +44,13 @@ func (s *testStore) compact(t testing.TB) {
 // item. No blob file is rewritten yet.
 func writeAndOverwriteHalf(t *testing.T, fs vfs.FS, items int) {
 	t.Helper()
-	s := open(t, fs, withoutBlobRewrites)
+	s := openTestStore(t, fs, withoutBlobRewrites)
 	for i := range items {
-		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
 	s.compact(t)
 	for i := 0; i < items; i += 2 {
-		s.overwrite(t, key(fmt.Sprint(i), ""), largeValue(i+items))
+		s.overwrite(t, testKey(fmt.Sprint(i), ""), largeValue(i+items))
 	}
 	s.compact(t)
 	if m := s.engine.db.Metrics().BlobFiles; m.LiveCount != 2 || m.ReferencedValueSize >= m.ValueSize {
@@ -67,21 +67,21 @@ func (s *testStore) wantHalfOverwritten(t testing.TB, items int) {
 		if i%2 == 0 {
 			want = largeValue(i + items)
 		}
-		wantValues(t, s.get(t, key(fmt.Sprint(i), "")), want)
+		wantValues(t, s.get(t, testKey(fmt.Sprint(i), "")), want)
 	}
 }
 
-func eventually(t testing.TB, what string, is func() bool) {
+func eventually(t testing.TB, what string, cond func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !is(); time.Sleep(time.Millisecond) {
+	for deadline := time.Now().Add(time.Minute); !cond(); time.Sleep(time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("timed out waiting until " + what)
 		}
 	}
 }
 
-// awaitRewrites waits until there is no garbage left in blob files.
-func (s *testStore) awaitRewrites(t testing.TB) {
+// awaitBlobRewrites waits until there is no garbage left in blob files.
+func (s *testStore) awaitBlobRewrites(t testing.TB) {
 	t.Helper()
 	eventually(t, "blob files are rewritten", func() bool {
 		must(t, s.Err())
@@ -95,8 +95,8 @@ func (s *testStore) awaitRewrites(t testing.TB) {
 func TestRewriteOfADamagedBlob(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, 40)
-	rewrite(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-	s, err := tryOpen(mem, withEagerBlobRewrites)
+	editFile(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+	s, err := tryOpenTestStore(mem, withEagerBlobRewrites)
 	if err == nil {
 		<-s.Failed()
 		err = s.Close()
@@ -107,7 +107,7 @@ func TestRewriteOfADamagedBlob(t *testing.T) {
 }
 
 // A rewrite that fails on a healthy disk is retried after a pause.
-func TestRewritesPause(t *testing.T) {
+func TestFailedBlobRewriteBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, h := &valueSeparation{policy: defaultValueSeparation}, newHealth(slog.New(slog.DiscardHandler))
 		for _, c := range []struct {
@@ -120,7 +120,7 @@ func TestRewritesPause(t *testing.T) {
 				t.Errorf("after %v: TargetGarbageRatio is %v, want %v", c.err, got, c.want)
 			}
 		}
-		time.Sleep(rewritePause)
+		time.Sleep(blobRewriteBackoff)
 		if got := s.currentPolicy(); got != defaultValueSeparation {
 			t.Errorf("after the pause: %+v", got)
 		}
@@ -132,10 +132,10 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	const items = 40
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, items)
-	rewrite(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-	s, err := tryOpen(mem, withoutBlobRewrites, func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 })
+	editFile(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
+	s, err := tryOpenTestStore(mem, withoutBlobRewrites, func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 })
 	must(t, err)
-	s.put(t, key("0", ""), s.write("small"))
+	s.put(t, testKey("0", ""), s.newWrite("small"))
 	must(t, s.engine.db.Flush())
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
@@ -153,7 +153,7 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 // crashImageCollector is an errorfs.Injector that, while enabled, takes a crash image before every write
 // operation.
 type crashImageCollector struct {
-	on          atomic.Bool
+	enabled     atomic.Bool
 	mem         *vfs.MemFS
 	mu          sync.Mutex // operations come from Pebble's goroutines, too
 	crashImages []*vfs.MemFS
@@ -162,7 +162,7 @@ type crashImageCollector struct {
 func (c *crashImageCollector) String() string { return "crashes" }
 
 func (c *crashImageCollector) MaybeError(op errorfs.Op) error {
-	if c.on.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
+	if c.enabled.Load() && op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		n := len(c.crashImages)
@@ -179,29 +179,29 @@ func TestCrashWithValueSeparation(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, items)
 	c := &crashImageCollector{mem: mem}
-	s := open(t, errorfs.Wrap(mem, c), withoutBlobRewrites)
+	s := openTestStore(t, errorfs.Wrap(mem, c), withoutBlobRewrites)
 	s.addIndex(t)
 	s.buildIndexStep(t)
 	for i := range items {
-		s.put(t, key("new "+fmt.Sprint(i), ""), s.write(largeValue(i)))
+		s.put(t, testKey("new "+fmt.Sprint(i), ""), s.newWrite(largeValue(i)))
 	}
-	c.on.Store(true)
+	c.enabled.Store(true)
 	s.compact(t)
 	mustClose(t, s)
 	compacted := len(c.crashImages)
-	s = open(t, errorfs.Wrap(mem, c), withEagerBlobRewrites)
-	s.awaitRewrites(t)
+	s = openTestStore(t, errorfs.Wrap(mem, c), withEagerBlobRewrites)
+	s.awaitBlobRewrites(t)
 	mustClose(t, s)
-	c.on.Store(false)
+	c.enabled.Store(false)
 	t.Logf("%d power cuts, %d of them before the rewrites", len(c.crashImages), compacted)
 	for i, left := range c.crashImages {
-		s, err := tryOpen(left, withoutBlobRewrites)
+		s, err := tryOpenTestStore(left, withoutBlobRewrites)
 		if err != nil {
 			t.Fatalf("power cut %d: %v", i, err)
 		}
 		s.wantHalfOverwritten(t, items)
 		for i := range items {
-			wantValues(t, s.get(t, key("new "+fmt.Sprint(i), "")), largeValue(i))
+			wantValues(t, s.get(t, testKey("new "+fmt.Sprint(i), "")), largeValue(i))
 		}
 		s.checkIndex(t)
 		mustClose(t, s)
@@ -218,7 +218,7 @@ func TestValueSeparationOracle(t *testing.T) {
 	at := func(bucket uint64, i int) Key { return bucketKey(bucket, fmt.Sprint(i), "") }
 	rewrites := int64(0)
 	for round := range long.Rounds(100) {
-		s := open(t, mem, withEagerBlobRewrites, withItemCache(-1), func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 + round%4 })
+		s := openTestStore(t, mem, withEagerBlobRewrites, withItemCache(-1), func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 + round%4 })
 		for range 300 {
 			bucket, i := uint64(r.IntN(buckets)), r.IntN(items)
 			k := at(bucket, i)
@@ -247,7 +247,7 @@ func TestValueSeparationOracle(t *testing.T) {
 				wantValues(t, s.get(t, k), want[string(AppendKey(nil, k))])
 			}
 		}
-		s.checkTrees(t)
+		s.checkMerkleLeaves(t)
 		rewrites += s.engine.db.Metrics().Compact.BlobFileRewriteCount
 		mustClose(t, s)
 	}
@@ -260,9 +260,9 @@ func TestValueSeparationOracle(t *testing.T) {
 // The flush and compaction metrics count the bytes of blob files exactly once.
 func TestBlobWritesAreCounted(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, withoutBlobRewrites)
+	s := openTestStore(t, mem, withoutBlobRewrites)
 	for i := range 100 {
-		s.merge(t, MergeRequest{Key: key(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
+		s.merge(t, MergeRequest{Key: testKey(fmt.Sprint(i), ""), State: s.remoteState(t, largeValue(i))})
 	}
 	must(t, s.engine.db.Flush())
 	if m := s.Metrics(); m.BytesFlushed != diskUsage(t, mem) || m.BytesCompacted != 0 {
@@ -290,7 +290,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 	const items = 2000
 	all := func(t *testing.T, s *testStore, do func(k Key, i int)) {
 		for i := range items {
-			do(key(fmt.Sprint(i), ""), i)
+			do(testKey(fmt.Sprint(i), ""), i)
 		}
 	}
 	for name, c := range map[string]struct {
@@ -319,7 +319,7 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			mem := vfs.NewMem()
-			s := open(t, mem, withoutBlobRewrites)
+			s := openTestStore(t, mem, withoutBlobRewrites)
 			s.merge(t, MergeRequest{Key: bucketKey(1, "other", ""), State: s.remoteState(t, largeValue(0))})
 			all(t, s, func(k Key, i int) {
 				s.merge(t, MergeRequest{Key: k, Policy: causal.LastWriteWins, State: s.remoteState(t, largeValue(i))})
@@ -329,17 +329,17 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 			s.compact(t)
 			t.Logf("%d bytes before rewrites", diskUsage(t, mem))
 			mustClose(t, s)
-			s = open(t, mem, func(o *Options) {
+			s = openTestStore(t, mem, func(o *Options) {
 				withEagerBlobRewrites(o)
 				o.valueSeparation.TargetGarbageRatio = defaultValueSeparation.TargetGarbageRatio
 			})
-			most := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // allow for SSTable overhead
-			eventually(t, "disk space is reclaimed", func() bool { return diskUsage(t, mem) <= most })
+			maxBytes := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // allow for SSTable overhead
+			eventually(t, "disk space is reclaimed", func() bool { return diskUsage(t, mem) <= maxBytes })
 			eventually(t, "the metrics match the disk usage", func() bool {
 				m, size := s.Metrics(), diskUsage(t, mem)
-				return m.DiskBytes-m.LogBytes >= size && m.DiskBytes-m.LogBytes < size+64<<10 // allow for the MANIFEST and OPTIONS files
+				return m.DiskBytes-m.WALBytes >= size && m.DiskBytes-m.WALBytes < size+64<<10 // allow for the MANIFEST and OPTIONS files
 			})
-			t.Logf("%d bytes after them, of %d", diskUsage(t, mem), most)
+			t.Logf("%d bytes after them, of %d", diskUsage(t, mem), maxBytes)
 		})
 	}
 }
@@ -348,16 +348,16 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 // cheaper.
 func TestSmallValuesStayInline(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem, func(o *Options) { o.valueSeparation = defaultValueSeparation })
+	s := openTestStore(t, mem, func(o *Options) { o.valueSeparation = defaultValueSeparation })
 	for i := range 100 {
-		s.put(t, key(fmt.Sprint(i), ""), s.write(largeValue(i)[:defaultValueSeparation.MinimumSize/2]), node(1),
-			node(2), node(3))
+		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite(largeValue(i)[:defaultValueSeparation.MinimumSize/2]), testNodeID(1),
+			testNodeID(2), testNodeID(3))
 	}
 	s.compact(t)
 	if files := blobFiles(t, mem); len(files) > 0 {
 		t.Errorf("small values were stored in blob files %v", files)
 	}
-	s.put(t, key("large", ""), s.write(largeValue(0)))
+	s.put(t, testKey("large", ""), s.newWrite(largeValue(0)))
 	s.compact(t)
 	if len(blobFiles(t, mem)) == 0 {
 		t.Error("a large value was stored inline")

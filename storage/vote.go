@@ -39,12 +39,12 @@ type VoteRequest struct {
 // all ballots up to its closed timestamp (see WatermarkStore.CloseTimestamp), and the answer
 // reports that limit as a promise. StartVote has no effect if it fails with
 // *ExcludedFromQuorumError (the node may have lost its promises) or *DiskFullError.
-func (acc *Acceptor) StartVote(ctx context.Context, v VoteRequest) (register.Answer[causal.State], Commit, error) {
-	var none register.Answer[causal.State]
+func (acc *Acceptor) StartVote(ctx context.Context, v VoteRequest) (register.Reply[causal.State], Commit, error) {
+	var none register.Reply[causal.State]
 	if err := errors.Join(v.Key.Validate(), v.validate()); err != nil {
 		return none, Commit{}, err
 	}
-	if err := acc.engine.enter(); err != nil {
+	if err := acc.engine.enterOp(); err != nil {
 		return none, Commit{}, err
 	}
 	defer acc.engine.ops.exit()
@@ -84,7 +84,7 @@ func (v *VoteRequest) validate() error {
 
 // vote applies a Paxos query, prepare or accept message to an item. It returns the answer and the
 // commit that must be durable before the answer is sent. The caller must hold the item's latch.
-func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Answer[causal.State], c *commit, err error) {
+func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Reply[causal.State], c *inFlightCommit, err error) {
 	if err := acc.engine.upgradeFormatForLinearizable(); err != nil {
 		return a, nil, err
 	}
@@ -103,7 +103,7 @@ func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Answer[causal.
 	}
 	// The item's latch is held, so no merge or purge has changed the item since it was loaded. The
 	// current watermarks are therefore valid for the loaded state.
-	watermarks := acc.watermarks.For(v.Group, v.Key.Token).forSending()
+	watermarks := acc.watermarks.For(v.Group, v.Key.Token).stateForSending()
 	a.LowWatermark, a.GCThreshold = watermarks.Floor, watermarks.PurgeLevel
 	cutoff := uint64(acc.watermarks.writeCutoff(v.Group, v.Key.Token, v.SenderProcessID))
 	switch v.Kind {
@@ -142,7 +142,7 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 // storeRegister writes the changes that a vote made to r. If there are none, it still returns a
 // commit that finishes once the earlier writes to the item's stripe are durable. The argument from
 // is the ID of the coordinating process.
-func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*commit, error) {
+func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*inFlightCommit, error) {
 	it.promise.ballot = r.Promised
 	admit := acc.engine.space.admit
 	// Reading an item that a transaction has locked can require a write to resolve the lock. Let

@@ -36,14 +36,14 @@ type Watermarks struct {
 	Rebuilding bool
 }
 
-// forMerge returns the watermarks that apply when an incoming state is merged. The result has no
+// stateForMerge returns the watermarks that apply when an incoming state is merged. The result has no
 // versions, only the low watermark (Floor) and the tombstone GC threshold (PurgeLevel).
-func (c Watermarks) forMerge() causal.State {
+func (c Watermarks) stateForMerge() causal.State {
 	return causal.State{Floor: c.LowWatermark, PurgeLevel: c.GCThreshold}
 }
 
-// forSending returns the watermarks to attach to a state that is sent to another node.
-func (c Watermarks) forSending() causal.State {
+// stateForSending returns the watermarks to attach to a state that is sent to another node.
+func (c Watermarks) stateForSending() causal.State {
 	if c.Rebuilding {
 		return causal.State{}
 	}

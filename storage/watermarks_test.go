@@ -12,14 +12,14 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-const testBits = 4 // 16 partitions
+const testPartitionBits = 4 // 16 partitions
 
 // setWatermarks sets the watermarks of k's partition for buckets with N=3.
-func (s *testStore) setWatermarks(t testing.TB, k Key, floor, level causal.HLC, rebuilding bool) Watermarks {
+func (s *testStore) setWatermarks(t testing.TB, k Key, lowWatermark, gcThreshold causal.HLC, rebuilding bool) Watermarks {
 	t.Helper()
-	c := Watermarks{Group: 3, Partition: int(k.Token >> (64 - testBits)), LowWatermark: floor, GCThreshold: level,
+	c := Watermarks{Group: 3, Partition: int(k.Token >> (64 - testPartitionBits)), LowWatermark: lowWatermark, GCThreshold: gcThreshold,
 		Rebuilding: rebuilding}
-	must(t, s.WatermarkStore().Set(context.Background(), testBits, []Watermarks{c}))
+	must(t, s.WatermarkStore().Set(context.Background(), testPartitionBits, []Watermarks{c}))
 	return c
 }
 
@@ -34,12 +34,12 @@ func (s *testStore) advanceClock(t testing.TB, d time.Duration) causal.HLC {
 
 func TestWatermarksSurviveRestart(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	a := Watermarks{Group: 3, Partition: 2, LowWatermark: 20, GCThreshold: 10}
 	b := Watermarks{Group: 3, Partition: 15, GCThreshold: 7, Rebuilding: true}
 	c := Watermarks{Group: 1, Partition: 2, LowWatermark: 9}
-	must(t, s.WatermarkStore().Set(context.Background(), testBits, []Watermarks{a, b, c}))
-	must(t, s.WatermarkStore().Set(context.Background(), testBits, []Watermarks{{Group: 1, Partition: 2}}))
+	must(t, s.WatermarkStore().Set(context.Background(), testPartitionBits, []Watermarks{a, b, c}))
+	must(t, s.WatermarkStore().Set(context.Background(), testPartitionBits, []Watermarks{{Group: 1, Partition: 2}}))
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), 30))
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), 25))
 	for range 2 {
@@ -56,10 +56,10 @@ func TestWatermarksSurviveRestart(t *testing.T) {
 			t.Fatal(s.WatermarkStore().ClosedTimestamp())
 		}
 		mustClose(t, s)
-		s = open(t, fs)
+		s = openTestStore(t, fs)
 	}
 	for _, wrong := range []Watermarks{{Group: 3, Partition: 16}, {Group: 0, Partition: 1}, {Group: 3, Partition: -1}} {
-		if err := s.WatermarkStore().Set(context.Background(), testBits, []Watermarks{wrong}); err == nil {
+		if err := s.WatermarkStore().Set(context.Background(), testPartitionBits, []Watermarks{wrong}); err == nil {
 			t.Errorf("%+v was accepted", wrong)
 		}
 	}
@@ -69,12 +69,12 @@ func TestWatermarksSurviveRestart(t *testing.T) {
 // rebuilt.
 func TestCorruptWatermarks(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	k := key("a", "")
+	s := openTestStore(t, fs)
+	k := testKey("a", "")
 	c := s.setWatermarks(t, k, 20, 10, false)
-	s.setRaw(t, watermarkKey(testBits, c), []byte("x"))
+	s.setRaw(t, watermarkKey(testPartitionBits, c), []byte("x"))
 	mustClose(t, s)
-	s = open(t, fs)
+	s = openTestStore(t, fs)
 	if got, want := s.WatermarkStore().All(), (Watermarks{Group: 3, Partition: c.Partition,
 		Rebuilding: true}); len(got) != 1 || got[0] != want {
 		t.Fatalf("got %+v, want %+v", got, want)
@@ -84,35 +84,35 @@ func TestCorruptWatermarks(t *testing.T) {
 // A version below the GC threshold may have been purged, so it is accepted only from a sender whose
 // low watermark has reached the threshold. In that case, this replica must have lost the version.
 func TestGCThresholdRejectsOldVersions(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
 	old := s.remoteState(t, "old")
-	level := s.advanceClock(t, time.Hour)
-	s.setWatermarks(t, k, level+1, level, false)
+	gcThreshold := s.advanceClock(t, time.Hour)
+	s.setWatermarks(t, k, gcThreshold+1, gcThreshold, false)
 	s.merge(t, MergeRequest{Key: k, State: old, Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "")
-	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level - 1}), Group: 3,
+	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: gcThreshold - 1}), Group: 3,
 		Sync: true})
 	wantValues(t, s.get(t, k), "")
-	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true})
 	wantValues(t, s.get(t, k), "old")
 	if got := s.get(t, k); got.Floor != 0 || got.PurgeLevel != 0 {
 		t.Fatalf("watermarks were stored with the item: %+v", got)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	// A rebuilding owner drops versions that other replicas report as purged.
-	s.setWatermarks(t, k, 0, level, true)
-	s.merge(t, MergeRequest{Key: k, State: causal.State{Floor: level, PurgeLevel: level}, Group: 3, Sync: true})
+	s.setWatermarks(t, k, 0, gcThreshold, true)
+	s.merge(t, MergeRequest{Key: k, State: causal.State{Floor: gcThreshold, PurgeLevel: gcThreshold}, Group: 3, Sync: true})
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil || len(items) != 0 {
 		t.Fatalf("%v %v", items, err)
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	k := key("a", "")
+	s := openTestStore(t, fs)
+	k := testKey("a", "")
 	held, late := s.remoteState(t, "held"), s.remoteState(t, "late")
 	fresh := func(state causal.State) MergeRequest {
 		return MergeRequest{Key: k, State: state, Group: 3, NewWriteTimestamp: state.Versions[0].Dot.HLC, Sync: true}
@@ -129,7 +129,7 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 		}
 		wantValues(t, s.get(t, k), "held")
 		mustClose(t, s)
-		s = open(t, fs)
+		s = openTestStore(t, fs)
 		s.time.advance(time.Hour)
 	}
 	s.merge(t, fresh(s.remoteState(t, "new")))
@@ -138,7 +138,7 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 	repair.NewWriteTimestamp = 0
 	s.merge(t, repair)
 	if got := s.get(t, k); len(got.Versions) != 3 {
-		t.Fatal(values(got))
+		t.Fatal(joinedValues(got))
 	}
 }
 
@@ -146,12 +146,12 @@ func TestClosedTimestampRejectsNewWrites(t *testing.T) {
 // another owner rejects that timestamp as too old, a retry with TimestampAbove replaces the version
 // with a newer one.
 func TestPutAboveClosedTimestamp(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
 	at := s.advanceClock(t, 0) + 1000
 	must(t, s.WatermarkStore().CloseTimestamp(context.Background(), at))
 	s.setWatermarks(t, k, 50, 40, false)
-	put := PutRequest{Key: k, Write: s.write("x"), Sync: true, Group: 3}
+	put := PutRequest{Key: k, Write: s.newWrite("x"), Sync: true, Group: 3}
 	first, c, err := s.Put(context.Background(), put)
 	must(t, errors.Join(err, c.Wait(context.Background())))
 	if first.Version.Dot.HLC <= at || first.State.Floor != 50 || first.State.PurgeLevel != 40 {
@@ -183,96 +183,96 @@ func (s *testStore) purge(t testing.TB) PurgeStats {
 
 func (s *testStore) delete(t testing.TB, k Key) {
 	t.Helper()
-	w := s.write("")
+	w := s.newWrite("")
 	w.Tombstone, w.Context = true, s.get(t, k).Context()
 	s.put(t, k, w)
 }
 
 func TestPurge(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	deleted, overwritten, owed, plain, expired := key("a", "deleted"), key("a", "overwritten"), key("a",
-		"owed"), key("a", "plain"), key("a", "expired")
-	for _, k := range []Key{deleted, overwritten, owed, plain} {
-		s.put(t, k, s.write("1"))
+	s := openTestStore(t, fs)
+	deleted, overwritten, hinted, plain, expired := testKey("a", "deleted"), testKey("a", "overwritten"), testKey("a",
+		"owed"), testKey("a", "plain"), testKey("a", "expired")
+	for _, k := range []Key{deleted, overwritten, hinted, plain} {
+		s.put(t, k, s.newWrite("1"))
 	}
-	brief := s.write("brief")
+	brief := s.newWrite("brief")
 	brief.TTL = time.Minute
 	s.put(t, expired, brief)
 	s.delete(t, deleted)
 	s.overwrite(t, overwritten, "2")
-	s.delete(t, owed)
-	must(t, s.HintStore().Add(context.Background(), owed, node(9), 1))
+	s.delete(t, hinted)
+	must(t, s.HintStore().Add(context.Background(), hinted, testNodeID(9), 1))
 	if got := s.purge(t); got != (PurgeStats{}) {
 		t.Fatalf("purged without watermarks: %+v", got)
 	}
-	level := s.advanceClock(t, 30*time.Second)
-	s.setWatermarks(t, deleted, level, level, false)
-	if got := s.purge(t); got.Items != 0 {
+	gcThreshold := s.advanceClock(t, 30*time.Second)
+	s.setWatermarks(t, deleted, gcThreshold, gcThreshold, false)
+	if got := s.purge(t); got.PurgedItems != 0 {
 		t.Fatalf("purged within the margin: %+v", got)
 	}
-	level = s.advanceClock(t, time.Hour)
-	s.setWatermarks(t, deleted, level, level, true)
-	if got := s.purge(t); got.Items != 0 {
+	gcThreshold = s.advanceClock(t, time.Hour)
+	s.setWatermarks(t, deleted, gcThreshold, gcThreshold, true)
+	if got := s.purge(t); got.PurgedItems != 0 {
 		t.Fatalf("purged while rebuilding: %+v", got)
 	}
-	s.setWatermarks(t, deleted, level, level, false)
-	if got := s.purge(t); got.Items != 3 || got.RemovedItems != 2 || got.LeavesScanned != 1 {
+	s.setWatermarks(t, deleted, gcThreshold, gcThreshold, false)
+	if got := s.purge(t); got.PurgedItems != 3 || got.RemovedItems != 2 || got.LeavesScanned != 1 {
 		t.Fatalf("got %+v", got)
 	}
-	if got := s.purge(t); got.Items != 0 || got.LeavesScanned != 1 {
+	if got := s.purge(t); got.PurgedItems != 0 || got.LeavesScanned != 1 {
 		t.Fatalf("want the hinted item to be rescanned and kept: %+v", got)
 	}
 	wantValues(t, s.get(t, overwritten), "2")
 	wantValues(t, s.get(t, plain), "1")
-	if !s.get(t, overwritten).Versions[0].Past.IsZero() || len(s.get(t, owed).Versions) != 1 {
+	if !s.get(t, overwritten).Versions[0].Past.IsZero() || len(s.get(t, hinted).Versions) != 1 {
 		t.Fatal("the causal history was not purged, or the hinted item was")
 	}
-	hints, err := s.HintStore().List(node(9), nil, 10)
+	hints, err := s.HintStore().List(testNodeID(9), nil, 10)
 	must(t, err)
-	_, err = s.AckHint(context.Background(), hints[0], s.get(t, owed).Digest(), false)
+	_, err = s.AckHint(context.Background(), hints[0], s.get(t, hinted).Digest(), false)
 	must(t, err)
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 	mustClose(t, s)
-	s = open(t, fs) // the first pass after a restart scans all leaves
+	s = openTestStore(t, fs) // the first pass after a restart scans all leaves
 	s.time.advance(2 * time.Hour)
-	if got := s.purge(t); got.Items != 1 || got.RemovedItems != 1 {
+	if got := s.purge(t); got.PurgedItems != 1 || got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
 	}
 	if s.Purger().NumScheduledLeaves() != 0 {
 		t.Fatalf("%d leaves are due", s.Purger().NumScheduledLeaves())
 	}
-	s.checkTrees(t)
+	s.checkMerkleLeaves(t)
 }
 
 // A purged tombstone is not imported again from an owner that has not purged it yet.
 func TestPurgedTombstoneIsNotReimported(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	k := key("a", "")
-	s.put(t, k, s.write("1"))
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
+	s.put(t, k, s.newWrite("1"))
 	s.delete(t, k)
 	theirs := s.get(t, k)
-	level := s.advanceClock(t, time.Hour)
-	s.setWatermarks(t, k, level, level, false)
+	gcThreshold := s.advanceClock(t, time.Hour)
+	s.setWatermarks(t, k, gcThreshold, gcThreshold, false)
 	if got := s.purge(t); got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)
 	}
-	s.put(t, k, s.write("sync"))
+	s.put(t, k, s.newWrite("sync"))
 	must(t, s.FaultInjector().InjectLoss(context.Background(), k, false))
 	written := s.engine.db.Metrics().WAL.BytesIn
-	s.merge(t, MergeRequest{Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: level}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true})
 	if len(s.get(t, k).Versions) != 0 || s.engine.db.Metrics().WAL.BytesIn != written {
 		t.Fatal("the purged tombstone was written again")
 	}
 }
 
-func TestHintsUpTo(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	early, late := key("early", ""), key("late", "")
-	s.put(t, early, s.write("x"), node(9))
+func TestForEachUndeliveredUpTo(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	early, late := testKey("early", ""), testKey("late", "")
+	s.put(t, early, s.newWrite("x"), testNodeID(9))
 	between := s.advanceClock(t, time.Second)
 	s.time.advance(time.Second)
-	s.put(t, late, s.write("y"), node(9))
+	s.put(t, late, s.newWrite("y"), testNodeID(9))
 	found := func(h causal.HLC, want func(uint64, uint64) bool) (tokens []uint64) {
 		must(t, s.HintStore().ForEachUndeliveredUpTo(context.Background(), h, want,
 			func(_, token uint64) { tokens = append(tokens, token) }))

@@ -10,13 +10,13 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// filledDirectory creates a closed data directory with an item, a cluster binding and an unrelated
+// createPopulatedDir creates a closed data directory with an item, a cluster binding and an unrelated
 // file, and returns its node ID.
-func filledDirectory(t *testing.T, fs vfs.FS) NodeID {
+func createPopulatedDir(t *testing.T, fs vfs.FS) NodeID {
 	t.Helper()
-	s := open(t, fs)
-	s.put(t, key("cart", "1"), s.write("book"))
-	must(t, s.BindToCluster(node(8), "shop"))
+	s := openTestStore(t, fs)
+	s.put(t, testKey("cart", "1"), s.newWrite("book"))
+	must(t, s.BindToCluster(testNodeID(8), "shop"))
 	id := s.Identity().NodeID
 	mustClose(t, s)
 	f, err := fs.Create("/data/node/audit.log", vfs.WriteCategoryUnspecified)
@@ -31,12 +31,12 @@ func filledDirectory(t *testing.T, fs vfs.FS) NodeID {
 // node.
 func TestCrashDuringWipe(t *testing.T) {
 	mem := vfs.NewCrashableMem()
-	id := filledDirectory(t, mem)
+	id := createPopulatedDir(t, mem)
 	var mu sync.Mutex
-	var left []*vfs.MemFS
+	var images []*vfs.MemFS
 	crash := func(percent int) {
-		left = append(left, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent,
-			RNG: rand.New(rand.NewPCG(uint64(len(left)), 1))}))
+		images = append(images, mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: percent,
+			RNG: rand.New(rand.NewPCG(uint64(len(images)), 1))}))
 	}
 	watched := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind.ReadOrWrite() == errorfs.OpIsWrite {
@@ -51,40 +51,40 @@ func TestCrashDuringWipe(t *testing.T) {
 	must(t, Wipe(watched, "/data/node", id))
 	crash(0)
 	old := 0
-	for i, fs := range left {
-		s := open(t, fs)
+	for i, fs := range images {
+		s := openTestStore(t, fs)
 		now := s.Identity()
 		if now.NodeID == id {
 			old++
-			wantValues(t, s.get(t, key("cart", "1")), "book")
-		} else if len(s.get(t, key("cart", "1")).Versions) > 0 || now.HasCluster() {
+			wantValues(t, s.get(t, testKey("cart", "1")), "book")
+		} else if len(s.get(t, testKey("cart", "1")).Versions) > 0 || now.HasCluster() {
 			t.Errorf("crash %d: the new node has data of the old one: %+v", i, now)
 		}
 		if _, err := fs.Stat("/data/node/audit.log"); err != nil {
 			t.Errorf("crash %d: an unrelated file is missing: %v", i, err)
 		}
 		mustClose(t, s)
-		if last := i == len(left)-1; last && now.NodeID == id {
+		if last := i == len(images)-1; last && now.NodeID == id {
 			t.Error("the old node is still there in the end")
 		}
 	}
-	if old == 0 || old == len(left) {
-		t.Errorf("the old node is there after %d of %d crashes", old, len(left))
+	if old == 0 || old == len(images) {
+		t.Errorf("the old node is there after %d of %d crashes", old, len(images))
 	}
 }
 
 // Wipe does not modify a directory that belongs to another node or is in use.
 func TestWipeRejectsWrongOrOpenDirectory(t *testing.T) {
 	fs := vfs.NewMem()
-	id := filledDirectory(t, fs)
-	if err := Wipe(fs, "/data/node", node(1)); err == nil || !strings.Contains(err.Error(), "nothing was deleted") {
+	id := createPopulatedDir(t, fs)
+	if err := Wipe(fs, "/data/node", testNodeID(1)); err == nil || !strings.Contains(err.Error(), "nothing was deleted") {
 		t.Errorf("another node's directory: %v", err)
 	}
-	s := open(t, fs)
+	s := openTestStore(t, fs)
 	if err := Wipe(fs, "/data/node", id); err == nil {
 		t.Error("a directory that is open was emptied")
 	}
-	wantValues(t, s.get(t, key("cart", "1")), "book")
+	wantValues(t, s.get(t, testKey("cart", "1")), "book")
 	mustClose(t, s)
 	if err := Wipe(fs, "/data/other", id); err == nil {
 		t.Error("a directory that is not there was emptied")
@@ -93,8 +93,8 @@ func TestWipeRejectsWrongOrOpenDirectory(t *testing.T) {
 	// Simulate a crash while Wipe renames the identity file to the wipe marker: both files exist,
 	// and nothing has been deleted yet.
 	must(t, vfs.LinkOrCopy(fs, "/data/node/"+identityFile, "/data/node/"+wipeMarkerFile))
-	s = open(t, fs)
-	wantValues(t, s.get(t, key("cart", "1")), "book")
+	s = openTestStore(t, fs)
+	wantValues(t, s.get(t, testKey("cart", "1")), "book")
 	if _, err := fs.Stat("/data/node/" + wipeMarkerFile); err == nil {
 		t.Error("Open did not remove the wipe marker")
 	}

@@ -12,7 +12,7 @@ import (
 
 // Real files must be wrapped in yieldingFile, which needs their file descriptors. If a future
 // Pebble version hides those, nodes silently get slower, and only this test fails.
-func TestRealFilesYield(t *testing.T) {
+func TestYieldingFSWrapsOSFiles(t *testing.T) {
 	fs, first, second := yielding(vfs.Default), filepath.Join(t.TempDir(), "1.log"), filepath.Join(t.TempDir(), "2.log")
 	opened := func(f vfs.File, err error) vfs.File {
 		t.Helper()

@@ -53,9 +53,9 @@ func NewBucketReaper(o ReaperOptions) *BucketReaper { return &BucketReaper{opts:
 
 // dropProgress tracks the deletion of one dropped bucket's local data.
 type dropProgress struct {
-	// passes counts the completed deletion passes, up to numDropPasses.
-	passes       int
-	nextPassTime time.Time // earliest time at which the next deletion pass may start
+	// completedPasses counts the completed deletion passes, up to numDropPasses.
+	completedPasses int
+	nextPassTime    time.Time // earliest time at which the next deletion pass may start
 }
 
 // RunDataDeletion deletes the local data of dropped buckets, including those dropped before a
@@ -73,18 +73,18 @@ func (r *BucketReaper) RunDataDeletion(ctx context.Context, state *metadata.Mana
 		buckets := make(map[uint64]dropProgress) // only buckets still listed in cluster metadata
 		for _, id := range snap.DroppedBuckets() {
 			b := previous[id]
-			if b.passes < numDropPasses && !now.Before(b.nextPassTime) {
+			if b.completedPasses < numDropPasses && !now.Before(b.nextPassTime) {
 				if err := r.opts.Store.DropBucket(ctx, id); err != nil {
 					r.opts.Logger.Warn("failed to delete the data of a dropped bucket; will retry",
 						"bucket", id, "error", err)
 					b.nextPassTime = now.Add(dropPollInterval)
 				} else {
-					b.passes++
+					b.completedPasses++
 					b.nextPassTime = now.Add(2 * r.opts.RequestTimeout)
 				}
 			}
 			buckets[id] = b
-			pending = pending || b.passes < numDropPasses
+			pending = pending || b.completedPasses < numDropPasses
 		}
 		r.progressByBucket.Store(&buckets)
 		previous = buckets
@@ -120,5 +120,5 @@ func (r *BucketReaper) RunMetadataPurge(ctx context.Context, state *metadata.Man
 // IsBucketDeleted reports whether all local data of a dropped bucket has been deleted.
 func (r *BucketReaper) IsBucketDeleted(id uint64) bool {
 	dropped := r.progressByBucket.Load()
-	return dropped != nil && (*dropped)[id].passes == numDropPasses
+	return dropped != nil && (*dropped)[id].completedPasses == numDropPasses
 }

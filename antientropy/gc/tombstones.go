@@ -22,8 +22,8 @@ type Purger struct {
 	// wake signals Run to start a pass. It has capacity 1.
 	wake chan struct{}
 
-	mu    sync.Mutex
-	total storage.PurgeStats // item counts summed over all passes since startup
+	mu         sync.Mutex
+	totalStats storage.PurgeStats // item counts summed over all passes since startup
 }
 
 // NewPurger returns a Purger that is idle until Run is called.
@@ -39,7 +39,7 @@ func (p *Purger) TriggerPurge() { workers.Notify(p.wake) }
 func (p *Purger) Stats() (purged, removed uint64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return uint64(p.total.Items), uint64(p.total.RemovedItems)
+	return uint64(p.totalStats.PurgedItems), uint64(p.totalStats.RemovedItems)
 }
 
 // Run makes a garbage collection pass over the store after each call to TriggerPurge, until ctx is
@@ -48,7 +48,7 @@ func (p *Purger) Run(ctx context.Context) {
 	buckets := func(bucket uint64) (int, causal.Policy) {
 		snap := p.metadataManager.Snapshot()
 		if b, ok := snap.BucketByID(bucket); ok && !snap.IsBucketDropped(bucket) {
-			return b.Group, b.Policy
+			return b.ReplicationGroup, b.Policy
 		}
 		return 0, 0
 	}
@@ -60,17 +60,17 @@ func (p *Purger) Run(ctx context.Context) {
 		}
 		result, err := p.store.Purger().Purge(ctx, buckets, budget.NewScanPacer(ctx))
 		p.mu.Lock()
-		p.total.Items += result.Items
-		p.total.RemovedItems += result.RemovedItems
+		p.totalStats.PurgedItems += result.PurgedItems
+		p.totalStats.RemovedItems += result.RemovedItems
 		p.mu.Unlock()
 		switch {
 		case ctx.Err() != nil:
 			return
 		case err != nil:
 			p.logger.Warn("tombstone garbage collection was interrupted", "error", err)
-		case result.Items > 0:
+		case result.PurgedItems > 0:
 			p.logger.Info("purged tombstones",
-				"items", result.Items, "removed", result.RemovedItems, "leaves", result.LeavesScanned)
+				"items", result.PurgedItems, "removed", result.RemovedItems, "leaves", result.LeavesScanned)
 		}
 	}
 }

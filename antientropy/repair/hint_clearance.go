@@ -36,11 +36,11 @@ func (c *noHintConfirmations) resetLocked(epoch uint64) {
 	}
 }
 
-// participants returns the nodes that must take part in a partition's watermark round. The eligible
+// roundParticipants returns the nodes that must take part in a partition's watermark round. The eligible
 // coordinators always take part. The holders argument lists all nodes that may hold acknowledged
 // writes. After a ring change, each holder also takes part until it confirms that it has no old
 // hints (see noHintConfirmations).
-func (c *noHintConfirmations) participants(
+func (c *noHintConfirmations) roundParticipants(
 	epoch *ring.Epoch, part antientropy.GroupPartition, holders []ring.NodeID,
 ) []ring.NodeID {
 	coordinators := epoch.Guardians(part.Partition, part.Group)

@@ -61,18 +61,18 @@ type Metrics interface {
 
 // Options holds the dependencies that Sessions, Rounds and Rebuilder share.
 type Options struct {
-	Self       ring.NodeID
-	Store      *storage.Store
-	Clock      *causal.Clock
-	ClockBound ClockBound
-	State      *metadata.Manager    // provides the cluster metadata
-	Detector   *membership.Detector // failure detector for the other nodes
-	Members    Members
-	Peers      Peers
-	Watermarks *watermark.Table
-	Rollback   *rollback.Detector // detects a rollback of this node's disk
-	Purger     *gc.Purger         // purges tombstones after a watermark round
-	Budget     *budget.Budget     // limits the rate, concurrency and time of day of repair
+	Self             ring.NodeID
+	Store            *storage.Store
+	Clock            *causal.Clock
+	ClockBound       ClockBound
+	Metadata         *metadata.Manager    // provides the cluster metadata
+	FailureDetector  *membership.Detector // failure detector for the other nodes
+	Members          Members
+	Peers            Peers
+	Watermarks       *watermark.Table
+	RollbackDetector *rollback.Detector // detects a rollback of this node's disk
+	Purger           *gc.Purger         // purges tombstones after a watermark round
+	Budget           *budget.Budget     // limits the rate, concurrency and time of day of repair
 	// Interval is the time between scheduled anti-entropy sessions with a peer, and between the
 	// watermark rounds of a partition. Zero disables both.
 	Interval       time.Duration

@@ -41,13 +41,13 @@ func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.M
 			Item: address, State: causal.AppendState(nil, m.State),
 			Conflict: metadata.PolicyToProto(m.Policy), N: uint32(m.Group),
 		}}})
-		errs[i] = wrapRejection(err)
+		errs[i] = wrapItemRejection(err)
 	})
 	return errs
 }
 
-// Observe advances the local clock to a peer's timestamp h, or fails if h is too far in the future.
-func (p sessionPeer) Observe(h causal.HLC) error {
+// ObserveTimestamp advances the local clock to a peer's timestamp h, or fails if h is too far in the future.
+func (p sessionPeer) ObserveTimestamp(h causal.HLC) error {
 	err := p.opts.Clock.Observe(h)
 	if err != nil {
 		p.opts.Metrics.RecordPeerClockRejection()
@@ -55,10 +55,10 @@ func (p sessionPeer) Observe(h causal.HLC) error {
 	return err
 }
 
-// wrapRejection wraps err in antientropy.ErrItemRejected if the error concerns only one item and a
+// wrapItemRejection wraps err in antientropy.ErrItemRejected if the error concerns only one item and a
 // retry would not help. It returns other errors unchanged.
-func wrapRejection(err error) error {
-	if sizeErr, ok := errors.AsType[*transport.SizeError](err); ok {
+func wrapItemRejection(err error) error {
+	if sizeErr, ok := errors.AsType[*transport.RequestTooLargeError](err); ok {
 		return fmt.Errorf("%w: %w", antientropy.ErrItemRejected, sizeErr)
 	}
 	f, ok := errors.AsType[*rpcerr.Fault](err)

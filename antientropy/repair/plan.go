@@ -11,7 +11,7 @@ import (
 // ScheduledPeers returns the members with which this node initiates anti-entropy. In each pair, the
 // node with the lower ID initiates.
 func (s *Sessions) ScheduledPeers() []ring.NodeID {
-	snap := s.opts.State.Snapshot()
+	snap := s.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() || len(snap.Buckets()) == 0 {
 		return nil
 	}
@@ -47,7 +47,7 @@ func (s *Sessions) responderPlan(id ring.NodeID) antientropy.SyncPlan {
 func (s *Sessions) SharedPlan(
 	a, b ring.NodeID, isShared func(e *ring.Epoch, p, k int, a, b ring.NodeID) bool,
 ) antientropy.SyncPlan {
-	snap := s.opts.State.Snapshot()
+	snap := s.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() {
 		return antientropy.SyncPlan{}
 	}
@@ -55,10 +55,10 @@ func (s *Sessions) SharedPlan(
 	plan := antientropy.SyncPlan{Epoch: epoch.Number, PartitionBits: bits.Len(uint(epoch.Partitions())) - 1}
 	byGroup := make(map[int]*antientropy.SharedGroup)
 	for _, b := range snap.Buckets() {
-		if byGroup[b.Group] == nil {
-			byGroup[b.Group] = &antientropy.SharedGroup{Group: b.Group}
+		if byGroup[b.ReplicationGroup] == nil {
+			byGroup[b.ReplicationGroup] = &antientropy.SharedGroup{Group: b.ReplicationGroup}
 		}
-		byGroup[b.Group].Buckets = append(byGroup[b.Group].Buckets, b.ID)
+		byGroup[b.ReplicationGroup].Buckets = append(byGroup[b.ReplicationGroup].Buckets, b.ID)
 	}
 	for group, shared := range byGroup {
 		slices.Sort(shared.Buckets)

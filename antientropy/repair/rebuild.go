@@ -54,13 +54,13 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 	if b.opts.Store.MerkleTrees().NeedsRecount() {
 		return // until the Merkle hashes are recomputed from the items, they could hide differences
 	}
-	epoch := b.opts.State.Epoch()
+	epoch := b.opts.Metadata.Epoch()
 	if bits := watermark.PartitionBits(epoch); r.ByPartition == nil || bits != r.PartitionBits {
 		r.PartitionBits, r.ByPartition = bits, make(map[antientropy.GroupPartition]*antientropy.Rebuild)
 	}
 	state := r.ByPartition
-	lost := b.opts.State.Snapshot().LostNodes()
-	groups := b.opts.State.Snapshot().Groups()
+	lost := b.opts.Metadata.Snapshot().LostNodes()
+	groups := b.opts.Metadata.Snapshot().Groups()
 	sources := make(map[ring.NodeID][]antientropy.GroupPartition)
 	var unowned []antientropy.GroupPartition
 	for _, c := range b.opts.Store.WatermarkStore().AllForPartitionBits(r.PartitionBits) {
@@ -86,7 +86,7 @@ func (b *Rebuilder) Rebuild(ctx context.Context, r *RebuildState) {
 	// A partition needs no rebuild if this node does not own it, or if its replication group has no
 	// buckets. Clear the watermarks of such partitions.
 	if len(unowned) > 0 {
-		err := b.opts.Watermarks.UpdateUnlessSplit(ctx, unowned, r.PartitionBits,
+		err := b.opts.Watermarks.UpdateUnlessRingSplit(ctx, unowned, r.PartitionBits,
 			func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 				*c = storage.Watermarks{Group: c.Group, Partition: c.Partition}
 			})
@@ -153,7 +153,7 @@ func (b *Rebuilder) rebuildFromOwner(
 		switch {
 		case slices.Contains(report.GetDoubtful(), uint32(p.Partition)):
 		case end.GCThreshold > r.ByPartition[p].GCThreshold() && !end.Rebuilding:
-			err := b.opts.Watermarks.UpdateUnlessSplit(ctx, []antientropy.GroupPartition{p}, r.PartitionBits,
+			err := b.opts.Watermarks.UpdateUnlessRingSplit(ctx, []antientropy.GroupPartition{p}, r.PartitionBits,
 				func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 					if c.Rebuilding {
 						watermark.SetRebuilding(c, end.GCThreshold)
@@ -188,11 +188,11 @@ func rebuildSources(
 // finishRebuilds finds the replicas that have synced with all the required owners (see
 // rebuildSources). It restores their watermarks, so that they count toward quorums again.
 func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
-	epoch := b.opts.State.Epoch()
+	epoch := b.opts.Metadata.Epoch()
 	if watermark.PartitionBits(epoch) != state.PartitionBits {
 		return
 	}
-	lost := b.opts.State.Snapshot().LostNodes()
+	lost := b.opts.Metadata.Snapshot().LostNodes()
 	lowWatermarks := make(map[antientropy.GroupPartition][2]causal.HLC)
 	var finished []antientropy.GroupPartition
 	for p, r := range state.ByPartition {
@@ -213,7 +213,7 @@ func (b *Rebuilder) finishRebuilds(ctx context.Context, state *RebuildState) {
 		err = b.opts.Store.WatermarkStore().CloseTimestamp(ctx, maxWatermark)
 	}
 	if err == nil {
-		err = b.opts.Watermarks.UpdateUnlessSplit(ctx, finished, state.PartitionBits,
+		err = b.opts.Watermarks.UpdateUnlessRingSplit(ctx, finished, state.PartitionBits,
 			func(part antientropy.GroupPartition, c *storage.Watermarks) {
 				if c.Rebuilding && c.GCThreshold == state.ByPartition[part].GCThreshold() {
 					c.LowWatermark, c.GCThreshold, c.Rebuilding = lowWatermarks[part][0], lowWatermarks[part][1], false

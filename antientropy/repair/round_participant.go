@@ -25,16 +25,16 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 	if m.GetThrough() == 0 {
 		return out, nil
 	}
-	current := r.opts.State.Epoch()
+	current := r.opts.Metadata.Epoch()
 	if err := r.opts.Peers.RequireSameEpoch(current, epoch); err != nil {
 		return nil, err
 	}
 	// Refuse while a bucket is being restored from a backup. The restore writes items with old
 	// timestamps, which would be below the low watermark that this round proposes.
-	if len(r.opts.State.Snapshot().RestoringBuckets()) > 0 {
+	if len(r.opts.Metadata.Snapshot().RestoringBuckets()) > 0 {
 		return nil, rpcerr.NotReady("a bucket is being restored")
 	}
-	parts, err := antientropy.ParseParts(r.opts.State.Epoch(), m.GetParts())
+	parts, err := antientropy.PartitionsFromProto(r.opts.Metadata.Epoch(), m.GetParts())
 	if err != nil {
 		return nil, err
 	}
@@ -95,14 +95,14 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 func (r *Rounds) partitionsWithHints(
 	ctx context.Context, h causal.HLC, parts map[antientropy.GroupPartition]int,
 ) (map[antientropy.GroupPartition]bool, error) {
-	snap := r.opts.State.Snapshot()
+	snap := r.opts.Metadata.Snapshot()
 	hinted := make(map[antientropy.GroupPartition]bool)
 	partOf := func(bucket, token uint64) (part antientropy.GroupPartition, known bool) {
 		b, known := snap.BucketByID(bucket)
 		if !known {
 			return antientropy.GroupPartition{}, false
 		}
-		return antientropy.GroupPartition{Group: b.Group, Partition: snap.Epoch.PartitionOf(ring.Token(token))}, true
+		return antientropy.GroupPartition{Group: b.ReplicationGroup, Partition: snap.Epoch.PartitionOf(ring.Token(token))}, true
 	}
 	want := func(bucket, token uint64) bool {
 		if snap.IsBucketDropped(bucket) {
@@ -128,11 +128,11 @@ func (r *Rounds) partitionsWithHints(
 // AdvanceWatermarks applies the result of a watermark round on an owner. It fails if the ring
 // changed or this node restarted during the round.
 func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.RaiseFloors) error {
-	current := r.opts.State.Epoch()
+	current := r.opts.Metadata.Epoch()
 	if err := r.opts.Peers.RequireSameEpoch(current, epoch); err != nil {
 		return err
 	}
-	parts, err := antientropy.ParseParts(r.opts.State.Epoch(), m.GetParts())
+	parts, err := antientropy.PartitionsFromProto(r.opts.Metadata.Epoch(), m.GetParts())
 	if err != nil {
 		return err
 	}
@@ -164,7 +164,7 @@ func (r *Rounds) AdvanceWatermarks(ctx context.Context, epoch uint64, m *pb.Rais
 		}
 		gcThresholds[p] = causal.HLC(m.GetPurgeLevels()[i])
 	}
-	err = r.opts.Watermarks.UpdateUnlessSplit(ctx, parts, watermark.PartitionBits(current),
+	err = r.opts.Watermarks.UpdateUnlessRingSplit(ctx, parts, watermark.PartitionBits(current),
 		func(part antientropy.GroupPartition, c *storage.Watermarks) {
 			if c.Rebuilding {
 				return

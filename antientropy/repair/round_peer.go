@@ -38,7 +38,7 @@ func (p roundPeer) CloseTimestamp(
 ) (*pb.AttestReply, error) {
 	r := p.rounds
 	reply, err := p.sendCloseTimestamp(ctx, id, epoch, &pb.Attest{
-		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartsToProto(parts),
+		At: uint64(at), Through: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(parts),
 	})
 	// Record the partitions for which the node has no old hints, but only if the reply is well
 	// formed, with a process ID and one low watermark (Floors) per partition. The watermark round
@@ -53,13 +53,13 @@ func (p roundPeer) CloseTimestamp(
 // request returns only that ID.
 func (p roundPeer) ProcessID(ctx context.Context, id ring.NodeID) (uint64, error) {
 	r := p.rounds
-	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.State.Epoch().Number, &pb.Attest{})
+	reply, err := p.sendCloseTimestamp(ctx, id, r.opts.Metadata.Epoch().Number, &pb.Attest{})
 	return reply.GetProcess(), err
 }
 
-// Sync asks the owner pair.A, which may be this node, to run anti-entropy with pair.B. It returns
+// SyncPair asks the owner pair.A, which may be this node, to run anti-entropy with pair.B. It returns
 // the partitions whose replicas may still differ.
-func (p roundPeer) Sync(ctx context.Context, pair antientropy.OwnerPair) ([]uint32, error) {
+func (p roundPeer) SyncPair(ctx context.Context, pair antientropy.OwnerPair) ([]uint32, error) {
 	r := p.rounds
 	if pair.A == r.opts.Self {
 		report, err := r.sessions.runner.Sync(ctx, pair.B,
@@ -69,10 +69,10 @@ func (p roundPeer) Sync(ctx context.Context, pair antientropy.OwnerPair) ([]uint
 	ctx, cancel := context.WithTimeout(ctx, pairSyncTimeout)
 	defer cancel()
 	reply, err := r.opts.Peers.CallBulk(ctx, pair.A,
-		&pb.PeerRequest{Epoch: r.opts.State.Epoch().Number, Body: &pb.PeerRequest_Compare{
+		&pb.PeerRequest{Epoch: r.opts.Metadata.Epoch().Number, Body: &pb.PeerRequest_Compare{
 			Compare: &pb.CompareRequest{
 				NodeId: pair.A[:], WithId: pair.B[:],
-				Partitions: antientropy.Uint32s(pair.Partitions), N: uint32(pair.Group),
+				Partitions: antientropy.ToUint32s(pair.Partitions), N: uint32(pair.Group),
 			},
 		}})
 	if err == nil && reply.GetCompare() == nil {
@@ -81,13 +81,13 @@ func (p roundPeer) Sync(ctx context.Context, pair antientropy.OwnerPair) ([]uint
 	return reply.GetCompare().GetDoubtful(), err
 }
 
-// Advance asks the owner update.Node to raise its low watermarks and tombstone GC thresholds.
-func (p roundPeer) Advance(
+// AdvanceWatermarks asks the owner update.Node to raise its low watermarks and tombstone GC thresholds.
+func (p roundPeer) AdvanceWatermarks(
 	ctx context.Context, epoch uint64, lowWatermark causal.HLC, update antientropy.WatermarkUpdate,
 ) error {
 	r := p.rounds
 	m := &pb.RaiseFloors{
-		Process: update.ProcessID, Floor: uint64(lowWatermark), Parts: antientropy.PartsToProto(update.Parts),
+		Process: update.ProcessID, Floor: uint64(lowWatermark), Parts: antientropy.PartitionsToProto(update.Partitions),
 	}
 	for _, l := range update.GCThresholds {
 		m.PurgeLevels = append(m.PurgeLevels, uint64(l))

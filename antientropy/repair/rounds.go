@@ -64,7 +64,7 @@ func (r *Rounds) ScheduleEarly(group, partition int) { r.leader.ScheduleEarly(gr
 // LedPartitions returns the partitions whose watermark rounds this node leads, in all replication
 // groups. The leader is the first reachable owner. The result is empty during a topology change.
 func (r *Rounds) LedPartitions() (out []antientropy.GroupPartition) {
-	for _, participants := range r.Assignment().Parts {
+	for _, participants := range r.Assignment().Partitions {
 		out = append(out, participants.GroupPartition)
 	}
 	return out
@@ -132,7 +132,7 @@ func (r *Rounds) knewEpochBefore(h causal.HLC, epoch uint64) bool {
 // first reachable owner. It is empty during a restore, and during and shortly after a topology
 // change.
 func (r *Rounds) Assignment() antientropy.RoundAssignment {
-	snap := r.opts.State.Snapshot()
+	snap := r.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Joint() || len(snap.RestoringBuckets()) > 0 {
 		return antientropy.RoundAssignment{}
 	}
@@ -147,7 +147,7 @@ func (r *Rounds) Assignment() antientropy.RoundAssignment {
 	for _, m := range snap.Members() {
 		up[m.ID] = m.ID == r.opts.Self || r.opts.Members.FullyHealthy(m.ID)
 	}
-	for _, group := range r.opts.State.Snapshot().Groups() {
+	for _, group := range r.opts.Metadata.Snapshot().Groups() {
 		for p := range epoch.Partitions() {
 			owners := epoch.Owners(p, group)
 			first := slices.IndexFunc(owners, func(id ring.NodeID) bool { return up[id] })
@@ -155,9 +155,9 @@ func (r *Rounds) Assignment() antientropy.RoundAssignment {
 				continue
 			}
 			part := antientropy.GroupPartition{Group: group, Partition: p}
-			out.Parts = append(out.Parts, antientropy.RoundParticipants{
+			out.Partitions = append(out.Partitions, antientropy.RoundParticipants{
 				GroupPartition: part, Owners: owners,
-				Coordinators: r.noHintConfirmations.participants(epoch, part, holders),
+				Coordinators: r.noHintConfirmations.roundParticipants(epoch, part, holders),
 			})
 		}
 	}

@@ -74,7 +74,7 @@ func (s *Sessions) verifyTrees(ctx context.Context) {
 	if !s.opts.Store.MerkleTrees().NeedsRecount() {
 		return
 	}
-	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{All: true}, budget.NewScanPacer(ctx))
+	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{WholeStore: true}, budget.NewScanPacer(ctx))
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
@@ -102,7 +102,7 @@ func (s *Sessions) CompareOnNode(
 		reply, err := s.Compare(ctx, req)
 		return reply, toCompareError(s.opts.Members.Name(s.opts.Self), err)
 	}
-	if s.opts.Detector.State(initiator) == membership.Dead {
+	if s.opts.FailureDetector.State(initiator) == membership.Dead {
 		return nil, rpcerr.NotReady("node %s is dead", s.opts.Members.Name(initiator))
 	}
 	reply, err := s.opts.Peers.CallBulk(ctx, initiator, &pb.PeerRequest{Body: &pb.PeerRequest_Compare{Compare: req}})
@@ -131,7 +131,7 @@ func (s *Sessions) ParseMemberID(b []byte) (ring.NodeID, error) {
 			len(id), len(b))
 	}
 	copy(id[:], b)
-	if !s.opts.State.Snapshot().IsMember(id) {
+	if !s.opts.Metadata.Snapshot().IsMember(id) {
 		return id, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "node %s is not a member", s.opts.Members.Name(id))
 	}
 	return id, nil
@@ -154,7 +154,7 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 	}
 	scope := antientropy.Scope{DryRun: req.GetLook(), Bucket: req.GetBucketId(), Group: int(req.GetN())}
 	if len(req.GetPartitions()) > 0 {
-		scope.Partitions = slices.Compact(slices.Sorted(slices.Values(antientropy.Ints(req.GetPartitions()))))
+		scope.Partitions = slices.Compact(slices.Sorted(slices.Values(antientropy.ToInts(req.GetPartitions()))))
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -167,11 +167,11 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 	return result, err
 }
 
-// HandleSession serves one request of an anti-entropy session that a peer initiated. Both nodes
+// HandleSessionRequest serves one request of an anti-entropy session that a peer initiated. Both nodes
 // must be at the same epoch, because a partition number can denote a different range in another
 // epoch.
-func (s *Sessions) HandleSession(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
-	if err := s.opts.Peers.RequireSameEpoch(s.opts.State.Epoch(), m.GetEpoch()); err != nil {
+func (s *Sessions) HandleSessionRequest(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	if err := s.opts.Peers.RequireSameEpoch(s.opts.Metadata.Epoch(), m.GetEpoch()); err != nil {
 		return nil, err
 	}
 	reply, err := s.respond(ctx, from, m)
@@ -195,7 +195,7 @@ func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequ
 	default:
 		reply, err := responder.CompareItems(ctx, m.GetCompareItems())
 		if err == nil {
-			_, reply.Slow = s.opts.Budget.OnPeerRead()
+			_, reply.Slow = s.opts.Budget.RecordPeerRepairRead()
 		}
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: reply}}, err
 	}

@@ -20,22 +20,22 @@ import (
 // ReadWatermarks records that bound, and replies with the highest bound that the peer reported
 // before its last restart. The peer uses the reply to detect a rollback of its disk.
 func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClaims) (*pb.ReadClaimsReply, error) {
-	if !s.opts.State.Snapshot().Bootstrapped() {
+	if !s.opts.Metadata.Snapshot().Bootstrapped() {
 		return nil, rpcerr.NotReady("this node is not in a cluster yet")
 	}
 	if len(m.GetParts()) > 0 {
-		if err := s.opts.Peers.RequireSameEpoch(s.opts.State.Epoch(), epoch); err != nil {
+		if err := s.opts.Peers.RequireSameEpoch(s.opts.Metadata.Epoch(), epoch); err != nil {
 			return nil, err
 		}
 	}
-	parts, err := antientropy.ParseParts(s.opts.State.Epoch(), m.GetParts())
+	parts, err := antientropy.PartitionsFromProto(s.opts.Metadata.Epoch(), m.GetParts())
 	if err != nil {
 		return nil, err
 	}
 	out := &pb.ReadClaimsReply{
 		Process: s.opts.Store.ProcessID(), Attested: uint64(s.opts.Store.WatermarkStore().ClosedTimestamp()),
 		TreesSuspect: s.opts.Store.MerkleTrees().NeedsRecount(),
-		Remembered:   uint64(s.opts.Rollback.RecordClockBound(from, m.GetProcess(), m.GetHlcBound())),
+		Remembered:   uint64(s.opts.RollbackDetector.RecordClockBound(from, m.GetProcess(), m.GetHlcBound())),
 	}
 	for i, p := range parts {
 		c := s.opts.Watermarks.Get(p)
@@ -52,9 +52,9 @@ func (s *Sessions) ReadWatermarks(from ring.NodeID, epoch uint64, m *pb.ReadClai
 func (s *Sessions) fetchWatermarks(
 	ctx context.Context, id ring.NodeID, parts []antientropy.GroupPartition,
 ) (*pb.ReadClaimsReply, []storage.Watermarks, error) {
-	reply, err := s.peer.Call(ctx, id, s.opts.State.Epoch().Number,
+	reply, err := s.peer.Call(ctx, id, s.opts.Metadata.Epoch().Number,
 		&pb.PeerRequest{Body: &pb.PeerRequest_ReadClaims{ReadClaims: &pb.ReadClaims{
-			Parts: antientropy.PartsToProto(parts), Process: s.opts.Store.ProcessID(),
+			Parts: antientropy.PartitionsToProto(parts), Process: s.opts.Store.ProcessID(),
 			HlcBound: uint64(s.opts.Store.HLCBound()),
 		}}})
 	if err != nil {

@@ -49,7 +49,7 @@ type Options struct {
 	Self       ring.NodeID
 	Store      *storage.Store
 	Clock      *causal.Clock
-	State      *metadata.Manager // provides the cluster metadata
+	Metadata   *metadata.Manager // provides the cluster metadata
 	Members    Members
 	Watermarks *watermark.Table
 	Listener   Listener // notified when a disk rollback is detected
@@ -78,11 +78,11 @@ type Detector struct {
 	rollbackSem chan struct{}
 
 	mu sync.Mutex
-	// reportedPosition is the evidence of a disk rollback. Its clockBound and walPosition are the
+	// rollbackEvidence is the evidence of a disk rollback. Its clockBound and walPosition are the
 	// highest values that peers recorded for this node. A value is stored only if it exceeds the
-	// value on disk at startup, so both are zero if no rollback was detected. handledPosition is
-	// the value of reportedPosition that HandleRollback last processed.
-	reportedPosition, handledPosition nodePosition
+	// value on disk at startup, so both are zero if no rollback was detected. handledEvidence is
+	// the value of rollbackEvidence that HandleRollback last processed.
+	rollbackEvidence, handledEvidence nodePosition
 	// ownershipKnown is set once the node knows which partitions it owns. From then on, a detected
 	// rollback is handled immediately.
 	ownershipKnown bool
@@ -116,7 +116,7 @@ type nodePosition struct {
 // process is the member's process ID, which changes on every restart. The result is the highest
 // bound that the member reported before its last restart.
 func (d *Detector) RecordClockBound(id ring.NodeID, process, bound uint64) causal.HLC {
-	if process == 0 || !d.opts.State.Snapshot().IsMember(id) {
+	if process == 0 || !d.opts.Metadata.Snapshot().IsMember(id) {
 		return 0
 	}
 	return causal.HLC(d.peerClockBounds.record(id, process, bound, d.isMember).maxBeforeRestart)
@@ -152,7 +152,7 @@ func (d *Detector) OnClockReport(reported causal.HLC) {
 func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if reported <= d.startClockBound || reported <= d.handledPosition.clockBound {
+	if reported <= d.startClockBound || reported <= d.handledEvidence.clockBound {
 		return false
 	}
 	if err := d.opts.Clock.Observe(reported); err != nil {
@@ -160,7 +160,7 @@ func (d *Detector) CheckClockRollback(reported causal.HLC) bool {
 			"remembered", reported, "error", err)
 		return false
 	}
-	d.reportedPosition.clockBound = max(d.reportedPosition.clockBound, reported)
+	d.rollbackEvidence.clockBound = max(d.rollbackEvidence.clockBound, reported)
 	return true
 }
 
@@ -186,7 +186,7 @@ func (d *Detector) CheckLogRollback(id ring.NodeID, process uint64, r *pb.Rememb
 		return
 	}
 	d.mu.Lock()
-	d.reportedPosition.walPosition = max(d.reportedPosition.walPosition, lostPosition)
+	d.rollbackEvidence.walPosition = max(d.rollbackEvidence.walPosition, lostPosition)
 	ownershipKnown := d.ownershipKnown
 	d.mu.Unlock()
 	if ownershipKnown {
@@ -201,7 +201,7 @@ func (d *Detector) HandleRollback() {
 	d.rollbackSem <- struct{}{} // no timeout is needed: the semaphore's holder waits only for disk I/O
 	defer func() { <-d.rollbackSem }()
 	d.mu.Lock()
-	reported, handled := d.reportedPosition, d.handledPosition
+	reported, handled := d.rollbackEvidence, d.handledEvidence
 	d.mu.Unlock()
 	if reported == handled {
 		return
@@ -223,7 +223,7 @@ func (d *Detector) HandleRollback() {
 	}
 	d.opts.Clock.RaiseBound(reported.clockBound)
 	d.mu.Lock()
-	d.handledPosition = reported
+	d.handledEvidence = reported
 	d.mu.Unlock()
 	d.peerLogPositions.confirmAll()
 	d.saveConfirmations()
@@ -249,7 +249,7 @@ func (d *Detector) markAllRebuilding() error {
 
 // epochNumber returns the current epoch's number, or 0 before bootstrap.
 func (d *Detector) epochNumber() uint64 {
-	if e := d.opts.State.Epoch(); e != nil {
+	if e := d.opts.Metadata.Epoch(); e != nil {
 		return e.Number
 	}
 	return 0
@@ -275,7 +275,7 @@ func (d *Detector) CheckWithPeers(ctx context.Context, peers WatermarkFetcher) {
 	d.mu.Unlock()
 	d.HandleRollback()    // handle any rollback that a connection handshake has already revealed
 	var wg sync.WaitGroup // one goroutine per member
-	for _, m := range d.opts.State.Snapshot().Members() {
+	for _, m := range d.opts.Metadata.Snapshot().Members() {
 		if m.ID != d.opts.Self && d.opts.Members.Alive(m.ID) {
 			wg.Go(func() { d.checkWithPeer(ctx, peers, m.ID) })
 		}
@@ -309,7 +309,7 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 		part := antientropy.GroupPartition{Group: c.Group, Partition: c.Partition}
 		if local := d.opts.Watermarks.Get(part); !local.Rebuilding && !c.Rebuilding &&
 			c.GCThreshold > local.LowWatermark {
-			d.opts.Watermarks.OnStale(part, c.GCThreshold)
+			d.opts.Watermarks.OnStaleReplica(part, c.GCThreshold)
 		}
 	}
 }
@@ -318,5 +318,5 @@ func (d *Detector) checkWithPeer(ctx context.Context, peers WatermarkFetcher, id
 func (d *Detector) Detected() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.reportedPosition != nodePosition{}
+	return d.rollbackEvidence != nodePosition{}
 }

@@ -25,7 +25,7 @@ type logPositions struct {
 }
 
 func newLogPositions() *logPositions {
-	return &logPositions{peerPositions: newPeerPositions("node/logs", numClockFields+1)}
+	return &logPositions{peerPositions: newPeerPositions("node/logs", numClockBoundFields+1)}
 }
 
 // markAllUnconfirmed records that startPosition, this node's write-ahead log position at startup,
@@ -124,7 +124,7 @@ func (l *logPositions) saveConfirmations(s *storage.Store) error {
 // checked for a rollback with each other member.
 func (d *Detector) initLogPositions() {
 	var members []ring.NodeID
-	if snap := d.opts.State.Snapshot(); snap.Bootstrapped() {
+	if snap := d.opts.Metadata.Snapshot(); snap.Bootstrapped() {
 		for _, pos := range snap.Members() {
 			if pos.ID != d.opts.Self {
 				members = append(members, pos.ID)
@@ -139,7 +139,7 @@ func (d *Detector) initLogPositions() {
 	d.peerLogPositions.markAllUnconfirmed(d.opts.Store.LogPosition().AtOpen(), members)
 }
 
-func (d *Detector) isMember(id ring.NodeID) bool { return d.opts.State.Snapshot().IsMember(id) }
+func (d *Detector) isMember(id ring.NodeID) bool { return d.opts.Metadata.Snapshot().IsMember(id) }
 
 const (
 	// logSaveInterval is the minimum time between two saves of the log positions. These saves do
@@ -153,7 +153,7 @@ const (
 // are any. It runs until ctx is done.
 func (d *Detector) RunLogPositionSaver(ctx context.Context) {
 	l := d.peerLogPositions
-	save := d.newSaver(l.peerPositions)
+	save := d.newSaveFunc(l.peerPositions)
 	var syncDue <-chan time.Time // fires when saved positions need an fsync; nil if all are durable
 	for {
 		select {

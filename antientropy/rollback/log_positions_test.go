@@ -17,7 +17,7 @@ func logPositionsFor(members ...ring.NodeID) *logPositions {
 	return l
 }
 
-func encoded(l *logPositions) []byte {
+func encodePositions(l *logPositions) []byte {
 	b, _ := l.encode()
 	return b
 }
@@ -34,83 +34,83 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 		known []byte // the encoded logPositions
 		lacks bool   // the disk has an undetected rollback past a recorded position
 	}
-	found, sound := 0, 0
+	rollbacks, cleanStarts := 0, 0
 	for range 200 {
-		at := logPositionsFor(self) // the peer's view
-		now := disk{log: 10, known: encoded(logPositionsFor(peer))}
-		old := now
+		peerView := logPositionsFor(self) // the peer's view
+		current := disk{log: 10, known: encodePositions(logPositionsFor(peer))}
+		snapshot := current
 		highest := uint64(0) // highest position recorded by the peer
 		for process := uint64(1); process < 20; process++ {
-			by, err := newLogPositions().decode(now.known)
+			decoded, err := newLogPositions().decode(current.known)
 			if err != nil {
 				t.Fatal(err)
 			}
 			own := logPositionsFor()
-			own.byNode = by
-			opened := now.log
-			own.markAllUnconfirmed(opened, []ring.NodeID{peer})
-			met := rng.IntN(3) > 0
-			if met {
-				at.record(self, process, 0, allMembers)
-				lost := own.confirmOrDetectRollback(peer, at.recordedPosition(self), process, opened)
-				if lost > 0 != now.lacks {
-					t.Fatalf("process %d opens its log at %d, and the peer has recorded %d: found %d, want %v", process, opened, highest, lost, now.lacks)
+			own.byNode = decoded
+			startPosition := current.log
+			own.markAllUnconfirmed(startPosition, []ring.NodeID{peer})
+			connected := rng.IntN(3) > 0
+			if connected {
+				peerView.record(self, process, 0, allMembers)
+				lost := own.confirmOrDetectRollback(peer, peerView.recordedPosition(self), process, startPosition)
+				if lost > 0 != current.lacks {
+					t.Fatalf("process %d opens its log at %d, and the peer has recorded %d: found %d, want %v", process, startPosition, highest, lost, current.lacks)
 				}
 				if lost > 0 {
-					found++
-					now.log = max(now.log, lost)
+					rollbacks++
+					current.log = max(current.log, lost)
 					own.confirmAll()
 				} else {
-					sound++
+					cleanStarts++
 				}
-				now.lacks = false
+				current.lacks = false
 			}
 			for range rng.IntN(5) {
-				now.log += 1 + rng.Uint64N(9)
-				if met && rng.IntN(2) == 0 {
-					at.record(self, process, now.log, allMembers)
-					highest = max(highest, now.log)
+				current.log += 1 + rng.Uint64N(9)
+				if connected && rng.IntN(2) == 0 {
+					peerView.record(self, process, current.log, allMembers)
+					highest = max(highest, current.log)
 				}
 				if rng.IntN(5) == 0 {
-					old = disk{now.log, encoded(own), now.lacks}
+					snapshot = disk{current.log, encodePositions(own), current.lacks}
 				}
 			}
-			now.known = encoded(own)
+			current.known = encodePositions(own)
 			if rng.IntN(4) == 0 {
-				now = old
-				now.lacks = old.lacks || old.log < highest
+				current = snapshot
+				current.lacks = snapshot.lacks || snapshot.log < highest
 			}
 		}
 	}
-	if found < 100 || sound < 1000 {
-		t.Errorf("too little coverage: %d rollbacks and %d clean starts", found, sound)
+	if rollbacks < 100 || cleanStarts < 1000 {
+		t.Errorf("too little coverage: %d rollbacks and %d clean starts", rollbacks, cleanStarts)
 	}
 }
 
 func TestLogPositionsEncoding(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	nobody := func(ring.NodeID) bool { return false }
+	noMembers := func(ring.NodeID) bool { return false }
 	l := logPositionsFor(ring.NodeID{1}, ring.NodeID{2}, ring.NodeID{3})
 	for range 1000 {
 		id := ring.NodeID{byte(1 + rng.IntN(9))}
-		l.record(id, rng.Uint64N(9), rng.Uint64N(1000), nobody)
+		l.record(id, rng.Uint64N(9), rng.Uint64N(1000), noMembers)
 		l.confirmOrDetectRollback(id, &pb.RememberedLog{Earlier: rng.Uint64N(10)}, 1, rng.Uint64N(10))
-		if again, err := newLogPositions().decode(encoded(l)); err != nil || !maps.Equal(again, l.byNode) {
+		if again, err := newLogPositions().decode(encodePositions(l)); err != nil || !maps.Equal(again, l.byNode) {
 			t.Fatalf("%v became %v, %v", l.byNode, again, err)
 		}
 	}
 	if len(l.byNode) != 3 {
 		t.Errorf("non-members were recorded: %v", l.byNode)
 	}
-	good := encoded(l)
+	good := encodePositions(l)
 	for _, bad := range [][]byte{nil, {}, {2}, good[:len(good)-1], slices.Concat(good, good[1:])} {
 		if got, err := newLogPositions().decode(bad); err == nil {
 			t.Errorf("%d bytes: %v", len(bad), got)
 		}
 	}
 	l.markAllUnconfirmed(7, []ring.NodeID{{2}})
-	if got, err := newLogPositions().decode(encoded(l)); err != nil || len(got) != 1 ||
-		got[ring.NodeID{2}].processID != l.byNode[ring.NodeID{2}].processID || bytes.Equal(good, encoded(l)) {
+	if got, err := newLogPositions().decode(encodePositions(l)); err != nil || len(got) != 1 ||
+		got[ring.NodeID{2}].processID != l.byNode[ring.NodeID{2}].processID || bytes.Equal(good, encodePositions(l)) {
 		t.Error(got, err)
 	}
 }

@@ -43,13 +43,15 @@ func newPeerPositions(metaKey string, numFields int) *peerPositions {
 	}
 }
 
-// numClockFields is the number of uint64 values persisted per member for clock bounds:
+// numClockBoundFields is the number of uint64 values persisted per member for clock bounds:
 // peerPosition's processID, four supersededProcesses, maxSinceRestart and maxBeforeRestart.
-const numClockFields = 7
+const numClockBoundFields = 7
 
 // newPeerClockBounds returns an empty record of the peers' clock bounds (the persisted upper limits
 // on their timestamps).
-func newPeerClockBounds() *peerPositions { return newPeerPositions("node/remembered", numClockFields) }
+func newPeerClockBounds() *peerPositions {
+	return newPeerPositions("node/remembered", numClockBoundFields)
+}
 
 // peerPosition records the values reported by one member, before and since its last restart. The
 // value is a clock bound or a log position, and normally never decreases, even across restarts.
@@ -180,9 +182,9 @@ func (p *peerPositions) save(s *storage.Store, sync bool) (bytes int, err error)
 	return len(b), err
 }
 
-// newSaver returns a function that saves p. If a save fails, the function signals p.changedCh, so
+// newSaveFunc returns a function that saves p. If a save fails, the function signals p.changedCh, so
 // that the calling loop retries. In a series of failures, only the first is logged.
-func (d *Detector) newSaver(p *peerPositions) func(sync bool) (bytes int) {
+func (d *Detector) newSaveFunc(p *peerPositions) func(sync bool) (bytes int) {
 	failing := false
 	return func(sync bool) int {
 		bytes, err := p.save(d.opts.Store, sync)
@@ -225,7 +227,7 @@ const clockSaveInterval = 10 * time.Second
 // RunClockBoundSaver periodically persists the clock bounds that peers reported, until ctx is done.
 func (d *Detector) RunClockBoundSaver(ctx context.Context) {
 	clocks := d.peerClockBounds
-	save := d.newSaver(clocks)
+	save := d.newSaveFunc(clocks)
 	for more := true; more; {
 		more = workers.Sleep(ctx, clockSaveInterval) // save one last time on shutdown
 		select {

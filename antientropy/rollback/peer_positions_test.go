@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-func TestPeerPositions(t *testing.T) {
+func TestPeerPositionsAcrossRestarts(t *testing.T) {
 	r := newPeerClockBounds()
 	a := ring.NodeID{1}
 	for i, step := range []struct {
@@ -84,27 +84,27 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 	d := &Detector{opts: Options{Store: store, Logger: slog.New(slog.DiscardHandler)},
 		peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
 	clocks := d.peerClockBounds
-	due := func() bool { return len(clocks.changedCh) > 0 }
-	if due() {
+	saveScheduled := func() bool { return len(clocks.changedCh) > 0 }
+	if saveScheduled() {
 		t.Error("a save is scheduled before any position was recorded")
 	}
 	clocks.record(ring.NodeID{1}, 7, 100, allMembers)
-	if !due() {
+	if !saveScheduled() {
 		t.Error("a new position did not schedule a save")
 	}
 	<-clocks.changedCh
-	d.newSaver(clocks)(true)
-	if clocks.record(ring.NodeID{1}, 7, 90, allMembers); due() {
+	d.newSaveFunc(clocks)(true)
+	if clocks.record(ring.NodeID{1}, 7, 90, allMembers); saveScheduled() {
 		t.Error("an unchanged position scheduled a save")
 	}
-	again := &Detector{opts: d.opts, peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
-	if err := again.loadPeerPositions(); err != nil || again.PeerClockBound(ring.NodeID{1}, 7) != 100 || again.PeerClockBound(ring.NodeID{1}, 8) != 0 {
-		t.Errorf("%v was loaded, %v", again.peerClockBounds.byNode, err)
+	reloaded := &Detector{opts: d.opts, peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
+	if err := reloaded.loadPeerPositions(); err != nil || reloaded.PeerClockBound(ring.NodeID{1}, 7) != 100 || reloaded.PeerClockBound(ring.NodeID{1}, 8) != 0 {
+		t.Errorf("%v was loaded, %v", reloaded.peerClockBounds.byNode, err)
 	}
 	if err := store.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if d.newSaver(clocks)(true); !due() {
+	if d.newSaveFunc(clocks)(true); !saveScheduled() {
 		t.Error("a failed save is not retried")
 	}
 }

@@ -42,7 +42,7 @@ func (s *Scrubber) RunRepairLoop(ctx context.Context) {
 			if ctx.Err() != nil {
 				return
 			}
-			s.awaitingRepair.Store(int64(remaining))
+			s.numAwaitingRepair.Store(int64(remaining))
 			if remaining != lastLogged && remaining > 0 {
 				s.opts.Logger.Error("quarantined items are excluded from quorums until they are repaired",
 					"items", remaining, "last_error", err)
@@ -66,7 +66,7 @@ func (s *Scrubber) waitForRepairWork(ctx context.Context, backoff *time.Duration
 		return false
 	}
 	var retryCh <-chan time.Time
-	if s.awaitingRepair.Load() > 0 {
+	if s.numAwaitingRepair.Load() > 0 {
 		timer := time.NewTimer(max(next.Sub(s.opts.Clock.WallTime()), 0))
 		defer timer.Stop()
 		retryCh = timer.C
@@ -87,7 +87,7 @@ func (s *Scrubber) waitForRepairWork(ctx context.Context, backoff *time.Duration
 // number.
 func (s *Scrubber) quarantineCorrupt(ctx context.Context) (numQuarantined int) {
 	for _, key := range s.opts.Store.Quarantine().TakeCorruptKeys() {
-		damaged, err := s.opts.Store.Quarantine().Isolate(ctx, key)
+		damaged, err := s.opts.Store.Quarantine().AddCorruptRecord(ctx, key)
 		switch {
 		case ctx.Err() != nil:
 			return numQuarantined
@@ -136,7 +136,7 @@ func (s *Scrubber) repairAllDamaged(ctx context.Context) (remaining int, lastErr
 // repairItem merges a damaged item's replicas from all other owners and stores the result. It
 // reports whether the item was repaired.
 func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error) {
-	snap := s.opts.State.Snapshot()
+	snap := s.opts.Metadata.Snapshot()
 	b, ok := snap.BucketByID(key.Bucket)
 	if !ok || !snap.Bootstrapped() {
 		// If the bucket was dropped, this error does not persist, because deleting a bucket's data
@@ -152,7 +152,7 @@ func (s *Scrubber) repairItem(ctx context.Context, key storage.Key) (bool, error
 		return s.opts.Store.Quarantine().Repair(ctx, m)
 	}
 	// During a rebalance, use both the current and the future owners.
-	owners := snap.Epoch.ActiveOwners(snap.Epoch.PartitionOf(ring.Token(key.Token)), b.Group)
+	owners := snap.Epoch.ActiveOwners(snap.Epoch.PartitionOf(ring.Token(key.Token)), b.ReplicationGroup)
 	others := slices.DeleteFunc(slices.Clone(owners), func(id ring.NodeID) bool { return id == s.opts.Self })
 	m.DropIfHandedOff = len(others) == len(owners)
 	if len(others) == 0 {
@@ -185,7 +185,7 @@ func (s *Scrubber) convergeOwners(
 		// Read even from an owner that is rebuilding, because it may hold the only other copy of a
 		// write. Waiting for its rebuild would deadlock: the rebuild cannot finish until this node
 		// has repaired the item.
-		s.opts.Replicas.ReadRemote(ctx, owners[i], coordinator.ReadRequest{Item: item, Group: b.Group, Epoch: epoch},
+		s.opts.Replicas.ReadRemote(ctx, owners[i], coordinator.ReadRequest{Item: item, Group: b.ReplicationGroup, Epoch: epoch},
 			true, func(r coordinator.ReadReply, err error) {
 				replies[i] = r
 				done(err)
@@ -203,7 +203,7 @@ func (s *Scrubber) convergeOwners(
 			return
 		}
 		s.opts.Replicas.Write(ctx, owners[i], coordinator.WriteRequest{
-			Item: item, Group: b.Group, Policy: b.Policy, State: merged, Sync: true, Epoch: epoch,
+			Item: item, Group: b.ReplicationGroup, Policy: b.Policy, State: merged, Sync: true, Epoch: epoch,
 		}, done)
 	})
 }

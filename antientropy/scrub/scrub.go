@@ -51,7 +51,7 @@ type Options struct {
 	Self     ring.NodeID
 	Store    *storage.Store
 	Clock    *causal.Clock
-	State    *metadata.Manager // provides the cluster metadata
+	Metadata *metadata.Manager // provides the cluster metadata
 	Members  Members
 	Replicas Replicas
 	Budget   *budget.Budget // limits the rate at which a scrub reads data
@@ -70,19 +70,19 @@ type Scrubber struct {
 
 	verifiedBytes, verifiedRecords atomic.Uint64
 	numQuarantined, numRepaired    atomic.Uint64
-	awaitingRepair                 atomic.Int64 // number of quarantined items not yet repaired
-	// lastPassMillis is the Unix time at which the last full pass ended. Until a pass has
+	numAwaitingRepair              atomic.Int64 // number of quarantined items not yet repaired
+	// lastPassUnixMillis is the Unix time at which the last full pass ended. Until a pass has
 	// completed, it is the start of the first pass, or 0 if none has started.
-	lastPassMillis atomic.Int64
+	lastPassUnixMillis atomic.Int64
 	// repairWake signals that there are new damaged items or that a failed repair may now succeed.
 	// It has capacity 1.
 	repairWake chan struct{}
-	// indexScrubWake tells RunIndexLoop that a scrub pass over the item records has ended. It has
+	// indexScrubWake tells RunIndexScrubLoop that a scrub pass over the item records has ended. It has
 	// capacity 1.
 	indexScrubWake chan struct{}
 }
 
-// New returns a Scrubber that is idle until Run, RunIndexLoop and RunRepairLoop are called.
+// New returns a Scrubber that is idle until Run, RunIndexScrubLoop and RunRepairLoop are called.
 func New(o Options) *Scrubber {
 	return &Scrubber{opts: o, repairWake: make(chan struct{}, 1), indexScrubWake: make(chan struct{}, 1)}
 }
@@ -96,7 +96,7 @@ func (s *Scrubber) LoadProgress() storage.ScrubProgress {
 	if err != nil {
 		s.opts.Logger.Warn("failed to load scrub progress; restarting the scrub from the beginning", "error", err)
 	}
-	s.lastPassMillis.Store(cmp.Or(p.LastEndMillis, p.CurrentStartMillis))
+	s.lastPassUnixMillis.Store(cmp.Or(p.LastEndMillis, p.CurrentStartMillis))
 	return p
 }
 
@@ -135,7 +135,7 @@ func nextPassDelay(p storage.ScrubProgress, interval time.Duration, now time.Tim
 func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (storage.ScrubProgress, error) {
 	if p.CurrentStartMillis == 0 {
 		p.CurrentStartMillis, p.Position = s.opts.Clock.WallTime().UnixMilli(), storage.ScrubPosition{}
-		s.lastPassMillis.CompareAndSwap(0, p.CurrentStartMillis)
+		s.lastPassUnixMillis.CompareAndSwap(0, p.CurrentStartMillis)
 	}
 	throttle := s.newThrottle(ctx)
 	var total storage.RecountStats
@@ -169,7 +169,7 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 		}
 	}
 	p = storage.ScrubProgress{LastStartMillis: p.CurrentStartMillis, LastEndMillis: s.opts.Clock.WallTime().UnixMilli()}
-	s.lastPassMillis.Store(p.LastEndMillis)
+	s.lastPassUnixMillis.Store(p.LastEndMillis)
 	workers.Notify(s.indexScrubWake)
 	s.opts.Logger.Info("scrub finished",
 		"records", total.Items, "corrupt", total.CorruptItems, "leaves_mended", total.CorrectedLeaves,
@@ -177,10 +177,10 @@ func (s *Scrubber) scrubPass(ctx context.Context, p storage.ScrubProgress) (stor
 	return p, s.opts.Store.MerkleTrees().SaveScrubProgress(p)
 }
 
-// RunIndexLoop scrubs the secondary indexes each time Run finishes a pass over the item records,
+// RunIndexScrubLoop scrubs the secondary indexes each time Run finishes a pass over the item records,
 // until ctx is done. Scrubbing the indexes can take much longer, or wait for disk space, so it has
 // a separate loop and does not delay Run.
-func (s *Scrubber) RunIndexLoop(ctx context.Context) {
+func (s *Scrubber) RunIndexScrubLoop(ctx context.Context) {
 	if s.opts.Disabled {
 		return
 	}
@@ -209,15 +209,15 @@ func (s *Scrubber) newThrottle(ctx context.Context) func(bytes int) error {
 
 // Stats holds the scrub and quarantine counters.
 type Stats struct {
-	// Bytes and Records count the data that scrub passes have verified.
-	Bytes, Records uint64
+	// VerifiedBytes and VerifiedRecords count the data that scrub passes have verified.
+	VerifiedBytes, VerifiedRecords uint64
 	// Quarantined and Repaired count the items quarantined and repaired since startup.
 	Quarantined, Repaired uint64
 	AwaitingRepair        uint64 // items whose last repair attempt failed
 
 	// QuarantineBytes is the size of the saved corrupt records. QuarantineDropped counts the
 	// records discarded from quarantine for lack of space.
-	QuarantineBytes, QuarantineDropped uint64
+	QuarantineBytes, QuarantineEvictions uint64
 	// TimeSinceLastPass is the time since the last full scrub pass ended or, if none has, since the
 	// first pass started.
 	TimeSinceLastPass time.Duration
@@ -227,12 +227,12 @@ type Stats struct {
 func (s *Scrubber) Stats() Stats {
 	stats := s.opts.Store.Quarantine().Stats()
 	out := Stats{
-		Bytes: s.verifiedBytes.Load(), Records: s.verifiedRecords.Load(),
+		VerifiedBytes: s.verifiedBytes.Load(), VerifiedRecords: s.verifiedRecords.Load(),
 		Quarantined: s.numQuarantined.Load(), Repaired: s.numRepaired.Load(),
-		AwaitingRepair: uint64(s.awaitingRepair.Load()), QuarantineBytes: uint64(stats.QuarantineBytes),
-		QuarantineDropped: uint64(stats.QuarantineDropped),
+		AwaitingRepair: uint64(s.numAwaitingRepair.Load()), QuarantineBytes: uint64(stats.QuarantineBytes),
+		QuarantineEvictions: uint64(stats.QuarantineDropped),
 	}
-	if from := s.lastPassMillis.Load(); from != 0 {
+	if from := s.lastPassUnixMillis.Load(); from != 0 {
 		out.TimeSinceLastPass = max(s.opts.Clock.WallTime().Sub(time.UnixMilli(from)), 0)
 	}
 	return out

@@ -13,15 +13,15 @@ import (
 // Guard is the lock on a node's watermarks. It is separate from Table to avoid a dependency cycle:
 // Table needs the cluster metadata manager, and the manager calls Guard.PrepareEpochChange.
 type Guard struct {
-	store    *storage.Store
-	stopping context.Context // context for writes to the store; canceled at shutdown
-	sem      chan struct{}   // the lock itself; an update holds it until its fsync completes
+	store       *storage.Store
+	shutdownCtx context.Context // context for writes to the store; canceled at shutdown
+	sem         chan struct{}   // the lock itself; an update holds it until its fsync completes
 }
 
 // NewGuard returns the Guard for the watermarks in store. The Guard uses the given context for its
 // writes to the store, so canceling the context stops them.
 func NewGuard(stopping context.Context, store *storage.Store) *Guard {
-	return &Guard{store: store, stopping: stopping, sem: make(chan struct{}, 1)}
+	return &Guard{store: store, shutdownCtx: stopping, sem: make(chan struct{}, 1)}
 }
 
 // Lock blocks watermark updates until release is called. Acquiring the lock may wait for
@@ -75,7 +75,7 @@ func (g *Guard) inheritGroupState(from *ring.Epoch, newGroups map[int][]int) err
 			watermarks[antientropy.GroupPartition{Group: group, Partition: c.Partition}] = c
 		}
 	}
-	if err := g.store.WatermarkStore().Set(g.stopping, bits, slices.Collect(maps.Values(watermarks))); err != nil {
+	if err := g.store.WatermarkStore().Set(g.shutdownCtx, bits, slices.Collect(maps.Values(watermarks))); err != nil {
 		return err
 	}
 	complete, err := g.store.TransferLog().Completed()
@@ -93,8 +93,8 @@ func (g *Guard) inheritGroupState(from *ring.Epoch, newGroups map[int][]int) err
 			markers = append(markers, m)
 		}
 	}
-	if err := g.store.TransferLog().Delete(g.stopping, stale...); err != nil || len(markers) == 0 {
+	if err := g.store.TransferLog().Delete(g.shutdownCtx, stale...); err != nil || len(markers) == 0 {
 		return err
 	}
-	return g.store.TransferLog().MarkComplete(g.stopping, markers...)
+	return g.store.TransferLog().MarkComplete(g.shutdownCtx, markers...)
 }

@@ -10,13 +10,13 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// OnStale is called when another owner's tombstone GC threshold exceeds the local low watermark.
-// The local replica may then have missed a delete whose tombstone is already purged, so OnStale
+// OnStaleReplica is called when another owner's tombstone GC threshold exceeds the local low watermark.
+// The local replica may then have missed a delete whose tombstone is already purged, so OnStaleReplica
 // normally starts a rebuild.
 //
-// OnStale does nothing if this node is a new owner without a low watermark. Such a node gets its
+// OnStaleReplica does nothing if this node is a new owner without a low watermark. Such a node gets its
 // first watermark only when it has streamed the partition or completed a watermark round.
-func (t *Table) OnStale(part antientropy.GroupPartition, gcThreshold causal.HLC) {
+func (t *Table) OnStaleReplica(part antientropy.GroupPartition, gcThreshold causal.HLC) {
 	if local := t.Get(part); local.LowWatermark == 0 && t.mayBeNewOwner(part) {
 		return
 	}
@@ -58,7 +58,7 @@ func (t *Table) OnStale(part antientropy.GroupPartition, gcThreshold causal.HLC)
 // mayBeNewOwner reports whether this node may have acquired the partition through a rebalance,
 // rather than owning it since the cluster was bootstrapped.
 func (t *Table) mayBeNewOwner(p antientropy.GroupPartition) bool {
-	epoch := t.opts.State.Epoch()
+	epoch := t.opts.Metadata.Epoch()
 	return epoch.Origin(p.Partition, p.Group) > 0 || !slices.Contains(epoch.Owners(p.Partition, p.Group), t.opts.Self)
 }
 
@@ -66,7 +66,7 @@ func (t *Table) mayBeNewOwner(p antientropy.GroupPartition) bool {
 // streaming. Such a replica is expected to be incomplete. If another owner's GC threshold exceeds
 // its low watermark, that is therefore no sign of data loss.
 func (t *Table) isBeingStreamed(part antientropy.GroupPartition) (bool, error) {
-	snap := t.opts.State.Snapshot()
+	snap := t.opts.Metadata.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Number == 0 || part.Partition >= snap.Epoch.Partitions() {
 		return false, nil
 	}

@@ -11,21 +11,21 @@ import (
 
 // HandleSourceGCThreshold implements transfer.Watermarks. It is called during range streaming when
 // the source node's tombstone GC threshold is above the local watermarks. If the local replica is
-// supposed to be complete, it may have lost data, so OnStale is called, which normally starts a
+// supposed to be complete, it may have lost data, so OnStaleReplica is called, which normally starts a
 // rebuild. If the local replica is still being streamed, only its GC threshold is raised.
 func (t *Table) HandleSourceGCThreshold(ctx context.Context, task transfer.Task, gcThreshold causal.HLC) error {
 	if err := t.opts.Clock.Observe(gcThreshold); err != nil {
 		return err
 	}
 	if task.State == transfer.ReplicaComplete {
-		for _, part := range partitionsInRange(task.Group, task.First, task.Last, t.PartitionBits()) {
-			t.OnStale(part, gcThreshold)
+		for _, part := range partitionsInRange(task.Group, task.FirstToken, task.LastToken, t.PartitionBits()) {
+			t.OnStaleReplica(part, gcThreshold)
 		}
 		return nil
 	}
 	return t.raiseGCThreshold(ctx,
 		func(bits int) []antientropy.GroupPartition {
-			return partitionsInRange(task.Group, task.First, task.Last, bits)
+			return partitionsInRange(task.Group, task.FirstToken, task.LastToken, bits)
 		}, gcThreshold)
 }
 
@@ -45,7 +45,7 @@ func (t *Table) AdvanceStreamedWatermarks(ctx context.Context, updates []transfe
 	lowWatermarks := make(map[antientropy.GroupPartition]causal.HLC, len(updates))
 	parts := func(bits int) (all []antientropy.GroupPartition) {
 		for _, r := range updates {
-			for _, part := range partitionsInRange(r.Group, r.First, r.Last, bits) {
+			for _, part := range partitionsInRange(r.Group, r.FirstToken, r.LastToken, bits) {
 				all, lowWatermarks[part] = append(all, part), r.LowWatermark
 			}
 		}
@@ -60,7 +60,9 @@ func (t *Table) AdvanceStreamedWatermarks(ctx context.Context, updates []transfe
 
 // ClearRange deletes the watermarks of a range whose data is about to be dropped.
 func (t *Table) ClearRange(ctx context.Context, r transfer.Range) error {
-	parts := func(bits int) []antientropy.GroupPartition { return partitionsInRange(r.Group, r.First, r.Last, bits) }
+	parts := func(bits int) []antientropy.GroupPartition {
+		return partitionsInRange(r.Group, r.FirstToken, r.LastToken, bits)
+	}
 	return t.updateSelected(ctx, parts, func(_ antientropy.GroupPartition, c *storage.Watermarks) {
 		*c = storage.Watermarks{Group: c.Group, Partition: c.Partition}
 	})

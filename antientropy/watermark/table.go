@@ -27,11 +27,11 @@ import (
 
 // Options holds the dependencies of a Table.
 type Options struct {
-	Self  ring.NodeID
-	Store *storage.Store
-	Clock *causal.Clock
-	State *metadata.Manager // provides the cluster metadata
-	Guard *Guard            // the lock that serializes watermark updates
+	Self     ring.NodeID
+	Store    *storage.Store
+	Clock    *causal.Clock
+	Metadata *metadata.Manager // provides the cluster metadata
+	Guard    *Guard            // the lock that serializes watermark updates
 	// Stopping is canceled when the node starts to shut down.
 	Stopping context.Context
 	Logger   *slog.Logger
@@ -62,7 +62,7 @@ func (t *Table) Get(p antientropy.GroupPartition) storage.Watermarks {
 }
 
 // PartitionBits returns log2 of the current number of partitions.
-func (t *Table) PartitionBits() int { return PartitionBits(t.opts.State.Snapshot().Epoch) }
+func (t *Table) PartitionBits() int { return PartitionBits(t.opts.Metadata.Snapshot().Epoch) }
 
 // PartitionBits returns log2 of the epoch's number of partitions.
 func PartitionBits(e *ring.Epoch) int { return bits.TrailingZeros(uint(e.Partitions())) }
@@ -70,12 +70,12 @@ func PartitionBits(e *ring.Epoch) int { return bits.TrailingZeros(uint(e.Partiti
 // LocalPartitions returns the partitions that this node owns, will own after the current rebalance,
 // or has watermarks for.
 func (t *Table) LocalPartitions() []antientropy.GroupPartition {
-	if !t.opts.State.Snapshot().Bootstrapped() {
+	if !t.opts.Metadata.Snapshot().Bootstrapped() {
 		return nil
 	}
-	epoch := t.opts.State.Epoch()
+	epoch := t.opts.Metadata.Epoch()
 	var out []antientropy.GroupPartition
-	for _, group := range t.opts.State.Snapshot().Groups() {
+	for _, group := range t.opts.Metadata.Snapshot().Groups() {
 		for p := range epoch.Partitions() {
 			if epoch.IsOwner(p, group, t.opts.Self) {
 				out = append(out, antientropy.GroupPartition{Group: group, Partition: p})
@@ -96,8 +96,8 @@ func (t *Table) LocalPartitions() []antientropy.GroupPartition {
 
 // SetRebuilding marks a replica as rebuilding and clears its low watermark. It keeps the highest
 // known GC threshold.
-func SetRebuilding(c *storage.Watermarks, gcThreshold causal.HLC) {
-	c.LowWatermark, c.GCThreshold, c.Rebuilding = 0, max(c.GCThreshold, gcThreshold), true
+func SetRebuilding(watermarks *storage.Watermarks, gcThreshold causal.HLC) {
+	watermarks.LowWatermark, watermarks.GCThreshold, watermarks.Rebuilding = 0, max(watermarks.GCThreshold, gcThreshold), true
 }
 
 var errNotBootstrapped = errors.New("this node is not in a cluster yet")
@@ -111,10 +111,10 @@ func (t *Table) Update(
 	return t.updateSelected(ctx, func(int) []antientropy.GroupPartition { return parts }, update)
 }
 
-// UpdateUnlessSplit is like Update, but does nothing unless the ring still has 2^bits partitions.
+// UpdateUnlessRingSplit is like Update, but does nothing unless the ring still has 2^bits partitions.
 // Splitting the ring into more partitions renumbers them, which would invalidate the partition
 // numbers that the caller passed.
-func (t *Table) UpdateUnlessSplit(
+func (t *Table) UpdateUnlessRingSplit(
 	ctx context.Context, parts []antientropy.GroupPartition, bits int,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
 ) error {
@@ -132,7 +132,7 @@ func (t *Table) updateSelected(
 	ctx context.Context, parts func(bits int) []antientropy.GroupPartition,
 	update func(antientropy.GroupPartition, *storage.Watermarks),
 ) error {
-	if !t.opts.State.Snapshot().Bootstrapped() {
+	if !t.opts.Metadata.Snapshot().Bootstrapped() {
 		return errNotBootstrapped
 	}
 	bits := t.PartitionBits()

@@ -106,7 +106,7 @@ func TestPartition(t *testing.T) {
 }
 
 // Acknowledged writes survive a power loss on all nodes.
-func TestKillAll(t *testing.T) {
+func TestWritesSurviveKillingAllNodes(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client()
 	put(t, c, "kept")
@@ -259,7 +259,7 @@ func TestLargeValueInNewBucket(t *testing.T) {
 
 // A strict write fails because two owners have just died. No node has detected that yet, so the
 // write is sent to them and the error names them.
-func TestErrorsNameReplicas(t *testing.T) {
+func TestErrorListsFailedReplicas(t *testing.T) {
 	longParallelTest(t)
 	cluster := clienttest.Start(t, clienttest.Options{})
 	c := cluster.Client(client.MaxTries(1))

@@ -56,7 +56,7 @@ func (c *Cluster) Partition(groups ...[]int) {
 			switch {
 			case a == b:
 			case sideOfA != sideOfB:
-				c.inner.Cut(a, b)
+				c.inner.CutLink(a, b)
 			default:
 				c.inner.RestoreLink(a, b)
 			}
@@ -72,8 +72,8 @@ func (c *Cluster) Delay(node int, d time.Duration) {
 	c.checkNodes(node)
 	for other := range c.Nodes() {
 		if other != node {
-			c.inner.Delay(node, other, d)
-			c.inner.Delay(other, node, d)
+			c.inner.SetLinkDelay(node, other, d)
+			c.inner.SetLinkDelay(other, node, d)
 		}
 	}
 }

@@ -21,24 +21,24 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// provider records spans in the order in which they start.
-type provider struct {
+// recordingProvider records spans in the order in which they start.
+type recordingProvider struct {
 	noop.TracerProvider
-	schema string
+	schemaURL string
 
 	mu    sync.Mutex
 	spans []*span
 }
 
-func (p *provider) Tracer(_ string, opts ...trace.TracerOption) trace.Tracer {
+func (p *recordingProvider) Tracer(_ string, opts ...trace.TracerOption) trace.Tracer {
 	config := trace.NewTracerConfig(opts...)
-	p.schema = config.SchemaURL()
+	p.schemaURL = config.SchemaURL()
 	return &tracer{provider: p}
 }
 
 type tracer struct {
 	noop.Tracer
-	provider *provider
+	provider *recordingProvider
 }
 
 func (t *tracer) Start(ctx context.Context, name string, opts ...trace.SpanStartOption) (context.Context, trace.Span) {
@@ -77,7 +77,7 @@ type span struct {
 	events     []event
 	code       codes.Code
 	message    string
-	ended      int
+	endCalls   int
 }
 
 func (s *span) IsRecording() bool { return true }
@@ -89,7 +89,7 @@ func (s *span) SetAttributes(all ...attribute.KeyValue) {
 }
 
 func (s *span) SetStatus(code codes.Code, message string) { s.code, s.message = code, message }
-func (s *span) End(...trace.SpanEndOption)                { s.ended++ }
+func (s *span) End(...trace.SpanEndOption)                { s.endCalls++ }
 
 func (s *span) AddEvent(name string, opts ...trace.EventOption) {
 	s.mu.Lock()
@@ -100,17 +100,17 @@ func (s *span) AddEvent(name string, opts ...trace.EventOption) {
 	s.events = append(s.events, e)
 }
 
-// last returns the latest span, which must have ended.
-func (p *provider) last(t *testing.T) *span {
+// lastSpan returns the latest span, which must have ended.
+func (p *recordingProvider) lastSpan(t *testing.T) *span {
 	t.Helper()
 	s := p.spans[len(p.spans)-1]
-	if s.ended != 1 || s.kind != trace.SpanKindClient {
-		t.Errorf("%s: ended %d times, kind %v", s.name, s.ended, s.kind)
+	if s.endCalls != 1 || s.kind != trace.SpanKindClient {
+		t.Errorf("%s: ended %d times, kind %v", s.name, s.endCalls, s.kind)
 	}
 	return s
 }
 
-func open(t *testing.T, nodes int, p *provider) (*client.Client, *memcluster.Cluster) {
+func openTracedClient(t *testing.T, nodes int, p *recordingProvider) (*client.Client, *memcluster.Cluster) {
 	t.Helper()
 	cluster := memcluster.Start(t, nodes)
 	c, err := client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial),
@@ -130,10 +130,10 @@ var key = client.NewKey("k", "")
 
 func TestSpansOfCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &provider{}
-		c, _ := open(t, 1, p)
-		if p.schema != "https://opentelemetry.io/schemas/1.43.0" {
-			t.Errorf("schema %q", p.schema)
+		p := &recordingProvider{}
+		c, _ := openTracedClient(t, 1, p)
+		if p.schemaURL != "https://opentelemetry.io/schemas/1.43.0" {
+			t.Errorf("schema %q", p.schemaURL)
 		}
 		ctx, parent := (&tracer{provider: p}).Start(t.Context(), "the caller's")
 		keys := []client.Key{key, client.NewKey("l", "")}
@@ -156,7 +156,7 @@ func TestSpansOfCalls(t *testing.T) {
 			if err := test.call(); err != nil {
 				t.Fatal(err)
 			}
-			s := p.last(t)
+			s := p.lastSpan(t)
 			test.want["db.system.name"] = "starling"
 			test.want["server.address"], test.want["server.port"] = "n1", int64(7400)
 			if s.name != test.name || s.parent != parent || s.code != codes.Unset || len(s.events) != 0 {
@@ -171,17 +171,17 @@ func TestSpansOfCalls(t *testing.T) {
 
 func TestSpansOfFailures(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &provider{}
-		c, cluster := open(t, 3, p)
+		p := &recordingProvider{}
+		c, cluster := openTracedClient(t, 3, p)
 		owners := cluster.Owners(t, key.Partition)
 		owners[0].Intercept(func(context.Context, string, any) error {
-			return memcluster.Fault(grpccodes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
+			return memcluster.ServerError(grpccodes.Unavailable, pb.Reason_REASON_NOT_READY, "stopping")
 		})
 		began := time.Now()
 		if _, err := c.Put(t.Context(), "default", key, nil); err != nil {
 			t.Fatal(err)
 		}
-		s := p.last(t)
+		s := p.lastSpan(t)
 		if s.code != codes.Unset || s.attributes["server.address"] != owners[1].Name || len(s.events) != 1 {
 			t.Fatalf("%+v", s)
 		}
@@ -191,14 +191,14 @@ func TestSpansOfFailures(t *testing.T) {
 		}
 
 		cluster.Intercept(func(context.Context, string, any) error {
-			return memcluster.Fault(grpccodes.InvalidArgument, pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
+			return memcluster.ServerError(grpccodes.InvalidArgument, pb.Reason_REASON_VALUE_TOO_LARGE, "too large")
 		})
 		_, err := c.Put(t.Context(), "default", key, nil)
 		e, ok := errors.AsType[*client.Error](err)
 		if !ok {
 			t.Fatal(err)
 		}
-		s = p.last(t)
+		s = p.lastSpan(t)
 		if s.code != codes.Error || s.message != err.Error() || s.attributes["error.type"] != "VALUE_TOO_LARGE" ||
 			s.attributes["db.response.status_code"] != "VALUE_TOO_LARGE" ||
 			s.attributes["server.address"] != e.Addr[:2] {
@@ -209,7 +209,7 @@ func TestSpansOfFailures(t *testing.T) {
 		if _, err = c.Get(t.Context(), "default", key, client.Timeout(time.Second)); err == nil {
 			t.Fatal("Get succeeded although every node hangs")
 		}
-		if s = p.last(t); s.attributes["error.type"] != "DeadlineExceeded" ||
+		if s = p.lastSpan(t); s.attributes["error.type"] != "DeadlineExceeded" ||
 			s.attributes["db.response.status_code"] != nil {
 			t.Errorf("%+v", s)
 		}
@@ -219,7 +219,7 @@ func TestSpansOfFailures(t *testing.T) {
 // The server.port attribute is set only for a numeric port, and errors from outside the client
 // package also get an error.type.
 func TestAttributes(t *testing.T) {
-	p := &provider{}
+	p := &recordingProvider{}
 	hooks := otelstarling.Tracer(p)
 	for _, test := range []struct {
 		addr string
@@ -232,7 +232,7 @@ func TestAttributes(t *testing.T) {
 		ctx := hooks.Begin(t.Context(), client.TracedCall{Op: "get", Bucket: "b"})
 		hooks.Attempt(ctx, client.TracedAttempt{Addr: test.addr, Err: errors.New("another")})
 		hooks.End(ctx, errors.New("another"))
-		s := p.last(t)
+		s := p.lastSpan(t)
 		test.want["error.type"] = "_OTHER"
 		if !maps.Equal(s.events[0].attributes, test.want) || s.attributes["error.type"] != "_OTHER" {
 			t.Errorf("%s: %+v", test.addr, s)

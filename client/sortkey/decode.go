@@ -13,10 +13,10 @@ var ErrMalformed = errors.New("malformed sort key")
 // Decoder reads the elements of a sort key in order. After an error, its methods return zero values.
 // Call [Decoder.Finish] to check for errors.
 type Decoder struct {
-	key    []byte
-	offset int
-	mask   byte // XORed with each byte read; 0xff for a descending element, otherwise 0
-	err    error
+	key     []byte
+	offset  int
+	xorMask byte // XORed with each byte read; 0xff for a descending element, otherwise 0
+	err     error
 }
 
 // NewDecoder returns a Decoder for key. The Decoder retains key and does not modify it.
@@ -24,7 +24,7 @@ func NewDecoder(key []byte) *Decoder { return &Decoder{key: key} }
 
 // Descending declares that the next element was encoded with [Descending], and returns d.
 func (d *Decoder) Descending() *Decoder {
-	d.mask = ^d.mask
+	d.xorMask = ^d.xorMask
 	return d
 }
 
@@ -91,7 +91,7 @@ func (d *Decoder) read(n int) (v uint64) {
 		return 0
 	}
 	for _, c := range d.key[d.offset:][:n] {
-		v = v<<8 | uint64(c^d.mask)
+		v = v<<8 | uint64(c^d.xorMask)
 	}
 	d.offset += n
 	return v
@@ -107,7 +107,7 @@ func (d *Decoder) fail(problem string) {
 // endElement finishes reading an element and clears the effect of Decoder.Descending. It returns v,
 // or the zero value if decoding has failed.
 func endElement[T any](d *Decoder, v T) (zero T) {
-	if d.mask = 0; d.err != nil {
+	if d.xorMask = 0; d.err != nil {
 		return zero
 	}
 	return v

@@ -22,14 +22,14 @@ func numberedKey(n int64) client.Key { return client.Key{Partition: []byte("p"),
 
 // writeMixedItems writes a value, an undecodable value, siblings and an undecodable sibling.
 func writeMixedItems(t *testing.T, c *client.Client) {
-	write(t, c, numberedKey(-1), `["a"]`)
-	write(t, c, numberedKey(9), `?`)
-	write(t, c, numberedKey(10), `["c"]`, `["b"]`)
-	write(t, c, numberedKey(256), `["d"]`, `?`)
+	putRaw(t, c, numberedKey(-1), `["a"]`)
+	putRaw(t, c, numberedKey(9), `?`)
+	putRaw(t, c, numberedKey(10), `["c"]`, `["b"]`)
+	putRaw(t, c, numberedKey(256), `["d"]`, `?`)
 }
 
-// describe summarizes the result of a Value method for the item with the given key.
-func describe(key client.Key, item interface{ Value() (set, error) }) string {
+// describeValue summarizes the result of a Value method for the item with the given key.
+func describeValue(key client.Key, item interface{ Value() (wordSet, error) }) string {
 	value, err := item.Value()
 	if e, ok := errors.AsType[*typed.DecodeError](err); ok && e.Key.String() == key.String() {
 		return "undecodable"
@@ -49,23 +49,23 @@ func describe(key client.Key, item interface{ Value() (set, error) }) string {
 
 func TestQueryAndScan(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := open(t), t.Context()
+		c, ctx := openClient(t), t.Context()
 		writeMixedItems(t, c)
-		check := func(pages iter.Seq2[typed.Page[set], error], want ...string) {
+		check := func(pages iter.Seq2[typed.Page[wordSet], error], want ...string) {
 			t.Helper()
 			var got []string
-			for entry, err := range new(typed.Table[set]).Entries(pages) {
+			for entry, err := range new(typed.Table[wordSet]).Entries(pages) {
 				if err != nil {
 					got = append(got, "failed")
 					continue
 				}
-				got = append(got, describe(entry.Key, entry))
+				got = append(got, describeValue(entry.Key, entry))
 			}
 			if !slices.Equal(got, want) {
 				t.Errorf("got %q, want %q", got, want)
 			}
 		}
-		words := typed.Table[set]{Client: c, Merge: union}
+		words := typed.Table[wordSet]{Client: c, Merge: union}
 		check(words.Query(ctx, "p", client.Range{}), "a", "undecodable", "bc", "undecodable")
 		check(words.Scan(ctx, client.ScanOptions{}), "a", "undecodable", "bc", "undecodable")
 		check(words.Scan(ctx, client.ScanOptions{KeysOnly: true, Limit: 1}), "invalid")
@@ -78,7 +78,7 @@ func TestQueryAndScan(t *testing.T) {
 			resume = page.Resume
 		}
 		for entry := range words.Entries(words.Query(ctx, "p", client.Range{Resume: resume})) {
-			if _, err := words.At(entry.Key).Put(ctx, set{"new"}, client.WithContext(entry.Context)); err != nil {
+			if _, err := words.At(entry.Key).Put(ctx, wordSet{"new"}, client.WithContext(entry.Context)); err != nil {
 				t.Fatal(err)
 			}
 			break
@@ -93,14 +93,14 @@ func TestWatch(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	writeMixedItems(t, c)
-	words := typed.Table[set]{Client: c, Merge: union}
+	words := typed.Table[wordSet]{Client: c, Merge: union}
 	got, want := map[int64]string{}, map[int64]string{-1: "deleted", 9: "undecodable", 10: "bc", 256: "undecodable"}
 	for changes, err := range words.Watch(ctx, client.WatchOptions{Beginning: true}) {
 		if err != nil {
 			t.Fatalf("got %v and error %v, want %v", got, err, want)
 		}
 		for _, event := range changes.Events {
-			got[sortkey.NewDecoder(event.Key.Sort).Int()] = describe(event.Key, event)
+			got[sortkey.NewDecoder(event.Key.Sort).Int()] = describeValue(event.Key, event)
 		}
 		if maps.Equal(got, want) {
 			return

@@ -37,7 +37,7 @@ type Item[T any] struct {
 // At returns a handle to the item with the given key. It performs no I/O.
 func (t *Table[T]) At(key client.Key) Item[T] { return Item[T]{table: t, key: key} }
 
-func (t *Table[T]) at(key string) Item[T] { return t.At(client.NewKey(key, "")) }
+func (t *Table[T]) itemForKey(key string) Item[T] { return t.At(client.NewKey(key, "")) }
 
 // Get returns an item's value and causal context. The context is the result named seen. A
 // [Table.Put] with client.WithContext(seen) replaces exactly the versions that were read.
@@ -48,23 +48,23 @@ func (t *Table[T]) at(key string) Item[T] { return t.At(client.NewKey(key, "")) 
 func (t *Table[T]) Get(
 	ctx context.Context, key string, opts ...client.CallOption,
 ) (value T, seen client.Context, err error) {
-	return t.at(key).Get(ctx, opts...)
+	return t.itemForKey(key).Get(ctx, opts...)
 }
 
 // Set writes a value and replaces all existing versions of the item, like [client.Client.Set].
 func (t *Table[T]) Set(ctx context.Context, key string, value T, opts ...client.CallOption) (*client.Written, error) {
-	return t.at(key).Set(ctx, value, opts...)
+	return t.itemForKey(key).Set(ctx, value, opts...)
 }
 
 // Put writes a value, like [client.Client.Put]. With [client.WithContext], it replaces the versions
 // that a Get returned. Without a context, the value becomes a sibling of any existing versions.
 func (t *Table[T]) Put(ctx context.Context, key string, value T, opts ...client.CallOption) (*client.Written, error) {
-	return t.at(key).Put(ctx, value, opts...)
+	return t.itemForKey(key).Put(ctx, value, opts...)
 }
 
 // Delete deletes an item, like [client.Client.Delete].
 func (t *Table[T]) Delete(ctx context.Context, key string, opts ...client.CallOption) (*client.Written, error) {
-	return t.at(key).Delete(ctx, opts...)
+	return t.itemForKey(key).Delete(ctx, opts...)
 }
 
 // Update performs a read-modify-write, like [client.Client.Update], and supports the same options.
@@ -82,7 +82,7 @@ func (t *Table[T]) Delete(ctx context.Context, key string, opts ...client.CallOp
 func (t *Table[T]) Update(
 	ctx context.Context, key string, change func(value T, found bool) (T, error), opts ...client.CallOption,
 ) (*Updated[T], error) {
-	return t.at(key).Update(ctx, change, opts...)
+	return t.itemForKey(key).Update(ctx, change, opts...)
 }
 
 // Updated is the result of [Table.Update], [Table.Touch] or [Table.Persist].

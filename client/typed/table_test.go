@@ -17,17 +17,17 @@ import (
 
 const bucket = "default"
 
-// set is a set of words, sorted.
-type set []string
+// wordSet is a set of words, sorted.
+type wordSet []string
 
-func union(a, b set) (set, error) {
+func union(a, b wordSet) (wordSet, error) {
 	all := append(a, b...)
 	slices.Sort(all)
 	return slices.Compact(all), nil
 }
 
-// open starts an in-memory cluster and returns a client for it, for use in a synctest bubble.
-func open(t *testing.T, opts ...client.Option) *client.Client {
+// openClient starts an in-memory cluster and returns a client for it, for use in a synctest bubble.
+func openClient(t *testing.T, opts ...client.Option) *client.Client {
 	t.Helper()
 	cluster := memcluster.Start(t, 3)
 	c, err := client.Open(t.Context(), cluster.Addrs(), append(opts, client.DialWith(cluster.Dial))...)
@@ -42,7 +42,7 @@ func open(t *testing.T, opts ...client.Option) *client.Client {
 	return c
 }
 
-func write(t *testing.T, c *client.Client, key client.Key, values ...string) {
+func putRaw(t *testing.T, c *client.Client, key client.Key, values ...string) {
 	t.Helper()
 	for _, value := range values {
 		if _, err := c.Put(t.Context(), bucket, key, []byte(value)); err != nil {
@@ -51,8 +51,8 @@ func write(t *testing.T, c *client.Client, key client.Key, values ...string) {
 	}
 }
 
-// stored returns the item's raw values, without resolving siblings.
-func stored(t *testing.T, c *client.Client, key client.Key) (values []string) {
+// storedValues returns the item's raw values, without resolving siblings.
+func storedValues(t *testing.T, c *client.Client, key client.Key) (values []string) {
 	t.Helper()
 	r, err := c.Get(t.Context(), bucket, key, client.WithResolver(nil))
 	if err != nil {
@@ -66,12 +66,12 @@ func stored(t *testing.T, c *client.Client, key client.Key) (values []string) {
 
 func TestTable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := open(t), t.Context()
-		words := typed.Table[set]{Client: c, Bucket: bucket}
+		c, ctx := openClient(t), t.Context()
+		words := typed.Table[wordSet]{Client: c, Bucket: bucket}
 		key := client.NewKey("k", "")
 		check := func(want ...string) {
 			t.Helper()
-			if got := stored(t, c, key); !slices.Equal(got, want) {
+			if got := storedValues(t, c, key); !slices.Equal(got, want) {
 				t.Errorf("stored %q, want %q", got, want)
 			}
 		}
@@ -80,19 +80,19 @@ func TestTable(t *testing.T) {
 		if !errors.Is(err, client.ErrNotFound) || got != nil || !seen.IsZero() {
 			t.Errorf("before the first write: %v, %v, %v", got, seen, err)
 		}
-		if _, err := words.Set(ctx, "k", set{"a"}); err != nil {
+		if _, err := words.Set(ctx, "k", wordSet{"a"}); err != nil {
 			t.Fatal(err)
 		}
 		check(`["a"]`)
 		got, seen, err = words.Get(ctx, "k")
-		if err != nil || !slices.Equal(got, set{"a"}) || seen.IsZero() {
+		if err != nil || !slices.Equal(got, wordSet{"a"}) || seen.IsZero() {
 			t.Errorf("%v, %v, %v", got, seen, err)
 		}
-		if _, err := words.Put(ctx, "k", set{"b"}, client.WithContext(seen)); err != nil {
+		if _, err := words.Put(ctx, "k", wordSet{"b"}, client.WithContext(seen)); err != nil {
 			t.Fatal(err)
 		}
 		check(`["b"]`)
-		if _, err := words.Put(ctx, "k", set{"c"}); err != nil {
+		if _, err := words.Put(ctx, "k", wordSet{"c"}); err != nil {
 			t.Fatal(err)
 		}
 		check(`["b"]`, `["c"]`)
@@ -104,7 +104,7 @@ func TestTable(t *testing.T) {
 		if !errors.Is(err, client.ErrSiblings) || !strings.Contains(err.Error(), name) || got != nil || !seen.IsZero() {
 			t.Errorf("%v, %v, %v", got, seen, err)
 		}
-		_, err = words.Update(ctx, "k", func(set, bool) (set, error) { panic("there is no one value") })
+		_, err = words.Update(ctx, "k", func(wordSet, bool) (wordSet, error) { panic("there is no one value") })
 		if !errors.Is(err, client.ErrSiblings) || !strings.Contains(err.Error(), name) {
 			t.Error(err)
 		}
@@ -121,25 +121,25 @@ func TestTable(t *testing.T) {
 
 // Reads resolve siblings with the call's Resolver, the table's Merge or the client's Resolver, in
 // that order of precedence.
-func TestSiblings(t *testing.T) {
+func TestResolverPrecedence(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, key := t.Context(), client.NewKey("k", "")
 		keepOne := func(value string) client.Resolver {
 			return func(client.Key, []client.Version) ([]byte, error) { return []byte(value), nil }
 		}
-		c := open(t, client.BucketResolver(bucket, keepOne(`["client"]`)))
-		write(t, c, key, `["b","c"]`, `["a","b"]`, `["d"]`)
-		merging := typed.Table[set]{Client: c, Bucket: bucket, Merge: union}
-		plain := typed.Table[set]{Client: c, Bucket: bucket}
+		c := openClient(t, client.BucketResolver(bucket, keepOne(`["client"]`)))
+		putRaw(t, c, key, `["b","c"]`, `["a","b"]`, `["d"]`)
+		merging := typed.Table[wordSet]{Client: c, Bucket: bucket, Merge: union}
+		plain := typed.Table[wordSet]{Client: c, Bucket: bucket}
 		for _, test := range []struct {
 			name  string
-			table *typed.Table[set]
+			table *typed.Table[wordSet]
 			opts  []client.CallOption
-			want  set
+			want  wordSet
 		}{
-			{"table's Merge", &merging, nil, set{"a", "b", "c", "d"}},
-			{"client's Resolver", &plain, nil, set{"client"}},
-			{"call's Resolver", &merging, []client.CallOption{client.WithResolver(keepOne(`["call"]`))}, set{"call"}},
+			{"table's Merge", &merging, nil, wordSet{"a", "b", "c", "d"}},
+			{"client's Resolver", &plain, nil, wordSet{"client"}},
+			{"call's Resolver", &merging, []client.CallOption{client.WithResolver(keepOne(`["call"]`))}, wordSet{"call"}},
 		} {
 			if got, _, err := test.table.Get(ctx, "k", test.opts...); err != nil || !slices.Equal(got, test.want) {
 				t.Errorf("%s: %v, %v, want %v", test.name, got, err, test.want)
@@ -149,7 +149,7 @@ func TestSiblings(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if w, err := merging.Put(ctx, "k", set{"all"}, client.WithContext(seen)); err != nil || w.Versions != 1 {
+		if w, err := merging.Put(ctx, "k", wordSet{"all"}, client.WithContext(seen)); err != nil || w.Versions != 1 {
 			t.Errorf("a put after a merge leaves siblings: %+v, %v", w, err)
 		}
 	})
@@ -157,18 +157,18 @@ func TestSiblings(t *testing.T) {
 
 func TestUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx, key := open(t), t.Context(), client.NewKey("k", "")
-		words := typed.Table[set]{Client: c, Bucket: bucket, Merge: union}
-		update := func(wantFound bool, change func(set) (set, error)) (*typed.Updated[set], error) {
-			return words.Update(ctx, "k", func(s set, found bool) (set, error) {
+		c, ctx, key := openClient(t), t.Context(), client.NewKey("k", "")
+		words := typed.Table[wordSet]{Client: c, Bucket: bucket, Merge: union}
+		update := func(wantFound bool, change func(wordSet) (wordSet, error)) (*typed.Updated[wordSet], error) {
+			return words.Update(ctx, "k", func(s wordSet, found bool) (wordSet, error) {
 				if found != wantFound || !found && s != nil {
 					t.Errorf("%v, found %v", s, found)
 				}
 				return change(s)
 			})
 		}
-		add := func(word string) func(set) (set, error) {
-			return func(s set) (set, error) { return union(s, set{word}) }
+		add := func(word string) func(wordSet) (wordSet, error) {
+			return func(s wordSet) (wordSet, error) { return union(s, wordSet{word}) }
 		}
 		for i, word := range []string{"b", "a"} {
 			if u, err := update(i > 0, add(word)); err != nil || u.Written == nil || len(u.Value) != i+1 ||
@@ -176,29 +176,29 @@ func TestUpdate(t *testing.T) {
 				t.Errorf("%+v, %v", u, err)
 			}
 		}
-		u, err := update(true, func(s set) (set, error) { return nil, client.ErrKeep })
-		if err != nil || u.Written != nil || !u.Found || !slices.Equal(u.Value, set{"a", "b"}) {
+		u, err := update(true, func(s wordSet) (wordSet, error) { return nil, client.ErrKeep })
+		if err != nil || u.Written != nil || !u.Found || !slices.Equal(u.Value, wordSet{"a", "b"}) {
 			t.Errorf("keep: %+v, %v", u, err)
 		}
 
 		// A concurrent write between the read and the write is merged into the result.
-		u, err = update(true, func(s set) (set, error) {
-			write(t, c, key, `["z"]`)
+		u, err = update(true, func(s wordSet) (wordSet, error) {
+			putRaw(t, c, key, `["z"]`)
 			return add("c")(s)
 		})
-		if err != nil || !slices.Equal(u.Value, set{"a", "b", "c", "z"}) || u.Versions != 1 {
+		if err != nil || !slices.Equal(u.Value, wordSet{"a", "b", "c", "z"}) || u.Versions != 1 {
 			t.Errorf("with a concurrent write: %+v, %v", u, err)
 		}
-		if got := stored(t, c, key); !slices.Equal(got, []string{`["a","b","c","z"]`}) {
+		if got := storedValues(t, c, key); !slices.Equal(got, []string{`["a","b","c","z"]`}) {
 			t.Errorf("stored %q", got)
 		}
 
 		enough := errors.New("enough")
-		if u, err := update(true, func(set) (set, error) { return nil, enough }); u != nil || !errors.Is(err, enough) {
+		if u, err := update(true, func(wordSet) (wordSet, error) { return nil, enough }); u != nil || !errors.Is(err, enough) {
 			t.Errorf("%+v, %v", u, err)
 		}
-		u, err = update(true, func(set) (set, error) { return nil, client.ErrDelete })
-		if err != nil || u.Found || u.Value != nil || len(stored(t, c, key)) != 0 {
+		u, err = update(true, func(wordSet) (wordSet, error) { return nil, client.ErrDelete })
+		if err != nil || u.Found || u.Value != nil || len(storedValues(t, c, key)) != 0 {
 			t.Errorf("delete: %+v, %v", u, err)
 		}
 	})
@@ -207,8 +207,8 @@ func TestUpdate(t *testing.T) {
 // A decoding error identifies the bucket and key, including for siblings and in an Update.
 func TestDecodeErrors(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx, key := open(t), t.Context(), client.NewKey("ada", "2026")
-		words := typed.Table[set]{Client: c, Bucket: bucket, Merge: union}
+		c, ctx, key := openClient(t), t.Context(), client.NewKey("ada", "2026")
+		words := typed.Table[wordSet]{Client: c, Bucket: bucket, Merge: union}
 		item := words.At(key)
 		check := func(err error) {
 			t.Helper()
@@ -221,9 +221,9 @@ func TestDecodeErrors(t *testing.T) {
 				t.Errorf("%v", err)
 			}
 		}
-		change := func(set, bool) (set, error) { t.Error("called without a value"); return nil, nil }
+		change := func(wordSet, bool) (wordSet, error) { t.Error("called without a value"); return nil, nil }
 		for range 2 { // one version, then two
-			write(t, c, key, `["a",`)
+			putRaw(t, c, key, `["a",`)
 			got, seen, err := item.Get(ctx)
 			check(err)
 			if got != nil || !seen.IsZero() {
@@ -235,18 +235,18 @@ func TestDecodeErrors(t *testing.T) {
 
 		// The Update's write succeeds and creates a sibling. Before the merge, another writer
 		// replaces both versions with an undecodable value.
-		if _, err := item.Set(ctx, set{"a"}); err != nil {
+		if _, err := item.Set(ctx, wordSet{"a"}); err != nil {
 			t.Fatal(err)
 		}
 		replaced := make(chan error)
-		u, err := item.Update(ctx, func(s set, _ bool) (set, error) {
-			write(t, c, key, `["z"]`)
+		u, err := item.Update(ctx, func(s wordSet, _ bool) (wordSet, error) {
+			putRaw(t, c, key, `["z"]`)
 			go func() {
 				time.Sleep(time.Millisecond) // fake time, shorter than Update's delay before merging
 				_, err := c.Set(ctx, bucket, key, []byte(`["a",`))
 				replaced <- err
 			}()
-			return union(s, set{"b"})
+			return union(s, wordSet{"b"})
 		})
 		if err := <-replaced; err != nil {
 			t.Fatal(err)
@@ -261,7 +261,7 @@ func TestDecodeErrors(t *testing.T) {
 // At accepts binary partition keys and sort keys, unlike the methods that take a string.
 func TestBinaryKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := open(t), t.Context()
+		c, ctx := openClient(t), t.Context()
 		counts := typed.Table[int]{Client: c, Bucket: bucket}
 		keys := []client.Key{{Partition: []byte{0xff, 0}}, {
 			Partition: []byte{0xff, 0}, Sort: []byte{0},
@@ -293,7 +293,7 @@ func TestBinaryKeys(t *testing.T) {
 
 func TestCodec(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c, ctx := open(t), t.Context()
+		c, ctx := openClient(t), t.Context()
 		decimal := typed.Codec[int]{
 			Encode: func(n int) ([]byte, error) {
 				if n < 0 {
@@ -307,7 +307,7 @@ func TestCodec(t *testing.T) {
 		if _, err := counts.Set(ctx, "k", 7); err != nil {
 			t.Fatal(err)
 		}
-		if got := stored(t, c, client.NewKey("k", "")); !slices.Equal(got, []string{"n=7"}) {
+		if got := storedValues(t, c, client.NewKey("k", "")); !slices.Equal(got, []string{"n=7"}) {
 			t.Errorf("stored %q", got)
 		}
 		if n, _, err := counts.Get(ctx, "k"); err != nil || n != 7 {

@@ -13,12 +13,12 @@ import (
 func (t *Table[T]) Touch(
 	ctx context.Context, key string, ttl time.Duration, opts ...client.CallOption,
 ) (*Updated[T], error) {
-	return t.at(key).Touch(ctx, ttl, opts...)
+	return t.itemForKey(key).Touch(ctx, ttl, opts...)
 }
 
 // Persist is like [Table.Touch], but removes the time to live.
 func (t *Table[T]) Persist(ctx context.Context, key string, opts ...client.CallOption) (*Updated[T], error) {
-	return t.at(key).Persist(ctx, opts...)
+	return t.itemForKey(key).Persist(ctx, opts...)
 }
 
 // Touch sets a new time to live for the item's value. See [Table.Touch].

@@ -16,15 +16,17 @@ func (g *Get) MarkStillStreaming(replica int) {
 // AbsenceUnconfirmed reports whether the get has no result because it cannot prove that the item
 // does not exist. R replicas answered without the item, but they may be fallbacks or owners that
 // are still receiving their data.
-func (g *Get) AbsenceUnconfirmed() bool { return g.hasUnconfirmedEmptyQuorum() && g.verdict != Agreed }
+func (g *Get) AbsenceUnconfirmed() bool {
+	return g.hasUnconfirmedEmptyQuorum() && g.verdict != ReadAgreed
+}
 
 // hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered and none has the
 // item, but the owners have not confirmed that it does not exist (see absenceConfirmedBy).
 func (g *Get) hasUnconfirmedEmptyQuorum() bool {
-	if g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
+	if g.anyReplica(func(p *replicaRead) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
 		return false
 	}
-	return g.sets.satisfied(g.countPerSet((*getReplica).countsTowardQuorum)) && !g.isResultConfirmed(emptyDigest)
+	return g.sets.satisfied(g.countPerSet((*replicaRead).countsTowardQuorum)) && !g.isResultConfirmed(emptyDigest)
 }
 
 // isResultConfirmed reports whether digest d may be returned as the result. Any replica can confirm

@@ -8,33 +8,33 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-func TestGetGoesPastAnIncompleteOwner(t *testing.T) {
-	lacks := func(g *Get, place int, full bool) []Action {
-		g.MarkStillStreaming(place)
-		return g.RecordReply(place, full, emptyDigest)
+func TestIncompleteOwnerCannotConfirmAbsence(t *testing.T) {
+	replyEmpty := func(g *Get, replica int, full bool) []Action {
+		g.MarkStillStreaming(replica)
+		return g.RecordReply(replica, full, emptyDigest)
 	}
 	start := func() *Get {
 		g := startGet(t, 3, 1, 3)
-		wantActions(t, "nothing at an incomplete owner", lacks(g, 0, true), Action{ReadFull, 1})
+		requireActions(t, "nothing at an incomplete owner", replyEmpty(g, 0, true), Action{ReadFull, 1})
 		return g
 	}
 	g := start()
-	g.RecordReply(1, true, old)
-	wantGet(t, g, Agreed, Count{Required: 1, Received: 2, Live: 3}, 0)
+	g.RecordReply(1, true, oldDigest)
+	requireGetState(t, g, ReadAgreed, Count{Required: 1, Received: 2, Live: 3}, 0)
 
 	g = start()
-	lacks(g, 1, true)
-	wantGet(t, g, Agreed, Count{Required: 1, Received: 2, Live: 3})
+	replyEmpty(g, 1, true)
+	requireGetState(t, g, ReadAgreed, Count{Required: 1, Received: 2, Live: 3})
 
 	g = startGet(t, 3, 1, 3)
 	g.MarkStillStreaming(0)
-	wantActions(t, "an item at an incomplete owner", g.RecordReply(0, true, old))
-	wantGet(t, g, Agreed, Count{Required: 1, Received: 1, Live: 3})
+	requireActions(t, "an item at an incomplete owner", g.RecordReply(0, true, oldDigest))
+	requireGetState(t, g, ReadAgreed, Count{Required: 1, Received: 1, Live: 3})
 
 	g = startGet(t, 3, 2, 3)
-	lacks(g, 0, true)
-	wantActions(t, "nothing at a majority", lacks(g, 1, false))
-	wantGet(t, g, Agreed, Count{Required: 2, Received: 2, Live: 3})
+	replyEmpty(g, 0, true)
+	requireActions(t, "nothing at a majority", replyEmpty(g, 1, false))
+	requireGetState(t, g, ReadAgreed, Count{Required: 2, Received: 2, Live: 3})
 }
 
 // TestIncompleteOwnersExhaustive checks reads while some owners are incomplete (still streaming
@@ -58,53 +58,53 @@ func TestIncompleteOwnersExhaustive(t *testing.T) {
 	}
 	for _, plan := range plans {
 		for incomplete := range ReplicaSet(1) << plan.NumOwners {
-			for _, held := range []causal.Digest{old, emptyDigest} {
+			for _, held := range []causal.Digest{oldDigest, emptyDigest} {
 				g := NewGet(plan)
 				g.Start()
-				w := incompleteWalk{t, incomplete, held, map[[4]getReplica]bool{}}
+				w := incompleteOwnerExplorer{t, incomplete, held, map[[4]replicaRead]bool{}}
 				w.visit(g, fmt.Sprintf("%+v, incomplete %b, held %v:", plan, incomplete, held))
 			}
 		}
 	}
 }
 
-type incompleteWalk struct {
+type incompleteOwnerExplorer struct {
 	t          *testing.T
 	incomplete ReplicaSet
-	held       causal.Digest // the digest held by complete owners
-	seen       map[[4]getReplica]bool
+	itemDigest causal.Digest // the digest held by complete owners
+	seen       map[[4]replicaRead]bool
 }
 
-func (w incompleteWalk) visit(g *Get, story string) {
-	var key [4]getReplica
+func (w incompleteOwnerExplorer) visit(g *Get, trace string) {
+	var key [4]replicaRead
 	if copy(key[:], g.replicas); w.seen[key] {
 		return
 	}
 	w.seen[key] = true
-	if wrong := w.violatedInvariant(g); wrong != "" {
-		w.t.Fatal(story, " ", wrong)
+	if violation := w.violatedInvariant(g); violation != "" {
+		w.t.Fatal(trace, " ", violation)
 	}
-	for place, p := range g.replicas {
-		if !p.reading || g.Verdict() != ReadPending {
+	for replica, p := range g.replicas {
+		if !p.readInFlight || g.Verdict() != ReadPending {
 			continue
 		}
-		then := func(what string, report func(*Get)) {
+		explore := func(what string, report func(*Get)) {
 			next := *g
 			next.replicas = slices.Clone(g.replicas)
 			report(&next)
-			w.visit(&next, fmt.Sprint(story, " ", place, " ", what))
+			w.visit(&next, fmt.Sprint(trace, " ", replica, " ", what))
 		}
-		then("fails", func(g *Get) { g.MarkReadFailed(place) })
-		then("is late", func(g *Get) { g.MarkSlow(place) })
-		then("answers", func(g *Get) {
-			held := w.held
-			if w.incomplete.Has(place) {
-				g.MarkStillStreaming(place)
+		explore("fails", func(g *Get) { g.MarkReadFailed(replica) })
+		explore("is late", func(g *Get) { g.MarkSlow(replica) })
+		explore("answers", func(g *Get) {
+			held := w.itemDigest
+			if w.incomplete.Has(replica) {
+				g.MarkStillStreaming(replica)
 			}
-			if w.incomplete.Has(place) || place >= g.plan.NumOwners {
+			if w.incomplete.Has(replica) || replica >= g.plan.NumOwners {
 				held = emptyDigest
 			}
-			g.RecordReply(place, p.lastReadKind == ReadFull, held)
+			g.RecordReply(replica, p.lastReadKind == ReadFull, held)
 		})
 	}
 }
@@ -112,32 +112,32 @@ func (w incompleteWalk) visit(g *Get, story string) {
 // violatedInvariant describes any violated invariant. A get may miss the item only if, in each set, a majority
 // of the owners lack it or all holders have failed. It may fail only if some set has too few
 // replicas left, or no owner.
-func (w incompleteWalk) violatedInvariant(g *Get) string {
-	mayMiss, mayLose := true, false
-	for _, side := range g.sets {
+func (w incompleteOwnerExplorer) violatedInvariant(g *Get) string {
+	mayMiss, mayFail := true, false
+	for _, ownerSet := range g.sets {
 		var left, owners, holders, lacking int
-		for place, p := range g.replicas {
-			if !side.Replicas.Has(place) || p.failed {
+		for replica, p := range g.replicas {
+			if !ownerSet.Replicas.Has(replica) || p.failed {
 				continue
 			}
-			if left++; place >= g.plan.NumOwners {
+			if left++; replica >= g.plan.NumOwners {
 				continue
 			}
-			if owners++; !w.incomplete.Has(place) {
+			if owners++; !w.incomplete.Has(replica) {
 				holders++
 			} else if p.answered {
 				lacking++
 			}
 		}
-		mayMiss = mayMiss && (lacking > side.N/2 || holders == 0)
-		mayLose = mayLose || left < side.QuorumSize || owners == 0
+		mayMiss = mayMiss && (lacking > ownerSet.N/2 || holders == 0)
+		mayFail = mayFail || left < ownerSet.QuorumSize || owners == 0
 	}
 	switch verdict := g.Verdict(); {
-	case verdict == Agreed && g.resultDigest != w.held && !mayMiss:
+	case verdict == ReadAgreed && g.resultDigest != w.itemDigest && !mayMiss:
 		return "the item is missed"
-	case verdict == ReadFailed && !mayLose:
+	case verdict == ReadFailed && !mayFail:
 		return "the read failed needlessly"
-	case verdict == ReadPending && !g.anyReplica(func(p *getReplica) bool { return p.reading }):
+	case verdict == ReadPending && !g.anyReplica(func(p *replicaRead) bool { return p.readInFlight }):
 		return "the read is pending with no request in flight"
 	}
 	return ""

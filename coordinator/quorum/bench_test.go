@@ -7,8 +7,8 @@ import "testing"
 
 func BenchmarkPut(b *testing.B) {
 	up := []bool{true, true, true, true, true, true}
-	benchmarkPut(b, "still", PutPlan{N: 3, W: 2, Up: up})
-	benchmarkPut(b, "moving", PutPlan{N: 4, OwnerSets: jointOwners{2, 1, 1}.jointOwnerSets(2, 2), Up: up})
+	benchmarkPut(b, "still", PutPlan{N: 3, W: 2, ReplicaUp: up})
+	benchmarkPut(b, "moving", PutPlan{N: 4, OwnerSets: jointOwners{2, 1, 1}.jointOwnerSets(2, 2), ReplicaUp: up})
 }
 
 func benchmarkPut(b *testing.B, name string, plan PutPlan) {
@@ -44,10 +44,10 @@ func benchmarkGet(b *testing.B, name string, plan GetPlan) {
 			}
 			g := NewGet(plan)
 			for _, a := range g.Start() {
-				g.RecordReply(a.Replica, a.Kind == ReadFull, newer)
+				g.RecordReply(a.Replica, a.Kind == ReadFull, newerDigest)
 				g.Verdict()
 			}
-			if g.Verdict() != Agreed || g.WorstSetProgress().Received != 2 {
+			if g.Verdict() != ReadAgreed || g.WorstSetProgress().Received != 2 {
 				b.Fatal(g.WorstSetProgress())
 			}
 		}

@@ -12,7 +12,7 @@ import (
 // consecutively, one datacenter after another.
 type datacenterSizes []int
 
-func (c datacenterSizes) owners() (n int) {
+func (c datacenterSizes) numOwners() (n int) {
 	for _, size := range c {
 		n += size
 	}
@@ -21,8 +21,8 @@ func (c datacenterSizes) owners() (n int) {
 
 // ownerSet returns the owner set of datacenter d, with a quorum size of need.
 func (c datacenterSizes) ownerSet(d, need int) OwnerSet {
-	before := c[:d].owners()
-	return OwnerSet{N: c[d], QuorumSize: need, MinHolders: need,
+	before := c[:d].numOwners()
+	return OwnerSet{N: c[d], QuorumSize: need, WriteBackQuorum: need,
 		Replicas: firstNReplicas(before+c[d]) &^ firstNReplicas(before)}
 }
 
@@ -46,11 +46,11 @@ func TestPutInDatacentersExhaustive(t *testing.T) {
 			plans = append(plans, []OwnerSet{c.majority(d)}, []OwnerSet{c.ownerSet(d, 1)})
 		}
 		for _, sides := range plans {
-			n := c.owners()
+			n := c.numOwners()
 			for acked := range firstNReplicas(n) + 1 {
 				for failed := range firstNReplicas(n) + 1 {
 					if acked&failed == 0 {
-						checkPutIn(t, n, sides, acked, failed)
+						checkPutVerdict(t, n, sides, acked, failed)
 					}
 				}
 			}
@@ -58,17 +58,17 @@ func TestPutInDatacentersExhaustive(t *testing.T) {
 	}
 }
 
-func checkPutIn(t *testing.T, n int, sides []OwnerSet, acked, failed ReplicaSet) {
+func checkPutVerdict(t *testing.T, n int, sides []OwnerSet, acked, failed ReplicaSet) {
 	t.Helper()
-	p := NewPut(PutPlan{N: n, OwnerSets: sides, Up: slices.Repeat([]bool{true}, n), Strict: true})
+	p := NewPut(PutPlan{N: n, OwnerSets: sides, ReplicaUp: slices.Repeat([]bool{true}, n), Strict: true})
 	if len(p.Start()) != n {
 		t.Fatalf("%v: sends to %v, want all owners", sides, p.Start())
 	}
-	for place := range n {
-		if acked.Has(place) {
-			p.Ack(place)
-		} else if failed.Has(place) {
-			p.MarkFailed(place)
+	for replica := range n {
+		if acked.Has(replica) {
+			p.Ack(replica)
+		} else if failed.Has(replica) {
+			p.MarkFailed(replica)
 		}
 	}
 	want, worst := PutSucceeded, 0
@@ -115,8 +115,8 @@ func TestDatacenterReadsSeeIntersectingWrites(t *testing.T) {
 		for d := range c {
 			c[d] = 1 + rng.IntN(3)
 		}
-		n := c.owners()
-		w := &rebalanceSim{t: t, rng: rng, seed: seed, move: jointOwners{both: n}, holds: make([]ReplicaSet, n), failing: 2 + rng.IntN(10)}
+		n := c.numOwners()
+		w := &rebalanceSim{t: t, rng: rng, seed: seed, ownerCounts: jointOwners{both: n}, writesByOwner: make([]ReplicaSet, n), failOneIn: 2 + rng.IntN(10)}
 		type seen struct {
 			writes ReplicaSet
 			by     []OwnerSet
@@ -124,24 +124,24 @@ func TestDatacenterReadsSeeIntersectingWrites(t *testing.T) {
 		var past []seen
 		for write := range 6 {
 			level := c.randomLevel(rng)
-			w.promised = 0
-			if w.put(write, level); w.promised != 0 {
-				past = append(past, seen{w.promised, level})
+			w.visibleWrites = 0
+			if w.put(write, level); w.visibleWrites != 0 {
+				past = append(past, seen{w.visibleWrites, level})
 			}
-			w.promised, level = 0, c.randomLevel(rng)
+			w.visibleWrites, level = 0, c.randomLevel(rng)
 			for _, s := range past {
 				if quorumsIntersect(n, s.by, level) {
-					w.promised |= s.writes
+					w.visibleWrites |= s.writes
 					promised++
 				}
 			}
-			before := w.done
-			if w.get(GetPlan{NumCandidates: n, NumOwners: n, OwnerSets: level}); w.done > before &&
+			before := w.numSucceeded
+			if w.get(GetPlan{NumCandidates: n, NumOwners: n, OwnerSets: level}); w.numSucceeded > before &&
 				level[0].QuorumSize > 1 {
-				past = append(past, seen{w.promised, level})
+				past = append(past, seen{w.visibleWrites, level})
 			}
 		}
-		done += w.done
+		done += w.numSucceeded
 	}
 	if done < int(seeds) || promised < int(seeds) {
 		t.Fatalf("too little coverage: %d requests succeeded in %d runs, %d intersections", done, seeds, promised)
@@ -163,7 +163,7 @@ func (c datacenterSizes) randomLevel(rng *rand.Rand) []OwnerSet {
 // TestWhichLevelsIntersect checks "Consistency across datacenters" in docs/concepts/guarantees.md.
 func TestWhichLevelsIntersect(t *testing.T) {
 	for _, c := range []datacenterSizes{{3, 3}, {2, 2}, {3, 2}, {1, 3}, {2, 2, 2}} {
-		n := c.owners()
+		n := c.numOwners()
 		quorum := []OwnerSet{{N: n, QuorumSize: n/2 + 1, Replicas: firstNReplicas(n)}}
 		for name, p := range map[string]struct {
 			w, r []OwnerSet

@@ -7,12 +7,12 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Kind is the type of message that a get sends to a replica.
-type Kind uint8
+// ActionKind is the type of message that a get sends to a replica.
+type ActionKind uint8
 
 const (
 	// ReadFull requests the item's state.
-	ReadFull Kind = iota
+	ReadFull ActionKind = iota
 	// ReadDigest requests only the digest of the state.
 	ReadDigest
 	// WriteBack is a blocking read repair: it sends the merged state, to be stored durably.
@@ -20,13 +20,13 @@ const (
 )
 
 // String returns the name of the kind.
-func (k Kind) String() string { return enumName(k, "read", "digest", "write-back") }
+func (k ActionKind) String() string { return enumName(k, "read", "digest", "write-back") }
 
 // Action instructs the caller to send a message to a replica. The caller reports the outcome of a
 // read with RecordReply or MarkReadFailed, and calls MarkSlow if neither happens in time. It
 // reports the outcome of a write-back with MarkWriteBackAcked or MarkWriteBackFailed.
 type Action struct {
-	Kind    Kind
+	Kind    ActionKind
 	Replica int // index of the receiver among the get's candidates (see GetPlan)
 }
 
@@ -51,20 +51,20 @@ type GetPlan struct {
 // ShouldReject returns the quorum counts and reports whether the get must be rejected because there
 // are too few candidates to reach R.
 func (p GetPlan) ShouldReject() (Count, bool) {
-	_, count := p.worstSet()
+	_, count := p.worstSetAndCount()
 	return count, count.Live < count.Required
 }
 
 // WorstSet returns the index in OwnerSets of the group of owners that is farthest from its quorum.
 // ShouldReject returns the counts of that group.
 func (p GetPlan) WorstSet() int {
-	set, _ := p.worstSet()
+	set, _ := p.worstSetAndCount()
 	return set
 }
 
-// worstSet returns the index and counts of the group of owners that is farthest from its quorum
+// worstSetAndCount returns the index and counts of the group of owners that is farthest from its quorum
 // before any replica has answered.
-func (p GetPlan) worstSet() (int, Count) {
+func (p GetPlan) worstSetAndCount() (int, Count) {
 	s := p.ownerSets()
 	return s.farthestFromQuorum(func(set int) Count {
 		return Count{Required: s[set].QuorumSize, Live: bits.OnesCount64(uint64(s[set].Replicas))}
@@ -80,37 +80,37 @@ func (p GetPlan) ownerSets() ownerSets {
 // Get is the state machine of one quorum read. GetVerdict describes its states.
 type Get struct {
 	plan             GetPlan
-	sets             ownerSets    // groups of replicas that must each reach a quorum
-	replicas         []getReplica // progress of each replica that the get may contact
+	sets             ownerSets     // groups of replicas that must each reach a quorum
+	replicas         []replicaRead // progress of each replica that the get may contact
 	verdict          GetVerdict
 	writeBackStarted bool          // the read repair has begun; see StartWriteBack
 	resultDigest     causal.Digest // digest of the result; set once replicas agree or by StartWriteBack
 }
 
-// getReplica tracks the messages to and from one replica that a get may contact.
-type getReplica struct {
-	asked           bool // a read was sent at some point
-	reading         bool // a read is in flight
-	lastReadKind    Kind // kind of the last read
-	slow            bool // the read in flight is overdue
-	hasSubstitute   bool // another candidate was contacted because this one was slow or failed
+// replicaRead tracks the messages to and from one replica that a get may contact.
+type replicaRead struct {
+	readSent        bool       // a read was sent at some point
+	readInFlight    bool       // a read is in flight
+	lastReadKind    ActionKind // kind of the last read
+	slow            bool       // the read in flight is overdue
+	hasSubstitute   bool       // another candidate was contacted because this one was slow or failed
 	answered        bool
 	digest          causal.Digest // digest in the latest answer
 	hasFullState    bool          // the latest answer included the state
 	failed          bool          // a read or write-back failed, so the answer does not count
-	hasResult       bool          // the replica is known to store the state that the get returns
+	storesResult    bool          // the replica is known to store the state that the get returns
 	writeBackStatus writeStatus   // progress of the read repair sent to this replica
 
 	stillStreaming bool // the replica is an owner that is still receiving its data
 }
 
 // countsTowardQuorum reports whether the replica's answer counts toward the quorum.
-func (p *getReplica) countsTowardQuorum() bool { return p.answered && !p.failed }
+func (p *replicaRead) countsTowardQuorum() bool { return p.answered && !p.failed }
 
 // NewGet returns the state machine for a plan. The plan's ShouldReject method must have returned
 // false.
 func NewGet(plan GetPlan) *Get {
-	return &Get{plan: plan, sets: plan.ownerSets(), replicas: make([]getReplica, max(0, plan.NumCandidates))}
+	return &Get{plan: plan, sets: plan.ownerSets(), replicas: make([]replicaRead, max(0, plan.NumCandidates))}
 }
 
 // Start returns the initial reads. It chooses as few owners as it can while including R from each
@@ -121,7 +121,7 @@ func (g *Get) Start() []Action {
 	kind, chosen := ReadFull, g.initialReplicas()
 	for replica := range g.replicas {
 		if chosen.Has(replica) {
-			actions = append(actions, g.read(replica, kind))
+			actions = append(actions, g.startRead(replica, kind))
 			kind = ReadDigest
 		}
 	}
@@ -151,7 +151,7 @@ func (g *Get) initialReplicas() (chosen ReplicaSet) {
 func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 	best, bestScore := -1, 0
 	for replica := range g.replicas {
-		if g.replicas[replica].asked || excluded.Has(replica) {
+		if g.replicas[replica].readSent || excluded.Has(replica) {
 			continue
 		}
 		score := g.sets.numContaining(wanted, replica)
@@ -175,37 +175,37 @@ func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 // replica holds that result.
 func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action {
 	p := g.replica(replica)
-	if p == nil || p.asked && !p.reading {
+	if p == nil || p.readSent && !p.readInFlight {
 		return nil
 	}
-	if p.reading && p.lastReadKind == ReadFull && !full {
+	if p.readInFlight && p.lastReadKind == ReadFull && !full {
 		return g.MarkReadFailed(replica)
 	}
-	p.asked, p.reading, p.slow = true, false, false
+	p.readSent, p.readInFlight, p.slow = true, false, false
 	p.answered, p.digest, p.hasFullState = true, digest, full
 	if g.hasResultDigest() {
-		p.hasResult = p.hasResult || digest == g.resultDigest
+		p.storesResult = p.storesResult || digest == g.resultDigest
 		g.advanceWriteBack()
 		return nil
 	}
 	g.updateVerdict()
-	return append(g.fetchStates(), g.requestAbsenceConfirmation()...)
+	return append(g.requestMissingStates(), g.requestAbsenceConfirmation()...)
 }
 
 // MarkReadFailed reports that a read failed. The replica no longer counts, even if it returned a
 // digest earlier, because its state cannot be fetched. The next candidate replaces it.
 func (g *Get) MarkReadFailed(replica int) []Action {
 	p := g.replica(replica)
-	if p == nil || !p.reading {
+	if p == nil || !p.readInFlight {
 		return nil
 	}
-	p.reading, p.slow = false, false
+	p.readInFlight, p.slow = false, false
 	if p.writeBackStatus == writeInFlight {
 		return nil // a write-back is in flight, and its outcome takes precedence
 	}
 	p.failed = true
 	g.updateVerdict()
-	actions := append(g.fetchStates(), g.contactSubstitute(replica, p.lastReadKind)...)
+	actions := append(g.requestMissingStates(), g.contactSubstitute(replica, p.lastReadKind)...)
 	return append(actions, g.requestAbsenceConfirmation()...)
 }
 
@@ -215,11 +215,11 @@ func (g *Get) MarkReadFailed(replica int) []Action {
 // once per slow replica, and is a full read if no state has arrived yet.
 func (g *Get) MarkSlow(replica int) []Action {
 	p := g.replica(replica)
-	if p == nil || !p.reading || p.slow {
+	if p == nil || !p.readInFlight || p.slow {
 		return nil
 	}
 	p.slow = true
-	if actions := g.fetchStates(); len(actions) > 0 {
+	if actions := g.requestMissingStates(); len(actions) > 0 {
 		return actions
 	}
 	return append(g.contactSubstitute(replica, ReadFull), g.requestAbsenceConfirmation()...)
@@ -231,7 +231,7 @@ func (g *Get) MarkSlow(replica int) []Action {
 // If the original replica had returned a digest, its state is still needed, so the first substitute
 // gets a full read. Otherwise that substitute gets a digest read if any full state has arrived, and
 // a read of the given kind if none has.
-func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
+func (g *Get) contactSubstitute(replica int, kind ActionKind) []Action {
 	p := &g.replicas[replica]
 	wanted := g.sets.containing(replica)
 	next := g.nextCandidate(wanted, 0)
@@ -242,12 +242,12 @@ func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 	switch {
 	case p.answered:
 		kind = ReadFull
-	case g.anyReplica(func(p *getReplica) bool { return p.hasFullState }):
+	case g.anyReplica(func(p *replicaRead) bool { return p.hasFullState }):
 		kind = ReadDigest
 	}
-	actions := []Action{g.read(next, kind)}
+	actions := []Action{g.startRead(next, kind)}
 	if next = g.nextCandidate(wanted&^g.sets.containing(next), 0); next >= 0 {
-		actions = append(actions, g.read(next, ReadDigest))
+		actions = append(actions, g.startRead(next, ReadDigest))
 	}
 	return actions
 }
@@ -256,33 +256,33 @@ func (g *Get) contactSubstitute(replica int, kind Kind) []Action {
 // not confirmed that it does not exist. It returns a full read for the next uncontacted replica,
 // unless a read that is not yet overdue is in flight.
 func (g *Get) requestAbsenceConfirmation() []Action {
-	next := slices.IndexFunc(g.replicas, func(p getReplica) bool { return !p.asked })
+	next := slices.IndexFunc(g.replicas, func(p replicaRead) bool { return !p.readSent })
 	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedEmptyQuorum() ||
-		g.anyReplica(func(p *getReplica) bool { return p.reading && !p.slow }) {
+		g.anyReplica(func(p *replicaRead) bool { return p.readInFlight && !p.slow }) {
 		return nil
 	}
-	return []Action{g.read(next, ReadFull)}
+	return []Action{g.startRead(next, ReadFull)}
 }
 
-// read marks a read of the replica as in flight, and returns the action that sends it.
-func (g *Get) read(replica int, kind Kind) Action {
+// startRead marks a read of the replica as in flight, and returns the action that sends it.
+func (g *Get) startRead(replica int, kind ActionKind) Action {
 	p := &g.replicas[replica]
-	p.asked, p.reading, p.slow, p.lastReadKind = true, true, false, kind
+	p.readSent, p.readInFlight, p.slow, p.lastReadKind = true, true, false, kind
 	return Action{Kind: kind, Replica: replica}
 }
 
-// fetchStates returns full reads for the digests whose states are still unknown. It does nothing
+// requestMissingStates returns full reads for the digests whose states are still unknown. It does nothing
 // until R replicas of each owner set have answered. It asks one replica per digest, and another if
 // that replica is slow.
-func (g *Get) fetchStates() []Action {
-	if g.verdict != ReadPending || !g.sets.satisfied(g.countPerSet((*getReplica).countsTowardQuorum)) {
+func (g *Get) requestMissingStates() []Action {
+	if g.verdict != ReadPending || !g.sets.satisfied(g.countPerSet((*replicaRead).countsTowardQuorum)) {
 		return nil
 	}
 	var actions []Action
 	for replica := range g.replicas {
 		p := &g.replicas[replica]
-		if p.countsTowardQuorum() && !p.reading && !g.haveState(p.digest) && !g.isFetchingState(p.digest) {
-			actions = append(actions, g.read(replica, ReadFull))
+		if p.countsTowardQuorum() && !p.readInFlight && !g.hasStateForDigest(p.digest) && !g.isFetchingState(p.digest) {
+			actions = append(actions, g.startRead(replica, ReadFull))
 		}
 	}
 	return actions
@@ -291,12 +291,12 @@ func (g *Get) fetchStates() []Action {
 // isFetchingState reports whether a state with digest d is being fetched from a replica that is not
 // slow.
 func (g *Get) isFetchingState(d causal.Digest) bool {
-	return g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest == d && p.reading && !p.slow })
+	return g.anyReplica(func(p *replicaRead) bool { return p.countsTowardQuorum() && p.digest == d && p.readInFlight && !p.slow })
 }
 
-// haveState reports whether the caller has received a state with digest d.
-func (g *Get) haveState(d causal.Digest) bool {
-	return g.anyReplica(func(p *getReplica) bool { return p.countsTowardQuorum() && p.digest == d && p.hasFullState })
+// hasStateForDigest reports whether the caller has received a state with digest d.
+func (g *Get) hasStateForDigest(d causal.Digest) bool {
+	return g.anyReplica(func(p *replicaRead) bool { return p.countsTowardQuorum() && p.digest == d && p.hasFullState })
 }
 
 // updateVerdict decides the outcome of a pending read, if the answers allow it. Any R matching
@@ -315,36 +315,36 @@ func (g *Get) updateVerdict() {
 	found := false
 	for i := range g.replicas {
 		p := &g.replicas[i]
-		if !p.countsTowardQuorum() || !g.haveState(p.digest) {
+		if !p.countsTowardQuorum() || !g.hasStateForDigest(p.digest) {
 			continue
 		}
 		g.sets.countReplica(&usable, i)
 		found = found || p.digest != emptyDigest
-		matching := g.countPerSet(func(q *getReplica) bool { return q.countsTowardQuorum() && q.digest == p.digest })
+		matching := g.countPerSet(func(q *replicaRead) bool { return q.countsTowardQuorum() && q.digest == p.digest })
 		if g.sets.satisfied(matching) && g.isResultConfirmed(p.digest) {
-			g.verdict, g.resultDigest = Agreed, p.digest
+			g.verdict, g.resultDigest = ReadAgreed, p.digest
 			g.markResultHolders()
 			return
 		}
 	}
 	switch {
 	case g.sets.satisfied(usable) && found:
-		g.verdict = Conflict
-	case !g.sets.satisfied(g.countPerSet(func(p *getReplica) bool { return !p.failed })):
+		g.verdict = ReadDigestMismatch
+	case !g.sets.satisfied(g.countPerSet(func(p *replicaRead) bool { return !p.failed })):
 		g.verdict = ReadFailed
-	case g.hasUnconfirmedEmptyQuorum() && !g.anyReplica(func(p *getReplica) bool { return p.reading || !p.asked }):
+	case g.hasUnconfirmedEmptyQuorum() && !g.anyReplica(func(p *replicaRead) bool { return p.readInFlight || !p.readSent }):
 		g.verdict = ReadFailed
 	}
 }
 
 // hasResultDigest reports whether there is a result to compare digests with.
-func (g *Get) hasResultDigest() bool { return g.verdict == Agreed || g.writeBackStarted }
+func (g *Get) hasResultDigest() bool { return g.verdict == ReadAgreed || g.writeBackStarted }
 
 // markResultHolders records which replicas answered with the digest of the result.
 func (g *Get) markResultHolders() {
 	for i := range g.replicas {
 		p := &g.replicas[i]
-		p.hasResult = p.countsTowardQuorum() && p.digest == g.resultDigest
+		p.storesResult = p.countsTowardQuorum() && p.digest == g.resultDigest
 	}
 }
 
@@ -355,8 +355,8 @@ func (g *Get) IsPartOfResult(replica int) bool {
 	if p == nil {
 		return false
 	}
-	if g.verdict == Agreed {
-		return p.hasResult
+	if g.verdict == ReadAgreed {
+		return p.storesResult
 	}
 	return p.countsTowardQuorum()
 }
@@ -382,7 +382,7 @@ func (g *Get) WorstSet() int {
 func (g *Get) ProgressForSet(set int) Count {
 	count := Count{Required: g.sets[set].QuorumSize}
 	if g.writeBackStarted {
-		count.Required = g.sets[set].minHolders()
+		count.Required = g.sets[set].effectiveWriteBackQuorum()
 	}
 	for i := range g.replicas {
 		if !g.sets[set].Replicas.Has(i) {
@@ -391,7 +391,7 @@ func (g *Get) ProgressForSet(set int) Count {
 		p := &g.replicas[i]
 		received := p.countsTowardQuorum()
 		if g.writeBackStarted {
-			received = p.hasResult
+			received = p.storesResult
 		}
 		if received {
 			count.Received++
@@ -412,7 +412,7 @@ func (g *Get) ProgressForSet(set int) Count {
 func (g *Get) StaleReplicas() []int {
 	var stale []int
 	for replica, p := range g.replicas {
-		if g.hasResultDigest() && p.answered && !p.hasResult && p.writeBackStatus == writeNotSent {
+		if g.hasResultDigest() && p.answered && !p.storesResult && p.writeBackStatus == writeNotSent {
 			stale = append(stale, replica)
 		}
 	}
@@ -420,14 +420,14 @@ func (g *Get) StaleReplicas() []int {
 }
 
 // replica returns the progress of the replica at an index, or nil if the index is out of range.
-func (g *Get) replica(replica int) *getReplica {
+func (g *Get) replica(replica int) *replicaRead {
 	if replica < 0 || replica >= len(g.replicas) {
 		return nil
 	}
 	return &g.replicas[replica]
 }
 
-func (g *Get) anyReplica(f func(*getReplica) bool) bool {
+func (g *Get) anyReplica(f func(*replicaRead) bool) bool {
 	for i := range g.replicas {
 		if f(&g.replicas[i]) {
 			return true
@@ -437,7 +437,7 @@ func (g *Get) anyReplica(f func(*getReplica) bool) bool {
 }
 
 // countPerSet counts, per owner set, the replicas for which f returns true.
-func (g *Get) countPerSet(f func(*getReplica) bool) (n ownerSetCounts) {
+func (g *Get) countPerSet(f func(*replicaRead) bool) (n ownerSetCounts) {
 	for i := range g.replicas {
 		if f(&g.replicas[i]) {
 			g.sets.countReplica(&n, i)

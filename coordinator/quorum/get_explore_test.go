@@ -12,17 +12,17 @@ import (
 // getBounds limits the state space of one exploration.
 type getBounds struct {
 	n             int
-	digests       int  // maximum number of distinct digests at one time
-	late          int  // reads that may be late
-	failures      int  // reads and write-backs that may fail
-	after         bool // continue exploring after the verdict
+	maxDigests    int  // maximum number of distinct digests at one time
+	maxSlow       int  // reads that may be late
+	maxFailures   int  // reads and write-backs that may fail
+	pastVerdict   bool // continue exploring after the verdict
 	unusualEvents bool // include unsolicited states, and replies between Conflict and write-back
 	noReduction   bool // disable the state reduction of keyOfGet
 }
 
 // TestGetExhaustive explores, within bounds, every order of answers, failures, timeouts and
 // write-backs, for every R, every number of candidates up to N and every choice of digests. It
-// checks each step against getHistory, a model that knows only the messages and reported events.
+// checks each step against getModel, a model that knows only the messages and reported events.
 // Histories that reach the same state are explored once.
 //
 // A rejection is an immediate Fail, a lost message is Slow and then Fail, and a late answer is Slow
@@ -37,28 +37,28 @@ type getBounds struct {
 // and fewer faults. With -short, the longer explorations are skipped.
 func TestGetExhaustive(t *testing.T) {
 	bounds := []getBounds{
-		{n: 1, digests: 2, late: unlimited, failures: unlimited, after: true, unusualEvents: true, noReduction: true},
-		{n: 2, digests: 2, late: unlimited, failures: unlimited, after: true, unusualEvents: true, noReduction: true},
-		{n: 3, digests: 3, late: unlimited, failures: unlimited, after: true, unusualEvents: true, noReduction: true},
-		{n: 4, digests: 2, late: unlimited, failures: unlimited, after: true},
-		{n: 5, digests: 2, late: 0, failures: unlimited, after: true},
+		{n: 1, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true, noReduction: true},
+		{n: 2, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true, noReduction: true},
+		{n: 3, maxDigests: 3, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true, noReduction: true},
+		{n: 4, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true},
+		{n: 5, maxDigests: 2, maxSlow: 0, maxFailures: unlimited, pastVerdict: true},
 	}
 	switch {
 	case *exhaustive:
 		bounds = []getBounds{
-			{n: 4, digests: 4, late: unlimited, failures: unlimited, after: true, unusualEvents: true},
-			{n: 4, digests: 2, late: unlimited, failures: unlimited, after: true, noReduction: true},
-			{n: 5, digests: 2, late: unlimited, failures: unlimited, after: true},
-			{n: 5, digests: 3, late: 1, failures: 1, after: true},
-			{n: 5, digests: 3, late: 0, failures: unlimited, after: true},
-			{n: 5, digests: 5, late: 0, failures: 0, after: true},
+			{n: 4, maxDigests: 4, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true},
+			{n: 4, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, noReduction: true},
+			{n: 5, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true},
+			{n: 5, maxDigests: 3, maxSlow: 1, maxFailures: 1, pastVerdict: true},
+			{n: 5, maxDigests: 3, maxSlow: 0, maxFailures: unlimited, pastVerdict: true},
+			{n: 5, maxDigests: 5, maxSlow: 0, maxFailures: 0, pastVerdict: true},
 		}
 	case testing.Short():
-		bounds[3].late = 0
+		bounds[3].maxSlow = 0
 	default:
 		bounds = append(bounds,
-			getBounds{n: 4, digests: 3, late: unlimited, failures: unlimited, after: true},
-			getBounds{n: 5, digests: 2, late: 2, failures: 1, after: true},
+			getBounds{n: 4, maxDigests: 3, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true},
+			getBounds{n: 5, maxDigests: 2, maxSlow: 2, maxFailures: 1, pastVerdict: true},
 		)
 	}
 	for _, b := range bounds {
@@ -91,25 +91,25 @@ func spendBudget(left int) int {
 func exploreGet(t *testing.T, b getBounds, plan GetPlan) int {
 	t.Helper()
 	count, refused := plan.ShouldReject()
-	want := (getHistory{plan: plan}).count(make([]replicaFacts, plan.NumCandidates))
+	want := (getModel{plan: plan}).worstSetProgress(make([]replicaFacts, plan.NumCandidates))
 	if count != want || refused != (want.Live < want.Required) {
 		t.Fatalf("%+v: refusal %+v, %v", plan, count, refused)
 	}
 	if refused {
 		return 0
 	}
-	e := &getExplorer{t: t, bounds: b, seen: map[getKey]bool{}}
+	e := &getExplorer{t: t, bounds: b, canSucceed: map[getStateKey]bool{}}
 	g := NewGet(plan)
 	ev := getEvent{kind: "start", actions: g.Start()}
-	checkStart(t, plan, ev.actions)
-	e.visit(g, getHistory{plan: plan, events: []getEvent{ev}, quorums: plan.quorums()}, b.late, b.failures)
-	return len(e.seen)
+	checkInitialReads(t, plan, ev.actions)
+	e.visit(g, getModel{plan: plan, events: []getEvent{ev}, quorums: plan.quorums()}, b.maxSlow, b.maxFailures)
+	return len(e.canSucceed)
 }
 
-// checkStart checks that the initial reads go to the best set of replicas that has R in each owner
+// checkInitialReads checks that the initial reads go to the best set of replicas that has R in each owner
 // set. The best set fills the most quorum slots with owners; ties go to fewer fallbacks, then to
 // fewer replicas. With one owner set, it must be the first R candidates.
-func checkStart(t *testing.T, plan GetPlan, actions []Action) {
+func checkInitialReads(t *testing.T, plan GetPlan, actions []Action) {
 	t.Helper()
 	cost := func(set ReplicaSet) int {
 		owners := set & firstNReplicas(plan.NumOwners)
@@ -142,81 +142,81 @@ func (p GetPlan) specOwnerSets() []OwnerSet {
 }
 
 type getExplorer struct {
-	t      *testing.T
-	bounds getBounds
-	seen   map[getKey]bool // whether the get can still succeed from there
+	t          *testing.T
+	bounds     getBounds
+	canSucceed map[getStateKey]bool // whether the get can still succeed from there
 }
 
-// getKey identifies an explored state. It holds everything that determines the future behavior of
+// getStateKey identifies an explored state. It holds everything that determines the future behavior of
 // the get and of the model.
-type getKey struct {
-	places         [5]getReplica
-	facts          [5]replicaFacts
-	state          specState
-	late, failures int
+type getStateKey struct {
+	replicas                  [5]replicaRead
+	facts                     [5]replicaFacts
+	state                     specState
+	slowBudget, failureBudget int
 }
 
 // keyOfGet reduces the state space by clearing fields that can no longer affect behavior: a failed
 // replica's last reply, the kind of a read that is no longer in flight, substitutions once there is
 // a verdict, and digests once there is a result.
-func keyOfGet(g *Get, state specState, facts []replicaFacts) getKey {
-	k := getKey{state: state}
-	copy(k.places[:], g.replicas)
+func keyOfGet(g *Get, state specState, facts []replicaFacts) getStateKey {
+	k := getStateKey{state: state}
+	copy(k.replicas[:], g.replicas)
 	copy(k.facts[:], facts)
 	if state.hasResult() {
 		k.state.result = causal.Digest{}
 	}
 	for i := range facts {
-		p, f := &k.places[i], &k.facts[i]
+		p, f := &k.replicas[i], &k.facts[i]
 		if !f.reading {
 			p.lastReadKind, f.kind = 0, 0
 		}
-		if f.out || state.verdict != ReadPending {
-			p.hasSubstitute, f.replaced = false, false
+		if f.failed || state.verdict != ReadPending {
+			p.hasSubstitute, f.hasSubstitute = false, false
 		}
-		if f.out || state.hasResult() {
+		if f.failed || state.hasResult() {
 			p.digest, f.digest = causal.Digest{}, causal.Digest{}
-			p.hasFullState, f.full = false, false
+			p.hasFullState, f.hasFullState = false, false
 		}
 	}
 	return k
 }
 
-func (e *getExplorer) visit(g *Get, h getHistory, late, failures int) bool {
+func (e *getExplorer) visit(g *Get, h getModel, late, failures int) bool {
 	facts := h.facts()
 	key := keyOfGet(g, h.state, facts)
 	if e.bounds.noReduction {
-		key = getKey{state: h.state}
-		copy(key.places[:], g.replicas)
+		key = getStateKey{state: h.state}
+		copy(key.replicas[:], g.replicas)
 		copy(key.facts[:], facts)
 	}
-	key.late, key.failures = late, failures
-	if winnable, ok := e.seen[key]; ok {
-		return winnable
+	key.slowBudget, key.failureBudget = late, failures
+	if canSucceed, ok := e.canSucceed[key]; ok {
+		return canSucceed
 	}
 	e.check(g, h, facts)
-	winnable := g.Verdict() == Agreed || g.Verdict() == WrittenBack
-	if e.bounds.after || !winnable && g.Verdict() != ReadFailed {
-		for _, ev := range e.next(h, facts, late, failures) {
-			winnable = e.step(g, h, facts, ev, late, failures) || winnable
+	canSucceed := g.Verdict() == ReadAgreed || g.Verdict() == ReadWrittenBack
+	if e.bounds.pastVerdict || !canSucceed && g.Verdict() != ReadFailed {
+		for _, ev := range e.possibleEvents(h, facts, late, failures) {
+			canSucceed = e.step(g, h, facts, ev, late, failures) || canSucceed
 		}
 		// The verdict must be ReadFailed exactly when the get can no longer succeed. The exception
 		// is a write-back with too few replicas left: the get fails only after it has merged the
 		// states and sent the result to the reachable replicas.
-		early := g.Verdict() == Conflict && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
+		early := g.Verdict() == ReadDigestMismatch && !g.WriteBackStarted() || g.Verdict() == ReadPending &&
 			h.plan.needsImpossibleWriteBack(facts)
-		if lost := g.Verdict() == ReadFailed; lost == winnable && !early {
-			e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, g.Verdict(), winnable)
+		if lost := g.Verdict() == ReadFailed; lost == canSucceed && !early {
+			e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, g.Verdict(), canSucceed)
 		}
 	}
-	e.seen[key] = winnable
-	return winnable
+	e.canSucceed[key] = canSucceed
+	return canSucceed
 }
 
-// next returns the events that are possible in this state.
-func (e *getExplorer) next(h getHistory, facts []replicaFacts, late, failures int) []getEvent {
+// possibleEvents returns the events that are possible in this state.
+func (e *getExplorer) possibleEvents(h getModel, facts []replicaFacts, late, failures int) []getEvent {
 	var events []getEvent
-	if h.state.verdict == Conflict && !h.state.joined {
+	if h.state.verdict == ReadDigestMismatch && !h.state.writeBackStarted {
 		for _, d := range e.candidateDigests(h, facts, len(facts)+1) { // the last is a digest that no replica holds
 			events = append(events, getEvent{kind: "join", digest: d})
 		}
@@ -224,25 +224,25 @@ func (e *getExplorer) next(h getHistory, facts []replicaFacts, late, failures in
 			return events
 		}
 	}
-	for place, f := range facts {
-		if f.reading || e.bounds.unusualEvents && !f.asked {
-			for _, d := range e.candidateDigests(h, facts, e.bounds.digests) {
-				events = append(events, getEvent{kind: "replied", place: place, full: f.kind == ReadFull, digest: d})
+	for replica, f := range facts {
+		if f.reading || e.bounds.unusualEvents && !f.readSent {
+			for _, d := range e.candidateDigests(h, facts, e.bounds.maxDigests) {
+				events = append(events, getEvent{kind: "replied", replica: replica, full: f.kind == ReadFull, digest: d})
 				if e.bounds.unusualEvents && f.kind == ReadDigest {
-					events = append(events, getEvent{kind: "replied", place: place, full: true, digest: d})
+					events = append(events, getEvent{kind: "replied", replica: replica, full: true, digest: d})
 				}
 			}
 		}
-		if f.reading && !f.late && late > 0 {
-			events = append(events, getEvent{kind: "slow", place: place})
+		if f.reading && !f.slow && late > 0 {
+			events = append(events, getEvent{kind: "slow", replica: replica})
 		}
 		if f.reading && failures > 0 {
-			events = append(events, getEvent{kind: "fail", place: place})
+			events = append(events, getEvent{kind: "fail", replica: replica})
 		}
 		if f.writing {
-			events = append(events, getEvent{kind: "wrote", place: place})
+			events = append(events, getEvent{kind: "wrote", replica: replica})
 			if failures > 0 {
-				events = append(events, getEvent{kind: "write failed", place: place})
+				events = append(events, getEvent{kind: "write failed", replica: replica})
 			}
 		}
 	}
@@ -253,14 +253,14 @@ func (e *getExplorer) next(h getHistory, facts []replicaFacts, late, failures in
 // one if the bound allows. Digests are only compared for equality, so one new digest represents all
 // others. The exception is the empty digest in plans with fallbacks, which is included for as long
 // as it can affect the verdict.
-func (e *getExplorer) candidateDigests(h getHistory, facts []replicaFacts, bound int) []causal.Digest {
+func (e *getExplorer) candidateDigests(h getModel, facts []replicaFacts, bound int) []causal.Digest {
 	state := h.state
 	var digests []causal.Digest
 	if state.hasResult() {
 		digests = append(digests, state.result)
 	}
 	for _, f := range facts {
-		if f.votes() && !state.hasResult() && !slices.Contains(digests, f.digest) {
+		if f.countsForQuorum() && !state.hasResult() && !slices.Contains(digests, f.digest) {
 			digests = append(digests, f.digest)
 		}
 	}
@@ -280,24 +280,24 @@ func (e *getExplorer) candidateDigests(h getHistory, facts []replicaFacts, bound
 
 func digest(d int) causal.Digest { return causal.Digest{byte(d + 1)} }
 
-func (e *getExplorer) step(g *Get, h getHistory, facts []replicaFacts, ev getEvent, late, failures int) bool {
+func (e *getExplorer) step(g *Get, h getModel, facts []replicaFacts, ev getEvent, late, failures int) bool {
 	next := *g
 	next.replicas = slices.Clone(g.replicas)
 	switch ev.kind {
 	case "replied":
-		ev.actions = next.RecordReply(ev.place, ev.full, ev.digest)
+		ev.actions = next.RecordReply(ev.replica, ev.full, ev.digest)
 	case "slow":
-		ev.actions = next.MarkSlow(ev.place)
+		ev.actions = next.MarkSlow(ev.replica)
 		late = spendBudget(late)
 	case "fail":
-		ev.actions = next.MarkReadFailed(ev.place)
+		ev.actions = next.MarkReadFailed(ev.replica)
 		failures = spendBudget(failures)
 	case "join":
 		ev.actions = next.StartWriteBack(ev.digest)
 	case "wrote":
-		ev.actions = next.MarkWriteBackAcked(ev.place)
+		ev.actions = next.MarkWriteBackAcked(ev.replica)
 	case "write failed":
-		ev.actions = next.MarkWriteBackFailed(ev.place)
+		ev.actions = next.MarkWriteBackFailed(ev.replica)
 		failures = spendBudget(failures)
 	}
 	after := h.withEvent(ev)
@@ -306,24 +306,24 @@ func (e *getExplorer) step(g *Get, h getHistory, facts []replicaFacts, ev getEve
 }
 
 // check compares the get's observable state with the model.
-func (e *getExplorer) check(g *Get, h getHistory, facts []replicaFacts) {
-	if g.Verdict() != h.state.verdict || g.WriteBackStarted() != h.state.joined {
+func (e *getExplorer) check(g *Get, h getModel, facts []replicaFacts) {
+	if g.Verdict() != h.state.verdict || g.WriteBackStarted() != h.state.writeBackStarted {
 		e.t.Fatalf("%v: %v, joined %v, want %+v", h, g.Verdict(), g.WriteBackStarted(), h.state)
 	}
-	if count := h.count(facts); g.WorstSetProgress() != count {
+	if count := h.worstSetProgress(facts); g.WorstSetProgress() != count {
 		e.t.Fatalf("%v: %+v, want %+v", h, g.WorstSetProgress(), count)
 	}
-	if behind := h.specStaleReplicas(facts); !slices.Equal(g.StaleReplicas(), behind) {
-		e.t.Fatalf("%v: stale replicas %v, want %v", h, g.StaleReplicas(), behind)
+	if stale := h.specStaleReplicas(facts); !slices.Equal(g.StaleReplicas(), stale) {
+		e.t.Fatalf("%v: stale replicas %v, want %v", h, g.StaleReplicas(), stale)
 	}
 	reading, writing := 0, 0
-	for place, f := range facts {
-		counts := f.votes()
-		if g.Verdict() == Agreed {
-			counts = f.holds
+	for replica, f := range facts {
+		counts := f.countsForQuorum()
+		if g.Verdict() == ReadAgreed {
+			counts = f.holdsResult
 		}
-		if g.IsPartOfResult(place) != counts {
-			e.t.Fatalf("%v: IsPartOfResult(%d) = %v", h, place, g.IsPartOfResult(place))
+		if g.IsPartOfResult(replica) != counts {
+			e.t.Fatalf("%v: IsPartOfResult(%d) = %v", h, replica, g.IsPartOfResult(replica))
 		}
 		if f.reading {
 			reading++
@@ -332,33 +332,33 @@ func (e *getExplorer) check(g *Get, h getHistory, facts []replicaFacts) {
 			writing++
 		}
 	}
-	if g.Verdict() == ReadPending && reading == 0 || g.Verdict() == Conflict && g.WriteBackStarted() && writing == 0 {
+	if g.Verdict() == ReadPending && reading == 0 || g.Verdict() == ReadDigestMismatch && g.WriteBackStarted() && writing == 0 {
 		e.t.Fatalf("%v: pending with no request in flight", h)
 	}
-	e.checkIdle(g, h, facts)
+	e.checkSpuriousEvents(g, h, facts)
 }
 
-// checkIdle checks that events for which the get is not waiting have no effect.
-func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []replicaFacts) {
+// checkSpuriousEvents checks that events for which the get is not waiting have no effect.
+func (e *getExplorer) checkSpuriousEvents(g *Get, h getModel, facts []replicaFacts) {
 	before := slices.Clone(g.replicas)
 	verdict := g.Verdict()
-	for place := -1; place <= len(facts); place++ {
-		inside := place >= 0 && place < len(facts)
+	for replica := -1; replica <= len(facts); replica++ {
+		inside := replica >= 0 && replica < len(facts)
 		var actions []Action
-		if !inside || !facts[place].reading {
-			actions = append(g.MarkReadFailed(place), g.MarkSlow(place)...)
-			if !inside || facts[place].asked {
-				actions = append(actions, g.RecordReply(place, true, digest(0))...)
+		if !inside || !facts[replica].reading {
+			actions = append(g.MarkReadFailed(replica), g.MarkSlow(replica)...)
+			if !inside || facts[replica].readSent {
+				actions = append(actions, g.RecordReply(replica, true, digest(0))...)
 			}
 		}
-		if !inside || !facts[place].writing {
-			actions = append(actions, append(g.MarkWriteBackAcked(place), g.MarkWriteBackFailed(place)...)...)
+		if !inside || !facts[replica].writing {
+			actions = append(actions, append(g.MarkWriteBackAcked(replica), g.MarkWriteBackFailed(replica)...)...)
 		}
 		if len(actions) > 0 {
-			e.t.Fatalf("%v: spurious events for replica %d trigger %v", h, place, actions)
+			e.t.Fatalf("%v: spurious events for replica %d trigger %v", h, replica, actions)
 		}
 	}
-	if verdict != Conflict || g.WriteBackStarted() {
+	if verdict != ReadDigestMismatch || g.WriteBackStarted() {
 		if actions := g.StartWriteBack(digest(7)); actions != nil {
 			e.t.Fatalf("%v: a repeated or needless StartWriteBack triggers %v", h, actions)
 		}
@@ -369,95 +369,95 @@ func (e *getExplorer) checkIdle(g *Get, h getHistory, facts []replicaFacts) {
 }
 
 // checkActions validates the actions that ev triggered, given the replica states before it.
-func checkActions(t *testing.T, h getHistory, before []replicaFacts, ev getEvent) {
+func checkActions(t *testing.T, h getModel, before []replicaFacts, ev getEvent) {
 	t.Helper()
 	var fresh ReplicaSet
 	facts := slices.Clone(before)
 	if ev.kind == "replied" {
-		facts[ev.place].asked = true
+		facts[ev.replica].readSent = true
 	}
 	for _, a := range ev.actions {
 		f := &facts[a.Replica]
-		ok := !f.out
+		ok := !f.failed
 		switch {
 		case a.Kind == WriteBack:
-			ok = ok && h.state.joined && !f.holds && !f.wasSent
-		case h.state.verdict != ReadPending || f.reading && a.Replica != ev.place:
+			ok = ok && h.state.writeBackStarted && !f.holdsResult && !f.writeBackSent
+		case h.state.verdict != ReadPending || f.reading && a.Replica != ev.replica:
 			ok = false
-		case f.asked: // a second read must fetch the full state for a digest that still lacks one
+		case f.readSent: // a second read must fetch the full state for a digest that still lacks one
 			now := h.facts()
-			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.place) && hasQuorumInEachSet(h.plan.specOwnerSets(), votesOf(now))
+			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.replica) && hasQuorumInEachSet(h.plan.specOwnerSets(), countedReplicas(now))
 			ok = ok && !slices.ContainsFunc(now, func(o replicaFacts) bool {
-				return o.votes() && o.full && o.digest == now[a.Replica].digest
+				return o.countsForQuorum() && o.hasFullState && o.digest == now[a.Replica].digest
 			})
 		default:
-			replaces := (ev.kind == "fail" || ev.kind == "slow") && !before[ev.place].replaced
-			first := slices.IndexFunc(facts, func(f replicaFacts) bool { return !f.asked })
-			if next := h.plan.specSubstitute(ev.place, fresh, facts); replaces && next >= 0 {
+			replaces := (ev.kind == "fail" || ev.kind == "slow") && !before[ev.replica].hasSubstitute
+			first := slices.IndexFunc(facts, func(f replicaFacts) bool { return !f.readSent })
+			if next := h.plan.specSubstitute(ev.replica, fresh, facts); replaces && next >= 0 {
 				first = next
 			}
 			ok = ok && a.Replica == first && (replaces || h.plan.specAbsenceUnconfirmed(h.facts()))
 			fresh = fresh.With(a.Replica)
-			f.asked = true
+			f.readSent = true
 		}
 		if !ok {
 			t.Fatalf("%v: %+v is wrong", h, a)
 		}
 	}
 	if ev.kind == "join" {
-		checkJoin(t, h, before, ev)
+		checkWriteBackTargets(t, h, before, ev)
 	}
-	must := ev.kind == "fail" && !before[ev.place].replaced || ev.kind == "slow" && !before[ev.place].replaced && len(ev.actions) == 0
-	if must && h.state.verdict == ReadPending && h.plan.specSubstitute(ev.place, fresh, before) >= 0 {
-		t.Fatalf("%v: no substitute for replica %d", h, ev.place)
+	must := ev.kind == "fail" && !before[ev.replica].hasSubstitute || ev.kind == "slow" && !before[ev.replica].hasSubstitute && len(ev.actions) == 0
+	if must && h.state.verdict == ReadPending && h.plan.specSubstitute(ev.replica, fresh, before) >= 0 {
+		t.Fatalf("%v: no substitute for replica %d", h, ev.replica)
 	}
 }
 
 // specSubstitute returns the replica to read instead of the given one, or -1 if there is none. It
 // skips owner sets that already have a member in fresh, the set of substitutes just chosen. It
 // prefers owners to fallbacks, then replicas in more of the remaining sets, then the lowest index.
-func (p GetPlan) specSubstitute(place int, fresh ReplicaSet, facts []replicaFacts) int {
+func (p GetPlan) specSubstitute(replica int, fresh ReplicaSet, facts []replicaFacts) int {
 	best, most := -1, 0
 	for i, f := range facts {
-		worth := 0
+		score := 0
 		for _, s := range p.specOwnerSets() {
-			if s.Replicas.Has(place) && s.Replicas.Has(i) && s.Replicas&fresh == 0 {
-				worth++
+			if s.Replicas.Has(replica) && s.Replicas.Has(i) && s.Replicas&fresh == 0 {
+				score++
 			}
 		}
-		if worth > 0 && i < p.NumOwners {
-			worth += 10
+		if score > 0 && i < p.NumOwners {
+			score += 10
 		}
-		if worth > most && !f.asked {
-			best, most = i, worth
+		if score > most && !f.readSent {
+			best, most = i, score
 		}
 	}
 	return best
 }
 
-// votesOf returns the replicas whose replies count toward the quorum.
-func votesOf(facts []replicaFacts) (votes ReplicaSet) {
+// countedReplicas returns the replicas whose replies count toward the quorum.
+func countedReplicas(facts []replicaFacts) (votes ReplicaSet) {
 	for i, f := range facts {
-		if f.votes() {
+		if f.countsForQuorum() {
 			votes = votes.With(i)
 		}
 	}
 	return votes
 }
 
-// checkJoin checks that the merged state is written back to every replica that replied with a
+// checkWriteBackTargets checks that the merged state is written back to every replica that replied with a
 // different digest, and to no more other replicas than necessary.
-func checkJoin(t *testing.T, h getHistory, before []replicaFacts, ev getEvent) {
+func checkWriteBackTargets(t *testing.T, h getModel, before []replicaFacts, ev getEvent) {
 	t.Helper()
 	others, holders := 0, 0
-	for place, f := range before {
-		sent := slices.Contains(ev.actions, Action{WriteBack, place})
+	for replica, f := range before {
+		sent := slices.Contains(ev.actions, Action{WriteBack, replica})
 		switch {
-		case f.votes() && f.digest == ev.digest:
+		case f.countsForQuorum() && f.digest == ev.digest:
 			holders++
-		case f.votes() && !sent:
-			t.Fatalf("%v: stale replica %d gets no write-back", h, place)
-		case !f.votes() && sent:
+		case f.countsForQuorum() && !sent:
+			t.Fatalf("%v: stale replica %d gets no write-back", h, replica)
+		case !f.countsForQuorum() && sent:
 			others++
 		}
 	}
@@ -466,19 +466,19 @@ func checkJoin(t *testing.T, h getHistory, before []replicaFacts, ev getEvent) {
 	}
 }
 
-// getHistory is the reference model of a get. It recomputes everything except the verdict from the
+// getModel is the reference model of a get. It recomputes everything except the verdict from the
 // events.
-type getHistory struct {
-	plan    GetPlan
-	events  []getEvent
-	state   specState
-	agreed  int // how many events led to the verdict Agreed
-	quorums []ReplicaSet
+type getModel struct {
+	plan              GetPlan
+	events            []getEvent
+	state             specState
+	eventsUntilAgreed int // how many events led to the verdict Agreed
+	quorums           []ReplicaSet
 }
 
 type getEvent struct {
 	kind    string // "start", "replied", "slow", "fail", "join", "wrote", "write failed"
-	place   int
+	replica int
 	full    bool
 	digest  causal.Digest
 	actions []Action
@@ -487,47 +487,47 @@ type getEvent struct {
 // specState is the model state that cannot be derived from the replica states, because a verdict
 // persists once reached.
 type specState struct {
-	verdict GetVerdict
-	joined  bool
-	result  causal.Digest
+	verdict          GetVerdict
+	writeBackStarted bool
+	result           causal.Digest
 }
 
-func (s specState) hasResult() bool { return s.verdict == Agreed || s.joined }
+func (s specState) hasResult() bool { return s.verdict == ReadAgreed || s.writeBackStarted }
 
 // replicaFacts is the state of one replica, as derived from the history.
 type replicaFacts struct {
-	asked, reading, late, replaced bool
-	kind                           Kind
-	answered, full                 bool
-	digest                         causal.Digest
-	out, wasSent, writing          bool
-	holds                          bool
+	readSent, reading, slow, hasSubstitute bool
+	kind                                   ActionKind
+	answered, hasFullState                 bool
+	digest                                 causal.Digest
+	failed, writeBackSent, writing         bool
+	holdsResult                            bool
 }
 
-func (f replicaFacts) votes() bool { return f.answered && !f.out }
+func (f replicaFacts) countsForQuorum() bool { return f.answered && !f.failed }
 
-func (h getHistory) String() string {
+func (h getModel) String() string {
 	s := fmt.Sprintf("%+v", h.plan)
 	for _, ev := range h.events {
-		s += fmt.Sprintf("\n  %s %d full=%v %x -> %v", ev.kind, ev.place, ev.full, ev.digest[:1], ev.actions)
+		s += fmt.Sprintf("\n  %s %d full=%v %x -> %v", ev.kind, ev.replica, ev.full, ev.digest[:1], ev.actions)
 	}
 	return s + fmt.Sprintf("\n  %+v\n", h.state)
 }
 
 // withEvent returns the history with ev appended and the verdict updated.
-func (h getHistory) withEvent(ev getEvent) getHistory {
-	next := getHistory{h.plan, append(slices.Clip(h.events), ev), h.state, h.agreed, h.quorums}
+func (h getModel) withEvent(ev getEvent) getModel {
+	next := getModel{h.plan, append(slices.Clip(h.events), ev), h.state, h.eventsUntilAgreed, h.quorums}
 	if ev.kind == "join" {
-		next.state.joined, next.state.result = true, ev.digest
+		next.state.writeBackStarted, next.state.result = true, ev.digest
 	}
 	facts := next.facts()
 	switch {
 	case next.state.verdict == ReadPending:
 		next.state.verdict, next.state.result = h.plan.specReadVerdict(h.quorums, facts)
-		if next.state.verdict == Agreed {
-			next.agreed = len(next.events)
+		if next.state.verdict == ReadAgreed {
+			next.eventsUntilAgreed = len(next.events)
 		}
-	case next.state.verdict == Conflict && next.state.joined:
+	case next.state.verdict == ReadDigestMismatch && next.state.writeBackStarted:
 		next.state.verdict = h.plan.specWriteBackVerdict(facts)
 	}
 	return next
@@ -536,64 +536,64 @@ func (h getHistory) withEvent(ev getEvent) getHistory {
 // facts replays the events and returns each replica's state. A replica holds the result if its
 // latest counted reply matched when the result was decided, if a later reply matches, or if a
 // write-back to it succeeded.
-func (h getHistory) facts() []replicaFacts {
+func (h getModel) facts() []replicaFacts {
 	facts := make([]replicaFacts, h.plan.NumCandidates)
 	for i, ev := range h.events {
 		f := &replicaFacts{}
 		if ev.kind != "start" && ev.kind != "join" {
-			f = &facts[ev.place]
+			f = &facts[ev.replica]
 		}
 		switch ev.kind {
 		case "replied":
-			f.asked, f.reading, f.late = true, false, false
-			f.answered, f.full, f.digest = true, ev.full, ev.digest
+			f.readSent, f.reading, f.slow = true, false, false
+			f.answered, f.hasFullState, f.digest = true, ev.full, ev.digest
 		case "fail":
-			f.reading, f.late = false, false
-			f.out = f.out || !f.writing
+			f.reading, f.slow = false, false
+			f.failed = f.failed || !f.writing
 		case "slow":
-			f.late = true
+			f.slow = true
 		case "join":
 			for i := range facts {
-				facts[i].holds = facts[i].votes() && facts[i].digest == ev.digest
+				facts[i].holdsResult = facts[i].countsForQuorum() && facts[i].digest == ev.digest
 			}
 		case "wrote":
-			f.writing, f.holds = false, true
+			f.writing, f.holdsResult = false, true
 		case "write failed":
-			f.writing, f.out, f.reading = false, true, false
+			f.writing, f.failed, f.reading = false, true, false
 		}
-		if h.state.joined && ev.kind == "replied" && h.joinBefore(i) {
-			f.holds = f.holds || ev.digest == h.state.result
+		if h.state.writeBackStarted && ev.kind == "replied" && h.writeBackStartedBefore(i) {
+			f.holdsResult = f.holdsResult || ev.digest == h.state.result
 		}
 		for _, a := range ev.actions {
 			to := &facts[a.Replica]
 			if a.Kind == WriteBack {
-				to.wasSent, to.writing = true, true
+				to.writeBackSent, to.writing = true, true
 				continue
 			}
-			f.replaced = f.replaced || !to.asked
-			to.asked, to.reading, to.late, to.kind = true, true, false, a.Kind
+			f.hasSubstitute = f.hasSubstitute || !to.readSent
+			to.readSent, to.reading, to.slow, to.kind = true, true, false, a.Kind
 		}
 	}
-	if h.state.verdict == Agreed {
+	if h.state.verdict == ReadAgreed {
 		h.markAgreed(facts)
 	}
 	return facts
 }
 
-func (h getHistory) joinBefore(i int) bool {
+func (h getModel) writeBackStartedBefore(i int) bool {
 	return slices.ContainsFunc(h.events[:i], func(ev getEvent) bool { return ev.kind == "join" })
 }
 
 // markAgreed marks the replicas that hold the agreed result. A reply stands until the same replica
 // replies again, so these are the replicas whose latest reply matched at the time of agreement, and
 // those that sent a matching reply afterwards.
-func (h getHistory) markAgreed(facts []replicaFacts) {
-	for place, f := range (getHistory{plan: h.plan, events: h.events[:h.agreed]}).facts() {
-		facts[place].holds = f.votes() && f.digest == h.state.result
+func (h getModel) markAgreed(facts []replicaFacts) {
+	for replica, f := range (getModel{plan: h.plan, events: h.events[:h.eventsUntilAgreed]}).facts() {
+		facts[replica].holdsResult = f.countsForQuorum() && f.digest == h.state.result
 	}
-	for _, ev := range h.events[h.agreed:] {
+	for _, ev := range h.events[h.eventsUntilAgreed:] {
 		if ev.kind == "replied" && ev.digest == h.state.result {
-			facts[ev.place].holds = facts[ev.place].holds || !facts[ev.place].out
+			facts[ev.replica].holdsResult = facts[ev.replica].holdsResult || !facts[ev.replica].failed
 		}
 	}
 }
@@ -601,8 +601,8 @@ func (h getHistory) markAgreed(facts []replicaFacts) {
 // specAbsenceUnconfirmed reports whether a quorum has replied and all replies are empty, but in some owner set only
 // fallbacks have replied.
 func (p GetPlan) specAbsenceUnconfirmed(facts []replicaFacts) bool {
-	votes := votesOf(facts)
-	found := slices.ContainsFunc(facts, func(f replicaFacts) bool { return f.votes() && f.digest != emptyDigest })
+	votes := countedReplicas(facts)
+	found := slices.ContainsFunc(facts, func(f replicaFacts) bool { return f.countsForQuorum() && f.digest != emptyDigest })
 	return !found && hasQuorumInEachSet(p.specOwnerSets(), votes) && !p.includesOwnerOfEachSet(votes)
 }
 
@@ -640,12 +640,12 @@ func (p GetPlan) needsImpossibleWriteBack(facts []replicaFacts) bool {
 	}
 	alive, absent := 0, false
 	for i, f := range facts {
-		if !f.out {
+		if !f.failed {
 			alive++
 			if i < p.NumOwners {
 				return false
 			}
-			absent = absent || f.votes() && f.digest == emptyDigest
+			absent = absent || f.countsForQuorum() && f.digest == emptyDigest
 		}
 	}
 	return absent && alive <= p.N-p.R
@@ -654,49 +654,49 @@ func (p GetPlan) needsImpossibleWriteBack(facts []replicaFacts) bool {
 // specReadVerdict tries every choice of R replicas per owner set. A choice in which no replica has the
 // item must include an owner of each set.
 func (p GetPlan) specReadVerdict(quorums []ReplicaSet, facts []replicaFacts) (GetVerdict, causal.Digest) {
-	inHand := map[causal.Digest]bool{}
+	haveFullState := map[causal.Digest]bool{}
 	var alive ReplicaSet
-	hopes := false
+	mayGetReply := false
 	for i, f := range facts {
-		if f.votes() && f.full {
-			inHand[f.digest] = true
+		if f.countsForQuorum() && f.hasFullState {
+			haveFullState[f.digest] = true
 		}
-		if !f.out {
+		if !f.failed {
 			alive = alive.With(i)
 		}
-		hopes = hopes || f.reading || !f.asked
+		mayGetReply = mayGetReply || f.reading || !f.readSent
 	}
 	verdict := ReadPending
 	for _, set := range quorums {
-		usable, alike, found := true, true, false
+		usable, sameDigest, found := true, true, false
 		var last *replicaFacts
 		for i := range facts {
 			f := &facts[i]
 			if !set.Has(i) {
 				continue
 			}
-			usable = usable && f.votes() && inHand[f.digest]
-			alike = alike && (last == nil || last.digest == f.digest)
+			usable = usable && f.countsForQuorum() && haveFullState[f.digest]
+			sameDigest = sameDigest && (last == nil || last.digest == f.digest)
 			found = found || f.digest != emptyDigest
 			last = f
 		}
 		if !usable || !found && !p.includesOwnerOfEachSet(set) {
 			continue
 		}
-		if alike {
-			return Agreed, last.digest
+		if sameDigest {
+			return ReadAgreed, last.digest
 		}
-		verdict = Conflict
+		verdict = ReadDigestMismatch
 	}
-	if verdict == ReadPending && (!hasQuorumInEachSet(p.specOwnerSets(), alive) || p.specAbsenceUnconfirmed(facts) && !hopes) {
+	if verdict == ReadPending && (!hasQuorumInEachSet(p.specOwnerSets(), alive) || p.specAbsenceUnconfirmed(facts) && !mayGetReply) {
 		verdict = ReadFailed
 	}
 	return verdict, causal.Digest{}
 }
 
-// specNeeded returns how many replicas of a set must hold the merged state so that any R of them
+// specWriteBackQuorum returns how many replicas of a set must hold the merged state so that any R of them
 // include a holder. With R = 1, later reads get no guarantee.
-func specNeeded(s OwnerSet) int {
+func specWriteBackQuorum(s OwnerSet) int {
 	if s.QuorumSize == 1 {
 		return 1
 	}
@@ -706,67 +706,67 @@ func specNeeded(s OwnerSet) int {
 // specWriteBackVerdict returns the verdict of the write-back phase. For each owner set, it counts the
 // replicas that hold the merged state and those that may still receive it.
 func (p GetPlan) specWriteBackVerdict(facts []replicaFacts) GetVerdict {
-	verdict := WrittenBack
+	verdict := ReadWrittenBack
 	for _, s := range p.specOwnerSets() {
-		holders, hopes := 0, 0
+		holders, potential := 0, 0
 		for i, f := range facts {
 			if !s.Replicas.Has(i) {
 				continue
 			}
-			if f.holds {
+			if f.holdsResult {
 				holders++
-			} else if f.writing || !f.out && !f.wasSent {
-				hopes++
+			} else if f.writing || !f.failed && !f.writeBackSent {
+				potential++
 			}
 		}
-		if holders+hopes < specNeeded(s) {
+		if holders+potential < specWriteBackQuorum(s) {
 			return ReadFailed
 		}
-		if holders < specNeeded(s) {
-			verdict = Conflict
+		if holders < specWriteBackQuorum(s) {
+			verdict = ReadDigestMismatch
 		}
 	}
 	return verdict
 }
 
-func (h getHistory) count(facts []replicaFacts) Count {
+func (h getModel) worstSetProgress(facts []replicaFacts) Count {
 	sides := h.plan.specOwnerSets()
-	worst := h.countOn(sides[0], facts)
+	worst := h.setProgress(sides[0], facts)
 	if len(sides) == 2 {
-		worst = specWorstCount(worst, h.countOn(sides[1], facts))
+		worst = specWorstCount(worst, h.setProgress(sides[1], facts))
 	}
 	return worst
 }
 
-func (h getHistory) countOn(s OwnerSet, facts []replicaFacts) Count {
+func (h getModel) setProgress(s OwnerSet, facts []replicaFacts) Count {
 	count := Count{Required: s.QuorumSize}
-	if h.state.joined {
-		count.Required = specNeeded(s)
+	if h.state.writeBackStarted {
+		count.Required = specWriteBackQuorum(s)
 	}
-	for place, f := range facts {
-		if !s.Replicas.Has(place) {
+	for replica, f := range facts {
+		if !s.Replicas.Has(replica) {
 			continue
 		}
-		in := h.state.joined && f.holds || !h.state.joined && f.votes()
+		in := h.state.writeBackStarted && f.holdsResult || !h.state.writeBackStarted && f.countsForQuorum()
 		if in {
 			count.Received++
 		}
-		if in && place >= h.plan.NumOwners {
+		if in && replica >= h.plan.NumOwners {
 			count.Fallbacks++
 		}
-		if in || !f.out {
+		if in || !f.failed {
 			count.Live++
 		}
 	}
 	return count
 }
 
-func (h getHistory) specStaleReplicas(facts []replicaFacts) []int {
-	var behind []int
-	for place, f := range facts {
-		if h.state.hasResult() && f.answered && !f.holds && !f.wasSent {
-			behind = append(behind, place)
+func (h getModel) specStaleReplicas(facts []replicaFacts) []int {
+	var stale []int
+	for replica, f := range facts {
+		if h.state.hasResult() && f.answered && !f.holdsResult && !f.writeBackSent {
+			stale = append(stale, replica)
 		}
 	}
-	return behind
+	return stale
 }

@@ -19,11 +19,11 @@ func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	g.Start()
 	differ := false
 	for _, h := range answers {
-		g.replicas[h.Replica] = getReplica{asked: true, answered: true, hasFullState: true, digest: h.Digest}
+		g.replicas[h.Replica] = replicaRead{readSent: true, answered: true, hasFullState: true, digest: h.Digest}
 		differ = differ || h.Digest != answers[0].Digest
 	}
 	if differ && (len(g.sets) > 1 || g.sets[0].QuorumSize > 1) {
-		g.verdict = Conflict
+		g.verdict = ReadDigestMismatch
 	}
 	return g
 }
@@ -35,19 +35,19 @@ func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 // In each owner set, N-R+1 replicas must hold the merged state. Every later read of R replicas then
 // includes one of them, so reads are monotonic. StartWriteBack returns a write-back for every
 // replica that answered with a different digest, and for further candidates if those are too few.
-// The verdict becomes WrittenBack once enough replicas hold the state.
+// The verdict becomes ReadWrittenBack once enough replicas hold the state.
 //
 // With R = 1, a conflict can arise only between the answers of different owner sets. It then
 // suffices that one replica per set holds the merged state.
 func (g *Get) StartWriteBack(digest causal.Digest) []Action {
-	if g.verdict != Conflict || g.writeBackStarted {
+	if g.verdict != ReadDigestMismatch || g.writeBackStarted {
 		return nil
 	}
 	g.writeBackStarted, g.resultDigest = true, digest
 	g.markResultHolders()
 	var actions []Action
 	for replica := range g.replicas {
-		if p := &g.replicas[replica]; p.countsTowardQuorum() && !p.hasResult {
+		if p := &g.replicas[replica]; p.countsTowardQuorum() && !p.storesResult {
 			actions = append(actions, g.writeBack(replica))
 		}
 	}
@@ -64,7 +64,7 @@ func (g *Get) MarkWriteBackAcked(replica int) []Action {
 	if p == nil || p.writeBackStatus != writeInFlight {
 		return nil
 	}
-	p.writeBackStatus, p.hasResult = writeAcked, true
+	p.writeBackStatus, p.storesResult = writeAcked, true
 	g.advanceWriteBack()
 	return nil
 }
@@ -76,24 +76,24 @@ func (g *Get) MarkWriteBackFailed(replica int) []Action {
 	if p == nil || p.writeBackStatus != writeInFlight {
 		return nil
 	}
-	p.writeBackStatus, p.failed, p.reading = writeFailed, true, false
+	p.writeBackStatus, p.failed, p.readInFlight = writeFailed, true, false
 	return g.advanceWriteBack()
 }
 
-// advanceWriteBack sets the verdict to WrittenBack if enough replicas of each set hold the merged
+// advanceWriteBack sets the verdict to ReadWrittenBack if enough replicas of each set hold the merged
 // state, or to ReadFailed if that has become impossible. Otherwise it returns any additional
 // write-backs needed.
 func (g *Get) advanceWriteBack() []Action {
-	if g.verdict != Conflict || !g.writeBackStarted {
+	if g.verdict != ReadDigestMismatch || !g.writeBackStarted {
 		return nil
 	}
-	need := g.requiredHolders()
-	expected := g.countPerSet(func(p *getReplica) bool { return p.hasResult || p.writeBackStatus == writeInFlight })
+	need := g.writeBackQuorums()
+	expected := g.countPerSet(func(p *replicaRead) bool { return p.storesResult || p.writeBackStatus == writeInFlight })
 	switch {
-	case g.sets.unsatisfied(g.countPerSet(func(p *getReplica) bool { return p.hasResult }), need) == 0:
-		g.verdict = WrittenBack
+	case g.sets.unsatisfied(g.countPerSet(func(p *replicaRead) bool { return p.storesResult }), need) == 0:
+		g.verdict = ReadWrittenBack
 		return nil
-	case g.sets.unsatisfied(expected.plus(g.countPerSet((*getReplica).canWriteBack)), need) != 0:
+	case g.sets.unsatisfied(expected.plus(g.countPerSet((*replicaRead).canWriteBack)), need) != 0:
 		g.verdict = ReadFailed
 		return nil
 	}
@@ -107,8 +107,8 @@ func (g *Get) advanceWriteBack() []Action {
 }
 
 // canWriteBack reports whether the replica is eligible for a write-back and has not been sent one.
-func (p *getReplica) canWriteBack() bool {
-	return !p.failed && !p.hasResult && p.writeBackStatus == writeNotSent
+func (p *replicaRead) canWriteBack() bool {
+	return !p.failed && !p.storesResult && p.writeBackStatus == writeNotSent
 }
 
 // nextWriteBackTarget picks the next replica to receive the merged state. unsatisfied holds the
@@ -125,7 +125,7 @@ func (g *Get) nextWriteBackTarget(unsatisfied ownerSetMask) int {
 		switch {
 		case p.answered:
 			score += 2 * MaxOwnerSets
-		case !p.asked:
+		case !p.readSent:
 			score += MaxOwnerSets
 		}
 		if score > bestScore {
@@ -141,10 +141,10 @@ func (g *Get) writeBack(replica int) Action {
 	return Action{Kind: WriteBack, Replica: replica}
 }
 
-// requiredHolders returns, per owner set, how many replicas must hold the merged state.
-func (g *Get) requiredHolders() (need ownerSetCounts) {
+// writeBackQuorums returns, per owner set, how many replicas must hold the merged state.
+func (g *Get) writeBackQuorums() (need ownerSetCounts) {
 	for i := range g.sets {
-		need[i] = int8(g.sets[i].minHolders())
+		need[i] = int8(g.sets[i].effectiveWriteBackQuorum())
 	}
 	return need
 }

@@ -10,21 +10,21 @@ type OwnerSet struct {
 	N int
 	// QuorumSize is W for a put and R for a get.
 	QuorumSize int
-	// MinHolders applies to a get whose replicas disagree. It is the number of replicas that must
+	// WriteBackQuorum applies to a get whose replicas disagree. It is the number of replicas that must
 	// store the merged state before the get returns. Zero means N-QuorumSize+1, or 1 if QuorumSize
 	// is 1.
-	MinHolders int
+	WriteBackQuorum int
 	// Replicas holds the members of the set. For a put, they are the owners. For a get, they also
 	// include the fallbacks that substitute for those owners.
 	Replicas ReplicaSet
 }
 
-// minHolders returns how many replicas must hold the merged state of a get, deriving the number
-// from N and QuorumSize if MinHolders is zero.
-func (s *OwnerSet) minHolders() int {
+// effectiveWriteBackQuorum returns how many replicas must hold the merged state of a get, deriving the number
+// from N and QuorumSize if WriteBackQuorum is zero.
+func (s *OwnerSet) effectiveWriteBackQuorum() int {
 	switch {
-	case s.MinHolders > 0:
-		return s.MinHolders
+	case s.WriteBackQuorum > 0:
+		return s.WriteBackQuorum
 	case s.QuorumSize > 1:
 		return s.N - s.QuorumSize + 1
 	}

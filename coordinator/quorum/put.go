@@ -16,10 +16,10 @@ type PutPlan struct {
 	OwnerSets []OwnerSet
 	// Strict disables fallbacks.
 	Strict bool
-	// Up reports for each replica whether it is usable.
-	Up []bool
-	// Self is the coordinator's own replica index. That replica is usable regardless of Up.
-	Self int
+	// ReplicaUp reports for each replica whether it is usable.
+	ReplicaUp []bool
+	// SelfIndex is the coordinator's own replica index. That replica is usable regardless of Up.
+	SelfIndex int
 	// Datacenters holds an arbitrary datacenter ID for each replica, or is nil if there is one
 	// datacenter. Fallbacks in the owner's datacenter are preferred.
 	Datacenters []int
@@ -38,7 +38,7 @@ func (p PutPlan) ShouldReject() (Count, bool) { return NewPut(p).ShouldReject() 
 // PutPlan.ShouldReject. It is valid only before the first call of Ack, MarkFailed or MarkSlow.
 func (p *Put) ShouldReject() (Count, bool) {
 	count := p.WorstSetProgress()
-	return count, count.Live < count.Required || !p.isInFlight(p.self)
+	return count, count.Live < count.Required || !p.isInFlight(p.selfIndex)
 }
 
 // fallbacks returns the usable fallbacks in order of preference. If the coordinator is a fallback,
@@ -48,11 +48,11 @@ func (p PutPlan) fallbacks(owners int) []int {
 		return nil
 	}
 	var fallbacks []int
-	if p.Self >= owners && p.Self < len(p.Up) {
-		fallbacks = append(fallbacks, p.Self)
+	if p.SelfIndex >= owners && p.SelfIndex < len(p.ReplicaUp) {
+		fallbacks = append(fallbacks, p.SelfIndex)
 	}
-	for replica := owners; replica < len(p.Up); replica++ {
-		if p.Up[replica] && replica != p.Self {
+	for replica := owners; replica < len(p.ReplicaUp); replica++ {
+		if p.ReplicaUp[replica] && replica != p.SelfIndex {
 			fallbacks = append(fallbacks, replica)
 		}
 	}
@@ -71,7 +71,7 @@ type Put struct {
 	sets            ownerSets      // groups of owners that must each reach a quorum
 	numOwners       int            // replica indexes below this are owners; the rest are fallbacks
 	writes          []replicaWrite // progress of each write, by replica index
-	self            int            // the coordinator's own replica index
+	selfIndex       int            // the coordinator's own replica index
 	datacenters     []int          // datacenter ID of each replica; nil if there is one datacenter
 	unusedFallbacks []int          // replica indexes, in order of preference
 	initialSends    []Send         // the writes that Start returns
@@ -81,9 +81,9 @@ type Put struct {
 type replicaWrite struct {
 	status writeStatus
 	owner  int // index of the replica itself, or of the owner that it substitutes for
-	// replaced reports that a fallback was already requested in place of this replica. It prevents
+	// fallbackRequested reports that a fallback was already requested in place of this replica. It prevents
 	// a second fallback if the write is first slow and then fails.
-	replaced bool
+	fallbackRequested bool
 }
 
 // writeStatus is the progress of a write to one replica.
@@ -98,15 +98,15 @@ const (
 
 // NewPut returns the state machine for a plan. The put must not start if ShouldReject returns true.
 func NewPut(plan PutPlan) *Put {
-	owners := max(0, min(plan.N, len(plan.Up)))
+	owners := max(0, min(plan.N, len(plan.ReplicaUp)))
 	p := &Put{
-		numOwners: owners, self: plan.Self, datacenters: plan.Datacenters,
-		writes: make([]replicaWrite, len(plan.Up)), unusedFallbacks: plan.fallbacks(owners),
+		numOwners: owners, selfIndex: plan.SelfIndex, datacenters: plan.Datacenters,
+		writes: make([]replicaWrite, len(plan.ReplicaUp)), unusedFallbacks: plan.fallbacks(owners),
 		initialSends: make([]Send, 0, owners),
 	}
 	p.sets = newOwnerSets(plan.OwnerSets, OwnerSet{N: plan.N, QuorumSize: plan.W, Replicas: firstNReplicas(owners)})
 	for owner := range owners {
-		if plan.Up[owner] || owner == plan.Self {
+		if plan.ReplicaUp[owner] || owner == plan.SelfIndex {
 			p.initialSends = append(p.initialSends, p.send(owner, owner))
 		}
 	}
@@ -179,10 +179,10 @@ func (p *Put) MarkSlow(replica int) []Send {
 // replica is itself a fallback, the new fallback substitutes for the same owner.
 func (p *Put) replaceWithFallback(replica int) []Send {
 	c := &p.writes[replica]
-	if c.replaced || p.ownerHasStatus(c.owner, writeAcked) {
+	if c.fallbackRequested || p.ownerHasStatus(c.owner, writeAcked) {
 		return nil
 	}
-	c.replaced = true
+	c.fallbackRequested = true
 	return p.assignFallback(c.owner)
 }
 
@@ -193,7 +193,7 @@ func (p *Put) assignFallback(owner int) []Send {
 		return nil
 	}
 	at := 0
-	if p.unusedFallbacks[0] != p.self { // a coordinator that is a fallback goes first, so that its copy counts
+	if p.unusedFallbacks[0] != p.selfIndex { // a coordinator that is a fallback goes first, so that its copy counts
 		at = PickFallback(p.unusedFallbacks, p.datacenters, owner)
 	}
 	replica := p.unusedFallbacks[at]
@@ -239,7 +239,7 @@ func (p *Put) ownerHasStatus(owner int, status writeStatus) bool {
 // Verdict returns the status of the put. PutSucceeded is final because acknowledgments are never
 // revoked. PutFailed is final because a new fallback only replaces a write that was in flight, and
 // so never raises the number of possible acknowledgments.
-func (p *Put) Verdict() Verdict {
+func (p *Put) Verdict() PutVerdict {
 	switch count := p.WorstSetProgress(); {
 	case count.Received >= count.Required:
 		return PutSucceeded

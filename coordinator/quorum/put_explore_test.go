@@ -11,7 +11,7 @@ var exhaustive = flag.Bool("exhaustive", false, "walk through larger state space
 
 // TestPutExhaustive explores every order of acknowledgments, failures and timeouts for every plan
 // within bounds: every W, sloppy and strict, every set of down owners and every coordinator. It
-// checks each step against putHistory, a model that knows only the sends and reported events.
+// checks each step against putModel, a model that knows only the sends and reported events.
 // Histories that reach the same state are explored once.
 //
 // A rejection is an immediate Fail, a lost message is Slow and then Fail, and a late answer is Slow
@@ -46,18 +46,18 @@ func TestPutExhaustive(t *testing.T) {
 }
 
 // putPlans returns all plans in which exactly the replicas in mask are up.
-func putPlans(n, places, mask int) []PutPlan {
-	up := make([]bool, places)
+func putPlans(n, numReplicas, mask int) []PutPlan {
+	up := make([]bool, numReplicas)
 	for i := range up {
 		up[i] = mask>>i&1 == 1
 	}
 	var plans []PutPlan
-	for self := range places {
+	for self := range numReplicas {
 		if !up[self] {
 			continue
 		}
 		for w := 1; w <= n+1; w++ {
-			plans = append(plans, PutPlan{N: n, W: w, Up: up, Self: self}, PutPlan{N: n, W: w, Up: up, Self: self, Strict: true})
+			plans = append(plans, PutPlan{N: n, W: w, ReplicaUp: up, SelfIndex: self}, PutPlan{N: n, W: w, ReplicaUp: up, SelfIndex: self, Strict: true})
 		}
 	}
 	return plans
@@ -68,91 +68,91 @@ func putPlans(n, places, mask int) []PutPlan {
 // and a plan with a down fallback is equivalent to one without that fallback.
 func explorePut(t *testing.T, plan PutPlan) int {
 	t.Helper()
-	checkSelf(t, plan)
+	checkWritesLocalCopy(t, plan)
 	count, refused := plan.ShouldReject()
-	if want, wantRefused := specRefusal(plan); count != want || refused != wantRefused {
+	if want, wantRefused := specShouldReject(plan); count != want || refused != wantRefused {
 		t.Fatalf("%+v: refusal %+v, %v, want %+v, %v", plan, count, refused, want, wantRefused)
 	}
-	owner := slices.Index(plan.Up, true)
-	if refused || plan.Self < plan.N && plan.Self != owner || slices.Contains(plan.Up[plan.N:], false) {
+	owner := slices.Index(plan.ReplicaUp, true)
+	if refused || plan.SelfIndex < plan.N && plan.SelfIndex != owner || slices.Contains(plan.ReplicaUp[plan.N:], false) {
 		return 0
 	}
-	e := &putExplorer{t: t, plan: plan, seen: map[putKey]bool{}}
+	e := &putExplorer{t: t, plan: plan, canSucceed: map[putStateKey]bool{}}
 	put := NewPut(plan)
-	first := putEvent{kind: start}
+	first := putEvent{kind: eventStart}
 	if plan.OwnerSets != nil {
 		checkJointStart(t, plan, put.Start())
-	} else if got, want := put.Start(), (putHistory{plan: plan}).specSends(first); !slices.Equal(got, want) {
+	} else if got, want := put.Start(), (putModel{plan: plan}).specSends(first); !slices.Equal(got, want) {
 		t.Fatalf("%+v: start %v, want %v", plan, got, want)
 	}
-	e.visit(put, putHistory{plan: plan}.withEvent(first, put.Start()))
-	return len(e.seen)
+	e.visit(put, putModel{plan: plan}.withEvent(first, put.Start()))
+	return len(e.canSucceed)
 }
 
-// checkSelf checks that the coordinator writes its local copy even if it is marked as down.
-func checkSelf(t *testing.T, plan PutPlan) {
+// checkWritesLocalCopy checks that the coordinator writes its local copy even if it is marked as down.
+func checkWritesLocalCopy(t *testing.T, plan PutPlan) {
 	t.Helper()
-	cut := plan
-	cut.Up = slices.Clone(plan.Up)
-	cut.Up[plan.Self] = false
-	if got, want := NewPut(cut).Start(), NewPut(plan).Start(); !slices.Equal(got, want) {
-		t.Fatalf("%+v: start %v, want %v as when it is up", cut, got, want)
+	selfDown := plan
+	selfDown.ReplicaUp = slices.Clone(plan.ReplicaUp)
+	selfDown.ReplicaUp[plan.SelfIndex] = false
+	if got, want := NewPut(selfDown).Start(), NewPut(plan).Start(); !slices.Equal(got, want) {
+		t.Fatalf("%+v: start %v, want %v as when it is up", selfDown, got, want)
 	}
 }
 
-// specRefusal models ShouldReject. It counts the live owners, plus fallbacks for the down ones.
-func specRefusal(p PutPlan) (Count, bool) {
+// specShouldReject models ShouldReject. It counts the live owners, plus fallbacks for the down ones.
+func specShouldReject(p PutPlan) (Count, bool) {
 	if p.OwnerSets != nil {
-		return specJointRefusal(p)
+		return specJointShouldReject(p)
 	}
 	owners, fallbacks := 0, 0
-	for i, up := range p.Up {
+	for i, up := range p.ReplicaUp {
 		if up && i < p.N {
 			owners++
 		} else if up && !p.Strict {
 			fallbacks++
 		}
 	}
-	down := min(p.N, len(p.Up)) - owners
+	down := min(p.N, len(p.ReplicaUp)) - owners
 	live := owners + min(down, fallbacks)
-	idle := p.Self >= p.N && (p.Strict || down == 0)
+	idle := p.SelfIndex >= p.N && (p.Strict || down == 0)
 	return Count{Required: p.W, Live: live}, live < p.W || idle
 }
 
 type putExplorer struct {
-	t    *testing.T
-	plan PutPlan
-	seen map[putKey]bool // whether the put can still succeed from that state
+	t          *testing.T
+	plan       PutPlan
+	canSucceed map[putStateKey]bool // whether the put can still succeed from that state
 }
 
-// putKey identifies an explored state. It holds everything that determines the future behavior of
+// putStateKey identifies an explored state. It holds everything that determines the future behavior of
 // the put and of the model. Whether a replica was slow or replaced matters only while its write is
 // in flight.
-type putKey struct {
-	machine, spec [10]uint16
-	spares        int
+type putStateKey struct {
+	impl, spec      [10]uint16
+	unusedFallbacks int
 }
 
-func keyOf(p *Put, h putHistory) putKey {
-	k := putKey{spares: len(p.unusedFallbacks)}
+func keyOfPut(p *Put, h putModel) putStateKey {
+	k := putStateKey{unusedFallbacks: len(p.unusedFallbacks)}
 	for i, c := range p.writes {
-		k.machine[i] = uint16(c.status)<<8 | uint16(c.owner)<<1
-		if c.replaced && c.status == writeInFlight {
-			k.machine[i] |= 1
+		k.impl[i] = uint16(c.status)<<8 | uint16(c.owner)<<1
+		if c.fallbackRequested && c.status == writeInFlight {
+			k.impl[i] |= 1
 		}
 	}
 	const wasAcked, wasFailed, wasLate, wasReplaced = 1, 2, 4, 8
 	for i := range h.events {
 		ev := &h.events[i]
 		switch ev.kind {
-		case ack:
-			k.spec[ev.place] |= wasAcked
-		case fail:
-			k.spec[ev.place] |= wasFailed
-		case slow:
-			k.spec[ev.place] |= wasLate
+		case eventAck:
+			k.spec[ev.replica] |= wasAcked
+		case eventFail:
+			k.spec[ev.replica] |= wasFailed
+		case eventSlow:
+			k.spec[ev.replica] |= wasLate
 			if len(ev.sends) > 0 {
-				k.spec[ev.place] |= wasReplaced
+				k.spec[ev.replica] |= wasReplaced
 			}
 		}
 	}
@@ -168,204 +168,204 @@ func keyOf(p *Put, h putHistory) putKey {
 }
 
 // visit checks a state and all its successors, and reports whether the put can still succeed.
-func (e *putExplorer) visit(p *Put, h putHistory) bool {
-	key := keyOf(p, h)
-	if winnable, ok := e.seen[key]; ok {
-		return winnable
+func (e *putExplorer) visit(p *Put, h putModel) bool {
+	key := keyOfPut(p, h)
+	if canSucceed, ok := e.canSucceed[key]; ok {
+		return canSucceed
 	}
 	e.check(p, h)
-	winnable := p.Verdict() == PutSucceeded
-	for place := range e.plan.Up {
-		for _, kind := range []eventKind{ack, fail, slow} {
-			ev := putEvent{kind: kind, place: place}
-			if kind == slow && h.has(slow, place) {
+	canSucceed := p.Verdict() == PutSucceeded
+	for replica := range e.plan.ReplicaUp {
+		for _, kind := range []eventKind{eventAck, eventFail, eventSlow} {
+			ev := putEvent{kind: kind, replica: replica}
+			if kind == eventSlow && h.hasEvent(eventSlow, replica) {
 				continue // a repeated slow event has no effect, as e.check verifies
 			}
-			if h.awaits(place) {
-				winnable = e.step(p, h, ev) || winnable
+			if h.isInFlight(replica) {
+				canSucceed = e.step(p, h, ev) || canSucceed
 			}
 		}
 	}
-	if lost := p.Verdict() == PutFailed; lost == winnable {
-		e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, p.Verdict(), winnable)
+	if lost := p.Verdict() == PutFailed; lost == canSucceed {
+		e.t.Fatalf("%v: verdict %v, but can it still succeed: %v", h, p.Verdict(), canSucceed)
 	}
-	e.seen[key] = winnable
-	return winnable
+	e.canSucceed[key] = canSucceed
+	return canSucceed
 }
 
-func (e *putExplorer) step(p *Put, h putHistory, ev putEvent) bool {
+func (e *putExplorer) step(p *Put, h putModel, ev putEvent) bool {
 	next := &Put{sets: p.sets, numOwners: p.numOwners, writes: slices.Clone(p.writes),
 		unusedFallbacks: p.unusedFallbacks}
-	sends := apply(next, ev)
+	sends := applyPutEvent(next, ev)
 	if want := h.specSends(ev); !slices.Equal(sends, want) {
-		e.t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.place, sends, want)
+		e.t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.replica, sends, want)
 	}
 	for _, s := range sends {
 		if h.sentTo(s.Replica) || e.plan.Strict || s.Replica < e.plan.N || s.Owner >= e.plan.N {
-			e.t.Fatalf("%v: %v %d: %+v is not a valid fallback", h, ev.kind, ev.place, s)
+			e.t.Fatalf("%v: %v %d: %+v is not a valid fallback", h, ev.kind, ev.replica, s)
 		}
 	}
 	if before := p.Verdict(); before != PutPending && next.Verdict() != before {
-		e.t.Fatalf("%v: %v %d turned %v into %v", h, ev.kind, ev.place, before, next.Verdict())
+		e.t.Fatalf("%v: %v %d turned %v into %v", h, ev.kind, ev.replica, before, next.Verdict())
 	}
 	return e.visit(next, h.withEvent(ev, sends))
 }
 
-func apply(p *Put, ev putEvent) []Send {
+func applyPutEvent(p *Put, ev putEvent) []Send {
 	switch ev.kind {
-	case ack:
-		return p.Ack(ev.place)
-	case fail:
-		return p.MarkFailed(ev.place)
+	case eventAck:
+		return p.Ack(ev.replica)
+	case eventFail:
+		return p.MarkFailed(ev.replica)
 	default:
-		return p.MarkSlow(ev.place)
+		return p.MarkSlow(ev.replica)
 	}
 }
 
 // check compares the put's observable state with the model.
-func (e *putExplorer) check(p *Put, h putHistory) {
-	count, verdict, owed := h.spec()
-	if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
+func (e *putExplorer) check(p *Put, h putModel) {
+	count, verdict, hintTargets := h.specOutcome()
+	if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), hintTargets) {
 		e.t.Fatalf("%v: %+v %v hints %v, want %+v %v hints %v", h, p.WorstSetProgress(), p.Verdict(),
-			p.HintTargets(), count, verdict, owed)
+			p.HintTargets(), count, verdict, hintTargets)
 	}
-	before := keyOf(p, h)
-	for place := -1; place <= len(e.plan.Up); place++ {
-		for _, kind := range []eventKind{ack, fail, slow} {
-			if h.awaits(place) && (kind != slow || !h.has(slow, place)) {
+	before := keyOfPut(p, h)
+	for replica := -1; replica <= len(e.plan.ReplicaUp); replica++ {
+		for _, kind := range []eventKind{eventAck, eventFail, eventSlow} {
+			if h.isInFlight(replica) && (kind != eventSlow || !h.hasEvent(eventSlow, replica)) {
 				continue
 			}
-			if sends := apply(p, putEvent{kind: kind, place: place}); kind != slow && sends != nil {
-				e.t.Fatalf("%v: idle %v %d sends %v", h, kind, place, sends)
+			if sends := applyPutEvent(p, putEvent{kind: kind, replica: replica}); kind != eventSlow && sends != nil {
+				e.t.Fatalf("%v: idle %v %d sends %v", h, kind, replica, sends)
 			}
 		}
 	}
-	if keyOf(p, h) != before {
+	if keyOfPut(p, h) != before {
 		e.t.Fatalf("%v: an event for a replica with no write in flight changed the state", h)
 	}
 }
 
-// putHistory is the reference model of a put. It recomputes everything from the events.
-type putHistory struct {
+// putModel is the reference model of a put. It recomputes everything from the events.
+type putModel struct {
 	plan   PutPlan
 	events []putEvent
 	sends  []Send // accumulated over all events
 }
 
 type putEvent struct {
-	kind  eventKind
-	place int
-	sends []Send
+	kind    eventKind
+	replica int
+	sends   []Send
 }
 
 type eventKind byte
 
 const (
-	start eventKind = 's'
-	ack   eventKind = 'a'
-	fail  eventKind = 'f'
-	slow  eventKind = 'l'
+	eventStart eventKind = 's'
+	eventAck   eventKind = 'a'
+	eventFail  eventKind = 'f'
+	eventSlow  eventKind = 'l'
 )
 
 func (k eventKind) String() string { return string(rune(k)) }
 
-func (h putHistory) String() string { return fmt.Sprintf("%+v %v", h.plan, h.events) }
+func (h putModel) String() string { return fmt.Sprintf("%+v %v", h.plan, h.events) }
 
-func (h putHistory) withEvent(ev putEvent, sends []Send) putHistory {
+func (h putModel) withEvent(ev putEvent, sends []Send) putModel {
 	ev.sends = sends
-	return putHistory{h.plan, append(slices.Clip(h.events), ev), append(slices.Clip(h.sends), sends...)}
+	return putModel{h.plan, append(slices.Clip(h.events), ev), append(slices.Clip(h.sends), sends...)}
 }
 
-func (h putHistory) has(kind eventKind, place int) bool {
+func (h putModel) hasEvent(kind eventKind, replica int) bool {
 	for i := range h.events {
-		if ev := &h.events[i]; ev.place == place && ev.kind == kind {
+		if ev := &h.events[i]; ev.replica == replica && ev.kind == kind {
 			return true
 		}
 	}
 	return false
 }
 
-func (h putHistory) sentTo(place int) bool {
-	return slices.ContainsFunc(h.sends, func(s Send) bool { return s.Replica == place })
+func (h putModel) sentTo(replica int) bool {
+	return slices.ContainsFunc(h.sends, func(s Send) bool { return s.Replica == replica })
 }
 
-func (h putHistory) awaits(place int) bool {
-	return h.sentTo(place) && !h.has(ack, place) && !h.has(fail, place)
+func (h putModel) isInFlight(replica int) bool {
+	return h.sentTo(replica) && !h.hasEvent(eventAck, replica) && !h.hasEvent(eventFail, replica)
 }
 
-func (h putHistory) spec() (count Count, verdict Verdict, owed []int) {
+func (h putModel) specOutcome() (count Count, verdict PutVerdict, hintTargets []int) {
 	if h.plan.OwnerSets != nil {
 		return h.specJoint()
 	}
-	count, owed = h.specOf(h.plan.W, firstNReplicas(h.plan.N))
+	count, hintTargets = h.specSetProgress(h.plan.W, firstNReplicas(h.plan.N))
 	if count.Received >= count.Required {
 		verdict = PutSucceeded
 	} else if count.Live < count.Required {
 		verdict = PutFailed
 	}
-	return count, verdict, owed
+	return count, verdict, hintTargets
 }
 
-// specOf returns the expected progress of one owner set, and its owners that need a hint.
-func (h putHistory) specOf(required int, owners ReplicaSet) (count Count, owed []int) {
+// specSetProgress returns the expected progress of one owner set, and its owners that need a hint.
+func (h putModel) specSetProgress(required int, owners ReplicaSet) (count Count, hintTargets []int) {
 	count.Required = required
-	for owner := range min(h.plan.N, len(h.plan.Up)) {
+	for owner := range min(h.plan.N, len(h.plan.ReplicaUp)) {
 		if !owners.Has(owner) {
 			continue
 		}
-		own, standIn, waiting := false, false, false
+		ownerAcked, fallbackAcked, waiting := false, false, false
 		for _, s := range h.sends {
 			if s.Owner != owner {
 				continue
 			}
-			acked := h.has(ack, s.Replica)
-			own = own || acked && s.Replica == owner
-			standIn = standIn || acked && s.Replica != owner
-			waiting = waiting || !acked && !h.has(fail, s.Replica)
+			acked := h.hasEvent(eventAck, s.Replica)
+			ownerAcked = ownerAcked || acked && s.Replica == owner
+			fallbackAcked = fallbackAcked || acked && s.Replica != owner
+			waiting = waiting || !acked && !h.hasEvent(eventFail, s.Replica)
 		}
-		if own || standIn {
+		if ownerAcked || fallbackAcked {
 			count.Received++
 		} else {
-			owed = append(owed, owner)
+			hintTargets = append(hintTargets, owner)
 		}
-		if standIn && !own {
+		if fallbackAcked && !ownerAcked {
 			count.Fallbacks++
 		}
-		if own || standIn || waiting {
+		if ownerAcked || fallbackAcked || waiting {
 			count.Live++
 		}
 	}
-	return count, owed
+	return count, hintTargets
 }
 
 // specSends returns the sends that ev must trigger after this history.
-func (h putHistory) specSends(ev putEvent) []Send {
+func (h putModel) specSends(ev putEvent) []Send {
 	var sends []Send
-	if ev.kind == start {
-		for owner := range min(h.plan.N, len(h.plan.Up)) {
-			if h.plan.Up[owner] {
+	if ev.kind == eventStart {
+		for owner := range min(h.plan.N, len(h.plan.ReplicaUp)) {
+			if h.plan.ReplicaUp[owner] {
 				sends = append(sends, Send{owner, owner})
 			}
 		}
 		free := h.availableFallbacks()
-		for owner := range min(h.plan.N, len(h.plan.Up)) {
-			if !h.plan.Up[owner] && len(free) > 0 {
+		for owner := range min(h.plan.N, len(h.plan.ReplicaUp)) {
+			if !h.plan.ReplicaUp[owner] && len(free) > 0 {
 				sends = append(sends, Send{free[0], owner})
 				free = free[1:]
 			}
 		}
 		return sends
 	}
-	if ev.kind == ack {
+	if ev.kind == eventAck {
 		return nil
 	}
-	_, verdict, owed := h.spec()
-	i := slices.IndexFunc(h.sends, func(s Send) bool { return s.Replica == ev.place })
+	_, verdict, hintTargets := h.specOutcome()
+	i := slices.IndexFunc(h.sends, func(s Send) bool { return s.Replica == ev.replica })
 	owner := h.sends[i].Owner
 	again := slices.ContainsFunc(h.events, func(was putEvent) bool {
-		return was.place == ev.place && was.kind != start && len(was.sends) > 0
+		return was.replica == ev.replica && was.kind != eventStart && len(was.sends) > 0
 	})
-	if again || !slices.Contains(owed, owner) || ev.kind == slow && verdict == PutSucceeded {
+	if again || !slices.Contains(hintTargets, owner) || ev.kind == eventSlow && verdict == PutSucceeded {
 		return nil
 	}
 	if free := h.availableFallbacks(); len(free) > 0 {
@@ -375,15 +375,15 @@ func (h putHistory) specSends(ev putEvent) []Send {
 }
 
 // availableFallbacks returns the available fallbacks in order of preference.
-func (h putHistory) availableFallbacks() []int {
+func (h putModel) availableFallbacks() []int {
 	var free []int
-	for place := h.plan.N; place < len(h.plan.Up); place++ {
-		if h.plan.Up[place] && !h.plan.Strict && !h.sentTo(place) {
-			free = append(free, place)
+	for replica := h.plan.N; replica < len(h.plan.ReplicaUp); replica++ {
+		if h.plan.ReplicaUp[replica] && !h.plan.Strict && !h.sentTo(replica) {
+			free = append(free, replica)
 		}
 	}
-	if i := slices.Index(free, h.plan.Self); i > 0 {
-		free = slices.Insert(slices.Delete(free, i, i+1), 0, h.plan.Self)
+	if i := slices.Index(free, h.plan.SelfIndex); i > 0 {
+		free = slices.Insert(slices.Delete(free, i, i+1), 0, h.plan.SelfIndex)
 	}
 	return free
 }

@@ -10,27 +10,27 @@ import (
 
 // jointOwners describes the two owner sets of a rebalance by the number of owners in both layouts, only in
 // the base layout, and only in the next one. Replicas are indexed in that order.
-type jointOwners struct{ both, base, next int }
+type jointOwners struct{ both, baseOnly, nextOnly int }
 
-func (m jointOwners) owners() int { return m.both + m.base + m.next }
+func (m jointOwners) numOwners() int { return m.both + m.baseOnly + m.nextOnly }
 
 // jointOwnerSets returns the base and next owner sets with the given quorum sizes.
 func (m jointOwners) jointOwnerSets(needBase, needNext int) []OwnerSet {
 	both := firstNReplicas(m.both)
-	base := firstNReplicas(m.both + m.base)
+	base := firstNReplicas(m.both + m.baseOnly)
 	return []OwnerSet{
-		{N: m.both + m.base, QuorumSize: needBase, Replicas: base},
-		{N: m.both + m.next, QuorumSize: needNext, Replicas: both | firstNReplicas(m.owners())&^base},
+		{N: m.both + m.baseOnly, QuorumSize: needBase, Replicas: base},
+		{N: m.both + m.nextOnly, QuorumSize: needNext, Replicas: both | firstNReplicas(m.numOwners())&^base},
 	}
 }
 
-func (m jointOwners) String() string { return fmt.Sprintf("%d-%d-%d", m.both, m.base, m.next) }
+func (m jointOwners) String() string { return fmt.Sprintf("%d-%d-%d", m.both, m.baseOnly, m.nextOnly) }
 
 // TestPutJointExhaustive is TestPutExhaustive for two owner sets that are disjoint, overlapping,
 // equal or of different sizes. It covers every W per set and every set of down owners, sloppy and
 // strict. Expectations are derived from the owners that have acknowledged.
 func TestPutJointExhaustive(t *testing.T) {
-	moves := []struct {
+	rebalances := []struct {
 		jointOwners
 		fallbacks int
 	}{
@@ -39,23 +39,23 @@ func TestPutJointExhaustive(t *testing.T) {
 	}
 	switch {
 	case *exhaustive:
-		moves = append(moves, []struct {
+		rebalances = append(rebalances, []struct {
 			jointOwners
 			fallbacks int
 		}{{jointOwners{1, 1, 1}, 3}, {jointOwners{0, 2, 2}, 3}, {jointOwners{2, 1, 1}, 3}, {jointOwners{1, 2, 2}, 2}, {jointOwners{0, 3, 3}, 1}}...)
 	case testing.Short():
-		moves = moves[:8]
-		for i := range moves {
-			moves[i].fallbacks = 1
+		rebalances = rebalances[:8]
+		for i := range rebalances {
+			rebalances[i].fallbacks = 1
 		}
 	}
-	for _, m := range moves {
+	for _, m := range rebalances {
 		t.Run(fmt.Sprintf("%v+%d", m.jointOwners, m.fallbacks), func(t *testing.T) {
 			t.Parallel()
 			plans, states := 0, 0
 			for fallbacks := range m.fallbacks + 1 {
-				for mask := range 1 << (m.owners() + fallbacks) {
-					for _, plan := range m.plans(fallbacks, mask) {
+				for mask := range 1 << (m.numOwners() + fallbacks) {
+					for _, plan := range m.putPlans(fallbacks, mask) {
 						states += explorePut(t, plan)
 						plans++
 					}
@@ -66,10 +66,10 @@ func TestPutJointExhaustive(t *testing.T) {
 	}
 }
 
-// plans returns all plans in which exactly the replicas in mask are up. They include one
+// putPlans returns all plans in which exactly the replicas in mask are up. They include one
 // unsatisfiable W for the base set.
-func (m jointOwners) plans(fallbacks, mask int) []PutPlan {
-	up := make([]bool, m.owners()+fallbacks)
+func (m jointOwners) putPlans(fallbacks, mask int) []PutPlan {
+	up := make([]bool, m.numOwners()+fallbacks)
 	for i := range up {
 		up[i] = mask>>i&1 == 1
 	}
@@ -78,10 +78,10 @@ func (m jointOwners) plans(fallbacks, mask int) []PutPlan {
 		if !up[self] {
 			continue
 		}
-		for base := 1; base <= m.both+m.base+1; base++ {
-			for next := 1; next <= m.both+m.next; next++ {
+		for base := 1; base <= m.both+m.baseOnly+1; base++ {
+			for next := 1; next <= m.both+m.nextOnly; next++ {
 				for _, strict := range []bool{false, true} {
-					plans = append(plans, PutPlan{N: m.owners(), OwnerSets: m.jointOwnerSets(base, next), Up: up, Self: self, Strict: strict})
+					plans = append(plans, PutPlan{N: m.numOwners(), OwnerSets: m.jointOwnerSets(base, next), ReplicaUp: up, SelfIndex: self, Strict: strict})
 				}
 			}
 		}
@@ -91,17 +91,17 @@ func (m jointOwners) plans(fallbacks, mask int) []PutPlan {
 
 // specJoint models a put to two owner sets. It succeeds once each set has W acknowledgments, and
 // fails once either set cannot reach W.
-func (h putHistory) specJoint() (Count, Verdict, []int) {
-	base, _ := h.specOf(h.plan.OwnerSets[0].QuorumSize, h.plan.OwnerSets[0].Replicas)
-	next, _ := h.specOf(h.plan.OwnerSets[1].QuorumSize, h.plan.OwnerSets[1].Replicas)
-	_, owed := h.specOf(0, firstNReplicas(h.plan.N))
+func (h putModel) specJoint() (Count, PutVerdict, []int) {
+	base, _ := h.specSetProgress(h.plan.OwnerSets[0].QuorumSize, h.plan.OwnerSets[0].Replicas)
+	next, _ := h.specSetProgress(h.plan.OwnerSets[1].QuorumSize, h.plan.OwnerSets[1].Replicas)
+	_, hintTargets := h.specSetProgress(0, firstNReplicas(h.plan.N))
 	verdict := PutPending
 	if base.Received >= base.Required && next.Received >= next.Required {
 		verdict = PutSucceeded
 	} else if base.Live < base.Required || next.Live < next.Required {
 		verdict = PutFailed
 	}
-	return specWorstCount(base, next), verdict, owed
+	return specWorstCount(base, next), verdict, hintTargets
 }
 
 // specWorstCount returns the worse of two counts. A set that cannot reach its quorum is worst,
@@ -120,12 +120,12 @@ func specWorstCount(base, next Count) Count {
 	return base
 }
 
-// specJointRefusal models ShouldReject for two owner sets. It searches all assignments of fallbacks
+// specJointShouldReject models ShouldReject for two owner sets. It searches all assignments of fallbacks
 // to down owners for one that lets each set reach its W.
-func specJointRefusal(p PutPlan) (Count, bool) {
+func specJointShouldReject(p PutPlan) (Count, bool) {
 	var down, up ReplicaSet
 	spares := 0
-	for i, isUp := range p.Up {
+	for i, isUp := range p.ReplicaUp {
 		switch {
 		case i < p.N && isUp:
 			up = up.With(i)
@@ -135,16 +135,16 @@ func specJointRefusal(p PutPlan) (Count, bool) {
 			spares++
 		}
 	}
-	can := false
+	canReachQuorum := false
 	served := min(spares, bits.OnesCount64(uint64(down)))
 	for set := range ReplicaSet(1) << p.N {
 		if set&^down == 0 && bits.OnesCount64(uint64(set)) == served {
-			can = can || hasQuorumInEachSet(p.OwnerSets, up|set)
+			canReachQuorum = canReachQuorum || hasQuorumInEachSet(p.OwnerSets, up|set)
 		}
 	}
-	idle := p.Self >= p.N && served == 0
+	idle := p.SelfIndex >= p.N && served == 0
 	count := NewPut(p).WorstSetProgress() // verified separately against specJoint
-	return count, !can || idle
+	return count, !canReachQuorum || idle
 }
 
 // hasQuorumInEachSet reports whether set contains a quorum of every owner set.
@@ -158,7 +158,7 @@ func checkJointStart(t *testing.T, plan PutPlan, sends []Send) {
 	t.Helper()
 	var served, used ReplicaSet
 	up, spares := 0, 0
-	for i, isUp := range plan.Up {
+	for i, isUp := range plan.ReplicaUp {
 		if isUp && i < plan.N {
 			up++
 		} else if isUp && !plan.Strict {
@@ -166,13 +166,13 @@ func checkJointStart(t *testing.T, plan PutPlan, sends []Send) {
 		}
 	}
 	for _, s := range sends {
-		proper := plan.Up[s.Replica] && !used.Has(s.Replica) && s.Owner < plan.N && !served.Has(s.Owner)
+		valid := plan.ReplicaUp[s.Replica] && !used.Has(s.Replica) && s.Owner < plan.N && !served.Has(s.Owner)
 		if s.Replica < plan.N {
-			proper = proper && s.Owner == s.Replica
+			valid = valid && s.Owner == s.Replica
 		} else {
-			proper = proper && !plan.Strict && !plan.Up[s.Owner]
+			valid = valid && !plan.Strict && !plan.ReplicaUp[s.Owner]
 		}
-		if !proper {
+		if !valid {
 			t.Fatalf("%+v: start %v: %+v", plan, sends, s)
 		}
 		used, served = used.With(s.Replica), served.With(s.Owner)
@@ -185,64 +185,64 @@ func checkJointStart(t *testing.T, plan PutPlan, sends []Send) {
 // TestPutJointRandom checks larger owner sets with random event sequences.
 func TestPutJointRandom(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	won := 0
+	succeeded := 0
 	for range 3000 {
 		m := jointOwners{both: rng.IntN(6)}
-		m.base, m.next = 5-m.both, rng.IntN(6-m.both)
-		if m.both+m.next == 0 {
+		m.baseOnly, m.nextOnly = 5-m.both, rng.IntN(6-m.both)
+		if m.both+m.nextOnly == 0 {
 			continue
 		}
-		plan := PutPlan{N: m.owners(), Strict: rng.IntN(3) == 0, Up: make([]bool, m.owners()+rng.IntN(6))}
-		plan.OwnerSets = m.jointOwnerSets(1+rng.IntN(m.both+m.base), 1+rng.IntN(m.both+m.next))
-		for i := range plan.Up {
-			plan.Up[i] = rng.IntN(5) > 0
+		plan := PutPlan{N: m.numOwners(), Strict: rng.IntN(3) == 0, ReplicaUp: make([]bool, m.numOwners()+rng.IntN(6))}
+		plan.OwnerSets = m.jointOwnerSets(1+rng.IntN(m.both+m.baseOnly), 1+rng.IntN(m.both+m.nextOnly))
+		for i := range plan.ReplicaUp {
+			plan.ReplicaUp[i] = rng.IntN(5) > 0
 		}
-		plan.Up[0] = true
-		if _, refused := plan.ShouldReject(); refused != second(specRefusal(plan)) {
+		plan.ReplicaUp[0] = true
+		if _, refused := plan.ShouldReject(); refused != secondResult(specShouldReject(plan)) {
 			t.Fatalf("%+v: refused %v", plan, refused)
 		} else if refused {
 			continue
 		}
-		if walkPut(t, rng, plan) == PutSucceeded {
-			won++
+		if runRandomPut(t, rng, plan) == PutSucceeded {
+			succeeded++
 		}
 	}
-	if won < 500 {
-		t.Fatalf("too little coverage: %d puts succeeded", won)
+	if succeeded < 500 {
+		t.Fatalf("too little coverage: %d puts succeeded", succeeded)
 	}
 }
 
-func second[A, B any](_ A, b B) B { return b }
+func secondResult[A, B any](_ A, b B) B { return b }
 
-// walkPut runs one random event sequence to completion, checking each step against the model.
-func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
+// runRandomPut runs one random event sequence to completion, checking each step against the model.
+func runRandomPut(t *testing.T, rng *rand.Rand, plan PutPlan) PutVerdict {
 	t.Helper()
 	p := NewPut(plan)
 	checkJointStart(t, plan, p.Start())
-	h := putHistory{plan: plan}.withEvent(putEvent{kind: start}, p.Start())
+	h := putModel{plan: plan}.withEvent(putEvent{kind: eventStart}, p.Start())
 	for {
 		var events []putEvent
-		for place := range plan.Up {
-			if !h.awaits(place) {
+		for replica := range plan.ReplicaUp {
+			if !h.isInFlight(replica) {
 				continue
 			}
-			events = append(events, putEvent{kind: ack, place: place}, putEvent{kind: fail, place: place})
-			if !h.has(slow, place) {
-				events = append(events, putEvent{kind: slow, place: place})
+			events = append(events, putEvent{kind: eventAck, replica: replica}, putEvent{kind: eventFail, replica: replica})
+			if !h.hasEvent(eventSlow, replica) {
+				events = append(events, putEvent{kind: eventSlow, replica: replica})
 			}
 		}
-		count, verdict, owed := h.spec()
-		if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), owed) {
+		count, verdict, hintTargets := h.specOutcome()
+		if p.WorstSetProgress() != count || p.Verdict() != verdict || !slices.Equal(p.HintTargets(), hintTargets) {
 			t.Fatalf("%v: %+v %v hints %v, want %+v %v hints %v", h, p.WorstSetProgress(), p.Verdict(),
-				p.HintTargets(), count, verdict, owed)
+				p.HintTargets(), count, verdict, hintTargets)
 		}
 		if len(events) == 0 {
 			return verdict
 		}
 		ev := events[rng.IntN(len(events))]
-		sends := apply(p, ev)
+		sends := applyPutEvent(p, ev)
 		if want := h.specSends(ev); !slices.Equal(sends, want) {
-			t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.place, sends, want)
+			t.Fatalf("%v: %v %d sends %v, want %v", h, ev.kind, ev.replica, sends, want)
 		}
 		h = h.withEvent(ev, sends)
 	}
@@ -251,13 +251,13 @@ func walkPut(t *testing.T, rng *rand.Rand, plan PutPlan) Verdict {
 // TestFallbackGoesToUnsatisfiedSet checks that the only fallback replaces a down owner in the set
 // that lacks a quorum, although the first down owner is in the other set.
 func TestFallbackGoesToUnsatisfiedSet(t *testing.T) {
-	m := jointOwners{both: 1, base: 2, next: 2} // both: 0; base: 1, 2; next: 3, 4; fallback: 5
-	plan := PutPlan{N: 5, OwnerSets: m.jointOwnerSets(2, 2), Up: []bool{true, false, true, false, false, true}}
+	m := jointOwners{both: 1, baseOnly: 2, nextOnly: 2} // both: 0; base: 1, 2; next: 3, 4; fallback: 5
+	plan := PutPlan{N: 5, OwnerSets: m.jointOwnerSets(2, 2), ReplicaUp: []bool{true, false, true, false, false, true}}
 	p := NewPut(plan)
-	wantSends(t, "start", p.Start(), Send{0, 0}, Send{2, 2}, Send{5, 3})
+	requireSends(t, "start", p.Start(), Send{0, 0}, Send{2, 2}, Send{5, 3})
 	p.Ack(0)
 	p.Ack(2)
-	wantPut(t, p, PutPending, Count{Required: 2, Received: 1, Live: 2}, 1, 3, 4)
+	requirePutState(t, p, PutPending, Count{Required: 2, Received: 1, Live: 2}, 1, 3, 4)
 	p.Ack(5)
-	wantPut(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 2}, 1, 4)
+	requirePutState(t, p, PutSucceeded, Count{Required: 2, Received: 2, Live: 2}, 1, 4)
 }

@@ -15,12 +15,12 @@
 // candidates for a get. The state machines are not safe for concurrent use.
 package quorum
 
-// Verdict is the status of a put. It leaves PutPending once and never changes after that.
-type Verdict uint8
+// PutVerdict is the status of a put. It leaves PutPending once and never changes after that.
+type PutVerdict uint8
 
 const (
 	// PutPending means that the writes in flight can still decide the put either way.
-	PutPending Verdict = iota
+	PutPending PutVerdict = iota
 	// PutSucceeded means that W distinct owners of each set, or their fallbacks, have acknowledged.
 	PutSucceeded
 	// PutFailed means that the put can no longer reach W.
@@ -28,26 +28,26 @@ const (
 )
 
 // String returns the name of the verdict.
-func (v Verdict) String() string { return enumName(v, "pending", "won", "lost") }
+func (v PutVerdict) String() string { return enumName(v, "pending", "won", "lost") }
 
 // GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadFailed,
-// and from Conflict, after Get.StartWriteBack, to WrittenBack or ReadFailed. It never moves back.
+// and from Conflict, after Get.StartWriteBack, to ReadWrittenBack or ReadFailed. It never moves back.
 type GetVerdict uint8
 
 const (
 	// ReadPending means that the get is still waiting for answers, or for states that it needs to
 	// merge.
 	ReadPending GetVerdict = iota
-	// Agreed means that R replicas of each set have the same digest and the state is available. The
+	// ReadAgreed means that R replicas of each set have the same digest and the state is available. The
 	// caller can reply.
-	Agreed
-	// Conflict means that R replicas of each set have answered, their digests differ, and their
+	ReadAgreed
+	// ReadDigestMismatch means that R replicas of each set have answered, their digests differ, and their
 	// states are available. The caller must merge the states, call Get.StartWriteBack and wait for
-	// WrittenBack.
-	Conflict
-	// WrittenBack means that enough replicas hold the merged state that no later quorum read can
+	// ReadWrittenBack.
+	ReadDigestMismatch
+	// ReadWrittenBack means that enough replicas hold the merged state that no later quorum read can
 	// miss it. The caller can reply.
-	WrittenBack
+	ReadWrittenBack
 	// ReadFailed means that too few replicas remain to answer or, after Get.StartWriteBack, to hold
 	// the merged state.
 	ReadFailed
@@ -58,7 +58,7 @@ func (v GetVerdict) String() string {
 	return enumName(v, "pending", "agreed", "conflict", "stable", "lost")
 }
 
-func enumName[V Verdict | GetVerdict | Kind](v V, names ...string) string {
+func enumName[V PutVerdict | GetVerdict | ActionKind](v V, names ...string) string {
 	if int(v) < len(names) {
 		return names[v]
 	}

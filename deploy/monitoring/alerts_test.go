@@ -11,12 +11,12 @@ import (
 )
 
 const (
-	alertsFile = "alerts.yaml"
-	manual     = "../../docs/operate/alerts.md"
+	alertsFile  = "alerts.yaml"
+	runbookFile = "../../docs/operate/alerts.md"
 )
 
-// rules holds the parts of alerts.yaml that the tests use.
-type rules struct {
+// alertRules holds the parts of alerts.yaml that the tests use.
+type alertRules struct {
 	Groups []struct {
 		Rules []struct {
 			Alert, Expr, For    string
@@ -25,7 +25,7 @@ type rules struct {
 	}
 }
 
-func alerts(t *testing.T) (r rules) {
+func loadAlertRules(t *testing.T) (r alertRules) {
 	t.Helper()
 	b, err := os.ReadFile(alertsFile)
 	if err == nil {
@@ -40,7 +40,7 @@ func alerts(t *testing.T) (r rules) {
 // TestAlertsHaveRunbooks checks that each alert links to its runbook section, and that at most
 // eight alerts have the severity "page".
 func TestAlertsHaveRunbooks(t *testing.T) {
-	page, err := os.ReadFile(manual)
+	page, err := os.ReadFile(runbookFile)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,7 +49,7 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 		explained = append(explained, heading[1])
 	}
 	pages := 0
-	for _, r := range alerts(t).Groups[0].Rules {
+	for _, r := range loadAlertRules(t).Groups[0].Rules {
 		named = append(named, r.Alert)
 		if want := "https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#" + strings.ToLower(r.Alert); r.Annotations["runbook_url"] != want {
 			t.Errorf("%s links to %q, want %q", r.Alert, r.Annotations["runbook_url"], want)
@@ -59,7 +59,7 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 		}
 	}
 	if !slices.Equal(explained, named) {
-		t.Errorf("%s explains\n%q\nand the alerts are\n%q", manual, explained, named)
+		t.Errorf("%s explains\n%q\nand the alerts are\n%q", runbookFile, explained, named)
 	}
 	if pages > 8 {
 		t.Errorf("%d alerts have severity page, want at most 8", pages)

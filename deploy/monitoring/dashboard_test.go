@@ -50,25 +50,25 @@ func dashboard() object {
 		"refresh": "30s", "time": object{"from": "now-1h", "to": "now"}, "graphTooltip": 1,
 		"templating": object{"list": []object{
 			{"name": "datasource", "label": "Data source", "type": "datasource", "query": "prometheus"},
-			variable("cluster", "Cluster", "starling_node_info", false),
-			variable("zone", "Zone", `starling_node_info{cluster="$cluster"}`, true),
-			variable("node", "Node", `starling_node_info{cluster="$cluster",zone=~"$zone"}`, true),
+			templateVariable("cluster", "Cluster", "starling_node_info", false),
+			templateVariable("zone", "Zone", `starling_node_info{cluster="$cluster"}`, true),
+			templateVariable("node", "Node", `starling_node_info{cluster="$cluster",zone=~"$zone"}`, true),
 		}},
-		"panels": charts(),
+		"panels": layOutPanels(),
 	}
 }
 
-var source = object{"type": "prometheus", "uid": "${datasource}"}
+var datasource = object{"type": "prometheus", "uid": "${datasource}"}
 
-// variable returns a Grafana template variable over the values of a label. The variable "node" uses
+// templateVariable returns a Grafana template variable over the values of a label. The variable "node" uses
 // the label "name".
-func variable(name, title, series string, many bool) object {
+func templateVariable(name, title, series string, many bool) object {
 	label := name
 	if name == "node" {
 		label = "name"
 	}
 	v := object{
-		"name": name, "label": title, "type": "query", "datasource": source, "refresh": 2, "sort": 1, "multi": many, "includeAll": many,
+		"name": name, "label": title, "type": "query", "datasource": datasource, "refresh": 2, "sort": 1, "multi": many, "includeAll": many,
 		"query": object{"query": "label_values(" + series + ", " + label + ")", "refId": name},
 	}
 	if many {
@@ -77,8 +77,8 @@ func variable(name, title, series string, many bool) object {
 	return v
 }
 
-// charts lays out the panels in rows.
-func charts() (all []object) {
+// layOutPanels lays out the panels in rows.
+func layOutPanels() (all []object) {
 	y, column := 0, 0
 	for i, p := range panels {
 		if p.row != "" || column == columns {
@@ -92,11 +92,11 @@ func charts() (all []object) {
 			y += titleHeight
 		}
 		var targets []object
-		for n, l := range p.lines {
-			targets = append(targets, object{"refId": string(rune('A' + n)), "datasource": source, "expr": l.query, "legendFormat": l.legend})
+		for n, l := range p.queries {
+			targets = append(targets, object{"refId": string(rune('A' + n)), "datasource": datasource, "expr": l.query, "legendFormat": l.legend})
 		}
 		all = append(all, object{
-			"id": 1 + i, "type": "timeseries", "title": p.title, "datasource": source, "targets": targets,
+			"id": 1 + i, "type": "timeseries", "title": p.title, "datasource": datasource, "targets": targets,
 			"gridPos":     gridPos(column*chartWidth, y, chartWidth, chartHeight),
 			"fieldConfig": object{"defaults": object{"unit": p.unit, "min": 0, "custom": object{"fillOpacity": 10, "showPoints": "never"}}, "overrides": []object{}},
 			"options":     object{"legend": object{"displayMode": "list", "placement": "bottom"}, "tooltip": object{"mode": "multi", "sort": "desc"}},

@@ -4,10 +4,10 @@ package monitoring_test
 type panel struct {
 	row, title string // an empty row continues the previous panel's row
 	unit       string // a Grafana unit ID
-	lines      []line
+	queries    []panelQuery
 }
 
-type line struct{ query, legend string }
+type panelQuery struct{ query, legend string }
 
 // forSelectedNodes restricts metric to the nodes selected by the dashboard variables, and adds the node name as a
 // label.
@@ -19,56 +19,56 @@ func rate(metric string) string { return forSelectedNodes("rate(" + metric + "[$
 
 func sum(query string) string { return "sum(" + query + ")" }
 
-func perNode(query string) []line { return []line{{query, "{{name}}"}} }
+func perNode(query string) []panelQuery { return []panelQuery{{query, "{{name}}"}} }
 
-func singleLine(query, legend string) []line { return []line{{query, legend}} }
+func singleQuery(query, legend string) []panelQuery { return []panelQuery{{query, legend}} }
 
-func quantile(q string) string {
+func latencyQuantile(q string) string {
 	return `histogram_quantile(` + q + `, sum by (le, verb) (` + rate(`starling_request_duration_seconds_bucket{verb=~"get|put|delete"}`) + `))`
 }
 
 var panels = []panel{
-	{"Requests", "Request rate", "reqps", singleLine("sum by (verb) ("+rate(`starling_requests_total{verb!="digest"}`)+")", "{{verb}}")},
-	{"", "Error rate", "percentunit", singleLine(
+	{"Requests", "Request rate", "reqps", singleQuery("sum by (verb) ("+rate(`starling_requests_total{verb!="digest"}`)+")", "{{verb}}")},
+	{"", "Error rate", "percentunit", singleQuery(
 		"1 - "+sum(rate(`starling_requests_total{result="ok"}`))+" / "+sum(rate("starling_requests_total")), "all")},
-	{"", "Latency (p99)", "s", singleLine(quantile("0.99"), "{{verb}}")},
-	{"", "Latency (p50)", "s", singleLine(quantile("0.5"), "{{verb}}")},
+	{"", "Latency (p99)", "s", singleQuery(latencyQuantile("0.99"), "{{verb}}")},
+	{"", "Latency (p50)", "s", singleQuery(latencyQuantile("0.5"), "{{verb}}")},
 	{"", "Requests in flight", "short", perNode(forSelectedNodes("starling_requests_in_flight"))},
-	{"", "Rejected requests", "reqps", []line{
+	{"", "Rejected requests", "reqps", []panelQuery{
 		{sum(rate("starling_requests_shed_total")), "load shedding"}, {sum(rate("starling_requests_refused_total")), "unauthorized"},
 	}},
 
-	{"Replicas", "Pending hints", "short", singleLine(sum(forSelectedNodes("starling_hints"))+" or vector(0)", "all")},
-	{"", "Age of oldest hint", "s", singleLine("max("+forSelectedNodes("starling_hint_oldest_seconds")+") or vector(0)", "all")},
+	{"Replicas", "Pending hints", "short", singleQuery(sum(forSelectedNodes("starling_hints"))+" or vector(0)", "all")},
+	{"", "Age of oldest hint", "s", singleQuery("max("+forSelectedNodes("starling_hint_oldest_seconds")+") or vector(0)", "all")},
 	{"", "Repair lag", "s", perNode(forSelectedNodes("starling_watermark_oldest_seconds"))},
-	{"", "Repaired items", "cps", []line{
+	{"", "Repaired items", "cps", []panelQuery{
 		{sum(rate("starling_repair_items_fetched_total")), "anti-entropy"}, {sum(rate("starling_read_repairs_total")) + " or vector(0)", "read repair"},
 	}},
 	{"", "Corrupt items awaiting repair", "short", perNode(forSelectedNodes("starling_scrub_waiting"))},
-	{"", "Hedged reads and fallback writes", "reqps", []line{
+	{"", "Hedged reads and fallback writes", "reqps", []panelQuery{
 		{sum(rate("starling_hedged_reads_total")), "hedged reads"}, {sum(rate("starling_stand_ins_total")), "fallback writes"},
 	}},
 
-	{"Ring", "Ready nodes", "short", singleLine(sum(forSelectedNodes("starling_ready")), "ready")},
-	{"", "Peers by state", "short", singleLine("max by (state) ("+forSelectedNodes("starling_peers")+")", "{{state}}")},
+	{"Ring", "Ready nodes", "short", singleQuery(sum(forSelectedNodes("starling_ready")), "ready")},
+	{"", "Peers by state", "short", singleQuery("max by (state) ("+forSelectedNodes("starling_peers")+")", "{{state}}")},
 	{"", "Rebalance data remaining", "bytes", perNode(forSelectedNodes("starling_transfer_bytes_left"))},
 	{"", "Rebalance throughput", "Bps", perNode(rate("starling_transfer_bytes_total"))},
 
 	{"Disks", "Disk space used", "bytes", perNode(forSelectedNodes("starling_storage_disk_bytes"))},
 	{"", "Disk space free", "bytes", perNode(forSelectedNodes("starling_disk_free_bytes"))},
-	{"", "Disk write throughput", "Bps", []line{
+	{"", "Disk write throughput", "Bps", []panelQuery{
 		{sum(rate("starling_storage_wal_written_bytes_total")), "write-ahead log"}, {sum(rate("starling_storage_flush_written_bytes_total")), "flushes"},
 		{sum(rate("starling_storage_compaction_written_bytes_total")), "compactions"},
 	}},
 	{"", "Average fsync latency", "s", perNode(forSelectedNodes("(rate(starling_storage_fsync_seconds_total[$__rate_interval]) / rate(starling_storage_fsyncs_total[$__rate_interval]))"))},
 	{"", "L0 files awaiting compaction", "short", perNode(forSelectedNodes("starling_storage_l0_files"))},
-	{"", "Item cache hit ratio", "percentunit", singleLine(
+	{"", "Item cache hit ratio", "percentunit", singleQuery(
 		sum(rate("starling_storage_item_cache_hits_total"))+" / ("+
 			sum(rate("starling_storage_item_cache_hits_total"))+" + "+sum(rate("starling_storage_item_cache_misses_total"))+")", "all")},
 
 	{"Backups", "Archive lag (potential data loss)", "s", perNode(forSelectedNodes("starling_archive_loss_seconds"))},
 	{"", "Archive spool size", "bytes", perNode(forSelectedNodes("starling_archive_spool_bytes"))},
-	{"", "Time since last drill", "s", singleLine("max("+forSelectedNodes("starling_drill_age_seconds")+")", "age")},
+	{"", "Time since last drill", "s", singleQuery("max("+forSelectedNodes("starling_drill_age_seconds")+")", "age")},
 
 	{"Nodes", "CPU usage (cores)", "short", perNode(rate("process_cpu_seconds_total"))},
 	{"", "Resident memory", "bytes", perNode(forSelectedNodes("process_resident_memory_bytes"))},

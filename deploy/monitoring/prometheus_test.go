@@ -111,9 +111,9 @@ func (w *prometheusServer) instantQuery(query string) ([]float64, error) {
 	return values, nil
 }
 
-// TestHealthyCluster runs a workload on five healthy nodes, and checks that every chart has data
+// TestHealthyClusterChartsAndAlerts runs a workload on five healthy nodes, and checks that every chart has data
 // and that no alert condition holds.
-func TestHealthyCluster(t *testing.T) {
+func TestHealthyClusterChartsAndAlerts(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Name: "watched"})
 	bench := func(args ...string) {
@@ -129,10 +129,10 @@ func TestHealthyCluster(t *testing.T) {
 	if up, err := w.instantQuery(`up{job="starling"}`); err != nil || !slices.Equal(up, []float64{1, 1, 1, 1, 1}) {
 		t.Fatalf("nodes that are scraped: %v, %v", up, err)
 	}
-	chosen := strings.NewReplacer("$cluster", "watched", "$zone", ".*", "$node", ".*", "$__rate_interval", "15s")
+	dashboardVars := strings.NewReplacer("$cluster", "watched", "$zone", ".*", "$node", ".*", "$__rate_interval", "15s")
 	for _, p := range panels {
-		for _, l := range p.lines {
-			values, err := w.instantQuery(chosen.Replace(l.query))
+		for _, l := range p.queries {
+			values, err := w.instantQuery(dashboardVars.Replace(l.query))
 			if err != nil || len(values) == 0 || slices.ContainsFunc(values, math.IsNaN) {
 				t.Errorf("%s, %s: %v, %v", p.title, l.legend, values, err)
 			}
@@ -142,16 +142,16 @@ func TestHealthyCluster(t *testing.T) {
 		}
 	}
 	// Ignore the disk forecast: half a minute of initial growth does not predict the next day.
-	early := map[string]bool{"StarlingDiskFullSoon": true}
-	for _, r := range alerts(t).Groups[0].Rules {
-		if trouble, err := w.instantQuery(r.Expr); err != nil || len(trouble) > 0 && !early[r.Alert] {
-			t.Errorf("%s: %v, %v", r.Alert, trouble, err)
+	ignored := map[string]bool{"StarlingDiskFullSoon": true}
+	for _, r := range loadAlertRules(t).Groups[0].Rules {
+		if firing, err := w.instantQuery(r.Expr); err != nil || len(firing) > 0 && !ignored[r.Alert] {
+			t.Errorf("%s: %v, %v", r.Alert, firing, err)
 		}
 	}
 	w.checkLabelsExist()
 }
 
-var grouped = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
+var groupingClauseRE = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
 
 // checkLabelsExist checks that the labels in "by" and "on" clauses exist, because PromQL silently
 // ignores missing ones.
@@ -164,15 +164,15 @@ func (w *prometheusServer) checkLabelsExist() {
 	}
 	var queries []string
 	for _, p := range panels {
-		for _, l := range p.lines {
+		for _, l := range p.queries {
 			queries = append(queries, l.query)
 		}
 	}
-	for _, r := range alerts(w.t).Groups[0].Rules {
+	for _, r := range loadAlertRules(w.t).Groups[0].Rules {
 		queries = append(queries, r.Expr)
 	}
 	for _, q := range queries {
-		for _, group := range grouped.FindAllStringSubmatch(q, -1) {
+		for _, group := range groupingClauseRE.FindAllStringSubmatch(q, -1) {
 			for label := range strings.SplitSeq(group[1], ",") {
 				if !known[strings.TrimSpace(label)] {
 					w.t.Errorf("%s: no metric has the label %s; known labels: %v", q, label, slices.Sorted(maps.Keys(known)))

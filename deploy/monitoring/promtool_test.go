@@ -31,9 +31,9 @@ type replay struct {
 	expectations []string
 }
 
-// expect requires that the given alerts, and no others, fire between the sample indexes first and
+// expectFiring requires that the given alerts, and no others, fire between the sample indexes first and
 // last.
-func (r *replay) expect(first, last int, alerts ...string) {
+func (r *replay) expectFiring(first, last int, alerts ...string) {
 	var want []string
 	for _, name := range alerts {
 		want = append(want, fmt.Sprintf(`{labels: '{alertname="%s"}', value: 1}`, name))
@@ -47,7 +47,7 @@ func (r *replay) expect(first, last int, alerts ...string) {
 // files returns promtool's rule file and test file.
 func (r *replay) files(t *testing.T, rulesPath string) (rules, test string) {
 	rules = "groups:\n- name: starling\n  rules:\n"
-	for _, rule := range alerts(t).Groups[0].Rules {
+	for _, rule := range loadAlertRules(t).Groups[0].Rules {
 		if r.alert == "" || r.alert == rule.Alert {
 			rules += fmt.Sprintf("  - alert: %s\n    expr: %q\n", rule.Alert, rule.Expr)
 			if rule.For != "" {

@@ -18,29 +18,29 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// recorder scrapes real nodes for a replay of all alert rules.
-type recorder struct {
+// metricsRecorder scrapes real nodes for a replay of all alert rules.
+type metricsRecorder struct {
 	replay
-	t       *testing.T
-	c       *proctest.Cluster
-	used    map[string]bool // the metrics that the rules use
-	scrapes int
+	t           *testing.T
+	c           *proctest.Cluster
+	usedMetrics map[string]bool // the metrics that the rules use
+	scrapes     int
 }
 
-func newRecorder(t *testing.T, c *proctest.Cluster) *recorder {
-	r := &recorder{t: t, c: c, used: map[string]bool{"up": true}}
+func newMetricsRecorder(t *testing.T, c *proctest.Cluster) *metricsRecorder {
+	r := &metricsRecorder{t: t, c: c, usedMetrics: map[string]bool{"up": true}}
 	r.replay = replay{name: "recorded", step: minute, samples: map[string][]float64{}}
-	for _, rule := range alerts(t).Groups[0].Rules {
-		for _, name := range metricName.FindAllString(rule.Expr, -1) {
-			r.used[name] = true
+	for _, rule := range loadAlertRules(t).Groups[0].Rules {
+		for _, name := range metricNameRE.FindAllString(rule.Expr, -1) {
+			r.usedMetrics[name] = true
 		}
 	}
 	return r
 }
 
-// phase scrapes the nodes once and repeats each sample for the given number of minutes. Only the
+// recordPhase scrapes the nodes once and repeats each sample for the given number of minutes. Only the
 // age of a storage failure keeps growing. It returns the indexes of the first and last sample.
-func (r *recorder) phase(minutes int) (first, last int) {
+func (r *metricsRecorder) recordPhase(minutes int) (first, last int) {
 	first, r.scrapes = r.scrapes, r.scrapes+minutes
 	for _, n := range r.c.Servers {
 		metrics := map[string]float64{"up": 0}
@@ -53,11 +53,11 @@ func (r *recorder) phase(minutes int) (first, last int) {
 		}
 		for series, v := range metrics {
 			name, labels, _ := strings.Cut(strings.TrimSuffix(series, "}"), "{")
-			if !r.used[name] {
+			if !r.usedMetrics[name] {
 				continue
 			}
 			series = fmt.Sprintf(`%s{job="starling",instance=%q,%s}`, name, n.Name, labels)
-			values, step := padded(r.samples[series], first), 0.0
+			values, step := padWithAbsent(r.samples[series], first), 0.0
 			if name == "starling_storage_failure_age_seconds" {
 				if step = 60; !math.IsNaN(values[first-1]) {
 					v = values[first-1] + step
@@ -67,21 +67,23 @@ func (r *recorder) phase(minutes int) (first, last int) {
 		}
 	}
 	for series, values := range r.samples {
-		r.samples[series] = padded(values, r.scrapes)
+		r.samples[series] = padWithAbsent(values, r.scrapes)
 	}
 	return first, r.scrapes - 1
 }
 
-func padded(values []float64, n int) []float64 { return append(values, hold(absent, n-len(values))...) }
+func padWithAbsent(values []float64, n int) []float64 {
+	return append(values, constant(absent, n-len(values))...)
+}
 
 // expectAfter records a phase, and requires that exactly the given alerts fire at its end.
-func (r *recorder) expectAfter(minutes int, alerts ...string) {
-	_, last := r.phase(minutes)
-	r.expect(last, last, alerts...)
+func (r *metricsRecorder) expectAfter(minutes int, alerts ...string) {
+	_, last := r.recordPhase(minutes)
+	r.expectFiring(last, last, alerts...)
 }
 
 // awaitMetric waits until a series of node i has a value of at least 1.
-func (r *recorder) awaitMetric(i int, series string) {
+func (r *metricsRecorder) awaitMetric(i int, series string) {
 	r.t.Helper()
 	r.c.Within(proctest.WaitTimeout, series, func() bool {
 		metrics, _ := probe.Metrics(r.t.Context(), r.c.Node(i)) // a failed scrape is retried
@@ -91,7 +93,7 @@ func (r *recorder) awaitMetric(i int, series string) {
 
 // failStorage makes the storage of node i fail by moving its database, waits for the node to exit,
 // and moves the database back.
-func (r *recorder) failStorage(i int) {
+func (r *metricsRecorder) failStorage(i int) {
 	n := r.c.Node(i)
 	db := filepath.Join(n.Dir, "db")
 	if err := os.Rename(db, db+".moved"); err != nil {
@@ -105,12 +107,12 @@ func (r *recorder) failStorage(i int) {
 	}
 }
 
-func (r *recorder) restart(nodes ...int) {
+func (r *metricsRecorder) restart(nodes ...int) {
 	r.c.Restart(nodes...)
 	r.c.WaitReady()
 }
 
-func (r *recorder) starling(args ...string) {
+func (r *metricsRecorder) runCLI(args ...string) {
 	cmd := exec.CommandContext(r.t.Context(), r.c.Binary, args...)
 	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+r.c.Node(0).Client)
 	if out, err := cmd.CombinedOutput(); err != nil {
@@ -123,16 +125,16 @@ func (r *recorder) starling(args ...string) {
 func TestAlertsOnRealCluster(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Nodes: 3})
-	r := newRecorder(t, c)
-	r.phase(70)
-	r.starling("bench", "--load-only", "--items", "200")
-	r.phase(1)
+	r := newMetricsRecorder(t, c)
+	r.recordPhase(70)
+	r.runCLI("bench", "--load-only", "--items", "200")
+	r.recordPhase(1)
 	c.Terminate(proctest.WaitTimeout, 2)
-	r.starling("set", "hinted", "value")
-	r.phase(2)
+	r.runCLI("set", "hinted", "value")
+	r.recordPhase(2)
 	r.restart(2)
-	_, last := r.phase(30)
-	r.expect(0, last)
+	_, last := r.recordPhase(30)
+	r.expectFiring(0, last)
 
 	c.Terminate(proctest.WaitTimeout, 2)
 	r.expectAfter(15, "StarlingNodeDown", "StarlingMemberDead")
@@ -164,15 +166,15 @@ func TestAlertsOnRealCluster(t *testing.T) {
 func TestStorageFailureWithoutPeers(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Nodes: 1})
-	r := newRecorder(t, c)
+	r := newMetricsRecorder(t, c)
 	r.expectAfter(5)
 	r.failStorage(0)
-	r.phase(1)
+	r.recordPhase(1)
 	r.restart(0)
 	r.expectAfter(2, "StarlingStorageFailed")
 	r.expectAfter(15)
 	c.Terminate(time.Minute, 0)
-	r.phase(1)
+	r.recordPhase(1)
 	r.restart(0)
 	r.expectAfter(2)
 	runReplays(t, &r.replay)

@@ -33,11 +33,11 @@ func run() error {
 	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "plans", Conflict: client.ConflictLinearizable}); err != nil {
 		return err
 	}
-	return lead(ctx, c, fmt.Sprint("process ", os.Getpid()))
+	return runElection(ctx, c, fmt.Sprint("process ", os.Getpid()))
 }
 
-// lead runs plan whenever this process is the elected leader, until ctx is canceled.
-func lead(ctx context.Context, c *client.Client, name string) error {
+// runElection runs plan whenever this process is the elected leader, until ctx is canceled.
+func runElection(ctx context.Context, c *client.Client, name string) error {
 	election := lease.NewElection(c, "planner", lease.Label(name))
 	// Resign on shutdown, so that other candidates need not wait for the lease to expire.
 	defer context.AfterFunc(ctx, func() { _ = election.Resign() })()
@@ -46,14 +46,14 @@ func lead(ctx context.Context, c *client.Client, name string) error {
 		if err != nil {
 			return err
 		}
-		err = plan(held.Context(), c, held.Token())
+		err = writePlans(held.Context(), c, held.Token())
 		log.Printf("%s is no longer the leader: %v", name, errors.Join(err, election.Resign()))
 	}
 }
 
-// plan writes a plan every minute. Each write carries the fencing token, so the linearizable
+// writePlans writes a plan every minute. Each write carries the fencing token, so the linearizable
 // bucket rejects delayed writes from a previous leader.
-func plan(ctx context.Context, c *client.Client, token uint64) error {
+func writePlans(ctx context.Context, c *client.Client, token uint64) error {
 	for {
 		now := time.Now().Format(time.TimeOnly)
 		if _, err := c.Set(ctx, "plans", client.NewKey("next", ""), []byte(now), client.WithFence(token)); err != nil {

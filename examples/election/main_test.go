@@ -28,7 +28,7 @@ func Example() {
 		log.Fatal(err)
 	}
 	ended := make(chan error)
-	go func() { ended <- lead(ctx, c, "ann") }()
+	go func() { ended <- runElection(ctx, c, "ann") }()
 	if _, err := c.WaitChange(ctx, "plans", client.NewKey("next", ""), client.Dot{}); err != nil {
 		log.Fatal(err)
 	}

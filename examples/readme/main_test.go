@@ -14,16 +14,16 @@ import (
 // TestProgram builds the README's program with the address of a test cluster, runs it and checks
 // its output.
 func TestProgram(t *testing.T) {
-	const written = "127.0.0.1:7400"
+	const defaultAddr = "127.0.0.1:7400"
 	text, err := os.ReadFile("main.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if strings.Count(string(text), written) != 1 {
-		t.Fatalf("want %s once in:\n%s", written, text)
+	if strings.Count(string(text), defaultAddr) != 1 {
+		t.Fatalf("want %s once in:\n%s", defaultAddr, text)
 	}
 	cluster := clienttest.Start(t, clienttest.Options{})
-	out, err := exec.Command(build(t, strings.Replace(string(text), written, cluster.Addrs()[0], 1))).CombinedOutput()
+	out, err := exec.Command(build(t, strings.Replace(string(text), defaultAddr, cluster.Addrs()[0], 1))).CombinedOutput()
 	if want := "merged 2 siblings: 2 apples, 3 pears\n"; err != nil || string(out) != want {
 		t.Errorf("%v: %q, want %q", err, out, want)
 	}

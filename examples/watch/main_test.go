@@ -49,7 +49,7 @@ func TestProgram(t *testing.T) {
 		_ = program.Wait()
 	})
 	lines := bufio.NewScanner(out)
-	prints := func(want string) {
+	waitForLine := func(want string) {
 		t.Helper()
 		for lines.Scan() {
 			if lines.Text() == want {
@@ -62,25 +62,25 @@ func TestProgram(t *testing.T) {
 		t.Fatalf("the program starts with %q, want 2 carts: %v", lines.Text(), lines.Err())
 	}
 	set("cart:3")
-	prints("3 carts")
+	waitForLine("3 carts")
 	for _, cart := range []string{"cart:1", "cart:2"} {
 		if _, err := c.Delete(t.Context(), "carts", client.NewKey(cart, "")); err != nil {
 			t.Fatal(err)
 		}
 	}
-	prints("1 carts")
+	waitForLine("1 carts")
 }
 
 // build builds the program with the address of a node, and returns the path of the binary.
 func build(t *testing.T, addr string) string {
 	t.Helper()
-	const written = "127.0.0.1:7400"
+	const defaultAddr = "127.0.0.1:7400"
 	text, err := os.ReadFile("main.go")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if strings.Count(string(text), written) != 1 {
-		t.Fatalf("want %s once in:\n%s", written, text)
+	if strings.Count(string(text), defaultAddr) != 1 {
+		t.Fatalf("want %s once in:\n%s", defaultAddr, text)
 	}
 	original, err := filepath.Abs("main.go")
 	if err != nil {
@@ -92,7 +92,7 @@ func build(t *testing.T, addr string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, b := range map[string][]byte{replacement: []byte(strings.Replace(string(text), written, addr, 1)), overlay: list} {
+	for path, b := range map[string][]byte{replacement: []byte(strings.Replace(string(text), defaultAddr, addr, 1)), overlay: list} {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// accessPollInterval is how often a node checks its users and permissions for changes.
-	accessPollInterval = 500 * time.Millisecond
+	// authPollInterval is how often a node checks its users and permissions for changes.
+	authPollInterval = 500 * time.Millisecond
 	// accessStandbyDelay is how long a node waits before it archives a change to the users and
 	// permissions. One node (see Members.IsFirstLiveMember) archives the change without waiting, so
 	// the others normally find nothing left to write.
@@ -28,26 +28,26 @@ const (
 	problemAccessCopy = "failed to archive the users and permissions"
 )
 
-// accessCopier keeps a current copy of the users and permissions in the archive.
-type accessCopier struct {
-	o        *Options
+// authArchiver keeps a current copy of the users and permissions in the archive.
+type authArchiver struct {
+	opts     *Options
 	conn     *archiveConn
 	archiver *Archiver
 }
 
 // run polls the users and permissions, and archives them when they change.
-func (ac *accessCopier) run(ctx context.Context) {
+func (ac *authArchiver) run(ctx context.Context) {
 	var seen uint64   // fingerprint of the permissions at the last poll
-	var marked uint64 // fingerprint that markArchivedCopyOutdated last checked
+	var marked uint64 // fingerprint that markSnapshotOutdated last checked
 	var due time.Time // when to next compare the permissions with the archive
-	for workers.Sleep(ctx, accessPollInterval) {
-		if !ac.o.State.Snapshot().Archiving.On {
+	for workers.Sleep(ctx, authPollInterval) {
+		if !ac.opts.Metadata.Snapshot().Archiving.Enabled {
 			seen = 0
 			continue
 		}
-		if fingerprint := ac.o.Access.Fingerprint(); fingerprint != seen {
-			deadline := ac.o.Now()
-			if !ac.o.Members.IsFirstLiveMember() {
+		if fingerprint := ac.opts.Access.Fingerprint(); fingerprint != seen {
+			deadline := ac.opts.Now()
+			if !ac.opts.Members.IsFirstLiveMember() {
 				deadline = deadline.Add(accessStandbyDelay)
 			}
 			if seen == 0 || deadline.Before(due) {
@@ -57,20 +57,20 @@ func (ac *accessCopier) run(ctx context.Context) {
 		}
 		// If the cluster metadata marks the archived copy as outdated, check the archive soon. The
 		// member that set the mark may be unable to write a new copy itself.
-		if _, outdated := ac.o.State.UsersBackup(); outdated && due.Sub(ac.o.Now()) > accessStandbyDelay {
-			due = ac.o.Now().Add(accessStandbyDelay)
+		if _, outdated := ac.opts.Metadata.UsersBackup(); outdated && due.Sub(ac.opts.Now()) > accessStandbyDelay {
+			due = ac.opts.Now().Add(accessStandbyDelay)
 		}
-		if ac.o.Now().Before(due) {
+		if ac.opts.Now().Before(due) {
 			continue
 		}
-		switch err := errors.Join(ac.markArchivedCopyOutdated(ctx, &marked), ac.archiveAccess(ctx)); {
+		switch err := errors.Join(ac.markSnapshotOutdated(ctx, &marked), ac.uploadSnapshot(ctx)); {
 		case errors.Is(err, errAccessCopyTooSoon):
 		case err != nil:
 			ac.archiver.setAccessProblem(err)
-			due = ac.o.Now().Add(accessStandbyDelay)
+			due = ac.opts.Now().Add(accessStandbyDelay)
 		default:
 			ac.archiver.setAccessProblem(nil)
-			due = ac.o.Now().Add(accessRecheckInterval)
+			due = ac.opts.Now().Add(accessRecheckInterval)
 		}
 	}
 }
@@ -90,7 +90,7 @@ func (a *Archiver) setAccessProblem(err error) {
 	}
 }
 
-// markArchivedCopyOutdated compares this node's users and permissions with the archived copy that
+// markSnapshotOutdated compares this node's users and permissions with the archived copy that
 // is recorded in the cluster metadata. If they differ, it marks the copy as outdated in the
 // metadata. If no newer copy is ever written, a restore can then warn that changes are missing.
 //
@@ -98,18 +98,18 @@ func (a *Archiver) setAccessProblem(err error) {
 // function does nothing until this node's permissions change again. The reason is that the archive
 // can hold changes that this node never receives. Every new copy would then differ from the local
 // permissions, and the node would keep marking copies as outdated.
-func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
-	local, err := ac.o.Access.ArchiveCopy()
+func (ac *authArchiver) markSnapshotOutdated(ctx context.Context, lastMarkedFingerprint *uint64) error {
+	local, err := ac.opts.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 || local.Fingerprint() == *lastMarkedFingerprint ||
-		!ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
+		!ac.opts.Metadata.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return err
 	}
-	recorded, _ := ac.o.State.UsersBackup()
+	recorded, _ := ac.opts.Metadata.UsersBackup()
 	name, _ := archive.ParseAccessName(recorded)
 	// Comparing fingerprints requires the archive's encryption key. A node without the key assumes
 	// that the archived copy is outdated.
 	if key, err := ac.conn.key(); err != nil || name.Fingerprint != key.AccessFingerprint(local.Bytes()) {
-		if err := ac.o.State.MarkUsersBackupOutdated(ctx, recorded); err != nil {
+		if err := ac.opts.Metadata.MarkUsersBackupOutdated(ctx, recorded); err != nil {
 			return err
 		}
 	}
@@ -122,13 +122,13 @@ func (ac *accessCopier) markArchivedCopyOutdated(ctx context.Context, lastMarked
 // wait until its clock has passed the second of the newest copy.
 var errAccessCopyTooSoon = errors.New("an access copy was written in this second")
 
-// archiveAccess archives a copy of the users and permissions, unless the newest copy already
+// uploadSnapshot archives a copy of the users and permissions, unless the newest copy already
 // contains this node's state and is not marked as outdated. The new copy is merged with the newest
 // one, so a node that has missed a revocation cannot undo it in the archive. A cluster without
 // users writes nothing.
-func (ac *accessCopier) archiveAccess(ctx context.Context) error {
-	name := archive.AccessName{At: ac.o.Clock.Peek().Boundary()}
-	local, err := ac.o.Access.ArchiveCopy()
+func (ac *authArchiver) uploadSnapshot(ctx context.Context) error {
+	name := archive.AccessName{At: ac.opts.Clock.Peek().Boundary()}
+	local, err := ac.opts.Access.ArchiveCopy()
 	if err != nil || len(local.Bytes()) == 0 {
 		return err
 	}
@@ -138,7 +138,7 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	copies, err := listAccessCopies(ctx, st.Sub(ClusterFolder(ac.o.State.Snapshot().ClusterID)), key)
+	copies, err := listAccessCopies(ctx, st.Sub(ClusterFolder(ac.opts.Metadata.Snapshot().ClusterID)), key)
 	if err != nil {
 		return err
 	}
@@ -150,16 +150,16 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 		if local, err = local.Merge(newest); err != nil {
 			return err
 		}
-		recorded, outdated := ac.o.State.UsersBackup()
+		recorded, outdated := ac.opts.Metadata.UsersBackup()
 		if local.Fingerprint() == newest.Fingerprint() && (!outdated || copies.names[last].String() > recorded) {
-			return ac.recordCopyInMetadata(ctx, copies.names[last])
+			return ac.recordSnapshotInMetadata(ctx, copies.names[last])
 		}
 		if name.At <= copies.names[last].At {
 			return errAccessCopyTooSoon
 		}
 	}
 	name.Fingerprint = key.AccessFingerprint(local.Bytes())
-	object, size, err := key.SealAccess(name, ac.o.Rand, local.Bytes())
+	object, size, err := key.SealAccess(name, ac.opts.Rand, local.Bytes())
 	if err != nil {
 		return err
 	}
@@ -167,16 +167,16 @@ func (ac *accessCopier) archiveAccess(ctx context.Context) error {
 	if err := copies.store.Create(ctx, name.String(), object, size); err != nil && !errors.Is(err, store.ErrExists) {
 		return err
 	}
-	return ac.recordCopyInMetadata(ctx, name)
+	return ac.recordSnapshotInMetadata(ctx, name)
 }
 
-// recordCopyInMetadata stores the name of an archived copy of the users and permissions in the
+// recordSnapshotInMetadata stores the name of an archived copy of the users and permissions in the
 // cluster metadata. It does nothing until all members support that feature.
-func (ac *accessCopier) recordCopyInMetadata(ctx context.Context, name archive.AccessName) error {
-	if !ac.o.State.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
+func (ac *authArchiver) recordSnapshotInMetadata(ctx context.Context, name archive.AccessName) error {
+	if !ac.opts.Metadata.Snapshot().MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
 	}
-	return ac.o.State.RecordUsersBackup(ctx, name.String())
+	return ac.opts.Metadata.RecordUsersBackup(ctx, name.String())
 }
 
 // accessCopies reads a cluster's access copies, the archived snapshots of its users and

@@ -25,7 +25,7 @@ import (
 // uploads them to the archive. It also exchanges progress reports with the other members to track
 // the archive frontier, the time up to which all members' writes are archived.
 type Archiver struct {
-	o        *Options
+	opts     *Options
 	conn     *archiveConn
 	uploader *Uploader
 	peers    *peerReports  // modified only under mu, together with the ledger
@@ -45,16 +45,16 @@ type Archiver struct {
 	// uploadDueBatches accesses it.
 	packs struct {
 		spool *spool.Spool // the spool that holds the unfinished pack's files
-		spool.Packs
+		spool.PackBuilder
 	}
 	inFlightBatch *logBatch // the batch that is being uploaded, or whose upload has failed
 	// packCh passes merged log objects to packLoop for upload.
 	packCh        chan packJob
 	lastObjectEnd causal.HLC // end time of the last log object
-	// overflowEnd is the end of the last period in which segments were discarded because the spool
+	// spoolOverflowEnd is the end of the last period in which segments were discarded because the spool
 	// was full. The archived log has a gap there, so each partition needs a full backup whose low
 	// watermark has reached that time. See overflow.go.
-	overflowEnd causal.HLC
+	spoolOverflowEnd causal.HLC
 	// A server process can end before it has archived its writes. This node then takes the process
 	// over: it archives the writes that it received from that process.
 	//
@@ -62,7 +62,7 @@ type Archiver struct {
 	// time, and the process's writes after that time must be archived. takeovers lists the
 	// takeovers that have started.
 	takeoverRequests map[uint64]causal.HLC
-	takeovers        []takeover
+	takeovers        []processTakeover
 	// needsStateSave is set when the state on disk lists a takeover of a process that has turned
 	// out to be alive. See saveStateIfDirty.
 	needsStateSave bool
@@ -93,9 +93,9 @@ type Archiver struct {
 
 func newArchiver(o *Options, conn *archiveConn, u *Uploader, peers *peerReports, restores *restoreTable) *Archiver {
 	return &Archiver{
-		o: o, conn: conn, uploader: u, peers: peers, restores: restores,
+		opts: o, conn: conn, uploader: u, peers: peers, restores: restores,
 		ledger: newProgressLedger(o.Self, o.Store.ProcessID()), takeoverRequests: make(map[uint64]causal.HLC),
-		problems:  map[string]error{problemUnreachable: errNotAttempted},
+		problems:  map[string]error{problemUnreachable: errArchiveNotContacted},
 		spooledCh: make(chan struct{}, 1), tickCh: make(chan struct{}, 1), reportCh: make(chan struct{}, 1),
 		packCh: make(chan packJob, 1), fullBackupCh: make(chan struct{}, 1),
 	}
@@ -107,7 +107,7 @@ const archiverStateKey = "node/archive"
 // Start begins recording changes if backups are enabled. The node must call it at startup, before
 // any write that has to be archived.
 func (a *Archiver) Start(ctx context.Context) error {
-	if !a.o.State.Snapshot().Archiving.On {
+	if !a.opts.Metadata.Snapshot().Archiving.Enabled {
 		return nil
 	}
 	return a.startArchiving(ctx)
@@ -115,10 +115,10 @@ func (a *Archiver) Start(ctx context.Context) error {
 
 // startArchiving opens the spool, loads the saved state and starts recording segments.
 func (a *Archiver) startArchiving(ctx context.Context) error {
-	snap := a.o.State.Snapshot()
+	snap := a.opts.Metadata.Snapshot()
 	s, err := spool.Open(spool.Options{
-		FS: a.o.FS, Dir: a.o.FS.PathJoin(a.o.Config.Dir, "spool"), MaxPendingBytes: a.o.Config.ArchiveSpool,
-		Retention: time.Hour, MaxRetainedBytes: a.o.Config.ArchiveSpool / 8,
+		FS: a.opts.FS, Dir: a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool"), MaxPendingBytes: a.opts.Config.MaxSpoolBytes,
+		Retention: time.Hour, MaxRetainedBytes: a.opts.Config.MaxSpoolBytes / 8,
 	})
 	if err != nil {
 		return err
@@ -127,38 +127,38 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	l := newProgressLedger(a.o.Self, a.o.Store.ProcessID())
-	from := archiveStartTime(snap, a.o.Self)
+	l := newProgressLedger(a.opts.Self, a.opts.Store.ProcessID())
+	from := archiveStartTime(snap, a.opts.Self)
 	if l.archivedUntil = from; state != nil {
 		from = a.resumeFromSavedState(l, state, s)
 	}
 	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,
 	// the first log segment ends no earlier than the time passed to SegmentLog.Start below.
-	_ = a.o.Clock.Observe(from)
-	a.o.Store.SegmentLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
-	if err := a.o.Store.SegmentLog().Start(ctx, from); err != nil {
+	_ = a.opts.Clock.Observe(from)
+	a.opts.Store.SegmentLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
+	if err := a.opts.Store.SegmentLog().Start(ctx, from); err != nil {
 		return err
 	}
-	s.SetMaxPriorDeletedEnd(from)
+	s.SetMaxEndBeforeRestart(from)
 	a.mu.Lock()
 	a.spool, a.ledger, a.started, a.spooledUntil = s, l, true, from
 	a.mu.Unlock()
-	return a.saveState(false, a.o.Store.SetMeta)
+	return a.saveState(false, a.opts.Store.SetMeta)
 }
 
 // resumeFromSavedState loads into l the archiving progress that this node saved before it
 // restarted. It returns the time from which to resume recording changes, which is normally the end
 // of the last spooled segment.
 func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemory, s *spool.Spool) causal.HLC {
-	l.archivedUntil, l.takenOver = causal.HLC(state.GetArchived()), state.GetCovered()
+	l.archivedUntil, l.takenOverProcesses = causal.HLC(state.GetArchived()), state.GetCovered()
 	from := l.archivedUntil
 	if s.NumQuarantined() > 0 {
-		a.o.Log.Error(
+		a.opts.Log.Error(
 			"quarantined corrupt spool files; the changes that they contained will be read from the database instead",
 			"files", s.NumQuarantined())
 	} else {
 		for _, f := range s.FilesSince(from) {
-			if f.Process == state.GetProcess() || f.Process == archive.OverflowProcess {
+			if f.ProcessID == state.GetProcess() || f.ProcessID == archive.OverflowProcessID {
 				from = max(from, f.End)
 			}
 		}
@@ -166,23 +166,23 @@ func (a *Archiver) resumeFromSavedState(l *progressLedger, state *pb.ArchiveMemo
 	// Ask peers to archive the previous process's writes even if they are all in the spool, because
 	// this disk may be lost before they are uploaded.
 	if !state.GetComplete() || from > l.archivedUntil || s.NumQuarantined() > 0 {
-		l.endedProcesses[state.GetProcess()] = &endedProcess{node: a.o.Self, archivedUntil: l.archivedUntil}
+		l.endedProcesses[state.GetProcess()] = &endedProcess{node: a.opts.Self, archivedUntil: l.archivedUntil}
 	}
 	for _, e := range state.GetEnded() {
-		l.endedProcesses[e.GetProcess()] = &endedProcess{node: a.o.Self, archivedUntil: causal.HLC(e.GetArchived())}
+		l.endedProcesses[e.GetProcess()] = &endedProcess{node: a.opts.Self, archivedUntil: causal.HLC(e.GetArchived())}
 	}
 	for _, t := range state.GetTold() {
 		if len(t.GetNodeId()) == len(ring.NodeID{}) {
 			l.members[ring.NodeID(t.GetNodeId())] = &memberProgress{
-				process: t.GetProcess(), archivedUntil: causal.HLC(t.GetArchived()), lastSeen: a.o.Now(),
+				processID: t.GetProcess(), archivedUntil: causal.HLC(t.GetArchived()), lastSeen: a.opts.Now(),
 			}
 		}
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.conn.adoptSavedIdentity(archiveIdentity{string(state.GetArchiveId()), string(state.GetArchiveAddress())})
-	for _, process := range l.takenOver {
-		a.takeovers = append(a.takeovers, takeover{process: process})
+	for _, process := range l.takenOverProcesses {
+		a.takeovers = append(a.takeovers, processTakeover{processID: process})
 	}
 	return from
 }
@@ -201,7 +201,7 @@ func archiveStartTime(snap *metadata.Snapshot, id ring.NodeID) causal.HLC {
 
 // loadState returns the state that saveState persisted, or nil if there is none.
 func (a *Archiver) loadState() (*pb.ArchiveMemory, error) {
-	b, err := a.o.Store.Meta(archiverStateKey)
+	b, err := a.opts.Store.Meta(archiverStateKey)
 	if err != nil || b == nil {
 		return nil, err
 	}
@@ -216,18 +216,18 @@ func (a *Archiver) saveState(complete bool, write func(string, []byte) error) er
 	a.mu.Lock()
 	identity := a.conn.currentIdentity()
 	state := &pb.ArchiveMemory{
-		Process: a.ledger.process, Complete: complete, Archived: uint64(a.ledger.archivedUntil),
-		Covered:   a.ledger.takenOver,
+		Process: a.ledger.processID, Complete: complete, Archived: uint64(a.ledger.archivedUntil),
+		Covered:   a.ledger.takenOverProcesses,
 		ArchiveId: []byte(identity.id), ArchiveAddress: []byte(identity.address),
 	}
 	for process, e := range a.ledger.endedProcesses {
-		if e.node == a.o.Self {
+		if e.node == a.opts.Self {
 			state.Ended = append(state.Ended, &pb.EndedProcess{Process: process, Archived: uint64(e.archivedUntil)})
 		}
 	}
 	for id, m := range a.ledger.members {
 		state.Told = append(state.Told, &pb.ArchiveTold{
-			NodeId: id[:], Process: m.process, Archived: uint64(m.archivedUntil),
+			NodeId: id[:], Process: m.processID, Archived: uint64(m.archivedUntil),
 		})
 	}
 	a.mu.Unlock()
@@ -250,7 +250,7 @@ func (a *Archiver) saveStateIfDirty() error {
 	if !unsaved {
 		return nil
 	}
-	err := a.saveState(false, a.o.Store.SetMeta)
+	err := a.saveState(false, a.opts.Store.SetMeta)
 	if err != nil {
 		a.mu.Lock()
 		a.needsStateSave = true
@@ -265,18 +265,18 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.started, a.lastUploadTime = false, time.Time{}
 	clear(a.problems)
 	a.mu.Unlock()
-	a.o.Store.SegmentLog().SetArchivedUpTo(storage.NoArchive, nil)
-	a.o.Purger.TriggerPurge()
-	return errors.Join(a.o.Store.SegmentLog().Disable(ctx), a.o.Store.SetMeta(archiverStateKey, nil),
-		a.o.Store.SetMeta(fullBackupRecordsKey, nil),
-		a.o.FS.RemoveAll(a.o.FS.PathJoin(a.o.Config.Dir, "spool")))
+	a.opts.Store.SegmentLog().SetArchivedUpTo(storage.NoArchive, nil)
+	a.opts.Purger.TriggerPurge()
+	return errors.Join(a.opts.Store.SegmentLog().Disable(ctx), a.opts.Store.SetMeta(archiverStateKey, nil),
+		a.opts.Store.SetMeta(fullBackupRecordsKey, nil),
+		a.opts.FS.RemoveAll(a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool")))
 }
 
 // tickLoop calls tick every second, to write the finished log segment to the on-disk spool.
 func (a *Archiver) tickLoop(ctx context.Context) {
 	for {
 		// Wake just after each second boundary, so that the finished segment is spooled promptly.
-		wait := time.Second - time.Duration(a.o.Clock.WallTime().UnixMilli()%1000)*time.Millisecond
+		wait := time.Second - time.Duration(a.opts.Clock.WallTime().UnixMilli()%1000)*time.Millisecond
 		if !workers.SleepOrWake(ctx, wait+5*time.Millisecond, a.tickCh) {
 			return
 		}
@@ -297,7 +297,7 @@ func (a *Archiver) reportLoop(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-a.reportCh:
-			a.o.Prober.BroadcastBackupProgress(ctx)
+			a.opts.Prober.BroadcastBackupProgress(ctx)
 		}
 	}
 }
@@ -305,28 +305,28 @@ func (a *Archiver) reportLoop(ctx context.Context) {
 // tick spools the finished segments and updates the archive frontier. It runs every second, and
 // also when a peer fails.
 func (a *Archiver) tick(ctx context.Context) error {
-	snap := a.o.State.Snapshot()
+	snap := a.opts.Metadata.Snapshot()
 	switch {
-	case snap.Archiving.On && !a.started:
+	case snap.Archiving.Enabled && !a.started:
 		if err := a.startArchiving(ctx); err != nil {
 			return err
 		}
-		a.o.Rounds.ExpediteRounds()
-	case !snap.Archiving.On && a.started:
+		a.opts.Rounds.ExpediteRounds()
+	case !snap.Archiving.Enabled && a.started:
 		return a.stopArchiving(ctx)
 	case !a.started:
 		return nil
 	}
 	a.handleBackupRequest(snap.Archiving)
-	if a.o.Status.CheckClock(ctx) != nil {
+	if a.opts.Status.CheckClock(ctx) != nil {
 		// Ending a segment advances the HLC, so a fast wall clock would spread a future timestamp
 		// to all nodes. The node reports the clock problem elsewhere.
 		return nil
 	}
-	if err := a.o.Store.SegmentLog().MaybeRotate(); err != nil {
+	if err := a.opts.Store.SegmentLog().MaybeRotate(); err != nil {
 		return err
 	}
-	if err := a.spoolPending(ctx); err != nil {
+	if err := a.spoolPendingSegments(ctx); err != nil {
 		return err
 	}
 	frontier, urgent := a.updateLedger(snap)
@@ -334,7 +334,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		a.uploadNow.Store(true)
 	}
 	workers.Notify(a.spooledCh)
-	a.o.Store.SegmentLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
+	a.opts.Store.SegmentLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
 }
 
@@ -349,13 +349,13 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 	defer a.mu.Unlock()
 	members := snap.DataHolders()
 	a.ledger.updateLiveness(members, func(id ring.NodeID) peerHealth {
-		return peerHealth{responsive: a.o.Members.Responsive(id), gossipDead: a.o.Members.GossipDead(id)}
-	}, a.o.Now(), a.o.Status.HasStartedServing())
+		return peerHealth{responsive: a.opts.Members.Responsive(id), gossipDead: a.opts.Members.GossipDead(id)}
+	}, a.opts.Now(), a.opts.Status.HasStartedServing())
 	frontier, _ = a.ledger.frontier(members)
-	awaitsUpload := func(c takeover) bool {
-		return c.until <= a.spooledUntil && !slices.Contains(a.ledger.takenOver, c.process)
+	awaitsUpload := func(c processTakeover) bool {
+		return c.until <= a.spooledUntil && !slices.Contains(a.ledger.takenOverProcesses, c.processID)
 	}
-	healthy := len(a.problems) == 0 || len(a.problems) == 1 && a.problems[problemViaProxy] != nil
+	healthy := len(a.problems) == 0 || len(a.problems) == 1 && a.problems[problemNoDirectUpload] != nil
 	return frontier, healthy && (a.uploadedHeadersAreStale(frontier) || slices.ContainsFunc(a.takeovers, awaitsUpload))
 }
 
@@ -365,7 +365,7 @@ func (a *Archiver) updateLedger(snap *metadata.Snapshot) (frontier causal.HLC, u
 // some write is newer than the latest restorable time. The caller holds mu.
 func (a *Archiver) uploadedHeadersAreStale(frontier causal.HLC) bool {
 	restorable := a.ledger.latestRestorable()
-	return frontier > restorable && a.ledger.newestWrite() > restorable
+	return frontier > restorable && a.ledger.lastClusterWrite() > restorable
 }
 
 // setProblem records err as the current error of a background activity, or clears the error if err
@@ -385,11 +385,11 @@ func (a *Archiver) setProblem(problem string, err error) {
 		workers.Notify(a.reportCh)
 	}
 	switch {
-	case errors.Is(before, errNotAttempted) && err == nil:
-	case err != nil && (before == nil || errors.Is(before, errNotAttempted) && !errors.Is(err, errNotConfigured)):
-		a.o.Log.Warn(problem+"; will retry", "error", err)
+	case errors.Is(before, errArchiveNotContacted) && err == nil:
+	case err != nil && (before == nil || errors.Is(before, errArchiveNotContacted) && !errors.Is(err, errNotConfigured)):
+		a.opts.Log.Warn(problem+"; will retry", "error", err)
 	case err == nil && before != nil:
-		a.o.Log.Info("recovered from an earlier archiving problem: "+problem, "error_before", before)
+		a.opts.Log.Info("recovered from an earlier archiving problem: "+problem, "error_before", before)
 	}
 }
 
@@ -411,14 +411,14 @@ func (a *Archiver) Report() *pb.ArchiveReport {
 		// A node that is not serving yet has written nothing, so it reports that it was idle up to
 		// the current HLC time. Read the HLC before calling HasStartedServing, so that any later
 		// write has a later timestamp. The wall clock is not used because it may be wrong.
-		if latest := a.o.Clock.Latest().Boundary(); !a.o.Status.HasStartedServing() {
+		if latest := a.opts.Clock.Latest().Boundary(); !a.opts.Status.HasStartedServing() {
 			a.ledger.idleUntil = max(a.ledger.idleUntil, latest)
 		}
 		r = a.ledger.report()
 		r.WaitingBytes, r.FullBackup = uint64(a.spool.PendingBytes()), a.fullBackupReport.Load()
 	}
 	r.Problem, r.Restores = a.firstProblem(), a.restores.reports()
-	r.ArchiveId = []byte(a.conn.currentIdentity().idFor(a.o.Config.Archive))
+	r.ArchiveId = []byte(a.conn.currentIdentity().idFor(a.opts.Config.ArchiveLocation))
 	return r
 }
 
@@ -428,38 +428,38 @@ func (a *Archiver) OnPeerReport(id ring.NodeID, process uint64, r *pb.ArchiveRep
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if r == nil || process == 0 {
-		a.peers.recordContact(id, a.o.Now())
+		a.peers.recordContact(id, a.opts.Now())
 		return
 	}
-	a.peers.record(id, r, a.o.Now())
+	a.peers.record(id, r, a.opts.Now())
 	if !a.started {
 		return
 	}
-	if a.ledger.applyReport(id, process, r, a.o.Now()) {
+	if a.ledger.applyReport(id, process, r, a.opts.Now()) {
 		workers.Notify(a.tickCh)
 	}
 	if a.ledger.unmarkTakenOver(process) { // it was presumed dead, but has just sent a report
 		a.needsStateSave = true
 	}
-	a.takeovers = slices.DeleteFunc(a.takeovers, func(c takeover) bool { return c.process == process })
+	a.takeovers = slices.DeleteFunc(a.takeovers, func(c processTakeover) bool { return c.processID == process })
 	for _, e := range r.GetEnded() {
-		if node := a.ledger.nodeForProcess(e.GetProcess()); node.IsZero() || !a.o.Members.Responsive(node) {
+		if node := a.ledger.nodeForProcess(e.GetProcess()); node.IsZero() || !a.opts.Members.Responsive(node) {
 			a.requestTakeover(e.GetProcess(), causal.HLC(e.GetArchived()))
-		} else if a.o.Now().Sub(a.lastPeerRecheckTime) > time.Second {
+		} else if a.opts.Now().Sub(a.lastPeerRecheckTime) > time.Second {
 			// The peer reports that a third member has failed, but that member looks alive to this
 			// node. This node therefore does not archive the member's writes, and the archive
 			// frontier cannot advance. Exchange reports now, to find out whether the member has
 			// just died.
-			a.lastPeerRecheckTime = a.o.Now()
+			a.lastPeerRecheckTime = a.opts.Now()
 			workers.Notify(a.reportCh)
 		}
 	}
 }
 
-// errNotAttempted is the error reported by a node that has not yet contacted its archive. Do not
+// errArchiveNotContacted is the error reported by a node that has not yet contacted its archive. Do not
 // change the text of this error or of problemUnreachable: nodes of all releases look for those
 // exact strings in their peers' reports.
-var errNotAttempted = errors.New("it has yet to try")
+var errArchiveNotContacted = errors.New("it has yet to try")
 
 // Drained reports whether all of this node's spooled changes have been uploaded.
 func (a *Archiver) Drained() bool {
@@ -475,27 +475,27 @@ func (a *Archiver) Shutdown(ctx context.Context) {
 	if !a.started {
 		return
 	}
-	err := a.o.Store.SegmentLog().FinishOpenSegment()
+	err := a.opts.Store.SegmentLog().FinishOpenSegment()
 	if err == nil {
-		err = a.spoolPending(ctx)
+		err = a.spoolPendingSegments(ctx)
 	}
 	if err == nil && len(a.unspooledSegments()) == 0 {
 		err = a.uploadDueBatches(ctx, true)
-		err = errors.Join(err, a.saveState(true, a.o.Store.SetMeta))
+		err = errors.Join(err, a.saveState(true, a.opts.Store.SetMeta))
 	}
 	if err != nil {
-		a.o.Log.Warn("some changes have not been archived; they will be uploaded when the node restarts", "error", err)
+		a.opts.Log.Warn("some changes have not been archived; they will be uploaded when the node restarts", "error", err)
 	}
 }
 
 // unspooledSegments returns the finished segments that have yet to be spooled.
 func (a *Archiver) unspooledSegments() []*storage.Segment {
-	return slices.DeleteFunc(a.o.Store.SegmentLog().FinishedSegments(),
+	return slices.DeleteFunc(a.opts.Store.SegmentLog().FinishedSegments(),
 		func(s *storage.Segment) bool { return s.End <= a.spooledUntil })
 }
 
-// spoolIfStarted returns the spool, which is valid only if archiving has started.
-func (a *Archiver) spoolIfStarted() (s *spool.Spool, started bool) {
+// currentSpool returns the spool, which is valid only if archiving has started.
+func (a *Archiver) currentSpool() (s *spool.Spool, started bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.spool, a.started

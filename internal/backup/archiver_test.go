@@ -16,7 +16,7 @@ import (
 
 // A restarted node asks its peers to archive their copies of the changes that it has spooled but
 // not uploaded, because its disk may be lost before the upload.
-func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
+func TestResumeAsksPeersToArchiveSpool(t *testing.T) {
 	second := func(n int64) causal.HLC { return causal.NewHLC(1_000_000+n*1000, 0).Boundary() }
 	for name, c := range map[string]struct {
 		complete           bool
@@ -34,16 +34,16 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c.spooled > 0 {
-				_, err = s.Write(archive.Segment{From: second(2), End: second(c.spooled), Process: 7}, func(add func(archive.Item) error) error {
+				_, err = s.Write(archive.Segment{From: second(2), End: second(c.spooled), ProcessID: 7}, func(add func(archive.Item) error) error {
 					return add(archive.Item{Bucket: 1, Key: []byte("key"), State: []byte("state")})
 				})
 				if err != nil {
 					t.Fatal(err)
 				}
 			}
-			o := &Options{Self: id(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
-			a := &Archiver{o: o, conn: &archiveConn{o: o}}
-			l := newProgressLedger(id(1), 8)
+			o := &Options{Self: testNodeID(1), Now: time.Now, Log: slog.New(slog.DiscardHandler)}
+			a := &Archiver{opts: o, conn: &archiveConn{opts: o}}
+			l := newProgressLedger(testNodeID(1), 8)
 			from := a.resumeFromSavedState(l, &pb.ArchiveMemory{Process: 7, Complete: c.complete,
 				Archived: uint64(second(c.archived))}, s)
 			if from != second(c.beginsFrom) {
@@ -62,19 +62,19 @@ func TestResumeRequestsCoverForSpooledChanges(t *testing.T) {
 // When a process that was presumed dead turns out to be alive, a node must durably retract its
 // takeover of that process's writes. Otherwise, after a crash, the archive frontier (the time up to
 // which all writes are archived) could pass unarchived changes.
-func TestRetractedCoverageSurvivesCrash(t *testing.T) {
+func TestRetractedTakeoverSurvivesCrash(t *testing.T) {
 	open := func(fs vfs.FS) *Archiver {
 		store, err := storage.Open(storage.Options{Dir: "/data", FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 		if err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { _ = store.Close() })
-		return New(Options{Self: id(1), Store: store}).Archiver
+		return New(Options{Self: testNodeID(1), Store: store}).Archiver
 	}
 	fs := vfs.NewCrashableMem()
 	a := open(fs)
 	a.ledger.markTakenOver(7)
-	if err := a.saveState(false, a.o.Store.SetMeta); err != nil {
+	if err := a.saveState(false, a.opts.Store.SetMeta); err != nil {
 		t.Fatal(err)
 	}
 	a.needsStateSave = a.ledger.unmarkTakenOver(7)

@@ -31,17 +31,17 @@ func TestLongBacklogIsSplit(t *testing.T) {
 		}
 	}
 	a := serviceWithoutArchive(t, new(time.Time)).Archiver
-	a.spool, a.ledger, a.started, a.spooledUntil = s, newProgressLedger(a.o.Self, 1), true, second(maxObjectFiles+1)
-	if b := a.nextBatch(false); len(b.files) != maxObjectFiles || b.upTo != second(maxObjectFiles) {
+	a.spool, a.ledger, a.started, a.spooledUntil = s, newProgressLedger(a.opts.Self, 1), true, second(maxObjectFiles+1)
+	if b := a.nextBatch(false); len(b.files) != maxObjectFiles || b.archivedUntil != second(maxObjectFiles) {
 		t.Errorf("the batch has %d files up to %v, want %d up to %v",
-			len(b.files), b.upTo, maxObjectFiles, second(maxObjectFiles))
+			len(b.files), b.archivedUntil, maxObjectFiles, second(maxObjectFiles))
 	}
 
 	// At worst, each file has a block and a header entry for each lane.
 	const entries = maxObjectFiles * archive.NumLanes
-	about := archive.LogHeader{Segments: make([]archive.Segment, entries)}.Append(nil)
+	header := archive.LogHeader{Segments: make([]archive.Segment, entries)}.Append(nil)
 	blocks := archive.Blocks{Sizes: slices.Repeat([]int{archive.BlockSize}, entries)}
-	if _, _, err := (archive.Key{}).Seal("name", rand.Reader, about, blocks); err != nil {
+	if _, _, err := (archive.Key{}).Seal("name", rand.Reader, header, blocks); err != nil {
 		t.Error(err)
 	}
 }

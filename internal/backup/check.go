@@ -24,8 +24,8 @@ import (
 // for an archive of any size.
 
 // checkReusePolicy determines how long the result of an archive check is reused. The duration is
-// perRequest multiplied by the number of store requests that the check made, but at least minAge.
-type checkReusePolicy struct{ minAge, perRequest time.Duration }
+// ttlPerStoreRequest multiplied by the number of store requests that the check made, but at least minTTL.
+type checkReusePolicy struct{ minTTL, ttlPerStoreRequest time.Duration }
 
 var (
 	// onDemandReusePolicy applies to checks that clients request.
@@ -43,8 +43,8 @@ const (
 	// they have uploaded all writes. If the archive's latest restorable time is more than
 	// maxFrontierLag before that time, the check reports the archive as incomplete.
 	maxFrontierLag = 5 * time.Second
-	// maxMissingInCheck is the maximum number of missing archive parts that a check's result lists.
-	maxMissingInCheck = 10
+	// maxMissingPartsInCheck is the maximum number of missing archive parts that a check's result lists.
+	maxMissingPartsInCheck = 10
 )
 
 // checkResult is the immutable outcome of an archive check.
@@ -58,7 +58,7 @@ type checkResult struct {
 // checkedBackupState holds the backup settings and the full backup's completion status at the start
 // of an archive check. If either changes, the check's cached result is not reused.
 type checkedBackupState struct {
-	archiving      metadata.Archiving
+	archiving      metadata.ArchivingState
 	fullBackupDone bool
 }
 
@@ -74,12 +74,12 @@ type checkCache struct {
 // be nil.
 func (r *checkResult) isReusable(p checkReusePolicy, subject checkedBackupState, now time.Time) bool {
 	return r != nil && r.backupState == subject &&
-		now.Sub(r.finishedAt) < max(p.minAge, time.Duration(r.numRequests)*p.perRequest)
+		now.Sub(r.finishedAt) < max(p.minTTL, time.Duration(r.numRequests)*p.ttlPerStoreRequest)
 }
 
 func (mon *Monitor) currentBackupState() checkedBackupState {
-	snap := mon.o.State.Snapshot()
-	done := snap.Archiving.On && mon.fullBackupProgress(snap, mon.archiver.latestRestorable()).GetDone()
+	snap := mon.opts.Metadata.Snapshot()
+	done := snap.Archiving.Enabled && mon.fullBackupProgress(snap, mon.archiver.latestRestorable()).GetDone()
 	return checkedBackupState{snap.Archiving, done}
 }
 
@@ -91,7 +91,7 @@ func (mon *Monitor) Check(ctx context.Context) *pb.ArchiveCheck {
 	subject, c := mon.currentBackupState(), &mon.checkCache
 	for range 2 { // a check that was already running may predate the current backup state
 		c.mu.Lock()
-		if c.lastResult.isReusable(onDemandReusePolicy, subject, mon.o.Now()) {
+		if c.lastResult.isReusable(onDemandReusePolicy, subject, mon.opts.Now()) {
 			defer c.mu.Unlock()
 			return c.lastResult.ArchiveCheck
 		}
@@ -125,14 +125,14 @@ func (mon *Monitor) checkLoop(ctx context.Context) {
 	for c := &mon.checkCache; workers.SleepOrWake(ctx, time.Minute, mon.checkCh); {
 		subject := mon.currentBackupState()
 		c.mu.Lock()
-		requested, fresh := c.doneCh != nil, c.lastResult.isReusable(backgroundReusePolicy, subject, mon.o.Now())
+		requested, fresh := c.doneCh != nil, c.lastResult.isReusable(backgroundReusePolicy, subject, mon.opts.Now())
 		c.mu.Unlock()
-		if !requested && (fresh || !subject.archiving.On || !mon.o.Members.IsFirstLiveMember()) {
+		if !requested && (fresh || !subject.archiving.Enabled || !mon.opts.Members.IsFirstLiveMember()) {
 			continue
 		}
-		result := mon.check(ctx, subject)
-		if result.Problem != "" && !mon.lastCheck().unrestorable() {
-			mon.o.Log.Error("the latest writes cannot be restored from the archive", "problem", result.Problem)
+		result := mon.runCheck(ctx, subject)
+		if result.Problem != "" && !mon.lastCheck().isUnrestorable() {
+			mon.opts.Log.Error("the latest writes cannot be restored from the archive", "problem", result.Problem)
 		}
 		c.mu.Lock()
 		if c.lastResult = result; c.doneCh != nil {
@@ -143,66 +143,66 @@ func (mon *Monitor) checkLoop(ctx context.Context) {
 	}
 }
 
-// unrestorable reports whether the check found that the latest writes cannot be restored.
-func (r *checkResult) unrestorable() bool { return r != nil && r.Problem != "" }
+// isUnrestorable reports whether the check found that the latest writes cannot be restored.
+func (r *checkResult) isUnrestorable() bool { return r != nil && r.Problem != "" }
 
-// check inspects the archive to find the restorable times, without using the cached result.
-func (mon *Monitor) check(ctx context.Context, subject checkedBackupState) *checkResult {
+// runCheck inspects the archive to find the restorable times, without using the cached result.
+func (mon *Monitor) runCheck(ctx context.Context, subject checkedBackupState) *checkResult {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	started := mon.o.Now()
+	started := mon.opts.Now()
 	uploaded := min(mon.archiver.latestRestorable(), archive.BoundaryBefore(started))
-	enabledFor := boundaryAge(mon.o.Clock, subject.archiving.LogStart)
+	enabledFor := boundaryAge(mon.opts.Clock, subject.archiving.LogStart)
 	starting := !subject.fullBackupDone && subject.archiving.FullBackupRequestedAt == 0 &&
-		enabledFor < mon.o.Config.BaseInterval
+		enabledFor < mon.opts.Config.FullBackupInterval
 
 	var requests atomic.Int64
 	result := &checkResult{backupState: subject}
-	if report, err := mon.survey(ctx, &requests); err != nil {
+	if report, err := mon.inspectArchive(ctx, &requests); err != nil {
 		result.ArchiveCheck = &pb.ArchiveCheck{Error: err.Error()}
 	} else {
 		if enabledFor < maxFrontierLag {
 			report.Problems = nil // backups were just enabled, so the first uploads are still in flight
 		}
-		result.ArchiveCheck = assessSurvey(report, uploaded, starting)
+		result.ArchiveCheck = archiveCheckFromReport(report, uploaded, starting)
 	}
-	result.CheckedMs, result.finishedAt, result.numRequests = started.UnixMilli(), mon.o.Now(), requests.Load()
+	result.CheckedMs, result.finishedAt, result.numRequests = started.UnixMilli(), mon.opts.Now(), requests.Load()
 	return result
 }
 
-// survey inspects this cluster's archive to find the restorable times and any missing parts. It
+// inspectArchive inspects this cluster's archive to find the restorable times and any missing parts. It
 // increments *requests for each object store request.
-func (mon *Monitor) survey(ctx context.Context, requests *atomic.Int64) (*maintenance.Report, error) {
+func (mon *Monitor) inspectArchive(ctx context.Context, requests *atomic.Int64) (*maintenance.Report, error) {
 	st, key, err := mon.conn.open(ctx)
 	if err != nil {
 		return nil, err
 	}
 	opened, err := maintenance.Open(ctx, maintenance.Options{
 		Store: st.WithBackend(requestCounter{st.Backend, requests}), Key: key,
-		Now: mon.o.Now, Rand: mon.o.Rand, ParseMetadata: SummarizeMetadata,
+		Now: mon.opts.Now, Rand: mon.opts.Rand, ParseMetadata: SummarizeMetadata,
 	})
 	if err != nil {
 		return nil, err
 	}
-	return opened.Survey(ctx, ClusterFolder(mon.o.State.Snapshot().ClusterID))
+	return opened.QuickVerify(ctx, ClusterFolder(mon.opts.Metadata.Snapshot().ClusterID))
 }
 
-// assessSurvey converts a survey of the archive's objects into the result of a check. The parameter
+// archiveCheckFromReport converts a survey of the archive's objects into the result of a check. The parameter
 // uploaded is the time up to which the members report that they have uploaded all writes. If the
 // archive cannot be restored to about that time, the result reports a problem. The starting flag
 // means that the first full backup is not expected to be complete yet.
-func assessSurvey(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
+func archiveCheckFromReport(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
 	out := new(pb.ArchiveCheck)
-	for _, span := range report.Restorable {
+	for _, span := range report.RestorableTimes {
 		first, last := maintenance.TimeRange(span)
 		out.Restorable = append(out.Restorable, &pb.TimeRange{FromMs: first.UnixMilli(), UntilMs: last.UnixMilli()})
 	}
-	latest, cause := report.Restorable.End(), ""
+	latest, cause := report.RestorableTimes.End(), ""
 	for _, p := range report.Problems {
 		if starting && p.NoFullBackup {
 			continue
 		}
-		if len(out.Missing) < maxMissingInCheck {
+		if len(out.Missing) < maxMissingPartsInCheck {
 			out.Missing = append(out.Missing, p.Description)
 		}
 		if cause == "" && p.UnrestorableTimes.End() > latest {
@@ -259,8 +259,8 @@ func (c requestCounter) List(ctx context.Context, prefix, after string) iter.Seq
 // (see checkLoop) reports them, because other nodes' results may be out of date.
 func (mon *Monitor) lastCheckStats() (unrestorable, failed bool) {
 	last := mon.lastCheck()
-	if last == nil || !mon.o.Members.IsFirstLiveMember() {
+	if last == nil || !mon.opts.Members.IsFirstLiveMember() {
 		return false, false
 	}
-	return last.unrestorable(), last.Error != ""
+	return last.isUnrestorable(), last.Error != ""
 }

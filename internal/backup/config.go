@@ -5,18 +5,18 @@ import "time"
 // Config holds the node settings that backups use. Package node/config documents each field under
 // the same name.
 type Config struct {
-	Name string // node name
-	Dir  string // data directory
+	NodeName string // node name
+	DataDir  string // data directory
 
-	Archive                  string        // directory or URL of the archive
-	ArchiveKey               string        // path of the key file
-	ArchiveCredentials       string        // path of the S3 credentials file
+	ArchiveLocation          string        // directory or URL of the archive
+	ArchiveKeyFile           string        // path of the key file
+	ArchiveCredentialsFile   string        // path of the S3 credentials file
 	ArchiveCredentialsSource string        // where the S3 credentials come from
-	ArchiveCA                string        // path of the CA file for the S3 endpoint
+	ArchiveCAFile            string        // path of the CA file for the S3 endpoint
 	ArchiveInterval          time.Duration // time between log uploads
-	ArchiveLock              time.Duration // how long S3 Object Lock protects uploaded objects
-	ArchiveSpool             int64         // maximum bytes on disk that await upload
-	BaseInterval             time.Duration // interval between full backups
+	ObjectLockDuration       time.Duration // how long S3 Object Lock protects uploaded objects
+	MaxSpoolBytes            int64         // maximum bytes on disk that await upload
+	FullBackupInterval       time.Duration // interval between full backups
 	RepairWindow             Schedule      // time of day during which anti-entropy may run
 }
 

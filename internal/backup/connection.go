@@ -20,7 +20,7 @@ import (
 // archiveConn opens this node's archive on first use, and counts the uploads to it. It is safe for
 // concurrent use.
 type archiveConn struct {
-	o             *Options
+	opts          *Options
 	cachedArchive atomic.Pointer[openedArchive] // nil until the archive has been opened
 	// numUploads counts the objects written to the archive, and numFailures counts the failed
 	// attempts to open it or write to it.
@@ -58,7 +58,7 @@ func (c *archiveConn) open(ctx context.Context) (*store.Store, archive.Key, erro
 		st.CloseIdle()
 	}
 	// Having no archive configured counts as a failure only while backups are enabled.
-	if !errors.Is(err, errNotConfigured) || c.o.State.Snapshot().Archiving.On {
+	if !errors.Is(err, errNotConfigured) || c.opts.Metadata.Snapshot().Archiving.Enabled {
 		c.countFailure(err)
 	}
 	return st, key, err
@@ -69,13 +69,13 @@ func (c *archiveConn) key() (archive.Key, error) {
 	if opened := c.cachedArchive.Load(); opened != nil {
 		return opened.key, nil
 	}
-	text, err := os.ReadFile(c.o.Config.ArchiveKey)
+	text, err := os.ReadFile(c.opts.Config.ArchiveKeyFile)
 	if err != nil {
 		return archive.Key{}, fmt.Errorf("failed to read the archive key: %w", err)
 	}
 	key, err := archive.ParseKey(text)
 	if err != nil {
-		return key, fmt.Errorf("%s: %w", c.o.Config.ArchiveKey, err)
+		return key, fmt.Errorf("%s: %w", c.opts.Config.ArchiveKeyFile, err)
 	}
 	return key, nil
 }
@@ -83,17 +83,17 @@ func (c *archiveConn) key() (archive.Key, error) {
 // openStore opens the configured store and verifies the key. The store may be non-nil even if
 // there is an error, in which case the caller must close its connections.
 func (c *archiveConn) openStore(ctx context.Context) (*store.Store, archive.Key, error) {
-	if c.o.Config.Archive == "" {
+	if c.opts.Config.ArchiveLocation == "" {
 		return nil, archive.Key{}, errNotConfigured
 	}
 	key, err := c.key()
 	if err != nil {
 		return nil, key, err
 	}
-	st, err := c.o.Open(c.o.Config.Archive, store.Options{
-		CredentialsSource: c.o.Config.ArchiveCredentialsSource,
-		CredentialsFile:   c.o.Config.ArchiveCredentials, CAFile: c.o.Config.ArchiveCA,
-		ObjectLockDuration: c.o.Config.ArchiveLock, Now: c.o.Now,
+	st, err := c.opts.OpenStore(c.opts.Config.ArchiveLocation, store.Options{
+		CredentialsSource: c.opts.Config.ArchiveCredentialsSource,
+		CredentialsFile:   c.opts.Config.ArchiveCredentialsFile, CAFile: c.opts.Config.ArchiveCAFile,
+		ObjectLockDuration: c.opts.Config.ObjectLockDuration, Now: c.opts.Now,
 	})
 	if err != nil {
 		return nil, key, err
@@ -101,7 +101,7 @@ func (c *archiveConn) openStore(ctx context.Context) (*store.Store, archive.Key,
 	id, err := history.ReadArchiveID(ctx, st, key)
 	if err == nil {
 		c.mu.Lock()
-		c.identity = archiveIdentity{id, c.o.Config.Archive}
+		c.identity = archiveIdentity{id, c.opts.Config.ArchiveLocation}
 		c.mu.Unlock()
 	}
 	if errors.Is(err, store.ErrNotFound) {
@@ -111,8 +111,8 @@ func (c *archiveConn) openStore(ctx context.Context) (*store.Store, archive.Key,
 	return st, key, err
 }
 
-// check returns an error if this node cannot open the archive.
-func (c *archiveConn) check(ctx context.Context) error {
+// checkCanOpen returns an error if this node cannot open the archive.
+func (c *archiveConn) checkCanOpen(ctx context.Context) error {
 	_, _, err := c.open(ctx)
 	return err
 }
@@ -151,7 +151,7 @@ func (c *archiveConn) findFolder(ctx context.Context, st *store.Store, cluster s
 	if err != nil {
 		return "", err
 	}
-	own := ClusterFolder(c.o.State.Snapshot().ClusterID)
+	own := ClusterFolder(c.opts.Metadata.Snapshot().ClusterID)
 	switch {
 	case slices.Contains(folders, strings.ToLower(cluster)):
 		return strings.ToLower(cluster), nil

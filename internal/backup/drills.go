@@ -21,7 +21,7 @@ const MaxDrillBytes = 64 << 10
 // Drills stores the reports of drills (rehearsed restores and failovers) in the archive, and uses
 // them to assess the buckets' recovery objectives. It is safe for concurrent use.
 type Drills struct {
-	o     *Options
+	opts  *Options
 	conn  *archiveConn
 	cache drillCache
 }
@@ -37,8 +37,8 @@ func (ds *Drills) Record(ctx context.Context, d *pb.Drill) error {
 		return err
 	}
 	name := archive.DrillName(time.UnixMilli(d.GetBegunMs()))
-	st = st.Sub(ClusterFolder(ds.o.State.Snapshot().ClusterID))
-	if err := history.WriteNote(ctx, st, key, ds.o.Rand, name, report); err != nil {
+	st = st.Sub(ClusterFolder(ds.opts.Metadata.Snapshot().ClusterID))
+	if err := history.WriteNote(ctx, st, key, ds.opts.Rand, name, report); err != nil {
 		return fmt.Errorf("failed to save the drill report: %w", err)
 	}
 	return nil

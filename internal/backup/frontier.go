@@ -24,8 +24,8 @@ func (a *Archiver) archiveProgress(snap *metadata.Snapshot) archiveProgress {
 	defer a.mu.Unlock()
 	p := archiveProgress{latestRestorable: a.ledger.latestRestorable()}
 	_, p.slowestPeer = a.ledger.frontier(snap.DataHolders())
-	if a.ledger.newestWrite() > p.latestRestorable {
-		p.lossWindow = boundaryAge(a.o.Clock, max(p.latestRestorable, snap.Archiving.LogStart))
+	if a.ledger.lastClusterWrite() > p.latestRestorable {
+		p.lossWindow = boundaryAge(a.opts.Clock, max(p.latestRestorable, snap.Archiving.LogStart))
 	}
 	return p
 }
@@ -46,11 +46,11 @@ func (a *Archiver) advanceLastWrite(at causal.HLC) {
 	a.ledger.lastWrite = max(a.ledger.lastWrite, at)
 }
 
-// checkArchivedOrPromptUpload reports, without blocking, whether the archive is complete up to the
+// isArchivedOrTriggerUpload reports, without blocking, whether the archive is complete up to the
 // given segment boundary (the end of a second). If it is not, this node pretends to its peers that
 // its latest spooled segment holds a write. That prompts all members to upload their logs, which an
 // idle cluster would otherwise do only once a minute.
-func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
+func (a *Archiver) isArchivedOrTriggerUpload(at causal.HLC) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.ledger.latestRestorable() >= at {
@@ -70,13 +70,13 @@ func (a *Archiver) checkArchivedOrPromptUpload(at causal.HLC) bool {
 // without this loop a restore to the latest time would lack the last changes to buckets and
 // permissions.
 func (a *Archiver) uploadOnMetadataChangeLoop(ctx context.Context) {
-	seen := a.o.State.Fingerprint()
+	seen := a.opts.Metadata.Fingerprint()
 	var pending causal.HLC // end of the second of the last change; 0 once that time is restorable
 	for workers.Sleep(ctx, time.Second) {
-		if fingerprint := a.o.State.Fingerprint(); fingerprint != seen {
-			seen, pending = fingerprint, boundaryAfter(a.o.Clock.Peek().Millis())
+		if fingerprint := a.opts.Metadata.Fingerprint(); fingerprint != seen {
+			seen, pending = fingerprint, segmentBoundaryAfter(a.opts.Clock.Peek().Millis())
 		}
-		if pending != 0 && (!a.o.State.Snapshot().Archiving.On || a.checkArchivedOrPromptUpload(pending)) {
+		if pending != 0 && (!a.opts.Metadata.Snapshot().Archiving.Enabled || a.isArchivedOrTriggerUpload(pending)) {
 			pending = 0
 		}
 	}
@@ -86,7 +86,7 @@ func (a *Archiver) uploadOnMetadataChangeLoop(ctx context.Context) {
 func (a *Archiver) reportedArchivedUntil(id ring.NodeID) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if id == a.o.Self {
+	if id == a.opts.Self {
 		return a.ledger.archivedUntil
 	}
 	if m := a.ledger.members[id]; m != nil {
@@ -103,7 +103,7 @@ func (a *Archiver) reportedArchivedUntil(id ring.NodeID) causal.HLC {
 func (a *Archiver) changeFeedFrontier(snap *metadata.Snapshot) causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if len(a.ledger.peerSightings(a.o.Members.Responsive)) > 0 {
+	if len(a.ledger.peerSightings(a.opts.Members.Responsive)) > 0 {
 		return 0
 	}
 	h, _ := a.ledger.frontier(snap.DataHolders())

@@ -41,14 +41,14 @@ const (
 // fullBackupRunner writes full backups. It backs up the partitions whose watermark rounds this node
 // runs (see Rounds.LedPartitions), and also backs up newly restored buckets.
 type fullBackupRunner struct {
-	o               *Options
+	opts            *Options
 	archiver        *Archiver
 	uploader        *Uploader
 	restoreThrottle *restoreThrottle
 
-	// numRestoreBackups counts the full backup objects of restored buckets, to give each a unique
+	// numPostRestoreBackups counts the full backup objects of restored buckets, to give each a unique
 	// name.
-	numRestoreBackups atomic.Uint64
+	numPostRestoreBackups atomic.Uint64
 }
 
 // run writes full backups as they become due.
@@ -68,7 +68,7 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 			continue
 		}
 		f.archiver.requestBackupAfterOverflow(ctx)
-		if latest := f.o.State.Snapshot().Archiving.FullBackupRequestedAt; latest != requested {
+		if latest := f.opts.Metadata.Snapshot().Archiving.FullBackupRequestedAt; latest != requested {
 			requested, minWatermark, failure = latest, causal.MaxHLC, nil
 			clear(failed)
 		}
@@ -81,26 +81,26 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 		}
 		for err == nil {
 			due := slices.DeleteFunc(f.duePartitions(records, minWatermark), func(p antientropy.GroupPartition) bool {
-				return f.o.Now().Sub(failed[p]) < fullBackupRetryDelay
+				return f.opts.Now().Sub(failed[p]) < fullBackupRetryDelay
 			})
 			if len(due) == 0 {
 				break
 			}
 			f.publishProgress(records, nil)
-			err = f.write(ctx, number+1, due, records)
+			err = f.backUpPartitions(ctx, number+1, due, records)
 			number++
 			// Skip a failed partition for a while, so that it does not block the others.
 			if partErr, ok := errors.AsType[*partitionError](err); ok {
-				failed[partErr.GroupPartition] = f.o.Now()
+				failed[partErr.GroupPartition] = f.opts.Now()
 			}
 		}
 		if err != nil && ctx.Err() == nil {
 			failure = err
-			f.o.Log.Warn("full backup failed; will retry", "error", err)
+			f.opts.Log.Warn("full backup failed; will retry", "error", err)
 		}
 		if f.publishProgress(records, failure).GetPending() == 0 {
 			failure = nil
-		} else if err == nil && boundaryAge(f.o.Clock, requested) < time.Minute {
+		} else if err == nil && boundaryAge(f.opts.Clock, requested) < time.Minute {
 			pause = time.Second // poll faster, because an operator is waiting
 		}
 	}
@@ -112,11 +112,11 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 func (f *fullBackupRunner) duePartitions(
 	records backupRecords, minWatermark causal.HLC,
 ) (due []antientropy.GroupPartition) {
-	archiving := f.o.State.Snapshot().Archiving
+	archiving := f.opts.Metadata.Snapshot().Archiving
 	overflowEnd := f.archiver.lastOverflowEnd()
 	from := max(archiving.LogStart, overflowEnd)
-	before := max(causal.NewHLC(f.o.Clock.WallTime().Add(-f.o.Config.BaseInterval).UnixMilli(), 0), from)
-	for _, p := range f.o.Rounds.LedPartitions() {
+	before := max(causal.NewHLC(f.opts.Clock.WallTime().Add(-f.opts.Config.FullBackupInterval).UnixMilli(), 0), from)
+	for _, p := range f.opts.Rounds.LedPartitions() {
 		last := records[p]
 		if last.end > before && last.lowWatermark >= overflowEnd && last.isUpToDate(archiving) {
 			continue
@@ -145,19 +145,19 @@ func (f *fullBackupRunner) duePartitions(
 
 // watermarks returns the current watermarks of this node's replica of partition p.
 func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Watermarks {
-	first, _ := f.o.State.Snapshot().Epoch.PartitionRange(p.Partition)
-	return f.o.Store.WatermarksFor(p.Group, uint64(first))
+	first, _ := f.opts.Metadata.Snapshot().Epoch.PartitionRange(p.Partition)
+	return f.opts.Store.WatermarksFor(p.Group, uint64(first))
 }
 
-// write uploads one full backup object with as many of the due partitions as fit, and updates their
+// backUpPartitions uploads one full backup object with as many of the due partitions as fit, and updates their
 // entries in the records map. number is the sequence number in the object's name.
-func (f *fullBackupRunner) write(
+func (f *fullBackupRunner) backUpPartitions(
 	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
 ) error {
-	snap := f.o.State.Snapshot()
+	snap := f.opts.Metadata.Snapshot()
 	var buckets []uint64
 	for _, b := range snap.Buckets() {
-		if b.Group == due[0].Group && b.Restore == nil {
+		if b.ReplicationGroup == due[0].Group && b.Restore == nil {
 			buckets = append(buckets, b.ID)
 		}
 	}
@@ -192,7 +192,7 @@ func (f *fullBackupRunner) copyPartition(
 		return err
 	}
 	if current := f.watermarks(p); current.Rebuilding || current.LowWatermark < marks.LowWatermark ||
-		f.o.State.Snapshot().Epoch != snap.Epoch {
+		f.opts.Metadata.Snapshot().Epoch != snap.Epoch {
 		return errors.New("the local replica or the ring changed during the backup")
 	}
 	return nil
@@ -208,11 +208,11 @@ func (f *fullBackupRunner) backUpRestoredBucket(
 	if !f.archiver.hasUploadedLog() {
 		return nil
 	}
-	alive := func(id ring.NodeID) bool { return id == f.o.Self || f.o.Members.Responsive(id) }
+	alive := func(id ring.NodeID) bool { return id == f.opts.Self || f.opts.Members.Responsive(id) }
 	var partitions []int
 	for p := range snap.Epoch.Partitions() {
-		owners := snap.Epoch.Owners(p, b.Group)
-		if at := slices.IndexFunc(owners, alive); at >= 0 && owners[at] == f.o.Self {
+		owners := snap.Epoch.Owners(p, b.ReplicationGroup)
+		if at := slices.IndexFunc(owners, alive); at >= 0 && owners[at] == f.opts.Self {
 			partitions = append(partitions, p)
 		}
 	}
@@ -228,7 +228,7 @@ func (f *fullBackupRunner) backUpRestoredPartitions(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, partitions []int,
 ) error {
 	for len(partitions) > 0 {
-		_, err := f.upload(ctx, 1<<32+f.numRestoreBackups.Add(1), []uint64{b.ID},
+		_, err := f.upload(ctx, 1<<32+f.numPostRestoreBackups.Add(1), []uint64{b.ID},
 			func(w *fullBackupWriter) error {
 				w.restoreThrottle = f.restoreThrottle
 				for ; len(partitions) > 0 && !w.isFull(); partitions = partitions[1:] {
@@ -256,21 +256,21 @@ func (f *fullBackupRunner) upload(
 		return 0, err
 	}
 	// If the node crashes and leaves this temporary file behind, spool.Open deletes it.
-	path := f.o.FS.PathJoin(f.o.Config.Dir, "spool", fmt.Sprintf("base-%d.new", number))
-	file, err := f.o.FS.Create(path, vfs.WriteCategoryUnspecified)
+	path := f.opts.FS.PathJoin(f.opts.Config.DataDir, "spool", fmt.Sprintf("base-%d.new", number))
+	file, err := f.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, err
 	}
-	defer func() { err = errors.Join(err, f.o.FS.Remove(path)) }()
-	w := &fullBackupWriter{store: f.o.Store, header: archive.FullBackupHeader{Buckets: buckets}}
-	if err = w.packer.Begin(file); err == nil {
+	defer func() { err = errors.Join(err, f.opts.FS.Remove(path)) }()
+	w := &fullBackupWriter{store: f.opts.Store, header: archive.FullBackupHeader{Buckets: buckets}}
+	if err = w.blockWriter.Begin(file); err == nil {
 		err = fill(w)
 	}
 	if err = errors.Join(err, file.Close()); err != nil || len(w.header.Ranges) == 0 {
 		return 0, err
 	}
 	name := archive.Name{
-		Kind: archive.KindFullBackup, Node: f.o.Self, Process: f.o.Store.ProcessID(), Number: number,
+		Kind: archive.KindFullBackup, Node: f.opts.Self, ProcessID: f.opts.Store.ProcessID(), SeqNum: number,
 		From: math.MaxUint64,
 	}
 	for _, r := range w.header.Ranges {
@@ -279,8 +279,8 @@ func (f *fullBackupRunner) upload(
 	name.From = name.From.Next().Boundary()
 	o := plaintextObject{name: name.String()}
 	o.header, o.blockSizes, o.blocks = archive.EncodeIndexedFullBackup(w.header,
-		archive.ObjectBody{Sizes: w.packer.BlockSizes, BlockContents: w.packer.Contents,
-			Blocks: fileReader{f.o.FS, path}})
+		archive.ObjectBody{BlockSizes: w.blockWriter.BlockSizes, BlockContents: w.blockWriter.BlockContents,
+			Blocks: fileReader{f.opts.FS, path}})
 	if err := f.uploader.put(ctx, o, bulkStallTimeout); err != nil {
 		return 0, err
 	}
@@ -290,9 +290,9 @@ func (f *fullBackupRunner) upload(
 
 // fullBackupWriter packs copies of partitions into a full backup object.
 type fullBackupWriter struct {
-	store  *storage.Store
-	packer archive.Packer           // compresses items into blocks
-	header archive.FullBackupHeader // lists the buckets, and the ranges copied so far
+	store       *storage.Store
+	blockWriter archive.BlockWriter      // compresses items into blocks
+	header      archive.FullBackupHeader // lists the buckets, and the ranges copied so far
 	// restoreThrottle is set only when backing up a newly restored bucket. Clients cannot use the
 	// bucket until that backup ends, so the backup uses the restore's rate limit instead of the
 	// limit for background scans.
@@ -310,7 +310,7 @@ func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
 // isFull reports whether the object has reached its size limit and should take no more partitions.
 func (w *fullBackupWriter) isFull() bool {
 	size := 0
-	for _, n := range w.packer.BlockSizes {
+	for _, n := range w.blockWriter.BlockSizes {
 		size += n
 	}
 	return size >= maxObjectBytes
@@ -340,18 +340,18 @@ func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, l
 		FirstLeaf: uint16(r.First), LastLeaf: uint16(r.Last), LowWatermark: lowWatermark,
 		End: lowWatermark.Next().Boundary(),
 	}
-	before := len(w.packer.BlockSizes)
+	before := len(w.blockWriter.BlockSizes)
 	for _, r.Bucket = range w.header.Buckets {
 		until, err := w.store.SegmentLog().ForEachItemInLeaves(ctx, r, w.throttle(ctx), func(key, state []byte) error {
-			return w.packer.Add(archive.Item{Bucket: r.Bucket, Key: key, State: state})
+			return w.blockWriter.Add(archive.Item{Bucket: r.Bucket, Key: key, State: state})
 		})
 		if err != nil {
 			return err
 		}
-		out.End = max(out.End, boundaryAfter(until.Millis()))
+		out.End = max(out.End, segmentBoundaryAfter(until.Millis()))
 	}
-	err := w.packer.End()
-	out.NumBlocks = len(w.packer.BlockSizes) - before
+	err := w.blockWriter.End()
+	out.NumBlocks = len(w.blockWriter.BlockSizes) - before
 	w.header.Ranges = append(w.header.Ranges, out)
 	return err
 }
@@ -368,7 +368,7 @@ func (e *partitionError) Unwrap() error { return e.err }
 // loadRecords reads from local storage when this node last backed up each partition.
 func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	records := make(backupRecords)
-	b, err := f.o.Store.Meta(fullBackupRecordsKey)
+	b, err := f.opts.Store.Meta(fullBackupRecordsKey)
 	if err != nil {
 		return nil, err
 	}
@@ -396,5 +396,5 @@ func (f *fullBackupRunner) saveRecords(records backupRecords) error {
 	if err != nil {
 		return err
 	}
-	return f.o.Store.SetMetaNoSync(fullBackupRecordsKey, b)
+	return f.opts.Store.SetMetaNoSync(fullBackupRecordsKey, b)
 }

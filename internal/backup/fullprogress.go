@@ -27,22 +27,22 @@ type backupRecords map[antientropy.GroupPartition]backupRecord
 // isUpToDate reports whether the full backup ended after backups were enabled, and also
 // fulfills the latest request for a full backup, if any. A requested backup must not depend on the
 // log from before the request, because the archive may have lost that part of the log.
-func (r backupRecord) isUpToDate(archiving metadata.Archiving) bool {
+func (r backupRecord) isUpToDate(archiving metadata.ArchivingState) bool {
 	return r.end > archiving.LogStart && (archiving.FullBackupRequestedAt == 0 ||
 		r.lowWatermark > archiving.FullBackupRequestedAt)
 }
 
 // fullBackupRequiredAt returns the time at which backups were enabled or a full backup was last
 // requested, whichever is later.
-func fullBackupRequiredAt(archiving metadata.Archiving) causal.HLC {
+func fullBackupRequiredAt(archiving metadata.ArchivingState) causal.HLC {
 	return max(archiving.LogStart, archiving.FullBackupRequestedAt)
 }
 
 // handleBackupRequest starts work on a newly requested full backup. Only tick calls it.
-func (a *Archiver) handleBackupRequest(archiving metadata.Archiving) {
+func (a *Archiver) handleBackupRequest(archiving metadata.ArchivingState) {
 	if archiving.FullBackupRequestedAt > a.lastBackupRequest {
 		a.lastBackupRequest = archiving.FullBackupRequestedAt
-		a.o.Rounds.ExpediteRounds()
+		a.opts.Rounds.ExpediteRounds()
 	}
 	if r := a.fullBackupReport.Load(); archiving.FullBackupRequestedAt > 0 &&
 		r.GetRequiredHlc() != uint64(archiving.FullBackupRequestedAt) {
@@ -63,19 +63,19 @@ func (f *fullBackupRunner) requiredLowWatermark(requested causal.HLC) causal.HLC
 	if requested == 0 {
 		return 0
 	}
-	if !f.archiver.checkArchivedOrPromptUpload(boundaryAfter(requested.Millis())) {
+	if !f.archiver.isArchivedOrTriggerUpload(segmentBoundaryAfter(requested.Millis())) {
 		return causal.MaxHLC
 	}
-	defer f.o.Rounds.ExpediteRounds()
-	return f.o.Clock.Peek()
+	defer f.opts.Rounds.ExpediteRounds()
+	return f.opts.Clock.Peek()
 }
 
 // publishProgress updates the full backup progress that this node reports to its peers. failure is
 // the error of the last attempt, or nil.
 func (f *fullBackupRunner) publishProgress(records backupRecords, failure error) *pb.FullBackupReport {
-	archiving := f.o.State.Snapshot().Archiving
+	archiving := f.opts.Metadata.Snapshot().Archiving
 	r := &pb.FullBackupReport{RequiredHlc: uint64(fullBackupRequiredAt(archiving))}
-	for _, p := range f.o.Rounds.LedPartitions() {
+	for _, p := range f.opts.Rounds.LedPartitions() {
 		if record := records[p]; record.isUpToDate(archiving) {
 			r.Written++
 			r.EndHlc = max(r.EndHlc, uint64(record.end))
@@ -83,11 +83,11 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 			r.Pending++
 		}
 	}
-	switch window := f.o.Config.RepairWindow; {
+	switch window := f.opts.Config.RepairWindow; {
 	case r.Pending == 0:
 	case failure != nil:
 		r.Problem = failure.Error()
-	case !window.Contains(f.o.Now()):
+	case !window.Contains(f.opts.Now()):
 		r.Problem = fmt.Sprintf(
 			"anti-entropy must verify the replicas first, and runs only during --repair-window %s", window)
 	}
@@ -115,7 +115,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	required := fullBackupRequiredAt(snap.Archiving)
 	groups := make(map[int]bool)
 	for _, b := range snap.Buckets() {
-		groups[b.Group] = true
+		groups[b.ReplicationGroup] = true
 	}
 	out := &pb.FullBackupProgress{
 		RequestedMs: required.Millis(), Partitions: uint32(len(groups) * snap.Epoch.Partitions()),
@@ -123,11 +123,11 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 	finished := true
 	for _, m := range snap.Members() {
 		r := mon.peers.report(m.ID).GetFullBackup()
-		if m.ID == mon.o.Self {
+		if m.ID == mon.opts.Self {
 			r = mon.archiver.fullBackupReport.Load()
-		} else if !mon.o.Members.Responsive(m.ID) {
+		} else if !mon.opts.Members.Responsive(m.ID) {
 			out.Problem = fmt.Sprintf("node %s is down, and a full backup needs all replicas of a partition",
-				mon.o.Members.Name(m.ID))
+				mon.opts.Members.Name(m.ID))
 			continue
 		}
 		if r.GetRequiredHlc() != uint64(required) {
@@ -138,7 +138,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 		// A full backup is usable only once the log has been archived up to the backup's end time.
 		finished = finished && r.GetPending() == 0 && causal.HLC(r.GetEndHlc()) <= restorable
 		if r.GetProblem() != "" {
-			out.Problem = cmp.Or(out.Problem, "node "+mon.o.Members.Name(m.ID)+": "+r.GetProblem())
+			out.Problem = cmp.Or(out.Problem, "node "+mon.opts.Members.Name(m.ID)+": "+r.GetProblem())
 		}
 	}
 	// Two nodes can count the same partition while responsibility for its backup moves between
@@ -159,7 +159,7 @@ func (mon *Monitor) fullBackupProgress(snap *metadata.Snapshot, restorable causa
 // backs up. For a partition without a full backup, the age is the time since backups were enabled.
 func (f *fullBackupRunner) oldestBackupAge(snap *metadata.Snapshot) time.Duration {
 	records, err := f.loadRecords()
-	parts := f.o.Rounds.LedPartitions()
+	parts := f.opts.Rounds.LedPartitions()
 	if err != nil || len(parts) == 0 {
 		return 0
 	}
@@ -167,5 +167,5 @@ func (f *fullBackupRunner) oldestBackupAge(snap *metadata.Snapshot) time.Duratio
 	for _, p := range parts {
 		oldest = min(oldest, max(records[p].end, snap.Archiving.LogStart))
 	}
-	return boundaryAge(f.o.Clock, oldest)
+	return boundaryAge(f.opts.Clock, oldest)
 }

@@ -15,17 +15,17 @@ type archiveIdentity struct{ id, address string }
 // it is unknown. If this node has never opened its archive, the result is the ID that a majority of
 // the other members report.
 func (u *Uploader) expectedArchiveID() string {
-	members := u.o.State.Snapshot().Members()
-	if id := u.conn.currentIdentity().idFor(u.o.Config.Archive); id != "" {
+	members := u.opts.Metadata.Snapshot().Members()
+	if id := u.conn.currentIdentity().idFor(u.opts.Config.ArchiveLocation); id != "" {
 		return id
 	}
 	var reported []string
 	for _, m := range members {
-		if m.ID != u.o.Self {
+		if m.ID != u.opts.Self {
 			reported = append(reported, string(u.peers.report(m.ID).GetArchiveId()))
 		}
 	}
-	return majority(reported)
+	return majorityID(reported)
 }
 
 // idFor returns the remembered archive ID, given the currently configured address. It returns "" if
@@ -38,8 +38,8 @@ func (i archiveIdentity) idFor(address string) string {
 	return i.id
 }
 
-// majority returns the value that makes up more than half of ids, or "" if there is none.
-func majority(ids []string) string {
+// majorityID returns the value that makes up more than half of ids, or "" if there is none.
+func majorityID(ids []string) string {
 	counts := make(map[string]int)
 	for _, id := range ids {
 		if counts[id]++; 2*counts[id] > len(ids) {

@@ -10,7 +10,7 @@ func TestIdentityFollowsAddress(t *testing.T) {
 	}
 }
 
-func TestMajority(t *testing.T) {
+func TestMajorityArchiveID(t *testing.T) {
 	for _, test := range []struct {
 		ids  []string
 		want string
@@ -21,7 +21,7 @@ func TestMajority(t *testing.T) {
 		{[]string{"a", ""}, ""}, // the second member may have another archive
 		{[]string{"b", "a", "a"}, "a"},
 	} {
-		if got := majority(test.ids); got != test.want {
+		if got := majorityID(test.ids); got != test.want {
 			t.Errorf("majority(%q) = %q, want %q", test.ids, got, test.want)
 		}
 	}

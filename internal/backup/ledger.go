@@ -38,8 +38,8 @@ const (
 // an unresponsive peer without being asked. The frontier does not wait for the ended process's own
 // disk, which may be lost.
 type progressLedger struct {
-	self    ring.NodeID
-	process uint64 // ID of this node's current server process
+	self      ring.NodeID
+	processID uint64 // ID of this node's current server process
 	// archivedUntil is the time up to which this node has archived its changes, not counting any
 	// that its earlier processes left unarchived. lastWrite is the end time of the last log segment
 	// that holds a write of this node. idleUntil is a time up to which the current process
@@ -47,8 +47,8 @@ type progressLedger struct {
 	archivedUntil, lastWrite, idleUntil causal.HLC
 	members                             map[ring.NodeID]*memberProgress // progress of each peer
 	endedProcesses                      map[uint64]*endedProcess        // keyed by process ID
-	// takenOver lists the most recent ended processes whose writes this node has archived.
-	takenOver []uint64
+	// takenOverProcesses lists the most recent ended processes whose writes this node has archived.
+	takenOverProcesses []uint64
 	// lastHeader is the header of this process's last log object, or zero if there is none.
 	lastHeader archive.LogHeader
 	// metadataName names the latest cluster metadata that this node knows to be in the archive.
@@ -57,12 +57,12 @@ type progressLedger struct {
 
 // memberProgress is the reported progress and the observed health of a peer.
 type memberProgress struct {
-	process uint64 // ID of the peer's server process; 0 until its first report
+	processID uint64 // ID of the peer's server process; 0 until its first report
 	// archivedUntil is the time up to which the peer has archived its writes. lastWrite is the end
 	// time of the last log segment that holds one of them.
 	archivedUntil, lastWrite causal.HLC
 	uploadedUntil            causal.HLC        // known end of the peer's uploaded log, over all its processes
-	takenOver                []uint64          // ended processes whose writes the peer has archived
+	takenOverProcesses       []uint64          // ended processes whose writes the peer has archived
 	endedProcesses           []uint64          // the peer's earlier processes that still have unarchived writes
 	lastHeader               archive.LogHeader // header of the peer's latest uploaded log object
 	firstReportAt            time.Time         // when the first report of the process arrived
@@ -88,7 +88,7 @@ type peerHealth struct {
 
 func newProgressLedger(self ring.NodeID, process uint64) *progressLedger {
 	return &progressLedger{
-		self: self, process: process, members: make(map[ring.NodeID]*memberProgress),
+		self: self, processID: process, members: make(map[ring.NodeID]*memberProgress),
 		endedProcesses: make(map[uint64]*endedProcess),
 	}
 }
@@ -99,8 +99,8 @@ func (l *progressLedger) applyReport(
 	id ring.NodeID, process uint64, r *pb.ArchiveReport, now time.Time,
 ) (changed bool) {
 	m := l.members[id]
-	if m == nil || m.process != process {
-		next := &memberProgress{process: process, firstReportAt: now}
+	if m == nil || m.processID != process {
+		next := &memberProgress{processID: process, firstReportAt: now}
 		if m != nil {
 			next.lastHeader, next.uploadedUntil = m.lastHeader, m.uploadedUntil
 		}
@@ -113,8 +113,8 @@ func (l *progressLedger) applyReport(
 	if m.uploadedUntil = max(m.uploadedUntil, causal.HLC(r.GetUploaded())); r.Uploaded == nil {
 		m.uploadedUntil = m.archivedUntil // older releases do not report this field
 	}
-	changed = !slices.Equal(m.takenOver, r.GetCovered())
-	m.takenOver = r.GetCovered()
+	changed = !slices.Equal(m.takenOverProcesses, r.GetCovered())
+	m.takenOverProcesses = r.GetCovered()
 	if log, err := archive.DecodeLogHeader(r.GetLog()); err == nil && log.ArchivedUntil >= m.lastHeader.ArchivedUntil {
 		m.lastHeader = log
 		// Until this node has confirmed which cluster metadata object is in the archive, use the
@@ -140,7 +140,7 @@ func (l *progressLedger) applyReport(
 // report returns this node's progress for its peers.
 func (l *progressLedger) report() *pb.ArchiveReport {
 	r := &pb.ArchiveReport{
-		Archived: uint64(max(l.archivedUntil, l.idleUntil)), Wrote: uint64(l.lastWrite), Covered: l.takenOver,
+		Archived: uint64(max(l.archivedUntil, l.idleUntil)), Wrote: uint64(l.lastWrite), Covered: l.takenOverProcesses,
 	}
 	if r.Uploaded = new(uint64); l.lastHeader.ArchivedUntil > 0 {
 		r.Log, *r.Uploaded = l.lastHeader.Append(nil), uint64(l.archivedUntil)
@@ -157,8 +157,8 @@ func (l *progressLedger) report() *pb.ArchiveReport {
 
 // markTakenOver records that this node has archived all writes that it received from a process.
 func (l *progressLedger) markTakenOver(process uint64) {
-	if !slices.Contains(l.takenOver, process) {
-		l.takenOver = append(slices.Clone(l.takenOver[max(0, len(l.takenOver)+1-maxTakenOverProcesses):]), process)
+	if !slices.Contains(l.takenOverProcesses, process) {
+		l.takenOverProcesses = append(slices.Clone(l.takenOverProcesses[max(0, len(l.takenOverProcesses)+1-maxTakenOverProcesses):]), process)
 	}
 }
 
@@ -179,18 +179,18 @@ func (l *progressLedger) updateLiveness(
 			l.members[id] = m
 		}
 		h := healthOf(id)
-		if !h.gossipDead || m.process == 0 && now.Sub(m.lastSeen) < failureGracePeriod {
+		if !h.gossipDead || m.processID == 0 && now.Sub(m.lastSeen) < failureGracePeriod {
 			live[id] = m
 		}
 		switch {
 		case h.responsive:
 			m.lastSeen, m.dead = now, false
-			delete(l.endedProcesses, m.process) // the member responds, so its process has not ended
-		case m.process == 0:
+			delete(l.endedProcesses, m.processID) // the member responds, so its process has not ended
+		case m.processID == 0:
 			m.dead = live[id] == nil
 		default:
-			if m.dead = true; l.endedProcesses[m.process] == nil {
-				l.endedProcesses[m.process] = &endedProcess{node: id, archivedUntil: m.archivedUntil}
+			if m.dead = true; l.endedProcesses[m.processID] == nil {
+				l.endedProcesses[m.processID] = &endedProcess{node: id, archivedUntil: m.archivedUntil}
 			}
 		}
 	}
@@ -216,11 +216,11 @@ func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live m
 		if id == node {
 			continue
 		}
-		if others++; !slices.Contains(m.takenOver, process) {
+		if others++; !slices.Contains(m.takenOverProcesses, process) {
 			return false
 		}
 	}
-	return slices.Contains(l.takenOver, process) || node == l.self && others > 0
+	return slices.Contains(l.takenOverProcesses, process) || node == l.self && others > 0
 }
 
 // canForgetProcess reports whether an ended process can be dropped from l.endedProcesses after its
@@ -228,14 +228,14 @@ func (l *progressLedger) takenOverByAll(process uint64, node ring.NodeID, live m
 // because such a report would recreate the entry as unfinished.
 func (l *progressLedger) canForgetProcess(process uint64, node ring.NodeID) bool {
 	if node == l.self {
-		return slices.Contains(l.takenOver, process)
+		return slices.Contains(l.takenOverProcesses, process)
 	}
 	m := l.members[node]
-	return m == nil || m.process != process && !slices.Contains(m.endedProcesses, process)
+	return m == nil || m.processID != process && !slices.Contains(m.endedProcesses, process)
 }
 
 // unmarkTakenOver undoes the takeover of a process that was presumed dead but is alive. It removes
-// the process from the takenOver lists of this node and all peers, and reports whether this node's
+// the process from the takenOverProcesses lists of this node and all peers, and reports whether this node's
 // list contained it.
 func (l *progressLedger) unmarkTakenOver(process uint64) bool {
 	without := func(covered []uint64) []uint64 {
@@ -245,17 +245,17 @@ func (l *progressLedger) unmarkTakenOver(process uint64) bool {
 		return slices.DeleteFunc(slices.Clone(covered), func(p uint64) bool { return p == process })
 	}
 	for _, m := range l.members {
-		m.takenOver = without(m.takenOver)
+		m.takenOverProcesses = without(m.takenOverProcesses)
 	}
-	before := len(l.takenOver)
-	l.takenOver = without(l.takenOver)
-	return len(l.takenOver) < before
+	before := len(l.takenOverProcesses)
+	l.takenOverProcesses = without(l.takenOverProcesses)
+	return len(l.takenOverProcesses) < before
 }
 
 // nodeForProcess returns the member whose latest report came from process, or the zero ID.
 func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 	for id, m := range l.members {
-		if m.process == process {
+		if m.processID == process {
 			return id
 		}
 	}
@@ -268,7 +268,7 @@ func (l *progressLedger) nodeForProcess(process uint64) (node ring.NodeID) {
 // therefore has no writes to archive.
 func (l *progressLedger) frontierWaitsFor(id ring.NodeID) bool {
 	m := l.members[id]
-	return m == nil || !m.dead || m.process != 0 && l.endedProcesses[m.process] == nil
+	return m == nil || !m.dead || m.processID != 0 && l.endedProcesses[m.processID] == nil
 }
 
 // progressByNode maps each node to the time up to which all of its writes are archived. It omits
@@ -310,9 +310,9 @@ func (l *progressLedger) frontier(members []ring.NodeID) (h causal.HLC, slowest 
 	return h, slowest
 }
 
-// header returns the header for this node's next log object. Once that object is uploaded, the
+// nextLogHeader returns the header for this node's next log object. Once that object is uploaded, the
 // node's log is archived up to the time upTo.
-func (l *progressLedger) header(members []ring.NodeID, upTo causal.HLC) (header archive.LogHeader) {
+func (l *progressLedger) nextLogHeader(members []ring.NodeID, upTo causal.HLC) (header archive.LogHeader) {
 	header.Frontier, _ = l.frontier(members)
 	before := l.archivedUntil
 	l.archivedUntil = max(before, upTo)
@@ -339,8 +339,8 @@ func (l *progressLedger) latestRestorable() causal.HLC {
 	return archive.Frontier(headers)
 }
 
-// newestWrite returns the end of the last segment in which any member wrote.
-func (l *progressLedger) newestWrite() causal.HLC {
+// lastClusterWrite returns the end of the last segment in which any member wrote.
+func (l *progressLedger) lastClusterWrite() causal.HLC {
 	h := l.lastWrite
 	for _, m := range l.members {
 		h = max(h, m.lastWrite)

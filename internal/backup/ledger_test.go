@@ -9,22 +9,22 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func id(n byte) ring.NodeID { return ring.NodeID{n} }
+func testNodeID(n byte) ring.NodeID { return ring.NodeID{n} }
 
 // ledgerCluster simulates members that exchange archive progress reports once a second. From them,
 // each member's ledger computes the frontier: the time up to which all writes are archived.
 type ledgerCluster struct {
 	t       *testing.T
 	now     time.Time
-	all     []ring.NodeID
+	members []ring.NodeID
 	ledgers map[ring.NodeID]*progressLedger // live members only
 }
 
 func newLedgerCluster(t *testing.T, nodes int) *ledgerCluster {
 	k := &ledgerCluster{t: t, now: time.Unix(1000, 0), ledgers: map[ring.NodeID]*progressLedger{}}
 	for n := range nodes {
-		k.all = append(k.all, id(byte(n+1)))
-		k.ledgers[id(byte(n+1))] = newProgressLedger(id(byte(n+1)), uint64(n+1))
+		k.members = append(k.members, testNodeID(byte(n+1)))
+		k.ledgers[testNodeID(byte(n+1))] = newProgressLedger(testNodeID(byte(n+1)), uint64(n+1))
 	}
 	return k
 }
@@ -35,29 +35,29 @@ func (k *ledgerCluster) tick() {
 		for from, l := range k.ledgers {
 			for to, other := range k.ledgers {
 				if from != to {
-					other.applyReport(from, l.process, l.report(), k.now)
+					other.applyReport(from, l.processID, l.report(), k.now)
 				}
 			}
 		}
 		for _, l := range k.ledgers {
-			l.updateLiveness(k.all, k.health, k.now, true)
+			l.updateLiveness(k.members, k.health, k.now, true)
 		}
 	}
 }
 
 func (k *ledgerCluster) health(id ring.NodeID) peerHealth {
-	lives := k.ledgers[id] != nil
-	return peerHealth{responsive: lives, gossipDead: !lives}
+	alive := k.ledgers[id] != nil
+	return peerHealth{responsive: alive, gossipDead: !alive}
 }
 
 func (k *ledgerCluster) checkFrontier(at byte, frontier causal.HLC, by byte) {
 	k.t.Helper()
-	held := ring.NodeID{}
+	wantBlocker := ring.NodeID{}
 	if by != 0 {
-		held = id(by)
+		wantBlocker = testNodeID(by)
 	}
-	if h, b := k.ledgers[id(at)].frontier(k.all); h != frontier || b != held {
-		k.t.Errorf("the frontier is %d, held back by %v; want %d, held back by %v", h, b, frontier, held)
+	if h, b := k.ledgers[testNodeID(at)].frontier(k.members); h != frontier || b != wantBlocker {
+		k.t.Errorf("the frontier is %d, held back by %v; want %d, held back by %v", h, b, frontier, wantBlocker)
 	}
 }
 
@@ -65,12 +65,12 @@ func TestFrontierFollowsSlowestMember(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	k.checkFrontier(1, 0, 0)
 	for n, archived := range map[byte]causal.HLC{1: 50, 2: 30, 3: 40} {
-		k.ledgers[id(n)].archivedUntil = archived
+		k.ledgers[testNodeID(n)].archivedUntil = archived
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 2)
 	k.checkFrontier(2, 30, 0)
-	k.ledgers[id(1)].applyReport(id(2), 2, &pb.ArchiveReport{Archived: 20}, k.now) // a stale report
+	k.ledgers[testNodeID(1)].applyReport(testNodeID(2), 2, &pb.ArchiveReport{Archived: 20}, k.now) // a stale report
 	k.checkFrontier(1, 30, 2)
 }
 
@@ -82,41 +82,41 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 		l.archivedUntil = 30
 	}
 	k.tick()
-	delete(k.ledgers, id(3))
+	delete(k.ledgers, testNodeID(3))
 	for _, l := range k.ledgers {
 		l.archivedUntil = 90
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 3)
-	if ended := k.ledgers[id(1)].report().GetEnded(); len(ended) != 1 || ended[0].GetProcess() != 3 || ended[0].GetArchived() != 30 {
+	if ended := k.ledgers[testNodeID(1)].report().GetEnded(); len(ended) != 1 || ended[0].GetProcess() != 3 || ended[0].GetArchived() != 30 {
 		t.Errorf("reported ended processes %v, want process 3 archived until 30", ended)
 	}
-	k.ledgers[id(1)].markTakenOver(3)
+	k.ledgers[testNodeID(1)].markTakenOver(3)
 	k.tick()
 	k.checkFrontier(1, 30, 3)
-	k.ledgers[id(2)].markTakenOver(3)
+	k.ledgers[testNodeID(2)].markTakenOver(3)
 	k.tick()
 	k.checkFrontier(1, 90, 0)
 	k.checkFrontier(2, 90, 0)
 
 	// Member 3 restarts. Writes that exist only on its disk do not hold back the frontier, but are
 	// still archived.
-	back := newProgressLedger(id(3), 33)
-	back.archivedUntil, back.idleUntil = 30, 85
-	back.endedProcesses[3] = &endedProcess{node: id(3), archivedUntil: 30}
-	k.ledgers[id(3)] = back
+	restarted := newProgressLedger(testNodeID(3), 33)
+	restarted.archivedUntil, restarted.idleUntil = 30, 85
+	restarted.endedProcesses[3] = &endedProcess{node: testNodeID(3), archivedUntil: 30}
+	k.ledgers[testNodeID(3)] = restarted
 	k.tick()
 	k.checkFrontier(1, 85, 3)
-	if ended := back.report().GetEnded(); len(ended) != 1 || !ended[0].GetOwn() {
+	if ended := restarted.report().GetEnded(); len(ended) != 1 || !ended[0].GetOwn() {
 		t.Errorf("reported ended processes %v, want only the member's own", ended)
 	}
-	back.markTakenOver(3)
-	back.archivedUntil = 95
+	restarted.markTakenOver(3)
+	restarted.archivedUntil = 95
 	k.tick()
 	k.tick()
 	k.checkFrontier(1, 90, 0)
 	k.checkFrontier(3, 90, 1)
-	if n := len(k.ledgers[id(1)].endedProcesses) + len(back.endedProcesses); n != 0 {
+	if n := len(k.ledgers[testNodeID(1)].endedProcesses) + len(restarted.endedProcesses); n != 0 {
 		t.Errorf("%d ended processes remain", n)
 	}
 }
@@ -125,18 +125,18 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 // members have taken over (archived their copies of) that process's writes.
 func TestRestartRequestsTakeover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
-	next := newProgressLedger(id(3), 33)
+	next := newProgressLedger(testNodeID(3), 33)
 	next.archivedUntil = 80
-	next.endedProcesses[3] = &endedProcess{node: id(3), archivedUntil: 30}
-	k.ledgers[id(3)] = next
+	next.endedProcesses[3] = &endedProcess{node: testNodeID(3), archivedUntil: 30}
+	k.ledgers[testNodeID(3)] = next
 	for _, n := range []byte{1, 2} {
-		k.ledgers[id(n)].archivedUntil = 90
+		k.ledgers[testNodeID(n)].archivedUntil = 90
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 3)
 	for _, n := range []byte{1, 2} {
 		k.checkFrontier(3, 30, 0)
-		k.ledgers[id(n)].markTakenOver(3)
+		k.ledgers[testNodeID(n)].markTakenOver(3)
 	}
 	k.tick()
 	k.checkFrontier(1, 80, 3)
@@ -147,12 +147,12 @@ func TestRestartRequestsTakeover(t *testing.T) {
 // member, and waits for that member again once the partition heals.
 func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 	k := newLedgerCluster(t, 3)
-	third := k.ledgers[id(3)]
+	third := k.ledgers[testNodeID(3)]
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
 	}
 	k.tick()
-	delete(k.ledgers, id(3))
+	delete(k.ledgers, testNodeID(3))
 	for _, l := range k.ledgers {
 		l.archivedUntil = 90
 		l.markTakenOver(3)
@@ -163,20 +163,20 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 		third.archivedUntil = 70
 		third.markTakenOver(1)
 		third.markTakenOver(2)
-		third.updateLiveness(k.all, func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
+		third.updateLiveness(k.members, func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
 	}
 	k.checkFrontier(1, 90, 0)
-	if len(k.ledgers[id(1)].progressByNode(k.all)) != 2 {
+	if len(k.ledgers[testNodeID(1)].progressByNode(k.members)) != 2 {
 		t.Error("the frontier still waits for the dead member")
 	}
-	if h, _ := third.frontier(k.all); h != 30 {
+	if h, _ := third.frontier(k.members); h != 30 {
 		t.Errorf("the partitioned member's frontier is %v, want 30", h)
 	}
-	k.ledgers[id(3)] = third
+	k.ledgers[testNodeID(3)] = third
 	third.archivedUntil = 50
 	k.tick()
 	k.checkFrontier(1, 50, 3)
-	if n := len(k.ledgers[id(1)].endedProcesses); n != 0 {
+	if n := len(k.ledgers[testNodeID(1)].endedProcesses); n != 0 {
 		t.Errorf("%d ended processes remain", n)
 	}
 }
@@ -185,7 +185,7 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 // holds back the frontier only for a grace period.
 func TestDeadMemberThatNeverReported(t *testing.T) {
 	k := newLedgerCluster(t, 3)
-	delete(k.ledgers, id(3))
+	delete(k.ledgers, testNodeID(3))
 	for _, l := range k.ledgers {
 		l.archivedUntil = 90
 	}
@@ -205,25 +205,25 @@ func TestTakeoverWaitsForSlowMember(t *testing.T) {
 		l.archivedUntil = 30
 	}
 	k.tick()
-	slow := k.ledgers[id(2)]
-	delete(k.ledgers, id(3))
+	slow := k.ledgers[testNodeID(2)]
+	delete(k.ledgers, testNodeID(3))
 	for n, l := range k.ledgers {
-		if l.archivedUntil = 90; n != id(2) {
+		if l.archivedUntil = 90; n != testNodeID(2) {
 			l.markTakenOver(3)
 		}
 	}
-	delete(k.ledgers, id(2))
-	look := func() {
-		k.ledgers[id(1)].updateLiveness(k.all, func(other ring.NodeID) peerHealth {
-			return peerHealth{responsive: k.ledgers[other] != nil, gossipDead: other == id(3)}
+	delete(k.ledgers, testNodeID(2))
+	refreshLiveness := func() {
+		k.ledgers[testNodeID(1)].updateLiveness(k.members, func(other ring.NodeID) peerHealth {
+			return peerHealth{responsive: k.ledgers[other] != nil, gossipDead: other == testNodeID(3)}
 		}, k.now, true)
 	}
-	k.ledgers[id(1)].applyReport(id(4), 4, k.ledgers[id(4)].report(), k.now)
-	k.ledgers[id(1)].applyReport(id(5), 5, k.ledgers[id(5)].report(), k.now)
-	look()
+	k.ledgers[testNodeID(1)].applyReport(testNodeID(4), 4, k.ledgers[testNodeID(4)].report(), k.now)
+	k.ledgers[testNodeID(1)].applyReport(testNodeID(5), 5, k.ledgers[testNodeID(5)].report(), k.now)
+	refreshLiveness()
 	k.checkFrontier(1, 30, 2)
 	slow.markTakenOver(3)
-	k.ledgers[id(2)] = slow
+	k.ledgers[testNodeID(2)] = slow
 	k.tick()
 	k.checkFrontier(1, 90, 0)
 }
@@ -236,62 +236,62 @@ func TestStartingNodeWaitsForPeers(t *testing.T) {
 		l.archivedUntil = 30
 	}
 	k.tick()
-	first := k.ledgers[id(1)]
+	first := k.ledgers[testNodeID(1)]
 	first.archivedUntil = 90
 	first.markTakenOver(3)
-	first.applyReport(id(2), 2, &pb.ArchiveReport{Archived: 80, Covered: []uint64{3}}, k.now)
-	of := func(other ring.NodeID) peerHealth {
-		return peerHealth{responsive: other == id(2), gossipDead: other == id(3)}
+	first.applyReport(testNodeID(2), 2, &pb.ArchiveReport{Archived: 80, Covered: []uint64{3}}, k.now)
+	healthOf := func(other ring.NodeID) peerHealth {
+		return peerHealth{responsive: other == testNodeID(2), gossipDead: other == testNodeID(3)}
 	}
-	first.updateLiveness(k.all, of, k.now, false)
+	first.updateLiveness(k.members, healthOf, k.now, false)
 	k.checkFrontier(1, 30, 3)
-	first.updateLiveness(k.all, of, k.now, true)
+	first.updateLiveness(k.members, healthOf, k.now, true)
 	k.checkFrontier(1, 80, 2)
 }
 
-// TestMemberFailsTwice checks that if a member returns from a network partition and fails again,
+// TestSecondFailureRepeatsTakeover checks that if a member returns from a network partition and fails again,
 // all other members must repeat the takeover of its writes.
-func TestMemberFailsTwice(t *testing.T) {
+func TestSecondFailureRepeatsTakeover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
-	third := k.ledgers[id(3)]
+	third := k.ledgers[testNodeID(3)]
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
 	}
 	k.tick()
-	die := func() {
-		delete(k.ledgers, id(3))
-		k.ledgers[id(1)].archivedUntil, k.ledgers[id(2)].archivedUntil = 90, 90
+	killThird := func() {
+		delete(k.ledgers, testNodeID(3))
+		k.ledgers[testNodeID(1)].archivedUntil, k.ledgers[testNodeID(2)].archivedUntil = 90, 90
 		k.tick()
 		k.checkFrontier(1, 30, 3)
 	}
-	die()
+	killThird()
 	for _, l := range k.ledgers {
 		l.archivedUntil = 90
 		l.markTakenOver(3)
 	}
 	k.tick()
 	k.checkFrontier(1, 90, 0)
-	k.ledgers[id(3)] = third
+	k.ledgers[testNodeID(3)] = third
 	for _, l := range k.ledgers {
 		l.unmarkTakenOver(3)
 	}
 	k.tick()
-	die()
-	k.ledgers[id(1)].markTakenOver(3)
+	killThird()
+	k.ledgers[testNodeID(1)].markTakenOver(3)
 	k.tick()
 	k.checkFrontier(1, 30, 3)
 	k.checkFrontier(2, 30, 3)
 }
 
 func TestOldTakeoversAreEvicted(t *testing.T) {
-	l := newProgressLedger(id(1), 1)
+	l := newProgressLedger(testNodeID(1), 1)
 	for process := range uint64(2 * maxTakenOverProcesses) {
 		l.markTakenOver(process)
 		l.markTakenOver(process)
 	}
-	if len(l.takenOver) != maxTakenOverProcesses || l.takenOver[maxTakenOverProcesses-1] != 2*maxTakenOverProcesses-1 ||
-		l.takenOver[0] != maxTakenOverProcesses {
-		t.Errorf("%v", l.takenOver)
+	if len(l.takenOverProcesses) != maxTakenOverProcesses || l.takenOverProcesses[maxTakenOverProcesses-1] != 2*maxTakenOverProcesses-1 ||
+		l.takenOverProcesses[0] != maxTakenOverProcesses {
+		t.Errorf("%v", l.takenOverProcesses)
 	}
 }
 
@@ -300,27 +300,27 @@ func TestOldTakeoversAreEvicted(t *testing.T) {
 func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	partitioned := func() bool {
-		peer := k.ledgers[id(2)]
-		peer.lastHeader = peer.header(k.all, causal.NewHLC(k.now.UnixMilli(), 0))
+		peer := k.ledgers[testNodeID(2)]
+		peer.lastHeader = peer.nextLogHeader(k.members, causal.NewHLC(k.now.UnixMilli(), 0))
 		k.tick()
-		_, _, found := k.ledgers[id(1)].findPartialPartition(map[ring.NodeID]*pb.ArchiveReport{id(2): peer.report()},
+		_, _, found := k.ledgers[testNodeID(1)].findPartialPartition(map[ring.NodeID]*pb.ArchiveReport{testNodeID(2): peer.report()},
 			func(id ring.NodeID) bool { return k.health(id).responsive }, k.now)
 		return found
 	}
 	k.tick()
-	delete(k.ledgers, id(3))
+	delete(k.ledgers, testNodeID(3))
 	for _, l := range k.ledgers {
 		l.markTakenOver(3)
 	}
 	for second := range 60 {
 		if second == 30 {
-			k.ledgers[id(2)] = newProgressLedger(id(2), 22)
+			k.ledgers[testNodeID(2)] = newProgressLedger(testNodeID(2), 22)
 		}
 		if partitioned() {
 			t.Fatalf("found a partial network partition after %d s", second)
 		}
 	}
-	k.ledgers[id(2)].applyReport(id(3), 33, &pb.ArchiveReport{}, k.now)
+	k.ledgers[testNodeID(2)].applyReport(testNodeID(3), 33, &pb.ArchiveReport{}, k.now)
 	if !partitioned() {
 		t.Error("missed that the member restarted and reaches only the peer")
 	}

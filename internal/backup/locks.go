@@ -19,11 +19,11 @@ import (
 // these tags. The states of a record therefore sort directly before the item locks that refer to
 // that record.
 const (
-	tagRecord = iota // a state of the transaction record
-	tagLock          // a locked item; the item's key follows the tag
+	sortTagTxnRecord = iota // a state of the transaction record
+	sortTagLock             // a locked item; the item's key follows the tag
 
-	// recordKeyBytes is the length of a transaction record's key, and thus the offset of the tag.
-	recordKeyBytes = len(causal.Lock{}.Record)
+	// txnRecordKeySize is the length of a transaction record's key, and thus the offset of the tag.
+	txnRecordKeySize = len(causal.Lock{}.Record)
 )
 
 // LockResolver decides the outcome of the transaction locks in an archived snapshot of a bucket (a
@@ -87,7 +87,7 @@ func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 	}
 	l := s.Lock()
 	r.oldestAttemptStart = min(r.oldestAttemptStart, archive.BoundaryBefore(time.UnixMilli(l.Attempt.Millis())))
-	return r.sorter.Add(slices.Concat(l.Record[:], []byte{tagLock}, key), sorterValue(0, s))
+	return r.sorter.Add(slices.Concat(l.Record[:], []byte{sortTagLock}, key), sorterValue(0, s))
 }
 
 // Resolve calls apply for each added item whose transaction had committed as of cut.At(), the
@@ -103,17 +103,17 @@ func (r *LockResolver) Resolve(
 	if r.sorter == nil {
 		return nil, nil
 	}
-	gaps, err := r.readRecords(ctx, cut)
+	gaps, err := r.readTxnRecords(ctx, cut)
 	if err != nil {
 		return nil, fmt.Errorf("failed to read the transaction records: %w", err)
 	}
-	return gaps, r.join(ctx, apply)
+	return gaps, r.applyCommitted(ctx, apply)
 }
 
-// readRecords reads the archived transaction records that the added locks may refer to, and adds
+// readTxnRecords reads the archived transaction records that the added locks may refer to, and adds
 // them to the sorter.
-func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]history.Gap, error) {
-	b, found, err := findRecordBucket(ctx, cut)
+func (r *LockResolver) readTxnRecords(ctx context.Context, cut *history.Cut) ([]history.Gap, error) {
+	b, found, err := findTxnRecordBucket(ctx, cut)
 	if err != nil {
 		return nil, err
 	}
@@ -133,18 +133,18 @@ func (r *LockResolver) readRecords(ctx context.Context, cut *history.Cut) ([]his
 		r.numReadAttempts++
 		return c.ForEachItem(ctx, func(key []byte, s causal.State) error {
 			k, err := storage.DecodeRangeKey(b.ID, key)
-			if err != nil || len(k.Partition) != recordKeyBytes {
+			if err != nil || len(k.Partition) != txnRecordKeySize {
 				return err
 			}
-			return r.sorter.Add(slices.Concat(k.Partition, []byte{tagRecord}), sorterValue(r.numReadAttempts, s))
+			return r.sorter.Add(slices.Concat(k.Partition, []byte{sortTagTxnRecord}), sorterValue(r.numReadAttempts, s))
 		})
 	})
 	return records.MissingParts(), err
 }
 
-// join walks the sorter, in which each transaction record precedes its locks, and calls apply for
+// applyCommitted walks the sorter, in which each transaction record precedes its locks, and calls apply for
 // each lock whose transaction attempt has committed.
-func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal.State) error) error {
+func (r *LockResolver) applyCommitted(ctx context.Context, apply func(key []byte, s causal.State) error) error {
 	var merger history.Merger
 	// committed is the attempt that committed according to the last transaction record seen, or
 	// zero. Attempt IDs are globally unique, so it cannot match the lock of another transaction.
@@ -155,12 +155,12 @@ func (r *LockResolver) join(ctx context.Context, apply func(key []byte, s causal
 		}
 		return merger.AddEncoded(causal.Linear, value[4:])
 	}
-	return r.sorter.Each(ctx, merge, func(key []byte) (err error) {
+	return r.sorter.ForEachSorted(ctx, merge, func(key []byte) (err error) {
 		switch s := merger.Take(); {
-		case key[recordKeyBytes] == tagRecord:
+		case key[txnRecordKeySize] == sortTagTxnRecord:
 			committed, _, err = CommittedAttempt(s)
 		case s.Lock().Attempt == committed:
-			err = apply(key[recordKeyBytes+1:], applyArchivedLock(s))
+			err = apply(key[txnRecordKeySize+1:], applyArchivedLock(s))
 		}
 		return err
 	})

@@ -49,7 +49,7 @@ func (a *Archiver) uploadLoop(ctx context.Context) {
 	pause := time.Duration(0) // start at once, so that peers soon learn this node's status
 	for a.awaitSegment(ctx, pause) {
 		if !a.isStarted() {
-			err := a.conn.check(ctx)
+			err := a.conn.checkCanOpen(ctx)
 			// Backups were disabled. Archive the metadata that records this.
 			if err == nil && a.metadataUpload.fingerprint != 0 {
 				if err = a.uploadMetadata(ctx); a.metadataUpload.archived {
@@ -63,9 +63,9 @@ func (a *Archiver) uploadLoop(ctx context.Context) {
 		a.setProblem(problemUnreachable, nil)
 		err := a.uploadChanges(ctx)
 		if a.setProblem(problemUploadFailed, err); err == nil {
-			pause = a.o.Config.ArchiveInterval
+			pause = a.opts.Config.ArchiveInterval
 		} else {
-			pause = min(max(2*pause, segmentDuration), max(maxUploadBackoff, a.o.Config.ArchiveInterval))
+			pause = min(max(2*pause, segmentDuration), max(maxUploadBackoff, a.opts.Config.ArchiveInterval))
 		}
 	}
 }
@@ -78,14 +78,14 @@ func (a *Archiver) uploadChanges(ctx context.Context) error {
 
 // logBatch is the content of one log object.
 type logBatch struct {
-	spool  *spool.Spool
-	files  []spool.File
-	header archive.LogHeader
-	name   archive.Name
-	upTo   causal.HLC // with this batch, the node's log is archived up to this time
+	spool         *spool.Spool
+	files         []spool.File
+	header        archive.LogHeader
+	name          archive.Name
+	archivedUntil causal.HLC // with this batch, the node's log is archived up to this time
 	// takeovers lists the takeovers that this batch completes. Once the batch is uploaded, this
 	// node has archived all writes that it received from those ended processes.
-	takeovers []takeover
+	takeovers []processTakeover
 }
 
 // nextBatch returns the next batch to upload, or nil if none is due. skipIdle suppresses the
@@ -100,40 +100,40 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	if a.inFlightBatch != nil && a.inFlightBatch.spool == a.spool {
 		return a.inFlightBatch
 	}
-	b := &logBatch{spool: a.spool, upTo: a.spooledUntil}
+	b := &logBatch{spool: a.spool, archivedUntil: a.spooledUntil}
 	size, includesAll := int64(0), true
-	for _, f := range a.spool.Pending() {
+	for _, f := range a.spool.PendingFiles() {
 		if size += f.Bytes; len(b.files) > 0 && size > maxObjectBytes || len(b.files) == maxObjectFiles {
 			end := b.files[len(b.files)-1]
-			if b.upTo, includesAll = end.End, false; end.SegmentContinues { // the segment continues in the next batch
-				b.upTo = end.From
+			if b.archivedUntil, includesAll = end.End, false; end.SegmentContinues { // the segment continues in the next batch
+				b.archivedUntil = end.From
 			}
 			break
 		}
 		b.files = append(b.files, f)
 	}
 	for _, c := range a.takeovers {
-		if includesAll && c.until <= b.upTo && !slices.Contains(a.ledger.takenOver, c.process) {
+		if includesAll && c.until <= b.archivedUntil && !slices.Contains(a.ledger.takenOverProcesses, c.processID) {
 			b.takeovers = append(b.takeovers, c)
 		}
 	}
-	members := a.o.State.Snapshot().DataHolders()
+	members := a.opts.Metadata.Snapshot().DataHolders()
 	frontier, _ := a.ledger.frontier(members)
-	advancesFrontier := a.ledger.newestWrite() > a.ledger.archivedUntil && b.upTo > a.ledger.archivedUntil ||
+	advancesFrontier := a.ledger.lastClusterWrite() > a.ledger.archivedUntil && b.archivedUntil > a.ledger.archivedUntil ||
 		a.uploadedHeadersAreStale(frontier)
 	idle := idleUploadInterval
-	if a.problems[problemViaProxy] != nil { // detect soon when direct uploads work again
+	if a.problems[problemNoDirectUpload] != nil { // detect soon when direct uploads work again
 		idle = directRetryInterval
 	}
 	if len(b.files) == 0 && len(b.takeovers) == 0 && !advancesFrontier &&
-		(skipIdle || a.o.Now().Sub(a.lastUploadTime) < idle) {
+		(skipIdle || a.opts.Now().Sub(a.lastUploadTime) < idle) {
 		return nil
 	}
 	b.name = archive.Name{
-		Kind: archive.KindLog, Node: a.o.Self, Process: a.o.Store.ProcessID(), Number: a.lastObjectNumber + 1,
+		Kind: archive.KindLog, Node: a.opts.Self, ProcessID: a.opts.Store.ProcessID(), SeqNum: a.lastObjectNumber + 1,
 	}
 	// End times never decrease, so that names sort in upload order.
-	b.name.From, b.name.End = min(b.upTo, a.ledger.archivedUntil), max(b.upTo, a.lastObjectEnd)
+	b.name.From, b.name.End = min(b.archivedUntil, a.ledger.archivedUntil), max(b.archivedUntil, a.lastObjectEnd)
 	for _, f := range b.files {
 		b.name.From, b.name.End = min(b.name.From, f.From), max(b.name.End, f.End)
 	}
@@ -145,7 +145,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 		// the previous one ends. Therefore, start this object one second early.
 		b.name.From = a.lastObjectEnd.Boundary()
 	}
-	b.header = a.ledger.header(members, b.upTo)
+	b.header = a.ledger.nextLogHeader(members, b.archivedUntil)
 	a.inFlightBatch = b
 	return b
 }
@@ -158,7 +158,7 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 			// spool and are uploaded under the next number.
 			if errors.Is(err, history.ErrNameTaken) {
 				a.mu.Lock()
-				a.lastObjectNumber, a.lastObjectEnd, a.inFlightBatch = b.name.Number, b.name.End, nil
+				a.lastObjectNumber, a.lastObjectEnd, a.inFlightBatch = b.name.SeqNum, b.name.End, nil
 				a.mu.Unlock()
 			}
 			return err
@@ -166,24 +166,24 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 		// Re-enabling backups creates a new spool, which reuses file numbers. Discard the
 		// unfinished pack (merged log object), because it refers to files of the old spool.
 		if a.packs.spool != b.spool {
-			a.packs.spool, a.packs.Packs = b.spool, spool.Packs{}
+			a.packs.spool, a.packs.PackBuilder = b.spool, spool.PackBuilder{}
 		}
 		pack := a.packs.Add(b.name, b.header, b.files)
 		a.mu.Lock()
-		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.Number, b.name.End,
-			a.o.Now(), nil
-		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.upTo)
+		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.SeqNum, b.name.End,
+			a.opts.Now(), nil
+		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.archivedUntil)
 		a.ledger.lastHeader = b.header
 		for _, c := range b.takeovers {
 			// A takeover is no longer listed if its process turned out to be alive during the
 			// upload.
 			if slices.Contains(a.takeovers, c) {
-				a.ledger.markTakenOver(c.process)
+				a.ledger.markTakenOver(c.processID)
 			}
 		}
 		a.mu.Unlock()
 		workers.Notify(a.reportCh)
-		err := errors.Join(b.spool.MarkArchived(b.files, a.o.Now()), a.saveState(false, a.o.Store.SetMetaNoSync))
+		err := errors.Join(b.spool.MarkArchived(b.files, a.opts.Now()), a.saveState(false, a.opts.Store.SetMetaNoSync))
 		if err != nil {
 			return err
 		}
@@ -191,7 +191,7 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 			select {
 			case a.packCh <- packJob{b.spool, pack}:
 			default:
-				a.o.Log.Info(
+				a.opts.Log.Info(
 					"some log segments were not merged because the archive is slow; " +
 						"restoring from unmerged segments will take longer")
 			}
@@ -211,11 +211,11 @@ func (a *Archiver) uploadLog(ctx context.Context, o plaintextObject) error {
 	result := a.uploader.putLog(ctx, o)
 	switch {
 	case result.err != nil:
-	case result.winningRoute == a.o.Self:
-		a.setProblem(problemViaProxy, nil)
+	case result.winningRoute == a.opts.Self:
+		a.setProblem(problemNoDirectUpload, nil)
 	case result.directErr != nil:
-		a.setProblem(problemViaProxy, fmt.Errorf("%w (node %s uploads on its behalf)",
-			result.directErr, a.o.Members.Name(result.winningRoute)))
+		a.setProblem(problemNoDirectUpload, fmt.Errorf("%w (node %s uploads on its behalf)",
+			result.directErr, a.opts.Members.Name(result.winningRoute)))
 	}
 	return result.err
 }
@@ -237,7 +237,7 @@ func (a *Archiver) packLoop(ctx context.Context) {
 		case p := <-a.packCh:
 			err := a.uploader.put(ctx, logObject(p.spool, p.pack.Name, p.pack.Header, p.pack.Files), bulkStallTimeout)
 			if err != nil && ctx.Err() == nil {
-				a.o.Log.Info(
+				a.opts.Log.Info(
 					"failed to merge some log segments; the changes in them are archived, "+
 						"but restoring from unmerged segments will take longer",
 					"error", err)
@@ -265,14 +265,14 @@ const (
 // uploadMetadata archives the cluster metadata if it has changed, or if the archive has lost it.
 // Normally the first live member does this.
 func (a *Archiver) uploadMetadata(ctx context.Context) error {
-	document := a.o.State.EncodedDocument()
-	name := archive.MetadataName{At: a.o.Clock.Peek().Boundary(), Fingerprint: a.o.State.Fingerprint()}
+	document := a.opts.Metadata.EncodedDocument()
+	name := archive.MetadataName{At: a.opts.Clock.Peek().Boundary(), Fingerprint: a.opts.Metadata.Fingerprint()}
 	if name.Fingerprint != a.metadataUpload.fingerprint {
-		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.o.Now()}
+		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.opts.Now()}
 	}
-	first, age := a.o.Members.IsFirstLiveMember(), a.o.Now().Sub(a.metadataUpload.seenAt)
+	first, age := a.opts.Members.IsFirstLiveMember(), a.opts.Now().Sub(a.metadataUpload.seenAt)
 	if a.metadataUpload.archived && first && age >= metadataRecheckInterval {
-		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.o.Now()}
+		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.opts.Now()}
 	}
 	if a.metadataUpload.archived || !first && age < metadataStandbyDelay {
 		return nil
@@ -310,8 +310,8 @@ func hasMetadata(ctx context.Context, st *store.Store, key archive.Key, fingerpr
 // ends the wait just after a new log segment is written to the spool, so that the upload includes
 // that segment. An urgent upload ends the wait early. It returns false if ctx is done.
 func (a *Archiver) awaitSegment(ctx context.Context, pause time.Duration) bool {
-	for from := a.o.Now(); workers.SleepOrWake(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
-		if a.uploadNow.Swap(false) || a.o.Now().Sub(from) >= pause-segmentDuration/2 {
+	for from := a.opts.Now(); workers.SleepOrWake(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
+		if a.uploadNow.Swap(false) || a.opts.Now().Sub(from) >= pause-segmentDuration/2 {
 			return true
 		}
 	}

@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// numListedPeers is the number of peers that a log header lists in a cluster with more than
+// numPeersInTruncatedHeader is the number of peers that a log header lists in a cluster with more than
 // maxHeaderMembers members. Each node lists the peers that follow it in ID order. Every node thus
 // appears in other nodes' headers, so a restore notices if a node's log is missing.
-const numListedPeers = 8
+const numPeersInTruncatedHeader = 8
 
 // headerMembers returns the member list of a log header, given how far each member has archived.
 //
@@ -25,7 +25,7 @@ func (l *progressLedger) headerMembers(
 	ids := slices.SortedFunc(maps.Keys(progress), ring.NodeID.Compare)
 	if partial = len(ids) > maxHeaderMembers; partial {
 		self := slices.Index(ids, l.self)
-		ids = slices.Concat(ids[self+1:], ids[:self])[:numListedPeers]
+		ids = slices.Concat(ids[self+1:], ids[:self])[:numPeersInTruncatedHeader]
 	}
 	for _, id := range ids {
 		archived := progress[id]

@@ -19,12 +19,12 @@ func TestHeaderReportsOnlyUploadedObjects(t *testing.T) {
 	peer.archivedUntil, peer.idleUntil = 10, 100
 	l.applyReport(ids[1], 22, peer.report(), time.Now())
 	l.archivedUntil = 100
-	if head := l.header(ids, 100); head.Frontier != 100 || head.Members[1].ArchivedUntil != 10 {
+	if head := l.nextLogHeader(ids, 100); head.Frontier != 100 || head.Members[1].ArchivedUntil != 10 {
 		t.Errorf("%+v", head)
 	}
 }
 
-func TestLargeClusterNamesEveryMemberSomewhere(t *testing.T) {
+func TestTruncatedHeadersCoverAllMembers(t *testing.T) {
 	var ids []ring.NodeID
 	for i := range maxHeaderMembers + 1 {
 		ids = append(ids, ring.NodeID{byte(i + 1)})
@@ -33,7 +33,7 @@ func TestLargeClusterNamesEveryMemberSomewhere(t *testing.T) {
 	for _, id := range ids {
 		l := newProgressLedger(id, 1)
 		l.metadataName = archive.MetadataName{At: 5, Fingerprint: 6}
-		head, err := archive.DecodeLogHeader(l.header(ids, 10).Append(nil))
+		head, err := archive.DecodeLogHeader(l.nextLogHeader(ids, 10).Append(nil))
 		if err != nil || !head.MembersTruncated || head.Metadata != l.metadataName {
 			t.Fatalf("%+v, %v", head, err)
 		}
@@ -42,7 +42,7 @@ func TestLargeClusterNamesEveryMemberSomewhere(t *testing.T) {
 		}
 	}
 	for _, id := range ids {
-		if named[id] != numListedPeers {
+		if named[id] != numPeersInTruncatedHeader {
 			t.Errorf("%d headers name node %v", named[id], id)
 		}
 	}
@@ -53,12 +53,12 @@ func TestNewProcessAdoptsAPeersMetadataName(t *testing.T) {
 	l, peer := newProgressLedger(ids[0], 11), newProgressLedger(ids[1], 21)
 	peer.lastHeader = archive.LogHeader{ArchivedUntil: 10, Metadata: archive.MetadataName{At: 5, Fingerprint: 6}}
 	l.applyReport(ids[1], 21, peer.report(), time.Now())
-	if got := l.header(ids, 10).Metadata; got != peer.lastHeader.Metadata {
+	if got := l.nextLogHeader(ids, 10).Metadata; got != peer.lastHeader.Metadata {
 		t.Errorf("the header names %v, want the peer's metadata", got)
 	}
 	l.metadataName = archive.MetadataName{At: 8, Fingerprint: 9}
 	l.applyReport(ids[1], 21, peer.report(), time.Now())
-	if got := l.header(ids, 10).Metadata; got.Fingerprint != 9 {
+	if got := l.nextLogHeader(ids, 10).Metadata; got.Fingerprint != 9 {
 		t.Errorf("the header names %v, want the metadata that this node archived", got)
 	}
 }

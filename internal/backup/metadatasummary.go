@@ -7,12 +7,12 @@ import (
 
 // SummarizeMetadata extracts the backup state and the buckets from archived cluster metadata.
 func SummarizeMetadata(document []byte) (t maintenance.Metadata, err error) {
-	d, err := metadata.ReadArchived(document)
+	d, err := metadata.DecodeArchivedDocument(document)
 	if err != nil {
 		return t, err
 	}
 	t = maintenance.Metadata{
-		Cluster: d.Cluster, Archiving: d.Archiving.On, ArchivingChangedAt: d.Archiving.ChangedAt,
+		Cluster: d.Cluster, ArchivingEnabled: d.Archiving.Enabled, ArchivingChangedAt: d.Archiving.ChangedAt,
 		LogStart: d.Archiving.LogStart,
 	}
 	t.AccessCopy, _ = d.UsersBackup()

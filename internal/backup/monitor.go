@@ -15,7 +15,7 @@ import (
 // Monitor reports the status of backups, and checks which times the archive can restore. It is safe
 // for concurrent use.
 type Monitor struct {
-	o           *Options
+	opts        *Options
 	conn        *archiveConn
 	peers       *peerReports
 	restores    *restoreTable
@@ -27,26 +27,26 @@ type Monitor struct {
 	checkCh    chan struct{} // wakes checkLoop
 }
 
-// CheckAllReady checks that every live member can use the archive. It waits up to readyTimeout for
+// CheckAllReady checks that every live member can use the archive. It waits up to membersReadyTimeout for
 // all of them to report success, and otherwise returns an error that names the failing members.
 func (mon *Monitor) CheckAllReady(ctx context.Context) error {
-	if err := mon.conn.check(ctx); err != nil {
+	if err := mon.conn.checkCanOpen(ctx); err != nil {
 		return err
 	}
 	var missing []string
-	for deadline := mon.o.Now().Add(readyTimeout); ; {
+	for deadline := mon.opts.Now().Add(membersReadyTimeout); ; {
 		missing = nil
-		for _, m := range mon.o.State.Snapshot().Members() {
+		for _, m := range mon.opts.Metadata.Snapshot().Members() {
 			report := mon.peers.report(m.ID)
 			switch {
-			case m.ID == mon.o.Self || !mon.o.Members.Responsive(m.ID):
-			case report == nil, isNotAttempted(report.GetProblem()):
-				missing = append(missing, mon.o.Members.Name(m.ID)+" has not reported its archive status")
+			case m.ID == mon.opts.Self || !mon.opts.Members.Responsive(m.ID):
+			case report == nil, isArchiveNotContacted(report.GetProblem()):
+				missing = append(missing, mon.opts.Members.Name(m.ID)+" has not reported its archive status")
 			case report.GetProblem() != "":
-				missing = append(missing, mon.o.Members.Name(m.ID)+": "+report.GetProblem())
+				missing = append(missing, mon.opts.Members.Name(m.ID)+": "+report.GetProblem())
 			}
 		}
-		if len(missing) == 0 || mon.o.Now().After(deadline) || !workers.Sleep(ctx, 100*time.Millisecond) {
+		if len(missing) == 0 || mon.opts.Now().After(deadline) || !workers.Sleep(ctx, 100*time.Millisecond) {
 			break
 		}
 	}
@@ -56,21 +56,21 @@ func (mon *Monitor) CheckAllReady(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// isNotAttempted reports whether the error text in a node's archive report means only that the node
+// isArchiveNotContacted reports whether the error text in a node's archive report means only that the node
 // has just started and has not contacted the archive yet.
-func isNotAttempted(problem string) bool {
-	return problem == problemUnreachable+": "+errNotAttempted.Error()
+func isArchiveNotContacted(problem string) bool {
+	return problem == problemUnreachable+": "+errArchiveNotContacted.Error()
 }
 
-// readyTimeout is how long CheckAllReady waits for the members' reports, which arrive with pings.
-const readyTimeout = 8 * time.Second
+// membersReadyTimeout is how long CheckAllReady waits for the members' reports, which arrive with pings.
+const membersReadyTimeout = 8 * time.Second
 
 // Describe returns the archiving status of the cluster, including the latest restorable time and
 // each node's problem.
 func (mon *Monitor) Describe() *pb.DescribeArchiveResponse {
-	snap := mon.o.State.Snapshot()
+	snap := mon.opts.Metadata.Snapshot()
 	own := mon.archiver.Report()
-	out := &pb.DescribeArchiveResponse{On: snap.Archiving.On, Place: mon.o.Config.Archive}
+	out := &pb.DescribeArchiveResponse{On: snap.Archiving.Enabled, Place: mon.opts.Config.ArchiveLocation}
 	out.Restores = mon.describeRestores(snap)
 	if !out.On {
 		return out
@@ -82,19 +82,19 @@ func (mon *Monitor) Describe() *pb.DescribeArchiveResponse {
 		out.UntilMs = boundaryMillis(progress.latestRestorable)
 	}
 	if !progress.slowestPeer.IsZero() {
-		out.HeldBackBy = mon.o.Members.Name(progress.slowestPeer)
+		out.HeldBackBy = mon.opts.Members.Name(progress.slowestPeer)
 	}
 	out.LossMs = progress.lossWindow.Milliseconds()
 	out.FullBackup = mon.fullBackupProgress(snap, progress.latestRestorable)
 	for _, m := range snap.Members() {
 		report := mon.peers.report(m.ID)
-		if m.ID == mon.o.Self {
+		if m.ID == mon.opts.Self {
 			report = own
 		}
 		node := &pb.NodeArchive{
-			Name: mon.o.Members.Name(m.ID), WaitingBytes: report.GetWaitingBytes(), Problem: report.GetProblem(),
+			Name: mon.opts.Members.Name(m.ID), WaitingBytes: report.GetWaitingBytes(), Problem: report.GetProblem(),
 		}
-		if isNotAttempted(node.Problem) {
+		if isArchiveNotContacted(node.Problem) {
 			node.Problem = ""
 		}
 		if report.GetArchived() > 0 {
@@ -111,7 +111,7 @@ func (mon *Monitor) describeRestores(snap *metadata.Snapshot) (out []*pb.Restore
 		p := &pb.RestoreProgress{Bucket: b.Name, Nodes: uint32(len(snap.Members()))}
 		for _, m := range snap.Members() {
 			reports := mon.peers.report(m.ID).GetRestores()
-			if m.ID == mon.o.Self {
+			if m.ID == mon.opts.Self {
 				reports = mon.restores.reports()
 			}
 			for _, r := range reports {
@@ -123,7 +123,7 @@ func (mon *Monitor) describeRestores(snap *metadata.Snapshot) (out []*pb.Restore
 					p.NodesDone++
 				}
 				if r.GetProblem() != "" && !p.GetIncomplete() {
-					p.Problem, p.Incomplete = mon.o.Members.Name(m.ID)+": "+r.GetProblem(), r.GetIncomplete()
+					p.Problem, p.Incomplete = mon.opts.Members.Name(m.ID)+": "+r.GetProblem(), r.GetIncomplete()
 				}
 			}
 		}

@@ -16,12 +16,12 @@ import (
 func TestDescribeUsesOneRestorableTime(t *testing.T) {
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	s := serviceWithoutArchive(t, &now)
-	a, state, ctx := s.Archiver, s.Archiver.o.State, t.Context()
-	self := metadata.NodeAttributes{ID: id(1), Name: "n1", FeatureLevel: metadata.FeatureLevel}
+	a, state, ctx := s.Archiver, s.Archiver.opts.Metadata, t.Context()
+	self := metadata.NodeAttributes{ID: testNodeID(1), Name: "n1", FeatureLevel: metadata.CurrentFeatureLevel}
 	if err := errors.Join(state.SetSelf(ctx, self), state.Bootstrap(ctx), state.SetArchiving(ctx, true)); err != nil {
 		t.Fatal(err)
 	}
-	before, end := boundaryAfter(now.UnixMilli()-1000), boundaryAfter(now.UnixMilli())
+	before, end := segmentBoundaryAfter(now.UnixMilli()-1000), segmentBoundaryAfter(now.UnixMilli())
 	uploadLog := func(h causal.HLC) { a.ledger.lastHeader.ArchivedUntil, a.ledger.lastHeader.Frontier = h, h }
 	uploadLog(before)
 	a.advanceLastWrite(end)
@@ -30,7 +30,7 @@ func TestDescribeUsesOneRestorableTime(t *testing.T) {
 		EndHlc: uint64(end),
 	})
 	// Describe reads the clock just after the restorable time, so finish the upload at that point.
-	a.o.Clock = causal.NewClock(func() time.Time { uploadLog(end); return now }, time.Second, 0)
+	a.opts.Clock = causal.NewClock(func() time.Time { uploadLog(end); return now }, time.Second, 0)
 
 	for _, want := range []causal.HLC{before, end} {
 		got := s.Monitor.Describe()

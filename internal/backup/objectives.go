@@ -27,18 +27,18 @@ const (
 
 // drillCache caches the latest drill reports.
 type drillCache struct {
-	mu            sync.Mutex
-	lastAttempt   time.Time    // start of the latest reload, even if it failed
-	all           []namedDrill // reports of all kinds, newest first
-	restoreDrills []namedDrill // the restore drills among them
-	numRTOMissed  int          // number of buckets whose estimated restore time exceeds their RTO
+	mu                 sync.Mutex
+	lastRefreshAttempt time.Time    // start of the latest reload, even if it failed
+	allDrills          []namedDrill // reports of all kinds, newest first
+	restoreDrills      []namedDrill // the restore drills among them
+	numRTOMissed       int          // number of buckets whose estimated restore time exceeds their RTO
 }
 
 // run keeps the drill metrics up to date.
 func (ds *Drills) run(ctx context.Context) {
 	for workers.Sleep(ctx, time.Minute) {
-		snap := ds.o.State.Snapshot()
-		if !snap.Archiving.On {
+		snap := ds.opts.Metadata.Snapshot()
+		if !snap.Archiving.Enabled {
 			continue
 		}
 		refreshCtx, cancel := context.WithTimeout(ctx, baseRequestTimeout)
@@ -60,20 +60,20 @@ func (ds *Drills) run(ctx context.Context) {
 // unreachable, the reports are left unchanged. A failed reload counts too, so that an outage of the
 // archive does not delay every status request.
 func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
-	now := ds.o.Now()
+	now := ds.opts.Now()
 	ds.cache.mu.Lock()
-	due, known := ds.cache.lastAttempt.IsZero() || now.Sub(ds.cache.lastAttempt) >= maxAge, ds.cache.all
+	due, known := ds.cache.lastRefreshAttempt.IsZero() || now.Sub(ds.cache.lastRefreshAttempt) >= maxAge, ds.cache.allDrills
 	if due {
-		ds.cache.lastAttempt = now
+		ds.cache.lastRefreshAttempt = now
 	}
 	ds.cache.mu.Unlock()
 	if !due {
 		return
 	}
 	enough := func(read []namedDrill) bool { return len(filterRestoreDrills(read)) >= maxCachedDrills }
-	if read, err := ds.read(ctx, ClusterFolder(ds.o.State.Snapshot().ClusterID), known, enough); err == nil {
+	if read, err := ds.read(ctx, ClusterFolder(ds.opts.Metadata.Snapshot().ClusterID), known, enough); err == nil {
 		ds.cache.mu.Lock()
-		ds.cache.all, ds.cache.restoreDrills = read, filterRestoreDrills(read)
+		ds.cache.allDrills, ds.cache.restoreDrills = read, filterRestoreDrills(read)
 		ds.cache.mu.Unlock()
 	}
 }
@@ -81,8 +81,8 @@ func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
 // RecoveryObjectives returns the buckets' recovery objectives with the measured values, and the
 // latest restore drill, which is nil if none is known.
 func (ds *Drills) RecoveryObjectives(ctx context.Context) ([]*pb.RecoveryWish, *pb.Drill) {
-	snap := ds.o.State.Snapshot()
-	if !snap.Archiving.On {
+	snap := ds.opts.Metadata.Snapshot()
+	if !snap.Archiving.Enabled {
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, drillRefreshTimeout)
@@ -139,8 +139,8 @@ func drillForRestoreEstimate(last []namedDrill, bucket string) (found *pb.Restor
 // estimateBucketBytes extrapolates a bucket's size from this node's share. It returns 0 if the
 // local size is unavailable, which is acceptable because other nodes report their own estimates.
 func (ds *Drills) estimateBucketBytes(snap *metadata.Snapshot, b *metadata.Bucket) uint64 {
-	owned, _ := snap.Epoch.Base.Share(ds.o.Self, b.N)
-	usage, err := ds.o.Store.Usage(b.ID)
+	owned, _ := snap.Epoch.Base.Share(ds.opts.Self, b.N)
+	usage, err := ds.opts.Store.Usage(b.ID)
 	if err != nil || owned == 0 {
 		return 0
 	}
@@ -160,7 +160,7 @@ func (ds *Drills) stats(snap *metadata.Snapshot) (age time.Duration, failed bool
 			began = time.UnixMilli(last.GetBegunMs())
 		}
 	}
-	return max(ds.o.Clock.WallTime().Sub(began), 0), failed, ds.cache.numRTOMissed
+	return max(ds.opts.Clock.WallTime().Sub(began), 0), failed, ds.cache.numRTOMissed
 }
 
 // countRPOMissed counts the buckets whose RPO is shorter than the data loss window.

@@ -21,17 +21,17 @@ import (
 
 // Options are the dependencies of a Service.
 type Options struct {
-	Config Config
-	Self   ring.NodeID
-	Store  *storage.Store
-	Clock  *causal.Clock
-	State  *metadata.Manager // cluster metadata
-	Log    *slog.Logger
-	FS     vfs.FS
-	Now    func() time.Time
-	Rand   io.Reader
-	// Open opens the store at an archive address.
-	Open func(address string, o store.Options) (*store.Store, error)
+	Config   Config
+	Self     ring.NodeID
+	Store    *storage.Store
+	Clock    *causal.Clock
+	Metadata *metadata.Manager // cluster metadata
+	Log      *slog.Logger
+	FS       vfs.FS
+	Now      func() time.Time
+	Rand     io.Reader
+	// OpenStore opens the store at an archive address.
+	OpenStore func(address string, o store.Options) (*store.Store, error)
 
 	Access   *auth.Manager  // users and permissions
 	Budget   *budget.Budget // throttles background work under client load

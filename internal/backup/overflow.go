@@ -15,11 +15,11 @@ import (
 // log segments and later finds the changes by scanning its database. After such an overflow, the
 // log lacks the items that the node handed off or dropped meanwhile. Those items can belong to any
 // partition, so restores are refused until all partitions have full backups whose low watermarks
-// have passed the end of the overflow. Archiver.overflowEnd holds that time.
+// have passed the end of the overflow. Archiver.spoolOverflowEnd holds that time.
 
 const (
-	// overflowKey is the storage metadata key that persists Archiver.overflowEnd across restarts.
-	overflowKey = "node/archive-overflow"
+	// spoolOverflowMetaKey is the storage metadata key that persists Archiver.spoolOverflowEnd across restarts.
+	spoolOverflowMetaKey = "node/archive-overflow"
 	// backupRequestTimeout is the deadline of one request for a full backup.
 	backupRequestTimeout = 10 * time.Second
 )
@@ -27,10 +27,10 @@ const (
 // persistOverflowEnd durably records that a spool overflow lasts at least until the given time.
 func (a *Archiver) persistOverflowEnd(until causal.HLC) error {
 	a.mu.Lock()
-	a.overflowEnd = max(a.overflowEnd, until)
-	until = a.overflowEnd
+	a.spoolOverflowEnd = max(a.spoolOverflowEnd, until)
+	until = a.spoolOverflowEnd
 	a.mu.Unlock()
-	return a.o.Store.SetMeta(overflowKey, binary.BigEndian.AppendUint64(nil, uint64(until)))
+	return a.opts.Store.SetMeta(spoolOverflowMetaKey, binary.BigEndian.AppendUint64(nil, uint64(until)))
 }
 
 // lastOverflowEnd returns the end of the last period whose log segments were discarded because the
@@ -38,7 +38,7 @@ func (a *Archiver) persistOverflowEnd(until causal.HLC) error {
 func (a *Archiver) lastOverflowEnd() causal.HLC {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.overflowEnd
+	return a.spoolOverflowEnd
 }
 
 // replacesDiscardedSegments reports whether a log segment covers a period whose original segments
@@ -51,13 +51,13 @@ func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, er
 	if !segment.NeedsScan() {
 		return false, nil
 	}
-	b, err := a.o.Store.Meta(overflowKey)
+	b, err := a.opts.Store.Meta(spoolOverflowMetaKey)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if len(b) == 8 {
-		a.overflowEnd = max(a.overflowEnd, causal.HLC(binary.BigEndian.Uint64(b)))
+		a.spoolOverflowEnd = max(a.spoolOverflowEnd, causal.HLC(binary.BigEndian.Uint64(b)))
 	}
-	return segment.From < a.overflowEnd, err
+	return segment.Start < a.spoolOverflowEnd, err
 }
 
 // requestBackupAfterOverflow asks all members for a full backup if the spool has overflowed and
@@ -65,19 +65,19 @@ func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, er
 // While some members do not support such requests, only this node's partitions get a full backup;
 // see duePartitions.
 func (a *Archiver) requestBackupAfterOverflow(ctx context.Context) {
-	required := fullBackupRequiredAt(a.o.State.Snapshot().Archiving)
+	required := fullBackupRequiredAt(a.opts.Metadata.Snapshot().Archiving)
 	a.mu.Lock()
-	due := required < a.overflowEnd && a.overflowEnd <= a.spooledUntil
+	due := required < a.spoolOverflowEnd && a.spoolOverflowEnd <= a.spooledUntil
 	a.mu.Unlock()
 	if !due {
 		return
 	}
 	attempt, cancel := context.WithTimeout(ctx, backupRequestTimeout)
 	defer cancel()
-	switch _, err := a.o.State.RequestFullBackup(attempt); {
+	switch _, err := a.opts.Metadata.RequestFullBackup(attempt); {
 	case err == nil:
-		a.o.Log.Info("requested a full backup because the archive spool overflowed")
+		a.opts.Log.Info("requested a full backup because the archive spool overflowed")
 	case ctx.Err() == nil && !errors.As(err, new(*metadata.UnsupportedFeatureError)):
-		a.o.Log.Warn("failed to request a full backup after a spool overflow; will retry", "error", err)
+		a.opts.Log.Warn("failed to request a full backup after a spool overflow; will retry", "error", err)
 	}
 }

@@ -51,7 +51,7 @@ func (c *accessCopies) usersAt(ctx context.Context, at causal.HLC, partial bool)
 // hasUnarchivedChanges reports whether some changes to users and permissions were never archived.
 // That is the case if the cluster metadata marks the archived copy as outdated and the archive has
 // no later copy.
-func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.Archived) bool {
+func (c *accessCopies) hasUnarchivedChanges(metadata *metadata.ArchivedDocument) bool {
 	name, outdated := metadata.UsersBackup()
 	return outdated && (len(c.names) == 0 || c.names[len(c.names)-1].String() <= name)
 }
@@ -82,7 +82,7 @@ func (c *accessCopies) laterRevocationWarnings(ctx context.Context, b *auth.Back
 	if len(lost) > 0 {
 		warnings = append(warnings, "revocations after the restore time cannot be checked: "+strings.Join(lost, "; "))
 	}
-	if names := b.RevokedIn(newest); len(names) > 0 {
+	if names := b.PrincipalsRevokedIn(newest); len(names) > 0 {
 		warnings = append(warnings,
 			"grants or passwords that were revoked or changed after the restore time are valid again for: "+
 				strings.Join(names, ", "))

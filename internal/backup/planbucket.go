@@ -20,7 +20,7 @@ import (
 // Planner checks that the archive holds the objects that a restore or an undo needs, and builds the
 // plan for reading them. It is safe for concurrent use.
 type Planner struct {
-	o        *Options
+	opts     *Options
 	conn     *archiveConn
 	archiver *Archiver
 }
@@ -85,7 +85,7 @@ func planWithHistory[T any](
 		}
 		out, err = plan(h, folder)
 		if archive.BoundaryBefore(time.UnixMilli(max(atMs, 1000))) > h.Frontier &&
-			boundaryAge(pl.o.Clock, h.Frontier) < maxRunningClusterLag {
+			boundaryAge(pl.opts.Clock, h.Frontier) < maxRunningClusterLag {
 			tooEarly, err = err, nil
 		}
 		return out, err
@@ -116,7 +116,7 @@ func (pl *Planner) planBucket(
 	ctx context.Context, h *history.History, folder string, req *pb.RestoreBucketRequest,
 ) (*Plan, error) {
 	if req.GetAllowPartial() {
-		if err := pl.o.State.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
+		if err := pl.opts.Metadata.Snapshot().CheckFeature(metadata.FeatureCheckedRestore); err != nil {
 			return nil, err
 		}
 	}
@@ -129,8 +129,8 @@ func (pl *Planner) planBucket(
 	}
 	last, found := lastBucketNamed(versions, req.GetBucket(), h.Frontier)
 	at := h.Frontier
-	if found && last.Dropped <= at {
-		at = last.Dropped.Boundary()
+	if found && last.DroppedAt <= at {
+		at = last.DroppedAt.Boundary()
 	}
 	p, err := pl.planWithFallback(ctx, h, folder, req, at)
 	switch {
@@ -149,12 +149,12 @@ func (pl *Planner) planBucket(
 // lastBucketNamed returns the newest bucket with the given name that had been created by the given
 // time.
 func lastBucketNamed(
-	versions []*metadata.Archived, name string, at causal.HLC,
+	versions []*metadata.ArchivedDocument, name string, at causal.HLC,
 ) (last metadata.ArchivedBucket, found bool) {
 	for _, t := range versions {
 		for _, b := range t.Buckets() {
-			if b.Name == name && b.Created <= at &&
-				(b.Created > last.Created || b.ID == last.ID && b.Dropped < last.Dropped) {
+			if b.Name == name && b.CreatedAt <= at &&
+				(b.CreatedAt > last.CreatedAt || b.ID == last.ID && b.DroppedAt < last.DroppedAt) {
 				last, found = b, true
 			}
 		}
@@ -215,7 +215,7 @@ func (pl *Planner) planAt(
 		return nil, err
 	}
 	if p.MissingParts = append(p.MissingParts, history.DescribeGaps(cut.MissingParts())...); len(p.MissingParts) == 0 {
-		for _, damaged := range cut.Damaged() {
+		for _, damaged := range cut.DamageErrors() {
 			p.Warnings = append(p.Warnings, fmt.Sprintf("%v; the restore does not depend on this object", damaged))
 		}
 	}
@@ -225,7 +225,7 @@ func (pl *Planner) planAt(
 				"the restore may include writes that were rejected shortly after its time: "+gap)
 		}
 	}
-	if pl.o.State.Snapshot().CheckFeature(metadata.FeatureCheckedRestore) != nil {
+	if pl.opts.Metadata.Snapshot().CheckFeature(metadata.FeatureCheckedRestore) != nil {
 		p.Restore.SourceRestoredHlc = 0 // members on older releases would drop this field
 	}
 	until, inexact, err := h.IsInexactAt(ctx, at)
@@ -251,11 +251,11 @@ func (p *Plan) warnIfSchemaMissing() {
 // versions of the cluster metadata, newest first (see readMetadata). An older version supplies the
 // buckets and settings that a newer one has replaced. It may also list a bucket that was dropped
 // afterwards, so a bucket is omitted if any version shows it as dropped by the given time.
-func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Bucket {
+func bucketsAt(versions []*metadata.ArchivedDocument, at causal.HLC) map[string]*pb.Bucket {
 	out := make(map[string]*pb.Bucket)
 	for _, t := range versions {
 		for name, b := range t.BucketsAt(at) {
-			if slices.ContainsFunc(versions, func(t *metadata.Archived) bool { return t.WasDroppedAtOrBefore(b, at) }) {
+			if slices.ContainsFunc(versions, func(t *metadata.ArchivedDocument) bool { return t.WasDroppedAtOrBefore(b, at) }) {
 				continue
 			}
 			if newer := out[name]; newer == nil ||
@@ -271,7 +271,7 @@ func bucketsAt(versions []*metadata.Archived, at causal.HLC) map[string]*pb.Buck
 // parameters for restoring it. versions holds the archived cluster metadata from around that time,
 // newest first.
 func sourceBucketAt(
-	versions []*metadata.Archived, name string, at causal.HLC,
+	versions []*metadata.ArchivedDocument, name string, at causal.HLC,
 ) (bucket *pb.Bucket, r *pb.Restore, err error) {
 	archiving := versions[0].Archiving
 	for _, t := range versions {
@@ -280,7 +280,7 @@ func sourceBucketAt(
 		}
 	}
 	switch bucket = bucketsAt(versions, at)[name]; {
-	case !archiving.On || archiving.LogStart >= at:
+	case !archiving.Enabled || archiving.LogStart >= at:
 		return nil, nil, fmt.Errorf("archiving was not active at %s: %w", archive.FormatBoundary(at),
 			history.ErrNotRestorable)
 	case bucket == nil:
@@ -322,7 +322,7 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 		return nil, err
 	}
 	for _, t := range versions {
-		b.SuccessorID = max(b.SuccessorID, t.NextBucketID(b.ID))
+		b.SuccessorID = max(b.SuccessorID, t.RecreatedBucketID(b.ID))
 	}
 	return h.PlanCut(ctx, b, causal.HLC(r.GetAtHlc()), causal.HLC(r.GetFromHlc()))
 }
@@ -333,7 +333,7 @@ func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linea
 // an earlier version or, failing that, a later one.
 func readMetadata(
 	ctx context.Context, h *history.History, at causal.HLC, partial bool,
-) (versions []*metadata.Archived, skipped []string, err error) {
+) (versions []*metadata.ArchivedDocument, skipped []string, err error) {
 	names, err := h.MetadataNames(ctx, at)
 	if err != nil {
 		return nil, nil, err
@@ -354,7 +354,7 @@ func readMetadata(
 		if err != nil {
 			return nil, nil, err
 		}
-		t, err := metadata.ReadArchived(document)
+		t, err := metadata.DecodeArchivedDocument(document)
 		if err != nil {
 			return nil, nil, err
 		}

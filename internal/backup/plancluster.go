@@ -35,8 +35,8 @@ type ClusterPlan struct {
 // BucketPlan is the part of a ClusterPlan that restores one bucket under its own name.
 type BucketPlan struct {
 	*Plan
-	// Started is true if the same restore is running or has finished in this cluster.
-	Started bool
+	// AlreadyStarted is true if the same restore is running or has finished in this cluster.
+	AlreadyStarted bool
 }
 
 // isDrillBucket reports whether name is that of a temporary bucket created by a restore drill.
@@ -56,7 +56,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	if err != nil {
 		return nil, err
 	}
-	localRestores := slices.DeleteFunc(pl.o.State.Restores(), func(r metadata.RestoreRecord) bool {
+	localRestores := slices.DeleteFunc(pl.opts.Metadata.Restores(), func(r metadata.RestoreRecord) bool {
 		return r.Dropped || r.Canceled()
 	})
 	atMs := clusterRestoreTime(localRestores, folder, req.GetAtMs())
@@ -89,7 +89,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	if allStarted := p.markStartedBuckets(localRestores); guessed && !allStarted {
 		return nil, fmt.Errorf(
 			"%s contains backups of this cluster (%s) and of cluster %s; specify one of them (--cluster): %w",
-			st.Location, ClusterFolder(pl.o.State.Snapshot().ClusterID), folder, history.ErrNotRestorable)
+			st.Location, ClusterFolder(pl.opts.Metadata.Snapshot().ClusterID), folder, history.ErrNotRestorable)
 	}
 	return p, nil
 }
@@ -98,11 +98,11 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 // localRestores. It reports whether all buckets have one.
 func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord) (all bool) {
 	for i, b := range p.Buckets {
-		p.Buckets[i].Started = slices.ContainsFunc(localRestores, func(r metadata.RestoreRecord) bool {
+		p.Buckets[i].AlreadyStarted = slices.ContainsFunc(localRestores, func(r metadata.RestoreRecord) bool {
 			return r.Name == b.Bucket.GetName() && RestoreSatisfies(r.Restore, b.Restore)
 		})
 	}
-	return !slices.ContainsFunc(p.Buckets, func(b BucketPlan) bool { return !b.Started })
+	return !slices.ContainsFunc(p.Buckets, func(b BucketPlan) bool { return !b.AlreadyStarted })
 }
 
 // sourceFolder returns the archive folder of the cluster to restore. If the cluster argument is
@@ -160,7 +160,7 @@ func RestoreSatisfies(earlier, planned *pb.Restore) bool {
 // picks an earlier restore time for all buckets.
 func (pl *Planner) planBuckets(
 	ctx context.Context, h *history.History, p *ClusterPlan, atMs int64, partial bool,
-) ([]*metadata.Archived, error) {
+) ([]*metadata.ArchivedDocument, error) {
 	// Every cluster has the default bucket, so plan that bucket first to choose the restore time.
 	first, err := pl.planBucket(ctx, h, p.ClusterID, &pb.RestoreBucketRequest{
 		Bucket: metadata.DefaultBucket, AtMs: atMs, AllowPartial: partial,
@@ -194,7 +194,7 @@ func (pl *Planner) planBuckets(
 // archived cluster metadata for that time. Unlike planBuckets, it never picks an earlier time.
 func (pl *Planner) planBucketsAt(
 	ctx context.Context, h *history.History, p *ClusterPlan, partial bool,
-) ([]*metadata.Archived, error) {
+) ([]*metadata.ArchivedDocument, error) {
 	versions, _, err := readMetadata(ctx, h, p.At, partial)
 	if err != nil {
 		return nil, err
@@ -214,7 +214,7 @@ func (pl *Planner) planBucketsAt(
 
 // bucketsToRestore returns the sorted names of the buckets that served clients at a time, and a
 // warning for each other user bucket. versions lists the metadata of that time, newest first.
-func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warnings []string) {
+func bucketsToRestore(versions []*metadata.ArchivedDocument, at causal.HLC) (names, warnings []string) {
 	all := bucketsAt(versions, at)
 	restores := make(map[uint64][]metadata.RestoreRecord)
 	for _, t := range versions {
@@ -230,7 +230,7 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 		case isDrillBucket(name):
 			warnings = append(warnings,
 				fmt.Sprintf("bucket %s is skipped because it was a drill's temporary bucket", name))
-		case restoringAt(restores[all[name].GetId()], at):
+		case wasRestoringAt(restores[all[name].GetId()], at):
 			warnings = append(warnings,
 				fmt.Sprintf("bucket %s is skipped because it was still being restored at %s",
 					name, archive.FormatBoundary(at)))
@@ -241,11 +241,11 @@ func bucketsToRestore(versions []*metadata.Archived, at causal.HLC) (names, warn
 	return names, warnings
 }
 
-// restoringAt reports whether a restore into a bucket was running at the given time. records holds
+// wasRestoringAt reports whether a restore into a bucket was running at the given time. records holds
 // the bucket's restore records from several versions of the metadata. They can disagree: if an
 // older release ran the restore, the recorded end time advances with each later change to the
 // bucket. The earliest end time therefore counts.
-func restoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
+func wasRestoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
 	// Both variables hold the start time of a restore. begun identifies the latest restore that had
 	// started by the given time, and ended identifies the latest one that had finished by then.
 	var begun, ended uint64

@@ -24,7 +24,7 @@ func TestRestoringAt(t *testing.T) {
 		"running a second time": {[]metadata.RestoreRecord{record(45, 0), record(10, 20)}, true},
 		"altered later":         {[]metadata.RestoreRecord{record(10, 60), record(10, 20)}, false},
 	} {
-		if got := restoringAt(c.records, 50); got != c.want {
+		if got := wasRestoringAt(c.records, 50); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

@@ -28,8 +28,8 @@ const (
 	maxProxyChunkBytes = 4 << 20
 	// maxProxiedUploads is how many objects a node uploads for other nodes at once.
 	maxProxiedUploads = 4
-	// chunkTimeout is the deadline of a ReadObject request.
-	chunkTimeout = 30 * time.Second
+	// proxyChunkTimeout is the deadline of a ReadObject request.
+	proxyChunkTimeout = 30 * time.Second
 )
 
 // proxyTransfers holds the objects that this node has asked peers (proxies) to upload on its
@@ -72,20 +72,20 @@ func (t *proxyTransfers) find(id transferID) (plaintextObject, bool) {
 	return o, ok
 }
 
-// putVia asks a proxy to upload an object, and returns nil once the object is in the archive.
-func (u *Uploader) putVia(ctx context.Context, proxy ring.NodeID, o plaintextObject) error {
-	number, remove := u.transfers.add(proxy, u.o.Store.ProcessID(), o)
+// putViaProxy asks a proxy to upload an object, and returns nil once the object is in the archive.
+func (u *Uploader) putViaProxy(ctx context.Context, proxy ring.NodeID, o plaintextObject) error {
+	number, remove := u.transfers.add(proxy, u.opts.Store.ProcessID(), o)
 	defer remove()
 	req := &pb.UploadObject{Name: o.name, About: o.header, Transfer: number, ArchiveId: []byte(u.expectedArchiveID())}
 	for _, n := range o.blockSizes {
 		req.BlockSizes = append(req.BlockSizes, uint32(n))
 	}
-	reply, err := u.o.Peers.CallBulk(ctx, proxy, &pb.PeerRequest{Body: &pb.PeerRequest_UploadObject{UploadObject: req}})
+	reply, err := u.opts.Peers.CallBulk(ctx, proxy, &pb.PeerRequest{Body: &pb.PeerRequest_UploadObject{UploadObject: req}})
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Code == codes.AlreadyExists {
-		return fmt.Errorf("node %s failed to write %s: %w", u.o.Members.Name(proxy), o.name, history.ErrNameTaken)
+		return fmt.Errorf("node %s failed to write %s: %w", u.opts.Members.Name(proxy), o.name, history.ErrNameTaken)
 	}
 	if err == nil && reply.GetUploadObject() == nil {
-		return rpcerr.MalformedReply(u.o.Members.Name(proxy), "an invalid reply to an upload request")
+		return rpcerr.MalformedReply(u.opts.Members.Name(proxy), "an invalid reply to an upload request")
 	}
 	return err
 }
@@ -94,7 +94,7 @@ func (u *Uploader) putVia(ctx context.Context, proxy ring.NodeID, o plaintextObj
 func (u *Uploader) ReadObject(from ring.NodeID, req *pb.ReadObject) (*pb.ReadObjectReply, error) {
 	o, ok := u.transfers.find(transferID{from, req.GetTransfer()})
 	if !ok {
-		return nil, rpcerr.NotReady("node %s has canceled the upload", u.o.Config.Name)
+		return nil, rpcerr.NotReady("node %s has canceled the upload", u.opts.Config.NodeName)
 	}
 	total := uint64(o.blockBytes())
 	if req.GetOffset() >= total {
@@ -119,21 +119,21 @@ func (u *Uploader) UploadObject(ctx context.Context, from ring.NodeID, req *pb.U
 	var healthy bool
 	u.routing.withLock(func() { healthy = u.routing.directUploadHealthy })
 	if !healthy {
-		return rpcerr.NotReady("node %s cannot upload to the archive either", u.o.Config.Name)
+		return rpcerr.NotReady("node %s cannot upload to the archive either", u.opts.Config.NodeName)
 	}
 	// This node has uploaded successfully, so expectedArchiveID is the ID of its own archive.
 	if string(req.GetArchiveId()) != u.expectedArchiveID() {
 		return rpcerr.NotReady("node %s cannot confirm that it uses the same archive as node %s",
-			u.o.Config.Name, u.o.Members.Name(from))
+			u.opts.Config.NodeName, u.opts.Members.Name(from))
 	}
 	select {
 	case u.proxySem <- struct{}{}:
 		defer func() { <-u.proxySem }()
 	default:
-		return rpcerr.NotReady("node %s is already uploading %d objects for other nodes", u.o.Config.Name,
+		return rpcerr.NotReady("node %s is already uploading %d objects for other nodes", u.opts.Config.NodeName,
 			maxProxiedUploads)
 	}
-	o.blocks = &remoteBlocks{ctx: ctx, peers: u.o.Peers, sender: from, transfer: req.GetTransfer()}
+	o.blocks = &remoteBlockReader{ctx: ctx, peers: u.opts.Peers, sender: from, transferNumber: req.GetTransfer()}
 	if err = u.putDirect(ctx, o); errors.Is(err, history.ErrNameTaken) {
 		return &rpcerr.Fault{Code: codes.AlreadyExists, Reason: pb.Reason_REASON_INVALID_ARGUMENT, Message: err.Error()}
 	}
@@ -159,38 +159,38 @@ func proxiedObject(from ring.NodeID, req *pb.UploadObject) (plaintextObject, err
 	return o, nil
 }
 
-// remoteBlocks fetches an object's blocks from the node that asked this node to upload the object.
+// remoteBlockReader fetches an object's blocks from the node that asked this node to upload the object.
 // It caches the last chunk. It is not safe for concurrent use.
-type remoteBlocks struct {
-	ctx      context.Context
-	peers    Peers
-	sender   ring.NodeID // the node that has the object's data
-	transfer uint64      // number by which the sender identifies the object
+type remoteBlockReader struct {
+	ctx            context.Context
+	peers          Peers
+	sender         ring.NodeID // the node that has the object's data
+	transferNumber uint64      // number by which the sender identifies the object
 
-	start int64  // offset of chunk within the object's block data
-	chunk []byte // the most recently fetched data
+	chunkOffset int64  // offset of chunk within the object's block data
+	chunk       []byte // the most recently fetched data
 }
 
 // ReadAt implements io.ReaderAt.
-func (r *remoteBlocks) ReadAt(p []byte, offset int64) (n int, err error) {
+func (r *remoteBlockReader) ReadAt(p []byte, offset int64) (n int, err error) {
 	for n < len(p) {
 		at := offset + int64(n)
-		if at < r.start || at >= r.start+int64(len(r.chunk)) {
-			r.start = at
+		if at < r.chunkOffset || at >= r.chunkOffset+int64(len(r.chunk)) {
+			r.chunkOffset = at
 			if r.chunk, err = r.fetch(at); len(r.chunk) == 0 {
 				return n, errors.Join(err, io.ErrUnexpectedEOF)
 			}
 		}
-		n += copy(p[n:], r.chunk[at-r.start:])
+		n += copy(p[n:], r.chunk[at-r.chunkOffset:])
 	}
 	return n, nil
 }
 
 // fetch requests the chunk that starts at offset.
-func (r *remoteBlocks) fetch(offset int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(r.ctx, chunkTimeout)
+func (r *remoteBlockReader) fetch(offset int64) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(r.ctx, proxyChunkTimeout)
 	defer cancel()
-	read := &pb.ReadObject{Transfer: r.transfer, Offset: uint64(offset)}
+	read := &pb.ReadObject{Transfer: r.transferNumber, Offset: uint64(offset)}
 	reply, err := r.peers.CallBulk(ctx, r.sender, &pb.PeerRequest{Body: &pb.PeerRequest_ReadObject{ReadObject: read}})
 	return reply.GetReadObject().GetData(), err
 }

@@ -21,16 +21,16 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// route describes how the attempts on one route behave.
-type route struct {
+// scriptedRoute describes how the attempts on one route behave.
+type scriptedRoute struct {
 	attemptDuration time.Duration
 	err             error
-	progress        bool
+	reportsProgress bool
 }
 
 // scriptedUpload is a hedgedUpload in which the first byte of a node ID selects a route.
 type scriptedUpload struct {
-	script   []route
+	script   []scriptedRoute
 	attempts atomic.Int64
 }
 
@@ -50,7 +50,7 @@ func (u *scriptedUpload) attempt(ctx context.Context, via ring.NodeID, progresse
 			return ctx.Err()
 		case <-time.After(time.Second):
 		}
-		if r.progress {
+		if r.reportsProgress {
 			workers.Notify(progressed)
 		}
 	}
@@ -59,29 +59,29 @@ func (u *scriptedUpload) attempt(ctx context.Context, via ring.NodeID, progresse
 
 func (*scriptedUpload) onStall() {}
 
-func TestHedge(t *testing.T) {
+func TestHedgedUpload(t *testing.T) {
 	const s, never = time.Second, time.Hour
 	denied, busy := errors.New("denied"), errors.New("busy")
 	taken := history.ErrNameTaken
 	for name, test := range map[string]struct {
-		routes         []route // the first is the direct route
+		routes         []scriptedRoute // the first is the direct route
 		overdue        time.Duration
 		winner         byte
 		took           time.Duration
 		err, directErr error
 		attempts       int
 	}{
-		"direct":           {routes: []route{{attemptDuration: s}, {}}, took: s, attempts: 1},
-		"slow but moving":  {routes: []route{{attemptDuration: 9 * s, progress: true}, {}}, took: 9 * s, attempts: 1},
-		"error":            {routes: []route{{err: denied}, {attemptDuration: s}}, winner: 1, took: s, directErr: denied, attempts: 2},
-		"hang":             {routes: []route{{attemptDuration: never}, {}}, winner: 1, took: 2 * s, directErr: errStalled, attempts: 2},
-		"two hang":         {routes: []route{{attemptDuration: never}, {attemptDuration: never}, {}}, winner: 2, took: 4 * s, directErr: errStalled, attempts: 3},
-		"direct overtakes": {routes: []route{{attemptDuration: 3 * s}, {attemptDuration: 3 * s}}, took: 3 * s, attempts: 2},
-		"name taken":       {routes: []route{{attemptDuration: never}, {err: taken}, {}}, took: 2 * s, err: taken, attempts: 2},
+		"direct":           {routes: []scriptedRoute{{attemptDuration: s}, {}}, took: s, attempts: 1},
+		"slow but moving":  {routes: []scriptedRoute{{attemptDuration: 9 * s, reportsProgress: true}, {}}, took: 9 * s, attempts: 1},
+		"error":            {routes: []scriptedRoute{{err: denied}, {attemptDuration: s}}, winner: 1, took: s, directErr: denied, attempts: 2},
+		"hang":             {routes: []scriptedRoute{{attemptDuration: never}, {}}, winner: 1, took: 2 * s, directErr: errStalled, attempts: 2},
+		"two hang":         {routes: []scriptedRoute{{attemptDuration: never}, {attemptDuration: never}, {}}, winner: 2, took: 4 * s, directErr: errStalled, attempts: 3},
+		"direct overtakes": {routes: []scriptedRoute{{attemptDuration: 3 * s}, {attemptDuration: 3 * s}}, took: 3 * s, attempts: 2},
+		"name taken":       {routes: []scriptedRoute{{attemptDuration: never}, {err: taken}, {}}, took: 2 * s, err: taken, attempts: 2},
 		"overdue": {
-			routes: []route{{attemptDuration: 9 * s, progress: true}, {}}, overdue: 4 * s, winner: 1, took: 4 * s, directErr: errStalled, attempts: 2,
+			routes: []scriptedRoute{{attemptDuration: 9 * s, reportsProgress: true}, {}}, overdue: 4 * s, winner: 1, took: 4 * s, directErr: errStalled, attempts: 2,
 		},
-		"all fail": {routes: []route{{err: denied}, {err: busy}}, err: denied, directErr: denied, attempts: 2},
+		"all fail": {routes: []scriptedRoute{{err: denied}, {err: busy}}, err: denied, directErr: denied, attempts: 2},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestOrderRoutes(t *testing.T) {
 func TestProxiedObjectNames(t *testing.T) {
 	sender, at := ring.NodeID{1}, archive.BoundaryBefore(time.Unix(1e9, 0))
 	name := func(kind archive.Kind, node ring.NodeID) string {
-		return archive.Name{Kind: kind, Node: node, Number: 1, From: at, End: at}.String()
+		return archive.Name{Kind: kind, Node: node, SeqNum: 1, From: at, End: at}.String()
 	}
 	own := name(archive.KindLog, sender)
 	for name, valid := range map[string]bool{
@@ -147,11 +147,11 @@ func TestProxiedObjectNames(t *testing.T) {
 	}
 }
 
-// TestTransfer reads an object of several chunks as a proxy does.
-func TestTransfer(t *testing.T) {
+// TestProxyReadsObjectInChunks reads an object of several chunks as a proxy does.
+func TestProxyReadsObjectInChunks(t *testing.T) {
 	data := make([]byte, 2*maxProxyChunkBytes+5)
 	_, _ = rand.Read(data) // never fails
-	sender := &Uploader{o: new(Options)}
+	sender := &Uploader{opts: new(Options)}
 	proxy := ring.NodeID{1}
 	number, remove := sender.transfers.add(proxy, 7, plaintextObject{
 		blockSizes: []int{5, 2 * maxProxyChunkBytes}, blocks: bytes.NewReader(data),
@@ -164,7 +164,7 @@ func TestTransfer(t *testing.T) {
 			}
 			return &pb.PeerReply{Body: &pb.PeerReply_ReadObject{ReadObject: reply}}, err
 		})
-		blocks := &remoteBlocks{ctx: t.Context(), peers: peers, transfer: number}
+		blocks := &remoteBlockReader{ctx: t.Context(), peers: peers, transferNumber: number}
 		return io.ReadAll(io.NewSectionReader(blocks, 0, int64(size)))
 	}
 	if got, err := read(proxy, len(data)); err != nil || !bytes.Equal(got, data) {
@@ -187,13 +187,13 @@ func TestSpoolAllowance(t *testing.T) {
 		space         storage.SpaceStats
 		waiting, want int64
 	}{
-		{storage.SpaceStats{Free: 900, Reserve: 800}, 5000, math.MaxInt64},
-		{storage.SpaceStats{Free: 799, Reserve: 800, Full: true}, 0, 100},
-		{storage.SpaceStats{Free: 799, Reserve: 800, Full: true}, 70, 30},
-		{storage.SpaceStats{Free: 210, Reserve: 800, Full: true}, 0, 10},
-		{storage.SpaceStats{Reserve: 800, Full: true}, 0, -200},
+		{storage.SpaceStats{FreeBytes: 900, ReserveBytes: 800}, 5000, math.MaxInt64},
+		{storage.SpaceStats{FreeBytes: 799, ReserveBytes: 800, Full: true}, 0, 100},
+		{storage.SpaceStats{FreeBytes: 799, ReserveBytes: 800, Full: true}, 70, 30},
+		{storage.SpaceStats{FreeBytes: 210, ReserveBytes: 800, Full: true}, 0, 10},
+		{storage.SpaceStats{ReserveBytes: 800, Full: true}, 0, -200},
 	} {
-		if got := spoolAllowance(test.space, test.waiting); got != test.want {
+		if got := availableSpoolBytes(test.space, test.waiting); got != test.want {
 			t.Errorf("%+v: got %d", test, got)
 		}
 	}

@@ -29,24 +29,24 @@ const (
 // (its on-disk log segments). It reads the files in the order in which they were written. That is
 // not always time order, because a node spools older writes when it takes over from a failed server
 // process.
-func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
-	s, started := f.archiver.spoolIfStarted()
+func (f *ChangeFeed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
+	s, started := f.archiver.currentSpool()
 	if !started {
-		return nil, rpcerr.NotReady("node %s has not started recording changes yet", f.o.Config.Name)
+		return nil, rpcerr.NotReady("node %s has not started recording changes yet", f.opts.Config.NodeName)
 	}
 	next := req.GetNext()
 	r := &spoolReader{
 		spool: s, itemFilter: itemFilter{req.GetBucketId(), req.GetPrefix()}, reply: &pb.ReadChangesReply{},
 	}
 	r.reply.End = s.NextFileNumber()
-	r.reply.Next = &pb.SpoolPosition{Process: f.o.Store.ProcessID(), File: r.reply.End}
+	r.reply.Next = &pb.SpoolPosition{Process: f.opts.Store.ProcessID(), File: r.reply.End}
 	var files []spool.File
 	var complete bool
-	if next.GetProcess() == f.o.Store.ProcessID() {
+	if next.GetProcess() == f.opts.Store.ProcessID() {
 		files, complete = s.FilesFromNumber(next.GetFile())
 	} else {
-		if !f.o.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
-			return nil, rpcerr.NotReady("node %s is starting", f.o.Config.Name)
+		if !f.opts.Status.HasStartedServing() { // this node has not yet checked for a disk rollback
+			return nil, rpcerr.NotReady("node %s is starting", f.opts.Config.NodeName)
 		}
 		rolledBack, err := f.rolledBackAfter(causal.HLC(req.GetSince()))
 		if err != nil {
@@ -70,17 +70,17 @@ func (f *Feed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.ReadCh
 // spoolReader builds one ReadChanges reply.
 type spoolReader struct {
 	itemFilter
-	spool     *spool.Spool
-	unpacker  archive.Unpacker
-	reply     *pb.ReadChangesReply
-	numBlocks int // blocks read so far
-	numBytes  int // size of the items in the reply
+	spool        *spool.Spool
+	blockDecoder archive.BlockDecoder
+	reply        *pb.ReadChangesReply
+	numBlocks    int // blocks read so far
+	numBytes     int // size of the items in the reply
 }
 
 // read adds the matching items in files to the reply until the reply is full. If from is not nil,
 // reading resumes at that position.
 func (r *spoolReader) read(ctx context.Context, files []spool.File, from *pb.SpoolPosition) error {
-	defer r.unpacker.Close()
+	defer r.blockDecoder.Close()
 	pos := r.reply.Next
 	for _, f := range files {
 		pos.File, pos.Block, pos.Item = f.Number(), 0, 0
@@ -115,7 +115,7 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 		return false, err
 	}
 	number := uint32(0)
-	for item, err := range r.unpacker.Items(compressed) {
+	for item, err := range r.blockDecoder.Items(compressed) {
 		if err != nil {
 			return false, err
 		}

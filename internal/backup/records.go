@@ -23,15 +23,15 @@ import (
 // A commit that was proposed but not yet decided therefore counts as committed. The transaction is
 // still restored atomically: a commit is proposed only when all locks are held, and no lock is
 // released before a state with a higher ballot aborts the attempt.
-func transactionRecordBucket(t *metadata.Archived) (history.Bucket, bool) {
+func transactionRecordBucket(t *metadata.ArchivedDocument) (history.Bucket, bool) {
 	b := t.BucketsAt(causal.MaxHLC)[metadata.TransactionBucket]
 	return history.Bucket{ID: b.GetId(), Created: causal.HLC(b.GetCreatedHlc())}, b.GetInternal()
 }
 
-// findRecordBucket looks up the bucket of transaction records in the source cluster's archived
+// findTxnRecordBucket looks up the bucket of transaction records in the source cluster's archived
 // metadata, which it reads through cut.History(). The bucket is never dropped, so the newest
 // readable metadata normally lists it.
-func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, found bool, err error) {
+func findTxnRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, found bool, err error) {
 	names, err := cut.History().MetadataNames(ctx, causal.MaxHLC)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return b, false, err
@@ -43,7 +43,7 @@ func findRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, 
 		} else if err != nil {
 			return b, false, err
 		}
-		t, err := metadata.ReadArchived(document)
+		t, err := metadata.DecodeArchivedDocument(document)
 		if err != nil {
 			return b, false, err
 		}

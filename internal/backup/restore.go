@@ -31,7 +31,7 @@ import (
 
 // restorer performs this node's share of all running restores.
 type restorer struct {
-	o           *Options
+	opts        *Options
 	conn        *archiveConn
 	peers       *peerReports
 	restores    *restoreTable
@@ -48,9 +48,9 @@ const (
 	numRestoreWriters = 2
 	// maxMergeBytes and maxMergeItems limit the size of a write batch.
 	maxMergeBytes, maxMergeItems = 4 << 20, 8192
-	// idleBatchFactor multiplies the batch limits while there is no client traffic. Large batches
+	// idleBatchSizeFactor multiplies the batch limits while there is no client traffic. Large batches
 	// are faster, but would delay client requests.
-	idleBatchFactor = 8
+	idleBatchSizeFactor = 8
 	// maxRestoreBackoff is the maximum delay before a failed phase of a restore is retried.
 	maxRestoreBackoff = time.Minute
 )
@@ -58,16 +58,16 @@ const (
 // run advances the restores that the cluster metadata lists.
 func (rs *restorer) run(ctx context.Context) {
 	for pause := restorePollInterval; workers.Sleep(ctx, pause); {
-		buckets := rs.o.State.Snapshot().RestoringBuckets()
+		buckets := rs.opts.Metadata.Snapshot().RestoringBuckets()
 		if pause = restorePollInterval; len(buckets) > 0 {
 			pause = activeRestorePollInterval
 		}
 		rs.restores.reconcile(buckets)
 		for _, b := range buckets {
-			snap := rs.o.State.Snapshot() // reload, because restoring the previous bucket may have taken hours
+			snap := rs.opts.Metadata.Snapshot() // reload, because restoring the previous bucket may have taken hours
 			current, ok := snap.BucketByID(b.ID)
 			if !ok || current.Restore == nil || bucketRestoreID(current) != bucketRestoreID(b) ||
-				rs.restores.progress(b).retryAt.After(rs.o.Now()) {
+				rs.restores.progress(b).retryAt.After(rs.opts.Now()) {
 				continue
 			}
 			err := rs.runNextPhase(ctx, snap, current)
@@ -75,9 +75,9 @@ func (rs *restorer) run(ctx context.Context) {
 				continue
 			}
 			if err != nil && ctx.Err() == nil {
-				rs.o.Log.Warn("bucket restore failed; will retry", "bucket", b.Name, "error", err)
+				rs.opts.Log.Warn("bucket restore failed; will retry", "bucket", b.Name, "error", err)
 			}
-			rs.restores.updateProgress(b, func(r *restoreState) { r.recordResult(err, rs.o.Now()) })
+			rs.restores.updateProgress(b, func(r *restoreState) { r.recordResult(err, rs.opts.Now()) })
 		}
 	}
 }
@@ -92,10 +92,10 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 	// One member finishes a cancellation by dropping the bucket, in case the node that started the
 	// cancellation has failed.
 	if b.Restore.GetCanceled() {
-		if !rs.o.Members.IsFirstLiveMember() {
+		if !rs.opts.Members.IsFirstLiveMember() {
 			return nil
 		}
-		return rs.o.State.Catalog().DropIfRestoring(ctx, b)
+		return rs.opts.Metadata.Catalog().DropIfRestoring(ctx, b)
 	}
 	state := rs.restores.progress(b)
 	if !state.restored || state.epoch != snap.Epoch.Number {
@@ -115,12 +115,12 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 			return err
 		}
 		rs.restores.updateProgress(b, func(r *restoreState) { r.verifiedAndBackedUp = true })
-	case rs.o.Members.IsFirstLiveMember() &&
+	case rs.opts.Members.IsFirstLiveMember() &&
 		rs.phaseComplete(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
-		if err := rs.o.State.Catalog().FinishRestore(ctx, b, rs.missingParts(b)...); err != nil {
+		if err := rs.opts.Metadata.Catalog().FinishRestore(ctx, b, rs.missingParts(b)...); err != nil {
 			return err
 		}
-		rs.o.Log.Info("bucket restore finished", "bucket", b.Name)
+		rs.opts.Log.Info("bucket restore finished", "bucket", b.Name)
 	}
 	return nil
 }
@@ -130,11 +130,11 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 // than the log segments that were open when they were written.
 func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
 	for _, m := range snap.Members() {
-		if m.ID.Compare(rs.o.Self) <= 0 || !rs.o.Members.Responsive(m.ID) {
+		if m.ID.Compare(rs.opts.Self) <= 0 || !rs.opts.Members.Responsive(m.ID) {
 			continue
 		}
-		if err := rs.o.Sessions.RepairBucket(ctx, m.ID, b.ID); err != nil {
-			return fmt.Errorf("anti-entropy with node %s failed: %w", rs.o.Members.Name(m.ID), err)
+		if err := rs.opts.Sessions.RepairBucket(ctx, m.ID, b.ID); err != nil {
+			return fmt.Errorf("anti-entropy with node %s failed: %w", rs.opts.Members.Name(m.ID), err)
 		}
 	}
 	return rs.fullBackups.backUpRestoredBucket(ctx, snap, b)
@@ -145,17 +145,17 @@ func (rs *restorer) verifyAndBackUp(ctx context.Context, snap *metadata.Snapshot
 // live members, and a majority of each partition's owners, must have finished. A member that has
 // been dead for failureGracePeriod is not waited for; repair catches it up when it returns.
 func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, done func(*pb.RestoreReport) bool) bool {
-	finished := map[ring.NodeID]bool{rs.o.Self: true}
+	finished := map[ring.NodeID]bool{rs.opts.Self: true}
 	for _, m := range snap.Members() {
 		matches := func(r *pb.RestoreReport) bool { return reportRestoreID(r) == bucketRestoreID(b) && done(r) }
 		finished[m.ID] = finished[m.ID] || slices.ContainsFunc(rs.peers.report(m.ID).GetRestores(), matches)
 		if !finished[m.ID] &&
-			(rs.o.Members.Responsive(m.ID) || rs.o.Now().Sub(rs.peers.lastContact(m.ID)) < failureGracePeriod) {
+			(rs.opts.Members.Responsive(m.ID) || rs.opts.Now().Sub(rs.peers.lastContact(m.ID)) < failureGracePeriod) {
 			return false
 		}
 	}
 	for p := range snap.Epoch.Partitions() {
-		owners, count := snap.Epoch.Owners(p, b.Group), 0
+		owners, count := snap.Epoch.Owners(p, b.ReplicationGroup), 0
 		for _, id := range owners {
 			if finished[id] {
 				count++
@@ -195,20 +195,20 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	if err != nil {
 		return err
 	}
-	laterWrites, err := describeLaterWrites(ctx, cut)
+	laterWrites, err := partialTransactionNotices(ctx, cut)
 	if err != nil {
 		return err
 	}
-	for _, damaged := range cut.Damaged() {
-		rs.o.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
+	for _, damaged := range cut.DamageErrors() {
+		rs.opts.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
 	missing := slices.Concat(history.DescribeGaps(cut.MissingParts()), missingRecords)
 	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = slices.Concat(laterWrites, missing) })
 	if len(laterWrites) > 0 {
-		rs.o.Log.Warn(LaterStateNotice, "bucket", b.Name)
+		rs.opts.Log.Warn(PartialTransactionNotice, "bucket", b.Name)
 	}
 	if len(missing) > 0 {
-		rs.o.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
+		rs.opts.Log.Warn("the bucket was restored from an incomplete archive", "bucket", b.Name, "missing", missing)
 	}
 	return nil
 }
@@ -220,7 +220,7 @@ func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.Cut,
 ) (missing []string, err error) {
 	r := b.Restore
-	sorter, err := storage.NewSorter(rs.o.FS, rs.o.FS.PathJoin(rs.o.Config.Dir, "restore"))
+	sorter, err := storage.NewSorter(rs.opts.FS, rs.opts.FS.PathJoin(rs.opts.Config.DataDir, "restore"))
 	if err != nil {
 		return nil, err
 	}
@@ -232,7 +232,7 @@ func (rs *restorer) sortAndWriteCut(
 			return err
 		}
 		token := ring.TokenOf(b.ID, k.Partition)
-		if !snap.Epoch.IsOwner(snap.Epoch.PartitionOf(token), b.Group, rs.o.Self) {
+		if !snap.Epoch.IsOwner(snap.Epoch.PartitionOf(token), b.ReplicationGroup, rs.opts.Self) {
 			return nil
 		}
 		if HasPendingWrite(s) {
@@ -250,7 +250,7 @@ func (rs *restorer) sortAndWriteCut(
 	w := &bucketWriter{restorer: rs, snap: snap, bucket: b}
 	w.writers, w.ctx = errgroup.WithContext(ctx)
 	w.writers.SetLimit(numRestoreWriters)
-	err = sorter.Each(w.ctx, w.mergeState, w.add)
+	err = sorter.ForEachSorted(w.ctx, w.mergeState, w.add)
 	if err == nil {
 		err = w.flush()
 	}
@@ -289,15 +289,15 @@ func (w *bucketWriter) add(key []byte) error {
 	// A restored version may be older than the replica's watermarks. The merge would then assume
 	// that the replica had seen and deleted the version, and would drop it. Raising the incoming
 	// state's low watermark (Floor) to the replica's watermarks prevents that.
-	claim := w.restorer.o.Store.WatermarksFor(w.bucket.Group, k.Token)
+	claim := w.restorer.opts.Store.WatermarksFor(w.bucket.ReplicationGroup, k.Token)
 	s.Floor = max(claim.LowWatermark, claim.GCThreshold)
 	w.merges = append(w.merges, storage.MergeRequest{
-		Key: k, Policy: w.bucket.Policy, State: s, Group: w.bucket.Group, Background: true, Sync: true,
+		Key: k, Policy: w.bucket.Policy, State: s, Group: w.bucket.ReplicationGroup, Background: true, Sync: true,
 		Epoch: w.snap.Epoch.Number,
 	})
 	factor := 1
 	if !w.restorer.throttle.hasForegroundTraffic() {
-		factor = idleBatchFactor
+		factor = idleBatchSizeFactor
 	}
 	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes &&
 		len(w.merges) < factor*maxMergeItems {
@@ -312,14 +312,14 @@ var errRestoreAborted = errors.New("the restore was canceled, or the ring has ch
 // flush starts committing the current batch in the background. It returns errRestoreAborted if the
 // bucket is no longer being restored or the ring has changed.
 func (w *bucketWriter) flush() error {
-	if current, ok := w.restorer.o.State.Snapshot().BucketByID(w.bucket.ID); !ok || current.Restore == nil ||
-		bucketRestoreID(current) != bucketRestoreID(w.bucket) || w.restorer.o.State.Snapshot().Epoch != w.snap.Epoch {
+	if current, ok := w.restorer.opts.Metadata.Snapshot().BucketByID(w.bucket.ID); !ok || current.Restore == nil ||
+		bucketRestoreID(current) != bucketRestoreID(w.bucket) || w.restorer.opts.Metadata.Snapshot().Epoch != w.snap.Epoch {
 		return errRestoreAborted
 	}
 	merges, size := w.merges, w.batchBytes
 	w.merges, w.batchBytes = nil, 0
 	w.writers.Go(func() error {
-		errs, commit := w.restorer.o.Store.StartBulkMerge(w.ctx, merges)
+		errs, commit := w.restorer.opts.Store.StartBulkMerge(w.ctx, merges)
 		if err := errors.Join(errors.Join(errs...), commit.Wait(w.ctx), w.restorer.throttle.wait(w.ctx, size)); err != nil {
 			return err
 		}

@@ -12,10 +12,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// LaterStateNotice warns that a restore may include part of a later transaction. It is listed with
+// PartialTransactionNotice warns that a restore may include part of a later transaction. It is listed with
 // the restore's missing archive parts, although the archive is not damaged. The CLI recognizes it
 // by its text, which must therefore not change.
-const LaterStateNotice = "a transaction may be restored in part, because the archive has only a later state " +
+const PartialTransactionNotice = "a transaction may be restored in part, because the archive has only a later state " +
 	"of an item; restore to another second"
 
 // applyCommittedLocks completes the transactions that had committed, but still held locks, at the
@@ -25,10 +25,10 @@ const LaterStateNotice = "a transaction may be restored in part, because the arc
 func (rs *restorer) applyCommittedLocks(
 	ctx context.Context, cut *history.Cut, items *storage.Sorter,
 ) (missing []string, err error) {
-	locks := NewLockResolver(rs.o.FS, rs.o.FS.PathJoin(rs.o.Config.Dir, "restore", "locks"))
+	locks := NewLockResolver(rs.opts.FS, rs.opts.FS.PathJoin(rs.opts.Config.DataDir, "restore", "locks"))
 	defer func() { err = errors.Join(err, locks.Close()) }()
 	var merger history.Merger
-	err = items.Each(ctx,
+	err = items.ForEachSorted(ctx,
 		func(part []byte) error { return merger.AddEncoded(causal.Linear, part) },
 		func(key []byte) error { return locks.Add(key, merger.Take()) })
 	if err != nil {
@@ -43,22 +43,22 @@ func (rs *restorer) applyCommittedLocks(
 	return missing, err
 }
 
-// describeLaterWrites returns LaterStateNotice if the restored items may include part of a
+// partialTransactionNotices returns PartialTransactionNotice if the restored items may include part of a
 // transaction from after the restore time. It must be called after cut.ForEachItem.
-func describeLaterWrites(ctx context.Context, cut *history.Cut) ([]string, error) {
+func partialTransactionNotices(ctx context.Context, cut *history.Cut) ([]string, error) {
 	if !cut.MayHaveLaterTransaction() {
 		return nil, nil
 	}
-	if _, found, err := findRecordBucket(ctx, cut); !found {
+	if _, found, err := findTxnRecordBucket(ctx, cut); !found {
 		return nil, err
 	}
-	return []string{LaterStateNotice}, nil
+	return []string{PartialTransactionNotice}, nil
 }
 
 // warnAboutTransactions adds the reasons why the restore may include only a part of a transaction.
-func (p *Plan) warnAboutTransactions(versions []*metadata.Archived) {
+func (p *Plan) warnAboutTransactions(versions []*metadata.ArchivedDocument) {
 	p.mayHaveTransactions = p.Bucket.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR &&
-		slices.ContainsFunc(versions, func(t *metadata.Archived) bool {
+		slices.ContainsFunc(versions, func(t *metadata.ArchivedDocument) bool {
 			b, found := transactionRecordBucket(t)
 			return found && b.Created <= p.At
 		})

@@ -22,11 +22,11 @@ const (
 	maxRetainedSegments = 20
 )
 
-// takeover tracks archiving on behalf of another server process. That process ended, or is presumed
+// processTakeover tracks archiving on behalf of another server process. That process ended, or is presumed
 // dead, before it had archived all of its writes. This node therefore archives the writes that it
 // received from the process as a replica.
-type takeover struct {
-	process uint64 // ID of the ended process
+type processTakeover struct {
+	processID uint64 // ID of the ended process
 	// from is the time up to which the process had archived its own writes.
 	from causal.HLC
 	// until is the time up to which segments must be uploaded before the process's writes count as
@@ -34,9 +34,9 @@ type takeover struct {
 	until causal.HLC
 }
 
-// spoolPending writes the finished log segments to the spool (the on-disk upload queue). It also
+// spoolPendingSegments writes the finished log segments to the spool (the on-disk upload queue). It also
 // spools the writes that this node received from ended server processes (see takeover).
-func (a *Archiver) spoolPending(ctx context.Context) error {
+func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
 	for _, segment := range a.unspooledSegments() {
 		if err := a.writeSegment(ctx, segment); err != nil {
 			return a.handleOverflow(err)
@@ -58,22 +58,22 @@ func (a *Archiver) handleOverflow(err error) error {
 		!errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
-	segments := a.o.Store.SegmentLog().FinishedSegments()
-	a.o.Store.SegmentLog().ExtendBackTo(a.spooledUntil)
+	segments := a.opts.Store.SegmentLog().FinishedSegments()
+	a.opts.Store.SegmentLog().ExtendBackTo(a.spooledUntil)
 	for _, segment := range segments {
 		err = errors.Join(err, segment.Close())
 	}
-	return errors.Join(err, a.persistOverflowEnd(a.o.Clock.Latest()))
+	return errors.Join(err, a.persistOverflowEnd(a.opts.Clock.Latest()))
 }
 
 // writeSegment writes a log segment to the spool (the on-disk upload queue). It includes the
 // changes coordinated by this process and by the processes that this node has taken over. If the
 // segment replaces segments that handleOverflow discarded, it is labeled with
-// archive.OverflowProcess.
+// archive.OverflowProcessID.
 func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) error {
 	covered := a.takenOverProcesses()
 	include := func(process uint64) bool {
-		return process == a.o.Store.ProcessID() || slices.Contains(covered, process)
+		return process == a.opts.Store.ProcessID() || slices.Contains(covered, process)
 	}
 	lastWrite := causal.HLC(0)
 	overflowed, err := a.replacesDiscardedSegments(segment)
@@ -81,9 +81,9 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 		return err
 	}
 	if !segment.HasNoChangesBy(include) {
-		process := a.o.Store.ProcessID()
+		process := a.opts.Store.ProcessID()
 		if overflowed {
-			process = archive.OverflowProcess
+			process = archive.OverflowProcessID
 			if err := a.persistOverflowEnd(segment.End); err != nil {
 				return err
 			}
@@ -112,13 +112,13 @@ func (a *Archiver) writeSegment(ctx context.Context, segment *storage.Segment) e
 func (a *Archiver) spoolSegment(
 	ctx context.Context, segment *storage.Segment, process uint64, include func(uint64) bool,
 ) (hasChanges bool, err error) {
-	space := a.o.Store.Space()
-	remaining := spoolAllowance(space, a.spool.PendingBytes())
-	full := &storage.DiskFullError{Dir: a.o.Config.Dir, Free: space.Free, Reserve: space.Reserve}
+	space := a.opts.Store.SpaceStats()
+	remaining := availableSpoolBytes(space, a.spool.PendingBytes())
+	full := &storage.DiskFullError{Dir: a.opts.Config.DataDir, FreeBytes: space.FreeBytes, ReserveBytes: space.ReserveBytes}
 	if remaining <= 0 {
 		return false, full
 	}
-	_, err = a.spool.Write(archive.Segment{From: segment.From, End: segment.End, Process: process},
+	_, err = a.spool.Write(archive.Segment{From: segment.Start, End: segment.End, ProcessID: process},
 		func(add func(archive.Item) error) error {
 			return segment.ForEachItem(ctx, include, func(bucket uint64, key, state []byte) error {
 				if remaining -= int64(len(key) + len(state)); remaining < 0 {
@@ -131,16 +131,16 @@ func (a *Archiver) spoolSegment(
 	return hasChanges, err
 }
 
-// spoolAllowance returns how many bytes the disk can spare for a segment. A node whose disk is full
+// availableSpoolBytes returns how many bytes the disk can spare for a segment. A node whose disk is full
 // must still spool its last writes, or the whole cluster's latest restorable time would stop
 // advancing. On a full disk, the segments that await upload may use an eighth of the reserved disk
 // space, but must leave a quarter of the reserve free for compactions. waiting is the current size
 // of those segments in bytes.
-func spoolAllowance(space storage.SpaceStats, waiting int64) int64 {
+func availableSpoolBytes(space storage.SpaceStats, waiting int64) int64 {
 	if !space.Full {
 		return math.MaxInt64
 	}
-	return min(int64(space.Reserve/8)-waiting, int64(space.Free)-int64(space.Reserve/4))
+	return min(int64(space.ReserveBytes/8)-waiting, int64(space.FreeBytes)-int64(space.ReserveBytes/4))
 }
 
 // takenOverProcesses returns the ended processes whose writes this node archives.
@@ -148,7 +148,7 @@ func (a *Archiver) takenOverProcesses() (out []uint64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, c := range a.takeovers {
-		out = append(out, c.process)
+		out = append(out, c.processID)
 	}
 	return out
 }
@@ -160,9 +160,9 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 	for process, e := range a.ledger.endedProcesses { // this node must also archive their writes
 		a.requestTakeover(process, e.archivedUntil)
 	}
-	var todo []takeover
+	var todo []processTakeover
 	for process, from := range a.takeoverRequests {
-		todo = append(todo, takeover{process, from, a.spooledUntil})
+		todo = append(todo, processTakeover{process, from, a.spooledUntil})
 	}
 	clear(a.takeoverRequests)
 	a.mu.Unlock()
@@ -177,7 +177,7 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 			c.until = c.until.Next()
 		}
 		a.mu.Lock()
-		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o takeover) bool { return o.process == c.process }), c)
+		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o processTakeover) bool { return o.processID == c.processID }), c)
 		a.takeovers = a.takeovers[max(0, len(a.takeovers)-maxTakenOverProcesses):]
 		a.mu.Unlock()
 	}
@@ -188,7 +188,7 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 // that it received from the process after the given time. It does nothing if an existing takeover
 // covers that period. The caller holds mu.
 func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
-	if slices.ContainsFunc(a.takeovers, func(c takeover) bool { return c.process == process && c.from <= from }) {
+	if slices.ContainsFunc(a.takeovers, func(c processTakeover) bool { return c.processID == process && c.from <= from }) {
 		return
 	}
 	if current, ok := a.takeoverRequests[process]; !ok || from < current {
@@ -200,10 +200,10 @@ func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 // c.from. It reads them from the finished log segments that this node still retains. Those segments
 // may not reach back to c.from. In that case, the function also extends the open segment back to
 // c.from to pick up the older writes, and returns widened = true.
-func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened bool, err error) {
-	segments := a.o.Store.SegmentLog().FinishedSegments()
-	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].From > c.from); widened {
-		a.o.Store.SegmentLog().ExtendBackTo(c.from)
+func (a *Archiver) takeOverProcess(ctx context.Context, c processTakeover) (widened bool, err error) {
+	segments := a.opts.Store.SegmentLog().FinishedSegments()
+	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].Start > c.from); widened {
+		a.opts.Store.SegmentLog().ExtendBackTo(c.from)
 	}
 	for _, segment := range segments {
 		// Skip a segment that needs a database scan, because the scan already includes the changes
@@ -211,8 +211,8 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened boo
 		if segment.End <= c.from || segment.NeedsScan() {
 			continue
 		}
-		if _, err := a.spoolSegment(ctx, segment, c.process,
-			func(process uint64) bool { return process == c.process }); err != nil {
+		if _, err := a.spoolSegment(ctx, segment, c.processID,
+			func(process uint64) bool { return process == c.processID }); err != nil {
 			return widened, err
 		}
 	}
@@ -223,7 +223,7 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c takeover) (widened boo
 // failed peer's writes. Those are the segments that end at or before the archive frontier. It also
 // closes the oldest spooled segments in excess of maxRetainedSegments.
 func (a *Archiver) releaseSegments(frontier causal.HLC) (err error) {
-	segments := a.o.Store.SegmentLog().FinishedSegments()
+	segments := a.opts.Store.SegmentLog().FinishedSegments()
 	for i, segment := range segments {
 		if segment.End <= a.spooledUntil && (segment.End <= frontier || len(segments)-i > maxRetainedSegments) {
 			err = errors.Join(err, segment.Close())

@@ -10,42 +10,42 @@ import (
 
 // Service holds the backup components of one node. Run owns their goroutines.
 type Service struct {
-	Archiver *Archiver // records this node's changes and tracks archiving progress
-	Uploader *Uploader // writes objects to the archive
-	Planner  *Planner  // plans restores and undos
-	Feed     *Feed     // serves change feeds
-	Monitor  *Monitor  // reports the backup status
-	Drills   *Drills   // stores the reports of rehearsed restores and failovers
+	Archiver *Archiver   // records this node's changes and tracks archiving progress
+	Uploader *Uploader   // writes objects to the archive
+	Planner  *Planner    // plans restores and undos
+	Feed     *ChangeFeed // serves change feeds
+	Monitor  *Monitor    // reports the backup status
+	Drills   *Drills     // stores the reports of rehearsed restores and failovers
 
 	fullBackups  *fullBackupRunner
 	restorer     *restorer
-	accessCopier *accessCopier // archives the users and permissions
+	authArchiver *authArchiver // archives the users and permissions
 }
 
 // New returns an idle Service. The caller must call Archiver.Start and then Run.
 func New(options Options) *Service {
 	o := &options
-	conn, peers, restores := &archiveConn{o: o}, newPeerReports(), newRestoreTable()
-	uploader := &Uploader{o: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
+	conn, peers, restores := &archiveConn{opts: o}, newPeerReports(), newRestoreTable()
+	uploader := &Uploader{opts: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
 	archiver := newArchiver(o, conn, uploader, peers, restores)
 	throttle := &restoreThrottle{budget: o.Budget, replicas: o.Replicas}
-	full := &fullBackupRunner{o: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
-	drills := &Drills{o: o, conn: conn}
+	full := &fullBackupRunner{opts: o, archiver: archiver, uploader: uploader, restoreThrottle: throttle}
+	drills := &Drills{opts: o, conn: conn}
 	return &Service{
 		Archiver: archiver,
 		Uploader: uploader,
-		Planner:  &Planner{o: o, conn: conn, archiver: archiver},
-		Feed:     &Feed{o: o, conn: conn, archiver: archiver, spoolReadSem: make(chan struct{}, maxSpoolReaders)},
+		Planner:  &Planner{opts: o, conn: conn, archiver: archiver},
+		Feed:     &ChangeFeed{opts: o, conn: conn, archiver: archiver, spoolReadSem: make(chan struct{}, maxSpoolReaders)},
 		Monitor: &Monitor{
-			o: o, conn: conn, peers: peers, restores: restores, archiver: archiver, fullBackups: full, drills: drills,
+			opts: o, conn: conn, peers: peers, restores: restores, archiver: archiver, fullBackups: full, drills: drills,
 			checkCh: make(chan struct{}, 1),
 		},
 		Drills:      drills,
 		fullBackups: full,
 		restorer: &restorer{
-			o: o, conn: conn, peers: peers, restores: restores, fullBackups: full, throttle: throttle,
+			opts: o, conn: conn, peers: peers, restores: restores, fullBackups: full, throttle: throttle,
 		},
-		accessCopier: &accessCopier{o: o, conn: conn, archiver: archiver},
+		authArchiver: &authArchiver{opts: o, conn: conn, archiver: archiver},
 	}
 }
 
@@ -56,7 +56,7 @@ func (s *Service) Run(ctx context.Context) {
 	a := s.Archiver
 	for _, loop := range []func(context.Context){
 		a.uploadLoop, a.packLoop, a.reportLoop, a.uploadOnMetadataChangeLoop,
-		s.fullBackups.run, s.restorer.run, s.Drills.run, s.Monitor.checkLoop, s.accessCopier.run,
+		s.fullBackups.run, s.restorer.run, s.Drills.run, s.Monitor.checkLoop, s.authArchiver.run,
 	} {
 		running.Go(func() { loop(ctx) })
 	}

@@ -49,10 +49,10 @@ const (
 	readAheadBytes = 256 << 10
 )
 
-// problemViaProxy is the key in Archiver.problems for a node that can upload only through another
+// problemNoDirectUpload is the key in Archiver.problems for a node that can upload only through another
 // member (a proxy). A node reports only its alphabetically first problem (see firstProblem), so
 // this text must sort after those of the more serious problems, which prevent archiving.
-const problemViaProxy = "this node cannot upload to the archive directly"
+const problemNoDirectUpload = "this node cannot upload to the archive directly"
 
 // errStalled is the error of a direct upload that was still running when an upload through a proxy
 // succeeded.
@@ -77,7 +77,7 @@ func (o plaintextObject) blockBytes() (total int64) {
 // Uploader writes objects to the archive, directly or through a proxy, and acts as a proxy for
 // other members. It is safe for concurrent use.
 type Uploader struct {
-	o     *Options
+	opts  *Options
 	conn  *archiveConn
 	peers *peerReports
 
@@ -129,22 +129,22 @@ func (u *Uploader) putLog(ctx context.Context, o plaintextObject) hedgeResult {
 	r := &u.routing
 	h := requestHedger{stallTimeout: r.stallTimeout()}
 	r.withLock(func() {
-		if u.o.Now().Sub(r.hedgeIneffectiveAt) >= logHedgeCooldown {
+		if u.opts.Now().Sub(r.hedgeIneffectiveAt) >= logHedgeCooldown {
 			h.hedgeDelay = logHedgeDelay
 		}
 	})
 	result := u.putHedged(ctx, objectUpload{uploader: u, object: o, isLog: true}, h)
-	direct := result.err == nil && result.winningRoute == u.o.Self
+	direct := result.err == nil && result.winningRoute == u.opts.Self
 	r.withLock(func() {
 		r.directUploadHealthy, r.latency = direct, cmp.Or(result.duration, r.latency)
 		if h.hedgeDelay > 0 && result.duration > h.hedgeDelay {
-			r.hedgeIneffectiveAt = u.o.Now()
+			r.hedgeIneffectiveAt = u.opts.Now()
 		}
 		switch {
 		case direct:
 			r.directStalledAt = time.Time{}
 		case errors.Is(result.directErr, errStalled):
-			r.directStalledAt = u.o.Now()
+			r.directStalledAt = u.opts.Now()
 		}
 	})
 	return result
@@ -167,12 +167,12 @@ func (u *Uploader) putHedged(ctx context.Context, upload objectUpload, h request
 	if h.stallTimeout < bulkStallTimeout {
 		ctx = store.WithFailFast(ctx)
 	}
-	h.self = u.o.Self
+	h.self = u.opts.Self
 	result := h.run(ctx, upload)
 	if errors.Is(result.directErr, errStalled) {
 		u.conn.countFailure(result.directErr)
 	}
-	if result.err == nil && result.winningRoute != u.o.Self {
+	if result.err == nil && result.winningRoute != u.opts.Self {
 		u.routing.withLock(func() { u.routing.lastProxy, u.routing.skipLastProxy = result.winningRoute, false })
 	}
 	return result
@@ -190,11 +190,11 @@ func (up objectUpload) routes() []ring.NodeID { return up.uploader.routes() }
 func (up objectUpload) attempt(ctx context.Context, via ring.NodeID, progressed chan struct{}) error {
 	u, o := up.uploader, up.object
 	o.blocks = progressReader{o.blocks, progressed}
-	if via == u.o.Self {
+	if via == u.opts.Self {
 		return u.putDirect(ctx, o)
 	}
 	u.routing.withLock(func() { u.routing.lastProxy, u.routing.skipLastProxy = via, true })
-	return u.putVia(ctx, via, o)
+	return u.putViaProxy(ctx, via, o)
 }
 
 // onStall stops this node from uploading for its peers if its own log upload has stalled.
@@ -211,13 +211,13 @@ func (u *Uploader) routes() []ring.NodeID {
 	defer r.mu.Unlock()
 	if r.lastProxy.IsZero() {
 		// Start the search at this node's own ID, so that different nodes prefer different proxies.
-		r.lastProxy = u.o.Self
+		r.lastProxy = u.opts.Self
 	}
 	at, found := slices.BinarySearchFunc(candidates, r.lastProxy, ring.NodeID.Compare)
 	if found && r.skipLastProxy {
 		at++
 	}
-	return orderRoutes(u.o.Self, candidates, at, u.o.Now().Sub(r.directStalledAt) < directRetryInterval)
+	return orderRoutes(u.opts.Self, candidates, at, u.opts.Now().Sub(r.directStalledAt) < directRetryInterval)
 }
 
 // orderRoutes returns the nodes through which to try an upload: self and up to maxProxies
@@ -234,12 +234,12 @@ func orderRoutes(self ring.NodeID, candidates []ring.NodeID, at int, stalled boo
 // proxies returns the peers that can upload on this node's behalf, sorted by ID. They are the live
 // members that report no archiving problem.
 func (u *Uploader) proxies() (ids []ring.NodeID) {
-	snap := u.o.State.Snapshot()
+	snap := u.opts.Metadata.Snapshot()
 	if !snap.MembersSupport(metadata.FeatureCheckedRestore) {
 		return nil
 	}
 	for _, m := range snap.Members() {
-		if m.ID != u.o.Self && u.o.Members.Responsive(m.ID) && u.peers.report(m.ID).GetProblem() == "" {
+		if m.ID != u.opts.Self && u.opts.Members.Responsive(m.ID) && u.peers.report(m.ID).GetProblem() == "" {
 			ids = append(ids, m.ID)
 		}
 	}
@@ -251,7 +251,7 @@ func (u *Uploader) checkCanUpload(ctx context.Context) error {
 	if len(u.proxies()) > 0 {
 		return nil
 	}
-	return u.conn.check(ctx)
+	return u.conn.checkCanOpen(ctx)
 }
 
 // putDirect encrypts an object and writes it to this node's archive. It skips cluster metadata
@@ -261,7 +261,7 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 	if err != nil {
 		return err
 	}
-	st = st.Sub(ClusterFolder(u.o.State.Snapshot().ClusterID))
+	st = st.Sub(ClusterFolder(u.opts.Metadata.Snapshot().ClusterID))
 	if document, ok := archive.ParseMetadataName(o.name); ok {
 		if found, err := hasMetadata(ctx, st, key, document.Fingerprint); found || err != nil {
 			return err
@@ -271,7 +271,7 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 	seal := func() (sealed io.Reader, err error) {
 		total := o.blockBytes()
 		blocks := bufio.NewReaderSize(io.NewSectionReader(o.blocks, 0, total), int(min(total, readAheadBytes)))
-		sealed, size, err = key.Seal(o.name, u.o.Rand, o.header, archive.Blocks{Sizes: o.blockSizes, Bytes: blocks})
+		sealed, size, err = key.Seal(o.name, u.opts.Rand, o.header, archive.Blocks{Sizes: o.blockSizes, Data: blocks})
 		return sealed, err
 	}
 	sealed, err := seal()
@@ -288,12 +288,12 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 // progressReader signals the progressed channel after each read.
 type progressReader struct {
 	io.ReaderAt
-	progressed chan struct{}
+	progressCh chan struct{}
 }
 
 // ReadAt implements io.ReaderAt.
 func (w progressReader) ReadAt(p []byte, offset int64) (int, error) {
-	defer workers.Notify(w.progressed)
+	defer workers.Notify(w.progressCh)
 	return w.ReaderAt.ReadAt(p, offset)
 }
 

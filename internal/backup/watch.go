@@ -19,10 +19,10 @@ import (
 // member's reply stays in memory until the client has received it.
 const maxConcurrentPolls = 4
 
-// Feed serves change feeds to clients. It also lets the feeds on other members read this node's
+// ChangeFeed serves change feeds to clients. It also lets the feeds on other members read this node's
 // spool (its on-disk log segments). It is safe for concurrent use.
-type Feed struct {
-	o        *Options
+type ChangeFeed struct {
+	opts     *Options
 	conn     *archiveConn
 	archiver *Archiver
 
@@ -38,7 +38,7 @@ type Feed struct {
 // that frontier has therefore been emitted. The changes of an unresponsive or departed node are
 // read from the archive, which is also complete up to the frontier.
 type Watch struct {
-	feed *Feed
+	feed *ChangeFeed
 	itemFilter
 	emit       func([]*pb.RangeItem) error  // delivers changed items to the client
 	emitSem    chan struct{}                // held while emit runs
@@ -51,7 +51,7 @@ type Watch struct {
 
 // Watch returns a change feed that starts after the given time, which must be the last HLC
 // timestamp of a second. Calls to emit are serialized, and emit takes ownership of the items.
-func (f *Feed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([]*pb.RangeItem) error) *Watch {
+func (f *ChangeFeed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([]*pb.RangeItem) error) *Watch {
 	return &Watch{
 		feed: f, itemFilter: itemFilter{bucket, prefix}, emit: emit, emitSem: make(chan struct{}, 1), checkpoint: since,
 		sources: make(map[ring.NodeID]*watchSource), departureEpochs: make(map[ring.NodeID]uint64),
@@ -94,14 +94,14 @@ func (w *Watch) Checkpoint() causal.HLC { return w.checkpoint }
 // Poll emits the changes since the previous call. Any error ends the feed; it is either suitable
 // for clients or was returned by emit.
 func (w *Watch) Poll(ctx context.Context) error {
-	snap := w.feed.o.State.Snapshot()
-	if !snap.Archiving.On {
+	snap := w.feed.opts.Metadata.Snapshot()
+	if !snap.Archiving.Enabled {
 		return notArchivingError()
 	}
 	if w.checkpoint < snap.Archiving.LogStart { // backups were disabled and enabled again
-		return checkRetained(snap.Archiving, w.checkpoint, w.feed.o.Now())
+		return checkRetained(snap.Archiving, w.checkpoint, w.feed.opts.Now())
 	}
-	if err := w.feed.archiver.checkConnected(snap); err != nil {
+	if err := w.feed.archiver.checkNotPartitioned(snap); err != nil {
 		return err
 	}
 	w.addDepartedSources(snap)
@@ -117,7 +117,7 @@ func (w *Watch) Poll(ctx context.Context) error {
 	readers.SetLimit(maxConcurrentPolls)
 	for id, s := range w.sources {
 		readers.Go(func() error {
-			complete, err := w.read(ctx, id, s, members[id])
+			complete, err := w.emitNodeChanges(ctx, id, s, members[id])
 			if complete {
 				s.emittedUntil, s.drained = max(s.emittedUntil, frontier), !members[id]
 			} else {

@@ -34,7 +34,7 @@ func TestWatchReadsDepartedNodes(t *testing.T) {
 		"data lost long before":                 {history: epoch(4, committed, -time.Hour), lost: true, read: true},
 	} {
 		id := ring.NodeID{1}
-		w := new(Feed).Watch(1, nil, causal.NewHLC(since.UnixMilli(), 0), nil)
+		w := new(ChangeFeed).Watch(1, nil, causal.NewHLC(since.UnixMilli(), 0), nil)
 		snap := &metadata.Snapshot{
 			History: c.history, Departed: map[ring.NodeID]metadata.Departure{id: {Epoch: 4,
 				HandedOffOrDead: true, DataLost: c.lost}},

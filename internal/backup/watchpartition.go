@@ -16,35 +16,35 @@ import (
 // still reach the member. In both cases the watch would omit new writes for as long as the network
 // partition lasts, so this node refuses to serve watches.
 
-// checkConnected returns a NOT_READY error, which sends clients to another node, if a network
+// checkNotPartitioned returns a NOT_READY error, which sends clients to another node, if a network
 // partition may hide writes from this node.
-func (a *Archiver) checkConnected(snap *metadata.Snapshot) error {
+func (a *Archiver) checkNotPartitioned(snap *metadata.Snapshot) error {
 	var members []ring.NodeID
 	for _, m := range snap.Epoch.Base.Members() {
 		if !snap.Departed[m.ID].HandedOffOrDead {
 			members = append(members, m.ID)
 		}
 	}
-	now := a.o.Now()
+	now := a.opts.Now()
 	a.mu.Lock()
-	reachable := a.ledger.countReachable(members, a.o.Members.Responsive, now)
-	hidden, via, partial := a.ledger.findPartialPartition(a.peers.all(), a.o.Members.Responsive, now)
+	reachable := a.ledger.countReachable(members, a.opts.Members.Responsive, now)
+	hidden, via, partial := a.ledger.findPartialPartition(a.peers.all(), a.opts.Members.Responsive, now)
 	a.mu.Unlock()
 	switch {
 	case 2*reachable <= len(members):
 		return rpcerr.NotReady("node %s can reach only %d of %d members, so its change feed could miss writes; "+
-			"use another node", a.o.Config.Name, reachable, len(members))
+			"use another node", a.opts.Config.NodeName, reachable, len(members))
 	case partial:
 		return rpcerr.NotReady("node %s cannot reach node %s (which is reachable from node %s), so the change feed "+
-			"could miss writes; use another node", a.o.Config.Name, a.o.Members.Name(hidden), a.o.Members.Name(via))
+			"could miss writes; use another node", a.opts.Config.NodeName, a.opts.Members.Name(hidden), a.opts.Members.Name(via))
 	}
 	return nil
 }
 
-// countReachable counts the members, this node included, that have responded within silenceTimeout.
+// countReachable counts the members, this node included, that have responded within archiveFallbackDelay.
 func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.NodeID) bool, now time.Time) (n int) {
 	for _, id := range members {
-		if m := l.members[id]; m == nil || alive(id) || now.Sub(m.lastSeen) < silenceTimeout {
+		if m := l.members[id]; m == nil || alive(id) || now.Sub(m.lastSeen) < archiveFallbackDelay {
 			n++
 		}
 	}
@@ -61,30 +61,30 @@ func (l *progressLedger) findPartialPartition(
 		// If a member is really down, all nodes drop it from their log headers at about the same
 		// time. The exception is a peer that started recently: it waits failureGracePeriod for the
 		// member's first report, and lists the member meanwhile. Ignore such a peer.
-		if s.at.Sub(l.members[s.reporter].firstReportAt) <= failureGracePeriod+silenceTimeout {
+		if s.at.Sub(l.members[s.reporter].firstReportAt) <= failureGracePeriod+archiveFallbackDelay {
 			continue
 		}
 		m := l.members[s.node]
 		since, stopped := l.stoppedWaitingAt(m)
-		if stopped && !alive(s.node) && now.Sub(m.lastSeen) >= failureGracePeriod && s.at.Sub(since) > silenceTimeout {
+		if stopped && !alive(s.node) && now.Sub(m.lastSeen) >= failureGracePeriod && s.at.Sub(since) > archiveFallbackDelay {
 			return s.node, s.reporter, true
 		}
 	}
 	for process, e := range l.endedProcesses {
 		m := l.members[e.node]
-		if e.takeoverDone || m == nil || m.process != process || alive(e.node) ||
+		if e.takeoverDone || m == nil || m.processID != process || alive(e.node) ||
 			now.Sub(m.lastSeen) < failureGracePeriod {
 			continue
 		}
 		same := func(p *pb.EndedProcess) bool { return p.GetProcess() == process }
 		for id, peer := range l.members {
 			r := reports[id]
-			if r == nil || !alive(id) || slices.Contains(peer.takenOver, process) {
+			if r == nil || !alive(id) || slices.Contains(peer.takenOverProcesses, process) {
 				continue
 			}
 			// A peer that has just started needs time to learn that the process has ended and to
 			// archive its writes.
-			if now.Sub(peer.firstReportAt) > silenceTimeout && !slices.ContainsFunc(r.GetEnded(), same) {
+			if now.Sub(peer.firstReportAt) > archiveFallbackDelay && !slices.ContainsFunc(r.GetEnded(), same) {
 				return e.node, id, true
 			}
 		}
@@ -95,10 +95,10 @@ func (l *progressLedger) findPartialPartition(
 // stoppedWaitingAt returns when this node stopped waiting for a failed member's writes to be
 // archived (see frontierWaitsFor). stopped is false if this node is still waiting.
 func (l *progressLedger) stoppedWaitingAt(m *memberProgress) (at time.Time, stopped bool) {
-	if e := l.endedProcesses[m.process]; e != nil {
+	if e := l.endedProcesses[m.processID]; e != nil {
 		return e.takeoverDoneAt, e.takeoverDone
 	}
-	return m.lastSeen.Add(failureGracePeriod), m.process == 0
+	return m.lastSeen.Add(failureGracePeriod), m.processID == 0
 }
 
 // peerSighting records that a peer's log header still lists a member that this node considers

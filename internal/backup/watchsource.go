@@ -21,9 +21,9 @@ import (
 const (
 	// pollTimeout is the deadline of one ReadChanges request.
 	pollTimeout = 2 * time.Second
-	// silenceTimeout is how long a member must be silent before its changes are read from the
+	// archiveFallbackDelay is how long a member must be silent before its changes are read from the
 	// archive.
-	silenceTimeout = 5 * time.Second
+	archiveFallbackDelay = 5 * time.Second
 	// maxSourceFailureDuration is how long a watch keeps retrying when it cannot read a node's
 	// changes. After this long without progress, the watch fails.
 	maxSourceFailureDuration = 30 * time.Second
@@ -32,11 +32,11 @@ const (
 // watchSource is the read position and health of one node in a change feed.
 type watchSource struct {
 	emittedUntil causal.HLC        // all changes up to this time have been emitted
-	next         *pb.SpoolPosition // the next position to read in the node's spool
+	nextPosition *pb.SpoolPosition // the next position to read in the node's spool
 	// spoolHasGap is set if the node deleted log segments from its disk before the watch read them.
 	spoolHasGap bool
-	// silentSince is when the node stopped responding, or zero if it answered the last request.
-	silentSince time.Time
+	// unresponsiveSince is when the node stopped responding, or zero if it answered the last request.
+	unresponsiveSince time.Time
 	// archivedAtLastRead avoids rereading the archive for an unresponsive node that has archived
 	// nothing new. It holds the node's reported archiving progress as of the watch's last archive
 	// read. It is reset to nil when the node responds.
@@ -59,35 +59,35 @@ func (s *watchSource) recordFailure(now time.Time) (stalled bool) {
 // emitError wraps an error from emit, to distinguish it from a read error.
 type emitError struct{ error }
 
-// read emits the new changes of one node. The member flag is false if the node has left the
+// emitNodeChanges emits the new changes of one node. The member flag is false if the node has left the
 // cluster. The result is true if all of the node's changes up to the archive frontier have been
 // emitted.
-func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member bool) (complete bool, err error) {
-	responded := member && (id == w.feed.o.Self || w.feed.o.Members.Responsive(id))
+func (w *Watch) emitNodeChanges(ctx context.Context, id ring.NodeID, s *watchSource, member bool) (complete bool, err error) {
+	responded := member && (id == w.feed.opts.Self || w.feed.opts.Members.Responsive(id))
 	if responded {
 		err := w.readSpool(ctx, id, s)
 		if emitErr, ok := errors.AsType[emitError](err); ok {
 			return false, emitErr.error
 		}
 		if errors.Is(err, context.DeadlineExceeded) {
-			if s.recordFailure(w.feed.o.Now()) {
+			if s.recordFailure(w.feed.opts.Now()) {
 				return false, w.timeoutError(id)
 			}
 			return false, nil // the node is alive but busy; reading the archive would add load
 		}
 		responded = err == nil
 	}
-	now := w.feed.o.Now()
+	now := w.feed.opts.Now()
 	reported := w.feed.archiver.reportedArchivedUntil(id)
 	switch {
 	case responded:
-		if s.silentSince, s.archivedAtLastRead = (time.Time{}), nil; !s.spoolHasGap {
+		if s.unresponsiveSince, s.archivedAtLastRead = (time.Time{}), nil; !s.spoolHasGap {
 			return true, nil
 		}
-	case member && s.silentSince.IsZero():
-		s.silentSince = now
+	case member && s.unresponsiveSince.IsZero():
+		s.unresponsiveSince = now
 		return false, nil
-	case now.Sub(s.silentSince) < silenceTimeout:
+	case now.Sub(s.unresponsiveSince) < archiveFallbackDelay:
 		return false, nil
 	case member && s.archivedAtLastRead != nil && reported <= *s.archivedAtLastRead:
 		s.failingSince = time.Time{}
@@ -106,11 +106,11 @@ func (w *Watch) read(ctx context.Context, id ring.NodeID, s *watchSource, member
 func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchSource) (complete bool, err error) {
 	err = w.readArchive(ctx, id, s)
 	switch {
-	case errors.Is(err, errArchiveUnreadable) && (s.spoolHasGap || s.recordFailure(w.feed.o.Now())):
+	case errors.Is(err, errArchiveUnreadable) && (s.spoolHasGap || s.recordFailure(w.feed.opts.Now())):
 		return false, &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_ARCHIVE, Message: err.Error()}
 	case errors.Is(err, errArchiveUnreadable):
-		w.feed.o.Log.Debug("change feed is waiting for the archive", "error", err)
-		s.silentSince = w.feed.o.Now() // retry after silenceTimeout
+		w.feed.opts.Log.Debug("change feed is waiting for the archive", "error", err)
+		s.unresponsiveSince = w.feed.opts.Now() // retry after archiveFallbackDelay
 		return false, nil
 	}
 	return err == nil, err
@@ -122,7 +122,7 @@ func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchS
 func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) error {
 	for end := uint64(0); ; {
 		reply, err := w.requestChanges(ctx, id, &pb.ReadChanges{
-			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.emittedUntil), Next: s.next,
+			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.emittedUntil), Next: s.nextPosition,
 		})
 		if err != nil {
 			return err
@@ -130,12 +130,12 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) e
 		if err := w.emitItems(ctx, reply.GetItems()); err != nil {
 			return err
 		}
-		s.next, s.spoolHasGap = reply.GetNext(), s.spoolHasGap || reply.GetMissing()
+		s.nextPosition, s.spoolHasGap = reply.GetNext(), s.spoolHasGap || reply.GetMissing()
 		s.failingSince = time.Time{}
 		if end == 0 {
 			end = reply.GetEnd()
 		}
-		if !reply.GetMore() || s.next.GetFile() >= end {
+		if !reply.GetMore() || s.nextPosition.GetFile() >= end {
 			return nil
 		}
 	}
@@ -146,12 +146,12 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) e
 func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.ReadChanges) (*pb.ReadChangesReply, error) {
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	if id == w.feed.o.Self {
+	if id == w.feed.opts.Self {
 		return w.feed.ReadChanges(ctx, req)
 	}
-	reply, err := w.feed.o.Peers.CallBulk(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_ReadChanges{ReadChanges: req}})
+	reply, err := w.feed.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_ReadChanges{ReadChanges: req}})
 	if err == nil && reply.GetReadChanges().GetNext() == nil {
-		err = rpcerr.MalformedReply(w.feed.o.Members.Name(id), "changes")
+		err = rpcerr.MalformedReply(w.feed.opts.Members.Name(id), "changes")
 	}
 	return reply.GetReadChanges(), err
 }
@@ -174,8 +174,8 @@ func (w *Watch) emitItems(ctx context.Context, items []*pb.RangeItem) error {
 
 // readArchive emits a node's changes from the archive.
 func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource) error {
-	snap := w.feed.o.State.Snapshot()
-	if err := checkRetained(snap.Archiving, s.emittedUntil, w.feed.o.Now()); err != nil {
+	snap := w.feed.opts.Metadata.Snapshot()
+	if err := checkRetained(snap.Archiving, s.emittedUntil, w.feed.opts.Now()); err != nil {
 		return err
 	}
 	st, key, err := w.feed.conn.open(ctx)
@@ -222,7 +222,7 @@ func (w *Watch) wrapArchiveError(id ring.NodeID, err error) error {
 		return nil
 	}
 	return fmt.Errorf("%w, which is needed because node %s cannot provide the changes directly: %w",
-		errArchiveUnreadable, w.feed.o.Members.Name(id), err)
+		errArchiveUnreadable, w.feed.opts.Members.Name(id), err)
 }
 
 // timeoutError is the error for a live member that returns no changes in time. Clients try a few
@@ -230,5 +230,5 @@ func (w *Watch) wrapArchiveError(id ring.NodeID, err error) error {
 func (w *Watch) timeoutError(id ring.NodeID) error {
 	return &rpcerr.Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_QUORUM_UNAVAILABLE,
 		Message: fmt.Sprintf("change feed requests to node %s have been timing out for %v",
-			w.feed.o.Members.Name(id), maxSourceFailureDuration)}
+			w.feed.opts.Members.Name(id), maxSourceFailureDuration)}
 }

@@ -45,15 +45,15 @@ func serviceWithoutArchive(t *testing.T, now *time.Time) *Service {
 	}
 	t.Cleanup(func() { _ = store.Close() })
 	manager, err := metadata.New(metadata.Options{
-		ID: id(1), Cluster: "test", ExpectedMembers: 1, IsBootstrapNode: true, Store: store, Rand: rand.Reader,
-		Clock: metadatatest.Clock{}, Peers: metadatatest.Offline{},
+		ID: testNodeID(1), Cluster: "test", ExpectedMembers: 1, IsBootstrapNode: true, Store: store, Rand: rand.Reader,
+		Clock: metadatatest.Clock{}, Peers: metadatatest.OfflinePeers{},
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { manager.Close() })
 	return New(Options{
-		Self: id(1), Store: store, State: manager, Log: slog.New(slog.DiscardHandler), Members: liveMembers{},
+		Self: testNodeID(1), Store: store, Metadata: manager, Log: slog.New(slog.DiscardHandler), Members: liveMembers{},
 		Now: func() time.Time { return *now },
 	})
 }
@@ -82,7 +82,7 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 			start := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 			now, calls := start, 0
 			feed := serviceWithoutArchive(t, &now).Feed
-			feed.o.Peers = peersFunc(func(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
+			feed.opts.Peers = peersFunc(func(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
 				calls++
 				if err := c.fails(calls); err != nil {
 					return nil, err
@@ -94,8 +94,8 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 			w := feed.Watch(1, nil, s.emittedUntil, nil)
 			var err error
 			for ; err == nil && now.Sub(start) < 2*time.Minute; now = now.Add(time.Second) {
-				var whole bool
-				if whole, err = w.read(t.Context(), id(2), s, !c.departed); whole {
+				var caughtUp bool
+				if caughtUp, err = w.emitNodeChanges(t.Context(), testNodeID(2), s, !c.departed); caughtUp {
 					t.Fatal("the source counts as fully read")
 				}
 			}
@@ -114,13 +114,13 @@ func TestWatchEndsWhenASourceKeepsFailing(t *testing.T) {
 
 // If a watch cannot read the local node's spool, it falls back to the archive whenever that node
 // has archived more changes, as it does for other members.
-func TestWatchFollowsItsOwnNodeInTheArchive(t *testing.T) {
+func TestWatchReadsLocalChangesFromArchive(t *testing.T) {
 	now := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 	feed := serviceWithoutArchive(t, &now).Feed // it has no spool either
 	read := archive.BoundaryBefore(now.Add(-time.Minute))
 	feed.archiver.ledger.archivedUntil = archive.BoundaryBefore(now)
-	s := &watchSource{emittedUntil: read, silentSince: now.Add(-silenceTimeout), archivedAtLastRead: &read}
-	if whole, _ := feed.Watch(1, nil, read, nil).read(t.Context(), feed.o.Self, s, true); whole {
+	s := &watchSource{emittedUntil: read, unresponsiveSince: now.Add(-archiveFallbackDelay), archivedAtLastRead: &read}
+	if caughtUp, _ := feed.Watch(1, nil, read, nil).emitNodeChanges(t.Context(), feed.opts.Self, s, true); caughtUp {
 		t.Error("the source counts as fully read, although it has unread changes")
 	}
 }

@@ -23,16 +23,16 @@ const watchRetention = 24 * time.Hour
 // HLC timestamp of a second). The feed delivers the changes after that boundary. If from is zero,
 // the start is the current time minus lookback, but not before backups were enabled. Errors are
 // suitable for clients.
-func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
+func (f *ChangeFeed) ResolveWatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
 	for {
-		snap := f.o.State.Snapshot()
-		now := f.o.Clock.Peek()
-		since, err := resolveWatchStart(snap.Archiving, from, now, f.o.Clock.MaxOffset(), lookback)
+		snap := f.opts.Metadata.Snapshot()
+		now := f.opts.Clock.Peek()
+		since, err := resolveWatchStart(snap.Archiving, from, now, f.opts.Clock.MaxOffset(), lookback)
 		if err != nil {
 			return 0, err
 		}
 		if since != 0 {
-			return since, f.archiver.checkConnected(snap)
+			return since, f.archiver.checkNotPartitioned(snap)
 		}
 		// Backups were enabled in the current second; wait for it to end.
 		if !workers.Sleep(ctx, now.Boundary().Next().Time().Add(time.Second).Sub(now.Time())) {
@@ -45,12 +45,12 @@ func (f *Feed) ResolveWatchStart(ctx context.Context, from time.Time, lookback t
 // zero and backups were enabled within the current second. offset is the maximum clock offset
 // between nodes.
 func resolveWatchStart(
-	archiving metadata.Archiving, from time.Time, now causal.HLC, offset, lookback time.Duration,
+	archiving metadata.ArchivingState, from time.Time, now causal.HLC, offset, lookback time.Duration,
 ) (causal.HLC, error) {
-	first := boundaryAfter(archiving.LogStart.Millis()) // the log is complete after this boundary
+	first := segmentBoundaryAfter(archiving.LogStart.Millis()) // the log is complete after this boundary
 	last := now.Boundary()
 	switch {
-	case !archiving.On:
+	case !archiving.Enabled:
 		return 0, notArchivingError()
 	case from.IsZero() && last < first:
 		return 0, nil
@@ -71,7 +71,7 @@ func notArchivingError() error {
 }
 
 // checkRetained returns an error if the changes after the given time are no longer retained.
-func checkRetained(archiving metadata.Archiving, since causal.HLC, now time.Time) error {
+func checkRetained(archiving metadata.ArchivingState, since causal.HLC, now time.Time) error {
 	first, oldest := archiving.LogStart.Time(), now.Add(-watchRetention)
 	if since >= archiving.LogStart && !since.Next().Time().Before(oldest) {
 		return nil

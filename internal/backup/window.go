@@ -14,11 +14,11 @@ import (
 )
 
 const (
-	// windowArchiveTimeout is how long OpenUndoWindow waits until all writes of the period to undo
+	// undoArchiveWaitTimeout is how long OpenUndoWindow waits until all writes of the period to undo
 	// are archived.
-	windowArchiveTimeout = 30 * time.Second
-	// windowPollInterval is how often OpenUndoWindow checks the archive's progress while it waits.
-	windowPollInterval = 100 * time.Millisecond
+	undoArchiveWaitTimeout = 30 * time.Second
+	// undoArchivePollInterval is how often OpenUndoWindow checks the archive's progress while it waits.
+	undoArchivePollInterval = 100 * time.Millisecond
 )
 
 // UndoDir is the directory, within the data directory, for the temporary files of undo tasks.
@@ -30,14 +30,14 @@ type UndoWindow struct {
 	// The period to revert is (From, To]. From is a segment boundary, the last HLC timestamp of a
 	// second.
 	From, To causal.HLC
-	// Start is the bucket at From. End is the bucket at the first segment boundary at or after To.
-	Start, End *history.Cut
-	// During holds the writes between Start and End, and AfterEnd has the archived writes after
+	// StateAtStart is the bucket at From. End is the bucket at the first segment boundary at or after To.
+	StateAtStart, StateAtEnd *history.Cut
+	// WritesDuring holds the writes between Start and End, and WritesAfter has the archived writes after
 	// End.
-	During, AfterEnd *history.Cut
-	// Records holds the transaction records written between Start and End. It is nil unless the
+	WritesDuring, WritesAfter *history.Cut
+	// TxnRecords holds the transaction records written between Start and End. It is nil unless the
 	// bucket is linearizable and the cluster has used transactions.
-	Records *history.Cut
+	TxnRecords *history.Cut
 
 	cancel context.CancelFunc // aborts the archive reads of all the cuts above
 }
@@ -50,14 +50,14 @@ func (w *UndoWindow) Close() { w.cancel() }
 // is archived. It then checks that the archive has an exact and complete record of the bucket since
 // the start of the period. The window remains usable after ctx is done.
 func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from, to causal.HLC) (*UndoWindow, error) {
-	archiving := pl.o.State.Snapshot().Archiving
+	archiving := pl.opts.Metadata.Snapshot().Archiving
 	switch {
-	case !archiving.On:
+	case !archiving.Enabled:
 		return nil, errors.New("backups are not enabled, so the archive has no record of the changes")
 	case archiving.LogStart >= from:
 		return nil, fmt.Errorf("the window must start after %s, when backups were enabled: %w",
 			archive.FormatBoundary(archiving.LogStart.Boundary()), history.ErrNotRestorable)
-	case b.Created > from:
+	case b.CreatedAt > from:
 		return nil, fmt.Errorf(
 			"bucket %q was created after the start of the window; "+
 				"to recover a dropped bucket, use starling restore: %w",
@@ -81,13 +81,13 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 // planWindowCuts waits for the undo's period to be archived, and then sets the archived views of
 // the bucket in w (Start, End and so on). archiveStart is when backups were enabled.
 func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
-	end := boundaryAfter(w.To.Millis())
+	end := segmentBoundaryAfter(w.To.Millis())
 	awaited := end
 	if b.Policy == causal.LastWriteWins || b.Policy == causal.AddWins {
 		// An undo reads the live item before reverting it, and that read can miss a recent write.
 		// Under these policies, the revert would then hide that write. Wait until the log reaches
-		// the current time, so that w.AfterEnd reveals such writes.
-		awaited = max(end, boundaryAfter(pl.o.Now().UnixMilli()))
+		// the current time, so that w.WritesAfter reveals such writes.
+		awaited = max(end, segmentBoundaryAfter(pl.opts.Now().UnixMilli()))
 	}
 	h, err := pl.awaitArchived(ctx, awaited)
 	if err != nil {
@@ -97,29 +97,29 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 		return err
 	}
 	bucket := history.Bucket{
-		ID: b.ID, Created: b.Created, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
+		ID: b.ID, Created: b.CreatedAt, RestoreStartedAt: b.RestoreStartedAt(), Linearizable: b.Policy == causal.Linear,
 	}
-	if w.Start, err = exactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
+	if w.StateAtStart, err = planExactCut(ctx, h, bucket, w.From, archiveStart); err != nil {
 		return err
 	}
-	if w.End, err = exactCut(ctx, h, bucket, end, archiveStart); err != nil {
+	if w.StateAtEnd, err = planExactCut(ctx, h, bucket, end, archiveStart); err != nil {
 		return err
 	}
-	if w.During, err = h.PlanLogOnlyCut(ctx, bucket, w.From, end); err != nil {
+	if w.WritesDuring, err = h.PlanLogOnlyCut(ctx, bucket, w.From, end); err != nil {
 		return err
 	}
-	if records, ok := pl.o.State.Snapshot().TransactionRecords(); ok && bucket.Linearizable {
-		if w.Records, err = h.PlanLogOnlyCut(ctx, history.Bucket{ID: records.ID}, w.From, end); err != nil {
+	if records, ok := pl.opts.Metadata.Snapshot().TxnRecordBucket(); ok && bucket.Linearizable {
+		if w.TxnRecords, err = h.PlanLogOnlyCut(ctx, history.Bucket{ID: records.ID}, w.From, end); err != nil {
 			return err
 		}
 	}
-	w.AfterEnd, err = h.PlanLogOnlyCut(ctx, bucket, end, h.Frontier)
+	w.WritesAfter, err = h.PlanLogOnlyCut(ctx, bucket, end, h.Frontier)
 	return err
 }
 
-// exactCut returns a view of the bucket's archived state at the given time. It fails if the archive
+// planExactCut returns a view of the bucket's archived state at the given time. It fails if the archive
 // can only approximate that state (see History.IsInexactAt).
-func exactCut(
+func planExactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.Cut, error) {
 	until, inexact, err := h.IsInexactAt(ctx, at)
@@ -153,7 +153,7 @@ func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.
 		if err != nil {
 			return err
 		}
-		archived, err := metadata.ReadArchived(document)
+		archived, err := metadata.DecodeArchivedDocument(document)
 		if err != nil || archived.RestoreEnded(b) {
 			return err
 		}
@@ -163,18 +163,18 @@ func checkNotRestoredSince(ctx context.Context, h *history.History, b *metadata.
 		b.Name, history.ErrNotRestorable)
 }
 
-// awaitArchived waits up to windowArchiveTimeout for all writes up to the given time to be
+// awaitArchived waits up to undoArchiveWaitTimeout for all writes up to the given time to be
 // archived. It then reads this cluster's archive, even if the wait timed out.
 func (pl *Planner) awaitArchived(ctx context.Context, at causal.HLC) (*history.History, error) {
 	st, key, err := pl.conn.open(ctx)
 	if err != nil {
 		return nil, err
 	}
-	for deadline := pl.o.Now().Add(windowArchiveTimeout); !pl.archiver.checkArchivedOrPromptUpload(at) &&
-		pl.o.Now().Before(deadline); {
-		if !workers.Sleep(ctx, windowPollInterval) {
+	for deadline := pl.opts.Now().Add(undoArchiveWaitTimeout); !pl.archiver.isArchivedOrTriggerUpload(at) &&
+		pl.opts.Now().Before(deadline); {
+		if !workers.Sleep(ctx, undoArchivePollInterval) {
 			return nil, ctx.Err()
 		}
 	}
-	return history.Read(ctx, st.Sub(ClusterFolder(pl.o.State.Snapshot().ClusterID)), key)
+	return history.Read(ctx, st.Sub(ClusterFolder(pl.opts.Metadata.Snapshot().ClusterID)), key)
 }

@@ -18,7 +18,7 @@ func BenchmarkRunner(b *testing.B) {
 	n := 0
 	r, err := NewRunner(Options{
 		Workload: Workloads()[0], Items: items, Values: NewValueGenerator(1024, 1), Workers: 1,
-		Do: func(context.Context, int, Op) error {
+		Execute: func(context.Context, int, Op) error {
 			if n++; n == b.N {
 				cancel()
 			}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func newItems(t *testing.T, n uint64, grouped bool) *KeySpace {
+func mustNewKeySpace(t *testing.T, n uint64, grouped bool) *KeySpace {
 	t.Helper()
 	items, err := NewKeySpace(n, grouped, 7)
 	if err != nil {
@@ -16,8 +16,8 @@ func newItems(t *testing.T, n uint64, grouped bool) *KeySpace {
 	return items
 }
 
-// counts samples a distribution and counts the hits of each item.
-func counts(t *testing.T, d Distribution, items *KeySpace, draws int) []int {
+// sampleHitCounts samples a distribution and counts the hits of each item.
+func sampleHitCounts(t *testing.T, d Distribution, items *KeySpace, draws int) []int {
 	t.Helper()
 	choose, rng := d.newChooser(items), rand.New(rand.NewPCG(3, 4))
 	out := make([]int, items.NumStored())
@@ -31,8 +31,8 @@ func counts(t *testing.T, d Distribution, items *KeySpace, draws int) []int {
 	return out
 }
 
-func TestUniform(t *testing.T) {
-	for item, n := range counts(t, Uniform, newItems(t, 100, false), 100_000) {
+func TestUniformDistribution(t *testing.T) {
+	for item, n := range sampleHitCounts(t, Uniform, mustNewKeySpace(t, 100, false), 100_000) {
 		if n < 800 || n > 1200 { // the standard deviation is 32
 			t.Errorf("item %d was drawn %d times, want about 1000", item, n)
 		}
@@ -41,33 +41,33 @@ func TestUniform(t *testing.T) {
 
 func TestZipfian(t *testing.T) {
 	const draws = 200_000
-	drawn := counts(t, Zipfian, newItems(t, 1000, false), draws)
-	hottest := slices.Index(drawn, slices.Max(drawn))
+	hits := sampleHitCounts(t, Zipfian, mustNewKeySpace(t, 1000, false), draws)
+	hottest := slices.Index(hits, slices.Max(hits))
 	// The most popular rank gets 1 in 26 accesses. Its item gets slightly more, because other ranks
 	// hash to that item too.
-	if share := float64(drawn[hottest]) / draws; share < 1/zipfRanksZeta() || share > 1.1/zipfRanksZeta() {
+	if share := float64(hits[hottest]) / draws; share < 1/zipfRanksZeta() || share > 1.1/zipfRanksZeta() {
 		t.Errorf("the most popular item got %.4f of the draws, want a little more than %.4f", share, 1/zipfRanksZeta())
 	}
 	if want := int(fnvHash(0) % 1000); hottest != want {
 		t.Errorf("the most popular item is %d, want %d", hottest, want)
 	}
-	if least := slices.Min(drawn); least == 0 {
+	if least := slices.Min(hits); least == 0 {
 		t.Error("an item was never chosen")
 	}
 }
 
-func TestLatest(t *testing.T) {
-	items := newItems(t, 500, false)
+func TestLatestFavorsNewestItems(t *testing.T) {
+	items := mustNewKeySpace(t, 500, false)
 	for range 500 {
 		items.ackInsert(items.allocateInsert())
 	}
-	drawn := counts(t, Latest, items, 100_000)
-	share := float64(drawn[999]) / 100_000
+	hits := sampleHitCounts(t, Latest, items, 100_000)
+	share := float64(hits[999]) / 100_000
 	if want := 1 / zeta(1000, zipfTheta); math.Abs(share/want-1) > 0.05 {
 		t.Errorf("the newest item got %.4f of the draws, want %.4f", share, want)
 	}
 	newer, older := 0, 0
-	for item, n := range drawn {
+	for item, n := range hits {
 		if item >= 900 {
 			newer += n
 		} else {
@@ -93,11 +93,11 @@ func TestParseDistribution(t *testing.T) {
 // TestInsertsInAnyOrder checks that an item counts as stored only once all earlier inserts are
 // acknowledged.
 func TestInsertsInAnyOrder(t *testing.T) {
-	items := newItems(t, 10, false)
+	items := mustNewKeySpace(t, 10, false)
 	a, b, c := items.allocateInsert(), items.allocateInsert(), items.allocateInsert()
-	for _, step := range []struct{ settle, stored uint64 }{{c, 10}, {a, 11}, {b, 13}} {
-		if items.ackInsert(step.settle); items.NumStored() != step.stored {
-			t.Errorf("after item %d: %d stored, want %d", step.settle, items.NumStored(), step.stored)
+	for _, step := range []struct{ ackedItem, stored uint64 }{{c, 10}, {a, 11}, {b, 13}} {
+		if items.ackInsert(step.ackedItem); items.NumStored() != step.stored {
+			t.Errorf("after item %d: %d stored, want %d", step.ackedItem, items.NumStored(), step.stored)
 		}
 	}
 	if len(items.ackedOutOfOrder) != 0 {
@@ -105,8 +105,8 @@ func TestInsertsInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestKeys(t *testing.T) {
-	flat, seen := newItems(t, 5000, false), map[string]bool{}
+func TestKeysAreDistinct(t *testing.T) {
+	flat, seen := mustNewKeySpace(t, 5000, false), map[string]bool{}
 	for i := range uint64(6000) {
 		k := flat.Key(i)
 		if len(k.Sort) != 0 || seen[string(k.Partition)] {
@@ -130,7 +130,7 @@ func TestKeys(t *testing.T) {
 }
 
 func TestGroupedKeys(t *testing.T) {
-	items := newItems(t, 5000, true)
+	items := mustNewKeySpace(t, 5000, true)
 	groups := map[string]int{}
 	for i := range uint64(5000) {
 		k := items.Key(i)

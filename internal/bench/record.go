@@ -51,7 +51,7 @@ func newRecorder(end time.Time) *recorder {
 
 // recordSuccess records a successful operation. intended is its scheduled start, and began is its
 // actual start. Latency is measured from the scheduled start.
-func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
+func (r *recorder) recordSuccess(k OpKind, intended, began, ended time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := &r.countersByKind[k]
@@ -63,7 +63,7 @@ func (r *recorder) recordSuccess(k Kind, intended, began, ended time.Time) {
 }
 
 // recordFailure records a failed operation. kind is the error's label from Options.ErrorKind.
-func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string) {
+func (r *recorder) recordFailure(k OpKind, intended, began time.Time, kind string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.countersByKind[k].errorCountsByKind[kind]++
@@ -73,20 +73,20 @@ func (r *recorder) recordFailure(k Kind, intended, began time.Time, kind string)
 // result summarizes the run. missed is the number of operations that were due but never started.
 // result must be called only after all recording has finished.
 func (r *recorder) result(elapsed time.Duration, missed uint64, interrupted bool) *Result {
-	out := &Result{Seconds: elapsed.Seconds(), NotStarted: missed, Interrupted: interrupted,
-		Lag: newLatency(r.startLag)}
+	out := &Result{Seconds: elapsed.Seconds(), NumNotStarted: missed, Interrupted: interrupted,
+		StartLag: newLatency(r.startLag)}
 	all := opCounters{latency: newHistogram(), errorCountsByKind: make(map[string]uint64)}
 	for k, t := range r.countersByKind {
 		if t.latency.TotalCount() == 0 && len(t.errorCountsByKind) == 0 {
 			continue
 		}
-		out.Kinds = append(out.Kinds, newOpStats(Kind(k).String(), t, elapsed))
+		out.ByKind = append(out.ByKind, newOpStats(OpKind(k).String(), t, elapsed))
 		all.latency.Merge(t.latency)
 		all.succeededBeforeEnd += t.succeededBeforeEnd
 		for kind, n := range t.errorCountsByKind {
 			all.errorCountsByKind[kind] += n
 		}
 	}
-	out.All = newOpStats("all", all, elapsed)
+	out.Total = newOpStats("all", all, elapsed)
 	return out
 }

@@ -11,15 +11,15 @@ import (
 type Result struct {
 	// Seconds is the length of the period in which operations were started.
 	Seconds float64 `json:"seconds"`
-	// All covers all operations. Kinds has an entry for each kind that occurred.
-	All   OpStats   `json:"all"`
-	Kinds []OpStats `json:"kinds"`
-	// NotStarted counts open-loop operations that were due but found no free worker before the run
+	// Total covers all operations. Kinds has an entry for each kind that occurred.
+	Total  OpStats   `json:"all"`
+	ByKind []OpStats `json:"kinds"`
+	// NumNotStarted counts open-loop operations that were due but found no free worker before the run
 	// ended.
-	NotStarted uint64 `json:"not_started"`
-	// Lag is the start lag: the delay between the scheduled and actual start of operations. It is
+	NumNotStarted uint64 `json:"not_started"`
+	// StartLag is the start lag: the delay between the scheduled and actual start of operations. It is
 	// negligible in a closed loop, where operations have no fixed schedule.
-	Lag Latency `json:"start_lag"`
+	StartLag Latency `json:"start_lag"`
 	// Interrupted reports whether the run was canceled early.
 	Interrupted bool `json:"interrupted"`
 }
@@ -27,10 +27,10 @@ type Result struct {
 // OpStats holds the statistics of one kind of operation.
 type OpStats struct {
 	Kind string `json:"kind"` // operation name, such as "read", or "all" for the total
-	// Done counts successes and Failed counts failures. Errors breaks Failed down by error kind.
-	Done   uint64            `json:"done"`
-	Failed uint64            `json:"failed"`
-	Errors map[string]uint64 `json:"errors"`
+	// Succeeded counts successes and Failed counts failures. Errors breaks Failed down by error kind.
+	Succeeded uint64            `json:"done"`
+	Failed    uint64            `json:"failed"`
+	Errors    map[string]uint64 `json:"errors"`
 	// PerSecond is the throughput of operations that succeeded before the end of the run.
 	PerSecond float64 `json:"per_second"`
 	// Latency covers successful operations, measured from their scheduled start to avoid
@@ -53,25 +53,25 @@ type Latency struct {
 
 // HistogramBucket is a histogram bucket that counts latencies in (From, To].
 type HistogramBucket struct {
-	From  float64 `json:"from_ms"`
-	To    float64 `json:"to_ms"`
-	Count uint64  `json:"count"`
+	FromMillis float64 `json:"from_ms"`
+	ToMillis   float64 `json:"to_ms"`
+	Count      uint64  `json:"count"`
 }
 
 // Attempts returns the number of operations that succeeded or failed.
-func (r *Result) Attempts() uint64 { return r.All.Done + r.All.Failed }
+func (r *Result) Attempts() uint64 { return r.Total.Succeeded + r.Total.Failed }
 
 // ErrorFraction returns the fraction of attempts that failed.
 func (r *Result) ErrorFraction() float64 {
 	if r.Attempts() == 0 {
 		return 0
 	}
-	return float64(r.All.Failed) / float64(r.Attempts())
+	return float64(r.Total.Failed) / float64(r.Attempts())
 }
 
 func newOpStats(kind string, t opCounters, elapsed time.Duration) OpStats {
 	f := OpStats{
-		Kind: kind, Done: uint64(t.latency.TotalCount()), Errors: t.errorCountsByKind,
+		Kind: kind, Succeeded: uint64(t.latency.TotalCount()), Errors: t.errorCountsByKind,
 		Latency: newLatency(t.latency), Histogram: toHistogramBuckets(t.latency),
 	}
 	for _, n := range t.errorCountsByKind {
@@ -111,11 +111,11 @@ func toHistogramBuckets(h *hdrhistogram.Histogram) (out []HistogramBucket) {
 		for at+1 < len(edges)-1 && middle > edges[at+1] {
 			at++
 			if len(out) > 0 {
-				out = append(out, HistogramBucket{From: edges[at], To: edges[at+1]})
+				out = append(out, HistogramBucket{FromMillis: edges[at], ToMillis: edges[at+1]})
 			}
 		}
 		if len(out) == 0 {
-			out = append(out, HistogramBucket{From: edges[at], To: edges[at+1]})
+			out = append(out, HistogramBucket{FromMillis: edges[at], ToMillis: edges[at+1]})
 		}
 		out[len(out)-1].Count += uint64(b.Count)
 	}

@@ -38,7 +38,7 @@ func TestHistogramBounds(t *testing.T) {
 	}
 }
 
-func TestLatency(t *testing.T) {
+func TestLatencyPercentiles(t *testing.T) {
 	h := newHistogram()
 	for i := 1; i <= 1000; i++ {
 		recordLatency(h, time.Duration(i)*time.Millisecond)

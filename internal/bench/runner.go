@@ -23,28 +23,28 @@ type Options struct {
 	Values       *ValueGenerator
 	// Workers is the maximum number of operations in flight.
 	Workers int
-	// Rate is the number of operations to start per second, regardless of completions (open loop).
+	// OpsPerSecond is the number of operations to start per second, regardless of completions (open loop).
 	// If it is 0, each worker starts an operation as soon as its previous one ends (closed loop).
-	Rate float64
+	OpsPerSecond float64
 	// EvenArrivals spaces open-loop operations evenly. By default, arrivals are a Poisson process.
 	EvenArrivals bool
 	// Seed seeds all random choices.
 	Seed uint64
-	// Do executes an operation. ErrorKind maps the errors of Do to a small set of labels, by which
+	// Execute executes an operation. ErrorKind maps the errors of Do to a small set of labels, by which
 	// the result counts failures.
-	Do        ExecuteFunc
+	Execute   ExecuteFunc
 	ErrorKind func(error) string
 }
 
 // Validate returns an error if the options are invalid.
 func (o *Options) Validate() error {
 	switch {
-	case o.Items == nil || o.Values == nil || o.Do == nil || o.ErrorKind == nil:
+	case o.Items == nil || o.Values == nil || o.Execute == nil || o.ErrorKind == nil:
 		return fmt.Errorf("bench: Items, Values, Do and ErrorKind are required")
 	case o.Workers < 1:
 		return fmt.Errorf("bench: invalid number of workers %d: must be at least 1", o.Workers)
-	case o.Rate < 0 || o.Rate > 1e8:
-		return fmt.Errorf("bench: invalid rate %g: must be 0 to 100 million", o.Rate)
+	case o.OpsPerSecond < 0 || o.OpsPerSecond > 1e8:
+		return fmt.Errorf("bench: invalid rate %g: must be 0 to 100 million", o.OpsPerSecond)
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ func NewRunner(o Options) (*Runner, error) {
 // Run continues the same random sequences.
 func (r *Runner) Run(ctx context.Context, duration time.Duration) *Result {
 	start := time.Now()
-	s := newSchedule(start, duration, r.opts.Rate, r.arrivalRNG)
+	s := newSchedule(start, duration, r.opts.OpsPerSecond, r.arrivalRNG)
 	rec := newRecorder(s.end)
 	var wg sync.WaitGroup
 	for i, gen := range r.generators {
@@ -98,7 +98,7 @@ func (r *Runner) Run(ctx context.Context, duration time.Duration) *Result {
 	if now := time.Now(); now.Before(stopped) {
 		stopped = now // the workers stopped before the scheduled end
 	}
-	return rec.result(stopped.Sub(start), s.countMissed(stopped), ctx.Err() != nil)
+	return rec.result(stopped.Sub(start), s.countMissedOps(stopped), ctx.Err() != nil)
 }
 
 // runWorker executes operations one at a time until the schedule ends or ctx is canceled.
@@ -110,10 +110,10 @@ func (r *Runner) runWorker(ctx context.Context, worker int, gen *opGenerator, s 
 		}
 		op := gen.next()
 		began := time.Now()
-		err := r.opts.Do(ctx, worker, op)
+		err := r.opts.Execute(ctx, worker, op)
 		ended := time.Now()
 		if op.Kind == Insert {
-			r.opts.Items.ackInsert(op.item)
+			r.opts.Items.ackInsert(op.insertedItem)
 		}
 		switch {
 		case err == nil:

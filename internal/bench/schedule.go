@@ -54,13 +54,13 @@ func (s *schedule) nextStart(now time.Time) (intended time.Time, ok bool) {
 	return intended, true
 }
 
-// maxMissedSamples limits how many operations countMissed counts one by one before it
+// maxExactMissedOps limits how many operations countMissedOps counts one by one before it
 // extrapolates.
-const maxMissedSamples = 1_000_000
+const maxExactMissedOps = 1_000_000
 
-// countMissed counts the operations that were due before the given time but never started. Beyond
-// maxMissedSamples, it extrapolates from the rate.
-func (s *schedule) countMissed(until time.Time) (n uint64) {
+// countMissedOps counts the operations that were due before the given time but never started. Beyond
+// maxExactMissedOps, it extrapolates from the rate.
+func (s *schedule) countMissedOps(until time.Time) (n uint64) {
 	if s.meanInterval == 0 {
 		return 0
 	}
@@ -70,7 +70,7 @@ func (s *schedule) countMissed(until time.Time) (n uint64) {
 		until = s.end
 	}
 	for ; s.nextDue.Before(until); n++ {
-		if n == maxMissedSamples {
+		if n == maxExactMissedOps {
 			return n + uint64(until.Sub(s.nextDue)/s.meanInterval)
 		}
 		s.nextDue = s.nextDue.Add(s.nextInterval())

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-const page = `# HELP process_cpu_seconds_total Total user and system CPU time spent in seconds.
+const sampleMetricsPage = `# HELP process_cpu_seconds_total Total user and system CPU time spent in seconds.
 # TYPE process_cpu_seconds_total counter
 process_cpu_seconds_total 12.5
 # TYPE process_resident_memory_bytes gauge
@@ -25,7 +25,7 @@ starling_request_duration_seconds_count 3
 `
 
 func TestParseMetrics(t *testing.T) {
-	m, err := ParseMetrics(strings.NewReader(page))
+	m, err := ParseMetrics(strings.NewReader(sampleMetricsPage))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,13 +62,13 @@ func newSample(node string, start, cpu, first, again float64) NodeSample {
 			metricFsyncs: 2 * cpu, metricPeerRequests: 30 * cpu, metricPeerFrames: 10 * cpu,
 		}
 	}
-	return NodeSample{Node: node, Host: "127.0.0.1", First: at(first), Second: at(again)}
+	return NodeSample{Node: node, Host: "127.0.0.1", FirstScrape: at(first), SecondScrape: at(again)}
 }
 
 func TestUsageOfProcesses(t *testing.T) {
 	// n1 and n2 have the same start time, as when a script launches them, but must count as
 	// separate processes.
-	u := NewUsage(
+	u := NewClusterUsage(
 		[]NodeSample{
 			newSample("n1", 100, 10, 500, 501), newSample("n2", 100, 11, 700, 701),
 			newSample("n3", 101, 12, 500.5, 502),
@@ -78,17 +78,17 @@ func TestUsageOfProcesses(t *testing.T) {
 			newSample("n3", 101, 17, 900.5, 902),
 		},
 	)
-	if !u.Complete || len(u.Processes) != 3 || u.CPU != 3+4+5 || len(u.Notes) != 0 {
+	if !u.CoversAllNodes || len(u.Processes) != 3 || u.CPUSeconds != 3+4+5 || len(u.Notes) != 0 {
 		t.Fatalf("%+v", u)
 	}
 	p := u.Processes[1]
-	if p.Nodes[0] != "n2" || p.CPU != 4 || p.Memory != 1000 || p.Fsyncs != 8 || p.Messages/p.Frames != 3 {
+	if p.Nodes[0] != "n2" || p.CPUSeconds != 4 || p.ResidentBytes != 1000 || p.Fsyncs != 8 || p.PeerRequests/p.PeerFrames != 3 {
 		t.Errorf("%+v", p)
 	}
 }
 
 func TestNodesOfOneProcessCountOnce(t *testing.T) {
-	u := NewUsage(
+	u := NewClusterUsage(
 		[]NodeSample{
 			newSample("n1", 100, 10, 500, 503), newSample("n2", 100, 10, 501, 504), newSample("n3", 100, 10, 502, 505),
 		},
@@ -96,10 +96,10 @@ func TestNodesOfOneProcessCountOnce(t *testing.T) {
 			newSample("n1", 100, 16, 900, 903), newSample("n2", 100, 16, 901, 904), newSample("n3", 100, 16, 902, 905),
 		},
 	)
-	if !u.Complete || len(u.Processes) != 1 || u.CPU != 6 {
+	if !u.CoversAllNodes || len(u.Processes) != 1 || u.CPUSeconds != 6 {
 		t.Fatalf("%+v", u)
 	}
-	if c := u.CostPerOp(1); u.Processes[0].Fsyncs != 3*12 || *c.Fsyncs != 3*12 || *c.Allocated != 900-503 {
+	if c := u.CostPerOp(1); u.Processes[0].Fsyncs != 3*12 || *c.Fsyncs != 3*12 || *c.AllocatedBytes != 900-503 {
 		t.Errorf("totals of three nodes: %+v, %+v", u.Processes[0], c)
 	}
 	if !slices.Equal(u.Processes[0].Nodes, []string{"n1", "n2", "n3"}) || len(u.Notes) != 1 ||
@@ -124,17 +124,17 @@ func TestIncompleteUsage(t *testing.T) {
 			"Metrics of n2 are unavailable: the node restarted during the run.",
 		},
 	} {
-		u := NewUsage(c.before, c.after)
-		if u.Complete || u.CPU != 2 || len(u.Processes) != 1 || !slices.Contains(u.Notes, c.note) {
+		u := NewClusterUsage(c.before, c.after)
+		if u.CoversAllNodes || u.CPUSeconds != 2 || len(u.Processes) != 1 || !slices.Contains(u.Notes, c.note) {
 			t.Errorf("%s: %+v", name, u)
 		}
 	}
-	if u := NewUsage(nil, nil); u.Complete || len(u.Processes) != 0 {
+	if u := NewClusterUsage(nil, nil); u.CoversAllNodes || len(u.Processes) != 0 {
 		t.Errorf("usage without nodes = %+v", u)
 	}
 }
 
-func TestPerMillion(t *testing.T) {
+func TestPerMillionOps(t *testing.T) {
 	if got := PerMillionOps(3, 20_000); math.Abs(got-150) > 1e-9 {
 		t.Error(got)
 	}
@@ -148,33 +148,33 @@ func TestPerMillion(t *testing.T) {
 	}
 }
 
-func TestCost(t *testing.T) {
+func TestCostPerOp(t *testing.T) {
 	samples := func(counters ...Metrics) (out []NodeSample) {
 		for i, m := range counters {
 			m[metricStartTime], m[metricCPU] = float64(i+1), 10+m[metricFsyncs]
-			out = append(out, NodeSample{Node: fmt.Sprint("n", i), Host: "127.0.0.1", First: m, Second: m})
+			out = append(out, NodeSample{Node: fmt.Sprint("n", i), Host: "127.0.0.1", FirstScrape: m, SecondScrape: m})
 		}
 		return out
 	}
-	is := func(figure *float64, want float64) bool { return figure != nil && math.Abs(*figure-want) < 1e-9 }
+	approxEqual := func(got *float64, want float64) bool { return got != nil && math.Abs(*got-want) < 1e-9 }
 	// The second and third nodes lack the flushed bytes metric, as older releases do.
-	u := NewUsage(
+	u := NewClusterUsage(
 		samples(Metrics{metricFsyncs: 5, metricFlushedBytes: 7, metricWALBytes: 0},
 			Metrics{metricFsyncs: 6, metricWALBytes: 0}, Metrics{metricFsyncs: 0, metricWALBytes: 0}),
 		samples(Metrics{metricFsyncs: 9, metricFlushedBytes: 9, metricWALBytes: 0},
 			Metrics{metricFsyncs: 7, metricWALBytes: 0}, Metrics{metricFsyncs: 5, metricWALBytes: 0}),
 	)
 	c := u.CostPerOp(20)
-	if !is(c.Fsyncs, 0.5) || !is(c.Log, 0) {
+	if !approxEqual(c.Fsyncs, 0.5) || !approxEqual(c.WALBytes, 0) {
 		t.Errorf("%+v", c)
 	}
-	if c.Flushed != nil || c.Compacted != nil {
+	if c.FlushedBytes != nil || c.CompactedBytes != nil {
 		t.Error("a cost was reported for a metric that some nodes lack")
 	}
 	if c := u.CostPerOp(0); c != (Cost{}) {
 		t.Errorf("without operations: %+v", c)
 	}
-	u.Complete = false
+	u.CoversAllNodes = false
 	if c := u.CostPerOp(20); c != (Cost{}) {
 		t.Errorf("without a node: %+v", c)
 	}

@@ -13,8 +13,8 @@ const numValueOffsets = 1 << 20
 // block of random bytes, so generating it adds no cost to the operation. It is safe for concurrent
 // use.
 type ValueGenerator struct {
-	block []byte // random bytes from which all values are sliced
-	size  int    // size of each value in bytes
+	randomBytes []byte // random bytes from which all values are sliced
+	size        int    // size of each value in bytes
 }
 
 // NewValueGenerator returns a generator of values of size bytes. size must not be negative.
@@ -24,18 +24,18 @@ func NewValueGenerator(size int, seed uint64) *ValueGenerator {
 	for len(block) < size+numValueOffsets {
 		block = binary.LittleEndian.AppendUint64(block, rng.Uint64())
 	}
-	return &ValueGenerator{block: block[:size+numValueOffsets], size: size}
+	return &ValueGenerator{randomBytes: block[:size+numValueOffsets], size: size}
 }
 
 func (v *ValueGenerator) randomValue(rng *rand.Rand) []byte {
 	at := rng.IntN(numValueOffsets)
-	return v.block[at : at+v.size : at+v.size]
+	return v.randomBytes[at : at+v.size : at+v.size]
 }
 
 // InitialValue returns the initial value of an item. The caller must not modify it.
 func (v *ValueGenerator) InitialValue(item uint64) []byte {
 	at := fnvHash(item) % numValueOffsets
-	return v.block[at : at+uint64(v.size) : at+uint64(v.size)]
+	return v.randomBytes[at : at+uint64(v.size) : at+uint64(v.size)]
 }
 
 // All PCG generators of a run share one seed and differ in their stream number. Each worker uses

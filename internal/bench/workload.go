@@ -6,13 +6,13 @@ import (
 	"strings"
 )
 
-// Kind is a kind of operation.
-type Kind int
+// OpKind is a kind of operation.
+type OpKind int
 
 // Kinds of operations.
 const (
 	// Read reads one item.
-	Read Kind = iota
+	Read OpKind = iota
 	// Update overwrites an existing item without reading it.
 	Update
 	// Insert stores a new item.
@@ -26,7 +26,7 @@ const (
 )
 
 // String returns the name used in reports.
-func (k Kind) String() string {
+func (k OpKind) String() string {
 	return [...]string{"read", "update", "insert", "scan", "modify"}[k]
 }
 
@@ -96,16 +96,16 @@ const maxScanItems = 100
 
 // Op is one operation.
 type Op struct {
-	Kind Kind
+	Kind OpKind
 	Key  Key
 	// Value is the value to write. It is read-only and valid until the operation ends.
 	Value []byte
-	// Limit is the maximum number of items that a scan reads, starting at Key.
-	Limit int
+	// ScanLimit is the maximum number of items that a scan reads, starting at Key.
+	ScanLimit int
 
-	// item is set only for an Insert. It is the number that identifies the new item in the
+	// insertedItem is set only for an Insert. It is the number that identifies the new item in the
 	// KeySpace.
-	item uint64
+	insertedItem uint64
 }
 
 // opGenerator generates the operations of one worker. It is not safe for concurrent use.
@@ -122,25 +122,25 @@ func (s *opGenerator) next() Op {
 	op := Op{Kind: s.randomKind()}
 	switch op.Kind {
 	case Insert:
-		op.item = s.items.allocateInsert()
-		op.Key = s.items.Key(op.item)
+		op.insertedItem = s.items.allocateInsert()
+		op.Key = s.items.Key(op.insertedItem)
 	default:
 		op.Key = s.items.Key(s.chooseItem(s.rng))
 	}
 	switch op.Kind {
 	case Scan:
-		op.Limit = 1 + s.rng.IntN(maxScanItems)
+		op.ScanLimit = 1 + s.rng.IntN(maxScanItems)
 	case Update, Insert, ReadModifyWrite:
 		op.Value = s.values.randomValue(s.rng)
 	}
 	return op
 }
 
-func (s *opGenerator) randomKind() Kind {
+func (s *opGenerator) randomKind() OpKind {
 	n := s.rng.IntN(100)
 	for k, share := range s.mix {
 		if n < share {
-			return Kind(k)
+			return OpKind(k)
 		}
 		n -= share
 	}

@@ -7,8 +7,8 @@ import (
 	"testing"
 )
 
-func newSource(t *testing.T, w Workload, seed uint64) *opGenerator {
-	items := newItems(t, 1000, w.UsesSortKeys)
+func newTestOpGenerator(t *testing.T, w Workload, seed uint64) *opGenerator {
+	items := mustNewKeySpace(t, 1000, w.UsesSortKeys)
 	return &opGenerator{
 		rng: rand.New(rand.NewPCG(seed, 0)), mix: w.Mix, chooseItem: w.Distribution.newChooser(items),
 		items: items, values: NewValueGenerator(100, seed),
@@ -27,17 +27,17 @@ func TestWorkloads(t *testing.T) {
 		if found, err := ParseWorkload(w.Name); err != nil || found.Name != w.Name {
 			t.Errorf("workload %s: %v, %v", w.Name, found, err)
 		}
-		source, drawn := newSource(t, w, 1), [numKinds]int{}
+		source, countByKind := newTestOpGenerator(t, w, 1), [numKinds]int{}
 		const draws = 20_000
 		for range draws {
 			op := source.next()
-			drawn[op.Kind]++
+			countByKind[op.Kind]++
 			checkOp(t, op, w)
 		}
 		for k, share := range w.Mix {
 			// For a 50% share, four standard deviations are 1.4 percentage points.
-			if got := 100 * float64(drawn[k]) / draws; got < float64(share)-1.4 || got > float64(share)+1.4 {
-				t.Errorf("workload %s: %.1f%% are of kind %s, want %d%%", w.Name, got, Kind(k), share)
+			if got := 100 * float64(countByKind[k]) / draws; got < float64(share)-1.4 || got > float64(share)+1.4 {
+				t.Errorf("workload %s: %.1f%% are of kind %s, want %d%%", w.Name, got, OpKind(k), share)
 			}
 		}
 	}
@@ -52,8 +52,8 @@ func TestWorkloads(t *testing.T) {
 func checkOp(t *testing.T, op Op, w Workload) {
 	t.Helper()
 	stores := op.Kind == Update || op.Kind == Insert || op.Kind == ReadModifyWrite
-	if stores != (len(op.Value) == 100) || (op.Kind == Scan) != (op.Limit > 0) || op.Limit > maxScanItems {
-		t.Fatalf("workload %s: %s with %d bytes and limit %d", w.Name, op.Kind, len(op.Value), op.Limit)
+	if stores != (len(op.Value) == 100) || (op.Kind == Scan) != (op.ScanLimit > 0) || op.ScanLimit > maxScanItems {
+		t.Fatalf("workload %s: %s with %d bytes and limit %d", w.Name, op.Kind, len(op.Value), op.ScanLimit)
 	}
 	if (len(op.Key.Sort) > 0) != w.UsesSortKeys {
 		t.Fatalf("workload %s: key %q", w.Name, op.Key)
@@ -62,15 +62,15 @@ func checkOp(t *testing.T, op Op, w Workload) {
 
 func TestSeedDeterminesOperations(t *testing.T) {
 	for _, w := range Workloads() {
-		draw := func(seed uint64) string {
-			source, text := newSource(t, w, seed), ""
+		generate := func(seed uint64) string {
+			source, text := newTestOpGenerator(t, w, seed), ""
 			for range 200 {
 				op := source.next()
-				text += fmt.Sprintf("%v %s %x %d\n", op.Kind, op.Key, op.Value, op.Limit)
+				text += fmt.Sprintf("%v %s %x %d\n", op.Kind, op.Key, op.Value, op.ScanLimit)
 			}
 			return text
 		}
-		first, again, other := draw(1), draw(1), draw(2)
+		first, again, other := generate(1), generate(1), generate(2)
 		if first != again {
 			t.Errorf("workload %s: the same seed generated different operations", w.Name)
 		}
@@ -80,7 +80,7 @@ func TestSeedDeterminesOperations(t *testing.T) {
 	}
 }
 
-func TestValues(t *testing.T) {
+func TestValueGenerator(t *testing.T) {
 	v := NewValueGenerator(1024, 1)
 	if got := v.InitialValue(5); len(got) != 1024 || cap(got) != 1024 ||
 		!bytes.Equal(got, NewValueGenerator(1024, 1).InitialValue(5)) {

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-func TestUserKey(t *testing.T) {
+func TestUserKeyCommand(t *testing.T) {
 	long.Test(t)
 	admin, as := startWithUsers(t, func(*config.Config) {})
 	app, _ := as("app")
@@ -25,11 +25,11 @@ func TestUserKey(t *testing.T) {
 		}
 	}
 	var key map[string]string
-	err := json.Unmarshal([]byte(admin.must(t, "user", "key", "app", "-o", "json")), &key)
+	err := json.Unmarshal([]byte(admin.mustRun(t, "user", "key", "app", "-o", "json")), &key)
 	if err != nil || key["secret_access_key"] == "" || key["expires"] == "" {
 		t.Fatalf("the JSON output is %v: %v", key, err)
 	}
-	if out := admin.must(t, "user", "revoke-token", key["access_key_id"]); out != "revoked "+key["id"]+"\n" {
+	if out := admin.mustRun(t, "user", "revoke-token", key["access_key_id"]); out != "revoked "+key["id"]+"\n" {
 		t.Errorf("revoking token %s by its access key ID printed %q", key["id"], out)
 	}
 }

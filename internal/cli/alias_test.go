@@ -9,7 +9,7 @@ import (
 )
 
 func TestImportRetryTimeoutAlias(t *testing.T) {
-	help := cli{}.must(t, "import", "--help")
+	help := cli{}.mustRun(t, "import", "--help")
 	for _, line := range []string{
 		`--retry-timeout duration +\w.* \(default 30s\)`,
 		`--patience duration +alias of --retry-timeout \(default 30s\)`,

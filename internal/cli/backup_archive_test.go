@@ -32,9 +32,9 @@ func newArchive(t *testing.T) (dir, key string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	place, err := store.Open(dir, store.Options{})
+	dest, err := store.Open(dir, store.Options{})
 	if err == nil {
-		_, err = backup.Init(t.Context(), place, k, rand.Reader)
+		_, err = backup.Init(t.Context(), dest, k, rand.Reader)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -42,8 +42,8 @@ func newArchive(t *testing.T) (dir, key string) {
 	return dir, key
 }
 
-// filledArchive returns an archive with some items and a full backup, and a restorable time.
-func filledArchive(t *testing.T) (dir, key string, at time.Time) {
+// populatedArchive returns an archive with some items and a full backup, and a restorable time.
+func populatedArchive(t *testing.T) (dir, key string, at time.Time) {
 	t.Helper()
 	dir, key = newArchive(t)
 	cluster := testcluster.New(t,
@@ -54,17 +54,17 @@ func filledArchive(t *testing.T) (dir, key string, at time.Time) {
 	if _, err := cluster.Admin(0).SetArchiving(t.Context(), &pb.SetArchivingRequest{On: true}); err != nil {
 		t.Fatal(err)
 	}
-	environ := cli{environ: []string{"STARLING_ADDR=" + cluster.ClientAddr(0)}}
+	cmd := cli{environ: []string{"STARLING_ADDR=" + cluster.ClientAddr(0)}}
 	for _, k := range []string{"a", "b", "c"} {
-		environ.must(t, "set", k, k)
+		cmd.mustRun(t, "set", k, k)
 	}
 	cluster.EventuallyWithin(2*time.Minute, "every node has uploaded a full backup", func() bool {
-		bases, err := filepath.Glob(filepath.Join(dir, "*", "base", "*", "*", "*"))
-		return err == nil && len(bases) >= 3
+		fullBackups, err := filepath.Glob(filepath.Join(dir, "*", "base", "*", "*", "*"))
+		return err == nil && len(fullBackups) >= 3
 	})
 	at = time.Now().Truncate(time.Second).Add(2 * time.Second) // the full backup ends before this time
 	cluster.EventuallyWithin(time.Minute, "that second begins", func() bool { return time.Now().After(at) })
-	environ.must(t, "set", "d", "d")
+	cmd.mustRun(t, "set", "d", "d")
 	cluster.EventuallyWithin(time.Minute, "all changes are archived", func() bool {
 		resp, err := cluster.Admin(0).DescribeArchive(t.Context(), &pb.DescribeArchiveRequest{})
 		return err == nil && resp.GetUntilMs() > at.UnixMilli()
@@ -77,13 +77,13 @@ func filledArchive(t *testing.T) (dir, key string, at time.Time) {
 
 // TestArchiveCommands runs the maintenance commands on the archive of a real cluster.
 func TestArchiveCommands(t *testing.T) {
-	longParallel(t)
-	dir, key, at := filledArchive(t)
-	out := cli{}.must(t, "backup", "verify", dir, "--key", key, "--data", "100%")
+	markLongAndParallel(t)
+	dir, key, at := populatedArchive(t)
+	out := cli{}.mustRun(t, "backup", "verify", dir, "--key", key, "--data", "100%")
 	if lines := strings.Split(strings.TrimSpace(out), "\n"); len(lines) != 2 || !strings.Contains(lines[1], "Z  20") {
 		t.Errorf("verify printed\n%s", out)
 	}
-	out = cli{}.must(t, "backup", "keep", dir, at.Format(time.RFC3339), "--name", "before",
+	out = cli{}.mustRun(t, "backup", "keep", dir, at.Format(time.RFC3339), "--name", "before",
 		"--daily", "30", "--key", key)
 	if !strings.Contains(out, at.UTC().Format(time.RFC3339)) || !strings.Contains(out, "30 days") {
 		t.Errorf("keep printed\n%s", out)
@@ -94,12 +94,12 @@ func TestArchiveCommands(t *testing.T) {
 			t.Errorf("prune: exit %d\n%s\n%s", r.code, r.out, r.stderr)
 		}
 	}
-	place, credentials := fakeS3(t)
-	out = cli{}.must(t, "backup", "copy", dir, place, "--key", key, "--to-credentials", credentials)
-	if again := (cli{}).must(t, "backup", "copy", dir, place, "--key", key, "--to-credentials", credentials); !strings.Contains(again, "  0  ") || strings.Contains(out, "  0  ") {
+	dest, credentials := fakeS3(t)
+	out = cli{}.mustRun(t, "backup", "copy", dir, dest, "--key", key, "--to-credentials", credentials)
+	if again := (cli{}).mustRun(t, "backup", "copy", dir, dest, "--key", key, "--to-credentials", credentials); !strings.Contains(again, "  0  ") || strings.Contains(out, "  0  ") {
 		t.Errorf("copy printed\n%s\nand then\n%s", out, again)
 	}
-	if was, is := restorable(t, dir, "--key", key), restorable(t, place, "--key", key, "--credentials", credentials); was != is {
+	if was, is := verifySummary(t, dir, "--key", key), verifySummary(t, dest, "--key", key, "--credentials", credentials); was != is {
 		t.Errorf("restorable range: source %s, copy %s", was, is)
 	}
 	removeSecondLogObject(t, dir)
@@ -109,11 +109,11 @@ func TestArchiveCommands(t *testing.T) {
 	}
 }
 
-// restorable returns the output of verify for the only cluster in an archive: its name, ID and
+// verifySummary returns the output of verify for the only cluster in an archive: its name, ID and
 // restorable range.
-func restorable(t *testing.T, args ...string) string {
+func verifySummary(t *testing.T, args ...string) string {
 	t.Helper()
-	lines := strings.Split(cli{}.must(t, append([]string{"backup", "verify"}, args...)...), "\n")
+	lines := strings.Split(cli{}.mustRun(t, append([]string{"backup", "verify"}, args...)...), "\n")
 	return strings.Join(strings.Fields(lines[1])[:4], " ")
 }
 
@@ -145,7 +145,7 @@ func removeSecondLogObject(t *testing.T, dir string) {
 }
 
 // fakeS3 starts an empty S3 store, and returns its address and its credentials file.
-func fakeS3(t *testing.T) (place, credentials string) {
+func fakeS3(t *testing.T) (dest, credentials string) {
 	t.Helper()
 	backend := s3mem.New()
 	if err := backend.CreateBucket("vault"); err != nil {

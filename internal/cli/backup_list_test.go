@@ -12,12 +12,12 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// list runs "backup list" and returns the only cluster in the output. It also checks that restore
+// checkBackupList runs "backup list" and returns the only cluster in the output. It also checks that restore
 // accepts both ends of each listed range and rejects the second before the range.
-func (c backedUpCluster) list(t *testing.T) listedCluster {
+func (c backedUpCluster) checkBackupList(t *testing.T) listedCluster {
 	t.Helper()
 	var clusters []listedCluster
-	out := cli{}.must(t, "backup", "list", c.archive, "--key", c.key, "-o", "json")
+	out := cli{}.mustRun(t, "backup", "list", c.archiveDir, "--key", c.keyFile, "-o", "json")
 	if err := json.Unmarshal([]byte(out), &clusters); err != nil || len(clusters) != 1 {
 		t.Fatalf("%v: %s", err, out)
 	}
@@ -43,7 +43,7 @@ func (c backedUpCluster) list(t *testing.T) listedCluster {
 func TestBackupList(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for _, command := range []string{"bucket create carts", "bucket create old", "bucket drop old", "set k v"} {
-			c.must(t, strings.Fields(command)...)
+			c.mustRun(t, strings.Fields(command)...)
 			time.Sleep(10 * time.Second)
 		}
 		summary := func(cluster listedCluster) (text string) {
@@ -52,23 +52,23 @@ func TestBackupList(t *testing.T) {
 			}
 			return text
 		}
-		cluster := c.list(t)
+		cluster := c.checkBackupList(t)
 		if got, want := summary(cluster), "carts:1:false default:1:false old:1:true "; got != want ||
 			len(cluster.Problems) > 0 {
 			t.Fatalf("listed %q, want %q: %+v", got, want, cluster)
 		}
 		carts := cluster.Buckets[0].Restorable[0]
-		raw := cli{}.must(t, "backup", "list", c.archive, "--key", c.key, "-o", "raw")
+		raw := cli{}.mustRun(t, "backup", "list", c.archiveDir, "--key", c.keyFile, "-o", "raw")
 		if !strings.HasPrefix(raw, cluster.ID+"\tcarts\t"+carts.From+"\t"+carts.To+"\n") {
 			t.Errorf("raw output:\n%s", raw)
 		}
 
 		// Only the bucket that is older than the log needs a full backup.
-		c.each(t, "base", os.RemoveAll)
-		if got, want := summary(c.list(t)), "carts:1:false default:0:false old:1:true "; got != want {
+		c.forEachArchivePath(t, "base", os.RemoveAll)
+		if got, want := summary(c.checkBackupList(t)), "carts:1:false default:0:false old:1:true "; got != want {
 			t.Errorf("without full backups: listed %q, want %q", got, want)
 		}
-		r := cli{}.run(t, "backup", "list", c.archive, "--key", c.key)
+		r := cli{}.run(t, "backup", "list", c.archiveDir, "--key", c.keyFile)
 		if r.code != cmdenv.ExitOK || !strings.Contains(r.out, "default  -") ||
 			!strings.Contains(r.stderr, "is incomplete") {
 			t.Errorf("without full backups: exit %d:\n%s%s", r.code, r.out, r.stderr)

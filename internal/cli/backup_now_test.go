@@ -25,7 +25,7 @@ import (
 // in the first full backup, and the item "late", which is only in the log.
 type backedUpCluster struct {
 	cli
-	archive, key string
+	archiveDir, keyFile string
 }
 
 func withBackedUpCluster(t *testing.T, test func(*testing.T, backedUpCluster)) {
@@ -33,23 +33,23 @@ func withBackedUpCluster(t *testing.T, test func(*testing.T, backedUpCluster)) {
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.StartWith(t, configure, "default", "default", "default")}
-		c.must(t, "set", "early", "1")
+		c.mustRun(t, "set", "early", "1")
 		time.Sleep(2 * time.Second)
-		c.must(t, "backup", "enable")
-		if out := c.must(t, "backup", "status"); !strings.Contains(out, "the first full backup is not complete") {
+		c.mustRun(t, "backup", "enable")
+		if out := c.mustRun(t, "backup", "status"); !strings.Contains(out, "the first full backup is not complete") {
 			t.Errorf("status before the first full backup:\n%s", out)
 		}
 		time.Sleep(time.Minute)
-		c.must(t, "set", "late", "2")
+		c.mustRun(t, "set", "late", "2")
 		time.Sleep(10 * time.Second)
 		test(t, backedUpCluster{c, filepath.Join(s.dir, "archive"), filepath.Join(s.dir, "key")})
 	})
 }
 
-// each applies change to the paths in the cluster's folder that match pattern.
-func (c backedUpCluster) each(t *testing.T, pattern string, change func(path string) error) {
+// forEachArchivePath applies change to the paths in the cluster's folder that match pattern.
+func (c backedUpCluster) forEachArchivePath(t *testing.T, pattern string, change func(path string) error) {
 	t.Helper()
-	paths, err := filepath.Glob(filepath.Join(c.archive, "*", pattern))
+	paths, err := filepath.Glob(filepath.Join(c.archiveDir, "*", pattern))
 	if err != nil || len(paths) == 0 {
 		t.Fatalf("no objects match %s: %v", pattern, err)
 	}
@@ -60,8 +60,8 @@ func (c backedUpCluster) each(t *testing.T, pattern string, change func(path str
 	}
 }
 
-// restorable returns the ranges that backup status reports, and its exit code.
-func (c backedUpCluster) restorable(t *testing.T) (ranges []struct{ From, Until time.Time }, code int) {
+// restorableRanges returns the ranges that backup status reports, and its exit code.
+func (c backedUpCluster) restorableRanges(t *testing.T) (ranges []struct{ From, Until time.Time }, code int) {
 	t.Helper()
 	r := c.run(t, "backup", "status", "-o", "json")
 	var out struct {
@@ -100,13 +100,13 @@ func TestBackupNowAfterLoss(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
-				if ranges, code := c.restorable(t); len(ranges) != 1 || code != cmdenv.ExitOK {
+				if ranges, code := c.restorableRanges(t); len(ranges) != 1 || code != cmdenv.ExitOK {
 					t.Fatalf("intact archive: %v, exit %d", ranges, code)
 				}
-				c.each(t, loss.pattern, loss.change)
-				c.must(t, "set", "after", "3")
+				c.forEachArchivePath(t, loss.pattern, loss.change)
+				c.mustRun(t, "set", "after", "3")
 				time.Sleep(10 * time.Second)
-				if ranges, code := c.restorable(t); code != cmdenv.ExitCheckFailed {
+				if ranges, code := c.restorableRanges(t); code != cmdenv.ExitCheckFailed {
 					t.Errorf("status after the loss: %v, exit %d", ranges, code)
 				}
 				if r := c.run(t, "doctor"); r.code != cmdenv.ExitCheckFailed ||
@@ -118,12 +118,12 @@ func TestBackupNowAfterLoss(t *testing.T) {
 				if r := c.run(t, "backup", "now"); r.code != cmdenv.ExitOK || time.Since(started) > time.Minute {
 					t.Fatalf("backup now: exit %d after %v: %s%s", r.code, time.Since(started), r.out, r.stderr)
 				}
-				if ranges, _ := c.restorable(t); len(ranges) == 0 || !ranges[len(ranges)-1].From.After(started) {
+				if ranges, _ := c.restorableRanges(t); len(ranges) == 0 || !ranges[len(ranges)-1].From.After(started) {
 					t.Errorf("after a full backup at %v: %v", started, ranges)
 				}
-				c.must(t, "restore", "default", "--at", "latest", "--to", "copy", "--apply")
+				c.mustRun(t, "restore", "default", "--at", "latest", "--to", "copy", "--apply")
 				for i, key := range []string{"early", "late", "after"} {
-					if got := c.must(t, "get", key, "-b", "copy"); got != fmt.Sprint(i+1) {
+					if got := c.mustRun(t, "get", key, "-b", "copy"); got != fmt.Sprint(i+1) {
 						t.Errorf("%s was restored as %q", key, got)
 					}
 				}
@@ -134,16 +134,16 @@ func TestBackupNowAfterLoss(t *testing.T) {
 
 func TestLostMetadataIsUploadedAgain(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
-		c.each(t, "cluster/*", os.Remove)
+		c.forEachArchivePath(t, "cluster/*", os.Remove)
 		time.Sleep(3 * time.Minute)
-		c.must(t, "restore", "default", "--at", "latest", "--to", "copy")
+		c.mustRun(t, "restore", "default", "--at", "latest", "--to", "copy")
 
 		// A restore reads the last two metadata copies, so getting past a corrupt one takes both an
 		// automatic re-upload and a backup request.
-		c.each(t, "cluster/*", truncate)
+		c.forEachArchivePath(t, "cluster/*", truncate)
 		time.Sleep(3 * time.Minute)
-		c.must(t, "backup", "now")
-		c.must(t, "restore", "default", "--at", "latest", "--to", "copy")
+		c.mustRun(t, "backup", "now")
+		c.mustRun(t, "restore", "default", "--at", "latest", "--to", "copy")
 	})
 }
 
@@ -160,7 +160,7 @@ func TestBackupNowWaitsForNodeThatIsDown(t *testing.T) {
 	})
 }
 
-func TestBackupNowRefuses(t *testing.T) {
+func TestBackupNowPreconditions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 1)}
 		if r := c.run(t, "backup", "now"); r.code != cmdenv.ExitPrecondition ||
@@ -185,12 +185,12 @@ func TestBackupNowRefuses(t *testing.T) {
 func TestBackupNowRightAfterLossInAnIdleCluster(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for i := range 5 {
-			c.each(t, "log", os.RemoveAll)
+			c.forEachArchivePath(t, "log", os.RemoveAll)
 			time.Sleep(3*time.Second + time.Duration(i)*200*time.Millisecond)
 			if r := c.run(t, "backup", "now"); r.code != cmdenv.ExitOK {
 				t.Fatalf("attempt %d: exit %d: %s%s", i, r.code, r.out, r.stderr)
 			}
-			c.must(t, "restore", "default", "--at", "latest", "--to", "copy")
+			c.mustRun(t, "restore", "default", "--at", "latest", "--to", "copy")
 		}
 	})
 }

@@ -24,10 +24,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// privateS3 starts a fake S3 server whose certificate has a private CA. The server accepts only the
-// access key issued by a fake container credentials agent. privateS3 points the AWS environment
+// startS3WithPrivateCA starts a fake S3 server whose certificate has a private CA. The server accepts only the
+// access key issued by a fake container credentials agent. startS3WithPrivateCA points the AWS environment
 // variables at that agent.
-func privateS3(t *testing.T) (endpoint, caFile string) {
+func startS3WithPrivateCA(t *testing.T) (endpoint, caFile string) {
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"AccessKeyId":"role","SecretAccessKey":"dummy"}`)
 	}))
@@ -64,12 +64,12 @@ func privateS3(t *testing.T) (endpoint, caFile string) {
 }
 
 func TestCredentialsSourceAndPrivateCA(t *testing.T) {
-	endpoint, ca := privateS3(t)
+	endpoint, ca := startS3WithPrivateCA(t)
 	first, second := "s3://vault/first?region=us-east-1&endpoint="+endpoint,
 		"s3://vault/second?region=us-east-1&endpoint="+endpoint
 	key := filepath.Join(t.TempDir(), "key")
 	access := []string{"--key", key, "--credentials-source", "container", "--archive-ca", ca}
-	settings := cli{}.must(t, append([]string{"backup", "init", first}, access...)...)
+	settings := cli{}.mustRun(t, append([]string{"backup", "init", first}, access...)...)
 	if !strings.Contains(settings, "--archive-credentials-source container --archive-ca ") {
 		t.Errorf("backup init printed %q", settings)
 	}

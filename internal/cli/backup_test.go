@@ -23,8 +23,8 @@ import (
 func TestBackupInit(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
-	place, key := filepath.Join(dir, "my archive"), filepath.Join(dir, "key")
-	want := "--archive '" + place + "' --archive-key " + key + "\n"
+	archiveDir, key := filepath.Join(dir, "my archive"), filepath.Join(dir, "key")
+	want := "--archive '" + archiveDir + "' --archive-key " + key + "\n"
 	r := cli{}.run(t, "backup", "init", "my archive", "--key", "key")
 	if r.code != cmdenv.ExitOK || r.out != want ||
 		!strings.Contains(r.stderr, "Backups cannot be restored without this key") {
@@ -40,29 +40,29 @@ func TestBackupInit(t *testing.T) {
 	}
 
 	var again backupcmd.ArchiveSetup
-	if err := json.Unmarshal([]byte(cli{}.must(t, "backup", "init", "file://"+place, "--key", key, "-o", "json")), &again); err != nil ||
-		again != (backupcmd.ArchiveSetup{Archive: place, Key: key}) {
+	if err := json.Unmarshal([]byte(cli{}.mustRun(t, "backup", "init", "file://"+archiveDir, "--key", key, "-o", "json")), &again); err != nil ||
+		again != (backupcmd.ArchiveSetup{Location: archiveDir, KeyFile: key}) {
 		t.Errorf("the second time: %+v, %v", again, err)
 	}
 	if now := readFile(t, key); now != text {
 		t.Errorf("the key has changed from %q to %q", text, now)
 	}
 
-	if r := (cli{}).run(t, "backup", "init", place, "--key", "other"); r.code != cmdenv.ExitPrecondition ||
+	if r := (cli{}).run(t, "backup", "init", archiveDir, "--key", "other"); r.code != cmdenv.ExitPrecondition ||
 		!strings.Contains(r.stderr, "a different key") {
 		t.Errorf("with a new key: exit %d: %s", r.code, r.stderr)
 	}
 	if _, err := os.Stat("other"); !os.IsNotExist(err) {
 		t.Errorf("an unused key file was left behind: %v", err)
 	}
-	cli{}.must(t, "backup", "init", "second", "--key", "other")
-	if r := (cli{}).run(t, "backup", "init", place, "--key", "other"); r.code != cmdenv.ExitPrecondition ||
+	cli{}.mustRun(t, "backup", "init", "second", "--key", "other")
+	if r := (cli{}).run(t, "backup", "init", archiveDir, "--key", "other"); r.code != cmdenv.ExitPrecondition ||
 		readFile(t, "other") == "" {
 		t.Errorf("with the key of another archive: exit %d: %s", r.code, r.stderr)
 	}
 }
 
-func TestBackupInitRefuses(t *testing.T) {
+func TestBackupInitRejectsBadInput(t *testing.T) {
 	dir := t.TempDir()
 	t.Chdir(dir)
 	if err := os.WriteFile("notes", []byte("buy milk\n"), 0o600); err != nil {
@@ -110,10 +110,10 @@ func TestRestoreInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s.cluster = memcluster.StartWith(t, configure, slices.Repeat([]string{"default"}, 3)...)
 		c := cli{cluster: s.cluster}
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(2 * time.Second)
-		c.must(t, "bucket", "create", "carts")
-		c.must(t, "set", "tea", "green", "-b", "carts")
+		c.mustRun(t, "bucket", "create", "carts")
+		c.mustRun(t, "set", "tea", "green", "-b", "carts")
 		time.Sleep(10 * time.Second)
 		s.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, is := reply.(*pb.DescribeArchiveResponse); is {
@@ -138,7 +138,7 @@ func TestRestoreInterrupted(t *testing.T) {
 			t.Errorf("bucket list does not mention the restore: %s%s", r.out, r.stderr)
 		}
 		time.Sleep(time.Minute)
-		if got := c.must(t, "get", "tea", "-b", "before"); got != "green" {
+		if got := c.mustRun(t, "get", "tea", "-b", "before"); got != "green" {
 			t.Errorf("after it is done: %q", got)
 		}
 	})
@@ -149,7 +149,7 @@ func TestCancelRestoreReportsSuccess(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		time.AfterFunc(100*time.Millisecond, interrupt)
 		cli{cluster: c.cluster, ctx: ctx}.run(t, "restore", "default", "--at", "latest", "--to", "copy", "--apply")
-		tasks := strings.Split(c.must(t, "task", "list"), "\n")
+		tasks := strings.Split(c.mustRun(t, "task", "list"), "\n")
 		if len(tasks) < 2 || !strings.Contains(tasks[1], "running") {
 			t.Fatalf("the restore is not running: %q", tasks)
 		}

@@ -14,7 +14,7 @@ import (
 func TestArchiveCommandsRejectBadInput(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for _, args := range []string{"archive --key key", "other --key other.key"} {
-		cli{}.must(t, append([]string{"backup", "init"}, strings.Fields(args)...)...)
+		cli{}.mustRun(t, append([]string{"backup", "init"}, strings.Fields(args)...)...)
 	}
 	if err := errors.Join(os.Mkdir("photos", 0o755), os.WriteFile(filepath.Join("photos", "cat"), nil, 0o600)); err != nil {
 		t.Fatal(err)

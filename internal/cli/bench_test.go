@@ -22,7 +22,7 @@ import (
 // runBench runs a benchmark with --json and returns its report.
 func (c cli) runBench(t *testing.T, args ...string) benchReport {
 	t.Helper()
-	out := c.must(t, append([]string{"bench", "--json", "--warmup", "0s"}, args...)...)
+	out := c.mustRun(t, append([]string{"bench", "--json", "--warmup", "0s"}, args...)...)
 	var r benchReport
 	if err := json.Unmarshal([]byte(out), &r); err != nil {
 		t.Fatalf("%v in %q", err, out)
@@ -43,67 +43,67 @@ func TestBench(t *testing.T) {
 				r.Distribution != string(w.Distribution) {
 				t.Errorf("%+v", r)
 			}
-			checkBench(t, r, w)
+			checkBenchReport(t, r, w)
 		})
 	}
 	t.Run("skip load", func(t *testing.T) {
 		r := cli{}.runBench(t, "--addr", addr, "--workload", "c", "--bucket", "bench-a", "--items", "100",
 			"--skip-load", "--duration", "200ms", "--rate", "200", "--even", "--clients", "50")
 		// Operations are due at 5, 10, ... 195 ms.
-		if due := r.Result.Attempts() + r.Result.NotStarted; r.Load != nil || r.Rate != 200 || due != 39 {
+		if due := r.Result.Attempts() + r.Result.NumNotStarted; r.Load != nil || r.Rate != 200 || due != 39 {
 			t.Errorf("%+v: %d due", r, due)
 		}
 	})
-	t.Run("siblings", func(t *testing.T) { benchSiblings(t, addr) })
+	t.Run("siblings", func(t *testing.T) { checkBenchMakesNoSiblings(t, addr) })
 }
 
-func checkBench(t *testing.T, r benchReport, w bench.Workload) {
+func checkBenchReport(t *testing.T, r benchReport, w bench.Workload) {
 	t.Helper()
-	if r.Result.All.Done == 0 {
-		t.Fatalf("no operation succeeded: %v", r.Result.All.Errors)
+	if r.Result.Total.Succeeded == 0 {
+		t.Fatalf("no operation succeeded: %v", r.Result.Total.Errors)
 	}
 	kinds := 0
 	for k, share := range w.Mix {
 		if share >= 50 {
 			kinds++
 		}
-		for _, f := range r.Result.Kinds {
-			if f.Kind == bench.Kind(k).String() && share == 0 {
-				t.Errorf("%d operations of kind %s", f.Done, f.Kind)
+		for _, f := range r.Result.ByKind {
+			if f.Kind == bench.OpKind(k).String() && share == 0 {
+				t.Errorf("%d operations of kind %s", f.Succeeded, f.Kind)
 			}
 		}
 	}
-	if len(r.Result.Kinds) < kinds {
-		t.Errorf("kinds %+v", r.Result.Kinds)
+	if len(r.Result.ByKind) < kinds {
+		t.Errorf("kinds %+v", r.Result.ByKind)
 	}
-	if l := r.Result.All.Latency; !(0 < l.P50 && l.P50 <= l.P99 && l.P99 <= l.Max) {
+	if l := r.Result.Total.Latency; !(0 < l.P50 && l.P50 <= l.P99 && l.P99 <= l.Max) {
 		t.Errorf("%+v", l)
 	}
 	// All nodes run in the test's process.
-	if len(r.Servers.Processes) != 1 || len(r.Servers.Processes[0].Nodes) != 3 || !r.Servers.Complete ||
-		r.Servers.CPU <= 0 {
+	if len(r.Servers.Processes) != 1 || len(r.Servers.Processes[0].Nodes) != 3 || !r.Servers.CoversAllNodes ||
+		r.Servers.CPUSeconds <= 0 {
 		t.Errorf("%+v", r.Servers)
 	}
 	if r.ServerCPUPerMillion == nil || *r.ServerCPUPerMillion <= 0 {
 		t.Error("no CPU time for a million operations")
 	}
-	if each := r.PerOperation; each.Compacted == nil || each.Allocations == nil ||
-		*each.Allocations <= 1 || *each.Messages <= 0 {
+	if each := r.PerOperation; each.CompactedBytes == nil || each.Allocations == nil ||
+		*each.Allocations <= 1 || *each.PeerRequests <= 0 {
 		t.Errorf("an operation cost %+v", each)
 	}
 }
 
-// benchSiblings checks that a benchmark with one client creates no siblings, even if it loads the
+// checkBenchMakesNoSiblings checks that a benchmark with one client creates no siblings, even if it loads the
 // same bucket twice.
-func benchSiblings(t *testing.T, addr string) {
+func checkBenchMakesNoSiblings(t *testing.T, addr string) {
 	for range 2 {
 		r := cli{}.runBench(t, "--addr", addr, "--workload", "w", "--bucket", "kept", "--conflict", "siblings",
 			"--items", "20", "--clients", "1", "--duration", "100ms")
-		if r.Conflict != "siblings" || r.Result.All.Done == 0 {
+		if r.Conflict != "siblings" || r.Result.Total.Succeeded == 0 {
 			t.Errorf("%+v", r)
 		}
 	}
-	out := cli{}.must(t, "scan", "kept", "--addr", addr, "-o", "json", "-r", "all")
+	out := cli{}.mustRun(t, "scan", "kept", "--addr", addr, "-o", "json", "-r", "all")
 	lines := strings.Split(strings.TrimSpace(out), "\n")
 	if len(lines) != 20 {
 		t.Errorf("%d items, want 20", len(lines))
@@ -138,7 +138,7 @@ func TestBenchWithMismatchedBucket(t *testing.T) {
 		if r := c.run(t, "bench", "--skip-load"); r.code != cmdenv.ExitNotFound {
 			t.Errorf("no bucket: exit %d: %s", r.code, r.stderr)
 		}
-		c.must(t, "bucket", "create", "kept", "-n", "2")
+		c.mustRun(t, "bucket", "create", "kept", "-n", "2")
 		for _, args := range []string{"-n 3", "--conflict lww"} {
 			r := c.run(t, append([]string{"bench", "-b", "kept"}, strings.Fields(args)...)...)
 			if r.code != cmdenv.ExitPrecondition || !strings.Contains(r.stderr, "N=2") {
@@ -154,13 +154,13 @@ func TestBenchCountsErrors(t *testing.T) {
 	long.Test(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}
-		c.must(t, "bench", "--items", "20", "--load-only")
+		c.mustRun(t, "bench", "--items", "20", "--load-only")
 		c.cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			time.Sleep(time.Millisecond) // the synctest clock does not advance while nodes work
 			if method != "Put" {
 				return nil
 			}
-			return memcluster.Fault(codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS, "no more", 0, 0, 0)
+			return memcluster.ServerError(codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS, "no more", 0, 0, 0)
 		})
 		args := []string{
 			"bench", "--workload", "w", "--items", "20", "--skip-load", "--warmup", "0s",
@@ -190,7 +190,7 @@ func TestBenchInterrupted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		c := cli{cluster: memcluster.Start(t, 3), ctx: ctx}
-		c.must(t, "bench", "--items", "20", "--load-only")
+		c.mustRun(t, "bench", "--items", "20", "--load-only")
 		var gets atomic.Int64
 		c.cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Get" && gets.Add(1) == 100 {

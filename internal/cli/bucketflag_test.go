@@ -54,11 +54,11 @@ func TestEveryBucketCommandAcceptsTheFlag(t *testing.T) {
 func TestBucketFlagSelectsTheBucket(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		r := newCommandRun(t, dir)
+		r := newCommandRecorder(t, dir)
 		for name, c := range bucketCommands {
 			want := r.run(name, "probe "+c.args, "")
 			for _, args := range []string{"probe " + c.args, "-b probe " + c.args, c.args + " --bucket probe"} {
-				if got := r.run(name, args, ""); got.code != want.code || !got.shows(c.evidence) {
+				if got := r.run(name, args, ""); got.code != want.code || !got.contains(c.evidence) {
 					t.Errorf("starling %s %s: want exit %d and %s, got %v", name, args, want.code, c.evidence, got)
 				}
 			}
@@ -68,17 +68,17 @@ func TestBucketFlagSelectsTheBucket(t *testing.T) {
 				c.args + " -b probe -b other":   `--bucket is given twice ("probe" and "other")`,
 				c.args + " --bucket=":           "the bucket name must not be empty",
 			} {
-				if got := r.run(name, args, ""); got.code != cmdenv.ExitUsage || got.sent != "" || !got.shows(message) {
+				if got := r.run(name, args, ""); got.code != cmdenv.ExitUsage || got.requestLog != "" || !got.contains(message) {
 					t.Errorf("starling %s %s: want the usage error %q, got %v", name, args, message, got)
 				}
 			}
 		}
 		for _, name := range []string{"user grant", "user revoke"} {
-			if got := r.run(name, "app read -b probe", ""); !got.shows(`"bucket":"probe"`) {
+			if got := r.run(name, "app read -b probe", ""); !got.contains(`"bucket":"probe"`) {
 				t.Errorf("starling %s -b does not send the bucket: %v", name, got)
 			}
 		}
-		if got := r.run("import", "-b probe", ""); got.code != cmdenv.ExitUsage || !got.shows("FILE is missing") {
+		if got := r.run("import", "-b probe", ""); got.code != cmdenv.ExitUsage || !got.contains("FILE is missing") {
 			t.Errorf("import without a file: %v", got)
 		}
 
@@ -87,13 +87,13 @@ func TestBucketFlagSelectsTheBucket(t *testing.T) {
 			line, directive string
 			want            []string
 		}{
-			{"scan -b ", noFiles, buckets},
-			{"import rows.csv --bucket ", noFiles, buckets},
-			{"cluster replicas -b ", noFiles, buckets},
-			{"bucket create -b ", noFiles, nil},
-			{"scan -b counts ", noFiles, nil},
-			{"import -b counts ", defaultFiles, nil},
-			{"import -b counts rows.csv ", noFiles, nil},
+			{"scan -b ", directiveNoFiles, buckets},
+			{"import rows.csv --bucket ", directiveNoFiles, buckets},
+			{"cluster replicas -b ", directiveNoFiles, buckets},
+			{"bucket create -b ", directiveNoFiles, nil},
+			{"scan -b counts ", directiveNoFiles, nil},
+			{"import -b counts ", directiveDefault, nil},
+			{"import -b counts rows.csv ", directiveNoFiles, nil},
 		} {
 			got, directive := c.runCompletion(t, strings.Split(test.line, " ")...)
 			if !slices.Equal(got, test.want) || directive != test.directive {

@@ -33,7 +33,7 @@ func TestBundle(t *testing.T) {
 	long.Test(t)
 	dir := t.TempDir()
 	certs, token := filepath.Join(dir, "certs"), filepath.Join(dir, "token")
-	cli{}.must(t, "cert", "init", "--dir", certs, "--cluster", "acme")
+	cli{}.mustRun(t, "cert", "init", "--dir", certs, "--cluster", "acme")
 	settings := config.Default()
 	settings.Name, settings.Cluster, settings.Dir, settings.BootstrapExpect, settings.Pprof = "a.b",
 		"acme", filepath.Join(dir, "data"), 1, true
@@ -44,36 +44,36 @@ func TestBundle(t *testing.T) {
 	const key, value, password = "planted-key", "planted-value", "planted-password"
 	admin := cli{environ: []string{"STARLING_CERT_DIR=" + certs}}
 	n, stop := startNode(t, settings)
-	admin.must(t, "health", "--http-addr", n.HTTP, "--wait", "1m")
-	admin.must(t, "set", key, value, "--addr", n.Client)
-	_, id, _ := strings.Cut(admin.must(t, "bucket", "list", "-o", "json", "--addr", n.Client), `"id":"`)
+	admin.mustRun(t, "health", "--http-addr", n.HTTP, "--wait", "1m")
+	admin.mustRun(t, "set", key, value, "--addr", n.Client)
+	_, id, _ := strings.Cut(admin.mustRun(t, "bucket", "list", "-o", "json", "--addr", n.Client), `"id":"`)
 	bucket, err := strconv.ParseUint(id[:16], 16, 64)
 	if err != nil {
 		t.Fatal(err)
 	}
 	stop()
-	damage(t, settings.Dir, storage.Key{
+	corruptStoredItem(t, settings.Dir, storage.Key{
 		Bucket: bucket, Token: uint64(ring.TokenOf(bucket, []byte(key))), Partition: []byte(key),
 	})
 	n, _ = startNode(t, settings)
 	admin.environ = append(admin.environ, "STARLING_ADDR="+n.Client)
-	admin.must(t, "health", "--http-addr", n.HTTP, "--wait", "1m")
+	admin.mustRun(t, "health", "--http-addr", n.HTTP, "--wait", "1m")
 	admin.stdin = password + "\n"
-	admin.must(t, "user", "password", "ann")
-	admin.must(t, "user", "grant", "ann", "view", "operate", "admin")
-	made := admin.run(t, "user", "token", "ann")
+	admin.mustRun(t, "user", "password", "ann")
+	admin.mustRun(t, "user", "grant", "ann", "view", "operate", "admin")
+	tokenResult := admin.run(t, "user", "token", "ann")
 	// Retry until the node has created its first token signing keys.
-	for began := time.Now(); made.code != cmdenv.ExitOK && time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
-		made = admin.run(t, "user", "token", "ann")
+	for began := time.Now(); tokenResult.code != cmdenv.ExitOK && time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
+		tokenResult = admin.run(t, "user", "token", "ann")
 	}
-	secret := made.out
+	secret := tokenResult.out
 	if err := os.WriteFile(token, []byte(secret), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	if r := admin.run(t, "get", key); r.code == cmdenv.ExitOK {
 		t.Fatal("the record is not damaged")
 	}
-	admin.must(t, "set", "planted-other", value)
+	admin.mustRun(t, "set", "planted-other", value)
 	admin.environ = append(admin.environ, "STARLING_TOKEN_FILE="+token)
 
 	path := filepath.Join(dir, "starling.zip")
@@ -103,7 +103,7 @@ func TestBundle(t *testing.T) {
 			t.Errorf("no file %s has %q", name, has)
 		}
 	}
-	secrets := []string{strings.TrimSpace(secret), hex16("planted")}
+	secrets := []string{strings.TrimSpace(secret), hexEncode("planted")}
 	for _, shift := range []string{"", "x", "xx"} { // all three base64 alignments
 		text := base64.StdEncoding.EncodeToString([]byte(shift + "planted"))
 		secrets = append(secrets, text[4:len(text)-4])
@@ -139,10 +139,10 @@ func TestBundle(t *testing.T) {
 	}
 }
 
-func hex16(text string) string { return fmt.Sprintf("%x", text) }
+func hexEncode(text string) string { return fmt.Sprintf("%x", text) }
 
-// damage flips a bit of an item on the disk of a node that is stopped.
-func damage(t *testing.T, dir string, k storage.Key) {
+// corruptStoredItem flips a bit of an item on the disk of a node that is stopped.
+func corruptStoredItem(t *testing.T, dir string, k storage.Key) {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Dir: dir})
 	if err != nil {
@@ -172,12 +172,12 @@ func TestAnonymousBundle(t *testing.T) {
 		cfg.Zone = []string{"frankfurt/r1", "frankfurt/r2", "paris/r3"}[i]
 		useArchive(cfg)
 	}})
-	environ := cli{environ: []string{"STARLING_ADDR=" + c.ClientAddr(0)}}
-	environ.must(t, "bucket", "create", "orders-of-acme")
-	environ.must(t, "set", "k", "v", "--bucket", "orders-of-acme")
+	cmd := cli{environ: []string{"STARLING_ADDR=" + c.ClientAddr(0)}}
+	cmd.mustRun(t, "bucket", "create", "orders-of-acme")
+	cmd.mustRun(t, "set", "k", "v", "--bucket", "orders-of-acme")
 	c.Crash(2)
 	path := filepath.Join(t.TempDir(), "starling.zip")
-	if r := environ.run(t, "debug", "bundle", path, "--anonymous"); r.code != cmdenv.ExitOK ||
+	if r := cmd.run(t, "debug", "bundle", path, "--anonymous"); r.code != cmdenv.ExitOK ||
 		!strings.Contains(r.stderr, "and 2 of its nodes") {
 		t.Fatalf("exit %d: %s", r.code, r.stderr)
 	}
@@ -200,7 +200,7 @@ func TestAnonymousBundle(t *testing.T) {
 			}
 		}
 	}
-	if r := environ.run(t, "debug", "bundle", path+"2", "--anonymous", "--profiles"); r.code != cmdenv.ExitUsage {
+	if r := cmd.run(t, "debug", "bundle", path+"2", "--anonymous", "--profiles"); r.code != cmdenv.ExitUsage {
 		t.Errorf("with profiles: exit %d: %s", r.code, r.stderr)
 	}
 }
@@ -212,9 +212,9 @@ func TestAdvertisedHTTPAddress(t *testing.T) {
 	c.Name, c.Dir, c.BootstrapExpect = "a", t.TempDir(), 1
 	c.ClientAddr, c.PeerAddr, c.GossipAddr, c.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", ":0"
 	n, _ := startNode(t, c)
-	cli{}.must(t, "health", "--addr", n.Client, "--wait", "1m")
+	cli{}.mustRun(t, "health", "--addr", n.Client, "--wait", "1m")
 	want := `"http_addr":"127.0.0.1` + n.HTTP[strings.LastIndex(n.HTTP, ":"):] + `"`
-	if got := (cli{}).must(t, "status", "-o", "json", "--addr", n.Client); !strings.Contains(got, want) {
+	if got := (cli{}).mustRun(t, "status", "-o", "json", "--addr", n.Client); !strings.Contains(got, want) {
 		t.Errorf("want %s in %s", want, got)
 	}
 }
@@ -230,7 +230,7 @@ func TestBundleOmitsNodeAtWrongAddress(t *testing.T) {
 		cfg.HTTPAdvertise = shared
 	}})
 	path := filepath.Join(t.TempDir(), "starling.zip")
-	cli{}.must(t, "debug", "bundle", path, "--addr", c.ClientAddr(0))
+	cli{}.mustRun(t, "debug", "bundle", path, "--addr", c.ClientAddr(0))
 	files := readZip(t, path)
 	for file := range files {
 		if strings.HasPrefix(file, "nodes/"+c.Name(1)) {

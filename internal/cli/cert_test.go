@@ -31,22 +31,22 @@ func listDir(t *testing.T, dir string) string {
 	return strings.Join(names, " ")
 }
 
-func TestCert(t *testing.T) {
+func TestCertCommands(t *testing.T) {
 	c, dir := cli{}, t.TempDir()
 	certs, app, n4 := filepath.Join(dir, "certs"), filepath.Join(dir, "app"), filepath.Join(dir, "n4")
-	if out := c.must(t, "cert", "init", "--dir", certs, "--cluster", "shop"); out != "--cluster shop --certs "+certs+"\n" {
+	if out := c.mustRun(t, "cert", "init", "--dir", certs, "--cluster", "shop"); out != "--cluster shop --certs "+certs+"\n" {
 		t.Errorf("init prints %q", out)
 	}
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.must(t, "cert", "init", "--dir", certs, "--cluster", "shop") // as a container does at each start
+	c.mustRun(t, "cert", "init", "--dir", certs, "--cluster", "shop") // as a container does at each start
 	if again, err := os.ReadFile(filepath.Join(certs, "ca.crt")); err != nil || string(again) != string(ca) {
 		t.Errorf("a second init has changed the CA, %v", err)
 	}
-	c.must(t, "cert", "client", "app", "--dir", certs, "--out", app)
-	c.must(t, "cert", "node", "n4", "--dir", certs, "--out", n4, "--host", "n4.example.com", "--days", "10")
+	c.mustRun(t, "cert", "client", "app", "--dir", certs, "--out", app)
+	c.mustRun(t, "cert", "node", "n4", "--dir", certs, "--out", n4, "--host", "n4.example.com", "--days", "10")
 	for in, want := range map[string]string{
 		certs: "admin.crt admin.key ca.crt ca.key", app: "app.crt app.key ca.crt", n4: "ca.crt node.crt node.key",
 	} {
@@ -59,7 +59,7 @@ func TestCert(t *testing.T) {
 	} {
 		r := c.run(t, "cert", "token", "--dir", certs, "--name", "n4", "--addr", addr)
 		token, err := identity.ParseTicket([]byte(r.out))
-		if err != nil || strings.Join(token.Addrs, ",") != addr || (want == "") != (r.stderr == "") ||
+		if err != nil || strings.Join(token.IssuerAddrs, ",") != addr || (want == "") != (r.stderr == "") ||
 			!strings.Contains(r.stderr, want) {
 			t.Errorf("a token for %s: %v, %q", addr, err, r.stderr)
 		}
@@ -67,11 +67,11 @@ func TestCert(t *testing.T) {
 	if _, err := client.LoadTLS(app); err != nil {
 		t.Error(err)
 	}
-	if shown := c.must(t, "cert", "show", certs); !strings.Contains(shown, "user  admin") ||
+	if shown := c.mustRun(t, "cert", "show", certs); !strings.Contains(shown, "user  admin") ||
 		!strings.Contains(shown, "shop") {
 		t.Errorf("show: %s", shown)
 	}
-	for _, try := range []struct {
+	for _, tc := range []struct {
 		code int
 		want string
 		args []string
@@ -92,9 +92,9 @@ func TestCert(t *testing.T) {
 		},
 		{cmdenv.ExitFailed, "set --dir to the directory", []string{"client", "b", "--dir", filepath.Join(dir, "none")}},
 	} {
-		if r := c.run(t, append([]string{"cert"}, try.args...)...); r.code != try.code ||
-			!strings.Contains(r.stderr, try.want) {
-			t.Errorf("cert %q: exit %d: %s", try.args, r.code, r.stderr)
+		if r := c.run(t, append([]string{"cert"}, tc.args...)...); r.code != tc.code ||
+			!strings.Contains(r.stderr, tc.want) {
+			t.Errorf("cert %q: exit %d: %s", tc.args, r.code, r.stderr)
 		}
 	}
 	if got := listDir(t, dir); got != "app certs n4" {

@@ -65,8 +65,8 @@ func addCompletion(env *cmdenv.Env, root *cobra.Command) {
 		"ttl": completeChoices("10m\tten minutes", "24h\tone day", cmdflag.NoTTL+"\tnever expire"),
 		"output": completeChoices("table\thuman-readable output", "json\tmachine-readable output",
 			"raw\tdata only, without formatting"),
-		"siblings": completeChoices(cmdflag.SiblingsError+"\tskip the item and exit with an error",
-			cmdflag.SiblingsLatest+"\tthe most recent sibling", cmdflag.SiblingsAll+"\tall siblings"),
+		"siblings": completeChoices(cmdflag.SiblingsModeError+"\tskip the item and exit with an error",
+			cmdflag.SiblingsModeLatest+"\tthe most recent sibling", cmdflag.SiblingsModeAll+"\tall siblings"),
 		"hedge": completeChoices("auto\tchoose the hedging delay from recent read latency",
 			"off\tdisable hedged reads"),
 		"fault": completeChoices("pause\tstop responding on all ports",
@@ -213,7 +213,7 @@ func (r remoteCompleter) completeBuckets(
 		for _, b := range buckets {
 			if isCompletionSafe(b.Name) {
 				names = append(names,
-					cobra.CompletionWithDesc(b.Name, fmt.Sprintf("N=%d, %s", b.N, render.ConflictName(b.Conflict))))
+					cobra.CompletionWithDesc(b.Name, fmt.Sprintf("N=%d, %s", b.N, render.ConflictPolicyName(b.Conflict))))
 			}
 		}
 		return names, err

@@ -19,7 +19,7 @@ import (
 // the directive.
 func (c cli) runCompletion(t *testing.T, words ...string) (candidates []string, directive string) {
 	t.Helper()
-	lines := strings.Split(strings.TrimSpace(c.must(t, append([]string{"__complete"}, words...)...)), "\n")
+	lines := strings.Split(strings.TrimSpace(c.mustRun(t, append([]string{"__complete"}, words...)...)), "\n")
 	for _, line := range lines[:len(lines)-1] {
 		candidate, _, _ := strings.Cut(line, "\t")
 		candidates = append(candidates, candidate)
@@ -29,56 +29,56 @@ func (c cli) runCompletion(t *testing.T, words ...string) (candidates []string, 
 
 // Values of cobra.ShellCompDirective, as printed on the last line of completion output.
 const (
-	defaultFiles = ":0"
-	noFiles      = ":4"
-	extensions   = ":8"
-	onlyDirs     = ":16"
-	inOrder      = ":36"
+	directiveDefault   = ":0"
+	directiveNoFiles   = ":4"
+	directiveFileExt   = ":8"
+	directiveDirsOnly  = ":16"
+	directiveKeepOrder = ":36"
 )
 
 func TestCompletion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 1)}
-		c.must(t, "bucket", "create", "carts")
-		c.must(t, "bucket", "create", "two words")
+		c.mustRun(t, "bucket", "create", "carts")
+		c.mustRun(t, "bucket", "create", "two words")
 		const levels, buckets = "one two three quorum all local_one local_quorum each_quorum", "carts|default|two words"
 		for _, test := range []struct{ line, want, directive string }{
-			{"get k -r ", levels, inOrder},
-			{"put k v --write ", levels, inOrder},
-			{"bucket create b -w ", levels, inOrder},
-			{"get k --consistency ", levels, inOrder},
-			{"put k v --durability ", "sync memory", inOrder},
-			{"put k v --ttl ", "10m 24h none", inOrder},
-			{"bucket alter b --ttl ", "10m 24h none", inOrder},
-			{"bucket create b --conflict ", "siblings lww linearizable merge counter", inOrder},
-			{"status -o ", "table json raw", inOrder},
-			{"export carts --siblings ", "error latest all", inOrder},
-			{"bench --workload ", "a b c d e f w", inOrder},
-			{"bench --distribution ", "zipfian uniform latest", inOrder},
-			{"server --log-level ", "debug info warn error", inOrder},
-			{"server --config ", "yaml yml", extensions},
-			{"server --dir ", "", onlyDirs},
-			{"export carts --file ", "", defaultFiles},
-			{"get k -b ", buckets, noFiles},
-			{"query ", buckets, noFiles},
-			{"query carts ", "", noFiles},
-			{"scan ", buckets, noFiles},
-			{"export ", buckets, noFiles},
-			{"bucket drop ", buckets, noFiles},
-			{"bucket alter ", buckets, noFiles},
-			{"bucket create ", "", noFiles},
-			{"repair ", buckets, noFiles},
-			{"verify ", buckets, noFiles},
-			{"task ", "cancel list show wait", noFiles},
-			{"import ", buckets, noFiles},
-			{"import carts ", "", defaultFiles},
-			{"import carts f ", "", noFiles},
-			{"man ", "", onlyDirs},
-			{"get ", "", noFiles},
-			{"put k v --context ", "", noFiles},
-			{"bucket ", "alter create drop list", noFiles},
-			{"completion ", "bash fish powershell zsh", noFiles},
-			{"sta", "status", noFiles},
+			{"get k -r ", levels, directiveKeepOrder},
+			{"put k v --write ", levels, directiveKeepOrder},
+			{"bucket create b -w ", levels, directiveKeepOrder},
+			{"get k --consistency ", levels, directiveKeepOrder},
+			{"put k v --durability ", "sync memory", directiveKeepOrder},
+			{"put k v --ttl ", "10m 24h none", directiveKeepOrder},
+			{"bucket alter b --ttl ", "10m 24h none", directiveKeepOrder},
+			{"bucket create b --conflict ", "siblings lww linearizable merge counter", directiveKeepOrder},
+			{"status -o ", "table json raw", directiveKeepOrder},
+			{"export carts --siblings ", "error latest all", directiveKeepOrder},
+			{"bench --workload ", "a b c d e f w", directiveKeepOrder},
+			{"bench --distribution ", "zipfian uniform latest", directiveKeepOrder},
+			{"server --log-level ", "debug info warn error", directiveKeepOrder},
+			{"server --config ", "yaml yml", directiveFileExt},
+			{"server --dir ", "", directiveDirsOnly},
+			{"export carts --file ", "", directiveDefault},
+			{"get k -b ", buckets, directiveNoFiles},
+			{"query ", buckets, directiveNoFiles},
+			{"query carts ", "", directiveNoFiles},
+			{"scan ", buckets, directiveNoFiles},
+			{"export ", buckets, directiveNoFiles},
+			{"bucket drop ", buckets, directiveNoFiles},
+			{"bucket alter ", buckets, directiveNoFiles},
+			{"bucket create ", "", directiveNoFiles},
+			{"repair ", buckets, directiveNoFiles},
+			{"verify ", buckets, directiveNoFiles},
+			{"task ", "cancel list show wait", directiveNoFiles},
+			{"import ", buckets, directiveNoFiles},
+			{"import carts ", "", directiveDefault},
+			{"import carts f ", "", directiveNoFiles},
+			{"man ", "", directiveDirsOnly},
+			{"get ", "", directiveNoFiles},
+			{"put k v --context ", "", directiveNoFiles},
+			{"bucket ", "alter create drop list", directiveNoFiles},
+			{"completion ", "bash fish powershell zsh", directiveNoFiles},
+			{"sta", "status", directiveNoFiles},
 		} {
 			got, directive := c.runCompletion(t, strings.Split(test.line, " ")...)
 			text := strings.Join(got, " ")
@@ -103,7 +103,7 @@ func TestCompletionWithoutACluster(t *testing.T) {
 	for _, addr := range []string{unusedAddr(t), silent.Addr().String()} {
 		start := time.Now()
 		got, directive := cli{}.runCompletion(t, "scan", "--timeout", "10m", "--addr", addr, "")
-		if len(got) > 0 || directive != noFiles {
+		if len(got) > 0 || directive != directiveNoFiles {
 			t.Errorf("%q, %s", got, directive)
 		}
 		if took := time.Since(start); took > proctest.WaitTimeout {
@@ -119,7 +119,7 @@ var shells = []struct{ name, flag string }{{"bash", "-n"}, {"zsh", "-n"}, {"fish
 func TestCompletionScripts(t *testing.T) {
 	for _, shell := range shells {
 		for _, args := range [][]string{nil, {"--no-descriptions"}} {
-			script := cli{}.must(t, append([]string{"completion", shell.name}, args...)...)
+			script := cli{}.mustRun(t, append([]string{"completion", shell.name}, args...)...)
 			if !strings.Contains(script, "__complete") {
 				t.Errorf("%s: no script:\n%.200s", shell.name, script)
 			}
@@ -159,7 +159,7 @@ __start_starling starling 2>/dev/null
 printf '%s\n' "${COMPREPLY[@]}"
 `
 	addr := testcluster.New(t, testcluster.Options{Nodes: 1}).ClientAddr(0)
-	cli{}.must(t, "bucket", "create", "carts", "--addr", addr)
+	cli{}.mustRun(t, "bucket", "create", "carts", "--addr", addr)
 	for line, want := range map[string]string{
 		"starling hin":                         "hints ",
 		"starling get k -r q":                  "quorum ",

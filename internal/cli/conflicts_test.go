@@ -23,7 +23,7 @@ func TestConflictsAfterPartition(t *testing.T) {
 		Nodes: 3, Console: servercmd.NewConsole, IgnoreUnrelatedGoroutines: true,
 	})
 	run := cli{environ: []string{"STARLING_ADDR=" + c.ClientAddr(2)}}
-	run.must(t, "bucket", "create", "last", "--conflict", "lww")
+	run.mustRun(t, "bucket", "create", "last", "--conflict", "lww")
 	key := client.NewKey("<b>secret\x1b[0m\n", "\xff")
 	put := func(from *client.Client, w client.Level) {
 		c.Eventually("a write", func() bool {
@@ -45,7 +45,7 @@ func TestConflictsAfterPartition(t *testing.T) {
 	c.Heal()
 	c.WaitReady()
 	c.Eventually("a conflict", func() bool {
-		return strings.Contains(run.must(t, "debug", "conflicts", "-b", "last"), "secret")
+		return strings.Contains(run.mustRun(t, "debug", "conflicts", "-b", "last"), "secret")
 	})
 
 	fetch := func(node int, path string) string {
@@ -66,9 +66,9 @@ func TestConflictsAfterPartition(t *testing.T) {
 			t.Errorf("the output must match %q but not %q:\n%s", want, forbidden, output)
 		}
 	}
-	check(run.must(t, "debug", "conflicts"), `last +[1-9]`, "secret|default")
-	check(run.must(t, "debug", "conflicts", "-b", "last"), regexp.QuoteMeta(`"<b>secret\x1b[0m\n"/"\xff"`), "\x1b")
-	check(run.must(t, "debug", "conflicts", "-b", "last", "-o", "json"), `"sort_key_base64": ?"/w=="`, "\x1b")
+	check(run.mustRun(t, "debug", "conflicts"), `last +[1-9]`, "secret|default")
+	check(run.mustRun(t, "debug", "conflicts", "-b", "last"), regexp.QuoteMeta(`"<b>secret\x1b[0m\n"/"\xff"`), "\x1b")
+	check(run.mustRun(t, "debug", "conflicts", "-b", "last", "-o", "json"), `"sort_key_base64": ?"/w=="`, "\x1b")
 	check(fetch(2, "/conflicts"), `"Conflicts" class="n">[1-9]`, "secret")
 	check(fetch(2, "/conflicts?bucket=last"), `form=hex.*sort=ff.*&lt;b&gt;secret`, "<b>secret|\x1b")
 	check(fetch(0, "/metrics")+fetch(1, "/metrics")+fetch(2, "/metrics"),

@@ -24,7 +24,7 @@ import (
 func startTLSNode(t *testing.T) (node.Addrs, string) {
 	t.Helper()
 	certs := filepath.Join(t.TempDir(), "certs")
-	(&cli{}).must(t, "cert", "init", "--dir", certs)
+	(&cli{}).mustRun(t, "cert", "init", "--dir", certs)
 	c := config.Default()
 	c.Name, c.Dir, c.Certs, c.BootstrapExpect = "n1", t.TempDir(), certs, 1
 	c.ClientAddr, c.PeerAddr, c.GossipAddr, c.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
@@ -81,12 +81,12 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 	admin := cli{
 		environ: []string{"STARLING_ADDR=" + addrs.Client, "STARLING_CERT_DIR=" + certs}, stdin: password + "\n",
 	}
-	admin.must(t, "set", "greeting", "hello")
+	admin.mustRun(t, "set", "greeting", "hello")
 	for _, user := range []string{"ann", "bob"} {
-		admin.must(t, "user", "password", user)
+		admin.mustRun(t, "user", "password", user)
 	}
-	admin.must(t, "user", "grant", "ann", "view")
-	admin.must(t, "user", "grant", "bob", "read", "--bucket", "default")
+	admin.mustRun(t, "user", "grant", "ann", "view")
+	admin.mustRun(t, "user", "grant", "bob", "read", "--bucket", "default")
 	for deadline := time.Now().Add(20 * time.Second); admin.run(t, "user", "token", "ann").code != cmdenv.ExitOK; time.Sleep(20 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatal("the node has no keys for tokens")

@@ -17,14 +17,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// devRun is a running "starling dev" command.
-type devRun struct {
+// runningDev is a running "starling dev" command.
+type runningDev struct {
 	addr string // client address of the last node
 	stop func() string
 }
 
 // startDev runs dev and waits until it is ready. stop interrupts it and returns its stderr.
-func startDev(t *testing.T, args ...string) devRun {
+func startDev(t *testing.T, args ...string) runningDev {
 	t.Helper()
 	ctx, interrupt := context.WithTimeout(t.Context(), time.Minute)
 	out, stdout := io.Pipe()
@@ -37,7 +37,7 @@ func startDev(t *testing.T, args ...string) devRun {
 		_ = stdout.Close() // never fails
 		done <- code
 	}()
-	d := devRun{}
+	d := runningDev{}
 	d.stop = sync.OnceValue(func() string {
 		interrupt()
 		if code := <-done; code != cmdenv.ExitOK || d.addr == "" {
@@ -63,15 +63,15 @@ func TestDev(t *testing.T) {
 	long.Test(t)
 	d := startDev(t, "--ephemeral", "--nodes", "3")
 	c := cli{environ: []string{"STARLING_ADDR=" + d.addr}}
-	c.must(t, "set", "greeting", "hello")
-	if got := c.must(t, "get", "greeting", "-r", "all"); got != "hello" {
+	c.mustRun(t, "set", "greeting", "hello")
+	if got := c.mustRun(t, "get", "greeting", "-r", "all"); got != "hello" {
 		t.Errorf("%q", got)
 	}
-	if got := c.must(t, "status", "-o", "raw"); got != "n1\nn2\nn3\n" {
+	if got := c.mustRun(t, "status", "-o", "raw"); got != "n1\nn2\nn3\n" {
 		t.Errorf("%q", got)
 	}
-	if said := d.stop(); said != "" {
-		t.Errorf("stderr = %q", said)
+	if stderr := d.stop(); stderr != "" {
+		t.Errorf("stderr = %q", stderr)
 	}
 }
 
@@ -83,12 +83,12 @@ func TestDevWithArchive(t *testing.T) {
 	for range 2 {
 		d := startDev(t, "--ephemeral", "--nodes", "1", "--archive", dir)
 		c := cli{environ: []string{"STARLING_ADDR=" + d.addr}}
-		if got := c.must(t, "backup", "status"); !strings.HasPrefix(got,
+		if got := c.mustRun(t, "backup", "status"); !strings.HasPrefix(got,
 			"archive  "+filepath.Join(dir, "objects")+"\n") {
 			t.Error(got)
 		}
-		if said := d.stop(); said != "" {
-			t.Errorf("stderr = %q", said)
+		if stderr := d.stop(); stderr != "" {
+			t.Errorf("stderr = %q", stderr)
 		}
 	}
 }
@@ -99,9 +99,9 @@ func TestDevContinuesAfterNodeLeaves(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "dev")
 	d := startDev(t, "--dir", dir, "--nodes", "4")
 	c := cli{environ: []string{"STARLING_ADDR=" + d.addr}}
-	c.must(t, "set", "greeting", "hello")
-	c.must(t, "cluster", "leave", "n1")
-	c.must(t, "cluster", "apply")
+	c.mustRun(t, "set", "greeting", "hello")
+	c.mustRun(t, "cluster", "leave", "n1")
+	c.mustRun(t, "cluster", "apply")
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		if _, err := os.Stat(filepath.Join(dir, "n1")); os.IsNotExist(err) {
 			break
@@ -110,23 +110,23 @@ func TestDevContinuesAfterNodeLeaves(t *testing.T) {
 			t.Fatal("the directory of n1 was not removed")
 		}
 	}
-	if got := c.must(t, "get", "greeting"); got != "hello" {
+	if got := c.mustRun(t, "get", "greeting"); got != "hello" {
 		t.Errorf("%q", got)
 	}
-	if said := d.stop(); !strings.Contains(said, "Node n1 has left the cluster") {
-		t.Errorf("stderr = %q", said)
+	if stderr := d.stop(); !strings.Contains(stderr, "Node n1 has left the cluster") {
+		t.Errorf("stderr = %q", stderr)
 	}
 	d = startDev(t, "--dir", dir)
 	c = cli{environ: []string{"STARLING_ADDR=" + d.addr}}
-	if got := c.must(t, "get", "greeting", "-r", "all"); got != "hello" {
+	if got := c.mustRun(t, "get", "greeting", "-r", "all"); got != "hello" {
 		t.Errorf("after a restart: %q", got)
 	}
-	if got := c.must(t, "status", "-o", "raw"); got != "n2\nn3\nn4\n" {
+	if got := c.mustRun(t, "status", "-o", "raw"); got != "n2\nn3\nn4\n" {
 		t.Errorf("after a restart: %q", got)
 	}
 }
 
-func TestDevRefusesADirectoryOfAnotherSize(t *testing.T) {
+func TestDevRejectsNodeCountMismatch(t *testing.T) {
 	dir := t.TempDir()
 	for i := range 5 {
 		if err := os.Mkdir(filepath.Join(dir, fmt.Sprint("n", i+1)), 0o700); err != nil {

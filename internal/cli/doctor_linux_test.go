@@ -39,24 +39,24 @@ var (
 		provoke func(*testing.T) string
 		helps   string
 	}{
-		"unknown setting":                          {unknownSetting, "STARLING_NAEM"},
-		"port:":                                    {portTaken, "choose another address with --peer-addr"},
-		"is in use by another process":             {directoryTaken, "the node is already running"},
-		"belongs to cluster":                       {otherCluster, "--cluster"},
-		"has format":                               {newerFormat, "use the Starling version that wrote the data"},
-		"features of a newer version":              {newerMetadata, "the same version as the other nodes"},
-		"restore the whole directory":              {damagedIdentity, "replace the old cluster member with this node"},
-		"no space left on":                         {diskFullAtStartup, "free up space"},
-		"no network interface has a usable":        {noInterface, "set --client-advertise"},
-		"waiting for more nodes":                   {tooFewBootstrapNodes, "start the other nodes"},
-		"waiting for the bootstrap node":           {noBootstrapNode, "start the bootstrap node"},
-		"two nodes have the name":                  {sameNames, "a unique --name"},
-		"another --bootstrap-expect":               {mismatchedBootstrapExpect, "same --bootstrap-expect"},
-		"not in a cluster yet; add it":             {noBootstrapExpect, "bootstrap a cluster first"},
-		"found no node of this cluster":            {unreachableSeed, "set --join"},
-		"not in the existing cluster yet":          {notYetJoined, "starling cluster join"},
-		"another node of the cluster has the name": {nameTaken, "use a different --name"},
-		"waiting to reach another member":          {metadataLost, "a running member to --join"},
+		"unknown setting":                          {provokeUnknownSetting, "STARLING_NAEM"},
+		"port:":                                    {provokePortInUse, "choose another address with --peer-addr"},
+		"is in use by another process":             {provokeDirInUse, "the node is already running"},
+		"belongs to cluster":                       {provokeWrongCluster, "--cluster"},
+		"has format":                               {provokeNewerFormat, "use the Starling version that wrote the data"},
+		"features of a newer version":              {provokeNewerMetadata, "the same version as the other nodes"},
+		"restore the whole directory":              {provokeDamagedIdentity, "replace the old cluster member with this node"},
+		"no space left on":                         {provokeDiskFull, "free up space"},
+		"no network interface has a usable":        {provokeNoInterface, "set --client-advertise"},
+		"waiting for more nodes":                   {provokeTooFewNodes, "start the other nodes"},
+		"waiting for the bootstrap node":           {provokeNoBootstrapNode, "start the bootstrap node"},
+		"two nodes have the name":                  {provokeDuplicateNames, "a unique --name"},
+		"another --bootstrap-expect":               {provokeExpectMismatch, "same --bootstrap-expect"},
+		"not in a cluster yet; add it":             {provokeNoBootstrapExpect, "bootstrap a cluster first"},
+		"found no node of this cluster":            {provokeUnreachableSeed, "set --join"},
+		"not in the existing cluster yet":          {provokeNotYetJoined, "starling cluster join"},
+		"another node of the cluster has the name": {provokeNameTaken, "use a different --name"},
+		"waiting to reach another member":          {provokeMetadataLoss, "a running member to --join"},
 	}
 	runtimeProblems = []string{
 		"Clock skew", "Full disk", "Disk failure", "Quorum errors", "Growing hint backlog",
@@ -112,14 +112,14 @@ func TestDoctorCoversDocumentedProblems(t *testing.T) {
 }
 
 func TestDoctorFindsStartupProblems(t *testing.T) {
-	longParallel(t)
-	for says, trouble := range startupProblems {
-		t.Run(says, func(t *testing.T) {
+	markLongAndParallel(t)
+	for message, problem := range startupProblems {
+		t.Run(message, func(t *testing.T) {
 			t.Parallel()
-			got := trouble.provoke(t)
-			if !strings.HasPrefix(got, "fail ") || !strings.Contains(got, says) ||
-				!strings.Contains(got, trouble.helps) {
-				t.Errorf("the doctor's output does not contain both %q and %q:\n%s", says, trouble.helps, got)
+			got := problem.provoke(t)
+			if !strings.HasPrefix(got, "fail ") || !strings.Contains(got, message) ||
+				!strings.Contains(got, problem.helps) {
+				t.Errorf("the doctor's output does not contain both %q and %q:\n%s", message, problem.helps, got)
 			}
 		})
 	}
@@ -136,9 +136,9 @@ func testConfig(t *testing.T, name string) config.Config {
 	return c
 }
 
-// examineStart runs "doctor node" with the given settings, expects a failed check, and returns the
+// runDoctorNode runs "doctor node" with the given settings, expects a failed check, and returns the
 // output.
-func examineStart(t *testing.T, c config.Config, environ ...string) string {
+func runDoctorNode(t *testing.T, c config.Config, environ ...string) string {
 	t.Helper()
 	args, defaults := []string{"doctor", "node"}, config.Default().Text()
 	for i, s := range c.Text() {
@@ -155,7 +155,7 @@ func examineStart(t *testing.T, c config.Config, environ ...string) string {
 
 // "doctor node" must accept both an empty and a used data directory, and modify neither.
 func TestDoctorDoesNotModifyNode(t *testing.T) {
-	longParallel(t)
+	markLongAndParallel(t)
 	c := testConfig(t, "a")
 	c.BootstrapExpect = 1
 	examine := func() {
@@ -172,7 +172,7 @@ func TestDoctorDoesNotModifyNode(t *testing.T) {
 		t.Fatalf("the doctor has left %v, %v", entries, err)
 	}
 	addrs, stop := startNode(t, c)
-	cli{environ: []string{"STARLING_ADDR=" + addrs.Client}}.must(t, "set", "greeting", "hello", "--timeout", "1m")
+	cli{environ: []string{"STARLING_ADDR=" + addrs.Client}}.mustRun(t, "set", "greeting", "hello", "--timeout", "1m")
 	stop()
 	before, err := os.ReadFile(filepath.Join(c.Dir, "STARLING"))
 	if err != nil {
@@ -185,16 +185,16 @@ func TestDoctorDoesNotModifyNode(t *testing.T) {
 	addrs, _ = startNode(t, c)
 	if got := (cli{
 		environ: []string{"STARLING_ADDR=" + addrs.Client},
-	}).must(t, "get", "greeting", "--timeout", "1m"); got != "hello" {
+	}).mustRun(t, "get", "greeting", "--timeout", "1m"); got != "hello" {
 		t.Errorf("after doctor node: %q", got)
 	}
 }
 
-func unknownSetting(t *testing.T) string {
-	return examineStart(t, testConfig(t, "a"), "STARLING_NAEM=a")
+func provokeUnknownSetting(t *testing.T) string {
+	return runDoctorNode(t, testConfig(t, "a"), "STARLING_NAEM=a")
 }
 
-func portTaken(t *testing.T) string {
+func provokePortInUse(t *testing.T) string {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -202,30 +202,30 @@ func portTaken(t *testing.T) string {
 	defer func() { _ = l.Close() }()
 	c := testConfig(t, "a")
 	c.PeerAddr = l.Addr().String()
-	return examineStart(t, c)
+	return runDoctorNode(t, c)
 }
 
-func directoryTaken(t *testing.T) string {
+func provokeDirInUse(t *testing.T) string {
 	c := testConfig(t, "a")
 	startNode(t, c)
-	return examineStart(t, c)
+	return runDoctorNode(t, c)
 }
 
-// usedDirectory bootstraps a cluster in a directory and stops the node.
-func usedDirectory(t *testing.T) config.Config {
+// bootstrappedNodeConfig bootstraps a cluster in a directory and stops the node.
+func bootstrappedNodeConfig(t *testing.T) config.Config {
 	t.Helper()
 	c := testConfig(t, "a")
 	c.BootstrapExpect = 1
 	addrs, stop := startNode(t, c)
-	cli{}.must(t, "health", "--http-addr", addrs.HTTP, "--wait", "1m")
+	cli{}.mustRun(t, "health", "--http-addr", addrs.HTTP, "--wait", "1m")
 	stop()
 	return c
 }
 
-func otherCluster(t *testing.T) string {
-	c := usedDirectory(t)
+func provokeWrongCluster(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
 	c.Cluster = "other"
-	return examineStart(t, c)
+	return runDoctorNode(t, c)
 }
 
 // editIdentity modifies the identity file of a data directory.
@@ -241,16 +241,16 @@ func editIdentity(t *testing.T, c config.Config, change func([]byte) []byte) {
 	}
 }
 
-func newerFormat(t *testing.T) string {
-	c := usedDirectory(t)
+func provokeNewerFormat(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
 	editIdentity(t, c, func(b []byte) []byte { return bytes.Replace(b, []byte("format: 1"), []byte("format: 99"), 1) })
-	return examineStart(t, c)
+	return runDoctorNode(t, c)
 }
 
-func damagedIdentity(t *testing.T) string {
-	c := usedDirectory(t)
+func provokeDamagedIdentity(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
 	editIdentity(t, c, func(b []byte) []byte { return b[:len(b)/2] })
-	return examineStart(t, c)
+	return runDoctorNode(t, c)
 }
 
 // editMetadata modifies a node's cluster metadata.
@@ -273,8 +273,8 @@ func editMetadata(t *testing.T, c config.Config, change func([]byte) []byte) {
 	}
 }
 
-func newerMetadata(t *testing.T) string {
-	c := usedDirectory(t)
+func provokeNewerMetadata(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
 	editMetadata(t, c, func(raw []byte) []byte {
 		doc := new(pb.ClusterDocument)
 		if err := proto.Unmarshal(raw, doc); err != nil {
@@ -287,18 +287,18 @@ func newerMetadata(t *testing.T) string {
 		}
 		return raw
 	})
-	return examineStart(t, c)
+	return runDoctorNode(t, c)
 }
 
-func diskFullAtStartup(t *testing.T) string {
-	c := usedDirectory(t)
-	aside := c.Dir
+func provokeDiskFull(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
+	originalDir := c.Dir
 	c.Dir = t.TempDir()
 	if err := syscall.Mount("tmpfs", c.Dir, "tmpfs", 0, "size=96m"); err != nil {
 		t.Skipf("a small file system can't be mounted: %v", err)
 	}
 	t.Cleanup(func() { _ = syscall.Unmount(c.Dir, syscall.MNT_DETACH) })
-	if err := os.CopyFS(c.Dir, os.DirFS(aside)); err != nil {
+	if err := os.CopyFS(c.Dir, os.DirFS(originalDir)); err != nil {
 		t.Fatal(err)
 	}
 	if err := os.WriteFile(filepath.Join(c.Dir, "foreign"), make([]byte, 96<<20), 0o600); !errors.Is(err,
@@ -306,20 +306,20 @@ func diskFullAtStartup(t *testing.T) string {
 		t.Fatalf("the disk is not full: %v", err)
 	}
 	// Use a subprocess, because Pebble leaks a goroutine if it fails to open a database.
-	return examineInSubprocess(t, nil, "--dir", c.Dir, "--client-addr", "127.0.0.1:0", "--peer-addr",
+	return runDoctorNodeProcess(t, nil, "--dir", c.Dir, "--client-addr", "127.0.0.1:0", "--peer-addr",
 		"127.0.0.1:0", "--gossip-addr", "127.0.0.1:0",
 		"--http-addr", "127.0.0.1:0")
 }
 
-// examineInSubprocess runs "doctor node" in a separate process and returns its output.
-func examineInSubprocess(t *testing.T, how *syscall.SysProcAttr, args ...string) string {
+// runDoctorNodeProcess runs "doctor node" in a separate process and returns its output.
+func runDoctorNodeProcess(t *testing.T, procAttr *syscall.SysProcAttr, args ...string) string {
 	t.Helper()
 	binary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command(binary, append([]string{"doctor", "node"}, args...)...)
-	cmd.SysProcAttr = how
+	cmd.SysProcAttr = procAttr
 	out, err := cmd.Output()
 	if errors.Is(err, syscall.EPERM) {
 		t.Skip("this needs root")
@@ -330,19 +330,19 @@ func examineInSubprocess(t *testing.T, how *syscall.SysProcAttr, args ...string)
 	return string(out)
 }
 
-// noInterface runs the doctor in an empty network namespace.
-func noInterface(t *testing.T) string {
-	return examineInSubprocess(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}, "--dir",
+// provokeNoInterface runs the doctor in an empty network namespace.
+func provokeNoInterface(t *testing.T) string {
+	return runDoctorNodeProcess(t, &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}, "--dir",
 		t.TempDir(), "--client-addr", ":0", "--insecure", "on")
 }
 
-// examineCluster reruns the doctor for up to a minute until its output contains the given text, and
+// awaitDoctorOutput reruns the doctor for up to a minute until its output contains the given text, and
 // returns the last output. It retries because a new node at first reports only that it is starting.
-func examineCluster(t *testing.T, addrs node.Addrs, says string) (got string) {
+func awaitDoctorOutput(t *testing.T, addrs node.Addrs, message string) (got string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
 		r := cli{}.run(t, "doctor", "--addr", addrs.Client)
-		if got = r.out + r.stderr; strings.Contains(got, says) {
+		if got = r.out + r.stderr; strings.Contains(got, message) {
 			break
 		}
 	}
@@ -370,46 +370,46 @@ func bootstrapConfig(t *testing.T, expect int) config.Config {
 	return c
 }
 
-func tooFewBootstrapNodes(t *testing.T) string {
+func provokeTooFewNodes(t *testing.T) string {
 	addrs, _ := startNode(t, bootstrapConfig(t, 3))
-	return examineCluster(t, addrs, "waiting for more nodes")
+	return awaitDoctorOutput(t, addrs, "waiting for more nodes")
 }
 
-func noBootstrapNode(t *testing.T) string {
+func provokeNoBootstrapNode(t *testing.T) string {
 	c := testConfig(t, "b")
 	c.BootstrapExpect, c.Join = 3, []string{unusedAddr(t)}
 	addrs, _ := startNode(t, c)
-	return examineCluster(t, addrs, "waiting for the bootstrap node")
+	return awaitDoctorOutput(t, addrs, "waiting for the bootstrap node")
 }
 
-func sameNames(t *testing.T) string {
+func provokeDuplicateNames(t *testing.T) string {
 	first := bootstrapConfig(t, 2)
 	addrs, _ := startNode(t, first)
 	second := testConfig(t, first.Name)
 	second.BootstrapExpect, second.Join = 2, first.Join
 	startNode(t, second)
-	return examineCluster(t, addrs, "two nodes")
+	return awaitDoctorOutput(t, addrs, "two nodes")
 }
 
-func mismatchedBootstrapExpect(t *testing.T) string {
+func provokeExpectMismatch(t *testing.T) string {
 	first := bootstrapConfig(t, 2)
 	addrs, _ := startNode(t, first)
 	second := testConfig(t, "b")
 	second.BootstrapExpect, second.Join = 3, first.Join
 	startNode(t, second)
-	return examineCluster(t, addrs, "another --bootstrap-expect")
+	return awaitDoctorOutput(t, addrs, "another --bootstrap-expect")
 }
 
-func noBootstrapExpect(t *testing.T) string {
+func provokeNoBootstrapExpect(t *testing.T) string {
 	addrs, _ := startNode(t, testConfig(t, "a"))
-	return examineCluster(t, addrs, "not in a cluster yet")
+	return awaitDoctorOutput(t, addrs, "not in a cluster yet")
 }
 
-func unreachableSeed(t *testing.T) string {
+func provokeUnreachableSeed(t *testing.T) string {
 	c := testConfig(t, "a")
 	c.Join = []string{unusedAddr(t)}
 	addrs, _ := startNode(t, c)
-	return examineCluster(t, addrs, "found no node")
+	return awaitDoctorOutput(t, addrs, "found no node")
 }
 
 // startJoiningNode starts a node with the given name next to a single-node cluster.
@@ -417,39 +417,39 @@ func startJoiningNode(t *testing.T, name string) node.Addrs {
 	t.Helper()
 	first := bootstrapConfig(t, 1)
 	addrs, _ := startNode(t, first)
-	cli{}.must(t, "health", "--http-addr", addrs.HTTP, "--wait", "1m")
+	cli{}.mustRun(t, "health", "--http-addr", addrs.HTTP, "--wait", "1m")
 	second := testConfig(t, name)
 	second.Join = first.Join
 	addrs, _ = startNode(t, second)
 	return addrs
 }
 
-func notYetJoined(t *testing.T) string {
-	return examineCluster(t, startJoiningNode(t, "b"), "existing cluster")
+func provokeNotYetJoined(t *testing.T) string {
+	return awaitDoctorOutput(t, startJoiningNode(t, "b"), "existing cluster")
 }
 
-func nameTaken(t *testing.T) string {
-	return examineCluster(t, startJoiningNode(t, "a"), "has the name")
+func provokeNameTaken(t *testing.T) string {
+	return awaitDoctorOutput(t, startJoiningNode(t, "a"), "has the name")
 }
 
-func metadataLost(t *testing.T) string {
-	c := usedDirectory(t)
+func provokeMetadataLoss(t *testing.T) string {
+	c := bootstrappedNodeConfig(t)
 	editMetadata(t, c, func([]byte) []byte { return nil })
 	addrs, _ := startNode(t, c)
-	return examineCluster(t, addrs, "waiting to reach")
+	return awaitDoctorOutput(t, addrs, "waiting to reach")
 }
 
 // expectDiagnosis checks that the doctor reports a problem and its remedy.
-func expectDiagnosis(t *testing.T, addrs node.Addrs, says, helps string) {
+func expectDiagnosis(t *testing.T, addrs node.Addrs, message, remedy string) {
 	t.Helper()
-	if got := examineCluster(t, addrs, says); !strings.Contains(got, says) || !strings.Contains(got, helps) {
-		t.Errorf("the doctor's output does not contain both %q and %q:\n%s", says, helps, got)
+	if got := awaitDoctorOutput(t, addrs, message); !strings.Contains(got, message) || !strings.Contains(got, remedy) {
+		t.Errorf("the doctor's output does not contain both %q and %q:\n%s", message, remedy, got)
 	}
 }
 
 // TestDoctorFindsRuntimeProblems provokes the problems of a running cluster, one after another.
 func TestDoctorFindsRuntimeProblems(t *testing.T) {
-	longParallel(t)
+	markLongAndParallel(t)
 	first := bootstrapConfig(t, 3)
 	var ahead atomic.Int64 // clock offset of node c
 	var broken atomic.Bool // makes the disk of node b fail
@@ -474,31 +474,31 @@ func TestDoctorFindsRuntimeProblems(t *testing.T) {
 		nodes[i] = n
 	}
 	for _, n := range nodes {
-		cli{}.must(t, "health", "--http-addr", n.Addrs().HTTP, "--wait", "1m")
+		cli{}.mustRun(t, "health", "--http-addr", n.Addrs().HTTP, "--wait", "1m")
 	}
-	asked := nodes[0].Addrs()
-	client := cli{environ: []string{"STARLING_ADDR=" + asked.Client}}
+	addrs := nodes[0].Addrs()
+	client := cli{environ: []string{"STARLING_ADDR=" + addrs.Client}}
 
 	ahead.Store(int64(10 * time.Second))
-	expectDiagnosis(t, asked, "its clock differs by", "correct the clock")
-	expectDiagnosis(t, asked, "c has had ", "swapping")
+	expectDiagnosis(t, addrs, "its clock differs by", "correct the clock")
+	expectDiagnosis(t, addrs, "c has had ", "swapping")
 
 	broken.Store(true)
 	for n := 0; nodes[1].Err() == nil && n < 1000; n++ {
 		client.run(t, "set", fmt.Sprint("item-", n), "x", "-w", "one")
 	}
-	expectDiagnosis(t, asked, "b has stopped", "run starling doctor node")
-	expectDiagnosis(t, asked, "other nodes store hints for any writes that it misses", "starling cluster replace b")
+	expectDiagnosis(t, addrs, "b has stopped", "run starling doctor node")
+	expectDiagnosis(t, addrs, "other nodes store hints for any writes that it misses", "starling cluster replace b")
 
 	if err := servercmd.CloseNode(nodes[2], 0); err != nil {
 		t.Fatal(err)
 	}
-	expectDiagnosis(t, asked, "2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
+	expectDiagnosis(t, addrs, "2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
 		"starling ring KEY")
 }
 
 func TestDoctorFindsAFullDisk(t *testing.T) {
-	longParallel(t)
+	markLongAndParallel(t)
 	c := bootstrapConfig(t, 1)
 	c.DiskReserve = 1 << 50
 	addrs, _ := startNode(t, c)
@@ -506,11 +506,11 @@ func TestDoctorFindsAFullDisk(t *testing.T) {
 }
 
 func TestDoctorFindsOverload(t *testing.T) {
-	longParallel(t)
+	markLongAndParallel(t)
 	c := bootstrapConfig(t, 1)
 	c.MaxInFlight = 1
 	addrs, _ := startNode(t, c)
-	cli{}.must(t, "health", "--http-addr", addrs.HTTP, "--wait", "1m")
+	cli{}.mustRun(t, "health", "--http-addr", addrs.HTTP, "--wait", "1m")
 	ctx, stop := context.WithCancel(t.Context())
 	var load sync.WaitGroup
 	load.Go(func() {

@@ -27,7 +27,7 @@ func pauseDrill(c cli, matches func(reply any) bool, during func()) {
 	})
 }
 
-func restoreStarted(reply any) bool {
+func isRestoreStartedReply(reply any) bool {
 	r, ok := reply.(*pb.RestoreBucketResponse)
 	return ok && r.GetBucket().GetId() != 0
 }
@@ -44,8 +44,8 @@ func wantDrillPasses(t *testing.T, c cli, compared, changed int64) {
 // TestDrillSkipsExpiringItems checks that a drill passes if an item expires between the reads of
 // the original bucket and the restored copy.
 func TestDrillSkipsExpiringItems(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
-		c.must(t, "set", "session", "x", "-b", "carts", "--ttl", "30s")
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "set", "session", "x", "-b", "carts", "--ttl", "30s")
 		pauseDrill(c, func(reply any) bool {
 			page, ok := reply.(*pb.ScanResponse)
 			return ok && strings.Contains(page.String(), "session")
@@ -57,10 +57,10 @@ func TestDrillSkipsExpiringItems(t *testing.T) {
 // TestDrillSkipsTouchedItems checks that a drill passes if an item's TTL is extended after the
 // restore point, so that the item expires only in the restored copy.
 func TestDrillSkipsTouchedItems(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
-		c.must(t, "set", "session", "x", "-b", "carts", "--ttl", "30s")
-		pauseDrill(c, restoreStarted, func() {
-			c.must(t, "touch", "session", "-b", "carts", "--ttl", "1h")
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "set", "session", "x", "-b", "carts", "--ttl", "30s")
+		pauseDrill(c, isRestoreStartedReply, func() {
+			c.mustRun(t, "touch", "session", "-b", "carts", "--ttl", "1h")
 			time.Sleep(time.Minute)
 		})
 		wantDrillPasses(t, c, 10, 1)
@@ -71,11 +71,11 @@ func TestDrillSkipsTouchedItems(t *testing.T) {
 // sibling that the original bucket has already purged.
 func TestDrillIgnoresPurgedTombstones(t *testing.T) {
 	long.Test(t)
-	withDrills(t, func(t *testing.T, c cli) {
-		c.must(t, "delete", "user:5", "-b", "carts")
-		c.must(t, "put", "user:5", "concurrent", "-b", "carts")
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "delete", "user:5", "-b", "carts")
+		c.mustRun(t, "put", "user:5", "concurrent", "-b", "carts")
 		versions := func() int {
-			return strings.Count(c.must(t, "get", "user:5", "-b", "carts", "-o", "json"), `"request_id"`)
+			return strings.Count(c.mustRun(t, "get", "user:5", "-b", "carts", "-o", "json"), `"request_id"`)
 		}
 		if n := versions(); n != 2 {
 			t.Fatalf("the item has %d versions, want a tombstone and a value", n)
@@ -97,11 +97,11 @@ func TestDrillRecordsFailure(t *testing.T) {
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.StartWith(t, configure, "default")}
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(2 * time.Second)
-		c.must(t, "bucket", "create", "carts")
+		c.mustRun(t, "bucket", "create", "carts")
 		for _, key := range []string{"a", "b", "c"} {
-			c.must(t, "set", key, "x", "-b", "carts")
+			c.mustRun(t, "set", key, "x", "-b", "carts")
 			time.Sleep(5 * time.Second)
 		}
 		logs, err := filepath.Glob(filepath.Join(s.dir, "*", "*", "log", "*", "*", "*"))
@@ -114,7 +114,7 @@ func TestDrillRecordsFailure(t *testing.T) {
 		if r := c.run(t, "drill", "restore", "carts"); r.code == cmdenv.ExitOK {
 			t.Fatalf("the drill passed: %s", r.out)
 		}
-		if list := c.must(t, "drill", "list"); !strings.Contains(list, "the drill did not finish") {
+		if list := c.mustRun(t, "drill", "list"); !strings.Contains(list, "the drill did not finish") {
 			t.Errorf("the failure was not recorded:\n%s", list)
 		}
 	})

@@ -31,10 +31,10 @@ func TestDrillFailover(t *testing.T) {
 	for _, how := range []string{"pause", "isolate"} {
 		t.Run(how, func(t *testing.T) {
 			s := scenario{dir: t.TempDir()}
-			archived := s.withArchive(t)
+			configureArchive := s.withArchive(t)
 			synctest.Test(t, func(t *testing.T) {
 				c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) {
-					archived(cfg)
+					configureArchive(cfg)
 					cfg.Drills = config.DrillsOn
 				}, slices.Repeat([]string{"default"}, 5)...)}
 				time.Sleep(time.Minute)
@@ -56,7 +56,7 @@ func TestDrillFailover(t *testing.T) {
 				if took := time.Since(began); took < 22*time.Second || took > time.Minute {
 					t.Errorf("the drill took %v", took)
 				}
-				if list := c.must(t, "drill", "list"); !strings.Contains(list, how+" n3") {
+				if list := c.mustRun(t, "drill", "list"); !strings.Contains(list, how+" n3") {
 					t.Errorf("the archive has\n%s", list)
 				}
 				wantBuckets(t, c, "default")
@@ -71,23 +71,23 @@ func TestDrillFailoverRefused(t *testing.T) {
 		drills := map[string]string{"n1": config.DrillsOn, "n2": config.DrillsOff, "n3": config.DrillsOff}
 		c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) { cfg.Drills = drills[cfg.Name] },
 			slices.Repeat([]string{"default"}, 3)...)}
-		refused := func(code int, want string, args ...string) {
+		wantFailure := func(code int, want string, args ...string) {
 			t.Helper()
 			if r := c.run(t, append([]string{"drill", "failover"}, args...)...); r.code != code ||
 				!strings.Contains(r.stderr, want) {
 				t.Errorf("%q: exit %d: %s", args, r.code, r.stderr)
 			}
 		}
-		refused(cmdenv.ExitUsage, "--fault is required", "n1")
-		refused(cmdenv.ExitUsage, "must be pause, isolate or kill", "n1", "--fault", "melt")
-		refused(cmdenv.ExitUsage, "must be 1s to 5m", "n1", "--fault", "pause", "--duration", "6m")
-		refused(cmdenv.ExitUsage, "invalid --duration 6m0s", "n1", "--how", "pause", "--for", "6m") // the aliases
-		refused(cmdenv.ExitUsage, "conflicts with --fault pause", "n1", "--fault", "pause", "--how", "kill")
-		refused(cmdenv.ExitNotFound, "n9", "n9", "--fault", "pause")
-		refused(cmdenv.ExitPrecondition, "start it with --drills on", "n2", "--fault", "pause")
-		refused(cmdenv.ExitPrecondition, "start it with --drills kill", "n1", "--fault", "kill")
-		c.must(t, "bucket", "create", "pair", "-n", "2")
+		wantFailure(cmdenv.ExitUsage, "--fault is required", "n1")
+		wantFailure(cmdenv.ExitUsage, "must be pause, isolate or kill", "n1", "--fault", "melt")
+		wantFailure(cmdenv.ExitUsage, "must be 1s to 5m", "n1", "--fault", "pause", "--duration", "6m")
+		wantFailure(cmdenv.ExitUsage, "invalid --duration 6m0s", "n1", "--how", "pause", "--for", "6m") // the aliases
+		wantFailure(cmdenv.ExitUsage, "conflicts with --fault pause", "n1", "--fault", "pause", "--how", "kill")
+		wantFailure(cmdenv.ExitNotFound, "n9", "n9", "--fault", "pause")
+		wantFailure(cmdenv.ExitPrecondition, "start it with --drills on", "n2", "--fault", "pause")
+		wantFailure(cmdenv.ExitPrecondition, "start it with --drills kill", "n1", "--fault", "kill")
+		c.mustRun(t, "bucket", "create", "pair", "-n", "2")
 		time.Sleep(5 * time.Second)
-		refused(cmdenv.ExitPrecondition, `bucket "pair" has only 2 replicas`, "n1", "--fault", "pause")
+		wantFailure(cmdenv.ExitPrecondition, `bucket "pair" has only 2 replicas`, "n1", "--fault", "pause")
 	})
 }

@@ -15,24 +15,24 @@ import (
 // must keep the bucket of a drill that may still be running, and buckets that only have a similar
 // name.
 func TestDrillDropsLeftovers(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
 		ago := func(d time.Duration) string { return time.Now().Add(-d).UTC().Format("20060102T150405Z") }
 		week := ago(7 * 24 * time.Hour)
 		running, similar := "drill-restore-"+ago(20*time.Hour), "drill-restore-"+week+"-keep"
 		for _, name := range []string{
 			"drill-restore-" + week, "drill-restore-" + week + "-0123abcd", "drill-failover-" + week, running, similar,
 		} {
-			c.must(t, "bucket", "create", name)
+			c.mustRun(t, "bucket", "create", name)
 		}
 		time.Sleep(5 * time.Second)
-		c.must(t, "drill", "restore", "carts")
+		c.mustRun(t, "drill", "restore", "carts")
 		wantBuckets(t, c, "carts", "default", similar, running)
 	})
 }
 
 // TestDrillsOverlap checks that two drills started in the same second both pass and clean up.
 func TestDrillsOverlap(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
 		var drills sync.WaitGroup
 		for _, bucket := range []string{"carts", "default"} {
@@ -44,14 +44,14 @@ func TestDrillsOverlap(t *testing.T) {
 			})
 		}
 		drills.Wait()
-		wantClean(t, c)
+		wantNoDrillLeftovers(t, c)
 	})
 }
 
 // TestDrillFindsWrongTTL checks that a drill fails if a restored item has lost its expiration time.
 func TestDrillFindsWrongTTL(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
-		c.must(t, "set", "session", "secret", "-b", "carts", "--ttl", "1h")
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "set", "session", "secret", "-b", "carts", "--ttl", "1h")
 		var removed atomic.Bool
 		c.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			r, _ := reply.(*pb.BatchGetResponse)
@@ -73,11 +73,11 @@ func TestDrillFindsWrongTTL(t *testing.T) {
 // TestDrillOfEachConflictPolicy checks that a drill can write and restore its marker item in
 // last-write-wins and linearizable buckets.
 func TestDrillOfEachConflictPolicy(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
 		for _, policy := range []string{"lww", "linear"} {
-			c.must(t, "bucket", "create", policy, "--conflict", policy)
-			c.must(t, "set", "a", "x", "-b", policy)
-			c.must(t, "set", "b", "x", "-b", policy, "--ttl", "1h")
+			c.mustRun(t, "bucket", "create", policy, "--conflict", policy)
+			c.mustRun(t, "set", "a", "x", "-b", policy)
+			c.mustRun(t, "set", "b", "x", "-b", policy, "--ttl", "1h")
 			if d := parseDrillReport(t, c.run(t, "drill", "restore", policy, "-o", "json")); len(d.Problems) > 0 ||
 				d.Restore.Compared != 3 {
 				t.Errorf("%s: %+v", policy, d)

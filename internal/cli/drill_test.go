@@ -34,9 +34,9 @@ type drillReport struct {
 	}
 }
 
-// withDrills runs a test with a cluster of three nodes that has an archive, and ten items in the
+// withDrillCluster runs a test with a cluster of three nodes that has an archive, and ten items in the
 // bucket carts.
-func withDrills(t *testing.T, test func(t *testing.T, c cli)) {
+func withDrillCluster(t *testing.T, test func(t *testing.T, c cli)) {
 	s := scenario{dir: t.TempDir()}
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
@@ -45,14 +45,14 @@ func withDrills(t *testing.T, test func(t *testing.T, c cli)) {
 			!strings.Contains(r.stderr, "run starling backup enable first") {
 			t.Errorf("without an archive: exit %d: %s", r.code, r.stderr)
 		}
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(2 * time.Second)
-		c.must(t, "bucket", "create", "carts")
+		c.mustRun(t, "bucket", "create", "carts")
 		for i := range 10 {
-			c.must(t, "set", fmt.Sprint("user:", i), strings.Repeat("x", 1000), "-b", "carts")
+			c.mustRun(t, "set", fmt.Sprint("user:", i), strings.Repeat("x", 1000), "-b", "carts")
 		}
-		c.must(t, "put", "user:3", "sibling", "-b", "carts")
-		c.must(t, "delete", "user:4", "-b", "carts")
+		c.mustRun(t, "put", "user:3", "sibling", "-b", "carts")
+		c.mustRun(t, "delete", "user:4", "-b", "carts")
 		test(t, c)
 	})
 }
@@ -70,23 +70,23 @@ func parseDrillReport(t *testing.T, r runResult) (d drillReport) {
 func wantBuckets(t *testing.T, c cli, want ...string) {
 	t.Helper()
 	time.Sleep(time.Second)
-	if buckets := strings.Fields(c.must(t, "bucket", "list", "-o", "raw")); !slices.Equal(buckets, want) {
+	if buckets := strings.Fields(c.mustRun(t, "bucket", "list", "-o", "raw")); !slices.Equal(buckets, want) {
 		t.Errorf("the buckets are %q", buckets)
 	}
 }
 
-// wantClean fails if a drill has left anything behind.
-func wantClean(t *testing.T, c cli) {
+// wantNoDrillLeftovers fails if a drill has left anything behind.
+func wantNoDrillLeftovers(t *testing.T, c cli) {
 	t.Helper()
 	wantBuckets(t, c, "carts", "default")
-	if items := c.must(t, "scan", "carts"); strings.Contains(items, "starling-drill") {
+	if items := c.mustRun(t, "scan", "carts"); strings.Contains(items, "starling-drill") {
 		t.Errorf("marker items are left: %s", items)
 	}
 }
 
 // TestDrillRestore measures a restore and compares it with the recovery objectives.
 func TestDrillRestore(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
 		began := time.Now()
 		d := parseDrillReport(t, c.run(t, "drill", "restore", "carts", "--rpo", "10s", "--rto", "15m", "-o", "json"))
 		r := d.Restore
@@ -105,7 +105,7 @@ func TestDrillRestore(t *testing.T) {
 		if before := r.At.Sub(began); before <= 0 || before > 5*time.Second {
 			t.Errorf("restored to %v after the beginning", before)
 		}
-		wantClean(t, c)
+		wantNoDrillLeftovers(t, c)
 
 		time.Sleep(time.Second)
 		missed := c.run(t, "drill", "restore", "carts", "--rpo", "1ms", "--rto", "2ms")
@@ -115,14 +115,14 @@ func TestDrillRestore(t *testing.T) {
 			t.Errorf("missed: exit %d: %s%s", missed.code, missed.out, missed.stderr)
 		}
 		var list struct{ Drills []drillReport }
-		if err := json.Unmarshal([]byte(c.must(t, "drill", "list", "-o", "json")), &list); err != nil ||
+		if err := json.Unmarshal([]byte(c.mustRun(t, "drill", "list", "-o", "json")), &list); err != nil ||
 			len(list.Drills) != 2 {
 			t.Fatalf("%d drills, %v", len(list.Drills), err)
 		}
 		if len(list.Drills[0].Problems) != 2 || list.Drills[1].Restore != r {
 			t.Errorf("the archive has %+v", list)
 		}
-		if last := c.must(t, "drill", "list", "--limit", "1"); strings.Count(last, "restore carts") != 1 ||
+		if last := c.mustRun(t, "drill", "list", "--limit", "1"); strings.Count(last, "restore carts") != 1 ||
 			!strings.Contains(last, "exceeds the RPO of 1ms") {
 			t.Errorf("drill list --limit 1 printed\n%s", last)
 		}
@@ -136,7 +136,7 @@ func TestDrillRestore(t *testing.T) {
 // alters only the first matching reply, because the drill reads the restored copy before it rereads
 // the original.
 func TestDrillFindsDifferences(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
 		var dropped atomic.Bool
 		c.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, is := reply.(*pb.BatchGetResponse); is {
@@ -154,13 +154,13 @@ func TestDrillFindsDifferences(t *testing.T) {
 			!strings.Contains(d.Problems[0], "1 of 10 compared items") || !strings.Contains(d.Problems[0], "user:3") {
 			t.Errorf("exit %d: %+v", r.code, d)
 		}
-		wantClean(t, c)
+		wantNoDrillLeftovers(t, c)
 	})
 }
 
 // TestDrillInterrupted checks that an interrupted drill cleans up.
 func TestDrillInterrupted(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
+	withDrillCluster(t, func(t *testing.T, c cli) {
 		ctx, cancel := context.WithCancel(t.Context())
 		c.cluster.InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, is := reply.(*pb.RestoreBucketResponse); is && r.GetBucket().GetId() != 0 {
@@ -172,7 +172,7 @@ func TestDrillInterrupted(t *testing.T) {
 			ctx.Err() == nil {
 			t.Errorf("exit %d: %s%s", r.code, r.out, r.stderr)
 		}
-		wantClean(t, c)
+		wantNoDrillLeftovers(t, c)
 	})
 }
 
@@ -180,10 +180,10 @@ func TestDrillInterrupted(t *testing.T) {
 // than the archive, because no earlier time can be restored.
 func TestDrillOfAnOldBucket(t *testing.T) {
 	long.Test(t)
-	withDrills(t, func(t *testing.T, c cli) {
-		c.must(t, "backup", "disable")
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "backup", "disable")
 		time.Sleep(7 * time.Minute)
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		r := c.run(t, "drill", "restore", "-o", "json")
 		if d := parseDrillReport(t, r); r.code != cmdenv.ExitOK || d.Restore.Bucket != "default" ||
 			d.Restore.Compared != 1 || d.Restore.LossMs < 10_000 ||
@@ -196,10 +196,10 @@ func TestDrillOfAnOldBucket(t *testing.T) {
 // TestRecoveryObjectives stores an RPO and an RTO with a bucket, and compares them with the archive
 // and the last drill.
 func TestRecoveryObjectives(t *testing.T) {
-	withDrills(t, func(t *testing.T, c cli) {
-		c.must(t, "bucket", "create", "wanted", "--rpo", "5s", "--rto", "15m")
-		c.must(t, "bucket", "alter", "carts", "--rto", "1h")
-		if list := c.must(t, "bucket", "list"); !regexp.MustCompile(`carts .* none +1h\n`).MatchString(list) ||
+	withDrillCluster(t, func(t *testing.T, c cli) {
+		c.mustRun(t, "bucket", "create", "wanted", "--rpo", "5s", "--rto", "15m")
+		c.mustRun(t, "bucket", "alter", "carts", "--rto", "1h")
+		if list := c.mustRun(t, "bucket", "list"); !regexp.MustCompile(`carts .* none +1h\n`).MatchString(list) ||
 			!regexp.MustCompile(`wanted .* 5s +15m\n`).MatchString(list) {
 			t.Errorf("bucket list does not show the recovery objectives:\n%s", list)
 		}
@@ -213,18 +213,18 @@ func TestRecoveryObjectives(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		met := regexp.MustCompile(`(?s)drill    passed at .* of carts restored in .*carts +none +\S+ +1h +at most \S+ +met\nwanted +5s .* met\n`)
-		if status := c.must(t, "backup", "status"); !met.MatchString(status) {
+		if status := c.mustRun(t, "backup", "status"); !met.MatchString(status) {
 			t.Errorf("after a drill:\n%s", status)
 		}
-		c.must(t, "bucket", "alter", "wanted", "--rpo", "none", "--rto", "1ms")
+		c.mustRun(t, "bucket", "alter", "wanted", "--rpo", "none", "--rto", "1ms")
 		time.Sleep(10 * time.Second) // for the change to reach all nodes
 		if r := c.run(t, "backup", "status"); r.code != cmdenv.ExitCheckFailed ||
 			!regexp.MustCompile(`wanted +none .* 1ms .* missed\n`).MatchString(r.out) {
 			t.Errorf("missed: exit %d:\n%s", r.code, r.out)
 		}
-		c.must(t, "bucket", "alter", "wanted", "--rto", "none")
+		c.mustRun(t, "bucket", "alter", "wanted", "--rto", "none")
 		time.Sleep(10 * time.Second)
-		if status := c.must(t, "backup", "status"); strings.Contains(status, "wanted") {
+		if status := c.mustRun(t, "backup", "status"); strings.Contains(status, "wanted") {
 			t.Errorf("status still lists a bucket without recovery objectives:\n%s", status)
 		}
 		for _, wrong := range []string{"0s", "-5s", "5"} {

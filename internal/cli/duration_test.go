@@ -14,7 +14,7 @@ import (
 func TestDurationFlagsAcceptDays(t *testing.T) {
 	checked := 0
 	for _, cmd := range defaultCommandTree() {
-		if help := helpText(cmd, false); strings.Contains(help, "(default 0s)") && !hasSettings(cmd.Flags()) {
+		if help := helpText(cmd, false); strings.Contains(help, "(default 0s)") && !hasNodeConfigFlags(cmd.Flags()) {
 			t.Errorf("%s: the help shows a zero default:\n%s", cmd.CommandPath(), help)
 		}
 		cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -40,5 +40,5 @@ func TestDurationFlagsAcceptDays(t *testing.T) {
 	}
 }
 
-// hasSettings reports whether flags include the settings of a node.
-func hasSettings(flags *pflag.FlagSet) bool { return flags.Lookup("gossip-addr") != nil }
+// hasNodeConfigFlags reports whether flags include the settings of a node.
+func hasNodeConfigFlags(flags *pflag.FlagSet) bool { return flags.Lookup("gossip-addr") != nil }

@@ -43,11 +43,11 @@ func flagName(probe string) string {
 
 // globalProbes has the default probe for each global flag. --output and --timeout have no expected
 // text, because checkCommand has separate checks for them.
-var globalProbes = probes{
+var globalProbes = flagProbes{
 	"--addr elsewhere:1":        "dial elsewhere:1",
 	"--cert-dir $DIR/nocerts":   "/nocerts",
 	"--token-file $DIR/notoken": "/notoken",
-	"--datacenter eu":           accepted, // it only affects routing, except in reads and writes
+	"--datacenter eu":           noVisibleEffect, // it only affects routing, except in reads and writes
 	"--timeout 300ms":           "",
 	"--output json":             "",
 	"--output raw":              "",
@@ -68,26 +68,26 @@ func TestFlagCasesAreComplete(t *testing.T) {
 			t.Errorf("starling %s has no entry in flagCases", name)
 		}
 		probed := map[string]bool{"help": true}
-		for probe := range all(globalProbes, c.flags) {
+		for probe := range mergeProbes(globalProbes, c.flags) {
 			if probed[flagName(probe)] = true; ok && cmd.Flag(flagName(probe)) == nil {
 				t.Errorf("starling %s has no flag for the probe %s", name, probe)
 			}
 		}
 		check := func(f *pflag.Flag) {
-			if !probed[f.Name] && (!c.settings || settings.Lookup(f.Name) == nil) {
+			if !probed[f.Name] && (!c.hasConfigFlags || settings.Lookup(f.Name) == nil) {
 				t.Errorf("starling %s --%s has no probe in flagCases", name, f.Name)
 			}
 		}
 		cmd.LocalFlags().VisitAll(check)
 		cmd.InheritedFlags().VisitAll(check)
-		checkReferences(t, cmd, c.flags)
+		checkTestedInFiles(t, cmd, c.flags)
 	}
 	if len(unused) > 0 {
 		t.Errorf("cases without a command: %v", slices.Collect(maps.Keys(unused)))
 	}
 }
 
-func checkReferences(t *testing.T, cmd *cobra.Command, p probes) {
+func checkTestedInFiles(t *testing.T, cmd *cobra.Command, p flagProbes) {
 	for flag, evidence := range p {
 		if file, ok := strings.CutPrefix(evidence, testedInPrefix); ok {
 			if text, err := os.ReadFile(file); err != nil || !bytes.Contains(text, []byte(flag)) {
@@ -103,18 +103,18 @@ func TestFlagMatrix(t *testing.T) {
 	long.Test(t)
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		r := newCommandRun(t, dir)
+		r := newCommandRecorder(t, dir)
 		for _, name := range slices.Sorted(maps.Keys(flagCases)) {
 			r.checkCommand(name, flagCases[name])
 		}
 	})
 }
 
-func (r *commandRun) checkCommand(name string, c flagCase) {
+func (r *commandRecorder) checkCommand(name string, c flagCase) {
 	// Unlike flags, environment variables that do not apply to a command must be ignored.
-	if c.rejects != "" {
+	if c.rejectedFlags != "" {
 		r.environ = []string{"STARLING_DATACENTER=eu", "STARLING_CERT_DIR=/none", "STARLING_TOKEN_FILE=/none"}
-		if got := r.run(name, c.args, ""); got.rejected() {
+		if got := r.run(name, c.args, ""); got.flagRejected() {
 			r.t.Errorf("starling %s rejects a variable: %s", name, got.stderr)
 		}
 		r.environ = nil
@@ -125,7 +125,7 @@ func (r *commandRun) checkCommand(name string, c flagCase) {
 			return global == probe || flagName(global) == flagName(probe) && flagName(probe) != "output"
 		})
 	}
-	todo = all(todo, c.flags)
+	todo = mergeProbes(todo, c.flags)
 	for _, probe := range slices.Sorted(maps.Keys(todo)) {
 		evidence := todo[probe]
 		if strings.HasPrefix(evidence, testedInPrefix) {
@@ -133,16 +133,16 @@ func (r *commandRun) checkCommand(name string, c flagCase) {
 		}
 		line := fmt.Sprintf("starling %s %s %s", name, c.args, probe)
 		got := r.run(name, c.args, probe)
-		rejects := strings.Fields(c.rejects)
+		rejects := strings.Fields(c.rejectedFlags)
 		switch {
 		case slices.Contains(rejects, flagName(probe)),
 			slices.Contains(rejects, strings.TrimPrefix(probe, "--output ")):
-			if !got.rejected() || got.sent != "" || got.out != "" {
+			if !got.flagRejected() || got.requestLog != "" || got.out != "" {
 				r.t.Errorf("%s is not rejected: %v", line, got)
 			}
-		case got.rejected(), strings.Contains(got.stderr, "unsupported option"):
+		case got.flagRejected(), strings.Contains(got.stderr, "unsupported option"):
 			r.t.Errorf("%s is rejected: %v", line, got)
-		case evidence == accepted:
+		case evidence == noVisibleEffect:
 		case probe == "--output json":
 			if !isJSON(got.out) ||
 				got.code != cmdenv.ExitOK && got.out == "" && !strings.Contains(got.stderr, `{"error":`) {
@@ -154,9 +154,9 @@ func (r *commandRun) checkCommand(name string, c flagCase) {
 			}
 		case probe == "--timeout 300ms":
 			r.checkTimeout(name, c.args, probe)
-		case !got.shows(evidence):
+		case !got.contains(evidence):
 			r.t.Errorf("%s does not show %s: %v", line, evidence, got)
-		case base.shows(evidence):
+		case base.contains(evidence):
 			r.t.Errorf("%s: the command shows %s without the flag, too", line, evidence)
 		}
 	}
@@ -164,16 +164,16 @@ func (r *commandRun) checkCommand(name string, c flagCase) {
 
 // checkTimeout checks that --timeout ends a command long before the default would, both when
 // connections hang and when requests do. The clock is that of synctest.
-func (r *commandRun) checkTimeout(name, args, probe string) {
+func (r *commandRecorder) checkTimeout(name, args, probe string) {
 	for _, stage := range []string{"dial", "request"} {
-		r.stall(stage)
+		r.setStalledStage(stage)
 		begun := time.Now()
 		got := r.run(name, args, probe)
 		if took := time.Since(begun); took > 5*time.Second || stage == "dial" && took < 300*time.Millisecond {
 			r.t.Errorf("starling %s %s took %v while each %s hung: %v", name, probe, took, stage, got)
 		}
 	}
-	r.stall("")
+	r.setStalledStage("")
 }
 
 var tableHeader = regexp.MustCompile(`(?m)^[A-Z]{2,}( [A-Z]+)*  +[A-Z]+\b`)
@@ -187,55 +187,57 @@ func isJSON(text string) bool {
 	}
 }
 
-// observed is the result of a command. sent records its connections and requests.
-type observed struct {
+// observedRun is the result of a command. sent records its connections and requests.
+type observedRun struct {
 	runResult
-	sent string
+	requestLog string
 }
 
-func (o observed) rejected() bool {
+func (o observedRun) flagRejected() bool {
 	return o.code == cmdenv.ExitUsage && strings.Contains(o.stderr, " does not apply to ")
 }
 
-func (o observed) shows(text string) bool { return strings.Contains(o.sent+o.out+o.stderr, text) }
-
-func (o observed) String() string {
-	return fmt.Sprintf("exit %d\nstdout: %.300s\nstderr: %.300s\nsent: %.600s", o.code, o.out, o.stderr, o.sent)
+func (o observedRun) contains(text string) bool {
+	return strings.Contains(o.requestLog+o.out+o.stderr, text)
 }
 
-// commandRun runs commands against one node, and records their requests.
-type commandRun struct {
+func (o observedRun) String() string {
+	return fmt.Sprintf("exit %d\nstdout: %.300s\nstderr: %.300s\nsent: %.600s", o.code, o.out, o.stderr, o.requestLog)
+}
+
+// commandRecorder runs commands against one node, and records their requests.
+type commandRecorder struct {
 	t         *testing.T
 	cluster   *memcluster.Cluster
 	variables map[string]string
 	environ   []string
-	runs      int
+	numRuns   int
 
-	mu      sync.Mutex
-	sent    strings.Builder
-	stalled string
+	mu           sync.Mutex
+	requestLog   strings.Builder
+	stalledStage string
 }
 
-// recordedOnly lists the RPC methods that are recorded but not executed, because they would change
+// blockedMethods lists the RPC methods that are recorded but not executed, because they would change
 // the node that all commands share.
-var recordedOnly = strings.Fields(`AbortMove AlterBucket ApplyChanges ChangeKeys Disturb DropBucket Recover
+var blockedMethods = strings.Fields(`AbortMove AlterBucket ApplyChanges ChangeKeys Disturb DropBucket Recover
 	RestoreBucket RestoreCluster SetArchiving SkipNodes StageChanges StartFullBackup`)
 
-func newCommandRun(t *testing.T, dir string) *commandRun {
+func newCommandRecorder(t *testing.T, dir string) *commandRecorder {
 	s := scenario{dir: dir}
-	r := &commandRun{t: t, cluster: memcluster.StartWith(t, s.withArchive(t), "default")}
+	r := &commandRecorder{t: t, cluster: memcluster.StartWith(t, s.withArchive(t), "default")}
 	c := cli{cluster: r.cluster}
 	for _, line := range []string{
 		"backup enable", "put twins a", "put twins b", "bucket create counts --conflict linear",
 		"bucket create other --conflict linear", "cert init --dir " + filepath.Join(dir, "certs"),
 	} {
-		c.must(t, strings.Fields(line)...)
+		c.mustRun(t, strings.Fields(line)...)
 	}
 	var item render.Item
 	ca, err := os.ReadFile(filepath.Join(dir, "certs", "ca.crt"))
-	c.must(t, "set", "k", "v")
+	c.mustRun(t, "set", "k", "v")
 	if err := errors.Join(err,
-		json.Unmarshal([]byte(c.must(t, "get", "k", "-o", "json")), &item),
+		json.Unmarshal([]byte(c.mustRun(t, "get", "k", "-o", "json")), &item),
 		os.Mkdir(filepath.Join(dir, "anybody"), 0o700),
 		os.WriteFile(filepath.Join(dir, "anybody", "ca.crt"), ca, 0o600),
 		os.WriteFile(filepath.Join(dir, "deposit.json"), []byte(depositJSON), 0o600),
@@ -246,24 +248,24 @@ func newCommandRun(t *testing.T, dir string) *commandRun {
 	}
 	r.variables = map[string]string{
 		"DIR": dir, "CONTEXT": item.Context,
-		"TOKEN": strings.TrimSpace(c.must(t, "lease", "acquire", "held", "--ttl", "1d")),
+		"TOKEN": strings.TrimSpace(c.mustRun(t, "lease", "acquire", "held", "--ttl", "1d")),
 	}
 	time.Sleep(10 * time.Second) // for the first objects of the archive
 	r.cluster.Intercept(r.intercept)
 	return r
 }
 
-func (r *commandRun) stall(stage string) {
+func (r *commandRecorder) setStalledStage(stage string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.stalled = stage
+	r.stalledStage = stage
 }
 
 // record notes an event, and blocks until ctx ends if that stage is stalled.
-func (r *commandRun) record(ctx context.Context, stage, event string) error {
+func (r *commandRecorder) record(ctx context.Context, stage, event string) error {
 	r.mu.Lock()
-	r.sent.WriteString(event + " ")
-	stalled := r.stalled == stage
+	r.requestLog.WriteString(event + " ")
+	stalled := r.stalledStage == stage
 	r.mu.Unlock()
 	if stalled {
 		<-ctx.Done()
@@ -272,7 +274,7 @@ func (r *commandRun) record(ctx context.Context, stage, event string) error {
 	return nil
 }
 
-func (r *commandRun) intercept(ctx context.Context, method string, request any) error {
+func (r *commandRecorder) intercept(ctx context.Context, method string, request any) error {
 	if method == "Ring" {
 		return nil
 	}
@@ -280,13 +282,13 @@ func (r *commandRun) intercept(ctx context.Context, method string, request any) 
 	if err := r.record(ctx, "request", method+text); err != nil {
 		return err
 	}
-	if slices.Contains(recordedOnly, method) || strings.Contains(text, `"name":"probe"`) {
+	if slices.Contains(blockedMethods, method) || strings.Contains(text, `"name":"probe"`) {
 		return status.Error(codes.InvalidArgument, "recorded")
 	}
 	return nil
 }
 
-func (r *commandRun) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (r *commandRecorder) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err := r.record(ctx, "dial", "dial "+addr); err != nil {
 		return nil, err
 	}
@@ -299,9 +301,9 @@ func (r *commandRun) dial(ctx context.Context, addr string) (net.Conn, error) {
 // run runs a command, and interrupts it after 12 seconds. In args and probe, $DIR is a directory
 // with fixtures, $NEW a path that does not exist, $CONTEXT a context of the item k, and $TOKEN the
 // token of the lease "held".
-func (r *commandRun) run(name, args, probe string) observed {
-	r.runs++
-	r.variables["NEW"] = filepath.Join(r.variables["DIR"], fmt.Sprint("new", r.runs))
+func (r *commandRecorder) run(name, args, probe string) observedRun {
+	r.numRuns++
+	r.variables["NEW"] = filepath.Join(r.variables["DIR"], fmt.Sprint("new", r.numRuns))
 	flags, command, wraps := strings.Cut(args, " -- ")
 	words := strings.Fields(name + " " + flags + " " + probe)
 	if wraps {
@@ -323,6 +325,6 @@ func (r *commandRun) run(name, args, probe string) observed {
 	synctest.Wait()
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	defer r.sent.Reset()
-	return observed{runResult{code, out.String(), errs.String()}, r.sent.String()}
+	defer r.requestLog.Reset()
+	return observedRun{runResult{code, out.String(), errs.String()}, r.requestLog.String()}
 }

@@ -39,18 +39,18 @@ type benchReport struct {
 	Rate                float64                 `json:"rate"`
 	Load                *struct{ Items uint64 } `json:"load"`
 	Result              *bench.Result           `json:"result"`
-	Servers             *bench.Usage            `json:"servers"`
+	Servers             *bench.ClusterUsage     `json:"servers"`
 	ServerCPUPerMillion *float64                `json:"server_cpu_seconds_per_million"`
 	PerOperation        *bench.Cost             `json:"per_operation"`
 }
 
-// jsonComparison is the result of repair or verify for one pair of nodes.
-type jsonComparison struct {
-	Node   string                    `json:"node"`
-	With   string                    `json:"with"`
-	Mended uint64                    `json:"copies_mended"`
-	Unlike uint64                    `json:"items_unlike"`
-	Keys   []struct{ Bucket string } `json:"unlike"`
+// repairPairReport is the result of repair or verify for one pair of nodes.
+type repairPairReport struct {
+	Node           string                    `json:"node"`
+	Peer           string                    `json:"with"`
+	CopiesRepaired uint64                    `json:"copies_mended"`
+	ItemsDiffering uint64                    `json:"items_unlike"`
+	DifferingKeys  []struct{ Bucket string } `json:"unlike"`
 }
 
 // importReport is the output of import.

@@ -61,7 +61,7 @@ func TestHealth(t *testing.T) {
 		Ready bool
 		Addr  string `json:"http_addr"`
 	}
-	text := cli{}.must(t, "health", "-o", "json", "--http-addr", addr)
+	text := cli{}.mustRun(t, "health", "-o", "json", "--http-addr", addr)
 	if err := json.Unmarshal([]byte(text), &out); err != nil || !out.Ready || out.Addr != addr {
 		t.Errorf("%q: %+v, %v", text, out, err)
 	}
@@ -149,7 +149,7 @@ func TestHealthAddress(t *testing.T) {
 		t.Fatal(err)
 	}
 	c := cli{environ: []string{"STARLING_HTTP_ADDR=:" + port}}
-	if got := c.must(t, "health"); got != "ready\n" {
+	if got := c.mustRun(t, "health"); got != "ready\n" {
 		t.Errorf("%q", got)
 	}
 }

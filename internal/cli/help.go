@@ -15,10 +15,10 @@ import (
 // maxHelpWidth is the maximum width of a line of help.
 const maxHelpWidth = 120
 
-// commonHelpEntries shortens help that would not fit on one screen. It maps a command to its most
+// shortHelpEntries shortens help that would not fit on one screen. It maps a command to its most
 // used subcommands or flags. On a terminal, help describes only these and lists the rest by name.
 // Help written to a pipe or file describes everything, one command or flag per line.
-var commonHelpEntries = map[string][]string{
+var shortHelpEntries = map[string][]string{
 	"starling": {
 		"bucket", "cluster", "delete", "dev", "get", "server", "set", "status",
 	},
@@ -65,9 +65,9 @@ func helpText(cmd *cobra.Command, terminal bool) string {
 }
 
 // isListedByNameOnly reports whether the help of cmd lists the given subcommand or flag by name
-// only, without a description. See commonHelpEntries.
+// only, without a description. See shortHelpEntries.
 func isListedByNameOnly(cmd *cobra.Command, terminal bool, name string) bool {
-	names, ok := commonHelpEntries[cmd.CommandPath()]
+	names, ok := shortHelpEntries[cmd.CommandPath()]
 	return terminal && ok && !slices.Contains(names, name)
 }
 

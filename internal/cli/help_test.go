@@ -47,7 +47,7 @@ func TestHelp(t *testing.T) {
 }
 
 // Every command's help must begin with an example and fit on one screen. Commands in
-// commonHelpEntries have to fit only on a terminal, because piped help is not abridged.
+// shortHelpEntries have to fit only on a terminal, because piped help is not abridged.
 func TestHelpFitsOnAScreen(t *testing.T) {
 	const lines = 40
 	for _, cmd := range defaultCommandTree() {
@@ -57,7 +57,7 @@ func TestHelpFitsOnAScreen(t *testing.T) {
 			if !strings.HasPrefix(text, "Examples:\n"+cmd.Example) {
 				t.Errorf("%s: the example does not come first:\n%s", cmd.CommandPath(), text)
 			}
-			if n := strings.Count(text, "\n"); n > lines && (terminal || commonHelpEntries[cmd.CommandPath()] == nil) {
+			if n := strings.Count(text, "\n"); n > lines && (terminal || shortHelpEntries[cmd.CommandPath()] == nil) {
 				t.Errorf("%s: %d lines, and a screen has %d:\n%s", cmd.CommandPath(), n, lines, text)
 			}
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -94,7 +94,7 @@ func TestHelpOnATerminal(t *testing.T) {
 }
 
 // A misspelled name gets a suggestion.
-func TestSuggestions(t *testing.T) {
+func TestTyposGetSuggestions(t *testing.T) {
 	for line, want := range map[string]string{
 		"clutser":                     "cluster",
 		"keys":                        "scan",
@@ -122,7 +122,7 @@ func TestSuggestions(t *testing.T) {
 }
 
 // Every example is valid: its command and flags exist, and it has the right number of arguments.
-func TestExamples(t *testing.T) {
+func TestHelpExamplesAreValid(t *testing.T) {
 	for _, cmd := range defaultCommandTree() {
 		lines := exampleCommands(cmd.Example)
 		if len(lines) == 0 {
@@ -167,7 +167,7 @@ func exampleCommands(text string) (found [][]string) {
 		add := func() {
 			part, _, _ = strings.Cut(strings.TrimSpace(part), "   ")
 			if strings.HasPrefix(part, "starling ") {
-				found = append(found, words(part))
+				found = append(found, splitCommandLine(part))
 			}
 			part = ""
 		}
@@ -208,7 +208,7 @@ func TestExampleCommands(t *testing.T) {
 
 // The help of the root command lists every exit code.
 func TestExitCodesInHelp(t *testing.T) {
-	help := cli{}.must(t, "--help")
+	help := cli{}.mustRun(t, "--help")
 	if len(exitCodeDescriptions) != cmdenv.ExitSiblings+1 {
 		t.Errorf("%d exit codes", len(exitCodeDescriptions))
 	}
@@ -219,13 +219,13 @@ func TestExitCodesInHelp(t *testing.T) {
 	}
 }
 
-// TestMan checks that there is a page for each command, and that the pages do not depend on the
+// TestManPages checks that there is a page for each command, and that the pages do not depend on the
 // environment.
-func TestMan(t *testing.T) {
+func TestManPages(t *testing.T) {
 	t.Setenv("SOURCE_DATE_EPOCH", "1700000000")
 	dir, again := filepath.Join(t.TempDir(), "man", "man1"), t.TempDir()
-	cli{}.must(t, "man", dir)
-	cli{environ: []string{"STARLING_ADDR=elsewhere:1", "STARLING_HTTP_ADDR=elsewhere:2"}}.must(t, "man", again)
+	cli{}.mustRun(t, "man", dir)
+	cli{environ: []string{"STARLING_ADDR=elsewhere:1", "STARLING_HTTP_ADDR=elsewhere:2"}}.mustRun(t, "man", again)
 	var pages []string
 	for _, cmd := range defaultCommandTree() {
 		page := strings.ReplaceAll(cmd.CommandPath(), " ", "-") + ".1"

@@ -21,19 +21,19 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-const sample = "../../cmd/starling/testdata/unicode.jsonl"
+const samplePath = "../../cmd/starling/testdata/unicode.jsonl"
 
 // importSample imports the sample, with the state file in a temporary directory.
 func importSample(t *testing.T, c cli, more ...string) runResult {
 	t.Helper()
-	args := []string{"import", "unicode", sample, "--partition-key", "block", "--sort-key", "code",
+	args := []string{"import", "unicode", samplePath, "--partition-key", "block", "--sort-key", "code",
 		"--state", filepath.Join(t.TempDir(), "state")}
 	return c.run(t, append(args, more...)...)
 }
 
 func sampleLines(t *testing.T) []string {
 	t.Helper()
-	b, err := os.ReadFile(sample)
+	b, err := os.ReadFile(samplePath)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -50,14 +50,14 @@ func TestImportAndExport(t *testing.T) {
 		}
 		// The export matches the input byte for byte, except for the order of lines.
 		want := sampleLines(t)
-		got := strings.Split(strings.TrimSuffix(c.must(t, "export", "unicode"), "\n"), "\n")
+		got := strings.Split(strings.TrimSuffix(c.mustRun(t, "export", "unicode"), "\n"), "\n")
 		slices.Sort(want)
 		slices.Sort(got)
 		if !slices.Equal(got, want) {
 			t.Fatalf("the export (%d lines) differs from the input (%d lines)", len(got), len(want))
 		}
 		// A range query returns the items within its bounds, in sort key order.
-		out := c.must(t, "query", "unicode", "Greek and Coptic", "--from", "U+0391", "--to", "U+03A9", "-o", "raw")
+		out := c.mustRun(t, "query", "unicode", "Greek and Coptic", "--from", "U+0391", "--to", "U+03A9", "-o", "raw")
 		var letters []string
 		for line := range strings.Lines(out) {
 			var row struct{ Char string }
@@ -76,7 +76,7 @@ func TestImportAndExport(t *testing.T) {
 func countItemsByVersions(t *testing.T, c cli, bucket string) map[int]int {
 	t.Helper()
 	counts := make(map[int]int)
-	for line := range strings.Lines(c.must(t, "scan", bucket, "-o", "json")) {
+	for line := range strings.Lines(c.mustRun(t, "scan", bucket, "-o", "json")) {
 		var item struct{ Versions []struct{} }
 		if err := json.Unmarshal([]byte(line), &item); err != nil {
 			t.Fatal(err)
@@ -117,14 +117,14 @@ func TestImportIntoLinearizableBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		c := cli{cluster: cluster}
-		c.must(t, "bucket", "create", "both")
+		c.mustRun(t, "bucket", "create", "both")
 		for _, value := range []string{"first", "second"} {
-			c.must(t, "put", "a", value, "-b", "both")
+			c.mustRun(t, "put", "a", value, "-b", "both")
 			time.Sleep(time.Second)
 		}
-		c.must(t, "put", "b", "alone", "-b", "both")
-		c.stdin = c.must(t, "export", "both", "-o", "json")
-		c.must(t, "bucket", "create", "line", "--conflict", "linear")
+		c.mustRun(t, "put", "b", "alone", "-b", "both")
+		c.stdin = c.mustRun(t, "export", "both", "-o", "json")
+		c.mustRun(t, "bucket", "create", "line", "--conflict", "linear")
 		calls := make(map[string]*atomic.Int32)
 		for _, method := range []string{"Put", "Get", "Change"} {
 			calls[method] = new(atomic.Int32)
@@ -135,12 +135,12 @@ func TestImportIntoLinearizableBucket(t *testing.T) {
 			}
 			return nil
 		})
-		c.must(t, "import", "line", "-")
+		c.mustRun(t, "import", "line", "-")
 		if puts, others := calls["Put"].Load(), calls["Get"].Load()+calls["Change"].Load(); puts != 2 || others != 0 {
 			t.Errorf("%d puts and %d other calls for 2 items", puts, others)
 		}
 		cluster.Intercept(nil)
-		if a, b := c.must(t, "get", "a", "-b", "line"), c.must(t, "get", "b", "-b", "line"); a != "second" ||
+		if a, b := c.mustRun(t, "get", "a", "-b", "line"), c.mustRun(t, "get", "b", "-b", "line"); a != "second" ||
 			b != "alone" {
 			t.Errorf("imported values = %q and %q", a, b)
 		}
@@ -155,17 +155,17 @@ func TestImportKeepsTheLastOfEqualKeys(t *testing.T) {
 			fmt.Fprintf(&in, "{\"k\": %d, \"n\": %d}\n", i%3, i)
 		}
 		c.stdin = in.String()
-		c.must(t, "import", "same", "-", "--partition-key", "k")
+		c.mustRun(t, "import", "same", "-", "--partition-key", "k")
 		for k := range 3 {
 			want := fmt.Sprintf("{\"k\": %d, \"n\": %d}", k, 497+(k+1)%3)
-			if got := c.must(t, "get", "-b", "same", fmt.Sprint(k)); got != want {
+			if got := c.mustRun(t, "get", "-b", "same", fmt.Sprint(k)); got != want {
 				t.Errorf("%q, want %q", got, want)
 			}
 		}
 	})
 }
 
-func TestImportReportsLines(t *testing.T) {
+func TestImportReportsInvalidLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}
 		path := filepath.Join(t.TempDir(), "in.jsonl")
@@ -186,7 +186,7 @@ func TestImportReportsLines(t *testing.T) {
 				t.Errorf("no %q in:\n%s", want, r.stderr)
 			}
 		}
-		if got := c.must(t, "export", "b"); !strings.Contains(got, "{\"k\": true}\n") {
+		if got := c.mustRun(t, "export", "b"); !strings.Contains(got, "{\"k\": true}\n") {
 			t.Errorf("%q", got)
 		}
 		if _, err := os.Stat(path + importStateSuffix); !os.IsNotExist(err) {
@@ -270,7 +270,7 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 		var n atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" && n.Add(1) > 60 {
-				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
 			}
 			return nil
 		})
@@ -279,7 +279,7 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
 		cluster.Intercept(nil)
-		c.must(t, args...)
+		c.mustRun(t, args...)
 		if got := countItemsByVersions(t, c, "unicode"); got[1] != 193 {
 			t.Fatalf("%v", got)
 		}
@@ -298,9 +298,9 @@ func TestImportRestartsInRecreatedBucket(t *testing.T) {
 		if r := interruptAfter100Puts(t, c.cluster, args); !strings.Contains(r.stderr, "to resume after") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
-		c.must(t, "bucket", "drop", "unicode")
-		c.must(t, "bucket", "create", "unicode")
-		c.must(t, args...)
+		c.mustRun(t, "bucket", "drop", "unicode")
+		c.mustRun(t, "bucket", "create", "unicode")
+		c.mustRun(t, args...)
 		if got := countItemsByVersions(t, c, "unicode"); got[1] != len(lines) {
 			t.Errorf("the new bucket has %d of %d items", got[1], len(lines))
 		}
@@ -315,7 +315,7 @@ func TestImportRetries(t *testing.T) {
 		var n atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" && n.Add(1) <= 300 {
-				return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
 			}
 			return nil
 		})
@@ -337,7 +337,7 @@ func TestImportStateOfAnotherInput(t *testing.T) {
 			t.Fatal(err)
 		}
 		args := []string{
-			"import", "unicode", sample, "--partition-key", "block", "--sort-key", "code", "--state", state,
+			"import", "unicode", samplePath, "--partition-key", "block", "--sort-key", "code", "--state", state,
 		}
 		r := c.run(t, args...)
 		if r.code != cmdenv.ExitOK || !strings.Contains(r.stderr, "belongs to a different import") ||
@@ -354,16 +354,16 @@ func TestImportStateOfAnotherInput(t *testing.T) {
 	})
 }
 
-func TestTransfersOnATerminal(t *testing.T) {
+func TestImportExportOnATerminal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		c := cli{cluster: memcluster.Start(t, 3), terminal: true}
+		c := cli{cluster: memcluster.Start(t, 3), isTerminal: true}
 		if r := importSample(t, c, "--batch", "5"); r.code != cmdenv.ExitOK || !strings.Contains(r.stderr, "rows") {
 			t.Fatalf("exit %d: %q", r.code, r.stderr)
 		}
 		if r := c.run(t, "export", "unicode", "--file", filepath.Join(t.TempDir(), "out")); r.code != cmdenv.ExitOK {
 			t.Fatalf("exit %d: %q", r.code, r.stderr)
 		}
-		if out := c.must(t, "status"); !strings.Contains(out, "\x1b[32malive") {
+		if out := c.mustRun(t, "status"); !strings.Contains(out, "\x1b[32malive") {
 			t.Fatalf("%q", out)
 		}
 	})
@@ -374,14 +374,14 @@ func TestExportResumes(t *testing.T) {
 		cluster := memcluster.Start(t, 3)
 		c := cli{cluster: cluster}
 		importSample(t, c)
-		whole := c.must(t, "export", "unicode")
+		whole := c.mustRun(t, "export", "unicode")
 		path := filepath.Join(t.TempDir(), "out.jsonl")
 		args := []string{"export", "unicode", "--file", path}
 
 		var pages atomic.Int32
 		cluster.InterceptReplies(func(_ context.Context, method string, _ any) error {
 			if method == "Scan" && pages.Add(1) > 1 {
-				return memcluster.Fault(codes.Internal, pb.Reason_REASON_INTERNAL, "a disk failed")
+				return memcluster.ServerError(codes.Internal, pb.Reason_REASON_INTERNAL, "a disk failed")
 			}
 			return nil
 		})
@@ -407,7 +407,7 @@ func TestExportResumes(t *testing.T) {
 			!strings.Contains(r.stderr, "belongs to a different export") {
 			t.Fatalf("exit %d: %s", r.code, r.stderr)
 		}
-		c.must(t, append(args, "--resume")...)
+		c.mustRun(t, append(args, "--resume")...)
 		got, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)
@@ -422,13 +422,13 @@ func TestExportResumes(t *testing.T) {
 		if r := c.run(t, append(args, "--resume")...); r.code != cmdenv.ExitFailed {
 			t.Fatalf("exit %d", r.code)
 		}
-		c.must(t, append(args, "--force")...)
+		c.mustRun(t, append(args, "--force")...)
 	})
 }
 
 // An export that fails before its first page must leave no output file, because the next export
 // would refuse to overwrite it.
-func TestExportEmptyBucket(t *testing.T) {
+func TestFailedExportLeavesNoFile(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}
 		path := filepath.Join(t.TempDir(), "out")
@@ -445,12 +445,12 @@ func TestExportEmptyBucket(t *testing.T) {
 func TestExportOfANewline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 1)}
-		c.must(t, "bucket", "create", "few")
+		c.mustRun(t, "bucket", "create", "few")
 		for i := range 5 {
-			c.must(t, "set", "--bucket", "few", fmt.Sprintf("k%d", i), "one line")
+			c.mustRun(t, "set", "--bucket", "few", fmt.Sprintf("k%d", i), "one line")
 		}
-		c.must(t, "set", "--bucket", "few", "k9", "two\nlines")
-		if got := c.must(t, "export", "few"); strings.Count(got, "\n") != 6 || !strings.Contains(got, `"two\nlines"`) {
+		c.mustRun(t, "set", "--bucket", "few", "k9", "two\nlines")
+		if got := c.mustRun(t, "export", "few"); strings.Count(got, "\n") != 6 || !strings.Contains(got, `"two\nlines"`) {
 			t.Errorf("%q", got)
 		}
 	})

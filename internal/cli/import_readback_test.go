@@ -28,7 +28,7 @@ func TestFirstImportReadsNothingBack(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 5)}
 		// Create the bucket in advance. If the import created it, the client might not yet route
 		// items to their owners.
-		c.must(t, "bucket", "create", "unicode")
+		c.mustRun(t, "bucket", "create", "unicode")
 		time.Sleep(time.Second) // until all nodes know the bucket
 		for _, wantReads := range []bool{false, true} {
 			r := importSample(t, c)
@@ -46,14 +46,14 @@ func TestImportReplacesVersionThatCoordinatorMissed(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3), stdin: `{"id":"k","sort":"s"}`}
 		for _, stale := range c.cluster.Nodes {
 			bucket := "missed-by-" + stale.Name
-			c.must(t, "bucket", "create", bucket)
+			c.mustRun(t, "bucket", "create", bucket)
 			item := causal.ItemKey{Bucket: bucketIDOf(t, c, bucket), Partition: []byte("k"), Sort: []byte("s")}
 			for _, n := range c.cluster.Nodes {
 				if n != stale {
 					storeOldVersion(t, n, item)
 				}
 			}
-			c.must(t, "import", bucket, "-", "--partition-key", "id", "--sort-key", "sort")
+			c.mustRun(t, "import", bucket, "-", "--partition-key", "id", "--sort-key", "sort")
 			if got := countItemsByVersions(t, c, bucket); got[1] != 1 || len(got) != 1 {
 				t.Errorf("%s: items by their number of versions: %v", bucket, got)
 			}

@@ -81,14 +81,14 @@ func TestImportTableFromDirectoryAndRoundTrip(t *testing.T) {
 		if r.code != cmdenv.ExitFailed || !strings.Contains(r.stderr, "c.json: line 2: invalid DynamoDB item") {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
-		if got := c.must(t, "get", "a", "--sort", "10", "-b", "orders"); strings.TrimSpace(got) != tableItem("10") {
+		if got := c.mustRun(t, "get", "a", "--sort", "10", "-b", "orders"); strings.TrimSpace(got) != tableItem("10") {
 			t.Errorf("get printed %s", got)
 		}
 		want := strings.Join([]string{tableItem("-1"), tableItem("0"), tableItem("9"), tableItem("10"), ""}, "\n")
 		for _, output := range []string{"raw", "json"} {
-			c.stdin = c.must(t, "export", "orders", "-o", output)
-			c.must(t, "import", output, "-")
-			if got := c.must(t, "export", output); got != want {
+			c.stdin = c.mustRun(t, "export", "orders", "-o", output)
+			c.mustRun(t, "import", output, "-")
+			if got := c.mustRun(t, "export", output); got != want {
 				t.Errorf("copied with -o %s: got\n%swant\n%s", output, got, want)
 			}
 		}
@@ -122,9 +122,9 @@ func TestImportTableRejectsOtherInput(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := startWithTables(t, "orders")
-		c.must(t, "put", "a", tableItem("1"))
-		c.must(t, "put", "b", "text")
-		exported, valid := c.must(t, "export", "default", "-o", "json"), dynamoDBRow("1")
+		c.mustRun(t, "put", "a", tableItem("1"))
+		c.mustRun(t, "put", "b", "text")
+		exported, valid := c.mustRun(t, "export", "default", "-o", "json"), dynamoDBRow("1")
 		for _, test := range []struct{ args, stdin, want string }{
 			{"orders -", `$ion_1_0 {Item:{id:"a",n:1.}}`, "Amazon Ion"},
 			{"orders -", "{\n\"exportArn\": \"arn\"\n}", "manifest"},
@@ -153,7 +153,7 @@ func TestImportTableRejectsOtherInput(t *testing.T) {
 				t.Errorf("%+v: exit %d: %s", test, r.code, r.stderr)
 			}
 		}
-		if got := c.must(t, "export", "orders"); got != "" {
+		if got := c.mustRun(t, "export", "orders"); got != "" {
 			t.Errorf("rejected rows were stored: %s", got)
 		}
 	})
@@ -174,6 +174,6 @@ func TestCommandsRejectUnreadableTableSchema(t *testing.T) {
 			}
 		}
 		c.createWithSchema(t, "plain", `{"Format":"other"}`)
-		c.must(t, "import", "plain", "-", "--partition-key", "id")
+		c.mustRun(t, "import", "plain", "-", "--partition-key", "id")
 	})
 }

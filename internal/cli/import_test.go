@@ -48,7 +48,7 @@ func TestImportPreservesText(t *testing.T) {
 					t.Errorf("exit %d, want %d with %q: %s", r.code, test.code, test.stderr, r.stderr)
 				}
 				var names []string
-				for line := range strings.Lines(c.must(t, "export", "default")) {
+				for line := range strings.Lines(c.mustRun(t, "export", "default")) {
 					var row struct{ Name string }
 					if err := json.Unmarshal([]byte(line), &row); err != nil {
 						t.Fatal(err)
@@ -67,17 +67,17 @@ func TestImportKeepsConflictPolicy(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}
 		for _, policy := range []string{"siblings", "lww", "linear"} {
-			c.must(t, "bucket", "create", policy, "--conflict", policy)
-			c.must(t, "put", "a", "1", "-b", policy)
-			c.must(t, "put", "b", "2", "-b", policy)
-			c.stdin = c.must(t, "export", policy, "-o", "json")
+			c.mustRun(t, "bucket", "create", policy, "--conflict", policy)
+			c.mustRun(t, "put", "a", "1", "-b", policy)
+			c.mustRun(t, "put", "b", "2", "-b", policy)
+			c.stdin = c.mustRun(t, "export", policy, "-o", "json")
 			if lines := strings.Count(c.stdin, "\n"); lines != 2 {
 				t.Errorf("%s: the export of 2 items has %d lines", policy, lines)
 			}
-			c.must(t, "import", policy+"-copy", "-")
+			c.mustRun(t, "import", policy+"-copy", "-")
 			// Creating an existing bucket succeeds only if the settings are equal.
-			c.must(t, "bucket", "create", policy+"-copy", "--conflict", policy)
-			if got := c.must(t, "get", "b", "-b", policy+"-copy"); got != "2" {
+			c.mustRun(t, "bucket", "create", policy+"-copy", "--conflict", policy)
+			if got := c.mustRun(t, "get", "b", "-b", policy+"-copy"); got != "2" {
 				t.Errorf("%s: the copy has %q", policy, got)
 			}
 		}
@@ -94,14 +94,14 @@ func TestImportKeepsConflictPolicy(t *testing.T) {
 func TestImportReportsDroppedValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3)}
-		c.must(t, "put", "short", "x", "--ttl", "1m")
+		c.mustRun(t, "put", "short", "x", "--ttl", "1m")
 		for _, value := range []string{"first", "second"} {
-			c.must(t, "put", "both", value)
+			c.mustRun(t, "put", "both", value)
 			time.Sleep(time.Second)
 		}
-		c.stdin = c.must(t, "export", "default", "-o", "json")
+		c.stdin = c.mustRun(t, "export", "default", "-o", "json")
 		time.Sleep(time.Minute)
-		c.must(t, "bucket", "create", "last", "--conflict", "lww")
+		c.mustRun(t, "bucket", "create", "last", "--conflict", "lww")
 		r := c.run(t, "import", "last", "-")
 		for _, want := range []string{
 			"Skipped 1 item that expired", "for 1 item with siblings, only the latest value was imported",
@@ -110,7 +110,7 @@ func TestImportReportsDroppedValues(t *testing.T) {
 				t.Errorf("exit %d, want %q: %s", r.code, want, r.stderr)
 			}
 		}
-		if got := c.must(t, "export", "last"); got != "second\n" {
+		if got := c.mustRun(t, "export", "last"); got != "second\n" {
 			t.Errorf("stored %q", got)
 		}
 	})
@@ -120,7 +120,7 @@ func TestImportReportsDroppedValues(t *testing.T) {
 func TestImportIntoANewBucket(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := cli{cluster: memcluster.Start(t, 3), stdin: `{"k":"a"}`}
-		c.must(t, "bucket", "create", "last", "--conflict", "lww")
+		c.mustRun(t, "bucket", "create", "last", "--conflict", "lww")
 		c.cluster.InterceptReplies(func(_ context.Context, _ string, m any) error {
 			if list, ok := m.(*pb.ListBucketsResponse); ok {
 				list.Buckets = nil
@@ -128,7 +128,7 @@ func TestImportIntoANewBucket(t *testing.T) {
 			}
 			return nil
 		})
-		c.must(t, "import", "last", "-", "--partition-key", "k")
-		c.must(t, "get", "a", "-b", "last")
+		c.mustRun(t, "import", "last", "-", "--partition-key", "k")
+		c.mustRun(t, "get", "a", "-b", "last")
 	})
 }

@@ -33,7 +33,7 @@ func TestLagInJSON(t *testing.T) {
 			} `json:"nodes"`
 			Lags []json.RawMessage `json:"partition_lags"`
 		}
-		if err := json.Unmarshal([]byte(c.must(t, "status", "--partitions", "-o", "json")), &got); err != nil {
+		if err := json.Unmarshal([]byte(c.mustRun(t, "status", "--partitions", "-o", "json")), &got); err != nil {
 			t.Fatal(err)
 		}
 		const want = `{"severity":"yellow","findings":[{"severity":"yellow","what":"so it is","why":"because"}],` +
@@ -47,7 +47,7 @@ func TestLagInJSON(t *testing.T) {
 		if len(got.Lags) <= tableRows || string(got.Lags[0]) != first {
 			t.Errorf("%d partitions: %s", len(got.Lags), got.Lags)
 		}
-		if out := c.must(t, "status", "-o", "json"); strings.Contains(out, "partition_lags") {
+		if out := c.mustRun(t, "status", "-o", "json"); strings.Contains(out, "partition_lags") {
 			t.Errorf("partition lags were printed without --partitions: %s", out)
 		}
 	})

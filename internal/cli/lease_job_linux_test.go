@@ -57,20 +57,20 @@ func newShellSession(t *testing.T, cluster *clienttest.Cluster, script string) *
 
 // start starts the script with its stdin, stdout and stderr connected to the second file. The test
 // reads and writes the first file, which is the other end.
-func (s *shellSession) start(ours, theirs *os.File) *shellSession {
+func (s *shellSession) start(testEnd, scriptEnd *os.File) *shellSession {
 	s.t.Helper()
-	s.Stdin, s.Stdout, s.Stderr, s.input, s.output = theirs, theirs, theirs, ours, bufio.NewReader(ours)
-	if err := errors.Join(s.Start(), theirs.Close(), ours.SetDeadline(time.Now().Add(hangTimeout))); err != nil {
+	s.Stdin, s.Stdout, s.Stderr, s.input, s.output = scriptEnd, scriptEnd, scriptEnd, testEnd, bufio.NewReader(testEnd)
+	if err := errors.Join(s.Start(), scriptEnd.Close(), testEnd.SetDeadline(time.Now().Add(hangTimeout))); err != nil {
 		s.t.Fatal(err)
 	}
 	s.t.Cleanup(func() { // the script has ended, unless the test has failed
-		_, _ = ours.Close(), s.Process.Kill()
+		_, _ = testEnd.Close(), s.Process.Kill()
 		_ = s.Wait()
 	})
 	return s
 }
 
-func (s *shellSession) onSocket() *shellSession {
+func (s *shellSession) startOnSocket() *shellSession {
 	s.t.Helper()
 	ends, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_STREAM|unix.SOCK_CLOEXEC, 0)
 	if err := errors.Join(err, unix.SetNonblock(ends[0], true)); err != nil {
@@ -79,7 +79,7 @@ func (s *shellSession) onSocket() *shellSession {
 	return s.start(os.NewFile(uintptr(ends[0]), "ours"), os.NewFile(uintptr(ends[1]), "theirs"))
 }
 
-func (s *shellSession) onTerminal() *shellSession {
+func (s *shellSession) startOnTerminal() *shellSession {
 	s.t.Helper()
 	master, err := unix.Open("/dev/ptmx", unix.O_RDWR|unix.O_NOCTTY|unix.O_CLOEXEC|unix.O_NONBLOCK, 0)
 	if err != nil {
@@ -117,9 +117,9 @@ func (s *shellSession) expect(want string) string {
 	}
 }
 
-// converse takes pairs of an expected output line and the input to send after it. An empty input
+// runDialog takes pairs of an expected output line and the input to send after it. An empty input
 // sends nothing.
-func (s *shellSession) converse(dialog ...string) {
+func (s *shellSession) runDialog(dialog ...string) {
 	s.t.Helper()
 	for step := range slices.Chunk(dialog, 2) {
 		s.expect(step[0])
@@ -141,7 +141,7 @@ func (s *shellSession) kill(target int, sig syscall.Signal) {
 }
 
 func TestLeaseRunOnATerminal(t *testing.T) {
-	cluster, _ := leaseCluster(t)
+	cluster, _ := startLeaseCluster(t)
 	const prompt = `sh -c 'echo =ask; read a; read b </dev/tty; echo "=got $a $b"'`
 	// This command echoes each line that it reads, which shows the test when the command controls
 	// the terminal.
@@ -185,13 +185,13 @@ func TestLeaseRunOnATerminal(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			newShellSession(t, cluster, test.script).onTerminal().converse(test.dialog...)
+			newShellSession(t, cluster, test.script).startOnTerminal().runDialog(test.dialog...)
 		})
 	}
 }
 
 func TestLeaseRunPassesDescriptors(t *testing.T) {
-	cluster, _ := leaseCluster(t)
+	cluster, _ := startLeaseCluster(t)
 	for name, test := range map[string]struct {
 		script string
 		dialog []string
@@ -213,15 +213,15 @@ func TestLeaseRunPassesDescriptors(t *testing.T) {
 		},
 		"script without interpreter": {`echo 'echo "=ran $1"' >job; chmod +x job; $RUN -- ./job x`, []string{"ran x"}},
 	} {
-		t.Run(name, func(t *testing.T) { newShellSession(t, cluster, test.script).onSocket().converse(test.dialog...) })
+		t.Run(name, func(t *testing.T) { newShellSession(t, cluster, test.script).startOnSocket().runDialog(test.dialog...) })
 	}
 }
 
 func TestLeaseRunSignals(t *testing.T) {
-	cluster, c := leaseCluster(t)
+	cluster, c := startLeaseCluster(t)
 	t.Run("each arrives once", func(t *testing.T) {
 		s := newShellSession(t, cluster, `exec $RUN -- sh -c 'for s in INT ALRM WINCH; do trap "echo =$s" $s; done
-			trap "echo =TERM; exit" TERM; echo =ready; while :; do sleep 0.05; done'`).onSocket()
+			trap "echo =TERM; exit" TERM; echo =ready; while :; do sleep 0.05; done'`).startOnSocket()
 		s.expect("ready")
 		wrapper := s.Process.Pid
 		for _, name := range []string{"INT", "ALRM", "WINCH"} {
@@ -239,12 +239,12 @@ func TestLeaseRunSignals(t *testing.T) {
 	})
 	t.Run("ignored stay ignored", func(t *testing.T) {
 		const script = `trap "" HUP INT TSTP; $RUN -- sh -c 'kill -HUP $$; kill -INT $$; kill -TSTP $$'; echo =$?`
-		newShellSession(t, cluster, script).onSocket().expect("0")
+		newShellSession(t, cluster, script).startOnSocket().expect("0")
 	})
 	for _, sig := range []syscall.Signal{syscall.SIGINT, syscall.SIGKILL, syscall.SIGSEGV} {
 		t.Run(fmt.Sprintf("death by %d", sig), func(t *testing.T) {
 			s := newShellSession(t, cluster,
-				fmt.Sprintf(`ulimit -c 0; exec $RUN -- sh -c 'kill -%d $$'`, sig)).onSocket()
+				fmt.Sprintf(`ulimit -c 0; exec $RUN -- sh -c 'kill -%d $$'`, sig)).startOnSocket()
 			if err := s.Wait(); s.ProcessState.ExitCode() != 128+int(sig) {
 				t.Errorf("the wrapper ended with %v", err)
 			}
@@ -256,7 +256,7 @@ func TestLeaseRunSignals(t *testing.T) {
 }
 
 func TestLeaseRunEndsAllDescendants(t *testing.T) {
-	cluster, c := leaseCluster(t)
+	cluster, c := startLeaseCluster(t)
 	// Both descendants ignore SIGTERM: one in another process group, and an orphan in another
 	// session. Only they and the command write to the FIFO, so it reaches EOF once all three have
 	// exited.
@@ -282,7 +282,7 @@ func TestLeaseRunEndsAllDescendants(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer unix.Close(fifo)
-			s.onSocket().converse("sleeping", "", "sleeping", "\n")
+			s.startOnSocket().runDialog("sleeping", "", "sleeping", "\n")
 			guard, err := strconv.Atoi(s.expect("guard "))
 			if err != nil {
 				t.Fatal(err)
@@ -303,9 +303,9 @@ func TestLeaseRunEndsAllDescendants(t *testing.T) {
 // If a shell execs "lease run", the new process inherits the shell's children. They are not part of
 // the leased command, so "lease run" must not kill them.
 func TestLeaseRunSparesOtherChildren(t *testing.T) {
-	cluster, _ := leaseCluster(t)
+	cluster, _ := startLeaseCluster(t)
 	s := newShellSession(t, cluster,
-		`{ read a <&2; echo "=$a"; } & exec $RUN -- sh -c 'kill -KILL $PPID; exec sleep 300'`).onSocket()
+		`{ read a <&2; echo "=$a"; } & exec $RUN -- sh -c 'kill -KILL $PPID; exec sleep 300'`).startOnSocket()
 	if err := s.Wait(); s.ProcessState.ExitCode() != cmdenv.ExitFailed {
 		t.Errorf("the wrapper ended with %v", err)
 	}

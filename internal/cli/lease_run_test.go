@@ -28,15 +28,15 @@ import (
 // guard process, which runs the command and kills it before the lease expires.
 type leaseProcess struct {
 	*exec.Cmd
-	path       string // a FIFO that only the command and its children write to
-	out        *os.File
+	fifoPath   string // a FIFO that only the command and its children write to
+	fifo       *os.File
 	stderrText strings.Builder
 }
 
 // isRunning reports whether the command or any of its children is still running.
 func (l *leaseProcess) isRunning(t *testing.T) bool {
 	t.Helper()
-	raw, err := l.out.SyscallConn()
+	raw, err := l.fifo.SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,23 +53,23 @@ func (l *leaseProcess) isRunning(t *testing.T) bool {
 // waitForCommand waits until the command and its children have exited.
 func (l *leaseProcess) waitForCommand(t *testing.T) {
 	t.Helper()
-	if _, err := io.Copy(io.Discard, l.out); err != nil {
+	if _, err := io.Copy(io.Discard, l.fifo); err != nil {
 		t.Error(err)
 	}
 }
 
-// runLeased starts "lease run" with a shell script as its command.
-func runLeased(t *testing.T, cluster *clienttest.Cluster, script string, flags ...string) *leaseProcess {
+// startLeaseRun starts "lease run" with a shell script as its command.
+func startLeaseRun(t *testing.T, cluster *clienttest.Cluster, script string, flags ...string) *leaseProcess {
 	t.Helper()
 	binary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	l := &leaseProcess{path: filepath.Join(t.TempDir(), "out")}
+	l := &leaseProcess{fifoPath: filepath.Join(t.TempDir(), "out")}
 	l.Cmd = exec.Command(binary,
 		slices.Concat([]string{"lease", "run"}, flags, []string{"--", "sh", "-c", `exec >"$OUT"; ` + script})...)
-	l.Env, l.Stderr = append(os.Environ(), "STARLING_ADDR="+strings.Join(cluster.Addrs(), ","), "OUT="+l.path), &l.stderrText
-	if err := errors.Join(syscall.Mkfifo(l.path, 0o600), l.Start()); err != nil {
+	l.Env, l.Stderr = append(os.Environ(), "STARLING_ADDR="+strings.Join(cluster.Addrs(), ","), "OUT="+l.fifoPath), &l.stderrText
+	if err := errors.Join(syscall.Mkfifo(l.fifoPath, 0o600), l.Start()); err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = l.Process.Kill() }) // it has ended, unless the test has failed
@@ -80,32 +80,32 @@ func runLeased(t *testing.T, cluster *clienttest.Cluster, script string, flags .
 func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	t.Helper()
 	var err error
-	if l.out, err = os.Open(l.path); err != nil { // blocks until the command opens the FIFO
+	if l.fifo, err = os.Open(l.fifoPath); err != nil { // blocks until the command opens the FIFO
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = l.out.Close() }) // opened read-only
-	line, err := bufio.NewReader(l.out).ReadString('\n')
+	t.Cleanup(func() { _ = l.fifo.Close() }) // opened read-only
+	line, err := bufio.NewReader(l.fifo).ReadString('\n')
 	if err != nil {
 		t.Fatalf("the command did not start: %v, %v", err, l.Wait())
 	}
 	return strings.TrimSpace(line)
 }
 
-// ignoresTerm is a script that ignores SIGTERM, as does its child. It prints the PID of its parent,
+// ignoreSIGTERMScript is a script that ignores SIGTERM, as does its child. It prints the PID of its parent,
 // the guard process.
-const ignoresTerm = `trap "" TERM; sleep 1000 & echo $PPID; while :; do sleep 1; done`
+const ignoreSIGTERMScript = `trap "" TERM; sleep 1000 & echo $PPID; while :; do sleep 1; done`
 
-func leaseCluster(t *testing.T) (*clienttest.Cluster, *client.Client) {
+func startLeaseCluster(t *testing.T) (*clienttest.Cluster, *client.Client) {
 	t.Helper()
-	longParallel(t)
+	markLongAndParallel(t)
 	cluster := clienttest.Start(t, clienttest.Options{Nodes: 1})
 	return cluster, cluster.Client()
 }
 
 func TestLeaseRun(t *testing.T) {
-	cluster, c := leaseCluster(t)
+	cluster, c := startLeaseCluster(t)
 	// The command exits on its own and leaves a child running.
-	l := runLeased(t, cluster, `echo $STARLING_LEASE_TOKEN; sleep 1000 & read line; exit 3`, "job")
+	l := startLeaseRun(t, cluster, `echo $STARLING_LEASE_TOKEN; sleep 1000 & read line; exit 3`, "job")
 	token := l.readFirstLine(t)
 	if err := l.Wait(); l.ProcessState.ExitCode() != 3 {
 		t.Errorf("lease run exited with %v, want the command's exit code 3: %s", err, &l.stderrText)
@@ -115,11 +115,11 @@ func TestLeaseRun(t *testing.T) {
 		t.Errorf("after the command the lease is held by %+v, %v", i, err)
 	}
 	// Signals are forwarded to the command.
-	l = runLeased(t, cluster, `trap "exit 4" USR1; echo $STARLING_LEASE_TOKEN; while :; do sleep 0.1; done`, "job")
+	l = startLeaseRun(t, cluster, `trap "exit 4" USR1; echo $STARLING_LEASE_TOKEN; while :; do sleep 0.1; done`, "job")
 	if next := l.readFirstLine(t); len(next) != 16 || next <= token {
 		t.Errorf("token %q came after %q", next, token)
 	}
-	other := runLeased(t, cluster, "true", "job")
+	other := startLeaseRun(t, cluster, "true", "job")
 	if err := other.Wait(); other.ProcessState.ExitCode() != cmdenv.ExitPrecondition ||
 		!strings.Contains(other.stderrText.String(), "is held by") {
 		t.Errorf("while another client holds the lease: %v: %s", err, &other.stderrText)
@@ -135,8 +135,8 @@ func TestLeaseRun(t *testing.T) {
 // Even if "lease run" or its guard process is stopped or killed, the command and its children must
 // exit before another client can acquire the lease.
 func TestLeaseRunEndsItsCommand(t *testing.T) {
-	cluster, c := leaseCluster(t)
-	for _, trouble := range []struct {
+	cluster, c := startLeaseCluster(t)
+	for _, fault := range []struct {
 		name  string
 		cause func(l *leaseProcess, guard int) error
 		code  int // the wrapper's exit code, or -1 if it is killed
@@ -158,18 +158,18 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 			return lease.Release(t.Context(), c, "job", i.Token)
 		}, cmdenv.ExitPrecondition},
 	} {
-		t.Run(trouble.name, func(t *testing.T) {
-			l := runLeased(t, cluster, ignoresTerm, "job", "--ttl", "2s")
+		t.Run(fault.name, func(t *testing.T) {
+			l := startLeaseRun(t, cluster, ignoreSIGTERMScript, "job", "--ttl", "2s")
 			guard, err := strconv.Atoi(l.readFirstLine(t))
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := trouble.cause(l, guard); err != nil {
+			if err := fault.cause(l, guard); err != nil {
 				t.Fatal(err)
 			}
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
-			if trouble.name != "lease released by others" { // such a release allows two holders
+			if fault.name != "lease released by others" { // such a release allows two holders
 				held, err := lease.Acquire(ctx, c, "job")
 				if err != nil {
 					t.Fatal(err)
@@ -183,7 +183,7 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 			}
 			l.waitForCommand(t)
 			_ = l.Process.Signal(syscall.SIGCONT) // resume the wrapper if it was stopped
-			if err := l.Wait(); l.ProcessState.ExitCode() != trouble.code {
+			if err := l.Wait(); l.ProcessState.ExitCode() != fault.code {
 				t.Errorf("exit code %d, %v: %s", l.ProcessState.ExitCode(), err, &l.stderrText)
 			}
 		})
@@ -192,25 +192,25 @@ func TestLeaseRunEndsItsCommand(t *testing.T) {
 
 // When the cluster becomes unreachable, the command receives SIGTERM and then SIGKILL.
 func TestLeaseRunWithoutCluster(t *testing.T) {
-	cluster, _ := leaseCluster(t)
-	polite := runLeased(t, cluster, `trap "echo asked >&2; exit 0" TERM; echo; while :; do sleep 0.1; done`,
+	cluster, _ := startLeaseCluster(t)
+	handlesSIGTERM := startLeaseRun(t, cluster, `trap "echo asked >&2; exit 0" TERM; echo; while :; do sleep 0.1; done`,
 		"a", "--ttl", "3s")
-	rude := runLeased(t, cluster, ignoresTerm, "b", "--ttl", "3s")
-	alone := runLeased(t, cluster, ignoresTerm, "c", "--ttl", "3s") // its guard is stopped
-	polite.readFirstLine(t)
-	rude.readFirstLine(t)
-	guard, err := strconv.Atoi(alone.readFirstLine(t))
+	ignoresSIGTERM := startLeaseRun(t, cluster, ignoreSIGTERMScript, "b", "--ttl", "3s")
+	guardStopped := startLeaseRun(t, cluster, ignoreSIGTERMScript, "c", "--ttl", "3s") // its guard is stopped
+	handlesSIGTERM.readFirstLine(t)
+	ignoresSIGTERM.readFirstLine(t)
+	guard, err := strconv.Atoi(guardStopped.readFirstLine(t))
 	if err := errors.Join(err, syscall.Kill(guard, syscall.SIGSTOP)); err != nil {
 		t.Fatal(err)
 	}
 	cluster.Kill(0)
-	for _, l := range []*leaseProcess{polite, rude, alone} {
+	for _, l := range []*leaseProcess{handlesSIGTERM, ignoresSIGTERM, guardStopped} {
 		l.waitForCommand(t)
 		if err := l.Wait(); l.ProcessState.ExitCode() != cmdenv.ExitPrecondition {
 			t.Errorf("%v: %s", err, &l.stderrText)
 		}
 	}
-	if !strings.Contains(polite.stderrText.String(), "asked") {
-		t.Errorf("the command did not receive SIGTERM: %s", &polite.stderrText)
+	if !strings.Contains(handlesSIGTERM.stderrText.String(), "asked") {
+		t.Errorf("the command did not receive SIGTERM: %s", &handlesSIGTERM.stderrText)
 	}
 }

@@ -36,8 +36,8 @@ func TestMain(m *testing.M) {
 type cli struct {
 	cluster *memcluster.Cluster
 	stdin   string
-	// terminal makes stdout and stderr count as terminals.
-	terminal bool
+	// isTerminal makes stdout and stderr count as terminals.
+	isTerminal bool
 	// humanReadable forces human-readable output without a terminal.
 	humanReadable bool
 	ctx           context.Context
@@ -65,7 +65,7 @@ func (c cli) run(t testing.TB, args ...string) runResult {
 	}
 	code := run(ctx, args, cmdenv.Streams{
 		In: strings.NewReader(c.stdin), Out: &out, Err: &errs, Environ: environ,
-		IsTerminal: func(io.Writer) bool { return c.terminal }, HumanReadable: c.humanReadable, Dial: dial,
+		IsTerminal: func(io.Writer) bool { return c.isTerminal }, HumanReadable: c.humanReadable, Dial: dial,
 	})
 	return runResult{code: code, out: out.String(), stderr: errs.String()}
 }
@@ -78,8 +78,8 @@ func (c cli) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// must runs a command line that has to succeed, and returns its stdout.
-func (c cli) must(t testing.TB, args ...string) string {
+// mustRun runs a command line that has to succeed, and returns its stdout.
+func (c cli) mustRun(t testing.TB, args ...string) string {
 	t.Helper()
 	r := c.run(t, args...)
 	if r.code != cmdenv.ExitOK {
@@ -88,9 +88,9 @@ func (c cli) must(t testing.TB, args ...string) string {
 	return r.out
 }
 
-// longParallel marks a test as long and runs it in parallel. It is for tests that start a cluster
+// markLongAndParallel marks a test as long and runs it in parallel. It is for tests that start a cluster
 // and mostly wait.
-func longParallel(t *testing.T) {
+func markLongAndParallel(t *testing.T) {
 	t.Helper()
 	long.Test(t)
 	t.Parallel()

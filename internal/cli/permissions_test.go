@@ -21,10 +21,10 @@ func startWithUsers(t *testing.T, configure func(*config.Config)) (admin cli, as
 	c.Name, c.Dir, c.Certs, c.BootstrapExpect, c.Partitions = "n1", t.TempDir(), filepath.Join(t.TempDir(), "c"), 1, 8
 	c.ClientAddr, c.PeerAddr, c.GossipAddr, c.HTTPAddr = "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0", "127.0.0.1:0"
 	configure(&c)
-	cli{}.must(t, "cert", "init", "--dir", c.Certs)
+	cli{}.mustRun(t, "cert", "init", "--dir", c.Certs)
 	addrs, _ := startNode(t, c)
 	admin = cli{environ: []string{"STARLING_ADDR=" + addrs.Client, "STARLING_CERT_DIR=" + c.Certs}}
-	admin.must(t, "health", "--wait", "1m")
+	admin.mustRun(t, "health", "--wait", "1m")
 	return admin, func(user string) (cli, string) {
 		r, file := admin.run(t, "user", "token", user, "--timeout", "1m"), filepath.Join(t.TempDir(), "token")
 		id, hasID := strings.CutPrefix(strings.TrimSpace(r.stderr), "Token ID: ")
@@ -41,10 +41,10 @@ func startWithUsers(t *testing.T, configure func(*config.Config)) (admin cli, as
 func TestBulkCommandsNeedOnlyBucketPermissions(t *testing.T) {
 	t.Parallel()
 	admin, as := startWithUsers(t, func(*config.Config) {})
-	admin.must(t, "set", "t1:a", "old")
-	admin.must(t, "set", "t2:b", "other")
+	admin.mustRun(t, "set", "t1:a", "old")
+	admin.mustRun(t, "set", "t2:b", "other")
 	for _, grant := range []string{"reader read", "tenant read --prefix t1:", "writer write --prefix t1:"} {
-		admin.must(t, strings.Fields("user grant -b default "+grant)...)
+		admin.mustRun(t, strings.Fields("user grant -b default "+grant)...)
 	}
 	reader, _ := as("reader")
 	tenant, _ := as("tenant")
@@ -52,7 +52,7 @@ func TestBulkCommandsNeedOnlyBucketPermissions(t *testing.T) {
 
 	const row = `{"k":"t1:a"}` + "\n"
 	writer.stdin = row
-	writer.must(t, "import", "default", "-", "--partition-key", "k")
+	writer.mustRun(t, "import", "default", "-", "--partition-key", "k")
 	writer.stdin = `{"k":"t2:b"}`
 	began := time.Now()
 	r := writer.run(t, "import", "default", "-", "--partition-key", "k", "--retry-timeout", "1m")
@@ -60,11 +60,11 @@ func TestBulkCommandsNeedOnlyBucketPermissions(t *testing.T) {
 		t.Errorf("an import outside the prefix ended after %v with %+v", time.Since(began), r)
 	}
 
-	if out := reader.must(t, "export", "default"); len(out) != len(row+"other\n") || !strings.Contains(out, row) {
+	if out := reader.mustRun(t, "export", "default"); len(out) != len(row+"other\n") || !strings.Contains(out, row) {
 		t.Errorf("the export of the bucket is %q", out)
 	}
 	for _, command := range []string{"export", "scan"} {
-		if out := tenant.must(t, command, "default", "--prefix", "t1:", "-o", "raw"); out != row {
+		if out := tenant.mustRun(t, command, "default", "--prefix", "t1:", "-o", "raw"); out != row {
 			t.Errorf("%s of the prefix printed %q, want %q without a sibling", command, out, row)
 		}
 		if r := tenant.run(t, command, "default"); r.code != cmdenv.ExitPermission || r.out != "" {
@@ -80,7 +80,7 @@ func TestBulkCommandsNeedOnlyBucketPermissions(t *testing.T) {
 	if got, err := os.ReadFile(file); r.code != cmdenv.ExitPermission || string(got) != "earlier export" {
 		t.Errorf("after a refused export (%+v), the file contains %q: %v", r, got, err)
 	}
-	tenant.must(t, "export", "default", "--file", file, "--force", "--prefix", "t1:")
+	tenant.mustRun(t, "export", "default", "--file", file, "--force", "--prefix", "t1:")
 	if got, err := os.ReadFile(file); string(got) != row {
 		t.Errorf("after an export with --force, the file contains %q: %v", got, err)
 	}
@@ -90,10 +90,10 @@ func TestBulkCommandsNeedOnlyBucketPermissions(t *testing.T) {
 func TestWatchEndsWhenTokenIsRevoked(t *testing.T) {
 	long.Test(t)
 	admin, as := startWithUsers(t, (&scenario{dir: t.TempDir()}).withArchive(t))
-	admin.must(t, "backup", "enable")
-	admin.must(t, "set", "t1:a", "existing")
-	admin.must(t, "set", "t2:a", "hidden")
-	admin.must(t, "user", "grant", "tenant", "read", "-b", "default", "--prefix", "t1:")
+	admin.mustRun(t, "backup", "enable")
+	admin.mustRun(t, "set", "t1:a", "existing")
+	admin.mustRun(t, "set", "t2:a", "hidden")
+	admin.mustRun(t, "user", "grant", "tenant", "read", "-b", "default", "--prefix", "t1:")
 	tenant, id := as("tenant")
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -101,11 +101,11 @@ func TestWatchEndsWhenTokenIsRevoked(t *testing.T) {
 	done := make(chan runResult, 1)
 	go func() { done <- tenant.run(t, "watch", "default", "--prefix", "t1:", "--from", "beginning") }()
 	for range 8 { // the output is available only at the end, so keep writing for several seconds
-		admin.must(t, "set", "t1:b", "changed")
-		admin.must(t, "set", "t2:b", "hidden")
+		admin.mustRun(t, "set", "t1:b", "changed")
+		admin.mustRun(t, "set", "t2:b", "hidden")
 		time.Sleep(time.Second)
 	}
-	admin.must(t, "user", "revoke-token", id)
+	admin.mustRun(t, "user", "revoke-token", id)
 	r := <-done
 	if r.code != cmdenv.ExitPermission || !strings.Contains(r.stderr, id+" was revoked") ||
 		!strings.Contains(r.out, "existing") || !strings.Contains(r.out, "changed") || strings.Contains(r.out, "t2:") {
@@ -116,7 +116,7 @@ func TestWatchEndsWhenTokenIsRevoked(t *testing.T) {
 func TestUntrustedNamesAreEscaped(t *testing.T) {
 	c, _ := startWithUsers(t, func(*config.Config) {})
 	const name, label = "job\x1b[2J", "x\x1b]0;title\a\nforged\u009b"
-	token := strings.TrimSpace(c.must(t, "lease", "acquire", name, "--label", label, "--ttl", "1h"))
+	token := strings.TrimSpace(c.mustRun(t, "lease", "acquire", name, "--label", label, "--ttl", "1h"))
 	for _, args := range [][]string{
 		{"show"}, {"show", name}, {"acquire", name}, {"renew", name, "--token", token},
 		{"renew", name, "--token", "0000000000000001"},

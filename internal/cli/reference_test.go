@@ -21,8 +21,8 @@ This page contains the help text of every ` + "`starling`" + ` command.
 
 `
 
-// TestReference checks that the CLI reference matches the help of the commands.
-func TestReference(t *testing.T) {
+// TestReferenceMatchesHelp checks that the CLI reference matches the help of the commands.
+func TestReferenceMatchesHelp(t *testing.T) {
 	root := rootCommand(cmdenv.New(cmdenv.Streams{}))
 	var index, sections strings.Builder
 	index.WriteString("| Command | Description |\n|---|---|\n")
@@ -32,7 +32,7 @@ func TestReference(t *testing.T) {
 		}
 	}
 	writeReference(&sections, root)
-	golden(t, "../../docs/reference/cli.md", referenceHeader+index.String()+sections.String())
+	checkGoldenFile(t, "../../docs/reference/cli.md", referenceHeader+index.String()+sections.String())
 }
 
 // writeReference writes a section for cmd and for each of its subcommands. Help is preformatted
@@ -65,8 +65,8 @@ func writeReference(b *strings.Builder, cmd *cobra.Command) {
 	}
 }
 
-// golden compares a text with a file. The -rewrite flag of package datadriven updates the file.
-func golden(t *testing.T, file, got string) {
+// checkGoldenFile compares a text with a file. The -rewrite flag of package datadriven updates the file.
+func checkGoldenFile(t *testing.T, file, got string) {
 	t.Helper()
 	if flag.Lookup("rewrite").Value.String() == "true" {
 		if err := os.WriteFile(file, []byte(got), 0o644); err != nil {

@@ -17,16 +17,16 @@ import (
 // TestRepair removes two items from one replica. "verify" must report them, and must fail while a
 // node is down. "repair" must restore them.
 func TestRepair(t *testing.T) {
-	longParallel(t)
+	markLongAndParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{
 		Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) { c.RepairInterval = 0 },
 	})
 	addrs := []string{cluster.ClientAddr(0), cluster.ClientAddr(1), cluster.ClientAddr(2)}
 	c := cli{environ: []string{"STARLING_ADDR=" + strings.Join(addrs, ",")}}
 	for i := range 20 {
-		c.must(t, "put", fmt.Sprint("item-", i), "value", "-w", "all")
+		c.mustRun(t, "put", fmt.Sprint("item-", i), "value", "-w", "all")
 	}
-	if out := c.must(t, "verify"); !strings.Contains(out,
+	if out := c.mustRun(t, "verify"); !strings.Contains(out,
 		"no differences found in 3 pairs of nodes (192 shared partitions)") {
 		t.Errorf("verify: %s", out)
 	}
@@ -60,35 +60,35 @@ func TestRepair(t *testing.T) {
 		!strings.Contains(r.out, "item-7") || strings.Contains(r.out, "item-4") {
 		t.Errorf("verify: exit %d: %s%s", r.code, r.out, r.stderr)
 	}
-	var found []jsonComparison
+	var found []repairPairReport
 	if r := c.run(t, "verify", "-o", "json"); json.Unmarshal([]byte(r.out), &found) != nil || len(found) != 3 {
 		t.Errorf("verify in JSON: exit %d: %s", r.code, r.out)
 	}
-	unlike := 0
+	differing := 0
 	for _, p := range found {
-		unlike += int(p.Unlike)
-		for _, k := range p.Keys {
+		differing += int(p.ItemsDiffering)
+		for _, k := range p.DifferingKeys {
 			if k.Bucket != "default" {
 				t.Errorf("an item of bucket %q", k.Bucket)
 			}
 		}
 	}
-	if unlike != 4 { // two items differ from each of the two other nodes
-		t.Errorf("%d items differ in all pairs: %+v", unlike, found)
+	if differing != 4 { // two items differ from each of the two other nodes
+		t.Errorf("%d items differ in all pairs: %+v", differing, found)
 	}
-	out := c.must(t, "repair", "-o", "json")
+	out := c.mustRun(t, "repair", "-o", "json")
 	if err := json.Unmarshal([]byte(out), &found); err != nil {
 		t.Fatal(err)
 	}
-	mended := 0
+	repaired := 0
 	for _, p := range found {
-		mended += int(p.Mended)
+		repaired += int(p.CopiesRepaired)
 	}
-	if mended != 2 {
-		t.Errorf("%d replicas were repaired, want 2: %s", mended, out)
+	if repaired != 2 {
+		t.Errorf("%d replicas were repaired, want 2: %s", repaired, out)
 	}
-	c.must(t, "verify")
-	if out := c.must(t, "repair", "--partition", "0"); !strings.Contains(out, "REPAIRED") {
+	c.mustRun(t, "verify")
+	if out := c.mustRun(t, "repair", "--partition", "0"); !strings.Contains(out, "REPAIRED") {
 		t.Errorf("repair: %s", out)
 	}
 	for _, args := range [][]string{

@@ -12,7 +12,7 @@ var restoreAllFlags = testedIn("restore_all_test.go", "--all", "--no-users", "--
 func TestRestoreAllFlags(t *testing.T) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
-		r := newCommandRun(t, dir)
+		r := newCommandRecorder(t, dir)
 		for args, message := range map[string]string{
 			"--all carts":                             "remove the bucket name",
 			"--all -b carts":                          "remove the bucket name",
@@ -23,8 +23,8 @@ func TestRestoreAllFlags(t *testing.T) {
 			"carts --at 5m --to new --enable-backups": "--enable-backups requires --all",
 			"--at 5m --to new":                        "BUCKET",
 		} {
-			if got := r.run("restore", args, ""); got.code != cmdenv.ExitUsage || got.sent != "" ||
-				!got.shows(message) {
+			if got := r.run("restore", args, ""); got.code != cmdenv.ExitUsage || got.requestLog != "" ||
+				!got.contains(message) {
 				t.Errorf("starling restore %s: want the usage error %q, got %v", args, message, got)
 			}
 		}
@@ -35,7 +35,7 @@ func TestRestoreAllFlags(t *testing.T) {
 			"--all --at 2026-05-04T12:03:06Z": `"atMs":"1777896186000"`,
 			"--all --apply":                   `"apply":true`,
 		} {
-			if got := r.run("restore", args, ""); !got.shows(sent) {
+			if got := r.run("restore", args, ""); !got.contains(sent) {
 				t.Errorf("starling restore %s: want %s in the request, got %v", args, sent, got)
 			}
 		}

@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// incompressible returns text that takes at least size bytes in the archive.
-func incompressible(seed byte, size int) string {
+// incompressibleText returns text that takes at least size bytes in the archive.
+func incompressibleText(seed byte, size int) string {
 	b := make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{seed}).Read(b) // it never fails
 	return fmt.Sprintf("%x", b)
@@ -27,7 +27,7 @@ func incompressible(seed byte, size int) string {
 // damageLog corrupts a block of each log object with at least size bytes, and returns the last
 // name.
 func (c backedUpCluster) damageLog(t *testing.T, size int) (damaged string) {
-	c.each(t, "log/*/*/*", func(path string) error {
+	c.forEachArchivePath(t, "log/*/*/*", func(path string) error {
 		b, err := os.ReadFile(path)
 		if err != nil || len(b) < size {
 			return err
@@ -45,11 +45,11 @@ func TestDamageFoundByARunningTask(t *testing.T) {
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := backedUpCluster{
-			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archive: filepath.Join(s.dir, "archive"),
+			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archiveDir: filepath.Join(s.dir, "archive"),
 		}
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(time.Minute)
-		c.must(t, "set", "large", incompressible(0, size))
+		c.mustRun(t, "set", "large", incompressibleText(0, size))
 		time.Sleep(10 * time.Second)
 		damaged := c.damageLog(t, size)
 
@@ -75,11 +75,11 @@ func TestPartialRestoreReportsDamagedData(t *testing.T) {
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := backedUpCluster{
-			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archive: filepath.Join(s.dir, "archive"),
+			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archiveDir: filepath.Join(s.dir, "archive"),
 		}
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(time.Minute)
-		c.must(t, "set", "large", incompressible(0, size))
+		c.mustRun(t, "set", "large", incompressibleText(0, size))
 		time.Sleep(10 * time.Second)
 		damaged := c.damageLog(t, size)
 		if r := c.run(t, "restore", "default", "--at", "latest", "--to", "copy", "--allow-partial"); strings.Contains(r.stderr, damaged) {

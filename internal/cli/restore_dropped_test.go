@@ -15,7 +15,7 @@ func TestRestoreOfDroppedBucket(t *testing.T) {
 	withBackedUpCluster(t, func(t *testing.T, c backedUpCluster) {
 		for _, command := range []string{"bucket create old", "set k v --bucket old", "bucket drop old"} {
 			time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(5200 * time.Millisecond)))
-			c.must(t, strings.Fields(command)...)
+			c.mustRun(t, strings.Fields(command)...)
 		}
 		dropped := time.Now()
 		time.Sleep(70 * time.Second)
@@ -27,7 +27,7 @@ func TestRestoreOfDroppedBucket(t *testing.T) {
 				t.Errorf("restore to %v after the drop: exit %d:\n%s%s", after, r.code, r.out, r.stderr)
 			}
 		}
-		for _, b := range c.list(t).Buckets {
+		for _, b := range c.checkBackupList(t).Buckets {
 			if b.Name == "old" && (len(b.Restorable) != 1 || b.Restorable[0].To != last) {
 				t.Errorf("the bucket is listed as %v, want one range that ends at %s", b.Restorable, last)
 			}
@@ -37,7 +37,7 @@ func TestRestoreOfDroppedBucket(t *testing.T) {
 		if r.code != cmdenv.ExitOK || !strings.Contains(r.stderr, "has been dropped; restoring it as of "+last) {
 			t.Fatalf("restore to the latest time: exit %d:\n%s", r.code, r.stderr)
 		}
-		if got := c.must(t, "get", "k", "--bucket", "copy"); strings.TrimSpace(got) != "v" {
+		if got := c.mustRun(t, "get", "k", "--bucket", "copy"); strings.TrimSpace(got) != "v" {
 			t.Errorf("the restored item is %q", got)
 		}
 	})

@@ -25,7 +25,7 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 	s := scenario{dir: t.TempDir()}
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
-		c := backedUpCluster{archive: filepath.Join(s.dir, "archive"), key: filepath.Join(s.dir, "key")}
+		c := backedUpCluster{archiveDir: filepath.Join(s.dir, "archive"), keyFile: filepath.Join(s.dir, "key")}
 		nodes := 0
 		c.cluster = memcluster.StartWith(t, func(cfg *config.Config) {
 			configure(cfg)
@@ -33,30 +33,30 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 				cfg.ArchiveSpool = 1 << 20
 			}
 		}, "default", "default", "default")
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(2 * time.Minute)
 		first := make(map[string]bool)
-		c.each(t, "base/*/*/*", func(path string) error { first[path] = true; return nil })
+		c.forEachArchivePath(t, "base/*/*/*", func(path string) error { first[path] = true; return nil })
 		before := render.FormatTimeSeconds(time.Now().Add(-5 * time.Second))
 
-		if err := os.Rename(c.archive, c.archive+".away"); err != nil {
+		if err := os.Rename(c.archiveDir, c.archiveDir+".away"); err != nil {
 			t.Fatal(err)
 		}
 		for i := range byte(18) {
-			c.must(t, "set", fmt.Sprint("filler", i), incompressible(i, 400_000))
+			c.mustRun(t, "set", fmt.Sprint("filler", i), incompressibleText(i, 400_000))
 			time.Sleep(time.Second)
 		}
 		during := render.FormatTimeSeconds(time.Now())
-		if err := os.Rename(c.archive+".away", c.archive); err != nil {
+		if err := os.Rename(c.archiveDir+".away", c.archiveDir); err != nil {
 			t.Fatal(err)
 		}
-		refused := func(args ...string) {
+		wantOverflowError := func(args ...string) {
 			t.Helper()
 			if r := c.run(t, args...); r.code == cmdenv.ExitOK || !strings.Contains(r.out+r.stderr, cause) {
 				t.Errorf("%v exited with %d: %s%s", args, r.code, r.out, r.stderr)
 			}
 		}
-		restored := func(args ...string) {
+		wantRestored := func(args ...string) {
 			t.Helper()
 			r := c.run(t, append([]string{"restore", "default", "--apply"}, args...)...)
 			partial := args[0] == "--allow-partial"
@@ -68,16 +68,16 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 		// The overflow makes all nodes take a full backup automatically.
 		time.Sleep(90 * time.Second)
 		after := render.FormatTimeSeconds(time.Now().Add(-10 * time.Second))
-		c.must(t, "set", "late", "1")
+		c.mustRun(t, "set", "late", "1")
 		time.Sleep(10 * time.Second)
-		if ranges, code := c.restorable(t); len(ranges) != 2 || code != cmdenv.ExitOK {
+		if ranges, code := c.restorableRanges(t); len(ranges) != 2 || code != cmdenv.ExitOK {
 			t.Errorf("status of the intact archive: %v, exit %d", ranges, code)
 		}
-		restored("--at", after, "--to", "intact")
-		refused("restore", "default", "--at", during, "--to", "during")
-		refused("undo", "default", "--from", before, "--to", after)
+		wantRestored("--at", after, "--to", "intact")
+		wantOverflowError("restore", "default", "--at", during, "--to", "during")
+		wantOverflowError("undo", "default", "--from", before, "--to", after)
 
-		c.each(t, "base/*/*/*", func(path string) error {
+		c.forEachArchivePath(t, "base/*/*/*", func(path string) error {
 			if first[path] {
 				return nil
 			}
@@ -87,12 +87,12 @@ func TestRestoreAcrossSpoolOverflow(t *testing.T) {
 		// into a pack.
 		for _, wait := range []time.Duration{30 * time.Second, 11*time.Minute + 30*time.Second} {
 			time.Sleep(wait)
-			refused("restore", "default", "--at", "latest", "--to", "copy")
-			refused("restore", "default", "--at", "latest", "--to", "copy", "--apply")
-			refused("backup", "verify", c.archive, "--key", c.key)
-			refused("backup", "status")
+			wantOverflowError("restore", "default", "--at", "latest", "--to", "copy")
+			wantOverflowError("restore", "default", "--at", "latest", "--to", "copy", "--apply")
+			wantOverflowError("backup", "verify", c.archiveDir, "--key", c.keyFile)
+			wantOverflowError("backup", "status")
 		}
-		restored("--allow-partial", "--at", "latest", "--to", "partial")
-		restored("--at", before, "--to", "earlier")
+		wantRestored("--allow-partial", "--at", "latest", "--to", "partial")
+		wantRestored("--at", before, "--to", "earlier")
 	})
 }

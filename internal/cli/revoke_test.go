@@ -38,7 +38,7 @@ func TestRevoke(t *testing.T) {
 		{"app @r", "app @r --bucket default", cmdenv.ExitUsage, "not to roles"},
 	} {
 		for grant := range strings.SplitSeq(test.grants, ";") {
-			c.must(t, strings.Fields("user grant --timeout 1m "+grant)...)
+			c.mustRun(t, strings.Fields("user grant --timeout 1m "+grant)...)
 		}
 		for range 2 { // a repetition has the same result
 			r := c.run(t, strings.Fields("user revoke --timeout 1m "+test.revoke)...)
@@ -47,11 +47,11 @@ func TestRevoke(t *testing.T) {
 			}
 		}
 		for grant := range strings.SplitSeq(test.grants, ";") {
-			c.must(t, "user", "revoke", "--timeout", "1m", strings.Fields(grant)[0])
+			c.mustRun(t, "user", "revoke", "--timeout", "1m", strings.Fields(grant)[0])
 		}
 	}
 
 	c.stdin = "correct horse battery\n"
-	c.must(t, "user", "password", "ann", "--timeout", "1m")
-	c.must(t, "user", "revoke", "ann", "--timeout", "1m") // a password alone makes a user known
+	c.mustRun(t, "user", "password", "ann", "--timeout", "1m")
+	c.mustRun(t, "user", "revoke", "ann", "--timeout", "1m") // a password alone makes a user known
 }

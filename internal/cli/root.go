@@ -87,7 +87,7 @@ func rootCommand(env *cmdenv.Env) *cobra.Command {
 	root.AddCommand(
 		benchcmd.New(env),
 		bucketcmd.New(env),
-		bucketcmd.NewIndex(env),
+		bucketcmd.NewIndexCommand(env),
 		clustercmd.New(env),
 		kubecmd.New(env),
 		leasecmd.New(env),

@@ -16,8 +16,8 @@ import (
 )
 
 // randomBytes generates typical stored data: text, lines, JSON and arbitrary bytes.
-func randomBytes(r *rand.Rand, most int) []byte {
-	b := make([]byte, r.IntN(most+1))
+func randomBytes(r *rand.Rand, maxLen int) []byte {
+	b := make([]byte, r.IntN(maxLen+1))
 	alphabet := []string{"abc \n", "\x00\xff\r\n\"\\", "{}[]:,\"1", "é\u2028😀\ufeff\ufffd"}[r.IntN(4)]
 	for i := range b {
 		if b[i] = alphabet[r.IntN(len(alphabet))]; r.IntN(10) == 0 {
@@ -41,14 +41,14 @@ func TestBytesRoundTrip(t *testing.T) {
 		}
 		items[i.key] = i
 		c.stdin = i.value
-		c.must(t, "set", "--sort", i.sort, "--", i.key, "-")
+		c.mustRun(t, "set", "--sort", i.sort, "--", i.key, "-")
 	}
 	dump := filepath.Join(t.TempDir(), "dump")
-	c.must(t, "export", "default", "-o", "json", "--file", dump)
-	c.must(t, "import", "copy", dump)
+	c.mustRun(t, "export", "default", "-o", "json", "--file", dump)
+	c.mustRun(t, "import", "copy", dump)
 	for _, i := range items {
 		for _, bucket := range []string{"default", "copy"} {
-			if got := c.must(t, "get", "-b", bucket, "--sort", i.sort, "--", i.key); got != i.value {
+			if got := c.mustRun(t, "get", "-b", bucket, "--sort", i.sort, "--", i.key); got != i.value {
 				t.Fatalf("%s: %q/%q is %q, want %q", bucket, i.key, i.sort, got, i.value)
 			}
 		}
@@ -59,17 +59,17 @@ func TestBytesRoundTrip(t *testing.T) {
 func TestItemsRoundTrip(t *testing.T) {
 	cluster := clienttest.Start(t, clienttest.Options{Nodes: 1})
 	c := cli{environ: []string{"STARLING_ADDR=" + cluster.Addrs()[0]}}
-	c.must(t, "put", "two", "a")
-	c.must(t, "put", "two", "b")
-	c.must(t, "put", "short", "soon gone", "--ttl", "1ms")
-	c.must(t, "put", "long", "stays", "--ttl", "24h")
-	c.must(t, "put", "gone", "x")
-	c.must(t, "delete", "gone")
-	dump := c.must(t, "export", "default", "-o", "json")
-	c.must(t, "bucket", "create", "copy", "--ttl", "1h")
+	c.mustRun(t, "put", "two", "a")
+	c.mustRun(t, "put", "two", "b")
+	c.mustRun(t, "put", "short", "soon gone", "--ttl", "1ms")
+	c.mustRun(t, "put", "long", "stays", "--ttl", "24h")
+	c.mustRun(t, "put", "gone", "x")
+	c.mustRun(t, "delete", "gone")
+	dump := c.mustRun(t, "export", "default", "-o", "json")
+	c.mustRun(t, "bucket", "create", "copy", "--ttl", "1h")
 	c.stdin = dump
 	for range 2 {
-		c.must(t, "import", "copy", "-")
+		c.mustRun(t, "import", "copy", "-")
 	}
 	cl := cluster.Client()
 	for key, want := range map[string]string{"two": "a b", "short": "", "long": "stays", "gone": ""} {
@@ -96,7 +96,7 @@ func TestItemsRoundTrip(t *testing.T) {
 
 // "set --file" and "get --file" must round-trip a value. A failed get must leave the output file
 // unchanged.
-func TestFiles(t *testing.T) {
+func TestSetAndGetWithFileFlag(t *testing.T) {
 	c := cli{environ: []string{"STARLING_ADDR=" + clienttest.Start(t, clienttest.Options{Nodes: 1}).Addrs()[0]}}
 	dir := t.TempDir()
 	from, to, link := filepath.Join(dir, "from"), filepath.Join(dir, "to"), filepath.Join(dir, "link")
@@ -116,8 +116,8 @@ func TestFiles(t *testing.T) {
 	if got, err := os.ReadFile(to); err != nil || string(got) != "before" {
 		t.Errorf("%q, %v", got, err)
 	}
-	c.must(t, "set", "photo", "--file", from)
-	c.must(t, "get", "photo", "--file", link)
+	c.mustRun(t, "set", "photo", "--file", from)
+	c.mustRun(t, "get", "photo", "--file", link)
 	info, err := os.Lstat(link)
 	if err != nil || info.Mode()&os.ModeSymlink == 0 {
 		t.Errorf("the link is %v, %v", info, err)

@@ -43,7 +43,7 @@ func TestScenarios(t *testing.T) {
 			s.cluster.InterceptReplies(func(ctx context.Context, method string, reply any) error {
 				switch r := reply.(type) {
 				case *pb.DescribeArchiveResponse:
-					s.fakeArchive(r)
+					s.fakeArchiveProgress(r)
 				case *pb.RestoreBucketResponse:
 					if s.inexactFor > 0 {
 						r.ExactMs = r.GetAtMs() + s.inexactFor.Milliseconds()
@@ -57,32 +57,32 @@ func TestScenarios(t *testing.T) {
 }
 
 type scenario struct {
-	cluster    *memcluster.Cluster
-	lags       map[string]*pb.NodeLag
-	contexts   []string // causal contexts printed so far
-	dir        string   // contains the archive and its key
-	loss       time.Duration
-	problem    string // the reported reason for loss
-	inexactFor time.Duration
+	cluster        *memcluster.Cluster
+	lags           map[string]*pb.NodeLag
+	contexts       []string // causal contexts printed so far
+	dir            string   // contains the archive and its key
+	unarchivedFor  time.Duration
+	archiveProblem string // the reported reason for loss
+	inexactFor     time.Duration
 }
 
 // withArchive creates an archive, and returns a function that configures nodes to use it.
 func (s *scenario) withArchive(t *testing.T) func(*config.Config) {
 	place, key := filepath.Join(s.dir, "archive"), filepath.Join(s.dir, "key")
-	cli{}.must(t, "backup", "init", place, "--key", key)
+	cli{}.mustRun(t, "backup", "init", place, "--key", key)
 	return func(c *config.Config) { c.Archive, c.ArchiveKey = place, key }
 }
 
-// fakeArchive reports the same archiving progress for all nodes except one with a problem, because
+// fakeArchiveProgress reports the same archiving progress for all nodes except one with a problem, because
 // the real progress differs between runs.
-func (s *scenario) fakeArchive(r *pb.DescribeArchiveResponse) {
+func (s *scenario) fakeArchiveProgress(r *pb.DescribeArchiveResponse) {
 	if !r.GetOn() {
 		return
 	}
 	if r.GetFullBackup() != nil {
 		r.FromMs = r.GetFullBackup().GetRequestedMs() // a check narrows the range to the first full backup
 	}
-	r.UntilMs, r.LossMs, r.HeldBackBy = r.GetFromMs()+10_000, s.loss.Milliseconds(), ""
+	r.UntilMs, r.LossMs, r.HeldBackBy = r.GetFromMs()+10_000, s.unarchivedFor.Milliseconds(), ""
 	if r.FullBackup = nil; r.GetCheck() != nil {
 		r.Check = &pb.ArchiveCheck{
 			CheckedMs: r.GetUntilMs(), Restorable: []*pb.TimeRange{{FromMs: r.GetFromMs(), UntilMs: r.GetUntilMs()}},
@@ -90,8 +90,8 @@ func (s *scenario) fakeArchive(r *pb.DescribeArchiveResponse) {
 	}
 	for _, n := range r.GetNodes() {
 		n.UntilMs = r.GetUntilMs()
-		if n.GetName() == "n3" && s.problem != "" {
-			r.HeldBackBy, n.Problem, n.WaitingBytes = n.GetName(), s.problem, 5<<20
+		if n.GetName() == "n3" && s.archiveProblem != "" {
+			r.HeldBackBy, n.Problem, n.WaitingBytes = n.GetName(), s.archiveProblem, 5<<20
 		}
 	}
 	slices.SortFunc(r.Nodes, func(a, b *pb.NodeArchive) int { return strings.Compare(b.GetName(), a.GetName()) })
@@ -164,18 +164,18 @@ func partitionLags() []*pb.PartitionLag {
 func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	switch d.Cmd {
 	case "starling":
-		return s.starling(t, d)
+		return s.runCLIDirective(t, d)
 	case "say":
 		liveness := pb.Liveness_value["LIVENESS_"+strings.ToUpper(d.CmdArgs[1].Key)]
 		s.cluster.SetLiveness(d.CmdArgs[0].Key, pb.Liveness(liveness))
 	case "lag":
-		s.lag(t, d)
+		s.runLagDirective(t, d)
 	case "loss":
-		s.loss, s.problem = duration(t, d), d.Input
+		s.unarchivedFor, s.archiveProblem = parseDurationArg(t, d), d.Input
 	case "vague":
-		s.inexactFor = duration(t, d)
+		s.inexactFor = parseDurationArg(t, d)
 	case "advance":
-		time.Sleep(duration(t, d))
+		time.Sleep(parseDurationArg(t, d))
 	case "fail":
 		method, reason := d.CmdArgs[0].Key, pb.Reason(pb.Reason_value["REASON_"+d.CmdArgs[1].Key])
 		var code codes.Code
@@ -186,7 +186,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 			if called != method {
 				return nil
 			}
-			return memcluster.Fault(code, reason, "the server says why", 2, 0, 1)
+			return memcluster.ServerError(code, reason, "the server says why", 2, 0, 1)
 		})
 	case "mend":
 		s.cluster.Intercept(nil)
@@ -196,7 +196,7 @@ func (s *scenario) run(t *testing.T, d *datadriven.TestData) string {
 	return ""
 }
 
-func duration(t *testing.T, d *datadriven.TestData) time.Duration {
+func parseDurationArg(t *testing.T, d *datadriven.TestData) time.Duration {
 	t.Helper()
 	v, err := time.ParseDuration(d.CmdArgs[0].Key)
 	if err != nil {
@@ -205,7 +205,7 @@ func duration(t *testing.T, d *datadriven.TestData) time.Duration {
 	return v
 }
 
-func (s *scenario) lag(t *testing.T, d *datadriven.TestData) {
+func (s *scenario) runLagDirective(t *testing.T, d *datadriven.TestData) {
 	age, err := time.ParseDuration(d.CmdArgs[2].Key)
 	if err != nil {
 		t.Fatal(err)
@@ -234,15 +234,15 @@ func (s *scenario) lag(t *testing.T, d *datadriven.TestData) {
 	s.lags[d.CmdArgs[0].Key] = lag
 }
 
-func (s *scenario) starling(t *testing.T, d *datadriven.TestData) string {
-	c := cli{cluster: s.cluster, terminal: d.HasArg("terminal"), humanReadable: d.HasArg("shown")}
+func (s *scenario) runCLIDirective(t *testing.T, d *datadriven.TestData) string {
+	c := cli{cluster: s.cluster, isTerminal: d.HasArg("terminal"), humanReadable: d.HasArg("shown")}
 	d.MaybeScanArgs(t, "stdin", &c.stdin)
 	line := strings.TrimPrefix(d.Input, "starling ")
 	for i, context := range s.contexts {
 		line = strings.ReplaceAll(line, fmt.Sprintf("CONTEXT-%d", i+1), context)
 	}
 	time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(time.Second)))
-	r := c.run(t, words(line)...)
+	r := c.run(t, splitCommandLine(line)...)
 	var b strings.Builder
 	b.WriteString(r.out)
 	for line := range strings.Lines(r.stderr) {
@@ -251,17 +251,17 @@ func (s *scenario) starling(t *testing.T, d *datadriven.TestData) string {
 	if r.code != cmdenv.ExitOK {
 		fmt.Fprintf(&b, "exit %d\n", r.code)
 	}
-	return s.mask(b.String())
+	return s.maskVaryingOutput(b.String())
 }
 
 var (
-	uuid           = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}`)
+	uuidPattern    = regexp.MustCompile(`[0-9a-f]{8}-[0-9a-f]{4}-7[0-9a-f]{3}-[0-9a-f]{4}-[0-9a-f]{12}`)
 	dotPattern     = regexp.MustCompile(`"actor":"[0-9a-f]{16}","hlc":"[0-9a-f]{16}"`)
 	contextPattern = regexp.MustCompile(`(--context |"context":")([\w-]{20,})`)
 )
 
-// mask replaces the parts of the output that differ between runs.
-func (s *scenario) mask(text string) string {
+// maskVaryingOutput replaces the parts of the output that differ between runs.
+func (s *scenario) maskVaryingOutput(text string) string {
 	text = regexp.MustCompile(`at n\d:7400`).ReplaceAllString(text, "at NODE")
 	text = regexp.MustCompile(`"addr":"n\d:7400"`).ReplaceAllString(text, `"addr":"NODE"`)
 	text = regexp.MustCompile(`in \d+\.\d s`).ReplaceAllString(text, "in TIME s")
@@ -275,11 +275,11 @@ func (s *scenario) mask(text string) string {
 		}
 		text = strings.ReplaceAll(text, found[2], fmt.Sprintf("CONTEXT-%d", i+1))
 	}
-	return uuid.ReplaceAllString(text, "REQUEST-ID")
+	return uuidPattern.ReplaceAllString(text, "REQUEST-ID")
 }
 
-// words splits a command line. Single quotes group words, and \n and \x00 are unescaped as in Go.
-func words(line string) []string {
+// splitCommandLine splits a command line. Single quotes group words, and \n and \x00 are unescaped as in Go.
+func splitCommandLine(line string) []string {
 	var out []string
 	quoted, open := false, false
 	var b strings.Builder

@@ -16,7 +16,7 @@ import (
 // TestSystemdNotifications starts nodes as systemd does. Both must report that they have started,
 // although one still waits for bootstrap.
 func TestSystemdNotifications(t *testing.T) {
-	for _, c := range []struct{ founders, want string }{
+	for _, c := range []struct{ bootstrapExpect, want string }{
 		{"1", "READY=1\nSTATUS=ready"},
 		{"2", "READY=1\nSTATUS=waiting for more nodes: found 1 of the 2 required by --bootstrap-expect"},
 	} {
@@ -33,14 +33,14 @@ func TestSystemdNotifications(t *testing.T) {
 		}
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		heard := make(chan string, 100)
+		notifications := make(chan string, 100)
 		go func() {
 			for message := make([]byte, 4096); ; {
 				n, err := systemd.Read(message)
 				if err != nil {
 					return // closed
 				}
-				heard <- string(message[:n])
+				notifications <- string(message[:n])
 			}
 		}()
 		ended := make(chan runResult, 1)
@@ -48,13 +48,13 @@ func TestSystemdNotifications(t *testing.T) {
 			ended <- cli{
 				ctx: ctx, environ: []string{"NOTIFY_SOCKET=" + systemd.LocalAddr().String()},
 			}.run(t, "server", "--name", "a",
-				"--dir", filepath.Join(dir, "data"), "--bootstrap-expect", c.founders, "--gossip-addr",
+				"--dir", filepath.Join(dir, "data"), "--bootstrap-expect", c.bootstrapExpect, "--gossip-addr",
 				gossip[0], "--join", gossip[0],
 				"--client-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0")
 		}()
-		for said := ""; !strings.HasPrefix(said, c.want); {
+		for notification := ""; !strings.HasPrefix(notification, c.want); {
 			select {
-			case said = <-heard:
+			case notification = <-notifications:
 			case r := <-ended:
 				t.Fatalf("the server exited without sending %q: %+v", c.want, r)
 			}
@@ -63,8 +63,8 @@ func TestSystemdNotifications(t *testing.T) {
 		if r := <-ended; r.code != cmdenv.ExitOK {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
-		for said := ""; said != "STOPPING=1"; {
-			said = <-heard
+		for notification := ""; notification != "STOPPING=1"; {
+			notification = <-notifications
 		}
 	}
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// TestTasks checks the task commands (list, show, wait and cancel) on repair tasks. It also checks
+// TestTaskCommands checks the task commands (list, show, wait and cancel) on repair tasks. It also checks
 // that repairing one bucket does not touch another, and that a repair reports a stopped node.
-func TestTasks(t *testing.T) {
-	longParallel(t)
+func TestTaskCommands(t *testing.T) {
+	markLongAndParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{
 		Nodes: 3, IgnoreUnrelatedGoroutines: true, Configure: func(_ int, c *config.Config) { c.RepairInterval = 0 },
 	})
 	addrs := []string{cluster.ClientAddr(0), cluster.ClientAddr(1), cluster.ClientAddr(2)}
 	c := cli{environ: []string{"STARLING_ADDR=" + strings.Join(addrs, ",")}}
-	c.must(t, "bucket", "create", "carts")
+	c.mustRun(t, "bucket", "create", "carts")
 	for i := range 10 {
-		c.must(t, "put", fmt.Sprint("item-", i), "value", "-w", "all")
-		c.must(t, "put", fmt.Sprint("item-", i), "value", "-w", "all", "-b", "carts")
+		c.mustRun(t, "put", fmt.Sprint("item-", i), "value", "-w", "all")
+		c.mustRun(t, "put", fmt.Sprint("item-", i), "value", "-w", "all", "-b", "carts")
 	}
-	if out := c.must(t, "task", "list"); out != "no tasks\n" {
+	if out := c.mustRun(t, "task", "list"); out != "no tasks\n" {
 		t.Errorf("at first: %s", out)
 	}
 	view, err := cluster.Client().Ring(t.Context())
@@ -58,22 +58,22 @@ func TestTasks(t *testing.T) {
 	cluster.WaitReady()
 	cluster.Eventually("all nodes are compared", func() bool { return c.run(t, "verify").code != cmdenv.ExitFailed })
 
-	var pairs []jsonComparison
-	if err := json.Unmarshal([]byte(c.must(t, "repair", "carts", "-o", "json")), &pairs); err != nil ||
-		len(pairs) != 3 || pairs[0].Node == "" || pairs[0].With == "" {
+	var pairs []repairPairReport
+	if err := json.Unmarshal([]byte(c.mustRun(t, "repair", "carts", "-o", "json")), &pairs); err != nil ||
+		len(pairs) != 3 || pairs[0].Node == "" || pairs[0].Peer == "" {
 		t.Errorf("%+v, %v", pairs, err)
 	}
-	c.must(t, "verify", "carts")
+	c.mustRun(t, "verify", "carts")
 	if r := c.run(t, "verify", "default"); r.code != cmdenv.ExitCheckFailed || !strings.Contains(r.out, "item-3") {
 		t.Errorf("the other bucket was repaired, too: exit %d: %s", r.code, r.out)
 	}
-	id := strings.TrimSpace(c.must(t, "repair", "--detach", "--node", "n3"))
-	if out := c.must(t, "task", "wait", id); !strings.Contains(out, "state     done") ||
+	id := strings.TrimSpace(c.mustRun(t, "repair", "--detach", "--node", "n3"))
+	if out := c.mustRun(t, "task", "wait", id); !strings.Contains(out, "state     done") ||
 		!strings.Contains(out, "arguments node n3") || !strings.Contains(out, "2 of 2 pairs") {
 		t.Errorf("wait: %s", out)
 	}
-	c.must(t, "verify")
-	if r := (cli{environ: c.environ, terminal: true}).run(t, "repair"); r.code != cmdenv.ExitOK ||
+	c.mustRun(t, "verify")
+	if r := (cli{environ: c.environ, isTerminal: true}).run(t, "repair"); r.code != cmdenv.ExitOK ||
 		!strings.Contains(r.stderr, "192 key ranges done, 0 items compared, 0 repaired") {
 		t.Errorf("on a terminal: exit %d: %s%q", r.code, r.out, r.stderr)
 	}
@@ -85,29 +85,29 @@ func TestTasks(t *testing.T) {
 		Tasks   []task
 		Missing []string
 	}
-	if err := json.Unmarshal([]byte(c.must(t, "task", "list", "-o", "json")), &list); err != nil ||
+	if err := json.Unmarshal([]byte(c.mustRun(t, "task", "list", "-o", "json")), &list); err != nil ||
 		len(list.Tasks) != 4 || list.Missing == nil {
 		t.Errorf("%+v, %v", list, err)
 	}
 	for _, one := range list.Tasks {
 		var shown task
-		if err := json.Unmarshal([]byte(c.must(t, "task", "show", one.ID, "-o", "json")), &shown); err != nil ||
+		if err := json.Unmarshal([]byte(c.mustRun(t, "task", "show", one.ID, "-o", "json")), &shown); err != nil ||
 			shown.Kind != "repair" || len(shown.Parts) < 2 || shown.Ended == "" {
 			t.Errorf("%+v, %v", shown, err)
 		}
 	}
 	if ids, directive := c.runCompletion(t, "task", "show", ""); len(ids) != 4 || ids[0] != list.Tasks[0].ID ||
-		directive != inOrder {
+		directive != directiveKeepOrder {
 		t.Errorf("completion: %v %s", ids, directive)
 	}
-	t.Run("cancel", func(t *testing.T) { cancelRepair(t, cluster.ForSubtest(t), c) })
+	t.Run("cancel", func(t *testing.T) { testCancelRepair(t, cluster.ForSubtest(t), c) })
 }
 
-// cancelRepair interrupts the wait for a repair, checks that the repair continues, and cancels it.
-func cancelRepair(t *testing.T, cluster *testcluster.Cluster, c cli) {
+// testCancelRepair interrupts the wait for a repair, checks that the repair continues, and cancels it.
+func testCancelRepair(t *testing.T, cluster *testcluster.Cluster, c cli) {
 	for from := range 3 {
 		for to := range 3 {
-			cluster.Delay(from, to, 300*time.Millisecond)
+			cluster.SetLinkDelay(from, to, 300*time.Millisecond)
 		}
 	}
 	defer cluster.Heal()
@@ -133,7 +133,7 @@ func cancelRepair(t *testing.T, cluster *testcluster.Cluster, c cli) {
 	if running() != id {
 		t.Error("the task stopped when the command was interrupted")
 	}
-	c.must(t, "task", "cancel", id)
+	c.mustRun(t, "task", "cancel", id)
 	if r := c.run(t, "task", "wait", id); r.code != cmdenv.ExitFailed ||
 		!strings.Contains(r.out, "state     cancelled") {
 		t.Errorf("cancelled: exit %d: %s%s", r.code, r.out, r.stderr)

@@ -29,8 +29,8 @@ import (
 type tourRun struct {
 	*spawn.Process
 	t testing.TB
-	// temp is the parent of the tour's temporary directory.
-	temp string
+	// tempDir is the parent of the tour's temporary directory.
+	tempDir string
 }
 
 // tourBinary builds the binary, for a test that starts a tour with it.
@@ -52,10 +52,10 @@ func longTourTest(t *testing.T) {
 func startTour(t testing.TB, args ...string) *tourRun {
 	t.Helper()
 	binary := tourBinary(t)
-	g := &tourRun{t: t, temp: t.TempDir()}
+	g := &tourRun{t: t, tempDir: t.TempDir()}
 	g.Process = &spawn.Process{
 		Name: "tour", Binary: binary, Args: append([]string{"tour"}, args...),
-		Env: append(spawn.ServerEnviron(), "TMPDIR="+g.temp), LogFile: filepath.Join(t.TempDir(), "log"),
+		Env: append(spawn.ServerEnviron(), "TMPDIR="+g.tempDir), LogFile: filepath.Join(t.TempDir(), "log"),
 	}
 	if err := g.Start(); err != nil {
 		t.Fatal(err)
@@ -87,21 +87,21 @@ func (g *tourRun) awaitOutput(pattern string) []string {
 	return nil
 }
 
-// wait waits for the end of the tour, and checks its exit code.
-func (g *tourRun) wait(want int) {
+// wantExitCode waits for the end of the tour, and checks its exit code.
+func (g *tourRun) wantExitCode(want int) {
 	g.t.Helper()
 	if code, err := g.Wait(2 * proctest.WaitTimeout); err != nil || code != want {
 		g.t.Fatalf("exit code %d, %v; want %d", code, err, want)
 	}
 }
 
-var nodeRow = regexp.MustCompile(`(?m)^(n\d) +(\d+)  127\.0\.0\.1:\d+ +http:`)
+var nodeRowPattern = regexp.MustCompile(`(?m)^(n\d) +(\d+)  127\.0\.0\.1:\d+ +http:`)
 
-// processes returns the process IDs of the servers by name, as printed by the tour.
-func (g *tourRun) processes() map[string]int {
+// serverPIDs returns the process IDs of the servers by name, as printed by the tour.
+func (g *tourRun) serverPIDs() map[string]int {
 	g.t.Helper()
 	ids := map[string]int{}
-	for _, row := range nodeRow.FindAllStringSubmatch(g.ReadLog(), -1) {
+	for _, row := range nodeRowPattern.FindAllStringSubmatch(g.ReadLog(), -1) {
 		pid, err := strconv.Atoi(row[2])
 		if err != nil {
 			g.t.Fatal(err)
@@ -114,8 +114,8 @@ func (g *tourRun) processes() map[string]int {
 	return ids
 }
 
-// running reports whether a process is running. A zombie is not.
-func running(pid int) bool {
+// isProcessRunning reports whether a process is running. A zombie is not.
+func isProcessRunning(pid int) bool {
 	if errors.Is(syscall.Kill(pid, 0), syscall.ESRCH) {
 		return false
 	}
@@ -128,7 +128,7 @@ func running(pid int) bool {
 func (g *tourRun) checkCleanedUp(ids map[string]int, dirs ...string) {
 	g.t.Helper()
 	for name, pid := range ids {
-		for start := time.Now(); running(pid); time.Sleep(10 * time.Millisecond) {
+		for start := time.Now(); isProcessRunning(pid); time.Sleep(10 * time.Millisecond) {
 			if time.Since(start) > proctest.WaitTimeout {
 				g.t.Errorf("server %s, process %d, still runs", name, pid)
 				break
@@ -146,7 +146,7 @@ func (g *tourRun) checkCleanedUp(ids map[string]int, dirs ...string) {
 func TestTour(t *testing.T) {
 	long.Test(t)
 	g := startTour(t)
-	g.wait(cmdenv.ExitOK)
+	g.wantExitCode(cmdenv.ExitOK)
 	if n := strings.Count(g.ReadLog(), "\nverified: "); n != 9 {
 		t.Errorf("%d verified steps, want 9", n)
 	}
@@ -154,7 +154,7 @@ func TestTour(t *testing.T) {
 		t.Error("the output is colored although it is not a terminal")
 	}
 	g.awaitOutput(`All 9 steps passed`)
-	g.checkCleanedUp(g.processes(), g.temp)
+	g.checkCleanedUp(g.serverPIDs(), g.tempDir)
 }
 
 // If another client writes to the tour's item, the tour must fail and name the failed step.
@@ -173,9 +173,9 @@ func TestTourFailedCheck(t *testing.T) {
 	if err := errors.Join(err, c.Close()); err != nil {
 		t.Fatal(err)
 	}
-	g.wait(cmdenv.ExitCheckFailed)
+	g.wantExitCode(cmdenv.ExitCheckFailed)
 	g.awaitOutput(`(?m)^starling: tour: step \d \(.*\) failed: the item h.*`)
-	g.checkCleanedUp(g.processes(), g.temp)
+	g.checkCleanedUp(g.serverPIDs(), g.tempDir)
 }
 
 // A server that exits unexpectedly ends the tour at once.
@@ -184,13 +184,13 @@ func TestTourFailsWhenServerExits(t *testing.T) {
 	dir := t.TempDir()
 	g := startTour(t, "--pause", "10m", "--keep", "--dir", dir)
 	g.awaitOutput(`(?m)^verified: `)
-	ids := g.processes()
+	ids := g.serverPIDs()
 	if err := syscall.Kill(ids["n4"], syscall.SIGKILL); err != nil {
 		t.Fatal(err)
 	}
-	g.wait(cmdenv.ExitCheckFailed)
+	g.wantExitCode(cmdenv.ExitCheckFailed)
 	g.awaitOutput(`(?m)^starling: tour: step \d \(.*\) failed: server n4 exited unexpectedly`)
-	g.checkCleanedUp(ids, g.temp)
+	g.checkCleanedUp(ids, g.tempDir)
 	for name := range ids {
 		for _, path := range []string{name, name + ".log"} {
 			if _, err := os.Stat(filepath.Join(dir, path)); err != nil {
@@ -207,21 +207,21 @@ func TestTourInterrupted(t *testing.T) {
 	dir := t.TempDir()
 	g := startTour(t, "--pause", "10m", "--dir", dir)
 	g.awaitOutput(`Any node accepts any request`)
-	ids := g.processes()
+	ids := g.serverPIDs()
 	if err := g.Signal(os.Interrupt); err != nil {
 		t.Fatal(err)
 	}
-	g.wait(cmdenv.ExitFailed)
+	g.wantExitCode(cmdenv.ExitFailed)
 	g.awaitOutput(`(?m)^starling: tour interrupted in step \d`)
-	g.checkCleanedUp(ids, g.temp, dir)
+	g.checkCleanedUp(ids, g.tempDir, dir)
 }
 
 // The tour must stop and clean up when the reader of its output, such as a pager, exits.
 func TestTourInAPipe(t *testing.T) {
 	longTourTest(t)
-	g := &tourRun{t: t, temp: t.TempDir()}
+	g := &tourRun{t: t, tempDir: t.TempDir()}
 	cmd := exec.Command(tourBinary(t), "tour")
-	cmd.Env = append(spawn.ServerEnviron(), "TMPDIR="+g.temp)
+	cmd.Env = append(spawn.ServerEnviron(), "TMPDIR="+g.tempDir)
 	var errs bytes.Buffer
 	cmd.Stderr = &errs
 	out, err := cmd.StdoutPipe()
@@ -237,7 +237,7 @@ func TestTourInAPipe(t *testing.T) {
 		!strings.Contains(errs.String(), "interrupted") {
 		t.Errorf("%v, %v, %v: %s", readErr, closeErr, err, &errs)
 	}
-	g.checkCleanedUp(nil, g.temp)
+	g.checkCleanedUp(nil, g.tempDir)
 }
 
 // A killed tour cannot clean up, but its servers exit with it.
@@ -248,21 +248,21 @@ func TestTourKilled(t *testing.T) {
 	}
 	g := startTour(t, "--pause", "10m")
 	g.awaitOutput(`Any node accepts any request`)
-	ids := g.processes()
+	ids := g.serverPIDs()
 	g.Kill()
 	g.checkCleanedUp(ids)
 }
 
-func TestTourRefusals(t *testing.T) {
+func TestTourRejectsBadArguments(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "precious")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	for _, test := range []struct {
-		args []string
-		code int
-		says string
+		args       []string
+		code       int
+		wantStderr string
 	}{
 		{[]string{"tour", "--dir", dir}, cmdenv.ExitUsage, "not empty"},
 		{[]string{"tour", "--dir", filepath.Join(file, "below")}, cmdenv.ExitFailed, "--dir"},
@@ -270,7 +270,7 @@ func TestTourRefusals(t *testing.T) {
 		{[]string{"tour", "--pause", "-1s"}, cmdenv.ExitUsage, "negative"},
 		{[]string{"tour", "extra"}, cmdenv.ExitUsage, "extra"},
 	} {
-		if r := (cli{}).run(t, test.args...); r.code != test.code || !strings.Contains(r.stderr, test.says) {
+		if r := (cli{}).run(t, test.args...); r.code != test.code || !strings.Contains(r.stderr, test.wantStderr) {
 			t.Errorf("%v: exit %d: %s", test.args, r.code, r.stderr)
 		}
 	}

@@ -34,12 +34,12 @@ type txnShell struct {
 
 func newTxnShell(t *testing.T, cluster *memcluster.Cluster) txnShell {
 	s := txnShell{t, cluster}
-	s.ok("bucket create counts --conflict linearizable")
+	s.mustRunAll("bucket create counts --conflict linearizable")
 	return s
 }
 
-// want checks a command's exit code and part of its output, in which it collapses white space.
-func (s txnShell) want(line, stdin string, code int, text string) {
+// wantResult checks a command's exit code and part of its output, in which it collapses white space.
+func (s txnShell) wantResult(line, stdin string, code int, text string) {
 	s.Helper()
 	r := cli{cluster: s.cluster, stdin: stdin}.run(s.T, strings.Fields(line)...)
 	if r.code != code || !strings.Contains(strings.Join(strings.Fields(r.out+r.stderr), " "), text) {
@@ -47,55 +47,55 @@ func (s txnShell) want(line, stdin string, code int, text string) {
 	}
 }
 
-func (s txnShell) ok(lines ...string) {
+func (s txnShell) mustRunAll(lines ...string) {
 	s.Helper()
 	for _, line := range lines {
-		s.want(line, "", 0, "")
+		s.wantResult(line, "", 0, "")
 	}
 }
 
 func TestTxnCommands(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTxnShell(t, memcluster.Start(t, 1))
-		s.want("txn write - --token t", transferJSON, cmdenv.ExitPrecondition, "actions[1]: ")
-		s.want("txn write - -o json", transferJSON, cmdenv.ExitPrecondition, `"action":"1"`)
-		s.want("txn status t", "", cmdenv.ExitNotFound, "not committed")
+		s.wantResult("txn write - --token t", transferJSON, cmdenv.ExitPrecondition, "actions[1]: ")
+		s.wantResult("txn write - -o json", transferJSON, cmdenv.ExitPrecondition, `"action":"1"`)
+		s.wantResult("txn status t", "", cmdenv.ExitNotFound, "not committed")
 		utf16 := "\xff\xfe" + strings.Join(strings.Split(depositJSON+"\r\n", ""), "\x00") + "\x00"
-		s.want("txn write -", utf16, 0, "committed")
-		s.want("txn get -", accountsJSON, 0, "yes 50")
-		s.want("txn get - -o json", accountsJSON, 0, `"bob","sort_key":"","found":false`)
-		s.want("txn write - --token t -o json", transferJSON, 0, `"repeated":false`)
+		s.wantResult("txn write -", utf16, 0, "committed")
+		s.wantResult("txn get -", accountsJSON, 0, "yes 50")
+		s.wantResult("txn get - -o json", accountsJSON, 0, `"bob","sort_key":"","found":false`)
+		s.wantResult("txn write - --token t -o json", transferJSON, 0, `"repeated":false`)
 		withToken := `{"token": "t",` + transferJSON[1:]
-		s.want("txn write -", withToken, 0, "already committed")
-		s.want("txn status t -o json", "", 0, `{"committed":true}`)
-		s.want("txn get -", accountsJSON, 0, "yes 20")
-		s.ok("set bob \x1b[2J -b counts")
-		s.want("txn get -", accountsJSON, 0, `\x1b[2J`)
+		s.wantResult("txn write -", withToken, 0, "already committed")
+		s.wantResult("txn status t -o json", "", 0, `{"committed":true}`)
+		s.wantResult("txn get -", accountsJSON, 0, "yes 20")
+		s.mustRunAll("set bob \x1b[2J -b counts")
+		s.wantResult("txn get -", accountsJSON, 0, `\x1b[2J`)
 
-		s.want("txn write - --token t", depositJSON, cmdenv.ExitUsage, "token")
-		s.want("txn write - --token u", withToken, cmdenv.ExitUsage, "cannot be combined")
-		s.want("txn write - --token=", depositJSON, cmdenv.ExitUsage, "must not be empty")
-		s.want("txn write -", accountsJSON, cmdenv.ExitUsage, `stdin: unknown field "items"`)
-		s.want("txn get missing.json", "", cmdenv.ExitFailed, "missing.json")
+		s.wantResult("txn write - --token t", depositJSON, cmdenv.ExitUsage, "token")
+		s.wantResult("txn write - --token u", withToken, cmdenv.ExitUsage, "cannot be combined")
+		s.wantResult("txn write - --token=", depositJSON, cmdenv.ExitUsage, "must not be empty")
+		s.wantResult("txn write -", accountsJSON, cmdenv.ExitUsage, `stdin: unknown field "items"`)
+		s.wantResult("txn get missing.json", "", cmdenv.ExitFailed, "missing.json")
 	})
 }
 
 func TestTxnBucketNameIsTaken(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTxnShell(t, memcluster.Start(t, 1))
-		s.ok("bucket create _transactions --conflict linearizable", "set k mine -b _transactions")
-		s.want("txn write -", depositJSON, cmdenv.ExitUsage, "move this bucket's data")
-		s.want("txn status t", "", cmdenv.ExitNotFound, "not committed")
-		s.want("bucket list", "", 0, "_transactions")
-		s.want("get k -b _transactions", "", 0, "mine")
-		s.ok("bucket drop _transactions")
-		s.want("txn write -", depositJSON, 0, "committed")
+		s.mustRunAll("bucket create _transactions --conflict linearizable", "set k mine -b _transactions")
+		s.wantResult("txn write -", depositJSON, cmdenv.ExitUsage, "move this bucket's data")
+		s.wantResult("txn status t", "", cmdenv.ExitNotFound, "not committed")
+		s.wantResult("bucket list", "", 0, "_transactions")
+		s.wantResult("get k -b _transactions", "", 0, "mine")
+		s.mustRunAll("bucket drop _transactions")
+		s.wantResult("txn write -", depositJSON, 0, "committed")
 		for _, line := range []string{
 			"get k", "set k v", "scan", "ring k", "repair", "bucket drop", "bucket alter --ttl 1h",
 		} {
-			s.want(line+" -b _transactions", "", cmdenv.ExitUsage, "internal")
+			s.wantResult(line+" -b _transactions", "", cmdenv.ExitUsage, "internal")
 		}
-		s.want("bucket create _transactions --conflict linearizable", "", cmdenv.ExitPrecondition, "exists")
+		s.wantResult("bucket create _transactions --conflict linearizable", "", cmdenv.ExitPrecondition, "exists")
 	})
 }
 
@@ -104,20 +104,20 @@ func TestTxnBucketReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		rename := func(c *config.Config) { c.Name = "s-" + string(rune(c.Name[1]-1)) }
 		s := newTxnShell(t, memcluster.StartWith(t, rename, "default", "default", "default", "default"))
-		s.want("txn write - --token t", depositJSON, 0, "committed")
-		s.ok("bucket create wide --conflict linearizable -n 4")
-		s.want("doctor", "", 0, "starling cluster replicas _transactions 4")
-		s.ok("cluster replicas _transactions 4", "cluster apply", "bucket drop wide", "repair", "verify")
-		s.want("cluster scale s=3", "", cmdenv.ExitPrecondition, "bucket _transactions needs 4 nodes")
-		s.ok("cluster leave s-3")
-		s.want("cluster plan", "", 0, "starling cluster replicas _transactions 3")
-		s.ok("cluster replicas _transactions 3")
+		s.wantResult("txn write - --token t", depositJSON, 0, "committed")
+		s.mustRunAll("bucket create wide --conflict linearizable -n 4")
+		s.wantResult("doctor", "", 0, "starling cluster replicas _transactions 4")
+		s.mustRunAll("cluster replicas _transactions 4", "cluster apply", "bucket drop wide", "repair", "verify")
+		s.wantResult("cluster scale s=3", "", cmdenv.ExitPrecondition, "bucket _transactions needs 4 nodes")
+		s.mustRunAll("cluster leave s-3")
+		s.wantResult("cluster plan", "", 0, "starling cluster replicas _transactions 3")
+		s.mustRunAll("cluster replicas _transactions 3")
 		if r := (cli{cluster: s.cluster}).run(t, "cluster", "plan"); strings.Contains(r.out+r.stderr, "internal") {
 			t.Errorf("the plan still warns: %+v", r)
 		}
-		s.ok("cluster apply")
-		s.want("txn write - --token t", depositJSON, 0, "already committed")
-		s.want("txn write -", transferJSON, 0, "committed")
+		s.mustRunAll("cluster apply")
+		s.wantResult("txn write - --token t", depositJSON, 0, "already committed")
+		s.wantResult("txn write -", transferJSON, 0, "committed")
 	})
 }
 
@@ -126,7 +126,7 @@ func TestTxnBucketReplicas(t *testing.T) {
 type stallAfterLocks chan struct{}
 
 func (locked stallAfterLocks) AfterStep(s transaction.ProtocolStep) {
-	if s == transaction.StepLocked {
+	if s == transaction.StepAllLocked {
 		close(locked)
 		time.Sleep(time.Second)
 	}
@@ -141,15 +141,15 @@ func TestTxnStuckLocksAreReported(t *testing.T) {
 		// Keep Nodes[1] from coordinating. The test stops that node, and a coordinator would finish
 		// the transaction during shutdown.
 		s.cluster.Nodes[1].Intercept(func(context.Context, string, any) error {
-			return memcluster.Fault(codes.Unavailable, pb.Reason_REASON_NOT_READY, "use another node")
+			return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "use another node")
 		})
 		go func() {
 			<-locked
 			s.cluster.Nodes[1].Stop()
 		}()
-		s.want("txn write -", depositJSON, cmdenv.ExitOutcomeUnknown, "")
+		s.wantResult("txn write -", depositJSON, cmdenv.ExitOutcomeUnknown, "")
 		time.Sleep(3 * time.Minute)
-		s.want("doctor", "", cmdenv.ExitCheckFailed, "1 stuck lock and 1 stuck record")
+		s.wantResult("doctor", "", cmdenv.ExitCheckFailed, "1 stuck lock and 1 stuck record")
 	})
 }
 
@@ -157,7 +157,7 @@ func TestTxnInSlowLog(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newTxnShell(t, memcluster.StartWithOptions(t,
 			func(o *node.Options) { o.TransactionObserver = make(stallAfterLocks) }, "default"))
-		s.want("txn write -", depositJSON, 0, "committed")
-		s.want("debug slow -o json", "", 0, `"op":"transact","bucket":"counts","token":`)
+		s.wantResult("txn write -", depositJSON, 0, "committed")
+		s.wantResult("debug slow -o json", "", 0, `"op":"transact","bucket":"counts","token":`)
 	})
 }

@@ -36,14 +36,14 @@ func TestWatch(t *testing.T) {
 			!strings.Contains(r.stderr, "starling backup enable") {
 			t.Errorf("without an archive: exit %d: %s", r.code, r.stderr)
 		}
-		c.must(t, "backup", "enable")
+		c.mustRun(t, "backup", "enable")
 		time.Sleep(3 * time.Second)
-		c.must(t, "set", "tea:1", "green")
-		c.must(t, "set", "coffee", "black")
+		c.mustRun(t, "set", "tea:1", "green")
+		c.mustRun(t, "set", "coffee", "black")
 
 		r := watchFor(t, c, 20*time.Second, func() {
-			c.must(t, "set", "tea:2", "white")
-			c.must(t, "delete", "tea:1")
+			c.mustRun(t, "set", "tea:2", "white")
+			c.mustRun(t, "delete", "tea:1")
 		}, "default", "--prefix", "tea:", "--from", "beginning")
 		last := map[string]string{}
 		for line := range strings.Lines(r.out) {
@@ -55,13 +55,13 @@ func TestWatch(t *testing.T) {
 		}; r.code != cmdenv.ExitOK || !maps.Equal(last, want) {
 			t.Errorf("exit %d: %q, want %q\n%s", r.code, last, want, r.stderr)
 		}
-		_, from, told := strings.Cut(strings.TrimSpace(r.stderr), "--from ")
-		if at, err := time.Parse(time.RFC3339, from); !told || err != nil || time.Since(at) > time.Minute {
+		_, from, hasResumeTime := strings.Cut(strings.TrimSpace(r.stderr), "--from ")
+		if at, err := time.Parse(time.RFC3339, from); !hasResumeTime || err != nil || time.Since(at) > time.Minute {
 			t.Errorf("no valid resume time in stderr: %s", r.stderr)
 		}
 
 		r = watchFor(t, c, 10*time.Second, func() {
-			c.must(t, "set", "milk", "2 %")
+			c.mustRun(t, "set", "milk", "2 %")
 		}, "default", "--from", from, "-o", "json")
 		var keys []string
 		for line := range strings.Lines(r.out) {

@@ -40,8 +40,8 @@ func TestDiagnose(t *testing.T) {
 		}
 	}
 	for _, test := range []struct {
-		wrong              func(*clusterState)
-		check, state, says string // substrings of Message and Help
+		injectProblem           func(*clusterState)
+		check, state, wantWords string // substrings of Message and Help
 	}{
 		{
 			func(s *clusterState) { s.status.ClusterID = nil }, "cluster", StateFail,
@@ -159,10 +159,10 @@ func TestDiagnose(t *testing.T) {
 		},
 	} {
 		s := healthyState()
-		test.wrong(&s)
+		test.injectProblem(&s)
 		f := diagnose(s)[0]
 		if f.Check != test.check || f.State != test.state {
-			t.Errorf("%s: the first finding is %+v", test.says, f)
+			t.Errorf("%s: the first finding is %+v", test.wantWords, f)
 		}
 		for _, n := range s.status.Nodes {
 			if strings.HasPrefix(f.Message, n.Name+" is ") && f.Check != "ring" && !slices.Contains(f.Nodes, n.Name) {
@@ -170,10 +170,10 @@ func TestDiagnose(t *testing.T) {
 			}
 		}
 		rest := f.Message + " " + f.Help
-		for word := range strings.FieldsSeq(test.says) {
+		for word := range strings.FieldsSeq(test.wantWords) {
 			_, after, found := strings.Cut(rest, word)
 			if !found {
-				t.Errorf("%+v does not match %q: missing word %q", f, test.says, word)
+				t.Errorf("%+v does not match %q: missing word %q", f, test.wantWords, word)
 				break
 			}
 			rest = after
@@ -196,7 +196,7 @@ func TestDiagnoseDuringRebalance(t *testing.T) {
 }
 
 // Nodes of older releases word their reasons differently, and must get the same advice.
-func TestHelpForOlderReleases(t *testing.T) {
+func TestAdviceForOlderReleases(t *testing.T) {
 	for old, current := range map[string]string{
 		"waits for nodes: sees 1 of the 3":                    "waiting for more nodes: found 1 of the 3",
 		"waits for the founder":                               "waiting for the bootstrap node",

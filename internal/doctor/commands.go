@@ -15,23 +15,23 @@ type TextPart struct {
 }
 
 var (
-	// commandStart matches the word "starling" at the start of a command in advice text.
-	commandStart = regexp.MustCompile(`(?:^|[ (])(starling) [a-z]`)
-	// commandWord matches a space and one shell word, which may contain quotes and escapes.
-	commandWord = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\.|,[^ ]|[^ ,;()'"\\])+`)
-	// proseWords are English words that mark the end of a command within a sentence, such as "to"
+	// commandStartPattern matches the word "starling" at the start of a command in advice text.
+	commandStartPattern = regexp.MustCompile(`(?:^|[ (])(starling) [a-z]`)
+	// shellWordPattern matches a space and one shell word, which may contain quotes and escapes.
+	shellWordPattern = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\.|,[^ ]|[^ ,;()'"\\])+`)
+	// commandEndingWords are English words that mark the end of a command within a sentence, such as "to"
 	// in "run starling status to list the nodes".
-	proseWords = strings.Fields("after again against and as at before because but first for from if in instead " +
+	commandEndingWords = strings.Fields("after again against and as at before because but first for from if in instead " +
 		"on once or so that then there to unless until when where which while with")
 )
 
 // SplitCommands separates the starling commands in advice from the surrounding prose. A command
-// ends at punctuation or at one of proseWords. Pass only advice that Starling generated, with all
+// ends at punctuation or at one of commandEndingWords. Pass only advice that Starling generated, with all
 // arguments quoted by quoteArgs. Otherwise, user-controlled text could be presented as a command to
 // run.
 func SplitCommands(advice string) (parts []TextPart) {
 	for advice != "" {
-		match := commandStart.FindStringSubmatchIndex(advice)
+		match := commandStartPattern.FindStringSubmatchIndex(advice)
 		if match == nil {
 			return append(parts, TextPart{Text: advice})
 		}
@@ -47,9 +47,9 @@ func SplitCommands(advice string) (parts []TextPart) {
 func commandLength(text string) int {
 	length := len("starling")
 	for {
-		word := strings.TrimPrefix(commandWord.FindString(text[length:]), " ")
+		word := strings.TrimPrefix(shellWordPattern.FindString(text[length:]), " ")
 		trimmed := strings.TrimRight(word, ".:")
-		if trimmed == "" || slices.Contains(proseWords, trimmed) {
+		if trimmed == "" || slices.Contains(commandEndingWords, trimmed) {
 			return length
 		}
 		if length += 1 + len(trimmed); trimmed != word {
@@ -59,7 +59,7 @@ func commandLength(text string) int {
 }
 
 // quoteArgs quotes the arguments of a command in advice, like shellquote.Positional. It also quotes
-// an argument that is in proseWords or ends in punctuation, because SplitCommands or a human reader
+// an argument that is in commandEndingWords or ends in punctuation, because SplitCommands or a human reader
 // would otherwise take it for the end of the command.
 func quoteArgs(args ...string) string {
 	var words []string
@@ -68,7 +68,7 @@ func quoteArgs(args ...string) string {
 	}
 	for _, arg := range args {
 		word := shellquote.Word(arg)
-		if slices.Contains(proseWords, word) || strings.TrimRight(word, ".:,") != word {
+		if slices.Contains(commandEndingWords, word) || strings.TrimRight(word, ".:,") != word {
 			word = "'" + word + "'"
 		}
 		words = append(words, word)

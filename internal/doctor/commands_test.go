@@ -44,11 +44,11 @@ func TestSplitCommands(t *testing.T) {
 	}
 }
 
-// concatenation returns the text of a string concatenation, with X in place of each variable part.
-func concatenation(e ast.Expr) string {
+// concatenatedText returns the text of a string concatenation, with X in place of each variable part.
+func concatenatedText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BinaryExpr:
-		return concatenation(e.X) + concatenation(e.Y)
+		return concatenatedText(e.X) + concatenatedText(e.Y)
 	case *ast.BasicLit:
 		text, _ := strconv.Unquote(e.Value)
 		return text
@@ -74,10 +74,10 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		}
 		ast.Inspect(file, func(n ast.Node) bool {
 			e, ok := n.(ast.Expr)
-			if !ok || !strings.Contains(concatenation(e), "starling ") {
+			if !ok || !strings.Contains(concatenatedText(e), "starling ") {
 				return true
 			}
-			for _, p := range SplitCommands(concatenation(e)) {
+			for _, p := range SplitCommands(concatenatedText(e)) {
 				if p.IsCommand {
 					found[strings.TrimPrefix(p.Text, "starling ")] = true
 				}

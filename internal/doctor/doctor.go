@@ -43,9 +43,9 @@ type Cluster interface {
 	CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error)
 }
 
-// Examine fetches the state of a cluster, runs all checks and returns the findings, most severe
+// RunChecks fetches the state of a cluster, runs all checks and returns the findings, most severe
 // first.
-func Examine(ctx context.Context, c Cluster) ([]Finding, error) {
+func RunChecks(ctx context.Context, c Cluster) ([]Finding, error) {
 	s, err := fetchClusterState(ctx, c)
 	if err != nil {
 		return nil, err

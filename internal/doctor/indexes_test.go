@@ -24,7 +24,7 @@ func TestUnfinishedIndexBuild(t *testing.T) {
 		defer c.Close()
 		wantWarning := func(want bool) {
 			t.Helper()
-			findings, err := Examine(ctx, c)
+			findings, err := RunChecks(ctx, c)
 			if err != nil || want != slices.ContainsFunc(findings, func(f Finding) bool {
 				return f.State == StateWarn && f.Message == "n1 has not finished building 1 index"
 			}) {

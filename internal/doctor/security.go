@@ -26,7 +26,7 @@ func checkAccess(s *clusterState) (findings []Finding) {
 	return append(findings, securitySettingFindings(s.status)...)
 }
 
-const sameSettingHelp = "restart the nodes with the same setting, one at a time; " +
+const settingMismatchHelp = "restart the nodes with the same setting, one at a time; " +
 	"until then, the node with the weakest setting determines who can access the data"
 
 // securitySettings lists the settings that must be equal on all nodes. value returns "" for a node
@@ -36,11 +36,11 @@ var securitySettings = []struct {
 	value func(*client.NodeSecurity) string
 	help  string
 }{
-	{"--tls", func(s *client.NodeSecurity) string { return s.TLS }, sameSettingHelp},
-	{"--client-tls", func(s *client.NodeSecurity) string { return s.ClientTLS }, sameSettingHelp},
+	{"--tls", func(s *client.NodeSecurity) string { return s.TLS }, settingMismatchHelp},
+	{"--client-tls", func(s *client.NodeSecurity) string { return s.ClientTLS }, settingMismatchHelp},
 	{"permission enforcement (--auth)", func(s *client.NodeSecurity) string { return onOff(s.Auth) },
-		sameSettingHelp},
-	{"--insecure", func(s *client.NodeSecurity) string { return onOff(s.Insecure) }, sameSettingHelp},
+		settingMismatchHelp},
+	{"--insecure", func(s *client.NodeSecurity) string { return onOff(s.Insecure) }, settingMismatchHelp},
 	{"trusted CAs", func(s *client.NodeSecurity) string { return strings.Join(s.TrustedCAs, "+") },
 		"finish the CA rotation by copying the same ca.crt to every node"},
 }
@@ -83,9 +83,9 @@ func securitySettingFindings(s *client.Status) (findings []Finding) {
 
 const (
 	day = 24 * time.Hour
-	// A certificate is reported if it expires within expiryWarning. The StarlingCertificateExpires
+	// A certificate is reported if it expires within expiryWarningPeriod. The StarlingCertificateExpires
 	// alert and the "starling cert show" command use the same threshold.
-	expiryWarning = 14 * day
+	expiryWarningPeriod = 14 * day
 	// renewalGrace is how long a certificate renewal may be overdue before it is reported. Renewal
 	// needs a running node that has the CA key, and is retried twice a minute. An hour is therefore
 	// enough to avoid warnings while such nodes restart.
@@ -123,7 +123,7 @@ func certificateFindings(s *client.Status) (findings []Finding) {
 		if c == nil || c.CertificateExpires.IsZero() {
 			continue
 		}
-		if c.CAExpires.Sub(s.Time) < expiryWarning {
+		if c.CAExpires.Sub(s.Time) < expiryWarningPeriod {
 			nodesByCAExpiry[c.CAExpires.Unix()] = append(nodesByCAExpiry[c.CAExpires.Unix()], n.Name)
 		}
 		f := expiryFinding("the certificate of "+n.Name, c.CertificateExpires, s.Time)
@@ -134,7 +134,7 @@ func certificateFindings(s *client.Status) (findings []Finding) {
 			f.Message += ", and its automatic renewal is overdue"
 			f.Help = "see the log of " + n.Name + " for the reason; renewal needs a running node that has ca.key"
 			findings = append(findings, f)
-		case c.CertificateExpires.Sub(s.Time) < expiryWarning:
+		case c.CertificateExpires.Sub(s.Time) < expiryWarningPeriod:
 			f.Help = "run starling cert node " + quoteArgs(n.Name) + " or use your own CA, " +
 				"and copy the new certificate and key to the node's --certs directory"
 			findings = append(findings, f)

@@ -91,7 +91,7 @@ func TestStatusWarnings(t *testing.T) {
 	}
 }
 
-func TestAnotherNodeIsOpen(t *testing.T) {
+func TestUnsecuredPeerIsReported(t *testing.T) {
 	s := securedState()
 	s.status.Nodes[1].Security.OpenTo = "anyone who can reach node b"
 	if f := diagnose(s)[0]; f.State != StateFail || !strings.HasPrefix(f.Message, "anyone who can reach node b") {
@@ -99,12 +99,12 @@ func TestAnotherNodeIsOpen(t *testing.T) {
 	}
 }
 
-// TestUncheckedNodes checks that diagnose warns about a node whose status is incomplete.
+// TestIncompleteNodeStatusIsReported checks that diagnose warns about a node whose status is incomplete.
 // StatusWarnings must not warn, because it also receives statuses that were requested with
 // client.LocalOnly.
-func TestUncheckedNodes(t *testing.T) {
+func TestIncompleteNodeStatusIsReported(t *testing.T) {
 	for name, test := range map[string]struct {
-		troubles *client.NodeTroubles
+		counters *client.NodeTroubles
 		lag      *client.Lag
 		want     []string // the checks that warn
 	}{
@@ -114,7 +114,7 @@ func TestUncheckedNodes(t *testing.T) {
 	} {
 		s := securedState()
 		b := &s.status.Nodes[1]
-		b.Security, b.Troubles, b.Lag = nil, test.troubles, test.lag
+		b.Security, b.Troubles, b.Lag = nil, test.counters, test.lag
 		var got []string
 		for _, f := range diagnose(s) {
 			if f.State == StateWarn && slices.Contains(strings.Fields(f.Message), "b") {

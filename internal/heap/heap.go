@@ -67,9 +67,9 @@ func CollectIfNeeded(size int64) {
 	}
 }
 
-// Tune keeps the heap near target bytes until ctx is done, and then restores the original GOGC. The
+// RunGCTuner keeps the heap near target bytes until ctx is done, and then restores the original GOGC. The
 // setting is process-wide, so only one Tune may run at a time.
-func Tune(ctx context.Context, target uint64) {
+func RunGCTuner(ctx context.Context, target uint64) {
 	original := debug.SetGCPercent(maxGCPercent)
 	defer debug.SetGCPercent(original)
 	current := maxGCPercent

@@ -13,7 +13,7 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func TestPercent(t *testing.T) {
+func TestGCPercent(t *testing.T) {
 	const mib = 1 << 20
 	for _, test := range []struct {
 		live, target uint64
@@ -42,10 +42,10 @@ func TestTune(t *testing.T) {
 	before := debug.SetGCPercent(100)
 	defer debug.SetGCPercent(before)
 	ctx, cancel := context.WithCancel(t.Context())
-	over := make(chan struct{})
+	done := make(chan struct{})
 	go func() {
-		defer close(over)
-		Tune(ctx, 64<<20)
+		defer close(done)
+		RunGCTuner(ctx, 64<<20)
 	}()
 	for range 48 {
 		liveHeap = append(liveHeap, make([]byte, 1<<20))
@@ -64,7 +64,7 @@ func TestTune(t *testing.T) {
 		}
 	}
 	cancel()
-	<-over
+	<-done
 	if p := debug.SetGCPercent(100); p != 100 {
 		t.Errorf("GC percent after Tune = %d, want 100", p)
 	}

@@ -26,8 +26,8 @@ func NodeState(n client.NodeStatus) string {
 	return state
 }
 
-// HintsWaiting formats the count, size and age of the hints that other nodes store for n.
-func HintsWaiting(n client.NodeStatus) string {
+// PendingHints formats the count, size and age of the hints that other nodes store for n.
+func PendingHints(n client.NodeStatus) string {
 	if n.HintsWaiting == 0 {
 		return "0"
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-func TestWorstFirst(t *testing.T) {
+func TestLeastHealthyFirst(t *testing.T) {
 	lag := func(s client.Severity, age time.Duration) *client.Lag {
 		return &client.Lag{Severity: s, Worst: &client.PartitionLag{Age: age}}
 	}

@@ -35,20 +35,20 @@ type scanner struct {
 // scan reports whether b is valid JSON, after an optional byte order mark.
 func (s *scanner) scan(b []byte) bool {
 	b = bytes.TrimPrefix(b, []byte("\ufeff"))
-	end := s.value(b, skipSpace(b, 0), 0, fieldSet(uint(1)<<len(s.paths)-1))
+	end := s.scanValue(b, skipSpace(b, 0), 0, fieldSet(uint(1)<<len(s.paths)-1))
 	return end != invalidOffset && skipSpace(b, end) == len(b)
 }
 
-// value scans the JSON value that starts at b[i]. wanted is the set of indexed fields whose paths
+// scanValue scans the JSON value that starts at b[i]. wanted is the set of indexed fields whose paths
 // point to this value or to something nested in it.
-func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
+func (s *scanner) scanValue(b []byte, i, depth int, wanted fieldSet) (end int) {
 	switch byteAt(b, i) {
 	case '"':
 		end = stringEnd(b, i)
 	case '{':
-		end = s.container(b, i, depth, wanted, '}')
+		end = s.scanObjectOrArray(b, i, depth, wanted, '}')
 	case '[':
-		end = s.container(b, i, depth, wanted, ']')
+		end = s.scanObjectOrArray(b, i, depth, wanted, ']')
 	case 't':
 		end = literalEnd(b, i, "true")
 	case 'f':
@@ -66,8 +66,8 @@ func (s *scanner) value(b []byte, i, depth int, wanted fieldSet) (end int) {
 	return end
 }
 
-// container scans the object or array at i, which ends with closer.
-func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte) int {
+// scanObjectOrArray scans the object or array at i, which ends with closer.
+func (s *scanner) scanObjectOrArray(b []byte, i, depth int, wanted fieldSet, closer byte) int {
 	if depth == maxDepth {
 		return invalidOffset
 	}
@@ -77,14 +77,14 @@ func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte
 	for n := int64(0); ; n++ {
 		var inner fieldSet
 		if closer == '}' {
-			if i, inner = s.key(b, i, depth, wanted); i == invalidOffset {
+			if i, inner = s.scanKey(b, i, depth, wanted); i == invalidOffset {
 				return invalidOffset
 			}
 		} else if wanted != 0 {
 			var buf [20]byte
 			inner = s.descend(wanted, depth, strconv.AppendInt(buf[:0], n, 10))
 		}
-		if i = s.value(b, i, depth+1, inner); i == invalidOffset {
+		if i = s.scanValue(b, i, depth+1, inner); i == invalidOffset {
 			return invalidOffset
 		}
 		switch i = skipSpace(b, i); byteAt(b, i) {
@@ -98,9 +98,9 @@ func (s *scanner) container(b []byte, i, depth int, wanted fieldSet, closer byte
 	}
 }
 
-// key scans an object key and the colon after it. It returns the offset of the key's value, and the
+// scanKey scans an object key and the colon after it. It returns the offset of the key's value, and the
 // subset of wanted whose next path segment equals the key.
-func (s *scanner) key(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
+func (s *scanner) scanKey(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
 	if byteAt(b, i) != '"' {
 		return invalidOffset, 0
 	}
@@ -150,9 +150,9 @@ func literalEnd(b []byte, i int, literal string) int {
 	return i + len(literal)
 }
 
-// skipPlain skips bytes other than quotes, backslashes and control characters, eight at a time. It
+// skipPlainStringBytes skips bytes other than quotes, backslashes and control characters, eight at a time. It
 // may stop early near the end of b.
-func skipPlain(b []byte, i int) int {
+func skipPlainStringBytes(b []byte, i int) int {
 	const ones = 0x0101010101010101
 	for ; i+8 <= len(b); i += 8 {
 		w := binary.LittleEndian.Uint64(b[i:])
@@ -169,7 +169,7 @@ func skipPlain(b []byte, i int) int {
 
 func stringEnd(b []byte, i int) int {
 	for {
-		i = skipPlain(b, i+1)
+		i = skipPlainStringBytes(b, i+1)
 		switch c := byteAt(b, i); {
 		case c == '"':
 			return i + 1

@@ -17,9 +17,9 @@ import (
 // The name of each Secret is the Helm release name plus one of these suffixes. The CA is kept in a
 // separate Secret, which no pod mounts.
 const (
-	caSuffix    = "-ca"
-	nodeSuffix  = "-node-tls"
-	adminSuffix = "-admin-tls"
+	caSecretSuffix    = "-ca"
+	nodeSecretSuffix  = "-node-tls"
+	adminSecretSuffix = "-admin-tls"
 )
 
 // certificateTTL is the lifetime of an issued certificate. A certificate is renewed after two
@@ -38,9 +38,9 @@ type CertificateOptions struct {
 // of the nodes and of the admin user.
 func (c *Controller) reconcileCertificates(ctx context.Context, now time.Time) error {
 	o := c.opts.Certificates
-	ca, caErr := c.getSecret(ctx, caSuffix)
-	node, nodeErr := c.getSecret(ctx, nodeSuffix)
-	admin, adminErr := c.getSecret(ctx, adminSuffix)
+	ca, caErr := c.getSecret(ctx, caSecretSuffix)
+	node, nodeErr := c.getSecret(ctx, nodeSecretSuffix)
+	admin, adminErr := c.getSecret(ctx, adminSecretSuffix)
 	if err := errors.Join(caErr, nodeErr, adminErr); err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func refreshCertificate(
 	if cluster := authority.Cluster(); cluster != name.Cluster {
 		return false, fmt.Errorf("it belongs to cluster %q, not %q", cluster, name.Cluster)
 	}
-	old, err := tls.X509KeyPair(files[certs.SecretCertFile], files[certs.SecretKeyFile])
+	old, err := tls.X509KeyPair(files[certs.KubernetesCertFile], files[certs.KubernetesKeyFile])
 	if err != nil || !authority.HasSigned(old.Leaf) || authority.ShouldRenew(old.Leaf, now, certificateTTL) ||
 		slices.ContainsFunc(hosts, func(host string) bool {
 			return !slices.Contains(old.Leaf.DNSNames, host) && old.Leaf.VerifyHostname(host) != nil
@@ -103,7 +103,7 @@ func refreshCertificate(
 		if err != nil {
 			return false, err
 		}
-		files[certs.SecretCertFile], files[certs.SecretKeyFile], changed = pair.Cert, pair.Key, true
+		files[certs.KubernetesCertFile], files[certs.KubernetesKeyFile], changed = pair.Cert, pair.Key, true
 	}
 	changed = changed || !bytes.Equal(files[certs.CACertFile], ca[certs.CACertFile])
 	files[certs.CACertFile] = ca[certs.CACertFile]
@@ -113,7 +113,7 @@ func refreshCertificate(
 // getSecret returns the Kubernetes Secret whose name is the Helm release name plus suffix. If the
 // Secret does not exist, the result has no UID. Its Data is never nil.
 func (c *Controller) getSecret(ctx context.Context, suffix string) (secret, error) {
-	s := secret{Metadata: objectMeta{Name: c.opts.Release + suffix}, Data: map[string][]byte{}}
+	s := secret{Metadata: objectMeta{Name: c.opts.HelmRelease + suffix}, Data: map[string][]byte{}}
 	err := c.api.call(ctx, http.MethodGet, coreAPI, "secrets/"+s.Metadata.Name, nil, &s)
 	if hasStatus(err, http.StatusNotFound) {
 		err = nil

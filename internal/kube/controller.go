@@ -17,15 +17,15 @@ import (
 
 const (
 	pollInterval = 2 * time.Second
-	// certificateInterval is how often the certificates are checked after a successful check.
-	certificateInterval = time.Minute
-	probeTimeout        = 3 * time.Second
+	// certCheckInterval is how often the certificates are checked after a successful check.
+	certCheckInterval = time.Minute
+	probeTimeout      = 3 * time.Second
 )
 
 // ControllerOptions configure a Controller.
 type ControllerOptions struct {
-	// Release is the name of the Helm release.
-	Release string
+	// HelmRelease is the name of the Helm release.
+	HelmRelease string
 	// Certificates is nil unless the Controller issues the release's certificates.
 	Certificates *CertificateOptions
 	Log          *slog.Logger
@@ -67,7 +67,7 @@ func (c *Controller) Run(ctx context.Context) {
 	for ok := true; ok; ok = workers.Sleep(ctx, pollInterval) {
 		if now := time.Now(); c.opts.Certificates != nil && now.After(certificatesDue) {
 			if err := c.reconcileCertificates(ctx, now); err == nil {
-				certificatesDue, lastCertErr = now.Add(certificateInterval), ""
+				certificatesDue, lastCertErr = now.Add(certCheckInterval), ""
 			} else if err.Error() != lastCertErr && ctx.Err() == nil {
 				lastCertErr = err.Error()
 				c.opts.Log.Error("failed to issue certificates", "error", err)
@@ -94,12 +94,12 @@ func (c *Controller) Run(ctx context.Context) {
 // reconcilePods replaces the outdated pods that can safely be replaced now. It returns a
 // description of the pending work, or "" if the rollout is complete.
 func (c *Controller) reconcilePods(ctx context.Context) (pending string, err error) {
-	sets, err := list[statefulSet](ctx, c.api, appsAPI, "statefulsets", c.opts.Release)
+	sets, err := list[statefulSet](ctx, c.api, appsAPI, "statefulsets", c.opts.HelmRelease)
 	if err != nil {
 		return "", err
 	}
 	if len(sets) == 0 {
-		return "waiting for the StatefulSets of release " + c.opts.Release, nil
+		return "waiting for the StatefulSets of release " + c.opts.HelmRelease, nil
 	}
 	for _, s := range sets {
 		if s.Status.ObservedGeneration < s.Metadata.Generation {
@@ -109,7 +109,7 @@ func (c *Controller) reconcilePods(ctx context.Context) (pending string, err err
 			return "waiting for StatefulSet " + s.Metadata.Name + " to use the OnDelete update strategy", nil
 		}
 	}
-	pods, err := list[pod](ctx, c.api, coreAPI, "pods", c.opts.Release)
+	pods, err := list[pod](ctx, c.api, coreAPI, "pods", c.opts.HelmRelease)
 	if err != nil {
 		return "", err
 	}
@@ -159,7 +159,7 @@ func (c *Controller) inspectPods(ctx context.Context, sets []statefulSet, pods [
 	}
 	if slices.ContainsFunc(out, func(p rolloutPod) bool { return p.outdated }) {
 		workers.ParallelFor(len(out), func(i int) {
-			out[i].health, out[i].probeErr = c.refineHealth(ctx, byName[out[i].name], out[i].health)
+			out[i].health, out[i].probeErr = c.probeHealth(ctx, byName[out[i].name], out[i].health)
 		})
 	}
 	return out
@@ -178,14 +178,14 @@ func healthFromPodStatus(p *pod) podHealth {
 	return podUnready
 }
 
-// refineHealth probes the node in pod p to correct h, the health derived from the pod's Kubernetes
+// probeHealth probes the node in pod p to correct h, the health derived from the pod's Kubernetes
 // status. podUnready becomes podDown if the node reports that it serves no requests at all.
 // podReady becomes podUnready if the node cannot reach the cluster. This stops a bad configuration,
 // such as the wrong CA, from being rolled out to the next pod.
 //
 // A node that does not answer counts as podUnready, because it may or may not be serving requests.
 // The error is the reason for a change from podReady to podUnready.
-func (c *Controller) refineHealth(ctx context.Context, p *pod, h podHealth) (podHealth, error) {
+func (c *Controller) probeHealth(ctx context.Context, p *pod, h podHealth) (podHealth, error) {
 	switch h {
 	case podUnready:
 		if errors.Is(c.probe(ctx, p, "/readyz"), errUnavailable) {

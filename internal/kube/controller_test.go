@@ -17,8 +17,8 @@ import (
 	"time"
 )
 
-// noAnswer is the probe status of a node that the Controller cannot reach.
-const noAnswer = 0
+// statusUnreachable is the probe status of a node that the Controller cannot reach.
+const statusUnreachable = 0
 
 type fakePod struct {
 	revision    string // old or new
@@ -26,21 +26,21 @@ type fakePod struct {
 	probeStatus int
 }
 
-// fakeRelease is an http.RoundTripper that fakes the Kubernetes API server and the nodes of a Helm
+// fakeHelmRelease is an http.RoundTripper that fakes the Kubernetes API server and the nodes of a Helm
 // release named "s". It injects faults that tests with a real control plane cannot.
-type fakeRelease struct {
+type fakeHelmRelease struct {
 	pods        []fakePod
 	denySecrets atomic.Bool
-	changes     []string // the requests that delete or evict pods
+	podRequests []string // the requests that delete or evict pods
 }
 
-func (f *fakeRelease) RoundTrip(r *http.Request) (*http.Response, error) {
+func (f *fakeHelmRelease) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
 	_, resource, _ := strings.Cut(r.URL.Path, "/namespaces/test/")
 	switch {
 	case r.URL.Path == "/readyz":
 		ordinal, _ := strconv.Atoi(r.URL.Port())
-		if w.Code = f.pods[ordinal].probeStatus; w.Code == noAnswer {
+		if w.Code = f.pods[ordinal].probeStatus; w.Code == statusUnreachable {
 			return nil, errors.New("no route to host")
 		}
 	case resource == "statefulsets":
@@ -58,7 +58,7 @@ func (f *fakeRelease) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		fmt.Fprintf(w, `{"items": [%s]}`, strings.Join(items, ","))
 	case strings.HasPrefix(resource, "pods/"):
-		f.changes = append(f.changes, r.Method+" "+resource)
+		f.podRequests = append(f.podRequests, r.Method+" "+resource)
 	case f.denySecrets.Load():
 		w.Code = http.StatusForbidden
 	case r.Method == http.MethodGet:
@@ -67,10 +67,10 @@ func (f *fakeRelease) RoundTrip(r *http.Request) (*http.Response, error) {
 	return w.Result(), nil
 }
 
-func (f *fakeRelease) controller(certificates *CertificateOptions) *Controller {
+func (f *fakeHelmRelease) controller(certificates *CertificateOptions) *Controller {
 	api := &Client{http: &http.Client{Transport: f}, serverURL: "https://api", namespace: "test", tokenFile: os.DevNull}
 	c := NewController(api,
-		ControllerOptions{Release: "s", Certificates: certificates, Log: slog.New(slog.DiscardHandler)})
+		ControllerOptions{HelmRelease: "s", Certificates: certificates, Log: slog.New(slog.DiscardHandler)})
 	c.prober = api.http
 	return c
 }
@@ -84,31 +84,31 @@ func TestRolloutProbes(t *testing.T) {
 	}{
 		{"new pod is connected", []fakePod{healthy, {"new", "True", 200}}, "POST pods/s-0/eviction", "replacing"},
 		{"new pod is isolated", []fakePod{healthy, {"new", "True", 503}}, "", "status 503"},
-		{"new pod does not answer", []fakePod{healthy, {"new", "True", noAnswer}}, "", "no route to host"},
+		{"new pod does not answer", []fakePod{healthy, {"new", "True", statusUnreachable}}, "", "no route to host"},
 		{"proxy rejects the probe", []fakePod{healthy, {"new", "True", 403}}, "", "status 403"},
-		{"old pod does not answer", []fakePod{{"old", "True", noAnswer}, healthy}, "POST pods/s-0/eviction", "s-0"},
+		{"old pod does not answer", []fakePod{{"old", "True", statusUnreachable}, healthy}, "POST pods/s-0/eviction", "s-0"},
 		{"unready pod does not serve", []fakePod{isolated, {"old", "False", 503}}, "DELETE pods/s-1", "replacing"},
-		{"unready pod may serve", []fakePod{isolated, {"old", "False", noAnswer}}, "", "pod s-1, pod s-0"},
+		{"unready pod may serve", []fakePod{isolated, {"old", "False", statusUnreachable}}, "", "pod s-1, pod s-0"},
 		{"two old pods are isolated", []fakePod{isolated, isolated}, "", "Stalled rollouts"},
 	} {
-		f := &fakeRelease{pods: slices.Concat(c.pods, []fakePod{{"new", "True", 200}})}
+		f := &fakeHelmRelease{pods: slices.Concat(c.pods, []fakePod{{"new", "True", 200}})}
 		pending, err := f.controller(nil).reconcilePods(t.Context())
-		if err != nil || strings.Join(f.changes, ",") != c.change || !strings.Contains(pending, c.pending) {
-			t.Errorf("%s: got %q, %q, error %v; want %q, %q", c.name, f.changes, pending, err, c.change, c.pending)
+		if err != nil || strings.Join(f.podRequests, ",") != c.change || !strings.Contains(pending, c.pending) {
+			t.Errorf("%s: got %q, %q, error %v; want %q, %q", c.name, f.podRequests, pending, err, c.change, c.pending)
 		}
 	}
 }
 
 func TestCertificateErrorFailsReadiness(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := &fakeRelease{pods: []fakePod{{"new", "True", 200}}}
+		f := &fakeHelmRelease{pods: []fakePod{{"new", "True", 200}}}
 		c := f.controller(&CertificateOptions{Cluster: "shop"})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
 		go c.Run(ctx)
 		for _, deny := range []bool{false, true, false} {
 			f.denySecrets.Store(deny)
-			time.Sleep(2 * certificateInterval)
+			time.Sleep(2 * certCheckInterval)
 			w := httptest.NewRecorder()
 			c.ServeHTTP(w, nil)
 			if (w.Code != http.StatusOK) != deny || strings.Contains(w.Body.String(), "secrets/s-ca") != deny {

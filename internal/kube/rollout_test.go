@@ -57,7 +57,7 @@ func TestRolloutRepairsBrokenRelease(t *testing.T) {
 	})
 }
 
-func TestShrinkTarget(t *testing.T) {
+func TestSizesAfterScaleDown(t *testing.T) {
 	live := make([]statefulSet, 2)
 	for i, name := range []string{"s-a", "s-b"} {
 		live[i].Metadata.Name, live[i].Spec.Replicas = name, 2

@@ -12,11 +12,11 @@ import (
 func restartAtHosts(t *testing.T, net *memnet.Network, peers []*peer, nodes, at []int, join ...string) {
 	t.Helper()
 	for _, i := range nodes {
-		net.Kill(peers[i].addr)
+		net.DisconnectHost(peers[i].addr)
 		peers[i].stop()
 	}
 	for n, i := range nodes {
-		peers[i] = startPeer(t, net, i+1, peerOptions{hostNumber: at[n], join: join})
+		peers[i] = startPeer(t, net, i+1, peerOptions{hostNumber: at[n], seeds: join})
 	}
 }
 
@@ -29,17 +29,17 @@ func allSeeCurrentAddrs(peers []*peer) bool {
 			}
 		}
 	}
-	return allSee(peers, peers, Alive)
+	return allSeeState(peers, peers, Alive)
 }
 
 // Two pods swap addresses. Each must be found at its new address, because a node is identified by
 // its ID.
 func TestTwoNodesSwapAddresses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		peers := startPeers(t, net, 5, false)
 		defer func() { stopPeers(peers) }()
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 		restartAtHosts(t, net, peers, []int{3, 4}, []int{5, 4}, hostAddr(1))
 		took := eventually(t, time.Minute, "each is found at the other's address", func() bool { return allSeeCurrentAddrs(peers) })
 		t.Logf("found after %s", took)
@@ -50,10 +50,10 @@ func TestTwoNodesSwapAddresses(t *testing.T) {
 // other through a join address that is reachable.
 func TestAllNodesChangeAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		peers := startPeers(t, net, 5, true)
 		defer func() { stopPeers(peers) }()
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 		restartAtHosts(t, net, peers, []int{0, 1, 2, 3, 4}, []int{11, 12, 13, 14, 15}, hostAddr(11))
 		took := eventually(t, time.Minute, "all are found at their new addresses", func() bool { return allSeeCurrentAddrs(peers) })
 		t.Logf("found after %s", took)
@@ -64,11 +64,11 @@ func TestAllNodesChangeAddress(t *testing.T) {
 // count the address conflicts.
 func TestClonedNodeIsNotMistakenForOriginal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		peers := startPeers(t, net, 5, false)
 		defer stopPeers(peers)
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
-		clone := startPeer(t, net, 5, peerOptions{hostNumber: 55, join: []string{hostAddr(1)}})
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
+		clone := startPeer(t, net, 5, peerOptions{hostNumber: 55, seeds: []string{hostAddr(1)}})
 		defer clone.stop()
 		for range 120 {
 			time.Sleep(time.Second)

@@ -99,7 +99,7 @@ func (m *Membership) announceLoop(ctx context.Context) {
 // version of this node's state) before it takes its lock. In between, this node may refute a peer's
 // suspicion that it has failed. The refutation gets a higher number, so memberlist silently drops
 // the update as stale.
-func (m *Membership) publishMeta() (taken bool) {
+func (m *Membership) publishMeta() (accepted bool) {
 	// UpdateNode blocks until the broadcast is sent, so changes made in the meantime are combined
 	// into one update. If memberlist drops the update, the call blocks for the full timeout.
 	if err := m.list.UpdateNode(3 * gossipInterval); err != nil {

@@ -16,7 +16,7 @@ func TestDroppedUpdateIsRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		peers := startPeers(t, memnet.New(memnet.Options{}), 2, false)
 		defer stopPeers(peers)
-		eventually(t, time.Minute, "two nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		eventually(t, time.Minute, "two nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 		sender, receiver := peers[0], peers[1]
 		for _, drops := range []int32{1, 3} {
 			time.Sleep(5 * time.Second) // earlier broadcasts finish
@@ -27,7 +27,7 @@ func TestDroppedUpdateIsRetried(t *testing.T) {
 				}
 				return nil
 			}
-			sender.ownAliveHook.Store(&drop)
+			sender.testingOnSelfAlive.Store(&drop)
 			ready := !sender.ready.Load()
 			sender.ready.Store(ready)
 			sender.ScheduleMetaUpdate()

@@ -29,14 +29,14 @@ type peer struct {
 
 // peerOptions overrides the defaults of startPeer.
 type peerOptions struct {
-	cluster    string
-	clusterID  []byte
-	join       []string
-	stored     []string
-	hostNumber int // host number; defaults to the node number
+	cluster     string
+	clusterID   []byte
+	seeds       []string
+	storedAddrs []string
+	hostNumber  int // host number; defaults to the node number
 }
 
-var errForeign = errors.New("of another cluster")
+var errOtherCluster = errors.New("of another cluster")
 
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: 0xaa, 14: byte(i >> 8), 15: byte(i)} }
 
@@ -54,7 +54,7 @@ func startPeer(t *testing.T, n *memnet.Network, i int, o peerOptions) *peer {
 	}
 	p := &peer{id: nodeID(i), ip: hostIP(at), addr: hostAddr(at)}
 	p.clusterID.Store(&o.clusterID)
-	transport, err := n.Listen(p.addr)
+	transport, err := n.ListenGossip(p.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -64,8 +64,8 @@ func startPeer(t *testing.T, n *memnet.Network, i int, o peerOptions) *peer {
 		Local:     p,
 		Cluster:   o.cluster,
 		Transport: transport,
-		Seeds:     o.join,
-		Roster:    testRoster{p, o.stored},
+		Seeds:     o.seeds,
+		Roster:    testRoster{p, o.storedAddrs},
 		Detector:  p.detector,
 		Logger:    slog.New(slog.DiscardHandler),
 		Rand:      rand.New(rand.NewPCG(uint64(i), 2)),
@@ -104,20 +104,20 @@ func (f fixedMeta) GossipMeta() *pb.GossipMeta { return f.meta }
 // testRoster rejects the nodes of other clusters.
 type testRoster struct {
 	*peer
-	stored []string
+	storedAddrs []string
 }
 
-func (r testRoster) StoredGossipAddrs() []string { return r.stored }
+func (r testRoster) StoredGossipAddrs() []string { return r.storedAddrs }
 
 func (p *peer) ValidatePeer(meta *pb.GossipMeta) error {
 	ours, theirs := *p.clusterID.Load(), meta.GetClusterId()
 	if len(ours) > 0 && len(theirs) > 0 && string(ours) != string(theirs) {
-		return errForeign
+		return errOtherCluster
 	}
 	return nil
 }
 
-func (p *peer) sees(o *peer) State {
+func (p *peer) stateOf(o *peer) State {
 	if n, ok := p.Node(o.id); ok {
 		return n.State
 	}
@@ -125,7 +125,7 @@ func (p *peer) sees(o *peer) State {
 }
 
 // startPeers starts nodes 1 to n, with node 1 as their only seed.
-func startPeers(t *testing.T, net *memnet.Network, n int, stored bool) []*peer {
+func startPeers(t *testing.T, net *memnet.Network, n int, withStoredAddrs bool) []*peer {
 	t.Helper()
 	var all []string
 	for i := 1; i <= n; i++ {
@@ -133,9 +133,9 @@ func startPeers(t *testing.T, net *memnet.Network, n int, stored bool) []*peer {
 	}
 	peers := make([]*peer, n)
 	for i := range peers {
-		o := peerOptions{join: []string{hostAddr(1)}}
-		if stored {
-			o.stored = all
+		o := peerOptions{seeds: []string{hostAddr(1)}}
+		if withStoredAddrs {
+			o.storedAddrs = all
 		}
 		peers[i] = startPeer(t, net, i+1, o)
 	}
@@ -167,11 +167,11 @@ func eventually(t *testing.T, within time.Duration, what string, holds func() bo
 	return time.Since(start)
 }
 
-// allSee reports whether each of peers sees each of others in state want.
-func allSee(peers []*peer, others []*peer, want State) bool {
+// allSeeState reports whether each of peers sees each of others in state want.
+func allSeeState(peers []*peer, others []*peer, want State) bool {
 	for _, p := range peers {
 		for _, o := range others {
-			if p != o && (p.sees(o) != want || p.detector.State(o.id) != want) {
+			if p != o && (p.stateOf(o) != want || p.detector.State(o.id) != want) {
 				return false
 			}
 		}

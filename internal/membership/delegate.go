@@ -45,7 +45,7 @@ func (d *delegate) MergeRemoteState(encodedKeys []byte, _ bool) {
 // node; an error makes memberlist ignore the message.
 func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 	if n.Name == d.opts.ID.String() {
-		if hook := d.ownAliveHook.Load(); hook != nil {
+		if hook := d.testingOnSelfAlive.Load(); hook != nil {
 			return (*hook)()
 		}
 		return nil
@@ -120,8 +120,8 @@ func (d *delegate) NotifyConflict(existing, other *memberlist.Node) {
 	// Another address claims this node's ID. Either this node has changed its address, or another
 	// process runs on a copy of its data directory. After an address change, peers ignore the new
 	// address until they have declared the old address dead, so this node must keep rejoining.
-	d.conflictRoundsLeft.Store(maxConflictRounds)
-	workers.Notify(d.conflictCh)
+	d.addrAnnounceRoundsLeft.Store(maxAddrAnnounceRounds)
+	workers.Notify(d.addrConflictCh)
 }
 
 // NotifyJoin queues an event for a node that came up.

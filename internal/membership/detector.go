@@ -29,8 +29,8 @@ type Detector struct {
 	// mu guards the fields below and the non-atomic fields of each nodeHealth. It is never held
 	// while a subscriber runs.
 	mu                sync.Mutex
-	subscribers       []func(Change)
-	pendingChanges    []Change
+	subscribers       []func(StateChange)
+	pendingChanges    []StateChange
 	deliveringChanges bool // a goroutine is passing pendingChanges to the subscribers
 }
 
@@ -38,16 +38,16 @@ type Detector struct {
 type nodeHealth struct {
 	state       atomic.Uint32 // a State, based on both gossip and request outcomes
 	gossipState State         // Alive, Dead or Left, based on gossip alone
-	// deathDeferred is set if gossip declared the node dead during the grace period after a pause
+	// markDeadAfterGrace is set if gossip declared the node dead during the grace period after a pause
 	// of this process (see Detector.inStallGracePeriod). Tick marks the node Dead when that period
 	// ends.
-	deathDeferred bool
+	markDeadAfterGrace bool
 	// consecutiveTimeouts is the number of requests to the node that have timed out in a row. It is
 	// written only under Detector.mu.
 	consecutiveTimeouts atomic.Int32
 
 	// lastReplyNanos is the time of the last reply in nanoseconds since Detector.start, or the
-	// constant noReply if there was no reply or a connection has failed since then.
+	// constant noReplyNanos if there was no reply or a connection has failed since then.
 	lastReplyNanos atomic.Int64
 	// nextProbeTime is when a Suspect node will be pinged next. It is the end of the previous probe
 	// plus backoff, with jitter. recoveredAt is when a reply last changed the node from Suspect to
@@ -70,7 +70,7 @@ func NewDetector(o DetectorOptions) *Detector {
 // Subscribe registers a callback for all state changes. Changes are delivered one at a time, in
 // order. The callback runs on a goroutine that is updating the detector, so it must be fast and
 // must not block.
-func (d *Detector) Subscribe(f func(Change)) {
+func (d *Detector) Subscribe(f func(StateChange)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.subscribers = append(d.subscribers, f)
@@ -87,8 +87,8 @@ func (d *Detector) State(id ring.NodeID) State {
 	return Dead
 }
 
-// noReply is the value of nodeHealth.lastReplyNanos if there is no reply since the last failure.
-const noReply = math.MinInt64
+// noReplyNanos is the value of nodeHealth.lastReplyNanos if there is no reply since the last failure.
+const noReplyNanos = math.MinInt64
 
 // Responsive reports whether the node is alive according to gossip, replied recently, and has had
 // no connection failure since. A responsive Suspect is slow rather than down.
@@ -101,7 +101,7 @@ func (d *Detector) Responsive(id ring.NodeID) bool {
 		return false
 	}
 	at := h.lastReplyNanos.Load()
-	return at != noReply && d.opts.Now().Sub(d.start)-time.Duration(at) <= responsiveWindow
+	return at != noReplyNanos && d.opts.Now().Sub(d.start)-time.Duration(at) <= maxResponsiveReplyAge
 }
 
 // Latency returns the node's smoothed round-trip time, or 0 if none has been measured.
@@ -128,7 +128,7 @@ func (d *Detector) getOrCreate(id ring.NodeID) *nodeHealth {
 		return h
 	}
 	h := &nodeHealth{}
-	h.lastReplyNanos.Store(noReply)
+	h.lastReplyNanos.Store(noReplyNanos)
 	next := maps.Clone(*d.nodes.Load())
 	next[id] = h
 	d.nodes.Store(&next)
@@ -144,7 +144,7 @@ func (d *Detector) setState(id ring.NodeID, h *nodeHealth, to State, reason stri
 		return
 	}
 	h.state.Store(uint32(to))
-	d.pendingChanges = append(d.pendingChanges, Change{Node: id, From: from, To: to, Reason: reason})
+	d.pendingChanges = append(d.pendingChanges, StateChange{Node: id, From: from, To: to, Reason: reason})
 }
 
 // updateAndNotify runs the update function f with d.mu held, and then delivers the queued state

@@ -48,8 +48,8 @@ func (d *Detector) Tick() {
 	}
 	d.updateAndNotify(func() {
 		for id, h := range *d.nodes.Load() {
-			if h.deathDeferred {
-				h.deathDeferred = false
+			if h.markDeadAfterGrace {
+				h.markDeadAfterGrace = false
 				d.markGone(id, h, Dead, "unreachable by gossip")
 			}
 		}
@@ -85,7 +85,7 @@ func (d *Detector) OnGossipAlive(id ring.NodeID) {
 	}
 	d.updateAndNotify(func() {
 		h := d.getOrCreate(id)
-		h.deathDeferred = false
+		h.markDeadAfterGrace = false
 		if h.gossipState == Alive {
 			return
 		}
@@ -106,7 +106,7 @@ func (d *Detector) OnGossipDead(id ring.NodeID) {
 			return
 		}
 		if inGrace {
-			h.deathDeferred = true
+			h.markDeadAfterGrace = true
 			return
 		}
 		d.markGone(id, h, Dead, "unreachable by gossip")
@@ -124,9 +124,9 @@ func (d *Detector) OnGossipLeft(id ring.NodeID) {
 
 // markGone moves a node to Dead or Left and resets its request history. The caller must hold d.mu.
 func (d *Detector) markGone(id ring.NodeID, h *nodeHealth, to State, reason string) {
-	h.gossipState, h.deathDeferred, h.probing = to, false, false
+	h.gossipState, h.markDeadAfterGrace, h.probing = to, false, false
 	h.recoveredAt = time.Time{}
 	h.consecutiveTimeouts.Store(0)
-	h.lastReplyNanos.Store(noReply)
+	h.lastReplyNanos.Store(noReplyNanos)
 	d.setState(id, h, to, reason)
 }

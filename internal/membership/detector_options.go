@@ -27,12 +27,12 @@ type DetectorOptions struct {
 const (
 	// timeoutsToSuspect is the number of consecutive timeouts that make a node Suspect.
 	timeoutsToSuspect = 2
-	// responsiveWindow is the maximum age of the last reply for a node to be Responsive.
-	responsiveWindow = 2 * time.Second
+	// maxResponsiveReplyAge is the maximum age of the last reply for a node to be Responsive.
+	maxResponsiveReplyAge = 2 * time.Second
 	// The interval between probes of a Suspect node doubles from minBackoff to maxBackoff. If the
-	// node recovers but fails again within relapseWindow, the interval keeps growing instead of
+	// node recovers but fails again within backoffResetAfter, the interval keeps growing instead of
 	// starting over. A slow node is thus avoided most of the time, even if it passes every probe.
-	minBackoff, maxBackoff, relapseWindow = 200 * time.Millisecond, 2 * time.Second, 10 * time.Second
+	minBackoff, maxBackoff, backoffResetAfter = 200 * time.Millisecond, 2 * time.Second, 10 * time.Second
 	// stallThreshold is the gap between ticks above which this process is considered to have
 	// stalled.
 	stallThreshold = 2 * time.Second

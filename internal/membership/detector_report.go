@@ -24,10 +24,10 @@ func (d *Detector) Report(id ring.NodeID, outcome Outcome, latency time.Duration
 	} else if d.inStallGracePeriod(now) {
 		outcome = Ignored // the failure may be due to this process's stall
 	}
-	d.updateAndNotify(func() { d.report(id, h, outcome, latency, now) })
+	d.updateAndNotify(func() { d.applyOutcome(id, h, outcome, latency, now) })
 }
 
-func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latency time.Duration, now time.Time) {
+func (d *Detector) applyOutcome(id ring.NodeID, h *nodeHealth, outcome Outcome, latency time.Duration, now time.Time) {
 	switch outcome {
 	case OK:
 		// A slow reply normally leaves a Suspect node Suspect; otherwise every reply of a slow node
@@ -45,7 +45,7 @@ func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latenc
 			d.markSuspect(id, h, now, "requests are timing out")
 		}
 	case Unreachable:
-		h.lastReplyNanos.Store(noReply)
+		h.lastReplyNanos.Store(noReplyNanos)
 		d.markSuspect(id, h, now, "connection failed")
 	case Ignored:
 		d.endProbe(h, now)
@@ -57,7 +57,7 @@ func (d *Detector) report(id ring.NodeID, h *nodeHealth, outcome Outcome, latenc
 func (d *Detector) markSuspect(id ring.NodeID, h *nodeHealth, now time.Time, reason string) {
 	switch h.currentState() {
 	case Alive:
-		if now.Sub(h.recoveredAt) > relapseWindow {
+		if now.Sub(h.recoveredAt) > backoffResetAfter {
 			h.backoff = minBackoff
 		} else {
 			h.backoff = min(2*h.backoff, maxBackoff)

@@ -14,13 +14,13 @@ import (
 )
 
 // fakeClock is a manually advanced clock.
-type fakeClock struct{ at atomic.Int64 }
+type fakeClock struct{ unixNanos atomic.Int64 }
 
-func (c *fakeClock) now() time.Time          { return time.Unix(0, c.at.Load()) }
-func (c *fakeClock) advance(d time.Duration) { c.at.Add(int64(d)) }
+func (c *fakeClock) now() time.Time          { return time.Unix(0, c.unixNanos.Load()) }
+func (c *fakeClock) advance(d time.Duration) { c.unixNanos.Add(int64(d)) }
 
-// tick advances the clock in steps small enough not to be detected as a stall.
-func (c *fakeClock) tick(d *Detector, by time.Duration) {
+// advanceWithTicks advances the clock in steps small enough not to be detected as a stall.
+func (c *fakeClock) advanceWithTicks(d *Detector, by time.Duration) {
 	for by > 0 {
 		step := min(by, 100*time.Millisecond)
 		c.advance(step)
@@ -29,15 +29,15 @@ func (c *fakeClock) tick(d *Detector, by time.Duration) {
 	}
 }
 
-func newDetector() (*Detector, *fakeClock) {
+func newTestDetector() (*Detector, *fakeClock) {
 	clock := &fakeClock{}
 	clock.advance(time.Hour)
 	d := NewDetector(DetectorOptions{Self: nodeID(0), Now: clock.now, Rand: rand.New(rand.NewPCG(3, 4))})
-	clock.tick(d, time.Second)
+	clock.advanceWithTicks(d, time.Second)
 	return d, clock
 }
 
-func want(t *testing.T, d *Detector, id ring.NodeID, state State, when string) {
+func wantState(t *testing.T, d *Detector, id ring.NodeID, state State, when string) {
 	t.Helper()
 	if got := d.State(id); got != state {
 		t.Fatalf("%s: %s, want %s", when, got, state)
@@ -45,27 +45,27 @@ func want(t *testing.T, d *Detector, id ring.NodeID, state State, when string) {
 }
 
 func TestUnknownNodesAreDeadAndSelfIsAlive(t *testing.T) {
-	d, _ := newDetector()
-	want(t, d, nodeID(0), Alive, "self")
-	want(t, d, nodeID(9), Dead, "an unknown node")
+	d, _ := newTestDetector()
+	wantState(t, d, nodeID(0), Alive, "self")
+	wantState(t, d, nodeID(9), Dead, "an unknown node")
 	d.Report(nodeID(9), OK, 0)
-	want(t, d, nodeID(9), Dead, "a responding node that is unknown to gossip")
+	wantState(t, d, nodeID(9), Dead, "a responding node that is unknown to gossip")
 }
 
 func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	id := nodeID(1)
-	var seen []Change
-	d.Subscribe(func(c Change) { seen = append(seen, c) })
+	var seen []StateChange
+	d.Subscribe(func(c StateChange) { seen = append(seen, c) })
 	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
-	want(t, d, id, Suspect, "after a refused connection")
+	wantState(t, d, id, Suspect, "after a refused connection")
 	d.OnGossipAlive(id)
-	want(t, d, id, Suspect, "gossip must not clear a local suspicion")
+	wantState(t, d, id, Suspect, "gossip must not clear a local suspicion")
 	if len(d.ClaimDueProbes()) != 0 {
 		t.Error("a probe was due without a backoff")
 	}
-	clock.tick(d, 250*time.Millisecond)
+	clock.advanceWithTicks(d, 250*time.Millisecond)
 	if got := d.ClaimDueProbes(); !slices.Equal(got, []ring.NodeID{id}) {
 		t.Fatalf("probes after the backoff: %v", got)
 	}
@@ -73,26 +73,26 @@ func TestRefusedConnectionSuspectsAtOnce(t *testing.T) {
 		t.Error("two concurrent probes of one node")
 	}
 	d.Report(id, OK, time.Millisecond)
-	want(t, d, id, Alive, "after a successful probe")
+	wantState(t, d, id, Alive, "after a successful probe")
 	if len(seen) != 3 || !seen[0].BecameAlive() || seen[1].BecameAlive() || !seen[2].BecameAlive() {
 		t.Errorf("changes: %+v", seen)
 	}
 }
 
 func TestSecondTimeoutRaisesSuspicion(t *testing.T) {
-	d, _ := newDetector()
+	d, _ := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	d.Report(id, Timeout, 0)
 	d.Report(id, OK, 0)
 	d.Report(id, Timeout, 0)
-	want(t, d, id, Alive, "after timeouts that were not in a row")
+	wantState(t, d, id, Alive, "after timeouts that were not in a row")
 	d.Report(id, Timeout, 0)
-	want(t, d, id, Suspect, "after two timeouts in a row")
+	wantState(t, d, id, Suspect, "after two timeouts in a row")
 }
 
 func TestProbesBackOff(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
@@ -100,7 +100,7 @@ func TestProbesBackOff(t *testing.T) {
 	for i, base := range []time.Duration{200, 400, 800, 1600, 2000, 2000} {
 		base *= time.Millisecond
 		for len(d.ClaimDueProbes()) == 0 {
-			clock.tick(d, 10*time.Millisecond)
+			clock.advanceWithTicks(d, 10*time.Millisecond)
 		}
 		if pause := clock.now().Sub(last); pause < base*3/4 || pause > base*5/4+10*time.Millisecond {
 			t.Errorf("probe %d after %s, want about %s", i, pause, base)
@@ -111,26 +111,26 @@ func TestProbesBackOff(t *testing.T) {
 }
 
 func TestGossipStateTakesPrecedence(t *testing.T) {
-	d, _ := newDetector()
+	d, _ := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	d.OnGossipDead(id)
-	want(t, d, id, Dead, "lost by gossip")
+	wantState(t, d, id, Dead, "lost by gossip")
 	d.Report(id, OK, 0)
-	want(t, d, id, Dead, "a late answer")
+	wantState(t, d, id, Dead, "a late answer")
 	d.OnGossipAlive(id)
-	want(t, d, id, Alive, "found again")
+	wantState(t, d, id, Alive, "found again")
 	d.Report(id, Unreachable, 0)
 	d.OnGossipDead(id)
-	want(t, d, id, Dead, "a suspect that died")
+	wantState(t, d, id, Dead, "a suspect that died")
 	d.OnGossipAlive(id)
-	want(t, d, id, Alive, "a restart clears the suspicion")
+	wantState(t, d, id, Alive, "a restart clears the suspicion")
 	d.OnGossipLeft(id)
-	want(t, d, id, Left, "after a graceful leave")
+	wantState(t, d, id, Left, "after a graceful leave")
 }
 
 func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	heard, silent := nodeID(1), nodeID(2)
 	d.OnGossipAlive(heard)
 	d.OnGossipAlive(silent)
@@ -141,22 +141,22 @@ func TestLocalPauseSuspendsFailureDetection(t *testing.T) {
 	}
 	d.OnGossipDead(heard)
 	d.OnGossipDead(silent)
-	want(t, d, heard, Alive, "right after the stall")
-	want(t, d, silent, Alive, "right after the stall")
+	wantState(t, d, heard, Alive, "right after the stall")
+	wantState(t, d, silent, Alive, "right after the stall")
 	if d.NumStalls() != 1 {
 		t.Errorf("%d stalls counted", d.NumStalls())
 	}
-	clock.tick(d, time.Second)
+	clock.advanceWithTicks(d, time.Second)
 	d.OnGossipAlive(heard)
-	clock.tick(d, 5*time.Second)
-	want(t, d, heard, Alive, "heard of in the grace period")
-	want(t, d, silent, Dead, "not heard of in the grace period")
+	clock.advanceWithTicks(d, 5*time.Second)
+	wantState(t, d, heard, Alive, "heard of in the grace period")
+	wantState(t, d, silent, Dead, "not heard of in the grace period")
 	d.OnGossipDead(heard)
-	want(t, d, heard, Dead, "declared dead after the grace period")
+	wantState(t, d, heard, Dead, "declared dead after the grace period")
 }
 
 func TestProbeDuringGraceIsRetried(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
@@ -166,45 +166,45 @@ func TestProbeDuringGraceIsRetried(t *testing.T) {
 		t.Fatal("no probe is due")
 	}
 	d.Report(id, Timeout, 0)
-	clock.tick(d, time.Second)
+	clock.advanceWithTicks(d, time.Second)
 	if len(d.ClaimDueProbes()) != 1 {
 		t.Error("a probe that failed in the grace period was not retried")
 	}
 }
 
-// model is a minimal reference implementation of the detector's state machine.
-type model struct {
-	swim     State
-	suspect  bool
-	timeouts int
+// detectorModel is a minimal reference implementation of the detector's state machine.
+type detectorModel struct {
+	gossipState State
+	suspect     bool
+	timeouts    int
 }
 
-func (m *model) state() State {
-	if m.swim == Alive && m.suspect {
+func (m *detectorModel) state() State {
+	if m.gossipState == Alive && m.suspect {
 		return Suspect
 	}
-	return m.swim
+	return m.gossipState
 }
 
-func (m *model) step(event int) {
+func (m *detectorModel) applyEvent(event int) {
 	switch event {
 	case 0:
-		if m.swim != Alive {
+		if m.gossipState != Alive {
 			m.suspect, m.timeouts = false, 0
 		}
-		m.swim = Alive
+		m.gossipState = Alive
 	case 1, 2:
-		if m.swim != Dead || event == 1 {
-			m.swim = map[int]State{1: Dead, 2: Left}[event]
+		if m.gossipState != Dead || event == 1 {
+			m.gossipState = map[int]State{1: Dead, 2: Left}[event]
 		}
 		m.suspect, m.timeouts = false, 0
 	case 3:
 		m.suspect, m.timeouts = false, 0
 	case 4:
-		m.suspect = m.suspect || m.swim == Alive
+		m.suspect = m.suspect || m.gossipState == Alive
 	case 5:
 		if m.timeouts++; m.timeouts >= 2 {
-			m.suspect = m.suspect || m.swim == Alive
+			m.suspect = m.suspect || m.gossipState == Alive
 		}
 	}
 }
@@ -212,21 +212,21 @@ func (m *model) step(event int) {
 func TestDetectorFollowsItsModel(t *testing.T) {
 	for seed := range uint64(200) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
-		d, clock := newDetector()
-		var changes []Change
-		d.Subscribe(func(c Change) { changes = append(changes, c) })
-		models := make([]model, 4)
+		d, clock := newTestDetector()
+		var changes []StateChange
+		d.Subscribe(func(c StateChange) { changes = append(changes, c) })
+		models := make([]detectorModel, 4)
 		for i := range models {
 			d.OnGossipAlive(nodeID(i + 1))
-			models[i].swim = Alive
+			models[i].gossipState = Alive
 		}
 		for step := range 300 {
 			i, event := rnd.IntN(len(models)), rnd.IntN(6)
-			if event == 2 && models[i].swim == Dead {
+			if event == 2 && models[i].gossipState == Dead {
 				continue // gossip never reports that a dead node has left
 			}
 			id := nodeID(i + 1)
-			models[i].step(event)
+			models[i].applyEvent(event)
 			[]func(){
 				func() { d.OnGossipAlive(id) },
 				func() { d.OnGossipDead(id) },
@@ -240,15 +240,15 @@ func TestDetectorFollowsItsModel(t *testing.T) {
 					t.Fatalf("seed %d step %d event %d: %s, model says %s", seed, step, event, got, models[j].state())
 				}
 			}
-			clock.tick(d, time.Duration(rnd.IntN(300))*time.Millisecond)
+			clock.advanceWithTicks(d, time.Duration(rnd.IntN(300))*time.Millisecond)
 			d.ClaimDueProbes()
 		}
-		checkChain(t, changes)
+		checkStateTransitions(t, changes)
 	}
 }
 
-// checkChain checks that each state change of a node starts from the node's previous state.
-func checkChain(t *testing.T, changes []Change) {
+// checkStateTransitions checks that each state change of a node starts from the node's previous state.
+func checkStateTransitions(t *testing.T, changes []StateChange) {
 	t.Helper()
 	last := map[ring.NodeID]State{}
 	for _, c := range changes {
@@ -260,10 +260,10 @@ func checkChain(t *testing.T, changes []Change) {
 }
 
 func TestChangesAreDeliveredInOrder(t *testing.T) {
-	d, _ := newDetector()
+	d, _ := newTestDetector()
 	id := nodeID(1)
-	var changes []Change // the detector delivers one at a time
-	d.Subscribe(func(c Change) {
+	var changes []StateChange // the detector delivers one at a time
+	d.Subscribe(func(c StateChange) {
 		changes = append(changes, c)
 		d.State(id)
 		d.Report(id, OK, 0) // a subscriber may reenter the detector
@@ -278,14 +278,14 @@ func TestChangesAreDeliveredInOrder(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	checkChain(t, changes)
+	checkStateTransitions(t, changes)
 	if len(changes) < 3 {
 		t.Errorf("%d changes", len(changes))
 	}
 }
 
 func TestLatencies(t *testing.T) {
-	d, _ := newDetector()
+	d, _ := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	if d.Latency(id) != 0 || d.LatencyP95(id) != 0 || d.Latency(nodeID(7)) != 0 || d.LatencyP95(nodeID(7)) != 0 {
@@ -333,13 +333,13 @@ func TestRunProbesSuspects(t *testing.T) {
 		}()
 		d.Report(id, Unreachable, 0)
 		time.Sleep(10 * time.Second)
-		want(t, d, id, Suspect, "while its probes time out")
+		wantState(t, d, id, Suspect, "while its probes time out")
 		if n := pings.Load(); n < 3 || n > 10 {
 			t.Errorf("%d probes in 10 s", n)
 		}
 		dead.Store(false)
 		time.Sleep(4 * time.Second)
-		want(t, d, id, Alive, "once a probe succeeds")
+		wantState(t, d, id, Alive, "once a probe succeeds")
 		if d.NumStalls() != 0 {
 			t.Errorf("%d stalls", d.NumStalls())
 		}
@@ -349,7 +349,7 @@ func TestRunProbesSuspects(t *testing.T) {
 }
 
 func BenchmarkState(b *testing.B) {
-	d, _ := newDetector()
+	d, _ := newTestDetector()
 	for i := range 100 {
 		d.OnGossipAlive(nodeID(i + 1))
 	}
@@ -361,17 +361,17 @@ func BenchmarkState(b *testing.B) {
 }
 
 func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	late := func() {
 		d.Report(id, Timeout, 0)
-		clock.tick(d, 200*time.Millisecond)
+		clock.advanceWithTicks(d, 200*time.Millisecond)
 		d.Report(id, OK, 300*time.Millisecond)
 	}
 	late()
 	late()
-	want(t, d, id, Suspect, "after two late answers")
+	wantState(t, d, id, Suspect, "after two late answers")
 	if !d.Responsive(id) {
 		t.Error("a slow node is reported as unresponsive")
 	}
@@ -387,7 +387,7 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 			continue
 		}
 		avoided += 100 * time.Millisecond
-		clock.tick(d, 100*time.Millisecond)
+		clock.advanceWithTicks(d, 100*time.Millisecond)
 	}
 	if avoided < 3*used {
 		t.Errorf("used for %s, avoided for %s", used, avoided)
@@ -395,19 +395,19 @@ func TestSlowNodeIsAvoidedThoughItAnswers(t *testing.T) {
 }
 
 func TestHighLatencyNodeRecovers(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	id := nodeID(1)
 	d.OnGossipAlive(id)
 	d.Report(id, Unreachable, 0)
-	clock.tick(d, time.Second)
+	clock.advanceWithTicks(d, time.Second)
 	for _, due := range d.ClaimDueProbes() {
 		d.Report(due, OK, 250*time.Millisecond)
 	}
-	want(t, d, id, Alive, "after a slow probe")
+	wantState(t, d, id, Alive, "after a slow probe")
 }
 
 func TestResponsive(t *testing.T) {
-	d, clock := newDetector()
+	d, clock := newTestDetector()
 	id := nodeID(1)
 	if d.Responsive(id) || !d.Responsive(nodeID(0)) {
 		t.Error("an unknown node is responsive, or the local node is not")
@@ -420,7 +420,7 @@ func TestResponsive(t *testing.T) {
 	if !d.Responsive(id) {
 		t.Error("unresponsive after a reply")
 	}
-	clock.tick(d, 3*time.Second)
+	clock.advanceWithTicks(d, 3*time.Second)
 	if d.Responsive(id) {
 		t.Error("still responsive after 3 s of silence")
 	}

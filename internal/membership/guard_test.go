@@ -29,8 +29,8 @@ func listenAt(t *testing.T, addr string) memberlist.Transport {
 	return transport
 }
 
-// socketNode starts a node on real loopback sockets.
-func socketNode(t *testing.T, i int, cluster string, join ...string) *Membership {
+// startLoopbackNode starts a node on real loopback sockets.
+func startLoopbackNode(t *testing.T, i int, cluster string, join ...string) *Membership {
 	t.Helper()
 	id := nodeID(i)
 	m, err := New(t.Context(), Options{
@@ -61,18 +61,18 @@ func eventuallyRealTime(t *testing.T, what string, holds func() bool) {
 }
 
 func TestRealSockets(t *testing.T) {
-	a := socketNode(t, 1, "one")
-	b := socketNode(t, 2, "one", a.Addr())
-	foreign := socketNode(t, 3, "two", a.Addr())
+	a := startLoopbackNode(t, 1, "one")
+	b := startLoopbackNode(t, 2, "one", a.Addr())
+	foreign := startLoopbackNode(t, 3, "two", a.Addr())
 	eventuallyRealTime(t, "two nodes did not meet", func() bool { return len(a.Nodes()) == 1 && len(b.Nodes()) == 1 })
-	eventuallyRealTime(t, "another cluster's gossip was not counted", func() bool { return a.Stats().ForeignCluster > 0 })
+	eventuallyRealTime(t, "another cluster's gossip was not counted", func() bool { return a.Stats().ForeignClusterTraffic > 0 })
 	if len(foreign.Nodes()) != 0 {
 		t.Errorf("clusters met: %v", foreign.Nodes())
 	}
 }
 
 func TestRandomBytesAreHarmless(t *testing.T) {
-	m := socketNode(t, 1, "one")
+	m := startLoopbackNode(t, 1, "one")
 	rnd := rand.New(rand.NewPCG(5, 5))
 	for range 50 {
 		b := make([]byte, 1+rnd.IntN(1200))
@@ -89,14 +89,14 @@ func TestRandomBytesAreHarmless(t *testing.T) {
 		}
 	}
 	eventuallyRealTime(t, "garbage was not counted", func() bool { return m.Stats().InvalidTraffic > 50 })
-	peer := socketNode(t, 2, "one", m.Addr())
+	peer := startLoopbackNode(t, 2, "one", m.Addr())
 	eventuallyRealTime(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
 }
 
 // Input with a valid label reaches memberlist, which must tolerate invalid lengths and truncated
 // messages.
 func TestGarbageAfterValidLabelIsHarmless(t *testing.T) {
-	m := socketNode(t, 1, "one")
+	m := startLoopbackNode(t, 1, "one")
 	label := clusterLabel("one")
 	head := append([]byte{244, byte(len(label))}, label...)
 	rnd := rand.New(rand.NewPCG(6, 6))
@@ -117,12 +117,12 @@ func TestGarbageAfterValidLabelIsHarmless(t *testing.T) {
 		_, _ = c.Write(b)
 		_ = c.Close()
 	}
-	peer := socketNode(t, 2, "one", m.Addr())
+	peer := startLoopbackNode(t, 2, "one", m.Addr())
 	eventuallyRealTime(t, "the node does not gossip any more", func() bool { return len(peer.Nodes()) == 1 })
 }
 
-func TestSilentStreamsAreBounded(t *testing.T) {
-	m := socketNode(t, 1, "one")
+func TestIdleStreamsAreBounded(t *testing.T) {
+	m := startLoopbackNode(t, 1, "one")
 	var open []net.Conn
 	defer func() {
 		for _, c := range open {
@@ -177,7 +177,7 @@ func TestResolvePrefersIPv4(t *testing.T) {
 	}
 }
 
-func TestBridgeLowersLevels(t *testing.T) {
+func TestLogAdapterLowersLevels(t *testing.T) {
 	var out strings.Builder
 	l := newLogAdapter(slog.New(slog.NewTextHandler(&out, &slog.HandlerOptions{Level: slog.LevelDebug})))
 	l.Printf("[ERR] memberlist: Push/Pull with x failed")

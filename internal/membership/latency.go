@@ -11,8 +11,8 @@ const (
 	// latencyWindowSize is the number of recent round-trip times from which the p95 latency is
 	// computed.
 	latencyWindowSize = 64
-	// The p95 latency is recomputed after every percentileInterval samples.
-	percentileInterval = 16
+	// The p95 latency is recomputed after every samplesPerP95Update samples.
+	samplesPerP95Update = 16
 	// A new sample has a weight of 1/ewmaDivisor in the moving average.
 	ewmaDivisor = 8
 )
@@ -21,9 +21,9 @@ const (
 type latencyTracker struct {
 	ewma, p95Nanos atomic.Int64 // moving average and p95 in nanoseconds, or 0 if unknown
 
-	mu         sync.Mutex
-	recent     [latencyWindowSize]time.Duration // ring buffer of the latest samples
-	numSamples int
+	mu            sync.Mutex
+	recentSamples [latencyWindowSize]time.Duration // ring buffer of the latest samples
+	numSamples    int
 }
 
 func (l *latencyTracker) smoothed() time.Duration { return time.Duration(l.ewma.Load()) }
@@ -39,9 +39,9 @@ func (l *latencyTracker) add(d time.Duration) {
 	} else {
 		l.ewma.Store(max(mean+(int64(d)-mean)/ewmaDivisor, 1))
 	}
-	l.recent[l.numSamples%latencyWindowSize] = d
-	if l.numSamples++; l.numSamples%percentileInterval == 0 {
-		sorted := slices.Clone(l.recent[:min(l.numSamples, latencyWindowSize)])
+	l.recentSamples[l.numSamples%latencyWindowSize] = d
+	if l.numSamples++; l.numSamples%samplesPerP95Update == 0 {
+		sorted := slices.Clone(l.recentSamples[:min(l.numSamples, latencyWindowSize)])
 		slices.Sort(sorted)
 		l.p95Nanos.Store(int64(sorted[(len(sorted)*95+99)/100-1]))
 	}

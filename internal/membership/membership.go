@@ -27,20 +27,20 @@ type Membership struct {
 	meta atomic.Pointer[[]byte]
 	// publishedMeta is the metadata that memberlist last accepted and is gossiping.
 	publishedMeta atomic.Pointer[[]byte]
-	// ownAliveHook is set only by tests. It runs when memberlist processes an alive message about
+	// testingOnSelfAlive is set only by tests. It runs when memberlist processes an alive message about
 	// this node. If it returns an error, memberlist drops the message.
-	ownAliveHook atomic.Pointer[func() error]
+	testingOnSelfAlive atomic.Pointer[func() error]
 	// metaUpdateCh asks announceLoop to broadcast this node's metadata. leaveCh asks it to
 	// broadcast that this node is leaving.
 	metaUpdateCh chan struct{}
 	leaveCh      chan leaveRequest
-	// conflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
+	// addrConflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
 	// soon and reset its backoff.
-	conflictCh, rejoinTrigger chan struct{}
-	// conflictRoundsLeft is the number of further iterations in which rejoinLoop also contacts live
+	addrConflictCh, rejoinTrigger chan struct{}
+	// addrAnnounceRoundsLeft is the number of further iterations in which rejoinLoop also contacts live
 	// peers, to announce this node's current address. It is set when a peer reports a different
 	// address for this node's ID.
-	conflictRoundsLeft atomic.Int32
+	addrAnnounceRoundsLeft atomic.Int32
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
 
@@ -67,15 +67,15 @@ func New(ctx context.Context, o Options) (*Membership, error) {
 		return nil, err
 	}
 	m := &Membership{
-		opts:          o,
-		transport:     newFilteringTransport(o.Transport, o),
-		metaUpdateCh:  make(chan struct{}, 1),
-		leaveCh:       make(chan leaveRequest),
-		conflictCh:    make(chan struct{}, 1),
-		rejoinTrigger: make(chan struct{}, 1),
-		announcerDone: make(chan struct{}),
-		inbox:         eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)},
-		Table:         o.Table,
+		opts:           o,
+		transport:      newFilteringTransport(o.Transport, o),
+		metaUpdateCh:   make(chan struct{}, 1),
+		leaveCh:        make(chan leaveRequest),
+		addrConflictCh: make(chan struct{}, 1),
+		rejoinTrigger:  make(chan struct{}, 1),
+		announcerDone:  make(chan struct{}),
+		inbox:          eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)},
+		Table:          o.Table,
 	}
 	if err := m.start(ip, port); err != nil {
 		return nil, errors.Join(err, m.transport.Shutdown())
@@ -109,10 +109,10 @@ func (m *Membership) start(ip string, port int) error {
 // resolveAdvertiseAddr splits Advertise and resolves its host, because gossip carries only IP
 // addresses.
 func (o Options) resolveAdvertiseAddr(ctx context.Context) (ip string, port int, err error) {
-	if o.Advertise == "" {
+	if o.AdvertiseAddr == "" {
 		return "", 0, nil
 	}
-	host, port, err := parseHostPort(o.Advertise)
+	host, port, err := parseHostPort(o.AdvertiseAddr)
 	if err != nil {
 		return "", 0, fmt.Errorf("invalid advertised gossip address: %w", err)
 	}
@@ -171,10 +171,10 @@ func (m *Membership) Close() error {
 
 // Stats holds gossip counters, cumulative since New.
 type Stats struct {
-	// ForeignCluster counts packets and streams labeled with another cluster's name. InvalidTraffic
+	// ForeignClusterTraffic counts packets and streams labeled with another cluster's name. InvalidTraffic
 	// counts those that are not gossip or fail decryption or the TLS handshake. ExcessStreams
 	// counts streams closed because of the stream limit.
-	ForeignCluster, InvalidTraffic, ExcessStreams uint64
+	ForeignClusterTraffic, InvalidTraffic, ExcessStreams uint64
 	// RefusedNodes counts messages about nodes that had malformed metadata or failed validation.
 	RefusedNodes uint64
 	// AddressConflicts counts how often one node ID was seen at two addresses. Conflicts occur for
@@ -190,12 +190,12 @@ type Stats struct {
 func (m *Membership) Stats() Stats {
 	ciphers := m.transport.keys.current.Load()
 	return Stats{
-		ForeignCluster:   m.transport.numForeignCluster.Load(),
-		InvalidTraffic:   m.transport.numInvalid.Load(),
-		ExcessStreams:    m.transport.numExcessStreams.Load(),
-		RefusedNodes:     m.numRefusedNodes.Load(),
-		AddressConflicts: m.numAddressConflicts.Load(),
-		Rejoins:          m.numRejoins.Load(),
-		Encrypted:        ciphers != nil && ciphers.encryptionKey != nil,
+		ForeignClusterTraffic: m.transport.numForeignCluster.Load(),
+		InvalidTraffic:        m.transport.numInvalid.Load(),
+		ExcessStreams:         m.transport.numExcessStreams.Load(),
+		RefusedNodes:          m.numRefusedNodes.Load(),
+		AddressConflicts:      m.numAddressConflicts.Load(),
+		Rejoins:               m.numRejoins.Load(),
+		Encrypted:             ciphers != nil && ciphers.encryptionKey != nil,
 	}
 }

@@ -15,21 +15,21 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// lan returns a network with the latency and packet loss of a busy datacenter.
-func lan() *memnet.Network {
+// newLossyLAN returns a network with the latency and packet loss of a busy datacenter.
+func newLossyLAN() *memnet.Network {
 	return memnet.New(memnet.Options{
-		Rand:       rand.New(rand.NewPCG(7, 7)),
-		Loss:       0.02,
-		MinLatency: 200 * time.Microsecond,
-		MaxLatency: 2 * time.Millisecond,
+		Rand:            rand.New(rand.NewPCG(7, 7)),
+		LossProbability: 0.02,
+		MinLatency:      200 * time.Microsecond,
+		MaxLatency:      2 * time.Millisecond,
 	})
 }
 
 func TestFiveNodesDiscoverEachOther(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		peers := startPeers(t, lan(), 5, false)
+		peers := startPeers(t, newLossyLAN(), 5, false)
 		defer stopPeers(peers)
-		took := eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		took := eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 		t.Logf("met after %s", took)
 
 		peers[3].ready.Store(true)
@@ -47,18 +47,18 @@ func TestFiveNodesDiscoverEachOther(t *testing.T) {
 
 func TestKilledNodeIsDetected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		peers := startPeers(t, net, 5, false)
 		defer stopPeers(peers)
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 
-		net.Kill(peers[4].addr)
-		took := eventually(t, time.Minute, "the death is seen by all", func() bool { return allSee(peers[:4], peers[4:], Dead) })
+		net.DisconnectHost(peers[4].addr)
+		took := eventually(t, time.Minute, "the death is seen by all", func() bool { return allSeeState(peers[:4], peers[4:], Dead) })
 		t.Logf("detected after %s", took)
 
 		peers[4].stop()
-		peers[4] = startPeer(t, net, 5, peerOptions{join: []string{hostAddr(1)}})
-		took = eventually(t, time.Minute, "the return is seen by all", func() bool { return allSee(peers, peers, Alive) })
+		peers[4] = startPeer(t, net, 5, peerOptions{seeds: []string{hostAddr(1)}})
+		took = eventually(t, time.Minute, "the return is seen by all", func() bool { return allSeeState(peers, peers, Alive) })
 		t.Logf("back after %s", took)
 	})
 }
@@ -69,7 +69,7 @@ func TestLeaveIsNotDeath(t *testing.T) {
 		// that misses it may see a failure instead.
 		peers := startPeers(t, memnet.New(memnet.Options{MaxLatency: time.Millisecond}), 5, false)
 		defer stopPeers(peers)
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 		if err := peers[4].Leave(t.Context()); err != nil {
 			t.Fatal(err)
 		}
@@ -98,38 +98,38 @@ func TestLeaveIsNotDeath(t *testing.T) {
 // side.
 func TestLongPartitionHeals(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		peers := startPeers(t, net, 5, true)
 		defer stopPeers(peers)
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 
 		for _, a := range peers[:2] {
 			for _, b := range peers[2:] {
-				net.Cut(a.ip, b.ip)
-				net.Cut(b.ip, a.ip)
+				net.CutLink(a.ip, b.ip)
+				net.CutLink(b.ip, a.ip)
 			}
 		}
 		eventually(t, time.Minute, "both sides notice", func() bool {
-			return allSee(peers[:2], peers[2:], Dead) && allSee(peers[2:], peers[:2], Dead)
+			return allSeeState(peers[:2], peers[2:], Dead) && allSeeState(peers[2:], peers[:2], Dead)
 		})
 		time.Sleep(10 * time.Minute)
 		net.Heal()
-		took := eventually(t, time.Minute, "the sides meet again", func() bool { return allSee(peers, peers, Alive) })
+		took := eventually(t, time.Minute, "the sides meet again", func() bool { return allSeeState(peers, peers, Alive) })
 		t.Logf("met again after %s", took)
 	})
 }
 
 func TestOtherClustersNameIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		ours := startPeer(t, net, 1, peerOptions{})
-		theirs := startPeer(t, net, 2, peerOptions{cluster: "other", join: []string{hostAddr(1)}})
+		theirs := startPeer(t, net, 2, peerOptions{cluster: "other", seeds: []string{hostAddr(1)}})
 		defer stopPeers([]*peer{ours, theirs})
 		time.Sleep(30 * time.Second)
 		if len(ours.Nodes())+len(theirs.Nodes()) != 0 {
 			t.Fatalf("met: %v, %v", ours.Nodes(), theirs.Nodes())
 		}
-		if ours.Stats().ForeignCluster == 0 {
+		if ours.Stats().ForeignClusterTraffic == 0 {
 			t.Error("gossip of another cluster was not counted")
 		}
 	})
@@ -137,21 +137,21 @@ func TestOtherClustersNameIsRefused(t *testing.T) {
 
 func TestOtherClustersIDIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		a, b := bytes.Repeat([]byte{1}, 16), bytes.Repeat([]byte{2}, 16)
 		peers := []*peer{
 			startPeer(t, net, 1, peerOptions{clusterID: a}),
-			startPeer(t, net, 2, peerOptions{clusterID: a, join: []string{hostAddr(1)}}),
-			startPeer(t, net, 3, peerOptions{clusterID: b, join: []string{hostAddr(1)}}),
+			startPeer(t, net, 2, peerOptions{clusterID: a, seeds: []string{hostAddr(1)}}),
+			startPeer(t, net, 3, peerOptions{clusterID: b, seeds: []string{hostAddr(1)}}),
 			// A node without a cluster ID contacts both clusters. This must not merge them.
-			startPeer(t, net, 4, peerOptions{join: []string{hostAddr(1), hostAddr(3)}}),
+			startPeer(t, net, 4, peerOptions{seeds: []string{hostAddr(1), hostAddr(3)}}),
 		}
 		defer stopPeers(peers)
 		time.Sleep(time.Minute)
-		if !allSee(peers[:2], peers[:2], Alive) {
+		if !allSeeState(peers[:2], peers[:2], Alive) {
 			t.Error("nodes of one cluster have not met")
 		}
-		if !allSee(peers[:2], peers[2:3], Dead) || !allSee(peers[2:3], peers[:2], Dead) {
+		if !allSeeState(peers[:2], peers[2:3], Dead) || !allSeeState(peers[2:3], peers[:2], Dead) {
 			t.Error("nodes of two clusters have met")
 		}
 		if peers[0].Stats().RefusedNodes == 0 {
@@ -163,20 +163,20 @@ func TestOtherClustersIDIsRefused(t *testing.T) {
 // A node is identified by its ID, so peers must find it after its pod changes address.
 func TestNodeMovesToAnotherAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		net := lan()
+		net := newLossyLAN()
 		peers := startPeers(t, net, 5, false)
 		defer stopPeers(peers)
-		eventually(t, time.Minute, "five nodes meet", func() bool { return allSee(peers, peers, Alive) })
-		net.Kill(peers[4].addr)
+		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
+		net.DisconnectHost(peers[4].addr)
 		peers[4].stop()
-		peers[4] = startPeer(t, net, 5, peerOptions{hostNumber: 55, join: []string{hostAddr(1)}})
+		peers[4] = startPeer(t, net, 5, peerOptions{hostNumber: 55, seeds: []string{hostAddr(1)}})
 		took := eventually(t, time.Minute, "it is found at its new address", func() bool {
 			for _, p := range peers[:4] {
 				if n, _ := p.Node(peers[4].id); n.State != Alive || n.Addr != peers[4].addr {
 					return false
 				}
 			}
-			return allSee(peers, peers, Alive)
+			return allSeeState(peers, peers, Alive)
 		})
 		t.Logf("found after %s", took)
 	})
@@ -185,15 +185,15 @@ func TestNodeMovesToAnotherAddress(t *testing.T) {
 func TestSubscribersSeeDeathBeforeRestart(t *testing.T) {
 	b := eventQueue{events: map[ring.NodeID]event{}, wake: make(chan struct{}, 1)}
 	id := nodeID(1)
-	for _, here := range []bool{true, false, true, true} {
-		b.put(event{id: id, alive: here})
+	for _, alive := range []bool{true, false, true, true} {
+		b.put(event{id: id, alive: alive})
 	}
-	if got := b.take(); len(got) != 1 || !got[0].alive || !got[0].wasDown {
+	if got := b.takeAll(); len(got) != 1 || !got[0].alive || !got[0].wasDown {
 		t.Errorf("join, leave, join, update: %+v", got)
 	}
 	b.put(event{id: id, alive: true})
 	b.put(event{id: id, alive: false})
-	if got := b.take(); len(got) != 1 || got[0].alive || got[0].wasDown {
+	if got := b.takeAll(); len(got) != 1 || got[0].alive || got[0].wasDown {
 		t.Errorf("join, leave: %+v", got)
 	}
 }
@@ -216,8 +216,8 @@ func TestLongNamesAreRefusedAtStart(t *testing.T) {
 // feature level instead of failing to start.
 func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	id := nodeID(1)
-	full := func(name int, knows uint32) *pb.GossipMeta {
-		return &pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", name), Knows: knows}}
+	full := func(name int, featureLevel uint32) *pb.GossipMeta {
+		return &pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", name), Knows: featureLevel}}
 	}
 	longest := 0
 	for checkMeta(id, full(longest+1, 0)) == nil {
@@ -257,7 +257,7 @@ func TestHTTPHostOmittedIfMetaTooLong(t *testing.T) {
 
 func TestLeaveAfterContextEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		p := startPeer(t, lan(), 1, peerOptions{})
+		p := startPeer(t, newLossyLAN(), 1, peerOptions{})
 		p.stop()
 		waitForProbes()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)

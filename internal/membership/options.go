@@ -65,9 +65,9 @@ type Options struct {
 	// Cluster is the cluster name. Gossip from clusters with other names is rejected. Required.
 	Cluster string
 
-	// Advertise is the host:port that peers dial. A host name is resolved once. If empty, the
+	// AdvertiseAddr is the host:port that peers dial. A host name is resolved once. If empty, the
 	// address of Transport is used.
-	Advertise string
+	AdvertiseAddr string
 	// Transport carries gossip; see Listen. Required. Membership.Close shuts the transport down. If
 	// New fails, it also shuts the transport down, except when the options are invalid or Advertise
 	// cannot be resolved.

@@ -22,11 +22,11 @@ const (
 	rejoinConcurrency = 4
 	maxRejoinTargets  = 32
 	// If peers still know this node by a previous address, the node announces its new address to
-	// conflictFanout live peers per round. It does so for maxConflictRounds rounds, at most
-	// conflictInterval apart. That gives the peers time to declare the previous address dead.
-	conflictFanout    = 3
-	maxConflictRounds = 8
-	conflictInterval  = time.Second
+	// addrAnnounceFanout live peers per round. It does so for maxAddrAnnounceRounds rounds, at most
+	// addrAnnounceInterval apart. That gives the peers time to declare the previous address dead.
+	addrAnnounceFanout    = 3
+	maxAddrAnnounceRounds = 8
+	addrAnnounceInterval  = time.Second
 )
 
 // rejoinLoop periodically contacts missing peers until ctx is done. memberlist forgets dead nodes,
@@ -60,8 +60,8 @@ func (m *Membership) TriggerRejoin() {
 // waitForNextRejoin sleeps for d, or less after an address conflict or TriggerRejoin. restart
 // reports whether to reset the backoff. ok is false if ctx is done.
 func (m *Membership) waitForNextRejoin(ctx context.Context, d time.Duration) (restart, ok bool) {
-	if m.conflictRoundsLeft.Load() > 0 {
-		d = min(d, conflictInterval)
+	if m.addrAnnounceRoundsLeft.Load() > 0 {
+		d = min(d, addrAnnounceInterval)
 	}
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -72,11 +72,11 @@ func (m *Membership) waitForNextRejoin(ctx context.Context, d time.Duration) (re
 		return false, true
 	case <-m.rejoinTrigger:
 		return true, workers.Sleep(ctx, min(d, m.jitter(minRejoinInterval)))
-	case <-m.conflictCh:
+	case <-m.addrConflictCh:
 	}
 	// Sleep even after a conflict, to avoid a busy loop: if two nodes run on copies of one data
 	// directory, conflicts recur until one of them is stopped.
-	return false, workers.Sleep(ctx, min(d, conflictInterval))
+	return false, workers.Sleep(ctx, min(d, addrAnnounceInterval))
 }
 
 // jitter scales pause by a random factor in [0.5, 1.5], so that nodes that start together do not
@@ -88,11 +88,11 @@ func (m *Membership) jitter(pause time.Duration) time.Duration {
 // rejoinOnce runs one rejoin round, contacting missing peers in random order.
 func (m *Membership) rejoinOnce(ctx context.Context) {
 	targets := m.missingPeerAddrs(ctx)
-	if m.conflictRoundsLeft.Load() > 0 {
-		m.conflictRoundsLeft.Add(-1)
+	if m.addrAnnounceRoundsLeft.Load() > 0 {
+		m.addrAnnounceRoundsLeft.Add(-1)
 		alive := m.aliveAddrs()
 		m.opts.Rand.Shuffle(len(alive), func(i, j int) { alive[i], alive[j] = alive[j], alive[i] })
-		targets = append(alive[:min(conflictFanout, len(alive))], targets...)
+		targets = append(alive[:min(addrAnnounceFanout, len(alive))], targets...)
 	}
 	targets = targets[:min(maxRejoinTargets, len(targets))]
 	slots := make(chan struct{}, rejoinConcurrency)

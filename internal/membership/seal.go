@@ -48,15 +48,15 @@ type keyManager struct {
 type KeyPolicy struct {
 	// Encrypt enables encryption of outgoing packets.
 	Encrypt bool
-	// Distribute enables sending the keys to peers over gossip streams. It requires that all
+	// SendKeysToPeers enables sending the keys to peers over gossip streams. It requires that all
 	// streams use TLS.
-	Distribute bool
+	SendKeysToPeers bool
 	// These fields determine when unencrypted packets start to be rejected. AllNodesShareKeys is
-	// true if every node now uses the cluster's shared keys. LastUnsharedKeyTime is the last time
+	// true if every node now uses the cluster's shared keys. LastNodeWithoutKeysAt is the last time
 	// at which that was not the case. Unencrypted packets are accepted while AllNodesShareKeys is
-	// false, and for KeyGracePeriod after LastUnsharedKeyTime.
-	LastUnsharedKeyTime time.Time
-	AllNodesShareKeys   bool
+	// false, and for KeyGracePeriod after LastNodeWithoutKeysAt.
+	LastNodeWithoutKeysAt time.Time
+	AllNodesShareKeys     bool
 }
 
 // cipherState is an immutable snapshot of the keys and policy in effect.
@@ -116,11 +116,11 @@ func (s *keyManager) rebuildLocked() {
 		next.decryptionKeys = append(next.decryptionKeys, newPacketKey(k))
 	}
 	next.requireEncryption = s.policy.AllNodesShareKeys && keys.KeyRequired(now, KeyGracePeriod) &&
-		now.Sub(s.policy.LastUnsharedKeyTime) > KeyGracePeriod
+		now.Sub(s.policy.LastNodeWithoutKeysAt) > KeyGracePeriod
 	if k, used := keys.Active(now); used && s.policy.Encrypt {
 		next.encryptionKey = newPacketKey(k)
 	}
-	if s.policy.Distribute {
+	if s.policy.SendKeysToPeers {
 		next.encodedKeys, _ = proto.Marshal(&pb.AccessDocument{Keys: keys.Proto()}) // cannot fail
 	}
 	s.current.Store(next)

@@ -9,45 +9,45 @@ import (
 	"github.com/starling-db/starling/internal/security/keyring"
 )
 
-func keyOf(age time.Duration, secret byte) keyring.Key {
+func keyWithAge(age time.Duration, secret byte) keyring.Key {
 	return keyring.Key{CreatedMs: time.Now().Add(-age).UnixMilli(), Secret: [keyring.SecretSize]byte{secret}}
 }
 
 // TestAcceptedPackets checks which gossip packets a node accepts, depending on the keyrings and key
 // policies of the sender and the receiver.
 func TestAcceptedPackets(t *testing.T) {
-	old, new, other := keyOf(time.Hour, 1), keyOf(2*time.Minute, 2), keyOf(time.Hour, 3)
+	old, new, other := keyWithAge(time.Hour, 1), keyWithAge(2*time.Minute, 2), keyWithAge(time.Hour, 3)
 	label := []byte("label")
 	for name, c := range map[string]struct {
-		from, to     keyring.Ring
-		shares, asks bool          // the sender encrypts; the receiver requires encryption
-		apart        time.Duration // time since some node last lacked the keys
-		arrives      bool
+		from, to                    keyring.Ring
+		senderEncrypts, mustEncrypt bool          // the sender encrypts; the receiver requires encryption
+		sharedFor                   time.Duration // time since some node last lacked the keys
+		accepted                    bool
 	}{
-		"plaintext":                        {arrives: true},
-		"plaintext to a node with keys":    {to: keyring.Ring{old}, arrives: true},
-		"plaintext when all encrypt":       {to: keyring.Ring{old}, asks: true, apart: time.Hour},
-		"plaintext just after key sharing": {to: keyring.Ring{old}, asks: true, apart: time.Minute, arrives: true},
-		"plaintext while the key is new":   {to: keyring.Ring{new}, asks: true, arrives: true},
-		"sealed":                           {from: keyring.Ring{old}, to: keyring.Ring{old}, shares: true, asks: true, apart: time.Hour, arrives: true},
-		"to a node that does not encrypt":  {from: keyring.Ring{old}, to: keyring.Ring{old}, shares: true, arrives: true},
-		"by the previous key":              {from: keyring.Ring{old}, to: keyring.Ring{new, old}, shares: true, asks: true, arrives: true},
-		"by a newer key":                   {from: keyring.Ring{new, old}, to: keyring.Ring{new, old}, shares: true, asks: true, arrives: true},
-		"by a key that was replaced":       {from: keyring.Ring{old}, to: keyring.Ring{keyOf(30*time.Minute, 4), old}, shares: true, asks: true},
-		"by an unknown key":                {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true, asks: true},
-		"unknown key, plaintext allowed":   {from: keyring.Ring{other}, to: keyring.Ring{old}, shares: true},
+		"plaintext":                        {accepted: true},
+		"plaintext to a node with keys":    {to: keyring.Ring{old}, accepted: true},
+		"plaintext when all encrypt":       {to: keyring.Ring{old}, mustEncrypt: true, sharedFor: time.Hour},
+		"plaintext just after key sharing": {to: keyring.Ring{old}, mustEncrypt: true, sharedFor: time.Minute, accepted: true},
+		"plaintext while the key is new":   {to: keyring.Ring{new}, mustEncrypt: true, accepted: true},
+		"sealed":                           {from: keyring.Ring{old}, to: keyring.Ring{old}, senderEncrypts: true, mustEncrypt: true, sharedFor: time.Hour, accepted: true},
+		"to a node that does not encrypt":  {from: keyring.Ring{old}, to: keyring.Ring{old}, senderEncrypts: true, accepted: true},
+		"by the previous key":              {from: keyring.Ring{old}, to: keyring.Ring{new, old}, senderEncrypts: true, mustEncrypt: true, accepted: true},
+		"by a newer key":                   {from: keyring.Ring{new, old}, to: keyring.Ring{new, old}, senderEncrypts: true, mustEncrypt: true, accepted: true},
+		"by a key that was replaced":       {from: keyring.Ring{old}, to: keyring.Ring{keyWithAge(30*time.Minute, 4), old}, senderEncrypts: true, mustEncrypt: true},
+		"by an unknown key":                {from: keyring.Ring{other}, to: keyring.Ring{old}, senderEncrypts: true, mustEncrypt: true},
+		"unknown key, plaintext allowed":   {from: keyring.Ring{other}, to: keyring.Ring{old}, senderEncrypts: true},
 	} {
 		from, to := &keyManager{now: time.Now}, &keyManager{now: time.Now}
-		from.setKeys(c.from, KeyPolicy{Encrypt: c.shares})
-		to.setKeys(c.to, KeyPolicy{AllNodesShareKeys: c.asks, LastUnsharedKeyTime: time.Now().Add(-c.apart)})
+		from.setKeys(c.from, KeyPolicy{Encrypt: c.senderEncrypts})
+		to.setKeys(c.to, KeyPolicy{AllNodesShareKeys: c.mustEncrypt, LastNodeWithoutKeysAt: time.Now().Add(-c.sharedFor)})
 		body := []byte("a message of gossip")
 		packet := from.current.Load().encrypt(append(bytes.Clone(label), body...), body)
-		if sealed := !bytes.Contains(packet, body); sealed != c.shares || sealed &&
+		if encrypted := !bytes.Contains(packet, body); encrypted != c.senderEncrypts || encrypted &&
 			len(packet) != len(label)+len(body)+encryptionOverheadBytes {
-			t.Errorf("%s: encrypted: %v, with %d bytes", name, sealed, len(packet))
+			t.Errorf("%s: encrypted: %v, with %d bytes", name, encrypted, len(packet))
 		}
 		got, err := to.current.Load().decrypt(packet, packet[len(label):])
-		if (err == nil) != c.arrives || err == nil && !bytes.Equal(got, body) {
+		if (err == nil) != c.accepted || err == nil && !bytes.Equal(got, body) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
@@ -57,7 +57,7 @@ func TestAcceptedPackets(t *testing.T) {
 // byte.
 func TestDamagedPackets(t *testing.T) {
 	s := &keyManager{now: time.Now}
-	s.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Encrypt: true, AllNodesShareKeys: true})
+	s.setKeys(keyring.Ring{keyWithAge(time.Hour, 1)}, KeyPolicy{Encrypt: true, AllNodesShareKeys: true})
 	label, body := []byte("label"), []byte("message")
 	packet := s.current.Load().encrypt(append(bytes.Clone(label), body...), body)
 	for i := range packet {
@@ -76,13 +76,13 @@ func TestDamagedPackets(t *testing.T) {
 
 // TestNewNodeLearnsKeys joins a node without keys to two nodes that encrypt their packets.
 func TestNewNodeLearnsKeys(t *testing.T) {
-	ring := keyring.Ring{keyOf(time.Hour, 1)}
-	all := KeyPolicy{Encrypt: true, Distribute: true, AllNodesShareKeys: true}
-	a := socketNode(t, 1, "one")
+	ring := keyring.Ring{keyWithAge(time.Hour, 1)}
+	all := KeyPolicy{Encrypt: true, SendKeysToPeers: true, AllNodesShareKeys: true}
+	a := startLoopbackNode(t, 1, "one")
 	a.UseKeys(ring, all)
-	b := socketNode(t, 2, "one", a.Addr())
+	b := startLoopbackNode(t, 2, "one", a.Addr())
 	b.UseKeys(ring, all)
-	c := socketNode(t, 3, "one", a.Addr())
+	c := startLoopbackNode(t, 3, "one", a.Addr())
 	c.UseKeys(nil, all)
 	eventuallyRealTime(t, "the nodes did not meet", func() bool { return len(a.Nodes()) == 2 && len(b.Nodes()) == 2 && len(c.Nodes()) == 2 })
 	eventuallyRealTime(t, "the new node did not receive the keys",
@@ -104,7 +104,7 @@ func TestNewNodeLearnsKeys(t *testing.T) {
 
 func TestPeerKeysWaitForPolicy(t *testing.T) {
 	peer, s := &keyManager{now: time.Now}, &keyManager{now: time.Now}
-	peer.setKeys(keyring.Ring{keyOf(time.Hour, 1)}, KeyPolicy{Distribute: true})
+	peer.setKeys(keyring.Ring{keyWithAge(time.Hour, 1)}, KeyPolicy{SendKeysToPeers: true})
 	s.addPeerKeys(peer.current.Load().encodedKeys)
 	if s.current.Load() != nil {
 		t.Error("packets pass before the encryption policy is known")

@@ -45,8 +45,8 @@ func (s State) String() string {
 	return fmt.Sprintf("state(%d)", uint8(s))
 }
 
-// Change describes a node's state transition.
-type Change struct {
+// StateChange describes a node's state transition.
+type StateChange struct {
 	Node     ring.NodeID
 	From, To State
 	// Reason is a short description of the cause, for logging.
@@ -54,7 +54,7 @@ type Change struct {
 }
 
 // BecameAlive reports whether the node became Alive.
-func (c Change) BecameAlive() bool { return c.To == Alive && c.From != Alive }
+func (c StateChange) BecameAlive() bool { return c.To == Alive && c.From != Alive }
 
 // Outcome is how a request to a node ended.
 type Outcome uint8

@@ -24,8 +24,8 @@ type Node struct {
 	Addr string
 	// State is Alive, Dead or Left according to gossip alone; see Detector for Suspect. Since is
 	// when the node entered that state.
-	State State
-	Since time.Time
+	State      State
+	StateSince time.Time
 }
 
 // event is a memberlist notification, queued for processing outside memberlist's lock.
@@ -60,7 +60,7 @@ func (b *eventQueue) put(e event) {
 	workers.Notify(b.wake)
 }
 
-func (b *eventQueue) take() []event {
+func (b *eventQueue) takeAll() []event {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	batch := make([]event, len(b.order))
@@ -84,7 +84,7 @@ func (m *Membership) dispatchLoop(ctx context.Context) {
 		case <-sweep.C:
 			m.Table.removeDownNodes(m.opts.Now().Add(-downNodeRetention))
 		case <-m.inbox.wake:
-			for _, e := range m.inbox.take() {
+			for _, e := range m.inbox.takeAll() {
 				if e.wasDown {
 					m.apply(event{id: e.id, meta: e.meta, addr: e.addr})
 				}
@@ -95,7 +95,7 @@ func (m *Membership) dispatchLoop(ctx context.Context) {
 }
 
 func (m *Membership) apply(e event) {
-	n := Node{ID: e.id, Meta: e.meta, Addr: e.addr, State: Alive, Since: m.opts.Now()}
+	n := Node{ID: e.id, Meta: e.meta, Addr: e.addr, State: Alive, StateSince: m.opts.Now()}
 	switch {
 	case e.alive:
 	case e.meta.GetLeaving():
@@ -105,7 +105,7 @@ func (m *Membership) apply(e event) {
 	}
 	last, known := m.Node(n.ID)
 	if known && last.State == n.State {
-		n.Since = last.Since
+		n.StateSince = last.StateSince
 	} else {
 		m.opts.Logger.Info("gossip: node is "+n.State.String(), "node", e.meta.GetAttributes().GetName(), "id", n.ID,
 			"addr", n.Addr)
@@ -164,7 +164,7 @@ func (t *Table) put(n Node) {
 func (t *Table) removeDownNodes(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool { return n.State != Alive && n.Since.Before(before) })
+	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool { return n.State != Alive && n.StateSince.Before(before) })
 }
 
 // Subscribe registers a callback for all table changes. Changes are delivered one at a time, in

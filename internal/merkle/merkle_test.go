@@ -46,14 +46,14 @@ func (r *replica) rebuildTree() *Tree {
 	return t
 }
 
-// walk compares a with b, and returns the differing leaves and the number of hashes that b sent.
-func walk(t testing.TB, a, b *Tree, most int) (leaves []int, sums int) {
+// diffTrees compares a with b, and returns the differing leaves and the number of hashes that b sent.
+func diffTrees(t testing.TB, a, b *Tree, maxLeaves int) (leaves []int, hashes int) {
 	t.Helper()
-	w := NewWalk(a.height, most)
+	w := NewWalk(a.height, maxLeaves)
 	for {
-		depth, nodes := w.Pending()
+		depth, nodes := w.PendingNodes()
 		if len(nodes) == 0 {
-			return w.DifferingLeaves(), sums
+			return w.DifferingLeaves(), hashes
 		}
 		if w.DifferingLeaves() != nil && depth < a.height {
 			t.Fatal("DifferingLeaves returned leaves before the walk ended")
@@ -62,7 +62,7 @@ func walk(t testing.TB, a, b *Tree, most int) (leaves []int, sums int) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		sums += len(theirs)
+		hashes += len(theirs)
 		if err := w.Compare(a, theirs); err != nil {
 			t.Fatal(err)
 		}
@@ -107,7 +107,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 		if len(differ) == 0 {
 			continue
 		}
-		got, _ := walk(t, a.tree, b.tree, 1<<bits)
+		got, _ := diffTrees(t, a.tree, b.tree, 1<<bits)
 		for _, leaf := range got {
 			if !differ[leaf] {
 				t.Fatalf("seed %d: leaf %d is the same on both sides", seed, leaf)
@@ -116,7 +116,7 @@ func TestWalkFindsDifferingLeaves(t *testing.T) {
 		if len(got) != len(differ) || !slices.IsSorted(got) {
 			t.Fatalf("seed %d: %d leaves found, %d differ", seed, len(got), len(differ))
 		}
-		if one, _ := walk(t, a.tree, b.tree, 1); len(one) != 1 || !differ[one[0]] {
+		if one, _ := diffTrees(t, a.tree, b.tree, 1); len(one) != 1 || !differ[one[0]] {
 			t.Fatalf("seed %d: a walk limited to one leaf found %v", seed, one)
 		}
 	}
@@ -130,21 +130,21 @@ func TestWalkSendsAPath(t *testing.T) {
 		b.set(fmt.Sprint(i), "x")
 	}
 	b.set("77", "y")
-	leaves, sums := walk(t, a.tree, b.tree, 1000)
-	if want := []int{leafOf("77", 12)}; !slices.Equal(leaves, want) || sums != 3*16 {
-		t.Errorf("leaves %v, want %v; %d hashes", leaves, want, sums)
+	leaves, hashes := diffTrees(t, a.tree, b.tree, 1000)
+	if want := []int{leafOf("77", 12)}; !slices.Equal(leaves, want) || hashes != 3*16 {
+		t.Errorf("leaves %v, want %v; %d hashes", leaves, want, hashes)
 	}
 }
 
 // A walk terminates without error even if the trees change between its steps.
-func TestWalkUnderChange(t *testing.T) {
+func TestWalkWhileTreesChange(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		a, b := newReplica(10), newReplica(10)
 		b.set("x", "1")
 		w := NewWalk(10, 8)
 		for steps := 0; ; steps++ {
-			depth, nodes := w.Pending()
+			depth, nodes := w.PendingNodes()
 			if len(nodes) == 0 {
 				break
 			}
@@ -195,10 +195,10 @@ func TestNodeHashes(t *testing.T) {
 	}
 }
 
-func TestEncoding(t *testing.T) {
-	sums := []Hash{{1, 2}, {}, {1 << 63, ^uint64(0)}}
-	b := AppendHashes(nil, sums...)
-	if got, err := DecodeHashes(b); err != nil || !slices.Equal(got, sums) || len(b) != len(sums)*HashSize {
+func TestHashEncoding(t *testing.T) {
+	hashes := []Hash{{1, 2}, {}, {1 << 63, ^uint64(0)}}
+	b := AppendHashes(nil, hashes...)
+	if got, err := DecodeHashes(b); err != nil || !slices.Equal(got, hashes) || len(b) != len(hashes)*HashSize {
 		t.Errorf("%v, %v", got, err)
 	}
 	if _, err := DecodeHashes(b[:17]); !errors.Is(err, ErrLength) {
@@ -236,9 +236,9 @@ func FuzzDescendantHashes(f *testing.F) {
 		for i := range b {
 			nodes[i] = int(int8(b[i]))
 		}
-		sums, err := DescendantHashes(tree, depth, nodes)
-		if err == nil && len(sums) != len(nodes)<<levelsPerStep(8, depth) {
-			t.Errorf("%d hashes for %d nodes at depth %d", len(sums), len(nodes), depth)
+		hashes, err := DescendantHashes(tree, depth, nodes)
+		if err == nil && len(hashes) != len(nodes)<<levelsPerStep(8, depth) {
+			t.Errorf("%d hashes for %d nodes at depth %d", len(hashes), len(nodes), depth)
 		}
 	})
 }

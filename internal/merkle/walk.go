@@ -16,26 +16,26 @@ const maxLevelsPerStep = 4
 // Either tree may change during a walk. The walk may then report leaves that no longer differ, or
 // miss new differences, which the next walk finds.
 type Walk struct {
-	height   int
-	depth    int   // the depth that the walk has reached; the root is at depth 0
-	nodes    []int // indexes of the tree nodes at the current depth whose hashes differ
-	maxNodes int   // the maximum length of nodes
+	height         int
+	depth          int   // the depth that the walk has reached; the root is at depth 0
+	differingNodes []int // indexes of the tree nodes at the current depth whose hashes differ
+	maxNodes       int   // the maximum length of nodes
 }
 
 // NewWalk starts comparing two trees whose root hashes differ. bits is the height of both trees. To
 // limit the size of its messages and its result, the walk follows only the first maxNodes differing
 // tree nodes per level. A maxNodes below 1 counts as 1.
-func NewWalk(bits, maxNodes int) *Walk {
-	return &Walk{height: bits, nodes: []int{0}, maxNodes: max(maxNodes, 1)}
+func NewWalk(height, maxNodes int) *Walk {
+	return &Walk{height: height, differingNodes: []int{0}, maxNodes: max(maxNodes, 1)}
 }
 
-// Pending returns the nodes whose descendants must be compared next, and their depth. It returns no
+// PendingNodes returns the nodes whose descendants must be compared next, and their depth. It returns no
 // nodes once the walk is complete.
-func (w *Walk) Pending() (depth int, nodes []int) {
+func (w *Walk) PendingNodes() (depth int, nodes []int) {
 	if w.depth == w.height {
 		return w.depth, nil
 	}
-	return w.depth, w.nodes
+	return w.depth, w.differingNodes
 }
 
 // DifferingLeaves returns the differing leaves in ascending order, or nil if the walk is not
@@ -44,7 +44,7 @@ func (w *Walk) DifferingLeaves() []int {
 	if w.depth < w.height {
 		return nil
 	}
-	return w.nodes
+	return w.differingNodes
 }
 
 // ErrInvalidWalk indicates an invalid request or reply from the peer in a walk.
@@ -54,12 +54,12 @@ var ErrInvalidWalk = errors.New("merkle: invalid tree traversal")
 // nodes. It returns [ErrInvalidWalk] if the number of hashes is wrong.
 func (w *Walk) Compare(local *Tree, remote []Hash) error {
 	levels := levelsPerStep(w.height, w.depth)
-	if w.depth == w.height || len(remote) != len(w.nodes)<<levels || local.height != w.height {
+	if w.depth == w.height || len(remote) != len(w.differingNodes)<<levels || local.height != w.height {
 		return fmt.Errorf("%w: got %d hashes for %d tree nodes at depth %d (tree height %d)",
-			ErrInvalidWalk, len(remote), len(w.nodes), w.depth, w.height)
+			ErrInvalidWalk, len(remote), len(w.differingNodes), w.depth, w.height)
 	}
 	var next []int
-	for n, node := range w.nodes {
+	for n, node := range w.differingNodes {
 		for c, hash := range local.Descendants(w.depth, node, levels) {
 			if hash != remote[n<<levels+c] && len(next) < w.maxNodes {
 				next = append(next, node<<levels+c)
@@ -67,7 +67,7 @@ func (w *Walk) Compare(local *Tree, remote []Hash) error {
 		}
 	}
 	w.depth += levels
-	w.nodes = next
+	w.differingNodes = next
 	if len(next) == 0 {
 		w.depth = w.height // no differences remain
 	}
@@ -96,4 +96,4 @@ func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 
 // levelsPerStep returns the number of tree levels that a [Walk] at the given depth descends in its
 // next round trip. bits is the height of the tree.
-func levelsPerStep(bits, depth int) int { return min(maxLevelsPerStep, bits-depth) }
+func levelsPerStep(height, depth int) int { return min(maxLevelsPerStep, height-depth) }

@@ -42,12 +42,12 @@ func (m *Manager) UsersBackup() (name string, outdated bool) {
 }
 
 // UsersBackup is like Manager.UsersBackup for archived metadata.
-func (a *Archived) UsersBackup() (name string, outdated bool) {
+func (a *ArchivedDocument) UsersBackup() (name string, outdated bool) {
 	return strings.CutSuffix(a.wire.GetAccessCopy(), usersBackupOutdatedSuffix)
 }
 
 // ArchivesUsers reports whether all nodes ran a release that archives users and permissions.
-func (a *Archived) ArchivesUsers() bool {
+func (a *ArchivedDocument) ArchivesUsers() bool {
 	for _, n := range a.wire.GetNodes() {
 		if n.GetKnows() < FeatureCheckedRestore {
 			return false

@@ -6,29 +6,29 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Archived is a read-only view of cluster metadata that was stored in an archive.
-type Archived struct {
-	Cluster   string    // the cluster name
-	Archiving Archiving // the backup settings
+// ArchivedDocument is a read-only view of cluster metadata that was stored in an archive.
+type ArchivedDocument struct {
+	Cluster   string         // the cluster name
+	Archiving ArchivingState // the backup settings
 	buckets   []encodedBucket
 	epoch     *ring.Epoch         // the ring epoch when the metadata was archived
 	wire      *pb.ClusterDocument // the whole metadata in protobuf form
 }
 
-// ReadArchived decodes cluster metadata from an archive. All errors wrap ErrMalformed.
-func ReadArchived(document []byte) (*Archived, error) {
+// DecodeArchivedDocument decodes cluster metadata from an archive. All errors wrap ErrMalformed.
+func DecodeArchivedDocument(document []byte) (*ArchivedDocument, error) {
 	d, err := DecodeDocument(document)
 	if err != nil {
 		return nil, err
 	}
-	return &Archived{
+	return &ArchivedDocument{
 		Cluster: d.wire.GetName(), Archiving: archivingFromProto(d.wire.GetArchiving()),
 		buckets: d.buckets, epoch: d.epoch, wire: d.wire,
 	}, nil
 }
 
 // BucketsAt returns the buckets that existed at the given time, keyed by name.
-func (a *Archived) BucketsAt(at causal.HLC) map[string]*pb.Bucket {
+func (a *ArchivedDocument) BucketsAt(at causal.HLC) map[string]*pb.Bucket {
 	out := make(map[string]*pb.Bucket)
 	for _, b := range a.buckets {
 		if causal.HLC(b.entry.GetBucket().GetCreatedHlc()) <= at &&
@@ -43,9 +43,9 @@ func (a *Archived) BucketsAt(at causal.HLC) map[string]*pb.Bucket {
 type ArchivedBucket struct {
 	ID   uint64
 	Name string
-	// Created and Dropped are the times at which the bucket was created and dropped. Dropped is
+	// CreatedAt and DroppedAt are the times at which the bucket was created and dropped. Dropped is
 	// causal.MaxHLC if the bucket has not been dropped.
-	Created, Dropped causal.HLC
+	CreatedAt, DroppedAt causal.HLC
 	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set
 	// until that restore ends.
 	RestoreStartedAt causal.HLC
@@ -55,16 +55,16 @@ type ArchivedBucket struct {
 }
 
 // Buckets returns all live buckets, and the dropped buckets whose entries have not been purged.
-func (a *Archived) Buckets() (out []ArchivedBucket) {
+func (a *ArchivedDocument) Buckets() (out []ArchivedBucket) {
 	for _, b := range a.buckets {
 		bucket := ArchivedBucket{
-			ID: b.entry.GetBucket().GetId(), Created: causal.HLC(b.entry.GetBucket().GetCreatedHlc()),
-			Dropped: causal.MaxHLC,
-			Name:    b.name, RestoreStartedAt: causal.HLC(b.entry.GetRestore().GetBegunHlc()),
+			ID: b.entry.GetBucket().GetId(), CreatedAt: causal.HLC(b.entry.GetBucket().GetCreatedHlc()),
+			DroppedAt: causal.MaxHLC,
+			Name:      b.name, RestoreStartedAt: causal.HLC(b.entry.GetRestore().GetBegunHlc()),
 			Restoring: activeRestore(b.entry) != nil, Internal: b.entry.GetBucket().GetInternal(),
 		}
 		if b.entry.GetDropped() {
-			bucket.Dropped = causal.HLC(b.entry.GetDroppedHlc())
+			bucket.DroppedAt = causal.HLC(b.entry.GetDroppedHlc())
 		}
 		out = append(out, bucket)
 	}
@@ -73,7 +73,7 @@ func (a *Archived) Buckets() (out []ArchivedBucket) {
 
 // WasDroppedAtOrBefore reports whether this archived metadata proves that bucket b was dropped at
 // or before the given time. b may come from a different version of the metadata.
-func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
+func (a *ArchivedDocument) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 	e := a.wire.GetBuckets()[b.GetName()]
 	switch created := e.GetBucket().GetCreatedHlc(); {
 	case e == nil: // b was dropped and its entry garbage collected, or b did not exist yet
@@ -87,7 +87,7 @@ func (a *Archived) WasDroppedAtOrBefore(b *pb.Bucket, at causal.HLC) bool {
 
 // RestoreEnded reports whether the archived metadata shows that the latest restore into b has
 // ended.
-func (a *Archived) RestoreEnded(b *Bucket) bool {
+func (a *ArchivedDocument) RestoreEnded(b *Bucket) bool {
 	for _, archived := range a.buckets {
 		if r := archived.entry.GetRestore(); archived.entry.GetBucket().GetId() == b.ID {
 			return r.GetDone() && r.GetBegunHlc() == uint64(b.RestoreStartedAt())
@@ -96,9 +96,9 @@ func (a *Archived) RestoreEnded(b *Bucket) bool {
 	return false
 }
 
-// NextBucketID returns the ID that the given bucket would get if it were dropped and recreated
+// RecreatedBucketID returns the ID that the given bucket would get if it were dropped and recreated
 // under the same name. It returns 0 if the metadata does not list the bucket.
-func (a *Archived) NextBucketID(id uint64) uint64 {
+func (a *ArchivedDocument) RecreatedBucketID(id uint64) uint64 {
 	for _, b := range a.buckets {
 		if b.entry.GetBucket().GetId() == id {
 			return BucketID(b.name, b.entry.GetGeneration()+1)

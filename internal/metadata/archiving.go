@@ -10,9 +10,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Archiving is the cluster's continuous backup setting.
-type Archiving struct {
-	On bool // whether continuous backup is enabled
+// ArchivingState is the cluster's continuous backup setting.
+type ArchivingState struct {
+	Enabled bool // whether continuous backup is enabled
 	// LogStart is the start of the archived log, which covers all writes after this time.
 	LogStart causal.HLC
 	// ChangedAt is when the setting last changed.
@@ -22,9 +22,9 @@ type Archiving struct {
 	FullBackupRequestedAt causal.HLC
 }
 
-func archivingFromProto(a *pb.Archiving) Archiving {
-	return Archiving{
-		On: a.GetOn(), LogStart: causal.HLC(a.GetFromHlc()), ChangedAt: causal.HLC(a.GetChangedHlc()),
+func archivingFromProto(a *pb.Archiving) ArchivingState {
+	return ArchivingState{
+		Enabled: a.GetOn(), LogStart: causal.HLC(a.GetFromHlc()), ChangedAt: causal.HLC(a.GetChangedHlc()),
 		FullBackupRequestedAt: causal.HLC(a.GetFullBackupHlc()),
 	}
 }

@@ -9,9 +9,9 @@ import (
 
 func TestRequestFullBackup(t *testing.T) {
 	c := bootstrapCluster(t, 3)
-	announce := func(knows uint32) {
+	announce := func(featureLevel uint32) {
 		a := c.attributes(nodeID(1))
-		a.FeatureLevel = knows
+		a.FeatureLevel = featureLevel
 		if err := c.node(1).SetSelf(t.Context(), a); err != nil {
 			t.Fatal(err)
 		}

@@ -113,17 +113,17 @@ func (b *bootstrapper) propose(ctx context.Context, members []Candidate) error {
 		return nil
 	}
 	p := &pb.Vote{ProposalId: id, FounderId: b.meta.opts.ID[:], Document: doc.Bytes()}
-	if err := b.meta.saveMessage(bootstrapProposalRecord, p); err != nil {
+	if err := b.meta.saveMessage(bootstrapProposalMetaKey, p); err != nil {
 		return err
 	}
-	b.proposal, b.proposedDoc, b.grantedNodes = p, doc, make(map[ring.NodeID]bool)
+	b.proposal, b.proposedDoc, b.votesGranted = p, doc, make(map[ring.NodeID]bool)
 	return b.collectVotes(ctx)
 }
 
-// tlsRequiredSuffix marks a cluster whose nodes require TLS on public addresses: the ID of such a
+// tlsRequiredClusterIDSuffix marks a cluster whose nodes require TLS on public addresses: the ID of such a
 // cluster ends with these bytes. Clusters created by older releases have fully random IDs and are
 // exempt from that requirement.
-const tlsRequiredSuffix = "\x00grd"
+const tlsRequiredClusterIDSuffix = "\x00grd"
 
 // newCluster builds the initial metadata of a cluster with the given members and a new ID.
 func (b *bootstrapper) newCluster(members []Candidate) (*Document, error) {
@@ -133,7 +133,7 @@ func (b *bootstrapper) newCluster(members []Candidate) (*Document, error) {
 	if _, err := io.ReadFull(b.meta.opts.Rand, wire.ClusterId); err != nil {
 		return nil, fmt.Errorf("failed to generate a cluster id: %w", err)
 	}
-	copy(wire.ClusterId[clusterIDLen-len(tlsRequiredSuffix):], tlsRequiredSuffix)
+	copy(wire.ClusterId[clusterIDLen-len(tlsRequiredClusterIDSuffix):], tlsRequiredClusterIDSuffix)
 	in := ring.PlanInput{Partitions: b.meta.opts.Partitions, Replicas: min(MaxReplicas, len(members))}
 	for _, c := range members {
 		in.Members = append(in.Members, ring.Member{ID: c.ID, Zone: c.Zone, Weight: 1})

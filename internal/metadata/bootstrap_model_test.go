@@ -21,40 +21,40 @@ import (
 // modelState is one state of the model. Messages form sets: once sent, a message can be delivered
 // at any time and any number of times.
 type modelState struct {
-	votes       [3]int8  // per node: the proposal that it voted for, or 0
-	decided     [3]int8  // per node: the proposal whose cluster it joined, or 0
-	numProposed [2]int8  // per proposer: proposals created; the last may be active
-	abandoned   [2]int8  // per proposer: proposals abandoned
-	granted     [2]uint8 // per proposer: bitmask of votes for its active proposal; lost in a crash
-	voteSent    uint8    // bitmask of the proposals for which VOTE was sent
-	cancelSent  uint8    // likewise for CANCEL
-	decideSent  uint8    // likewise for DECIDE
+	votes        [3]int8  // per node: the proposal that it voted for, or 0
+	decided      [3]int8  // per node: the proposal whose cluster it joined, or 0
+	numProposed  [2]int8  // per proposer: proposals created; the last may be active
+	numAbandoned [2]int8  // per proposer: proposals abandoned
+	grantedVotes [2]uint8 // per proposer: bitmask of votes for its active proposal; lost in a crash
+	voteSent     uint8    // bitmask of the proposals for which VOTE was sent
+	cancelSent   uint8    // likewise for CANCEL
+	decideSent   uint8    // likewise for DECIDE
 }
 
 // Proposals 1 and 2 belong to proposer 0, and proposals 3 and 4 to proposer 1.
 const proposalsPerProposer = 2
 
-func proposalOf(founder int, nth int8) int8 { return int8(founder)*proposalsPerProposer + nth }
+func proposalNumber(proposer int, nth int8) int8 { return int8(proposer)*proposalsPerProposer + nth }
 
 func (w modelState) activeProposal(f int) int8 {
-	if w.numProposed[f] > w.abandoned[f] {
-		return proposalOf(f, w.numProposed[f])
+	if w.numProposed[f] > w.numAbandoned[f] {
+		return proposalNumber(f, w.numProposed[f])
 	}
 	return 0
 }
 
-// modelRules disables safety rules, so that tests can confirm that the model detects violations.
-type modelRules struct {
+// plantedBugs disables safety rules, so that tests can confirm that the model detects violations.
+type plantedBugs struct {
 	allowRevote     bool // a voter grants the latest proposal, ignoring its earlier vote
 	commitAbandoned bool // a proposer may commit a proposal that it abandoned
 }
 
-type model struct {
+type bootstrapModel struct {
 	t          *testing.T
 	nodes      int
 	proposals  map[int8]*pb.Propose // templates with Step unset
 	docs       map[int8]*Document
-	rules      modelRules
+	bugs       plantedBugs
 	replyCache map[modelRequest]modelReply // memoized, because requests recur in many states
 }
 
@@ -70,8 +70,8 @@ type modelReply struct {
 	err error
 }
 
-func newModel(t *testing.T, nodes int, rules modelRules) *model {
-	m := &model{t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document), rules: rules, replyCache: make(map[modelRequest]modelReply)}
+func newModel(t *testing.T, nodes int, rules plantedBugs) *bootstrapModel {
+	m := &bootstrapModel{t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document), bugs: rules, replyCache: make(map[modelRequest]modelReply)}
 	c := newCluster(t, nodes, func(o *Options) { o.ExpectedMembers = nodes })
 	var members []Candidate
 	for i := range nodes {
@@ -83,11 +83,11 @@ func newModel(t *testing.T, nodes int, rules modelRules) *model {
 			if err != nil {
 				t.Fatal(err)
 			}
-			p := proposalOf(f, n)
-			founder, id := nodeID(f), make([]byte, proposalIDLen)
+			p := proposalNumber(f, n)
+			proposer, id := nodeID(f), make([]byte, proposalIDLen)
 			id[0] = byte(p)
 			m.docs[p] = d
-			m.proposals[p] = &pb.Propose{ProposalId: id, FounderId: founder[:], Document: d.Bytes()}
+			m.proposals[p] = &pb.Propose{ProposalId: id, FounderId: proposer[:], Document: d.Bytes()}
 		}
 	}
 	return m
@@ -95,7 +95,7 @@ func newModel(t *testing.T, nodes int, rules modelRules) *model {
 
 // cachedReply returns the real voter's reply when node i receives a message about a proposal. It memoizes
 // the result.
-func (m *model) cachedReply(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
+func (m *bootstrapModel) cachedReply(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
 	q := modelRequest{i, step, proposal, w.votes[i], w.decided[i]}
 	a, known := m.replyCache[q]
 	if !known {
@@ -105,7 +105,7 @@ func (m *model) cachedReply(w modelState, i int, step pb.Propose_Step, proposal 
 	return a.voteResult, a.err
 }
 
-func (m *model) callVoter(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
+func (m *bootstrapModel) callVoter(w modelState, i int, step pb.Propose_Step, proposal int8) (voteResult, error) {
 	id := nodeID(i)
 	own, err := emptyDocument("test")
 	if err != nil {
@@ -115,7 +115,7 @@ func (m *model) callVoter(w modelState, i int, step pb.Propose_Step, proposal in
 	if d := w.decided[i]; d > 0 {
 		v.doc = m.docs[d]
 	}
-	if p := w.votes[i]; p > 0 && !(m.rules.allowRevote && step == pb.Propose_STEP_VOTE) {
+	if p := w.votes[i]; p > 0 && !(m.bugs.allowRevote && step == pb.Propose_STEP_VOTE) {
 		q := m.proposals[p]
 		v.vote = &pb.Vote{ProposalId: q.GetProposalId(), FounderId: q.GetFounderId(), Document: q.GetDocument()}
 	}
@@ -127,7 +127,7 @@ func (m *model) callVoter(w modelState, i int, step pb.Propose_Step, proposal in
 
 // deliver applies one message to node i. It returns the successor states for both a lost and a
 // delivered reply.
-func (m *model) deliver(w modelState, i int, step pb.Propose_Step, proposal int8) []modelState {
+func (m *bootstrapModel) deliver(w modelState, i int, step pb.Propose_Step, proposal int8) []modelState {
 	r, err := m.cachedReply(w, i, step, proposal)
 	if err != nil {
 		return nil
@@ -142,48 +142,48 @@ func (m *model) deliver(w modelState, i int, step pb.Propose_Step, proposal int8
 	}
 	out := []modelState{w}
 	if f := int(proposal-1) / proposalsPerProposer; step == pb.Propose_STEP_VOTE && r.granted {
-		if w.activeProposal(f) == proposal || m.rules.commitAbandoned {
-			w.granted[f] |= 1 << i
+		if w.activeProposal(f) == proposal || m.bugs.commitAbandoned {
+			w.grantedVotes[f] |= 1 << i
 			out = append(out, w)
 		}
 	}
 	return out
 }
 
-func (m *model) next(w modelState) (out []modelState) {
+func (m *bootstrapModel) successors(w modelState) (out []modelState) {
 	for f := range 2 {
 		live := w.activeProposal(f)
 		free := w.decided[f] == 0
 		if free && live == 0 && w.numProposed[f] < proposalsPerProposer {
 			v := w
 			v.numProposed[f]++
-			v.granted[f] = 0
-			v.voteSent |= 1 << proposalOf(f, v.numProposed[f])
+			v.grantedVotes[f] = 0
+			v.voteSent |= 1 << proposalNumber(f, v.numProposed[f])
 			out = append(out, v)
 		}
 		if free && live > 0 {
 			v := w // abandon durably; the cancellations may or may not follow
-			v.abandoned[f]++
-			if !m.rules.commitAbandoned {
-				v.granted[f] = 0
+			v.numAbandoned[f]++
+			if !m.bugs.commitAbandoned {
+				v.grantedVotes[f] = 0
 			}
 			out = append(out, v)
 		}
-		if w.granted[f] != 0 {
+		if w.grantedVotes[f] != 0 {
 			v := w // crash
-			v.granted[f] = 0
+			v.grantedVotes[f] = 0
 			out = append(out, v)
 		}
-		last := proposalOf(f, w.numProposed[f])
-		if free && w.granted[f] == 1<<m.nodes-1 && (live > 0 || m.rules.commitAbandoned) {
+		last := proposalNumber(f, w.numProposed[f])
+		if free && w.grantedVotes[f] == 1<<m.nodes-1 && (live > 0 || m.bugs.commitAbandoned) {
 			v := w
 			v.decided[f] = last
 			v.decideSent |= 1 << last
 			out = append(out, v)
 		}
-		for n := int8(1); n <= w.abandoned[f]; n++ {
+		for n := int8(1); n <= w.numAbandoned[f]; n++ {
 			v := w
-			v.cancelSent |= 1 << proposalOf(f, n)
+			v.cancelSent |= 1 << proposalNumber(f, n)
 			out = append(out, v)
 		}
 	}
@@ -214,7 +214,7 @@ func (w modelState) clusters() (ids []int8) {
 
 // explore searches all reachable states. It returns the number visited, a state with two clusters
 // if it finds one, and whether any cluster was formed.
-func (m *model) explore() (visited int, bad *modelState, founded bool) {
+func (m *bootstrapModel) explore() (visited int, bad *modelState, bootstrapped bool) {
 	seen := map[modelState]bool{{}: true}
 	queue := []modelState{{}}
 	for len(queue) > 0 {
@@ -223,34 +223,34 @@ func (m *model) explore() (visited int, bad *modelState, founded bool) {
 		switch len(w.clusters()) {
 		case 0:
 		case 1:
-			founded = true
+			bootstrapped = true
 		default:
-			return len(seen), &w, founded
+			return len(seen), &w, bootstrapped
 		}
-		for _, v := range m.next(w) {
+		for _, v := range m.successors(w) {
 			if !seen[v] {
 				seen[v] = true
 				queue = append(queue, v)
 			}
 		}
 	}
-	return len(seen), nil, founded
+	return len(seen), nil, bootstrapped
 }
 
 func TestBootstrapModel(t *testing.T) {
-	m := newModel(t, 3, modelRules{})
-	visited, bad, founded := m.explore()
+	m := newModel(t, 3, plantedBugs{})
+	visited, bad, bootstrapped := m.explore()
 	t.Logf("%d states", visited)
 	if bad != nil {
 		t.Errorf("two clusters: %s", bad.describe())
 	}
-	if !founded {
+	if !bootstrapped {
 		t.Error("no state has a cluster: the model is vacuous")
 	}
 }
 
 func TestBootstrapModelFailsWithoutRules(t *testing.T) {
-	for name, rules := range map[string]modelRules{
+	for name, rules := range map[string]plantedBugs{
 		"votes that are not binding":     {allowRevote: true},
 		"commits of abandoned proposals": {commitAbandoned: true},
 	} {
@@ -262,6 +262,6 @@ func TestBootstrapModelFailsWithoutRules(t *testing.T) {
 
 func (w modelState) describe() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "votes %v decided %v proposed %v abandoned %v", w.votes, w.decided, w.numProposed, w.abandoned)
+	fmt.Fprintf(&b, "votes %v decided %v proposed %v abandoned %v", w.votes, w.decided, w.numProposed, w.numAbandoned)
 	return b.String()
 }

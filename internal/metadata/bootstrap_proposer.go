@@ -35,24 +35,24 @@ type bootstrapper struct {
 	abandonedIDs [][]byte  // IDs of the proposals that this node has abandoned
 
 	proposalCommitted bool                 // this node has committed the proposal since it started
-	grantedNodes      map[ring.NodeID]bool // nodes that voted for the active proposal
-	notifiedNodes     map[ring.NodeID]bool // nodes that know that the proposal was committed
+	votesGranted      map[ring.NodeID]bool // nodes that voted for the active proposal
+	commitAckedNodes  map[ring.NodeID]bool // nodes that know that the proposal was committed
 	declinedNodes     map[ring.NodeID]bool // nodes with a different or no --bootstrap-expect
 	cancelAckedNodes  map[ring.NodeID]bool // nodes that know of all abandoned proposals
 }
 
 // load initializes b, and reads the latest proposal and the abandoned proposal IDs from s.
 func (b *bootstrapper) load(s Store) error {
-	b.grantedNodes, b.notifiedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
+	b.votesGranted, b.commitAckedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
 	b.declinedNodes, b.cancelAckedNodes = make(map[ring.NodeID]bool), make(map[ring.NodeID]bool)
-	raw, err := s.Meta(abandonedProposalsRecord)
+	raw, err := s.Meta(abandonedProposalsMetaKey)
 	if err != nil {
 		return err
 	}
 	for id := range slices.Chunk(raw, proposalIDLen) {
 		b.abandonedIDs = append(b.abandonedIDs, id)
 	}
-	if b.proposal, err = loadMessage[pb.Vote](s, bootstrapProposalRecord); err != nil || b.proposal == nil {
+	if b.proposal, err = loadMessage[pb.Vote](s, bootstrapProposalMetaKey); err != nil || b.proposal == nil {
 		return err
 	}
 	b.proposedDoc, err = DecodeDocument(b.proposal.GetDocument())
@@ -87,11 +87,11 @@ func (b *bootstrapper) abandonProposal(ctx context.Context) error {
 		return nil
 	}
 	list := append(slices.Clone(b.abandonedIDs), b.proposal.GetProposalId())
-	if err := b.meta.opts.Store.SetMeta(abandonedProposalsRecord, bytes.Join(list, nil)); err != nil {
-		return fmt.Errorf("failed to save %q: %w", abandonedProposalsRecord, err)
+	if err := b.meta.opts.Store.SetMeta(abandonedProposalsMetaKey, bytes.Join(list, nil)); err != nil {
+		return fmt.Errorf("failed to save %q: %w", abandonedProposalsMetaKey, err)
 	}
 	b.abandonedIDs = list
-	clear(b.grantedNodes)
+	clear(b.votesGranted)
 	clear(b.cancelAckedNodes)
 	b.releaseVotes(ctx, b.bootstrapView().candidates)
 	return nil

@@ -20,12 +20,12 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 			c := bootstrapCluster(t, n)
 			first := c.node(0)
 			for _, id := range c.ids() {
-				s := c.get(id).Snapshot()
+				s := c.nodeByID(id).Snapshot()
 				if !s.Bootstrapped() || s.ClusterID != first.Snapshot().ClusterID || s.Epoch.Number != 0 || len(s.Members()) != n || !s.IsMember(id) {
 					t.Fatalf("%s has not adopted the cluster: %+v", c.names[id], s)
 				}
-				if c.disks[id].adopted != s.ClusterID {
-					t.Errorf("%s: the directory is bound to %x", c.names[id], c.disks[id].adopted)
+				if c.disks[id].boundClusterID != s.ClusterID {
+					t.Errorf("%s: the directory is bound to %x", c.names[id], c.disks[id].boundClusterID)
 				}
 				b, ok := s.Bucket(DefaultBucket)
 				if want := min(3, n); !ok || b.N != want || b.R != ring.Majority || b.W != ring.Majority || !b.Sync {
@@ -37,7 +37,7 @@ func TestBootstrapFormsOneCluster(t *testing.T) {
 			}
 			c.converge(t)
 			for _, id := range c.ids() {
-				if c.get(id).Fingerprint() != first.Fingerprint() {
+				if c.nodeByID(id).Fingerprint() != first.Fingerprint() {
 					t.Errorf("%s has different metadata from the first node", c.names[id])
 				}
 			}
@@ -69,8 +69,8 @@ func TestBootstrapSurvivesCrashesAndLoss(t *testing.T) {
 func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 	decided := 0
 	for seed := range uint64(60) {
-		founders := func(id ring.NodeID) bool { return id == nodeID(0) || id == nodeID(1) }
-		decided += bootstrapUnderFaults(t, seed, 2+int(seed%4), founders, false)
+		isBootstrapNode := func(id ring.NodeID) bool { return id == nodeID(0) || id == nodeID(1) }
+		decided += bootstrapUnderFaults(t, seed, 2+int(seed%4), isBootstrapNode, false)
 	}
 	if decided == 0 {
 		t.Error("no run formed a cluster, so the test is vacuous")
@@ -79,13 +79,13 @@ func TestCompetingBootstrapsNeverFormTwoClusters(t *testing.T) {
 
 // bootstrapUnderFaults returns the number of clusters formed. It fails the test if there is more
 // than one, or if must is set and there is none.
-func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.NodeID) bool, must bool) int {
+func bootstrapUnderFaults(t *testing.T, seed uint64, n int, isBootstrapNode func(ring.NodeID) bool, must bool) int {
 	t.Helper()
 	r := rand.New(rand.NewPCG(seed, 2))
-	c := newCluster(t, n, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode = n, founder(o.ID) })
+	c := newCluster(t, n, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode = n, isBootstrapNode(o.ID) })
 	var mu sync.Mutex
 	loss := 0.3
-	c.setDeliver(func(_, _ ring.NodeID) bool {
+	c.setMessageFilter(func(_, _ ring.NodeID) bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return r.Float64() >= loss
@@ -94,7 +94,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 	all := func() (clusters map[[16]byte]int) {
 		clusters = make(map[[16]byte]int)
 		for _, id := range ids {
-			if s := c.get(id).Snapshot(); s.Bootstrapped() {
+			if s := c.nodeByID(id).Snapshot(); s.Bootstrapped() {
 				clusters[s.ClusterID]++
 			}
 		}
@@ -108,7 +108,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 			mu.Unlock()
 		}
 		id := ids[r.IntN(n)]
-		m, d := c.get(id), c.disks[id]
+		m, d := c.nodeByID(id), c.disks[id]
 		if i < rounds/2 && r.IntN(4) == 0 {
 			d.mu.Lock()
 			d.writesUntilCrash, d.crashAfterWrite = r.IntN(3), r.IntN(2) == 0
@@ -121,7 +121,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 		for _, other := range ids {
-			if c.disks[other].isDown() {
+			if c.disks[other].hasCrashed() {
 				c.start(other)
 			}
 		}
@@ -130,7 +130,7 @@ func bootstrapUnderFaults(t *testing.T, seed uint64, n int, founder func(ring.No
 		}
 	}
 	got := all()
-	if must && (len(got) != 1 || got[c.get(ids[0]).Snapshot().ClusterID] != n) {
+	if must && (len(got) != 1 || got[c.nodeByID(ids[0]).Snapshot().ClusterID] != n) {
 		t.Fatalf("seed %d: not all of %d nodes are in one cluster: %v (%s)", seed, n, got, c.node(0).BootstrapStatus())
 	}
 	return len(got)
@@ -152,7 +152,7 @@ func TestBootstrapWhenFirstSeedResolvesLate(t *testing.T) {
 	})
 	for _, seed.resolves = range []bool{false, true} {
 		for range 4 {
-			takeStep(t, c, 0)
+			stepBootstrap(t, c, 0)
 		}
 		if got := c.node(0).Snapshot().Bootstrapped(); got != seed.resolves {
 			t.Fatalf("name resolves: %t; bootstrapped: %t (%s)", seed.resolves, got, c.node(0).BootstrapStatus())
@@ -164,18 +164,18 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0) })
 	ctx := t.Context()
 	lost := nodeID(2)
-	c.setDeliver(func(from, to ring.NodeID) bool { return to != lost })
-	takeStep(t, c, 0) // node 0 proposes, and nodes 0 and 1 vote for it
+	c.setMessageFilter(func(from, to ring.NodeID) bool { return to != lost })
+	stepBootstrap(t, c, 0) // node 0 proposes, and nodes 0 and 1 vote for it
 	first := bytes.Clone(c.node(0).bootstrap.proposal.GetProposalId())
 	c.setDead(lost, true)
-	c.setDeliver(nil)
-	takeStep(t, c, 0)
+	c.setMessageFilter(nil)
+	stepBootstrap(t, c, 0)
 	if w := c.node(0).BootstrapStatus(); w != "cannot bootstrap the cluster yet: node n2 ("+lost.String()+") is unreachable" {
 		t.Errorf("while a voter is away: %q", w)
 	}
 	c.add(nodeID(7), "n2") // n2 returns with an empty disk, and so with a new ID
 	for range 4 {
-		takeStep(t, c, 0)
+		stepBootstrap(t, c, 0)
 	}
 	s := c.node(0).Snapshot()
 	if !s.Bootstrapped() || !s.IsMember(nodeID(7)) || s.IsMember(lost) {
@@ -185,7 +185,7 @@ func TestBootstrapReplacesProposalAfterWipe(t *testing.T) {
 		t.Error("the new proposal reuses the old proposal's ID")
 	}
 	c.node(0).bootstrap.sendDecision(ctx)
-	if !c.node(1).Snapshot().Bootstrapped() || !c.get(nodeID(7)).Snapshot().Bootstrapped() {
+	if !c.node(1).Snapshot().Bootstrapped() || !c.nodeByID(nodeID(7)).Snapshot().Bootstrapped() {
 		t.Error("the others have not adopted the cluster")
 	}
 }
@@ -195,18 +195,18 @@ func TestFormerBootstrapNodeReleasesVotes(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) {
 		o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0) || rival && o.ID == nodeID(1)
 	})
-	c.setDeliver(func(from, to ring.NodeID) bool { return from != nodeID(2) && to != nodeID(2) })
-	takeStep(t, c, 1) // the rival votes for itself, and has node 0's vote too
-	c.setDeliver(nil)
-	takeStep(t, c, 0)
+	c.setMessageFilter(func(from, to ring.NodeID) bool { return from != nodeID(2) && to != nodeID(2) })
+	stepBootstrap(t, c, 1) // the rival votes for itself, and has node 0's vote too
+	c.setMessageFilter(nil)
+	stepBootstrap(t, c, 0)
 	if c.node(0).Snapshot().Bootstrapped() {
 		t.Fatal("bootstrapped without the rival's vote")
 	}
 	rival = false // its --join is corrected
 	c.start(nodeID(1))
 	for range 3 {
-		takeStep(t, c, 1)
-		takeStep(t, c, 0)
+		stepBootstrap(t, c, 1)
+		stepBootstrap(t, c, 0)
 	}
 	if !c.node(0).Snapshot().Bootstrapped() {
 		t.Fatalf("not bootstrapped once the rival has given up: %s", c.node(0).BootstrapStatus())
@@ -220,7 +220,7 @@ func TestBootstrapExcludesMismatchedExpect(t *testing.T) {
 		}
 	})
 	for range 4 {
-		takeStep(t, c, 0)
+		stepBootstrap(t, c, 0)
 	}
 	s := c.node(0).Snapshot()
 	if !s.Bootstrapped() || s.IsMember(nodeID(1)) {
@@ -261,7 +261,7 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 				o.AutoJoin = test.auto && o.ID == nodeID(1)
 			})
 			for range 4 {
-				takeStep(t, c, 0)
+				stepBootstrap(t, c, 0)
 			}
 			if test.staged != nil {
 				if err := c.node(0).UpdateStagedChanges(t.Context(), nil, []*pb.RingChange{test.staged}); err != nil {
@@ -280,7 +280,7 @@ func TestJoiningNodeAdoptsMetadata(t *testing.T) {
 	}
 }
 
-func TestRunEndsWithItsContext(t *testing.T) {
+func TestBootstrapEndsWithItsContext(t *testing.T) {
 	c := newCluster(t, 1, func(o *Options) { o.ExpectedMembers = 3 })
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
@@ -290,7 +290,7 @@ func TestRunEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func takeStep(t *testing.T, c *cluster, i int) {
+func stepBootstrap(t *testing.T, c *cluster, i int) {
 	t.Helper()
 	if m := c.node(i); !m.Snapshot().Bootstrapped() {
 		if err := m.bootstrap.advanceBootstrap(t.Context()); err != nil {

@@ -150,7 +150,7 @@ func (m *Manager) HandleBootstrapRequest(
 	}
 	r, err := v.handle(from, p)
 	if err == nil && r.vote != m.bootstrapVote {
-		if err = m.saveMessage(bootstrapVoteRecord, r.vote); err == nil {
+		if err = m.saveMessage(bootstrapVoteMetaKey, r.vote); err == nil {
 			m.bootstrapVote = r.vote
 		}
 	}

@@ -30,9 +30,9 @@ func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	founder := nodeID(0)
+	proposer := nodeID(0)
 	return bootstrapVoter{self: nodeID(2), cluster: "test", expectedMembers: 3, doc: own}, &pb.Propose{
-		Step: pb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen), FounderId: founder[:], Document: d.Bytes(),
+		Step: pb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen), FounderId: proposer[:], Document: d.Bytes(),
 	}
 }
 
@@ -87,8 +87,8 @@ func TestAVoterVotesOnce(t *testing.T) {
 
 func TestVoterValidatesProposal(t *testing.T) {
 	for what, c := range map[string]struct {
-		spoil func(t *testing.T, v *bootstrapVoter, p *pb.Propose)
-		want  error // nil: no error and no grant
+		mutate func(t *testing.T, v *bootstrapVoter, p *pb.Propose)
+		want   error // nil: no error and no grant
 	}{
 		"a short proposal id": {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.ProposalId = p.ProposalId[1:] }, ErrBootstrapRejected},
 		"another's proposal":  {func(_ *testing.T, _ *bootstrapVoter, p *pb.Propose) { p.FounderId = bytes.Repeat([]byte{9}, 16) }, ErrBootstrapRejected},
@@ -121,7 +121,7 @@ func TestVoterValidatesProposal(t *testing.T) {
 		}, ErrBootstrapRejected},
 	} {
 		v, p := newTestVoter(t)
-		c.spoil(t, &v, p)
+		c.mutate(t, &v, p)
 		r, err := v.handle(nodeID(0), p)
 		if r.granted || r.docToAdopt != nil || r.vote != v.vote || !errors.Is(err, c.want) {
 			t.Errorf("%s: %+v, %v", what, r, err)
@@ -139,13 +139,13 @@ func bootstrappedDocument(t *testing.T) *Document {
 
 func TestErrorMessages(t *testing.T) {
 	for want, err := range map[string]error{
-		"2 of 3 members must be alive, but only 1 are alive; nothing was changed":          &MajorityError{Op: opCreate, Bucket: "b", Required: 2, Live: 1, Members: 3, NotAttempted: true},
-		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{Op: opDrop, Bucket: "b", Required: 2, Received: 1, Live: 3, Members: 3, Causes: []MemberError{{"n1", errLost}}},
+		"2 of 3 members must be alive, but only 1 are alive; nothing was changed":          &MajorityError{Op: opCreate, Bucket: "b", RequiredAcks: 2, LiveMembers: 1, Members: 3, NotAttempted: true},
+		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{Op: opDrop, Bucket: "b", RequiredAcks: 2, ReceivedAcks: 1, LiveMembers: 3, Members: 3, Causes: []MemberError{{"n1", errMessageLost}}},
 		`bucket "b": unknown bucket`:                   fmt.Errorf("bucket %q: %w", "b", ErrUnknownBucket),
 		`bucket "b": n must be`:                        &InvalidSettingError{"b", "n", "must be 1 to 7"},
 		"epoch 4 is x on this node and y on the other": &ConflictError{"epoch 4", "x", "y"},
-		"malformed cluster metadata: torn":             malformed("torn"),
-		"torn: the message was lost":                   malformed("torn: %w", errLost),
+		"malformed cluster metadata: torn":             malformedErrorf("torn"),
+		"torn: the message was lost":                   malformedErrorf("torn: %w", errMessageLost),
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%T says %q, want %q in it", err, err, want)

@@ -17,7 +17,7 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 	var to []ring.NodeID
 	members := b.proposedDoc.epoch.Base.Members()
 	for _, n := range members {
-		if !b.grantedNodes[n.ID] {
+		if !b.votesGranted[n.ID] {
 			to = append(to, n.ID)
 		}
 	}
@@ -25,7 +25,7 @@ func (b *bootstrapper) collectVotes(ctx context.Context) error {
 	for i, id := range to {
 		b.recordVote(ctx, id, replies[i], errs[i])
 	}
-	if len(b.grantedNodes) < len(members) {
+	if len(b.votesGranted) < len(members) {
 		return nil
 	}
 	_, err := b.meta.mergeDocument(ctx, b.proposedDoc)
@@ -49,7 +49,7 @@ func (b *bootstrapper) recordVote(ctx context.Context, id ring.NodeID, reply *pb
 		b.setBootstrapStatus(fmt.Sprintf("collecting bootstrap votes: no vote from node %s: %v",
 			b.candidateName(id), err))
 	case reply.GetGranted():
-		b.grantedNodes[id] = true
+		b.votesGranted[id] = true
 	case votedFor == b.meta.opts.ID:
 		// A delayed request made the voter vote for a proposal that this node has already
 		// abandoned. Resend the cancellations to free the vote.
@@ -84,7 +84,7 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 	}
 	var to []ring.NodeID
 	for _, n := range b.proposedDoc.epoch.Base.Members() {
-		if n.ID != b.meta.opts.ID && !b.notifiedNodes[n.ID] {
+		if n.ID != b.meta.opts.ID && !b.commitAckedNodes[n.ID] {
 			to = append(to, n.ID)
 		}
 	}
@@ -92,7 +92,7 @@ func (b *bootstrapper) sendDecision(ctx context.Context) (done bool) {
 	remaining := len(to)
 	for i, id := range to {
 		if errs[i] == nil && replies[i].GetGranted() {
-			b.notifiedNodes[id] = true
+			b.commitAckedNodes[id] = true
 			remaining--
 		}
 	}

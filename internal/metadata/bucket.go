@@ -22,8 +22,8 @@ import (
 const (
 	// DefaultBucket is the bucket that is created at bootstrap. It cannot be dropped.
 	DefaultBucket = "default"
-	// MaxBucketName is the maximum length of a bucket name in bytes.
-	MaxBucketName = 255
+	// MaxBucketNameBytes is the maximum length of a bucket name in bytes.
+	MaxBucketNameBytes = 255
 	// MaxReplicas is the maximum replication factor (N).
 	MaxReplicas = 7
 	// MaxBuckets is the maximum number of buckets in a cluster.
@@ -54,7 +54,7 @@ type Bucket struct {
 	// N is the replication factor. Group is the ID of the bucket's replication group, a set of
 	// buckets with the same replica placement. A new bucket is in the group whose ID equals its N.
 	// If its replication is changed later, the bucket gets its own group; see ring.Epoch.Columns.
-	N, Group int
+	N, ReplicationGroup int
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.
 	R, W   int
@@ -66,8 +66,8 @@ type Bucket struct {
 	// RPO and RTO are the recovery objectives: the acceptable data loss and restore time after a
 	// disaster. Zero means no objective.
 	RPO, RTO time.Duration
-	// Created is the bucket's creation time. No data in the bucket is older.
-	Created causal.HLC
+	// CreatedAt is the bucket's creation time. No data in the bucket is older.
+	CreatedAt causal.HLC
 	// Restore is the restore in progress, or nil if the bucket is open to clients.
 	Restore *pb.Restore
 	// Internal is true for the bucket of transaction records, which clients cannot access.
@@ -137,13 +137,13 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 	writeLevel, _ := ResolveConsistency(w.GetW(), MaxReplicas)
 	b := &Bucket{
 		ID: w.GetId(), Name: w.GetName(), Generation: e.GetGeneration(),
-		N: int(w.GetN()), Group: group, R: r, W: writeLevel,
+		N: int(w.GetN()), ReplicationGroup: group, R: r, W: writeLevel,
 		Policy: PolicyFromProto(w.GetConflict()),
 		Sync:   w.GetDurability() == pb.Durability_DURABILITY_SYNC,
 		TTL:    durationFromMillis(w.GetTtlMs()),
 		RPO:    durationFromMillis(w.GetRpoMs()),
 		RTO:    durationFromMillis(w.GetRtoMs()),
-		wire:   w, entry: e, Restore: activeRestore(e), Created: causal.HLC(w.GetCreatedHlc()),
+		wire:   w, entry: e, Restore: activeRestore(e), CreatedAt: causal.HLC(w.GetCreatedHlc()),
 		Internal: w.GetInternal(), Schema: string(w.GetSchema()),
 	}
 	if b.Schema != "" {
@@ -322,7 +322,7 @@ func checkSettings(b *pb.Bucket, n int) error {
 	if _, err := compileIndexes(b); err != nil {
 		return err
 	}
-	return cmp.Or(checkSchemaSize(b.GetName(), b.GetSchema()), checkObjectives(b))
+	return cmp.Or(checkSchemaSize(b.GetName(), b.GetSchema()), checkRecoveryObjectives(b))
 }
 
 // invalidLinearizableSetting returns the name of the first setting that a linearizable bucket does
@@ -343,7 +343,7 @@ func invalidLinearizableSetting(b *pb.Bucket) string {
 
 // checkName returns an *InvalidSettingError if name is not a valid bucket name.
 func checkName(name string) error {
-	if name == "" || len(name) > MaxBucketName {
+	if name == "" || len(name) > MaxBucketNameBytes {
 		return &InvalidSettingError{name, "name", "must be 1 to 255 bytes long"}
 	}
 	if !utf8.ValidString(name) {

@@ -43,12 +43,12 @@ func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created
 	if err := c.enableObjectivesFeature(ctx, in.GetRpoMs(), in.GetRtoMs()); err != nil {
 		return nil, false, err
 	}
-	return c.create(ctx, in, nil)
+	return c.createBucket(ctx, in, nil)
 }
 
-// create implements Create. If restore is not nil, the bucket starts out closed to clients, to be
+// createBucket implements Create. If restore is not nil, the bucket starts out closed to clients, to be
 // filled from an archive.
-func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore) (b *Bucket, created bool, err error) {
+func (c *Catalog) createBucket(ctx context.Context, in *pb.Bucket, restore *pb.Restore) (b *Bucket, created bool, err error) {
 	release, err := c.beginBucketOp(ctx, opCreate, in.GetName())
 	if err != nil {
 		return nil, false, err
@@ -105,7 +105,7 @@ func (c *Catalog) create(ctx context.Context, in *pb.Bucket, restore *pb.Restore
 			continue
 		case result == reserveSuperseded:
 			minGeneration = other.GetGeneration()
-		default: // reserveSplit: no request won a majority, so try the next generation
+		default: // reserveSplitVote: no request won a majority, so try the next generation
 			minGeneration = requested.GetGeneration() + 1
 		}
 		if err := backOff(ctx, attempt); err != nil {
@@ -171,7 +171,7 @@ func (c *Catalog) Alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 		return nil, err
 	}
 	defer release()
-	return retryIfSuperseded(func() (*Bucket, error) { return c.alter(ctx, req) })
+	return retryIfSuperseded(func() (*Bucket, error) { return c.tryAlter(ctx, req) })
 }
 
 // retryIfSuperseded runs the change callback up to maxConflictRetries times. It retries only on
@@ -185,8 +185,8 @@ func retryIfSuperseded(change func() (*Bucket, error)) (b *Bucket, err error) {
 	return nil, ErrContended
 }
 
-// alter makes one attempt at Alter. The caller must hold opLock.
-func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucket, error) {
+// tryAlter makes one attempt at Alter. The caller must hold opLock.
+func (c *Catalog) tryAlter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucket, error) {
 	existing := c.entry(req.GetName())
 	if existing == nil || existing.GetDropped() {
 		return nil, fmt.Errorf("bucket %q: %w", req.GetName(), ErrUnknownBucket)
@@ -209,7 +209,7 @@ func (c *Catalog) alter(ctx context.Context, req *pb.AlterBucketRequest) (*Bucke
 		return nil, &InvalidSettingError{req.GetName(), "ttl", ttlRangeMessage}
 	}
 	next.Bucket.TtlMs = ttl.Milliseconds()
-	alterObjectives(next.GetBucket(), req)
+	alterRecoveryObjectives(next.GetBucket(), req)
 	effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch)
 	if err := checkSettings(next.GetBucket(),
 		int(min(effective.GetN(), cmp.Or(effective.GetNextN(), effective.GetN())))); err != nil {
@@ -250,12 +250,12 @@ func (c *Catalog) Drop(ctx context.Context, name string) error {
 	if name == DefaultBucket {
 		return &InvalidSettingError{name, "name", "refers to the default bucket, which cannot be dropped"}
 	}
-	_, err = retryIfSuperseded(func() (*Bucket, error) { return c.drop(ctx, name) })
+	_, err = retryIfSuperseded(func() (*Bucket, error) { return c.tryDrop(ctx, name) })
 	return err
 }
 
-// drop makes one attempt at Drop. The caller must hold opLock.
-func (c *Catalog) drop(ctx context.Context, name string) (*Bucket, error) {
+// tryDrop makes one attempt at Drop. The caller must hold opLock.
+func (c *Catalog) tryDrop(ctx context.Context, name string) (*Bucket, error) {
 	existing := c.entry(name)
 	if existing == nil || existing.GetDropped() {
 		return nil, fmt.Errorf("bucket %q: %w", name, ErrUnknownBucket)

@@ -62,7 +62,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	}
 	c.converge(t)
 	for _, id := range c.ids() {
-		s := c.get(id).Snapshot()
+		s := c.nodeByID(id).Snapshot()
 		if _, ok := s.Bucket("b"); ok || !s.IsBucketDropped(b.ID) || len(s.Buckets()) != 1 {
 			t.Errorf("%s still has the bucket", c.names[id])
 		}
@@ -82,7 +82,7 @@ func TestBucketsAreCreatedAlteredAndDropped(t *testing.T) {
 	}
 }
 
-func TestTheDefaultBucketStays(t *testing.T) {
+func TestDefaultBucketCannotBeDropped(t *testing.T) {
 	c := bootstrapCluster(t, 1)
 	if err := c.node(0).Catalog().Drop(t.Context(), DefaultBucket); !errors.Is(err, ErrInvalidBucketSettings) {
 		t.Errorf("drop: %v", err)
@@ -109,7 +109,7 @@ var bucketOps = map[string]func(context.Context, *Manager) error{
 	"drop": func(ctx context.Context, m *Manager) error { return m.Catalog().Drop(ctx, "b") },
 }
 
-func withBucket(t *testing.T, n int) *cluster {
+func clusterWithBucket(t *testing.T, n int) *cluster {
 	t.Helper()
 	c := bootstrapCluster(t, n)
 	if _, _, err := c.node(0).Catalog().Create(t.Context(), &pb.Bucket{Name: "b"}); err != nil {
@@ -120,14 +120,14 @@ func withBucket(t *testing.T, n int) *cluster {
 }
 
 func TestBucketOpsRejectedWithoutLiveMajority(t *testing.T) {
-	c := withBucket(t, 3)
+	c := clusterWithBucket(t, 3)
 	c.setDead(nodeID(1), true)
 	c.setDead(nodeID(2), true)
 	before := c.node(0).Fingerprint()
-	for name, act := range bucketOps {
+	for name, op := range bucketOps {
 		var e *MajorityError
-		if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || !e.NotAttempted || e.Required != 2 ||
-			e.Live != 1 || e.Members != 3 {
+		if err := op(t.Context(), c.node(0)); !errors.As(err, &e) || !e.NotAttempted || e.RequiredAcks != 2 ||
+			e.LiveMembers != 1 || e.Members != 3 {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -137,17 +137,17 @@ func TestBucketOpsRejectedWithoutLiveMajority(t *testing.T) {
 }
 
 func TestBucketOpsReportUnknownOutcome(t *testing.T) {
-	for name, act := range bucketOps {
+	for name, op := range bucketOps {
 		t.Run(name, func(t *testing.T) {
-			c := withBucket(t, 3)
-			c.setDeliver(func(_, _ ring.NodeID) bool { return false })
+			c := clusterWithBucket(t, 3)
+			c.setMessageFilter(func(_, _ ring.NodeID) bool { return false })
 			var e *MajorityError
-			if err := act(t.Context(), c.node(0)); !errors.As(err, &e) || e.NotAttempted || e.Received != 1 ||
-				e.Live != 3 || len(e.Causes) != 2 {
+			if err := op(t.Context(), c.node(0)); !errors.As(err, &e) || e.NotAttempted || e.ReceivedAcks != 1 ||
+				e.LiveMembers != 3 || len(e.Causes) != 2 {
 				t.Fatalf("%v", err)
 			}
-			c.setDeliver(nil)
-			err := act(t.Context(), c.node(0))
+			c.setMessageFilter(nil)
+			err := op(t.Context(), c.node(0))
 			if name == "drop" && errors.Is(err, ErrUnknownBucket) {
 				err = nil // the first attempt took effect locally
 			}
@@ -183,7 +183,7 @@ func TestConflictingCreatesNeverBothSucceed(t *testing.T) {
 	wins := 0
 	for round := range 60 {
 		name, loss := fmt.Sprint("b", round), []float64{0, 0.2, 0.5}[round%3]
-		c.setDeliver(func(_, _ ring.NodeID) bool { mu.Lock(); defer mu.Unlock(); return r.Float64() >= loss })
+		c.setMessageFilter(func(_, _ ring.NodeID) bool { mu.Lock(); defer mu.Unlock(); return r.Float64() >= loss })
 		errs := make([]error, 4)
 		var all sync.WaitGroup
 		for i := range errs {
@@ -192,18 +192,18 @@ func TestConflictingCreatesNeverBothSucceed(t *testing.T) {
 			})
 		}
 		all.Wait()
-		c.setDeliver(nil)
-		settled := uint32(0)
+		c.setMessageFilter(nil)
+		ackedN := uint32(0)
 		for i, err := range errs {
 			switch n := uint32(i%3) + 1; {
 			case err != nil:
 				if !errors.Is(err, ErrBucketExists) && !errors.Is(err, ErrNoMajority) {
 					t.Fatalf("round %d: %v", round, err)
 				}
-			case settled > 0 && settled != n:
-				t.Fatalf("round %d: created with N=%d and with N=%d", round, settled, n)
+			case ackedN > 0 && ackedN != n:
+				t.Fatalf("round %d: created with N=%d and with N=%d", round, ackedN, n)
 			default:
-				settled = n
+				ackedN = n
 				wins++
 			}
 		}
@@ -212,9 +212,9 @@ func TestConflictingCreatesNeverBothSucceed(t *testing.T) {
 		}
 		c.converge(t)
 		for _, id := range c.ids() {
-			b, ok := c.get(id).Snapshot().Bucket(name)
-			if !ok || settled > 0 && b.N != int(settled) {
-				t.Fatalf("round %d: %s has %+v, acknowledged was N=%d", round, c.names[id], b, settled)
+			b, ok := c.nodeByID(id).Snapshot().Bucket(name)
+			if !ok || ackedN > 0 && b.N != int(ackedN) {
+				t.Fatalf("round %d: %s has %+v, acknowledged was N=%d", round, c.names[id], b, ackedN)
 			}
 		}
 	}
@@ -230,7 +230,7 @@ func TestConflictingCreatesBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrapCluster(t, 3)
 		c.converge(t)
-		c.setDeliver(func(_, _ ring.NodeID) bool {
+		c.setMessageFilter(func(_, _ ring.NodeID) bool {
 			<-time.After(time.Millisecond) // fake clock
 			return true
 		})
@@ -259,7 +259,7 @@ func TestConflictingCreatesBackOff(t *testing.T) {
 func TestReservationsAreBindingAndDurable(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()
-	claim := func(i int, n uint32) *pb.BucketEntry {
+	reserve := func(i int, n uint32) *pb.BucketEntry {
 		t.Helper()
 		w, err := normalizeBucket(&pb.Bucket{Name: "b", N: n}, 3)
 		if err != nil {
@@ -269,28 +269,28 @@ func TestReservationsAreBindingAndDurable(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		stands, err := c.node(i).catalog.grantReservation(ctx, e, 0, 0)
+		granted, err := c.node(i).catalog.grantReservation(ctx, e, 0, 0)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return stands
+		return granted
 	}
-	if e := claim(0, 1); e.GetBucket().GetN() != 1 {
+	if e := reserve(0, 1); e.GetBucket().GetN() != 1 {
 		t.Fatalf("the first reservation returned %v", e)
 	}
 	c.start(nodeID(0))
-	if e := claim(0, 2); e.GetBucket().GetN() != 1 {
+	if e := reserve(0, 2); e.GetBucket().GetN() != 1 {
 		t.Fatalf("after a restart a competing reservation returned %v", e)
 	}
-	claim(1, 2)
+	reserve(1, 2)
 	c.setDead(nodeID(2), true)
 	var e *MajorityError
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.As(err, &e) ||
-		e.NotAttempted || e.Received != 1 {
+		e.NotAttempted || e.ReceivedAcks != 1 {
 		t.Fatalf("while the outcome depends on the dead member: %v", err)
 	}
 	c.setDead(nodeID(2), false)
-	claim(2, 3)
+	reserve(2, 3)
 	b, created, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1})
 	if err != nil || !created || b.Generation != 2 {
 		t.Fatalf("when no reservation of a generation can win: %+v, %v, %v", b, created, err)
@@ -322,7 +322,7 @@ func TestNextCreateCompletesWinningReservation(t *testing.T) {
 
 func FuzzDecodeEntry(f *testing.F) {
 	u := newDocumentGenerator(f, 1)
-	d, err := proto.Marshal(&pb.ClusterDocument{Name: "test", ClusterId: u.id, Buckets: map[string]*pb.BucketEntry{"a": u.entry("a")}})
+	d, err := proto.Marshal(&pb.ClusterDocument{Name: "test", ClusterId: u.clusterID, Buckets: map[string]*pb.BucketEntry{"a": u.bucketEntry("a")}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -342,7 +342,7 @@ func FuzzDecodeEntry(f *testing.F) {
 func TestCreateUsesOneSnapshot(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	n := c.node(0)
-	then := n.current.Load()
+	staleState := n.current.Load()
 	if _, created, err := c.node(1).Catalog().Create(t.Context(), &pb.Bucket{Name: "b", N: 2}); err != nil || !created {
 		t.Fatalf("created: %t, %v", created, err)
 	}
@@ -351,11 +351,11 @@ func TestCreateUsesOneSnapshot(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	asked, err := n.catalog.newReservation(then, want, then.entry("b").GetGeneration()+1)
-	if err != nil || asked.GetGeneration() != 1 {
-		t.Fatalf("%+v, %v", asked, err)
+	reservation, err := n.catalog.newReservation(staleState, want, staleState.entry("b").GetGeneration()+1)
+	if err != nil || reservation.GetGeneration() != 1 {
+		t.Fatalf("%+v, %v", reservation, err)
 	}
-	result, other, err := n.catalog.reserveBucketName(t.Context(), asked, n.Snapshot().Epoch)
+	result, other, err := n.catalog.reserveBucketName(t.Context(), reservation, n.Snapshot().Epoch)
 	if err != nil || result != reserveSuperseded || isReservation(other) || other.GetBucket().GetN() != 2 {
 		t.Errorf("outcome %d: %+v, %v; want the existing bucket", result, other, err)
 	}

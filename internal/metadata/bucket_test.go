@@ -32,7 +32,7 @@ func TestBucketIDs(t *testing.T) {
 	}
 }
 
-func TestBucketsAreResolved(t *testing.T) {
+func TestBucketSettingsFromProto(t *testing.T) {
 	w, err := normalizeBucket(&pb.Bucket{Name: "b", N: 5, R: replicaCount(1), Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW, Durability: pb.Durability_DURABILITY_MEMORY, TtlMs: 1500}, 5)
 	if err != nil {
 		t.Fatal(err)

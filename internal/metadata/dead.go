@@ -13,7 +13,7 @@ func (s *Snapshot) DeclaredDead(e *ring.Epoch) map[ring.NodeID]bool {
 			dead[id] = true
 		}
 	}
-	for _, c := range s.Staged {
+	for _, c := range s.StagedChanges {
 		// Check that e really removes the node. A removal that was staged just as the rebalance
 		// began may not be part of the rebalance.
 		if id := toNodeID(c.GetNodeId()); c.GetGone() && e.Joint() && !isMember(e.Next, id) {

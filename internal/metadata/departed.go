@@ -161,7 +161,7 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 // deadNodeDepartures builds departure records that mark the nodes as permanently dead. If lost is
 // true, their data is also marked as lost. If voteless is true, the nodes no longer vote on ring
 // epochs or bucket changes.
-func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) map[string]*pb.Departure {
+func (d *Document) deadNodeDepartures(lost, nonVoting bool, nodes []ring.NodeID) map[string]*pb.Departure {
 	out := make(map[string]*pb.Departure, len(nodes))
 	for _, id := range nodes {
 		key := hex.EncodeToString(id[:])
@@ -169,7 +169,7 @@ func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) 
 		out[key] = &pb.Departure{
 			Name:  cmp.Or(existing.GetName(), d.wire.GetNodes()[key].GetName()),
 			Epoch: cmp.Or(existing.GetEpoch(), d.epoch.Number, 1),
-			Gone:  true, Lost: lost || existing.GetLost(), Voteless: voteless || existing.GetVoteless(),
+			Gone:  true, Lost: lost || existing.GetLost(), Voteless: nonVoting || existing.GetVoteless(),
 		}
 	}
 	return out
@@ -177,10 +177,10 @@ func (d *Document) deadNodeDepartures(lost, voteless bool, nodes []ring.NodeID) 
 
 // departuresByNode returns the records of nodes that are out of the ring. The candidates flag
 // selects which: nodes whose join was aborted (true), or former members (false).
-func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
+func (d *Document) departuresByNode(abortedJoins bool) map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)
 	for key, departure := range d.wire.GetDeparted() {
-		if departure.GetCandidate() == candidates {
+		if departure.GetCandidate() == abortedJoins {
 			id, _ := hex.DecodeString(key) // validated by checkDepartures
 			out[ring.NodeID(id)] = Departure{
 				Name: departure.GetName(), Epoch: departure.GetEpoch(), HandedOffOrDead: departure.GetGone(),
@@ -194,12 +194,12 @@ func (d *Document) departuresByNode(candidates bool) map[ring.NodeID]Departure {
 // checkDepartures validates d's records of nodes that have left the ring.
 func checkDepartures(d *pb.ClusterDocument) error {
 	if n := len(d.GetDeparted()); n > maxNodes {
-		return malformed("too many departed nodes: %d (maximum %d)", n, maxNodes)
+		return malformedErrorf("too many departed nodes: %d (maximum %d)", n, maxNodes)
 	}
 	for key, departure := range d.GetDeparted() {
 		if id, err := hex.DecodeString(key); err != nil || toNodeID(id).IsZero() || hex.EncodeToString(id) != key ||
 			departure.GetEpoch() == 0 || len(departure.GetName()) > maxNameBytes {
-			return malformed("invalid entry for departed node %q", key)
+			return malformedErrorf("invalid entry for departed node %q", key)
 		}
 	}
 	return nil

@@ -55,11 +55,11 @@ func DecodeDocument(b []byte) (*Document, error) {
 // decodeWire unmarshals cluster metadata and validates only its size.
 func decodeWire(b []byte) (*pb.ClusterDocument, error) {
 	if len(b) > MaxDocumentBytes {
-		return nil, malformed("size is %d bytes (maximum %d)", len(b), MaxDocumentBytes)
+		return nil, malformedErrorf("size is %d bytes (maximum %d)", len(b), MaxDocumentBytes)
 	}
 	wire := new(pb.ClusterDocument)
 	if err := proto.Unmarshal(b, wire); err != nil {
-		return nil, malformed("invalid protobuf message: %w", err)
+		return nil, malformedErrorf("invalid protobuf message: %w", err)
 	}
 	return wire, nil
 }
@@ -68,15 +68,15 @@ func decodeWire(b []byte) (*pb.ClusterDocument, error) {
 func newDocument(wire *pb.ClusterDocument) (*Document, error) {
 	d := &Document{wire: wire}
 	if n := len(wire.GetEpochs()); n > maxEpochs {
-		return nil, malformed("too many ring epochs: %d (maximum %d)", n, maxEpochs)
+		return nil, malformedErrorf("too many ring epochs: %d (maximum %d)", n, maxEpochs)
 	}
 	for n, b := range wire.GetEpochs() {
 		e, err := ring.DecodeEpoch(b)
 		if err != nil {
-			return nil, malformed("epoch %d: %w", n, err)
+			return nil, malformedErrorf("epoch %d: %w", n, err)
 		}
 		if e.Number != n {
-			return nil, malformed("the entry stored under epoch number %d describes a different epoch (%d)",
+			return nil, malformedErrorf("the entry stored under epoch number %d describes a different epoch (%d)",
 				n, e.Number)
 		}
 		if d.epoch == nil || e.Number > d.epoch.Number {
@@ -100,10 +100,10 @@ func (d *Document) computeEncoding(prev *Document) error {
 		d.encoded, err = encode(d.wire, d.buckets)
 	}
 	if err != nil {
-		return malformed("failed to encode: %w", err)
+		return malformedErrorf("failed to encode: %w", err)
 	}
 	if len(d.encoded) > MaxDocumentBytes {
-		return malformed("the size has grown to %d bytes (maximum %d)", len(d.encoded), MaxDocumentBytes)
+		return malformedErrorf("the size has grown to %d bytes (maximum %d)", len(d.encoded), MaxDocumentBytes)
 	}
 	d.fingerprint = murmur3.Sum64(d.encoded)
 	return nil
@@ -135,29 +135,29 @@ func isMember(l *ring.Layout, id ring.NodeID) bool {
 // that are known to be valid; they are not validated again.
 func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) error {
 	if n := len(d.GetName()); n == 0 || n > maxNameBytes {
-		return malformed("the cluster name is %d bytes long, but must be 1 to %d bytes", n, maxNameBytes)
+		return malformedErrorf("the cluster name is %d bytes long, but must be 1 to %d bytes", n, maxNameBytes)
 	}
 	switch len(d.GetClusterId()) {
 	case 0:
 		if len(d.GetEpochs()) > 0 || len(d.GetBuckets()) > 0 || d.GetIncarnation() > 0 ||
 			len(d.GetHistory())+len(d.GetStaged())+len(d.GetDeparted()) > 0 {
-			return malformed("the metadata contains cluster state (such as epochs or buckets) but no cluster id")
+			return malformedErrorf("the metadata contains cluster state (such as epochs or buckets) but no cluster id")
 		}
 	case clusterIDLen:
 		if len(d.GetEpochs()) == 0 {
-			return malformed("the metadata has a cluster id but no ring epochs")
+			return malformedErrorf("the metadata has a cluster id but no ring epochs")
 		}
 		if bytes.Equal(d.GetClusterId(), make([]byte, clusterIDLen)) {
-			return malformed("the cluster id is all zeros")
+			return malformedErrorf("the cluster id is all zeros")
 		}
 	default:
-		return malformed("the cluster id is %d bytes long, expected %d", len(d.GetClusterId()), clusterIDLen)
+		return malformedErrorf("the cluster id is %d bytes long, expected %d", len(d.GetClusterId()), clusterIDLen)
 	}
-	if err := errors.Join(checkHistory(d), checkStaged(d), checkDepartures(d)); err != nil {
+	if err := errors.Join(checkHistory(d), checkStagedChanges(d), checkDepartures(d)); err != nil {
 		return err
 	}
 	if len(d.GetNodes()) > maxNodes {
-		return malformed("too many nodes: %d (maximum %d)", len(d.GetNodes()), maxNodes)
+		return malformedErrorf("too many nodes: %d (maximum %d)", len(d.GetNodes()), maxNodes)
 	}
 	for key, n := range d.GetNodes() {
 		if err := checkNode(key, n); err != nil {
@@ -174,7 +174,7 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 		// A bucket cannot be modified before it is created. This check deliberately rejects name
 		// reservations too, whose modification time is zero: a document holds only committed buckets.
 		if e.GetBucket().GetAlteredHlc() < e.GetBucket().GetCreatedHlc() {
-			return malformed("the modification time of bucket %q is earlier than its creation time", name)
+			return malformedErrorf("the modification time of bucket %q is earlier than its creation time", name)
 		}
 	}
 	return nil
@@ -184,12 +184,12 @@ func checkDocument(d *pb.ClusterDocument, checked map[string]*pb.BucketEntry) er
 func checkNode(key string, n *pb.NodeAttributes) error {
 	id := n.GetId()
 	if len(id) != len(ring.NodeID{}) || hex.EncodeToString(id) != key || (ring.NodeID)(id).IsZero() {
-		return malformed("node %q has the invalid id %x", key, id)
+		return malformedErrorf("node %q has the invalid id %x", key, id)
 	}
 	for _, s := range []string{n.GetName(), n.GetZone(), n.GetClientAddr(), n.GetPeerAddr(),
 		n.GetGossipAddr(), n.GetHttpAddr(), n.GetVersion()} {
 		if len(s) > maxNameBytes {
-			return malformed("node %s has an attribute of %d bytes (maximum %d)", key, len(s), maxNameBytes)
+			return malformedErrorf("node %s has an attribute of %d bytes (maximum %d)", key, len(s), maxNameBytes)
 		}
 	}
 	return nil
@@ -200,18 +200,18 @@ func checkNode(key string, n *pb.NodeAttributes) error {
 func checkEntry(name string, e *pb.BucketEntry) error {
 	b := e.GetBucket()
 	if b.GetName() != name {
-		return malformed("the entry stored under bucket name %q describes a bucket with a different name", name)
+		return malformedErrorf("the entry stored under bucket name %q describes a bucket with a different name", name)
 	}
 	// Check R and W against MaxReplicas, because the entry holds only the bucket's original N. The
 	// current N is in the epoch.
 	if err := checkSettings(b, MaxReplicas); err != nil {
-		return malformed("invalid bucket settings: %w", err)
+		return malformedErrorf("invalid bucket settings: %w", err)
 	}
 	if g := e.GetGeneration(); g == 0 || g > maxGeneration || b.GetId() != BucketID(name, g) {
-		return malformed("bucket %q has an invalid generation or id", name)
+		return malformedErrorf("bucket %q has an invalid generation or id", name)
 	}
 	if b.GetCreatedHlc() == 0 || e.GetDropped() != (e.GetDroppedHlc() > 0) {
-		return malformed("bucket %q has invalid timestamps", name)
+		return malformedErrorf("bucket %q has invalid timestamps", name)
 	}
 	return nil
 }

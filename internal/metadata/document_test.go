@@ -19,13 +19,13 @@ import (
 // documentGenerator generates random versions of one cluster's metadata, as different nodes may
 // hold them at different times.
 type documentGenerator struct {
-	r      *rand.Rand
-	id     []byte
-	epochs map[uint64][]byte
+	r         *rand.Rand
+	clusterID []byte
+	epochs    map[uint64][]byte
 }
 
 func newDocumentGenerator(t testing.TB, seed uint64) *documentGenerator {
-	u := &documentGenerator{r: rand.New(rand.NewPCG(seed, 1)), id: bytes.Repeat([]byte{byte(seed%250) + 1}, clusterIDLen), epochs: make(map[uint64][]byte)}
+	u := &documentGenerator{r: rand.New(rand.NewPCG(seed, 1)), clusterID: bytes.Repeat([]byte{byte(seed%250) + 1}, clusterIDLen), epochs: make(map[uint64][]byte)}
 	e := ring.Genesis(testLayout(t, 3, 0))
 	for n := range uint64(3) {
 		u.epochs[n] = ring.AppendEpoch(nil, e)
@@ -66,7 +66,7 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 		}
 	}
 	if u.r.IntN(5) > 0 {
-		d.ClusterId, d.Incarnation = u.id, 0
+		d.ClusterId, d.Incarnation = u.clusterID, 0
 		d.Epochs, d.Buckets = make(map[uint64][]byte), make(map[string]*pb.BucketEntry)
 		for n := range 1 + u.r.Uint64N(3) {
 			d.Epochs[n] = u.epochs[n]
@@ -76,7 +76,7 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 		}
 		for _, name := range []string{"default", "a", "b"} {
 			if u.r.IntN(3) > 0 {
-				d.Buckets[name] = u.entry(name)
+				d.Buckets[name] = u.bucketEntry(name)
 			}
 		}
 		if u.r.IntN(3) == 0 {
@@ -103,7 +103,7 @@ func (u *documentGenerator) historyEntry(n uint64) *pb.EpochChange {
 	return &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + u.r.Uint64N(3)}
 }
 
-func (u *documentGenerator) entry(name string) *pb.BucketEntry {
+func (u *documentGenerator) bucketEntry(name string) *pb.BucketEntry {
 	b, err := normalizeBucket(&pb.Bucket{Name: name, N: 1 + u.r.Uint32N(3), Durability: pb.Durability(1 + u.r.IntN(2))}, 3)
 	if err != nil {
 		panic(err)
@@ -159,9 +159,9 @@ func TestMergeIsSemilatticeJoin(t *testing.T) {
 
 func TestDecidedFieldsAreNeverOverwritten(t *testing.T) {
 	u := newDocumentGenerator(t, 1)
-	base := &pb.ClusterDocument{Name: "test", ClusterId: u.id, Epochs: map[uint64][]byte{0: u.epochs[0]}}
+	base := &pb.ClusterDocument{Name: "test", ClusterId: u.clusterID, Epochs: map[uint64][]byte{0: u.epochs[0]}}
 	other := ring.Genesis(testLayout(t, 5, 0))
-	for field, spoil := range map[string]func(*pb.ClusterDocument){
+	for field, mutate := range map[string]func(*pb.ClusterDocument){
 		"cluster name": func(d *pb.ClusterDocument) { d.Name = "another" },
 		"cluster id":   func(d *pb.ClusterDocument) { d.ClusterId = bytes.Repeat([]byte{9}, clusterIDLen) },
 		"incarnation":  func(d *pb.ClusterDocument) { d.Incarnation = 4 },
@@ -170,7 +170,7 @@ func TestDecidedFieldsAreNeverOverwritten(t *testing.T) {
 		},
 	} {
 		changed := proto.CloneOf(base)
-		spoil(changed)
+		mutate(changed)
 		a, err := newDocument(base)
 		if err != nil {
 			t.Fatal(err)
@@ -210,9 +210,9 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 	u := newDocumentGenerator(t, 1)
 	valid := func() *pb.ClusterDocument {
 		h := nodeID(0)
-		e := u.entry("b")
+		e := u.bucketEntry("b")
 		return &pb.ClusterDocument{
-			Name: "test", ClusterId: bytes.Clone(u.id), Epochs: maps.Clone(u.epochs),
+			Name: "test", ClusterId: bytes.Clone(u.clusterID), Epochs: maps.Clone(u.epochs),
 			Nodes:   map[string]*pb.NodeAttributes{hex.EncodeToString(h[:]): {Id: h[:], Name: "n"}},
 			Buckets: map[string]*pb.BucketEntry{"b": e},
 		}
@@ -220,7 +220,7 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 	if _, err := newDocument(valid()); err != nil {
 		t.Fatal(err)
 	}
-	for what, spoil := range map[string]func(*pb.ClusterDocument){
+	for what, mutate := range map[string]func(*pb.ClusterDocument){
 		"no name":                     func(d *pb.ClusterDocument) { d.Name = "" },
 		"a long name":                 func(d *pb.ClusterDocument) { d.Name = strings.Repeat("x", 256) },
 		"a short id":                  func(d *pb.ClusterDocument) { d.ClusterId = d.ClusterId[:15] },
@@ -229,9 +229,9 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 		"an id without epochs":        func(d *pb.ClusterDocument) { d.Epochs = nil },
 		"a torn epoch":                func(d *pb.ClusterDocument) { d.Epochs[0] = d.Epochs[0][:9] },
 		"an epoch of another number":  func(d *pb.ClusterDocument) { d.Epochs[7] = d.Epochs[0] },
-		"a node under another's key":  func(d *pb.ClusterDocument) { d.Nodes[strings.Repeat("ab", 16)] = firstOf(d.Nodes) },
+		"a node under another's key":  func(d *pb.ClusterDocument) { d.Nodes[strings.Repeat("ab", 16)] = anyValue(d.Nodes) },
 		"a node without an id":        func(d *pb.ClusterDocument) { d.Nodes[""] = &pb.NodeAttributes{} },
-		"a node with a long name":     func(d *pb.ClusterDocument) { firstOf(d.Nodes).Name = strings.Repeat("x", 256) },
+		"a node with a long name":     func(d *pb.ClusterDocument) { anyValue(d.Nodes).Name = strings.Repeat("x", 256) },
 		"an entry without a bucket":   func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket = nil },
 		"a bucket under another name": func(d *pb.ClusterDocument) { d.Buckets["c"] = d.Buckets["b"] },
 		"n of 8":                      func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.N = 8 },
@@ -244,7 +244,7 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 		"a drop without its time":     func(d *pb.ClusterDocument) { d.Buckets["b"].Dropped, d.Buckets["b"].DroppedHlc = true, 0 },
 	} {
 		d := valid()
-		spoil(d)
+		mutate(d)
 		if _, err := newDocument(d); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -254,7 +254,7 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 	}
 }
 
-func firstOf[V any](m map[string]V) (v V) {
+func anyValue[V any](m map[string]V) (v V) {
 	for _, v = range m {
 		return v
 	}

@@ -21,8 +21,8 @@ type encodedBucket struct {
 	raw   []byte // name and entry, encoded as one element of the protobuf map
 }
 
-// bucketsField is the field number of ClusterDocument.buckets.
-const bucketsField = 5
+// bucketsFieldNumber is the field number of ClusterDocument.buckets.
+const bucketsFieldNumber = 5
 
 // encodeBuckets returns the encoded entries, sorted by name. It reuses the encodings of entries
 // that are unchanged from prev, which may be nil.
@@ -66,7 +66,7 @@ func (d *Document) bucketBytes() (n int) {
 func appendBucket(b []byte, name string, entry []byte) []byte {
 	size := protowire.SizeTag(1) + protowire.SizeBytes(len(name)) +
 		protowire.SizeTag(2) + protowire.SizeBytes(len(entry))
-	b = protowire.AppendTag(b, bucketsField, protowire.BytesType)
+	b = protowire.AppendTag(b, bucketsFieldNumber, protowire.BytesType)
 	b = protowire.AppendVarint(b, uint64(size))
 	b = protowire.AppendTag(b, 1, protowire.BytesType)
 	b = protowire.AppendString(b, name)

@@ -20,17 +20,17 @@ type EpochChange struct {
 	Number uint64 // the number of the new epoch
 	// Kind indicates whether the epoch began, committed or aborted a rebalance.
 	Kind pb.EpochChange_Kind
-	// From and To are the versions of the ring layout before and after the rebalance.
-	From, To uint64
+	// FromLayoutVersion and ToLayoutVersion are the versions of the ring layout before and after the rebalance.
+	FromLayoutVersion, ToLayoutVersion uint64
 	// InstalledAt is the earliest known HLC timestamp at which a node installed the epoch.
 	InstalledAt uint64
 	// Added, Removed and Changed list the affected nodes if the epoch began a rebalance. They are
 	// read-only.
 	Added, Removed, Changed []ring.NodeID
-	// Partitions is the new partition count, or 0 if the count is unchanged.
-	Partitions int
-	// Buckets lists the buckets whose replication changes, identified by ID only. It is read-only.
-	Buckets []*pb.ResizedBucket
+	// NewPartitionCount is the new partition count, or 0 if the count is unchanged.
+	NewPartitionCount int
+	// ResizedBuckets lists the buckets whose replication changes, identified by ID only. It is read-only.
+	ResizedBuckets []*pb.ResizedBucket
 }
 
 // InstallEpoch adds a committed epoch to the cluster metadata. It persists the epoch, publishes it
@@ -194,7 +194,7 @@ func mergeHistory(a, b map[uint64]*pb.EpochChange) map[uint64]*pb.EpochChange {
 // checkHistory validates the document's ring history.
 func checkHistory(d *pb.ClusterDocument) error {
 	if n := len(d.GetHistory()); n > maxHistoryEntries {
-		return malformed("too many ring history entries: %d (maximum %d)", n, maxHistoryEntries)
+		return malformedErrorf("too many ring history entries: %d (maximum %d)", n, maxHistoryEntries)
 	}
 	for n, c := range d.GetHistory() {
 		kind := c.GetKind()
@@ -203,11 +203,11 @@ func checkHistory(d *pb.ClusterDocument) error {
 		tooLarge := len(c.GetAdded())+len(c.GetRemoved())+len(c.GetChanged()) > 2*maxNodes ||
 			len(c.GetBuckets()) > MaxBuckets
 		if n == 0 || !known || tooLarge || c.GetToVersion() <= c.GetFromVersion() || c.GetAtHlc() == 0 {
-			return malformed("invalid ring history entry for epoch %d", n)
+			return malformedErrorf("invalid ring history entry for epoch %d", n)
 		}
 		for newest := range d.GetEpochs() {
 			if n > newest {
-				return malformed("the ring history contains epoch %d, but the newest epoch is %d", n, newest)
+				return malformedErrorf("the ring history contains epoch %d, but the newest epoch is %d", n, newest)
 			}
 		}
 	}
@@ -220,9 +220,9 @@ func (d *Document) history() []EpochChange {
 	for _, n := range slices.Sorted(maps.Keys(d.wire.GetHistory())) {
 		c := d.wire.GetHistory()[n]
 		out = append(out, EpochChange{
-			Number: n, Kind: c.GetKind(), From: c.GetFromVersion(), To: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
+			Number: n, Kind: c.GetKind(), FromLayoutVersion: c.GetFromVersion(), ToLayoutVersion: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
 			Added: nodeIDs(c.GetAdded()), Removed: nodeIDs(c.GetRemoved()),
-			Changed: nodeIDs(c.GetChanged()), Partitions: int(c.GetPartitions()), Buckets: c.GetBuckets(),
+			Changed: nodeIDs(c.GetChanged()), NewPartitionCount: int(c.GetPartitions()), ResizedBuckets: c.GetBuckets(),
 		})
 	}
 	return out

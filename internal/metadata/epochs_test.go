@@ -38,28 +38,28 @@ func beginRebalance(t testing.TB, from *ring.Epoch, nodes ...int) *ring.Epoch {
 	return mustEpoch(from.Begin(l))
 }
 
-// TestInstall checks that an installed epoch is durable and notifies subscribers, that the document
+// TestInstallEpoch checks that an installed epoch is durable and notifies subscribers, that the document
 // keeps only the newest epoch, and that conflicting epochs are rejected.
-func TestInstall(t *testing.T) {
+func TestInstallEpoch(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	m := c.node(0)
-	told := 0
-	m.OnChange(func() { told++ })
+	notifications := 0
+	m.OnChange(func() { notifications++ })
 	first := m.Snapshot().Epoch
 	begun := beginRebalance(t, first, 0, 1)
 	aborted := mustEpoch(begun.Abort())
 	committed := mustEpoch(begun.Commit())
 	other := beginRebalance(t, first, 0, 2)
-	away := c.node(1) // misses the intermediate epoch
-	if err := away.InstallEpoch(t.Context(), committed); err != nil || away.Snapshot().Epoch.Number != 2 ||
-		len(away.Snapshot().History) != 0 {
-		t.Errorf("skipped one: %v, at %d", err, away.Snapshot().Epoch.Number)
+	lagging := c.node(1) // misses the intermediate epoch
+	if err := lagging.InstallEpoch(t.Context(), committed); err != nil || lagging.Snapshot().Epoch.Number != 2 ||
+		len(lagging.Snapshot().History) != 0 {
+		t.Errorf("skipped one: %v, at %d", err, lagging.Snapshot().Epoch.Number)
 	}
 	for i, step := range []struct {
-		e      *ring.Epoch
-		number uint64
-		told   int
-		err    error
+		e             *ring.Epoch
+		number        uint64
+		notifications int
+		err           error
 	}{
 		{first, 0, 0, nil},
 		{begun, 1, 1, nil},
@@ -71,8 +71,8 @@ func TestInstall(t *testing.T) {
 		{committed, 2, 2, ErrConflict},
 	} {
 		err := m.InstallEpoch(t.Context(), step.e)
-		if !errors.Is(err, step.err) || m.Snapshot().Epoch.Number != step.number || told != step.told {
-			t.Errorf("step %d: %v, at %d, %d notifications", i, err, m.Snapshot().Epoch.Number, told)
+		if !errors.Is(err, step.err) || m.Snapshot().Epoch.Number != step.number || notifications != step.notifications {
+			t.Errorf("step %d: %v, at %d, %d notifications", i, err, m.Snapshot().Epoch.Number, notifications)
 		}
 	}
 	var conflict *ConflictError
@@ -84,8 +84,8 @@ func TestInstall(t *testing.T) {
 	snap := again.Snapshot()
 	none := []ring.NodeID{}
 	want := []EpochChange{
-		{Number: 1, Kind: pb.EpochChange_KIND_BEGUN, To: 1, Added: none, Removed: []ring.NodeID{nodeID(2)}, Changed: none},
-		{Number: 2, Kind: pb.EpochChange_KIND_ABORTED, To: 1, Added: none, Removed: none, Changed: none},
+		{Number: 1, Kind: pb.EpochChange_KIND_BEGUN, ToLayoutVersion: 1, Added: none, Removed: []ring.NodeID{nodeID(2)}, Changed: none},
+		{Number: 2, Kind: pb.EpochChange_KIND_ABORTED, ToLayoutVersion: 1, Added: none, Removed: none, Changed: none},
 	}
 	for i := range snap.History {
 		if snap.History[i].InstalledAt == 0 {
@@ -151,7 +151,7 @@ func TestIncompatibleEpochHistories(t *testing.T) {
 // maxHistoryEntries.
 func TestHistoryMergeIsSemilatticeJoin(t *testing.T) {
 	rng := rand.New(rand.NewPCG(7, 7))
-	draw := func() map[uint64]*pb.EpochChange {
+	randomHistory := func() map[uint64]*pb.EpochChange {
 		var h map[uint64]*pb.EpochChange
 		for range rng.IntN(3 * maxHistoryEntries) {
 			n := 1 + rng.Uint64N(2*maxHistoryEntries)
@@ -164,7 +164,7 @@ func TestHistoryMergeIsSemilatticeJoin(t *testing.T) {
 	}
 	full := 0
 	for range 200 {
-		a, b, c := draw(), draw(), draw()
+		a, b, c := randomHistory(), randomHistory(), randomHistory()
 		ab := mergeHistory(a, b)
 		if len(ab) == maxHistoryEntries {
 			full++
@@ -188,7 +188,7 @@ func (c *cluster) installEpochs(t *testing.T, epochs ...*ring.Epoch) {
 			if !c.alive(id) {
 				continue
 			}
-			if err := c.get(id).InstallEpoch(t.Context(), e); err != nil {
+			if err := c.nodeByID(id).InstallEpoch(t.Context(), e); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -211,12 +211,12 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	claim, err := c.node(0).catalog.newReservation(c.node(0).current.Load(), want, 1)
+	reservation, err := c.node(0).catalog.newReservation(c.node(0).current.Load(), want, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
 	for i := range 2 {
-		if _, err := c.node(i).catalog.grantReservation(ctx, claim, 0, 1); err != nil {
+		if _, err := c.node(i).catalog.grantReservation(ctx, reservation, 0, 1); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -261,7 +261,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 	if b, created, err := c.node(4).Catalog().Create(ctx, &pb.Bucket{Name: "new"}); err != nil || !created || b.N != 3 {
 		t.Errorf("create under the new members: %v", err)
 	}
-	if _, err := c.node(0).catalog.grantReservation(ctx, claim, 0, 1); !errors.Is(err, ErrEpochPending) {
+	if _, err := c.node(0).catalog.grantReservation(ctx, reservation, 0, 1); !errors.Is(err, ErrEpochPending) {
 		t.Errorf("a reservation in the previous epoch: %v", err)
 	}
 }
@@ -271,7 +271,7 @@ func TestReservationsAcrossMembershipChange(t *testing.T) {
 func TestUnresolvableReservations(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	ctx := t.Context()
-	var claims []*pb.BucketEntry
+	var reservations []*pb.BucketEntry
 	for i := range 2 {
 		want, err := normalizeBucket(&pb.Bucket{Name: "open", N: uint32(i + 1)}, 3)
 		if err != nil {
@@ -284,10 +284,10 @@ func TestUnresolvableReservations(t *testing.T) {
 		if _, err := c.node(i).catalog.grantReservation(ctx, e, 0, 0); err != nil {
 			t.Fatal(err)
 		}
-		claims = append(claims, e)
+		reservations = append(reservations, e)
 	}
 	c.setDead(nodeID(2), true)
-	raw, err := proto.Marshal(&pb.ClusterDocument{Name: "test", Buckets: map[string]*pb.BucketEntry{"open": claims[0]}})
+	raw, err := proto.Marshal(&pb.ClusterDocument{Name: "test", Buckets: map[string]*pb.BucketEntry{"open": reservations[0]}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -39,20 +39,20 @@ var (
 // ConflictError reports that two copies of the cluster metadata differ in an immutable field. Field
 // is "cluster name", "cluster id", "incarnation", "epoch N" or "the ring history".
 type ConflictError struct {
-	Field     string
-	Have, Got string // the field's values on this node and on the other node
+	Field         string
+	Local, Remote string // the field's values on this node and on the other node
 }
 
 func (e *ConflictError) Error() string {
 	return fmt.Sprintf("conflicting cluster metadata: %s is %s on this node and %s on the other node; one of the nodes belongs to a different cluster",
-		e.Field, e.Have, e.Got)
+		e.Field, e.Local, e.Remote)
 }
 
 // Is makes errors.Is(err, ErrConflict) true.
 func (e *ConflictError) Is(target error) bool { return target == ErrConflict }
 
-// malformed returns a formatted error that wraps ErrMalformed.
-func malformed(format string, args ...any) error {
+// malformedErrorf returns a formatted error that wraps ErrMalformed.
+func malformedErrorf(format string, args ...any) error {
 	return fmt.Errorf("%w: %w", ErrMalformed, fmt.Errorf(format, args...))
 }
 
@@ -81,7 +81,7 @@ type MajorityError struct {
 	Bucket string
 	// Members is the number of voting members, and Required is the number that forms a majority.
 	// Received counts the members that persisted the change, and Live counts those that were alive.
-	Required, Received, Live, Members int
+	RequiredAcks, ReceivedAcks, LiveMembers, Members int
 	// NotAttempted is true if the change was not attempted because too few members were alive.
 	// Otherwise the outcome is unknown, because the change may still spread from the members that
 	// stored it.
@@ -96,11 +96,11 @@ func (e *MajorityError) Error() string {
 	fmt.Fprintf(&b, "%s %q: ", e.Op, e.Bucket)
 	if e.NotAttempted {
 		fmt.Fprintf(&b, "%d of %d members must be alive, but only %d are alive; nothing was changed",
-			e.Required, e.Members, e.Live)
+			e.RequiredAcks, e.Members, e.LiveMembers)
 		return b.String()
 	}
 	fmt.Fprintf(&b, "the change was stored on only %d members, but must be stored on %d of the %d members (%d are alive); the change may still take effect, and it is safe to try again",
-		e.Received, e.Required, e.Members, e.Live)
+		e.ReceivedAcks, e.RequiredAcks, e.Members, e.LiveMembers)
 	for _, c := range e.Causes {
 		fmt.Fprintf(&b, "; %s: %v", c.Node, c.Err)
 	}

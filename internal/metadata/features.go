@@ -68,8 +68,8 @@ const (
 	// "...".
 	FeatureSchemas uint32 = 10
 
-	// FeatureLevel is the feature level of this release.
-	FeatureLevel = FeatureSchemas
+	// CurrentFeatureLevel is the feature level of this release.
+	CurrentFeatureLevel = FeatureSchemas
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
@@ -150,7 +150,7 @@ func (s *Snapshot) CheckCompatible(n NodeAttributes) error {
 
 // checkFeatureLevel returns an error if d requires a feature that this release lacks.
 func (m *Manager) checkFeatureLevel(d *Document) error {
-	if d.wire.GetNeeds() <= FeatureLevel {
+	if d.wire.GetNeeds() <= CurrentFeatureLevel {
 		return nil
 	}
 	return fmt.Errorf("the cluster uses features of a newer version of Starling; start this node with the same version as the other nodes (%w)",

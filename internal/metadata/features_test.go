@@ -19,7 +19,7 @@ func unknownField(value string) []byte {
 	return protowire.AppendString(protowire.AppendTag(nil, 900, protowire.BytesType), value)
 }
 
-func addField(m proto.Message, value string) {
+func addUnknownField(m proto.Message, value string) {
 	r := m.ProtoReflect()
 	r.SetUnknown(append(bytes.Clone(r.GetUnknown()), unknownField(value)...))
 }
@@ -30,10 +30,10 @@ func TestFieldsOfLaterVersionsAreKept(t *testing.T) {
 	c := bootstrapCluster(t, 2)
 	id := nodeID(1)
 	later := proto.CloneOf(c.node(1).current.Load().doc.wire)
-	addField(later, "of the document")
-	addField(later.Buckets[DefaultBucket], "of the entry")
-	addField(later.Buckets[DefaultBucket].Bucket, "of the bucket")
-	addField(later.Nodes[hex.EncodeToString(id[:])], "of the node")
+	addUnknownField(later, "of the document")
+	addUnknownField(later.Buckets[DefaultBucket], "of the entry")
+	addUnknownField(later.Buckets[DefaultBucket].Bucket, "of the bucket")
+	addUnknownField(later.Nodes[hex.EncodeToString(id[:])], "of the node")
 	raw, err := proto.Marshal(later)
 	if err != nil {
 		t.Fatal(err)
@@ -72,7 +72,7 @@ func TestFieldsDroppedByOlderReleaseSurviveMerge(t *testing.T) {
 func TestOldReleaseCannotJoin(t *testing.T) {
 	c := bootstrapCluster(t, 2)
 	later := proto.CloneOf(c.node(1).current.Load().doc.wire)
-	later.Needs = FeatureLevel + 1
+	later.Needs = CurrentFeatureLevel + 1
 	raw, err := proto.Marshal(later)
 	if err != nil {
 		t.Fatal(err)
@@ -80,8 +80,8 @@ func TestOldReleaseCannotJoin(t *testing.T) {
 	if _, err := c.node(0).MergeRemote(t.Context(), raw); err == nil || !strings.Contains(err.Error(), "features of a newer version") {
 		t.Errorf("merging newer metadata: %v", err)
 	}
-	d := newDisk()
-	d.meta[documentRecord], d.adopted = raw, [16]byte(later.GetClusterId())
+	d := newFakeDisk()
+	d.meta[documentMetaKey], d.boundClusterID = raw, [16]byte(later.GetClusterId())
 	o := c.node(0).opts
 	o.Store = d
 	if _, err := New(o); err == nil || !strings.Contains(err.Error(), "features of a newer version") {

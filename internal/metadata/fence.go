@@ -93,7 +93,7 @@ func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force b
 	if e.Number <= cur.Number {
 		return nil
 	}
-	pending := c.pendingReservations()
+	pending := c.pendingReservationsLocked()
 	if len(pending) == 0 || force {
 		c.blockedUntilEpoch.Store(max(c.blockedUntilEpoch.Load(), e.Number))
 		return nil
@@ -114,7 +114,7 @@ func (c *Catalog) PendingReservations(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 	defer release()
-	pending := c.pendingReservations()
+	pending := c.pendingReservationsLocked()
 	if len(pending) == 0 {
 		return nil, nil
 	}
@@ -131,10 +131,10 @@ func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte
 	return raw, nil
 }
 
-// pendingReservations returns the unfinished bucket creations that this node has voted for, keyed
+// pendingReservationsLocked returns the unfinished bucket creations that this node has voted for, keyed
 // by bucket name. A creation is finished once the cluster metadata shows its outcome. The caller
 // must hold stateLock.
-func (c *Catalog) pendingReservations() map[string]*pb.BucketEntry {
+func (c *Catalog) pendingReservationsLocked() map[string]*pb.BucketEntry {
 	pending := maps.Clone(c.reservations)
 	doc := c.meta.current.Load().doc
 	maps.DeleteFunc(pending, func(name string, e *pb.BucketEntry) bool {
@@ -152,7 +152,7 @@ func (c *Catalog) ResolveReservations(ctx context.Context, reservations []byte) 
 		return fmt.Errorf("failed to decode pending bucket reservations: %w", err)
 	}
 	if n := len(list.GetBuckets()); n > MaxBuckets {
-		return malformed("too many pending bucket reservations: %d (maximum %d)", n, MaxBuckets)
+		return malformedErrorf("too many pending bucket reservations: %d (maximum %d)", n, MaxBuckets)
 	}
 	return c.resolveReservationEntries(ctx, list.GetBuckets())
 }
@@ -207,13 +207,13 @@ func (c *Catalog) tryResolveReservation(
 		result, other, err := c.reserveBucketName(ctx, requested, epoch)
 		undecided, ok := errors.AsType[*MajorityError](err)
 		switch {
-		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.Required:
+		case ok && ctx.Err() == nil && undecided.numReplies >= undecided.RequiredAcks:
 			// A majority replied, but the vote on the bucket name depends on unreachable members.
 			// Some create request may have won the vote. However, an acknowledged bucket is stored
 			// on a majority, so one of the replies would have contained it. No client was therefore
 			// told of a success, and it is safe to act as if no request had won. Retry with the
 			// next Bucket.Generation, which overrides this one when metadata is merged.
-			result = reserveSplit
+			result = reserveSplitVote
 		case err != nil:
 			return nil, err
 		}

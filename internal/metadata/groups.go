@@ -14,7 +14,7 @@ import (
 func (s *Snapshot) Groups() []int {
 	var out []int
 	for _, b := range s.Buckets() {
-		out = append(out, b.Group)
+		out = append(out, b.ReplicationGroup)
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
@@ -26,7 +26,7 @@ func (s *Snapshot) Groups() []int {
 func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 	var out []ring.Quorums
 	for _, b := range s.Buckets() {
-		out = append(out, ring.Quorums{N: b.Group, R: b.R, W: b.W})
+		out = append(out, ring.Quorums{N: b.ReplicationGroup, R: b.R, W: b.W})
 	}
 	slices.SortFunc(out, func(a, b ring.Quorums) int {
 		return cmp.Or(cmp.Compare(a.N, b.N), cmp.Compare(a.R, b.R), cmp.Compare(a.W, b.W))
@@ -34,10 +34,10 @@ func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 	return slices.Compact(out)
 }
 
-// DedicatedBucketName returns the name of the only bucket in a dedicated replication group. A
+// DedicatedGroupBucketName returns the name of the only bucket in a dedicated replication group. A
 // bucket gets a dedicated group when its replication factor is changed. If the bucket has been
 // dropped, the result is its ID in hex. For a shared group, the result is "".
-func (s *Snapshot) DedicatedBucketName(group int) string {
+func (s *Snapshot) DedicatedGroupBucketName(group int) string {
 	resized, ok := s.Epoch.Resized(group)
 	if !ok {
 		return ""
@@ -49,10 +49,10 @@ func (s *Snapshot) DedicatedBucketName(group int) string {
 }
 
 // GroupName returns a replication group's display name: its replication factor, followed by the
-// bucket name if only that bucket uses the group (see DedicatedBucketName).
+// bucket name if only that bucket uses the group (see DedicatedGroupBucketName).
 func (s *Snapshot) GroupName(group int) string {
 	count := strconv.Itoa(s.Epoch.Replicas(group))
-	if bucket := s.DedicatedBucketName(group); bucket != "" {
+	if bucket := s.DedicatedGroupBucketName(group); bucket != "" {
 		return count + " (" + bucket + ")"
 	}
 	return count

@@ -27,40 +27,40 @@ const goldenDefaultID = 0xbfcee13996d093b5
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 var (
-	errCrashed = errors.New("the process has ended")
-	errLost    = errors.New("the message was lost")
+	errCrashed     = errors.New("the process has ended")
+	errMessageLost = errors.New("the message was lost")
 )
 
 // nodeID is the id of the test's node i.
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: 0x60, 6: 0x40, 8: 0x80, 15: byte(i + 1)} }
 
-// clusters counts the test clusters. It seeds their random sources, so that they generate different
+// numTestClusters counts the test clusters. It seeds their random sources, so that they generate different
 // IDs.
-var clusters atomic.Uint32
+var numTestClusters atomic.Uint32
 
-// disk is a node's fake storage, on which every write is durable. It can simulate a process crash
+// fakeDisk is a node's fake storage, on which every write is durable. It can simulate a process crash
 // after a set number of writes.
-type disk struct {
+type fakeDisk struct {
 	mu               sync.Mutex
 	meta             map[string][]byte
-	adopted          [16]byte
+	boundClusterID   [16]byte
 	writesUntilCrash int  // writes until the crash; negative disables the crash
 	crashAfterWrite  bool // the write that crashes becomes durable first
-	down             bool
+	crashed          bool
 	writes           int
 }
 
-func newDisk() *disk { return &disk{meta: make(map[string][]byte), writesUntilCrash: -1} }
+func newFakeDisk() *fakeDisk { return &fakeDisk{meta: make(map[string][]byte), writesUntilCrash: -1} }
 
-func (d *disk) write(apply func()) error {
+func (d *fakeDisk) write(apply func()) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.down {
+	if d.crashed {
 		return errCrashed
 	}
 	d.writes++
 	if d.writesUntilCrash == 0 {
-		d.down = true
+		d.crashed = true
 		if d.crashAfterWrite {
 			apply()
 		}
@@ -71,7 +71,7 @@ func (d *disk) write(apply func()) error {
 	return nil
 }
 
-func (d *disk) SetMeta(name string, value []byte) error {
+func (d *fakeDisk) SetMeta(name string, value []byte) error {
 	return d.write(func() {
 		if value == nil {
 			delete(d.meta, name)
@@ -81,30 +81,30 @@ func (d *disk) SetMeta(name string, value []byte) error {
 	})
 }
 
-func (d *disk) Meta(name string) ([]byte, error) {
+func (d *fakeDisk) Meta(name string) ([]byte, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.meta[name], nil
 }
 
-func (d *disk) BindToCluster(id [16]byte, _ string) error {
+func (d *fakeDisk) BindToCluster(id [16]byte, _ string) error {
 	d.mu.Lock()
-	other := d.adopted != [16]byte{} && d.adopted != id
-	same := d.adopted == id
+	other := d.boundClusterID != [16]byte{} && d.boundClusterID != id
+	same := d.boundClusterID == id
 	d.mu.Unlock()
 	if other {
-		return fmt.Errorf("the directory belongs to cluster %x, not %x", d.adopted, id)
+		return fmt.Errorf("the directory belongs to cluster %x, not %x", d.boundClusterID, id)
 	}
 	if same {
 		return nil
 	}
-	return d.write(func() { d.adopted = id })
+	return d.write(func() { d.boundClusterID = id })
 }
 
-func (d *disk) isDown() bool {
+func (d *fakeDisk) hasCrashed() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.down
+	return d.crashed
 }
 
 // cluster is a set of Managers connected by a fake network with fault injection.
@@ -117,17 +117,17 @@ type cluster struct {
 
 	mu    sync.Mutex
 	nodes map[ring.NodeID]*Manager
-	disks map[ring.NodeID]*disk
+	disks map[ring.NodeID]*fakeDisk
 	dead  map[ring.NodeID]bool
-	// deliver reports whether a request or reply arrives. If nil, all messages arrive.
-	deliver func(from, to ring.NodeID) bool
+	// messageFilter reports whether a request or reply arrives. If nil, all messages arrive.
+	messageFilter func(from, to ring.NodeID) bool
 }
 
 func newCluster(t testing.TB, n int, tune func(*Options)) *cluster {
 	c := &cluster{
-		t: t, rand: rand.NewChaCha8([32]byte{byte(clusters.Add(1))}), configure: tune,
+		t: t, rand: rand.NewChaCha8([32]byte{byte(numTestClusters.Add(1))}), configure: tune,
 		names: make(map[ring.NodeID]string), nodes: make(map[ring.NodeID]*Manager),
-		disks: make(map[ring.NodeID]*disk), dead: make(map[ring.NodeID]bool),
+		disks: make(map[ring.NodeID]*fakeDisk), dead: make(map[ring.NodeID]bool),
 	}
 	c.hlc.Store(uint64(causal.NewHLC(1_000_000, 0)))
 	for i := range n {
@@ -143,7 +143,7 @@ func newCluster(t testing.TB, n int, tune func(*Options)) *cluster {
 
 func (c *cluster) add(id ring.NodeID, name string) *Manager {
 	c.mu.Lock()
-	c.names[id], c.disks[id] = name, newDisk()
+	c.names[id], c.disks[id] = name, newFakeDisk()
 	c.mu.Unlock()
 	return c.start(id)
 }
@@ -158,10 +158,10 @@ func (c *cluster) start(id ring.NodeID) *Manager {
 		before.Close()
 	}
 	d.mu.Lock()
-	d.down, d.writesUntilCrash = false, -1
+	d.crashed, d.writesUntilCrash = false, -1
 	d.mu.Unlock()
 	o := Options{
-		ID: id, Cluster: "test", ClusterID: d.adopted, Partitions: 8, Store: d, Rand: lockedRand{c},
+		ID: id, Cluster: "test", ClusterID: d.boundClusterID, Partitions: 8, Store: d, Rand: lockedRand{c},
 		Clock: c, Peers: clusterPeers{c, id}, Logger: slog.New(slog.DiscardHandler),
 	}
 	if c.configure != nil {
@@ -182,7 +182,7 @@ func (c *cluster) start(id ring.NodeID) *Manager {
 
 func (c *cluster) attributes(id ring.NodeID) NodeAttributes {
 	name := c.names[id]
-	return NodeAttributes{ID: id, Name: name, Zone: "z", PeerAddr: name + ":7401", GossipAddr: name + ":7402", FeatureLevel: FeatureLevel}
+	return NodeAttributes{ID: id, Name: name, Zone: "z", PeerAddr: name + ":7401", GossipAddr: name + ":7402", FeatureLevel: CurrentFeatureLevel}
 }
 
 func (c *cluster) NowAfter(after causal.HLC) (causal.HLC, error) {
@@ -199,11 +199,11 @@ func (p clusterPeers) Alive(id ring.NodeID) bool { return p.c.alive(id) }
 func (p clusterPeers) Candidates() []Candidate   { return p.c.candidates(p.self) }
 
 func (p clusterPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
-	return call(ctx, p.c, p.self, to, req, (*Manager).HandlePushState)
+	return simulateRPC(ctx, p.c, p.self, to, req, (*Manager).HandlePushState)
 }
 
 func (p clusterPeers) Propose(ctx context.Context, to ring.NodeID, req *pb.Propose) (*pb.ProposeReply, error) {
-	return call(ctx, p.c, p.self, to, req, (*Manager).HandleBootstrapRequest)
+	return simulateRPC(ctx, p.c, p.self, to, req, (*Manager).HandleBootstrapRequest)
 }
 
 type lockedRand struct{ c *cluster }
@@ -226,17 +226,17 @@ func (c *cluster) setDead(id ring.NodeID, dead bool) {
 	c.dead[id] = dead
 }
 
-// setDeliver replaces the message filter; nil delivers all messages. Earlier requests may still be
+// setMessageFilter replaces the message filter; nil delivers all messages. Earlier requests may still be
 // in flight.
-func (c *cluster) setDeliver(deliver func(from, to ring.NodeID) bool) {
+func (c *cluster) setMessageFilter(deliver func(from, to ring.NodeID) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.deliver = deliver
+	c.messageFilter = deliver
 }
 
-func (c *cluster) node(i int) *Manager { return c.get(nodeID(i)) }
+func (c *cluster) node(i int) *Manager { return c.nodeByID(nodeID(i)) }
 
-func (c *cluster) get(id ring.NodeID) *Manager {
+func (c *cluster) nodeByID(id ring.NodeID) *Manager {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[id]
@@ -249,30 +249,30 @@ func (c *cluster) ids() []ring.NodeID {
 	return slices.SortedFunc(maps.Keys(c.nodes), ring.NodeID.Compare)
 }
 
-func (c *cluster) candidates(but ring.NodeID) []Candidate {
+func (c *cluster) candidates(except ring.NodeID) []Candidate {
 	var out []Candidate
 	for _, id := range c.ids() {
-		if m := c.get(id); id != but && c.alive(id) {
+		if m := c.nodeByID(id); id != except && c.alive(id) {
 			out = append(out, Candidate{NodeAttributes: m.Self(), Bootstrapped: m.Snapshot().Bootstrapped()})
 		}
 	}
 	return out
 }
 
-// call carries one request and its reply, either of which may be lost.
-func call[Req, Reply any](ctx context.Context, c *cluster, from, to ring.NodeID, req Req, handle func(*Manager, context.Context, ring.NodeID, Req) (Reply, error)) (none Reply, err error) {
+// simulateRPC carries one request and its reply, either of which may be lost.
+func simulateRPC[Req, Reply any](ctx context.Context, c *cluster, from, to ring.NodeID, req Req, handle func(*Manager, context.Context, ring.NodeID, Req) (Reply, error)) (none Reply, err error) {
 	c.mu.Lock()
-	deliver, m, d := c.deliver, c.nodes[to], c.disks[to]
+	deliver, m, d := c.messageFilter, c.nodes[to], c.disks[to]
 	c.mu.Unlock()
 	if deliver == nil {
 		deliver = func(_, _ ring.NodeID) bool { return true }
 	}
-	if m == nil || !c.alive(to) || d.isDown() || !deliver(from, to) {
-		return none, errLost
+	if m == nil || !c.alive(to) || d.hasCrashed() || !deliver(from, to) {
+		return none, errMessageLost
 	}
 	reply, err := handle(m, ctx, from, req)
-	if d.isDown() || !deliver(to, from) {
-		return none, errLost
+	if d.hasCrashed() || !deliver(to, from) {
+		return none, errMessageLost
 	}
 	return reply, err
 }
@@ -293,7 +293,7 @@ func (c *cluster) bootstrapAll(t testing.TB) {
 	var all sync.WaitGroup
 	for _, id := range c.ids() {
 		all.Go(func() {
-			if err := c.get(id).Bootstrap(t.Context()); err != nil {
+			if err := c.nodeByID(id).Bootstrap(t.Context()); err != nil {
 				t.Errorf("bootstrap: %v", err)
 			}
 		})
@@ -308,7 +308,7 @@ func (c *cluster) converge(t testing.TB) {
 		for _, a := range c.ids() {
 			for _, b := range c.ids() {
 				if a != b && c.alive(a) && c.alive(b) {
-					if _, err := c.get(a).SyncWith(t.Context(), b); err != nil && !errors.Is(err, ErrNotMember) {
+					if _, err := c.nodeByID(a).SyncWith(t.Context(), b); err != nil && !errors.Is(err, ErrNotMember) {
 						t.Fatalf("sync %s with %s: %v", c.names[a], c.names[b], err)
 					}
 				}

@@ -29,7 +29,7 @@ const (
 func (c *Catalog) CreateIndex(
 	ctx context.Context, bucket, name string, fields []*pb.IndexField,
 ) (created bool, err error) {
-	want := requestedIndex(name, fields)
+	want := indexFromRequest(name, fields)
 	b, err := c.changeIndexes(ctx, bucket, func(e *pb.BucketEntry) (err error) {
 		if created, err = addIndex(e, want); err != nil || !created {
 			return err
@@ -44,8 +44,8 @@ func (c *Catalog) CreateIndex(
 	return created && err == nil, err
 }
 
-// requestedIndex copies an index definition from a request, without unknown protobuf fields.
-func requestedIndex(name string, fields []*pb.IndexField) *pb.Index {
+// indexFromRequest copies an index definition from a request, without unknown protobuf fields.
+func indexFromRequest(name string, fields []*pb.IndexField) *pb.Index {
 	ix := &pb.Index{Name: name}
 	for _, f := range fields {
 		ix.Fields = append(ix.Fields, &pb.IndexField{Pointer: f.GetPointer(), Type: f.GetType()})
@@ -56,7 +56,7 @@ func requestedIndex(name string, fields []*pb.IndexField) *pb.Index {
 // addInitialIndexes adds the indexes of a create request to b.
 func addInitialIndexes(b *pb.Bucket, indexes []*pb.Index) error {
 	for _, ix := range indexes {
-		added, err := addIndex(&pb.BucketEntry{Bucket: b}, requestedIndex(ix.GetName(), ix.GetFields()))
+		added, err := addIndex(&pb.BucketEntry{Bucket: b}, indexFromRequest(ix.GetName(), ix.GetFields()))
 		if err != nil && !errors.Is(err, ErrIndexExists) {
 			return err
 		}

@@ -16,12 +16,12 @@ import (
 
 // Names of the records that this package keeps in the Store.
 const (
-	documentRecord           = "cluster/document"          // the cluster metadata
-	reservationsRecord       = "cluster/bucket-claims"     // bucket names reserved for pending creations
-	orphanBucketsRecord      = "cluster/forgotten-buckets" // purged buckets that still have local data
-	bootstrapVoteRecord      = "founding/vote"             // this node's vote on creating the cluster
-	bootstrapProposalRecord  = "founding/proposal"         // this node's proposal for a new cluster
-	abandonedProposalsRecord = "founding/abandoned"        // IDs of its abandoned bootstrap proposals
+	documentMetaKey           = "cluster/document"          // the cluster metadata
+	reservationsMetaKey       = "cluster/bucket-claims"     // bucket names reserved for pending creations
+	orphanBucketsMetaKey      = "cluster/forgotten-buckets" // purged buckets that still have local data
+	bootstrapVoteMetaKey      = "founding/vote"             // this node's vote on creating the cluster
+	bootstrapProposalMetaKey  = "founding/proposal"         // this node's proposal for a new cluster
+	abandonedProposalsMetaKey = "founding/abandoned"        // IDs of its abandoned bootstrap proposals
 )
 
 // Manager owns a node's copy of the cluster metadata. It is safe for concurrent use.
@@ -87,7 +87,7 @@ func (m *Manager) load() error {
 	if err != nil {
 		return err
 	}
-	raw, err := m.opts.Store.Meta(documentRecord)
+	raw, err := m.opts.Store.Meta(documentMetaKey)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (m *Manager) load() error {
 			return err
 		}
 	}
-	if m.bootstrapVote, err = loadMessage[pb.Vote](m.opts.Store, bootstrapVoteRecord); err != nil {
+	if m.bootstrapVote, err = loadMessage[pb.Vote](m.opts.Store, bootstrapVoteMetaKey); err != nil {
 		return err
 	}
 	if err := errors.Join(m.catalog.loadReservations(), m.loadOrphanBucketIDs()); err != nil {

@@ -58,7 +58,7 @@ func TestADirectoryOfAnotherClusterIsRefused(t *testing.T) {
 	a, b := bootstrapCluster(t, 1), bootstrapCluster(t, 1)
 	a.disks[nodeID(0)].meta = b.disks[nodeID(0)].meta
 	o := a.node(0).opts
-	o.ClusterID = a.disks[nodeID(0)].adopted
+	o.ClusterID = a.disks[nodeID(0)].boundClusterID
 	if _, err := New(o); !errors.Is(err, ErrConflict) {
 		t.Errorf("New with a document of another cluster: %v", err)
 	}
@@ -93,7 +93,7 @@ func TestMergeRemoteRejectsForeignMetadata(t *testing.T) {
 func TestNodeWithDataDoesNotBootstrap(t *testing.T) {
 	c := newCluster(t, 1, func(o *Options) { o.ExpectedMembers, o.IsBootstrapNode, o.ClusterID = 1, true, [16]byte{5} })
 	for range 3 {
-		takeStep(t, c, 0)
+		stepBootstrap(t, c, 0)
 	}
 	if m := c.node(0); m.Snapshot().Bootstrapped() || m.BootstrapStatus() == "" {
 		t.Errorf("a node whose directory has a cluster ID bootstrapped a new cluster: %q", m.BootstrapStatus())
@@ -175,7 +175,7 @@ func TestIsBootstrapNode(t *testing.T) {
 	}
 }
 
-func TestPlan(t *testing.T) {
+func TestBootstrapPlan(t *testing.T) {
 	cand := func(i int, name string) Candidate {
 		return Candidate{NodeAttributes: NodeAttributes{ID: nodeID(i), Name: name}}
 	}
@@ -183,8 +183,8 @@ func TestPlan(t *testing.T) {
 	proposal := []NodeAttributes{three[0].NodeAttributes, three[1].NodeAttributes, three[2].NodeAttributes}
 	moved := cand(1, "b")
 	moved.Zone = "other"
-	founded := cand(3, "d")
-	founded.Bootstrapped = true
+	bootstrapped := cand(3, "d")
+	bootstrapped.Bootstrapped = true
 	for name, c := range map[string]struct {
 		s    bootstrapView
 		want bootstrapStep
@@ -194,7 +194,7 @@ func TestPlan(t *testing.T) {
 		"not the bootstrap node": {bootstrapView{expectedMembers: 3, candidates: three}, stepWait},
 		"no --bootstrap-expect":  {bootstrapView{candidates: three}, stepWait},
 		"two of one name":        {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(2, "b")}}, stepWait},
-		"a cluster is there":     {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{founded}, three...)}, stepWait},
+		"a cluster is there":     {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{bootstrapped}, three...)}, stepWait},
 		"proposed": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three,
 			proposedMembers: proposal}, stepCollectVotes},
 		"one away":              {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three[:2], proposedMembers: proposal}, stepWait},
@@ -224,9 +224,9 @@ func TestPlan(t *testing.T) {
 		s    bootstrapView
 		want string
 	}{
-		"name taken":                     {bootstrapView{candidates: []Candidate{founded, me}}, "a different --name"},
-		"name taken, auto-join":          {bootstrapView{autoJoin: true, candidates: []Candidate{founded, me}}, "a different --name"},
-		"a cluster is there":             {bootstrapView{hasSeeds: true, candidates: []Candidate{founded, three[0]}}, "cluster join a`"},
+		"name taken":                     {bootstrapView{candidates: []Candidate{bootstrapped, me}}, "a different --name"},
+		"name taken, auto-join":          {bootstrapView{autoJoin: true, candidates: []Candidate{bootstrapped, me}}, "a different --name"},
+		"a cluster is there":             {bootstrapView{hasSeeds: true, candidates: []Candidate{bootstrapped, three[0]}}, "cluster join a`"},
 		"unreachable seeds":              {bootstrapView{hasSeeds: true, candidates: three[:1]}, "check --join and --cluster"},
 		"no seeds":                       {bootstrapView{candidates: three[:1]}, "--bootstrap-expect 1"},
 		"others without a cluster there": {bootstrapView{hasSeeds: true, candidates: three}, "cluster join a`"},
@@ -255,7 +255,7 @@ func TestMergeRemote(t *testing.T) {
 
 func TestOptionsAreChecked(t *testing.T) {
 	good := bootstrapCluster(t, 1).node(0).opts
-	for what, spoil := range map[string]func(*Options){
+	for what, mutate := range map[string]func(*Options){
 		"no id":           func(o *Options) { o.ID = ring.NodeID{} },
 		"no cluster name": func(o *Options) { o.Cluster = "" },
 		"negative expect": func(o *Options) { o.ExpectedMembers = -1 },
@@ -263,7 +263,7 @@ func TestOptionsAreChecked(t *testing.T) {
 		"no peers":        func(o *Options) { o.Peers = nil },
 	} {
 		bad := good
-		spoil(&bad)
+		mutate(&bad)
 		if _, err := New(bad); err == nil {
 			t.Errorf("%s: accepted", what)
 		}

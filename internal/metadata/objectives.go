@@ -19,8 +19,8 @@ func (c *Catalog) enableObjectivesFeature(ctx context.Context, rpo, rto int64) e
 	return c.meta.enableFeature(ctx, FeatureArchive)
 }
 
-// alterObjectives updates b with the recovery objectives (RPO and RTO) that req sets.
-func alterObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
+// alterRecoveryObjectives updates b with the recovery objectives (RPO and RTO) that req sets.
+func alterRecoveryObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
 	if req.RpoMs != nil {
 		b.RpoMs = req.GetRpoMs()
 	}
@@ -29,8 +29,8 @@ func alterObjectives(b *pb.Bucket, req *pb.AlterBucketRequest) {
 	}
 }
 
-// checkObjectives validates b's recovery objectives, which have the same valid range as a TTL.
-func checkObjectives(b *pb.Bucket) error {
+// checkRecoveryObjectives validates b's recovery objectives, which have the same valid range as a TTL.
+func checkRecoveryObjectives(b *pb.Bucket) error {
 	for setting, ms := range map[string]int64{"rpo": b.GetRpoMs(), "rto": b.GetRtoMs()} {
 		if ms != 0 && !causal.IsValidTTL(ms) {
 			return &InvalidSettingError{b.GetName(), setting, ttlRangeMessage}

@@ -78,7 +78,7 @@ type Options struct {
 	// FirstSeed, if not nil, lets this node discover after startup that it is the bootstrap node.
 	// That happens if the first --join address is this node's host name, but the DNS record did not
 	// exist yet at startup.
-	FirstSeed FirstSeed
+	FirstSeed FirstSeedChecker
 	// Partitions is the partition count of a new cluster. The default is 256.
 	Partitions int
 	// BootstrapInterval is how often a node without a cluster tries to advance the bootstrap. The
@@ -99,9 +99,9 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// FirstSeed checks whether this node has the first address in --join, which makes it the bootstrap
+// FirstSeedChecker checks whether this node has the first address in --join, which makes it the bootstrap
 // node.
-type FirstSeed interface {
+type FirstSeedChecker interface {
 	// IsSelf reports whether the address is now known to refer to this node and to no other.
 	IsSelf(ctx context.Context) bool
 }

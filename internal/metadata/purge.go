@@ -56,7 +56,7 @@ func (s *Snapshot) ShouldPurgeDropped(upTo causal.HLC) bool {
 // *UnsupportedFeatureError.
 func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error) {
 	d, snap := c.meta.current.Load().doc, c.meta.Snapshot()
-	switch names := d.droppedUpTo(upTo); {
+	switch names := d.bucketsDroppedUpTo(upTo); {
 	case !d.Bootstrapped():
 		return 0, ErrNotBootstrapped
 	case len(names) == 0:
@@ -90,7 +90,7 @@ func (c *Catalog) PurgeDropped(ctx context.Context, upTo causal.HLC) (int, error
 	}
 	numPurged := 0
 	_, err = c.meta.update(ctx, func(cur *Document) (*Document, error) {
-		next, err := cur.withoutDroppedBuckets(d.droppedUpTo(upTo), upTo)
+		next, err := cur.withoutDroppedBuckets(d.bucketsDroppedUpTo(upTo), upTo)
 		if err == nil {
 			numPurged = len(cur.wire.GetBuckets()) - len(next.wire.GetBuckets())
 		}
@@ -129,7 +129,7 @@ func (c *Catalog) resolveReservationsUpTo(ctx context.Context, upTo causal.HLC) 
 	if err != nil {
 		return err
 	}
-	pending := c.pendingReservations()
+	pending := c.pendingReservationsLocked()
 	release()
 	maps.DeleteFunc(pending, func(_ string, e *pb.BucketEntry) bool {
 		return e.GetBucket().GetCreatedHlc() > uint64(upTo)
@@ -194,7 +194,7 @@ func (m *Manager) saveOrphanBucketIDs(ids []uint64) error {
 	if len(raw) == 0 {
 		raw = nil
 	}
-	if err := m.opts.Store.SetMeta(orphanBucketsRecord, raw); err != nil {
+	if err := m.opts.Store.SetMeta(orphanBucketsMetaKey, raw); err != nil {
 		return fmt.Errorf("failed to save the list of dropped buckets whose local data has yet to be deleted: %w", err)
 	}
 	m.orphanBucketIDs = ids
@@ -203,12 +203,12 @@ func (m *Manager) saveOrphanBucketIDs(ids []uint64) error {
 
 // loadOrphanBucketIDs reads the stored IDs of purged buckets that still have data on this node.
 func (m *Manager) loadOrphanBucketIDs() error {
-	raw, err := m.opts.Store.Meta(orphanBucketsRecord)
+	raw, err := m.opts.Store.Meta(orphanBucketsMetaKey)
 	if err != nil {
 		return err
 	}
 	if len(raw)%8 != 0 {
-		return fmt.Errorf("invalid metadata record %q: length %d is not a multiple of 8", orphanBucketsRecord, len(raw))
+		return fmt.Errorf("invalid metadata record %q: length %d is not a multiple of 8", orphanBucketsMetaKey, len(raw))
 	}
 	for ; len(raw) > 0; raw = raw[8:] {
 		m.orphanBucketIDs = append(m.orphanBucketIDs, binary.BigEndian.Uint64(raw))
@@ -216,8 +216,8 @@ func (m *Manager) loadOrphanBucketIDs() error {
 	return nil
 }
 
-// droppedUpTo returns the entries of buckets dropped at or before upTo.
-func (d *Document) droppedUpTo(upTo causal.HLC) map[string]*pb.BucketEntry {
+// bucketsDroppedUpTo returns the entries of buckets dropped at or before upTo.
+func (d *Document) bucketsDroppedUpTo(upTo causal.HLC) map[string]*pb.BucketEntry {
 	out := make(map[string]*pb.BucketEntry)
 	for _, b := range d.buckets {
 		if b.entry.GetDropped() && b.entry.GetDroppedHlc() <= uint64(upTo) {

@@ -19,7 +19,7 @@ import (
 func (c *cluster) now() causal.HLC { return causal.HLC(c.hlc.Load()) }
 
 func (c *cluster) bucketNames(id ring.NodeID) (out []string) {
-	for _, b := range c.get(id).current.Load().doc.buckets {
+	for _, b := range c.nodeByID(id).current.Load().doc.buckets {
 		out = append(out, b.name)
 	}
 	return out
@@ -83,7 +83,7 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	self := func() {
+	announce := func() {
 		a := c.attributes(nodeID(1))
 		if tooOld {
 			a.FeatureLevel = 0
@@ -98,7 +98,7 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 		begin, end func()
 	}{
 		{"a member is down", func() { c.setDead(nodeID(2), true) }, func() { c.setDead(nodeID(2), false) }},
-		{"a member is too old", func() { tooOld = true; self() }, func() { tooOld = false; self() }},
+		{"a member is too old", func() { tooOld = true; announce() }, func() { tooOld = false; announce() }},
 	} {
 		step.begin()
 		n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now())
@@ -116,11 +116,11 @@ func TestPurgeNeedsAllNodes(t *testing.T) {
 	}
 }
 
-// fakeData reports the data of all dropped buckets as deleted while *deleted is true.
-type fakeData struct{ deleted *bool }
+// fakeBucketData reports the data of all dropped buckets as deleted while *deleted is true.
+type fakeBucketData struct{ deleted *bool }
 
-func (fakeData) PrepareEpochChange(_, _ *ring.Epoch) (func(), error) { return func() {}, nil }
-func (d fakeData) IsBucketDeleted(uint64) bool                       { return *d.deleted }
+func (fakeBucketData) PrepareEpochChange(_, _ *ring.Epoch) (func(), error) { return func() {}, nil }
+func (d fakeBucketData) IsBucketDeleted(uint64) bool                       { return *d.deleted }
 
 // A node that was down while a bucket was dropped and purged still has the bucket's data. It lists
 // the bucket as dropped until the data is deleted.
@@ -129,7 +129,7 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	c := newCluster(t, 3, func(o *Options) {
 		o.ExpectedMembers, o.IsBootstrapNode = 3, o.ID == nodeID(0)
 		if o.ID == nodeID(2) {
-			o.Data = fakeData{&removed}
+			o.Data = fakeBucketData{&removed}
 		}
 	})
 	c.bootstrapAll(t)
@@ -152,8 +152,8 @@ func TestPurgedBucketDataIsRemoved(t *testing.T) {
 	m := c.start(nodeID(2))
 	c.converge(t)
 	for _, when := range []string{"at once", "after a restart"} {
-		if _, there := m.Snapshot().Bucket("b"); there || !m.Snapshot().IsBucketDropped(b.ID) {
-			t.Fatalf("%s: the bucket is there: %v, or not listed as dropped", when, there)
+		if _, exists := m.Snapshot().Bucket("b"); exists || !m.Snapshot().IsBucketDropped(b.ID) {
+			t.Fatalf("%s: the bucket is there: %v, or not listed as dropped", when, exists)
 		}
 		if err := m.PruneOrphanBuckets(ctx); err != nil || !m.Snapshot().IsBucketDropped(b.ID) {
 			t.Fatalf("%s: the bucket was pruned before its data was deleted: %v", when, err)
@@ -193,33 +193,33 @@ func TestStaleReservationDoesNotResurrectBucket(t *testing.T) {
 	if n, err := c.node(0).Catalog().PurgeDropped(ctx, c.now()); n != 1 || err != nil {
 		t.Fatalf("purged %d names: %v", n, err)
 	}
-	c.setDeliver(onlyBetween(1, 2, 3))
+	c.setMessageFilter(onlyBetween(1, 2, 3))
 	b, _, err := c.node(1).Catalog().Create(ctx, &pb.Bucket{Name: "x"})
 	if err != nil || b.Generation != 1 {
 		t.Fatalf("create: %+v, %v", b, err)
 	}
-	c.setDeliver(onlyBetween(0, 4, 3))
+	c.setMessageFilter(onlyBetween(0, 4, 3))
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "x", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Fatalf("create it with other settings: %v", err)
 	}
 	c.node(0).catalog.peerCalls.Wait() // wait for its in-flight messages
-	c.setDeliver(onlyBetween(1, 2, 3))
+	c.setMessageFilter(onlyBetween(1, 2, 3))
 	if err := c.node(1).Catalog().Drop(ctx, "x"); err != nil {
 		t.Fatal(err)
 	}
-	c.setDeliver(nil)
-	claims, err := c.node(4).Catalog().PendingReservations(ctx)
-	if err != nil || len(claims) == 0 {
+	c.setMessageFilter(nil)
+	reservations, err := c.node(4).Catalog().PendingReservations(ctx)
+	if err != nil || len(reservations) == 0 {
 		t.Fatalf("no reservation is pending: %v", err)
 	}
 	for i := range 5 {
-		if err := c.node(i).Catalog().ResolveReservations(ctx, claims); err != nil && i != 0 {
+		if err := c.node(i).Catalog().ResolveReservations(ctx, reservations); err != nil && i != 0 {
 			t.Errorf("ResolveReservations on node %d: %v", i, err)
 		}
 	}
 	c.converge(t)
 	for i := range 5 {
-		if b, there := c.node(i).Snapshot().Bucket("x"); there {
+		if b, exists := c.node(i).Snapshot().Bucket("x"); exists {
 			t.Errorf("node %d has the bucket that was dropped: %+v", i, b)
 		}
 	}
@@ -235,7 +235,7 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	c.installEpochs(t, first, mustEpoch(first.Commit()))
 	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 2, 3, 4)
 	c.installEpochs(t, begun)
-	c.setDeliver(onlyBetween(0, 1))
+	c.setMessageFilter(onlyBetween(0, 1))
 	b, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 3})
 	if err != nil {
 		t.Fatal(err)
@@ -243,12 +243,12 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 	if err := c.node(0).InstallEpoch(ctx, mustEpoch(begun.Commit())); err != nil {
 		t.Fatal(err)
 	}
-	c.setDeliver(onlyBetween(0, 2, 3, 4))
+	c.setMessageFilter(onlyBetween(0, 2, 3, 4))
 	if _, _, err := c.node(0).Catalog().Create(ctx, &pb.Bucket{Name: DefaultBucket}); err != nil {
 		t.Fatal(err)
 	}
 	c.node(0).catalog.peerCalls.Wait() // wait until all reachable peers have the update
-	c.setDeliver(onlyBetween(2, 3, 4))
+	c.setMessageFilter(onlyBetween(2, 3, 4))
 	if _, _, err := c.node(3).Catalog().Create(ctx, &pb.Bucket{Name: "b", N: 1}); !errors.Is(err, ErrBucketExists) {
 		t.Errorf("bucket %x was replaced by a second create: %v", b.ID, err)
 	}
@@ -258,7 +258,7 @@ func TestEpochPropagatesWithAllBuckets(t *testing.T) {
 // the end, every node has each live bucket with a distinct ID, and no dropped bucket. A request
 // with an unknown outcome can take effect later, so its bucket is not used again.
 func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
-	forgotten := 0
+	numPurged := 0
 	for seed := range uint64(61) {
 		if seed == 60 {
 			seed = 1347 // a request sees a dropped generation of a bucket, but not the live one
@@ -269,10 +269,10 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 		want := make(map[string]uint64) // 0: dropped
 		names, next := []string{"b0", "b1", "b2", "b3"}, 4
 		for range 80 {
-			c.setDeliver(nil)
+			c.setMessageFilter(nil)
 			if r.IntN(2) == 0 { // a one-way partition, which drops requests or replies
-				deaf, to := nodeID(r.IntN(3)), nodeID(r.IntN(3))
-				c.setDeliver(func(a, b ring.NodeID) bool { return a != to || b != deaf })
+				receiver, to := nodeID(r.IntN(3)), nodeID(r.IntN(3))
+				c.setMessageFilter(func(a, b ring.NodeID) bool { return a != to || b != receiver })
 			}
 			m, at := c.node(r.IntN(3)), r.IntN(len(names))
 			name, unknown := names[at], false
@@ -293,7 +293,7 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 				}
 			default:
 				n, _ := m.Catalog().PurgeDropped(t.Context(), c.now()) // fails unless all nodes respond
-				forgotten += n
+				numPurged += n
 			}
 			if unknown {
 				delete(want, name)
@@ -301,19 +301,19 @@ func TestPurgeNeverLosesOrResurrectsBuckets(t *testing.T) {
 				next++
 			}
 		}
-		c.setDeliver(nil)
+		c.setMessageFilter(nil)
 		c.converge(t)
 		for _, id := range c.ids() {
 			for name, bucket := range want {
-				b, there := c.get(id).Snapshot().Bucket(name)
-				if there != (bucket != 0) || there && b.ID != bucket {
-					t.Fatalf("seed %d: node %s has %s: %v; want %v", seed, c.names[id], name, there, bucket != 0)
+				b, exists := c.nodeByID(id).Snapshot().Bucket(name)
+				if exists != (bucket != 0) || exists && b.ID != bucket {
+					t.Fatalf("seed %d: node %s has %s: %v; want %v", seed, c.names[id], name, exists, bucket != 0)
 				}
 			}
 		}
 	}
-	if forgotten < 100 {
-		t.Errorf("only %d names were purged", forgotten)
+	if numPurged < 100 {
+		t.Errorf("only %d names were purged", numPurged)
 	}
 }
 

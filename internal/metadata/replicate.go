@@ -34,27 +34,27 @@ func (c *Catalog) newTally(op, bucket string) *ackTally {
 func (c *Catalog) newTallyAtEpoch(op, bucket string, epoch *ring.Epoch) *ackTally {
 	voters := c.meta.current.Load().doc.voters(epoch)
 	t := &ackTally{self: c.meta.opts.ID, MajorityError: MajorityError{
-		Op: op, Bucket: bucket, Members: len(voters), Required: len(voters)/2 + 1,
+		Op: op, Bucket: bucket, Members: len(voters), RequiredAcks: len(voters)/2 + 1,
 	}}
 	for _, id := range voters {
 		switch {
 		case id == t.self:
-			t.Live++
-			t.Received++ // this node persists a change before sending it
+			t.LiveMembers++
+			t.ReceivedAcks++ // this node persists a change before sending it
 		case c.meta.opts.Peers.Alive(id):
-			t.Live++
+			t.LiveMembers++
 			t.liveOtherVoters = append(t.liveOtherVoters, id)
 		}
 	}
 	return t
 }
 
-func (t *ackTally) hasMajority() bool { return t.Received >= t.Required }
+func (t *ackTally) hasMajority() bool { return t.ReceivedAcks >= t.RequiredAcks }
 
 // checkMajorityLive returns a *MajorityError if too few voters are alive, so that an operation that
 // cannot succeed fails before it changes anything.
 func (c *Catalog) checkMajorityLive(op, bucket string) error {
-	if t := c.newTally(op, bucket); t.Live < t.Required {
+	if t := c.newTally(op, bucket); t.LiveMembers < t.RequiredAcks {
 		t.NotAttempted = true
 		return &t.MajorityError
 	}
@@ -116,7 +116,7 @@ func (c *Catalog) reserveBucketName(
 	name := requested.GetBucket().GetName()
 	t := c.newTallyAtEpoch(opCreate, name, epoch)
 	p := &reservationVotes{
-		requested: requested, members: t.Members, required: t.Required, replies: make(map[ring.NodeID]*pb.BucketEntry),
+		requested: requested, members: t.Members, required: t.RequiredAcks, replies: make(map[ring.NodeID]*pb.BucketEntry),
 	}
 	doc := c.meta.current.Load().doc
 	droppedGen := doc.lastDroppedBucketGeneration(name)
@@ -157,13 +157,13 @@ func (c *Catalog) reserveBucketName(
 	if o, e := p.outcome(); o != reserveUndecided {
 		return o, e, nil
 	}
-	t.Received, t.numReplies = 0, len(p.replies)
+	t.ReceivedAcks, t.numReplies = 0, len(p.replies)
 	for _, e := range p.replies {
 		if !isReservation(e) && e.GetGeneration() >= requested.GetGeneration() {
 			return reserveSuperseded, e, nil // the entry is already committed
 		}
 		if matchesReservation(e, requested) {
-			t.Received++
+			t.ReceivedAcks++
 		}
 	}
 	return reserveUndecided, nil, errors.Join(&t.MajorityError, err)
@@ -206,7 +206,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 			return true
 		}
 		merged = withIndexesAndSchemaOf(merged, remote)
-		t.Received++
+		t.ReceivedAcks++
 		return t.hasMajority()
 	})
 	if newer != nil {
@@ -239,13 +239,13 @@ func (c *Catalog) newEntryPusher(e *pb.BucketEntry, epoch uint64) pushFunc {
 	}
 }
 
-// handleEntry merges a single bucket entry from a peer that is at the given epoch.
-func (c *Catalog) handleEntry(ctx context.Context, e *pb.BucketEntry, epoch uint64) (*pb.PushStateReply, error) {
+// handlePushedEntry merges a single bucket entry from a peer that is at the given epoch.
+func (c *Catalog) handlePushedEntry(ctx context.Context, e *pb.BucketEntry, epoch uint64) (*pb.PushStateReply, error) {
 	name := e.GetBucket().GetName()
 	if err := checkEntry(name, e); err != nil {
 		return nil, err
 	}
-	reply := &pb.PushStateReply{Knows: FeatureLevel}
+	reply := &pb.PushStateReply{Knows: CurrentFeatureLevel}
 	if reply.Epoch, reply.RingChanges = c.epochState(); reply.GetEpoch() != epoch || !c.meta.Snapshot().Bootstrapped() {
 		return reply, nil // the sender then sends its whole cluster metadata instead
 	}
@@ -294,12 +294,12 @@ func (m *Manager) HandlePushState(ctx context.Context, _ ring.NodeID, req *pb.Pu
 		return m.catalog.handleReservation(ctx, req)
 	}
 	if e := req.GetEntry(); e != nil {
-		return m.catalog.handleEntry(ctx, e, req.GetEpoch())
+		return m.catalog.handlePushedEntry(ctx, e, req.GetEpoch())
 	}
 	if _, err := m.MergeRemote(ctx, req.GetDocument()); err != nil {
 		return nil, err
 	}
-	reply := &pb.PushStateReply{Knows: FeatureLevel}
+	reply := &pb.PushStateReply{Knows: CurrentFeatureLevel}
 	if upTo := req.GetSettleHlc(); upTo > 0 {
 		reply.Settled = m.catalog.drainBucketOps(ctx, causal.HLC(upTo))
 	}

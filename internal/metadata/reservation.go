@@ -29,7 +29,7 @@ import (
 // A reservation is represented as a bucket entry whose AlteredHlc is zero. Reservations are stored
 // separately and never appear in a valid Document.
 
-// prevailingEntry decides a member's reply to a request to reserve a bucket name. It picks one of
+// winningEntry decides a member's reply to a request to reserve a bucket name. It picks one of
 // three entries: the member's committed entry, the reservation that the member granted earlier, or
 // the requested reservation. The first two may be nil.
 //
@@ -37,7 +37,7 @@ import (
 // live committed entry above droppedGen always wins, because the requester is unaware of that
 // bucket. Otherwise the highest generation wins. In a tie, the committed entry is preferred, and
 // then the reservation that was granted earlier.
-func prevailingEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint64) *pb.BucketEntry {
+func winningEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint64) *pb.BucketEntry {
 	if committed != nil && !committed.GetDropped() && committed.GetGeneration() > droppedGen {
 		return committed
 	}
@@ -71,7 +71,7 @@ const (
 	reserveWon                              // a majority granted the request
 	reserveLost                             // a majority granted a request with other settings
 	reserveSuperseded                       // a member has a committed bucket or a newer reservation
-	reserveSplit                            // the votes are divided, so no request can win a majority
+	reserveSplitVote                        // the votes are divided, so no request can win a majority
 )
 
 // reservationVotes collects the replies to one request to reserve a bucket name.
@@ -105,7 +105,7 @@ func (p *reservationVotes) outcome() (o reserveOutcome, entry *pb.BucketEntry) {
 	case entry != nil:
 		return reserveLost, entry
 	case maxGrants+numPending < p.required:
-		return reserveSplit, nil
+		return reserveSplitVote, nil
 	}
 	return reserveUndecided, nil
 }
@@ -135,7 +135,7 @@ func (c *Catalog) grantReservation(
 	if doc.supersedesReservation(name, requested) {
 		return doc.wire.GetBuckets()[name], nil
 	}
-	prevailing := prevailingEntry(doc.wire.GetBuckets()[name], c.reservations[name], requested, droppedGen)
+	prevailing := winningEntry(doc.wire.GetBuckets()[name], c.reservations[name], requested, droppedGen)
 	if prevailing != requested || prevailing == c.reservations[name] { // nothing new to persist
 		return prevailing, nil
 	}
@@ -148,7 +148,7 @@ func (c *Catalog) grantReservation(
 	}
 	next[name] = requested
 	record := &pb.ClusterDocument{Name: c.meta.opts.Cluster, Buckets: next}
-	if err := c.meta.saveMessage(reservationsRecord, record); err != nil {
+	if err := c.meta.saveMessage(reservationsMetaKey, record); err != nil {
 		return nil, err
 	}
 	c.reservations = next
@@ -157,14 +157,14 @@ func (c *Catalog) grantReservation(
 
 // loadReservations reads this node's votes on bucket creations from the store.
 func (c *Catalog) loadReservations() error {
-	stored, err := loadMessage[pb.ClusterDocument](c.meta.opts.Store, reservationsRecord)
+	stored, err := loadMessage[pb.ClusterDocument](c.meta.opts.Store, reservationsMetaKey)
 	if err != nil {
 		return err
 	}
 	c.reservations = make(map[string]*pb.BucketEntry, len(stored.GetBuckets()))
 	for name, e := range stored.GetBuckets() {
 		if err := checkEntry(name, e); err != nil {
-			return fmt.Errorf("invalid metadata record %q: %w", reservationsRecord, err)
+			return fmt.Errorf("invalid metadata record %q: %w", reservationsMetaKey, err)
 		}
 		c.reservations[name] = e
 	}
@@ -198,7 +198,7 @@ func (c *Catalog) handleReservation(ctx context.Context, req *pb.PushState) (*pb
 	if err != nil {
 		return nil, fmt.Errorf("failed to encode the reply to a bucket reservation: %w", err)
 	}
-	return &pb.PushStateReply{Document: raw, Knows: FeatureLevel}, nil
+	return &pb.PushStateReply{Document: raw, Knows: CurrentFeatureLevel}, nil
 }
 
 // lastDroppedBucketGeneration returns the highest generation of a bucket name that is known to have been
@@ -229,7 +229,7 @@ func decodeEntry(raw []byte, name string) (e *pb.BucketEntry, clusterID []byte, 
 	}
 	e = d.GetBuckets()[name]
 	if e == nil {
-		return nil, nil, malformed("no entry for bucket %q", name)
+		return nil, nil, malformedErrorf("no entry for bucket %q", name)
 	}
 	return e, d.GetClusterId(), checkEntry(name, e)
 }

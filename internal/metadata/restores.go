@@ -39,7 +39,7 @@ func (r *RestoreRecord) Canceled() bool {
 func (m *Manager) Restores() []RestoreRecord { return restoreRecords(m.current.Load().doc.buckets) }
 
 // Restores is like Manager.Restores for archived metadata.
-func (a *Archived) Restores() []RestoreRecord { return restoreRecords(a.buckets) }
+func (a *ArchivedDocument) Restores() []RestoreRecord { return restoreRecords(a.buckets) }
 
 func restoreRecords(buckets []encodedBucket) (out []RestoreRecord) {
 	for _, b := range buckets {
@@ -70,7 +70,7 @@ func (c *Catalog) CreateForRestore(ctx context.Context, in *pb.Bucket, restore *
 	if err := c.meta.enableFeature(ctx, restoreFeatureLevel(restore)); err != nil {
 		return nil, err
 	}
-	b, _, err := c.create(ctx, in, restore)
+	b, _, err := c.createBucket(ctx, in, restore)
 	return b, err
 }
 

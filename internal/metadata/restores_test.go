@@ -13,16 +13,16 @@ import (
 // bucket, which may have accepted writes since.
 func TestDropRestoringOnAStaleNode(t *testing.T) {
 	c, ctx := bootstrapCluster(t, 3), t.Context()
-	b, _, err := c.node(0).catalog.create(ctx, &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
+	b, _, err := c.node(0).catalog.createBucket(ctx, &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)
-	c.setDeliver(onlyBetween(0, 1))
+	c.setMessageFilter(onlyBetween(0, 1))
 	if err := c.node(0).Catalog().FinishRestore(ctx, b); err != nil {
 		t.Fatal(err)
 	}
-	c.setDeliver(onlyBetween(0, 1, 2))
+	c.setMessageFilter(onlyBetween(0, 1, 2))
 	if stale, _ := c.node(2).Snapshot().Bucket("carts"); stale.Restore == nil {
 		t.Fatal("node 2 has not missed the end of the restore")
 	}
@@ -37,7 +37,7 @@ func TestDropRestoringOnAStaleNode(t *testing.T) {
 
 // Node 0 finishes a restore while node 2 cancels it. Either may win, but once the bucket has been
 // opened for requests, it must not be dropped.
-func TestDropRestoringRacesWithTheEnd(t *testing.T) {
+func TestDropIfRestoringRacesWithFinish(t *testing.T) {
 	for _, lossy := range []bool{false, true} {
 		for at := int32(1); at <= 4; at++ {
 			c, b := restoringCluster(t)
@@ -47,7 +47,7 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 				now, exists := c.node(0).Snapshot().Bucket("carts")
 				return exists && now.Restore == nil
 			})
-			c.setDeliver(func(from, to ring.NodeID) bool {
+			c.setMessageFilter(func(from, to ring.NodeID) bool {
 				if onlyBetween(1, 2)(from, to) && messages.Add(1) == at {
 					opened()
 				}
@@ -57,7 +57,7 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 				t.Fatal(err)
 			}
 			want := opened()
-			c.setDeliver(nil)
+			c.setMessageFilter(nil)
 			if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err != nil {
 				t.Fatal(err)
 			}
@@ -73,14 +73,14 @@ func TestDropRestoringRacesWithTheEnd(t *testing.T) {
 // already have finished the restore and opened the bucket.
 func TestDropRestoringNeedsAllMembers(t *testing.T) {
 	c, b := restoringCluster(t)
-	c.setDeliver(onlyBetween(1, 2))
+	c.setMessageFilter(onlyBetween(1, 2))
 	if err := c.node(0).Catalog().FinishRestore(t.Context(), b); err == nil {
 		t.Fatal("node 0 reached a majority")
 	}
 	if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err == nil {
 		t.Error("the cancellation succeeded without node 0")
 	}
-	c.setDeliver(nil)
+	c.setMessageFilter(nil)
 	c.converge(t)
 	if now, exists := c.node(2).Snapshot().Bucket("carts"); !exists || now.Restore != nil {
 		t.Errorf("the bucket is %+v, want it open", now)
@@ -89,11 +89,11 @@ func TestDropRestoringNeedsAllMembers(t *testing.T) {
 
 func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 	c, b := restoringCluster(t)
-	c.setDeliver(onlyBetween(1, 2))
+	c.setMessageFilter(onlyBetween(1, 2))
 	if err := c.node(2).Catalog().DropIfRestoring(t.Context(), b); err == nil {
 		t.Fatal("the cancellation succeeded without node 0")
 	}
-	c.setDeliver(nil)
+	c.setMessageFilter(nil)
 	c.converge(t)
 	if c.node(0).Catalog().FinishRestore(t.Context(), b) == nil || c.node(0).Catalog().CancelRestore(t.Context(), b) == nil {
 		t.Error("the bucket was opened during a cancellation")
@@ -109,7 +109,7 @@ func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 // restoringCluster returns three nodes that know of a restore into the bucket "carts".
 func restoringCluster(t *testing.T) (*cluster, *Bucket) {
 	c := bootstrapCluster(t, 3)
-	b, _, err := c.node(0).catalog.create(t.Context(), &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
+	b, _, err := c.node(0).catalog.createBucket(t.Context(), &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

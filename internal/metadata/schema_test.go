@@ -33,7 +33,7 @@ func defaultSchema(m *Manager) string {
 func TestAcknowledgedSchemaChangesAreNeverLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := bootstrapCluster(t, 3)
-		c.setDeliver(func(_, _ ring.NodeID) bool {
+		c.setMessageFilter(func(_, _ ring.NodeID) bool {
 			time.Sleep(rand.N(5 * time.Millisecond))
 			return rand.N(10) > 0
 		})
@@ -53,7 +53,7 @@ func TestAcknowledgedSchemaChangesAreNeverLost(t *testing.T) {
 		}
 		wg.Wait()
 		close(acknowledged)
-		c.setDeliver(nil)
+		c.setMessageFilter(nil)
 		c.converge(t)
 		if len(acknowledged) == 0 {
 			t.Fatal("no change was acknowledged")

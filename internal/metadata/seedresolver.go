@@ -12,10 +12,10 @@ const (
 	seedLookupTimeout = 10 * time.Second
 	// seedLookupInterval is the minimum time between lookups.
 	seedLookupInterval = time.Second
-	// seedConfirmations applies if the first --join address did not resolve at startup. This node
+	// requiredSelfLookups applies if the first --join address did not resolve at startup. This node
 	// then becomes the bootstrap node only after that many DNS answers have named it and no other
 	// node. One answer is not enough, because a DNS server may rotate through several records.
-	seedConfirmations = 3
+	requiredSelfLookups = 3
 )
 
 // HostResolver looks up host names. *net.Resolver implements it.
@@ -37,9 +37,9 @@ type SeedResolver struct {
 	JoinAddrs       []string
 	GossipAddr      string // this node's advertised gossip address
 
-	nextLookup    time.Time // earliest time at which IsSelf queries DNS again
-	ambiguous     bool      // a DNS answer has named another node
-	confirmations int       // number of DNS answers that named this node
+	nextLookup          time.Time // earliest time at which IsSelf queries DNS again
+	resolvedToOtherNode bool      // a DNS answer has named another node
+	numSelfLookups      int       // number of DNS answers that named this node
 }
 
 // IsSelfAtStartup reports whether this node is the bootstrap node; see IsBootstrapNode.
@@ -50,30 +50,30 @@ func (r *SeedResolver) IsSelfAtStartup(ctx context.Context) bool {
 // IsSelf reports whether repeated DNS lookups have confirmed that the first --join address refers
 // only to this node. It implements FirstSeed.
 func (r *SeedResolver) IsSelf(ctx context.Context) bool {
-	if r.ambiguous || time.Now().Before(r.nextLookup) {
+	if r.resolvedToOtherNode || time.Now().Before(r.nextLookup) {
 		return false
 	}
 	if IsBootstrapNode(ctx, r.ExpectedMembers, r.JoinAddrs, r.GossipAddr, r.lookup) {
-		r.confirmations++
+		r.numSelfLookups++
 	}
-	return !r.ambiguous && r.confirmations >= seedConfirmations
+	return !r.resolvedToOtherNode && r.numSelfLookups >= requiredSelfLookups
 }
 
-// lookup resolves host, and sets r.ambiguous if the answer may refer to another node.
+// lookup resolves host, and sets r.resolvedToOtherNode if the answer may refer to another node.
 func (r *SeedResolver) lookup(ctx context.Context, host string) ([]string, error) {
 	ctx, cancel := context.WithTimeout(ctx, seedLookupTimeout)
 	defer cancel()
 	ips, err := r.Resolver.LookupHost(ctx, host)
 	r.nextLookup = time.Now().Add(seedLookupInterval)
-	if ownHost, _, _ := net.SplitHostPort(r.GossipAddr); err == nil && !isOnlyHost(ips, ownHost) {
-		r.ambiguous = true
+	if ownHost, _, _ := net.SplitHostPort(r.GossipAddr); err == nil && !resolvesOnlyToSelf(ips, ownHost) {
+		r.resolvedToOtherNode = true
 	}
 	return ips, err
 }
 
-// isOnlyHost reports whether the DNS answer ips appears to name only this host: it contains ownIP,
+// resolvesOnlyToSelf reports whether the DNS answer ips appears to name only this host: it contains ownIP,
 // and has at most one IPv4 and one IPv6 address.
-func isOnlyHost(ips []string, ownIP string) bool {
+func resolvesOnlyToSelf(ips []string, ownIP string) bool {
 	ipByFamily := make(map[bool]string)
 	for _, ip := range ips {
 		isV4 := net.ParseIP(ip).To4() != nil

@@ -72,15 +72,15 @@ type Snapshot struct {
 	// Nodes holds the attributes of all known nodes, including non-members. Only Epoch determines
 	// membership.
 	Nodes map[ring.NodeID]NodeAttributes
-	// Staged lists the topology changes staged for the next rebalance, sorted by StagedChangeKey.
-	Staged []*pb.RingChange
+	// StagedChanges lists the topology changes staged for the next rebalance, sorted by StagedChangeKey.
+	StagedChanges []*pb.RingChange
 	// Departed holds the former members, which can never rejoin. AbortedJoins holds the nodes that
 	// were joining when a rebalance was aborted. Those nodes may try to join again.
 	Departed, AbortedJoins map[ring.NodeID]Departure
-	Archiving              Archiving // the continuous backup setting
+	Archiving              ArchivingState // the continuous backup setting
 
-	byName               map[string]*Bucket
-	byID                 map[uint64]*Bucket
+	bucketsByName        map[string]*Bucket
+	bucketsByID          map[uint64]*Bucket
 	sortedBuckets        []*Bucket // live buckets, sorted by name
 	droppedBucketIDs     []uint64
 	dropTimes            []causal.HLC  // drop times of the buckets that have not been purged
@@ -102,9 +102,9 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		Epoch:                d.epoch,
 		History:              d.history(),
 		Nodes:                make(map[ring.NodeID]NodeAttributes, len(d.wire.GetNodes())),
-		byName:               make(map[string]*Bucket, len(d.wire.GetBuckets())),
-		byID:                 make(map[uint64]*Bucket, len(d.wire.GetBuckets())),
-		Staged:               d.stagedChanges(),
+		bucketsByName:        make(map[string]*Bucket, len(d.wire.GetBuckets())),
+		bucketsByID:          make(map[uint64]*Bucket, len(d.wire.GetBuckets())),
+		StagedChanges:        d.stagedChanges(),
 		Departed:             d.departuresByNode(false),
 		AbortedJoins:         d.departuresByNode(true),
 		voters:               d.voters(d.epoch),
@@ -112,12 +112,12 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		Archiving:            archivingFromProto(d.wire.GetArchiving()),
 	}
 	copy(s.ClusterID[:], d.wire.GetClusterId())
-	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredSuffix))
+	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredClusterIDSuffix))
 	for _, n := range d.wire.GetNodes() {
 		a := NodeAttributesFromProto(n)
 		s.Nodes[a.ID] = a
 	}
-	s.minMemberFeatureLevel = FeatureLevel
+	s.minMemberFeatureLevel = CurrentFeatureLevel
 	for _, m := range s.Members() {
 		s.minMemberFeatureLevel = min(s.minMemberFeatureLevel, s.Nodes[m.ID].FeatureLevel)
 	}
@@ -135,7 +135,7 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		if b == nil {
 			b = newBucket(e, d.epoch)
 		}
-		s.byName[b.Name], s.byID[b.ID] = b, b
+		s.bucketsByName[b.Name], s.bucketsByID[b.ID] = b, b
 		s.sortedBuckets = append(s.sortedBuckets, b)
 	}
 	s.droppedBucketIDs = append(s.droppedBucketIDs, orphans...)
@@ -149,7 +149,7 @@ func (s *Snapshot) cachedBucket(e *pb.BucketEntry) *Bucket {
 	if s == nil {
 		return nil
 	}
-	if b := s.byName[e.GetBucket().GetName()]; b != nil && b.entry == e {
+	if b := s.bucketsByName[e.GetBucket().GetName()]; b != nil && b.entry == e {
 		return b
 	}
 	return nil
@@ -160,13 +160,13 @@ func (s *Snapshot) Bootstrapped() bool { return s.Epoch != nil }
 
 // Bucket returns the bucket with the given name.
 func (s *Snapshot) Bucket(name string) (*Bucket, bool) {
-	b, ok := s.byName[name]
+	b, ok := s.bucketsByName[name]
 	return b, ok
 }
 
 // BucketByID returns the bucket with the given ID.
 func (s *Snapshot) BucketByID(id uint64) (*Bucket, bool) {
-	b, ok := s.byID[id]
+	b, ok := s.bucketsByID[id]
 	return b, ok
 }
 
@@ -190,9 +190,9 @@ func (s *Snapshot) IsMember(id ring.NodeID) bool {
 	return s.Epoch != nil && (isMember(s.Epoch.Base, id) || isMember(s.Epoch.Next, id))
 }
 
-// RemainsMember reports whether id is a member that is not leaving. During a rebalance, that means
+// IsNonLeavingMember reports whether id is a member that is not leaving. During a rebalance, that means
 // a member of the target ring (Epoch.Next).
-func (s *Snapshot) RemainsMember(id ring.NodeID) bool {
+func (s *Snapshot) IsNonLeavingMember(id ring.NodeID) bool {
 	switch {
 	case s.Epoch == nil:
 		return false
@@ -223,7 +223,7 @@ func (s *Snapshot) MemberNamed(name string) (ring.NodeID, bool) {
 // given member. A change either specifies the replacement's ID, or accepts any new node that uses
 // the member's name.
 func (s *Snapshot) IsStagedReplacement(member, by ring.NodeID) bool {
-	return slices.ContainsFunc(s.Staged, func(c *pb.RingChange) bool {
+	return slices.ContainsFunc(s.StagedChanges, func(c *pb.RingChange) bool {
 		return c.GetKind() == pb.RingChange_KIND_REPLACE && toNodeID(c.GetNodeId()) == member &&
 			(len(c.GetWithId()) == 0 || toNodeID(c.GetWithId()) == by)
 	})

@@ -22,11 +22,11 @@ import (
 // rebalance replaces that layout, which makes the applied changes obsolete. Aborting a rebalance
 // keeps the layout, so the changes remain staged and can be retried.
 
-// partitionsKey is the map key under which a change to the partition count is staged.
-const partitionsKey = "partitions"
+// stagedPartitionsKey is the map key under which a change to the partition count is staged.
+const stagedPartitionsKey = "partitions"
 
-// bucketKeyPrefix precedes the bucket name in the StagedChangeKey of a replication factor change.
-const bucketKeyPrefix = "bucket/"
+// stagedBucketKeyPrefix precedes the bucket name in the StagedChangeKey of a replication factor change.
+const stagedBucketKeyPrefix = "bucket/"
 
 // ErrRebalancing means that changes cannot be staged because a rebalance is in progress.
 var ErrRebalancing = errors.New(
@@ -37,9 +37,9 @@ var ErrRebalancing = errors.New(
 func StagedChangeKey(c *pb.RingChange) string {
 	switch c.GetKind() {
 	case pb.RingChange_KIND_SPLIT:
-		return partitionsKey
+		return stagedPartitionsKey
 	case pb.RingChange_KIND_REPLICAS:
-		return bucketKeyPrefix + c.GetBucket()
+		return stagedBucketKeyPrefix + c.GetBucket()
 	}
 	return hex.EncodeToString(c.GetNodeId())
 }
@@ -124,15 +124,15 @@ func (d *Document) hasStagedJoin(id ring.NodeID, name string) bool {
 	})
 }
 
-// checkStaged validates the topology changes that d has staged for the next rebalance.
-func checkStaged(d *pb.ClusterDocument) error {
+// checkStagedChanges validates the topology changes that d has staged for the next rebalance.
+func checkStagedChanges(d *pb.ClusterDocument) error {
 	if n := len(d.GetStaged()); n > maxNodes+1+MaxBuckets {
-		return malformed("too many staged changes: %d (maximum %d)", n, maxNodes+1+MaxBuckets)
+		return malformedErrorf("too many staged changes: %d (maximum %d)", n, maxNodes+1+MaxBuckets)
 	}
 	for key, s := range d.GetStaged() {
 		if reason := ringChangeProblem(s.GetChange()); reason != "" || s.GetStagedHlc() == 0 ||
 			StagedChangeKey(s.GetChange()) != key {
-			return malformed("invalid staged change %q: %s", key, reason)
+			return malformedErrorf("invalid staged change %q: %s", key, reason)
 		}
 	}
 	return nil

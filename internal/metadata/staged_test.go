@@ -14,14 +14,14 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func removal(i int, gone bool) *pb.RingChange {
+func removeNodeChange(i int, gone bool) *pb.RingChange {
 	id := nodeID(i)
 	return &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:], Gone: gone}
 }
 
-// TestStaged checks that a staged change propagates, replaces an earlier change for the same node,
+// TestStagedChangeLifecycle checks that a staged change propagates, replaces an earlier change for the same node,
 // can be withdrawn, is rejected during a rebalance, survives an abort and is discarded by a commit.
-func TestStaged(t *testing.T) {
+func TestStagedChangeLifecycle(t *testing.T) {
 	c := bootstrapCluster(t, 4)
 	ctx := t.Context()
 	stage := func(at int, withdraw []string, changes ...*pb.RingChange) {
@@ -32,26 +32,26 @@ func TestStaged(t *testing.T) {
 	}
 	want := func(at int, changes ...*pb.RingChange) {
 		t.Helper()
-		if got := c.node(at).Snapshot().Staged; !slices.EqualFunc(got, changes, func(a, b *pb.RingChange) bool { return proto.Equal(a, b) }) {
+		if got := c.node(at).Snapshot().StagedChanges; !slices.EqualFunc(got, changes, func(a, b *pb.RingChange) bool { return proto.Equal(a, b) }) {
 			t.Errorf("node %d has staged %v, want %v", at, got, changes)
 		}
 	}
-	heavy := removal(0, false)
+	heavy := removeNodeChange(0, false)
 	heavy.Kind, heavy.Weight = pb.RingChange_KIND_WEIGHT, 3
-	stage(0, nil, heavy, removal(1, false))
+	stage(0, nil, heavy, removeNodeChange(1, false))
 	c.converge(t)
-	want(3, heavy, removal(1, false))
-	stage(3, []string{StagedChangeKey(heavy), "nobody"}, removal(1, true))
+	want(3, heavy, removeNodeChange(1, false))
+	stage(3, []string{StagedChangeKey(heavy), "nobody"}, removeNodeChange(1, true))
 	c.converge(t)
 	for i := range 4 {
-		want(i, removal(1, true))
+		want(i, removeNodeChange(1, true))
 	}
 	if err := c.node(0).UpdateStagedChanges(ctx, nil,
 		[]*pb.RingChange{{Kind: pb.RingChange_KIND_LEAVE}}); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a change that names no node: %v", err)
 	}
 	c.start(nodeID(2))
-	want(2, removal(1, true))
+	want(2, removeNodeChange(1, true))
 
 	begun := beginRebalance(t, c.node(0).Snapshot().Epoch, 0, 2, 3)
 	c.installEpochs(t, begun)
@@ -60,7 +60,7 @@ func TestStaged(t *testing.T) {
 	}
 	aborted := mustEpoch(begun.Abort())
 	c.installEpochs(t, aborted)
-	want(2, removal(1, true))
+	want(2, removeNodeChange(1, true))
 	if len(c.node(0).Snapshot().Departed) != 0 {
 		t.Error("an abort has removed a node")
 	}
@@ -88,9 +88,9 @@ func TestStaged(t *testing.T) {
 	}
 }
 
-// TestStagedMerge checks that the merge order does not matter for metadata from nodes with
+// TestStagedChangesMergeInAnyOrder checks that the merge order does not matter for metadata from nodes with
 // different layouts.
-func TestStagedMerge(t *testing.T) {
+func TestStagedChangesMergeInAnyOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 9))
 	first := ring.Genesis(testLayout(t, 3, 5))
 	epochs := []*ring.Epoch{first}
@@ -98,7 +98,7 @@ func TestStagedMerge(t *testing.T) {
 		begun := mustEpoch(epochs[v].Begin(testLayout(t, 3, uint64(6+v))))
 		epochs = append(epochs, mustEpoch(begun.Commit()))
 	}
-	draw := func() *Document {
+	randomDocument := func() *Document {
 		e := epochs[rng.IntN(len(epochs))]
 		w := &pb.ClusterDocument{
 			Name: "c", ClusterId: []byte(strings.Repeat("i", clusterIDLen)), Epochs: map[uint64][]byte{e.Number: ring.AppendEpoch(nil, e)},
@@ -109,7 +109,7 @@ func TestStagedMerge(t *testing.T) {
 			key := hex.EncodeToString(id[:])
 			if at := rng.Uint64N(4); at > 0 {
 				w.Staged[key] = &pb.StagedChange{
-					Change: removal(i, rng.IntN(2) == 0), BaseVersion: 5 + rng.Uint64N(e.Base.Version()-4), StagedHlc: at, Withdrawn: rng.IntN(3) == 0,
+					Change: removeNodeChange(i, rng.IntN(2) == 0), BaseVersion: 5 + rng.Uint64N(e.Base.Version()-4), StagedHlc: at, Withdrawn: rng.IntN(3) == 0,
 				}
 			}
 			if rng.IntN(2) == 0 {
@@ -135,7 +135,7 @@ func TestStagedMerge(t *testing.T) {
 		return m
 	}
 	for range 2000 {
-		a, b, c := draw(), draw(), draw()
+		a, b, c := randomDocument(), randomDocument(), randomDocument()
 		ab := merge(a, b)
 		if ab.fingerprint != merge(b, a).fingerprint || merge(ab, b).fingerprint != ab.fingerprint || merge(ab, c).fingerprint != merge(a, merge(b, c)).fingerprint {
 			t.Fatalf("merge is not a semilattice join for %v, %v and %v", a.wire, b.wire, c.wire)
@@ -146,7 +146,7 @@ func TestStagedMerge(t *testing.T) {
 func TestInvalidStagedChanges(t *testing.T) {
 	c := bootstrapCluster(t, 2)
 	base := c.node(0).current.Load().doc
-	good := removal(0, false)
+	good := removeNodeChange(0, false)
 	for what, change := range map[string]func(*pb.ClusterDocument){
 		"another key": func(w *pb.ClusterDocument) { w.Staged = map[string]*pb.StagedChange{"x": {Change: good, StagedHlc: 1}} },
 		"no time": func(w *pb.ClusterDocument) {
@@ -156,7 +156,7 @@ func TestInvalidStagedChanges(t *testing.T) {
 		"a departed name":      func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{"n1": {Epoch: 1}} },
 		"departure at epoch 0": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StagedChangeKey(good): {}} },
 		"too many partitions": func(w *pb.ClusterDocument) {
-			w.Staged = map[string]*pb.StagedChange{partitionsKey: {StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30}}}
+			w.Staged = map[string]*pb.StagedChange{stagedPartitionsKey: {StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30}}}
 		},
 	} {
 		if _, err := base.withChange(change); !errors.Is(err, ErrMalformed) {

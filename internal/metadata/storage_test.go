@@ -23,7 +23,7 @@ func TestBootstrapOnStorage(t *testing.T) {
 	c := newCluster(t, 1, func(o *Options) {
 		o.ExpectedMembers, o.IsBootstrapNode, o.Store, o.ClusterID = 1, true, s, s.Identity().ClusterID
 	})
-	takeStep(t, c, 0)
+	stepBootstrap(t, c, 0)
 	before := c.node(0).Snapshot()
 	if !before.Bootstrapped() || s.Identity().ClusterID != before.ClusterID {
 		t.Fatalf("not bootstrapped, or the directory is not bound: %s", c.node(0).BootstrapStatus())

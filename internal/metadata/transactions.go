@@ -12,9 +12,9 @@ import (
 // releases let users create a bucket with this name, so check Bucket.Internal rather than the name.
 const TransactionBucket = "_transactions"
 
-// TransactionRecords returns the bucket of transaction records. ok is false until the cluster's
+// TxnRecordBucket returns the bucket of transaction records. ok is false until the cluster's
 // first transaction.
-func (s *Snapshot) TransactionRecords() (b *Bucket, ok bool) {
+func (s *Snapshot) TxnRecordBucket() (b *Bucket, ok bool) {
 	b, ok = s.Bucket(TransactionBucket)
 	return b, ok && b.Internal
 }
@@ -24,7 +24,7 @@ func (s *Snapshot) TransactionRecords() (b *Bucket, ok bool) {
 // *UnsupportedFeatureError unless all nodes support transactions.
 func (c *Catalog) EnableTransactions(ctx context.Context) error {
 	snap := c.meta.Snapshot()
-	switch b, ok := snap.TransactionRecords(); {
+	switch b, ok := snap.TxnRecordBucket(); {
 	case ok:
 		return nil
 	case b != nil:
@@ -40,11 +40,11 @@ func (c *Catalog) EnableTransactions(ctx context.Context) error {
 			n = max(n, b.N)
 		}
 	}
-	_, _, err := c.create(ctx, &pb.Bucket{
+	_, _, err := c.createBucket(ctx, &pb.Bucket{
 		Name: TransactionBucket, N: uint32(min(n, len(snap.Epoch.Base.Members()))),
 		Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR, Internal: true,
 	}, nil)
-	if _, ok := c.meta.Snapshot().TransactionRecords(); ok && errors.Is(err, ErrBucketExists) {
+	if _, ok := c.meta.Snapshot().TxnRecordBucket(); ok && errors.Is(err, ErrBucketExists) {
 		return nil // another node may have created the bucket with other settings
 	}
 	return err

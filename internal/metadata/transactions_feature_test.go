@@ -18,7 +18,7 @@ func TestTransactionsNeedAllNodes(t *testing.T) {
 		c.converge(t)
 		err := c.node(0).Catalog().EnableTransactions(t.Context())
 		snap, want := c.node(0).Snapshot(), a.FeatureLevel == FeatureTransactions
-		if _, ok := snap.TransactionRecords(); ok != want || errors.As(err, new(*UnsupportedFeatureError)) == want {
+		if _, ok := snap.TxnRecordBucket(); ok != want || errors.As(err, new(*UnsupportedFeatureError)) == want {
 			t.Errorf("level %d: enabled = %v, error %v", a.FeatureLevel, ok, err)
 		}
 		if err := snap.CheckCompatible(old); (err != nil) != want {

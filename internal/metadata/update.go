@@ -105,7 +105,7 @@ func (m *Manager) updateLocked(change func(*Document) (*Document, error)) (chang
 	if err := m.recordOrphanBuckets(cur, next); err != nil {
 		return false, err
 	}
-	if err := m.opts.Store.SetMeta(documentRecord, next.Bytes()); err != nil {
+	if err := m.opts.Store.SetMeta(documentMetaKey, next.Bytes()); err != nil {
 		return false, fmt.Errorf("failed to save cluster metadata: %w", err)
 	}
 	// Bind the data directory to the cluster only after the metadata is saved. If the process

@@ -6,10 +6,10 @@ import (
 	"strings"
 )
 
-// AllowedHost reports whether hostport is an acceptable Host header for a plaintext request. To
+// IsAllowedHost reports whether hostport is an acceptable Host header for a plaintext request. To
 // prevent DNS rebinding attacks, it accepts only IP addresses, the machine's own names, and names
 // that cannot belong to a public website (names without a dot, and *.localhost).
-func AllowedHost(hostport string, ownNames []string) bool {
+func IsAllowedHost(hostport string, ownNames []string) bool {
 	host := hostport
 	if h, _, err := net.SplitHostPort(hostport); err == nil {
 		host = h

@@ -13,7 +13,7 @@ func TestAddr(t *testing.T) {
 		{"admin.example:80", "10.0.0.1:7400", "10.0.0.1:7401", "admin.example:80"},
 		{"", "10.0.0.1:7400", "10.0.0.1:7401", ""},
 	} {
-		if got := Addr(c.http, c.client, c.peer); got != c.want {
+		if got := DialAddr(c.http, c.client, c.peer); got != c.want {
 			t.Errorf("Addr(%q, %q, %q) = %q, want %q", c.http, c.client, c.peer, got, c.want)
 		}
 	}

@@ -65,7 +65,7 @@ func (a *Acceptor) Accept(instance uint64, b Ballot, value []byte) (Reply, *Reco
 	if reply, done, err := a.checkRequest(instance, b); done {
 		return reply, nil, err
 	}
-	if reason := validateValue(value); reason != "" {
+	if reason := invalidValueReason(value); reason != "" {
 		return Reply{}, nil, invalidRequest(instance, b, "%s", reason)
 	}
 	if b.Compare(a.record.Promised) < 0 {
@@ -113,7 +113,7 @@ func (a *Acceptor) checkRequest(instance uint64, b Ballot) (reply Reply, done bo
 	case instance == open-1:
 		return Reply{Kind: Decided, Instance: instance, Value: a.lastDecidedValue, OpenInstance: open}, true, nil
 	case instance < open:
-		return Reply{Kind: Obsolete, Instance: instance, OpenInstance: open}, true, nil
+		return Reply{Kind: InstanceObsolete, Instance: instance, OpenInstance: open}, true, nil
 	case instance > open:
 		return Reply{Kind: AcceptorBehind, Instance: instance, OpenInstance: open}, true, nil
 	case b.Counter == 0 || b.Counter > maxBallotCounter:
@@ -137,8 +137,8 @@ func (a *Acceptor) recordToPersist() *Record {
 	return &r
 }
 
-// validateValue returns the reason why value is invalid, or "" if it is valid.
-func validateValue(value []byte) string {
+// invalidValueReason returns the reason why value is invalid, or "" if it is valid.
+func invalidValueReason(value []byte) string {
 	if len(value) == 0 || len(value) > MaxValueBytes {
 		return fmt.Sprintf("invalid value size: got %d bytes, must be 1 to %d", len(value), MaxValueBytes)
 	}

@@ -21,7 +21,7 @@ func testAcceptor(t *testing.T, number uint64, last string, r Record) *Acceptor 
 func TestAcceptorTakesPartInOneInstance(t *testing.T) {
 	b := Ballot{1, testNode(1)}
 	for instance, want := range map[uint64]Reply{
-		2: {Kind: Obsolete, Instance: 2, OpenInstance: 4},
+		2: {Kind: InstanceObsolete, Instance: 2, OpenInstance: 4},
 		3: {Kind: Decided, Instance: 3, OpenInstance: 4, Value: []byte("three")},
 		4: {Kind: Promised, Instance: 4, Ballot: b},
 		5: {Kind: AcceptorBehind, Instance: 5, OpenInstance: 4},
@@ -81,10 +81,10 @@ func TestAcceptorRejectsInvalidRequests(t *testing.T) {
 	}
 }
 
-// TestAcceptorRepeats checks that a duplicate request gets the same reply, and returns the record
+// TestAcceptorHandlesDuplicates checks that a duplicate request gets the same reply, and returns the record
 // again because the first write may not be durable yet. A duplicate Prepare for the node's own
 // ballot must be rejected instead, so that a restarted proposer cannot reuse the ballot.
-func TestAcceptorRepeats(t *testing.T) {
+func TestAcceptorHandlesDuplicates(t *testing.T) {
 	a := testAcceptor(t, 1, "", Record{})
 	for _, m := range []request{
 		{action: Prepare, instance: 1, ballot: Ballot{1, testNode(0)}},

@@ -9,36 +9,36 @@ import (
 // prune removes the messages and votes that can no longer have an effect, so that equivalent states
 // compare equal.
 func (e *explorer) prune(w modelState) modelState {
-	kept := e.rules.PromiseDurable && e.rules.AcceptanceDurable && e.rules.PromiseKept && e.rules.PersistFirst
+	promisesHold := e.rules.PromiseDurable && e.rules.AcceptanceDurable && e.rules.PromiseKept && e.rules.PersistFirst
 	sent := w.sent
 	sent.each(func(number int) {
 		m := e.messages.list[number]
 		a := e.proposerStates.list[w.proposers[m.proposerIndex]]
-		waits := a.incarnation == m.incarnation && e.rules.wireBallot(a.p, a.p.ballot) == m.ballot &&
+		awaitsPromises := a.incarnation == m.incarnation && e.rules.wireBallot(a.p, a.p.ballot) == m.ballot &&
 			(a.p.phase == phaseLocalPrepare || a.p.phase == phasePreparing)
 		if m.reply != nil {
-			if e.isNoOpReply(w, number) && !(waits && a.p.phase == phaseLocalPrepare) {
+			if e.isNoOpReply(w, number) && !(awaitsPromises && a.p.phase == phaseLocalPrepare) {
 				w.sent.drop(number)
 			}
 			return
 		}
 		// Promises only increase, so a request that was rejected or applied stays that way.
 		r := e.records.list[w.records[m.to]]
-		switch done := r.Promised.Compare(m.ballot); {
-		case !kept:
+		switch order := r.Promised.Compare(m.ballot); {
+		case !promisesHold:
 		case m.action == Accept:
-			if done > 0 || r.Accepted == m.ballot {
+			if order > 0 || r.Accepted == m.ballot {
 				w.sent.drop(number)
 			}
-		case done > 0 && !(waits && a.p.phase == phaseLocalPrepare):
+		case order > 0 && !(awaitsPromises && a.p.phase == phaseLocalPrepare):
 			w.sent.drop(number)
-		case done == 0 && !(waits && a.p.phase == phaseLocalPrepare):
+		case order == 0 && !(awaitsPromises && a.p.phase == phaseLocalPrepare):
 			if reply := e.stepAcceptor(m.to, int(w.records[m.to]), number).reply; e.messages.list[reply].reply.Kind == Rejected || sent.has(reply) || e.isNoOpReply(w, reply) {
 				w.sent.drop(number)
 			}
 		}
 	})
-	if kept {
+	if promisesHold {
 		w.votes = e.pruneVotes(w)
 	}
 	return w
@@ -59,46 +59,46 @@ func (e *explorer) isNoOpReply(w modelState, number int) bool {
 func (e *explorer) pruneVotes(w modelState) bitSet {
 	votes := w.votes
 	w.votes.each(func(i int) {
-		b, first, may := e.cast[i].ballot, i-i%acceptorCount, 0
+		b, first, possibleVotes := e.internedVotes[i].ballot, i-i%acceptorCount, 0
 		for a, number := range w.records {
 			if w.votes.has(first+a) || e.records.list[number].Promised.Compare(b) <= 0 {
-				may++
+				possibleVotes++
 			}
 		}
-		if may < e.in.Majority() {
+		if possibleVotes < e.instance.Majority() {
 			votes.drop(i)
 		}
 	})
 	return votes
 }
 
-// verdict is the outcome of a set of votes.
-type verdict struct {
-	chosen  *vote // the value chosen at the lowest ballot, or nil
-	problem string
+// tallyResult is the outcome of a set of votes.
+type tallyResult struct {
+	chosen    *vote // the value chosen at the lowest ballot, or nil
+	violation string
 }
 
 // tallyVotes determines the chosen value from the votes actually cast, regardless of any node's view.
-func (e *explorer) tallyVotes(votes bitSet) verdict {
-	if known, ok := e.verdicts[votes]; ok {
+func (e *explorer) tallyVotes(votes bitSet) tallyResult {
+	if known, ok := e.tallyCache[votes]; ok {
 		return known
 	}
-	var all verdict
+	var all tallyResult
 	counts := map[vote]int{}
 	votes.each(func(i int) {
-		v := e.cast[i]
+		v := e.internedVotes[i]
 		v.acceptor = 0
-		if counts[v]++; counts[v] != e.in.Majority() {
+		if counts[v]++; counts[v] != e.instance.Majority() {
 			return
 		}
 		if c := all.chosen; c != nil && c.value != v.value {
-			all.problem = fmt.Sprintf("two values chosen: %q at %v, %q at %v", c.value, c.ballot, v.value, v.ballot)
+			all.violation = fmt.Sprintf("two values chosen: %q at %v, %q at %v", c.value, c.ballot, v.value, v.ballot)
 		}
 		if c := all.chosen; c == nil || v.ballot.Compare(c.ballot) < 0 {
 			all.chosen = &v
 		}
 	})
-	e.verdicts[votes] = all
+	e.tallyCache[votes] = all
 	return all
 }
 
@@ -106,16 +106,16 @@ func (e *explorer) tallyVotes(votes bitSet) verdict {
 // "".
 func (e *explorer) check(w modelState) string {
 	all := e.tallyVotes(w.votes)
-	if all.problem != "" {
-		return all.problem
+	if all.violation != "" {
+		return all.violation
 	}
-	for who := range w.proposers {
-		if said := e.reportedValue(w, who); said != "" && (all.chosen == nil || said != all.chosen.value) {
-			return fmt.Sprintf("proposer %d would end with %q, which was not chosen", who, said)
+	for proposerIndex := range w.proposers {
+		if reported := e.reportedValue(w, proposerIndex); reported != "" && (all.chosen == nil || reported != all.chosen.value) {
+			return fmt.Sprintf("proposer %d would end with %q, which was not chosen", proposerIndex, reported)
 		}
 	}
 	if all.chosen != nil {
-		e.chosen++
+		e.numChosenStates++
 		if problem := e.checkChosenIsDurable(w, *all.chosen); problem != "" {
 			return problem
 		}
@@ -125,8 +125,8 @@ func (e *explorer) check(w modelState) string {
 
 // reportedValue returns the value that a proposer would report as chosen if it received every Accepted reply
 // for its ballot twice, or "" if there is none.
-func (e *explorer) reportedValue(w modelState, who int) string {
-	a := e.proposerStates.list[w.proposers[who]]
+func (e *explorer) reportedValue(w modelState, proposerIndex int) string {
+	a := e.proposerStates.list[w.proposers[proposerIndex]]
 	if a.p.phase != phaseAccepting {
 		return ""
 	}
@@ -148,18 +148,18 @@ func (e *explorer) reportedValue(w modelState, who int) string {
 // checkChosenIsDurable checks that the chosen value is still durable on a majority, and that no acceptor has
 // since accepted another value.
 func (e *explorer) checkChosenIsDurable(w modelState, chosen vote) string {
-	keep := 0
+	numDurable := 0
 	for i, number := range w.records {
 		r := e.records.list[number]
 		if r.Accepted.Compare(chosen.ballot) < 0 {
 			continue
 		}
-		if keep++; string(r.Value) != chosen.value {
+		if numDurable++; string(r.Value) != chosen.value {
 			return fmt.Sprintf("%q was chosen at %v, and %d has accepted %q at %v", chosen.value, chosen.ballot, i, r.Value, r.Accepted)
 		}
 	}
-	if keep < e.in.Majority() {
-		return fmt.Sprintf("%q was chosen, and only %d acceptors have it on disk", chosen.value, keep)
+	if numDurable < e.instance.Majority() {
+		return fmt.Sprintf("%q was chosen, and only %d acceptors have it on disk", chosen.value, numDurable)
 	}
 	return ""
 }
@@ -167,16 +167,16 @@ func (e *explorer) checkChosenIsDurable(w modelState, chosen vote) string {
 // checkProgress checks liveness: an uncontended proposer that reaches a majority must decide. If a
 // value was already chosen, it must decide on that value.
 func (e *explorer) checkProgress(w modelState, chosen *vote) string {
-	outcomes, ok := e.finished[w.records]
+	outcomes, ok := e.uncontendedOutcomes[w.records]
 	if !ok {
-		for who := range acceptorCount {
+		for proposerIndex := range acceptorCount {
 			for _, alive := range []int{0b111, 0b011, 0b101, 0b110} {
-				if alive>>who&1 == 1 {
-					outcomes += e.runUncontended(w, who, alive)
+				if alive>>proposerIndex&1 == 1 {
+					outcomes += e.runUncontended(w, proposerIndex, alive)
 				}
 			}
 		}
-		e.finished[w.records] = outcomes
+		e.uncontendedOutcomes[w.records] = outcomes
 	}
 	for _, o := range outcomes {
 		if o == '-' || chosen != nil && string(o) != chosen.value {
@@ -188,17 +188,17 @@ func (e *explorer) checkProgress(w modelState, chosen *vote) string {
 
 // runUncontended runs a new proposer on one node against the acceptors in the bitmask alive. It returns the
 // chosen value, or "-" if the proposer does not finish.
-func (e *explorer) runUncontended(w modelState, who, alive int) string {
+func (e *explorer) runUncontended(w modelState, proposerIndex, alive int) string {
 	var acceptors [acceptorCount]*Acceptor
 	for i, r := range w.records {
 		acceptors[i] = e.acceptor(i, int(r))
 	}
-	p, err := NewProposer(testNode(who), e.in, []byte("z"))
+	p, err := NewProposer(testNode(proposerIndex), e.instance, []byte("z"))
 	if err != nil {
 		e.t.Fatal(err)
 	}
 	for range 3 {
-		queue := []Step{e.rules.start(p)}
+		queue := []Step{e.rules.startAttempt(p)}
 		for len(queue) > 0 {
 			s := queue[0]
 			queue = queue[1:]
@@ -206,7 +206,7 @@ func (e *explorer) runUncontended(w modelState, who, alive int) string {
 				return string(s.Value)
 			}
 			for _, id := range s.To {
-				to := e.in.index(id)
+				to := e.instance.index(id)
 				if alive>>to&1 == 0 {
 					continue
 				}
@@ -227,47 +227,47 @@ var exhaustive = flag.Bool("exhaustive", false, "explore more states (takes abou
 // proposer with one crash and no pruning, two ballots without crashes and, unless -short is set,
 // two ballots with one crash. With -exhaustive, both proposers may crash.
 func TestExhaustive(t *testing.T) {
-	walks := []exploration{
+	searches := []exploration{
 		{maxCounter: 1, incarnations: [2]int{2, 1}, noPruning: true},
 		{maxCounter: 2, incarnations: [2]int{1, 1}},
 	}
 	switch {
 	case *exhaustive:
-		walks = append(walks, exploration{maxCounter: 2, incarnations: [2]int{1, 2}}, exploration{maxCounter: 2, incarnations: [2]int{2, 2}})
+		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{1, 2}}, exploration{maxCounter: 2, incarnations: [2]int{2, 2}})
 	case !testing.Short():
-		walks = append(walks, exploration{maxCounter: 2, incarnations: [2]int{2, 1}})
+		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{2, 1}})
 	}
-	for _, x := range walks {
+	for _, x := range searches {
 		t.Run(fmt.Sprintf("%d counters, incarnations %v, no pruning %v", x.maxCounter, x.incarnations, x.noPruning), func(t *testing.T) {
 			t.Parallel()
 			x.rules = allRules()
 			e := explore(t, x)
-			if e.problem != "" {
-				t.Fatal(e.problem)
+			if e.violation != "" {
+				t.Fatal(e.violation)
 			}
-			t.Logf("%d states, a value chosen in %d", len(e.seen), e.chosen)
-			if e.chosen == 0 || e.chosen == len(e.seen) {
+			t.Logf("%d states, a value chosen in %d", len(e.visited), e.numChosenStates)
+			if e.numChosenStates == 0 || e.numChosenStates == len(e.visited) {
 				t.Error("the search is vacuous: a value was chosen in no state or in all states")
 			}
 		})
 	}
 }
 
-// TestExhaustiveWeakened disables one safety rule at a time, and checks that the search finds a
+// TestExhaustiveDetectsDisabledRules disables one safety rule at a time, and checks that the search finds a
 // violation.
-func TestExhaustiveWeakened(t *testing.T) {
+func TestExhaustiveDetectsDisabledRules(t *testing.T) {
 	for _, name := range ruleNames() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := exploration{rules: without(name), maxCounter: 2, incarnations: [2]int{1, 1}}
+			x := exploration{rules: rulesWithout(name), maxCounter: 2, incarnations: [2]int{1, 1}}
 			if name == "OwnBallotOnce" || name == "SelfFirst" {
 				x.maxCounter, x.incarnations = 1, [2]int{2, 1}
 			}
 			e := explore(t, x)
-			if e.problem == "" {
-				t.Fatalf("no violation found in %d states", len(e.seen))
+			if e.violation == "" {
+				t.Fatalf("no violation found in %d states", len(e.visited))
 			}
-			t.Logf("%d states: %s", len(e.seen), e.problem)
+			t.Logf("%d states: %s", len(e.visited), e.violation)
 		})
 	}
 }

@@ -21,7 +21,7 @@ import (
 
 // exploration configures and bounds a state space search.
 type exploration struct {
-	rules        rules
+	rules        safetyRules
 	maxCounter   uint64 // highest ballot counter that a proposer may use
 	incarnations [2]int // number of incarnations of each proposer
 	noPruning    bool   // disables pruning of messages and votes that have no effect
@@ -50,7 +50,7 @@ type internTable[T any] struct {
 	list       []T
 }
 
-func (t *internTable[T]) intern(key string, thing T) int {
+func (t *internTable[T]) intern(key string, value T) int {
 	if n, ok := t.indexByKey[key]; ok {
 		return n
 	}
@@ -58,7 +58,7 @@ func (t *internTable[T]) intern(key string, thing T) int {
 		t.indexByKey = map[string]int{}
 	}
 	t.indexByKey[key] = len(t.list)
-	t.list = append(t.list, thing)
+	t.list = append(t.list, value)
 	return len(t.list) - 1
 }
 
@@ -94,20 +94,20 @@ type vote struct {
 type explorer struct {
 	t *testing.T
 	exploration
-	in              Instance
-	records         internTable[Record] // as decoded from disk
-	proposerStates  internTable[proposerState]
-	messages        internTable[message]
-	cast            []vote
-	acceptorResults map[[3]int]acceptorResult // by acceptor, record and message
-	proposerResults map[[2]int]proposerResult
-	initialStates   map[[2]int]int // initial state by proposer and incarnation
-	finished        map[[acceptorCount]uint16]string
-	seen            map[modelState]bool
-	verdicts        map[bitSet]verdict
-	path            []edge
-	problem         string
-	chosen          int // number of states with a chosen value
+	instance            Instance
+	records             internTable[Record] // as decoded from disk
+	proposerStates      internTable[proposerState]
+	messages            internTable[message]
+	internedVotes       []vote
+	acceptorResults     map[[3]int]acceptorResult // by acceptor, record and message
+	proposerResults     map[[2]int]proposerResult
+	initialStates       map[[2]int]int // initial state by proposer and incarnation
+	uncontendedOutcomes map[[acceptorCount]uint16]string
+	visited             map[modelState]bool
+	tallyCache          map[bitSet]tallyResult
+	path                []edge
+	violation           string
+	numChosenStates     int // number of states with a chosen value
 }
 
 // edge describes a state transition.
@@ -139,28 +139,28 @@ type proposerResult struct {
 
 func explore(t *testing.T, x exploration) *explorer {
 	e := &explorer{
-		t: t, exploration: x, in: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{}, proposerResults: map[[2]int]proposerResult{}, initialStates: map[[2]int]int{},
-		finished: map[[acceptorCount]uint16]string{}, seen: map[modelState]bool{}, verdicts: map[bitSet]verdict{},
+		t: t, exploration: x, instance: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{}, proposerResults: map[[2]int]proposerResult{}, initialStates: map[[2]int]int{},
+		uncontendedOutcomes: map[[acceptorCount]uint16]string{}, visited: map[modelState]bool{}, tallyCache: map[bitSet]tallyResult{},
 	}
 	e.records.intern("", Record{})
 	var w modelState
-	for who := range w.proposers {
-		w.proposers[who] = uint16(e.newIncarnation(who, 0))
+	for proposer := range w.proposers {
+		w.proposers[proposer] = uint16(e.newIncarnation(proposer, 0))
 	}
 	e.visit(w)
 	return e
 }
 
-func (e *explorer) newIncarnation(who, life int) int {
-	if n, ok := e.initialStates[[2]int{who, life}]; ok {
+func (e *explorer) newIncarnation(proposer, incarnation int) int {
+	if n, ok := e.initialStates[[2]int{proposer, incarnation}]; ok {
 		return n
 	}
-	p, err := NewProposer(testNode(who), e.in, fmt.Appendf(nil, "%c", 'a'+2*who+life))
+	p, err := NewProposer(testNode(proposer), e.instance, fmt.Appendf(nil, "%c", 'a'+2*proposer+incarnation))
 	if err != nil {
 		e.t.Fatal(err)
 	}
-	n := e.internProposer(proposerState{p: p, proposerIndex: who, incarnation: life})
-	e.initialStates[[2]int{who, life}] = n
+	n := e.internProposer(proposerState{p: p, proposerIndex: proposer, incarnation: incarnation})
+	e.initialStates[[2]int{proposer, incarnation}] = n
 	return n
 }
 
@@ -171,15 +171,15 @@ func (e *explorer) internProposer(a proposerState) int {
 // internVote returns the index of a vote. The votes of all acceptors for one ballot and value have
 // consecutive indexes.
 func (e *explorer) internVote(acceptor int, b Ballot, value string) int {
-	for i := 0; i < len(e.cast); i += acceptorCount {
-		if v := &e.cast[i]; v.ballot == b && v.value == value {
+	for i := 0; i < len(e.internedVotes); i += acceptorCount {
+		if v := &e.internedVotes[i]; v.ballot == b && v.value == value {
 			return i + acceptor
 		}
 	}
 	for i := range acceptorCount {
-		e.cast = append(e.cast, vote{i, b, value})
+		e.internedVotes = append(e.internedVotes, vote{i, b, value})
 	}
-	return len(e.cast) - acceptorCount + acceptor
+	return len(e.internedVotes) - acceptorCount + acceptor
 }
 
 func (e *explorer) internMessage(m message) int {
@@ -195,13 +195,13 @@ func (e *explorer) visit(w modelState) {
 	if !e.noPruning {
 		w = e.prune(w)
 	}
-	if e.seen[w] || e.problem != "" {
+	if e.visited[w] || e.violation != "" {
 		return
 	}
-	e.seen[w] = true
-	if e.problem = e.check(w); e.problem != "" {
+	e.visited[w] = true
+	if e.violation = e.check(w); e.violation != "" {
 		for _, s := range e.path {
-			e.problem += "\n\t" + e.describeEdge(s)
+			e.violation += "\n\t" + e.describeEdge(s)
 		}
 		return
 	}
@@ -212,15 +212,15 @@ func (e *explorer) visit(w modelState) {
 			e.deliverReply(w, m)
 		}
 	})
-	for who, a := range w.proposers {
-		e.restartProposer(w, who, e.proposerStates.list[a])
+	for proposer, a := range w.proposers {
+		e.restartProposer(w, proposer, e.proposerStates.list[a])
 	}
 	for i, r := range w.records {
 		e.restartAcceptor(w, i, int(r))
 	}
 }
 
-func (e *explorer) step(w modelState, s edge) {
+func (e *explorer) followEdge(w modelState, s edge) {
 	e.path = append(e.path, s)
 	e.visit(w)
 	e.path = e.path[:len(e.path)-1]
@@ -249,10 +249,10 @@ func (e *explorer) deliverRequest(w modelState, number int) {
 		next.sent.add(a.reply)
 	}
 	if !e.rules.PersistFirst {
-		e.step(next, edge{"replies and forgets", m.to, 0, number})
+		e.followEdge(next, edge{"replies and forgets", m.to, 0, number})
 	}
 	next.records[m.to] = uint16(a.record)
-	e.step(next, edge{"gets", m.to, 0, number})
+	e.followEdge(next, edge{"gets", m.to, 0, number})
 }
 
 // stepAcceptor returns the result of delivering a request to an acceptor with the given record. It memoizes
@@ -294,7 +294,7 @@ func (e *explorer) internRecord(r Record) int {
 }
 
 func (e *explorer) acceptor(i, record int) *Acceptor {
-	a, err := NewAcceptor(testNode(i), e.in, nil, e.records.list[record])
+	a, err := NewAcceptor(testNode(i), e.instance, nil, e.records.list[record])
 	if err != nil {
 		e.t.Fatal(err)
 	}
@@ -306,15 +306,15 @@ func (e *explorer) deliverReply(w modelState, number int) {
 	if e.proposerStates.list[w.proposers[m.proposerIndex]].incarnation != m.incarnation {
 		return
 	}
-	e.move(w, e.stepProposer(int(w.proposers[m.proposerIndex]), number), edge{"hears", m.proposerIndex, m.from, number})
+	e.applyProposerResult(w, e.stepProposer(int(w.proposers[m.proposerIndex]), number), edge{"hears", m.proposerIndex, m.from, number})
 }
 
 // stepProposer returns the result of delivering a reply to a proposer. It memoizes the result.
-func (e *explorer) stepProposer(asker, number int) proposerResult {
-	key := [2]int{asker, number}
+func (e *explorer) stepProposer(stateIndex, number int) proposerResult {
+	key := [2]int{stateIndex, number}
 	r, ok := e.proposerResults[key]
 	if !ok {
-		m, a := e.messages.list[number], e.proposerStates.list[asker].clone()
+		m, a := e.messages.list[number], e.proposerStates.list[stateIndex].clone()
 		r = e.internStep(a, e.rules.deliverToProposer(a.p, testNode(m.from), *m.reply))
 		e.proposerResults[key] = r
 	}
@@ -333,7 +333,7 @@ func (e *explorer) internStep(a proposerState, s Step) proposerResult {
 	var r proposerResult
 	if s.Action == Prepare || s.Action == Accept {
 		for _, id := range s.To {
-			m := message{proposerIndex: a.proposerIndex, incarnation: a.incarnation, request: e.rules.request(a.p, s, e.in.index(id))}
+			m := message{proposerIndex: a.proposerIndex, incarnation: a.incarnation, request: e.rules.request(a.p, s, e.instance.index(id))}
 			r.sends = append(r.sends, e.internMessage(m))
 		}
 	}
@@ -341,7 +341,7 @@ func (e *explorer) internStep(a proposerState, s Step) proposerResult {
 	return r
 }
 
-func (e *explorer) move(w modelState, r proposerResult, s edge) {
+func (e *explorer) applyProposerResult(w modelState, r proposerResult, s edge) {
 	if a := e.proposerStates.list[r.nextState].p; a.ballot.Counter > e.maxCounter {
 		return
 	}
@@ -349,26 +349,26 @@ func (e *explorer) move(w modelState, r proposerResult, s edge) {
 	for _, m := range r.sends {
 		w.sent.add(m)
 	}
-	e.step(w, s)
+	e.followEdge(w, s)
 }
 
 // restartProposer explores two transitions: the proposer starts a new attempt, or it crashes and
 // restarts.
-func (e *explorer) restartProposer(w modelState, who int, a proposerState) {
+func (e *explorer) restartProposer(w modelState, proposer int, a proposerState) {
 	if max(a.p.ballot.Counter, a.p.highestSeen.Counter) < e.maxCounter && a.p.phase != phaseDone {
-		key := [2]int{int(w.proposers[who]), -1}
+		key := [2]int{int(w.proposers[proposer]), -1}
 		r, ok := e.proposerResults[key]
 		if !ok {
 			again := a.clone()
 			again.p.OnTimeout()
-			r = e.internStep(again, e.rules.start(again.p))
+			r = e.internStep(again, e.rules.startAttempt(again.p))
 			e.proposerResults[key] = r
 		}
-		e.move(w, r, edge{"begins an attempt", who, 0, -1})
+		e.applyProposerResult(w, r, edge{"begins an attempt", proposer, 0, -1})
 	}
-	if a.incarnation+1 < e.incarnations[who] && (a.p.ballot.Counter > 0) {
-		w.proposers[who] = uint16(e.newIncarnation(who, a.incarnation+1))
-		e.step(w, edge{"crashes", who, 0, -1})
+	if a.incarnation+1 < e.incarnations[proposer] && (a.p.ballot.Counter > 0) {
+		w.proposers[proposer] = uint16(e.newIncarnation(proposer, a.incarnation+1))
+		e.followEdge(w, edge{"crashes", proposer, 0, -1})
 	}
 }
 
@@ -380,6 +380,6 @@ func (e *explorer) restartAcceptor(w modelState, i, record int) {
 	}
 	if r := e.internRecord(e.rules.recoveredRecord(e.records.list[record])); r != record {
 		w.records[i] = uint16(r)
-		e.step(w, edge{"restarts", i, 0, -1})
+		e.followEdge(w, edge{"restarts", i, 0, -1})
 	}
 }

@@ -25,9 +25,9 @@ const (
 	BackOff
 	// Chosen means that Value is decided and should be announced to all acceptors.
 	Chosen
-	// Outdated means that the instance was decided, but the acceptor no longer has its value. The
+	// CatchUp means that the instance was decided, but the acceptor no longer has its value. The
 	// caller must catch up by other means.
-	Outdated
+	CatchUp
 )
 
 func (a Action) String() string {
@@ -84,7 +84,7 @@ func NewProposer(self ring.NodeID, in Instance, value []byte) (*Proposer, error)
 			"node %v is not an acceptor; only acceptors may propose, because they persist the ballots they have used",
 			self)
 	}
-	if reason := validateValue(value); reason != "" {
+	if reason := invalidValueReason(value); reason != "" {
 		return nil, invalidConfigError(in.number, "%s", reason)
 	}
 	return &Proposer{self: self, instance: in, ownValue: value}, nil
@@ -135,9 +135,9 @@ func (p *Proposer) Handle(from ring.NodeID, r Reply) Step {
 		return p.onRejection(from, r.Ballot)
 	case Decided:
 		return p.finish(r.Value)
-	case Obsolete:
+	case InstanceObsolete:
 		p.phase = phaseDone
-		return Step{Action: Outdated}
+		return Step{Action: CatchUp}
 	case AcceptorBehind:
 		return Step{Action: SendDecision, To: []ring.NodeID{from}}
 	}

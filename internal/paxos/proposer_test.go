@@ -15,47 +15,47 @@ func testProposer(t *testing.T, nodes int) *Proposer {
 	return p
 }
 
-// want compares a step with a summary of its action, recipients, ballot counter and value.
-func want(t *testing.T, s Step, form string) {
+// wantStep compares a step with a summary of its action, recipients, ballot counter and value.
+func wantStep(t *testing.T, s Step, summary string) {
 	t.Helper()
 	to := ""
 	for _, id := range s.To {
 		to += fmt.Sprint(id[0] - 1)
 	}
-	if got := fmt.Sprintf("%v to %q at %d: %q, own %v", s.Action, to, s.Ballot.Counter, s.Value, s.IsOwnValue); got != form {
-		t.Errorf("got  %s\nwant %s", got, form)
+	if got := fmt.Sprintf("%v to %q at %d: %q, own %v", s.Action, to, s.Ballot.Counter, s.Value, s.IsOwnValue); got != summary {
+		t.Errorf("got  %s\nwant %s", got, summary)
 	}
 }
 
 const waitStep = `wait to "" at 0: "", own false`
 
-func promised(counter uint64, accepted Ballot, value string) Reply {
+func promisedReply(counter uint64, accepted Ballot, value string) Reply {
 	return Reply{Kind: Promised, Instance: 3, Ballot: Ballot{counter, testNode(0)}, AcceptedBallot: accepted,
 		Value: []byte(value)}
 }
 
-func accepted(counter uint64) Reply {
+func acceptedReply(counter uint64) Reply {
 	return Reply{Kind: Accepted, Instance: 3, Ballot: Ballot{counter, testNode(0)}}
 }
 
-func refused(b Ballot) Reply { return Reply{Kind: Rejected, Instance: 3, Ballot: b} }
+func rejectedReply(b Ballot) Reply { return Reply{Kind: Rejected, Instance: 3, Ballot: b} }
 
 func TestProposerDecides(t *testing.T) {
 	p := testProposer(t, 3)
-	want(t, p.Start(), `prepare to "0" at 1: "", own false`)
-	want(t, p.Handle(testNode(1), promised(1, Ballot{}, "")), waitStep)
-	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), `prepare to "12" at 1: "", own false`)
-	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), waitStep)
-	want(t, p.Handle(testNode(0), refused(Ballot{1, testNode(0)})), waitStep)
-	want(t, p.Handle(testNode(3), promised(1, Ballot{}, "")), waitStep)
-	want(t, p.Handle(testNode(2), promised(1, Ballot{}, "")), `accept to "012" at 1: "mine", own false`)
-	want(t, p.Handle(testNode(1), promised(1, Ballot{}, "")), waitStep)
-	want(t, p.Handle(testNode(1), accepted(1)), waitStep)
-	want(t, p.Handle(testNode(1), accepted(1)), waitStep)
-	want(t, p.Handle(testNode(0), accepted(1)), `chosen to "" at 0: "mine", own true`)
-	want(t, p.Handle(testNode(2), accepted(1)), waitStep)
-	want(t, p.OnTimeout(), waitStep)
-	want(t, p.Start(), waitStep)
+	wantStep(t, p.Start(), `prepare to "0" at 1: "", own false`)
+	wantStep(t, p.Handle(testNode(1), promisedReply(1, Ballot{}, "")), waitStep)
+	wantStep(t, p.Handle(testNode(0), promisedReply(1, Ballot{}, "")), `prepare to "12" at 1: "", own false`)
+	wantStep(t, p.Handle(testNode(0), promisedReply(1, Ballot{}, "")), waitStep)
+	wantStep(t, p.Handle(testNode(0), rejectedReply(Ballot{1, testNode(0)})), waitStep)
+	wantStep(t, p.Handle(testNode(3), promisedReply(1, Ballot{}, "")), waitStep)
+	wantStep(t, p.Handle(testNode(2), promisedReply(1, Ballot{}, "")), `accept to "012" at 1: "mine", own false`)
+	wantStep(t, p.Handle(testNode(1), promisedReply(1, Ballot{}, "")), waitStep)
+	wantStep(t, p.Handle(testNode(1), acceptedReply(1)), waitStep)
+	wantStep(t, p.Handle(testNode(1), acceptedReply(1)), waitStep)
+	wantStep(t, p.Handle(testNode(0), acceptedReply(1)), `chosen to "" at 0: "mine", own true`)
+	wantStep(t, p.Handle(testNode(2), acceptedReply(1)), waitStep)
+	wantStep(t, p.OnTimeout(), waitStep)
+	wantStep(t, p.Start(), waitStep)
 }
 
 // TestProposerAdoptsHighestAcceptedValue checks that a proposer adopts the value with the highest
@@ -63,24 +63,24 @@ func TestProposerDecides(t *testing.T) {
 func TestProposerAdoptsHighestAcceptedValue(t *testing.T) {
 	p := testProposer(t, 5)
 	p.Start()
-	p.Handle(testNode(0), promised(1, Ballot{}, ""))
-	p.Handle(testNode(1), promised(1, Ballot{8, testNode(2)}, "high"))
-	want(t, p.Handle(testNode(2), promised(1, Ballot{7, testNode(3)}, "low")), `accept to "01234" at 1: "high", own false`)
-	p.Handle(testNode(3), accepted(1))
-	p.Handle(testNode(1), accepted(1))
-	want(t, p.Handle(testNode(2), accepted(1)), `chosen to "" at 0: "high", own false`)
+	p.Handle(testNode(0), promisedReply(1, Ballot{}, ""))
+	p.Handle(testNode(1), promisedReply(1, Ballot{8, testNode(2)}, "high"))
+	wantStep(t, p.Handle(testNode(2), promisedReply(1, Ballot{7, testNode(3)}, "low")), `accept to "01234" at 1: "high", own false`)
+	p.Handle(testNode(3), acceptedReply(1))
+	p.Handle(testNode(1), acceptedReply(1))
+	wantStep(t, p.Handle(testNode(2), acceptedReply(1)), `chosen to "" at 0: "high", own false`)
 }
 
-// TestProposerForgetsAnAttempt checks that a value that one attempt found on a minority does not
+// TestRetryForgetsAdoptedValue checks that a value that one attempt found on a minority does not
 // bind the next attempt, unless that attempt finds it too.
-func TestProposerForgetsAnAttempt(t *testing.T) {
+func TestRetryForgetsAdoptedValue(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	p.Handle(testNode(0), promised(1, Ballot{}, ""))
-	p.Handle(testNode(1), promised(1, Ballot{8, testNode(2)}, "theirs"))
+	p.Handle(testNode(0), promisedReply(1, Ballot{}, ""))
+	p.Handle(testNode(1), promisedReply(1, Ballot{8, testNode(2)}, "theirs"))
 	p.Start()
-	p.Handle(testNode(0), promised(2, Ballot{}, ""))
-	want(t, p.Handle(testNode(2), promised(2, Ballot{}, "")), `accept to "012" at 2: "mine", own false`)
+	p.Handle(testNode(0), promisedReply(2, Ballot{}, ""))
+	wantStep(t, p.Handle(testNode(2), promisedReply(2, Ballot{}, "")), `accept to "012" at 2: "mine", own false`)
 }
 
 // TestProposerIsPreempted checks that a preempted proposer reports the competing ballot once, still
@@ -88,20 +88,20 @@ func TestProposerForgetsAnAttempt(t *testing.T) {
 func TestProposerIsPreempted(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	p.Handle(testNode(0), promised(1, Ballot{}, ""))
-	p.Handle(testNode(1), promised(1, Ballot{}, ""))
-	want(t, p.Handle(testNode(2), refused(Ballot{5, testNode(1)})), `back off to "" at 5: "", own false`)
-	want(t, p.Handle(testNode(1), refused(Ballot{4, testNode(1)})), waitStep)
-	want(t, p.OnTimeout(), waitStep)
+	p.Handle(testNode(0), promisedReply(1, Ballot{}, ""))
+	p.Handle(testNode(1), promisedReply(1, Ballot{}, ""))
+	wantStep(t, p.Handle(testNode(2), rejectedReply(Ballot{5, testNode(1)})), `back off to "" at 5: "", own false`)
+	wantStep(t, p.Handle(testNode(1), rejectedReply(Ballot{4, testNode(1)})), waitStep)
+	wantStep(t, p.OnTimeout(), waitStep)
 	late := *p
 	late.acceptVotes = newVoteCounter(p.instance)
-	late.Handle(testNode(0), accepted(1))
-	want(t, late.Handle(testNode(1), accepted(1)), `chosen to "" at 0: "mine", own true`)
-	want(t, p.Start(), `prepare to "0" at 6: "", own false`)
-	want(t, p.Handle(testNode(0), accepted(1)), waitStep)
-	want(t, p.Handle(testNode(1), accepted(1)), waitStep)
-	want(t, p.OnTimeout(), `back off to "" at 0: "", own false`)
-	want(t, p.Start(), `prepare to "0" at 7: "", own false`)
+	late.Handle(testNode(0), acceptedReply(1))
+	wantStep(t, late.Handle(testNode(1), acceptedReply(1)), `chosen to "" at 0: "mine", own true`)
+	wantStep(t, p.Start(), `prepare to "0" at 6: "", own false`)
+	wantStep(t, p.Handle(testNode(0), acceptedReply(1)), waitStep)
+	wantStep(t, p.Handle(testNode(1), acceptedReply(1)), waitStep)
+	wantStep(t, p.OnTimeout(), `back off to "" at 0: "", own false`)
+	wantStep(t, p.Start(), `prepare to "0" at 7: "", own false`)
 }
 
 // TestProposerReservesItsBallot checks that a proposer retries with higher counters until its local
@@ -109,27 +109,27 @@ func TestProposerIsPreempted(t *testing.T) {
 func TestProposerReservesItsBallot(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	want(t, p.Handle(testNode(0), refused(Ballot{1, testNode(0)})), `prepare to "0" at 2: "", own false`)
-	want(t, p.Handle(testNode(0), refused(Ballot{9, testNode(1)})), `prepare to "0" at 10: "", own false`)
-	want(t, p.Handle(testNode(0), promised(10, Ballot{}, "")), `prepare to "12" at 10: "", own false`)
+	wantStep(t, p.Handle(testNode(0), rejectedReply(Ballot{1, testNode(0)})), `prepare to "0" at 2: "", own false`)
+	wantStep(t, p.Handle(testNode(0), rejectedReply(Ballot{9, testNode(1)})), `prepare to "0" at 10: "", own false`)
+	wantStep(t, p.Handle(testNode(0), promisedReply(10, Ballot{}, "")), `prepare to "12" at 10: "", own false`)
 }
 
-func TestProposerLearns(t *testing.T) {
+func TestProposerHandlesInstanceMismatch(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	want(t, p.Handle(testNode(2), Reply{Kind: AcceptorBehind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
-	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waitStep)
+	wantStep(t, p.Handle(testNode(2), Reply{Kind: AcceptorBehind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
+	wantStep(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waitStep)
 	past := *p
-	want(t, past.Handle(testNode(1), Reply{Kind: Obsolete, Instance: 3, OpenInstance: 9}), `outdated to "" at 0: "", own false`)
-	want(t, past.Start(), waitStep)
-	want(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 3, Value: []byte("theirs")}), `chosen to "" at 0: "theirs", own false`)
+	wantStep(t, past.Handle(testNode(1), Reply{Kind: InstanceObsolete, Instance: 3, OpenInstance: 9}), `outdated to "" at 0: "", own false`)
+	wantStep(t, past.Start(), waitStep)
+	wantStep(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 3, Value: []byte("theirs")}), `chosen to "" at 0: "theirs", own false`)
 }
 
 func TestSingleNodeProposer(t *testing.T) {
 	p := testProposer(t, 1)
 	p.Start()
-	want(t, p.Handle(testNode(0), promised(1, Ballot{}, "")), `accept to "0" at 1: "mine", own false`)
-	want(t, p.Handle(testNode(0), accepted(1)), `chosen to "" at 0: "mine", own true`)
+	wantStep(t, p.Handle(testNode(0), promisedReply(1, Ballot{}, "")), `accept to "0" at 1: "mine", own false`)
+	wantStep(t, p.Handle(testNode(0), acceptedReply(1)), `chosen to "" at 0: "mine", own true`)
 }
 
 func TestProposerNeedsAnAcceptorAndAValue(t *testing.T) {

@@ -1,13 +1,13 @@
 package paxos
 
-// Kind is the type of an acceptor's reply.
-type Kind uint8
+// ReplyKind is the type of an acceptor's reply.
+type ReplyKind uint8
 
 // Reply kinds. The comments refer to the fields of [Reply].
 const (
 	// Promised means that the acceptor will reject ballots below Ballot. AcceptedBallot and Value
 	// describe its previously accepted proposal, if any.
-	Promised Kind = iota + 1
+	Promised ReplyKind = iota + 1
 	// Accepted means that the acceptor accepted the value proposed at Ballot.
 	Accepted
 	// Rejected means that the acceptor has already promised Ballot, which is normally higher than
@@ -16,14 +16,14 @@ const (
 	Rejected
 	// Decided means that the instance has already chosen Value.
 	Decided
-	// Obsolete means that the instance was decided, but the acceptor no longer has its value.
-	Obsolete
+	// InstanceObsolete means that the instance was decided, but the acceptor no longer has its value.
+	InstanceObsolete
 	// AcceptorBehind means that the acceptor is still at the earlier instance OpenInstance. It
 	// cannot vote in the requested instance until it has learned the decisions that it missed.
 	AcceptorBehind
 )
 
-func (k Kind) String() string {
+func (k ReplyKind) String() string {
 	names := [...]string{"", "promised", "accepted", "refused", "decided", "past", "behind"}
 	if int(k) < len(names) && k > 0 {
 		return names[k]
@@ -33,7 +33,7 @@ func (k Kind) String() string {
 
 // Reply is an acceptor's answer to a proposer.
 type Reply struct {
-	Kind     Kind
+	Kind     ReplyKind
 	Instance uint64
 	// Ballot is the requested ballot or, in a rejection, the promised ballot.
 	Ballot Ballot

@@ -7,9 +7,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// rules lists the safety rules of Paxos. The production code always enforces all of them. To
+// safetyRules lists the safety rules of Paxos. The production code always enforces all of them. To
 // disable one, the test harness between acceptors and proposers undoes its effect.
-type rules struct {
+type safetyRules struct {
 	PersistFirst      bool // a reply is sent only after its record is durable
 	PromiseDurable    bool // a promise survives a restart
 	AcceptanceDurable bool // an accepted value survives a restart
@@ -23,8 +23,8 @@ type rules struct {
 	SelfFirst         bool // a ballot is durable on the local acceptor before it is sent to others
 }
 
-func allRules() rules {
-	var r rules
+func allRules() safetyRules {
+	var r safetyRules
 	for v, i := reflect.ValueOf(&r).Elem(), 0; i < v.NumField(); i++ {
 		v.Field(i).SetBool(true)
 	}
@@ -33,13 +33,13 @@ func allRules() rules {
 
 func ruleNames() []string {
 	var names []string
-	for t, i := reflect.TypeFor[rules](), 0; i < t.NumField(); i++ {
+	for t, i := reflect.TypeFor[safetyRules](), 0; i < t.NumField(); i++ {
 		names = append(names, t.Field(i).Name)
 	}
 	return names
 }
 
-func without(name string) rules {
+func rulesWithout(name string) safetyRules {
 	r := allRules()
 	reflect.ValueOf(&r).Elem().FieldByName(name).SetBool(false)
 	return r
@@ -54,8 +54,8 @@ type request struct {
 	to       int
 }
 
-// start calls p.Start, and undoes the effects of FullMajority and SelfFirst if they are disabled.
-func (r rules) start(p *Proposer) Step {
+// startAttempt calls p.Start, and undoes the effects of FullMajority and SelfFirst if they are disabled.
+func (r safetyRules) startAttempt(p *Proposer) Step {
 	s := p.Start()
 	if !r.FullMajority {
 		p.promiseVotes.count, p.acceptVotes.count = 1, 1
@@ -68,7 +68,7 @@ func (r rules) start(p *Proposer) Step {
 
 // wireBallot returns b as acceptors receive it. If NodeInBallot is disabled, all ballots get the
 // same node ID.
-func (r rules) wireBallot(p *Proposer, b Ballot) Ballot {
+func (r safetyRules) wireBallot(p *Proposer, b Ballot) Ballot {
 	if !r.NodeInBallot {
 		b.Node = p.instance.acceptors[len(p.instance.acceptors)-1]
 	}
@@ -76,12 +76,12 @@ func (r rules) wireBallot(p *Proposer, b Ballot) Ballot {
 }
 
 // request returns the request that step s sends to the acceptor with index to.
-func (r rules) request(p *Proposer, s Step, to int) request {
+func (r safetyRules) request(p *Proposer, s Step, to int) request {
 	return request{action: s.Action, instance: p.instance.number, ballot: r.wireBallot(p, s.Ballot), value: string(s.Value), to: to}
 }
 
 // deliverToAcceptor delivers m to a, bypassing the acceptor's checks for disabled rules.
-func (r rules) deliverToAcceptor(a *Acceptor, m request) (Reply, *Record, error) {
+func (r safetyRules) deliverToAcceptor(a *Acceptor, m request) (Reply, *Record, error) {
 	promised := a.record.Promised
 	if m.action == Prepare {
 		if again := m.ballot == promised && m.ballot.Node == a.self; again && !r.OwnBallotOnce {
@@ -103,22 +103,22 @@ func (r rules) deliverToAcceptor(a *Acceptor, m request) (Reply, *Record, error)
 }
 
 // deliverToProposer delivers reply to p, bypassing the proposer's checks for disabled rules.
-func (r rules) deliverToProposer(p *Proposer, from ring.NodeID, reply Reply) Step {
+func (r safetyRules) deliverToProposer(p *Proposer, from ring.NodeID, reply Reply) Step {
 	if !r.NodeInBallot && reply.Kind != Rejected {
 		reply.Ballot.Node = p.self
 	}
-	heard := p.promiseVotes
+	votes := p.promiseVotes
 	switch {
 	case reply.Kind == Accepted:
-		heard = p.acceptVotes
+		votes = p.acceptVotes
 	case reply.Kind != Promised:
 	case !r.AdoptAccepted:
 		reply.AcceptedBallot, reply.Value = Ballot{}, nil
 	case !r.AdoptHighest && !reply.AcceptedBallot.IsZero():
 		p.highestAccepted = Ballot{}
 	}
-	if !r.CountOnce && heard.voted != nil && heard.voted[p.instance.index(from)] {
-		for i, yes := range heard.voted {
+	if !r.CountOnce && votes.voted != nil && votes.voted[p.instance.index(from)] {
+		for i, yes := range votes.voted {
 			if !yes {
 				from = p.instance.acceptors[i]
 			}
@@ -131,13 +131,13 @@ func (r rules) deliverToProposer(p *Proposer, from ring.NodeID, reply Reply) Ste
 			return s
 		}
 		p.phase = phaseIdle
-		return r.start(p)
+		return r.startAttempt(p)
 	}
 	return p.Handle(from, reply)
 }
 
 // recoveredRecord returns the record that an acceptor recovers after a restart.
-func (r rules) recoveredRecord(disk Record) Record {
+func (r safetyRules) recoveredRecord(disk Record) Record {
 	if !r.PromiseDurable {
 		disk.Promised = disk.Accepted
 	}

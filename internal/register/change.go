@@ -33,17 +33,17 @@ type QuorumFunc func(counted func(replica int) bool) bool
 
 // Message is a request that the coordinator broadcasts to all owners.
 type Message[V any] struct {
-	Kind   Kind
+	Kind   MessageKind
 	Ballot Ballot
 	Value  V
 }
 
-// Kind is the type of a Message.
-type Kind uint8
+// MessageKind is the type of a Message.
+type MessageKind uint8
 
 const (
 	// NoMessage means that there is nothing to send.
-	NoMessage Kind = iota
+	NoMessage MessageKind = iota
 	// Query reads the register without modifying it.
 	Query
 	// Prepare and Accept are the two phases of Paxos; see Register.Prepare and Register.Accept.
@@ -51,9 +51,9 @@ const (
 	Accept
 )
 
-// Answer is an owner's response to a Paxos message: whether it granted the request, and its
+// Reply is an owner's response to a Paxos message: whether it granted the request, and its
 // acceptor state for the item (see Register).
-type Answer[V any] struct {
+type Reply[V any] struct {
 	Granted bool
 	Register[V]
 	// LowWatermark and GCThreshold are the owner's low watermark and tombstone GC threshold for the
@@ -74,7 +74,7 @@ type PreparedBallot[V any] struct {
 // Step is the coordinator's next action. The zero value means to wait for more answers.
 type Step[V any] struct {
 	// Send is the message to broadcast to all owners. Once it is sent, the coordinator must discard
-	// late answers to earlier messages instead of passing them to Change.OnAnswer.
+	// late answers to earlier messages instead of passing them to Change.OnReply.
 	Send Message[V]
 	// Retry reports that the attempt failed. The coordinator starts another after a backoff.
 	Retry bool
@@ -86,9 +86,9 @@ type Step[V any] struct {
 	Prepared *PreparedBallot[V]
 }
 
-// Change is the proposer's state machine for one write to an item. It can carry a batch of queued
+// Proposer is the proposer's state machine for one write to an item. It can carry a batch of queued
 // writes if the Evaluator applies them in sequence.
-type Change[V any] struct {
+type Proposer[V any] struct {
 	evaluate Evaluator[V]
 	isQuorum QuorumFunc
 	// isRetry reports that an earlier attempt, by any coordinator, may still take effect.
@@ -96,21 +96,21 @@ type Change[V any] struct {
 
 	epoch    uint64 // ring epoch of the current attempt
 	ballot   Ballot
-	phase    Kind // kind of the last message sent: Prepare or Accept
-	value    V    // the proposed value
+	phase    MessageKind // kind of the last message sent: Prepare or Accept
+	value    V           // the proposed value
 	decision Decision
-	answers  map[int]Answer[V] // answers to the last message, by replica index
+	replies  map[int]Reply[V] // answers to the last message, by replica index
 }
 
-// NewChange returns a Change. isRetry reports that the request was sent before, to any node.
-func NewChange[V any](evaluate Evaluator[V], isRetry bool) *Change[V] {
-	return &Change[V]{evaluate: evaluate, isRetry: isRetry}
+// NewProposer returns a Change. isRetry reports that the request was sent before, to any node.
+func NewProposer[V any](evaluate Evaluator[V], isRetry bool) *Proposer[V] {
+	return &Proposer[V]{evaluate: evaluate, isRetry: isRetry}
 }
 
 // Begin starts an attempt in the given ring epoch. prepared is optional and may let the attempt
 // skip the prepare phase; the caller must not give it to any other Change. newBallot must return a
 // ballot higher than any that this coordinator has generated or observed.
-func (c *Change[V]) Begin(
+func (c *Proposer[V]) Begin(
 	epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot,
 ) Step[V] {
 	c.epoch, c.isQuorum = epoch, quorum
@@ -129,18 +129,18 @@ func (c *Change[V]) Begin(
 	return c.send(Message[V]{Kind: Prepare, Ballot: c.ballot})
 }
 
-func (c *Change[V]) send(m Message[V]) Step[V] {
-	c.phase, c.value, c.answers = m.Kind, m.Value, make(map[int]Answer[V])
+func (c *Proposer[V]) send(m Message[V]) Step[V] {
+	c.phase, c.value, c.replies = m.Kind, m.Value, make(map[int]Reply[V])
 	return Step[V]{Send: m}
 }
 
-// OnAnswer processes an owner's answer to the last message.
-func (c *Change[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
-	if c.answers[replica].Granted {
+// OnReply processes an owner's answer to the last message.
+func (c *Proposer[V]) OnReply(replica int, a Reply[V]) Step[V] {
+	if c.replies[replica].Granted {
 		return Step[V]{} // duplicate answer
 	}
-	c.answers[replica] = a
-	granted := func(replica int) bool { return c.answers[replica].Granted }
+	c.replies[replica] = a
+	granted := func(replica int) bool { return c.replies[replica].Granted }
 	switch {
 	case !a.Granted && !c.quorumPossible(granted):
 		return Step[V]{Retry: true}
@@ -152,15 +152,15 @@ func (c *Change[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
 			Prepared: &PreparedBallot[V]{Epoch: c.epoch, Ballot: c.ballot.Next(), Value: c.value},
 		}
 	}
-	best, agreed := newest(c.answers, granted, c.isQuorum)
+	best, agreed := highestAccepted(c.replies, granted, c.isQuorum)
 	decision, value := c.evaluate(best.Value, best.Accepted.IsZero(), c.isRetry)
 	return c.stepForDecision(decision, value, best.Value, best.Accepted.IsZero(), agreed)
 }
 
 // quorumPossible reports whether the owners that have not rejected the message can form a quorum.
-func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
+func (c *Proposer[V]) quorumPossible(granted func(int) bool) bool {
 	return c.isQuorum(func(replica int) bool {
-		_, answered := c.answers[replica]
+		_, answered := c.replies[replica]
 		return !answered || granted(replica)
 	})
 }
@@ -168,7 +168,7 @@ func (c *Change[V]) quorumPossible(granted func(int) bool) bool {
 // stepForDecision returns the coordinator's next action once the write's condition is evaluated.
 // base is the item's current value, empty reports that it has none, and value is the new value.
 // agreed is true if a quorum has accepted base.
-func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
+func (c *Proposer[V]) stepForDecision(decision Decision, value, base V, empty, agreed bool) Step[V] {
 	if c.decision = decision; decision == Apply || decision == RecordRefusal {
 		// Even if this attempt fails, an owner may store the proposal and another coordinator may
 		// complete it. Later attempts must therefore count as retries.
@@ -186,10 +186,10 @@ func (c *Change[V]) stepForDecision(decision Decision, value, base V, empty, agr
 	return c.send(Message[V]{Kind: Accept, Ballot: c.ballot, Value: base})
 }
 
-// newest returns the answer with the highest accepted ballot. agreed is true if a quorum has voted
+// highestAccepted returns the answer with the highest accepted ballot. agreed is true if a quorum has voted
 // for exactly that ballot. Only owners that satisfy the predicate counted are considered. A deleted
 // value whose tombstone was purged counts as no value (see withoutPurgedValue).
-func newest[V any](answers map[int]Answer[V], counted func(int) bool, quorum QuorumFunc) (best Answer[V], agreed bool) {
+func highestAccepted[V any](answers map[int]Reply[V], counted func(int) bool, quorum QuorumFunc) (best Reply[V], agreed bool) {
 	for replica, a := range answers {
 		if a = withoutPurgedValue(a, answers); counted(replica) && a.Accepted.Compare(best.Accepted) > 0 {
 			best = a

@@ -10,7 +10,7 @@ func TestPreparedBallotIsBoundToEpoch(t *testing.T) {
 		1: {Kind: Accept, Ballot: Ballot{Number: 5, Actor: 1}, Value: 8},
 		2: {Kind: Prepare, Ballot: fresh},
 	} {
-		c := NewChange(func(base int, _, _ bool) (Decision, int) { return Apply, base + 1 }, false)
+		c := NewProposer(func(base int, _, _ bool) (Decision, int) { return Apply, base + 1 }, false)
 		step := c.Begin(epoch, nil, &PreparedBallot[int]{Epoch: 1, Ballot: Ballot{Number: 5, Actor: 1}, Value: 7}, func() Ballot { return fresh })
 		if step.Send != want {
 			t.Errorf("epoch %d: sent %+v, want %+v", epoch, step.Send, want)

@@ -9,29 +9,29 @@ import (
 // requestIDLifetime is how long a request ID can take effect after it was generated.
 const requestIDLifetime = 40
 
-// link is one version of the item, with a pointer to the version that it replaced. Evaluators
+// itemVersion is one version of the item, with a pointer to the version that it replaced. Evaluators
 // follow the chain only back to the last write to an empty register, because a purge discards
 // earlier request IDs. The history checker follows the whole chain.
-type link struct {
-	n       int // number of preceding links
-	parent  *link
-	first   bool
-	write   int // ID of the write that produced the content
-	at      int
-	request int
-	refused bool // the link only records that its request was refused
-	present bool // false: a tombstone
+type itemVersion struct {
+	depth             int // number of preceding links
+	parent            *itemVersion
+	fromEmptyRegister bool
+	writeID           int // ID of the write that produced the content
+	createdAt         int
+	requestID         int
+	isRefusal         bool // the link only records that its request was refused
+	present           bool // false: a tombstone
 }
 
-func (l *link) exists() bool { return l != nil && l.present }
+func (l *itemVersion) exists() bool { return l != nil && l.present }
 
-// find returns the version in l's chain that the given request created, or nil.
-func (l *link) find(request int) *link {
+// findByRequest returns the version in l's chain that the given request created, or nil.
+func (l *itemVersion) findByRequest(request int) *itemVersion {
 	for ; l != nil; l = l.parent {
-		if l.request == request {
+		if l.requestID == request {
 			return l
 		}
-		if l.first {
+		if l.fromEmptyRegister {
 			break
 		}
 	}
@@ -41,58 +41,58 @@ func (l *link) find(request int) *link {
 type condition int
 
 const (
-	always condition = iota
+	unconditional condition = iota
 	ifAbsent
 	ifPresent // deletes the item if it is present
-	ifWrite
-	reads
+	ifWriteID
+	readOnly
 )
 
-// call is a client operation. After a timeout, the client may retry it with the same request ID.
-type call struct {
-	id, startedAt  int
-	cond           condition
-	expected       int // the write ID that ifWrite expects
-	since          int // position of the latest link observed before the call began
-	currentAttempt *attempt
-	tries          int
-	done           bool
+// clientCall is a client operation. After a timeout, the client may retry it with the same request ID.
+type clientCall struct {
+	id, startedAt   int
+	cond            condition
+	expectedWriteID int // the write ID that ifWriteID expects
+	minDepth        int // position of the latest link observed before the call began
+	currentAttempt  *attempt
+	numAttempts     int
+	done            bool
 }
 
 // history checks client observations against one linear order: every observed value is in the
 // order, none precedes a value observed before its call began, and no request appears twice or
 // after it was refused.
 type history struct {
-	calls           []*call
-	lastObserved    *link // the latest link that a client has observed
-	lastPurged      *link // the latest purged link; the parent of writes to an empty register
-	appliedRequests map[int]bool
-	rejected        map[int]bool
-	answers         int
-	violation       string
+	calls            []*clientCall
+	lastObserved     *itemVersion // the latest link that a client has observed
+	lastPurged       *itemVersion // the latest purged link; the parent of writes to an empty register
+	appliedRequests  map[int]bool
+	rejectedRequests map[int]bool
+	numResponses     int
+	violation        string
 }
 
 // evaluatorFor returns the Evaluator that a coordinator uses for c.
-func (w *world) evaluatorFor(c *call) Evaluator[*link] {
-	return func(base *link, nothing, again bool) (Decision, *link) {
+func (w *simulation) evaluatorFor(c *clientCall) Evaluator[*itemVersion] {
+	return func(base *itemVersion, isEmpty, isRetry bool) (Decision, *itemVersion) {
 		parent := base
-		if nothing {
+		if isEmpty {
 			base, parent = nil, w.lastPurged
 		}
-		next := link{n: parent.n + 1, parent: parent, first: nothing, at: w.time, request: c.id, present: c.cond != ifPresent}
-		holds := c.cond == always || c.cond == ifAbsent && !base.exists() || c.cond == ifPresent && base.exists() ||
-			c.cond == ifWrite && base.exists() && base.write == c.expected
-		switch known := base.find(c.id); {
-		case known != nil && known.refused:
+		next := itemVersion{depth: parent.depth + 1, parent: parent, fromEmptyRegister: isEmpty, createdAt: w.time, requestID: c.id, present: c.cond != ifPresent}
+		holds := c.cond == unconditional || c.cond == ifAbsent && !base.exists() || c.cond == ifPresent && base.exists() ||
+			c.cond == ifWriteID && base.exists() && base.writeID == c.expectedWriteID
+		switch known := base.findByRequest(c.id); {
+		case known != nil && known.isRefusal:
 			return AlreadyRefused, nil
 		case known != nil:
 			return AlreadyApplied, nil
 		case holds:
-			next.write = w.nextID()
+			next.writeID = w.nextID()
 			return Apply, &next
-		case again && w.bug != refusalsNotRecorded:
-			if next.refused, next.present = true, base.exists(); base != nil {
-				next.write = base.write
+		case isRetry && w.bug != refusalsNotRecorded:
+			if next.isRefusal, next.present = true, base.exists(); base != nil {
+				next.writeID = base.writeID
 			}
 			return RecordRefusal, &next
 		}
@@ -100,58 +100,58 @@ func (w *world) evaluatorFor(c *call) Evaluator[*link] {
 	}
 }
 
-// send starts c on a coordinator. It does nothing unless that node is a voting owner and, if c is a
+// startCall starts c on a coordinator. It does nothing unless that node is a voting owner and, if c is a
 // write, has no other write to the item in flight.
-func (w *world) send(c *call, at int) {
+func (w *simulation) startCall(c *clientCall, at int) {
 	o := w.owners[at]
-	if o.rebuilding || !slices.Contains(w.members(o.mem.epoch), at) || c.cond != reads && o.activeWrite != nil {
+	if o.rebuilding || !slices.Contains(w.members(o.mem.epoch), at) || c.cond != readOnly && o.activeWrite != nil {
 		return
 	}
-	a := &attempt{call: c, at: at}
-	if c.cond == reads {
-		a.read = new(Read[*link])
+	a := &attempt{call: c, coordinator: at}
+	if c.cond == readOnly {
+		a.read = new(Read[*itemVersion])
 	} else {
-		a.change = NewChange(w.evaluatorFor(c), c.tries > 0)
+		a.change = NewProposer(w.evaluatorFor(c), c.numAttempts > 0)
 		o.activeWrite = a
 	}
 	c.currentAttempt = a
-	c.tries++
-	w.start(a)
+	c.numAttempts++
+	w.startAttempt(a)
 }
 
-func (w *world) respond(a *attempt, s Step[*link]) {
+func (w *simulation) respond(a *attempt, s Step[*itemVersion]) {
 	c := a.call
 	if c.done || a != c.currentAttempt {
 		return // the client no longer waits for this attempt
 	}
 	c.done = true
-	w.answers++
+	w.numResponses++
 	at := s.Value
 	if at == nil {
 		at = w.lastPurged
 	}
-	if found := at.find(c.id); found != nil && found.n <= c.since || found == nil && at.n < c.since {
+	if found := at.findByRequest(c.id); found != nil && found.depth <= c.minDepth || found == nil && at.depth < c.minDepth {
 		w.violation = "a response is older than a value observed before its call began"
 		return
 	}
 	w.recordObserved(at)
 	refused := s.Decision == Refuse || s.Decision == RecordRefusal || s.Decision == AlreadyRefused
 	switch {
-	case c.cond == reads:
+	case c.cond == readOnly:
 	case refused && w.appliedRequests[c.id]:
 		w.violation = "a request was refused and took effect"
 	case refused:
-		w.rejected[c.id] = true
+		w.rejectedRequests[c.id] = true
 	case !w.appliedRequests[c.id]:
 		w.violation = "a request was acknowledged without effect"
 	}
 }
 
 // recordObserved records that a client observed l, and checks that l is consistent with the linear order.
-func (w *world) recordObserved(l *link) {
-	if l.n <= w.lastObserved.n {
+func (w *simulation) recordObserved(l *itemVersion) {
+	if l.depth <= w.lastObserved.depth {
 		at := w.lastObserved
-		for at.n > l.n {
+		for at.depth > l.depth {
 			at = at.parent
 		}
 		if at != l {
@@ -160,15 +160,15 @@ func (w *world) recordObserved(l *link) {
 		return
 	}
 	at := l
-	for ; at.n > w.lastObserved.n; at = at.parent {
+	for ; at.depth > w.lastObserved.depth; at = at.parent {
 		switch {
-		case at.refused:
-		case w.appliedRequests[at.request]:
+		case at.isRefusal:
+		case w.appliedRequests[at.requestID]:
 			w.violation = "a request took effect twice"
-		case w.rejected[at.request]:
+		case w.rejectedRequests[at.requestID]:
 			w.violation = "a request was refused and took effect"
 		default:
-			w.appliedRequests[at.request] = true
+			w.appliedRequests[at.requestID] = true
 		}
 	}
 	if at != w.lastObserved {
@@ -187,7 +187,7 @@ const (
 	maintenance // watermark rounds, purges and disk loss
 )
 
-func (w *world) step(mood faultKind) {
+func (w *simulation) step(dominantFault faultKind) {
 	i := w.IntN(len(w.owners))
 	if w.IntN(5) == 0 {
 		w.time++
@@ -213,17 +213,17 @@ func (w *world) step(mood faultKind) {
 	case p < 82 && len(w.replies) > 0:
 		w.receive(takeRandom(w, &w.replies))
 	case p < 88:
-		w.client(i)
+		w.stepClient(i)
 	default:
 		if w.IntN(2) == 0 {
-			mood = faultKind(w.IntN(4))
+			dominantFault = faultKind(w.IntN(4))
 		}
-		w.injectFault(mood, i)
+		w.injectFault(dominantFault, i)
 	}
 }
 
 // takeRandom removes and returns a random element.
-func takeRandom[T any](w *world, from *[]T) T {
+func takeRandom[T any](w *simulation, from *[]T) T {
 	i, last := w.IntN(len(*from)), len(*from)-1
 	t := (*from)[i]
 	(*from)[i] = (*from)[last]
@@ -231,7 +231,7 @@ func takeRandom[T any](w *world, from *[]T) T {
 	return t
 }
 
-func (w *world) injectFault(what faultKind, i int) {
+func (w *simulation) injectFault(what faultKind, i int) {
 	switch what {
 	case messageFaults:
 		if len(w.requests) > 0 {
@@ -253,7 +253,7 @@ func (w *world) injectFault(what faultKind, i int) {
 		}
 		w.advanceRebalance()
 		if w.IntN(6) == 0 {
-			w.learn(i, w.IntN(len(w.epochs)))
+			w.advanceToEpoch(i, w.IntN(len(w.epochs)))
 		}
 	case maintenance:
 		w.runMaintenance(i)
@@ -261,43 +261,43 @@ func (w *world) injectFault(what faultKind, i int) {
 }
 
 // repair sends one owner's state to another owner.
-func (w *world) repair(from, to int) {
+func (w *simulation) repair(from, to int) {
 	s, o := w.owners[from], w.owners[to]
 	if s.rebuilding || o.rebuilding || !slices.Contains(w.members(s.mem.epoch), from) {
 		return
 	}
-	w.learn(to, s.mem.epoch)
+	w.advanceToEpoch(to, s.mem.epoch)
 	if o.mem.epoch == s.mem.epoch && slices.Contains(w.members(s.mem.epoch), to) {
 		w.repairReplica(&o.mem, s.mem)
 	}
 }
 
-// client starts a new call or retries a pending one.
-func (w *world) client(i int) {
-	w.calls = slices.DeleteFunc(w.calls, func(c *call) bool { return c.done || w.time > c.startedAt+2*requestIDLifetime })
+// stepClient starts a new call or retries a pending one.
+func (w *simulation) stepClient(i int) {
+	w.calls = slices.DeleteFunc(w.calls, func(c *clientCall) bool { return c.done || w.time > c.startedAt+2*requestIDLifetime })
 	if len(w.calls) > 0 && w.IntN(2) == 0 {
-		if c := w.calls[w.IntN(len(w.calls))]; c.tries < 4 {
-			w.send(c, i)
+		if c := w.calls[w.IntN(len(w.calls))]; c.numAttempts < 4 {
+			w.startCall(c, i)
 		}
 		return
 	}
 	if len(w.calls) < 6 {
-		c := &call{id: w.nextID(), startedAt: w.time, cond: condition(w.IntN(5)), expected: w.lastObserved.write, since: w.lastObserved.n}
+		c := &clientCall{id: w.nextID(), startedAt: w.time, cond: condition(w.IntN(5)), expectedWriteID: w.lastObserved.writeID, minDepth: w.lastObserved.depth}
 		w.calls = append(w.calls, c)
-		w.send(c, i)
+		w.startCall(c, i)
 	}
 }
 
 // runMaintenance runs a watermark round, purges, loses a disk or rebuilds one. It does nothing during a
 // rebalance.
-func (w *world) runMaintenance(i int) {
+func (w *simulation) runMaintenance(i int) {
 	e := len(w.epochs) - 1
 	members := w.members(e)
 	if w.epochs[e].next >= 0 {
 		return
 	}
 	for _, j := range members {
-		w.learn(j, e)
+		w.advanceToEpoch(j, e)
 	}
 	switch {
 	case w.anyRebuilding():
@@ -306,7 +306,7 @@ func (w *world) runMaintenance(i int) {
 		}
 	case w.IntN(4) == 0:
 		w.watermarkRound(members)
-	case w.IntN(10) == 0 && w.replicas > 2 && slices.Contains(members, i):
+	case w.IntN(10) == 0 && w.numReplicas > 2 && slices.Contains(members, i):
 		w.loseDisk(i)
 	case slices.Contains(members, i):
 		w.maybePurge(i)
@@ -314,45 +314,45 @@ func (w *world) runMaintenance(i int) {
 }
 
 var (
-	seeds = flag.Uint64("seeds", 1500, "number of simulations to run")
-	first = flag.Uint64("first", 0, "seed of the first simulation")
+	seedsFlag     = flag.Uint64("seeds", 1500, "number of simulations to run")
+	firstSeedFlag = flag.Uint64("first", 0, "seed of the first simulation")
 )
 
 // simulate runs one simulation. It returns the violation, if any, and the number of client responses.
-func simulate(seed uint64, broken plantedBug) (wrong string, answers int) {
-	w := newWorld(seed, broken)
-	mood := faultKind(w.IntN(4)) // at least half of a run's faults are of this kind
+func simulate(seed uint64, bug plantedBug) (violation string, answers int) {
+	w := newSimulation(seed, bug)
+	dominantFault := faultKind(w.IntN(4)) // at least half of a run's faults are of this kind
 	for range 2500 {
-		if w.step(mood); w.violation != "" {
+		if w.step(dominantFault); w.violation != "" {
 			break
 		}
 	}
-	return w.violation, w.answers
+	return w.violation, w.numResponses
 }
 
 // TestLinearizableHistory simulates random clusters in which owners crash, lose their disks and are replaced.
 // All client responses must agree on one order of changes.
 func TestLinearizableHistory(t *testing.T) {
 	answers := 0
-	for seed := *first; seed < *first+*seeds; seed++ {
-		wrong, n := simulate(seed, none)
-		if answers += n; wrong != "" {
-			t.Fatalf("seed %d: %s", seed, wrong)
+	for seed := *firstSeedFlag; seed < *firstSeedFlag+*seedsFlag; seed++ {
+		violation, n := simulate(seed, noBug)
+		if answers += n; violation != "" {
+			t.Fatalf("seed %d: %s", seed, violation)
 		}
 	}
-	if answers < int(*seeds)*10 {
-		t.Errorf("%d simulations produced only %d responses", *seeds, answers)
+	if answers < int(*seedsFlag)*10 {
+		t.Errorf("%d simulations produced only %d responses", *seedsFlag, answers)
 	}
 }
 
 // TestPlantedBugsAreDetected plants one bug at a time, and checks that the simulation detects it.
 func TestPlantedBugsAreDetected(t *testing.T) {
-	for _, broken := range []plantedBug{answersBeforeSync, acceptPromisesNothing, repairVotes, rebalanceIgnoresOldOwners, refusalsNotRecorded} {
-		t.Run(string(broken), func(t *testing.T) {
+	for _, bug := range []plantedBug{answersBeforeSync, acceptPromisesNothing, repairCountsAsVote, rebalanceIgnoresOldOwners, refusalsNotRecorded} {
+		t.Run(string(bug), func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(20_000) {
-				if wrong, _ := simulate(seed, broken); wrong != "" {
-					t.Logf("seed %d: %s", seed, wrong)
+				if violation, _ := simulate(seed, bug); violation != "" {
+					t.Logf("seed %d: %s", seed, violation)
 					return
 				}
 			}

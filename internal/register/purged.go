@@ -15,7 +15,7 @@ package register
 //
 // A quorum always detects the delete, because it includes an owner that has finished streaming the
 // item's range. That owner has either the tombstone or a GC threshold that covers the tombstone.
-func withoutPurgedValue[V any](a Answer[V], answers map[int]Answer[V]) Answer[V] {
+func withoutPurgedValue[V any](a Reply[V], answers map[int]Reply[V]) Reply[V] {
 	for _, other := range answers {
 		lacks := other.Accepted.Compare(a.Accepted) < 0
 		if lacks && a.Accepted.Number <= uint64(other.GCThreshold) && a.LowWatermark < other.GCThreshold {

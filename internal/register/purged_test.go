@@ -8,8 +8,8 @@ import (
 
 // answerWith returns the answer of an owner that has accepted value at the given ballot. Ballot 0
 // means an empty register.
-func answerWith(value string, ballot uint64, floor, purgeLevel causal.HLC) Answer[string] {
-	a := Answer[string]{Granted: true, LowWatermark: floor, GCThreshold: purgeLevel}
+func answerWith(value string, ballot uint64, lowWatermark, gcThreshold causal.HLC) Reply[string] {
+	a := Reply[string]{Granted: true, LowWatermark: lowWatermark, GCThreshold: gcThreshold}
 	if ballot > 0 {
 		a.Accepted, a.Value = Ballot{Number: ballot, Actor: 1}, value
 	}
@@ -24,24 +24,24 @@ func bothOwnersQuorum(counted func(int) bool) bool { return counted(0) && counte
 func TestObsoleteValues(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		answers [2]Answer[string]
+		answers [2]Reply[string]
 		want    string
 		agreed  bool
 	}{
-		{"deleted and purged", [2]Answer[string]{answerWith("old", 10, 15, 5), answerWith("", 0, 60, 50)}, "", true},
-		{"at the threshold", [2]Answer[string]{answerWith("old", 50, 49, 0), answerWith("", 0, 60, 50)}, "", true},
-		{"above the threshold", [2]Answer[string]{answerWith("new", 51, 0, 0), answerWith("", 0, 60, 50)}, "new", false},
-		{"lost by the other", [2]Answer[string]{answerWith("live", 10, 50, 5), answerWith("", 0, 60, 50)}, "live", false},
-		{"held by both", [2]Answer[string]{answerWith("live", 10, 0, 0), answerWith("live", 10, 60, 50)}, "live", true},
-		{"never chosen", [2]Answer[string]{answerWith("lost", 20, 0, 0), answerWith("live", 10, 60, 50)}, "live", false},
-		{"written again", [2]Answer[string]{answerWith("old", 10, 0, 0), answerWith("new", 70, 60, 50)}, "new", false},
+		{"deleted and purged", [2]Reply[string]{answerWith("old", 10, 15, 5), answerWith("", 0, 60, 50)}, "", true},
+		{"at the threshold", [2]Reply[string]{answerWith("old", 50, 49, 0), answerWith("", 0, 60, 50)}, "", true},
+		{"above the threshold", [2]Reply[string]{answerWith("new", 51, 0, 0), answerWith("", 0, 60, 50)}, "new", false},
+		{"lost by the other", [2]Reply[string]{answerWith("live", 10, 50, 5), answerWith("", 0, 60, 50)}, "live", false},
+		{"held by both", [2]Reply[string]{answerWith("live", 10, 0, 0), answerWith("live", 10, 60, 50)}, "live", true},
+		{"never chosen", [2]Reply[string]{answerWith("lost", 20, 0, 0), answerWith("live", 10, 60, 50)}, "live", false},
+		{"written again", [2]Reply[string]{answerWith("old", 10, 0, 0), answerWith("new", 70, 60, 50)}, "new", false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			for _, order := range [][2]int{{0, 1}, {1, 0}} {
 				var read Read[string]
 				read.Begin(bothOwnersQuorum)
-				read.OnAnswer(order[0], c.answers[order[0]])
-				step := read.OnAnswer(order[1], c.answers[order[1]])
+				read.OnReply(order[0], c.answers[order[0]])
+				step := read.OnReply(order[1], c.answers[order[1]])
 				got := step.Value
 				if !step.Done {
 					got = read.WriteBack().Send.Value
@@ -50,15 +50,15 @@ func TestObsoleteValues(t *testing.T) {
 					t.Errorf("read: %q, agreed %t; want %q, %t", got, step.Done, c.want, c.agreed)
 				}
 
-				change := NewChange(func(base string, nothing, _ bool) (Decision, string) {
-					if nothing != (c.want == "") {
-						t.Errorf("write: empty register = %t", nothing)
+				change := NewProposer(func(base string, isEmpty, _ bool) (Decision, string) {
+					if isEmpty != (c.want == "") {
+						t.Errorf("write: empty register = %t", isEmpty)
 					}
 					return Apply, base + "+"
 				}, false)
 				change.Begin(0, bothOwnersQuorum, nil, func() Ballot { return Ballot{Number: 100, Actor: 2} })
-				change.OnAnswer(order[0], c.answers[order[0]])
-				if got := change.OnAnswer(order[1], c.answers[order[1]]).Send.Value; got != c.want+"+" {
+				change.OnReply(order[0], c.answers[order[0]])
+				if got := change.OnReply(order[1], c.answers[order[1]]).Send.Value; got != c.want+"+" {
 					t.Errorf("write proposes %q, want %q", got, c.want+"+")
 				}
 			}
@@ -71,10 +71,10 @@ func TestObsoleteValues(t *testing.T) {
 func TestReadKeepsWatermarks(t *testing.T) {
 	var read Read[string]
 	read.Begin(bothOwnersQuorum)
-	read.OnAnswer(0, answerWith("live", 10, 50, 5))
-	read.OnAnswer(1, answerWith("", 0, 60, 50))
+	read.OnReply(0, answerWith("live", 10, 50, 5))
+	read.OnReply(1, answerWith("", 0, 60, 50))
 	read.WriteBack()
-	if step := read.OnAnswer(0, answerWith("live", 10, 0, 0)); step.Done {
+	if step := read.OnReply(0, answerWith("live", 10, 0, 0)); step.Done {
 		t.Errorf("the read returns %q", step.Value)
 	}
 }

@@ -4,33 +4,33 @@ package register
 // disrupt concurrent changes.
 type Read[V any] struct {
 	isQuorum      QuorumFunc
-	answers       map[int]Answer[V] // latest answer of each owner, by replica index
+	replies       map[int]Reply[V] // latest answer of each owner, by replica index
 	writeBackSent bool
 }
 
 // Begin starts a read attempt and returns the step that queries the owners.
 func (r *Read[V]) Begin(quorum QuorumFunc) Step[V] {
-	*r = Read[V]{isQuorum: quorum, answers: make(map[int]Answer[V])}
+	*r = Read[V]{isQuorum: quorum, replies: make(map[int]Reply[V])}
 	return Step[V]{Send: Message[V]{Kind: Query}}
 }
 
-// OnAnswer processes an owner's answer to any message of this attempt. The read is done when a
+// OnReply processes an owner's answer to any message of this attempt. The read is done when a
 // quorum has voted for the same ballot.
-func (r *Read[V]) OnAnswer(replica int, a Answer[V]) Step[V] {
+func (r *Read[V]) OnReply(replica int, a Reply[V]) Step[V] {
 	// An answer to an Accept message omits LowWatermark and GCThreshold, so keep the values from
 	// this owner's earlier answer.
-	earlier := r.answers[replica]
+	earlier := r.replies[replica]
 	a.LowWatermark, a.GCThreshold = max(a.LowWatermark, earlier.LowWatermark), max(a.GCThreshold, earlier.GCThreshold)
-	r.answers[replica] = a
-	best, agreed := r.newest()
+	r.replies[replica] = a
+	best, agreed := r.highestAccepted()
 	if !agreed {
 		return Step[V]{}
 	}
 	return Step[V]{Done: true, Value: best.Value}
 }
 
-func (r *Read[V]) newest() (Answer[V], bool) {
-	return newest(r.answers, func(int) bool { return true }, r.isQuorum)
+func (r *Read[V]) highestAccepted() (Reply[V], bool) {
+	return highestAccepted(r.replies, func(int) bool { return true }, r.isQuorum)
 }
 
 // WriteBack asks the owners to accept the newest value at its original ballot. The coordinator
@@ -40,7 +40,7 @@ func (r *Read[V]) newest() (Answer[V], bool) {
 // If this attempt has already tried a write-back, or no owner has a value, WriteBack instead
 // returns a Retry step that carries the newest value.
 func (r *Read[V]) WriteBack() Step[V] {
-	best, _ := r.newest()
+	best, _ := r.highestAccepted()
 	if r.writeBackSent || best.Accepted.IsZero() {
 		return Step[V]{Retry: true, Value: best.Value}
 	}

@@ -65,9 +65,9 @@ func bestDelimiter(w *lookaheadBuffer, off int, candidates, keys []string) (best
 	best = candidates[0]
 	for _, delimiter := range candidates {
 		r, err := w.peekRecord(off, dialect{delimiter: delimiter, quoted: true, trimLeadingSpaces: true},
-			detectionBytes)
+			formatDetectionBytes)
 		if err == nil && r.malformed {
-			r, err = w.peekRecord(off, dialect{delimiter: delimiter}, detectionBytes)
+			r, err = w.peekRecord(off, dialect{delimiter: delimiter}, formatDetectionBytes)
 		}
 		if err != nil {
 			break // readHeader will hit the same error and report it

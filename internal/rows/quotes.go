@@ -53,12 +53,12 @@ type quoteEvidence struct {
 	mergedRowsLine int
 }
 
-// gatherQuoteEvidence examines how quotation marks are used in the next detectionBytes bytes of a
+// gatherQuoteEvidence examines how quotation marks are used in the next formatDetectionBytes bytes of a
 // TSV file, without consuming them.
 func gatherQuoteEvidence(w *lookaheadBuffer, d dialect, columns int) (quoteEvidence, error) {
 	var e quoteEvidence
 	d.quoted = true
-	for off, line := 0, w.consumedLines+1; off < detectionBytes; {
+	for off, line := 0, w.consumedLines+1; off < formatDetectionBytes; {
 		r, err := w.peekRecord(off, d, maxRowBytes)
 		if errors.Is(err, io.EOF) {
 			break

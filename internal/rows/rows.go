@@ -97,7 +97,7 @@ type Options struct {
 
 // Open detects the compression, encoding and format of a file, and reads its header.
 func Open(file io.Reader, o Options) (*Reader, error) {
-	text, changed, err := decodeText(bufio.NewReaderSize(file, detectionBytes), 0)
+	text, changed, err := decodeText(bufio.NewReaderSize(file, formatDetectionBytes), 0)
 	if err != nil {
 		return nil, err
 	}
@@ -120,7 +120,7 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	case format == JSON:
 		return &Reader{Format: JSON, next: newJSONReader(text).nextRow}, nil
 	case bareCR:
-		text = bufio.NewReaderSize(transform.NewReader(text, crToLF{}), detectionBytes)
+		text = bufio.NewReaderSize(transform.NewReader(text, crToLF{}), formatDetectionBytes)
 	}
 	l := newLineReader(text, 0, 0)
 	l.skippedLines = o.SkipLines
@@ -133,22 +133,22 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 func Resume(file io.Reader, line int, offset int64) *Reader {
 	return &Reader{
 		Format: JSONLines, Seekable: true,
-		next: newLineReader(bufio.NewReaderSize(file, detectionBytes), line, offset).nextRow,
+		next: newLineReader(bufio.NewReaderSize(file, formatDetectionBytes), line, offset).nextRow,
 	}
 }
 
-// detectionBytes is the size of the prefix that format detection examines.
-const detectionBytes = 1 << 20
+// formatDetectionBytes is the size of the prefix that format detection examines.
+const formatDetectionBytes = 1 << 20
 
 // peekHead returns the buffered input, reading until it includes the first nonblank line or
-// detectionBytes bytes. It waits for no more input, because a pipe may stay open indefinitely.
+// formatDetectionBytes bytes. It waits for no more input, because a pipe may stay open indefinitely.
 func peekHead(text *bufio.Reader) []byte {
 	for n := 1; ; {
 		head, err := text.Peek(n)
 		if err == nil {
 			head, err = text.Peek(text.Buffered())
 		}
-		if err != nil || len(head) >= detectionBytes || bytes.IndexByte(bytes.TrimLeft(head, " \t\r\n"), '\n') >= 0 {
+		if err != nil || len(head) >= formatDetectionBytes || bytes.IndexByte(bytes.TrimLeft(head, " \t\r\n"), '\n') >= 0 {
 			return head
 		}
 		n = len(head) + 1
@@ -173,7 +173,7 @@ func detectJSON(text *bufio.Reader) Format {
 		return JSONLines
 	}
 	// The first line is either malformed or the start of an object that spans lines.
-	head, _ = text.Peek(detectionBytes) // a read error recurs when the rows are read
+	head, _ = text.Peek(formatDetectionBytes) // a read error recurs when the rows are read
 	if json.NewDecoder(bytes.NewReader(head)).Decode(new(json.RawMessage)) == nil {
 		return JSON
 	}
@@ -195,14 +195,14 @@ func ExplainTrailingComma(err error) error {
 
 // jsonReader reads a sequence of JSON values or the elements of a JSON array.
 type jsonReader struct {
-	limiter   *rowLimiter
+	limiter   *rowSizeLimiter
 	decoder   *json.Decoder
 	inArray   bool
 	rowNumber int
 }
 
 func newJSONReader(text *bufio.Reader) *jsonReader {
-	m := &rowLimiter{r: text}
+	m := &rowSizeLimiter{r: text}
 	return &jsonReader{limiter: m, decoder: json.NewDecoder(m)}
 }
 
@@ -270,14 +270,14 @@ func (v *jsonReader) enterArray() error {
 	}
 }
 
-// rowLimiter limits the bytes read for one row, because the JSON decoder buffers a whole row.
-type rowLimiter struct {
+// rowSizeLimiter limits the bytes read for one row, because the JSON decoder buffers a whole row.
+type rowSizeLimiter struct {
 	r         *bufio.Reader
 	bytesRead int
 }
 
 // Read implements io.Reader.
-func (m *rowLimiter) Read(p []byte) (int, error) {
+func (m *rowSizeLimiter) Read(p []byte) (int, error) {
 	if m.bytesRead > maxRowBytes {
 		return 0, errRowTooLong
 	}

@@ -136,10 +136,10 @@ func asUTF16(ascii string) string { return "\x00" + strings.Join(strings.Split(a
 
 // A quoting style detected from the start of a file must not silently merge rows later in the file.
 func TestGuessedQuotingStopsAtMergedRows(t *testing.T) {
-	filler := strings.Repeat("2\t"+strings.Repeat("x", 1<<10)+"\n", detectionBytes>>10)
+	filler := strings.Repeat("2\t"+strings.Repeat("x", 1<<10)+"\n", formatDetectionBytes>>10)
 	file := "id\tname\n1\t\"a\"\n" + filler + "3\t\"open\n4\t12\"\n"
 	names, messages := readNames(t, strings.NewReader(file), Options{})
-	if len(names) != 1+detectionBytes>>10 || !strings.Contains(messages, "one quoted row or several rows") {
+	if len(names) != 1+formatDetectionBytes>>10 || !strings.Contains(messages, "one quoted row or several rows") {
 		t.Errorf("%d rows, %q", len(names), messages)
 	}
 }

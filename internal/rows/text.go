@@ -92,9 +92,9 @@ func decodeText(in *bufio.Reader, layers int) (text *bufio.Reader, changed bool,
 				return nil, false, err
 			}
 		}
-		return bufio.NewReaderSize(transform.NewReader(in, strictUTF16{order: order}), detectionBytes), true, nil
+		return bufio.NewReaderSize(transform.NewReader(in, strictUTF16{order: order}), formatDetectionBytes), true, nil
 	}
-	text, _, err = decodeText(bufio.NewReaderSize(decompressed, detectionBytes), layers+1)
+	text, _, err = decodeText(bufio.NewReaderSize(decompressed, formatDetectionBytes), layers+1)
 	return text, true, err
 }
 

@@ -28,10 +28,10 @@ import (
 const (
 	// errorDomain is the domain of every ErrorInfo that Starling sends.
 	errorDomain = "starling"
-	// A quorum failure lists each replica's error in Fault.Metadata, under the key failureKeyPrefix
-	// + node ID. Each error text is truncated to maxFailureBytes.
-	failureKeyPrefix = "failed-"
-	maxFailureBytes  = 200
+	// A quorum failure lists each replica's error in Fault.Metadata, under the key replicaErrorKeyPrefix
+	// + node ID. Each error text is truncated to maxReplicaErrorBytes.
+	replicaErrorKeyPrefix = "failed-"
+	maxReplicaErrorBytes  = 200
 	// writeCutoffKey is the Fault.Metadata key that is set if a replica rejected a write because
 	// its timestamp was too old (see storage.LateWriteError). The value is the timestamp at or
 	// below which the replica rejects new writes.
@@ -110,7 +110,7 @@ func From(err error) *Fault {
 	if full, ok := errors.AsType[*storage.DiskFullError](err); ok {
 		return &Fault{Code: codes.Unavailable, Reason: pb.Reason_REASON_DISK_FULL, Message: err.Error(),
 			Metadata: map[string]string{
-				"free": strconv.FormatUint(full.Free, 10), "reserve": strconv.FormatUint(full.Reserve, 10),
+				"free": strconv.FormatUint(full.FreeBytes, 10), "reserve": strconv.FormatUint(full.ReserveBytes, 10),
 			}}
 	}
 	if late, ok := errors.AsType[*storage.LateWriteError](err); ok {
@@ -196,11 +196,11 @@ func ConvertLateWriteError(err error) error {
 	return &coordinator.ClosedTimestampError{ClosedTimestamp: causal.HLC(lowWatermark), Err: err}
 }
 
-// ConvertPaxosDiskFullError returns a *coordinator.CannotAcceptError if a replica could not answer
+// ConvertPaxosDiskFullError returns a *coordinator.CannotAcceptProposalError if a replica could not answer
 // a Paxos request because its disk is full. It returns other errors unchanged.
 func ConvertPaxosDiskFullError(err error) error {
 	if err != nil && From(err).Reason == pb.Reason_REASON_DISK_FULL {
-		return &coordinator.CannotAcceptError{Err: err}
+		return &coordinator.CannotAcceptProposalError{Err: err}
 	}
 	return err
 }
@@ -231,7 +231,7 @@ func quorumFault(q *coordinator.QuorumError) *Fault {
 		f.Metadata["datacenter"] = q.Datacenter
 	}
 	for _, c := range q.Causes {
-		f.Metadata[failureKeyPrefix+c.Node] = Truncate(c.Err.Error(), maxFailureBytes)
+		f.Metadata[replicaErrorKeyPrefix+c.Node] = Truncate(c.Err.Error(), maxReplicaErrorBytes)
 	}
 	switch q.Kind {
 	case coordinator.ErrTooFewLiveReplicas:
@@ -252,7 +252,7 @@ func quorumFault(q *coordinator.QuorumError) *Fault {
 func WithNodeNames(f *Fault, name func(ring.NodeID) string) *Fault {
 	out := *f // f may be shared with other requests
 	for key := range f.Metadata {
-		text, failed := strings.CutPrefix(key, failureKeyPrefix)
+		text, failed := strings.CutPrefix(key, replicaErrorKeyPrefix)
 		if id, err := ring.ParseNodeID(text); failed && err == nil {
 			out.Message = strings.NewReplacer(text, name(id), fmt.Sprintf("%x", id[:]), name(id)).Replace(out.Message)
 		}
@@ -345,8 +345,8 @@ func FromBucketError(err error) *Fault {
 			f.Reason = pb.Reason_REASON_QUORUM_UNAVAILABLE
 		}
 		f.Metadata = map[string]string{
-			"required": strconv.Itoa(majority.Required), "received": strconv.Itoa(majority.Received),
-			"live": strconv.Itoa(majority.Live),
+			"required": strconv.Itoa(majority.RequiredAcks), "received": strconv.Itoa(majority.ReceivedAcks),
+			"live": strconv.Itoa(majority.LiveMembers),
 		}
 	default:
 		return From(err)
@@ -367,7 +367,7 @@ func ClassifyCoordinatorError(err error) coordinator.FailureClass {
 		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late, NumAcks: received,
 		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull) || errors.Is(err, storage.ErrCounterRebuilding),
 		DiskFull:           f.Reason == pb.Reason_REASON_DISK_FULL,
-		Locked:             f.Reason == pb.Reason_REASON_TRANSACTION_CONFLICT,
+		BlockedByLock:      f.Reason == pb.Reason_REASON_TRANSACTION_CONFLICT,
 		TooFewReplicas:     f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,
 	}
 }

@@ -20,7 +20,7 @@ import (
 
 // Errors from lower layers reach clients with a documented reason, even if another node forwards
 // them.
-func TestFaults(t *testing.T) {
+func TestErrorsMapToCodeAndReason(t *testing.T) {
 	for _, test := range []struct {
 		err    error
 		code   codes.Code
@@ -29,7 +29,7 @@ func TestFaults(t *testing.T) {
 		{&storage.RequestIDTooOldError{}, codes.FailedPrecondition, pb.Reason_REASON_REQUEST_TOO_OLD},
 		{&storage.ItemLimitError{}, codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS},
 		{&storage.HintQuotaError{}, codes.ResourceExhausted, pb.Reason_REASON_HINT_BUDGET},
-		{&storage.DiskFullError{Free: 1, Reserve: 2}, codes.Unavailable, pb.Reason_REASON_DISK_FULL},
+		{&storage.DiskFullError{FreeBytes: 1, ReserveBytes: 2}, codes.Unavailable, pb.Reason_REASON_DISK_FULL},
 		{&storage.FailedError{Cause: errors.New("io")}, codes.Unavailable, pb.Reason_REASON_NOT_READY},
 		{&causal.OffsetError{}, codes.FailedPrecondition, pb.Reason_REASON_CLOCK_OFFSET},
 		{&causal.ContextError{Problem: "x"}, codes.InvalidArgument, pb.Reason_REASON_INVALID_CONTEXT},
@@ -46,8 +46,8 @@ func TestFaults(t *testing.T) {
 		if f.Code != test.code || f.Reason != test.reason {
 			t.Errorf("%v: %v %v, want %v %v", test.err, f.Code, f.Reason, test.code, test.reason)
 		}
-		if over := FromPeer(ToPeer(test.err)); over.Code != test.code || over.Reason != test.reason || over.Message != f.Message {
-			t.Errorf("%v over a peer: %v %v %q", test.err, over.Code, over.Reason, over.Message)
+		if forwarded := FromPeer(ToPeer(test.err)); forwarded.Code != test.code || forwarded.Reason != test.reason || forwarded.Message != f.Message {
+			t.Errorf("%v over a peer: %v %v %q", test.err, forwarded.Code, forwarded.Reason, forwarded.Message)
 		}
 	}
 }
@@ -61,19 +61,19 @@ func TestInvalidContextFault(t *testing.T) {
 }
 
 // A client learns which replicas failed and why, even if its request was forwarded.
-func TestFailuresOfReplicas(t *testing.T) {
+func TestReplicaFailuresSurviveForwarding(t *testing.T) {
 	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
 		Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.NodeFailure{
-			{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxFailureBytes))},
+			{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxReplicaErrorBytes))},
 		}}
 	got := FromPeer(ToPeer(err)).Metadata
-	if got["failed-a"] != "gone" || got["failed-b"] != strings.Repeat("ü", maxFailureBytes/2) || got["received"] != "1" {
+	if got["failed-a"] != "gone" || got["failed-b"] != strings.Repeat("ü", maxReplicaErrorBytes/2) || got["received"] != "1" {
 		t.Fatal(got)
 	}
 }
 
 // The message identifies replicas by name, for people. The metadata uses their IDs, for programs.
-func TestFailuresByName(t *testing.T) {
+func TestWithNodeNames(t *testing.T) {
 	id := ring.NodeID{1, 15: 2}
 	f := From(&coordinator.QuorumError{Op: "put", Kind: coordinator.ErrOutcomeUnknown,
 		Causes: []coordinator.NodeFailure{
@@ -87,13 +87,13 @@ func TestFailuresByName(t *testing.T) {
 
 // The first coordinator's error determines whether a write may be retried on a second one, and
 // whether its outcome is unknown.
-func TestForwardFailure(t *testing.T) {
+func TestClassifyCoordinatorError(t *testing.T) {
 	refusal := func(reason string, code codes.Code) error {
 		return FromPeer(&pb.PeerError{Reason: reason, Code: uint32(code)})
 	}
 	for _, test := range []struct {
-		err           error
-		passing, sent bool
+		err                       error
+		retryable, mayHaveApplied bool
 	}{
 		{&transport.UnreachableError{}, true, false},
 		{&transport.UnreachableError{Sent: true}, true, true},
@@ -112,8 +112,8 @@ func TestForwardFailure(t *testing.T) {
 		{refusal("A_NEW_ONE", codes.OK), true, true},
 		{refusal("TOO_MANY_SIBLINGS", codes.FailedPrecondition), false, false},
 	} {
-		if f := ClassifyCoordinatorError(test.err); f.Retryable != test.passing || f.MayHaveApplied != test.sent {
-			t.Errorf("%v: %+v; want Retryable %t, MayHaveApplied %t", test.err, f, test.passing, test.sent)
+		if f := ClassifyCoordinatorError(test.err); f.Retryable != test.retryable || f.MayHaveApplied != test.mayHaveApplied {
+			t.Errorf("%v: %+v; want Retryable %t, MayHaveApplied %t", test.err, f, test.retryable, test.mayHaveApplied)
 		}
 	}
 }
@@ -131,7 +131,7 @@ func TestTooOldNodeFault(t *testing.T) {
 func TestMessageOmitsOperation(t *testing.T) {
 	put := &coordinator.QuorumError{Op: "put", Kind: coordinator.ErrTooFewLiveReplicas,
 		Count: quorum.Count{Required: 3, Live: 2}}
-	create := &metadata.MajorityError{Op: "create bucket", Bucket: "b", Required: 3, Members: 5, Live: 2,
+	create := &metadata.MajorityError{Op: "create bucket", Bucket: "b", RequiredAcks: 3, Members: 5, LiveMembers: 2,
 		NotAttempted: true}
 	alter := fmt.Errorf("failed to alter bucket %q: %w", "b", metadata.ErrNotBootstrapped)
 	for want, f := range map[string]*Fault{

@@ -36,13 +36,13 @@ func (t *Token) String() string {
 	}
 	b := append(make([]byte, 0, headerSize+len(t.entries)*entrySize+checksumSize), formatVersion)
 	b = binary.BigEndian.AppendUint32(b, t.clusterIDHash)
-	b = binary.BigEndian.AppendUint64(b, uint64(t.latest))
-	b = binary.BigEndian.AppendUint64(b, uint64(t.horizon))
+	b = binary.BigEndian.AppendUint64(b, uint64(t.maxObservedHLC))
+	b = binary.BigEndian.AppendUint64(b, uint64(t.evictionHorizon))
 	for _, e := range t.entries {
 		for _, field := range []uint64{e.item.bucket, e.item.hash, uint64(e.dot.Actor), uint64(e.dot.HLC), e.requestIDHash} {
 			b = binary.BigEndian.AppendUint64(b, field)
 		}
-		if b = append(b, 0); e.onMajority {
+		if b = append(b, 0); e.storedOnMajority {
 			b[len(b)-1] = 1
 		}
 	}
@@ -84,7 +84,7 @@ func (t *Token) decode(text string) error {
 		return errCorrupt
 	}
 	field := binary.BigEndian.Uint64
-	t.latest, t.horizon = max(t.latest, causal.HLC(field(b[5:]))), max(t.horizon, causal.HLC(field(b[13:])))
+	t.maxObservedHLC, t.evictionHorizon = max(t.maxObservedHLC, causal.HLC(field(b[5:]))), max(t.evictionHorizon, causal.HLC(field(b[13:])))
 	t.entries = slices.Grow(t.entries, (end-headerSize)/entrySize)
 	for e := range slices.Chunk(b[headerSize:end], entrySize) {
 		if e[40] > 1 {
@@ -93,8 +93,8 @@ func (t *Token) decode(text string) error {
 		t.entries = append(t.entries, entry{
 			item:          itemID{field(e), field(e[8:])},
 			dot:           causal.Dot{Actor: causal.Actor(field(e[16:])), HLC: causal.HLC(field(e[24:]))},
-			requestIDHash: field(e[32:]), onMajority: e[40] == 1,
+			requestIDHash: field(e[32:]), storedOnMajority: e[40] == 1,
 		})
 	}
-	return t.bind(binary.BigEndian.Uint32(b[1:]))
+	return t.bindToClusterHash(binary.BigEndian.Uint32(b[1:]))
 }

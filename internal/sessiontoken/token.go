@@ -17,9 +17,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Capacity is the number of versions that a token lists before it starts to evict entries. A token
+// SoftMaxEntries is the number of versions that a token lists before it starts to evict entries. A token
 // of this size fits in a cookie. A token that merges the results of parallel calls can be larger.
-const Capacity = 64
+const SoftMaxEntries = 64
 
 // ErrInvalid indicates a token that is corrupt or belongs to another cluster.
 var ErrInvalid = errors.New("invalid session token")
@@ -34,13 +34,13 @@ var ErrInvalid = errors.New("invalid session token")
 // of the owners have received it.
 type Token struct {
 	clusterIDHash uint32 // hash of the cluster ID; zero until Bind
-	// latest is the highest timestamp that the session has observed.
-	latest causal.HLC
-	// horizon summarizes the versions that the session has observed but that are missing from
+	// maxObservedHLC is the highest timestamp that the session has observed.
+	maxObservedHLC causal.HLC
+	// evictionHorizon summarizes the versions that the session has observed but that are missing from
 	// entries, because they were evicted or are purged tombstones. None of those versions has a
 	// timestamp above horizon.
-	horizon causal.HLC
-	entries []entry // sorted by compareEntries
+	evictionHorizon causal.HLC
+	entries         []entry // sorted by compareEntries
 }
 
 // itemID identifies an item by its bucket and a hash of its key. The top 16 bits of hash are copied
@@ -56,10 +56,10 @@ func newItemID(key causal.ItemKey) itemID {
 
 // entry identifies one version of an item that the client session has written or read.
 type entry struct {
-	item          itemID
-	dot           causal.Dot
-	requestIDHash uint64 // hash of the request ID; zero if the version has none
-	onMajority    bool   // a majority of the owners hold this version or one that replaced it
+	item             itemID
+	dot              causal.Dot
+	requestIDHash    uint64 // hash of the request ID; zero if the version has none
+	storedOnMajority bool   // a majority of the owners hold this version or one that replaced it
 }
 
 func compareEntries(a, b entry) int {
@@ -88,12 +88,12 @@ func (e entry) presentOrReplacedIn(p causal.Policy, s causal.State) bool {
 	})
 }
 
-// Bind ties a new token to a cluster. It fails if the token belongs to another cluster.
-func (t *Token) Bind(clusterID [16]byte) error {
-	return t.bind(max(uint32(murmur3.Sum64(clusterID[:])), 1))
+// BindToCluster ties a new token to a cluster. It fails if the token belongs to another cluster.
+func (t *Token) BindToCluster(clusterID [16]byte) error {
+	return t.bindToClusterHash(max(uint32(murmur3.Sum64(clusterID[:])), 1))
 }
 
-func (t *Token) bind(cluster uint32) error {
+func (t *Token) bindToClusterHash(cluster uint32) error {
 	if t.clusterIDHash != 0 && cluster != 0 && t.clusterIDHash != cluster {
 		return fmt.Errorf("%w: it belongs to another cluster", ErrInvalid)
 	}
@@ -101,9 +101,9 @@ func (t *Token) bind(cluster uint32) error {
 	return nil
 }
 
-// Latest returns the highest timestamp that the session has observed. A coordinator must advance
+// MaxObservedHLC returns the highest timestamp that the session has observed. A coordinator must advance
 // its clock to this timestamp.
-func (t *Token) Latest() causal.HLC { return t.latest }
+func (t *Token) MaxObservedHLC() causal.HLC { return t.maxObservedHLC }
 
 // ObservedState is an item's state as a coordinator read or wrote it, along with how widely that state is
 // replicated.
@@ -111,26 +111,26 @@ type ObservedState struct {
 	Item   causal.ItemKey
 	Policy causal.Policy
 	State  causal.State
-	// FromMajority is true if State was merged from the replicas of a majority of the owners.
-	FromMajority bool
-	// OnMajority reports that a majority of the owners hold State.
-	OnMajority bool
+	// ReadFromMajority is true if State was merged from the replicas of a majority of the owners.
+	ReadFromMajority bool
+	// StoredOnMajority reports that a majority of the owners hold State.
+	StoredOnMajority bool
 }
 
-// CoversHorizon reports whether the item state c is recent enough to include the versions that the
+// CoversEvictedVersions reports whether the item state c is recent enough to include the versions that the
 // session observed but the token does not list. Each such version has reached a majority of the
-// owners, and its timestamp is at most t.horizon. So c is recent enough if it was read from a
-// majority, or if its low watermark (State.Floor) has reached t.horizon.
-func (t *Token) CoversHorizon(c ObservedState) bool {
-	return c.FromMajority || c.State.Floor >= t.horizon
+// owners, and its timestamp is at most t.evictionHorizon. So c is recent enough if it was read from a
+// majority, or if its low watermark (State.Floor) has reached t.evictionHorizon.
+func (t *Token) CoversEvictedVersions(c ObservedState) bool {
+	return c.ReadFromMajority || c.State.Floor >= t.evictionHorizon
 }
 
-// Accepts reports whether the item state c is recent enough to return to the session. For every
+// IsSatisfiedBy reports whether the item state c is recent enough to return to the session. For every
 // version of the item that the session has observed, c must contain that version or one that
 // replaced it.
-func (t *Token) Accepts(c ObservedState) bool {
+func (t *Token) IsSatisfiedBy(c ObservedState) bool {
 	item := newItemID(c.Item)
-	return t.CoversHorizon(c) && !slices.ContainsFunc(t.entries, func(e entry) bool {
+	return t.CoversEvictedVersions(c) && !slices.ContainsFunc(t.entries, func(e entry) bool {
 		if e.item != item || e.presentOrReplacedIn(c.Policy, c.State) {
 			return false
 		}
@@ -141,7 +141,7 @@ func (t *Token) Accepts(c ObservedState) bool {
 		mayBeEvicted := slices.ContainsFunc(c.State.Versions, func(v causal.Version) bool {
 			return v.Dot.HLC > e.dot.HLC && v.Past.MayHaveEvictedIDs()
 		})
-		return !(mayBeEvicted && e.onMajority && c.FromMajority)
+		return !(mayBeEvicted && e.storedOnMajority && c.ReadFromMajority)
 	})
 }
 
@@ -149,12 +149,12 @@ func (t *Token) Accepts(c ObservedState) bool {
 // which versions had expired.
 func (t *Token) RecordRead(c ObservedState, asOf causal.HLC) {
 	// The read may reflect a delete whose tombstone was purged, which leaves no version to list.
-	// Raise t.horizon to the tombstone GC threshold (PurgeLevel), so that later reads reject
+	// Raise t.evictionHorizon to the tombstone GC threshold (PurgeLevel), so that later reads reject
 	// replicas that have not seen the delete.
-	t.horizon = max(t.horizon, c.State.PurgeLevel)
+	t.evictionHorizon = max(t.evictionHorizon, c.State.PurgeLevel)
 	for _, v := range c.State.Versions {
 		if v.Expired(asOf) {
-			t.latest = max(t.latest, v.ExpiresAt)
+			t.maxObservedHLC = max(t.maxObservedHLC, v.ExpiresAt)
 		}
 	}
 	t.record(c, c.State.Versions)
@@ -173,50 +173,50 @@ func (t *Token) record(c ObservedState, versions []causal.Version) {
 		return e.item == item && e.presentOrReplacedIn(c.Policy, c.State) && !causal.State{Versions: versions}.Has(e.dot)
 	})
 	for _, v := range versions {
-		t.latest = max(t.latest, v.Dot.HLC)
+		t.maxObservedHLC = max(t.maxObservedHLC, v.Dot.HLC)
 		t.entries = append(t.entries, entry{
 			item: item, dot: v.Dot, requestIDHash: hashRequestID(v.RequestID),
-			onMajority: c.OnMajority || v.Dot.HLC <= c.State.Floor,
+			storedOnMajority: c.StoredOnMajority || v.Dot.HLC <= c.State.Floor,
 		})
 	}
 	t.normalize()
 }
 
 // normalize sorts and deduplicates t.entries in place, so no other Token may share the slice. It
-// then evicts the oldest entries until the token fits Capacity, and raises t.horizon to the highest
+// then evicts the oldest entries until the token fits Capacity, and raises t.evictionHorizon to the highest
 // evicted timestamp. An entry can be evicted only if a majority of the owners hold its version.
 func (t *Token) normalize() {
 	slices.SortFunc(t.entries, compareEntries)
 	unique := t.entries[:0]
 	for _, e := range t.entries {
 		if last := len(unique) - 1; last >= 0 && compareEntries(unique[last], e) == 0 {
-			unique[last].onMajority = unique[last].onMajority || e.onMajority
+			unique[last].storedOnMajority = unique[last].storedOnMajority || e.storedOnMajority
 		} else {
 			unique = append(unique, e)
 		}
 	}
-	excess := len(unique) - Capacity
+	excess := len(unique) - SoftMaxEntries
 	t.entries = unique[:0]
 	for _, e := range unique {
-		if e.onMajority && (excess > 0 || e.dot.HLC <= t.horizon) {
-			t.horizon, excess = max(t.horizon, e.dot.HLC), excess-1
+		if e.storedOnMajority && (excess > 0 || e.dot.HLC <= t.evictionHorizon) {
+			t.evictionHorizon, excess = max(t.evictionHorizon, e.dot.HLC), excess-1
 		} else {
 			t.entries = append(t.entries, e)
 		}
 	}
 }
 
-// CanList reports whether the token has space for n versions of the item that have not yet reached
+// HasCapacityFor reports whether the token has space for n versions of the item that have not yet reached
 // a majority of the owners. Entries for such versions cannot be evicted, so at most Capacity of
 // them fit.
-func (t *Token) CanList(key causal.ItemKey, n int) bool {
+func (t *Token) HasCapacityFor(key causal.ItemKey, n int) bool {
 	item, pinned := newItemID(key), 0
 	for _, e := range t.entries {
-		if !e.onMajority && e.item != item {
+		if !e.storedOnMajority && e.item != item {
 			pinned++
 		}
 	}
-	return n == 0 || pinned+n <= Capacity
+	return n == 0 || pinned+n <= SoftMaxEntries
 }
 
 // Watermarks provides the low watermarks of one node.
@@ -229,24 +229,24 @@ type Watermarks interface {
 // ApplyWatermarks frees space in a full token. A version at or below the low watermark has reached
 // all owners, so ApplyWatermarks marks its entry as evictable.
 func (t *Token) ApplyWatermarks(w Watermarks) {
-	if len(t.entries) < Capacity {
+	if len(t.entries) < SoftMaxEntries {
 		return
 	}
 	t.entries = slices.Clone(t.entries)
 	for i, e := range t.entries {
-		t.entries[i].onMajority = e.onMajority || e.dot.HLC <= w.LowWatermark(e.item.bucket, ring.Token(e.item.hash))
+		t.entries[i].storedOnMajority = e.storedOnMajority || e.dot.HLC <= w.LowWatermark(e.item.bucket, ring.Token(e.item.hash))
 	}
 	t.normalize()
 }
 
-// Advance updates t after a call. sent is the token in the request, and received is the token in
+// MergeReply updates t after a call. sent is the token in the request, and received is the token in
 // the reply. Parallel calls may have changed t in the meantime, so Advance applies only the
 // difference between sent and received. If sent is zero, Advance merges all of received into t.
-func (t *Token) Advance(sent, received Token) error {
-	if err := t.bind(received.clusterIDHash); err != nil {
+func (t *Token) MergeReply(sent, received Token) error {
+	if err := t.bindToClusterHash(received.clusterIDHash); err != nil {
 		return err
 	}
-	t.latest, t.horizon = max(t.latest, received.latest), max(t.horizon, received.horizon)
+	t.maxObservedHLC, t.evictionHorizon = max(t.maxObservedHLC, received.maxObservedHLC), max(t.evictionHorizon, received.evictionHorizon)
 	t.entries = slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
 		return sent.has(e) && !received.has(e)
 	})

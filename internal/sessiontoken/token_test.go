@@ -24,12 +24,12 @@ func observedStateOf(item int, versions ...causal.Version) ObservedState {
 	}
 }
 
-// tokenWith returns a token that has read item i at timestamp i, for i from first to last.
-func tokenWith(first, last int, onMajority bool) *Token {
+// tokenWithReads returns a token that has read item i at timestamp i, for i from first to last.
+func tokenWithReads(first, last int, onMajority bool) *Token {
 	token := &Token{clusterIDHash: 1}
 	for i := first; i <= last; i++ {
 		c := observedStateOf(i, version(1, causal.HLC(i), 1))
-		c.OnMajority = onMajority
+		c.StoredOnMajority = onMajority
 		token.RecordRead(c, 0)
 	}
 	return token
@@ -59,7 +59,7 @@ func TestAcceptsMatchesMerge(t *testing.T) {
 			}
 			c := ObservedState{Policy: policy, State: replicas[rng.IntN(3)]}
 			want := causal.Merge(policy, c.State, seen).Digest() == c.State.Digest()
-			if got := token.Accepts(c); got != want {
+			if got := token.IsSatisfiedBy(c); got != want {
 				t.Fatalf("run %d: Accepts(%+v) = %t after reading %+v", run, c.State, got, seen)
 			}
 			if want {
@@ -70,25 +70,25 @@ func TestAcceptsMatchesMerge(t *testing.T) {
 	}
 }
 
-func TestPurgedDelete(t *testing.T) {
-	token, purged, stale := tokenWith(5, 5, false), observedStateOf(5), observedStateOf(5, version(1, 5, 1))
+func TestAcceptsAfterTombstoneGC(t *testing.T) {
+	token, purged, stale := tokenWithReads(5, 5, false), observedStateOf(5), observedStateOf(5, version(1, 5, 1))
 	purged.State.Floor, purged.State.PurgeLevel = 20, 10
-	if !token.Accepts(purged) {
+	if !token.IsSatisfiedBy(purged) {
 		t.Fatal("the token rejects a replica whose low watermark has passed its entry")
 	}
 	token.RecordRead(purged, 0)
-	if stale.State.Floor = 9; token.Accepts(stale) {
+	if stale.State.Floor = 9; token.IsSatisfiedBy(stale) {
 		t.Error("the token accepts a replica that may lack the purged delete")
 	}
 }
 
-func TestEvictedRequestID(t *testing.T) {
+func TestAcceptsWithEvictedRequestID(t *testing.T) {
 	for _, onMajority := range []bool{false, true} {
 		for _, fromMajority := range []bool{false, true} {
-			token := tokenWith(5, 5, onMajority)
+			token := tokenWithReads(5, 5, onMajority)
 			later, earlier := observedStateOf(5, version(2, 9, 2)), observedStateOf(5, version(2, 4, 2))
-			later.FromMajority, earlier.FromMajority = fromMajority, fromMajority
-			if token.Accepts(later) {
+			later.ReadFromMajority, earlier.ReadFromMajority = fromMajority, fromMajority
+			if token.IsSatisfiedBy(later) {
 				t.Error("the token accepts a concurrent version that has evicted nothing")
 			}
 			ids := make([]causal.RequestID, 100)
@@ -97,7 +97,7 @@ func TestEvictedRequestID(t *testing.T) {
 			}
 			later.State.Versions[0].Past = causal.NewPast(nil, ids)
 			earlier.State.Versions[0].Past = causal.NewPast(nil, ids)
-			if token.Accepts(later) != (onMajority && fromMajority) || token.Accepts(earlier) {
+			if token.IsSatisfiedBy(later) != (onMajority && fromMajority) || token.IsSatisfiedBy(earlier) {
 				t.Errorf("wrong result for onMajority %t and FromMajority %t", onMajority, fromMajority)
 			}
 		}
@@ -109,8 +109,8 @@ func TestExpirationAdvancesClock(t *testing.T) {
 	v.ExpiresAt = 50
 	for asOf, want := range map[causal.HLC]causal.HLC{49: 5, 60: 50} {
 		var token Token
-		if token.RecordRead(observedStateOf(1, v), asOf); token.Latest() != want {
-			t.Errorf("Latest() = %d after a read at %d, want %d", token.Latest(), asOf, want)
+		if token.RecordRead(observedStateOf(1, v), asOf); token.MaxObservedHLC() != want {
+			t.Errorf("Latest() = %d after a read at %d, want %d", token.MaxObservedHLC(), asOf, want)
 		}
 	}
 }
@@ -124,43 +124,43 @@ func (w fixedWatermark) LowWatermark(bucket uint64, position ring.Token) causal.
 	return causal.HLC(w)
 }
 
-func TestCapacity(t *testing.T) {
-	token := tokenWith(1, 100, true)
-	if n := len(token.String()); token.horizon != 100-Capacity || n != 3533 {
-		t.Errorf("a full token has horizon %d and %d bytes", token.horizon, n)
+func TestTokenCapacity(t *testing.T) {
+	token := tokenWithReads(1, 100, true)
+	if n := len(token.String()); token.evictionHorizon != 100-SoftMaxEntries || n != 3533 {
+		t.Errorf("a full token has horizon %d and %d bytes", token.evictionHorizon, n)
 	}
-	if token.Accepts(observedStateOf(1)) {
+	if token.IsSatisfiedBy(observedStateOf(1)) {
 		t.Error("the token accepts a replica that lacks an evicted version")
 	}
-	token, other := tokenWith(1, Capacity, false), observedStateOf(0).Item
-	if token.CanList(other, 1) || !token.CanList(observedStateOf(1).Item, 1) {
+	token, other := tokenWithReads(1, SoftMaxEntries, false), observedStateOf(0).Item
+	if token.HasCapacityFor(other, 1) || !token.HasCapacityFor(observedStateOf(1).Item, 1) {
 		t.Error("a token without evictable entries must have capacity only for its own items")
 	}
-	if token.ApplyWatermarks(fixedWatermark(3)); !token.CanList(other, 3) || token.CanList(other, 4) {
+	if token.ApplyWatermarks(fixedWatermark(3)); !token.HasCapacityFor(other, 3) || token.HasCapacityFor(other, 4) {
 		t.Error("the watermark must make exactly three entries evictable")
 	}
 }
 
-func TestParallelCalls(t *testing.T) {
-	sent := *tokenWith(1, 2, false)
+func TestTokensOfParallelCallsMerge(t *testing.T) {
+	sent := *tokenWithReads(1, 2, false)
 	current, want := sent, sent
 	for item := 1; item <= 3; item++ {
 		received, c := sent, observedStateOf(item, version(1, 9, 2))
 		c.Policy = causal.LastWriteWins
 		received.RecordRead(c, 0)
 		want.RecordRead(c, 0)
-		if err := current.Advance(sent, received); err != nil || current.String() != want.String() {
+		if err := current.MergeReply(sent, received); err != nil || current.String() != want.String() {
 			t.Fatalf("got %+v, %v; want %+v", current, err, want)
 		}
 	}
-	joined, err := Parse(tokenWith(1, 50, false).String() + tokenWith(40, 90, false).String())
-	if err != nil || len(joined.entries) != 90 || joined.Latest() != 90 {
+	joined, err := Parse(tokenWithReads(1, 50, false).String() + tokenWithReads(40, 90, false).String())
+	if err != nil || len(joined.entries) != 90 || joined.MaxObservedHLC() != 90 {
 		t.Errorf("joined token: %+v, %v", joined, err)
 	}
 }
 
-func TestParseRejects(t *testing.T) {
-	text := tokenWith(1, 2, false).String()
+func TestParseRejectsInvalidTokens(t *testing.T) {
+	text := tokenWithReads(1, 2, false).String()
 	bad := []string{".", text + (&Token{clusterIDHash: 2}).String(), strings.Repeat(text, maxTextSize/len(text)+1)}
 	for i := 1; i < len(text); i++ {
 		bad = append(bad, text[:i], text[:i]+string(text[i]^1)+text[i+1:])
@@ -173,7 +173,7 @@ func TestParseRejects(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	b, _ := textEncoding.DecodeString(strings.TrimSuffix(tokenWith(1, 2, true).String(), terminator))
+	b, _ := textEncoding.DecodeString(strings.TrimSuffix(tokenWithReads(1, 2, true).String(), terminator))
 	f.Add(b[:len(b)-checksumSize])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		b = binary.BigEndian.AppendUint32(b[:len(b):len(b)], crc32.ChecksumIEEE(b))

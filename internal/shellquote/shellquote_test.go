@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestShellWords(t *testing.T) {
+func TestWordRoundTripsThroughBash(t *testing.T) {
 	bash, err := exec.LookPath("bash")
 	if err != nil {
 		t.Skip("bash is not installed")

@@ -7,12 +7,12 @@ import (
 
 // Two allocators simulate two processes. They must never return the same address, even though none
 // of the addresses has a listener.
-func TestNoAddressTwice(t *testing.T) {
-	owners := make([]portAllocator, 2)
+func TestAllocatorsNeverShareAddresses(t *testing.T) {
+	allocators := make([]portAllocator, 2)
 	seen := map[string]bool{}
 	for range 20 {
-		for i := range owners {
-			addrs, err := owners[i].freeAddrs(20)
+		for i := range allocators {
+			addrs, err := allocators[i].freeAddrs(20)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -24,8 +24,8 @@ func TestNoAddressTwice(t *testing.T) {
 			}
 		}
 	}
-	for i := range owners {
-		for _, l := range owners[i].blockLocks {
+	for i := range allocators {
+		for _, l := range allocators[i].blockLocks {
 			if err := l.Close(); err != nil {
 				t.Error(err)
 			}

@@ -37,13 +37,13 @@ func startLoop(requests <-chan startRequest) {
 //
 // Start overwrites cmd.SysProcAttr. All calls share one goroutine that runs until the process
 // exits.
-func Start(cmd *exec.Cmd) error { return start(cmd, dieWithParentAttr()) }
+func Start(cmd *exec.Cmd) error { return startWithAttr(cmd, dieWithParentAttr()) }
 
 // StartInProcessGroup is like Start, but puts the child in its own process group, so that the
 // terminal's Ctrl-C does not reach it and the caller decides when it stops.
-func StartInProcessGroup(cmd *exec.Cmd) error { return start(cmd, newProcessGroupAttr()) }
+func StartInProcessGroup(cmd *exec.Cmd) error { return startWithAttr(cmd, newProcessGroupAttr()) }
 
-func start(cmd *exec.Cmd, attr *syscall.SysProcAttr) error {
+func startWithAttr(cmd *exec.Cmd, attr *syscall.SysProcAttr) error {
 	cmd.SysProcAttr = attr
 	r := startRequest{cmd, make(chan error, 1)}
 	startRequests() <- r

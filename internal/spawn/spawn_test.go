@@ -24,7 +24,7 @@ const parentEnv = "SPAWN_TEST_PARENT"
 
 func TestMain(m *testing.M) {
 	if os.Getenv(parentEnv) != "" {
-		if err := parent(); err != nil {
+		if err := runParentProcess(); err != nil {
 			fmt.Fprintln(os.Stderr, err)
 			os.Exit(1)
 		}
@@ -32,8 +32,8 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("github.com/starling-db/starling/internal/spawn.startLoop"))
 }
 
-// parent starts a child, prints the child's process ID, and blocks until it is killed.
-func parent() error {
+// runParentProcess starts a child, prints the child's process ID, and blocks until it is killed.
+func runParentProcess() error {
 	child := exec.Command("sleep", "600")
 	if err := StartInProcessGroup(child); err != nil {
 		return err
@@ -63,7 +63,7 @@ func hasExited(pid int) bool {
 }
 
 // A child dies with its parent, even if the parent is killed and cannot clean up.
-func TestDiesWithItsParent(t *testing.T) {
+func TestChildDiesWithParent(t *testing.T) {
 	if _, err := os.Stat("/proc/self/stat"); err != nil {
 		t.Skip("only Linux kills a process with its parent")
 	}
@@ -99,16 +99,16 @@ func TestDiesWithItsParent(t *testing.T) {
 // group do not reach it.
 func TestNewProcessGroup(t *testing.T) {
 	for _, test := range []struct {
-		start func(*exec.Cmd) error
-		apart bool
+		start    func(*exec.Cmd) error
+		newGroup bool
 	}{{Start, false}, {StartInProcessGroup, true}} {
 		cmd := exec.Command("sleep", "600")
 		if err := test.start(cmd); err != nil {
 			t.Fatal(err)
 		}
 		group, err := syscall.Getpgid(cmd.Process.Pid)
-		if own := syscall.Getpgrp(); err != nil || (group != own) != test.apart {
-			t.Errorf("child's group %d, own group %d, %v; want a new group: %v", group, own, err, test.apart)
+		if own := syscall.Getpgrp(); err != nil || (group != own) != test.newGroup {
+			t.Errorf("child's group %d, own group %d, %v; want a new group: %v", group, own, err, test.newGroup)
 		}
 		if err := cmd.Process.Kill(); err != nil {
 			t.Error(err)
@@ -224,15 +224,15 @@ func TestStopAll(t *testing.T) {
 // A server that exits on its own triggers OnUnexpectedExit.
 func TestUnexpectedExit(t *testing.T) {
 	c := newScriptCluster(t, 2, "exit 3")
-	lost := make(chan int, 2)
+	exitCodes := make(chan int, 2)
 	for _, s := range c.Servers {
-		s.OnUnexpectedExit = func(how *os.ProcessState) { lost <- how.ExitCode() }
+		s.OnUnexpectedExit = func(state *os.ProcessState) { exitCodes <- state.ExitCode() }
 		if err := s.Start(); err != nil {
 			t.Fatal(err)
 		}
 	}
 	for _, s := range c.Servers {
-		if code := <-lost; code != 3 {
+		if code := <-exitCodes; code != 3 {
 			t.Errorf("exit code %d", code)
 		}
 		<-s.Exited()

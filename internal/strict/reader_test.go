@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-var errKind = errors.New("not it")
+var errSentinel = errors.New("not it")
 
 func TestReaderKeepsItsFirstError(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -19,13 +19,13 @@ func TestReaderKeepsItsFirstError(t *testing.T) {
 		"too few bytes":     {[]byte{1, 3, 7}, 2},
 		"trailing bytes":    {[]byte{1, 2, 7, 7, 7}, 4},
 	} {
-		r := Reader{B: c.b, Sentinel: errKind}
+		r := Reader{B: c.b, Sentinel: errSentinel}
 		r.Byte("first")
 		r.Bytes("rest", int(r.Uvarint("length", 2, 8)))
 		r.ExpectEOF()
 		r.Fail("something else")
 		e, ok := errors.AsType[*Error](r.Err)
-		if !ok || !errors.Is(r.Err, errKind) || e.Offset != c.offset {
+		if !ok || !errors.Is(r.Err, errSentinel) || e.Offset != c.offset {
 			t.Errorf("%s: %v", name, r.Err)
 		}
 		if r.Byte("more") != 0 || r.Uvarint("more", 0, 9) != 0 || r.Bytes("more", 1) != nil {

@@ -35,12 +35,12 @@ type Limits struct {
 
 // Read returns the current limits. It knows the machine's memory on Linux and macOS, and cgroup
 // limits (v1 and v2) on Linux. It ignores files that it cannot read or parse.
-func Read() Limits { return read(os.DirFS("/"), physicalMemory()) }
+func Read() Limits { return readFromFS(os.DirFS("/"), physicalMemory()) }
 
-// read returns the limits found in the file system root. physical is the machine's memory according
+// readFromFS returns the limits found in the file system root. physical is the machine's memory according
 // to a system call. read prefers /proc/meminfo, because LXC reports a container's memory only
 // there. It falls back to physical if the file is hidden, for example by systemd's ProcSubset=pid.
-func read(root fs.FS, physical uint64) Limits {
+func readFromFS(root fs.FS, physical uint64) Limits {
 	var l Limits
 	if kib := numberAfter(readText(root, "/proc/meminfo"), "MemTotal:"); kib > 0 {
 		physical = kib << 10

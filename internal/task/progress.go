@@ -27,7 +27,7 @@ func (p *Progress) Add(done ...Counter) {
 func (p *Progress) AddPart(part PartResult) {
 	part.Nodes, part.Counters = slices.Clip(part.Nodes), slices.Clip(part.Counters)
 	p.update(func(t *Task) {
-		if len(t.Parts) >= maxParts {
+		if len(t.Parts) >= maxPartResults {
 			t.PartsOmitted++
 			return
 		}

@@ -21,11 +21,11 @@ var (
 
 const (
 	// maxRunning limits the number of concurrent tasks. maxFinishedTasks limits how many finished
-	// tasks are retained. maxParts limits how many finished units of work (see PartResult) each
+	// tasks are retained. maxPartResults limits how many finished units of work (see PartResult) each
 	// task retains.
 	maxRunning       = 16
 	maxFinishedTasks = 100
-	maxParts         = 10_000
+	maxPartResults   = 10_000
 )
 
 // idSeparator follows the node name in a task ID. Node names cannot contain it.
@@ -43,7 +43,7 @@ type Registry struct {
 	now      func() time.Time
 	ctx      context.Context // canceled by Close
 	cancel   context.CancelFunc
-	running  sync.WaitGroup // counts task goroutines
+	wg       sync.WaitGroup // counts task goroutines
 
 	mu         sync.Mutex
 	closed     bool
@@ -91,7 +91,7 @@ func (r *Registry) Start(
 	}}
 	r.tasksByID[e.task.ID] = e
 	r.numRunning++
-	r.running.Go(func() {
+	r.wg.Go(func() {
 		defer cancel()
 		r.finish(e, run(ctx, &Progress{r, e}))
 	})
@@ -213,5 +213,5 @@ func (r *Registry) Close() {
 	r.closed = true
 	r.mu.Unlock()
 	r.cancel()
-	r.running.Wait()
+	r.wg.Wait()
 }

@@ -66,7 +66,7 @@ type Task struct {
 	// Counters are in the order in which they were first set.
 	Counters []Counter
 	// Parts holds the results of the task's finished units of work, in order of completion. Only
-	// the first maxParts are kept, and PartsOmitted counts the rest.
+	// the first maxPartResults are kept, and PartsOmitted counts the rest.
 	Parts        []PartResult
 	PartsOmitted int
 	// Error is the failure reason of a failed task.

@@ -21,7 +21,7 @@ func newRegistry(t *testing.T) *Registry {
 	return r
 }
 
-func start(t *testing.T, r *Registry, run func(context.Context, *Progress) error) Task {
+func mustStartTask(t *testing.T, r *Registry, run func(context.Context, *Progress) error) Task {
 	t.Helper()
 	got, err := r.Start("repair", []Argument{{"bucket", "b"}}, run)
 	if err != nil {
@@ -44,8 +44,8 @@ func waitUntilFinished(t *testing.T, r *Registry, id string) Task {
 	}
 }
 
-// untilCancelled is a task function that blocks until it is canceled.
-func untilCancelled(ctx context.Context, _ *Progress) error {
+// blockUntilCanceled is a task function that blocks until it is canceled.
+func blockUntilCanceled(ctx context.Context, _ *Progress) error {
 	<-ctx.Done()
 	return ctx.Err()
 }
@@ -55,7 +55,7 @@ func TestLifecycle(t *testing.T) {
 		began := time.Now()
 		r := newRegistry(t)
 		step := make(chan struct{})
-		first := start(t, r, func(_ context.Context, p *Progress) error {
+		first := mustStartTask(t, r, func(_ context.Context, p *Progress) error {
 			p.SetTotal("pairs", 2)
 			<-step
 			p.Add(Counter{Name: "pairs", Done: 1}, Counter{Name: "items", Done: 7})
@@ -92,7 +92,7 @@ func TestLifecycle(t *testing.T) {
 		if len(after.Parts) != 1 || after.State != Running {
 			t.Error("a copy changed with the task")
 		}
-		if got := waitUntilFinished(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID); got.State != Done || got.Error != "" {
+		if got := waitUntilFinished(t, r, mustStartTask(t, r, func(context.Context, *Progress) error { return nil }).ID); got.State != Done || got.Error != "" {
 			t.Errorf("nothing failed: %+v", got)
 		}
 	})
@@ -101,7 +101,7 @@ func TestLifecycle(t *testing.T) {
 func TestWaitTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRegistry(t)
-		running := start(t, r, untilCancelled)
+		running := mustStartTask(t, r, blockUntilCanceled)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		began := time.Now()
@@ -121,14 +121,14 @@ func TestWaitTimeout(t *testing.T) {
 
 func TestCancel(t *testing.T) {
 	r := newRegistry(t)
-	one, two := start(t, r, untilCancelled), start(t, r, untilCancelled)
+	one, two := mustStartTask(t, r, blockUntilCanceled), mustStartTask(t, r, blockUntilCanceled)
 	for range maxRunning - 2 {
-		start(t, r, untilCancelled)
+		mustStartTask(t, r, blockUntilCanceled)
 	}
 	if one.ID == two.ID {
 		t.Fatalf("two tasks are called %s", one.ID)
 	}
-	if _, err := r.Start("repair", nil, untilCancelled); !errors.Is(err, ErrTooManyRunning) {
+	if _, err := r.Start("repair", nil, blockUntilCanceled); !errors.Is(err, ErrTooManyRunning) {
 		t.Errorf("one too many: %v", err)
 	}
 	if _, err := r.Cancel(one.ID); err != nil {
@@ -141,7 +141,7 @@ func TestCancel(t *testing.T) {
 		t.Errorf("the other: %+v", got)
 	}
 	// Canceling a finished task leaves it in state Done.
-	done := waitUntilFinished(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID)
+	done := waitUntilFinished(t, r, mustStartTask(t, r, func(context.Context, *Progress) error { return nil }).ID)
 	if got, err := r.Cancel(done.ID); err != nil || got.State != Done {
 		t.Errorf("cancel after the end: %+v, %v", got, err)
 	}
@@ -149,19 +149,19 @@ func TestCancel(t *testing.T) {
 	if got, err := r.Get(two.ID); err != nil || got.State != Cancelled {
 		t.Errorf("after Close: %+v, %v", got, err)
 	}
-	if _, err := r.Start("repair", nil, untilCancelled); !errors.Is(err, ErrClosed) {
+	if _, err := r.Start("repair", nil, blockUntilCanceled); !errors.Is(err, ErrClosed) {
 		t.Errorf("after Close: %v", err)
 	}
 }
 
 // The registry keeps a bounded number of finished tasks, and never evicts a running task, however
 // old.
-func TestBounds(t *testing.T) {
+func TestRegistryRetentionLimits(t *testing.T) {
 	r := newRegistry(t)
-	old := start(t, r, untilCancelled)
+	old := mustStartTask(t, r, blockUntilCanceled)
 	var ids []string
 	for range maxFinishedTasks + 5 {
-		got := waitUntilFinished(t, r, start(t, r, func(_ context.Context, p *Progress) error {
+		got := waitUntilFinished(t, r, mustStartTask(t, r, func(_ context.Context, p *Progress) error {
 			p.AddPart(PartResult{Nodes: []string{"n2"}})
 			return nil
 		}).ID)
@@ -176,13 +176,13 @@ func TestBounds(t *testing.T) {
 	if !slices.Equal(listed, want) {
 		t.Errorf("listed %v, want %v", listed, want)
 	}
-	large := waitUntilFinished(t, r, start(t, r, func(_ context.Context, p *Progress) error {
-		for range maxParts + 3 {
+	large := waitUntilFinished(t, r, mustStartTask(t, r, func(_ context.Context, p *Progress) error {
+		for range maxPartResults + 3 {
 			p.AddPart(PartResult{})
 		}
 		return nil
 	}).ID)
-	if len(large.Parts) != maxParts || large.PartsOmitted != 3 {
+	if len(large.Parts) != maxPartResults || large.PartsOmitted != 3 {
 		t.Errorf("%d parts, %d left out", len(large.Parts), large.PartsOmitted)
 	}
 	if !slices.IsSorted(ids) {
@@ -191,13 +191,13 @@ func TestBounds(t *testing.T) {
 }
 
 // IDs stay unique if the clock moves backward.
-func TestIDs(t *testing.T) {
+func TestIDsAreUnique(t *testing.T) {
 	now := time.UnixMilli(1_700_000_000_000)
 	r := New("n1", func() time.Time { return now })
 	defer r.Close()
 	seen := map[string]bool{}
 	for range 5 {
-		id := waitUntilFinished(t, r, start(t, r, func(context.Context, *Progress) error { return nil }).ID).ID
+		id := waitUntilFinished(t, r, mustStartTask(t, r, func(context.Context, *Progress) error { return nil }).ID).ID
 		if seen[id] || !strings.HasPrefix(id, "n1:") {
 			t.Errorf("id %s", id)
 		}
@@ -211,7 +211,7 @@ func TestIDs(t *testing.T) {
 	}
 }
 
-func TestStates(t *testing.T) {
+func TestStateString(t *testing.T) {
 	if got := State(9).String() + Cancelled.String(); got != "unknowncancelled" {
 		t.Error(got)
 	}

@@ -36,7 +36,7 @@ func (c *Cluster) ClientAt(i int, opts ...client.Option) *client.Client {
 		}
 		return nil, fmt.Errorf("dial: %s is not the client port of any node", addr)
 	})
-	c.t.Cleanup(d.sever) // a graceful close would hang on links that the test left blocked
+	c.t.Cleanup(d.simulateCrash) // a graceful close would hang on links that the test left blocked
 	return c.openClient(i, append([]client.Option{dial}, opts...))
 }
 

@@ -28,18 +28,18 @@ type Options struct {
 	Nodes int
 	// Configure may change a node's configuration before its first start.
 	Configure func(i int, c *config.Config)
-	// RealGossip runs gossip over loopback UDP and TCP. Cluster.Cut then does not block gossip.
+	// RealGossip runs gossip over loopback UDP and TCP. Cluster.CutLink then does not block gossip.
 	RealGossip bool
 	// RealDisk stores data in a temporary directory. It is incompatible with Crash.
 	RealDisk bool
-	// DeferredNodes lists the nodes that New does not start.
-	DeferredNodes []int
+	// UnstartedNodes lists the nodes that New does not start.
+	UnstartedNodes []int
 	// SpareNodes is the number of extra nodes that a test can start later. Their indexes start at
 	// Nodes. New does not start them, and they take no part in bootstrap.
 	SpareNodes int
-	// ManualMoves stops nodes from joining the ring and committing rebalances automatically, so
-	// that the test can drive each step. See node.Options.ManualMoves.
-	ManualMoves bool
+	// ManualRebalance stops nodes from joining the ring and committing rebalances automatically, so
+	// that the test can drive each step. See node.Options.ManualRebalance.
+	ManualRebalance bool
 	// MemoryLimit is the memory limit of each node. See node.Options.MemoryLimit.
 	MemoryLimit config.Bytes
 	// Console, if set, creates each node's web console handler. See node.Options.Console.
@@ -47,8 +47,8 @@ type Options struct {
 	// API is passed to each node as node.Options.API. Setting it enables the HTTP API, on a port
 	// that changes each time the node starts.
 	API func(*node.APIBackend) http.Handler
-	// NoWait makes New return before the nodes are ready.
-	NoWait bool
+	// SkipWaitReady makes New return before the nodes are ready.
+	SkipWaitReady bool
 	// IgnoreUnrelatedGoroutines is set if goroutines unrelated to the cluster start and exit in
 	// this process. The leak check then considers only goroutines started by the cluster's nodes.
 	IgnoreUnrelatedGoroutines bool
@@ -64,10 +64,10 @@ type Cluster struct {
 
 // clusterState is the state shared by a Cluster and the copies that Cluster.ForSubtest returns.
 type clusterState struct {
-	opts    Options
-	label   string // pprof label of the nodes' goroutines
-	network *memnet.Network
-	members []*member
+	opts       Options
+	pprofLabel string // pprof label of the nodes' goroutines
+	network    *memnet.Network
+	members    []*member
 
 	mu      sync.Mutex
 	conns   map[int]*grpc.ClientConn // connections to client ports, keyed by node index
@@ -91,7 +91,7 @@ type member struct {
 	id     ring.NodeID
 }
 
-// New starts a cluster and, unless NoWait is set, waits until it is ready. The cluster stops when
+// New starts a cluster and, unless SkipWaitReady is set, waits until it is ready. The cluster stops when
 // the test ends.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
@@ -101,7 +101,7 @@ func New(t testing.TB, o Options) *Cluster {
 	seed := mathrand.Uint64()
 	before := goleak.IgnoreCurrent()
 	c := &Cluster{t: t, clusterState: &clusterState{
-		opts: o, label: fmt.Sprintf("%016x", seed), conns: map[int]*grpc.ClientConn{},
+		opts: o, pprofLabel: fmt.Sprintf("%016x", seed), conns: map[int]*grpc.ClientConn{},
 		rng:     mathrand.New(mathrand.NewPCG(seed, 1)),
 		network: memnet.New(memnet.Options{MaxLatency: time.Millisecond, Rand: mathrand.New(mathrand.NewPCG(seed, 2))}),
 	}}
@@ -112,7 +112,7 @@ func New(t testing.TB, o Options) *Cluster {
 		}
 	}
 	later := map[int]bool{}
-	for _, i := range o.DeferredNodes {
+	for _, i := range o.UnstartedNodes {
 		later[i] = true
 	}
 	for i := range c.members {
@@ -120,7 +120,7 @@ func New(t testing.TB, o Options) *Cluster {
 			c.Start(i)
 		}
 	}
-	if !o.NoWait {
+	if !o.SkipWaitReady {
 		c.WaitReady()
 	}
 	return c

@@ -9,42 +9,44 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// Cut blocks traffic from one node to another, including gossip. Data on peer connections is held
+// CutLink blocks traffic from one node to another, including gossip. Data on peer connections is held
 // until the link is restored.
-func (c *Cluster) Cut(from, to int) {
-	c.network.Cut(gossipHost(from), gossipHost(to))
+func (c *Cluster) CutLink(from, to int) {
+	c.network.CutLink(gossipHost(from), gossipHost(to))
 }
 
 // RestoreLink unblocks traffic from one node to another after a call of Cut.
 func (c *Cluster) RestoreLink(from, to int) {
-	c.network.Restore(gossipHost(from), gossipHost(to))
+	c.network.RestoreLink(gossipHost(from), gossipHost(to))
 }
 
-// CutBoth blocks traffic between two nodes in both directions.
-func (c *Cluster) CutBoth(a, b int) {
-	c.Cut(a, b)
-	c.Cut(b, a)
+// CutLinkBothWays blocks traffic between two nodes in both directions.
+func (c *Cluster) CutLinkBothWays(a, b int) {
+	c.CutLink(a, b)
+	c.CutLink(b, a)
 }
 
 // Isolate blocks all traffic between node i and the other nodes.
 func (c *Cluster) Isolate(i int) {
 	for j := range c.members {
 		if j != i {
-			c.CutBoth(i, j)
+			c.CutLinkBothWays(i, j)
 		}
 	}
 }
 
-// Delay adds latency d to peer traffic from one node to another. Gossip packets are not delayed.
-func (c *Cluster) Delay(from, to int, d time.Duration) {
+// SetLinkDelay adds latency d to peer traffic from one node to another. Gossip packets are not delayed.
+func (c *Cluster) SetLinkDelay(from, to int, d time.Duration) {
 	c.network.UpdateLink(gossipHost(from), gossipHost(to), func(w *memnet.LinkState) { w.Delay = d })
 }
 
 // Heal restores all links that Cut blocked and removes all delays.
 func (c *Cluster) Heal() { c.network.Heal() }
 
-// SetClock offsets a node's clock by d. The offset survives restarts.
-func (c *Cluster) SetClock(i int, d time.Duration) { c.members[i].clockOffsetNanos.Store(int64(d)) }
+// SetClockOffset offsets a node's clock by d. The offset survives restarts.
+func (c *Cluster) SetClockOffset(i int, d time.Duration) {
+	c.members[i].clockOffsetNanos.Store(int64(d))
+}
 
 // Configure changes a node's configuration, effective at its next start.
 func (c *Cluster) Configure(i int, change func(*config.Config)) { change(&c.members[i].cfg) }

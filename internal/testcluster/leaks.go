@@ -15,7 +15,7 @@ const labelKey = "starling-testcluster"
 
 // withLabel runs f with the cluster's pprof label, which all goroutines started by f inherit.
 func (c *Cluster) withLabel(f func()) {
-	pprof.Do(context.Background(), pprof.Labels(labelKey, c.label), func(context.Context) { f() })
+	pprof.Do(context.Background(), pprof.Labels(labelKey, c.pprofLabel), func(context.Context) { f() })
 }
 
 // findLeaks waits briefly for the cluster's goroutines to exit, and returns the stacks of any that
@@ -37,7 +37,7 @@ func (c *Cluster) labeledStacks() string {
 	_ = pprof.Lookup("goroutine").WriteTo(&all, 1)
 	var own strings.Builder
 	for stack := range strings.SplitSeq(all.String(), "\n\n") {
-		if strings.Contains(stack, `"`+labelKey+`":"`+c.label+`"`) {
+		if strings.Contains(stack, `"`+labelKey+`":"`+c.pprofLabel+`"`) {
 			own.WriteString(stack + "\n\n")
 		}
 	}

@@ -28,7 +28,7 @@ func (c *Cluster) TryStart(i int) error {
 	m := c.members[i]
 	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
 	o := node.Options{
-		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualMoves, MemoryLimit: c.opts.MemoryLimit,
+		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance, MemoryLimit: c.opts.MemoryLimit,
 		Console: c.opts.Console,
 		API:     c.opts.API,
 		Now:     func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
@@ -44,7 +44,7 @@ func (c *Cluster) TryStart(i int) error {
 		o.FS = errorfs.Wrap(m.fs, &m.readErrors)
 	}
 	if !c.opts.RealGossip {
-		transport, err := c.network.Listen(m.cfg.GossipAddr)
+		transport, err := c.network.ListenGossip(m.cfg.GossipAddr)
 		if err != nil {
 			return err
 		}
@@ -121,12 +121,12 @@ func (c *Cluster) Crash(i int) {
 		return
 	}
 	if !c.opts.RealGossip {
-		c.network.Kill(m.cfg.GossipAddr)
+		c.network.DisconnectHost(m.cfg.GossipAddr)
 	}
 	for _, p := range []*port{m.client, m.peer, m.http} {
-		p.sever()
+		p.simulateCrash()
 	}
-	m.dialer.sever()
+	m.dialer.simulateCrash()
 	c.mu.Lock()
 	cfg := vfs.CrashCloneCfg{UnsyncedDataPercent: c.rng.IntN(101), RNG: c.rng}
 	after := m.fs.CrashClone(cfg)

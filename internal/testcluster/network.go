@@ -20,7 +20,7 @@ type link struct{ from, to int }
 type dialer struct {
 	network *memnet.Network
 	mu      sync.Mutex
-	severed bool // set by a simulated crash; later dials fail
+	crashed bool // set by a simulated crash; later dials fail
 	conns   map[*linkConn]struct{}
 }
 
@@ -49,7 +49,7 @@ func (d *dialer) dial(ctx context.Context, l link, to *port) (net.Conn, error) {
 	c := &linkConn{Conn: conn, dialer: d, out: l, in: back, done: make(chan struct{})}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.severed {
+	if d.crashed {
 		_ = conn.Close()
 		return nil, net.ErrClosed
 	}
@@ -57,10 +57,10 @@ func (d *dialer) dial(ctx context.Context, l link, to *port) (net.Conn, error) {
 	return c, nil
 }
 
-// sever simulates a crash: it closes all of the dialer's connections and makes later dials fail.
-func (d *dialer) sever() {
+// simulateCrash simulates a crash: it closes all of the dialer's connections and makes later dials fail.
+func (d *dialer) simulateCrash() {
 	d.mu.Lock()
-	d.severed = true
+	d.crashed = true
 	conns := make([]*linkConn, 0, len(d.conns))
 	for c := range d.conns {
 		conns = append(conns, c)

@@ -9,7 +9,7 @@ import (
 // While the node is down, connections are accepted and closed immediately.
 type port struct {
 	tcpListener net.Listener
-	acceptLoop  sync.WaitGroup
+	acceptWG    sync.WaitGroup
 
 	mu       sync.Mutex
 	listener *portListener // nil while the node is down
@@ -22,13 +22,13 @@ func newPort() (*port, error) {
 		return nil, err
 	}
 	p := &port{tcpListener: l, conns: map[*portConn]struct{}{}}
-	p.acceptLoop.Go(p.accept)
+	p.acceptWG.Go(p.acceptConns)
 	return p, nil
 }
 
 func (p *port) addr() string { return p.tcpListener.Addr().String() }
 
-func (p *port) accept() {
+func (p *port) acceptConns() {
 	for {
 		conn, err := p.tcpListener.Accept()
 		if err != nil {
@@ -76,9 +76,9 @@ func (p *port) listen() net.Listener {
 	return l
 }
 
-// sever simulates a crash: it closes all connections and rejects new ones, without closing the
+// simulateCrash simulates a crash: it closes all connections and rejects new ones, without closing the
 // node's listener.
-func (p *port) sever() {
+func (p *port) simulateCrash() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.listener = nil
@@ -89,7 +89,7 @@ func (p *port) sever() {
 
 func (p *port) close() {
 	_ = p.tcpListener.Close()
-	p.acceptLoop.Wait()
+	p.acceptWG.Wait()
 }
 
 // portListener is the net.Listener through which a node accepts a port's connections. A node gets a

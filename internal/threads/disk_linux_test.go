@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func open(t *testing.T, path string) (*os.File, syscall.RawConn) {
+func openRawFile(t *testing.T, path string) (*os.File, syscall.RawConn) {
 	t.Helper()
 	f, err := os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
@@ -32,7 +32,7 @@ func open(t *testing.T, path string) (*os.File, syscall.RawConn) {
 // stacks of blocked readers.
 func TestReadAt(t *testing.T) {
 	const start = 5 << 30 // exercises offsets wider than 32 bits
-	f, raw := open(t, filepath.Join(t.TempDir(), "table"))
+	f, raw := openRawFile(t, filepath.Join(t.TempDir(), "table"))
 	content := make([]byte, 1<<20)
 	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
 	_, err := f.WriteAt(content, start)
@@ -64,8 +64,8 @@ func TestReadAt(t *testing.T) {
 	}
 }
 
-func TestFailuresAreReported(t *testing.T) {
-	f, raw := open(t, "/dev/zero")
+func TestSyncAndReadReportFailures(t *testing.T) {
+	f, raw := openRawFile(t, "/dev/zero")
 	if err := SyncData(raw); !errors.Is(err, syscall.EINVAL) {
 		t.Errorf("the sync of a device that has no sync: %v, want EINVAL", err)
 	}

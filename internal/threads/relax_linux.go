@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	// defaultSlack is Linux's default timer slack: how late the kernel may wake a sleeping thread.
-	defaultSlack = 50 * time.Microsecond
-	// relaxedSlack is the timer slack that RaiseTimerSlack sets. The timers of an idle Go program
+	// defaultTimerSlack is Linux's default timer slack: how late the kernel may wake a sleeping thread.
+	defaultTimerSlack = 50 * time.Microsecond
+	// raisedTimerSlack is the timer slack that RaiseTimerSlack sets. The timers of an idle Go program
 	// are only this precise anyway.
-	relaxedSlack = time.Millisecond
-	// maxProcsForRelaxedSlack is the largest GOMAXPROCS at which the slack is raised. A larger
+	raisedTimerSlack = time.Millisecond
+	// maxProcsToRaiseTimerSlack is the largest GOMAXPROCS at which the slack is raised. A larger
 	// slack saves CPU time by waking the runtime's monitor thread (sysmon) less often. With more
 	// processors, that one thread matters less, and the benefit has not been measured.
-	maxProcsForRelaxedSlack = 2
+	maxProcsToRaiseTimerSlack = 2
 )
 
 // RaiseTimerSlack raises the timer slack of all threads to one millisecond. Threads that wait for
@@ -30,13 +30,13 @@ func RaiseTimerSlack() error {
 	if err != nil {
 		return fmt.Errorf("failed to read the timer slack: %w", err)
 	}
-	if time.Duration(slack) != defaultSlack || runtime.GOMAXPROCS(0) > maxProcsForRelaxedSlack {
+	if time.Duration(slack) != defaultTimerSlack || runtime.GOMAXPROCS(0) > maxProcsToRaiseTimerSlack {
 		return nil
 	}
 	// The thread that matters is the runtime's monitor thread (sysmon). An unprivileged thread can
 	// set only its own slack, and no goroutine ever runs on sysmon. The only way to reach sysmon is
 	// to make the system call on all threads. New threads inherit the value.
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(relaxedSlack),
+	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(raisedTimerSlack),
 		0); errno != 0 {
 		return fmt.Errorf("failed to set the timer slack: %w", errno)
 	}

@@ -27,9 +27,9 @@ func TestRaiseTimerSlack(t *testing.T) {
 		if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(c.before), 0); errors.Is(errno, syscall.ENOTSUP) {
 			t.Skip("a binary with cgo can't set the slack of all threads")
 		}
-		relaxed := make(chan error)
-		go func() { relaxed <- RaiseTimerSlack() }()
-		if err := <-relaxed; err != nil {
+		errCh := make(chan error)
+		go func() { errCh <- RaiseTimerSlack() }()
+		if err := <-errCh; err != nil {
 			t.Fatalf("%s: %v", c.name, err)
 		}
 		if got, err := unix.PrctlRetInt(unix.PR_GET_TIMERSLACK, 0, 0, 0, 0); err != nil || time.Duration(got) != c.want {

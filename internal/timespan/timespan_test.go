@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-var valid = map[string]time.Duration{
+var validDurations = map[string]time.Duration{
 	"0":       0,
 	"0d":      0,
 	"500ms":   500 * time.Millisecond,
@@ -24,7 +24,7 @@ var valid = map[string]time.Duration{
 }
 
 func TestParse(t *testing.T) {
-	for text, want := range valid {
+	for text, want := range validDurations {
 		if got, err := Parse(text); got != want || err != nil {
 			t.Errorf("Parse(%q) = %v, %v; want %v", text, got, err, want)
 		}
@@ -41,7 +41,7 @@ func TestParse(t *testing.T) {
 
 // FuzzParse checks that Parse extends time.ParseDuration, and that overflow never flips the sign.
 func FuzzParse(f *testing.F) {
-	for text := range valid {
+	for text := range validDurations {
 		f.Add(text)
 	}
 	f.Fuzz(func(t *testing.T, text string) {

@@ -7,7 +7,7 @@ import (
 	_ "time/tzdata"
 )
 
-func berlin(t testing.TB) *time.Location {
+func berlinLocation(t testing.TB) *time.Location {
 	loc, err := time.LoadLocation("Europe/Berlin")
 	if err != nil {
 		t.Fatal(err)
@@ -15,9 +15,9 @@ func berlin(t testing.TB) *time.Location {
 	return loc
 }
 
-// spellings lists 2026-05-04T12:03:06Z as various tools print it, keyed by the fraction of a second
+// textsByFraction lists 2026-05-04T12:03:06Z as various tools print it, keyed by the fraction of a second
 // that the text adds. Texts without a zone are in Berlin time.
-var spellings = map[time.Duration][]string{
+var textsByFraction = map[time.Duration][]string{
 	0: {
 		"Mon May  4 14:03:06 CEST 2026",    // date(1)
 		"Mon May  4 02:03:06 PM CEST 2026", // date, en_US
@@ -69,8 +69,8 @@ var spellings = map[time.Duration][]string{
 }
 
 func TestParseAcceptsOtherToolsOutput(t *testing.T) {
-	now := time.Date(2026, 5, 20, 9, 0, 0, 0, berlin(t))
-	for fraction, texts := range spellings {
+	now := time.Date(2026, 5, 20, 9, 0, 0, 0, berlinLocation(t))
+	for fraction, texts := range textsByFraction {
 		want := time.Date(2026, 5, 4, 12, 3, 6, 0, time.UTC).Add(fraction)
 		for _, text := range texts {
 			if got, err := Parse(text, now); err != nil || !got.Equal(want) {
@@ -81,7 +81,7 @@ func TestParseAcceptsOtherToolsOutput(t *testing.T) {
 }
 
 func TestParseResolvesLocalTimes(t *testing.T) {
-	now := time.Date(2027, 1, 1, 9, 0, 0, 0, berlin(t))
+	now := time.Date(2027, 1, 1, 9, 0, 0, 0, berlinLocation(t))
 	for text, want := range map[string]string{
 		"Dec 31 23:30:00":          "2026-12-31T22:30:00Z",
 		"Jan 01 08:00:00":          "2027-01-01T07:00:00Z",
@@ -98,7 +98,7 @@ func TestParseResolvesLocalTimes(t *testing.T) {
 }
 
 func TestParseRejectsAmbiguousText(t *testing.T) {
-	now := time.Date(2026, 11, 1, 9, 0, 0, 0, berlin(t))
+	now := time.Date(2026, 11, 1, 9, 0, 0, 0, berlinLocation(t))
 	for text, want := range map[string]string{
 		"Mon May  4 14:03:06 IST 2026": "abbreviation IST is ambiguous",
 		"2026-05-04 14:03:06 CET":      "abbreviation CET is ambiguous",
@@ -128,8 +128,8 @@ func TestParseRejectsAmbiguousText(t *testing.T) {
 
 // FuzzParse checks that Parse agrees with the standard library wherever both accept the text.
 func FuzzParse(f *testing.F) {
-	now := time.Date(2026, 5, 20, 9, 0, 0, 0, berlin(f))
-	for _, texts := range spellings {
+	now := time.Date(2026, 5, 20, 9, 0, 0, 0, berlinLocation(f))
+	for _, texts := range textsByFraction {
 		for _, text := range texts {
 			f.Add(text)
 		}

@@ -19,7 +19,7 @@ import (
 // settings. Each range is read from two of three identical sources. The byte count covers only the
 // items, and gRPC overhead is not included.
 func BenchmarkStreamRanges(b *testing.B) {
-	r := newRig(b)
+	r := newStreamFixture(b)
 	const ranges, items = 64, 100_000
 	value := make([]byte, 1<<10)
 	for from := 0; from < items; from += 500 {
@@ -27,7 +27,7 @@ func BenchmarkStreamRanges(b *testing.B) {
 		for i := range 500 {
 			r.hlc++
 			s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: value})
-			merges = append(merges, storage.MergeRequest{Key: itemOf(bucket, fmt.Sprint(from+i)), State: s, Group: 3})
+			merges = append(merges, storage.MergeRequest{Key: storageKey(bucket, fmt.Sprint(from+i)), State: s, Group: 3})
 		}
 		for _, s := range r.sources {
 			if err := errors.Join(s.Merge(context.Background(), merges)...); err != nil {
@@ -35,13 +35,13 @@ func BenchmarkStreamRanges(b *testing.B) {
 			}
 		}
 	}
-	r.o.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
+	r.opts.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
 		source := PageServer{Store: r.sources[id], Catalog: r}
-		part, err := ParseRange(ask)
+		part, err := ParseRange(req)
 		if err != nil {
 			return nil, err
 		}
-		return source.ReadPage(ctx, part, ask)
+		return source.ReadPage(ctx, part, req)
 	})
 	b.SetBytes(items << 10)
 	for b.Loop() {
@@ -51,20 +51,20 @@ func BenchmarkStreamRanges(b *testing.B) {
 			b.Fatal(err)
 		}
 		store.UseClock(causal.NewClock(time.Now, time.Second, 0))
-		o := r.o
+		o := r.opts
 		o.Store = store
 		p := New(o)
-		var works []Task
+		var tasks []Task
 		for i := range uint64(ranges) {
 			w := r.streamTask
-			w.First = i << 58
-			w.Last = w.First | (1<<58 - 1)
-			works = append(works, w)
+			w.FirstToken = i << 58
+			w.LastToken = w.FirstToken | (1<<58 - 1)
+			tasks = append(tasks, w)
 		}
 		b.StartTimer()
-		err = p.Stream(context.Background(), 6, works)
+		err = p.Stream(context.Background(), 6, tasks)
 		b.StopTimer()
-		if done := p.Progress(); err != nil || done.Done != ranges {
+		if done := p.Progress(); err != nil || done.CompletedRanges != ranges {
 			b.Fatal(fmt.Errorf("%+v: %w", done, err))
 		}
 		if err := store.Close(); err != nil {

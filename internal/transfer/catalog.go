@@ -11,10 +11,10 @@ import (
 // metadataCatalog implements Catalog with the current cluster metadata.
 type metadataCatalog struct{ meta *metadata.Manager }
 
-func (c metadataCatalog) GroupBuckets(group int) []uint64 {
+func (c metadataCatalog) BucketsInGroup(group int) []uint64 {
 	var out []uint64
 	for _, b := range c.meta.Snapshot().Buckets() {
-		if b.Group == group {
+		if b.ReplicationGroup == group {
 			out = append(out, b.ID)
 		}
 	}
@@ -36,10 +36,10 @@ func (c metadataCatalog) Policy(bucket uint64, group int) (causal.Policy, bool, 
 		return 0, false, nil
 	case !exists:
 		return 0, false, fmt.Errorf("%w: %016x", ErrUnknownBucket, bucket)
-	case b.Group != group:
+	case b.ReplicationGroup != group:
 		return 0, false, fmt.Errorf(
 			"%w: an item belongs to bucket %016x, which is in a different replication group (%d)",
-			ErrInvalidPage, bucket, b.Group)
+			ErrInvalidPage, bucket, b.ReplicationGroup)
 	}
 	return b.Policy, true, nil
 }

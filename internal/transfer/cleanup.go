@@ -22,8 +22,8 @@ const (
 
 // HasData reports whether this node stores any item in the range.
 func (mv *Mover) HasData(r Range) bool {
-	first, last := r.Leaves()
-	return mv.opts.Store.MerkleTrees().HasItems(mv.catalog.GroupBuckets(r.Group), first, last)
+	first, last := r.MerkleLeaves()
+	return mv.opts.Store.MerkleTrees().HasItems(mv.catalog.BucketsInGroup(r.Group), first, last)
 }
 
 // CleanUpRanges drops the ranges that epoch e assigns to other nodes, once the new owners have
@@ -31,7 +31,7 @@ func (mv *Mover) HasData(r Range) bool {
 // about the same time. Without the delay, they would all query each other just when the epoch
 // change is already slowing client requests.
 func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
-	tracker := NewTracker(e, quorums)
+	tracker := NewCompletionTracker(e, quorums)
 	maxPause := maxCleanupInterval
 	if !mv.opts.Metadata.Snapshot().IsMember(mv.opts.Self) {
 		maxPause = departedCleanupInterval
@@ -93,12 +93,12 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, er
 			return 0, err
 		}
 	}
-	if err := mv.deleteStreamMarkers(ctx, r); err != nil {
+	if err := mv.deleteTransferRecords(ctx, r); err != nil {
 		return 0, err
 	}
-	first, last := r.Leaves()
+	first, last := r.MerkleLeaves()
 	epochUnchanged := func() bool { return mv.opts.Metadata.Epoch().Number == e.Number }
-	result, err := mv.opts.Store.DropRange(ctx, mv.catalog.GroupBuckets(r.Group), first, last, epochUnchanged,
+	result, err := mv.opts.Store.DropRange(ctx, mv.catalog.BucketsInGroup(r.Group), first, last, epochUnchanged,
 		mv.cleanupThrottle(ctx))
 	if result.DroppedItems > 0 {
 		mv.opts.Logger.Debug("deleted the data of a token range that this node no longer owns",
@@ -107,9 +107,9 @@ func (mv *Mover) DropRange(ctx context.Context, e *ring.Epoch, r Range) (int, er
 	return result.DroppedItems, err
 }
 
-// deleteStreamMarkers deletes the stored records of finished and unfinished streaming within a
+// deleteTransferRecords deletes the stored records of finished and unfinished streaming within a
 // range.
-func (mv *Mover) deleteStreamMarkers(ctx context.Context, r Range) error {
+func (mv *Mover) deleteTransferRecords(ctx context.Context, r Range) error {
 	markers, err := mv.opts.Store.TransferLog().Completed()
 	if err != nil {
 		return err
@@ -122,6 +122,8 @@ func (mv *Mover) deleteStreamMarkers(ctx context.Context, r Range) error {
 		ranges = append(ranges, c.Transfer)
 	}
 	ranges = slices.DeleteFunc(ranges,
-		func(m storage.Transfer) bool { return m.Group != r.Group || m.First < r.First || m.Last > r.Last })
+		func(m storage.Transfer) bool {
+			return m.Group != r.Group || m.FirstToken < r.FirstToken || m.LastToken > r.LastToken
+		})
 	return mv.opts.Store.TransferLog().Delete(ctx, ranges...)
 }

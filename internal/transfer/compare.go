@@ -20,23 +20,23 @@ import (
 // information. Where the hashes match, this node already has everything that the source would have
 // sent.
 const (
-	// maxHashes is the maximum number of hashes compared per range. Each covers one or more Merkle
+	// maxHashesPerRange is the maximum number of hashes compared per range. Each covers one or more Merkle
 	// leaves.
-	maxHashes = 256
+	maxHashesPerRange = 256
 	// maxSubranges bounds the number of subranges read per range, because one request costs as much
 	// as reading dozens of items. Nearby subranges are coalesced, including the gap between them.
 	maxSubranges = 16
 )
 
-// splitRange divides a range into at most maxHashes subranges of near-equal size, aligned to Merkle
+// splitRange divides a range into at most maxHashesPerRange subranges of near-equal size, aligned to Merkle
 // leaves.
 func splitRange(rng storage.Transfer) (subranges []storage.Transfer) {
 	const size = 1 << (64 - storage.LeafBits)
-	first, last := storage.LeafOf(rng.First), storage.LeafOf(rng.Last)
-	leaves := (last - first + maxHashes) / maxHashes
+	first, last := storage.LeafOf(rng.FirstToken), storage.LeafOf(rng.LastToken)
+	leaves := (last - first + maxHashesPerRange) / maxHashesPerRange
 	for ; first <= last; first += leaves {
 		subrange := rng
-		subrange.First, subrange.Last = uint64(first)*size, uint64(min(first+leaves-1, last))*size+(size-1)
+		subrange.FirstToken, subrange.LastToken = uint64(first)*size, uint64(min(first+leaves-1, last))*size+(size-1)
 		subranges = append(subranges, subrange)
 	}
 	return subranges
@@ -51,8 +51,8 @@ func rangeHashes(s Store, buckets []uint64, rng storage.Transfer) (hashes []merk
 	var leaves []storage.Leaf
 	for _, subrange := range splitRange(rng) {
 		var hash merkle.Hash
-		leaves = s.MerkleTrees().Leaves(leaves[:0], buckets, storage.LeafOf(subrange.First),
-			storage.LeafOf(subrange.Last))
+		leaves = s.MerkleTrees().Leaves(leaves[:0], buckets, storage.LeafOf(subrange.FirstToken),
+			storage.LeafOf(subrange.LastToken))
 		for _, l := range leaves {
 			hash, items = hash.Add(l.Hash), items+l.Items
 		}
@@ -74,7 +74,7 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 			continue
 		}
 		if n := len(subranges); n > 0 && i-last <= 1+len(all)/maxSubranges {
-			subranges[n-1].Last = subrange.Last
+			subranges[n-1].LastToken = subrange.LastToken
 		} else {
 			subranges = append(subranges, subrange)
 		}
@@ -93,10 +93,10 @@ func differingSubranges(rng storage.Transfer, local, remote []merkle.Hash) (subr
 // throttling, this burst stalls clients for half a second.
 func (sr *sourceReader) compareHashes(ctx context.Context) (subranges []storage.Transfer, started bool, err error) {
 	opts, all := sr.streamer.opts, []storage.Transfer{sr.task.Transfer}
-	buckets := opts.Catalog.GroupBuckets(sr.task.Group)
-	sr.localEmpty = !opts.Store.MerkleTrees().HasItems(buckets, storage.LeafOf(sr.task.First),
-		storage.LeafOf(sr.task.Last))
-	if sr.localEmpty || opts.Store.MerkleTrees().NeedsRecount() {
+	buckets := opts.Catalog.BucketsInGroup(sr.task.Group)
+	sr.localRangeEmpty = !opts.Store.MerkleTrees().HasItems(buckets, storage.LeafOf(sr.task.FirstToken),
+		storage.LeafOf(sr.task.LastToken))
+	if sr.localRangeEmpty || opts.Store.MerkleTrees().NeedsRecount() {
 		return all, false, nil
 	}
 	sr.subrange = sr.task.Transfer

@@ -15,22 +15,22 @@ import (
 // transferForLeaves returns a transfer that covers the Merkle leaves first through last, inclusive.
 func transferForLeaves(first, last int) storage.Transfer {
 	const shift = 64 - storage.LeafBits
-	return storage.Transfer{First: uint64(first) << shift, Last: uint64(last)<<shift | (1<<shift - 1), Group: 3}
+	return storage.Transfer{FirstToken: uint64(first) << shift, LastToken: uint64(last)<<shift | (1<<shift - 1), Group: 3}
 }
 
-// A range splits into at most maxHashes leaf-aligned subranges that cover it without gaps.
-func TestSplit(t *testing.T) {
+// A range splits into at most maxHashesPerRange leaf-aligned subranges that cover it without gaps.
+func TestSplitRange(t *testing.T) {
 	for _, leaves := range [][2]int{{0, storage.LeafCount - 1}, {256, 511}, {8, 11}, {5, 5}, {100, 1100}, {storage.LeafCount - 4, storage.LeafCount - 1}} {
 		m := transferForLeaves(leaves[0], leaves[1])
-		next := m.First
+		next := m.FirstToken
 		parts := splitRange(m)
 		for _, part := range parts {
-			if err := part.Validate(); err != nil || part.First != next {
+			if err := part.Validate(); err != nil || part.FirstToken != next {
 				t.Fatalf("leaves %v: %+v, %v", leaves, part, err)
 			}
-			next = part.Last + 1
+			next = part.LastToken + 1
 		}
-		if last := parts[len(parts)-1].Last; last != m.Last || len(parts) > maxHashes {
+		if last := parts[len(parts)-1].LastToken; last != m.LastToken || len(parts) > maxHashesPerRange {
 			t.Errorf("leaves %v: %d parts up to %x", leaves, len(parts), last)
 		}
 	}
@@ -44,19 +44,19 @@ func TestDifferingSubranges(t *testing.T) {
 		all := splitRange(m)
 		for range 200 {
 			own, theirs := make([]merkle.Hash, len(all)), make([]merkle.Hash, len(all))
-			rarely := 1 + r.IntN(100)
+			mismatchOneIn := 1 + r.IntN(100)
 			for i := range all {
 				own[i] = merkle.Hash{A: r.Uint64()}
-				if theirs[i] = own[i]; r.IntN(rarely) == 0 {
+				if theirs[i] = own[i]; r.IntN(mismatchOneIn) == 0 {
 					theirs[i].B++
 				}
 			}
 			parts := differingSubranges(m, own, theirs)
-			if len(parts) > maxSubranges || !slices.IsSortedFunc(parts, func(a, b storage.Transfer) int { return int(int64(a.Last>>1) - int64(b.First>>1)) }) {
+			if len(parts) > maxSubranges || !slices.IsSortedFunc(parts, func(a, b storage.Transfer) int { return int(int64(a.LastToken>>1) - int64(b.FirstToken>>1)) }) {
 				t.Fatalf("%d parts: %+v", len(parts), parts)
 			}
 			reads := func(of storage.Transfer) bool {
-				return slices.ContainsFunc(parts, func(p storage.Transfer) bool { return p.First <= of.First && of.Last <= p.Last })
+				return slices.ContainsFunc(parts, func(p storage.Transfer) bool { return p.FirstToken <= of.FirstToken && of.LastToken <= p.LastToken })
 			}
 			for i, part := range all {
 				if own[i] != theirs[i] && !reads(part) {
@@ -64,7 +64,7 @@ func TestDifferingSubranges(t *testing.T) {
 				}
 			}
 			for _, p := range parts {
-				first, last := slices.IndexFunc(all, func(a storage.Transfer) bool { return a.First == p.First }), slices.IndexFunc(all, func(a storage.Transfer) bool { return a.Last == p.Last })
+				first, last := slices.IndexFunc(all, func(a storage.Transfer) bool { return a.FirstToken == p.FirstToken }), slices.IndexFunc(all, func(a storage.Transfer) bool { return a.LastToken == p.LastToken })
 				if own[first] == theirs[first] || own[last] == theirs[last] {
 					t.Fatal("a subrange begins or ends with a part whose hashes match")
 				}
@@ -79,54 +79,54 @@ func TestDifferingSubranges(t *testing.T) {
 // The streamer skips subranges whose Merkle hashes match its own, both as an existing owner and
 // when it reads a second source. If either side's hashes are unverified, it reads the whole range.
 func TestMatchingSubrangesAreSkipped(t *testing.T) {
-	items := func(asked []*pb.PullRange) (pages int) {
-		for _, ask := range asked {
-			if !ask.Compare {
+	countItemPages := func(requests []*pb.PullRange) (pages int) {
+		for _, req := range requests {
+			if !req.Compare {
 				pages++
 			}
 		}
 		return pages
 	}
-	runWithRig(t, func(t *testing.T, r *rig) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
 		for i := range 50 {
-			r.put(string(rune('a'+i)), 10, 1, 2, 3)
+			r.putOnSources(string(rune('a'+i)), 10, 1, 2, 3)
 		}
-		r.setWatermarks(r.sources[id(2)], 600, 0)
-		if r.streamToEnd(); items(r.requests) != 1 || len(r.requests) != 2 || !r.requests[1].Compare {
+		r.setWatermarks(r.sources[nodeID(2)], 600, 0)
+		if r.streamToEnd(); countItemPages(r.requests) != 1 || len(r.requests) != 2 || !r.requests[1].Compare {
 			t.Errorf("requests of a new owner: %+v", r.requests)
 		}
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 600 {
 			t.Errorf("watermarks %+v; a source with matching hashes must count as read", c)
 		}
 		r.requireItemsFrom(1, 2, 3)
-		r.streamTask.OriginEpoch, r.streamTask.SelfIsSource, r.streamTask.Sources, r.requests = 6, true, []ring.NodeID{id(3)}, nil
+		r.streamTask.OriginEpoch, r.streamTask.SelfIsSource, r.streamTask.Sources, r.requests = 6, true, []ring.NodeID{nodeID(3)}, nil
 		if r.streamToEnd(); len(r.requests) != 1 || !r.requests[0].Compare {
 			t.Errorf("requests of an existing owner: %+v", r.requests)
 		}
 		r.streamTask.OriginEpoch, r.requests = 7, nil
-		r.put("one more", 10, 3)
-		if r.streamToEnd(); items(r.requests) != 1 || r.isFullRange(r.requests[1]) || len(r.requests[1].Have) > 5 {
+		r.putOnSources("one more", 10, 3)
+		if r.streamToEnd(); countItemPages(r.requests) != 1 || r.isFullRange(r.requests[1]) || len(r.requests[1].Have) > 5 {
 			t.Errorf("requests with one differing item: %+v", r.requests)
 		}
 		r.requireItemsFrom(3)
-		r.crash()
+		r.crashAndReopen()
 		r.streamTask.OriginEpoch, r.requests = 8, nil
-		if r.streamToEnd(); items(r.requests) != 1 || len(r.requests) != 1 || !r.isFullRange(r.requests[0]) {
+		if r.streamToEnd(); countItemPages(r.requests) != 1 || len(r.requests) != 1 || !r.isFullRange(r.requests[0]) {
 			t.Errorf("requests after a crash: %+v", r.requests)
 		}
 		verifyTrees(t, r.store)
 		// Simulate a source whose hashes are unverified after a crash.
 		r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
 		r.streamTask.OriginEpoch, r.requests = 9, nil
-		if r.streamToEnd(); items(r.requests) != 1 || !r.isFullRange(r.requests[1]) {
+		if r.streamToEnd(); countItemPages(r.requests) != 1 || !r.isFullRange(r.requests[1]) {
 			t.Errorf("requests to a source with unverified hashes: %+v", r.requests)
 		}
 	})
 }
 
 func TestCompareRequestRejectsItemHashes(t *testing.T) {
-	ask := &pb.PullRange{LastToken: math.MaxUint64, N: 3, Compare: true, Have: []uint64{1}}
-	if _, err := ParseRange(ask); err == nil {
+	req := &pb.PullRange{LastToken: math.MaxUint64, N: 3, Compare: true, Have: []uint64{1}}
+	if _, err := ParseRange(req); err == nil {
 		t.Error("ParseRange accepted a request with both Compare and Have")
 	}
 }

@@ -20,7 +20,7 @@ const (
 
 // PollCommitBlockers queries the other nodes' progress, updates tracker, and returns the obstacles
 // to committing the rebalance. It does not wait for permanently removed members.
-func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *Tracker) []ring.Block {
+func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *CompletionTracker) []ring.Block {
 	mv.queryCompletion(ctx, tracker, nil)
 	for id, d := range mv.opts.Metadata.Snapshot().Departed {
 		if d.HandedOffOrDead {
@@ -34,7 +34,7 @@ func (mv *Mover) PollCommitBlockers(ctx context.Context, tracker *Tracker) []rin
 // tracker. drop lists the ranges that this node wants to delete. A node is asked only if its
 // progress matters for deleting those ranges or for committing the rebalance. Unreachable nodes are
 // queried again on the next call.
-func (mv *Mover) queryCompletion(ctx context.Context, tracker *Tracker, drop []Range) {
+func (mv *Mover) queryCompletion(ctx context.Context, tracker *CompletionTracker, drop []Range) {
 	sem := make(chan struct{}, maxConcurrentQueries)
 	var wg sync.WaitGroup
 	for id, ranges := range tracker.PendingQueries(drop) {
@@ -56,7 +56,7 @@ func (mv *Mover) queryCompletion(ctx context.Context, tracker *Tracker, drop []R
 // queryNodeCompletion asks node id which of the ranges it has finished streaming, and records the
 // replies in tracker. It sends a request even if ranges is empty, to learn the node's ring epoch.
 func (mv *Mover) queryNodeCompletion(
-	ctx context.Context, tracker *Tracker, id ring.NodeID, ranges []storage.CompletedTransfer,
+	ctx context.Context, tracker *CompletionTracker, id ring.NodeID, ranges []storage.CompletedTransfer,
 ) error {
 	for first := true; first || len(ranges) > 0; first = false {
 		batch := ranges[:min(len(ranges), maxRangesPerQuery)]
@@ -89,7 +89,7 @@ func rangesToProto(moves []storage.CompletedTransfer) []*pb.RangeMove {
 	out := make([]*pb.RangeMove, len(moves))
 	for i, c := range moves {
 		out[i] = &pb.RangeMove{
-			N: uint32(c.Group), FirstToken: c.First, LastToken: c.Last, Origin: c.OriginEpoch,
+			N: uint32(c.Group), FirstToken: c.FirstToken, LastToken: c.LastToken, Origin: c.OriginEpoch,
 			Sources: uint32(c.NumSources),
 		}
 	}
@@ -105,7 +105,7 @@ func (mv *Mover) HandleReadMoves(req *pb.ReadMoves) (*pb.ReadMovesReply, error) 
 	queried := make([]storage.CompletedTransfer, len(req.GetMoves()))
 	for i, r := range req.GetMoves() {
 		queried[i] = storage.CompletedTransfer{NumSources: int(r.GetSources()), Transfer: storage.Transfer{
-			First: r.GetFirstToken(), Last: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)),
+			FirstToken: r.GetFirstToken(), LastToken: r.GetLastToken(), Group: int(min(r.GetN(), 1<<16)),
 			OriginEpoch: r.GetOrigin(),
 		}}
 		if err := queried[i].Validate(); err != nil {

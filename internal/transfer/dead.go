@@ -28,7 +28,7 @@ func MarkOptionalSources(tasks []Task, e *ring.Epoch, quorums []ring.Quorums, de
 	for i := range tasks {
 		task := &tasks[i]
 		if slices.ContainsFunc(task.Sources, dead) &&
-			CanStreamWithoutDead(e, e.PartitionOf(ring.Token(task.First)), task.Group, quorums, dead) {
+			CanStreamWithoutDead(e, e.PartitionOf(ring.Token(task.FirstToken)), task.Group, quorums, dead) {
 			task.OptionalSources = slices.DeleteFunc(slices.Clone(task.Sources),
 				func(id ring.NodeID) bool { return !dead(id) })
 		}

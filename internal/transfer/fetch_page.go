@@ -20,7 +20,7 @@ const refusalMetadataKey = "pull"
 
 // refusalReasons maps the wire values of refusalMetadataKey to errors.
 var refusalReasons = map[string]error{
-	"rebuilding": ErrRebuilding, "damaged": ErrDamaged, "bucket": ErrUnknownBucket,
+	"rebuilding": ErrRebuilding, "damaged": ErrCorruptRange, "bucket": ErrUnknownBucket,
 }
 
 // toStreamError converts an error from serving a page of items to the RPC error for the requester.
@@ -79,7 +79,7 @@ func (mv *Mover) HandlePullRange(
 	if err != nil {
 		return nil, toStreamError(err)
 	}
-	reply.Clients, reply.Slow = mv.opts.Budget.OnPeerRead()
+	reply.Clients, reply.Slow = mv.opts.Budget.RecordPeerRepairRead()
 	return reply, nil
 }
 
@@ -87,7 +87,7 @@ func (mv *Mover) HandlePullRange(
 // the range and that the requester is a current or future owner.
 func (mv *Mover) validatePageRequest(from ring.NodeID, epoch uint64, r storage.Transfer) error {
 	e := mv.opts.Metadata.Epoch()
-	first, last := ring.Token(r.First), ring.Token(r.Last)
+	first, last := ring.Token(r.FirstToken), ring.Token(r.LastToken)
 	switch e.FenceRange(epoch, first, last, r.Group) {
 	case ring.Stale:
 		return mv.opts.Peers.RejectStaleEpoch(epoch, e)

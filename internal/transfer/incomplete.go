@@ -24,7 +24,7 @@ func newIncompleteSet(e *ring.Epoch, tasks []Task) *incompleteSet {
 	set := &incompleteSet{epoch: e.Number, partitions: make(map[groupPartition]bool)}
 	for _, w := range tasks {
 		if w.SelfIsSource && w.State != ReplicaComplete {
-			set.partitions[groupPartition{w.Group, e.PartitionOf(ring.Token(w.First))}] = true
+			set.partitions[groupPartition{w.Group, e.PartitionOf(ring.Token(w.FirstToken))}] = true
 		}
 	}
 	return set
@@ -72,12 +72,12 @@ func (mv *Mover) MissingRanges() MissingRangeCounts {
 func countMissing(
 	e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, complete []storage.CompletedTransfer,
 ) (m MissingRangeCounts) {
-	markers := indexMarkers(complete)
+	markers := indexCompletedRanges(complete)
 	_, inBase := e.Base.Member(self)
 	for _, task := range Plan(e, self, quorums, complete, func(ring.NodeID) bool { return false }, 0) {
 		// Call ownerHasData instead of testing task.State for ReplicaComplete. During a partition
-		// split, the state is always ReplicaUnaligned, even if the replica has all its data.
-		p := e.PartitionOf(ring.Token(task.First))
+		// split, the state is always ReplicaSplitting, even if the replica has all its data.
+		p := e.PartitionOf(ring.Token(task.FirstToken))
 		if task.SelfIsSource && ownerHasData(e, p, task.Group, task.NumRequiredSources, markers) {
 			continue
 		}

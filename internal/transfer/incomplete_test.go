@@ -10,8 +10,8 @@ import (
 
 // MayBeIncomplete is true for exactly the partitions that the node owns in the current layout but
 // has not yet streamed.
-func TestIncomplete(t *testing.T) {
-	_, joint, committed, members := jointEpoch(t)
+func TestMayBeIncomplete(t *testing.T) {
+	_, joint, committed, members := rebalanceEpochs(t)
 	again, err := committed.Begin(planNextLayout(t, committed, members))
 	if err != nil {
 		t.Fatal(err)
@@ -19,14 +19,14 @@ func TestIncomplete(t *testing.T) {
 	for _, m := range members {
 		mv := &Mover{opts: MoverOptions{Self: m.ID}}
 		plan := func(e *ring.Epoch, marks []storage.CompletedTransfer) []Task {
-			works := Plan(e, m.ID, []ring.Quorums{{N: 3, R: 2, W: 2}}, marks, func(ring.NodeID) bool { return false }, 0)
-			mv.incompletePartitions.Store(newIncompleteSet(e, works))
-			return works
+			tasks := Plan(e, m.ID, []ring.Quorums{{N: 3, R: 2, W: 2}}, marks, func(ring.NodeID) bool { return false }, 0)
+			mv.incompletePartitions.Store(newIncompleteSet(e, tasks))
+			return tasks
 		}
-		want := func(when string, e *ring.Epoch, unpulled bool) {
+		want := func(when string, e *ring.Epoch, notStreamed bool) {
 			t.Helper()
 			for p := range e.Partitions() {
-				want := unpulled && joint.Moves(p, 3) && slices.Contains(committed.Owners(p, 3), m.ID)
+				want := notStreamed && joint.Moves(p, 3) && slices.Contains(committed.Owners(p, 3), m.ID)
 				if got := mv.MayBeIncomplete(e, p, 3); got != want {
 					t.Errorf("%s, node %v is incomplete for partition %d: %t, want %t", when, m.ID, p, got, want)
 				}
@@ -57,8 +57,8 @@ func planNextLayout(t *testing.T, e *ring.Epoch, members []ring.Member) *ring.La
 	return l
 }
 
-// jointEpoch returns the epochs of a rebalance from the first five of seven nodes to the last five.
-func jointEpoch(t *testing.T) (stable, joint, committed *ring.Epoch, members []ring.Member) {
+// rebalanceEpochs returns the epochs of a rebalance from the first five of seven nodes to the last five.
+func rebalanceEpochs(t *testing.T) (stable, joint, committed *ring.Epoch, members []ring.Member) {
 	t.Helper()
 	for i := range 7 {
 		members = append(members, ring.Member{ID: ring.NodeID{byte(i + 1)}, Weight: 1})
@@ -81,17 +81,17 @@ func jointEpoch(t *testing.T) (stable, joint, committed *ring.Epoch, members []r
 	return stable, joint, committed, members
 }
 
-func TestCountMissing(t *testing.T) {
+func TestCountMissingRanges(t *testing.T) {
 	epoch := must[*ring.Epoch](t)
-	first := layout(t, 1, 4, nil, 1, 2, 3)
-	joining := epoch(ring.Genesis(first).Begin(layout(t, 2, 4, first, 2, 3, 4)))
+	first := planLayout(t, 1, 4, nil, 1, 2, 3)
+	joining := epoch(ring.Genesis(first).Begin(planLayout(t, 2, 4, first, 2, 3, 4)))
 	joined := epoch(joining.Commit())
 	splitting := epoch(joined.Begin(must[*ring.Layout](t)(ring.Split(joined.Base, 8, 3))))
-	streamed := completionMarkers(Plan(joined, id(4), majority, nil, noNodeLost, 0))
+	streamed := completionMarkers(Plan(joined, nodeID(4), majorityQuorums, nil, noNodeLost, 0))
 	// Each of four nodes owns three of the four partitions, and gains the last one when node 1 leaves.
 	// After the commit, it must have streamed all three partitions whose owners changed.
-	four := layout(t, 1, 4, nil, 1, 2, 3, 4)
-	leaving := epoch(ring.Genesis(four).Begin(layout(t, 2, 4, four, 2, 3, 4)))
+	four := planLayout(t, 1, 4, nil, 1, 2, 3, 4)
+	leaving := epoch(ring.Genesis(four).Begin(planLayout(t, 2, 4, four, 2, 3, 4)))
 	for name, test := range map[string]struct {
 		e        *ring.Epoch
 		self     int
@@ -106,7 +106,7 @@ func TestCountMissing(t *testing.T) {
 		"incomplete during a split": {splitting, 4, streamed[:1], MissingRangeCounts{6, 6}},
 		"complete during a split":   {splitting, 4, streamed, MissingRangeCounts{}},
 	} {
-		if got := countMissing(test.e, id(test.self), majority, test.complete); got != test.want {
+		if got := countMissing(test.e, nodeID(test.self), majorityQuorums, test.complete); got != test.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, test.want)
 		}
 	}

@@ -122,14 +122,14 @@ func (mv *Mover) pendingTasks(
 // unnecessary, as when a rebalance is aborted. StreamProgress then reports zero ranges.
 func (mv *Mover) StreamProgress() Progress {
 	p := mv.streamer.Progress()
-	if mv.plannedEpoch.Load() > mv.streamingEpoch.Load() && p.Done < p.Ranges {
-		p.Ranges, p.Done, p.BytesLeft = 0, 0, 0
+	if mv.plannedEpoch.Load() > mv.streamingEpoch.Load() && p.CompletedRanges < p.PlannedRanges {
+		p.PlannedRanges, p.CompletedRanges, p.BytesLeft = 0, 0, 0
 	}
 	return p
 }
 
-// Progress returns this node's rebalance progress in the current ring epoch.
-func (mv *Mover) Progress() *pb.MoveProgress {
+// RebalanceProgress returns this node's rebalance progress in the current ring epoch.
+func (mv *Mover) RebalanceProgress() *pb.MoveProgress {
 	return mv.ProgressForEpochs(mv.plannedEpoch.Load(), mv.streamingEpoch.Load())
 }
 
@@ -154,7 +154,7 @@ func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 			out.Error = err.Error()
 		}
 	case streaming == epoch:
-		out.Ranges, out.RangesDone, out.BytesLeft = uint32(p.Ranges), uint32(p.Done), uint64(max(p.BytesLeft, 0))
+		out.Ranges, out.RangesDone, out.BytesLeft = uint32(p.PlannedRanges), uint32(p.CompletedRanges), uint64(max(p.BytesLeft, 0))
 	}
 	if elapsed := mv.opts.Clock.WallTime().Sub(p.StartTime); p.FetchedBytes > 0 && out.BytesLeft > 0 {
 		out.TimeLeftMs = int64(float64(elapsed.Milliseconds()) * float64(out.BytesLeft) / float64(p.FetchedBytes))

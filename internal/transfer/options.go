@@ -66,8 +66,8 @@ type Members interface {
 
 // Catalog describes the buckets that this node knows.
 type Catalog interface {
-	// GroupBuckets returns the IDs of a replication group's buckets in ascending order.
-	GroupBuckets(group int) []uint64
+	// BucketsInGroup returns the IDs of a replication group's buckets in ascending order.
+	BucketsInGroup(group int) []uint64
 	// IsKnownBucket reports whether this node knows a bucket, either as live or as dropped.
 	IsKnownBucket(bucket uint64) bool
 	// Policy returns a bucket's conflict policy. keep is false if the bucket was dropped. It

@@ -82,7 +82,7 @@ func (sr *sourceReader) decodePage(
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrInvalidPage, err)
 		}
-		if key.Token < sr.subrange.First || key.Token > sr.subrange.Last ||
+		if key.Token < sr.subrange.FirstToken || key.Token > sr.subrange.LastToken ||
 			key.Token != uint64(ring.TokenOf(key.Bucket, key.Partition)) {
 			return nil, fmt.Errorf("%w: an item is outside the requested range", ErrInvalidPage)
 		}
@@ -117,7 +117,7 @@ func (sr *sourceReader) decodePage(
 // cursor is the last key already read, including its bucket ID prefix, or nil. ok is false if the
 // bounds are empty.
 func scanBounds(m storage.Transfer, bucket uint64, cursor []byte) (start, end []byte, ok bool) {
-	start, end = storage.TokenRangeBounds(m.First, m.Last)
+	start, end = storage.TokenRangeBounds(m.FirstToken, m.LastToken)
 	if len(cursor) < 8 {
 		return start, end, true
 	}

@@ -18,10 +18,10 @@ const (
 	// ReplicaComplete means that this node is an owner that has all of the range's data, so its
 	// watermarks remain valid.
 	ReplicaComplete
-	// ReplicaUnaligned means that the rebalance splits partitions, so the range is only part of an
+	// ReplicaSplitting means that the rebalance splits partitions, so the range is only part of an
 	// existing partition. Watermarks are kept for whole partitions, so streaming the range leaves
 	// them unchanged.
-	ReplicaUnaligned
+	ReplicaSplitting
 )
 
 // Task is one range that this node must stream.
@@ -61,10 +61,10 @@ func Plan(
 	isLost func(ring.NodeID) bool, rotation uint64,
 ) []Task {
 	var tasks []Task
-	markers := indexMarkers(complete)
+	markers := indexCompletedRanges(complete)
 	for _, group := range distinctGroups(quorums) {
 		for p := range e.Partitions() {
-			req, ok := strictestRequirement(e, self, p, group, quorums)
+			req, ok := strictestSourceRequirement(e, self, p, group, quorums)
 			if !ok {
 				continue
 			}
@@ -83,7 +83,7 @@ func Plan(
 			}
 			rotate(task.Sources, rotation+uint64(p))
 			task.NumLeavingSources = moveLeavingSourcesFirst(task.Sources, e.NextOwners(p, group))
-			task.State = replicaState(e, p, group, task.SelfIsSource, req.Need, markers)
+			task.State = classifyReplica(e, p, group, task.SelfIsSource, req.Need, markers)
 			tasks = append(tasks, task)
 		}
 	}
@@ -104,11 +104,11 @@ func moveLeavingSourcesFirst(sources, next []ring.NodeID) (numLeaving int) {
 	return numLeaving
 }
 
-// strictestRequirement returns the sources from which node self can stream partition p, and how
+// strictestSourceRequirement returns the sources from which node self can stream partition p, and how
 // many it must read. Buckets in the replication group can have different quorum settings, so it
 // picks the requirement that needs the most sources. ok is false if the node need not stream the
 // partition.
-func strictestRequirement(
+func strictestSourceRequirement(
 	e *ring.Epoch, self ring.NodeID, p, group int, quorums []ring.Quorums,
 ) (strictest ring.Pull, ok bool) {
 	for _, q := range quorums {
@@ -128,17 +128,17 @@ func strictestRequirement(
 func ReplicaStateOf(
 	e *ring.Epoch, self ring.NodeID, p, group int, quorums []ring.Quorums, complete []storage.CompletedTransfer,
 ) ReplicaState {
-	return replicaState(e, p, group, slices.Contains(e.Owners(p, group), self),
-		requiredSources(e, p, group, quorums), indexMarkers(complete))
+	return classifyReplica(e, p, group, slices.Contains(e.Owners(p, group), self),
+		requiredSources(e, p, group, quorums), indexCompletedRanges(complete))
 }
 
-// replicaState classifies the local replica of partition p: it lacks data, has all data, or is
+// classifyReplica classifies the local replica of partition p: it lacks data, has all data, or is
 // being split. owner is true if this node currently owns p. need is the number of nodes from which
 // p must be streamed, and markers records the streaming that has finished.
-func replicaState(e *ring.Epoch, p, group int, owner bool, need int, markers markerIndex) ReplicaState {
+func classifyReplica(e *ring.Epoch, p, group int, owner bool, need int, markers completedRangeIndex) ReplicaState {
 	switch {
 	case e.Partitions() != e.Base.Partitions():
-		return ReplicaUnaligned
+		return ReplicaSplitting
 	case !owner:
 		return ReplicaIncoming
 	case ownerHasData(e, p, group, need, markers):
@@ -150,7 +150,7 @@ func replicaState(e *ring.Epoch, p, group int, owner bool, need int, markers mar
 // ownerHasData reports whether this node, a current owner of partition p, has all of the
 // partition's data. It does if the owners have never changed (origin is 0), or if it has streamed
 // the partition from enough sources. need is the required number of sources.
-func ownerHasData(e *ring.Epoch, p, group, need int, markers markerIndex) bool {
+func ownerHasData(e *ring.Epoch, p, group, need int, markers completedRangeIndex) bool {
 	origin := e.Origin(p, group)
 	return origin == 0 || markers.covers(partitionRange(e, p, group, origin), need)
 }
@@ -183,7 +183,7 @@ func distinctGroups(quorums []ring.Quorums) []int {
 // streaming.
 func partitionRange(e *ring.Epoch, p, group int, origin uint64) storage.Transfer {
 	first, last := e.PartitionRange(p)
-	return storage.Transfer{First: uint64(first), Last: uint64(last), Group: group, OriginEpoch: origin}
+	return storage.Transfer{FirstToken: uint64(first), LastToken: uint64(last), Group: group, OriginEpoch: origin}
 }
 
 // rotate rotates s in place so that the element at rotation modulo len(s) comes first.
@@ -195,26 +195,26 @@ func rotate[T any](s []T, rotation uint64) {
 	copy(s, slices.Concat(s[offset:], s[:offset]))
 }
 
-// markerIndex holds the records of fully streamed ranges (completion markers), sorted by token.
+// completedRangeIndex holds the records of fully streamed ranges (completion markers), sorted by token.
 // They are keyed by replication group and by the epoch that introduced the range's owner set (see
 // ring.Epoch.Origin).
-type markerIndex map[markerKey][]storage.CompletedTransfer
+type completedRangeIndex map[completedRangeKey][]storage.CompletedTransfer
 
-// markerKey selects the records of fully streamed ranges that belong to one ownership change.
-type markerKey struct {
+// completedRangeKey selects the records of fully streamed ranges that belong to one ownership change.
+type completedRangeKey struct {
 	group       int    // replication group
 	originEpoch uint64 // epoch that introduced the range's owner set
 }
 
-// indexMarkers indexes the records of fully streamed ranges for markerIndex.covers.
-func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
-	out := make(markerIndex)
+// indexCompletedRanges indexes the records of fully streamed ranges for completedRangeIndex.covers.
+func indexCompletedRanges(complete []storage.CompletedTransfer) completedRangeIndex {
+	out := make(completedRangeIndex)
 	for _, c := range complete {
-		k := markerKey{c.Group, c.OriginEpoch}
+		k := completedRangeKey{c.Group, c.OriginEpoch}
 		out[k] = append(out[k], c)
 	}
 	for _, list := range out {
-		slices.SortFunc(list, func(a, b storage.CompletedTransfer) int { return cmp.Compare(a.First, b.First) })
+		slices.SortFunc(list, func(a, b storage.CompletedTransfer) int { return cmp.Compare(a.FirstToken, b.FirstToken) })
 	}
 	return out
 }
@@ -223,31 +223,33 @@ func indexMarkers(complete []storage.CompletedTransfer) markerIndex {
 // required number of sources. Each record in m describes one partition as it was when it was
 // streamed. Partitions may since have been split or merged, so rng can be part of one record or
 // span several.
-func (m markerIndex) covers(rng storage.Transfer, need int) bool {
-	next := rng.First
-	for _, c := range m[markerKey{rng.Group, rng.OriginEpoch}] {
-		if c.NumSources < need || c.Last < next {
+func (m completedRangeIndex) covers(rng storage.Transfer, need int) bool {
+	next := rng.FirstToken
+	for _, c := range m[completedRangeKey{rng.Group, rng.OriginEpoch}] {
+		if c.NumSources < need || c.LastToken < next {
 			continue
 		}
-		if c.First > next {
+		if c.FirstToken > next {
 			return false
 		}
-		if c.Last >= rng.Last {
+		if c.LastToken >= rng.LastToken {
 			return true
 		}
-		next = c.Last + 1
+		next = c.LastToken + 1
 	}
 	return false
 }
 
 // Range is a partition of one replication group, with its inclusive token bounds.
 type Range struct {
-	Partition, Group int    // partition number and replication group number
-	First, Last      uint64 // first and last ring token of the partition
+	Partition, Group      int    // partition number and replication group number
+	FirstToken, LastToken uint64 // first and last ring token of the partition
 }
 
-// Leaves returns the range's first and last Merkle leaves.
-func (r Range) Leaves() (first, last int) { return storage.LeafOf(r.First), storage.LeafOf(r.Last) }
+// MerkleLeaves returns the range's first and last Merkle leaves.
+func (r Range) MerkleLeaves() (first, last int) {
+	return storage.LeafOf(r.FirstToken), storage.LeafOf(r.LastToken)
+}
 
 // DroppableRanges returns the ranges in leftovers that self can safely delete, because the new
 // owners have finished streaming them. leftovers is the result of LeftoverRanges.

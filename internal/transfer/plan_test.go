@@ -14,13 +14,13 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func id(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: byte(i)} }
+func nodeID(i int) ring.NodeID { return ring.NodeID{0: byte(i), 15: byte(i)} }
 
-func layout(t testing.TB, version uint64, partitions int, previous *ring.Layout, members ...int) *ring.Layout {
+func planLayout(t testing.TB, version uint64, partitions int, previous *ring.Layout, members ...int) *ring.Layout {
 	t.Helper()
 	in := ring.PlanInput{Partitions: partitions, Replicas: min(3, len(members)), Previous: previous, Version: version}
 	for _, m := range members {
-		in.Members = append(in.Members, ring.Member{ID: id(m), Zone: "z", Weight: 1})
+		in.Members = append(in.Members, ring.Member{ID: nodeID(m), Zone: "z", Weight: 1})
 	}
 	l, err := ring.Plan(in)
 	if err != nil {
@@ -41,11 +41,11 @@ func must[T any](t testing.TB) func(T, error) T {
 
 var noNodeLost = func(ring.NodeID) bool { return false }
 
-var majority = []ring.Quorums{{N: 3, R: 2, W: 2}}
+var majorityQuorums = []ring.Quorums{{N: 3, R: 2, W: 2}}
 
 // completionMarkers returns a completion marker for each task.
-func completionMarkers(works []Task) (marks []storage.CompletedTransfer) {
-	for _, w := range works {
+func completionMarkers(tasks []Task) (marks []storage.CompletedTransfer) {
+	for _, w := range tasks {
 		marks = append(marks, storage.CompletedTransfer{Transfer: w.Transfer, NumSources: w.NumRequiredSources})
 	}
 	return marks
@@ -53,65 +53,65 @@ func completionMarkers(works []Task) (marks []storage.CompletedTransfer) {
 
 // Node 4 replaces node 1. Every partition changes owners, so the remaining owners must stream too.
 func TestPlan(t *testing.T) {
-	v := layout(t, 1, 4, nil, 1, 2, 3)
+	v := planLayout(t, 1, 4, nil, 1, 2, 3)
 	stable := ring.Genesis(v)
-	joint := must[*ring.Epoch](t)(stable.Begin(layout(t, 2, 4, v, 2, 3, 4)))
+	joint := must[*ring.Epoch](t)(stable.Begin(planLayout(t, 2, 4, v, 2, 3, 4)))
 	after := must[*ring.Epoch](t)(joint.Commit())
 	aborted := must[*ring.Epoch](t)(joint.Abort())
-	again := must[*ring.Epoch](t)(aborted.Begin(layout(t, 2, 4, v, 2, 3, 4)))
-	newcomer := Plan(joint, id(4), majority, nil, noNodeLost, 0)
-	stays := Plan(joint, id(2), majority, nil, noNodeLost, 0)
+	again := must[*ring.Epoch](t)(aborted.Begin(planLayout(t, 2, 4, v, 2, 3, 4)))
+	newcomer := Plan(joint, nodeID(4), majorityQuorums, nil, noNodeLost, 0)
+	existingOwner := Plan(joint, nodeID(2), majorityQuorums, nil, noNodeLost, 0)
 	for name, c := range map[string]struct {
-		e        *ring.Epoch
-		self     int
-		quorums  []ring.Quorums
-		complete []storage.CompletedTransfer
-		works    int
-		need     int
-		self2    bool
-		sources  int
-		standing ReplicaState
+		e            *ring.Epoch
+		self         int
+		quorums      []ring.Quorums
+		complete     []storage.CompletedTransfer
+		tasks        int
+		need         int
+		selfIsSource bool
+		sources      int
+		state        ReplicaState
 	}{
-		"nothing moves":                  {stable, 1, majority, nil, 0, 0, false, 0, 0},
+		"nothing moves":                  {stable, 1, majorityQuorums, nil, 0, 0, false, 0, 0},
 		"no buckets":                     {joint, 4, nil, nil, 0, 0, false, 0, 0},
-		"newcomer":                       {joint, 4, majority, nil, 4, 2, false, 3, ReplicaIncoming},
-		"remaining owner":                {joint, 2, majority, nil, 4, 2, true, 2, ReplicaComplete},
-		"leaving owner":                  {joint, 1, majority, nil, 0, 0, false, 0, 0},
+		"newcomer":                       {joint, 4, majorityQuorums, nil, 4, 2, false, 3, ReplicaIncoming},
+		"remaining owner":                {joint, 2, majorityQuorums, nil, 4, 2, true, 2, ReplicaComplete},
+		"leaving owner":                  {joint, 1, majorityQuorums, nil, 0, 0, false, 0, 0},
 		"weak writes":                    {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
 		"the most demanding":             {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, nil, 4, 3, false, 3, ReplicaIncoming},
 		"strong writes":                  {joint, 4, []ring.Quorums{{N: 3, R: 1, W: 3}}, nil, 4, 1, false, 3, ReplicaIncoming},
-		"complete":                       {joint, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
+		"complete":                       {joint, 4, majorityQuorums, completionMarkers(newcomer), 0, 0, false, 0, 0},
 		"completed from too few sources": {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, completionMarkers(newcomer), 4, 3, false, 3, ReplicaIncoming},
-		"complete, in part":              {joint, 4, majority, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
-		"after the commit":               {after, 4, majority, nil, 4, 2, true, 2, ReplicaIncoming},
-		"complete, and committed":        {after, 4, majority, completionMarkers(newcomer), 0, 0, false, 0, 0},
-		"aborted":                        {aborted, 4, majority, nil, 0, 0, false, 0, 0},
-		"tried again":                    {again, 4, majority, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming},
-		"tried again, remaining owner":   {again, 2, majority, completionMarkers(stays), 4, 2, true, 2, ReplicaComplete},
+		"complete, in part":              {joint, 4, majorityQuorums, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
+		"after the commit":               {after, 4, majorityQuorums, nil, 4, 2, true, 2, ReplicaIncoming},
+		"complete, and committed":        {after, 4, majorityQuorums, completionMarkers(newcomer), 0, 0, false, 0, 0},
+		"aborted":                        {aborted, 4, majorityQuorums, nil, 0, 0, false, 0, 0},
+		"tried again":                    {again, 4, majorityQuorums, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming},
+		"tried again, remaining owner":   {again, 2, majorityQuorums, completionMarkers(existingOwner), 4, 2, true, 2, ReplicaComplete},
 		"two replication factors":        {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 7, R: 4, W: 4}}, nil, 8, 0, false, 3, ReplicaIncoming},
 	} {
-		works := Plan(c.e, id(c.self), c.quorums, c.complete, noNodeLost, 3)
-		if len(works) != c.works {
-			t.Errorf("%s: %d tasks, want %d", name, len(works), c.works)
+		tasks := Plan(c.e, nodeID(c.self), c.quorums, c.complete, noNodeLost, 3)
+		if len(tasks) != c.tasks {
+			t.Errorf("%s: %d tasks, want %d", name, len(tasks), c.tasks)
 		}
-		for _, w := range works {
-			if c.need > 0 && w.NumRequiredSources != c.need || w.SelfIsSource != c.self2 ||
-				len(w.Sources) != c.sources || w.State != c.standing ||
-				w.OwnersChangedEpoch != c.e.Changed(0, 3) || slices.Contains(w.Sources, id(c.self)) {
+		for _, w := range tasks {
+			if c.need > 0 && w.NumRequiredSources != c.need || w.SelfIsSource != c.selfIsSource ||
+				len(w.Sources) != c.sources || w.State != c.state ||
+				w.OwnersChangedEpoch != c.e.Changed(0, 3) || slices.Contains(w.Sources, nodeID(c.self)) {
 				t.Errorf("%s: %+v", name, w)
 			}
 		}
 	}
 	second := make(map[ring.NodeID]bool)
-	for turn := range uint64(4) {
-		works := Plan(joint, id(4), majority, nil, noNodeLost, turn)
-		if turn > 0 && works[0].Transfer == newcomer[0].Transfer {
+	for rotation := range uint64(4) {
+		tasks := Plan(joint, nodeID(4), majorityQuorums, nil, noNodeLost, rotation)
+		if rotation > 0 && tasks[0].Transfer == newcomer[0].Transfer {
 			t.Error("the first range does not vary between plans")
 		}
-		if w := works[0]; w.Sources[0] != id(1) || w.NumLeavingSources != 1 {
+		if w := tasks[0]; w.Sources[0] != nodeID(1) || w.NumLeavingSources != 1 {
 			t.Errorf("node 1 leaves, and is not read first: %+v", w)
 		}
-		second[works[0].Sources[1]] = true
+		second[tasks[0].Sources[1]] = true
 	}
 	if len(second) < 2 {
 		t.Error("the second source does not vary between plans")
@@ -123,7 +123,7 @@ func TestPlan(t *testing.T) {
 func TestMarkersAcrossSplits(t *testing.T) {
 	part := func(i, of uint64) storage.Transfer {
 		size := uint64(1) << 63 / of * 2
-		return storage.Transfer{First: i * size, Last: i*size + size - 1, Group: 3, OriginEpoch: 5}
+		return storage.Transfer{FirstToken: i * size, LastToken: i*size + size - 1, Group: 3, OriginEpoch: 5}
 	}
 	marks := func(moves ...storage.Transfer) (out []storage.CompletedTransfer) {
 		for _, m := range moves {
@@ -142,9 +142,9 @@ func TestMarkersAcrossSplits(t *testing.T) {
 		"a part":         {marks(part(1, 2)), part(3, 4), true},
 		"the other half": {marks(part(0, 2)), part(3, 4), false},
 		"all parts": {marks(part(3, 4), part(0, 2), part(2, 4)),
-			storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, true},
+			storage.Transfer{LastToken: 1<<64 - 1, Group: 3, OriginEpoch: 5}, true},
 		"a hole": {marks(part(3, 4), part(0, 2)),
-			storage.Transfer{Last: 1<<64 - 1, Group: 3, OriginEpoch: 5}, false},
+			storage.Transfer{LastToken: 1<<64 - 1, Group: 3, OriginEpoch: 5}, false},
 		"the end is missing": {marks(part(0, 4), part(1, 4), part(2, 4)), part(1, 2), false},
 		"another origin":     {marks(other), part(0, 2), false},
 	} {
@@ -157,102 +157,102 @@ func TestMarkersAcrossSplits(t *testing.T) {
 // A node drops a range that no layout assigns to it once all owners have reported complete
 // replicas. It never drops a range that it owns.
 func TestDroppableRangesAndTracker(t *testing.T) {
-	v := layout(t, 1, 4, nil, 1, 2, 3)
-	joint := must[*ring.Epoch](t)(ring.Genesis(v).Begin(layout(t, 2, 4, v, 2, 3, 4)))
+	v := planLayout(t, 1, 4, nil, 1, 2, 3)
+	joint := must[*ring.Epoch](t)(ring.Genesis(v).Begin(planLayout(t, 2, 4, v, 2, 3, 4)))
 	after := must[*ring.Epoch](t)(joint.Commit())
 	has := func(r Range) bool { return r.Partition != 3 }
-	if left := LeftoverRanges(joint, id(1), majority, has); len(left) != 0 {
+	if left := LeftoverRanges(joint, nodeID(1), majorityQuorums, has); len(left) != 0 {
 		t.Errorf("%v are leftover while the rebalance can still be aborted", left)
 	}
-	if left := LeftoverRanges(ring.Genesis(v), id(9), majority, has); len(left) != 0 {
+	if left := LeftoverRanges(ring.Genesis(v), nodeID(9), majorityQuorums, has); len(left) != 0 {
 		t.Errorf("%v are leftover although the owners never changed", left)
 	}
-	if left := LeftoverRanges(after, id(2), majority, has); len(left) != 0 {
+	if left := LeftoverRanges(after, nodeID(2), majorityQuorums, has); len(left) != 0 {
 		t.Errorf("an owner would drop %v", left)
 	}
-	left := LeftoverRanges(after, id(1), majority, has)
+	left := LeftoverRanges(after, nodeID(1), majorityQuorums, has)
 	if len(left) != 3 {
 		t.Fatalf("leftover ranges %v, want the three partitions with local data", left)
 	}
-	known := NewTracker(after, majority)
+	tracker := NewCompletionTracker(after, majorityQuorums)
 	for n := 2; n <= 4; n++ {
-		if got := DroppableRanges(after, id(1), left, known.Facts()); len(got) != 0 {
+		if got := DroppableRanges(after, nodeID(1), left, tracker.Facts()); len(got) != 0 {
 			t.Fatalf("drops %v before node %d is complete", got, n)
 		}
-		asked := known.PendingQueries(left)
-		if len(asked) != 5-n || len(asked[id(n)]) != 3 {
-			t.Fatalf("pending queries: %v", asked)
+		queries := tracker.PendingQueries(left)
+		if len(queries) != 5-n || len(queries[nodeID(n)]) != 3 {
+			t.Fatalf("pending queries: %v", queries)
 		}
 		// Two indexes are out of range.
-		known.RecordReply(id(n), 2, asked[id(n)], []uint32{0, 1, 2, 3, math.MaxUint32})
+		tracker.RecordReply(nodeID(n), 2, queries[nodeID(n)], []uint32{0, 1, 2, 3, math.MaxUint32})
 	}
-	if got := DroppableRanges(after, id(1), left, known.Facts()); !slices.Equal(got, left) {
+	if got := DroppableRanges(after, nodeID(1), left, tracker.Facts()); !slices.Equal(got, left) {
 		t.Errorf("drops %v, want %v", got, left)
 	}
 
-	known = NewTracker(joint, majority)
-	asked := known.PendingQueries(nil)
-	if _, old := asked[id(1)]; !old || len(asked) != 4 || len(asked[id(4)]) != 4 || asked[id(4)][0].NumSources != 2 {
-		t.Fatalf("pending queries: %v", asked)
+	tracker = NewCompletionTracker(joint, majorityQuorums)
+	queries := tracker.PendingQueries(nil)
+	if _, old := queries[nodeID(1)]; !old || len(queries) != 4 || len(queries[nodeID(4)]) != 4 || queries[nodeID(4)][0].NumSources != 2 {
+		t.Fatalf("pending queries: %v", queries)
 	}
 	for n := 1; n <= 4; n++ {
-		if blocked := joint.MayCommit(majority[0], known.Facts()); (len(blocked) == 0) != (n > 3) {
+		if blocked := joint.MayCommit(majorityQuorums[0], tracker.Facts()); (len(blocked) == 0) != (n > 3) {
 			t.Errorf("before node %d: %v", n, blocked)
 		}
 		complete := []uint32{0, 1, 2, 3}
 		if n == 1 {
 			complete = nil
 		}
-		known.RecordReply(id(n), 1, asked[id(n)], complete)
+		tracker.RecordReply(nodeID(n), 1, queries[nodeID(n)], complete)
 	}
 }
 
 func TestPickNextRead(t *testing.T) {
 	now := time.Unix(1000, 0)
 	at := func(s int) time.Time { return now.Add(time.Duration(s) * time.Second) }
-	fresh := func(change func(*job)) *job {
-		j := &job{Task: Task{NumRequiredSources: 2, Sources: []ring.NodeID{id(1), id(2)}},
+	makeJob := func(change func(*job)) *job {
+		j := &job{Task: Task{NumRequiredSources: 2, Sources: []ring.NodeID{nodeID(1), nodeID(2)}},
 			sourcesRead: map[ring.NodeID]bool{}, sourceRetryTimes: map[ring.NodeID]time.Time{}}
 		change(j)
 		return j
 	}
 	for name, c := range map[string]struct {
-		change func(*job)
-		busy   map[ring.NodeID]int
-		out    map[ring.NodeID]sourceBackoff
-		down   int
-		from   int
-		wait   time.Duration
+		change   func(*job)
+		busy     map[ring.NodeID]int
+		backoffs map[ring.NodeID]sourceBackoff
+		down     int
+		from     int
+		wait     time.Duration
 	}{
 		"the first":         {from: 1, change: func(*job) {}},
-		"the first is busy": {from: 2, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(*job) {}},
+		"the first is busy": {from: 2, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(*job) {}},
 		"it is busy, and leaving": {
-			busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
+			busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
 		},
 		"it is leaving, and another one is needed": {
-			from: 2, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources = 1 },
+			from: 2, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources = 1 },
 		},
 		"it was leaving, and is down": {
-			from: 2, down: 1, busy: map[ring.NodeID]int{id(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
+			from: 2, down: 1, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
 		},
 		"the first is down":  {from: 2, down: 1, change: func(*job) {}},
-		"the first was read": {from: 2, change: func(j *job) { j.sourcesRead[id(1)] = true }},
-		"it failed": {from: 2, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(1)}},
+		"the first was read": {from: 2, change: func(j *job) { j.sourcesRead[nodeID(1)] = true }},
+		"it failed": {from: 2, backoffs: map[ring.NodeID]sourceBackoff{nodeID(1): {until: at(1)}},
 			change: func(*job) {}},
-		"it failed long ago": {from: 1, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(0)}},
+		"it failed long ago": {from: 1, backoffs: map[ring.NodeID]sourceBackoff{nodeID(1): {until: at(0)}},
 			change: func(*job) {}},
 		"both failed": {
-			wait: 2 * time.Second, out: map[ring.NodeID]sourceBackoff{id(1): {until: at(3)},
-				id(2): {until: at(2)}}, change: func(*job) {},
+			wait: 2 * time.Second, backoffs: map[ring.NodeID]sourceBackoff{nodeID(1): {until: at(3)},
+				nodeID(2): {until: at(2)}}, change: func(*job) {},
 		},
-		"it is damaged": {from: 2, change: func(j *job) { j.sourceRetryTimes[id(1)] = at(1) }},
+		"it is damaged": {from: 2, change: func(j *job) { j.sourceRetryTimes[nodeID(1)] = at(1) }},
 		"complete":      {change: func(j *job) { j.done = true }},
 		"it runs":       {change: func(j *job) { j.running = true }},
 		"it waits":      {wait: time.Second, change: func(j *job) { j.retryAt = at(1) }},
 	} {
-		j, from, wait := pickNextRead([]*job{fresh(c.change)}, c.busy, c.out,
-			func(n ring.NodeID) bool { return n != id(c.down) }, now)
-		if (j != nil) != (c.from > 0) || c.from > 0 && from != id(c.from) || wait != c.wait {
+		j, from, wait := pickNextRead([]*job{makeJob(c.change)}, c.busy, c.backoffs,
+			func(n ring.NodeID) bool { return n != nodeID(c.down) }, now)
+		if (j != nil) != (c.from > 0) || c.from > 0 && from != nodeID(c.from) || wait != c.wait {
 			t.Errorf("%s: from %v after %v, want %d after %v", name, from, wait, c.from, c.wait)
 		}
 	}

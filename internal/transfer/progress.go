@@ -12,15 +12,15 @@ import (
 
 // Progress describes the current or most recent call to Stream.
 type Progress struct {
-	// Ranges is the number of planned ranges, and Done is the number of completed ones.
-	Ranges, Done int
-	// Pages, Items and Bytes count the data fetched since startup, and Errors counts the failed
+	// PlannedRanges is the number of planned ranges, and Done is the number of completed ones.
+	PlannedRanges, CompletedRanges int
+	// Pages, Items and BytesSinceStartup count the data fetched since startup, and Errors counts the failed
 	// attempts to read a range or mark it complete.
-	Pages, Items, Bytes, Errors uint64
+	Pages, Items, BytesSinceStartup, Errors uint64
 	// LastError is the most recent error of the call to Stream.
 	LastError string
-	// Sources lists the nodes currently being read.
-	Sources []ring.NodeID
+	// ActiveSources lists the nodes currently being read.
+	ActiveSources []ring.NodeID
 	// StartTime is when the call to Stream started, and FetchedBytes is the number of bytes fetched
 	// since then.
 	StartTime    time.Time
@@ -48,7 +48,7 @@ type rangeProgress struct{ sourcesLeft, totalItems, itemsRead int64 }
 func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.progress.Ranges, t.progress.Done, t.progress.StartTime, t.progress.FetchedBytes = len(tasks), 0, now, 0
+	t.progress.PlannedRanges, t.progress.CompletedRanges, t.progress.StartTime, t.progress.FetchedBytes = len(tasks), 0, now, 0
 	// Errors of a previous call to Stream do not apply to this one.
 	t.progress.LastError = ""
 	t.activeSources, t.ranges = make(map[ring.NodeID]bool), make(map[storage.Transfer]*rangeProgress, len(tasks))
@@ -78,7 +78,7 @@ func (t *progressStats) recordPage(task Task, page *pb.PullRangeReply, size int6
 	defer t.mu.Unlock()
 	t.progress.Pages++
 	t.progress.Items += uint64(len(page.GetItems()))
-	t.progress.Bytes += uint64(size)
+	t.progress.BytesSinceStartup += uint64(size)
 	t.progress.FetchedBytes += uint64(size)
 	if r := t.ranges[task.Transfer]; r != nil {
 		r.totalItems = max(r.totalItems, int64(min(page.GetTotal(), 1<<48)))
@@ -107,7 +107,7 @@ func (t *progressStats) recordError(err error) {
 func (t *progressStats) recordComplete(m storage.Transfer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.progress.Done++
+	t.progress.CompletedRanges++
 	if r := t.ranges[m]; r != nil {
 		r.sourcesLeft = 0
 	}
@@ -127,9 +127,9 @@ func (p *Streamer) Progress() Progress {
 	defer t.mu.Unlock()
 	out := t.progress
 	for id := range t.activeSources {
-		out.Sources = append(out.Sources, id)
+		out.ActiveSources = append(out.ActiveSources, id)
 	}
-	slices.SortFunc(out.Sources, ring.NodeID.Compare)
+	slices.SortFunc(out.ActiveSources, ring.NodeID.Compare)
 	out.BytesLeft = t.estimateBytesLeft()
 	return out
 }
@@ -152,5 +152,5 @@ func (t *progressStats) estimateBytesLeft() int64 {
 	if knownRanges > 0 {
 		items += unknownReads * (knownItems / knownRanges)
 	}
-	return items * int64(t.progress.Bytes/t.progress.Items)
+	return items * int64(t.progress.BytesSinceStartup/t.progress.Items)
 }

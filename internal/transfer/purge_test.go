@@ -13,20 +13,20 @@ import (
 
 // purgeItem simulates tombstone GC on the given sources: it removes all trace of an item and
 // advances their watermarks.
-func (r *rig) purgeItem(partition string, on ...int) {
+func (r *streamFixture) purgeItem(partition string, on ...int) {
 	r.t.Helper()
 	for _, i := range on {
-		s := r.sources[id(i)]
-		if err := s.FaultInjector().InjectLoss(r.t.Context(), itemOf(bucket, partition), false); err != nil {
+		s := r.sources[nodeID(i)]
+		if err := s.FaultInjector().InjectLoss(r.t.Context(), storageKey(bucket, partition), false); err != nil {
 			r.t.Fatal(err)
 		}
 		r.setWatermarks(s, r.hlc+1, r.hlc)
 	}
 }
 
-func (r *rig) isVisible(partition string) bool {
+func (r *streamFixture) isVisible(partition string) bool {
 	r.t.Helper()
-	s, err := r.store.Get(r.t.Context(), itemOf(bucket, partition))
+	s, err := r.store.Get(r.t.Context(), storageKey(bucket, partition))
 	if err != nil {
 		r.t.Fatal(err)
 	}
@@ -36,19 +36,19 @@ func (r *rig) isVisible(partition string) bool {
 // An item read from one source is deleted and purged everywhere before the next source is read. The
 // item must be removed locally, and a delayed message must not resurrect it.
 func TestPurgeDuringStreaming(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
-		old := r.put("deleted", 10, 1, 2, 3)
-		r.put("kept", 10, 1, 2, 3)
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
+		old := r.putOnSources("deleted", 10, 1, 2, 3)
+		r.putOnSources("kept", 10, 1, 2, 3)
 		purged := false
-		page := r.o.Fetcher.FetchPage
-		r.o.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
+		page := r.opts.Fetcher.FetchPage
+		r.opts.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
 			if !purged && r.isVisible("deleted") { // streamed from the first source
-				r.put("later", 10, 1, 2, 3)
+				r.putOnSources("later", 10, 1, 2, 3)
 				r.purgeItem("deleted", 1, 2, 3)
 				purged = true
 			}
-			return page(ctx, id, epoch, ask)
+			return page(ctx, id, epoch, req)
 		})
 		r.streamToEnd()
 		if r.isVisible("deleted") {
@@ -70,16 +70,16 @@ func TestPurgeDuringStreaming(t *testing.T) {
 
 // The only source that had purged tombstones is lost after the new owner adopted its GC threshold.
 // The range still completes, and purged items do not reappear.
-func TestPurgingSourceLost(t *testing.T) {
+func TestLossOfSourceAtGCThreshold(t *testing.T) {
 	for left := range 2 {
-		runWithRig(t, func(t *testing.T, r *rig) {
-			old := r.put("deleted", 10, 1, 2, 3)
+		runWithFixture(t, func(t *testing.T, r *streamFixture) {
+			old := r.putOnSources("deleted", 10, 1, 2, 3)
 			r.purgeItem("deleted", 3)
-			level := r.hlc
-			r.setWatermarks(r.store, 0, level)
+			gcThreshold := r.hlc
+			r.setWatermarks(r.store, 0, gcThreshold)
 			r.streamTask.Sources = r.streamTask.Sources[:left]
 			r.streamToEnd()
-			if c := r.store.WatermarksFor(3, 0); c.LowWatermark < level {
+			if c := r.store.WatermarksFor(3, 0); c.LowWatermark < gcThreshold {
 				t.Errorf("with %d sources left: watermarks %+v", left, c)
 			}
 			if r.merge(r.store, "deleted", old); r.isVisible("deleted") {
@@ -92,26 +92,26 @@ func TestPurgingSourceLost(t *testing.T) {
 // The streamer discards items from sources whose low watermark is below the GC threshold, so it
 // must also read a source that has reached the threshold.
 func TestRequiresSourceAtGCThreshold(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
-		r.setWatermarks(r.sources[id(3)], r.hlc, r.hlc)
-		r.streamTask.Sources = []ring.NodeID{id(3), id(1), id(2)}
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
+		r.setWatermarks(r.sources[nodeID(3)], r.hlc, r.hlc)
+		r.streamTask.Sources = []ring.NodeID{nodeID(3), nodeID(1), nodeID(2)}
 		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from == id(3) && len(r.requests) > 1 {
-				r.down[id(3)] = true
+			if from == nodeID(3) && len(r.requests) > 1 {
+				r.down[nodeID(3)] = true
 				*err = errors.New("connection lost")
 			}
 		}
 		r.requireStuck(nil)
-		r.interceptReply, r.down[id(3)] = nil, false
+		r.interceptReply, r.down[nodeID(3)] = nil, false
 		r.streamToEnd()
 		r.requireItemsFrom(3)
 	})
-	runWithRig(t, func(t *testing.T, r *rig) { // if no source has reached it, retry until one does
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) { // if no source has reached it, retry until one does
+		r.fillSources()
 		r.setWatermarks(r.store, 0, r.hlc)
 		r.requireStuck(errSourcesBehind)
-		r.setWatermarks(r.sources[id(2)], r.hlc, r.hlc)
+		r.setWatermarks(r.sources[nodeID(2)], r.hlc, r.hlc)
 		r.streamToEnd()
 		r.requireItemsFrom(2)
 	})
@@ -120,15 +120,15 @@ func TestRequiresSourceAtGCThreshold(t *testing.T) {
 // Resetting the local GC threshold restarts the range, because items merged in the meantime may
 // have been deleted.
 func TestGCThresholdReset(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		early := "deleted" // must fall in a subrange that is streamed before the reset
-		for itemOf(bucket, early).Token > 1<<60 {
+		for storageKey(bucket, early).Token > 1<<60 {
 			early += "?"
 		}
-		old := r.put(early, 10)
+		old := r.putOnSources(early, 10)
 		for i := 1; i <= 3; i++ {
-			r.setWatermarks(r.sources[id(i)], r.hlc+1, r.hlc)
+			r.setWatermarks(r.sources[nodeID(i)], r.hlc+1, r.hlc)
 		}
 		r.interceptReply = func(ring.NodeID, *pb.PullRangeReply, *error) {
 			if len(r.requests) == 8 { // while reading the second source
@@ -146,12 +146,12 @@ func TestGCThresholdReset(t *testing.T) {
 // A complete replica whose low watermark is below a source's GC threshold has lost data. The range
 // cannot complete until the replica is rebuilt.
 func TestCompleteReplicaFoundStale(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.put("a", 10, 1, 2, 3)
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.putOnSources("a", 10, 1, 2, 3)
 		r.streamTask.State, r.streamTask.SelfIsSource = ReplicaComplete, true
 		r.setWatermarks(r.store, 3, 0)
 		for i := 1; i <= 3; i++ {
-			r.setWatermarks(r.sources[id(i)], r.hlc+1, r.hlc)
+			r.setWatermarks(r.sources[nodeID(i)], r.hlc+1, r.hlc)
 		}
 		r.requireStuck(ErrRebuilding)
 		if len(r.seenGCThresholds) != 1 || !r.store.WatermarksFor(3, 0).Rebuilding {
@@ -168,11 +168,11 @@ func TestCompleteReplicaFoundStale(t *testing.T) {
 // A source whose low watermark regresses mid-stream has had a disk rollback, so streaming must not
 // resume from its cursor.
 func TestSourceDiskRollback(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
-		r.setWatermarks(r.sources[id(1)], 50, 0)
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
+		r.setWatermarks(r.sources[nodeID(1)], 50, 0)
 		r.interceptReply = func(from ring.NodeID, p *pb.PullRangeReply, _ *error) {
-			if from == id(1) && len(r.requests) == 3 {
+			if from == nodeID(1) && len(r.requests) == 3 {
 				p.Floor = 49
 			}
 		}
@@ -186,13 +186,13 @@ func TestSourceDiskRollback(t *testing.T) {
 // The streaming rate stays within 10% of the limit, regardless of page size.
 func TestThrottle(t *testing.T) {
 	for _, size := range []int{100, 2 << 10, 300 << 10} {
-		runWithRig(t, func(t *testing.T, r *rig) {
-			r.fillWith(max(2<<20/size, 12), size)
+		runWithFixture(t, func(t *testing.T, r *streamFixture) {
+			r.fillSourcesWith(max(2<<20/size, 12), size)
 			const most = 100 << 10
-			r.o.Budget = budget.New(budget.Settings{StreamRate: most, Now: time.Now})
+			r.opts.Budget = budget.New(budget.Settings{StreamRate: most, Now: time.Now})
 			began := time.Now()
 			p := r.streamToEnd()
-			took, bytes := time.Since(began).Seconds(), float64(p.Progress().Bytes)
+			took, bytes := time.Since(began).Seconds(), float64(p.Progress().BytesSinceStartup)
 			if rate := bytes / took; rate < 90<<10 || rate > 110<<10 {
 				t.Errorf("items of %d bytes: %.0f bytes a second, want %d", size, rate, most)
 			}

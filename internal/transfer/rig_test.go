@@ -24,14 +24,14 @@ import (
 
 const bucket = 7
 
-// rig is a test fixture: a new owner of the only partition, and the real stores that it streams
+// streamFixture is a test fixture: a new owner of the only partition, and the real stores that it streams
 // from.
-type rig struct {
+type streamFixture struct {
 	t              testing.TB
 	fs             *vfs.MemFS
 	store          *storage.Store
 	sources        map[ring.NodeID]*storage.Store
-	o              Options
+	opts           Options
 	streamTask     Task
 	hlc            causal.HLC
 	requests       []*pb.PullRange
@@ -45,13 +45,13 @@ type rig struct {
 }
 
 // simulateClients simulates client load on this node until the test ends.
-func (r *rig) simulateClients() {
+func (r *streamFixture) simulateClients() {
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { r.o.Budget.RunThrottle(ctx) })
+	running.Go(func() { r.opts.Budget.RunThrottle(ctx) })
 	running.Go(func() {
 		for workers.Sleep(ctx, 10*time.Millisecond) {
-			r.o.Budget.ObserveLatency(time.Millisecond)
+			r.opts.Budget.ObserveLatency(time.Millisecond)
 		}
 	})
 	r.t.Cleanup(func() { cancel(); running.Wait() })
@@ -76,53 +76,53 @@ func openStore(t testing.TB, fs vfs.FS, dir string) *storage.Store {
 // verifyTrees verifies a store's Merkle hashes, as a node does at startup.
 func verifyTrees(t testing.TB, s *storage.Store) *storage.Store {
 	t.Helper()
-	if _, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil }); err != nil {
+	if _, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{WholeStore: true}, func(int) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return s
 }
 
-// newRig returns a fixture with sources 1 to 3, two of which are required.
-func newRig(t testing.TB) *rig {
-	r := &rig{
+// newStreamFixture returns a fixture with sources 1 to 3, two of which are required.
+func newStreamFixture(t testing.TB) *streamFixture {
+	r := &streamFixture{
 		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, checkpointThreshold: 1,
 	}
 	r.store = verifyTrees(t, openStore(t, r.fs, "/new"))
-	r.streamTask = Task{Transfer: storage.Transfer{Last: math.MaxUint64, Group: 3, OriginEpoch: 5}, NumRequiredSources: 2,
+	r.streamTask = Task{Transfer: storage.Transfer{LastToken: math.MaxUint64, Group: 3, OriginEpoch: 5}, NumRequiredSources: 2,
 		OwnersChangedEpoch: 5}
 	for i := 1; i <= 3; i++ {
-		r.sources[id(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
-		r.streamTask.Sources = append(r.streamTask.Sources, id(i))
+		r.sources[nodeID(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
+		r.streamTask.Sources = append(r.streamTask.Sources, nodeID(i))
 	}
-	r.o = Options{
+	r.opts = Options{
 		Fetcher: r, Members: r, Catalog: r, Watermarks: r, Clock: causal.NewClock(time.Now, math.MaxInt64, 0),
 		Budget: budget.New(budget.Settings{Now: time.Now}), Logger: slog.New(slog.DiscardHandler),
 	}
 	return r
 }
 
-func (r *rig) Name(id ring.NodeID) string       { return id.String() }
-func (r *rig) FullyHealthy(id ring.NodeID) bool { return !r.down[id] }
-func (r *rig) GroupBuckets(int) []uint64        { return []uint64{bucket} }
-func (r *rig) IsKnownBucket(b uint64) bool      { return b == bucket }
+func (r *streamFixture) Name(id ring.NodeID) string       { return id.String() }
+func (r *streamFixture) FullyHealthy(id ring.NodeID) bool { return !r.down[id] }
+func (r *streamFixture) BucketsInGroup(int) []uint64      { return []uint64{bucket} }
+func (r *streamFixture) IsKnownBucket(b uint64) bool      { return b == bucket }
 
-func (r *rig) Policy(b uint64, _ int) (causal.Policy, bool, error) {
+func (r *streamFixture) Policy(b uint64, _ int) (causal.Policy, bool, error) {
 	if b != bucket {
 		return 0, false, ErrUnknownBucket
 	}
 	return causal.Siblings, true, nil
 }
 
-func (r *rig) HandleSourceGCThreshold(ctx context.Context, w Task, level causal.HLC) error {
-	r.seenGCThresholds = append(r.seenGCThresholds, level)
+func (r *streamFixture) HandleSourceGCThreshold(ctx context.Context, w Task, gcThreshold causal.HLC) error {
+	r.seenGCThresholds = append(r.seenGCThresholds, gcThreshold)
 	c := r.store.WatermarksFor(3, 0)
-	c.GCThreshold, c.Rebuilding = level, w.State == ReplicaComplete
+	c.GCThreshold, c.Rebuilding = gcThreshold, w.State == ReplicaComplete
 	return r.store.WatermarkStore().Set(ctx, 0, []storage.Watermarks{c})
 }
 
-func (r *rig) AdvanceStreamedWatermarks(ctx context.Context, raise []WatermarkUpdate) error {
+func (r *streamFixture) AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error {
 	c := r.store.WatermarksFor(3, 0)
-	c.LowWatermark = raise[0].LowWatermark
+	c.LowWatermark = updates[0].LowWatermark
 	return r.store.WatermarkStore().Set(ctx, 0, []storage.Watermarks{c})
 }
 
@@ -135,24 +135,24 @@ func (f fetcherFunc) FetchPage(
 	return f(ctx, id, epoch, req)
 }
 
-// advanceHook replaces the AdvanceStreamedWatermarks method of Watermarks.
-type advanceHook struct {
+// watermarksWithHook replaces the AdvanceStreamedWatermarks method of Watermarks.
+type watermarksWithHook struct {
 	Watermarks
 	advance func(context.Context, []WatermarkUpdate) error
 }
 
-func (h advanceHook) AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error {
+func (h watermarksWithHook) AdvanceStreamedWatermarks(ctx context.Context, updates []WatermarkUpdate) error {
 	return h.advance(ctx, updates)
 }
 
-func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
-	r.requests, r.requestSources = append(r.requests, ask), append(r.requestSources, id)
+func (r *streamFixture) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
+	r.requests, r.requestSources = append(r.requests, req), append(r.requestSources, id)
 	source := PageServer{Store: r.sources[id], Catalog: r}
-	part, err := ParseRange(ask)
+	part, err := ParseRange(req)
 	if err != nil {
-		r.t.Errorf("invalid request %v: %v", ask, err)
+		r.t.Errorf("invalid request %v: %v", req, err)
 	}
-	page, err := source.ReadPage(ctx, part, ask)
+	page, err := source.ReadPage(ctx, part, req)
 	if page == nil {
 		page = new(pb.PullRangeReply)
 	}
@@ -163,45 +163,45 @@ func (r *rig) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, ask *
 }
 
 // isFullRange reports whether the request covers the task's entire range.
-func (r *rig) isFullRange(ask *pb.PullRange) bool {
-	return ask.FirstToken == r.streamTask.First && ask.LastToken == r.streamTask.Last
+func (r *streamFixture) isFullRange(req *pb.PullRange) bool {
+	return req.FirstToken == r.streamTask.FirstToken && req.LastToken == r.streamTask.LastToken
 }
 
-func itemOf(b uint64, partition string) storage.Key {
+func storageKey(b uint64, partition string) storage.Key {
 	return storage.Key{Bucket: b, Token: uint64(ring.TokenOf(b, []byte(partition))), Partition: []byte(partition), Sort: []byte{}}
 }
 
-// put stores a new version on some sources.
-func (r *rig) put(partition string, size int, on ...int) causal.State {
+// putOnSources stores a new version on some sources.
+func (r *streamFixture) putOnSources(partition string, size int, on ...int) causal.State {
 	r.t.Helper()
 	r.hlc++
 	s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: []byte(strings.Repeat("v", size))})
 	for _, i := range on {
-		r.merge(r.sources[id(i)], partition, s)
+		r.merge(r.sources[nodeID(i)], partition, s)
 	}
 	return s
 }
 
-func (r *rig) merge(on *storage.Store, partition string, s causal.State) {
+func (r *streamFixture) merge(on *storage.Store, partition string, s causal.State) {
 	r.t.Helper()
-	merges := []storage.MergeRequest{{Key: itemOf(bucket, partition), State: s, Group: 3, Sync: true}}
+	merges := []storage.MergeRequest{{Key: storageKey(bucket, partition), State: s, Group: 3, Sync: true}}
 	if err := errors.Join(on.Merge(context.Background(), merges)...); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
-// fill stores a different two thirds of 900 items on each source, about five pages per source.
-func (r *rig) fill() { r.fillWith(900, 2<<10) }
+// fillSources stores a different two thirds of 900 items on each source, about five pages per source.
+func (r *streamFixture) fillSources() { r.fillSourcesWith(900, 2<<10) }
 
-func (r *rig) fillWith(items, size int) {
+func (r *streamFixture) fillSourcesWith(items, size int) {
 	r.t.Helper()
 	merges := make(map[ring.NodeID][]storage.MergeRequest)
 	value := []byte(strings.Repeat("v", size))
 	for i := range items {
 		r.hlc++
 		s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: value})
-		for _, on := range []ring.NodeID{id(1 + i%3), id(1 + (i+1)%3)} {
-			merges[on] = append(merges[on], storage.MergeRequest{Key: itemOf(bucket, fmt.Sprint("p", i)),
+		for _, on := range []ring.NodeID{nodeID(1 + i%3), nodeID(1 + (i+1)%3)} {
+			merges[on] = append(merges[on], storage.MergeRequest{Key: storageKey(bucket, fmt.Sprint("p", i)),
 				State: s, Group: 3})
 		}
 	}
@@ -214,23 +214,23 @@ func (r *rig) fillWith(items, size int) {
 	}
 }
 
-func (r *rig) setWatermarks(on *storage.Store, floor, level causal.HLC) {
+func (r *streamFixture) setWatermarks(on *storage.Store, lowWatermark, gcThreshold causal.HLC) {
 	r.t.Helper()
-	if err := on.WatermarkStore().Set(context.Background(), 0, []storage.Watermarks{{Group: 3, LowWatermark: floor, GCThreshold: level}}); err != nil {
+	if err := on.WatermarkStore().Set(context.Background(), 0, []storage.Watermarks{{Group: 3, LowWatermark: lowWatermark, GCThreshold: gcThreshold}}); err != nil {
 		r.t.Fatal(err)
 	}
 }
 
 // newStreamer returns a Streamer for the new owner's store.
-func (r *rig) newStreamer() *Streamer {
-	r.o.Store = r.store
-	p := New(r.o)
+func (r *streamFixture) newStreamer() *Streamer {
+	r.opts.Store = r.store
+	p := New(r.opts)
 	p.checkpointBytes = r.checkpointThreshold
 	return p
 }
 
 // streamWithTimeout runs streamTask with timeout d and returns the Streamer that it used.
-func (r *rig) streamWithTimeout(epoch uint64, d time.Duration) (*Streamer, error) {
+func (r *streamFixture) streamWithTimeout(epoch uint64, d time.Duration) (*Streamer, error) {
 	r.t.Helper()
 	p := r.newStreamer()
 	ctx, cancel := context.WithTimeout(context.Background(), d)
@@ -238,13 +238,13 @@ func (r *rig) streamWithTimeout(epoch uint64, d time.Duration) (*Streamer, error
 	return p, p.Stream(ctx, epoch, []Task{r.streamTask})
 }
 
-func (r *rig) streamToEnd() *Streamer {
+func (r *streamFixture) streamToEnd() *Streamer {
 	r.t.Helper()
 	p, err := r.streamWithTimeout(6, time.Hour)
 	if err != nil {
 		r.t.Fatalf("Stream: %v (%+v)", err, p.Progress())
 	}
-	if !r.complete() {
+	if !r.isRangeComplete() {
 		r.t.Fatal("Stream succeeded, but the range is not complete")
 	}
 	return p
@@ -252,18 +252,18 @@ func (r *rig) streamToEnd() *Streamer {
 
 // requireStuck asserts that streaming times out without completing the range. If an error is given,
 // the last streaming error must contain its text.
-func (r *rig) requireStuck(why error) {
+func (r *streamFixture) requireStuck(wantErr error) {
 	r.t.Helper()
 	p, err := r.streamWithTimeout(6, 8*time.Second)
-	if !errors.Is(err, context.DeadlineExceeded) || r.complete() {
+	if !errors.Is(err, context.DeadlineExceeded) || r.isRangeComplete() {
 		r.t.Fatalf("complete too early: %v", err)
 	}
-	if why != nil && !strings.Contains(p.Progress().LastError, why.Error()) {
-		r.t.Errorf("last error %q, want %v", p.Progress().LastError, why)
+	if wantErr != nil && !strings.Contains(p.Progress().LastError, wantErr.Error()) {
+		r.t.Errorf("last error %q, want %v", p.Progress().LastError, wantErr)
 	}
 }
 
-func (r *rig) complete() bool {
+func (r *streamFixture) isRangeComplete() bool {
 	marks, err := r.store.TransferLog().Completed()
 	if err != nil {
 		r.t.Fatal(err)
@@ -272,9 +272,9 @@ func (r *rig) complete() bool {
 		NumSources: r.streamTask.NumRequiredSources}})) == 1
 }
 
-// crash simulates a power failure and reopens the new owner's store, leaving its Merkle hashes
+// crashAndReopen simulates a power failure and reopens the new owner's store, leaving its Merkle hashes
 // unverified.
-func (r *rig) crash() {
+func (r *streamFixture) crashAndReopen() {
 	r.t.Helper()
 	r.fs = r.fs.CrashClone(vfs.CrashCloneCfg{})
 	if err := r.store.Close(); err != nil {
@@ -297,11 +297,11 @@ func storedItems(t testing.TB, s *storage.Store) map[string]string {
 }
 
 // requireItemsFrom asserts that the new owner has every item of the given sources.
-func (r *rig) requireItemsFrom(of ...int) {
+func (r *streamFixture) requireItemsFrom(sourceIDs ...int) {
 	r.t.Helper()
 	own := storedItems(r.t, r.store)
-	for _, i := range of {
-		for key, digest := range storedItems(r.t, r.sources[id(i)]) {
+	for _, i := range sourceIDs {
+		for key, digest := range storedItems(r.t, r.sources[nodeID(i)]) {
 			if own[key] != digest {
 				r.t.Fatalf("an item of source %d is missing; the new owner has %d items", i, len(own))
 			}

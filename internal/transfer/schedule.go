@@ -20,21 +20,21 @@ type job struct {
 	numFailures int
 	// sourceRetryTimes maps sources that cannot serve this range to the time of their next attempt.
 	sourceRetryTimes map[ring.NodeID]time.Time
-	// extraSources is the number of sources to read beyond NumRequiredSources. It grows if the
+	// numExtraSources is the number of sources to read beyond NumRequiredSources. It grows if the
 	// sources read so far had outdated low watermarks; see requireAnotherSource.
-	extraSources int
-	// numOptionalDown counts the unread sources that the job does not wait for, because they were
-	// declared dead and are down (see Task.OptionalSources). updateNumOptionalDown refreshes it.
-	numOptionalDown int
+	numExtraSources int
+	// numOptionalSourcesDown counts the unread sources that the job does not wait for, because they were
+	// declared dead and are down (see Task.OptionalSources). updateOptionalSourcesDown refreshes it.
+	numOptionalSourcesDown int
 }
 
-// updateNumOptionalDown recounts the Task.OptionalSources (nodes declared dead) that are down and
+// updateOptionalSourcesDown recounts the Task.OptionalSources (nodes declared dead) that are down and
 // have not been read.
-func (j *job) updateNumOptionalDown(isUp func(ring.NodeID) bool) {
-	j.numOptionalDown = 0
+func (j *job) updateOptionalSourcesDown(isUp func(ring.NodeID) bool) {
+	j.numOptionalSourcesDown = 0
 	for _, id := range j.OptionalSources {
 		if !j.sourcesRead[id] && !isUp(id) {
-			j.numOptionalDown++
+			j.numOptionalSourcesDown++
 		}
 	}
 }
@@ -47,16 +47,16 @@ func (j *job) hasEnoughSources(selfUsable bool) bool {
 		have++
 	}
 	need := min(j.NumRequiredSources, j.numAvailableSources())
-	return have >= need && (have >= need+j.extraSources || !j.hasUnreadSource())
+	return have >= need && (have >= need+j.numExtraSources || !j.hasUnreadSource())
 }
 
 // numAvailableSources counts the job's sources, including this node if it is one. It excludes
 // sources that were declared lost, and unread optional sources that are down.
 func (j *job) numAvailableSources() int {
 	if j.SelfIsSource {
-		return len(j.Sources) - j.numOptionalDown + 1
+		return len(j.Sources) - j.numOptionalSourcesDown + 1
 	}
-	return len(j.Sources) - j.numOptionalDown
+	return len(j.Sources) - j.numOptionalSourcesDown
 }
 
 // wouldHaveEnoughSources reports whether the job would have enough sources after reading the given
@@ -65,11 +65,13 @@ func (j *job) wouldHaveEnoughSources(extra int) bool {
 	if j.SelfIsSource {
 		extra++
 	}
-	return len(j.sourcesRead)+extra >= j.NumRequiredSources+j.extraSources
+	return len(j.sourcesRead)+extra >= j.NumRequiredSources+j.numExtraSources
 }
 
 // hasUnreadSource reports whether an available source has not been read yet.
-func (j *job) hasUnreadSource() bool { return len(j.sourcesRead) < len(j.Sources)-j.numOptionalDown }
+func (j *job) hasUnreadSource() bool {
+	return len(j.sourcesRead) < len(j.Sources)-j.numOptionalSourcesDown
+}
 
 // sourceBackoff holds a source's backoff deadline and its number of consecutive failures.
 type sourceBackoff struct {
@@ -89,7 +91,7 @@ const maxReadsPerSource = 3
 // If no job can run, j is nil and wait is the time until the next backoff expires. wait is zero if
 // nothing is backing off.
 func pickNextRead(
-	jobs []*job, activeReads map[ring.NodeID]int, outages map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,
+	jobs []*job, activeReads map[ring.NodeID]int, backoffs map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,
 	now time.Time,
 ) (j *job, source ring.NodeID, wait time.Duration) {
 	wakeAt := func(t time.Time) {
@@ -113,8 +115,8 @@ func pickNextRead(
 				if i < j.NumLeavingSources && isUp(id) {
 					numBusyLeaving++
 				}
-			case outages[id].until.After(now):
-				wakeAt(outages[id].until)
+			case backoffs[id].until.After(now):
+				wakeAt(backoffs[id].until)
 			case j.sourceRetryTimes[id].After(now):
 				wakeAt(j.sourceRetryTimes[id])
 			case isUp(id) && (i < j.NumLeavingSources || numBusyLeaving == 0 ||

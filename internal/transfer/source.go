@@ -16,9 +16,9 @@ var (
 	// ErrRebuilding indicates that the replica is being rebuilt and may be missing data.
 	ErrRebuilding = errors.New(
 		"transfer: this node's replica of the token range is being rebuilt and is not available yet")
-	// ErrDamaged indicates that the range has corrupt items. If the source skipped them, the
+	// ErrCorruptRange indicates that the range has corrupt items. If the source skipped them, the
 	// receiving node would conclude that they do not exist.
-	ErrDamaged = errors.New(
+	ErrCorruptRange = errors.New(
 		"transfer: the token range contains corrupt items and cannot be streamed until they are repaired")
 	// ErrUnknownBucket indicates that the range has items of a bucket that the source or the
 	// receiving node does not know yet.
@@ -36,8 +36,8 @@ type PageServer struct {
 // than omit an item, because a node that reads to the end must receive every write that this owner
 // acknowledged.
 func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.PullRange) (*pb.PullRangeReply, error) {
-	first, last := storage.LeafOf(r.First), storage.LeafOf(r.Last)
-	buckets := s.Catalog.GroupBuckets(r.Group)
+	first, last := storage.LeafOf(r.FirstToken), storage.LeafOf(r.LastToken)
+	buckets := s.Catalog.BucketsInGroup(r.Group)
 	// Check for items of unknown buckets only on the first page. By then this node rejects writes
 	// that were routed with the old ring, and all later writes are also sent to the new owners.
 	if req.After == nil {
@@ -50,9 +50,9 @@ func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.Pu
 		return nil, err
 	}
 	if damaged {
-		return nil, ErrDamaged
+		return nil, ErrCorruptRange
 	}
-	before := s.Store.WatermarksFor(r.Group, r.First)
+	before := s.Store.WatermarksFor(r.Group, r.FirstToken)
 	page := new(pb.PullRangeReply)
 	if req.GetCompare() {
 		hashes, items := rangeHashes(s.Store, buckets, r)
@@ -61,12 +61,12 @@ func (s PageServer) ReadPage(ctx context.Context, r storage.Transfer, req *pb.Pu
 		page, err = s.fillPage(ctx, r, req, buckets)
 	}
 	if errors.As(err, new(*storage.CorruptRecordError)) {
-		return nil, fmt.Errorf("%w: %w", ErrDamaged, err)
+		return nil, fmt.Errorf("%w: %w", ErrCorruptRange, err)
 	}
 	if err != nil {
 		return nil, err
 	}
-	after := s.Store.WatermarksFor(r.Group, r.First)
+	after := s.Store.WatermarksFor(r.Group, r.FirstToken)
 	if before.Rebuilding || after.Rebuilding {
 		return nil, ErrRebuilding
 	}
@@ -92,7 +92,7 @@ func (s PageServer) checkUnknownBuckets(ctx context.Context, r storage.Transfer)
 		if s.Catalog.IsKnownBucket(bucket) {
 			continue
 		}
-		start, end := storage.TokenRangeBounds(r.First, r.Last)
+		start, end := storage.TokenRangeBounds(r.FirstToken, r.LastToken)
 		items, _, err := s.Store.Range(ctx, storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 1})
 		if err != nil && !errors.As(err, new(*storage.CorruptRecordError)) {
 			return err
@@ -153,7 +153,7 @@ func (s PageServer) fillPage(
 // ParseRange validates an untrusted page request and returns its range. It returns ErrInvalidPage
 // if the request is malformed.
 func ParseRange(req *pb.PullRange) (storage.Transfer, error) {
-	r := storage.Transfer{First: req.GetFirstToken(), Last: req.GetLastToken(), Group: int(min(req.GetN(), 1<<16))}
+	r := storage.Transfer{FirstToken: req.GetFirstToken(), LastToken: req.GetLastToken(), Group: int(min(req.GetN(), 1<<16))}
 	if err := r.Validate(); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrInvalidPage, err)
 	}
@@ -168,7 +168,7 @@ func ParseRange(req *pb.PullRange) (storage.Transfer, error) {
 		return r, nil
 	}
 	key, err := storage.DecodeLeafItemKey(req.After)
-	if err != nil || key.Token < r.First || key.Token > r.Last {
+	if err != nil || key.Token < r.FirstToken || key.Token > r.LastToken {
 		return r, errors.Join(fmt.Errorf("%w: the cursor is outside the requested token range", ErrInvalidPage), err)
 	}
 	return r, nil

@@ -24,16 +24,16 @@ type sourceReader struct {
 	task       Task
 	checkpoint storage.TransferProgress // progress with this source, saved so that a restart can resume
 	source     ring.NodeID
-	// localEmpty is true if this node had no data in the range when the read started. The reader
+	// localRangeEmpty is true if this node had no data in the range when the read started. The reader
 	// then does not send the hashes of local items.
-	localEmpty bool
+	localRangeEmpty bool
 	// subrange is the part of the task's token range that is being read. cursor is the last key
 	// fetched from the subrange, or nil before its first page.
 	subrange storage.Transfer
 	cursor   []byte
-	// buffered holds fetched items that are not merged yet, and bufferedBytes is their wire size.
-	buffered      []storage.MergeRequest
-	bufferedBytes int64
+	// pendingMerges holds fetched items that are not merged yet, and pendingMergeBytes is their wire size.
+	pendingMerges     []storage.MergeRequest
+	pendingMergeBytes int64
 	// lastCommit is the most recent write of fetched items to the local store, which may not be
 	// durable yet.
 	lastCommit storage.Commit
@@ -54,7 +54,7 @@ func (s *Streamer) readSource(ctx context.Context, r *streamRun, task Task, sour
 	started := false // whether sr.checkpoint holds the low watermark from the source's first reply
 	for _, checkpoint := range checkpoints {
 		if checkpoint.Epoch >= task.OwnersChangedEpoch &&
-			checkpoint.GCThreshold > s.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold {
+			checkpoint.GCThreshold > s.opts.Store.WatermarksFor(task.Group, task.FirstToken).GCThreshold {
 			return errGCThresholdReset
 		}
 		if checkpoint.Source == storage.NodeID(source) && r.isCheckpointValid(task, checkpoint) {
@@ -104,7 +104,7 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 		}
 		started, cost = true, pageOverheadBytes+n
 		if sr.bytesSinceCheckpoint += n; sr.subrange == sr.task.Transfer && more &&
-			sr.bytesSinceCheckpoint >= sr.streamer.checkpointBytes && len(sr.buffered) == 0 {
+			sr.bytesSinceCheckpoint >= sr.streamer.checkpointBytes && len(sr.pendingMerges) == 0 {
 			sr.checkpoint.Cursor = sr.cursor
 			if err := sr.streamer.opts.Store.TransferLog().SetProgress(ctx, sr.checkpoint); err != nil {
 				return err
@@ -117,8 +117,8 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 
 // throttle waits until the rate limits allow the next request to the source. steps is the fixed
 // cost of that type of request, and cost is the size of the previous page in bytes.
-func (sr *sourceReader) throttle(ctx context.Context, steps, cost int) error {
-	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, steps, cost); err != nil {
+func (sr *sourceReader) throttle(ctx context.Context, requestCost, prevPageBytes int) error {
+	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, requestCost, prevPageBytes); err != nil {
 		return fmt.Errorf("%w: %w", errLocalFailure, err)
 	}
 	return nil
@@ -160,15 +160,15 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err != nil {
 		return 0, false, err
 	}
-	sr.buffered, sr.bufferedBytes = append(append(sr.buffered, merges...), purges...), sr.bufferedBytes+size
-	idle := opts.Budget.Stream.NoClients()
-	if !idle || !page.GetMore() || len(purges) > 0 || sr.bufferedBytes >= sr.streamer.checkpointBytes {
+	sr.pendingMerges, sr.pendingMergeBytes = append(append(sr.pendingMerges, merges...), purges...), sr.pendingMergeBytes+size
+	idle := opts.Budget.Stream.ClientsIdle()
+	if !idle || !page.GetMore() || len(purges) > 0 || sr.pendingMergeBytes >= sr.streamer.checkpointBytes {
 		if err := sr.flush(ctx, idle); err != nil {
 			return 0, false, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
 		// If the local tombstone GC threshold was reset while pages were buffered, the merge may
 		// have let in deleted versions, so the transfer must restart.
-		if opts.Store.WatermarksFor(sr.task.Group, sr.task.First).GCThreshold < sr.checkpoint.GCThreshold {
+		if opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken).GCThreshold < sr.checkpoint.GCThreshold {
 			return 0, false, errGCThresholdReset
 		}
 	}
@@ -193,8 +193,8 @@ func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 	if idle {
 		start = sr.streamer.opts.Store.StartBulkMerge
 	}
-	errs, commit := start(ctx, sr.buffered)
-	sr.lastCommit, sr.buffered, sr.bufferedBytes = commit, nil, 0
+	errs, commit := start(ctx, sr.pendingMerges)
+	sr.lastCommit, sr.pendingMerges, sr.pendingMergeBytes = commit, nil, 0
 	return errors.Join(errs...)
 }
 
@@ -203,11 +203,11 @@ func (sr *sourceReader) flush(ctx context.Context, idle bool) error {
 // This is safe even if a local item changes while the request is in flight, because its new state
 // includes the old one.
 func (sr *sourceReader) localItems(ctx context.Context) (keys map[string]bool, hashes []uint64, err error) {
-	if sr.localEmpty {
+	if sr.localRangeEmpty {
 		return nil, nil, nil
 	}
 	keys = make(map[string]bool)
-	for _, bucket := range sr.streamer.opts.Catalog.GroupBuckets(sr.task.Group) {
+	for _, bucket := range sr.streamer.opts.Catalog.BucketsInGroup(sr.task.Group) {
 		start, end, ok := scanBounds(sr.subrange, bucket, sr.cursor)
 		if !ok || len(hashes) >= MaxPageItems {
 			continue
@@ -236,11 +236,11 @@ func (sr *sourceReader) fetch(
 ) (page *pb.PullRangeReply, watermarks causal.State, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pageTimeout)
 	defer cancel()
-	req.N, req.FirstToken, req.LastToken = uint32(sr.task.Group), sr.subrange.First, sr.subrange.Last
+	req.N, req.FirstToken, req.LastToken = uint32(sr.task.Group), sr.subrange.FirstToken, sr.subrange.LastToken
 	if page, err = sr.streamer.opts.Fetcher.FetchPage(ctx, sr.source, sr.epoch, req); err != nil {
 		return nil, watermarks, err
 	}
-	sr.streamer.opts.Budget.Stream.ObserveSource(page.GetClients(), page.GetSlow())
+	sr.streamer.opts.Budget.Stream.ObserveSourceLoad(page.GetClients(), page.GetSlow())
 	watermarks = causal.State{Floor: causal.HLC(page.GetFloor()), PurgeLevel: causal.HLC(page.GetPurgeLevel())}
 	switch {
 	case page == nil:
@@ -256,7 +256,7 @@ func (sr *sourceReader) fetch(
 // first reply, whose low watermark is recorded in the checkpoint.
 func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.State, started bool) error {
 	opts := sr.streamer.opts
-	localWatermarks := opts.Store.WatermarksFor(sr.task.Group, sr.task.First)
+	localWatermarks := opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken)
 	switch {
 	case localWatermarks.Rebuilding:
 		return fmt.Errorf("%w: %w", errLocalFailure, ErrRebuilding)
@@ -272,12 +272,12 @@ func (sr *sourceReader) acceptWatermarks(ctx context.Context, remote causal.Stat
 	case !started:
 		sr.checkpoint.LowWatermark = remote.Floor
 	}
-	if sr.task.State != ReplicaUnaligned &&
+	if sr.task.State != ReplicaSplitting &&
 		remote.PurgeLevel > max(localWatermarks.GCThreshold, localWatermarks.LowWatermark) {
 		if err := opts.Watermarks.HandleSourceGCThreshold(ctx, sr.task, remote.PurgeLevel); err != nil {
 			return fmt.Errorf("%w: %w", errLocalFailure, err)
 		}
-		if localWatermarks = opts.Store.WatermarksFor(sr.task.Group, sr.task.First); localWatermarks.Rebuilding ||
+		if localWatermarks = opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken); localWatermarks.Rebuilding ||
 			max(localWatermarks.GCThreshold, localWatermarks.LowWatermark) < remote.PurgeLevel {
 			return fmt.Errorf("%w: %w", errLocalFailure, ErrRebuilding)
 		}
@@ -295,7 +295,7 @@ func (sr *sourceReader) mergesForPurgedItems(
 	ctx context.Context, page *pb.PullRangeReply, watermarks causal.State,
 ) ([]storage.MergeRequest, error) {
 	opts := sr.streamer.opts
-	if watermarks.PurgeLevel <= opts.Store.WatermarksFor(sr.task.Group, sr.task.First).LowWatermark {
+	if watermarks.PurgeLevel <= opts.Store.WatermarksFor(sr.task.Group, sr.task.FirstToken).LowWatermark {
 		return nil, nil
 	}
 	items := page.GetItems()
@@ -308,7 +308,7 @@ func (sr *sourceReader) mergesForPurgedItems(
 		through = items[len(items)-1].GetKey()
 	}
 	var out []storage.MergeRequest
-	for _, bucket := range opts.Catalog.GroupBuckets(sr.task.Group) {
+	for _, bucket := range opts.Catalog.BucketsInGroup(sr.task.Group) {
 		policy, keep, err := opts.Catalog.Policy(bucket, sr.task.Group)
 		if err != nil || !keep {
 			continue // the bucket was dropped after it was listed

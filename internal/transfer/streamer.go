@@ -28,10 +28,10 @@ func New(opts Options) *Streamer { return &Streamer{opts: opts, checkpointBytes:
 // jobResult is the result of a goroutine that Stream started. A goroutine that read a range from
 // one node sets job and source. A goroutine that durably marked ranges as complete sets finalized.
 type jobResult struct {
-	job       *job
-	source    ring.NodeID
-	finalized []*job // jobs whose ranges the goroutine tried to mark complete
-	err       error
+	job           *job
+	source        ring.NodeID
+	finalizedJobs []*job // jobs whose ranges the goroutine tried to mark complete
+	err           error
 }
 
 // Stream runs tasks planned at the given epoch, retrying until all are complete or ctx is done. It
@@ -58,7 +58,7 @@ func (s *Streamer) Stream(ctx context.Context, epoch uint64, tasks []Task) error
 		})
 	}
 	s.stats.begin(tasks, s.opts.Clock.WallTime())
-	s.opts.Budget.Stream.Begin()
+	s.opts.Budget.Stream.BeginSlowStart()
 	return r.loop(ctx)
 }
 
@@ -178,7 +178,7 @@ func (r *streamRun) loadCheckpoints(j *job) error {
 // deleted versions.
 func (r *streamRun) isCheckpointValid(task Task, checkpoint storage.TransferProgress) bool {
 	return checkpoint.Epoch >= task.OwnersChangedEpoch && checkpoint.Epoch <= r.epoch &&
-		checkpoint.GCThreshold <= r.streamer.opts.Store.WatermarksFor(task.Group, task.First).GCThreshold
+		checkpoint.GCThreshold <= r.streamer.opts.Store.WatermarksFor(task.Group, task.FirstToken).GCThreshold
 }
 
 // startRead reads j's range from the source node in a new goroutine, which reports to r.results.
@@ -197,8 +197,8 @@ func (r *streamRun) startRead(ctx context.Context, j *job, source ring.NodeID) {
 // ranges as complete.
 func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	j, opts := result.job, r.streamer.opts
-	if result.finalized != nil {
-		return r.onFinalized(ctx, result.finalized, result.err)
+	if result.finalizedJobs != nil {
+		return r.onFinalized(ctx, result.finalizedJobs, result.err)
 	}
 	j.running = false
 	r.numActiveReads--
@@ -221,7 +221,7 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 	}
 	r.streamer.stats.recordError(result.err)
 	opts.Logger.Log(ctx, r.failureLogLevel(result.source), "failed to stream a token range from one of its owners",
-		"source", opts.Members.Name(result.source), "first", result.job.First, "n", j.Group, "error", result.err)
+		"source", opts.Members.Name(result.source), "first", result.job.FirstToken, "n", j.Group, "error", result.err)
 	switch {
 	case errors.Is(result.err, errLocalFailure): // another source would not help
 		j.numFailures++
@@ -230,7 +230,7 @@ func (r *streamRun) handleResult(ctx context.Context, result jobResult) error {
 			clear(j.sourcesRead)
 			return opts.Store.TransferLog().Reset(ctx, j.Transfer)
 		}
-	case errors.Is(result.err, ErrDamaged), errors.Is(result.err, ErrRebuilding),
+	case errors.Is(result.err, ErrCorruptRange), errors.Is(result.err, ErrRebuilding),
 		errors.Is(result.err, ErrUnknownBucket):
 		j.sourceRetryTimes[result.source] = opts.Clock.WallTime().Add(maxBackoff)
 	default:
@@ -249,7 +249,7 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 		if j.done || j.running || j.retryAt.After(r.streamer.opts.Clock.WallTime()) {
 			continue
 		}
-		if j.updateNumOptionalDown(r.streamer.opts.Members.FullyHealthy); j.hasEnoughSources(j.SelfIsSource) {
+		if j.updateOptionalSourcesDown(r.streamer.opts.Members.FullyHealthy); j.hasEnoughSources(j.SelfIsSource) {
 			if err := r.enqueueIfReady(j); err != nil {
 				return err
 			}
@@ -260,7 +260,7 @@ func (r *streamRun) recheckJobs(ctx context.Context) error {
 
 // enqueueIfReady queues j's range to be marked complete if it was read from enough source nodes.
 func (r *streamRun) enqueueIfReady(j *job) error {
-	j.updateNumOptionalDown(r.streamer.opts.Members.FullyHealthy)
+	j.updateOptionalSourcesDown(r.streamer.opts.Members.FullyHealthy)
 	self, err := r.isLocalReplicaUsable(j.Task)
 	if err != nil || !j.hasEnoughSources(self) {
 		return err
@@ -298,7 +298,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 			continue
 		}
 		if j.State == ReplicaIncoming &&
-			lowWatermark > r.streamer.opts.Store.WatermarksFor(j.Group, j.First).LowWatermark {
+			lowWatermark > r.streamer.opts.Store.WatermarksFor(j.Group, j.FirstToken).LowWatermark {
 			updates = append(updates, WatermarkUpdate{j.Task, lowWatermark})
 		}
 		jobs, markers = append(jobs, j),
@@ -320,7 +320,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 		if err == nil {
 			err = r.streamer.opts.Store.TransferLog().MarkComplete(ctx, markers...)
 		}
-		r.results <- jobResult{finalized: jobs, err: err}
+		r.results <- jobResult{finalizedJobs: jobs, err: err}
 	}()
 	return nil
 }
@@ -331,7 +331,7 @@ func (r *streamRun) finalizeReadyJobs(ctx context.Context) error {
 func (r *streamRun) checkFinalizeOrReschedule(
 	ctx context.Context, j *job,
 ) (lowWatermark causal.HLC, ok bool, err error) {
-	localWatermarks := r.streamer.opts.Store.WatermarksFor(j.Group, j.First)
+	localWatermarks := r.streamer.opts.Store.WatermarksFor(j.Group, j.FirstToken)
 	if localWatermarks.Rebuilding {
 		return 0, false, r.retryLater(ctx, j, ErrRebuilding)
 	}
@@ -384,8 +384,8 @@ func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	if !task.SelfIsSource {
 		return false, nil
 	}
-	damaged, err := r.streamer.opts.Store.MerkleTrees().HasQuarantinedItems(r.streamer.opts.Catalog.GroupBuckets(task.Group),
-		storage.LeafOf(task.First), storage.LeafOf(task.Last))
+	damaged, err := r.streamer.opts.Store.MerkleTrees().HasQuarantinedItems(r.streamer.opts.Catalog.BucketsInGroup(task.Group),
+		storage.LeafOf(task.FirstToken), storage.LeafOf(task.LastToken))
 	return err == nil && !damaged, err
 }
 
@@ -410,14 +410,14 @@ func (r *streamRun) maxSourceWatermark(j *job) (lowWatermark causal.HLC, err err
 // over with all sources, because their watermarks may have advanced.
 func (r *streamRun) requireAnotherSource(ctx context.Context, j *job) error {
 	if j.hasUnreadSource() {
-		j.extraSources++
+		j.numExtraSources++
 		return nil
 	}
 	if err := r.streamer.opts.Store.TransferLog().Reset(ctx, j.Transfer); err != nil {
 		return err
 	}
 	clear(j.sourcesRead)
-	j.extraSources = 0
+	j.numExtraSources = 0
 	return r.retryLater(ctx, j, errSourcesBehind)
 }
 

@@ -18,10 +18,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// runWithRig runs a test in fake time.
-func runWithRig(t *testing.T, f func(*testing.T, *rig)) {
+// runWithFixture runs a test in fake time.
+func runWithFixture(t *testing.T, f func(*testing.T, *streamFixture)) {
 	t.Helper()
-	synctest.Test(t, func(t *testing.T) { f(t, newRig(t)) })
+	synctest.Test(t, func(t *testing.T) { f(t, newStreamFixture(t)) })
 }
 
 // A new streaming run clears the previous run's last error but keeps the error count.
@@ -35,16 +35,16 @@ func TestNewRunClearsLastError(t *testing.T) {
 }
 
 func TestStreamRanges(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
-		r.setWatermarks(r.sources[id(1)], 700, 0)
-		r.setWatermarks(r.sources[id(2)], 600, 0)
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
+		r.setWatermarks(r.sources[nodeID(1)], 700, 0)
+		r.setWatermarks(r.sources[nodeID(2)], 600, 0)
 		p := r.streamToEnd()
 		r.requireItemsFrom(1, 2, 3) // every item is on two sources, so any two cover all items
 		got := p.Progress()
 		// Items that both sources have are sent only once.
-		if got.Ranges != 1 || got.Done != 1 || got.Items != 1200 || got.Bytes < 900*2<<10 || got.Bytes > 950*2<<10 ||
-			got.Errors != 0 || got.BytesLeft != 0 || len(got.Sources) != 0 {
+		if got.PlannedRanges != 1 || got.CompletedRanges != 1 || got.Items != 1200 || got.BytesSinceStartup < 900*2<<10 || got.BytesSinceStartup > 950*2<<10 ||
+			got.Errors != 0 || got.BytesLeft != 0 || len(got.ActiveSources) != 0 {
 			t.Errorf("progress %+v", got)
 		}
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 700 || c.GCThreshold != 0 {
@@ -59,9 +59,9 @@ func TestStreamRanges(t *testing.T) {
 // An existing owner receives only the items that differ, including items for which it has an older
 // version or a version that the source lacks.
 func TestExistingOwnerFetchesDifferences(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fillWith(2000, 1<<10)
-		items, _, err := r.sources[id(1)].Range(t.Context(), storage.RangeRequest{Bucket: bucket})
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSourcesWith(2000, 1<<10)
+		items, _, err := r.sources[nodeID(1)].Range(t.Context(), storage.RangeRequest{Bucket: bucket})
 		for _, item := range items {
 			k, bad := storage.DecodeRangeKey(bucket, item.Key)
 			err = errors.Join(err, bad, errors.Join(r.store.Merge(t.Context(),
@@ -70,20 +70,20 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r.put("new", 10, 1)
-		r.put("own", 10)
-		r.merge(r.store, "own", r.put("own", 10))
-		older := r.put("changed", 10, 1)
+		r.putOnSources("new", 10, 1)
+		r.putOnSources("own", 10)
+		r.merge(r.store, "own", r.putOnSources("own", 10))
+		older := r.putOnSources("changed", 10, 1)
 		r.merge(r.store, "changed", older)
-		r.put("changed", 10, 1)
+		r.putOnSources("changed", 10, 1)
 		r.streamTask.SelfIsSource, r.streamTask.Sources, r.streamTask.State = true, r.streamTask.Sources[:1], ReplicaComplete
 		got := r.streamToEnd().Progress()
-		if got.Bytes > 1400*100 {
-			t.Errorf("%d bytes were fetched", got.Bytes)
+		if got.BytesSinceStartup > 1400*100 {
+			t.Errorf("%d bytes were fetched", got.BytesSinceStartup)
 		}
 		r.requireItemsFrom(1)
-		for _, ask := range r.requests {
-			if len(ask.Have) == 0 && !ask.Compare {
+		for _, req := range r.requests {
+			if len(req.Have) == 0 && !req.Compare {
 				t.Error("a page request lists no hashes of local items")
 			}
 		}
@@ -98,11 +98,11 @@ func TestExistingOwnerFetchesDifferences(t *testing.T) {
 // The new owner adopts the watermark of a source's first page. A later watermark does not cover the
 // pages that were read before it.
 func TestWatermarkFromFirstPage(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
-		r.setWatermarks(r.sources[id(1)], 50, 0)
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
+		r.setWatermarks(r.sources[nodeID(1)], 50, 0)
 		r.interceptReply = func(ring.NodeID, *pb.PullRangeReply, *error) {
-			r.setWatermarks(r.sources[id(1)], causal.HLC(50+len(r.requests)), 0)
+			r.setWatermarks(r.sources[nodeID(1)], causal.HLC(50+len(r.requests)), 0)
 		}
 		r.streamToEnd()
 		if c := r.store.WatermarksFor(3, 0); c.LowWatermark != 50 {
@@ -115,21 +115,21 @@ func TestWatermarkFromFirstPage(t *testing.T) {
 // complete only when it has every item.
 func TestCrashAtEachPage(t *testing.T) {
 	for at, crashed := 1, true; crashed; at++ {
-		crashed = crashAt(t, at, 1)
+		crashed = testCrashAtPage(t, at, 1)
 	}
 }
 
 // Like TestCrashAtEachPage, but with buffering: pages that were not yet merged are fetched again.
 func TestCrashWhileBuffering(t *testing.T) {
 	for at, crashed := 1, true; crashed; at++ {
-		crashed = crashAt(t, at, 3*MaxPageBytes)
+		crashed = testCrashAtPage(t, at, 3*MaxPageBytes)
 	}
 }
 
-func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
+func testCrashAtPage(t *testing.T, at int, saveBytes int64) (crashed bool) {
 	t.Helper()
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		r.checkpointThreshold = saveBytes
 		ctx, cancel := context.WithCancel(context.Background())
 		defer cancel()
@@ -145,8 +145,8 @@ func crashAt(t *testing.T, at int, saveBytes int64) (crashed bool) {
 		if !crashed {
 			return
 		}
-		r.crash()
-		if r.complete() {
+		r.crashAndReopen()
+		if r.isRangeComplete() {
 			t.Fatalf("complete after page %d", at)
 		}
 		r.interceptReply, r.requests = nil, nil
@@ -177,17 +177,17 @@ func (m *mergeRecorder) StartBulkMerge(ctx context.Context, merges []storage.Mer
 
 // Without client load, pages are buffered and merged in bulk. With client load, whether local or at
 // a source, each page is merged on arrival.
-func TestBuffering(t *testing.T) {
+func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 	for name, c := range map[string]struct {
-		clients, sources, gathers bool
+		clients, sources, wantBuffered bool
 	}{
-		"no clients":          {gathers: true},
+		"no clients":          {wantBuffered: true},
 		"clients":             {clients: true},
 		"clients of a source": {sources: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runWithRig(t, func(t *testing.T, r *rig) {
-				r.fillWith(3000, 2<<10)
+			runWithFixture(t, func(t *testing.T, r *streamFixture) {
+				r.fillSourcesWith(3000, 2<<10)
 				r.checkpointThreshold = 4 * MaxPageBytes
 				if c.clients {
 					r.simulateClients()
@@ -201,10 +201,10 @@ func TestBuffering(t *testing.T) {
 				}
 				r.requireItemsFrom(1, 2, 3)
 				const page = MaxPageBytes / (2 << 10)
-				if most := slices.Max(append(store.bulkSizes, 0)); c.gathers && (len(store.regularSizes) > 0 || most < 3*page || most > 5*page) {
+				if most := slices.Max(append(store.bulkSizes, 0)); c.wantBuffered && (len(store.regularSizes) > 0 || most < 3*page || most > 5*page) {
 					t.Errorf("regular merge sizes %v, bulk merge sizes %v", store.regularSizes, store.bulkSizes)
 				}
-				if !c.gathers && (len(store.bulkSizes) > 0 || slices.Max(store.regularSizes) > page) {
+				if !c.wantBuffered && (len(store.bulkSizes) > 0 || slices.Max(store.regularSizes) > page) {
 					t.Errorf("under client load: regular merge sizes %v, bulk merge sizes %v", store.regularSizes, store.bulkSizes)
 				}
 			})
@@ -215,22 +215,22 @@ func TestBuffering(t *testing.T) {
 // If a source fails mid-stream, the streamer switches to another. If the source recovers, the
 // streamer resumes from its cursor.
 func TestSourceFailure(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from == id(1) && len(r.requests) == 2 {
-				r.down[id(1)] = true
+			if from == nodeID(1) && len(r.requests) == 2 {
+				r.down[nodeID(1)] = true
 				*err = errors.New("connection lost")
 			}
 		}
 		r.streamToEnd()
 		r.requireItemsFrom(2, 3)
-		if last := r.requestSources[len(r.requestSources)-1]; last != id(3) {
+		if last := r.requestSources[len(r.requestSources)-1]; last != nodeID(3) {
 			t.Errorf("the last request went to %v", last)
 		}
 	})
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		r.streamTask.Sources = r.streamTask.Sources[:2]
 		r.interceptReply = func(_ ring.NodeID, _ *pb.PullRangeReply, err *error) {
 			if len(r.requests) == 2 {
@@ -240,8 +240,8 @@ func TestSourceFailure(t *testing.T) {
 		r.streamToEnd()
 		r.requireItemsFrom(1, 2)
 		begun := 0
-		for _, ask := range r.requests {
-			if ask.After == nil && !ask.Compare {
+		for _, req := range r.requests {
+			if req.After == nil && !req.Compare {
 				begun++
 			}
 		}
@@ -255,10 +255,10 @@ var errStale = errors.New("stale")
 
 // A change of owners discards earlier progress, for both partly and fully read sources.
 func TestStaleEpochDuringStreaming(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from != id(1) && len(r.requests) > 7 {
+			if from != nodeID(1) && len(r.requests) > 7 {
 				*err = errStale
 			}
 		}
@@ -269,8 +269,8 @@ func TestStaleEpochDuringStreaming(t *testing.T) {
 			t.Fatal(err)
 		}
 		begun := map[int]bool{}
-		for i, ask := range r.requests {
-			if ask.After == nil && !ask.Compare {
+		for i, req := range r.requests {
+			if req.After == nil && !req.Compare {
 				begun[i] = true
 			}
 		}
@@ -278,16 +278,16 @@ func TestStaleEpochDuringStreaming(t *testing.T) {
 			t.Errorf("%d sources were read from the start, want 2: old and new owners do not form a quorum", len(begun))
 		}
 	})
-	runWithRig(t, func(t *testing.T, r *rig) { // progress is kept if the owners are unchanged
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) { // progress is kept if the owners are unchanged
+		r.fillSources()
 		r.interceptReply = func(from ring.NodeID, _ *pb.PullRangeReply, err *error) {
-			if from != id(1) {
+			if from != nodeID(1) {
 				*err = errStale
 			}
 		}
 		r.requireStuck(errStale)
 		r.interceptReply, r.requests, r.requestSources = nil, nil, nil
-		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || slices.Contains(r.requestSources, id(1)) {
+		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || slices.Contains(r.requestSources, nodeID(1)) {
 			t.Errorf("source 1 was read again, %v", err)
 		}
 	})
@@ -295,36 +295,36 @@ func TestStaleEpochDuringStreaming(t *testing.T) {
 
 // Completion is tracked per origin epoch: a range that is complete for one origin must be streamed
 // again for another.
-func TestTwoOrigins(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+func TestCompletionIsPerOriginEpoch(t *testing.T) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		r.streamToEnd()
 		r.streamTask.OriginEpoch, r.streamTask.OwnersChangedEpoch = 7, 7
-		if r.complete() {
+		if r.isRangeComplete() {
 			t.Fatal("the range is complete for an origin epoch that was never streamed")
 		}
-		r.put("new", 10, 1, 2)
-		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || !r.complete() {
+		r.putOnSources("new", 10, 1, 2)
+		if _, err := r.streamWithTimeout(7, time.Hour); err != nil || !r.isRangeComplete() {
 			t.Fatal(err)
 		}
 		r.requireItemsFrom(1, 2)
 	})
 }
 
-func TestHostilePages(t *testing.T) {
-	foreign := &pb.ComparedItem{Key: itemKey(9, storage.AppendRangeKey(nil, itemOf(9, "x"))), State: causal.AppendState(nil, causal.State{})}
+func TestInvalidPagesAreRejected(t *testing.T) {
+	foreign := &pb.ComparedItem{Key: itemKey(9, storage.AppendRangeKey(nil, storageKey(9, "x"))), State: causal.AppendState(nil, causal.State{})}
 	wide, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, MaxPageBytes/2)})
 	large := causal.AppendState(nil, wide)
 	var many []*pb.ComparedItem // each item is valid on its own
 	for i := range MaxPageItems + 1 {
-		key := itemKey(bucket, storage.AppendRangeKey(nil, itemOf(bucket, fmt.Sprint(i))))
+		key := itemKey(bucket, storage.AppendRangeKey(nil, storageKey(bucket, fmt.Sprint(i))))
 		many = append(many, &pb.ComparedItem{Key: key, State: causal.AppendState(nil, causal.State{})})
 	}
 	slices.SortFunc(many, func(a, b *pb.ComparedItem) int { return bytes.Compare(a.Key, b.Key) })
 	for name, c := range map[string]struct {
-		change func(*pb.PullRangeReply)
-		why    error
-		sealed bool // do not recompute the checksum
+		change       func(*pb.PullRangeReply)
+		wantErr      error
+		keepChecksum bool // do not recompute the checksum
 	}{
 		"wrong checksum":            {func(p *pb.PullRangeReply) { p.Items[0].State[0] ^= 1 }, ErrInvalidPage, true},
 		"an item less":              {func(p *pb.PullRangeReply) { p.Items = p.Items[1:] }, ErrInvalidPage, true},
@@ -342,20 +342,20 @@ func TestHostilePages(t *testing.T) {
 		"item of an unknown bucket": {func(p *pb.PullRangeReply) { p.Items = append(p.Items, foreign) }, ErrUnknownBucket, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runWithRig(t, func(t *testing.T, r *rig) {
+			runWithFixture(t, func(t *testing.T, r *streamFixture) {
 				for i := range 9 {
-					r.put(string(rune('a'+i)), 10, 1, 2, 3)
+					r.putOnSources(string(rune('a'+i)), 10, 1, 2, 3)
 				}
 				r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) {
 					if len(p.Items) == 0 {
 						return
 					}
 					c.change(p)
-					if !c.sealed {
+					if !c.keepChecksum {
 						p.Sum = Checksum(p.Items)
 					}
 				}
-				r.requireStuck(c.why)
+				r.requireStuck(c.wantErr)
 				if n := len(storedItems(t, r.store)); n != 0 {
 					t.Errorf("%d items were stored", n)
 				}
@@ -366,8 +366,8 @@ func TestHostilePages(t *testing.T) {
 
 // A reply of a type unknown to this version must not be treated as an empty page.
 func TestMismatchedReply(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.o.Fetcher = fetcherFunc(func(context.Context, ring.NodeID, uint64, *pb.PullRange) (*pb.PullRangeReply, error) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.opts.Fetcher = fetcherFunc(func(context.Context, ring.NodeID, uint64, *pb.PullRange) (*pb.PullRangeReply, error) {
 			return nil, nil
 		})
 		r.requireStuck(ErrInvalidPage)
@@ -378,60 +378,60 @@ func TestMismatchedReply(t *testing.T) {
 // holds data of an unknown bucket.
 func TestIneligibleSources(t *testing.T) {
 	for name, c := range map[string]struct {
-		harm func(*rig, *storage.Store) error
-		why  error
-		heal func(*rig, *storage.Store) error
+		injectFault func(*streamFixture, *storage.Store) error
+		wantErr     error
+		heal        func(*streamFixture, *storage.Store) error
 	}{
 		"damaged": {
-			func(_ *rig, s *storage.Store) error {
-				return s.FaultInjector().InjectCorruption(context.Background(), itemOf(bucket, "p3"))
-			}, ErrDamaged,
-			func(r *rig, s *storage.Store) error {
+			func(_ *streamFixture, s *storage.Store) error {
+				return s.FaultInjector().InjectCorruption(context.Background(), storageKey(bucket, "p3"))
+			}, ErrCorruptRange,
+			func(r *streamFixture, s *storage.Store) error {
 				ctx := context.Background()
 				for _, key := range s.Quarantine().TakeCorruptKeys() {
-					if _, err := s.Quarantine().Isolate(ctx, key); err != nil {
+					if _, err := s.Quarantine().AddCorruptRecord(ctx, key); err != nil {
 						return err
 					}
 				}
-				r.requireStuck(ErrDamaged) // a quarantined item also disqualifies the source
-				state, err := r.sources[id(2)].Get(ctx, itemOf(bucket, "p3"))
+				r.requireStuck(ErrCorruptRange) // a quarantined item also disqualifies the source
+				state, err := r.sources[nodeID(2)].Get(ctx, storageKey(bucket, "p3"))
 				if err == nil {
-					_, err = s.Quarantine().Repair(ctx, storage.RepairRequest{Key: itemOf(bucket, "p3"), State: state})
+					_, err = s.Quarantine().Repair(ctx, storage.RepairRequest{Key: storageKey(bucket, "p3"), State: state})
 				}
 				return err
 			},
 		},
 		"rebuilding": {
-			func(_ *rig, s *storage.Store) error {
+			func(_ *streamFixture, s *storage.Store) error {
 				return s.WatermarkStore().Set(context.Background(), 0, []storage.Watermarks{{Group: 3, Rebuilding: true}})
 			}, ErrRebuilding,
-			func(_ *rig, s *storage.Store) error {
+			func(_ *streamFixture, s *storage.Store) error {
 				return s.WatermarkStore().Set(context.Background(), 0, []storage.Watermarks{{Group: 3}})
 			},
 		},
 		"unknown bucket": {
-			func(r *rig, s *storage.Store) error {
-				state := r.put("x", 1, 3)
+			func(r *streamFixture, s *storage.Store) error {
+				state := r.putOnSources("x", 1, 3)
 				return errors.Join(s.Merge(context.Background(),
-					[]storage.MergeRequest{{Key: itemOf(8, "x"), State: state}})...)
+					[]storage.MergeRequest{{Key: storageKey(8, "x"), State: state}})...)
 			}, ErrUnknownBucket,
-			func(_ *rig, s *storage.Store) error { return s.DropBucket(context.Background(), 8) },
+			func(_ *streamFixture, s *storage.Store) error { return s.DropBucket(context.Background(), 8) },
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			runWithRig(t, func(t *testing.T, r *rig) {
-				r.fill()
-				first := r.sources[id(1)]
-				if err := c.harm(r, first); err != nil {
+			runWithFixture(t, func(t *testing.T, r *streamFixture) {
+				r.fillSources()
+				first := r.sources[nodeID(1)]
+				if err := c.injectFault(r, first); err != nil {
 					t.Fatal(err)
 				}
-				r.down[id(3)] = true
-				r.requireStuck(c.why)
-				r.down[id(3)] = false
+				r.down[nodeID(3)] = true
+				r.requireStuck(c.wantErr)
+				r.down[nodeID(3)] = false
 				r.streamToEnd() // from the two others
 				r.requireItemsFrom(2, 3)
-				r.streamTask.OriginEpoch, r.down[id(3)] = 9, true
-				r.requireStuck(c.why)
+				r.streamTask.OriginEpoch, r.down[nodeID(3)] = 9, true
+				r.requireStuck(c.wantErr)
 				if err := c.heal(r, first); err != nil {
 					t.Fatal(err)
 				}
@@ -444,25 +444,25 @@ func TestIneligibleSources(t *testing.T) {
 
 // An owner's local replica counts as a source, except while it has corrupt items or is rebuilding.
 func TestLocalReplicaAsSource(t *testing.T) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		r.streamTask.SelfIsSource, r.streamTask.State = true, ReplicaComplete
 		r.streamTask.Sources = r.streamTask.Sources[:1]
-		r.merge(r.store, "own", r.put("own", 10))
-		if err := r.store.FaultInjector().InjectCorruption(t.Context(), itemOf(bucket, "own")); err != nil {
+		r.merge(r.store, "own", r.putOnSources("own", 10))
+		if err := r.store.FaultInjector().InjectCorruption(t.Context(), storageKey(bucket, "own")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := r.store.Get(t.Context(), itemOf(bucket, "own")); err == nil {
+		if _, err := r.store.Get(t.Context(), storageKey(bucket, "own")); err == nil {
 			t.Fatal("reading the corrupt record succeeded")
 		}
 		for _, key := range r.store.Quarantine().TakeCorruptKeys() {
-			if _, err := r.store.Quarantine().Isolate(t.Context(), key); err != nil {
+			if _, err := r.store.Quarantine().AddCorruptRecord(t.Context(), key); err != nil {
 				t.Fatal(err)
 			}
 		}
 		r.requireStuck(nil)
 		if _, err := r.store.Quarantine().Repair(t.Context(),
-			storage.RepairRequest{Key: itemOf(bucket, "own")}); err != nil {
+			storage.RepairRequest{Key: storageKey(bucket, "own")}); err != nil {
 			t.Fatal(err)
 		}
 		if err := r.store.WatermarkStore().Set(t.Context(), 0, []storage.Watermarks{{Group: 3, Rebuilding: true}}); err != nil {
@@ -477,11 +477,11 @@ func TestLocalReplicaAsSource(t *testing.T) {
 
 // Once an operator has accepted the loss of some replicas, the remaining sources suffice, even if
 // there are none.
-func TestLostReplicas(t *testing.T) {
+func TestStreamingWithLostReplicas(t *testing.T) {
 	for left := range 2 {
-		runWithRig(t, func(t *testing.T, r *rig) {
-			r.put("a", 10, 1)
-			r.put("b", 10, 2)
+		runWithFixture(t, func(t *testing.T, r *streamFixture) {
+			r.putOnSources("a", 10, 1)
+			r.putOnSources("b", 10, 2)
 			r.streamTask.Sources = r.streamTask.Sources[:left]
 			r.streamToEnd()
 			if r.isVisible("a") != (left == 1) || r.isVisible("b") {
@@ -489,10 +489,10 @@ func TestLostReplicas(t *testing.T) {
 			}
 		})
 	}
-	joint := must[*ring.Epoch](t)(ring.Genesis(layout(t, 1, 4, nil, 1, 2, 3)).Begin(layout(t, 2, 4, layout(t, 1, 4, nil, 1, 2, 3), 2, 3, 4)))
-	works := Plan(joint, id(4), majority, nil, func(of ring.NodeID) bool { return of == id(1) }, 0)
-	if len(works) != 4 || len(works[0].Sources) != 2 || works[0].NumRequiredSources != 2 {
-		t.Errorf("%+v", works)
+	joint := must[*ring.Epoch](t)(ring.Genesis(planLayout(t, 1, 4, nil, 1, 2, 3)).Begin(planLayout(t, 2, 4, planLayout(t, 1, 4, nil, 1, 2, 3), 2, 3, 4)))
+	tasks := Plan(joint, nodeID(4), majorityQuorums, nil, func(of ring.NodeID) bool { return of == nodeID(1) }, 0)
+	if len(tasks) != 4 || len(tasks[0].Sources) != 2 || tasks[0].NumRequiredSources != 2 {
+		t.Errorf("%+v", tasks)
 	}
 }
 
@@ -505,45 +505,45 @@ func TestBatchedFinalization(t *testing.T) {
 	t.Run("one range fails at first", func(t *testing.T) { testBatchedFinalization(t, ranges, 5, 2*ranges) })
 }
 
-func testBatchedFinalization(t *testing.T, ranges, bad, mostCalls int) {
-	runWithRig(t, func(t *testing.T, r *rig) {
-		r.fill()
+func testBatchedFinalization(t *testing.T, ranges, bad, maxCalls int) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSources()
 		for _, s := range r.sources {
 			r.setWatermarks(s, r.hlc, 0)
 		}
-		var works []Task
+		var tasks []Task
 		size := math.MaxUint64/uint64(ranges) + 1
 		for i := range uint64(ranges) {
 			w := r.streamTask
-			w.First, w.Last = i*size, (i+1)*size-1
-			works = append(works, w)
+			w.FirstToken, w.LastToken = i*size, (i+1)*size-1
+			tasks = append(tasks, w)
 		}
 		var mu sync.Mutex
-		page := r.o.Fetcher.FetchPage
-		r.o.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, ask *pb.PullRange) (*pb.PullRangeReply, error) {
+		page := r.opts.Fetcher.FetchPage
+		r.opts.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
 			mu.Lock()
 			defer mu.Unlock()
-			return page(ctx, id, epoch, ask)
+			return page(ctx, id, epoch, req)
 		})
 		calls, raised := 0, make(map[uint64]time.Duration)
 		began := time.Now()
-		r.o.Watermarks = advanceHook{r, func(_ context.Context, raise []WatermarkUpdate) error {
+		r.opts.Watermarks = watermarksWithHook{r, func(_ context.Context, updates []WatermarkUpdate) error {
 			time.Sleep(10 * time.Millisecond)
 			calls++
-			for _, one := range raise {
-				if one.First == uint64(bad)*size && bad < ranges && time.Since(began) < time.Minute {
+			for _, one := range updates {
+				if one.FirstToken == uint64(bad)*size && bad < ranges && time.Since(began) < time.Minute {
 					return errors.New("not yet")
 				}
 			}
-			for _, one := range raise {
+			for _, one := range updates {
 				if one.LowWatermark != r.hlc {
 					t.Errorf("a range has low watermark %v, want %v", one.LowWatermark, r.hlc)
 				}
-				raised[one.First] = time.Since(began)
+				raised[one.FirstToken] = time.Since(began)
 			}
 			return nil
 		}}
-		if err := r.newStreamer().Stream(t.Context(), 6, works); err != nil {
+		if err := r.newStreamer().Stream(t.Context(), 6, tasks); err != nil {
 			t.Fatal(err)
 		}
 		marks, err := r.store.TransferLog().Completed()
@@ -555,8 +555,8 @@ func testBatchedFinalization(t *testing.T, ranges, bad, mostCalls int) {
 				t.Errorf("the watermark of the range at %x advanced after %v", first, at)
 			}
 		}
-		if calls > mostCalls {
-			t.Errorf("%d ranges took %d calls, want %d at most", ranges, calls, mostCalls)
+		if calls > maxCalls {
+			t.Errorf("%d ranges took %d calls, want %d at most", ranges, calls, maxCalls)
 		}
 	})
 }

@@ -14,9 +14,9 @@ import (
 func TestThrottleChargesPerPage(t *testing.T) {
 	for _, rate := range []int64{0, 50 << 20} {
 		for _, clients := range []bool{false, true} {
-			runWithRig(t, func(t *testing.T, r *rig) {
-				r.fillWith(3*MaxPageItems, 10)
-				r.o.Budget = budget.New(budget.Settings{StreamRate: rate, Now: time.Now})
+			runWithFixture(t, func(t *testing.T, r *streamFixture) {
+				r.fillSourcesWith(3*MaxPageItems, 10)
+				r.opts.Budget = budget.New(budget.Settings{StreamRate: rate, Now: time.Now})
 				r.interceptReply = func(_ ring.NodeID, page *pb.PullRangeReply, _ *error) { page.Clients = clients }
 				began := time.Now()
 				p := r.streamToEnd()

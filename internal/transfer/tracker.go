@@ -9,10 +9,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// Tracker caches the progress of all nodes during one epoch. For each node, it holds the latest
+// CompletionTracker caches the progress of all nodes during one epoch. For each node, it holds the latest
 // epoch that the node reported and the ranges that the node has finished streaming. Progress never
 // reverses, so a cached fact is never queried again. A Tracker is safe for concurrent use.
-type Tracker struct {
+type CompletionTracker struct {
 	epoch   *ring.Epoch
 	quorums []ring.Quorums // replication groups and default R and W of the buckets
 
@@ -21,9 +21,9 @@ type Tracker struct {
 	completedRanges map[ring.NodeID]map[storage.Transfer]bool // ranges that each node has finished streaming
 }
 
-// NewTracker returns an empty Tracker for epoch e.
-func NewTracker(e *ring.Epoch, quorums []ring.Quorums) *Tracker {
-	return &Tracker{
+// NewCompletionTracker returns an empty Tracker for epoch e.
+func NewCompletionTracker(e *ring.Epoch, quorums []ring.Quorums) *CompletionTracker {
+	return &CompletionTracker{
 		epoch: e, quorums: quorums, nodeEpochs: make(map[ring.NodeID]uint64),
 		completedRanges: make(map[ring.NodeID]map[storage.Transfer]bool),
 	}
@@ -33,7 +33,7 @@ func NewTracker(e *ring.Epoch, quorums []ring.Quorums) *Tracker {
 // to ask each node about. drop lists the ranges that this node wants to delete. The answers
 // determine whether those ranges can be deleted and whether the current rebalance can commit. A
 // node with an empty list is asked only for its epoch.
-func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.CompletedTransfer {
+func (t *CompletionTracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.CompletedTransfer {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	out := make(map[ring.NodeID][]storage.CompletedTransfer)
@@ -69,7 +69,7 @@ func (t *Tracker) PendingQueries(drop []Range) map[ring.NodeID][]storage.Complet
 // RecordReply records node id's reply to a progress query. epoch is the node's ring epoch. queried
 // lists the ranges that the node was asked about, and complete holds the indexes of those that it
 // has finished streaming.
-func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32) {
+func (t *CompletionTracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.nodeEpochs[id] = max(t.nodeEpochs[id], epoch)
@@ -85,7 +85,7 @@ func (t *Tracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.Co
 
 // StopWaitingForEpoch treats a permanently removed node as if it knew every epoch, so that
 // committing the rebalance does not wait for that node to learn the current epoch.
-func (t *Tracker) StopWaitingForEpoch(id ring.NodeID) {
+func (t *CompletionTracker) StopWaitingForEpoch(id ring.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.nodeEpochs[id] = math.MaxUint64
@@ -93,7 +93,7 @@ func (t *Tracker) StopWaitingForEpoch(id ring.NodeID) {
 
 // Facts returns a live view of the nodes' epochs and completed ranges, as input for
 // ring.Epoch.MayCommit and MayDrop.
-func (t *Tracker) Facts() ring.Facts {
+func (t *CompletionTracker) Facts() ring.Facts {
 	return ring.Facts{
 		Epoch: func(id ring.NodeID) uint64 {
 			t.mu.Lock()
@@ -110,7 +110,7 @@ func (t *Tracker) Facts() ring.Facts {
 
 // CommitBlockers returns the known obstacles to committing the current rebalance, for all quorum
 // settings.
-func (t *Tracker) CommitBlockers() (blockers []ring.Block) {
+func (t *CompletionTracker) CommitBlockers() (blockers []ring.Block) {
 	facts := t.Facts()
 	for _, q := range t.quorums {
 		blockers = append(blockers, t.epoch.MayCommit(q, facts)...)
@@ -121,7 +121,7 @@ func (t *Tracker) CommitBlockers() (blockers []ring.Block) {
 // CompletedRangeIndexes returns each index i for which the range queried[i] has been streamed from
 // at least queried[i].NumSources nodes. markers holds this node's records of finished streaming.
 func CompletedRangeIndexes(markers, queried []storage.CompletedTransfer) []uint32 {
-	index := indexMarkers(markers)
+	index := indexCompletedRanges(markers)
 	var out []uint32
 	for i, c := range queried {
 		if index.covers(c.Transfer, c.NumSources) {

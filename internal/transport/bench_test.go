@@ -22,12 +22,12 @@ func benchmarkCall(b *testing.B, callers int) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	s := serveOn(lis, options(nil, testIdentity(2)), echo)
+	s := serveOn(lis, testOptions(nil, testIdentity(2)), echoHandler)
 	defer s.stop()
-	p := NewPool(options(nil, testIdentity(1)))
+	p := NewPool(testOptions(nil, testIdentity(1)))
 	defer p.Close()
 	peer := Peer{ID: NodeID{2}, Addr: lis.Addr().String()}
-	req := write(256)
+	req := writeRequest(256)
 
 	b.ReportAllocs()
 	b.ResetTimer()

@@ -16,7 +16,7 @@ func FuzzDecode(f *testing.F) {
 	for _, frame := range []*pb.Frame{
 		{},
 		{Hlc: 7, Hello: testIdentity(1).hello(NodeID{2}, testTime)},
-		{Requests: []*pb.PeerRequest{ping(), read("key"), write(10)}},
+		{Requests: []*pb.PeerRequest{pingRequest(), readRequest("key"), writeRequest(10)}},
 		{Replies: []*pb.PeerReply{{Id: 1, Error: &pb.PeerError{Reason: "OVERLOADED", Metadata: map[string]string{"a": "b"}}}}},
 	} {
 		b, err := proto.Marshal(frame)
@@ -31,20 +31,20 @@ func FuzzDecode(f *testing.F) {
 		in := incomingFrame{maxBytes: 1 << 20}
 		err := frames.NewCodec().Unmarshal(mem.BufferSlice{mem.SliceBuffer(b)}, &in)
 		var want pb.Frame
-		plain := proto.Unmarshal(b, &want)
+		protoErr := proto.Unmarshal(b, &want)
 		switch {
-		case err == nil && (plain != nil || !proto.Equal(in.frame, &want)):
-			t.Errorf("decoded %v, protobuf says %v, %v", in.frame, &want, plain)
+		case err == nil && (protoErr != nil || !proto.Equal(in.frame, &want)):
+			t.Errorf("decoded %v, protobuf says %v, %v", in.frame, &want, protoErr)
 		case err == nil && len(in.frame.Requests)+len(in.frame.Replies) > MaxFrameItems+3:
 			t.Errorf("%d items", len(in.frame.Requests)+len(in.frame.Replies))
-		case err != nil && plain == nil && len(b) < MaxFrameItems:
+		case err != nil && protoErr == nil && len(b) < MaxFrameItems:
 			t.Errorf("refused: %v", err)
 		}
 	})
 }
 
-func TestCodecBoundsTheFrame(t *testing.T) {
-	b, err := proto.Marshal(&pb.Frame{Requests: []*pb.PeerRequest{write(1000)}})
+func TestCodecLimitsFrameSize(t *testing.T) {
+	b, err := proto.Marshal(&pb.Frame{Requests: []*pb.PeerRequest{writeRequest(1000)}})
 	if err != nil {
 		t.Fatal(err)
 	}

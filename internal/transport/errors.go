@@ -71,20 +71,20 @@ type OverloadError struct {
 	Peer Peer
 	// QueuedRequests is the number of queued requests. Bytes is the total size of queued and
 	// in-flight requests.
-	QueuedRequests, Bytes int
+	QueuedRequests, OutstandingBytes int
 }
 
 func (e *OverloadError) Error() string {
 	return fmt.Sprintf("the send queue for node %s is full (%d requests queued, %d bytes in flight); try again later",
-		e.Peer, e.QueuedRequests, e.Bytes)
+		e.Peer, e.QueuedRequests, e.OutstandingBytes)
 }
 
-// SizeError indicates that a request does not fit in a frame. The request was not sent.
-type SizeError struct {
+// RequestTooLargeError indicates that a request does not fit in a frame. The request was not sent.
+type RequestTooLargeError struct {
 	Size, Limit int
 }
 
-func (e *SizeError) Error() string {
+func (e *RequestTooLargeError) Error() string {
 	return fmt.Sprintf("a request of %d bytes exceeds the internode limit of %d bytes", e.Size, e.Limit)
 }
 

@@ -37,12 +37,12 @@ func TestValidateHello(t *testing.T) {
 	for _, tt := range tests {
 		h := proto.Clone(good).(*pb.Hello)
 		tt.change(h)
-		founding, refused := self.validateHello(h)
+		bootstrapping, refused := self.validateHello(h)
 		switch {
 		case tt.reason == "" && refused != nil, tt.reason != "" && (refused == nil || refused.Reason != tt.reason):
 			t.Errorf("%s: %v", tt.name, refused)
-		case founding != (refused == nil && len(h.ClusterId) == 0):
-			t.Errorf("%s: bootstrapping = %v", tt.name, founding)
+		case bootstrapping != (refused == nil && len(h.ClusterId) == 0):
+			t.Errorf("%s: bootstrapping = %v", tt.name, bootstrapping)
 		}
 	}
 	if _, refused := self.validateHello(nil); refused == nil {
@@ -51,19 +51,19 @@ func TestValidateHello(t *testing.T) {
 }
 
 func TestDifferentClustersRejectEachOther(t *testing.T) {
-	strangers := map[string]func(*Identity){
+	mismatches := map[string]func(*Identity){
 		"another cluster's name": func(id *Identity) { id.Cluster = "flock" },
 		"another cluster's id":   func(id *Identity) { id.ClusterID = []byte("fedcba9876543210") },
 		"another incarnation":    func(id *Identity) { id.Incarnation = 7 },
 		"another node id":        func(id *Identity) { id.NodeID = NodeID{9} },
 	}
-	for name, change := range strangers {
+	for name, change := range mismatches {
 		t.Run(name, func(t *testing.T) {
 			handled := Handler(func(context.Context, Peer, []*Request) { t.Error("a request was handled") })
 			id := testIdentity(2)
 			change(&id)
-			_, p, s := newPoolAndServer(t, handled, func(_, s *Options) { fakeOf(s).self = func() Identity { return id } })
-			_, err := p.Call(t.Context(), peerTwo, ping())
+			_, p, s := newPoolAndServer(t, handled, func(_, s *Options) { fakeNodeOf(s).self = func() Identity { return id } })
+			_, err := p.Call(t.Context(), peerTwo, pingRequest())
 			var re *HelloRefusedError
 			if !errors.As(err, &re) || re.Peer != peerTwo {
 				t.Fatalf("got %v", err)
@@ -78,16 +78,16 @@ func TestDifferentClustersRejectEachOther(t *testing.T) {
 // A node that restarts at the same address with an empty disk, and thus a new ID, is not mistaken
 // for the old node.
 func TestAddressTakenByAnotherNode(t *testing.T) {
-	n, p, s := newPoolAndServer(t, echo, nil)
-	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+	n, p, s := newPoolAndServer(t, echoHandler, nil)
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 		t.Fatal(err)
 	}
 	n.kill("two")
 	s.stop()
-	usurper := startServer(n, "two", options(n, testIdentity(3)), echo)
-	defer usurper.stop()
+	replacement := startServer(n, "two", testOptions(n, testIdentity(3)), echoHandler)
+	defer replacement.stop()
 	for {
-		_, err := p.Call(t.Context(), peerTwo, ping())
+		_, err := p.Call(t.Context(), peerTwo, pingRequest())
 		var re *HelloRefusedError
 		if errors.As(err, &re) && re.Reason == reasonWrongNode {
 			return
@@ -102,16 +102,16 @@ func TestAddressTakenByAnotherNode(t *testing.T) {
 func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var client, server atomic.Pointer[Identity]
-		become := func(p *atomic.Pointer[Identity], n byte, cluster []byte) {
+		setIdentity := func(p *atomic.Pointer[Identity], n byte, cluster []byte) {
 			id := testIdentity(n)
 			id.ClusterID = cluster
 			p.Store(&id)
 		}
-		become(&client, 1, nil)
-		become(&server, 2, nil)
-		_, p, _ := newPoolAndServer(t, echo, func(c, s *Options) {
-			fakeOf(c).self = func() Identity { return *client.Load() }
-			fakeOf(s).self = func() Identity { return *server.Load() }
+		setIdentity(&client, 1, nil)
+		setIdentity(&server, 2, nil)
+		_, p, _ := newPoolAndServer(t, echoHandler, func(c, s *Options) {
+			fakeNodeOf(c).self = func() Identity { return *client.Load() }
+			fakeNodeOf(s).self = func() Identity { return *server.Load() }
 		})
 		pull := &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: &pb.PullState{}}}
 		expect := func(when, readReason string) {
@@ -119,19 +119,19 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 			if _, err := p.Call(t.Context(), peerTwo, pull); err != nil {
 				t.Errorf("%s: pull: %v", when, err)
 			}
-			if _, err := p.Call(t.Context(), peerTwo, read("x")); reasonOf(err) != readReason {
+			if _, err := p.Call(t.Context(), peerTwo, readRequest("x")); reasonOf(err) != readReason {
 				t.Errorf("%s: read: %v", when, err)
 			}
 		}
 		expect("both are candidates", "NOT_READY")
-		become(&client, 1, testCluster)
+		setIdentity(&client, 1, testClusterID)
 		expect("the caller has joined", "NOT_READY")
-		become(&server, 2, testCluster)
+		setIdentity(&server, 2, testClusterID)
 		expect("both have joined", "")
-		become(&client, 1, nil)
+		setIdentity(&client, 1, nil)
 		expect("a candidate calls", "WRONG_CLUSTER")
 
-		become(&client, 1, []byte("fedcba9876543210"))
+		setIdentity(&client, 1, []byte("fedcba9876543210"))
 		var re *HelloRefusedError
 		if _, err := p.Call(t.Context(), peerTwo, pull); !errors.As(err, &re) {
 			t.Errorf("another cluster: %v", err)
@@ -140,17 +140,17 @@ func TestUnjoinedNodesMayOnlyBootstrap(t *testing.T) {
 }
 
 // An open stream ends when the server's cluster incarnation changes.
-func TestServerThatChangesItsCluster(t *testing.T) {
+func TestIncarnationChangeEndsStream(t *testing.T) {
 	var incarnation atomic.Uint64
-	_, p, _ := newPoolAndServer(t, echo, func(_, s *Options) {
-		fakeOf(s).self = func() Identity { id := testIdentity(2); id.Incarnation = incarnation.Load(); return id }
+	_, p, _ := newPoolAndServer(t, echoHandler, func(_, s *Options) {
+		fakeNodeOf(s).self = func() Identity { id := testIdentity(2); id.Incarnation = incarnation.Load(); return id }
 	})
-	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 		t.Fatal(err)
 	}
 	incarnation.Store(1)
 	for range 2 { // on the old stream, and on a new one
-		_, err := p.Call(t.Context(), peerTwo, ping())
+		_, err := p.Call(t.Context(), peerTwo, pingRequest())
 		var re *HelloRefusedError
 		if !errors.As(err, &re) || re.Reason != "WRONG_CLUSTER" {
 			t.Errorf("got %v", err)
@@ -158,14 +158,14 @@ func TestServerThatChangesItsCluster(t *testing.T) {
 	}
 }
 
-func TestWallClocksAreCompared(t *testing.T) {
+func TestHelloReportsClockOffset(t *testing.T) {
 	offsets := make(chan time.Duration, 2)
-	_, p, _ := newPoolAndServer(t, echo, func(c, s *Options) {
+	_, p, _ := newPoolAndServer(t, echoHandler, func(c, s *Options) {
 		c.Now = func() time.Time { return time.Now().Add(time.Hour) }
-		fakeOf(c).onClockOffset = func(_ NodeID, d time.Duration) { offsets <- d }
-		fakeOf(s).onClockOffset = func(_ NodeID, d time.Duration) { offsets <- d }
+		fakeNodeOf(c).onClockOffset = func(_ NodeID, d time.Duration) { offsets <- d }
+		fakeNodeOf(s).onClockOffset = func(_ NodeID, d time.Duration) { offsets <- d }
 	})
-	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 		t.Fatal(err)
 	}
 	for _, want := range []time.Duration{time.Hour, -time.Hour} {

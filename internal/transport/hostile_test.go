@@ -34,7 +34,7 @@ func rawStream(t *testing.T, n *memNet, addr string) clientStream {
 
 func rawStreamWithoutHello(t *testing.T, n *memNet, addr string) clientStream {
 	t.Helper()
-	o := options(n, testIdentity(1))
+	o := testOptions(n, testIdentity(1))
 	conn, err := dial(&o, addr)
 	if err != nil {
 		t.Fatal(err)
@@ -52,10 +52,10 @@ func rawStreamWithoutHello(t *testing.T, n *memNet, addr string) clientStream {
 func TestStreamProtocolViolations(t *testing.T) {
 	hello := testIdentity(1).hello(NodeID{2}, time.Now())
 	tests := map[string]func(clientStream) error{
-		"no Hello":             func(st clientStream) error { return st.Send(&pb.Frame{Requests: []*pb.PeerRequest{ping()}}) },
+		"no Hello":             func(st clientStream) error { return st.Send(&pb.Frame{Requests: []*pb.PeerRequest{pingRequest()}}) },
 		"an empty first frame": func(st clientStream) error { return st.Send(&pb.Frame{}) },
 		"requests with a Hello": func(st clientStream) error {
-			return st.Send(&pb.Frame{Hello: hello, Requests: []*pb.PeerRequest{ping()}})
+			return st.Send(&pb.Frame{Hello: hello, Requests: []*pb.PeerRequest{pingRequest()}})
 		},
 		"a Hello of a megabyte": func(st clientStream) error {
 			return st.Send(&pb.Frame{Hello: &pb.Hello{Name: string(make([]byte, 1<<20))}})
@@ -76,7 +76,7 @@ func TestStreamProtocolViolations(t *testing.T) {
 	}
 	for name, send := range tests {
 		t.Run(name, func(t *testing.T) {
-			n, p, s := newPoolAndServer(t, echo, nil)
+			n, p, s := newPoolAndServer(t, echoHandler, nil)
 			st := rawStreamWithoutHello(t, n, "two")
 			if err := send(st); err != nil && err != io.EOF {
 				t.Fatal(err)
@@ -90,7 +90,7 @@ func TestStreamProtocolViolations(t *testing.T) {
 					break
 				}
 			}
-			if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+			if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 				t.Errorf("the server stopped serving other callers: %v", err)
 			}
 			if st := s.Server.Stats(); st.Requests != 1 {
@@ -101,13 +101,13 @@ func TestStreamProtocolViolations(t *testing.T) {
 }
 
 func TestInvalidRequests(t *testing.T) {
-	n, _, _ := newPoolAndServer(t, echo, nil)
+	n, _, _ := newPoolAndServer(t, echoHandler, nil)
 	st := rawStream(t, n, "two")
-	endless := ping()
-	endless.Id, endless.TimeoutUs = 3, 1<<63
-	mute := ping()
-	mute.Id = 2
-	if err := st.Send(&pb.Frame{Requests: []*pb.PeerRequest{{Id: 1, TimeoutUs: 1}, mute, endless}}); err != nil {
+	hugeTimeout := pingRequest()
+	hugeTimeout.Id, hugeTimeout.TimeoutUs = 3, 1<<63
+	noTimeout := pingRequest()
+	noTimeout.Id = 2
+	if err := st.Send(&pb.Frame{Requests: []*pb.PeerRequest{{Id: 1, TimeoutUs: 1}, noTimeout, hugeTimeout}}); err != nil {
 		t.Fatal(err)
 	}
 	got := map[uint64]string{}
@@ -125,9 +125,9 @@ func TestInvalidRequests(t *testing.T) {
 	}
 }
 
-func TestSilentCaller(t *testing.T) {
+func TestCallerWithoutHelloTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _, s := newPoolAndServer(t, echo, nil)
+		n, _, s := newPoolAndServer(t, echoHandler, nil)
 		st := rawStreamWithoutHello(t, n, "two")
 		begin := time.Now()
 		if _, err := st.Recv(); status.Code(err) != codes.DeadlineExceeded {
@@ -158,9 +158,9 @@ func TestPeerWithWrongProtocol(t *testing.T) {
 					}()
 				}
 			}()
-			p := NewPool(options(n, testIdentity(1)))
+			p := NewPool(testOptions(n, testIdentity(1)))
 			begin := time.Now()
-			if _, err := p.Call(t.Context(), peerTwo, ping()); err == nil {
+			if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err == nil {
 				t.Error("a call to a peer with the wrong protocol succeeded")
 			}
 			if d := time.Since(begin); d > 4*time.Second {
@@ -173,7 +173,7 @@ func TestPeerWithWrongProtocol(t *testing.T) {
 }
 
 func TestGarbageOnTheListener(t *testing.T) {
-	n, p, s := newPoolAndServer(t, echo, nil)
+	n, p, s := newPoolAndServer(t, echoHandler, nil)
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 200 {
 		c, err := n.dial(t.Context(), "two")
@@ -191,7 +191,7 @@ func TestGarbageOnTheListener(t *testing.T) {
 		_, _ = c.Write(b)
 		_ = c.Close()
 	}
-	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 		t.Errorf("after garbage: %v", err)
 	}
 	if s.Server.Stats().Requests != 1 {
@@ -202,7 +202,7 @@ func TestGarbageOnTheListener(t *testing.T) {
 // A message with a 1 GiB length prefix and a well-formed frame of many empty requests are both
 // rejected, without allocating memory beyond the bytes sent.
 func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
-	n, p, _ := newPoolAndServer(t, echo, nil)
+	n, p, _ := newPoolAndServer(t, echoHandler, nil)
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range 10 {
@@ -227,7 +227,7 @@ func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	if grown := after.TotalAlloc - before.TotalAlloc; grown > 1<<20 {
 		t.Errorf("two million empty requests allocated %d bytes", grown)
 	}
-	if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 		t.Errorf("afterwards: %v", err)
 	}
 }

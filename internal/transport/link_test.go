@@ -14,14 +14,14 @@ var testTime = time.UnixMilli(1_700_000_000_000)
 
 func TestBackoffDelay(t *testing.T) {
 	seed := [32]byte{1}
-	chance := rand.NewChaCha8(seed)
+	rng := rand.NewChaCha8(seed)
 	for failures := range 200 {
 		full := maxBackoff
 		if failures < 6 {
 			full = minBackoff << failures
 		}
 		for range 50 {
-			if d := backoffDelay(failures, chance); d <= full/2 || d > full {
+			if d := backoffDelay(failures, rng); d <= full/2 || d > full {
 				t.Fatalf("after %d failures: %v, of at most %v", failures, d, full)
 			}
 		}
@@ -31,9 +31,9 @@ func TestBackoffDelay(t *testing.T) {
 	}
 }
 
-// bareStream returns a stream without a connection, so submitted calls stay queued.
-func bareStream(t *testing.T, change func(*Limits)) *stream {
-	o := options(nil, testIdentity(1))
+// newUnconnectedStream returns a stream without a connection, so submitted calls stay queued.
+func newUnconnectedStream(t *testing.T, change func(*Limits)) *stream {
+	o := testOptions(nil, testIdentity(1))
 	change(&o.Limits)
 	s := newStream(&link{pool: NewPool(o)}, peerTwo, testIdentity(1))
 	t.Cleanup(func() { s.fail(ErrClosed) })
@@ -41,7 +41,7 @@ func bareStream(t *testing.T, change func(*Limits)) *stream {
 }
 
 func TestFramesAreBounded(t *testing.T) {
-	s := bareStream(t, func(l *Limits) { l.FrameBytes, l.FrameRequests, l.StreamInFlight = 1000, 4, 10 })
+	s := newUnconnectedStream(t, func(l *Limits) { l.FrameBytes, l.FrameRequests, l.StreamInFlight = 1000, 4, 10 })
 	later := time.Now().Add(time.Hour)
 	for _, size := range []int{300, 300, 300, 300, 5000, 1, 1, 1, 1, 1, 1, 1} {
 		if err := s.submit(newCallWithSize(size, later)); err != nil {
@@ -49,7 +49,7 @@ func TestFramesAreBounded(t *testing.T) {
 		}
 	}
 	var ended []error
-	expired := newCall(ping(), time.Now().Add(-1), func(_ *pb.PeerReply, err error) { ended = append(ended, err) })
+	expired := newCall(pingRequest(), time.Now().Add(-1), func(_ *pb.PeerReply, err error) { ended = append(ended, err) })
 	if err := s.submit(expired); err != nil {
 		t.Fatal(err)
 	}
@@ -74,27 +74,27 @@ func TestFramesAreBounded(t *testing.T) {
 
 // newCallWithSize returns a call with a no-op callback that is accounted as size bytes.
 func newCallWithSize(size int, deadline time.Time) *call {
-	c := newCall(ping(), deadline, func(*pb.PeerReply, error) {})
+	c := newCall(pingRequest(), deadline, func(*pb.PeerReply, error) {})
 	c.size = size
 	return c
 }
 
 func TestQueueIsBoundedInBytes(t *testing.T) {
-	s := bareStream(t, func(l *Limits) { l.QueueBytes = 1000 })
+	s := newUnconnectedStream(t, func(l *Limits) { l.QueueBytes = 1000 })
 	later := time.Now().Add(time.Hour)
-	alone := newCallWithSize(5000, later)
-	if err := s.submit(alone); err != nil {
+	oversized := newCallWithSize(5000, later)
+	if err := s.submit(oversized); err != nil {
 		t.Errorf("an empty queue rejected an oversized call: %v", err)
 	}
 	var oe *OverloadError
-	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) || oe.Bytes != 5000 {
+	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) || oe.OutstandingBytes != 5000 {
 		t.Errorf("beyond the budget: %v", err)
 	}
 	s.takeBatch() // in-flight calls count toward the limit too
 	if err := s.submit(newCallWithSize(1, later)); !errors.As(err, &oe) {
 		t.Errorf("beyond the budget: %v", err)
 	}
-	if sent, open := s.abandon(alone); !sent || !open {
+	if sent, open := s.abandon(oversized); !sent || !open {
 		t.Errorf("abandoned: sent %v, open %v", sent, open)
 	}
 	if err := s.submit(newCallWithSize(1, later)); err != nil || s.outstandingBytes != 1 {

@@ -16,23 +16,23 @@ func TestLogPositionsAreReported(t *testing.T) {
 	vote := func(kind pb.VoteKind) *pb.PeerRequest {
 		return &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{Kind: kind}}}
 	}
-	for _, logged := range []*pb.PeerRequest{write(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT)} {
+	for _, durableReq := range []*pb.PeerRequest{writeRequest(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT)} {
 		// Use fake time so that a slow machine cannot cause timeouts.
-		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, logged) })
+		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, durableReq) })
 	}
 }
 
-func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
-	heard := make(chan string, 8)
-	side := func(o *Options, process uint64, position *atomic.Uint64) {
-		o.ProcessID, fakeOf(o).acknowledged = process, position.Load
-		fakeOf(o).recordedPeerLog = func(id NodeID) *pb.RememberedLog {
+func testLogPositionsAreReported(t *testing.T, durableReq *pb.PeerRequest) {
+	events := make(chan string, 8)
+	configure := func(o *Options, process uint64, position *atomic.Uint64) {
+		o.ProcessID, fakeNodeOf(o).localPosition = process, position.Load
+		fakeNodeOf(o).recordedPeerLog = func(id NodeID) *pb.RememberedLog {
 			return &pb.RememberedLog{Process: uint64(id[0]), Acknowledged: process * 10, Earlier: 5}
 		}
-		fakeOf(o).onHello = func(id NodeID, of uint64, r *pb.RememberedLog) {
-			heard <- fmt.Sprintf("%d greets as %d and remembers %d, %d, %d", id[0], of, r.GetProcess(), r.GetAcknowledged(), r.GetEarlier())
+		fakeNodeOf(o).onHello = func(id NodeID, of uint64, r *pb.RememberedLog) {
+			events <- fmt.Sprintf("%d greets as %d and remembers %d, %d, %d", id[0], of, r.GetProcess(), r.GetAcknowledged(), r.GetEarlier())
 		}
-		fakeOf(o).onAcknowledged = func(id NodeID, of, at uint64) { heard <- fmt.Sprintf("%d as %d is at %d", id[0], of, at) }
+		fakeNodeOf(o).onPeerPosition = func(id NodeID, of, at uint64) { events <- fmt.Sprintf("%d as %d is at %d", id[0], of, at) }
 	}
 	var one, two atomic.Uint64
 	one.Store(100)
@@ -40,7 +40,7 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 	expect := func(wants ...string) {
 		t.Helper()
 		for _, want := range wants {
-			if got := <-heard; got != want {
+			if got := <-events; got != want {
 				t.Errorf("got event %q, want %q", got, want)
 			}
 		}
@@ -55,21 +55,21 @@ func testLogPositionsAreReported(t *testing.T, logged *pb.PeerRequest) {
 				r.Reply(&pb.PeerReply{Body: &pb.PeerReply_Vote{Vote: &pb.VoteItemReply{}}})
 			}
 		}
-		echo(ctx, from, batch)
+		echoHandler(ctx, from, batch)
 	})
-	_, p, _ := newPoolAndServer(t, answer, func(c, s *Options) { side(c, 11, &one); side(s, 22, &two) })
+	_, p, _ := newPoolAndServer(t, answer, func(c, s *Options) { configure(c, 11, &one); configure(s, 22, &two) })
 	call := func(req *pb.PeerRequest) {
 		t.Helper()
 		if _, err := p.Call(t.Context(), peerTwo, req); err != nil {
 			t.Fatal(err)
 		}
 	}
-	call(ping())
+	call(pingRequest())
 	expect("1 greets as 11 and remembers 2, 110, 5", "2 greets as 22 and remembers 1, 220, 5", "1 as 11 is at 100", "2 as 22 is at 200")
-	call(ping()) // no position has changed
-	call(logged)
+	call(pingRequest()) // no position has changed
+	call(durableReq)
 	expect("2 as 22 is at 201", "1 as 11 is at 101") // reported without a further request
-	if len(heard) > 0 {
-		t.Errorf("unexpected event %q", <-heard)
+	if len(events) > 0 {
+		t.Errorf("unexpected event %q", <-events)
 	}
 }

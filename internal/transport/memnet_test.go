@@ -19,21 +19,21 @@ type memNet struct {
 
 type memHost struct {
 	net.Listener
-	buf   *bufconn.Listener
-	mu    sync.Mutex
-	conns []net.Conn
-	gate  chan struct{} // closed unless the host is frozen
+	bufListener *bufconn.Listener
+	mu          sync.Mutex
+	conns       []net.Conn
+	thawed      chan struct{} // closed unless the host is frozen
 }
 
 func newMemNet() *memNet { return &memNet{hosts: make(map[string]*memHost)} }
 
 func (n *memNet) listen(addr string) net.Listener {
-	h := &memHost{buf: bufconn.Listen(64 << 10), gate: make(chan struct{})}
-	close(h.gate)
+	h := &memHost{bufListener: bufconn.Listen(64 << 10), thawed: make(chan struct{})}
+	close(h.thawed)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.hosts[addr] = h
-	h.Listener = h.buf
+	h.Listener = h.bufListener
 	return h
 }
 
@@ -45,7 +45,7 @@ func (n *memNet) dial(ctx context.Context, addr string) (net.Conn, error) {
 	if h == nil {
 		return nil, fmt.Errorf("%s: connection refused", addr)
 	}
-	return h.buf.DialContext(ctx)
+	return h.bufListener.DialContext(ctx)
 }
 
 func (n *memNet) dialCount() int {
@@ -66,7 +66,7 @@ func (n *memNet) kill(addr string) {
 	h := n.hosts[addr]
 	delete(n.hosts, addr)
 	n.mu.Unlock()
-	_ = h.buf.Close()
+	_ = h.bufListener.Close()
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, c := range h.conns {
@@ -77,13 +77,13 @@ func (n *memNet) kill(addr string) {
 func (h *memHost) freeze() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.gate = make(chan struct{})
+	h.thawed = make(chan struct{})
 }
 
 func (h *memHost) thaw() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	close(h.gate)
+	close(h.thawed)
 }
 
 func (h *memHost) Accept() (net.Conn, error) {
@@ -91,23 +91,23 @@ func (h *memHost) Accept() (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	g := &gatedConn{Conn: c, host: h, closed: make(chan struct{})}
+	g := &freezableConn{Conn: c, host: h, closed: make(chan struct{})}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.conns = append(h.conns, g)
 	return g, nil
 }
 
-type gatedConn struct {
+type freezableConn struct {
 	net.Conn
 	host   *memHost
 	once   sync.Once
 	closed chan struct{}
 }
 
-func (c *gatedConn) waitWhileFrozen() {
+func (c *freezableConn) waitWhileFrozen() {
 	c.host.mu.Lock()
-	gate := c.host.gate
+	gate := c.host.thawed
 	c.host.mu.Unlock()
 	select {
 	case <-gate:
@@ -115,19 +115,19 @@ func (c *gatedConn) waitWhileFrozen() {
 	}
 }
 
-func (c *gatedConn) Read(b []byte) (int, error) {
+func (c *freezableConn) Read(b []byte) (int, error) {
 	c.waitWhileFrozen()
 	n, err := c.Conn.Read(b)
 	c.waitWhileFrozen()
 	return n, err
 }
 
-func (c *gatedConn) Write(b []byte) (int, error) {
+func (c *freezableConn) Write(b []byte) (int, error) {
 	c.waitWhileFrozen()
 	return c.Conn.Write(b)
 }
 
-func (c *gatedConn) Close() error {
+func (c *freezableConn) Close() error {
 	c.once.Do(func() { close(c.closed) })
 	return c.Conn.Close()
 }

@@ -15,10 +15,10 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-var testCluster = []byte("0123456789abcdef")
+var testClusterID = []byte("0123456789abcdef")
 
 func testIdentity(n byte) Identity {
-	return Identity{Cluster: "murmuration", ClusterID: testCluster, NodeID: NodeID{n}, Name: "test"}
+	return Identity{Cluster: "murmuration", ClusterID: testClusterID, NodeID: NodeID{n}, Name: "test"}
 }
 
 // fakeNode implements LocalNode, Clock and LogPositions with functions that a test can replace.
@@ -27,33 +27,33 @@ type fakeNode struct {
 	hlc             func() uint64
 	observeHLC      func(uint64) error
 	onClockOffset   func(NodeID, time.Duration)
-	acknowledged    func() uint64
-	onAcknowledged  func(NodeID, uint64, uint64)
+	localPosition   func() uint64
+	onPeerPosition  func(NodeID, uint64, uint64)
 	recordedPeerLog func(NodeID) *pb.RememberedLog
 	onHello         func(NodeID, uint64, *pb.RememberedLog)
 }
 
-func fakeOf(o *Options) *fakeNode { return o.Self.(*fakeNode) }
+func fakeNodeOf(o *Options) *fakeNode { return o.Self.(*fakeNode) }
 
 func (f *fakeNode) Identity() Identity                           { return f.self() }
 func (f *fakeNode) HLC() uint64                                  { return f.hlc() }
 func (f *fakeNode) ObserveHLC(h uint64) error                    { return f.observeHLC(h) }
 func (f *fakeNode) OnClockOffset(id NodeID, d time.Duration)     { f.onClockOffset(id, d) }
-func (f *fakeNode) LocalPosition() uint64                        { return f.acknowledged() }
-func (f *fakeNode) OnPeerPosition(id NodeID, process, at uint64) { f.onAcknowledged(id, process, at) }
+func (f *fakeNode) LocalPosition() uint64                        { return f.localPosition() }
+func (f *fakeNode) OnPeerPosition(id NodeID, process, at uint64) { f.onPeerPosition(id, process, at) }
 func (f *fakeNode) RecordedPeerLog(id NodeID) *pb.RememberedLog  { return f.recordedPeerLog(id) }
 
 func (f *fakeNode) OnHello(id NodeID, process uint64, r *pb.RememberedLog) { f.onHello(id, process, r) }
 
-// options returns the options for a node on the in-memory network n, or on real TCP if n is nil.
-func options(n *memNet, self Identity) Options {
+// testOptions returns the options for a node on the in-memory network n, or on real TCP if n is nil.
+func testOptions(n *memNet, self Identity) Options {
 	f := &fakeNode{
 		self:            func() Identity { return self },
 		hlc:             func() uint64 { return 0 },
 		observeHLC:      func(uint64) error { return nil },
 		onClockOffset:   func(NodeID, time.Duration) {},
-		acknowledged:    func() uint64 { return 0 },
-		onAcknowledged:  func(NodeID, uint64, uint64) {},
+		localPosition:   func() uint64 { return 0 },
+		onPeerPosition:  func(NodeID, uint64, uint64) {},
 		recordedPeerLog: func(NodeID) *pb.RememberedLog { return nil },
 		onHello:         func(NodeID, uint64, *pb.RememberedLog) {},
 	}
@@ -69,14 +69,14 @@ func options(n *memNet, self Identity) Options {
 
 // hello returns the handshake message that a node with this identity sends.
 func (id Identity) hello(to NodeID, now time.Time) *pb.Hello {
-	o := options(nil, id)
+	o := testOptions(nil, id)
 	return o.newHello(id, to, now)
 }
 
 // testServer is a Server on an in-memory address.
 type testServer struct {
 	*Server
-	gs *grpc.Server
+	grpcServer *grpc.Server
 }
 
 func startServer(n *memNet, addr string, o Options, h Handler) *testServer {
@@ -84,9 +84,9 @@ func startServer(n *memNet, addr string, o Options, h Handler) *testServer {
 }
 
 func serveOn(lis net.Listener, o Options, h Handler) *testServer {
-	s := &testServer{Server: NewServer(o, func(*Request) bool { return false }, h), gs: grpc.NewServer(ServerOptions(nil)...)}
-	pb.RegisterReplicaServer(s.gs, s.Server)
-	go func() { _ = s.gs.Serve(lis) }()
+	s := &testServer{Server: NewServer(o, func(*Request) bool { return false }, h), grpcServer: grpc.NewServer(ServerOptions(nil)...)}
+	pb.RegisterReplicaServer(s.grpcServer, s.Server)
+	go func() { _ = s.grpcServer.Serve(lis) }()
 	return s
 }
 
@@ -95,14 +95,14 @@ func (s *testServer) stop() {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	_ = s.Server.Close(ctx)
-	s.gs.Stop()
+	s.grpcServer.Stop()
 }
 
 // newPoolAndServer returns a network, a pool for node 1, and a server for node 2 at address "two".
 func newPoolAndServer(t *testing.T, h Handler, change func(client, server *Options)) (*memNet, *Pool, *testServer) {
 	t.Helper()
 	n := newMemNet()
-	co, so := options(n, testIdentity(1)), options(n, testIdentity(2))
+	co, so := testOptions(n, testIdentity(1)), testOptions(n, testIdentity(2))
 	if change != nil {
 		change(&co, &so)
 	}
@@ -114,9 +114,9 @@ func newPoolAndServer(t *testing.T, h Handler, change func(client, server *Optio
 
 var peerTwo = Peer{ID: NodeID{2}, Addr: "two"}
 
-// echo answers each request with a reply of the matching type. A read returns the partition key as
+// echoHandler answers each request with a reply of the matching type. A read returns the partition key as
 // the state.
-var echo = Handler(func(_ context.Context, _ Peer, batch []*Request) {
+var echoHandler = Handler(func(_ context.Context, _ Peer, batch []*Request) {
 	for _, r := range batch {
 		r.Reply(replyTo(r.Message))
 	}
@@ -135,13 +135,15 @@ func replyTo(m *pb.PeerRequest) *pb.PeerReply {
 	}
 }
 
-func ping() *pb.PeerRequest { return &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}} }
+func pingRequest() *pb.PeerRequest {
+	return &pb.PeerRequest{Body: &pb.PeerRequest_Ping{Ping: &pb.Ping{}}}
+}
 
-func read(key string) *pb.PeerRequest {
+func readRequest(key string) *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_Read{Read: &pb.ReadState{Item: &pb.ItemAddress{PartitionKey: []byte(key)}}}}
 }
 
-func write(size int) *pb.PeerRequest {
+func writeRequest(size int) *pb.PeerRequest {
 	return &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{State: make([]byte, size)}}}
 }
 

@@ -44,7 +44,7 @@ func NewPool(o Options) *Pool {
 // because the transport may still be sending it.
 //
 // The body of a successful reply matches the request type. The error is an *UnreachableError,
-// *ExpiredError, *OverloadError, *HelloRefusedError, *SizeError, *ClockError or *PeerError.
+// *ExpiredError, *OverloadError, *HelloRefusedError, *RequestTooLargeError, *ClockError or *PeerError.
 func (p *Pool) Call(ctx context.Context, peer Peer, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	reply, err := p.call(ctx, peer, req, false)
 	if needsBulkRetry(err) && isReadOnly(req) {
@@ -87,7 +87,7 @@ func (p *Pool) call(ctx context.Context, peer Peer, req *pb.PeerRequest, bulk bo
 // submit queues c on the peer's stream. If it returns an error, c.done is never called.
 func (p *Pool) submit(peer Peer, bulk bool, c *call) (*stream, error) {
 	if c.size > maxRequestOrReplyBytes {
-		return nil, &SizeError{Size: c.size, Limit: maxRequestOrReplyBytes}
+		return nil, &RequestTooLargeError{Size: c.size, Limit: maxRequestOrReplyBytes}
 	}
 	for mayRetry := true; ; mayRetry = false {
 		s, err := p.getOrStartStream(peer, bulk || c.size >= bulkThresholdBytes)

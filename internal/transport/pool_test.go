@@ -28,7 +28,7 @@ func TestOutOfOrderReplies(t *testing.T) {
 		wg.Go(func() {
 			for j := range 50 {
 				key := fmt.Sprintf("%d/%d", i, j)
-				reply, err := p.Call(timeoutContext(t, time.Minute), peerTwo, read(key))
+				reply, err := p.Call(timeoutContext(t, time.Minute), peerTwo, readRequest(key))
 				if err != nil || string(reply.GetRead().GetState()) != key {
 					t.Errorf("read %s: %v, %v", key, reply, err)
 					return
@@ -38,17 +38,17 @@ func TestOutOfOrderReplies(t *testing.T) {
 	}
 	wg.Wait()
 	st := p.Stats(false)
-	if st.Requests != 3200 || st.InFlight+st.Queued != 0 || st.Bytes != 0 || p.Stats(true) != (Stats{}) {
+	if st.Requests != 3200 || st.InFlight+st.Queued != 0 || st.OutstandingBytes != 0 || p.Stats(true) != (Stats{}) {
 		t.Errorf("stats: %+v", st)
 	}
 }
 
 func TestRequestSharedAcrossPeers(t *testing.T) {
-	n, p, _ := newPoolAndServer(t, echo, nil)
-	o := options(n, testIdentity(3))
-	three := startServer(n, "three", o, echo)
+	n, p, _ := newPoolAndServer(t, echoHandler, nil)
+	o := testOptions(n, testIdentity(3))
+	three := startServer(n, "three", o, echoHandler)
 	defer three.stop()
-	req := write(100)
+	req := writeRequest(100)
 	var wg sync.WaitGroup
 	for _, peer := range []Peer{peerTwo, {ID: NodeID{3}, Addr: "three"}} {
 		for range 20 {
@@ -70,18 +70,18 @@ func TestKilledPeerFailsCallsAtOnce(t *testing.T) {
 		started := make(chan struct{}, 1)
 		hang := Handler(func(ctx context.Context, _ Peer, batch []*Request) {
 			if batch[0].Message.GetPing() != nil {
-				echo(ctx, Peer{}, batch)
+				echoHandler(ctx, Peer{}, batch)
 				return
 			}
 			started <- struct{}{}
 		})
 		n, p, _ := newPoolAndServer(t, hang, nil)
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Fatal(err)
 		}
 		errs := make(chan error)
 		go func() {
-			_, err := p.Call(context.Background(), peerTwo, read("x"))
+			_, err := p.Call(context.Background(), peerTwo, readRequest("x"))
 			errs <- err
 		}()
 		<-started
@@ -92,7 +92,7 @@ func TestKilledPeerFailsCallsAtOnce(t *testing.T) {
 		if !errors.As(err, &ue) || !ue.Sent {
 			t.Fatalf("a call that was sent: %v", err)
 		}
-		if _, err = p.Call(t.Context(), peerTwo, read("x")); !errors.As(err, &ue) || ue.Sent {
+		if _, err = p.Call(t.Context(), peerTwo, readRequest("x")); !errors.As(err, &ue) || ue.Sent {
 			t.Fatalf("a call after: %v", err)
 		}
 		if d := time.Since(begin); d > 100*time.Millisecond {
@@ -101,10 +101,10 @@ func TestKilledPeerFailsCallsAtOnce(t *testing.T) {
 	})
 }
 
-func TestStoppedPeer(t *testing.T) {
+func TestCallsToFrozenPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, p, _ := newPoolAndServer(t, echo, func(c, _ *Options) { c.QueueLength, c.StreamInFlight = 16, 8 })
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		n, p, _ := newPoolAndServer(t, echoHandler, func(c, _ *Options) { c.QueueLength, c.StreamInFlight = 16, 8 })
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Fatal(err)
 		}
 		n.host("two").freeze()
@@ -116,7 +116,7 @@ func TestStoppedPeer(t *testing.T) {
 			wg.Go(func() {
 				ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 				defer cancel()
-				_, err := p.Call(ctx, peerTwo, read("x"))
+				_, err := p.Call(ctx, peerTwo, readRequest("x"))
 				mu.Lock()
 				defer mu.Unlock()
 				var oe *OverloadError
@@ -137,7 +137,7 @@ func TestStoppedPeer(t *testing.T) {
 		if overloads == 0 || expired < 16 {
 			t.Errorf("%d expired, %d shed", expired, overloads)
 		}
-		if st := p.Stats(false); st.Queued+st.InFlight != 0 || st.Bytes != 0 || st.Overloads != uint64(overloads) {
+		if st := p.Stats(false); st.Queued+st.InFlight != 0 || st.OutstandingBytes != 0 || st.Overloads != uint64(overloads) {
 			t.Errorf("expired calls were not released: %+v", st)
 		}
 		time.Sleep(20 * time.Second) // long enough for the keepalive to time out
@@ -146,7 +146,7 @@ func TestStoppedPeer(t *testing.T) {
 		}
 		n.host("two").thaw()
 		time.Sleep(3 * time.Second)
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Errorf("after the peer resumed: %v", err)
 		}
 	})
@@ -154,8 +154,8 @@ func TestStoppedPeer(t *testing.T) {
 
 func TestReconnectBacksOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, p, s := newPoolAndServer(t, echo, nil)
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		n, p, s := newPoolAndServer(t, echoHandler, nil)
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Fatal(err)
 		}
 		n.kill("two")
@@ -163,7 +163,7 @@ func TestReconnectBacksOff(t *testing.T) {
 		synctest.Wait()
 		before := n.dialCount()
 		for range 1000 { // 10 s in total
-			if _, err := p.Call(t.Context(), peerTwo, ping()); err == nil {
+			if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err == nil {
 				t.Fatal("a dead peer answered")
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -171,11 +171,11 @@ func TestReconnectBacksOff(t *testing.T) {
 		if d := n.dialCount() - before; d < 5 || d > 20 {
 			t.Errorf("%d attempts in 10 s", d)
 		}
-		so := options(n, testIdentity(2))
-		again := startServer(n, "two", so, echo)
+		so := testOptions(n, testIdentity(2))
+		again := startServer(n, "two", so, echoHandler)
 		defer again.stop()
 		p.ResetBackoff(peerTwo.ID)
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Errorf("after ResetBackoff: %v", err)
 		}
 		if st := p.Stats(false); st.Connects != 2 || st.Streams != 1 {
@@ -187,18 +187,18 @@ func TestReconnectBacksOff(t *testing.T) {
 func TestNewAddressIsTriedAtOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newMemNet()
-		p := NewPool(options(n, testIdentity(1)))
+		p := NewPool(testOptions(n, testIdentity(1)))
 		defer p.Close()
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err == nil {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err == nil {
 			t.Fatal("a call to an address without a listener succeeded")
 		}
-		s := startServer(n, "elsewhere", options(n, testIdentity(2)), echo)
+		s := startServer(n, "elsewhere", testOptions(n, testIdentity(2)), echoHandler)
 		defer s.stop()
-		if _, err := p.Call(t.Context(), Peer{ID: peerTwo.ID, Addr: "elsewhere"}, ping()); err != nil {
+		if _, err := p.Call(t.Context(), Peer{ID: peerTwo.ID, Addr: "elsewhere"}, pingRequest()); err != nil {
 			t.Error(err)
 		}
 		// A call with the old address does not disrupt the established stream.
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Error(err)
 		}
 	})
@@ -210,7 +210,7 @@ func TestCloseFailsCallsAndWaits(t *testing.T) {
 	errs := make(chan error, 3)
 	for range cap(errs) {
 		go func() {
-			_, err := p.Call(context.Background(), peerTwo, ping())
+			_, err := p.Call(context.Background(), peerTwo, pingRequest())
 			errs <- err
 		}()
 	}
@@ -223,25 +223,25 @@ func TestCloseFailsCallsAndWaits(t *testing.T) {
 			t.Errorf("in-flight call: %v", err)
 		}
 	}
-	if _, err := p.Call(t.Context(), peerTwo, ping()); !errors.Is(err, ErrClosed) {
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); !errors.Is(err, ErrClosed) {
 		t.Errorf("a call after: %v", err)
 	}
 }
 
 func TestCallRejectsUnsendableRequests(t *testing.T) {
-	_, p, _ := newPoolAndServer(t, echo, nil)
-	var se *SizeError
-	if _, err := p.Call(t.Context(), peerTwo, write(MaxMessageBytes)); !errors.As(err, &se) {
+	_, p, _ := newPoolAndServer(t, echoHandler, nil)
+	var se *RequestTooLargeError
+	if _, err := p.Call(t.Context(), peerTwo, writeRequest(MaxMessageBytes)); !errors.As(err, &se) {
 		t.Errorf("too large: %v", err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	var ee *ExpiredError
-	if _, err := p.Call(ctx, peerTwo, ping()); !errors.As(err, &ee) || ee.Sent || !errors.Is(err, context.Canceled) {
+	if _, err := p.Call(ctx, peerTwo, pingRequest()); !errors.As(err, &ee) || ee.Sent || !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
 	var ue *UnreachableError
-	if _, err := p.Call(t.Context(), Peer{Addr: "two"}, ping()); !errors.As(err, &ue) {
+	if _, err := p.Call(t.Context(), Peer{Addr: "two"}, pingRequest()); !errors.As(err, &ue) {
 		t.Errorf("no id: %v", err)
 	}
 }

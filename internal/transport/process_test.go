@@ -15,13 +15,13 @@ import (
 	"time"
 )
 
-// processEnv names the environment variable that enables TestOtherProcess.
-const processEnv = "STARLING_TEST_TRANSPORT_SERVER"
+// serverProcessEnv names the environment variable that enables TestOtherProcess.
+const serverProcessEnv = "STARLING_TEST_TRANSPORT_SERVER"
 
 // TestOtherProcess is not a test but the server subprocess of TestProcessStoppedAndKilled. It
 // answers only pings, until it is killed or its standard input is closed.
 func TestOtherProcess(t *testing.T) {
-	if os.Getenv(processEnv) == "" {
+	if os.Getenv(serverProcessEnv) == "" {
 		t.Skip("runs as the other process of TestProcessStoppedAndKilled")
 	}
 	lis, err := net.Listen("tcp", "127.0.0.1:0")
@@ -35,7 +35,7 @@ func TestOtherProcess(t *testing.T) {
 			}
 		}
 	})
-	s := serveOn(lis, options(nil, testIdentity(2)), h)
+	s := serveOn(lis, testOptions(nil, testIdentity(2)), h)
 	defer s.stop()
 	_, _ = os.Stdout.WriteString("listening " + lis.Addr().String() + "\n")
 	_, _ = bufio.NewReader(os.Stdin).ReadString('\n')
@@ -45,7 +45,7 @@ func TestOtherProcess(t *testing.T) {
 // signals and TCP.
 func TestProcessStoppedAndKilled(t *testing.T) {
 	cmd := exec.Command(os.Args[0], "-test.run=^TestOtherProcess$")
-	cmd.Env = append(os.Environ(), processEnv+"=1")
+	cmd.Env = append(os.Environ(), serverProcessEnv+"=1")
 	stdin, err := cmd.StdinPipe()
 	if err != nil {
 		t.Fatal(err)
@@ -64,35 +64,35 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 		t.Fatalf("the subprocess printed %q: %v", line, err)
 	}
 	peer := Peer{ID: NodeID{2}, Addr: addr}
-	p := NewPool(options(nil, testIdentity(1)))
+	p := NewPool(testOptions(nil, testIdentity(1)))
 	defer p.Close()
-	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); err != nil {
+	if _, err := p.Call(timeoutContext(t, time.Minute), peer, pingRequest()); err != nil {
 		t.Fatal(err)
 	}
 
-	signal(t, cmd, syscall.SIGSTOP)
+	sendSignal(t, cmd, syscall.SIGSTOP)
 	var ee *ExpiredError
 	err = nil
 	for err == nil { // kill(2) returns before every thread has stopped
-		_, err = p.Call(timeoutContext(t, 200*time.Millisecond), peer, ping())
+		_, err = p.Call(timeoutContext(t, 200*time.Millisecond), peer, pingRequest())
 	}
 	if !errors.As(err, &ee) || !ee.Sent {
 		t.Errorf("a stopped process: %v", err)
 	}
-	signal(t, cmd, syscall.SIGCONT)
-	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); err != nil {
+	sendSignal(t, cmd, syscall.SIGCONT)
+	if _, err := p.Call(timeoutContext(t, time.Minute), peer, pingRequest()); err != nil {
 		t.Errorf("after SIGCONT: %v", err)
 	}
 
 	unanswered := make(chan error, 1)
 	go func() {
-		_, err := p.Call(timeoutContext(t, time.Minute), peer, read("x"))
+		_, err := p.Call(timeoutContext(t, time.Minute), peer, readRequest("x"))
 		unanswered <- err
 	}()
 	for p.Stats(false).InFlight == 0 {
 		time.Sleep(time.Millisecond)
 	}
-	signal(t, cmd, syscall.SIGKILL)
+	sendSignal(t, cmd, syscall.SIGKILL)
 	var ue *UnreachableError
 	select {
 	case err := <-unanswered:
@@ -102,12 +102,12 @@ func TestProcessStoppedAndKilled(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("a call to a killed process did not return")
 	}
-	if _, err := p.Call(timeoutContext(t, time.Minute), peer, ping()); !errors.As(err, &ue) || ue.Sent {
+	if _, err := p.Call(timeoutContext(t, time.Minute), peer, pingRequest()); !errors.As(err, &ue) || ue.Sent {
 		t.Errorf("afterwards: %v", err)
 	}
 }
 
-func signal(t *testing.T, cmd *exec.Cmd, s syscall.Signal) {
+func sendSignal(t *testing.T, cmd *exec.Cmd, s syscall.Signal) {
 	t.Helper()
 	if err := cmd.Process.Signal(s); err != nil {
 		t.Fatal(err)

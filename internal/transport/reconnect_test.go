@@ -11,7 +11,7 @@ import (
 
 // Reconnecting under load does not fail any call.
 func TestReconnectUnderLoad(t *testing.T) {
-	n, p, _ := newPoolAndServer(t, echo, nil)
+	n, p, _ := newPoolAndServer(t, echoHandler, nil)
 	ctx, stop := context.WithCancel(t.Context())
 	var callers sync.WaitGroup
 	var calls atomic.Int64
@@ -22,7 +22,7 @@ func TestReconnectUnderLoad(t *testing.T) {
 				if i%4 == 0 {
 					call = p.CallBulk
 				}
-				if _, err := call(timeoutContext(t, time.Minute), peerTwo, read("x")); err != nil {
+				if _, err := call(timeoutContext(t, time.Minute), peerTwo, readRequest("x")); err != nil {
 					t.Error(err)
 					return
 				}
@@ -58,7 +58,7 @@ func TestReconnectWaitsForCalls(t *testing.T) {
 		n, p, s := newPoolAndServer(t, slow, nil)
 		done := make(chan error)
 		go func() {
-			_, err := p.Call(context.Background(), peerTwo, read("x"))
+			_, err := p.Call(context.Background(), peerTwo, readRequest("x"))
 			ended.Add(1)
 			done <- err
 		}()
@@ -81,7 +81,7 @@ func TestReconnectWaitsForCalls(t *testing.T) {
 		delete(n.hosts, "two") // refuse new connections but keep the established ones
 		n.mu.Unlock()
 		p.Reconnect(t.Context())
-		if _, err := p.Call(t.Context(), peerTwo, read("x")); err != nil {
+		if _, err := p.Call(t.Context(), peerTwo, readRequest("x")); err != nil {
 			t.Errorf("call on the established connection: %v", err)
 		}
 		n.mu.Lock()

@@ -42,8 +42,8 @@ type responder struct {
 	replyQueue []queuedReply
 	replyBytes int // size of the replies in replyQueue and in the frame being sent
 
-	wakeWriterCh chan struct{} // signals the writer that replyQueue is non-empty
-	dequeued     chan struct{} // signals the reader that replyQueue has shrunk
+	wakeWriterCh    chan struct{} // signals the writer that replyQueue is non-empty
+	replyDequeuedCh chan struct{} // signals the reader that replyQueue has shrunk
 }
 
 // queuedReply is a reply that waits for the writer. If request is non-nil, the request holds an
@@ -56,12 +56,12 @@ type queuedReply struct {
 
 func newResponder(s *Server, st serverStream, bulk bool) *responder {
 	rs := &responder{
-		server:       s,
-		opts:         &s.opts,
-		stream:       st,
-		bulk:         bulk,
-		wakeWriterCh: make(chan struct{}, 1),
-		dequeued:     make(chan struct{}, 1),
+		server:          s,
+		opts:            &s.opts,
+		stream:          st,
+		bulk:            bulk,
+		wakeWriterCh:    make(chan struct{}, 1),
+		replyDequeuedCh: make(chan struct{}, 1),
 	}
 	if p, ok := peer.FromContext(st.Context()); ok {
 		rs.from.Addr = p.Addr.String()
@@ -106,7 +106,7 @@ const stoppingMessage = "the node is stopping"
 
 // readLoop receives and dispatches frames until the stream ends.
 func (rs *responder) readLoop() error {
-	for frames.WaitWhileFull(rs.ctx, rs.dequeued, rs.replyQueueFull) {
+	for frames.WaitWhileFull(rs.ctx, rs.replyDequeuedCh, rs.replyQueueFull) {
 		in := incomingFrame{maxBytes: MaxMessageBytes}
 		if err := rs.stream.RecvMsg(&in); err != nil {
 			if errors.Is(err, io.EOF) {
@@ -129,7 +129,7 @@ func (rs *responder) handshake() error {
 	}
 	h := in.frame.Hello
 	if len(in.frame.Requests)+len(in.frame.Replies) > 0 {
-		return rs.refuse(&HelloRefusedError{
+		return rs.refuseHello(&HelloRefusedError{
 			Reason:  reasonBadHello,
 			Message: "the first frame must contain only a handshake message",
 		})
@@ -139,7 +139,7 @@ func (rs *responder) handshake() error {
 		refused = rs.opts.verifyCertificate(rs.stream.Context(), h)
 	}
 	if refused != nil {
-		return rs.refuse(refused)
+		return rs.refuseHello(refused)
 	}
 	rs.hello = h
 	rs.from.ID, rs.from.ProcessID = NodeID(h.NodeId), h.Process
@@ -147,7 +147,7 @@ func (rs *responder) handshake() error {
 	return nil
 }
 
-func (rs *responder) refuse(refused *HelloRefusedError) error {
+func (rs *responder) refuseHello(refused *HelloRefusedError) error {
 	rs.server.counters.hellosRefused.Add(1)
 	rs.opts.Logger.Warn("rejected a peer connection",
 		"addr", rs.from.Addr, "reason", refused.Reason, "error", refused.Message)

@@ -36,7 +36,7 @@ func TestDeadlinePropagates(t *testing.T) {
 		_, p, s := newPoolAndServer(t, h, nil)
 		ctx, cancel := context.WithTimeout(t.Context(), 700*time.Millisecond)
 		defer cancel()
-		_, err := p.Call(ctx, peerTwo, read("x"))
+		_, err := p.Call(ctx, peerTwo, readRequest("x"))
 		var ee *ExpiredError
 		if !errors.As(err, &ee) || !ee.Sent || !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("caller: %v", err)
@@ -56,7 +56,7 @@ func TestDeadlinePropagates(t *testing.T) {
 
 func TestExpiredRequestsAreSkipped(t *testing.T) {
 	begun := 0
-	s := NewServer(options(newMemNet(), testIdentity(2)), func(*Request) bool { return false }, Handler(func(_ context.Context, _ Peer, batch []*Request) {
+	s := NewServer(testOptions(newMemNet(), testIdentity(2)), func(*Request) bool { return false }, Handler(func(_ context.Context, _ Peer, batch []*Request) {
 		begun += len(batch)
 	}))
 	ctx, cancel := context.WithCancel(context.Background())
@@ -71,10 +71,10 @@ func TestExpiredRequestsAreSkipped(t *testing.T) {
 		if i%2 == 0 {
 			deadline = time.Now().Add(-time.Microsecond)
 		}
-		batch = append(batch, &Request{Message: ping(), responder: a, size: 1, deadline: deadline})
+		batch = append(batch, &Request{Message: pingRequest(), responder: a, size: 1, deadline: deadline})
 	}
 	a.handle(batch)
-	if st := s.Stats(); begun != 5 || st.Expired != 5 || st.InFlight != 5 || st.Bytes != 5 {
+	if st := s.Stats(); begun != 5 || st.Expired != 5 || st.InFlight != 5 || st.InFlightBytes != 5 {
 		t.Errorf("%d begun, %+v", begun, st)
 	}
 }
@@ -85,18 +85,18 @@ func TestSlowHandlerDoesNotBlockOthers(t *testing.T) {
 			if batch[0].Message.GetRead() != nil {
 				time.Sleep(5 * time.Second)
 			}
-			echo(ctx, from, batch)
+			echoHandler(ctx, from, batch)
 		})
 		_, p, _ := newPoolAndServer(t, slow, nil)
 		var wg sync.WaitGroup
 		wg.Go(func() {
-			if _, err := p.Call(t.Context(), peerTwo, read("slow")); err != nil {
+			if _, err := p.Call(t.Context(), peerTwo, readRequest("slow")); err != nil {
 				t.Error(err)
 			}
 		})
 		synctest.Wait()
 		begin := time.Now()
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil || time.Since(begin) > time.Second {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil || time.Since(begin) > time.Second {
 			t.Errorf("a quick one took %v: %v", time.Since(begin), err)
 		}
 		wg.Wait()
@@ -114,7 +114,7 @@ func TestServerLoadShedding(t *testing.T) {
 				release := make(chan struct{})
 				h := Handler(func(ctx context.Context, from Peer, batch []*Request) {
 					<-release
-					echo(ctx, from, batch)
+					echoHandler(ctx, from, batch)
 				})
 				_, p, s := newPoolAndServer(t, h, change)
 				var wg sync.WaitGroup
@@ -122,7 +122,7 @@ func TestServerLoadShedding(t *testing.T) {
 				got := map[string]int{}
 				for range 50 {
 					wg.Go(func() {
-						_, err := p.Call(t.Context(), peerTwo, write(200))
+						_, err := p.Call(t.Context(), peerTwo, writeRequest(200))
 						mu.Lock()
 						defer mu.Unlock()
 						got[reasonOf(err)]++
@@ -140,7 +140,7 @@ func TestServerLoadShedding(t *testing.T) {
 				if got[""] == 0 || got[""]+got["OVERLOADED"] != 50 {
 					t.Errorf("answers: %v", got)
 				}
-				if st := s.Server.Stats(); st.InFlight != 0 || st.Bytes != 0 || st.Overloads != uint64(got["OVERLOADED"]) {
+				if st := s.Server.Stats(); st.InFlight != 0 || st.InFlightBytes != 0 || st.Overloads != uint64(got["OVERLOADED"]) {
 					t.Errorf("stats: %+v", st)
 				}
 			})
@@ -160,13 +160,13 @@ func TestLargeRequestsAndRepliesTakeTheBulkStream(t *testing.T) {
 		}
 	})
 	_, p, _ := newPoolAndServer(t, h, nil)
-	if _, err := p.Call(t.Context(), peerTwo, write(large)); err != nil {
+	if _, err := p.Call(t.Context(), peerTwo, writeRequest(large)); err != nil {
 		t.Fatal(err)
 	}
 	if requests, bulk := p.Stats(false), p.Stats(true); requests.Requests != 0 || bulk.Requests != 1 {
 		t.Errorf("a large write: %+v, %+v", requests, bulk)
 	}
-	reply, err := p.Call(t.Context(), peerTwo, read("x"))
+	reply, err := p.Call(t.Context(), peerTwo, readRequest("x"))
 	if err != nil || len(reply.GetRead().GetState()) != large {
 		t.Fatalf("a large read: %v", err)
 	}
@@ -183,20 +183,20 @@ func TestBulkDoesNotBlockOtherRequests(t *testing.T) {
 			if batch[0].Message.GetWrite() != nil {
 				<-stuck
 			}
-			echo(ctx, from, batch)
+			echoHandler(ctx, from, batch)
 		})
 		n, p, _ := newPoolAndServer(t, h, func(_, s *Options) { s.ServerInFlight = 16 })
 		var wg sync.WaitGroup
 		for range 6 {
 			wg.Go(func() {
-				if _, err := p.CallBulk(t.Context(), peerTwo, write(1<<20)); err != nil {
+				if _, err := p.CallBulk(t.Context(), peerTwo, writeRequest(1<<20)); err != nil {
 					t.Error(err)
 				}
 			})
 		}
 		synctest.Wait()
 		for range 20 {
-			if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+			if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 				t.Error(err)
 			}
 		}
@@ -212,27 +212,27 @@ func TestClockOffset(t *testing.T) {
 	ahead := errors.New("an hour ahead")
 	refuse := func(uint64) error { return ahead }
 	t.Run("of a request", func(t *testing.T) {
-		_, p, _ := newPoolAndServer(t, echo, func(_, s *Options) { fakeOf(s).observeHLC = refuse })
-		if _, err := p.Call(t.Context(), peerTwo, ping()); reasonOf(err) != "CLOCK_OFFSET" {
+		_, p, _ := newPoolAndServer(t, echoHandler, func(_, s *Options) { fakeNodeOf(s).observeHLC = refuse })
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); reasonOf(err) != "CLOCK_OFFSET" {
 			t.Error(err)
 		}
 	})
 	t.Run("of a reply", func(t *testing.T) {
-		_, p, _ := newPoolAndServer(t, echo, func(c, _ *Options) { fakeOf(c).observeHLC = refuse })
+		_, p, _ := newPoolAndServer(t, echoHandler, func(c, _ *Options) { fakeNodeOf(c).observeHLC = refuse })
 		var ce *ClockError
-		if _, err := p.Call(t.Context(), peerTwo, ping()); !errors.As(err, &ce) || !errors.Is(err, ahead) {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); !errors.As(err, &ce) || !errors.Is(err, ahead) {
 			t.Error(err)
 		}
 	})
 	t.Run("frames carry it", func(t *testing.T) {
 		seen := make(chan uint64, 2)
-		_, p, _ := newPoolAndServer(t, echo, func(c, s *Options) {
-			fakeOf(c).hlc = func() uint64 { return 11 }
-			fakeOf(s).hlc = func() uint64 { return 22 }
+		_, p, _ := newPoolAndServer(t, echoHandler, func(c, s *Options) {
+			fakeNodeOf(c).hlc = func() uint64 { return 11 }
+			fakeNodeOf(s).hlc = func() uint64 { return 22 }
 			note := func(h uint64) error { seen <- h; return nil }
-			fakeOf(c).observeHLC, fakeOf(s).observeHLC = note, note
+			fakeNodeOf(c).observeHLC, fakeNodeOf(s).observeHLC = note, note
 		})
-		if _, err := p.Call(t.Context(), peerTwo, ping()); err != nil {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); err != nil {
 			t.Fatal(err)
 		}
 		if a, b := <-seen, <-seen; a != 11 || b != 22 {
@@ -247,7 +247,7 @@ func TestReplyOfAnotherKindIsAnError(t *testing.T) {
 		batch[0].Reply(replyTo(batch[0].Message)) // a second reply is ignored
 	})
 	_, p, _ := newPoolAndServer(t, h, nil)
-	if _, err := p.Call(t.Context(), peerTwo, ping()); reasonOf(err) != "INTERNAL" {
+	if _, err := p.Call(t.Context(), peerTwo, pingRequest()); reasonOf(err) != "INTERNAL" {
 		t.Error(err)
 	}
 }
@@ -260,19 +260,19 @@ func TestServerCloseDrains(t *testing.T) {
 				close(started)
 				time.Sleep(2 * time.Second)
 			}
-			echo(ctx, from, batch)
+			echoHandler(ctx, from, batch)
 		})
 		_, p, s := newPoolAndServer(t, h, nil)
 		errs := make(chan error, 1)
 		go func() {
-			_, err := p.Call(context.Background(), peerTwo, read("slow"))
+			_, err := p.Call(context.Background(), peerTwo, readRequest("slow"))
 			errs <- err
 		}()
 		<-started
 		closed := make(chan error, 1)
 		go func() { closed <- s.Close(context.Background()) }()
 		synctest.Wait()
-		if _, err := p.Call(t.Context(), peerTwo, ping()); reasonOf(err) != "NOT_READY" {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); reasonOf(err) != "NOT_READY" {
 			t.Errorf("a call while it drains: %v", err)
 		}
 		if err := <-errs; err != nil {
@@ -282,7 +282,7 @@ func TestServerCloseDrains(t *testing.T) {
 			t.Errorf("Close: %v", err)
 		}
 		var ue *UnreachableError
-		if _, err := p.Call(t.Context(), peerTwo, ping()); !errors.As(err, &ue) {
+		if _, err := p.Call(t.Context(), peerTwo, pingRequest()); !errors.As(err, &ue) {
 			t.Errorf("a call after: %v", err)
 		}
 	})
@@ -294,7 +294,7 @@ func TestServerCloseGivesUpAtItsDeadline(t *testing.T) {
 		_, p, s := newPoolAndServer(t, h, nil)
 		errs := make(chan error, 1)
 		go func() {
-			_, err := p.Call(context.Background(), peerTwo, read("for ever"))
+			_, err := p.Call(context.Background(), peerTwo, readRequest("for ever"))
 			errs <- err
 		}()
 		synctest.Wait()
@@ -312,7 +312,7 @@ func TestServerCloseGivesUpAtItsDeadline(t *testing.T) {
 
 // If a caller sends requests but never reads, its queued replies stay bounded and it does not block
 // Close.
-func TestCallerThatDoesNotRead(t *testing.T) {
+func TestUnreadRepliesAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := Handler(func(_ context.Context, _ Peer, batch []*Request) {
 			for _, r := range batch {
@@ -324,7 +324,7 @@ func TestCallerThatDoesNotRead(t *testing.T) {
 		n, _, s := newPoolAndServer(t, h, func(_, s *Options) { s.StreamInFlight, s.QueuedReplyBytes = 64, 1<<20 })
 		raw := rawStream(t, n, "two")
 		for id := range uint64(500) {
-			m := read("x")
+			m := readRequest("x")
 			m.Id, m.TimeoutUs = id, 3_600_000_000
 			if raw.Send(&pb.Frame{Requests: []*pb.PeerRequest{m}}) != nil {
 				break

@@ -31,12 +31,12 @@ func TestCallAsync(t *testing.T) {
 			after time.Duration
 		}
 		var mu sync.Mutex
-		ends := map[string][]end{}
-		start := func(name string, peer Peer, key string, patience time.Duration) {
-			p.CallAsync(begin.Add(patience), peer, read(key), func(reply *pb.PeerReply, err error) {
+		results := map[string][]end{}
+		start := func(name string, peer Peer, key string, timeout time.Duration) {
+			p.CallAsync(begin.Add(timeout), peer, readRequest(key), func(reply *pb.PeerReply, err error) {
 				mu.Lock()
 				defer mu.Unlock()
-				ends[name] = append(ends[name], end{err, string(reply.GetRead().GetState()), time.Since(begin)})
+				results[name] = append(results[name], end{err, string(reply.GetRead().GetState()), time.Since(begin)})
 			})
 		}
 		for i := range 10 {
@@ -56,24 +56,24 @@ func TestCallAsync(t *testing.T) {
 		var expired *ExpiredError
 		var unreachable *UnreachableError
 		for i := range 10 {
-			if e := ends[fmt.Sprint("answered ", i)]; len(e) != 1 || e[0].err != nil || e[0].state != fmt.Sprint(i) {
+			if e := results[fmt.Sprint("answered ", i)]; len(e) != 1 || e[0].err != nil || e[0].state != fmt.Sprint(i) {
 				t.Errorf("call %d: %v", i, e)
 			}
 		}
 		for name, after := range map[string]time.Duration{"sooner": time.Second, "late": 2 * time.Second} {
-			e := ends[name]
+			e := results[name]
 			if len(e) != 1 || !errors.As(e[0].err, &expired) || !expired.Sent || e[0].after < after ||
 				e[0].after > after+2*expiryGranularity {
 				t.Errorf("%s: %v", name, e)
 			}
 		}
-		if e := ends["broken"]; len(e) != 1 || !errors.As(e[0].err, &unreachable) || !unreachable.Sent {
+		if e := results["broken"]; len(e) != 1 || !errors.As(e[0].err, &unreachable) || !unreachable.Sent {
 			t.Errorf("broken: %v", e)
 		}
-		if e := ends["too late"]; len(e) != 1 || !errors.As(e[0].err, &expired) || expired.Sent {
+		if e := results["too late"]; len(e) != 1 || !errors.As(e[0].err, &expired) || expired.Sent {
 			t.Errorf("too late: %v", e)
 		}
-		if e := ends["nowhere"]; len(e) != 1 || !errors.As(e[0].err, &unreachable) || unreachable.Sent {
+		if e := results["nowhere"]; len(e) != 1 || !errors.As(e[0].err, &unreachable) || unreachable.Sent {
 			t.Errorf("nowhere: %v", e)
 		}
 	})
@@ -81,7 +81,7 @@ func TestCallAsync(t *testing.T) {
 
 // TestCallAsyncFromCallback checks that a callback may call CallAsync.
 func TestCallAsyncFromCallback(t *testing.T) {
-	_, p, _ := newPoolAndServer(t, echo, nil)
+	_, p, _ := newPoolAndServer(t, echoHandler, nil)
 	done := make(chan error)
 	deadline := time.Now().Add(time.Minute)
 	left := 100
@@ -91,9 +91,9 @@ func TestCallAsyncFromCallback(t *testing.T) {
 			done <- err
 			return
 		}
-		p.CallAsync(deadline, peerTwo, ping(), again)
+		p.CallAsync(deadline, peerTwo, pingRequest(), again)
 	}
-	p.CallAsync(deadline, peerTwo, ping(), again)
+	p.CallAsync(deadline, peerTwo, pingRequest(), again)
 	if err := <-done; err != nil {
 		t.Error(err)
 	}
@@ -109,7 +109,7 @@ func TestCallAsyncFetchesLargeRepliesOnBulk(t *testing.T) {
 	})
 	_, p, _ := newPoolAndServer(t, large, nil)
 	done := make(chan error, 1)
-	p.CallAsync(time.Now().Add(time.Minute), peerTwo, read("x"), func(reply *pb.PeerReply, err error) {
+	p.CallAsync(time.Now().Add(time.Minute), peerTwo, readRequest("x"), func(reply *pb.PeerReply, err error) {
 		if err == nil && len(reply.GetRead().GetState()) != 300<<10 {
 			err = errors.New("cut short")
 		}

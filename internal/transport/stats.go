@@ -14,7 +14,7 @@ type Stats struct {
 	Streams int
 	// Queued and InFlight count the requests waiting to be sent and waiting for a reply. Bytes is
 	// their total size.
-	Queued, InFlight, Bytes int
+	Queued, InFlight, OutstandingBytes int
 
 	// Connects counts completed handshakes, including reconnections.
 	Connects uint64
@@ -47,7 +47,7 @@ func (p *Pool) Stats(bulk bool) (st Stats) {
 			st.Streams++
 			st.Queued += len(s.queue)
 			st.InFlight += len(s.inFlightCalls)
-			st.Bytes += s.outstandingBytes
+			st.OutstandingBytes += s.outstandingBytes
 			s.mu.Unlock()
 		}
 	}
@@ -58,7 +58,7 @@ func (p *Pool) Stats(bulk bool) (st Stats) {
 type ServerStats struct {
 	// Streams is the number of open streams. InFlight and Bytes are the number and total size of
 	// admitted, unanswered requests.
-	Streams, InFlight, Bytes int
+	Streams, InFlight, InFlightBytes int
 
 	// HellosRefused counts streams whose handshake message (Hello) was rejected.
 	HellosRefused uint64
@@ -80,7 +80,7 @@ func (s *Server) Stats() ServerStats {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return ServerStats{
-		Streams: int(c.streams.Load()), InFlight: s.inFlight, Bytes: s.inFlightBytes,
+		Streams: int(c.streams.Load()), InFlight: s.inFlight, InFlightBytes: s.inFlightBytes,
 		HellosRefused: c.hellosRefused.Load(), Requests: c.requests.Load(), Overloads: c.overloads.Load(),
 		Expired: c.expired.Load(),
 	}

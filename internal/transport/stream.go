@@ -68,7 +68,7 @@ func (s *stream) submit(c *call) error {
 	// A call larger than QueueBytes is admitted if it is the only one.
 	if len(s.queue) >= s.opts.QueueLength || s.outstandingBytes > 0 && s.outstandingBytes+c.size > s.opts.QueueBytes {
 		s.counters.overloads.Add(1)
-		return &OverloadError{Peer: s.peer, QueuedRequests: len(s.queue), Bytes: s.outstandingBytes}
+		return &OverloadError{Peer: s.peer, QueuedRequests: len(s.queue), OutstandingBytes: s.outstandingBytes}
 	}
 	s.lastCallID++
 	c.req.Id = s.lastCallID

@@ -13,17 +13,17 @@ import (
 
 // action holds the JSON fields of one transaction action, except for the bucket and key.
 type action struct {
-	op, ttl, fence      *string // op is "put", "delete" etc.; fence is a lease's fencing token
-	ifVersion, context  *string // write conditions: a version (dot), or a causal context
-	value, ifValue      byteField
-	delta, ifAtLeast    *int64
-	ifAbsent, ifPresent *bool
+	op, ttl, fencingToken    *string // op is "put", "delete" etc.; fence is a lease's fencing token
+	ifVersion, causalContext *string // write conditions: a version (dot), or a causal context
+	value, ifValue           byteField
+	delta, ifAtLeast         *int64
+	ifAbsent, ifPresent      *bool
 }
 
 func decodeAction(d decoder) (none client.Action, _ error) {
 	var a action
-	all := fields{
-		"op": &a.op, "delta": &a.delta, "ttl": &a.ttl, "fence": &a.fence, "context": &a.context,
+	all := fieldTargets{
+		"op": &a.op, "delta": &a.delta, "ttl": &a.ttl, "fence": &a.fencingToken, "context": &a.causalContext,
 		"if_absent": &a.ifAbsent, "if_present": &a.ifPresent, "if_version": &a.ifVersion, "if_at_least": &a.ifAtLeast,
 	}
 	a.value.addTo(all, "value")
@@ -35,7 +35,7 @@ func decodeAction(d decoder) (none client.Action, _ error) {
 	value, valueErr := a.value.bytes()
 	conditions, conditionErr := a.conditions()
 	ttl, ttlErr := parseOptionalField(a.ttl, parseTTL)
-	fence, fenceErr := parseOptionalField(a.fence, parseFencingToken)
+	fence, fenceErr := parseOptionalField(a.fencingToken, parseFencingToken)
 	if err := cmp.Or(valueErr, conditionErr, ttlErr, fenceErr, a.validate(value != nil, len(conditions))); err != nil {
 		return none, err
 	}
@@ -74,7 +74,7 @@ func (a *action) validate(hasValue bool, conditions int) error {
 
 func (a *action) conditions() ([]client.CallOption, error) {
 	version, versionErr := parseOptionalField(a.ifVersion, parseVersion)
-	context, contextErr := parseOptionalField(a.context, parseContext)
+	context, contextErr := parseOptionalField(a.causalContext, parseContext)
 	value, valueErr := a.ifValue.bytes()
 	all := slices.Concat(version, context)
 	if value != nil {

@@ -16,16 +16,16 @@ import (
 // silently drop a write condition from a transaction.
 type decoder struct{ *json.Decoder }
 
-// fields maps the field names of a JSON object to their destinations. For a list, the destination
+// fieldTargets maps the field names of a JSON object to their destinations. For a list, the destination
 // is an elementDecoder. For a scalar, it is a pointer to a variable of type *string, *int64, *bool
 // or []byte. That variable stays nil if the field is absent.
-type fields map[string]any
+type fieldTargets map[string]any
 
 // elementDecoder decodes one element of a list.
 type elementDecoder func(decoder) error
 
 // decode reads a document that consists of one object.
-func decode(data []byte, into fields) error {
+func decode(data []byte, into fieldTargets) error {
 	if !utf8.Valid(data) {
 		return errors.New("must be UTF-8; use the _base64 fields for binary data")
 	}
@@ -49,7 +49,7 @@ func (d decoder) expect(want json.Delim, description string) error {
 	return err
 }
 
-func (d decoder) decodeObject(into fields) error {
+func (d decoder) decodeObject(into fieldTargets) error {
 	if err := d.expect('{', "an object"); err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ type byteField struct {
 }
 
 // addTo registers f in all as the destination of the JSON fields name and name_base64.
-func (f *byteField) addTo(all fields, name string) {
+func (f *byteField) addTo(all fieldTargets, name string) {
 	f.name, all[name], all[name+"_base64"] = name, &f.text, &f.binary
 }
 

@@ -13,39 +13,39 @@ import (
 // a list of many tiny elements cannot exhaust memory.
 const maxItems = 100
 
-// Write is a parsed transaction.
-type Write struct {
-	// Token is the idempotency token, or empty if there is none.
-	Token   string
-	Actions []client.Action
+// WriteRequest is a parsed transaction.
+type WriteRequest struct {
+	// IdempotencyToken is the idempotency token, or empty if there is none.
+	IdempotencyToken string
+	Actions          []client.Action
 }
 
 // ParseWrite parses an object with the fields "actions" and, optionally, "token".
-func ParseWrite(data []byte) (w Write, _ error) {
+func ParseWrite(data []byte) (w WriteRequest, _ error) {
 	var token *string
-	err := decode(data, fields{"token": &token, "actions": elementDecoder(func(d decoder) error {
+	err := decode(data, fieldTargets{"token": &token, "actions": elementDecoder(func(d decoder) error {
 		action, err := decodeAction(d)
 		w.Actions = append(w.Actions, action)
 		return err
 	})})
 	switch {
 	case err != nil:
-		return Write{}, err
+		return WriteRequest{}, err
 	case len(w.Actions) == 0:
-		return Write{}, listSizeError("actions")
+		return WriteRequest{}, listSizeError("actions")
 	case token == nil:
 	case *token == "":
-		return Write{}, errors.New("token must not be empty")
+		return WriteRequest{}, errors.New("token must not be empty")
 	default:
-		w.Token = *token
+		w.IdempotencyToken = *token
 	}
 	return w, nil
 }
 
 // ParseGet parses an object with the field "items".
 func ParseGet(data []byte) (items []client.ItemRef, _ error) {
-	err := decode(data, fields{"items": elementDecoder(func(d decoder) error {
-		item, err := decodeItem(d, fields{})
+	err := decode(data, fieldTargets{"items": elementDecoder(func(d decoder) error {
+		item, err := decodeItem(d, fieldTargets{})
 		items = append(items, item)
 		return err
 	})})
@@ -59,7 +59,7 @@ func ParseGet(data []byte) (items []client.ItemRef, _ error) {
 }
 
 // decodeItem decodes an object that has a bucket and a key in addition to the given fields.
-func decodeItem(d decoder, all fields) (none client.ItemRef, _ error) {
+func decodeItem(d decoder, all fieldTargets) (none client.ItemRef, _ error) {
 	var bucket *string
 	var partitionField, sortField byteField
 	all["bucket"] = &bucket

@@ -14,7 +14,7 @@ import (
 
 const itemFields = `"bucket":"b","partition_key":"k"`
 
-func oneAction(rest string) string { return `{"actions":[{` + itemFields + `,` + rest + `}]}` }
+func singleActionJSON(rest string) string { return `{"actions":[{` + itemFields + `,` + rest + `}]}` }
 
 func TestParseWrite(t *testing.T) {
 	k, version := client.ItemRef{Bucket: "b", Key: client.Key{Partition: []byte("k")}}, client.Dot{HLC: 2, Actor: 1}
@@ -34,7 +34,7 @@ func TestParseWrite(t *testing.T) {
 		{`"op":"check","if_version":"0000000000000002-0000000000000001"`, k.Check(client.IfVersion(version))},
 		{`"op":"check","if_version":"0000000000000002@0000000000000001"`, k.Check(client.IfVersion(version))},
 	} {
-		got, err := ParseWrite([]byte("\ufeff" + oneAction(test.text) + "\r\n"))
+		got, err := ParseWrite([]byte("\ufeff" + singleActionJSON(test.text) + "\r\n"))
 		if err != nil || !reflect.DeepEqual(got.Actions, []client.Action{test.want}) {
 			t.Errorf("%s: got %+v, %v; want %+v", test.text, got, err, test.want)
 		}
@@ -49,32 +49,32 @@ var invalidWrites = [][2]string{
 	{`{"actions":[],"actions":[]}`, "duplicate field"},
 	{`{"actions":[{"op":"delete","partition_key":"k"}]}`, "actions[0]: bucket is required"},
 	{`{"actions":[{"op":"delete","bucket":"b"}]}`, "partition_key is required"},
-	{`{"token":"",` + oneAction(`"op":"delete"`)[1:], "token must not be empty"},
-	{oneAction(`"op":"delete"`) + "{}", "after the object"},
-	{oneAction(`"op":"delete",`), "invalid character"},
-	{oneAction(`"OP":"delete"`), `unknown field "OP"`},
-	{oneAction(`"op":"check","\u006fp":"delete"`), `duplicate field "op"`},
-	{oneAction(`"op":"get"`), "op must be"},
-	{oneAction(`"op":"put"`), "value is required"},
-	{oneAction(`"op":"put","value":{}`), "must be a string"},
-	{oneAction(`"op":"put","value":"\ud800x"`), "unpaired surrogate"},
-	{oneAction(`"op":"put","value":"` + "\xff" + `"`), "must be UTF-8"},
-	{oneAction(`"op":"put","value":"","value_base64":""`), "cannot be combined"},
-	{oneAction(`"op":"put","value_base64":[1]`), "base64 string"},
-	{oneAction(`"op":"add","delta":1.5`), "64-bit integer"},
-	{oneAction(`"op":"touch","ttl":"0s"`), "ttl must be"},
-	{oneAction(`"op":"check"`), "requires a condition"},
-	{oneAction(`"op":"delete","delta":1`), "not allowed"},
-	{oneAction(`"op":"delete","ttl":"1s"`), "ttl is allowed only"},
-	{oneAction(`"op":"delete","if_value":null`), "must be a string"},
-	{oneAction(`"op":"delete","if_absent":false`), "must be true"},
-	{oneAction(`"op":"delete","context":""`), "context must be"},
-	{oneAction(`"op":"delete","if_version":"1"`), "if_version must be"},
-	{oneAction(`"op":"delete","fence":"0000000000000000"`), "fence must be"},
-	{oneAction(`"op":"delete","if_present":true,"if_value":"v"`), "only one condition"},
+	{`{"token":"",` + singleActionJSON(`"op":"delete"`)[1:], "token must not be empty"},
+	{singleActionJSON(`"op":"delete"`) + "{}", "after the object"},
+	{singleActionJSON(`"op":"delete",`), "invalid character"},
+	{singleActionJSON(`"OP":"delete"`), `unknown field "OP"`},
+	{singleActionJSON(`"op":"check","\u006fp":"delete"`), `duplicate field "op"`},
+	{singleActionJSON(`"op":"get"`), "op must be"},
+	{singleActionJSON(`"op":"put"`), "value is required"},
+	{singleActionJSON(`"op":"put","value":{}`), "must be a string"},
+	{singleActionJSON(`"op":"put","value":"\ud800x"`), "unpaired surrogate"},
+	{singleActionJSON(`"op":"put","value":"` + "\xff" + `"`), "must be UTF-8"},
+	{singleActionJSON(`"op":"put","value":"","value_base64":""`), "cannot be combined"},
+	{singleActionJSON(`"op":"put","value_base64":[1]`), "base64 string"},
+	{singleActionJSON(`"op":"add","delta":1.5`), "64-bit integer"},
+	{singleActionJSON(`"op":"touch","ttl":"0s"`), "ttl must be"},
+	{singleActionJSON(`"op":"check"`), "requires a condition"},
+	{singleActionJSON(`"op":"delete","delta":1`), "not allowed"},
+	{singleActionJSON(`"op":"delete","ttl":"1s"`), "ttl is allowed only"},
+	{singleActionJSON(`"op":"delete","if_value":null`), "must be a string"},
+	{singleActionJSON(`"op":"delete","if_absent":false`), "must be true"},
+	{singleActionJSON(`"op":"delete","context":""`), "context must be"},
+	{singleActionJSON(`"op":"delete","if_version":"1"`), "if_version must be"},
+	{singleActionJSON(`"op":"delete","fence":"0000000000000000"`), "fence must be"},
+	{singleActionJSON(`"op":"delete","if_present":true,"if_value":"v"`), "only one condition"},
 }
 
-func TestParseWriteRejects(t *testing.T) {
+func TestParseWriteRejectsInvalidInput(t *testing.T) {
 	for _, test := range invalidWrites {
 		if _, err := ParseWrite([]byte(test[0])); !strings.Contains(fmt.Sprint(err), test[1]) {
 			t.Errorf("%s: got %v, want %q", test[0], err, test[1])
@@ -92,7 +92,7 @@ func TestParseGetLimits(t *testing.T) {
 }
 
 func FuzzParse(f *testing.F) {
-	f.Add([]byte(oneAction(`"op":"delete"`)))
+	f.Add([]byte(singleActionJSON(`"op":"delete"`)))
 	f.Add([]byte(`{"items":[{` + itemFields + `}]}`))
 	for _, test := range invalidWrites {
 		f.Add([]byte(test[0]))

@@ -30,7 +30,7 @@ func TestParallelFor(t *testing.T) {
 				t.Errorf("%d calls of a second took %v, want %v", n, took, want)
 			}
 			synctest.Wait()
-			wantSizes(t, p, min(n, parallelForConcurrency), min(n, parallelForConcurrency))
+			checkWorkerCounts(t, p, min(n, parallelForConcurrency), min(n, parallelForConcurrency))
 		})
 	}
 }

@@ -13,18 +13,18 @@ type testContextKey struct{}
 // TestLazyContext compares a LazyContext with context.WithDeadline, varying when Done is first called.
 func TestLazyContext(t *testing.T) {
 	for _, c := range []struct {
-		name         string
-		parent, due  time.Duration // timeouts; 0 means the parent has no deadline
-		leave, ended time.Duration // when to cancel the parent and the context; 0 means never
+		name                           string
+		parent, due                    time.Duration // timeouts; 0 means the parent has no deadline
+		cancelParentAfter, cancelAfter time.Duration // when to cancel the parent and the context; 0 means never
 	}{
 		{name: "due", due: time.Second},
 		{name: "the parent is due first", parent: time.Second, due: time.Minute},
-		{name: "the parent ends", due: time.Second, leave: 300 * time.Millisecond},
-		{name: "ended", due: time.Second, ended: 300 * time.Millisecond},
+		{name: "the parent ends", due: time.Second, cancelParentAfter: 300 * time.Millisecond},
+		{name: "ended", due: time.Second, cancelAfter: 300 * time.Millisecond},
 		{name: "due at once", due: -time.Second},
 	} {
-		for _, waits := range []time.Duration{0, 200 * time.Millisecond, 2 * time.Second} {
-			t.Run(c.name+" "+waits.String(), func(t *testing.T) {
+		for _, doneDelay := range []time.Duration{0, 200 * time.Millisecond, 2 * time.Second} {
+			t.Run(c.name+" "+doneDelay.String(), func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					parent, cancelParent := context.WithCancel(context.WithValue(t.Context(), testContextKey{}, "v"))
 					defer cancelParent()
@@ -38,30 +38,30 @@ func TestLazyContext(t *testing.T) {
 					defer cancelWant()
 					got := NewLazyContext(parent, due)
 					defer got.Cancel()
-					if c.leave > 0 {
-						time.AfterFunc(c.leave, cancelParent)
+					if c.cancelParentAfter > 0 {
+						time.AfterFunc(c.cancelParentAfter, cancelParent)
 					}
-					if c.ended > 0 {
-						time.AfterFunc(c.ended, func() { cancelWant(); got.Cancel() })
+					if c.cancelAfter > 0 {
+						time.AfterFunc(c.cancelAfter, func() { cancelWant(); got.Cancel() })
 					}
-					same := func() {
+					checkSameState := func() {
 						t.Helper()
 						synctest.Wait()
 						if !errors.Is(got.Err(), want.Err()) || got.Err() == nil != (want.Err() == nil) || got.Value(testContextKey{}) != "v" {
 							t.Errorf("ended with %v, want %v; value %v", got.Err(), want.Err(), got.Value(testContextKey{}))
 						}
-						if a, _ := got.Deadline(); !a.Equal(must(want.Deadline())) {
+						if a, _ := got.Deadline(); !a.Equal(mustDeadline(want.Deadline())) {
 							t.Errorf("wrong deadline: %v", a)
 						}
 					}
-					same()
-					time.Sleep(waits)
-					same()
+					checkSameState()
+					time.Sleep(doneDelay)
+					checkSameState()
 					child, cancel := context.WithCancel(got) // calls got.Done
 					defer cancel()
 					<-child.Done()
 					<-got.Done()
-					same()
+					checkSameState()
 					if child.Err() != got.Err() {
 						t.Errorf("the child context ended with %v", child.Err())
 					}
@@ -71,7 +71,7 @@ func TestLazyContext(t *testing.T) {
 	}
 }
 
-func must(t time.Time, ok bool) time.Time {
+func mustDeadline(t time.Time, ok bool) time.Time {
 	if !ok {
 		panic("no deadline")
 	}

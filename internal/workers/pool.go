@@ -28,7 +28,7 @@ type Pool struct {
 	sweepTimer        *time.Timer // nil unless a sweep is scheduled
 	closed            bool
 
-	running sync.WaitGroup // tracks workers, temporary goroutines and the sweep timer
+	wg sync.WaitGroup // tracks workers, temporary goroutines and the sweep timer
 }
 
 // worker is the channel on which a pooled goroutine receives functions; closing it stops the
@@ -65,12 +65,12 @@ func (p *Pool) Go(f func()) {
 	}
 	p.mu.Unlock()
 	if !keep {
-		p.running.Go(f)
+		p.wg.Go(f)
 		return
 	}
 	w := make(worker, 1)
 	w <- f
-	p.running.Go(func() { p.runWorker(w) })
+	p.wg.Go(func() { p.runWorker(w) })
 }
 
 // Close waits until every function has returned and every goroutine has ended.
@@ -80,10 +80,10 @@ func (p *Pool) Close() {
 	p.stopIdle(len(p.idleWorkers))
 	if p.sweepTimer != nil && p.sweepTimer.Stop() {
 		p.sweepTimer = nil
-		p.running.Done()
+		p.wg.Done()
 	}
 	p.mu.Unlock()
-	p.running.Wait()
+	p.wg.Wait()
 }
 
 // runWorker runs the functions sent to w until w or the pool is closed.
@@ -120,14 +120,14 @@ func (p *Pool) park(w worker) bool {
 
 // scheduleSweep starts the timer that stops unused workers. The caller must hold p.mu.
 func (p *Pool) scheduleSweep() {
-	p.running.Add(1)
-	p.sweepTimer = time.AfterFunc(p.idleTimeout, p.sweep)
+	p.wg.Add(1)
+	p.sweepTimer = time.AfterFunc(p.idleTimeout, p.sweepIdleWorkers)
 }
 
-// sweep stops the workers that have been idle since the previous sweep. A periodic sweep is cheaper
+// sweepIdleWorkers stops the workers that have been idle since the previous sweep. A periodic sweep is cheaper
 // than resetting a per-worker timer for every function.
-func (p *Pool) sweep() {
-	defer p.running.Done()
+func (p *Pool) sweepIdleWorkers() {
+	defer p.wg.Done()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sweepTimer = nil

@@ -13,22 +13,22 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// sizes returns the total number of workers and the number of idle ones.
-func (p *Pool) sizes() (count, free int) {
+// workerCounts returns the total number of workers and the number of idle ones.
+func (p *Pool) workerCounts() (count, free int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.numWorkers, len(p.idleWorkers)
 }
 
-func wantSizes(t *testing.T, p *Pool, count, free int) {
+func checkWorkerCounts(t *testing.T, p *Pool, count, free int) {
 	t.Helper()
-	if c, f := p.sizes(); c != count || f != free {
+	if c, f := p.workerCounts(); c != count || f != free {
 		t.Errorf("%d workers of which %d are free, want %d and %d", c, f, count, free)
 	}
 }
 
-// run runs n functions concurrently and waits until they have returned and their workers are idle.
-func run(p *Pool, n int) {
+// runConcurrently runs n functions concurrently and waits until they have returned and their workers are idle.
+func runConcurrently(p *Pool, n int) {
 	release := make(chan struct{})
 	for range n {
 		p.Go(func() { <-release })
@@ -50,7 +50,7 @@ func TestWorkersAreReused(t *testing.T) {
 		if len(ids) != 1 {
 			t.Errorf("sequential calls used %d goroutines, want 1", len(ids))
 		}
-		wantSizes(t, p, 1, 1)
+		checkWorkerCounts(t, p, 1, 1)
 	})
 }
 
@@ -67,7 +67,7 @@ func goroutineID() string {
 }
 
 // Functions beyond the worker limit still start immediately, but their goroutines are not retained.
-func TestNoMoreThanMaxAreKept(t *testing.T) {
+func TestPoolKeepsAtMostMaxWorkers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(3, time.Minute)
 		defer p.Close()
@@ -80,10 +80,10 @@ func TestNoMoreThanMaxAreKept(t *testing.T) {
 		if started.Load() != 10 {
 			t.Errorf("%d of 10 functions have begun", started.Load())
 		}
-		wantSizes(t, p, 3, 0)
+		checkWorkerCounts(t, p, 3, 0)
 		close(release)
 		synctest.Wait()
-		wantSizes(t, p, 3, 3)
+		checkWorkerCounts(t, p, 3, 3)
 	})
 }
 
@@ -92,19 +92,19 @@ func TestIdleWorkersExit(t *testing.T) {
 		const idle = time.Second
 		p := New(8, idle)
 		defer p.Close()
-		run(p, 8)
-		wantSizes(t, p, 8, 8)
+		runConcurrently(p, 8)
+		checkWorkerCounts(t, p, 8, 8)
 		// This load needs only two workers. They stay alive while it lasts, and the other six exit.
 		for range 40 {
 			time.Sleep(idle / 10)
-			run(p, 2)
+			runConcurrently(p, 2)
 		}
-		wantSizes(t, p, 2, 2)
+		checkWorkerCounts(t, p, 2, 2)
 		time.Sleep(3 * idle)
-		wantSizes(t, p, 0, 0)
+		checkWorkerCounts(t, p, 0, 0)
 		// The empty pool grows again.
-		run(p, 4)
-		wantSizes(t, p, 4, 4)
+		runConcurrently(p, 4)
+		checkWorkerCounts(t, p, 4, 4)
 	})
 }
 
@@ -114,18 +114,18 @@ func TestWorkersSurviveUntilIdleTimeout(t *testing.T) {
 		const idle = time.Second
 		p := New(8, idle)
 		defer p.Close()
-		run(p, 1) // starts the periodic sweep for idle workers
+		runConcurrently(p, 1) // starts the periodic sweep for idle workers
 		time.Sleep(idle - time.Millisecond)
-		run(p, 5)
+		runConcurrently(p, 5)
 		time.Sleep(idle - time.Millisecond) // one sweep runs meanwhile
-		wantSizes(t, p, 5, 5)
+		checkWorkerCounts(t, p, 5, 5)
 	})
 }
 
 func TestCloseWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(2, time.Minute)
-		run(p, 2)
+		runConcurrently(p, 2)
 		var ended atomic.Int32
 		for range 5 { // two run on pooled workers, three on extra goroutines
 			p.Go(func() {
@@ -140,22 +140,22 @@ func TestCloseWaits(t *testing.T) {
 		if ended.Load() != 5 {
 			t.Errorf("Close returned after %d of 5 functions", ended.Load())
 		}
-		wantSizes(t, p, 0, 0)
+		checkWorkerCounts(t, p, 0, 0)
 	})
 }
 
 // A function that calls runtime.Goexit, as t.Fatal does, terminates only its own worker.
-func TestGoexit(t *testing.T) {
+func TestGoexitEndsOnlyItsWorker(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := New(1, time.Minute)
 		defer p.Close()
 		for range 3 {
 			p.Go(runtime.Goexit)
 			synctest.Wait()
-			wantSizes(t, p, 0, 0)
+			checkWorkerCounts(t, p, 0, 0)
 		}
-		run(p, 1)
-		wantSizes(t, p, 1, 1)
+		runConcurrently(p, 1)
+		checkWorkerCounts(t, p, 1, 1)
 	})
 }
 
@@ -164,7 +164,7 @@ func TestZeroLimitsKeepNoWorkers(t *testing.T) {
 		done := make(chan struct{})
 		p.Go(func() { close(done) })
 		<-done
-		wantSizes(t, p, 0, 0)
+		checkWorkerCounts(t, p, 0, 0)
 		p.Close()
 	}
 }
@@ -206,7 +206,7 @@ func growStack(n int) byte {
 	return frame[n%len(frame)] + growStack(n-1)
 }
 
-func benchmark(b *testing.B, run func(f func())) {
+func benchmarkSpawn(b *testing.B, run func(f func())) {
 	var wg sync.WaitGroup
 	for b.Loop() {
 		for range 64 {
@@ -217,10 +217,10 @@ func benchmark(b *testing.B, run func(f func())) {
 	}
 }
 
-func BenchmarkGoStatement(b *testing.B) { benchmark(b, func(f func()) { go f() }) }
+func BenchmarkGoStatement(b *testing.B) { benchmarkSpawn(b, func(f func()) { go f() }) }
 
 func BenchmarkPool(b *testing.B) {
 	p := New(1024, time.Second)
 	defer p.Close()
-	benchmark(b, p.Go)
+	benchmarkSpawn(b, p.Go)
 }

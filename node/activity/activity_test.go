@@ -44,7 +44,7 @@ func TestWindow(t *testing.T) {
 			t.Errorf("%v: a peer decodes %+v, %v", length, got, err)
 		}
 	}
-	for _, lengthMs := range []int64{-1, maxRange.Milliseconds() + 1, math.MaxInt64} {
+	for _, lengthMs := range []int64{-1, sampleRetention.Milliseconds() + 1, math.MaxInt64} {
 		if _, err := NewWindow(now, lengthMs); err == nil {
 			t.Errorf("a range of %d ms was accepted", lengthMs)
 		}
@@ -100,11 +100,11 @@ func TestHistoryIsBounded(t *testing.T) {
 		s.requests.Latency[0], s.diskBytes = 1, uint64(i)
 		r.recordSample(s)
 	}
-	totals := r.Totals(mustWindow(t, noon.Add(sampleRecordingDelay), maxRange))
+	totals := r.Totals(mustWindow(t, noon.Add(sampleRecordingDelay), sampleRetention))
 	if len(r.samples) != maxSamples || len(totals) != 72 || totals[71].GetDiskBytes() != uint64(2*maxSamples+6) {
 		t.Fatalf("%d samples in %d intervals", len(r.samples), len(totals))
 	}
-	moments := r.Moments()
+	moments := r.LastHourLoad()
 	if last := moments[len(moments)-1]; len(moments) != 360 || !last.End.Equal(noon) || last.Requests != .1 ||
 		last.DiskBytes != moments[0].DiskBytes+359 {
 		t.Errorf("%d moments, from %+v to %+v", len(moments), moments[0], last)
@@ -120,7 +120,7 @@ type mutableSource struct{ atomic.Pointer[State] }
 
 func (s *mutableSource) ActivityState() State { return *s.Load() }
 
-func messages(events []*pb.NodeEvent) (out []string) {
+func eventMessages(events []*pb.NodeEvent) (out []string) {
 	for _, e := range events {
 		out = append(out, e.GetNode()+" "+e.GetMessage())
 	}
@@ -132,7 +132,7 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 		time.Sleep(2 * time.Second) // the first sample covers only 8 seconds
 		metrics, source := telemetry.NewMetrics("test"), new(mutableSource)
 		metrics.RecordRequest("get", "quorum", "ok", time.Second) // before sampling starts, so not counted
-		source.Store(&State{Problem: "starting"})
+		source.Store(&State{UnavailableReason: "starting"})
 		r := NewRecorder("n1", "1.2", time.Now)
 		ctx, cancel := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -141,7 +141,7 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 		defer cancel()
 		synctest.Wait()
 		for _, state := range []State{
-			{}, {Problem: "9 MiB free"}, {Problem: "8 MiB free"}, {DiskBytes: 4711, CertificateExpires: noon},
+			{}, {UnavailableReason: "9 MiB free"}, {UnavailableReason: "8 MiB free"}, {DiskBytes: 4711, CertificateExpires: noon},
 		} {
 			source.Store(&state)
 			for range 80 {
@@ -166,7 +166,7 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 			"n1 started, version 1.2", "n1 degraded: 9 MiB free", "n1 recovered",
 			"n1 loaded a new certificate, valid until 2026-03-14",
 		}
-		if got := messages(r.Events("")); !slices.Equal(got, want) {
+		if got := eventMessages(r.Events("")); !slices.Equal(got, want) {
 			t.Errorf("events: %q, want %q", got, want)
 		}
 	})
@@ -181,7 +181,7 @@ func TestPeerEvents(t *testing.T) {
 		r.RecordPeerState("n2", state)
 	}
 	want := []string{"n2 marked dead by n1", "n2 reachable again from n1", "n2 shut down"}
-	if got := messages(r.Events("n2")); !slices.Equal(got, want) {
+	if got := eventMessages(r.Events("n2")); !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
@@ -212,7 +212,7 @@ func TestEventsAreBounded(t *testing.T) {
 	}
 }
 
-func TestNodesShareTheirProcess(t *testing.T) {
+func TestProcessUsageIsSplitAmongNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		source := new(mutableSource)
 		source.Store(&State{})
@@ -220,7 +220,7 @@ func TestNodesShareTheirProcess(t *testing.T) {
 			go NewRecorder("n1", "test", time.Now).Run(t.Context(), telemetry.NewMetrics("test"), source)
 		}
 		synctest.Wait()
-		if got := (processUsage{time.Second, true, 100}).nodeShare(); got != (processUsage{time.Second / 2, true, 50}) {
+		if got := (processUsage{time.Second, true, 100}).perNodeShare(); got != (processUsage{time.Second / 2, true, 50}) {
 			t.Errorf("the share of one of two nodes is %+v", got)
 		}
 	})

@@ -18,12 +18,12 @@ const maxConflictSamples = 20
 type conflictTotals struct {
 	countByBucket map[string]uint64
 	samples       []*pb.ConflictSample
-	missing       []string // names of the nodes whose reply had no conflict report
+	missingNodes  []string // names of the nodes whose reply had no conflict report
 }
 
 func (t *conflictTotals) add(reply *pb.ReadActivityReply) {
 	if reply.GetConflicts() == nil {
-		t.missing = append(t.missing, reply.GetResources().GetName())
+		t.missingNodes = append(t.missingNodes, reply.GetResources().GetName())
 		return
 	}
 	if t.countByBucket == nil {
@@ -38,7 +38,7 @@ func (t *conflictTotals) add(reply *pb.ReadActivityReply) {
 // Conflicts returns the merged conflict reports. unresponsive names the nodes that did not reply.
 func (m *Merger) Conflicts(unresponsive []string) *pb.ConflictReport {
 	t := &m.conflicts
-	out := &pb.ConflictReport{Missing: slices.Concat(unresponsive, t.missing)}
+	out := &pb.ConflictReport{Missing: slices.Concat(unresponsive, t.missingNodes)}
 	slices.Sort(out.Missing)
 	for _, name := range slices.Sorted(maps.Keys(t.countByBucket)) {
 		out.Buckets = append(out.Buckets, &pb.BucketConflicts{Bucket: name, Count: t.countByBucket[name]})

@@ -50,9 +50,9 @@ func (r *Recorder) RecordPeerState(peer string, state membership.State) {
 // changes to the text of a problem, which may contain measurements.
 func (r *Recorder) recordStateChange(before, after State) {
 	switch {
-	case before.Problem == "" && after.Problem != "":
-		r.recordEvent(r.node, "degraded: "+after.Problem, true)
-	case before.Problem != "" && after.Problem == "":
+	case before.UnavailableReason == "" && after.UnavailableReason != "":
+		r.recordEvent(r.node, "degraded: "+after.UnavailableReason, true)
+	case before.UnavailableReason != "" && after.UnavailableReason == "":
 		r.recordEvent(r.node, "recovered", false)
 	}
 	if !after.CertificateExpires.Equal(before.CertificateExpires) {

@@ -10,9 +10,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxUnobservedMs is how much of a chart interval a node's load samples may fail to cover before
+// maxSampleGapMs is how much of a chart interval a node's load samples may fail to cover before
 // the interval is marked as having partial data. It allows for scheduling delays.
-const maxUnobservedMs = 1000
+const maxSampleGapMs = 1000
 
 // Merger combines the replies of several nodes. It sums their latency histograms before it computes
 // percentiles, because percentiles cannot be averaged. It is not safe for concurrent use.
@@ -50,7 +50,7 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		m.latencies[t.GetIndex()].Add(latency)
 		sum := m.intervals[t.GetIndex()]
 		lengthMs := sum.GetEndMs() - m.window.startMs - int64(t.GetIndex())*m.window.stepMs
-		sum.Partial = sum.Partial || lengthMs-t.GetObservedMs() > maxUnobservedMs
+		sum.Partial = sum.Partial || lengthMs-t.GetObservedMs() > maxSampleGapMs
 		// Choose the duration by which counts are divided to get rates. If the node was running for
 		// only part of the interval, use the whole interval anyway: other nodes may have served its
 		// clients for the rest, so extrapolating would count those requests twice. If the node's
@@ -66,13 +66,13 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		if sum.Nodes++; sum.Nodes == 1 {
 			sum.CpuCores, sum.MemoryBytes = cpu, t.MemoryBytes
 		} else {
-			sum.CpuCores, sum.MemoryBytes = addKnown(sum.CpuCores, cpu), addKnown(sum.MemoryBytes, t.MemoryBytes)
+			sum.CpuCores, sum.MemoryBytes = sumIfBothSet(sum.CpuCores, cpu), sumIfBothSet(sum.MemoryBytes, t.MemoryBytes)
 		}
 	}
 }
 
-// addKnown returns the sum of two optional values, or nil if either is unknown.
-func addKnown[N uint64 | float64](a, b *N) *N {
+// sumIfBothSet returns the sum of two optional values, or nil if either is unknown.
+func sumIfBothSet[N uint64 | float64](a, b *N) *N {
 	if a == nil || b == nil {
 		return nil
 	}

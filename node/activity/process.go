@@ -18,9 +18,9 @@ type processUsage struct {
 // which runs several nodes in one process.
 var numRunningRecorders atomic.Int64
 
-// nodeShare divides the usage of the process equally among its nodes, so that the sum over a
+// perNodeShare divides the usage of the process equally among its nodes, so that the sum over a
 // cluster counts each process once.
-func (u processUsage) nodeShare() processUsage {
+func (u processUsage) perNodeShare() processUsage {
 	n := max(numRunningRecorders.Load(), 1)
 	u.cpu /= time.Duration(n)
 	u.residentBytes /= uint64(n)

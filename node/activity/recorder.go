@@ -16,9 +16,9 @@ import (
 
 // A Recorder takes a sample every sampleInterval and retains maxSamples of them, in about 2 MB.
 const (
-	sampleInterval = 10 * time.Second
-	maxRange       = 24 * time.Hour // how far back the samples reach
-	maxSamples     = int(maxRange / sampleInterval)
+	sampleInterval  = 10 * time.Second
+	sampleRetention = 24 * time.Hour // how far back the samples reach
+	maxSamples      = int(sampleRetention / sampleInterval)
 )
 
 // sample holds the measurements of one sampleInterval, or the sum of several samples.
@@ -53,8 +53,8 @@ func (s *sample) add(other *sample) {
 type State struct {
 	// DiskBytes is the disk space used by the data.
 	DiskBytes uint64
-	// Problem is the reason why the node rejects some or all requests, or "" if it accepts them.
-	Problem string
+	// UnavailableReason is the reason why the node rejects some or all requests, or "" if it accepts them.
+	UnavailableReason string
 	// CertificateExpires is zero if the node has no certificate.
 	CertificateExpires time.Time
 }
@@ -98,11 +98,11 @@ func (r *Recorder) Run(ctx context.Context, metrics *telemetry.Metrics, source S
 		newState := source.ActivityState()
 		s := sample{
 			endMs: r.now().Round(sampleInterval).UnixMilli(), measuredDuration: ended.Sub(began),
-			requests: newRequests.Since(requests), process: newProcess, diskBytes: newState.DiskBytes,
+			requests: newRequests.Sub(requests), process: newProcess, diskBytes: newState.DiskBytes,
 		}
 		s.earlyRejections = s.requests.EarlyRejections()
 		s.process.cpu -= process.cpu
-		s.process = s.process.nodeShare()
+		s.process = s.process.perNodeShare()
 		r.recordSample(s)
 		r.recordStateChange(state, newState)
 		began, requests, process, state = ended, newRequests, newProcess, newState
@@ -148,8 +148,8 @@ func (r *Recorder) Totals(w Window) (out []*pb.ActivityTotals) {
 	return out
 }
 
-// Moments returns a load summary for each sample of the last hour, oldest first.
-func (r *Recorder) Moments() (out []telemetry.Moment) {
+// LastHourLoad returns a load summary for each sample of the last hour, oldest first.
+func (r *Recorder) LastHourLoad() (out []telemetry.Moment) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for age := min(len(r.samples), int(time.Hour/sampleInterval)) - 1; age >= 0; age-- {
@@ -169,7 +169,7 @@ func (r *Recorder) Moments() (out []telemetry.Moment) {
 func (r *Recorder) ProcessResources() *pb.NodeResources {
 	limits := sysmem.Read()
 	out := &pb.NodeResources{
-		MemoryBytes:      unsetIfZero(readProcessUsage().nodeShare().residentBytes),
+		MemoryBytes:      unsetIfZero(readProcessUsage().perNodeShare().residentBytes),
 		MemoryLimitBytes: unsetIfZero(limits.Machine.Min(limits.Cgroup).Bytes),
 	}
 	r.mu.Lock()

@@ -17,7 +17,7 @@ const (
 )
 
 // intervalLengths lists the interval lengths that a Window can use. The longest must be long enough
-// to cover maxRange with at most maxIntervals intervals.
+// to cover sampleRetention with at most maxIntervals intervals.
 var intervalLengths = []time.Duration{sampleInterval, time.Minute, 5 * time.Minute, 20 * time.Minute}
 
 // Window is a period divided into at most maxIntervals intervals of equal length. Each interval
@@ -28,7 +28,7 @@ type Window struct{ startMs, endMs, stepMs int64 }
 // before now, so that all nodes have recorded its last sample. Intervals start at multiples of
 // their length, so that they stay the same from one call to the next.
 func NewWindow(now time.Time, lengthMs int64) (Window, error) {
-	if lengthMs < 0 || lengthMs > maxRange.Milliseconds() {
+	if lengthMs < 0 || lengthMs > sampleRetention.Milliseconds() {
 		return Window{}, fmt.Errorf("the range is %d ms, but must be between 0 and 24 hours", lengthMs)
 	}
 	w := Window{endMs: now.Add(-sampleRecordingDelay).Truncate(sampleInterval).UnixMilli()}
@@ -37,14 +37,14 @@ func NewWindow(now time.Time, lengthMs int64) (Window, error) {
 			break
 		}
 	}
-	w.startMs = min((divideUp(w.endMs, w.stepMs)-divideUp(lengthMs, w.stepMs))*w.stepMs, w.endMs)
+	w.startMs = min((ceilDiv(w.endMs, w.stepMs)-ceilDiv(lengthMs, w.stepMs))*w.stepMs, w.endMs)
 	return w, nil
 }
 
 // WindowFromProto validates the window in a peer's request.
 func WindowFromProto(m *pb.ReadActivity) (Window, error) {
 	w := Window{m.GetStartMs(), m.GetEndMs(), m.GetStepMs()}
-	if w.stepMs <= 0 || w.stepMs > maxRange.Milliseconds() || w.startMs < 0 || w.endMs < w.startMs ||
+	if w.stepMs <= 0 || w.stepMs > sampleRetention.Milliseconds() || w.startMs < 0 || w.endMs < w.startMs ||
 		w.endMs-w.startMs > maxIntervals*w.stepMs {
 		return Window{}, fmt.Errorf("the range from %d to %d ms in steps of %d ms must have 0 to %d intervals",
 			w.startMs, w.endMs, w.stepMs, maxIntervals)
@@ -57,6 +57,6 @@ func (w Window) Proto() *pb.ReadActivity {
 	return &pb.ReadActivity{StartMs: w.startMs, EndMs: w.endMs, StepMs: w.stepMs}
 }
 
-func (w Window) numIntervals() int { return int(divideUp(w.endMs-w.startMs, w.stepMs)) }
+func (w Window) numIntervals() int { return int(ceilDiv(w.endMs-w.startMs, w.stepMs)) }
 
-func divideUp(a, b int64) int64 { return (a + b - 1) / b }
+func ceilDiv(a, b int64) int64 { return (a + b - 1) / b }

@@ -60,7 +60,7 @@ func (s *activityHandler) GetActivity(
 	case s.view.Name(s.view.Self()):
 		merger.Add(s.localLoad(w, req.GetConflicts()))
 	default:
-		id, err := s.nodeNamed(name)
+		id, err := s.nodeIDByName(name)
 		if err != nil {
 			return nil, err
 		}
@@ -78,8 +78,8 @@ func (s *activityHandler) GetActivity(
 	return out, nil
 }
 
-// nodeNamed returns the ID of a known node. It prefers a member to another node of the same name.
-func (s *activityHandler) nodeNamed(name string) (ring.NodeID, error) {
+// nodeIDByName returns the ID of a known node. It prefers a member to another node of the same name.
+func (s *activityHandler) nodeIDByName(name string) (ring.NodeID, error) {
 	snap := s.view.Snapshot()
 	if id, ok := snap.MemberNamed(name); ok {
 		return id, nil
@@ -118,11 +118,11 @@ func (s *activityHandler) LocalActivity(req *pb.ReadActivity) (*pb.ReadActivityR
 
 // localLoad returns this node's history, resource usage and conflicts, without events.
 func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.ReadActivityReply {
-	self, space, r := s.view.Self(), s.store.Space(), s.recorder.ProcessResources()
+	self, space, r := s.view.Self(), s.store.SpaceStats(), s.recorder.ProcessResources()
 	r.Id, r.Name, r.DiskFull = self[:], s.view.Name(self), space.Full
-	r.LastFullRepairAgeMs, r.UnrepairedPartitions = s.lastFullRepair()
-	if space.Free > 0 || space.Full {
-		r.DiskFreeBytes = &space.Free
+	r.LastFullRepairAgeMs, r.UnrepairedPartitions = s.maxRepairLag()
+	if space.FreeBytes > 0 || space.Full {
+		r.DiskFreeBytes = &space.FreeBytes
 	}
 	if s.certs != nil {
 		r.CertificateExpiresMs = s.certs.Expires().UnixMilli()
@@ -130,10 +130,10 @@ func (s *activityHandler) localLoad(w activity.Window, q *pb.ConflictQuery) *pb.
 	return &pb.ReadActivityReply{Intervals: s.recorder.Totals(w), Resources: r, Conflicts: s.localConflicts(q)}
 }
 
-// lastFullRepair returns the highest repair lag among this node's partitions, or nil if none has
+// maxRepairLag returns the highest repair lag among this node's partitions, or nil if none has
 // ever been fully repaired. Partitions that have never been repaired (their low watermark is zero)
 // do not contribute to ageMs; unrepaired is their number.
-func (s *activityHandler) lastFullRepair() (ageMs *int64, unrepaired uint32) {
+func (s *activityHandler) maxRepairLag() (ageMs *int64, unrepaired uint32) {
 	for _, l := range s.statusHandler.partitionLags(nil) { // highest lag first
 		p := antientropy.GroupPartition{Group: int(l.GetColumn()), Partition: int(l.GetPartition())}
 		if s.watermarks.Get(p).LowWatermark == 0 {
@@ -147,7 +147,7 @@ func (s *activityHandler) lastFullRepair() (ageMs *int64, unrepaired uint32) {
 
 // ActivityState implements activity.Source.
 func (s *activityHandler) ActivityState() activity.State {
-	state := activity.State{DiskBytes: s.store.Metrics().DiskBytes, Problem: s.statusHandler.unavailableReason()}
+	state := activity.State{DiskBytes: s.store.Metrics().DiskBytes, UnavailableReason: s.statusHandler.unavailableReason()}
 	if s.certs != nil {
 		state.CertificateExpires = s.certs.Expires()
 	}

@@ -63,7 +63,7 @@ func (s *backupHandler) DescribeArchive(
 	ctx context.Context, req *pb.DescribeArchiveRequest,
 ) (*pb.DescribeArchiveResponse, error) {
 	var check *pb.ArchiveCheck
-	if req.GetCheck() && s.metadataManager.Snapshot().Archiving.On {
+	if req.GetCheck() && s.metadataManager.Snapshot().Archiving.Enabled {
 		check = s.recentArchiveCheck(ctx)
 	}
 	out := s.backup.Monitor.Describe()

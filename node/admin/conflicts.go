@@ -42,8 +42,8 @@ func (s *activityHandler) localConflicts(q *pb.ConflictQuery) *pb.ConflictReport
 	if b, ok := s.view.Snapshot().Bucket(q.GetSampleBucket()); ok {
 		for _, c := range s.store.Conflicts().Samples(b.ID) {
 			report.Samples = append(report.Samples, &pb.ConflictSample{
-				Key: &pb.ItemKey{PartitionKey: c.Key.Partition, SortKey: c.Key.Sort}, Truncated: c.Truncated,
-				DetectedMs: c.Detected.UnixMilli(), DiscardedMs: c.Discarded.HLC.Millis(),
+				Key: &pb.ItemKey{PartitionKey: c.Key.Partition, SortKey: c.Key.Sort}, Truncated: c.KeyTruncated,
+				DetectedMs: c.DetectedAt.UnixMilli(), DiscardedMs: c.Discarded.HLC.Millis(),
 				WinnerMs: c.Winner.HLC.Millis(),
 			})
 		}

@@ -25,20 +25,20 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	snap := s.metadataManager.Snapshot()
 	var groups []int
 	for _, b := range snap.Buckets() {
-		groups = append(groups, joint.Column(b.ID, b.Group))
+		groups = append(groups, joint.Column(b.ID, b.ReplicationGroup))
 	}
 	v, err := snap.Epoch.Preview(joint.Next, groups, snap.Epoch.ResizesTo(joint)...)
 	if err != nil {
 		return nil, topologyRPCError(err)
 	}
 	out := &pb.PlanChangesResponse{
-		Plan: planner.PlanID(joint), Changes: snap.Staged,
+		Plan: planner.PlanID(joint), Changes: snap.StagedChanges,
 		PartitionsBefore: uint32(snap.Epoch.Partitions()), Partitions: uint32(v.Partitions),
 	}
 	for _, w := range v.Warnings {
 		out.Warnings = append(out.Warnings, strings.ReplaceAll(w.Text, w.Node.String(), s.view.Name(w.Node)))
 	}
-	out.Warnings = append(out.Warnings, s.adviceForPlan(snap, joint)...)
+	out.Warnings = append(out.Warnings, s.downNodeAdviceForPlan(snap, joint)...)
 	out.Warnings = append(out.Warnings, transactionBucketWarnings(snap, joint)...)
 	replicaBytes := s.estimateReplicaBytes(ctx, snap.Epoch)
 	for _, group := range v.ByN {
@@ -76,7 +76,7 @@ func (s *topologyHandler) memberZone(e *ring.Epoch, id ring.NodeID) string {
 // estimateReplicaBytes estimates the size of one replica of a partition, summed over all buckets:
 // the members' total data size divided by the number of replicas that they own.
 func (s *topologyHandler) estimateReplicaBytes(ctx context.Context, e *ring.Epoch) float64 {
-	progress, _ := s.topology.AllProgress(ctx)
+	progress, _ := s.topology.CollectProgress(ctx)
 	maxReplicas := 0
 	for _, c := range s.metadataManager.Snapshot().Groups() {
 		maxReplicas = max(maxReplicas, e.Replicas(c))
@@ -97,9 +97,9 @@ func (s *topologyHandler) DescribeRing(
 	e := snap.Epoch
 	out := &pb.DescribeRingResponse{
 		Epoch: e.Number, Layout: e.Base.Version(), Moving: e.Joint(),
-		Partitions: uint32(e.Partitions()), Staged: snap.Staged,
+		Partitions: uint32(e.Partitions()), Staged: snap.StagedChanges,
 	}
-	progress, missing := s.topology.AllProgress(ctx)
+	progress, missing := s.topology.CollectProgress(ctx)
 	out.Missing = missing
 	if e.Joint() {
 		out.NextLayout = e.Next.Version()
@@ -151,7 +151,7 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 		return out
 	}
 	var buckets []*pb.ResizedBucket
-	for _, r := range c.Buckets {
+	for _, r := range c.ResizedBuckets {
 		resized := &pb.ResizedBucket{
 			BucketId: r.GetBucketId(), From: r.GetFrom(), To: r.GetTo(),
 			FromDatacenters: r.GetFromDatacenters(), ToDatacenters: r.GetToDatacenters(),
@@ -162,10 +162,10 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 		buckets = append(buckets, resized)
 	}
 	return &pb.RingEvent{
-		Epoch: c.Number, Kind: pb.RingEvent_Kind(c.Kind), FromLayout: c.From, ToLayout: c.To,
+		Epoch: c.Number, Kind: pb.RingEvent_Kind(c.Kind), FromLayout: c.FromLayoutVersion, ToLayout: c.ToLayoutVersion,
 		TimeMs: causal.HLC(c.InstalledAt).Millis(),
 		Added:  names(c.Added), Removed: names(c.Removed), Changed: names(c.Changed),
-		Partitions: uint32(c.Partitions), Buckets: buckets,
+		Partitions: uint32(c.NewPartitionCount), Buckets: buckets,
 	}
 }
 
@@ -173,7 +173,7 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 // operator what to do come first.
 func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.Snapshot) (out []string) {
 	quorums := snap.DistinctQuorums()
-	blocked := s.rangeStreamer.PollCommitBlockers(ctx, transfer.NewTracker(snap.Epoch, quorums))
+	blocked := s.rangeStreamer.PollCommitBlockers(ctx, transfer.NewCompletionTracker(snap.Epoch, quorums))
 	out = s.adviceForBlockers(snap, snap.Epoch, quorums, blocked)
 	for _, b := range blocked[:min(len(blocked), maxBlockerLines)] {
 		names := make([]string, len(b.Missing))
@@ -195,11 +195,11 @@ func (s *topologyHandler) describeBlockers(ctx context.Context, snap *metadata.S
 // about this too, but does not name the bucket. The operator could not find it, because bucket
 // listings omit internal buckets.
 func transactionBucketWarnings(snap *metadata.Snapshot, joint *ring.Epoch) []string {
-	b, ok := snap.TransactionRecords()
+	b, ok := snap.TxnRecordBucket()
 	if !ok {
 		return nil
 	}
-	resized, _ := joint.Resized(joint.Column(b.ID, b.Group))
+	resized, _ := joint.Resized(joint.Column(b.ID, b.ReplicationGroup))
 	n, nodes := cmp.Or(resized.Next, b.N), len(joint.Next.Members())
 	if n <= nodes {
 		return nil

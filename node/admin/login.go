@@ -31,7 +31,7 @@ func (s *securityHandler) Login(ctx context.Context, req *pb.LoginRequest) (*pb.
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
-	admission.AuditTokenID(ctx, token.ID)
+	admission.SetAuditTokenID(ctx, token.ID)
 	return &pb.LoginResponse{Token: token.Text.Reveal(), ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}, nil
 }
 
@@ -56,7 +56,7 @@ func (s *securityHandler) CreateToken(
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
-	admission.AuditTokenID(ctx, token.ID)
+	admission.SetAuditTokenID(ctx, token.ID)
 	reply := &pb.CreateTokenResponse{ExpiresMs: token.Expires.UnixMilli(), Id: token.ID}
 	if !req.GetAccessKey() {
 		reply.Token = token.Text.Reveal()
@@ -79,12 +79,12 @@ func (s *securityHandler) RevokeToken(
 		return nil, err
 	}
 	manager := s.access.Manager()
-	byAdmin := manager.Permissions().Allows(caller.Name, auth.Requirement{Right: pb.Right_RIGHT_ADMIN})
+	byAdmin := manager.Permissions().Allows(caller.Name, auth.Requirement{Permission: pb.Right_RIGHT_ADMIN})
 	id, err := manager.ResolveTokenID(req.GetToken(), byAdmin, s.clock.WallTime())
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
-	admission.AuditTokenID(ctx, id)
+	admission.SetAuditTokenID(ctx, id)
 	// Revocation must first be enabled for the whole cluster, because nodes of an older release
 	// would keep accepting the token.
 	if err := s.metadataManager.EnableTokenRevocation(ctx); err != nil {
@@ -170,9 +170,9 @@ func loginRPCError(err error) error {
 		return rpcerr.NotReady("%v", err)
 	case errors.Is(err, auth.ErrPasswordConflict), errors.Is(err, auth.ErrTokenChainTooLong):
 		return &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_FORBIDDEN, Message: err.Error()}
-	case errors.Is(err, auth.ErrPasswordLength), errors.Is(err, auth.ErrTokenTTL),
-		errors.Is(err, auth.ErrDocumentTooLarge), errors.Is(err, auth.ErrUserName),
-		errors.Is(err, auth.ErrTokenID), errors.Is(err, auth.ErrTooManyRevocations):
+	case errors.Is(err, auth.ErrPasswordLength), errors.Is(err, auth.ErrInvalidTokenTTL),
+		errors.Is(err, auth.ErrDocumentTooLarge), errors.Is(err, auth.ErrInvalidUserName),
+		errors.Is(err, auth.ErrInvalidTokenID), errors.Is(err, auth.ErrTooManyRevocations):
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%v", err)
 	}
 	return rpcerr.From(err)

@@ -29,7 +29,7 @@ func (s *statusHandler) partitionLags(reasons repairFailureReasons) []*pb.Partit
 	shift := 64 - s.watermarks.PartitionBits()
 	var out []*pb.PartitionLag
 	for _, group := range s.metadataManager.Snapshot().Groups() {
-		bucket := s.metadataManager.Snapshot().DedicatedBucketName(group)
+		bucket := s.metadataManager.Snapshot().DedicatedGroupBucketName(group)
 		for i := range snap.Epoch.Partitions() {
 			if !slices.Contains(snap.Epoch.Owners(i, group), s.self) {
 				// Skip partitions that this node no longer owns, or will own only after a
@@ -54,9 +54,9 @@ func (s *statusHandler) partitionLags(reasons repairFailureReasons) []*pb.Partit
 
 // nodeLag computes this node's repair lag from local information only.
 func (s *statusHandler) nodeLag() *pb.NodeLag {
-	reasons := s.localFailureReasons()
+	reasons := s.localRepairFailures()
 	totals := s.repairSessions.Stats()
-	out := &pb.NodeLag{Mended: totals.Fetched + totals.Pushed}
+	out := &pb.NodeLag{Mended: totals.FetchedItems + totals.PushedItems}
 	parts := s.partitionLags(reasons)
 	if len(parts) > 0 {
 		out.Worst = parts[0]
@@ -102,7 +102,7 @@ func groupFailureReasons(reasons repairFailureReasons) []*pb.Setback {
 		slices.SortFunc(parts, func(a, b antientropy.GroupPartition) int {
 			return cmp.Or(cmp.Compare(a.Group, b.Group), cmp.Compare(a.Partition, b.Partition))
 		})
-		out = append(out, &pb.Setback{Why: w, Parts: antientropy.PartsToProto(parts)})
+		out = append(out, &pb.Setback{Why: w, Parts: antientropy.PartitionsToProto(parts)})
 	}
 	return out[:min(len(out), maxFailureReasons)]
 }
@@ -114,9 +114,9 @@ func countPartitions(s *pb.Setback) (count int) {
 	return count
 }
 
-// localFailureReasons returns, by partition, why the periodic repairs (watermark rounds) that this
+// localRepairFailures returns, by partition, why the periodic repairs (watermark rounds) that this
 // node leads are failing.
-func (s *statusHandler) localFailureReasons() repairFailureReasons {
+func (s *statusHandler) localRepairFailures() repairFailureReasons {
 	reasons := make(repairFailureReasons)
 	for p, failure := range s.watermarkRounds.Failures() {
 		reasons[p] = failure.Reason
@@ -155,7 +155,7 @@ func (s *statusHandler) LocalNodeReport(m *pb.ListHints) *pb.ListHintsReply {
 		out.MissingRanges, out.Security = uint32(s.rangeStreamer.MissingRanges().Total), s.securityStatus()
 	}
 	if m.GetLag() && s.metadataManager.Snapshot().Bootstrapped() {
-		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localFailureReasons())
+		out.Lag, out.Setbacks = s.nodeLag(), groupFailureReasons(s.localRepairFailures())
 	}
 	if m.GetUsage() {
 		out.Usage = s.bucketHandler.localUsage()

@@ -106,7 +106,7 @@ func (s *topologyHandler) validateRecovery(
 		switch {
 		case isSurvivor(id):
 			survivors++
-		case liveness == membership.Alive || liveness == membership.Suspect || len(reports.SeenBy[id]) > 0:
+		case liveness == membership.Alive || liveness == membership.Suspect || len(reports.SeenAliveBy[id]) > 0:
 			return errRecoveryRefused("node %s may be alive but is not listed as a survivor; "+
 				"list all remaining nodes, or wait until all survivors report that node as dead", s.view.Name(id))
 		}

@@ -79,7 +79,7 @@ func (r *repairTask) parseRequest(
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"the request lists %d partitions, but the ring has only %d", len(req.GetPartitions()), numPartitions)
 		}
-		r.partitionFilter = slices.Compact(slices.Sorted(slices.Values(antientropy.Ints(req.GetPartitions()))))
+		r.partitionFilter = slices.Compact(slices.Sorted(slices.Values(antientropy.ToInts(req.GetPartitions()))))
 		if last := r.partitionFilter[len(r.partitionFilter)-1]; last >= numPartitions {
 			return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"invalid partition %d: must be 0 to %d", last, numPartitions-1)
@@ -197,7 +197,7 @@ func (r *repairTask) repairBatch(ctx context.Context, pair nodePair, partitions 
 	ctx, cancel := context.WithTimeout(ctx, repairBatchTimeout)
 	defer cancel()
 	return r.handler.repairSessions.CompareOnNode(ctx, pair[0], &pb.CompareRequest{
-		NodeId: pair[0][:], WithId: pair[1][:], Partitions: antientropy.Uint32s(partitions), BucketId: r.bucketFilter,
+		NodeId: pair[0][:], WithId: pair[1][:], Partitions: antientropy.ToUint32s(partitions), BucketId: r.bucketFilter,
 	})
 }
 

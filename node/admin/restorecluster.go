@@ -35,11 +35,11 @@ func (s *backupHandler) RestoreCluster(
 	out := &pb.RestoreClusterResponse{
 		AtMs: p.At.Next().Millis(), Cluster: p.Cluster, ClusterId: p.ClusterID, Warnings: p.Warnings,
 	}
-	targets, err := s.previewBuckets(ctx, p, out)
+	targets, err := s.previewBucketRestores(ctx, p, out)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.previewUsers(ctx, req, p, out); err != nil {
+	if err := s.previewUserImport(ctx, req, p, out); err != nil {
 		return nil, err
 	}
 	if !req.GetApply() {
@@ -47,7 +47,7 @@ func (s *backupHandler) RestoreCluster(
 	}
 	for i, b := range p.Buckets {
 		target := targets[i]
-		if b.Started && target != nil && (target.Restore == nil || !req.GetAllowPartial()) {
+		if b.AlreadyStarted && target != nil && (target.Restore == nil || !req.GetAllowPartial()) {
 			continue
 		}
 		if out.Buckets[i].Bucket, err = s.startRestore(ctx, b.Plan, out.Buckets[i].GetBucket(), target); err != nil {
@@ -73,10 +73,10 @@ func errRestorePartiallyStarted(err error) error {
 	return &f
 }
 
-// previewBuckets adds the buckets of a plan to out. It returns one destination bucket per bucket of
+// previewBucketRestores adds the buckets of a plan to out. It returns one destination bucket per bucket of
 // the plan; an entry is nil if the restore will create that bucket. The error names every existing
 // bucket that prevents the restore.
-func (s *backupHandler) previewBuckets(
+func (s *backupHandler) previewBucketRestores(
 	ctx context.Context, p *backup.ClusterPlan, out *pb.RestoreClusterResponse,
 ) ([]*metadata.Bucket, error) {
 	var targets []*metadata.Bucket
@@ -87,7 +87,7 @@ func (s *backupHandler) previewBuckets(
 		preview, err := s.previewRestore(b.Plan, name, target)
 		switch {
 		case err != nil, !exists:
-		case b.Started:
+		case b.AlreadyStarted:
 			preview.Bucket, out.Resumed = target.Proto(), append(out.Resumed, name)
 		case target.Restore != nil:
 			err = &backup.DestinationOccupiedError{Bucket: name, Reason: "is being restored from another backup"}
@@ -100,22 +100,22 @@ func (s *backupHandler) previewBuckets(
 		targets, out.Buckets = append(targets, target), append(out.Buckets, preview)
 	}
 	if len(obstacles) > 0 {
-		return nil, errBucketExists(rpcerr.Truncate(strings.Join(obstacles, "; "), maxOccupiedListBytes) +
+		return nil, errBucketExists(rpcerr.Truncate(strings.Join(obstacles, "; "), maxBucketListBytes) +
 			"; nothing was changed. Restore into a new cluster, or restore single buckets under other names")
 	}
 	return targets, nil
 }
 
-// maxOccupiedListBytes limits the part of an error message that lists the existing buckets that
+// maxBucketListBytes limits the part of an error message that lists the existing buckets that
 // prevent a restore.
-const maxOccupiedListBytes = 1500
+const maxBucketListBytes = 1500
 
-// previewUsers checks that the caller may import the archived users in the restore plan p. It
+// previewUserImport checks that the caller may import the archived users in the restore plan p. It
 // records in out how many grants and passwords would be imported, with any warnings.
-func (s *backupHandler) previewUsers(
+func (s *backupHandler) previewUserImport(
 	ctx context.Context, req *pb.RestoreClusterRequest, p *backup.ClusterPlan, out *pb.RestoreClusterResponse,
 ) error {
-	if out.Users = p.Users.Names(); len(out.GetUsers()) == 0 {
+	if out.Users = p.Users.PrincipalNames(); len(out.GetUsers()) == 0 {
 		return nil
 	}
 	if _, err := s.access.PasswordAuthenticator(); err != nil {
@@ -146,8 +146,8 @@ func (s *backupHandler) previewUsers(
 		strings.Join(effect.KeptPasswords, ", "))
 	warn(len(effect.KeptRevocations) > 0, "grants that were revoked in this cluster stay revoked: %s",
 		strings.Join(effect.KeptRevocations, ", "))
-	warn(len(effect.MergedNames) > 0, "these users and roles already exist in this cluster, and gain the archived grants, "+
-		"passwords or members of the same name: %s", strings.Join(effect.MergedNames, ", "))
+	warn(len(effect.MergedPrincipals) > 0, "these users and roles already exist in this cluster, and gain the archived grants, "+
+		"passwords or members of the same name: %s", strings.Join(effect.MergedPrincipals, ", "))
 	warn(!s.cfg.Rights(),
 		"this cluster does not enforce permissions (--auth off, or it accepts plaintext connections)")
 	warn(p.Cluster != s.cfg.Cluster, "certificates that were issued for cluster %q are not valid in cluster %q",

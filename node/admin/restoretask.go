@@ -28,8 +28,8 @@ const (
 	// restoreTaskKind is the task kind of a restore. It is also the prefix of a restore's task ID,
 	// where other tasks have the name of their node.
 	restoreTaskKind = "restore"
-	// maxEndedRestores is the maximum number of finished restores in a task list.
-	maxEndedRestores = 100
+	// maxListedFinishedRestores is the maximum number of finished restores in a task list.
+	maxListedFinishedRestores = 100
 	// restorePollInterval is how often a waiting request checks a restore for progress.
 	restorePollInterval = 200 * time.Millisecond
 )
@@ -50,7 +50,7 @@ func (s *taskHandler) listRestoreTasks() (out []*pb.Task) {
 	progress, ended := s.backup.Monitor.Describe().GetRestores(), 0
 	for i := range records {
 		if records[i].EndedAt != 0 {
-			if ended++; ended > maxEndedRestores {
+			if ended++; ended > maxListedFinishedRestores {
 				continue
 			}
 		}

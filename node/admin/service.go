@@ -84,7 +84,7 @@ type Options struct {
 	Gossip         *membership.Membership
 	Detector       *membership.Detector
 	Peers          *peers.Peers
-	EpochConsensus *consensus.Decider
+	EpochConsensus *consensus.EpochPaxos
 	Topology       *topology.Manager
 	RangeStreamer  *transfer.Mover
 

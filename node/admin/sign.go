@@ -43,7 +43,7 @@ func (s *securityHandler) Sign(ctx context.Context, req *pb.SignRequest) (*pb.Si
 	// The name of a removed node may be reused only with a join token, whose certificate is
 	// short-lived. A certificate with a longer lifetime belongs to the removed node itself.
 	if s.isRemovedNodeName(c.Identity.Name) &&
-		c.PeerCert.NotAfter.Sub(c.PeerCert.NotBefore) > certs.MaxTokenTTL+identity.MaxClockSkew {
+		c.PeerCert.NotAfter.Sub(c.PeerCert.NotBefore) > certs.MaxJoinTokenTTL+identity.MaxClockSkew {
 		return nil, &rpcerr.Fault{Code: codes.PermissionDenied, Reason: pb.Reason_REASON_FORBIDDEN,
 			Message: "node " + c.Identity.Name + " was removed from the cluster; " +
 				"to add a new node with that name, create a join token (starling cert token)"}

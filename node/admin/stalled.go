@@ -18,10 +18,10 @@ type remedy uint8
 
 const (
 	noRemedy remedy = iota
-	// remedySkip applies to a node that the rebalance removes. The operator must declare it
+	// remedySkipNode applies to a node that the rebalance removes. The operator must declare it
 	// permanently lost ("starling cluster skip"). No acknowledged write is lost.
-	remedySkip
-	// remedyAcceptLoss is like remedySkip, but the operator must also accept the loss of the writes
+	remedySkipNode
+	// remedyAcceptLoss is like remedySkipNode, but the operator must also accept the loss of the writes
 	// that only the skipped nodes hold.
 	remedyAcceptLoss
 	// remedyRestart means that the operator must restart the node, because it remains a member
@@ -45,10 +45,10 @@ func (o rebalanceOutage) remedies(blocked []ring.Block) map[ring.NodeID]remedy {
 	out := make(map[ring.NodeID]remedy)
 	for _, b := range blocked {
 		for _, id := range o.blockingNodes(b) {
-			out[id] = max(out[id], o.remedyFor(id, remedySkip))
+			out[id] = max(out[id], o.remedyFor(id, remedySkipNode))
 		}
 		if b.Rule == ring.NewComplete {
-			sources, r := o.missingSources(b.Partition, b.N)
+			sources, r := o.downStreamSources(b.Partition, b.N)
 			for _, id := range sources {
 				out[id] = max(out[id], o.remedyFor(id, r))
 			}
@@ -73,10 +73,10 @@ func (o rebalanceOutage) blockingNodes(b ring.Block) []ring.NodeID {
 	return down
 }
 
-// missingSources returns the unreachable owners of partition p that the new owners need as
+// downStreamSources returns the unreachable owners of partition p that the new owners need as
 // streaming sources. It returns nil if the reachable owners suffice. The returned remedy applies
 // only to nodes that are leaving the ring.
-func (o rebalanceOutage) missingSources(p, group int) ([]ring.NodeID, remedy) {
+func (o rebalanceOutage) downStreamSources(p, group int) ([]ring.NodeID, remedy) {
 	need := 0
 	for _, q := range o.quorums {
 		if q.N == group {
@@ -91,7 +91,7 @@ func (o rebalanceOutage) missingSources(p, group int) ([]ring.NodeID, remedy) {
 	}
 	leaving := func(id ring.NodeID) bool { return o.declaredDead[id] || o.down[id] && !o.remainsMember(id) }
 	if transfer.CanStreamWithoutDead(o.epoch, p, group, o.quorums, leaving) {
-		return slices.DeleteFunc(down, func(id ring.NodeID) bool { return o.declaredDead[id] }), remedySkip
+		return slices.DeleteFunc(down, func(id ring.NodeID) bool { return o.declaredDead[id] }), remedySkipNode
 	}
 	return down, remedyAcceptLoss
 }
@@ -142,7 +142,7 @@ func (s *topologyHandler) adviceForBlockers(
 func (r remedy) instructions(names []string) string {
 	nodes, args := strings.Join(names, ", "), strings.Join(names, " ")
 	switch r {
-	case remedySkip:
+	case remedySkipNode:
 		return fmt.Sprintf("the rebalance cannot finish while these nodes are down: %s. "+
 			"If they are permanently lost, leave the rebalance running and run: "+
 			"starling cluster skip %s", nodes, args)
@@ -158,16 +158,16 @@ func (r remedy) instructions(names []string) string {
 		nodes)
 }
 
-// adviceForPlan returns instructions for the operator about the unreachable nodes that would block
+// downNodeAdviceForPlan returns instructions for the operator about the unreachable nodes that would block
 // a rebalance that has not started yet.
-func (s *topologyHandler) adviceForPlan(snap *metadata.Snapshot, joint *ring.Epoch) []string {
+func (s *topologyHandler) downNodeAdviceForPlan(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	var quorums []ring.Quorums
 	for _, b := range snap.Buckets() {
-		if q := (ring.Quorums{N: joint.Column(b.ID, b.Group), R: b.R, W: b.W}); !slices.Contains(quorums, q) {
+		if q := (ring.Quorums{N: joint.Column(b.ID, b.ReplicationGroup), R: b.R, W: b.W}); !slices.Contains(quorums, q) {
 			quorums = append(quorums, q)
 		}
 	}
-	tracker := transfer.NewTracker(joint, quorums)
+	tracker := transfer.NewCompletionTracker(joint, quorums)
 	for id, d := range snap.Departed {
 		if d.HandedOffOrDead {
 			tracker.StopWaitingForEpoch(id)

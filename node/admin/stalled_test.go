@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestRemedies checks the remedy suggested when a rebalance replaces a down node (the first of
+// TestStalledRebalanceRemedies checks the remedy suggested when a rebalance replaces a down node (the first of
 // four), for various N, R and W.
-func TestRemedies(t *testing.T) {
+func TestStalledRebalanceRemedies(t *testing.T) {
 	old, other := ring.NodeID{1}, ring.NodeID{2}
 	oneZone, twoDatacenters, loneNode := []string{"", "", "", ""}, []string{"eu/1", "eu/2", "us/1", "us/2"}, []string{"eu/1", "us/1", "us/2", "us/3"}
 	levels := func(n, r, w int) []ring.Quorums { return []ring.Quorums{{N: n, R: r, W: w}} }
@@ -28,32 +28,32 @@ func TestRemedies(t *testing.T) {
 	}{
 		{name: "N=3", zones: oneZone, quorums: levels(3, 2, 2)},
 		{name: "N=2", zones: oneZone, quorums: pairs},
-		{name: "N=2, not declared dead", zones: oneZone, quorums: pairs, leaving: true, want: remedySkip},
+		{name: "N=2, not declared dead", zones: oneZone, quorums: pairs, leaving: true, want: remedySkipNode},
 		{name: "N=2, another node is down", zones: oneZone, quorums: pairs, otherDown: true},
 		{name: "N=1", zones: oneZone, quorums: levels(1, 1, 1), want: remedyAcceptLoss},
 		{name: "N=1, skipped", zones: oneZone, quorums: levels(1, 1, 1), skipped: true, want: remedyAcceptLoss},
 		{name: "N=1, loss accepted", zones: oneZone, quorums: levels(1, 1, 1), skipped: true, lost: true},
 		{name: "R=all", zones: oneZone, quorums: levels(3, ring.All, 2)},
-		{name: "R=1", zones: oneZone, quorums: levels(3, 1, ring.All), want: remedySkip},
+		{name: "R=1", zones: oneZone, quorums: levels(3, 1, ring.All), want: remedySkipNode},
 		{name: "R=1, skipped", zones: oneZone, quorums: levels(3, 1, ring.All), skipped: true},
 		{name: "W=1", zones: oneZone, quorums: levels(3, ring.All, 1), want: remedyAcceptLoss},
 		{name: "W=1 in one of two buckets", zones: oneZone, quorums: append(levels(2, 2, 1), pairs...), want: remedyAcceptLoss},
 		{name: "local_quorum", zones: twoDatacenters, quorums: levels(4, ring.LocalQuorum, ring.LocalQuorum)},
 		{name: "local_one", zones: twoDatacenters, quorums: levels(4, ring.All, ring.LocalOne), want: remedyAcceptLoss},
 		{name: "local_quorum of one node", zones: loneNode, quorums: levels(3, ring.LocalQuorum, ring.LocalQuorum), want: remedyAcceptLoss},
-		{name: "each_quorum of one node", zones: loneNode, quorums: levels(3, ring.LocalQuorum, ring.EachQuorum), want: remedySkip},
+		{name: "each_quorum of one node", zones: loneNode, quorums: levels(3, ring.LocalQuorum, ring.EachQuorum), want: remedySkipNode},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			e := replaceFirst(t, c.zones)
+			e := epochReplacingFirstNode(t, c.zones)
 			o := rebalanceOutage{
 				epoch: e, quorums: c.quorums,
 				down:         map[ring.NodeID]bool{old: true, other: c.otherDown},
 				declaredDead: map[ring.NodeID]bool{old: !c.leaving},
 				departed:     map[ring.NodeID]metadata.Departure{old: {HandedOffOrDead: c.skipped, DataLost: c.lost}},
 			}
-			known := transfer.NewTracker(e, c.quorums)
+			tracker := transfer.NewCompletionTracker(e, c.quorums)
 			if c.skipped {
-				known.StopWaitingForEpoch(old)
+				tracker.StopWaitingForEpoch(old)
 			}
 			want := map[ring.NodeID]remedy{}
 			if c.want != noRemedy {
@@ -62,14 +62,14 @@ func TestRemedies(t *testing.T) {
 			if c.otherDown {
 				want[other] = remedyRestart
 			}
-			if got := o.remedies(known.CommitBlockers()); !maps.Equal(got, want) {
+			if got := o.remedies(tracker.CommitBlockers()); !maps.Equal(got, want) {
 				t.Errorf("remedies %v, want %v", got, want)
 			}
 		})
 	}
 }
 
-func replaceFirst(t *testing.T, zones []string) *ring.Epoch {
+func epochReplacingFirstNode(t *testing.T, zones []string) *ring.Epoch {
 	t.Helper()
 	in := ring.PlanInput{Partitions: 32, Replicas: len(zones), Version: 1}
 	for i, zone := range zones {

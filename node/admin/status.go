@@ -111,7 +111,7 @@ func (s *statusHandler) nodeStatus(snap *metadata.Snapshot, id ring.NodeID, hint
 		_, unready := s.view.NotReadySince(id)
 		out.Ready = !unready && out.Liveness == pb.Liveness_LIVENESS_ALIVE
 		if out.Liveness != pb.Liveness_LIVENESS_ALIVE {
-			out.SilentMs = s.clock.WallTime().Sub(peer.Since).Milliseconds()
+			out.SilentMs = s.clock.WallTime().Sub(peer.StateSince).Milliseconds()
 		}
 	}
 	for _, h := range hints {
@@ -133,17 +133,17 @@ func httpAddr(a metadata.NodeAttributes, stored string) string {
 	}
 	// Nodes of older releases advertise their listen address, whose host may be unspecified. Addr
 	// then takes the host from the client or peer address.
-	return nodehttp.Addr(a.HTTPAddr, a.ClientAddr, a.PeerAddr)
+	return nodehttp.DialAddr(a.HTTPAddr, a.ClientAddr, a.PeerAddr)
 }
 
 // unavailableReason returns why this node rejects some or all requests, or "" if it accepts them.
 func (s *statusHandler) unavailableReason() string {
-	space := s.store.Space()
+	space := s.store.SpaceStats()
 	if reason := s.readiness.NotReadyReason(); reason != "" || !space.Full {
 		return reason
 	}
 	return fmt.Sprintf("rejecting writes: the disk has %d MiB free, and %d MiB are kept in reserve",
-		space.Free>>20, space.Reserve>>20)
+		space.FreeBytes>>20, space.ReserveBytes>>20)
 }
 
 func (s *statusHandler) liveness(id ring.NodeID) pb.Liveness {
@@ -197,7 +197,7 @@ func (s *statusHandler) Locate(ctx context.Context, req *pb.LocateRequest) (*pb.
 	epoch := s.view.Epoch()
 	token := ring.TokenOf(item.Bucket, item.Partition)
 	p := epoch.PartitionOf(token)
-	group := epoch.Column(b.ID, b.Group)
+	group := epoch.Column(b.ID, b.ReplicationGroup)
 	resp := &pb.LocateResponse{
 		Token: uint64(token), Partition: uint32(p), Epoch: epoch.Number, N: uint32(epoch.Replicas(group)),
 	}
@@ -267,7 +267,7 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	gossip, transactions := s.gossip.Stats(), s.transactions.Stats()
 	out := &pb.NodeTroubles{
 		IndexBuilds: uint32(s.store.Indexes().NumBuilding()),
-		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignCluster, RejectedNodes: gossip.RefusedNodes,
+		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic, RejectedNodes: gossip.RefusedNodes,
 		StuckLocks: uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 	}
 	var last time.Time
@@ -289,8 +289,8 @@ func (s *statusHandler) securityStatus() *pb.NodeSecurity {
 	v := s.certs.Validity()
 	out.TrustedCas = s.certs.TrustedCAs()
 	out.CertificateExpiresMs, out.CaExpiresMs = v.Expires.UnixMilli(), v.CAExpires.UnixMilli()
-	if !v.Renews.IsZero() {
-		out.CertificateRenewsMs = v.Renews.UnixMilli()
+	if !v.RenewAt.IsZero() {
+		out.CertificateRenewsMs = v.RenewAt.UnixMilli()
 	}
 	return out
 }

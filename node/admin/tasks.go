@@ -171,8 +171,8 @@ func taskRPCError(err error) error {
 
 // Limits on long polling for a task. The reply must arrive well before the caller's deadline.
 const (
-	maxTaskWait      = 30 * time.Second
-	replyTimeDivisor = 4 // reserve 1/replyTimeDivisor of the remaining time for the reply
+	maxTaskWait        = 30 * time.Second
+	replyMarginDivisor = 4 // reserve 1/replyMarginDivisor of the remaining time for the reply
 )
 
 // longPollContext returns a context that ends when the requested wait is over or the node stops.
@@ -182,7 +182,7 @@ func (s *taskHandler) longPollContext(
 	wait := time.Duration(min(max(req.GetWaitMs(), 0), maxTaskWait.Milliseconds())) * time.Millisecond
 	if deadline, ok := ctx.Deadline(); ok {
 		left := time.Until(deadline)
-		wait = min(wait, left-left/replyTimeDivisor)
+		wait = min(wait, left-left/replyMarginDivisor)
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	stop := context.AfterFunc(s.stopping, cancel)

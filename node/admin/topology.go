@@ -39,7 +39,7 @@ type topologyHandler struct {
 	view            *cluster.View
 	buckets         *cluster.BucketResolver
 	detector        *membership.Detector
-	epochConsensus  *consensus.Decider
+	epochConsensus  *consensus.EpochPaxos
 	topology        *topology.Manager
 	rangeStreamer   *transfer.Mover
 }
@@ -63,7 +63,7 @@ func (s *topologyHandler) StageChanges(
 		}
 		changes[i] = change
 	}
-	withdraw, err := withdrawnChangeKeys(snap.Staged, req)
+	withdraw, err := withdrawnChangeKeys(snap.StagedChanges, req)
 	if err != nil {
 		return nil, err
 	}
@@ -72,11 +72,11 @@ func (s *topologyHandler) StageChanges(
 	}
 	s.pushMetadata(ctx)
 	s.pushMetadataToJoiners(ctx, snap)
-	return &pb.StageChangesResponse{Staged: s.metadataManager.Snapshot().Staged}, nil
+	return &pb.StageChangesResponse{Staged: s.metadataManager.Snapshot().StagedChanges}, nil
 }
 
-// maxPushTargets caps the members that pushMetadata contacts. The rest learn through gossip.
-const maxPushTargets = 16
+// maxMetadataPushTargets caps the members that pushMetadata contacts. The rest learn through gossip.
+const maxMetadataPushTargets = 16
 
 // pushMetadata sends the cluster metadata to live members, so that a follow-up request to another
 // node sees the change that was just made. It is best effort.
@@ -87,7 +87,7 @@ func (s *topologyHandler) pushMetadata(ctx context.Context) {
 	defer wg.Wait()
 	sent := 0
 	for _, m := range s.metadataManager.Snapshot().Members() {
-		if m.ID == s.self || s.detector.State(m.ID) != membership.Alive || sent == maxPushTargets {
+		if m.ID == s.self || s.detector.State(m.ID) != membership.Alive || sent == maxMetadataPushTargets {
 			continue
 		}
 		sent++
@@ -208,7 +208,7 @@ func (s *topologyHandler) ApplyChanges(
 
 // AbortMove aborts the running rebalance.
 func (s *topologyHandler) AbortMove(ctx context.Context, _ *pb.AbortMoveRequest) (*pb.AbortMoveResponse, error) {
-	e, err := s.topology.Abort(ctx, s.view.Epoch())
+	e, err := s.topology.AbortRebalance(ctx, s.view.Epoch())
 	if err != nil {
 		return nil, topologyRPCError(err)
 	}

@@ -54,7 +54,7 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 		return &pb.StartUndoResponse{Task: running}, err
 	}
 	started, err := s.undoRunner.Start(undo.Request{
-		Bucket: b, Window: window, Prefix: req.GetPrefix(), Fence: causal.HLC(req.GetFence()), Apply: req.GetApply(),
+		Bucket: b, Window: window, Prefix: req.GetPrefix(), FencingToken: causal.HLC(req.GetFence()), Apply: req.GetApply(),
 		Admit: func(ctx context.Context, id string) error { return s.awaitExclusiveUndo(ctx, id, arguments) },
 	}, arguments)
 	if err != nil {
@@ -130,7 +130,7 @@ func findRunningUndo(tasks []*pb.Task, arguments []task.Argument) (*pb.Task, err
 
 // runningUndoArguments returns the arguments of t, or nil unless t is a running undo.
 func runningUndoArguments(t *pb.Task) (out []task.Argument) {
-	if t.GetKind() != undo.Kind || t.GetState() != pb.TaskState_TASK_STATE_RUNNING {
+	if t.GetKind() != undo.TaskKind || t.GetState() != pb.TaskState_TASK_STATE_RUNNING {
 		return nil
 	}
 	for _, a := range t.GetArguments() {

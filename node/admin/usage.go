@@ -29,8 +29,8 @@ func (s *bucketHandler) localUsage() []*pb.BucketUsage {
 
 // bucketUsage is the usage of a bucket, summed over the nodes that reported it.
 type bucketUsage struct {
-	items, bytes uint64
-	reporters    []ring.NodeID
+	items, bytes   uint64
+	reportingNodes []ring.NodeID
 }
 
 // collectUsage asks all nodes for their usage, and returns the sums by bucket ID. Earlier releases
@@ -40,7 +40,7 @@ func (s *bucketHandler) collectUsage(ctx context.Context) map[uint64]bucketUsage
 	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
 		for _, u := range usage {
 			sum := totals[u.GetId()]
-			totals[u.GetId()] = bucketUsage{sum.items + u.GetItems(), sum.bytes + u.GetBytes(), append(sum.reporters, id)}
+			totals[u.GetId()] = bucketUsage{sum.items + u.GetItems(), sum.bytes + u.GetBytes(), append(sum.reportingNodes, id)}
 		}
 	}
 	add(s.self, s.localUsage())
@@ -60,9 +60,9 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 	}
 	epoch := s.metadataManager.Snapshot().Epoch
 	for p := range epoch.Partitions() {
-		owners, numAnswered := epoch.Owners(p, epoch.Column(b.ID, b.Group)), 0
+		owners, numAnswered := epoch.Owners(p, epoch.Column(b.ID, b.ReplicationGroup)), 0
 		for _, id := range owners {
-			if slices.Contains(usage.reporters, id) {
+			if slices.Contains(usage.reportingNodes, id) {
 				numAnswered++
 			}
 		}
@@ -81,7 +81,7 @@ func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bu
 	for _, b := range buckets {
 		u := totals[b.GetId()]
 		copies := 0.0 // number of full copies of the bucket on the nodes that responded
-		for _, id := range u.reporters {
+		for _, id := range u.reportingNodes {
 			// Count the partitions actually owned: a cluster with fewer than N nodes has fewer
 			// copies.
 			partitions, _ := layout.Share(id, int(b.GetN()))

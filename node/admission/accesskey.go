@@ -7,9 +7,9 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 )
 
-// signedRequestTarget is the value of the audit log's "target" field when an access key or a
+// dynamoDBAuditTarget is the value of the audit log's "target" field when an access key or a
 // request signature is rejected. Signed requests arrive through the DynamoDB API.
-const signedRequestTarget = "DynamoDB"
+const dynamoDBAuditTarget = "DynamoDB"
 
 // LookUpAccessKey returns the valid access key with the given ID. If there is none, or the connection
 // does not use TLS, it records a denial and returns an UNAUTHENTICATED error.
@@ -24,11 +24,11 @@ func (g *Gate) LookUpAccessKey(ctx context.Context, id string) (auth.AccessKey, 
 		reason = "rejected the access key: " + err.Error() + "; request a new access key (starling user key)"
 	}
 	err := g.unauthenticatedError(reason)
-	g.recordDenial(ctx, signedRequestTarget, err)
+	g.recordDenial(ctx, dynamoDBAuditTarget, err)
 	return auth.AccessKey{}, err
 }
 
 // RecordBadSignature counts and logs the denial of a request whose signature is missing or invalid.
 func (g *Gate) RecordBadSignature(ctx context.Context, cause error) {
-	g.recordDenial(ctx, signedRequestTarget, cause)
+	g.recordDenial(ctx, dynamoDBAuditTarget, cause)
 }

@@ -193,9 +193,9 @@ func (g *Gate) appendCallerTokenID(ctx context.Context, attrs []any) []any {
 // that it issued or revoked. The ID then appears in the call's audit entry.
 type auditTokenIDKey struct{}
 
-// AuditTokenID adds the ID of the token that a call issues or revokes to the call's audit entry.
+// SetAuditTokenID adds the ID of the token that a call issues or revokes to the call's audit entry.
 // The handler must call it before it returns.
-func AuditTokenID(ctx context.Context, id string) {
+func SetAuditTokenID(ctx context.Context, id string) {
 	if slot, ok := ctx.Value(auditTokenIDKey{}).(*string); ok {
 		*slot = id
 	}

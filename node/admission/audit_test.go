@@ -26,25 +26,25 @@ func TestEveryAdministrativeMethodIsAudited(t *testing.T) {
 	}
 }
 
-func TestRefusalBudget(t *testing.T) {
-	var b refusalBudget
+func TestRefusalAuditEntriesAreLimited(t *testing.T) {
+	var b auditRateLimiter
 	now := time.Now()
 	flood := func(user func(i int) string) (logged int) {
-		for i := range 10 * maxRefusalEntries {
+		for i := range 10 * maxAuditedRefusals {
 			if b.allow(user(i), now) {
 				logged++
 			}
 		}
 		return logged
 	}
-	if got := flood(func(int) string { return "app" }); got != maxRefusalEntriesPerUser {
-		t.Errorf("one user got %d entries, want %d", got, maxRefusalEntriesPerUser)
+	if got := flood(func(int) string { return "app" }); got != maxAuditedRefusalsPerUser {
+		t.Errorf("one user got %d entries, want %d", got, maxAuditedRefusalsPerUser)
 	}
 	if !b.allow("ann", now) {
 		t.Error("one user's flood hides the refusal of another")
 	}
 	now = now.Add(denialLogInterval)
-	if got := flood(func(i int) string { return fmt.Sprint(i) }); got != maxRefusalEntries || len(b.byUser) > got {
-		t.Errorf("many users got %d entries and %d counters, want %d", got, len(b.byUser), maxRefusalEntries)
+	if got := flood(func(i int) string { return fmt.Sprint(i) }); got != maxAuditedRefusals || len(b.byUser) > got {
+		t.Errorf("many users got %d entries and %d counters, want %d", got, len(b.byUser), maxAuditedRefusals)
 	}
 }

@@ -51,20 +51,20 @@ func (g *Gate) RequiresCredentials(ctx context.Context) bool {
 	return c != nil && c.FromPublicAddr && g.opts.ExposurePolicy.RequiresTLS()
 }
 
-// internalKey is the context key that marks the node's own calls. Context values do not cross the
+// internalCallKey is the context key that marks the node's own calls. Context values do not cross the
 // network, so a remote caller cannot set it.
-type internalKey struct{}
+type internalCallKey struct{}
 
 // InternalContext returns a context whose in-process calls skip authentication and authorization.
 // The calls are attributed to "node:NAME", which cannot collide with a user name. They are still
 // subject to concurrency limits. They also fail [Gate.RequireUser], so they cannot issue
 // credentials or grant permissions.
 func (g *Gate) InternalContext(ctx context.Context) context.Context {
-	return context.WithValue(context.WithValue(ctx, internalKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
+	return context.WithValue(context.WithValue(ctx, internalCallKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
 }
 
 // isInternal reports whether the node itself made the call (see Gate.InternalContext).
-func isInternal(ctx context.Context) bool { return ctx.Value(internalKey{}) != nil }
+func isInternal(ctx context.Context) bool { return ctx.Value(internalCallKey{}) != nil }
 
 // authenticate verifies the caller's credentials and returns its user name. It returns "" and no
 // error if the call needs no credentials.
@@ -145,7 +145,7 @@ func (g *Gate) RequireUser(ctx context.Context) (Caller, error) {
 	}
 	c := Caller{Name: user, Addr: addr}
 	if token := bearerToken(ctx); token != "" {
-		c.Token, c.Expires = secret.New(token), auth.TokenExpires(token)
+		c.Token, c.Expires = secret.New(token), auth.TokenExpiry(token)
 	}
 	return c, nil
 }

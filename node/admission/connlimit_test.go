@@ -21,7 +21,7 @@ func TestIdleConnectionEviction(t *testing.T) {
 	now := time.Second
 	l := NewLimitListener(inner, 3, 0, func() time.Duration { return now }, NewRejectionCounter("test", slog.New(slog.DiscardHandler)))
 	defer func() { _ = l.Close() }()
-	enter := func() (client, server net.Conn) {
+	connect := func() (client, server net.Conn) {
 		t.Helper()
 		client, err := net.Dial("tcp", l.Addr().String())
 		if err == nil {
@@ -42,7 +42,7 @@ func TestIdleConnectionEviction(t *testing.T) {
 	}
 	var clients, servers []net.Conn
 	for range 3 {
-		c, s := enter()
+		c, s := connect()
 		clients, servers = append(clients, c), append(servers, s)
 		now += time.Millisecond
 	}
@@ -50,7 +50,7 @@ func TestIdleConnectionEviction(t *testing.T) {
 	if err := exchange(clients[0], servers[0]); err != nil {
 		t.Fatal(err)
 	}
-	busy, busyServer := enter()
+	busy, busyServer := connect()
 	if err := exchange(clients[1], servers[1]); err == nil {
 		t.Error("the longest-idle connection was not evicted")
 	}
@@ -63,18 +63,18 @@ func TestIdleConnectionEviction(t *testing.T) {
 	one, _ := net.Pipe()
 	newcomer := &trackedConn{Conn: one, listener: l}
 	newcomer.lastActive.Store(int64(now + minIdleBeforeEviction - time.Millisecond))
-	if surplus, _ := l.admit(newcomer); surplus != newcomer {
+	if evicted, _ := l.admit(newcomer); evicted != newcomer {
 		t.Error("an active connection was evicted")
 	}
 	if err := servers[0].Close(); err != nil {
 		t.Fatal(err)
 	}
-	if surplus, _ := l.admit(newcomer); surplus != nil {
+	if evicted, _ := l.admit(newcomer); evicted != nil {
 		t.Error("a connection was evicted below the limit")
 	}
 	next := &trackedConn{Conn: one, listener: l}
 	next.lastActive.Store(newcomer.lastActive.Load())
-	if surplus, why := l.admit(next); surplus != newcomer || why != rejectPortLimit {
+	if evicted, why := l.admit(next); evicted != newcomer || why != rejectPortLimit {
 		t.Error("a connection that never sent data was not evicted")
 	}
 }
@@ -82,11 +82,11 @@ func TestIdleConnectionEviction(t *testing.T) {
 // fakeAddrConn is a connection with a fake remote address.
 type fakeAddrConn struct {
 	net.Conn
-	from string
+	remoteAddr string
 }
 
 func (s fakeAddrConn) RemoteAddr() net.Addr {
-	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(s.from))
+	return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(s.remoteAddr))
 }
 
 // A single public address cannot exhaust a port's connections. Private addresses are exempt,
@@ -154,34 +154,34 @@ func (chanListener) Addr() net.Addr              { return nil }
 func TestHandshakingConnectionsAreEvicted(t *testing.T) {
 	now := time.Second
 	l := NewLimitListener(make(chanListener), 1, 0, func() time.Duration { now += time.Millisecond; return now }, NewRejectionCounter("test", slog.New(slog.DiscardHandler)))
-	enter := func() (c *trackedConn, far net.Conn, in bool) {
+	connect := func() (c *trackedConn, far net.Conn, admitted bool) {
 		near, far := net.Pipe()
 		t.Cleanup(func() { _, _ = near.Close(), far.Close() })
 		c = &trackedConn{Conn: near, listener: l}
 		c.lastActive.Store(int64(l.monotonicNow()))
-		surplus, _ := l.admit(c)
-		return c, far, surplus != c
+		evicted, _ := l.admit(c)
+		return c, far, evicted != c
 	}
-	hear := func(c *trackedConn, far net.Conn, first byte) {
+	receiveByte := func(c *trackedConn, far net.Conn, first byte) {
 		go func() { _, _ = far.Write([]byte{first}) }()
 		if _, err := c.Read(make([]byte, 10)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	idle, far, _ := enter()
-	hear(idle, far, tlsconn.HandshakeRecordType)
-	hear(idle, far, 3)
-	client, far, in := enter()
-	if !in {
+	idle, far, _ := connect()
+	receiveByte(idle, far, tlsconn.HandshakeRecordType)
+	receiveByte(idle, far, 3)
+	client, far, admitted := connect()
+	if !admitted {
 		t.Fatal("a stalled handshake blocked a new client")
 	}
-	hear(client, far, tlsconn.HandshakeRecordType)
+	receiveByte(client, far, tlsconn.HandshakeRecordType)
 	go func() { _, _ = far.Read(make([]byte, 10)) }()
 	if _, err := client.Write([]byte("the node's hello")[:10]); err != nil {
 		t.Fatal(err)
 	}
-	hear(client, far, 'x')
-	if _, _, in := enter(); in {
+	receiveByte(client, far, 'x')
+	if _, _, admitted := connect(); admitted {
 		t.Error("a client was evicted right after its handshake")
 	}
 }

@@ -42,19 +42,19 @@ type Gate struct {
 	inFlightLimiter      *inflight.Gate        // enforces --max-in-flight and --max-in-flight-bytes
 	userLimits           *inflight.UserLimiter // per-user concurrency limits
 	undecodedRequestPool *inflight.MemoryPool  // memory for large requests that have not been decoded yet
-	forwardedPool        *inflight.MemoryPool  // memory for large writes that other nodes have forwarded
+	forwardedWritePool   *inflight.MemoryPool  // memory for large writes that other nodes have forwarded
 	peerReadPool         *inflight.MemoryPool  // memory for large items that are read for other nodes
-	waitingRequests      *inflight.Gate        // limits the large requests that wait to be received
-	waitingForwarded     *inflight.Gate        // limits the forwarded writes that wait for forwardedPool
-	// smallRequests limits the combined size of the small requests in flight. A request is small if
+	receiveWaitLimiter   *inflight.Gate        // limits the large requests that wait to be received
+	forwardedWaitLimiter *inflight.Gate        // limits the forwarded writes that wait for forwardedWritePool
+	// smallRequestLimiter limits the combined size of the small requests in flight. A request is small if
 	// it carries at most LargeMessageBytes of values.
-	smallRequests *inflight.Gate
-	adaptiveLimit *adaptive.Limiter // concurrency limit for single-item requests with small values
+	smallRequestLimiter *inflight.Gate
+	adaptiveLimit       *adaptive.Limiter // concurrency limit for single-item requests with small values
 	// denials logs periodic summaries of denied calls. dryRunDenials does the same for allowed
 	// calls that would be denied if TLS were required.
 	denials, dryRunDenials denialLog
 	// refusalLogLimiter limits the individual audit entries for refused administrative calls.
-	refusalLogLimiter      refusalBudget
+	refusalLogLimiter      auditRateLimiter
 	numWaitChangeCalls     atomic.Int64 // WaitChange calls in flight
 	numShed, lastShedNanos atomic.Int64 // count of overload rejections, and the last one's Unix time in ns
 }
@@ -142,11 +142,11 @@ func New(o Options) *Gate {
 		inFlightLimiter:      inflight.New(int64(o.MaxInFlight), o.MaxInFlightBytes),
 		userLimits:           inflight.NewUserLimiter(),
 		undecodedRequestPool: inflight.NewMemoryPool(int64(o.Memory.Receiving)),
-		forwardedPool:        inflight.NewMemoryPool(int64(o.Memory.Forwarded)),
+		forwardedWritePool:   inflight.NewMemoryPool(int64(o.Memory.Forwarded)),
 		peerReadPool:         inflight.NewMemoryPool(int64(o.Memory.PeerReplies)),
-		waitingRequests:      inflight.New(int64(o.Memory.WaitingRequests), 0),
-		waitingForwarded:     inflight.New(int64(o.MaxInFlight), maxWaitingForwardedBytes(o)),
-		smallRequests:        inflight.New(int64(o.MaxInFlight), int64(o.Memory.SmallRequests)),
+		receiveWaitLimiter:   inflight.New(int64(o.Memory.WaitingRequests), 0),
+		forwardedWaitLimiter: inflight.New(int64(o.MaxInFlight), maxWaitingForwardedBytes(o)),
+		smallRequestLimiter:  inflight.New(int64(o.MaxInFlight), int64(o.Memory.SmallRequests)),
 		denials:              denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		dryRunDenials:        denialLog{limiter: rate.Sometimes{Interval: denialLogInterval}},
 		adaptiveLimit: adaptive.NewLimiter(adaptive.Options{
@@ -293,7 +293,7 @@ func (g *Gate) enterDataRequest(
 	now, call := g.opts.Now(), ClientCallFromContext(ctx)
 	start := now
 	if call != nil {
-		call.passedThroughEnter = true
+		call.admissionDecided = true
 		call.traced = g.shouldTrace(call.Traceparent)
 	}
 	if call != nil && !call.ReceivedAt.IsZero() {
@@ -321,7 +321,7 @@ func (g *Gate) enterDataRequest(
 	if err != nil {
 		return nil, nil, finish(err)
 	}
-	release, err := g.ReserveCapacity(call, size, isShortRequest(op, size))
+	release, err := g.ReserveCapacity(call, size, isSmallPointRequest(op, size))
 	if err != nil {
 		userSlot.ReleaseRejected(g.concurrencyLimitFunc(requestKind(op, size)), now)
 		return nil, nil, finish(err)
@@ -331,7 +331,7 @@ func (g *Gate) enterDataRequest(
 		cancel()
 		release(err)
 		userSlot.Release()
-		if isShortRequest(op, size) && (call == nil || !call.requestedMemoryQuota.Load()) {
+		if isSmallPointRequest(op, size) && (call == nil || !call.requestedMemoryQuota.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
 			g.opts.Latency.ObserveLatency(g.opts.Now().Sub(start))
@@ -348,21 +348,21 @@ const (
 )
 
 // MaxSmallValueBytes is the largest value size for which a single-item request is subject to the
-// adaptive concurrency limit; see isShortRequest.
+// adaptive concurrency limit; see isSmallPointRequest.
 const MaxSmallValueBytes = 64 << 10
 
-// isShortRequest reports whether a request is a single-item operation with a small value. Such
+// isSmallPointRequest reports whether a request is a single-item operation with a small value. Such
 // requests have similar costs, so their latency indicates the node's load.
-func isShortRequest(op string, size int) bool {
+func isSmallPointRequest(op string, size int) bool {
 	return size <= MaxSmallValueBytes &&
 		(op == "get" || op == "digest" || op == "put" || op == "delete" || op == "change" || op == "touch" ||
 			op == "increment")
 }
 
-// maxReplyMargin limits how much earlier than its caller the node times out a request. The node's
+// maxDeadlineMargin limits how much earlier than its caller the node times out a request. The node's
 // timeout error reports how far the request got. Timing out early lets that error arrive while the
 // caller is still waiting.
-const maxReplyMargin = 25 * time.Millisecond
+const maxDeadlineMargin = 25 * time.Millisecond
 
 // WithRequestDeadline returns a context that expires shortly before the deadline of ctx, or after
 // RequestTimeout if ctx has none.
@@ -372,8 +372,8 @@ func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, contex
 		// Clamp the margin at zero. If the deadline has passed, the margin would be negative, and
 		// the child context would get a later deadline than ctx. Such a child relies on ctx to
 		// expire first. But on a KV.Session stream, ctx has no timer and never expires (see
-		// Call.ReportedDeadline).
-		deadline = deadline.Add(-max(0, min(time.Until(deadline)/10, maxReplyMargin)))
+		// Call.DeadlineOverride).
+		deadline = deadline.Add(-max(0, min(time.Until(deadline)/10, maxDeadlineMargin)))
 	} else {
 		deadline = time.Now().Add(g.opts.RequestTimeout)
 	}
@@ -382,10 +382,10 @@ func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, contex
 }
 
 // ReserveCapacity reserves capacity for a request of size bytes, or rejects it immediately. If
-// short is set (see isShortRequest), the request also counts against the adaptive concurrency
+// short is set (see isSmallPointRequest), the request also counts against the adaptive concurrency
 // limit. On success, the caller must call release with the request's result. call may be nil.
 func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(error), err error) {
-	free, err := g.tryAcquire(size)
+	free, err := g.tryAcquireInFlight(size)
 	if err != nil {
 		return nil, g.RejectOverloaded(err)
 	}
@@ -410,16 +410,16 @@ func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(e
 		if err != nil {
 			outcome = adaptive.Failed
 		}
-		slot.End(outcome)
+		slot.Release(outcome)
 		free()
 	}, nil
 }
 
-// ReleasePermit stops counting the client call in ctx, if any, toward the adaptive concurrency
+// ReleaseAdaptivePermit stops counting the client call in ctx, if any, toward the adaptive concurrency
 // limit. The call still counts toward --max-in-flight.
-func ReleasePermit(ctx context.Context) {
+func ReleaseAdaptivePermit(ctx context.Context) {
 	if c := ClientCallFromContext(ctx); c != nil {
-		c.limiterPermit.End(adaptive.Failed)
+		c.limiterPermit.Release(adaptive.Failed)
 	}
 }
 

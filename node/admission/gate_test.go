@@ -22,21 +22,21 @@ import (
 // fakeNode implements the dependencies of a Gate. It permits every call.
 type fakeNode struct {
 	Access
-	notReady string
-	latency  time.Duration // last value passed to ObserveLatency
+	notReadyReason string
+	latency        time.Duration // last value passed to ObserveLatency
 }
 
-func (n *fakeNode) NotReadyReason() string                               { return n.notReady }
-func (n *fakeNode) NotServingPeersReason() string                        { return n.notReady }
+func (n *fakeNode) NotReadyReason() string                               { return n.notReadyReason }
+func (n *fakeNode) NotServingPeersReason() string                        { return n.notReadyReason }
 func (n *fakeNode) ObserveLatency(d time.Duration)                       { n.latency = d }
 func (n *fakeNode) ClusterID() (id [16]byte, known bool)                 { return id, false }
 func (n *fakeNode) Name(id ring.NodeID) string                           { return id.String() }
 func (n *fakeNode) KeyToken(string, []byte) uint64                       { return 7 }
 func (n *fakeNode) Authorize(context.Context, string, string, any) error { return nil }
 
-// TestEnter checks which kinds of call are admitted before and after the node becomes ready.
-func TestEnter(t *testing.T) {
-	node := &fakeNode{notReady: "it is starting"}
+// TestEnterRequiresReadiness checks which kinds of call are admitted before and after the node becomes ready.
+func TestEnterRequiresReadiness(t *testing.T) {
+	node := &fakeNode{notReadyReason: "it is starting"}
 	g := New(Options{
 		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 100, MaxInFlightBytes: 1 << 20, Now: time.Now,
 		Metrics: telemetry.NewMetrics("test"),
@@ -44,16 +44,16 @@ func TestEnter(t *testing.T) {
 	})
 	for _, ready := range []bool{false, true} {
 		if ready {
-			node.notReady = ""
+			node.notReadyReason = ""
 		}
 		for _, c := range []struct {
-			method  string
-			req     any
-			unready bool // admitted even if the node is not ready
+			method         string
+			req            any
+			allowedUnready bool // admitted even if the node is not ready
 		}{
 			{pb.KV_Get_FullMethodName, &pb.GetRequest{}, false},
-			{auth.LocalReadMethod, &pb.OwnRequest{}, false},
-			{auth.LocalReadMethod, &pb.OwnRequest{DigestOnly: true}, false},
+			{auth.DirectReadMethod, &pb.OwnRequest{}, false},
+			{auth.DirectReadMethod, &pb.OwnRequest{DigestOnly: true}, false},
 			{pb.KV_Scan_FullMethodName, &pb.ScanRequest{}, false},
 			{pb.Cluster_CreateBucket_FullMethodName, &pb.CreateBucketRequest{}, false},
 			{pb.Cluster_Status_FullMethodName, &pb.StatusRequest{}, true},
@@ -61,7 +61,7 @@ func TestEnter(t *testing.T) {
 			{"GET /metrics", nil, true},
 		} {
 			ctx, done, err := g.Enter(t.Context(), c.method, c.req)
-			if want := ready || c.unready; (err == nil) != want {
+			if want := ready || c.allowedUnready; (err == nil) != want {
 				t.Errorf("%s, ready %t: %v", c.method, ready, err)
 			}
 			if err != nil {
@@ -90,7 +90,7 @@ func TestLatencyIncludesQueueTime(t *testing.T) {
 		Metrics: telemetry.NewMetrics("test"),
 		Status:  node, Latency: node, Cluster: node,
 	})
-	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)}, auth.LocalReadMethod, &pb.OwnRequest{})
+	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)}, auth.DirectReadMethod, &pb.OwnRequest{})
 	if err != nil || done(nil) != nil || node.latency < time.Hour {
 		t.Errorf("%v, and it took %v", err, node.latency)
 	}
@@ -105,19 +105,19 @@ type deadlineContext struct {
 
 func (c deadlineContext) Deadline() (time.Time, bool) { return c.deadline, true }
 
-func TestWithDeadline(t *testing.T) {
+func TestWithRequestDeadline(t *testing.T) {
 	g := &Gate{opts: Options{RequestTimeout: time.Hour}}
-	over, cancel := g.WithRequestDeadline(deadlineContext{t.Context(), time.Now().Add(-time.Second)})
+	expired, cancel := g.WithRequestDeadline(deadlineContext{t.Context(), time.Now().Add(-time.Second)})
 	defer cancel()
-	if !errors.Is(over.Err(), context.DeadlineExceeded) {
-		t.Errorf("a deadline that has passed: %v", over.Err())
+	if !errors.Is(expired.Err(), context.DeadlineExceeded) {
+		t.Errorf("a deadline that has passed: %v", expired.Err())
 	}
 	for _, c := range []struct {
 		ctx           context.Context
 		least, margin time.Duration
 	}{
-		{deadlineContext{t.Context(), time.Now().Add(time.Minute)}, time.Minute - time.Second, maxReplyMargin},
-		{deadlineContext{t.Context(), time.Now().Add(10 * time.Second)}, 9 * time.Second, maxReplyMargin},
+		{deadlineContext{t.Context(), time.Now().Add(time.Minute)}, time.Minute - time.Second, maxDeadlineMargin},
+		{deadlineContext{t.Context(), time.Now().Add(10 * time.Second)}, 9 * time.Second, maxDeadlineMargin},
 		{t.Context(), time.Hour - time.Second, 0},
 	} {
 		ctx, cancel := g.WithRequestDeadline(c.ctx)
@@ -149,12 +149,12 @@ func userContext(t testing.TB, name string) context.Context {
 	return ctx
 }
 
-func newGate(users bool) *Gate {
+func newGate(perUser bool) *Gate {
 	node := &fakeNode{}
 	return New(Options{
 		NodeName: "n1", RequestTimeout: time.Minute, MaxInFlight: 8, MaxInFlightBytes: 1 << 20, Now: time.Now,
 		Metrics: telemetry.NewMetrics("test"), RequireAuth: true,
-		Status: node, Latency: node, Cluster: node, Access: node, EnforcePermissions: users,
+		Status: node, Latency: node, Cluster: node, Access: node, EnforcePermissions: perUser,
 	})
 }
 
@@ -162,12 +162,12 @@ func newGate(users bool) *Gate {
 // request slots. The limit applies only if permissions are enforced.
 func TestPerUserLimit(t *testing.T) {
 	for _, c := range []struct {
-		name  string
-		users bool
-		req   any
+		name    string
+		perUser bool
+		req     any
 		// Expected admissions: for the first user alone, for that user under contention, and for
 		// the second user.
-		alone, beside, left int
+		alone, contended, secondUser int
 	}{
 		{"gets", true, &pb.GetRequest{}, 8, 4, 4},
 		{"queries", true, &pb.QueryRequest{}, 8, 4, 4},
@@ -176,19 +176,19 @@ func TestPerUserLimit(t *testing.T) {
 		{"permissions disabled", false, &pb.GetRequest{}, 8, 8, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			g := newGate(c.users)
+			g := newGate(c.perUser)
 			var running []func(error) error
-			enter := func(user string, n int) (let int) {
+			enter := func(user string, n int) (admitted int) {
 				ctx := userContext(t, user)
 				for range n {
 					_, done, err := g.Enter(ctx, pb.KV_Get_FullMethodName, c.req)
 					if err == nil {
-						let, running = let+1, append(running, done)
+						admitted, running = admitted+1, append(running, done)
 					} else if f := rpcerr.From(err); f.Reason != pb.Reason_REASON_OVERLOADED {
 						t.Fatal(err)
 					}
 				}
-				return let
+				return admitted
 			}
 			end := func() {
 				for _, done := range running {
@@ -196,16 +196,16 @@ func TestPerUserLimit(t *testing.T) {
 				}
 				running = nil
 			}
-			if let := enter("greedy", 10); let != c.alone {
-				t.Errorf("admitted %d requests without contention, want %d", let, c.alone)
+			if admitted := enter("greedy", 10); admitted != c.alone {
+				t.Errorf("admitted %d requests without contention, want %d", admitted, c.alone)
 			}
 			enter("modest", 1)
 			end()
-			if let := enter("greedy", 10); let != c.beside {
-				t.Errorf("admitted %d requests under contention, want %d", let, c.beside)
+			if admitted := enter("greedy", 10); admitted != c.contended {
+				t.Errorf("admitted %d requests under contention, want %d", admitted, c.contended)
 			}
-			if let := enter("modest", 10); let != c.left {
-				t.Errorf("admitted %d requests of the second user, want %d", let, c.left)
+			if admitted := enter("modest", 10); admitted != c.secondUser {
+				t.Errorf("admitted %d requests of the second user, want %d", admitted, c.secondUser)
 			}
 			end()
 			if requests, _ := g.InFlight(); requests != 0 {
@@ -217,9 +217,9 @@ func TestPerUserLimit(t *testing.T) {
 
 // BenchmarkEnter measures the cost of admitting a get, with and without per-user accounting.
 func BenchmarkEnter(b *testing.B) {
-	for _, users := range []bool{false, true} {
-		b.Run(fmt.Sprintf("users=%t", users), func(b *testing.B) {
-			g, ctx, req := newGate(users), userContext(b, "app"), &pb.GetRequest{}
+	for _, perUser := range []bool{false, true} {
+		b.Run(fmt.Sprintf("users=%t", perUser), func(b *testing.B) {
+			g, ctx, req := newGate(perUser), userContext(b, "app"), &pb.GetRequest{}
 			b.ReportAllocs()
 			for b.Loop() {
 				_, done, err := g.Enter(ctx, pb.KV_Get_FullMethodName, req)

@@ -45,12 +45,12 @@ const (
 // request's replica messages derive from it.
 type Call struct {
 	context.Context
-	// Quota is the memory reserved for the request's large messages.
-	Quota inflight.Reservation
-	// ReportedDeadline, if nonzero, is the time that the Deadline method returns. A Call has no
+	// MemoryQuota is the memory reserved for the request's large messages.
+	MemoryQuota inflight.Reservation
+	// DeadlineOverride, if nonzero, is the time that the Deadline method returns. A Call has no
 	// timer, so it is not canceled at that time. The child context that Gate.Enter creates enforces
 	// the deadline.
-	ReportedDeadline time.Time
+	DeadlineOverride time.Time
 	// ReceivedAt, if nonzero, is when the node read the request, and latency is measured from then.
 	// It is set for client-coordinated reads, which execute so quickly that only their queueing
 	// time indicates the node's load.
@@ -72,7 +72,7 @@ type Call struct {
 	// Traceparent is the request's W3C traceparent header, if any.
 	Traceparent           string
 	traced                bool          // the request was sampled for tracing
-	passedThroughEnter    bool          // Gate.Enter has admitted or rejected the request
+	admissionDecided      bool          // Gate.Enter has admitted or rejected the request
 	memoryWaitBeforeAdmit time.Duration // time spent waiting for memory before admission
 
 	reportMu      sync.Mutex
@@ -92,13 +92,13 @@ func (c *Call) Value(key any) any {
 	return c.Context.Value(key)
 }
 
-// Deadline implements context.Context. It returns ReportedDeadline if set, and otherwise the
+// Deadline implements context.Context. It returns DeadlineOverride if set, and otherwise the
 // parent's deadline.
 func (c *Call) Deadline() (time.Time, bool) {
-	if c.ReportedDeadline.IsZero() {
+	if c.DeadlineOverride.IsZero() {
 		return c.Context.Deadline()
 	}
-	return c.ReportedDeadline, true
+	return c.DeadlineOverride, true
 }
 
 // timeLeft returns the time until the call's deadline, or fallback if it has none.
@@ -114,14 +114,14 @@ func (c *Call) timeLeft(fallback time.Duration) time.Duration {
 // released once the reply has been sent, or after maxHold if the client is slow or gone.
 func (c *Call) WrapReply(reply proto.Message, maxHold time.Duration) any {
 	if proto.Size(reply) <= LargeMessageBytes {
-		c.Quota.Release()
+		c.MemoryQuota.Release()
 		return reply
 	}
-	c.Quota.Freeze()
-	timer := time.AfterFunc(maxHold, c.Quota.Release)
+	c.MemoryQuota.Freeze()
+	timer := time.AfterFunc(maxHold, c.MemoryQuota.Release)
 	return &frames.TrackedMessage{Message: reply, OnRelease: func() {
 		timer.Stop()
-		c.Quota.Release()
+		c.MemoryQuota.Release()
 	}}
 }
 
@@ -153,8 +153,8 @@ func (g *Gate) ReserveMemory(ctx context.Context, size int) error {
 		return TooLargeForSessionError(size)
 	}
 	c.requestedMemoryQuota.Store(true)
-	c.limiterPermit.End(adaptive.Failed)
-	return g.waitForQuota(ctx, c, &c.Quota, g.opts.MemoryPool, quotaBytes(size))
+	c.limiterPermit.Release(adaptive.Failed)
+	return g.waitForQuota(ctx, c, &c.MemoryQuota, g.opts.MemoryPool, quotaBytes(size))
 }
 
 // rejectLargeReadsKey is the context key that WithoutLargeReads sets.
@@ -167,23 +167,23 @@ func WithoutLargeReads(ctx context.Context) context.Context {
 	return context.WithValue(ctx, rejectLargeReadsKey{}, true)
 }
 
-// ReserveForwarded reserves a memory quota for a write that another node forwarded, blocking if
+// ReserveForwardedWrite reserves a memory quota for a write that another node forwarded, blocking if
 // necessary. The quota covers the new value or the stored item, whichever is larger. Small writes
-// need no quota. The caller must release call.Quota.
+// need no quota. The caller must release call.MemoryQuota.
 //
 // Forwarded writes have their own memory pool. A client request keeps its quota while it is
 // forwarded, so with a shared pool, two full nodes that forward to each other would deadlock.
-func (g *Gate) ReserveForwarded(ctx context.Context, call *Call, valueBytes, storedBytes int) error {
+func (g *Gate) ReserveForwardedWrite(ctx context.Context, call *Call, valueBytes, storedBytes int) error {
 	size := max(valueBytes, storedBytes)
 	if !g.HasMemoryLimit() || size <= LargeMessageBytes {
 		return nil
 	}
-	release, err := g.waitingForwarded.TryAcquire(min(int64(valueBytes), maxWaitingForwardedBytes(g.opts)))
+	release, err := g.forwardedWaitLimiter.TryAcquire(min(int64(valueBytes), maxWaitingForwardedBytes(g.opts)))
 	if err != nil {
 		return g.RejectOverloaded(err)
 	}
 	defer release()
-	return g.waitForQuota(ctx, call, &call.Quota, g.forwardedPool, quotaBytes(size))
+	return g.waitForQuota(ctx, call, &call.MemoryQuota, g.forwardedWritePool, quotaBytes(size))
 }
 
 // maxWaitingForwardedBytes returns how many bytes of values all forwarded writes together may hold
@@ -196,21 +196,21 @@ func maxWaitingForwardedBytes(o Options) int64 { return int64(o.Memory.PeerReque
 // node. The memory stays reserved until ctx ends.
 func (g *Gate) ReservePeerRead(ctx context.Context, size int) error {
 	call := &Call{Context: ctx, Forwarded: true}
-	context.AfterFunc(ctx, call.Quota.Release)
-	return g.waitForQuota(ctx, call, &call.Quota, g.peerReadPool, int64(size))
+	context.AfterFunc(ctx, call.MemoryQuota.Release)
+	return g.waitForQuota(ctx, call, &call.MemoryQuota, g.peerReadPool, int64(size))
 }
 
 // HasMemoryLimit reports whether the node runs under a memory limit.
 func (g *Gate) HasMemoryLimit() bool { return g.opts.Memory.Limit > 0 }
 
-// tryAcquire counts a request against the limits on in-flight requests and bytes. size is the total
+// tryAcquireInFlight counts a request against the limits on in-flight requests and bytes. size is the total
 // size of the request's values. If a limit is reached, it fails without waiting.
-func (g *Gate) tryAcquire(size int) (release func(), err error) {
+func (g *Gate) tryAcquireInFlight(size int) (release func(), err error) {
 	release, err = g.inFlightLimiter.TryAcquire(int64(size))
 	if err != nil || !g.HasMemoryLimit() || size == 0 || size > LargeMessageBytes {
 		return release, err
 	}
-	releaseSmall, err := g.smallRequests.TryAcquire(int64(size))
+	releaseSmall, err := g.smallRequestLimiter.TryAcquire(int64(size))
 	if err != nil {
 		release()
 		return nil, err
@@ -222,7 +222,7 @@ func (g *Gate) tryAcquire(size int) (release func(), err error) {
 // TryReserveMemory is the non-blocking form of ReserveMemory. It reports whether it succeeded.
 func (g *Gate) TryReserveMemory(ctx context.Context, size int) bool {
 	c := ClientCallFromContext(ctx)
-	return c == nil || c.Quota.TryGrow(g.opts.MemoryPool, quotaBytes(size))
+	return c == nil || c.MemoryQuota.TryGrow(g.opts.MemoryPool, quotaBytes(size))
 }
 
 // quotaBytes returns the memory to reserve for a message of size bytes and its in-memory copies. It
@@ -263,7 +263,7 @@ func (g *Gate) waitForQuota(
 // delay must not be attributed to slow replicas.
 func (g *Gate) WaitingForMemory(ctx context.Context) bool {
 	c := ClientCallFromContext(ctx)
-	return c != nil && c.Quota.Waiting()
+	return c != nil && c.MemoryQuota.Waiting()
 }
 
 // KVServiceDesc returns the KV service descriptor with its unary handlers wrapped, so that a large
@@ -296,8 +296,8 @@ func (g *Gate) dataServiceDesc(desc grpc.ServiceDesc) *grpc.ServiceDesc {
 			}
 			reply, err := handle(srv, call, func(req any) error { return g.receiveRequest(call, req, receive) }, in)
 			if err != nil {
-				call.Quota.Release()
-				if !call.passedThroughEnter { // the request failed before Enter, typically for lack of memory
+				call.MemoryQuota.Release()
+				if !call.admissionDecided { // the request failed before Enter, typically for lack of memory
 					g.ReportIfSlowOrTraced(call, opName(method), nil, time.Now(), err)
 				}
 				return nil, err

@@ -23,7 +23,7 @@ func TestWaitingForwardedWritesAreBounded(t *testing.T) {
 		defer cancel()
 		results := make(chan error, 4)
 		for range cap(results) {
-			go func() { results <- g.ReserveForwarded(ctx, &Call{Context: ctx, Forwarded: true}, 16<<20, 0) }()
+			go func() { results <- g.ReserveForwardedWrite(ctx, &Call{Context: ctx, Forwarded: true}, 16<<20, 0) }()
 			synctest.Wait()
 		}
 		if len(results) != 2 {

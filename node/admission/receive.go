@@ -34,7 +34,7 @@ func (g *Gate) MessageReader(ctx context.Context) *frames.MessageReader {
 func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
 	r := g.MessageReader(call)
 	if r == nil {
-		return g.receive(call, declaredRequestSize(call), req, func(m *frames.RawMessage) error { return receive(m) })
+		return g.readAndDecode(call, declaredRequestSize(call), req, func(m *frames.RawMessage) error { return receive(m) })
 	}
 	size, err := r.NextSize(g.opts.MaxMessageBytes)
 	if errors.Is(err, io.EOF) {
@@ -43,9 +43,9 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 		return err
 	}
 	// The callback reads the message and then waits for the client to half-close the stream.
-	// g.receive reserves call.Quota only after the callback returns, so a client that never
+	// g.receive reserves call.MemoryQuota only after the callback returns, so a client that never
 	// half-closes cannot tie up that memory.
-	return g.receive(call, size, req, func(m *frames.RawMessage) error {
+	return g.readAndDecode(call, size, req, func(m *frames.RawMessage) error {
 		if err := r.ReadBody(m); err != nil {
 			return err
 		}
@@ -68,19 +68,19 @@ func (g *Gate) ReceiveMessage(call *Call, r *frames.MessageReader, m any) error 
 	if err != nil {
 		return err
 	}
-	return g.receive(call, size, m, r.ReadBody)
+	return g.readAndDecode(call, size, m, r.ReadBody)
 }
 
-// receive calls read to obtain a message, and decodes the message into req. expectedSize is the
+// readAndDecode calls read to obtain a message, and decodes the message into req. expectedSize is the
 // size that the client announced, or 0 if unknown. A large message holds memory from
 // undecodedRequestPool until it is decoded. That memory is reserved before the read if the size is
 // known, and after the read otherwise.
-func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.RawMessage) error) error {
+func (g *Gate) readAndDecode(call *Call, expectedSize int, req any, read func(*frames.RawMessage) error) error {
 	var expectedQuota, actualQuota inflight.Reservation
 	defer expectedQuota.Release()
 	defer actualQuota.Release()
 	if expectedSize > LargeMessageBytes {
-		if err := g.waitToReceive(call, &expectedQuota, expectedSize); err != nil {
+		if err := g.reserveReceiveMemory(call, &expectedQuota, expectedSize); err != nil {
 			return err
 		}
 		// Release the quota at the deadline, in case the request body never arrives.
@@ -111,15 +111,15 @@ func (g *Gate) receive(call *Call, expectedSize int, req any, read func(*frames.
 	return nil
 }
 
-// waitToReceive blocks until it has reserved, in quota, the memory to receive a large request of
+// reserveReceiveMemory blocks until it has reserved, in quota, the memory to receive a large request of
 // size bytes. Even a waiting request uses memory, because the client fills the stream's flow
 // control window. A node with a memory limit therefore also limits the number of waiting requests.
-func (g *Gate) waitToReceive(call *Call, quota *inflight.Reservation, size int) error {
+func (g *Gate) reserveReceiveMemory(call *Call, quota *inflight.Reservation, size int) error {
 	if err := g.CheckServing(); err != nil {
 		return err
 	}
 	if g.HasMemoryLimit() {
-		release, err := g.waitingRequests.TryAcquire(0)
+		release, err := g.receiveWaitLimiter.TryAcquire(0)
 		if err != nil {
 			return g.RejectOverloaded(err)
 		}

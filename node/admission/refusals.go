@@ -17,26 +17,26 @@ import (
 // per user keeps one user's flood from hiding the refusals of others. A refusal above the limits
 // gets no entry of its own. It is only counted in a periodic summary (see denialLog).
 const (
-	maxRefusalEntriesPerUser = 100
-	maxRefusalEntries        = 1000
+	maxAuditedRefusalsPerUser = 100
+	maxAuditedRefusals        = 1000
 )
 
-// refusalBudget is a fixed-window rate limiter for audit entries. It is safe for concurrent use.
-type refusalBudget struct {
+// auditRateLimiter is a fixed-window rate limiter for audit entries. It is safe for concurrent use.
+type auditRateLimiter struct {
 	mu          sync.Mutex
 	windowStart time.Time
 	total       int            // entries logged since windowStart
-	byUser      map[string]int // entries per user since windowStart; at most maxRefusalEntries keys
+	byUser      map[string]int // entries per user since windowStart; at most maxAuditedRefusals keys
 }
 
 // allow reports whether another refused call by user may be logged, and counts it if so.
-func (b *refusalBudget) allow(user string, now time.Time) bool {
+func (b *auditRateLimiter) allow(user string, now time.Time) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if b.byUser == nil || now.Sub(b.windowStart).Abs() >= denialLogInterval {
 		b.windowStart, b.total, b.byUser = now, 0, make(map[string]int)
 	}
-	if b.total >= maxRefusalEntries || b.byUser[user] >= maxRefusalEntriesPerUser {
+	if b.total >= maxAuditedRefusals || b.byUser[user] >= maxAuditedRefusalsPerUser {
 		return false
 	}
 	b.total++

@@ -125,7 +125,7 @@ func (c *Call) recordQuotaWait(d time.Duration) {
 	}
 	c.updateReport(func(c *Call) {
 		c.report.RoomUs += uint64(d.Microseconds())
-		if !c.passedThroughEnter {
+		if !c.admissionDecided {
 			c.memoryWaitBeforeAdmit += d
 		}
 	})
@@ -181,7 +181,7 @@ func (g *Gate) reportCall(c *Call, op string, req any, elapsed time.Duration, ou
 			elapsed-now.Sub(c.explainSetAt)-time.Duration(x.GetDurationUs())*time.Microsecond, 0,
 		).Microseconds())
 	}
-	g.setBucketAndToken(r, req)
+	g.setBucketAndRingToken(r, req)
 	if g.opts.SlowThreshold > 0 && elapsed > g.opts.SlowThreshold {
 		g.opts.SlowLog.Add(r)
 	}
@@ -190,9 +190,9 @@ func (g *Gate) reportCall(c *Call, op string, req any, elapsed time.Duration, ou
 	}
 }
 
-// setBucketAndToken sets the report's bucket and ring token from req. Reports never include keys.
-func (g *Gate) setBucketAndToken(r *pb.SlowRequest, req any) {
-	req = reportedPart(req)
+// setBucketAndRingToken sets the report's bucket and ring token from req. Reports never include keys.
+func (g *Gate) setBucketAndRingToken(r *pb.SlowRequest, req any) {
+	req = firstItemOrRequest(req)
 	if in, ok := req.(interface{ GetBucket() string }); ok {
 		r.Bucket = reportedBucketName(in.GetBucket())
 	}
@@ -208,10 +208,10 @@ func (g *Gate) setBucketAndToken(r *pb.SlowRequest, req any) {
 	}
 }
 
-// reportedPart returns the message from which a slow-request or trace report takes its bucket and
+// firstItemOrRequest returns the message from which a slow-request or trace report takes its bucket and
 // ring token. For a multi-item transaction or snapshot read, that is the first item. For any other
 // request, it is req itself.
-func reportedPart(req any) any {
+func firstItemOrRequest(req any) any {
 	if r, ok := req.(*pb.TransactRequest); ok && len(r.GetActions()) > 0 {
 		return r.GetActions()[0]
 	}

@@ -28,25 +28,25 @@ func TestSlowRequestReports(t *testing.T) {
 		slow     time.Duration
 		traced   bool
 		steps    []func(context.Context)
-		told     string // "s": reported to the slow log; "t": to the tracer
+		sinks    string // "s": reported to the slow log; "t": to the tracer
 		replicas []uint64
 	}{
 		"quick":                   {slow: 2 * time.Second, steps: []func(context.Context){step("a", 10*ms)}},
-		"slow":                    {slow: 500 * ms, steps: []func(context.Context){step("a", 600*ms)}, told: "s", replicas: []uint64{600000}},
-		"traced":                  {slow: 2 * time.Second, traced: true, steps: []func(context.Context){step("a", 10*ms)}, told: "t", replicas: []uint64{10000}},
-		"both":                    {slow: 500 * ms, traced: true, told: "st"},
-		"slow requests are off":   {traced: true, told: "t"},
-		"one after the other":     {slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), step("b", 400*ms)}, told: "s", replicas: []uint64{300000, 700000}},
-		"side by side, the later": {slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), func(ctx context.Context) { RecordExplain(ctx, newExplain("b", 200*ms)) }}, told: "s", replicas: []uint64{300000}},
+		"slow":                    {slow: 500 * ms, steps: []func(context.Context){step("a", 600*ms)}, sinks: "s", replicas: []uint64{600000}},
+		"traced":                  {slow: 2 * time.Second, traced: true, steps: []func(context.Context){step("a", 10*ms)}, sinks: "t", replicas: []uint64{10000}},
+		"both":                    {slow: 500 * ms, traced: true, sinks: "st"},
+		"slow requests are off":   {traced: true, sinks: "t"},
+		"one after the other":     {slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), step("b", 400*ms)}, sinks: "s", replicas: []uint64{300000, 700000}},
+		"side by side, the later": {slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), func(ctx context.Context) { RecordExplain(ctx, newExplain("b", 200*ms)) }}, sinks: "s", replicas: []uint64{300000}},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				told, last := "", (*pb.SlowRequest)(nil)
+				sinks, report := "", (*pb.SlowRequest)(nil)
 				g := &Gate{opts: Options{Cluster: &fakeNode{}, NodeName: "n1", Now: time.Now,
 					ReportOptions: ReportOptions{
 						SlowThreshold: c.slow,
-						SlowLog:       slowLogFunc(func(r *pb.SlowRequest) { told, last = told+"s", r }),
-						Tracer:        tracerFunc(func(r *pb.SlowRequest) { told, last = told+"t", r }),
+						SlowLog:       slowLogFunc(func(r *pb.SlowRequest) { sinks, report = sinks+"s", r }),
+						Tracer:        tracerFunc(func(r *pb.SlowRequest) { sinks, report = sinks+"t", r }),
 					}}}
 				call, began := &Call{Context: t.Context(), traced: c.traced}, time.Now()
 				for _, do := range c.steps {
@@ -55,21 +55,21 @@ func TestSlowRequestReports(t *testing.T) {
 				time.Sleep(time.Second - time.Since(began))
 				g.ReportIfSlowOrTraced(call, "put", &pb.PutRequest{Key: &pb.ItemKey{PartitionKey: []byte("k")}},
 					began, errors.New("the key is planted"))
-				if told != c.told {
-					t.Fatalf("reported to %q, want %q", told, c.told)
+				if sinks != c.sinks {
+					t.Fatalf("reported to %q, want %q", sinks, c.sinks)
 				}
-				if told == "" {
+				if sinks == "" {
 					return
 				}
 				var replicas []uint64
-				for _, m := range last.GetExplain().GetReplicas() {
+				for _, m := range report.GetExplain().GetReplicas() {
 					replicas = append(replicas, m.GetAnsweredUs())
 				}
-				if !slices.Equal(replicas, c.replicas) || last.GetDurationUs() != 1e6 || last.GetOutcome() != "INTERNAL" || last.GetBucket() != "default" || last.GetToken() != 7 {
-					t.Errorf("%v", last)
+				if !slices.Equal(replicas, c.replicas) || report.GetDurationUs() != 1e6 || report.GetOutcome() != "INTERNAL" || report.GetBucket() != "default" || report.GetToken() != 7 {
+					t.Errorf("%v", report)
 				}
 				RecordExplain(call, newExplain("late", ms)) // must not modify the delivered report
-				if len(last.GetExplain().GetReplicas()) != len(c.replicas) {
+				if len(report.GetExplain().GetReplicas()) != len(c.replicas) {
 					t.Error("the delivered report was modified")
 				}
 			})

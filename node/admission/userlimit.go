@@ -22,7 +22,7 @@ func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now tim
 }
 
 // requestKind returns the class of a request for the per-user concurrency limits.
-func requestKind(op string, size int) inflight.Kind {
+func requestKind(op string, size int) inflight.RequestKind {
 	switch {
 	case op == "watch":
 		return inflight.ChangeFeed
@@ -30,10 +30,10 @@ func requestKind(op string, size int) inflight.Kind {
 		return inflight.WaitChange
 	case op == "scan":
 		return inflight.Streaming
-	case isShortRequest(op, size):
-		return inflight.Short
+	case isSmallPointRequest(op, size):
+		return inflight.ShortRequest
 	}
-	return inflight.Long
+	return inflight.LongRequest
 }
 
 // MaxWatchers is the maximum number of concurrent change feeds per node.
@@ -41,9 +41,9 @@ const MaxWatchers = 256
 
 // concurrencyLimitFunc returns a function that yields the node's current concurrency limit for a
 // kind of request.
-func (g *Gate) concurrencyLimitFunc(kind inflight.Kind) func() int {
+func (g *Gate) concurrencyLimitFunc(kind inflight.RequestKind) func() int {
 	switch kind {
-	case inflight.Short:
+	case inflight.ShortRequest:
 		return g.adaptiveLimit.Limit
 	case inflight.ChangeFeed:
 		return func() int { return min(g.opts.MaxInFlight, MaxWatchers) }

@@ -16,7 +16,7 @@ const MaxWaitChangeCalls = 10_000
 func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done func(error) error, _ error) {
 	const op = "wait_change"
 	if call := ClientCallFromContext(ctx); call != nil {
-		call.passedThroughEnter = true
+		call.admissionDecided = true
 	}
 	start := g.opts.Now()
 	finish := func(err error) error {

@@ -24,18 +24,18 @@ import (
 // timestamp is issued. This matters because the hybrid clock never goes back: one timestamp from an
 // hour in the future would keep it ahead for an hour.
 type Guard struct {
-	clock    *causal.Clock
-	store    *storage.Store
-	boundSem chan struct{} // serializes updates of the bound; held across the fsync
-	metrics  Metrics
+	clock         *causal.Clock
+	store         *storage.Store
+	upperBoundSem chan struct{} // serializes updates of the bound; held across the fsync
+	metrics       Metrics
 	// monotonicNow reads a monotonic clock, against which jumps of the wall clock are detected.
 	monotonicNow func() time.Duration
-	// raiseTimeout limits how long NowAfter waits for a new upper bound to be persisted.
-	raiseTimeout time.Duration
-	confirmer    WallClockConfirmer // asks peers whether a clock jump is correct; guarded by boundSem
+	// raiseBoundTimeout limits how long NowAfter waits for a new upper bound to be persisted.
+	raiseBoundTimeout time.Duration
+	confirmer         WallClockConfirmer // asks peers whether a clock jump is correct; guarded by upperBoundSem
 
 	// The wall and monotonic clock readings at the last successful verification. verifiedWallMs is
-	// 0 until the first one. Guarded by boundSem.
+	// 0 until the first one. Guarded by upperBoundSem.
 	verifiedWallMs    int64
 	verifiedMonotonic time.Duration
 }
@@ -56,8 +56,8 @@ func New(
 	raiseTimeout time.Duration,
 ) *Guard {
 	return &Guard{
-		clock: clock, store: store, boundSem: make(chan struct{}, 1), metrics: metrics, monotonicNow: elapsed,
-		raiseTimeout: raiseTimeout,
+		clock: clock, store: store, upperBoundSem: make(chan struct{}, 1), metrics: metrics, monotonicNow: elapsed,
+		raiseBoundTimeout: raiseTimeout,
 	}
 }
 
@@ -65,15 +65,15 @@ func New(
 // passed to New because of a dependency cycle: the cluster metadata lists the peers, and the
 // metadata needs timestamps from the Guard.
 func (g *Guard) SetConfirmer(peers WallClockConfirmer) {
-	g.boundSem <- struct{}{}
-	defer func() { <-g.boundSem }()
+	g.upperBoundSem <- struct{}{}
+	defer func() { <-g.upperBoundSem }()
 	g.confirmer = peers
 }
 
-// confirmWallClock reports whether the wall clock is correct after a jump. If no WallClockConfirmer
+// confirmClockJump reports whether the wall clock is correct after a jump. If no WallClockConfirmer
 // is registered, it only compares the wall clock with the hybrid clock. The caller must hold
-// boundSem.
-func (g *Guard) confirmWallClock(ctx context.Context) bool {
+// upperBoundSem.
+func (g *Guard) confirmClockJump(ctx context.Context) bool {
 	if g.confirmer == nil {
 		return localClockProblem(g.clock) == ""
 	}
@@ -95,7 +95,7 @@ func (g *Guard) NowAfter(after causal.HLC) (causal.HLC, error) {
 		if !ok {
 			return h, err
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), g.raiseTimeout)
+		ctx, cancel := context.WithTimeout(context.Background(), g.raiseBoundTimeout)
 		err = g.RaiseUpperBound(ctx, bound.Wanted)
 		cancel()
 		if err != nil {
@@ -114,13 +114,13 @@ func (g *Guard) Observe(h uint64) error {
 	return err
 }
 
-// verifyWallClock checks the wall clock against the monotonic clock and, if it has jumped, against
+// checkWallClockLocked checks the wall clock against the monotonic clock and, if it has jumped, against
 // peers. It returns the verified time, which the caller must use because the clock could jump
-// before it is read again. The caller must hold boundSem.
-func (g *Guard) verifyWallClock(ctx context.Context) (nowMs int64, err error) {
+// before it is read again. The caller must hold upperBoundSem.
+func (g *Guard) checkWallClockLocked(ctx context.Context) (nowMs int64, err error) {
 	now, at := g.clock.WallTime().UnixMilli(), g.monotonicNow()
 	jump := time.Duration(now-g.verifiedWallMs)*time.Millisecond - (at - g.verifiedMonotonic)
-	if g.verifiedWallMs != 0 && jump.Abs() > g.clock.MaxOffset() && !g.confirmWallClock(ctx) {
+	if g.verifiedWallMs != 0 && jump.Abs() > g.clock.MaxOffset() && !g.confirmClockJump(ctx) {
 		return 0, fmt.Errorf("%w (by %v)", rpcerr.ErrClockJumped, jump.Round(time.Millisecond))
 	}
 	g.verifiedWallMs, g.verifiedMonotonic = now, at
@@ -130,20 +130,20 @@ func (g *Guard) verifyWallClock(ctx context.Context) (nowMs int64, err error) {
 // CheckWallClock returns an error if the wall clock has jumped and peers do not confirm the new
 // time.
 func (g *Guard) CheckWallClock(ctx context.Context) error {
-	release, err := workers.Acquire(ctx, g.boundSem)
+	release, err := workers.Acquire(ctx, g.upperBoundSem)
 	if err != nil {
 		return err
 	}
 	defer release()
-	_, err = g.verifyWallClock(ctx)
+	_, err = g.checkWallClockLocked(ctx)
 	return err
 }
 
-// AcceptWallClock records the current wall clock as verified. The caller must have compared it with
+// MarkWallClockVerified records the current wall clock as verified. The caller must have compared it with
 // the clocks of peers.
-func (g *Guard) AcceptWallClock() {
-	g.boundSem <- struct{}{}
-	defer func() { <-g.boundSem }()
+func (g *Guard) MarkWallClockVerified() {
+	g.upperBoundSem <- struct{}{}
+	defer func() { <-g.upperBoundSem }()
 	g.verifiedWallMs, g.verifiedMonotonic = g.clock.WallTime().UnixMilli(), g.monotonicNow()
 }
 
@@ -161,7 +161,7 @@ func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 /
 // offset. Concurrent callers share one update of the bound.
 func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 	before := g.clock.Bound()
-	release, err := workers.Acquire(ctx, g.boundSem)
+	release, err := workers.Acquire(ctx, g.upperBoundSem)
 	if err != nil {
 		return err
 	}
@@ -169,7 +169,7 @@ func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 	if now := g.clock.Bound(); now > before && now >= wanted {
 		return nil
 	}
-	nowMs, err := g.verifyWallClock(ctx)
+	nowMs, err := g.checkWallClockLocked(ctx)
 	if err != nil {
 		return err
 	}

@@ -24,26 +24,26 @@ func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 	defer store.Close()
 	const offset = 500 * time.Millisecond
 	begun := time.UnixMilli(1e12)
-	var looks, right atomic.Int64 // clock readings so far; readings before the 1 h jump
+	var readings, correctReadings atomic.Int64 // clock readings so far; readings before the 1 h jump
 	clock := causal.NewClock(func() time.Time {
-		if looks.Add(1) > right.Load() {
+		if readings.Add(1) > correctReadings.Load() {
 			return begun.Add(time.Hour)
 		}
 		return begun
 	}, offset, 0)
 	k := New(clock, store, nil, func() time.Duration { return 0 }, time.Second)
 	k.SetConfirmer(disagreeingPeers{})
-	most := causal.NewHLC(begun.Add(2*offset).UnixMilli(), 0)
-	right.Store(1)
-	if err := k.RaiseUpperBound(t.Context(), 0); err != nil || clock.Bound() > most {
+	maxBound := causal.NewHLC(begun.Add(2*offset).UnixMilli(), 0)
+	correctReadings.Store(1)
+	if err := k.RaiseUpperBound(t.Context(), 0); err != nil || clock.Bound() > maxBound {
 		t.Errorf("clock jumped after the first reading: bound %v, %v", clock.Bound(), err)
 	}
 	if err := k.RaiseUpperBound(t.Context(), 0); !errors.Is(err, rpcerr.ErrClockJumped) {
 		t.Errorf("an hour ahead: %v", err)
 	}
-	right.Store(1 << 40)
+	correctReadings.Store(1 << 40)
 	wanted := causal.NewHLC(begun.Add(time.Hour).UnixMilli(), 0)
-	if err := k.RaiseUpperBound(t.Context(), wanted); err != nil || clock.Bound() > most || store.HLCBound() > most {
+	if err := k.RaiseUpperBound(t.Context(), wanted); err != nil || clock.Bound() > maxBound || store.HLCBound() > maxBound {
 		t.Errorf("future timestamp requested after the clock was corrected: bound %v, %v", clock.Bound(), err)
 	}
 }

@@ -32,8 +32,8 @@ func NewSkewTracker(clock *causal.Clock, members Members) *SkewTracker {
 	return &SkewTracker{clock: clock, members: members, offsets: make(map[ring.NodeID]time.Duration)}
 }
 
-// Record records the clock offset of a member. It ignores non-members.
-func (s *SkewTracker) Record(id ring.NodeID, ahead time.Duration) {
+// RecordOffset records the clock offset of a member. It ignores non-members.
+func (s *SkewTracker) RecordOffset(id ring.NodeID, ahead time.Duration) {
 	if !s.members.Snapshot().IsMember(id) {
 		return
 	}
@@ -42,14 +42,14 @@ func (s *SkewTracker) Record(id ring.NodeID, ahead time.Duration) {
 	s.offsets[id] = ahead
 }
 
-// RecordReading estimates and records a member's clock offset, given the wall time in its ping
+// RecordPeerWallTime estimates and records a member's clock offset, given the wall time in its ping
 // reply. The estimate can be off by half the round-trip time. A slow reply is therefore ignored if
 // that error could change whether the offset exceeds the allowed maximum.
-func (s *SkewTracker) RecordReading(id ring.NodeID, wall time.Time, roundTrip time.Duration) {
+func (s *SkewTracker) RecordPeerWallTime(id ring.NodeID, wall time.Time, roundTrip time.Duration) {
 	limit, uncertainty := s.clock.MaxOffset(), roundTrip/2
 	ahead := wall.Sub(s.clock.WallTime().Add(-uncertainty))
 	if roundTrip < limit/2 || ahead.Abs()+uncertainty <= limit || ahead.Abs()-uncertainty > limit {
-		s.Record(id, ahead)
+		s.RecordOffset(id, ahead)
 	}
 }
 

@@ -55,7 +55,7 @@ func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Buc
 		name = metadata.DefaultBucket
 	}
 	b, ok := c.view.Snapshot().Bucket(name)
-	if (!ok || b.Restore != nil) && len(name) <= metadata.MaxBucketName {
+	if (!ok || b.Restore != nil) && len(name) <= metadata.MaxBucketNameBytes {
 		c.RefreshCoalesced(ctx)
 		b, ok = c.view.Snapshot().Bucket(name)
 	}

@@ -6,9 +6,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// LiveRank returns this node's zero-based position among the live members of e's current ring
+// RankAmongLiveMembers returns this node's zero-based position among the live members of e's current ring
 // layout, or -1 if this node is not in the layout.
-func (v *View) LiveRank(e *ring.Epoch) int {
+func (v *View) RankAmongLiveMembers(e *ring.Epoch) int {
 	rank := 0
 	for _, m := range e.Base.Members() {
 		if m.ID == v.self {
@@ -24,7 +24,7 @@ func (v *View) LiveRank(e *ring.Epoch) int {
 // IsFirstLiveMember reports whether this node is the first live member of the current ring layout.
 func (v *View) IsFirstLiveMember() bool {
 	snap := v.meta.Snapshot()
-	return snap.Bootstrapped() && v.LiveRank(snap.Epoch) == 0
+	return snap.Bootstrapped() && v.RankAmongLiveMembers(snap.Epoch) == 0
 }
 
 // KnownNodes returns the members, the former members that are still handing off data, and any other

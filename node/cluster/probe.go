@@ -21,7 +21,7 @@ func (v *View) VerifyReadinessLoop(ctx context.Context, p Prober) {
 		case <-ctx.Done():
 			return
 		case <-v.peerReadiness.verifyCh:
-			v.peerReadiness.verify(func(id ring.NodeID) { p.Probe(ctx, id) }, v.monotonicNow)
+			v.peerReadiness.probeUnverified(func(id ring.NodeID) { p.Probe(ctx, id) }, v.monotonicNow)
 		}
 	}
 }

@@ -11,12 +11,12 @@ import (
 // peerReadiness tracks whether peers serve data requests. Peers report this in ping replies and
 // through gossip, which can be delayed and reordered.
 type peerReadiness struct {
-	reports  sync.Map      // ring.NodeID -> *readyReport
+	reports  sync.Map      // ring.NodeID -> *readinessReport
 	verifyCh chan struct{} // wakes VerifyReadinessLoop to ping a peer; capacity 1
 }
 
-// readyReport is the last known readiness of a peer. It is immutable.
-type readyReport struct {
+// readinessReport is the last known readiness of a peer. It is immutable.
+type readinessReport struct {
 	ready bool
 	// needsVerify is set if the peer was ready but gossip has since reported it not ready. Gossip
 	// may be stale, so a ping must confirm that.
@@ -29,12 +29,12 @@ type readyReport struct {
 // record stores a peer's readiness as of time at, unless a later report exists.
 func (r *peerReadiness) record(id ring.NodeID, ready bool, at time.Duration) {
 	for {
-		next := &readyReport{ready: ready, reportedAt: at, notReadySince: at}
+		next := &readinessReport{ready: ready, reportedAt: at, notReadySince: at}
 		last, known := r.reports.LoadOrStore(id, next)
 		if !known {
 			return
 		}
-		prev := last.(*readyReport)
+		prev := last.(*readinessReport)
 		if at < prev.reportedAt {
 			return
 		}
@@ -50,8 +50,8 @@ func (r *peerReadiness) record(id ring.NodeID, ready bool, at time.Duration) {
 // recordGossip stores readiness learned through gossip. A change from ready to not ready is not
 // applied directly; it flags the peer for verification.
 func (r *peerReadiness) recordGossip(id ring.NodeID, ready bool, at time.Duration) {
-	if last, known := r.reports.Load(id); known && !ready && last.(*readyReport).ready {
-		flagged := *last.(*readyReport)
+	if last, known := r.reports.Load(id); known && !ready && last.(*readinessReport).ready {
+		flagged := *last.(*readinessReport)
 		flagged.needsVerify = true
 		if r.reports.CompareAndSwap(id, last, &flagged) {
 			workers.Notify(r.verifyCh)
@@ -61,16 +61,16 @@ func (r *peerReadiness) recordGossip(id ring.NodeID, ready bool, at time.Duratio
 	r.record(id, ready, at)
 }
 
-// verify calls probe for each peer whose report has needsVerify set. probe must ping the peer and
+// probeUnverified calls probe for each peer whose report has needsVerify set. probe must ping the peer and
 // record the readiness in its reply. A peer that gives no usable reply is marked not ready, as
 // gossip reported.
-func (r *peerReadiness) verify(probe func(ring.NodeID), now func() time.Duration) {
+func (r *peerReadiness) probeUnverified(probe func(ring.NodeID), now func() time.Duration) {
 	r.reports.Range(func(id, last any) bool {
-		if !last.(*readyReport).needsVerify {
+		if !last.(*readinessReport).needsVerify {
 			return true
 		}
 		probe(id.(ring.NodeID))
-		if last, _ := r.reports.Load(id); last.(*readyReport).needsVerify {
+		if last, _ := r.reports.Load(id); last.(*readinessReport).needsVerify {
 			r.record(id.(ring.NodeID), false, now())
 		}
 		return true
@@ -83,7 +83,7 @@ func (r *peerReadiness) notReadySince(id ring.NodeID) (since time.Duration, unre
 	if !known {
 		return 0, false
 	}
-	s := last.(*readyReport)
+	s := last.(*readinessReport)
 	return s.notReadySince, !s.ready
 }
 

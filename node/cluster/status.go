@@ -15,7 +15,7 @@ import (
 // ServingStatusOptions holds the dependencies of a ServingStatus.
 type ServingStatusOptions struct {
 	Store      *storage.Store
-	State      *metadata.Manager
+	Metadata   *metadata.Manager
 	ClockGuard *clockguard.Guard
 	Skew       *clockguard.SkewTracker
 	// Stopping is canceled when shutdown begins.
@@ -49,7 +49,7 @@ type ServingStatus struct {
 // NewServingStatus returns the status of a node that is starting.
 func NewServingStatus(o ServingStatusOptions) *ServingStatus {
 	s := &ServingStatus{
-		store: o.Store, meta: o.State, clockGuard: o.ClockGuard, skew: o.Skew, stopping: o.Stopping,
+		store: o.Store, meta: o.Metadata, clockGuard: o.ClockGuard, skew: o.Skew, stopping: o.Stopping,
 		autoJoin: o.AutoJoin, ready: make(chan struct{}),
 	}
 	s.SetNotServing("starting")

@@ -20,7 +20,7 @@ import (
 // Options holds the dependencies of a View.
 type Options struct {
 	Self     ring.NodeID
-	State    *metadata.Manager
+	Metadata *metadata.Manager
 	Gossip   *membership.Table
 	Detector *membership.Detector
 	Hedge    config.Hedge // when a slow read is also sent to another replica
@@ -49,7 +49,7 @@ type View struct {
 // NewView returns a view that reads from the sources in o.
 func NewView(o Options) *View {
 	return &View{
-		self: o.Self, meta: o.State, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
+		self: o.Self, meta: o.Metadata, gossip: o.Gossip, detector: o.Detector, hedge: o.Hedge,
 		monotonicNow:  o.MonotonicNow,
 		peerReadiness: peerReadiness{verifyCh: make(chan struct{}, 1)}, probeJoinersCh: make(chan struct{}, 1),
 		storageFailures: storageFailures{failedAt: make(map[ring.NodeID]time.Duration)},

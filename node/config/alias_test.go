@@ -8,18 +8,18 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// renamed lists the settings that have an alias, each with two distinct values. The first value
+// aliasedSettings lists the settings that have an alias, each with two distinct values. The first value
 // is not the default.
-var renamed = []struct{ name, alias, first, second string }{
+var aliasedSettings = []struct{ name, alias, first, second string }{
 	{"full-backup-interval", "base-interval", "8h0m0s", "9h0m0s"},
 	{"wipe-and-rejoin", "renew", "on", "off"},
 }
 
 // The sources of settings, in ascending order of precedence.
 const (
-	inFile = iota
-	inEnvironment
-	inFlags
+	sourceFile = iota
+	sourceEnv
+	sourceFlags
 	sourceCount
 )
 
@@ -35,22 +35,22 @@ func loadSourcedSettings(t *testing.T, all ...sourcedSetting) (Config, error) {
 	var yaml strings.Builder
 	for _, g := range all {
 		switch g.source {
-		case inFile:
+		case sourceFile:
 			yaml.WriteString(g.key + ": " + g.value + "\n")
-		case inEnvironment:
+		case sourceEnv:
 			environ = append(environ, envName(g.key)+"="+g.value)
-		case inFlags:
+		case sourceFlags:
 			args = append(args, "--"+g.key+"="+g.value)
 		}
 	}
-	return load(t, args, environ, yaml.String())
+	return loadConfig(t, args, environ, yaml.String())
 }
 
 // TestAliasPrecedence checks that flags override the environment, which overrides the file, whether
 // each uses a setting's standard name or its alias. It reads the result under the alias, because
 // JSON output must keep that older name.
 func TestAliasPrecedence(t *testing.T) {
-	for _, r := range renamed {
+	for _, r := range aliasedSettings {
 		check := func(want string, all ...sourcedSetting) {
 			t.Helper()
 			c, err := loadSourcedSettings(t, all...)
@@ -77,11 +77,11 @@ func TestAliasPrecedence(t *testing.T) {
 
 func TestAliasConflict(t *testing.T) {
 	for source, want := range []string{
-		inFile: "starling.yaml: renew and wipe-and-rejoin are the same setting but have different values " +
+		sourceFile: "starling.yaml: renew and wipe-and-rejoin are the same setting but have different values " +
 			"(off and on): set only wipe-and-rejoin",
-		inEnvironment: "STARLING_RENEW and STARLING_WIPE_AND_REJOIN are the same setting but have different " +
+		sourceEnv: "STARLING_RENEW and STARLING_WIPE_AND_REJOIN are the same setting but have different " +
 			"values (off and on): set only STARLING_WIPE_AND_REJOIN",
-		inFlags: "--renew and --wipe-and-rejoin are the same setting but have different values (off and " +
+		sourceFlags: "--renew and --wipe-and-rejoin are the same setting but have different values (off and " +
 			"on): set only --wipe-and-rejoin",
 	} {
 		_, err := loadSourcedSettings(t, sourcedSetting{source, "wipe-and-rejoin", "on"}, sourcedSetting{source, "renew", "off"})
@@ -89,7 +89,7 @@ func TestAliasConflict(t *testing.T) {
 			t.Errorf("got %v, want %s", err, want)
 		}
 		for value, conflict := range map[string]bool{"48h": false, "47h": true, "": false} {
-			if value == "" && source == inFlags {
+			if value == "" && source == sourceFlags {
 				continue // only a variable or a key can be empty, which leaves it unset
 			}
 			_, err := loadSourcedSettings(t, sourcedSetting{source, "full-backup-interval", "2d"}, sourcedSetting{source, "base-interval", value})
@@ -103,10 +103,10 @@ func TestAliasConflict(t *testing.T) {
 func TestAliasHelp(t *testing.T) {
 	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	AddFlags(flags)
-	if len(renamed) != len(standardNames) {
-		t.Errorf("%d aliases are tested, want %d", len(renamed), len(standardNames))
+	if len(aliasedSettings) != len(standardNameByOldKey) {
+		t.Errorf("%d aliases are tested, want %d", len(aliasedSettings), len(standardNameByOldKey))
 	}
-	for _, r := range renamed {
+	for _, r := range aliasedSettings {
 		standard, alias := flags.Lookup(r.name), flags.Lookup(r.alias)
 		if alias.Hidden || alias.Usage != "alias of --"+r.name || alias.DefValue != standard.DefValue ||
 			alias.Value.Type() != standard.Value.Type() {
@@ -117,7 +117,7 @@ func TestAliasHelp(t *testing.T) {
 
 func TestMisspelledAliasSuggestsStandardName(t *testing.T) {
 	for _, key := range []string{"base-intervall", "full-backup-intervall"} {
-		_, err := loadSourcedSettings(t, sourcedSetting{inFile, key, "1h"})
+		_, err := loadSourcedSettings(t, sourcedSetting{sourceFile, key, "1h"})
 		var unknown *UnknownKeyError
 		if !errors.As(err, &unknown) || unknown.Nearest != "full-backup-interval" {
 			t.Errorf("%s: got %v, want a suggestion of full-backup-interval", key, err)

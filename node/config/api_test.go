@@ -20,7 +20,7 @@ func TestAPISettings(t *testing.T) {
 		"--api-hosts=a.example":                       "requires --api-addr",
 		"--api-cors-origins=https://a.example":        "requires --api-addr",
 	} {
-		_, err := load(t, strings.Fields(args), nil, "")
+		_, err := loadConfig(t, strings.Fields(args), nil, "")
 		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", args, err, want)
 		}

@@ -17,13 +17,13 @@ import (
 const AutoSize Bytes = math.MinInt64
 
 const (
-	// minAutoCache and maxAutoCache bound an automatic cache size. The maximum is the largest cache
+	// minAutoCacheSize and maxAutoCacheSize bound an automatic cache size. The maximum is the largest cache
 	// that the storage package accepts.
-	minAutoCache, maxAutoCache Bytes = 4 << 20, 1 << 40
-	// minGCHeadroom is the lowest GOGC value that automatic cache sizing assumes: the heap must be
+	minAutoCacheSize, maxAutoCacheSize Bytes = 4 << 20, 1 << 40
+	// minAssumedGOGC is the lowest GOGC value that automatic cache sizing assumes: the heap must be
 	// able to grow by this percentage between collections. It also applies with GOGC=off, where
 	// only GOMEMLIMIT triggers collections.
-	minGCHeadroom = 25
+	minAssumedGOGC = 25
 	// maxMemory32Bit is the memory that a 32-bit process can address on all operating systems.
 	maxMemory32Bit = 2 << 30
 )
@@ -101,13 +101,13 @@ func (c Config) fitCaches(memory sysmem.Limit, gcPercent int) (Config, error) {
 	}
 	for _, size := range auto {
 		share := floorMiB(max(budget, 0) / Bytes(len(auto)))
-		if share < minAutoCache {
+		if share < minAutoCacheSize {
 			return c, fmt.Errorf("%s: %s of memory (%s) is too little for auto, which needs %s per cache and has "+
 				"%s: provide more memory, lower --memtable-bytes or an explicit cache size, "+
 				"or replace auto with a size",
-				keys, floorMiB(Bytes(memory.Bytes)), memory.Source, minAutoCache, share)
+				keys, floorMiB(Bytes(memory.Bytes)), memory.Source, minAutoCacheSize, share)
 		}
-		*size = min(share, maxAutoCache)
+		*size = min(share, maxAutoCacheSize)
 	}
 	return c, nil
 }
@@ -120,7 +120,7 @@ func (c Config) fitCaches(memory sysmem.Limit, gcPercent int) (Config, error) {
 // and the memtables count as live data, because without cgo Pebble allocates from the Go heap.
 func (c Config) cacheBudget(memory Bytes, gcPercent int) Bytes {
 	peak := float64(memory) * 5 / 8
-	live := Bytes(peak * 100 / float64(100+max(gcPercent, minGCHeadroom)))
+	live := Bytes(peak * 100 / float64(100+max(gcPercent, minAssumedGOGC)))
 	// Set aside at most 1/8 of the memory for requests. MaxInFlightBytes is rarely reached, and its
 	// default would use up a small container.
 	requests := min(c.MaxInFlightBytes, memory/8)

@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/sysmem"
 )
 
-func TestAutoInEverySource(t *testing.T) {
+func TestAutoCacheSizeInEverySource(t *testing.T) {
 	for source, in := range map[string]struct {
 		args, environ []string
 		yaml          string
@@ -18,18 +18,18 @@ func TestAutoInEverySource(t *testing.T) {
 		"environment": {environ: []string{"STARLING_CACHE_BYTES=auto", "STARLING_ITEM_CACHE_BYTES=AUTO"}},
 		"file":        {yaml: "cache-bytes: auto\nitem-cache-bytes: auto\n"},
 	} {
-		c, err := load(t, in.args, in.environ, in.yaml)
+		c, err := loadConfig(t, in.args, in.environ, in.yaml)
 		if text := WithoutSecrets(c); err != nil || c.CacheBytes != AutoSize || c.ItemCacheBytes != AutoSize ||
 			text["cache-bytes"] != "auto" || text["item-cache-bytes"] != "auto" {
 			t.Errorf("%s: got %s and %s, error %v; want auto",
 				source, text["cache-bytes"], text["item-cache-bytes"], err)
 		}
 	}
-	c, err := load(t, []string{"--cache-bytes=8MiB"}, []string{"STARLING_CACHE_BYTES=auto"}, "")
+	c, err := loadConfig(t, []string{"--cache-bytes=8MiB"}, []string{"STARLING_CACHE_BYTES=auto"}, "")
 	if err != nil || c.CacheBytes != 8<<20 {
 		t.Errorf("flag over auto in the environment: got %s, error %v; want 8MiB", c.CacheBytes, err)
 	}
-	if _, err := load(t, []string{"--memtable-bytes=auto"}, nil, ""); err == nil {
+	if _, err := loadConfig(t, []string{"--memtable-bytes=auto"}, nil, ""); err == nil {
 		t.Error("--memtable-bytes accepted auto")
 	}
 }

@@ -15,8 +15,8 @@ import (
 	"github.com/spf13/pflag"
 )
 
-// load writes the YAML to a file and loads a configuration from that file, args and environ.
-func load(t *testing.T, args, environ []string, yaml string) (Config, error) {
+// loadConfig writes the YAML to a file and loads a configuration from that file, args and environ.
+func loadConfig(t *testing.T, args, environ []string, yaml string) (Config, error) {
 	t.Helper()
 	flags := pflag.NewFlagSet("server", pflag.ContinueOnError)
 	AddFlags(flags)
@@ -52,7 +52,7 @@ func TestPrecedence(t *testing.T) {
 		{"the last of two variables", nil, []string{"STARLING_ZONE=a", "STARLING_ZONE=b"}, "", "b"},
 		{"a flag that says the default", []string{"--zone=default"}, env, yaml, "default"},
 	} {
-		got, err := load(t, c.args, c.environ, c.yaml)
+		got, err := loadConfig(t, c.args, c.environ, c.yaml)
 		if err != nil || got.Zone != c.want {
 			t.Errorf("%s: zone %q, error %v", c.what, got.Zone, err)
 		}
@@ -99,15 +99,15 @@ func TestEverySettingInEverySource(t *testing.T) {
 		}
 		yaml.WriteString(key + ": " + text + "\n")
 	}
-	fromFlags, err := load(t, args, nil, "")
+	fromFlags, err := loadConfig(t, args, nil, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	fromEnv, err := load(t, nil, environ, "")
+	fromEnv, err := loadConfig(t, nil, environ, "")
 	if err != nil {
 		t.Fatal(err)
 	}
-	fromFile, err := load(t, nil, nil, yaml.String())
+	fromFile, err := loadConfig(t, nil, nil, yaml.String())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,7 +140,7 @@ func TestUnknownKeys(t *testing.T) {
 		{"variable of another sort", "", []string{"STARLING_PAINT=x"}, "STARLING_PAINT", ""},
 		{"a port that is no setting", "", []string{"STARLING_CLIENT_PORT=7400"}, "STARLING_CLIENT_PORT", ""},
 	} {
-		_, err := load(t, nil, c.environ, c.yaml)
+		_, err := loadConfig(t, nil, c.environ, c.yaml)
 		var unknown *UnknownKeyError
 		if !errors.As(err, &unknown) || unknown.Key != c.key || unknown.Nearest != c.near {
 			t.Errorf("%s: %v (%+v)", c.what, err, unknown)
@@ -149,7 +149,7 @@ func TestUnknownKeys(t *testing.T) {
 			t.Errorf("%s: %v", c.what, err)
 		}
 	}
-	if _, err := load(t, []string{"--clinet-addr=x"}, nil, ""); err == nil {
+	if _, err := loadConfig(t, []string{"--clinet-addr=x"}, nil, ""); err == nil {
 		t.Error("unknown flag accepted")
 	}
 	kubernetes := []string{
@@ -158,10 +158,10 @@ func TestUnknownKeys(t *testing.T) {
 		"STARLING_PORT_7400_TCP_PROTO=tcp",
 		"STARLING_PEERS_SERVICE_HOST=10.0.0.2", "STARLING_PEERS_PORT=tcp://10.0.0.2:7401",
 	}
-	if _, err := load(t, nil, kubernetes, ""); err != nil {
+	if _, err := loadConfig(t, nil, kubernetes, ""); err != nil {
 		t.Errorf("variables of Kubernetes: %v", err)
 	}
-	if _, err := load(t, nil,
+	if _, err := loadConfig(t, nil,
 		[]string{"STARLING_ADDR=x:1", "STARLING_DATACENTER=eu", "NO_COLOR=1", "STARLING=1", "PATH=/bin"},
 		""); err != nil {
 		t.Errorf("unrelated variables: %v", err)
@@ -186,7 +186,7 @@ func TestFileNamedByEnvironment(t *testing.T) {
 }
 
 func TestYAMLTypes(t *testing.T) {
-	c, err := load(t, nil, nil,
+	c, err := loadConfig(t, nil, nil,
 		"join:\n  - a:1\n  - b\nmax-value-bytes: 1024\npartitions: 8\nlog-level: WARN\nhedge: off\nzone:\n")
 	if err != nil {
 		t.Fatal(err)
@@ -208,14 +208,14 @@ func TestYAMLTypes(t *testing.T) {
 		"partitions: many\n":                   `partitions: invalid value "many": must be an integer`,
 		"max-siblings: 99999999999999999999\n": "max-siblings",
 	} {
-		if _, err := load(t, nil, nil, yaml); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := loadConfig(t, nil, nil, yaml); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%q: %v, want %s", yaml, err, want)
 		}
 	}
 }
 
 func TestErrorsNameTheirSource(t *testing.T) {
-	_, err := load(t, nil, []string{"STARLING_CACHE_BYTES=lots", "STARLING_DRAIN_TIMEOUT=5"}, "hedge: maybe\n")
+	_, err := loadConfig(t, nil, []string{"STARLING_CACHE_BYTES=lots", "STARLING_DRAIN_TIMEOUT=5"}, "hedge: maybe\n")
 	for _, want := range []string{
 		`STARLING_CACHE_BYTES: invalid size "lots": use a number with a unit, such as 64MiB`,
 		`STARLING_DRAIN_TIMEOUT: invalid duration "5"`,
@@ -225,7 +225,7 @@ func TestErrorsNameTheirSource(t *testing.T) {
 			t.Errorf("%v lacks %s", err, want)
 		}
 	}
-	if _, err := load(t, []string{"--hint-rate=fast"}, nil, ""); err == nil ||
+	if _, err := loadConfig(t, []string{"--hint-rate=fast"}, nil, ""); err == nil ||
 		!strings.Contains(err.Error(), "--hint-rate") {
 		t.Errorf("flag: %v", err)
 	}
@@ -242,7 +242,7 @@ func TestValidate(t *testing.T) {
 	if err := inDatacenter.Validate(); err != nil {
 		t.Error(err)
 	}
-	for want, spoil := range map[string]func(*Config){
+	for want, invalidate := range map[string]func(*Config){
 		"name: must not be empty":                        func(c *Config) { c.Name = "" },
 		`name: "a b" contains the invalid character ' '`: func(c *Config) { c.Name = "a b" },
 		"zone: ":                         func(c *Config) { c.Zone = strings.Repeat("z", 65) },
@@ -280,7 +280,7 @@ func TestValidate(t *testing.T) {
 		"max-clock-offset: ":                 func(c *Config) { c.MaxClockOffset = time.Hour },
 	} {
 		c := good
-		spoil(&c)
+		invalidate(&c)
 		if err := c.Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v, want %s", err, want)
 		}
@@ -305,14 +305,14 @@ func TestNameDefaultsToHostname(t *testing.T) {
 	}
 }
 
-type ifaddr string
+type fakeInterfaceAddr string
 
-func (a ifaddr) Network() string { return "ip+net" }
-func (a ifaddr) String() string  { return string(a) }
+func (a fakeInterfaceAddr) Network() string { return "ip+net" }
+func (a fakeInterfaceAddr) String() string  { return string(a) }
 
 func TestAdvertise(t *testing.T) {
-	all := []net.Addr{ifaddr("127.0.0.1/8"), ifaddr("fe80::1/64"), ifaddr("203.0.113.5/24"), ifaddr("10.1.2.3/16"),
-		ifaddr("192.168.0.9/24")}
+	all := []net.Addr{fakeInterfaceAddr("127.0.0.1/8"), fakeInterfaceAddr("fe80::1/64"), fakeInterfaceAddr("203.0.113.5/24"), fakeInterfaceAddr("10.1.2.3/16"),
+		fakeInterfaceAddr("192.168.0.9/24")}
 	for _, c := range []struct {
 		bound, override string
 		addrs           []net.Addr
@@ -326,7 +326,7 @@ func TestAdvertise(t *testing.T) {
 		{"[::]:7401", "", all[:3], "203.0.113.5:7401"},
 		{"[::]:7401", "", all[:2], "127.0.0.1:7401"},
 		{"[::]:7401", "", all[1:2], ""},
-		{"[::]:7401", "", []net.Addr{ifaddr("fd00::7/8")}, "[fd00::7]:7401"},
+		{"[::]:7401", "", []net.Addr{fakeInterfaceAddr("fd00::7/8")}, "[fd00::7]:7401"},
 		{"0.0.0.0:7401", "db1.example", all, "db1.example:7401"},
 		{"0.0.0.0:7401", "db1.example:9000", all, "db1.example:9000"},
 		{"0.0.0.0:7401", "[fd00::7]", all, "[fd00::7]:7401"},
@@ -339,7 +339,7 @@ func TestAdvertise(t *testing.T) {
 	}
 }
 
-func TestBytes(t *testing.T) {
+func TestParseBytes(t *testing.T) {
 	for text, want := range map[string]Bytes{
 		"0": 0, "512": 512, "512B": 512, "64KiB": 64 << 10, "64 kib": 64 << 10, "1.5GiB": 3 << 29,
 		"10MB": 10e6, "2TiB": 2 << 40, "1tb": 1e12,

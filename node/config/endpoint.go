@@ -18,7 +18,7 @@ func (c Config) TraceAddr() (addr string, tls bool, err error) {
 	return addr, tls, err
 }
 
-func (c Config) checkTraces() error {
+func (c Config) checkTraceEndpoint() error {
 	_, _, err := c.TraceAddr()
 	return settingError("trace-endpoint", err)
 }

@@ -23,9 +23,9 @@ const EnvFile = EnvPrefix + "CONFIG"
 var nonSettingEnvVars = []string{EnvFile, EnvPrefix + "ADDR", EnvPrefix + "DATACENTER", EnvPrefix + "CERT_DIR",
 	EnvPrefix + "TOKEN_FILE"}
 
-// serviceLinkPattern matches the variables that Kubernetes injects into pods for a Service named
+// kubeServiceEnvPattern matches the variables that Kubernetes injects into pods for a Service named
 // starling or starling-*. They must not be reported as misspelled settings.
-var serviceLinkPattern = regexp.MustCompile(
+var kubeServiceEnvPattern = regexp.MustCompile(
 	`^STARLING(_[A-Z0-9_]+)?_(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)=` +
 		`|^STARLING(_[A-Z0-9_]+)?_PORT=(tcp|udp)://`)
 
@@ -93,7 +93,7 @@ func (l settingSource) apply(c *Config) []error {
 		}
 		target := s.bind(c)
 		previous := target.get()
-		text, err := s.yamlText(v)
+		text, err := s.yamlValueToText(v)
 		if err == nil {
 			err = target.set(text)
 		}
@@ -176,7 +176,7 @@ func envSource(environ []string) settingSource {
 	for _, pair := range environ {
 		name, v, _ := strings.Cut(pair, "=")
 		if strings.HasPrefix(name, EnvPrefix) && name != EnvPrefix && v != "" &&
-			!slices.Contains(nonSettingEnvVars, name) && !serviceLinkPattern.MatchString(pair) {
+			!slices.Contains(nonSettingEnvVars, name) && !kubeServiceEnvPattern.MatchString(pair) {
 			l.values[envKey(name)] = v
 		}
 	}

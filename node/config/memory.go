@@ -60,10 +60,10 @@ const (
 	copiesPerLargeWrite = 8
 
 	// The following minimums keep a low limit from slowing or rejecting ordinary traffic.
-	minStreamWindow    Bytes = 256 << 10
-	minWaitingRequests       = 64
-	minSmallRequests   Bytes = 8 << 20
-	minSessionReplies  Bytes = 48 << 20 // more than the 32 MiB that one KV.Session stream may queue
+	minStreamWindow       Bytes = 256 << 10
+	minWaitingRequests          = 64
+	minSmallRequestMemory Bytes = 8 << 20
+	minSessionReplyMemory Bytes = 48 << 20 // more than the 32 MiB that one KV.Session stream may queue
 )
 
 // MemoryBudget returns the bounds for a node whose process may use limit bytes. A limit of 0 means
@@ -104,8 +104,8 @@ func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	// the memory (share/16) until it reaches 1 MiB. Beyond 1 MiB, it grows more slowly (share/64).
 	b.StreamWindow = min(b.StreamWindow, max(share/64, min(share/16, 1<<20), minStreamWindow))
 	b.WaitingRequests = int(min(max(2*share/b.StreamWindow, minWaitingRequests), 1<<20))
-	b.SmallRequests = max(share, minSmallRequests)
-	b.SessionReplies = min(b.SessionReplies, max(share, minSessionReplies))
+	b.SmallRequests = max(share, minSmallRequestMemory)
+	b.SessionReplies = min(b.SessionReplies, max(share, minSessionReplyMemory))
 	b.Forwarded = 2 * share
 	b.RecordLoads = 2 * share
 	b.PeerRequests = min(b.PeerRequests, max(5*share, largestMessage))

@@ -24,14 +24,14 @@ const (
 	MaxPartitions = 1 << 16
 	// MaxFounders is the maximum number of nodes that bootstrap a cluster (bootstrap-expect).
 	MaxFounders = 256
-	// maxLag is the maximum value of the lag-warn and lag-alarm settings.
-	maxLag = 365 * 24 * time.Hour
+	// maxLagThreshold is the maximum value of the lag-warn and lag-alarm settings.
+	maxLagThreshold = 365 * 24 * time.Hour
 )
 
 // Validate checks each setting and their combinations. The error lists every problem by key. Load
 // calls Validate.
 func (c Config) Validate() error {
-	return errors.Join(c.checkNames(), c.checkAddresses(), c.checkTraces(), c.checkBootstrap(),
+	return errors.Join(c.checkNames(), c.checkAddresses(), c.checkTraceEndpoint(), c.checkBootstrap(),
 		c.checkAPI(), c.checkLimits(), c.checkDurations())
 }
 
@@ -238,8 +238,8 @@ func (c Config) checkDurations() error {
 		checkRange("archive-lock", c.ArchiveLock, 0, 10*365*24*time.Hour),
 		checkRange("full-backup-interval (alias base-interval)", c.BaseInterval, time.Second, 365*24*time.Hour),
 		checkRange("scrub-interval", c.ScrubInterval, time.Millisecond, 10*365*24*time.Hour),
-		checkRange("lag-warn", c.LagWarn, 0, maxLag),
-		checkRange("lag-alarm", c.LagAlarm, time.Second, maxLag),
+		checkRange("lag-warn", c.LagWarn, 0, maxLagThreshold),
+		checkRange("lag-alarm", c.LagAlarm, time.Second, maxLagThreshold),
 		checkRange("drain-timeout", c.DrainTimeout, 0, time.Hour),
 		require(c.LagAlarm >= c.LagWarn, "lag-alarm: invalid value %s: must be at least lag-warn (%s)",
 			c.LagAlarm, c.LagWarn),

@@ -135,7 +135,7 @@ func parseNumber(text string) (float64, error) {
 
 func formatNumber(v float64) string { return strconv.FormatFloat(v, 'g', -1, 64) }
 
-func parseSwitch(text string) (bool, error) {
+func parseOnOff(text string) (bool, error) {
 	switch strings.ToLower(text) {
 	case "on":
 		return true, nil
@@ -145,7 +145,7 @@ func parseSwitch(text string) (bool, error) {
 	return false, fmt.Errorf("invalid value %q: must be on or off", truncate(text))
 }
 
-func formatSwitch(on bool) string {
+func formatOnOff(on bool) string {
 	if on {
 		return "on"
 	}
@@ -183,8 +183,8 @@ func splitList(text string) []string {
 // defaultGossipPort is the port used for a join address that does not specify one.
 const defaultGossipPort = "7402"
 
-// parseJoin parses a list of gossip addresses, adding the default port where it is missing.
-func parseJoin(text string) ([]string, error) {
+// parseJoinAddrs parses a list of gossip addresses, adding the default port where it is missing.
+func parseJoinAddrs(text string) ([]string, error) {
 	list := splitList(text)
 	for i, addr := range list {
 		if _, _, err := net.SplitHostPort(addr); err != nil {

@@ -8,10 +8,10 @@ import (
 
 // Window is a daily time range. The zero Window covers the whole day.
 type Window struct {
-	// limited is true if the window is limited to the range below, and false if it covers the whole
+	// hasRange is true if the window is limited to the range below, and false if it covers the whole
 	// day. from and until are times of day, as offsets from midnight. If until is before from, the
 	// window spans midnight.
-	limited     bool
+	hasRange    bool
 	from, until time.Duration
 }
 
@@ -22,7 +22,7 @@ func ParseWindow(text string) (w Window, err error) {
 	}
 	from, until, ok := strings.Cut(text, "-")
 	if ok {
-		w.limited = true
+		w.hasRange = true
 		if w.from, ok = parseTimeOfDay(from); ok {
 			w.until, ok = parseTimeOfDay(until)
 		}
@@ -50,7 +50,7 @@ func parseTimeOfDay(text string) (time.Duration, bool) {
 
 // String returns the form that ParseWindow accepts.
 func (w Window) String() string {
-	if !w.limited {
+	if !w.hasRange {
 		return ""
 	}
 	clock := func(d time.Duration) string { return fmt.Sprintf("%02d:%02d", int(d.Hours()), int(d.Minutes())%60) }
@@ -60,7 +60,7 @@ func (w Window) String() string {
 // Contains reports whether t, in its own location, is in the window. The start is inclusive and the
 // end is exclusive.
 func (w Window) Contains(t time.Time) bool {
-	if !w.limited {
+	if !w.hasRange {
 		return true
 	}
 	// Use wall-clock time, which differs from the time since midnight when daylight saving time

@@ -32,7 +32,7 @@ func textMismatch(page string, texts []string) string {
 	return ""
 }
 
-func wantText(t *testing.T, h http.Handler, path string, texts ...string) {
+func checkPageText(t *testing.T, h http.Handler, path string, texts ...string) {
 	t.Helper()
 	page := serveRequest(h, "GET", path).Body.String()
 	if text := textMismatch(page, texts); text != "" {
@@ -43,8 +43,8 @@ func wantText(t *testing.T, h http.Handler, path string, texts ...string) {
 // realConsole is the console of n1 in a cluster of three real nodes.
 type realConsole struct {
 	*testcluster.Cluster
-	t  *testing.T
-	n1 *client.Client
+	t        *testing.T
+	n1Client *client.Client
 }
 
 func newRealConsole(t *testing.T, repairInterval time.Duration) realConsole {
@@ -62,7 +62,7 @@ func (c realConsole) waitForText(path string, texts ...string) {
 	c.t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
 		page := serveRequest(console.New(console.Options{
-			Cluster: c.n1, Node: "n1",
+			Cluster: c.n1Client, Node: "n1",
 			IsEncrypted: func(context.Context) bool { return false }, User: func(context.Context) string { return "" },
 		}), "GET", path).Body.String()
 		text := textMismatch(page, texts)
@@ -75,9 +75,9 @@ func (c realConsole) waitForText(path string, texts ...string) {
 	}
 }
 
-// totalRate returns the sum of the request rates of all intervals.
-func (c realConsole) totalRate(node string) (total float64) {
-	a, err := c.n1.Activity(c.t.Context(), client.ActivityScope{Node: node, Range: 15 * time.Minute})
+// totalRequestRate returns the sum of the request rates of all intervals.
+func (c realConsole) totalRequestRate(node string) (total float64) {
+	a, err := c.n1Client.Activity(c.t.Context(), client.ActivityScope{Node: node, Range: 15 * time.Minute})
 	if err != nil {
 		c.t.Fatal(err)
 	}
@@ -103,8 +103,8 @@ func TestActivityOfRealNodes(t *testing.T) {
 	}
 	c.SetDiskFree(1, 1<<20)
 	c.EventuallyWithin(time.Minute, "the writes are sampled",
-		func() bool { return c.totalRate("n2") > 0 && c.totalRate("n3") > 0 })
-	n1, sum, all := c.totalRate("n1"), c.totalRate("n2")+c.totalRate("n3"), c.totalRate("")
+		func() bool { return c.totalRequestRate("n2") > 0 && c.totalRequestRate("n3") > 0 })
+	n1, sum, all := c.totalRequestRate("n1"), c.totalRequestRate("n2")+c.totalRequestRate("n3"), c.totalRequestRate("")
 	if n1 != 0 || math.Abs(all-sum) > 1e-9 {
 		t.Errorf("the rate is %v on n1, %v on the other nodes, and %v in the cluster", n1, sum, all)
 	}
@@ -112,12 +112,12 @@ func TestActivityOfRealNodes(t *testing.T) {
 	c.waitForText("/nodes/n3", "<figure", " cores", "n3</a> started", "!n1</a> started")
 	c.waitForText("/nodes", "1 node is unhealthy", "alive: rejecting writes", "<small>full</small>")
 	c.waitForText("/events", "degraded: rejecting writes")
-	if _, err := c.n1.Activity(t.Context(), client.ActivityScope{Node: "n9"}); !errors.Is(err, client.ErrUnknownNode) {
+	if _, err := c.n1Client.Activity(t.Context(), client.ActivityScope{Node: "n9"}); !errors.Is(err, client.ErrUnknownNode) {
 		t.Errorf("the activity of an unknown node: %v", err)
 	}
 
-	c.Delay(0, 2, 10*time.Second)
-	a, err := c.n1.Activity(t.Context(), client.ActivityScope{}, client.Timeout(5*time.Second))
+	c.SetLinkDelay(0, 2, 10*time.Second)
+	a, err := c.n1Client.Activity(t.Context(), client.ActivityScope{}, client.Timeout(5*time.Second))
 	if err != nil || !slices.Equal(a.Missing, []string{"n3"}) {
 		t.Errorf("with a stalled node: %+v, %v", a, err)
 	}
@@ -159,9 +159,9 @@ func (c renamedCluster) Activity(context.Context, client.ActivityScope, ...clien
 	}, nil
 }
 
-func renamedConsole(t *testing.T) http.Handler {
+func newRenamedConsole(t *testing.T) http.Handler {
 	c := renamedCluster{newFakeCluster(t, 12, 16)}
-	o := c.Console()
+	o := c.ConsoleOptions()
 	o.Cluster = c
 	return console.New(o)
 }
@@ -172,7 +172,7 @@ func TestNodesAreSortedByName(t *testing.T) {
 		"/nodes": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10 n11 n12", "/": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10",
 	} {
 		var names []string
-		for _, match := range row.FindAllStringSubmatch(serveRequest(renamedConsole(t), "GET", path).Body.String(), -1) {
+		for _, match := range row.FindAllStringSubmatch(serveRequest(newRenamedConsole(t), "GET", path).Body.String(), -1) {
 			names = append(names, match[1])
 		}
 		if got := strings.Join(names, " "); got != want {
@@ -181,8 +181,8 @@ func TestNodesAreSortedByName(t *testing.T) {
 	}
 }
 
-func TestOlderReleaseIsMissing(t *testing.T) {
-	wantText(t, renamedConsole(t), "/nodes/n2", "No data from n2 (no response, or an older release)",
+func TestOlderNodeShowsNoActivity(t *testing.T) {
+	checkPageText(t, newRenamedConsole(t), "/nodes/n2", "No data from n2 (no response, or an older release)",
 		"repair lag 3s", "The list may be incomplete: no data from n2",
 		"! ago", "!0.00 cores", "!no TLS")
 }
@@ -194,18 +194,18 @@ func (missingActivityCluster) Activity(context.Context, client.ActivityScope, ..
 	return &client.Activity{Missing: []string{"n2"}}, nil
 }
 
-func TestMissingEventsAreUnknown(t *testing.T) {
+func TestEventListIsMarkedIncomplete(t *testing.T) {
 	c := missingActivityCluster{renamedCluster{newFakeCluster(t, 12, 16)}}
-	o := c.Console()
+	o := c.ConsoleOptions()
 	o.Cluster = c
-	wantText(t, console.New(o), "/nodes/n2", "The list may be incomplete", "!no recent events")
+	checkPageText(t, console.New(o), "/nodes/n2", "The list may be incomplete", "!no recent events")
 }
 
 func TestPlaceholdersHaveNoCopyButton(t *testing.T) {
-	wantText(t, renamedConsole(t), "/ring", "<code>starling ring KEY</code></span>",
+	checkPageText(t, newRenamedConsole(t), "/ring", "<code>starling ring KEY</code></span>",
 		"<code>starling cluster status</code><button")
 }
 
 func TestEventsAreEscaped(t *testing.T) {
-	wantText(t, renamedConsole(t), "/events", "&lt;b&gt;run starling bucket drop carts&lt;/b&gt;", "!<i>", "!<code>")
+	checkPageText(t, newRenamedConsole(t), "/events", "&lt;b&gt;run starling bucket drop carts&lt;/b&gt;", "!<i>", "!<code>")
 }

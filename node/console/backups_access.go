@@ -70,7 +70,7 @@ func (c *console) loadBackupsPage(r *http.Request) (pageLayout, string, error) {
 			continue
 		}
 		body.Late = append(body.Late,
-			laggingNodeRow{n.Name, formatMinute(n.Until), humanize.Bytes(n.WaitingBytes), cmp.Or(n.Problem,
+			laggingNodeRow{n.Name, formatTimeToMinute(n.Until), humanize.Bytes(n.WaitingBytes), cmp.Or(n.Problem,
 				"this node is the furthest behind in archiving, but reports no error")})
 		if n.Problem != "" && body.State.Class != classCritical {
 			body.State = badge{classCritical, "archiving is failing on some nodes"}
@@ -111,7 +111,7 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 		return
 	}
 	if n := len(check.Restorable); n > 0 {
-		p.Restore, p.Since = formatSecond(check.Restorable[n-1].Until), formatSecond(check.Restorable[n-1].From)
+		p.Restore, p.Since = formatTimeToSecond(check.Restorable[n-1].Until), formatTimeToSecond(check.Restorable[n-1].From)
 	} else {
 		p.State = badge{classWarning, "the first full backup is not complete"}
 	}
@@ -124,7 +124,7 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 
 func newDrillRow(d client.Drill) drillRow {
 	row := drillRow{
-		Began: formatMinute(d.Began), Kind: "other", Problems: strings.Join(d.Problems, "; "),
+		Began: formatTimeToMinute(d.Began), Kind: "other", Problems: strings.Join(d.Problems, "; "),
 		State: badge{classOK, "passed"},
 	}
 	if len(d.Problems) > 0 {

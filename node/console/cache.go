@@ -119,9 +119,9 @@ func boolToByte(b bool) byte {
 	return 0
 }
 
-// serveFingerprint serves the hash of the cluster state. Open pages poll it every second and
+// serveStatusFingerprint serves the hash of the cluster state. Open pages poll it every second and
 // refresh when it changes.
-func (c *console) serveFingerprint(w http.ResponseWriter, r *http.Request) {
+func (c *console) serveStatusFingerprint(w http.ResponseWriter, r *http.Request) {
 	s, err := c.sortedLocalStatus(r.Context())
 	if err != nil {
 		http.Error(w, errorMessage(err), http.StatusForbidden)

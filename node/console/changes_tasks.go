@@ -83,7 +83,7 @@ func (c *console) loadChangesPage(r *http.Request) (pageLayout, string, error) {
 		body.Members = append(body.Members, row)
 	}
 	for _, e := range slices.Backward(d.History) {
-		body.Events = append(body.Events, eventRow{e.Epoch, formatMinute(e.Time), e.Kind.String(),
+		body.Events = append(body.Events, eventRow{e.Epoch, formatTimeToMinute(e.Time), e.Kind.String(),
 			humanize.RingEvent(e)})
 	}
 	if f.Status = c.localStatus(r.Context()); f.Status != nil {
@@ -113,7 +113,7 @@ type taskRow struct {
 func newTaskRow(t *client.Task, now time.Time) taskRow {
 	counter := humanize.ProgressCounter(t)
 	row := taskRow{
-		ID: t.ID, Kind: t.Kind, Started: formatMinute(t.Started),
+		ID: t.ID, Kind: t.Kind, Started: formatTimeToMinute(t.Started),
 		Arguments: cmp.Or(humanize.TaskArguments(t), "all data"),
 		Done:      humanize.Counter(counter) + " " + humanize.CounterName(counter),
 		Part:      counter.Done, Whole: counter.Total, State: badge{classInactive, t.State.String()},

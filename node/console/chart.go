@@ -15,8 +15,8 @@ import (
 const (
 	// chartWidth and chartHeight are the size of the plot area in SVG units.
 	chartWidth, chartHeight = 900, 200
-	// maxChartRows is the maximum number of rows in a chart's data table.
-	maxChartRows = 6
+	// maxChartTableRows is the maximum number of rows in a chart's data table.
+	maxChartTableRows = 6
 	// noData stands for a value that a node did not report.
 	noData = "no data"
 )
@@ -141,7 +141,7 @@ func valueOrNaN[N uint64 | float64](n *N) float64 {
 // chartBuilder builds charts from an activity report, which must have at least one interval.
 type chartBuilder struct {
 	*client.Activity
-	tick time.Duration // time between the labels of the time axis
+	tickInterval time.Duration // time between the labels of the time axis
 }
 
 // chart builds a chart with one line for each series.
@@ -159,12 +159,12 @@ func (p chartBuilder) chart(title string, u axisUnit, allSeries ...series) chart
 	}
 	top := u.axisTop(highest)
 	c := chart{
-		Title: title, XTicks: p.timeTicks(), Incomplete: p.incompletePath(), Rows: p.tableRows(u, values),
+		Title: title, XTicks: p.timeTicks(), Incomplete: p.svgMissingDataPath(), Rows: p.tableRows(u, values),
 		YTicks: []axisTick{{"0%", u.format(top)}, {"50%", u.format(top / 2)}, {"100%", "0"}},
 	}
 	last := len(p.Intervals) - 1
 	for k, s := range allSeries {
-		line := chartLine{Class: s.cssClass, Name: s.name, Latest: u.formatOrNoData(values[k][last]), Path: p.path(values[k], top)}
+		line := chartLine{Class: s.cssClass, Name: s.name, Latest: u.formatOrNoData(values[k][last]), Path: p.svgLinePath(values[k], top)}
 		if v := peak(values[k]); !math.IsNaN(v) {
 			line.Peak = u.format(v)
 		}
@@ -192,28 +192,28 @@ func peak(values []float64) float64 {
 	return highest
 }
 
-// bounds returns the times at the left and right edges.
-func (p chartBuilder) bounds() (start, end time.Time) {
+// timeRange returns the times at the left and right edges.
+func (p chartBuilder) timeRange() (start, end time.Time) {
 	return p.Intervals[0].End.Add(-p.Step), p.Intervals[len(p.Intervals)-1].End
 }
 
 // xFraction returns the horizontal position of t, from 0 (left edge) to 1 (right edge).
 func (p chartBuilder) xFraction(t time.Time) float64 {
-	start, end := p.bounds()
+	start, end := p.timeRange()
 	return float64(t.Sub(start)) / float64(end.Sub(start))
 }
 
 func (p chartBuilder) timeTicks() (ticks []axisTick) {
-	start, end := p.bounds()
-	for t := start.Truncate(p.tick).Add(p.tick); !t.After(end); t = t.Add(p.tick) {
+	start, end := p.timeRange()
+	for t := start.Truncate(p.tickInterval).Add(p.tickInterval); !t.After(end); t = t.Add(p.tickInterval) {
 		ticks = append(ticks, axisTick{strconv.FormatFloat(100*p.xFraction(t), 'f', 1, 64) + "%", formatTime(t, "15:04")})
 	}
 	return ticks
 }
 
-// path returns an SVG path with a gap at each unknown value. Each segment starts with a line of
+// svgLinePath returns an SVG path with a gap at each unknown value. Each segment starts with a line of
 // length zero, so that an isolated value appears as a dot.
-func (p chartBuilder) path(values []float64, top float64) string {
+func (p chartBuilder) svgLinePath(values []float64, top float64) string {
 	var path strings.Builder
 	for i, v := range values {
 		if math.IsNaN(v) {
@@ -228,11 +228,11 @@ func (p chartBuilder) path(values []float64, top float64) string {
 	return path.String()
 }
 
-// incompletePath returns an SVG path that shades the intervals for which some node's data is
+// svgMissingDataPath returns an SVG path that shades the intervals for which some node's data is
 // missing.
-func (p chartBuilder) incompletePath() string {
+func (p chartBuilder) svgMissingDataPath() string {
 	var path strings.Builder
-	from, _ := p.bounds()
+	from, _ := p.timeRange()
 	for _, i := range p.Intervals {
 		if i.Partial || i.Nodes > 0 && i.Nodes < len(p.Nodes) {
 			left, right := chartWidth*p.xFraction(from), chartWidth*p.xFraction(i.End)
@@ -243,9 +243,9 @@ func (p chartBuilder) incompletePath() string {
 	return path.String()
 }
 
-// tableRows condenses a chart's values into at most maxChartRows rows for its data table.
+// tableRows condenses a chart's values into at most maxChartTableRows rows for its data table.
 func (p chartBuilder) tableRows(u axisUnit, values [][]float64) (rows []chartRow) {
-	size := (len(p.Intervals) + maxChartRows - 1) / maxChartRows
+	size := (len(p.Intervals) + maxChartTableRows - 1) / maxChartTableRows
 	for from := 0; from < len(p.Intervals); from += size {
 		to := min(from+size, len(p.Intervals))
 		row := chartRow{Time: formatTime(p.Intervals[to-1].End, time.TimeOnly)}

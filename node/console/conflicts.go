@@ -45,8 +45,8 @@ func (c *console) loadConflictsPage(r *http.Request) (pageLayout, string, error)
 	}
 	for _, s := range a.Conflicts.Samples {
 		row := conflictSampleRow{
-			Key: s.Key.String(), Detected: formatSecond(s.Detected),
-			Discarded: formatSecond(s.Discarded), Winner: formatSecond(s.Winner),
+			Key: s.Key.String(), Detected: formatTimeToSecond(s.Detected),
+			Discarded: formatTimeToSecond(s.Discarded), Winner: formatTimeToSecond(s.Winner),
 		}
 		if !s.Truncated {
 			row.Link = "/key?" + keyQueryParams(body.Bucket, s.Key, keyEncoding(s.Key)).Encode()

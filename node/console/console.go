@@ -72,8 +72,8 @@ type console struct {
 	downloadSem chan struct{}
 }
 
-// maxDownloads is the maximum number of concurrent value downloads.
-const maxDownloads = 4
+// maxConcurrentDownloads is the maximum number of concurrent value downloads.
+const maxConcurrentDownloads = 4
 
 // New returns the console's handler, which should be mounted at the root path.
 func New(o Options) http.Handler {
@@ -83,7 +83,7 @@ func New(o Options) http.Handler {
 	c := &console{
 		Options: o, statusCache: newCache[*client.Status](), findingsCache: newCache[[]doctor.Finding](),
 		eventsCache: newCache[[]event](), activityCaches: make(map[string]*cache[*client.Activity]),
-		downloadSem: make(chan struct{}, maxDownloads),
+		downloadSem: make(chan struct{}, maxConcurrentDownloads),
 	}
 	for _, r := range chartRanges {
 		c.activityCaches[r.Name] = new(newCache[*client.Activity]())
@@ -107,7 +107,7 @@ func New(o Options) http.Handler {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.handleAction(w, r, change) })
 	}
 	mux.HandleFunc("GET /value", c.serveValue)
-	mux.HandleFunc("GET /number", c.serveFingerprint)
+	mux.HandleFunc("GET /number", c.serveStatusFingerprint)
 	mux.HandleFunc("GET /login", c.loginPage)
 	mux.HandleFunc("POST /login", c.login)
 	mux.HandleFunc("POST /logout", c.logout)

@@ -28,8 +28,8 @@ const (
 	maxPageTime  = 50 * time.Millisecond
 )
 
-// paths covers every page of the console.
-var paths = []string{
+// pagePaths covers every page of the console.
+var pagePaths = []string{
 	"/", "/nodes", "/nodes?page=3&state=alive", "/nodes/starling-eu-central-001",
 	"/nodes/starling-eu-central-004", "/ring",
 	"/ring?node=starling-eu-central-001&partition=77", "/buckets", "/key",
@@ -60,7 +60,7 @@ type unhealthyCluster struct{ *manynodes.Cluster }
 
 func unhealthyConsole(t testing.TB, nodes, partitions int) http.Handler {
 	c := newFakeCluster(t, nodes, partitions)
-	o := c.Console()
+	o := c.ConsoleOptions()
 	o.Cluster = unhealthyCluster{c}
 	return console.New(o)
 }
@@ -102,7 +102,7 @@ func serveRequest(h http.Handler, method, target string, change ...func(*http.Re
 // TestPagesStaySmall checks the size of every page for a large cluster with many problems.
 func TestPagesStaySmall(t *testing.T) {
 	h := unhealthyConsole(t, 500, 4096)
-	for _, path := range paths {
+	for _, path := range pagePaths {
 		w := serveRequest(h, "GET", path)
 		if w.Code != http.StatusOK || w.Body.Len() > maxPageBytes || !strings.Contains(w.Body.String(), "</html>") {
 			t.Errorf("%s: status %d, %d bytes, at most %d", path, w.Code, w.Body.Len(), maxPageBytes)
@@ -114,7 +114,7 @@ func TestPagesStaySmall(t *testing.T) {
 // BenchmarkPage renders each page for a large cluster and fails if one exceeds its time budget.
 func BenchmarkPage(b *testing.B) {
 	h := unhealthyConsole(b, 500, 4096)
-	for _, path := range paths {
+	for _, path := range pagePaths {
 		b.Run(strings.ReplaceAll(strings.TrimPrefix(path, "/"), "/", "_"), func(b *testing.B) {
 			for b.Loop() {
 				serveRequest(h, "GET", path)
@@ -151,7 +151,7 @@ func TestFingerprintFollowsNodes(t *testing.T) {
 		!strings.Contains(serveRequest(h, "GET", "/").Body.String(), `data-number="`+first+`"`) {
 		t.Errorf("%q, then %q", first, again)
 	}
-	c.dead = true
+	c.hasDeadNode = true
 	if after := serveRequest(h, "GET", "/number").Body.String(); after == first {
 		t.Error("the fingerprint did not change when a node died")
 	}
@@ -163,24 +163,24 @@ func TestFingerprintFollowsNodes(t *testing.T) {
 // mutableCluster is a cluster that can report a dead node or reject status calls.
 type mutableCluster struct {
 	*manynodes.Cluster
-	dead   bool
-	refuse *client.Error
-	token  []string // the authorization metadata of the last call
+	hasDeadNode       bool
+	statusErr         *client.Error
+	lastAuthorization []string // the authorization metadata of the last call
 }
 
 func (c *mutableCluster) Console() console.Options {
-	o := c.Cluster.Console()
+	o := c.Cluster.ConsoleOptions()
 	o.Cluster = c
 	return o
 }
 
 func (c *mutableCluster) Status(ctx context.Context, opts ...client.CallOption) (*client.Status, error) {
-	c.token = metadata.ValueFromIncomingContext(ctx, "authorization")
-	if c.refuse != nil {
-		return nil, c.refuse
+	c.lastAuthorization = metadata.ValueFromIncomingContext(ctx, "authorization")
+	if c.statusErr != nil {
+		return nil, c.statusErr
 	}
 	s, err := c.Cluster.Status(ctx, opts...)
-	if c.dead && err == nil {
+	if c.hasDeadNode && err == nil {
 		s.Nodes[1].Liveness, s.Nodes[1].Silent = client.Dead, 4*time.Second
 	}
 	return s, err
@@ -190,8 +190,8 @@ func (c *mutableCluster) Status(ctx context.Context, opts ...client.CallOption) 
 // error otherwise, and that the session token is passed on to cluster calls.
 func TestAuthentication(t *testing.T) {
 	c := &mutableCluster{
-		Cluster: newFakeCluster(t, 5, 16),
-		refuse:  &client.Error{Code: codes.Unauthenticated, Message: "node n1 lets in only users"},
+		Cluster:   newFakeCluster(t, 5, 16),
+		statusErr: &client.Error{Code: codes.Unauthenticated, Message: "node n1 lets in only users"},
 	}
 	o := c.Console()
 	if w := serveRequest(console.New(o), "GET", "/nodes"); w.Code != http.StatusServiceUnavailable ||
@@ -207,16 +207,16 @@ func TestAuthentication(t *testing.T) {
 	if w := serveRequest(h, "GET", "/number"); w.Code != http.StatusForbidden {
 		t.Errorf("/number: status %d", w.Code)
 	}
-	c.refuse = nil
+	c.statusErr = nil
 	serveRequest(h, "GET", "/", func(r *http.Request) { r.AddCookie(&http.Cookie{Name: "__Host-starling", Value: "slt1_x"}) })
-	if len(c.token) != 1 || c.token[0] != "Bearer slt1_x" {
-		t.Errorf("authorization metadata = %q", c.token)
+	if len(c.lastAuthorization) != 1 || c.lastAuthorization[0] != "Bearer slt1_x" {
+		t.Errorf("authorization metadata = %q", c.lastAuthorization)
 	}
 }
 
 // TestCrossSiteDefenses checks the defenses against cross-site requests, framing and DNS rebinding.
 func TestCrossSiteDefenses(t *testing.T) {
-	h := console.New(newFakeCluster(t, 5, 16).Console())
+	h := console.New(newFakeCluster(t, 5, 16).ConsoleOptions())
 	w := serveRequest(h, "GET", "/")
 	for name, want := range map[string]string{"Content-Security-Policy": "default-src 'none'",
 		"X-Frame-Options": "DENY", "Cross-Origin-Resource-Policy": "same-origin", "Cache-Control": "no-store"} {
@@ -247,7 +247,7 @@ func TestCrossSiteDefenses(t *testing.T) {
 
 // TestLogin checks failed logins, the redirect after a login, and logout.
 func TestLogin(t *testing.T) {
-	o := newFakeCluster(t, 5, 16).Console()
+	o := newFakeCluster(t, 5, 16).ConsoleOptions()
 	if page := serveRequest(console.New(o), "GET", "/login").Body.String(); strings.Contains(page, "type=\"password\"") ||
 		!strings.Contains(page, "Logging in requires TLS") {
 		t.Error("a password is asked for in plaintext")
@@ -281,7 +281,7 @@ func TestLogin(t *testing.T) {
 
 // TestNotFound checks the status codes for invalid paths and parameters.
 func TestNotFound(t *testing.T) {
-	h := console.New(newFakeCluster(t, 5, 16).Console())
+	h := console.New(newFakeCluster(t, 5, 16).ConsoleOptions())
 	for path, want := range map[string]int{
 		"/nope": 404, "/nodes/nobody": 404, "/nodes?page=-7": 200, "/nodes?page=99999999999999999999": 200,
 		"/ring?partition=9999": 200, "/ring?bucket=none&node=none": 200,
@@ -300,7 +300,7 @@ func TestNotFound(t *testing.T) {
 // TestValueDownload checks that a download has the exact bytes and is served as an attachment.
 func TestValueDownload(t *testing.T) {
 	c := newFakeCluster(t, 5, 16)
-	h := console.New(c.Console())
+	h := console.New(c.ConsoleOptions())
 	page := serveRequest(h, "GET", "/key?bucket=b&key=a").Body.String()
 	_, link, _ := strings.Cut(page, `href="/value`)
 	link, _, _ = strings.Cut(link, `"`)
@@ -319,43 +319,43 @@ func TestValueDownload(t *testing.T) {
 // blockingResponseWriter is a response writer that blocks until the test releases it.
 type blockingResponseWriter struct {
 	*httptest.ResponseRecorder
-	began, end chan struct{}
+	writeStarted, release chan struct{}
 }
 
 func (s blockingResponseWriter) Write(b []byte) (int, error) {
-	s.began <- struct{}{}
-	<-s.end
+	s.writeStarted <- struct{}{}
+	<-s.release
 	return s.ResponseRecorder.Write(b)
 }
 
 // TestDownloadsAreBounded checks the limit on concurrent downloads, which bounds memory use.
 func TestDownloadsAreBounded(t *testing.T) {
-	h := console.New(newFakeCluster(t, 5, 16).Console())
+	h := console.New(newFakeCluster(t, 5, 16).ConsoleOptions())
 	_, link, _ := strings.Cut(serveRequest(h, "GET", "/key?bucket=b&key=a").Body.String(), `href="/value`)
 	link, _, _ = strings.Cut(link, `"`)
 	target := "/value" + strings.ReplaceAll(link, "&amp;", "&")
-	w := blockingResponseWriter{began: make(chan struct{}), end: make(chan struct{})}
+	w := blockingResponseWriter{writeStarted: make(chan struct{}), release: make(chan struct{})}
 	var sending sync.WaitGroup
 	for range 4 {
 		w.ResponseRecorder = httptest.NewRecorder()
 		one := w
 		sending.Go(func() { h.ServeHTTP(one, httptest.NewRequest("GET", "http://127.0.0.1"+target, nil)) })
-		<-w.began
+		<-w.writeStarted
 	}
 	if fifth := serveRequest(h, "GET", target); fifth.Code != http.StatusServiceUnavailable {
 		t.Errorf("fifth concurrent download: status %d", fifth.Code)
 	}
-	close(w.end)
+	close(w.release)
 	sending.Wait()
 	if next := serveRequest(h, "GET", target); next.Code != http.StatusOK {
 		t.Errorf("download after the others ended: status %d", next.Code)
 	}
 }
 
-// noRing is a cluster that reports its status but cannot describe its ring.
-type noRing struct{ *manynodes.Cluster }
+// ringErrorCluster is a cluster that reports its status but cannot describe its ring.
+type ringErrorCluster struct{ *manynodes.Cluster }
 
-func (noRing) DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error) {
+func (ringErrorCluster) DescribeRing(context.Context, ...client.CallOption) (*client.RingDescription, error) {
 	return nil, errors.New("too few nodes answer")
 }
 
@@ -363,8 +363,8 @@ func (noRing) DescribeRing(context.Context, ...client.CallOption) (*client.RingD
 // does not report the cluster as healthy.
 func TestOverviewWhenHealthChecksFail(t *testing.T) {
 	c := newFakeCluster(t, 5, 16)
-	o := c.Console()
-	o.Cluster = noRing{c}
+	o := c.ConsoleOptions()
+	o.Cluster = ringErrorCluster{c}
 	if page := serveRequest(console.New(o), "GET", "/").Body.String(); !strings.Contains(page, "too few nodes answer") ||
 		strings.Contains(page, "Cluster is healthy") || !strings.Contains(page, "starling-eu-central-005") {
 		t.Error(page)
@@ -374,25 +374,25 @@ func TestOverviewWhenHealthChecksFail(t *testing.T) {
 // recordingCluster records the ring changes that the console's forms submit.
 type recordingCluster struct {
 	*manynodes.Cluster
-	done []string
+	calls []string
 }
 
 func (a *recordingCluster) StageChanges(
 	_ context.Context, s client.Staging, _ ...client.CallOption,
 ) ([]client.RingChange, error) {
-	a.done = append(a.done, fmt.Sprintf("stage %v %v", s.Changes, s.WithdrawAll))
+	a.calls = append(a.calls, fmt.Sprintf("stage %v %v", s.Changes, s.WithdrawAll))
 	return nil, nil
 }
 
 func (a *recordingCluster) ApplyChanges(_ context.Context, plan string, _ ...client.CallOption) (uint64, string, error) {
-	a.done = append(a.done, "apply "+plan)
+	a.calls = append(a.calls, "apply "+plan)
 	return 1, "", fmt.Errorf("user bob has no right to admin the cluster: %w", client.ErrPermission)
 }
 
 // TestBucketPolicyName checks that the Buckets page uses the standard name of the linear policy.
 func TestBucketPolicyName(t *testing.T) {
-	c := linearizable{newFakeCluster(t, 5, 16)}
-	o := c.Console()
+	c := linearizableCluster{newFakeCluster(t, 5, 16)}
+	o := c.ConsoleOptions()
 	o.Cluster = c
 	page := serveRequest(console.New(o), "GET", "/buckets").Body.String()
 	if want := `data-l="Conflict policy">linearizable<`; !strings.Contains(page, want) {
@@ -400,28 +400,28 @@ func TestBucketPolicyName(t *testing.T) {
 	}
 }
 
-// linearizable is a cluster whose only bucket is linearizable.
-type linearizable struct{ *manynodes.Cluster }
+// linearizableCluster is a cluster whose only bucket is linearizable.
+type linearizableCluster struct{ *manynodes.Cluster }
 
-func (linearizable) ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error) {
+func (linearizableCluster) ListBuckets(context.Context, ...client.CallOption) ([]client.Bucket, error) {
 	return []client.Bucket{{Name: "locks", N: 3, Conflict: client.ConflictLinearizable}}, nil
 }
 
 func TestAccessPageStatesEnforcement(t *testing.T) {
-	o := newFakeCluster(t, 5, 16).Console()
-	wantText(t, console.New(o), "/access", "does not enforce permissions")
+	o := newFakeCluster(t, 5, 16).ConsoleOptions()
+	checkPageText(t, console.New(o), "/access", "does not enforce permissions")
 	o.EnforcePermissions = true
-	wantText(t, console.New(o), "/access", "!does not enforce permissions")
+	checkPageText(t, console.New(o), "/access", "!does not enforce permissions")
 }
 
 // laggingArchiveCluster is a cluster whose archive lags behind although no node reports an error.
 type laggingArchiveCluster struct {
 	*manynodes.Cluster
-	loss time.Duration
+	lag time.Duration
 }
 
 func (c laggingArchiveCluster) CheckArchive(context.Context, ...client.CallOption) (*client.Archive, error) {
-	return &client.Archive{On: true, Loss: c.loss, HeldBackBy: "n3", Nodes: []client.ArchivingNode{{Name: "n3"}}}, nil
+	return &client.Archive{On: true, Loss: c.lag, HeldBackBy: "n3", Nodes: []client.ArchivingNode{{Name: "n3"}}}, nil
 }
 
 // Some node is always the furthest behind, so the Backups page names it only if the archive is
@@ -429,16 +429,16 @@ func (c laggingArchiveCluster) CheckArchive(context.Context, ...client.CallOptio
 func TestBackupsPageBlamesOnlyLateNodes(t *testing.T) {
 	for loss, want := range map[time.Duration]string{time.Second: "!Nodes delaying", time.Hour: "Nodes delaying"} {
 		c := newFakeCluster(t, 5, 16)
-		o := c.Console()
+		o := c.ConsoleOptions()
 		o.Cluster = laggingArchiveCluster{c, loss}
-		wantText(t, console.New(o), "/backups", want)
+		checkPageText(t, console.New(o), "/backups", want)
 	}
 }
 
 // TestForms checks the action of each form. Without permissions, only loopback clients may submit one.
 func TestForms(t *testing.T) {
 	a := &recordingCluster{Cluster: newFakeCluster(t, 5, 16)}
-	o := a.Console()
+	o := a.ConsoleOptions()
 	o.Cluster = a
 	h := console.New(o)
 	send := func(path, from string, form url.Values) *httptest.ResponseRecorder {
@@ -462,9 +462,9 @@ func TestForms(t *testing.T) {
 		{"/tasks", "127.0.0.1:4711", nil, http.StatusSeeOther, ""},
 		{"/tasks/n1-1/cancel", "127.0.0.1:4711", nil, http.StatusSeeOther, ""},
 	} {
-		a.done = nil
+		a.calls = nil
 		w := send(c.path, c.from, c.form)
-		if did := strings.Join(a.done, ", "); w.Code != c.code || !strings.HasPrefix(did, c.done) ||
+		if did := strings.Join(a.calls, ", "); w.Code != c.code || !strings.HasPrefix(did, c.done) ||
 			c.done == "" && did != "" {
 			t.Errorf("%s %v from %s: %d, did %q", c.path, c.form, c.from, w.Code, did)
 		}

@@ -38,7 +38,7 @@ func (c *console) loadEventsPage(r *http.Request) (pageLayout, string, error) {
 	a := c.clusterActivity(r.Context(), s, chartRanges[0])
 	body := c.clusterEvents(r.Context(), s, a, rowsPerPage)
 	if body.Problem == "" && len(a.Missing) > 0 {
-		body.Problem = "no data from " + describeMissing(a.Missing, s)
+		body.Problem = "no data from " + describeMissingNodes(a.Missing, s)
 	}
 	return pageLayout{Title: "Events", MenuPath: "/events", Body: body, Status: s}, "events", nil
 }

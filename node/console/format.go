@@ -73,11 +73,11 @@ func pluralize[N int | int64 | uint64](n N, one, many string) string {
 	return formatInt(n) + " " + many
 }
 
-// formatMinute formats t in UTC with minute precision.
-func formatMinute(t time.Time) string { return formatTime(t, "2006-01-02 15:04 UTC") }
+// formatTimeToMinute formats t in UTC with minute precision.
+func formatTimeToMinute(t time.Time) string { return formatTime(t, "2006-01-02 15:04 UTC") }
 
-// formatSecond formats t in UTC with second precision.
-func formatSecond(t time.Time) string { return formatTime(t, "2006-01-02 15:04:05 UTC") }
+// formatTimeToSecond formats t in UTC with second precision.
+func formatTimeToSecond(t time.Time) string { return formatTime(t, "2006-01-02 15:04:05 UTC") }
 
 func formatTime(t time.Time, form string) string {
 	if t.IsZero() || t.Unix() <= 0 {

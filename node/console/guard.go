@@ -42,7 +42,7 @@ func (c *console) securityMiddleware(next http.Handler) http.Handler {
 		for name, value := range securityHeaders {
 			w.Header().Set(name, value)
 		}
-		if !c.IsEncrypted(r.Context()) && !nodehttp.AllowedHost(r.Host, c.Hosts) {
+		if !c.IsEncrypted(r.Context()) && !nodehttp.IsAllowedHost(r.Host, c.Hosts) {
 			http.Error(w,
 				"Unrecognized host name "+r.Host+". Open the console using the node's IP address, or enable TLS.",
 				http.StatusMisdirectedRequest)

@@ -61,16 +61,16 @@ func TestRingMap(t *testing.T) {
 	m := newRingMap(e, 3, func(id client.NodeID) bool { return !down[id] }, ring.NodeID{3})
 	want, owned := [numCellStates]int{}, 0
 	for p := range 64 {
-		away := 0
+		numDown := 0
 		for _, id := range l.Owners(p, 3) {
 			if down[id] {
-				away++
+				numDown++
 			}
 			if id == (ring.NodeID{3}) {
 				owned++
 			}
 		}
-		want[[]int{cellHealthy, cellDegraded, cellUnavailable}[away]]++
+		want[[]int{cellHealthy, cellDegraded, cellUnavailable}[numDown]]++
 	}
 	for kind, k := range m.Kinds {
 		if k.Partitions != want[kind] || strings.Count(k.Path, "M") != want[kind] && kind != cellHealthy {

@@ -149,7 +149,7 @@ func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error
 		view := versionView{
 			Time: humanize.Time(v.Time()), Dot: humanize.Dots([]client.Dot{v.Dot}), Deleted: v.Tombstone,
 			Size:           humanize.Bytes(uint64(len(v.Value))),
-			formattedValue: formatValue(v.Value, pageValueBudget/len(shown)),
+			formattedValue: formatValue(v.Value, maxValueBytesPerPage/len(shown)),
 		}
 		if !v.Expires.IsZero() {
 			view.Expires = humanize.Time(v.Expires)

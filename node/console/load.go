@@ -13,7 +13,7 @@ import (
 type chartRange struct {
 	Name, Label string
 	// length is the duration of the range, and tick is the time between axis labels.
-	length, tick time.Duration
+	length, tickInterval time.Duration
 }
 
 // chartRanges lists the time ranges. The first is the default.
@@ -76,14 +76,14 @@ type chartSection struct {
 
 func newChartSection(title string, a activityReport, span chartRange, s *client.Status) chartSection {
 	return chartSection{
-		Title: title, Ranges: chartRanges, Selected: span.Name, Charts: newCharts(a.Activity, span.tick),
+		Title: title, Ranges: chartRanges, Selected: span.Name, Charts: newCharts(a.Activity, span.tickInterval),
 		Step: formatDuration(a.Step), Cluster: len(a.Nodes)+len(a.Missing) > 1, Problem: a.Problem,
-		Missing: describeMissing(a.Missing, s),
+		Missing: describeMissingNodes(a.Missing, s),
 	}
 }
 
-// describeMissing lists the nodes that did not report their activity, each with the likely reason.
-func describeMissing(names []string, s *client.Status) string {
+// describeMissingNodes lists the nodes that did not report their activity, each with the likely reason.
+func describeMissingNodes(names []string, s *client.Status) string {
 	out := slices.SortedFunc(slices.Values(names), compareNames)
 	for i, name := range out {
 		reason := "no response"

@@ -74,7 +74,7 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 // findings returns the cached results of the health checks.
 func (c *console) findings(ctx context.Context, s *client.Status) ([]doctor.Finding, error) {
 	return c.findingsCache.get(ctx, c.Now(), statusFingerprint(s),
-		func(ctx context.Context) ([]doctor.Finding, error) { return doctor.Examine(ctx, c.Cluster) })
+		func(ctx context.Context) ([]doctor.Finding, error) { return doctor.RunChecks(ctx, c.Cluster) })
 }
 
 // overviewNodes selects up to maxListedNodes nodes for the Overview page. It picks the least

@@ -65,7 +65,7 @@ func (c *console) loadRingPage(r *http.Request) (pageLayout, string, error) {
 			chosen = n.ID
 		}
 	}
-	group := selectBucket(ringInfo, &body)
+	group := selectBucketGroup(ringInfo, &body)
 	up := func(id client.NodeID) bool { n := nodes[id]; return n != nil && n.Liveness == client.Alive && n.Ready }
 	body.Map = newRingMap(e, group, up, chosen)
 	view := func(p int) partitionView { return newPartitionView(e, p, group, up, nodes) }
@@ -89,9 +89,9 @@ func (c *console) loadRingPage(r *http.Request) (pageLayout, string, error) {
 	}, "ring", nil
 }
 
-// selectBucket returns the replication group of the selected bucket. It defaults to the group of
+// selectBucketGroup returns the replication group of the selected bucket. It defaults to the group of
 // the first user bucket or, if there is none, to the group with three replicas.
-func selectBucket(ringInfo *client.Ring, body *ringPage) int {
+func selectBucketGroup(ringInfo *client.Ring, body *ringPage) int {
 	group := min(3, len(ringInfo.Nodes))
 	for _, b := range ringInfo.Buckets {
 		body.Buckets = append(body.Buckets, b.Name)

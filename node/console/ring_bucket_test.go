@@ -13,7 +13,7 @@ func TestRingPageDefaultsToUserBucket(t *testing.T) {
 	}}
 	for selected, want := range map[string]string{"": "carts", "_transactions": "_transactions"} {
 		page := &ringPage{Bucket: selected}
-		if selectBucket(info, page); page.Bucket != want {
+		if selectBucketGroup(info, page); page.Bucket != want {
 			t.Errorf("selecting %q shows %q, want %q", selected, page.Bucket, want)
 		}
 	}

@@ -34,7 +34,7 @@ var cellLegend = [numCellStates]badge{
 type ringMap struct {
 	Columns, Rows, PerCell int
 	Width, Height          int
-	Kinds                  []stateLayer // one layer for each partition state
+	Kinds                  []partitionStateLayer // one layer for each partition state
 	// Owned is the number of partitions that the selected node owns. Chosen is the SVG path of that
 	// node's healthy cells, and Framed is the SVG path that outlines its remaining cells.
 	Owned          int
@@ -46,8 +46,8 @@ type ringMap struct {
 // point is a position in a ringMap, in SVG units.
 type point struct{ X, Y int }
 
-// stateLayer holds the legend entry, the partition count and the SVG path of one partition state.
-type stateLayer struct {
+// partitionStateLayer holds the legend entry, the partition count and the SVG path of one partition state.
+type partitionStateLayer struct {
 	badge
 	Partitions int
 	Path       string
@@ -118,7 +118,7 @@ func newRingMap(e *ring.Epoch, group int, up func(client.NodeID) bool, chosen cl
 		fmt.Fprintf(into, "M%d %d%s", x+1, y+1, cellShapes[worst])
 	}
 	for kind := range paths {
-		m.Kinds = append(m.Kinds, stateLayer{cellLegend[kind], counts[kind], paths[kind].String()})
+		m.Kinds = append(m.Kinds, partitionStateLayer{cellLegend[kind], counts[kind], paths[kind].String()})
 	}
 	m.Chosen, m.Framed = healthy.String(), framed.String()
 	return m

@@ -14,10 +14,10 @@ import (
 )
 
 const (
-	// maxShownBytes is the maximum number of bytes shown of one value, and pageValueBudget is the
+	// maxShownBytes is the maximum number of bytes shown of one value, and maxValueBytesPerPage is the
 	// size budget for all values on a page. Complete values can be downloaded.
-	maxShownBytes   = 64 << 10
-	pageValueBudget = 120 << 10
+	maxShownBytes        = 64 << 10
+	maxValueBytesPerPage = 120 << 10
 	// maxShownVersions is the maximum number of siblings shown.
 	maxShownVersions = 20
 	// maxHexDumpBytes is the maximum number of bytes shown of a binary value, whose hex dump is

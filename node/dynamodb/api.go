@@ -28,15 +28,15 @@ import (
 )
 
 const (
-	// transferTimeout limits the time to receive a request body, and the time to send a response.
-	transferTimeout = 30 * time.Second
+	// bodyIOTimeout limits the time to receive a request body, and the time to send a response.
+	bodyIOTimeout = 30 * time.Second
 	// maxMemoryWait limits how long a request waits to reserve memory.
 	maxMemoryWait = 2 * time.Second
 	// maxUnreservedBytes is the most memory that a request body or a response may use without
 	// reserving it from one of the node's memory pools.
-	maxUnreservedBytes = jsonCopies * nodehttp.SmallBodyBytes
-	// jsonCopies estimates how many copies of a JSON text are in memory while it is decoded or encoded.
-	jsonCopies = 4
+	maxUnreservedBytes = jsonMemoryFactor * nodehttp.SmallBodyBytes
+	// jsonMemoryFactor estimates how many copies of a JSON text are in memory while it is decoded or encoded.
+	jsonMemoryFactor = 4
 )
 
 // api is the HTTP handler for the DynamoDB API. It holds the state that all requests share.
@@ -130,14 +130,14 @@ func (r *request) serveOperation() error {
 	return err
 }
 
-// reserveResponse reserves memory for reading and returning items whose JSON has size bytes in total.
-func (r *request) reserveResponse(ctx context.Context, size int) error {
-	return r.reserve(ctx, r.node.Pages, &r.responseQuota, jsonCopies*int64(size))
+// reserveResponseMemory reserves memory for reading and returning items whose JSON has size bytes in total.
+func (r *request) reserveResponseMemory(ctx context.Context, size int) error {
+	return r.reserveMemory(ctx, r.node.Pages, &r.responseQuota, jsonMemoryFactor*int64(size))
 }
 
-// reserve grows quota to size bytes of memory from pool, and waits up to maxMemoryWait if the pool
+// reserveMemory grows quota to size bytes of memory from pool, and waits up to maxMemoryWait if the pool
 // is full. Small sizes need no reservation.
-func (r *request) reserve(ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64) error {
+func (r *request) reserveMemory(ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64) error {
 	if size <= maxUnreservedBytes || quota.TryGrow(pool, size) {
 		return nil
 	}
@@ -158,7 +158,7 @@ func (r *request) send(status int, output any) {
 	h.Set("X-Amz-Crc32", strconv.FormatUint(uint64(crc32.ChecksumIEEE(body.Bytes())), 10))
 	h.Set("X-Amzn-Requestid", rand.Text())
 	// These calls fail only if the client has disconnected.
-	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(transferTimeout))
+	_ = http.NewResponseController(r.w).SetWriteDeadline(time.Now().Add(bodyIOTimeout))
 	r.w.WriteHeader(status)
 	_, _ = r.w.Write(body.Bytes())
 }

@@ -46,7 +46,7 @@ func (r *request) readSignedBody(op operation) (context.Context, []byte, error) 
 func (r *request) rejectSignature(cause error) error {
 	r.node.RecordBadSignature(r.http.Context(), cause)
 	switch {
-	case errors.Is(cause, sigv4.ErrMissing):
+	case errors.Is(cause, sigv4.ErrUnsigned):
 		return errorf(missingCredentials, "%v", cause)
 	case errors.Is(cause, sigv4.ErrIncomplete):
 		return errorf(incompleteSignature, "%v", cause)
@@ -58,8 +58,8 @@ func (r *request) readBody(ctx context.Context, limit int64) ([]byte, error) {
 	if encoding := r.http.Header.Get("Content-Encoding"); encoding != "" && encoding != "amz-1.0" && encoding != "identity" {
 		return nil, invalidf("%s", unsupportedMessage("Content-Encoding", encoding))
 	}
-	body, err := nodehttp.ReadBody(r.w, r.http, time.Now().Add(transferTimeout), limit, jsonCopies,
-		func(size int64) error { return r.reserve(ctx, r.node.Bodies, &r.bodyQuota, size) })
+	body, err := nodehttp.ReadBody(r.w, r.http, time.Now().Add(bodyIOTimeout), limit, jsonMemoryFactor,
+		func(size int64) error { return r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size) })
 	if _, fromNode := status.FromError(err); err == nil || fromNode {
 		return body, err
 	}

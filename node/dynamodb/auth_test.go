@@ -17,8 +17,8 @@ import (
 	"github.com/starling-db/starling/internal/security/identity"
 )
 
-// withKey returns a caller that signs its requests with an access key.
-func (c caller) withKey(id, secret string) caller {
+// withAccessKey returns a caller that signs its requests with an access key.
+func (c apiCaller) withAccessKey(id, secret string) apiCaller {
 	c.sign = func(r *http.Request, body string) {
 		const signedHeaders = "host;x-amz-date;x-amz-target"
 		now, bodyHash := time.Now().UTC().Format("20060102T150405Z"), fmt.Sprintf("%x", sha256.Sum256([]byte(body)))
@@ -41,7 +41,7 @@ func (c caller) withKey(id, secret string) caller {
 }
 
 // startSecureNode returns a caller without credentials, and the native client of the admin user.
-func startSecureNode(t *testing.T) (caller, *client.Client) {
+func startSecureNode(t *testing.T) (apiCaller, *client.Client) {
 	ca, dir := must(identity.NewAuthority("test", time.Now())), t.TempDir()
 	for name, pem := range map[string][]byte{certs.CACertFile: ca.Cert, certs.CAKeyFile: ca.Key} {
 		must(0, os.WriteFile(filepath.Join(dir, name), pem, 0o600))
@@ -50,9 +50,9 @@ func startSecureNode(t *testing.T) (caller, *client.Client) {
 	c.transport.TLSClientConfig, c.sign = &tls.Config{InsecureSkipVerify: true}, func(*http.Request, string) {}
 	admin := must(must(identity.LoadAuthority(ca.Cert, ca.Key)).Issue(
 		identity.Name{Cluster: "test", Kind: identity.User, Name: "admin"}, nil, time.Now(), time.Hour))
-	security := c.transport.TLSClientConfig.Clone()
-	security.Certificates = []tls.Certificate{must(tls.X509KeyPair(admin.Cert, admin.Key))}
-	return c, c.cluster.Client(client.WithTLS(security))
+	tlsConfig := c.transport.TLSClientConfig.Clone()
+	tlsConfig.Certificates = []tls.Certificate{must(tls.X509KeyPair(admin.Cert, admin.Key))}
+	return c, c.cluster.Client(client.WithTLS(tlsConfig))
 }
 
 func TestPermissions(t *testing.T) {
@@ -64,33 +64,33 @@ func TestPermissions(t *testing.T) {
 		return must(native.CreateToken(t.Context(), user, time.Hour, client.AsAccessKey())).AccessKey()
 	}
 	id, secret := newKey("admin")
-	admin := c.withKey(id, secret)
+	admin := c.withAccessKey(id, secret)
 	table := admin.createTable("secure")
-	c.do("ListTables", "").fails(missingCredentials)
-	c.withKey("AKIAUNKNOWN", secret).do("ListTables", "").fails(unrecognizedClient)
-	c.withKey(id, "wrong").do("ListTables", "").fails(invalidSignature)
+	c.do("ListTables", "").wantError(missingCredentials)
+	c.withAccessKey("AKIAUNKNOWN", secret).do("ListTables", "").wantError(unrecognizedClient)
+	c.withAccessKey(id, "wrong").do("ListTables", "").wantError(invalidSignature)
 	c.sign = func(r *http.Request, _ string) { admin.sign(r, "{}") }
-	c.do("ListTables", `"Limit":1`).fails(invalidSignature)
+	c.do("ListTables", `"Limit":1`).wantError(invalidSignature)
 
-	writer := c.withKey(newKey("writer", client.PermissionWrite))
-	writer.do("DeleteTable", "%s", table).fails(accessDenied)
+	writer := c.withAccessKey(newKey("writer", client.PermissionWrite))
+	writer.do("DeleteTable", "%s", table).wantError(accessDenied)
 	writer.do("BatchWriteItem", `"RequestItems":{"secure":[{"PutRequest":{"Item":{"k":{"S":"a"}}}},`+
-		`{"PutRequest":{"Item":{"k":{"S":"b"}}}}]}`).fails(accessDenied)
-	admin.do("Scan", "%s", table).ok("Count=0")
-	writer.do("PutItem", "%s,%s", table, `"Item":{"k":{"S":"a"},"e":{"N":"`+fmt.Sprint(time.Now().Unix()-1)+`"}}`).ok()
+		`{"PutRequest":{"Item":{"k":{"S":"b"}}}}]}`).wantError(accessDenied)
+	admin.do("Scan", "%s", table).wantOK("Count=0")
+	writer.do("PutItem", "%s,%s", table, `"Item":{"k":{"S":"a"},"e":{"N":"`+fmt.Sprint(time.Now().Unix()-1)+`"}}`).wantOK()
 
 	// A user without the read permission must not read an item by joining another user's group commit.
-	update := func(c caller) func() response {
+	update := func(c apiCaller) func() response {
 		return func() response { return c.do("UpdateItem", `%s,%s,"ReturnValues":"ALL_OLD"`, table, keyA) }
 	}
 	got := c.runQueued(nil, update(admin), update(admin), update(writer))
-	got[1].ok()
-	got[2].fails(accessDenied)
+	got[1].wantOK()
+	got[2].wantError(accessDenied)
 
-	admin.do("UpdateTimeToLive", `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":true}`, table).ok()
+	admin.do("UpdateTimeToLive", `%s,"TimeToLiveSpecification":{"AttributeName":"e","Enabled":true}`, table).wantOK()
 	c.cluster.Eventually("the node deletes the expired item with its own permissions", func() bool {
-		return admin.do("GetItem", "%s,%s", table, keyA).ok().field("Item") == ""
+		return admin.do("GetItem", "%s,%s", table, keyA).wantOK().field("Item") == ""
 	})
 	must(native.RevokeToken(t.Context(), id))
-	admin.do("ListTables", "").fails(unrecognizedClient)
+	admin.do("ListTables", "").wantError(unrecognizedClient)
 }

@@ -25,7 +25,7 @@ const (
 // isRetryable reports whether err is a transient failure that had no effect. A batch returns the
 // affected item as unprocessed.
 func isRetryable(err error) bool {
-	return hasType(err, throttled) || hasType(err, serviceUnavailable) || hasType(err, transactionConflict)
+	return hasErrorType(err, throttled) || hasErrorType(err, serviceUnavailable) || hasErrorType(err, transactionConflict)
 }
 
 // batchError returns the error of a whole batch, given the error of each item. As in DynamoDB,
@@ -37,7 +37,7 @@ func batchError(errs []error) error {
 	if slices.Contains(errs, nil) {
 		return nil
 	}
-	return replaceType(errs[0], transactionConflict, throttled)
+	return replaceErrorType(errs[0], transactionConflict, throttled)
 }
 
 type batchWriteItemInput struct {
@@ -95,7 +95,7 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 	changes, errs := make([]itemChange, len(writes)), make([]error, len(writes))
 	workers.ParallelFor(len(writes), func(i int) { changes[i], errs[i] = r.blindWrite(ctx, writes[i].itemWrite) })
 	if err := batchError(errs); err != nil {
-		if slices.ContainsFunc(errs, func(err error) bool { return err == nil || hasType(err, internalServerError) }) {
+		if slices.ContainsFunc(errs, func(err error) bool { return err == nil || hasErrorType(err, internalServerError) }) {
 			return nil, internalf("the batch may have been written in part: %s", toAPIError(err).Message)
 		}
 		return nil, err
@@ -108,7 +108,7 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 			meter.addWrite(w.table, changes[i])
 		}
 	}
-	return meter.addTo(object{"UnprocessedItems": unprocessed}), nil
+	return meter.addTo(jsonObject{"UnprocessedItems": unprocessed}), nil
 }
 
 type batchGetItemInput struct {
@@ -144,7 +144,7 @@ func (r *request) parseBatchReads(ctx context.Context, in *batchGetItemInput) (r
 		}
 		for _, key := range params.Keys {
 			if read.key, err = read.table.ParseKey(key); err != nil {
-				return nil, asInvalid(err)
+				return nil, asValidationError(err)
 			}
 			reads = append(reads, &batchRead{itemRead: read, tableName: name, originalKey: key})
 		}
@@ -167,7 +167,7 @@ func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []e
 		for i, read := range chunk {
 			if readErrs[i] == nil {
 				size += storedBytes(stored[i].Versions)
-				if size > maxBatchGetBytes || r.reserveResponse(ctx, size) != nil {
+				if size > maxBatchGetBytes || r.reserveResponseMemory(ctx, size) != nil {
 					return errs
 				}
 				read.item, read.itemSize, readErrs[i] = read.project(stored[i])
@@ -200,5 +200,5 @@ func (r *request) batchGetItem(ctx context.Context, in *batchGetItemInput) (any,
 			responses[read.tableName] = append(responses[read.tableName], read.item)
 		}
 	}
-	return meter.addTo(object{"Responses": responses, "UnprocessedKeys": unprocessed}), batchError(errs)
+	return meter.addTo(jsonObject{"Responses": responses, "UnprocessedKeys": unprocessed}), batchError(errs)
 }

@@ -43,8 +43,8 @@ func (c interceptedConn) Invoke(ctx context.Context, method string, in, out any,
 	return send()
 }
 
-// caller sends DynamoDB requests to one node of a cluster.
-type caller struct {
+// apiCaller sends DynamoDB requests to one node of a cluster.
+type apiCaller struct {
 	*testing.T
 	cluster     *testcluster.Cluster
 	api         *api                         // the first node's adapter
@@ -55,10 +55,10 @@ type caller struct {
 }
 
 // startCluster starts nodes that use TLS and permissions if certDir is not empty.
-func startCluster(t *testing.T, nodes int, certDir string) caller {
-	c := caller{T: t, interceptor: new(atomic.Pointer[interceptor]), transport: new(http.Transport)}
+func startCluster(t *testing.T, nodes int, certDir string) apiCaller {
+	c := apiCaller{T: t, interceptor: new(atomic.Pointer[interceptor]), transport: new(http.Transport)}
 	c.cluster = testcluster.New(t, testcluster.Options{
-		Nodes: nodes, NoWait: certDir != "",
+		Nodes: nodes, SkipWaitReady: certDir != "",
 		Configure: func(_ int, cfg *config.Config) {
 			cfg.Certs, cfg.Partitions, cfg.RequestTimeout = certDir, 16, 20*time.Second
 		},
@@ -76,7 +76,7 @@ func startCluster(t *testing.T, nodes int, certDir string) caller {
 	return c
 }
 
-func (c caller) runAll(tests map[string]func(caller)) {
+func (c apiCaller) runSubtests(tests map[string]func(apiCaller)) {
 	for name, test := range tests {
 		c.Run(name, func(t *testing.T) {
 			sub := c
@@ -87,12 +87,12 @@ func (c caller) runAll(tests map[string]func(caller)) {
 	}
 }
 
-func (c caller) at(node int) caller {
+func (c apiCaller) onNode(node int) apiCaller {
 	c.node = node
 	return c
 }
 
-func (c caller) intercept(f interceptor) { c.interceptor.Store(&f) }
+func (c apiCaller) intercept(f interceptor) { c.interceptor.Store(&f) }
 
 type response struct {
 	t      *testing.T
@@ -102,11 +102,11 @@ type response struct {
 
 // do calls a DynamoDB operation. members is a format string for the JSON body without its outer
 // braces.
-func (c caller) do(operation, members string, args ...any) response {
+func (c apiCaller) do(operation, members string, args ...any) response {
 	return c.send("POST", "{"+fmt.Sprintf(members, args...)+"}", "X-Amz-Target", targetPrefix+operation)
 }
 
-func (c caller) send(method, body string, headers ...string) response {
+func (c apiCaller) send(method, body string, headers ...string) response {
 	r := must(http.NewRequest(method, "http://"+c.cluster.Node(c.node).Addrs().API, strings.NewReader(body)))
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
@@ -130,7 +130,7 @@ func (r response) field(path string) string {
 	_ = json.Unmarshal([]byte(r.body), &v)
 	for name := range strings.SplitSeq(path, ".") {
 		list, _ := v.([]any)
-		members, _ := v.(object)
+		members, _ := v.(jsonObject)
 		if i, err := strconv.Atoi(name); err == nil && i < len(list) {
 			v = list[i]
 		} else if v = members[name]; name == "#" {
@@ -143,13 +143,13 @@ func (r response) field(path string) string {
 	return string(must(json.Marshal(v)))
 }
 
-// ok checks that the request succeeded and that each field, given as "path=value", matches.
-func (r response) ok(fields ...string) response {
+// wantOK checks that the request succeeded and that each field, given as "path=value", matches.
+func (r response) wantOK(fields ...string) response {
 	r.t.Helper()
-	return r.fails("", fields...)
+	return r.wantError("", fields...)
 }
 
-func (r response) fails(want errorType, fields ...string) response {
+func (r response) wantError(want errorType, fields ...string) response {
 	r.t.Helper()
 	if r.field("__type") != string(want) || (want == "") != (r.status == http.StatusOK) {
 		r.t.Fatalf("got %d %.500s, want error %q", r.status, r.body, want)
@@ -163,16 +163,16 @@ func (r response) fails(want errorType, fields ...string) response {
 }
 
 // createTable creates a table whose key is the string k, and returns its TableName parameter.
-func (c caller) createTable(name string) string {
+func (c apiCaller) createTable(name string) string {
 	c.Helper()
-	c.do("CreateTable", `"TableName":%q,%s`, name, simpleSchema).ok("TableDescription.TableStatus=ACTIVE")
+	c.do("CreateTable", `"TableName":%q,%s`, name, simpleSchema).wantOK("TableDescription.TableStatus=ACTIVE")
 	return fmt.Sprintf(`"TableName":%q`, name)
 }
 
 const (
 	simpleSchema = `"BillingMode":"PAY_PER_REQUEST","KeySchema":[{"AttributeName":"k","KeyType":"HASH"}],` +
 		`"AttributeDefinitions":[{"AttributeName":"k","AttributeType":"S"}]`
-	keyA      = `"Key":{"k":{"S":"a"}}`
-	keyB      = `"Key":{"k":{"S":"b"}}`
-	increment = `"UpdateExpression":"ADD n :one","ExpressionAttributeValues":{":one":{"N":"1"}}`
+	keyA            = `"Key":{"k":{"S":"a"}}`
+	keyB            = `"Key":{"k":{"S":"b"}}`
+	incrementParams = `"UpdateExpression":"ADD n :one","ExpressionAttributeValues":{":one":{"N":"1"}}`
 )

@@ -20,15 +20,15 @@ type capacityParams struct {
 
 func (p capacityParams) newMeter() capacityMeter {
 	byIndex := p.ReturnConsumedCapacity == "INDEXES"
-	return capacityMeter{enabled: byIndex || p.ReturnConsumedCapacity == "TOTAL", byIndex: byIndex}
+	return capacityMeter{enabled: byIndex || p.ReturnConsumedCapacity == "TOTAL", reportPerIndex: byIndex}
 }
 
 // capacityMeter computes the capacity units that DynamoDB would charge for a request.
 type capacityMeter struct {
 	// enabled is set if the request asked for its consumed capacity, and byIndex if it also asked
 	// for a breakdown by index. transactional is set for transactions, which cost twice as much.
-	enabled, byIndex, transactional bool
-	tables                          []*consumedCapacity
+	enabled, reportPerIndex, transactional bool
+	tables                                 []*consumedCapacity
 }
 
 type consumedCapacity struct {
@@ -115,7 +115,7 @@ func (m *capacityMeter) add(t *tableInfo, ix *table.Index, units capacityUnits) 
 		i, m.tables = len(m.tables), append(m.tables, &consumedCapacity{TableName: t.Name})
 	}
 	c := m.tables[i]
-	if c.capacityUnits = c.plus(units); !m.byIndex {
+	if c.capacityUnits = c.plus(units); !m.reportPerIndex {
 		return
 	}
 	if c.Table == nil {
@@ -143,7 +143,7 @@ func (m *capacityMeter) singleTableCapacity() *consumedCapacity {
 
 // addTo adds each table's consumed capacity to the response of a batch or transaction, and returns
 // the response.
-func (m *capacityMeter) addTo(response object) object {
+func (m *capacityMeter) addTo(response jsonObject) jsonObject {
 	if len(m.tables) > 0 {
 		response["ConsumedCapacity"] = m.tables
 	}

@@ -143,11 +143,11 @@ func (a *api) findTable(ctx context.Context, nameOrARN string) (*tableInfo, erro
 	if t := a.localTable(name); t != nil {
 		return t, nil
 	}
-	return a.latestTable(ctx, name)
+	return a.refreshAndFindTable(ctx, name)
 }
 
-// latestTable is like findTable, but its result reflects every acknowledged change to the table.
-func (a *api) latestTable(ctx context.Context, nameOrARN string) (*tableInfo, error) {
+// refreshAndFindTable is like findTable, but its result reflects every acknowledged change to the table.
+func (a *api) refreshAndFindTable(ctx context.Context, nameOrARN string) (*tableInfo, error) {
 	name, err := parseTableName(nameOrARN)
 	if err != nil {
 		return nil, err
@@ -168,10 +168,10 @@ func (a *api) refreshTables(ctx context.Context) error {
 	return nil
 }
 
-// tableToManage returns the latest metadata of a table that is about to be changed or deleted. It
+// findAlterableTable returns the latest metadata of a table that is about to be changed or deleted. It
 // fails if the table is being restored, or if the user may not alter it.
-func (a *api) tableToManage(ctx context.Context, nameOrARN string) (*tableInfo, error) {
-	t, err := a.latestTable(ctx, nameOrARN)
+func (a *api) findAlterableTable(ctx context.Context, nameOrARN string) (*tableInfo, error) {
+	t, err := a.refreshAndFindTable(ctx, nameOrARN)
 	if err != nil {
 		return nil, err
 	}
@@ -185,7 +185,7 @@ func (a *api) tableToManage(ctx context.Context, nameOrARN string) (*tableInfo, 
 // It starts again if another request has changed the schema in between.
 func (a *api) alterSchema(ctx context.Context, nameOrARN string, change func(*tableInfo) error) (*tableInfo, error) {
 	for attempt := 0; ; attempt++ {
-		current, err := a.tableToManage(ctx, nameOrARN)
+		current, err := a.findAlterableTable(ctx, nameOrARN)
 		if err != nil {
 			return nil, err
 		}

@@ -36,8 +36,8 @@ func (r *request) decode(ctx context.Context, body []byte, input any) error {
 	case !utf8.Valid(body): // encoding/json would silently replace the invalid bytes
 		return errorf(serializationError, "the request is not valid UTF-8")
 	}
-	size := int64(jsonCopies*len(body) + bytesPerJSONValue*values)
-	if err := r.reserve(ctx, r.node.Bodies, &r.bodyQuota, size); err != nil {
+	size := int64(jsonMemoryFactor*len(body) + bytesPerJSONValue*values)
+	if err := r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size); err != nil {
 		return err
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
@@ -45,7 +45,7 @@ func (r *request) decode(ctx context.Context, body []byte, input any) error {
 	if err := decoder.Decode(input); err != nil || len(bytes.TrimSpace(body[decoder.InputOffset():])) > 0 {
 		return decodeError(body, err)
 	}
-	return asInvalid(checkFields(reflect.ValueOf(input)))
+	return asValidationError(checkFields(reflect.ValueOf(input)))
 }
 
 func decodeError(body []byte, err error) error {
@@ -62,7 +62,7 @@ func decodeError(body []byte, err error) error {
 	if name, ok := strings.CutPrefix(err.Error(), "json: unknown field "); ok {
 		return invalidf("%s", unsupportedMessage("parameter", name))
 	}
-	return asInvalid(err)
+	return asValidationError(err)
 }
 
 // measureJSON returns an upper bound on the number of nested values in text, and their maximum depth.

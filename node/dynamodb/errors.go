@@ -76,8 +76,8 @@ func errorf(t errorType, format string, args ...any) *apiError {
 // invalidf returns a ValidationException with a formatted message.
 func invalidf(format string, args ...any) *apiError { return errorf(validationError, format, args...) }
 
-// asInvalid converts err to a ValidationException. It returns nil if err is nil.
-func asInvalid(err error) error {
+// asValidationError converts err to a ValidationException. It returns nil if err is nil.
+func asValidationError(err error) error {
 	if err == nil {
 		return nil
 	}
@@ -92,9 +92,9 @@ func internalf(format string, args ...any) *apiError {
 	return errorf(internalServerError, format, args...).withStatus(http.StatusInternalServerError)
 }
 
-// typesByReason maps Starling's error reasons to DynamoDB exceptions. It takes precedence over
-// typesByCode.
-var typesByReason = map[string]errorType{
+// errorTypeByReason maps Starling's error reasons to DynamoDB exceptions. It takes precedence over
+// errorTypeByCode.
+var errorTypeByReason = map[string]errorType{
 	"RESTORING":            resourceNotFound,
 	"UNKNOWN_INDEX":        validationError,
 	"INDEX_BUILDING":       validationError,
@@ -106,7 +106,7 @@ var typesByReason = map[string]errorType{
 	"STALE_EPOCH":          serviceUnavailable,
 }
 
-var typesByCode = map[codes.Code]errorType{
+var errorTypeByCode = map[codes.Code]errorType{
 	codes.InvalidArgument:    validationError,
 	codes.FailedPrecondition: validationError,
 	codes.Unauthenticated:    unrecognizedClient,
@@ -133,9 +133,9 @@ func toAPIError(err error) *apiError {
 		}
 		e = &client.Error{Code: s.Code(), Message: s.Message()}
 	}
-	t, known := typesByReason[e.Reason]
+	t, known := errorTypeByReason[e.Reason]
 	if !known {
-		t, known = typesByCode[e.Code]
+		t, known = errorTypeByCode[e.Code]
 	}
 	switch {
 	case !known || e.Is(client.ErrOutcomeUnknown):
@@ -146,13 +146,13 @@ func toAPIError(err error) *apiError {
 	return errorf(t, "%s", e.Message)
 }
 
-// hasType reports whether err is reported as the exception t.
-func hasType(err error, t errorType) bool { return err != nil && toAPIError(err).Type == t }
+// hasErrorType reports whether err is reported as the exception t.
+func hasErrorType(err error, t errorType) bool { return err != nil && toAPIError(err).Type == t }
 
-// replaceType converts an exception of type "from" to one of type "to" with the same message. It
+// replaceErrorType converts an exception of type "from" to one of type "to" with the same message. It
 // returns other errors unchanged.
-func replaceType(err error, from, to errorType) error {
-	if hasType(err, from) {
+func replaceErrorType(err error, from, to errorType) error {
+	if hasErrorType(err, from) {
 		return errorf(to, "%s", toAPIError(err).Message)
 	}
 	return err

@@ -41,13 +41,13 @@ func (t target) id() itemID {
 
 func (t target) ref() client.ItemRef { return client.ItemRef{Bucket: t.table.Name, Key: t.key} }
 
-// findTarget resolves the TableName and Key parameters of a request.
-func (r *request) findTarget(ctx context.Context, tableName string, key attr.Item) (t target, err error) {
+// resolveItemTarget resolves the TableName and Key parameters of a request.
+func (r *request) resolveItemTarget(ctx context.Context, tableName string, key attr.Item) (t target, err error) {
 	if t.table, err = r.findTable(ctx, tableName); err != nil {
 		return t, err
 	}
 	t.key, err = t.table.ParseKey(key)
-	return t, asInvalid(err)
+	return t, asValidationError(err)
 }
 
 // checkDistinct returns an error if two elements refer to the same item.
@@ -78,9 +78,9 @@ func (r *request) parseGet(ctx context.Context, in *getParams) (read itemRead, e
 	p := expr.NewParser(in.ExpressionAttributeNames, nil)
 	read.projection = in.parseProjection(p)
 	if err := p.Finish(); err != nil {
-		return read, asInvalid(err)
+		return read, asValidationError(err)
 	}
-	read.target, err = r.findTarget(ctx, in.TableName, in.Key)
+	read.target, err = r.resolveItemTarget(ctx, in.TableName, in.Key)
 	return read, err
 }
 
@@ -126,7 +126,7 @@ func (r *request) getItem(ctx context.Context, in *getItemInput) (any, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := r.reserveResponse(ctx, storedBytes(stored.Versions)); err != nil {
+	if err := r.reserveResponseMemory(ctx, storedBytes(stored.Versions)); err != nil {
 		return nil, err
 	}
 	item, size, err := read.project(stored)

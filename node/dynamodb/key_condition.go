@@ -15,7 +15,7 @@ import (
 // keyRange is the range of keys that a Query selects. equal holds the exact values of the leading
 // key attributes. from, to and prefix restrict the next key attribute, and are nil if unused.
 type keyRange struct {
-	equal            []attr.Value
+	equalityValues   []attr.Value
 	from, to, prefix *attr.Value
 	exclusive        bool // set for < and >, which exclude the bound itself
 }
@@ -32,7 +32,7 @@ func parseKeyCondition(condition *expr.Condition, key table.Key) (r keyRange, _ 
 		if position < len(key.Partition) && (i < 0 || terms[i].Op != expr.Equal) {
 			return r, fmt.Errorf("the key condition must test partition key attribute %q for equality", a.Name)
 		}
-		if i < 0 || position > len(r.equal) {
+		if i < 0 || position > len(r.equalityValues) {
 			break
 		}
 		for _, v := range terms[i].Values {
@@ -53,7 +53,7 @@ func parseKeyCondition(condition *expr.Condition, key table.Key) (r keyRange, _ 
 func (r *keyRange) add(t expr.KeyTerm) {
 	switch v := &t.Values[0]; t.Op {
 	case expr.Equal:
-		r.equal = append(r.equal, *v)
+		r.equalityValues = append(r.equalityValues, *v)
 	case expr.Less, expr.LessOrEqual:
 		r.to, r.exclusive = v, t.Op == expr.Less
 	case expr.Greater, expr.GreaterOrEqual:
@@ -69,8 +69,8 @@ func (r *keyRange) add(t expr.KeyTerm) {
 // client.Range are always inclusive, so for < and > the caller must filter out the item that equals
 // the bound.
 func (r keyRange) sortKeyRange() client.Range {
-	if len(r.equal) == 2 {
-		r.from, r.to = &r.equal[1], &r.equal[1]
+	if len(r.equalityValues) == 2 {
+		r.from, r.to = &r.equalityValues[1], &r.equalityValues[1]
 	}
 	encode := func(v *attr.Value) []byte {
 		if v == nil {
@@ -89,7 +89,7 @@ func (r keyRange) indexRange() (out client.IndexRange) {
 		}
 		return v.Text
 	}
-	for _, v := range r.equal {
+	for _, v := range r.equalityValues {
 		out.Equal = append(out.Equal, encode(v))
 	}
 	if r.from != nil {

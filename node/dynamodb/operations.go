@@ -20,9 +20,9 @@ type requestLimits struct {
 }
 
 var (
-	itemLimits      = requestLimits{maxBodyBytes: 16 << 20}
-	multiItemLimits = requestLimits{maxBodyBytes: 16 << 20, minTimeout: 20 * time.Second}
-	tableLimits     = requestLimits{maxBodyBytes: nodehttp.SmallBodyBytes, minTimeout: 20 * time.Second}
+	itemOpLimits      = requestLimits{maxBodyBytes: 16 << 20}
+	multiItemOpLimits = requestLimits{maxBodyBytes: 16 << 20, minTimeout: 20 * time.Second}
+	tableOpLimits     = requestLimits{maxBodyBytes: nodehttp.SmallBodyBytes, minTimeout: 20 * time.Second}
 )
 
 type operation struct {
@@ -50,38 +50,38 @@ func newOperation[Input any](limits requestLimits, h typedHandler[Input]) operat
 	return operation{limits, h}
 }
 
-// object is a JSON object in a response.
-type object = map[string]any
+// jsonObject is a JSON object in a response.
+type jsonObject = map[string]any
 
 var operations = map[string]operation{
-	"GetItem":    newOperation(itemLimits, (*request).getItem),
-	"PutItem":    newOperation(itemLimits, (*request).putItem),
-	"UpdateItem": newOperation(itemLimits, (*request).updateItem),
-	"DeleteItem": newOperation(itemLimits, (*request).deleteItem),
+	"GetItem":    newOperation(itemOpLimits, (*request).getItem),
+	"PutItem":    newOperation(itemOpLimits, (*request).putItem),
+	"UpdateItem": newOperation(itemOpLimits, (*request).updateItem),
+	"DeleteItem": newOperation(itemOpLimits, (*request).deleteItem),
 
-	"Query":              newOperation(multiItemLimits, (*request).query),
-	"Scan":               newOperation(multiItemLimits, (*request).scan),
-	"BatchGetItem":       newOperation(multiItemLimits, (*request).batchGetItem),
-	"BatchWriteItem":     newOperation(multiItemLimits, (*request).batchWriteItem),
-	"TransactGetItems":   newOperation(itemLimits, (*request).transactGetItems),
-	"TransactWriteItems": newOperation(itemLimits, (*request).transactWriteItems),
+	"Query":              newOperation(multiItemOpLimits, (*request).query),
+	"Scan":               newOperation(multiItemOpLimits, (*request).scan),
+	"BatchGetItem":       newOperation(multiItemOpLimits, (*request).batchGetItem),
+	"BatchWriteItem":     newOperation(multiItemOpLimits, (*request).batchWriteItem),
+	"TransactGetItems":   newOperation(itemOpLimits, (*request).transactGetItems),
+	"TransactWriteItems": newOperation(itemOpLimits, (*request).transactWriteItems),
 
-	"CreateTable":       newOperation(tableLimits, (*request).createTable),
-	"DescribeTable":     newOperation(tableLimits, (*request).describeTable),
-	"UpdateTable":       newOperation(tableLimits, (*request).updateTable),
-	"DeleteTable":       newOperation(tableLimits, (*request).deleteTable),
-	"ListTables":        newOperation(tableLimits, (*request).listTables),
-	"DescribeEndpoints": newOperation(tableLimits, (*request).describeEndpoints),
+	"CreateTable":       newOperation(tableOpLimits, (*request).createTable),
+	"DescribeTable":     newOperation(tableOpLimits, (*request).describeTable),
+	"UpdateTable":       newOperation(tableOpLimits, (*request).updateTable),
+	"DeleteTable":       newOperation(tableOpLimits, (*request).deleteTable),
+	"ListTables":        newOperation(tableOpLimits, (*request).listTables),
+	"DescribeEndpoints": newOperation(tableOpLimits, (*request).describeEndpoints),
 
-	"DescribeTimeToLive": newOperation(tableLimits, (*request).describeTimeToLive),
-	"UpdateTimeToLive":   newOperation(tableLimits, (*request).updateTimeToLive),
-	"ListTagsOfResource": newOperation(tableLimits, (*request).listTagsOfResource),
-	"TagResource":        newOperation(tableLimits, (*request).tagResource),
-	"UntagResource":      newOperation(tableLimits, (*request).untagResource),
+	"DescribeTimeToLive": newOperation(tableOpLimits, (*request).describeTimeToLive),
+	"UpdateTimeToLive":   newOperation(tableOpLimits, (*request).updateTimeToLive),
+	"ListTagsOfResource": newOperation(tableOpLimits, (*request).listTagsOfResource),
+	"TagResource":        newOperation(tableOpLimits, (*request).tagResource),
+	"UntagResource":      newOperation(tableOpLimits, (*request).untagResource),
 
-	"DescribeContinuousBackups": newOperation(tableLimits, (*request).describeContinuousBackups),
-	"UpdateContinuousBackups":   newOperation(tableLimits, (*request).updateContinuousBackups),
-	"RestoreTableToPointInTime": newOperation(tableLimits, (*request).restoreTableToPointInTime),
+	"DescribeContinuousBackups": newOperation(tableOpLimits, (*request).describeContinuousBackups),
+	"UpdateContinuousBackups":   newOperation(tableOpLimits, (*request).updateContinuousBackups),
+	"RestoreTableToPointInTime": newOperation(tableOpLimits, (*request).restoreTableToPointInTime),
 }
 
 // unsupportedFeatures maps part of the name of an operation or parameter to the feature that it
@@ -128,5 +128,5 @@ func findOperation(target string) (operation, error) {
 
 // describeEndpoints tells SDKs that use endpoint discovery to keep their endpoint.
 func (r *request) describeEndpoints(context.Context, *struct{}) (any, error) {
-	return object{"Endpoints": []object{{"Address": r.http.Host, "CachePeriodInMinutes": 24 * 60}}}, nil
+	return jsonObject{"Endpoints": []jsonObject{{"Address": r.http.Host, "CachePeriodInMinutes": 24 * 60}}}, nil
 }

@@ -83,7 +83,7 @@ func (r *request) newPage(
 		p.out.Items = []json.RawMessage{}
 	}
 	if err := parser.Finish(); err != nil {
-		return nil, asInvalid(err)
+		return nil, asValidationError(err)
 	}
 	if err := p.findTableAndIndex(ctx); err != nil {
 		return nil, err
@@ -97,7 +97,7 @@ func (p *page) findTableAndIndex(ctx context.Context) (err error) {
 	}
 	name := *p.in.IndexName
 	if p.table.Index(name) == nil { // the index may have just been created through another node
-		if p.table, err = p.latestTable(ctx, p.in.TableName); err != nil {
+		if p.table, err = p.refreshAndFindTable(ctx, p.in.TableName); err != nil {
 			return err
 		}
 	}
@@ -121,7 +121,7 @@ func (p *page) parseSelect() error {
 		p.fetchesWholeItems, p.returnsWholeItems = true, true
 		return nil
 	}
-	isUnprojected := func(name string) bool { return !p.table.Projects(p.index, name) }
+	isUnprojected := func(name string) bool { return !p.table.IndexProjectsAttribute(p.index, name) }
 	p.returnsWholeItems = p.in.Select == "ALL_ATTRIBUTES" || slices.ContainsFunc(p.projection.Attributes(), isUnprojected)
 	p.fetchesWholeItems = p.returnsWholeItems || p.index.Local && slices.ContainsFunc(p.filter.Attributes(), isUnprojected)
 	if p.returnsWholeItems && !p.index.Local {
@@ -147,14 +147,14 @@ func (p *page) parseStartKey() (err error) {
 // LastEvaluatedKey, so that the next request can resume after item.
 func (p *page) paginationKey(item attr.Item) attr.Item {
 	position := p.table.Key.Extract(item)
-	if p.index != nil && p.index.Key.IsPresent(item) {
+	if p.index != nil && p.index.Key.IsPresentIn(item) {
 		maps.Copy(position, p.index.Key.Extract(item))
 	}
 	return position
 }
 
-// nativePages iterates over the result pages of a query or scan in Starling's own (native) API.
-type nativePages = iter.Seq2[client.Page, error]
+// clientPageSeq iterates over the result pages of a query or scan in Starling's own (native) API.
+type clientPageSeq = iter.Seq2[client.Page, error]
 
 // readItems reserves memory for one page of results from the Starling client, and calls visit with
 // each decoded item. If visit returns false, readItems stops and returns false.
@@ -163,7 +163,7 @@ func (p *page) readItems(ctx context.Context, native client.Page, visit func(cli
 	for _, stored := range native.Items {
 		size += storedBytes(stored.Versions)
 	}
-	if err := p.reserveResponse(ctx, size); err != nil {
+	if err := p.reserveResponseMemory(ctx, size); err != nil {
 		return false, err
 	}
 	for _, stored := range native.Items {
@@ -177,7 +177,7 @@ func (p *page) readItems(ctx context.Context, native client.Page, visit func(cli
 
 // fill adds items from source until the page is full, and returns the response. It skips items that
 // do not satisfy keyCondition, which may be nil.
-func (p *page) fill(ctx context.Context, source nativePages, keyCondition *expr.Condition) (any, error) {
+func (p *page) fill(ctx context.Context, source clientPageSeq, keyCondition *expr.Condition) (any, error) {
 	var last attr.Item
 	start := time.Now()
 	for native, err := range source {
@@ -189,7 +189,7 @@ func (p *page) fill(ctx context.Context, source nativePages, keyCondition *expr.
 				return true
 			}
 			last = item
-			return p.evaluate(item)
+			return p.filterAndAdd(item)
 		})
 		if err != nil {
 			return nil, err
@@ -213,9 +213,9 @@ func (p *page) fetchedAttributes(item attr.Item) attr.Item {
 	return p.table.Project(p.index, item)
 }
 
-// evaluate adds an item to the response if it passes the filter, and reports whether the page has room
+// filterAndAdd adds an item to the response if it passes the filter, and reports whether the page has room
 // for more. An item counts toward the page's limits even if the filter rejects it.
-func (p *page) evaluate(item attr.Item) bool {
+func (p *page) filterAndAdd(item attr.Item) bool {
 	if p.index != nil && !p.index.Contains(item) {
 		return true
 	}

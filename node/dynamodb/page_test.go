@@ -14,21 +14,21 @@ import (
 )
 
 // createSortedTable creates a table with the key (k, s), and a local and a global index on (k, x).
-func (c caller) createSortedTable(name string) string {
+func (c apiCaller) createSortedTable(name string) string {
 	const key = `"KeySchema":[{"AttributeName":"k","KeyType":"HASH"},{"AttributeName":%q,"KeyType":"RANGE"}]`
 	index := `"Projection":{"ProjectionType":"KEYS_ONLY"},` + fmt.Sprintf(key, "x")
 	c.do("CreateTable", `"TableName":%q,"BillingMode":"PAY_PER_REQUEST",`+key+`,"AttributeDefinitions":[
 		{"AttributeName":"k","AttributeType":"S"},{"AttributeName":"s","AttributeType":"N"},{"AttributeName":"x","AttributeType":"N"}],
 		"LocalSecondaryIndexes":[{"IndexName":"local",%s}],"GlobalSecondaryIndexes":[{"IndexName":"global",%[3]s}]`,
-		name, "s", index).ok()
+		name, "s", index).wantOK()
 	return fmt.Sprintf(`"TableName":%q`, name)
 }
 
-// readAll returns the attribute s of the items on all pages. Each page comes from another node.
-func (c caller) readAll(operation, members string, limit int) (all []int) {
+// readAllPages returns the attribute s of the items on all pages. Each page comes from another node.
+func (c apiCaller) readAllPages(operation, members string, limit int) (all []int) {
 	c.Helper()
 	for i, start := 0, []byte("null"); ; i++ {
-		got := c.at(i%3).do(operation, `%s,"Limit":%d,"ExclusiveStartKey":%s`, members, limit, start).ok()
+		got := c.onNode(i%3).do(operation, `%s,"Limit":%d,"ExclusiveStartKey":%s`, members, limit, start).wantOK()
 		var page pageOutput
 		must(0, json.Unmarshal([]byte(got.body), &page))
 		if page.ScannedCount > limit || (page.ScannedCount == limit) != (page.LastEvaluatedKey != nil) || i > 100 {
@@ -45,15 +45,15 @@ func (c caller) readAll(operation, members string, limit int) (all []int) {
 }
 
 // testPaging compares paged queries and scans with sorting and filtering in memory.
-func testPaging(c caller) {
+func testPaging(c apiCaller) {
 	t := c.createSortedTable("paging")
 	inA, others := []int{-10, -9, -2, -1, 0, 1, 2, 10}, []int{21, 22, 23, 24, 25}
 	xOf := func(s int) int { return -s % 3 }
 	for _, s := range inA {
-		c.do("PutItem", `%s,"Item":{"k":{"S":"a"},"s":{"N":"%d"},"x":{"N":"%d"}}`, t, s, xOf(s)).ok()
+		c.do("PutItem", `%s,"Item":{"k":{"S":"a"},"s":{"N":"%d"},"x":{"N":"%d"}}`, t, s, xOf(s)).wantOK()
 	}
 	for _, s := range others {
-		c.do("PutItem", `%s,"Item":{"k":{"S":"%d"},"s":{"N":"%[2]d"}}`, t, s).ok()
+		c.do("PutItem", `%s,"Item":{"k":{"S":"%d"},"s":{"N":"%[2]d"}}`, t, s).wantOK()
 	}
 	for _, source := range []string{"", `,"IndexName":"global"`, `,"IndexName":"local","ConsistentRead":true`} {
 		name, valueOf, all := "x", xOf, inA
@@ -66,7 +66,7 @@ func testPaging(c caller) {
 			for i, limit := range []int{1, 1, 3, 3} {
 				query := fmt.Sprintf(`%s%s,"KeyConditionExpression":"k = :k AND %s %s :v","ScanIndexForward":%t,`+
 					`"ExpressionAttributeValues":{":k":{"S":"a"},":v":{"N":"0"}}`, t, source, name, op, i%2 == 0)
-				if got := c.readAll("Query", query, limit); !slices.Equal(got, want) {
+				if got := c.readAllPages("Query", query, limit); !slices.Equal(got, want) {
 					c.Errorf("%s: got %v, want %v", query, got, want)
 				}
 				slices.Reverse(want)
@@ -75,7 +75,7 @@ func testPaging(c caller) {
 		for _, total := range []int{1, 3, 4} {
 			var got []int
 			for i := range total {
-				got = append(got, c.readAll("Scan", fmt.Sprintf(`%s%s,"Segment":%d,"TotalSegments":%d,`+
+				got = append(got, c.readAllPages("Scan", fmt.Sprintf(`%s%s,"Segment":%d,"TotalSegments":%d,`+
 					`"FilterExpression":"s >= :v","ExpressionAttributeValues":{":v":{"N":"-1"}}`, t, source, i, total), 2)...)
 			}
 			if slices.Sort(got); !slices.Equal(got, all[3:]) {
@@ -85,17 +85,17 @@ func testPaging(c caller) {
 	}
 }
 
-func testPageSize(c caller) {
+func testPageSize(c apiCaller) {
 	t := c.createSortedTable("large")
 	for s := range 4 {
 		c.do("PutItem", `%s,"Item":{"k":{"S":"a"},"s":{"N":"%d"},"x":{"N":"-%[2]d"},"v":{"S":%q}}`,
-			t, s, strings.Repeat("v", 350<<10)).ok()
+			t, s, strings.Repeat("v", 350<<10)).wantOK()
 	}
 	query := t + `,"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`
-	c.do("Query", `%s,"Select":"COUNT"`, query).ok("Count=3", "Items=", "LastEvaluatedKey.s.N=2")
+	c.do("Query", `%s,"Select":"COUNT"`, query).wantOK("Count=3", "Items=", "LastEvaluatedKey.s.N=2")
 	query += `,"IndexName":"local","ConsistentRead":true`
-	c.do("Query", "%s", query).ok("Count=4", "LastEvaluatedKey=")
-	c.do("Query", `%s,"FilterExpression":"attribute_exists(v)"`, query).ok("Count=3", "Items.0.v=", "LastEvaluatedKey.s.N=1")
+	c.do("Query", "%s", query).wantOK("Count=4", "LastEvaluatedKey=")
+	c.do("Query", `%s,"FilterExpression":"attribute_exists(v)"`, query).wantOK("Count=3", "Items.0.v=", "LastEvaluatedKey.s.N=1")
 }
 
 func TestSegmentsPartitionTheRing(t *testing.T) {

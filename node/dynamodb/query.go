@@ -62,12 +62,12 @@ func (r *request) parseQuery(ctx context.Context, in *queryInput) (q *queryPage,
 		key = q.index.Key
 	}
 	if q.keys, err = parseKeyCondition(q.keyCondition, key); err != nil {
-		return nil, asInvalid(err)
+		return nil, asValidationError(err)
 	}
-	if slices.ContainsFunc(q.filter.Attributes(), key.Has) {
+	if slices.ContainsFunc(q.filter.Attributes(), key.HasAttribute) {
 		return nil, invalidf("the filter of a query cannot use key attributes; use the key condition instead")
 	}
-	if start := in.ExclusiveStartKey; start != nil && !(key.IsPresent(start) && q.keyCondition.Matches(start)) {
+	if start := in.ExclusiveStartKey; start != nil && !(key.IsPresentIn(start) && q.keyCondition.Matches(start)) {
 		return nil, errStartKeyOutOfRange
 	}
 	return q, nil
@@ -76,7 +76,7 @@ func (r *request) parseQuery(ctx context.Context, in *queryInput) (q *queryPage,
 var errStartKeyOutOfRange = invalidf("ExclusiveStartKey is incomplete, or lies outside the requested range or segment")
 
 // queryTable reads the items of one partition key that follow ExclusiveStartKey.
-func (q *queryPage) queryTable(ctx context.Context) nativePages {
+func (q *queryPage) queryTable(ctx context.Context) clientPageSeq {
 	bounds, resumes := q.keys.sortKeyRange(), q.in.ExclusiveStartKey != nil
 	if bounds.Reverse = q.reverse; resumes && q.reverse {
 		bounds.To = q.startKey.Sort
@@ -90,7 +90,7 @@ func (q *queryPage) queryTable(ctx context.Context) nativePages {
 	}
 	isStartKey := func(item client.Item) bool { return resumes && bytes.Equal(item.Key.Sort, q.startKey.Sort) }
 	return func(yield func(client.Page, error) bool) {
-		for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equal[0].KeyBytes(), bounds) {
+		for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equalityValues[0].KeyBytes(), bounds) {
 			if native.Items = slices.DeleteFunc(native.Items, isStartKey); !yield(native, err) {
 				return
 			}
@@ -106,7 +106,7 @@ func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any
 			Equal: bounds.Equal, From: (*index.Bound)(bounds.From), To: (*index.Bound)(bounds.To), Prefix: bounds.Prefix,
 		})
 		if err != nil {
-			return nil, asInvalid(err)
+			return nil, asValidationError(err)
 		}
 		entries.Reverse = bounds.Reverse
 		token, ok := kv.IndexTokenAfter(p.table.bucket.ID, native, entries,
@@ -122,7 +122,7 @@ func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any
 // readIndex reads the bucket's secondary index in batches of bounds.Limit items. One batch may not
 // fill the page, because the caller skips items whose index key Starling accepts but DynamoDB does
 // not, such as an empty string.
-func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) nativePages {
+func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) clientPageSeq {
 	return func(yield func(client.Page, error) bool) {
 		for {
 			for native, err := range p.client.Indexes(p.table.Name).Query(ctx, p.index.Name, bounds) {
@@ -172,7 +172,7 @@ func (q *queryPage) readLocalIndexConsistently(ctx context.Context) (sorted clie
 		}
 		return true
 	}
-	for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equal[0].KeyBytes(), client.Range{}) {
+	for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equalityValues[0].KeyBytes(), client.Range{}) {
 		if err == nil {
 			_, err = q.readItems(ctx, native, collect)
 		}

@@ -13,33 +13,33 @@ import (
 const noArchiveMessage = "point-in-time recovery requires a backup archive for the cluster (see starling backup --help)"
 
 func (r *request) describeContinuousBackups(ctx context.Context, in *tableNameInput) (any, error) {
-	response, _, err := r.recoveryStatus(ctx, in.TableName)
+	response, _, err := r.continuousBackupsStatus(ctx, in.TableName)
 	return response, err
 }
 
-// recoveryStatus builds the response to DescribeContinuousBackups. Point-in-time recovery counts as
+// continuousBackupsStatus builds the response to DescribeContinuousBackups. Point-in-time recovery counts as
 // enabled if the cluster is writing to a backup archive.
-func (r *request) recoveryStatus(ctx context.Context, tableName string) (response object, enabled bool, _ error) {
-	t, err := r.latestTable(ctx, tableName)
+func (r *request) continuousBackupsStatus(ctx context.Context, tableName string) (response jsonObject, enabled bool, _ error) {
+	t, err := r.refreshAndFindTable(ctx, tableName)
 	if err != nil {
-		return nil, false, replaceType(err, resourceNotFound, tableNotFound)
+		return nil, false, replaceErrorType(err, resourceNotFound, tableNotFound)
 	}
 	archive, err := r.client.DescribeArchive(ctx)
 	if err != nil {
 		return nil, false, err
 	}
-	recovery := object{"PointInTimeRecoveryStatus": "DISABLED"}
+	recovery := jsonObject{"PointInTimeRecoveryStatus": "DISABLED"}
 	if archive.On {
 		recovery["PointInTimeRecoveryStatus"] = "ENABLED"
 		// Restore times are whole seconds. The earliest is the first whole second that the archive
 		// covers and at which the table already existed.
-		earliest := max(archive.From.Add(time.Second-1).Unix(), t.bucket.Created.Time().Unix()+1)
+		earliest := max(archive.From.Add(time.Second-1).Unix(), t.bucket.CreatedAt.Time().Unix()+1)
 		if latest := archive.Until.Unix(); latest >= earliest {
 			recovery["EarliestRestorableDateTime"], recovery["LatestRestorableDateTime"] = earliest, latest
 		}
 	}
-	description := object{"ContinuousBackupsStatus": "ENABLED", "PointInTimeRecoveryDescription": recovery}
-	return object{"ContinuousBackupsDescription": description}, archive.On, nil
+	description := jsonObject{"ContinuousBackupsStatus": "ENABLED", "PointInTimeRecoveryDescription": recovery}
+	return jsonObject{"ContinuousBackupsDescription": description}, archive.On, nil
 }
 
 type updateContinuousBackupsInput struct {
@@ -52,7 +52,7 @@ type updateContinuousBackupsInput struct {
 // updateContinuousBackups succeeds only if the cluster is already in the requested state, because
 // archiving cannot be configured per table.
 func (r *request) updateContinuousBackups(ctx context.Context, in *updateContinuousBackupsInput) (any, error) {
-	response, enabled, err := r.recoveryStatus(ctx, in.TableName)
+	response, enabled, err := r.continuousBackupsStatus(ctx, in.TableName)
 	switch {
 	case err != nil || enabled == *in.PointInTimeRecoverySpecification.PointInTimeRecoveryEnabled:
 		return response, err
@@ -116,11 +116,11 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 		return nil, err
 	}
 	d := newTableDescription(t.Schema, t.clientBucket(), nil)
-	d.RestoreSummary = object{
+	d.RestoreSummary = jsonObject{
 		"SourceTableArn": arnPrefix + restore.Bucket, "RestoreDateTime": unixSeconds(plan.At),
 		"RestoreInProgress": t.bucket.Restore != nil,
 	}
-	return object{"TableDescription": d}, nil
+	return jsonObject{"TableDescription": d}, nil
 }
 
 // restoreError converts an error from RestoreBucket to a DynamoDB exception. Starling uses the same
@@ -128,11 +128,11 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 // or backups are disabled. If neither applies, it reports an invalid restore time.
 func (r *request) restoreError(ctx context.Context, source string, err error) error {
 	if !errors.Is(err, client.ErrArchive) && !errors.Is(err, client.ErrUnknownBucket) {
-		return replaceType(err, resourceInUse, tableAlreadyExists)
+		return replaceErrorType(err, resourceInUse, tableAlreadyExists)
 	}
 	message := toAPIError(err).Message
-	switch _, enabled, statusErr := r.recoveryStatus(ctx, source); {
-	case hasType(statusErr, tableNotFound):
+	switch _, enabled, statusErr := r.continuousBackupsStatus(ctx, source); {
+	case hasErrorType(statusErr, tableNotFound):
 		return errorf(tableNotFound, "table %s does not exist and cannot be restored: %s", source, message)
 	case !enabled:
 		return errorf(recoveryUnavailable, "%s", message)

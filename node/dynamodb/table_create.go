@@ -16,9 +16,9 @@ import (
 const (
 	billingProvisioned = "PROVISIONED"
 	billingOnDemand    = "PAY_PER_REQUEST"
-	// emptyIndexWait limits how long CreateTable waits for the new table's empty indexes to become
+	// newTableIndexTimeout limits how long CreateTable waits for the new table's empty indexes to become
 	// ready.
-	emptyIndexWait = 5 * time.Second
+	newTableIndexTimeout = 5 * time.Second
 )
 
 type keySchemaElement struct {
@@ -92,7 +92,7 @@ func (in *tableSettings) applyTo(s *table.Schema) error {
 	s.BillingMode = cmp.Or(in.BillingMode, s.BillingMode, billingProvisioned)
 	s.TableClass = cmp.Or(in.TableClass, s.TableClass)
 	updateCapacity(&s.Capacity, in.Capacity)
-	err := cmp.Or(asInvalid(s.Validate()), checkCapacity(s.BillingMode, s.Name, s.Capacity))
+	err := cmp.Or(asValidationError(s.Validate()), checkCapacity(s.BillingMode, s.Name, s.Capacity))
 	for _, ix := range s.Indexes {
 		if !ix.Local {
 			err = cmp.Or(err, checkCapacity(s.BillingMode, ix.Name, ix.Capacity))
@@ -169,7 +169,7 @@ func (r *request) createTable(ctx context.Context, in *createTableInput) (any, e
 	} else if err != nil {
 		return nil, err
 	}
-	waitCtx, cancel := context.WithTimeout(ctx, emptyIndexWait)
+	waitCtx, cancel := context.WithTimeout(ctx, newTableIndexTimeout)
 	defer cancel()
 	var building []string
 	for _, ix := range s.Indexes {
@@ -177,5 +177,5 @@ func (r *request) createTable(ctx context.Context, in *createTableInput) (any, e
 			building = append(building, ix.Name)
 		}
 	}
-	return object{"TableDescription": newTableDescription(s, bucket, building)}, nil
+	return jsonObject{"TableDescription": newTableDescription(s, bucket, building)}, nil
 }

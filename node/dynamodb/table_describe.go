@@ -22,8 +22,8 @@ type tableDescription struct {
 	DeletionProtectionEnabled                 bool
 	GlobalSecondaryIndexes                    []indexDescription `json:",omitempty"`
 	LocalSecondaryIndexes                     []indexDescription `json:",omitempty"`
-	BillingModeSummary                        object
-	TableClassSummary, RestoreSummary         object `json:",omitempty"`
+	BillingModeSummary                        jsonObject
+	TableClassSummary, RestoreSummary         jsonObject `json:",omitempty"`
 	capacityDescription
 }
 
@@ -39,7 +39,7 @@ type indexDescription struct {
 }
 
 type capacityDescription struct {
-	ProvisionedThroughput, WarmThroughput object                    `json:",omitempty"`
+	ProvisionedThroughput, WarmThroughput jsonObject                `json:",omitempty"`
 	OnDemandThroughput                    *table.OnDemandThroughput `json:",omitempty"`
 }
 
@@ -48,11 +48,11 @@ func describeCapacity(c table.Capacity) capacityDescription {
 	warm := cmp.Or(c.WarmThroughput, new(table.WarmThroughput))
 	return capacityDescription{
 		OnDemandThroughput: c.OnDemandThroughput,
-		ProvisionedThroughput: object{
+		ProvisionedThroughput: jsonObject{
 			"ReadCapacityUnits": units.ReadCapacityUnits, "WriteCapacityUnits": units.WriteCapacityUnits,
 			"NumberOfDecreasesToday": 0,
 		},
-		WarmThroughput: object{
+		WarmThroughput: jsonObject{
 			"ReadUnitsPerSecond": warm.ReadUnitsPerSecond, "WriteUnitsPerSecond": warm.WriteUnitsPerSecond,
 			"Status": "ACTIVE",
 		},
@@ -80,13 +80,13 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 		CreationDateTime: unixSeconds(b.Created), ItemCount: b.Items, TableSizeBytes: b.Bytes,
 		AttributeDefinitions: s.KeyAttributes(), KeySchema: describeKey(s.Key),
 		DeletionProtectionEnabled: s.DeletionProtection,
-		BillingModeSummary:        object{"BillingMode": s.BillingMode}, capacityDescription: describeCapacity(s.Capacity),
+		BillingModeSummary:        jsonObject{"BillingMode": s.BillingMode}, capacityDescription: describeCapacity(s.Capacity),
 	}
 	if b.Restoring {
 		d.TableStatus = "CREATING"
 	}
 	if s.TableClass != "" {
-		d.TableClassSummary = object{"TableClass": s.TableClass}
+		d.TableClassSummary = jsonObject{"TableClass": s.TableClass}
 	}
 	for _, ix := range s.Indexes {
 		index := indexDescription{
@@ -109,11 +109,11 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 // clientBucket converts the table's bucket metadata to the client.Bucket that newTableDescription
 // takes. The item count and size are left zero.
 func (t *tableInfo) clientBucket() client.Bucket {
-	return client.Bucket{Name: t.Name, ID: t.bucket.ID, Created: t.bucket.Created.Time(), Restoring: t.bucket.Restore != nil}
+	return client.Bucket{Name: t.Name, ID: t.bucket.ID, Created: t.bucket.CreatedAt.Time(), Restoring: t.bucket.Restore != nil}
 }
 
-// describe asks the nodes for the size of a table and the state of its indexes.
-func (r *request) describe(ctx context.Context, t *tableInfo) (tableDescription, error) {
+// fetchTableDescription asks the nodes for the size of a table and the state of its indexes.
+func (r *request) fetchTableDescription(ctx context.Context, t *tableInfo) (tableDescription, error) {
 	bucket := t.clientBucket()
 	buckets, err := r.client.ListBuckets(ctx, client.WithUsage())
 	if i := slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.ID == bucket.ID }); i >= 0 {
@@ -133,12 +133,12 @@ func (r *request) describe(ctx context.Context, t *tableInfo) (tableDescription,
 }
 
 func (r *request) describeTable(ctx context.Context, in *tableNameInput) (any, error) {
-	t, err := r.latestTable(ctx, in.TableName)
+	t, err := r.refreshAndFindTable(ctx, in.TableName)
 	if err != nil {
 		return nil, err
 	}
-	d, err := r.describe(ctx, t)
-	return object{"Table": d}, err
+	d, err := r.fetchTableDescription(ctx, t)
+	return jsonObject{"Table": d}, err
 }
 
 type listTablesInput struct {
@@ -157,7 +157,7 @@ func (r *request) listTables(ctx context.Context, in *listTablesInput) (any, err
 		}
 	}
 	if limit := *cmp.Or(in.Limit, new(100)); len(names) > limit {
-		return object{"TableNames": names[:limit], "LastEvaluatedTableName": names[limit-1]}, nil
+		return jsonObject{"TableNames": names[:limit], "LastEvaluatedTableName": names[limit-1]}, nil
 	}
-	return object{"TableNames": names}, nil
+	return jsonObject{"TableNames": names}, nil
 }

@@ -26,7 +26,7 @@ type indexUpdate struct {
 }
 
 // indexChange names the index, if any, that an UpdateTable request creates or deletes.
-type indexChange struct{ created, deleted string }
+type indexChange struct{ createdName, deletedName string }
 
 func (in *updateTableInput) indexChange() (c indexChange, _ error) {
 	if len(in.GlobalSecondaryIndexUpdates) == 0 && in.tableSettings == (tableSettings{}) {
@@ -40,9 +40,9 @@ func (in *updateTableInput) indexChange() (c indexChange, _ error) {
 		case c != indexChange{}:
 			return c, errorf(limitExceeded, "a request can create or delete only one index")
 		case u.Create != nil:
-			c.created = u.Create.IndexName
+			c.createdName = u.Create.IndexName
 		default:
-			c.deleted = u.Delete.IndexName
+			c.deletedName = u.Delete.IndexName
 		}
 	}
 	return c, nil
@@ -107,21 +107,21 @@ func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, e
 	t, err := r.alterSchema(ctx, in.TableName, in.changeSchema)
 	switch {
 	case err != nil:
-	case change.created != "":
-		err = r.createIndex(ctx, t.Name, *t.Index(change.created))
-	case change.deleted != "":
-		err = r.client.Indexes(t.Name).Drop(ctx, change.deleted)
+	case change.createdName != "":
+		err = r.createIndex(ctx, t.Name, *t.Index(change.createdName))
+	case change.deletedName != "":
+		err = r.client.Indexes(t.Name).Drop(ctx, change.deletedName)
 	}
 	if err != nil {
 		return nil, err
 	}
-	d, err := r.describe(ctx, t)
+	d, err := r.fetchTableDescription(ctx, t)
 	for i, ix := range d.GlobalSecondaryIndexes {
-		if ix.IndexName == change.deleted {
+		if ix.IndexName == change.deletedName {
 			d.GlobalSecondaryIndexes[i].IndexStatus = "DELETING"
 		}
 	}
-	return object{"TableDescription": d}, err
+	return jsonObject{"TableDescription": d}, err
 }
 
 // createIndex creates the Starling index that implements ix, which must already be in the table's
@@ -138,7 +138,7 @@ func (r *request) createIndex(ctx context.Context, tableName string, ix table.In
 		if t.Index(ix.Name) == nil {
 			t.Indexes = append(t.Indexes, ix)
 		}
-		return asInvalid(t.Validate())
+		return asValidationError(t.Validate())
 	})
 	return err
 }
@@ -149,7 +149,7 @@ type tableNameInput struct {
 }
 
 func (r *request) deleteTable(ctx context.Context, in *tableNameInput) (any, error) {
-	t, err := r.tableToManage(ctx, in.TableName)
+	t, err := r.findAlterableTable(ctx, in.TableName)
 	if err != nil {
 		return nil, err
 	}
@@ -158,5 +158,5 @@ func (r *request) deleteTable(ctx context.Context, in *tableNameInput) (any, err
 	}
 	d := newTableDescription(t.Schema, t.clientBucket(), nil)
 	d.TableStatus = "DELETING"
-	return object{"TableDescription": d}, r.client.DropBucket(ctx, t.Name)
+	return jsonObject{"TableDescription": d}, r.client.DropBucket(ctx, t.Name)
 }

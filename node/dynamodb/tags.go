@@ -48,7 +48,7 @@ type tagResourceInput struct {
 
 func (r *request) tagResource(ctx context.Context, in *tagResourceInput) (any, error) {
 	_, err := r.alterSchema(ctx, in.ResourceArn, func(t *tableInfo) error { return addTags(t.Schema, in.Tags) })
-	return object{}, err
+	return jsonObject{}, err
 }
 
 type untagResourceInput struct {
@@ -63,7 +63,7 @@ func (r *request) untagResource(ctx context.Context, in *untagResourceInput) (an
 		}
 		return nil
 	})
-	return object{}, err
+	return jsonObject{}, err
 }
 
 type listTagsOfResourceInput struct {
@@ -75,7 +75,7 @@ func (r *request) listTagsOfResource(ctx context.Context, in *listTagsOfResource
 	if in.NextToken != "" {
 		return nil, invalidf("NextToken is invalid: the first page has all tags")
 	}
-	t, err := r.latestTable(ctx, in.ResourceArn)
+	t, err := r.refreshAndFindTable(ctx, in.ResourceArn)
 	if err != nil {
 		return nil, err
 	}
@@ -83,5 +83,5 @@ func (r *request) listTagsOfResource(ctx context.Context, in *listTagsOfResource
 	for _, key := range slices.Sorted(maps.Keys(t.Tags)) {
 		tags = append(tags, tag{key, t.Tags[key]})
 	}
-	return object{"Tags": tags}, nil
+	return jsonObject{"Tags": tags}, nil
 }

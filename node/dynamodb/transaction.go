@@ -45,7 +45,7 @@ func cancellationError(errs []error) error {
 // returns other errors unchanged. Starling does not report which item had the conflict, so the
 // exception lists the conflict for every action.
 func transactionError(err error, numActions int) error {
-	if hasType(err, transactionConflict) {
+	if hasErrorType(err, transactionConflict) {
 		return cancellationError(slices.Repeat([]error{err}, numActions))
 	}
 	return err
@@ -63,7 +63,7 @@ func (r *request) reserveSnapshotMemory(ctx context.Context, snapshot []*client.
 	for _, stored := range snapshot {
 		size += storedBytes(stored.Versions)
 	}
-	return r.reserveResponse(ctx, size)
+	return r.reserveResponseMemory(ctx, size)
 }
 
 type transactGetItemsInput struct {
@@ -99,7 +99,7 @@ func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInpu
 		}
 		meter.addRead(read.table, nil, size, true)
 	}
-	return meter.addTo(object{"Responses": responses}), nil
+	return meter.addTo(jsonObject{"Responses": responses}), nil
 }
 
 type transactWriteItemsInput struct {
@@ -184,7 +184,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 		}
 		return planTransaction(writes, snapshot, changes)
 	})
-	if in.ClientRequestToken != nil && hasType(err, transactionConflict) {
+	if in.ClientRequestToken != nil && hasErrorType(err, transactionConflict) {
 		commit, err = r.findEarlierCommit(ctx, tx, err)
 	}
 	if err != nil {
@@ -199,7 +199,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 			meter.addWrite(w.table, changes[i])
 		}
 	}
-	return meter.addTo(object{}), nil
+	return meter.addTo(jsonObject{}), nil
 }
 
 // findEarlierCommit checks, after a conflict, whether an earlier request with the same idempotency
@@ -213,7 +213,7 @@ func (r *request) findEarlierCommit(ctx context.Context, tx client.Transactions,
 		return &client.Commit{Repeated: true}, nil
 	case err == nil:
 		return nil, conflict
-	case hasType(err, transactionConflict):
+	case hasErrorType(err, transactionConflict):
 		return nil, unavailablef("another request with this ClientRequestToken is in progress")
 	default:
 		return nil, err

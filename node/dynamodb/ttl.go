@@ -31,25 +31,25 @@ const (
 	sweepBatchItems = 1000
 	// sweepConcurrency limits the deletes in flight.
 	sweepConcurrency = 16
-	// sweepIdleFactor throttles the sweep: after each batch, it sleeps this many times as long as
+	// sweepBatchDelayFactor throttles the sweep: after each batch, it sleeps this many times as long as
 	// the batch took.
-	sweepIdleFactor = 4
-	// After a complete pass over a table, the next pass is delayed by passIdleFactor times the
-	// working time of the last one, but by at most maxPassInterval.
-	passIdleFactor  = 30
-	maxPassInterval = 10 * time.Minute
+	sweepBatchDelayFactor = 4
+	// After a complete pass over a table, the next pass is delayed by sweepPassDelayFactor times the
+	// working time of the last one, but by at most maxSweepPassInterval.
+	sweepPassDelayFactor = 30
+	maxSweepPassInterval = 10 * time.Minute
 )
 
 func (r *request) describeTimeToLive(ctx context.Context, in *tableNameInput) (any, error) {
-	t, err := r.latestTable(ctx, in.TableName)
+	t, err := r.refreshAndFindTable(ctx, in.TableName)
 	if err != nil {
 		return nil, err
 	}
-	description := object{"TimeToLiveStatus": "DISABLED"}
+	description := jsonObject{"TimeToLiveStatus": "DISABLED"}
 	if t.TTLAttribute != "" {
-		description = object{"TimeToLiveStatus": "ENABLED", "AttributeName": t.TTLAttribute}
+		description = jsonObject{"TimeToLiveStatus": "ENABLED", "AttributeName": t.TTLAttribute}
 	}
-	return object{"TimeToLiveDescription": description}, nil
+	return jsonObject{"TimeToLiveDescription": description}, nil
 }
 
 type updateTimeToLiveInput struct {
@@ -78,7 +78,7 @@ func (r *request) updateTimeToLive(ctx context.Context, in *updateTimeToLiveInpu
 		t.TTLAttribute, t.TTLBucketID = wanted, t.bucket.ID
 		return nil
 	})
-	return object{"TimeToLiveSpecification": spec}, err
+	return jsonObject{"TimeToLiveSpecification": spec}, err
 }
 
 // isExpired reports whether v is a Unix time in seconds before now. As in DynamoDB, a time more than
@@ -127,9 +127,9 @@ func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
 
 // sweepProgress tracks one pass over a table in search of expired items.
 type sweepProgress struct {
-	resume    []byte        // the scan's resume token
-	elapsed   time.Duration // the time spent on the pass, excluding pauses
-	notBefore time.Time     // the earliest time at which to sweep the next batch
+	resumeToken []byte        // the scan's resume token
+	elapsed     time.Duration // the time spent on the pass, excluding pauses
+	notBefore   time.Time     // the earliest time at which to sweep the next batch
 }
 
 // randomScanStart returns a resume token for a random position in the table. The scan for expired
@@ -150,7 +150,7 @@ func (a *api) sweepTables(ctx context.Context) {
 		for _, t := range tables {
 			p := previous[t.bucket.ID]
 			if p == nil {
-				p = &sweepProgress{resume: randomScanStart(t)}
+				p = &sweepProgress{resumeToken: randomScanStart(t)}
 			}
 			if progress[t.bucket.ID] = p; !time.Now().Before(p.notBefore) {
 				a.advanceSweep(ctx, t, p)
@@ -167,23 +167,23 @@ func (a *api) sweepTables(ctx context.Context) {
 // to limit the load.
 func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) {
 	start, numItems := time.Now(), 0
-	for native, err := range a.client.Scan(ctx, t.Name, client.ScanOptions{Resume: p.resume, Limit: sweepBatchItems}) {
+	for native, err := range a.client.Scan(ctx, t.Name, client.ScanOptions{Resume: p.resumeToken, Limit: sweepBatchItems}) {
 		if err == nil {
-			p.resume, numItems = native.Resume, numItems+len(native.Items)
+			p.resumeToken, numItems = native.Resume, numItems+len(native.Items)
 			err = a.deleteExpired(ctx, t.Name, native.Items)
 		}
 		if err != nil {
 			a.logSweepError(ctx, t.Name, err)
-			p.resume, p.notBefore = randomScanStart(t), time.Now().Add(sweepRetryDelay)
+			p.resumeToken, p.notBefore = randomScanStart(t), time.Now().Add(sweepRetryDelay)
 			return
 		}
 	}
 	elapsed := time.Since(start)
 	if p.elapsed += elapsed; numItems < sweepBatchItems {
-		interval := min(max(passIdleFactor*p.elapsed, ttlPollInterval), maxPassInterval)
+		interval := min(max(sweepPassDelayFactor*p.elapsed, ttlPollInterval), maxSweepPassInterval)
 		*p = sweepProgress{notBefore: time.Now().Add(interval)}
 	}
-	workers.Sleep(ctx, sweepIdleFactor*elapsed)
+	workers.Sleep(ctx, sweepBatchDelayFactor*elapsed)
 }
 
 // deleteExpired deletes the expired items among those that a scan returned, unless they have been

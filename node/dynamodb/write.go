@@ -58,7 +58,7 @@ func (w *itemWrite) apply(old attr.Item) (attr.Item, error) {
 	if err == nil {
 		err = w.table.CheckUpdate(old, updated)
 	}
-	return updated, asInvalid(err)
+	return updated, asValidationError(err)
 }
 
 // writeParams holds the parameters that single writes and the actions of a transaction share.
@@ -101,20 +101,20 @@ func (r *request) parseWrite(ctx context.Context, in writeSpec, stats writeStats
 			p.LegacyExpected(in.Expected, in.ConditionalOperator)),
 	}
 	if err := p.Finish(); err != nil {
-		return nil, asInvalid(err)
+		return nil, asValidationError(err)
 	}
 	if w.table, err = r.findTable(ctx, in.TableName); err != nil {
 		return nil, err
 	}
 	parseKey := w.table.ParseKey
 	if w.kind == kindPut {
-		parseKey = w.table.ItemKey
+		parseKey = w.table.KeyForWrite
 	}
 	if w.key, err = parseKey(w.item); err != nil {
-		return nil, asInvalid(err)
+		return nil, asValidationError(err)
 	}
 	for _, name := range w.update.Attributes() {
-		if w.table.Key.Has(name) {
+		if w.table.Key.HasAttribute(name) {
 			return nil, invalidf("cannot update attribute %q, because it is part of the key", name)
 		}
 	}
@@ -140,8 +140,8 @@ func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
 	return r.node.CheckRequest(ctx, pb.KV_Put_FullMethodName, &pb.PutRequest{Bucket: w.table.Name, Key: key})
 }
 
-// store writes item, or deletes the target if item is nil.
-func (a *api) store(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
+// putOrDelete writes item, or deletes the target if item is nil.
+func (a *api) putOrDelete(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
 	// The calls below identify the bucket only by name. Check that the table has not been deleted
 	// and recreated, because the new table may have different key attributes.
 	if b, ok := a.node.Metadata().Bucket(t.table.Name); !ok || b.ID != t.table.bucket.ID {
@@ -160,7 +160,7 @@ func (a *api) blindWrite(ctx context.Context, w *itemWrite) (c itemChange, err e
 	if w.kind == kindPut {
 		c.after = w.item
 	}
-	return c, a.store(ctx, w.target, c.after)
+	return c, a.putOrDelete(ctx, w.target, c.after)
 }
 
 // singleWriteParams holds the parameters that PutItem, UpdateItem and DeleteItem share.
@@ -232,9 +232,9 @@ func (r *request) writeItem(ctx context.Context, in *singleWriteParams, spec wri
 	case "ALL_NEW":
 		out.Attributes = change.after
 	case "UPDATED_OLD":
-		out.Attributes = w.update.UpdatedOld(change.before)
+		out.Attributes = w.update.ProjectOldValues(change.before)
 	case "UPDATED_NEW":
-		out.Attributes = w.update.UpdatedNew(change.before, change.after)
+		out.Attributes = w.update.ProjectNewValues(change.before, change.after)
 	}
 	return out, nil
 }

@@ -16,12 +16,12 @@ import (
 
 const (
 	maxQueuedWrites = 1024
-	// maxGroupBytes limits the total size of the intermediate items that one group commit computes.
-	maxGroupBytes = 1 << 20
+	// maxGroupCommitBytes limits the total size of the intermediate items that one group commit computes.
+	maxGroupCommitBytes = 1 << 20
 	// An item counts as contended for contentionPeriod after a compare-and-set on it fails. A leader
-	// then waits commitDelay for more writes to join its group, because fewer commits conflict less.
+	// then waits groupCommitDelay for more writes to join its group, because fewer commits conflict less.
 	contentionPeriod  = 250 * time.Millisecond
-	commitDelay       = 8 * time.Millisecond
+	groupCommitDelay  = 8 * time.Millisecond
 	maxContendedItems = 256
 	// immediateRetries is how often a leader retries a failed compare-and-set before it backs off.
 	immediateRetries = 2
@@ -75,15 +75,15 @@ func (q *writeQueues) push(key queueKey, w *queuedWrite) bool {
 	return true
 }
 
-// waiting returns the writes in a queue, starting with the leader. Only the leader may call it.
-func (q *writeQueues) waiting(key queueKey) []*queuedWrite {
+// queuedWrites returns the writes in a queue, starting with the leader. Only the leader may call it.
+func (q *writeQueues) queuedWrites(key queueKey) []*queuedWrite {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	return q.queues[key]
 }
 
-// finish removes the first n writes from a queue and wakes them and the next leader.
-func (q *writeQueues) finish(key queueKey, n int) {
+// dequeueAndWake removes the first n writes from a queue and wakes them and the next leader.
+func (q *writeQueues) dequeueAndWake(key queueKey, n int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	queue := q.queues[key]
@@ -123,20 +123,20 @@ func (r *request) readModifyWrite(ctx context.Context, w *itemWrite) (itemChange
 		return itemChange{}, errContended
 	}
 	if <-queued.wake; !queued.finished {
-		r.leadGroup(ctx, key)
+		r.leadGroupCommit(ctx, key)
 	}
 	return queued.change, queued.err
 }
 
 var errContended = errorf(throttled, "too many concurrent writes to this item")
 
-// leadGroup commits a group of writes from the head of a queue, and records their results.
-func (r *request) leadGroup(ctx context.Context, key queueKey) {
-	group := r.queues.waiting(key)[:1]
-	defer func() { r.queues.finish(key, len(group)) }()
+// leadGroupCommit commits a group of writes from the head of a queue, and records their results.
+func (r *request) leadGroupCommit(ctx context.Context, key queueKey) {
+	group := r.queues.queuedWrites(key)[:1]
+	defer func() { r.queues.dequeueAndWake(key, len(group)) }()
 	if r.queues.isContended(key.itemID, time.Now()) {
-		ctx = kv.WithContention(ctx)
-		workers.Sleep(ctx, commitDelay)
+		ctx = kv.WithContendedItem(ctx)
+		workers.Sleep(ctx, groupCommitDelay)
 	}
 	if ctx.Err() != nil {
 		group[0].err = errContended
@@ -147,7 +147,7 @@ func (r *request) leadGroup(ctx context.Context, key queueKey) {
 	defer cancel()
 	for attempt := 0; ; attempt++ {
 		// The group is chosen before the read, so that no write is evaluated on a read that precedes it.
-		attempted, err := r.tryCommit(commitCtx, r.queues.waiting(key))
+		attempted, err := r.tryCommit(commitCtx, r.queues.queuedWrites(key))
 		// Only a rejection permits a new evaluation. After an unknown outcome, the client has already
 		// resent the write with its request ID, and evaluating again could apply an update twice.
 		if !errors.Is(err, client.ErrPrecondition) {
@@ -173,7 +173,7 @@ func (r *request) tryCommit(ctx context.Context, writes []*queuedWrite) ([]*queu
 	if err != nil {
 		return writes, err
 	}
-	if err := r.reserveResponse(ctx, storedBytes(stored.Versions)); err != nil {
+	if err := r.reserveResponseMemory(ctx, storedBytes(stored.Versions)); err != nil {
 		return writes, err
 	}
 	before, err := t.table.decodeItem(t.key, stored.Versions)
@@ -185,17 +185,17 @@ func (r *request) tryCommit(ctx context.Context, writes []*queuedWrite) ([]*queu
 	case before == nil && after == nil, !slices.ContainsFunc(group, func(w *queuedWrite) bool { return w.err == nil }):
 		return group, nil // the item is unchanged, so the read is the group's linearization point
 	case before == nil:
-		return group, r.store(ctx, t, after, client.IfAbsent())
+		return group, r.putOrDelete(ctx, t, after, client.IfAbsent())
 	}
-	return group, r.store(ctx, t, after, client.IfVersion(stored.Versions[0].Dot))
+	return group, r.putOrDelete(ctx, t, after, client.IfVersion(stored.Versions[0].Dot))
 }
 
-// applyInOrder applies writes to item until it reaches maxGroupBytes, and records the result of each.
+// applyInOrder applies writes to item until it reaches maxGroupCommitBytes, and records the result of each.
 // It returns the final item and the writes that it processed.
 func applyInOrder(item attr.Item, writes []*queuedWrite) (attr.Item, []*queuedWrite) {
 	size := 0
 	for i, w := range writes {
-		if size >= maxGroupBytes {
+		if size >= maxGroupCommitBytes {
 			return item, writes[:i]
 		}
 		if w.ctx.Err() != nil {

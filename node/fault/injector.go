@@ -21,8 +21,8 @@ import (
 const (
 	// maxFaultDuration is the longest time for which a node stays isolated.
 	maxFaultDuration = 5 * time.Minute
-	// faultDelay postpones a fault so that the reply to the request can be sent first.
-	faultDelay = 200 * time.Millisecond
+	// faultStartDelay postpones a fault so that the reply to the request can be sent first.
+	faultStartDelay = 200 * time.Millisecond
 )
 
 // Injector isolates a node from the network. Traffic passes freely while no fault is active.
@@ -35,15 +35,15 @@ type Injector struct {
 // NewInjector returns an injector that calls kill to simulate a crash.
 func NewInjector(log *slog.Logger, kill func()) *Injector { return &Injector{log: log, kill: kill} }
 
-// Inject schedules a fault on this node. The fault starts after faultDelay.
+// Inject schedules a fault on this node. The fault starts after faultStartDelay.
 func (d *Injector) Inject(kind pb.Disturbance, duration time.Duration) error {
 	d.log.Warn("injecting a fault for a drill",
 		"how", strings.ToLower(strings.TrimPrefix(kind.String(), "DISTURBANCE_")), "for", duration)
 	if kind == pb.Disturbance_DISTURBANCE_KILL {
-		time.AfterFunc(faultDelay, d.kill)
+		time.AfterFunc(faultStartDelay, d.kill)
 		return nil
 	}
-	return d.scheduleFault(kind == pb.Disturbance_DISTURBANCE_PAUSE, faultDelay, duration)
+	return d.scheduleFault(kind == pb.Disturbance_DISTURBANCE_PAUSE, faultStartDelay, duration)
 }
 
 type injectedFault struct {
@@ -135,7 +135,7 @@ type faultConn struct {
 	readDeadline, writeDeadline atomic.Int64 // Unix nanoseconds; 0 means no deadline
 	closeOnce                   sync.Once
 	closed                      chan struct{}
-	withheld                    []byte // received during a fault and not yet returned by Read
+	delayedReadBuf              []byte // received during a fault and not yet returned by Read
 }
 
 func (d *Injector) wrapConn(c net.Conn, isPeer bool) net.Conn {
@@ -145,14 +145,14 @@ func (d *Injector) wrapConn(c net.Conn, isPeer bool) net.Conn {
 // Read withholds data that arrives during a fault. If the deadline passes first, a later call
 // returns the data, because a stalled TCP connection loses no bytes.
 func (c *faultConn) Read(b []byte) (n int, err error) {
-	if len(c.withheld) > 0 {
-		n = copy(b, c.withheld)
-		c.withheld = c.withheld[n:]
+	if len(c.delayedReadBuf) > 0 {
+		n = copy(b, c.delayedReadBuf)
+		c.delayedReadBuf = c.delayedReadBuf[n:]
 	} else {
 		n, err = c.Conn.Read(b)
 	}
 	if waitErr := c.waitForFaultEnd(&c.readDeadline); waitErr != nil {
-		c.withheld = slices.Concat(b[:n], c.withheld)
+		c.delayedReadBuf = slices.Concat(b[:n], c.delayedReadBuf)
 		return 0, waitErr
 	}
 	return n, err

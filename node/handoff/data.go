@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Cluster is the part of a node's view of the cluster that a DataCheck uses.
+// Cluster is the part of a node's view of the cluster that a DataReadyCheck uses.
 type Cluster interface {
 	Self() ring.NodeID
 	Snapshot() *metadata.Snapshot
@@ -28,14 +28,14 @@ type Replicas interface {
 	RebuildingPartitions() int
 }
 
-// DataCheck reports whether this node has the data that it owns. It is part of /readyz?settled, the
+// DataReadyCheck reports whether this node has the data that it owns. It is part of /readyz?settled, the
 // probe that passes once a node has caught up. It always passes once maxCatchUpWait has elapsed
 // since the node started or became a member.
 //
 // After the node has finished its initial streaming, only a replica rebuild can fail the check.
 // Streaming for a later rebalance does not: a rebalance can commit while many members are still
 // streaming, and failing their readiness probes would take all of them out of service.
-type DataCheck struct {
+type DataReadyCheck struct {
 	cluster  Cluster
 	replicas Replicas
 
@@ -52,15 +52,17 @@ type DataCheck struct {
 	cachedErr               error
 }
 
-// ErrDataMissing is wrapped by the errors of DataCheck.Check. Its message reveals no details.
+// ErrDataMissing is wrapped by the errors of DataReadyCheck.Check. Its message reveals no details.
 var ErrDataMissing = errors.New("this node does not have all of its data yet")
 
-// NewDataCheck returns the check for a node that starts now.
-func NewDataCheck(c Cluster, r Replicas) *DataCheck { return &DataCheck{cluster: c, replicas: r} }
+// NewDataReadyCheck returns the check for a node that starts now.
+func NewDataReadyCheck(c Cluster, r Replicas) *DataReadyCheck {
+	return &DataReadyCheck{cluster: c, replicas: r}
+}
 
 // OnMetadataChange must be called once at the start and after each change to the cluster metadata.
 // It does not block.
-func (d *DataCheck) OnMetadataChange() {
+func (d *DataReadyCheck) OnMetadataChange() {
 	if d.cluster.Snapshot().IsMember(d.cluster.Self()) {
 		d.memberSince.CompareAndSwap(nil, new(d.cluster.MonotonicNow()))
 	} else {
@@ -69,7 +71,7 @@ func (d *DataCheck) OnMetadataChange() {
 }
 
 // Check returns an error while the node is streaming or rebuilding replicas.
-func (d *DataCheck) Check() error {
+func (d *DataReadyCheck) Check() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	since, now := d.memberSince.Load(), d.cluster.MonotonicNow()
@@ -83,7 +85,7 @@ func (d *DataCheck) Check() error {
 	return d.cachedErr
 }
 
-func (d *DataCheck) checkReplicas(since *time.Duration) error {
+func (d *DataReadyCheck) checkReplicas(since *time.Duration) error {
 	if since != d.memberSinceWhenStreamed {
 		if n := d.replicas.MissingRequiredRanges(); n > 0 {
 			return fmt.Errorf("%w (token ranges left to stream: %d)", ErrDataMissing, n)

@@ -9,18 +9,18 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// nodeState implements Cluster and Replicas with values that a test sets.
-type nodeState struct {
-	snap                metadata.Snapshot
-	now                 time.Duration
-	missing, rebuilding int
+// fakeNode implements Cluster and Replicas with values that a test sets.
+type fakeNode struct {
+	snap                         metadata.Snapshot
+	now                          time.Duration
+	missingRanges, numRebuilding int
 }
 
-func (n *nodeState) Self() ring.NodeID            { return ring.NodeID{1} }
-func (n *nodeState) Snapshot() *metadata.Snapshot { return &n.snap }
-func (n *nodeState) MonotonicNow() time.Duration  { return n.now }
-func (n *nodeState) MissingRequiredRanges() int   { return n.missing }
-func (n *nodeState) RebuildingPartitions() int    { return n.rebuilding }
+func (n *fakeNode) Self() ring.NodeID            { return ring.NodeID{1} }
+func (n *fakeNode) Snapshot() *metadata.Snapshot { return &n.snap }
+func (n *fakeNode) MonotonicNow() time.Duration  { return n.now }
+func (n *fakeNode) MissingRequiredRanges() int   { return n.missingRanges }
+func (n *fakeNode) RebuildingPartitions() int    { return n.numRebuilding }
 
 func TestDataCheck(t *testing.T) {
 	layout, err := ring.Plan(ring.PlanInput{
@@ -51,10 +51,10 @@ func TestDataCheck(t *testing.T) {
 		},
 		"a second join": {{0, true, 0, 0, false}, {minute, false, 0, 0, false}, {hour, true, 2, 0, true}},
 	} {
-		n := &nodeState{}
-		check := NewDataCheck(n, n)
+		n := &fakeNode{}
+		check := NewDataReadyCheck(n, n)
 		for _, s := range steps {
-			n.now, n.missing, n.rebuilding, n.snap.Epoch = s.at, s.missing, s.rebuilding, nil
+			n.now, n.missingRanges, n.numRebuilding, n.snap.Epoch = s.at, s.missing, s.rebuilding, nil
 			if s.member {
 				n.snap.Epoch = ring.Genesis(layout)
 			}

@@ -18,10 +18,10 @@ type HintLister interface {
 	Hints(context.Context, *pb.HintsRequest) (*pb.HintsResponse, error)
 }
 
-// DrainCheck reports whether this node has received the hints for the writes that it missed while
+// HintDrainCheck reports whether this node has received the hints for the writes that it missed while
 // down. It is part of /readyz?settled, the probe that passes once a node has caught up. A rolling
 // restart waits for this check; otherwise two owners of an item could miss the same write.
-type DrainCheck struct {
+type HintDrainCheck struct {
 	view      *cluster.View
 	hints     HintLister
 	gate      *admission.Gate
@@ -51,18 +51,18 @@ var (
 	errIsolated     = errors.New("this node cannot reach most members of the cluster")
 )
 
-// NewDrainCheck returns the check for a node that starts now.
-func NewDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *DrainCheck {
-	return &DrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow()}
+// NewHintDrainCheck returns the check for a node that starts now.
+func NewHintDrainCheck(view *cluster.View, hints HintLister, gate *admission.Gate) *HintDrainCheck {
+	return &HintDrainCheck{view: view, hints: hints, gate: gate, startTime: view.MonotonicNow()}
 }
 
 // Check returns an error while other nodes may hold hints for writes that this node missed before
 // it started.
-func (s *DrainCheck) Check(ctx context.Context) error {
+func (s *HintDrainCheck) Check(ctx context.Context) error {
 	if s.view.MonotonicNow()-s.startTime > maxCatchUpWait {
 		return nil
 	}
-	resp, uptime, err := s.query(ctx)
+	resp, uptime, err := s.fetchHintReports(ctx)
 	if err == nil {
 		err = s.checkNoPendingHints(resp, uptime)
 	}
@@ -75,8 +75,8 @@ func (s *DrainCheck) Check(ctx context.Context) error {
 // CheckConnected implements /readyz?connected. It returns an error if most members do not answer
 // this node. Check cannot detect this case, because it skips the members that this node considers
 // dead.
-func (s *DrainCheck) CheckConnected(ctx context.Context) error {
-	resp, _, err := s.query(ctx)
+func (s *HintDrainCheck) CheckConnected(ctx context.Context) error {
+	resp, _, err := s.fetchHintReports(ctx)
 	if err != nil {
 		return errIsolated
 	}
@@ -92,8 +92,8 @@ func (s *DrainCheck) CheckConnected(ctx context.Context) error {
 	return nil
 }
 
-// query returns the members' recent hint reports, and this node's uptime when it asked for them.
-func (s *DrainCheck) query(ctx context.Context) (_ *pb.HintsResponse, uptime time.Duration, _ error) {
+// fetchHintReports returns the members' recent hint reports, and this node's uptime when it asked for them.
+func (s *HintDrainCheck) fetchHintReports(ctx context.Context) (_ *pb.HintsResponse, uptime time.Duration, _ error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if now := s.view.MonotonicNow(); s.lastCheckTime == 0 || now-s.lastCheckTime >= checkCacheTTL {
@@ -107,7 +107,7 @@ func (s *DrainCheck) query(ctx context.Context) (_ *pb.HintsResponse, uptime tim
 
 // checkNoPendingHints returns an error if a peer holds hints for writes that this node missed
 // before it started, or if a live member does not respond.
-func (s *DrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time.Duration) error {
+func (s *HintDrainCheck) checkNoPendingHints(resp *pb.HintsResponse, uptime time.Duration) error {
 	self := s.view.Self()
 	for _, h := range resp.GetHints() {
 		if string(h.GetTargetId()) == string(self[:]) && time.Duration(h.GetOldestMs())*time.Millisecond > uptime {

@@ -1,5 +1,5 @@
 // Package handoff connects hinted handoff to the cluster. Sender routes and delivers the hints that
-// package hinted replays, and DrainCheck reports whether other nodes still hold hints for this one.
+// package hinted replays, and HintDrainCheck reports whether other nodes still hold hints for this one.
 package handoff
 
 import (
@@ -43,7 +43,7 @@ func (s *Sender) IsLocalOwner(k storage.Key) bool {
 	if !ok || !snap.Bootstrapped() {
 		return true
 	}
-	return snap.Epoch.IsOwner(snap.Epoch.PartitionOf(ring.Token(k.Token)), b.Group, s.view.Self())
+	return snap.Epoch.IsOwner(snap.Epoch.PartitionOf(ring.Token(k.Token)), b.ReplicationGroup, s.view.Self())
 }
 
 // Send delivers a batch of hints concurrently and returns one result for each.
@@ -75,19 +75,19 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 	item := causal.ItemKey{Bucket: h.Hint.Key.Bucket, Partition: h.Hint.Key.Partition, Sort: h.Hint.Key.Sort}
 	if s.OwnersChanged(h.Hint) {
 		w := b.W
-		if !snap.RemainsMember(s.view.Self()) {
+		if !snap.IsNonLeavingMember(s.view.Self()) {
 			w = ring.All
 		}
 		return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
 			W:            w,
-			WriteRequest: coordinator.WriteRequest{Item: item, Group: b.Group, Policy: b.Policy, State: h.State},
+			WriteRequest: coordinator.WriteRequest{Item: item, Group: b.ReplicationGroup, Policy: b.Policy, State: h.State},
 		})
 	}
 	_, err := s.peers.CallBulk(ctx, target, &pb.PeerRequest{
 		Epoch: snap.Epoch.Number,
 		Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
 			Item: replica.ItemAddress(item), State: causal.AppendState(nil, h.State),
-			Conflict: metadata.PolicyToProto(b.Policy), N: uint32(b.Group),
+			Conflict: metadata.PolicyToProto(b.Policy), N: uint32(b.ReplicationGroup),
 		}},
 	})
 	return err
@@ -100,7 +100,7 @@ func (s *Sender) OwnersChanged(h storage.Hint) bool {
 	snap := s.view.Snapshot()
 	b, ok := snap.BucketByID(h.Key.Bucket)
 	return ok && snap.Bootstrapped() &&
-		(!snap.IsMember(s.view.Self()) || ownersChangedSinceHint(snap.Epoch, h, b.Group))
+		(!snap.IsMember(s.view.Self()) || ownersChangedSinceHint(snap.Epoch, h, b.ReplicationGroup))
 }
 
 // ownersChangedSinceHint reports whether the item's owners have changed since the oldest write that

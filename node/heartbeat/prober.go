@@ -139,7 +139,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	took := p.now().Sub(start)
 	if err == nil {
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
-		p.skew.RecordReading(id, time.UnixMilli(reply.GetPing().GetWallMs()), took)
+		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took)
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())
 		p.backupProgress.OnPeerReport(id, reply.GetPing().GetProcess(), reply.GetPing().GetArchive())
@@ -149,7 +149,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	// OffsetError, so there is no wall clock reading. Use the offset in the error instead, but only
 	// if it is large: a hybrid clock can run somewhat ahead of a correct wall clock.
 	if offsetErr, ok := errors.AsType[*causal.OffsetError](err); ok && offsetErr.Offset > 2*offsetErr.Max {
-		p.skew.Record(id, offsetErr.Offset)
+		p.skew.RecordOffset(id, offsetErr.Offset)
 	}
 	outcome := p.peers.ClassifyOutcome(err, nil, took)
 	if outcome == membership.Ignored {
@@ -196,20 +196,20 @@ func (p *Prober) AwaitPeersReady(ctx context.Context, timeout time.Duration) {
 	}
 }
 
-// maxArchiveNotifyMembers is the largest cluster in which all members are notified after each
+// maxBroadcastClusterSize is the largest cluster in which all members are notified after each
 // archive upload. In larger clusters they learn of uploads from the periodic pings.
-const maxArchiveNotifyMembers = 32
+const maxBroadcastClusterSize = 32
 
 // BroadcastBackupProgress pings the live peers after an upload to the backup archive, so that they
 // learn of this node's backup progress at once. It does nothing in large clusters.
 func (p *Prober) BroadcastBackupProgress(ctx context.Context) {
-	if len(p.view.Snapshot().Members()) <= maxArchiveNotifyMembers {
-		p.ProbeLive(ctx)
+	if len(p.view.Snapshot().Members()) <= maxBroadcastClusterSize {
+		p.ProbeLivePeers(ctx)
 	}
 }
 
-// ProbeLive probes all live peers concurrently.
-func (p *Prober) ProbeLive(ctx context.Context) { p.probeAll(ctx, p.view.LivePeers()) }
+// ProbeLivePeers probes all live peers concurrently.
+func (p *Prober) ProbeLivePeers(ctx context.Context) { p.probeAll(ctx, p.view.LivePeers()) }
 
 // HasMajorityOfClockReadings reports whether a majority of the live peers have reported their
 // clocks. Until then, this node cannot tell whether its own clock is wrong. Timestamps from a wrong

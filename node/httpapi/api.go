@@ -23,8 +23,8 @@ import (
 	"github.com/starling-db/starling/node"
 )
 
-// responseGrace is the extra time for sending a response after the request's deadline has passed.
-const responseGrace = 5 * time.Second
+// responseGracePeriod is the extra time for sending a response after the request's deadline has passed.
+const responseGracePeriod = 5 * time.Second
 
 // api is the http.Handler of the HTTP API.
 type api struct {
@@ -77,10 +77,10 @@ func (r *request) serve() (err error) {
 		return r.route.handle(r, ctx)
 	}
 	deadline := time.Now().Add(r.timeout)
-	r.setWriteDeadline(deadline.Add(responseGrace))
+	r.setWriteDeadline(deadline.Add(responseGracePeriod))
 	ctx, cancel := context.WithDeadline(ctx, deadline)
 	defer cancel()
-	ctx, replies := inprocess.WithScope(ctx)
+	ctx, replies := inprocess.WithQuotaScope(ctx)
 	defer replies.Release()
 	return r.route.handle(r, ctx)
 }

@@ -28,10 +28,10 @@ func TestAPI(t *testing.T) {
 		c.MaxValueBytes, c.RequestTimeout = testMaxValueBytes, maxTimeout
 	}})
 	newCaller(t, cluster, nil).do("PUT linear", `{"conflict":"linearizable"}`).want(201)
-	for name, test := range map[string]func(*caller){
+	for name, test := range map[string]func(*apiCaller){
 		"items": testItems, "contexts": testContexts, "keys": testKeys, "conditions": testConditions,
 		"pages": testPages, "batches": testBatches, "buckets": testBuckets, "leases": testLeases,
-		"invalid": testInvalidRequests, "browsers": testBrowsers, "bodies": testBodies, "examples": testExamples,
+		"invalid": testInvalidRequests, "browsers": testHostAndOriginChecks, "bodies": testBodyLimits, "examples": testExamples,
 		"indexes": testIndexes, "counters": testCounters, "collections": testCollections, "sessions": testSessions,
 		"transactions": testTransactions,
 	} {
@@ -41,7 +41,7 @@ func TestAPI(t *testing.T) {
 
 func newIdempotencyKey() []string { return []string{"Idempotency-Key", must(uuid.NewV7()).String()} }
 
-func testItems(c *caller) {
+func testItems(c *apiCaller) {
 	const item, page = " default/items/page.html", "<html><script>1</script>"
 	c.do("PUT"+item, "").want(200, "expires=")
 	c.do("GET"+item, "").wantValue("")
@@ -63,24 +63,24 @@ func testItems(c *caller) {
 	c.do("PUT absent/items/k", "x").want(404, "reason=UNKNOWN_BUCKET", "outcome=rejected")
 }
 
-func testContexts(c *caller) {
+func testContexts(c *apiCaller) {
 	const item = " default/items/cart"
-	absent := c.do("GET"+item, "").want(404).context()
+	absent := c.do("GET"+item, "").want(404).contextHeader()
 	c.do("PUT"+item, "a", absent...).want(200)
 	c.do("PUT"+item, "\xff", absent...).want(200, "context=")
 	c.do("DELETE"+item, "", absent...).want(404)
-	both := c.do("GET"+item, "").want(300, "#=2", "0.value=a", "1.value_base64=/w==").context()
+	both := c.do("GET"+item, "").want(300, "#=2", "0.value=a", "1.value_base64=/w==").contextHeader()
 	c.do("PUT"+item+"?siblings=keep", "unseen").want(200)
 	c.do("PUT"+item, "merged", both...).want(200)
 	c.do("GET"+item, "").want(300, "#=2", "0.value=unseen", "1.value=merged")
-	written := c.do("PUT"+item, "only").want(200, "version_count=1").context()
+	written := c.do("PUT"+item, "only").want(200, "version_count=1").contextHeader()
 	c.do("PUT"+item+"?siblings=keep", "concurrent").want(200)
 	c.do("DELETE"+item, "", written...).want(200)
 	c.do("GET"+item, "").wantValue("concurrent")
 	c.do("PUT"+item+"2", "x", both...).want(400, "reason=INVALID_CONTEXT")
 }
 
-func testKeys(c *caller) {
+func testKeys(c *apiCaller) {
 	direct := c.cluster.Client()
 	for i, key := range []string{
 		"a/b", "a%2Fb", "/", ".", "..", "a//../b", "a+b c", "?#&;=", "é", "\x00\xff", strings.Repeat("k", 64<<10),
@@ -93,12 +93,12 @@ func testKeys(c *caller) {
 		}
 	}
 	c.do("PUT default/items/%7B%2F%7D", "x").want(200)
-	if _, read := c.raw("GET default/items/{%2F}", "\r\n"); read().StatusCode != 200 {
+	if _, read := c.sendRaw("GET default/items/{%2F}", "\r\n"); read().StatusCode != 200 {
 		c.Error("a partly encoded key was not found")
 	}
 }
 
-func testConditions(c *caller) {
+func testConditions(c *apiCaller) {
 	const item = " linear/items/k"
 	c.do("PUT"+item, "0", "If-Match", "*").want(412)
 	first := c.do("PUT"+item, "1", "If-None-Match", "*").want(200).Header.Get("Etag")
@@ -119,8 +119,8 @@ func testConditions(c *caller) {
 	c.do("POST linear/numbers/k", "").want(200, "value=-4")
 }
 
-// allPages returns the keys on all pages of a query or scan.
-func (c *caller) allPages(line string, limit int) (keys []string) {
+// keysOfAllPages returns the keys on all pages of a query or scan.
+func (c *apiCaller) keysOfAllPages(line string, limit int) (keys []string) {
 	for token := ""; ; {
 		page := c.do(fmt.Sprintf("%s&limit=%d&page_token=%s", line, limit, token), "")
 		page.want(200, fmt.Sprintf("items.%d=", limit))
@@ -134,7 +134,7 @@ func (c *caller) allPages(line string, limit int) (keys []string) {
 	}
 }
 
-func testPages(c *caller) {
+func testPages(c *apiCaller) {
 	c.do("PUT pages", "").want(201)
 	c.do("GET pages/items", "").want(200, "items.#=0", "next_page_token=")
 	const all = "a1 a2 a21 a3 b1 c1 c2"
@@ -146,7 +146,7 @@ func testPages(c *caller) {
 		"query/a?from=21&to=3": "a21 a3", "query/a?to=2": "a1 a2", "items?": all, "items?prefix=c": "c1 c2",
 	} {
 		for _, limit := range []int{1, 3, 100} {
-			got := c.allPages("GET pages/"+path, limit)
+			got := c.keysOfAllPages("GET pages/"+path, limit)
 			if strings.HasPrefix(path, "items") {
 				slices.Sort(got)
 			}
@@ -160,7 +160,7 @@ func testPages(c *caller) {
 	c.do("GET pages/items?page_token=AAAA", "").want(400, "reason=INVALID_PAGE_TOKEN")
 }
 
-func testBatches(c *caller) {
+func testBatches(c *apiCaller) {
 	const keys = `{"items":[{"partition_key":"b1"},{"partition_key_base64":"/w==","sort_key":"s"}]}`
 	const items = `{"items":[{"partition_key":"b1","value":"","ttl":"1h"},
 		{"partition_key_base64":"/w==","sort_key":"s","value_base64":"AA=="},
@@ -191,7 +191,7 @@ func testBatches(c *caller) {
 	}
 }
 
-func testBuckets(c *caller) {
+func testBuckets(c *apiCaller) {
 	created := c.do("PUT a", `{"conflict":"lww","r":"one","ttl":"1h"}`).want(201, "n=1", "ttl=1h0m0s")
 	c.do("PUT a", created.body).want(200)
 	c.do("PUT a", "").want(409, "reason=BUCKET_EXISTS")
@@ -205,7 +205,7 @@ func testBuckets(c *caller) {
 	c.do("GET a", "").want(404, "reason=UNKNOWN_BUCKET")
 }
 
-func testLeases(c *caller) {
+func testLeases(c *apiCaller) {
 	const job = " leases/leases/job"
 	c.do("GET"+job, "").want(404)
 	first := c.do("POST"+job+"?ttl=1h&label=ann", "").want(200).field("token")
@@ -219,7 +219,7 @@ func testLeases(c *caller) {
 	c.do("PUT linear/items/fenced?fence="+first, "x").want(412, "reason=STALE_TOKEN")
 }
 
-func testInvalidRequests(c *caller) {
+func testInvalidRequests(c *apiCaller) {
 	const item = " default/items/invalid"
 	for _, query := range []string{
 		"w=9", "w=2", "r=2", "w=many", "w=1&w=1", "ttl=0s", "ttl=5", "strict=maybe", "timeout=2m", "encoding=hex",
@@ -247,13 +247,13 @@ func testInvalidRequests(c *caller) {
 	c.do("GET default/watch", "").want(409, "reason=ARCHIVE")
 }
 
-func testBrowsers(c *caller) {
+func testHostAndOriginChecks(c *apiCaller) {
 	for _, test := range []struct {
 		name, value string
 		status      int
 	}{
 		{"Host", "rebound.example:7404", 421}, {"Host", "db.example:7404", 200}, {"Host", "localhost", 200},
-		{"Origin", "https://other.example", 403}, {"Origin", "null", 403}, {"Origin", c.base, 403},
+		{"Origin", "https://other.example", 403}, {"Origin", "null", 403}, {"Origin", c.baseURL, 403},
 		{"Origin", "https://app.example", 200},
 		{"Sec-Fetch-Site", "cross-site", 403}, {"Sec-Fetch-Site", "same-site", 403}, {"Sec-Fetch-Site", "none", 200},
 	} {
@@ -272,7 +272,7 @@ func testBrowsers(c *caller) {
 	}
 }
 
-func testBodies(c *caller) {
+func testBodyLimits(c *apiCaller) {
 	const put, chunked = "PUT default/items/body", "Transfer-Encoding: chunked\r\n\r\n"
 	largest := strings.Repeat("01234567", testMaxValueBytes/8)
 	c.do(put, largest).want(200)
@@ -287,7 +287,7 @@ func testBodies(c *caller) {
 		{"?timeout=10ms", "Content-Length: 2\r\n\r\nx", 408},
 		{"?timeout=10ms", chunked + "1\r\nx\r\n", 408},
 	} {
-		_, read := c.raw(put+test.query, test.rest)
+		_, read := c.sendRaw(put+test.query, test.rest)
 		if got := read().StatusCode; got != test.status {
 			c.Errorf("%.50q: status %d, want %d", test.rest, got, test.status)
 		}
@@ -295,14 +295,14 @@ func testBodies(c *caller) {
 	c.do("GET default/items/body", "").wantValue(largest)
 }
 
-func testExamples(c *caller) {
+func testExamples(c *apiCaller) {
 	for interpreter, program := range map[string]string{"python3": "siblings.py", "node": "siblings.mjs"} {
 		c.Run(interpreter, func(t *testing.T) {
 			if _, err := exec.LookPath(interpreter); err != nil {
 				t.Skip(err)
 			}
 			t.Setenv("no_proxy", "*")
-			cmd := exec.CommandContext(t.Context(), interpreter, "../../examples/http/"+program, c.base)
+			cmd := exec.CommandContext(t.Context(), interpreter, "../../examples/http/"+program, c.baseURL)
 			out, err := cmd.CombinedOutput()
 			if err != nil || !strings.HasSuffix(string(out), "merged 2 siblings\napples, pears\n") {
 				t.Errorf("%v: %s", err, out)
@@ -372,11 +372,11 @@ func TestMemoryBounds(t *testing.T) {
 
 	// The node sends 100 Continue once it has reserved memory for the body.
 	upload := fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", len(large))
-	stalled, read := c.raw("PUT default/items/d?timeout=1m", upload)
+	stalled, read := c.sendRaw("PUT default/items/d?timeout=1m", upload)
 	if got := read().StatusCode; got != 100 {
 		t.Fatalf("first upload: status %d", got)
 	}
-	if _, read := c.raw("PUT default/items/e?timeout=100ms", upload); read().StatusCode != 429 {
+	if _, read := c.sendRaw("PUT default/items/e?timeout=100ms", upload); read().StatusCode != 429 {
 		t.Error("the second upload was not shed")
 	}
 	c.do("PUT default/items/small", "x").want(200)
@@ -385,7 +385,7 @@ func TestMemoryBounds(t *testing.T) {
 	c.do("PUT default/items/a?timeout=1m", large).want(200)
 
 	// A response holds its quota while the client is reading it.
-	stalled, read = c.raw("GET default/items/a?timeout=1m", "\r\n")
+	stalled, read = c.sendRaw("GET default/items/a?timeout=1m", "\r\n")
 	read()
 	if got := c.do("GET default/items/b?timeout=2s", "").StatusCode; got != 429 && got != 503 {
 		t.Errorf("second download: status %d", got)
@@ -396,7 +396,7 @@ func TestMemoryBounds(t *testing.T) {
 	const keys = `{"items":[{"partition_key":"a"},{"partition_key":"b"},{"partition_key":"c"}]}`
 	c.do("POST default/batch/get?timeout=1m", keys).want(200, "failed=2", "results.2.error.reason=OVERLOADED")
 	c.do("GET default/items?timeout=1m", "").want(200, "items.2=")
-	_, read = c.raw("GET default/items?timeout=1m", "\r\n")
+	_, read = c.sendRaw("GET default/items?timeout=1m", "\r\n")
 	read()
 	c.do("GET default/items?timeout=1m", "").want(429, "reason=OVERLOADED")
 }

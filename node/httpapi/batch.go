@@ -18,8 +18,8 @@ const (
 	maxBatchBytes = 4 << 20
 )
 
-// overwriteAll is the causal context that replaces all versions of an item, as Client.Set does.
-var overwriteAll = client.ContextFromBytes([]byte("*"))
+// overwriteAllContext is the causal context that replaces all versions of an item, as Client.Set does.
+var overwriteAllContext = client.ContextFromBytes([]byte("*"))
 
 type putItemJSON struct {
 	keyJSON
@@ -36,8 +36,8 @@ type batchResultJSON struct {
 	Error   *problem         `json:"error,omitempty"`
 }
 
-// readBatch decodes the items of a batch request and converts them with parse.
-func readBatch[J, T any](ctx context.Context, r *request, parse func(*J) (T, error)) ([]T, error) {
+// decodeBatchItems decodes the items of a batch request and converts them with parse.
+func decodeBatchItems[J, T any](ctx context.Context, r *request, parse func(*J) (T, error)) ([]T, error) {
 	// Decode into a fixed-size array. The decoder skips the elements that do not fit, so many tiny
 	// items cannot exhaust memory. The extra element detects a batch that is too long.
 	var body struct {
@@ -61,7 +61,7 @@ func readBatch[J, T any](ctx context.Context, r *request, parse func(*J) (T, err
 }
 
 func (r *request) batchGet(ctx context.Context) error {
-	keys, err := readBatch(ctx, r, (*keyJSON).parse)
+	keys, err := decodeBatchItems(ctx, r, (*keyJSON).parse)
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (r *request) batchGet(ctx context.Context) error {
 }
 
 func (r *request) batchPut(ctx context.Context) error {
-	items, err := readBatch(ctx, r, r.parsePutItem)
+	items, err := decodeBatchItems(ctx, r, r.parsePutItem)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (r *request) batchPut(ctx context.Context) error {
 }
 
 func (r *request) batchDelete(ctx context.Context) error {
-	keys, err := readBatch(ctx, r, (*keyJSON).parse)
+	keys, err := decodeBatchItems(ctx, r, (*keyJSON).parse)
 	if err != nil {
 		return err
 	}
@@ -108,7 +108,7 @@ func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error)
 			return item, fmt.Errorf("invalid context: %w", err)
 		}
 	} else if !r.keepSiblings {
-		item.Context = overwriteAll
+		item.Context = overwriteAllContext
 	}
 	if in.RequestID != nil {
 		if item.RequestID, err = parseRequestID(*in.RequestID); err != nil {
@@ -145,5 +145,5 @@ func (r *request) sendBatch(results []batchResultJSON) error {
 		first.RequestID = client.RequestID{}
 		return first
 	}
-	return r.sendJSON(http.StatusOK, object{"failed": failed, "results": results})
+	return r.sendJSON(http.StatusOK, jsonObject{"failed": failed, "results": results})
 }

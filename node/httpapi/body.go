@@ -16,9 +16,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// jsonCopies estimates how many copies of a JSON body are in memory at once: the body, two for the
+// jsonMemoryFactor estimates how many copies of a JSON body are in memory at once: the body, two for the
 // growing buffer of the decoder, and the decoded values.
-const jsonCopies = 4
+const jsonMemoryFactor = 4
 
 // readValue returns the request body as the value of an item.
 func (r *request) readValue(ctx context.Context) ([]byte, error) {
@@ -27,7 +27,7 @@ func (r *request) readValue(ctx context.Context) ([]byte, error) {
 
 // readJSON decodes a body of at most limit bytes into v. An empty body leaves v unchanged.
 func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
-	body, err := r.readBody(ctx, limit, jsonCopies)
+	body, err := r.readBody(ctx, limit, jsonMemoryFactor)
 	if err != nil || len(body) == 0 {
 		return err
 	}

@@ -66,7 +66,7 @@ func (r *request) listBuckets(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendJSON(http.StatusOK, object{"buckets": mapSlice(buckets, newBucketJSON)})
+	return r.sendJSON(http.StatusOK, jsonObject{"buckets": mapSlice(buckets, newBucketJSON)})
 }
 
 func (r *request) getBucket(ctx context.Context) error {

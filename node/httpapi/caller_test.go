@@ -42,22 +42,22 @@ func useArchive(t *testing.T, c *config.Config) {
 	}
 }
 
-// caller is an HTTP client of a cluster's first node. It checks every response against the OpenAPI
+// apiCaller is an HTTP client of a cluster's first node. It checks every response against the OpenAPI
 // document.
-type caller struct {
+type apiCaller struct {
 	*testing.T
-	cluster    *testcluster.Cluster
-	http       *http.Transport
-	addr, base string
+	cluster       *testcluster.Cluster
+	transport     *http.Transport
+	addr, baseURL string
 }
 
-func newCaller(t *testing.T, cluster *testcluster.Cluster, security *tls.Config) *caller {
-	c := &caller{T: t, cluster: cluster.ForSubtest(t), addr: cluster.Node(0).Addrs().API}
-	c.http = &http.Transport{TLSClientConfig: security}
-	if c.base = "http://" + c.addr; security != nil {
-		c.base = "https://" + c.addr
+func newCaller(t *testing.T, cluster *testcluster.Cluster, tlsConfig *tls.Config) *apiCaller {
+	c := &apiCaller{T: t, cluster: cluster.ForSubtest(t), addr: cluster.Node(0).Addrs().API}
+	c.transport = &http.Transport{TLSClientConfig: tlsConfig}
+	if c.baseURL = "http://" + c.addr; tlsConfig != nil {
+		c.baseURL = "https://" + c.addr
 	}
-	t.Cleanup(c.http.CloseIdleConnections)
+	t.Cleanup(c.transport.CloseIdleConnections)
 	return c
 }
 
@@ -69,7 +69,7 @@ type response struct {
 
 // do sends a request such as "GET default/items/k". A relative path starts at /v1/buckets/. headers
 // alternates names and values.
-func (c *caller) do(line, body string, headers ...string) response {
+func (c *apiCaller) do(line, body string, headers ...string) response {
 	c.Helper()
 	method, path, _ := strings.Cut(line, " ")
 	if path[0] != '/' {
@@ -77,14 +77,14 @@ func (c *caller) do(line, body string, headers ...string) response {
 	}
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	c.Cleanup(cancel)
-	req := must(http.NewRequestWithContext(ctx, method, c.base+path, strings.NewReader(body)))
+	req := must(http.NewRequestWithContext(ctx, method, c.baseURL+path, strings.NewReader(body)))
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Add(headers[i], headers[i+1])
 	}
 	if req.Host = req.Header.Get("Host"); req.Header.Get("Transfer-Encoding") != "" {
 		req.ContentLength = -1
 	}
-	reply, err := c.http.RoundTrip(req)
+	reply, err := c.transport.RoundTrip(req)
 	if err != nil {
 		c.Fatalf("%.100s: %v", line, err)
 	}
@@ -92,17 +92,17 @@ func (c *caller) do(line, body string, headers ...string) response {
 	if r.Header.Get("Content-Type") != "text/event-stream" {
 		r.body = string(must(io.ReadAll(r.Body)))
 	}
-	if err := checkExchange(r, body); err != nil {
+	if err := checkAgainstOpenAPI(r, body); err != nil {
 		c.Errorf("%.100s: response %d violates the OpenAPI document: %v", line, r.StatusCode, err)
 	}
 	return r
 }
 
-// raw sends the start of a request on a new connection. The caller may write the rest.
-func (c *caller) raw(line, rest string) (conn net.Conn, readResponse func() *http.Response) {
+// sendRaw sends the start of a request on a new connection. The caller may write the rest.
+func (c *apiCaller) sendRaw(line, rest string) (conn net.Conn, readResponse func() *http.Response) {
 	conn = must(net.Dial("tcp", c.addr))
-	if strings.HasPrefix(c.base, "https:") {
-		conn = tls.Client(conn, c.http.TLSClientConfig)
+	if strings.HasPrefix(c.baseURL, "https:") {
+		conn = tls.Client(conn, c.transport.TLSClientConfig)
 	}
 	c.Cleanup(func() { _ = conn.Close() })
 	_ = conn.SetDeadline(time.Now().Add(time.Minute))
@@ -147,15 +147,15 @@ func (r response) field(path string) string {
 			v = list[i]
 		} else if step == "#" {
 			v = len(list)
-		} else if v = at(v, step); v == nil {
+		} else if v = jsonAt(v, step); v == nil {
 			return ""
 		}
 	}
 	return fmt.Sprint(v)
 }
 
-// context returns the header with which a write replaces the versions in r.
-func (r response) context() []string {
+// contextHeader returns the header with which a write replaces the versions in r.
+func (r response) contextHeader() []string {
 	return []string{"Starling-Context", r.Header.Get("Starling-Context")}
 }
 

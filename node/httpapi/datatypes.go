@@ -8,13 +8,17 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// inCounterBucket and inMergeBucket restrict a handler to buckets with the counter or the merge
+// requireCounterBucket and requireMergeBucket restrict a handler to buckets with the counter or the merge
 // conflict policy, respectively. Under another policy, most calls would succeed but lack the
 // guarantees of the data type.
-func inCounterBucket(next handler) handler { return withPolicy(client.ConflictCounter, next) }
-func inMergeBucket(next handler) handler   { return withPolicy(client.ConflictMerge, next) }
+func requireCounterBucket(next handler) handler {
+	return requireConflictPolicy(client.ConflictCounter, next)
+}
+func requireMergeBucket(next handler) handler {
+	return requireConflictPolicy(client.ConflictMerge, next)
+}
 
-func withPolicy(want client.Conflict, next handler) handler {
+func requireConflictPolicy(want client.Conflict, next handler) handler {
 	return func(r *request, ctx context.Context) error {
 		// If the bucket does not exist or is being restored (!ok), run next anyway. Its call to the
 		// node returns the appropriate error.
@@ -38,7 +42,7 @@ func (r *request) getCounter(ctx context.Context) error {
 	if value, err := result.Value(); err == nil {
 		sum = json.Number(value)
 	}
-	return r.sendJSON(http.StatusOK, object{"value": sum})
+	return r.sendJSON(http.StatusOK, jsonObject{"value": sum})
 }
 
 // addToCounter increments a counter. It always passes a request ID, which stops the shared Go
@@ -54,10 +58,10 @@ func (r *request) addToCounter(ctx context.Context) error {
 	return r.sendWriteResult(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
 }
 
-// putEntry writes an element of a set or a field of a map. Unlike putItem, it does not need to read
+// putCollectionEntry writes an element of a set or a field of a map. Unlike putItem, it does not need to read
 // the item first. It avoids client.Collection, which would list the buckets to check the conflict
-// policy; inMergeBucket has already checked it.
-func (r *request) putEntry(ctx context.Context) error {
+// policy; requireMergeBucket has already checked it.
+func (r *request) putCollectionEntry(ctx context.Context) error {
 	value, err := r.readValue(ctx)
 	if err != nil {
 		return err
@@ -72,12 +76,14 @@ type entryJSON struct {
 	valueJSON
 }
 
-func (r *request) listElements(ctx context.Context) error {
-	return r.listEntries(ctx, "elements", false)
+func (r *request) listSetElements(ctx context.Context) error {
+	return r.listCollectionEntries(ctx, "elements", false)
 }
-func (r *request) listFields(ctx context.Context) error { return r.listEntries(ctx, "fields", true) }
+func (r *request) listMapFields(ctx context.Context) error {
+	return r.listCollectionEntries(ctx, "fields", true)
+}
 
-func (r *request) listEntries(ctx context.Context, listName string, withValues bool) error {
+func (r *request) listCollectionEntries(ctx context.Context, listName string, withValues bool) error {
 	page, err := r.queryPage(ctx)
 	if err != nil {
 		return err

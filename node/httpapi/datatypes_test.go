@@ -2,7 +2,7 @@ package httpapi
 
 import "strings"
 
-func testCounters(c *caller) {
+func testCounters(c *apiCaller) {
 	const counter = " counts/counters/k"
 	c.do("PUT counts", `{"conflict":"counter"}`).want(201, "conflict=counter")
 	c.do("GET"+counter, "").want(200, "value=0")
@@ -25,7 +25,7 @@ func testCounters(c *caller) {
 	c.do("POST absent/counters/k", "").want(404, "reason=UNKNOWN_BUCKET")
 }
 
-func testCollections(c *caller) {
+func testCollections(c *apiCaller) {
 	const set, user = " merged/sets/team", " merged/maps/user"
 	c.do("PUT merged", `{"conflict":"merge"}`).want(201)
 	for _, element := range []string{"bob", "a%2Fb", "%ff", "bob"} {

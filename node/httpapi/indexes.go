@@ -12,7 +12,7 @@ func (r *request) listIndexes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendJSON(http.StatusOK, object{"indexes": indexes})
+	return r.sendJSON(http.StatusOK, jsonObject{"indexes": indexes})
 }
 
 func (r *request) createIndex(ctx context.Context) error {

@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-func (c *caller) buildIndex(bucket, name, definition string) {
+func (c *apiCaller) buildIndex(bucket, name, definition string) {
 	c.do("PUT "+bucket+"/indexes/"+name, definition).want(201)
 	deadline := time.Now().Add(time.Minute)
 	for c.do("GET "+bucket+"/indexes", "").want(200).field("indexes.0.ready") == "false" {
@@ -16,7 +16,7 @@ func (c *caller) buildIndex(bucket, name, definition string) {
 	}
 }
 
-func testIndexes(c *caller) {
+func testIndexes(c *apiCaller) {
 	const definition = `{"fields":[{"pointer":"/kind"},{"pointer":"/price","type":"number"}]}`
 	for _, policy := range []string{"siblings", "lww", "merge", "linearizable"} {
 		bucket := "indexed-" + policy

@@ -77,7 +77,7 @@ func (r *request) addToNumber(ctx context.Context) error {
 		return err
 	}
 	r.setExplainHeader(added.Explain)
-	body := object{"written": newWriteResultJSON(added.Written)}
+	body := jsonObject{"written": newWriteResultJSON(added.Written)}
 	// A zero Dot means that the sum is unknown: the write was retried, and the item was overwritten
 	// or expired in between.
 	if added.Dot != (client.Dot{}) {

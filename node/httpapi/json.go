@@ -105,7 +105,7 @@ type itemJSON struct {
 	Context  string        `json:"context,omitempty"`
 }
 
-func formatContext(c client.Context) string { return cmp.Or(c.String(), emptyContext) }
+func formatContext(c client.Context) string { return cmp.Or(c.String(), emptyCausalContext) }
 
 // writeResultJSON is the response to a successful write; see [client.Written].
 type writeResultJSON struct {
@@ -126,16 +126,16 @@ func newWriteResultJSON(w *client.Written) *writeResultJSON {
 	}
 }
 
-// object is a JSON object that needs no type of its own.
-type object = map[string]any
+// jsonObject is a JSON object that needs no type of its own.
+type jsonObject = map[string]any
 
 // newExplainJSON converts the coordinator's trace of a request to JSON.
-func newExplainJSON(x *client.Explain) object {
-	return object{
+func newExplainJSON(x *client.Explain) jsonObject {
+	return jsonObject{
 		"coordinator": x.Coordinator, "partition": x.Partition, "epoch": x.Epoch, "mode": x.Mode.String(),
 		"n": x.N, "required": x.Required, "received": x.Received, "duration_us": x.Duration.Microseconds(),
-		"replicas": mapSlice(x.Replicas, func(t client.ReplicaTrace) object {
-			return object{
+		"replicas": mapSlice(x.Replicas, func(t client.ReplicaTrace) jsonObject {
+			return jsonObject{
 				"node": t.Node, "action": t.Action, "outcome": t.Outcome, "fallback": t.Fallback,
 				"hint_for": t.HintFor, "hedged": t.Hedged, "repaired": t.Repaired,
 				"asked_us": t.Asked.Microseconds(), "answered_us": t.Answered.Microseconds(),

@@ -13,7 +13,7 @@ import (
 var openAPISource []byte
 
 // openAPIDocument returns the parsed document, which callers must not modify.
-var openAPIDocument = sync.OnceValues(func() (document object, err error) {
+var openAPIDocument = sync.OnceValues(func() (document jsonObject, err error) {
 	err = yaml.Unmarshal(openAPISource, &document)
 	return document, err
 })

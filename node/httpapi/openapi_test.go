@@ -11,31 +11,31 @@ import (
 	"testing"
 )
 
-// at returns the value at a path of object keys, following references, or nil if there is none.
-func at(v any, path ...string) any {
-	o, _ := v.(object)
+// jsonAt returns the value at a path of object keys, following references, or nil if there is none.
+func jsonAt(v any, path ...string) any {
+	o, _ := v.(jsonObject)
 	if ref, ok := o["$ref"].(string); ok {
-		return at(must(openAPIDocument()), append(strings.Split(ref, "/")[1:], path...)...)
+		return jsonAt(must(openAPIDocument()), append(strings.Split(ref, "/")[1:], path...)...)
 	}
 	if len(path) == 0 {
 		return v
 	}
-	return at(o[path[0]], path[1:]...)
+	return jsonAt(o[path[0]], path[1:]...)
 }
 
-func listAt(v any, path ...string) []any {
-	list, _ := at(v, path...).([]any)
+func jsonListAt(v any, path ...string) []any {
+	list, _ := jsonAt(v, path...).([]any)
 	return list
 }
 
-func documented(rt *route) (path, operation any) {
-	path = at(must(openAPIDocument()), "paths", strings.Join(rt.segments, "/"))
-	return path, at(path, strings.ToLower(rt.method))
+func routeSpec(rt *route) (path, operation any) {
+	path = jsonAt(must(openAPIDocument()), "paths", strings.Join(rt.segments, "/"))
+	return path, jsonAt(path, strings.ToLower(rt.method))
 }
 
 func TestOpenAPIMatchesRoutes(t *testing.T) {
-	for path, item := range at(must(openAPIDocument()), "paths").(object) {
-		for method := range item.(object) {
+	for path, item := range jsonAt(must(openAPIDocument()), "paths").(jsonObject) {
+		for method := range item.(jsonObject) {
 			pattern := strings.ToUpper(method) + " " + path
 			if method != "parameters" &&
 				!slices.ContainsFunc(routes, func(rt *route) bool { return rt.pattern == pattern }) {
@@ -44,18 +44,18 @@ func TestOpenAPIMatchesRoutes(t *testing.T) {
 		}
 	}
 	for _, rt := range routes {
-		path, operation := documented(rt)
-		if at(operation, "x-permissions") == nil {
+		path, operation := routeSpec(rt)
+		if jsonAt(operation, "x-permissions") == nil {
 			t.Errorf("%s or its permissions are not documented", rt.pattern)
 		}
 		var got, want []string
-		for _, p := range slices.Concat(listAt(path, "parameters"), listAt(operation, "parameters")) {
-			got = append(got, fmt.Sprint(at(p, "in"), ":", at(p, "name")))
+		for _, p := range slices.Concat(jsonListAt(path, "parameters"), jsonListAt(operation, "parameters")) {
+			got = append(got, fmt.Sprint(jsonAt(p, "in"), ":", jsonAt(p, "name")))
 		}
-		if at(operation, "requestBody") != nil {
+		if jsonAt(operation, "requestBody") != nil {
 			got = append(got, "body")
 		}
-		for _, name := range rt.accepts {
+		for _, name := range rt.allowedParams {
 			if slices.Contains(optionHeaders, name) {
 				name = "header:" + name
 			} else if name != "body" {
@@ -75,9 +75,9 @@ func TestOpenAPIMatchesRoutes(t *testing.T) {
 	}
 }
 
-// checkExchange validates a response, and the body of a successful request, against the OpenAPI
+// checkAgainstOpenAPI validates a response, and the body of a successful request, against the OpenAPI
 // document.
-func checkExchange(r response, requestBody string) error {
+func checkAgainstOpenAPI(r response, requestBody string) error {
 	if r.Header.Get("Cache-Control") != "no-store" || r.Header.Get("X-Content-Type-Options") != "nosniff" {
 		return errors.New("the security headers are missing")
 	}
@@ -85,23 +85,23 @@ func checkExchange(r response, requestBody string) error {
 	if rt == nil {
 		return nil
 	}
-	_, operation := documented(rt)
-	spec := at(operation, "responses", strconv.Itoa(r.StatusCode))
+	_, operation := routeSpec(rt)
+	spec := jsonAt(operation, "responses", strconv.Itoa(r.StatusCode))
 	if r.StatusCode >= http.StatusBadRequest {
-		spec = at(operation, "responses", "default")
-	} else if s := at(operation, "requestBody", "content", "application/json", "schema"); s != nil && requestBody != "" {
+		spec = jsonAt(operation, "responses", "default")
+	} else if s := jsonAt(operation, "requestBody", "content", "application/json", "schema"); s != nil && requestBody != "" {
 		if err := checkJSON(s, requestBody); err != nil {
 			return fmt.Errorf("request: %w", err)
 		}
 	}
 	for name := range r.Header {
-		if strings.HasPrefix(name, "Starling-") && at(spec, "headers", name) == nil {
+		if strings.HasPrefix(name, "Starling-") && jsonAt(spec, "headers", name) == nil {
 			return fmt.Errorf("undocumented header %s", name)
 		}
 	}
 	contentType := r.Header.Get("Content-Type")
-	switch schema := at(spec, "content", contentType, "schema"); {
-	case spec == nil, schema == nil && (contentType != "" || at(spec, "content") != nil):
+	switch schema := jsonAt(spec, "content", contentType, "schema"); {
+	case spec == nil, schema == nil && (contentType != "" || jsonAt(spec, "content") != nil):
 		return fmt.Errorf("undocumented status or content type %q", contentType)
 	case strings.HasSuffix(contentType, "json") && r.Request.Method != http.MethodHead:
 		return checkJSON(schema, r.body)
@@ -121,7 +121,7 @@ func checkJSON(schema any, text string) error {
 func checkSchema(schema, v any, where string) (err error) {
 	if schema == nil {
 		return fmt.Errorf("%s is undocumented", where)
-	} else if at(schema, "type") == nil {
+	} else if jsonAt(schema, "type") == nil {
 		return nil
 	}
 	kind := "null"
@@ -132,35 +132,35 @@ func checkSchema(schema, v any, where string) (err error) {
 		kind = "boolean"
 	case float64:
 		kind = "integer"
-		if at(schema, "type") == "number" {
+		if jsonAt(schema, "type") == "number" {
 			kind = "number"
 		}
 	case []any:
 		kind = "array"
 		for _, element := range v {
-			err = errors.Join(err, checkSchema(at(schema, "items"), element, where+"[]"))
+			err = errors.Join(err, checkSchema(jsonAt(schema, "items"), element, where+"[]"))
 		}
-	case object:
+	case jsonObject:
 		kind = "object"
 		for name, value := range v {
-			field := at(schema, "properties", name)
+			field := jsonAt(schema, "properties", name)
 			if field == nil {
-				field = at(schema, "additionalProperties")
+				field = jsonAt(schema, "additionalProperties")
 			}
 			err = errors.Join(err, checkSchema(field, value, where+"."+name))
 		}
-		for _, name := range listAt(schema, "required") {
+		for _, name := range jsonListAt(schema, "required") {
 			err = errors.Join(err, require(v[name.(string)] != nil, fmt.Sprint(where, " lacks ", name)))
 		}
 	}
-	if enum := listAt(schema, "enum"); kind != at(schema, "type") || enum != nil && !slices.Contains(enum, v) {
+	if enum := jsonListAt(schema, "enum"); kind != jsonAt(schema, "type") || enum != nil && !slices.Contains(enum, v) {
 		return fmt.Errorf("%s has the unexpected value %v", where, v)
 	}
 	return err
 }
 
 func TestCheckSchema(t *testing.T) {
-	schema := object{"$ref": "#/components/schemas/Item"}
+	schema := jsonObject{"$ref": "#/components/schemas/Item"}
 	for text, valid := range map[string]bool{
 		`{"versions":[{"version":"v","time":"t"}]}`: true,
 		`{"versions":[{"version":"v"}]}`:            false,

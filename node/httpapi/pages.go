@@ -13,9 +13,9 @@ import (
 )
 
 const (
-	// scanResponseBytes is the size at which a scan response is considered full. Below it, the
+	// targetScanResponseBytes is the size at which a scan response is considered full. Below it, the
 	// handler keeps appending result pages from the node.
-	scanResponseBytes = 512 << 10
+	targetScanResponseBytes = 512 << 10
 	// largePageBytes is the size above which a page of a scan or watch needs a memory quota.
 	largePageBytes = admission.LargeMessageBytes
 	// versionOverheadBytes approximates the size of a version without its value.
@@ -58,7 +58,7 @@ func (r *request) scan(ctx context.Context) error {
 		// prefix scan can return the token that it started with, and the client would then make no
 		// progress.
 		isDue := time.Since(start) > r.timeout/4 && !bytes.Equal(page.Resume, options.Resume)
-		if len(items) >= options.Limit || size >= scanResponseBytes || isDue {
+		if len(items) >= options.Limit || size >= targetScanResponseBytes || isDue {
 			if err := r.reservePageMemory(ctx, &r.bodyQuota, size); err != nil {
 				return err
 			}
@@ -83,7 +83,7 @@ func (r *request) reservePageMemory(ctx context.Context, quota *inflight.Reserva
 	if size <= largePageBytes {
 		return nil
 	}
-	return r.node.ReserveMemory(ctx, r.node.Pages, quota, jsonCopies*int64(size), admission.SlowReaderTimeout)
+	return r.node.ReserveMemory(ctx, r.node.Pages, quota, jsonMemoryFactor*int64(size), admission.SlowReaderTimeout)
 }
 
 func (r *request) sendItems(items []client.Item, resume []byte) error {
@@ -95,7 +95,7 @@ func (r *request) sendItems(items []client.Item, resume []byte) error {
 // sendPage sends a JSON object that holds list under the given name. resume becomes the next page
 // token, and is empty on the last page.
 func (r *request) sendPage(name string, resume []byte, list any) error {
-	body := object{name: list}
+	body := jsonObject{name: list}
 	if len(resume) > 0 {
 		body["next_page_token"] = base64.RawURLEncoding.EncodeToString(resume)
 	}

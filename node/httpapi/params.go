@@ -23,13 +23,13 @@ const (
 	maxTimeout       = time.Minute
 	defaultPageItems = 1000
 	maxPageItems     = 10_000
-	// emptyContext is the text of the causal context that covers no versions. A read returns it
+	// emptyCausalContext is the text of the causal context that covers no versions. A read returns it
 	// with a 404. A write with this context keeps any value that was created after that read,
 	// whereas a write without a context would replace that value.
-	emptyContext = "none"
-	// newSession is the value of the Starling-Session header that starts a session for guarantees
+	emptyCausalContext = "none"
+	// newSessionMarker is the value of the Starling-Session header that starts a session for guarantees
 	// such as read-your-writes. After a read or write, the header carries the session's token.
-	newSession = "new"
+	newSessionMarker = "new"
 	// noTTL is the parsed form of the TTL "none".
 	noTTL time.Duration = -1
 )
@@ -67,7 +67,7 @@ type params struct {
 // parseParams fills r.params.
 func (r *request) parseParams(segments []string) (err error) {
 	r.timeout, r.page.Limit, r.delta = r.node.Config.RequestTimeout, defaultPageItems, 1
-	if r.http.ContentLength != 0 && !slices.Contains(r.route.accepts, "body") && !r.hasEmptyChunkedBody() {
+	if r.http.ContentLength != 0 && !slices.Contains(r.route.allowedParams, "body") && !r.hasEmptyChunkedBody() {
 		return invalidf("%s does not accept a request body", r.route.pattern)
 	}
 	if r.queryValues, err = url.ParseQuery(r.http.URL.RawQuery); err != nil {
@@ -104,8 +104,8 @@ func (r *request) parseParams(segments []string) (err error) {
 }
 
 func (r *request) parseOption(name string, values []string) error {
-	if !slices.Contains(r.route.accepts, name) {
-		return invalidf("unsupported option %.100q: %s accepts %v", name, r.route.pattern, r.route.accepts)
+	if !slices.Contains(r.route.allowedParams, name) {
+		return invalidf("unsupported option %.100q: %s accepts %v", name, r.route.pattern, r.route.allowedParams)
 	}
 	if len(values) > 1 && name != "equal" {
 		return invalidf("%s must not be repeated", name)
@@ -130,7 +130,7 @@ func (r *request) parseOption(name string, values []string) error {
 }
 
 func (r *request) resumeSession(token string) (err error) {
-	if token == newSession {
+	if token == newSessionMarker {
 		token = ""
 	}
 	r.session, err = r.client.ResumeSession(token)
@@ -270,7 +270,7 @@ func parseFencingToken(text string) (uint64, error) {
 }
 
 func parseContext(text string) (client.Context, error) {
-	if text == emptyContext {
+	if text == emptyCausalContext {
 		return client.Context{}, nil
 	}
 	seen, err := client.ParseContext(text)

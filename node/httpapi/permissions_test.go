@@ -29,7 +29,7 @@ func startSecureNode(t *testing.T) (*testcluster.Cluster, func(user string) *tls
 		t.Fatal(err)
 	}
 	cluster := testcluster.New(t, testcluster.Options{
-		Nodes: 1, API: New, NoWait: true, Configure: func(_ int, c *config.Config) {
+		Nodes: 1, API: New, SkipWaitReady: true, Configure: func(_ int, c *config.Config) {
 			c.Certs, c.RequestTimeout = dir, maxTimeout
 			useArchive(t, c)
 		},
@@ -44,7 +44,7 @@ func startSecureNode(t *testing.T) (*testcluster.Cluster, func(user string) *tls
 }
 
 // validRequest prepares a new bucket and returns a request for rt that succeeds in it.
-func validRequest(admin *caller, rt *route, bucket string) (line, body string) {
+func validRequest(admin *apiCaller, rt *route, bucket string) (line, body string) {
 	settings := `{"conflict":"linearizable"}`
 	if slices.Contains(rt.segments, "counters") {
 		settings = `{"conflict":"counter"}`
@@ -69,13 +69,13 @@ func validRequest(admin *caller, rt *route, bucket string) (line, body string) {
 		body = `{"items":[{"partition_key":"k","value":"v"}]}`
 	case strings.Contains(path, "/batch/"):
 		body = `{"items":[{"partition_key":"k"}]}`
-	case slices.Contains(rt.accepts, "token"):
+	case slices.Contains(rt.allowedParams, "token"):
 		line += "?token=" + admin.do("POST "+path+"?ttl=1h", "").want(200).field("token")
-	case slices.Contains(rt.accepts, "confirm"):
+	case slices.Contains(rt.allowedParams, "confirm"):
 		line += "?confirm=" + bucket
 	case rt.method == "PATCH":
 		body = `{"ttl":"1h"}`
-	case slices.Contains(rt.accepts, "body"):
+	case slices.Contains(rt.allowedParams, "body"):
 		body = settings
 	case rt.method == "GET":
 		admin.do("PUT "+bucket+"/items/k", "1").want(200)
@@ -87,8 +87,8 @@ func validRequest(admin *caller, rt *route, bucket string) (line, body string) {
 // TestPermissions checks that each route requires authentication, and that the permissions in the
 // OpenAPI document are both necessary and sufficient.
 func TestPermissions(t *testing.T) {
-	cluster, as := startSecureNode(t)
-	direct := cluster.Client(client.WithTLS(as("admin")))
+	cluster, tlsConfigFor := startSecureNode(t)
+	direct := cluster.Client(client.WithTLS(tlsConfigFor("admin")))
 	if err := direct.SetArchiving(t.Context(), true); err != nil {
 		t.Fatal(err)
 	}
@@ -96,14 +96,14 @@ func TestPermissions(t *testing.T) {
 		_, err := direct.CreateToken(t.Context(), "admin", time.Hour)
 		return err == nil
 	})
-	rights := map[any]client.Permission{
+	permissions := map[any]client.Permission{
 		"read": client.PermissionRead, "write": client.PermissionWrite, "delete": client.PermissionDelete,
 		"manage": client.PermissionManage,
 	}
 	// newUser grants the selected permissions and returns the user's Authorization header.
 	newUser := func(user string, selected func(permission any) bool) []string {
 		grants := []client.Grant{{To: user, Right: client.PermissionView}}
-		for name, right := range rights {
+		for name, right := range permissions {
 			if selected(name) {
 				grants = append(grants, client.Grant{To: user, Right: right, Bucket: "*"})
 			}
@@ -114,16 +114,16 @@ func TestPermissions(t *testing.T) {
 		return []string{"Authorization", "Bearer " + must(direct.CreateToken(t.Context(), user, time.Hour)).Text()}
 	}
 	without := map[any][]string{}
-	for name := range rights {
+	for name := range permissions {
 		without[name] = newUser(fmt.Sprint("no-", name), func(p any) bool { return p != name })
 	}
-	admin, plaintext := newCaller(t, cluster, as("admin")), newCaller(t, cluster, nil)
+	admin, plaintext := newCaller(t, cluster, tlsConfigFor("admin")), newCaller(t, cluster, nil)
 	c := newCaller(t, cluster, &tls.Config{InsecureSkipVerify: true}) // all token users share its connection
 	for i, rt := range routes {
 		name := fmt.Sprint("route", i)
 		line, body := validRequest(admin, rt, name)
-		_, operation := documented(rt)
-		needed := listAt(operation, "x-permissions")
+		_, operation := routeSpec(rt)
+		needed := jsonListAt(operation, "x-permissions")
 		token := newUser(name, func(p any) bool { return slices.Contains(needed, p) })
 		c.do(line, body).want(401, "reason=UNAUTHENTICATED")
 		plaintext.do(line, body, token...).want(401)
@@ -147,13 +147,13 @@ func TestPermissions(t *testing.T) {
 		"POST /v1/transactions/get": "read",
 	} {
 		user := "prefix-" + right
-		grant := client.Grant{To: user, Right: rights[right], Bucket: "default", Prefix: []byte("k")}
+		grant := client.Grant{To: user, Right: permissions[right], Bucket: "default", Prefix: []byte("k")}
 		if err := direct.GrantRights(t.Context(), []client.Grant{grant}); err != nil {
 			t.Fatal(err)
 		}
 		for user, want := range map[string]int{user: 100, "no-" + right: 403} {
 			// The node sends 100 Continue once it has reserved memory for the body.
-			conn, read := newCaller(t, cluster, as(user)).raw(line,
+			conn, read := newCaller(t, cluster, tlsConfigFor(user)).sendRaw(line,
 				fmt.Sprintf("Content-Length: %d\r\nExpect: 100-continue\r\n\r\n", nodehttp.SmallBodyBytes+1))
 			if got := read().StatusCode; got != want {
 				t.Errorf("large %s as %s: status %d, want %d", line, user, got, want)

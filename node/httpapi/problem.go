@@ -61,9 +61,9 @@ func invalidf(format string, args ...any) *problem {
 	return newProblem(http.StatusBadRequest, reasonInvalid, format, args...)
 }
 
-// defaultsByCode maps each gRPC code to an HTTP status and a default reason. The default applies if
+// statusAndReasonByCode maps each gRPC code to an HTTP status and a default reason. The default applies if
 // the error carries no reason.
-var defaultsByCode = map[codes.Code]struct {
+var statusAndReasonByCode = map[codes.Code]struct {
 	status int
 	reason string
 }{
@@ -80,7 +80,7 @@ var defaultsByCode = map[codes.Code]struct {
 	codes.Canceled:           {http.StatusServiceUnavailable, reasonTimeout},
 }
 
-// statusByReason maps error reasons to HTTP statuses, and takes precedence over defaultsByCode.
+// statusByReason maps error reasons to HTTP statuses, and takes precedence over statusAndReasonByCode.
 // Status 504 is used only for writes that may or may not have been applied.
 var statusByReason = map[string]int{
 	reasonTooLarge:       http.StatusRequestEntityTooLarge,
@@ -111,7 +111,7 @@ func toProblem(err error) *problem {
 		s := status.Convert(err)
 		e = &client.Error{Code: s.Code(), Message: s.Message()}
 	}
-	defaults := defaultsByCode[e.Code]
+	defaults := statusAndReasonByCode[e.Code]
 	reason := cmp.Or(e.Reason, defaults.reason, reasonInternal)
 	p := newProblem(cmp.Or(statusByReason[reason], defaults.status, http.StatusInternalServerError),
 		reason, "%s", e.Message)

@@ -20,7 +20,7 @@ func (r *request) writeHeader(status int, contentType string) {
 		r.w.Header().Set("Content-Type", contentType)
 	}
 	if r.session != nil {
-		r.w.Header().Set("Starling-Session", cmp.Or(r.session.Token(), newSession))
+		r.w.Header().Set("Starling-Session", cmp.Or(r.session.Token(), newSessionMarker))
 	}
 	r.w.WriteHeader(status)
 }

@@ -25,9 +25,9 @@ type route struct {
 	segments []string // the path, split at slashes
 	kind     routeKind
 	handle   handler
-	// accepts lists the supported query parameters and option headers. It includes "body" if the
+	// allowedParams lists the supported query parameters and option headers. It includes "body" if the
 	// route takes a request body. A request that uses an unlisted one is rejected.
-	accepts []string
+	allowedParams []string
 }
 
 // Space-separated lists of query parameters and headers, for the accepts argument of newRoute. The
@@ -70,29 +70,29 @@ var routes = []*route{
 	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+"ttl siblings body"),
 	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r body"),
 
-	newRoute("GET", bucketPath+"/counters/{key}", readRoute, inCounterBucket((*request).getCounter),
+	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
 		entryReadParams+"sort"),
-	newRoute("POST", bucketPath+"/counters/{key}", writeRoute, inCounterBucket((*request).addToCounter),
+	newRoute("POST", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).addToCounter),
 		entryWriteParams+"sort delta"),
-	newRoute("DELETE", bucketPath+"/counters/{key}", writeRoute, inCounterBucket((*request).deleteItem),
+	newRoute("DELETE", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).deleteItem),
 		entryWriteParams+"sort r"),
 
-	newRoute("GET", bucketPath+"/sets/{key}", readRoute, inMergeBucket((*request).listElements),
+	newRoute("GET", bucketPath+"/sets/{key}", readRoute, requireMergeBucket((*request).listSetElements),
 		rangeParams+readParams+"explain"),
-	newRoute("GET", bucketPath+"/sets/{key}/{element}", readRoute, inMergeBucket((*request).getItem),
+	newRoute("GET", bucketPath+"/sets/{key}/{element}", readRoute, requireMergeBucket((*request).getItem),
 		entryReadParams),
-	newRoute("PUT", bucketPath+"/sets/{key}/{element}", writeRoute, inMergeBucket((*request).putEntry),
+	newRoute("PUT", bucketPath+"/sets/{key}/{element}", writeRoute, requireMergeBucket((*request).putCollectionEntry),
 		entryWriteParams+"ttl"),
-	newRoute("DELETE", bucketPath+"/sets/{key}/{element}", writeRoute, inMergeBucket((*request).deleteItem),
+	newRoute("DELETE", bucketPath+"/sets/{key}/{element}", writeRoute, requireMergeBucket((*request).deleteItem),
 		entryWriteParams+"r"),
 
-	newRoute("GET", bucketPath+"/maps/{key}", readRoute, inMergeBucket((*request).listFields),
+	newRoute("GET", bucketPath+"/maps/{key}", readRoute, requireMergeBucket((*request).listMapFields),
 		rangeParams+readParams+"explain"),
-	newRoute("GET", bucketPath+"/maps/{key}/{field}", readRoute, inMergeBucket((*request).getItem),
+	newRoute("GET", bucketPath+"/maps/{key}/{field}", readRoute, requireMergeBucket((*request).getItem),
 		entryReadParams),
-	newRoute("PUT", bucketPath+"/maps/{key}/{field}", writeRoute, inMergeBucket((*request).putEntry),
+	newRoute("PUT", bucketPath+"/maps/{key}/{field}", writeRoute, requireMergeBucket((*request).putCollectionEntry),
 		entryWriteParams+"ttl body"),
-	newRoute("DELETE", bucketPath+"/maps/{key}/{field}", writeRoute, inMergeBucket((*request).deleteItem),
+	newRoute("DELETE", bucketPath+"/maps/{key}/{field}", writeRoute, requireMergeBucket((*request).deleteItem),
 		entryWriteParams+"r"),
 
 	newRoute("GET", bucketPath+"/leases/{key}", readRoute, (*request).getLease, "encoding timeout"),
@@ -102,7 +102,7 @@ var routes = []*route{
 
 	newRoute("POST", "/v1/transactions/write", writeRoute, (*request).writeTransaction, "timeout Idempotency-Key body"),
 	newRoute("POST", "/v1/transactions/get", readRoute, (*request).getSnapshot, "timeout body"),
-	newRoute("GET", "/v1/transactions/tokens/{token}", readRoute, (*request).getTokenStatus, "timeout encoding"),
+	newRoute("GET", "/v1/transactions/tokens/{token}", readRoute, (*request).getTransactionStatus, "timeout encoding"),
 
 	newRoute("GET", "/v1/buckets", readRoute, (*request).listBuckets, "timeout"),
 	newRoute("GET", bucketPath, readRoute, (*request).getBucket, "timeout"),
@@ -116,12 +116,12 @@ var routes = []*route{
 func newRoute(method, path string, kind routeKind, handle handler, accepts string) *route {
 	return &route{
 		pattern: method + " " + path, method: method, segments: strings.Split(path, "/"),
-		kind: kind, handle: handle, accepts: strings.Fields(accepts),
+		kind: kind, handle: handle, allowedParams: strings.Fields(accepts),
 	}
 }
 
-// maxSegments exceeds the number of path segments of every route.
-const maxSegments = 8
+// maxPathSegments exceeds the number of path segments of every route.
+const maxPathSegments = 8
 
 // splitPath returns the segments of a path as the client encoded them. http.ServeMux is unsuitable
 // for keys, because it cleans paths.
@@ -132,7 +132,7 @@ func splitPath(u *url.URL) []string {
 	if path == "" {
 		path = u.EscapedPath()
 	}
-	return strings.SplitN(path, "/", maxSegments)
+	return strings.SplitN(path, "/", maxPathSegments)
 }
 
 func (rt *route) matchesPath(segments []string) bool {

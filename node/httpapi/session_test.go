@@ -1,6 +1,6 @@
 package httpapi
 
-func testSessions(c *caller) {
+func testSessions(c *apiCaller) {
 	const header, item = "Starling-Session", " default/items/in-session"
 	empty := c.do("GET"+item, "", header, "new").want(404).Header.Get(header)
 	written := c.do("PUT"+item+"?w=one", "v", header, empty).want(200).Header.Get(header)

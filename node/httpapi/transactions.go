@@ -17,7 +17,7 @@ type snapshotItemJSON struct {
 }
 
 func (r *request) writeTransaction(ctx context.Context) error {
-	body, err := r.readBody(ctx, maxTransactionBytes, jsonCopies)
+	body, err := r.readBody(ctx, maxTransactionBytes, jsonMemoryFactor)
 	if err != nil {
 		return err
 	}
@@ -25,7 +25,7 @@ func (r *request) writeTransaction(ctx context.Context) error {
 	if err != nil {
 		return invalidf("invalid JSON body: %.300v", err)
 	}
-	commit, err := r.client.Transactions().WithToken(w.Token).Write(ctx, w.Actions, r.opts...)
+	commit, err := r.client.Transactions().WithToken(w.IdempotencyToken).Write(ctx, w.Actions, r.opts...)
 	if err != nil {
 		return err
 	}
@@ -34,7 +34,7 @@ func (r *request) writeTransaction(ctx context.Context) error {
 
 // getSnapshot reads several items as of one instant.
 func (r *request) getSnapshot(ctx context.Context) error {
-	body, err := r.readBody(ctx, maxTransactionBytes, jsonCopies)
+	body, err := r.readBody(ctx, maxTransactionBytes, jsonMemoryFactor)
 	if err != nil {
 		return err
 	}
@@ -52,14 +52,14 @@ func (r *request) getSnapshot(ctx context.Context) error {
 			newKeyJSON(refs[i].Key), newVersionsJSON(result.Versions, true), formatContext(result.Context),
 		}}
 	}
-	return r.sendJSON(http.StatusOK, object{"items": items})
+	return r.sendJSON(http.StatusOK, jsonObject{"items": items})
 }
 
-// getTokenStatus reports whether the transaction with the given idempotency token has committed.
-func (r *request) getTokenStatus(ctx context.Context) error {
+// getTransactionStatus reports whether the transaction with the given idempotency token has committed.
+func (r *request) getTransactionStatus(ctx context.Context) error {
 	committed, err := r.client.Transactions().WithToken(string(r.idempotencyToken)).Committed(ctx)
 	if err != nil {
 		return err
 	}
-	return r.sendJSON(http.StatusOK, object{"committed": committed})
+	return r.sendJSON(http.StatusOK, jsonObject{"committed": committed})
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-func testTransactions(c *caller) {
+func testTransactions(c *apiCaller) {
 	const (
 		write, get = "POST /v1/transactions/write", "POST /v1/transactions/get"
 		status     = "GET /v1/transactions/tokens/"

@@ -42,7 +42,7 @@ func (r *request) watch(ctx context.Context) error {
 				// The feed starts with a scan of the bucket, which does not report deletions. If an
 				// earlier scan was interrupted, the consumer may hold items that have been deleted
 				// since. The reset event instructs it to discard all its items.
-				writeEvent(r.w, "reset", object{})
+				writeEvent(r.w, "reset", jsonObject{})
 			}
 			keepalive.Go(func() {
 				defer cancel()
@@ -122,7 +122,7 @@ func writeChanges(w io.Writer, changes client.Changes) {
 	if !changes.Until.IsZero() {
 		until := changes.Until.UTC().Format(time.RFC3339Nano)
 		fmt.Fprintf(w, "id: %s\n", until)
-		writeEvent(w, "checkpoint", object{"until": until})
+		writeEvent(w, "checkpoint", jsonObject{"until": until})
 	}
 }
 

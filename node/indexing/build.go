@@ -19,8 +19,8 @@ const (
 	maxConcurrentBuilds = 2
 	// pollInterval is how often the builder checks unfinished work.
 	pollInterval = 250 * time.Millisecond
-	// resumeDelay is how long a build pauses after its task is canceled.
-	resumeDelay = time.Minute
+	// pauseAfterCancel is how long a build pauses after its task is canceled.
+	pauseAfterCancel = time.Minute
 	// retryDelay is the pause after a failure to add or drop a local index.
 	retryDelay = 5 * time.Second
 )
@@ -30,8 +30,8 @@ var errDropped = errors.New("the index was dropped")
 // builder tracks the index builds on this node. Only the goroutine of [Manager.Run] uses its maps.
 type builder struct {
 	Options
-	running     map[storage.IndexID]string    // the task ID of each running build
-	pausedUntil map[storage.IndexID]time.Time // when an index whose build has ended may be built again
+	runningTaskIDs map[storage.IndexID]string    // the task ID of each running build
+	pausedUntil    map[storage.IndexID]time.Time // when an index whose build has ended may be built again
 }
 
 // Run adds, builds and drops local indexes as the cluster metadata changes, until ctx is done. The
@@ -58,12 +58,12 @@ func (m *Manager) Run(ctx context.Context) {
 }
 
 // reapTasks forgets the build tasks that have ended, and blocks a new build of their indexes for
-// resumeDelay. It also removes expired pauses.
+// pauseAfterCancel. It also removes expired pauses.
 func (b *builder) reapTasks() {
-	for id, taskID := range b.running {
+	for id, taskID := range b.runningTaskIDs {
 		if t, err := b.Tasks.Get(taskID); err != nil || t.State != task.Running {
-			delete(b.running, id)
-			b.pausedUntil[id] = time.Now().Add(resumeDelay)
+			delete(b.runningTaskIDs, id)
+			b.pausedUntil[id] = time.Now().Add(pauseAfterCancel)
 		}
 	}
 	for id, until := range b.pausedUntil {
@@ -101,7 +101,7 @@ func (b *builder) reconcile(ctx context.Context) (err error) {
 // startTask starts a task that builds an index, unless that build is running or paused, or too many
 // are running. The next call to reconcile tries again.
 func (b *builder) startTask(id storage.IndexID, bucket *metadata.Bucket, ix *metadata.Index) {
-	if _, paused := b.pausedUntil[id]; paused || b.running[id] != "" || len(b.running) >= maxConcurrentBuilds {
+	if _, paused := b.pausedUntil[id]; paused || b.runningTaskIDs[id] != "" || len(b.runningTaskIDs) >= maxConcurrentBuilds {
 		return
 	}
 	arguments := []task.Argument{{Name: "bucket", Value: bucket.Name}, {Name: "index", Value: ix.Name}}
@@ -111,7 +111,7 @@ func (b *builder) startTask(id storage.IndexID, bucket *metadata.Bucket, ix *met
 		return err
 	})
 	if err == nil {
-		b.running[id] = t.ID
+		b.runningTaskIDs[id] = t.ID
 	}
 }
 

@@ -117,9 +117,9 @@ func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
 	return &pb.PeerReply{Body: &pb.PeerReply_IndexProgress{IndexProgress: reply}}
 }
 
-// RecordCandidate counts an item that a query has read because an index entry pointed to it.
+// RecordQueryCandidate counts an item that a query has read because an index entry pointed to it.
 // matched is false if the entry was stale: the item did not have the indexed value.
-func (m *Manager) RecordCandidate(matched bool) {
+func (m *Manager) RecordQueryCandidate(matched bool) {
 	m.numCandidates.Add(1)
 	if !matched {
 		m.numStaleCandidates.Add(1)

@@ -35,8 +35,8 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 	resp := &pb.BatchGetResponse{Results: make([]*pb.BatchGetResult, len(req.GetKeys()))}
 	budget := newBatchBudget(maxBatchReadBytes)
 	read := func(i int, get func() (*pb.GetResponse, error)) {
-		item, err := budget.read(get)
-		if used := budget.bytes(); used > admission.LargeMessageBytes &&
+		item, err := budget.readIfFits(get)
+		if used := budget.responseSize(); used > admission.LargeMessageBytes &&
 			!s.gate.TryReserveMemory(ctx, 1<<bits.Len(uint(used))) {
 			budget.markFull() // the memory quota is exhausted; the client requests the remaining keys again
 		}
@@ -128,9 +128,9 @@ func newBatchBudget(limit int) *batchBudget {
 	return r
 }
 
-// read calls get once its result is likely to fit in the response. It returns an OVERLOADED error
+// readIfFits calls get once its result is likely to fit in the response. It returns an OVERLOADED error
 // if the response is full or the result does not fit.
-func (r *batchBudget) read(get func() (*pb.GetResponse, error)) (*pb.GetResponse, error) {
+func (r *batchBudget) readIfFits(get func() (*pb.GetResponse, error)) (*pb.GetResponse, error) {
 	if !r.beginRead() {
 		return nil, r.overflowError()
 	}
@@ -195,8 +195,8 @@ func (r *batchBudget) markFull() {
 	r.readDone.Broadcast()
 }
 
-// bytes returns the current size of the response.
-func (r *batchBudget) bytes() int {
+// responseSize returns the current size of the response.
+func (r *batchBudget) responseSize() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.usedBytes

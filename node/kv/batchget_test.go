@@ -21,13 +21,13 @@ func TestBatchBudget(t *testing.T) {
 		item := &pb.GetResponse{Context: make([]byte, size)}
 		left, responses := items, 0
 		for ; left > 0; responses++ {
-			room := newBatchBudget(limit)
-			var kept, reads, reading, most atomic.Int64
+			budget := newBatchBudget(limit)
+			var kept, reads, reading, maxConcurrent atomic.Int64
 			workers.ParallelFor(left, func(int) {
-				ok, err := room.read(func() (*pb.GetResponse, error) {
+				ok, err := budget.readIfFits(func() (*pb.GetResponse, error) {
 					reads.Add(1)
 					for now := reading.Add(1); ; {
-						if old := most.Load(); now <= old || most.CompareAndSwap(old, now) {
+						if old := maxConcurrent.Load(); now <= old || maxConcurrent.CompareAndSwap(old, now) {
 							break
 						}
 					}
@@ -40,11 +40,11 @@ func TestBatchBudget(t *testing.T) {
 					t.Errorf("%v", err)
 				}
 			})
-			if held := int(kept.Load()) * proto.Size(item); held > limit && kept.Load() != 1 || kept.Load() == 0 {
+			if responseBytes := int(kept.Load()) * proto.Size(item); responseBytes > limit && kept.Load() != 1 || kept.Load() == 0 {
 				t.Fatalf("items of %d bytes: a response holds %d of them", size, kept.Load())
 			}
-			if most := int(most.Load()); most > max(1, limit/size) {
-				t.Fatalf("items of %d bytes: %d are read at once", size, most)
+			if maxConcurrent := int(maxConcurrent.Load()); maxConcurrent > max(1, limit/size) {
+				t.Fatalf("items of %d bytes: %d are read at once", size, maxConcurrent)
 			}
 			if reads.Load() > kept.Load()+1 {
 				t.Fatalf("items of %d bytes: %d are read, %d returned", size, reads.Load(), kept.Load())
@@ -57,14 +57,14 @@ func TestBatchBudget(t *testing.T) {
 
 // A failed read consumes none of the budget and does not block later reads.
 func TestBatchBudgetWithFailedReads(t *testing.T) {
-	room := newBatchBudget(100)
+	budget := newBatchBudget(100)
 	failure := errors.New("no luck")
 	for range 10 {
-		if _, err := room.read(func() (*pb.GetResponse, error) { return nil, failure }); !errors.Is(err, failure) {
+		if _, err := budget.readIfFits(func() (*pb.GetResponse, error) { return nil, failure }); !errors.Is(err, failure) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := room.read(func() (*pb.GetResponse, error) { return &pb.GetResponse{Context: make([]byte, 90)}, nil }); err != nil {
+	if _, err := budget.readIfFits(func() (*pb.GetResponse, error) { return &pb.GetResponse{Context: make([]byte, 90)}, nil }); err != nil {
 		t.Fatal(err)
 	}
 }

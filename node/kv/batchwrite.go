@@ -89,25 +89,25 @@ func (s *Service) itemStatus(err error) *spb.Status {
 // the same path as a single Put or Delete. That path also reports the errors of invalid items.
 type writeBatch struct {
 	s *Service
-	// common holds the settings that all items share. It is nil if the request's bucket or options
+	// sharedSettings holds the settings that all items share. It is nil if the request's bucket or options
 	// rule out PutBatch.
-	common *write
+	sharedSettings *write
 
-	writes  []coordinator.BatchWrite // writes queued for Coordinator.PutBatch
-	indexes []int                    // indexes[i] is the position of writes[i] in the request
-	// wildcards holds indexes into the writes slice. Each marks a write that replaces all existing
+	writes         []coordinator.BatchWrite // writes queued for Coordinator.PutBatch
+	requestIndexes []int                    // indexes[i] is the position of writes[i] in the request
+	// overwriteIndexes holds indexes into the writes slice. Each marks a write that replaces all existing
 	// versions (see wildcardContext), so its item must first be read to obtain a causal context.
-	wildcards []int
-	outcomes  []writeOutcome // one per item of the request
+	overwriteIndexes []int
+	outcomes         []writeOutcome // one per item of the request
 }
 
 // writeOutcome is the state of one item of a batch. The item is complete if response or err is set.
 type writeOutcome struct {
 	response *pb.PutResponse
 	err      error
-	// attempted holds the write if PutBatch began it but did not complete it. The write may have
+	// unfinishedWrite holds the write if PutBatch began it but did not complete it. The write may have
 	// taken effect, so its retry must reuse the request ID and causal context.
-	attempted *coordinator.BatchWrite
+	unfinishedWrite *coordinator.BatchWrite
 }
 
 // newWriteBatch returns an empty batch for a request with n items.
@@ -118,14 +118,14 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	}
 	b := &writeBatch{
 		s: s, outcomes: make([]writeOutcome, n),
-		writes: make([]coordinator.BatchWrite, 0, n), indexes: make([]int, 0, n),
+		writes: make([]coordinator.BatchWrite, 0, n), requestIndexes: make([]int, 0, n),
 	}
 	if n == 0 || o.GetExplain() {
 		return b, nil
 	}
 	found, err := s.buckets.Bucket(ctx, bucket)
 	if err == nil && found.Policy != causal.Linear && found.Policy != causal.Counter {
-		b.common, _ = s.newWriteFromOptions(found, o) // on error, common stays nil and each item reports the error
+		b.sharedSettings, _ = s.newWriteFromOptions(found, o) // on error, common stays nil and each item reports the error
 	}
 	return b, nil
 }
@@ -133,10 +133,10 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 // addPut queues the put at index i of the request for PutBatch. It skips a put that is invalid or
 // that keeps the item's current TTL. runRemaining later executes the skipped puts individually.
 func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
-	if b.common == nil || b.s.checkValueSize(len(item.GetValue())) != nil {
+	if b.sharedSettings == nil || b.s.checkValueSize(len(item.GetValue())) != nil {
 		return
 	}
-	if ttl, keep, err := resolveWriteTTL(b.common.bucket, item.GetTtl()); err == nil && !keep {
+	if ttl, keep, err := resolveWriteTTL(b.sharedSettings.bucket, item.GetTtl()); err == nil && !keep {
 		b.add(i, item.GetKey(), item.GetContext(), item.GetRequestId(), causal.Write{Value: item.GetValue(), TTL: ttl})
 	}
 }
@@ -145,24 +145,24 @@ func (b *writeBatch) addPut(i int, item *pb.BatchPutItem) {
 // to the single-item path. token is the causal context. content holds the value and TTL, or marks a
 // tombstone.
 func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, content causal.Write) {
-	if b.common == nil {
+	if b.sharedSettings == nil {
 		return
 	}
 	w, wildcard := write{Write: content}, bytes.Equal(token, wildcardContext)
-	if w.KeepFullHistory = b.common.KeepFullHistory; wildcard {
+	if w.KeepFullHistory = b.sharedSettings.KeepFullHistory; wildcard {
 		token = nil
 	}
 	requestID, err := b.s.ensureRequestID(requestID)
 	if err == nil {
-		w.key, err = ParseItemKey(b.common.bucket, key)
+		w.key, err = ParseItemKey(b.sharedSettings.bucket, key)
 	}
-	if err != nil || b.s.parseCausality(&w, token, requestID) != nil {
+	if err != nil || b.s.parseContextAndRequestID(&w, token, requestID) != nil {
 		return
 	}
 	if wildcard {
-		b.wildcards = append(b.wildcards, len(b.writes))
+		b.overwriteIndexes = append(b.overwriteIndexes, len(b.writes))
 	}
-	b.writes, b.indexes = append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.indexes, i)
+	b.writes, b.requestIndexes = append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.requestIndexes, i)
 }
 
 // run executes the queued writes with Coordinator.PutBatch and records their outcomes.
@@ -170,20 +170,20 @@ func (b *writeBatch) run(ctx context.Context) {
 	if b.resolveWildcards(ctx); len(b.writes) == 0 {
 		return
 	}
-	w := *b.common
+	w := *b.sharedSettings
 	results := b.s.coordinator.PutBatch(ctx, coordinator.PutBatchRequest{
-		Bucket: w.bucket.ID, Group: w.bucket.Group, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
+		Bucket: w.bucket.ID, Group: w.bucket.ReplicationGroup, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
 		Sync: w.sync, Writes: b.writes,
 	})
 	readQuorum := b.readQuorum()
 	for i := range results {
-		switch r, o := &results[i], &b.outcomes[b.indexes[i]]; r.Status {
-		case coordinator.Succeeded:
+		switch r, o := &results[i], &b.outcomes[b.requestIndexes[i]]; r.Status {
+		case coordinator.BatchSucceeded:
 			w.key = b.writes[i].Item
 			o.response = b.s.writeResponse(&w, &r.PutResult, nil)
-			o.response.OnlyVersion = r.OnlyVersionAcks >= readQuorum
-		case coordinator.Attempted:
-			o.attempted = &b.writes[i]
+			o.response.OnlyVersion = r.NoSiblingAcks >= readQuorum
+		case coordinator.BatchOutcomeUnknown:
+			o.unfinishedWrite = &b.writes[i]
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (b *writeBatch) run(ctx context.Context) {
 // readQuorum returns how many owners are enough to satisfy the read consistency level, whichever
 // owners they are. The level is the request's R, or else the bucket's.
 func (b *writeBatch) readQuorum() int {
-	bucket, o := b.common.bucket, b.common.options
+	bucket, o := b.sharedSettings.bucket, b.sharedSettings.options
 	r, err := b.s.resolveRequestLevel("R", o.GetR(), bucket.R, bucket.N, o.GetDatacenter())
 	if err != nil || ring.IsPerDatacenter(r) {
 		return bucket.N
@@ -203,21 +203,21 @@ func (b *writeBatch) readQuorum() int {
 // reading their items. If an item cannot be read, its write is removed from b.writes and later
 // executed individually.
 func (b *writeBatch) resolveWildcards(ctx context.Context) {
-	if len(b.wildcards) == 0 {
+	if len(b.overwriteIndexes) == 0 {
 		return
 	}
-	bucket := b.common.bucket
-	req := coordinator.GetBatchRequest{Bucket: bucket.ID, Group: bucket.Group, Policy: bucket.Policy}
-	for _, at := range b.wildcards {
+	bucket := b.sharedSettings.bucket
+	req := coordinator.GetBatchRequest{Bucket: bucket.ID, Group: bucket.ReplicationGroup, Policy: bucket.Policy}
+	for _, at := range b.overwriteIndexes {
 		req.Items = append(req.Items, b.writes[at].Item)
 	}
 	reads := make([]coordinator.GetBatchResult, len(req.Items))
-	if levels, err := b.s.preReadLevels(b.common, b.common.options); err == nil {
+	if levels, err := b.s.preReadLevels(b.sharedSettings, b.sharedSettings.options); err == nil {
 		req.R = levels[0]
 		reads = b.s.coordinator.GetBatch(ctx, req)
 	}
 	unread := make([]bool, len(b.writes))
-	for i, at := range b.wildcards {
+	for i, at := range b.overwriteIndexes {
 		w := write{Write: b.writes[at].Write}
 		w.setOverwriteContext(reads[i].State)
 		b.writes[at].Write, unread[at] = w.Write, !reads[i].OK
@@ -225,11 +225,11 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 	kept := 0
 	for at := range b.writes {
 		if !unread[at] {
-			b.writes[kept], b.indexes[kept] = b.writes[at], b.indexes[at]
+			b.writes[kept], b.requestIndexes[kept] = b.writes[at], b.requestIndexes[at]
 			kept++
 		}
 	}
-	b.writes, b.indexes = b.writes[:kept], b.indexes[:kept]
+	b.writes, b.requestIndexes = b.writes[:kept], b.requestIndexes[:kept]
 }
 
 // runRemaining concurrently executes the items that PutBatch did not complete, each as a separate
@@ -246,8 +246,8 @@ func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.F
 		o, req := &b.outcomes[i], request(i)
 		o.response, o.err = workers.Await(func(done func(*pb.PutResponse, error)) {
 			switch {
-			case o.attempted != nil:
-				b.retry(ctx, o.attempted, req, done)
+			case o.unfinishedWrite != nil:
+				b.retry(ctx, o.unfinishedWrite, req, done)
 			case req.GetPut() != nil:
 				b.s.startPut(ctx, req.GetPut(), done)
 			default:
@@ -274,7 +274,7 @@ func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.F
 func (b *writeBatch) retry(
 	ctx context.Context, attempted *coordinator.BatchWrite, req *pb.Forward, done func(*pb.PutResponse, error),
 ) {
-	w := *b.common
+	w := *b.sharedSettings
 	w.key, w.Write, w.mayHaveApplied = attempted.Item, attempted.Write, true
 	id, token := w.RequestID[:], b.s.sealerProvider.Sealer().Seal(w.key, w.Context)
 	if put := req.GetPut(); put != nil {

@@ -27,24 +27,24 @@ type conditionalWrite struct {
 	coordinator.Change
 }
 
-// contendedKey is the context key that WithContention sets.
-type contendedKey struct{}
+// contentionCtxKey is the context key that WithContendedItem sets.
+type contentionCtxKey struct{}
 
-// WithContention returns a context for in-process conditional writes (Change) to an item that other
+// WithContendedItem returns a context for in-process conditional writes (Change) to an item that other
 // nodes are probably writing too. All nodes send such writes to the same coordinator. That costs a
 // network hop, but avoids competing Paxos proposals.
-func WithContention(ctx context.Context) context.Context {
-	return context.WithValue(ctx, contendedKey{}, true)
+func WithContendedItem(ctx context.Context) context.Context {
+	return context.WithValue(ctx, contentionCtxKey{}, true)
 }
 
 // Change performs a conditional write in a linearizable bucket. It validates the request, then
 // coordinates it locally or forwards it to an owner of the item.
 func (s *Service) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.ChangeResponse, error) {
-	return workers.Await(func(done func(*pb.ChangeResponse, error)) { s.startChange(ctx, req, done) })
+	return workers.Await(func(done func(*pb.ChangeResponse, error)) { s.startConditionalWrite(ctx, req, done) })
 }
 
-// startChange is the asynchronous form of Change, which performs a conditional write.
-func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done func(*pb.ChangeResponse, error)) {
+// startConditionalWrite is the asynchronous form of Change, which performs a conditional write.
+func (s *Service) startConditionalWrite(ctx context.Context, req *pb.ChangeRequest, done func(*pb.ChangeResponse, error)) {
 	var err error
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		done(nil, err)
@@ -52,22 +52,22 @@ func (s *Service) startChange(ctx context.Context, req *pb.ChangeRequest, done f
 	}
 	ch, err := s.validateConditionalWrite(ctx, req)
 	if err == nil {
-		err = s.reserveForStoredItem(ctx, ch.key, ch.bucket.Group)
+		err = s.reserveForStoredItem(ctx, ch.key, ch.bucket.ReplicationGroup)
 	}
 	if err != nil {
 		done(nil, err)
 		return
 	}
-	f := &changeForwarder{forwarder: forwarder{s}, request: req}
+	f := &conditionalWriteForwarder{forwarder: forwarder{s}, request: req}
 	change := ch.request(req.GetAgain())
-	change.PreferPrimary = ctx.Value(contendedKey{}) != nil
+	change.PreferPrimary = ctx.Value(contentionCtxKey{}) != nil
 	s.coordinator.DispatchChange(ctx, change, ch.bucket.N, f,
 		func(res coordinator.ChangeResult, err error) {
 			if f.response != nil {
 				done(f.response, nil)
 				return
 			}
-			s.finishChange(ctx, ch, res, err, done)
+			s.finishConditionalWrite(ctx, ch, res, err, done)
 		})
 }
 
@@ -155,12 +155,12 @@ func parseCondition(c *pb.Condition) (out coordinator.Condition, err error) {
 // so an earlier attempt may have taken effect.
 func (ch *conditionalWrite) request(isRetry bool) coordinator.ChangeRequest {
 	return coordinator.ChangeRequest{
-		Item: ch.key, Group: ch.bucket.Group, Change: ch.Change, IsRetry: isRetry, Explain: ch.explain,
+		Item: ch.key, Group: ch.bucket.ReplicationGroup, Change: ch.Change, IsRetry: isRetry, Explain: ch.explain,
 	}
 }
 
-// finishChange passes the outcome of a conditional write that this node coordinated to done.
-func (s *Service) finishChange(
+// finishConditionalWrite passes the outcome of a conditional write that this node coordinated to done.
+func (s *Service) finishConditionalWrite(
 	ctx context.Context, ch *conditionalWrite, res coordinator.ChangeResult, err error,
 	done func(*pb.ChangeResponse, error),
 ) {
@@ -234,7 +234,7 @@ func (s *Service) startLinearizableWrite(
 		m.Condition = &pb.Condition{Is: &pb.Condition_Context{Context: context}}
 	}
 	m.Again = len(m.GetRequestId()) > 0 // Again is the API's retry flag
-	s.startChange(ctx, m, func(resp *pb.ChangeResponse, err error) {
+	s.startConditionalWrite(ctx, m, func(resp *pb.ChangeResponse, err error) {
 		switch {
 		case err != nil:
 			done(nil, err)

@@ -33,9 +33,9 @@ func newTestEpoch(t *testing.T, nodes ...byte) *ring.Epoch {
 	return ring.Genesis(layout)
 }
 
-// changingNode is node 1 of a cluster in which only that node accepts proposals, and in which the
+// ringChangeNode is node 1 of a cluster in which only that node accepts proposals, and in which the
 // first proposal triggers a ring change.
-type changingNode struct {
+type ringChangeNode struct {
 	coordinator.Replicas
 	coordinator.LocalReplica
 	epoch     atomic.Pointer[ring.Epoch]
@@ -43,36 +43,36 @@ type changingNode struct {
 	forwarded *pb.ChangeRequest
 }
 
-func (n *changingNode) Self() ring.NodeID                                     { return ring.NodeID{1} }
-func (n *changingNode) Epoch() *ring.Epoch                                    { return n.epoch.Load() }
-func (n *changingNode) Name(id ring.NodeID) string                            { return id.String() }
-func (n *changingNode) Zone(ring.NodeID) string                               { return "default" }
-func (n *changingNode) Health(ring.NodeID) coordinator.Health                 { return coordinator.Up }
-func (n *changingNode) Latency(ring.NodeID) time.Duration                     { return 0 }
-func (n *changingNode) HedgeDelay(ring.NodeID) time.Duration                  { return 25 * time.Millisecond }
-func (n *changingNode) ReportSlow(ring.NodeID)                                {}
-func (n *changingNode) FetchEpoch(context.Context, ring.NodeID, uint64) error { return nil }
-func (n *changingNode) CheckSize(_, _ causal.State) error                     { return nil }
-func (n *changingNode) ClosedTimestamp() causal.HLC                           { return 0 }
-func (n *changingNode) ResolveProposal(causal.ItemKey, causal.Ballot, bool)   {}
-func (n *changingNode) HasBucket(string) bool                                 { return true }
+func (n *ringChangeNode) Self() ring.NodeID                                         { return ring.NodeID{1} }
+func (n *ringChangeNode) Epoch() *ring.Epoch                                        { return n.epoch.Load() }
+func (n *ringChangeNode) Name(id ring.NodeID) string                                { return id.String() }
+func (n *ringChangeNode) Zone(ring.NodeID) string                                   { return "default" }
+func (n *ringChangeNode) Health(ring.NodeID) coordinator.Health                     { return coordinator.Up }
+func (n *ringChangeNode) Latency(ring.NodeID) time.Duration                         { return 0 }
+func (n *ringChangeNode) HedgeDelay(ring.NodeID) time.Duration                      { return 25 * time.Millisecond }
+func (n *ringChangeNode) ReportSlow(ring.NodeID)                                    {}
+func (n *ringChangeNode) FetchEpoch(context.Context, ring.NodeID, uint64) error     { return nil }
+func (n *ringChangeNode) CheckSize(_, _ causal.State) error                         { return nil }
+func (n *ringChangeNode) ClosedTimestamp() causal.HLC                               { return 0 }
+func (n *ringChangeNode) RecordProposalOutcome(causal.ItemKey, causal.Ballot, bool) {}
+func (n *ringChangeNode) HasBucket(string) bool                                     { return true }
 
-func (n *changingNode) Bucket(context.Context, string) (*metadata.Bucket, error) {
+func (n *ringChangeNode) Bucket(context.Context, string) (*metadata.Bucket, error) {
 	return &metadata.Bucket{
-		ID: 7, Name: "line", N: 3, Group: 3, R: ring.Majority, W: ring.Majority, Policy: causal.Linear,
+		ID: 7, Name: "line", N: 3, ReplicationGroup: 3, R: ring.Majority, W: ring.Majority, Policy: causal.Linear,
 	}, nil
 }
 
-func (n *changingNode) Vote(
-	_ context.Context, to ring.NodeID, req *coordinator.VoteRequest, done func(register.Answer[causal.State], error),
+func (n *ringChangeNode) Vote(
+	_ context.Context, to ring.NodeID, req *coordinator.VoteRequest, done func(register.Reply[causal.State], error),
 ) {
 	if req.Kind == register.Accept {
 		n.epoch.Store(n.nextEpoch)
 	}
-	done(register.Answer[causal.State]{Granted: req.Kind == register.Prepare || to == n.Self()}, nil)
+	done(register.Reply[causal.State]{Granted: req.Kind == register.Prepare || to == n.Self()}, nil)
 }
 
-func (n *changingNode) Call(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (n *ringChangeNode) Call(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	n.forwarded = req.GetForward().GetChange()
 	reply := &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: &pb.ChangeResponse{}}}
 	return &pb.PeerReply{Body: &pb.PeerReply_Forward{Forward: reply}}, nil
@@ -82,7 +82,7 @@ func (n *changingNode) Call(_ context.Context, _ ring.NodeID, req *pb.PeerReques
 // retries. The next coordinator must be told that an earlier attempt may still take effect.
 // Otherwise it could reject the write without recording the rejection.
 func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
-	node := &changingNode{nextEpoch: newTestEpoch(t, 2, 3, 4)}
+	node := &ringChangeNode{nextEpoch: newTestEpoch(t, 2, 3, 4)}
 	node.epoch.Store(newTestEpoch(t, 1, 2, 3))
 	clock := causal.NewClock(time.Now, time.Minute, 0)
 	clock.RaiseBound(causal.MaxHLC)
@@ -110,4 +110,4 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 	}
 }
 
-func (n *changingNode) RefreshCoalesced(context.Context) bool { return true }
+func (n *ringChangeNode) RefreshCoalesced(context.Context) bool { return true }

@@ -85,23 +85,23 @@ func (w *write) prepareCounterReset(token []byte) (err error) {
 	case w.bucket.Policy != causal.Counter:
 		return nil
 	case len(token) > 0:
-		return w.invalidForCounters("a causal context; add to the counter instead of updating it")
+		return w.counterUnsupportedError("a causal context; add to the counter instead of updating it")
 	case w.TTL != 0 || w.ttlUpdate != nil:
-		return w.invalidForCounters("a TTL")
+		return w.counterUnsupportedError("a TTL")
 	}
 	w.Counter = &causal.CounterWrite{Reset: true, Tally: causal.Tally{Writer: w.RequestID, Sequence: 1}}
 	if w.Tombstone {
 		return nil
 	}
 	if w.Counter.Total, err = strconv.ParseInt(string(bytes.TrimSpace(w.Value)), 10, 64); err != nil {
-		return w.invalidForCounters("a value other than a 64-bit decimal integer")
+		return w.counterUnsupportedError("a value other than a 64-bit decimal integer")
 	}
 	return nil
 }
 
-// invalidForCounters returns the error for a write that uses a feature that counter buckets lack.
+// counterUnsupportedError returns the error for a write that uses a feature that counter buckets lack.
 // The argument names the feature, such as "a TTL".
-func (w *write) invalidForCounters(what string) error {
+func (w *write) counterUnsupportedError(what string) error {
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 		"bucket %s holds counters, which cannot be written with %s", rpcerr.QuoteTruncated(w.bucket.Name), what)
 }

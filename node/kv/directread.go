@@ -31,7 +31,7 @@ func (s *Service) tryCachedRead(
 	if !ok || result.State.Size() > admission.MaxSmallValueBytes {
 		return nil, false, nil
 	}
-	if err := s.gate.CheckAccess(ctx, auth.LocalReadMethod, req); err != nil {
+	if err := s.gate.CheckAccess(ctx, auth.DirectReadMethod, req); err != nil {
 		return nil, true, err
 	}
 	if reply, err = s.directReadReply(req, b.Policy, read.Item, result); err != nil {
@@ -137,7 +137,7 @@ func (s *Service) planDirectRead(
 	}
 	epoch := s.cluster.Epoch()
 	// Column is the API's name for a replication group.
-	group, partition := epoch.Column(b.ID, b.Group), epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
+	group, partition := epoch.Column(b.ID, b.ReplicationGroup), epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
 	if group != int(req.GetColumn()) {
 		return nil, read, staleClientError("the replication factor of bucket", b.Name)
 	}

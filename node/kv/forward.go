@@ -103,14 +103,14 @@ func withExplainIfTraced(ctx context.Context, m *pb.Forward) *pb.Forward {
 	return m
 }
 
-// changeForwarder implements coordinator.Forwarder for a conditional write.
-type changeForwarder struct {
+// conditionalWriteForwarder implements coordinator.Forwarder for a conditional write.
+type conditionalWriteForwarder struct {
 	forwarder
 	request  *pb.ChangeRequest
 	response *pb.ChangeResponse // set when Forward succeeds
 }
 
-func (f *changeForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
+func (f *conditionalWriteForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
 	m := proto.CloneOf(f.request)
 	m.Again = isRetry
 	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Change{Change: m}}, timeout)
@@ -129,7 +129,7 @@ func (f *changeForwarder) Forward(ctx context.Context, to ring.NodeID, timeout t
 // CoordinateForwarded admits and coordinates a write that another node forwarded to this one.
 func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb.ForwardReply, err error) {
 	if guaranteed := m.GetGuaranteed(); guaranteed != nil {
-		return NewGuarantees(s).coordinateForwarded(ctx, guaranteed)
+		return NewSessionGuarantees(s).coordinateForwarded(ctx, guaranteed)
 	}
 	call, start := &admission.Call{Context: ctx, Forwarded: true}, time.Now()
 	// Finish before the forwarding node's deadline. That node then receives an error that says how
@@ -145,9 +145,9 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		return nil, err
 	}
 	size := max(len(m.GetPut().GetValue()), len(m.GetChange().GetPut()), len(m.GetTransactionStep().GetValue()))
-	defer call.Quota.Release()
+	defer call.MemoryQuota.Release()
 	reserve := func(item causal.ItemKey, group int) error {
-		return s.gate.ReserveForwarded(ctx, call, size, s.storedBytes(item, group))
+		return s.gate.ReserveForwardedWrite(ctx, call, size, s.storedBytes(item, group))
 	}
 	// Exempt a transaction's internal writes from the adaptive concurrency limit. Writes that wait
 	// for a lock could otherwise fill the limit and block the write that releases the lock.
@@ -179,14 +179,14 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	case *pb.Forward_Change:
 		ch, err := s.validateConditionalWrite(ctx, req.Change)
 		if err == nil {
-			err = reserve(ch.key, ch.bucket.Group)
+			err = reserve(ch.key, ch.bucket.ReplicationGroup)
 		}
 		if err != nil {
 			return nil, err
 		}
 		resp, err := workers.Await(func(done func(*pb.ChangeResponse, error)) {
 			s.coordinator.StartChange(ctx, ch.request(req.Change.GetAgain()),
-				func(res coordinator.ChangeResult, err error) { s.finishChange(ctx, ch, res, err, done) })
+				func(res coordinator.ChangeResult, err error) { s.finishConditionalWrite(ctx, ch, res, err, done) })
 		})
 		return &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: resp}}, err
 	case *pb.Forward_Put:
@@ -201,7 +201,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		err = errors.New("the forwarded request is empty")
 	}
 	if err == nil {
-		err = reserve(w.key, w.bucket.Group)
+		err = reserve(w.key, w.bucket.ReplicationGroup)
 	}
 	if err != nil {
 		return nil, err

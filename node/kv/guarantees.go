@@ -15,15 +15,15 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// Guarantees serves KV requests with session guarantees, such as read-your-writes. Each request
+// SessionGuarantees serves KV requests with session guarantees, such as read-your-writes. Each request
 // carries a session token, which records the versions that the client has read or written.
-type Guarantees struct {
+type SessionGuarantees struct {
 	pb.UnimplementedGuaranteesServer
 	s *Service
 }
 
-// NewGuarantees returns a Guarantees service that executes requests on s.
-func NewGuarantees(s *Service) *Guarantees { return &Guarantees{s: s} }
+// NewSessionGuarantees returns a Guarantees service that executes requests on s.
+func NewSessionGuarantees(s *Service) *SessionGuarantees { return &SessionGuarantees{s: s} }
 
 // sessionTokenContext passes a session token to the write handlers of Service, which record each
 // write in the token. sessionTokenOf uses a type assertion instead of Context.Value, so that writes
@@ -42,7 +42,7 @@ func sessionTokenOf(ctx context.Context) *sessiontoken.Token {
 
 // Call executes a get, put, delete or increment, and returns its result with the updated session
 // token.
-func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
+func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
 	if !g.s.clusterMetadata.Snapshot().MembersSupport(metadata.FeatureSessionTokens) {
 		return nil, &rpcerr.Fault{
 			Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
@@ -84,34 +84,34 @@ func (g *Guarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.G
 // openSessionToken validates a session token and advances the clock to the token's latest
 // timestamp. This node's writes are then newer than every version that the session has observed.
 // Also, a value stays expired once the session has seen it expire.
-func (g *Guarantees) openSessionToken(text string) (*sessiontoken.Token, error) {
+func (g *SessionGuarantees) openSessionToken(text string) (*sessiontoken.Token, error) {
 	token, err := sessiontoken.Parse(text)
 	if err == nil {
-		err = token.Bind(g.s.clusterMetadata.Snapshot().ClusterID)
+		err = token.BindToCluster(g.s.clusterMetadata.Snapshot().ClusterID)
 	}
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_SESSION, "%v; start a new session", err)
 	}
 	token.ApplyWatermarks(g)
-	return &token, g.s.clock.Observe(token.Latest())
+	return &token, g.s.clock.Observe(token.MaxObservedHLC())
 }
 
-// unknownBucketAge applies when a session token lists a version in a bucket that this node does not
+// unknownBucketGracePeriod applies when a session token lists a version in a bucket that this node does not
 // know. If the version is older than this, the bucket is assumed to have been dropped. Otherwise
 // the bucket may be so new that this node has not heard of it yet.
-const unknownBucketAge = 24 * time.Hour
+const unknownBucketGracePeriod = 24 * time.Hour
 
 // LowWatermark implements sessiontoken.Watermarks. It returns the low watermark of the bucket's
 // partition at the given ring position.
-func (g *Guarantees) LowWatermark(bucket uint64, position ring.Token) causal.HLC {
+func (g *SessionGuarantees) LowWatermark(bucket uint64, position ring.Token) causal.HLC {
 	if b, ok := g.s.clusterMetadata.Snapshot().BucketByID(bucket); ok {
-		return g.s.replicas.LowWatermark(b.Group, position)
+		return g.s.replicas.LowWatermark(b.ReplicationGroup, position)
 	}
-	return causal.NewHLC(g.s.clock.WallTime().Add(-unknownBucketAge).UnixMilli(), 0)
+	return causal.NewHLC(g.s.clock.WallTime().Add(-unknownBucketGracePeriod).UnixMilli(), 0)
 }
 
 // get reads an item with the guarantees of the session token, such as read-your-writes.
-func (g *Guarantees) get(ctx context.Context, req *pb.GetRequest, token *sessiontoken.Token) (*pb.GetResponse, error) {
+func (g *SessionGuarantees) get(ctx context.Context, req *pb.GetRequest, token *sessiontoken.Token) (*pb.GetResponse, error) {
 	get, err := g.s.parseGet(ctx, req)
 	if err != nil {
 		return nil, err
@@ -153,7 +153,7 @@ func (f forwarder) forwardWithToken(
 }
 
 // coordinateForwarded coordinates a write that another node forwarded along with a session token.
-func (g *Guarantees) coordinateForwarded(ctx context.Context, m *pb.GuaranteedForward) (*pb.ForwardReply, error) {
+func (g *SessionGuarantees) coordinateForwarded(ctx context.Context, m *pb.GuaranteedForward) (*pb.ForwardReply, error) {
 	// openSessionToken needs the cluster ID, which a starting node may lack.
 	if err := g.s.gate.CheckServing(); err != nil {
 		return nil, err

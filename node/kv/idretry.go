@@ -10,8 +10,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxIDRetries is the maximum number of times that a write is retried with a new request id.
-const maxIDRetries = 5
+// maxRetriesWithNewID is the maximum number of times that a write is retried with a new request id.
+const maxRetriesWithNewID = 5
 
 // withNewIDRetry wraps done so that a write that fails with REQUEST_TOO_OLD is dispatched again
 // with a new request id. It is used only if this node generated the id.

@@ -37,12 +37,12 @@ const (
 // complete. It returns the page token for the next page, or nil if there is none.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	q.batchSize = firstCandidateBatchSize
-	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.Group, Range: q.entryRange}
+	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.ReplicationGroup, Range: q.entryRange}
 	var last []byte // the last entry examined
 	for {
 		start := time.Now()
-		req.Limit = q.limit - len(q.items) + min(minOverfetch+3*q.numStale, maxOverfetch)
-		page, err := q.kv.coordinator.IndexCandidates(ctx, req, q.level)
+		req.Limit = q.limit - len(q.items) + min(minOverfetch+3*q.numStaleEntries, maxOverfetch)
+		page, err := q.kv.coordinator.IndexCandidates(ctx, req, q.readLevel)
 		if err != nil {
 			return nil, err
 		}
@@ -63,7 +63,7 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 // reachedLimit reports whether the response page must end, because it has enough items or too many
 // index entries were stale.
 func (q *indexQuery) reachedLimit() bool {
-	return len(q.items) >= q.limit || q.numStale >= maxStaleCandidates
+	return len(q.items) >= q.limit || q.numStaleEntries >= maxStaleCandidates
 }
 
 // readCandidates reads the items that the index entries point to, and adds those that still match
@@ -71,7 +71,7 @@ func (q *indexQuery) reachedLimit() bool {
 // examined.
 func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (examined int, err error) {
 	for examined < len(entries) && !q.reachedLimit() {
-		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numStale)
+		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numStaleEntries)
 		start := time.Now()
 		n, err := q.readBatch(ctx, entries[examined:examined+batch])
 		if examined += n; err != nil || n < batch || deadlineWithin(ctx, 8*time.Since(start)) {
@@ -111,27 +111,27 @@ func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined 
 				return i, err
 			}
 		}
-		if !q.examine(ctx, terms[i], &pb.Item{Key: req.Keys[i], Versions: got.Versions, Context: got.Context}) {
+		if !q.addIfMatches(ctx, terms[i], &pb.Item{Key: req.Keys[i], Versions: got.Versions, Context: got.Context}) {
 			return i, nil
 		}
 	}
 	return len(entries), nil
 }
 
-// examine checks an item against the index entry that pointed to it. term is that entry's encoding
+// addIfMatches checks an item against the index entry that pointed to it. term is that entry's encoding
 // of the indexed fields. If a version of the item still has exactly that term, the item is added to
 // the response. Any other term has its own index entry, so it does not count here even if it is
 // within the query's bounds. examine returns false if the item matches but does not fit in the
 // response.
-func (q *indexQuery) examine(ctx context.Context, term []byte, item *pb.Item) bool {
+func (q *indexQuery) addIfMatches(ctx context.Context, term []byte, item *pb.Item) bool {
 	size := proto.Size(item)
 	q.maxItemBytes = max(q.maxItemBytes, size)
 	matched := slices.ContainsFunc(item.GetVersions(), func(v *pb.Version) bool {
 		actual, ok := q.index.Definition.AppendTerm(nil, v.GetValue())
 		return ok && bytes.Equal(actual, term)
 	})
-	if q.RecordCandidate(matched); !matched {
-		q.numStale++
+	if q.RecordQueryCandidate(matched); !matched {
+		q.numStaleEntries++
 		return true
 	}
 	size += q.responseBytes

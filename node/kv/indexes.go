@@ -62,14 +62,14 @@ type indexQuery struct {
 	// fingerprint is a hash of the query's parameters, used to reject page tokens of other queries.
 	fingerprint []byte
 	// limit is the maximum number of items in the page. level is the read consistency level.
-	limit, level int
-	readOptions  *pb.ReadOptions
+	limit, readLevel int
+	readOptions      *pb.ReadOptions
 
-	items         []*pb.Item // matching items for the response
-	responseBytes int        // encoded size of items
-	maxItemBytes  int        // size of the largest item read so far, matching or not
-	batchSize     int        // maximum number of items to read in the next batch
-	numStale      int        // number of index entries whose item no longer matched
+	items           []*pb.Item // matching items for the response
+	responseBytes   int        // encoded size of items
+	maxItemBytes    int        // size of the largest item read so far, matching or not
+	batchSize       int        // maximum number of items to read in the next batch
+	numStaleEntries int        // number of index entries whose item no longer matched
 }
 
 // run executes the query and returns one page. resolveIndex must have been called.
@@ -114,7 +114,7 @@ func (q *indexQuery) parseOptions(req *pb.QueryIndexRequest) error {
 	if err != nil {
 		return err
 	}
-	q.level = read.R
+	q.readLevel = read.R
 	q.readOptions = &pb.ReadOptions{R: o.GetR(), Datacenter: o.GetDatacenter(), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 	q.limit, err = queryLimit(&pb.QueryRequest{Limit: req.GetLimit()})
 	return err

@@ -63,7 +63,7 @@ func (s *Service) parseGet(ctx context.Context, req *pb.GetRequest) (get coordin
 		return get, err
 	}
 	get = coordinator.GetRequest{
-		Group: b.Group, Policy: b.Policy, Strict: isStrict(req.GetOptions().GetMode()), Sync: b.Sync,
+		Group: b.ReplicationGroup, Policy: b.Policy, Strict: isStrict(req.GetOptions().GetMode()), Sync: b.Sync,
 		Explain: req.GetOptions().GetExplain(),
 	}
 	if get.Item, err = ParseItemKey(b, req.GetKey()); err == nil {

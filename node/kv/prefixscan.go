@@ -32,12 +32,12 @@ const prefixScanHeartbeat = 250 * time.Millisecond
 // binary search.
 type prefixFilter struct {
 	prefix []byte
-	// next is the response being assembled, and nextBytes is the size of its items. A response
+	// pendingResponse is the response being assembled, and pendingBytes is the size of its items. A response
 	// above admission.LargeMessageBytes is sent before another page is read, so the items kept
 	// between pages need no memory quota.
-	next      *pb.ScanResponse
-	nextBytes int
-	lastSent  time.Time // when the previous response was sent; see prefixScanHeartbeat
+	pendingResponse *pb.ScanResponse
+	pendingBytes    int
+	lastSent        time.Time // when the previous response was sent; see prefixScanHeartbeat
 }
 
 // newPrefixFilter returns the filter of a scan that begins at start, or nil if it has no prefix.
@@ -46,14 +46,14 @@ func newPrefixFilter(req *pb.ScanRequest, start ring.Token) (*prefixFilter, erro
 		return nil, err
 	}
 	next := &pb.ScanResponse{ResumeToken: req.GetResumeToken(), Progress: float64(start) / (1 << 64)}
-	return &prefixFilter{prefix: req.GetPrefix(), next: next, lastSent: time.Now()}, nil
+	return &prefixFilter{prefix: req.GetPrefix(), pendingResponse: next, lastSent: time.Now()}, nil
 }
 
 // takeResponse returns the assembled response, and starts an empty one with the same resume token
 // and progress.
 func (f *prefixFilter) takeResponse() *pb.ScanResponse {
-	reply := f.next
-	f.next, f.nextBytes = &pb.ScanResponse{ResumeToken: reply.ResumeToken, Progress: reply.Progress}, 0
+	reply := f.pendingResponse
+	f.pendingResponse, f.pendingBytes = &pb.ScanResponse{ResumeToken: reply.ResumeToken, Progress: reply.Progress}, 0
 	f.lastSent = time.Now()
 	return reply
 }
@@ -73,12 +73,12 @@ func (s *scan) sendMatches(
 	call *admission.Call, read coordinator.PageRequest,
 ) (page coordinator.Page, matched int, err error) {
 	if page, err = s.readPage(call, read); err != nil {
-		err = redact(err)
+		err = redactScanError(err)
 	} else {
 		matched, err = s.filterPage(call, page)
 	}
 	if err != nil {
-		call.Quota.Release()
+		call.MemoryQuota.Release()
 	}
 	return page, matched, err
 }
@@ -94,37 +94,37 @@ func (s *scan) filterPage(call *admission.Call, page coordinator.Page) (matched 
 	for _, stored := range page.Items {
 		item, size, err := s.matchItem(stored, &page)
 		if err != nil {
-			return 0, redact(err)
+			return 0, redactScanError(err)
 		}
 		if item == nil {
 			continue
 		}
-		if len(f.next.Items) == scanPageItems || f.nextBytes > 0 && f.nextBytes+size > admission.LargeMessageBytes {
+		if len(f.pendingResponse.Items) == scanPageItems || f.pendingBytes > 0 && f.pendingBytes+size > admission.LargeMessageBytes {
 			// Keep the memory quota for the rest of the page. Release it early only if the client
 			// is too slow to accept this response.
-			timer := time.AfterFunc(admission.SlowReaderTimeout, call.Quota.Release)
+			timer := time.AfterFunc(admission.SlowReaderTimeout, call.MemoryQuota.Release)
 			err := s.stream.SendMsg(f.takeResponse())
 			timer.Stop()
 			if err != nil {
 				return 0, err
 			}
 		}
-		f.next.Items, f.nextBytes = append(f.next.Items, item), f.nextBytes+size
-		f.next.ResumeToken = encodePageToken(s.pageTokenFingerprint, stored.Key)
-		f.next.Progress = float64(binary.BigEndian.Uint64(stored.Key)) / (1 << 64)
+		f.pendingResponse.Items, f.pendingBytes = append(f.pendingResponse.Items, item), f.pendingBytes+size
+		f.pendingResponse.ResumeToken = encodePageToken(s.pageTokenFingerprint, stored.Key)
+		f.pendingResponse.Progress = float64(binary.BigEndian.Uint64(stored.Key)) / (1 << 64)
 		if matched++; uint64(matched) == s.remainingItems {
 			return matched, sendLast()
 		}
 	}
 	if page.Done {
 		position := partitionEndPosition(page)
-		f.next.ResumeToken = encodePageToken(s.pageTokenFingerprint, position)
-		f.next.Progress = scanProgress(position, page)
+		f.pendingResponse.ResumeToken = encodePageToken(s.pageTokenFingerprint, position)
+		f.pendingResponse.Progress = scanProgress(position, page)
 	}
-	if page.Done || f.nextBytes > admission.LargeMessageBytes || time.Since(f.lastSent) >= prefixScanHeartbeat {
+	if page.Done || f.pendingBytes > admission.LargeMessageBytes || time.Since(f.lastSent) >= prefixScanHeartbeat {
 		return matched, sendLast()
 	}
-	call.Quota.Release()
+	call.MemoryQuota.Release()
 	return matched, nil
 }
 
@@ -143,18 +143,18 @@ func (s *scan) matchItem(stored coordinator.RangeItem, page *coordinator.Page) (
 	return items[0], size, nil
 }
 
-// redact sanitizes the error of a page read. It removes details that could describe an item outside
+// redactScanError sanitizes the error of a page read. It removes details that could describe an item outside
 // the prefix, such as the item's size or the ring token of a corrupt record. A quorum error keeps
 // its counts and its list of failed nodes.
-func redact(err error) error {
+func redactScanError(err error) error {
 	if q, ok := errors.AsType[*coordinator.QuorumError](err); ok {
 		redacted := *q
 		redacted.Causes = slices.Clone(q.Causes)
 		for i, cause := range q.Causes {
-			redacted.Causes[i].Err = redact(cause.Err)
+			redacted.Causes[i].Err = redactScanError(cause.Err)
 		}
 		if q.Err != nil {
-			redacted.Err = redact(q.Err)
+			redacted.Err = redactScanError(q.Err)
 		}
 		return &redacted
 	}

@@ -24,7 +24,7 @@ import (
 
 func TestPrefixScanErrorsOmitOtherItems(t *testing.T) {
 	cause := fmt.Errorf("record PLANTED: %w", &storage.TooLargeError{Bytes: 123456})
-	got, want := rpcerr.From(redact(cause)), rpcerr.From(cause)
+	got, want := rpcerr.From(redactScanError(cause)), rpcerr.From(cause)
 	if got.Code != want.Code || got.Reason != want.Reason || len(got.Metadata) > 0 ||
 		strings.Contains(got.Message, "PLANTED") {
 		t.Errorf("got %#v, want only the code and reason of %#v", got, want)
@@ -34,11 +34,11 @@ func TestPrefixScanErrorsOmitOtherItems(t *testing.T) {
 func TestPrefixScanKeepsQuorumDetails(t *testing.T) {
 	cause := &coordinator.QuorumError{Kind: coordinator.ErrTooFewResponses, Causes: []coordinator.NodeFailure{
 		{Node: "n1", Err: &transport.UnreachableError{Err: errors.New("connection refused")}},
-		{Node: "n2", Err: &storage.CorruptRecordError{What: "item", Err: errors.New("PLANTED")}},
+		{Node: "n2", Err: &storage.CorruptRecordError{RecordKind: "item", Err: errors.New("PLANTED")}},
 		{Node: "n3", Err: &rpcerr.Fault{Code: codes.Internal, Message: "corrupt item at token PLANTED"}},
 	}}
 	cause.Required, cause.Live = 2, 3
-	got := rpcerr.From(redact(cause))
+	got := rpcerr.From(redactScanError(cause))
 	if got.Reason != pb.Reason_REASON_QUORUM_NOT_REACHED || got.Metadata["required"] != "2" ||
 		!strings.Contains(got.Message, "connection refused") || got.Metadata["failed-n2"] == "" ||
 		strings.Contains(fmt.Sprint(got.Message, got.Metadata), "PLANTED") {
@@ -73,9 +73,9 @@ func startPrefixScan(t *testing.T, start ring.Token) (*scan, *quotaStream) {
 
 func TestPrefixScanKeepsQuotaUntilLastResponse(t *testing.T) {
 	s, stream := startPrefixScan(t, 0)
-	s.filter.next.Items = make([]*pb.Item, scanPageItems) // the next match forces a response
+	s.filter.pendingResponse.Items = make([]*pb.Item, scanPageItems) // the next match forces a response
 	call := &admission.Call{Context: t.Context()}
-	if !call.Quota.TryGrow(stream.pool, 1<<20) {
+	if !call.MemoryQuota.TryGrow(stream.pool, 1<<20) {
 		t.Fatal("failed to reserve the quota")
 	}
 	key, _ := storage.QueryBounds(1, []byte("p1"), new([]byte), nil)

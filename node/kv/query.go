@@ -151,7 +151,7 @@ func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinat
 		r, err = normalizeLinearizableLevel(b, r, true)
 	}
 	return coordinator.PageRequest{
-		Bucket: b.ID, Group: b.Group, R: r, Policy: b.Policy, Strict: isStrict(o.GetMode()),
+		Bucket: b.ID, Group: b.ReplicationGroup, R: r, Policy: b.Policy, Strict: isStrict(o.GetMode()),
 		Sync: b.Sync, LimitBytes: admission.LargeMessageBytes,
 	}, err
 }
@@ -341,7 +341,7 @@ func (s *scan) sendPage(
 ) (page coordinator.Page, sent int, err error) {
 	defer func() {
 		if err != nil {
-			call.Quota.Release()
+			call.MemoryQuota.Release()
 		}
 	}()
 	if page, err = s.readPage(call, read); err != nil {

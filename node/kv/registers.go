@@ -37,12 +37,12 @@ func (r registers) bucket(ctx context.Context, id uint64) (*metadata.Bucket, err
 	return b, nil
 }
 
-// RecordBucket returns the ID of the bucket that stores transaction records.
-func (r registers) RecordBucket(ctx context.Context) (uint64, error) {
-	b, ok := r.s.clusterMetadata.Snapshot().TransactionRecords()
+// TxnRecordBucketID returns the ID of the bucket that stores transaction records.
+func (r registers) TxnRecordBucketID(ctx context.Context) (uint64, error) {
+	b, ok := r.s.clusterMetadata.Snapshot().TxnRecordBucket()
 	if !ok {
 		r.s.buckets.RefreshCoalesced(ctx)
-		b, ok = r.s.clusterMetadata.Snapshot().TransactionRecords()
+		b, ok = r.s.clusterMetadata.Snapshot().TxnRecordBucket()
 	}
 	if !ok {
 		return 0, rpcerr.NotReady("node %s does not know the bucket of transaction records yet", r.s.cfg.Name)
@@ -56,7 +56,7 @@ func (r registers) Read(ctx context.Context, item causal.ItemKey) (causal.State,
 	if err != nil {
 		return causal.State{}, err
 	}
-	result, err := r.s.coordinator.GetChosenState(ctx, coordinator.GetRequest{Item: item, Group: b.Group})
+	result, err := r.s.coordinator.GetChosenState(ctx, coordinator.GetRequest{Item: item, Group: b.ReplicationGroup})
 	return result.State, err
 }
 
@@ -68,7 +68,7 @@ func (r registers) Change(
 	if err != nil {
 		return none, err
 	}
-	f := &transactionStepForwarder{forwarder: forwarder(r), request: coordinator.ChangeRequest{Item: item, Group: b.Group, Change: change}}
+	f := &transactionStepForwarder{forwarder: forwarder(r), request: coordinator.ChangeRequest{Item: item, Group: b.ReplicationGroup, Change: change}}
 	local, err := workers.Await(func(done func(coordinator.ChangeResult, error)) {
 		r.s.coordinator.DispatchChange(ctx, f.request, b.N, f, done)
 	})
@@ -76,12 +76,12 @@ func (r registers) Change(
 	case err != nil:
 		return none, err
 	case f.reply == nil:
-		return transaction.ChangeResult{Refusal: local.RefusalReason, Blocker: local.State.Lock()}, nil
+		return transaction.ChangeResult{Refusal: local.RefusalReason, BlockingLock: local.State.Lock()}, nil
 	}
 	blocker := new(causal.Lock)
 	copy(blocker.Record[:], f.reply.GetBlockingRecord())
 	copy(blocker.Attempt[:], f.reply.GetBlockingAttempt())
-	return transaction.ChangeResult{Refusal: coordinator.Refusal(f.reply.GetRefusal()), Blocker: blocker}, nil
+	return transaction.ChangeResult{Refusal: coordinator.Refusal(f.reply.GetRefusal()), BlockingLock: blocker}, nil
 }
 
 // transactionStepForwarder implements coordinator.Forwarder for one of a transaction's internal
@@ -123,7 +123,7 @@ func (r registers) coordinateForwarded(
 	}
 	result, err := r.s.coordinator.Change(ctx, req)
 	reply := &pb.TransactionStepReply{Refusal: uint32(result.RefusalReason)}
-	if l := result.State.Lock(); result.RefusalReason == coordinator.Locked {
+	if l := result.State.Lock(); result.RefusalReason == coordinator.LockedByOtherTxn {
 		reply.BlockingRecord, reply.BlockingAttempt = l.Record[:], l.Attempt[:]
 	}
 	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
@@ -133,7 +133,7 @@ func (r registers) coordinateForwarded(
 func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 	m := &pb.TransactionStep{
 		Item: replica.ItemAddress(r.Item), Again: r.IsRetry,
-		Kind: uint32(r.TxnStep.Kind), Record: r.TxnStep.Record[:], Attempt: r.TxnStep.Attempt[:],
+		Kind: uint32(r.TxnStep.Kind), Record: r.TxnStep.RecordKey[:], Attempt: r.TxnStep.AttemptID[:],
 		RequestId: r.Write.RequestID[:], Value: r.Write.Value, Tombstone: r.Write.Tombstone,
 		TtlNs: int64(r.Write.TTL), KeepsTtl: r.KeepsTTL, Touch: r.IsTouch, Fence: uint64(r.FencingToken),
 		ConditionKind: uint32(r.If.Kind), ConditionVersion: dotProto(r.If.Version), ConditionValue: r.If.Value,
@@ -149,14 +149,14 @@ func encodeTransactionStep(r *coordinator.ChangeRequest) *pb.TransactionStep {
 func decodeTransactionStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordinator.ChangeRequest, err error) {
 	history, rest, err := causal.DecodePast(m.GetConditionHistory())
 	if err != nil || len(rest) > 0 || m.GetKind() > uint32(coordinator.ReleaseLock) ||
-		m.GetConditionKind() > uint32(coordinator.IfAtLeast) || len(m.GetRecord()) != len(r.TxnStep.Record) ||
-		len(m.GetAttempt()) != len(r.TxnStep.Attempt) || len(m.GetRequestId()) != len(r.Write.RequestID) {
+		m.GetConditionKind() > uint32(coordinator.IfAtLeast) || len(m.GetRecord()) != len(r.TxnStep.RecordKey) ||
+		len(m.GetAttempt()) != len(r.TxnStep.AttemptID) || len(m.GetRequestId()) != len(r.Write.RequestID) {
 		return r, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "the forwarded transaction step is malformed")
 	}
 	version := m.GetConditionVersion()
-	r = coordinator.ChangeRequest{Group: b.Group, IsRetry: m.GetAgain(), Change: coordinator.Change{
+	r = coordinator.ChangeRequest{Group: b.ReplicationGroup, IsRetry: m.GetAgain(), Change: coordinator.Change{
 		TxnStep: coordinator.TransactionStep{
-			Kind: coordinator.TransactionStepKind(m.GetKind()), Record: [16]byte(m.GetRecord()), Attempt: causal.RequestID(m.GetAttempt()),
+			Kind: coordinator.TransactionStepKind(m.GetKind()), RecordKey: [16]byte(m.GetRecord()), AttemptID: causal.RequestID(m.GetAttempt()),
 		},
 		Write: causal.Write{
 			RequestID: causal.RequestID(m.GetRequestId()), Value: m.GetValue(), Tombstone: m.GetTombstone(),

@@ -9,12 +9,12 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 )
 
-func TestStepEncoding(t *testing.T) {
-	b := &metadata.Bucket{ID: 1, Group: 3}
+func TestTransactionStepEncoding(t *testing.T) {
+	b := &metadata.Bucket{ID: 1, ReplicationGroup: 3}
 	want := coordinator.ChangeRequest{
 		Item: causal.ItemKey{Bucket: 1, Partition: []byte("p"), Sort: []byte("s")}, Group: 3, IsRetry: true,
 		Change: coordinator.Change{
-			TxnStep: coordinator.TransactionStep{Kind: coordinator.LockForWrite, Record: [16]byte{2}, Attempt: causal.RequestID{3}},
+			TxnStep: coordinator.TransactionStep{Kind: coordinator.LockForWrite, RecordKey: [16]byte{2}, AttemptID: causal.RequestID{3}},
 			Write: causal.Write{
 				RequestID: causal.RequestID{4}, Value: []byte("v"), Tombstone: true, TTL: 5, Context: causal.AbsentContext(),
 			},

@@ -19,8 +19,8 @@ import (
 // This file lets the node's own tasks, such as undo (reverting a time window of writes), read and
 // replace items. These operations use strict quorums regardless of the bucket's consistency levels.
 
-// allOwnersTimeout is how long ReadState waits for all owners before it falls back to a majority.
-const allOwnersTimeout = time.Second
+// readAllOwnersTimeout is how long ReadState waits for all owners before it falls back to a majority.
+const readAllOwnersTimeout = time.Second
 
 // ReadState returns the state of an item, including tombstones, and the time at which to evaluate
 // expiration.
@@ -33,7 +33,7 @@ func (s *Service) ReadState(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey,
 ) (causal.State, causal.HLC, error) {
 	req := coordinator.GetRequest{
-		Item: key, Group: b.Group, R: ring.Majority, Policy: b.Policy, Strict: true, Sync: b.Sync,
+		Item: key, Group: b.ReplicationGroup, R: ring.Majority, Policy: b.Policy, Strict: true, Sync: b.Sync,
 	}
 	get := s.coordinator.Get
 	switch b.Policy {
@@ -42,7 +42,7 @@ func (s *Service) ReadState(
 	default:
 		all := req
 		all.R = b.N
-		first, cancel := context.WithTimeout(ctx, allOwnersTimeout)
+		first, cancel := context.WithTimeout(ctx, readAllOwnersTimeout)
 		defer cancel()
 		if got, err := get(first, all); !errors.Is(err, coordinator.ErrQuorum) {
 			return got.State, got.AsOf, err

@@ -45,7 +45,7 @@ type Service struct {
 	replicas        *replica.Replicas // access to this node's replicas
 	peers           Peers
 	explainer       explainer
-	changeFeed      *backup.Feed
+	changeFeed      *backup.ChangeFeed
 	workers         *workers.Pool
 	changeWaiters   *WaitRegistry   // pending WaitChange calls
 	ready           <-chan struct{} // closed when the node first accepts requests
@@ -59,20 +59,20 @@ type Service struct {
 
 // Options holds the dependencies of a Service.
 type Options struct {
-	Config        config.Config
-	Rand          io.Reader // randomness for generated request IDs
-	Clock         *causal.Clock
-	Metadata      *metadata.Manager
-	Cluster       Cluster
-	Buckets       Buckets
-	Keys          SealerProvider  // signs and verifies causal context tokens
-	Gate          *admission.Gate // admission control
-	Coordinator   *coordinator.Coordinator
-	Replicas      *replica.Replicas // serves the local part of client-coordinated reads
-	Peers         Peers
-	ChangeFeed    *backup.Feed  // source of change feeds
-	Workers       *workers.Pool // runs calls from Session streams, batch items and other blocking work
-	ChangeWaiters *WaitRegistry // pending WaitChange calls; the local replica notifies them of writes
+	Config         config.Config
+	Rand           io.Reader // randomness for generated request IDs
+	Clock          *causal.Clock
+	Metadata       *metadata.Manager
+	Cluster        Cluster
+	Buckets        Buckets
+	SealerProvider SealerProvider  // signs and verifies causal context tokens
+	Gate           *admission.Gate // admission control
+	Coordinator    *coordinator.Coordinator
+	Replicas       *replica.Replicas // serves the local part of client-coordinated reads
+	Peers          Peers
+	ChangeFeed     *backup.ChangeFeed // source of change feeds
+	Workers        *workers.Pool      // runs calls from Session streams, batch items and other blocking work
+	ChangeWaiters  *WaitRegistry      // pending WaitChange calls; the local replica notifies them of writes
 	// Ready is closed when the node first accepts requests. Stopping is canceled when shutdown
 	// begins.
 	Ready    <-chan struct{}
@@ -113,7 +113,7 @@ type Peers interface {
 func New(o Options) *Service {
 	return &Service{
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, clusterMetadata: o.Metadata, cluster: o.Cluster,
-		buckets: o.Buckets, sealerProvider: o.Keys, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
+		buckets: o.Buckets, sealerProvider: o.SealerProvider, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
 		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate},
 	}

@@ -44,7 +44,7 @@ type session struct {
 
 	ctx    context.Context // parent context of all calls
 	cancel context.CancelFunc
-	calls  sync.WaitGroup // running calls; call Add only while mu is held and closed is false
+	callWG sync.WaitGroup // running calls; call Add only while mu is held and closed is false
 
 	mu       sync.Mutex
 	inFlight map[uint64]struct{} // IDs of admitted calls that are running or whose reply is still queued
@@ -145,7 +145,7 @@ func (s *session) shutdown() {
 	s.closed = true
 	s.mu.Unlock()
 	s.cancel()
-	s.calls.Wait()
+	s.callWG.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.kv.queuedReplyBytes.Add(-int64(s.queuedBytes)) // closed is set, so no more replies are queued
@@ -171,7 +171,7 @@ func (s *session) readLoop() error {
 			now := time.Now()
 			s.kv.workers.Go(func() { s.startCall(reserved, admitted[0], now) })
 		} else {
-			reserved.Quota.Release()
+			reserved.MemoryQuota.Release()
 		}
 	}
 	return status.FromContextError(s.ctx.Err()).Err()
@@ -192,7 +192,7 @@ func (s *session) receiveFrame(
 	call := s.newCall()
 	err = s.kv.gate.ReceiveMessage(call, reader, &in)
 	if err = cmp.Or(err, in.err); err != nil || in.size <= maxSessionFrameBytes {
-		call.Quota.Release()
+		call.MemoryQuota.Release()
 		return in.requests, nil, err
 	}
 	return in.requests, call, nil
@@ -234,7 +234,7 @@ func (s *session) tryCachedRead(m *pb.SessionRequest, receivedAt time.Time) bool
 	if !ok {
 		return false
 	}
-	defer s.calls.Done()
+	defer s.callWG.Done()
 	if err != nil {
 		s.enqueueReply(m, errorReply(m, err))
 		return true
@@ -260,7 +260,7 @@ func (s *session) admit(requests []*pb.SessionRequest) (admitted []*pb.SessionRe
 		s.inFlight[m.GetId()] = struct{}{}
 		admitted = append(admitted, m)
 	}
-	s.calls.Add(len(admitted))
+	s.callWG.Add(len(admitted))
 	if len(admitted) < len(requests) {
 		workers.Notify(s.wakeWriter)
 	}
@@ -297,11 +297,11 @@ func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, received
 	call.RejectLargeReads, call.Traceparent = m.GetGet() != nil, m.GetTraceparent()
 	if m.GetTimeoutUs() > 0 {
 		timeout := min(m.GetTimeoutUs(), uint64(maxSessionTimeout.Microseconds()))
-		call.ReportedDeadline = receivedAt.Add(time.Duration(timeout) * time.Microsecond)
+		call.DeadlineOverride = receivedAt.Add(time.Duration(timeout) * time.Microsecond)
 	}
 	end := func(body *pb.SessionReply, err error) {
-		defer s.calls.Done()
-		defer call.Quota.Release()
+		defer s.callWG.Done()
+		defer call.MemoryQuota.Release()
 		if err != nil {
 			body = errorReply(m, err)
 		}
@@ -328,12 +328,12 @@ func (s *session) startCall(call *admission.Call, m *pb.SessionRequest, received
 				end(&pb.SessionReply{Body: &pb.SessionReply_Delete{Delete: deleted}}, err)
 			})
 	case *pb.SessionRequest_Change:
-		admitAndStart(call, s.kv, pb.KV_Change_FullMethodName, body.Change, s.kv.startChange,
+		admitAndStart(call, s.kv, pb.KV_Change_FullMethodName, body.Change, s.kv.startConditionalWrite,
 			func(changed *pb.ChangeResponse, err error) {
 				end(&pb.SessionReply{Body: &pb.SessionReply_Change{Change: changed}}, err)
 			})
 	case *pb.SessionRequest_Own:
-		admitAndStart(call, s.kv, auth.LocalReadMethod, body.Own, s.kv.startDirectRead,
+		admitAndStart(call, s.kv, auth.DirectReadMethod, body.Own, s.kv.startDirectRead,
 			func(own *pb.OwnReply, err error) {
 				end(&pb.SessionReply{Body: &pb.SessionReply_Own{Own: own}}, err)
 			})

@@ -17,12 +17,12 @@ import (
 )
 
 const (
-	// smallReplyBytes is the size up to which replies are exempt from the per-session byte limit.
+	// sessionLimitExemptBytes is the size up to which replies are exempt from the per-session byte limit.
 	// The limit on in-flight calls already bounds the number of such replies.
-	smallReplyBytes = 4 << 10
-	// tinyReplyBytes is the size up to which replies are exempt from the node-wide byte limit.
+	sessionLimitExemptBytes = 4 << 10
+	// nodeLimitExemptBytes is the size up to which replies are exempt from the node-wide byte limit.
 	// Replacing such a reply with an error would not save memory.
-	tinyReplyBytes = 256
+	nodeLimitExemptBytes = 256
 )
 
 // enqueueReply queues the reply to an admitted call. It substitutes an error if the reply exceeds a
@@ -38,15 +38,15 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 		return
 	}
 	nodeBytes := &s.kv.queuedReplyBytes
-	sessionFull := out.size > smallReplyBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
+	sessionFull := out.size > sessionLimitExemptBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
 	// All streams share the node's limit on unsent replies. A stream that uses more than 1/8 of
 	// that limit may not take the node's last quarter. One stream can thus queue a burst of
 	// replies, but a stalled stream leaves memory for the others.
 	nodeLimit := int64(s.kv.memory.SessionReplies)
-	if s.queuedBytes+out.size > int(nodeLimit/8) && out.size > smallReplyBytes {
+	if s.queuedBytes+out.size > int(nodeLimit/8) && out.size > sessionLimitExemptBytes {
 		nodeLimit -= nodeLimit / 4
 	}
-	nodeFull := out.size > tinyReplyBytes && s.queuedBytes > 0 && nodeBytes.Load()+int64(out.size) > nodeLimit
+	nodeFull := out.size > nodeLimitExemptBytes && s.queuedBytes > 0 && nodeBytes.Load()+int64(out.size) > nodeLimit
 	if sessionFull || nodeFull {
 		out = queuedErrorReply(m, replyBufferFullError(m))
 	}
@@ -137,7 +137,7 @@ type sessionFrame struct {
 	err      error
 }
 
-// Receive implements frames.Incoming.
+// Receive implements frames.Receiver.
 func (f *sessionFrame) Receive(b []byte) error {
 	var err error
 	f.size = len(b)

@@ -28,7 +28,7 @@ func newTestSession(t *testing.T) *session {
 	return s
 }
 
-func gets(from, n int) (calls []*pb.SessionRequest) {
+func newGetCalls(from, n int) (calls []*pb.SessionRequest) {
 	for id := range n {
 		calls = append(calls, &pb.SessionRequest{Id: uint64(from + id), Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{}}})
 	}
@@ -47,8 +47,8 @@ func reasonOfReply(r *pb.SessionReply) pb.Reason {
 	return pb.Reason_REASON_INTERNAL
 }
 
-// takeAll dequeues all reply frames and checks their count and size limits.
-func takeAll(t *testing.T, s *session) (replies []*pb.SessionReply, frames int) {
+// drainReplies dequeues all reply frames and checks their count and size limits.
+func drainReplies(t *testing.T, s *session) (replies []*pb.SessionReply, frames int) {
 	t.Helper()
 	for {
 		frame, size, _ := s.nextFrame()
@@ -67,13 +67,13 @@ func takeAll(t *testing.T, s *session) (replies []*pb.SessionReply, frames int) 
 
 func TestSessionLimitsCallsInFlight(t *testing.T) {
 	s := newTestSession(t)
-	const beyond = 10
-	begun := s.admit(gets(0, maxSessionCalls+beyond))
-	if len(begun) != maxSessionCalls {
-		t.Fatalf("admitted %d calls", len(begun))
+	const excess = 10
+	admitted := s.admit(newGetCalls(0, maxSessionCalls+excess))
+	if len(admitted) != maxSessionCalls {
+		t.Fatalf("admitted %d calls", len(admitted))
 	}
-	refused, _ := takeAll(t, s)
-	if len(refused) != beyond {
+	refused, _ := drainReplies(t, s)
+	if len(refused) != excess {
 		t.Fatalf("%d calls are refused", len(refused))
 	}
 	for _, r := range refused {
@@ -82,12 +82,12 @@ func TestSessionLimitsCallsInFlight(t *testing.T) {
 		}
 	}
 	// A call's slot is released as soon as its reply is dequeued for sending.
-	s.enqueueReply(begun[0], &pb.SessionReply{Id: begun[0].GetId()})
-	if len(s.admit(gets(5000, 1))) != 0 {
+	s.enqueueReply(admitted[0], &pb.SessionReply{Id: admitted[0].GetId()})
+	if len(s.admit(newGetCalls(5000, 1))) != 0 {
 		t.Error("a call was admitted before a slot was released")
 	}
-	takeAll(t, s)
-	if len(s.admit(gets(5000, 2))) != 1 {
+	drainReplies(t, s)
+	if len(s.admit(newGetCalls(5000, 2))) != 1 {
 		t.Error("dequeuing a reply did not release its slot")
 	}
 }
@@ -97,7 +97,7 @@ func TestSessionFrames(t *testing.T) {
 	answer := func(call *pb.SessionRequest, bytes int) {
 		s.enqueueReply(call, &pb.SessionReply{Id: call.GetId(), Body: &pb.SessionReply_Put{Put: &pb.PutResponse{Context: make([]byte, bytes)}}})
 	}
-	calls := gets(0, maxSessionCalls)
+	calls := newGetCalls(0, maxSessionCalls)
 	for _, c := range calls {
 		c.Body = &pb.SessionRequest_Put{}
 	}
@@ -105,14 +105,14 @@ func TestSessionFrames(t *testing.T) {
 	for _, c := range calls {
 		answer(c, 10)
 	}
-	if replies, frames := takeAll(t, s); len(replies) != maxSessionCalls || frames != 1 {
+	if replies, frames := drainReplies(t, s); len(replies) != maxSessionCalls || frames != 1 {
 		t.Errorf("%d replies in %d frames", len(replies), frames)
 	}
 	s.admit(calls)
 	for i, size := range []int{300 << 10, 300 << 10, 300 << 10, 300 << 10, 3 << 20, 10} {
 		answer(calls[i], size)
 	}
-	if replies, frames := takeAll(t, s); len(replies) != 6 || frames != 4 {
+	if replies, frames := drainReplies(t, s); len(replies) != 6 || frames != 4 {
 		t.Errorf("%d replies in %d frames", len(replies), frames)
 	}
 	if s.queuedBytes != 0 || len(s.inFlight) != maxSessionCalls-6 {
@@ -124,7 +124,7 @@ func TestSessionFrames(t *testing.T) {
 // applied, so it is reported as OUTCOME_UNKNOWN instead of as rejected.
 func TestSessionRepliesAreBounded(t *testing.T) {
 	s := newTestSession(t)
-	calls := gets(0, maxSessionCalls)
+	calls := newGetCalls(0, maxSessionCalls)
 	for i, c := range calls {
 		switch i % 3 {
 		case 1:
@@ -139,10 +139,10 @@ func TestSessionRepliesAreBounded(t *testing.T) {
 	for _, c := range s.admit(calls) {
 		s.enqueueReply(c, large(c))
 	}
-	if s.queuedBytes > maxSessionReplyBytes+maxSessionCalls*smallReplyBytes {
+	if s.queuedBytes > maxSessionReplyBytes+maxSessionCalls*sessionLimitExemptBytes {
 		t.Errorf("%d bytes are queued", s.queuedBytes)
 	}
-	replies, _ := takeAll(t, s)
+	replies, _ := drainReplies(t, s)
 	count := make(map[pb.Reason]int)
 	for _, r := range replies {
 		reason := reasonOfReply(r)
@@ -170,7 +170,7 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 		s := newTestSession(t)
 		s.kv = node
 		all = append(all, s)
-		for _, c := range s.admit(gets(0, 30)) { // 27 MiB, which fit into the session
+		for _, c := range s.admit(newGetCalls(0, 30)) { // 27 MiB, which fit into the session
 			s.enqueueReply(c, &pb.SessionReply{Id: c.GetId(), Body: &pb.SessionReply_Get{Get: &pb.GetResponse{Context: make([]byte, 900<<10)}}})
 		}
 		for _, out := range s.replyQueue {
@@ -180,20 +180,20 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 		}
 	}
 	const firstReplies = 2 * 901 << 10 // the last two sessions each queue one reply over the limit
-	if held := node.queuedReplyBytes.Load(); held > maxNodeReplyBytes+int64(refused)*smallReplyBytes+firstReplies ||
-		held < maxNodeReplyBytes*9/10 {
-		t.Errorf("%d bytes are queued, limit %d", held, maxNodeReplyBytes)
+	if queuedBytes := node.queuedReplyBytes.Load(); queuedBytes > maxNodeReplyBytes+int64(refused)*sessionLimitExemptBytes+firstReplies ||
+		queuedBytes < maxNodeReplyBytes*9/10 {
+		t.Errorf("%d bytes are queued, limit %d", queuedBytes, maxNodeReplyBytes)
 	}
 	if want := 12*30 - maxNodeReplyBytes/(900<<10); refused < want-2 || refused > want+2 {
 		t.Errorf("%d refused, want about %d", refused, want)
 	}
-	takeAll(t, all[0])
+	drainReplies(t, all[0])
 	for _, s := range all {
-		s.calls.Add(-30) // simulate the calls finishing
+		s.callWG.Add(-30) // simulate the calls finishing
 		s.shutdown()
 	}
-	if held := node.queuedReplyBytes.Load(); held != 0 {
-		t.Errorf("%d bytes are still queued for ended sessions", held)
+	if queuedBytes := node.queuedReplyBytes.Load(); queuedBytes != 0 {
+		t.Errorf("%d bytes are still queued for ended sessions", queuedBytes)
 	}
 }
 
@@ -205,7 +205,7 @@ func TestStalledSessionsLeaveCapacityForOthers(t *testing.T) {
 		s := newTestSession(t)
 		s.kv = node
 		get := &pb.SessionReply_Get{Get: &pb.GetResponse{Context: make([]byte, replyBytes)}}
-		for _, c := range s.admit(gets(0, maxSessionCalls)[:calls]) {
+		for _, c := range s.admit(newGetCalls(0, maxSessionCalls)[:calls]) {
 			s.enqueueReply(c, &pb.SessionReply{Id: c.GetId(), Body: get})
 		}
 		for _, out := range s.replyQueue {
@@ -233,17 +233,17 @@ const reasonOK = pb.Reason_REASON_UNSPECIFIED
 // A draining session starts no new calls, and ends only after all in-flight calls are answered.
 func TestSessionDrains(t *testing.T) {
 	s := newTestSession(t)
-	begun := s.admit(gets(0, 2))
+	admitted := s.admit(newGetCalls(0, 2))
 	s.drain()
-	if len(s.admit(gets(10, 1))) != 0 {
+	if len(s.admit(newGetCalls(10, 1))) != 0 {
 		t.Error("a draining session admitted a call")
 	}
-	if replies, _ := takeAll(t, s); len(replies) != 1 || reasonOfReply(replies[0]) != pb.Reason_REASON_NOT_READY {
+	if replies, _ := drainReplies(t, s); len(replies) != 1 || reasonOfReply(replies[0]) != pb.Reason_REASON_NOT_READY {
 		t.Errorf("%v", replies)
 	}
-	for i, c := range begun {
+	for i, c := range admitted {
 		if _, _, drained := s.nextFrame(); drained {
-			t.Fatalf("drained with %d calls in flight", len(begun)-i)
+			t.Fatalf("drained with %d calls in flight", len(admitted)-i)
 		}
 		s.enqueueReply(c, &pb.SessionReply{Id: c.GetId()})
 		if frame, _, drained := s.nextFrame(); drained || len(frame.GetReplies()) != 1 {
@@ -253,7 +253,7 @@ func TestSessionDrains(t *testing.T) {
 	if _, _, drained := s.nextFrame(); !drained {
 		t.Error("not drained though all is answered")
 	}
-	if len(s.admit(gets(20, 1))) != 0 || len(s.replyQueue) != 0 {
+	if len(s.admit(newGetCalls(20, 1))) != 0 || len(s.replyQueue) != 0 {
 		t.Error("a drained session accepted a call")
 	}
 }
@@ -261,7 +261,7 @@ func TestSessionDrains(t *testing.T) {
 // Every input is either rejected or decodes to a frame within the limits.
 func FuzzSessionFrame(f *testing.F) {
 	for _, m := range []*pb.SessionRequests{
-		{}, {Requests: gets(1, 3)}, {Requests: []*pb.SessionRequest{{Id: 1, TimeoutUs: 2, Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Value: []byte("v")}}}}},
+		{}, {Requests: newGetCalls(1, 3)}, {Requests: []*pb.SessionRequest{{Id: 1, TimeoutUs: 2, Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Value: []byte("v")}}}}},
 	} {
 		b, err := proto.Marshal(m)
 		if err != nil {

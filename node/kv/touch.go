@@ -57,7 +57,7 @@ func (s *Service) parseTouch(ctx context.Context, req *pb.TouchRequest) (*write,
 		return nil, err
 	}
 	if w.bucket.Policy == causal.Counter {
-		return nil, w.invalidForCounters("a TTL")
+		return nil, w.counterUnsupportedError("a TTL")
 	}
 	maxVersions := causal.MaxVersions
 	if w.bucket.Policy == causal.Linear {

@@ -43,18 +43,18 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 		return nil, err
 	}
 	if len(req.Actions) == 0 {
-		committed, err := t.hasCommitted(ctx, req.Record, m.GetFingerprint())
+		committed, err := t.hasCommitted(ctx, req.RecordKey, m.GetFingerprint())
 		return &pb.TransactResponse{Committed: committed, Repeated: committed, Hlc: uint64(t.s.clock.Peek())}, err
 	}
 	if err := t.s.clusterMetadata.Catalog().EnableTransactions(ctx); err != nil {
-		return nil, transaction.NotApplied(rpcerr.FromBucketError(err))
+		return nil, transaction.AsNotAppliedError(rpcerr.FromBucketError(err))
 	}
 	result, err := t.manager.Write(ctx, req)
 	if err != nil {
 		return nil, err
 	}
 	resp := &pb.TransactResponse{
-		Committed: result.Refusal == coordinator.NotRefused, Repeated: result.Repeated, Hlc: uint64(t.s.clock.Peek()),
+		Committed: result.Refusal == coordinator.NotRefused, Repeated: result.IsDuplicate, Hlc: uint64(t.s.clock.Peek()),
 	}
 	if !resp.GetCommitted() {
 		rejection := conditionalWriteRejections[min(result.Refusal, coordinator.PreviouslyRefused)]
@@ -68,8 +68,8 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 // may make this lookup. Unlike a write, it therefore must not create the bucket of transaction
 // records.
 func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, fingerprint []byte) (bool, error) {
-	if _, ok := t.s.clusterMetadata.Snapshot().TransactionRecords(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
-		if _, ok := t.s.clusterMetadata.Snapshot().TransactionRecords(); !ok {
+	if _, ok := t.s.clusterMetadata.Snapshot().TxnRecordBucket(); !ok && t.s.buckets.RefreshCoalesced(ctx) {
+		if _, ok := t.s.clusterMetadata.Snapshot().TxnRecordBucket(); !ok {
 			return false, nil
 		}
 	}
@@ -84,7 +84,7 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	if err != nil {
 		return nil, err
 	}
-	req := &transaction.Request{IsRetry: m.GetAgain(), HasToken: len(m.GetToken()) > 0, Fingerprint: m.GetFingerprint()}
+	req := &transaction.Request{IsRetry: m.GetAgain(), HasIdempotencyToken: len(m.GetToken()) > 0, Fingerprint: m.GetFingerprint()}
 	if req.ID, err = causal.ParseRequestID(id); err != nil {
 		return nil, invalidArgument("%s", rpcerr.TrimPackagePrefix(err))
 	}
@@ -93,15 +93,15 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	if err := t.s.clock.Observe(causal.NewHLC(req.ID.Millis(), 0)); err != nil {
 		return nil, err
 	}
-	req.Record = recordKey(admission.CallerName(ctx), m.GetToken(), req.ID)
+	req.RecordKey = transactionRecordKey(admission.CallerName(ctx), m.GetToken(), req.ID)
 	if len(req.Fingerprint) == 0 {
-		req.Fingerprint = fingerprint(m.GetActions())
+		req.Fingerprint = actionsFingerprint(m.GetActions())
 	}
 	items := itemSet{s: t.s}
 	for i, a := range m.GetActions() {
 		action, err := t.parseAction(ctx, &items, a, id)
 		if err != nil {
-			return nil, atPosition("actions", i, err)
+			return nil, wrapWithListIndex("actions", i, err)
 		}
 		req.Actions = append(req.Actions, action)
 	}
@@ -130,10 +130,10 @@ func checkTransactLimits(m *pb.TransactRequest) error {
 	return nil
 }
 
-// recordKey derives the key of a transaction record from the idempotency token, or from the request
+// transactionRecordKey derives the key of a transaction record from the idempotency token, or from the request
 // ID if there is no token. The key also depends on the user, so that the tokens and IDs of
 // different users never collide.
-func recordKey(user string, token []byte, id causal.RequestID) [16]byte {
+func transactionRecordKey(user string, token []byte, id causal.RequestID) [16]byte {
 	if len(token) > 0 {
 		id = causal.RequestID{}
 	}
@@ -141,9 +141,9 @@ func recordKey(user string, token []byte, id causal.RequestID) [16]byte {
 	return [16]byte(sum[:])
 }
 
-// fingerprint hashes a transaction's actions. The hash detects the reuse of an idempotency token
+// actionsFingerprint hashes a transaction's actions. The hash detects the reuse of an idempotency token
 // for a different transaction.
-func fingerprint(actions []*pb.TransactAction) []byte {
+func actionsFingerprint(actions []*pb.TransactAction) []byte {
 	// Marshal cannot fail, because the actions came from a valid protobuf message.
 	encoded, _ := proto.MarshalOptions{Deterministic: true}.Marshal(&pb.TransactRequest{Actions: actions})
 	sum := sha256.Sum256(encoded)
@@ -183,7 +183,7 @@ func (t *Transactions) parseAction(
 		return none, err
 	}
 	w.TxnStep.Kind, w.Change.Write.RequestID = kind, causal.RequestID{}
-	return transaction.Action{Item: w.key, BucketCreated: w.bucket.Created, Change: w.Change}, nil
+	return transaction.Action{Item: w.key, BucketCreatedAt: w.bucket.CreatedAt, Change: w.Change}, nil
 }
 
 // TransactGet reads items as of one instant.
@@ -200,13 +200,13 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 	for i, item := range m.GetItems() {
 		var err error
 		if gets[i], err = items.add(ctx, item.GetBucket(), item.GetKey()); err != nil {
-			return nil, atPosition("items", i, err)
+			return nil, wrapWithListIndex("items", i, err)
 		}
 	}
 	if err := items.reserveMemory(ctx); err != nil {
 		return nil, err
 	}
-	results, err := transaction.Snapshot(ctx, t.s.coordinator, gets)
+	results, err := transaction.ReadSnapshot(ctx, t.s.coordinator, gets)
 	resp := &pb.TransactGetResponse{Items: make([]*pb.GetResponse, len(gets))}
 	for i := 0; i < len(gets) && err == nil; i++ {
 		resp.Items[i], err = t.s.getResponse(causal.Linear, gets[i].Item, &results[i], nil)
@@ -261,9 +261,9 @@ func invalidArgument(format string, args ...any) error {
 	return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, format, args...)
 }
 
-// atPosition prefixes the message of err with the request element that caused it, such as
+// wrapWithListIndex prefixes the message of err with the request element that caused it, such as
 // "actions[2]".
-func atPosition(list string, i int, err error) error {
+func wrapWithListIndex(list string, i int, err error) error {
 	f := *rpcerr.From(err)
 	f.Message = fmt.Sprintf("%s[%d]: %s", list, i, f.Message)
 	return &f

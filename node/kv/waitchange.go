@@ -80,12 +80,12 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	}
 	// A poll serves all waiters on the item, so it has its own memory quota.
 	call := &admission.Call{Context: ctx}
-	defer call.Quota.Release()
-	res, err := s.getLinearizable(call, coordinator.GetRequest{Item: item, Group: b.Group, Policy: b.Policy})
+	defer call.MemoryQuota.Release()
+	res, err := s.getLinearizable(call, coordinator.GetRequest{Item: item, Group: b.ReplicationGroup, Policy: b.Policy})
 	if err != nil {
 		return result, err
 	}
-	if s.owns(b, item) {
+	if s.isLocalOwner(b, item) {
 		result.nextPollDelay = ownerPollInterval
 	}
 	if visible := visibleVersionsAt(res.State, res.AsOf); len(visible) > 0 {
@@ -101,8 +101,8 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	return result, nil
 }
 
-// owns reports whether this node is an owner of item, and so normally receives all of its writes.
-func (s *Service) owns(b *metadata.Bucket, item causal.ItemKey) bool {
+// isLocalOwner reports whether this node is an owner of item, and so normally receives all of its writes.
+func (s *Service) isLocalOwner(b *metadata.Bucket, item causal.ItemKey) bool {
 	epoch := s.cluster.Epoch()
-	return epoch.IsOwner(epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition)), b.Group, s.self)
+	return epoch.IsOwner(epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition)), b.ReplicationGroup, s.self)
 }

@@ -12,7 +12,7 @@ import (
 
 // A read that started before a waiter registered may return a version older than the one that the
 // waiter knows. It must not be reported as a change.
-func TestWaitsCountOnlyLaterReads(t *testing.T) {
+func TestWaiterIgnoresEarlierReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var w WaitRegistry
 		item := causal.ItemKey{Bucket: 1, Partition: []byte("k")}
@@ -25,16 +25,16 @@ func TestWaitsCountOnlyLaterReads(t *testing.T) {
 			return found, nil
 		}
 		await := func(known causal.HLC) <-chan causal.HLC {
-			told := make(chan causal.HLC, 1)
+			result := make(chan causal.HLC, 1)
 			go func() {
 				found, err := w.await(t.Context(), item, causal.Dot{HLC: known}, read)
 				if err != nil {
 					t.Error(err)
 				}
-				told <- found.dot().HLC
+				result <- found.dot().HLC
 			}()
 			synctest.Wait()
-			return told
+			return result
 		}
 		first := await(1)
 		now = 2 // the in-flight read misses this write

@@ -145,20 +145,20 @@ func (w *watcher) adjustStartForRecreatedBucket(
 	req *pb.WatchRequest, since causal.HLC,
 ) (start, first causal.HLC, err error) {
 	s, ctx, b := w.s, w.ctx, w.bucket
-	first = causal.NewHLC(b.Created.Millis()+1000, 0).Boundary()
+	first = causal.NewHLC(b.CreatedAt.Millis()+1000, 0).Boundary()
 	if b.Generation == 1 || b.RestoreStartedAt() != 0 || since > first {
 		return since, since, nil
 	}
-	if from := req.GetFromMs(); from > 0 && from < b.Created.Millis() {
+	if from := req.GetFromMs(); from > 0 && from < b.CreatedAt.Millis() {
 		return 0, 0, &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_WATCH_TOO_OLD,
 			Message: fmt.Sprintf("cannot start the change feed at the requested time because bucket %s was created later, at %s (it may have been dropped and recreated); "+
 				"start again with --from beginning, which reads all existing items and then streams new changes",
-				rpcerr.QuoteTruncated(b.Name), b.Created.Time().Format(time.RFC3339))}
+				rpcerr.QuoteTruncated(b.Name), b.CreatedAt.Time().Format(time.RFC3339))}
 	}
 	if !workers.Sleep(ctx, first.Next().Time().Sub(s.clock.WallTime())) {
 		return 0, 0, ctx.Err()
 	}
-	if start = b.Created.Boundary(); start < s.clusterMetadata.Snapshot().Archiving.LogStart {
+	if start = b.CreatedAt.Boundary(); start < s.clusterMetadata.Snapshot().Archiving.LogStart {
 		start = since // the archive does not cover the second in which the bucket was created
 	}
 	return start, first, nil
@@ -213,7 +213,7 @@ func (w *watcher) sendChanges(items []archivedItem) error {
 	call := &admission.Call{Context: w.ctx}
 	if size := proto.Size(reply); size > admission.LargeMessageBytes {
 		if err := w.s.gate.ReserveMemory(call, size); err != nil {
-			call.Quota.Release()
+			call.MemoryQuota.Release()
 			return err
 		}
 	}

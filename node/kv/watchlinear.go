@@ -102,7 +102,7 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 			return causal.State{}, err
 		}
 		read, cancel := context.WithTimeout(ctx, w.s.cfg.RequestTimeout)
-		req := coordinator.GetRequest{Item: proposal.key, Group: b.Group, Policy: b.Policy}
+		req := coordinator.GetRequest{Item: proposal.key, Group: b.ReplicationGroup, Policy: b.Policy}
 		result, err := w.s.coordinator.GetResolvingProposal(read, req, proposal.state.Ballot())
 		cancel()
 		switch {

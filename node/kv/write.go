@@ -81,7 +81,7 @@ func (s *Service) preparePut(ctx context.Context, req *pb.PutRequest) (w *write,
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
-		w.idRetriesLeft = maxIDRetries
+		w.idRetriesLeft = maxRetriesWithNewID
 	}
 	return w, err
 }
@@ -160,7 +160,7 @@ func (s *Service) prepareDelete(ctx context.Context, req *pb.DeleteRequest) (w *
 		req.Context, err = s.resolveWildcardContext(ctx, w, req.GetOptions())
 	}
 	if err == nil && generatedID {
-		w.idRetriesLeft = maxIDRetries
+		w.idRetriesLeft = maxRetriesWithNewID
 	}
 	return w, err
 }
@@ -276,7 +276,7 @@ func (s *Service) parseWrite(
 		return nil, err
 	}
 	w.key, w.sessionToken = item, sessionTokenOf(ctx)
-	if err := s.parseCausality(w, token, requestID); err != nil {
+	if err := s.parseContextAndRequestID(w, token, requestID); err != nil {
 		return nil, err
 	}
 	return w, nil
@@ -302,8 +302,8 @@ func (s *Service) newWriteFromOptions(b *metadata.Bucket, o *pb.WriteOptions) (_
 	return w, nil
 }
 
-// parseCausality validates a write's causal context token and request ID, and stores them in w.
-func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) {
+// parseContextAndRequestID validates a write's causal context token and request ID, and stores them in w.
+func (s *Service) parseContextAndRequestID(w *write, token, requestID []byte) (err error) {
 	if w.RequestID, err = causal.ParseRequestID(requestID); err != nil {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "%s", rpcerr.TrimPackagePrefix(err))
 	}
@@ -325,7 +325,7 @@ func (s *Service) parseCausality(w *write, token, requestID []byte) (err error) 
 func (s *Service) dispatchWrite(
 	ctx context.Context, w *write, forwardReq *pb.Forward, done func(*pb.PutResponse, error),
 ) {
-	if err := s.reserveForStoredItem(ctx, w.key, w.bucket.Group); err != nil {
+	if err := s.reserveForStoredItem(ctx, w.key, w.bucket.ReplicationGroup); err != nil {
 		if w.mayHaveApplied {
 			err = asOutcomeUnknown(err)
 		}
@@ -358,7 +358,7 @@ func asOutcomeUnknown(err error) error {
 // putRequest returns the coordinator request for w.
 func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	req := coordinator.PutRequest{
-		Item: w.key, Group: w.bucket.Group, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
+		Item: w.key, Group: w.bucket.ReplicationGroup, N: w.bucket.N, W: w.writeLevel, Policy: w.bucket.Policy,
 		Strict: w.strictQuorum, Sync: w.sync, Write: w.Write, Explain: w.explain, TTLUpdate: w.ttlUpdate,
 		MayHaveApplied: w.mayHaveApplied, SessionToken: w.sessionToken,
 	}

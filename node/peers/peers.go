@@ -28,7 +28,7 @@ type Peers struct {
 	now             func() time.Time
 	requestTimeout  time.Duration
 
-	metadataFetcher Waker         // woken when a peer has a newer ring epoch; see SetFetcher
+	metadataFetcher Waker         // woken when a peer has a newer ring epoch; see SetMetadataFetcher
 	lastReplyTimes  sync.Map      // ring.NodeID -> time.Time of the last reply
 	fetchEpochSem   chan struct{} // semaphore that lets concurrent FetchEpoch calls share one metadata sync
 }
@@ -36,7 +36,7 @@ type Peers struct {
 // Options holds the dependencies of Peers.
 type Options struct {
 	View           *cluster.View
-	State          *metadata.Manager
+	Metadata       *metadata.Manager
 	Detector       *membership.Detector
 	Pool           *transport.Pool
 	Metrics        Metrics
@@ -53,15 +53,15 @@ type Waker interface{ Wake() }
 // New returns a Peers with the given dependencies.
 func New(o Options) *Peers {
 	return &Peers{
-		view: o.View, metadataManager: o.State, detector: o.Detector, pool: o.Pool, metrics: o.Metrics, now: o.Now,
+		view: o.View, metadataManager: o.Metadata, detector: o.Detector, pool: o.Pool, metrics: o.Metrics, now: o.Now,
 		requestTimeout: o.RequestTimeout, fetchEpochSem: make(chan struct{}, 1),
 	}
 }
 
-// SetFetcher registers the metadata fetcher, which is woken when a peer reports an epoch that this
-// node does not have. The fetcher sends its requests through p, so it is created later. SetFetcher
+// SetMetadataFetcher registers the metadata fetcher, which is woken when a peer reports an epoch that this
+// node does not have. The fetcher sends its requests through p, so it is created later. SetMetadataFetcher
 // must be called before the first request.
-func (p *Peers) SetFetcher(f Waker) { p.metadataFetcher = f }
+func (p *Peers) SetMetadataFetcher(f Waker) { p.metadataFetcher = f }
 
 // Call sends one request to a peer and waits for its answer.
 func (p *Peers) Call(ctx context.Context, id ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {

@@ -23,8 +23,8 @@ const (
 
 // ReadLocalBatch implements coordinator.BatchReplicas.
 func (p *Replicas) ReadLocalBatch(
-	ctx context.Context, scope coordinator.BatchScope, items []causal.ItemKey,
-) []coordinator.BatchRead {
+	ctx context.Context, scope coordinator.BatchSettings, items []causal.ItemKey,
+) []coordinator.BatchReadReply {
 	return p.readBatch(ctx, coordinator.ReadRequest{
 		Group: scope.Group, Epoch: scope.Epoch, MaxBytes: admission.MaxSmallValueBytes,
 	}, items)
@@ -34,8 +34,8 @@ func (p *Replicas) ReadLocalBatch(
 // applies the same checks as a single read.
 func (r *replica) readBatch(
 	ctx context.Context, req coordinator.ReadRequest, items []causal.ItemKey,
-) []coordinator.BatchRead {
-	epoch, out := r.cluster.Epoch(), make([]coordinator.BatchRead, len(items))
+) []coordinator.BatchReadReply {
+	epoch, out := r.cluster.Epoch(), make([]coordinator.BatchReadReply, len(items))
 	var bytesRead atomic.Int64
 	r.workers.ParallelFor((len(items)+readsPerWorker-1)/readsPerWorker, func(worker int) {
 		req, end := req, min((worker+1)*readsPerWorker, len(items))
@@ -43,11 +43,11 @@ func (r *replica) readBatch(
 			req.Item = items[i]
 			key := StorageKey(req.Item)
 			reply, commit, err := r.startRead(epoch, key, req, readOptions{})
-			if err != nil || reply.Incomplete || commit.Wait(ctx) != nil ||
+			if err != nil || reply.StillStreaming || commit.Wait(ctx) != nil ||
 				r.recheckEpoch(epoch, req.Epoch, ring.Token(key.Token), key.Bucket, req.Group) != nil {
 				continue
 			}
-			out[i] = coordinator.BatchRead{OK: true, Digest: reply.Digest, State: reply.State}
+			out[i] = coordinator.BatchReadReply{OK: true, Digest: reply.Digest, State: reply.State}
 			bytesRead.Add(int64(reply.State.Size()))
 		}
 	})
@@ -56,8 +56,8 @@ func (r *replica) readBatch(
 
 // ReadDigests implements coordinator.BatchReplicas.
 func (p *Replicas) ReadDigests(
-	ctx context.Context, from ring.NodeID, scope coordinator.BatchScope, items []causal.ItemKey,
-	done func([]coordinator.BatchRead, error),
+	ctx context.Context, from ring.NodeID, scope coordinator.BatchSettings, items []causal.ItemKey,
+	done func([]coordinator.BatchReadReply, error),
 ) {
 	m := &pb.ReadDigests{
 		BucketId: scope.Bucket, N: uint32(scope.Group),
@@ -72,7 +72,7 @@ func (p *Replicas) ReadDigests(
 		if err == nil && len(digests) != len(items) {
 			err = rpcerr.MalformedReply(p.cluster.Name(from), "the wrong number of digests for a batch")
 		}
-		reads := make([]coordinator.BatchRead, len(digests))
+		reads := make([]coordinator.BatchReadReply, len(digests))
 		for i, digest := range digests {
 			reads[i].OK = len(digest) == len(reads[i].Digest)
 			copy(reads[i].Digest[:], digest)

@@ -25,7 +25,7 @@ func (p *Replicas) SupportsBatches() bool {
 // CreateVersions implements coordinator.BatchReplicas. It checks the ring epoch in the same way as
 // CreateVersion.
 func (r *replica) CreateVersions(
-	ctx context.Context, scope coordinator.BatchScope, writes []coordinator.BatchWrite,
+	ctx context.Context, scope coordinator.BatchSettings, writes []coordinator.BatchWrite,
 ) (coordinator.CreatedBatch, error) {
 	epoch, puts := r.cluster.Epoch(), make([]storage.PutRequest, len(writes))
 	for i := range writes {
@@ -40,7 +40,7 @@ func (r *replica) CreateVersions(
 	}
 	complete := make([]bool, len(puts))
 	for i := range puts {
-		complete[i] = r.isComplete(epoch, scope.Group, puts[i].Key.Token)
+		complete[i] = r.hasCompleteData(epoch, scope.Group, puts[i].Key.Token)
 	}
 	results, commit, err := r.store.PutBatch(ctx, puts)
 	for r.raiseClockBound(ctx, &err) {
@@ -49,12 +49,12 @@ func (r *replica) CreateVersions(
 	if err != nil {
 		return coordinator.CreatedBatch{}, err
 	}
-	states := make([]coordinator.BatchState, len(writes))
+	states := make([]coordinator.BatchItemState, len(writes))
 	for i := range results {
 		if res := &results[i]; res.Written {
-			states[i] = coordinator.BatchState{
+			states[i] = coordinator.BatchItemState{
 				Written: true, Item: writes[i].Item, State: res.State, Version: res.Version,
-				Predecessor: res.Predecessor,
+				PredecessorHashes: res.PredecessorHashes,
 			}
 		}
 	}
@@ -73,10 +73,10 @@ func (r *replica) CreateVersions(
 	return coordinator.CreatedBatch{States: states, NotifyWhenDurable: notify}, nil
 }
 
-// isComplete reports whether the local replica at a ring token counts toward read quorums and is
+// hasCompleteData reports whether the local replica at a ring token counts toward read quorums and is
 // not missing items. Call it before reading the data, because the replica could become complete
 // between the read and a later call.
-func (r *replica) isComplete(epoch *ring.Epoch, group int, token uint64) bool {
+func (r *replica) hasCompleteData(epoch *ring.Epoch, group int, token uint64) bool {
 	return !r.store.WatermarksFor(group, token).Rebuilding &&
 		!r.MayBeIncomplete(epoch, epoch.PartitionOf(ring.Token(token)), group)
 }
@@ -85,20 +85,20 @@ func (r *replica) isComplete(epoch *ring.Epoch, group int, token uint64) bool {
 // node's ring epoch when the write began. The write fails if the item's owners have changed since
 // then.
 func (r *replica) writeOutcome(
-	admitEpoch *ring.Epoch, scope coordinator.BatchScope, token uint64, onlyVersion bool,
+	admitEpoch *ring.Epoch, scope coordinator.BatchSettings, token uint64, onlyVersion bool,
 ) coordinator.WriteOutcome {
 	switch {
 	case r.recheckEpoch(admitEpoch, scope.Epoch, ring.Token(token), scope.Bucket, scope.Group) != nil:
 		return coordinator.WriteFailed
 	case onlyVersion:
-		return coordinator.WriteOnlyVersion
+		return coordinator.WriteStoredNoSiblings
 	}
 	return coordinator.WriteStored
 }
 
 // WriteBatch implements coordinator.BatchReplicas.
 func (p *Replicas) WriteBatch(
-	ctx context.Context, to ring.NodeID, scope coordinator.BatchScope, states []*coordinator.BatchState,
+	ctx context.Context, to ring.NodeID, scope coordinator.BatchSettings, states []*coordinator.BatchItemState,
 	done func([]coordinator.WriteOutcome, error),
 ) {
 	n := len(states)
@@ -110,13 +110,13 @@ func (p *Replicas) WriteBatch(
 	}
 	encodeStates(states)
 	for i, s := range states {
-		m.PartitionKeys[i], m.SortKeys[i], m.States[i] = s.Item.Partition, s.Item.Sort, s.Encoded
+		m.PartitionKeys[i], m.SortKeys[i], m.States[i] = s.Item.Partition, s.Item.Sort, s.EncodedState
 		m.Timestamps[i] = uint64(s.Version.Dot.HLC)
-		if s.Predecessor != nil {
+		if s.PredecessorHashes != nil {
 			if m.Predecessors == nil {
 				m.Predecessors = make([][]byte, n)
 			}
-			m.Predecessors[i] = s.Predecessor
+			m.Predecessors[i] = s.PredecessorHashes
 		}
 	}
 	req := &pb.PeerRequest{Epoch: scope.Epoch, Body: &pb.PeerRequest_WriteBatch{WriteBatch: m}}
@@ -137,18 +137,18 @@ func (p *Replicas) WriteBatch(
 }
 
 // encodeStates encodes the states that have no encoding yet, in one allocation.
-func encodeStates(states []*coordinator.BatchState) {
+func encodeStates(states []*coordinator.BatchItemState) {
 	size := 0
 	for _, s := range states {
-		if s.Encoded == nil {
+		if s.EncodedState == nil {
 			size += s.State.Size()
 		}
 	}
 	buf := make([]byte, 0, size)
 	for _, s := range states {
-		if s.Encoded == nil {
-			s.Encoded = causal.AppendState(buf, s.State)
-			buf = s.Encoded[len(s.Encoded):]
+		if s.EncodedState == nil {
+			s.EncodedState = causal.AppendState(buf, s.State)
+			buf = s.EncodedState[len(s.EncodedState):]
 		}
 	}
 }
@@ -163,7 +163,7 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		return
 	}
 	s.lastWriteNanos.Store(time.Now().UnixNano())
-	scope := coordinator.BatchScope{
+	scope := coordinator.BatchSettings{
 		Bucket: m.GetBucketId(), Group: int(m.GetN()), Epoch: req.Message.GetEpoch(),
 		Policy: metadata.PolicyFromProto(m.GetConflict()), Sync: m.GetDurability() != pb.Durability_DURABILITY_MEMORY,
 	}
@@ -173,7 +173,7 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		if merge, ok := s.decodeBatchMerge(epoch, scope, m, i); ok {
 			merge.SenderProcessID = from.ProcessID
 			merges, indexes = append(merges, merge), append(indexes, i)
-			complete = append(complete, s.isComplete(epoch, scope.Group, merge.Key.Token))
+			complete = append(complete, s.hasCompleteData(epoch, scope.Group, merge.Key.Token))
 		}
 	}
 	errs, commit := s.store.StartMerge(req.Context(), merges)
@@ -185,7 +185,7 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 		reply := &pb.WriteBatchReply{Outcomes: make([]pb.WriteOutcome, n)}
 		for i, index := range indexes {
 			if merge := &merges[i]; errs[i] == nil {
-				outcome := s.writeOutcome(epoch, scope, merge.Key.Token, complete[i] && merge.OnlyVersion)
+				outcome := s.writeOutcome(epoch, scope, merge.Key.Token, complete[i] && merge.IsSoleVersion)
 				reply.Outcomes[index] = pb.WriteOutcome(outcome)
 			}
 		}
@@ -195,7 +195,7 @@ func (s *Service) ServeWriteBatch(from transport.Peer, req *transport.Request) {
 
 // decodeBatchMerge decodes and validates item i of m. ok is false if the write must be rejected.
 func (s *Service) decodeBatchMerge(
-	epoch *ring.Epoch, scope coordinator.BatchScope, m *pb.WriteBatch, i int,
+	epoch *ring.Epoch, scope coordinator.BatchSettings, m *pb.WriteBatch, i int,
 ) (_ storage.MergeRequest, ok bool) {
 	w := coordinator.WriteRequest{Group: scope.Group, Epoch: scope.Epoch}
 	var err error
@@ -209,11 +209,11 @@ func (s *Service) decodeBatchMerge(
 		return storage.MergeRequest{}, false
 	}
 	if len(m.Predecessors) == len(m.States) {
-		w.Predecessor = m.Predecessors[i]
+		w.PredecessorHashes = m.Predecessors[i]
 	}
 	return storage.MergeRequest{
-		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group, Predecessor: w.Predecessor,
-		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), Batched: true, Sync: scope.Sync, Epoch: scope.Epoch,
+		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group, PredecessorHashes: w.PredecessorHashes,
+		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), FromClientBatch: true, Sync: scope.Sync, Epoch: scope.Epoch,
 	}, true
 }
 

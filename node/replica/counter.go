@@ -8,10 +8,10 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// earlyFoldWriters is the number of writers above which a counter triggers an early watermark round
+// counterWritersSoftLimit is the number of writers above which a counter triggers an early watermark round
 // for its partition. A counter stores one running total per writer (see causal.Tally). After the
 // round, the totals of expired writers can be folded into one sum, which shrinks the counter.
-const earlyFoldWriters = 1000
+const counterWritersSoftLimit = 1000
 
 // WatermarkRounds schedules watermark rounds, the anti-entropy passes that advance a partition's
 // low watermark and tombstone GC threshold.
@@ -21,15 +21,15 @@ type WatermarkRounds interface {
 	ScheduleEarly(group, partition int)
 }
 
-// hasManyWriters reports whether the counter s is large enough to need an early watermark round
-// (see earlyFoldWriters). Every owner makes this check, because only the owner that runs the
+// hasManyCounterWriters reports whether the counter s is large enough to need an early watermark round
+// (see counterWritersSoftLimit). Every owner makes this check, because only the owner that runs the
 // partition's rounds can schedule one, and that owner may not be the write's coordinator.
-func hasManyWriters(s causal.State) bool {
-	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return v.CounterWriters() > earlyFoldWriters })
+func hasManyCounterWriters(s causal.State) bool {
+	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return v.CounterWriters() > counterWritersSoftLimit })
 }
 
 // scheduleEarlyWatermarkRound requests an anti-entropy pass over the key's partition, after which a
-// counter with many writers can shrink (see earlyFoldWriters).
+// counter with many writers can shrink (see counterWritersSoftLimit).
 func (r *replica) scheduleEarlyWatermarkRound(key storage.Key, group int) {
 	r.watermarkRounds.ScheduleEarly(group, r.cluster.Epoch().PartitionOf(ring.Token(key.Token)))
 }

@@ -27,8 +27,8 @@ func (r *Replicas) ReadIndex(
 	reply, err := send(ctx, from, &pb.PeerRequest{Epoch: epoch, Body: &pb.PeerRequest_ReadIndex{ReadIndex: m}})
 	got := reply.GetReadIndex()
 	return coordinator.IndexReply{
-		IndexPage: coordinator.IndexPage{Entries: got.GetEntries(), Exhausted: got.GetExhausted()},
-		Excluded:  got.GetExcluded(), Incomplete: got.GetIncomplete(),
+		IndexPage:          coordinator.IndexPage{Entries: got.GetEntries(), Exhausted: got.GetExhausted()},
+		ExcludedPartitions: got.GetExcluded(), StreamingPartitions: got.GetIncomplete(),
 	}, err
 }
 

@@ -23,8 +23,8 @@ type Options struct {
 	Workers          *workers.Pool
 	Metrics          *telemetry.Metrics
 	StreamingTracker StreamingTracker
-	Waiters          Waiters         // calls that wait for a linearizable item to change
-	Rounds           WatermarkRounds // schedules anti-entropy passes
+	ChangeWaiters    ChangeWaiters   // calls that wait for a linearizable item to change
+	WatermarkRounds  WatermarkRounds // schedules anti-entropy passes
 }
 
 // Cluster is the node's view of the cluster.
@@ -43,8 +43,8 @@ type StreamingTracker interface {
 	MayBeIncomplete(e *ring.Epoch, partition, group int) bool
 }
 
-// Waiters holds the WaitChange calls, which wait for an item in a linearizable bucket to change.
-type Waiters interface {
+// ChangeWaiters holds the WaitChange calls, which wait for an item in a linearizable bucket to change.
+type ChangeWaiters interface {
 	// OnAccepted is called when a version of the item has become durable on this node. It must not
 	// block.
 	OnAccepted(causal.ItemKey)

@@ -76,8 +76,8 @@ func (r *relayBuffer) removeLocked(d causal.Digest, w *bufferedWrite) {
 	}
 }
 
-// offer buffers a write for relaying to numTargets owners. It does nothing if the buffer is full.
-func (r *relayBuffer) offer(d causal.Digest, request *pb.PeerRequest, numTargets int) {
+// tryAdd buffers a write for relaying to numTargets owners. It does nothing if the buffer is full.
+func (r *relayBuffer) tryAdd(d causal.Digest, request *pb.PeerRequest, numTargets int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	size := len(request.GetWrite().GetState())

@@ -30,7 +30,7 @@ func TestRelayOfferAndTakeInAnyOrder(t *testing.T) {
 		}
 		go take()
 		synctest.Wait()
-		r.offer(d, want, 2)
+		r.tryAdd(d, want, 2)
 		if <-got != want {
 			t.Error("the early request got the wrong write")
 		}
@@ -51,7 +51,7 @@ func TestRelaysAreBounded(t *testing.T) {
 		r := newRelayBuffer()
 		const size = maxRelayBytes / 4
 		for i := range 6 {
-			r.offer(causal.Digest{byte(i)}, writeRequest(size), 1)
+			r.tryAdd(causal.Digest{byte(i)}, writeRequest(size), 1)
 		}
 		if r.bufferedBytes != 4*size {
 			t.Errorf("%d bytes are held", r.bufferedBytes)
@@ -61,7 +61,7 @@ func TestRelaysAreBounded(t *testing.T) {
 			t.Errorf("take of a write that did not fit: %v after %v", err, time.Since(start))
 		}
 		time.Sleep(time.Millisecond)
-		r.offer(causal.Digest{7}, writeRequest(1), 1)
+		r.tryAdd(causal.Digest{7}, writeRequest(1), 1)
 		if r.bufferedBytes != 1 || len(r.entries) != 1 {
 			t.Errorf("%d bytes in %d writes are left", r.bufferedBytes, len(r.entries))
 		}

@@ -33,7 +33,7 @@ type replica struct {
 	workers          *workers.Pool
 	metrics          *telemetry.Metrics
 	streamingTracker StreamingTracker // knows which partitions this node is still receiving
-	changeWaiters    Waiters          // calls that wait for a linearizable item to change
+	changeWaiters    ChangeWaiters    // calls that wait for a linearizable item to change
 	watermarkRounds  WatermarkRounds  // schedules anti-entropy passes
 	hintReplayer     HintReplayer     // set after construction, by Replicas.SetHintReplayer
 }
@@ -59,9 +59,9 @@ func (r *replica) CreateVersion(
 	}
 	put := storage.PutRequest{
 		Key: StorageKey(req.Item), Policy: req.Policy, Write: req.Write, Sync: req.Sync,
-		Group: req.Group, TimestampAbove: req.ReuseOnlyAbove, Epoch: req.Epoch,
+		Group: req.Group, TimestampAbove: req.ReuseVersionAbove, Epoch: req.Epoch,
 	}
-	put.TTLUpdate, put.Base = req.TTLUpdate, req.Base
+	put.TTLUpdate, put.BaseState = req.TTLUpdate, req.SessionVersions
 	if !req.HintFor.IsZero() {
 		put.FallbackFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}
@@ -77,7 +77,7 @@ func (r *replica) CreateVersion(
 	if errors.Is(err, causal.ErrClockOffset) {
 		r.metrics.RecordClientClockRejection()
 	}
-	if req.Policy == causal.Counter && (hasManyWriters(res.State) || errors.Is(err, causal.ErrTooManyWriters)) {
+	if req.Policy == causal.Counter && (hasManyCounterWriters(res.State) || errors.Is(err, causal.ErrTooManyWriters)) {
 		r.scheduleEarlyWatermarkRound(put.Key, req.Group)
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
@@ -100,7 +100,7 @@ func (r *replica) CreateVersion(
 	}
 	return coordinator.CreatedVersion{
 		State: res.State, Version: res.Version, IsDuplicate: res.AlreadyApplied, NotifyWhenDurable: durable,
-		Predecessor: res.Predecessor,
+		PredecessorHashes: res.PredecessorHashes,
 	}, nil
 }
 
@@ -226,10 +226,10 @@ func (r *replica) writeAll(ctx context.Context, from uint64, reqs []coordinator.
 		merges = append(merges, storage.MergeRequest{
 			Key: StorageKey(req.Item), Policy: req.Policy, State: req.State, FallbackFor: storage.NodeID(req.HintFor),
 			Group: req.Group, NewWriteTimestamp: req.NewVersionHLC, Sync: req.Sync, Epoch: req.Epoch,
-			SenderProcessID: from, Predecessor: req.Predecessor, FromHint: req.FromHint,
+			SenderProcessID: from, PredecessorHashes: req.PredecessorHashes, FromHint: req.FromHint,
 		})
 		reqIndex = append(reqIndex, i)
-		if req.Policy == causal.Counter && hasManyWriters(req.State) {
+		if req.Policy == causal.Counter && hasManyCounterWriters(req.State) {
 			r.scheduleEarlyWatermarkRound(StorageKey(req.Item), req.Group)
 		}
 	}
@@ -301,7 +301,7 @@ func (r *replica) startRead(
 	if before.Rebuilding && !opts.allowRebuilding {
 		return reply, commit, rebuildingError()
 	}
-	reply.Incomplete = r.MayBeIncomplete(epoch, partition, req.Group)
+	reply.StillStreaming = r.MayBeIncomplete(epoch, partition, req.Group)
 	unvoted := false
 	switch {
 	case opts.cachedOnly:
@@ -365,7 +365,7 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 		return coordinator.RangeReply{}, err
 	}
 	out := coordinator.RangeReply{
-		Exhausted: exhausted, Incomplete: incomplete, Items: make([]coordinator.RangeItem, len(items)),
+		Exhausted: exhausted, StillStreaming: incomplete, Items: make([]coordinator.RangeItem, len(items)),
 	}
 	out.Watermarks = storage.WithWatermarks(before, r.rangeWatermarks(epoch, req.Group, first, last), causal.State{})
 	for i, item := range items {

@@ -14,7 +14,7 @@ import (
 )
 
 func TestTokenBounds(t *testing.T) {
-	at := func(token uint64, more ...byte) []byte {
+	keyAt := func(token uint64, more ...byte) []byte {
 		return append(binary.BigEndian.AppendUint64(nil, token), more...)
 	}
 	for name, c := range map[string]struct {
@@ -23,17 +23,17 @@ func TestTokenBounds(t *testing.T) {
 		ok          bool
 	}{
 		"everything":               {nil, nil, 0, math.MaxUint64, true},
-		"one partition":            {at(16), at(32), 16, 31, true},
-		"to the end of the ring":   {at(16), nil, 16, math.MaxUint64, true},
-		"within a token":           {at(16, 1), at(16, 1, 5), 16, 16, true},
-		"to a key of another one":  {at(16, 1), at(20, 1), 16, 20, true},
-		"backwards":                {at(17), at(16, 1), 17, 16, false},
-		"nothing":                  {at(16), at(16), 16, 15, false},
-		"to the first token":       {nil, at(0), 0, math.MaxUint64, false},
+		"one partition":            {keyAt(16), keyAt(32), 16, 31, true},
+		"to the end of the ring":   {keyAt(16), nil, 16, math.MaxUint64, true},
+		"within a token":           {keyAt(16, 1), keyAt(16, 1, 5), 16, 16, true},
+		"to a key of another one":  {keyAt(16, 1), keyAt(20, 1), 16, 20, true},
+		"backwards":                {keyAt(17), keyAt(16, 1), 17, 16, false},
+		"nothing":                  {keyAt(16), keyAt(16), 16, 15, false},
+		"to the first token":       {nil, keyAt(0), 0, math.MaxUint64, false},
 		"from no token":            {[]byte{1}, nil, 0, math.MaxUint64, false},
 		"to no token":              {nil, []byte{1}, 0, math.MaxUint64, false},
 		"to the empty key":         {nil, []byte{}, 0, math.MaxUint64, false},
-		"the last token, to a key": {at(math.MaxUint64), at(math.MaxUint64, 9), math.MaxUint64, math.MaxUint64, true},
+		"the last token, to a key": {keyAt(math.MaxUint64), keyAt(math.MaxUint64, 9), math.MaxUint64, math.MaxUint64, true},
 	} {
 		first, last, ok := tokenBounds(c.start, c.end)
 		if ok != c.ok || ok && (uint64(first) != c.first || uint64(last) != c.last) {

@@ -47,7 +47,7 @@ func New(o Options) *Replicas {
 	local := &replica{
 		self: o.Cluster.Self(), cluster: o.Cluster, store: o.Store, clock: o.Clock, clockGuard: o.ClockGuard,
 		peers: o.Peers, workers: o.Workers, metrics: o.Metrics, streamingTracker: o.StreamingTracker,
-		changeWaiters: o.Waiters, watermarkRounds: o.Rounds,
+		changeWaiters: o.ChangeWaiters, watermarkRounds: o.WatermarkRounds,
 	}
 	return &Replicas{replica: local, gate: o.Gate, relays: newRelayBuffer()}
 }
@@ -71,14 +71,14 @@ func (p *Replicas) Write(ctx context.Context, id ring.NodeID, req coordinator.Wr
 		}}, func(_ *pb.PeerReply, err error) { done(err) })
 		return
 	}
-	if req.Encoded == nil {
+	if req.EncodedState == nil {
 		if req.State.Size() > admission.MaxSmallValueBytes {
 			p.writeAfterEncoding(ctx, id, req, done)
 			return
 		}
-		req.Encoded = causal.AppendState(nil, req.State)
+		req.EncodedState = causal.AppendState(nil, req.State)
 	}
-	p.peers.StartCall(ctx, id, writeMessage(&req), func(_ *pb.PeerReply, err error) {
+	p.peers.StartCall(ctx, id, newPeerWriteRequest(&req), func(_ *pb.PeerReply, err error) {
 		done(rpcerr.ConvertLateWriteError(err))
 	})
 }
@@ -89,13 +89,13 @@ func (p *Replicas) writeAfterEncoding(
 	ctx context.Context, id ring.NodeID, req coordinator.WriteRequest, done func(error),
 ) {
 	p.workers.Go(func() {
-		req.Encoded = causal.AppendState(nil, req.State)
+		req.EncodedState = causal.AppendState(nil, req.State)
 		p.Write(ctx, id, req, done)
 	})
 }
 
-// writeMessage returns the peer request for a write whose state is encoded, in one allocation.
-func writeMessage(req *coordinator.WriteRequest) *pb.PeerRequest {
+// newPeerWriteRequest returns the peer request for a write whose state is encoded, in one allocation.
+func newPeerWriteRequest(req *coordinator.WriteRequest) *pb.PeerRequest {
 	var m struct {
 		request pb.PeerRequest
 		body    pb.PeerRequest_Write
@@ -104,9 +104,9 @@ func writeMessage(req *coordinator.WriteRequest) *pb.PeerRequest {
 	}
 	m.item = pb.ItemAddress{BucketId: req.Item.Bucket, PartitionKey: req.Item.Partition, SortKey: req.Item.Sort}
 	m.write = pb.WriteState{
-		Item: &m.item, State: req.Encoded, Conflict: metadata.PolicyToProto(req.Policy),
+		Item: &m.item, State: req.EncodedState, Conflict: metadata.PolicyToProto(req.Policy),
 		Durability: durabilityProto(req.Sync), N: uint32(req.Group), Fresh: uint64(req.NewVersionHLC),
-		Relays: uint32(req.NumRelayTargets), Predecessor: req.Predecessor,
+		Relays: uint32(req.NumRelayTargets), Predecessor: req.PredecessorHashes,
 	}
 	if !req.HintFor.IsZero() {
 		m.write.HintFor = bytes.Clone(req.HintFor[:])
@@ -135,7 +135,7 @@ func (p *Replicas) Read(
 		}
 		p.workers.Go(func() { // reserving memory may block
 			if err := p.gate.ReserveMemory(ctx, size); err != nil {
-				done(coordinator.ReadReply{}, &coordinator.AbortError{Err: err})
+				done(coordinator.ReadReply{}, &coordinator.AbortRequestError{Err: err})
 				return
 			}
 			req.MaxBytes = 0
@@ -203,7 +203,7 @@ func (p *Replicas) ReadRemote(
 func (p *Replicas) decodeReadReply(
 	id ring.NodeID, req coordinator.ReadRequest, reply *pb.PeerReply,
 ) (coordinator.ReadReply, error) {
-	out := coordinator.ReadReply{Incomplete: reply.GetRead().GetIncomplete()}
+	out := coordinator.ReadReply{StillStreaming: reply.GetRead().GetIncomplete()}
 	var err error
 	if copy(out.Digest[:], reply.GetRead().GetDigest()) != len(out.Digest) {
 		return out, rpcerr.MalformedReply(p.cluster.Name(id), "a digest of the wrong size")
@@ -242,7 +242,7 @@ func (p *Replicas) Range(
 		return reply, err
 	}
 	if err := p.gate.ReserveMemory(ctx, size); err != nil {
-		return coordinator.RangeReply{}, &coordinator.AbortError{Err: err}
+		return coordinator.RangeReply{}, &coordinator.AbortRequestError{Err: err}
 	}
 	req.MaxItemBytes = 0
 	return p.scanReplica(ctx, id, req)
@@ -265,7 +265,7 @@ func (p *Replicas) scanReplica(
 		return coordinator.RangeReply{}, err
 	}
 	out := coordinator.RangeReply{
-		Exhausted: reply.GetRange().GetExhausted(), Incomplete: reply.GetRange().GetIncomplete(),
+		Exhausted: reply.GetRange().GetExhausted(), StillStreaming: reply.GetRange().GetIncomplete(),
 	}
 	lowWatermark, gcThreshold := causal.HLC(reply.GetRange().GetFloor()), causal.HLC(reply.GetRange().GetPurgeLevel())
 	out.Watermarks = causal.State{Floor: lowWatermark, PurgeLevel: min(gcThreshold, lowWatermark)}
@@ -281,7 +281,7 @@ func (p *Replicas) scanReplica(
 		if err != nil {
 			return out, err
 		}
-		out.Items = append(out.Items, coordinator.RangeItem{Key: item.GetKey(), State: s, Unvoted: item.GetLate()})
+		out.Items = append(out.Items, coordinator.RangeItem{Key: item.GetKey(), State: s, StoredWithoutVote: item.GetLate()})
 	}
 	return out, nil
 }

@@ -25,8 +25,8 @@ type Service struct{ *Replicas }
 // NewService returns a Service for the local replica of r.
 func NewService(r *Replicas) *Service { return &Service{r} }
 
-// writeReply acknowledges a write. It is never modified, so all requests share it.
-var writeReply = &pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}}
+// writeAckReply acknowledges a write. It is never modified, so all requests share it.
+var writeAckReply = &pb.PeerReply{Body: &pb.PeerReply_Write{Write: &pb.WriteStateReply{}}}
 
 // ServeWrites merges the writes and hint handoffs that arrived in one transport frame, with one
 // storage batch and one fsync.
@@ -39,7 +39,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 			continue
 		}
 		if numTargets := req.Message.GetWrite().GetRelays(); numTargets > 0 {
-			s.relays.offer(w.State.Digest(), req.Message, int(min(numTargets, ring.MaxReplicas)))
+			s.relays.tryAdd(w.State.Digest(), req.Message, int(min(numTargets, ring.MaxReplicas)))
 		}
 		if w.NewVersionHLC != 0 {
 			s.lastWriteNanos.Store(time.Now().UnixNano())
@@ -54,7 +54,7 @@ func (s *Service) ServeWrites(ctx context.Context, from transport.Peer, reqs []*
 			case pending[i].Message.GetHandoff() != nil:
 				pending[i].Reply(&pb.PeerReply{Body: &pb.PeerReply_Handoff{Handoff: &pb.HandoffReply{}}})
 			default:
-				pending[i].Reply(writeReply)
+				pending[i].Reply(writeAckReply)
 			}
 		}
 	})
@@ -72,7 +72,7 @@ func (s *Service) decodeWrite(m *pb.PeerRequest) (coordinator.WriteRequest, erro
 		address, encoded = w.GetItem(), w.GetState()
 		out.Group, out.Policy, out.Sync = int(w.GetN()), metadata.PolicyFromProto(w.GetConflict()),
 			w.GetDurability() != pb.Durability_DURABILITY_MEMORY
-		out.NewVersionHLC, out.Predecessor = causal.HLC(w.GetFresh()), w.GetPredecessor()
+		out.NewVersionHLC, out.PredecessorHashes = causal.HLC(w.GetFresh()), w.GetPredecessor()
 		if n := len(w.GetHintFor()); n != 0 && n != len(out.HintFor) {
 			return out, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 				"a node id must be %d bytes, got %d", len(out.HintFor), n)
@@ -149,9 +149,9 @@ func (s *Service) read(req *transport.Request, cachedOnly bool) bool {
 			case got.State.Size() > admission.MaxSmallValueBytes:
 				// Encode large states on a worker, because other replies are waiting for this
 				// goroutine.
-				s.workers.Go(func() { replyRead(req, m, got) })
+				s.workers.Go(func() { sendReadReply(req, m, got) })
 			default:
-				replyRead(req, m, got)
+				sendReadReply(req, m, got)
 			}
 		})
 	if handled && !replied.Load() {
@@ -171,9 +171,9 @@ func (s *Service) reserveReadMemory(req *transport.Request, item causal.ItemKey)
 	return nil
 }
 
-// replyRead answers a peer's read with the item's digest and, if requested, its state.
-func replyRead(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
-	reply := &pb.ReadStateReply{Digest: got.Digest[:], Incomplete: got.Incomplete}
+// sendReadReply answers a peer's read with the item's digest and, if requested, its state.
+func sendReadReply(req *transport.Request, m *pb.ReadState, got coordinator.ReadReply) {
+	reply := &pb.ReadStateReply{Digest: got.Digest[:], Incomplete: got.StillStreaming}
 	if !m.GetDigestOnly() {
 		reply.State = causal.AppendState(nil, got.State)
 	}
@@ -208,12 +208,12 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 		return nil, err
 	}
 	reply := &pb.ReadRangeReply{
-		Exhausted: got.Exhausted, Incomplete: got.Incomplete,
+		Exhausted: got.Exhausted, Incomplete: got.StillStreaming,
 		Items: make([]*pb.RangeItem, len(got.Items)),
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)
 	for i, item := range got.Items {
-		reply.Items[i] = &pb.RangeItem{Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.Unvoted}
+		reply.Items[i] = &pb.RangeItem{Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.StoredWithoutVote}
 	}
 	return &pb.PeerReply{Body: &pb.PeerReply_Range{Range: reply}}, nil
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // paxosReply is an owner's reply to a Paxos request.
-type paxosReply = register.Answer[causal.State]
+type paxosReply = register.Reply[causal.State]
 
 // CheckSize returns a client error if a write would make an item exceed the state size limit. The
 // arguments are the item's states before and after the write.
@@ -31,8 +31,8 @@ func (r *replica) CheckSize(before, after causal.State) error {
 // ClosedTimestamp returns the timestamp at or below which the local store rejects new writes.
 func (r *replica) ClosedTimestamp() causal.HLC { return r.store.WatermarkStore().ClosedTimestamp() }
 
-// ResolveProposal implements coordinator.LocalReplica.
-func (r *replica) ResolveProposal(item causal.ItemKey, b causal.Ballot, chosen bool) {
+// RecordProposalOutcome implements coordinator.LocalReplica.
+func (r *replica) RecordProposalOutcome(item causal.ItemKey, b causal.Ballot, chosen bool) {
 	r.store.SegmentLog().ResolveProposal(StorageKey(item), b, chosen)
 }
 
@@ -58,7 +58,7 @@ func (p *Replicas) Vote(
 	case register.Prepare:
 		message.Kind = pb.VoteKind_VOTE_KIND_PREPARE
 	case register.Accept:
-		message.Kind, message.State = pb.VoteKind_VOTE_KIND_ACCEPT, req.Encoded
+		message.Kind, message.State = pb.VoteKind_VOTE_KIND_ACCEPT, req.EncodedValue
 	}
 	p.peers.StartCall(ctx, id, &pb.PeerRequest{
 		Epoch: req.Epoch, Body: &pb.PeerRequest_Vote{Vote: message},

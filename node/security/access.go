@@ -30,8 +30,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// catchUpTimeout is how long SyncFromPeer waits for each peer.
-const catchUpTimeout = 2 * time.Second
+// peerSyncTimeout is how long SyncFromPeer waits for each peer.
+const peerSyncTimeout = 2 * time.Second
 
 // revocationExpiryInterval is how often a node drops the revocations of expired tokens.
 const revocationExpiryInterval = 10 * time.Second
@@ -60,10 +60,10 @@ type Options struct {
 
 // Access holds the access list (users and permissions) and keeps it in sync with the peers.
 type Access struct {
-	opts    Options
-	manager *auth.Manager
-	logins  *auth.Authenticator // verifies passwords
-	syncer  *auth.Syncer        // fetches the access lists of peers
+	opts          Options
+	manager       *auth.Manager
+	authenticator *auth.Authenticator // verifies passwords
+	syncer        *auth.Syncer        // fetches the access lists of peers
 }
 
 // OpenAccess loads the access list.
@@ -75,7 +75,7 @@ func OpenAccess(o Options) (_ *Access, err error) {
 	if err != nil {
 		return nil, err
 	}
-	a.logins = auth.NewAuthenticator(a.manager, runtime.GOMAXPROCS(0), o.Now, o.Rand)
+	a.authenticator = auth.NewAuthenticator(a.manager, runtime.GOMAXPROCS(0), o.Now, o.Rand)
 	a.syncer = auth.NewSyncer(auth.SyncerOptions{
 		Manager: a.manager, Peers: a, Log: o.Log,
 		Rand: mathrand.New(mathrand.NewPCG(o.Store.ProcessID(), 1)),
@@ -140,7 +140,7 @@ func (a *Access) PasswordAuthenticator() (*auth.Authenticator, error) {
 	if !a.opts.PeersAuthenticated {
 		return nil, errRequiresPeerTLS("passwords and tokens")
 	}
-	return a.logins, nil
+	return a.authenticator, nil
 }
 
 // Authorize returns an error if user may not make a client call.
@@ -186,8 +186,8 @@ func (a *Access) RecordFingerprint(id ring.NodeID, fingerprint uint64) {
 // Alive implements auth.Peers.
 func (a *Access) Alive(id ring.NodeID) bool { return a.opts.View.Alive(id) }
 
-// PullAccess implements auth.Peers.
-func (a *Access) PullAccess(ctx context.Context, id ring.NodeID) ([]byte, error) {
+// FetchAccessList implements auth.Peers.
+func (a *Access) FetchAccessList(ctx context.Context, id ring.NodeID) ([]byte, error) {
 	reply, err := a.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
 		Body: &pb.PeerRequest_PullAccess{PullAccess: &pb.PullAccess{}},
 	})
@@ -197,7 +197,7 @@ func (a *Access) PullAccess(ctx context.Context, id ring.NodeID) ([]byte, error)
 // notifyChange pings all live peers so that they learn of an access list change immediately.
 func (a *Access) notifyChange() {
 	if a.opts.PeersAuthenticated {
-		a.opts.BackgroundWG.Go(func() { a.opts.Prober.ProbeLive(a.opts.ShutdownCtx) })
+		a.opts.BackgroundWG.Go(func() { a.opts.Prober.ProbeLivePeers(a.opts.ShutdownCtx) })
 	}
 }
 
@@ -223,8 +223,8 @@ func (a *Access) SyncFromPeer(ctx context.Context) {
 		return
 	}
 	for id := range a.opts.View.LivePeers() {
-		pullCtx, cancel := context.WithTimeout(ctx, catchUpTimeout)
-		raw, err := a.PullAccess(pullCtx, id)
+		pullCtx, cancel := context.WithTimeout(ctx, peerSyncTimeout)
+		raw, err := a.FetchAccessList(pullCtx, id)
 		cancel()
 		if err == nil && a.manager.Merge(raw) == nil {
 			return

@@ -27,7 +27,7 @@ const (
 	// contextKeyGracePeriod is how long a client's causal context stays valid after the key that
 	// signed it has been replaced.
 	contextKeyGracePeriod = time.Hour
-	// keysMissingMetaKey is the storage metadata key of keySharing.keysLastMissingAt, the last time
+	// keysMissingMetaKey is the storage metadata key of keyDistribution.keysLastMissingAt, the last time
 	// that a member lacked the shared keys. The value is written at most once per
 	// keysMissingSaveInterval.
 	keysMissingMetaKey      = "access/apart"
@@ -44,12 +44,12 @@ type Gossip interface {
 type Keys struct {
 	opts            Options
 	access          *Access
-	sharing         keySharing                      // whether all members have the keys
+	distribution    keyDistribution                 // whether all members have the keys
 	sharedKeySealer atomic.Pointer[causal.Sealer]   // signs causal contexts; nil until updateSealer has run
-	idSealer        atomic.Pointer[clusterIDSealer] // used while sharedKeySealer is nil
+	fallbackSealer  atomic.Pointer[clusterIDSealer] // used while sharedKeySealer is nil
 }
 
-// OpenKeys returns the node's Keys and restores keySharing.keysLastMissingAt from storage. It does
+// OpenKeys returns the node's Keys and restores keyDistribution.keysLastMissingAt from storage. It does
 // not load the shared keys themselves: access holds them, as part of the access list.
 func OpenKeys(access *Access) (*Keys, error) {
 	k := &Keys{opts: access.opts, access: access}
@@ -58,15 +58,15 @@ func OpenKeys(access *Access) (*Keys, error) {
 		return nil, err
 	}
 	if len(raw) == 8 {
-		k.sharing.keysLastMissingAt = time.UnixMilli(int64(binary.BigEndian.Uint64(raw)))
+		k.distribution.keysLastMissingAt = time.UnixMilli(int64(binary.BigEndian.Uint64(raw)))
 	}
 	return k, nil
 }
 
-// keySharing tracks whether all members have the cluster's shared keys. While a cluster migrates to
+// keyDistribution tracks whether all members have the cluster's shared keys. While a cluster migrates to
 // or from TLS, some members lack them. All nodes then also accept unencrypted gossip, and causal
 // contexts that are signed with the cluster ID instead of a shared key.
-type keySharing struct {
+type keyDistribution struct {
 	mu sync.Mutex
 	// keysMissingSince is the start of the current period in which some member lacks the keys, or
 	// zero if there is none. keysLastMissingAt is the last time a member lacked them, or zero if
@@ -92,13 +92,13 @@ func (k *Keys) Run(ctx context.Context, gossip Gossip) {
 func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 	missing, unshared := k.memberWithoutKeys()
 	keys, now := k.access.manager.Keys(), k.opts.Now()
-	since, last, save := k.sharing.record(unshared, now)
+	since, last, save := k.distribution.record(unshared, now)
 	// Use the shared keys to encrypt and sign (seal) if no member lacks them. If one does, other
 	// nodes take up to PropagationDelay to find out, and keep using the keys until then. This node
 	// keeps using them for the same period.
 	seal := !unshared || now.Sub(since) < keyring.PropagationDelay
 	gossip.UseKeys(keys, membership.KeyPolicy{
-		Encrypt: seal, Distribute: k.opts.PeersAuthenticated, AllNodesShareKeys: !unshared, LastUnsharedKeyTime: last,
+		Encrypt: seal, SendKeysToPeers: k.opts.PeersAuthenticated, AllNodesShareKeys: !unshared, LastNodeWithoutKeysAt: last,
 	})
 	if k.opts.View.Snapshot().Bootstrapped() {
 		k.updateSealer(keys, now, seal, !unshared && now.Sub(last) > contextKeyGracePeriod)
@@ -118,7 +118,7 @@ func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 
 // record notes whether some member currently lacks the keys, and returns the updated
 // keysMissingSince and keysLastMissingAt. If save is true, the caller should persist the latter.
-func (s *keySharing) record(unshared bool, now time.Time) (since, last time.Time, save bool) {
+func (s *keyDistribution) record(unshared bool, now time.Time) (since, last time.Time, save bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !unshared {
@@ -144,7 +144,7 @@ func (k *Keys) memberWithoutKeys() (missing string, unshared bool) {
 		if m.ID == k.opts.View.Self() {
 			continue
 		}
-		shares, known := k.access.syncer.SharesDocument(m.ID)
+		shares, known := k.access.syncer.ServesAccessList(m.ID)
 		if !shares {
 			missing = k.opts.View.Name(m.ID)
 		}
@@ -217,11 +217,11 @@ func (k *Keys) Sealer() *causal.Sealer {
 		return s
 	}
 	id := k.opts.View.Snapshot().ClusterID
-	if s := k.idSealer.Load(); s != nil && s.id == id {
+	if s := k.fallbackSealer.Load(); s != nil && s.id == id {
 		return &s.Sealer
 	}
 	s := &clusterIDSealer{id, causal.NewSealer(id[:])}
-	k.idSealer.Store(s)
+	k.fallbackSealer.Store(s)
 	return &s.Sealer
 }
 

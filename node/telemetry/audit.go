@@ -19,19 +19,19 @@ const (
 	auditErrorInterval = time.Minute
 )
 
-// Audit is the audit log. Writers never block: an event that cannot be written in time is dropped
+// AuditLog is the audit log. Writers never block: an event that cannot be written in time is dropped
 // and counted.
-type Audit struct {
+type AuditLog struct {
 	*slog.Logger
-	lines *LineWriter // queues events for file; nil if events go to the main log
-	file  *rotatingFile
+	writer *LineWriter // queues events for file; nil if events go to the main log
+	file   *rotatingFile
 }
 
-// OpenAudit returns the node's audit log, which writes to log unless a file is configured. The
+// OpenAuditLog returns the node's audit log, which writes to log unless a file is configured. The
 // caller must close it.
-func OpenAudit(c config.Config, log *slog.Logger) (*Audit, error) {
+func OpenAuditLog(c config.Config, log *slog.Logger) (*AuditLog, error) {
 	if c.AuditLog == "" {
-		return &Audit{Logger: log}, nil
+		return &AuditLog{Logger: log}, nil
 	}
 	file, err := openRotatingFile(c.AuditLog, maxAuditFileBytes, maxAuditBackups)
 	if err != nil {
@@ -49,31 +49,31 @@ func OpenAudit(c config.Config, log *slog.Logger) (*Audit, error) {
 		}
 		return n, err
 	}), logger)
-	return &Audit{Logger: logger(lines), lines: lines, file: file}, nil
+	return &AuditLog{Logger: logger(lines), writer: lines, file: file}, nil
 }
 
 type writerFunc func([]byte) (int, error)
 
 func (f writerFunc) Write(b []byte) (int, error) { return f(b) }
 
-// Dropped returns the number of events that were not written to the file.
-func (a *Audit) Dropped() uint64 {
-	if a.lines == nil {
+// NumDropped returns the number of events that were not written to the file.
+func (a *AuditLog) NumDropped() uint64 {
+	if a.writer == nil {
 		return 0
 	}
-	return a.lines.numLost.Load()
+	return a.writer.numLostLines.Load()
 }
 
 // Reopen reopens the file before the next write, for use after external log rotation.
-func (a *Audit) Reopen() {
+func (a *AuditLog) Reopen() {
 	if a.file != nil {
 		a.file.Reopen()
 	}
 }
 
 // Close waits briefly for pending events to be written.
-func (a *Audit) Close() error {
-	if a.lines == nil || !a.lines.Close() {
+func (a *AuditLog) Close() error {
+	if a.writer == nil || !a.writer.Close() {
 		return nil // there is no file, or a blocked write is still using it
 	}
 	return a.file.Close()

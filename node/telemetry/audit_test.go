@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-func read(t *testing.T, path string) string {
+func readFile(t *testing.T, path string) string {
 	t.Helper()
 	text, err := os.ReadFile(path)
 	if err != nil {
@@ -23,11 +23,11 @@ func read(t *testing.T, path string) string {
 }
 
 // Rotation keeps each file within the size limit, retains the newest files and duplicates no line.
-func TestRotatedFiles(t *testing.T) {
+func TestRotationKeepsNewestFiles(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "audit")
-	const most, kept, lines = 100, 3, 100
+	const maxBytes, maxBackups, lines = 100, 3, 100
 	for i := range lines { // reopen for every line to simulate restarts
-		r, err := openRotatingFile(path, most, kept)
+		r, err := openRotatingFile(path, maxBytes, maxBackups)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -40,8 +40,8 @@ func TestRotatedFiles(t *testing.T) {
 	}
 	var all, want string
 	for _, end := range []string{".3", ".2", ".1", ""} {
-		text := read(t, path+end)
-		if len(text) > most {
+		text := readFile(t, path+end)
+		if len(text) > maxBytes {
 			t.Errorf("audit%s has %d bytes", end, len(text))
 		}
 		all += text
@@ -49,7 +49,7 @@ func TestRotatedFiles(t *testing.T) {
 	for i := lines - strings.Count(all, "\n"); i < lines; i++ {
 		want += fmt.Sprintf("line %02d\n", i)
 	}
-	if len(all) <= kept*most*9/10 || all != want {
+	if len(all) <= maxBackups*maxBytes*9/10 || all != want {
 		t.Errorf("the files have\n%s\nwant\n%s", all, want)
 	}
 	if _, err := os.Stat(path + ".4"); err == nil {
@@ -57,11 +57,11 @@ func TestRotatedFiles(t *testing.T) {
 	}
 }
 
-func openTestAudit(t *testing.T, path string, log *slog.Logger) *Audit {
+func openTestAudit(t *testing.T, path string, log *slog.Logger) *AuditLog {
 	t.Helper()
 	c := config.Default()
 	c.Name, c.AuditLog, c.LogLevel = "n1", path, slog.LevelError
-	a, err := OpenAudit(c, log)
+	a, err := OpenAuditLog(c, log)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -81,13 +81,13 @@ func TestAuditLog(t *testing.T) {
 			a.Reopen()
 		}
 		a.Info("audit", "event", event)
-		if err := a.Close(); err != nil || a.Dropped() > 0 {
-			t.Fatalf("Close: %v, %d lines dropped", err, a.Dropped())
+		if err := a.Close(); err != nil || a.NumDropped() > 0 {
+			t.Fatalf("Close: %v, %d lines dropped", err, a.NumDropped())
 		}
 	}
 	for file, event := range map[string]string{path: "two", path + ".taken": "one"} {
 		var line struct{ Msg, Server, Event string }
-		if err := json.Unmarshal([]byte(read(t, file)), &line); err != nil || line.Server != "n1" || line.Event != event {
+		if err := json.Unmarshal([]byte(readFile(t, file)), &line); err != nil || line.Server != "n1" || line.Event != event {
 			t.Errorf("%s has %+v, %v", file, line, err)
 		}
 	}
@@ -106,8 +106,8 @@ func TestAuditLogOnAFullDisk(t *testing.T) {
 	if err := a.Close(); err != nil {
 		t.Error(err)
 	}
-	if a.Dropped() != 10 || strings.Count(log.String(), "failed to write the audit log") != 1 {
-		t.Errorf("%d lines dropped; server log: %s", a.Dropped(), log.String())
+	if a.NumDropped() != 10 || strings.Count(log.String(), "failed to write the audit log") != 1 {
+		t.Errorf("%d lines dropped; server log: %s", a.NumDropped(), log.String())
 	}
 }
 
@@ -116,7 +116,7 @@ func TestAuditLogInvalidPath(t *testing.T) {
 	for _, path := range []string{t.TempDir(), filepath.Join(t.TempDir(), "none", "audit")} {
 		c := config.Default()
 		c.AuditLog = path
-		if _, err := OpenAudit(c, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "--audit-log") {
+		if _, err := OpenAuditLog(c, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "--audit-log") {
 			t.Errorf("%s: %v", path, err)
 		}
 	}
@@ -139,7 +139,7 @@ func TestFailedRotationKeepsBackups(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if got := read(t, path+".3") + read(t, path+".2"); got != "line 0\nline 1\n" {
+	if got := readFile(t, path+".3") + readFile(t, path+".2"); got != "line 0\nline 1\n" {
 		t.Errorf("the backups contain %q", got)
 	}
 }

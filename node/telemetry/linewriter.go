@@ -18,12 +18,12 @@ const drainTimeout = time.Second
 // LineWriter forwards lines to a writer that may block, such as a pipe with a hung reader. Callers
 // never block: excess lines are dropped, and their count is logged.
 type LineWriter struct {
-	w           io.Writer
-	dropLogger  *slog.Logger // formats the warning about dropped lines into dropMessage
-	dropMessage *bytes.Buffer
-	lines       chan []byte   // lines waiting to be written to w
-	done        chan struct{} // closed when the goroutine that writes to w exits
-	numLost     atomic.Uint64 // total lines that did not reach w
+	w            io.Writer
+	dropLogger   *slog.Logger // formats the warning about dropped lines into dropMessage
+	dropMessage  *bytes.Buffer
+	lines        chan []byte   // lines waiting to be written to w
+	done         chan struct{} // closed when the goroutine that writes to w exits
+	numLostLines atomic.Uint64 // total lines that did not reach w
 
 	mu                 sync.Mutex
 	closed             bool
@@ -57,7 +57,7 @@ func (l *LineWriter) Write(line []byte) (int, error) {
 	case l.lines <- append([]byte(nil), line...):
 	default:
 		l.numUnreportedDrops++
-		l.numLost.Add(1)
+		l.numLostLines.Add(1)
 	}
 	return len(line), nil
 }
@@ -66,7 +66,7 @@ func (l *LineWriter) run() {
 	defer close(l.done)
 	for line := range l.lines {
 		if _, err := l.w.Write(line); err != nil { // there is nowhere to report the error
-			l.numLost.Add(1)
+			l.numLostLines.Add(1)
 		}
 	}
 }

@@ -52,10 +52,10 @@ func TestLinesDroppedWhenBlocked(t *testing.T) {
 		l.Close()
 		_ = w.Close()
 		<-read
-		there := strings.Count(got.String(), "x\n")
-		if want := fmt.Sprintf("the log output was blocked\" lines=%d", lines-there); there < lineQueueSize || !strings.Contains(got.String(), want) ||
+		written := strings.Count(got.String(), "x\n")
+		if want := fmt.Sprintf("the log output was blocked\" lines=%d", lines-written); written < lineQueueSize || !strings.Contains(got.String(), want) ||
 			!strings.HasSuffix(got.String(), "again\n") {
-			t.Errorf("%d of %d lines, want %q in:\n%s", there, lines, want, got.String()[max(0, got.Len()-200):])
+			t.Errorf("%d of %d lines, want %q in:\n%s", written, lines, want, got.String()[max(0, got.Len()-200):])
 		}
 	})
 }

@@ -16,19 +16,19 @@ import (
 func TestLogBuffer(t *testing.T) {
 	c := config.Default()
 	c.Name = "n1"
-	var whole bytes.Buffer
-	log, kept := WithLogBuffer(NewLogger(&whole, c), c)
+	var fullLog bytes.Buffer
+	log, buffer := WithLogBuffer(NewLogger(&fullLog, c), c)
 	read := func() string {
 		w := httptest.NewRecorder()
-		kept.ServeHTTP(w, httptest.NewRequest("GET", "/debug/log", nil))
+		buffer.ServeHTTP(w, httptest.NewRequest("GET", "/debug/log", nil))
 		return w.Body.String()
 	}
 	key := storage.LoggedKey("planted")
 	log.With("first", key).WithGroup("in").Error("damaged", "key", key, "error",
-		&storage.CorruptRecordError{Key: key, What: "item", Err: errors.New("torn")})
+		&storage.CorruptRecordError{Key: key, RecordKind: "item", Err: errors.New("torn")})
 	log.Debug("not of this level")
-	if hex := fmt.Sprintf("%x", "planted"); strings.Count(whole.String(), hex) != 2 || strings.Contains(read(), hex) || strings.Count(read(), "(redacted)") != 2 {
-		t.Errorf("log %s, kept %s", whole.String(), read())
+	if hex := fmt.Sprintf("%x", "planted"); strings.Count(fullLog.String(), hex) != 2 || strings.Contains(read(), hex) || strings.Count(read(), "(redacted)") != 2 {
+		t.Errorf("log %s, kept %s", fullLog.String(), read())
 	}
 	if got := read(); !strings.Contains(got, "server=n1") || !strings.Contains(got, "torn") || strings.Count(got, "\n") != 1 {
 		t.Error(got)

@@ -21,7 +21,7 @@ type rotatingFile struct {
 	file            *os.File // nil until the next write opens it
 	size            int64    // size of the current file in bytes
 	isRegular       bool     // false for pipes and devices, which must not be rotated
-	partialLine     bool     // the last write was cut short, so the file lacks a final newline
+	endsMidLine     bool     // the last write was cut short, so the file lacks a final newline
 	reopenRequested atomic.Bool
 }
 
@@ -62,15 +62,15 @@ func (r *rotatingFile) Write(line []byte) (int, error) {
 			return 0, err
 		}
 	}
-	if r.partialLine {
+	if r.endsMidLine {
 		if _, err := io.WriteString(r.file, "\n"); err != nil {
 			return 0, err
 		}
-		r.partialLine = false
+		r.endsMidLine = false
 	}
 	n, err := r.file.Write(line)
 	r.size += int64(n)
-	r.partialLine = n > 0 && n < len(line)
+	r.endsMidLine = n > 0 && n < len(line)
 	return n, err
 }
 

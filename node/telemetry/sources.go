@@ -15,24 +15,24 @@ type Source interface {
 // metrics of the same struct. A metric whose name ends in _total is a counter. Durations are
 // exported in seconds.
 type Sample struct {
-	Info                []Info // the node's identity, as labels
+	Info                []NodeInfo // the node's identity, as labels
 	Node                Node
-	Peers               []Peers // one entry per liveness state
-	Hints               []Hints // one entry per target node
+	Peers               []PeerStateCount // one entry per liveness state
+	Hints               []Hints          // one entry per target node
 	HintedHandoff       HintedHandoff
 	Conflicts           []Conflicts // one entry per last-write-wins bucket
 	Repairs             Repairs     // anti-entropy
-	Watermarks          []Watermark
-	Lag                 Lag     // repair lag and tombstone garbage collection
-	Archive             Archive // backups
+	Watermarks          []WatermarkAge
+	Lag                 RepairLag // repair lag and tombstone garbage collection
+	Archive             Archive   // backups
 	Rebalance           Rebalance
 	Scrubs              Scrubs
 	Gossip              Gossip
 	Storage             Storage
 	StorageFailures     []StorageFailure
 	Transport           Transport
-	Streams             []Stream // one entry per kind of node-to-node stream
-	Sessions            Sessions // clients' KV.Session streams
+	Streams             []StreamTraffic // one entry per kind of node-to-node stream
+	Sessions            Sessions        // clients' KV.Session streams
 	Transactions        Transactions
 	Indexes             Indexes
 	RejectedConnections []RejectedConnections
@@ -53,8 +53,8 @@ type RejectedConnections struct {
 	Connections uint64 `metric:"connections_rejected_total" help:"Connections that this node closed because there were too many connections (in total or from one public address), or because TLS handshakes were too slow or too numerous."`
 }
 
-// Info identifies the node, so that queries can select by name and zone.
-type Info struct {
+// NodeInfo identifies the node, so that queries can select by name and zone.
+type NodeInfo struct {
 	Cluster string `label:"cluster"`
 	Name    string `label:"name"`
 	Version string `label:"version"`
@@ -76,8 +76,8 @@ type Node struct {
 	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the earliest-expiring CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
 }
 
-// Peers counts the other nodes that have one liveness state, such as alive or dead.
-type Peers struct {
+// PeerStateCount counts the other nodes that have one liveness state, such as alive or dead.
+type PeerStateCount struct {
 	State string `label:"state"`
 	Nodes int    `metric:"peers" help:"Number of other nodes in each state, as seen by this node."`
 }
@@ -122,17 +122,17 @@ type Repairs struct {
 	MaxExchangeAge     time.Duration `metric:"repair_oldest_seconds" help:"Time since this node's last anti-entropy exchange with a peer (the maximum over all peers)."`
 }
 
-// Watermark describes the low watermark of one partition in one replication group.
-type Watermark struct {
+// WatermarkAge describes the low watermark of one partition in one replication group.
+type WatermarkAge struct {
 	// N names the replication group, a set of buckets with the same replica placement.
 	N         string        `label:"n"`
 	Partition string        `label:"partition"`
 	Age       time.Duration `metric:"watermark_age_seconds" help:"Repair lag of a partition, measured as the age of its low watermark. The low watermark is the timestamp up to which all replicas are known to be in sync."`
 }
 
-// Lag holds the metrics of repair lag, of the anti-entropy rounds that advance the low watermarks,
+// RepairLag holds the metrics of repair lag, of the anti-entropy rounds that advance the low watermarks,
 // and of tombstone garbage collection.
-type Lag struct {
+type RepairLag struct {
 	MaxWatermarkAge      time.Duration `metric:"watermark_oldest_seconds" help:"Largest repair lag (age of the low watermark) among this node's partitions, or 0 if the node owns no partitions."`
 	RebuildingPartitions int           `metric:"rebuilding_partitions" help:"Partitions whose local replica is excluded from quorums until the replica has been rebuilt from all other replicas."`
 	Rounds               uint64        `metric:"rounds_total" help:"Anti-entropy rounds that this node has led to advance the low watermarks of partitions."`
@@ -148,16 +148,16 @@ type Archive struct {
 	DataLossWindow time.Duration `metric:"archive_loss_seconds" help:"Potential data loss: how many seconds of recent writes would be lost if all nodes were destroyed now, or 0 if every write is archived."`
 	SpoolBytes     uint64        `metric:"archive_spool_bytes" help:"Total size, in bytes, of the changes that are queued on this node's disk for upload to the backup archive."`
 	Uploads        uint64        `metric:"archive_uploads_total" help:"Objects uploaded to the backup archive by this node."`
-	Failed         uint64        `metric:"archive_uploads_failed_total" help:"Failed attempts by this node to reach the backup archive or upload to it."`
+	FailedAttempts uint64        `metric:"archive_uploads_failed_total" help:"Failed attempts by this node to reach the backup archive or upload to it."`
 	FullBackupAge  time.Duration `metric:"archive_base_age_seconds" help:"Longest time since the last full backup, among the partitions that this node backs up."`
 
 	Unrestorable bool `metric:"archive_unrestorable" help:"1 if the last archive check found that the latest writes cannot be restored. One node runs the check; the others report 0."`
 	CheckFailed  bool `metric:"archive_check_failed" help:"1 if this node runs the archive check and could not list or read the archive."`
 
-	DrillAge    time.Duration `metric:"drill_age_seconds" help:"Time since the last restore drill, or since backups were enabled if no drill has run."`
-	DrillFailed bool          `metric:"drill_failed" help:"1 if the last restore drill failed."`
-	RPOMissed   int           `metric:"buckets_rpo_missed" help:"Buckets whose potential data loss currently exceeds their recovery point objective (RPO)."`
-	RTOMissed   int           `metric:"buckets_rto_missed" help:"Number of buckets whose estimated restore time exceeds their recovery time objective (RTO). The estimate is based on the last restore drill."`
+	DrillAge          time.Duration `metric:"drill_age_seconds" help:"Time since the last restore drill, or since backups were enabled if no drill has run."`
+	DrillFailed       bool          `metric:"drill_failed" help:"1 if the last restore drill failed."`
+	BucketsMissingRPO int           `metric:"buckets_rpo_missed" help:"Buckets whose potential data loss currently exceeds their recovery point objective (RPO)."`
+	BucketsMissingRTO int           `metric:"buckets_rto_missed" help:"Number of buckets whose estimated restore time exceeds their recovery time objective (RTO). The estimate is based on the last restore drill."`
 }
 
 // Rebalance describes this node's rebalance progress.
@@ -174,14 +174,14 @@ type Rebalance struct {
 
 // Scrubs holds the scrub and quarantine metrics.
 type Scrubs struct {
-	Bytes             uint64        `metric:"scrub_bytes_total" help:"Total size, in bytes, of the stored records that scrubbing has verified."`
-	Records           uint64        `metric:"scrub_records_total" help:"Stored records verified by scrubbing."`
-	Quarantined       uint64        `metric:"scrub_damaged_total" help:"Corrupt records that were detected and quarantined."`
-	Repaired          uint64        `metric:"scrub_mended_total" help:"Corrupt items that were repaired from the other replicas."`
-	AwaitingRepair    uint64        `metric:"scrub_waiting" help:"Corrupt items whose last repair attempt failed. This node's replicas of these items are excluded from quorums."`
-	QuarantineBytes   uint64        `metric:"scrub_quarantine_bytes" help:"Bytes of corrupt records held in quarantine."`
-	QuarantineDropped uint64        `metric:"scrub_quarantine_dropped_total" help:"Corrupt records that were discarded because the quarantine had no space for them."`
-	TimeSinceLastPass time.Duration `metric:"scrub_age_seconds" help:"Time since the last complete scrub pass, or since the first pass began if none has completed."`
+	VerifiedBytes       uint64        `metric:"scrub_bytes_total" help:"Total size, in bytes, of the stored records that scrubbing has verified."`
+	VerifiedRecords     uint64        `metric:"scrub_records_total" help:"Stored records verified by scrubbing."`
+	Quarantined         uint64        `metric:"scrub_damaged_total" help:"Corrupt records that were detected and quarantined."`
+	Repaired            uint64        `metric:"scrub_mended_total" help:"Corrupt items that were repaired from the other replicas."`
+	AwaitingRepair      uint64        `metric:"scrub_waiting" help:"Corrupt items whose last repair attempt failed. This node's replicas of these items are excluded from quorums."`
+	QuarantineBytes     uint64        `metric:"scrub_quarantine_bytes" help:"Bytes of corrupt records held in quarantine."`
+	QuarantineEvictions uint64        `metric:"scrub_quarantine_dropped_total" help:"Corrupt records that were discarded because the quarantine had no space for them."`
+	TimeSinceLastPass   time.Duration `metric:"scrub_age_seconds" help:"Time since the last complete scrub pass, or since the first pass began if none has completed."`
 }
 
 // Gossip counts rejected gossip and process stalls.
@@ -241,8 +241,8 @@ type Transport struct {
 	HellosRefused uint64 `metric:"peer_hellos_refused_total" help:"Peer handshakes that this node rejected because they came from another cluster or were addressed to another node."`
 }
 
-// Stream counts the request and reply bytes on one kind of peer stream.
-type Stream struct {
+// StreamTraffic counts the request and reply bytes on one kind of peer stream.
+type StreamTraffic struct {
 	Stream   string `label:"stream"`
 	Sent     uint64 `metric:"peer_sent_bytes_total" help:"Bytes of requests sent to other nodes, by stream type. The bulk stream carries repair traffic, hinted handoff traffic and large messages."`
 	Received uint64 `metric:"peer_received_bytes_total" help:"Bytes of replies received from other nodes, by stream type."`

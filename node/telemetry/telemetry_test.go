@@ -23,8 +23,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// serve starts a server on the loopback and returns its address.
-func serve(t *testing.T, o ServerOptions) string {
+// startTestServer starts a server on the loopback and returns its address.
+func startTestServer(t *testing.T, o ServerOptions) string {
 	t.Helper()
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -54,21 +54,21 @@ func serve(t *testing.T, o ServerOptions) string {
 	return ln.Addr().String()
 }
 
-// fakeNode admits all requests, except those to /readyz while notReady is set.
+// fakeNode admits all requests, except those to /readyz while readyErr is set.
 type fakeNode struct {
-	failed, notReady atomic.Pointer[error]
-	warnings         []string
+	healthErr, readyErr atomic.Pointer[error]
+	warnings            []string
 }
 
 func (n *fakeNode) Enter(ctx context.Context, pattern string, _ any) (context.Context, func(error) error, error) {
-	if err := n.notReady.Load(); err != nil && pattern == "GET /readyz" {
+	if err := n.readyErr.Load(); err != nil && pattern == "GET /readyz" {
 		return nil, nil, *err
 	}
 	return ctx, func(err error) error { return err }, nil
 }
 
 func (n *fakeNode) Health() error {
-	if err := n.failed.Load(); err != nil {
+	if err := n.healthErr.Load(); err != nil {
 		return *err
 	}
 	return nil
@@ -80,11 +80,11 @@ func (n *fakeNode) CheckCaughtUp(context.Context) error { return nil }
 func (n *fakeNode) CheckConnected(context.Context) error { return nil }
 func (n *fakeNode) Diagnostics() any                     { return nil }
 
-type fixedSource Sample
+type fixedSampleSource Sample
 
-func (s fixedSource) Sample() Sample { return Sample(s) }
+func (s fixedSampleSource) Sample() Sample { return Sample(s) }
 
-func get(t *testing.T, addr, path string) (int, string) {
+func httpGet(t *testing.T, addr, path string) (int, string) {
 	t.Helper()
 	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: time.Minute}
 	resp, err := client.Get("http://" + addr + path)
@@ -99,28 +99,28 @@ func get(t *testing.T, addr, path string) (int, string) {
 	return resp.StatusCode, string(body)
 }
 
-func TestProbes(t *testing.T) {
+func TestHealthAndReadinessProbes(t *testing.T) {
 	n := &fakeNode{warnings: []string{"yellow: one thing", "yellow: another"}}
-	addr := serve(t, ServerOptions{Admission: n, Status: n})
+	addr := startTestServer(t, ServerOptions{Admission: n, Status: n})
 	for path, want := range map[string]string{"/healthz": "ok\n", "/readyz": "ready\nyellow: one thing\nyellow: another\n"} {
-		if code, body := get(t, addr, path); code != http.StatusOK || body != want {
+		if code, body := httpGet(t, addr, path); code != http.StatusOK || body != want {
 			t.Errorf("%s: %d %q, want %q", path, code, body, want)
 		}
 	}
 	reason := errors.New("waiting for 2 of 3 nodes to found the cluster")
-	n.notReady.Store(&reason)
-	if code, body := get(t, addr, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(body, reason.Error()) {
+	n.readyErr.Store(&reason)
+	if code, body := httpGet(t, addr, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(body, reason.Error()) {
 		t.Errorf("/readyz: %d %s", code, body)
 	}
-	if code, _ := get(t, addr, "/healthz"); code != http.StatusOK {
+	if code, _ := httpGet(t, addr, "/healthz"); code != http.StatusOK {
 		t.Errorf("/healthz of a node that is not ready: %d", code)
 	}
 	failed := errors.New("disk: input/output error")
-	n.failed.Store(&failed)
-	if code, body := get(t, addr, "/healthz"); code != http.StatusServiceUnavailable || !strings.Contains(body, failed.Error()) {
+	n.healthErr.Store(&failed)
+	if code, body := httpGet(t, addr, "/healthz"); code != http.StatusServiceUnavailable || !strings.Contains(body, failed.Error()) {
 		t.Errorf("/healthz: %d %s", code, body)
 	}
-	if code, _ := get(t, addr, "/secret"); code != http.StatusNotFound {
+	if code, _ := httpGet(t, addr, "/secret"); code != http.StatusNotFound {
 		t.Errorf("/secret: %d", code)
 	}
 }
@@ -128,9 +128,9 @@ func TestProbes(t *testing.T) {
 // Profiles expose memory contents, so they are served only if explicitly enabled.
 func TestPprofIsOptIn(t *testing.T) {
 	for want, o := range map[int]ServerOptions{http.StatusNotFound: {}, http.StatusOK: {EnablePprof: true}} {
-		addr := serve(t, o)
+		addr := startTestServer(t, o)
 		for _, path := range []string{"/debug/pprof/", "/debug/pprof/heap", "/debug/pprof/profile?seconds=1"} {
-			if code, _ := get(t, addr, path); code != want {
+			if code, _ := httpGet(t, addr, path); code != want {
 				t.Errorf("%s with %t: %d, want %d", path, o.EnablePprof, code, want)
 			}
 		}
@@ -139,7 +139,7 @@ func TestPprofIsOptIn(t *testing.T) {
 
 func TestMetricsAreServed(t *testing.T) {
 	m := NewMetrics("v1.2.3")
-	addr := serve(t, ServerOptions{Metrics: m})
+	addr := startTestServer(t, ServerOptions{Metrics: m})
 	m.RecordRequest("put", "quorum", "ok", 3*time.Millisecond)
 	m.RecordRequest("put", "quorum", "QUORUM_UNAVAILABLE", time.Millisecond)
 	m.RecordShed()
@@ -152,20 +152,20 @@ func TestMetricsAreServed(t *testing.T) {
 	m.RecordPeerClockRejection()
 	m.RecordClientClockRejection()
 	m.RecordDuplicatePut()
-	if code, body := get(t, addr, "/metrics"); code != http.StatusOK || strings.Contains(body, "starling_hints{") {
+	if code, body := httpGet(t, addr, "/metrics"); code != http.StatusOK || strings.Contains(body, "starling_hints{") {
 		t.Errorf("/metrics before SetSource: status %d, want 200 without hint metrics", code)
 	}
-	m.SetSource(fixedSource{
+	m.SetSource(fixedSampleSource{
 		Node: Node{Ready: true, Epoch: 7, ClockAhead: 20 * time.Millisecond, RequestsInFlight: 3,
 			RequestBytesInFlight: 4096, ConcurrencyLimit: 48},
-		Peers: []Peers{{"alive", 3}, {"suspect", 1}},
+		Peers: []PeerStateCount{{"alive", 3}, {"suspect", 1}},
 		// Two nodes with the same name must not break the scrape.
 		Hints:         []Hints{{Target: "n2", Items: 5, Bytes: 500, Oldest: 90 * time.Second}, {Target: "n2", Items: 1}},
 		HintedHandoff: HintedHandoff{Delivered: 11},
 		Gossip:        Gossip{ForeignCluster: 4, Stalls: 1},
 		Storage:       Storage{WALBytes: 1234, Failed: true, DiskFree: 77, DiskFull: true, DiskFullRejections: 5},
 	})
-	_, body := get(t, addr, "/metrics")
+	_, body := httpGet(t, addr, "/metrics")
 	for _, line := range []string{
 		`starling_requests_total{level="quorum",result="ok",verb="put"} 1`,
 		`starling_requests_total{level="quorum",result="QUORUM_UNAVAILABLE",verb="put"} 1`,
@@ -208,8 +208,8 @@ func TestMetricsAreServed(t *testing.T) {
 	}
 }
 
-func TestGarbageIsHarmless(t *testing.T) {
-	addr := serve(t, ServerOptions{})
+func TestServerSurvivesRandomBytes(t *testing.T) {
+	addr := startTestServer(t, ServerOptions{})
 	rnd := rand.New(rand.NewPCG(8, 8))
 	for range 30 {
 		c, err := net.Dial("tcp", addr)
@@ -223,13 +223,13 @@ func TestGarbageIsHarmless(t *testing.T) {
 		_, _ = c.Write(b)
 		_ = c.Close()
 	}
-	if code, _ := get(t, addr, "/healthz"); code != http.StatusOK {
+	if code, _ := httpGet(t, addr, "/healthz"); code != http.StatusOK {
 		t.Errorf("/healthz: %d", code)
 	}
 }
 
 func TestHeadersAreBounded(t *testing.T) {
-	addr := serve(t, ServerOptions{})
+	addr := startTestServer(t, ServerOptions{})
 	c, err := net.Dial("tcp", addr)
 	if err != nil {
 		t.Fatal(err)
@@ -244,7 +244,7 @@ func TestHeadersAreBounded(t *testing.T) {
 }
 
 func TestBodiesAreBounded(t *testing.T) {
-	addr := serve(t, ServerOptions{})
+	addr := startTestServer(t, ServerOptions{})
 	for size, want := range map[int]int{maxBodyBytes: http.StatusOK, maxBodyBytes + 1: http.StatusRequestEntityTooLarge} {
 		request, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+"/healthz", http.NoBody)
 		if err != nil {

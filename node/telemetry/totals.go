@@ -53,17 +53,17 @@ type RequestTotals struct {
 	// Failures counts the requests in Latency that were rejected or failed. An unmet write condition
 	// is not a failure.
 	Failures uint64
-	// shed counts all requests rejected because of overload. overloaded counts the requests that
+	// numShed counts all requests rejected because of overload. overloaded counts the requests that
 	// the per-request metrics recorded with the result OVERLOADED. The difference estimates how
 	// many were rejected before they reached those metrics (see EarlyRejections).
-	shed, overloaded uint64
+	numShed, numOverloadedResults uint64
 }
 
-// Since returns the requests between an earlier reading and t.
-func (t RequestTotals) Since(before RequestTotals) RequestTotals {
+// Sub returns the requests between an earlier reading and t.
+func (t RequestTotals) Sub(before RequestTotals) RequestTotals {
 	t.Failures -= before.Failures
-	t.shed -= before.shed
-	t.overloaded -= before.overloaded
+	t.numShed -= before.numShed
+	t.numOverloadedResults -= before.numOverloadedResults
 	for i, n := range before.Latency {
 		t.Latency[i] -= n
 	}
@@ -73,21 +73,23 @@ func (t RequestTotals) Since(before RequestTotals) RequestTotals {
 // EarlyRejections estimates the number of requests that were rejected for overload before they
 // reached the per-request metrics, and are therefore in neither Latency nor Failures. It is the
 // number of shed requests minus those that were recorded with the result OVERLOADED.
-func (t RequestTotals) EarlyRejections() uint64 { return t.shed - min(t.shed, t.overloaded) }
+func (t RequestTotals) EarlyRejections() uint64 {
+	return t.numShed - min(t.numShed, t.numOverloadedResults)
+}
 
 // RequestTotals returns the client requests since the node started. It omits digest requests,
 // because a client-coordinated read would otherwise count once per replica. It also omits watches
 // and long polls, because they wait for changes and so have no meaningful latency.
 func (m *Metrics) RequestTotals() (t RequestTotals) {
 	counted := func(d *dto.Metric) bool { return !hasLabel(d, "verb", "digest", "watch", "wait_change") }
-	forEachMetric(m.shedRequests, func(d *dto.Metric) { t.shed = uint64(d.GetCounter().GetValue()) })
+	forEachMetric(m.shedRequests, func(d *dto.Metric) { t.numShed = uint64(d.GetCounter().GetValue()) })
 	forEachMetric(m.requests, func(d *dto.Metric) {
 		n := uint64(d.GetCounter().GetValue())
 		if counted(d) && !hasLabel(d, "result", "ok", "PRECONDITION_FAILED") {
 			t.Failures += n
 		}
 		if hasLabel(d, "result", "OVERLOADED") {
-			t.overloaded += n
+			t.numOverloadedResults += n
 		}
 	})
 	forEachMetric(m.latency, func(d *dto.Metric) {

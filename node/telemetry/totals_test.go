@@ -30,7 +30,7 @@ func TestRequestTotals(t *testing.T) {
 	}
 	m.RecordRequest("put", "quorum", "OVERLOADED", 150*time.Millisecond)
 	m.RecordRequest("touch", "one", "PRECONDITION_FAILED", time.Minute)
-	got := m.RequestTotals().Since(before)
+	got := m.RequestTotals().Sub(before)
 	if want := (RequestTotals{LatencyHistogram{3: 8, 9: 1, 16: 1}, 1, 3, 1}); got != want ||
 		got.EarlyRejections() != 2 {
 		t.Fatalf("got %v, want %v", got, want)

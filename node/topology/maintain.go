@@ -19,11 +19,11 @@ const (
 	// RingCheckInterval is the interval between periodic topology checks, such as whether a
 	// rebalance can be committed.
 	RingCheckInterval = time.Second
-	// ticksPerRank keeps members from all proposing the same ring change at once. A member's rank
+	// staggerTicksPerRank keeps members from all proposing the same ring change at once. A member's rank
 	// is its zero-based index among the live members. It tries to commit a rebalance or add joining
-	// nodes every 1+rank*ticksPerRank ticks of RingCheckInterval: the first member on every tick,
+	// nodes every 1+rank*staggerTicksPerRank ticks of RingCheckInterval: the first member on every tick,
 	// the second on every 11th, and so on.
-	ticksPerRank = 10
+	staggerTicksPerRank = 10
 	// reproposeAfterTicks handles a Paxos proposer that fails midway. If this node has accepted an
 	// epoch that is still undecided after this many ticks of RingCheckInterval, the node proposes
 	// that epoch itself.
@@ -38,18 +38,18 @@ const (
 // work. The other members also try, less often, in case the first is stuck. That is safe because
 // Paxos resolves competing proposals.
 func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
-	tracker := transfer.NewTracker(e, quorums)
+	tracker := transfer.NewCompletionTracker(e, quorums)
 	pendingTicks := 0
 	for tick := 0; ctx.Err() == nil; tick++ {
-		if pending := m.opts.Decider.UndecidedEpoch(ctx); pending == nil {
+		if pending := m.opts.EpochConsensus.UndecidedEpoch(ctx); pending == nil {
 			pendingTicks = 0
 		} else if pendingTicks++; pendingTicks >= reproposeAfterTicks {
 			pendingTicks = 0
 			m.proposeEpoch(ctx, "previously accepted ring epoch", pending)
 		}
-		if rank := m.opts.View.LiveRank(e); rank >= 0 && tick%(1+rank*ticksPerRank) == rank*ticksPerRank {
+		if rank := m.opts.View.RankAmongLiveMembers(e); rank >= 0 && tick%(1+rank*staggerTicksPerRank) == rank*staggerTicksPerRank {
 			if e.Joint() {
-				m.tryCommit(ctx, e, tracker)
+				m.tryCommitRebalance(ctx, e, tracker)
 			} else {
 				m.autoJoin(ctx, e)
 			}
@@ -58,10 +58,10 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 	}
 }
 
-// tryCommit proposes the epoch that completes the rebalance begun by epoch e. It does nothing while
+// tryCommitRebalance proposes the epoch that completes the rebalance begun by epoch e. It does nothing while
 // the rebalance is blocked, for example by unfinished range streaming.
-func (m *Manager) tryCommit(ctx context.Context, e *ring.Epoch, tracker *transfer.Tracker) {
-	if len(m.opts.Mover.PollCommitBlockers(ctx, tracker)) > 0 {
+func (m *Manager) tryCommitRebalance(ctx context.Context, e *ring.Epoch, tracker *transfer.CompletionTracker) {
+	if len(m.opts.RangeStreamer.PollCommitBlockers(ctx, tracker)) > 0 {
 		return
 	}
 	committed, err := e.Commit()
@@ -75,7 +75,7 @@ func (m *Manager) tryCommit(ctx context.Context, e *ring.Epoch, tracker *transfe
 // proposeEpoch tries to commit ring epoch e through Paxos. It logs a failure with the given
 // description, unless a competing proposal won or ctx has ended.
 func (m *Manager) proposeEpoch(ctx context.Context, description string, e *ring.Epoch) {
-	_, err := m.opts.Decider.Propose(ctx, e)
+	_, err := m.opts.EpochConsensus.Propose(ctx, e)
 	if err != nil && ctx.Err() == nil && !errors.Is(err, consensus.ErrProposalLost) {
 		m.opts.Logger.Warn("failed to commit a new ring epoch", "what", description, "epoch", e.Number, "error", err)
 	}
@@ -85,7 +85,7 @@ func (m *Manager) proposeEpoch(ctx context.Context, description string, e *ring.
 // aborted rebalance, and does nothing while an operator has staged changes.
 func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 	snap := m.opts.Metadata.Snapshot()
-	if snap.Epoch != e || len(snap.Staged) > 0 {
+	if snap.Epoch != e || len(snap.StagedChanges) > 0 {
 		return
 	}
 	m.opts.View.WakeJoinerProbes()
@@ -103,7 +103,7 @@ func (m *Manager) autoJoin(ctx context.Context, e *ring.Epoch) {
 				"node", m.opts.View.Name(node.ID), "error", err)
 			continue
 		}
-		view.Staged = append(view.Staged, c)
+		view.StagedChanges = append(view.StagedChanges, c)
 		joining = append(joining, node)
 	}
 	if !isJoinBatchReady(joining, m.opts.Clock.WallTime()) {
@@ -122,7 +122,7 @@ func isJoinBatchReady(joining []membership.Node, now time.Time) bool {
 	if len(joining) == 0 {
 		return false
 	}
-	bySince := func(a, b membership.Node) int { return a.Since.Compare(b.Since) }
+	bySince := func(a, b membership.Node) int { return a.StateSince.Compare(b.StateSince) }
 	first, last := slices.MinFunc(joining, bySince), slices.MaxFunc(joining, bySince)
-	return now.Sub(last.Since) >= joinQuietPeriod || now.Sub(first.Since) >= maxJoinDelay
+	return now.Sub(last.StateSince) >= joinQuietPeriod || now.Sub(first.StateSince) >= maxJoinDelay
 }

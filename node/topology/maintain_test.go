@@ -23,7 +23,7 @@ func TestIsJoinBatchReady(t *testing.T) {
 	} {
 		var joining []membership.Node
 		for _, d := range c.seenFor {
-			joining = append(joining, membership.Node{Since: now.Add(-d)})
+			joining = append(joining, membership.Node{StateSince: now.Add(-d)})
 		}
 		if got := isJoinBatchReady(joining, now); got != c.want {
 			t.Errorf("seen for %v: %v", c.seenFor, got)

@@ -34,15 +34,15 @@ type Archive interface {
 
 // Options holds the dependencies of a Manager.
 type Options struct {
-	Self     ring.NodeID
-	Store    *storage.Store
-	Clock    *causal.Clock
-	Metadata *metadata.Manager
-	View     *cluster.View // the known nodes and their liveness
-	Peers    *peers.Peers
-	Decider  *consensus.Decider // commits ring epochs through Paxos
-	Mover    *transfer.Mover    // streams and deletes token ranges
-	Archive  Archive            // checked before a departed node shuts down
+	Self           ring.NodeID
+	Store          *storage.Store
+	Clock          *causal.Clock
+	Metadata       *metadata.Manager
+	View           *cluster.View // the known nodes and their liveness
+	Peers          *peers.Peers
+	EpochConsensus *consensus.EpochPaxos // commits ring epochs through Paxos
+	RangeStreamer  *transfer.Mover       // streams and deletes token ranges
+	Archive        Archive               // checked before a departed node shuts down
 	// DisableAutomation stops this node from committing finished rebalances, adding auto-joining
 	// nodes, and shutting down after it has left the ring.
 	DisableAutomation bool
@@ -69,23 +69,23 @@ func (m *Manager) OnMetadataChange() { workers.Notify(m.wake) }
 // time. It returns nil when ctx is done, and an error, such as ErrDeparted, if the node must stop.
 func (m *Manager) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		if err := m.runEpoch(ctx, m.opts.Metadata.Snapshot()); err != nil {
+		if err := m.runEpochJobs(ctx, m.opts.Metadata.Snapshot()); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-// runEpoch runs streaming, cleanup and ring maintenance for snap until the metadata changes in a
+// runEpochJobs runs streaming, cleanup and ring maintenance for snap until the metadata changes in a
 // way that affects them (see awaitChange). It returns an error only if the node must stop because
 // it has left the cluster or was marked as lost (see retireIfRemoved).
-func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopErr error) {
+func (m *Manager) runEpochJobs(ctx context.Context, snap *metadata.Snapshot) (stopErr error) {
 	ctx, cancel := context.WithCancel(ctx)
 	e, quorums, lost := snap.Epoch, snap.DistinctQuorums(), snap.LostNodes()
 	var wg sync.WaitGroup
 	if e.Number > 0 { // in epoch 0, every owner already has all of its data
-		wg.Go(func() { m.opts.Mover.StreamRanges(ctx, e, quorums, lost) })
-		wg.Go(func() { m.opts.Mover.CleanUpRanges(ctx, e, quorums) })
+		wg.Go(func() { m.opts.RangeStreamer.StreamRanges(ctx, e, quorums, lost) })
+		wg.Go(func() { m.opts.RangeStreamer.CleanUpRanges(ctx, e, quorums) })
 	}
 	switch {
 	case m.opts.DisableAutomation:
@@ -104,7 +104,7 @@ func (m *Manager) runEpoch(ctx context.Context, snap *metadata.Snapshot) (stopEr
 	return stopErr
 }
 
-// awaitChange blocks until ctx is done or runEpoch must restart because snap is outdated. A restart
+// awaitChange blocks until ctx is done or runEpochJobs must restart because snap is outdated. A restart
 // is needed when the epoch or the bucket quorums change, when a node is declared dead or its data
 // lost, or when this node finishes its handoff after leaving the ring.
 func (m *Manager) awaitChange(ctx context.Context, snap *metadata.Snapshot) {

@@ -18,7 +18,7 @@ func progressRequest() *pb.PeerRequest {
 // LocalProgress returns this node's rebalance progress and the nodes that it can reach.
 func (m *Manager) LocalProgress() *pb.TellMoveReply {
 	m.opts.View.WakeJoinerProbes()
-	out := &pb.TellMoveReply{Progress: m.opts.Mover.Progress()}
+	out := &pb.TellMoveReply{Progress: m.opts.RangeStreamer.RebalanceProgress()}
 	for _, peer := range m.opts.View.Nodes() {
 		if m.opts.View.Reachable(peer.ID) {
 			out.Alive = append(out.Alive, peer.ID[:])
@@ -27,14 +27,14 @@ func (m *Manager) LocalProgress() *pb.TellMoveReply {
 	return out
 }
 
-// AllProgress collects the rebalance progress of all nodes, including this one. missing names the
+// CollectProgress collects the rebalance progress of all nodes, including this one. missing names the
 // nodes that did not respond.
-func (m *Manager) AllProgress(ctx context.Context) (progress map[ring.NodeID]*pb.MoveProgress, missing []string) {
+func (m *Manager) CollectProgress(ctx context.Context) (progress map[ring.NodeID]*pb.MoveProgress, missing []string) {
 	progress = make(map[ring.NodeID]*pb.MoveProgress)
 	missing = m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(), func(id ring.NodeID, reply *pb.PeerReply) {
 		progress[id] = reply.GetTellMove().GetProgress()
 	})
-	progress[m.opts.Self] = m.opts.Mover.Progress()
+	progress[m.opts.Self] = m.opts.RangeStreamer.RebalanceProgress()
 	return progress, missing
 }
 
@@ -43,7 +43,7 @@ func (m *Manager) AllProgress(ctx context.Context) (progress map[ring.NodeID]*pb
 func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task.Progress) error {
 	var reported pb.MoveProgress
 	for m.opts.Metadata.Epoch().Number <= joint.Number {
-		reports, _ := m.AllProgress(ctx)
+		reports, _ := m.CollectProgress(ctx)
 		var sum pb.MoveProgress
 		for _, report := range reports {
 			if report.GetEpoch() == joint.Number {
@@ -66,7 +66,7 @@ func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task
 		}
 		abortCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), m.opts.RequestTimeout)
 		defer cancel()
-		_, err := m.Abort(abortCtx, joint)
+		_, err := m.AbortRebalance(abortCtx, joint)
 		return errors.Join(ctx.Err(), err)
 	}
 	for _, c := range m.opts.Metadata.Snapshot().History {
@@ -79,13 +79,13 @@ func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task
 
 var errRebalanceAborted = errors.New("the rebalance was aborted; the ring is unchanged")
 
-// Abort commits, through Paxos, the epoch that restores the layout from before the rebalance. joint
+// AbortRebalance commits, through Paxos, the epoch that restores the layout from before the rebalance. joint
 // is the epoch that began the rebalance.
-func (m *Manager) Abort(ctx context.Context, joint *ring.Epoch) (*ring.Epoch, error) {
+func (m *Manager) AbortRebalance(ctx context.Context, joint *ring.Epoch) (*ring.Epoch, error) {
 	aborted, err := joint.Abort()
 	if err != nil {
 		return nil, err
 	}
 	m.opts.Logger.Info("aborting the rebalance", "epoch", joint.Number)
-	return m.opts.Decider.Propose(ctx, aborted)
+	return m.opts.EpochConsensus.Propose(ctx, aborted)
 }

@@ -60,7 +60,7 @@ func (m *Manager) DescribePendingHandoff(e *ring.Epoch, quorums []ring.Quorums) 
 	for _, h := range m.opts.Store.HintStore().Stats() {
 		hints += int(h.Items)
 	}
-	if ranges := len(transfer.LeftoverRanges(e, m.opts.Self, quorums, m.opts.Mover.HasData)); ranges+hints > 0 {
+	if ranges := len(transfer.LeftoverRanges(e, m.opts.Self, quorums, m.opts.RangeStreamer.HasData)); ranges+hints > 0 {
 		return fmt.Sprintf("%d hints, %d token ranges", hints, ranges)
 	}
 	if !m.opts.Archive.Drained() {

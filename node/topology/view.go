@@ -12,15 +12,15 @@ import (
 
 // LivenessReports records which nodes the other members consider alive.
 type LivenessReports struct {
-	SeenBy     map[ring.NodeID][]string // names of the members that can reach each node
-	responders []string                 // names of the members that responded
+	SeenAliveBy map[ring.NodeID][]string // names of the members that can reach each node
+	responders  []string                 // names of the members that responded
 }
 
 // PlannerView returns the cluster state against which the planner validates topology changes.
 // reports may be the zero value if no members were queried.
 func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) *planner.View {
 	v := &planner.View{
-		Epoch: snap.Epoch, Staged: snap.Staged, LivenessResponders: reports.responders,
+		Epoch: snap.Epoch, StagedChanges: snap.StagedChanges, LivenessResponders: reports.responders,
 		Departed: make(map[ring.NodeID]bool), HandoffPending: make(map[ring.NodeID]bool),
 	}
 	for id := range snap.Departed {
@@ -30,12 +30,12 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 		v.HandoffPending[id] = true
 	}
 	for _, b := range snap.Buckets() {
-		v.Buckets = append(v.Buckets, planner.Bucket{ID: b.ID, Name: b.Name, N: b.N, Group: b.Group, R: b.R, W: b.W})
+		v.Buckets = append(v.Buckets, planner.Bucket{ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W})
 	}
 	for _, id := range m.opts.View.KnownNodes(snap) {
 		a := m.opts.View.Attributes(id)
 		v.Nodes = append(v.Nodes, planner.Node{
-			ID: id, Name: a.Name, Zone: a.Zone, SeenBy: reports.SeenBy[id],
+			ID: id, Name: a.Name, Zone: a.Zone, SeenAliveBy: reports.SeenAliveBy[id],
 			Alive: m.opts.View.Alive(id),
 			Ready: id == m.opts.Self || m.opts.View.Reachable(id), JoinErr: snap.CheckCompatible(a),
 		})
@@ -47,7 +47,7 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 // CollectLiveness asks all members which nodes they can reach.
 func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
 	m.opts.View.WakeJoinerProbes()
-	reports := LivenessReports{SeenBy: make(map[ring.NodeID][]string)}
+	reports := LivenessReports{SeenAliveBy: make(map[ring.NodeID][]string)}
 	snap := m.opts.Metadata.Snapshot()
 	m.opts.Peers.Broadcast(ctx, m.opts.View, progressRequest(), func(responder ring.NodeID, reply *pb.PeerReply) {
 		if !snap.IsMember(responder) {
@@ -56,7 +56,7 @@ func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
 		reports.responders = append(reports.responders, m.opts.View.Name(responder))
 		for _, id := range reply.GetTellMove().GetAlive() {
 			if len(id) == len(ring.NodeID{}) {
-				reports.SeenBy[ring.NodeID(id)] = append(reports.SeenBy[ring.NodeID(id)], m.opts.View.Name(responder))
+				reports.SeenAliveBy[ring.NodeID(id)] = append(reports.SeenAliveBy[ring.NodeID(id)], m.opts.View.Name(responder))
 			}
 		}
 	})

@@ -34,12 +34,12 @@ const (
 	MaxItems = 100
 	MaxBytes = 4 << 20
 
-	// attemptDeadline is how long a transaction attempt may stay uncommitted before it is overdue.
+	// attemptOverdueAfter is how long a transaction attempt may stay uncommitted before it is overdue.
 	// A request that is blocked by the lock of an overdue attempt aborts that attempt.
-	attemptDeadline = 3 * time.Second
-	// abandonedAge is the age at which background recovery aborts a pending attempt, even if no
+	attemptOverdueAfter = 3 * time.Second
+	// attemptAbandonedAfter is the age at which background recovery aborts a pending attempt, even if no
 	// request is waiting for its locks.
-	abandonedAge = 15 * time.Second
+	attemptAbandonedAfter = 15 * time.Second
 	// recordRetention is how long the record of a finished transaction is kept, so that retries are
 	// recognized.
 	recordRetention = 10 * time.Minute
@@ -64,16 +64,16 @@ type Registers interface {
 	// Change commits a change through an owner of the item. After an error, the change may still take
 	// effect.
 	Change(context.Context, causal.ItemKey, coordinator.Change) (ChangeResult, error)
-	// RecordBucket returns the ID of the bucket of transaction records.
-	RecordBucket(context.Context) (uint64, error)
+	// TxnRecordBucketID returns the ID of the bucket of transaction records.
+	TxnRecordBucketID(context.Context) (uint64, error)
 }
 
 // ChangeResult is the outcome of Registers.Change.
 type ChangeResult struct {
 	// Refusal is the reason why the change was rejected, or coordinator.NotRefused.
 	Refusal coordinator.Refusal
-	// Blocker is the other transaction's lock on the item, if Refusal is coordinator.Locked.
-	Blocker *causal.Lock
+	// BlockingLock is the other transaction's lock on the item, if Refusal is coordinator.LockedByOtherTxn.
+	BlockingLock *causal.Lock
 }
 
 // ProtocolStep is a point in two-phase commit at which tests can pause or kill the coordinator (see
@@ -84,11 +84,11 @@ type ProtocolStep string
 const (
 	StepBegun        ProtocolStep = "begun"         // the pending transaction record was created
 	StepItemLocked   ProtocolStep = "item-locked"   // one item was locked; occurs once per item
-	StepLocked       ProtocolStep = "locked"        // all items are locked
+	StepAllLocked    ProtocolStep = "locked"        // all items are locked
 	StepCommitted    ProtocolStep = "committed"     // the record was marked as committed
 	StepAborted      ProtocolStep = "aborted"       // the write that aborts the record has returned
 	StepItemUnlocked ProtocolStep = "item-unlocked" // the unlock of one item has returned; occurs once per item
-	StepUnlocked     ProtocolStep = "unlocked"      // all items of a committed transaction are unlocked
+	StepAllUnlocked  ProtocolStep = "unlocked"      // all items of a committed transaction are unlocked
 	StepDone         ProtocolStep = "done"          // the write that marks the record as done has returned
 )
 
@@ -114,30 +114,30 @@ type Manager struct {
 	mu sync.Mutex // prevents a cleanup from starting while stop is called
 	// cleanupCtx is the parent context of the goroutines that unlock items after a commit or abort
 	// (see cleanUp). stop cancels it.
-	cleanupCtx  context.Context
-	stop        context.CancelFunc
-	cleanups    sync.WaitGroup
-	numCleanups atomic.Int64
+	cleanupCtx     context.Context
+	cancelCleanups context.CancelFunc
+	cleanupWG      sync.WaitGroup
+	numCleanups    atomic.Int64
 
 	// Counters for Stats: committed transactions, transactions with a refused action, attempts that
 	// met a conflict, and overdue attempts that this node aborted.
-	committed, rejected, conflicts, timedOut atomic.Uint64
+	numCommitted, numRejected, numConflicts, numTimedOut atomic.Uint64
 	// The numbers of locks and transaction records that the latest recovery scan failed to resolve.
-	stuckLocks, stuckRecords atomic.Int64
+	numStuckLocks, numStuckRecords atomic.Int64
 }
 
 // New returns a Manager. The caller must also call Run.
 func New(o Options) *Manager {
 	m := &Manager{opts: o}
-	m.cleanupCtx, m.stop = context.WithCancel(context.Background())
+	m.cleanupCtx, m.cancelCleanups = context.WithCancel(context.Background())
 	return m
 }
 
 // Stats returns the Manager's metrics.
 func (m *Manager) Stats() telemetry.Transactions {
 	return telemetry.Transactions{
-		Committed: m.committed.Load(), Rejected: m.rejected.Load(), Conflicts: m.conflicts.Load(),
-		TimedOut: m.timedOut.Load(), StuckLocks: m.stuckLocks.Load(), StuckRecords: m.stuckRecords.Load(),
+		Committed: m.numCommitted.Load(), Rejected: m.numRejected.Load(), Conflicts: m.numConflicts.Load(),
+		TimedOut: m.numTimedOut.Load(), StuckLocks: m.numStuckLocks.Load(), StuckRecords: m.numStuckRecords.Load(),
 	}
 }
 
@@ -152,8 +152,8 @@ func (m *Manager) newID() (causal.RequestID, error) {
 	return causal.NewRequestID(m.opts.Clock.Peek().Millis(), m.opts.Rand)
 }
 
-// forEach calls f concurrently for 0 to n-1, and joins the errors.
-func forEach(n int, f func(i int) error) error {
+// forEachParallel calls f concurrently for 0 to n-1, and joins the errors.
+func forEachParallel(n int, f func(i int) error) error {
 	errs := make([]error, n)
 	workers.ParallelFor(n, func(i int) { errs[i] = f(i) })
 	return errors.Join(errs...)
@@ -171,7 +171,7 @@ func (m *Manager) cleanUp(ctx context.Context, f func(ctx context.Context, proce
 	}
 	proceed := make(chan struct{}, 1)
 	go func() {
-		defer m.cleanups.Done()
+		defer m.cleanupWG.Done()
 		defer m.numCleanups.Add(-1)
 		defer workers.Notify(proceed)
 		ctx, cancel := context.WithTimeout(m.cleanupCtx, cleanupTimeout)
@@ -192,14 +192,14 @@ func (m *Manager) admitCleanup() bool {
 		return false
 	}
 	m.numCleanups.Add(1)
-	m.cleanups.Add(1)
+	m.cleanupWG.Add(1)
 	return true
 }
 
 // stopCleanups cancels the cleanups and waits for them.
 func (m *Manager) stopCleanups() {
 	m.mu.Lock()
-	m.stop()
+	m.cancelCleanups()
 	m.mu.Unlock()
-	m.cleanups.Wait()
+	m.cleanupWG.Wait()
 }

@@ -27,7 +27,7 @@ const (
 type record struct {
 	*pb.TransactionRecord
 	key     [16]byte
-	encoded []byte // the stored value, which swapRecord uses as its compare-and-set condition
+	encoded []byte // the stored value, which compareAndSwapRecord uses as its compare-and-set condition
 }
 
 // decodeRecord decodes a transaction record from s, the state of the item that stores it.
@@ -96,7 +96,7 @@ func itemKey(item *pb.TransactionRecord_Item) causal.ItemKey {
 }
 
 func (m *Manager) readRecord(ctx context.Context, key [16]byte) (record, error) {
-	bucket, err := m.opts.Registers.RecordBucket(ctx)
+	bucket, err := m.opts.Registers.TxnRecordBucketID(ctx)
 	if err != nil {
 		return record{}, err
 	}
@@ -107,10 +107,10 @@ func (m *Manager) readRecord(ctx context.Context, key [16]byte) (record, error) 
 	return decodeRecord(key, state)
 }
 
-// swapRecord replaces the record old with value, by compare-and-set. A nil value deletes the
+// compareAndSwapRecord replaces the record old with value, by compare-and-set. A nil value deletes the
 // record. Comparing values is safe from the ABA problem, because a value includes the attempt ID
 // and phase and so never recurs. Only finished records get a TTL.
-func (m *Manager) swapRecord(
+func (m *Manager) compareAndSwapRecord(
 	ctx context.Context, old record, value *pb.TransactionRecord,
 ) (next record, swapped bool, err error) {
 	next = record{TransactionRecord: value, key: old.key}
@@ -130,7 +130,7 @@ func (m *Manager) swapRecord(
 	if change.Write.RequestID, err = m.newID(); err != nil {
 		return next, false, err
 	}
-	bucket, err := m.opts.Registers.RecordBucket(ctx)
+	bucket, err := m.opts.Registers.TxnRecordBucketID(ctx)
 	if err != nil {
 		return next, false, err
 	}

@@ -47,27 +47,27 @@ func (m *Manager) Run(ctx context.Context, ready <-chan struct{}) {
 		return
 	}
 	var loops sync.WaitGroup
-	loops.Go(func() { m.sweepEvery(ctx, lockSweepInterval, m.recoverOverdueLocks, &m.stuckLocks) })
-	loops.Go(func() { m.sweepEvery(ctx, recordSweepInterval, m.recoverAbandonedRecords, &m.stuckRecords) })
+	loops.Go(func() { m.sweepEvery(ctx, lockSweepInterval, m.recoverOverdueLocks, &m.numStuckLocks) })
+	loops.Go(func() { m.sweepEvery(ctx, recordSweepInterval, m.recoverAbandonedRecords, &m.numStuckRecords) })
 	loops.Wait()
 }
 
-// sweep is one scan for abandoned locks or transaction records. It tracks the goroutines that
+// recoverySweep is one scan for abandoned locks or transaction records. It tracks the goroutines that
 // recover them.
-type sweep struct {
-	group  errgroup.Group
-	failed atomic.Int64 // number of recoveries that returned an error
+type recoverySweep struct {
+	group     errgroup.Group
+	numFailed atomic.Int64 // number of recoveries that returned an error
 }
 
-// start runs f, which recovers one lock or record, on a new goroutine. It blocks while too many
+// startRecovery runs f, which recovers one lock or record, on a new goroutine. It blocks while too many
 // recoveries are in flight.
-func (s *sweep) start(ctx context.Context, f func(context.Context) error) {
+func (s *recoverySweep) startRecovery(ctx context.Context, f func(context.Context) error) {
 	s.group.Go(func() error {
 		ctx, cancel := context.WithTimeout(ctx, cleanupTimeout)
 		defer cancel()
 		err := f(ctx)
 		if err != nil {
-			s.failed.Add(1)
+			s.numFailed.Add(1)
 		}
 		return err
 	})
@@ -77,47 +77,47 @@ func (s *sweep) start(ctx context.Context, f func(context.Context) error) {
 // or transaction records, and starts a recovery for each. After each scan, stuck is set to the
 // number of recoveries that failed.
 func (m *Manager) sweepEvery(
-	ctx context.Context, interval time.Duration, find func(context.Context, *sweep) error, stuck *atomic.Int64,
+	ctx context.Context, interval time.Duration, find func(context.Context, *recoverySweep) error, stuck *atomic.Int64,
 ) {
 	for workers.Sleep(ctx, backoff.EqualJitter(interval, rand.Uint64())) {
-		if _, inUse := m.opts.Metadata.Snapshot().TransactionRecords(); !inUse {
+		if _, inUse := m.opts.Metadata.Snapshot().TxnRecordBucket(); !inUse {
 			continue
 		}
-		s := new(sweep)
+		s := new(recoverySweep)
 		s.group.SetLimit(maxConcurrentRecoveries)
 		findErr := find(ctx, s)
 		if err := cmp.Or(s.group.Wait(), findErr); err != nil && ctx.Err() == nil {
-			m.opts.Log.Warn("failed to recover transactions; will retry", "failed", s.failed.Load(), "error", err)
+			m.opts.Log.Warn("failed to recover transactions; will retry", "failed", s.numFailed.Load(), "error", err)
 		}
-		stuck.Store(s.failed.Load())
+		stuck.Store(s.numFailed.Load())
 	}
 }
 
-// recoverOverdueLocks starts a recovery for each local lock that is older than attemptDeadline.
-func (m *Manager) recoverOverdueLocks(ctx context.Context, s *sweep) error {
+// recoverOverdueLocks starts a recovery for each local lock that is older than attemptOverdueAfter.
+func (m *Manager) recoverOverdueLocks(ctx context.Context, s *recoverySweep) error {
 	return m.opts.Store.Acceptor().ForEachLockedItem(ctx, func(k storage.Key, state causal.State) {
 		l := state.Lock()
 		lockAge := attemptAge(l.Attempt, m.opts.Clock.Peek())
-		if _, exists := m.opts.Metadata.Snapshot().BucketByID(k.Bucket); !exists || lockAge < attemptDeadline {
+		if _, exists := m.opts.Metadata.Snapshot().BucketByID(k.Bucket); !exists || lockAge < attemptOverdueAfter {
 			return
 		}
-		s.start(ctx, func(ctx context.Context) error {
+		s.startRecovery(ctx, func(ctx context.Context) error {
 			item := causal.ItemKey{Bucket: k.Bucket, Partition: k.Partition, Sort: k.Sort}
-			_, err := m.ResolveLock(ctx, item, l, lockAge >= abandonedAge)
+			_, err := m.ResolveLock(ctx, item, l, lockAge >= attemptAbandonedAfter)
 			return err
 		})
 	})
 }
 
 // recoverAbandonedRecords starts a recovery for each abandoned transaction record on this node.
-func (m *Manager) recoverAbandonedRecords(ctx context.Context, s *sweep) error {
-	b, _ := m.opts.Metadata.Snapshot().TransactionRecords()
+func (m *Manager) recoverAbandonedRecords(ctx context.Context, s *recoverySweep) error {
+	b, _ := m.opts.Metadata.Snapshot().TxnRecordBucket()
 	pause := budget.NewScanPacer(ctx)
 	for req := (storage.RangeRequest{Bucket: b.ID, LimitBytes: recordPageBytes}); ; {
 		items, exhausted, err := m.opts.Store.Range(ctx, req)
 		for _, item := range items {
 			if r, ok := abandonedRecord(item, m.opts.Clock.Peek()); ok {
-				s.start(ctx, func(ctx context.Context) error { return m.abortOrFinish(ctx, r) })
+				s.startRecovery(ctx, func(ctx context.Context) error { return m.abortOrFinish(ctx, r) })
 			}
 		}
 		if err != nil || exhausted {
@@ -131,7 +131,7 @@ func (m *Manager) recoverAbandonedRecords(ctx context.Context, s *sweep) error {
 }
 
 // abandonedRecord decodes a stored transaction record. ok is true only if the transaction is
-// unfinished (its record has no TTL yet) and at least abandonedAge old.
+// unfinished (its record has no TTL yet) and at least attemptAbandonedAfter old.
 func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool) {
 	if !item.State.Live() || item.State.Versions[0].ExpiresAt != 0 {
 		return r, false
@@ -141,7 +141,7 @@ func abandonedRecord(item storage.RangeItem, now causal.HLC) (r record, ok bool)
 		return r, false
 	}
 	r, err = decodeRecord([16]byte(key.Partition), item.State)
-	return r, err == nil && attemptAge(r.attemptID(), now) >= abandonedAge
+	return r, err == nil && attemptAge(r.attemptID(), now) >= attemptAbandonedAfter
 }
 
 // abortOrFinish aborts a pending transaction attempt, or applies the writes of a committed one.
@@ -156,9 +156,9 @@ func (m *Manager) abortOrFinish(ctx context.Context, known record) error {
 		case r.attemptID() != known.attemptID() || !r.isUnfinished():
 			return nil
 		case r.GetPhase() == phaseCommitted:
-			return m.finish(ctx, r, func() {})
+			return m.finishCommit(ctx, r, func() {})
 		}
-		if _, swapped, err := m.swapRecord(ctx, r, r.withPhase(phaseAborted)); err != nil {
+		if _, swapped, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseAborted)); err != nil {
 			return err
 		} else if swapped {
 			return m.unlockAll(ctx, r.GetItems(), r.attemptID(), coordinator.ReleaseLock)

@@ -27,7 +27,7 @@ func (m *Manager) ResolveLock(
 	case r.GetPhase() == phasePending:
 		// Exempt the request from the adaptive concurrency limit. Time spent waiting for a lock
 		// does not mean that the node is overloaded.
-		admission.ReleasePermit(ctx)
+		admission.ReleaseAdaptivePermit(ctx)
 		return true, nil
 	case r.hasCommitted():
 		return false, m.unlock(ctx, item, l.Attempt, coordinator.ApplyLock)
@@ -38,17 +38,17 @@ func (m *Manager) ResolveLock(
 // abortIfOverdue aborts r if it is pending past its deadline. It returns the record's latest known
 // state, which is committed if the attempt's coordinator committed before the abort.
 func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) {
-	if r.GetPhase() != phasePending || attemptAge(r.attemptID(), m.opts.Clock.Peek()) < attemptDeadline {
+	if r.GetPhase() != phasePending || attemptAge(r.attemptID(), m.opts.Clock.Peek()) < attemptOverdueAfter {
 		return r, nil
 	}
-	next, swapped, err := m.swapRecord(ctx, r, r.withPhase(phaseAborted))
+	next, swapped, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseAborted))
 	switch {
 	case err != nil:
 		return record{}, err
 	case !swapped:
 		return m.readRecord(ctx, r.key)
 	}
-	m.timedOut.Add(1)
+	m.numTimedOut.Add(1)
 	return next, nil
 }
 
@@ -58,7 +58,7 @@ func (m *Manager) unlock(
 	ctx context.Context, item causal.ItemKey, attempt causal.RequestID, kind coordinator.TransactionStepKind,
 ) error {
 	_, err := m.opts.Registers.Change(ctx, item, coordinator.Change{
-		TxnStep: coordinator.TransactionStep{Kind: kind, Attempt: attempt},
+		TxnStep: coordinator.TransactionStep{Kind: kind, AttemptID: attempt},
 	})
 	return err
 }
@@ -67,7 +67,7 @@ func (m *Manager) unlock(
 func (m *Manager) unlockAll(
 	ctx context.Context, items []*pb.TransactionRecord_Item, attempt causal.RequestID, kind coordinator.TransactionStepKind,
 ) error {
-	return forEach(len(items), func(i int) error {
+	return forEachParallel(len(items), func(i int) error {
 		key := itemKey(items[i])
 		if m.opts.Metadata.IsBucketGone(key.Bucket, causal.HLC(items[i].GetBucketCreatedHlc())) {
 			return nil
@@ -77,16 +77,16 @@ func (m *Manager) unlockAll(
 	})
 }
 
-// finish completes a committed transaction. It applies the write in each lock, calls unlocked, and
+// finishCommit completes a committed transaction. It applies the write in each lock, calls unlocked, and
 // marks the record as done. The order matters, because a done record expires. A lock that outlived
 // its record would look aborted, and its write would be discarded.
-func (m *Manager) finish(ctx context.Context, r record, unlocked func()) error {
+func (m *Manager) finishCommit(ctx context.Context, r record, unlocked func()) error {
 	if err := m.unlockAll(ctx, r.GetItems(), r.attemptID(), coordinator.ApplyLock); err != nil {
 		return err
 	}
-	m.notifyObserver(StepUnlocked)
+	m.notifyObserver(StepAllUnlocked)
 	unlocked()
 	defer m.notifyObserver(StepDone)
-	_, _, err := m.swapRecord(ctx, r, r.withPhase(phaseDone))
+	_, _, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseDone))
 	return err
 }

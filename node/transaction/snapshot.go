@@ -28,10 +28,10 @@ type Reader interface {
 	GetLinearizable(context.Context, coordinator.GetRequest) (coordinator.GetResult, error)
 }
 
-// Snapshot reads items as of one instant. It reads all items twice (a "double collect"). If both
+// ReadSnapshot reads items as of one instant. It reads all items twice (a "double collect"). If both
 // passes return the same versions, then all those versions were current at a moment between the
 // passes. Otherwise it retries.
-func Snapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
+func ReadSnapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
 	var first, second []coordinator.GetResult

@@ -20,34 +20,34 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// maxRejections limits how many rejected requests one transaction record remembers (see
+// maxRejectionsPerRecord limits how many rejected requests one transaction record remembers (see
 // record.recentRejections). Requests share a record if they have the same idempotency token.
-const maxRejections = 1024
+const maxRejectionsPerRecord = 1024
 
 // Request is a validated transaction.
 type Request struct {
-	// Record is the key of the transaction record. Requests with the same key take effect at most once.
-	Record [16]byte
+	// RecordKey is the key of the transaction record. Requests with the same key take effect at most once.
+	RecordKey [16]byte
 	// Fingerprint identifies the transaction's content. It detects the reuse of a record key for a
 	// different transaction.
 	Fingerprint []byte
 	ID          causal.RequestID
 	// IsRetry reports that the request was sent before, and that the earlier copy may still run.
 	IsRetry bool
-	// HasToken reports that the request has an idempotency token. Requests with other IDs may then
+	// HasIdempotencyToken reports that the request has an idempotency token. Requests with other IDs may then
 	// share the record.
-	HasToken bool
-	Actions  []Action
+	HasIdempotencyToken bool
+	Actions             []Action
 }
 
 // Action is a transaction's condition or write on one item. In Change.TxnStep, the caller sets only
 // Kind, and the Manager fills in the rest when it locks the item.
 type Action struct {
 	Item causal.ItemKey
-	// BucketCreated is the creation time of the item's bucket. Cleanup uses it to tell whether the
+	// BucketCreatedAt is the creation time of the item's bucket. Cleanup uses it to tell whether the
 	// bucket has been dropped.
-	BucketCreated causal.HLC
-	Change        coordinator.Change
+	BucketCreatedAt causal.HLC
+	Change          coordinator.Change
 }
 
 // Result is the outcome of a transaction, which has committed unless Refusal is set.
@@ -55,9 +55,9 @@ type Result struct {
 	Refusal coordinator.Refusal
 	// RefusedActionIndex is the index in Request.Actions of the refused action.
 	RefusedActionIndex int
-	// Repeated reports that this is the stored outcome of an earlier request with the same ID or
+	// IsDuplicate reports that this is the stored outcome of an earlier request with the same ID or
 	// idempotency token.
-	Repeated bool
+	IsDuplicate bool
 }
 
 // errRetry ends an attempt that had no effect because of a conflict.
@@ -67,8 +67,8 @@ var errRetry = errors.New("the attempt conflicts with another transaction")
 // error, the call had no effect, unless the error's reason is OUTCOME_UNKNOWN.
 func (m *Manager) Write(ctx context.Context, req *Request) (result Result, err error) {
 	err = retryConflicts(ctx, func() (err error) {
-		if result, err = m.attempt(ctx, req); errors.Is(err, errRetry) {
-			m.conflicts.Add(1)
+		if result, err = m.runAttempt(ctx, req); errors.Is(err, errRetry) {
+			m.numConflicts.Add(1)
 		}
 		return err
 	})
@@ -109,10 +109,10 @@ func isPastDeadline(ctx context.Context) bool {
 	return ok && !time.Now().Before(deadline)
 }
 
-// NotApplied converts an error that occurred before a transaction's commit, such as a failure to
+// AsNotAppliedError converts an error that occurred before a transaction's commit, such as a failure to
 // lock an item. Even if that operation's outcome is unknown, the transaction has definitely not
-// committed. NotApplied therefore reports an unknown outcome as QUORUM_UNAVAILABLE.
-func NotApplied(err error) error {
+// committed. AsNotAppliedError therefore reports an unknown outcome as QUORUM_UNAVAILABLE.
+func AsNotAppliedError(err error) error {
 	f := *rpcerr.From(err)
 	if rpcerr.ClassifyCoordinatorError(err).MayHaveApplied {
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE
@@ -121,11 +121,11 @@ func NotApplied(err error) error {
 	return &f
 }
 
-// attempt runs two-phase commit once. It never waits for another transaction while it holds locks,
+// runAttempt runs two-phase commit once. It never waits for another transaction while it holds locks,
 // so transactions cannot deadlock.
-func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
+func (m *Manager) runAttempt(ctx context.Context, req *Request) (Result, error) {
 	r, earlier, err := m.begin(ctx, req)
-	if err != nil || earlier.Repeated {
+	if err != nil || earlier.IsDuplicate {
 		return earlier, err
 	}
 	m.notifyObserver(StepBegun)
@@ -134,14 +134,14 @@ func (m *Manager) attempt(ctx context.Context, req *Request) (Result, error) {
 	if slices.ContainsFunc(locks, lockOutcome.failed) {
 		return m.abort(ctx, req, r, locks)
 	}
-	m.notifyObserver(StepLocked)
+	m.notifyObserver(StepAllLocked)
 	return m.commit(ctx, r)
 }
 
 // begin creates a pending transaction record for a new attempt. If the request was already
 // committed or rejected, it returns that result as earlier instead.
 func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Result, err error) {
-	for old := (record{key: req.Record}); ; {
+	for old := (record{key: req.RecordKey}); ; {
 		// A request older than the retry window may look up its outcome, but must not start an
 		// attempt. It may have committed long ago, under a record that has since expired.
 		tooOld := m.opts.Clock.Peek().Millis()-req.ID.Millis() > causal.RetryWindow.Milliseconds()
@@ -150,7 +150,7 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 				return r, earlier, err
 			}
 		}
-		if old, err = m.readDecidedRecord(ctx, req.Record); err != nil {
+		if old, err = m.readDecidedRecord(ctx, req.RecordKey); err != nil {
 			return r, earlier, err
 		}
 		for _, x := range old.GetRejections() {
@@ -159,7 +159,7 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 			}
 		}
 		if old.hasCommitted() {
-			return r, Result{Repeated: true}, checkFingerprint(old, req.Fingerprint)
+			return r, Result{IsDuplicate: true}, checkFingerprint(old, req.Fingerprint)
 		} else if tooOld {
 			return r, earlier, coordinator.ErrRequestIDExpired
 		}
@@ -173,9 +173,9 @@ func (m *Manager) createRecord(ctx context.Context, req *Request, old record) (r
 	if err != nil {
 		return r, false, err
 	}
-	if r, created, err = m.swapRecord(ctx, old, value); err != nil {
+	if r, created, err = m.compareAndSwapRecord(ctx, old, value); err != nil {
 		m.rollBack(ctx, r, nil)
-		return r, false, NotApplied(err)
+		return r, false, AsNotAppliedError(err)
 	}
 	return r, created, nil
 }
@@ -190,12 +190,12 @@ func (m *Manager) newPendingRecord(req *Request, old record) (*pb.TransactionRec
 	value := &pb.TransactionRecord{
 		Phase: phasePending, Attempt: attempt[:], Fingerprint: req.Fingerprint, Rejections: old.recentRejections(m.opts.Clock.Peek()),
 	}
-	if len(value.GetRejections()) >= maxRejections {
+	if len(value.GetRejections()) >= maxRejectionsPerRecord {
 		return nil, errRetry
 	}
 	for i := range req.Actions {
 		value.Items = append(value.Items, &pb.TransactionRecord_Item{
-			Address: replica.ItemAddress(req.Actions[i].Item), BucketCreatedHlc: uint64(req.Actions[i].BucketCreated),
+			Address: replica.ItemAddress(req.Actions[i].Item), BucketCreatedHlc: uint64(req.Actions[i].BucketCreatedAt),
 		})
 	}
 	return value, nil
@@ -210,7 +210,7 @@ func (m *Manager) readDecidedRecord(ctx context.Context, key [16]byte) (record, 
 	}
 	switch {
 	case err != nil:
-		return r, NotApplied(err)
+		return r, AsNotAppliedError(err)
 	case r.GetPhase() == phasePending:
 		return r, errRetry
 	}
@@ -236,25 +236,25 @@ func (l lockOutcome) failed() bool { return l.err != nil || l.refusal != coordin
 // rejectsTransaction reports whether the lock was refused for a reason that fails the whole
 // transaction, such as a false condition. A conflict with another lock only causes a retry.
 func (l lockOutcome) rejectsTransaction() bool {
-	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.Locked && l.refusal != coordinator.StaleAttempt
+	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.LockedByOtherTxn && l.refusal != coordinator.StaleTxnAttempt
 }
 
 // lock locks one item for the transaction whose record is r. If a finished transaction attempt
 // still holds the item's lock, lock removes that lock (see ResolveLock) and tries again.
 func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	change := a.Change
-	change.TxnStep.Record, change.TxnStep.Attempt = r.key, r.attemptID()
+	change.TxnStep.RecordKey, change.TxnStep.AttemptID = r.key, r.attemptID()
 	for {
 		result, err := m.opts.Registers.Change(ctx, a.Item, change)
 		outcome := lockOutcome{result.Refusal, err}
 		if !outcome.failed() {
 			m.notifyObserver(StepItemLocked)
 		}
-		if outcome.refusal != coordinator.Locked {
+		if outcome.refusal != coordinator.LockedByOtherTxn {
 			return outcome
 		}
-		if isPending, err := m.ResolveLock(ctx, a.Item, result.Blocker, true); isPending || err != nil {
-			return lockOutcome{coordinator.Locked, err}
+		if isPending, err := m.ResolveLock(ctx, a.Item, result.BlockingLock, true); isPending || err != nil {
+			return lockOutcome{coordinator.LockedByOtherTxn, err}
 		}
 	}
 }
@@ -262,7 +262,7 @@ func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 // commit commits an attempt that holds all its locks. The transaction takes effect at the instant
 // when its record changes from pending to committed.
 func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
-	next, swapped, err := m.swapRecord(ctx, r, r.withPhase(phaseCommitted))
+	next, swapped, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseCommitted))
 	switch {
 	case err != nil:
 		// No lock may be released until the record shows whether the commit took effect.
@@ -278,9 +278,9 @@ func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
 		m.rollBack(ctx, r, r.GetItems())
 		return Result{}, errRetry
 	}
-	m.committed.Add(1)
+	m.numCommitted.Add(1)
 	m.notifyObserver(StepCommitted)
-	m.cleanUp(ctx, func(ctx context.Context, proceed func()) error { return m.finish(ctx, next, proceed) })
+	m.cleanUp(ctx, func(ctx context.Context, proceed func()) error { return m.finishCommit(ctx, next, proceed) })
 	return Result{}, nil
 }
 
@@ -297,10 +297,10 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 	i := slices.IndexFunc(locks, lockOutcome.rejectsTransaction)
 	switch {
 	case i < 0 && failure != nil:
-		return Result{}, NotApplied(failure)
+		return Result{}, AsNotAppliedError(failure)
 	case i < 0:
 		return Result{}, errRetry
-	case req.IsRetry || req.HasToken:
+	case req.IsRetry || req.HasIdempotencyToken:
 		// A duplicate request (same ID or idempotency token) may have aborted this attempt and then
 		// committed the transaction itself. Report the rejection only after aborting the record by
 		// compare-and-set, which fails in that case.
@@ -310,14 +310,14 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 				RequestId: req.ID[:], Action: uint32(i), Refusal: uint32(locks[i].refusal),
 			})
 		}
-		_, swapped, err := m.swapRecord(ctx, r, next)
+		_, swapped, err := m.compareAndSwapRecord(ctx, r, next)
 		if err != nil {
-			return Result{}, NotApplied(err)
+			return Result{}, AsNotAppliedError(err)
 		} else if !swapped {
 			return Result{}, errRetry
 		}
 	}
-	m.rejected.Add(1)
+	m.numRejected.Add(1)
 	return Result{Refusal: locks[i].refusal, RefusedActionIndex: i}, nil
 }
 
@@ -326,12 +326,12 @@ func (m *Manager) abort(ctx context.Context, req *Request, r record, locks []loc
 // the attempt.
 func (m *Manager) rollBack(ctx context.Context, r record, locked []*pb.TransactionRecord_Item) {
 	m.cleanUp(ctx, func(ctx context.Context, _ func()) error {
-		return forEach(2, func(i int) error {
+		return forEachParallel(2, func(i int) error {
 			if i == 0 {
 				return m.unlockAll(ctx, locked, r.attemptID(), coordinator.ReleaseLock)
 			}
 			defer m.notifyObserver(StepAborted)
-			_, _, err := m.swapRecord(ctx, r, r.withPhase(phaseAborted))
+			_, _, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseAborted))
 			return err
 		})
 	})

@@ -12,7 +12,7 @@ import (
 // TestFileOptions checks that all files have the same packaging options, as https://aip.dev/191
 // requires. Changing one of these values breaks programs that use generated code in that language.
 func TestFileOptions(t *testing.T) {
-	files := repositoryFiles(t)
+	files := compileRepoProtos(t)
 	declared := map[string]bool{} // in lower case, because some file systems ignore case
 	for _, f := range files {
 		for _, d := range declarations(f) {

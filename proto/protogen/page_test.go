@@ -63,7 +63,7 @@ message Secret {
 message Unused {}
 `
 
-const wantPublic = `- [door.proto](#doorproto): The file comment.
+const wantPublicPage = `- [door.proto](#doorproto): The file comment.
 
 ## door.proto
 
@@ -108,7 +108,7 @@ Key is reachable from KV.
 ### Outer.Inner
 `
 
-const wantPeer = `- [door.proto](#doorproto): The file comment.
+const wantPeerPage = `- [door.proto](#doorproto): The file comment.
 
 ## door.proto
 
@@ -133,7 +133,7 @@ Copy copies a key.
 ### Unused
 `
 
-func TestPages(t *testing.T) {
+func TestRenderPages(t *testing.T) {
 	compiler := protocompile.Compiler{
 		SourceInfoMode: protocompile.SourceInfoStandard,
 		Resolver: &protocompile.SourceResolver{
@@ -145,7 +145,7 @@ func TestPages(t *testing.T) {
 		t.Fatal(err)
 	}
 	generated := renderPages(files)
-	for page, want := range map[string]string{publicPage: wantPublic, peerPage: wantPeer} {
+	for page, want := range map[string]string{publicPage: wantPublicPage, peerPage: wantPeerPage} {
 		got := strings.TrimPrefix(string(generated[page]), preambles[page])
 		if want := strings.ReplaceAll(want, "¬", "`"); got != want {
 			t.Errorf("%s: got:\n%s\nwant:\n%s", page, got, want)
@@ -153,8 +153,8 @@ func TestPages(t *testing.T) {
 	}
 }
 
-// repositoryFiles compiles the repository's .proto files.
-func repositoryFiles(t *testing.T) linker.Files {
+// compileRepoProtos compiles the repository's .proto files.
+func compileRepoProtos(t *testing.T) linker.Files {
 	t.Helper()
 	sources, err := protoFiles("..")
 	if err != nil {
@@ -171,7 +171,7 @@ func repositoryFiles(t *testing.T) linker.Files {
 }
 
 func TestPagesAreUpToDate(t *testing.T) {
-	for page, want := range renderPages(repositoryFiles(t)) {
+	for page, want := range renderPages(compileRepoProtos(t)) {
 		got, err := os.ReadFile("../../docs/" + page)
 		if err != nil {
 			t.Fatal(err)
@@ -187,7 +187,7 @@ func TestAnchorsResolve(t *testing.T) {
 	headings := regexp.MustCompile(`(?m)^#+ (.*)$`)
 	punctuation := regexp.MustCompile(`[^\w -]`)
 	links := regexp.MustCompile(`\]\(([^)#]*)#([^)]*)\)`)
-	generated := renderPages(repositoryFiles(t))
+	generated := renderPages(compileRepoProtos(t))
 	anchors := map[string]bool{}
 	for page, content := range generated {
 		for _, heading := range headings.FindAllStringSubmatch(string(content), -1) {
@@ -217,7 +217,7 @@ func TestAnchorsResolve(t *testing.T) {
 }
 
 func TestPeerProtocolIsSeparate(t *testing.T) {
-	generated := renderPages(repositoryFiles(t))
+	generated := renderPages(compileRepoProtos(t))
 	for heading, want := range map[string]string{
 		"Service KV": publicPage, "Service Cluster": publicPage, "Grant": publicPage,
 		"Reason": publicPage, "ErrorInfo": publicPage, "ItemAddress": publicPage,
@@ -234,7 +234,7 @@ func TestPeerProtocolIsSeparate(t *testing.T) {
 
 // TestPublicAPIIsDocumented checks that no field or enum value on the public page lacks a comment.
 func TestPublicAPIIsDocumented(t *testing.T) {
-	for line := range strings.Lines(string(renderPages(repositoryFiles(t))[publicPage])) {
+	for line := range strings.Lines(string(renderPages(compileRepoProtos(t))[publicPage])) {
 		if strings.HasSuffix(line, "|  |\n") {
 			t.Errorf("missing description: %s", line)
 		}

@@ -12,10 +12,10 @@ import (
 // returns errNotRunning. All methods are safe for concurrent use.
 type Cluster interface {
 	Size() int
-	// Kinds returns the kinds of fault that the cluster supports.
-	Kinds() []Kind
-	// Skipped describes the unsupported faults and the reason for each.
-	Skipped() []string
+	// SupportedFaults returns the kinds of fault that the cluster supports.
+	SupportedFaults() []FaultKind
+	// UnsupportedFaults describes the unsupported faults and the reason for each.
+	UnsupportedFaults() []string
 	// ClientAddrs returns the client address of each node, in node order.
 	ClientAddrs() []string
 	Running(i int) bool
@@ -29,18 +29,18 @@ type Cluster interface {
 	Pause(i int) error
 	// Resume continues a paused node. It has no effect on other nodes.
 	Resume(i int) error
-	// SetLinks replaces the set of blocked network links. It also applies to nodes that start
+	// SetBlockedLinks replaces the set of blocked network links. It also applies to nodes that start
 	// later.
-	SetLinks(cut map[Link]bool) error
-	// SetDisk sets a node's disk faults, which persist across restarts. The zero Disk clears them.
-	SetDisk(i int, d seam.Disk) error
-	// SetPlugged connects a node to the network or disconnects it.
-	SetPlugged(i int, plugged bool) error
+	SetBlockedLinks(cut map[Link]bool) error
+	// SetDiskFaults sets a node's disk faults, which persist across restarts. The zero Disk clears them.
+	SetDiskFaults(i int, d seam.DiskFaults) error
+	// SetConnected connects a node to the network or disconnects it.
+	SetConnected(i int, plugged bool) error
 
-	// Data returns a directory that holds the data of a node that has been permanently stopped.
-	Data(i int) (string, error)
-	// Faults describes the unexpected exits and crashes of nodes.
-	Faults() []string
+	// FinalDataDir returns a directory that holds the data of a node that has been permanently stopped.
+	FinalDataDir(i int) (string, error)
+	// UnexpectedExits describes the unexpected exits and crashes of nodes.
+	UnexpectedExits() []string
 	// Terminate stops all nodes gracefully. It returns an error if any does not exit cleanly.
 	Terminate(limit time.Duration) error
 	// Close kills the remaining nodes and releases all resources.

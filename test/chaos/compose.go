@@ -15,27 +15,27 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// compose is a Cluster of containers. Automatic restarts are disabled.
-type compose struct {
+// composeCluster is a Cluster of containers. Automatic restarts are disabled.
+type composeCluster struct {
 	*project
 	nodes []*container
 	dir   string // holds copies of the nodes' data
 	// netnsErr is nil if individual links can be cut, and the reason otherwise.
 	netnsErr error
 
-	mu  sync.Mutex
-	cut map[Link]bool
+	mu           sync.Mutex
+	blockedLinks map[Link]bool
 }
 
 // container is the container of one node. mu serializes operations on it.
 type container struct {
 	id string
 
-	mu        sync.Mutex
-	stopped   bool // set if the runner stopped the container
-	paused    bool
-	unplugged bool
-	faults    []string
+	mu              sync.Mutex
+	stopped         bool // set if the runner stopped the container
+	paused          bool
+	disconnected    bool
+	unexpectedExits []string
 }
 
 // StartCompose builds the image and starts the cluster of deploy/docker-compose.yml. It keeps its
@@ -45,8 +45,8 @@ func StartCompose(ctx context.Context, dir string) (_ Cluster, err error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &compose{project: p, dir: dir, cut: map[Link]bool{}}
-	if err := c.build(); err != nil {
+	c := &composeCluster{project: p, dir: dir, blockedLinks: map[Link]bool{}}
+	if err := c.buildImage(); err != nil {
 		return nil, err
 	}
 	defer func() {
@@ -64,21 +64,21 @@ func StartCompose(ctx context.Context, dir string) (_ Cluster, err error) {
 	for _, id := range ids {
 		c.nodes = append(c.nodes, &container{id: id})
 	}
-	c.netnsErr = c.filter(0, nil)
+	c.netnsErr = c.setPacketFilter(0, nil)
 	return c, nil
 }
 
-func (c *compose) Size() int { return composeNodes }
+func (c *composeCluster) Size() int { return numComposeNodes }
 
-func (c *compose) Kinds() []Kind {
-	kinds := []Kind{Kill, Pause, Unplug, RestartAll}
+func (c *composeCluster) SupportedFaults() []FaultKind {
+	kinds := []FaultKind{Kill, Pause, Disconnect, RestartAll}
 	if c.netnsErr == nil {
-		kinds = append(kinds, Cut, OneWay)
+		kinds = append(kinds, NetworkPartition, OneWayPartition)
 	}
 	return kinds
 }
 
-func (c *compose) Skipped() []string {
+func (c *composeCluster) UnsupportedFaults() []string {
 	why := []string{"disk faults: the image runs the release binary, which cannot inject them"}
 	if c.netnsErr != nil {
 		why = append(why, fmt.Sprintf("per-link network partitions: %v", c.netnsErr))
@@ -87,14 +87,16 @@ func (c *compose) Skipped() []string {
 }
 
 // Running also returns true if the engine cannot be queried.
-func (c *compose) Running(i int) bool {
+func (c *composeCluster) Running(i int) bool {
 	state, err := docker("inspect", "-f", "{{.State.Running}}", c.nodes[i].id)
 	return err != nil || state == "true"
 }
 
-func (c *compose) Ready(ctx context.Context, i int) error { return probe.Ready(ctx, c.nodeAddrs[i]) }
+func (c *composeCluster) Ready(ctx context.Context, i int) error {
+	return probe.Ready(ctx, c.nodeAddrs[i])
+}
 
-func (c *compose) Start(i int) error {
+func (c *composeCluster) Start(i int) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -102,16 +104,16 @@ func (c *compose) Start(i int) error {
 		return nil
 	}
 	if !n.stopped {
-		n.faults = append(n.faults, fmt.Sprintf("%s exited unexpectedly; log tail:\n%s", nodeName(i), tail(n.id)))
+		n.unexpectedExits = append(n.unexpectedExits, fmt.Sprintf("%s exited unexpectedly; log tail:\n%s", nodeName(i), containerLogTail(n.id)))
 	}
 	if _, err := docker("start", n.id); err != nil {
 		return err
 	}
 	n.stopped, n.paused = false, false
-	return c.applyCuts(i)
+	return c.applyBlockedLinks(i)
 }
 
-func (c *compose) Kill(i int) error {
+func (c *composeCluster) Kill(i int) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -127,7 +129,7 @@ func (c *compose) Kill(i int) error {
 	return err
 }
 
-func (c *compose) Pause(i int) error {
+func (c *composeCluster) Pause(i int) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -141,7 +143,7 @@ func (c *compose) Pause(i int) error {
 	return nil
 }
 
-func (c *compose) Resume(i int) error {
+func (c *composeCluster) Resume(i int) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -153,44 +155,44 @@ func (c *compose) Resume(i int) error {
 	return err
 }
 
-func (c *compose) SetLinks(cut map[Link]bool) error {
+func (c *composeCluster) SetBlockedLinks(cut map[Link]bool) error {
 	c.mu.Lock()
-	c.cut = cut
+	c.blockedLinks = cut
 	c.mu.Unlock()
-	var setting sync.WaitGroup
+	var wg sync.WaitGroup
 	errs := make([]error, len(c.nodes))
 	for i, n := range c.nodes {
-		setting.Go(func() {
+		wg.Go(func() {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			if c.Running(i) {
-				errs[i] = c.applyCuts(i)
+				errs[i] = c.applyBlockedLinks(i)
 			}
 		})
 	}
-	setting.Wait()
+	wg.Wait()
 	return errors.Join(errs...)
 }
 
-// applyCuts makes a running node drop packets from cut links, if filtering is available.
-func (c *compose) applyCuts(i int) error {
+// applyBlockedLinks makes a running node drop packets from cut links, if filtering is available.
+func (c *composeCluster) applyBlockedLinks(i int) error {
 	if c.netnsErr != nil {
 		return nil
 	}
 	c.mu.Lock()
 	var from []int
-	for l := range c.cut {
+	for l := range c.blockedLinks {
 		if l.To == i {
 			from = append(from, l.From)
 		}
 	}
 	c.mu.Unlock()
-	return c.filter(i, from)
+	return c.setPacketFilter(i, from)
 }
 
-// filter replaces a node's packet filter. It enters the node's network namespace, which requires
+// setPacketFilter replaces a node's packet filter. It enters the node's network namespace, which requires
 // root.
-func (c *compose) filter(i int, from []int) error {
+func (c *composeCluster) setPacketFilter(i int, from []int) error {
 	pid, err := docker("inspect", "-f", "{{.State.Pid}}", c.nodes[i].id)
 	if err != nil {
 		return err
@@ -201,39 +203,39 @@ func (c *compose) filter(i int, from []int) error {
 		fmt.Fprintf(&rules, "-A INPUT -s %s -j DROP\n", c.ip(j))
 	}
 	rules.WriteString("COMMIT\n")
-	_, err = run(strings.NewReader(rules.String()), nil, "nsenter", "-t", pid, "-n", "iptables-restore", "-w")
+	_, err = runCommand(strings.NewReader(rules.String()), nil, "nsenter", "-t", pid, "-n", "iptables-restore", "-w")
 	return err
 }
 
-// Data returns a copy, because the user may lack permission to read container volumes.
-func (c *compose) Data(i int) (string, error) {
+// FinalDataDir returns a copy, because the user may lack permission to read container volumes.
+func (c *composeCluster) FinalDataDir(i int) (string, error) {
 	dir := filepath.Join(c.dir, nodeName(i))
 	_, err := docker("cp", c.nodes[i].id+":/data", dir)
 	return dir, err
 }
 
-func (c *compose) SetDisk(int, seam.Disk) error { return errUnsupported }
+func (c *composeCluster) SetDiskFaults(int, seam.DiskFaults) error { return errUnsupported }
 
-func (c *compose) SetPlugged(i int, plugged bool) error {
+func (c *composeCluster) SetConnected(i int, plugged bool) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if plugged != n.unplugged {
+	if plugged != n.disconnected {
 		return nil
 	}
-	if err := c.plug(i, n.id, plugged); err != nil {
+	if err := c.setContainerConnected(i, n.id, plugged); err != nil {
 		return err
 	}
-	n.unplugged = !plugged
+	n.disconnected = !plugged
 	return nil
 }
 
-func (c *compose) Faults() (all []string) {
+func (c *composeCluster) UnexpectedExits() (all []string) {
 	for i, n := range c.nodes {
 		n.mu.Lock()
-		all = append(all, n.faults...)
+		all = append(all, n.unexpectedExits...)
 		n.mu.Unlock()
-		bad, err := run(nil, nil, "sh", "-c", `docker logs "$1" 2>&1 | grep -E -A 20 -m 1 '^(panic|fatal error): ' || true`, "sh", n.id)
+		bad, err := runCommand(nil, nil, "sh", "-c", `docker logs "$1" 2>&1 | grep -E -A 20 -m 1 '^(panic|fatal error): ' || true`, "sh", n.id)
 		switch {
 		case err != nil:
 			all = append(all, err.Error())
@@ -244,17 +246,17 @@ func (c *compose) Faults() (all []string) {
 	return all
 }
 
-func (c *compose) Terminate(limit time.Duration) error {
-	var ending sync.WaitGroup
+func (c *composeCluster) Terminate(limit time.Duration) error {
+	var wg sync.WaitGroup
 	errs := make([]error, len(c.nodes))
 	for i := range c.nodes {
-		ending.Go(func() { errs[i] = c.terminate(i, limit) })
+		wg.Go(func() { errs[i] = c.terminate(i, limit) })
 	}
-	ending.Wait()
+	wg.Wait()
 	return errors.Join(errs...)
 }
 
-func (c *compose) terminate(i int, limit time.Duration) error {
+func (c *composeCluster) terminate(i int, limit time.Duration) error {
 	n := c.nodes[i]
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -265,4 +267,4 @@ func (c *compose) terminate(i int, limit time.Duration) error {
 	return checkCleanExit(nodeName(i), n.id)
 }
 
-func (c *compose) Close() error { return c.remove() }
+func (c *composeCluster) Close() error { return c.remove() }

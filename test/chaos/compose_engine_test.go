@@ -18,7 +18,7 @@ import (
 func (s *composeFixture) awaitHealthy() {
 	s.Helper()
 	s.eventually("the engine finds all nodes healthy", func(context.Context) error {
-		for i, id := range s.ids {
+		for i, id := range s.containerIDs {
 			status, err := docker("inspect", "-f", "{{.State.Health.Status}}", id)
 			if err != nil || status != "healthy" {
 				return errors.Join(err, fmt.Errorf("%s is %s", nodeName(i), status))
@@ -26,8 +26,8 @@ func (s *composeFixture) awaitHealthy() {
 		}
 		return nil
 	})
-	if said := s.docker("exec", s.ids[0], "/starling", "health"); said != "ready" {
-		s.Errorf("starling health printed %q", said)
+	if out := s.docker("exec", s.containerIDs[0], "/starling", "health"); out != "ready" {
+		s.Errorf("starling health printed %q", out)
 	}
 }
 
@@ -44,7 +44,7 @@ type containerSecurity struct {
 // actual write attempt, and the process status in /proc.
 func (s *composeFixture) checkUnprivileged() {
 	s.Helper()
-	for i, id := range s.ids {
+	for i, id := range s.containerIDs {
 		var all []containerSecurity
 		s.must(json.Unmarshal([]byte(s.docker("inspect", id)), &all))
 		c := all[0]
@@ -55,7 +55,7 @@ func (s *composeFixture) checkUnprivileged() {
 		}
 	}
 	// Not even root can write outside of the volume.
-	_, err := docker("exec", "-u", "0", s.ids[0], "/starling", "server", "--dir", "/elsewhere",
+	_, err := docker("exec", "-u", "0", s.containerIDs[0], "/starling", "server", "--dir", "/elsewhere",
 		"--client-addr", "127.0.0.1:0", "--peer-addr", "127.0.0.1:0", "--gossip-addr", "127.0.0.1:0", "--http-addr", "127.0.0.1:0")
 	if err == nil || !strings.Contains(err.Error(), "read-only file system") {
 		s.Errorf("a directory outside of the volume: %v", err)
@@ -80,7 +80,7 @@ func (s *composeFixture) checkUnprivileged() {
 // machine.
 func (s *composeFixture) hostPID(i int) (pid int, ok bool) {
 	s.Helper()
-	if _, err := fmt.Sscan(s.docker("inspect", "-f", "{{.State.Pid}}", s.ids[i]), &pid); err != nil || pid <= 1 {
+	if _, err := fmt.Sscan(s.docker("inspect", "-f", "{{.State.Pid}}", s.containerIDs[i]), &pid); err != nil || pid <= 1 {
 		s.Fatalf("%s has process %d: %v", nodeName(i), pid, err)
 	}
 	// The engine may run in a VM, in which case the PID could belong to an unrelated local process.
@@ -103,7 +103,7 @@ func (s *composeFixture) crash(i int) {
 	}
 	s.must(syscall.Kill(pid, syscall.SIGKILL))
 	s.eventually(nodeName(i)+" is started again", func(context.Context) error {
-		count, err := docker("inspect", "-f", "{{.RestartCount}} {{.State.Running}}", s.ids[i])
+		count, err := docker("inspect", "-f", "{{.RestartCount}} {{.State.Running}}", s.containerIDs[i])
 		if err == nil && count != "1 true" {
 			err = fmt.Errorf("restart count and running state: %s", count)
 		}
@@ -116,7 +116,7 @@ func (s *composeFixture) crash(i int) {
 func (s *composeFixture) stopAll() {
 	s.Helper()
 	s.compose("stop")
-	for i, id := range s.ids {
+	for i, id := range s.containerIDs {
 		s.must(checkCleanExit(nodeName(i), id))
 	}
 }
@@ -124,8 +124,8 @@ func (s *composeFixture) stopAll() {
 // tearDown tears down the cluster and checks that no containers, volumes or networks remain.
 func (s *composeFixture) tearDown() {
 	if s.Failed() {
-		for i, id := range s.ids {
-			s.Logf("the log of %s ends:\n%s", nodeName(i), tail(id))
+		for i, id := range s.containerIDs {
+			s.Logf("the log of %s ends:\n%s", nodeName(i), containerLogTail(id))
 		}
 	}
 	if err := s.remove(); err != nil {

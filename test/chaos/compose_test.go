@@ -39,11 +39,11 @@ const composeStepTimeout = 90 * time.Second
 type composeFixture struct {
 	*testing.T
 	*project
-	ids       []string
-	binary    string
-	client    *client.Client
-	values    map[string]string
-	stepStart time.Time // start of the current step
+	containerIDs []string
+	binary       string
+	client       *client.Client
+	wantValues   map[string]string
+	stepStart    time.Time // start of the current step
 }
 
 // TestShippedCluster starts the cluster in deploy/docker-compose.yml and uses it from the host. It
@@ -51,12 +51,12 @@ type composeFixture struct {
 // describes.
 func TestShippedCluster(t *testing.T) {
 	long.Test(t)
-	if err := CheckEngine(t.Context()); err != nil {
+	if err := CheckContainerEngine(t.Context()); err != nil {
 		t.Skipf("no container engine is available: %v", err)
 	}
 	s := startComposeFixture(t)
 	s.logStep("started")
-	s.write("before", 40)
+	s.writeItems("before", 40)
 	s.readAll("with all nodes", client.All)
 	s.logStep("written and read")
 	s.checkUnprivileged()
@@ -64,19 +64,19 @@ func TestShippedCluster(t *testing.T) {
 	s.logStep("unprivileged and healthy")
 
 	const unplugged, killed = 3, 4
-	s.must(s.plug(unplugged, s.ids[unplugged], false))
-	s.docker("kill", "-s", "KILL", s.ids[killed])
+	s.must(s.setContainerConnected(unplugged, s.containerIDs[unplugged], false))
+	s.docker("kill", "-s", "KILL", s.containerIDs[killed])
 	s.readAll("with two nodes down", client.Quorum)
-	s.write("meanwhile", 40)
+	s.writeItems("meanwhile", 40)
 	s.readAll("written with two nodes down", client.Quorum)
 	s.awaitHints()
 	s.logStep("written and read with two nodes down")
 
-	s.must(s.plug(unplugged, s.ids[unplugged], true))
+	s.must(s.setContainerConnected(unplugged, s.containerIDs[unplugged], true))
 	s.ensureUp()
 	_, err := workload.WaitForHandoff(s.Context(), s.client, composeStepTimeout)
 	s.must(err)
-	s.readOwners()
+	s.readFromAllOwners()
 	s.logStep("hints delivered")
 	s.crash(1)
 	s.logStep("crashed")
@@ -84,10 +84,10 @@ func TestShippedCluster(t *testing.T) {
 	s.stopAll()
 	s.logStep("stopped")
 	s.compose("down")
-	s.ids = nil
+	s.containerIDs = nil
 	s.ensureUp()
 	s.readAll("after down and up", client.Quorum)
-	s.readOwners()
+	s.readFromAllOwners()
 	s.logStep("started again")
 }
 
@@ -95,7 +95,7 @@ func TestShippedCluster(t *testing.T) {
 // from the host with the certificates that the cluster generated.
 func TestShippedClusterWithTLS(t *testing.T) {
 	long.Test(t)
-	if err := CheckEngine(t.Context()); err != nil {
+	if err := CheckContainerEngine(t.Context()); err != nil {
 		t.Skipf("no container engine is available: %v", err)
 	}
 	p, err := newProject(t.Context(), t.TempDir(), "starling-tls")
@@ -104,12 +104,12 @@ func TestShippedClusterWithTLS(t *testing.T) {
 	}
 	p.files = slices.Insert(p.files, 1, filepath.Join(p.root, "deploy/docker-compose.tls.yml"))
 	s := &composeFixture{T: t, project: p, stepStart: time.Now()}
-	s.must(s.build())
+	s.must(s.buildImage())
 	t.Cleanup(s.tearDown)
-	s.ids, err = s.up()
+	s.containerIDs, err = s.up()
 	s.must(err)
 	certs := t.TempDir()
-	s.docker("cp", s.ids[0]+":/certs/.", certs)
+	s.docker("cp", s.containerIDs[0]+":/certs/.", certs)
 	security, err := client.LoadTLS(certs)
 	s.must(err)
 	key := client.NewKey("greeting", "")
@@ -127,10 +127,10 @@ func TestShippedClusterWithTLS(t *testing.T) {
 	if got, err := c.Get(t.Context(), "default", key, client.R(client.All)); err != nil || len(got.Versions) != 1 {
 		t.Errorf("%v, %v", got, err)
 	}
-	stranger, err := client.Open(t.Context(), s.ClientAddrs())
+	plaintextClient, err := client.Open(t.Context(), s.ClientAddrs())
 	if err == nil {
-		_, err = stranger.Get(t.Context(), "default", key)
-		s.must(stranger.Close())
+		_, err = plaintextClient.Get(t.Context(), "default", key)
+		s.must(plaintextClient.Close())
 	}
 	if !errors.Is(err, client.ErrPermission) {
 		t.Errorf("without a certificate: %v", err)
@@ -143,9 +143,9 @@ func startComposeFixture(t *testing.T) *composeFixture {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &composeFixture{T: t, project: p, values: map[string]string{}, stepStart: time.Now()}
+	s := &composeFixture{T: t, project: p, wantValues: map[string]string{}, stepStart: time.Now()}
 	s.must(proctest.StatSources())
-	s.must(s.build())
+	s.must(s.buildImage())
 	s.logStep("built")
 	t.Cleanup(s.tearDown)
 	s.ensureUp()
@@ -167,7 +167,7 @@ func (s *composeFixture) hostBinary() string {
 		return path
 	}
 	path := filepath.Join(s.TempDir(), "starling")
-	s.docker("cp", s.ids[0]+":/starling", path)
+	s.docker("cp", s.containerIDs[0]+":/starling", path)
 	return path
 }
 
@@ -194,14 +194,14 @@ func (s *composeFixture) docker(args ...string) string {
 
 func (s *composeFixture) compose(args ...string) string {
 	s.Helper()
-	out, err := s.do(args...)
+	out, err := s.runCompose(args...)
 	s.must(err)
 	return out
 }
 
-// starling runs the binary on this machine, against all nodes.
-func (s *composeFixture) starling(args ...string) (string, error) {
-	return command(s.Context(), nil, []string{"STARLING_ADDR=" + strings.Join(s.ClientAddrs(), ",")}, s.binary, args...)
+// runCLI runs the binary on this machine, against all nodes.
+func (s *composeFixture) runCLI(args ...string) (string, error) {
+	return runCommandContext(s.Context(), nil, []string{"STARLING_ADDR=" + strings.Join(s.ClientAddrs(), ",")}, s.binary, args...)
 }
 
 // eventually retries try until it succeeds or composeStepTimeout expires. Retries are needed because any single
@@ -231,10 +231,10 @@ func (s *composeFixture) ensureUp() {
 	s.Helper()
 	ids, err := s.up()
 	s.must(err)
-	if s.ids != nil && !slices.Equal(s.ids, ids) {
-		s.Errorf("compose up created new containers: %v, want %v", ids, s.ids)
+	if s.containerIDs != nil && !slices.Equal(s.containerIDs, ids) {
+		s.Errorf("compose up created new containers: %v, want %v", ids, s.containerIDs)
 	}
-	s.ids = ids
+	s.containerIDs = ids
 	s.awaitNodesReady()
 }
 

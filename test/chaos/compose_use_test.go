@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// write stores new items through the client, and one through the binary.
-func (s *composeFixture) write(when string, n int) {
+// writeItems stores new items through the client, and one through the binary.
+func (s *composeFixture) writeItems(when string, n int) {
 	s.Helper()
 	for i := range n {
 		key, value := fmt.Sprintf("%s-%d", when, i), fmt.Sprintf("value %d of %s", i, when)
@@ -22,28 +22,28 @@ func (s *composeFixture) write(when string, n int) {
 			_, err := s.client.Put(ctx, "default", client.NewKey(key, ""), []byte(value), client.Timeout(callTimeout))
 			return err
 		})
-		s.values[key] = value
+		s.wantValues[key] = value
 	}
 	key := when + "-by-hand"
 	s.eventually("starling put", func(context.Context) error {
-		_, err := s.starling("put", key, when)
+		_, err := s.runCLI("put", key, when)
 		return err
 	})
-	s.values[key] = when
+	s.wantValues[key] = when
 }
 
 // readAll reads every item through the client, and one through the binary.
 func (s *composeFixture) readAll(when string, level client.Level) {
 	s.Helper()
 	s.eventually("read all, "+when, func(ctx context.Context) error {
-		for key, want := range s.values {
+		for key, want := range s.wantValues {
 			got, err := s.client.Get(ctx, "default", client.NewKey(key, ""), client.R(level), client.Timeout(callTimeout))
 			if err != nil {
 				return fmt.Errorf("get %s: %w", key, err)
 			}
 			s.checkValue(when, key, want, got)
 		}
-		out, err := s.starling("get", "before-by-hand")
+		out, err := s.runCLI("get", "before-by-hand")
 		if err == nil && out != "before" {
 			s.Fatalf("%s: starling get printed %q", when, out)
 		}
@@ -65,13 +65,13 @@ func (s *composeFixture) checkValue(when, key, want string, got *client.Result) 
 	}
 }
 
-// readOwners reads every item from all its owners.
-func (s *composeFixture) readOwners() {
+// readFromAllOwners reads every item from all its owners.
+func (s *composeFixture) readFromAllOwners() {
 	s.Helper()
 	ctx, cancel := context.WithTimeout(s.Context(), composeStepTimeout)
 	defer cancel()
-	for key, want := range s.values {
-		versions, err := workload.ReadFinal(ctx, s.client, history.Key{Bucket: "default", Partition: key})
+	for key, want := range s.wantValues {
+		versions, err := workload.ReadFinalState(ctx, s.client, history.Key{Bucket: "default", Partition: key})
 		s.must(err)
 		if !slices.ContainsFunc(versions, func(v history.Version) bool { return v.Value == want }) {
 			s.Errorf("%s: its owners have %v, want %q", key, versions, want)
@@ -88,8 +88,8 @@ func (s *composeFixture) awaitHints() {
 		if err != nil {
 			return err
 		}
-		for _, kept := range h.Hints {
-			if kept.Items > 0 {
+		for _, pending := range h.Hints {
+			if pending.Items > 0 {
 				return nil
 			}
 		}

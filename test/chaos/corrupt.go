@@ -13,12 +13,12 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// corrupting holds the faults that damage stored data. The guarantees cover only one bad replica of
+// corruptingFaults holds the faults that damage stored data. The guarantees cover only one bad replica of
 // an item at a time, so these faults are spaced far enough apart for repair to finish.
-var corrupting = map[Kind]bool{DiskRollback: true, BitRot: true}
+var corruptingFaults = map[FaultKind]bool{DiskRollback: true, BitRot: true}
 
-// corruptionGap is the minimum time between two corrupting faults.
-const corruptionGap = 30 * time.Second
+// minCorruptionGap is the minimum time between two corrupting faults.
+const minCorruptionGap = 30 * time.Second
 
 // errNoDiskAccess is returned for a cluster whose data directories are inaccessible.
 var errNoDiskAccess = errors.New("the disks of this cluster are not accessible")
@@ -37,19 +37,19 @@ func (in *injector) awaitRepaired(ctx context.Context) error {
 	}
 	defer func() { _ = cl.Close() }() // never fails
 	for {
-		why := error(nil)
+		notRepaired := error(nil)
 		st, err := cl.Status(ctx)
 		if err != nil {
-			why = err
+			notRepaired = err
 		} else {
 			for _, n := range st.Nodes {
 				if n.Member && (n.Lag == nil || n.Lag.Rebuilding > 0) {
-					why = fmt.Errorf("%s may still be rebuilding replicas", n.Name)
+					notRepaired = fmt.Errorf("%s may still be rebuilding replicas", n.Name)
 				}
 			}
 		}
-		if why == nil || !workers.Sleep(ctx, pollInterval*10) {
-			return why
+		if notRepaired == nil || !workers.Sleep(ctx, pollInterval*10) {
+			return notRepaired
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (in *injector) corrupt(e Event) error {
 	if !ok {
 		return errNoDiskAccess
 	}
-	return in.each(e.Nodes, func(i int) error {
+	return in.forEachNode(e.Nodes, func(i int) error {
 		if err := in.cluster.Kill(i); err != nil {
 			return err
 		}
@@ -95,13 +95,13 @@ func (in *injector) corrupt(e Event) error {
 
 func snapshotDir(dir string) string { return dir + ".image" }
 
-// rollBack restores the snapshot of a node's disk that was taken when the fault began.
-func (in *injector) rollBack(e Event) error {
+// rollBackDisks restores the snapshot of a node's disk that was taken when the fault began.
+func (in *injector) rollBackDisks(e Event) error {
 	disks, ok := in.cluster.(diskAccessor)
 	if !ok {
 		return errNoDiskAccess
 	}
-	return in.each(e.Nodes, func(i int) error {
+	return in.forEachNode(e.Nodes, func(i int) error {
 		dir := disks.DataDir(i)
 		if _, err := os.Stat(snapshotDir(dir)); err != nil {
 			return fmt.Errorf("no snapshot to roll back to: %w", err)
@@ -117,7 +117,7 @@ func (in *injector) rollBack(e Event) error {
 const corruptOneIn = 64
 
 // corruptRecords flips a bit in the records of some items of a stopped node.
-func corruptRecords(dir string, buckets []uint64, turn int) (err error) {
+func corruptRecords(dir string, buckets []uint64, faultIndex int) (err error) {
 	s, err := storage.Open(storage.Options{Dir: dir})
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func corruptRecords(dir string, buckets []uint64, turn int) (err error) {
 		for _, item := range items {
 			h := fnv.New32a()
 			_, _ = h.Write(item.Key) // never fails
-			if int(h.Sum32()%corruptOneIn) != turn%corruptOneIn {
+			if int(h.Sum32()%corruptOneIn) != faultIndex%corruptOneIn {
 				continue
 			}
 			k, err := storage.DecodeRangeKey(bucket, item.Key)

@@ -32,7 +32,7 @@ func inspectDisks(c Cluster, r *client.Ring, run *history.Run) error {
 	run.HintsLeft = make(map[string]int)
 	var errs []error
 	for i := range c.Size() {
-		dir, err := c.Data(i)
+		dir, err := c.FinalDataDir(i)
 		if err == nil {
 			err = inspectDisk(dir, nodeName(i), r, run, finalIndex)
 		}
@@ -57,7 +57,7 @@ func inspectDisk(dir, name string, r *client.Ring, run *history.Run, finalIndex 
 		run.PurgedBefore = max(run.PurgedBefore, causal.PurgeBefore(c.GCThreshold, 0))
 	}
 	id := ring.NodeID(s.Identity().NodeID)
-	held := make(map[history.Key]bool)
+	stored := make(map[history.Key]bool)
 	for _, b := range r.Buckets {
 		items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: b.ID})
 		if err != nil {
@@ -73,15 +73,15 @@ func inspectDisk(dir, name string, r *client.Ring, run *history.Run, finalIndex 
 			if !known {
 				continue // the final read of this item failed
 			}
-			held[key] = true
-			run.Finals[at].Copies = append(run.Finals[at].Copies, history.Copy{
+			stored[key] = true
+			run.Finals[at].Copies = append(run.Finals[at].Copies, history.ReplicaState{
 				Node: name, Owner: owns(r, b, k.Token, id), State: causal.AppendState(nil, item.State), Versions: historyVersions(item.State),
 			})
 		}
 		for key, at := range finalIndex {
 			token := ring.TokenOf(b.ID, []byte(key.Partition))
-			if key.Bucket == b.Name && !held[key] && owns(r, b, uint64(token), id) {
-				run.Finals[at].Copies = append(run.Finals[at].Copies, history.Copy{Node: name, Owner: true})
+			if key.Bucket == b.Name && !stored[key] && owns(r, b, uint64(token), id) {
+				run.Finals[at].Copies = append(run.Finals[at].Copies, history.ReplicaState{Node: name, Owner: true})
 			}
 		}
 	}

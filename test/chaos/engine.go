@@ -15,49 +15,49 @@ import (
 	"github.com/starling-db/starling/internal/spawn"
 )
 
-// engine holds the commands of a container engine.
-type engine struct {
-	compose []string // docker compose, or docker-compose
+// containerEngine holds the commands of a container engine.
+type containerEngine struct {
+	composeCommand []string // docker compose, or docker-compose
 }
 
 const (
-	// detectTimeout limits engine detection, and commandTimeout limits every other command.
-	detectTimeout  = 10 * time.Second
-	commandTimeout = 5 * time.Minute
+	// engineDetectTimeout limits engine detection, and commandTimeout limits every other command.
+	engineDetectTimeout = 10 * time.Second
+	commandTimeout      = 5 * time.Minute
 )
 
 // findEngine detects a running container engine and compose. The error names the missing part.
-func findEngine(ctx context.Context) (*engine, error) {
-	ctx, cancel := context.WithTimeout(ctx, detectTimeout)
+func findEngine(ctx context.Context) (*containerEngine, error) {
+	ctx, cancel := context.WithTimeout(ctx, engineDetectTimeout)
 	defer cancel()
-	if _, err := command(ctx, nil, nil, "docker", "version", "--format", "{{.Server.Version}}"); err != nil {
+	if _, err := runCommandContext(ctx, nil, nil, "docker", "version", "--format", "{{.Server.Version}}"); err != nil {
 		return nil, fmt.Errorf("no container engine is available: %w", err)
 	}
 	var last error
 	for _, compose := range [][]string{{"docker", "compose"}, {"docker-compose"}} {
-		if _, last = command(ctx, nil, nil, compose[0], append(compose[1:], "version")...); last == nil {
-			return &engine{compose: compose}, nil
+		if _, last = runCommandContext(ctx, nil, nil, compose[0], append(compose[1:], "version")...); last == nil {
+			return &containerEngine{composeCommand: compose}, nil
 		}
 	}
 	return nil, fmt.Errorf("neither docker compose nor docker-compose is installed: %w", last)
 }
 
-// CheckEngine returns an error if a compose cluster cannot run on this machine.
-func CheckEngine(ctx context.Context) error {
+// CheckContainerEngine returns an error if a compose cluster cannot run on this machine.
+func CheckContainerEngine(ctx context.Context) error {
 	_, err := findEngine(ctx)
 	return err
 }
 
-// run runs a command with its own timeout, so that canceling the run does not interrupt cleanup.
-func run(stdin io.Reader, env []string, name string, args ...string) (string, error) {
+// runCommand runs a command with its own timeout, so that canceling the run does not interrupt cleanup.
+func runCommand(stdin io.Reader, env []string, name string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), commandTimeout)
 	defer cancel()
-	return command(ctx, stdin, env, name, args...)
+	return runCommandContext(ctx, stdin, env, name, args...)
 }
 
-// command runs a command and returns its stdout. It uses a separate process group, so Ctrl-C in the
+// runCommandContext runs a command and returns its stdout. It uses a separate process group, so Ctrl-C in the
 // terminal does not reach the command.
-func command(ctx context.Context, stdin io.Reader, env []string, name string, args ...string) (string, error) {
+func runCommandContext(ctx context.Context, stdin io.Reader, env []string, name string, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	var out, errs bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs
@@ -71,4 +71,4 @@ func command(ctx context.Context, stdin io.Reader, env []string, name string, ar
 	return strings.TrimSpace(out.String()), nil
 }
 
-func docker(args ...string) (string, error) { return run(nil, nil, "docker", args...) }
+func docker(args ...string) (string, error) { return runCommand(nil, nil, "docker", args...) }

@@ -13,17 +13,17 @@ import (
 	"github.com/starling-db/starling/test/chaos/seam"
 )
 
-// Injected records an injected fault. Times are relative to the start of the workload.
-type Injected struct {
+// InjectedFault records an injected fault. Times are relative to the start of the workload.
+type InjectedFault struct {
 	Event
 	// The times at which the fault took effect, at which it was removed, and at which all affected
 	// nodes accepted requests again. The last is zero if the wait for the nodes timed out.
-	Began, Healed, Ready time.Duration
-	Note                 string // errors and other anomalies
+	BeganAt, HealedAt, ReadyAt time.Duration
+	Note                       string // errors and other anomalies
 }
 
 // end returns when the effects of the fault ended.
-func (i Injected) end() time.Duration { return max(i.Healed, i.Ready) }
+func (i InjectedFault) end() time.Duration { return max(i.HealedAt, i.ReadyAt) }
 
 const (
 	// readyTimeout is how long a node may take to become ready after a fault.
@@ -40,30 +40,30 @@ type injector struct {
 	start   time.Time
 	logf    func(format string, args ...any)
 
-	mu       sync.Mutex
-	cut      map[Link]int // active faults that cut each link
-	down     map[int]int  // active faults that keep each node down
-	degraded map[int]int  // other active faults on each node
-	injected []Injected
+	mu               sync.Mutex
+	linkFaultCounts  map[Link]int // active faults that cut each link
+	downFaultCounts  map[int]int  // active faults that keep each node down
+	otherFaultCounts map[int]int  // other active faults on each node
+	injected         []InjectedFault
 
 	buckets []uint64 // buckets whose records may be corrupted
 }
 
-func newInjector(c Cluster, start time.Time, say func(string, ...any)) *injector {
-	return &injector{cluster: c, start: start, logf: say, cut: map[Link]int{}, down: map[int]int{}, degraded: map[int]int{}}
+func newInjector(c Cluster, start time.Time, logf func(string, ...any)) *injector {
+	return &injector{cluster: c, start: start, logf: logf, linkFaultCounts: map[Link]int{}, downFaultCounts: map[int]int{}, otherFaultCounts: map[int]int{}}
 }
 
-func (in *injector) now() time.Duration { return time.Since(in.start) }
+func (in *injector) elapsed() time.Duration { return time.Since(in.start) }
 
 // run injects all events and returns once the last is healed. If ctx is canceled, it heals the
 // active faults and returns early.
-func (in *injector) run(ctx context.Context, events []Event) []Injected {
+func (in *injector) run(ctx context.Context, events []Event) []InjectedFault {
 	var running sync.WaitGroup
 	up, stop := context.WithCancel(ctx)
 	running.Go(func() { in.supervise(up) })
 	var faults sync.WaitGroup
 	for _, e := range events {
-		if !workers.Sleep(ctx, e.At-in.now()) {
+		if !workers.Sleep(ctx, e.At-in.elapsed()) {
 			break
 		}
 		faults.Go(func() { in.runEvent(ctx, e) })
@@ -81,14 +81,14 @@ func (in *injector) supervise(ctx context.Context) {
 	for workers.Sleep(ctx, superviseInterval) {
 		for i := range in.cluster.Size() {
 			in.mu.Lock()
-			free := in.down[i] == 0 && in.degraded[i] == 0
+			free := in.downFaultCounts[i] == 0 && in.otherFaultCounts[i] == 0
 			in.mu.Unlock()
 			if !free || in.cluster.Running(i) {
 				continue
 			}
-			in.logf("%6.1fs  %s exited on its own; restarting it", in.now().Seconds(), nodeName(i))
+			in.logf("%6.1fs  %s exited on its own; restarting it", in.elapsed().Seconds(), nodeName(i))
 			if err := in.cluster.Start(i); err != nil {
-				in.logf("%6.1fs  start %s: %v", in.now().Seconds(), nodeName(i), err)
+				in.logf("%6.1fs  start %s: %v", in.elapsed().Seconds(), nodeName(i), err)
 			}
 		}
 	}
@@ -96,31 +96,31 @@ func (in *injector) supervise(ctx context.Context) {
 
 // runEvent injects one fault, heals it, and waits for the affected nodes to recover.
 func (in *injector) runEvent(ctx context.Context, e Event) {
-	if corrupting[e.Kind] {
+	if corruptingFaults[e.Kind] {
 		if err := in.awaitRepaired(ctx); err != nil {
-			in.logf("%6.1fs  skipped: %v%s", in.now().Seconds(), e, errSuffix(err))
+			in.logf("%6.1fs  skipped: %v%s", in.elapsed().Seconds(), e, errSuffix(err))
 			return
 		}
 	}
-	did := Injected{Event: e}
-	in.countActive(e, 1)
+	fault := InjectedFault{Event: e}
+	in.adjustFaultCounts(e, 1)
 	err := in.inject(e)
-	did.Began = in.now()
-	in.logf("%6.1fs  + %v, for %.1fs%s", did.Began.Seconds(), e, e.For.Seconds(), errSuffix(err))
-	workers.Sleep(ctx, e.For)
-	stopped := in.checkExited(e)
-	healed := in.heal(e)
-	did.Healed = in.now()
-	in.countActive(e, -1)
-	late := in.await(e.Nodes)
-	if late == nil {
-		did.Ready = in.now()
+	fault.BeganAt = in.elapsed()
+	in.logf("%6.1fs  + %v, for %.1fs%s", fault.BeganAt.Seconds(), e, e.Duration.Seconds(), errSuffix(err))
+	workers.Sleep(ctx, e.Duration)
+	exitErr := in.checkExited(e)
+	healErr := in.heal(e)
+	fault.HealedAt = in.elapsed()
+	in.adjustFaultCounts(e, -1)
+	readyErr := in.awaitReady(e.Nodes)
+	if readyErr == nil {
+		fault.ReadyAt = in.elapsed()
 	}
-	did.Note = strings.TrimPrefix(errSuffix(errors.Join(err, stopped, healed, late)), ": ")
-	in.logf("%6.1fs  - %v healed after %.1fs, recovered after %.1fs%s", in.now().Seconds(), e, (did.Healed - did.Began).Seconds(),
-		(did.end() - did.Began).Seconds(), errSuffix(errors.Join(stopped, healed, late)))
+	fault.Note = strings.TrimPrefix(errSuffix(errors.Join(err, exitErr, healErr, readyErr)), ": ")
+	in.logf("%6.1fs  - %v healed after %.1fs, recovered after %.1fs%s", in.elapsed().Seconds(), e, (fault.HealedAt - fault.BeganAt).Seconds(),
+		(fault.end() - fault.BeganAt).Seconds(), errSuffix(errors.Join(exitErr, healErr, readyErr)))
 	in.mu.Lock()
-	in.injected = append(in.injected, did)
+	in.injected = append(in.injected, fault)
 	in.mu.Unlock()
 }
 
@@ -131,35 +131,35 @@ func errSuffix(err error) string {
 	return ": " + strings.ReplaceAll(err.Error(), "\n", "; ")
 }
 
-// countActive adjusts the number of active faults on the nodes of e.
-func (in *injector) countActive(e Event, by int) {
+// adjustFaultCounts adjusts the number of active faults on the nodes of e.
+func (in *injector) adjustFaultCounts(e Event, delta int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	to := in.degraded
-	if e.stops() {
-		to = in.down
+	to := in.otherFaultCounts
+	if e.stopsNodes() {
+		to = in.downFaultCounts
 	}
 	for _, n := range e.Nodes {
-		to[n] += by
+		to[n] += delta
 	}
 }
 
 func (in *injector) inject(e Event) error {
 	switch e.Kind {
 	case Kill, RestartAll:
-		return in.each(e.Nodes, in.cluster.Kill)
+		return in.forEachNode(e.Nodes, in.cluster.Kill)
 	case Pause:
-		return in.each(e.Nodes, in.cluster.Pause)
-	case Cut, OneWay:
+		return in.forEachNode(e.Nodes, in.cluster.Pause)
+	case NetworkPartition, OneWayPartition:
 		return in.updateLinks(e.Links, 1)
-	case Unplug:
-		return in.each(e.Nodes, func(i int) error { return in.cluster.SetPlugged(i, false) })
+	case Disconnect:
+		return in.forEachNode(e.Nodes, func(i int) error { return in.cluster.SetConnected(i, false) })
 	case SyncError:
-		return in.setDisks(e.Nodes, seam.Disk{FailSync: true})
+		return in.setDisks(e.Nodes, seam.DiskFaults{FailSync: true})
 	case SyncDelay:
-		return in.setDisks(e.Nodes, seam.Disk{SlowSync: e.Delay})
+		return in.setDisks(e.Nodes, seam.DiskFaults{SyncDelay: e.FsyncDelay})
 	case DiskFull:
-		return in.setDisks(e.Nodes, seam.Disk{Full: true, FreeBytes: e.FreeBytes})
+		return in.setDisks(e.Nodes, seam.DiskFaults{Full: true, FreeBytes: e.FreeBytes})
 	case DiskRollback, BitRot:
 		return in.corrupt(e)
 	}
@@ -170,17 +170,17 @@ func (in *injector) inject(e Event) error {
 func (in *injector) heal(e Event) error {
 	switch e.Kind {
 	case Kill, RestartAll, BitRot:
-		return in.each(e.Nodes, in.startUnlessDown(e))
+		return in.forEachNode(e.Nodes, in.startUnlessDown(e))
 	case DiskRollback:
-		return errors.Join(in.rollBack(e), in.each(e.Nodes, in.startUnlessDown(e)))
+		return errors.Join(in.rollBackDisks(e), in.forEachNode(e.Nodes, in.startUnlessDown(e)))
 	case Pause:
-		return in.each(e.Nodes, in.cluster.Resume)
-	case Cut, OneWay:
+		return in.forEachNode(e.Nodes, in.cluster.Resume)
+	case NetworkPartition, OneWayPartition:
 		return in.updateLinks(e.Links, -1)
-	case Unplug:
-		return in.each(e.Nodes, func(i int) error { return in.cluster.SetPlugged(i, true) })
+	case Disconnect:
+		return in.forEachNode(e.Nodes, func(i int) error { return in.cluster.SetConnected(i, true) })
 	default:
-		return errors.Join(in.setDisks(e.Nodes, seam.Disk{}), in.each(e.Nodes, in.startUnlessDown(e)))
+		return errors.Join(in.setDisks(e.Nodes, seam.DiskFaults{}), in.forEachNode(e.Nodes, in.startUnlessDown(e)))
 	}
 }
 
@@ -188,12 +188,12 @@ func (in *injector) heal(e Event) error {
 // In that case, healing the other fault starts it.
 func (in *injector) startUnlessDown(e Event) func(int) error {
 	mine := 0
-	if e.stops() {
+	if e.stopsNodes() {
 		mine = 1
 	}
 	return func(i int) error {
 		in.mu.Lock()
-		held := in.down[i] > mine
+		held := in.downFaultCounts[i] > mine
 		in.mu.Unlock()
 		if held {
 			return nil
@@ -202,8 +202,8 @@ func (in *injector) startUnlessDown(e Event) func(int) error {
 	}
 }
 
-// each calls do for all nodes concurrently.
-func (in *injector) each(nodes []int, do func(int) error) error {
+// forEachNode calls do for all nodes concurrently.
+func (in *injector) forEachNode(nodes []int, do func(int) error) error {
 	errs := make([]error, len(nodes))
 	var running sync.WaitGroup
 	for k, i := range nodes {
@@ -217,24 +217,24 @@ func (in *injector) each(nodes []int, do func(int) error) error {
 	return errors.Join(errs...)
 }
 
-func (in *injector) setDisks(nodes []int, d seam.Disk) error {
-	return in.each(nodes, func(i int) error { return in.cluster.SetDisk(i, d) })
+func (in *injector) setDisks(nodes []int, d seam.DiskFaults) error {
+	return in.forEachNode(nodes, func(i int) error { return in.cluster.SetDiskFaults(i, d) })
 }
 
 // updateLinks adjusts the reference counts of cut links and applies the result. It holds the lock
 // while doing so, so that concurrent updates are not reordered.
-func (in *injector) updateLinks(links []Link, by int) error {
+func (in *injector) updateLinks(links []Link, delta int) error {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, l := range links {
-		in.cut[l] += by
+		in.linkFaultCounts[l] += delta
 	}
-	maps.DeleteFunc(in.cut, func(_ Link, n int) bool { return n == 0 })
+	maps.DeleteFunc(in.linkFaultCounts, func(_ Link, n int) bool { return n == 0 })
 	cut := make(map[Link]bool)
-	for l := range in.cut {
+	for l := range in.linkFaultCounts {
 		cut[l] = true
 	}
-	return in.cluster.SetLinks(cut)
+	return in.cluster.SetBlockedLinks(cut)
 }
 
 // checkExited returns an error that names the nodes that exited because of a disk fault.
@@ -251,14 +251,14 @@ func (in *injector) checkExited(e Event) error {
 	return errors.Join(errs...)
 }
 
-// await waits until the nodes accept requests. It skips nodes that another fault now affects.
-func (in *injector) await(nodes []int) error {
-	return in.each(nodes, func(i int) error {
+// awaitReady waits until the nodes accept requests. It skips nodes that another fault now affects.
+func (in *injector) awaitReady(nodes []int) error {
+	return in.forEachNode(nodes, func(i int) error {
 		ctx, cancel := context.WithTimeout(context.Background(), readyTimeout)
 		defer cancel()
 		for {
 			in.mu.Lock()
-			other := in.down[i]+in.degraded[i] > 0
+			other := in.downFaultCounts[i]+in.otherFaultCounts[i] > 0
 			in.mu.Unlock()
 			err := in.cluster.Ready(ctx, i)
 			if err == nil || other {

@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// WriteFile saves a history to a gzip-compressed file.
-func WriteFile(path string, run *history.Run) (err error) {
+// WriteHistoryFile saves a history to a gzip-compressed file.
+func WriteHistoryFile(path string, run *history.Run) (err error) {
 	file, err := os.Create(path)
 	if err != nil {
 		return err
@@ -21,8 +21,8 @@ func WriteFile(path string, run *history.Run) (err error) {
 	return history.Write(gz, run)
 }
 
-// ReadFile loads a history saved by WriteFile.
-func ReadFile(path string) (*history.Run, error) {
+// ReadHistoryFile loads a history saved by WriteFile.
+func ReadHistoryFile(path string) (*history.Run, error) {
 	file, err := os.Open(path)
 	if err != nil {
 		return nil, err

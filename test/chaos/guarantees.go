@@ -7,10 +7,10 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// profiles holds the standard workload profiles, plus two whose clients use session tokens.
-var profiles = slices.Concat(workload.Profiles, []workload.Profile{
-	{Bucket: workload.Siblings, R: 1, W: 1, Tokens: sessionTokens{}},
-	{Bucket: workload.LWW, R: 1, W: 2, Tokens: sessionTokens{}},
+// workloadProfiles holds the standard workload profiles, plus two whose clients use session tokens.
+var workloadProfiles = slices.Concat(workload.Profiles, []workload.Profile{
+	{Bucket: workload.SiblingsBucket, R: 1, W: 1, Tokens: sessionTokens{}},
+	{Bucket: workload.LWWBucket, R: 1, W: 2, Tokens: sessionTokens{}},
 })
 
 // sessionTokens implements workload.TokenSource.

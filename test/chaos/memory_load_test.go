@@ -35,9 +35,9 @@ type valueStore interface {
 	get(ctx context.Context, key string) ([][]byte, error)
 }
 
-// valueLoad runs clients that alternately write and read a large value. A value is a sequence number
+// largeValueLoad runs clients that alternately write and read a large value. A value is a sequence number
 // followed by incompressible bytes that are the same for all values.
-type valueLoad struct {
+type largeValueLoad struct {
 	body      []byte
 	sharedKey bool
 	clients   []*valueClient
@@ -53,13 +53,13 @@ type valueLoad struct {
 type valueClient struct {
 	store valueStore
 	key   string
-	// writes and reads count successful calls, and are guarded by valueLoad.mu. writes is also the
+	// writes and reads count successful calls, and are guarded by largeValueLoad.mu. writes is also the
 	// sequence number of the last acknowledged value.
 	writes, reads uint64
 }
 
-func startValueLoad(ctx context.Context, t *testing.T, s memoryScenario, nodes []limitedNode) *valueLoad {
-	l := &valueLoad{
+func startLargeValueLoad(ctx context.Context, t *testing.T, s memoryScenario, nodes []memoryLimitedNode) *largeValueLoad {
+	l := &largeValueLoad{
 		body: make([]byte, cmp.Or(s.valueBytes, 16<<20)-8), sharedKey: s.sharedKey, failures: make(map[string]int),
 	}
 	_, _ = rand.NewChaCha8([32]byte{}).Read(l.body) // never fails
@@ -78,19 +78,19 @@ func startValueLoad(ctx context.Context, t *testing.T, s memoryScenario, nodes [
 	return l
 }
 
-func (l *valueLoad) runClient(ctx context.Context, t *testing.T, c *valueClient) {
+func (l *largeValueLoad) runClient(ctx context.Context, t *testing.T, c *valueClient) {
 	value := slices.Concat(make([]byte, 8), l.body)
 	for ctx.Err() == nil && (c.reads == 0 || !l.finishing.Load()) {
 		binary.BigEndian.PutUint64(value, c.writes+1)
-		l.repeat(ctx, &c.writes, func(ctx context.Context) error { return c.store.set(ctx, c.key, value) })
-		l.repeat(ctx, &c.reads, func(ctx context.Context) error { return l.read(ctx, t, c) })
+		l.retryAndCount(ctx, &c.writes, func(ctx context.Context) error { return c.store.set(ctx, c.key, value) })
+		l.retryAndCount(ctx, &c.reads, func(ctx context.Context) error { return l.readAndVerify(ctx, t, c) })
 	}
 }
 
-var digits = regexp.MustCompile(`\d+`)
+var digitsPattern = regexp.MustCompile(`\d+`)
 
-// repeat retries a call until it succeeds, and then increments successes.
-func (l *valueLoad) repeat(ctx context.Context, successes *uint64, call func(context.Context) error) {
+// retryAndCount retries a call until it succeeds, and then increments successes.
+func (l *largeValueLoad) retryAndCount(ctx context.Context, successes *uint64, call func(context.Context) error) {
 	_ = retryUntilDone(ctx, func() error { // fails only when the load stops
 		callCtx, cancel := context.WithTimeout(ctx, 2*time.Minute)
 		defer cancel()
@@ -100,15 +100,15 @@ func (l *valueLoad) repeat(ctx context.Context, successes *uint64, call func(con
 		if err == nil {
 			*successes++
 		} else if ctx.Err() == nil {
-			l.failures[fmt.Sprintf("%.90s", digits.ReplaceAllString(status.Convert(err).Message(), "N"))]++
+			l.failures[fmt.Sprintf("%.90s", digitsPattern.ReplaceAllString(status.Convert(err).Message(), "N"))]++
 		}
 		return err
 	})
 }
 
-// read reads a client's item, and fails the test if a value is damaged or the last acknowledged
+// readAndVerify reads a client's item, and fails the test if a value is damaged or the last acknowledged
 // write is missing. On a shared key, another client's write may have replaced it.
-func (l *valueLoad) read(ctx context.Context, t *testing.T, c *valueClient) error {
+func (l *largeValueLoad) readAndVerify(ctx context.Context, t *testing.T, c *valueClient) error {
 	values, err := c.store.get(ctx, c.key)
 	if err != nil {
 		return err
@@ -129,7 +129,7 @@ func (l *valueLoad) read(ctx context.Context, t *testing.T, c *valueClient) erro
 
 // hasProgressed reports whether every client has written and read. Concurrent writes to a shared key
 // often exceed the item's size limit, so in that case a quarter of the clients is enough.
-func (l *valueLoad) hasProgressed() bool {
+func (l *largeValueLoad) hasProgressed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	done := 0
@@ -141,15 +141,15 @@ func (l *valueLoad) hasProgressed() bool {
 	return done == len(l.clients) || l.sharedKey && done >= len(l.clients)/4
 }
 
-func (l *valueLoad) stop() {
+func (l *largeValueLoad) stop() {
 	l.cancel()
 	l.wg.Wait()
 }
 
 // verify reads every item after the load has stopped.
-func (l *valueLoad) verify(ctx context.Context, t *testing.T) {
+func (l *largeValueLoad) verify(ctx context.Context, t *testing.T) {
 	for _, c := range l.clients {
-		if err := retryUntilDone(ctx, func() error { return l.read(ctx, t, c) }); err != nil {
+		if err := retryUntilDone(ctx, func() error { return l.readAndVerify(ctx, t, c) }); err != nil {
 			t.Errorf("failed to read %s: %v", c.key, err)
 		}
 		if l.sharedKey {
@@ -158,7 +158,7 @@ func (l *valueLoad) verify(ctx context.Context, t *testing.T) {
 	}
 }
 
-func (l *valueLoad) String() string {
+func (l *largeValueLoad) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var writes, reads uint64

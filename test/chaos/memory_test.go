@@ -22,9 +22,9 @@ import (
 )
 
 var (
-	memoryLimit   = flag.String("memory", "1g", "memory limit of each container in TestMemoryLimit; 0 means none")
-	memoryImage   = flag.String("image", "", "image for TestMemoryLimit; by default, the test builds one")
-	memoryTimeout = flag.Duration("progress", 5*time.Minute, "time in which all clients of TestMemoryLimit must finish")
+	memoryLimit       = flag.String("memory", "1g", "memory limit of each container in TestMemoryLimit; 0 means none")
+	memoryImage       = flag.String("image", "", "image for TestMemoryLimit; by default, the test builds one")
+	memoryTestTimeout = flag.Duration("progress", 5*time.Minute, "time in which all clients of TestMemoryLimit must finish")
 )
 
 // memoryScenario is a cluster and a workload of large values.
@@ -71,7 +71,7 @@ func TestMemoryLimit(t *testing.T) {
 	image := *memoryImage
 	if image == "" {
 		image = fmt.Sprintf("starling-memory-%d:test", os.Getpid())
-		if _, err := run(nil, nil, filepath.Join("..", "..", "scripts", "image"), image); err != nil {
+		if _, err := runCommand(nil, nil, filepath.Join("..", "..", "scripts", "image"), image); err != nil {
 			t.Fatal(err)
 		}
 		t.Cleanup(func() { mustDocker(t, "rmi", image) })
@@ -85,13 +85,13 @@ func (s memoryScenario) run(t *testing.T, image string) {
 	nodes := startLimitedNodes(t, image, s.nodes, s.flags)
 	s.bucket.Name = largeValueBucket
 	createBucket(t, nodes, s.bucket)
-	ctx, cancel := context.WithTimeout(t.Context(), *memoryTimeout)
+	ctx, cancel := context.WithTimeout(t.Context(), *memoryTestTimeout)
 	defer cancel()
 	served := nodes
 	if s.freezeNode {
 		served = nodes[:len(nodes)-1]
 	}
-	load := startValueLoad(ctx, t, s, served)
+	load := startLargeValueLoad(ctx, t, s, served)
 	defer load.stop()
 	await := func(d time.Duration, until func() bool) {
 		for end := time.Now().Add(d); time.Now().Before(end) || !until(); time.Sleep(time.Second) {
@@ -122,23 +122,23 @@ func (s memoryScenario) run(t *testing.T, image string) {
 	}
 }
 
-// limitedNode is a node in a container that has a memory limit and listens on the host's loopback
+// memoryLimitedNode is a node in a container that has a memory limit and listens on the host's loopback
 // interface.
-type limitedNode struct {
+type memoryLimitedNode struct {
 	name, id string
 	addrs    spawn.Addrs
 }
 
-func startLimitedNodes(t *testing.T, image string, count int, flags []string) []limitedNode {
+func startLimitedNodes(t *testing.T, image string, count int, flags []string) []memoryLimitedNode {
 	free, err := spawn.FreeAddrs(4 * count)
 	if err != nil {
 		t.Fatal(err)
 	}
-	nodes := make([]limitedNode, count)
+	nodes := make([]memoryLimitedNode, count)
 	var seeds []string
 	for i := range nodes {
 		a := free[4*i:]
-		nodes[i] = limitedNode{name: nodeName(i), addrs: spawn.Addrs{Client: a[0], Peer: a[1], Gossip: a[2], HTTP: a[3]}}
+		nodes[i] = memoryLimitedNode{name: nodeName(i), addrs: spawn.Addrs{Client: a[0], Peer: a[1], Gossip: a[2], HTTP: a[3]}}
 		seeds = append(seeds, a[2])
 	}
 	flags = append([]string{"--bootstrap-expect", strconv.Itoa(count)}, flags...)
@@ -161,13 +161,13 @@ func startLimitedNodes(t *testing.T, image string, count int, flags []string) []
 	defer cancel()
 	for _, n := range nodes {
 		if err := retryUntilDone(ctx, func() error { return probe.Ready(ctx, n.addrs) }); err != nil {
-			t.Fatalf("%s is not ready: %v\n%s", n.name, err, tail(n.id))
+			t.Fatalf("%s is not ready: %v\n%s", n.name, err, containerLogTail(n.id))
 		}
 	}
 	return nodes
 }
 
-func createBucket(t *testing.T, nodes []limitedNode, b client.Bucket) {
+func createBucket(t *testing.T, nodes []memoryLimitedNode, b client.Bucket) {
 	ctx, cancel := context.WithTimeout(t.Context(), composeStepTimeout)
 	defer cancel()
 	c, err := client.Open(ctx, []string{nodes[0].addrs.Client})
@@ -182,16 +182,16 @@ func createBucket(t *testing.T, nodes []limitedNode, b client.Bucket) {
 	}
 }
 
-func (n limitedNode) checkAlive(t *testing.T) {
+func (n memoryLimitedNode) checkAlive(t *testing.T) {
 	t.Helper()
 	const format = "running={{.State.Running}} oom_killed={{.State.OOMKilled}} exit_code={{.State.ExitCode}}"
 	if state := mustDocker(t, "inspect", "--format", format, n.id); !strings.HasPrefix(state, "running=true") {
-		t.Fatalf("%s has stopped: %s\n%s", n.name, state, tail(n.id))
+		t.Fatalf("%s has stopped: %s\n%s", n.name, state, containerLogTail(n.id))
 	}
 }
 
 // peakResident returns the node's peak resident memory, if the engine runs on this machine.
-func (n limitedNode) peakResident(t *testing.T) string {
+func (n memoryLimitedNode) peakResident(t *testing.T) string {
 	status, _ := os.ReadFile("/proc/" + mustDocker(t, "inspect", "--format", "{{.State.Pid}}", n.id) + "/status")
 	m := regexp.MustCompile(`(?s)^Name:\s+starling\n.*VmHWM:\s+(\d+) kB`).FindSubmatch(status)
 	if m == nil {

@@ -13,16 +13,16 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// operator changes the topology during the run. It reweights nodes so that partitions move, aborts
+// topologyChanger changes the topology during the run. It reweights nodes so that partitions move, aborts
 // some rebalances, and splits the partitions at most once. Rejections and timeouts are not
 // violations, because nodes are down and rebalances wait for them.
-type operator struct {
-	cl    *client.Client
-	nodes int
-	rng   *rand.Rand
-	split bool // set once the partitions have been split
+type topologyChanger struct {
+	cl       *client.Client
+	nodes    int
+	rng      *rand.Rand
+	hasSplit bool // set once the partitions have been split
 
-	begun, aborted int
+	numStarted, numAborted int
 }
 
 const (
@@ -34,10 +34,10 @@ const (
 	operatorTimeout = 5 * time.Second
 )
 
-func (o *operator) run(ctx context.Context) {
+func (o *topologyChanger) run(ctx context.Context) {
 	for workers.Sleep(ctx, minChangeGap+time.Duration(o.rng.Int64N(int64(maxChangeGap-minChangeGap)))) {
 		change := client.RingChange{Kind: client.WeighNode, Node: nodeName(o.rng.IntN(o.nodes)), Weight: 1 + o.rng.IntN(3)}
-		if !o.split && o.rng.IntN(splitOneIn) == 0 {
+		if !o.hasSplit && o.rng.IntN(splitOneIn) == 0 {
 			if r, err := o.cl.DescribeRing(ctx, client.Timeout(operatorTimeout)); err == nil {
 				change = client.RingChange{Kind: client.SplitPartitions, Partitions: 2 * r.Partitions}
 			}
@@ -49,14 +49,14 @@ func (o *operator) run(ctx context.Context) {
 		if err != nil {
 			continue
 		}
-		o.begun++
-		o.split = o.split || change.Kind == client.SplitPartitions
+		o.numStarted++
+		o.hasSplit = o.hasSplit || change.Kind == client.SplitPartitions
 		if o.rng.IntN(abortOneIn) == 0 && workers.Sleep(ctx, time.Duration(o.rng.Int64N(int64(time.Second)))) {
 			if _, err := o.cl.AbortMove(ctx, client.Timeout(operatorTimeout)); err == nil {
-				o.aborted++
+				o.numAborted++
 			}
 		}
-		if o.begun%2 == 0 {
+		if o.numStarted%2 == 0 {
 			o.awaitStreamed(ctx)
 		}
 	}
@@ -65,11 +65,11 @@ func (o *operator) run(ctx context.Context) {
 // awaitStreamed waits until the rebalance has ended and all owners have their data. Reads below the
 // default R have no freshness guarantee during streaming, so back-to-back rebalances would exempt
 // all such reads from checking.
-func (o *operator) awaitStreamed(ctx context.Context) {
+func (o *topologyChanger) awaitStreamed(ctx context.Context) {
 	streaming := func(m client.RingMember) bool {
 		return m.Progress == nil || m.Progress.RangesDone < m.Progress.Ranges
 	}
-	for workers.Sleep(ctx, observeRingEvery) {
+	for workers.Sleep(ctx, ringPollInterval) {
 		r, err := o.cl.DescribeRing(ctx, client.Timeout(operatorTimeout))
 		if err == nil && !r.Moving && !slices.ContainsFunc(r.Members, streaming) {
 			return

@@ -15,13 +15,13 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// processes is a Cluster of test/chaos/victim processes on loopback.
-type processes struct {
+// processCluster is a Cluster of test/chaos/victim processes on loopback.
+type processCluster struct {
 	*spawn.Cluster
-	nodes []*victim
+	nodes []*nodeProcess
 
-	mu  sync.Mutex
-	cut map[Link]bool
+	mu           sync.Mutex
+	blockedLinks map[Link]bool
 }
 
 // StartProcesses builds the victim binary and starts a cluster, with data and logs in dir.
@@ -38,9 +38,9 @@ func StartProcesses(dir string, nodes int, args ...string) (Cluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &processes{Cluster: all, cut: map[Link]bool{}}
+	p := &processCluster{Cluster: all, blockedLinks: map[Link]bool{}}
 	for _, s := range all.Servers {
-		p.nodes = append(p.nodes, newVictim(s))
+		p.nodes = append(p.nodes, newNodeProcess(s))
 	}
 	for i := range nodes {
 		if err := p.Start(i); err != nil {
@@ -50,49 +50,49 @@ func StartProcesses(dir string, nodes int, args ...string) (Cluster, error) {
 	return p, nil
 }
 
-func (p *processes) Size() int { return len(p.nodes) }
+func (p *processCluster) Size() int { return len(p.nodes) }
 
-func (p *processes) Kinds() []Kind {
-	return []Kind{Kill, Pause, Cut, OneWay, SyncError, SyncDelay, DiskFull, RestartAll}
+func (p *processCluster) SupportedFaults() []FaultKind {
+	return []FaultKind{Kill, Pause, NetworkPartition, OneWayPartition, SyncError, SyncDelay, DiskFull, RestartAll}
 }
 
-func (p *processes) Skipped() []string { return nil }
+func (p *processCluster) UnsupportedFaults() []string { return nil }
 
-func (p *processes) DataDir(i int) string { return p.nodes[i].Dir }
+func (p *processCluster) DataDir(i int) string { return p.nodes[i].Dir }
 
-func (p *processes) Data(i int) (string, error) { return p.DataDir(i), nil }
+func (p *processCluster) FinalDataDir(i int) (string, error) { return p.DataDir(i), nil }
 
-func (p *processes) Running(i int) bool { return p.nodes[i].Running() }
+func (p *processCluster) Running(i int) bool { return p.nodes[i].Running() }
 
-func (p *processes) ClientAddrs() []string { return probe.ClientAddrs(p.Servers) }
+func (p *processCluster) ClientAddrs() []string { return probe.ClientAddrs(p.Servers) }
 
-func (p *processes) Ready(ctx context.Context, i int) error {
+func (p *processCluster) Ready(ctx context.Context, i int) error {
 	return probe.Ready(ctx, p.nodes[i].Addrs)
 }
 
-// settings returns the network faults of node i.
-func (p *processes) settings(i int) (s seam.Settings) {
+// networkFaults returns the network faults of node i.
+func (p *processCluster) networkFaults(i int) (s seam.Settings) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for l := range p.cut {
+	for l := range p.blockedLinks {
 		switch i {
 		case l.From:
-			s.Out = append(s.Out, p.nodes[l.To].Peer, p.nodes[l.To].Gossip)
+			s.BlockOutbound = append(s.BlockOutbound, p.nodes[l.To].Peer, p.nodes[l.To].Gossip)
 		case l.To:
-			s.In = append(s.In, p.nodes[l.From].Peer, p.nodes[l.From].Gossip)
+			s.BlockInbound = append(s.BlockInbound, p.nodes[l.From].Peer, p.nodes[l.From].Gossip)
 		}
 	}
 	return s
 }
 
-func (p *processes) sendSettings(i int) error {
-	return p.nodes[i].set(func() seam.Settings { return p.settings(i) })
+func (p *processCluster) sendSettings(i int) error {
+	return p.nodes[i].applySettings(func() seam.Settings { return p.networkFaults(i) })
 }
 
-func (p *processes) Start(i int) error { return p.nodes[i].start(p.settings(i)) }
-func (p *processes) Pause(i int) error { return p.nodes[i].pause(true) }
+func (p *processCluster) Start(i int) error { return p.nodes[i].start(p.networkFaults(i)) }
+func (p *processCluster) Pause(i int) error { return p.nodes[i].setPaused(true) }
 
-func (p *processes) Kill(i int) error {
+func (p *processCluster) Kill(i int) error {
 	if !p.Running(i) {
 		return errNotRunning
 	}
@@ -100,16 +100,16 @@ func (p *processes) Kill(i int) error {
 	return nil
 }
 
-func (p *processes) Resume(i int) error {
+func (p *processCluster) Resume(i int) error {
 	if !p.Running(i) {
 		return nil
 	}
-	return p.nodes[i].pause(false)
+	return p.nodes[i].setPaused(false)
 }
 
-func (p *processes) SetLinks(cut map[Link]bool) error {
+func (p *processCluster) SetBlockedLinks(cut map[Link]bool) error {
 	p.mu.Lock()
-	p.cut = cut
+	p.blockedLinks = cut
 	p.mu.Unlock()
 	var running sync.WaitGroup
 	errs := make([]error, len(p.nodes))
@@ -120,23 +120,23 @@ func (p *processes) SetLinks(cut map[Link]bool) error {
 	return errors.Join(errs...)
 }
 
-func (p *processes) SetDisk(i int, d seam.Disk) error {
+func (p *processCluster) SetDiskFaults(i int, d seam.DiskFaults) error {
 	p.nodes[i].setDisk(d)
 	return p.sendSettings(i)
 }
 
-func (p *processes) SetPlugged(int, bool) error { return errUnsupported }
+func (p *processCluster) SetConnected(int, bool) error { return errUnsupported }
 
-func (p *processes) Faults() (all []string) {
+func (p *processCluster) UnexpectedExits() (all []string) {
 	for _, v := range p.nodes {
 		all = append(all, v.failures()...)
 	}
 	return all
 }
 
-func (p *processes) Terminate(limit time.Duration) error { return spawn.StopAll(p.Servers, limit) }
+func (p *processCluster) Terminate(limit time.Duration) error { return spawn.StopAll(p.Servers, limit) }
 
-func (p *processes) Close() error {
+func (p *processCluster) Close() error {
 	for _, v := range p.nodes {
 		v.Kill()
 	}

@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/test/transactions"
 )
 
-var _ instrumented = (*processes)(nil)
+var _ instrumentedCluster = (*processCluster)(nil)
 
-func (p *processes) KillAfter(ctx context.Context, i int, step transaction.ProtocolStep) (killed bool, err error) {
+func (p *processCluster) KillAfter(ctx context.Context, i int, step transaction.ProtocolStep) (killed bool, err error) {
 	before := p.nodes[i].numStepKills.Load()
 	hasDied := func() bool { return p.nodes[i].numStepKills.Load() > before }
 	if err := p.setKillAfter(i, step); err != nil {
@@ -29,7 +29,7 @@ func (p *processes) KillAfter(ctx context.Context, i int, step transaction.Proto
 	return hasDied(), err
 }
 
-func (p *processes) setKillAfter(i int, step transaction.ProtocolStep) error {
+func (p *processCluster) setKillAfter(i int, step transaction.ProtocolStep) error {
 	v := p.nodes[i]
 	v.mu.Lock()
 	v.killAfter = step
@@ -37,7 +37,7 @@ func (p *processes) setKillAfter(i int, step transaction.ProtocolStep) error {
 	return p.sendSettings(i)
 }
 
-func (p *processes) Inspect(ctx context.Context, i int) (in transactions.Inspection, err error) {
+func (p *processCluster) Inspect(ctx context.Context, i int) (in transactions.Inspection, err error) {
 	path := seam.InspectionPath(p.DataDir(i))
 	if err := os.RemoveAll(path); err != nil {
 		return in, err

@@ -16,15 +16,15 @@ import (
 )
 
 const (
-	// composeFile is the compose file shipped to users, and composeNodes is its number of services.
-	composeFile  = "deploy/docker-compose.yml"
-	composeNodes = 5
+	// composeFile is the compose file shipped to users, and numComposeNodes is its number of services.
+	composeFile     = "deploy/docker-compose.yml"
+	numComposeNodes = 5
 )
 
 // project is an instance of composeFile with its own name, subnet, ports and image, so that it can
 // run alongside other instances.
 type project struct {
-	engine    *engine
+	engine    *containerEngine
 	root      string // repository root
 	files     []string
 	env       []string
@@ -42,7 +42,7 @@ func newProject(ctx context.Context, dir, prefix string, settings ...string) (*p
 	if err != nil {
 		return nil, err
 	}
-	root, err := command(ctx, nil, nil, "go", "list", "-m", "-f", "{{.Dir}}")
+	root, err := runCommandContext(ctx, nil, nil, "go", "list", "-m", "-f", "{{.Dir}}")
 	if err != nil {
 		return nil, err
 	}
@@ -52,18 +52,18 @@ func newProject(ctx context.Context, dir, prefix string, settings ...string) (*p
 		subnet: fmt.Sprintf("10.%d.%d", 64+rand.IntN(128), rand.IntN(256)),
 		files:  []string{filepath.Join(root, composeFile), filepath.Join(dir, "override.yaml")},
 	}
-	addrs, err := spawn.FreeAddrs(3 * composeNodes)
+	addrs, err := spawn.FreeAddrs(3 * numComposeNodes)
 	if err != nil {
 		return nil, err
 	}
 	p.env = []string{"STARLING_IMAGE=" + p.image}
 	var text strings.Builder
 	text.WriteString("services:\n")
-	for i := range composeNodes {
+	for i := range numComposeNodes {
 		at := spawn.Addrs{Client: addrs[2*i], HTTP: addrs[2*i+1]}
 		p.nodeAddrs = append(p.nodeAddrs, at)
 		p.env = append(p.env, fmt.Sprintf("STARLING_PORT_%d=%s", i+1, portOf(at.Client)), fmt.Sprintf("STARLING_HTTP_%d=%s", i+1, portOf(at.HTTP)))
-		p.env = append(p.env, fmt.Sprintf("STARLING_API_%d=%s", i+1, portOf(addrs[2*composeNodes+i])))
+		p.env = append(p.env, fmt.Sprintf("STARLING_API_%d=%s", i+1, portOf(addrs[2*numComposeNodes+i])))
 		fmt.Fprintf(&text, "  %s:\n    networks: {default: {ipv4_address: %s}}\n", nodeName(i), p.ip(i))
 		for _, s := range settings {
 			text.WriteString("    " + s + "\n")
@@ -77,29 +77,29 @@ func portOf(addr string) string { return addr[strings.LastIndexByte(addr, ':')+1
 
 func (p *project) ip(i int) string { return fmt.Sprintf("%s.%d", p.subnet, 11+i) }
 
-// build builds the image. It cannot be canceled, because the engine would continue the build and
+// buildImage builds the image. It cannot be canceled, because the engine would continue the build and
 // leak the image.
-func (p *project) build() error {
-	_, err := run(nil, nil, filepath.Join(p.root, "scripts", "image"), p.image)
+func (p *project) buildImage() error {
+	_, err := runCommand(nil, nil, filepath.Join(p.root, "scripts", "image"), p.image)
 	return err
 }
 
-// do runs a compose subcommand.
-func (p *project) do(args ...string) (string, error) {
-	all := append(slices.Clone(p.engine.compose[1:]), "-p", p.name)
+// runCompose runs a compose subcommand.
+func (p *project) runCompose(args ...string) (string, error) {
+	all := append(slices.Clone(p.engine.composeCommand[1:]), "-p", p.name)
 	for _, f := range p.files {
 		all = append(all, "-f", f)
 	}
-	return run(nil, p.env, p.engine.compose[0], append(all, args...)...)
+	return runCommand(nil, p.env, p.engine.composeCommand[0], append(all, args...)...)
 }
 
 // up starts all stopped nodes and returns the container IDs in node order.
 func (p *project) up() (ids []string, err error) {
-	if _, err := p.do("up", "-d"); err != nil {
+	if _, err := p.runCompose("up", "-d"); err != nil {
 		return nil, err
 	}
-	for i := range composeNodes {
-		id, err := p.do("ps", "-q", nodeName(i))
+	for i := range numComposeNodes {
+		id, err := p.runCompose("ps", "-q", nodeName(i))
 		if err != nil {
 			return nil, err
 		}
@@ -116,8 +116,8 @@ func (p *project) ClientAddrs() (addrs []string) {
 	return addrs
 }
 
-// plug disconnects a node's container from the network, or reconnects it with the same address.
-func (p *project) plug(i int, id string, plugged bool) error {
+// setContainerConnected disconnects a node's container from the network, or reconnects it with the same address.
+func (p *project) setContainerConnected(i int, id string, plugged bool) error {
 	network := p.name + "_default"
 	args := []string{"network", "disconnect", "-f", network, id}
 	if plugged {
@@ -131,14 +131,14 @@ func (p *project) plug(i int, id string, plugged bool) error {
 func checkCleanExit(name, id string) error {
 	code, err := docker("inspect", "-f", "{{.State.ExitCode}}", id)
 	if err == nil && code != "0" {
-		err = fmt.Errorf("%s exited with code %s after SIGTERM; log tail:\n%s", name, code, tail(id))
+		err = fmt.Errorf("%s exited with code %s after SIGTERM; log tail:\n%s", name, code, containerLogTail(id))
 	}
 	return err
 }
 
-// tail returns the last lines of a container's log.
-func tail(id string) string {
-	log, err := run(nil, nil, "sh", "-c", `docker logs --tail 15 "$1" 2>&1`, "sh", id)
+// containerLogTail returns the last lines of a container's log.
+func containerLogTail(id string) string {
+	log, err := runCommand(nil, nil, "sh", "-c", `docker logs --tail 15 "$1" 2>&1`, "sh", id)
 	if err != nil {
 		return err.Error()
 	}
@@ -147,7 +147,7 @@ func tail(id string) string {
 
 // remove deletes the cluster's containers, network, volumes and image.
 func (p *project) remove() error {
-	_, down := p.do("down", "-v", "--remove-orphans", "-t", "1")
+	_, down := p.runCompose("down", "-v", "--remove-orphans", "-t", "1")
 	_, image := docker("rmi", p.image)
 	return errors.Join(down, image)
 }

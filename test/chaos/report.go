@@ -11,17 +11,17 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// slowAfter is the latency above which an operation counts as slow.
-const slowAfter = time.Second
+// slowOpThreshold is the latency above which an operation counts as slow.
+const slowOpThreshold = time.Second
 
-// impact counts the outcomes of the operations that overlapped a fault.
-type impact struct {
-	overlapped, refused, unknown, slow int
-	slowest                            time.Duration
+// faultImpact counts the outcomes of the operations that overlapped a fault.
+type faultImpact struct {
+	numOps, refused, unknown, slow int
+	slowest                        time.Duration
 }
 
-func (t *impact) add(op *history.Op) {
-	t.overlapped++
+func (t *faultImpact) add(op *history.Op) {
+	t.numOps++
 	switch op.Outcome {
 	case history.Refused:
 		t.refused++
@@ -29,24 +29,26 @@ func (t *impact) add(op *history.Op) {
 		t.unknown++
 	}
 	took := op.End - op.Start
-	if took > slowAfter {
+	if took > slowOpThreshold {
 		t.slow++
 	}
 	t.slowest = max(t.slowest, took)
 }
 
 // markFaulted notes on each operation whether it overlapped a fault.
-func markFaulted(ops []history.Op, faults []Injected) {
+func markFaulted(ops []history.Op, faults []InjectedFault) {
 	for i := range ops {
-		ops[i].Faulted = slices.ContainsFunc(faults, func(f Injected) bool { return overlaps(&ops[i], f) })
+		ops[i].DuringFault = slices.ContainsFunc(faults, func(f InjectedFault) bool { return overlaps(&ops[i], f) })
 	}
 }
 
-func overlaps(op *history.Op, f Injected) bool { return op.Start <= f.end() && op.End >= f.Began }
+func overlaps(op *history.Op, f InjectedFault) bool {
+	return op.Start <= f.end() && op.End >= f.BeganAt
+}
 
 // faultImpacts returns the impact of each fault.
-func faultImpacts(ops []history.Op, faults []Injected) []impact {
-	all := make([]impact, len(faults))
+func faultImpacts(ops []history.Op, faults []InjectedFault) []faultImpact {
+	all := make([]faultImpact, len(faults))
 	for i := range ops {
 		for k, f := range faults {
 			if overlaps(&ops[i], f) {
@@ -58,9 +60,9 @@ func faultImpacts(ops []history.Op, faults []Injected) []impact {
 }
 
 // writeReport writes the injected faults, their impact, and statistics for each kind of operation.
-func writeReport(w io.Writer, ops []history.Op, faults []Injected) error {
+func writeReport(w io.Writer, ops []history.Op, faults []InjectedFault) error {
 	faults = slices.Clone(faults)
-	slices.SortFunc(faults, func(a, b Injected) int { return cmp.Compare(a.Began, b.Began) })
+	slices.SortFunc(faults, func(a, b InjectedFault) int { return cmp.Compare(a.BeganAt, b.BeganAt) })
 	all := faultImpacts(ops, faults)
 	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', tabwriter.AlignRight)
 	row := func(format string, args ...any) { _, _ = fmt.Fprintf(table, format, args...) } // Flush reports errors
@@ -72,29 +74,29 @@ func writeReport(w io.Writer, ops []history.Op, faults []Injected) error {
 			note = " (" + f.Note + ")"
 		}
 		after := "-"
-		if f.Ready > 0 {
-			after = seconds(f.Ready - f.Healed)
+		if f.ReadyAt > 0 {
+			after = formatSeconds(f.ReadyAt - f.HealedAt)
 		}
-		row("%s\t%s\t%s\t%s\t  %v%s\n", seconds(f.Began), seconds(f.Healed-f.Began), after, all[i], f.Event, note)
+		row("%s\t%s\t%s\t%s\t  %v%s\n", formatSeconds(f.BeganAt), formatSeconds(f.HealedAt-f.BeganAt), after, all[i], f.Event, note)
 	}
 
 	row("\nkind\tfaults\toperations\trefused\tunknown\tslow\tslowest\t\n")
-	byKind := make(map[Kind]impact)
-	count := make(map[Kind]int)
-	var kinds []Kind
+	byKind := make(map[FaultKind]faultImpact)
+	count := make(map[FaultKind]int)
+	var kinds []FaultKind
 	for i, f := range faults {
 		if count[f.Kind]++; count[f.Kind] == 1 {
 			kinds = append(kinds, f.Kind)
 		}
 		t := byKind[f.Kind]
-		t.join(all[i])
+		t.merge(all[i])
 		byKind[f.Kind] = t
 	}
 	slices.Sort(kinds)
 	for _, k := range kinds {
 		row("%s\t%d\t%s\t\n", k, count[k], byKind[k])
 	}
-	row("(faults overlap: an operation counts for each; slow is above %v)\n", slowAfter)
+	row("(faults overlap: an operation counts for each; slow is above %v)\n", slowOpThreshold)
 
 	row("\noperation\tdone\trefused\tunknown\tunder faults\tp50\tp99\tslowest\t\n")
 	for _, kind := range []history.Kind{history.Put, history.Delete, history.Read} {
@@ -103,19 +105,19 @@ func writeReport(w io.Writer, ops []history.Op, faults []Injected) error {
 	return table.Flush()
 }
 
-func (t *impact) join(o impact) {
-	t.overlapped += o.overlapped
+func (t *faultImpact) merge(o faultImpact) {
+	t.numOps += o.numOps
 	t.refused += o.refused
 	t.unknown += o.unknown
 	t.slow += o.slow
 	t.slowest = max(t.slowest, o.slowest)
 }
 
-func (t impact) String() string {
-	return fmt.Sprintf("%d\t%d\t%d\t%d\t%s", t.overlapped, t.refused, t.unknown, t.slow, seconds(t.slowest))
+func (t faultImpact) String() string {
+	return fmt.Sprintf("%d\t%d\t%d\t%d\t%s", t.numOps, t.refused, t.unknown, t.slow, formatSeconds(t.slowest))
 }
 
-func seconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
+func formatSeconds(d time.Duration) string { return fmt.Sprintf("%.1fs", d.Seconds()) }
 
 // formatOpStats returns the report row for one kind of operation. Latencies cover only successful
 // operations.
@@ -129,7 +131,7 @@ func formatOpStats(kind history.Kind, ops []history.Op) string {
 			continue
 		}
 		count[op.Outcome]++
-		if op.Faulted {
+		if op.DuringFault {
 			faulted++
 		}
 		if op.Outcome == history.Done {

@@ -15,8 +15,8 @@ import (
 // anti-entropy can make it take effect afterward, which linearizability allows.
 func rereadLinearizable(ctx context.Context, cl *client.Client, run *history.Run) error {
 	var again history.Run
-	again.Ops, _ = lines.Split(run.Ops)
-	if err := workload.ReadFinals(ctx, cl, &again, client.R(client.Quorum)); err != nil {
+	again.Ops, _ = lines.SplitOpsByBucket(run.Ops)
+	if err := workload.ReadFinalStates(ctx, cl, &again, client.R(client.Quorum)); err != nil {
 		return err
 	}
 	if !replaceFinalReads(run, again.Finals) {
@@ -28,7 +28,7 @@ func rereadLinearizable(ctx context.Context, cl *client.Client, run *history.Run
 // replaceFinalReads replaces the final reads that differ from those in later, and reports whether
 // there were any. It appends each replaced read to the history, so that the checkers still
 // validate it.
-func replaceFinalReads(run *history.Run, later []history.Final) (replaced bool) {
+func replaceFinalReads(run *history.Run, later []history.FinalState) (replaced bool) {
 	read := history.Op{Kind: history.Read, Outcome: history.Done, Attempts: 1, Quorum: 2, Strict: true}
 	for _, op := range run.Ops {
 		read.Index, read.Session = max(read.Index, op.Index+1), max(read.Session, op.Session+1)
@@ -36,7 +36,7 @@ func replaceFinalReads(run *history.Run, later []history.Final) (replaced bool) 
 	}
 	sameWrite := func(a, b history.Version) bool { return a.Write == b.Write }
 	for _, l := range later {
-		i := slices.IndexFunc(run.Finals, func(f history.Final) bool { return f.Key == l.Key })
+		i := slices.IndexFunc(run.Finals, func(f history.FinalState) bool { return f.Key == l.Key })
 		if i < 0 || slices.EqualFunc(run.Finals[i].Read, l.Read, sameWrite) {
 			continue
 		}

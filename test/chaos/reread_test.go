@@ -27,9 +27,9 @@ func TestReplaceFinalReads(t *testing.T) {
 		}
 		run := &history.Run{
 			Buckets: map[string]history.Bucket{"b": {Policy: history.Linear, N: 3}}, Ops: ops,
-			Finals: []history.Final{{Key: key, Read: []history.Version{first}}},
+			Finals: []history.FinalState{{Key: key, Read: []history.Version{first}}},
 		}
-		if !replaceFinalReads(run, []history.Final{{Key: key, Read: []history.Version{second}}}) {
+		if !replaceFinalReads(run, []history.FinalState{{Key: key, Read: []history.Version{second}}}) {
 			t.Fatal("the final read was not replaced")
 		}
 		if violations := check.All(run); (len(violations) > 0) != acknowledged {

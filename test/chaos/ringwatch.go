@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	observeRingEvery   = 500 * time.Millisecond
-	observeRingTimeout = time.Second
+	ringPollInterval = 500 * time.Millisecond
+	ringPollTimeout  = time.Second
 )
 
 // ringWatcher records when items change owners. It calls the Cluster service directly, because the
@@ -32,22 +32,22 @@ type ringWatcher struct {
 
 // newRingWatcher returns a watcher that asks the node at addr. The caller must close its conn.
 func newRingWatcher(addr string, start time.Time) (*ringWatcher, error) {
-	params := grpc.ConnectParams{MinConnectTimeout: observeRingTimeout}
-	params.Backoff.BaseDelay, params.Backoff.MaxDelay = observeRingEvery, observeRingEvery
+	params := grpc.ConnectParams{MinConnectTimeout: ringPollTimeout}
+	params.Backoff.BaseDelay, params.Backoff.MaxDelay = ringPollInterval, ringPollInterval
 	conn, err := grpc.NewClient("passthrough:///"+addr,
 		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithConnectParams(params))
 	return &ringWatcher{conn: conn, start: start, bucketIDs: map[string]uint64{}}, err
 }
 
 func (w *ringWatcher) run(ctx context.Context) {
-	for w.observe(ctx); workers.Sleep(ctx, observeRingEvery); {
+	for w.observe(ctx); workers.Sleep(ctx, ringPollInterval); {
 		w.observe(ctx)
 	}
 }
 
 // observe adds an observation to the log, unless a member does not answer or the epoch changes.
 func (w *ringWatcher) observe(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, observeRingTimeout)
+	ctx, cancel := context.WithTimeout(ctx, ringPollTimeout)
 	defer cancel()
 	o := ringlog.Observation{Start: time.Since(w.start)}
 	cluster := pb.NewClusterClient(w.conn)
@@ -69,13 +69,13 @@ func (w *ringWatcher) observe(ctx context.Context) {
 			return
 		}
 		streaming[ring.NodeID(m.GetId())] = p.GetRangesDone() < p.GetRanges()
-		o.Hints = o.Hints || p.GetHints() > 0
+		o.HasHints = o.HasHints || p.GetHints() > 0
 	}
 	for _, b := range current.GetBuckets() {
 		w.bucketIDs[b.GetName()] = b.GetId()
 	}
 	o.End, o.Oldest = time.Since(w.start), o.Epoch.Number
-	o.Streaming = func(owner ring.NodeID, _, _ int) bool { return streaming[owner] }
+	o.IsStreaming = func(owner ring.NodeID, _, _ int) bool { return streaming[owner] }
 	w.log = append(w.log, o)
 }
 
@@ -84,11 +84,11 @@ func (w *ringWatcher) ownerChanges(run *history.Run) []history.OwnerChange {
 	return w.log.OwnerChanges(run, w.bucketIDs)
 }
 
-// exemptReads returns the number of successful strict reads that have no freshness guarantee, and
+// countExemptReads returns the number of successful strict reads that have no freshness guarantee, and
 // the total number of successful strict reads.
-func exemptReads(run *history.Run) (exempt, all int) {
+func countExemptReads(run *history.Run) (exempt, all int) {
 	checked := 0
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		for _, read := range it.Reads {
 			if read.Strict {
 				all++

@@ -21,25 +21,25 @@ import (
 
 // Options configure a run.
 type Options struct {
-	Seed     uint64
-	Duration time.Duration // of the workload, excluding recovery and checking
-	Sessions int           // number of concurrent clients
-	Think    time.Duration // mean pause of a session between two operations
-	// MinGap and MaxGap bound the time between the starts of two faults.
-	MinGap, MaxGap time.Duration
-	// Corrupt enables disk rollback and record corruption. Writes that only one replica accepted
+	Seed      uint64
+	Duration  time.Duration // of the workload, excluding recovery and checking
+	Sessions  int           // number of concurrent clients
+	ThinkTime time.Duration // mean pause of a session between two operations
+	// MinFaultGap and MaxFaultGap bound the time between the starts of two faults.
+	MinFaultGap, MaxFaultGap time.Duration
+	// CorruptDisks enables disk rollback and record corruption. Writes that only one replica accepted
 	// may then be lost, and checks that assume intact disks are skipped.
-	Corrupt bool
+	CorruptDisks bool
 	// Out receives progress messages and the report.
 	Out io.Writer
 }
 
 // Default option values.
 const (
-	DefaultSessions = 48
-	DefaultThink    = 10 * time.Millisecond
-	DefaultMinGap   = 5 * time.Second
-	DefaultMaxGap   = 10 * time.Second
+	DefaultSessions    = 48
+	DefaultThinkTime   = 10 * time.Millisecond
+	DefaultMinFaultGap = 5 * time.Second
+	DefaultMaxFaultGap = 10 * time.Second
 )
 
 const (
@@ -48,8 +48,8 @@ const (
 	// callTimeout limits one client call, and callAttempts limits the calls per operation.
 	callTimeout  = 2 * time.Second
 	callAttempts = 3
-	// linearSessions is the number of additional clients that use a linearizable bucket.
-	linearSessions = 8
+	// numLinearizableSessions is the number of additional clients that use a linearizable bucket.
+	numLinearizableSessions = 8
 )
 
 // opCounts counts the outcomes of client operations.
@@ -88,23 +88,23 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		return nil, nil, err
 	}
 	logf("%d nodes are ready after %v", c.Size(), took.Round(time.Millisecond))
-	for _, why := range c.Skipped() {
+	for _, why := range c.UnsupportedFaults() {
 		logf("skipped: %s", why)
 	}
-	kinds := c.Kinds()
-	if o.Corrupt {
+	kinds := c.SupportedFaults()
+	if o.CorruptDisks {
 		if _, ok := c.(diskAccessor); !ok {
 			return nil, nil, errNoDiskAccess
 		}
 		kinds = append(kinds, DiskRollback, BitRot)
 	}
-	events := Schedule(Plan{
-		Seed: o.Seed, Duration: o.Duration, Nodes: c.Size(), Kinds: kinds, MinGap: o.MinGap, MaxGap: o.MaxGap,
+	events := GenerateSchedule(ScheduleOptions{
+		Seed: o.Seed, Duration: o.Duration, Nodes: c.Size(), Kinds: kinds, MinGap: o.MinFaultGap, MaxGap: o.MaxFaultGap,
 	})
 	logf("seed %d: %d faults in %v of load", o.Seed, len(events), o.Duration)
 
 	types, err := datatypes.Open(ctx, datatypes.Options{
-		Addrs: c.ClientAddrs(), Seed: o.Seed, Think: 5 * max(o.Think, time.Millisecond),
+		Addrs: c.ClientAddrs(), Seed: o.Seed, ThinkTime: 5 * max(o.ThinkTime, time.Millisecond),
 		Dial: dialTCP,
 	})
 	if err != nil {
@@ -118,14 +118,14 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	defer txns.close()
 	var t opCounts
 	l, err := workload.Start(ctx, c.ClientAddrs(), workload.Options{
-		Sessions: o.Sessions, Profiles: profiles, Think: o.Think, Seed: o.Seed, Timeout: callTimeout,
-		Tries: callAttempts, Ended: t.add,
+		Sessions: o.Sessions, Profiles: workloadProfiles, ThinkTime: o.ThinkTime, Seed: o.Seed, Timeout: callTimeout,
+		MaxAttempts: callAttempts, OnOpEnd: t.add,
 	})
 	if err != nil {
 		return nil, nil, err
 	}
-	line, err := lines.Start(ctx, c.ClientAddrs(), lines.Options{
-		Sessions: linearSessions, First: o.Sessions, Think: 5 * o.Think, Seed: o.Seed, Timeout: callTimeout, MaxAttempts: callAttempts, Recorder: l.Recorder(), OnOpEnd: t.add,
+	linearizable, err := lines.Start(ctx, c.ClientAddrs(), lines.Options{
+		Sessions: numLinearizableSessions, First: o.Sessions, ThinkTime: 5 * o.ThinkTime, Seed: o.Seed, Timeout: callTimeout, MaxAttempts: callAttempts, Recorder: l.Recorder(), OnOpEnd: t.add,
 	})
 	if err != nil {
 		_ = l.Finish()
@@ -133,19 +133,19 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	}
 	var violations []history.Violation
 	finish := func() []history.Op {
-		violations = line.Finish()
+		violations = linearizable.Finish()
 		return l.Finish()
 	}
 	in := newInjector(c, l.StartTime, func(format string, args ...any) {
 		logf(format+"  [%d writes acknowledged]", append(args, t.acked.Load())...)
 	})
-	if o.Corrupt {
+	if o.CorruptDisks {
 		if in.buckets, err = bucketIDs(ctx, c); err != nil {
 			_ = finish()
 			return nil, nil, err
 		}
 	}
-	stopMoving, err := startOperator(ctx, c, o, l.StartTime, logf)
+	stopTopologyChanges, err := startTopologyChanges(ctx, c, o, l.StartTime, logf)
 	if err != nil {
 		_ = finish()
 		return nil, nil, err
@@ -161,24 +161,24 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 	loads.Wait()
 	run := &history.Run{Buckets: workload.Buckets(), Ops: finish(), Crashes: stepKills}
 	run.Buckets[lines.Bucket] = history.Bucket{Policy: history.Linear, N: workload.Replicas}
-	stopMoving(run)
+	stopTopologyChanges(run)
 	if ctx.Err() != nil {
 		return nil, nil, ctx.Err()
 	}
 	for _, f := range faults {
-		if f.stops() {
+		if f.stopsNodes() {
 			run.Crashes += len(f.Nodes)
 		}
-		if corrupting[f.Kind] {
+		if corruptingFaults[f.Kind] {
 			run.DisksLost = 1 // at most one at a time
 		}
 	}
 	markFaulted(run.Ops, faults)
 	logf("workload finished: %d writes acknowledged, %d refused, %d unknown; %d reads", t.acked.Load(), t.refused.Load(),
 		t.unknown.Load(), t.reads.Load())
-	held, written := line.LeaseStats()
+	held, written := linearizable.LeaseStats()
 	logf("the lease was held %d times, for %d writes", held, written)
-	more, err := quiesce(ctx, c, run, types, txns, logf)
+	more, err := collectFinalState(ctx, c, run, types, txns, logf)
 	if err != nil {
 		return run, nil, err
 	}
@@ -193,11 +193,11 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 // changesTopology reports whether the run includes topology changes. Runs that corrupt disks do
 // not: only one replica may be bad at a time, and a rebalance would make other replicas depend on
 // it.
-func (o Options) changesTopology() bool { return !o.Corrupt }
+func (o Options) changesTopology() bool { return !o.CorruptDisks }
 
-// startOperator starts making topology changes, if the run includes them. stop ends them and
+// startTopologyChanges starts making topology changes, if the run includes them. stop ends them and
 // records the owner changes in a history. began is time 0 of that history.
-func startOperator(
+func startTopologyChanges(
 	ctx context.Context, c Cluster, o Options, began time.Time, logf func(string, ...any),
 ) (stop func(*history.Run), err error) {
 	if !o.changesTopology() {
@@ -212,7 +212,7 @@ func startOperator(
 		return nil, errors.Join(err, cl.Close())
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	op := &operator{cl: cl, nodes: c.Size(), rng: rand.New(rand.NewPCG(o.Seed, 2))}
+	op := &topologyChanger{cl: cl, nodes: c.Size(), rng: rand.New(rand.NewPCG(o.Seed, 2))}
 	var wg sync.WaitGroup
 	wg.Go(func() { op.run(ctx) })
 	wg.Go(func() { watcher.run(ctx) })
@@ -222,14 +222,14 @@ func startOperator(
 		_ = cl.Close() // never fails
 		_ = watcher.conn.Close()
 		run.OwnerChanges = watcher.ownerChanges(run)
-		logf("%d topology changes were started and %d were aborted", op.begun, op.aborted)
-		exempt, all := exemptReads(run)
+		logf("%d topology changes were started and %d were aborted", op.numStarted, op.numAborted)
+		exempt, all := countExemptReads(run)
 		logf("%d of %d strict reads were below the default R while their item changed owners", exempt, all)
 	}, nil
 }
 
-// quiesce waits for the cluster to recover, reads every item back, and stops the cluster.
-func quiesce(
+// collectFinalState waits for the cluster to recover, reads every item back, and stops the cluster.
+func collectFinalState(
 	ctx context.Context, c Cluster, run *history.Run, types *datatypes.Workload, txns *transactionLoad,
 	logf func(string, ...any),
 ) (violations []history.Violation, err error) {
@@ -255,7 +255,7 @@ func quiesce(
 	}
 	logf("hints were drained %v later (limit %v)", took.Round(time.Millisecond), drainTimeout)
 	start := time.Now()
-	if run.Finals, err = readFinals(ctx, cl, run.Ops); err != nil {
+	if run.Finals, err = readFinalStates(ctx, cl, run.Ops); err != nil {
 		addViolation("readable", err)
 	}
 	logf("read %d items from all their owners within %v", len(run.Finals), time.Since(start).Round(time.Millisecond))
@@ -284,7 +284,7 @@ func quiesce(
 			addViolation("disks", err)
 		}
 	}
-	for _, fault := range c.Faults() {
+	for _, fault := range c.UnexpectedExits() {
 		addViolation("process", errors.New(fault))
 	}
 	return violations, ctx.Err()
@@ -295,7 +295,7 @@ func quiesce(
 // triggered it but return before it completes, so finishRepairs reads every item again.
 func finishRepairs(ctx context.Context, cl *client.Client, run *history.Run) (*client.Ring, error) {
 	workers.Sleep(ctx, minRepairAge)
-	if _, err := readFinals(ctx, cl, run.Ops); err != nil {
+	if _, err := readFinalStates(ctx, cl, run.Ops); err != nil {
 		return nil, err
 	}
 	if _, err := workload.WaitForHandoff(ctx, cl, drainTimeout); err != nil {
@@ -304,26 +304,26 @@ func finishRepairs(ctx context.Context, cl *client.Client, run *history.Run) (*c
 	return cl.Ring(ctx)
 }
 
-// readFinals reads all items, using a quorum for the linearizable bucket. It does not set
+// readFinalStates reads all items, using a quorum for the linearizable bucket. It does not set
 // PurgedBefore, whose exact value comes from the disks.
-func readFinals(ctx context.Context, cl *client.Client, ops []history.Op) ([]history.Final, error) {
-	var line, others history.Run
-	line.Ops, others.Ops = lines.Split(ops)
+func readFinalStates(ctx context.Context, cl *client.Client, ops []history.Op) ([]history.FinalState, error) {
+	var linearizable, others history.Run
+	linearizable.Ops, others.Ops = lines.SplitOpsByBucket(ops)
 	// WithExplain routes the reads through a coordinator, which queries and repairs all owners. A
 	// client-coordinated read would contact only a majority.
-	err := errors.Join(workload.ReadFinals(ctx, cl, &others),
-		workload.ReadFinals(ctx, cl, &line, client.R(client.Quorum), client.WithExplain()))
-	return append(others.Finals, line.Finals...), err
+	err := errors.Join(workload.ReadFinalStates(ctx, cl, &others),
+		workload.ReadFinalStates(ctx, cl, &linearizable, client.R(client.Quorum), client.WithExplain()))
+	return append(others.Finals, linearizable.Finals...), err
 }
 
-// maxPrinted limits the number of violations printed.
-const maxPrinted = 20
+// maxPrintedViolations limits the number of violations printed.
+const maxPrintedViolations = 20
 
-// Verdict prints the violations and reports whether there were none.
-func Verdict(w io.Writer, violations []history.Violation) (passed bool, err error) {
+// PrintVerdict prints the violations and reports whether there were none.
+func PrintVerdict(w io.Writer, violations []history.Violation) (passed bool, err error) {
 	for i, v := range violations {
-		if i == maxPrinted {
-			_, err = fmt.Fprintf(w, "and %d more\n", len(violations)-maxPrinted)
+		if i == maxPrintedViolations {
+			_, err = fmt.Fprintf(w, "and %d more\n", len(violations)-maxPrintedViolations)
 			break
 		}
 		if _, err = fmt.Fprintln(w, v); err != nil {

@@ -19,9 +19,9 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestProcesses runs a short chaos test on real processes and checks the guarantees. It then
+// TestChaosOnProcessCluster runs a short chaos test on real processes and checks the guarantees. It then
 // verifies that the checkers detect the removal of an acknowledged write from the final state.
-func TestProcesses(t *testing.T) {
+func TestChaosOnProcessCluster(t *testing.T) {
 	long.Test(t)
 	cluster, err := StartProcesses(t.TempDir(), 5)
 	if err != nil {
@@ -32,14 +32,14 @@ func TestProcesses(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	run, broken, err := Run(t.Context(), cluster, Options{
-		Seed: 1, Duration: 15 * time.Second, Sessions: 2 * len(workload.Profiles), Think: DefaultThink,
-		MinGap: 2 * time.Second, MaxGap: 4 * time.Second, Out: t.Output(),
+	run, violations, err := Run(t.Context(), cluster, Options{
+		Seed: 1, Duration: 15 * time.Second, Sessions: 2 * len(workload.Profiles), ThinkTime: DefaultThinkTime,
+		MinFaultGap: 2 * time.Second, MaxFaultGap: 4 * time.Second, Out: t.Output(),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, v := range broken {
+	for _, v := range violations {
 		t.Error(v)
 	}
 	for i := range cluster.Size() {
@@ -48,35 +48,35 @@ func TestProcesses(t *testing.T) {
 		}
 	}
 	for _, f := range run.Finals {
-		if owners := slices.DeleteFunc(slices.Clone(f.Copies), func(c history.Copy) bool { return !c.Owner }); len(owners) != workload.Replicas {
+		if owners := slices.DeleteFunc(slices.Clone(f.Copies), func(c history.ReplicaState) bool { return !c.Owner }); len(owners) != workload.Replicas {
 			t.Errorf("%v: inspected %d owner replicas, want %d", f.Key, len(owners), workload.Replicas)
 		}
 	}
 	file := filepath.Join(t.TempDir(), "history.gz")
-	if err := WriteFile(file, run); err != nil {
+	if err := WriteHistoryFile(file, run); err != nil {
 		t.Fatal(err)
 	}
-	again, err := ReadFile(file)
+	again, err := ReadHistoryFile(file)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if len(again.Ops) != len(run.Ops) || len(again.Finals) != len(run.Finals) {
 		t.Errorf("%d operations and %d items were kept of %d and %d", len(again.Ops), len(again.Finals), len(run.Ops), len(run.Finals))
 	}
-	tried, noticed := 0, 0
+	tried, detected := 0, 0
 	for restore := range injectLostWrites(again) {
-		if passed, err := Verdict(io.Discard, check.All(again)); err != nil {
+		if passed, err := PrintVerdict(io.Discard, check.All(again)); err != nil {
 			t.Fatal(err)
 		} else if !passed {
-			noticed++
+			detected++
 		}
 		restore()
 		if tried++; tried == 10 {
 			break
 		}
 	}
-	if tried < 10 || noticed < tried {
-		t.Errorf("the loss of an acknowledged write was noticed %d times of %d", noticed, tried)
+	if tried < 10 || detected < tried {
+		t.Errorf("the loss of an acknowledged write was noticed %d times of %d", detected, tried)
 	}
 }
 
@@ -84,16 +84,16 @@ func TestProcesses(t *testing.T) {
 // restores it. It skips items where such a write may legitimately disappear: through
 // last-write-wins, or through a write whose outcome or causal context is unknown.
 func injectLostWrites(run *history.Run) iter.Seq[func()] {
-	vague := make(map[history.Key]bool)
+	ambiguous := make(map[history.Key]bool)
 	for _, op := range run.Ops {
-		if op.CoversAll || op.Kind != history.Read && op.Outcome == history.Unknown {
-			vague[op.Key] = true
+		if op.DeletesAllVersions || op.Kind != history.Read && op.Outcome == history.Unknown {
+			ambiguous[op.Key] = true
 		}
 	}
 	return func(yield func(func()) bool) {
 		for i := range run.Finals {
 			f := &run.Finals[i]
-			if f.Key.Bucket != workload.Siblings || vague[f.Key] {
+			if f.Key.Bucket != workload.SiblingsBucket || ambiguous[f.Key] {
 				continue
 			}
 			for k, v := range f.Read {
@@ -115,18 +115,18 @@ func injectLostWrites(run *history.Run) iter.Seq[func()] {
 
 func TestVerdict(t *testing.T) {
 	for _, c := range []struct {
-		name   string
-		broken int
-		passed bool
-		lines  int
-		want   string
+		name       string
+		violations int
+		passed     bool
+		lines      int
+		want       string
 	}{
 		{"nothing broken", 0, true, 1, "PASS"},
 		{"one", 1, false, 2, "FAIL: 1 violation"},
-		{"many", maxPrinted + 3, false, maxPrinted + 2, "and 3 more"},
+		{"many", maxPrintedViolations + 3, false, maxPrintedViolations + 2, "and 3 more"},
 	} {
 		var out bytes.Buffer
-		passed, err := Verdict(&out, make([]history.Violation, c.broken))
+		passed, err := PrintVerdict(&out, make([]history.Violation, c.violations))
 		if err != nil || passed != c.passed {
 			t.Errorf("%s: %t, %v", c.name, passed, err)
 		}
@@ -144,17 +144,17 @@ func TestReport(t *testing.T) {
 		{Kind: history.Read, Start: 5 * second, End: 5 * second, Outcome: history.Refused},
 		{Kind: history.Put, Start: 9 * second, End: 10 * second, Outcome: history.Done},
 	}
-	faults := []Injected{
-		{Event: Event{Kind: Kill, Nodes: []int{0}}, Began: 4 * second, Healed: 5 * second, Ready: 7 * second},
-		{Event: Event{Kind: Pause, Nodes: []int{1}}, Began: 8 * second, Healed: 9 * second},
+	faults := []InjectedFault{
+		{Event: Event{Kind: Kill, Nodes: []int{0}}, BeganAt: 4 * second, HealedAt: 5 * second, ReadyAt: 7 * second},
+		{Event: Event{Kind: Pause, Nodes: []int{1}}, BeganAt: 8 * second, HealedAt: 9 * second},
 	}
 	markFaulted(ops, faults)
 	for i, want := range []bool{false, true, true, true} {
-		if ops[i].Faulted != want {
-			t.Errorf("operation %d is under a fault: %t", i, ops[i].Faulted)
+		if ops[i].DuringFault != want {
+			t.Errorf("operation %d is under a fault: %t", i, ops[i].DuringFault)
 		}
 	}
-	want := []impact{{overlapped: 2, refused: 1, unknown: 1, slow: 1, slowest: 3 * second}, {overlapped: 1, slowest: second}}
+	want := []faultImpact{{numOps: 2, refused: 1, unknown: 1, slow: 1, slowest: 3 * second}, {numOps: 1, slowest: second}}
 	if got := faultImpacts(ops, faults); !slices.Equal(got, want) {
 		t.Errorf("impacts %+v, want %+v", got, want)
 	}
@@ -170,14 +170,14 @@ func TestReport(t *testing.T) {
 }
 
 func TestReadFileRejectsMissingOrInvalid(t *testing.T) {
-	if _, err := ReadFile(filepath.Join(t.TempDir(), "none")); err == nil {
+	if _, err := ReadHistoryFile(filepath.Join(t.TempDir(), "none")); err == nil {
 		t.Error("read a file that is not there")
 	}
 	path := filepath.Join(t.TempDir(), "garbage")
 	if err := os.WriteFile(path, []byte("garbage"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := ReadFile(path); err == nil {
+	if _, err := ReadHistoryFile(path); err == nil {
 		t.Error("read garbage")
 	}
 }

@@ -14,22 +14,22 @@ import (
 	"time"
 )
 
-// Kind is a kind of fault.
-type Kind string
+// FaultKind is a kind of fault.
+type FaultKind string
 
 // The kinds of faults.
 const (
-	Kill         Kind = "kill -9"
-	Pause        Kind = "SIGSTOP"
-	Cut          Kind = "cut"         // both directions
-	OneWay       Kind = "one-way cut" // drops packets in one direction only
-	Unplug       Kind = "unplug"      // disconnects a container from its network
-	SyncError    Kind = "fsync error"
-	SyncDelay    Kind = "fsync delay"
-	DiskFull     Kind = "full disk"
-	RestartAll   Kind = "restart of all"
-	DiskRollback Kind = "old disk" // rolls the disk back to the start of the fault
-	BitRot       Kind = "rot"      // corrupts some records
+	Kill             FaultKind = "kill -9"
+	Pause            FaultKind = "SIGSTOP"
+	NetworkPartition FaultKind = "cut"         // both directions
+	OneWayPartition  FaultKind = "one-way cut" // drops packets in one direction only
+	Disconnect       FaultKind = "unplug"      // disconnects a container from its network
+	SyncError        FaultKind = "fsync error"
+	SyncDelay        FaultKind = "fsync delay"
+	DiskFull         FaultKind = "full disk"
+	RestartAll       FaultKind = "restart of all"
+	DiskRollback     FaultKind = "old disk" // rolls the disk back to the start of the fault
+	BitRot           FaultKind = "rot"      // corrupts some records
 )
 
 // Link is a directed network link between two nodes.
@@ -40,13 +40,13 @@ type Event struct {
 	Index int
 	// When the fault starts, relative to the start of the workload, and how long it lasts. A killed
 	// node needs additional time before it serves again.
-	At, For time.Duration
-	Kind    Kind
-	Nodes   []int  // affected nodes; for a network partition, one side
-	Links   []Link // links cut by a network partition
-	// Delay is the latency of an fsync. FreeBytes is the space left on a full disk.
-	Delay     time.Duration
-	FreeBytes int64
+	At, Duration time.Duration
+	Kind         FaultKind
+	Nodes        []int  // affected nodes; for a network partition, one side
+	Links        []Link // links cut by a network partition
+	// FsyncDelay is the latency of an fsync. FreeBytes is the space left on a full disk.
+	FsyncDelay time.Duration
+	FreeBytes  int64
 }
 
 // String describes the fault and its targets, numbering nodes from 1.
@@ -57,7 +57,7 @@ func (e Event) String() string {
 	}
 	text := fmt.Sprintf("%s %s", e.Kind, strings.Join(names, ","))
 	switch e.Kind {
-	case Cut, OneWay:
+	case NetworkPartition, OneWayPartition:
 		var links []string
 		for _, l := range e.Links {
 			switch back := (Link{l.To, l.From}); {
@@ -69,24 +69,26 @@ func (e Event) String() string {
 		}
 		text = fmt.Sprintf("%s %s", e.Kind, strings.Join(links, " "))
 	case SyncDelay:
-		text += fmt.Sprintf(" of %v", e.Delay)
+		text += fmt.Sprintf(" of %v", e.FsyncDelay)
 	case DiskFull:
 		text += fmt.Sprintf(" with %d KiB free", e.FreeBytes>>10)
 	}
 	return text
 }
 
-// stops reports whether the fault may keep its nodes down.
-func (e Event) stops() bool { return e.Kind == Kill || e.Kind == RestartAll || corrupting[e.Kind] }
+// stopsNodes reports whether the fault may keep its nodes down.
+func (e Event) stopsNodes() bool {
+	return e.Kind == Kill || e.Kind == RestartAll || corruptingFaults[e.Kind]
+}
 
 func nodeName(i int) string { return fmt.Sprintf("n%d", i+1) }
 
-// Plan holds the parameters of a schedule.
-type Plan struct {
+// ScheduleOptions holds the parameters of a schedule.
+type ScheduleOptions struct {
 	Seed     uint64
 	Duration time.Duration
 	Nodes    int
-	Kinds    []Kind
+	Kinds    []FaultKind
 	// MinGap and MaxGap bound the time between the starts of two faults.
 	MinGap, MaxGap time.Duration
 }
@@ -97,34 +99,34 @@ const (
 	maxFaultDuration = 9 * time.Second
 )
 
-// Schedule generates a deterministic fault schedule. Every kind occurs once before any repeats.
+// GenerateSchedule generates a deterministic fault schedule. Every kind occurs once before any repeats.
 // Faults may overlap, but a node's process or disk has one fault at a time where possible, except
 // for RestartAll. All faults end within the plan's duration.
-func Schedule(p Plan) []Event {
+func GenerateSchedule(p ScheduleOptions) []Event {
 	if len(p.Kinds) == 0 || p.Nodes < 2 {
 		return nil
 	}
 	rng := rand.New(rand.NewPCG(p.Seed, 0))
 	var events []Event
-	var deck []Kind
+	var deck []FaultKind
 	busy := make([]time.Duration, p.Nodes) // when each node is free again
 	repairedAt := time.Duration(0)         // when all replicas are intact again
-	for at := gap(rng, p); at+minFaultDuration <= p.Duration; at += gap(rng, p) {
+	for at := randomFaultGap(rng, p); at+minFaultDuration <= p.Duration; at += randomFaultGap(rng, p) {
 		if len(deck) == 0 {
 			deck = slices.Clone(p.Kinds)
 			rng.Shuffle(len(deck), func(i, j int) { deck[i], deck[j] = deck[j], deck[i] })
 		}
-		next := slices.IndexFunc(deck, func(k Kind) bool { return !corrupting[k] || at >= repairedAt })
+		next := slices.IndexFunc(deck, func(k FaultKind) bool { return !corruptingFaults[k] || at >= repairedAt })
 		if next < 0 {
 			continue // only corrupting faults remain in the deck
 		}
 		e := Event{
 			Index: len(events), At: at, Kind: deck[next],
-			For: min(minFaultDuration+time.Duration(rng.Int64N(int64(maxFaultDuration-minFaultDuration))), p.Duration-at).Truncate(time.Millisecond),
+			Duration: min(minFaultDuration+time.Duration(rng.Int64N(int64(maxFaultDuration-minFaultDuration))), p.Duration-at).Truncate(time.Millisecond),
 		}
 		deck = slices.Delete(deck, next, next+1)
-		if corrupting[e.Kind] {
-			repairedAt = e.At + e.For + corruptionGap
+		if corruptingFaults[e.Kind] {
+			repairedAt = e.At + e.Duration + minCorruptionGap
 		}
 		e.chooseTargets(rng, p.Nodes, busy)
 		events = append(events, e)
@@ -132,7 +134,7 @@ func Schedule(p Plan) []Event {
 	return events
 }
 
-func gap(rng *rand.Rand, p Plan) time.Duration {
+func randomFaultGap(rng *rand.Rand, p ScheduleOptions) time.Duration {
 	d := p.MinGap
 	if spread := p.MaxGap - p.MinGap; spread > 0 {
 		d += time.Duration(rng.Int64N(int64(spread)))
@@ -149,14 +151,14 @@ func (e *Event) chooseTargets(rng *rand.Rand, nodes int, busy []time.Duration) {
 	switch e.Kind {
 	case RestartAll:
 		e.Nodes = slices.Sorted(slices.Values(order))
-		e.For = min(e.For, minFaultDuration+time.Duration(rng.Int64N(int64(2*time.Second))))
+		e.Duration = min(e.Duration, minFaultDuration+time.Duration(rng.Int64N(int64(2*time.Second))))
 		return
-	case Cut, OneWay:
+	case NetworkPartition, OneWayPartition:
 		e.choosePartition(rng, order)
 		return
-	case Unplug:
+	case Disconnect:
 	case SyncDelay:
-		e.Delay = time.Duration(5+rng.IntN(200)) * time.Millisecond
+		e.FsyncDelay = time.Duration(5+rng.IntN(200)) * time.Millisecond
 	case DiskFull:
 		e.FreeBytes = []int64{256 << 10, 8 << 20, 200 << 20}[rng.IntN(3)]
 	}
@@ -168,7 +170,7 @@ func (e *Event) chooseTargets(rng *rand.Rand, nodes int, busy []time.Duration) {
 		}
 	}
 	e.Nodes = []int{at}
-	busy[at] = max(busy[at], e.At+e.For+recoveryTime)
+	busy[at] = max(busy[at], e.At+e.Duration+recoveryTime)
 }
 
 // choosePartition picks the shape of a network partition: one link, one isolated node, or a split
@@ -189,10 +191,10 @@ func (e *Event) choosePartition(rng *rand.Rand, order []int) {
 	outward := rng.IntN(2) == 0
 	for _, a := range e.Nodes {
 		for _, b := range rest {
-			if e.Kind == Cut || outward {
+			if e.Kind == NetworkPartition || outward {
 				e.Links = append(e.Links, Link{a, b})
 			}
-			if e.Kind == Cut || !outward {
+			if e.Kind == NetworkPartition || !outward {
 				e.Links = append(e.Links, Link{b, a})
 			}
 		}

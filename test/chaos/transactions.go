@@ -15,23 +15,23 @@ import (
 )
 
 const (
-	// A run of at least thoroughDuration must kill a node after every step of a transaction, and
+	// A run of at least fullCoverageDuration must kill a node after every step of a transaction, and
 	// commit one transaction per second. It also waits for the recovery of transaction records,
 	// which takes up to a minute.
-	thoroughDuration = 2 * time.Minute
+	fullCoverageDuration = 2 * time.Minute
 	// maxStepKills and minStepKillGap limit how often a run kills a node after a transaction step.
 	maxStepKills   = 40
 	minStepKillGap = 2 * time.Second
-	// stepTimeout is how long a node may take to reach a step before another node is chosen.
-	stepTimeout = 2 * time.Second
+	// txnStepTimeout is how long a node may take to reach a step before another node is chosen.
+	txnStepTimeout = 2 * time.Second
 	// finalRepairTimeout is how long the final anti-entropy is retried.
 	finalRepairTimeout = time.Minute
 	// indexCheckTimeout is how long the index check is retried, because it can race with a late repair.
 	indexCheckTimeout = 3 * time.Second
 )
 
-// instrumented is a cluster whose nodes can be inspected, and killed after a transaction step.
-type instrumented interface {
+// instrumentedCluster is a cluster whose nodes can be inspected, and killed after a transaction step.
+type instrumentedCluster interface {
 	Cluster
 	// KillAfter makes a node kill itself after a step, and waits until it has or until ctx ends.
 	KillAfter(ctx context.Context, i int, step transaction.ProtocolStep) (killed bool, err error)
@@ -43,7 +43,7 @@ type instrumented interface {
 // transactionLoad does nothing.
 type transactionLoad struct {
 	*transactions.Workload
-	cluster instrumented
+	cluster instrumentedCluster
 	opts    Options
 	// kills counts the kills, which cycle through the steps.
 	kills      int
@@ -57,17 +57,17 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 // openTransactions returns nil unless the cluster is instrumented. It commits one transaction,
 // because the faults of a short run may prevent all others.
 func openTransactions(ctx context.Context, cluster Cluster, o Options) (*transactionLoad, error) {
-	c, ok := cluster.(instrumented)
+	c, ok := cluster.(instrumentedCluster)
 	if !ok {
 		return nil, nil
 	}
 	w, err := transactions.Open(ctx, transactions.Options{
-		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed, Think: 60 * time.Millisecond, Turnover: 20 * time.Second,
+		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed, ThinkTime: 60 * time.Millisecond, GroupRotationInterval: 20 * time.Second,
 	})
 	if err != nil {
 		return nil, err
 	}
-	if err := w.CommitFirst(ctx); err != nil {
+	if err := w.CommitFirstTransfer(ctx); err != nil {
 		w.Close()
 		return nil, fmt.Errorf("commit a transaction before the faults: %w", err)
 	}
@@ -88,14 +88,14 @@ func (l *transactionLoad) run(ctx context.Context, in *injector) (kills int) {
 	}
 	var running sync.WaitGroup
 	running.Go(func() { l.Run(ctx) })
-	if !l.opts.Corrupt {
+	if !l.opts.CorruptDisks {
 		l.killCoordinators(ctx, in)
 	}
 	running.Wait()
 	return l.kills
 }
 
-func (l *transactionLoad) violate(format string, args ...any) {
+func (l *transactionLoad) addViolation(format string, args ...any) {
 	l.violations = append(l.violations,
 		history.Violation{Checker: "transactions", Op: -1, Message: fmt.Sprintf(format, args...)})
 }
@@ -105,21 +105,21 @@ func (l *transactionLoad) killCoordinators(ctx context.Context, in *injector) {
 	rng, gap := rand.New(rand.NewPCG(l.opts.Seed, 3)), max(l.opts.Duration/maxStepKills, minStepKillGap)
 	for pause := gap; workers.Sleep(ctx, pause); {
 		i, step := rng.IntN(l.cluster.Size()), transactions.Steps[l.kills%len(transactions.Steps)]
-		armed, cancel := context.WithTimeout(ctx, stepTimeout)
-		killed, err := l.cluster.KillAfter(armed, i, step)
+		stepCtx, cancel := context.WithTimeout(ctx, txnStepTimeout)
+		killed, err := l.cluster.KillAfter(stepCtx, i, step)
 		cancel()
 		if err != nil {
-			l.violate("kill %s after step %s: %v", nodeName(i), step, err)
+			l.addViolation("kill %s after step %s: %v", nodeName(i), step, err)
 			return
 		}
 		if pause = pollInterval; killed {
 			l.kills, pause = l.kills+1, gap
-			in.logf("%6.1fs  kill -9 %s after transaction step %s%s", in.now().Seconds(), nodeName(i), step,
+			in.logf("%6.1fs  kill -9 %s after transaction step %s%s", in.elapsed().Seconds(), nodeName(i), step,
 				errSuffix(in.startUnlessDown(Event{})(i)))
 		}
 	}
-	if l.opts.Duration >= thoroughDuration && l.kills < len(transactions.Steps) {
-		l.violate("no node was killed after step %s", transactions.Steps[l.kills])
+	if l.opts.Duration >= fullCoverageDuration && l.kills < len(transactions.Steps) {
+		l.addViolation("no node was killed after step %s", transactions.Steps[l.kills])
 	}
 }
 
@@ -129,11 +129,11 @@ func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) 
 		return nil
 	}
 	stats, want := l.Stats(), 1
-	if l.opts.Duration >= thoroughDuration {
+	if l.opts.Duration >= fullCoverageDuration {
 		want = int(l.opts.Duration.Seconds())
 	}
 	if stats.Committed < want {
-		l.violate("%d transactions committed, want at least %d", stats.Committed, want)
+		l.addViolation("%d transactions committed, want at least %d", stats.Committed, want)
 	}
 	start := time.Now()
 	l.awaitRecovery(ctx)
@@ -143,7 +143,7 @@ func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) 
 	logf("checked transactions within %v: %+v, %d coordinators killed",
 		time.Since(start).Round(time.Millisecond), stats, l.kills)
 	if err := retryFor(ctx, finalRepairTimeout, l.repair); err != nil {
-		l.violate("run anti-entropy: %v", err)
+		l.addViolation("run anti-entropy: %v", err)
 	}
 	var numEntries int
 	err := retryFor(ctx, indexCheckTimeout, func(ctx context.Context) (err error) {
@@ -151,9 +151,9 @@ func (l *transactionLoad) check(ctx context.Context, logf func(string, ...any)) 
 		return err
 	})
 	if err != nil {
-		l.violate("%v", err)
-	} else if numEntries == 0 && l.opts.Duration >= thoroughDuration {
-		l.violate("no index entry was checked")
+		l.addViolation("%v", err)
+	} else if numEntries == 0 && l.opts.Duration >= fullCoverageDuration {
+		l.addViolation("no index entry was checked")
 	}
 	logf("recomputed %d index entries", numEntries)
 	return l.violations
@@ -194,7 +194,7 @@ func (l *transactionLoad) awaitRecovery(ctx context.Context) {
 		return l.checkRecovered(ctx)
 	})
 	if err != nil {
-		l.violate("%v after the faults: %v (anti-entropy error: %v)", transactions.RecoveryTimeout, err, repairErr)
+		l.addViolation("%v after the faults: %v (anti-entropy error: %v)", transactions.RecoveryTimeout, err, repairErr)
 	}
 }
 
@@ -203,7 +203,7 @@ func (l *transactionLoad) checkRecovered(ctx context.Context) error {
 		switch in, err := l.cluster.Inspect(ctx, i); {
 		case err != nil:
 			return fmt.Errorf("inspect %s: %w", nodeName(i), err)
-		case len(in.Locks) > 0, len(in.Records) > 0 && l.opts.Duration >= thoroughDuration:
+		case len(in.Locks) > 0, len(in.Records) > 0 && l.opts.Duration >= fullCoverageDuration:
 			return fmt.Errorf("%s has unfinished transactions: %q", nodeName(i), append(in.Locks, in.Records...))
 		}
 	}

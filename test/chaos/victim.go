@@ -20,45 +20,45 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// victim is a node process and the pipe that sends it fault settings.
-type victim struct {
+// nodeProcess is a node process and the pipe that sends it fault settings.
+type nodeProcess struct {
 	*spawn.Server
 	acks chan struct{} // buffered; excess acknowledgments are dropped
 
 	mu     sync.Mutex
 	stdin  io.Writer // stdin of the current process
 	paused bool
-	disk   seam.Disk
+	disk   seam.DiskFaults
 	// diskChangedAt is when the disk faults last changed.
-	diskChangedAt time.Time
-	faults        []string
-	// killAfter is the current Settings.KillAfter. wasArmed reports whether it was ever set for
+	diskChangedAt   time.Time
+	unexpectedExits []string
+	// killAfter is the current Settings.KillAfter. killWasArmed reports whether it was ever set for
 	// this process, which may still act on an old setting until it reads the next.
 	killAfter    transaction.ProtocolStep
-	wasArmed     bool
+	killWasArmed bool
 	numStepKills atomic.Int64
 }
 
 // diskFaultGrace is how long after a disk fault a node may still exit because of it.
 const diskFaultGrace = 30 * time.Second
 
-func newVictim(s *spawn.Server) *victim {
-	v := &victim{Server: s, acks: make(chan struct{}, 16)}
+func newNodeProcess(s *spawn.Server) *nodeProcess {
+	v := &nodeProcess{Server: s, acks: make(chan struct{}, 16)}
 	s.BeforeStart = func(cmd *exec.Cmd) (err error) { // called by start with mu held
 		cmd.Stdout = v
 		v.stdin, err = cmd.StdinPipe()
 		return err
 	}
-	s.OnUnexpectedExit = func(how *os.ProcessState) {
+	s.OnUnexpectedExit = func(state *os.ProcessState) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		if status, ok := how.Sys().(syscall.WaitStatus); ok && v.wasArmed && status.Signal() == syscall.SIGKILL {
+		if status, ok := state.Sys().(syscall.WaitStatus); ok && v.killWasArmed && status.Signal() == syscall.SIGKILL {
 			v.killAfter = ""
 			v.numStepKills.Add(1)
 			return
 		}
-		if v.disk == (seam.Disk{}) && time.Since(v.diskChangedAt) > diskFaultGrace {
-			v.faults = append(v.faults, fmt.Sprintf("%s exited unexpectedly (%v); log tail:\n%s", v.Name, how, v.Tail(15)))
+		if v.disk == (seam.DiskFaults{}) && time.Since(v.diskChangedAt) > diskFaultGrace {
+			v.unexpectedExits = append(v.unexpectedExits, fmt.Sprintf("%s exited unexpectedly (%v); log tail:\n%s", v.Name, state, v.Tail(15)))
 		}
 	}
 	return v
@@ -66,21 +66,21 @@ func newVictim(s *spawn.Server) *victim {
 
 // start starts the process and sends it the fault settings. It does nothing if the process is
 // running.
-func (v *victim) start(s seam.Settings) error {
+func (v *nodeProcess) start(s seam.Settings) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if v.Running() {
 		return nil
 	}
-	v.paused, v.wasArmed = false, false
+	v.paused, v.killWasArmed = false, false
 	if err := v.Start(); err != nil {
 		return err
 	}
-	return v.send(s)
+	return v.sendSettingsLocked(s)
 }
 
 // Write receives the stdout of the process, which prints one line for each applied setting.
-func (v *victim) Write(printed []byte) (int, error) {
+func (v *nodeProcess) Write(printed []byte) (int, error) {
 	for range strings.Count(string(printed), "\n") {
 		select {
 		case v.acks <- struct{}{}:
@@ -90,10 +90,10 @@ func (v *victim) Write(printed []byte) (int, error) {
 	return len(printed), nil
 }
 
-// send writes settings to the process. The caller holds mu.
-func (v *victim) send(s seam.Settings) error {
+// sendSettingsLocked writes settings to the process. The caller holds mu.
+func (v *nodeProcess) sendSettingsLocked(s seam.Settings) error {
 	s.Disk, s.KillAfter = v.disk, v.killAfter
-	v.wasArmed = v.wasArmed || v.killAfter != ""
+	v.killWasArmed = v.killWasArmed || v.killAfter != ""
 	if err := seam.Send(v.stdin, s); err != nil && !errors.Is(err, syscall.EPIPE) && !errors.Is(err, os.ErrClosed) {
 		return fmt.Errorf("send fault settings to %s: %w", v.Name, err)
 	}
@@ -104,9 +104,9 @@ func (v *victim) send(s seam.Settings) error {
 // resumes.
 const ackTimeout = time.Second
 
-// set sends fault settings to the process and waits up to ackTimeout for it to apply them.
+// applySettings sends fault settings to the process and waits up to ackTimeout for it to apply them.
 // It calls current with mu held, so that concurrent calls cannot send outdated settings last.
-func (v *victim) set(current func() seam.Settings) error {
+func (v *nodeProcess) applySettings(current func() seam.Settings) error {
 	v.mu.Lock()
 	if !v.Running() {
 		v.mu.Unlock()
@@ -115,7 +115,7 @@ func (v *victim) set(current func() seam.Settings) error {
 	for len(v.acks) > 0 {
 		<-v.acks
 	}
-	paused, err := v.paused, v.send(current())
+	paused, err := v.paused, v.sendSettingsLocked(current())
 	v.mu.Unlock()
 	if err != nil || paused {
 		return err
@@ -128,14 +128,14 @@ func (v *victim) set(current func() seam.Settings) error {
 	return nil
 }
 
-func (v *victim) setDisk(d seam.Disk) {
+func (v *nodeProcess) setDisk(d seam.DiskFaults) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.disk, v.diskChangedAt = d, time.Now()
 }
 
-// pause suspends or resumes the process.
-func (v *victim) pause(pause bool) error {
+// setPaused suspends or resumes the process.
+func (v *nodeProcess) setPaused(pause bool) error {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	if !v.Running() {
@@ -152,10 +152,10 @@ func (v *victim) pause(pause bool) error {
 }
 
 // failures returns the node's unexpected exits so far, and any crash in its log.
-func (v *victim) failures() []string {
+func (v *nodeProcess) failures() []string {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	found := append([]string(nil), v.faults...)
+	found := append([]string(nil), v.unexpectedExits...)
 	if crash := probe.CrashReport(v.Server); crash != "" {
 		found = append(found, fmt.Sprintf("%s logged: %s", v.Name, crash))
 	}

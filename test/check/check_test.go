@@ -22,7 +22,7 @@ func TestAcceptsValidHistories(t *testing.T) {
 			run := historytest.Random(seed, policy, 400)
 			s := history.Summarize(run)
 			for i, o := range []history.Outcome{history.Done, history.Refused, history.Unknown} {
-				total[i] += s.Outcome(o)
+				total[i] += s.CountByOutcome(o)
 			}
 			for i, v := range check.All(run) {
 				if i < 3 {
@@ -37,23 +37,23 @@ func TestAcceptsValidHistories(t *testing.T) {
 	}
 }
 
-// edits lists ways to modify a valid history so that it violates one guarantee. An edit function
+// violationCases lists ways to modify a valid history so that it violates one guarantee. An edit function
 // returns false if the history has no suitable operation.
-var edits = []struct {
+var violationCases = []struct {
 	name    string
 	policy  history.Policy
 	checker string
 	// minPercent is the share of edited histories that the checker must reject. It is below 100 if a
 	// delete without a context can explain a missing version.
 	minPercent int
-	edit       func(e *editor) bool
+	edit       func(e *historyEditor) bool
 }{
-	{"read returns an unwritten value", history.Siblings, "phantom", 100, func(e *editor) bool {
+	{"read returns an unwritten value", history.Siblings, "phantom", 100, func(e *historyEditor) bool {
 		r := e.pickRead(func(r *history.Op) bool { return len(r.Versions) > 0 })
 		r.Versions[0].Value += "?"
 		return true
 	}},
-	{"read returns a refused write", history.Siblings, "phantom", 100, func(e *editor) bool {
+	{"read returns a refused write", history.Siblings, "phantom", 100, func(e *historyEditor) bool {
 		w := e.pickOp(func(op *history.Op) bool { return op.Outcome == history.Refused && op.Kind == history.Put })
 		if w == nil {
 			return false
@@ -65,32 +65,32 @@ var edits = []struct {
 		r.Versions = append(r.Versions, history.Version{Write: w.Write, Value: w.Value})
 		return true
 	}},
-	{"covered version in the final state", history.Siblings, "siblings", 100, func(e *editor) bool {
-		w := e.pickOp(func(op *history.Op) bool { return len(op.Saw) > 0 && op.Outcome == history.Done })
-		e.editFinalState(w.Key, func(vs []history.Version) []history.Version { return append(vs, e.version(w.Saw[0])) })
+	{"covered version in the final state", history.Siblings, "siblings", 100, func(e *historyEditor) bool {
+		w := e.pickOp(func(op *history.Op) bool { return len(op.ContextWrites) > 0 && op.Outcome == history.Done })
+		e.editFinalState(w.Key, func(vs []history.Version) []history.Version { return append(vs, e.version(w.ContextWrites[0])) })
 		return true
 	}},
-	{"deleted version is resurrected", history.Siblings, "deleted", 100, func(e *editor) bool {
+	{"deleted version is resurrected", history.Siblings, "deleted", 100, func(e *historyEditor) bool {
 		d := e.pickOp(func(op *history.Op) bool {
-			return op.Kind == history.Delete && len(op.Saw) > 0 && op.Outcome == history.Done
+			return op.Kind == history.Delete && len(op.ContextWrites) > 0 && op.Outcome == history.Done
 		})
-		if d == nil || e.version(d.Saw[0]).Tombstone {
+		if d == nil || e.version(d.ContextWrites[0]).Tombstone {
 			return false
 		}
-		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.Saw[0])} })
+		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.ContextWrites[0])} })
 		return true
 	}},
-	{"deleted version is resurrected", history.LWW, "deleted", 100, func(e *editor) bool {
+	{"deleted version is resurrected", history.LWW, "deleted", 100, func(e *historyEditor) bool {
 		d := e.pickOp(func(op *history.Op) bool {
-			return op.Kind == history.Delete && len(op.Saw) > 0 && op.Outcome == history.Done
+			return op.Kind == history.Delete && len(op.ContextWrites) > 0 && op.Outcome == history.Done
 		})
-		if d == nil || e.version(d.Saw[0]).Tombstone {
+		if d == nil || e.version(d.ContextWrites[0]).Tombstone {
 			return false
 		}
-		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.Saw[0])} })
+		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.ContextWrites[0])} })
 		return true
 	}},
-	{"an acknowledged write is lost", history.Siblings, "durable", 60, func(e *editor) bool {
+	{"an acknowledged write is lost", history.Siblings, "durable", 60, func(e *historyEditor) bool {
 		lost := false
 		e.editFinalState(e.pickKey(), func(vs []history.Version) []history.Version {
 			return slices.DeleteFunc(slices.Clone(vs), func(v history.Version) bool {
@@ -107,18 +107,18 @@ var edits = []struct {
 	{"a strict read is stale", history.LWW, "session", 100, makeReadStale(false)},
 	{"a read of a register is stale", history.Siblings, "linear", 60, makeReadStale(true)},
 	{"a read of a register is stale", history.LWW, "linear", 100, makeReadStale(true)},
-	{"a read of a register finds nothing", history.Siblings, "session", 100, func(e *editor) bool {
+	{"a read of a register finds nothing", history.Siblings, "session", 100, func(e *historyEditor) bool {
 		w := e.pickOp(func(op *history.Op) bool {
-			return onRegister(op) && op.Kind == history.Put && op.Outcome == history.Done
+			return isRegisterOp(op) && op.Kind == history.Put && op.Outcome == history.Done
 		})
-		r := e.pickRead(func(r *history.Op) bool { return onRegister(r) && r.Start > w.End })
+		r := e.pickRead(func(r *history.Op) bool { return isRegisterOp(r) && r.Start > w.End })
 		if r == nil {
 			return false
 		}
 		r.Versions = nil
 		return true
 	}},
-	{"older version wins", history.LWW, "lww", 100, func(e *editor) bool {
+	{"older version wins", history.LWW, "lww", 100, func(e *historyEditor) bool {
 		k, older := e.pickKey(), false
 		e.editFinalState(k, func(vs []history.Version) []history.Version {
 			if len(vs) != 1 || !e.acknowledged(vs[0].Write) {
@@ -136,17 +136,17 @@ var edits = []struct {
 		})
 		return older
 	}},
-	{"write has a lower dot than its context", history.LWW, "lww", 100, func(e *editor) bool {
+	{"write has a lower dot than its context", history.LWW, "lww", 100, func(e *historyEditor) bool {
 		w := e.pickOp(func(op *history.Op) bool {
-			return len(op.Saw) > 1 && op.Outcome == history.Done || len(op.Saw) == 1 && op.Attempts == 1 && op.Outcome == history.Done
+			return len(op.ContextWrites) > 1 && op.Outcome == history.Done || len(op.ContextWrites) == 1 && op.Attempts == 1 && op.Outcome == history.Done
 		})
-		if x := e.pickOp(func(op *history.Op) bool { return op.Write == w.Saw[0] }); x.Attempts > 1 {
+		if x := e.pickOp(func(op *history.Op) bool { return op.Write == w.ContextWrites[0] }); x.Attempts > 1 {
 			return false
 		}
 		w.Dot = causal.Dot{Actor: 1, HLC: 1}
 		return true
 	}},
-	{"an owner differs", history.Siblings, "converged", 100, func(e *editor) bool {
+	{"an owner differs", history.Siblings, "converged", 100, func(e *historyEditor) bool {
 		c := &e.run.Finals[e.rng.IntN(len(e.run.Finals))].Copies[e.rng.IntN(3)]
 		c.State = append(slices.Clone(c.State), 0)
 		return true
@@ -154,35 +154,35 @@ var edits = []struct {
 }
 
 // makeReadStale makes a strict read return the predecessor of a write that was already acknowledged.
-func makeReadStale(register bool) func(e *editor) bool {
-	return func(e *editor) bool {
+func makeReadStale(register bool) func(e *historyEditor) bool {
+	return func(e *historyEditor) bool {
 		r := e.pickRead(func(r *history.Op) bool {
-			if len(r.Versions) != 1 || register != onRegister(r) {
+			if len(r.Versions) != 1 || register != isRegisterOp(r) {
 				return false
 			}
 			w := e.pickOp(func(op *history.Op) bool { return op.Write == r.Versions[0].Write })
-			return w.Outcome == history.Done && w.End < r.Start && len(w.Saw) > 0
+			return w.Outcome == history.Done && w.End < r.Start && len(w.ContextWrites) > 0
 		})
 		if r == nil {
 			return false
 		}
 		w := e.pickOp(func(op *history.Op) bool { return op.Write == r.Versions[0].Write })
-		r.Versions = []history.Version{e.version(w.Saw[0])}
+		r.Versions = []history.Version{e.version(w.ContextWrites[0])}
 		return true
 	}
 }
 
-func onRegister(op *history.Op) bool { return op.Key.Partition == "register" }
+func isRegisterOp(op *history.Op) bool { return op.Key.Partition == "register" }
 
-// editor picks random operations and items of a history to modify.
-type editor struct {
+// historyEditor picks random operations and items of a history to modify.
+type historyEditor struct {
 	run      *history.Run
 	rng      *rand.Rand
 	versions map[history.WriteID]history.Version
 }
 
-func newEditor(seed uint64, policy history.Policy) *editor {
-	e := &editor{run: historytest.Random(seed, policy, 400), rng: rand.New(rand.NewPCG(seed, 1)), versions: map[history.WriteID]history.Version{}}
+func newHistoryEditor(seed uint64, policy history.Policy) *historyEditor {
+	e := &historyEditor{run: historytest.Random(seed, policy, 400), rng: rand.New(rand.NewPCG(seed, 1)), versions: map[history.WriteID]history.Version{}}
 	for _, op := range e.run.Ops {
 		if op.Kind != history.Read && op.Outcome == history.Done {
 			e.versions[op.Write] = history.Version{Write: op.Write, Dot: op.Dot, Value: op.Value, Tombstone: op.Kind == history.Delete}
@@ -194,31 +194,31 @@ func newEditor(seed uint64, policy history.Policy) *editor {
 	return e
 }
 
-func (e *editor) version(id history.WriteID) history.Version { return e.versions[id] }
+func (e *historyEditor) version(id history.WriteID) history.Version { return e.versions[id] }
 
-func (e *editor) acknowledged(id history.WriteID) bool {
+func (e *historyEditor) acknowledged(id history.WriteID) bool {
 	return slices.ContainsFunc(e.run.Ops, func(op history.Op) bool { return op.Write == id && op.Outcome == history.Done })
 }
 
-func (e *editor) pickOp(is func(pickOp *history.Op) bool) *history.Op {
+func (e *historyEditor) pickOp(match func(pickOp *history.Op) bool) *history.Op {
 	from := e.rng.IntN(len(e.run.Ops))
 	for i := range e.run.Ops {
-		if op := &e.run.Ops[(from+i)%len(e.run.Ops)]; is(op) {
+		if op := &e.run.Ops[(from+i)%len(e.run.Ops)]; match(op) {
 			return op
 		}
 	}
 	return nil
 }
 
-func (e *editor) pickRead(is func(op *history.Op) bool) *history.Op {
-	return e.pickOp(func(op *history.Op) bool { return op.Kind == history.Read && is(op) })
+func (e *historyEditor) pickRead(match func(op *history.Op) bool) *history.Op {
+	return e.pickOp(func(op *history.Op) bool { return op.Kind == history.Read && match(op) })
 }
 
-func (e *editor) pickKey() history.Key { return e.run.Finals[e.rng.IntN(len(e.run.Finals))].Key }
+func (e *historyEditor) pickKey() history.Key { return e.run.Finals[e.rng.IntN(len(e.run.Finals))].Key }
 
 // editFinalState changes an item's versions in the final read and in all copies.
-func (e *editor) editFinalState(k history.Key, change func([]history.Version) []history.Version) {
-	i := slices.IndexFunc(e.run.Finals, func(f history.Final) bool { return f.Key == k })
+func (e *historyEditor) editFinalState(k history.Key, change func([]history.Version) []history.Version) {
+	i := slices.IndexFunc(e.run.Finals, func(f history.FinalState) bool { return f.Key == k })
 	f := &e.run.Finals[i]
 	all := change(slices.Clone(f.Copies[0].Versions))
 	f.Read = all
@@ -232,11 +232,11 @@ func (e *editor) editFinalState(k history.Key, change func([]history.Version) []
 
 // TestDetectsInjectedViolations checks that each injected violation is reported by the checker of that guarantee.
 func TestDetectsInjectedViolations(t *testing.T) {
-	for _, edit := range edits {
+	for _, edit := range violationCases {
 		t.Run(fmt.Sprintf("%s/%s/%s", edit.checker, edit.name, edit.policy), func(t *testing.T) {
 			broken, caught := 0, 0
 			for seed := range uint64(25) {
-				e := newEditor(seed, edit.policy)
+				e := newHistoryEditor(seed, edit.policy)
 				if !edit.edit(e) {
 					continue
 				}
@@ -279,7 +279,7 @@ func TestLongHistory(t *testing.T) {
 			s.SetFinalState(last)
 		}
 		start := time.Now()
-		if got := check.All(s.Run()); len(got) > 0 {
+		if got := check.All(s.History()); len(got) > 0 {
 			t.Errorf("%s: %d violations, the first: %v", policy, len(got), got[0])
 		}
 		t.Logf("%s: %v", policy, time.Since(start))

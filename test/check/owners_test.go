@@ -102,7 +102,7 @@ func withOwnerChange(s *historytest.Builder, partition string) *history.Run {
 	if partition == "" {
 		partition = historytest.Key.Partition
 	}
-	run := s.Run()
+	run := s.History()
 	for i := range run.Ops {
 		if op := &run.Ops[i]; op.Kind != history.Read {
 			op.Acks = op.Quorum
@@ -110,7 +110,7 @@ func withOwnerChange(s *historytest.Builder, partition string) *history.Run {
 	}
 	run.OwnerChanges = []history.OwnerChange{{
 		Bucket: historytest.Key.Bucket, Partition: partition,
-		Start: 10 * time.Second, Streamed: 20 * time.Second, Drained: 30 * time.Second,
+		Start: 10 * time.Second, Streamed: 20 * time.Second, HintsDrainedAt: 30 * time.Second,
 	}}
 	return run
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// batchItems is large enough that every node coordinates some items of a batch.
-const batchItems = 100
+// batchSize is large enough that every node coordinates some items of a batch.
+const batchSize = 100
 
 // checkBatches puts, deletes and reads items in batches with the current client library. The
 // requests involve all owners, so they fail if an old node receives a peer request that it does not
@@ -32,8 +32,8 @@ func checkBatches(t *testing.T, c *proctest.Cluster, name string) {
 // exactly the second half.
 func batchRoundTrip(t *testing.T, cl *client.Client, prefix string) (err error) {
 	t.Helper()
-	const bucket, deleted = "default", batchItems / 2
-	keys, items := make([]client.Key, batchItems), make([]client.PutItem, batchItems)
+	const bucket, deleted = "default", batchSize / 2
+	keys, items := make([]client.Key, batchSize), make([]client.PutItem, batchSize)
 	for i := range keys {
 		keys[i] = client.NewKey(fmt.Sprintf("%s-%d", prefix, i), "")
 		items[i] = client.PutItem{Key: keys[i], Value: keys[i].Partition}

@@ -11,18 +11,18 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestDataTypesNeedThisVersion verifies that counter and merge buckets can be created only after all
+// TestDataTypesRequireUpgrade verifies that counter and merge buckets can be created only after all
 // nodes are upgraded, and that an earlier release then refuses to start.
-func TestDataTypesNeedThisVersion(t *testing.T) {
+func TestDataTypesRequireUpgrade(t *testing.T) {
 	long.Test(t)
 	for _, r := range release.All {
 		earlier := earlierRelease(t, r)
-		present, err := proctest.Binary()
+		currentBinary, err := proctest.Binary()
 		if err != nil {
 			t.Fatal(err)
 		}
 		c := proctest.New(t, proctest.Options{Name: "types", Nodes: 2, Binary: earlier.starling})
-		run := func(args ...string) commandResult { return runCommand(t, present, c.Node(0).Client, args...) }
+		run := func(args ...string) commandResult { return runCommand(t, currentBinary, c.Node(0).Client, args...) }
 		for i := range 2 {
 			for _, policy := range []string{"counter", "merge"} {
 				if got := run("bucket", "create", policy, "--conflict", policy); !strings.Contains(got.stderr, "upgrade") {
@@ -30,7 +30,7 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 				}
 			}
 			c.Terminate(proctest.WaitTimeout, i)
-			c.Node(i).Process.Binary = present
+			c.Node(i).Process.Binary = currentBinary
 			c.Restart(i)
 			c.WaitReady()
 		}
@@ -42,7 +42,7 @@ func TestDataTypesNeedThisVersion(t *testing.T) {
 		if strings.TrimSpace(got.stdout) != "7" {
 			t.Errorf("%v: the earlier CLI reads %+v, want 7", r, got)
 		}
-		c.Terminate(proctest.WaitTimeout, c.All()...)
+		c.Terminate(proctest.WaitTimeout, c.AllIndexes()...)
 		if got := runCommand(t, earlier.starling, "", c.Node(1).Process.Args...); got.code != 1 ||
 			!strings.Contains(got.stderr, "malformed cluster document") {
 			t.Errorf("%v: the earlier release did not refuse the directory: %+v", r, got)

@@ -26,19 +26,19 @@ func TestDowngradeAndUpgrade(t *testing.T) {
 func downgradeAndUpgrade(t *testing.T, r release.Release) {
 	earlier := earlierRelease(t, r)
 	c := proctest.New(t, proctest.Options{Name: "back", Nodes: 1})
-	node, present := c.Node(0), c.Node(0).Process.Binary
+	node, currentBinary := c.Node(0), c.Node(0).Process.Binary
 	const items, part = 300, 50
-	want, seen := make([]string, items), make([]client.Context, items)
+	want, contexts := make([]string, items), make([]client.Context, items)
 	write := func(cl *client.Client, round int) {
 		for i := round * part; i < items; i++ {
 			want[i] = fmt.Sprint(round, strings.Repeat(fmt.Sprint(" ", i), 300))
-			if _, err := cl.Put(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte(want[i]), client.WithContext(seen[i])); err != nil {
+			if _, err := cl.Put(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte(want[i]), client.WithContext(contexts[i])); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	write(c.Client(), 0)
-	for round, binary := range []string{present, earlier.starling, earlier.starling, present, present} {
+	for round, binary := range []string{currentBinary, earlier.starling, earlier.starling, currentBinary, currentBinary} {
 		c.Terminate(proctest.WaitTimeout, 0)
 		node.Process.Binary = binary
 		c.Restart(0) // recovery flushes the WAL to SSTables
@@ -49,7 +49,7 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 			if err != nil || len(got.Versions) != 1 || string(got.Versions[0].Value) != want[i] {
 				t.Fatalf("start %d, item %d: %d versions, %v", round, i, len(got.Versions), err)
 			}
-			seen[i] = got.Context
+			contexts[i] = got.Context
 		}
 		if blobs, err := filepath.Glob(filepath.Join(node.Dir, "db", "*.blob")); round == 0 && len(blobs) == 0 {
 			t.Fatalf("no blob file exists, so value separation is not tested: %v", err)

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// embedder is a program that runs a node through the packages node and node/config.
-const embedder = "./test/compat/testdata/embedder"
+// embedderPackage is a program that runs a node through the packages node and node/config.
+const embedderPackage = "./test/compat/testdata/embedder"
 
 // TestEmbedderCompiles checks that a program that embeds a node, written against release 29c39ac,
 // compiles against the current sources.
@@ -21,16 +21,16 @@ func TestEmbedderCompiles(t *testing.T) {
 	if err := proctest.StatSources(); err != nil {
 		t.Fatal(err)
 	}
-	compileEmbedder(t, root)
+	compileEmbedder(t, moduleRoot)
 }
 
 // TestEmbedderCompilesInRelease checks that the same program still compiles against the old
 // release. Otherwise, an edit to the program could hide an incompatible API change.
 func TestEmbedderCompilesInRelease(t *testing.T) {
 	long.Test(t)
-	release.Second.RequireCommit(t, root)
+	release.Second.RequireCommit(t, moduleRoot)
 	sources := filepath.Join(t.TempDir(), "sources")
-	if err := release.Second.Export(root, sources, embedder); err != nil {
+	if err := release.Second.ExportSources(moduleRoot, sources, embedderPackage); err != nil {
 		t.Fatal(err)
 	}
 	compileEmbedder(t, sources)
@@ -39,9 +39,9 @@ func TestEmbedderCompilesInRelease(t *testing.T) {
 func compileEmbedder(t *testing.T, sources string) {
 	t.Helper()
 	// Unlike go build, go list -export compiles a command without linking it.
-	cmd := exec.Command("go", "list", "-trimpath", "-export", embedder)
+	cmd := exec.Command("go", "list", "-trimpath", "-export", embedderPackage)
 	cmd.Dir = sources
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("failed to compile %s: %v\n%s", embedder, err, out)
+		t.Fatalf("failed to compile %s: %v\n%s", embedderPackage, err, out)
 	}
 }

@@ -28,26 +28,26 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// valueSizes maps each bucket of TestBucketIndexAndEarlierRelease to its value size in bytes.
+// valueSizes maps each bucket of TestEarlierReleaseReadsIndexedArchive to its value size in bytes.
 var valueSizes = map[string]int{"large": 20_000, "medium": 5000, "small": 100}
 
-// TestBucketIndexAndEarlierRelease checks that the earlier release can use a backup archive in the
+// TestEarlierReleaseReadsIndexedArchive checks that the earlier release can use a backup archive in the
 // current layout, whose log objects are indexed and grouped (striped) by bucket. Each version must
 // also upload the log segments that the other left in the node's spool directory.
-func TestBucketIndexAndEarlierRelease(t *testing.T) {
+func TestEarlierReleaseReadsIndexedArchive(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.Second).starling
 	args := newArchive(t, earlier)
 	c := proctest.New(t, proctest.Options{Name: "index", Nodes: 1, Args: args})
-	present := c.Node(0).Process.Binary
-	n := &archivingNode{t: t, c: c, archiveDir: args[1], key: args[3], want: make(map[string]map[string][]byte)}
+	currentBinary := c.Node(0).Process.Binary
+	n := &archivingNode{t: t, c: c, archiveDir: args[1], keyFile: args[3], want: make(map[string]map[string][]byte)}
 	for bucket := range valueSizes {
-		n.run(present, "bucket", "create", bucket)
+		n.run(currentBinary, "bucket", "create", bucket)
 		n.want[bucket] = make(map[string][]byte)
 	}
 	n.write("before") // only the full backup has these items
-	enableBackups(t, c, present)
-	c.Within(2*proctest.WaitTimeout, "a full backup exists", func() bool { return len(n.objects("base")) > 0 })
+	enableBackups(t, c, currentBinary)
+	c.Within(2*proctest.WaitTimeout, "a full backup exists", func() bool { return len(n.archiveObjects("base")) > 0 })
 
 	// Build up a backlog of log segments. The node uploads them as one object, with the same
 	// striped layout as a pack (an object that merges several log objects).
@@ -55,32 +55,32 @@ func TestBucketIndexAndEarlierRelease(t *testing.T) {
 	reconnect := n.spoolBacklog(12)
 	reconnect()
 	n.awaitUpload()
-	if !n.hasStripes() {
+	if !n.hasStripedLogObject() {
 		t.Fatal("no log object has stripes")
 	}
 
-	n.switchTo(earlier)
-	n.watch(earlier, "small", from)
+	n.restartWithBinary(earlier)
+	n.checkChangeFeed(earlier, "small", from)
 	copied := t.TempDir()
-	n.run(earlier, "backup", "copy", n.archiveDir, copied, "--key", n.key)
-	n.run(earlier, "backup", "verify", copied, "--key", n.key, "--data", "100%")
-	n.run(earlier, "backup", "prune", n.archiveDir, "--key", n.key, "--apply")
-	n.restore(earlier, "-earlier")
+	n.run(earlier, "backup", "copy", n.archiveDir, copied, "--key", n.keyFile)
+	n.run(earlier, "backup", "verify", copied, "--key", n.keyFile, "--data", "100%")
+	n.run(earlier, "backup", "prune", n.archiveDir, "--key", n.keyFile, "--apply")
+	n.checkRestore(earlier, "-earlier")
 
-	n.switchTo(present)
-	n.restore(present, "-present")
-	for _, binary := range []string{earlier, present} {
-		n.run(binary, "backup", "verify", n.archiveDir, "--key", n.key, "--data", "100%")
+	n.restartWithBinary(currentBinary)
+	n.checkRestore(currentBinary, "-present")
+	for _, binary := range []string{earlier, currentBinary} {
+		n.run(binary, "backup", "verify", n.archiveDir, "--key", n.keyFile, "--data", "100%")
 	}
 }
 
 // archivingNode is a cluster of one node with an archive in a directory.
 type archivingNode struct {
-	t               *testing.T
-	c               *proctest.Cluster
-	archiveDir, key string
-	want            map[string]map[string][]byte // by bucket and key
-	writes          int
+	t                   *testing.T
+	c                   *proctest.Cluster
+	archiveDir, keyFile string
+	want                map[string]map[string][]byte // by bucket and key
+	numWrites           int
 }
 
 func (n *archivingNode) must(err error) {
@@ -103,18 +103,18 @@ func (n *archivingNode) glob(elements ...string) []string {
 	return names
 }
 
-func (n *archivingNode) objects(kind string) []string {
+func (n *archivingNode) archiveObjects(kind string) []string {
 	return n.glob(n.archiveDir, "*", kind, "*", "*", "[0-9]*")
 }
 
-func (n *archivingNode) spooled(suffix string) []string {
+func (n *archivingNode) spoolFiles(suffix string) []string {
 	return n.glob(n.c.Node(0).Dir, "spool", "*"+suffix)
 }
 
 // write adds an item to each bucket.
 func (n *archivingNode) write(prefix string) {
-	n.writes++
-	cl, key := n.c.Client(), fmt.Sprintf("%s-%05d", prefix, n.writes)
+	n.numWrites++
+	cl, key := n.c.Client(), fmt.Sprintf("%s-%05d", prefix, n.numWrites)
 	for bucket, size := range valueSizes {
 		value := make([]byte, size)
 		_, _ = rand.Read(value) // never fails
@@ -127,13 +127,13 @@ func (n *archivingNode) write(prefix string) {
 // spoolBacklog makes the archive unreachable, and writes until the spool holds the given number of
 // pending log segments. The returned function makes the archive reachable again.
 func (n *archivingNode) spoolBacklog(segments int) (reconnect func()) {
-	away := filepath.Join(n.t.TempDir(), "away")
-	n.must(errors.Join(os.Rename(n.archiveDir, away), os.WriteFile(n.archiveDir, nil, 0o600)))
+	movedDir := filepath.Join(n.t.TempDir(), "away")
+	n.must(errors.Join(os.Rename(n.archiveDir, movedDir), os.WriteFile(n.archiveDir, nil, 0o600)))
 	n.c.Within(2*proctest.WaitTimeout, "log segments wait in the spool", func() bool {
 		n.write("logged")
-		return len(n.spooled(".slice")) >= segments
+		return len(n.spoolFiles(".slice")) >= segments
 	})
-	return func() { n.must(errors.Join(os.Remove(n.archiveDir), os.Rename(away, n.archiveDir))) }
+	return func() { n.must(errors.Join(os.Remove(n.archiveDir), os.Rename(movedDir, n.archiveDir))) }
 }
 
 // awaitUpload waits until the archive has every write.
@@ -144,33 +144,33 @@ func (n *archivingNode) awaitUpload() {
 		// minute.
 		_, err := n.c.Client().Put(n.t.Context(), "default", client.NewKey(rand.Text(), ""), nil)
 		n.must(err)
-		h, err := history.Read(n.t.Context(), n.store(), n.archiveKey())
+		h, err := history.Read(n.t.Context(), n.archiveStore(), n.archiveKey())
 		n.must(err)
 		return h.Frontier.Time().After(now)
 	})
 }
 
 func (n *archivingNode) archiveKey() archive.Key {
-	text, err := os.ReadFile(n.key)
+	text, err := os.ReadFile(n.keyFile)
 	n.must(err)
 	key, err := archive.ParseKey(text)
 	n.must(err)
 	return key
 }
 
-// store returns the cluster's folder of the archive.
-func (n *archivingNode) store() *store.Store {
+// archiveStore returns the cluster's folder of the archive.
+func (n *archivingNode) archiveStore() *store.Store {
 	s, err := store.Open(n.archiveDir, store.Options{})
 	n.must(err)
 	return s.Sub(filepath.Base(filepath.Dir(n.glob(n.archiveDir, "*", "log")[0])))
 }
 
-// hasStripes reports whether any log object is striped, which is the case if its header lists
+// hasStripedLogObject reports whether any log object is striped, which is the case if its header lists
 // segments out of time order.
-func (n *archivingNode) hasStripes() bool {
-	for entry, err := range n.store().List(n.t.Context(), "log/", "") {
+func (n *archivingNode) hasStripedLogObject() bool {
+	for entry, err := range n.archiveStore().List(n.t.Context(), "log/", "") {
 		n.must(err)
-		o, err := history.Open(n.t.Context(), n.store(), n.archiveKey(), entry.Name)
+		o, err := history.Open(n.t.Context(), n.archiveStore(), n.archiveKey(), entry.Name)
 		n.must(err)
 		log, err := o.LogHeader()
 		n.must(err)
@@ -181,16 +181,16 @@ func (n *archivingNode) hasStripes() bool {
 	return false
 }
 
-// switchTo restarts the node with another binary while log segments wait in its spool. It removes
+// restartWithBinary restarts the node with another binary while log segments wait in its spool. It removes
 // the uploaded segments, so that the change feed must read them from the archive.
-func (n *archivingNode) switchTo(binary string) {
+func (n *archivingNode) restartWithBinary(binary string) {
 	reconnect := n.spoolBacklog(3)
 	n.c.Terminate(proctest.WaitTimeout, 0)
 	reconnect()
-	for _, name := range n.spooled(".done") {
+	for _, name := range n.spoolFiles(".done") {
 		n.must(os.Remove(name))
 	}
-	waiting := n.spooled(".slice")
+	waiting := n.spoolFiles(".slice")
 	n.c.Node(0).Process.Binary = binary
 	n.c.Restart(0)
 	n.c.WaitReady()
@@ -202,8 +202,8 @@ func (n *archivingNode) switchTo(binary string) {
 	}
 }
 
-// watch checks that a bucket's change feed delivers every item that spoolBacklog wrote.
-func (n *archivingNode) watch(binary, bucket string, from time.Time) {
+// checkChangeFeed checks that a bucket's change feed delivers every item that spoolBacklog wrote.
+func (n *archivingNode) checkChangeFeed(binary, bucket string, from time.Time) {
 	ctx, cancel := context.WithTimeout(n.t.Context(), proctest.WaitTimeout)
 	cmd := exec.CommandContext(ctx, binary, "watch", bucket, "--from", from.Format(time.RFC3339), "-o", "json")
 	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+n.c.Node(0).Client)
@@ -222,8 +222,8 @@ func (n *archivingNode) watch(binary, bucket string, from time.Time) {
 	}
 }
 
-// restore restores each bucket under a new name, and checks its items.
-func (n *archivingNode) restore(binary, suffix string) {
+// checkRestore restores each bucket under a new name, and checks its items.
+func (n *archivingNode) checkRestore(binary, suffix string) {
 	for bucket, items := range n.want {
 		n.run(binary, "restore", bucket, "--at", "latest", "--to", bucket+suffix, "--apply")
 		cl := n.c.Client()

@@ -14,13 +14,13 @@ import (
 	"testing"
 )
 
-// shape describes the structure of JSON documents as a map from path to field. The root has the
+// jsonShape describes the structure of JSON documents as a map from path to field. The root has the
 // empty path, and the elements of an array share one path that ends in [].
-type shape map[string]field
+type jsonShape map[string]field
 
 // field holds the JSON types and values seen at one path, sorted and deduplicated.
 type field struct {
-	kinds []string
+	jsonTypes []string
 	// values holds the strings (quoted), numbers and booleans.
 	values []string
 }
@@ -33,8 +33,8 @@ var stablePathSuffixes = []string{
 }
 
 // shapeOf returns the combined shape of the JSON documents in text.
-func shapeOf(text string) (shape, error) {
-	s := shape{}
+func shapeOf(text string) (jsonShape, error) {
+	s := jsonShape{}
 	dec := json.NewDecoder(strings.NewReader(text))
 	dec.UseNumber()
 	for {
@@ -49,7 +49,7 @@ func shapeOf(text string) (shape, error) {
 	}
 }
 
-func (s shape) add(path string, what any) {
+func (s jsonShape) add(path string, what any) {
 	switch what := what.(type) {
 	case map[string]any:
 		s.addField(path, "object", "")
@@ -72,9 +72,9 @@ func (s shape) add(path string, what any) {
 	}
 }
 
-func (s shape) addField(path, kind, value string) {
+func (s jsonShape) addField(path, kind, value string) {
 	f := s[path]
-	f.kinds = insertSorted(f.kinds, kind)
+	f.jsonTypes = insertSorted(f.jsonTypes, kind)
 	if value != "" {
 		f.values = insertSorted(f.values, value)
 	}
@@ -83,8 +83,8 @@ func (s shape) addField(path, kind, value string) {
 
 // insertSorted inserts word into a sorted list unless it is already present.
 func insertSorted(list []string, word string) []string {
-	at, there := slices.BinarySearch(list, word)
-	if there {
+	at, found := slices.BinarySearch(list, word)
+	if found {
 		return list
 	}
 	return slices.Insert(list, at, word)
@@ -93,18 +93,18 @@ func insertSorted(list []string, word string) []string {
 // intersectShapes intersects the shapes from two runs of a command. It keeps the paths that occur
 // in both, with the types from either. It keeps a value only if both have it and its path matches
 // stablePathSuffixes.
-func intersectShapes(a, b shape) shape {
-	both := shape{}
+func intersectShapes(a, b jsonShape) jsonShape {
+	both := jsonShape{}
 	for path, f := range a {
 		g, ok := b[path]
 		if !ok {
 			continue
 		}
-		kinds := slices.Clone(f.kinds)
-		for _, kind := range g.kinds {
+		kinds := slices.Clone(f.jsonTypes)
+		for _, kind := range g.jsonTypes {
 			kinds = insertSorted(kinds, kind)
 		}
-		both[path] = field{kinds: kinds}
+		both[path] = field{jsonTypes: kinds}
 		if slices.ContainsFunc(stablePathSuffixes, func(end string) bool { return strings.HasSuffix(path, end) }) {
 			both[path] = field{kinds, slices.DeleteFunc(slices.Clone(f.values), func(v string) bool { return !slices.Contains(g.values, v) })}
 		}
@@ -114,14 +114,14 @@ func intersectShapes(a, b shape) shape {
 
 // breakingChanges returns the incompatible changes from s to the given newer shape: removed paths,
 // changed types and missing values. Additions are compatible.
-func (s shape) breakingChanges(by shape) (faults []string) {
+func (s jsonShape) breakingChanges(newer jsonShape) (faults []string) {
 	for _, path := range slices.Sorted(maps.Keys(s)) {
-		want, got := s[path], by[path]
+		want, got := s[path], newer[path]
 		switch {
-		case len(got.kinds) == 0:
+		case len(got.jsonTypes) == 0:
 			faults = append(faults, fmt.Sprintf("%q is gone", path))
-		case !kindsCompatible(got.kinds, want.kinds):
-			faults = append(faults, fmt.Sprintf("%q is %s, and was %s", path, got.kinds, want.kinds))
+		case !typesCompatible(got.jsonTypes, want.jsonTypes):
+			faults = append(faults, fmt.Sprintf("%q is %s, and was %s", path, got.jsonTypes, want.jsonTypes))
 		case !isSubset(want.values, got.values):
 			faults = append(faults, fmt.Sprintf("%q is %s, and was %s", path, got.values, want.values))
 		}
@@ -129,10 +129,10 @@ func (s shape) breakingChanges(by shape) (faults []string) {
 	return faults
 }
 
-// kindsCompatible reports whether a program that expects the JSON types in want can read those in got. null
+// typesCompatible reports whether a program that expects the JSON types in want can read those in got. null
 // means that a value is currently unknown: it may occur alongside other types, but must not replace
 // all of them. If want has only null, any type is compatible.
-func kindsCompatible(got, want []string) bool {
+func typesCompatible(got, want []string) bool {
 	isNull := func(kind string) bool { return kind == "null" }
 	got, want = slices.DeleteFunc(slices.Clone(got), isNull), slices.DeleteFunc(slices.Clone(want), isNull)
 	return len(want) == 0 || len(got) > 0 && isSubset(got, want)
@@ -144,17 +144,17 @@ func isSubset(words, list []string) bool {
 }
 
 // String returns one tab-separated line per path, with the path, its types and its values.
-func (s shape) String() string {
+func (s jsonShape) String() string {
 	var b strings.Builder
 	for _, path := range slices.Sorted(maps.Keys(s)) {
 		f := s[path]
-		b.WriteString(strings.Join(append([]string{path, strings.Join(f.kinds, " ")}, f.values...), "\t") + "\n")
+		b.WriteString(strings.Join(append([]string{path, strings.Join(f.jsonTypes, " ")}, f.values...), "\t") + "\n")
 	}
 	return b.String()
 }
 
-// parse parses one line of the output of String and adds it to s.
-func (s shape) parse(line string) error {
+// parseLine parses one line of the output of String and adds it to s.
+func (s jsonShape) parseLine(line string) error {
 	words := strings.Split(line, "\t")
 	if len(words) < 2 {
 		return fmt.Errorf("no path and kind: %q", line)
@@ -163,8 +163,8 @@ func (s shape) parse(line string) error {
 	return nil
 }
 
-func TestShape(t *testing.T) {
-	must := func(text string) shape {
+func TestShapeDetectsBreakingChanges(t *testing.T) {
+	must := func(text string) jsonShape {
 		s, err := shapeOf(text)
 		if err != nil {
 			t.Fatal(err)
@@ -184,9 +184,9 @@ func TestShape(t *testing.T) {
 		{"no elements", `{"name": "a b", "sizes": [], "at": 17}`, `".sizes[]" is gone`},
 		{"nothing", ``, `"" is gone`},
 	} {
-		written := shape{}
+		written := jsonShape{}
 		for line := range strings.Lines(golden.String()) {
-			if err := written.parse(strings.TrimSuffix(line, "\n")); err != nil {
+			if err := written.parseLine(strings.TrimSuffix(line, "\n")); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -11,26 +11,26 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// TestLinearNeedsThisVersion verifies that a linearizable bucket can be created only after all
+// TestLinearizableRequiresUpgrade verifies that a linearizable bucket can be created only after all
 // nodes are upgraded. Until then, a node can be downgraded. Once its data directory holds an item
 // of such a bucket, the earlier release refuses to start on it.
-func TestLinearNeedsThisVersion(t *testing.T) {
+func TestLinearizableRequiresUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	earlier := earlierRelease(t, release.First)
-	present, err := proctest.Binary()
+	currentBinary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := proctest.New(t, proctest.Options{Name: "linear", Nodes: 2, Binary: earlier.starling})
-	run := func(args ...string) commandResult { return runCommand(t, present, c.Node(0).Client, args...) }
+	run := func(args ...string) commandResult { return runCommand(t, currentBinary, c.Node(0).Client, args...) }
 	restart := func(i int, binary string) {
 		c.Terminate(proctest.WaitTimeout, i)
 		c.Node(i).Process.Binary = binary
 		c.Restart(i)
 		c.WaitReady()
 	}
-	restart(0, present)
+	restart(0, currentBinary)
 	// The CLI may send the request to either node.
 	if got := run("bucket", "create", "line", "--conflict", "linear"); got.code == 0 || !strings.Contains(got.stderr, "upgrade") {
 		t.Errorf("creating a linearizable bucket with an old node: exit %d: %s; want an upgrade error", got.code, got.stderr)
@@ -38,7 +38,7 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 	if got := run("put", "greeting", "hello", "-w", "all"); got.code != 0 {
 		t.Error(got.stderr)
 	}
-	for _, binary := range []string{present, earlier.starling, present} {
+	for _, binary := range []string{currentBinary, earlier.starling, currentBinary} {
 		restart(1, binary)
 	}
 	c.Within(proctest.WaitTimeout, "a linearizable bucket is created", func() bool { return run("bucket", "create", "line", "--conflict", "linear").code == 0 })
@@ -52,7 +52,7 @@ func TestLinearNeedsThisVersion(t *testing.T) {
 	}
 	c.Restart(1)
 	c.WaitReady()
-	if got := runCommand(t, present, last.Client, "get", "greeting"); got.stdout != "hello" {
+	if got := runCommand(t, currentBinary, last.Client, "get", "greeting"); got.stdout != "hello" {
 		t.Errorf("get after restarting the current version: got %q, want hello: %s", got.stdout, got.stderr)
 	}
 }

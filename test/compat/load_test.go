@@ -26,46 +26,46 @@ const (
 	minLinearOpsPerStage = 100
 )
 
-// loads holds the running workloads of one version. linear is nil if linearizable buckets are not
+// workloadSet holds the running workloads of one version. linear is nil if linearizable buckets are not
 // supported.
-type loads struct{ plain, linear *load }
+type workloadSet struct{ nonLinearizable, linear *workloadProcess }
 
-func startLoads(t *testing.T, c *proctest.Cluster, p programs) loads {
+func startLoads(t *testing.T, c *proctest.Cluster, p binaries) workloadSet {
 	t.Helper()
-	l := loads{plain: startLoad(t, c, p.load)}
+	l := workloadSet{nonLinearizable: startLoad(t, c, p.load)}
 	if p.linearLoad != "" {
 		l.linear = startLoad(t, c, p.linearLoad)
 	}
 	return l
 }
 
-// await waits until every workload has made progress.
-func (l loads) await(t *testing.T) {
+// awaitProgress waits until every workload has made progress.
+func (l workloadSet) awaitProgress(t *testing.T) {
 	t.Helper()
-	l.plain.await(t, minOpsPerStage)
+	l.nonLinearizable.awaitMoreOps(t, minOpsPerStage)
 	if l.linear != nil {
-		l.linear.await(t, minLinearOpsPerStage)
+		l.linear.awaitMoreOps(t, minLinearOpsPerStage)
 	}
 }
 
-// check stops the workloads and runs all checkers on their histories.
-func (l loads) check(t *testing.T) {
+// stopAndCheck stops the workloads and runs all checkers on their histories.
+func (l workloadSet) stopAndCheck(t *testing.T) {
 	t.Helper()
 	if l.linear != nil {
-		l.linear.check(t, client.R(client.Quorum))
+		l.linear.stopAndCheck(t, client.R(client.Quorum))
 	}
-	l.plain.check(t)
+	l.nonLinearizable.stopAndCheck(t)
 }
 
-// check stops the workload, reads the final values with opts, and runs all checkers.
-func (l *load) check(t *testing.T, opts ...client.CallOption) {
+// stopAndCheck stops the workload, reads the final values with opts, and runs all checkers.
+func (l *workloadProcess) stopAndCheck(t *testing.T, opts ...client.CallOption) {
 	t.Helper()
 	run := l.finish(t)
 	cl := l.c.Client()
 	if _, err := workload.WaitForHandoff(t.Context(), cl, proctest.WaitTimeout); err != nil {
 		t.Fatal(err)
 	}
-	if err := workload.ReadFinals(t.Context(), cl, run, opts...); err != nil {
+	if err := workload.ReadFinalStates(t.Context(), cl, run, opts...); err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range check.All(run) {
@@ -74,12 +74,12 @@ func (l *load) check(t *testing.T, opts ...client.CallOption) {
 	t.Log(history.Summarize(run))
 }
 
-// load is a running workload process, built from test/compat/load or test/compat/linearload.
-type load struct {
-	c     *proctest.Cluster
-	cmd   *exec.Cmd
-	stdin io.Closer
-	file  string
+// workloadProcess is a running workload process, built from test/compat/load or test/compat/linearload.
+type workloadProcess struct {
+	c           *proctest.Cluster
+	cmd         *exec.Cmd
+	stdin       io.Closer
+	historyFile string
 
 	numSucceeded atomic.Int64  // operations that succeeded
 	stdoutClosed chan struct{} // closed when stdout ends; failureLines may be read after that
@@ -87,14 +87,14 @@ type load struct {
 }
 
 // startLoad starts a workload process against the cluster. It runs until finish is called.
-func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
+func startLoad(t *testing.T, c *proctest.Cluster, binary string) *workloadProcess {
 	t.Helper()
 	var addrs []string
 	for i := range c.Size() {
 		addrs = append(addrs, c.Node(i).Client)
 	}
-	l := &load{c: c, file: filepath.Join(t.TempDir(), "history"), stdoutClosed: make(chan struct{})}
-	l.cmd = exec.Command(binary, "-addrs", strings.Join(addrs, ","), "-history", l.file)
+	l := &workloadProcess{c: c, historyFile: filepath.Join(t.TempDir(), "history"), stdoutClosed: make(chan struct{})}
+	l.cmd = exec.Command(binary, "-addrs", strings.Join(addrs, ","), "-history", l.historyFile)
 	l.cmd.Stderr = t.Output()
 	stdin, err := l.cmd.StdinPipe()
 	if err != nil {
@@ -113,13 +113,13 @@ func startLoad(t *testing.T, c *proctest.Cluster, binary string) *load {
 		_ = l.cmd.Process.Kill() // fails only if the process has already exited
 		<-l.stdoutClosed
 		if t.Failed() {
-			l.report(t.Logf)
+			l.reportFailures(t.Logf)
 		}
 	})
 	return l
 }
 
-func (l *load) readStdout(stdout io.Reader) {
+func (l *workloadProcess) readStdout(stdout io.Reader) {
 	defer close(l.stdoutClosed)
 	for lines := bufio.NewScanner(stdout); lines.Scan(); {
 		if lines.Text() == "done" {
@@ -130,8 +130,8 @@ func (l *load) readStdout(stdout io.Reader) {
 	}
 }
 
-// await waits until the given number of additional operations have succeeded.
-func (l *load) await(t *testing.T, more int64) {
+// awaitMoreOps waits until the given number of additional operations have succeeded.
+func (l *workloadProcess) awaitMoreOps(t *testing.T, more int64) {
 	t.Helper()
 	until := l.numSucceeded.Load() + more
 	l.c.Within(proctest.WaitTimeout, "the workload makes progress", func() bool {
@@ -144,21 +144,21 @@ func (l *load) await(t *testing.T, more int64) {
 	})
 }
 
-// report prints the workload's first failures through the given function. The process must have
+// reportFailures prints the workload's first failures through the given function. The process must have
 // exited.
-func (l *load) report(say func(format string, args ...any)) {
-	const most = 20
-	for _, fault := range l.failureLines[:min(len(l.failureLines), most)] {
-		say("the load: %s", fault)
+func (l *workloadProcess) reportFailures(logf func(format string, args ...any)) {
+	const maxLines = 20
+	for _, fault := range l.failureLines[:min(len(l.failureLines), maxLines)] {
+		logf("the load: %s", fault)
 	}
-	if more := len(l.failureLines) - most; more > 0 {
-		say("and %d more", more)
+	if more := len(l.failureLines) - maxLines; more > 0 {
+		logf("and %d more", more)
 	}
 }
 
 // finish stops the workload and returns its history. It fails the test if an operation never
 // succeeded, or had an error that a restart does not explain.
-func (l *load) finish(t *testing.T) *history.Run {
+func (l *workloadProcess) finish(t *testing.T) *history.Run {
 	t.Helper()
 	if err := l.stdin.Close(); err != nil {
 		t.Fatal(err)
@@ -167,8 +167,8 @@ func (l *load) finish(t *testing.T) *history.Run {
 	if err := l.cmd.Wait(); err != nil {
 		t.Fatalf("the load: %v", err)
 	}
-	l.report(t.Errorf)
-	file, err := os.Open(l.file)
+	l.reportFailures(t.Errorf)
+	file, err := os.Open(l.historyFile)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// optionsFile is the golden file that lists the flags of a release's commands, one per line.
-const optionsFile = "options.txt"
+// flagsGoldenFile is the golden file that lists the flags of a release's commands, one per line.
+const flagsGoldenFile = "options.txt"
 
 // manFlagPattern matches the start of a flag's entry in a man page. It captures the short name, if any, and
 // the long name.
@@ -55,20 +55,20 @@ func flagsByCommand(t *testing.T, binary string) map[string][]string {
 	return all
 }
 
-// TestOptions checks that every command and flag of the earlier releases still exists. This also
+// TestEarlierFlagsStillExist checks that every command and flag of the earlier releases still exists. This also
 // covers the server's settings, which have the same names in the environment and the config file.
-func TestOptions(t *testing.T) {
+func TestEarlierFlagsStillExist(t *testing.T) {
 	long.Test(t)
-	present, err := proctest.Binary()
+	currentBinary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	now := flagsByCommand(t, present)
+	currentFlags := flagsByCommand(t, currentBinary)
 	release.Each(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
-			rewriteOptions(t, r)
+			rewriteFlagsGolden(t, r)
 		}
-		golden, err := os.ReadFile(r.Testdata(optionsFile))
+		golden, err := os.ReadFile(r.Testdata(flagsGoldenFile))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -76,14 +76,14 @@ func TestOptions(t *testing.T) {
 			name, option, _ := strings.Cut(strings.TrimSpace(line), " --")
 			// An option may gain a short name, but must not lose or change one.
 			kept := func(o string) bool { return o == "--"+option || strings.HasPrefix(o, "--"+option+" -") }
-			if !slices.ContainsFunc(now[name], kept) {
+			if !slices.ContainsFunc(currentFlags[name], kept) {
 				t.Errorf("starling %s has no option --%s any more", name, option)
 			}
 		}
 	})
 }
 
-func rewriteOptions(t *testing.T, r release.Release) {
+func rewriteFlagsGolden(t *testing.T, r release.Release) {
 	t.Helper()
 	var lines []string
 	for name, options := range flagsByCommand(t, earlierRelease(t, r).starling) {
@@ -92,7 +92,7 @@ func rewriteOptions(t *testing.T, r release.Release) {
 		}
 	}
 	slices.Sort(lines)
-	if err := os.WriteFile(r.Testdata(optionsFile), []byte(strings.Join(lines, "")), 0o644); err != nil {
+	if err := os.WriteFile(r.Testdata(flagsGoldenFile), []byte(strings.Join(lines, "")), 0o644); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -100,20 +100,20 @@ func rewriteOptions(t *testing.T, r release.Release) {
 // TestScriptsCoverAllCommands checks that every command is run by a script or explicitly exempt, so
 // that new commands are not overlooked.
 func TestScriptsCoverAllCommands(t *testing.T) {
-	present, err := proctest.Binary()
+	currentBinary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var played []string
+	var scriptLines []string
 	for _, s := range scripts {
-		for _, act := range s.phases {
-			played = append(played, act.lines...)
+		for _, phase := range s.phases {
+			scriptLines = append(scriptLines, phase.commandLines...)
 		}
 	}
-	for name := range flagsByCommand(t, present) {
+	for name := range flagsByCommand(t, currentBinary) {
 		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
-		isUnplayed := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // flagsByCommand turns hyphens into spaces
-		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, isUnplayed) && !slices.ContainsFunc(played, begins) {
+		matchesName := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // flagsByCommand turns hyphens into spaces
+		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, matchesName) && !slices.ContainsFunc(scriptLines, begins) {
 			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are exempt: see script_test.go", name)
 		}
 	}

@@ -17,28 +17,28 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
 
-// TestOutput runs each script once with the current binary, and compares the output with that of
+// TestJSONOutputIsCompatible runs each script once with the current binary, and compares the output with that of
 // every release. Fields may be added, but none may be removed or change its type.
-func TestOutput(t *testing.T) {
+func TestJSONOutputIsCompatible(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
-	present, err := proctest.Binary()
+	currentBinary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	for _, s := range scripts {
 		t.Run(s.name, func(t *testing.T) {
 			t.Parallel()
-			var now []lineResult
+			var current []lineResult
 			if !*rewrite {
-				now = s.execute(t, present)
+				current = s.execute(t, currentBinary)
 			}
 			for _, r := range s.releases {
 				t.Run(r.Name, func(t *testing.T) {
 					if file := r.Testdata(s.name + ".txt"); *rewrite {
 						rewriteOutput(t, s, r, file)
 					} else {
-						compareOutput(t, file, now)
+						compareOutput(t, file, current)
 					}
 				})
 			}
@@ -46,15 +46,15 @@ func TestOutput(t *testing.T) {
 	}
 }
 
-func compareOutput(t *testing.T, outputFile string, now []lineResult) {
-	golden, err := readOutput(outputFile)
+func compareOutput(t *testing.T, outputFile string, current []lineResult) {
+	golden, err := readGoldenOutput(outputFile)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if !slices.EqualFunc(golden, now, func(a, b lineResult) bool { return a.line == b.line }) {
+	if !slices.EqualFunc(golden, current, func(a, b lineResult) bool { return a.line == b.line }) {
 		t.Fatalf("%s does not match the script; regenerate it with -rewrite", outputFile)
 	}
-	for i, got := range now {
+	for i, got := range current {
 		want := golden[i]
 		if got.code != want.code {
 			t.Errorf("starling %s: exit code %d, want %d", got.line, got.code, want.code)
@@ -72,15 +72,15 @@ func compareOutput(t *testing.T, outputFile string, now []lineResult) {
 // command or a flag, the current binary's output is recorded as the baseline for later releases.
 func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string) {
 	t.Helper()
-	all := runRepeatedly(t, s, earlierRelease(t, r).starling)
-	const misused = 2
-	if slices.ContainsFunc(all, func(p lineResult) bool { return p.code == misused }) {
-		present, err := proctest.Binary()
+	all := commonOutputOfRuns(t, s, earlierRelease(t, r).starling)
+	const exitUsage = 2
+	if slices.ContainsFunc(all, func(p lineResult) bool { return p.code == exitUsage }) {
+		currentBinary, err := proctest.Binary()
 		if err != nil {
 			t.Fatal(err)
 		}
-		for i, p := range runRepeatedly(t, s, present) {
-			if all[i].code == misused {
+		for i, p := range commonOutputOfRuns(t, s, currentBinary) {
+			if all[i].code == exitUsage {
 				all[i] = p
 			}
 		}
@@ -94,8 +94,8 @@ func rewriteOutput(t *testing.T, s script, r release.Release, outputFile string)
 	}
 }
 
-// runRepeatedly runs the script on three clusters in sequence, and returns the output common to all.
-func runRepeatedly(t *testing.T, s script, binary string) (all []lineResult) {
+// commonOutputOfRuns runs the script on three clusters in sequence, and returns the output common to all.
+func commonOutputOfRuns(t *testing.T, s script, binary string) (all []lineResult) {
 	t.Helper()
 	for i := range 3 {
 		t.Run(fmt.Sprint("take ", i+1), func(t *testing.T) {
@@ -115,15 +115,15 @@ func runRepeatedly(t *testing.T, s script, binary string) (all []lineResult) {
 	return all
 }
 
-// readOutput parses a golden file written by rewriteOutput.
-func readOutput(outputFile string) (all []lineResult, err error) {
+// readGoldenOutput parses a golden file written by rewriteOutput.
+func readGoldenOutput(outputFile string) (all []lineResult, err error) {
 	text, err := os.ReadFile(outputFile)
 	if err != nil {
 		return nil, err
 	}
 	for section := range strings.SplitSeq(strings.TrimSuffix(string(text), "\n\n"), "\n\n") {
 		lines := strings.Split(section, "\n")
-		p := lineResult{line: strings.TrimPrefix(lines[0], "$ starling "), stdout: shape{}, stderr: shape{}}
+		p := lineResult{line: strings.TrimPrefix(lines[0], "$ starling "), stdout: jsonShape{}, stderr: jsonShape{}}
 		if _, err := fmt.Sscanf(lines[1], "exit %d", &p.code); err != nil {
 			return nil, fmt.Errorf("%s: %s: %w", outputFile, lines[0], err)
 		}
@@ -131,7 +131,7 @@ func readOutput(outputFile string) (all []lineResult, err error) {
 		for _, line := range lines[2:] {
 			if line == "stderr" {
 				to = p.stderr
-			} else if err := to.parse(line); err != nil {
+			} else if err := to.parseLine(line); err != nil {
 				return nil, fmt.Errorf("%s: %s: %w", outputFile, lines[0], err)
 			}
 		}

@@ -14,11 +14,11 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// root is the module root, relative to this package.
-const root = "../.."
+// moduleRoot is the module root, relative to this package.
+const moduleRoot = "../.."
 
-// programs are the binaries of one version.
-type programs struct {
+// binaries are the binaries of one version.
+type binaries struct {
 	starling string
 	// load and linearLoad are the paths of the workload programs, built with this version's client
 	// library. linearLoad is empty if the version has no linearizable buckets.
@@ -28,49 +28,49 @@ type programs struct {
 // buildDir holds all programs and sources. TestMain removes it.
 var buildDir string
 
-// builds maps each release to a function that builds it once and caches the result.
-var builds = func() map[release.Release]func() (programs, error) {
-	all := make(map[release.Release]func() (programs, error))
+// releaseBuilders maps each release to a function that builds it once and caches the result.
+var releaseBuilders = func() map[release.Release]func() (binaries, error) {
+	all := make(map[release.Release]func() (binaries, error))
 	for _, r := range release.All {
-		all[r] = sync.OnceValues(func() (programs, error) { return buildRelease(r) })
+		all[r] = sync.OnceValues(func() (binaries, error) { return buildRelease(r) })
 	}
 	return all
 }()
 
-var buildCurrent = sync.OnceValues(func() (programs, error) {
+var buildCurrent = sync.OnceValues(func() (binaries, error) {
 	starling, err := proctest.Binary()
 	if err != nil {
-		return programs{}, err
+		return binaries{}, err
 	}
-	return buildLoads(programs{starling: starling}, "", buildDir, true)
+	return buildLoads(binaries{starling: starling}, "", buildDir, true)
 })
 
 // earlierRelease returns the programs of a release.
-func earlierRelease(t *testing.T, r release.Release) programs {
+func earlierRelease(t *testing.T, r release.Release) binaries {
 	t.Helper()
-	r.RequireCommit(t, root)
-	p, err := builds[r]()
+	r.RequireCommit(t, moduleRoot)
+	p, err := releaseBuilders[r]()
 	if err != nil {
 		t.Fatalf("release %s: %v", r.Name, err)
 	}
 	return p
 }
 
-func buildRelease(r release.Release) (programs, error) {
+func buildRelease(r release.Release) (binaries, error) {
 	dir := filepath.Join(buildDir, r.Name)
 	sources := filepath.Join(dir, "sources")
-	p := programs{starling: filepath.Join(dir, "starling")}
+	p := binaries{starling: filepath.Join(dir, "starling")}
 	if err := proctest.StatSources(); err != nil {
 		return p, err
 	}
 	// Use this tree's workload sources, because this tree must parse the histories that they write.
-	if err := r.Export(root, sources, "test/history", "test/workload", "test/lines", "test/compat"); err != nil {
+	if err := r.ExportSources(moduleRoot, sources, "test/history", "test/workload", "test/lines", "test/compat"); err != nil {
 		return p, err
 	}
 	if err := proctest.Build(sources, "cmd/starling", p.starling); err != nil {
 		return p, err
 	}
-	p, err := buildLoads(p, sources, dir, r.Linear)
+	p, err := buildLoads(p, sources, dir, r.HasLinearizable)
 	if err != nil {
 		return p, fmt.Errorf("a load may use only the API of the release: %w", err)
 	}
@@ -78,7 +78,7 @@ func buildRelease(r release.Release) (programs, error) {
 }
 
 // buildLoads builds the workload commands from sources into dir, and adds them to p.
-func buildLoads(p programs, sources, dir string, linear bool) (programs, error) {
+func buildLoads(p binaries, sources, dir string, linear bool) (binaries, error) {
 	p.load = filepath.Join(dir, "load")
 	if err := proctest.Build(sources, "test/compat/load", p.load); err != nil || !linear {
 		return p, err

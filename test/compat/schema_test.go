@@ -30,10 +30,10 @@ func writeSchemas(t *testing.T, n *proctest.Node, bucket string) (errs [2]error)
 	return errs
 }
 
-func TestSchemasNeedThisVersion(t *testing.T) {
+func TestSchemasRequireUpgrade(t *testing.T) {
 	long.Test(t)
 	earlier := earlierRelease(t, release.Second)
-	present, err := proctest.Binary()
+	currentBinary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,14 +47,14 @@ func TestSchemasNeedThisVersion(t *testing.T) {
 			return strings.Count(fmt.Sprint(errs), "upgrade") == len(errs)
 		})
 		c.Terminate(proctest.WaitTimeout, i)
-		c.Node(i).Process.Binary = present
+		c.Node(i).Process.Binary = currentBinary
 		c.Restart(i)
 		c.WaitReady()
 	}
 	c.Within(proctest.WaitTimeout, "the schemas are stored", func() bool {
 		return writeSchemas(t, c.Node(0), "late") == [2]error{}
 	})
-	c.Terminate(proctest.WaitTimeout, c.All()...)
+	c.Terminate(proctest.WaitTimeout, c.AllIndexes()...)
 	if got := runCommand(t, earlier.starling, "", c.Node(0).Process.Args...); got.code != 1 ||
 		!strings.Contains(got.stderr, "only later versions") {
 		t.Errorf("the earlier release did not refuse to start: %+v", got)

@@ -20,9 +20,9 @@ import (
 // in order with -o json. $NAME expands to the field NAME of the most recent output that had such a
 // field, or to a variable set by script.execute.
 type scriptPhase struct {
-	name  string
-	setup func(*scriptCluster)
-	lines []string
+	name         string
+	setup        func(*scriptCluster)
+	commandLines []string
 }
 
 // script is a sequence of commands that runs on a cluster of its own.
@@ -31,14 +31,14 @@ type script struct {
 	name     string
 	releases []release.Release
 	nodes    int
-	// archive configures the nodes with a backup archive.
-	archive bool
-	phases  []scriptPhase
+	// needsArchive configures the nodes with a backup archive.
+	needsArchive bool
+	phases       []scriptPhase
 }
 
 var scripts = []script{
 	{name: "output", releases: release.All, nodes: 3, phases: clusterPhases},
-	{name: "services", releases: release.All[1:], nodes: 1, archive: true, phases: servicePhases},
+	{name: "services", releases: release.All[1:], nodes: 1, needsArchive: true, phases: servicePhases},
 	{name: "datatypes", releases: release.All[1:], nodes: 1, phases: dataTypePhases},
 	{name: "transactions", releases: release.All[1:], nodes: 1, phases: transactionPhases},
 	{name: "indexes", releases: release.All[1:], nodes: 1, phases: indexPhases},
@@ -175,11 +175,11 @@ var clusterPhases = []scriptPhase{
 		"cluster status",
 		"cluster history",
 	}},
-	{"four nodes that know each other", (*scriptCluster).awaitPeers, []string{
+	{"four nodes that know each other", (*scriptCluster).awaitAntiEntropyPeers, []string{
 		"status",
 		"status --partitions",
 	}},
-	{"two dead nodes of four", (*scriptCluster).killTwo, []string{
+	{"two dead nodes of four", (*scriptCluster).killTwoNodes, []string{
 		"import fruit $ITEMS --partition-key name --sort-key size",
 		"put fig blue -b carts -w all --strict",
 		"hints",
@@ -204,34 +204,34 @@ var exemptCommands = []string{
 // scriptCluster is the cluster on which a script runs.
 type scriptCluster struct {
 	*proctest.Cluster
-	t      *testing.T
-	binary string
-	joined *proctest.Node    // the fourth node
-	vars   map[string]string // values of the $NAME variables
+	t         *testing.T
+	binary    string
+	extraNode *proctest.Node    // the fourth node
+	vars      map[string]string // values of the $NAME variables
 }
 
 func (s *scriptCluster) addNode() {
-	s.joined = s.NewExtraNode("n4", "--bootstrap-expect", "0")
-	if err := s.joined.Start(); err != nil {
+	s.extraNode = s.NewExtraNode("n4", "--bootstrap-expect", "0")
+	if err := s.extraNode.Start(); err != nil {
 		s.t.Fatal(err)
 	}
 	s.awaitOnSurvivors("n4 is known", func(n *proctest.Node) bool {
-		return slices.Contains(strings.Fields(runCommand(s.t, s.binary, n.Client, "status", "--local", "-o", "raw").stdout), s.joined.Name)
+		return slices.Contains(strings.Fields(runCommand(s.t, s.binary, n.Client, "status", "--local", "-o", "raw").stdout), s.extraNode.Name)
 	})
 }
 
-func (s *scriptCluster) killTwo() {
+func (s *scriptCluster) killTwoNodes() {
 	s.Kill9(2)
-	s.joined.Kill()
+	s.extraNode.Kill()
 	s.awaitOnSurvivors("two nodes are dead", func(n *proctest.Node) bool {
 		m, err := probe.Metrics(s.t.Context(), n)
 		return err == nil && m[`starling_peers{state="dead"}`] == 2
 	})
 }
 
-// awaitPeers waits until the nodes have chosen their anti-entropy peers, because that adds fields
+// awaitAntiEntropyPeers waits until the nodes have chosen their anti-entropy peers, because that adds fields
 // to the output of status.
-func (s *scriptCluster) awaitPeers() {
+func (s *scriptCluster) awaitAntiEntropyPeers() {
 	s.awaitOnSurvivors("status reports anti-entropy timings", func(n *proctest.Node) bool {
 		return strings.Contains(runCommand(s.t, s.binary, n.Client, "status", "-o", "json").stdout, `"exchange_ms"`)
 	})
@@ -264,7 +264,7 @@ type lineResult struct {
 	code int
 	// stdout and stderr are the shapes of the output. Only the JSON lines of stderr are included,
 	// because it also carries progress messages.
-	stdout, stderr shape
+	stdout, stderr jsonShape
 }
 
 // execute runs the script on a new cluster, using binary as both the server and the CLI.
@@ -280,17 +280,17 @@ func (sc script) execute(t *testing.T, binary string) (all []lineResult) {
 	}
 	words := map[string]string{"ITEMS": items, "DIR": t.TempDir()}
 	args := []string{"--partitions", "16"}
-	if sc.archive {
+	if sc.needsArchive {
 		settings := newArchive(t, binary)
 		args, words["ARCHIVE"], words["KEY"] = append(args, settings...), settings[1], settings[3]
 	}
 	c := proctest.New(t, proctest.Options{Nodes: sc.nodes, Name: "script", Binary: binary, Args: args})
 	words["HTTP"] = c.Node(0).HTTP
 	s := &scriptCluster{Cluster: c, t: t, binary: binary, vars: words}
-	for _, act := range sc.phases {
-		t.Logf("on %s", act.name)
-		act.setup(s)
-		for _, line := range act.lines {
+	for _, phase := range sc.phases {
+		t.Logf("on %s", phase.name)
+		phase.setup(s)
+		for _, line := range phase.commandLines {
 			all = append(all, s.run(line))
 		}
 	}

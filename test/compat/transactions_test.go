@@ -42,19 +42,19 @@ func wantIndexRefused(t *testing.T, n *proctest.Node) {
 	}
 }
 
-// TestTransactionsNeedThisVersion verifies that transactions and indexes work only after all nodes
+// TestTransactionsRequireUpgrade verifies that transactions and indexes work only after all nodes
 // are upgraded, and that an earlier release then refuses the data directory.
-func TestTransactionsNeedThisVersion(t *testing.T) {
+func TestTransactionsRequireUpgrade(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
 	earlier := earlierRelease(t, release.Second)
-	present, err := proctest.Binary()
+	currentBinary, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := proctest.New(t, proctest.Options{Name: "txn", Nodes: 2, Binary: earlier.starling})
 	run := func(line string) commandResult {
-		return runCommand(t, present, c.Node(0).Client, strings.Fields(line)...)
+		return runCommand(t, currentBinary, c.Node(0).Client, strings.Fields(line)...)
 	}
 	c.Within(proctest.WaitTimeout, "the bucket is created", func() bool {
 		return run("bucket create accounts --conflict linear").code == 0
@@ -67,7 +67,7 @@ func TestTransactionsNeedThisVersion(t *testing.T) {
 		}
 		wantIndexRefused(t, c.Node(0))
 		c.Terminate(proctest.WaitTimeout, i)
-		c.Node(i).Process.Binary = present
+		c.Node(i).Process.Binary = currentBinary
 		c.Restart(i)
 		c.WaitReady()
 	}
@@ -82,7 +82,7 @@ func TestTransactionsNeedThisVersion(t *testing.T) {
 	if strings.TrimSpace(got.stdout) != "7" {
 		t.Errorf("the earlier CLI reads %+v, want 7", got)
 	}
-	c.Terminate(proctest.WaitTimeout, c.All()...)
+	c.Terminate(proctest.WaitTimeout, c.AllIndexes()...)
 	got = runCommand(t, earlier.starling, "", c.Node(1).Process.Args...)
 	if got.code != 1 || !strings.Contains(got.stderr, "format") {
 		t.Errorf("the earlier release did not refuse the directory: %+v", got)

@@ -35,16 +35,16 @@ func TestUpgradeThenEnableTLS(t *testing.T) {
 
 func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 	earlier := earlierRelease(t, r)
-	present, err := proctest.Binary()
+	current, err := proctest.Binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	// Configure the archive from the start if the release supports it, and otherwise on upgrade.
 	var args, upgradeArgs []string
-	if r.Archive {
+	if r.HasBackups {
 		args = newArchive(t, earlier.starling)
 	} else {
-		upgradeArgs = newArchive(t, present)
+		upgradeArgs = newArchive(t, current)
 	}
 	// With four nodes, every key has a node that forwards its requests and serves as a fallback.
 	nodes := 4
@@ -52,57 +52,57 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 		nodes = 5
 	}
 	c := proctest.New(t, proctest.Options{Name: "upgraded", Nodes: nodes, Binary: earlier.starling, Args: args})
-	if r.Archive {
+	if r.HasBackups {
 		enableBackups(t, c, earlier.starling)
 	}
 	l := startLoads(t, c, earlier)
-	l.await(t)
-	checkSetCommand(t, c, present, r != release.First)
+	l.awaitProgress(t)
+	checkSetCommand(t, c, current, r != release.First)
 	for i := range c.Size() {
 		c.Terminate(proctest.WaitTimeout, i)
-		c.Node(i).Process.Binary = present
+		c.Node(i).Process.Binary = current
 		c.Node(i).Process.Args = append(c.Node(i).Process.Args, upgradeArgs...)
 		c.Restart(i)
 		c.WaitReady()
 		// Run the old CLI against the upgraded node, and the current CLI against a node that is
 		// still old, if one remains.
 		next := (i + 1) % c.Size()
-		earlierVia, presentVia := []int{i}, []int{next}
+		earlierVia, currentVia := []int{i}, []int{next}
 		if r == release.First {
-			earlierVia, presentVia = []int{i, next}, []int{i, next}
+			earlierVia, currentVia = []int{i, next}, []int{i, next}
 		}
 		checkCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
-		checkCommands(t, c, r, present, fmt.Sprintf("present-%d", i), presentVia...)
-		checkSetCommand(t, c, present, true)
+		checkCommands(t, c, r, current, fmt.Sprintf("present-%d", i), currentVia...)
+		checkSetCommand(t, c, current, true)
 		checkBatches(t, c, fmt.Sprintf("batch-%d", i))
-		if last := i == c.Size()-1; !last && !r.Archive {
-			if got := runCommand(t, present, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
+		if last := i == c.Size()-1; !last && !r.HasBackups {
+			if got := runCommand(t, current, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
 				t.Errorf("backup enable with %d of %d nodes upgraded: exit %d: %s", i+1, c.Size(), got.code, got.stderr)
 			}
 		}
-		l.await(t)
+		l.awaitProgress(t)
 		t.Logf("%s is upgraded", c.Node(i).Name)
 	}
-	if !r.Archive {
-		enableBackups(t, c, present)
-		l.await(t)
+	if !r.HasBackups {
+		enableBackups(t, c, current)
+		l.awaitProgress(t)
 	}
 	if enableTLS {
-		migrateToTLS(t, c, present, func() { l.await(t) })
+		migrateToTLS(t, c, current, func() { l.awaitProgress(t) })
 	}
-	l.check(t)
+	l.stopAndCheck(t)
 	// A restore drill restores a bucket from the archive and compares it with the live bucket. That
 	// includes the items that the earlier release wrote.
-	buckets := []string{workload.Siblings, workload.LWW}
-	if r.Linear {
+	buckets := []string{workload.SiblingsBucket, workload.LWWBucket}
+	if r.HasLinearizable {
 		buckets = append(buckets, lines.Bucket)
 	}
 	for _, bucket := range buckets {
-		if got := runCommand(t, present, c.Node(0).Client, "drill", "restore", bucket); got.code != 0 {
+		if got := runCommand(t, current, c.Node(0).Client, "drill", "restore", bucket); got.code != 0 {
 			t.Errorf("drill restore %s: exit %d: %s%s", bucket, got.code, got.stdout, got.stderr)
 		}
 	}
-	for _, binary := range []string{earlier.starling, present} {
+	for _, binary := range []string{earlier.starling, current} {
 		c.Within(proctest.WaitTimeout, "starling verify succeeds", func() bool {
 			return runCommand(t, binary, c.Node(0).Client, "verify").code == 0
 		})
@@ -116,19 +116,19 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 	t.Parallel()
 	release.Each(t, func(t *testing.T, r release.Release) {
 		earlier := earlierRelease(t, r)
-		present, err := buildCurrent()
+		current, err := buildCurrent()
 		if err != nil {
 			t.Fatal(err)
 		}
-		if !r.Linear {
-			present.linearLoad = ""
+		if !r.HasLinearizable {
+			current.linearLoad = ""
 		}
 		c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
-		l := startLoads(t, c, present)
-		checkCommands(t, c, r, present.starling, "present", 0)
+		l := startLoads(t, c, current)
+		checkCommands(t, c, r, current.starling, "present", 0)
 		checkBatches(t, c, "batch")
-		l.await(t)
-		l.check(t)
+		l.awaitProgress(t)
+		l.stopAndCheck(t)
 	})
 }
 
@@ -141,7 +141,7 @@ func enableBackups(t *testing.T, c *proctest.Cluster, binary string) {
 
 // migrateToTLS enables TLS between the upgraded nodes with rolling restarts, while clients of the
 // earlier release keep using plaintext. It runs the callback after each restart.
-func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, working func()) {
+func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, afterRestart func()) {
 	t.Helper()
 	certs := filepath.Join(t.TempDir(), "certs")
 	if got := runCommand(t, starling, "", "cert", "init", "--cluster", c.Name, "--dir", certs); got.code != 0 {
@@ -161,7 +161,7 @@ func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, working fu
 			if _, err := workload.WaitForHandoff(t.Context(), cl, proctest.WaitTimeout); err != nil {
 				t.Fatal(err)
 			}
-			working()
+			afterRestart()
 		}
 	}
 }
@@ -169,20 +169,20 @@ func migrateToTLS(t *testing.T, c *proctest.Cluster, starling string, working fu
 // newArchive initializes an archive, and returns the server flags for writing to it.
 func newArchive(t *testing.T, binary string) []string {
 	t.Helper()
-	place, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
-	if got := runCommand(t, binary, "", "backup", "init", place, "--key", key); got.code != 0 {
+	archiveDir, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
+	if got := runCommand(t, binary, "", "backup", "init", archiveDir, "--key", key); got.code != 0 {
 		t.Fatalf("backup init: exit %d: %s", got.code, got.stderr)
 	}
-	return []string{"--archive", place, "--archive-key", key}
+	return []string{"--archive", archiveDir, "--archive-key", key}
 }
 
 // checkSetCommand overwrites a value with `starling set`. The last argument reports whether at
 // least one node supports set, in which case it must work through any node. Otherwise it must fail
 // and leave the item unchanged.
-func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, known bool) {
+func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, supported bool) {
 	t.Helper()
 	node, want, code := c.Node(c.Size()-1).Client, "before", 7
-	if known {
+	if supported {
 		want, code = "after", 0
 	}
 	c.Within(proctest.WaitTimeout, "starling set exits with code "+fmt.Sprint(code), func() bool {
@@ -222,7 +222,7 @@ func checkCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary,
 			{"query -r all --strict -o raw " + bucket + " 7", 1},
 			{"status -o raw", c.Size()},
 		}
-		if r.Linear {
+		if r.HasLinearizable {
 			attempts = append(attempts,
 				attempt{"number add -o json -b " + lines.Bucket + " " + bucket + " 1", 1},
 				attempt{"lease acquire -o json --ttl 10s " + bucket, 1})

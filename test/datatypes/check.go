@@ -23,20 +23,20 @@ type write struct {
 	millis int64
 }
 
-// item is the history of a counter or of an element of a set.
-type item struct {
+// itemHistory is the history of a counter or of an element of a set.
+type itemHistory struct {
 	key           history.Key
 	adds, deletes []*write
-	// counts lists the values that reads of a counter returned. The last is from the final read.
-	counts []int64
+	// observedCounts lists the values that reads of a counter returned. The last is from the final read.
+	observedCounts []int64
 	// finalValue is the value of an element in the final read, or empty if it was absent.
 	finalValue string
 }
 
 // checkCounter verifies that no increment counts twice or after a rejection. If intact is set, no disk
 // lost synced data, and it also verifies the final value against all acknowledged writes.
-func checkCounter(it *item, intact bool) (problems []string) {
-	for _, count := range it.counts {
+func checkCounter(it *itemHistory, intact bool) (problems []string) {
+	for _, count := range it.observedCounts {
 		if count>>(2*len(it.adds)) != 0 {
 			return []string{fmt.Sprintf("the value %d is not a sum of increments", count)}
 		}
@@ -50,7 +50,7 @@ func checkCounter(it *item, intact bool) (problems []string) {
 		if !intact || add.outcome != history.Done {
 			continue
 		}
-		counted := it.counts[len(it.counts)-1]>>(2*i)&3 == 1
+		counted := it.observedCounts[len(it.observedCounts)-1]>>(2*i)&3 == 1
 		if !counted && !slices.ContainsFunc(it.deletes, add.mayBeCanceledBy) {
 			problems = append(problems, fmt.Sprintf("acknowledged increment %d is lost", i))
 		}
@@ -73,7 +73,7 @@ func (w *write) mustBeCanceledBy(d *write) bool {
 
 // checkElement verifies that an element's final value was added. If intact is set, it also verifies
 // that adds win over the removes that did not observe them, and that removed adds stay removed.
-func checkElement(it *item, intact bool) (problems []string) {
+func checkElement(it *itemHistory, intact bool) (problems []string) {
 	if it.finalValue != "" {
 		if !slices.ContainsFunc(it.adds, func(a *write) bool {
 			return a.value == it.finalValue && a.outcome != history.Refused

@@ -16,31 +16,31 @@ func TestCheckers(t *testing.T) {
 	done, unknown, refused := at(10, history.Done), at(10, history.Unknown), at(10, history.Refused)
 	earlier, later := at(5, history.Done), at(15, history.Done)
 	for i, test := range []struct {
-		item
+		itemHistory
 		want string
 	}{
-		{item{adds: done, counts: []int64{0, 1}}, ""},
-		{item{adds: unknown, counts: []int64{0}}, ""},
-		{item{adds: unknown, counts: []int64{1}}, ""},
-		{item{adds: done, deletes: later, counts: []int64{0}}, ""},
-		{item{adds: done, counts: []int64{2, 1}}, "counts 2 times"},
-		{item{adds: refused, counts: []int64{1}}, "counts 1 times"},
-		{item{adds: done, counts: []int64{-1}}, "not a sum"},
-		{item{adds: done, deletes: earlier, counts: []int64{0}}, "is lost"},
-		{item{adds: done, deletes: later, counts: []int64{1}}, "survived"},
+		{itemHistory{adds: done, observedCounts: []int64{0, 1}}, ""},
+		{itemHistory{adds: unknown, observedCounts: []int64{0}}, ""},
+		{itemHistory{adds: unknown, observedCounts: []int64{1}}, ""},
+		{itemHistory{adds: done, deletes: later, observedCounts: []int64{0}}, ""},
+		{itemHistory{adds: done, observedCounts: []int64{2, 1}}, "counts 2 times"},
+		{itemHistory{adds: refused, observedCounts: []int64{1}}, "counts 1 times"},
+		{itemHistory{adds: done, observedCounts: []int64{-1}}, "not a sum"},
+		{itemHistory{adds: done, deletes: earlier, observedCounts: []int64{0}}, "is lost"},
+		{itemHistory{adds: done, deletes: later, observedCounts: []int64{1}}, "survived"},
 
-		{item{adds: done, finalValue: "a"}, ""},
-		{item{adds: unknown}, ""},
-		{item{adds: done, deletes: later}, ""},
-		{item{adds: done, deletes: earlier}, "is lost"},
-		{item{adds: refused, finalValue: "a"}, "rejected"},
-		{item{adds: done, deletes: later, finalValue: "a"}, "survived"},
+		{itemHistory{adds: done, finalValue: "a"}, ""},
+		{itemHistory{adds: unknown}, ""},
+		{itemHistory{adds: done, deletes: later}, ""},
+		{itemHistory{adds: done, deletes: earlier}, "is lost"},
+		{itemHistory{adds: refused, finalValue: "a"}, "rejected"},
+		{itemHistory{adds: done, deletes: later, finalValue: "a"}, "survived"},
 	} {
 		check := checkElement
-		if test.counts != nil {
+		if test.observedCounts != nil {
 			check = checkCounter
 		}
-		got := strings.Join(check(&test.item, true), "; ")
+		got := strings.Join(check(&test.itemHistory, true), "; ")
 		if !strings.Contains(got, test.want) || test.want == "" && got != "" {
 			t.Errorf("case %d: got %q, want %q", i, got, test.want)
 		}

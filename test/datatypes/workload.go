@@ -37,31 +37,31 @@ const (
 
 // Options configures the workload.
 type Options struct {
-	Addrs []string
-	Dial  func(ctx context.Context, addr string) (net.Conn, error)
-	Seed  uint64
-	Think time.Duration // mean pause between two operations of a worker
+	Addrs     []string
+	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+	Seed      uint64
+	ThinkTime time.Duration // mean pause between two operations of a worker
 }
 
 // Workload holds the clients and the history of a run.
 type Workload struct {
 	opts Options
-	// routed is a regular client: it coalesces increments and sends each write to an owner. Each
+	// routingClient is a regular client: it coalesces increments and sends each write to an owner. Each
 	// pinned client uses one node, so that writes and their retries reach both sides of a network
 	// partition.
-	routed *client.Client
-	pinned []*client.Client
-	conns  []*grpc.ClientConn
+	routingClient *client.Client
+	pinnedClients []*client.Client
+	conns         []*grpc.ClientConn
 
 	mu                 sync.Mutex // guards the fields below, and the slices of each item
-	items              []*item
-	counters, elements [numSlots]*item
+	items              []*itemHistory
+	counters, elements [numSlots]*itemHistory
 }
 
 // Open connects to a healthy cluster and creates the buckets. The caller must call Close.
 func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 	l := &Workload{opts: o}
-	if l.routed, err = client.Open(ctx, o.Addrs, client.DialWith(o.Dial)); err != nil {
+	if l.routingClient, err = client.Open(ctx, o.Addrs, client.DialWith(o.Dial)); err != nil {
 		return nil, err
 	}
 	for _, addr := range o.Addrs {
@@ -71,12 +71,12 @@ func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 			l.Close()
 			return nil, err
 		}
-		l.conns, l.pinned = append(l.conns, conn), append(l.pinned, client.Through(conn))
+		l.conns, l.pinnedClients = append(l.conns, conn), append(l.pinnedClients, client.Through(conn))
 	}
 	for _, b := range []client.Bucket{
 		{Name: counterBucket, Conflict: client.ConflictCounter}, {Name: setBucket, Conflict: client.ConflictMerge},
 	} {
-		if _, _, err := l.routed.CreateBucket(ctx, b); err != nil {
+		if _, _, err := l.routingClient.CreateBucket(ctx, b); err != nil {
 			l.Close()
 			return nil, err
 		}
@@ -86,7 +86,7 @@ func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 
 // Close closes the clients.
 func (l *Workload) Close() {
-	_ = l.routed.Close() // never fails
+	_ = l.routingClient.Close() // never fails
 	for _, conn := range l.conns {
 		_ = conn.Close() // fails only if it is already closed
 	}
@@ -98,8 +98,8 @@ func (l *Workload) Run(ctx context.Context) {
 	for i := range numWorkers {
 		w := &worker{Workload: l, rng: rand.New(rand.NewPCG(l.opts.Seed, uint64(i)))}
 		running.Go(func() {
-			for workers.Sleep(ctx, time.Duration(w.rng.Int64N(2*int64(l.opts.Think)))) {
-				w.step()
+			for workers.Sleep(ctx, time.Duration(w.rng.Int64N(2*int64(l.opts.ThinkTime)))) {
+				w.runRandomOp()
 			}
 		})
 	}
@@ -137,37 +137,37 @@ func (l *Workload) Check(ctx context.Context, intact bool) (violations []history
 	return violations, acknowledged
 }
 
-func (l *Workload) readFinal(ctx context.Context, it *item, level client.Level) error {
+func (l *Workload) readFinal(ctx context.Context, it *itemHistory, level client.Level) error {
 	if it.key.Bucket == counterBucket {
-		return l.readCounter(ctx, l.routed, it, client.R(level), client.Strict())
+		return l.readCounter(ctx, l.routingClient, it, client.R(level), client.Strict())
 	}
-	value, err := l.routed.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort, client.R(level), client.Strict())
+	value, err := l.routingClient.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort, client.R(level), client.Strict())
 	if it.finalValue = string(value); errors.Is(err, client.ErrNotFound) {
 		return nil
 	}
 	return err
 }
 
-func (l *Workload) readCounter(ctx context.Context, c *client.Client, it *item, opts ...client.CallOption) error {
+func (l *Workload) readCounter(ctx context.Context, c *client.Client, it *itemHistory, opts ...client.CallOption) error {
 	count, err := c.Counter(counterBucket, it.clientKey()).Value(ctx, opts...)
 	if err == nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		it.counts = append(it.counts, count)
+		it.observedCounts = append(it.observedCounts, count)
 	}
 	return err
 }
 
-func (it *item) clientKey() client.Key { return client.NewKey(it.key.Partition, it.key.Sort) }
+func (it *itemHistory) clientKey() client.Key { return client.NewKey(it.key.Partition, it.key.Sort) }
 
 // recordAdd records add in the history of the slot's item, and returns the item and the add's
 // index. If the item has reached the limit of adds, a new item first takes over the slot.
-func (l *Workload) recordAdd(slot **item, bucket string, limit int, add *write) (it *item, index int) {
+func (l *Workload) recordAdd(slot **itemHistory, bucket string, limit int, add *write) (it *itemHistory, index int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if *slot == nil || len((*slot).adds) == limit {
 		n := len(l.items)
-		*slot = &item{key: history.Key{Bucket: bucket, Partition: fmt.Sprint("p", n%16), Sort: fmt.Sprint(n)}}
+		*slot = &itemHistory{key: history.Key{Bucket: bucket, Partition: fmt.Sprint("p", n%16), Sort: fmt.Sprint(n)}}
 		l.items = append(l.items, *slot)
 	}
 	it = *slot
@@ -183,7 +183,7 @@ type worker struct {
 	resends []func()
 }
 
-func (w *worker) step() {
+func (w *worker) runRandomOp() {
 	slot := bits.TrailingZeros(w.rng.Uint() | 1<<(numSlots-1))
 	switch p := w.rng.IntN(10); {
 	case p < 5:
@@ -196,10 +196,12 @@ func (w *worker) step() {
 	}
 }
 
-func (w *worker) anyNode() *client.Client { return w.pinned[w.rng.IntN(len(w.pinned))] }
+func (w *worker) randomPinnedClient() *client.Client {
+	return w.pinnedClients[w.rng.IntN(len(w.pinnedClients))]
+}
 
 func (w *worker) newWrite() (*write, client.RequestID) {
-	id, _ := w.routed.NewRequestID() // crypto/rand never fails
+	id, _ := w.routingClient.NewRequestID() // crypto/rand never fails
 	return &write{
 		start: time.Now(), outcome: history.Refused, strict: w.rng.IntN(3) == 0, value: id.String(), millis: id.Millis(),
 	}, id
@@ -233,9 +235,9 @@ func (w *worker) increment(slot int) {
 		add.recordAttempt(c.Counter(counterBucket, it.clientKey()).Add(ctx, 1<<(2*index), add.options(opts...)...))
 	}
 	if w.rng.IntN(3) == 0 {
-		send(w.routed)
+		send(w.routingClient)
 	} else {
-		w.sendAndKeep(func() { send(w.anyNode(), client.WithRequestID(id)) })
+		w.sendAndSaveForResend(func() { send(w.randomPinnedClient(), client.WithRequestID(id)) })
 	}
 	switch p := w.rng.IntN(40); {
 	case p == 0:
@@ -243,7 +245,7 @@ func (w *worker) increment(slot int) {
 		d.strict = true
 		w.delete(it, d)
 	case p < 8:
-		_ = w.readCounter(ctx, w.anyNode(), it, client.R(client.One), client.Timeout(callTimeout)) // faults are expected
+		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.R(client.One), client.Timeout(callTimeout)) // faults are expected
 	}
 }
 
@@ -256,14 +258,14 @@ func (w *worker) addElement(slot int) {
 	var seen *client.Result
 	read := func(now bool) {
 		if now {
-			seen, _ = w.anyNode().Get(ctx, setBucket, it.clientKey(), client.R(client.One), client.Timeout(callTimeout))
+			seen, _ = w.randomPinnedClient().Get(ctx, setBucket, it.clientKey(), client.R(client.One), client.Timeout(callTimeout))
 		}
 	}
 	when := w.rng.IntN(3)
 	read(when == 0)
-	w.sendAndKeep(func() {
+	w.sendAndSaveForResend(func() {
 		opts := add.options(client.WithRequestID(id))
-		add.recordAttempt(w.anyNode().Put(ctx, setBucket, it.clientKey(), []byte(add.value), opts...))
+		add.recordAttempt(w.randomPinnedClient().Put(ctx, setBucket, it.clientKey(), []byte(add.value), opts...))
 	})
 	read(when == 1)
 	if seen != nil && seen.Found() {
@@ -273,13 +275,13 @@ func (w *worker) addElement(slot int) {
 	}
 }
 
-func (w *worker) sendAndKeep(send func()) {
+func (w *worker) sendAndSaveForResend(send func()) {
 	send()
 	w.resends = append(w.resends, send)
 }
 
-func (w *worker) delete(it *item, d *write, opts ...client.CallOption) {
-	d.recordAttempt(w.anyNode().Delete(context.Background(), it.key.Bucket, it.clientKey(), d.options(opts...)...))
+func (w *worker) delete(it *itemHistory, d *write, opts ...client.CallOption) {
+	d.recordAttempt(w.randomPinnedClient().Delete(context.Background(), it.key.Bucket, it.clientKey(), d.options(opts...)...))
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	it.deletes = append(it.deletes, d)

@@ -17,11 +17,11 @@ import (
 func TestAccessKeys(t *testing.T) {
 	c := startTLSCluster(t)
 	admin := c.newUser(t, "admin")
-	run(t, c.sdk(admin), `use shop
+	runScript(t, c.newSDKClient(admin), `use shop
 CreateTable BillingMode: PAY_PER_REQUEST, {{attrs "pk:S g:S"}}, {{key "pk"}},
   GlobalSecondaryIndexes: [{IndexName: global, {{key "g"}}, Projection: {ProjectionType: ALL}}] -> ok
 PutItem Item: {pk: bob/1, g: x} -> ok`)
-	createTable(t, c.sdk(admin), "private")
+	createTable(t, c.newSDKClient(admin), "private")
 
 	t.Run("signatures", func(t *testing.T) { c.testSignatures(t, admin) })
 	t.Run("altered requests", func(t *testing.T) { c.testAlteredRequests(t, admin) })
@@ -35,12 +35,12 @@ PutItem Item: {pk: bob/1, g: x} -> ok`)
 		t.Run(user, func(t *testing.T) {
 			text, err := os.ReadFile("testdata/permissions/" + user + ".txt")
 			must(t, err)
-			run(t, c.sdk(c.newUser(t, user, grant)), string(text))
-			run(t, c.sdk(admin), "GetItem TableName: shop, Key: {pk: bob/1} -> Item: {pk: bob/1, g: x}")
+			runScript(t, c.newSDKClient(c.newUser(t, user, grant)), string(text))
+			runScript(t, c.newSDKClient(admin), "GetItem TableName: shop, Key: {pk: bob/1} -> Item: {pk: bob/1, g: x}")
 		})
 	}
 	t.Run("TTL", func(t *testing.T) {
-		run(t, c.sdk(admin), `use private
+		runScript(t, c.newSDKClient(admin), `use private
 PutItem Item: {pk: a, expires: {{unix -1}}} -> ok
 UpdateTimeToLive TimeToLiveSpecification: {Enabled: true, AttributeName: expires} -> ok
 await Scan -> Items: []`)
@@ -53,7 +53,7 @@ func (c *cluster) newUser(t *testing.T, name string, grants ...string) (key acce
 		c.cli(t, "user grant "+name+" "+grant)
 	}
 	must(t, json.Unmarshal([]byte(c.cli(t, "user key -o json", name)), &key))
-	run(t, c.sdk(key), "await ListTables -> ok")
+	runScript(t, c.newSDKClient(key), "await ListTables -> ok")
 	return key
 }
 
@@ -71,7 +71,7 @@ func (c *cluster) testSignatures(t *testing.T, key accessKey) {
 		"truncated ID":      {accessKey{key.ID[:len(key.ID)-8], key.Secret}, 0, "UnrecognizedClientException"},
 		"unknown ID":        {dummyKey, 0, "UnrecognizedClientException"},
 	} {
-		equal(t, name, c.errorType(t, c.newRequest(t, 0, tc.key, time.Now().Add(tc.skew), "ListTables", "{}")), tc.want)
+		checkEqual(t, name, c.errorType(t, c.newRequest(t, 0, tc.key, time.Now().Add(tc.skew), "ListTables", "{}")), tc.want)
 	}
 }
 
@@ -80,7 +80,7 @@ func (c *cluster) testAlteredRequests(t *testing.T, key accessKey) {
 	check := func(name, want string, alter func(*http.Request)) {
 		r := c.newRequest(t, 0, key, time.Now(), "GetItem", body)
 		alter(r)
-		equal(t, name, c.errorType(t, r), want)
+		checkEqual(t, name, c.errorType(t, r), want)
 	}
 	alterBody := func(r *http.Request) { r.Body = io.NopCloser(strings.NewReader(strings.ReplaceAll(body, "1", "2"))) }
 	check("unaltered", "", func(*http.Request) {})
@@ -100,12 +100,12 @@ func (c *cluster) testAlteredRequests(t *testing.T, key accessKey) {
 func (c *cluster) testRevocation(t *testing.T) {
 	const get = "await GetItem TableName: shop, Key: {pk: a} -> "
 	first, second := c.newUser(t, "eve", "read --bucket shop"), c.newUser(t, "eve")
-	run(t, c.sdk(first), get+"ok")
+	runScript(t, c.newSDKClient(first), get+"ok")
 	c.cli(t, "user revoke-token", first.ID)
-	run(t, c.sdk(first), get+"UnrecognizedClientException")
-	run(t, c.sdk(second), get+"ok")
+	runScript(t, c.newSDKClient(first), get+"UnrecognizedClientException")
+	runScript(t, c.newSDKClient(second), get+"ok")
 	c.cli(t, "user revoke eve read --bucket shop")
-	run(t, c.sdk(second), get+"AccessDeniedException")
+	runScript(t, c.newSDKClient(second), get+"AccessDeniedException")
 	c.cli(t, "user revoke eve")
-	run(t, c.sdk(second), get+"UnrecognizedClientException")
+	runScript(t, c.newSDKClient(second), get+"UnrecognizedClientException")
 }

@@ -26,9 +26,9 @@ import (
 var runTime = flag.Duration("run-time", 1500*time.Millisecond, "duration of each run of a benchmark")
 
 const (
-	benchRuns  = 5
-	cpuCallers = 16
-	cpuKeys    = 100 * cpuCallers
+	benchRuns       = 5
+	cpuBenchCallers = 16
+	cpuBenchKeys    = 100 * cpuBenchCallers
 )
 
 // benchCall makes call number i of a run. Of n callers, caller k makes the calls k, k+n, k+2n and so on.
@@ -57,13 +57,13 @@ func BenchmarkHotItem(b *testing.B) {
 		c.replay(requests),
 	}
 	totals := make([]int, len(calls))
-	rates := interleave(b, len(calls), func(i int) float64 {
+	rates := interleavedMedians(b, len(calls), func(i int) float64 {
 		start := time.Now()
-		n := drive(b, incrementers, calls[i])
+		n := runCallers(b, numIncrementers, calls[i])
 		totals[i] += n
 		return float64(n) / time.Since(start).Seconds()
 	})
-	run(b, c.db, fmt.Sprintf("Scan TableName: counters -> Items: !unordered [{pk: sdk, n: %d}, {pk: http, n: %d}]",
+	runScript(b, c.db, fmt.Sprintf("Scan TableName: counters -> Items: !unordered [{pk: sdk, n: %d}, {pk: http, n: %d}]",
 		totals[1], totals[2]))
 	for i, name := range []string{"native", "sdk", "http"} {
 		b.ReportMetric(rates[i], name+"-ops/s")
@@ -78,7 +78,7 @@ func BenchmarkHotItem(b *testing.B) {
 func BenchmarkServerCPU(b *testing.B) {
 	c, _ := startBenchCluster(b)
 	var gets, puts []*http.Request
-	for i := range cpuKeys {
+	for i := range cpuBenchKeys {
 		gets = append(gets, c.newRequest(b, 0, dummyKey, time.Now(), "GetItem",
 			`{"TableName":"counters","Key":{"pk":{"S":"`+benchKey(i)+`"}}}`))
 		puts = append(puts, c.newRequest(b, 0, dummyKey, time.Now(), "PutItem",
@@ -87,15 +87,15 @@ func BenchmarkServerCPU(b *testing.B) {
 	get, put := grpcCalls(b, c.Node(0).Client)
 	calls := []benchCall{get, c.replay(gets), put, c.replay(puts)}
 	var load errgroup.Group
-	load.SetLimit(cpuCallers)
-	for i := range cpuKeys {
+	load.SetLimit(cpuBenchCallers)
+	for i := range cpuBenchKeys {
 		load.Go(func() error { return errors.Join(calls[2](i), calls[3](i)) })
 	}
 	must(b, load.Wait())
 	for op, name := range []string{"get", "put"} {
-		micros := interleave(b, 2, func(i int) float64 {
+		micros := interleavedMedians(b, 2, func(i int) float64 {
 			before := c.cpuSeconds(b)
-			n := drive(b, cpuCallers, calls[2*op+i])
+			n := runCallers(b, cpuBenchCallers, calls[2*op+i])
 			return (c.cpuSeconds(b) - before) * 1e6 / float64(n)
 		})
 		b.ReportMetric(micros[0], "µs/grpc-"+name)
@@ -104,7 +104,7 @@ func BenchmarkServerCPU(b *testing.B) {
 	}
 }
 
-func benchKey(i int) string { return fmt.Sprintf("k%04d", i%cpuKeys) }
+func benchKey(i int) string { return fmt.Sprintf("k%04d", i%cpuBenchKeys) }
 
 // benchItem returns 1 KiB of DynamoDB JSON with ten attributes.
 func benchItem(i int) string {
@@ -162,8 +162,8 @@ func (c *cluster) replay(requests []*http.Request) benchCall {
 	}
 }
 
-// drive runs concurrent callers for -run-time, and returns the number of calls. All must succeed.
-func drive(b *testing.B, callers int, call benchCall) int {
+// runCallers runs concurrent callers for -run-time, and returns the number of calls. All must succeed.
+func runCallers(b *testing.B, callers int, call benchCall) int {
 	var calls atomic.Int64
 	var group errgroup.Group
 	end := time.Now().Add(*runTime)
@@ -180,8 +180,8 @@ func drive(b *testing.B, callers int, call benchCall) int {
 	return int(calls.Load())
 }
 
-// interleave measures n variants benchRuns times in rotating order, and returns their medians.
-func interleave(b *testing.B, n int, measure func(variant int) float64) []float64 {
+// interleavedMedians measures n variants benchRuns times in rotating order, and returns their medians.
+func interleavedMedians(b *testing.B, n int, measure func(variant int) float64) []float64 {
 	for variant := range n {
 		measure(variant) // warms up connections and adaptive concurrency limits
 	}
@@ -193,7 +193,7 @@ func interleave(b *testing.B, n int, measure func(variant int) float64) []float6
 		}
 	}
 	b.Logf("all runs, baseline first: %.0f", results)
-	return convert(results, func(r []float64) float64 { return slices.Sorted(slices.Values(r))[benchRuns/2] })
+	return mapSlice(results, func(r []float64) float64 { return slices.Sorted(slices.Values(r))[benchRuns/2] })
 }
 
 func (c *cluster) cpuSeconds(b *testing.B) (sum float64) {

@@ -40,7 +40,7 @@ func (c *cluster) testTableListing(t *testing.T) {
 	for _, name := range []string{"ccc", "aaa", "ddd", "BBB"} {
 		createTable(t, c.db, name)
 	}
-	run(t, c.db, "DeleteTable TableName: ddd -> ok")
+	runScript(t, c.db, "DeleteTable TableName: ddd -> ok")
 	waiter := dynamodb.NewTableNotExistsWaiter(c.db)
 	must(t, waiter.Wait(t.Context(), &dynamodb.DescribeTableInput{TableName: new("ddd")}, proctest.WaitTimeout))
 	var names [][]string
@@ -50,7 +50,7 @@ func (c *cluster) testTableListing(t *testing.T) {
 		must(t, err)
 		names = append(names, page.TableNames)
 	}
-	equal(t, "pages", names, [][]string{{"BBB", "aaa"}, {"ccc"}})
+	checkEqual(t, "pages", names, [][]string{{"BBB", "aaa"}, {"ccc"}})
 }
 
 func (c *cluster) testExpressionBuilder(t *testing.T) {
@@ -76,7 +76,7 @@ func (c *cluster) testExpressionBuilder(t *testing.T) {
 			Delete(name("Roles"), value(&types.AttributeValueMemberSS{Value: []string{"a"}}))).Build()
 	must(t, err)
 	_, err = c.db.UpdateItem(t.Context(), &dynamodb.UpdateItemInput{
-		TableName: new("users"), Key: item{"pk": str("ann")}, ConditionExpression: e.Condition(),
+		TableName: new("users"), Key: item{"pk": stringAttr("ann")}, ConditionExpression: e.Condition(),
 		UpdateExpression: e.Update(), ExpressionAttributeNames: e.Names(), ExpressionAttributeValues: e.Values(),
 	})
 	must(t, err)
@@ -92,7 +92,7 @@ func (c *cluster) testExpressionBuilder(t *testing.T) {
 	must(t, err)
 	var got []user
 	must(t, attributevalue.UnmarshalListOfMaps(out.Items, &got))
-	equal(t, "users", got, []user{{Roles: []string{"b"}, Visits: math.MaxUint64, Scores: []float64{0.1, 1e-9}}})
+	checkEqual(t, "users", got, []user{{Roles: []string{"b"}, Visits: math.MaxUint64, Scores: []float64{0.1, 1e-9}}})
 }
 
 func (c *cluster) testGuregu(t *testing.T) {
@@ -124,12 +124,12 @@ func (c *cluster) testGuregu(t *testing.T) {
 
 	var paid []order
 	must(t, orders.Get("Status", "paid").Index("by-status").Order(dynamo.Descending).All(ctx, &paid))
-	equal(t, "paid orders", paid, []order{{"ann", 10, "paid"}, {"ann", 2, "paid"}})
+	checkEqual(t, "paid orders", paid, []order{{"ann", 10, "paid"}, {"ann", 2, "paid"}})
 	open, err := orders.Scan().Filter("'Status' = ?", "open").Count(ctx)
 	must(t, err)
-	equal(t, "open orders", open, 27)
+	checkEqual(t, "open orders", open, 27)
 	err = orders.Get("Customer", "ann").Range("Number", dynamo.Equal, 0).One(ctx, new(order))
-	equal(t, "deleted order", err, dynamo.ErrNotFound)
+	checkEqual(t, "deleted order", err, dynamo.ErrNotFound)
 	must(t, orders.DeleteTable().Wait(ctx))
 }
 
@@ -149,8 +149,8 @@ func (c *cluster) awsEnv(key accessKey) []string {
 func (c *cluster) testBoto3(t *testing.T, key accessKey) {
 	// Debian installs boto3 only for its own interpreter, which need not be the first in PATH.
 	for _, python := range []string{"/usr/bin/python3", "python3"} {
-		if _, err := execute(t, c.awsEnv(key), python, "-c", "import boto3"); err == nil {
-			_, err = execute(t, c.awsEnv(key), python, "-c", boto3Session, c.endpoints[1].String())
+		if _, err := runProgram(t, c.awsEnv(key), python, "-c", "import boto3"); err == nil {
+			_, err = runProgram(t, c.awsEnv(key), python, "-c", boto3Session, c.endpoints[1].String())
 			must(t, err)
 			return
 		}
@@ -178,11 +178,11 @@ func (c *cluster) testAWSCLI(t *testing.T, key accessKey) {
 		{command: "delete-table --query TableDescription.TableName", output: `"cli"`},
 	} {
 		args := fmt.Sprintf("--endpoint-url %v dynamodb %s --table-name cli", &c.endpoints[2], step.command)
-		out, err := execute(t, c.awsEnv(key), "aws", strings.Fields(args)...)
+		out, err := runProgram(t, c.awsEnv(key), "aws", strings.Fields(args)...)
 		if (err != nil) != (step.failure != "") || !strings.Contains(fmt.Sprint(err), step.failure) {
 			t.Fatalf("%s: got error %v, want %q", step.command, err, step.failure)
 		}
-		equal(t, step.command, strings.TrimSpace(out), step.output)
+		checkEqual(t, step.command, strings.TrimSpace(out), step.output)
 	}
 }
 
@@ -196,6 +196,6 @@ func (c *cluster) testStarlingCLI(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "export.json.gz")
 	must(t, os.WriteFile(file, export.Bytes(), 0o600))
 	c.cli(t, "import --bucket imported", file)
-	run(t, c.db, "GetItem TableName: imported, Key: {pk: ann} -> Item: {pk: ann, n: 1.5}")
-	equal(t, "value", strings.TrimSpace(c.cli(t, "get ann --bucket imported")), `{"n":{"N":"1.5"},"pk":{"S":"ann"}}`)
+	runScript(t, c.db, "GetItem TableName: imported, Key: {pk: ann} -> Item: {pk: ann, n: 1.5}")
+	checkEqual(t, "value", strings.TrimSpace(c.cli(t, "get ann --bucket imported")), `{"n":{"N":"1.5"},"pk":{"S":"ann"}}`)
 }

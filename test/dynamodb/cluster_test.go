@@ -43,16 +43,16 @@ func TestMain(m *testing.M) {
 // cluster is three server processes and an SDK client.
 type cluster struct {
 	*proctest.Cluster
-	db        *dynamodb.Client // uses all nodes, with dummyKey
-	endpoints []url.URL
-	certs     string // the certificate directory, or empty without TLS
-	transport *http.Transport
-	requests  atomic.Uint64
+	db          *dynamodb.Client // uses all nodes, with dummyKey
+	endpoints   []url.URL
+	certs       string // the certificate directory, or empty without TLS
+	transport   *http.Transport
+	numRequests atomic.Uint64
 }
 
 // startCluster starts a cluster without TLS. args are additional server flags.
 func startCluster(t testing.TB, args ...string) *cluster {
-	c := launch(t, "http", args)
+	c := launchCluster(t, "http", args)
 	c.WaitReady()
 	return c
 }
@@ -60,31 +60,31 @@ func startCluster(t testing.TB, args ...string) *cluster {
 // startTLSCluster starts a cluster that requires TLS and enforces permissions.
 func startTLSCluster(t testing.TB) *cluster {
 	certs := filepath.Join(t.TempDir(), "certs")
-	starling(t, "cert", "init", "--cluster", clusterName, "--dir", certs)
+	runStarling(t, "cert", "init", "--cluster", clusterName, "--dir", certs)
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
 	must(t, err)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	c := launch(t, "https", []string{"--certs", certs})
+	c := launchCluster(t, "https", []string{"--certs", certs})
 	c.certs, c.transport.TLSClientConfig = certs, &tls.Config{RootCAs: roots}
 	c.cli(t, "health --wait 1m")
 	return c
 }
 
-func launch(t testing.TB, scheme string, args []string) *cluster {
+func launchCluster(t testing.TB, scheme string, args []string) *cluster {
 	long.Test(t)
 	processes, addrs := proctest.StartWithAPI(t, proctest.Options{Nodes: 3, Name: clusterName, Args: args})
-	c := &cluster{Cluster: processes, transport: &http.Transport{MaxIdleConnsPerHost: incrementers}}
+	c := &cluster{Cluster: processes, transport: &http.Transport{MaxIdleConnsPerHost: numIncrementers}}
 	t.Cleanup(c.transport.CloseIdleConnections)
 	for _, addr := range addrs {
 		c.endpoints = append(c.endpoints, url.URL{Scheme: scheme, Host: addr})
 	}
-	c.db = c.sdk(dummyKey)
+	c.db = c.newSDKClient(dummyKey)
 	return c
 }
 
-// sdk returns a client that never retries, so that tests see every error.
-func (c *cluster) sdk(key accessKey) *dynamodb.Client {
+// newSDKClient returns a client that never retries, so that tests see every error.
+func (c *cluster) newSDKClient(key accessKey) *dynamodb.Client {
 	return dynamodb.New(dynamodb.Options{
 		Region: "us-east-1", Credentials: key, EndpointResolverV2: c, Retryer: aws.NopRetryer{},
 		HTTPClient: &http.Client{Transport: c.transport, Timeout: proctest.WaitTimeout},
@@ -93,7 +93,7 @@ func (c *cluster) sdk(key accessKey) *dynamodb.Client {
 
 // ResolveEndpoint selects the nodes round-robin, like a load balancer.
 func (c *cluster) ResolveEndpoint(context.Context, dynamodb.EndpointParameters) (endpoints.Endpoint, error) {
-	return endpoints.Endpoint{URI: c.endpoints[c.requests.Add(1)%uint64(len(c.endpoints))]}, nil
+	return endpoints.Endpoint{URI: c.endpoints[c.numRequests.Add(1)%uint64(len(c.endpoints))]}, nil
 }
 
 // accessKey is a static credentials provider. It is decoded from the output of `starling user key`.
@@ -111,7 +111,7 @@ func (k accessKey) Retrieve(context.Context) (aws.Credentials, error) {
 // createTable creates a table whose only key attribute is the string pk.
 func createTable(t testing.TB, db *dynamodb.Client, name string) {
 	t.Helper()
-	run(t, db, `CreateTable TableName: `+name+`, BillingMode: PAY_PER_REQUEST, {{attrs "pk:S"}}, {{key "pk"}} -> ok`)
+	runScript(t, db, `CreateTable TableName: `+name+`, BillingMode: PAY_PER_REQUEST, {{attrs "pk:S"}}, {{key "pk"}} -> ok`)
 }
 
 // cli runs a starling command on the cluster as its administrator, and returns the output.
@@ -121,21 +121,21 @@ func (c *cluster) cli(t testing.TB, command string, args ...string) string {
 	if c.certs != "" {
 		args = append(args, "--cert-dir", c.certs)
 	}
-	return starling(t, append(strings.Fields(command), args...)...)
+	return runStarling(t, append(strings.Fields(command), args...)...)
 }
 
-func starling(t testing.TB, args ...string) string {
+func runStarling(t testing.TB, args ...string) string {
 	t.Helper()
 	binary, err := proctest.Binary()
 	must(t, err)
-	out, err := execute(t, nil, binary, args...)
+	out, err := runProgram(t, nil, binary, args...)
 	must(t, err)
 	return out
 }
 
-// execute runs a program with an empty home directory and no inherited environment except PATH. It
+// runProgram runs a program with an empty home directory and no inherited environment except PATH. It
 // returns the standard output. An error includes the standard error.
-func execute(t testing.TB, env []string, program string, args ...string) (string, error) {
+func runProgram(t testing.TB, env []string, program string, args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(t.Context(), 2*proctest.WaitTimeout)
 	defer cancel()
 	var stderr strings.Builder
@@ -164,7 +164,7 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func equal[T any](t testing.TB, what string, got, want T) {
+func checkEqual[T any](t testing.TB, what string, got, want T) {
 	t.Helper()
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("%s: got %+v, want %+v", what, got, want)

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// incrementers is the number of clients that compete for one item.
-const incrementers = 64
+// numIncrementers is the number of clients that compete for one item.
+const numIncrementers = 64
 
 // hadNoEffect reports whether an error guarantees that the write was not applied. The outcome is
 // unknown after status 500 or a broken connection.
@@ -31,8 +31,8 @@ func hadNoEffect(err error) bool {
 // increment adds 1 to the attribute n of an item in the table counters, and returns the new value.
 func increment(ctx context.Context, db *dynamodb.Client, key string) (int, error) {
 	out, err := db.UpdateItem(ctx, &dynamodb.UpdateItemInput{
-		TableName: new("counters"), Key: item{"pk": str(key)}, ReturnValues: types.ReturnValueUpdatedNew,
-		UpdateExpression: new("ADD n :one"), ExpressionAttributeValues: item{":one": number(1)},
+		TableName: new("counters"), Key: item{"pk": stringAttr(key)}, ReturnValues: types.ReturnValueUpdatedNew,
+		UpdateExpression: new("ADD n :one"), ExpressionAttributeValues: item{":one": numberAttr(1)},
 	})
 	if err != nil {
 		return 0, err
@@ -46,7 +46,7 @@ func TestConcurrentIncrements(t *testing.T) {
 	const each = 50
 	c := startCluster(t, "--request-timeout", "30s")
 	createTable(t, c.db, "counters")
-	values := make([]int, incrementers*each)
+	values := make([]int, numIncrementers*each)
 	var clients errgroup.Group
 	for own := range slices.Chunk(values, each) {
 		clients.Go(func() (err error) {
@@ -59,9 +59,9 @@ func TestConcurrentIncrements(t *testing.T) {
 	must(t, clients.Wait())
 	slices.Sort(values)
 	for i, v := range values {
-		must(t, compare("sorted result of an increment", v, i+1))
+		must(t, errIfUnequal("sorted result of an increment", v, i+1))
 	}
-	run(t, c.db, fmt.Sprintf("Scan TableName: counters -> Items: [{pk: hot, n: %d}]", len(values)))
+	runScript(t, c.db, fmt.Sprintf("Scan TableName: counters -> Items: [{pk: hot, n: %d}]", len(values)))
 }
 
 // TestConcurrentTransfers checks that each transaction applies exactly once when two clients send
@@ -78,16 +78,16 @@ func TestConcurrentTransfers(t *testing.T) {
 				line := fmt.Sprintf(`TransactWriteItems ClientRequestToken: t%d-%d, TransactItems: [
   {Update: {Key: {pk: a}, UpdateExpression: "ADD v :v", Values: {":v": -1}}},
   {Update: {Key: {pk: b}, UpdateExpression: "ADD v :v", Values: {":v": 1}}}] -> ok`, i/2, n)
-				equal(t, "error of a transfer", poll(func() error { return s.step(t.Context(), line) }), nil)
+				checkEqual(t, "error of a transfer", poll(func() error { return s.runLine(t.Context(), line) }), nil)
 			}
 		})
 	}
 	for range each {
 		_, err := increment(t.Context(), c.db, "a")
-		equal(t, "error of an increment", err, nil)
+		checkEqual(t, "error of an increment", err, nil)
 	}
 	clients.Wait()
-	run(t, c.db, fmt.Sprintf("use counters\nScan -> Items: !unordered [{pk: a, n: %d, v: -%d}, {pk: b, v: %[2]d}]",
+	runScript(t, c.db, fmt.Sprintf("use counters\nScan -> Items: !unordered [{pk: a, n: %d, v: -%d}, {pk: b, v: %[2]d}]",
 		each, pairs*each))
 }
 
@@ -100,9 +100,9 @@ func TestConcurrentTableChanges(t *testing.T) {
 		clients.Go(func() {
 			s := script{db: c.db, table: "tagged"}
 			line := fmt.Sprintf("TagResource Tags: [{Key: k%d, Value: v}] -> ok", i)
-			equal(t, "error", poll(func() error { return s.step(t.Context(), line) }), nil)
+			checkEqual(t, "error", poll(func() error { return s.runLine(t.Context(), line) }), nil)
 		})
 	}
 	clients.Wait()
-	run(t, c.db, "use tagged\nawait ListTagsOfResource -> Tags: !unordered [{{range 6}}{Key: k{{.}}},{{end}}]")
+	runScript(t, c.db, "use tagged\nawait ListTagsOfResource -> Tags: !unordered [{{range 6}}{Key: k{{.}}},{{end}}]")
 }

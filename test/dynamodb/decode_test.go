@@ -26,8 +26,8 @@ func parseFields(text string) (*yaml.Node, error) {
 	return document.Content[0], nil
 }
 
-// entries iterates over a YAML mapping.
-func entries(n *yaml.Node) iter.Seq2[string, *yaml.Node] {
+// mappingEntries iterates over a YAML mapping.
+func mappingEntries(n *yaml.Node) iter.Seq2[string, *yaml.Node] {
 	return func(yield func(string, *yaml.Node) bool) {
 		for pair := range slices.Chunk(n.Content, 2) {
 			if !yield(pair[0].Value, pair[1]) {
@@ -56,7 +56,7 @@ func (s *script) decode(n *yaml.Node, v reflect.Value) (err error) {
 		}
 	case v.Kind() == reflect.Map:
 		v.Set(reflect.MakeMap(v.Type()))
-		for name, value := range entries(n) {
+		for name, value := range mappingEntries(n) {
 			element := reflect.New(v.Type().Elem()).Elem()
 			err = errors.Join(err, s.decode(value, element))
 			v.SetMapIndex(reflect.ValueOf(name), element)
@@ -77,7 +77,7 @@ func (s *script) decodeStruct(n *yaml.Node, v reflect.Value) error {
 	if table := v.FieldByName("TableName"); table.IsValid() {
 		table.Set(reflect.ValueOf(new(s.table)))
 	}
-	for name, value := range entries(n) {
+	for name, value := range mappingEntries(n) {
 		field := v.FieldByName(cmp.Or(abbreviations[name], name))
 		if !field.IsValid() {
 			return fmt.Errorf("%v has no field %s", v.Type(), name)
@@ -103,16 +103,16 @@ func attributeValue(n *yaml.Node) types.AttributeValue {
 	case "!B":
 		return &types.AttributeValueMemberB{Value: latin1(n)}
 	case "!SS":
-		return &types.AttributeValueMemberSS{Value: convert(n.Content, text)}
+		return &types.AttributeValueMemberSS{Value: mapSlice(n.Content, text)}
 	case "!NS":
-		return &types.AttributeValueMemberNS{Value: convert(n.Content, text)}
+		return &types.AttributeValueMemberNS{Value: mapSlice(n.Content, text)}
 	case "!BS":
-		return &types.AttributeValueMemberBS{Value: convert(n.Content, latin1)}
+		return &types.AttributeValueMemberBS{Value: mapSlice(n.Content, latin1)}
 	case "!!seq":
-		return &types.AttributeValueMemberL{Value: convert(n.Content, attributeValue)}
+		return &types.AttributeValueMemberL{Value: mapSlice(n.Content, attributeValue)}
 	case "!!map":
 		m := item{}
-		for name, value := range entries(n) {
+		for name, value := range mappingEntries(n) {
 			m[name] = attributeValue(value)
 		}
 		return &types.AttributeValueMemberM{Value: m}
@@ -122,10 +122,10 @@ func attributeValue(n *yaml.Node) types.AttributeValue {
 
 // latin1 returns one byte for each character, so that "\xff" is the byte 255.
 func latin1(n *yaml.Node) []byte {
-	return convert([]rune(n.Value), func(r rune) byte { return byte(r) })
+	return mapSlice([]rune(n.Value), func(r rune) byte { return byte(r) })
 }
 
-func convert[From, To any](in []From, f func(From) To) []To {
+func mapSlice[From, To any](in []From, f func(From) To) []To {
 	out := make([]To, len(in))
 	for i, v := range in {
 		out[i] = f(v)
@@ -133,9 +133,11 @@ func convert[From, To any](in []From, f func(From) To) []To {
 	return out
 }
 
-func str(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
+func stringAttr(s string) types.AttributeValue { return &types.AttributeValueMemberS{Value: s} }
 
-func number(n int) types.AttributeValue { return &types.AttributeValueMemberN{Value: strconv.Itoa(n)} }
+func numberAttr(n int) types.AttributeValue {
+	return &types.AttributeValueMemberN{Value: strconv.Itoa(n)}
+}
 
 // intValue returns the value of an integer attribute, 0 if it is absent, or -1 if it is not an
 // integer.

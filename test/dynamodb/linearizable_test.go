@@ -38,23 +38,23 @@ func TestLinearizable(t *testing.T) {
 		n += counter.Load()
 		c.Within(proctest.WaitTimeout, "more calls", func() bool { return counter.Load() >= n })
 	}
-	await(&h.completed, callsPerPhase)
+	await(&h.numCompleted, callsPerPhase)
 	for _, nodes := range [][]int{{0}, {1}, {2}, {0}, {1}, {2}, {0, 1}} {
 		c.Kill9(nodes...)
 		if len(nodes) == 1 {
-			await(&h.completed, callsPerPhase)
+			await(&h.numCompleted, callsPerPhase)
 		} else {
-			await(&h.failed, 4*clients)
+			await(&h.numFailed, 4*clients)
 		}
 		c.Restart(nodes...)
 		c.WaitReady()
-		await(&h.completed, callsPerPhase)
+		await(&h.numCompleted, callsPerPhase)
 	}
 	cancel()
 	running.Wait()
 
 	t.Logf("%d calls completed and %d failed, including %d writes with an unknown outcome",
-		h.completed.Load(), h.failed.Load(), h.unknown.Load())
+		h.numCompleted.Load(), h.numFailed.Load(), h.numUnknown.Load())
 	for key, ops := range h.byKey {
 		result := porcupine.CheckOperationsTimeout(registerModel, ops, proctest.WaitTimeout)
 		if result != porcupine.Ok {
@@ -65,18 +65,18 @@ func TestLinearizable(t *testing.T) {
 
 // registerCall is a call on an integer register, and its result. An absent item has the value 0.
 type registerCall struct {
-	kind     string // get, add, put or cas (compare-and-set)
-	expected int    // for cas
-	value    int    // for put and cas
-	observed int    // the value before the call, except for put
-	unknown  bool   // the call may or may not have taken effect
+	kind           string // get, add, put or cas (compare-and-set)
+	expected       int    // for cas
+	value          int    // for put and cas
+	observed       int    // the value before the call, except for put
+	outcomeUnknown bool   // the call may or may not have taken effect
 }
 
 var registerModel = porcupine.Model{
 	Init: func() any { return 0 },
 	Step: func(state, input, _ any) (bool, any) {
 		value, call := state.(int), input.(registerCall)
-		legal := call.unknown || call.kind == "put" || call.observed == value
+		legal := call.outcomeUnknown || call.kind == "put" || call.observed == value
 		switch {
 		case call.kind == "add":
 			value++
@@ -89,9 +89,9 @@ var registerModel = porcupine.Model{
 
 // history records the calls of concurrent clients.
 type history struct {
-	db                         *dynamodb.Client
-	clock                      atomic.Int64 // orders the starts and ends of calls
-	completed, failed, unknown atomic.Int64
+	db                                  *dynamodb.Client
+	clock                               atomic.Int64 // orders the starts and ends of calls
+	numCompleted, numFailed, numUnknown atomic.Int64
 
 	mu    sync.Mutex
 	byKey map[string][]porcupine.Operation
@@ -103,22 +103,22 @@ func (h *history) runClient(ctx context.Context, t *testing.T, id int) {
 	for ctx.Err() == nil {
 		// The clients regularly move to a new key, because the cost of checking a key grows
 		// exponentially with its unknown outcomes.
-		key, start := fmt.Sprint(h.completed.Load()/150+h.unknown.Load()/8), h.clock.Add(1)
+		key, start := fmt.Sprint(h.numCompleted.Load()/150+h.numUnknown.Load()/8), h.clock.Add(1)
 		call := registerCall{kind: kinds[random.IntN(len(kinds))], expected: last, value: int(start) * 1000}
 		err := call.send(t.Context(), h.db, key)
 		if err == nil {
 			last = call.observed
-			h.completed.Add(1)
+			h.numCompleted.Add(1)
 			h.record(key, porcupine.Operation{Input: call, Call: start, Return: h.clock.Add(1)})
 			continue
 		}
-		h.failed.Add(1)
+		h.numFailed.Add(1)
 		if httpStatus(err) == http.StatusBadRequest && checkResult(nil, err, "ThrottlingException") != nil {
 			t.Errorf("%s failed with an error that SDKs do not retry: %v", call.kind, err)
 			return
 		}
-		if call.unknown = call.kind != "get" && !hadNoEffect(err); call.unknown {
-			h.unknown.Add(1)
+		if call.outcomeUnknown = call.kind != "get" && !hadNoEffect(err); call.outcomeUnknown {
+			h.numUnknown.Add(1)
 			h.record(key, porcupine.Operation{Input: call, Call: start, Return: math.MaxInt64})
 		}
 	}
@@ -132,10 +132,10 @@ func (h *history) record(key string, op porcupine.Operation) {
 
 // send makes the call and sets observed. A failed condition is a result, not an error.
 func (c *registerCall) send(ctx context.Context, db *dynamodb.Client, key string) error {
-	put := &dynamodb.PutItemInput{TableName: new("counters"), Item: item{"pk": str(key), "n": number(c.value)}}
+	put := &dynamodb.PutItemInput{TableName: new("counters"), Item: item{"pk": stringAttr(key), "n": numberAttr(c.value)}}
 	switch c.kind {
 	case "get":
-		out, err := db.GetItem(ctx, &dynamodb.GetItemInput{TableName: put.TableName, Key: item{"pk": str(key)}})
+		out, err := db.GetItem(ctx, &dynamodb.GetItemInput{TableName: put.TableName, Key: item{"pk": stringAttr(key)}})
 		if err == nil {
 			c.observed = intValue(out.Item["n"])
 		}
@@ -147,7 +147,7 @@ func (c *registerCall) send(ctx context.Context, db *dynamodb.Client, key string
 	case "cas":
 		put.ConditionExpression = new("attribute_not_exists(n)")
 		if c.observed = c.expected; c.expected != 0 {
-			put.ConditionExpression, put.ExpressionAttributeValues = new("n = :n"), item{":n": number(c.expected)}
+			put.ConditionExpression, put.ExpressionAttributeValues = new("n = :n"), item{":n": numberAttr(c.expected)}
 		}
 		put.ReturnValuesOnConditionCheckFailure = types.ReturnValuesOnConditionCheckFailureAllOld
 	}
@@ -162,8 +162,8 @@ func (c *registerCall) send(ctx context.Context, db *dynamodb.Client, key string
 // TestRegisterModel checks that an increment with an unknown outcome may count at most once.
 func TestRegisterModel(t *testing.T) {
 	for observed, want := range []bool{true, true, false} {
-		equal(t, fmt.Sprint("reading ", observed), porcupine.CheckOperations(registerModel, []porcupine.Operation{
-			{Input: registerCall{kind: "add", unknown: true}, Call: 1, Return: math.MaxInt64},
+		checkEqual(t, fmt.Sprint("reading ", observed), porcupine.CheckOperations(registerModel, []porcupine.Operation{
+			{Input: registerCall{kind: "add", outcomeUnknown: true}, Call: 1, Return: math.MaxInt64},
 			{Input: registerCall{kind: "get", observed: observed}, Call: 2, Return: 3},
 		}), want)
 	}

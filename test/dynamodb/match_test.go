@@ -23,13 +23,13 @@ func match(want *yaml.Node, got reflect.Value) error {
 		return errors.New("no such field or key")
 	}
 	if want.Tag == "!!null" || want.Value == "present" {
-		return compare("absent", got.IsZero(), want.Tag == "!!null")
+		return errIfUnequal("absent", got.IsZero(), want.Tag == "!!null")
 	}
 	if slices.Contains([]reflect.Kind{reflect.Pointer, reflect.Map, reflect.Slice}, got.Kind()) && got.IsNil() {
 		return errors.New("absent")
 	}
 	if it, ok := got.Interface().(item); ok {
-		return compare("item", format(&types.AttributeValueMemberM{Value: it}), format(attributeValue(want)))
+		return errIfUnequal("item", formatAttr(&types.AttributeValueMemberM{Value: it}), formatAttr(attributeValue(want)))
 	}
 	switch got.Kind() {
 	case reflect.Pointer:
@@ -42,16 +42,16 @@ func match(want *yaml.Node, got reflect.Value) error {
 	if want.Tag == "!contains" && strings.Contains(got.String(), want.Value) {
 		return nil
 	}
-	return compare("value", fmt.Sprint(got), want.Value)
+	return errIfUnequal("value", fmt.Sprint(got), want.Value)
 }
 
 func matchMapping(want *yaml.Node, got reflect.Value) error {
-	errs, field := []error{compare("YAML type", want.Tag, "!!map")}, got.FieldByName
+	errs, field := []error{errIfUnequal("YAML type", want.Tag, "!!map")}, got.FieldByName
 	if got.Kind() == reflect.Map {
-		errs = append(errs, compare("length", got.Len(), len(want.Content)/2))
+		errs = append(errs, errIfUnequal("length", got.Len(), len(want.Content)/2))
 		field = func(name string) reflect.Value { return got.MapIndex(reflect.ValueOf(name)) }
 	}
-	for name, value := range entries(want) {
+	for name, value := range mappingEntries(want) {
 		if err := match(value, field(name)); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
@@ -60,7 +60,7 @@ func matchMapping(want *yaml.Node, got reflect.Value) error {
 }
 
 func matchList(want *yaml.Node, got reflect.Value) error {
-	if err := compare("length", got.Len(), len(want.Content)); err != nil {
+	if err := errIfUnequal("length", got.Len(), len(want.Content)); err != nil {
 		return err
 	}
 	unmatched := slices.Clone(want.Content)
@@ -77,24 +77,24 @@ func matchList(want *yaml.Node, got reflect.Value) error {
 	return nil
 }
 
-func compare[T comparable](what string, got, want T) error {
+func errIfUnequal[T comparable](what string, got, want T) error {
 	if got != want {
 		return fmt.Errorf("%s: got %v, want %v", what, got, want)
 	}
 	return nil
 }
 
-// format returns a text that identifies a value regardless of the order of its set elements.
-func format(v types.AttributeValue) string {
+// formatAttr returns a text that identifies a value regardless of the order of its set elements.
+func formatAttr(v types.AttributeValue) string {
 	member := reflect.ValueOf(v).Elem()
 	kind, value := strings.TrimPrefix(member.Type().Name(), "AttributeValueMember"), member.FieldByName("Value")
 	var parts []string
 	switch v := v.(type) {
 	case *types.AttributeValueMemberL:
-		return fmt.Sprint(kind, convert(v.Value, format))
+		return fmt.Sprint(kind, mapSlice(v.Value, formatAttr))
 	case *types.AttributeValueMemberM:
 		for name, element := range v.Value {
-			parts = append(parts, name+":"+format(element))
+			parts = append(parts, name+":"+formatAttr(element))
 		}
 	case *types.AttributeValueMemberSS, *types.AttributeValueMemberNS, *types.AttributeValueMemberBS:
 		for _, element := range value.Seq2() {
@@ -109,7 +109,7 @@ func format(v types.AttributeValue) string {
 
 // TestCheckResult checks that scripts detect wrong results.
 func TestCheckResult(t *testing.T) {
-	out := &dynamodb.QueryOutput{Count: 2, Items: []item{{"a": number(1)}, {"a": number(2)}}}
+	out := &dynamodb.QueryOutput{Count: 2, Items: []item{{"a": numberAttr(1)}, {"a": numberAttr(2)}}}
 	must(t, checkResult(out, nil, "Count: 2, Items: !unordered [{a: 2}, {a: 1}], LastEvaluatedKey: ~"))
 	for _, want := range []string{
 		"invalid", "Count: 1", "Unknown: 2", "Items: ~", "Items: [{a: 1}]", "Items: [{a: 2}, {a: 1}]",

@@ -12,12 +12,12 @@ func TestTableChangesDuringOutage(t *testing.T) {
 	c := startCluster(t)
 	createTable(t, c.db, "replaced")
 	createTable(t, c.db, "altered")
-	run(t, c.db, "PutItem TableName: replaced, Item: {pk: a} -> ok")
+	runScript(t, c.db, "PutItem TableName: replaced, Item: {pk: a} -> ok")
 
 	all := c.endpoints
 	c.Kill9(2)
 	c.endpoints = all[:2]
-	run(t, c.db, `use replaced
+	runScript(t, c.db, `use replaced
 DeleteTable -> ok
 CreateTable BillingMode: PAY_PER_REQUEST, {{attrs "id:N g:N"}}, {{key "id"}},
   GlobalSecondaryIndexes: [{IndexName: global, {{key "g"}}, Projection: {ProjectionType: ALL}}] -> ok
@@ -33,7 +33,7 @@ UpdateTable DeletionProtectionEnabled: true -> ok`)
 	c.Restart(2)
 	c.WaitReady()
 	c.endpoints = all[2:]
-	run(t, c.db, `use altered
+	runScript(t, c.db, `use altered
 DeleteTable -> invalid
 PutItem Item: {pk: b, g: x} -> invalid
 Scan IndexName: global -> Items: [{pk: a, g: 1}]

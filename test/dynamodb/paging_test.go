@@ -31,19 +31,19 @@ func TestQueryPages(t *testing.T) {
 	c := startCluster(t)
 	for keyType, list := range sortKeys {
 		table := "sorted" + keyType
-		run(t, c.db, fmt.Sprintf(`CreateTable TableName: %s, BillingMode: PAY_PER_REQUEST,
+		runScript(t, c.db, fmt.Sprintf(`CreateTable TableName: %s, BillingMode: PAY_PER_REQUEST,
   {{attrs "pk:S sk:%s ik:%[2]s"}}, {{key "pk" "sk"}},
   GlobalSecondaryIndexes: [{IndexName: global, {{key "pk" "ik"}}, Projection: {ProjectionType: ALL}}],
   LocalSecondaryIndexes: [{IndexName: local, {{key "pk" "ik"}}, Projection: {ProjectionType: ALL}}] -> ok`,
 			table, keyType))
 		parsed, err := parseFields("keys: [" + list + "]")
 		must(t, err)
-		keys := convert(parsed.Content[1].Content, attributeValue)
+		keys := mapSlice(parsed.Content[1].Content, attributeValue)
 		for i, key := range keys {
 			reversed := len(keys) - 1 - i
 			for _, pk := range []string{"o", "p", "p\x00"} {
 				putItem(t, c.db, table, item{
-					"pk": str(pk), "sk": key, "sk_rank": number(i), "ik": keys[reversed], "ik_rank": number(reversed),
+					"pk": stringAttr(pk), "sk": key, "sk_rank": numberAttr(i), "ik": keys[reversed], "ik_rank": numberAttr(reversed),
 				})
 			}
 		}
@@ -65,12 +65,12 @@ func checkKeyConditions(t *testing.T, db *dynamodb.Client, in dynamodb.QueryInpu
 	}
 	for i, key := range keys {
 		in.ExpressionAttributeNames = map[string]string{"#k": name}
-		in.ExpressionAttributeValues, in.Limit = item{":p": str("p"), ":v": key}, new(int32(2+i%3))
+		in.ExpressionAttributeValues, in.Limit = item{":p": stringAttr("p"), ":v": key}, new(int32(2+i%3))
 		for condition, want := range expectedRanks(keys, i) {
 			for _, forward := range []bool{true, false} {
 				in.KeyConditionExpression, in.ScanIndexForward = new("pk = :p AND "+condition), &forward
-				what := fmt.Sprintf("%s with %q, forward %t", condition, format(key), forward)
-				equal(t, what, queryAll(t, db, &in, name+"_rank"), want)
+				what := fmt.Sprintf("%s with %q, forward %t", condition, formatAttr(key), forward)
+				checkEqual(t, what, queryAll(t, db, &in, name+"_rank"), want)
 				slices.Reverse(want)
 			}
 		}
@@ -81,12 +81,12 @@ func checkKeyConditions(t *testing.T, db *dynamodb.Client, in dynamodb.QueryInpu
 func expectedRanks(keys []types.AttributeValue, i int) map[string][]int {
 	ranks := map[string][]int{
 		"#k = :v": {i}, "#k BETWEEN :v AND :v": {i},
-		"#k < :v": sequence(0, i), "#k <= :v": sequence(0, i+1),
-		"#k > :v": sequence(i+1, len(keys)), "#k >= :v": sequence(i, len(keys)),
+		"#k < :v": intRange(0, i), "#k <= :v": intRange(0, i+1),
+		"#k > :v": intRange(i+1, len(keys)), "#k >= :v": intRange(i, len(keys)),
 	}
 	for j, key := range keys {
 		if hasPrefix(key, keys[i]) {
-			ranks["begins_with(#k, :v)"] = sequence(i, j+1)
+			ranks["begins_with(#k, :v)"] = intRange(i, j+1)
 		}
 	}
 	return ranks
@@ -107,12 +107,12 @@ func hasPrefix(v, prefix types.AttributeValue) bool {
 func TestPagesReturnEachItemOnce(t *testing.T) {
 	const items = 60
 	c := startCluster(t)
-	run(t, c.db, `CreateTable TableName: pages, BillingMode: PAY_PER_REQUEST,
+	runScript(t, c.db, `CreateTable TableName: pages, BillingMode: PAY_PER_REQUEST,
   {{attrs "pk:N sk:N g:S"}}, {{key "pk" "sk"}},
   GlobalSecondaryIndexes: [{IndexName: global, {{key "g"}}, Projection: {ProjectionType: ALL}}],
   LocalSecondaryIndexes: [{IndexName: local, {{key "pk" "g"}}, Projection: {ProjectionType: ALL}}] -> ok`)
 	for i := range items {
-		putItem(t, c.db, "pages", item{"pk": number(i / 3), "sk": number(i), "g": str("same")})
+		putItem(t, c.db, "pages", item{"pk": numberAttr(i / 3), "sk": numberAttr(i), "g": stringAttr("same")})
 	}
 	for _, index := range []*string{nil, new("global"), new("local")} {
 		for _, segments := range []int32{1, 2, 7, 300} {
@@ -124,18 +124,18 @@ func TestPagesReturnEachItemOnce(t *testing.T) {
 				}, "sk")...)
 			}
 			slices.Sort(got)
-			equal(t, fmt.Sprintf("index %q in %d segments", aws.ToString(index), segments), got, sequence(0, items))
+			checkEqual(t, fmt.Sprintf("index %q in %d segments", aws.ToString(index), segments), got, intRange(0, items))
 		}
 	}
 	for _, forward := range []bool{true, false} {
 		in := &dynamodb.QueryInput{
 			TableName: new("pages"), IndexName: new("global"), Limit: new(int32(2)), ScanIndexForward: &forward,
-			KeyConditionExpression: new("g = :v"), ExpressionAttributeValues: item{":v": str("same")},
+			KeyConditionExpression: new("g = :v"), ExpressionAttributeValues: item{":v": stringAttr("same")},
 		}
-		equal(t, "global index", slices.Sorted(slices.Values(queryAll(t, c.db, in, "sk"))), sequence(0, items))
+		checkEqual(t, "global index", slices.Sorted(slices.Values(queryAll(t, c.db, in, "sk"))), intRange(0, items))
 		in.IndexName, in.ConsistentRead = new("local"), new(true)
-		in.KeyConditionExpression, in.ExpressionAttributeValues = new("pk = :v"), item{":v": number(0)}
-		equal(t, "local index", slices.Sorted(slices.Values(queryAll(t, c.db, in, "sk"))), sequence(0, 3))
+		in.KeyConditionExpression, in.ExpressionAttributeValues = new("pk = :v"), item{":v": numberAttr(0)}
+		checkEqual(t, "local index", slices.Sorted(slices.Values(queryAll(t, c.db, in, "sk"))), intRange(0, 3))
 	}
 }
 
@@ -147,8 +147,8 @@ func TestBatchGetPages(t *testing.T) {
 	createTable(t, c.db, "large")
 	request := types.KeysAndAttributes{ProjectionExpression: new("n, v")}
 	for i := range items {
-		pk := str(strconv.Itoa(i))
-		putItem(t, c.db, "large", item{"pk": pk, "n": number(i), "v": str(strings.Repeat("x", size))})
+		pk := stringAttr(strconv.Itoa(i))
+		putItem(t, c.db, "large", item{"pk": pk, "n": numberAttr(i), "v": stringAttr(strings.Repeat("x", size))})
 		request.Keys = append(request.Keys, item{"pk": pk})
 	}
 	var got []int
@@ -159,11 +159,11 @@ func TestBatchGetPages(t *testing.T) {
 		if len(found) == 0 || len(found)*size > 16<<20 {
 			t.Fatalf("a response has %d items of %d bytes", len(found), size)
 		}
-		equal(t, "projected attributes", len(found[0]), 2)
+		checkEqual(t, "projected attributes", len(found[0]), 2)
 		got, rest = append(got, intValues(found, "n")...), page.UnprocessedKeys
 	}
 	slices.Sort(got)
-	equal(t, "items", got, sequence(0, items))
+	checkEqual(t, "items", got, intRange(0, items))
 }
 
 func putItem(t *testing.T, db *dynamodb.Client, table string, it item) {
@@ -199,11 +199,11 @@ func scanAll(t *testing.T, db *dynamodb.Client, in *dynamodb.ScanInput, name str
 }
 
 func intValues(items []item, name string) []int {
-	return convert(items, func(it item) int { return intValue(it[name]) })
+	return mapSlice(items, func(it item) int { return intValue(it[name]) })
 }
 
-// sequence returns the integers in [from, to).
-func sequence(from, to int) (all []int) {
+// intRange returns the integers in [from, to).
+func intRange(from, to int) (all []int) {
 	for i := from; i < to; i++ {
 		all = append(all, i)
 	}

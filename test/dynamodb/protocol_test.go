@@ -40,15 +40,15 @@ func (c *cluster) errorType(t *testing.T, r *http.Request) string {
 	defer response.Body.Close()
 	body, err := io.ReadAll(response.Body)
 	must(t, err)
-	equal(t, "content type", response.Header.Get("Content-Type"), "application/x-amz-json-1.0")
-	equal(t, "checksum", response.Header.Get("X-Amz-Crc32"), fmt.Sprint(crc32.ChecksumIEEE(body)))
-	equal(t, "has a request ID", response.Header.Get("X-Amzn-RequestId") != "", true)
+	checkEqual(t, "content type", response.Header.Get("Content-Type"), "application/x-amz-json-1.0")
+	checkEqual(t, "checksum", response.Header.Get("X-Amz-Crc32"), fmt.Sprint(crc32.ChecksumIEEE(body)))
+	checkEqual(t, "has a request ID", response.Header.Get("X-Amzn-RequestId") != "", true)
 	var failure struct {
 		Type string `json:"__type"`
 	}
 	must(t, json.Unmarshal(body, &failure))
 	_, name, _ := strings.Cut(failure.Type, "#")
-	equal(t, "status is 200", response.StatusCode == http.StatusOK, name == "")
+	checkEqual(t, "status is 200", response.StatusCode == http.StatusOK, name == "")
 	return name
 }
 
@@ -81,7 +81,7 @@ func (c *cluster) testMalformedRequests(t *testing.T) {
 		{"PutItem", put(strings.Repeat(`{"L":[`, 1000) + strings.Repeat(`]}`, 1000)), invalid},
 	} {
 		got := c.errorType(t, c.newRequest(t, 0, dummyKey, time.Now(), tc.op, tc.body))
-		equal(t, fmt.Sprintf("%s %.80s", tc.op, tc.body), got, tc.want)
+		checkEqual(t, fmt.Sprintf("%s %.80s", tc.op, tc.body), got, tc.want)
 	}
 }
 
@@ -95,10 +95,10 @@ func (c *cluster) testUnsupportedOperations(t *testing.T) {
 		DescribeContinuousBackups UpdateContinuousBackups RestoreTableToPointInTime`)
 	for method := range reflect.TypeOf(c.db).Methods() {
 		if op := method.Name; op != "Options" && !slices.Contains(supported, op) {
-			run(t, c.db, "use things\n"+op+" -> UnknownOperationException Message: !contains "+op)
+			runScript(t, c.db, "use things\n"+op+" -> UnknownOperationException Message: !contains "+op)
 		}
 	}
-	run(t, c.db, `DescribeEndpoints -> Endpoints: [{Address: !contains "127.0.0.1:", CachePeriodInMinutes: present}]`)
+	runScript(t, c.db, `DescribeEndpoints -> Endpoints: [{Address: !contains "127.0.0.1:", CachePeriodInMinutes: present}]`)
 }
 
 // testARNs checks that a table's ARN can replace its name.
@@ -106,7 +106,7 @@ func (c *cluster) testARNs(t *testing.T) {
 	createTable(t, c.db, "named")
 	described, err := c.db.DescribeTable(t.Context(), &dynamodb.DescribeTableInput{TableName: new("named")})
 	must(t, err)
-	run(t, c.db, strings.ReplaceAll(`use ARN
+	runScript(t, c.db, strings.ReplaceAll(`use ARN
 PutItem Item: {pk: a} -> ok
 Scan -> Items: [{pk: a}]
 BatchGetItem RequestItems: {"ARN": {Keys: [{pk: a}]}} -> Responses: {"ARN": [{pk: a}]}

@@ -15,10 +15,10 @@ import (
 
 func TestPointInTimeRestore(t *testing.T) {
 	archive, key := t.TempDir(), filepath.Join(t.TempDir(), "key")
-	starling(t, "backup", "init", archive, "--key", key)
+	runStarling(t, "backup", "init", archive, "--key", key)
 	c := startCluster(t, "--archive", archive, "--archive-key", key)
 	c.cli(t, "backup enable")
-	run(t, c.db, `use source
+	runScript(t, c.db, `use source
 CreateTable BillingMode: PAY_PER_REQUEST, {{attrs "pk:S g:N"}}, {{key "pk"}},
   GlobalSecondaryIndexes: [{IndexName: global, {{key "g"}}, Projection: {ProjectionType: ALL}}],
   Tags: [{Key: a, Value: b}], DeletionProtectionEnabled: true -> ok
@@ -27,12 +27,12 @@ await UpdateContinuousBackups PointInTimeRecoverySpecification: {PointInTimeReco
   -> ContinuousBackupsDescription: {PointInTimeRecoveryDescription: {PointInTimeRecoveryStatus: ENABLED}}
 TransactWriteItems TransactItems: [{Put: {Item: {pk: a, g: 1}}}, {Put: {Item: {pk: b}}}] -> ok`)
 	before := c.awaitRestorable(t, "source")
-	run(t, c.db, `use source
+	runScript(t, c.db, `use source
 PutItem Item: {pk: a, g: 2} -> ok
 DeleteItem Key: {pk: b} -> ok`)
 	c.awaitRestorable(t, "source")
 
-	run(t, c.db, strings.ReplaceAll(`use earlier
+	runScript(t, c.db, strings.ReplaceAll(`use earlier
 RestoreTableToPointInTime SourceTableName: source, TargetTableName: earlier, RestoreDateTime: BEFORE,
 | SourceTableName: ~ -> invalid
 | SourceTableName: unknown -> TableNotFoundException

@@ -50,7 +50,7 @@ func TestScripts(t *testing.T) {
 		t.Run(strings.TrimSuffix(filepath.Base(file), ".txt"), func(t *testing.T) {
 			text, err := os.ReadFile(file)
 			must(t, err)
-			run(t, c.db, string(text))
+			runScript(t, c.db, string(text))
 		})
 	}
 }
@@ -76,8 +76,8 @@ var scriptFuncs = template.FuncMap{
 	},
 }
 
-// run runs a script and reports every call that has an unexpected result.
-func run(t testing.TB, db *dynamodb.Client, text string) {
+// runScript runs a script and reports every call that has an unexpected result.
+func runScript(t testing.TB, db *dynamodb.Client, text string) {
 	t.Helper()
 	parsed, err := template.New("script").Funcs(scriptFuncs).Parse(text)
 	must(t, err)
@@ -86,7 +86,7 @@ func run(t testing.TB, db *dynamodb.Client, text string) {
 	s := script{db: db}
 	for line := range strings.Lines(strings.ReplaceAll(expanded.String(), "\n ", " ")) {
 		line = strings.TrimSpace(line)
-		if err := s.step(t.Context(), line); err != nil {
+		if err := s.runLine(t.Context(), line); err != nil {
 			t.Errorf("%.400s\n%.600s", line, err)
 		}
 	}
@@ -98,7 +98,7 @@ type script struct {
 	header, table string
 }
 
-func (s *script) step(ctx context.Context, line string) error {
+func (s *script) runLine(ctx context.Context, line string) error {
 	first, rest, _ := strings.Cut(line, " ")
 	request, want, hasResult := strings.Cut(line, " -> ")
 	switch {
@@ -106,9 +106,9 @@ func (s *script) step(ctx context.Context, line string) error {
 	case first == "use":
 		s.table = rest
 	case first == "|" && hasResult:
-		return s.step(ctx, s.header+", "+rest)
+		return s.runLine(ctx, s.header+", "+rest)
 	case first == "await" && hasResult:
-		return poll(func() error { return cmp.Or(s.step(ctx, rest), s.step(ctx, rest), s.step(ctx, rest)) })
+		return poll(func() error { return cmp.Or(s.runLine(ctx, rest), s.runLine(ctx, rest), s.runLine(ctx, rest)) })
 	case hasResult:
 		out, err := s.call(ctx, first, strings.TrimLeft(request[len(first):], " "))
 		return checkResult(out, err, strings.TrimSpace(want))

@@ -21,29 +21,29 @@ import (
 // Fault is a kind of failure that the proxy injects into a request.
 type Fault int
 
-// The faults from SlowDown to CutOff fail a request at once. Hang and Stall block it until the
+// The faults from SlowDown to TruncateResponse fail a request at once. Hang and Stall block it until the
 // client gives up.
 const (
-	None          Fault = iota
-	SlowDown            // respond with status 503
-	InternalError       // respond with status 500
-	Disconnect          // read half of the request, then close the connection
-	LoseResponse        // forward the request, then close the connection
-	CutOff              // send half of the response body, then close the connection
-	Hang                // read the request and never respond
-	Stall               // send half of the response body and nothing more
+	None             Fault = iota
+	SlowDown               // respond with status 503
+	InternalError          // respond with status 500
+	Disconnect             // read half of the request, then close the connection
+	LoseResponse           // forward the request, then close the connection
+	TruncateResponse       // send half of the response body, then close the connection
+	Hang                   // read the request and never respond
+	Stall                  // send half of the response body and nothing more
 )
 
 // Server is an S3 server with one bucket.
 type Server struct {
-	// Address is the archive location, and Credentials is a file with dummy keys.
-	Address, Credentials string
+	// ArchiveURL is the archive location, and Credentials is a file with dummy keys.
+	ArchiveURL, Credentials string
 
-	backend *httptest.Server
-	proxy   *httptest.Server
-	mu      sync.Mutex
-	choose  func(*http.Request) Fault
-	counts  Counts
+	backend     *httptest.Server
+	proxy       *httptest.Server
+	mu          sync.Mutex
+	chooseFault func(*http.Request) Fault
+	counts      Counts
 }
 
 // Counts are the numbers of requests that the proxy has received and has injected faults into.
@@ -64,7 +64,7 @@ func Start(t testing.TB) *Server {
 		proxy.Close()
 		s.backend.Close()
 	})
-	s.Address = "s3://vault/archive?region=us-east-1&endpoint=" + proxy.URL
+	s.ArchiveURL = "s3://vault/archive?region=us-east-1&endpoint=" + proxy.URL
 	if err := os.WriteFile(s.Credentials, []byte("[default]\naws_access_key_id = dummy\naws_secret_access_key = dummy\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -79,7 +79,7 @@ func (s *Server) CloseConnections() { s.proxy.CloseClientConnections() }
 func (s *Server) Inject(choose func(*http.Request) Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.choose, s.counts = choose, Counts{}
+	s.chooseFault, s.counts = choose, Counts{}
 }
 
 // Counts returns the counts since the last call of Inject.
@@ -109,15 +109,15 @@ func OneIn(n int, seed uint64) func(*http.Request) Fault {
 		if i != chosen {
 			return None
 		}
-		return SlowDown + Fault(rng.IntN(int(CutOff)))
+		return SlowDown + Fault(rng.IntN(int(TruncateResponse)))
 	}
 }
 
-func (s *Server) next(r *http.Request) (f Fault) {
+func (s *Server) nextFault(r *http.Request) (f Fault) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.choose != nil {
-		f = s.choose(r)
+	if s.chooseFault != nil {
+		f = s.chooseFault(r)
 	}
 	if s.counts.Requests++; f != None {
 		s.counts.Faults++
@@ -128,11 +128,11 @@ func (s *Server) next(r *http.Request) (f Fault) {
 // serve handles a request to the proxy. It ignores write errors, which only mean that the client
 // has disconnected.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
-	switch fault := s.next(r); fault {
+	switch fault := s.nextFault(r); fault {
 	case SlowDown:
-		refuse(w, http.StatusServiceUnavailable, "SlowDown")
+		writeS3Error(w, http.StatusServiceUnavailable, "SlowDown")
 	case InternalError:
-		refuse(w, http.StatusInternalServerError, "InternalError")
+		writeS3Error(w, http.StatusInternalServerError, "InternalError")
 	case Disconnect:
 		_, _ = io.CopyN(io.Discard, r.Body, r.ContentLength/2)
 		panic(http.ErrAbortHandler)
@@ -144,7 +144,7 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func refuse(w http.ResponseWriter, status int, code string) {
+func writeS3Error(w http.ResponseWriter, status int, code string) {
 	w.WriteHeader(status)
 	_, _ = fmt.Fprintf(w, "<Error><Code>%s</Code><Message>injected %[1]s</Message></Error>", code)
 }

@@ -80,17 +80,17 @@ type Op struct {
 	HasToken bool `json:"token,omitempty"`
 
 	// The following fields apply to writes.
-	Write  WriteID `json:"write,omitzero"`
-	Value  string  `json:"value,omitempty"`  // unique in the run; empty for a delete
-	Memory bool    `json:"memory,omitempty"` // acknowledged before sync, so a crash may lose it
-	// Saw lists the writes that the request's causal context covers: the versions returned by a
+	Write            WriteID `json:"write,omitzero"`
+	Value            string  `json:"value,omitempty"`  // unique in the run; empty for a delete
+	MemoryDurability bool    `json:"memory,omitempty"` // acknowledged before sync, so a crash may lose it
+	// ContextWrites lists the writes that the request's causal context covers: the versions returned by a
 	// read, or the one write whose response carried the context. Blind reports that the request had
 	// no context.
-	Saw   []WriteID `json:"saw,omitempty"`
-	Blind bool      `json:"blind,omitempty"`
-	// CoversAll marks a delete without a context. The server reads the item first, and the
+	ContextWrites []WriteID `json:"saw,omitempty"`
+	Blind         bool      `json:"blind,omitempty"`
+	// DeletesAllVersions marks a delete without a context. The server reads the item first, and the
 	// tombstone supersedes the versions that it found.
-	CoversAll bool `json:"coversAll,omitempty"`
+	DeletesAllVersions bool `json:"coversAll,omitempty"`
 	// If is the condition of a write in a linearizable bucket, and Amount is the increment of an
 	// Add. The resulting sum is in Value.
 	If     Condition `json:"if,omitzero"`
@@ -113,8 +113,8 @@ type Op struct {
 	// value: an item with only tombstones reads as if it had never been written. The context of
 	// such an empty read is never used.
 	Versions []Version `json:"versions,omitempty"`
-	// Faulted reports whether a fault was active during the operation.
-	Faulted bool `json:"faulted,omitempty"`
+	// DuringFault reports whether a fault was active during the operation.
+	DuringFault bool `json:"faulted,omitempty"`
 }
 
 // Condition is the precondition of a write in a linearizable bucket. The zero value always holds.
@@ -163,8 +163,8 @@ type Bucket struct {
 	W int `json:"w,omitempty"`
 }
 
-// Copy is one node's replica of an item at the end of the run, read from its disk.
-type Copy struct {
+// ReplicaState is one node's replica of an item at the end of the run, read from its disk.
+type ReplicaState struct {
 	Node  string `json:"node"`
 	Owner bool   `json:"owner"`
 	// State is the encoded state, including causal history. It is empty if there is no record.
@@ -172,20 +172,20 @@ type Copy struct {
 	Versions []Version `json:"versions,omitempty"`
 }
 
-// Final is the state of an item after all faults have ended and all hints have been delivered.
-type Final struct {
+// FinalState is the state of an item after all faults have ended and all hints have been delivered.
+type FinalState struct {
 	Key Key `json:"key"`
 	// Read is the result of a read from all owners. As in Op, it includes tombstones only together
 	// with a value.
-	Read   []Version `json:"read,omitempty"`
-	Copies []Copy    `json:"copies,omitempty"` // nil if the disks cannot be inspected
+	Read   []Version      `json:"read,omitempty"`
+	Copies []ReplicaState `json:"copies,omitempty"` // nil if the disks cannot be inspected
 }
 
 // Run is the complete history of a test run.
 type Run struct {
 	Buckets map[string]Bucket `json:"buckets"`
 	Ops     []Op              `json:"ops"` // ordered by End
-	Finals  []Final           `json:"finals"`
+	Finals  []FinalState      `json:"finals"`
 	// PurgedBefore is the highest timestamp up to which any node may have garbage-collected
 	// tombstones or causal histories by the end of the run. Zero means that none were collected.
 	PurgedBefore causal.HLC `json:"purgedBefore,omitempty"`
@@ -197,16 +197,16 @@ type Run struct {
 	Crashes int `json:"crashes,omitempty"`
 	// OwnerChanges are the periods in which items changed owners.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
-	// Moves reports that the topology changed at times that were not recorded, as in the files of
+	// HasUntimedRebalance reports that the topology changed at times that were not recorded, as in the files of
 	// earlier releases. Checkers then treat the whole run as an OwnerChange of every item.
-	Moves bool `json:"moves,omitempty"`
+	HasUntimedRebalance bool `json:"moves,omitempty"`
 	// RemovedNodes lists the nodes that never restarted. Hints for them remain.
 	RemovedNodes []string `json:"gone,omitempty"`
 
 	// HintsLeft is the number of hints on each node at the end, or nil if it was not measured.
 	HintsLeft map[string]int `json:"hintsLeft,omitempty"`
-	// HealedAfter is the time from the return of all nodes until the last hint was delivered.
-	HealedAfter time.Duration `json:"healedAfter,omitempty"`
+	// HandoffDuration is the time from the return of all nodes until the last hint was delivered.
+	HandoffDuration time.Duration `json:"healedAfter,omitempty"`
 	// Samples record resource usage, ordered by At. A node's first sample is taken when it is ready
 	// and idle, and its last when it is idle again at the end of the run.
 	Samples []Sample `json:"samples,omitempty"`
@@ -219,24 +219,24 @@ type Run struct {
 // Sample is a node's resource usage at one time. Unavailable values are zero. If all nodes share a
 // process, Goroutines and HeapBytes cover that process and are in samples with an empty Node.
 type Sample struct {
-	At         time.Duration `json:"at"`
-	Node       string        `json:"node,omitempty"`
-	Goroutines int           `json:"goroutines,omitempty"`
-	HeapBytes  int64         `json:"heapBytes,omitempty"`
-	InFlight   int           `json:"inFlight,omitempty"`  // client requests in flight
-	PeerCalls  int           `json:"peerCalls,omitempty"` // peer requests awaiting a response
-	Repairs    int           `json:"repairs,omitempty"`   // queued or running repairs
-	HintBytes  int64         `json:"hintBytes,omitempty"` // size of the stored hints
+	At                time.Duration `json:"at"`
+	Node              string        `json:"node,omitempty"`
+	Goroutines        int           `json:"goroutines,omitempty"`
+	HeapBytes         int64         `json:"heapBytes,omitempty"`
+	InFlight          int           `json:"inFlight,omitempty"`  // client requests in flight
+	PeerCallsInFlight int           `json:"peerCalls,omitempty"` // peer requests awaiting a response
+	Repairs           int           `json:"repairs,omitempty"`   // queued or running repairs
+	HintBytes         int64         `json:"hintBytes,omitempty"` // size of the stored hints
 }
 
 // Limits holds upper bounds for the fields of a Sample. Zero means unlimited.
 type Limits struct {
-	Goroutines int   `json:"goroutines,omitempty"`
-	HeapBytes  int64 `json:"heapBytes,omitempty"`
-	InFlight   int   `json:"inFlight,omitempty"`
-	PeerCalls  int   `json:"peerCalls,omitempty"`
-	Repairs    int   `json:"repairs,omitempty"`
-	HintBytes  int64 `json:"hintBytes,omitempty"`
+	Goroutines        int   `json:"goroutines,omitempty"`
+	HeapBytes         int64 `json:"heapBytes,omitempty"`
+	InFlight          int   `json:"inFlight,omitempty"`
+	PeerCallsInFlight int   `json:"peerCalls,omitempty"`
+	Repairs           int   `json:"repairs,omitempty"`
+	HintBytes         int64 `json:"hintBytes,omitempty"`
 }
 
 // LayoutView is one node's view of the ring layout.

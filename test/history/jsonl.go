@@ -21,9 +21,9 @@ type record struct {
 	Format  string `json:"format,omitempty"`
 	Version int    `json:"version,omitempty"`
 
-	Op    *Op    `json:"op,omitempty"`
-	Final *Final `json:"final,omitempty"`
-	Run   *Run   `json:"run,omitempty"` // without Ops and Finals
+	Op    *Op         `json:"op,omitempty"`
+	Final *FinalState `json:"final,omitempty"`
+	Run   *Run        `json:"run,omitempty"` // without Ops and Finals
 }
 
 // Writer writes a history as JSON Lines. Values must be valid UTF-8. It is not safe for concurrent
@@ -47,8 +47,8 @@ func (w *Writer) write(l record) error {
 	return nil
 }
 
-// Op adds an operation.
-func (w *Writer) Op(op *Op) error { return w.write(record{Op: op}) }
+// WriteOp adds an operation.
+func (w *Writer) WriteOp(op *Op) error { return w.write(record{Op: op}) }
 
 // Finish writes the run's final states and metadata, and flushes. The caller must already have
 // written the operations.
@@ -76,7 +76,7 @@ func Write(w io.Writer, run *Run) error {
 		return err
 	}
 	for i := range run.Ops {
-		if err := f.Op(&run.Ops[i]); err != nil {
+		if err := f.WriteOp(&run.Ops[i]); err != nil {
 			return err
 		}
 	}
@@ -98,7 +98,7 @@ func ReadRun(r io.Reader) (*Run, error) {
 			head.Format, head.Version, format, version)
 	}
 	var ops []Op
-	var finals []Final
+	var finals []FinalState
 	for n := 2; ; n++ {
 		var l record
 		err := dec.Decode(&l)

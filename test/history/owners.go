@@ -21,12 +21,12 @@ type OwnerChange struct {
 	// Streamed is a time by which all new owners had streamed the items, and every former owner had
 	// learned of the commit or stopped for good.
 	Streamed time.Duration `json:"streamed"`
-	// Drained is a time by which the hints for all writes that began before Streamed were delivered.
-	Drained time.Duration `json:"drained"`
+	// HintsDrainedAt is a time by which the hints for all writes that began before Streamed were delivered.
+	HintsDrainedAt time.Duration `json:"drained"`
 }
 
-// Defaults returns the bucket's default R and W as numbers of replicas.
-func (b Bucket) Defaults() (r, w int) {
+// DefaultQuorums returns the bucket's default R and W as numbers of replicas.
+func (b Bucket) DefaultQuorums() (r, w int) {
 	majority := b.N/2 + 1
 	return cmp.Or(b.R, majority), cmp.Or(b.W, majority)
 }

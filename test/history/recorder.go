@@ -12,9 +12,9 @@ import (
 type Recorder struct {
 	now func() time.Duration
 
-	mu   sync.Mutex
-	next int
-	ops  []Op
+	mu        sync.Mutex
+	nextIndex int
+	ops       []Op
 }
 
 // NewRecorder returns a Recorder. now must return the monotonic time since the start of the run.
@@ -24,8 +24,8 @@ func NewRecorder(now func() time.Duration) *Recorder { return &Recorder{now: now
 func (r *Recorder) Begin(op *Op) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	op.Index = r.next
-	r.next++
+	op.Index = r.nextIndex
+	r.nextIndex++
 	op.Start = r.now()
 }
 

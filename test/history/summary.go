@@ -7,12 +7,12 @@ import (
 
 // Summary holds the operation counts of a run.
 type Summary struct {
-	Ops     int
-	Faulted int // operations that overlapped a fault
-	Counts  map[Kind]map[Outcome]int
-	Items   int
-	// Acknowledged is the number of successful writes, including memory-only writes.
-	Acknowledged int
+	Ops            int
+	OpsDuringFault int // operations that overlapped a fault
+	Counts         map[Kind]map[Outcome]int
+	Items          int
+	// AckedWrites is the number of successful writes, including memory-only writes.
+	AckedWrites int
 }
 
 // Summarize counts the operations of a run.
@@ -23,27 +23,27 @@ func Summarize(run *Run) Summary {
 		op := &run.Ops[i]
 		items[op.Key] = true
 		s.Counts[op.Kind][op.Outcome]++
-		if op.Faulted {
-			s.Faulted++
+		if op.DuringFault {
+			s.OpsDuringFault++
 		}
 		if op.Kind != Read && op.Outcome == Done {
-			s.Acknowledged++
+			s.AckedWrites++
 		}
 	}
 	s.Items = len(items)
 	return s
 }
 
-// FaultedShare returns the fraction of operations that overlapped a fault, from 0 to 1.
-func (s Summary) FaultedShare() float64 {
+// FractionDuringFault returns the fraction of operations that overlapped a fault, from 0 to 1.
+func (s Summary) FractionDuringFault() float64 {
 	if s.Ops == 0 {
 		return 0
 	}
-	return float64(s.Faulted) / float64(s.Ops)
+	return float64(s.OpsDuringFault) / float64(s.Ops)
 }
 
-// Outcome returns the number of operations with outcome o.
-func (s Summary) Outcome(o Outcome) (n int) {
+// CountByOutcome returns the number of operations with outcome o.
+func (s Summary) CountByOutcome(o Outcome) (n int) {
 	for _, counts := range s.Counts {
 		n += counts[o]
 	}
@@ -54,7 +54,7 @@ func (s Summary) Outcome(o Outcome) (n int) {
 func (s Summary) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%d operations on %d items, %.1f %% of them during a fault; %d writes acknowledged\n",
-		s.Ops, s.Items, 100*s.FaultedShare(), s.Acknowledged)
+		s.Ops, s.Items, 100*s.FractionDuringFault(), s.AckedWrites)
 	for _, k := range []Kind{Put, Delete, Add, Read} {
 		c := s.Counts[k]
 		if k == Add && len(c) == 0 {

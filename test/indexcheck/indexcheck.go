@@ -13,11 +13,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// WholeValue defines an index on values that are JSON numbers.
-var WholeValue = []client.IndexField{{Type: client.IndexNumber}}
+// NumericValueFields defines an index on values that are JSON numbers.
+var NumericValueFields = []client.IndexField{{Type: client.IndexNumber}}
 
 // Verify recomputes every index of s from its records, and returns the number of entries. All indexes
-// must be defined by WholeValue. A concurrent write can cause a spurious error.
+// must be defined by NumericValueFields. A concurrent write can cause a spurious error.
 func Verify(s *storage.Store) (n int, _ error) {
 	d, _ := index.Compile(index.Field{Type: index.Number})
 	for id := range s.Indexes().Progress() {

@@ -30,13 +30,13 @@ var fencedKey = client.NewKey("guarded", "")
 
 // leaseHistory records the lease periods and successful writes of all holders.
 type leaseHistory struct {
-	mu     sync.Mutex
-	held   []span
-	writes []fencedWrite
+	mu      sync.Mutex
+	periods []leasePeriod
+	writes  []fencedWrite
 }
 
-// span is a period in which a holder may assume that it holds the lease.
-type span struct {
+// leasePeriod is a period in which a holder may assume that it holds the lease.
+type leasePeriod struct {
 	session   int
 	token     uint64
 	from, end time.Time
@@ -57,7 +57,7 @@ func (t *leaseHistory) runHolder(ctx context.Context, session int, c *client.Cli
 			time.Sleep(retryDelay) // a fault may outlast the retries of lease.Take
 			continue
 		}
-		s := span{session: session, token: info.Token, from: time.Now(), end: info.Until}
+		s := leasePeriod{session: session, token: info.Token, from: time.Now(), end: info.Until}
 		stop := time.Now().Add(time.Duration(rng.Int64N(int64(maxHoldTime))))
 		for time.Now().Before(stop) && ctx.Err() == nil {
 			w, err := c.Put(ctx, Bucket, fencedKey, fmt.Appendf(nil, "%d",
@@ -74,7 +74,7 @@ func (t *leaseHistory) runHolder(ctx context.Context, session int, c *client.Cli
 			s.end = now
 		}
 		t.mu.Lock()
-		t.held = append(t.held, s)
+		t.periods = append(t.periods, s)
 		t.mu.Unlock()
 		if rng.IntN(2) == 0 {
 			_ = lease.Release(ctx, c, leaseName, info.Token) // on failure, the lease expires
@@ -96,9 +96,9 @@ func (t *leaseHistory) check() (violations []history.Violation) {
 			Checker: "lease", Op: -1, Message: fmt.Sprintf(format, args...),
 		})
 	}
-	slices.SortFunc(t.held, func(a, b span) int { return a.from.Compare(b.from) })
-	for i := 1; i < len(t.held); i++ {
-		a, b := t.held[i-1], t.held[i]
+	slices.SortFunc(t.periods, func(a, b leasePeriod) int { return a.from.Compare(b.from) })
+	for i := 1; i < len(t.periods); i++ {
+		a, b := t.periods[i-1], t.periods[i]
 		if b.from.Before(a.end) {
 			report("session %d acquired the lease %v before session %d lost it", b.session, a.end.Sub(b.from), a.session)
 		}

@@ -21,9 +21,9 @@ const Bucket = "load-linear"
 type Options struct {
 	// Sessions is the number of clients. In the history, they are numbered starting at First.
 	Sessions, First int
-	// Think is the mean pause between two actions of a session.
-	Think time.Duration
-	Seed  uint64
+	// ThinkTime is the mean pause between two actions of a session.
+	ThinkTime time.Duration
+	Seed      uint64
 	// Timeout bounds one call, which may try several nodes. MaxAttempts bounds the calls per
 	// operation.
 	Timeout     time.Duration
@@ -37,7 +37,7 @@ type Options struct {
 // Load is a running workload.
 type Load struct {
 	opts     Options
-	counters Counters
+	counters IncrementGenerator
 	leases   leaseHistory
 	clients  []*client.Client
 	wg       sync.WaitGroup
@@ -63,15 +63,15 @@ func Start(ctx context.Context, addrs []string, o Options) (*Load, error) {
 	for i, cl := range l.clients {
 		s := &session{load: l, index: o.First + i, client: cl, rng: rand.New(rand.NewPCG(o.Seed, uint64(o.First+i)+1))}
 		l.wg.Go(func() { s.run(working) })
-		if i < numHolders {
+		if i < numLeaseHolders {
 			l.wg.Go(func() { l.leases.runHolder(working, s.index, cl, rand.New(rand.NewPCG(o.Seed, uint64(i)))) })
 		}
 	}
 	return l, nil
 }
 
-// numHolders is the number of clients that also compete for the lease.
-const numHolders = 3
+// numLeaseHolders is the number of clients that also compete for the lease.
+const numLeaseHolders = 3
 
 // Finish waits for operations in flight, closes the clients and returns any lease violations.
 func (l *Load) Finish() []history.Violation {
@@ -85,7 +85,7 @@ func (l *Load) Finish() []history.Violation {
 func (l *Load) LeaseStats() (held, written int) {
 	l.leases.mu.Lock()
 	defer l.leases.mu.Unlock()
-	return len(l.leases.held), len(l.leases.writes)
+	return len(l.leases.periods), len(l.leases.writes)
 }
 
 func (l *Load) close() {
@@ -94,8 +94,8 @@ func (l *Load) close() {
 	}
 }
 
-// Split separates the operations on Bucket from all others.
-func Split(ops []history.Op) (lines, others []history.Op) {
+// SplitOpsByBucket separates the operations on Bucket from all others.
+func SplitOpsByBucket(ops []history.Op) (lines, others []history.Op) {
 	for i := range ops {
 		if ops[i].Key.Bucket == Bucket {
 			lines = append(lines, ops[i])

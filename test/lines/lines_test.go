@@ -27,7 +27,7 @@ func TestLoad(t *testing.T) {
 	recorder := history.NewRecorder(func() time.Duration { return time.Since(began) })
 	var done atomic.Int64
 	l, err := lines.Start(t.Context(), addrs, lines.Options{
-		Sessions: 5, Think: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2, Recorder: recorder, OnOpEnd: func(*history.Op) { done.Add(1) },
+		Sessions: 5, ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2, Recorder: recorder, OnOpEnd: func(*history.Op) { done.Add(1) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -46,7 +46,7 @@ func TestLoad(t *testing.T) {
 		t.Error(v)
 	}
 	run := &history.Run{Buckets: map[string]history.Bucket{lines.Bucket: {Policy: history.Linear, N: 3}}, Ops: recorder.Ops(), Crashes: 1}
-	if err := workload.ReadFinals(t.Context(), c.Client(), run, client.R(client.Quorum)); err != nil {
+	if err := workload.ReadFinalStates(t.Context(), c.Client(), run, client.R(client.Quorum)); err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range linear.Check(run) {

@@ -28,15 +28,15 @@ const (
 
 // session is one client that issues operations sequentially.
 type session struct {
-	load   *Load
-	index  int
-	client *client.Client
-	rng    *rand.Rand
-	values int
+	load      *Load
+	index     int
+	client    *client.Client
+	rng       *rand.Rand
+	numValues int
 }
 
 func (s *session) run(ctx context.Context) {
-	for s.pause(ctx, s.load.opts.Think) {
+	for s.pause(ctx, s.load.opts.ThinkTime) {
 		// Let a started operation finish even if the workload is stopped.
 		ctx := context.WithoutCancel(ctx)
 		switch s.rng.IntN(8) {
@@ -47,7 +47,7 @@ func (s *session) run(ctx context.Context) {
 		case 2, 3:
 			s.add(ctx)
 		case 4:
-			s.get(ctx, s.item())
+			s.get(ctx, s.randomKey())
 		default:
 			s.update(ctx)
 		}
@@ -64,26 +64,26 @@ func (s *session) pause(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-func (s *session) item() history.Key {
+func (s *session) randomKey() history.Key {
 	now := time.Now().UnixMilli() / keyLifetime.Milliseconds()
 	return history.Key{
 		Bucket: Bucket, Partition: fmt.Sprintf("line-%d", s.rng.IntN(numItems)), Sort: strconv.FormatInt(now, 10),
 	}
 }
 
-func (s *session) begin(kind history.Kind, key history.Key) *history.Op {
+func (s *session) beginOp(kind history.Kind, key history.Key) *history.Op {
 	op := &history.Op{Session: s.index, Kind: kind, Key: key, Strict: true, Quorum: 2, Outcome: history.Refused}
 	s.load.opts.Recorder.Begin(op)
 	return op
 }
 
-func (s *session) end(op *history.Op) {
+func (s *session) endOp(op *history.Op) {
 	s.load.opts.Recorder.End(op)
 	s.load.opts.OnOpEnd(op)
 }
 
 func (s *session) get(ctx context.Context, key history.Key) *history.Op {
-	op := s.begin(history.Read, key)
+	op := s.beginOp(history.Read, key)
 	s.retry(op, func(opts ...client.CallOption) error {
 		got, err := s.client.Get(ctx, Bucket, keyOf(key), opts...)
 		if err == nil {
@@ -91,39 +91,39 @@ func (s *session) get(ctx context.Context, key history.Key) *history.Op {
 		}
 		return err
 	})
-	s.end(op)
+	s.endOp(op)
 	return op
 }
 
 // update reads an item, then overwrites or deletes it on condition that it has not changed.
 func (s *session) update(ctx context.Context) {
-	seen := s.get(ctx, s.item())
+	seen := s.get(ctx, s.randomKey())
 	if len(seen.Versions) == 0 {
 		return
 	}
 	v := seen.Versions[0]
-	is := client.IfVersion(v.Dot)
+	cond := client.IfVersion(v.Dot)
 	if s.rng.IntN(2) == 0 {
-		is = client.IfValue([]byte(v.Value))
+		cond = client.IfValue([]byte(v.Value))
 	}
-	op := s.begin(history.Put, seen.Key)
+	op := s.beginOp(history.Put, seen.Key)
 	op.If.LastWrite = v.Write
 	if s.rng.IntN(5) == 0 {
 		op.Kind = history.Delete
 	}
-	s.write(ctx, op, is)
+	s.write(ctx, op, cond)
 }
 
-func (s *session) put(ctx context.Context, is history.Condition, opts ...client.CallOption) {
-	op := s.begin(history.Put, s.item())
-	op.If = is
+func (s *session) put(ctx context.Context, cond history.Condition, opts ...client.CallOption) {
+	op := s.beginOp(history.Put, s.randomKey())
+	op.If = cond
 	s.write(ctx, op, opts...)
 }
 
 // add increments the current counter, sometimes on condition of a minimum value.
 func (s *session) add(ctx context.Context) {
 	item, amount := s.load.counters.Next()
-	op := s.begin(history.Add, history.Key{Bucket: Bucket, Partition: "number", Sort: item})
+	op := s.beginOp(history.Add, history.Key{Bucket: Bucket, Partition: "number", Sort: item})
 	op.Amount = amount
 	var opts []client.CallOption
 	if s.rng.IntN(4) == 0 {
@@ -135,7 +135,7 @@ func (s *session) add(ctx context.Context) {
 
 // write sends op with a new request ID, retries it as needed and records the result.
 func (s *session) write(ctx context.Context, op *history.Op, opts ...client.CallOption) {
-	defer s.end(op)
+	defer s.endOp(op)
 	id, err := s.client.NewRequestID()
 	if err != nil {
 		return // nothing was sent
@@ -143,8 +143,8 @@ func (s *session) write(ctx context.Context, op *history.Op, opts ...client.Call
 	op.Write = history.IDOf(id)
 	value := []byte(nil)
 	if op.Kind == history.Put {
-		s.values++
-		op.Value = fmt.Sprintf("v%d.%d", s.index, s.values)
+		s.numValues++
+		op.Value = fmt.Sprintf("v%d.%d", s.index, s.numValues)
 		value = []byte(op.Value)
 	}
 	once := func(more ...client.CallOption) error {
@@ -215,15 +215,15 @@ func (s *session) retry(op *history.Op, do func(...client.CallOption) error) {
 
 func keyOf(k history.Key) client.Key { return client.NewKey(k.Partition, k.Sort) }
 
-// Counters generates counter increments. The increments of one counter are distinct powers of two,
+// IncrementGenerator generates counter increments. The increments of one counter are distinct powers of two,
 // so the counter's value shows which of them were applied. It is safe for concurrent use.
-type Counters struct{ count atomic.Int64 }
+type IncrementGenerator struct{ count atomic.Int64 }
 
 // addsPerCounter is the number of increments after which a new counter is used.
 const addsPerCounter = 40
 
 // Next returns the counter's name and the amount for the next increment.
-func (n *Counters) Next() (item string, amount int64) {
+func (n *IncrementGenerator) Next() (item string, amount int64) {
 	at := n.count.Add(1) - 1
 	return strconv.FormatInt(at/addsPerCounter, 10), 1 << (at % addsPerCounter)
 }

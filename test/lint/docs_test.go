@@ -31,9 +31,9 @@ var (
 	identifier = regexp.MustCompile(`\w+`)
 )
 
-// TestDocs checks that links, anchors and cited Go names resolve, and that the table of contents
+// TestDocReferencesResolve checks that links, anchors and cited Go names resolve, and that the table of contents
 // is complete.
-func TestDocs(t *testing.T) {
+func TestDocReferencesResolve(t *testing.T) {
 	for _, problem := range checkDocs(t, os.DirFS("../..")) {
 		t.Error(problem)
 	}

@@ -15,33 +15,33 @@ import (
 
 // The failure catalog, and the list of planted bugs that it cites.
 const (
-	failuresPage = "docs/internals/failure-catalog.md"
-	plantedBugs  = "test/sim/planted/bugs.go"
+	failuresPage    = "docs/internals/failure-catalog.md"
+	plantedBugsFile = "test/sim/planted/bugs.go"
 )
 
 var inlineCode = regexp.MustCompile("`([^`]+)`")
 
-// TestFailures checks that every row of the failure catalog names a test, and that the tests exist.
-func TestFailures(t *testing.T) {
+// TestFailureCatalogCitesTests checks that every row of the failure catalog names a test, and that the tests exist.
+func TestFailureCatalogCitesTests(t *testing.T) {
 	root := os.DirFS("../..")
 	sources, err := parseSources(root)
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, problem := range checkFailures(root, sources) {
+	for _, problem := range checkFailureCatalog(root, sources) {
 		t.Error(problem)
 	}
 }
 
-// checkFailures reports rows of the catalog that cite missing tests. The last column of a row
+// checkFailureCatalog reports rows of the catalog that cite missing tests. The last column of a row
 // lists, as inline code, a package followed by its tests and testdata files. It cites a planted bug
 // as planted/NAME.
-func checkFailures(fsys fs.FS, sources []source) (problems []string) {
+func checkFailureCatalog(fsys fs.FS, sources []source) (problems []string) {
 	text, err := fs.ReadFile(fsys, failuresPage)
 	if err != nil {
 		return []string{err.Error()}
 	}
-	bugs, err := fs.ReadFile(fsys, plantedBugs)
+	bugs, err := fs.ReadFile(fsys, plantedBugsFile)
 	if err != nil {
 		return []string{err.Error()}
 	}
@@ -109,8 +109,8 @@ func testsByDir(sources []source) map[string][]string {
 	return tests
 }
 
-// TestCheckFailures tests checkFailures on sample catalogs with at most one problem each.
-func TestCheckFailures(t *testing.T) {
+// TestCheckFailureCatalog tests checkFailureCatalog on sample catalogs with at most one problem each.
+func TestCheckFailureCatalog(t *testing.T) {
 	const head = "| Failure | Defense | Tests |\n|---|---|---|\n"
 	for _, c := range []struct{ page, want string }{
 		{head + "| a | b | `ring`: `TestThere` (`a.txt`), `planted/bug` |", ""},
@@ -124,7 +124,7 @@ func TestCheckFailures(t *testing.T) {
 	} {
 		fsys := fstest.MapFS{
 			failuresPage: {Data: []byte(c.page)},
-			plantedBugs: {
+			plantedBugsFile: {
 				Data: []byte("package planted\n\nvar Bugs = []struct{ Name string }{\n\t{Name: \"bug\"},\n}\n"),
 			},
 			"ring/a_test.go":      {Data: []byte("package ring\n\nfunc TestThere() {}\n")},
@@ -134,7 +134,7 @@ func TestCheckFailures(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		problems := strings.Join(checkFailures(fsys, sources), "\n")
+		problems := strings.Join(checkFailureCatalog(fsys, sources), "\n")
 		if c.want == "" && problems != "" || c.want != "" && !strings.Contains(problems, c.want) {
 			t.Errorf("%q: got %q, want %q", c.page, problems, c.want)
 		}

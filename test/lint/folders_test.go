@@ -10,9 +10,9 @@ import (
 	"testing/fstest"
 )
 
-// TestFolders checks that imports between sibling folders point in one direction, so that the
+// TestNoFolderImportCycles checks that imports between sibling folders point in one direction, so that the
 // directory tree shows the layering. The compiler rejects cycles only between single packages.
-func TestFolders(t *testing.T) {
+func TestNoFolderImportCycles(t *testing.T) {
 	sources, err := parseSources(os.DirFS("../.."))
 	if err != nil {
 		t.Fatal(err)

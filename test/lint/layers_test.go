@@ -190,8 +190,8 @@ var nodePackages = []string{
 // internal/testcluster.
 var testHelpers = []string{"test", "client/clienttest", "internal/testcluster", "deploy"}
 
-// tools lists the packages that belong to no layer and must not be imported.
-var tools = []string{"proto/protogen", "test/lint"}
+// toolPackages lists the packages that belong to no layer and must not be imported.
+var toolPackages = []string{"proto/protogen", "test/lint"}
 
 // restrictedDeps lists third-party packages and the directories that may import them. The first
 // matching entry applies. Tests and test helpers are exempt.
@@ -229,7 +229,7 @@ func isTestHelper(dir string) bool {
 // helpers and any layer at or below its own level.
 func checkLayers(s source) (problems []string) {
 	from, known := findLayer(s.dir())
-	helper, tool := isTestHelper(s.dir()), slices.Contains(tools, s.dir())
+	helper, tool := isTestHelper(s.dir()), slices.Contains(toolPackages, s.dir())
 	if !known && !helper && !tool {
 		return []string{fmt.Sprintf("%s: package %s is in no layer; add it to test/lint/layers_test.go", s.name, s.dir())}
 	}
@@ -241,7 +241,7 @@ func checkLayers(s source) (problems []string) {
 		to, known := findLayer(dir)
 		ok := known && (to.dir == from.dir || slices.Contains(from.allowedImports, to.dir))
 		switch {
-		case slices.Contains(tools, dir):
+		case slices.Contains(toolPackages, dir):
 			ok = false
 		case isTestHelper(dir):
 			ok = s.isTest() || helper
@@ -274,8 +274,8 @@ func checkDependencies(s source) (problems []string) {
 	return problems
 }
 
-// TestLayers checks that each allowed import names a layer with a lower level.
-func TestLayers(t *testing.T) {
+// TestLayerMapPointsDown checks that each allowed import names a layer with a lower level.
+func TestLayerMapPointsDown(t *testing.T) {
 	for _, from := range layers {
 		for _, name := range from.allowedImports {
 			i := slices.IndexFunc(layers, func(l layer) bool { return l.dir == name })

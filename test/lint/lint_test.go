@@ -70,8 +70,8 @@ func (s source) imports() []string {
 	return out
 }
 
-// checkName reports generic package names such as util.
-func checkName(s source) []string {
+// checkPackageName reports generic package names such as util.
+func checkPackageName(s source) []string {
 	for _, bad := range []string{"util", "utils", "common", "helper", "helpers", "misc"} {
 		if strings.TrimSuffix(s.file.Name.Name, "_test") == bad || path.Base(s.dir()) == bad {
 			return []string{fmt.Sprintf("%s: package name %s is too generic; name it after its purpose", s.name, bad)}
@@ -143,10 +143,10 @@ type fileCheck struct {
 	check func(source) []string
 }
 
-var checks = []fileCheck{
+var fileChecks = []fileCheck{
 	{"layers", checkLayers},
 	{"dependencies", checkDependencies},
-	{"names", checkName},
+	{"names", checkPackageName},
 	{"panics", checkPanics},
 	{"pure", checkPure},
 }
@@ -160,7 +160,7 @@ func TestLint(t *testing.T) {
 	if len(sources) < 2 {
 		t.Fatalf("found %d files: not the root of the module?", len(sources))
 	}
-	for _, c := range checks {
+	for _, c := range fileChecks {
 		t.Run(c.name, func(t *testing.T) {
 			for _, s := range sources {
 				for _, problem := range c.check(s) {
@@ -171,8 +171,8 @@ func TestLint(t *testing.T) {
 	}
 }
 
-// TestChecks runs the per-file checks on valid and invalid files.
-func TestChecks(t *testing.T) {
+// TestFileChecksOnSamples runs the per-file checks on valid and invalid files.
+func TestFileChecksOnSamples(t *testing.T) {
 	for _, c := range []struct{ rule, name, text, want string }{
 		{"layers", "ring/a.go", `package ring; import "github.com/starling-db/starling/storage"`,
 			"ring may not import storage"},
@@ -218,8 +218,8 @@ func TestChecks(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s: %v", c.text, err)
 		}
-		i := slices.IndexFunc(checks, func(fc fileCheck) bool { return fc.name == c.rule })
-		got := strings.Join(checks[i].check(sources[0]), "\n")
+		i := slices.IndexFunc(fileChecks, func(fc fileCheck) bool { return fc.name == c.rule })
+		got := strings.Join(fileChecks[i].check(sources[0]), "\n")
 		if c.want == "" && got != "" || !strings.Contains(got, c.want) {
 			t.Errorf("%s: %s: got %q, want %q", c.name, c.text, got, c.want)
 		}

@@ -8,8 +8,8 @@ import (
 	"testing"
 )
 
-// earlyExit matches a pipe into a command that exits before it has read all of its input.
-var earlyExit = regexp.MustCompile(`[^|]\|\s*(head\b|grep\s+-\w*[qm]).*`)
+// earlyExitPipePattern matches a pipe into a command that exits before it has read all of its input.
+var earlyExitPipePattern = regexp.MustCompile(`[^|]\|\s*(head\b|grep\s+-\w*[qm]).*`)
 
 // TestScriptsDrainPipes checks that no script can fail at random. With pipefail set, a pipeline
 // fails if its reader exits first and the writer then receives SIGPIPE.
@@ -23,7 +23,7 @@ func TestScriptsDrainPipes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		for _, pipe := range earlyExit.FindAllString(string(text), -1) {
+		for _, pipe := range earlyExitPipePattern.FindAllString(string(text), -1) {
 			t.Errorf("%s: the reader may exit before the writer: %s", name, strings.TrimSpace(pipe))
 		}
 	}

@@ -54,10 +54,10 @@ func runScript(t *testing.T, fail, script string, args ...string) (commands []st
 	return strings.Split(string(text), "\n"), err
 }
 
-// TestSteps checks that .ci/run and `scripts/test --rest` each run their own steps exactly once,
+// TestScriptsRunEachStepOnce checks that .ci/run and `scripts/test --rest` each run their own steps exactly once,
 // and none of the other's. A failure of any step must fail the script, even if the step runs in the
 // background.
-func TestSteps(t *testing.T) {
+func TestScriptsRunEachStepOnce(t *testing.T) {
 	long.Test(t)
 	type script struct{ command, steps []string }
 	scripts := []script{

@@ -87,8 +87,8 @@ func fakeNode(i int, m ring.Member) client.NodeStatus {
 	return n
 }
 
-// Names returns the names of all nodes.
-func (c *Cluster) Names() (names []string) {
+// NodeNames returns the names of all nodes.
+func (c *Cluster) NodeNames() (names []string) {
 	for _, n := range c.nodes {
 		names = append(names, n.Name)
 	}

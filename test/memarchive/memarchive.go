@@ -20,9 +20,9 @@ import (
 
 // Backend is an in-memory object store. It is safe for concurrent use.
 type Backend struct {
-	mu      sync.Mutex
-	objects map[string][]byte
-	fail    func(operation, name string) error
+	mu          sync.Mutex
+	objects     map[string][]byte
+	failureHook func(operation, name string) error
 }
 
 // New returns an empty store.
@@ -31,12 +31,12 @@ func New() *Backend { return &Backend{objects: make(map[string][]byte)} }
 // ErrResponseLost simulates a lost response: a write that fails with it still takes effect.
 var ErrResponseLost = errors.New("the response was lost")
 
-// Fail installs a hook that runs before each operation (create, read, list, delete). An error from
+// SetFailureHook installs a hook that runs before each operation (create, read, list, delete). An error from
 // f fails the operation. A nil f removes the hook.
-func (p *Backend) Fail(f func(operation, name string) error) {
+func (p *Backend) SetFailureHook(f func(operation, name string) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.fail = f
+	p.failureHook = f
 }
 
 // Names returns the sorted names of all objects.
@@ -46,8 +46,8 @@ func (p *Backend) Names() []string {
 	return slices.Sorted(maps.Keys(p.objects))
 }
 
-// Change replaces an object's content with the result of f. A nil result deletes the object.
-func (p *Backend) Change(name string, f func([]byte) []byte) {
+// MutateObject replaces an object's content with the result of f. A nil result deletes the object.
+func (p *Backend) MutateObject(name string, f func([]byte) []byte) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if b := f(bytes.Clone(p.objects[name])); b != nil {
@@ -72,13 +72,13 @@ func (p *Backend) Store() *store.Store {
 // Lock implements store.Backend. Like the directory backend, it does not support object locks.
 func (p *Backend) Lock(context.Context, string, time.Time) error { return errors.ErrUnsupported }
 
-// enter runs the failure hook. On success it returns with p.mu held, and the caller must unlock it.
-func (p *Backend) enter(ctx context.Context, operation, name string) error {
+// runHookAndLock runs the failure hook. On success it returns with p.mu held, and the caller must unlock it.
+func (p *Backend) runHookAndLock(ctx context.Context, operation, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	p.mu.Lock()
-	fail := p.fail
+	fail := p.failureHook
 	if fail == nil {
 		return nil
 	}
@@ -108,7 +108,7 @@ func (p *Backend) write(ctx context.Context, name string, object io.Reader, size
 	if err != nil {
 		return err
 	}
-	err = p.enter(ctx, "create", name)
+	err = p.runHookAndLock(ctx, "create", name)
 	if errors.Is(err, ErrResponseLost) {
 		p.mu.Lock()
 	} else if err != nil {
@@ -124,12 +124,12 @@ func (p *Backend) write(ctx context.Context, name string, object io.Reader, size
 
 // Read implements store.Backend.
 func (p *Backend) Read(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
-	if err := p.enter(ctx, "read", name); err != nil {
+	if err := p.runHookAndLock(ctx, "read", name); err != nil {
 		return nil, err
 	}
 	defer p.mu.Unlock()
-	b, there := p.objects[name]
-	if !there {
+	b, exists := p.objects[name]
+	if !exists {
 		return nil, fmt.Errorf("%s: %w", name, store.ErrNotFound)
 	}
 	return io.NopCloser(io.NewSectionReader(bytes.NewReader(b), from, size)), nil
@@ -138,7 +138,7 @@ func (p *Backend) Read(ctx context.Context, name string, from, size int64) (io.R
 // List implements store.Backend.
 func (p *Backend) List(ctx context.Context, prefix, after string) iter.Seq2[store.Entry, error] {
 	return func(yield func(store.Entry, error) bool) {
-		if err := p.enter(ctx, "list", prefix); err != nil {
+		if err := p.runHookAndLock(ctx, "list", prefix); err != nil {
 			yield(store.Entry{}, err)
 			return
 		}
@@ -160,7 +160,7 @@ func (p *Backend) List(ctx context.Context, prefix, after string) iter.Seq2[stor
 
 // Delete implements store.Backend.
 func (p *Backend) Delete(ctx context.Context, name string) error {
-	if err := p.enter(ctx, "delete", name); err != nil {
+	if err := p.runHookAndLock(ctx, "delete", name); err != nil {
 		return err
 	}
 	defer p.mu.Unlock()

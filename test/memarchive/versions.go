@@ -89,7 +89,7 @@ func (v *Versioned) List(ctx context.Context, prefix string) iter.Seq2[store.Ver
 				yield(store.Version{}, err)
 				return
 			}
-			all[e.Name] = []store.Version{{Entry: e, ID: "current", Current: true}}
+			all[e.Name] = []store.Version{{Entry: e, ID: "current", IsCurrent: true}}
 		}
 		v.addOlder(all, prefix)
 		for _, name := range slices.Sorted(maps.Keys(all)) {

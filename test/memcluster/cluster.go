@@ -29,28 +29,28 @@ import (
 
 // Cluster is a set of in-memory nodes.
 type Cluster struct {
-	Nodes []*Node
-	skew  atomic.Int64 // offset of all node clocks, in nanoseconds
+	Nodes            []*Node
+	clockOffsetNanos atomic.Int64 // offset of all node clocks, in nanoseconds
 
-	mu       sync.Mutex
-	ports    map[string]port
-	liveness map[string]pb.Liveness
+	mu                sync.Mutex
+	listeners         map[string]memListener
+	livenessOverrides map[string]pb.Liveness
 }
 
 // Start starts a cluster of n nodes and waits until all are ready. The cluster stops when the test
 // ends. Outside a synctest bubble, stopping a multi-node cluster takes ten seconds.
 func Start(t testing.TB, n int) *Cluster {
 	t.Helper()
-	return StartIn(t, slices.Repeat([]string{"default"}, n)...)
+	return StartInZones(t, slices.Repeat([]string{"default"}, n)...)
 }
 
-// StartIn is like Start, but starts one node for each of the given zones.
-func StartIn(t testing.TB, zones ...string) *Cluster {
+// StartInZones is like Start, but starts one node for each of the given zones.
+func StartInZones(t testing.TB, zones ...string) *Cluster {
 	t.Helper()
 	return StartWith(t, func(*config.Config) {}, zones...)
 }
 
-// StartWith is like StartIn, but applies configure to each node's settings.
+// StartWith is like StartInZones, but applies configure to each node's settings.
 func StartWith(t testing.TB, configure func(*config.Config), zones ...string) *Cluster {
 	t.Helper()
 	return StartWithOptions(t, func(o *node.Options) { configure(&o.Config) }, zones...)
@@ -60,7 +60,7 @@ func StartWith(t testing.TB, configure func(*config.Config), zones ...string) *C
 // The cluster overrides the options for the disk, network, clock and randomness.
 func StartWithOptions(t testing.TB, configure func(*node.Options), zones ...string) *Cluster {
 	t.Helper()
-	c := &Cluster{ports: map[string]port{}, liveness: map[string]pb.Liveness{}}
+	c := &Cluster{listeners: map[string]memListener{}, livenessOverrides: map[string]pb.Liveness{}}
 	t.Cleanup(c.stop)
 	gossip := memnet.New(memnet.Options{MaxLatency: time.Millisecond})
 	for i, zone := range zones {
@@ -89,11 +89,11 @@ func StartWithOptions(t testing.TB, configure func(*node.Options), zones ...stri
 
 func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
 	cfg := o.Config
-	transport, err := gossip.Listen(cfg.GossipAddr)
+	transport, err := gossip.ListenGossip(cfg.GossipAddr)
 	if err != nil {
 		return err
 	}
-	n := &Node{Name: cfg.Name, Addr: cfg.ClientAddr, cluster: c, calls: map[string]int{}}
+	n := &Node{Name: cfg.Name, Addr: cfg.ClientAddr, cluster: c, callsByMethod: map[string]int{}}
 	seed := [32]byte{byte(len(c.Nodes))}
 	if cfg.Cluster != defaultName { // clusters with different names must not share ids
 		copy(seed[1:], cfg.Cluster)
@@ -102,7 +102,7 @@ func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
 	if o.FS == nil { // a node that restarts from a given disk must not repeat its random IDs
 		o.FS, o.Rand = vfs.NewMem(), &seededReader{rng: rand.NewChaCha8(seed)}
 	}
-	o.Now = func() time.Time { return time.Now().Add(time.Duration(c.skew.Load())) }
+	o.Now = func() time.Time { return time.Now().Add(time.Duration(c.clockOffsetNanos.Load())) }
 	o.Listen = func(_, addr string) (net.Listener, error) {
 		if addr == cfg.ClientAddr {
 			return c.listen(directPrefix+addr, addr), nil
@@ -114,11 +114,11 @@ func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
 		return errors.Join(err, transport.Shutdown())
 	}
 	n.conn, err = grpc.NewClient("passthrough:///"+directPrefix+n.Addr, grpc.WithContextDialer(c.Dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessage)))
+		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)))
 	if err != nil {
 		panic(err) // the options are constant
 	}
-	n.proxy = grpc.NewServer(grpc.MaxRecvMsgSize(maxMessage), grpc.UnknownServiceHandler(n.serve))
+	n.proxy = grpc.NewServer(grpc.MaxRecvMsgSize(maxMessageBytes), grpc.UnknownServiceHandler(n.serve))
 	listener := c.listen(n.Addr, n.Addr)
 	n.serving.Go(func() { _ = n.proxy.Serve(listener) }) // returns when the proxy stops
 	c.Nodes = append(c.Nodes, n)
@@ -128,8 +128,8 @@ func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
 // defaultName is the name of a cluster unless the test configures another.
 const defaultName = "test"
 
-// maxMessage is the proxy's message size limit in bytes.
-const maxMessage = 64 << 20
+// maxMessageBytes is the proxy's message size limit in bytes.
+const maxMessageBytes = 64 << 20
 
 // seededReader is a deterministic random source. It gives a node the same ID, and thus the same
 // partitions, in every run.
@@ -147,13 +147,13 @@ func (s *seededReader) Read(b []byte) (int, error) {
 // directPrefix is prepended to a client address to reach the node instead of its proxy.
 const directPrefix = "behind "
 
-// port is an in-memory listener that reports a configured address.
-type port struct {
+// memListener is an in-memory listener that reports a configured address.
+type memListener struct {
 	*bufconn.Listener
 	addr
 }
 
-func (p port) Addr() net.Addr { return p.addr }
+func (p memListener) Addr() net.Addr { return p.addr }
 
 type addr string
 
@@ -161,17 +161,17 @@ func (addr) Network() string  { return "tcp" }
 func (a addr) String() string { return string(a) }
 
 func (c *Cluster) listen(name, at string) net.Listener {
-	p := port{bufconn.Listen(64 << 10), addr(at)}
+	p := memListener{bufconn.Listen(64 << 10), addr(at)}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.ports[name] = p
+	c.listeners[name] = p
 	return p
 }
 
 // Dial connects to a node, for client.DialWith.
 func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	c.mu.Lock()
-	p, ok := c.ports[addr]
+	p, ok := c.listeners[addr]
 	c.mu.Unlock()
 	if !ok {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
@@ -236,14 +236,14 @@ func (c *Cluster) InterceptReplies(f Intercept) {
 	}
 }
 
-// SetClock sets the offset of all node clocks from the test's clock.
-func (c *Cluster) SetClock(ahead time.Duration) { c.skew.Store(int64(ahead)) }
+// SetClockOffset sets the offset of all node clocks from the test's clock.
+func (c *Cluster) SetClockOffset(ahead time.Duration) { c.clockOffsetNanos.Store(int64(ahead)) }
 
 // SetLiveness overrides the liveness that all nodes report for the named node.
 func (c *Cluster) SetLiveness(node string, l pb.Liveness) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.liveness[node] = l
+	c.livenessOverrides[node] = l
 }
 
 // overrideLiveness applies the SetLiveness overrides to a reply.
@@ -251,8 +251,8 @@ func (c *Cluster) overrideLiveness(reply any) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	set := func(node string, l *pb.Liveness) {
-		if said, ok := c.liveness[node]; ok {
-			*l = said
+		if override, ok := c.livenessOverrides[node]; ok {
+			*l = override
 		}
 	}
 	switch r := reply.(type) {

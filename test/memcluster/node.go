@@ -37,9 +37,9 @@ type Node struct {
 	proxy   *grpc.Server
 	serving sync.WaitGroup
 
-	mu            sync.Mutex
-	before, after Intercept
-	calls         map[string]int
+	mu                     sync.Mutex
+	requestHook, replyHook Intercept
+	callsByMethod          map[string]int
 }
 
 // Real returns the node behind the interceptors.
@@ -50,16 +50,16 @@ func (n *Node) Stop() {
 	n.proxy.Stop()
 	n.serving.Wait()
 	_ = n.conn.Close() // fails if already closed
-	ended, cancel := context.WithDeadline(context.Background(), time.Unix(0, 0))
+	expiredCtx, cancel := context.WithDeadline(context.Background(), time.Unix(0, 0))
 	defer cancel()
-	_ = n.real.Close(ended) // do not drain requests
+	_ = n.real.Close(expiredCtx) // do not drain requests
 }
 
 // Intercept sets the node's request interceptor. A nil f removes it.
 func (n *Node) Intercept(f Intercept) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.before = f
+	n.requestHook = f
 }
 
 // InterceptReplies sets the node's reply interceptor, which is called once per page for scans. A nil f removes
@@ -67,7 +67,7 @@ func (n *Node) Intercept(f Intercept) {
 func (n *Node) InterceptReplies(f Intercept) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.after = f
+	n.replyHook = f
 }
 
 // Calls returns how many requests for a method ("Put", "Get", ...) reached the proxy. Each item of
@@ -75,14 +75,14 @@ func (n *Node) InterceptReplies(f Intercept) {
 func (n *Node) Calls(method string) int {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.calls[method]
+	return n.callsByMethod[method]
 }
 
 // onRequest counts a request and runs the request interceptor.
 func (n *Node) onRequest(ctx context.Context, method string, m any) error {
 	n.mu.Lock()
-	n.calls[method]++
-	before := n.before
+	n.callsByMethod[method]++
+	before := n.requestHook
 	n.mu.Unlock()
 	if before == nil {
 		return nil
@@ -94,7 +94,7 @@ func (n *Node) onRequest(ctx context.Context, method string, m any) error {
 func (n *Node) onReply(ctx context.Context, method string, m any) error {
 	n.cluster.overrideLiveness(m)
 	n.mu.Lock()
-	after := n.after
+	after := n.replyHook
 	n.mu.Unlock()
 	if after == nil {
 		return nil
@@ -104,23 +104,23 @@ func (n *Node) onReply(ctx context.Context, method string, m any) error {
 
 // serve is the proxy's handler for all methods.
 func (n *Node) serve(_ any, stream grpc.ServerStream) error {
-	full, _ := grpc.MethodFromServerStream(stream)
-	if full == pb.KV_Session_FullMethodName {
-		return n.session(&grpc.GenericServerStream[pb.SessionRequests, pb.SessionReplies]{ServerStream: stream})
+	fullMethod, _ := grpc.MethodFromServerStream(stream)
+	if fullMethod == pb.KV_Session_FullMethodName {
+		return n.serveSession(&grpc.GenericServerStream[pb.SessionRequests, pb.SessionReplies]{ServerStream: stream})
 	}
-	request, _, err := newMessages(full)
+	request, _, err := newMessages(fullMethod)
 	if err != nil {
 		return status.Error(codes.Unimplemented, err.Error())
 	}
 	if err := stream.RecvMsg(request); err != nil {
 		return err
 	}
-	return n.relay(stream.Context(), full, request, func(reply proto.Message) error { return stream.SendMsg(reply) })
+	return n.relay(stream.Context(), fullMethod, request, func(reply proto.Message) error { return stream.SendMsg(reply) })
 }
 
 // newMessages returns an empty request and an empty reply of a method.
-func newMessages(full string) (request, reply proto.Message, err error) {
-	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(full[1:],
+func newMessages(fullMethod string) (request, reply proto.Message, err error) {
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(fullMethod[1:],
 		"/", ".")))
 	if err != nil {
 		return nil, nil, err
@@ -135,8 +135,8 @@ func newMessages(full string) (request, reply proto.Message, err error) {
 }
 
 // relay forwards a request to the node and passes each reply to send.
-func (n *Node) relay(ctx context.Context, full string, request proto.Message, send func(proto.Message) error) error {
-	method := path.Base(full)
+func (n *Node) relay(ctx context.Context, fullMethod string, request proto.Message, send func(proto.Message) error) error {
+	method := path.Base(fullMethod)
 	if err := n.onRequest(ctx, method, request); err != nil {
 		return err
 	}
@@ -145,7 +145,7 @@ func (n *Node) relay(ctx context.Context, full string, request proto.Message, se
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := n.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, full)
+	stream, err := n.conn.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true}, fullMethod)
 	if err != nil {
 		return err
 	}
@@ -153,7 +153,7 @@ func (n *Node) relay(ctx context.Context, full string, request proto.Message, se
 		return err
 	}
 	for {
-		_, reply, err := newMessages(full)
+		_, reply, err := newMessages(fullMethod)
 		if err == nil {
 			err = stream.RecvMsg(reply)
 		}
@@ -200,8 +200,8 @@ func (n *Node) interceptBatch(
 	}
 }
 
-// session forwards each call of a session stream as a separate RPC.
-func (n *Node) session(stream grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
+// serveSession forwards each call of a session stream as a separate RPC.
+func (n *Node) serveSession(stream grpc.BidiStreamingServer[pb.SessionRequests, pb.SessionReplies]) error {
 	var calls sync.WaitGroup
 	defer calls.Wait()
 	ctx, cancel := context.WithCancel(stream.Context())
@@ -217,7 +217,7 @@ func (n *Node) session(stream grpc.BidiStreamingServer[pb.SessionRequests, pb.Se
 		}
 		for _, c := range frame.GetRequests() {
 			calls.Go(func() {
-				reply := n.call(ctx, c)
+				reply := n.relaySessionCall(ctx, c)
 				sending.Lock()
 				defer sending.Unlock()
 				// Send fails only if the stream has ended, and then the reply is not needed.
@@ -227,8 +227,8 @@ func (n *Node) session(stream grpc.BidiStreamingServer[pb.SessionRequests, pb.Se
 	}
 }
 
-// call forwards one call of a session stream.
-func (n *Node) call(ctx context.Context, c *pb.SessionRequest) *pb.SessionReply {
+// relaySessionCall forwards one call of a session stream.
+func (n *Node) relaySessionCall(ctx context.Context, c *pb.SessionRequest) *pb.SessionReply {
 	if us := c.GetTimeoutUs(); us > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Duration(us)*time.Microsecond)
@@ -258,7 +258,7 @@ func (n *Node) call(ctx context.Context, c *pb.SessionRequest) *pb.SessionReply 
 			return nil
 		})
 	default: // reply like an older release, so that tests see every client read as a Get
-		err = Fault(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT,
+		err = ServerError(codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT,
 			"this node's version does not know this kind of call")
 	}
 	if err != nil {
@@ -271,9 +271,9 @@ func (n *Node) call(ctx context.Context, c *pb.SessionRequest) *pb.SessionReply 
 	return reply
 }
 
-// Fault builds an error in the server's format. counts is either empty or the required, received
+// ServerError builds an error in the server's format. counts is either empty or the required, received
 // and live replica counts.
-func Fault(code codes.Code, reason pb.Reason, message string, counts ...int) error {
+func ServerError(code codes.Code, reason pb.Reason, message string, counts ...int) error {
 	info := &errdetails.ErrorInfo{Domain: "starling", Reason: reason.String()[len("REASON_"):]}
 	if len(counts) == 3 {
 		info.Metadata = map[string]string{

@@ -16,19 +16,19 @@ type Clock struct{}
 
 func (Clock) NowAfter(after causal.HLC) (causal.HLC, error) { return after + 1, nil }
 
-// Offline is a metadata.Peers whose members all seem alive but whose requests all fail.
-type Offline struct{}
+// OfflinePeers is a metadata.Peers whose members all seem alive but whose requests all fail.
+type OfflinePeers struct{}
 
 var errOffline = errors.New("this test has no network")
 
-func (Offline) Alive(ring.NodeID) bool { return true }
+func (OfflinePeers) Alive(ring.NodeID) bool { return true }
 
-func (Offline) Candidates() []metadata.Candidate { return nil }
+func (OfflinePeers) Candidates() []metadata.Candidate { return nil }
 
-func (Offline) PushState(context.Context, ring.NodeID, *pb.PushState) (*pb.PushStateReply, error) {
+func (OfflinePeers) PushState(context.Context, ring.NodeID, *pb.PushState) (*pb.PushStateReply, error) {
 	return nil, errOffline
 }
 
-func (Offline) Propose(context.Context, ring.NodeID, *pb.Propose) (*pb.ProposeReply, error) {
+func (OfflinePeers) Propose(context.Context, ring.NodeID, *pb.Propose) (*pb.ProposeReply, error) {
 	return nil, errOffline
 }

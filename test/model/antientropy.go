@@ -5,31 +5,31 @@ import "github.com/starling-db/starling/causal"
 // exchange is an anti-entropy session in which two owners merge all items, one at a time.
 type exchange struct {
 	active        bool
-	next          int
-	process       [2]int
+	nextItem      int
+	processIDs    [2]int
 	lowWatermarks [2]causal.HLC // captured at the start, because the synced data may not cover later ones
-	round         int           // number of the round that the session counts for, or 0
+	roundNumber   int           // number of the round that the session counts for, or 0
 }
 
 // exchangeItem merges the next item of pair p, starting a session if necessary. If half is set, the
 // state is sent in one direction only and the session aborts.
 func (w *world) exchangeItem(p int, half bool) {
 	e := &w.exchanges[p]
-	a, b := pairs[p][0], pairs[p][1]
+	a, b := ownerPairs[p][0], ownerPairs[p][1]
 	x, y := &w.nodes[a], &w.nodes[b]
 	if !x.up || !y.up {
 		e.active = false
 		return
 	}
-	if process := [2]int{x.process, y.process}; !e.active || e.process != process {
+	if process := [2]int{x.processID, y.processID}; !e.active || e.processIDs != process {
 		*e = exchange{
-			active: true, process: process, lowWatermarks: [2]causal.HLC{w.offeredWatermark(a), w.offeredWatermark(b)},
+			active: true, processIDs: process, lowWatermarks: [2]causal.HLC{w.offeredWatermark(a), w.offeredWatermark(b)},
 		}
-		if w.round.active && (w.round.closed == allNodes || !w.rules.ExchangeAfterAttest) {
-			e.round = w.round.number
+		if w.round.active && (w.round.closedBy == allNodes || !w.rules.RepairAfterClose) {
+			e.roundNumber = w.round.number
 		}
 	}
-	item := e.next
+	item := e.nextItem
 	toA, toB := w.stateToSend(b, item), w.stateToSend(a, item)
 	w.receive(a, w.record(a, item), w.replicaWatermarks(a), toA)
 	if !half {
@@ -37,17 +37,17 @@ func (w *world) exchangeItem(p int, half bool) {
 	}
 	if len(toA.Versions)+len(toB.Versions) > 0 {
 		w.log("exchange %s-%s item %d half %v; %v and %v",
-			names[a], names[b], item, half, w.record(a, item).versions, w.record(b, item).versions)
+			nodeNames[a], nodeNames[b], item, half, w.record(a, item).versions, w.record(b, item).versions)
 	}
 	if half {
 		e.active = false
 		return
 	}
-	e.next++
-	if e.next == items || e.next == 1 && !w.rules.WholeExchange {
+	e.nextItem++
+	if e.nextItem == numItems || e.nextItem == 1 && !w.rules.RepairAllItems {
 		w.finishExchange(p)
 	}
-	e.active = e.next < items
+	e.active = e.nextItem < numItems
 }
 
 // offeredWatermark returns the low watermark that a peer may adopt after merging all items from
@@ -63,37 +63,37 @@ func (w *world) offeredWatermark(i int) causal.HLC {
 // rebuild or adopt the other's low watermark, and the session may count toward the current round.
 func (w *world) finishExchange(p int) {
 	e := &w.exchanges[p]
-	a, b := pairs[p][0], pairs[p][1]
+	a, b := ownerPairs[p][0], ownerPairs[p][1]
 	fromA, fromB := !w.nodes[a].memory.rebuilding, !w.nodes[b].memory.rebuilding
 	w.onFullSync(a, b, e.lowWatermarks[1], fromB)
 	w.onFullSync(b, a, e.lowWatermarks[0], fromA)
-	if w.round.active && e.round == w.round.number {
-		w.round.exchanged |= 1 << p
-		w.log("      pair %s-%s counts for the round", names[a], names[b])
+	if w.round.active && e.roundNumber == w.round.number {
+		w.round.syncedPairs |= 1 << p
+		w.log("      pair %s-%s counts for the round", nodeNames[a], nodeNames[b])
 	}
 }
 
 // onFullSync lets owner i adopt the low watermark of a source whose items it has all merged. The
 // source had every write up to that watermark or a successor, so i now does too. A rebuilding
 // source contributes data but no watermark.
-func (w *world) onFullSync(i, from int, floor causal.HLC, complete bool) {
+func (w *world) onFullSync(i, from int, lowWatermark causal.HLC, complete bool) {
 	n := &w.nodes[i]
 	if !n.memory.rebuilding {
-		if complete && floor > n.memory.lowWatermark {
-			w.setLowWatermark(i, floor)
-			w.log("      %s takes the floor %v from %s", names[i], floor, names[from])
+		if complete && lowWatermark > n.memory.lowWatermark {
+			w.setLowWatermark(i, lowWatermark)
+			w.log("      %s takes the floor %v from %s", nodeNames[i], lowWatermark, nodeNames[from])
 		}
 		return
 	}
 	if level := w.nodes[from].memory.gcThreshold; complete && level > n.memory.gcThreshold &&
-		w.rules.RebuildAtOneLevel {
+		w.rules.RebuildAtOneGCThreshold {
 		n.syncedFrom, n.syncedWatermark, n.syncedFromComplete = 0, 0, false
 		n.memory.gcThreshold = level
 		return
 	}
 	n.syncedFrom |= 1 << from
 	if complete {
-		n.syncedWatermark, n.syncedFromComplete = max(n.syncedWatermark, floor), true
+		n.syncedWatermark, n.syncedFromComplete = max(n.syncedWatermark, lowWatermark), true
 	}
 	all := n.syncedFrom == allOwners&^(1<<i) || !w.rules.RebuildFromAll
 	if !all || !n.syncedFromComplete {
@@ -101,16 +101,16 @@ func (w *world) onFullSync(i, from int, floor causal.HLC, complete bool) {
 	}
 	n.memory.rebuilding = false
 	w.setLowWatermark(i, n.syncedWatermark)
-	w.stats.Rebuilt++
-	w.log("      %s is rebuilt, floor %v", names[i], n.memory.lowWatermark)
+	w.stats.Rebuilds++
+	w.log("      %s is rebuilt, floor %v", nodeNames[i], n.memory.lowWatermark)
 }
 
 // setLowWatermark persists node i's low watermark after the data that it covers.
-func (w *world) setLowWatermark(i int, floor causal.HLC) {
+func (w *world) setLowWatermark(i int, lowWatermark causal.HLC) {
 	n := &w.nodes[i]
-	n.memory.lowWatermark = floor
-	if !w.rules.FloorAfterData {
-		n.disk.lowWatermark, n.disk.rebuilding = floor, n.memory.rebuilding
+	n.memory.lowWatermark = lowWatermark
+	if !w.rules.SyncDataBeforeWatermark {
+		n.disk.lowWatermark, n.disk.rebuilding = lowWatermark, n.memory.rebuilding
 		return
 	}
 	w.sync(i)

@@ -7,35 +7,35 @@ import (
 )
 
 // withAncestors returns s plus all writes that the writers of s had seen.
-func (w *world) withAncestors(s set) set {
+func (w *world) withAncestors(s bitSet) bitSet {
 	all := s
 	for rest := s; rest != 0; rest &= rest - 1 {
-		all |= w.writes[lowestIndex(rest)].seen
+		all |= w.writes[lowestIndex(rest)].ancestors
 	}
 	return all
 }
 
-func writesOf(vs []causal.Version) (s set) {
+func writesOf(vs []causal.Version) (s bitSet) {
 	for i := range vs {
 		s |= 1 << writeIndexOf(vs[i].RequestID)
 	}
 	return s
 }
 
-// missing returns the lost writes: those that were acknowledged, but that no node stores and no
+// lostWrites returns the lost writes: those that were acknowledged, but that no node stores and no
 // surviving write supersedes.
-func (w *world) missing() set {
-	present := w.purged
+func (w *world) lostWrites() bitSet {
+	present := w.purgedTombstones
 	for i := range w.nodes {
 		m := &w.nodes[i].memory
-		for k := range items {
+		for k := range numItems {
 			present |= writesOf(m.data[k].versions) | writesOf(m.hints[k].versions)
 		}
 	}
-	return w.acked() &^ w.withAncestors(present)
+	return w.ackedWrites() &^ w.withAncestors(present)
 }
 
-func (w *world) acked() (s set) {
+func (w *world) ackedWrites() (s bitSet) {
 	for n := range w.writes {
 		if w.writes[n].acked {
 			s |= 1 << n
@@ -52,26 +52,26 @@ type checker struct{ w *world }
 // superseded. Apart from that, reads of few replicas may be stale, and reads of only fallbacks have
 // no guarantees.
 func (c checker) checkStep() {
-	if m := c.w.missing(); m != 0 {
+	if m := c.w.lostWrites(); m != 0 {
 		c.w.fail("lost: no copy of acknowledged w%d is left", lowestIndex(m))
 	}
-	var has [owners]set
-	readable := set(0)
-	for i := range owners {
+	var has [numOwners]bitSet
+	readable := bitSet(0)
+	for i := range numOwners {
 		n := &c.w.nodes[i]
-		for item := range items {
+		for item := range numItems {
 			has[i] |= writesOf(n.memory.data[item].versions)
 		}
-		if !n.up || n.memory.rebuilding && c.w.rules.RebuildingUnread {
+		if !n.up || n.memory.rebuilding && c.w.rules.NoReadsWhileRebuilding {
 			continue
 		}
 		readable |= 1 << i
 		if revived := has[i] & c.w.superseded; revived != 0 {
-			c.w.fail("revived: %s has w%d, which a purged causal history had superseded", names[i], lowestIndex(revived))
+			c.w.fail("revived: %s has w%d, which a purged causal history had superseded", nodeNames[i], lowestIndex(revived))
 		}
 	}
 	c.checkLowWatermarks(has)
-	for _, p := range pairs {
+	for _, p := range ownerPairs {
 		if readable.has(p[0]) && readable.has(p[1]) {
 			c.checkQuorum(has[p[0]] | has[p[1]])
 		}
@@ -81,21 +81,21 @@ func (c checker) checkStep() {
 // checkLowWatermarks checks that each owner has stored or superseded every acknowledged write up to
 // its low watermark. The check is skipped after an undetected rollback or item loss, which
 // inherently violates this invariant.
-func (c checker) checkLowWatermarks(has [owners]set) {
+func (c checker) checkLowWatermarks(has [numOwners]bitSet) {
 	if c.w.stats.UndetectedLosses > 0 {
 		return
 	}
-	for i := range owners {
+	for i := range numOwners {
 		m := &c.w.nodes[i].memory
 		if m.rebuilding || m.lowWatermark == 0 || !c.w.nodes[i].up {
 			continue
 		}
-		lacks := c.w.acked() &^ c.w.withAncestors(has[i]|c.w.purged)
+		lacks := c.w.ackedWrites() &^ c.w.withAncestors(has[i]|c.w.purgedTombstones)
 		for rest := lacks; rest != 0; rest &= rest - 1 {
 			n := lowestIndex(rest)
 			if d, ok := c.highestDot(n); ok && d.HLC <= m.lowWatermark {
 				c.w.fail("untrue: the low watermark %v of %s covers acknowledged w%d, which it lacks",
-					showHLC(m.lowWatermark), names[i], n)
+					formatHLC(m.lowWatermark), nodeNames[i], n)
 			}
 		}
 	}
@@ -103,7 +103,7 @@ func (c checker) checkLowWatermarks(has [owners]set) {
 
 // highestDot returns the highest dot under which any owner holds write n.
 func (c checker) highestDot(n int) (top causal.Dot, found bool) {
-	for i := range owners {
+	for i := range numOwners {
 		for _, v := range c.w.nodes[i].memory.data[c.w.writes[n].item].versions {
 			if writeIndexOf(v.RequestID) == n && (!found || top.Compare(v.Dot) < 0) {
 				top, found = v.Dot, true
@@ -115,11 +115,11 @@ func (c checker) highestDot(n int) (top causal.Dot, found bool) {
 
 // checkQuorum checks that a strict read of two owners (R+W>N) sees all acknowledged writes. The
 // guarantee does not cover memory-only writes or undetected data loss.
-func (c checker) checkQuorum(present set) {
-	if c.w.mode.sloppy || c.w.mode.memory || c.w.stats.UndetectedLosses > 0 || c.w.mode.quorum < 2 {
+func (c checker) checkQuorum(present bitSet) {
+	if c.w.mode.sloppy || c.w.mode.ackBeforeSync || c.w.stats.UndetectedLosses > 0 || c.w.mode.writeQuorum < 2 {
 		return
 	}
-	if unseen := c.w.acked() &^ c.w.withAncestors(present|c.w.purged); unseen != 0 {
+	if unseen := c.w.ackedWrites() &^ c.w.withAncestors(present|c.w.purgedTombstones); unseen != 0 {
 		c.w.fail("unseen: a quorum does not see acknowledged w%d", lowestIndex(unseen))
 	}
 }
@@ -131,14 +131,14 @@ func (c checker) checkRead(item int, s causal.State) {
 	}
 }
 
-func lowestIndex(s set) int { return bits.TrailingZeros64(uint64(s)) }
+func lowestIndex(s bitSet) int { return bits.TrailingZeros64(uint64(s)) }
 
-// checkEnd checks that, after all faults have healed, the owners are identical and no write is
+// checkFinalState checks that, after all faults have healed, the owners are identical and no write is
 // lost, duplicated or resurrected.
-func (c checker) checkEnd() {
-	final := set(0)
+func (c checker) checkFinalState() {
+	final := bitSet(0)
 	level := causal.HLC(0) // compare at the highest GC threshold, because some owners lag
-	for i := range owners {
+	for i := range numOwners {
 		level = max(level, c.w.localGCThreshold(i))
 	}
 	owned := func(i, item int) []causal.Version {
@@ -146,28 +146,28 @@ func (c checker) checkEnd() {
 		s, _ = causal.Purge(s, level, level)
 		return s.Versions
 	}
-	for item := range items {
+	for item := range numItems {
 		vs := owned(0, item)
-		for i := 1; i < owners; i++ {
+		for i := 1; i < numOwners; i++ {
 			if o := owned(i, item); !sameDots(vs, o) {
-				c.w.fail("diverged: item %d is %s at A and %s at %s", item, c.w.show(vs), c.w.show(o), names[i])
+				c.w.fail("diverged: item %d is %s at A and %s at %s", item, c.w.formatVersions(vs), c.w.formatVersions(o), nodeNames[i])
 				return
 			}
 		}
 		for _, v := range vs {
 			if final.has(writeIndexOf(v.RequestID)) {
-				c.w.fail("doubled: item %d is %s", item, c.w.show(vs))
+				c.w.fail("doubled: item %d is %s", item, c.w.formatVersions(vs))
 				return
 			}
 			final |= 1 << writeIndexOf(v.RequestID)
 		}
 	}
-	present := final | c.w.purged
-	if lost := c.w.acked() &^ c.w.withAncestors(present); lost != 0 {
+	present := final | c.w.purgedTombstones
+	if lost := c.w.ackedWrites() &^ c.w.withAncestors(present); lost != 0 {
 		c.w.fail("lost: no owner has stored or superseded acknowledged w%d", lowestIndex(lost))
 	}
 	for x := range c.w.writes {
-		if revived := c.w.writes[x].seen & final; revived != 0 && (present.has(x) || c.w.writes[x].acked) {
+		if revived := c.w.writes[x].ancestors & final; revived != 0 && (present.has(x) || c.w.writes[x].acked) {
 			c.w.fail("revived: w%d is back though w%d had seen it", lowestIndex(revived), x)
 		}
 	}
@@ -175,11 +175,11 @@ func (c checker) checkEnd() {
 
 // checkPurged checks liveness: two rounds must have collected all tombstones and causal histories.
 func (c checker) checkPurged() {
-	for i := range owners {
-		for item := range items {
+	for i := range numOwners {
+		for item := range numItems {
 			for _, v := range c.w.nodes[i].memory.data[item].versions {
 				if v.Tombstone || !v.Past.IsZero() {
-					c.w.fail("stuck: two rounds left %s at %s", c.w.show([]causal.Version{v}), names[i])
+					c.w.fail("stuck: two rounds left %s at %s", c.w.formatVersions([]causal.Version{v}), nodeNames[i])
 				}
 			}
 		}

@@ -36,8 +36,8 @@
 //
 // To run more seeds:
 //
-//	go test ./test/model -run TestSafe -seeds 100000 -steps 300
-//	go test ./test/model -run TestWeakenedRulesAreCaught -rule HintsBlockAttest -seeds 100000
+//	go test ./test/model -run TestNoViolationWithAllRules -seeds 100000 -steps 300
+//	go test ./test/model -run TestWeakenedRulesAreCaught -rule HintsBlockClose -seeds 100000
 //
 // A failure prints its seed and a minimized trace.
 package model

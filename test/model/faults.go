@@ -1,28 +1,28 @@
 package model
 
-// tryLoss applies the fault lose to node i and reports whether the fault was kept. It undoes a
+// tryInjectLoss applies the fault lose to node i and reports whether the fault was kept. It undoes a
 // fault that destroys the last copy of an acknowledged write or leaves all owners rebuilding,
 // because the protocol cannot survive either.
-func (w *world) tryLoss(i int, lose func(n *node)) bool {
-	if w.unrecovered() != 0 {
+func (w *world) tryInjectLoss(i int, lose func(n *node)) bool {
+	if w.unrecoveredWrites() != 0 {
 		return false
 	}
 	n := &w.nodes[i]
 	before := *n
 	lose(n)
 	complete := 0
-	for k := range owners {
+	for k := range numOwners {
 		// Count the owners that need no rebuild. Node i counts after a crash, but not after a wipe
 		// or rollback.
 		if !w.nodes[k].memory.rebuilding && (k != i || n.snapshot == before.snapshot && n.id == before.id) {
 			complete++
 		}
 	}
-	if w.missing() != 0 || complete == 0 {
+	if w.lostWrites() != 0 || complete == 0 {
 		*n = before
 		return false
 	}
-	n.process++
+	n.processID++
 	return true
 }
 
@@ -31,9 +31,9 @@ func (w *world) crash(i int) {
 	if !w.nodes[i].up {
 		return
 	}
-	lost := w.tryLoss(i, func(n *node) { n.up, n.memory = false, n.disk })
+	lost := w.tryInjectLoss(i, func(n *node) { n.up, n.memory = false, n.disk })
 	if lost {
-		w.log("%s crashes", names[i])
+		w.log("%s crashes", nodeNames[i])
 	}
 }
 
@@ -44,42 +44,42 @@ func (w *world) start(i int) {
 		return
 	}
 	n.up = true
-	n.process++
+	n.processID++
 	n.syncedFrom, n.syncedWatermark, n.syncedFromComplete = 0, 0, false
 	stale := n.disk.clockBound < w.peerClockBounds[i]
 	// Advance to the bound that peers remember. Otherwise a rolled-back node would rebuild again at
 	// its next start.
 	n.clock = max(n.disk.clockBound, w.peerClockBounds[i])
-	heard := w.fetchWatermarks(i)
-	if w.rules.AttestSurvives {
-		n.memory.closedTimestamp = max(n.memory.closedTimestamp, heard.watermark)
+	fromPeers := w.fetchWatermarks(i)
+	if w.rules.PersistClosedTimestamp {
+		n.memory.closedTimestamp = max(n.memory.closedTimestamp, fromPeers.watermark)
 	} else {
 		n.memory.closedTimestamp = 0
 	}
-	if w.rules.StartLifts {
-		n.clock = max(n.clock, heard.watermark)
+	if w.rules.StartAdvancesClock {
+		n.clock = max(n.clock, fromPeers.watermark)
 	}
 	if w.rules.FreshActors {
-		for k := range items {
+		for k := range numItems {
 			n.memory.data[k].actor, n.memory.hints[k].actor = 0, 0
 		}
 	}
-	stale = stale || n.memory.lowWatermark < heard.purge
-	if isOwner(i) && stale && w.rules.NoticePutBack {
+	stale = stale || n.memory.lowWatermark < fromPeers.gcThreshold
+	if isOwner(i) && stale && w.rules.DetectDiskRollback {
 		n.memory.rebuilding = true
 	}
 	if n.memory.rebuilding {
-		n.memory.lowWatermark, n.memory.gcThreshold = 0, max(n.memory.gcThreshold, heard.purge)
+		n.memory.lowWatermark, n.memory.gcThreshold = 0, max(n.memory.gcThreshold, fromPeers.gcThreshold)
 	}
-	n.disk.clockBound = addMillis(n.clock, lease)
+	n.disk.clockBound = addMillis(n.clock, clockBoundLead)
 	n.memory.clockBound = n.disk.clockBound
 	n.disk = n.memory
-	w.log("%s starts, rebuilding %v, floor %v", names[i], n.memory.rebuilding, n.memory.lowWatermark)
+	w.log("%s starts, rebuilding %v, floor %v", nodeNames[i], n.memory.rebuilding, n.memory.lowWatermark)
 }
 
 // fetchWatermarks returns the watermarks that node i learns when it starts.
 func (w *world) fetchWatermarks(i int) watermarks {
-	if w.rules.StartHearsAll {
+	if w.rules.StartLearnsAllWatermarks {
 		return watermarks{w.watermark, w.gcThreshold}
 	}
 	for k := 1; k < numNodes; k++ {
@@ -92,9 +92,9 @@ func (w *world) fetchWatermarks(i int) watermarks {
 
 // wipe replaces node i with a new, empty node.
 func (w *world) wipe(i int) {
-	ok := w.tryLoss(i, func(n *node) {
-		w.ids++
-		*n = node{id: w.ids, process: n.process, skew: n.skew}
+	ok := w.tryInjectLoss(i, func(n *node) {
+		w.lastNodeID++
+		*n = node{id: w.lastNodeID, processID: n.processID, clockSkew: n.clockSkew}
 		n.memory.rebuilding = isOwner(i)
 		n.disk = n.memory
 	})
@@ -102,19 +102,19 @@ func (w *world) wipe(i int) {
 		return
 	}
 	w.peerClockBounds[i] = 0
-	w.log("%s is wiped", names[i])
+	w.log("%s is wiped", nodeNames[i])
 	w.start(i)
 }
 
-// copyDisk takes a snapshot of node i's disk for rollBackDisk. The flag allows it to overwrite an
+// snapshotDisk takes a snapshot of node i's disk for rollBackDisk. The flag allows it to overwrite an
 // existing snapshot.
-func (w *world) copyDisk(i int, again bool) {
-	if w.nodes[i].snapshot != nil && !again {
+func (w *world) snapshotDisk(i int, overwrite bool) {
+	if w.nodes[i].snapshot != nil && !overwrite {
 		return
 	}
 	c := w.nodes[i].disk
 	w.nodes[i].snapshot = &c
-	w.log("the disk of %s is copied", names[i])
+	w.log("the disk of %s is copied", nodeNames[i])
 }
 
 func (w *world) rollBackDisk(i int) {
@@ -122,22 +122,22 @@ func (w *world) rollBackDisk(i int) {
 	if n.snapshot == nil {
 		return
 	}
-	older := n.disk.logLength > n.snapshot.logLength
-	ok := w.tryLoss(i, func(n *node) {
+	older := n.disk.numSyncs > n.snapshot.numSyncs
+	ok := w.tryInjectLoss(i, func(n *node) {
 		n.up, n.disk, n.memory, n.snapshot = false, *n.snapshot, *n.snapshot, nil
 	})
 	if !ok {
 		return
 	}
-	w.log("%s gets its old disk back", names[i])
+	w.log("%s gets its old disk back", nodeNames[i])
 	if isOwner(i) && older && n.disk.clockBound >= w.peerClockBounds[i] && n.disk.lowWatermark >= w.gcThreshold {
 		w.stats.UndetectedLosses++
 	}
 	w.start(i)
 }
 
-// gossip publishes node i's clock bound to its peers.
-func (w *world) gossip(i int) {
+// gossipClockBound publishes node i's clock bound to its peers.
+func (w *world) gossipClockBound(i int) {
 	if n := &w.nodes[i]; n.up {
 		w.peerClockBounds[i] = max(w.peerClockBounds[i], n.disk.clockBound)
 	}
@@ -149,34 +149,34 @@ func (w *world) gossip(i int) {
 func (w *world) loseItem(i, item int) {
 	n := &w.nodes[i]
 	r := &n.memory.data[item]
-	if w.unrecovered() != 0 || !isOwner(i) || !n.up || n.memory.rebuilding || len(r.versions) == 0 {
+	if w.unrecoveredWrites() != 0 || !isOwner(i) || !n.up || n.memory.rebuilding || len(r.versions) == 0 {
 		return
 	}
-	for k := range owners {
+	for k := range numOwners {
 		o := &w.nodes[k]
 		if k == i || o.memory.rebuilding || !sameDots(o.memory.data[item].versions, r.versions) ||
 			!sameDots(o.disk.data[item].versions, r.versions) {
 			continue
 		}
-		w.lostAt, w.lost = i, writesOf(r.versions)
+		w.silentLossOwner, w.silentlyLostWrites = i, writesOf(r.versions)
 		*r = record{} // drop the actor too: reusing it would cover the lost writes
 		w.sync(i)
 		w.stats.UndetectedLosses++
 		w.stats.LostItems++
-		w.log("%s loses item %d without noticing", names[i], item)
+		w.log("%s loses item %d without noticing", nodeNames[i], item)
 		return
 	}
 }
 
-// unrecovered returns the silently lost writes that have been neither restored nor superseded.
-func (w *world) unrecovered() set {
-	if w.lost == 0 {
+// unrecoveredWrites returns the silently lost writes that have been neither restored nor superseded.
+func (w *world) unrecoveredWrites() bitSet {
+	if w.silentlyLostWrites == 0 {
 		return 0
 	}
-	present := w.purged
-	for item := range items {
-		present |= writesOf(w.nodes[w.lostAt].memory.data[item].versions)
+	present := w.purgedTombstones
+	for item := range numItems {
+		present |= writesOf(w.nodes[w.silentLossOwner].memory.data[item].versions)
 	}
-	w.lost &^= w.withAncestors(present)
-	return w.lost
+	w.silentlyLostWrites &^= w.withAncestors(present)
+	return w.silentlyLostWrites
 }

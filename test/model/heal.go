@@ -15,22 +15,22 @@ func (w *world) heal() {
 		}
 	}
 	w.converge()
-	checker{w}.checkEnd()
-	if w.problem == "" {
-		w.twoRounds()
-		checker{w}.checkEnd()
+	checker{w}.checkFinalState()
+	if w.violation == "" {
+		w.runRoundsAndCheckGC()
+		checker{w}.checkFinalState()
 	}
 	w.log("-- late messages")
 	for _, m := range late {
 		w.deliver(m, true) // a duplicate for most messages
 	}
-	for i := range owners {
-		for item := range items {
+	for i := range numOwners {
+		for item := range numItems {
 			w.read(item, 1<<i, false)
 		}
 	}
 	w.converge()
-	checker{w}.checkEnd()
+	checker{w}.checkFinalState()
 }
 
 // converge delivers all hints and runs anti-entropy on all pairs, often enough for a rebuilt
@@ -39,11 +39,11 @@ func (w *world) converge() {
 	for range 2 {
 		w.handOffAll()
 		for range 2 {
-			for p := range pairs {
+			for p := range ownerPairs {
 				w.exchangePair(p)
 			}
 		}
-		for i := range owners {
+		for i := range numOwners {
 			w.raiseLowWatermark(i)
 		}
 	}
@@ -52,8 +52,8 @@ func (w *world) converge() {
 // handOffAll delivers every hint to every owner that is up.
 func (w *world) handOffAll() {
 	for from := range numNodes {
-		for item := range items {
-			for p := range owners {
+		for item := range numItems {
+			for p := range numOwners {
 				if w.nodes[p].up {
 					w.sendHint(from, item, p)
 					w.deliverHints()
@@ -74,7 +74,7 @@ func (w *world) deliverHints() {
 // exchangePair runs a complete anti-entropy session for pair p.
 func (w *world) exchangePair(p int) {
 	w.exchanges[p].active = false
-	for range items {
+	for range numItems {
 		w.exchangeItem(p, false)
 		if !w.exchanges[p].active {
 			return
@@ -82,34 +82,34 @@ func (w *world) exchangePair(p int) {
 	}
 }
 
-// wholeRound runs every phase of a round, as far as the nodes' states allow.
-func (w *world) wholeRound(leader int) {
+// runFullRound runs every phase of a round, as far as the nodes' states allow.
+func (w *world) runFullRound(leader int) {
 	w.startRound(leader)
 	for i := range numNodes {
 		w.closeTimestamp(i)
 	}
-	for p := range pairs {
+	for p := range ownerPairs {
 		w.exchangePair(p)
 	}
 	w.commitRound()
 }
 
-// twoRounds runs the two rounds that a healthy partition needs to collect all garbage. The second
+// runRoundsAndCheckGC runs the two rounds that a healthy partition needs to collect all garbage. The second
 // round's GC threshold is the first round's watermark, so time must advance before the first.
-func (w *world) twoRounds() {
-	top := w.physical(0)
+func (w *world) runRoundsAndCheckGC() {
+	top := w.wallClock(0)
 	for i := range w.nodes {
-		top = max(top, w.nodes[i].clock, w.physical(i))
+		top = max(top, w.nodes[i].clock, w.wallClock(i))
 	}
 	for range 2 {
-		w.now += int(top.Millis()) + 200 - int(w.physical(0).Millis())
-		top = w.physical(0)
-		w.wholeRound(0)
-		for i := range owners {
+		w.now += int(top.Millis()) + 200 - int(w.wallClock(0).Millis())
+		top = w.wallClock(0)
+		w.runFullRound(0)
+		for i := range numOwners {
 			w.raiseLowWatermark(i)
 		}
 	}
-	for i := range owners {
+	for i := range numOwners {
 		w.purge(i)
 	}
 	checker{w}.checkPurged()

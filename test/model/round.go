@@ -8,9 +8,9 @@ type round struct {
 	active          bool
 	number          int
 	start           causal.HLC
-	closed          set
-	process         [numNodes]int
-	exchanged       set        // indexes into pairs
+	closedBy        bitSet
+	processIDs      [numNodes]int
+	syncedPairs     bitSet     // indexes into pairs
 	minLowWatermark causal.HLC // among the owners that closed the timestamp
 }
 
@@ -28,18 +28,18 @@ func (w *world) startRound(leader int) {
 	}
 	w.setClock(leader, g)
 	w.round = round{active: true, number: w.round.number + 1, start: g, minLowWatermark: causal.MaxHLC}
-	w.log("%s starts a round at %v, T = %v", names[leader], g, w.watermarkOf(g))
+	w.log("%s starts a round at %v, T = %v", nodeNames[leader], g, w.watermarkOf(g))
 }
 
 // closeTimestamp makes node i promise, if it can, to accept no new writes up to the round's
 // watermark T.
 func (w *world) closeTimestamp(i int) {
 	r, n := &w.round, &w.nodes[i]
-	if !r.active || r.closed.has(i) || !w.canCloseTimestamp(i) {
+	if !r.active || r.closedBy.has(i) || !w.canCloseTimestamp(i) {
 		return
 	}
 	if n.up {
-		if w.rules.AttestLifts && n.clock < r.start {
+		if w.rules.CloseAdvancesClock && n.clock < r.start {
 			w.setClock(i, r.start)
 		}
 		n.memory.closedTimestamp = max(n.memory.closedTimestamp, w.watermarkOf(r.start))
@@ -48,19 +48,19 @@ func (w *world) closeTimestamp(i int) {
 	if isOwner(i) {
 		r.minLowWatermark = min(r.minLowWatermark, n.memory.lowWatermark)
 	}
-	r.closed |= 1 << i
-	r.process[i] = n.process
-	w.log("%s attests, up %v", names[i], n.up)
+	r.closedBy |= 1 << i
+	r.processIDs[i] = n.processID
+	w.log("%s attests, up %v", nodeNames[i], n.up)
 }
 
 func (w *world) canCloseTimestamp(i int) bool {
 	n := &w.nodes[i]
 	if !n.up {
-		return !w.rules.AllAttest
+		return !w.rules.AllNodesCloseTimestamp
 	}
 	for _, h := range n.memory.hints {
 		for _, v := range h.versions {
-			if w.rules.HintsBlockAttest && v.Dot.HLC <= w.watermarkOf(w.round.start) {
+			if w.rules.HintsBlockClose && v.Dot.HLC <= w.watermarkOf(w.round.start) {
 				return false
 			}
 		}
@@ -69,34 +69,34 @@ func (w *world) canCloseTimestamp(i int) bool {
 		return true
 	}
 	if n.memory.rebuilding {
-		return !w.rules.RebuildingAbstains
+		return !w.rules.NoCloseWhileRebuilding
 	}
-	return n.memory.lowWatermark >= w.watermark || w.rules.AnyFloorAttests
+	return n.memory.lowWatermark >= w.watermark || w.rules.LaggingOwnerCloses
 }
 
 // commitRound advances the watermark to the round's timestamp if all nodes closed that timestamp,
 // all owner pairs completed anti-entropy, and no participant restarted.
 func (w *world) commitRound() {
 	r := &w.round
-	pairsDone := r.exchanged == 1<<len(pairs)-1 || !w.rules.AllPairs && r.exchanged != 0
-	if !r.active || r.closed != allNodes || !pairsDone {
+	pairsDone := r.syncedPairs == 1<<len(ownerPairs)-1 || !w.rules.RepairAllPairs && r.syncedPairs != 0
+	if !r.active || r.closedBy != allNodes || !pairsDone {
 		return
 	}
 	r.active = false
 	for i := range w.nodes {
-		if w.rules.VoidOnRestart && w.nodes[i].process != r.process[i] {
+		if w.rules.AbortRoundOnRestart && w.nodes[i].processID != r.processIDs[i] {
 			w.stats.AbortedRounds++
-			w.log("the round is void: %s is another process", names[i])
+			w.log("the round is void: %s is another process", nodeNames[i])
 			return
 		}
 	}
-	if w.rules.LowestFloorPurges {
+	if w.rules.GCAtLowestWatermark {
 		w.gcThreshold = max(w.gcThreshold, r.minLowWatermark)
 	} else {
 		w.gcThreshold = w.watermark
 	}
 	w.watermark = w.watermarkOf(r.start)
-	w.committed = r.process
+	w.lastRoundProcessIDs = r.processIDs
 	w.stats.Rounds++
 	w.log("the round commits: watermark %v, purge level %v", w.watermark, w.gcThreshold)
 }
@@ -107,16 +107,16 @@ func (w *world) raiseLowWatermark(i int) {
 	if !isOwner(i) || !n.up || n.memory.lowWatermark >= w.watermark {
 		return
 	}
-	if !w.rules.FloorFromData {
+	if !w.rules.WatermarkNotFromGossip {
 		n.memory.rebuilding = false // weakened rule: learning the watermark suffices
-	} else if n.memory.rebuilding && w.rules.RebuildingAbstains ||
-		n.process != w.committed[i] && w.rules.RaiseByParticipant {
+	} else if n.memory.rebuilding && w.rules.NoCloseWhileRebuilding ||
+		n.processID != w.lastRoundProcessIDs[i] && w.rules.OnlyParticipantsAdvance {
 		return
 	}
 	n.memory.rebuilding = false
 	n.memory.gcThreshold = max(n.memory.gcThreshold, w.gcThreshold)
 	w.setLowWatermark(i, w.watermark)
-	w.log("%s raises its floor to %v", names[i], w.watermark)
+	w.log("%s raises its floor to %v", nodeNames[i], w.watermark)
 }
 
 // purge runs tombstone GC on owner i.
@@ -127,14 +127,14 @@ func (w *world) purge(i int) {
 	}
 	level := w.localGCThreshold(i)
 	changed := false
-	for item := range items {
+	for item := range numItems {
 		changed = w.purgeItem(&n.memory.data[item], level) || changed
 	}
 	if !changed {
 		return
 	}
-	w.log("%s purges up to %v", names[i], level)
-	if !w.mode.memory {
+	w.log("%s purges up to %v", nodeNames[i], level)
+	if !w.mode.ackBeforeSync {
 		w.sync(i)
 	}
 }
@@ -145,12 +145,12 @@ func (w *world) localGCThreshold(i int) causal.HLC {
 	level := n.memory.gcThreshold
 	switch {
 	case !w.rules.PurgeByWatermark:
-		level = subMillis(w.physical(i), grace)
+		level = subMillis(w.wallClock(i), gcGracePeriod)
 	case !w.rules.PurgeBelowPrevious:
 		level = min(w.watermark, n.memory.lowWatermark)
 	}
 	if w.rules.PurgeMargin {
-		level = subMillis(level, retryWindow+maxOffset)
+		level = subMillis(level, retryWindow+maxClockOffset)
 	}
 	return level
 }
@@ -161,21 +161,21 @@ func (w *world) purgeItem(r *record, level causal.HLC) (changed bool) {
 		n := writeIndexOf(v.RequestID)
 		switch {
 		case v.Tombstone && v.Dot.HLC <= level:
-			w.purged |= 1 << n
-			w.superseded |= w.writes[n].seen
-			w.stats.Tombstones++
+			w.purgedTombstones |= 1 << n
+			w.superseded |= w.writes[n].ancestors
+			w.stats.PurgedTombstones++
 			changed = true
 			continue
 		case v.Past.IsZero():
 		case v.Dot.HLC <= level:
 			v.Past = causal.Past{}
-			w.superseded |= w.writes[n].seen
+			w.superseded |= w.writes[n].ancestors
 			w.stats.PurgedHistories++
 			changed = true
-		case !w.rules.PurgeWholePast:
-			if p := trimPast(v.Past, level); !p.Equal(v.Past) {
+		case !w.rules.PurgeWholeHistory:
+			if p := trimCausalHistory(v.Past, level); !p.Equal(v.Past) {
 				v.Past, changed = p, true
-				w.superseded |= w.writes[n].seen
+				w.superseded |= w.writes[n].ancestors
 			}
 		}
 		kept = append(kept, v)
@@ -184,9 +184,9 @@ func (w *world) purgeItem(r *record, level causal.HLC) (changed bool) {
 	return changed
 }
 
-// trimPast drops the vector entries at or below level, and the request IDs. It replaces
-// whole-history GC when PurgeWholePast is disabled.
-func trimPast(p causal.Past, level causal.HLC) causal.Past {
+// trimCausalHistory drops the vector entries at or below level, and the request IDs. It replaces
+// whole-history GC when PurgeWholeHistory is disabled.
+func trimCausalHistory(p causal.Past, level causal.HLC) causal.Past {
 	var vector []causal.Dot
 	for _, d := range p.Vector() {
 		if d.HLC > level {

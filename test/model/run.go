@@ -13,31 +13,31 @@ type Result struct {
 
 // Run executes a random schedule of 10 to maxSteps+9 steps, heals the partition and checks it.
 func Run(r Rules, seed uint64, maxSteps int) Result {
-	m, steps := plan(seed, maxSteps)
+	m, steps := scheduleForSeed(seed, maxSteps)
 	return run(r, m, steps, nil)
 }
 
-func plan(seed uint64, maxSteps int) (mode, []step) {
+func scheduleForSeed(seed uint64, maxSteps int) (runConfig, []step) {
 	rng := rand.New(rand.NewPCG(seed, 7))
 	m := newMode(rng)
 	return m, newSteps(rng, 10+rng.IntN(maxSteps))
 }
 
-func run(r Rules, m mode, steps []step, trace func(string)) Result {
+func run(r Rules, m runConfig, steps []step, trace func(string)) Result {
 	w := newWorld(r, m)
 	w.trace = trace
 	for _, s := range steps {
-		if w.step(s); w.problem != "" {
-			return Result{w.problem, w.stats}
+		if w.step(s); w.violation != "" {
+			return Result{w.violation, w.stats}
 		}
 	}
 	w.heal()
-	return Result{w.problem, w.stats}
+	return Result{w.violation, w.stats}
 }
 
-// Explain reruns a failing seed, minimizes its schedule and returns a trace of the remaining steps.
-func Explain(r Rules, seed uint64, maxSteps int) []string {
-	m, steps := plan(seed, maxSteps)
+// MinimizedTrace reruns a failing seed, minimizes its schedule and returns a trace of the remaining steps.
+func MinimizedTrace(r Rules, seed uint64, maxSteps int) []string {
+	m, steps := scheduleForSeed(seed, maxSteps)
 	steps = shrink(r, m, steps)
 	var lines []string
 	run(r, m, steps, func(s string) { lines = append(lines, s) })
@@ -46,8 +46,8 @@ func Explain(r Rules, seed uint64, maxSteps int) []string {
 
 // shrink minimizes a failing schedule. It removes ever smaller runs of steps, down to single ones,
 // as long as the same kind of violation occurs.
-func shrink(r Rules, m mode, steps []step) []step {
-	kind := kindOf(run(r, m, steps, nil).Problem)
+func shrink(r Rules, m runConfig, steps []step) []step {
+	kind := violationKind(run(r, m, steps, nil).Problem)
 	if kind == "" {
 		return steps
 	}
@@ -56,7 +56,7 @@ func shrink(r Rules, m mode, steps []step) []step {
 		for size := max(1, len(steps)/2); size >= 1; size /= 2 {
 			for i := 0; i+size <= len(steps); {
 				less := append(append([]step(nil), steps[:i]...), steps[i+size:]...)
-				if kindOf(run(r, m, less, nil).Problem) == kind {
+				if violationKind(run(r, m, less, nil).Problem) == kind {
 					steps, again = less, true
 				} else {
 					i++
@@ -67,7 +67,7 @@ func shrink(r Rules, m mode, steps []step) []step {
 	return steps
 }
 
-func kindOf(problem string) string {
+func violationKind(problem string) string {
 	kind, _, _ := strings.Cut(problem, ":")
 	return kind
 }

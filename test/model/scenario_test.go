@@ -8,7 +8,7 @@ import (
 // runScenario runs a scripted scenario: one that random schedules rarely reach, or a regression
 // that must not depend on a seed. It must pass with all rules enabled. If rule is set, the scenario
 // also runs with that rule disabled, and must then produce the given kind of violation.
-func runScenario(t *testing.T, rule, without string, story func(w *world)) {
+func runScenario(t *testing.T, rule, wantViolation string, scenario func(w *world)) {
 	t.Helper()
 	type variant struct {
 		rules Rules
@@ -20,23 +20,25 @@ func runScenario(t *testing.T, rule, without string, story func(w *world)) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		variants = append(variants, variant{weak, without})
+		variants = append(variants, variant{weak, wantViolation})
 	}
 	for _, c := range variants {
-		w := newWorld(c.rules, mode{sloppy: true, quorum: 1})
+		w := newWorld(c.rules, runConfig{sloppy: true, writeQuorum: 1})
 		var lines []string
 		w.trace = func(s string) { lines = append(lines, s) }
-		if story(w); kindOf(w.problem) != c.want {
-			t.Errorf("got %q, want %q\n%s", w.problem, c.want, strings.Join(lines, "\n"))
+		if scenario(w); violationKind(w.violation) != c.want {
+			t.Errorf("got %q, want %q\n%s", w.violation, c.want, strings.Join(lines, "\n"))
 		}
 	}
 }
 
-func (w *world) lastToken(item int) token { return w.tokens[item][len(w.tokens[item])-1] }
+func (w *world) lastReadContext(item int) readContext {
+	return w.readContexts[item][len(w.readContexts[item])-1]
+}
 
 // nextRound runs a complete watermark round and delivers its result to all owners.
 func (w *world) nextRound() {
-	w.wholeRound(0)
+	w.runFullRound(0)
 	for i := range numNodes {
 		w.raiseLowWatermark(i)
 	}
@@ -49,20 +51,20 @@ func (w *world) nextRound() {
 // theirs.
 func TestLateRepairWhileRebuilding(t *testing.T) {
 	t.Parallel()
-	runScenario(t, "RebuildingDenies", "revived", func(w *world) {
-		w.copyDisk(2, false)
-		w.newPut(0, 0, token{}, false, allOwners)
+	runScenario(t, "RebuildRejectsPurged", "revived", func(w *world) {
+		w.snapshotDisk(2, false)
+		w.newPut(0, 0, readContext{}, false, allOwners)
 		w.exchangePair(1)
 		w.read(0, 1<<2, true)
 		repair := w.messages[len(w.messages)-1]
-		w.newPut(1, 0, w.lastToken(0), true, allOwners)
+		w.newPut(1, 0, w.lastReadContext(0), true, allOwners)
 		for range 2 {
 			w.now += 50
 			w.nextRound()
 		}
-		for i := range owners {
+		for i := range numOwners {
 			w.purge(i)
-			w.gossip(i)
+			w.gossipClockBound(i)
 		}
 		w.rollBackDisk(2)
 		w.exchangePair(1)
@@ -71,7 +73,7 @@ func TestLateRepairWhileRebuilding(t *testing.T) {
 		w.exchangeItem(2, false)
 		w.exchangeItem(2, false)
 		checker{w}.checkStep()
-		if w.stats.Rebuilt != 1 || w.stats.Tombstones == 0 {
+		if w.stats.Rebuilds != 1 || w.stats.PurgedTombstones == 0 {
 			t.Errorf("want one rebuild and a purged tombstone, got %+v", w.stats)
 		}
 	})
@@ -83,20 +85,20 @@ func TestLateRepairWhileRebuilding(t *testing.T) {
 func TestRetryAfterPurge(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "PurgeMargin", "revived", func(w *world) {
-		w.newPut(0, 0, token{}, false, 0)
+		w.newPut(0, 0, readContext{}, false, 0)
 		w.read(0, 1<<0, false)
-		w.newPut(0, 0, w.lastToken(0), true, 0)
+		w.newPut(0, 0, w.lastReadContext(0), true, 0)
 		w.handOffAll()
 		w.now += maxRequestTime + 1
 		w.nextRound()
 		w.now++
 		w.nextRound()
-		for i := range owners {
+		for i := range numOwners {
 			w.purge(i)
 		}
-		w.put(0, 1, allOwners)
+		w.attemptWrite(0, 1, allOwners)
 		checker{w}.checkStep()
-		w.twoRounds()
+		w.runRoundsAndCheckGC()
 		if w.stats.Rounds != 4 {
 			t.Errorf("%d rounds", w.stats.Rounds)
 		}
@@ -110,15 +112,15 @@ func TestRetryAfterPurge(t *testing.T) {
 // write that they lack.
 func TestClosedTimestampSurvivesRestart(t *testing.T) {
 	t.Parallel()
-	runScenario(t, "AttestSurvives", "untrue", func(w *world) {
-		w.newPut(0, 0, token{}, false, allOwners)
+	runScenario(t, "PersistClosedTimestamp", "untrue", func(w *world) {
+		w.newPut(0, 0, readContext{}, false, allOwners)
 		w.now += maxRequestTime + 1
 		w.nextRound()
 		w.read(0, 1<<0, false)
-		w.nodes[1].skew = 60
-		w.newPut(4, 0, w.lastToken(0), false, allOwners)
+		w.nodes[1].clockSkew = 60
+		w.newPut(4, 0, w.lastReadContext(0), false, allOwners)
 		late := w.messages[len(w.messages)-1]
-		w.wholeRound(1)
+		w.runFullRound(1)
 		w.raiseLowWatermark(0)
 		w.raiseLowWatermark(1)
 		w.crash(2)
@@ -127,7 +129,7 @@ func TestClosedTimestampSurvivesRestart(t *testing.T) {
 		checker{w}.checkStep()
 		w.converge()
 		checker{w}.checkStep()
-		checker{w}.checkEnd()
+		checker{w}.checkFinalState()
 	})
 }
 
@@ -137,17 +139,17 @@ func TestClosedTimestampSurvivesRestart(t *testing.T) {
 // would ever commit again.
 func TestRoundsResumeAfterAllOwnersRestart(t *testing.T) {
 	t.Parallel()
-	runScenario(t, "AnyFloorAttests", "stuck", func(w *world) {
-		w.newPut(0, 0, token{}, false, allOwners)
+	runScenario(t, "LaggingOwnerCloses", "stuck", func(w *world) {
+		w.newPut(0, 0, readContext{}, false, allOwners)
 		w.read(0, 1<<0, false)
-		w.newPut(0, 0, w.lastToken(0), true, allOwners)
-		w.wholeRound(0)
-		for i := range owners {
+		w.newPut(0, 0, w.lastReadContext(0), true, allOwners)
+		w.runFullRound(0)
+		for i := range numOwners {
 			w.crash(i)
 			w.start(i)
 		}
 		w.converge()
-		w.twoRounds()
+		w.runRoundsAndCheckGC()
 	})
 }
 
@@ -157,34 +159,34 @@ func TestRoundsResumeAfterAllOwnersRestart(t *testing.T) {
 // a write that they lack.
 func TestAntiEntropyBeforeTimestampClosed(t *testing.T) {
 	t.Parallel()
-	runScenario(t, "ExchangeAfterAttest", "untrue", func(w *world) {
-		w.nodes[1].skew = 40
+	runScenario(t, "RepairAfterClose", "untrue", func(w *world) {
+		w.nodes[1].clockSkew = 40
 		w.startRound(1)
-		for p := range pairs {
+		for p := range ownerPairs {
 			w.exchangePair(p)
 		}
-		w.newPut(0, 0, token{}, false, allOwners)
+		w.newPut(0, 0, readContext{}, false, allOwners)
 		for i := range numNodes {
 			w.closeTimestamp(i)
 		}
 		w.commitRound()
-		for i := range owners {
+		for i := range numOwners {
 			w.raiseLowWatermark(i)
 		}
 		checker{w}.checkStep()
 		w.converge()
-		checker{w}.checkEnd()
+		checker{w}.checkFinalState()
 	})
 }
 
-// TestRestartInRound checks that a participant's restart aborts the round. B sends a write to A,
+// TestRestartAbortsRound checks that a participant's restart aborts the round. B sends a write to A,
 // then loses its unsynced copy in a crash before its anti-entropy session with C. All pairs have
 // then completed anti-entropy, but C would raise its low watermark without having the write.
-func TestRestartInRound(t *testing.T) {
+func TestRestartAbortsRound(t *testing.T) {
 	t.Parallel()
-	runScenario(t, "VoidOnRestart", "untrue", func(w *world) {
-		w.mode.memory = true
-		w.newPut(1, 0, token{}, false, allOwners)
+	runScenario(t, "AbortRoundOnRestart", "untrue", func(w *world) {
+		w.mode.ackBeforeSync = true
+		w.newPut(1, 0, readContext{}, false, allOwners)
 		w.now += maxRequestTime + 1
 		w.startRound(0)
 		for i := range numNodes {
@@ -196,12 +198,12 @@ func TestRestartInRound(t *testing.T) {
 		w.start(1)
 		w.exchangePair(2)
 		w.commitRound()
-		for i := range owners {
+		for i := range numOwners {
 			w.raiseLowWatermark(i)
 		}
 		checker{w}.checkStep()
 		w.converge()
-		checker{w}.checkEnd()
+		checker{w}.checkFinalState()
 	})
 }
 
@@ -211,16 +213,16 @@ func TestRestartInRound(t *testing.T) {
 func TestActorReuseAfterCrash(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "FreshActors", "lost", func(w *world) {
-		w.mode.memory = true
-		w.newPut(1, 0, token{}, false, 0)
+		w.mode.ackBeforeSync = true
+		w.newPut(1, 0, readContext{}, false, 0)
 		w.sync(1)
-		w.newPut(1, 0, token{}, false, allOwners)
+		w.newPut(1, 0, readContext{}, false, allOwners)
 		w.deliver(w.messages[len(w.messages)-2], false) // to A
 		w.crash(1)
 		w.start(1)
-		w.newPut(1, 0, token{}, false, 0)
+		w.newPut(1, 0, readContext{}, false, 0)
 		w.read(0, 1<<1, false)
-		w.newPut(0, 0, w.lastToken(0), false, 0)
+		w.newPut(0, 0, w.lastReadContext(0), false, 0)
 		checker{w}.checkStep()
 	})
 }
@@ -233,12 +235,12 @@ func TestActorReuseAfterCrash(t *testing.T) {
 func TestLateRepairAcrossRound(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "", "", func(w *world) {
-		w.newPut(0, 0, token{}, false, allOwners)
+		w.newPut(0, 0, readContext{}, false, allOwners)
 		w.now += maxRequestTime + 1
 		w.nextRound()
 		w.read(0, 1<<0, false)
-		w.mode.quorum = 3 // so that the next write is never acknowledged
-		w.newPut(4, 0, w.lastToken(0), false, 0b110)
+		w.mode.writeQuorum = 3 // so that the next write is never acknowledged
+		w.newPut(4, 0, w.lastReadContext(0), false, 0b110)
 		w.read(0, 1<<0|1<<4, true)
 		repair := w.messages[len(w.messages)-1]
 		w.wipe(4)
@@ -246,17 +248,17 @@ func TestLateRepairAcrossRound(t *testing.T) {
 		w.nextRound()
 		w.deliver(repair, false)
 		w.converge()
-		checker{w}.checkEnd()
+		checker{w}.checkFinalState()
 	})
 }
 
-// TestLostItem checks that one owner's data loss does not spread. Owner C silently loses an item,
+// TestItemLossDoesNotSpread checks that one owner's data loss does not spread. Owner C silently loses an item,
 // so its low watermark implies that the missing versions were superseded. If the other owners
 // trusted that, anti-entropy would delete their copies too.
-func TestLostItem(t *testing.T) {
+func TestItemLossDoesNotSpread(t *testing.T) {
 	t.Parallel()
-	runScenario(t, "FloorRefutes", "lost", func(w *world) {
-		w.newPut(0, 0, token{}, false, allOwners)
+	runScenario(t, "WatermarkProtectsVersions", "lost", func(w *world) {
+		w.newPut(0, 0, readContext{}, false, allOwners)
 		w.handOffAll()
 		w.converge()
 		for range 3 {
@@ -265,6 +267,6 @@ func TestLostItem(t *testing.T) {
 		}
 		w.loseItem(2, 0)
 		w.converge()
-		checker{w}.checkEnd()
+		checker{w}.checkFinalState()
 	})
 }

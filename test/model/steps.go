@@ -24,20 +24,20 @@ const (
 	opCrash
 	opStart
 	opWipe
-	opCopyDisk
+	opSnapshotDisk
 	opRollBackDisk
 	opSendHint
 	opHandOff
 	opExchangeItem
 	opExchangePair
-	opTime
-	opJump
+	opAdvanceTime
+	opClockJump
 	opStartRound
 	opCloseTimestamp
 	opCommitRound
 	opRaiseLowWatermark
 	opPurge
-	opWholeRound
+	opFullRound
 	opCloseTimestampAll
 	opExchangeAll
 	opReadOwner
@@ -52,29 +52,29 @@ var (
 	balancedMix = [numOps]int{
 		opPut: 12, opRetry: 5, opRead: 10, opDeliver: 16, opDropMessage: 2, opSync: 3,
 		opCrash: 3, opStart: 5, opWipe: 1,
-		opCopyDisk: 2, opRollBackDisk: 2, opSendHint: 4, opHandOff: 3, opExchangeItem: 5, opExchangePair: 3, opTime: 8,
-		opJump: 1, opStartRound: 2, opCloseTimestamp: 8, opCommitRound: 2, opRaiseLowWatermark: 4,
-		opPurge: 4, opWholeRound: 3, opCloseTimestampAll: 3,
+		opSnapshotDisk: 2, opRollBackDisk: 2, opSendHint: 4, opHandOff: 3, opExchangeItem: 5, opExchangePair: 3, opAdvanceTime: 8,
+		opClockJump: 1, opStartRound: 2, opCloseTimestamp: 8, opCommitRound: 2, opRaiseLowWatermark: 4,
+		opPurge: 4, opFullRound: 3, opCloseTimestampAll: 3,
 		opExchangeAll: 2, opReadOwner: 3, opGossip: 2, opLoseItem: 2,
 	}
 	roundMix = [numOps]int{
 		opPut: 9, opRetry: 4, opRead: 9, opDeliver: 7, opDropMessage: 1, opSync: 2, opCrash: 2, opStart: 5, opWipe: 1,
-		opCopyDisk: 2, opRollBackDisk: 2, opSendHint: 2, opHandOff: 5, opExchangeItem: 3, opExchangePair: 3, opTime: 10,
-		opJump: 1, opStartRound: 1, opCloseTimestamp: 3, opCommitRound: 2, opRaiseLowWatermark: 5,
-		opPurge: 5, opWholeRound: 12, opCloseTimestampAll: 2,
+		opSnapshotDisk: 2, opRollBackDisk: 2, opSendHint: 2, opHandOff: 5, opExchangeItem: 3, opExchangePair: 3, opAdvanceTime: 10,
+		opClockJump: 1, opStartRound: 1, opCloseTimestamp: 3, opCommitRound: 2, opRaiseLowWatermark: 5,
+		opPurge: 5, opFullRound: 12, opCloseTimestampAll: 2,
 		opExchangeAll: 2, opReadOwner: 4, opGossip: 3, opLoseItem: 2,
 	}
 	interleavedMix = [numOps]int{
 		opPut: 8, opRetry: 2, opRead: 4, opDeliver: 4, opDropMessage: 2, opSync: 1, opCrash: 2, opStart: 5, opWipe: 1,
-		opCopyDisk: 1, opRollBackDisk: 1, opSendHint: 1, opHandOff: 3, opExchangeItem: 4, opExchangePair: 5, opTime: 5,
-		opJump: 1, opStartRound: 3, opCloseTimestamp: 5, opCommitRound: 6, opRaiseLowWatermark: 6,
-		opPurge: 3, opWholeRound: 1, opCloseTimestampAll: 5,
+		opSnapshotDisk: 1, opRollBackDisk: 1, opSendHint: 1, opHandOff: 3, opExchangeItem: 4, opExchangePair: 5, opAdvanceTime: 5,
+		opClockJump: 1, opStartRound: 3, opCloseTimestamp: 5, opCommitRound: 6, opRaiseLowWatermark: 6,
+		opPurge: 3, opFullRound: 1, opCloseTimestampAll: 5,
 		opExchangeAll: 1, opReadOwner: 3, opGossip: 1, opLoseItem: 2,
 	}
 	diskFaultMix = [numOps]int{
 		opPut: 8, opRetry: 3, opRead: 5, opDeliver: 6, opDropMessage: 1, opSync: 1, opCrash: 4, opStart: 6, opWipe: 3,
-		opCopyDisk: 4, opRollBackDisk: 6, opSendHint: 1, opHandOff: 4, opExchangeItem: 8, opExchangePair: 2, opTime: 8,
-		opJump: 1, opRaiseLowWatermark: 3, opPurge: 6, opWholeRound: 12, opExchangeAll: 2,
+		opSnapshotDisk: 4, opRollBackDisk: 6, opSendHint: 1, opHandOff: 4, opExchangeItem: 8, opExchangePair: 2, opAdvanceTime: 8,
+		opClockJump: 1, opRaiseLowWatermark: 3, opPurge: 6, opFullRound: 12, opExchangeAll: 2,
 		opReadOwner: 10, opGossip: 3, opLoseItem: 2,
 	}
 )
@@ -108,19 +108,19 @@ func newSteps(rng *rand.Rand, n int) []step {
 func pickItem(k uint16) int { return [...]int{0, 0, 0, 1, 1, 2}[k%6] }
 
 func (w *world) step(s step) {
-	i, o := int(s.a)%numNodes, int(s.a)%owners
+	i, o := int(s.a)%numNodes, int(s.a)%numOwners
 	switch s.op {
 	case opPut:
 		w.stepPut(s)
 	case opRetry:
 		if n := len(w.writes); n > 0 {
 			n -= 1 + int(s.b)%min(n, 4)
-			if c := w.coordinator(s.a); w.nodes[c].up { // even if acknowledged: the response may have been lost
-				w.put(n, c, set(s.c)&allOwners)
+			if c := w.pickCoordinator(s.a); w.nodes[c].up { // even if acknowledged: the response may have been lost
+				w.attemptWrite(n, c, bitSet(s.c)&allOwners)
 			}
 		}
 	case opRead:
-		w.read(pickItem(s.b), set(s.a)&allNodes, s.c%2 == 0)
+		w.read(pickItem(s.b), bitSet(s.a)&allNodes, s.c%2 == 0)
 	case opReadOwner:
 		w.read(pickItem(s.b), 1<<o, s.c%2 == 0)
 	case opDeliver:
@@ -136,8 +136,8 @@ func (w *world) step(s step) {
 		}
 	case opSendHint:
 		for k := range numNodes { // find the first node from i on that has a hint
-			if from, item := (i+k)%numNodes, pickItem(s.b); w.nodes[from].memory.hints[item].targets != 0 {
-				w.sendHint(from, item, int(s.c)%owners)
+			if from, item := (i+k)%numNodes, pickItem(s.b); w.nodes[from].memory.hints[item].hintTargets != 0 {
+				w.sendHint(from, item, int(s.c)%numOwners)
 				break
 			}
 		}
@@ -148,10 +148,10 @@ func (w *world) step(s step) {
 	case opExchangePair:
 		w.exchangePair(o)
 	case opExchangeAll:
-		for k := range pairs {
-			w.exchangePair((k + o) % len(pairs))
+		for k := range ownerPairs {
+			w.exchangePair((k + o) % len(ownerPairs))
 		}
-	case opTime:
+	case opAdvanceTime:
 		w.now += 1 + int(s.a)%6
 		if s.b%3 == 0 {
 			w.now += 20
@@ -171,17 +171,17 @@ func (w *world) stepFault(s step, i int) {
 		w.start(i)
 	case opWipe:
 		w.wipe(i)
-	case opCopyDisk:
-		w.copyDisk(i, s.b%4 == 0)
+	case opSnapshotDisk:
+		w.snapshotDisk(i, s.b%4 == 0)
 	case opRollBackDisk:
 		w.rollBackDisk(i)
 	case opGossip:
-		w.gossip(i)
+		w.gossipClockBound(i)
 	case opLoseItem:
-		w.loseItem(int(s.a)%owners, pickItem(s.b))
-	case opJump:
-		w.nodes[i].skew += int(s.b)%200 - 60
-		w.log("the clock of %s jumps to %v", names[i], w.physical(i))
+		w.loseItem(int(s.a)%numOwners, pickItem(s.b))
+	case opClockJump:
+		w.nodes[i].clockSkew += int(s.b)%200 - 60
+		w.log("the clock of %s jumps to %v", nodeNames[i], w.wallClock(i))
 	}
 }
 
@@ -203,9 +203,9 @@ func (w *world) stepRound(s step, i, o int) {
 		w.raiseLowWatermark(i)
 	case opPurge:
 		w.purge(o)
-	case opWholeRound:
-		w.wholeRound(o)
-		for k := range owners {
+	case opFullRound:
+		w.runFullRound(o)
+		for k := range numOwners {
 			if s.b%2 == 0 {
 				w.raiseLowWatermark(k)
 			}
@@ -216,28 +216,28 @@ func (w *world) stepRound(s step, i, o int) {
 	}
 }
 
-func (w *world) coordinator(k uint16) int {
+func (w *world) pickCoordinator(k uint16) int {
 	if w.mode.sloppy {
 		return int(k) % numNodes
 	}
-	return int(k) % owners
+	return int(k) % numOwners
 }
 
 // stepPut writes without a context, or with that of the item's last read or an earlier one.
 func (w *world) stepPut(s step) {
 	item := pickItem(s.b)
-	var t token
-	if ts := w.tokens[item]; len(ts) > 0 && s.b/6%4 > 0 {
+	var t readContext
+	if ts := w.readContexts[item]; len(ts) > 0 && s.b/6%4 > 0 {
 		t = ts[len(ts)-1]
 		if s.b/24%2 == 0 {
 			t = ts[int(s.b/48)%len(ts)]
 		}
 	}
-	reach := set(s.c) & allOwners
+	reach := bitSet(s.c) & allOwners
 	if s.c/8%3 == 0 {
 		reach = allOwners
 	}
-	w.newPut(w.coordinator(s.a), item, t, t.seen != 0 && s.c/24%3 == 0, reach)
+	w.newPut(w.pickCoordinator(s.a), item, t, t.coveredWrites != 0 && s.c/24%3 == 0, reach)
 }
 
 // stepDeliver delivers a random message. One time in eight, it keeps a duplicate in transit.

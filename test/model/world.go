@@ -15,40 +15,40 @@ type write struct {
 	item      int
 	context   causal.Past
 	tombstone bool
-	seen      set // transitive closure of the writes that its writer had seen
+	ancestors bitSet // transitive closure of the writes that its writer had seen
 	id        causal.RequestID
 	issuedAt  causal.HLC // the client's estimate of server time
 	acked     bool
 }
 
-// token is the causal context that a read returned, with the writes that it covers.
-type token struct {
-	context causal.Past
-	seen    set
+// readContext is the causal context that a read returned, with the writes that it covers.
+type readContext struct {
+	context       causal.Past
+	coveredWrites bitSet
 }
 
 // attempt is one request for a write, at one coordinator.
 type attempt struct {
-	write       int
-	coordinator int
-	process     int
-	until       int // deadline for acknowledgements
-	counted     set // owners that acknowledged, directly or through a fallback
-	self        int // the owner that the coordinator's copy counts for
-	unsynced    bool
+	write           int
+	coordinator     int
+	processID       int
+	ackDeadline     int    // deadline for acknowledgements
+	ackedOwners     bitSet // owners that acknowledged, directly or through a fallback
+	localCopyOwner  int    // the owner that the coordinator's copy counts for
+	awaitsLocalSync bool
 }
 
-// mode holds the randomized configuration of a run.
-type mode struct {
-	memory   bool // writes are acknowledged before they are synced
-	parallel bool // the coordinator sends while its own copy syncs
-	sloppy   bool
-	quorum   int // W
-	skews    [numNodes]int
+// runConfig holds the randomized configuration of a run.
+type runConfig struct {
+	ackBeforeSync  bool // writes are acknowledged before they are synced
+	sendBeforeSync bool // the coordinator sends while its own copy syncs
+	sloppy         bool
+	writeQuorum    int // W
+	skews          [numNodes]int
 }
 
-func newMode(rng *rand.Rand) mode {
-	m := mode{memory: rng.IntN(3) == 0, parallel: rng.IntN(3) == 0, sloppy: rng.IntN(3) > 0, quorum: 1 + rng.IntN(2)}
+func newMode(rng *rand.Rand) runConfig {
+	m := runConfig{ackBeforeSync: rng.IntN(3) == 0, sendBeforeSync: rng.IntN(3) == 0, sloppy: rng.IntN(3) > 0, writeQuorum: 1 + rng.IntN(2)}
 	spread := []int{1, 4, 40}[rng.IntN(3)]
 	for i := range m.skews {
 		m.skews[i] = rng.IntN(spread)
@@ -58,66 +58,66 @@ func newMode(rng *rand.Rand) mode {
 
 // world is the complete state of one run.
 type world struct {
-	rules    Rules
-	mode     mode
-	now      int
-	nodes    [numNodes]node
-	messages []message
-	writes   []write
-	attempts []attempt
-	tokens   [items][]token
-	actors   causal.Actor
-	ids      int
+	rules        Rules
+	mode         runConfig
+	now          int
+	nodes        [numNodes]node
+	messages     []message
+	writes       []write
+	attempts     []attempt
+	readContexts [numItems][]readContext
+	lastActor    causal.Actor
+	lastNodeID   int
 
 	// State that all nodes share through gossip: clock bounds, the watermark and the GC threshold.
 	peerClockBounds        [numNodes]causal.HLC
 	watermark, gcThreshold causal.HLC
-	// committed holds the processes that took part in the last committed round.
-	committed [numNodes]int
+	// lastRoundProcessIDs holds the processes that took part in the last committed round.
+	lastRoundProcessIDs [numNodes]int
 
 	round     round
-	exchanges [len(pairs)]exchange
+	exchanges [len(ownerPairs)]exchange
 
-	purged     set // writes whose tombstone some node has collected
-	superseded set // writes covered by a collected tombstone or causal history
+	purgedTombstones bitSet // writes whose tombstone some node has collected
+	superseded       bitSet // writes covered by a collected tombstone or causal history
 
-	lost   set // writes that owner lostAt silently lost and has not recovered
-	lostAt int
+	silentlyLostWrites bitSet // writes that owner silentLossOwner silently lost and has not recovered
+	silentLossOwner    int
 
-	stats   Stats
-	problem string
-	trace   func(string)
+	stats     Stats
+	violation string
+	trace     func(string)
 }
 
 // Stats counts the events of a run, so that a test can verify that it exercised the protocol.
 type Stats struct {
-	Acked, Rounds, AbortedRounds, Tombstones, PurgedHistories, Rebuilt, Refused, UndetectedLosses, LostItems int
+	AckedWrites, Rounds, AbortedRounds, PurgedTombstones, PurgedHistories, Rebuilds, RejectedWrites, UndetectedLosses, LostItems int
 }
 
 func (s *Stats) add(o Stats) {
-	s.Acked += o.Acked
+	s.AckedWrites += o.AckedWrites
 	s.Rounds += o.Rounds
 	s.AbortedRounds += o.AbortedRounds
-	s.Tombstones += o.Tombstones
+	s.PurgedTombstones += o.PurgedTombstones
 	s.PurgedHistories += o.PurgedHistories
-	s.Rebuilt += o.Rebuilt
-	s.Refused += o.Refused
+	s.Rebuilds += o.Rebuilds
+	s.RejectedWrites += o.RejectedWrites
 	s.UndetectedLosses += o.UndetectedLosses
 	s.LostItems += o.LostItems
 }
 
-func newWorld(r Rules, m mode) *world {
-	w := &world{rules: r, mode: m, now: 1000, ids: numNodes}
+func newWorld(r Rules, m runConfig) *world {
+	w := &world{rules: r, mode: m, now: 1000, lastNodeID: numNodes}
 	for i := range w.nodes {
-		w.nodes[i] = node{up: true, id: i, skew: m.skews[i]}
+		w.nodes[i] = node{up: true, id: i, clockSkew: m.skews[i]}
 	}
 	return w
 }
 
 func (w *world) fail(format string, args ...any) {
-	if w.problem == "" {
-		w.problem = fmt.Sprintf(format, args...)
-		w.log("VIOLATION %s", w.problem)
+	if w.violation == "" {
+		w.violation = fmt.Sprintf(format, args...)
+		w.log("VIOLATION %s", w.violation)
 	}
 }
 
@@ -129,26 +129,26 @@ func (w *world) log(format string, args ...any) {
 	for i, a := range args {
 		switch a := a.(type) {
 		case []causal.Version:
-			args[i] = w.show(a)
+			args[i] = w.formatVersions(a)
 		case causal.HLC:
-			args[i] = showHLC(a)
-		case set:
-			args[i] = showNodes(a)
+			args[i] = formatHLC(a)
+		case bitSet:
+			args[i] = formatNodes(a)
 		}
 	}
 	w.trace(fmt.Sprintf(format, args...))
 }
 
-func showHLC(h causal.HLC) string {
+func formatHLC(h causal.HLC) string {
 	if h.Counter() == 0 {
 		return fmt.Sprint(h.Millis())
 	}
 	return fmt.Sprintf("%d/%d", h.Millis(), h.Counter())
 }
 
-func showNodes(s set) string {
+func formatNodes(s bitSet) string {
 	var b strings.Builder
-	for i, name := range names {
+	for i, name := range nodeNames {
 		if s.has(i) {
 			b.WriteString(name)
 		}
@@ -156,18 +156,18 @@ func showNodes(s set) string {
 	return "{" + b.String() + "}"
 }
 
-func (w *world) show(vs []causal.Version) string {
+func (w *world) formatVersions(vs []causal.Version) string {
 	var parts []string
 	for _, v := range vs {
 		kind := ""
 		if v.Tombstone {
 			kind = "T"
 		}
-		s := fmt.Sprintf("w%d%s@%d:%s", writeIndexOf(v.RequestID), kind, v.Dot.Actor, showHLC(v.Dot.HLC))
+		s := fmt.Sprintf("w%d%s@%d:%s", writeIndexOf(v.RequestID), kind, v.Dot.Actor, formatHLC(v.Dot.HLC))
 		if !v.Past.IsZero() {
 			var past []string
 			for _, d := range v.Past.Vector() {
-				past = append(past, fmt.Sprintf("%d:%s", d.Actor, showHLC(d.HLC)))
+				past = append(past, fmt.Sprintf("%d:%s", d.Actor, formatHLC(d.HLC)))
 			}
 			for _, id := range v.Past.Replaced() {
 				past = append(past, fmt.Sprintf("w%d", writeIndexOf(id)))

@@ -16,31 +16,31 @@ const (
 
 // message is an item's state in transit. It may be delayed, duplicated or dropped.
 type message struct {
-	kind     messageKind
-	from, to int
-	id       int // receiver's node ID; a replacement node does not get the message
-	item     int
-	state    causal.State
-	attempt  int
-	hintFor  int // the owner that a fallback stores the write for, or -1
+	kind       messageKind
+	from, to   int
+	receiverID int // receiver's node ID; a replacement node does not get the message
+	item       int
+	state      causal.State
+	attempt    int
+	hintFor    int // the owner that a fallback stores the write for, or -1
 }
 
 // newPut creates a write and makes its first attempt. Its request ID has the coordinator's time.
-func (w *world) newPut(coordinator, item int, t token, tombstone bool, reach set) {
+func (w *world) newPut(coordinator, item int, t readContext, tombstone bool, reach bitSet) {
 	if len(w.writes) >= maxWrites || !w.nodes[coordinator].up {
 		return
 	}
 	n := len(w.writes)
 	w.writes = append(w.writes, write{
-		item: item, context: t.context, seen: t.seen, tombstone: tombstone,
+		item: item, context: t.context, ancestors: t.coveredWrites, tombstone: tombstone,
 		id: requestID(n), issuedAt: w.nextTimestamp(coordinator, 0),
 	})
-	w.put(n, coordinator, reach)
+	w.attemptWrite(n, coordinator, reach)
 }
 
-// put makes one attempt of write n: it creates the version unless the coordinator already knows it,
+// attemptWrite makes one attempt of write n: it creates the version unless the coordinator already knows it,
 // and replicates it. reach is the set of owners that the coordinator can reach.
-func (w *world) put(n, coordinator int, reach set) {
+func (w *world) attemptWrite(n, coordinator int, reach bitSet) {
 	wr, c := &w.writes[n], &w.nodes[coordinator]
 	r := w.record(coordinator, wr.item)
 	s := causal.State{Versions: r.versions}
@@ -50,21 +50,21 @@ func (w *world) put(n, coordinator int, reach set) {
 	}
 	k := len(w.attempts)
 	w.attempts = append(w.attempts, attempt{
-		write: n, coordinator: coordinator, process: c.process, until: w.now + deadline, self: coordinator,
+		write: n, coordinator: coordinator, processID: c.processID, ackDeadline: w.now + requestTimeout, localCopyOwner: coordinator,
 	})
 	w.log("put w%d item %d at %s, reaches %v, known %v; %s has %v",
-		n, wr.item, names[coordinator], reach, known, names[coordinator], r.versions)
+		n, wr.item, nodeNames[coordinator], reach, known, nodeNames[coordinator], r.versions)
 	counts := isOwner(coordinator)
-	fallback := owners
-	for p := range owners {
+	fallback := numOwners
+	for p := range numOwners {
 		switch {
 		case p == coordinator:
 		case reach.has(p):
 			w.send(message{kind: writeMessage, from: coordinator, to: p, item: wr.item, attempt: k, hintFor: -1})
 		case !isOwner(coordinator) && !counts:
 			counts = true
-			r.targets |= 1 << p
-			w.attempts[k].self = p
+			r.hintTargets |= 1 << p
+			w.attempts[k].localCopyOwner = p
 		case !w.mode.sloppy:
 			w.storeHint(coordinator, wr.item, p)
 		default:
@@ -79,7 +79,7 @@ func (w *world) put(n, coordinator int, reach set) {
 			}
 		}
 	}
-	if !isOwner(coordinator) && r.targets == 0 {
+	if !isOwner(coordinator) && r.hintTargets == 0 {
 		*r = record{} // all owners were reached, so no hint is needed
 	}
 	w.countLocalCopy(k, counts)
@@ -94,16 +94,16 @@ func (w *world) createVersion(n, coordinator int, r *record) bool {
 		PurgeLevel: min(c.memory.gcThreshold, c.memory.lowWatermark),
 	}
 	h := w.nextTimestamp(coordinator, max(s.MaxHLC(), wr.context.MaxHLC()))
-	if w.rules.MintWindow {
+	if w.rules.EnforceRetryWindow {
 		if h > addMillis(wr.issuedAt, retryWindow) {
-			w.stats.Refused++
+			w.stats.RejectedWrites++
 			return false
 		}
 		h = max(h, wr.issuedAt)
 	}
 	if r.actor == 0 {
-		w.actors++
-		r.actor = w.actors
+		w.lastActor++
+		r.actor = w.lastActor
 	}
 	w.setClock(coordinator, h)
 	merged, _ := causal.Mint(causal.Siblings, s, r.actor, h, causal.Write{
@@ -120,24 +120,24 @@ func (w *world) storeHint(coordinator, item, target int) {
 	if isOwner(coordinator) {
 		w.receive(coordinator, h, causal.State{}, causal.State{Versions: w.record(coordinator, item).versions})
 	}
-	h.targets |= 1 << target
+	h.hintTargets |= 1 << target
 }
 
 // countLocalCopy syncs the coordinator's copy and counts it toward the quorum, as the mode
 // dictates.
 func (w *world) countLocalCopy(k int, counts bool) {
 	a := &w.attempts[k]
-	if !counts && !w.rules.StandInCounts {
+	if !counts && !w.rules.FallbackReplacesOneOwner {
 		counts = true // weakened rule: count a copy that replaces no owner
 	}
 	switch {
-	case w.mode.memory && counts:
-		w.acknowledge(k, a.self)
-	case w.mode.memory:
-	case w.mode.parallel:
-		a.unsynced = counts
+	case w.mode.ackBeforeSync && counts:
+		w.acknowledge(k, a.localCopyOwner)
+	case w.mode.ackBeforeSync:
+	case w.mode.sendBeforeSync:
+		a.awaitsLocalSync = counts
 	default:
-		a.unsynced = counts
+		a.awaitsLocalSync = counts
 		w.sync(a.coordinator)
 	}
 }
@@ -147,19 +147,19 @@ func (w *world) countLocalCopy(k int, counts bool) {
 func (w *world) acknowledge(k, owner int) {
 	a := &w.attempts[k]
 	c := &w.nodes[a.coordinator]
-	if !c.up || c.process != a.process || w.now > a.until {
+	if !c.up || c.processID != a.processID || w.now > a.ackDeadline {
 		return
 	}
-	a.counted |= 1 << owner
-	if wr := &w.writes[a.write]; bits.OnesCount64(uint64(a.counted)) >= w.mode.quorum && !wr.acked {
+	a.ackedOwners |= 1 << owner
+	if wr := &w.writes[a.write]; bits.OnesCount64(uint64(a.ackedOwners)) >= w.mode.writeQuorum && !wr.acked {
 		wr.acked = true
-		w.stats.Acked++
+		w.stats.AckedWrites++
 		w.log("      w%d is acknowledged", a.write)
 	}
 }
 
 func (w *world) send(m message) {
-	m.id = w.nodes[m.to].id
+	m.receiverID = w.nodes[m.to].id
 	if m.kind == writeMessage {
 		m.state = w.stateToSend(m.from, m.item)
 	}
@@ -169,7 +169,7 @@ func (w *world) send(m message) {
 // stateToSend returns the state that node i replicates for an item.
 func (w *world) stateToSend(i, item int) causal.State {
 	s := w.state(i, item)
-	if !w.rules.WholeStates && len(s.Versions) > 0 {
+	if !w.rules.ReplicateWholeStates && len(s.Versions) > 0 {
 		return causal.State{Versions: s.Versions[len(s.Versions)-1:]}
 	}
 	return s
@@ -178,24 +178,24 @@ func (w *world) stateToSend(i, item int) causal.State {
 // deliver applies m at its receiver. If lostAck is set, the acknowledgement is dropped.
 func (w *world) deliver(m message, lostAck bool) {
 	n := &w.nodes[m.to]
-	if !n.up || n.id != m.id {
+	if !n.up || n.id != m.receiverID {
 		return
 	}
 	r := w.record(m.to, m.item)
-	if m.kind == writeMessage && w.tooOld(m, r) {
-		w.stats.Refused++
+	if m.kind == writeMessage && w.isWriteTooOld(m, r) {
+		w.stats.RejectedWrites++
 		w.log("%s refuses w%d: at or below its floor %v or attestation %v",
-			names[m.to], w.attempts[m.attempt].write, n.memory.lowWatermark, n.memory.closedTimestamp)
+			nodeNames[m.to], w.attempts[m.attempt].write, n.memory.lowWatermark, n.memory.closedTimestamp)
 		return
 	}
 	w.receive(m.to, r, w.replicaWatermarks(m.to), m.state)
 	if !isOwner(m.to) && m.hintFor >= 0 {
-		r.targets |= 1 << m.hintFor
+		r.hintTargets |= 1 << m.hintFor
 	}
 	w.log("%s gets %s of item %d from %s: %v floor %v; has %v",
-		names[m.to], [...]string{"write", "repair", "hint"}[m.kind], m.item, names[m.from],
+		nodeNames[m.to], [...]string{"write", "repair", "hint"}[m.kind], m.item, nodeNames[m.from],
 		m.state.Versions, m.state.Floor, r.versions)
-	if !w.mode.memory || m.kind == hintMessage {
+	if !w.mode.ackBeforeSync || m.kind == hintMessage {
 		w.sync(m.to)
 	}
 	switch {
@@ -209,23 +209,23 @@ func (w *world) deliver(m message, lostAck bool) {
 	}
 }
 
-// tooOld reports whether m's write is new to the receiver and at or below its low watermark or
+// isWriteTooOld reports whether m's write is new to the receiver and at or below its low watermark or
 // closed timestamp.
-func (w *world) tooOld(m message, r *record) bool {
+func (w *world) isWriteTooOld(m message, r *record) bool {
 	n := &w.nodes[m.to]
 	var limit causal.HLC
 	if isOwner(m.to) && !n.memory.rebuilding {
 		limit = n.memory.lowWatermark
 	}
-	if w.rules.AttestRefuses {
+	if w.rules.RejectClosedTimestamps {
 		limit = max(limit, n.memory.closedTimestamp)
 	}
-	if !w.rules.RefuseBelowFloor {
+	if !w.rules.RejectBelowWatermark {
 		limit = 0
 	}
 	id := w.writes[w.attempts[m.attempt].write].id
 	for _, v := range m.state.Versions {
-		if v.RequestID == id && v.Dot.HLC <= limit && !holds(r.versions, v.Dot) {
+		if v.RequestID == id && v.Dot.HLC <= limit && !containsDot(r.versions, v.Dot) {
 			return true
 		}
 	}
@@ -235,9 +235,9 @@ func (w *world) tooOld(m message, r *record) bool {
 // sendHint sends a hint to the first of its target owners, searching from start.
 func (w *world) sendHint(from, item, start int) {
 	n := &w.nodes[from]
-	for k := range owners {
-		p := (start + k) % owners
-		if h := &n.memory.hints[item]; n.up && h.targets.has(p) {
+	for k := range numOwners {
+		p := (start + k) % numOwners
+		if h := &n.memory.hints[item]; n.up && h.hintTargets.has(p) {
 			s := causal.State{Versions: h.versions}
 			if !isOwner(from) {
 				s = w.stateToSend(from, item)
@@ -253,17 +253,17 @@ func (w *world) sendHint(from, item, start int) {
 func (w *world) ackHint(m message) {
 	n := &w.nodes[m.from]
 	h := &n.memory.hints[m.item]
-	if !n.up || !h.targets.has(m.to) || w.rules.HandoffExact && !sameDots(h.versions, m.state.Versions) {
+	if !n.up || !h.hintTargets.has(m.to) || w.rules.KeepHintUntilSynced && !sameDots(h.versions, m.state.Versions) {
 		return
 	}
-	h.targets &^= 1 << m.to
-	if h.targets == 0 {
+	h.hintTargets &^= 1 << m.to
+	if h.hintTargets == 0 {
 		actor := h.actor
 		*h = record{}
-		if !w.rules.ActorDiesWithHint {
+		if !w.rules.RetireActorWithHint {
 			h.actor = actor
 		}
-		w.log("      %s drops its hint of item %d", names[m.from], m.item)
+		w.log("      %s drops its hint of item %d", nodeNames[m.from], m.item)
 	}
 	w.sync(m.from)
 }

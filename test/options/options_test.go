@@ -36,55 +36,55 @@ import (
 )
 
 const (
-	anyRead    = "R Consistency Sloppy Strict "
-	anyWrite   = "W Consistency Sloppy Strict WithDurability WithFence WithExplain "
-	conditions = "IfAbsent IfPresent IfVersion IfValue IfAtLeast "
-	lifetimes  = "TTL NoTTL KeepTTL "
-	inSession  = "InSession "
-	oneGet     = anyRead + "WithResolver WithExplain "
-	oneWrite   = anyWrite + conditions + "WithContext WithRequestID "
-	anyAction  = conditions + "WithContext WithFence "
+	commonReadOptions  = "R Consistency Sloppy Strict "
+	commonWriteOptions = "W Consistency Sloppy Strict WithDurability WithFence WithExplain "
+	conditionOptions   = "IfAbsent IfPresent IfVersion IfValue IfAtLeast "
+	ttlOptions         = "TTL NoTTL KeepTTL "
+	inSession          = "InSession "
+	getOptions         = commonReadOptions + "WithResolver WithExplain "
+	singleWriteOptions = commonWriteOptions + conditionOptions + "WithContext WithRequestID "
+	txnActionOptions   = conditionOptions + "WithContext WithFence "
 )
 
-// honored lists the options that each method supports besides Timeout. The method must reject all
+// supportedOptions lists the options that each method supports besides Timeout. The method must reject all
 // others. A "~" marks an option that is accepted but changes nothing, because the call already
 // behaves that way. A method without a Type.Method entry uses the entry for its unqualified name.
-var honored = map[string]string{
-	"Get":         inSession + oneGet,
-	"BatchGet":    oneGet,
-	"Query":       oneGet,
-	"Scan":        anyRead + "WithResolver",
-	"Watch":       anyRead, // with WatchOptions.Beginning
+var supportedOptions = map[string]string{
+	"Get":         inSession + getOptions,
+	"BatchGet":    getOptions,
+	"Query":       getOptions,
+	"Scan":        commonReadOptions + "WithResolver",
+	"Watch":       commonReadOptions, // with WatchOptions.Beginning
 	"WaitChange":  "~Sloppy ~Strict",
-	"Put":         inSession + oneWrite + lifetimes,
-	"Add":         oneWrite + lifetimes,
-	"Set":         inSession + oneWrite + lifetimes + "R",
-	"Delete":      inSession + oneWrite + "R",
-	"BatchDelete": oneWrite + "R",
-	"BatchPut":    anyWrite + conditions + lifetimes,
-	"BatchSet":    anyWrite + conditions + lifetimes + "R",
-	"Update":      inSession + oneGet + anyWrite + lifetimes + "WithRequestID",
-	"Touch":       oneGet + anyWrite + "WithRequestID",
-	"Persist":     oneGet + anyWrite + "WithRequestID",
+	"Put":         inSession + singleWriteOptions + ttlOptions,
+	"Add":         singleWriteOptions + ttlOptions,
+	"Set":         inSession + singleWriteOptions + ttlOptions + "R",
+	"Delete":      inSession + singleWriteOptions + "R",
+	"BatchDelete": singleWriteOptions + "R",
+	"BatchPut":    commonWriteOptions + conditionOptions + ttlOptions,
+	"BatchSet":    commonWriteOptions + conditionOptions + ttlOptions + "R",
+	"Update":      inSession + getOptions + commonWriteOptions + ttlOptions + "WithRequestID",
+	"Touch":       getOptions + commonWriteOptions + "WithRequestID",
+	"Persist":     getOptions + commonWriteOptions + "WithRequestID",
 
 	"Counter.Add":         inSession + "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
-	"Counter.Value":       inSession + anyRead,
-	"Collection.Add":      inSession + oneWrite + lifetimes,
-	"Collection.Remove":   inSession + oneWrite + "R",
-	"Collection.Get":      inSession + anyRead,
-	"Collection.Has":      inSession + anyRead,
-	"Collection.Elements": anyRead,
-	"Collection.Fields":   anyRead,
+	"Counter.Value":       inSession + commonReadOptions,
+	"Collection.Add":      inSession + singleWriteOptions + ttlOptions,
+	"Collection.Remove":   inSession + singleWriteOptions + "R",
+	"Collection.Get":      inSession + commonReadOptions,
+	"Collection.Has":      inSession + commonReadOptions,
+	"Collection.Elements": commonReadOptions,
+	"Collection.Fields":   commonReadOptions,
 
 	"Transactions.Write":     "WithRequestID",
 	"Transactions.Get":       "",
 	"Transactions.Update":    "",
 	"Transactions.Committed": "",
-	"ItemRef.Put":            anyAction + lifetimes,
-	"ItemRef.Add":            anyAction + lifetimes,
-	"ItemRef.Touch":          anyAction + lifetimes,
-	"ItemRef.Delete":         anyAction,
-	"ItemRef.Check":          anyAction,
+	"ItemRef.Put":            txnActionOptions + ttlOptions,
+	"ItemRef.Add":            txnActionOptions + ttlOptions,
+	"ItemRef.Touch":          txnActionOptions + ttlOptions,
+	"ItemRef.Delete":         txnActionOptions,
+	"ItemRef.Check":          txnActionOptions,
 
 	"Indexes.Query":  "R Consistency",
 	"Indexes.Create": "",
@@ -109,16 +109,16 @@ var honored = map[string]string{
 	"StartUndo": "", "UndoItems": "", "Activity": "",
 }
 
-// sample is an option with the JSON that it must add to a request.
-type sample struct {
-	option client.CallOption
-	wire   string
+// optionSample is an option with the JSON that it must add to a request.
+type optionSample struct {
+	option   client.CallOption
+	wantJSON string
 }
 
 const sampleTimeout = 300 * time.Millisecond
 
 // samples has an entry for every function that returns a CallOption.
-func (m *matrix) samples() map[string]sample {
+func (m *matrix) samples() map[string]optionSample {
 	id, err := m.client.NewRequestID()
 	if err != nil {
 		m.t.Fatal(err)
@@ -130,10 +130,10 @@ func (m *matrix) samples() map[string]sample {
 	}
 	seen := other.Context
 	resolver := func(client.Key, []client.Version) ([]byte, error) {
-		m.resolved.Store(true)
+		m.resolverCalled.Store(true)
 		return []byte(`1`), nil
 	}
-	return map[string]sample{
+	return map[string]optionSample{
 		"R":              {client.R(client.All), `"r":{"level":"LEVEL_ALL"}`},
 		"W":              {client.W(client.All), `"w":{"level":"LEVEL_ALL"}`},
 		"Consistency":    {client.Consistency(client.All), `{"level":"LEVEL_ALL"}`},
@@ -157,7 +157,7 @@ func (m *matrix) samples() map[string]sample {
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
 		"AsAccessKey":    {client.AsAccessKey(), `"accessKey":true`},
 		"PartitionLags":  {client.PartitionLags(), `"partitions":true`},
-		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolved
+		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolverCalled
 		"Timeout":        {option: client.Timeout(sampleTimeout)}, // observed through the clock
 	}
 }
@@ -174,21 +174,21 @@ func TestCallOptionMatrix(t *testing.T) {
 			t.Fatalf("the package has the options\n%v, but samples has\n%v", options, known)
 		}
 		table := &typed.Table[int]{Client: m.client}
-		unused := maps.Clone(honored)
+		unused := maps.Clone(supportedOptions)
 		for _, receiver := range []any{
 			m.client, table, table.At(matrixKey), m.client.Counter(bucket, matrixKey), m.client.Collection("sets", "k"),
 			m.client.Transactions().WithToken("t"), matrixItem, m.client.Indexes(bucket),
 		} {
-			m.typed = receiver != any(m.client)
+			m.takesPartitionKey = receiver != any(m.client)
 			for method, call := range reflect.ValueOf(receiver).Methods() {
 				if f := call.Type(); !f.IsVariadic() || f.In(f.NumIn()-1) != reflect.TypeFor[[]client.CallOption]() {
 					continue
 				}
 				name := reflect.TypeOf(receiver).Name() + "." + method.Name
-				if _, ok := honored[name]; !ok {
+				if _, ok := supportedOptions[name]; !ok {
 					name = method.Name
 				}
-				entry, ok := honored[name]
+				entry, ok := supportedOptions[name]
 				if !ok {
 					t.Errorf("%T.%s has no entry in honored", receiver, method.Name)
 					continue
@@ -248,12 +248,12 @@ var matrixItem = client.ItemRef{Bucket: bucket, Key: matrixKey}
 
 // matrix calls methods by reflection, and records the requests that reach a node.
 type matrix struct {
-	t        *testing.T
-	cluster  *memcluster.Cluster
-	client   *client.Client
-	resolved atomic.Bool
-	// typed is set while the receiver under test is not the Client itself, such as a typed.Table.
-	typed bool
+	t              *testing.T
+	cluster        *memcluster.Cluster
+	client         *client.Client
+	resolverCalled atomic.Bool
+	// takesPartitionKey is set while the receiver under test is not the Client itself, such as a typed.Table.
+	takesPartitionKey bool
 
 	mu       sync.Mutex
 	requests []string
@@ -283,19 +283,19 @@ func (m *matrix) checkCall(name string, call reflect.Value, honors, options []st
 			m.checkTimeout(name, call, s.option)
 		case slices.Contains(honors, option), slices.Contains(honors, "~"+option):
 			siblings := option == "WithResolver"
-			m.seed(siblings)
-			sent, err := m.record(call, s.option)
+			m.seedItem(siblings)
+			sent, err := m.captureRequests(call, s.option)
 			switch {
 			case strings.Contains(fmt.Sprint(err), "over TLS only"): // accepted, but this cluster has no TLS
 			case sent == "":
 				m.t.Errorf("%s with %s sent nothing: %v", name, option, err)
-			case siblings && !m.resolved.Swap(false):
+			case siblings && !m.resolverCalled.Swap(false):
 				m.t.Errorf("%s did not call its resolver: %v", name, err)
-			case slices.Contains(honors, option) && !strings.Contains(sent, s.wire):
-				m.t.Errorf("%s ignored %s: no %s in %s", name, option, s.wire, sent)
+			case slices.Contains(honors, option) && !strings.Contains(sent, s.wantJSON):
+				m.t.Errorf("%s ignored %s: no %s in %s", name, option, s.wantJSON, sent)
 			}
 		default:
-			sent, err := m.record(call, s.option)
+			sent, err := m.captureRequests(call, s.option)
 			_, rejected, _ := strings.Cut(fmt.Sprint(err), "unsupported option (")
 			rejected, _, _ = strings.Cut(rejected, ")")
 			named := slices.Contains(strings.Split(rejected, ", "), option)
@@ -306,8 +306,8 @@ func (m *matrix) checkCall(name string, call reflect.Value, honors, options []st
 	}
 }
 
-// seed gives the item one value, or two siblings.
-func (m *matrix) seed(siblings bool) {
+// seedItem gives the item one value, or two siblings.
+func (m *matrix) seedItem(siblings bool) {
 	if _, err := m.client.Set(m.t.Context(), bucket, matrixKey, []byte("1")); err != nil {
 		m.t.Fatal(err)
 	}
@@ -319,8 +319,8 @@ func (m *matrix) seed(siblings bool) {
 	}
 }
 
-// record makes a call, and returns its requests as compact JSON.
-func (m *matrix) record(call reflect.Value, option client.CallOption) (sent string, err error) {
+// captureRequests makes a call, and returns its requests as compact JSON.
+func (m *matrix) captureRequests(call reflect.Value, option client.CallOption) (sent string, err error) {
 	m.cluster.Intercept(func(_ context.Context, method string, request any) error {
 		if method != "Ring" { // the client also fetches the ring in the background
 			text := protojson.Format(request.(proto.Message))
@@ -380,7 +380,7 @@ func (m *matrix) invoke(call reflect.Value, option client.CallOption) error {
 			value = reflect.ValueOf(arguments[at])
 		}
 		// A typed.Table takes the partition key where a Client takes the bucket.
-		if i == 1 && f.In(1).Kind() == reflect.String && m.typed {
+		if i == 1 && f.In(1).Kind() == reflect.String && m.takesPartitionKey {
 			value = reflect.ValueOf(string(matrixKey.Partition))
 		}
 		in = append(in, value)

@@ -22,9 +22,9 @@ func ClientAddrs(servers []*spawn.Server) (addrs []string) {
 	return addrs
 }
 
-// Await waits until every server is ready and sees all the others as alive. It returns an error if
+// AwaitReady waits until every server is ready and sees all the others as alive. It returns an error if
 // a server exits or ctx is done.
-func Await(ctx context.Context, servers []*spawn.Server) error {
+func AwaitReady(ctx context.Context, servers []*spawn.Server) error {
 	var lastErr error
 	for {
 		err := checkMembership(ctx, servers)

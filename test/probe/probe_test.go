@@ -29,7 +29,7 @@ func TestAwaitReportsCrash(t *testing.T) {
 		}
 		t.Cleanup(s.Kill)
 	}
-	if err := Await(t.Context(), c.Servers); err == nil || !strings.Contains(err.Error(), "has ended; its log ends:\npanic: at the disco") {
+	if err := AwaitReady(t.Context(), c.Servers); err == nil || !strings.Contains(err.Error(), "has ended; its log ends:\npanic: at the disco") {
 		t.Error(err)
 	}
 	for _, s := range c.Servers {

@@ -16,7 +16,7 @@ import (
 // detector. That build is slower and needs a C compiler.
 const RaceEnv = "STARLING_RACE"
 
-var built struct {
+var cachedBuild struct {
 	once sync.Once
 	dir  string
 	err  error
@@ -24,12 +24,12 @@ var built struct {
 
 // Binary builds cmd/starling, once per test process, and returns the path of the binary. RemoveBinary removes it.
 func Binary() (string, error) {
-	built.once.Do(func() {
-		if built.dir, built.err = os.MkdirTemp("", "starling-proctest-"); built.err == nil {
-			built.err = build(binaryIn(built.dir))
+	cachedBuild.once.Do(func() {
+		if cachedBuild.dir, cachedBuild.err = os.MkdirTemp("", "starling-proctest-"); cachedBuild.err == nil {
+			cachedBuild.err = build(binaryIn(cachedBuild.dir))
 		}
 	})
-	return binaryIn(built.dir), built.err
+	return binaryIn(cachedBuild.dir), cachedBuild.err
 }
 
 func binaryIn(dir string) string { return filepath.Join(dir, "starling") }
@@ -89,8 +89,8 @@ func StatSources() error {
 
 // RemoveBinary removes the binary that Binary built. TestMain calls it after all tests.
 func RemoveBinary() error {
-	if built.dir == "" {
+	if cachedBuild.dir == "" {
 		return nil
 	}
-	return os.RemoveAll(built.dir)
+	return os.RemoveAll(cachedBuild.dir)
 }

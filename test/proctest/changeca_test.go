@@ -26,7 +26,7 @@ import (
 // instead.
 func TestCARotation(t *testing.T) {
 	long.Test(t)
-	c := prepare(t, Options{Nodes: 3})
+	c := newUnstarted(t, Options{Nodes: 3})
 	old, next := c.makeCerts("init", "--cluster", c.Name), c.makeCerts("init", "--cluster", c.Name)
 	var dirs []string
 	for i := range c.Size() {
@@ -37,20 +37,20 @@ func TestCARotation(t *testing.T) {
 		}
 		c.Node(i).Args = append(c.Node(i).Args, "--certs", dirs[i], "--client-tls", "accept") // probes do not use TLS
 	}
-	c.Restart(c.All()...)
+	c.Restart(c.AllIndexes()...)
 	c.WaitReady()
 
 	users := copyToTempDir(t, old, "ca.crt", "admin.crt", "admin.key")
 	var failed atomic.Int64
-	l := c.mixedLoad(t, &failed, withTLS(t, users))
-	thief := copyToTempDir(t, old, "ca.crt", "admin.crt", "admin.key")
-	appendFile(t, filepath.Join(next, "ca.crt"), filepath.Join(thief, "ca.crt"))
-	stolen := c.Client(withTLS(t, thief))
-	_, err := stolen.Ring(t.Context())
+	l := c.startMixedLoad(t, &failed, withTLS(t, users))
+	oldCertDir := copyToTempDir(t, old, "ca.crt", "admin.crt", "admin.key")
+	appendFile(t, filepath.Join(next, "ca.crt"), filepath.Join(oldCertDir, "ca.crt"))
+	oldCertClient := c.Client(withTLS(t, oldCertDir))
+	_, err := oldCertClient.Ring(t.Context())
 	must(t, err)
 
-	shown := func() (string, error) { // succeeds if the nodes' certificates are from the new CA
-		return c.starling("health", "--addr", strings.Join(probe.ClientAddrs(c.Servers), ","), "--cert-dir", next)
+	healthWithNewCA := func() (string, error) { // succeeds if the nodes' certificates are from the new CA
+		return c.runCLI("health", "--addr", strings.Join(probe.ClientAddrs(c.Servers), ","), "--cert-dir", next)
 	}
 	for i, step := range []func(dir string){
 		func(dir string) { appendFile(t, filepath.Join(next, "ca.crt"), filepath.Join(dir, "ca.crt")) },
@@ -68,7 +68,7 @@ func TestCARotation(t *testing.T) {
 		for n, dir := range dirs {
 			const line = "loaded new certificates"
 			node := c.Node(n)
-			had := strings.Count(node.ReadLog(), line)
+			numReloads := strings.Count(node.ReadLog(), line)
 			switch {
 			case n < 2:
 				step(dir)
@@ -77,17 +77,17 @@ func TestCARotation(t *testing.T) {
 			}
 			must(t, node.Signal(syscall.SIGHUP))
 			c.Within(WaitTimeout, node.Name+" reads its certificates",
-				func() bool { return strings.Count(node.ReadLog(), line) > had })
+				func() bool { return strings.Count(node.ReadLog(), line) > numReloads })
 			time.Sleep(time.Second) // run the workload while the nodes have mixed certificates
 		}
-		if out, err := shown(); (err == nil) != (i > 0) {
+		if out, err := healthWithNewCA(); (err == nil) != (i > 0) {
 			t.Errorf("step %d: nodes have certificates of the new CA: %v, %s", i+1, err, out)
 		}
 	}
 
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 	defer cancel()
-	if _, err := stolen.Ring(ctx); err == nil {
+	if _, err := oldCertClient.Ring(ctx); err == nil {
 		t.Error("a client certificate from the old CA is still accepted")
 	}
 	run := &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}
@@ -106,7 +106,7 @@ func TestCARotation(t *testing.T) {
 		}
 	}
 	cl := c.Client(withTLS(t, users))
-	must(t, workload.ReadFinals(t.Context(), cl, run))
+	must(t, workload.ReadFinalStates(t.Context(), cl, run))
 	checkHistory(t, run)
 	t.Log(history.Summarize(run))
 
@@ -115,13 +115,13 @@ func TestCARotation(t *testing.T) {
 	c.Restart(2)
 	c.WaitReady()
 
-	stranger, member := c.makeCerts("node", "n1", "--dir", old), c.makeCerts("node", "n1", "--dir", next)
+	oldCANode, member := c.makeCerts("node", "n1", "--dir", old), c.makeCerts("node", "n1", "--dir", next)
 	for i := range c.Size() {
 		for _, addr := range []string{c.Node(i).Peer, c.Node(i).Gossip} {
-			for dir, want := range map[string]bool{stranger: false, member: true} {
+			for dir, want := range map[string]bool{oldCANode: false, member: true} {
 				cert, err := tls.LoadX509KeyPair(filepath.Join(dir, "node.crt"), filepath.Join(dir, "node.key"))
 				must(t, err)
-				if open := staysOpen(t, addr, &cert); open != want {
+				if open := acceptsCert(t, addr, &cert); open != want {
 					t.Errorf("%s at %s accepts the certificate in %s: got %v, want the opposite", c.Node(i).Name, addr, dir, open)
 				}
 			}
@@ -134,7 +134,7 @@ func TestCARotation(t *testing.T) {
 func (c *Cluster) newJoinTokenDir(certs, node string) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	token, err := c.starling("cert", "token", "--dir", certs, "--name", node, "--addr", c.Node(0).Client+","+c.Node(1).Client, "--host", "127.0.0.1", "-o", "raw")
+	token, err := c.runCLI("cert", "token", "--dir", certs, "--name", node, "--addr", c.Node(0).Client+","+c.Node(1).Client, "--host", "127.0.0.1", "-o", "raw")
 	if err != nil {
 		c.t.Fatalf("make a token: %v: %s", err, token)
 	}

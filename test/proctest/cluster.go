@@ -25,8 +25,8 @@ type Options = spawn.Options
 // from the test's goroutine.
 type Cluster struct {
 	*spawn.Cluster
-	t     testing.TB
-	extra []*Node
+	t          testing.TB
+	extraNodes []*Node
 }
 
 // Node is a member of the cluster, whose process may or may not be running.
@@ -36,8 +36,8 @@ type Node = spawn.Server
 // if the test failed, the tail of each log is printed.
 func New(t testing.TB, o Options) *Cluster {
 	t.Helper()
-	c := prepare(t, o)
-	c.Restart(c.All()...)
+	c := newUnstarted(t, o)
+	c.Restart(c.AllIndexes()...)
 	c.WaitReady()
 	return c
 }
@@ -46,7 +46,7 @@ func New(t testing.TB, o Options) *Cluster {
 // not wait until the nodes are ready, because WaitReady cannot connect to nodes that require TLS.
 func StartWithAPI(t testing.TB, o Options) (*Cluster, []string) {
 	t.Helper()
-	c := prepare(t, o)
+	c := newUnstarted(t, o)
 	addrs, err := spawn.FreeAddrs(c.Size())
 	if err != nil {
 		t.Fatal(err)
@@ -54,12 +54,12 @@ func StartWithAPI(t testing.TB, o Options) (*Cluster, []string) {
 	for i, n := range c.Servers {
 		n.Args = append(n.Args, "--api-addr", addrs[i])
 	}
-	c.Restart(c.All()...)
+	c.Restart(c.AllIndexes()...)
 	return c, addrs
 }
 
-// prepare is like New but does not start the nodes.
-func prepare(t testing.TB, o Options) *Cluster {
+// newUnstarted is like New but does not start the nodes.
+func newUnstarted(t testing.TB, o Options) *Cluster {
 	t.Helper()
 	if o.Binary == "" {
 		var err error
@@ -87,7 +87,7 @@ func (c *Cluster) NewExtraNode(name string, args ...string) *Node {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	c.extra = append(c.extra, n)
+	c.extraNodes = append(c.extraNodes, n)
 	return n
 }
 
@@ -108,14 +108,14 @@ func (c *Cluster) Kill9(nodes ...int) {
 	}
 }
 
-// Stop suspends nodes with SIGSTOP. They stop responding, but their connections stay open.
-func (c *Cluster) Stop(nodes ...int) {
+// Suspend suspends nodes with SIGSTOP. They stop responding, but their connections stay open.
+func (c *Cluster) Suspend(nodes ...int) {
 	c.t.Helper()
 	c.signal(syscall.SIGSTOP, nodes)
 }
 
-// Cont resumes suspended nodes.
-func (c *Cluster) Cont(nodes ...int) {
+// Resume resumes suspended nodes.
+func (c *Cluster) Resume(nodes ...int) {
 	c.t.Helper()
 	c.signal(syscall.SIGCONT, nodes)
 }
@@ -154,8 +154,8 @@ func (c *Cluster) Terminate(limit time.Duration, nodes ...int) time.Duration {
 	return time.Since(start)
 }
 
-// All returns the indexes of all nodes.
-func (c *Cluster) All() []int {
+// AllIndexes returns the indexes of all nodes.
+func (c *Cluster) AllIndexes() []int {
 	all := make([]int, len(c.Servers))
 	for i := range all {
 		all[i] = i
@@ -189,7 +189,7 @@ func (c *Cluster) WaitReady() {
 	ctx, cancel := context.WithTimeout(context.Background(), WaitTimeout)
 	defer cancel()
 	running := slices.DeleteFunc(slices.Clone(c.Servers), func(n *Node) bool { return !n.Running() })
-	if err := probe.Await(ctx, running); err != nil {
+	if err := probe.AwaitReady(ctx, running); err != nil {
 		c.t.Fatal(err)
 	}
 }
@@ -214,7 +214,7 @@ func (c *Cluster) Within(limit time.Duration, what string, cond func() bool, det
 
 // close kills the remaining nodes, and fails the test if any logged a crash or a data race.
 func (c *Cluster) close() {
-	all := append(slices.Clone(c.Servers), c.extra...)
+	all := append(slices.Clone(c.Servers), c.extraNodes...)
 	for _, n := range all {
 		n.Kill()
 		if crash := probe.CrashReport(n); crash != "" {

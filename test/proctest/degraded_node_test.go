@@ -19,7 +19,7 @@ func TestLoadWithKilledNode(t *testing.T) {
 	// settle is how long operations may fail after the kill.
 	const settle = 5 * time.Second
 	lasts := settle + 3**loadTimeFlag
-	result := make(chan phase, 1)
+	result := make(chan loadPhase, 1)
 	begun := time.Now()
 	go func() { result <- tr.closedLoop(32, *loadTimeFlag+lasts) }()
 	sleepUntil(t, begun.Add(*loadTimeFlag))
@@ -28,11 +28,11 @@ func TestLoadWithKilledNode(t *testing.T) {
 	p := <-result
 	tr.checkAvailable()
 
-	window := p.during(killed, killed.Add(settle))
-	after := p.during(killed.Add(settle), begun.Add(*loadTimeFlag+lasts))
-	t.Logf("before:           %v", p.during(begun, killed))
-	t.Logf("%v after kill: %v%s", settle, window, window.errors())
-	t.Logf("from then on:     %v%s", after, after.errors())
+	window := p.startedBetween(killed, killed.Add(settle))
+	after := p.startedBetween(killed.Add(settle), begun.Add(*loadTimeFlag+lasts))
+	t.Logf("before:           %v", p.startedBetween(begun, killed))
+	t.Logf("%v after kill: %v%s", settle, window, window.errorSummary())
+	t.Logf("from then on:     %v%s", after, after.errorSummary())
 	after.checkErrorCodes(t)
 	if *enforceTargetsFlag && after.successRatio() < 0.999 {
 		t.Errorf("%.3f %% of the operations succeeded with one node dead, want 99.9 %%", 100*after.successRatio())
@@ -41,7 +41,7 @@ func TestLoadWithKilledNode(t *testing.T) {
 
 // slowDown lets a node run for only 1 ms in every 100 ms, which slows its disk, network and CPU work a
 // hundredfold. The returned function restores full speed.
-func (c *Cluster) slowDown(i int) (quick func()) {
+func (c *Cluster) slowDown(i int) (restoreSpeed func()) {
 	const runs, rests = time.Millisecond, 99 * time.Millisecond
 	stop := make(chan struct{})
 	var running sync.WaitGroup
@@ -63,12 +63,12 @@ func (c *Cluster) slowDown(i int) (quick func()) {
 			time.Sleep(runs)
 		}
 	})
-	quick = sync.OnceFunc(func() {
+	restoreSpeed = sync.OnceFunc(func() {
 		close(stop)
 		running.Wait()
 	})
-	c.t.Cleanup(quick)
-	return quick
+	c.t.Cleanup(restoreSpeed)
+	return restoreSpeed
 }
 
 // TestLoadWithSlowNode repeatedly slows one of five nodes a hundredfold, and compares throughput and p99
@@ -83,22 +83,22 @@ func TestLoadWithSlowNode(t *testing.T) {
 	var rates, tails []float64
 	for range rounds {
 		healthy := tr.closedLoop(callers, *loadTimeFlag)
-		quick := c.slowDown(2)
+		restoreSpeed := c.slowDown(2)
 		slowed := tr.closedLoop(callers, *loadTimeFlag)
-		quick()
-		t.Logf("healthy:  %v%s", healthy, healthy.errors())
-		t.Logf("one slow: %v%s", slowed, slowed.errors())
+		restoreSpeed()
+		t.Logf("healthy:  %v%s", healthy, healthy.errorSummary())
+		t.Logf("one slow: %v%s", slowed, slowed.errorSummary())
 		rates = append(rates, slowed.rate()/healthy.rate())
 		tails = append(tails, float64(slowed.percentile(0.99))/float64(healthy.percentile(0.99)))
 		c.WaitReady()
 		time.Sleep(2 * time.Second) // let the clients notice the recovery too
 	}
 	t.Logf("with one node slow: throughput %.2f times, p99 %.2f times that without; %.2f, %.2f", median(rates), median(tails), rates, tails)
-	const leastRate, mostTail = 0.7, 3.0
-	if got := median(rates); got < leastRate {
-		t.Errorf("throughput was %.2f times the healthy one, want %.2f", got, leastRate)
+	const minRateRatio, maxP99Ratio = 0.7, 3.0
+	if got := median(rates); got < minRateRatio {
+		t.Errorf("throughput was %.2f times the healthy one, want %.2f", got, minRateRatio)
 	}
-	if got := median(tails); got > mostTail {
-		t.Errorf("p99 was %.2f times the healthy one, want %.2f at most", got, mostTail)
+	if got := median(tails); got > maxP99Ratio {
+		t.Errorf("p99 was %.2f times the healthy one, want %.2f at most", got, maxP99Ratio)
 	}
 }

@@ -25,8 +25,8 @@ var devStartsFlag = flag.Int("dev-starts", 3, "how often TestDevOnBusyMachine st
 // burnEnv is the environment variable that, if set to 1, turns the test binary into a busy loop.
 const burnEnv = "STARLING_PROCTEST_BURN"
 
-// burn keeps one processor busy until the process is killed.
-func burn() {
+// burnCPU keeps one processor busy until the process is killed.
+func burnCPU() {
 	var sum [sha256.Size]byte
 	for {
 		sum = sha256.Sum256(sum[:])
@@ -52,8 +52,8 @@ func saturateCPUs(t *testing.T) {
 }
 
 var (
-	devReady     = regexp.MustCompile(`Ready after ([0-9.]+ s)`)
-	devFirstAddr = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
+	devReadyPattern     = regexp.MustCompile(`Ready after ([0-9.]+ s)`)
+	devFirstAddrPattern = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
 )
 
 // TestDevOnBusyMachine repeatedly starts `starling dev` on a busy machine. Each cluster must accept a
@@ -74,16 +74,16 @@ func TestDevOnBusyMachine(t *testing.T) {
 			t.Fatal(err)
 		}
 		t.Cleanup(dev.Kill)
-		if portTaken(t, dev) {
+		if exitedOnPortConflict(t, dev) {
 			continue
 		}
 		i++
-		put := exec.Command(binary, "put", "--addr", devFirstAddr.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
+		put := exec.Command(binary, "put", "--addr", devFirstAddrPattern.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
 		put.Env = dev.Env
 		if out, err := put.CombinedOutput(); err != nil {
 			t.Errorf("start %d: a put right after dev was ready: %v: %s\n%s", i, err, out, dev.ReadLog())
 		}
-		t.Logf("start %d: ready after %s", i, devReady.FindStringSubmatch(dev.ReadLog())[1])
+		t.Logf("start %d: ready after %s", i, devReadyPattern.FindStringSubmatch(dev.ReadLog())[1])
 		if err := dev.Signal(syscall.SIGINT); err != nil {
 			t.Fatal(err)
 		}
@@ -93,11 +93,11 @@ func TestDevOnBusyMachine(t *testing.T) {
 	}
 }
 
-// portTaken waits until dev is ready or has exited. It reports whether dev exited because another
+// exitedOnPortConflict waits until dev is ready or has exited. It reports whether dev exited because another
 // process bound one of its ports first.
-func portTaken(t *testing.T, dev *spawn.Process) bool {
+func exitedOnPortConflict(t *testing.T, dev *spawn.Process) bool {
 	t.Helper()
-	for end := time.Now().Add(WaitTimeout); !devReady.MatchString(dev.ReadLog()); time.Sleep(5 * time.Millisecond) {
+	for end := time.Now().Add(WaitTimeout); !devReadyPattern.MatchString(dev.ReadLog()); time.Sleep(5 * time.Millisecond) {
 		switch {
 		case !dev.Running() && strings.Contains(dev.ReadLog(), syscall.EADDRINUSE.Error()):
 			return true

@@ -23,39 +23,39 @@ import (
 )
 
 var (
-	disasters    = flag.Int("disasters", 1, "how many times TestDisaster loses the whole cluster")
-	disasterLoad = flag.Duration("disaster-load", 40*time.Second, "how long clients write before the cluster is lost, at most")
-	disasterRate = flag.Int("disaster-rate", 300, "writes a second before that")
+	disasterRunsFlag      = flag.Int("disasters", 1, "how many times TestRestoreAfterClusterLoss loses the whole cluster")
+	disasterLoadTimeFlag  = flag.Duration("disaster-load", 40*time.Second, "how long clients write before the cluster is lost, at most")
+	disasterWriteRateFlag = flag.Int("disaster-rate", 300, "writes a second before that")
 )
 
 // maxDataLoss is the recovery point objective: the longest period of writes that may be lost when all
 // nodes are destroyed.
 const maxDataLoss = 5 * time.Second
 
-// TestDisaster destroys all nodes and their disks at a random time, under load and while single
+// TestRestoreAfterClusterLoss destroys all nodes and their disks at a random time, under load and while single
 // nodes are being killed and restarted. A new cluster of a different size restores the archive. It
 // must have every write acknowledged up to the reported restore time, which must not precede the
 // time that the old cluster reported as archived.
-func TestDisaster(t *testing.T) {
+func TestRestoreAfterClusterLoss(t *testing.T) {
 	long.Test(t)
-	for n := range *disasters {
-		t.Run(fmt.Sprint(n), func(t *testing.T) { disaster(t, successors[n%len(successors)]) })
+	for n := range *disasterRunsFlag {
+		t.Run(fmt.Sprint(n), func(t *testing.T) { loseClusterAndRestore(t, replacementConfigs[n%len(replacementConfigs)]) })
 	}
 }
 
-// successor is the configuration of the cluster that replaces the lost one.
-type successor struct{ nodes, replicas, partitions int }
+// replacementConfig is the configuration of the cluster that replaces the lost one.
+type replacementConfig struct{ nodes, replicas, partitions int }
 
-var successors = []successor{{nodes: 3, replicas: 3, partitions: 256}, {nodes: 7, replicas: 5, partitions: 64}, {nodes: 1, replicas: 1, partitions: 16}}
+var replacementConfigs = []replacementConfig{{nodes: 3, replicas: 3, partitions: 256}, {nodes: 7, replicas: 5, partitions: 64}, {nodes: 1, replicas: 1, partitions: 16}}
 
-func disaster(t *testing.T, next successor) {
+func loseClusterAndRestore(t *testing.T, next replacementConfig) {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "key")
 	key, err := archive.NewKey(rand.Reader)
 	must(t, err)
 	must(t, os.WriteFile(file, []byte(key.Text()), 0o600))
-	place, err := store.Open(dir, store.Options{})
+	archiveStore, err := store.Open(dir, store.Options{})
 	must(t, err)
-	_, err = backup.Init(t.Context(), place, key, rand.Reader)
+	_, err = backup.Init(t.Context(), archiveStore, key, rand.Reader)
 	must(t, err)
 	args := []string{"--archive", dir, "--archive-key", file}
 
@@ -64,12 +64,12 @@ func disaster(t *testing.T, next successor) {
 	must(t, cl.SetArchiving(t.Context(), true, client.Timeout(WaitTimeout)))
 	_, _, err = cl.CreateBucket(t.Context(), client.Bucket{Name: "counts", Conflict: client.ConflictLWW})
 	must(t, err)
-	w := newCounters(t, c)
-	until, worst, down := w.killRandomNodes(c, cl, (time.Duration(mathrand.Int64N(int64(*disasterLoad)))+*disasterLoad)/2)
-	c.Kill9(slices.DeleteFunc(c.All(), func(i int) bool { return i == down })...)
+	w := startCounterWorkload(t, c)
+	until, worst, down := w.killRandomNodes(c, cl, (time.Duration(mathrand.Int64N(int64(*disasterLoadTimeFlag)))+*disasterLoadTimeFlag)/2)
+	c.Kill9(slices.DeleteFunc(c.AllIndexes(), func(i int) bool { return i == down })...)
 	lost := time.Now()
 	w.stop()
-	t.Logf("%d writes; the most that could have been lost was %v, at the end %v", w.acked(), worst, lost.Sub(until))
+	t.Logf("%d writes; the most that could have been lost was %v, at the end %v", w.numAcked(), worst, lost.Sub(until))
 	if worst > maxDataLoss {
 		t.Errorf("the archive lagged by %v, which exceeds the recovery point objective", worst)
 	}
@@ -84,7 +84,7 @@ func disaster(t *testing.T, next successor) {
 		t.Errorf("restored to %v, but the archive was reported complete up to %v", r.At, until)
 	}
 	after.Within(WaitTimeout, "the bucket is restored", func() bool {
-		for i := range writers { // enough keys to reach every node
+		for i := range numCounterWriters { // enough keys to reach every node
 			if _, err := ac.Get(t.Context(), "counts", client.NewKey(strconv.Itoa(i), "")); err != nil {
 				return false
 			}
@@ -92,7 +92,7 @@ func disaster(t *testing.T, next successor) {
 		return true
 	})
 	t.Logf("restored to %v before the end", lost.Sub(r.At))
-	w.check(ac, r.At)
+	w.checkRestored(ac, r.At)
 }
 
 func must(t testing.TB, err error) {
@@ -102,8 +102,8 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// counters is a workload in which each item has one writer that stores increasing numbers.
-type counters struct {
+// counterWorkload is a workload in which each item has one writer that stores increasing numbers.
+type counterWorkload struct {
 	t       *testing.T
 	done    chan struct{}
 	writing sync.WaitGroup
@@ -113,26 +113,26 @@ type counters struct {
 }
 
 type counterWrite struct {
-	n     int
-	begun time.Time
-	acked bool
-	dot   client.Dot
+	value     int
+	startTime time.Time
+	acked     bool
+	dot       client.Dot
 }
 
-// writers is the number of counter items, each with its own writer.
-const writers = 60
+// numCounterWriters is the number of counter items, each with its own writer.
+const numCounterWriters = 60
 
-func newCounters(t *testing.T, c *Cluster) *counters {
-	w := &counters{t: t, done: make(chan struct{}), writes: map[string][]counterWrite{}}
+func startCounterWorkload(t *testing.T, c *Cluster) *counterWorkload {
+	w := &counterWorkload{t: t, done: make(chan struct{}), writes: map[string][]counterWrite{}}
 	cl := c.Client()
-	for i := range writers {
+	for i := range numCounterWriters {
 		w.writing.Go(func() { w.write(cl, strconv.Itoa(i)) })
 	}
 	return w
 }
 
-func (w *counters) write(cl *client.Client, key string) {
-	tick := time.NewTicker(time.Second * writers / time.Duration(*disasterRate))
+func (w *counterWorkload) write(cl *client.Client, key string) {
+	tick := time.NewTicker(time.Second * numCounterWriters / time.Duration(*disasterWriteRateFlag))
 	defer tick.Stop()
 	for n := 1; ; n++ {
 		select {
@@ -142,7 +142,7 @@ func (w *counters) write(cl *client.Client, key string) {
 		}
 		begun := time.Now()
 		written, err := cl.Put(w.t.Context(), "counts", client.NewKey(key, ""), []byte(strconv.Itoa(n)), client.Timeout(3*time.Second))
-		one := counterWrite{n: n, begun: begun, acked: err == nil}
+		one := counterWrite{value: n, startTime: begun, acked: err == nil}
 		if err == nil {
 			one.dot = written.Dot
 		}
@@ -152,12 +152,12 @@ func (w *counters) write(cl *client.Client, key string) {
 	}
 }
 
-func (w *counters) stop() {
+func (w *counterWorkload) stop() {
 	close(w.done)
 	w.writing.Wait()
 }
 
-func (w *counters) acked() (n int) {
+func (w *counterWorkload) numAcked() (n int) {
 	for _, all := range w.writes {
 		for _, one := range all {
 			if one.acked {
@@ -171,7 +171,7 @@ func (w *counters) acked() (n int) {
 // killRandomNodes periodically kills and restarts a random node. It returns the time up to which the
 // archive is complete, the largest archive lag observed, and the index of the node that is still
 // down, or -1.
-func (w *counters) killRandomNodes(c *Cluster, cl *client.Client, length time.Duration) (until time.Time, worst time.Duration, down int) {
+func (w *counterWorkload) killRandomNodes(c *Cluster, cl *client.Client, length time.Duration) (until time.Time, worst time.Duration, down int) {
 	down = -1
 	next := time.Now().Add(5 * time.Second)
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
@@ -199,9 +199,9 @@ func (w *counters) killRandomNodes(c *Cluster, cl *client.Client, length time.Du
 	return until, worst, down
 }
 
-// check verifies the items restored to time at. Each must hold the last acknowledged value with a
+// checkRestored verifies the items restored to time at. Each must hold the last acknowledged value with a
 // timestamp before at, or a later value whose write had an unknown outcome.
-func (w *counters) check(cl *client.Client, at time.Time) {
+func (w *counterWorkload) checkRestored(cl *client.Client, at time.Time) {
 	for key, all := range w.writes {
 		got, err := cl.Get(w.t.Context(), "counts", client.NewKey(key, ""), client.Timeout(WaitTimeout))
 		must(w.t, err)
@@ -215,10 +215,10 @@ func (w *counters) check(cl *client.Client, at time.Time) {
 		least, most := 0, 0
 		for _, one := range all {
 			if one.acked && one.dot.HLC.Time().Before(at) {
-				least = one.n
+				least = one.value
 			}
-			if !one.acked && one.begun.Before(at.Add(time.Second)) || one.acked && one.dot.HLC.Time().Before(at) {
-				most = one.n
+			if !one.acked && one.startTime.Before(at.Add(time.Second)) || one.acked && one.dot.HLC.Time().Before(at) {
+				most = one.value
 			}
 		}
 		if have < least || have > most {

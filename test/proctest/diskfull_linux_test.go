@@ -39,7 +39,7 @@ func moveToSmallDisk(t *testing.T, n *Node, size string) *smallDisk {
 	return &smallDisk{t, n.Dir}
 }
 
-func (d *smallDisk) free() int64 {
+func (d *smallDisk) freeBytes() int64 {
 	d.t.Helper()
 	var s syscall.Statfs_t
 	if err := syscall.Statfs(d.dir, &s); err != nil {
@@ -56,7 +56,7 @@ func (d *smallDisk) fill(leave int64) {
 		d.t.Fatal(err)
 	}
 	block := make([]byte, 64<<10)
-	for err == nil && d.free() > leave {
+	for err == nil && d.freeBytes() > leave {
 		_, err = f.Write(block)
 	}
 	if err != nil && !errors.Is(err, syscall.ENOSPC) {
@@ -84,33 +84,33 @@ func (d *smallDisk) removeFiller() {
 	}
 }
 
-// fullDisk is a test cluster in which one node, the victim, has a small disk.
-type fullDisk struct {
+// fullDiskCluster is a test cluster in which one node, the victim, has a small disk.
+type fullDiskCluster struct {
 	*Cluster
 	t      *testing.T
 	victim int
 	disk   *smallDisk
 	// Clients configured with every node's address, and with only the victim's.
-	all, one *client.Client
-	epoch    *ring.Epoch
-	single   client.Bucket // has N=1
+	clusterClient, victimClient *client.Client
+	epoch                       *ring.Epoch
+	unreplicatedBucket          client.Bucket // has N=1
 
-	written map[string][]client.Key // acknowledged, by bucket
+	ackedKeys map[string][]client.Key // acknowledged, by bucket
 }
 
-const singleBucket = "single"
+const unreplicatedBucketName = "single"
 
 // put writes a new key and, if the write is acknowledged, records the key for verification.
-func (f *fullDisk) put(cl *client.Client, bucket, key string, opts ...client.CallOption) error {
+func (f *fullDiskCluster) put(cl *client.Client, bucket, key string, opts ...client.CallOption) error {
 	k := client.NewKey(key, "")
 	_, err := cl.Put(context.Background(), bucket, k, []byte("value of "+key), opts...)
 	if err == nil {
-		f.written[bucket] = append(f.written[bucket], k)
+		f.ackedKeys[bucket] = append(f.ackedKeys[bucket], k)
 	}
 	return err
 }
 
-func (f *fullDisk) mustPut(cl *client.Client, bucket, key string, opts ...client.CallOption) {
+func (f *fullDiskCluster) mustPut(cl *client.Client, bucket, key string, opts ...client.CallOption) {
 	f.t.Helper()
 	if err := f.put(cl, bucket, key, opts...); err != nil {
 		f.t.Fatalf("put %q into %s: %v", key, bucket, err)
@@ -118,12 +118,12 @@ func (f *fullDisk) mustPut(cl *client.Client, bucket, key string, opts ...client
 }
 
 // victimOnlyKey returns the nth key of which the victim holds the only copy.
-func (f *fullDisk) victimOnlyKey(nth int) string {
+func (f *fullDiskCluster) victimOnlyKey(nth int) string {
 	f.t.Helper()
 	id := f.victimID()
 	for i := 0; ; i++ {
 		key := fmt.Sprint("only", i)
-		owners := f.epoch.Base.Owners(f.epoch.Base.PartitionOf(ring.TokenOf(f.single.ID, []byte(key))), 1)
+		owners := f.epoch.Base.Owners(f.epoch.Base.PartitionOf(ring.TokenOf(f.unreplicatedBucket.ID, []byte(key))), 1)
 		if owners[0] != id {
 			continue
 		}
@@ -133,9 +133,9 @@ func (f *fullDisk) victimOnlyKey(nth int) string {
 	}
 }
 
-func (f *fullDisk) victimID() ring.NodeID {
+func (f *fullDiskCluster) victimID() ring.NodeID {
 	f.t.Helper()
-	st, err := f.all.Status(context.Background())
+	st, err := f.clusterClient.Status(context.Background())
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -148,23 +148,23 @@ func (f *fullDisk) victimID() ring.NodeID {
 	return ring.NodeID{}
 }
 
-// wantRefused checks that a write to a key owned only by the victim fails with DISK_FULL, and that
+// wantDiskFullError checks that a write to a key owned only by the victim fails with DISK_FULL, and that
 // the error includes the free and reserved space.
-func (f *fullDisk) wantRefused(key string) {
+func (f *fullDiskCluster) wantDiskFullError(key string) {
 	f.t.Helper()
-	err := f.put(f.all, singleBucket, key, client.Strict())
+	err := f.put(f.clusterClient, unreplicatedBucketName, key, client.Strict())
 	var e *client.Error
 	if !errors.As(err, &e) || e.Reason != "DISK_FULL" || !errors.Is(err, client.ErrUnavailable) || e.Metadata["free"] == "" || e.Metadata["reserve"] == "" {
 		f.t.Fatalf("a write to the full node: %v", err)
 	}
 }
 
-// readAll checks that every acknowledged write is readable.
-func (f *fullDisk) readAll() {
+// checkAckedReadable checks that every acknowledged write is readable.
+func (f *fullDiskCluster) checkAckedReadable() {
 	f.t.Helper()
-	for bucket, keys := range f.written {
+	for bucket, keys := range f.ackedKeys {
 		for _, k := range keys {
-			got, err := f.all.Get(context.Background(), bucket, k, client.Strict())
+			got, err := f.clusterClient.Get(context.Background(), bucket, k, client.Strict())
 			if err != nil || len(got.Versions) != 1 || string(got.Versions[0].Value) != "value of "+string(k.Partition) {
 				f.t.Errorf("%s in %s: %+v, %v", k.Partition, bucket, got, err)
 			}
@@ -177,21 +177,21 @@ func (f *fullDisk) readAll() {
 func TestFullDisk(t *testing.T) {
 	long.Test(t)
 	const reserve = 48 << 20
-	f := &fullDisk{t: t, victim: 1, written: make(map[string][]client.Key)}
+	f := &fullDiskCluster{t: t, victim: 1, ackedKeys: make(map[string][]client.Key)}
 	f.Cluster = New(t, Options{Nodes: 3, Args: []string{"--disk-reserve", "48MiB"}})
 	n := f.Node(f.victim)
 	f.Terminate(WaitTimeout, f.victim)
 	f.disk = moveToSmallDisk(t, n, "256m")
 	f.Restart(f.victim)
 	f.WaitReady()
-	f.all, f.one = f.Client(), f.ClientFor([]string{n.Client})
-	b, _, err := f.all.CreateBucket(context.Background(), client.Bucket{Name: singleBucket, N: 1})
+	f.clusterClient, f.victimClient = f.Client(), f.ClientFor([]string{n.Client})
+	b, _, err := f.clusterClient.CreateBucket(context.Background(), client.Bucket{Name: unreplicatedBucketName, N: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
-	f.single = b
-	f.epoch, _ = layout(t, f.all)
-	figure := func(name string) float64 {
+	f.unreplicatedBucket = b
+	f.epoch, _ = epochAndBucket(t, f.clusterClient)
+	metric := func(name string) float64 {
 		m, err := probe.Metrics(context.Background(), n)
 		if err != nil {
 			return -1
@@ -200,30 +200,30 @@ func TestFullDisk(t *testing.T) {
 	}
 	f.Within(WaitTimeout, "the ballast file is allocated", f.disk.hasBallast)
 	for i := range 20 {
-		f.mustPut(f.all, bucket, fmt.Sprint("before", i), client.Strict())
+		f.mustPut(f.clusterClient, bucket, fmt.Sprint("before", i), client.Strict())
 	}
-	f.mustPut(f.all, singleBucket, f.victimOnlyKey(0), client.Strict())
+	f.mustPut(f.clusterClient, unreplicatedBucketName, f.victimOnlyKey(0), client.Strict())
 
 	f.disk.fill(reserve - 4<<20)
-	took := f.Within(WaitTimeout, "the node detects the full disk", func() bool { return figure("disk_full") == 1 })
+	took := f.Within(WaitTimeout, "the node detects the full disk", func() bool { return metric("disk_full") == 1 })
 	t.Logf("the full disk was detected after %v", took)
 	if took > 2*time.Second {
 		t.Errorf("the full disk was detected after %v", took)
 	}
-	f.wantRefused(f.victimOnlyKey(1))
-	f.readAll()
+	f.wantDiskFullError(f.victimOnlyKey(1))
+	f.checkAckedReadable()
 	for i := range 20 { // writes sent to the full node succeed too
-		f.mustPut(f.one, bucket, fmt.Sprint("full", i), client.Strict())
+		f.mustPut(f.victimClient, bucket, fmt.Sprint("full", i), client.Strict())
 	}
 	if err := probe.Ready(t.Context(), n.Addrs); err != nil {
 		t.Errorf("the full node: %v", err)
 	}
 
 	f.disk.fill(0)
-	f.readAll()
+	f.checkAckedReadable()
 	f.Kill9(f.victim)
 	f.disk.fill(0) // the node may have freed the WAL of a flushed memtable in the meantime
-	if left := f.disk.free(); left > 0 || !f.disk.hasBallast() {
+	if left := f.disk.freeBytes(); left > 0 || !f.disk.hasBallast() {
 		t.Errorf("before the restart: %d bytes free, ballast allocated: %t; want 0 and true", left, f.disk.hasBallast())
 	}
 	f.Restart(f.victim)
@@ -231,23 +231,23 @@ func TestFullDisk(t *testing.T) {
 	if f.disk.hasBallast() {
 		t.Error("the node started on the full disk without releasing its ballast")
 	}
-	f.wantRefused(f.victimOnlyKey(1))
-	f.readAll()
+	f.wantDiskFullError(f.victimOnlyKey(1))
+	f.checkAckedReadable()
 	for i := range 20 {
-		f.mustPut(f.all, bucket, fmt.Sprint("restarted", i), client.Strict())
+		f.mustPut(f.clusterClient, bucket, fmt.Sprint("restarted", i), client.Strict())
 	}
-	if refusals := figure("disk_full_refusals_total"); refusals == 0 {
+	if refusals := metric("disk_full_refusals_total"); refusals == 0 {
 		t.Error("no refusals are counted")
 	}
 
 	f.disk.removeFiller()
 	resumed := time.Now()
 	took = f.Within(WaitTimeout, "writes resume automatically", func() bool {
-		return f.put(f.all, singleBucket, f.victimOnlyKey(1), client.Strict()) == nil
+		return f.put(f.clusterClient, unreplicatedBucketName, f.victimOnlyKey(1), client.Strict()) == nil
 	})
 	t.Logf("writes resumed after %v", took)
 	f.Within(WaitTimeout, "the ballast file is recreated", f.disk.hasBallast)
-	awaitNoHints(f.Cluster, f.all, resumed)
-	f.readAll()
-	t.Logf("every owner holds the same versions of %d items", compareDisks(t, f.Cluster, f.all))
+	awaitNoHints(f.Cluster, f.clusterClient, resumed)
+	f.checkAckedReadable()
+	t.Logf("every owner holds the same versions of %d items", compareDisks(t, f.Cluster, f.clusterClient))
 }

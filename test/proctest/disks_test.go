@@ -20,15 +20,15 @@ func awaitNoHints(c *Cluster, cl *client.Client, start time.Time) {
 	if _, err := workload.WaitForHandoff(context.Background(), cl, 2*WaitTimeout); err != nil {
 		c.t.Fatal(err)
 	}
-	checkDuration(c.t, "hints were drained", time.Since(start), drainBound)
+	checkDuration(c.t, "hints were drained", time.Since(start), maxHintDrainTime)
 }
 
-// disk holds a stopped node's items of one bucket, by range key.
-type disk map[string]causal.State
+// diskItems holds a stopped node's items of one bucket, by range key.
+type diskItems map[string]causal.State
 
 // readDisk reads a bucket from a stopped node's store. It fails the test if the node holds hints,
 // because the cluster should have been quiescent.
-func readDisk(t *testing.T, n *Node, bucket uint64) (ring.NodeID, disk) {
+func readDisk(t *testing.T, n *Node, bucket uint64) (ring.NodeID, diskItems) {
 	t.Helper()
 	s, err := storage.Open(storage.Options{Dir: n.Dir})
 	if err != nil {
@@ -46,15 +46,15 @@ func readDisk(t *testing.T, n *Node, bucket uint64) (ring.NodeID, disk) {
 	if err != nil {
 		t.Fatalf("%s: %v", n.Name, err)
 	}
-	d := make(disk, len(items))
+	d := make(diskItems, len(items))
 	for _, item := range items {
 		d[string(item.Key)] = item.State
 	}
 	return ring.NodeID(s.Identity().NodeID), d
 }
 
-// layout returns the current epoch and the test bucket, which together determine item placement.
-func layout(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
+// epochAndBucket returns the current epoch and the test bucket, which together determine item placement.
+func epochAndBucket(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
 	t.Helper()
 	r, err := cl.Ring(context.Background())
 	if err != nil {
@@ -72,10 +72,10 @@ func layout(t *testing.T, cl *client.Client) (*ring.Epoch, client.Bucket) {
 // forceReadRepair reads the records' keys from all owners to trigger read repair. Use it only for
 // writes made just before nodes were killed: if the coordinator dies together with an owner that
 // has not stored the write, no hint exists. All other writes must converge without reads.
-func forceReadRepair(t *testing.T, c *Cluster, cl *client.Client, records []*record) {
+func forceReadRepair(t *testing.T, c *Cluster, cl *client.Client, records []*writeRecord) {
 	t.Helper()
 	for range 2 { // the second pass waits for the asynchronous repairs of the first
-		readAll(t, cl, records)
+		buildHistory(t, cl, records)
 	}
 	awaitNoHints(c, cl, time.Now())
 }
@@ -84,12 +84,12 @@ func forceReadRepair(t *testing.T, c *Cluster, cl *client.Client, records []*rec
 // versions, and that no other node holds the item. It returns the number of items.
 func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 	t.Helper()
-	epoch, b := layout(t, cl)
-	t.Logf("all nodes stopped within %v", c.Terminate(WaitTimeout, c.All()...))
-	disks := make(map[ring.NodeID]disk)
+	epoch, b := epochAndBucket(t, cl)
+	t.Logf("all nodes stopped within %v", c.Terminate(WaitTimeout, c.AllIndexes()...))
+	disks := make(map[ring.NodeID]diskItems)
 	names := make(map[ring.NodeID]string)
 	union := make(map[string]bool)
-	for _, i := range c.All() {
+	for _, i := range c.AllIndexes() {
 		id, d := readDisk(t, c.Node(i), b.ID)
 		disks[id], names[id] = d, c.Node(i).Name
 		for key := range d {
@@ -109,7 +109,7 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 		}
 		partition := epoch.Base.PartitionOf(ring.Token(key.Token))
 		owners := epoch.Base.Owners(partition, b.N)
-		first, there := disks[owners[0]][rangeKey]
+		first, firstHasItem := disks[owners[0]][rangeKey]
 		for id, d := range disks {
 			state, ok := d[rangeKey]
 			switch {
@@ -117,9 +117,9 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 				if ok {
 					report("%q: stored on %s, which is not an owner", key.Partition, names[id])
 				}
-			case !ok || !there:
-				if id != owners[0] || ok != there {
-					report("%q: owner %s has it: %t; owner %s: %t", key.Partition, names[id], ok, names[owners[0]], there)
+			case !ok || !firstHasItem:
+				if id != owners[0] || ok != firstHasItem {
+					report("%q: owner %s has it: %t; owner %s: %t", key.Partition, names[id], ok, names[owners[0]], firstHasItem)
 				}
 			case !sameVersions(first, state):
 				report("%q: owner %s holds %v, owner %s %v", key.Partition, names[owners[0]], dots(first), names[id], dots(state))

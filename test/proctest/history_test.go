@@ -17,9 +17,9 @@ import (
 // historyStart is the origin of all times in a history.
 var historyStart = time.Now()
 
-// readAll builds a history from the records and reads each item's final state, from all owners
+// buildHistory builds a history from the records and reads each item's final state, from all owners
 // unless opts override that. It retries reads while the cluster recovers.
-func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.CallOption) *history.Run {
+func buildHistory(t *testing.T, cl *client.Client, records []*writeRecord, opts ...client.CallOption) *history.Run {
 	t.Helper()
 	run := &history.Run{Buckets: map[string]history.Bucket{bucket: {Policy: history.Siblings, N: 3}}}
 	for _, r := range records {
@@ -29,7 +29,7 @@ func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.
 	}
 	slices.SortStableFunc(run.Ops, func(a, b history.Op) int { return cmp.Compare(a.End, b.End) })
 	start := time.Now()
-	if err := workload.ReadFinals(t.Context(), cl, run, opts...); err != nil {
+	if err := workload.ReadFinalStates(t.Context(), cl, run, opts...); err != nil {
 		t.Error(err)
 	}
 	t.Logf("read %d items in %v", len(run.Finals), time.Since(start))
@@ -39,11 +39,11 @@ func readAll(t *testing.T, cl *client.Client, records []*record, opts ...client.
 // checkHistory runs all history checkers and reports the first 20 violations.
 func checkHistory(t *testing.T, run *history.Run) {
 	t.Helper()
-	broken := check.All(run)
-	for _, v := range broken[:min(len(broken), 20)] {
+	violations := check.All(run)
+	for _, v := range violations[:min(len(violations), 20)] {
 		t.Error(v)
 	}
-	if more := len(broken) - 20; more > 0 {
+	if more := len(violations) - 20; more > 0 {
 		t.Errorf("and %d more", more)
 	}
 }

@@ -39,9 +39,9 @@ func BenchmarkHTTPAPI(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			c := prepare(b, Options{Nodes: nodes})
+			c := newUnstarted(b, Options{Nodes: nodes})
 			c.Node(0).Args = append(c.Node(0).Args, "--api-addr", addrs[0])
-			c.Restart(c.All()...)
+			c.Restart(c.AllIndexes()...)
 			c.WaitReady()
 			calls := [2]apiBenchCall{callOverGRPC(b, c.Node(0).Client), callOverHTTP(b, addrs[0])}
 			value := bytes.Repeat([]byte("v"), 1024)

@@ -18,10 +18,10 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-var idleFlag = flag.Int("idle", 10_000, "how many connections of BenchmarkIdleHandshakes sit idle")
+var idleConnsFlag = flag.Int("idle", 10_000, "how many connections of BenchmarkIdleHandshakes sit idle")
 
 const (
-	idleReaders = 16
+	numBenchReaders = 16
 	// readPhaseDuration is the duration of a read measurement. Nodes time out handshakes after 5 s.
 	readPhaseDuration = 2500 * time.Millisecond
 )
@@ -30,21 +30,21 @@ const (
 // Each iteration measures once without and once with these connections.
 func BenchmarkIdleHandshakes(b *testing.B) {
 	c, security, cl := startReadBenchmark(b)
-	var alone, beside []time.Duration
+	var baseline, underLoad []time.Duration
 	var connect time.Duration // longest time for a new client to connect and read
 	open := 0
 	for b.Loop() {
-		alone = append(alone, measureReads(b, cl)...)
-		idle := openStalledHandshakes(b, c.Node(0).Client, *idleFlag)
+		baseline = append(baseline, measureReads(b, cl)...)
+		idle := openStalledHandshakes(b, c.Node(0).Client, *idleConnsFlag)
 		began := time.Now()
 		_, err := c.ClientFor([]string{c.Node(0).Client}, client.WithTLS(security)).Get(b.Context(), "default", client.NewKey("1", ""))
 		must(b, err)
 		connect = max(connect, time.Since(began))
-		beside = append(beside, measureReads(b, cl)...)
+		underLoad = append(underLoad, measureReads(b, cl)...)
 		open += countOpenAndClose(idle)
 	}
-	reportReads(b, alone, "alone")
-	reportReads(b, beside, "beside-idle")
+	reportReads(b, baseline, "alone")
+	reportReads(b, underLoad, "beside-idle")
 	b.ReportMetric(float64(connect)/float64(time.Millisecond), "ms-connect")
 	b.ReportMetric(float64(open)/float64(b.N), "idle")
 	b.ReportMetric(0, "ns/op") // an iteration has a fixed duration
@@ -55,10 +55,10 @@ func BenchmarkIdleHandshakes(b *testing.B) {
 func BenchmarkWrongPasswords(b *testing.B) {
 	const guessers = 64
 	_, _, cl := startReadBenchmark(b)
-	var alone, beside []time.Duration
+	var baseline, underLoad []time.Duration
 	var guesses atomic.Int64
 	for b.Loop() {
-		alone = append(alone, measureReads(b, cl)...)
+		baseline = append(baseline, measureReads(b, cl)...)
 		var wg sync.WaitGroup
 		var over atomic.Bool
 		for i := range guessers {
@@ -74,12 +74,12 @@ func BenchmarkWrongPasswords(b *testing.B) {
 				}
 			})
 		}
-		beside = append(beside, measureReads(b, cl)...)
+		underLoad = append(underLoad, measureReads(b, cl)...)
 		over.Store(true)
 		wg.Wait()
 	}
-	reportReads(b, alone, "alone")
-	reportReads(b, beside, "beside-guesses")
+	reportReads(b, baseline, "alone")
+	reportReads(b, underLoad, "beside-guesses")
 	b.ReportMetric(float64(guesses.Load())/float64(b.N)/readPhaseDuration.Seconds(), "guesses/s")
 	b.ReportMetric(0, "ns/op")
 }
@@ -98,7 +98,7 @@ func startReadBenchmark(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
 	c.Terminate(WaitTimeout, 0)
 	c.Node(0).Args = append(c.Node(0).Args, "--certs", certs)
 	c.Restart(0)
-	if out, err := c.starling("health", "--addr", c.Node(0).Client, "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
+	if out, err := c.runCLI("health", "--addr", c.Node(0).Client, "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
 		b.Fatalf("the node is not ready: %v: %s", err, out)
 	}
 	security, err := client.LoadTLS(certs)
@@ -118,7 +118,7 @@ func measureReads(b *testing.B, cl *client.Client) (took []time.Duration) {
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	end := time.Now().Add(readPhaseDuration)
-	for caller := range idleReaders {
+	for caller := range numBenchReaders {
 		wg.Go(func() {
 			var own []time.Duration
 			for i := caller; time.Now().Before(end); i++ {

@@ -19,27 +19,27 @@ import (
 var stallsFlag = flag.String("stalls", "", "a thread of the kernel, such as kdamond.0: operations during which it ran are left out of latencies that are compared")
 
 const (
-	// An operation is excluded from the latencies if it overlaps the window [t-stallBefore,
-	// t+stallAfter] around a stall observed at time t.
-	stallBefore, stallAfter = 15 * time.Millisecond, 25 * time.Millisecond
+	// An operation is excluded from the latencies if it overlaps the window [t-marginBeforeStall,
+	// t+marginAfterStall] around a stall observed at time t.
+	marginBeforeStall, marginAfterStall = 15 * time.Millisecond, 25 * time.Millisecond
 	// minStall is the minimum CPU time between two polls that counts as a stall.
 	minStall = 300 * time.Microsecond
 )
 
-// stalls records the times at which the kernel thread was seen to have run.
-type stalls struct {
-	mu sync.Mutex
-	at []time.Time
+// stallLog records the times at which the kernel thread was seen to have run.
+type stallLog struct {
+	mu    sync.Mutex
+	times []time.Time
 }
 
 // watchStalls records stalls until the test ends. It records nothing unless -stalls is set.
-func watchStalls(t *testing.T) *stalls {
+func watchStalls(t *testing.T) *stallLog {
 	t.Helper()
-	s := new(stalls)
+	s := new(stallLog)
 	if *stallsFlag == "" {
 		return s
 	}
-	file := threadNamed(t, *stallsFlag)
+	file := schedstatPath(t, *stallsFlag)
 	tick := time.NewTicker(3 * time.Millisecond)
 	stop, done := make(chan struct{}), make(chan struct{})
 	go func() {
@@ -53,7 +53,7 @@ func watchStalls(t *testing.T) *stalls {
 			now := threadCPUTime(file)
 			if now-last >= minStall {
 				s.mu.Lock()
-				s.at = append(s.at, time.Now())
+				s.times = append(s.times, time.Now())
 				s.mu.Unlock()
 			}
 			last = now
@@ -67,7 +67,7 @@ func watchStalls(t *testing.T) *stalls {
 	return s
 }
 
-func threadNamed(t *testing.T, name string) (schedstat string) {
+func schedstatPath(t *testing.T, name string) (schedstat string) {
 	t.Helper()
 	names, _ := filepath.Glob("/proc/[0-9]*/comm")
 	for _, file := range names {
@@ -91,13 +91,15 @@ func threadCPUTime(schedstat string) time.Duration {
 	return time.Duration(n)
 }
 
-// without returns p without the operations that overlapped a stall.
-func (p phase) without(s *stalls) phase {
+// withoutStalls returns p without the operations that overlapped a stall.
+func (p loadPhase) withoutStalls(s *stallLog) loadPhase {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	p.samples = slices.DeleteFunc(slices.Clone(p.samples), func(o sample) bool {
-		end := o.start.Add(o.took)
-		return slices.ContainsFunc(s.at, func(at time.Time) bool { return o.start.Before(at.Add(stallAfter)) && end.After(at.Add(-stallBefore)) })
+	p.samples = slices.DeleteFunc(slices.Clone(p.samples), func(o opResult) bool {
+		end := o.start.Add(o.latency)
+		return slices.ContainsFunc(s.times, func(at time.Time) bool {
+			return o.start.Before(at.Add(marginAfterStall)) && end.After(at.Add(-marginBeforeStall))
+		})
 	})
 	return p
 }

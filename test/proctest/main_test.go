@@ -23,7 +23,7 @@ var soakLeaked bool
 
 func TestMain(m *testing.M) {
 	if os.Getenv(burnEnv) == "1" {
-		burn()
+		burnCPU()
 	}
 	code := m.Run()
 	if err := RemoveBinary(); err != nil {

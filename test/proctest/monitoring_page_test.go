@@ -47,14 +47,14 @@ func TestMonitoringPage(t *testing.T) {
 		c.scrapeWithPrometheus(dir, configs[0])
 	})
 	t.Run("TLS", func(t *testing.T) {
-		c, dir := prepare(t, Options{Nodes: 3}), t.TempDir()
+		c, dir := newUnstarted(t, Options{Nodes: 3}), t.TempDir()
 		certs := c.makeCerts("init", "--cluster", c.Name)
 		script := "export STARLING_CERT_DIR=" + certs + "\ncp " + certs + "/ca.crt .\n"
 		for _, n := range c.Servers {
 			n.Args = append(n.Args, "--certs", certs)
 			script += "starling health --wait 1m --http-addr " + n.HTTP + "\n"
 		}
-		c.Restart(c.All()...)
+		c.Restart(c.AllIndexes()...)
 		script += strings.Join(shellBlocks(t, monitoringPage), "")
 		c.runScript(dir, script+strings.ReplaceAll(inline, "NODE", c.Node(1).Client))
 		c.scrapeWithPrometheus(dir, configs[0]+configs[1])

@@ -13,14 +13,14 @@ import (
 	"testing"
 )
 
-// proxies runs one TCP proxy for each node address that a client dials. When armed, a proxy
-// forwards a request that contains lostKey and then closes the connection instead of forwarding the
+// replyDropProxies runs one TCP proxy for each node address that a client dials. When armed, a proxy
+// forwards a request that contains lostReplyKeyPrefix and then closes the connection instead of forwarding the
 // reply. Matching the key avoids dropping the reply to the ring request with which the client
 // verifies a new connection.
-type proxies struct {
-	t     testing.TB
-	armed atomic.Bool
-	cuts  atomic.Int64
+type replyDropProxies struct {
+	t          testing.TB
+	armed      atomic.Bool
+	numDropped atomic.Int64
 
 	mu        sync.Mutex
 	listeners map[string]net.Listener // by the node's address
@@ -28,33 +28,33 @@ type proxies struct {
 	running   sync.WaitGroup
 }
 
-// lostKey is the prefix of the keys whose replies are lost.
-const lostKey = "lost/"
+// lostReplyKeyPrefix is the prefix of the keys whose replies are lost.
+const lostReplyKeyPrefix = "lost/"
 
-// requestWatcher notes when lostKey is written to it while the proxies are armed.
+// requestWatcher notes when lostReplyKeyPrefix is written to it while the proxies are armed.
 type requestWatcher struct {
-	armed *atomic.Bool
-	seen  atomic.Bool
-	tail  []byte // the end of the previous write, in case the key spans two
+	armed  *atomic.Bool
+	sawKey atomic.Bool
+	tail   []byte // the end of the previous write, in case the key spans two
 }
 
 func (w *requestWatcher) Write(b []byte) (int, error) {
 	data := append(w.tail, b...)
-	if w.armed.Load() && bytes.Contains(data, []byte(lostKey)) {
-		w.seen.Store(true)
+	if w.armed.Load() && bytes.Contains(data, []byte(lostReplyKeyPrefix)) {
+		w.sawKey.Store(true)
 	}
-	w.tail = data[max(0, len(data)-len(lostKey)+1):]
+	w.tail = data[max(0, len(data)-len(lostReplyKeyPrefix)+1):]
 	return len(b), nil
 }
 
-func newProxies(t testing.TB) *proxies {
-	p := &proxies{t: t, listeners: make(map[string]net.Listener)}
+func newProxies(t testing.TB) *replyDropProxies {
+	p := &replyDropProxies{t: t, listeners: make(map[string]net.Listener)}
 	t.Cleanup(p.close)
 	return p
 }
 
 // dial connects to addr through its proxy. Pass it to client.DialWith.
-func (p *proxies) dial(ctx context.Context, addr string) (net.Conn, error) {
+func (p *replyDropProxies) dial(ctx context.Context, addr string) (net.Conn, error) {
 	lis, err := p.listener(addr)
 	if err != nil {
 		return nil, err
@@ -62,7 +62,7 @@ func (p *proxies) dial(ctx context.Context, addr string) (net.Conn, error) {
 	return (&net.Dialer{}).DialContext(ctx, "tcp", lis.Addr().String())
 }
 
-func (p *proxies) listener(addr string) (net.Listener, error) {
+func (p *replyDropProxies) listener(addr string) (net.Listener, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if lis := p.listeners[addr]; lis != nil {
@@ -86,7 +86,7 @@ func (p *proxies) listener(addr string) (net.Listener, error) {
 }
 
 // serve proxies one connection until either side or the proxy closes it.
-func (p *proxies) serve(in net.Conn, addr string) {
+func (p *replyDropProxies) serve(in net.Conn, addr string) {
 	defer func() { _ = in.Close() }()
 	out, err := net.Dial("tcp", addr)
 	if err != nil {
@@ -102,28 +102,28 @@ func (p *proxies) serve(in net.Conn, addr string) {
 		_, _ = io.Copy(io.MultiWriter(requests, out), in)
 		_ = out.Close()
 	}()
-	p.passReplies(in, out, requests)
+	p.forwardReplies(in, out, requests)
 	_ = in.Close()
 	_ = out.Close()
 	<-up
 }
 
 const (
-	frameHeader = 9 // HTTP/2 header size: length (3), type, flags, stream (4)
+	frameHeaderSize = 9 // HTTP/2 header size: length (3), type, flags, stream (4)
 	// Frame types that carry replies. After its first reply, a session sends only DATA frames.
-	frameData    = 0
-	frameHeaders = 1
+	frameTypeData    = 0
+	frameTypeHeaders = 1
 )
 
-// passReplies copies HTTP/2 frames one at a time, to distinguish replies from control frames.
-func (p *proxies) passReplies(to io.Writer, from io.Reader, requests *requestWatcher) {
+// forwardReplies copies HTTP/2 frames one at a time, to distinguish replies from control frames.
+func (p *replyDropProxies) forwardReplies(to io.Writer, from io.Reader, requests *requestWatcher) {
 	for {
-		var head [frameHeader]byte
+		var head [frameHeaderSize]byte
 		if _, err := io.ReadFull(from, head[:]); err != nil {
 			return
 		}
-		if (head[3] == frameHeaders || head[3] == frameData) && requests.seen.Load() && p.armed.CompareAndSwap(true, false) {
-			p.cuts.Add(1)
+		if (head[3] == frameTypeHeaders || head[3] == frameTypeData) && requests.sawKey.Load() && p.armed.CompareAndSwap(true, false) {
+			p.numDropped.Add(1)
 			return
 		}
 		if _, err := to.Write(head[:]); err != nil {
@@ -136,7 +136,7 @@ func (p *proxies) passReplies(to io.Writer, from io.Reader, requests *requestWat
 	}
 }
 
-func (p *proxies) close() {
+func (p *replyDropProxies) close() {
 	p.mu.Lock()
 	for _, lis := range p.listeners {
 		_ = lis.Close()

@@ -88,7 +88,7 @@ func TestHTTPAPIPage(t *testing.T) {
 	}
 }
 
-var devAPI = regexp.MustCompile(`HTTP API: http://([0-9.:]+)/`)
+var devAPIAddrPattern = regexp.MustCompile(`HTTP API: http://([0-9.:]+)/`)
 
 // startDevShell starts `starling dev` and returns a function that runs a shell script against it.
 // When the test ends, the cluster must shut down cleanly.
@@ -105,7 +105,7 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 		LogFile: filepath.Join(dir, "log"),
 	}
 	t.Cleanup(dev.Kill)
-	for taken := true; taken; taken = portTaken(t, dev) {
+	for taken := true; taken; taken = exitedOnPortConflict(t, dev) {
 		if err := dev.Start(); err != nil {
 			t.Fatal(err)
 		}
@@ -120,10 +120,10 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 	})
 	return func(script string) string {
 		t.Helper()
-		script = strings.ReplaceAll(script, "127.0.0.1:7404", devAPI.FindStringSubmatch(dev.ReadLog())[1])
+		script = strings.ReplaceAll(script, "127.0.0.1:7404", devAPIAddrPattern.FindStringSubmatch(dev.ReadLog())[1])
 		script = strings.ReplaceAll(script, "curl ", "curl -fsS --noproxy '*' ")
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", `starling() { "$0" "$@"; }; `+script, binary)
-		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirstAddr.FindStringSubmatch(dev.ReadLog())[1])
+		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirstAddrPattern.FindStringSubmatch(dev.ReadLog())[1])
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v: %s", script, err, out)
@@ -147,7 +147,7 @@ func TestTourPage(t *testing.T) {
 	}
 	for _, change := range [][2]string{
 		{"go build -o starling ./cmd/starling", "ln -s " + binary + " starling"},
-		{"127.0.0.1:95", "127.0.0.1:" + freeBlock(t)},
+		{"127.0.0.1:95", "127.0.0.1:" + freePortPrefix(t)},
 		{" cmd/starling/", " " + root + "/cmd/starling/"},
 	} {
 		if !strings.Contains(script, change[0]) {
@@ -175,10 +175,10 @@ func TestTourPage(t *testing.T) {
 	}
 }
 
-// freeBlock finds free ports for six nodes and returns their common prefix, without the last two
+// freePortPrefix finds free ports for six nodes and returns their common prefix, without the last two
 // digits. It listens on the block's last port until the test ends, so that a concurrent test run
 // picks another block.
-func freeBlock(t *testing.T) string {
+func freePortPrefix(t *testing.T) string {
 	t.Helper()
 next:
 	for block := 100; block < 300; block++ {

@@ -65,13 +65,13 @@ var ringChanges = []ringChange{
 		return client.RingChange{Kind: client.ReplaceNode, Node: n.Name}
 	}, hasMember, nil},
 	{"leave", func(m *rebalanceCluster) client.RingChange {
-		return client.RingChange{Kind: client.LeaveNode, Node: m.last().Name}
+		return client.RingChange{Kind: client.LeaveNode, Node: m.newestNode().Name}
 	}, func(r *client.RingDescription, c client.RingChange) bool { return !hasMember(r, c) }, []string{"dropping"}},
 	{"remove", func(m *rebalanceCluster) client.RingChange {
 		if len(m.nodes) <= initialNodes {
-			m.change(ringChange{name: "join", setUp: prepareJoin, isApplied: hasMember}, killStage{})
+			m.runChange(ringChange{name: "join", setUp: prepareJoin, isApplied: hasMember}, killStage{})
 		}
-		n := m.last()
+		n := m.newestNode()
 		n.Kill()
 		m.nodes = m.nodes[:len(m.nodes)-1]
 		return client.RingChange{Kind: client.RemoveNode, Node: n.Name}
@@ -128,13 +128,13 @@ var killStages = []killStage{
 		[]string{"join", "weight", "zone", "split", "abort", "remove", "replace"}},
 }
 
-func startedStreaming(n *Node, said string, epoch uint64) bool {
-	return strings.Contains(said, fmt.Sprintf(`msg="streaming token ranges from their current owners" server=%s epoch=%d `, n.Name, epoch))
+func startedStreaming(n *Node, logText string, epoch uint64) bool {
+	return strings.Contains(logText, fmt.Sprintf(`msg="streaming token ranges from their current owners" server=%s epoch=%d `, n.Name, epoch))
 }
 
 // streamingProgress returns the number of ranges that n must stream in an epoch, and how many are done.
-func streamingProgress(n *Node, said string, epoch uint64) (ranges, done float64) {
-	if !startedStreaming(n, said, epoch) {
+func streamingProgress(n *Node, logText string, epoch uint64) (ranges, done float64) {
+	if !startedStreaming(n, logText, epoch) {
 		return 0, 0
 	}
 	m, _ := probe.Metrics(context.Background(), n) // an unreachable node matches no stage
@@ -153,7 +153,7 @@ func TestKillDuringRebalance(t *testing.T) {
 				continue
 			}
 			began := time.Now()
-			m.change(c, s)
+			m.runChange(c, s)
 			t.Logf("%s, %s: %v", c.name, s.name, time.Since(began).Round(time.Millisecond))
 		}
 	}
@@ -169,8 +169,8 @@ type rebalanceCluster struct {
 }
 
 const (
-	movedItems, itemSize = 500, 1 << 10
-	initialNodes         = 5
+	numRebalanceItems, itemSize = 500, 1 << 10
+	initialNodes                = 5
 )
 
 func startRebalanceCluster(t *testing.T) *rebalanceCluster {
@@ -188,7 +188,7 @@ func (m *rebalanceCluster) eachItem(do func(context.Context, client.Key) error) 
 	m.t.Helper()
 	g, ctx := errgroup.WithContext(m.t.Context())
 	g.SetLimit(32)
-	for i := range movedItems {
+	for i := range numRebalanceItems {
 		g.Go(func() error { return do(ctx, client.NewKey("item/"+strconv.Itoa(i), "")) })
 	}
 	m.must(g.Wait())
@@ -208,7 +208,7 @@ func (m *rebalanceCluster) ring() *client.RingDescription {
 	return r
 }
 
-func (m *rebalanceCluster) last() *Node { return m.nodes[len(m.nodes)-1] }
+func (m *rebalanceCluster) newestNode() *Node { return m.nodes[len(m.nodes)-1] }
 
 // startExtraNode starts a new node without adding it to the ring.
 func (m *rebalanceCluster) startExtraNode() *Node {
@@ -229,24 +229,24 @@ func (m *rebalanceCluster) stage(c client.RingChange) {
 	}, func() string { return fmt.Sprint(err) })
 }
 
-// change performs one topology change and kills a node at stage s, unless s is the zero value.
-func (m *rebalanceCluster) change(c ringChange, s killStage) {
+// runChange performs one topology change and kills a node at stage s, unless s is the zero value.
+func (m *rebalanceCluster) runChange(c ringChange, s killStage) {
 	m.t.Helper()
-	asked := c.setUp(m)
-	m.stage(asked)
-	begun := m.ring().Epoch + 1
-	said := map[*Node]int{}
+	requested := c.setUp(m)
+	m.stage(requested)
+	startEpoch := m.ring().Epoch + 1
+	logOffsets := map[*Node]int{}
 	for _, n := range m.nodes {
-		said[n] = len(n.ReadLog())
+		logOffsets[n] = len(n.ReadLog())
 	}
 	if s.name != "" && s.reachedBy == nil {
 		m.killAndStart(m.nodes[1])
 	}
-	m.apply(begun)
+	m.apply(startEpoch)
 	if s.reachedBy != nil {
 		var victim *Node
 		m.Within(WaitTimeout, c.name+": a node reaches the stage "+s.name, func() bool {
-			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.reachedBy(n, n.ReadLog()[said[n]:], begun) })
+			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.reachedBy(n, n.ReadLog()[logOffsets[n]:], startEpoch) })
 			if i >= 0 {
 				victim = m.nodes[i]
 			}
@@ -257,7 +257,7 @@ func (m *rebalanceCluster) change(c ringChange, s killStage) {
 	if c.name == "abort" {
 		m.abort()
 	}
-	m.waitForRebalance(c, asked)
+	m.waitForRebalance(c, requested)
 	m.eachItem(func(ctx context.Context, k client.Key) error {
 		got, err := m.cl.Get(ctx, bucket, k, client.R(client.Quorum), client.Strict())
 		if err == nil && (len(got.Versions) != 1 || len(got.Versions[0].Value) != itemSize) {
@@ -280,11 +280,11 @@ func (m *rebalanceCluster) killAndStart(n *Node) {
 
 // apply starts the rebalance. It also checks the epoch, because the node that handles the request
 // may die before it replies.
-func (m *rebalanceCluster) apply(begun uint64) {
+func (m *rebalanceCluster) apply(startEpoch uint64) {
 	m.t.Helper()
 	var err error
 	m.Within(WaitTimeout, "the rebalance starts", func() bool {
-		if r, look := m.cl.DescribeRing(m.t.Context()); look == nil && r.Epoch >= begun {
+		if r, describeErr := m.cl.DescribeRing(m.t.Context()); describeErr == nil && r.Epoch >= startEpoch {
 			return true
 		}
 		_, _, err = m.cl.ApplyChanges(m.t.Context(), "")
@@ -299,42 +299,42 @@ func (m *rebalanceCluster) abort() {
 		if _, err = m.cl.AbortMove(m.t.Context()); err == nil {
 			return true
 		}
-		r, look := m.cl.DescribeRing(m.t.Context())
-		return look == nil && !r.Moving
+		r, describeErr := m.cl.DescribeRing(m.t.Context())
+		return describeErr == nil && !r.Moving
 	}, func() string { return fmt.Sprint(err) })
 }
 
 // waitForRebalance waits until the ring reflects the requested change and no data remains to be streamed,
 // deleted or handed off.
-func (m *rebalanceCluster) waitForRebalance(c ringChange, asked client.RingChange) {
+func (m *rebalanceCluster) waitForRebalance(c ringChange, requested client.RingChange) {
 	m.t.Helper()
 	var why string
 	m.Within(WaitTimeout, c.name+": the topology change completes", func() bool {
-		why = m.pendingReason(c, asked)
+		why = m.pendingReason(c, requested)
 		return why == ""
 	}, func() string { return why })
-	switch last := m.last(); c.name {
+	switch last := m.newestNode(); c.name {
 	case "leave":
 		if code, err := last.Wait(WaitTimeout); err != nil || code != 0 {
 			m.t.Errorf("%s left the cluster and exited with code %d, %v; want 0", last.Name, code, err)
 		}
 		m.nodes = m.nodes[:len(m.nodes)-1]
 	case "abort":
-		if !hasMember(m.ring(), asked) {
+		if !hasMember(m.ring(), requested) {
 			last.Kill()
 			m.nodes = m.nodes[:len(m.nodes)-1]
 		}
 	}
 }
 
-func (m *rebalanceCluster) pendingReason(c ringChange, asked client.RingChange) string {
+func (m *rebalanceCluster) pendingReason(c ringChange, requested client.RingChange) string {
 	r, err := m.cl.DescribeRing(m.t.Context())
 	switch {
 	case err != nil:
 		return err.Error()
 	case r.Moving:
 		return fmt.Sprintf("epoch %d is still rebalancing: %v", r.Epoch, r.Waiting)
-	case !c.isApplied(r, asked):
+	case !c.isApplied(r, requested):
 		return fmt.Sprintf("members %+v", r.Members)
 	}
 	for _, one := range r.Members {

@@ -12,9 +12,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLostReply drops the replies to successful puts. The client's retry must not create a second
+// TestRetryAfterLostReply drops the replies to successful puts. The client's retry must not create a second
 // version.
-func TestLostReply(t *testing.T) {
+func TestRetryAfterLostReply(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
 	direct := c.Client()
@@ -25,15 +25,15 @@ func TestLostReply(t *testing.T) {
 	const puts = 30
 	repeated := 0
 	for n := range puts {
-		key := client.NewKey(fmt.Sprint(lostKey, n), "")
+		key := client.NewKey(fmt.Sprint(lostReplyKeyPrefix, n), "")
 		// Wait for the ring refresh that follows the previous failure, so that the proxy does not
 		// drop its reply.
 		time.Sleep(250 * time.Millisecond)
-		before := p.cuts.Load()
+		before := p.numDropped.Load()
 		p.armed.Store(true)
 		w, err := cl.Put(ctx, bucket, key, []byte("v"), client.W(client.All))
-		if p.armed.Swap(false) || p.cuts.Load() != before+1 {
-			t.Fatalf("put %d: %d replies were lost, want one", n, p.cuts.Load()-before)
+		if p.armed.Swap(false) || p.numDropped.Load() != before+1 {
+			t.Fatalf("put %d: %d replies were lost, want one", n, p.numDropped.Load()-before)
 		}
 		if err != nil {
 			t.Fatalf("put %d: %v", n, err)
@@ -44,7 +44,7 @@ func TestLostReply(t *testing.T) {
 		if w.Versions != 1 {
 			t.Errorf("put %d left %d versions", n, w.Versions)
 		}
-		checkVersions(t, direct, key, "v")
+		checkSingleVersion(t, direct, key, "v")
 	}
 	t.Logf("%d puts lost their reply; %d retries found the write done", puts, repeated)
 	// With W=all, every replica has the write before the reply is sent.
@@ -53,9 +53,9 @@ func TestLostReply(t *testing.T) {
 	}
 }
 
-// TestRetryOfReplaced retries a put whose version has since been overwritten. The old version must
+// TestRetryOfOverwrittenPut retries a put whose version has since been overwritten. The old version must
 // not be resurrected.
-func TestRetryOfReplaced(t *testing.T) {
+func TestRetryOfOverwrittenPut(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 3})
 	cl := c.Client()
@@ -79,11 +79,11 @@ func TestRetryOfReplaced(t *testing.T) {
 	if err != nil || !again.Repeated {
 		t.Errorf("retry: got %+v, %v; want Repeated", again, err)
 	}
-	checkVersions(t, cl, key, "new")
+	checkSingleVersion(t, cl, key, "new")
 }
 
-// checkVersions checks that a read from all owners returns one version, with the given value.
-func checkVersions(t *testing.T, cl *client.Client, key client.Key, value string) {
+// checkSingleVersion checks that a read from all owners returns one version, with the given value.
+func checkSingleVersion(t *testing.T, cl *client.Client, key client.Key, value string) {
 	t.Helper()
 	got, err := cl.Get(context.Background(), bucket, key, client.R(client.All), client.Strict())
 	if err != nil {

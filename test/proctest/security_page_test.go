@@ -20,7 +20,7 @@ func TestSecurityPage(t *testing.T) {
 		t.Skip("the page's examples need curl")
 	}
 	blocks := shellBlocks(t, "docs/operate/security.md")
-	c, dir := prepare(t, Options{Nodes: 3, Name: "shop"}), t.TempDir()
+	c, dir := newUnstarted(t, Options{Nodes: 3, Name: "shop"}), t.TempDir()
 	addresses := strings.NewReplacer("10.0.0.1:7400", c.Node(0).Client, "10.0.0.1:7403", c.Node(0).HTTP,
 		"10.0.0.2:7400", c.Node(1).Client, "10.0.0.4", "127.0.0.1")
 	run := func(script string) string {
@@ -48,7 +48,7 @@ func TestSecurityPage(t *testing.T) {
 	for i := range c.Size() {
 		c.Node(i).Args = append(c.Node(i).Args, "--certs", filepath.Join(dir, "certs"))
 	}
-	c.Restart(c.All()...)
+	c.Restart(c.AllIndexes()...)
 	for i := range c.Size() {
 		run("starling health --cert-dir certs --wait " + WaitTimeout.String() + " --addr " + c.Node(i).Client)
 	}

@@ -14,7 +14,7 @@ import (
 // they must cause no expiry warning.
 func TestSecurityWarnings(t *testing.T) {
 	long.Test(t)
-	c := prepare(t, Options{Nodes: 3})
+	c := newUnstarted(t, Options{Nodes: 3})
 	certs := c.makeCerts("init", "--cluster", c.Name)
 	for i, args := range [][]string{
 		{"--certs", certs},
@@ -23,12 +23,12 @@ func TestSecurityWarnings(t *testing.T) {
 	} {
 		c.Node(i).Args = append(c.Node(i).Args, args...)
 	}
-	c.Restart(c.All()...)
+	c.Restart(c.AllIndexes()...)
 	for _, command := range []string{"status", "doctor"} {
 		var out string
 		c.Within(WaitTimeout, command+" warns and succeeds", func() bool {
 			var err error
-			out, err = c.starling(command, "--cert-dir", certs)
+			out, err = c.runCLI(command, "--cert-dir", certs)
 			return err == nil && strings.Contains(out, "(--auth) (off: n2; on: n1, n3)") &&
 				strings.Contains(out, "the certificate of n3 expires in 4 days")
 		}, func() string { return out })

@@ -19,9 +19,9 @@ import (
 // resourceMetric is a resource metric that must stay flat under sustained load. Growth of more than 20%
 // plus slack counts as a leak.
 type resourceMetric struct {
-	name, metric string
-	slack        float64
-	unit         float64 // divisor for display
+	name, metric   string
+	slack          float64
+	displayDivisor float64 // divisor for display
 }
 
 var resourceMetrics = []resourceMetric{
@@ -42,11 +42,11 @@ const (
 	soakKeys = 2000
 )
 
-// samples is the time series of one node's resource metrics.
-type samples struct {
-	mu   sync.Mutex
-	at   []time.Time
-	rows [][]float64 // indexed by sample, then by metric
+// resourceSeries is the time series of one node's resource metrics.
+type resourceSeries struct {
+	mu    sync.Mutex
+	times []time.Time
+	rows  [][]float64 // indexed by sample, then by metric
 }
 
 // TestSoak runs a load for the duration given by -soak and checks that no node's resource usage
@@ -60,11 +60,11 @@ func TestSoak(t *testing.T) {
 	c := New(t, Options{Args: []string{"--memtable-bytes", "1MiB", "--cache-bytes", "4MiB"}})
 	cl := c.Client()
 	opts := []client.CallOption{client.Consistency(client.Quorum), client.Timeout(2 * time.Second)}
-	l := startLoad(c, loadOptions{put: opts, get: opts, retryUntilAcked: true, keys: soakKeys, discardRecords: true})
+	l := startLoad(c, loadOptions{putOpts: opts, getOpts: opts, retryUntilAcked: true, keysPerWriter: soakKeys, discardRecords: true})
 	start := time.Now()
 	warm := start.Add(*soakFlag / 10)
 	fifth := (*soakFlag - *soakFlag/10) / 5
-	all, finish := sampleAll(c)
+	all, finish := startResourceSampling(c)
 
 	sleepUntil(t, warm.Add(fifth))
 	kills := killRoundRobin(c, []int{2, 3, 4}, warm.Add(4*fifth))
@@ -101,12 +101,12 @@ func killRoundRobin(c *Cluster, nodes []int, until time.Time) (kills int) {
 	return kills
 }
 
-// sampleAll samples the resource metrics of all nodes until finish is called.
-func sampleAll(c *Cluster) (all []*samples, finish func()) {
+// startResourceSampling samples the resource metrics of all nodes until finish is called.
+func startResourceSampling(c *Cluster) (all []*resourceSeries, finish func()) {
 	stop := make(chan struct{})
 	var running sync.WaitGroup
-	for _, i := range c.All() {
-		s := &samples{}
+	for _, i := range c.AllIndexes() {
+		s := &resourceSeries{}
 		all = append(all, s)
 		running.Go(func() {
 			ticker := time.NewTicker(sampleEvery)
@@ -116,7 +116,7 @@ func sampleAll(c *Cluster) (all []*samples, finish func()) {
 				case <-stop:
 					return
 				case <-ticker.C:
-					s.take(c.Node(i))
+					s.scrape(c.Node(i))
 				}
 			}
 		})
@@ -129,8 +129,8 @@ func sampleAll(c *Cluster) (all []*samples, finish func()) {
 	return all, finish
 }
 
-// take records one sample, unless the node is unreachable.
-func (s *samples) take(n *Node) {
+// scrape records one sample, unless the node is unreachable.
+func (s *resourceSeries) scrape(n *Node) {
 	m, err := probe.Metrics(context.Background(), n)
 	if err != nil {
 		return
@@ -141,17 +141,17 @@ func (s *samples) take(n *Node) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.at, s.rows = append(s.at, time.Now()), append(s.rows, row)
+	s.times, s.rows = append(s.times, time.Now()), append(s.rows, row)
 }
 
 // median returns the median of a metric in [from, to), or false if there are no samples.
-func (s *samples) median(figure int, from, to time.Time) (float64, bool) {
+func (s *resourceSeries) median(metricIndex int, from, to time.Time) (float64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	var values []float64
-	for i, at := range s.at {
+	for i, at := range s.times {
 		if !at.Before(from) && at.Before(to) {
-			values = append(values, s.rows[i][figure])
+			values = append(values, s.rows[i][metricIndex])
 		}
 	}
 	if len(values) == 0 {
@@ -163,7 +163,7 @@ func (s *samples) median(figure int, from, to time.Time) (float64, bool) {
 
 // checkGrowth compares the first and last fifths of the run. It returns a table of results and whether
 // any metric exceeded its limit. Missing samples count as growth.
-func checkGrowth(c *Cluster, all []*samples, warm time.Time, fifth time.Duration, ended time.Time) (table string, grew bool) {
+func checkGrowth(c *Cluster, all []*resourceSeries, warm time.Time, fifth time.Duration, ended time.Time) (table string, grew bool) {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprint(w, "\nnode\tfigure\tfirst fifth\tlast fifth\tat most\tverdict\t\n")
@@ -178,7 +178,7 @@ func checkGrowth(c *Cluster, all []*samples, warm time.Time, fifth time.Duration
 			case last > limit:
 				verdict, grew = "GREW", true
 			}
-			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t\n", c.Node(i).Name, f.name, first/f.unit, last/f.unit, limit/f.unit, verdict)
+			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t\n", c.Node(i).Name, f.name, first/f.displayDivisor, last/f.displayDivisor, limit/f.displayDivisor, verdict)
 		}
 	}
 	_ = w.Flush() // writing to a strings.Builder cannot fail

@@ -15,9 +15,9 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// wantFailure starts n and checks that it exits with an error, without a panic, and that its output
+// wantStartFailure starts n and checks that it exits with an error, without a panic, and that its output
 // contains all the given strings.
-func wantFailure(t *testing.T, n *Node, says ...string) {
+func wantStartFailure(t *testing.T, n *Node, wantOutput ...string) {
 	t.Helper()
 	if err := n.Start(); err != nil {
 		t.Fatal(err)
@@ -30,7 +30,7 @@ func wantFailure(t *testing.T, n *Node, says ...string) {
 	if code == 0 || code == -1 {
 		t.Errorf("%s: exit code %d, want a failure", n.Name, code)
 	}
-	for _, s := range append(says, "starling: ") {
+	for _, s := range append(wantOutput, "starling: ") {
 		if !strings.Contains(log, s) {
 			t.Errorf("the log of %s lacks %q:\n%s", n.Name, s, log)
 		}
@@ -40,21 +40,21 @@ func wantFailure(t *testing.T, n *Node, says ...string) {
 	}
 }
 
-// TestDirectories checks that a server rejects a data directory that is in use or belongs to
+// TestRejectsLockedOrForeignDataDir checks that a server rejects a data directory that is in use or belongs to
 // another cluster.
-func TestDirectories(t *testing.T) {
+func TestRejectsLockedOrForeignDataDir(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 1})
 	n := c.Node(0)
 	second := c.NewExtraNode("second", "--dir", n.Dir)
-	wantFailure(t, second, n.Dir, "in use by another process")
+	wantStartFailure(t, second, n.Dir, "in use by another process")
 	if err := probe.Ready(t.Context(), n.Addrs); err != nil {
 		t.Errorf("the first process: %v", err)
 	}
 
 	c.Terminate(WaitTimeout, 0)
 	foreign := c.NewExtraNode("foreign", "--dir", n.Dir, "--cluster", "another")
-	wantFailure(t, foreign, n.Dir, `"another"`, `"proctest"`)
+	wantStartFailure(t, foreign, n.Dir, `"another"`, `"proctest"`)
 	c.Restart(0)
 	c.WaitReady()
 }
@@ -110,12 +110,12 @@ func TestForeignClusterGossipIsRejected(t *testing.T) {
 	}
 }
 
-// drainTimeout is the --drain-timeout of the nodes in TestTerminate.
+// drainTimeout is the --drain-timeout of the nodes in TestSIGTERMFailsNoWrites.
 const drainTimeout = 30 * time.Second
 
-// TestTerminate stops nodes one at a time with SIGTERM under load. No write may fail: the node
+// TestSIGTERMFailsNoWrites stops nodes one at a time with SIGTERM under load. No write may fail: the node
 // completes the requests it has accepted, and the client retries the rest on another node.
-func TestTerminate(t *testing.T) {
+func TestSIGTERMFailsNoWrites(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Args: []string{"--drain-timeout", drainTimeout.String()}})
 	cl := c.Client()
@@ -135,6 +135,6 @@ func TestTerminate(t *testing.T) {
 		}
 	}
 	awaitNoHints(c, cl, returned)
-	checkHistory(t, readAll(t, cl, records, client.R(client.Quorum)))
+	checkHistory(t, buildHistory(t, cl, records, client.R(client.Quorum)))
 	t.Logf("every owner holds the same versions of %d items", compareDisks(t, c, cl))
 }

@@ -27,10 +27,10 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestMoveToTLS migrates a cluster from plaintext to TLS and back with rolling restarts under load,
+// TestRollingMigrationToTLS migrates a cluster from plaintext to TLS and back with rolling restarts under load,
 // killing one node in each pass. It then requires TLS on all ports and checks that unauthenticated
 // callers are rejected.
-func TestMoveToTLS(t *testing.T) {
+func TestRollingMigrationToTLS(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
 	certs := c.makeCerts("init", "--cluster", c.Name)
@@ -44,7 +44,7 @@ func TestMoveToTLS(t *testing.T) {
 	for i := range c.Size() {
 		addrs = append(addrs, c.Node(i).Client)
 	}
-	l := c.mixedLoad(t, &failed)
+	l := c.startMixedLoad(t, &failed)
 	cl := c.Client()
 	var down []outage
 	for round, mode := range [][]string{
@@ -76,7 +76,7 @@ func TestMoveToTLS(t *testing.T) {
 				func() string { return fmt.Sprintf("on %v of %d", c.sumMetrics("starling_gossip_sealed"), c.Size()) })
 		}
 		if mode != nil { // clients can switch to TLS during the migration
-			if out, err := c.starling("set", "round", fmt.Sprint(round), "--cert-dir", certs, "-w", "all", "--strict"); err != nil {
+			if out, err := c.runCLI("set", "round", fmt.Sprint(round), "--cert-dir", certs, "-w", "all", "--strict"); err != nil {
 				t.Errorf("round %d: with TLS: %v: %s", round, err, out)
 			}
 		}
@@ -84,7 +84,7 @@ func TestMoveToTLS(t *testing.T) {
 	run := &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}
 	_, err := workload.WaitForHandoff(t.Context(), cl, WaitTimeout)
 	must(t, err)
-	must(t, workload.ReadFinals(t.Context(), cl, run))
+	must(t, workload.ReadFinalStates(t.Context(), cl, run))
 	checkHistory(t, run)
 	t.Log(history.Summarize(run))
 	if n := failed.Load(); n > 0 {
@@ -96,25 +96,25 @@ func TestMoveToTLS(t *testing.T) {
 		c.Terminate(WaitTimeout, i)
 		c.Node(i).Args = append(plain[i][:len(plain[i]):len(plain[i])], "--certs", certs)
 	}
-	c.Restart(c.All()...)
-	if out, err := c.starling("health", "--addr", strings.Join(addrs, ","), "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
+	c.Restart(c.AllIndexes()...)
+	if out, err := c.runCLI("health", "--addr", strings.Join(addrs, ","), "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
 		t.Fatalf("the cluster is not ready: %v: %s", err, out)
 	}
 	c.checkCredentials(t, certs)
 	c.checkLogins(t, certs)
 }
 
-// mixedLoad starts a workload on sibling and LWW buckets and counts calls that fail despite
+// startMixedLoad starts a workload on sibling and LWW buckets and counts calls that fail despite
 // retries.
-func (c *Cluster) mixedLoad(t *testing.T, failed *atomic.Int64, opts ...client.Option) *workload.Load {
+func (c *Cluster) startMixedLoad(t *testing.T, failed *atomic.Int64, opts ...client.Option) *workload.Load {
 	t.Helper()
 	l, err := workload.Start(t.Context(), probe.ClientAddrs(c.Servers), workload.Options{
-		Sessions: 16, Think: 10 * time.Millisecond, Seed: 1, Timeout: 10 * time.Second, Tries: 3, Client: opts,
+		Sessions: 16, ThinkTime: 10 * time.Millisecond, Seed: 1, Timeout: 10 * time.Second, MaxAttempts: 3, ClientOptions: opts,
 		Profiles: []workload.Profile{
-			{Bucket: workload.Siblings, Strict: true, R: 2, W: 2}, {Bucket: workload.LWW, R: 2, W: 2},
-			{Bucket: workload.Siblings, Strict: true, R: 2, W: 2, Register: true},
+			{Bucket: workload.SiblingsBucket, Strict: true, R: 2, W: 2}, {Bucket: workload.LWWBucket, R: 2, W: 2},
+			{Bucket: workload.SiblingsBucket, Strict: true, R: 2, W: 2, SingleWriter: true},
 		},
-		Failed: func(op *history.Op, err error) {
+		OnCallFailure: func(op *history.Op, err error) {
 			failed.Add(1)
 			t.Logf("%v: %v", op.Kind, err)
 		},
@@ -155,14 +155,14 @@ func (c *Cluster) makeCerts(args ...string) string {
 	if args[0] == "init" {
 		flag = "--dir"
 	}
-	if out, err := c.starling(append(append([]string{"cert"}, args...), flag, dir)...); err != nil {
+	if out, err := c.runCLI(append(append([]string{"cert"}, args...), flag, dir)...); err != nil {
 		c.t.Fatalf("starling cert %s: %v: %s", args[0], err, out)
 	}
 	return dir
 }
 
-// starling runs a CLI command against the first node and returns its combined output.
-func (c *Cluster) starling(args ...string) (string, error) {
+// runCLI runs a CLI command against the first node and returns its combined output.
+func (c *Cluster) runCLI(args ...string) (string, error) {
 	cmd := exec.Command(c.Binary, args...)
 	cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+c.Node(0).Client)
 	out, err := cmd.CombinedOutput()
@@ -174,12 +174,12 @@ func (c *Cluster) starling(args ...string) (string, error) {
 func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 	t.Helper()
 	app, other := c.makeCerts("client", "app", "--dir", certs), c.makeCerts("init", "--cluster", c.Name)
-	stranger := c.makeCerts("node", "n1", "--dir", other)
-	anybody := t.TempDir()
+	otherCANode := c.makeCerts("node", "n1", "--dir", other)
+	caOnlyDir := t.TempDir()
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))
 	must(t, err)
-	must(t, os.WriteFile(filepath.Join(anybody, "ca.crt"), ca, 0o600))
-	for _, try := range []struct {
+	must(t, os.WriteFile(filepath.Join(caOnlyDir, "ca.crt"), ca, 0o600))
+	for _, tc := range []struct {
 		args string
 		code int
 		want string
@@ -197,18 +197,18 @@ func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 		{"cluster rotate-keys --cert-dir " + certs, 0, "Nodes will start using the new key at "},
 		{"cluster rotate-keys --cert-dir " + certs, 7, "were rotated less than 1m0s ago"},
 		{"get round", 4, "requires TLS"},
-		{"get round --cert-dir " + anybody, 4, "requires a user certificate"},
+		{"get round --cert-dir " + caOnlyDir, 4, "requires a user certificate"},
 		{"get round --cert-dir " + other, 3, "was not signed by a CA in ca.crt"},
-		{"health --cert-dir " + anybody + " --addr " + c.Node(0).Client, 0, "ready"},
-		{"health --cert-dir " + anybody + " --http-addr " + c.Node(0).HTTP, 0, "ready"},
+		{"health --cert-dir " + caOnlyDir + " --addr " + c.Node(0).Client, 0, "ready"},
+		{"health --cert-dir " + caOnlyDir + " --http-addr " + c.Node(0).HTTP, 0, "ready"},
 	} {
-		out, err := c.starling(strings.Fields(try.args)...)
+		out, err := c.runCLI(strings.Fields(tc.args)...)
 		code := 0
 		if exit, failed := errors.AsType[*exec.ExitError](err); failed {
 			code = exit.ExitCode()
 		}
-		if code != try.code || !strings.Contains(out, try.want) {
-			t.Errorf("starling %s: exit %d: %s", try.args, code, out)
+		if code != tc.code || !strings.Contains(out, tc.want) {
+			t.Errorf("starling %s: exit %d: %s", tc.args, code, out)
 		}
 	}
 
@@ -231,25 +231,25 @@ func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 	}
 	node := c.makeCerts("node", "n9", "--dir", certs)
 	for _, port := range []struct{ name, addr string }{{"peer", c.Node(1).Peer}, {"gossip", c.Node(1).Gossip}} {
-		for _, try := range []struct {
+		for _, tc := range []struct {
 			name string
 			cert *tls.Certificate // nil: none
 			open bool
 		}{
 			{"nobody", nil, false},
 			{"a user", pair(app, "app"), false},
-			{"another CA's node", pair(stranger, "node"), false},
+			{"another CA's node", pair(otherCANode, "node"), false},
 			{"a node", pair(node, "node"), true},
 		} {
-			if open := staysOpen(t, port.addr, try.cert); open != try.open {
-				t.Errorf("%s port accepts %s: got %v, want the opposite", port.name, try.name, open)
+			if open := acceptsCert(t, port.addr, tc.cert); open != tc.open {
+				t.Errorf("%s port accepts %s: got %v, want the opposite", port.name, tc.name, open)
 			}
 		}
 		conn, err := net.Dial("tcp", port.addr)
 		must(t, err)
 		_, err = io.WriteString(conn, "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
 		must(t, err)
-		if closed(t, conn) {
+		if isClosedByPeer(t, conn) {
 			continue
 		}
 		t.Errorf("%s port: open to plaintext", port.name)
@@ -271,9 +271,9 @@ func (c *Cluster) checkCredentials(t *testing.T, certs string) {
 	}
 }
 
-// staysOpen reports whether addr accepts a connection that presents cert. In TLS 1.3, a client
+// acceptsCert reports whether addr accepts a connection that presents cert. In TLS 1.3, a client
 // learns of a rejection only after its side of the handshake has completed.
-func staysOpen(t *testing.T, addr string, cert *tls.Certificate) bool {
+func acceptsCert(t *testing.T, addr string, cert *tls.Certificate) bool {
 	t.Helper()
 	config := &tls.Config{InsecureSkipVerify: true}
 	if cert != nil {
@@ -283,11 +283,11 @@ func staysOpen(t *testing.T, addr string, cert *tls.Certificate) bool {
 	if err != nil {
 		return false
 	}
-	return !closed(t, conn)
+	return !isClosedByPeer(t, conn)
 }
 
-// closed reports whether the other side closes a connection within half a second, and closes it.
-func closed(t *testing.T, conn net.Conn) bool {
+// isClosedByPeer reports whether the other side closes a connection within half a second, and closes it.
+func isClosedByPeer(t *testing.T, conn net.Conn) bool {
 	t.Helper()
 	defer func() { _ = conn.Close() }()
 	must(t, conn.SetReadDeadline(time.Now().Add(500*time.Millisecond)))

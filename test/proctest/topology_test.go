@@ -54,10 +54,10 @@ func TestTopologyChanges(t *testing.T) {
 		}
 		names = append(names, n.Name)
 	}
-	rest := c.measureBaseline(tr, "five") // the baseline includes the three extra processes
-	c.measureRebalance(tr, cl, s, rest, "three join", func() []client.RingChange { return eachNode(client.AddNode, names...) })
+	baseline := c.measureBaseline(tr, "five") // the baseline includes the three extra processes
+	c.measureRebalance(tr, cl, s, baseline, "three join", func() []client.RingChange { return ringChangesFor(client.AddNode, names...) })
 
-	rest = c.measureBaseline(tr, "eight") // more members add load, even without a rebalance
+	baseline = c.measureBaseline(tr, "eight") // more members add load, even without a rebalance
 	lost := c.Node(1)
 	c.Kill9(1)
 	if err := os.RemoveAll(lost.Dir); err != nil {
@@ -69,11 +69,11 @@ func TestTopologyChanges(t *testing.T) {
 		return err == nil
 	})
 	c.Restart(1)
-	c.measureRebalance(tr, cl, s, rest, "one is replaced", func() []client.RingChange { return replace })
+	c.measureRebalance(tr, cl, s, baseline, "one is replaced", func() []client.RingChange { return replace })
 
 	leaving := []*Node{c.Node(0), c.Node(3)}
-	c.measureRebalance(tr, cl, s, rest, "three leave", func() []client.RingChange {
-		return eachNode(client.LeaveNode, leaving[0].Name, leaving[1].Name, "n7")
+	c.measureRebalance(tr, cl, s, baseline, "three leave", func() []client.RingChange {
+		return ringChangesFor(client.LeaveNode, leaving[0].Name, leaving[1].Name, "n7")
 	})
 	for _, n := range leaving {
 		if code, err := n.Wait(WaitTimeout); err != nil || code != 0 {
@@ -86,7 +86,7 @@ func TestTopologyChanges(t *testing.T) {
 	})
 }
 
-func eachNode(kind client.RingChangeKind, names ...string) []client.RingChange {
+func ringChangesFor(kind client.RingChangeKind, names ...string) []client.RingChange {
 	out := make([]client.RingChange, len(names))
 	for i, name := range names {
 		out[i] = client.RingChange{Kind: kind, Node: name, Weight: 1}
@@ -95,7 +95,7 @@ func eachNode(kind client.RingChangeKind, names ...string) []client.RingChange {
 }
 
 // measureBaseline measures baseline latency while no rebalance is running.
-func (c *Cluster) measureBaseline(tr *traffic, members string) phase {
+func (c *Cluster) measureBaseline(tr *traffic, members string) loadPhase {
 	c.t.Helper()
 	p := tr.openLoop(topologyLoadRate, *loadTimeFlag)
 	c.t.Logf("%s at rest: %v", members, p)
@@ -104,7 +104,7 @@ func (c *Cluster) measureBaseline(tr *traffic, members string) phase {
 
 // measureRebalance stages and applies changes, and runs a load until the rebalance completes. It
 // compares the latency with the given baseline.
-func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, rest phase, what string, changes func() []client.RingChange) {
+func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stallLog, baseline loadPhase, what string, changes func() []client.RingChange) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
@@ -125,7 +125,7 @@ func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, re
 		}
 		done <- err
 	}()
-	var seen phase
+	var seen loadPhase
 	for moving := true; moving; {
 		select {
 		case err := <-done:
@@ -134,17 +134,17 @@ func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, re
 			}
 		default:
 			p := tr.openLoop(topologyLoadRate, time.Second)
-			seen.samples, seen.lasted = append(seen.samples, p.samples...), seen.lasted+p.lasted
+			seen.samples, seen.duration = append(seen.samples, p.samples...), seen.duration+p.duration
 		}
 	}
 	took := time.Since(began).Round(time.Millisecond)
-	calm, calmRest := seen.without(s), rest.without(s)
-	tail := float64(calm.percentile(0.99)) / float64(calmRest.percentile(0.99))
-	c.t.Logf("%s, in %v: %v, p99 %.2f times that at rest%s", what, took, seen, tail, seen.errors())
-	if left := len(calm.samples); left < len(seen.samples) {
-		c.t.Logf("that is without stalls of the machine: %d operations, p99 %v; at rest %v", left, calm.percentile(0.99), calmRest.percentile(0.99))
+	filtered, filteredBaseline := seen.withoutStalls(s), baseline.withoutStalls(s)
+	tail := float64(filtered.percentile(0.99)) / float64(filteredBaseline.percentile(0.99))
+	c.t.Logf("%s, in %v: %v, p99 %.2f times that at rest%s", what, took, seen, tail, seen.errorSummary())
+	if left := len(filtered.samples); left < len(seen.samples) {
+		c.t.Logf("that is without stalls of the machine: %d operations, p99 %v; at rest %v", left, filtered.percentile(0.99), filteredBaseline.percentile(0.99))
 	}
-	if failed := len(seen.samples) - seen.succeeded(); failed > 0 && *enforceTargetsFlag {
+	if failed := len(seen.samples) - seen.numSucceeded(); failed > 0 && *enforceTargetsFlag {
 		c.t.Errorf("%s: %d operations failed", what, failed)
 	}
 	if *enforceTargetsFlag && tail > 2 {
@@ -152,25 +152,25 @@ func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stalls, re
 	}
 }
 
-// registers is a workload of single-writer items that checks read-your-writes consistency.
-type registers struct {
+// registerWorkload is a workload of single-writer items that checks read-your-writes consistency.
+type registerWorkload struct {
 	stop    context.CancelFunc
 	running sync.WaitGroup
 	writes  atomic.Int64
 
-	mu     sync.Mutex
-	faults []string
+	mu       sync.Mutex
+	failures []string
 }
 
 const registerWriters = 8
 
-func startRegisters(c *Cluster) *registers {
+func startRegisters(c *Cluster) *registerWorkload {
 	c.t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	r := &registers{stop: stop}
+	r := &registerWorkload{stop: stop}
 	for writer := range registerWriters {
 		cl := c.Client()
-		r.running.Go(func() { r.write(ctx, cl, writer) })
+		r.running.Go(func() { r.runWriter(ctx, cl, writer) })
 	}
 	c.t.Cleanup(func() {
 		stop()
@@ -179,9 +179,9 @@ func startRegisters(c *Cluster) *registers {
 	return r
 }
 
-// write cycles through one writer's registers. It checks that each holds exactly the last value
+// runWriter cycles through one writer's registers. It checks that each holds exactly the last value
 // written, and then overwrites it.
-func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
+func (r *registerWorkload) runWriter(ctx context.Context, cl *client.Client, writer int) {
 	const each = 25
 	var last [each]string
 	strict := []client.CallOption{client.Consistency(client.Quorum), client.Strict()}
@@ -191,7 +191,7 @@ func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
 		work := context.WithoutCancel(ctx)
 		got, err := cl.Get(work, bucket, key, strict...)
 		if err != nil {
-			r.fault("%v: read: %v", key, err)
+			r.recordFailure("%v: read: %v", key, err)
 			continue
 		}
 		var values []string
@@ -199,11 +199,11 @@ func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
 			values = append(values, string(v.Value))
 		}
 		if want := last[at]; want != "" && !slices.Equal(values, []string{want}) {
-			r.fault("%v: read %q at %s, want %q", key, values, time.Now().Format("15:04:05.000"), want)
+			r.recordFailure("%v: read %q at %s, want %q", key, values, time.Now().Format("15:04:05.000"), want)
 		}
 		value := fmt.Sprintf("%d.%d", writer, n)
 		if _, err := cl.Put(work, bucket, key, []byte(value), append(strict, client.WithContext(got.Context))...); err != nil {
-			r.fault("%v: write: %v", key, err)
+			r.recordFailure("%v: write: %v", key, err)
 			return // the outcome of the write is unknown
 		}
 		last[at] = value
@@ -212,20 +212,20 @@ func (r *registers) write(ctx context.Context, cl *client.Client, writer int) {
 	}
 }
 
-func (r *registers) fault(format string, args ...any) {
+func (r *registerWorkload) recordFailure(format string, args ...any) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(r.faults) < 20 {
-		r.faults = append(r.faults, fmt.Sprintf(format, args...))
+	if len(r.failures) < 20 {
+		r.failures = append(r.failures, fmt.Sprintf(format, args...))
 	}
 }
 
-func (r *registers) finish(t *testing.T) {
+func (r *registerWorkload) finish(t *testing.T) {
 	t.Helper()
 	r.stop()
 	r.running.Wait()
 	t.Logf("%d writes of registers, each read back", r.writes.Load())
-	for _, fault := range r.faults {
+	for _, fault := range r.failures {
 		t.Error(fault)
 	}
 }

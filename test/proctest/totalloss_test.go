@@ -15,14 +15,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// operator runs shell commands in a working directory that holds the archive and the certificates.
-type operator struct {
+// operatorShell runs shell commands in a working directory that holds the archive and the certificates.
+type operatorShell struct {
 	t   *testing.T
 	dir string
 	env []string
 }
 
-func (o *operator) run(script string) (output string, code int) {
+func (o *operatorShell) run(script string) (output string, code int) {
 	o.t.Helper()
 	cmd := exec.CommandContext(o.t.Context(), "bash", "-c", "set -eo pipefail\n"+script)
 	cmd.Dir = o.dir
@@ -36,7 +36,7 @@ func (o *operator) run(script string) (output string, code int) {
 }
 
 // expect runs a script and checks its exit code and that its output contains all of texts.
-func (o *operator) expect(code int, script string, texts ...string) string {
+func (o *operatorShell) expect(code int, script string, texts ...string) string {
 	o.t.Helper()
 	out, got := o.run(script)
 	if got != code || slices.ContainsFunc(texts, func(text string) bool { return !strings.Contains(out, text) }) {
@@ -45,16 +45,16 @@ func (o *operator) expect(code int, script string, texts ...string) string {
 	return out
 }
 
-// start starts a cluster that uses the archive, and points the operator's commands at it.
-func (o *operator) start(nodes int, tls bool) *Cluster {
+// startCluster starts a cluster that uses the archive, and points the operator's commands at it.
+func (o *operatorShell) startCluster(nodes int, tls bool) *Cluster {
 	o.t.Helper()
 	args := []string{"--archive", filepath.Join(o.dir, "backups"), "--archive-key", filepath.Join(o.dir, "starling.key")}
 	o.env = nil
 	if tls {
 		args, o.env = append(args, "--certs", filepath.Join(o.dir, "certs")), []string{"STARLING_CERT_DIR=certs"}
 	}
-	c := prepare(o.t, Options{Nodes: nodes, Name: "shop", Args: args})
-	c.Restart(c.All()...)
+	c := newUnstarted(o.t, Options{Nodes: nodes, Name: "shop", Args: args})
+	c.Restart(c.AllIndexes()...)
 	var addrs []string
 	for i := range nodes {
 		addrs = append(addrs, c.Node(i).Client)
@@ -64,9 +64,9 @@ func (o *operator) start(nodes int, tls bool) *Cluster {
 	return c
 }
 
-// TestTotalLoss kills all nodes of a TLS cluster with three buckets and two users. The single
+// TestRestoreAllAfterClusterLoss kills all nodes of a TLS cluster with three buckets and two users. The single
 // restore command in docs/operate/backup.md must recover everything into a new, smaller cluster.
-func TestTotalLoss(t *testing.T) {
+func TestRestoreAllAfterClusterLoss(t *testing.T) {
 	long.Test(t)
 	blocks := slices.DeleteFunc(shellBlocks(t, "docs/operate/backup.md"), func(b string) bool { return !strings.Contains(b, "restore --all") })
 	if len(blocks) != 1 || strings.Count(blocks[0], "\n") != 1 {
@@ -74,14 +74,14 @@ func TestTotalLoss(t *testing.T) {
 	}
 	binary, err := Binary()
 	must(t, err)
-	o := &operator{t: t, dir: t.TempDir()}
+	o := &operatorShell{t: t, dir: t.TempDir()}
 	must(t, os.Symlink(binary, filepath.Join(o.dir, "starling")))
 	o.expect(0, `starling cert init --cluster shop
 starling cert client app
 mkdir shop && cp certs/ca.crt shop
 starling backup init backups --key starling.key`)
 
-	lost := o.start(3, true)
+	lost := o.startCluster(3, true)
 	o.expect(0, `starling backup enable
 starling bucket create carts -w 3
 starling bucket create sessions --conflict lww --ttl 1h
@@ -99,14 +99,14 @@ echo 'correct horse battery' | starling user password ann`)
 starling restore default --at "$at" --to probe`)
 		return code == 0
 	})
-	lost.Kill9(lost.All()...)
+	lost.Kill9(lost.AllIndexes()...)
 
-	open := o.start(1, false)
+	open := o.startCluster(1, false)
 	o.expect(7, blocks[0], "require TLS", "--no-users")
 	o.expect(0, "starling restore --all --no-users", "carts")
 	open.Kill9(0)
 
-	o.start(2, true)
+	o.startCluster(2, true)
 	copies, err := filepath.Glob(filepath.Join(o.dir, "backups", "*", "access", "*"))
 	must(t, err)
 	newest := slices.Max(copies)

@@ -28,23 +28,23 @@ var (
 
 // checkDuration logs a duration and its limit. It enforces the limit only with -strict-figures, because
 // the machine may otherwise be busy.
-func checkDuration(t testing.TB, what string, took, most time.Duration) {
+func checkDuration(t testing.TB, what string, took, limit time.Duration) {
 	t.Helper()
-	t.Logf("%s after %v; the target is %v", what, took.Round(time.Millisecond), most)
-	if *enforceTargetsFlag && took > most {
-		t.Errorf("%s after %v, want %v at most", what, took, most)
+	t.Logf("%s after %v; the target is %v", what, took.Round(time.Millisecond), limit)
+	if *enforceTargetsFlag && took > limit {
+		t.Errorf("%s after %v, want %v at most", what, took, limit)
 	}
 }
 
 const (
 	// loadBucket keeps one version of each item, so that writes need not read first.
-	loadBucket = "load"
-	loadKeys   = 4000
-	loadValue  = 200 // bytes
+	loadBucket     = "load"
+	numLoadKeys    = 4000
+	loadValueBytes = 200 // bytes
 	// opTimeout is the operation timeout. A slower operation counts as failed.
 	opTimeout = time.Second
-	// loadClients is how many clients share the load, each with connections of its own.
-	loadClients = 16
+	// numLoadClients is how many clients share the load, each with connections of its own.
+	numLoadClients = 16
 )
 
 // traffic generates strict-quorum operations, half of them reads, through the client library. A
@@ -55,24 +55,24 @@ type traffic struct {
 	value   []byte
 }
 
-// sample is the result of one operation. Latency is measured from the scheduled start, to avoid
+// opResult is the result of one operation. Latency is measured from the scheduled start, to avoid
 // coordinated omission.
-type sample struct {
-	start time.Time
-	took  time.Duration
-	err   error
+type opResult struct {
+	start   time.Time
+	latency time.Duration
+	err     error
 }
 
-// phase holds the samples from one period of traffic.
-type phase struct {
-	samples []sample
-	lasted  time.Duration
+// loadPhase holds the samples from one period of traffic.
+type loadPhase struct {
+	samples  []opResult
+	duration time.Duration
 }
 
 func newTraffic(c *Cluster) *traffic {
 	c.t.Helper()
-	tr := &traffic{t: c.t, value: make([]byte, loadValue)}
-	for range loadClients {
+	tr := &traffic{t: c.t, value: make([]byte, loadValueBytes)}
+	for range numLoadClients {
 		tr.clients = append(tr.clients, c.Client())
 	}
 	b := client.Bucket{Name: loadBucket, N: 3, Conflict: client.ConflictLWW}
@@ -80,47 +80,47 @@ func newTraffic(c *Cluster) *traffic {
 		c.t.Fatal(err)
 	}
 	c.Within(WaitTimeout, "every item of the load can be written", func() bool {
-		return tr.closedLoop(2*loadClients, time.Second).successRatio() > 0.99
+		return tr.closedLoop(2*numLoadClients, time.Second).successRatio() > 0.99
 	})
 	return tr
 }
 
-// do performs one random read or write that was scheduled to start at due.
-func (tr *traffic) do(caller int, due time.Time) sample {
+// runOp performs one random read or write that was scheduled to start at due.
+func (tr *traffic) runOp(caller int, due time.Time) opResult {
 	ctx, cancel := context.WithDeadline(context.Background(), due.Add(opTimeout))
 	defer cancel()
 	cl := tr.clients[caller%len(tr.clients)]
-	key := client.NewKey(fmt.Sprintf("load/%d", rand.IntN(loadKeys)), "")
+	key := client.NewKey(fmt.Sprintf("load/%d", rand.IntN(numLoadKeys)), "")
 	var err error
 	if rand.IntN(2) == 0 {
 		_, err = cl.Get(ctx, loadBucket, key, client.R(client.Quorum), client.Strict())
 	} else {
 		_, err = cl.Put(ctx, loadBucket, key, tr.value, client.W(client.Quorum), client.Strict())
 	}
-	return sample{start: due, took: time.Since(due), err: err}
+	return opResult{start: due, latency: time.Since(due), err: err}
 }
 
 // closedLoop runs a closed-loop load for d: each caller issues one operation at a time.
-func (tr *traffic) closedLoop(callers int, d time.Duration) phase {
-	each := make([][]sample, callers)
+func (tr *traffic) closedLoop(callers int, d time.Duration) loadPhase {
+	each := make([][]opResult, callers)
 	var running sync.WaitGroup
 	begun := time.Now()
 	for i := range callers {
 		running.Go(func() {
 			for time.Since(begun) < d {
-				each[i] = append(each[i], tr.do(i, time.Now()))
+				each[i] = append(each[i], tr.runOp(i, time.Now()))
 			}
 		})
 	}
 	running.Wait()
-	return phase{samples: slices.Concat(each...), lasted: time.Since(begun)}
+	return loadPhase{samples: slices.Concat(each...), duration: time.Since(begun)}
 }
 
 // openLoop runs an open-loop load for d: operations start on schedule, regardless of how many are in
 // flight. Only the operation timeout bounds that number.
-func (tr *traffic) openLoop(perSecond float64, d time.Duration) phase {
+func (tr *traffic) openLoop(perSecond float64, d time.Duration) loadPhase {
 	var mu sync.Mutex
-	var p phase
+	var p loadPhase
 	var running sync.WaitGroup
 	begun := time.Now()
 	tick := time.NewTicker(time.Millisecond)
@@ -133,7 +133,7 @@ func (tr *traffic) openLoop(perSecond float64, d time.Duration) phase {
 		for ; float64(n) < passed.Seconds()*perSecond; n++ {
 			caller, due := n, begun.Add(time.Duration(float64(n)/perSecond*float64(time.Second)))
 			running.Go(func() {
-				s := tr.do(caller, due)
+				s := tr.runOp(caller, due)
 				mu.Lock()
 				p.samples = append(p.samples, s)
 				mu.Unlock()
@@ -141,14 +141,14 @@ func (tr *traffic) openLoop(perSecond float64, d time.Duration) phase {
 		}
 		<-tick.C
 	}
-	p.lasted = time.Since(begun)
+	p.duration = time.Since(begun)
 	running.Wait()
 	return p
 }
 
-// during returns the operations that started in [from, to).
-func (p phase) during(from, to time.Time) phase {
-	out := phase{lasted: to.Sub(from)}
+// startedBetween returns the operations that started in [from, to).
+func (p loadPhase) startedBetween(from, to time.Time) loadPhase {
+	out := loadPhase{duration: to.Sub(from)}
 	for _, s := range p.samples {
 		if !s.start.Before(from) && s.start.Before(to) {
 			out.samples = append(out.samples, s)
@@ -157,9 +157,9 @@ func (p phase) during(from, to time.Time) phase {
 	return out
 }
 
-func (p phase) succeeded() (n int) {
+func (p loadPhase) numSucceeded() (n int) {
 	for _, s := range p.samples {
-		if s.err == nil && s.took <= opTimeout {
+		if s.err == nil && s.latency <= opTimeout {
 			n++
 		}
 	}
@@ -167,28 +167,28 @@ func (p phase) succeeded() (n int) {
 }
 
 // successRatio returns the fraction of operations that succeeded within the timeout.
-func (p phase) successRatio() float64 {
-	return float64(p.succeeded()) / float64(max(1, len(p.samples)))
+func (p loadPhase) successRatio() float64 {
+	return float64(p.numSucceeded()) / float64(max(1, len(p.samples)))
 }
 
 // rate returns the number of operations per second that succeeded within the timeout.
-func (p phase) rate() float64 { return float64(p.succeeded()) / p.lasted.Seconds() }
+func (p loadPhase) rate() float64 { return float64(p.numSucceeded()) / p.duration.Seconds() }
 
 // percentile returns the given latency quantile (0 to 1), including failed operations.
-func (p phase) percentile(share float64) time.Duration {
+func (p loadPhase) percentile(share float64) time.Duration {
 	if len(p.samples) == 0 {
 		return 0
 	}
 	took := make([]time.Duration, len(p.samples))
 	for i, s := range p.samples {
-		took[i] = s.took
+		took[i] = s.latency
 	}
 	slices.Sort(took)
 	return took[min(int(share*float64(len(took))), len(took)-1)]
 }
 
-// errors counts the failures by kind, with an example of each.
-func (p phase) errors() string {
+// errorSummary counts the failures by kind, with an example of each.
+func (p loadPhase) errorSummary() string {
 	counts := make(map[string]int)
 	example := make(map[string]error)
 	for _, s := range p.samples {
@@ -206,7 +206,7 @@ func (p phase) errors() string {
 }
 
 // checkErrorCodes fails the test on any error other than unavailability, overload or a timeout.
-func (p phase) checkErrorCodes(t testing.TB) {
+func (p loadPhase) checkErrorCodes(t testing.TB) {
 	t.Helper()
 	for _, s := range p.samples {
 		if s.err == nil {
@@ -235,7 +235,7 @@ func (tr *traffic) checkAvailable() {
 			}
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), WaitTimeout)
-		got, err := workload.ReadFinal(ctx, cl, history.Key{Bucket: loadBucket, Partition: string(key.Partition)}, opts...)
+		got, err := workload.ReadFinalState(ctx, cl, history.Key{Bucket: loadBucket, Partition: string(key.Partition)}, opts...)
 		cancel()
 		if err != nil || len(got) != 1 || got[0].Value != string(value) {
 			tr.t.Fatalf("%s is %v, %v; want %q", key, got, err, value)
@@ -243,7 +243,7 @@ func (tr *traffic) checkAvailable() {
 	}
 }
 
-func (p phase) String() string {
+func (p loadPhase) String() string {
 	return fmt.Sprintf("%d operations, %.3f %% in time, %.0f a second; p50 %v, p99 %v, longest %v", len(p.samples), 100*p.successRatio(), p.rate(),
 		p.percentile(0.5).Round(10*time.Microsecond), p.percentile(0.99).Round(10*time.Microsecond), p.percentile(1).Round(time.Millisecond))
 }

@@ -28,15 +28,15 @@ func TestKilledTransactionCoordinator(t *testing.T) {
 	if err := errors.Join(StatSources(), Build("", "test/chaos/victim", binary)); err != nil {
 		t.Fatal(err)
 	}
-	for step, want := range map[transaction.ProtocolStep]string{transaction.StepLocked: "1", transaction.StepCommitted: "2"} {
-		t.Run(string(step), func(t *testing.T) { checkKilledCoordinator(t, startVictims(t, binary, step), want) })
+	for step, want := range map[transaction.ProtocolStep]string{transaction.StepAllLocked: "1", transaction.StepCommitted: "2"} {
+		t.Run(string(step), func(t *testing.T) { checkKilledCoordinator(t, startWithKillAtStep(t, binary, step), want) })
 	}
 }
 
-// startVictims starts three nodes. The first kills itself after the given step of the commit
+// startWithKillAtStep starts three nodes. The first kills itself after the given step of the commit
 // protocol.
-func startVictims(t *testing.T, binary string, step transaction.ProtocolStep) *Cluster {
-	c := prepare(t, Options{Nodes: 3, Binary: binary})
+func startWithKillAtStep(t *testing.T, binary string, step transaction.ProtocolStep) *Cluster {
+	c := newUnstarted(t, Options{Nodes: 3, Binary: binary})
 	for i, settings := range []seam.Settings{{KillAfter: step}, {}, {}} {
 		c.Node(i).BeforeStart = func(cmd *exec.Cmd) error {
 			cmd.Stdout = io.Discard
@@ -47,7 +47,7 @@ func startVictims(t *testing.T, binary string, step transaction.ProtocolStep) *C
 			return seam.Send(stdin, settings)
 		}
 	}
-	c.Restart(c.All()...)
+	c.Restart(c.AllIndexes()...)
 	c.WaitReady()
 	return c
 }

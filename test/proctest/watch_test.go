@@ -10,26 +10,26 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// detection records when the surviving nodes detected a failure.
-type detection struct {
+// detectionTimes records when the surviving nodes detected a failure.
+type detectionTimes struct {
 	// The times at which the last survivor stopped using the failed nodes, and declared them dead.
-	avoided, confirmed time.Time
+	avoidedAt, declaredDeadAt time.Time
 }
 
-// detect polls the survivors until all have declared the lost nodes dead, or until limit has
+// awaitFailureDetection polls the survivors until all have declared the lost nodes dead, or until limit has
 // elapsed. The time of an event that was not observed is zero.
-func detect(c *Cluster, lost int, survivors []int, limit time.Duration) detection {
-	var d detection
+func awaitFailureDetection(c *Cluster, lost int, survivors []int, limit time.Duration) detectionTimes {
+	var d detectionTimes
 	var mu sync.Mutex
 	var watching sync.WaitGroup
-	late := func(at *time.Time) {
+	advanceToNow := func(at *time.Time) {
 		mu.Lock()
 		defer mu.Unlock()
 		if now := time.Now(); now.After(*at) {
 			*at = now
 		}
 	}
-	sure := make([]bool, len(survivors))
+	declaredDead := make([]bool, len(survivors))
 	deadline := time.Now().Add(limit)
 	for n, i := range survivors {
 		watching.Go(func() {
@@ -38,11 +38,11 @@ func detect(c *Cluster, lost int, survivors []int, limit time.Duration) detectio
 				m, err := probe.Metrics(context.Background(), c.Node(i))
 				if err == nil && !avoided && int(m[`starling_peers{state="alive"}`]) <= c.Size()-1-lost {
 					avoided = true
-					late(&d.avoided)
+					advanceToNow(&d.avoidedAt)
 				}
 				if err == nil && int(m[`starling_peers{state="dead"}`]) >= lost {
-					sure[n] = true
-					late(&d.confirmed)
+					declaredDead[n] = true
+					advanceToNow(&d.declaredDeadAt)
 					return
 				}
 				time.Sleep(20 * time.Millisecond)
@@ -50,9 +50,9 @@ func detect(c *Cluster, lost int, survivors []int, limit time.Duration) detectio
 		})
 	}
 	watching.Wait()
-	for _, ok := range sure {
+	for _, ok := range declaredDead {
 		if !ok {
-			d.confirmed = time.Time{}
+			d.declaredDeadAt = time.Time{}
 		}
 	}
 	return d

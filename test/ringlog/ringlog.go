@@ -22,23 +22,23 @@ type Observation struct {
 	// that lags the most.
 	Epoch  *ring.Epoch
 	Oldest uint64
-	// Streaming reports whether an owner may still lack data of a partition of Epoch.
-	Streaming func(owner ring.NodeID, partition, group int) bool
-	// Hints reports whether any node holds a hint.
-	Hints bool
+	// IsStreaming reports whether an owner may still lack data of a partition of Epoch.
+	IsStreaming func(owner ring.NodeID, partition, group int) bool
+	// HasHints reports whether any node holds a hint.
+	HasHints bool
 }
 
 // Log is a sequence of observations in time order. The cluster is at epoch 0 at time 0.
 type Log []Observation
 
 const (
-	// confirmations is the number of consecutive observations needed to conclude that streaming or
+	// minConfirmations is the number of consecutive observations needed to conclude that streaming or
 	// hinted handoff has finished. One is not enough, because an observation is not atomic and a
 	// node reports its progress asynchronously.
-	confirmations = 2
-	// hintDelay bounds the time between the reply to a write and its last hint. It exceeds the time
+	minConfirmations = 2
+	// maxHintDelay bounds the time between the reply to a write and its last hint. It exceeds the time
 	// for which a coordinator waits for late acknowledgements (linger in package coordinator).
-	hintDelay = 5 * time.Second
+	maxHintDelay = 5 * time.Second
 )
 
 // OwnerChanges returns the owner changes that overlap the operations on each partition key of a run.
@@ -82,7 +82,7 @@ func (l Log) changesOf(bucket uint64, n int, token ring.Token) []history.OwnerCh
 	)
 	begin := func() {
 		if !open {
-			out = append(out, history.OwnerChange{Start: previous, Streamed: history.Never, Drained: history.Never})
+			out = append(out, history.OwnerChange{Start: previous, Streamed: history.Never, HintsDrainedAt: history.Never})
 		}
 		open = true
 	}
@@ -96,25 +96,25 @@ func (l Log) changesOf(bucket uint64, n int, token ring.Token) []history.OwnerCh
 		if !open {
 			continue
 		}
-		streaming := func(owner ring.NodeID) bool { return o.Streaming(owner, p, group) }
+		streaming := func(owner ring.NodeID) bool { return o.IsStreaming(owner, p, group) }
 		if o.Oldest < committed || slices.ContainsFunc(o.Epoch.Owners(p, group), streaming) {
 			confirmed = 0
-		} else if confirmed++; confirmed == confirmations {
+		} else if confirmed++; confirmed == minConfirmations {
 			c := &out[len(out)-1]
-			c.Streamed, c.Drained, open = o.End, l[i:].drained(o.End+hintDelay), false
+			c.Streamed, c.HintsDrainedAt, open = o.End, l[i:].hintsDrainedAt(o.End+maxHintDelay), false
 		}
 	}
 	begin() // the owners may have changed after the last observation
 	return out
 }
 
-// drained returns a time by which all hints that were stored before from had been delivered.
-func (l Log) drained(from time.Duration) time.Duration {
+// hintsDrainedAt returns a time by which all hints that were stored before from had been delivered.
+func (l Log) hintsDrainedAt(from time.Duration) time.Duration {
 	confirmed := 0
 	for _, o := range l {
-		if o.Start < from || o.Hints {
+		if o.Start < from || o.HasHints {
 			confirmed = 0
-		} else if confirmed++; confirmed == confirmations {
+		} else if confirmed++; confirmed == minConfirmations {
 			return o.End
 		}
 	}

@@ -64,8 +64,8 @@ func TestOwnerChanges(t *testing.T) {
 				if s, ok := states[letter]; ok {
 					at := time.Duration(i) * time.Second
 					log = append(log, ringlog.Observation{
-						Start: at, End: at, Epoch: s.epoch, Oldest: s.epoch.Number - s.lag, Hints: s.hints,
-						Streaming: func(owner ring.NodeID, _, _ int) bool { return s.streaming && owner == joiner },
+						Start: at, End: at, Epoch: s.epoch, Oldest: s.epoch.Number - s.lag, HasHints: s.hints,
+						IsStreaming: func(owner ring.NodeID, _, _ int) bool { return s.streaming && owner == joiner },
 					})
 				}
 			}
@@ -85,7 +85,7 @@ func TestOwnerChanges(t *testing.T) {
 			}
 			var got [][3]int
 			for _, change := range log.OwnerChanges(run, map[string]uint64{"b": bucketID}) {
-				got = append(got, [3]int{seconds(change.Start), seconds(change.Streamed), seconds(change.Drained)})
+				got = append(got, [3]int{seconds(change.Start), seconds(change.Streamed), seconds(change.HintsDrainedAt)})
 			}
 			if !slices.Equal(got, c.want) {
 				t.Errorf("owner changes %v, want %v", got, c.want)

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// run runs a starling command. The error includes the output.
-func (s *server) run(args ...string) (string, error) {
+// runStarling runs a starling command. The error includes the output.
+func (s *server) runStarling(args ...string) (string, error) {
 	binary, err := proctest.Binary()
 	must(s.t, err)
 	cmd := exec.CommandContext(s.t.Context(), binary, args...)
@@ -27,17 +27,19 @@ func (s *server) run(args ...string) (string, error) {
 	return string(out), err
 }
 
-// maintain runs a backup command with the maintenance credentials.
-func (s *server) maintain(command string, args ...string) (string, error) {
-	return s.run(slices.Concat([]string{"backup", command, s.location(), "--key", s.path("key"), "--credentials", s.path(maintenance)}, args)...)
+// runBackupCommand runs a backup command with the maintenance credentials.
+func (s *server) runBackupCommand(command string, args ...string) (string, error) {
+	return s.runStarling(slices.Concat([]string{"backup", command, s.location(), "--key", s.path("key"), "--credentials", s.path(maintenanceUser)}, args)...)
 }
 
 // startNode starts a new one-node cluster, and returns a function that runs commands against it.
 func (s *server) startNode() (*proctest.Cluster, func(...string) (string, error)) {
 	c := proctest.New(s.t, proctest.Options{Nodes: 1, Env: []string{"AWS_EC2_METADATA_DISABLED=true"}, Args: []string{
-		"--archive", s.location(), "--archive-key", s.path("key"), "--archive-credentials", s.path(node), "--archive-lock", "24h",
+		"--archive", s.location(), "--archive-key", s.path("key"), "--archive-credentials", s.path(nodeUser), "--archive-lock", "24h",
 	}})
-	return c, func(args ...string) (string, error) { return s.run(append(args, "--addr", c.Node(0).Client)...) }
+	return c, func(args ...string) (string, error) {
+		return s.runStarling(append(args, "--addr", c.Node(0).Client)...)
+	}
 }
 
 func errOf(_ string, err error) error { return err }
@@ -46,7 +48,7 @@ func errOf(_ string, err error) error { return err }
 // archive. A new cluster must still restore the data from the older S3 object versions.
 func TestRestoreFromOlderVersions(t *testing.T) {
 	s := start(t)
-	if out, err := s.maintain("init"); err != nil || strings.Contains(out, "If-None-Match") {
+	if out, err := s.runBackupCommand("init"); err != nil || strings.Contains(out, "If-None-Match") {
 		t.Fatalf("init: %v\n%s", err, out)
 	}
 	first, run := s.startNode()
@@ -65,20 +67,20 @@ func TestRestoreFromOlderVersions(t *testing.T) {
 		return errOf(run("restore", "carts", "--at", at, "--to", "plan"))
 	})
 	first.Terminate(proctest.WaitTimeout, 0)
-	must(t, errOf(s.maintain("verify", "--data", "100%")))
+	must(t, errOf(s.runBackupCommand("verify", "--data", "100%")))
 	checkLockExtension(t, s, at)
 
-	place := s.open(maintenance, 0)
-	names := list(t, place, "", "")
+	archiveStore := s.openStore(maintenanceUser, 0)
+	names := list(t, archiveStore, "", "")
 	_, run = s.startNode()
 	for to, destroy := range []func(string) error{
-		func(name string) error { return replace(t, place, name, "garbage") },
-		func(name string) error { return place.Delete(t.Context(), name) },
+		func(name string) error { return replace(t, archiveStore, name, "garbage") },
+		func(name string) error { return archiveStore.Delete(t.Context(), name) },
 	} {
 		for _, name := range names {
 			must(t, destroy(name))
 		}
-		if out, err := s.maintain("verify"); err == nil || !strings.Contains(out, "an older version is used") {
+		if out, err := s.runBackupCommand("verify"); err == nil || !strings.Contains(out, "an older version is used") {
 			t.Errorf("verify: %v\n%s", err, out)
 		}
 		to := fmt.Sprint("restored", to)
@@ -89,17 +91,17 @@ func TestRestoreFromOlderVersions(t *testing.T) {
 			}
 		}
 		second := t.TempDir()
-		must(t, errOf(s.maintain("copy", second)), errOf(s.run("backup", "verify", second, "--key", s.path("key"), "--data", "100%")))
+		must(t, errOf(s.runBackupCommand("copy", second)), errOf(s.runStarling("backup", "verify", second, "--key", s.path("key"), "--data", "100%")))
 	}
 }
 
 func checkLockExtension(t *testing.T, s *server, at string) {
 	t.Helper()
-	must(t, errOf(s.maintain("keep", "--daily", "3")), errOf(s.maintain("keep", "--daily", "5")))
+	must(t, errOf(s.runBackupCommand("keep", "--daily", "3")), errOf(s.runBackupCommand("keep", "--daily", "5")))
 	for i, command := range [][]string{{"keep", at, "--name", "release", "--lock", "2d"}, {"prune", "--apply", "--lock", "3d"}} {
-		must(t, errOf(s.maintain(command[0], command[1:]...)))
-		for _, name := range list(t, s.open(maintenance, 0), "", "") {
-			if left, want := s.lockedFor(name), time.Duration(2+i)*24*time.Hour; left.Round(time.Hour) != want {
+		must(t, errOf(s.runBackupCommand(command[0], command[1:]...)))
+		for _, name := range list(t, s.openStore(maintenanceUser, 0), "", "") {
+			if left, want := s.remainingLockTime(name), time.Duration(2+i)*24*time.Hour; left.Round(time.Hour) != want {
 				t.Errorf("after %s, %s is locked for %v, want %v", command[0], name, left, want)
 			}
 		}

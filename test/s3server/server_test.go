@@ -24,16 +24,16 @@ import (
 	"github.com/starling-db/starling/test/proctest"
 )
 
-// program is the S3 server. It is installed with go install, so that its dependencies stay out of
+// versitygwPackage is the S3 server. It is installed with go install, so that its dependencies stay out of
 // go.mod.
-const program = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
+const versitygwPackage = "github.com/versity/versitygw/cmd/versitygw@v1.8.0"
 
 // The bucket, prefix and role names must match deploy/s3/bucket-policy.json.
 const (
-	bucket, prefix    = "backup", "prod/"
-	node, maintenance = "starling-node", "starling-maintenance"
-	admin, secret     = "admin", "dummy-secret"
-	region            = "us-east-1"
+	bucket, prefix            = "backup", "prod/"
+	nodeUser, maintenanceUser = "starling-node", "starling-maintenance"
+	admin, secret             = "admin", "dummy-secret"
+	region                    = "us-east-1"
 )
 
 var toolDir string
@@ -46,14 +46,14 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-var install = sync.OnceValues(func() (path string, err error) {
+var installServer = sync.OnceValues(func() (path string, err error) {
 	if toolDir, err = os.MkdirTemp("", "starling-versitygw-"); err != nil {
 		return "", err
 	}
-	cmd := exec.Command("go", "install", program)
+	cmd := exec.Command("go", "install", versitygwPackage)
 	cmd.Dir, cmd.Env = toolDir, append(os.Environ(), "GOBIN="+toolDir, "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
-		return "", fmt.Errorf("failed to install %s: %w\n%s", program, err, out)
+		return "", fmt.Errorf("failed to install %s: %w\n%s", versitygwPackage, err, out)
 	}
 	return filepath.Join(toolDir, "versitygw"), nil
 })
@@ -85,7 +85,7 @@ type server struct {
 func start(t *testing.T) *server {
 	t.Helper()
 	long.Test(t)
-	binary, err := install()
+	binary, err := installServer()
 	addrs, addrErr := spawn.FreeAddrs(1)
 	must(t, err, addrErr)
 	s := &server{t: t, dir: t.TempDir(), addr: addrs[0]}
@@ -110,7 +110,7 @@ func start(t *testing.T) *server {
 		}
 		return s.admin.MakeBucket(t.Context(), bucket, minio.MakeBucketOptions{ObjectLocking: true})
 	})
-	for _, user := range []string{node, maintenance} {
+	for _, user := range []string{nodeUser, maintenanceUser} {
 		cmd := exec.CommandContext(t.Context(), binary, "admin", "--access", admin, "--secret", secret, "--endpoint-url", "http://"+s.addr,
 			"create-user", "--access", user, "--secret", secret, "--role", "user")
 		cmd.Env = env
@@ -154,14 +154,14 @@ func (s *server) client(user string) *minio.Client {
 	return c
 }
 
-func (s *server) open(user string, lock time.Duration) *store.Store {
-	place, err := store.Open(s.location(), store.Options{CredentialsFile: s.path(user), ObjectLockDuration: lock})
+func (s *server) openStore(user string, lock time.Duration) *store.Store {
+	archiveStore, err := store.Open(s.location(), store.Options{CredentialsFile: s.path(user), ObjectLockDuration: lock})
 	must(s.t, err)
-	return place
+	return archiveStore
 }
 
-// lockedFor returns the remaining lock time of an object's current version.
-func (s *server) lockedFor(name string) time.Duration {
+// remainingLockTime returns the remaining lock time of an object's current version.
+func (s *server) remainingLockTime(name string) time.Duration {
 	s.t.Helper()
 	info, err := s.admin.StatObject(s.t.Context(), bucket, prefix+name, minio.StatObjectOptions{})
 	must(s.t, err)

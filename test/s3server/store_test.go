@@ -25,8 +25,8 @@ func replace(t *testing.T, s *store.Store, name, content string) error {
 	return s.Replace(t.Context(), name, strings.NewReader(content), int64(len(content)))
 }
 
-// text returns the content of a read, or its error as text.
-func text(r io.ReadCloser, err error) string {
+// contentOrError returns the content of a read, or its error as text.
+func contentOrError(r io.ReadCloser, err error) string {
 	var b []byte
 	if err == nil {
 		b, err = io.ReadAll(r)
@@ -48,7 +48,7 @@ func list(t *testing.T, s *store.Store, prefix, after string) (names []string) {
 }
 
 func TestStoreContract(t *testing.T) {
-	s := start(t).open(maintenance, time.Hour)
+	s := start(t).openStore(maintenanceUser, time.Hour)
 	all := []string{"archive", "log/a/1", "log/a/1+2", "log/a/2", "log/b/1", "note/a"}
 	for _, name := range slices.Backward(all) {
 		must(t, create(t, s, name, "0123456789"))
@@ -61,13 +61,13 @@ func TestStoreContract(t *testing.T) {
 		}
 	}
 	for r, want := range map[[2]int64]string{{0, 10}: "0123456789", {2, 3}: "234", {8, 100}: "89", {10, 5}: "", {50, 5}: ""} {
-		if got := text(s.Read(t.Context(), "log/a/1+2", r[0], r[1])); got != want {
+		if got := contentOrError(s.Read(t.Context(), "log/a/1+2", r[0], r[1])); got != want {
 			t.Errorf("reading %v: %q, want %q", r, got, want)
 		}
 	}
 	large := strings.Repeat("0123456789abcdef", 20<<16)
 	must(t, create(t, s, "large", large))
-	if got := text(s.Read(t.Context(), "large", 0, 1<<40)); got != large {
+	if got := contentOrError(s.Read(t.Context(), "large", 0, 1<<40)); got != large {
 		t.Errorf("a large object has %d bytes, want %d", len(got), len(large))
 	}
 	if err := create(t, s, "large", large+"more"); !errors.Is(err, store.ErrExists) {
@@ -86,13 +86,13 @@ func TestStoreContract(t *testing.T) {
 }
 
 func TestCreateHasOneWinner(t *testing.T) {
-	s, errs := start(t).open(node, time.Hour), make([]error, 8)
+	s, errs := start(t).openStore(nodeUser, time.Hour), make([]error, 8)
 	var writers sync.WaitGroup
 	for i := range errs {
 		writers.Go(func() { errs[i] = create(t, s, "log/1", fmt.Sprint(i)) })
 	}
 	writers.Wait()
-	winner := text(s.Read(t.Context(), "log/1", 0, 10))
+	winner := contentOrError(s.Read(t.Context(), "log/1", 0, 10))
 	for i, err := range errs {
 		if won := fmt.Sprint(i) == winner; won && err != nil || !won && !errors.Is(err, store.ErrExists) {
 			t.Errorf("writer %d, with content %q stored: %v", i, winner, err)
@@ -100,30 +100,30 @@ func TestCreateHasOneWinner(t *testing.T) {
 	}
 }
 
-func TestVersions(t *testing.T) {
-	s := start(t).open(maintenance, time.Hour).Sub("log")
+func TestListAndReadObjectVersions(t *testing.T) {
+	s := start(t).openStore(maintenanceUser, time.Hour).Sub("log")
 	must(t, create(t, s, "a", "a1"), replace(t, s, "a", "a2"), replace(t, s, "a", "a3"))
 	must(t, create(t, s, "b", "b1"), s.Delete(t.Context(), "b"), create(t, s, "c", "c1"))
 	var got []string
 	for v, err := range s.Versions.List(t.Context(), "") {
 		must(t, err)
-		got = append(got, fmt.Sprint(v.Name, " ", text(s.Versions.Read(t.Context(), v.Name, v.ID, 0, v.Size)), " ", v.Current))
+		got = append(got, fmt.Sprint(v.Name, " ", contentOrError(s.Versions.Read(t.Context(), v.Name, v.ID, 0, v.Size)), " ", v.IsCurrent))
 	}
 	if want := []string{"a a3 true", "a a2 false", "a a1 false", "b b1 false", "c c1 true"}; !slices.Equal(got, want) {
 		t.Errorf("versions %q, want %q", got, want)
 	}
 }
 
-func TestLocks(t *testing.T) {
+func TestObjectLockRetention(t *testing.T) {
 	server := start(t)
-	s := server.open(maintenance, 0)
-	must(t, create(t, server.open(node, time.Hour), "locked", "x"), create(t, s, "unlocked", "x"))
-	if left := server.lockedFor("locked"); left.Round(time.Hour) != time.Hour {
+	s := server.openStore(maintenanceUser, 0)
+	must(t, create(t, server.openStore(nodeUser, time.Hour), "locked", "x"), create(t, s, "unlocked", "x"))
+	if left := server.remainingLockTime("locked"); left.Round(time.Hour) != time.Hour {
 		t.Errorf("a new object is locked for %v", left)
 	}
 	for _, name := range []string{"locked", "unlocked"} {
 		must(t, s.Lock(t.Context(), name, time.Now().Add(48*time.Hour)), s.Lock(t.Context(), name, time.Now().Add(2*time.Hour)))
-		if left := server.lockedFor(name); left.Round(time.Hour) != 48*time.Hour {
+		if left := server.remainingLockTime(name); left.Round(time.Hour) != 48*time.Hour {
 			t.Errorf("%s is locked for %v, want the longer period", name, left)
 		}
 	}
@@ -136,7 +136,7 @@ func TestLocks(t *testing.T) {
 }
 
 func TestPolicyRestrictsNodes(t *testing.T) {
-	s := start(t).open(node, time.Hour)
+	s := start(t).openStore(nodeUser, time.Hour)
 	must(t, create(t, s, "cluster/log/1", "x"), create(t, s, "cluster/note/drill-1", "x"))
 	for what, err := range map[string]error{
 		"delete": s.Delete(t.Context(), "cluster/log/1"), "marker": create(t, s, "archive", "x"),

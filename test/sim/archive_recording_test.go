@@ -18,7 +18,7 @@ import (
 // recording is a backup archive written by real nodes, with the client's history of writes as the
 // expected contents.
 type recording struct {
-	place    *memarchive.Backend
+	backend  *memarchive.Backend
 	from, to time.Time
 	buckets  []*recordedBucket
 }
@@ -26,15 +26,15 @@ type recording struct {
 // recordedBucket is the history of one bucket; a recreated bucket has a new one. The first two
 // times bracket its creation or restore, and the last two bracket its drop.
 type recordedBucket struct {
-	name                             string
-	created, opened, closed, dropped time.Time
-	restored                         bool
-	writes                           []recordedWrite
+	name                                       string
+	createStart, createEnd, dropStart, dropEnd time.Time
+	restored                                   bool
+	writes                                     []recordedWrite
 }
 
-// openAt reports whether the bucket certainly accepted requests at a time. b may be nil.
-func (b *recordedBucket) openAt(at time.Time) bool {
-	return b != nil && b.opened.Before(at) && (b.closed.IsZero() || !b.closed.Before(at))
+// isOpenAt reports whether the bucket certainly accepted requests at a time. b may be nil.
+func (b *recordedBucket) isOpenAt(at time.Time) bool {
+	return b != nil && b.createEnd.Before(at) && (b.dropStart.IsZero() || !b.dropStart.Before(at))
 }
 
 // recordedWrite is an acknowledged put, or a delete if value is empty.
@@ -43,17 +43,17 @@ type recordedWrite struct {
 	start, end time.Time
 }
 
-// contents returns the items expected in a restore of the bucket to time at, and the keys whose
+// expectedContents returns the items expected in a restore of the bucket to time at, and the keys whose
 // restored value is unpredictable. Those keys had a write in flight, changed in the last second
 // before the drop, or changed between at and exact, the next time that can be restored exactly.
-func (b *recordedBucket) contents(at, exact time.Time) (items map[string]string, unsure map[string]bool) {
+func (b *recordedBucket) expectedContents(at, exact time.Time) (items map[string]string, unsure map[string]bool) {
 	items, unsure = map[string]string{}, map[string]bool{}
 	for _, w := range b.writes {
 		switch {
 		case w.end.After(at) && w.start.Before(exact):
 			unsure[w.key] = true
 		case !w.start.Before(at):
-		case !w.end.Before(at), !b.dropped.IsZero() && b.dropped.Sub(w.end) < time.Second:
+		case !w.end.Before(at), !b.dropEnd.IsZero() && b.dropEnd.Sub(w.end) < time.Second:
 			unsure[w.key] = true
 		case w.value == "":
 			delete(items, w.key)
@@ -67,7 +67,7 @@ func (b *recordedBucket) contents(at, exact time.Time) (items map[string]string,
 // bucketAt returns the bucket with the given name that may have existed at the given time, or nil.
 func (r *recording) bucketAt(name string, at time.Time) *recordedBucket {
 	for _, b := range r.buckets {
-		if b.name == name && b.created.Before(at) && (b.dropped.IsZero() || !b.dropped.Before(at)) {
+		if b.name == name && b.createStart.Before(at) && (b.dropEnd.IsZero() || !b.dropEnd.Before(at)) {
 			return b
 		}
 	}
@@ -81,11 +81,11 @@ type recorder struct {
 	rng *rand.Rand
 }
 
-// record writes an archive with packs and several full backups, while nodes restart, crash, join and
+// recordArchive writes an archive with packs and several full backups, while nodes restart, crash, join and
 // are removed, and buckets are restored and recreated. If pause is set, backups are also disabled
 // and enabled again while a node is down. The seed fixes only the workload: goroutine scheduling
 // changes the timing and the archived objects from run to run.
-func record(t *testing.T, seed uint64, pause bool) (out recording) {
+func recordArchive(t *testing.T, seed uint64, pause bool) (out recording) {
 	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(9 * time.Minute) // nodes write packs at multiples of ten minutes
 		r := &recorder{rng: rand.New(rand.NewPCG(seed, 1))}
@@ -96,39 +96,39 @@ func record(t *testing.T, seed uint64, pause bool) (out recording) {
 		})
 		c := r.c
 		o := newOperator(newInjector(c, r.plan, c.trace, r.itemPlacement))
-		r.create("old")
-		r.work(3)
+		r.createBucket("old")
+		r.writeForSeconds(3)
 		r.must((&run{plan: r.plan, c: c}).enableArchive())
 		r.from = time.Now()
-		r.work(3)
-		r.create("new")
-		r.create("reused")
-		r.work(15)
+		r.writeForSeconds(3)
+		r.createBucket("new")
+		r.createBucket("reused")
+		r.writeForSeconds(15)
 		c.stop(1)
-		r.work(4)
+		r.writeForSeconds(4)
 		r.must(c.start(1))
-		r.work(8)
+		r.writeForSeconds(8)
 		c.crash(2, 50)
-		r.work(10)
+		r.writeForSeconds(10)
 		r.must(c.start(2))
-		r.work(8)
+		r.writeForSeconds(8)
 		r.restoreCopy("new", "copy")
-		r.must(o.do(t.Context(), Move{Kind: Join}, r.rng))
-		r.work(15)
-		r.drop("reused")
-		r.work(2)
-		r.create("reused")
-		r.work(8)
+		r.must(o.runChange(t.Context(), TopologyChange{Kind: Join}, r.rng))
+		r.writeForSeconds(15)
+		r.dropBucket("reused")
+		r.writeForSeconds(2)
+		r.createBucket("reused")
+		r.writeForSeconds(8)
 		o.in.destroy(3)
-		r.work(10)
+		r.writeForSeconds(10)
 		if pause {
 			r.setArchiving(false)
-			r.work(8)
+			r.writeForSeconds(8)
 			r.setArchiving(true)
 		}
-		r.must(o.begin(t.Context(), &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(3)}))
-		r.work(40)
-		r.place, r.to = c.archive.Clone(), time.Now()
+		r.must(o.startRebalance(t.Context(), &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(3)}))
+		r.writeForSeconds(40)
+		r.backend, r.to = c.archive.Clone(), time.Now()
 		out = r.recording
 	})
 	if t.Failed() {
@@ -137,12 +137,12 @@ func record(t *testing.T, seed uint64, pause bool) (out recording) {
 	return out
 }
 
-// work writes to random keys through random nodes for some seconds.
-func (r *recorder) work(seconds int) {
+// writeForSeconds writes to random keys through random nodes for some seconds.
+func (r *recorder) writeForSeconds(seconds int) {
 	for range seconds {
 		time.Sleep(time.Until(time.Now().Truncate(time.Second).Add(1200 * time.Millisecond)))
 		for _, b := range r.buckets {
-			for i := 0; i < 2 && b.dropped.IsZero(); i++ {
+			for i := 0; i < 2 && b.dropEnd.IsZero(); i++ {
 				r.writeTo(b)
 			}
 		}
@@ -158,7 +158,7 @@ func (r *recorder) writeTo(b *recordedBucket) {
 	r.await("a write succeeds", time.Minute, func() error {
 		ctx, cancel := context.WithTimeout(r.Context(), 5*time.Second)
 		defer cancel()
-		running := slices.DeleteFunc(r.c.inUse(), func(i int) bool { return r.c.running(i) == nil })
+		running := slices.DeleteFunc(r.c.activeNodes(), func(i int) bool { return r.c.runningNode(i) == nil })
 		kv := r.c.kv(pick(r.rng, running...))
 		id, err := causal.NewRequestID(time.Now().UnixMilli(), newSeededReader(r.rng))
 		r.must(err)
@@ -174,20 +174,20 @@ func (r *recorder) writeTo(b *recordedBucket) {
 	time.Sleep(5 * time.Millisecond) // so that timestamps order the writes
 }
 
-func (r *recorder) create(name string) {
-	b := &recordedBucket{name: name, created: time.Now()}
+func (r *recorder) createBucket(name string) {
+	b := &recordedBucket{name: name, createStart: time.Now()}
 	settings := &pb.Bucket{Name: name, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}
 	_, err := r.c.admin(0).CreateBucket(r.Context(), &pb.CreateBucketRequest{Bucket: settings})
 	r.must(err)
-	b.opened, r.buckets = time.Now(), append(r.buckets, b)
+	b.createEnd, r.buckets = time.Now(), append(r.buckets, b)
 }
 
-func (r *recorder) drop(name string) {
+func (r *recorder) dropBucket(name string) {
 	b := r.bucketAt(name, time.Now())
-	b.closed = time.Now()
+	b.dropStart = time.Now()
 	_, err := r.c.admin(0).DropBucket(r.Context(), &pb.DropBucketRequest{Name: name})
 	r.must(err)
-	b.dropped = time.Now()
+	b.dropEnd = time.Now()
 }
 
 func (r *recorder) setArchiving(on bool) {
@@ -198,21 +198,21 @@ func (r *recorder) setArchiving(on bool) {
 // restoreCopy restores a bucket under a new name in the recorded cluster. The restored items do not
 // appear in the archive's log segments.
 func (r *recorder) restoreCopy(from, to string) {
-	b := &recordedBucket{name: to, created: time.Now(), restored: true}
+	b := &recordedBucket{name: to, createStart: time.Now(), restored: true}
 	plan, err := r.c.admin(0).RestoreBucket(r.Context(), &pb.RestoreBucketRequest{Bucket: from, To: to, Apply: true})
 	r.must(err)
 	if problem := r.awaitRestore(to); problem != "" {
 		r.Fatal(problem)
 	}
 	at := time.UnixMilli(plan.GetAtMs())
-	items, unsure := r.bucketAt(from, at).contents(at, time.UnixMilli(plan.GetExactMs()))
+	items, unsure := r.bucketAt(from, at).expectedContents(at, time.UnixMilli(plan.GetExactMs()))
 	for key := range unsure { // as if a write to the copy stayed in flight
-		b.writes = append(b.writes, recordedWrite{key, "", b.created, b.created.Add(time.Hour)})
+		b.writes = append(b.writes, recordedWrite{key, "", b.createStart, b.createStart.Add(time.Hour)})
 	}
 	for key, value := range items {
-		b.writes = append(b.writes, recordedWrite{key, value, b.created, b.created})
+		b.writes = append(b.writes, recordedWrite{key, value, b.createStart, b.createStart})
 	}
-	b.opened, r.buckets = time.Now(), append(r.buckets, b)
+	b.createEnd, r.buckets = time.Now(), append(r.buckets, b)
 }
 
 // awaitRestore waits for a bucket's restore to end. It returns "" on success, or the reported

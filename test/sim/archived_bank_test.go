@@ -22,22 +22,22 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// archivedBank is a test cluster with backups enabled and the linearizable buckets "a" and "b".
+// txnBackupCluster is a test cluster with backups enabled and the linearizable buckets "a" and "b".
 // Tests can pause a transaction's coordinator after any step of the commit protocol.
-type archivedBank struct {
+type txnBackupCluster struct {
 	*testing.T
-	c           *client.Client
-	archive     *memarchive.Backend
-	acceptor    *storage.Acceptor // of the first node
-	key         archive.Key
-	stall       atomic.Pointer[transaction.ProtocolStep]
-	resume      chan struct{}
-	numRestores int
+	c              *client.Client
+	archive        *memarchive.Backend
+	acceptor       *storage.Acceptor // of the first node
+	key            archive.Key
+	stallAfterStep atomic.Pointer[transaction.ProtocolStep]
+	resume         chan struct{}
+	numRestores    int
 }
 
-func withArchivedBank(t *testing.T, nodes int, test func(*archivedBank)) {
+func withTxnBackupCluster(t *testing.T, nodes int, test func(*txnBackupCluster)) {
 	synctest.Test(t, func(t *testing.T) {
-		b := &archivedBank{T: t, archive: memarchive.New(), key: archive.Key{1}, resume: make(chan struct{})}
+		b := &txnBackupCluster{T: t, archive: memarchive.New(), key: archive.Key{1}, resume: make(chan struct{})}
 		defer close(b.resume)
 		keyFile := filepath.Join(t.TempDir(), "key")
 		b.must(nil, os.WriteFile(keyFile, []byte(b.key.Text()), 0o600))
@@ -53,62 +53,62 @@ func withArchivedBank(t *testing.T, nodes int, test func(*archivedBank)) {
 		defer b.c.Close()
 		b.must(nil, b.c.SetArchiving(t.Context(), true))
 		time.Sleep(5 * time.Second)
-		b.create("a", client.ConflictLinear)
-		b.create("b", client.ConflictLinear)
+		b.createBucket("a", client.ConflictLinear)
+		b.createBucket("b", client.ConflictLinear)
 		test(b)
 	})
 }
 
-func (b *archivedBank) must(_ any, err error) {
+func (b *txnBackupCluster) must(_ any, err error) {
 	b.Helper()
 	if err != nil {
 		b.Fatal(err)
 	}
 }
 
-func (b *archivedBank) want(got any, want string) {
+func (b *txnBackupCluster) checkEqual(got any, want string) {
 	b.Helper()
 	if fmt.Sprint(got) != want {
 		b.Errorf("got %v, want %s", got, want)
 	}
 }
 
-func (b *archivedBank) create(name string, policy client.Conflict) {
+func (b *txnBackupCluster) createBucket(name string, policy client.Conflict) {
 	_, _, err := b.c.CreateBucket(b.Context(), client.Bucket{Name: name, Conflict: policy})
 	b.must(nil, err)
 }
 
-func (b *archivedBank) item(bucket, key string) client.ItemRef {
+func (b *txnBackupCluster) item(bucket, key string) client.ItemRef {
 	return client.ItemRef{Bucket: bucket, Key: client.NewKey(key, "")}
 }
 
-func (b *archivedBank) add(bucket, key string, n int64) {
+func (b *txnBackupCluster) add(bucket, key string, n int64) {
 	b.must(b.c.Add(b.Context(), bucket, client.NewKey(key, ""), n))
 }
 
-// nextSecond waits until the next whole second has passed, and returns it.
-func (b *archivedBank) nextSecond() time.Time {
+// awaitNextSecond waits until the next whole second has passed, and returns it.
+func (b *txnBackupCluster) awaitNextSecond() time.Time {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	time.Sleep(time.Until(at) + 10*time.Millisecond)
 	return at
 }
 
-func (b *archivedBank) AfterStep(s transaction.ProtocolStep) {
-	if at := b.stall.Load(); at != nil && *at == s && b.stall.CompareAndSwap(at, nil) {
+func (b *txnBackupCluster) AfterStep(s transaction.ProtocolStep) {
+	if at := b.stallAfterStep.Load(); at != nil && *at == s && b.stallAfterStep.CompareAndSwap(at, nil) {
 		<-b.resume
 	}
 }
 
-// stalled starts a transaction and returns once its coordinator has paused after the given step.
+// startStalledTxn starts a transaction and returns once its coordinator has paused after the given step.
 // finish resumes the transaction and waits for it to commit.
-func (b *archivedBank) stalled(at transaction.ProtocolStep, actions ...client.Action) (finish func()) {
-	b.stall.Store(&at)
+func (b *txnBackupCluster) startStalledTxn(at transaction.ProtocolStep, actions ...client.Action) (finish func()) {
+	b.stallAfterStep.Store(&at)
 	result := make(chan error, 1)
 	go func() {
 		_, err := b.c.Transactions().Write(b.Context(), actions, client.Timeout(time.Minute))
 		result <- err
 	}()
-	for b.stall.Load() != nil {
+	for b.stallAfterStep.Load() != nil {
 		if time.Sleep(time.Millisecond); len(result) > 0 {
 			b.Fatalf("the transaction ended before step %s: %v", at, <-result)
 		}
@@ -120,7 +120,7 @@ func (b *archivedBank) stalled(at transaction.ProtocolStep, actions ...client.Ac
 }
 
 // contents returns a bucket's values by partition key.
-func (b *archivedBank) contents(bucket string) map[string]string {
+func (b *txnBackupCluster) contents(bucket string) map[string]string {
 	out := make(map[string]string)
 	for page, err := range b.c.Scan(b.Context(), bucket, client.ScanOptions{}) {
 		b.must(nil, err)
@@ -131,8 +131,8 @@ func (b *archivedBank) contents(bucket string) map[string]string {
 	return out
 }
 
-// restored restores a bucket to the given time under a new name, and returns the copy's contents.
-func (b *archivedBank) restored(bucket string, at time.Time) map[string]string {
+// restoredContents restores a bucket to the given time under a new name, and returns the copy's contents.
+func (b *txnBackupCluster) restoredContents(bucket string, at time.Time) map[string]string {
 	b.numRestores++
 	to := fmt.Sprint("copy", b.numRestores)
 	b.must(b.c.RestoreBucket(b.Context(), client.RestoreRequest{Bucket: bucket, At: at, To: to, Apply: true}))
@@ -142,7 +142,7 @@ func (b *archivedBank) restored(bucket string, at time.Time) map[string]string {
 
 // awaitRestore waits up to 20 s for a bucket's restore to finish, and returns the bucket either
 // way.
-func (b *archivedBank) awaitRestore(name string) client.Bucket {
+func (b *txnBackupCluster) awaitRestore(name string) client.Bucket {
 	for deadline := time.Now().Add(20 * time.Second); ; {
 		time.Sleep(2 * time.Second) // also lets all nodes learn of a new bucket
 		all, err := b.c.ListBuckets(b.Context())
@@ -155,7 +155,7 @@ func (b *archivedBank) awaitRestore(name string) client.Bucket {
 }
 
 // undo runs an undo, and returns its task and a sorted description of its items.
-func (b *archivedBank) undo(r client.UndoRequest) (*client.Task, []string) {
+func (b *txnBackupCluster) undo(r client.UndoRequest) (*client.Task, []string) {
 	task, err := b.c.StartUndo(b.Context(), r)
 	b.must(nil, err)
 	task, err = b.c.WaitTask(b.Context(), task.ID, nil)

@@ -23,43 +23,43 @@ import (
 
 func TestUndoOfItemLockedThroughout(t *testing.T) {
 	for step, want := range map[transaction.ProtocolStep]struct{ items, contents string }{
-		transaction.StepLocked:    {"[x reverted true y reverted true]", "map[x:100]"},
+		transaction.StepAllLocked: {"[x reverted true y reverted true]", "map[x:100]"},
 		transaction.StepCommitted: {"[]", "map[x:70 y:30]"},
 	} {
-		withArchivedBank(t, 1, func(b *archivedBank) {
+		withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 			b.add("a", "x", 100)
-			finish := b.stalled(step, b.item("a", "x").Add(-30), b.item("a", "y").Add(30))
-			r := client.UndoRequest{Bucket: "a", From: b.nextSecond(), Apply: true}
+			finish := b.startStalledTxn(step, b.item("a", "x").Add(-30), b.item("a", "y").Add(30))
+			r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
 			if next := transaction.StepCommitted; step != next {
-				b.stall.Store(&next)
+				b.stallAfterStep.Store(&next)
 				b.resume <- struct{}{}
 				time.Sleep(100 * time.Millisecond)
 			}
 			b.must(b.c.Get(b.Context(), "a", client.NewKey("x", ""))) // unlocks only x
-			r.To = b.nextSecond()
+			r.To = b.awaitNextSecond()
 			finish()
 			time.Sleep(10 * time.Second)
 			_, items := b.undo(r)
-			b.want(items, want.items)
-			b.want(b.contents("a"), want.contents)
+			b.checkEqual(items, want.items)
+			b.checkEqual(b.contents("a"), want.contents)
 		})
 	}
 }
 
-func TestUndoWithOnlyLaterState(t *testing.T) {
-	withArchivedBank(t, 1, func(b *archivedBank) {
-		before := b.nextSecond()
-		b.stalled(transaction.StepLocked, b.item("a", "y").Add(1))()
+func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
+	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+		before := b.awaitNextSecond()
+		b.startStalledTxn(transaction.StepAllLocked, b.item("a", "y").Add(1))()
 		// Make the state of x at one second unrecoverable: the archive sees its first write only
 		// inside a Paxos proposal whose request is later rejected. An undo that starts or ends at
 		// that second must fail.
-		first, rejected := b.written([]byte("1")), b.requestID(time.Now())
-		b.accept("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
-		ambiguous := b.nextSecond()
+		first, rejected := b.firstWriteState([]byte("1")), b.requestID(time.Now())
+		b.acceptProposal("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
+		ambiguous := b.awaitNextSecond()
 		lock := &causal.Lock{Attempt: b.requestID(time.Now()), Pending: &causal.PendingWrite{Value: []byte("2")}}
 		later := causal.ApplyLock(causal.AcquireLock(first, nextDot(), lock), nextDot())
-		b.accept("a", "x", causal.RecordRejection(later, nextDot(), rejected))
-		after := b.nextSecond()
+		b.acceptProposal("a", "x", causal.RecordRejection(later, nextDot(), rejected))
+		after := b.awaitNextSecond()
 		time.Sleep(10 * time.Second)
 
 		for _, r := range []client.UndoRequest{{From: before, To: ambiguous}, {From: ambiguous, To: after}} {
@@ -70,24 +70,24 @@ func TestUndoWithOnlyLaterState(t *testing.T) {
 				b.Errorf("undo from %v to %v: got %s, want a failure", r.From, r.To, got)
 			}
 		}
-		b.want(b.contents("a"), "map[x:2 y:1]")
+		b.checkEqual(b.contents("a"), "map[x:2 y:1]")
 		_, items := b.undo(client.UndoRequest{Bucket: "a", From: before, To: after, Apply: true})
-		b.want(items, "[x reverted true y reverted true]")
+		b.checkEqual(items, "[x reverted true y reverted true]")
 	})
 }
 
 // A restore must also resolve the transaction locks that it finds only in a full backup. These
 // locks are older than the backup's low watermark, so the restore skips their log entries.
 func TestRestoreOfLocksInFullBackup(t *testing.T) {
-	withArchivedBank(t, 1, func(b *archivedBank) {
-		b.stalled(transaction.StepLocked, b.item("b", "x").Add(1))() // creates the transaction record bucket
+	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+		b.startStalledTxn(transaction.StepAllLocked, b.item("b", "x").Add(1))() // creates the transaction record bucket
 		// Give the transaction attempts future timestamps, so that background recovery leaves their
 		// locks alone until then.
 		due := time.Now().Add(5 * time.Minute)
 		lock := func(key string) *causal.Lock {
 			id := b.requestID(due)
 			l := &causal.Lock{Record: id, Attempt: id, Pending: &causal.PendingWrite{Value: []byte("new")}}
-			b.accept("a", key, causal.AcquireLock(b.written([]byte("old")), nextDot(), l))
+			b.acceptProposal("a", key, causal.AcquireLock(b.firstWriteState([]byte("old")), nextDot(), l))
 			return l
 		}
 		lock("aborted")
@@ -102,15 +102,15 @@ func TestRestoreOfLocksInFullBackup(t *testing.T) {
 			Phase: pb.TransactionRecord_PHASE_COMMITTED, Attempt: l.Attempt[:],
 		})
 		b.must(nil, err)
-		b.accept(metadata.TransactionBucket, string(l.Record[:]), b.written(record))
-		at := b.nextSecond()
+		b.acceptProposal(metadata.TransactionBucket, string(l.Record[:]), b.firstWriteState(record))
+		at := b.awaitNextSecond()
 		time.Sleep(10 * time.Second)
-		b.want(b.restored("a", at), "map[aborted:old committed:new]")
+		b.checkEqual(b.restoredContents("a", at), "map[aborted:old committed:new]")
 	})
 }
 
 // hasFullBackupAfter reports whether the archive has a full backup whose low watermark is after t.
-func (b *archivedBank) hasFullBackupAfter(t causal.HLC) bool {
+func (b *txnBackupCluster) hasFullBackupAfter(t causal.HLC) bool {
 	return slices.ContainsFunc(b.archive.Names(), func(path string) bool {
 		_, name, _ := strings.Cut(path, "/")
 		n, ok := archive.ParseName(name)
@@ -124,20 +124,20 @@ func nextDot() causal.Dot {
 	return causal.Dot{Actor: 1, HLC: causal.NewHLC(time.Now().UnixMilli(), 0)}
 }
 
-func (b *archivedBank) requestID(at time.Time) causal.RequestID {
+func (b *txnBackupCluster) requestID(at time.Time) causal.RequestID {
 	id, err := causal.NewRequestID(at.UnixMilli(), rand.Reader)
 	b.must(nil, err)
 	return id
 }
 
-// written returns the state of an item after its first write.
-func (b *archivedBank) written(value []byte) causal.State {
+// firstWriteState returns the state of an item after its first write.
+func (b *txnBackupCluster) firstWriteState(value []byte) causal.State {
 	w := causal.Write{RequestID: b.requestID(time.Now()), Value: value}
 	return causal.ApplyRegisterWrite(causal.State{}, nextDot(), w, 0)
 }
 
-// accept makes the first node accept a Paxos proposal for an item.
-func (b *archivedBank) accept(bucket, key string, s causal.State) {
+// acceptProposal makes the first node accept a Paxos proposal for an item.
+func (b *txnBackupCluster) acceptProposal(bucket, key string, s causal.State) {
 	view, err := b.c.Ring(b.Context())
 	b.must(nil, err)
 	i := slices.IndexFunc(view.Buckets, func(x client.Bucket) bool { return x.Name == bucket })
@@ -148,5 +148,5 @@ func (b *archivedBank) accept(bucket, key string, s causal.State) {
 	})
 	b.must(nil, err)
 	b.must(nil, commit.Wait(b.Context()))
-	b.want(answer.Granted, "true")
+	b.checkEqual(answer.Granted, "true")
 }

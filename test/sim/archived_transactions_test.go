@@ -17,31 +17,31 @@ import (
 )
 
 func TestRestoreResolvesLocks(t *testing.T) {
-	withArchivedBank(t, 3, func(b *archivedBank) {
+	withTxnBackupCluster(t, 3, func(b *txnBackupCluster) {
 		b.add("a", "x", 100)
 		b.add("b", "old", 1)
 		b.add("b", "checked", 1)
-		finish := b.stalled(transaction.StepLocked, b.item("a", "x").Add(-1), b.item("a", "y").Add(1))
-		pending := b.nextSecond()
+		finish := b.startStalledTxn(transaction.StepAllLocked, b.item("a", "x").Add(-1), b.item("a", "y").Add(1))
+		pending := b.awaitNextSecond()
 		finish()
-		finish = b.stalled(transaction.StepCommitted, b.item("a", "x").Add(-30), b.item("b", "new").Add(30),
+		finish = b.startStalledTxn(transaction.StepCommitted, b.item("a", "x").Add(-30), b.item("b", "new").Add(30),
 			b.item("b", "old").Delete(), b.item("b", "checked").Check(client.IfAtLeast(1)))
-		b.want(b.contents("a"), "map[x:69 y:1]") // the scan resolves only this bucket's lock
-		committed := b.nextSecond()
+		b.checkEqual(b.contents("a"), "map[x:69 y:1]") // the scan resolves only this bucket's lock
+		committed := b.awaitNextSecond()
 		finish()
 		time.Sleep(10 * time.Second)
-		b.want(b.restored("a", pending), "map[x:100]")
-		b.want(b.restored("a", committed), "map[x:69 y:1]")
-		b.want(b.restored("b", committed), "map[checked:1 new:30]")
+		b.checkEqual(b.restoredContents("a", pending), "map[x:100]")
+		b.checkEqual(b.restoredContents("a", committed), "map[x:69 y:1]")
+		b.checkEqual(b.restoredContents("b", committed), "map[checked:1 new:30]")
 	})
 }
 
-func TestRestoreWithoutRecords(t *testing.T) {
-	withArchivedBank(t, 1, func(b *archivedBank) {
+func TestRestoreWithoutTransactionRecords(t *testing.T) {
+	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 		time.Sleep(5 * time.Second)
 		before := b.archive.Names()
-		finish := b.stalled(transaction.StepCommitted, b.item("a", "x").Add(1))
-		r := client.RestoreRequest{Bucket: "a", To: "copy", At: b.nextSecond(), Apply: true}
+		finish := b.startStalledTxn(transaction.StepCommitted, b.item("a", "x").Add(1))
+		r := client.RestoreRequest{Bucket: "a", To: "copy", At: b.awaitNextSecond(), Apply: true}
 		finish()
 		time.Sleep(10 * time.Second)
 		b.must(nil, b.c.SetArchiving(b.Context(), false))
@@ -54,7 +54,7 @@ func TestRestoreWithoutRecords(t *testing.T) {
 				b.must(nil, b.archive.Store().Replace(b.Context(), name, strings.NewReader("x"), 1))
 			}
 		}
-		b.want(b.awaitRestore(r.To).Restoring, "true")
+		b.checkEqual(b.awaitRestore(r.To).Restoring, "true")
 		r.AllowPartial = true
 		b.must(b.c.RestoreBucket(b.Context(), r))
 		if got := b.awaitRestore(r.To).RestoreMissing; !strings.Contains(fmt.Sprint(got), "records are incomplete") {
@@ -64,10 +64,10 @@ func TestRestoreWithoutRecords(t *testing.T) {
 }
 
 func TestRestorePlansWithTransactions(t *testing.T) {
-	withArchivedBank(t, 1, func(b *archivedBank) {
+	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 		const records = metadata.TransactionBucket
-		unused := b.nextSecond()
-		b.stalled(transaction.StepLocked, b.item("a", "x").Add(1))()
+		unused := b.awaitNextSecond()
+		b.startStalledTxn(transaction.StepAllLocked, b.item("a", "x").Add(1))()
 		time.Sleep(time.Minute)
 		for want, r := range map[string]client.RestoreRequest{
 			"[]": {At: unused}, "other buckets": {}, "outside the prefix": {Prefix: []byte("x")},
@@ -87,26 +87,26 @@ func TestRestorePlansWithTransactions(t *testing.T) {
 				b.Errorf("got %v, want an error about the internal bucket", err)
 			}
 		}
-		at := b.nextSecond()
+		at := b.awaitNextSecond()
 		time.Sleep(5 * time.Second)
 		b.must(nil, b.c.DropBucket(b.Context(), "a"))
 		time.Sleep(time.Minute)
 		all, err := b.c.RestoreCluster(b.Context(), client.ClusterRestoreRequest{At: at, SkipUsers: true})
 		b.must(nil, err)
-		b.want(len(all.Buckets), "3")
+		b.checkEqual(len(all.Buckets), "3")
 
 		a, err := maintenance.Open(b.Context(), maintenance.Options{
 			Store: b.archive.Store(), Key: b.key, Now: time.Now, ParseMetadata: backup.SummarizeMetadata,
 		})
 		b.must(nil, err)
-		report, err := a.Survey(b.Context(), all.ClusterID)
+		report, err := a.QuickVerify(b.Context(), all.ClusterID)
 		b.must(nil, err)
-		b.want(len(report.Buckets), "3")
+		b.checkEqual(len(report.Buckets), "3")
 	})
 }
 
-// reject runs a transaction that locks the given items of bucket "a" and then aborts.
-func (b *archivedBank) reject(keys ...string) {
+// runRejectedTxn runs a transaction that locks the given items of bucket "a" and then aborts.
+func (b *txnBackupCluster) runRejectedTxn(keys ...string) {
 	actions := []client.Action{b.item("b", "empty").Add(-1, client.IfAtLeast(1))}
 	for _, key := range keys {
 		actions = append(actions, b.item("a", key).Add(1000))
@@ -122,38 +122,38 @@ func TestUndoOfTransactions(t *testing.T) {
 			"[end reverted true hidden reverted true plain reverted false since skipped true]",
 			"map[released:1 since:2 start:1]",
 		},
-		transaction.StepLocked: {
+		transaction.StepAllLocked: {
 			"[hidden reverted true plain reverted false start reverted true]", "map[end:1 released:1 since:2]",
 		},
 	} {
-		withArchivedBank(t, 1, func(b *archivedBank) {
+		withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 			b.add("a", "released", 1)
-			finish := b.stalled(step, b.item("a", "start").Add(1))
-			r := client.UndoRequest{Bucket: "a", From: b.nextSecond(), Apply: true}
+			finish := b.startStalledTxn(step, b.item("a", "start").Add(1))
+			r := client.UndoRequest{Bucket: "a", From: b.awaitNextSecond(), Apply: true}
 			finish()
-			b.reject("released", "absent")
+			b.runRejectedTxn("released", "absent")
 			b.add("a", "plain", 1)
-			b.stalled(step, b.item("a", "hidden").Add(1))()
+			b.startStalledTxn(step, b.item("a", "hidden").Add(1))()
 			b.add("a", "hidden", 1)
-			finish = b.stalled(step, b.item("a", "end").Add(1), b.item("a", "since").Add(1))
-			r.To = b.nextSecond()
+			finish = b.startStalledTxn(step, b.item("a", "end").Add(1), b.item("a", "since").Add(1))
+			r.To = b.awaitNextSecond()
 			finish()
 			b.add("a", "since", 1)
-			b.reject("plain")
+			b.runRejectedTxn("plain")
 			time.Sleep(10 * time.Second)
 
 			task, items := b.undo(r)
-			b.want(items, want.items)
-			b.want(task.Counter("transactional").Done, fmt.Sprint(len(items)-1))
-			b.want(b.contents("a"), want.contents)
+			b.checkEqual(items, want.items)
+			b.checkEqual(task.Counter("transactional").Done, fmt.Sprint(len(items)-1))
+			b.checkEqual(b.contents("a"), want.contents)
 		})
 	}
 }
 
-// events returns a bucket's change feed events from the given time until now, as sorted and
+// changeFeedEvents returns a bucket's change feed events from the given time until now, as sorted and
 // deduplicated key=value strings.
-func (b *archivedBank) events(bucket string, from time.Time) (out []string) {
-	until := b.nextSecond()
+func (b *txnBackupCluster) changeFeedEvents(bucket string, from time.Time) (out []string) {
+	until := b.awaitNextSecond()
 	for changes, err := range b.c.Watch(b.Context(), bucket, client.WatchOptions{From: from}) {
 		b.must(nil, err)
 		for _, e := range changes.Events {
@@ -170,33 +170,33 @@ func (b *archivedBank) events(bucket string, from time.Time) (out []string) {
 }
 
 func TestWatchOfTransactions(t *testing.T) {
-	withArchivedBank(t, 1, func(b *archivedBank) {
-		from := b.nextSecond()
+	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+		from := b.awaitNextSecond()
 		b.add("a", "x", 1) // the lock hides this write in the log
-		b.reject("x", "absent")
-		finish := b.stalled(transaction.StepLocked, b.item("a", "x").Add(1), b.item("a", "y").Add(5))
-		b.want(b.events("a", from), "[x=1]")
+		b.runRejectedTxn("x", "absent")
+		finish := b.startStalledTxn(transaction.StepAllLocked, b.item("a", "x").Add(1), b.item("a", "y").Add(5))
+		b.checkEqual(b.changeFeedEvents("a", from), "[x=1]")
 		finish()
-		b.nextSecond()
+		b.awaitNextSecond()
 		// Recovery must unlock these items without the coordinator.
-		finish = b.stalled(transaction.StepCommitted, b.item("a", "x").Delete(), b.item("a", "y").Add(1))
+		finish = b.startStalledTxn(transaction.StepCommitted, b.item("a", "x").Delete(), b.item("a", "y").Add(1))
 		time.Sleep(10 * time.Second)
-		b.want(b.events("a", from), "[x= x=1 x=2 y=5 y=6]")
+		b.checkEqual(b.changeFeedEvents("a", from), "[x= x=1 x=2 y=5 y=6]")
 		finish()
 	})
 }
 
 func TestWatchOfDataTypes(t *testing.T) {
-	withArchivedBank(t, 1, func(b *archivedBank) {
-		b.create("counter", client.ConflictCounter)
-		b.create("merge", client.ConflictMerge)
-		from, key := b.nextSecond(), client.NewKey("k", "")
+	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
+		b.createBucket("counter", client.ConflictCounter)
+		b.createBucket("merge", client.ConflictMerge)
+		from, key := b.awaitNextSecond(), client.NewKey("k", "")
 		for _, value := range []string{"first", "second"} {
 			b.must(b.c.Counter("counter", key).Add(b.Context(), 2))
 			b.must(b.c.Put(b.Context(), "merge", key, []byte(value)))
-			b.nextSecond()
+			b.awaitNextSecond()
 		}
-		b.want(b.events("counter", from), "[k=2 k=4]")
-		b.want(b.events("merge", from), "[k=first k=second]")
+		b.checkEqual(b.changeFeedEvents("counter", from), "[k=2 k=4]")
+		b.checkEqual(b.changeFeedEvents("merge", from), "[k=first k=second]")
 	})
 }

@@ -39,17 +39,17 @@ func (l *archiveLink) open(direct *store.Store) *store.Store {
 // all other faults, so the archive catches up only if other nodes upload on that node's behalf.
 func (r *run) cutArchiveLink() {
 	rng := r.plan.rng("archive link")
-	if rng.IntN(2) == 0 || r.plan.Repair == 0 {
+	if rng.IntN(2) == 0 || r.plan.RepairInterval == 0 {
 		return
 	}
-	node, after := rng.IntN(r.plan.Nodes), time.Duration(rng.Int64N(int64(r.plan.Length)))
+	node, after := rng.IntN(r.plan.Nodes), time.Duration(rng.Int64N(int64(r.plan.Duration)))
 	outage := &linkOutage{from: time.Now().Add(after), hangs: rng.IntN(2) == 0}
-	r.trace.add(clients, "%s cannot upload to the archive after %v (hangs: %v)", nodeName(node), after, outage.hangs)
-	r.c.members[node].link.outage.Store(outage)
+	r.trace.add(clientHost, "%s cannot upload to the archive after %v (hangs: %v)", nodeName(node), after, outage.hangs)
+	r.c.members[node].archiveConn.outage.Store(outage)
 }
 
 func (r *run) restoreArchiveLinks() {
 	for _, m := range r.c.members {
-		m.link.outage.Store(nil)
+		m.archiveConn.outage.Store(nil)
 	}
 }

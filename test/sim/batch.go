@@ -15,12 +15,12 @@ import (
 )
 
 const (
-	// One plan in batchesEvery has batch sessions.
-	batchesEvery = 5
-	// maxSharedItems limits the contended items in a batch, and freshItems is the number of new items
+	// One plan in batchPlanOneIn has batch sessions.
+	batchPlanOneIn = 5
+	// maxSharedItems limits the contended items in a batch, and newItemsPerBatch is the number of new items
 	// in a batch of puts.
-	maxSharedItems = 4
-	freshItems     = 2
+	maxSharedItems   = 4
+	newItemsPerBatch = 2
 )
 
 // addBatchSessions adds a strict and a sloppy batch session to each non-linearizable bucket. They
@@ -32,9 +32,9 @@ func (p *Plan) addBatchSessions(rng *rand.Rand) {
 		}
 		for _, strict := range []bool{true, false} {
 			s := Session{
-				Bucket: b.Name, Batch: true, Strict: strict, R: b.N/2 + 1, W: b.N/2 + 1,
-				Think:   time.Duration(200+rng.IntN(400)) * time.Millisecond,
-				Timeout: pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), Tries: 1 + rng.IntN(4),
+				Bucket: b.Name, UseBatches: true, Strict: strict, R: b.N/2 + 1, W: b.N/2 + 1,
+				ThinkTime: time.Duration(200+rng.IntN(400)) * time.Millisecond,
+				Timeout:   pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), MaxAttempts: 1 + rng.IntN(4),
 			}
 			if !strict {
 				s.R, s.W = 1+rng.IntN(b.N), 1+rng.IntN(b.N)
@@ -45,7 +45,7 @@ func (p *Plan) addBatchSessions(rng *rand.Rand) {
 }
 
 func (p *Plan) hasBatches() bool {
-	return slices.ContainsFunc(p.Sessions, func(s Session) bool { return s.Batch })
+	return slices.ContainsFunc(p.Sessions, func(s Session) bool { return s.UseBatches })
 }
 
 // batchCounts counts the WriteBatch and ReadDigests requests between nodes.
@@ -68,11 +68,11 @@ type batchedWrite struct {
 	err      error
 }
 
-// batch reads items of several partition keys in one request, and then overwrites or deletes them
+// runBatchStep reads items of several partition keys in one request, and then overwrites or deletes them
 // in another. Sometimes it repeats an earlier write as a single request instead.
-func (s *session) batch() {
+func (s *session) runBatchStep() {
 	if s.rng.IntN(10) == 0 {
-		s.repeat()
+		s.resendOldWrite()
 		return
 	}
 	var keys []history.Key
@@ -95,7 +95,7 @@ func (s *session) batch() {
 
 // batchGet reads keys with one request, and returns the contexts of the reads that succeeded.
 func (s *session) batchGet(keys []history.Key) map[history.Key]causalContext {
-	req := &pb.BatchGetRequest{Bucket: s.Bucket, Options: &pb.ReadOptions{R: s.level(s.R), Mode: mode(s.Strict)}}
+	req := &pb.BatchGetRequest{Bucket: s.Bucket, Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)}}
 	ops := make([]*history.Op, len(keys))
 	for i, key := range keys {
 		ops[i], req.Keys = s.newOp(history.Read, key), append(req.Keys, keyOf(key))
@@ -103,7 +103,7 @@ func (s *session) batchGet(keys []history.Key) map[history.Key]causalContext {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
 	defer cancel()
-	resp, batchErr := s.c.kv(pick(s.rng, s.c.inUse()...)).BatchGet(ctx, req)
+	resp, batchErr := s.c.kv(pick(s.rng, s.c.activeNodes()...)).BatchGet(ctx, req)
 	contexts := map[history.Key]causalContext{}
 	for i, op := range ops {
 		got, err := itemResult(resp.GetResults(), i, batchErr)
@@ -120,9 +120,9 @@ func (s *session) batchGet(keys []history.Key) map[history.Key]causalContext {
 
 // batchPut overwrites keys and creates some new items, with one request.
 func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalContext) {
-	req := &pb.BatchPutRequest{Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.level(s.W), Mode: mode(s.Strict)}}
+	req := &pb.BatchPutRequest{Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)}}
 	var writes []*batchedWrite
-	for i := range len(keys) + freshItems {
+	for i := range len(keys) + newItemsPerBatch {
 		key := s.freshKey()
 		if i < len(keys) {
 			key = keys[i]
@@ -134,7 +134,7 @@ func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalCo
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
 	defer cancel()
-	resp, batchErr := s.c.kv(pick(s.rng, s.c.inUse()...)).BatchPut(ctx, req)
+	resp, batchErr := s.c.kv(pick(s.rng, s.c.activeNodes()...)).BatchPut(ctx, req)
 	for i, w := range writes {
 		result, err := itemResult(resp.GetResults(), i, batchErr)
 		w.response, w.err = result.GetOk(), err
@@ -144,11 +144,11 @@ func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalCo
 
 // batchDelete deletes keys with one request. About half of the deletes have no context.
 func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causalContext) {
-	req := &pb.BatchDeleteRequest{Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.level(s.W), Mode: mode(s.Strict)}}
+	req := &pb.BatchDeleteRequest{Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)}}
 	var writes []*batchedWrite
 	for _, key := range keys {
 		op, from := s.newOp(history.Delete, key), pick(s.rng, contexts[key], causalContext{})
-		op.CoversAll = len(from.token) == 0
+		op.DeletesAllVersions = len(from.token) == 0
 		w := s.beginBatched(op, from)
 		writes, req.Items = append(writes, w), append(req.Items, &pb.BatchDeleteItem{
 			Key: keyOf(key), Context: w.context, RequestId: w.id[:],
@@ -156,7 +156,7 @@ func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causa
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
 	defer cancel()
-	resp, batchErr := s.c.kv(pick(s.rng, s.c.inUse()...)).BatchDelete(ctx, req)
+	resp, batchErr := s.c.kv(pick(s.rng, s.c.activeNodes()...)).BatchDelete(ctx, req)
 	for i, w := range writes {
 		result, err := itemResult(resp.GetResults(), i, batchErr)
 		w.response, w.err = asPutResponse(result.GetOk()), err
@@ -187,14 +187,14 @@ func (s *session) finishBatched(writes []*batchedWrite) {
 			if (w.err != nil) != failed {
 				continue
 			}
-			resp, err := s.try(&w.op, func(ctx context.Context) (*pb.PutResponse, error) {
+			resp, err := s.retry(&w.op, func(ctx context.Context) (*pb.PutResponse, error) {
 				if w.op.Attempts == 1 {
 					return w.response, w.err
 				}
 				return s.sendOnce(ctx, &w.op, w.id, w.context)
 			})
 			s.finishWrite(&w.op, resp, err)
-			s.keep(w.oldWrite)
+			s.saveForResend(w.oldWrite)
 		}
 	}
 }

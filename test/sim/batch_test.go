@@ -21,8 +21,8 @@ func rejectWrites(counts *batchCounts, nodes ...int) tap {
 	return func(m message) tapAction {
 		counts.count(m)
 		for _, node := range nodes {
-			if matchRequests(-1, node, "Write")(m) || matchRequests(-1, -1, antiEntropy...)(m) {
-				return garbleRequest
+			if matchRequests(-1, node, "Write")(m) || matchRequests(-1, -1, antiEntropyKinds...)(m) {
+				return failRequest
 			}
 		}
 		return deliver
@@ -39,7 +39,7 @@ func TestBatchWriteNeedsQuorum(t *testing.T) {
 		owners := r.owners(k)
 		w.set(rejectWrites(counts, owners[1], owners[2]))
 		resp, err := r.c.kv(owners[0]).BatchPut(t.Context(), &pb.BatchPutRequest{
-			Bucket: "default", Options: &pb.WriteOptions{W: replicas(2), Mode: mode(true)},
+			Bucket: "default", Options: &pb.WriteOptions{W: replicaCountLevel(2), Mode: quorumMode(true)},
 			Items: []*pb.BatchPutItem{{Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: []byte("new")}},
 		})
 		r.must(err)
@@ -63,11 +63,11 @@ func TestBatchReadComparesDigests(t *testing.T) {
 		w.set(rejectWrites(counts, owners[0]))
 		_, err := r.c.kv(owners[1]).Put(t.Context(), &pb.PutRequest{
 			Bucket: "default", Key: key, Value: []byte("sibling"),
-			Options: &pb.WriteOptions{W: replicas(2), Mode: mode(true)},
+			Options: &pb.WriteOptions{W: replicaCountLevel(2), Mode: quorumMode(true)},
 		})
 		r.must(err)
 		resp, err := r.c.kv(owners[0]).BatchGet(t.Context(), &pb.BatchGetRequest{
-			Bucket: "default", Keys: []*pb.ItemKey{key}, Options: &pb.ReadOptions{R: replicas(2), Mode: mode(true)},
+			Bucket: "default", Keys: []*pb.ItemKey{key}, Options: &pb.ReadOptions{R: replicaCountLevel(2), Mode: quorumMode(true)},
 		})
 		got, err := itemResult(resp.GetResults(), 0, err)
 		r.must(err)

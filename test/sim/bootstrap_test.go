@@ -29,7 +29,7 @@ func TestReadyNodesTakePuts(t *testing.T) {
 func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 	const nodes = 5
 	c, err := newCluster(&Plan{
-		Seed: seed, Nodes: nodes, Partitions: 64, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, nodes), GossipLoss: loss,
+		Seed: seed, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes), GossipLoss: loss,
 	}, newTrace())
 	if err != nil {
 		t.Fatal(err)
@@ -42,7 +42,7 @@ func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 		if err := c.start(i); err != nil {
 			t.Fatal(err)
 		}
-		ready := c.running(i).Ready()
+		ready := c.runningNode(i).Ready()
 		putting.Go(func() {
 			<-ready
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
@@ -53,7 +53,7 @@ func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 			}
 		})
 	}
-	if err := c.awaitReady(3*time.Second, others(nodes, nil)); err != nil {
+	if err := c.awaitReady(3*time.Second, nodesExcept(nodes, nil)); err != nil {
 		t.Error(err)
 	}
 }

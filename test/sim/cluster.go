@@ -30,33 +30,33 @@ type cluster struct {
 	trace   *trace
 	network *memnet.Network
 	tap     tap // may be nil; must be set before the first dial
-	stalls  stalls
+	stalls  rebalanceStalls
 	batches batchCounts
 	archive *memarchive.Backend
 	members []*member
 	// stepFaults is nil until a transaction workload starts.
-	stepFaults atomic.Pointer[stepFaults]
+	stepFaults atomic.Pointer[txnStepFaults]
 }
 
 // member holds the state of one node that persists across restarts.
 type member struct {
-	host  hostID
-	cfg   config.Config
-	clock *wallClock
-	disk  *disk
-	rand  *seededReader
-	link  archiveLink
-	conn  *grpc.ClientConn // client connection; survives restarts
+	host        hostID
+	cfg         config.Config
+	clock       *wallClock
+	disk        *disk
+	rand        *seededReader
+	archiveConn archiveLink
+	conn        *grpc.ClientConn // client connection; survives restarts
 
 	mu   sync.Mutex
 	node *node.Node // nil while the node is down
 	// starting is true while the node starts up.
 	starting bool
 	crashes  atomic.Int64
-	// idle is true if the node should not run: it is a spare, has left, or is permanently lost.
-	idle bool
-	// left is true if the node stopped after leaving the cluster and its disk is unchanged since.
-	left bool
+	// inactive is true if the node should not run: it is a spare, has left, or is permanently lost.
+	inactive bool
+	// hasLeft is true if the node stopped after leaving the cluster and its disk is unchanged since.
+	hasLeft bool
 	// id is the node ID stored on the disk, or zero if the disk is empty.
 	id      ring.NodeID
 	closing sync.WaitGroup // tracks the shutdown of crashed instances
@@ -64,21 +64,21 @@ type member struct {
 
 func newCluster(p *Plan, t *trace) (*cluster, error) {
 	c := &cluster{trace: t, archive: memarchive.New()}
-	if p.Idle > 0 || p.hasBatches() { // tap only if needed, because it decodes every message
+	if p.ClientPause > 0 || p.hasBatches() { // tap only if needed, because it decodes every message
 		c.tap = func(m message) tapAction {
 			c.batches.count(m)
 			return c.stalls.tap(m)
 		}
 	}
 	c.network = memnet.New(memnet.Options{
-		MinLatency: 200 * time.Microsecond, MaxLatency: 800 * time.Microsecond, Loss: p.GossipLoss,
-		Duplicate: p.GossipDuplicate,
-		Rand:      p.rng("network"), Intercept: c.tapInto,
+		MinLatency: 200 * time.Microsecond, MaxLatency: 800 * time.Microsecond, LossProbability: p.GossipLoss,
+		DuplicateProbability: p.GossipDuplicate,
+		Rand:                 p.rng("network"), Intercept: c.tapFilters,
 	})
 	for i := range p.maxNodes() {
 		m := &member{
-			idle: i >= p.Nodes,
-			host: hostID(i), cfg: config.Default(), clock: newWallClock(p.Clocks[i]), disk: newDisk(p.rng("disk", i)),
+			inactive: i >= p.Nodes,
+			host:     hostID(i), cfg: config.Default(), clock: newWallClock(p.Clocks[i]), disk: newDisk(p.rng("disk", i)),
 			rand: newSeededReader(p.rng("node", i)),
 		}
 		m.cfg.Name, m.cfg.Cluster, m.cfg.Dir = nodeName(i), "sim", "/data"
@@ -90,9 +90,9 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		if p.Zones != nil {
 			m.cfg.Zone = p.Zones[i]
 		}
-		m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 1<<20, config.Bytes(p.MemTable), 1<<20
+		m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 1<<20, config.Bytes(p.MemTableBytes), 1<<20
 		m.cfg.DrainTimeout = 5 * time.Second
-		if m.cfg.RepairInterval = p.Repair; p.Repair == 0 {
+		if m.cfg.RepairInterval = p.RepairInterval; p.RepairInterval == 0 {
 			m.cfg.ScrubRate = 0 // scrubbing rebuilds leaves, which would hide bugs in them
 		}
 		if p.hasCorruption() {
@@ -122,11 +122,11 @@ func (c *cluster) connect(addr string) (*grpc.ClientConn, error) {
 }
 
 func (c *cluster) dialClient(ctx context.Context, addr string) (net.Conn, error) {
-	return c.network.DialTCP(ctx, clients.ip(), addr)
+	return c.network.DialTCP(ctx, clientHost.ip(), addr)
 }
 
 func (c *cluster) dialHTTP(ctx context.Context, _, addr string) (net.Conn, error) {
-	return c.network.DialTCP(ctx, clients.ip(), addr)
+	return c.network.DialTCP(ctx, clientHost.ip(), addr)
 }
 
 // start starts a node that is down.
@@ -152,7 +152,7 @@ func (c *cluster) start(i int) error {
 }
 
 func (c *cluster) startNode(m *member) (*node.Node, error) {
-	transport, err := c.network.Listen(m.cfg.GossipAddr)
+	transport, err := c.network.ListenGossip(m.cfg.GossipAddr)
 	if err != nil {
 		return nil, err
 	}
@@ -162,7 +162,7 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
 		Dial:                c.dialer(m),
 		OpenArchive: func(string, store.Options) (*store.Store, error) {
-			return m.link.open(c.archive.Store()),
+			return m.archiveConn.open(c.archive.Store()),
 				nil
 		},
 		GossipTransport: transport, Logger: slog.New(slog.NewTextHandler(c.trace.writer(m.host), &slog.HandlerOptions{
@@ -208,13 +208,13 @@ func (c *cluster) crash(i, keep int) bool {
 	}
 	m.node = nil
 	m.crashes.Add(1)
-	c.network.Kill(m.cfg.GossipAddr)
+	c.network.DisconnectHost(m.cfg.GossipAddr)
 	m.disk.crash(keep)
 	// The old instance is now detached from the network and disk. Close it in the background.
 	m.closing.Go(func() {
-		ended, cancel := context.WithDeadline(context.Background(), time.Unix(0, 0))
+		expiredCtx, cancel := context.WithDeadline(context.Background(), time.Unix(0, 0))
 		defer cancel()
-		_ = n.Close(ended)
+		_ = n.Close(expiredCtx)
 	})
 	return true
 }
@@ -235,9 +235,9 @@ func (c *cluster) stop(i int) bool {
 	return true
 }
 
-// reap cleans up a node that stopped on its own and returns the cause, or nil if it did not stop.
+// reapIfStopped cleans up a node that stopped on its own and returns the cause, or nil if it did not stop.
 // Unsynced data is discarded, because a failing disk may have dropped it.
-func (c *cluster) reap(i int) error {
+func (c *cluster) reapIfStopped(i int) error {
 	m := c.members[i]
 	m.mu.Lock()
 	n := m.node
@@ -258,27 +258,27 @@ func (c *cluster) reap(i int) error {
 	return err
 }
 
-// running returns node i, or nil if it is down.
-func (c *cluster) running(i int) *node.Node {
+// runningNode returns node i, or nil if it is down.
+func (c *cluster) runningNode(i int) *node.Node {
 	m := c.members[i]
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.node
 }
 
-// idle reports whether node i should stay down.
-func (c *cluster) idle(i int) bool {
+// isInactive reports whether node i should stay down.
+func (c *cluster) isInactive(i int) bool {
 	m := c.members[i]
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	return m.idle
+	return m.inactive
 }
 
-// inUse returns the indexes of the nodes that should be running.
-func (c *cluster) inUse() (out []int) {
+// activeNodes returns the indexes of the nodes that should be running.
+func (c *cluster) activeNodes() (out []int) {
 	for i, m := range c.members {
 		m.mu.Lock()
-		if !m.idle {
+		if !m.inactive {
 			out = append(out, i)
 		}
 		m.mu.Unlock()
@@ -330,8 +330,8 @@ func (c *cluster) notReadyReason(want []int) string {
 	return ""
 }
 
-// hints returns the number of pending hints on each node that has any.
-func (c *cluster) hints(want []int) (map[string]int, error) {
+// pendingHints returns the number of pending hints on each node that has any.
+func (c *cluster) pendingHints(want []int) (map[string]int, error) {
 	left := map[string]int{}
 	for _, i := range want {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -368,7 +368,7 @@ type wallClock struct {
 	drift  float64 // seconds gained per second
 }
 
-func newWallClock(c Clock) *wallClock {
+func newWallClock(c ClockSkew) *wallClock {
 	return &wallClock{start: time.Now(), offset: c.Offset, drift: c.Drift}
 }
 

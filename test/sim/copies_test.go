@@ -14,15 +14,15 @@ import (
 // stopped nodes. It checks that a watched item never loses a replica, unless it has more than the
 // target number.
 type replicaTracker struct {
-	mu        sync.Mutex
-	holders   map[string]map[int]bool // set of nodes, by storage key
-	want      map[string]int
-	highWater map[string]int // highest replica count so far, capped at want
-	faults    []string
+	mu             sync.Mutex
+	holders        map[string]map[int]bool // set of nodes, by storage key
+	targetReplicas map[string]int
+	peakReplicas   map[string]int // highest replica count so far, capped at want
+	violations     []string
 }
 
 func newReplicaTracker() *replicaTracker {
-	return &replicaTracker{holders: map[string]map[int]bool{}, want: map[string]int{}, highWater: map[string]int{}}
+	return &replicaTracker{holders: map[string]map[int]bool{}, targetReplicas: map[string]int{}, peakReplicas: map[string]int{}}
 }
 
 // watch starts enforcing the invariant for an item, with a target of want replicas.
@@ -30,46 +30,46 @@ func (c *replicaTracker) watch(k storage.Key, want int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	key := string(storage.AppendKey(nil, k))
-	c.want[key] = want
+	c.targetReplicas[key] = want
 	c.check(key)
 }
 
 // applyWAL applies a node's WAL entries. A replica counts from the sync of its write until its deletion
 // is written, because even an unsynced deletion can survive a process crash.
 func (c *replicaTracker) applyWAL(node int, entries []walEntry, synced bool) {
-	there := map[string]bool{}
+	present := map[string]bool{}
 	for _, w := range entries {
 		if w.key[0] == itemPrefix && (synced || w.deleted) {
-			there[string(w.key)] = !w.deleted
+			present[string(w.key)] = !w.deleted
 		}
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for key, is := range there {
-		c.set(key, node, is)
+	for key, is := range present {
+		c.setHolder(key, node, is)
 	}
 }
 
-func (c *replicaTracker) set(key string, node int, there bool) {
+func (c *replicaTracker) setHolder(key string, node int, present bool) {
 	if c.holders[key] == nil {
 		c.holders[key] = map[int]bool{}
 	}
-	if c.holders[key][node] == there {
+	if c.holders[key][node] == present {
 		return
 	}
-	c.holders[key][node] = there
+	c.holders[key][node] = present
 	c.check(key)
 }
 
 func (c *replicaTracker) check(key string) {
-	disks := c.disks(key)
-	if n := len(disks); n < c.highWater[key] {
-		c.faults = append(c.faults, fmt.Sprintf("%q lost a replica: it was on %d disks, and is now on %v", key, c.highWater[key], disks))
+	disks := c.holderNames(key)
+	if n := len(disks); n < c.peakReplicas[key] {
+		c.violations = append(c.violations, fmt.Sprintf("%q lost a replica: it was on %d disks, and is now on %v", key, c.peakReplicas[key], disks))
 	}
-	c.highWater[key] = max(c.highWater[key], min(len(disks), c.want[key]))
+	c.peakReplicas[key] = max(c.peakReplicas[key], min(len(disks), c.targetReplicas[key]))
 }
 
-func (c *replicaTracker) disks(key string) (names []string) {
+func (c *replicaTracker) holderNames(key string) (names []string) {
 	for _, node := range slices.Sorted(maps.Keys(c.holders[key])) {
 		if c.holders[key][node] {
 			names = append(names, nodeName(node))
@@ -86,7 +86,7 @@ func (c *replicaTracker) loadFromStore(node int, s *storage.Store, keys []storag
 			return err
 		}
 		c.mu.Lock()
-		c.set(string(storage.AppendKey(nil, k)), node, len(state.Versions) > 0)
+		c.setHolder(string(storage.AppendKey(nil, k)), node, len(state.Versions) > 0)
 		c.mu.Unlock()
 	}
 	return nil
@@ -112,10 +112,10 @@ func (c *replicaTracker) verifyAgainstStore(node int, s *storage.Store, keys []s
 			return err
 		}
 		c.mu.Lock()
-		told := c.holders[string(storage.AppendKey(nil, k))][node]
+		inWAL := c.holders[string(storage.AppendKey(nil, k))][node]
 		c.mu.Unlock()
-		if there := len(state.Versions) > 0; there != told {
-			return fmt.Errorf("%s is in the store of %s: %v, but according to the WAL: %v", k.Partition, nodeName(node), there, told)
+		if present := len(state.Versions) > 0; present != inWAL {
+			return fmt.Errorf("%s is in the store of %s: %v, but according to the WAL: %v", k.Partition, nodeName(node), present, inWAL)
 		}
 	}
 	return nil

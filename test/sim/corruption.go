@@ -33,41 +33,41 @@ func (p *Plan) hasCorruption() bool { return slices.ContainsFunc(p.Faults, Fault
 // records only if no disk loses synced data and ownership is fixed, so that an intact replica
 // always exists.
 func (p *Plan) addCorruption(rng *rand.Rand) {
-	if p.Repair == 0 || rng.IntN(2) == 0 {
+	if p.RepairInterval == 0 || rng.IntN(2) == 0 {
 		return
 	}
 	from := corruptionFaults
-	if len(p.Moves) > 0 || slices.ContainsFunc(p.Faults,
+	if len(p.TopologyChanges) > 0 || slices.ContainsFunc(p.Faults,
 		func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted }) {
 		from = []FaultKind{TreeCorrupted}
 	}
 	for range 1 + rng.IntN(6) {
 		p.Faults = append(p.Faults, Fault{
-			Kind: pick(rng, from...), At: time.Second + time.Duration(rng.Int64N(int64(p.Length-2*time.Second))),
-			Nodes: []int{rng.IntN(p.maxNodes())}, Count: 1 + rng.IntN(8),
+			Kind: pick(rng, from...), At: time.Second + time.Duration(rng.Int64N(int64(p.Duration-2*time.Second))),
+			Nodes: []int{rng.IntN(p.maxNodes())}, NumCorruptions: 1 + rng.IntN(8),
 		})
 	}
 }
 
-// WithoutRepair disables anti-entropy and removes the faults that hinted handoff and read repair
+// DisableAntiEntropy disables anti-entropy and removes the faults that hinted handoff and read repair
 // cannot fix.
-func (p *Plan) WithoutRepair() {
-	p.Repair = 0
+func (p *Plan) DisableAntiEntropy() {
+	p.RepairInterval = 0
 	p.Faults = slices.DeleteFunc(p.Faults, Fault.isCorruption)
 }
 
 // placement maps items to their owners, according to the ring at the time it was loaded.
 type placement struct {
-	layout  *ring.Layout
-	members map[ring.NodeID]int
-	buckets map[uint64]Bucket // excludes memory buckets, whose other replicas a crash may lose
+	layout        *ring.Layout
+	nodeIndexByID map[ring.NodeID]int
+	buckets       map[uint64]Bucket // excludes memory buckets, whose other replicas a crash may lose
 }
 
 // loadPlacement reads the placement from the cluster. All nodes must be running.
 func loadPlacement(c *cluster, buckets []Bucket, ids map[string]uint64) (*placement, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
-	resp, err := c.admin(c.inUse()[0]).Ring(ctx, &pb.RingRequest{})
+	resp, err := c.admin(c.activeNodes()[0]).Ring(ctx, &pb.RingRequest{})
 	if err != nil {
 		return nil, fmt.Errorf("read the ring: %w", err)
 	}
@@ -75,12 +75,12 @@ func loadPlacement(c *cluster, buckets []Bucket, ids map[string]uint64) (*placem
 	if err != nil {
 		return nil, err
 	}
-	h := &placement{layout: epoch.Base, members: map[ring.NodeID]int{}, buckets: map[uint64]Bucket{}}
-	for _, i := range c.inUse() {
-		h.members[c.running(i).ID()] = i
+	h := &placement{layout: epoch.Base, nodeIndexByID: map[ring.NodeID]int{}, buckets: map[uint64]Bucket{}}
+	for _, i := range c.activeNodes() {
+		h.nodeIndexByID[c.runningNode(i).ID()] = i
 	}
 	for _, b := range buckets {
-		if !b.Memory {
+		if !b.MemoryDurability {
 			h.buckets[ids[b.Name]] = b
 		}
 	}
@@ -89,12 +89,12 @@ func loadPlacement(c *cluster, buckets []Bucket, ids map[string]uint64) (*placem
 
 func (h *placement) owners(bucket, token uint64) (out []int) {
 	for _, id := range h.layout.Owners(h.layout.PartitionOf(ring.Token(token)), h.buckets[bucket].N) {
-		out = append(out, h.members[id])
+		out = append(out, h.nodeIndexByID[id])
 	}
 	return out
 }
 
-func (h *placement) ids() []uint64 { return slices.Sorted(maps.Keys(h.buckets)) }
+func (h *placement) bucketIDs() []uint64 { return slices.Sorted(maps.Keys(h.buckets)) }
 
 func (b Bucket) policy() causal.Policy {
 	switch b.Policy {
@@ -111,7 +111,7 @@ const corruptTimeout = 2 * time.Second
 
 // corrupt injects a corruption fault and reports whether it changed anything.
 func (in *injector) corrupt(ctx context.Context, f Fault) bool {
-	n := in.c.running(f.Nodes[0])
+	n := in.c.runningNode(f.Nodes[0])
 	if n == nil {
 		return false
 	}
@@ -127,9 +127,9 @@ func (in *injector) corrupt(ctx context.Context, f Fault) bool {
 // corruptLeaves corrupts the hashes and item counts of random Merkle leaves. Half of them are
 // chosen among the leaves that have items.
 func (in *injector) corruptLeaves(ctx context.Context, s *storage.Store, f Fault, rng *rand.Rand) (changed bool) {
-	for _, bucket := range in.placement.ids() {
+	for _, bucket := range in.placement.bucketIDs() {
 		used := usedLeaves(s, bucket)
-		for i := range f.Count {
+		for i := range f.NumCorruptions {
 			leaf := rng.IntN(storage.LeafCount)
 			if i%2 == 0 && len(used) > 0 {
 				leaf = pick(rng, used...)
@@ -159,11 +159,11 @@ func (in *injector) flipBits(ctx context.Context, s *storage.Store, f Fault, rng
 	keys := in.listKeys(ctx, s)
 	hit := 0
 	for _, i := range rng.Perm(len(keys)) {
-		if hit == f.Count {
+		if hit == f.NumCorruptions {
 			break
 		}
 		k := keys[i]
-		digest, elsewhere := in.heldElsewhere(ctx, s, k, f.Nodes[0])
+		digest, elsewhere := in.hasRedundantReplica(ctx, s, k, f.Nodes[0])
 		if !elsewhere || !in.markCorrupted(k) {
 			continue
 		}
@@ -189,7 +189,7 @@ func (in *injector) markCorrupted(k storage.Key) bool {
 
 // listKeys returns the keys in a node's store in order, regardless of ownership.
 func (in *injector) listKeys(ctx context.Context, s *storage.Store) (keys []storage.Key) {
-	for _, bucket := range in.placement.ids() {
+	for _, bucket := range in.placement.bucketIDs() {
 		for _, leaf := range usedLeaves(s, bucket) {
 			items, _, _, err := s.MerkleTrees().LeafItems(ctx, []uint64{bucket}, leaf, leaf, nil, 1024)
 			if err != nil {
@@ -205,16 +205,16 @@ func (in *injector) listKeys(ctx context.Context, s *storage.Store) (keys []stor
 	return keys
 }
 
-// heldElsewhere returns the digest of the item in s, and reports whether another running owner has
+// hasRedundantReplica returns the digest of the item in s, and reports whether another running owner has
 // stored or superseded all of its versions.
-func (in *injector) heldElsewhere(ctx context.Context, s *storage.Store, k storage.Key, at int) (causal.Digest, bool) {
+func (in *injector) hasRedundantReplica(ctx context.Context, s *storage.Store, k storage.Key, at int) (causal.Digest, bool) {
 	owners := in.placement.owners(k.Bucket, k.Token)
 	own, err := s.Get(ctx, k)
 	if err != nil || len(own.Versions) == 0 || !slices.Contains(owners, at) {
 		return causal.Digest{}, false
 	}
 	for _, i := range owners {
-		n := in.c.running(i)
+		n := in.c.runningNode(i)
 		if i == at || n == nil {
 			continue
 		}

@@ -15,26 +15,26 @@ type crashInjector struct {
 	// onCrash is called after a node has crashed.
 	onCrash func(node int)
 
-	mu    sync.Mutex
-	armed bool
-	todo  []step // crash points not yet reached
-	count map[step]int
-	seen  []step // all steps reached, in order
+	mu             sync.Mutex
+	armed          bool
+	pendingCrashes []crashPoint // crash points not yet reached
+	stepCounts     map[crashPoint]int
+	seenSteps      []crashPoint // all steps reached, in order
 }
 
 // recordStep records a step and crashes the node if the step is a pending crash point.
-func (k *crashInjector) recordStep(at step, node int) {
+func (k *crashInjector) recordStep(at crashPoint, node int) {
 	k.mu.Lock()
 	if !k.armed {
 		k.mu.Unlock()
 		return
 	}
-	k.count[at]++
-	at.n = k.count[at]
-	k.seen = append(k.seen, at)
-	i := slices.Index(k.todo, at)
+	k.stepCounts[at]++
+	at.occurrence = k.stepCounts[at]
+	k.seenSteps = append(k.seenSteps, at)
+	i := slices.Index(k.pendingCrashes, at)
 	if i >= 0 {
-		k.todo = slices.Delete(k.todo, i, i+1)
+		k.pendingCrashes = slices.Delete(k.pendingCrashes, i, i+1)
 	}
 	k.mu.Unlock()
 	if i < 0 {
@@ -50,22 +50,22 @@ func (k *crashInjector) recordStep(at step, node int) {
 	}
 }
 
-func (k *crashInjector) arm(armed bool) {
+func (k *crashInjector) setArmed(armed bool) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	k.armed = armed
 }
 
-// saw reports whether a step of the given kind has occurred.
-func (k *crashInjector) saw(kind string) bool {
+// sawStep reports whether a step of the given kind has occurred.
+func (k *crashInjector) sawStep(kind string) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return slices.ContainsFunc(k.seen, func(s step) bool { return s.kind == kind })
+	return slices.ContainsFunc(k.seenSteps, func(s crashPoint) bool { return s.kind == kind })
 }
 
-// unreached returns the crash points that were not reached.
-func (k *crashInjector) unreached() []step {
+// unreachedCrashes returns the crash points that were not reached.
+func (k *crashInjector) unreachedCrashes() []crashPoint {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	return slices.Clone(k.todo)
+	return slices.Clone(k.pendingCrashes)
 }

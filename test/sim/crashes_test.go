@@ -18,71 +18,71 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// operation is a topology change under test.
-type operation struct {
-	name   string
-	change *pb.RingChange
-	want   []int // final members; nil aborts the change, unless it finishes first
+// topologyOp is a topology change under test.
+type topologyOp struct {
+	name        string
+	change      *pb.RingChange
+	wantMembers []int // final members; nil aborts the change, unless it finishes first
 	// isApplied reports whether a change that does not affect membership has been applied. It may be nil.
 	isApplied func(*pb.DescribeRingResponse) bool
 }
 
-var operations = []operation{
-	{name: "join", change: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(joiner)}, want: []int{0, 1, 2, 3, 4}},
-	{name: "leave", change: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}, want: []int{0, 1, 2}},
-	{name: "remove", change: &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(leaver)}, want: []int{0, 1, 2}},
-	{name: "replace", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver)}, want: []int{0, 1, 2, 3}},
+var topologyOps = []topologyOp{
+	{name: "join", change: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(joiner)}, wantMembers: []int{0, 1, 2, 3, 4}},
+	{name: "leave", change: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}, wantMembers: []int{0, 1, 2}},
+	{name: "remove", change: &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(leaver)}, wantMembers: []int{0, 1, 2}},
+	{name: "replace", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver)}, wantMembers: []int{0, 1, 2, 3}},
 	{
-		name: "weight", change: &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(leaver), Weight: 4}, want: []int{0, 1, 2, 3},
-		isApplied: func(v *pb.DescribeRingResponse) bool { return otherWeight(v, nodeName(leaver)) == 4%3+1 },
+		name: "weight", change: &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(leaver), Weight: 4}, wantMembers: []int{0, 1, 2, 3},
+		isApplied: func(v *pb.DescribeRingResponse) bool { return differentWeight(v, nodeName(leaver)) == 4%3+1 },
 	},
 	{
-		name: "zone", change: &pb.RingChange{Kind: pb.RingChange_KIND_ZONE, Node: nodeName(leaver), Zone: "far"}, want: []int{0, 1, 2, 3},
+		name: "zone", change: &pb.RingChange{Kind: pb.RingChange_KIND_ZONE, Node: nodeName(leaver), Zone: "far"}, wantMembers: []int{0, 1, 2, 3},
 		isApplied: func(v *pb.DescribeRingResponse) bool {
 			return slices.ContainsFunc(v.GetMembers(), func(m *pb.RingMember) bool { return m.GetZone() == "far" })
 		},
 	},
 	{
-		name: "split", change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 16}, want: []int{0, 1, 2, 3},
+		name: "split", change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 16}, wantMembers: []int{0, 1, 2, 3},
 		isApplied: func(v *pb.DescribeRingResponse) bool { return v.GetPartitions() == 16 },
 	},
 	{name: "abort", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}},
 }
 
 var (
-	syncVictims    = []string{unsyncedLost, unsyncedKept}
-	messageVictims = []string{requester, responder}
-	streamingOps   = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves no data
-	droppingOps    = []string{"join", "leave", "weight", "zone", "abort"}                      // a live node gives up ranges
+	syncCrashModes    = []string{unsyncedLost, unsyncedKept}
+	messageCrashSides = []string{requester, responder}
+	streamingOps      = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves no data
+	rangeDroppingOps  = []string{"join", "leave", "weight", "zone", "abort"}                      // a live node gives up ranges
 )
 
-// stages lists the stages of a rebalance at which nodes crash. At a disk write, the crash either
+// rebalanceStages lists the stages of a rebalance at which nodes crash. At a disk write, the crash either
 // loses or keeps the write. At a message, either the requester or the responder crashes.
-var stages = []struct {
+var rebalanceStages = []struct {
 	name string
 	kind string
 	at   []string
 	of   []string // operations that reach this stage; nil means all
 	late bool     // the step repeats, so also crash at its middle occurrence
 }{
-	{name: "changes are staged", kind: staged, at: syncVictims},
-	{name: "an epoch is proposed", kind: "PREPARE", at: messageVictims},
-	{name: "promised", kind: promised, at: syncVictims},
-	{name: "accepted", kind: "ACCEPT", at: messageVictims, late: true},
-	{name: "accepted, and perhaps committed", kind: accepted, at: syncVictims, late: true},
-	{name: "the start is committed and known to some nodes", kind: rebalanceBegun, at: syncVictims, late: true},
-	{name: "metadata is pushed to peers", kind: "PushState", at: messageVictims},
-	{name: "peers pull metadata", kind: "PullState", at: messageVictims},
-	{name: "a page is streamed", kind: "PullRange", at: messageVictims, of: streamingOps, late: true},
-	{name: "a page is merged", kind: itemsStreamed, at: syncVictims, of: streamingOps, late: true},
-	{name: "a source was read", kind: sourceProgress, at: syncVictims, of: streamingOps, late: true},
-	{name: "a range is complete", kind: complete, at: syncVictims, of: streamingOps, late: true},
-	{name: "a node checks whether the rebalance can commit", kind: "ReadMoves", at: messageVictims, of: streamingOps},
-	{name: "the end is committed and known to some nodes", kind: rebalanceEnded, at: syncVictims, late: true},
-	{name: "a node checks whether it may drop a range", kind: dropping, at: messageVictims, of: []string{"join", "leave", "weight", "zone"}},
-	{name: "ranges are dropped", kind: dropped, at: syncVictims, of: droppingOps, late: true},
-	{name: "hints are delivered", kind: hintDelivered, at: syncVictims, of: []string{"leave"}},
-	{name: "the node is gone", kind: gone, at: syncVictims, of: []string{"leave", "abort"}},
+	{name: "changes are staged", kind: changeStaged, at: syncCrashModes},
+	{name: "an epoch is proposed", kind: "PREPARE", at: messageCrashSides},
+	{name: "promised", kind: ballotPromised, at: syncCrashModes},
+	{name: "accepted", kind: "ACCEPT", at: messageCrashSides, late: true},
+	{name: "accepted, and perhaps committed", kind: epochAccepted, at: syncCrashModes, late: true},
+	{name: "the start is committed and known to some nodes", kind: rebalanceBegun, at: syncCrashModes, late: true},
+	{name: "metadata is pushed to peers", kind: "PushState", at: messageCrashSides},
+	{name: "peers pull metadata", kind: "PullState", at: messageCrashSides},
+	{name: "a page is streamed", kind: "PullRange", at: messageCrashSides, of: streamingOps, late: true},
+	{name: "a page is merged", kind: itemsStreamed, at: syncCrashModes, of: streamingOps, late: true},
+	{name: "a source was read", kind: sourceProgress, at: syncCrashModes, of: streamingOps, late: true},
+	{name: "a range is complete", kind: rangeStreamed, at: syncCrashModes, of: streamingOps, late: true},
+	{name: "a node checks whether the rebalance can commit", kind: "ReadMoves", at: messageCrashSides, of: streamingOps},
+	{name: "the end is committed and known to some nodes", kind: rebalanceEnded, at: syncCrashModes, late: true},
+	{name: "a node checks whether it may drop a range", kind: rangeDropCheck, at: messageCrashSides, of: []string{"join", "leave", "weight", "zone"}},
+	{name: "ranges are dropped", kind: itemsDropped, at: syncCrashModes, of: rangeDroppingOps, late: true},
+	{name: "hints are delivered", kind: hintDelivered, at: syncCrashModes, of: []string{"leave"}},
+	{name: "the node is gone", kind: departureFinished, at: syncCrashModes, of: []string{"leave", "abort"}},
 }
 
 // crashesPerRun is the maximum number of crashes per run. They occur at widely separated stages.
@@ -94,13 +94,13 @@ const crashesPerRun = 4
 // beforehand, at two until the rebalance creates the third replica.
 func TestCrashAtEachRebalanceStep(t *testing.T) {
 	long.Test(t)
-	for _, op := range operations {
+	for _, op := range topologyOps {
 		t.Run(op.name, func(t *testing.T) {
 			seen, _ := op.run(t)
 			steps := op.crashPoints(t, seen)
 			runs := (len(steps) + crashesPerRun - 1) / crashesPerRun
 			for i := range runs {
-				var at []step
+				var at []crashPoint
 				for j := i; j < len(steps); j += runs {
 					at = append(at, steps[j])
 				}
@@ -108,11 +108,11 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 					t.Parallel()
 					_, left := op.run(t, at...)
 					for _, one := range left { // an earlier crash may have changed the step counts
-						never := []step{one}
-						for tries := 0; len(never) > 0 && tries < 5; tries++ { // progress before an abort varies
-							_, never = op.run(t, one)
+						unreached := []crashPoint{one}
+						for tries := 0; len(unreached) > 0 && tries < 5; tries++ { // progress before an abort varies
+							_, unreached = op.run(t, one)
 						}
-						if len(never) > 0 {
+						if len(unreached) > 0 {
 							t.Errorf("crash point %v was never reached", one)
 						}
 					}
@@ -123,8 +123,8 @@ func TestCrashAtEachRebalanceStep(t *testing.T) {
 }
 
 // crashPoints selects crash points from the steps of a crash-free run, in order of occurrence.
-func (op operation) crashPoints(t *testing.T, seen []step) (out []step) {
-	for _, s := range stages {
+func (op topologyOp) crashPoints(t *testing.T, seen []crashPoint) (out []crashPoint) {
+	for _, s := range rebalanceStages {
 		if s.of != nil && !slices.Contains(s.of, op.name) {
 			continue
 		}
@@ -139,29 +139,29 @@ func (op operation) crashPoints(t *testing.T, seen []step) (out []step) {
 				t.Errorf("the stage is never reached: %s (%s)", s.name, s.kind)
 				continue
 			}
-			out = append(out, step{s.kind, victim, 1})
+			out = append(out, crashPoint{s.kind, victim, 1})
 			if s.late && count > 1 {
-				out = append(out, step{s.kind, victim, 1 + count/2})
+				out = append(out, crashPoint{s.kind, victim, 1 + count/2})
 			}
 		}
 	}
-	slices.SortStableFunc(out, func(a, b step) int { return slices.Index(seen, a) - slices.Index(seen, b) })
+	slices.SortStableFunc(out, func(a, b crashPoint) int { return slices.Index(seen, a) - slices.Index(seen, b) })
 	return out
 }
 
 // run performs the operation with crashes at the given steps. It returns all steps that occurred
 // and the crash points that were not reached.
-func (op operation) run(t *testing.T, at ...step) (seen, left []step) {
+func (op topologyOp) run(t *testing.T, at ...crashPoint) (seen, left []crashPoint) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newRebalanceObserver(t, false, slices.Clone(at)...)
 		m.runOperation(op)
-		seen, left = m.seen, m.unreached()
+		seen, left = m.seenSteps, m.unreachedCrashes()
 	})
 	return seen, left
 }
 
 // runOperation writes items and performs the topology change while tracking their replica counts.
-func (m *rebalanceObserver) runOperation(op operation) {
+func (m *rebalanceObserver) runOperation(op topologyOp) {
 	for i := range 32 {
 		m.put(fmt.Sprint("item-", i))
 	}
@@ -173,39 +173,39 @@ func (m *rebalanceObserver) runOperation(op operation) {
 		m.storeHintOnLeaver()
 	case "remove", "replace":
 		m.in.destroy(leaver)
-		m.copies.forgetDisk(leaver)
+		m.replicas.forgetDisk(leaver)
 		if op.name == "replace" {
 			m.in.activate(leaver)
 		}
 		time.Sleep(15 * time.Second) // wait until all nodes have declared it dead
 	}
 	time.Sleep(5 * time.Second) // wait for gossip to announce any new node
-	_, err := m.o.awaitStable(context.Background())
+	_, err := m.operator.awaitStable(context.Background())
 	m.must(err)
 	for _, k := range m.keys {
-		m.copies.watch(k, 3)
+		m.replicas.watch(k, 3)
 	}
-	m.arm(true)
+	m.setArmed(true)
 	m.submitChange(op)
 	m.await("the topology change completes", 3*time.Minute, func() error {
-		m.in.supervise()
+		m.in.restartStoppedNodes()
 		return m.checkCompleted(op)
 	})
-	m.arm(false)
-	if op.want == nil && m.scriptedCluster.c.running(leaver) != nil { // an aborted change can be retried
-		op.want = []int{0, 1, 2, joiner}
+	m.setArmed(false)
+	if op.wantMembers == nil && m.scriptedCluster.c.runningNode(leaver) != nil { // an aborted change can be retried
+		op.wantMembers = []int{0, 1, 2, joiner}
 		m.submitChange(op)
 		m.await("the topology change completes", 3*time.Minute, func() error {
-			m.in.supervise()
+			m.in.restartStoppedNodes()
 			return m.checkCompleted(op)
 		})
 	}
 	m.reloadPlacement()
-	m.await("every item is on exactly its owners", 2*time.Minute, m.converged)
-	for _, i := range m.all() {
-		m.must(m.copies.verifyAgainstStore(i, m.store(i), m.keys))
+	m.await("every item is on exactly its owners", 2*time.Minute, m.checkConverged)
+	for _, i := range m.activeNodes() {
+		m.must(m.replicas.verifyAgainstStore(i, m.store(i), m.keys))
 	}
-	for _, fault := range m.copies.faults {
+	for _, fault := range m.replicas.violations {
 		m.Error(fault)
 	}
 }
@@ -218,8 +218,8 @@ func (m *rebalanceObserver) storeHintOnLeaver() {
 		k = m.key(fmt.Sprint("stood-in-for-", i))
 	}
 	m.dropRequests(func(msg message) bool {
-		return !msg.isReply && msg.from == leaver && (msg.kind == "Handoff" || msg.is("Write")) &&
-			m.scriptedCluster.c.running(leaver).Epoch().Number < 2
+		return !msg.isReply && msg.from == leaver && (msg.kind == "Handoff" || msg.hasKind("Write")) &&
+			m.scriptedCluster.c.runningNode(leaver).Epoch().Number < 2
 	})
 	owners := m.owners(k)
 	h := m.store(leaver).WatermarkStore().ClosedTimestamp() + 1
@@ -236,29 +236,29 @@ func (m *rebalanceObserver) storeHintOnLeaver() {
 
 // submitChange starts the rebalance, and aborts it if op requires that. Errors are only traced, because a
 // crash can lose the request; the completion check then resubmits it.
-func (m *rebalanceObserver) submitChange(op operation) {
-	patience := 3 * time.Second
-	if op.want == nil { // not resubmitted, and a newly started node may be briefly unreachable
-		patience = 20 * time.Second
+func (m *rebalanceObserver) submitChange(op topologyOp) {
+	timeout := 3 * time.Second
+	if op.wantMembers == nil { // not resubmitted, and a newly started node may be briefly unreachable
+		timeout = 20 * time.Second
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	err := m.o.begin(ctx, proto.CloneOf(op.change))
-	if op.want == nil && err == nil {
-		for began := time.Now(); time.Since(began) < time.Second && !(m.saw(itemsStreamed) && m.saw(complete)); {
+	err := m.operator.startRebalance(ctx, proto.CloneOf(op.change))
+	if op.wantMembers == nil && err == nil {
+		for began := time.Now(); time.Since(began) < time.Second && !(m.sawStep(itemsStreamed) && m.sawStep(rangeStreamed)); {
 			time.Sleep(10 * time.Millisecond)
 		}
-		err = m.o.abort(ctx)
+		err = m.operator.abort(ctx)
 	}
-	m.scriptedCluster.c.trace.add(clients, "asked for %v: %v", op.change.GetKind(), err)
+	m.scriptedCluster.c.trace.add(clientHost, "asked for %v: %v", op.change.GetKind(), err)
 }
 
 // checkCompleted returns nil if the operation has completed, and otherwise the reason it has not. If the
 // ring is stable but does not reflect the change, it resubmits the change.
-func (m *rebalanceObserver) checkCompleted(op operation) error {
+func (m *rebalanceObserver) checkCompleted(op topologyOp) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	view, err := m.o.describeRing(ctx)
+	view, err := m.operator.describeRing(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -266,26 +266,26 @@ func (m *rebalanceObserver) checkCompleted(op operation) error {
 		return fmt.Errorf("epoch %d is still rebalancing: %v", view.GetEpoch(), view.GetWaiting())
 	}
 	have := memberIndexes(view)
-	if slices.Sort(have); op.want != nil && !slices.Equal(have, op.want) || len(m.in.lostMembers(view)) > 0 || op.isApplied != nil && !op.isApplied(view) {
+	if slices.Sort(have); op.wantMembers != nil && !slices.Equal(have, op.wantMembers) || len(m.in.lostMembers(view)) > 0 || op.isApplied != nil && !op.isApplied(view) {
 		m.submitChange(op)
 		return fmt.Errorf("members %v", have)
 	}
-	if op.want == nil && m.isDeparting(joiner) {
+	if op.wantMembers == nil && m.isDeparting(joiner) {
 		return fmt.Errorf("%s is still departing after its join was aborted", nodeName(joiner))
 	}
-	if why := m.o.stabilizeStep(ctx, view, 0); why != "" {
+	if why := m.operator.stabilizeStep(ctx, view, 0); why != "" {
 		return errors.New(why)
 	}
 	// Deletions reach the WAL only with the next synced write. Force one, because that is also a
 	// crash point.
-	for _, i := range m.all() {
-		if n := m.scriptedCluster.c.running(i); n != nil {
+	for _, i := range m.activeNodes() {
+		if n := m.scriptedCluster.c.runningNode(i); n != nil {
 			m.scriptedCluster.c.trace.add(hostID(i), "has written all: %v", n.Store().SetMeta("written", nil))
 		}
 	}
 	time.Sleep(time.Second) // wait for any crash at that step
-	for _, i := range m.all() {
-		if m.scriptedCluster.c.running(i) == nil {
+	for _, i := range m.activeNodes() {
+		if m.scriptedCluster.c.runningNode(i) == nil {
 			// This includes a node that left the ring: it is restarted until it has handed off its
 			// data.
 			return fmt.Errorf("%s is down", nodeName(i))
@@ -300,7 +300,7 @@ func (m *rebalanceObserver) isDeparting(node int) bool {
 	id := hex.EncodeToString(m.idOf(node))
 	m.observerMu.Lock()
 	defer m.observerMu.Unlock()
-	for _, doc := range m.docs {
+	for _, doc := range m.metadataByNode {
 		if d := doc.GetDeparted()[id]; d != nil && !d.GetGone() {
 			return true
 		}

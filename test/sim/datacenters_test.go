@@ -11,6 +11,6 @@ import (
 func TestDatacenters(t *testing.T) {
 	long.Test(t)
 	// Skip plans with topology changes, which would alter the quorum sizes of these levels.
-	still := func(p *Plan) bool { return len(p.Moves) == 0 }
-	runSeeds(t, min(*seeds, 10), still, (*Plan).InDatacenters)
+	hasFixedTopology := func(p *Plan) bool { return len(p.TopologyChanges) == 0 }
+	runSeeds(t, min(*numSeedsFlag, 10), hasFixedTopology, (*Plan).UseTwoDatacenters)
 }

@@ -9,7 +9,7 @@ import (
 
 // openDataTypes prepares the workload on counters and sets.
 func (r *run) openDataTypes() (err error) {
-	o := datatypes.Options{Dial: r.c.dialClient, Seed: r.plan.Seed, Think: 200 * time.Millisecond}
+	o := datatypes.Options{Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: 200 * time.Millisecond}
 	for _, m := range r.c.members {
 		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)
 	}
@@ -27,10 +27,10 @@ func (r *run) checkDataTypes() {
 	defer r.dataTypes.Close()
 	violations, acknowledged := r.dataTypes.Check(context.Background(), r.in.disksLost == 0)
 	for _, v := range violations {
-		r.trace.add(clients, "VIOLATION %v", v)
+		r.trace.add(clientHost, "VIOLATION %v", v)
 	}
 	r.result.Violations = append(r.result.Violations, violations...)
 	if acknowledged == 0 {
-		r.violate("no write to a counter or set was checked")
+		r.addViolation("no write to a counter or set was checked")
 	}
 }

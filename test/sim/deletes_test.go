@@ -22,22 +22,22 @@ import (
 
 var deletesFlag = flag.Int("deletes", 500, "how many items TestDeletedStaysDeleted deletes")
 
-// purgeWithin bounds the time until a tombstone is purged: two watermark rounds, the minimum
+// maxPurgeDelay bounds the time until a tombstone is purged: two watermark rounds, the minimum
 // tombstone age (the longest write, the retry window and the clock offset), and time for gossip and
 // the purge itself.
-const purgeWithin = 2*deletesRepair + deletesRepair/5 + 15*time.Second + causal.RetryWindow + 20*time.Second
+const maxPurgeDelay = 2*deletesRepairInterval + deletesRepairInterval/5 + 15*time.Second + causal.RetryWindow + 20*time.Second
 
-const deletesRepair = 30 * time.Second
+const deletesRepairInterval = 30 * time.Second
 
 // deleteScenario is a five-node test cluster and the items written to it.
 type deleteScenario struct {
 	*testing.T
-	c      *cluster
-	rng    *rand.Rand
-	name   string // bucket name
-	bucket uint64
-	keys   [][]byte
-	owned  [][]bool // by item and node
+	c          *cluster
+	rng        *rand.Rand
+	bucketName string // bucket name
+	bucketID   uint64
+	keys       [][]byte
+	isOwner    [][]bool // by item and node
 }
 
 // TestDeletedStaysDeleted deletes 90% of the items while nodes crash and one node stays down for
@@ -58,13 +58,13 @@ func TestDeletedStaysDeletedLinearizable(t *testing.T) {
 
 func deletedStaysDeleted(t *testing.T, bucket string) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Plan{Seed: 1, Nodes: 5, Partitions: 16, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, 5), Repair: deletesRepair}
+		p := &Plan{Seed: 1, Nodes: 5, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, 5), RepairInterval: deletesRepairInterval}
 		trace := newTrace()
 		c, err := newCluster(p, trace)
 		if err != nil {
 			t.Fatal(err)
 		}
-		d := &deleteScenario{T: t, c: c, rng: p.rng("deletes"), name: bucket}
+		d := &deleteScenario{T: t, c: c, rng: p.rng("deletes"), bucketName: bucket}
 		defer func() {
 			c.close()
 			time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
@@ -87,66 +87,66 @@ func (d *deleteScenario) runScenario() {
 	for i := range d.c.members {
 		d.must(d.c.start(i))
 	}
-	all := others(5, nil)
+	all := nodesExcept(5, nil)
 	d.must(d.c.awaitReady(startTimeout, all))
-	d.fill(*deletesFlag * 10 / 9)
-	time.Sleep(2 * deletesRepair) // let the low watermarks advance
-	const away, wasAway = 4, 3
-	before := d.c.members[wasAway].disk.image(100)
+	d.writeItems(*deletesFlag * 10 / 9)
+	time.Sleep(2 * deletesRepairInterval) // let the low watermarks advance
+	const downNode, rolledBackNode = 4, 3
+	before := d.c.members[rolledBackNode].disk.snapshot(100)
 
-	d.c.crash(away, 0)
+	d.c.crash(downNode, 0)
 	crashing, stop := context.WithCancel(context.Background())
 	var crashes sync.WaitGroup
-	crashes.Go(func() { d.crashOthers(crashing, away) })
+	crashes.Go(func() { d.crashOthers(crashing, downNode) })
 	d.deleteMost()
 	stop()
 	crashes.Wait()
-	d.must(d.c.awaitReady(healTimeout, others(5, []int{away})))
+	d.must(d.c.awaitReady(healTimeout, nodesExcept(5, []int{downNode})))
 	for _, m := range d.c.members {
 		m.clock.jump(10 * 24 * time.Hour)
 	}
-	time.Sleep(purgeWithin)
-	tombstones := d.tombstones(away)
+	time.Sleep(maxPurgeDelay)
+	tombstones := d.countTombstones(downNode)
 	if tombstones == 0 {
 		d.Error("tombstones were purged while an owner that had not seen them was down")
 	}
 
-	d.must(d.c.start(away))
+	d.must(d.c.start(downNode))
 	d.must(d.c.awaitReady(healTimeout, all))
-	time.Sleep(purgeWithin)
+	time.Sleep(maxPurgeDelay)
 	d.checkDisks("after two watermark rounds with all nodes up")
 
-	d.c.crash(wasAway, 0)
-	d.c.members[wasAway].disk.replace(before)
+	d.c.crash(rolledBackNode, 0)
+	d.c.members[rolledBackNode].disk.replace(before)
 	time.Sleep(5 * time.Second)
-	d.must(d.c.start(wasAway))
+	d.must(d.c.start(rolledBackNode))
 	d.must(d.c.awaitReady(healTimeout, all))
-	d.checkReads("after the disk rollback", wasAway)
-	time.Sleep(2 * deletesRepair)
-	d.checkReads("after the rebuild", wasAway)
+	d.checkReads("after the disk rollback", rolledBackNode)
+	time.Sleep(2 * deletesRepairInterval)
+	d.checkReads("after the rebuild", rolledBackNode)
 	d.checkDisks("after the rebuild")
 }
 
-func (d *deleteScenario) deleted(i int) bool { return i%10 != 9 }
+func (d *deleteScenario) isDeleted(i int) bool { return i%10 != 9 }
 
-// fill writes all items and finds their owners.
-func (d *deleteScenario) fill(n int) {
+// writeItems writes all items and finds their owners.
+func (d *deleteScenario) writeItems(n int) {
 	ctx := context.Background()
-	if d.name == linearBucket {
-		d.bucket = createLinearizableBucket(d, d.c)
+	if d.bucketName == linearBucket {
+		d.bucketID = createLinearizableBucket(d, d.c)
 	} else {
 		list, err := d.c.admin(0).ListBuckets(ctx, &pb.ListBucketsRequest{})
 		d.must(err)
-		d.bucket = list.GetBuckets()[0].GetId()
+		d.bucketID = list.GetBuckets()[0].GetId()
 	}
 	for i := range n {
 		d.keys = append(d.keys, fmt.Append(nil, "item-", i))
 	}
 	owners := map[ring.Token][]bool{} // by partition
 	for _, key := range d.keys {
-		p := ring.TokenOf(d.bucket, key) >> 60
+		p := ring.TokenOf(d.bucketID, key) >> 60
 		if owners[p] == nil {
-			at, err := d.c.admin(0).Locate(ctx, &pb.LocateRequest{Bucket: d.name, PartitionKey: key})
+			at, err := d.c.admin(0).Locate(ctx, &pb.LocateRequest{Bucket: d.bucketName, PartitionKey: key})
 			d.must(err)
 			owners[p] = make([]bool, 5)
 			for _, n := range at.GetPreference() {
@@ -155,11 +155,11 @@ func (d *deleteScenario) fill(n int) {
 				}
 			}
 		}
-		d.owned = append(d.owned, owners[p])
+		d.isOwner = append(d.isOwner, owners[p])
 	}
 	d.forEachItem(func(i, at int, id []byte) error {
 		_, err := d.c.kv(at).Put(ctx, &pb.PutRequest{
-			Bucket: d.name, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, Value: fmt.Append(nil, i), RequestId: id,
+			Bucket: d.bucketName, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, Value: fmt.Append(nil, i), RequestId: id,
 		})
 		return err
 	}, func(int) bool { return true })
@@ -167,7 +167,7 @@ func (d *deleteScenario) fill(n int) {
 
 // forEachItem concurrently calls do for each item that the predicate selects. After an error, it
 // retries on another node.
-func (d *deleteScenario) forEachItem(do func(i, at int, id []byte) error, of func(i int) bool) {
+func (d *deleteScenario) forEachItem(do func(i, at int, id []byte) error, include func(i int) bool) {
 	var next atomic.Int64
 	ids := newSeededReader(d.rng)
 	var working sync.WaitGroup
@@ -178,7 +178,7 @@ func (d *deleteScenario) forEachItem(do func(i, at int, id []byte) error, of fun
 				if i >= len(d.keys) {
 					return
 				}
-				if !of(i) {
+				if !include(i) {
 					continue
 				}
 				id, _ := causal.NewRequestID(time.Now().Add(-time.Second).UnixMilli(), ids)
@@ -204,16 +204,16 @@ func (d *deleteScenario) deleteMost() {
 	d.forEachItem(func(i, at int, id []byte) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		_, err := d.c.kv(at).Delete(ctx, &pb.DeleteRequest{Bucket: d.name, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, RequestId: id})
+		_, err := d.c.kv(at).Delete(ctx, &pb.DeleteRequest{Bucket: d.bucketName, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, RequestId: id})
 		return err
-	}, d.deleted)
+	}, d.isDeleted)
 }
 
 // crashOthers repeatedly crashes and restarts a random node whose index is below the given one,
 // until ctx ends.
-func (d *deleteScenario) crashOthers(ctx context.Context, but int) {
+func (d *deleteScenario) crashOthers(ctx context.Context, numCandidates int) {
 	for sleep(ctx, 300*time.Millisecond) == nil {
-		i := d.rng.IntN(but)
+		i := d.rng.IntN(numCandidates)
 		d.c.crash(i, 50)
 		_ = sleep(ctx, 2*time.Second)
 		if err := d.c.start(i); err != nil {
@@ -224,30 +224,30 @@ func (d *deleteScenario) crashOthers(ctx context.Context, but int) {
 	}
 }
 
-// disk opens a store on a snapshot of node i's disk.
-func (d *deleteScenario) disk(i int) *storage.Store {
-	var fs vfs.FS = d.c.members[i].disk.image(100)
+// openDiskSnapshot opens a store on a snapshot of node i's disk.
+func (d *deleteScenario) openDiskSnapshot(i int) *storage.Store {
+	var fs vfs.FS = d.c.members[i].disk.snapshot(100)
 	s, err := storage.Open(storage.Options{Dir: d.c.members[i].cfg.Dir, FS: fs, CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	d.must(err)
 	return s
 }
 
-func (d *deleteScenario) copyOf(s *storage.Store, i int) causal.State {
+func (d *deleteScenario) itemState(s *storage.Store, i int) causal.State {
 	key := d.keys[i]
-	state, err := s.Get(context.Background(), storage.Key{Bucket: d.bucket, Token: uint64(ring.TokenOf(d.bucket, key)), Partition: key})
+	state, err := s.Get(context.Background(), storage.Key{Bucket: d.bucketID, Token: uint64(ring.TokenOf(d.bucketID, key)), Partition: key})
 	d.must(err)
 	return state
 }
 
-// tombstones counts the tombstones that other owners hold for the given node's items.
-func (d *deleteScenario) tombstones(of int) (n int) {
-	for _, at := range others(5, []int{of}) {
-		s := d.disk(at)
+// countTombstones counts the tombstones that other owners hold for the given node's items.
+func (d *deleteScenario) countTombstones(owner int) (n int) {
+	for _, at := range nodesExcept(5, []int{owner}) {
+		s := d.openDiskSnapshot(at)
 		for i := range d.keys {
-			if !d.owned[i][of] || !d.owned[i][at] {
+			if !d.isOwner[i][owner] || !d.isOwner[i][at] {
 				continue
 			}
-			if state := d.copyOf(s, i); len(state.Versions) > 0 && !state.Live() {
+			if state := d.itemState(s, i); len(state.Versions) > 0 && !state.Live() {
 				n++
 			}
 		}
@@ -261,12 +261,12 @@ func (d *deleteScenario) tombstones(of int) (n int) {
 func (d *deleteScenario) checkDisks(when string) {
 	wrong := 0
 	for at := range 5 {
-		s := d.disk(at)
+		s := d.openDiskSnapshot(at)
 		for i := range d.keys {
-			state := d.copyOf(s, i)
-			if want := d.owned[i][at] && !d.deleted(i); (len(state.Versions) == 1 && state.Live()) != want || !want && len(state.Versions) > 0 {
+			state := d.itemState(s, i)
+			if want := d.isOwner[i][at] && !d.isDeleted(i); (len(state.Versions) == 1 && state.Live()) != want || !want && len(state.Versions) > 0 {
 				if wrong++; wrong < 10 {
-					d.Errorf("%s: %s has a wrong replica of item %d (deleted: %v): %v", when, nodeName(at), i, d.deleted(i), state.Versions)
+					d.Errorf("%s: %s has a wrong replica of item %d (deleted: %v): %v", when, nodeName(at), i, d.isDeleted(i), state.Versions)
 				}
 			}
 		}
@@ -280,20 +280,20 @@ func (d *deleteScenario) checkDisks(when string) {
 // checkReads reads all items in random order through one node, at R=1 and at the default level.
 // Only the deleted items may be absent.
 func (d *deleteScenario) checkReads(when string, at int) {
-	back := 0
+	numWrong := 0
 	for _, i := range d.rng.Perm(len(d.keys)) {
 		for _, level := range []*pb.Consistency{{Kind: &pb.Consistency_Replicas{Replicas: 1}}, nil} {
 			ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 			got, err := d.c.kv(at).Get(ctx, &pb.GetRequest{
-				Bucket: d.name, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, Options: &pb.ReadOptions{R: level},
+				Bucket: d.bucketName, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, Options: &pb.ReadOptions{R: level},
 			})
 			cancel()
 			if err != nil {
 				d.Fatalf("%s item %d can't be read: %v", when, i, err)
 			}
-			if there := len(got.GetVersions()) > 0; there == d.deleted(i) {
-				if back++; back < 10 {
-					d.Errorf("%s: read of item %d: deleted is %v, but found is %v", when, i, d.deleted(i), there)
+			if found := len(got.GetVersions()) > 0; found == d.isDeleted(i) {
+				if numWrong++; numWrong < 10 {
+					d.Errorf("%s: read of item %d: deleted is %v, but found is %v", when, i, d.isDeleted(i), found)
 				}
 			}
 		}

@@ -22,33 +22,33 @@ func TestDepartingNodeDies(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
 		defer cancel()
-		m.must(m.o.begin(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}))
-		for m.scriptedCluster.c.running(0).Epoch().Number < 2 {
+		m.must(m.operator.startRebalance(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}))
+		for m.scriptedCluster.c.runningNode(0).Epoch().Number < 2 {
 			time.Sleep(time.Millisecond)
 		}
 		m.in.destroy(leaver)
 		m.reloadPlacement()
 		before := m.store(0).WatermarkStore().ClosedTimestamp()
-		time.Sleep(twoRounds)
-		if m.watermarksReach(before+1) == nil {
+		time.Sleep(twoRoundsTimeout)
+		if m.checkWatermarksAtLeast(before+1) == nil {
 			t.Error("low watermarks advanced although the departed node may hold a hint")
 		}
-		view, err := m.o.describeRing(ctx)
+		view, err := m.operator.describeRing(ctx)
 		if m.must(err); !slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
 			t.Errorf("no member is departing: %v", view.GetMembers())
 		}
 		_, err = m.scriptedCluster.c.admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{nodeName(leaver)}})
 		m.must(err)
-		m.await("low watermarks advance again", twoRounds, func() error { return m.watermarksReach(before + 1) })
-		if view, err = m.o.describeRing(ctx); err != nil || slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
+		m.await("low watermarks advance again", twoRoundsTimeout, func() error { return m.checkWatermarksAtLeast(before + 1) })
+		if view, err = m.operator.describeRing(ctx); err != nil || slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
 			t.Errorf("the skipped node is still departing: %v, %v", view.GetMembers(), err)
 		}
 	})
 }
 
-// TestLastCopyLeaves checks that a write survives when the only owner that has it leaves. This
+// TestWriteSurvivesOnlyHolderLeaving checks that a write survives when the only owner that has it leaves. This
 // arises when a W=1 write is acknowledged and the owner crashes before storing hints.
-func TestLastCopyLeaves(t *testing.T) {
+func TestWriteSurvivesOnlyHolderLeaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newRebalanceObserver(t, true)
 		for i := range 64 {
@@ -60,14 +60,14 @@ func TestLastCopyLeaves(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		m.must(m.o.begin(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}))
+		m.must(m.operator.startRebalance(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}))
 		m.await("the leaving node stops", time.Minute, func() error {
-			if m.in.supervise(); !m.scriptedCluster.c.idle(leaver) {
+			if m.in.restartStoppedNodes(); !m.scriptedCluster.c.isInactive(leaver) {
 				return errors.New("the node is still running")
 			}
 			return nil
 		})
 		m.reloadPlacement()
-		m.await("every item is on exactly its owners", twoRounds, m.converged)
+		m.await("every item is on exactly its owners", twoRoundsTimeout, m.checkConverged)
 	})
 }

@@ -15,103 +15,103 @@ import (
 // back. In between, clients delete items and then pause until the tombstones are purged. The former
 // owners keep their stale replicas, which must not resurrect the deleted items.
 const (
-	// One plan in detourEvery has a detour.
-	detourEvery = 24
-	// detourStart is when the partitions move away, and idleFrom when the clients pause.
-	detourStart = 6 * time.Second
-	idleFrom    = 16 * time.Second
-	// idleFor is the length of the clients' pause. It covers the retry window and the watermark
+	// One plan in detourPlanOneIn has a detour.
+	detourPlanOneIn = 24
+	// detourStart is when the partitions move away, and clientPauseStart when the clients pause.
+	detourStart      = 6 * time.Second
+	clientPauseStart = 16 * time.Second
+	// clientPauseDuration is the length of the clients' pause. It covers the retry window and the watermark
 	// rounds that must pass before a tombstone is purged.
-	idleFor = 110 * time.Second
+	clientPauseDuration = 110 * time.Second
 	// detourItems is the number of contended items in each bucket; each has its own partition key.
 	detourItems = 32
 )
 
-// detour adds two topology changes that move partitions away and back, with a client pause for
+// addMoveAwayAndBack adds two topology changes that move partitions away and back, with a client pause for
 // tombstone GC in between. The plan must have no other topology changes.
-func (p *Plan) detour(rng *rand.Rand) {
-	const resume = idleFrom + idleFor
-	p.Repair, p.Turnover, p.Spread, p.Idle = 10*time.Second, time.Hour, detourItems, idleFor
-	p.Length = max(p.Length, idleFrom+10*time.Second) + idleFor
+func (p *Plan) addMoveAwayAndBack(rng *rand.Rand) {
+	const resume = clientPauseStart + clientPauseDuration
+	p.RepairInterval, p.KeyRotationInterval, p.NumPartitionKeys, p.ClientPause = 10*time.Second, time.Hour, detourItems, clientPauseDuration
+	p.Duration = max(p.Duration, clientPauseStart+10*time.Second) + clientPauseDuration
 	node := nodeName(rng.IntN(p.Nodes))
-	p.Moves = []Move{
+	p.TopologyChanges = []TopologyChange{
 		{Kind: Reweigh, At: detourStart, Node: node, Weight: 3},
 		{Kind: Reweigh, At: resume - time.Second, Node: node, Weight: 1},
 	}
 	// Remove disk losses and long faults, which would delay tombstone GC.
 	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool {
-		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.For > idleFrom
+		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.Duration > clientPauseStart
 	})
 	for i := range p.Faults {
-		if f := &p.Faults[i]; f.At > idleFrom {
-			f.At += idleFor
+		if f := &p.Faults[i]; f.At > clientPauseStart {
+			f.At += clientPauseDuration
 		}
 	}
 	p.Faults = append(p.Faults,
-		Fault{Kind: KeptCopies, At: detourStart, For: resume - detourStart + 2*time.Second},
-		Fault{Kind: StalledTransfer, At: resume - time.Second, For: time.Duration(4+rng.IntN(6)) * time.Second},
+		Fault{Kind: StalledRangeDrop, At: detourStart, Duration: resume - detourStart + 2*time.Second},
+		Fault{Kind: StalledTransfer, At: resume - time.Second, Duration: time.Duration(4+rng.IntN(6)) * time.Second},
 	)
 	for i := range p.Buckets {
-		p.Buckets[i].Items = detourItems
+		p.Buckets[i].NumContendedItems = detourItems
 	}
 	for i := range p.Sessions {
 		s := &p.Sessions[i]
 		if s.Bucket == linearBucket {
-			s.Think, s.Weights[read], s.Weights[chain] = 50*time.Millisecond, 4, 2
+			s.ThinkTime, s.ActionWeights[read], s.ActionWeights[chainedPut] = 50*time.Millisecond, 4, 2
 		}
-		s.Weights[blindPut], s.Weights[deleteBlind] = 2, 4
-		s.Weights[query]++
+		s.ActionWeights[blindPut], s.ActionWeights[deleteBlind] = 2, 4
+		s.ActionWeights[query]++
 	}
 }
 
-// runWithIdle is like run, but pauses for the duration idle starting at idleFrom.
-func (s *session) runWithIdle(ctx context.Context, idle time.Duration) {
+// runWithPause is like run, but pauses for the duration idle starting at clientPauseStart.
+func (s *session) runWithPause(ctx context.Context, idle time.Duration) {
 	if idle > 0 {
-		before, cancel := context.WithDeadline(ctx, s.log.start.Add(idleFrom))
+		before, cancel := context.WithDeadline(ctx, s.log.start.Add(clientPauseStart))
 		defer cancel()
 		s.run(before)
-		_ = sleep(ctx, time.Until(s.log.start.Add(idleFrom+idle))) // run returns if ctx has ended
-		s.forgetDeletes()
-		if s.Token {
+		_ = sleep(ctx, time.Until(s.log.start.Add(clientPauseStart+idle))) // run returns if ctx has ended
+		s.dropDeleteContexts()
+		if s.UseSessionToken {
 			s.rereadItems(ctx)
 		}
 		if s.bucket.Policy != history.Linear {
 			// Continue on new items: the session checker does not allow for a tombstone that is
 			// purged between two reads. The final reads still cover the old items.
-			s.turnover = idleFrom + idle
+			s.keyRotationInterval = clientPauseStart + idle
 		}
 	}
 	s.run(ctx)
 }
 
-// forgetDeletes discards the causal contexts returned by the session's deletes. Once the tombstone
+// dropDeleteContexts discards the causal contexts returned by the session's deletes. Once the tombstone
 // is purged, the server treats such a context as "if absent", whereas the checker would require
 // that delete to be the item's last write.
-func (s *session) forgetDeletes() {
+func (s *session) dropDeleteContexts() {
 	deletes := map[history.WriteID]bool{}
 	for _, op := range s.log.Ops() {
 		deletes[op.Write] = op.Kind == history.Delete
 	}
-	maps.DeleteFunc(s.last, func(_ history.Key, from causalContext) bool { return deletes[from.saw[0]] })
+	maps.DeleteFunc(s.lastWriteContext, func(_ history.Key, from causalContext) bool { return deletes[from.coveredWrites[0]] })
 }
 
-// stalls counts the active faults that block a step of a topology change.
-type stalls struct{ drops, transfers atomic.Int32 }
+// rebalanceStalls counts the active faults that block a step of a topology change.
+type rebalanceStalls struct{ rangeDrops, transfers atomic.Int32 }
 
 // tap fails the peer requests that the active faults block: PullRange for streaming, and ReadMoves
 // at a stable (even) epoch, which a node sends before it deletes a range that it no longer owns.
-func (s *stalls) tap(m message) tapAction {
+func (s *rebalanceStalls) tap(m message) tapAction {
 	switch {
 	case m.isReply:
-	case m.kind == "ReadMoves" && m.request.GetEpoch()%2 == 0 && s.drops.Load() > 0,
+	case m.kind == "ReadMoves" && m.request.GetEpoch()%2 == 0 && s.rangeDrops.Load() > 0,
 		m.kind == "PullRange" && s.transfers.Load() > 0:
-		return garbleRequest
+		return failRequest
 	}
 	return deliver
 }
 
-// stall increments a count of active faults, and returns the function that decrements it.
-func stall(count *atomic.Int32) (heal func()) {
+// beginStall increments a count of active faults, and returns the function that decrements it.
+func beginStall(count *atomic.Int32) (heal func()) {
 	count.Add(1)
 	return func() { count.Add(-1) }
 }

@@ -17,12 +17,12 @@ var errDisk = errors.New("simulated disk: input/output error")
 
 // diskFaults describes the active faults of a disk.
 type diskFaults struct {
-	// failSync is the probability that a sync fails.
-	failSync float64
-	// failWrite is the probability that a write fails.
-	failWrite float64
-	// slowSync is the latency of each WAL sync.
-	slowSync time.Duration
+	// syncFailureRate is the probability that a sync fails.
+	syncFailureRate float64
+	// writeFailureRate is the probability that a write fails.
+	writeFailureRate float64
+	// syncDelay is the latency of each WAL sync.
+	syncDelay time.Duration
 	// stalled blocks WAL syncs.
 	stalled bool
 	// full limits the free space to freeBytes. Writes fail once it is used up.
@@ -32,12 +32,12 @@ type diskFaults struct {
 
 // disk is a node's simulated disk. It persists across restarts, but a crash may lose unsynced data.
 type disk struct {
-	mu      sync.Mutex
-	rng     *rand.Rand
-	fs      *vfs.MemFS // used by the current node instance
-	faults  diskFaults
-	changed chan struct{} // closed and replaced when faults changes
-	mount   *mount        // held by the current node instance
+	mu            sync.Mutex
+	rng           *rand.Rand
+	fs            *vfs.MemFS // used by the current node instance
+	faults        diskFaults
+	faultsChanged chan struct{} // closed and replaced when faults changes
+	mount         *mount        // held by the current node instance
 	// onSync, if set, is called before each WAL sync and may crash the node. Set it before the
 	// first start.
 	onSync func()
@@ -46,18 +46,18 @@ type disk struct {
 	onWALEntries func(entries []walEntry, synced bool)
 }
 
-// capacity is the reported disk size in bytes.
-const capacity = 8 << 30
+// diskCapacityBytes is the reported disk size in bytes.
+const diskCapacityBytes = 8 << 30
 
 func newDisk(rng *rand.Rand) *disk {
-	return &disk{rng: rng, fs: vfs.NewCrashableMem(), changed: make(chan struct{})}
+	return &disk{rng: rng, fs: vfs.NewCrashableMem(), faultsChanged: make(chan struct{})}
 }
 
 // open mounts the disk for a new node instance. Earlier instances can no longer access it.
 func (d *disk) open() vfs.FS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.mount = &mount{disk: d, detachedCh: make(chan struct{}), logs: map[string]int64{}}
+	d.mount = &mount{disk: d, detachedCh: make(chan struct{}), walSizes: map[string]int64{}}
 	return &faultFS{FS: errorfs.Wrap(d.fs, errorfs.InjectorFunc(d.mount.inject)), mount: d.mount}
 }
 
@@ -76,8 +76,8 @@ func (d *disk) crash(keep int) {
 	d.unmount()
 }
 
-// image returns a crash-consistent snapshot with keep percent of the unsynced data.
-func (d *disk) image(keep int) *vfs.MemFS {
+// snapshot returns a crash-consistent snapshot with keep percent of the unsynced data.
+func (d *disk) snapshot(keep int) *vfs.MemFS {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return d.fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: keep, RNG: d.rng})
@@ -112,8 +112,8 @@ func (d *disk) updateFaults(f func(a *diskFaults)) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	f(&d.faults)
-	close(d.changed)
-	d.changed = make(chan struct{})
+	close(d.faultsChanged)
+	d.faultsChanged = make(chan struct{})
 }
 
 // mount is one node instance's access to a disk. After a crash, the instance runs briefly on a
@@ -122,7 +122,7 @@ type mount struct {
 	disk       *disk
 	detached   bool
 	detachedCh chan struct{}    // closed when detached is set
-	logs       map[string]int64 // bytes written to each log
+	walSizes   map[string]int64 // bytes written to each log
 }
 
 // maxDelayableWALSize is a WAL size safely below rotation: the smallest memtable is 256 KiB.
@@ -134,7 +134,7 @@ const maxDelayableWALSize = 96 << 10
 func (g *mount) mayDelaySync(log string) bool {
 	g.disk.mu.Lock()
 	defer g.disk.mu.Unlock()
-	return g.logs[log] < maxDelayableWALSize
+	return g.walSizes[log] < maxDelayableWALSize
 }
 
 func (g *mount) attached() bool {
@@ -150,7 +150,7 @@ func (g *mount) recordWrite(name string, n int) {
 	}
 	g.disk.mu.Lock()
 	defer g.disk.mu.Unlock()
-	g.logs[name] += int64(n)
+	g.walSizes[name] += int64(n)
 }
 
 func (g *mount) sampleFaults() (a diskFaults, failSync, failWrite bool) {
@@ -161,7 +161,7 @@ func (g *mount) sampleFaults() (a diskFaults, failSync, failWrite bool) {
 		return a, false, false
 	}
 	a = d.faults
-	return a, a.failSync > 0 && d.rng.Float64() < a.failSync, a.failWrite > 0 && d.rng.Float64() < a.failWrite
+	return a, a.syncFailureRate > 0 && d.rng.Float64() < a.syncFailureRate, a.writeFailureRate > 0 && d.rng.Float64() < a.writeFailureRate
 }
 
 // inject runs before every file system operation. Only WAL syncs may block: Pebble may hold a mutex
@@ -175,7 +175,7 @@ func (g *mount) inject(op errorfs.Op) error {
 				g.disk.onSync()
 			}
 			if g.mayDelaySync(op.Path) {
-				g.wait(a)
+				g.delaySync(a)
 			}
 		}
 		if fail {
@@ -185,27 +185,27 @@ func (g *mount) inject(op errorfs.Op) error {
 		if _, _, fail := g.sampleFaults(); fail {
 			return errDisk
 		}
-		if !g.allocate(writeSize) {
+		if !g.allocate(assumedWriteBytes) {
 			return syscall.ENOSPC
 		}
 	}
 	return nil
 }
 
-// wait delays a sync. It returns early when the faults change or the disk is unmounted, so that
+// delaySync delays a sync. It returns early when the faults change or the disk is unmounted, so that
 // closing a store does not block.
-func (g *mount) wait(a diskFaults) {
+func (g *mount) delaySync(a diskFaults) {
 	d := g.disk
 	d.mu.Lock()
-	changed := d.changed
+	changed := d.faultsChanged
 	same := d.faults == a && !g.detached
 	d.mu.Unlock()
-	if !same || !a.stalled && a.slowSync == 0 {
+	if !same || !a.stalled && a.syncDelay == 0 {
 		return
 	}
 	var over <-chan time.Time
 	if !a.stalled {
-		timer := time.NewTimer(a.slowSync)
+		timer := time.NewTimer(a.syncDelay)
 		defer timer.Stop()
 		over = timer.C
 	}
@@ -216,8 +216,8 @@ func (g *mount) wait(a diskFaults) {
 	}
 }
 
-// writeSize is the space charged per write on a full disk. The injector cannot see the real size.
-const writeSize = 4 << 10
+// assumedWriteBytes is the space charged per write on a full disk. The injector cannot see the real size.
+const assumedWriteBytes = 4 << 10
 
 // allocate reserves n bytes and reports whether the disk had enough space.
 func (g *mount) allocate(n int64) bool {
@@ -242,9 +242,9 @@ type faultFS struct {
 
 func (s *faultFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	a, _, _ := s.mount.sampleFaults()
-	u := vfs.DiskUsage{TotalBytes: capacity, AvailBytes: capacity / 2, UsedBytes: capacity / 2}
+	u := vfs.DiskUsage{TotalBytes: diskCapacityBytes, AvailBytes: diskCapacityBytes / 2, UsedBytes: diskCapacityBytes / 2}
 	if a.full {
-		u.AvailBytes, u.UsedBytes = uint64(a.freeBytes), capacity-uint64(a.freeBytes)
+		u.AvailBytes, u.UsedBytes = uint64(a.freeBytes), diskCapacityBytes-uint64(a.freeBytes)
 	}
 	return u, nil
 }
@@ -275,7 +275,7 @@ type countedFile struct {
 	name  string
 	mount *mount
 
-	log      walReader
+	wal      walReader
 	unsynced []walEntry
 }
 
@@ -284,11 +284,11 @@ func (f *countedFile) Write(b []byte) (int, error) {
 	if f.mount.disk.onWALEntries == nil || !strings.HasSuffix(f.name, ".log") {
 		return f.File.Write(b)
 	}
-	entries := f.log.add(b) // decode first: under the race detector, MemFS overwrites b
+	entries := f.wal.feed(b) // decode first: under the race detector, MemFS overwrites b
 	n, err := f.File.Write(b)
 	if err == nil {
 		f.unsynced = append(f.unsynced, entries...)
-		f.notify(entries, false)
+		f.reportWALEntries(entries, false)
 	}
 	return n, err
 }
@@ -299,12 +299,12 @@ func (f *countedFile) SyncData() error {
 	f.unsynced = nil
 	err := f.File.SyncData()
 	if err == nil {
-		f.notify(entries, true)
+		f.reportWALEntries(entries, true)
 	}
 	return err
 }
 
-func (f *countedFile) notify(entries []walEntry, synced bool) {
+func (f *countedFile) reportWALEntries(entries []walEntry, synced bool) {
 	if len(entries) > 0 && f.mount.attached() {
 		f.mount.disk.onWALEntries(entries, synced)
 	}

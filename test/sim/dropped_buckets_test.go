@@ -16,7 +16,7 @@ import (
 func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 3
-		c, err := newCluster(&Plan{Seed: 1, Nodes: nodes, Partitions: 64, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, nodes)}, newTrace())
+		c, err := newCluster(&Plan{Seed: 1, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes)}, newTrace())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -27,7 +27,7 @@ func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := c.awaitReady(10*time.Second, others(nodes, nil)); err != nil {
+		if err := c.awaitReady(10*time.Second, nodesExcept(nodes, nil)); err != nil {
 			t.Fatal(err)
 		}
 		create := func(name string) *pb.Bucket {

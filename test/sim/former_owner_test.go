@@ -17,8 +17,8 @@ import (
 // node still has items that were deleted, and whose tombstones were purged, in the meantime.
 type formerOwnerCluster struct {
 	*rebalanceScenario
-	ids   map[string]uint64 // bucket IDs by name
-	items []storage.Key
+	bucketIDs map[string]uint64 // bucket IDs by name
+	items     []storage.Key
 }
 
 // TestFormerOwnerReturns checks that no request sees a deleted item on a former owner. Each request
@@ -26,19 +26,19 @@ type formerOwnerCluster struct {
 func TestFormerOwnerReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(switchableTap)
-		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w, next: -1}
-		p.o = newOperator(newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement))
-		r := &formerOwnerCluster{rebalanceScenario: p, ids: map[string]uint64{"default": p.bucket}}
-		r.ids[linearBucket] = createLinearizableBucket(p, p.scriptedCluster.c)
-		heavy := p.findDetour()
+		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w, newOwner: -1}
+		p.operator = newOperator(newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement))
+		r := &formerOwnerCluster{rebalanceScenario: p, bucketIDs: map[string]uint64{"default": p.bucketID}}
+		r.bucketIDs[linearBucket] = createLinearizableBucket(p, p.scriptedCluster.c)
+		heavy := p.pickItemMovedByWeight()
 
-		read, created, added, updated := r.add(linearBucket), r.add(linearBucket), r.add(linearBucket), r.add(linearBucket)
-		listed, fenced := r.add(linearBucket), r.add(linearBucket)
-		siblingRead, siblingListed := r.add("default"), r.add("default")
+		read, created, added, updated := r.putNewItem(linearBucket), r.putNewItem(linearBucket), r.putNewItem(linearBucket), r.putNewItem(linearBucket)
+		listed, fenced := r.putNewItem(linearBucket), r.putNewItem(linearBucket)
+		siblingRead, siblingListed := r.putNewItem("default"), r.putNewItem("default")
 		beforeDelete := r.get(updated).GetContext()
-		r.change(fenced, &pb.ChangeRequest{Fence: 9, Action: &pb.ChangeRequest_Put{}})
+		r.conditionalWrite(fenced, &pb.ChangeRequest{Fence: 9, Action: &pb.ChangeRequest_Put{}})
 
-		r.block(matchRequests(p.old, -1, "ReadMoves"))
+		r.blockRequests(matchRequests(p.oldOwner, -1, "ReadMoves"))
 		p.setWeight(heavy, 3)
 		for _, k := range r.items {
 			m := &pb.DeleteRequest{Bucket: r.bucketOf(k), Key: itemKey(k)}
@@ -46,20 +46,20 @@ func TestFormerOwnerReturns(t *testing.T) {
 			p.must(err)
 		}
 		afterDelete := r.get(updated).GetContext()
-		p.advanceClocks(pastPurgeAge)
-		p.await("the tombstones are purged", 2*twoRounds, r.purged)
+		p.advanceClocks(purgeableAge)
+		p.await("the tombstones are purged", 2*twoRoundsTimeout, r.checkPurged)
 
 		unrepaired := []func(message) bool{
-			matchRequests(p.old, -1, "ReadMoves", "PullRange", "CompareItems"), matchRequests(-1, p.old, "CompareItems"),
+			matchRequests(p.oldOwner, -1, "ReadMoves", "PullRange", "CompareItems"), matchRequests(-1, p.oldOwner, "CompareItems"),
 		}
-		r.block(unrepaired...)
+		r.blockRequests(unrepaired...)
 		p.setWeight(heavy, 1)
 		for _, k := range r.items {
-			if !p.state(p.old, k).Live() {
+			if !p.state(p.oldOwner, k).Live() {
 				t.Fatalf("the former owner has not kept %s", k.Partition)
 			}
 		}
-		r.block(append(unrepaired, matchRequests(-1, p.c, "Vote", "Read", "Range"))...)
+		r.blockRequests(append(unrepaired, matchRequests(-1, p.c, "Vote", "Read", "Range"))...)
 
 		for _, k := range []storage.Key{read, siblingRead} {
 			if got := r.get(k).GetVersions(); len(got) > 0 {
@@ -74,58 +74,58 @@ func TestFormerOwnerReturns(t *testing.T) {
 		if got := r.putIf(created, &pb.Condition{Is: &pb.Condition_Absent{Absent: true}}); got.GetRefused() != 0 {
 			t.Errorf("a put if absent finds the deleted %v", got.GetPresent())
 		}
-		if got := r.change(added, &pb.ChangeRequest{Action: &pb.ChangeRequest_Add{Add: 1}}); got.GetNumber() != 1 {
+		if got := r.conditionalWrite(added, &pb.ChangeRequest{Action: &pb.ChangeRequest_Add{Add: 1}}); got.GetNumber() != 1 {
 			t.Errorf("adding 1 to a deleted number gives %d", got.GetNumber())
 		}
-		if got := r.putIf(updated, ifSeen(beforeDelete)); got.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
+		if got := r.putIf(updated, contextCondition(beforeDelete)); got.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
 			t.Errorf("a put with a context from before the delete is not rejected: %v", got)
 		}
-		if got := r.putIf(updated, ifSeen(afterDelete)); got.GetRefused() != 0 {
+		if got := r.putIf(updated, contextCondition(afterDelete)); got.GetRefused() != 0 {
 			t.Errorf("a put with a context from after the delete is rejected: %v", got)
 		}
 		// A stale fencing token is now accepted, because the item's token was purged with its
 		// tombstone. docs/develop/leases.md documents this limitation.
 		older := &pb.ChangeRequest{Fence: 8, Action: &pb.ChangeRequest_Put{}}
-		if got := r.change(fenced, older); got.GetRefused() != 0 {
+		if got := r.conditionalWrite(fenced, older); got.GetRefused() != 0 {
 			t.Errorf("a purged item still has its fencing token: %v", got)
 		}
 
-		r.block()
+		r.blockRequests()
 		r.items = []storage.Key{read, listed, siblingRead, siblingListed}
-		p.await("no copy of the deleted items is left", twoRounds, func() error {
-			return errors.Join(r.purged(), r.absentOn(p.old))
+		p.await("no copy of the deleted items is left", twoRoundsTimeout, func() error {
+			return errors.Join(r.checkPurged(), r.checkAbsentOn(p.oldOwner))
 		})
 	})
 }
 
 func itemKey(k storage.Key) *pb.ItemKey { return &pb.ItemKey{PartitionKey: k.Partition} }
 
-func ifSeen(context []byte) *pb.Condition {
+func contextCondition(context []byte) *pb.Condition {
 	return &pb.Condition{Is: &pb.Condition_Context{Context: context}}
 }
 
 func (r *formerOwnerCluster) bucketOf(k storage.Key) string {
-	if k.Bucket == r.ids[linearBucket] {
+	if k.Bucket == r.bucketIDs[linearBucket] {
 		return linearBucket
 	}
 	return "default"
 }
 
-// block makes the matching requests fail, replacing any earlier filter.
-func (r *formerOwnerCluster) block(lost ...func(message) bool) {
+// blockRequests makes the matching requests fail, replacing any earlier filter.
+func (r *formerOwnerCluster) blockRequests(lost ...func(message) bool) {
 	r.set(func(m message) tapAction {
 		for _, is := range lost {
 			if is(m) {
-				return garbleRequest
+				return failRequest
 			}
 		}
 		return deliver
 	})
 }
 
-// add writes the number 41 to a new item in the partition that moves.
-func (r *formerOwnerCluster) add(bucket string) storage.Key {
-	k, layout := storage.Key{Bucket: r.ids[bucket]}, r.itemPlacement.layout
+// putNewItem writes the number 41 to a new item in the partition that moves.
+func (r *formerOwnerCluster) putNewItem(bucket string) storage.Key {
+	k, layout := storage.Key{Bucket: r.bucketIDs[bucket]}, r.itemPlacement.layout
 	for i := 0; ; i++ {
 		k.Partition = fmt.Appendf(nil, "item-%d-%d", len(r.items), i)
 		token := ring.TokenOf(k.Bucket, k.Partition)
@@ -135,15 +135,17 @@ func (r *formerOwnerCluster) add(bucket string) storage.Key {
 		}
 	}
 	m := &pb.PutRequest{Bucket: bucket, Key: itemKey(k), Value: []byte("41")}
-	_, err := r.scriptedCluster.c.kv(r.old).Put(context.Background(), m)
+	_, err := r.scriptedCluster.c.kv(r.oldOwner).Put(context.Background(), m)
 	r.must(err)
 	r.items = append(r.items, k)
 	return k
 }
 
-func (r *formerOwnerCluster) purged() error { return errors.Join(r.absentOn(r.b), r.absentOn(r.c)) }
+func (r *formerOwnerCluster) checkPurged() error {
+	return errors.Join(r.checkAbsentOn(r.b), r.checkAbsentOn(r.c))
+}
 
-func (r *formerOwnerCluster) absentOn(node int) error {
+func (r *formerOwnerCluster) checkAbsentOn(node int) error {
 	for _, k := range r.items {
 		if state := r.state(node, k); len(state.Versions) > 0 {
 			return fmt.Errorf("%s has %s: %v", nodeName(node), k.Partition, state.Versions)
@@ -156,27 +158,27 @@ func (r *formerOwnerCluster) absentOn(node int) error {
 func viaFormerOwner[Resp any](r *formerOwnerCluster, send func(context.Context, pb.KVClient) (Resp, error)) (resp Resp) {
 	r.Helper()
 	r.await("a request succeeds", time.Minute, func() (err error) {
-		resp, err = send(context.Background(), r.scriptedCluster.c.kv(r.old))
+		resp, err = send(context.Background(), r.scriptedCluster.c.kv(r.oldOwner))
 		return err
 	})
 	return resp
 }
 
 func (r *formerOwnerCluster) get(k storage.Key) *pb.GetResponse {
-	m := &pb.GetRequest{Bucket: r.bucketOf(k), Key: itemKey(k), Options: &pb.ReadOptions{Mode: mode(true)}}
+	m := &pb.GetRequest{Bucket: r.bucketOf(k), Key: itemKey(k), Options: &pb.ReadOptions{Mode: quorumMode(true)}}
 	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.GetResponse, error) {
 		return kv.Get(ctx, m)
 	})
 }
 
 func (r *formerOwnerCluster) query(k storage.Key) []*pb.Item {
-	m := &pb.QueryRequest{Bucket: r.bucketOf(k), PartitionKey: k.Partition, Options: &pb.ReadOptions{Mode: mode(true)}}
+	m := &pb.QueryRequest{Bucket: r.bucketOf(k), PartitionKey: k.Partition, Options: &pb.ReadOptions{Mode: quorumMode(true)}}
 	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.QueryResponse, error) {
 		return kv.Query(ctx, m)
 	}).GetItems()
 }
 
-func (r *formerOwnerCluster) change(k storage.Key, m *pb.ChangeRequest) *pb.ChangeResponse {
+func (r *formerOwnerCluster) conditionalWrite(k storage.Key, m *pb.ChangeRequest) *pb.ChangeResponse {
 	m.Bucket, m.Key = linearBucket, itemKey(k)
 	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.ChangeResponse, error) {
 		return kv.Change(ctx, m)
@@ -184,5 +186,5 @@ func (r *formerOwnerCluster) change(k storage.Key, m *pb.ChangeRequest) *pb.Chan
 }
 
 func (r *formerOwnerCluster) putIf(k storage.Key, c *pb.Condition) *pb.ChangeResponse {
-	return r.change(k, &pb.ChangeRequest{Condition: c, Action: &pb.ChangeRequest_Put{Put: []byte("new")}})
+	return r.conditionalWrite(k, &pb.ChangeRequest{Condition: c, Action: &pb.ChangeRequest_Put{Put: []byte("new")}})
 }

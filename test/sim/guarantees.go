@@ -26,12 +26,12 @@ func (p *Plan) AddTokenSessions() {
 		}
 		for _, fresh := range []int{0, 12} {
 			p.Sessions = append(p.Sessions, Session{
-				Bucket: b.Name, Token: true, Strict: rng.IntN(4) == 0, Library: rng.IntN(4) == 0,
+				Bucket: b.Name, UseSessionToken: true, Strict: rng.IntN(4) == 0, UseClientLibrary: rng.IntN(4) == 0,
 				R: pick(rng, 1, 1, 1, 2, b.N), W: pick(rng, 1, 1, 2),
-				Think:   (p.Length - p.Idle) / time.Duration(150+15*fresh),
-				Timeout: pick(rng, 300*time.Millisecond, time.Second), Tries: 1 + rng.IntN(3),
-				Weights: [numActions]int{
-					freshPut: fresh, blindPut: 2, update: 3, chain: 1, deleteRead: 1, deleteBlind: rng.IntN(2), read: 8,
+				ThinkTime: (p.Duration - p.ClientPause) / time.Duration(150+15*fresh),
+				Timeout:   pick(rng, 300*time.Millisecond, time.Second), MaxAttempts: 1 + rng.IntN(3),
+				ActionWeights: [numActions]int{
+					freshPut: fresh, blindPut: 2, update: 3, chainedPut: 1, readThenDelete: 1, deleteBlind: rng.IntN(2), read: 8,
 				},
 			})
 		}
@@ -42,10 +42,10 @@ func (p *Plan) AddTokenSessions() {
 func (s *session) kv() pb.KVClient {
 	nodes := s.nodes
 	if nodes == nil {
-		nodes = s.c.inUse()
+		nodes = s.c.activeNodes()
 	}
 	node := pick(s.rng, nodes...)
-	if s.Token {
+	if s.UseSessionToken {
 		return s.c.kvWithToken(node, &s.token)
 	}
 	return s.c.kv(node)
@@ -58,25 +58,25 @@ func (s *session) rereadItems(ctx context.Context) {
 	s.Strict = false
 	done := map[history.Key]bool{}
 	for _, op := range s.log.Ops() {
-		if op.Session == s.index && op.Kind == history.Read && !done[op.Key] && sleep(ctx, s.Think) == nil {
+		if op.Session == s.index && op.Kind == history.Read && !done[op.Key] && sleep(ctx, s.ThinkTime) == nil {
 			done[op.Key] = true
 			s.get(op.Key)
 		}
 	}
 }
 
-// tokenKV sends Get, Put and Delete with a session token. Its other methods must not be called.
-type tokenKV struct {
+// sessionTokenKV sends Get, Put and Delete with a session token. Its other methods must not be called.
+type sessionTokenKV struct {
 	pb.KVClient
 	guarantees pb.GuaranteesClient
 	token      *string
 }
 
-func (c *cluster) kvWithToken(node int, token *string) tokenKV {
-	return tokenKV{guarantees: pb.NewGuaranteesClient(c.members[node].conn), token: token}
+func (c *cluster) kvWithToken(node int, token *string) sessionTokenKV {
+	return sessionTokenKV{guarantees: pb.NewGuaranteesClient(c.members[node].conn), token: token}
 }
 
-func (k tokenKV) call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
+func (k sessionTokenKV) call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
 	req.SessionToken = *k.token
 	resp, err := k.guarantees.Call(ctx, req)
 	if err == nil {
@@ -85,17 +85,17 @@ func (k tokenKV) call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.Guara
 	return resp, err
 }
 
-func (k tokenKV) Get(ctx context.Context, r *pb.GetRequest, _ ...grpc.CallOption) (*pb.GetResponse, error) {
+func (k sessionTokenKV) Get(ctx context.Context, r *pb.GetRequest, _ ...grpc.CallOption) (*pb.GetResponse, error) {
 	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Get{Get: r}})
 	return resp.GetGet(), err
 }
 
-func (k tokenKV) Put(ctx context.Context, r *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
+func (k sessionTokenKV) Put(ctx context.Context, r *pb.PutRequest, _ ...grpc.CallOption) (*pb.PutResponse, error) {
 	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Put{Put: r}})
 	return resp.GetPut(), err
 }
 
-func (k tokenKV) Delete(ctx context.Context, r *pb.DeleteRequest, _ ...grpc.CallOption) (*pb.DeleteResponse, error) {
+func (k sessionTokenKV) Delete(ctx context.Context, r *pb.DeleteRequest, _ ...grpc.CallOption) (*pb.DeleteResponse, error) {
 	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Delete{Delete: r}})
 	return resp.GetDelete(), err
 }

@@ -24,25 +24,25 @@ func TestChangedHintIsSentAgain(t *testing.T) {
 		})
 		k := r.key("item")
 		owners := r.owners(k)
-		owner, keeper := owners[0], slices.IndexFunc(r.all(), func(i int) bool { return !slices.Contains(owners, i) })
+		owner, fallback := owners[0], slices.IndexFunc(r.activeNodes(), func(i int) bool { return !slices.Contains(owners, i) })
 		var state causal.State
-		keep := func(value string) {
-			h := max(r.store(keeper).WatermarkStore().ClosedTimestamp(), state.MaxHLC()) + 1
+		storeHint := func(value string) {
+			h := max(r.store(fallback).WatermarkStore().ClosedTimestamp(), state.MaxHLC()) + 1
 			state, _ = causal.Mint(causal.Siblings, state, 1, h, causal.Write{Value: []byte(value)})
-			errs, _ := r.store(keeper).StartMerge(context.Background(), []storage.MergeRequest{{
-				Key: k, State: state, FallbackFor: storage.NodeID(r.c.running(owner).ID()), Group: 3, Sync: true,
+			errs, _ := r.store(fallback).StartMerge(context.Background(), []storage.MergeRequest{{
+				Key: k, State: state, FallbackFor: storage.NodeID(r.c.runningNode(owner).ID()), Group: 3, Sync: true,
 			}})
 			r.must(errs[0])
 		}
 		var once sync.Once
 		w.set(func(m message) tapAction {
-			if m.request.GetHandoff() != nil && m.from == hostID(keeper) {
-				once.Do(func() { keep("second") })
+			if m.request.GetHandoff() != nil && m.from == hostID(fallback) {
+				once.Do(func() { storeHint("second") })
 			}
 			return deliver
 		})
-		keep("first")
-		r.await("the owner has both writes", twoRounds, func() error {
+		storeHint("first")
+		r.await("the owner has both writes", twoRoundsTimeout, func() error {
 			if n := len(r.state(owner, k).Versions); n != 2 {
 				return fmt.Errorf("the owner has %d versions", n)
 			}

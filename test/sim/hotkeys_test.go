@@ -26,21 +26,21 @@ type hotKey struct {
 // docs/internals/causality.md.
 func TestHotKeys(t *testing.T) {
 	long.Test(t)
-	for name, story := range map[string]func(hotKey){
-		"LateRetry": lateRetry, "OvertakenFirstAttempt": overtakenFirstAttempt, "RestartsWhileNodeIsDown": restartsWhileNodeIsDown,
-		"SetReadsAtQuorum": setReadsAtQuorum,
+	for name, scenario := range map[string]func(hotKey){
+		"LateRetry": lateRetry, "OvertakenFirstAttempt": delayedFirstAttempt, "RestartsWhileNodeIsDown": restartsWhileNodeIsDown,
+		"SetReadsAtQuorum": setReplacesMissedVersion,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {})
-				story(hotKey{r, r.key("hot")})
+				scenario(hotKey{r, r.key("hot")})
 			})
 		})
 	}
 }
 
-// request returns a put that replaces all versions, with a request ID for the current time.
-func (h hotKey) request(value string) *pb.PutRequest {
+// newSetRequest returns a put that replaces all versions, with a request ID for the current time.
+func (h hotKey) newSetRequest(value string) *pb.PutRequest {
 	id, err := causal.NewRequestID(h.c.members[0].clock.now().UnixMilli(), rand.Reader)
 	h.must(err)
 	return &pb.PutRequest{
@@ -60,7 +60,7 @@ func (h hotKey) overwrite(at, n int) (resp *pb.PutResponse) {
 	h.Helper()
 	for range n {
 		time.Sleep(time.Millisecond)
-		resp = h.send(at, h.request("hot"))
+		resp = h.send(at, h.newSetRequest("hot"))
 	}
 	return resp
 }
@@ -68,7 +68,7 @@ func (h hotKey) overwrite(at, n int) (resp *pb.PutResponse) {
 func (h hotKey) wantValues(want ...string) {
 	h.Helper()
 	resp, err := h.c.kv(0).Get(context.Background(), &pb.GetRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: h.k.Partition}, Options: &pb.ReadOptions{R: replicas(3)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: h.k.Partition}, Options: &pb.ReadOptions{R: replicaCountLevel(3)},
 	})
 	h.must(err)
 	var got []string
@@ -90,7 +90,7 @@ func (h hotKey) restart(i int, up ...int) {
 // lateRetry checks that no node applies a retried write again after its request ID has been evicted
 // from the item's causal history.
 func lateRetry(h hotKey) {
-	first := h.request("first")
+	first := h.newSetRequest("first")
 	h.send(0, first)
 	h.overwrite(0, 200)
 	if !h.send(0, first).GetRepeated() {
@@ -102,10 +102,10 @@ func lateRetry(h hotKey) {
 	h.wantValues("hot")
 }
 
-// overtakenFirstAttempt checks that a write is still applied if its first attempt arrives after
+// delayedFirstAttempt checks that a write is still applied if its first attempt arrives after
 // many newer writes, all through the same coordinator.
-func overtakenFirstAttempt(h hotKey) {
-	late := h.request("late")
+func delayedFirstAttempt(h hotKey) {
+	late := h.newSetRequest("late")
 	h.overwrite(0, 200)
 	h.send(0, late)
 	h.wantValues("late")
@@ -115,34 +115,34 @@ func overtakenFirstAttempt(h hotKey) {
 // collection. The item's version vector must stop growing anyway. When the node returns, its stale
 // version must stay superseded, and the vector must shrink.
 func restartsWhileNodeIsDown(h hotKey) {
-	stale := h.request("stale")
-	stale.Options = &pb.WriteOptions{W: replicas(3)}
+	stale := h.newSetRequest("stale")
+	stale.Options = &pb.WriteOptions{W: replicaCountLevel(3)}
 	h.send(2, stale)
 	h.c.crash(2, 0)
 	h.overwrite(0, 200)
 	actors := func() int { return len(h.state(0, h.k).Context().Vector()) }
-	var most int
+	var maxActors int
 	for i := range 60 {
 		h.restart(0, 0, 1)
 		if size := len(h.overwrite(0, 2).GetContext()); size == 0 || size > 4<<10 {
 			h.Fatalf("the context has %d bytes after %d restarts", size, i+1)
 		}
 		if i == 52 {
-			most = actors()
+			maxActors = actors()
 		}
 	}
-	if actors() > most {
-		h.Errorf("the vector has grown from %d to %d entries in the last restarts", most, actors())
+	if actors() > maxActors {
+		h.Errorf("the vector has grown from %d to %d entries in the last restarts", maxActors, actors())
 	}
 	// Restart the node that has the stale version. A merge must not resurrect that version.
 	before := h.state(0, h.k)
 	h.must(h.c.start(2))
-	h.must(h.c.awaitReady(startTimeout, h.all()))
+	h.must(h.c.awaitReady(startTimeout, h.activeNodes()))
 	h.wantValues("hot")
 	if merged := causal.Merge(causal.Siblings, before, h.state(2, h.k)); len(merged.Versions) != 1 {
 		h.Errorf("the item has %d versions after the node has returned, want 1", len(merged.Versions))
 	}
-	h.await("the vector is pruned", 2*pastPurgeAge, func() error {
+	h.await("the vector is pruned", 2*purgeableAge, func() error {
 		h.overwrite(0, 1)
 		h.wantValues("hot")
 		if n := actors(); n > 8 {
@@ -152,14 +152,14 @@ func restartsWhileNodeIsDown(h hotKey) {
 	})
 }
 
-// setReadsAtQuorum checks that a set (an unconditional overwrite) replaces a version that its
+// setReplacesMissedVersion checks that a set (an unconditional overwrite) replaces a version that its
 // coordinator has missed, even at R = 1.
-func setReadsAtQuorum(h hotKey) {
+func setReplacesMissedVersion(h hotKey) {
 	if !h.storeOrphanWrite(h.k, causal.Write{Value: []byte("missed")}, 1, 2) {
 		h.Fatal("the owners rejected the write")
 	}
-	set := h.request("set")
-	set.Options = &pb.WriteOptions{R: replicas(1), W: replicas(1)}
+	set := h.newSetRequest("set")
+	set.Options = &pb.WriteOptions{R: replicaCountLevel(1), W: replicaCountLevel(1)}
 	h.send(0, set)
 	h.wantValues("set")
 }

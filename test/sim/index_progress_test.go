@@ -23,18 +23,18 @@ func withIndexedCluster(t *testing.T, configure func(*cluster), test func(indexe
 	synctest.Test(t, func(t *testing.T) {
 		w := new(switchableTap)
 		c := indexedCluster{&rebalanceScenario{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, w.dispatch, configure), switchableTap: w}}
-		_, err := c.via(0).Create(t.Context(), "n", indexcheck.WholeValue)
-		c.must(errors.Join(err, c.via(0).Wait(t.Context(), "n", nil)))
+		_, err := c.indexesVia(0).Create(t.Context(), "n", indexcheck.NumericValueFields)
+		c.must(errors.Join(err, c.indexesVia(0).Wait(t.Context(), "n", nil)))
 		test(c)
 	})
 }
 
-func (c indexedCluster) via(node int) client.Indexes {
+func (c indexedCluster) indexesVia(node int) client.Indexes {
 	return client.Through(c.scriptedCluster.c.members[node].conn).Indexes("default")
 }
 
-// load stores n items on every node. Their keys start with prefix.
-func (c indexedCluster) load(prefix string, n int, value string, ttl time.Duration) {
+// storeItems stores n items on every node. Their keys start with prefix.
+func (c indexedCluster) storeItems(prefix string, n int, value string, ttl time.Duration) {
 	now := causal.NewHLC(time.Now().UnixMilli(), 0)
 	state, _ := causal.Mint(causal.Siblings, causal.State{}, 1, now, causal.Write{Value: []byte(value), TTL: ttl})
 	var items []storage.MergeRequest
@@ -47,7 +47,7 @@ func (c indexedCluster) load(prefix string, n int, value string, ttl time.Durati
 }
 
 func TestIndexQuerySkipsExpiredItemsInOneCall(t *testing.T) {
-	withIndexedCluster(t, longRequestTimeout, func(c indexedCluster) {
+	withIndexedCluster(t, useLongRequestTimeout, func(c indexedCluster) {
 		var fetches, reads atomic.Int64
 		c.dropRequests(func(m message) bool {
 			if matchRequests(0, 1, "ReadIndex")(m) {
@@ -57,29 +57,29 @@ func TestIndexQuerySkipsExpiredItemsInOneCall(t *testing.T) {
 			}
 			return false
 		})
-		c.load("expired", 300, "1", time.Millisecond)
-		c.load("live", 5, "2", 0)
+		c.storeItems("expired", 300, "1", time.Millisecond)
+		c.storeItems("live", 5, "2", 0)
 		time.Sleep(10 * time.Millisecond)
-		for page, err := range c.via(0).Query(c.Context(), "n", client.IndexRange{Limit: 1}) {
+		for page, err := range c.indexesVia(0).Query(c.Context(), "n", client.IndexRange{Limit: 1}) {
 			if err != nil || len(page.Items) != 1 || fetches.Load() > 5 || reads.Load() > 100 {
 				c.Fatalf("got %d items after %d fetches and %d reads: %v", len(page.Items), fetches.Load(), reads.Load(), err)
 			}
 		}
-		if got, err := queryFrom(c.Context(), c.via(0), "n", "0"); err != nil || len(got) != 5 {
+		if got, err := queryFrom(c.Context(), c.indexesVia(0), "n", "0"); err != nil || len(got) != 5 {
 			c.Errorf("got %v, %v; want 5 items", got, err)
 		}
 	})
 }
 
 func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
-	withIndexedCluster(t, longRequestTimeout, func(c indexedCluster) {
+	withIndexedCluster(t, useLongRequestTimeout, func(c indexedCluster) {
 		c.dropRequests(func(m message) bool {
 			if m.to == 2 && m.request.GetIndexProgress() != nil {
 				time.Sleep(2 * time.Second)
 			}
 			return false
 		})
-		got, err := c.via(0).List(c.Context())
+		got, err := c.indexesVia(0).List(c.Context())
 		if err != nil || got[0].Ready || !slices.Equal(got[0].Building, []string{nodeName(2)}) {
 			c.Errorf("with a slow node: got %+v, %v", got, err)
 		}
@@ -87,14 +87,14 @@ func TestIndexReadinessWaitsForLiveNodes(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		c.scriptedCluster.c.crash(2, 100)
 		time.Sleep(30 * time.Second)
-		if got, err := c.via(0).List(c.Context()); err != nil || !got[0].Ready {
+		if got, err := c.indexesVia(0).List(c.Context()); err != nil || !got[0].Ready {
 			c.Errorf("with a dead node: got %+v, %v", got, err)
 		}
 	})
 }
 
 func TestIndexQueryAfterMissedDrop(t *testing.T) {
-	withIndexedCluster(t, longRequestTimeout, func(c indexedCluster) {
+	withIndexedCluster(t, useLongRequestTimeout, func(c indexedCluster) {
 		for _, want := range []error{nil, client.ErrUnknownIndex} {
 			var queried atomic.Bool
 			c.dropRequests(func(m message) bool {
@@ -103,23 +103,23 @@ func TestIndexQueryAfterMissedDrop(t *testing.T) {
 				}
 				return !queried.Load() && epochUpdatesFor(0)(m)
 			})
-			c.must(c.via(1).Drop(c.Context(), "n"))
+			c.must(c.indexesVia(1).Drop(c.Context(), "n"))
 			if want == nil {
-				_, err := c.via(1).Create(c.Context(), "n", indexcheck.WholeValue)
+				_, err := c.indexesVia(1).Create(c.Context(), "n", indexcheck.NumericValueFields)
 				c.must(err)
 			}
 			time.Sleep(time.Second)
-			if _, err := queryFrom(c.Context(), c.via(0), "n", "0"); !errors.Is(err, want) || !queried.Load() {
+			if _, err := queryFrom(c.Context(), c.indexesVia(0), "n", "0"); !errors.Is(err, want) || !queried.Load() {
 				c.Errorf("got %v, want %v; contacted the owners: %t", err, want, queried.Load())
 			}
 		}
 	})
 }
 
-func TestSlowIndexScrubDoesNotBlockRecordPasses(t *testing.T) {
+func TestSlowIndexScrubDoesNotBlockItemScrub(t *testing.T) {
 	slowScrub := func(c *cluster) { c.members[0].cfg.ScrubRate, c.members[0].cfg.ScrubInterval = 8<<10, time.Second }
 	withIndexedCluster(t, slowScrub, func(c indexedCluster) {
-		c.load("item", 100, "1", 0) // an index pass takes at least 50 seconds
+		c.storeItems("item", 100, "1", 0) // an index pass takes at least 50 seconds
 		time.Sleep(30 * time.Second)
 		p, err := c.store(0).MerkleTrees().ScrubProgress()
 		c.must(err)

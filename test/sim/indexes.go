@@ -28,7 +28,7 @@ func (r *run) openIndexes() error {
 	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: indexedBucket, Conflict: w.policy}); err != nil {
 		return err
 	}
-	if _, err := c.Indexes(indexedBucket).Create(ctx, "0", indexcheck.WholeValue); err != nil {
+	if _, err := c.Indexes(indexedBucket).Create(ctx, "0", indexcheck.NumericValueFields); err != nil {
 		return err
 	}
 	_, err := c.Set(ctx, indexedBucket, client.NewKey("first", ""), []byte("5"), client.Strict())
@@ -48,7 +48,7 @@ func (r *run) runIndexes(ctx context.Context) {
 			generations[slot]++
 		}
 		if step%20 == 0 {
-			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step), indexcheck.WholeValue, limit); err == nil {
+			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step), indexcheck.NumericValueFields, limit); err == nil {
 				name = fmt.Sprint(step)
 			}
 		}
@@ -93,10 +93,10 @@ func (r *run) checkIndexes() {
 	}
 	if r.in.disksLost == 0 || r.in.disksLost == 1 && w.policy == client.ConflictLinear {
 		for _, m := range w.mismatches {
-			r.violate("index query %s", m)
+			r.addViolation("index query %s", m)
 		}
 	}
 	if w.numEntries == 0 && r.in.disksLost < 2 {
-		r.violate("no index entry was checked")
+		r.addViolation("no index entry was checked")
 	}
 }

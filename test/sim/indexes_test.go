@@ -21,12 +21,12 @@ import (
 func TestIndexQueryRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ctx := new(switchableTap), t.Context()
-		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, longRequestTimeout), switchableTap: w, next: 4}
-		newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement).activate(p.next)
+		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w, newOwner: 4}
+		newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement).activate(p.newOwner)
 		owners := p.owners(p.key("item"))
-		p.old, p.b, p.c, p.other = owners[0], owners[1], owners[2], others(4, owners)[0]
-		x := client.Through(p.scriptedCluster.c.members[p.other].conn).Indexes("default")
-		_, err := x.Create(ctx, "n", indexcheck.WholeValue)
+		p.oldOwner, p.b, p.c, p.nonOwner = owners[0], owners[1], owners[2], nodesExcept(4, owners)[0]
+		x := client.Through(p.scriptedCluster.c.members[p.nonOwner].conn).Indexes("default")
+		_, err := x.Create(ctx, "n", indexcheck.NumericValueFields)
 		p.must(errors.Join(err, x.Wait(ctx, "n", nil)))
 		write := func(name, value string, ttl time.Duration, nodes ...int) {
 			k := p.key(name)
@@ -41,10 +41,10 @@ func TestIndexQueryRules(t *testing.T) {
 		p.dropRequests(matchRequests(-1, p.c, "ReadIndex"))
 		for i := range 8 { // expired items fill each node's first page
 			write(fmt.Sprint("low", i), "1", time.Millisecond, owners...)
-			write(fmt.Sprint("high", i), "9", time.Millisecond, p.other)
+			write(fmt.Sprint("high", i), "9", time.Millisecond, p.nonOwner)
 		}
 		write("item", "2", 0, owners...)
-		write("item", "3", 0, p.old, p.c)
+		write("item", "3", 0, p.oldOwner, p.c)
 		if got, err := queryFrom(ctx, x, "n", "0"); err != nil || len(got) != 1 || got["item"] != "3" {
 			t.Errorf("got %v, %v; want the current value once", got, err)
 		}
@@ -53,9 +53,9 @@ func TestIndexQueryRules(t *testing.T) {
 				t.Errorf("query with one owner %s: %v", where, err)
 			}
 		}
-		p.dropRequests(matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.old, "ReadIndex"))
+		p.dropRequests(matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.oldOwner, "ReadIndex"))
 		wantNoQuorum("of a partition")
-		p.replace(matchRequests(-1, -1, "PullRange"), matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.next, "ReadIndex"))
+		p.startReplacement(matchRequests(-1, -1, "PullRange"), matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.newOwner, "ReadIndex"))
 		wantNoQuorum("in the next layout")
 	})
 }

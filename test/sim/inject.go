@@ -21,125 +21,125 @@ type injector struct {
 	plan  *Plan
 	trace *trace
 
-	mu        sync.Mutex
-	cuts      map[link]int // number of active faults that cut each link
-	delays    map[link]time.Duration
-	down      map[int]bool // held down by a fault
-	gone      map[int]bool // disk permanently lost
-	spans     []span       // when each fault was active
-	images    map[int]image
-	corrupted map[string]bool // items corrupted on some node
-	placement *placement
+	mu         sync.Mutex
+	cuts       map[link]int // number of active faults that cut each link
+	delays     map[link]time.Duration
+	heldDown   map[int]bool // held down by a fault
+	diskWiped  map[int]bool // disk permanently lost
+	faultSpans []faultSpan  // when each fault was active
+	snapshots  map[int]diskSnapshot
+	corrupted  map[string]bool // items corrupted on some node
+	placement  *placement
 
-	crashes, disksLost int
-	missed             int // faults that had no target
-	stopped            int // nodes that stopped on their own
-	moves, departed    int // topology changes started; nodes that left and stopped
-	// joined holds every node ID seen in a stable ring. members holds the indexes of the final
+	crashes, disksLost         int
+	numSkippedFaults           int // faults that had no target
+	numSelfStops               int // nodes that stopped on their own
+	numRebalances, numDeparted int // topology changes started; nodes that left and stopped
+	// everMembers holds every node ID seen in a stable ring. members holds the indexes of the final
 	// members, and is nil until the ring has stabilized.
-	joined  map[ring.NodeID]bool
-	members []int
+	everMembers map[ring.NodeID]bool
+	members     []int
 }
 
-// span is the interval in which a fault was active. until is zero while it is active.
-type span struct {
+// faultSpan is the interval in which a fault was active. until is zero while it is active.
+type faultSpan struct {
 	kind        FaultKind
 	from, until time.Time
 }
 
-func newInjector(c *cluster, p *Plan, t *trace, holds *placement) *injector {
+func newInjector(c *cluster, p *Plan, t *trace, itemPlacement *placement) *injector {
 	return &injector{
-		c: c, plan: p, trace: t, corrupted: map[string]bool{}, placement: holds,
-		joined: map[ring.NodeID]bool{},
-		cuts:   map[link]int{}, delays: map[link]time.Duration{}, down: map[int]bool{}, gone: map[int]bool{},
-		images: map[int]image{},
+		c: c, plan: p, trace: t, corrupted: map[string]bool{}, placement: itemPlacement,
+		everMembers: map[ring.NodeID]bool{},
+		cuts:        map[link]int{}, delays: map[link]time.Duration{}, heldDown: map[int]bool{}, diskWiped: map[int]bool{},
+		snapshots: map[int]diskSnapshot{},
 	}
 }
 
 // run injects all faults and returns when the last has ended. Meanwhile it restarts nodes that stop
 // on their own.
 func (in *injector) run(ctx context.Context) {
-	var faults, keeping sync.WaitGroup
+	var faults, supervisor sync.WaitGroup
 	over, cancel := context.WithCancel(ctx)
-	keeping.Go(func() { in.superviseLoop(over) })
+	supervisor.Go(func() { in.superviseLoop(over) })
 	for _, f := range in.plan.Faults {
 		if f.Kind == DiskReverted {
 			faults.Go(func() {
-				if sleep(ctx, f.imageAt()) == nil {
-					in.takeImage(f.Nodes[0])
+				if sleep(ctx, f.snapshotTime()) == nil {
+					in.takeSnapshot(f.Nodes[0])
 				}
 			})
 		}
 		faults.Go(func() {
 			if sleep(ctx, f.At) == nil {
-				in.do(ctx, f)
+				in.runFault(ctx, f)
 			}
 		})
 	}
 	faults.Wait()
 	cancel()
-	keeping.Wait()
+	supervisor.Wait()
 }
 
-func (in *injector) takeImage(i int) {
+func (in *injector) takeSnapshot(i int) {
 	m := in.c.members[i]
 	m.mu.Lock()
 	of := m.id
 	m.mu.Unlock()
-	taken := image{of, m.disk.image(0)}
+	taken := diskSnapshot{of, m.disk.snapshot(0)}
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.images[i] = taken
+	in.snapshots[i] = taken
 	in.trace.add(hostID(i), "an image is taken of the disk")
 }
 
-// image is a disk snapshot and the ID of the node it was taken from.
-type image struct {
+// diskSnapshot is a disk snapshot and the ID of the node it was taken from.
+type diskSnapshot struct {
 	nodeID ring.NodeID
 	fs     *vfs.MemFS
 }
 
-// afterCrash is the downtime after a fault that ends in a crash.
-const afterCrash = time.Second
+// crashDowntime is the downtime after a fault that ends in a crash.
+const crashDowntime = time.Second
 
-// do injects a fault, waits for its duration and heals it.
-func (in *injector) do(ctx context.Context, f Fault) {
-	in.trace.add(clients, "fault: %v", f)
+// runFault injects a fault, waits for its duration and heals it.
+func (in *injector) runFault(ctx context.Context, f Fault) {
+	in.trace.add(clientHost, "fault: %v", f)
 	in.mu.Lock()
-	at := len(in.spans)
-	in.spans = append(in.spans, span{kind: f.Kind, from: time.Now()})
+	at := len(in.faultSpans)
+	in.faultSpans = append(in.faultSpans, faultSpan{kind: f.Kind, from: time.Now()})
 	in.mu.Unlock()
-	heal := in.begin(ctx, f)
-	_ = sleep(ctx, f.For) // on cancellation, heal early
-	if heal != nil && f.Crash {
-		back := in.holdDown(f.Nodes, func(i int) bool { in.crash(i, f.Keep); return true })
+	heal := in.startFault(ctx, f)
+	_ = sleep(ctx, f.Duration) // on cancellation, heal early
+	if heal != nil && f.EndsInCrash {
+		restart := in.holdDown(f.Nodes, func(i int) bool { in.crash(i, f.KeepUnsyncedPercent); return true })
 		heal()
-		_ = sleep(ctx, afterCrash)
-		if back != nil {
-			back()
+		_ = sleep(ctx, crashDowntime)
+		if restart != nil {
+			restart()
 		}
 	} else if heal != nil {
 		heal()
 	} else {
 		in.mu.Lock()
-		in.missed++
+		in.numSkippedFaults++
 		in.mu.Unlock()
 	}
 	in.mu.Lock()
-	in.spans[at].until = time.Now()
+	in.faultSpans[at].until = time.Now()
 	in.mu.Unlock()
-	in.trace.add(clients, "over: %v", f.Kind)
+	in.trace.add(clientHost, "over: %v", f.Kind)
 }
 
-// begin injects a fault and returns a function that heals it, or nil if it had no target.
-func (in *injector) begin(ctx context.Context, f Fault) (heal func()) {
+// startFault injects a fault and returns a function that heals it, or nil if it had no target.
+func (in *injector) startFault(ctx context.Context, f Fault) (heal func()) {
 	n := in.plan.maxNodes()
 	switch f.Kind {
 	case Isolate:
-		return in.cut(between(f.Nodes[:1], others(n, f.Nodes[:1])))
-	case Minority:
-		return in.cut(between(f.Nodes, others(n, f.Nodes)))
-	case Ring:
+		return in.cutLinks(linksBetween(f.Nodes[:1], nodesExcept(n, f.Nodes[:1])))
+	case MinorityPartition:
+		return in.cutLinks(linksBetween(f.Nodes, nodesExcept(n, f.Nodes)))
+	case RingPartition:
 		var links []link
 		for i, a := range f.Nodes {
 			for j, b := range f.Nodes {
@@ -148,70 +148,70 @@ func (in *injector) begin(ctx context.Context, f Fault) (heal func()) {
 				}
 			}
 		}
-		return in.cut(links)
-	case Bridge:
+		return in.cutLinks(links)
+	case BridgePartition:
 		half := n / 2
-		return in.cut(between(f.Nodes[1:1+half], f.Nodes[1+half:]))
+		return in.cutLinks(linksBetween(f.Nodes[1:1+half], f.Nodes[1+half:]))
 	case OneWay:
-		return in.cut([]link{{hostID(f.Nodes[0]), hostID(f.Nodes[1])}})
-	case Deaf:
-		return in.cut(oneWay(others(n, f.Nodes), f.Nodes))
-	case Mute:
-		return in.cut(oneWay(f.Nodes, others(n, f.Nodes)))
+		return in.cutLinks([]link{{hostID(f.Nodes[0]), hostID(f.Nodes[1])}})
+	case DropInbound:
+		return in.cutLinks(oneWayLinks(nodesExcept(n, f.Nodes), f.Nodes))
+	case DropOutbound:
+		return in.cutLinks(oneWayLinks(f.Nodes, nodesExcept(n, f.Nodes)))
 	case Flap:
 		return in.flap(ctx, f)
 	case SlowLink:
-		return in.slow([]link{{hostID(f.Nodes[0]), hostID(f.Nodes[1])}}, f.Amount)
+		return in.delayLinks([]link{{hostID(f.Nodes[0]), hostID(f.Nodes[1])}}, f.Amount)
 	case SlowNode:
-		return in.slow(append(oneWay(f.Nodes, others(n, f.Nodes)), link{hostID(f.Nodes[0]), clients}), f.Amount)
+		return in.delayLinks(append(oneWayLinks(f.Nodes, nodesExcept(n, f.Nodes)), link{hostID(f.Nodes[0]), clientHost}), f.Amount)
 	case LossyGossip:
 		in.c.network.SetLoss(0.4, 0.3)
 		return func() { in.c.network.SetLoss(in.plan.GossipLoss, in.plan.GossipDuplicate) }
 	case LostReplies:
-		return in.cut([]link{{hostID(f.Nodes[0]), clients}})
+		return in.cutLinks([]link{{hostID(f.Nodes[0]), clientHost}})
 	case Crash, CrashMany:
-		return in.holdDown(f.Nodes, func(i int) bool { in.crash(i, f.Keep); return true })
+		return in.holdDown(f.Nodes, func(i int) bool { in.crash(i, f.KeepUnsyncedPercent); return true })
 	case Restart:
 		return in.holdDown(f.Nodes, func(i int) bool { return in.stop(i) })
 	case Pause:
 		i := f.Nodes[0]
-		whole := in.cut(append(between(f.Nodes, others(n, f.Nodes)), link{hostID(i), clients},
-			link{clients, hostID(i)}))
+		restoreLinks := in.cutLinks(append(linksBetween(f.Nodes, nodesExcept(n, f.Nodes)), link{hostID(i), clientHost},
+			link{clientHost, hostID(i)}))
 		in.c.members[i].disk.updateFaults(func(a *diskFaults) { a.stalled = true })
 		return func() {
 			in.c.members[i].disk.updateFaults(func(a *diskFaults) { a.stalled = false })
-			whole()
+			restoreLinks()
 		}
 	case ClockJump:
 		clock := in.c.members[f.Nodes[0]].clock
 		clock.jump(f.Amount)
 		return func() { clock.jump(-f.Amount) }
-	case KeptCopies:
-		return stall(&in.c.stalls.drops)
+	case StalledRangeDrop:
+		return beginStall(&in.c.stalls.rangeDrops)
 	case StalledTransfer:
-		return stall(&in.c.stalls.transfers)
+		return beginStall(&in.c.stalls.transfers)
 	case TreeCorrupted, BitFlip:
 		if !in.corrupt(ctx, f) {
 			return nil
 		}
 		return func() {} // the cluster must repair the damage itself
 	default:
-		return in.beginDisk(f)
+		return in.startDiskFault(f)
 	}
 }
 
-// beginDisk implements begin for disk faults.
-func (in *injector) beginDisk(f Fault) (heal func()) {
+// startDiskFault implements begin for disk faults.
+func (in *injector) startDiskFault(f Fault) (heal func()) {
 	switch f.Kind {
 	case SyncError:
-		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.failSync = 0.5 })
-		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.failSync = 0 }) }
+		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.syncFailureRate = 0.5 })
+		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.syncFailureRate = 0 }) }
 	case WriteError:
-		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.failWrite = 0.2 })
-		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.failWrite = 0 }) }
+		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.writeFailureRate = 0.2 })
+		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.writeFailureRate = 0 }) }
 	case SlowDisk:
-		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.slowSync = f.Amount })
-		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.slowSync = 0 }) }
+		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.syncDelay = f.Amount })
+		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.syncDelay = 0 }) }
 	case DiskFull:
 		in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.full, a.freeBytes = true, f.FreeBytes })
 		return func() { in.updateDiskFaults(f.Nodes, func(a *diskFaults) { a.full, a.freeBytes = false, 0 }) }
@@ -219,12 +219,12 @@ func (in *injector) beginDisk(f Fault) (heal func()) {
 		return in.holdDown(f.Nodes, func(i int) bool {
 			in.crash(i, 0)
 			in.c.members[i].disk.replace(nil)
-			in.loseDisk(i, true)
+			in.recordDiskLoss(i, true)
 			return true
 		})
 	case DiskReverted:
 		in.mu.Lock()
-		image := in.images[f.Nodes[0]]
+		image := in.snapshots[f.Nodes[0]]
 		in.mu.Unlock()
 		if image.fs == nil || image.nodeID != in.c.members[f.Nodes[0]].id { // the node was replaced
 			return nil
@@ -232,7 +232,7 @@ func (in *injector) beginDisk(f Fault) (heal func()) {
 		return in.holdDown(f.Nodes, func(i int) bool {
 			in.crash(i, 0)
 			in.c.members[i].disk.replace(image.fs)
-			in.loseDisk(i, false)
+			in.recordDiskLoss(i, false)
 			return true
 		})
 	}
@@ -245,11 +245,11 @@ func (in *injector) updateDiskFaults(nodes []int, change func(*diskFaults)) {
 	}
 }
 
-func (in *injector) loseDisk(i int, gone bool) {
+func (in *injector) recordDiskLoss(i int, gone bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.disksLost++
-	in.gone[i] = in.gone[i] || gone
+	in.diskWiped[i] = in.diskWiped[i] || gone
 }
 
 func (in *injector) crash(i, keep int) {
@@ -263,7 +263,7 @@ func (in *injector) crash(i, keep int) {
 
 // stop clears disk delays and shuts a node down gracefully.
 func (in *injector) stop(i int) bool {
-	in.c.members[i].disk.updateFaults(func(a *diskFaults) { a.stalled, a.slowSync = false, 0 })
+	in.c.members[i].disk.updateFaults(func(a *diskFaults) { a.stalled, a.syncDelay = false, 0 })
 	ok := in.c.stop(i)
 	if ok {
 		in.trace.add(hostID(i), "stopped")
@@ -277,8 +277,8 @@ func (in *injector) holdDown(nodes []int, take func(i int) bool) (heal func()) {
 	var held []int
 	in.mu.Lock()
 	for _, i := range nodes {
-		if !in.down[i] && !in.c.idle(i) {
-			in.down[i] = true
+		if !in.heldDown[i] && !in.c.isInactive(i) {
+			in.heldDown[i] = true
 			held = append(held, i)
 		}
 	}
@@ -294,7 +294,7 @@ func (in *injector) holdDown(nodes []int, take func(i int) bool) (heal func()) {
 	return func() {
 		in.mu.Lock()
 		for _, i := range held {
-			delete(in.down, i)
+			delete(in.heldDown, i)
 		}
 		in.mu.Unlock()
 		for _, i := range held {
@@ -304,7 +304,7 @@ func (in *injector) holdDown(nodes []int, take func(i int) bool) (heal func()) {
 }
 
 func (in *injector) tryStart(i int) {
-	if in.c.running(i) != nil || in.c.idle(i) {
+	if in.c.runningNode(i) != nil || in.c.isInactive(i) {
 		return
 	}
 	if err := in.c.start(i); err != nil {
@@ -315,23 +315,23 @@ func (in *injector) tryStart(i int) {
 // superviseLoop periodically restarts nodes that stopped on their own.
 func (in *injector) superviseLoop(ctx context.Context) {
 	for sleep(ctx, 500*time.Millisecond) == nil {
-		in.supervise()
+		in.restartStoppedNodes()
 	}
 }
 
-func (in *injector) supervise() {
+func (in *injector) restartStoppedNodes() {
 	for i := range in.c.members {
-		if why := in.c.reap(i); errors.Is(why, node.ErrDeparted) {
-			in.depart(i)
+		if why := in.c.reapIfStopped(i); errors.Is(why, node.ErrDeparted) {
+			in.markDeparted(i)
 		} else if why != nil {
 			in.trace.add(hostID(i), "stopped by itself: %v", why)
 			in.mu.Lock()
-			in.stopped++
+			in.numSelfStops++
 			in.crashes++ // unsynced data was discarded
 			in.mu.Unlock()
 		}
 		in.mu.Lock()
-		held := in.down[i]
+		held := in.heldDown[i]
 		in.mu.Unlock()
 		if !held {
 			in.tryStart(i)
@@ -339,17 +339,17 @@ func (in *injector) supervise() {
 	}
 }
 
-func others(n int, but []int) (out []int) {
+func nodesExcept(n int, excluded []int) (out []int) {
 	for i := range n {
-		if !slices.Contains(but, i) {
+		if !slices.Contains(excluded, i) {
 			out = append(out, i)
 		}
 	}
 	return out
 }
 
-// oneWay returns the links from each node in from to each node in to.
-func oneWay(from, to []int) (out []link) {
+// oneWayLinks returns the links from each node in from to each node in to.
+func oneWayLinks(from, to []int) (out []link) {
 	for _, a := range from {
 		for _, b := range to {
 			out = append(out, link{hostID(a), hostID(b)})
@@ -358,26 +358,26 @@ func oneWay(from, to []int) (out []link) {
 	return out
 }
 
-func between(a, b []int) []link { return append(oneWay(a, b), oneWay(b, a)...) }
+func linksBetween(a, b []int) []link { return append(oneWayLinks(a, b), oneWayLinks(b, a)...) }
 
-// cut cuts links and returns a function that restores them. Cuts are reference counted.
-func (in *injector) cut(links []link) (restore func()) {
-	in.adjust(links, 1, 0)
-	return func() { in.adjust(links, -1, 0) }
+// cutLinks cuts links and returns a function that restores them. Cuts are reference counted.
+func (in *injector) cutLinks(links []link) (restore func()) {
+	in.adjustLinks(links, 1, 0)
+	return func() { in.adjustLinks(links, -1, 0) }
 }
 
-func (in *injector) slow(links []link, by time.Duration) (restore func()) {
-	in.adjust(links, 0, by)
-	return func() { in.adjust(links, 0, -by) }
+func (in *injector) delayLinks(links []link, by time.Duration) (restore func()) {
+	in.adjustLinks(links, 0, by)
+	return func() { in.adjustLinks(links, 0, -by) }
 }
 
-func (in *injector) adjust(links []link, cuts int, delay time.Duration) {
+func (in *injector) adjustLinks(links []link, cuts int, delay time.Duration) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	for _, l := range links {
 		in.cuts[l] += cuts
 		in.delays[l] += delay
-		in.c.set(l, memnet.LinkState{Cut: in.cuts[l] > 0, Delay: in.delays[l], Jitter: in.delays[l] / 2})
+		in.c.setLinkState(l, memnet.LinkState{Cut: in.cuts[l] > 0, Delay: in.delays[l], Jitter: in.delays[l] / 2})
 	}
 }
 
@@ -398,7 +398,7 @@ func (in *injector) flap(ctx context.Context, f Fault) (heal func()) {
 		}
 		flapping.Go(func() {
 			for i, l := range turns {
-				restore := in.cut([]link{l})
+				restore := in.cutLinks([]link{l})
 				over := sleep(ctx, pauses[i])
 				restore()
 				if over != nil {
@@ -413,29 +413,29 @@ func (in *injector) flap(ctx context.Context, f Fault) (heal func()) {
 	}
 }
 
-// faulted reports whether any fault was active in the interval. KeptCopies does not count: it lasts
+// hadFaultDuring reports whether any fault was active in the interval. StalledRangeDrop does not count: it lasts
 // for most of a run and hinders no request.
-func (in *injector) faulted(from, until time.Time) bool {
+func (in *injector) hadFaultDuring(from, until time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	for _, s := range in.spans {
-		if s.kind != KeptCopies && s.from.Before(until) && (s.until.IsZero() || from.Before(s.until)) {
+	for _, s := range in.faultSpans {
+		if s.kind != StalledRangeDrop && s.from.Before(until) && (s.until.IsZero() || from.Before(s.until)) {
 			return true
 		}
 	}
 	return false
 }
 
-// remaining returns the final members if the topology changed, and otherwise the nodes that still
+// survivingNodes returns the final members if the topology changed, and otherwise the nodes that still
 // have their disks.
-func (in *injector) remaining() (out []int) {
+func (in *injector) survivingNodes() (out []int) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	if in.members != nil {
 		return in.members
 	}
 	for i := range in.c.members {
-		if !in.gone[i] {
+		if !in.diskWiped[i] {
 			out = append(out, i)
 		}
 	}

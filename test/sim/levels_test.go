@@ -8,21 +8,21 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestLevelsBelowDefaults runs strict clients at R=1, W=N and at R=N, W=1 during topology changes.
+// TestAsymmetricQuorumsDuringRebalance runs strict clients at R=1, W=N and at R=N, W=1 during topology changes.
 // Random plans rarely generate these pairs. Plans that lose a disk are excluded, because disk loss
 // disables the freshness check.
-func TestLevelsBelowDefaults(t *testing.T) {
+func TestAsymmetricQuorumsDuringRebalance(t *testing.T) {
 	long.Test(t)
 	fits := func(p *Plan) bool {
-		return len(p.Moves) > 0 &&
-			!slices.ContainsFunc(p.Moves, func(m Move) bool { return slices.Contains(lossy, m.Kind) }) &&
+		return len(p.TopologyChanges) > 0 &&
+			!slices.ContainsFunc(p.TopologyChanges, func(m TopologyChange) bool { return slices.Contains(lossyChanges, m.Kind) }) &&
 			!slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == DiskReverted })
 	}
-	runSeeds(t, min(*seeds, 3), fits, func(p *Plan) {
+	runSeeds(t, min(*numSeedsFlag, 3), fits, func(p *Plan) {
 		for i := range p.Sessions {
 			s := &p.Sessions[i]
 			b := p.Buckets[slices.IndexFunc(p.Buckets, func(b Bucket) bool { return b.Name == s.Bucket })]
-			if s.Register || b.Policy == history.Linear {
+			if s.SingleWriter || b.Policy == history.Linear {
 				continue
 			}
 			s.Strict, s.R, s.W = true, 1, b.N

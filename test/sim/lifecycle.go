@@ -13,10 +13,10 @@ import (
 func (in *injector) activate(i int) {
 	m := in.c.members[i]
 	m.mu.Lock()
-	m.idle = false
+	m.inactive = false
 	m.mu.Unlock()
 	in.mu.Lock()
-	held := in.down[i]
+	held := in.heldDown[i]
 	in.mu.Unlock()
 	if !held { // otherwise it starts when the fault heals
 		in.tryStart(i)
@@ -28,7 +28,7 @@ func (in *injector) deactivate(i int) {
 	m := in.c.members[i]
 	for down := false; !down; {
 		m.mu.Lock()
-		m.idle = true
+		m.inactive = true
 		down = m.node == nil && !m.starting
 		m.mu.Unlock()
 		if !down {
@@ -42,7 +42,7 @@ func (in *injector) deactivate(i int) {
 func (in *injector) destroy(i int) {
 	in.deactivate(i)
 	in.trace.add(hostID(i), "is lost, with its disk")
-	in.loseDisk(i, false)
+	in.recordDiskLoss(i, false)
 	in.wipeDisk(i)
 }
 
@@ -55,19 +55,19 @@ func (in *injector) wipeDisk(i int) {
 	m.id = ring.NodeID{}
 }
 
-// spare returns a node that can join, or -1 if there is none. It wipes the disk of a former member.
-func (in *injector) spare(members []int) int {
+// pickSpareNode returns a node that can join, or -1 if there is none. It wipes the disk of a former member.
+func (in *injector) pickSpareNode(members []int) int {
 	for i, m := range in.c.members {
 		if slices.Contains(members, i) {
 			continue
 		}
 		m.mu.Lock()
-		idle, runs, left := m.idle, m.node != nil, m.left
+		idle, runs, left := m.inactive, m.node != nil, m.hasLeft
 		m.mu.Unlock()
 		if idle && left {
 			in.wipeDisk(i)
 			m.mu.Lock()
-			m.left = false
+			m.hasLeft = false
 			m.mu.Unlock()
 		}
 		if idle || runs {
@@ -92,14 +92,14 @@ func (in *injector) lostMembers(view *pb.DescribeRingResponse) (out []*pb.RingMe
 	return out
 }
 
-// depart marks a node that left the cluster as idle. Its disk is kept for the final checks.
-func (in *injector) depart(i int) {
+// markDeparted marks a node that left the cluster as idle. Its disk is kept for the final checks.
+func (in *injector) markDeparted(i int) {
 	m := in.c.members[i]
 	m.mu.Lock()
-	m.idle, m.left = true, true
+	m.inactive, m.hasLeft = true, true
 	m.mu.Unlock()
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	in.departed++
+	in.numDeparted++
 	in.trace.add(hostID(i), "has left the cluster")
 }

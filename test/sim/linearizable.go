@@ -16,38 +16,38 @@ import (
 // linearBucket is the name of the linearizable bucket.
 const linearBucket = "line"
 
-// linear adds a linearizable bucket and its sessions. It uses a separate random source, so the rest
+// addLinearizableBucket adds a linearizable bucket and its sessions. It uses a separate random source, so the rest
 // of the plan is unaffected.
-func (p *Plan) linear(rng *rand.Rand) {
+func (p *Plan) addLinearizableBucket(rng *rand.Rand) {
 	if len(p.Buckets) == 1 {
 		return // memory-only plan: a linearizable bucket's syncs would persist all writes
 	}
-	b := Bucket{Name: linearBucket, Policy: history.Linear, N: 3, Items: pick(rng, 1, 3)}
+	b := Bucket{Name: linearBucket, Policy: history.Linear, N: 3, NumContendedItems: pick(rng, 1, 3)}
 	p.Buckets = append(p.Buckets, b)
-	for range linearSessions {
+	for range numLinearizableSessions {
 		s := Session{
 			Bucket: b.Name, Strict: true, R: b.N/2 + 1, W: b.N/2 + 1,
-			Think:   time.Duration(50+rng.IntN(300)) * time.Millisecond,
-			Timeout: pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), Tries: 1 + rng.IntN(4),
+			ThinkTime: time.Duration(50+rng.IntN(300)) * time.Millisecond,
+			Timeout:   pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), MaxAttempts: 1 + rng.IntN(4),
 		}
-		for a := range s.Weights {
+		for a := range s.ActionWeights {
 			if rng.IntN(3) > 0 {
-				s.Weights[a] = 1 + rng.IntN(3)
+				s.ActionWeights[a] = 1 + rng.IntN(3)
 			}
 		}
-		s.Weights[freshPut], s.Weights[burst] = 0, min(s.Weights[burst], 1)
-		s.Weights[compareAndSet] += 2
-		s.Weights[add] += 2
-		s.Weights[repeat]++
+		s.ActionWeights[freshPut], s.ActionWeights[burstPuts] = 0, min(s.ActionWeights[burstPuts], 1)
+		s.ActionWeights[compareAndSet] += 2
+		s.ActionWeights[add] += 2
+		s.ActionWeights[resendWrite]++
 		p.Sessions = append(p.Sessions, s)
 	}
 }
 
-const linearSessions = 3
+const numLinearizableSessions = 3
 
-// add increments the current counter, sometimes conditional on a minimum value.
-func (s *session) add() {
-	item, amount := s.numbers.Next()
+// increment increments the current counter, sometimes conditional on a minimum value.
+func (s *session) increment() {
+	item, amount := s.increments.Next()
 	op := s.newOp(history.Add, history.Key{Bucket: s.Bucket, Partition: "number", Sort: item})
 	op.Amount = amount
 	var cond *pb.Condition
@@ -55,16 +55,16 @@ func (s *session) add() {
 		op.If.AtLeast = amount / 2
 		cond = &pb.Condition{Is: &pb.Condition_AtLeast{AtLeast: op.If.AtLeast}}
 	}
-	s.change(op, cond)
+	s.conditionalWrite(op, cond)
 	if s.rng.IntN(3) == 0 {
 		s.get(op.Key)
 	}
 }
 
-func (s *session) putAbsent(key history.Key) {
+func (s *session) putIfAbsent(key history.Key) {
 	op := s.newOp(history.Put, key)
 	op.If.Absent = true
-	s.change(op, &pb.Condition{Is: &pb.Condition_Absent{Absent: true}})
+	s.conditionalWrite(op, &pb.Condition{Is: &pb.Condition_Absent{Absent: true}})
 }
 
 // compareAndSet reads an item and then writes it on condition that it is unchanged.
@@ -72,7 +72,7 @@ func (s *session) compareAndSet(key history.Key) {
 	op := s.newOp(history.Read, key)
 	from, ok := s.read(op)
 	if !ok || len(op.Versions) == 0 {
-		s.putAbsent(key)
+		s.putIfAbsent(key)
 		return
 	}
 	v := op.Versions[0]
@@ -84,18 +84,18 @@ func (s *session) compareAndSet(key history.Key) {
 	kind := pick(s.rng, history.Put, history.Put, history.Put, history.Delete)
 	change := s.newOp(kind, key)
 	change.If.LastWrite = v.Write
-	s.change(change, cond)
+	s.conditionalWrite(change, cond)
 }
 
-// change issues a new conditional write.
-func (s *session) change(op *history.Op, cond *pb.Condition) {
+// conditionalWrite issues a new conditional write.
+func (s *session) conditionalWrite(op *history.Op, cond *pb.Condition) {
 	id := s.requestID()
 	op.Write = history.IDOf(id)
 	m := &pb.ChangeRequest{Bucket: s.Bucket, Key: keyOf(op.Key), Condition: cond, RequestId: id[:]}
 	switch op.Kind {
 	case history.Put:
-		s.values++
-		op.Value = fmt.Sprintf("v%d-%d", s.index, s.values)
+		s.numValues++
+		op.Value = fmt.Sprintf("v%d-%d", s.index, s.numValues)
 		m.Action = &pb.ChangeRequest_Put{Put: []byte(op.Value)}
 	case history.Delete:
 		m.Action = &pb.ChangeRequest_Delete{Delete: true}
@@ -107,20 +107,20 @@ func (s *session) change(op *history.Op, cond *pb.Condition) {
 	// do not record such a rejection, so a resend would count as a new write.
 	if !op.ConditionFailed || op.Attempts > 1 {
 		m.Again = true
-		s.keep(oldWrite{op: *op, change: m})
+		s.saveForResend(oldWrite{op: *op, conditionalReq: m})
 	}
 }
 
 // sendChange retries a conditional write until its outcome is known or no attempts remain.
 func (s *session) sendChange(op *history.Op, m *pb.ChangeRequest) {
 	s.log.Begin(op)
-	delete(s.last, op.Key)
+	delete(s.lastWriteContext, op.Key)
 	var resp *pb.ChangeResponse
-	_, err := s.try(op, func(ctx context.Context) (*pb.PutResponse, error) {
+	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
 		again := proto.CloneOf(m)
 		again.Again = m.Again || op.Attempts > 1
 		var err error
-		resp, err = s.c.kv(pick(s.rng, s.c.inUse()...)).Change(ctx, again)
+		resp, err = s.c.kv(pick(s.rng, s.c.activeNodes()...)).Change(ctx, again)
 		return nil, err
 	})
 	if err == nil {
@@ -147,5 +147,5 @@ func (s *session) recordChangeResult(op *history.Op, resp *pb.ChangeResponse) {
 	if op.Kind == history.Add {
 		op.Value = strconv.FormatInt(resp.GetNumber(), 10)
 	}
-	s.last[op.Key] = causalContext{resp.GetContext(), []history.WriteID{op.Write}}
+	s.lastWriteContext[op.Key] = causalContext{resp.GetContext(), []history.WriteID{op.Write}}
 }

@@ -26,21 +26,21 @@ type paxosCluster struct {
 // TestPaxosRules runs scripted scenarios for Paxos rules that random faults rarely
 // exercise.
 func TestPaxosRules(t *testing.T) {
-	for name, story := range map[string]func(*paxosCluster){
-		"RepairIsNotAccept": repairDoesNotCountAsAccept, "RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakes,
+	for name, scenario := range map[string]func(*paxosCluster){
+		"RepairIsNotAccept": repairDoesNotCountAsAccept, "RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakesFirstAttempt,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := new(switchableTap)
 				l := &paxosCluster{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w}
-				l.bucket = createLinearizableBucket(l, l.scriptedCluster.c)
+				l.bucketID = createLinearizableBucket(l, l.scriptedCluster.c)
 				var err error
-				l.itemPlacement, err = loadPlacement(l.scriptedCluster.c, []Bucket{{Name: linearBucket, Policy: history.Linear, N: 3}}, map[string]uint64{linearBucket: l.bucket})
+				l.itemPlacement, err = loadPlacement(l.scriptedCluster.c, []Bucket{{Name: linearBucket, Policy: history.Linear, N: 3}}, map[string]uint64{linearBucket: l.bucketID})
 				l.must(err)
 				l.k = l.key("item")
 				at := l.owners(l.k)
 				l.a, l.b, l.c = at[0], at[1], at[2]
-				l.must(l.change(l.a, "", "zero"))
+				l.must(l.compareAndSet(l.a, "", "zero"))
 				l.await("all owners have the item", time.Minute, func() error {
 					for _, i := range at {
 						if len(l.state(i, l.k).Versions) == 0 {
@@ -49,7 +49,7 @@ func TestPaxosRules(t *testing.T) {
 					}
 					return nil
 				})
-				story(l)
+				scenario(l)
 			})
 		})
 	}
@@ -69,27 +69,27 @@ func createLinearizableBucket(t interface{ must(error) }, c *cluster) uint64 {
 
 var errConditionFailed = errors.New("write condition not met")
 
-// change writes value through the given node. If the expected value is not empty, the write is a
+// compareAndSet writes value through the given node. If the expected value is not empty, the write is a
 // compare-and-set.
-func (l *paxosCluster) change(by int, is, value string) error {
+func (l *paxosCluster) compareAndSet(via int, expected, value string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	m := &pb.ChangeRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}, Action: &pb.ChangeRequest_Put{Put: []byte(value)}}
-	if is != "" {
-		m.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte(is)}}
+	if expected != "" {
+		m.Condition = &pb.Condition{Is: &pb.Condition_Value{Value: []byte(expected)}}
 	}
-	got, err := l.scriptedCluster.c.kv(by).Change(ctx, m)
+	got, err := l.scriptedCluster.c.kv(via).Change(ctx, m)
 	if err == nil && got.GetRefused() != 0 {
 		err = errConditionFailed
 	}
-	l.scriptedCluster.c.trace.add(clients, "change of %q to %q through %s: %v", is, value, nodeName(by), err)
+	l.scriptedCluster.c.trace.add(clientHost, "change of %q to %q through %s: %v", expected, value, nodeName(via), err)
 	return err
 }
 
-func (l *paxosCluster) read(by int) (string, error) {
+func (l *paxosCluster) read(via int) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	got, err := l.scriptedCluster.c.kv(by).Get(ctx, &pb.GetRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}})
+	got, err := l.scriptedCluster.c.kv(via).Get(ctx, &pb.GetRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}})
 	if err != nil || len(got.GetVersions()) == 0 {
 		return "", err
 	}
@@ -99,12 +99,12 @@ func (l *paxosCluster) read(by int) (string, error) {
 // dropRequests makes the matching requests fail. It also blocks anti-entropy and hinted handoff, which
 // would repair the item in the background.
 func (l *paxosCluster) dropRequests(lost ...func(message) bool) {
-	mends := func(m message) bool {
+	isRepair := func(m message) bool {
 		return !m.isReply && slices.Contains([]string{"CompareItems", "Handoff"}, m.kind)
 	}
 	l.set(func(m message) tapAction {
-		if mends(m) || slices.ContainsFunc(lost, func(lost func(message) bool) bool { return lost(m) }) {
-			return garbleRequest
+		if isRepair(m) || slices.ContainsFunc(lost, func(lost func(message) bool) bool { return lost(m) }) {
+			return failRequest
 		}
 		return deliver
 	})
@@ -115,7 +115,7 @@ func (l *paxosCluster) dropRequests(lost ...func(message) bool) {
 // proposer with the higher ballot overwrites it without having seen it.
 func repairDoesNotCountAsAccept(l *paxosCluster) {
 	l.dropRequests(matchRequests(l.a, -1, "Vote"))
-	if l.change(l.a, "", "unfinished") == nil {
+	if l.compareAndSet(l.a, "", "unfinished") == nil {
 		l.Fatal("a write committed with the vote of only one owner")
 	}
 	sent, release := make(chan struct{}), make(chan struct{})
@@ -130,14 +130,14 @@ func repairDoesNotCountAsAccept(l *paxosCluster) {
 		return false
 	})
 	rival := make(chan error)
-	go func() { rival <- l.change(l.c, "zero", "rival") }()
+	go func() { rival <- l.compareAndSet(l.c, "zero", "rival") }()
 	<-sent
 	repair := storage.MergeRequest{Key: l.k, Policy: causal.Linear, State: l.state(l.a, l.k).WithoutWatermarks(),
 		Group: 3, Sync: true}
 	l.must(errors.Join(l.store(l.b).Merge(context.Background(), []storage.MergeRequest{repair})...))
-	shown, err := l.read(l.a)
+	readValue, err := l.read(l.a)
 	close(release)
-	if won := <-rival; won == nil && err == nil && shown == "unfinished" {
+	if rivalErr := <-rival; rivalErr == nil && err == nil && readValue == "unfinished" {
 		l.Error("a read returned an uncommitted value: a compare-and-set on the previous value then succeeded")
 	}
 }
@@ -145,9 +145,9 @@ func repairDoesNotCountAsAccept(l *paxosCluster) {
 // rolledBackOwnerIsExcluded rolls back the disk of one of the two owners that accepted a write, and
 // partitions the other. The rolled-back owner must not count toward a quorum.
 func rolledBackOwnerIsExcluded(l *paxosCluster) {
-	image := l.scriptedCluster.c.members[l.a].disk.image(100)
+	image := l.scriptedCluster.c.members[l.a].disk.snapshot(100)
 	l.dropRequests(matchRequests(l.a, l.c, "Vote"))
-	l.must(l.change(l.a, "zero", "acknowledged"))
+	l.must(l.compareAndSet(l.a, "zero", "acknowledged"))
 	time.Sleep(200 * time.Millisecond) // let peers record the owner's latest timestamp
 	l.scriptedCluster.c.crash(l.a, 0)
 	l.scriptedCluster.c.members[l.a].disk.replace(image)
@@ -160,7 +160,7 @@ func rolledBackOwnerIsExcluded(l *paxosCluster) {
 	})
 	l.dropRequests(matchRequests(l.b, -1), matchRequests(-1, l.b))
 	for range 5 {
-		if l.change(l.c, "zero", "forgetful") == nil {
+		if l.compareAndSet(l.c, "zero", "forgetful") == nil {
 			l.Error("an acknowledged write was lost: a compare-and-set on the previous value succeeded")
 			return
 		}
@@ -168,15 +168,15 @@ func rolledBackOwnerIsExcluded(l *paxosCluster) {
 	}
 }
 
-// retryOvertakes blocks the Paxos proposal of an increment, while a second increment and a retry of
+// retryOvertakesFirstAttempt blocks the Paxos proposal of an increment, while a second increment and a retry of
 // the first commit through another node. When the first attempt resumes, it must find its request
 // ID applied and report the same sum as the retry.
-func retryOvertakes(l *paxosCluster) {
-	l.must(l.change(l.a, "", "0"))
+func retryOvertakesFirstAttempt(l *paxosCluster) {
+	l.must(l.compareAndSet(l.a, "", "0"))
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), newSeededReader(l.plan.rng("ids")))
 	l.must(err)
-	add := func(by int, n int64, id []byte, again bool) (*pb.ChangeResponse, error) {
-		return l.scriptedCluster.c.kv(by).Change(context.Background(), &pb.ChangeRequest{
+	add := func(via int, n int64, id []byte, again bool) (*pb.ChangeResponse, error) {
+		return l.scriptedCluster.c.kv(via).Change(context.Background(), &pb.ChangeRequest{
 			Bucket: linearBucket, Key: itemKey(l.k), Action: &pb.ChangeRequest_Add{Add: n}, RequestId: id, Again: again,
 		})
 	}

@@ -20,8 +20,8 @@ func TestLWWTiesConverge(t *testing.T) {
 			Bucket: &pb.Bucket{Name: "last", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW},
 		})
 		r.must(err)
-		r.bucket = made.GetBucket().GetId()
-		r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}}, map[string]uint64{"last": r.bucket})
+		r.bucketID = made.GetBucket().GetId()
+		r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}}, map[string]uint64{"last": r.bucketID})
 		r.must(err)
 		k := r.key("tie")
 		r.keys = append(r.keys, k)
@@ -33,6 +33,6 @@ func TestLWWTiesConverge(t *testing.T) {
 				Key: k, Policy: causal.LastWriteWins, State: state, Group: 3, NewWriteTimestamp: h, Sync: true,
 			}})[0])
 		}
-		r.await("the owners hold the same write", twoRounds, r.converged)
+		r.await("the owners hold the same write", twoRoundsTimeout, r.checkConverged)
 	})
 }

@@ -12,25 +12,25 @@ import (
 // hostID identifies a host in the simulated network: a node's index, or -1 for the client host.
 type hostID int
 
-// clients is the host that all clients run on.
-const clients hostID = -1
+// clientHost is the host that all clients run on.
+const clientHost hostID = -1
 
 func (p hostID) ip() string { return hostIP(int(p)) }
 
 // link is one direction between two hosts.
 type link struct{ from, to hostID }
 
-// set replaces the state of a link.
-func (c *cluster) set(l link, w memnet.LinkState) {
+// setLinkState replaces the state of a link.
+func (c *cluster) setLinkState(l link, w memnet.LinkState) {
 	c.network.UpdateLink(l.from.ip(), l.to.ip(), func(now *memnet.LinkState) { *now = w })
 }
 
-// tapInto returns the filters that attach the tap, if any, to a peer connection.
-func (c *cluster) tapInto(from, to string) (out, back memnet.Filter) {
+// tapFilters returns the filters that attach the tap, if any, to a peer connection.
+func (c *cluster) tapFilters(from, to string) (out, back memnet.Filter) {
 	if c.tap == nil || !strings.HasSuffix(to, peerPort) {
 		return nil, nil
 	}
-	return tapBoth(c.tap, parseHost(from), parseHost(strings.TrimSuffix(to, peerPort)))
+	return newTapFilters(c.tap, parseHost(from), parseHost(strings.TrimSuffix(to, peerPort)))
 }
 
 func parseHost(host string) hostID {

@@ -16,8 +16,8 @@ import (
 )
 
 const (
-	// moveTimeout limits how long the operator tries to start a topology change.
-	moveTimeout = 12 * time.Second
+	// changeStartTimeout limits how long the operator tries to start a topology change.
+	changeStartTimeout = 12 * time.Second
 	// minMembers is the smallest size to which the cluster shrinks. It leaves a quorum if another
 	// member fails.
 	minMembers = 4
@@ -41,20 +41,20 @@ func newOperator(in *injector) *operator {
 // run applies the plan's topology changes in order until ctx is done.
 func (o *operator) run(ctx context.Context) {
 	start := time.Now()
-	for i, m := range o.plan.Moves {
+	for i, m := range o.plan.TopologyChanges {
 		if sleep(ctx, m.At-time.Since(start)) != nil {
 			return
 		}
-		o.trace.add(clients, "move: %v", m)
-		if err := o.do(ctx, m, o.plan.rng("move", i)); err != nil {
-			o.trace.add(clients, "no move: %v", err)
+		o.trace.add(clientHost, "move: %v", m)
+		if err := o.runChange(ctx, m, o.plan.rng("move", i)); err != nil {
+			o.trace.add(clientHost, "no move: %v", err)
 		}
 	}
 }
 
-// do starts one topology change, and aborts it if the plan says so.
-func (o *operator) do(ctx context.Context, m Move, rng *rand.Rand) error {
-	ctx, cancel := context.WithTimeout(ctx, moveTimeout)
+// runChange starts one topology change, and aborts it if the plan says so.
+func (o *operator) runChange(ctx context.Context, m TopologyChange, rng *rand.Rand) error {
+	ctx, cancel := context.WithTimeout(ctx, changeStartTimeout)
 	defer cancel()
 	view, err := o.awaitStable(ctx)
 	if err != nil {
@@ -69,23 +69,23 @@ func (o *operator) do(ctx context.Context, m Move, rng *rand.Rand) error {
 	if m.Kind == Reweigh && m.Node != "" {
 		change = &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: m.Node, Weight: m.Weight}
 	} else if m.Kind != Resize {
-		if change, err = o.prepare(m.Kind, view, rng); err != nil {
+		if change, err = o.prepareChange(m.Kind, view, rng); err != nil {
 			return err
 		}
 	}
-	err = o.begin(ctx, change)
+	err = o.startRebalance(ctx, change)
 	switch m.Kind {
 	case RemoveOffline:
 		_ = sleep(ctx, time.Duration(rng.IntN(4000))*time.Millisecond)
 		o.in.activate(nodeIndex(change.GetNode()))
 	case LeaveAndDie:
 		_ = sleep(ctx, time.Duration(rng.IntN(4000))*time.Millisecond)
-		if at := nodeIndex(change.GetNode()); err == nil && !o.c.idle(at) {
+		if at := nodeIndex(change.GetNode()); err == nil && !o.c.isInactive(at) {
 			o.in.destroy(at)
 		}
 	}
-	if err == nil && m.Abort > 0 {
-		_ = sleep(ctx, m.Abort)
+	if err == nil && m.AbortAfter > 0 {
+		_ = sleep(ctx, m.AbortAfter)
 		err = o.abort(ctx)
 	}
 	return err
@@ -114,7 +114,7 @@ func (o *operator) describeRing(ctx context.Context) (view *pb.DescribeRingRespo
 		defer o.in.mu.Unlock()
 		for _, m := range view.GetMembers() {
 			if !m.GetDeparting() { // a node whose join was aborted is also departing
-				o.in.joined[ring.NodeID(m.GetId())] = true
+				o.in.everMembers[ring.NodeID(m.GetId())] = true
 			}
 		}
 	}
@@ -126,7 +126,7 @@ func (o *operator) describeRing(ctx context.Context) (view *pb.DescribeRingRespo
 func (o *operator) callAnyNode(ctx context.Context, do func(ctx context.Context, at int) error) error {
 	for {
 		try, cancel := context.WithTimeout(ctx, 5*time.Second)
-		err := do(try, pick(o.rng, o.c.inUse()...))
+		err := do(try, pick(o.rng, o.c.activeNodes()...))
 		cancel()
 		if code := status.Code(err); err == nil || code == codes.FailedPrecondition || code == codes.NotFound ||
 			sleep(ctx, 200*time.Millisecond) != nil {
@@ -135,11 +135,11 @@ func (o *operator) callAnyNode(ctx context.Context, do func(ctx context.Context,
 	}
 }
 
-// begin replaces all staged changes with change and applies it. It retries rejections, which may
+// startRebalance replaces all staged changes with change and applies it. It retries rejections, which may
 // clear once the failure detector catches up.
-func (o *operator) begin(ctx context.Context, change *pb.RingChange) error {
+func (o *operator) startRebalance(ctx context.Context, change *pb.RingChange) error {
 	for {
-		err := o.callAnyNode(ctx, func(ctx context.Context, at int) error { return o.apply(ctx, at, true, change) })
+		err := o.callAnyNode(ctx, func(ctx context.Context, at int) error { return o.stageAndApply(ctx, at, true, change) })
 		if err == nil {
 			return nil
 		}
@@ -149,19 +149,19 @@ func (o *operator) begin(ctx context.Context, change *pb.RingChange) error {
 	}
 }
 
-// apply makes one attempt to stage and apply a change through one node.
-func (o *operator) apply(ctx context.Context, at int, alone bool, change *pb.RingChange) error {
+// stageAndApply makes one attempt to stage and apply a change through one node.
+func (o *operator) stageAndApply(ctx context.Context, at int, withdrawOthers bool, change *pb.RingChange) error {
 	_, err := o.c.admin(at).StageChanges(ctx,
-		&pb.StageChangesRequest{WithdrawAll: alone, Changes: []*pb.RingChange{change}})
+		&pb.StageChangesRequest{WithdrawAll: withdrawOthers, Changes: []*pb.RingChange{change}})
 	if err != nil {
 		return err
 	}
 	begun, err := o.c.admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
 	if err == nil {
-		o.trace.add(clients, "rebalance started at epoch %d: %v %s %s", begun.GetEpoch(), change.GetKind(),
+		o.trace.add(clientHost, "rebalance started at epoch %d: %v %s %s", begun.GetEpoch(), change.GetKind(),
 			change.GetNode(), change.GetWith())
 		o.in.mu.Lock()
-		o.in.moves++
+		o.in.numRebalances++
 		o.in.mu.Unlock()
 	}
 	return err
@@ -171,7 +171,7 @@ func (o *operator) abort(ctx context.Context) error {
 	return o.callAnyNode(ctx, func(ctx context.Context, at int) error {
 		aborted, err := o.c.admin(at).AbortMove(ctx, &pb.AbortMoveRequest{})
 		if err == nil {
-			o.trace.add(clients, "the move was aborted by epoch %d", aborted.GetEpoch())
+			o.trace.add(clientHost, "the move was aborted by epoch %d", aborted.GetEpoch())
 		}
 		return err
 	})
@@ -179,14 +179,14 @@ func (o *operator) abort(ctx context.Context) error {
 
 // applyConcurrently applies two different changes through two nodes at the same time.
 func (o *operator) applyConcurrently(ctx context.Context, view *pb.DescribeRingResponse, rng *rand.Rand) error {
-	at := o.c.inUse()
+	at := o.c.activeNodes()
 	rng.Shuffle(len(at), func(i, j int) { at[i], at[j] = at[j], at[i] })
 	errs := make(chan error)
-	for i, kind := range []MoveKind{Reweigh, pick(rng, Reweigh, Leave, Join)} {
-		change, err := o.prepare(kind, view, rng)
+	for i, kind := range []TopologyChangeKind{Reweigh, pick(rng, Reweigh, Leave, Join)} {
+		change, err := o.prepareChange(kind, view, rng)
 		go func() {
 			if err == nil {
-				err = o.apply(ctx, at[i], false, change)
+				err = o.stageAndApply(ctx, at[i], false, change)
 			}
 			errs <- err
 		}()
@@ -198,17 +198,17 @@ func (o *operator) applyConcurrently(ctx context.Context, view *pb.DescribeRingR
 	return fmt.Errorf("both concurrent changes failed: %w; %w", one, other)
 }
 
-// prepare picks the target of a topology change, starts or kills nodes as the kind requires, and
+// prepareChange picks the target of a topology change, starts or kills nodes as the kind requires, and
 // returns the change to stage.
-func (o *operator) prepare(kind MoveKind, view *pb.DescribeRingResponse, rng *rand.Rand) (*pb.RingChange, error) {
+func (o *operator) prepareChange(kind TopologyChangeKind, view *pb.DescribeRingResponse, rng *rand.Rand) (*pb.RingChange, error) {
 	members := memberIndexes(view)
-	node, spare := pick(rng, members...), o.in.spare(members)
+	node, spare := pick(rng, members...), o.in.pickSpareNode(members)
 	switch {
-	case slices.Contains(lossy, kind) && len(o.in.lostMembers(view)) > 0:
+	case slices.Contains(lossyChanges, kind) && len(o.in.lostMembers(view)) > 0:
 		return nil, errors.New("one member is dead already")
-	case spare < 0 && slices.Contains([]MoveKind{Join, Replace, ReplaceDeadWithSpare}, kind):
+	case spare < 0 && slices.Contains([]TopologyChangeKind{Join, Replace, ReplaceDeadWithSpare}, kind):
 		return nil, errors.New("no spare node is left")
-	case slices.Contains([]MoveKind{Leave, LeaveAndDie, RemoveOffline, RemoveDead}, kind) && len(members) <= minMembers:
+	case slices.Contains([]TopologyChangeKind{Leave, LeaveAndDie, RemoveOffline, RemoveDead}, kind) && len(members) <= minMembers:
 		return nil, fmt.Errorf("cannot remove one of only %d members", len(members))
 	case kind == Split && view.GetPartitions() >= maxPartitions:
 		return nil, fmt.Errorf("%d partitions are enough", view.GetPartitions())
@@ -227,7 +227,7 @@ func (o *operator) prepare(kind MoveKind, view *pb.DescribeRingResponse, rng *ra
 	case Leave, LeaveAndDie:
 		change.Kind = pb.RingChange_KIND_LEAVE
 	case Reweigh:
-		change.Kind, change.Weight = pb.RingChange_KIND_WEIGHT, otherWeight(view, change.GetNode())
+		change.Kind, change.Weight = pb.RingChange_KIND_WEIGHT, differentWeight(view, change.GetNode())
 	case Split:
 		change = &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 2 * view.GetPartitions()}
 	case RemoveOffline:
@@ -254,8 +254,8 @@ func memberIndexes(view *pb.DescribeRingResponse) (out []int) {
 	return out
 }
 
-// otherWeight returns a weight that differs from the member's current one.
-func otherWeight(view *pb.DescribeRingResponse, name string) uint32 {
+// differentWeight returns a weight that differs from the member's current one.
+func differentWeight(view *pb.DescribeRingResponse, name string) uint32 {
 	for _, m := range view.GetMembers() {
 		if m.GetName() == name && !m.GetDeparting() {
 			return m.GetWeight()%3 + 1

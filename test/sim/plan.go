@@ -16,33 +16,33 @@ type Plan struct {
 	Seed uint64
 	// The number of bootstrap nodes, and of spare nodes that may join later. The spares have the
 	// higher indexes.
-	Nodes, Spare int
-	Partitions   int
+	Nodes, SpareNodes int
+	Partitions        int
 	// Zones holds the zone of each node. If it is nil, all nodes share one zone.
 	Zones []string
-	// MemTable is the size of a memtable in bytes. A small one makes flushes and compactions part of the run.
-	MemTable    int64
-	MaxSiblings int
+	// MemTableBytes is the size of a memtable in bytes. A small one makes flushes and compactions part of the run.
+	MemTableBytes int64
+	MaxSiblings   int
 	// GossipLoss and GossipDuplicate are the fractions of gossip packets dropped and duplicated.
 	GossipLoss, GossipDuplicate float64
-	Clocks                      []Clock
+	Clocks                      []ClockSkew
 	Buckets                     []Bucket
 	Sessions                    []Session
-	// Spread is the number of partition keys that the contended items are spread over.
-	Spread int
-	// Turnover is how long sessions contend for one set of items before moving to the next, so that
+	// NumPartitionKeys is the number of partition keys that the contended items are spread over.
+	NumPartitionKeys int
+	// KeyRotationInterval is how long sessions contend for one set of items before moving to the next, so that
 	// later writes do not hide a replica that missed an update.
-	Turnover time.Duration
-	// Repair is the anti-entropy interval. Zero disables anti-entropy.
-	Repair time.Duration
-	// Length is the duration of the workload.
-	Length time.Duration
-	// Idle is the part of the workload's duration for which the clients pause, so that tombstones
+	KeyRotationInterval time.Duration
+	// RepairInterval is the anti-entropy interval. Zero disables anti-entropy.
+	RepairInterval time.Duration
+	// Duration is the duration of the workload.
+	Duration time.Duration
+	// ClientPause is the part of the workload's duration for which the clients pause, so that tombstones
 	// are purged.
-	Idle   time.Duration
-	Faults []Fault
-	// Moves lists the topology changes made during the workload.
-	Moves []Move
+	ClientPause time.Duration
+	Faults      []Fault
+	// TopologyChanges lists the topology changes made during the workload.
+	TopologyChanges []TopologyChange
 	// DataTypes adds a workload on counters and sets.
 	DataTypes bool
 	// Indexes adds a workload on secondary indexes.
@@ -52,8 +52,8 @@ type Plan struct {
 	Transactions bool
 }
 
-// Clock is a node's clock error: an offset, and a drift in seconds per second.
-type Clock struct {
+// ClockSkew is a node's clock error: an offset, and a drift in seconds per second.
+type ClockSkew struct {
 	Offset time.Duration
 	Drift  float64
 }
@@ -63,10 +63,10 @@ type Bucket struct {
 	Name   string
 	Policy history.Policy
 	N      int
-	// Memory selects memory durability: writes are acknowledged before they are on disk.
-	Memory bool
-	// Items is how many items clients of this bucket contend for.
-	Items int
+	// MemoryDurability selects memory durability: writes are acknowledged before they are on disk.
+	MemoryDurability bool
+	// NumContendedItems is how many items clients of this bucket contend for.
+	NumContendedItems int
 }
 
 // Session describes a client that issues operations sequentially.
@@ -74,49 +74,49 @@ type Session struct {
 	Bucket string
 	Strict bool
 	R, W   int
-	// Think is the mean pause between two operations.
-	Think time.Duration
+	// ThinkTime is the mean pause between two operations.
+	ThinkTime time.Duration
 	// Timeout applies to each attempt of an operation.
-	Timeout time.Duration
-	Tries   int
-	// Register makes the session the only writer of one item, which the bucket's other sessions
+	Timeout     time.Duration
+	MaxAttempts int
+	// SingleWriter makes the session the only writer of one item, which the bucket's other sessions
 	// read.
-	Register bool
-	// Hot makes the session overwrite one item so often that old request IDs are evicted from its
+	SingleWriter bool
+	// WritesHotKey makes the session overwrite one item so often that old request IDs are evicted from its
 	// causal history. The session also retries earlier writes.
-	Hot bool
-	// Batch makes the session send BatchGet, BatchPut and BatchDelete requests to random nodes.
-	Batch bool
-	// Token makes the session send a session token with every request.
-	Token bool
-	// Library makes the session use the client library instead of calling random nodes directly.
-	Library bool
-	// ByDatacenter selects datacenter-aware consistency levels. R and W are then the minimum quorum
+	WritesHotKey bool
+	// UseBatches makes the session send BatchGet, BatchPut and BatchDelete requests to random nodes.
+	UseBatches bool
+	// UseSessionToken makes the session send a session token with every request.
+	UseSessionToken bool
+	// UseClientLibrary makes the session use the client library instead of calling random nodes directly.
+	UseClientLibrary bool
+	// UseDatacenterLevels selects datacenter-aware consistency levels. R and W are then the minimum quorum
 	// sizes of those levels.
-	ByDatacenter bool
-	// ByMajority selects the quorum consistency level, whatever the replication factor.
-	ByMajority bool
-	// Weights holds the relative frequency of each action.
-	Weights [numActions]int
+	UseDatacenterLevels bool
+	// UseMajorityLevel selects the quorum consistency level, whatever the replication factor.
+	UseMajorityLevel bool
+	// ActionWeights holds the relative frequency of each action.
+	ActionWeights [numActions]int
 }
 
 // action is a kind of workload step.
 type action int
 
 const (
-	freshPut    action = iota // put to a new, uncontended item
-	burst                     // consecutive puts to a new item
-	blindPut                  // put without a context
-	update                    // a read, and a put with its context
-	updateTwice               // the same context used for two puts
-	chain                     // a put with the previous put's context
-	deleteRead                // a read, and a delete with its context
-	deleteBlind               // a delete without a context
+	freshPut       action = iota // put to a new, uncontended item
+	burstPuts                    // consecutive puts to a new item
+	blindPut                     // put without a context
+	update                       // a read, and a put with its context
+	updateTwice                  // the same context used for two puts
+	chainedPut                   // a put with the previous put's context
+	readThenDelete               // a read, and a delete with its context
+	deleteBlind                  // a delete without a context
 	read
 	query
-	repeat // resend an old write with its request ID
+	resendWrite // resend an old write with its request ID
 	// Actions for linearizable buckets only.
-	putAbsent     // put if the item does not exist
+	putIfAbsent   // put if the item does not exist
 	compareAndSet // a read, then a put or delete if the item is unchanged
 	add           // increment a counter
 	numActions
@@ -129,124 +129,124 @@ func (p *Plan) rng(purpose string, n ...int) *rand.Rand {
 	return rand.New(rand.NewPCG(p.Seed, h.Sum64()))
 }
 
-// normalOffset bounds a clock's initial offset, and maxDrift its accumulated drift, as NTP would.
+// maxInitialClockOffset bounds a clock's initial offset, and maxDrift its accumulated drift, as NTP would.
 // Unless a fault steps a clock, any two clocks thus stay within the default maximum offset.
 const (
-	normalOffset = 200 * time.Millisecond
-	maxDrift     = 45 * time.Millisecond
+	maxInitialClockOffset = 200 * time.Millisecond
+	maxDrift              = 45 * time.Millisecond
 )
 
 // NewPlan generates the plan for a seed. It uses swarm testing: each seed enables only some kinds
 // of faults and operations, which exposes interactions that the full mix would mask.
 func NewPlan(seed uint64) *Plan {
-	p := &Plan{Seed: seed, Nodes: 5, Partitions: 16, Spread: 4, MaxSiblings: 100}
+	p := &Plan{Seed: seed, Nodes: 5, Partitions: 16, NumPartitionKeys: 4, MaxSiblings: 100}
 	rng := p.rng("plan")
-	p.MemTable = []int64{1 << 20, 4 << 20}[rng.IntN(2)]
+	p.MemTableBytes = []int64{1 << 20, 4 << 20}[rng.IntN(2)]
 	p.GossipLoss = pick(rng, 0, 0, 0.02, 0.1)
 	p.GossipDuplicate = pick(rng, 0, 0, 0.05)
 	off := rng.IntN(2) == 0
 	for range p.Nodes {
-		c := Clock{}
+		c := ClockSkew{}
 		if off {
-			c.Offset = time.Duration(rng.Int64N(int64(2*normalOffset))) - normalOffset
+			c.Offset = time.Duration(rng.Int64N(int64(2*maxInitialClockOffset))) - maxInitialClockOffset
 			c.Drift = (rng.Float64() - 0.5) * 2e-3
 		}
 		p.Clocks = append(p.Clocks, c)
 	}
-	p.Turnover = pick(rng, 3*time.Second, 8*time.Second, time.Hour)
-	p.Repair = pick(p.rng("repair"), 0, 10*time.Second, 10*time.Second, 10*time.Second)
-	p.Length = time.Duration(20+rng.IntN(20)) * time.Second
-	p.buckets(rng)
-	p.sessions(rng)
-	if seed%movesEvery == 0 && seed%repeatedPartitionEvery != repeatedPartitionEvery-1 {
-		p.moves(p.rng("moves"))
+	p.KeyRotationInterval = pick(rng, 3*time.Second, 8*time.Second, time.Hour)
+	p.RepairInterval = pick(p.rng("repair"), 0, 10*time.Second, 10*time.Second, 10*time.Second)
+	p.Duration = time.Duration(20+rng.IntN(20)) * time.Second
+	p.generateBuckets(rng)
+	p.generateSessions(rng)
+	if seed%topologyPlanOneIn == 0 && seed%repeatedPartitionOneIn != repeatedPartitionOneIn-1 {
+		p.addTopologyChanges(p.rng("moves"))
 	}
-	p.faults(rng)
-	if len(p.Moves) > 0 { // limit disk losses: a rebalance cannot finish with two of three replicas lost
-		loses := slices.ContainsFunc(p.Moves, func(m Move) bool { return slices.Contains(lossy, m.Kind) })
+	p.generateFaults(rng)
+	if len(p.TopologyChanges) > 0 { // limit disk losses: a rebalance cannot finish with two of three replicas lost
+		loses := slices.ContainsFunc(p.TopologyChanges, func(m TopologyChange) bool { return slices.Contains(lossyChanges, m.Kind) })
 		p.Faults = slices.DeleteFunc(p.Faults,
 			func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted && loses })
 	}
-	if seed%repeatedPartitionEvery == repeatedPartitionEvery-1 {
+	if seed%repeatedPartitionOneIn == repeatedPartitionOneIn-1 {
 		p.addRepeatedPartition(p.rng("parted again"))
 	}
-	p.linear(p.rng("linear"))
-	if seed%detourEvery == detourEvery-4 { // these seeds have no other topology changes
-		p.detour(p.rng("detour"))
+	p.addLinearizableBucket(p.rng("linear"))
+	if seed%detourPlanOneIn == detourPlanOneIn-4 { // these seeds have no other topology changes
+		p.addMoveAwayAndBack(p.rng("detour"))
 	}
-	p.hotKey(p.rng("hot key"))
+	p.maybeAddHotKeySession(p.rng("hot key"))
 	p.addCorruption(p.rng("at rest"))
-	if seed%batchesEvery == batchesEvery-1 {
+	if seed%batchPlanOneIn == batchPlanOneIn-1 {
 		p.addBatchSessions(p.rng("batches"))
 	}
 	return p
 }
 
-// hotKey adds a session that repeatedly overwrites one item of the first bucket, with probability
+// maybeAddHotKeySession adds a session that repeatedly overwrites one item of the first bucket, with probability
 // 1/3.
-func (p *Plan) hotKey(rng *rand.Rand) {
+func (p *Plan) maybeAddHotKeySession(rng *rand.Rand) {
 	if rng.IntN(3) > 0 {
 		return
 	}
 	p.Sessions = append(p.Sessions, Session{
-		Bucket: p.Buckets[0].Name, Hot: true, Strict: rng.IntN(2) == 0, R: 2, W: 2, Think: 30 * time.Millisecond,
-		Timeout: 300 * time.Millisecond, Tries: 1 + rng.IntN(4), Library: rng.IntN(2) == 0,
+		Bucket: p.Buckets[0].Name, WritesHotKey: true, Strict: rng.IntN(2) == 0, R: 2, W: 2, ThinkTime: 30 * time.Millisecond,
+		Timeout: 300 * time.Millisecond, MaxAttempts: 1 + rng.IntN(4), UseClientLibrary: rng.IntN(2) == 0,
 	})
 }
 
-// One plan in repeatedPartitionEvery repeatedly partitions the same two nodes from the rest.
-const repeatedPartitionEvery = 8
+// One plan in repeatedPartitionOneIn repeatedly partitions the same two nodes from the rest.
+const repeatedPartitionOneIn = 8
 
 // addRepeatedPartition makes two nodes act as fallbacks repeatedly: they accept writes for items
 // they do not own, hand them off, delete them, and accept writes for the same items again.
 func (p *Plan) addRepeatedPartition(rng *rand.Rand) {
 	pair := rng.Perm(p.Nodes)[:2]
 	p.Faults = nil
-	for at := time.Second; at < p.Length-6*time.Second; {
+	for at := time.Second; at < p.Duration-6*time.Second; {
 		f := Fault{
-			Kind: Minority, At: at, For: 4*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond, Nodes: pair,
+			Kind: MinorityPartition, At: at, Duration: 4*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond, Nodes: pair,
 		}
 		p.Faults = append(p.Faults, f)
-		at += f.For + 2*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond
+		at += f.Duration + 2*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond
 	}
-	p.Turnover, p.Spread = time.Hour, 12
+	p.KeyRotationInterval, p.NumPartitionKeys = time.Hour, 12
 	for i := range p.Buckets {
-		p.Buckets[i].Items = p.Spread
+		p.Buckets[i].NumContendedItems = p.NumPartitionKeys
 	}
 	for i := range p.Sessions {
 		s := &p.Sessions[i]
-		if s.Register {
+		if s.SingleWriter {
 			continue
 		}
-		s.Strict, s.Library, s.R, s.W = false, false, 1+rng.IntN(2), 1+rng.IntN(2)
-		s.Weights[blindPut], s.Weights[chain], s.Weights[read] = 2, 4, 6
+		s.Strict, s.UseClientLibrary, s.R, s.W = false, false, 1+rng.IntN(2), 1+rng.IntN(2)
+		s.ActionWeights[blindPut], s.ActionWeights[chainedPut], s.ActionWeights[read] = 2, 4, 6
 	}
 }
 
 func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
 
-func (p *Plan) buckets(rng *rand.Rand) {
+func (p *Plan) generateBuckets(rng *rand.Rand) {
 	numItems := pick(rng, 3, 6, 12)
 	p.Buckets = []Bucket{
-		{Name: "default", Policy: history.Siblings, N: 3, Items: numItems},
-		{Name: "last", Policy: history.LWW, N: 3, Items: numItems},
+		{Name: "default", Policy: history.Siblings, N: 3, NumContendedItems: numItems},
+		{Name: "last", Policy: history.LWW, N: 3, NumContendedItems: numItems},
 	}
 	if rng.IntN(2) == 0 {
 		p.Buckets = append(p.Buckets, Bucket{
-			Name: "memory", Policy: history.Siblings, N: 3, Memory: true, Items: numItems,
+			Name: "memory", Policy: history.Siblings, N: 3, MemoryDurability: true, NumContendedItems: numItems,
 		})
 	}
 	if rng.IntN(4) == 0 {
-		p.Buckets = append(p.Buckets, Bucket{Name: "wide", Policy: history.Siblings, N: 5, Items: numItems})
+		p.Buckets = append(p.Buckets, Bucket{Name: "wide", Policy: history.Siblings, N: 5, NumContendedItems: numItems})
 	}
 	if rng.IntN(6) == 0 { // memory-only plan: no other bucket's sync persists its writes
-		p.Buckets = []Bucket{{Name: "memory", Policy: history.Siblings, N: 3, Memory: true, Items: numItems}}
+		p.Buckets = []Bucket{{Name: "memory", Policy: history.Siblings, N: 3, MemoryDurability: true, NumContendedItems: numItems}}
 	}
 }
 
-// sessions generates the sessions of each bucket. A session keeps its consistency levels for the
+// generateSessions generates the sessions of each bucket. A session keeps its consistency levels for the
 // whole run.
-func (p *Plan) sessions(rng *rand.Rand) {
+func (p *Plan) generateSessions(rng *rand.Rand) {
 	for _, b := range p.Buckets {
 		count := 2
 		if b.Name == "default" || len(p.Buckets) == 1 {
@@ -255,28 +255,28 @@ func (p *Plan) sessions(rng *rand.Rand) {
 		for i := range count {
 			s := Session{
 				Bucket: b.Name, Strict: rng.IntN(2) == 0, R: b.N/2 + 1, W: b.N/2 + 1,
-				Think:   time.Duration(50+rng.IntN(300)) * time.Millisecond,
-				Timeout: pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), Tries: 1 + rng.IntN(4),
-				Library: rng.IntN(4) == 0,
+				ThinkTime: time.Duration(50+rng.IntN(300)) * time.Millisecond,
+				Timeout:   pick(rng, 300*time.Millisecond, time.Second, 3*time.Second), MaxAttempts: 1 + rng.IntN(4),
+				UseClientLibrary: rng.IntN(4) == 0,
 			}
 			if rng.IntN(3) == 0 {
 				s.R, s.W = 1+rng.IntN(b.N), 1+rng.IntN(b.N)
 			}
-			for a := range putAbsent {
+			for a := range putIfAbsent {
 				if rng.IntN(3) > 0 {
-					s.Weights[a] = 1 + rng.IntN(5)
+					s.ActionWeights[a] = 1 + rng.IntN(5)
 				}
 			}
-			s.Weights[read] += 2
-			s.Weights[update] += 2
-			s.Weights[freshPut] += 2
-			s.Weights[burst] += 2
+			s.ActionWeights[read] += 2
+			s.ActionWeights[update] += 2
+			s.ActionWeights[freshPut] += 2
+			s.ActionWeights[burstPuts] += 2
 			if b.Policy == history.Siblings {
-				s.Weights[blindPut] = min(s.Weights[blindPut], 1) // blind puts accumulate siblings
+				s.ActionWeights[blindPut] = min(s.ActionWeights[blindPut], 1) // blind puts accumulate siblings
 			}
-			if i == 0 && !b.Memory {
-				s.Register, s.Strict, s.R, s.W = true, true, b.N/2+1, b.N/2+1
-				s.Tries, s.Library = 4, false
+			if i == 0 && !b.MemoryDurability {
+				s.SingleWriter, s.Strict, s.R, s.W = true, true, b.N/2+1, b.N/2+1
+				s.MaxAttempts, s.UseClientLibrary = 4, false
 			}
 			p.Sessions = append(p.Sessions, s)
 		}
@@ -288,35 +288,35 @@ type FaultKind string
 
 // The kinds of faults.
 const (
-	Isolate      FaultKind = "isolate"       // partition one node from all others
-	Minority     FaultKind = "minority"      // partition two nodes from the rest
-	Ring         FaultKind = "ring"          // each node reaches only its two neighbors
-	Bridge       FaultKind = "bridge"        // two halves that share one node
-	OneWay       FaultKind = "one-way"       // cut one direction between two nodes
-	Deaf         FaultKind = "deaf"          // a node can send but not receive
-	Mute         FaultKind = "mute"          // a node can receive but not send
-	Flap         FaultKind = "flap"          // links cut and restored in random order
-	SlowLink     FaultKind = "slow-link"     // delay one direction between two nodes
-	SlowNode     FaultKind = "slow-node"     // delay all traffic from a node
-	LossyGossip  FaultKind = "lossy-gossip"  // drop and duplicate gossip packets
-	LostReplies  FaultKind = "lost-replies"  // clients get no answer from a node
-	Crash        FaultKind = "crash"         // power failure on one node
-	CrashMany    FaultKind = "crash-many"    // power failure on several nodes
-	Restart      FaultKind = "restart"       // a node is stopped gracefully
-	Pause        FaultKind = "pause"         // a node's network and disk freeze
-	ClockJump    FaultKind = "clock-jump"    // a node's clock steps
-	SyncError    FaultKind = "sync-error"    // syncs fail
-	WriteError   FaultKind = "write-error"   // writes fail
-	SlowDisk     FaultKind = "slow-disk"     // WAL syncs are slow
-	DiskFull     FaultKind = "disk-full"     // the disk runs out of space
-	DiskWiped    FaultKind = "disk-wiped"    // a node comes back with an empty disk
-	DiskReverted FaultKind = "disk-reverted" // a node restarts on an older disk snapshot
+	Isolate           FaultKind = "isolate"       // partition one node from all others
+	MinorityPartition FaultKind = "minority"      // partition two nodes from the rest
+	RingPartition     FaultKind = "ring"          // each node reaches only its two neighbors
+	BridgePartition   FaultKind = "bridge"        // two halves that share one node
+	OneWay            FaultKind = "one-way"       // cut one direction between two nodes
+	DropInbound       FaultKind = "deaf"          // a node can send but not receive
+	DropOutbound      FaultKind = "mute"          // a node can receive but not send
+	Flap              FaultKind = "flap"          // links cut and restored in random order
+	SlowLink          FaultKind = "slow-link"     // delay one direction between two nodes
+	SlowNode          FaultKind = "slow-node"     // delay all traffic from a node
+	LossyGossip       FaultKind = "lossy-gossip"  // drop and duplicate gossip packets
+	LostReplies       FaultKind = "lost-replies"  // clients get no answer from a node
+	Crash             FaultKind = "crash"         // power failure on one node
+	CrashMany         FaultKind = "crash-many"    // power failure on several nodes
+	Restart           FaultKind = "restart"       // a node is stopped gracefully
+	Pause             FaultKind = "pause"         // a node's network and disk freeze
+	ClockJump         FaultKind = "clock-jump"    // a node's clock steps
+	SyncError         FaultKind = "sync-error"    // syncs fail
+	WriteError        FaultKind = "write-error"   // writes fail
+	SlowDisk          FaultKind = "slow-disk"     // WAL syncs are slow
+	DiskFull          FaultKind = "disk-full"     // the disk runs out of space
+	DiskWiped         FaultKind = "disk-wiped"    // a node comes back with an empty disk
+	DiskReverted      FaultKind = "disk-reverted" // a node restarts on an older disk snapshot
 	// Corruption faults, which only anti-entropy and scrubbing can detect and repair.
 	TreeCorrupted FaultKind = "tree-corrupted" // Merkle leaves disagree with the items
 	BitFlip       FaultKind = "bit-flip"       // a node's records of some items are damaged
 	// Faults that hold up a step of a topology change.
-	KeptCopies      FaultKind = "kept-copies"      // former owners do not drop their ranges
-	StalledTransfer FaultKind = "stalled-transfer" // new owners cannot stream their ranges
+	StalledRangeDrop FaultKind = "kept-copies"      // former owners do not drop their ranges
+	StalledTransfer  FaultKind = "stalled-transfer" // new owners cannot stream their ranges
 )
 
 // Fault is one scheduled fault.
@@ -324,65 +324,65 @@ type Fault struct {
 	Kind FaultKind
 	// At is the start time, relative to the start of the workload. The fault lasts for the given
 	// duration.
-	At, For time.Duration
+	At, Duration time.Duration
 	// Nodes lists the affected nodes. The meaning of their order depends on Kind.
 	Nodes []int
-	// Keep is the percentage of unsynced data that survives a crash: 0, 50 or 100.
-	Keep int
-	// Crash ends the fault with a power failure on its nodes, which restart shortly after.
-	Crash bool
+	// KeepUnsyncedPercent is the percentage of unsynced data that survives a crash: 0, 50 or 100.
+	KeepUnsyncedPercent int
+	// EndsInCrash ends the fault with a power failure on its nodes, which restart shortly after.
+	EndsInCrash bool
 	// Amount is the delay, clock step or snapshot age, depending on Kind. For DiskReverted, zero
 	// means a snapshot taken at At/2.
 	Amount time.Duration
 	// FreeBytes is the space left by DiskFull.
 	FreeBytes int64
-	// Count is the number of leaves or items to corrupt.
-	Count int
+	// NumCorruptions is the number of leaves or items to corrupt.
+	NumCorruptions int
 }
 
 func (f Fault) String() string {
-	text := fmt.Sprintf("%s at %v for %v", f.Kind, f.At.Round(time.Millisecond), f.For.Round(time.Millisecond))
+	text := fmt.Sprintf("%s at %v for %v", f.Kind, f.At.Round(time.Millisecond), f.Duration.Round(time.Millisecond))
 	for i, n := range f.Nodes {
 		if i == 0 {
 			text += " on"
 		}
 		text += " " + nodeName(n)
 	}
-	if f.Crash {
+	if f.EndsInCrash {
 		text += ", then a crash"
 	}
 	switch f.Kind {
 	case Crash, CrashMany:
-		text += fmt.Sprintf(", keeping %d %% of what is not synced", f.Keep)
+		text += fmt.Sprintf(", keeping %d %% of what is not synced", f.KeepUnsyncedPercent)
 	case SlowLink, SlowNode, ClockJump, SlowDisk:
 		text += fmt.Sprintf(", by %v", f.Amount)
 	case DiskReverted:
-		text += fmt.Sprintf(", to what it was at %v", f.imageAt().Round(time.Millisecond))
+		text += fmt.Sprintf(", to what it was at %v", f.snapshotTime().Round(time.Millisecond))
 	case DiskFull:
 		text += fmt.Sprintf(", %d KiB left", f.FreeBytes>>10)
 	case TreeCorrupted, BitFlip:
-		text += fmt.Sprintf(", %d of them", f.Count)
+		text += fmt.Sprintf(", %d of them", f.NumCorruptions)
 	}
 	return text
 }
 
 // commonFaults are the kinds of faults that any run may have.
 var commonFaults = []FaultKind{
-	Isolate, Minority, Ring, Bridge, OneWay, Deaf, Mute, Flap, SlowLink, SlowNode, LossyGossip, LostReplies,
+	Isolate, MinorityPartition, RingPartition, BridgePartition, OneWay, DropInbound, DropOutbound, Flap, SlowLink, SlowNode, LossyGossip, LostReplies,
 	Crash, Crash, CrashMany, Restart, Pause, ClockJump, SyncError, WriteError, SlowDisk, DiskFull,
 }
 
 // noCrashFaults keep all nodes running, so every node must finish the work it accepted.
 var noCrashFaults = []FaultKind{
-	Isolate, Minority, Ring, Bridge, OneWay, Deaf, Mute, Flap, SlowLink, SlowNode, LossyGossip, LostReplies, ClockJump,
+	Isolate, MinorityPartition, RingPartition, BridgePartition, OneWay, DropInbound, DropOutbound, Flap, SlowLink, SlowNode, LossyGossip, LostReplies, ClockJump,
 }
 
-// In one of diskLossEvery runs that allow crashes, a disk loses synced data, which can be visible
+// In one of diskLossOneIn runs that allow crashes, a disk loses synced data, which can be visible
 // to quorum reads.
-const diskLossEvery = 12
+const diskLossOneIn = 12
 
-// faults schedules faults of a few random kinds, in one or two concurrent sequences.
-func (p *Plan) faults(rng *rand.Rand) {
+// generateFaults schedules faults of a few random kinds, in one or two concurrent sequences.
+func (p *Plan) generateFaults(rng *rand.Rand) {
 	from := commonFaults
 	if rng.IntN(3) == 0 {
 		from = noCrashFaults
@@ -391,10 +391,10 @@ func (p *Plan) faults(rng *rand.Rand) {
 	for range 2 + rng.IntN(5) {
 		kinds = append(kinds, pick(rng, from...))
 	}
-	if len(from) == len(commonFaults) && rng.IntN(diskLossEvery) == 0 {
-		at := p.Length/4 + time.Duration(rng.Int64N(int64(p.Length/2)))
+	if len(from) == len(commonFaults) && rng.IntN(diskLossOneIn) == 0 {
+		at := p.Duration/4 + time.Duration(rng.Int64N(int64(p.Duration/2)))
 		p.Faults = append(p.Faults, Fault{
-			Kind: pick(rng, DiskWiped, DiskReverted), At: at, For: time.Duration(1+rng.IntN(3)) * time.Second,
+			Kind: pick(rng, DiskWiped, DiskReverted), At: at, Duration: time.Duration(1+rng.IntN(3)) * time.Second,
 			Nodes: []int{rng.IntN(p.maxNodes())},
 		})
 	}
@@ -402,20 +402,20 @@ func (p *Plan) faults(rng *rand.Rand) {
 	tracks := 1 + rng.IntN(2)
 	for range tracks {
 		at := time.Duration(rng.IntN(3000)) * time.Millisecond
-		for at < p.Length-3*time.Second {
-			f := p.fault(rng, pick(rng, kinds...), favorite)
+		for at < p.Duration-3*time.Second {
+			f := p.randomFault(rng, pick(rng, kinds...), favorite)
 			if f.Kind == ClockJump && f.Amount > maxIsolatedClockJump && slices.ContainsFunc(kinds, mayIsolate) {
 				f.Amount = -f.Amount
 			}
 			f.At = at
-			f.For = min(f.For, max(p.Length-at, time.Second))
+			f.Duration = min(f.Duration, max(p.Duration-at, time.Second))
 			p.Faults = append(p.Faults, f)
-			at += f.For + time.Duration(200+rng.IntN(3000))*time.Millisecond
+			at += f.Duration + time.Duration(200+rng.IntN(3000))*time.Millisecond
 		}
 	}
 	slices.SortStableFunc(p.Faults, func(a, b Fault) int { return int(a.At - b.At) })
 	if last := len(p.Faults) - 1; last >= 0 && rng.IntN(15) == 0 {
-		p.longPause(rng)
+		p.addLongPause(rng)
 	}
 }
 
@@ -429,46 +429,46 @@ func mayIsolate(k FaultKind) bool {
 	return !slices.Contains([]FaultKind{ClockJump, SlowDisk, LossyGossip, LostReplies, DiskFull}, k)
 }
 
-// longPause adds a pause of up to two minutes and extends the run to cover it.
-func (p *Plan) longPause(rng *rand.Rand) {
+// addLongPause adds a pause of up to two minutes and extends the run to cover it.
+func (p *Plan) addLongPause(rng *rand.Rand) {
 	f := Fault{
-		Kind: Pause, At: p.Length / 2, For: time.Duration(30+rng.IntN(90)) * time.Second,
+		Kind: Pause, At: p.Duration / 2, Duration: time.Duration(30+rng.IntN(90)) * time.Second,
 		Nodes: []int{rng.IntN(p.maxNodes())},
 	}
 	p.Faults = append(p.Faults, f)
-	p.Length = f.At + f.For + 2*time.Second
+	p.Duration = f.At + f.Duration + 2*time.Second
 	for i := range p.Sessions {
-		p.Sessions[i].Think *= 4
+		p.Sessions[i].ThinkTime *= 4
 	}
 }
 
-func (p *Plan) fault(rng *rand.Rand, kind FaultKind, favorite int) Fault {
+func (p *Plan) randomFault(rng *rand.Rand, kind FaultKind, favorite int) Fault {
 	order := rng.Perm(p.maxNodes())
 	if rng.IntN(2) == 0 {
 		at := slices.Index(order, favorite)
 		order[0], order[at] = order[at], order[0]
 	}
-	f := Fault{Kind: kind, Nodes: order[:1], For: time.Duration(500+rng.IntN(6000)) * time.Millisecond}
+	f := Fault{Kind: kind, Nodes: order[:1], Duration: time.Duration(500+rng.IntN(6000)) * time.Millisecond}
 	switch kind {
-	case Minority, OneWay, SlowLink:
+	case MinorityPartition, OneWay, SlowLink:
 		f.Nodes = order[:2]
-	case Ring, Bridge, Flap:
+	case RingPartition, BridgePartition, Flap:
 		f.Nodes = order
 	case LossyGossip:
 		f.Nodes = nil
 	case Crash:
-		f.Keep = pick(rng, 0, 50, 100)
-		f.For = time.Duration(100+rng.IntN(5000)) * time.Millisecond
+		f.KeepUnsyncedPercent = pick(rng, 0, 50, 100)
+		f.Duration = time.Duration(100+rng.IntN(5000)) * time.Millisecond
 	case CrashMany:
-		f.Keep = pick(rng, 0, 50, 100)
+		f.KeepUnsyncedPercent = pick(rng, 0, 50, 100)
 		f.Nodes = order[:2+rng.IntN(p.maxNodes()-1)]
-		f.For = time.Duration(100+rng.IntN(3000)) * time.Millisecond
+		f.Duration = time.Duration(100+rng.IntN(3000)) * time.Millisecond
 	case Pause:
-		f.For = time.Duration(1000+rng.IntN(9000)) * time.Millisecond
-		f.Crash = rng.IntN(4) == 0
+		f.Duration = time.Duration(1000+rng.IntN(9000)) * time.Millisecond
+		f.EndsInCrash = rng.IntN(4) == 0
 	case SyncError, SlowDisk:
 		f.Nodes = order[:pick(rng, 1, 1, 3, p.maxNodes())]
-		f.Crash = rng.IntN(2) == 0
+		f.EndsInCrash = rng.IntN(2) == 0
 	case DiskFull:
 		f.FreeBytes = pick[int64](rng, 0, 64<<10, 1<<20, 32<<20)
 	}

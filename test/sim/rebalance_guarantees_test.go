@@ -21,11 +21,11 @@ import (
 type rebalanceScenario struct {
 	*scriptedCluster
 	*switchableTap
-	o *operator
-	k storage.Key
+	operator *operator
+	k        storage.Key
 	// Node indexes: the item's owner that is being replaced, its two remaining owners (b and c),
 	// the member that does not own it, and the spare that becomes its new owner.
-	old, b, c, other, next int
+	oldOwner, b, c, nonOwner, newOwner int
 	// sloppy lets fallbacks count toward write quorums. allowHandoff permits hinted handoff from
 	// the non-owner, starting with the next call of dropRequests.
 	sloppy, allowHandoff bool
@@ -37,7 +37,7 @@ type rebalanceScenario struct {
 // replacement exists.
 func TestRebalanceGuarantees(t *testing.T) {
 	long.Test(t)
-	for name, story := range map[string]func(*rebalanceScenario){
+	for name, scenario := range map[string]func(*rebalanceScenario){
 		"StaleEpochWriter": staleEpochWriter, "StaleEpochProposer": staleEpochProposer, "StaleEpochReader": staleEpochReader, "StaleEpochSource": staleEpochSource, "OnlyStaleSource": onlyStaleSource, "NewOwnerStalls": newOwnerStalls,
 		"ReadOneWriteAll": readOneWriteAll, "SourcePersistsEpoch": sourcePersistsEpoch, "HintForFormerOwner": hintForFormerOwner,
 		"OwnershipABA": ownershipABA, "HintHolderLeaves": hintHolderLeaves, "StaleReplicaReturns": staleReplicaReturns,
@@ -45,38 +45,38 @@ func TestRebalanceGuarantees(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := new(switchableTap)
-				p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, longRequestTimeout), switchableTap: w, next: 4}
+				p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w, newOwner: 4}
 				in := newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement)
-				p.o = newOperator(in)
-				in.activate(p.next)
+				p.operator = newOperator(in)
+				in.activate(p.newOwner)
 				p.k = p.put("item")
 				owners := p.owners(p.k)
-				p.old, p.b, p.c = owners[0], owners[1], owners[2]
-				p.other = others(4, owners)[0]
-				_, err := p.o.awaitStable(context.Background())
+				p.oldOwner, p.b, p.c = owners[0], owners[1], owners[2]
+				p.nonOwner = nodesExcept(4, owners)[0]
+				_, err := p.operator.awaitStable(context.Background())
 				p.must(err)
-				story(p)
+				scenario(p)
 				p.set(nil)
 				p.await("the ring is stable", 3*time.Minute, func() error {
-					in.supervise()
-					view, err := p.o.describeRing(context.Background())
+					in.restartStoppedNodes()
+					view, err := p.operator.describeRing(context.Background())
 					if err != nil {
 						return err
 					}
-					if why := p.o.stabilizeStep(context.Background(), view, 0); why != "" {
+					if why := p.operator.stabilizeStep(context.Background(), view, 0); why != "" {
 						return fmt.Errorf("%s", why)
 					}
 					return nil
 				})
 				p.reloadPlacement()
-				p.await("replicas converge", twoRounds, p.converged)
+				p.await("replicas converge", twoRoundsTimeout, p.checkConverged)
 			})
 		})
 	}
 }
 
-// longRequestTimeout raises every node's request timeout to one minute.
-func longRequestTimeout(c *cluster) {
+// useLongRequestTimeout raises every node's request timeout to one minute.
+func useLongRequestTimeout(c *cluster) {
 	for _, m := range c.members {
 		m.cfg.RequestTimeout = time.Minute
 	}
@@ -85,11 +85,11 @@ func longRequestTimeout(c *cluster) {
 // dropRequests makes the matching requests fail. It also blocks anti-entropy and hinted handoff, which
 // would repair the item in the background.
 func (p *rebalanceScenario) dropRequests(also ...func(message) bool) {
-	hands, other := p.allowHandoff, hostID(p.other)
+	allowHandoff, other := p.allowHandoff, hostID(p.nonOwner)
 	p.set(func(m message) tapAction {
-		mends := !m.isReply && slices.Contains(antiEntropy, m.kind) && !(hands && m.kind == "Handoff" && m.from == other)
-		if mends || slices.ContainsFunc(also, func(lost func(message) bool) bool { return lost(m) }) {
-			return garbleRequest
+		isRepair := !m.isReply && slices.Contains(antiEntropyKinds, m.kind) && !(allowHandoff && m.kind == "Handoff" && m.from == other)
+		if isRepair || slices.ContainsFunc(also, func(lost func(message) bool) bool { return lost(m) }) {
+			return failRequest
 		}
 		return deliver
 	})
@@ -100,7 +100,7 @@ func (p *rebalanceScenario) dropRequests(also ...func(message) bool) {
 func matchRequests(from, to int, kinds ...string) func(message) bool {
 	return func(m message) bool {
 		return !m.isReply && (from < 0 || m.from == hostID(from)) && (to < 0 || m.to == hostID(to)) &&
-			(len(kinds) == 0 || slices.ContainsFunc(kinds, m.is))
+			(len(kinds) == 0 || slices.ContainsFunc(kinds, m.hasKind))
 	}
 }
 
@@ -112,18 +112,18 @@ func epochUpdatesFor(of int) func(message) bool {
 	}
 }
 
-// replace starts replacing the old owner with the spare node, and makes the matching requests fail
+// startReplacement starts replacing the old owner with the spare node, and makes the matching requests fail
 // from then on.
-func (p *rebalanceScenario) replace(lost ...func(message) bool) {
+func (p *rebalanceScenario) startReplacement(lost ...func(message) bool) {
 	p.Helper()
-	change := &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(p.old), With: nodeName(p.next)}
+	change := &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(p.oldOwner), With: nodeName(p.newOwner)}
 	// Retry, because every node must discover and connect to the spare before the rebalance starts.
 	try := func(what string, ask func(context.Context, pb.ClusterClient) error) {
 		p.Helper()
 		p.await(what, time.Minute, func() error {
 			ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			defer cancel()
-			return ask(ctx, p.scriptedCluster.c.admin(p.other))
+			return ask(ctx, p.scriptedCluster.c.admin(p.nonOwner))
 		})
 	}
 	try("the change is staged", func(ctx context.Context, at pb.ClusterClient) error {
@@ -142,7 +142,7 @@ func (p *rebalanceScenario) replace(lost ...func(message) bool) {
 // member to commit it if the member that normally would has not learned of it.
 func (p *rebalanceScenario) awaitCommit() bool {
 	for range 400 {
-		if p.scriptedCluster.c.running(p.c).Epoch().Number >= 2 {
+		if p.scriptedCluster.c.runningNode(p.c).Epoch().Number >= 2 {
 			return true
 		}
 		time.Sleep(100 * time.Millisecond)
@@ -155,40 +155,40 @@ func (p *rebalanceScenario) awaitCommit() bool {
 const clientRetryTimeout = 5 * time.Second
 
 // write puts a sibling of the item through a node, and reports whether it was acknowledged.
-func (p *rebalanceScenario) write(bucket string, by int, value string, w int) (acked bool) {
+func (p *rebalanceScenario) write(bucket string, via int, value string, w int) (acked bool) {
 	for until := time.Now().Add(clientRetryTimeout); !acked && time.Now().Before(until); time.Sleep(500 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		acked = p.writeOnce(ctx, bucket, by, value, w) == nil
+		acked = p.writeOnce(ctx, bucket, via, value, w) == nil
 		cancel()
 	}
 	return acked
 }
 
-func (p *rebalanceScenario) writeOnce(ctx context.Context, bucket string, by int, value string, w int) error {
-	_, err := p.scriptedCluster.c.kv(by).Put(ctx, &pb.PutRequest{
+func (p *rebalanceScenario) writeOnce(ctx context.Context, bucket string, via int, value string, w int) error {
+	_, err := p.scriptedCluster.c.kv(via).Put(ctx, &pb.PutRequest{
 		Bucket: bucket, Key: &pb.ItemKey{PartitionKey: p.k.Partition}, Value: []byte(value),
-		Options: &pb.WriteOptions{W: replicas(w), Mode: mode(!p.sloppy)},
+		Options: &pb.WriteOptions{W: replicaCountLevel(w), Mode: quorumMode(!p.sloppy)},
 	})
-	p.scriptedCluster.c.trace.add(clients, "write of %q through %s: %v", value, nodeName(by), err)
+	p.scriptedCluster.c.trace.add(clientHost, "write of %q through %s: %v", value, nodeName(via), err)
 	return err
 }
 
 // checkReadSees fails the test if a strict read through the given node succeeds but lacks value. It
 // tolerates reads that fail.
-func (p *rebalanceScenario) checkReadSees(bucket string, by int, value string, r int) {
+func (p *rebalanceScenario) checkReadSees(bucket string, via int, value string, r int) {
 	p.Helper()
 	for until := time.Now().Add(clientRetryTimeout); time.Now().Before(until); time.Sleep(500 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
-		got, err := p.scriptedCluster.c.kv(by).Get(ctx, &pb.GetRequest{
-			Bucket: bucket, Key: &pb.ItemKey{PartitionKey: p.k.Partition}, Options: &pb.ReadOptions{R: replicas(r), Mode: mode(true)},
+		got, err := p.scriptedCluster.c.kv(via).Get(ctx, &pb.GetRequest{
+			Bucket: bucket, Key: &pb.ItemKey{PartitionKey: p.k.Partition}, Options: &pb.ReadOptions{R: replicaCountLevel(r), Mode: quorumMode(true)},
 		})
 		cancel()
-		p.scriptedCluster.c.trace.add(clients, "read of %q through %s: %d versions, %v", value, nodeName(by), len(got.GetVersions()), err)
+		p.scriptedCluster.c.trace.add(clientHost, "read of %q through %s: %d versions, %v", value, nodeName(via), len(got.GetVersions()), err)
 		if err != nil {
 			continue
 		}
 		if !slices.ContainsFunc(got.GetVersions(), func(v *pb.Version) bool { return string(v.GetValue()) == value }) {
-			p.Errorf("a read through %s misses %q, which was acknowledged before", nodeName(by), value)
+			p.Errorf("a read through %s misses %q, which was acknowledged before", nodeName(via), value)
 		}
 		return
 	}
@@ -197,13 +197,13 @@ func (p *rebalanceScenario) checkReadSees(bucket string, by int, value string, r
 // staleEpochWriter sends a write to a former owner with a stale epoch, which can reach only one remaining
 // owner. If the write is acknowledged, later reads must see it.
 func staleEpochWriter(p *rebalanceScenario) {
-	p.replace(epochUpdatesFor(p.old))
+	p.startReplacement(epochUpdatesFor(p.oldOwner))
 	if !p.awaitCommit() {
 		p.Fatal("the rebalance did not commit without the old owner")
 	}
-	p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.old, p.c))
-	if p.write("default", p.old, "late", 2) {
-		p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.c, p.b))
+	p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.oldOwner, p.c))
+	if p.write("default", p.oldOwner, "late", 2) {
+		p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.c, p.b))
 		p.checkReadSees("default", p.c, "late", 2)
 	}
 }
@@ -216,20 +216,20 @@ func staleEpochProposer(p *rebalanceScenario) {
 	owns := func(partition []byte) []int {
 		var out []int
 		for _, id := range base.Owners(base.PartitionOf(ring.TokenOf(bucket, partition)), 3) {
-			out = append(out, p.itemPlacement.members[id])
+			out = append(out, p.itemPlacement.nodeIndexByID[id])
 		}
 		return out
 	}
-	for i := 0; slices.Contains(owns(p.k.Partition), p.other); i++ {
+	for i := 0; slices.Contains(owns(p.k.Partition), p.nonOwner); i++ {
 		p.k.Partition = fmt.Append(nil, "line-", i)
 	}
-	p.replace(epochUpdatesFor(p.old))
+	p.startReplacement(epochUpdatesFor(p.oldOwner))
 	if !p.awaitCommit() {
 		p.Fatal("the rebalance did not commit without the old owner")
 	}
-	p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.old, p.b))
-	if p.write(linearBucket, p.old, "late", 2) {
-		p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.b, p.c))
+	p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.oldOwner, p.b))
+	if p.write(linearBucket, p.oldOwner, "late", 2) {
+		p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.b, p.c))
 		p.checkReadSees(linearBucket, p.b, "late", 2)
 	}
 }
@@ -237,25 +237,25 @@ func staleEpochProposer(p *rebalanceScenario) {
 // staleEpochReader reads through a former owner with a stale epoch, which can reach only a remaining
 // owner that missed the latest write. The read must not return stale data.
 func staleEpochReader(p *rebalanceScenario) {
-	p.replace(epochUpdatesFor(p.old))
-	p.dropRequests(epochUpdatesFor(p.old), matchRequests(-1, p.b, "Write"))
+	p.startReplacement(epochUpdatesFor(p.oldOwner))
+	p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(-1, p.b, "Write"))
 	if !p.awaitCommit() || !p.write("default", p.c, "new", 2) {
 		p.Fatal("the rebalance did not commit, or the write after it failed")
 	}
-	p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.old, p.c), matchRequests(p.old, p.next))
-	p.checkReadSees("default", p.old, "new", 2)
+	p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.oldOwner, p.c), matchRequests(p.oldOwner, p.newOwner))
+	p.checkReadSees("default", p.oldOwner, "new", 2)
 }
 
 // staleEpochSource makes the new owners stream from an old owner that has not learned of the rebalance.
 // If it served the stream, they would miss the writes that it accepts afterward.
 func staleEpochSource(p *rebalanceScenario) {
-	p.replace(epochUpdatesFor(p.old), epochUpdatesFor(p.b), matchRequests(-1, p.old, "PullRange"))
+	p.startReplacement(epochUpdatesFor(p.oldOwner), epochUpdatesFor(p.b), matchRequests(-1, p.oldOwner, "PullRange"))
 	time.Sleep(3 * time.Second)
-	p.dropRequests(epochUpdatesFor(p.old), epochUpdatesFor(p.b), matchRequests(-1, p.old, "PullRange"), matchRequests(p.old, p.c))
-	acked := p.write("default", p.old, "between", 2)
-	p.dropRequests(epochUpdatesFor(p.old), matchRequests(-1, p.old, "PullRange"), matchRequests(p.old, p.c))
+	p.dropRequests(epochUpdatesFor(p.oldOwner), epochUpdatesFor(p.b), matchRequests(-1, p.oldOwner, "PullRange"), matchRequests(p.oldOwner, p.c))
+	acked := p.write("default", p.oldOwner, "between", 2)
+	p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(-1, p.oldOwner, "PullRange"), matchRequests(p.oldOwner, p.c))
 	if acked && p.awaitCommit() {
-		p.dropRequests(epochUpdatesFor(p.old), matchRequests(p.c, p.b))
+		p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.c, p.b))
 		p.checkReadSees("default", p.c, "between", 2)
 	}
 }
@@ -264,21 +264,21 @@ func staleEpochSource(p *rebalanceScenario) {
 // it must recover the rebalance epoch from its own disk, without help from peers.
 func sourcePersistsEpoch(p *rebalanceScenario) {
 	var crashed atomic.Bool
-	p.replace(func(m message) bool {
+	p.startReplacement(func(m message) bool {
 		if m.isReply && m.kind == "PullRange" && m.from == hostID(p.b) && crashed.CompareAndSwap(false, true) {
 			p.scriptedCluster.c.crash(p.b, 0)
 		}
 		return false
 	})
 	p.await("a streaming source crashes", time.Minute, func() error {
-		if p.scriptedCluster.c.running(p.b) != nil {
+		if p.scriptedCluster.c.runningNode(p.b) != nil {
 			return errors.New("the node is still running")
 		}
 		return nil
 	})
 	p.dropRequests(epochUpdatesFor(p.b))
 	p.must(p.scriptedCluster.c.start(p.b))
-	if have := p.scriptedCluster.c.running(p.b).Epoch().Number; have == 0 {
+	if have := p.scriptedCluster.c.runningNode(p.b).Epoch().Number; have == 0 {
 		p.Error("the source served a stream at an epoch that it had not persisted")
 	}
 }
@@ -287,18 +287,18 @@ func sourcePersistsEpoch(p *rebalanceScenario) {
 // the handoff until that owner's ranges have been streamed. Later reads must see the write.
 func hintForFormerOwner(p *rebalanceScenario) {
 	p.writeWithHint("waiting")
-	for _, h := range p.store(p.other).HintStore().Stats() {
-		if ring.NodeID(h.Target) == p.scriptedCluster.c.running(p.b).ID() {
-			p.old, p.b = p.b, p.old // make the hint's target the departing owner
+	for _, h := range p.store(p.nonOwner).HintStore().Stats() {
+		if ring.NodeID(h.Target) == p.scriptedCluster.c.runningNode(p.b).ID() {
+			p.oldOwner, p.b = p.b, p.oldOwner // make the hint's target the departing owner
 		}
 	}
 	unread := matchRequests(-1, p.c, "PullRange")
-	p.replace(unread, matchRequests(-1, -1, "ReadMoves"))
+	p.startReplacement(unread, matchRequests(-1, -1, "ReadMoves"))
 	time.Sleep(5 * time.Second)
 	p.allowHandoff = true
 	p.dropRequests(unread, matchRequests(-1, -1, "ReadMoves"))
 	p.await("the hint is delivered", time.Minute, func() error {
-		if left := p.store(p.other).HintStore().Stats(); len(left) > 0 {
+		if left := p.store(p.nonOwner).HintStore().Stats(); len(left) > 0 {
 			return fmt.Errorf("%v", left)
 		}
 		return nil
@@ -312,9 +312,9 @@ func hintForFormerOwner(p *rebalanceScenario) {
 
 // writeWithHint makes a sloppy write that reaches one owner and, as a hint, the non-owner.
 func (p *rebalanceScenario) writeWithHint(value string) {
-	p.dropRequests(matchRequests(p.c, p.old, "Write"), matchRequests(p.c, p.b, "Write"))
+	p.dropRequests(matchRequests(p.c, p.oldOwner, "Write"), matchRequests(p.c, p.b, "Write"))
 	p.sloppy = true
-	if !p.write("default", p.c, value, 2) || len(p.store(p.other).HintStore().Stats()) == 0 {
+	if !p.write("default", p.c, value, 2) || len(p.store(p.nonOwner).HintStore().Stats()) == 0 {
 		p.Fatal("the sloppy write failed, or the fallback stored no hint")
 	}
 }
@@ -325,10 +325,10 @@ func hintHolderLeaves(p *rebalanceScenario) {
 	p.writeWithHint("with a hint")
 	p.allowHandoff = true
 	p.dropRequests()
-	p.must(p.o.begin(context.Background(), &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(p.other)}))
+	p.must(p.operator.startRebalance(context.Background(), &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(p.nonOwner)}))
 	p.await("the leaving node stops", time.Minute, func() error {
 		select {
-		case <-p.scriptedCluster.c.running(p.other).Done():
+		case <-p.scriptedCluster.c.runningNode(p.nonOwner).Done():
 			return nil
 		default:
 			return errors.New("the node is still running")
@@ -341,11 +341,11 @@ func hintHolderLeaves(p *rebalanceScenario) {
 // ownershipABA moves a partition away and back while a write is in flight to its second owner (an
 // ABA problem). The first owner deletes its copy of the write in between.
 func ownershipABA(p *rebalanceScenario) {
-	heavy := p.findDetour()
+	heavy := p.pickItemMovedByWeight()
 	sent, release := make(chan struct{}), make(chan struct{})
 	var began atomic.Bool
-	p.dropRequests(matchRequests(p.old, p.c, "Write"), matchRequests(-1, p.old, "PullRange"), func(m message) bool {
-		if matchRequests(p.old, p.b, "Write")(m) {
+	p.dropRequests(matchRequests(p.oldOwner, p.c, "Write"), matchRequests(-1, p.oldOwner, "PullRange"), func(m message) bool {
+		if matchRequests(p.oldOwner, p.b, "Write")(m) {
 			if began.CompareAndSwap(false, true) {
 				close(sent)
 			}
@@ -358,15 +358,15 @@ func ownershipABA(p *rebalanceScenario) {
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second)
 		defer cancel()
-		acked <- p.writeOnce(ctx, "default", p.old, "on its way", 2)
+		acked <- p.writeOnce(ctx, "default", p.oldOwner, "on its way", 2)
 	}()
 	<-sent
 	p.setWeight(heavy, 3)
-	p.await("the former owner deletes its replica", 20*time.Second, func() error { return p.checkAbsent(p.old) })
+	p.await("the former owner deletes its replica", 20*time.Second, func() error { return p.checkAbsent(p.oldOwner) })
 	p.setWeight(heavy, 1)
 	close(release)
 	if <-acked == nil {
-		p.dropRequests(matchRequests(p.c, p.b), matchRequests(p.old, -1, "Write"))
+		p.dropRequests(matchRequests(p.c, p.b), matchRequests(p.oldOwner, -1, "Write"))
 		p.checkReadSees("default", p.c, "on its way", 2)
 	}
 }
@@ -374,18 +374,18 @@ func ownershipABA(p *rebalanceScenario) {
 // staleReplicaReturns prevents a former owner from dropping its replica. The item is deleted and its
 // tombstone purged before the partition moves back. The item must not be resurrected.
 func staleReplicaReturns(p *rebalanceScenario) {
-	heavy := p.findDetour()
+	heavy := p.pickItemMovedByWeight()
 	p.set(func(m message) tapAction {
-		if matchRequests(p.old, -1, "ReadMoves")(m) {
-			return garbleRequest
+		if matchRequests(p.oldOwner, -1, "ReadMoves")(m) {
+			return failRequest
 		}
 		return deliver
 	})
 	p.setWeight(heavy, 3)
-	p.remove(p.k)
-	p.advanceClocks(pastPurgeAge)
-	p.await("the tombstone is purged", 2*twoRounds, func() error { return errors.Join(p.checkAbsent(p.b), p.checkAbsent(p.c)) })
-	if p.checkAbsent(p.old) == nil {
+	p.deleteItem(p.k)
+	p.advanceClocks(purgeableAge)
+	p.await("the tombstone is purged", 2*twoRoundsTimeout, func() error { return errors.Join(p.checkAbsent(p.b), p.checkAbsent(p.c)) })
+	if p.checkAbsent(p.oldOwner) == nil {
 		p.Error("the former owner did not keep its stale replica")
 	}
 	p.setWeight(heavy, 1)
@@ -402,12 +402,12 @@ func (p *rebalanceScenario) checkAbsent(at int) error {
 // setWeight changes a node's weight and waits for the rebalance to commit.
 func (p *rebalanceScenario) setWeight(at int, weight uint32) {
 	p.Helper()
-	want := p.scriptedCluster.c.running(p.c).Epoch().Number + 2
+	want := p.scriptedCluster.c.runningNode(p.c).Epoch().Number + 2
 	change := &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(at), Weight: weight}
-	p.must(p.o.apply(context.Background(), p.c, true, change))
+	p.must(p.operator.stageAndApply(context.Background(), p.c, true, change))
 	p.await("the rebalance commits on all members", time.Minute, func() error {
-		for _, i := range p.scriptedCluster.c.inUse() {
-			if e := p.scriptedCluster.c.running(i).Epoch(); i != p.next && e.Number < want {
+		for _, i := range p.scriptedCluster.c.activeNodes() {
+			if e := p.scriptedCluster.c.runningNode(i).Epoch(); i != p.newOwner && e.Number < want {
 				return fmt.Errorf("%s is at epoch %d", nodeName(i), e.Number)
 			}
 		}
@@ -415,11 +415,11 @@ func (p *rebalanceScenario) setWeight(at int, weight uint32) {
 	})
 }
 
-// findDetour switches to an item whose owners change when some node's weight is raised, and change
+// pickItemMovedByWeight switches to an item whose owners change when some node's weight is raised, and change
 // back when the weight is restored. It returns that node.
-func (p *rebalanceScenario) findDetour() int {
+func (p *rebalanceScenario) pickItemMovedByWeight() int {
 	base := p.itemPlacement.layout
-	for id, heavy := range p.itemPlacement.members {
+	for id, heavy := range p.itemPlacement.nodeIndexByID {
 		weigh := func(l *ring.Layout, weight uint32) *ring.Layout {
 			next, err := ring.PlanChanges(l, []ring.Change{{Kind: ring.SetWeight, Node: id, Weight: weight}}, l.Version()+1)
 			p.must(err)
@@ -436,7 +436,7 @@ func (p *rebalanceScenario) findDetour() int {
 				continue
 			}
 			p.k = p.put(string(k.Partition))
-			p.old, p.b, p.c = p.itemPlacement.members[owners[left]], p.itemPlacement.members[owners[(left+1)%3]], p.itemPlacement.members[owners[(left+2)%3]]
+			p.oldOwner, p.b, p.c = p.itemPlacement.nodeIndexByID[owners[left]], p.itemPlacement.nodeIndexByID[owners[(left+1)%3]], p.itemPlacement.nodeIndexByID[owners[(left+2)%3]]
 			return heavy
 		}
 	}
@@ -448,12 +448,12 @@ func (p *rebalanceScenario) findDetour() int {
 // reads must still see the write.
 func onlyStaleSource(p *rebalanceScenario) {
 	p.dropRequests(matchRequests(-1, p.b, "Write"))
-	if !p.write("default", p.old, "of two", 2) {
+	if !p.write("default", p.oldOwner, "of two", 2) {
 		p.Fatal("the write was not acknowledged")
 	}
 	blind := func(m message) bool { return matchRequests(-1, -1, "PullRange")(m) && m.to != hostID(p.b) }
-	lost := []func(message) bool{blind, matchRequests(p.old, -1, "Write"), matchRequests(p.c, -1, "Write")} // also block hints
-	p.replace(lost...)
+	lost := []func(message) bool{blind, matchRequests(p.oldOwner, -1, "Write"), matchRequests(p.c, -1, "Write")} // also block hints
+	p.startReplacement(lost...)
 	p.awaitCommit()
 	p.dropRequests(append(lost, matchRequests(p.b, p.c))...)
 	p.checkReadSees("default", p.b, "of two", 2)
@@ -461,14 +461,14 @@ func onlyStaleSource(p *rebalanceScenario) {
 
 // newOwnerStalls stalls the new owner's streaming. The old owner must keep its replica meanwhile.
 func newOwnerStalls(p *rebalanceScenario) {
-	p.replace(matchRequests(p.next, -1, "PullRange"))
+	p.startReplacement(matchRequests(p.newOwner, -1, "PullRange"))
 	if !p.awaitCommit() {
 		p.Fatal("the rebalance did not commit without the new owner")
 	}
 	time.Sleep(40 * time.Second)
 	held := 0
-	for _, i := range p.all() {
-		if n := p.scriptedCluster.c.running(i); n != nil {
+	for _, i := range p.activeNodes() {
+		if n := p.scriptedCluster.c.runningNode(i); n != nil {
 			state, err := n.Store().Get(context.Background(), p.k)
 			if err == nil && len(state.Versions) > 0 {
 				held++
@@ -485,12 +485,12 @@ func newOwnerStalls(p *rebalanceScenario) {
 func readOneWriteAll(p *rebalanceScenario) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	_, err := p.scriptedCluster.c.admin(p.other).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "all", N: 3, R: replicas(1), W: replicas(3)}})
+	_, err := p.scriptedCluster.c.admin(p.nonOwner).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "all", N: 3, R: replicaCountLevel(1), W: replicaCountLevel(3)}})
 	p.must(err)
 	time.Sleep(2 * time.Second)
-	p.replace(epochUpdatesFor(p.old))
+	p.startReplacement(epochUpdatesFor(p.oldOwner))
 	p.awaitCommit()
 	if p.write("all", p.c, "by all", 3) {
-		p.checkReadSees("all", p.old, "by all", 1)
+		p.checkReadSees("all", p.oldOwner, "by all", 1)
 	}
 }

@@ -21,13 +21,13 @@ import (
 type rebalanceObserver struct {
 	*scriptedCluster
 	crashInjector
-	in     *injector
-	o      *operator
-	copies *replicaTracker
+	in       *injector
+	operator *operator
+	replicas *replicaTracker
 
-	observerMu sync.Mutex
-	docs       map[int]*pb.ClusterDocument // cluster metadata on each node's disk
-	garble     func(message) bool          // selects requests to fail; may be nil
+	observerMu     sync.Mutex
+	metadataByNode map[int]*pb.ClusterDocument // cluster metadata on each node's disk
+	shouldFail     func(message) bool          // selects requests to fail; may be nil
 }
 
 // leaver is the index of the member that topology changes target; it has no other role. joiner is
@@ -36,64 +36,64 @@ const leaver, joiner = 3, 4
 
 // newRebalanceObserver starts a cluster that crashes nodes at the given steps. Anti-entropy is
 // disabled unless the caller requests it, because a rebalance must be correct without it.
-func newRebalanceObserver(t *testing.T, compared bool, at ...step) *rebalanceObserver {
-	m := &rebalanceObserver{crashInjector: crashInjector{todo: at, count: map[step]int{}}, copies: newReplicaTracker(), docs: map[int]*pb.ClusterDocument{}}
+func newRebalanceObserver(t *testing.T, withAntiEntropy bool, at ...crashPoint) *rebalanceObserver {
+	m := &rebalanceObserver{crashInjector: crashInjector{pendingCrashes: at, stepCounts: map[crashPoint]int{}}, replicas: newReplicaTracker(), metadataByNode: map[int]*pb.ClusterDocument{}}
 	m.crashInjector.onCrash = m.reloadFromDisk
 	m.scriptedCluster = newScriptedCluster(t, 1, m.onMessage, func(c *cluster) {
 		m.crashInjector.c = c
 		for i, one := range c.members {
 			one.disk.onWALEntries = func(entries []walEntry, synced bool) { m.observeWAL(i, entries, synced) }
-			if !compared {
+			if !withAntiEntropy {
 				one.cfg.RepairInterval = 0
 			}
 		}
 	})
 	m.in = newInjector(m.scriptedCluster.c, m.plan, m.scriptedCluster.c.trace, m.itemPlacement)
-	m.o = newOperator(m.in)
+	m.operator = newOperator(m.in)
 	return m
 }
 
 // Rebalance steps that are disk writes rather than messages.
 const (
-	staged         = "staged"    // an operator's change is staged
-	promised       = "promised"  // a Paxos acceptor promises a ballot for the next epoch
-	accepted       = "accepted"  // an epoch is accepted, but not necessarily committed
-	rebalanceBegun = "begun"     // the committed epoch that starts the rebalance
-	itemsStreamed  = "pulled"    // items streamed from other nodes
-	sourceProgress = "sourced"   // streaming progress for one source
-	complete       = "complete"  // a range is fully streamed
-	rebalanceEnded = "ended"     // the committed epoch that ends the rebalance
-	dropped        = "dropped"   // items that the node no longer owns are deleted
-	hintDelivered  = "handed on" // a delivered hint is deleted
-	gone           = "gone"      // the departed node has nothing left to hand off
+	changeStaged      = "staged"    // an operator's change is staged
+	ballotPromised    = "promised"  // a Paxos acceptor promises a ballot for the next epoch
+	epochAccepted     = "accepted"  // an epoch is accepted, but not necessarily committed
+	rebalanceBegun    = "begun"     // the committed epoch that starts the rebalance
+	itemsStreamed     = "pulled"    // items streamed from other nodes
+	sourceProgress    = "sourced"   // streaming progress for one source
+	rangeStreamed     = "complete"  // a range is fully streamed
+	rebalanceEnded    = "ended"     // the committed epoch that ends the rebalance
+	itemsDropped      = "dropped"   // items that the node no longer owns are deleted
+	hintDelivered     = "handed on" // a delivered hint is deleted
+	departureFinished = "gone"      // the departed node has nothing left to hand off
 )
 
-// dropping is the step kind of a ReadMoves at a stable epoch, which a node sends before deleting
+// rangeDropCheck is the step kind of a ReadMoves at a stable epoch, which a node sends before deleting
 // ranges it no longer owns. During a rebalance, the same request checks whether it can commit.
-const dropping = "ReadMoves to drop"
+const rangeDropCheck = "ReadMoves to drop"
 
 // rebalanceMessages lists the message kinds of the rebalance protocol.
-var rebalanceMessages = []string{"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", dropping}
+var rebalanceMessages = []string{"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", rangeDropCheck}
 
 // onMessage is the cluster's tap. It makes each rebalance request and reply a crash point for its sender,
 // just before the message is sent.
 func (m *rebalanceObserver) onMessage(msg message) tapAction {
 	m.observerMu.Lock()
-	garble, epoch := m.garble, epochOf(m.docs[int(msg.from)])
+	garble, epoch := m.shouldFail, epochOf(m.metadataByNode[int(msg.from)])
 	m.observerMu.Unlock()
 	kind := msg.kind
 	if kind == "ReadMoves" && epoch%2 == 0 { // even epochs are stable; odd ones are rebalances
-		kind = dropping
+		kind = rangeDropCheck
 	}
 	if slices.Contains(rebalanceMessages, kind) {
 		who := requester
 		if msg.isReply {
 			who = responder
 		}
-		m.recordStep(step{kind: kind, victim: who}, int(msg.from))
+		m.recordStep(crashPoint{kind: kind, victim: who}, int(msg.from))
 	}
 	if garble != nil && garble(msg) {
-		return garbleRequest
+		return failRequest
 	}
 	return deliver
 }
@@ -102,27 +102,27 @@ func (m *rebalanceObserver) onMessage(msg message) tapAction {
 func (m *rebalanceObserver) dropRequests(which func(message) bool) {
 	m.observerMu.Lock()
 	defer m.observerMu.Unlock()
-	m.garble = which
+	m.shouldFail = which
 }
 
 // observeWAL tracks a node's WAL entries, and reports them as crash points before they are synced.
 func (m *rebalanceObserver) observeWAL(node int, entries []walEntry, synced bool) {
-	m.copies.applyWAL(node, entries, synced)
+	m.replicas.applyWAL(node, entries, synced)
 	for _, kind := range m.classifyEntries(node, entries, synced) {
 		if !synced {
-			m.recordStep(step{kind: kind, victim: unsyncedLost}, node)
-			m.recordStep(step{kind: kind, victim: unsyncedKept}, node)
+			m.recordStep(crashPoint{kind: kind, victim: unsyncedLost}, node)
+			m.recordStep(crashPoint{kind: kind, victim: unsyncedKept}, node)
 		}
 	}
 }
 
 // Storage keys and key prefixes that identify steps, and the size of the header before each value.
 const (
-	decisionKey, documentKey = "mcluster/decision", "mcluster/document"
-	itemPrefix, hintPrefix   = 'd', 'h'
-	pulledPrefix             = "vp"
-	completePrefix           = "vc"
-	sealSize                 = 5
+	paxosRecordKey, metadataKey = "mcluster/decision", "mcluster/document"
+	itemPrefix, hintPrefix      = 'd', 'h'
+	streamProgressPrefix        = "vp"
+	streamCompletePrefix        = "vc"
+	valueHeaderSize             = 5
 )
 
 // classifyEntries returns the rebalance steps that a node's WAL entries represent.
@@ -136,31 +136,31 @@ func (m *rebalanceObserver) classifyEntries(node int, entries []walEntry, synced
 	}
 	for _, w := range entries {
 		switch key := string(w.key); {
-		case key == decisionKey && !w.deleted:
-			r, err := paxos.DecodeRecord(w.value[sealSize:])
-			add(err == nil && r.Accepted.IsZero(), promised)
-			add(err == nil && !r.Accepted.IsZero(), accepted)
-		case key == documentKey && !w.deleted:
-			had, doc := m.docs[node], new(pb.ClusterDocument)
-			if proto.Unmarshal(w.value[sealSize:], doc) != nil {
+		case key == paxosRecordKey && !w.deleted:
+			r, err := paxos.DecodeRecord(w.value[valueHeaderSize:])
+			add(err == nil && r.Accepted.IsZero(), ballotPromised)
+			add(err == nil && !r.Accepted.IsZero(), epochAccepted)
+		case key == metadataKey && !w.deleted:
+			previous, doc := m.metadataByNode[node], new(pb.ClusterDocument)
+			if proto.Unmarshal(w.value[valueHeaderSize:], doc) != nil {
 				continue
 			}
 			id := hex.EncodeToString(m.idOf(node))
-			add(stagedIn(doc) > stagedIn(had), staged)
-			add(epochOf(doc) > epochOf(had) && epochOf(doc)%2 == 1, rebalanceBegun)
-			add(epochOf(doc) > epochOf(had) && epochOf(doc)%2 == 0, rebalanceEnded)
-			add(doc.GetDeparted()[id].GetGone() && !had.GetDeparted()[id].GetGone(), gone)
+			add(numStagedChanges(doc) > numStagedChanges(previous), changeStaged)
+			add(epochOf(doc) > epochOf(previous) && epochOf(doc)%2 == 1, rebalanceBegun)
+			add(epochOf(doc) > epochOf(previous) && epochOf(doc)%2 == 0, rebalanceEnded)
+			add(doc.GetDeparted()[id].GetGone() && !previous.GetDeparted()[id].GetGone(), departureFinished)
 			if synced {
-				m.docs[node] = doc
+				m.metadataByNode[node] = doc
 			}
 		case key[0] == itemPrefix:
 			add(!w.deleted, itemsStreamed)
-			add(w.deleted, dropped)
+			add(w.deleted, itemsDropped)
 		case key[0] == hintPrefix:
 			add(w.deleted, hintDelivered)
 		case !w.deleted:
-			add(key[:2] == pulledPrefix, sourceProgress)
-			add(key[:2] == completePrefix, complete)
+			add(key[:2] == streamProgressPrefix, sourceProgress)
+			add(key[:2] == streamCompletePrefix, rangeStreamed)
 		}
 	}
 	return kinds
@@ -180,7 +180,7 @@ func epochOf(doc *pb.ClusterDocument) (newest uint64) {
 	return newest
 }
 
-func stagedIn(doc *pb.ClusterDocument) (n int) {
+func numStagedChanges(doc *pb.ClusterDocument) (n int) {
 	for _, c := range doc.GetStaged() {
 		if !c.GetWithdrawn() {
 			n++
@@ -193,21 +193,21 @@ func stagedIn(doc *pb.ClusterDocument) (n int) {
 // may not have survived.
 func (m *rebalanceObserver) reloadFromDisk(node int) {
 	one := m.crashInjector.c.members[node]
-	s, err := storage.Open(storage.Options{Dir: one.cfg.Dir, FS: one.disk.image(100), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	s, err := storage.Open(storage.Options{Dir: one.cfg.Dir, FS: one.disk.snapshot(100), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
 	if err == nil {
-		err = errors.Join(m.copies.loadFromStore(node, s, m.keys), m.readDocument(node, s), s.Close())
+		err = errors.Join(m.replicas.loadFromStore(node, s, m.keys), m.loadMetadata(node, s), s.Close())
 	}
 	if err != nil {
 		m.Errorf("read the disk of %s: %v", nodeName(node), err)
 	}
 }
 
-func (m *rebalanceObserver) readDocument(node int, s *storage.Store) error {
-	raw, err := s.Meta(documentKey[1:])
+func (m *rebalanceObserver) loadMetadata(node int, s *storage.Store) error {
+	raw, err := s.Meta(metadataKey[1:])
 	doc := new(pb.ClusterDocument)
 	m.observerMu.Lock()
 	defer m.observerMu.Unlock()
-	m.docs[node] = doc
+	m.metadataByNode[node] = doc
 	return errors.Join(err, proto.Unmarshal(raw, doc))
 }
 
@@ -216,20 +216,20 @@ func (m *rebalanceObserver) readDocument(node int, s *storage.Store) error {
 func (m *rebalanceObserver) advanceWatermarks() {
 	ctx := context.Background()
 	var through storage.Watermarks
-	for _, i := range m.all() {
+	for _, i := range m.activeNodes() {
 		for _, k := range m.keys {
 			through.LowWatermark = max(through.LowWatermark, m.state(i, k).MaxHLC())
 		}
 	}
-	for _, i := range m.all() {
-		var claims []storage.Watermarks
+	for _, i := range m.activeNodes() {
+		var watermarks []storage.Watermarks
 		for p := range m.plan.Partitions {
 			if slices.Contains(m.itemPlacement.layout.Owners(p, 3), ring.NodeID(m.idOf(i))) {
-				claims = append(claims, storage.Watermarks{Group: 3, Partition: p, LowWatermark: through.LowWatermark})
+				watermarks = append(watermarks, storage.Watermarks{Group: 3, Partition: p, LowWatermark: through.LowWatermark})
 			}
 		}
 		m.must(m.store(i).WatermarkStore().CloseTimestamp(ctx, through.LowWatermark))
-		m.must(m.store(i).WatermarkStore().Set(ctx, 3, claims))
+		m.must(m.store(i).WatermarkStore().Set(ctx, 3, watermarks))
 	}
 	time.Sleep(time.Second)
 }

@@ -21,21 +21,21 @@ var replicasPerDatacenter = map[int][]map[string]uint32{
 	5: {{"eu": 3, "us": 2}, {"eu": 2, "us": 3}},
 }
 
-// Resizing replaces every second topology change, and every one that loses a replica, with a change
+// AddReplicationChanges replaces every second topology change, and every one that loses a replica, with a change
 // of a bucket's replication factor to 3, 4 or 5. It removes disk wipes and bit flips. Half of the
 // plans have two datacenters, and most of their resizes set per-datacenter replica counts.
-func (p *Plan) Resizing() {
+func (p *Plan) AddReplicationChanges() {
 	rng := p.rng("resizing")
-	centers := rng.IntN(2) == 0
-	if centers {
+	twoDatacenters := rng.IntN(2) == 0
+	if twoDatacenters {
 		p.Zones = nil
 		for i := range p.maxNodes() {
 			p.Zones = append(p.Zones, fmt.Sprintf("%s/%d", []string{"eu", "us"}[i%2], i/2%3))
 		}
 	}
-	p.Buckets = slices.DeleteFunc(p.Buckets, func(b Bucket) bool { return b.Memory || b.N != minReplicas })
+	p.Buckets = slices.DeleteFunc(p.Buckets, func(b Bucket) bool { return b.MemoryDurability || b.N != minReplicas })
 	if len(p.Buckets) == 0 {
-		p.Buckets = []Bucket{{Name: "default", Policy: history.Siblings, N: minReplicas, Items: p.Spread}}
+		p.Buckets = []Bucket{{Name: "default", Policy: history.Siblings, N: minReplicas, NumContendedItems: p.NumPartitionKeys}}
 	}
 	hasBucket := func(name string) bool {
 		return slices.ContainsFunc(p.Buckets, func(b Bucket) bool { return b.Name == name })
@@ -45,14 +45,14 @@ func (p *Plan) Resizing() {
 		if !hasBucket(s.Bucket) {
 			s.Bucket = p.Buckets[0].Name
 		}
-		s.ByMajority, s.Library, s.R, s.W = true, false, minMajority, minMajority
+		s.UseMajorityLevel, s.UseClientLibrary, s.R, s.W = true, false, minMajority, minMajority
 	}
 	p.Faults = slices.DeleteFunc(p.Faults, func(f Fault) bool { return f.Kind == BitFlip || f.Kind == DiskWiped })
-	for i := range p.Moves {
-		m := &p.Moves[i]
-		if i%2 == 0 || slices.Contains(lossy, m.Kind) {
+	for i := range p.TopologyChanges {
+		m := &p.TopologyChanges[i]
+		if i%2 == 0 || slices.Contains(lossyChanges, m.Kind) {
 			m.Kind, m.N, m.Bucket = Resize, 5-i/2%3, p.Buckets[i/2%len(p.Buckets)].Name
-			if centers && rng.IntN(4) > 0 {
+			if twoDatacenters && rng.IntN(4) > 0 {
 				m.Datacenters = pick(rng, replicasPerDatacenter[m.N]...)
 			}
 		}

@@ -6,9 +6,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestResizing raises and lowers the replication factor of buckets during topology changes and
+// TestReplicationFactorChanges raises and lowers the replication factor of buckets during topology changes and
 // faults. Majority quorums must keep their guarantees throughout.
-func TestResizing(t *testing.T) {
+func TestReplicationFactorChanges(t *testing.T) {
 	long.Test(t)
-	runSeeds(t, min(*seeds, 5), func(p *Plan) bool { return len(p.Moves) > 0 }, (*Plan).Resizing)
+	runSeeds(t, min(*numSeedsFlag, 5), func(p *Plan) bool { return len(p.TopologyChanges) > 0 }, (*Plan).AddReplicationChanges)
 }

@@ -40,11 +40,11 @@ const (
 	restoreTimeout = 60 * time.Second
 )
 
-// call calls f on the nodes round-robin until it succeeds or the timeout expires.
-func call[Resp any](
+// retryAdminCall calls f on the nodes round-robin until it succeeds or the timeout expires.
+func retryAdminCall[Resp any](
 	r *run, within time.Duration, f func(ctx context.Context, admin pb.ClusterClient) (Resp, error),
 ) (resp Resp, err error) {
-	nodes := r.in.remaining()
+	nodes := r.in.survivingNodes()
 	for at, deadline := 0, time.Now().Add(within); ; at++ {
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		resp, err = f(ctx, r.c.admin(nodes[at%len(nodes)]))
@@ -67,7 +67,7 @@ func (r *run) enableArchive() error {
 	if err != nil {
 		return err
 	}
-	r.c.archive.Change(archive.MarkerName, func([]byte) []byte { return b })
+	r.c.archive.MutateObject(archive.MarkerName, func([]byte) []byte { return b })
 	ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
 	defer cancel()
 	if _, err := r.c.admin(0).SetArchiving(ctx, &pb.SetArchivingRequest{On: true}); err != nil {
@@ -76,18 +76,18 @@ func (r *run) enableArchive() error {
 	return nil
 }
 
-// failArchive makes uploads fail, or lose their responses, for a period in half of the runs.
-func (r *run) failArchive() {
+// scheduleArchiveOutage makes uploads fail, or lose their responses, for a period in half of the runs.
+func (r *run) scheduleArchiveOutage() {
 	rng := r.plan.rng("archive fails")
 	if rng.IntN(2) == 0 {
 		return
 	}
 	var mu sync.Mutex
-	from := time.Duration(rng.Int64N(int64(r.plan.Length)))
+	from := time.Duration(rng.Int64N(int64(r.plan.Duration)))
 	length := pick(rng, 3*time.Second, 10*time.Second, time.Minute)
-	r.trace.add(clients, "the archive fails from %v on, for %v", from, length)
+	r.trace.add(clientHost, "the archive fails from %v on, for %v", from, length)
 	start := time.Now()
-	r.c.archive.Fail(func(operation, name string) error {
+	r.c.archive.SetFailureHook(func(operation, name string) error {
 		mu.Lock()
 		defer mu.Unlock()
 		if at := time.Since(start); operation != "create" || at < from || at > from+length {
@@ -100,12 +100,12 @@ func (r *run) failArchive() {
 
 // awaitArchive ends the faults of the archive, and waits until it covers the whole workload.
 func (r *run) awaitArchive() (_ *pb.DescribeArchiveResponse, ok bool) {
-	r.c.archive.Fail(nil)
-	if len(r.in.remaining()) == 1 { // no peer can upload on behalf of a disconnected node
+	r.c.archive.SetFailureHook(nil)
+	if len(r.in.survivingNodes()) == 1 { // no peer can upload on behalf of a disconnected node
 		r.restoreArchiveLinks()
 	}
 	now := r.workloadEnd.UnixMilli()
-	last, err := call(r, archiveTimeout,
+	last, err := retryAdminCall(r, archiveTimeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.DescribeArchiveResponse, error) {
 			a, err := admin.DescribeArchive(ctx, &pb.DescribeArchiveRequest{})
 			if err == nil && a.GetUntilMs() <= now {
@@ -114,7 +114,7 @@ func (r *run) awaitArchive() (_ *pb.DescribeArchiveResponse, ok bool) {
 			return a, err
 		})
 	if err != nil {
-		r.violate("%v after the last fault the archive is behind: %v", archiveTimeout, err)
+		r.addViolation("%v after the last fault the archive is behind: %v", archiveTimeout, err)
 		return nil, false
 	}
 	r.restoreArchiveLinks() // each node reads the archive during a restore
@@ -132,7 +132,7 @@ func (r *run) restoreAll() {
 	restorable := r.verifyArchive()
 	first := r.log.start.UnixMilli()/1000 + 1
 	at := (first + r.plan.rng("restore").Int64N(now/1000-first)) * 1000
-	r.trace.add(clients, "the archive has everything up to %v; restore %v", time.UnixMilli(last.GetUntilMs()),
+	r.trace.add(clientHost, "the archive has everything up to %v; restore %v", time.UnixMilli(last.GetUntilMs()),
 		time.UnixMilli(at))
 	boundary := archive.BoundaryBefore(time.UnixMilli(at))
 	h := &history.Run{
@@ -145,9 +145,9 @@ func (r *run) restoreAll() {
 		if b.Policy == history.Linear {
 			continue // the tests of package node restore these
 		}
-		got, vague, err := r.restoreBucket(b.Name, at)
+		got, inexact, err := r.restoreBucket(b.Name, at)
 		if b.Name == "default" && err != nil && strings.Contains(err.Error(), "before the first full backup") {
-			r.trace.add(clients, "bucket %s is older than the archive, which has no full backup for that time", b.Name)
+			r.trace.add(clientHost, "bucket %s is older than the archive, which has no full backup for that time", b.Name)
 			continue
 		}
 		// If a node's backup spool overflowed, the restore may be rejected, but only if
@@ -155,16 +155,16 @@ func (r *run) restoreAll() {
 		times, overflowed := restorable[b.Name]
 		inOverflow := overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary})
 		if inOverflow && err != nil && strings.Contains(err.Error(), overflowMessage) {
-			r.trace.add(clients, "bucket %s is not restorable at that time because a spool overflowed", b.Name)
+			r.trace.add(clientHost, "bucket %s is not restorable at that time because a spool overflowed", b.Name)
 			continue
 		}
 		if err != nil {
-			r.violate("restore bucket %s at %v: %v", b.Name, time.UnixMilli(at), err)
+			r.addViolation("restore bucket %s at %v: %v", b.Name, time.UnixMilli(at), err)
 			return
 		}
-		if vague {
-			r.trace.add(clients, "bucket %s is not exact at that time", b.Name)
-			r.result.Stats.Inexact++
+		if inexact {
+			r.trace.add(clientHost, "bucket %s is not exact at that time", b.Name)
+			r.result.Stats.InexactRestores++
 			return
 		}
 		for _, f := range r.result.History.Finals {
@@ -172,8 +172,8 @@ func (r *run) restoreAll() {
 				continue
 			}
 			read := matchVersions(f.Key, got)
-			r.trace.add(clients, "restored %v: %v", f.Key, read)
-			h.Finals = append(h.Finals, history.Final{Key: f.Key, Read: read})
+			r.trace.add(clientHost, "restored %v: %v", f.Key, read)
+			h.Finals = append(h.Finals, history.FinalState{Key: f.Key, Read: read})
 		}
 	}
 	r.restored = h
@@ -188,14 +188,14 @@ func (r *run) checkRestored() {
 	}
 	h.PurgedBefore = min(h.PurgedBefore, r.result.History.PurgedBefore)
 	for _, check := range []func(*history.Run) []history.Violation{phantom.Check, durable.Check, siblings.Check,
-		lww.CheckFinals, deleted.Check} {
+		lww.CheckFinalStates, deleted.Check} {
 		for _, v := range check(h) {
 			v.Checker = "restored: " + v.Checker
-			r.trace.add(clients, "VIOLATION %v", v)
+			r.trace.add(clientHost, "VIOLATION %v", v)
 			r.result.Violations = append(r.result.Violations, v)
 		}
 	}
-	r.result.Stats.Restored++
+	r.result.Stats.CheckedRestores++
 }
 
 // historyUpTo returns the writes of a history as of time at. Writes that began later, allowing for
@@ -218,7 +218,7 @@ func historyUpTo(ops []history.Op, start time.Time, at causal.HLC) (out []histor
 		out = append(out, op)
 	}
 	for i := range out { // a retried write may have seen later writes
-		out[i].Saw = slices.DeleteFunc(slices.Clone(out[i].Saw), func(id history.WriteID) bool { return !kept[id] })
+		out[i].ContextWrites = slices.DeleteFunc(slices.Clone(out[i].ContextWrites), func(id history.WriteID) bool { return !kept[id] })
 	}
 	return out
 }
@@ -232,7 +232,7 @@ func matchVersions(key history.Key, got restoredBucket) (out []history.Version) 
 	rangeKey := storage.AppendRangeKey(nil, k)
 	for _, v := range got.items[key] {
 		found := history.Version{Write: "unknown", Value: string(v.GetValue()), Tombstone: v.GetTombstone()}
-		for dot, write := range got.archived {
+		for dot, write := range got.writeByDot {
 			_, id := backup.RestoredVersionID(dot, rangeKey, k.Bucket, causal.HLC(got.GetCreatedHlc()))
 			if bytes.Equal(id[:], v.GetRequestId()) {
 				found.Write, found.Dot = write, dot
@@ -249,15 +249,15 @@ func matchVersions(key history.Key, got restoredBucket) (out []history.Version) 
 type restoredBucket struct {
 	*pb.Bucket
 	items map[history.Key][]*pb.Version
-	// archived maps the dot of each version in the archive to its write.
-	archived map[causal.Dot]history.WriteID
+	// writeByDot maps the dot of each version in the archive to its write.
+	writeByDot map[causal.Dot]history.WriteID
 }
 
 // restoreBucket restores a bucket and returns its contents. The boolean is true if the archive
 // could not restore the exact time.
-func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, vague bool, err error) {
+func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, inexact bool, err error) {
 	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at, To: "restored-" + bucket, Apply: true}
-	resp, err := call(r, restoreTimeout,
+	resp, err := retryAdminCall(r, restoreTimeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.RestoreBucketResponse, error) {
 			resp, err := admin.RestoreBucket(ctx, req)
 			if err != nil && strings.Contains(err.Error(), "already exists and") {
@@ -268,7 +268,7 @@ func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, vague 
 	if err != nil {
 		return out, false, err
 	}
-	_, err = call(r, restoreTimeout,
+	_, err = retryAdminCall(r, restoreTimeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.DescribeArchiveResponse, error) {
 			list, err := admin.ListBuckets(ctx, &pb.ListBucketsRequest{})
 			for _, b := range list.GetBuckets() {
@@ -295,15 +295,15 @@ func (r *run) restoreBucket(bucket string, at int64) (out restoredBucket, vague 
 		get := &pb.GetRequest{
 			Bucket: req.GetTo(), Key: keyOf(f.Key),
 			Options: &pb.ReadOptions{
-				R: &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}, Mode: mode(true),
+				R: &pb.Consistency{Kind: &pb.Consistency_Level{Level: pb.Level_LEVEL_QUORUM}}, Mode: quorumMode(true),
 			},
 		}
-		got, err := r.readFinal(r.in.remaining()[0], get)
+		got, err := r.readFinal(r.in.survivingNodes()[0], get)
 		if err != nil {
 			return out, false, err
 		}
 		out.items[f.Key] = got.GetVersions()
 	}
-	out.archived, err = archivedWrites(r.c.archive)
+	out.writeByDot, err = archivedWrites(r.c.archive)
 	return out, resp.GetExactMs() != 0, err
 }

@@ -40,7 +40,7 @@ func (w *ringWatcher) observe() {
 	epochs, marks := map[ring.NodeID]uint64{}, map[ring.NodeID][]storage.CompletedTransfer{}
 	for i, m := range w.c.members {
 		m.mu.Lock()
-		n, gone := m.node, m.left || m.id.IsZero()
+		n, gone := m.node, m.hasLeft || m.id.IsZero()
 		m.mu.Unlock()
 		if n == nil && !gone {
 			return
@@ -50,10 +50,10 @@ func (w *ringWatcher) observe() {
 		}
 		complete, err := n.Store().TransferLog().Completed()
 		for _, h := range n.Store().HintStore().Stats() {
-			o.Hints = o.Hints || h.Items > 0
+			o.HasHints = o.HasHints || h.Items > 0
 		}
 		e := n.Epoch()
-		if err != nil || w.c.running(i) != n {
+		if err != nil || w.c.runningNode(i) != n {
 			return
 		}
 		epochs[n.ID()], marks[n.ID()] = e.Number, complete
@@ -73,17 +73,17 @@ func (w *ringWatcher) observe() {
 			o.Oldest = min(o.Oldest, number)
 		}
 	}
-	o.Streaming = func(owner ring.NodeID, p, column int) bool {
-		defaults := []ring.Quorums{{N: column, R: ring.Majority, W: ring.Majority}}
-		return transfer.ReplicaStateOf(o.Epoch, owner, p, column, defaults, marks[owner]) != transfer.ReplicaComplete
+	o.IsStreaming = func(owner ring.NodeID, p, group int) bool {
+		defaults := []ring.Quorums{{N: group, R: ring.Majority, W: ring.Majority}}
+		return transfer.ReplicaStateOf(o.Epoch, owner, p, group, defaults, marks[owner]) != transfer.ReplicaComplete
 	}
 	w.log = append(w.log, o)
 }
 
 // ownerChanges returns the owner changes for the operations of h.
 func (r *run) ownerChanges(h *history.Run) []history.OwnerChange {
-	if r.ring == nil {
+	if r.ringWatcher == nil {
 		return nil
 	}
-	return r.ring.log.OwnerChanges(h, r.bucketIDs)
+	return r.ringWatcher.log.OwnerChanges(h, r.bucketIDs)
 }

@@ -20,14 +20,14 @@ import (
 // accept writes. Both then lose power, and one restarts from an earlier disk snapshot.
 type rollbackCluster struct {
 	*scriptedCluster
-	turn  int
-	acked map[int]string // last acknowledged value of each item
+	numWrites int
+	acked     map[int]string // last acknowledged value of each item
 }
 
 const (
-	rolledBack = iota // the node whose disk is rolled back
-	witness           // the node that has the writes made after the snapshot
-	absent
+	rolledBack  = iota // the node whose disk is rolled back
+	witnessNode        // the node that has the writes made after the snapshot
+	offlineNode
 )
 
 // TestRecentRollbackIsDetected rolls a disk back to a very recent snapshot. The rollback is undetectable
@@ -35,54 +35,54 @@ const (
 // must reveal the rollback, and the stale replicas must be excluded from quorums until rebuilt.
 func TestRecentRollbackIsDetected(t *testing.T) {
 	long.Test(t)
-	tell := func(name string, old bool, story func(r *rollbackCluster) *vfs.MemFS) {
+	runCase := func(name string, wantDetected bool, scenario func(r *rollbackCluster) *vfs.MemFS) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := &rollbackCluster{scriptedCluster: newScriptedClusterOfSize(t, 3, 0, nil, func(*cluster) {}), acked: map[int]string{}}
 				for i := range 30 {
 					r.put(fmt.Sprint("item-", i))
 				}
-				r.c.crash(absent, 0)
-				r.write(time.Second)
-				image := story(r)
+				r.c.crash(offlineNode, 0)
+				r.writeFor(time.Second)
+				image := scenario(r)
 				r.c.crash(rolledBack, 0)
-				r.c.crash(witness, 0)
+				r.c.crash(witnessNode, 0)
 				if image != nil {
 					r.c.members[rolledBack].disk.replace(image)
 				}
 				time.Sleep(time.Second)
-				r.restartAndCheck(old)
+				r.restartAndCheck(wantDetected)
 			})
 		})
 	}
 	for _, age := range []time.Duration{50 * time.Millisecond, 300 * time.Millisecond, time.Second, 2 * time.Second, 5 * time.Second} {
-		tell(age.String(), true, func(r *rollbackCluster) *vfs.MemFS {
-			image := r.c.members[rolledBack].disk.image(100)
-			r.write(age)
+		runCase(age.String(), true, func(r *rollbackCluster) *vfs.MemFS {
+			image := r.c.members[rolledBack].disk.snapshot(100)
+			r.writeFor(age)
 			return image
 		})
 	}
-	tell("one write", true, func(r *rollbackCluster) *vfs.MemFS {
+	runCase("one write", true, func(r *rollbackCluster) *vfs.MemFS {
 		time.Sleep(time.Second)
-		image := r.c.members[rolledBack].disk.image(100)
+		image := r.c.members[rolledBack].disk.snapshot(100)
 		r.writeOne(rolledBack)
 		time.Sleep(200 * time.Millisecond)
 		return image
 	})
-	tell("no write", false, func(r *rollbackCluster) *vfs.MemFS {
+	runCase("no write", false, func(r *rollbackCluster) *vfs.MemFS {
 		time.Sleep(time.Second)
-		image := r.c.members[rolledBack].disk.image(0)
+		image := r.c.members[rolledBack].disk.snapshot(0)
 		time.Sleep(10 * time.Second)
 		return image
 	})
-	tell("crashes without rollback", false, func(r *rollbackCluster) *vfs.MemFS {
+	runCase("crashes without rollback", false, func(r *rollbackCluster) *vfs.MemFS {
 		for range 5 {
 			r.c.crash(rolledBack, 0)
-			r.c.crash(witness, 0)
+			r.c.crash(witnessNode, 0)
 			r.must(r.c.start(rolledBack))
-			r.must(r.c.start(witness))
-			r.must(r.c.awaitReady(healTimeout, []int{rolledBack, witness}))
-			r.write(300 * time.Millisecond)
+			r.must(r.c.start(witnessNode))
+			r.must(r.c.awaitReady(healTimeout, []int{rolledBack, witnessNode}))
+			r.writeFor(300 * time.Millisecond)
 		}
 		return nil
 	})
@@ -90,30 +90,30 @@ func TestRecentRollbackIsDetected(t *testing.T) {
 
 // restartAndCheck restarts the nodes, the witness last. No rollback may be detected before the
 // witness returns. The argument states whether one must be detected afterward.
-func (r *rollbackCluster) restartAndCheck(old bool) {
+func (r *rollbackCluster) restartAndCheck(wantDetected bool) {
 	r.Helper()
-	r.must(r.c.start(absent))
+	r.must(r.c.start(offlineNode))
 	r.must(r.c.start(rolledBack))
-	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, absent}))
+	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, offlineNode}))
 	// New writes on the rolled-back node must not mask the missing ones, even after another crash.
 	before := r.acked
 	r.acked = map[int]string{}
-	r.writeBy(time.Second, rolledBack, absent)
+	r.writeForVia(time.Second, rolledBack, offlineNode)
 	r.c.crash(rolledBack, 0)
 	r.must(r.c.start(rolledBack))
-	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, absent}))
+	r.must(r.c.awaitReady(healTimeout, []int{rolledBack, offlineNode}))
 	if r.rollbackDetected() {
 		r.Error("a rollback was detected before the witness restarted")
 	}
-	r.must(r.c.start(witness))
-	r.must(r.c.awaitReady(healTimeout, r.all()))
-	if r.rollbackDetected() != old {
-		r.Errorf("rollback detected: %v, want %v", r.rollbackDetected(), old)
+	r.must(r.c.start(witnessNode))
+	r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
+	if r.rollbackDetected() != wantDetected {
+		r.Errorf("rollback detected: %v, want %v", r.rollbackDetected(), wantDetected)
 	}
 	for _, acked := range []map[int]string{before, r.acked} {
-		r.await("all owners have all writes", twoRounds, func() error { return r.checkAcked(acked) })
+		r.await("all owners have all writes", twoRoundsTimeout, func() error { return r.checkAcked(acked) })
 	}
-	r.await("copies are rebuilt", twoRounds, func() error {
+	r.await("copies are rebuilt", twoRoundsTimeout, func() error {
 		for _, c := range r.store(rolledBack).WatermarkStore().All() {
 			if c.Rebuilding {
 				return fmt.Errorf("%+v", c)
@@ -127,24 +127,24 @@ func (r *rollbackCluster) rollbackDetected() bool {
 	return strings.Contains(r.c.trace.String(), rollbackLogMessage)
 }
 
-// write writes for duration d, alternating between the two running nodes.
-func (r *rollbackCluster) write(d time.Duration) { r.writeBy(d, rolledBack, witness) }
+// writeFor writes for duration d, alternating between the two running nodes.
+func (r *rollbackCluster) writeFor(d time.Duration) { r.writeForVia(d, rolledBack, witnessNode) }
 
-func (r *rollbackCluster) writeBy(d time.Duration, by ...int) {
-	for over := time.Now().Add(d); time.Now().Before(over); time.Sleep(5 * time.Millisecond) {
-		r.writeOne(by[r.turn%len(by)])
+func (r *rollbackCluster) writeForVia(d time.Duration, via ...int) {
+	for deadline := time.Now().Add(d); time.Now().Before(deadline); time.Sleep(5 * time.Millisecond) {
+		r.writeOne(via[r.numWrites%len(via)])
 	}
 }
 
 // writeOne writes a new sibling of the next item at W=2, through the given node.
-func (r *rollbackCluster) writeOne(by int) {
-	r.turn++
-	i, value := r.turn%len(r.keys), fmt.Sprint("value ", r.turn)
+func (r *rollbackCluster) writeOne(via int) {
+	r.numWrites++
+	i, value := r.numWrites%len(r.keys), fmt.Sprint("value ", r.numWrites)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	_, err := r.c.kv(by).Put(ctx, &pb.PutRequest{
+	_, err := r.c.kv(via).Put(ctx, &pb.PutRequest{
 		Bucket: "default", Key: &pb.ItemKey{PartitionKey: r.keys[i].Partition}, Value: []byte(value),
-		Options: &pb.WriteOptions{W: replicas(2), Mode: mode(true)},
+		Options: &pb.WriteOptions{W: replicaCountLevel(2), Mode: quorumMode(true)},
 	})
 	if err == nil {
 		r.acked[i] = value
@@ -167,7 +167,7 @@ func (r *rollbackCluster) checkAcked(acked map[int]string) error {
 // Every write that two replicas acknowledged must survive.
 func TestRecentRollbackUnderFaults(t *testing.T) {
 	long.Test(t)
-	runSeeds(t, min(*seeds, 20), func(p *Plan) bool { return len(p.Moves) == 0 }, (*Plan).AddRecentRollback)
+	runSeeds(t, min(*numSeedsFlag, 20), func(p *Plan) bool { return len(p.TopologyChanges) == 0 }, (*Plan).AddRecentRollback)
 }
 
 // TestRebuildWithCorruptPeer rolls back one owner's disk while another owner has corrupt items. The
@@ -179,17 +179,17 @@ func TestRebuildWithCorruptPeer(t *testing.T) {
 		for i := range 8 {
 			r.put(fmt.Sprint("item-", i))
 		}
-		image := r.c.members[rolledBack].disk.image(100)
+		image := r.c.members[rolledBack].disk.snapshot(100)
 		r.put("late")
 		r.c.crash(rolledBack, 0)
 		r.c.members[rolledBack].disk.replace(image)
 		for _, k := range r.keys {
-			r.must(r.store(witness).FaultInjector().InjectCorruption(context.Background(), k))
+			r.must(r.store(witnessNode).FaultInjector().InjectCorruption(context.Background(), k))
 		}
 		r.must(r.c.start(rolledBack))
-		r.must(r.c.awaitReady(healTimeout, r.all()))
-		r.await("all replicas are repaired", twoRounds, func() error {
-			for _, i := range r.all() {
+		r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
+		r.await("all replicas are repaired", twoRoundsTimeout, func() error {
+			for _, i := range r.activeNodes() {
 				for _, c := range r.store(i).WatermarkStore().All() {
 					if c.Rebuilding {
 						return fmt.Errorf("%s is rebuilding %+v", nodeName(i), c)

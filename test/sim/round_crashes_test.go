@@ -16,14 +16,14 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// step identifies a crash point: just before the nth event with the given kind and victim.
-type step struct {
-	kind   string
-	victim string // requester, responder, name of the syncing node, or fate of unsynced writes
-	n      int
+// crashPoint identifies a crash point: just before the nth event with the given kind and victim.
+type crashPoint struct {
+	kind       string
+	victim     string // requester, responder, name of the syncing node, or fate of unsynced writes
+	occurrence int
 }
 
-func (s step) String() string { return fmt.Sprintf("%s/%s/%d", s.kind, s.victim, s.n) }
+func (s crashPoint) String() string { return fmt.Sprintf("%s/%s/%d", s.kind, s.victim, s.occurrence) }
 
 const (
 	requester = "asks"
@@ -33,42 +33,42 @@ const (
 // roundCrasher counts the steps of a cluster's watermark rounds and crashes a node at one of them.
 type roundCrasher struct {
 	c *cluster
-	// at is the crash point. The zero value disables the crash.
-	at step
+	// crashAt is the crash point. The zero value disables the crash.
+	crashAt crashPoint
 
-	mu     sync.Mutex
-	armed  bool
-	count  map[step]int // by kind and victim
-	victim int          // -1 before the crash
+	mu         sync.Mutex
+	armed      bool
+	stepCounts map[crashPoint]int // by kind and victim
+	victim     int                // -1 before the crash
 }
 
-var antiEntropy = []string{
+var antiEntropyKinds = []string{
 	"Attest", "Confirm", "RaiseFloors", "ReadClaims", "CompareRoots", "CompareNodes", "CompareItems", "Compare", "Handoff",
 }
 
 func (s *roundCrasher) onMessage(m message) tapAction {
-	if !slices.Contains(antiEntropy, m.kind) {
+	if !slices.Contains(antiEntropyKinds, m.kind) {
 		return deliver
 	}
-	kind, asker, answerer := m.kind, m.from, m.to
+	kind, requestHost, replyHost := m.kind, m.from, m.to
 	if m.isReply {
-		kind, asker, answerer = kind+"Reply", m.to, m.from
+		kind, requestHost, replyHost = kind+"Reply", m.to, m.from
 	}
-	s.recordStep(step{kind: kind, victim: requester}, int(asker))
-	s.recordStep(step{kind: kind, victim: responder}, int(answerer))
+	s.recordStep(crashPoint{kind: kind, victim: requester}, int(requestHost))
+	s.recordStep(crashPoint{kind: kind, victim: responder}, int(replyHost))
 	return deliver
 }
 
 // recordStep counts a step and crashes the node if the step is the crash point.
-func (s *roundCrasher) recordStep(at step, node int) {
+func (s *roundCrasher) recordStep(at crashPoint, node int) {
 	s.mu.Lock()
 	if !s.armed {
 		s.mu.Unlock()
 		return
 	}
-	s.count[at]++
-	at.n = s.count[at]
-	hit := at == s.at && s.victim < 0
+	s.stepCounts[at]++
+	at.occurrence = s.stepCounts[at]
+	hit := at == s.crashAt && s.victim < 0
 	if hit {
 		s.victim = node
 	}
@@ -79,13 +79,13 @@ func (s *roundCrasher) recordStep(at step, node int) {
 	}
 }
 
-func (s *roundCrasher) arm(armed bool) {
+func (s *roundCrasher) setArmed(armed bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.armed = armed
 }
 
-func (s *roundCrasher) crashed() int {
+func (s *roundCrasher) crashedNode() int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.victim
@@ -94,18 +94,18 @@ func (s *roundCrasher) crashed() int {
 // rollbackNode is the node whose disk is rolled back in the rebuild scenarios.
 const rollbackNode = 3
 
-// TestCrashAtEachStep crashes nodes during watermark rounds that repair replicas and purge
+// TestCrashAtEachWatermarkRoundStep crashes nodes during watermark rounds that repair replicas and purge
 // tombstones. It crashes the requester and the responder at each kind of anti-entropy message, and
 // each node at WAL syncs. It then repeats this while a node is rebuilt after a disk rollback. Each
 // crash loses all unsynced data. After two more rounds, the replicas must have converged and every
 // tombstone must be purged.
-func TestCrashAtEachStep(t *testing.T) {
+func TestCrashAtEachWatermarkRoundStep(t *testing.T) {
 	long.Test(t)
 	for _, rebuilt := range []bool{false, true} {
 		t.Run(fmt.Sprint("rebuilt=", rebuilt), func(t *testing.T) {
-			counted, _ := roundWithCrash(t, step{}, rebuilt)
-			for _, kind := range antiEntropy {
-				if counted[step{kind: kind, victim: requester}] == 0 && rebuilt == (kind == "ReadClaims") {
+			counted, _ := roundWithCrash(t, crashPoint{}, rebuilt)
+			for _, kind := range antiEntropyKinds {
+				if counted[crashPoint{kind: kind, victim: requester}] == 0 && rebuilt == (kind == "ReadClaims") {
 					t.Errorf("no %s request was sent", kind)
 				}
 			}
@@ -114,8 +114,8 @@ func TestCrashAtEachStep(t *testing.T) {
 					t.Parallel()
 					// Step counts vary between runs. If a run ends before this step, retry with an
 					// earlier one.
-					for crashed := false; !crashed; at.n /= 2 {
-						if at.n == 0 {
+					for crashed := false; !crashed; at.occurrence /= 2 {
+						if at.occurrence == 0 {
 							t.Fatal("no run reached a step of this kind")
 						}
 						_, crashed = roundWithCrash(t, at, rebuilt)
@@ -128,28 +128,28 @@ func TestCrashAtEachStep(t *testing.T) {
 
 // selectCrashPoints returns the first and a late occurrence of each kind of step. If rebuilt is set, it
 // returns only the steps specific to the rebuild.
-func selectCrashPoints(counted map[step]int, rebuilt bool) (all []step) {
+func selectCrashPoints(counted map[crashPoint]int, rebuilt bool) (all []crashPoint) {
 	for at, n := range counted {
 		if rebuilt && !strings.HasPrefix(at.kind, "ReadClaims") && at.victim != nodeName(rollbackNode) {
 			continue
 		}
-		for _, at.n = range slices.Compact([]int{1, n - n/10}) {
+		for _, at.occurrence = range slices.Compact([]int{1, n - n/10}) {
 			all = append(all, at)
 		}
 	}
-	slices.SortFunc(all, func(a, b step) int { return strings.Compare(a.String(), b.String()) })
+	slices.SortFunc(all, func(a, b crashPoint) int { return strings.Compare(a.String(), b.String()) })
 	return all
 }
 
 // roundWithCrash runs the scenario once. It returns the count of each kind of step, and whether the
 // crash point was reached.
-func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, crashed bool) {
+func roundWithCrash(t *testing.T, at crashPoint, rebuilt bool) (counted map[crashPoint]int, crashed bool) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &roundCrasher{at: at, count: map[step]int{}, victim: -1}
+		s := &roundCrasher{crashAt: at, stepCounts: map[crashPoint]int{}, victim: -1}
 		r := newScriptedCluster(t, 0, s.onMessage, func(c *cluster) {
 			s.c = c
 			for _, m := range c.members {
-				m.disk.onSync = func() { s.recordStep(step{kind: "sync", victim: nodeName(int(m.host))}, int(m.host)) }
+				m.disk.onSync = func() { s.recordStep(crashPoint{kind: "sync", victim: nodeName(int(m.host))}, int(m.host)) }
 			}
 		})
 		image := r.divergeReplicas()
@@ -160,27 +160,27 @@ func roundWithCrash(t *testing.T, at step, rebuilt bool) (counted map[step]int, 
 			time.Sleep(3 * time.Second)
 			r.must(r.c.start(rollbackNode))
 		}
-		s.arm(true)
-		r.advanceClocks(pastPurgeAge)
+		s.setArmed(true)
+		r.advanceClocks(purgeableAge)
 		noticed := false
-		for over := time.Now().Add(2 * roundEvery); time.Now().Before(over) && s.crashed() < 0; {
+		for deadline := time.Now().Add(2 * roundInterval); time.Now().Before(deadline) && s.crashedNode() < 0; {
 			time.Sleep(100 * time.Millisecond)
-			if n := r.c.running(rollbackNode); n != nil {
+			if n := r.c.runningNode(rollbackNode); n != nil {
 				noticed = noticed || slices.ContainsFunc(n.Store().WatermarkStore().All(), func(c storage.Watermarks) bool { return c.Rebuilding })
 			}
 		}
-		s.arm(false)
-		if i := s.crashed(); i >= 0 {
+		s.setArmed(false)
+		if i := s.crashedNode(); i >= 0 {
 			crashed = true
 			time.Sleep(3 * time.Second)
 			r.must(r.c.start(i))
-			r.must(r.c.awaitReady(healTimeout, r.all()))
+			r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
 		} else if noticed != rebuilt {
 			t.Errorf("a copy was rebuilt: %v, want %v", noticed, rebuilt)
 		}
-		r.await("replicas converge and all tombstones are purged", twoRounds, r.converged)
+		r.await("replicas converge and all tombstones are purged", twoRoundsTimeout, r.checkConverged)
 		r.checkWatermarks("at the end")
-		counted = s.count
+		counted = s.stepCounts
 	})
 	return counted, crashed
 }
@@ -192,9 +192,9 @@ func (r *scriptedCluster) divergeReplicas() (before *vfs.MemFS) {
 	for i := range 24 {
 		r.put(fmt.Sprint("item-", i))
 	}
-	time.Sleep(2 * roundEvery)
-	r.await("low watermarks advance", twoRounds, func() error { return r.watermarksReach(1) })
-	before = r.c.members[rollbackNode].disk.image(0)
+	time.Sleep(2 * roundInterval)
+	r.await("low watermarks advance", twoRoundsTimeout, func() error { return r.checkWatermarksAtLeast(1) })
+	before = r.c.members[rollbackNode].disk.snapshot(0)
 	one := func(k storage.Key, i int) int {
 		owners := slices.DeleteFunc(r.owners(k), func(at int) bool { return at == rollbackNode })
 		return owners[i%len(owners)]
@@ -203,7 +203,7 @@ func (r *scriptedCluster) divergeReplicas() (before *vfs.MemFS) {
 	for i, k := range kept {
 		switch i % 4 {
 		case 0, 1:
-			r.remove(k)
+			r.deleteItem(k)
 			if i%4 == 1 {
 				late := r.key(string(k.Partition) + " late")
 				r.putOnOneOwner(one(late, i), late)

@@ -65,20 +65,20 @@ type run struct {
 	c     *cluster
 	in    *injector
 	// operator applies the plan's topology changes.
-	operator *operator
-	ring     *ringWatcher // nil if the plan has no moves
-	log      *log
-	result   *Result
+	operator    *operator
+	ringWatcher *ringWatcher // nil if the plan has no moves
+	log         *historyLog
+	result      *Result
 	// dataTypes is nil unless Plan.DataTypes is set.
 	dataTypes *datatypes.Workload
 	indexes   *indexWorkload // nil unless the plan has an index workload
 	// transactions is nil unless Plan.Transactions is set.
 	transactions *transactions.Workload
 
-	bucketIDs   map[string]uint64
-	workloadEnd time.Time // when the last session finished
-	healedAfter time.Duration
-	samples     []history.Sample
+	bucketIDs       map[string]uint64
+	workloadEnd     time.Time // when the last session finished
+	handoffDuration time.Duration
+	samples         []history.Sample
 }
 
 // Run executes a plan. It must be called in a testing/synctest bubble, and leaves no goroutines
@@ -86,97 +86,97 @@ type run struct {
 func Run(p *Plan) *Result {
 	t := newTrace()
 	r := &run{plan: p, trace: t, result: &Result{Plan: p, trace: t}}
-	r.do()
+	r.execute()
 	// memberlist does not wait for an in-flight probe, so wait for the probe to time out.
 	time.Sleep(time.Minute)
-	r.finish()
+	r.checkAndSummarize()
 	return r.result
 }
 
-func (r *run) violate(format string, args ...any) {
+func (r *run) addViolation(format string, args ...any) {
 	v := history.Violation{Checker: "simulation", Op: -1, Message: fmt.Sprintf(format, args...)}
-	r.trace.add(clients, "VIOLATION %v", v)
+	r.trace.add(clientHost, "VIOLATION %v", v)
 	r.result.Violations = append(r.result.Violations, v)
 }
 
-func (r *run) do() {
+func (r *run) execute() {
 	var err error
 	if r.c, err = newCluster(r.plan, r.trace); err != nil {
-		r.violate("make the cluster: %v", err)
+		r.addViolation("make the cluster: %v", err)
 		return
 	}
 	defer r.c.close()
 	for i := range r.plan.Nodes {
 		if err := r.c.start(i); err != nil {
-			r.violate("start %s: %v", nodeName(i), err)
+			r.addViolation("start %s: %v", nodeName(i), err)
 			return
 		}
 	}
-	if err := r.c.awaitReady(startTimeout, others(r.plan.Nodes, nil)); err != nil {
-		r.violate("%v", err)
+	if err := r.c.awaitReady(startTimeout, nodesExcept(r.plan.Nodes, nil)); err != nil {
+		r.addViolation("%v", err)
 		return
 	}
-	if r.plan.Repair > 0 {
+	if r.plan.RepairInterval > 0 {
 		if err := r.enableArchive(); err != nil {
-			r.violate("%v", err)
+			r.addViolation("%v", err)
 			return
 		}
 	}
 	if r.plan.DataTypes {
 		if err := r.openDataTypes(); err != nil {
-			r.violate("create the buckets for counters and sets: %v", err)
+			r.addViolation("create the buckets for counters and sets: %v", err)
 			return
 		}
 		defer r.dataTypes.Close()
 	}
 	if r.plan.Indexes {
 		if err := r.openIndexes(); err != nil {
-			r.violate("create the indexed bucket: %v", err)
+			r.addViolation("create the indexed bucket: %v", err)
 			return
 		}
 	}
 	if err := r.makeBuckets(); err != nil {
-		r.violate("%v", err)
+		r.addViolation("%v", err)
 		return
 	}
 	if r.plan.Transactions {
 		if err := r.openTransactions(); err != nil {
-			r.violate("open the transaction workload: %v", err)
+			r.addViolation("open the transaction workload: %v", err)
 			return
 		}
 		defer r.transactions.Close()
 	}
-	r.failArchive()
+	r.scheduleArchiveOutage()
 	r.cutArchiveLink()
 	if err := r.runWorkload(); err != nil {
-		r.violate("%v", err)
+		r.addViolation("%v", err)
 		return
 	}
 	r.workloadEnd = time.Now()
-	if !r.heal() {
+	if !r.awaitRecovery() {
 		return
 	}
 	if r.in.disksLost == 0 && strings.Contains(r.trace.String(), rollbackLogMessage) {
-		r.violate("a node detected a disk rollback, but none was injected")
+		r.addViolation("a node detected a disk rollback, but none was injected")
 	}
-	r.listFinals()
+	r.initHistory()
 	owners := r.owners()
 	handedOff := r.hintsSuffice()
 	if handedOff {
-		r.result.Stats.HandedOff = 1
+		r.result.Stats.HandoffOnlyRuns = 1
 		// Writes to memory buckets may not be on disk yet.
-		r.readDisks(owners, func(d *disk) vfs.FS { return d.image(100) },
+		r.readDisks(owners, func(d *disk) vfs.FS { return d.snapshot(100) },
 			func(k history.Key) bool { return !r.inMemoryBucket(k) && r.mustConverge(k) })
 	}
 	r.readFinals(owners)
 	r.checkDataTypes()
 	if r.plan.Transactions {
 		r.checkTransactions()
-	} else if r.plan.Repair > 0 {
+	} else if r.plan.RepairInterval > 0 {
 		r.restoreAll()
 	}
 	r.sampleIdle()
-	r.result.History.Samples, r.result.History.Limits = r.samples, r.caps()
+	r.result.History.Samples, r.result.History.Limits = r.samples, r.resourceLimits()
 	r.stopAll()
 	r.readDisks(owners, (*disk).rawFS,
 		func(k history.Key) bool { return r.inMemoryBucket(k) || !handedOff && r.mustConverge(k) })
@@ -188,18 +188,18 @@ func (r *run) do() {
 // anti-entropy, linearizable replicas may differ: an owner never learns of a write whose
 // coordinator missed the other acceptances, and the final read contacts only a majority.
 func (r *run) mustConverge(k history.Key) bool {
-	return r.plan.Repair > 0 || r.result.History.Buckets[k.Bucket].Policy != history.Linear
+	return r.plan.RepairInterval > 0 || r.result.History.Buckets[k.Bucket].Policy != history.Linear
 }
 
 func (r *run) inMemoryBucket(k history.Key) bool {
-	return slices.ContainsFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == k.Bucket && b.Memory })
+	return slices.ContainsFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == k.Bucket && b.MemoryDurability })
 }
 
 // hintsSuffice reports whether hinted handoff alone must have made the replicas converge. Read
 // repair is also needed if a node crashed during a write or could not store a hint.
 func (r *run) hintsSuffice() bool {
 	full := slices.ContainsFunc(r.plan.Faults, func(f Fault) bool { return f.Kind == DiskFull })
-	return len(r.plan.Moves) == 0 && r.in.crashes == 0 && r.in.disksLost == 0 && !full
+	return len(r.plan.TopologyChanges) == 0 && r.in.crashes == 0 && r.in.disksLost == 0 && !full
 }
 
 // makeBuckets creates the non-default buckets and waits for them to propagate.
@@ -218,7 +218,7 @@ func (r *run) makeBuckets() error {
 		case history.Linear:
 			req.Conflict = pb.ConflictPolicy_CONFLICT_POLICY_LINEAR
 		}
-		if b.Memory {
+		if b.MemoryDurability {
 			req.Durability = pb.Durability_DURABILITY_MEMORY
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), startTimeout)
@@ -244,15 +244,15 @@ func (r *run) makeBuckets() error {
 
 // runWorkload runs the sessions, faults and topology changes for the plan's duration.
 func (r *run) runWorkload() error {
-	holds, err := loadPlacement(r.c, r.plan.Buckets, r.bucketIDs)
+	itemPlacement, err := loadPlacement(r.c, r.plan.Buckets, r.bucketIDs)
 	if err != nil {
 		return err
 	}
-	r.in = newInjector(r.c, r.plan, r.trace, holds)
+	r.in = newInjector(r.c, r.plan, r.trace, itemPlacement)
 	r.operator = newOperator(r.in)
 	start := time.Now()
-	r.log = &log{history.NewRecorder(func() time.Duration { return time.Since(start) }), start, r.trace, r.in}
-	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Length)
+	r.log = &historyLog{history.NewRecorder(func() time.Duration { return time.Since(start) }), start, r.trace, r.in}
+	ctx, cancel := context.WithTimeout(context.Background(), r.plan.Duration)
 	defer cancel()
 	var working sync.WaitGroup
 	var sessions []*session
@@ -266,64 +266,64 @@ func (r *run) runWorkload() error {
 	if r.dataTypes != nil {
 		working.Go(func() { r.dataTypes.Run(ctx) })
 	}
-	if len(r.plan.Moves) > 0 {
-		r.ring = newRingWatcher(r.c, start)
-		working.Go(func() { r.ring.run(ctx) })
+	if len(r.plan.TopologyChanges) > 0 {
+		r.ringWatcher = newRingWatcher(r.c, start)
+		working.Go(func() { r.ringWatcher.run(ctx) })
 	}
-	numbers := new(lines.Counters)
+	numbers := new(lines.IncrementGenerator)
 	for i, s := range r.plan.Sessions {
 		at := slices.IndexFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == s.Bucket })
-		one := &session{
-			Session: s, index: i, bucket: r.plan.Buckets[at], turnover: r.plan.Turnover, spread: r.plan.Spread,
+		sess := &session{
+			Session: s, index: i, bucket: r.plan.Buckets[at], keyRotationInterval: r.plan.KeyRotationInterval, numPartitionKeys: r.plan.NumPartitionKeys,
 			c: r.c, log: r.log, rng: r.plan.rng("session", i),
-			ids: newSeededReader(r.plan.rng("ids", i)), last: map[history.Key]causalContext{}, numbers: numbers,
+			requestIDSource: newSeededReader(r.plan.rng("ids", i)), lastWriteContext: map[history.Key]causalContext{}, increments: numbers,
 		}
 		working.Go(func() {
-			if err := one.open(); err != nil {
-				r.trace.add(clients, "session %d has no client: %v", i, err)
+			if err := sess.open(); err != nil {
+				r.trace.add(clientHost, "session %d has no client: %v", i, err)
 				return
 			}
-			defer one.close()
-			one.runWithIdle(ctx, r.plan.Idle)
+			defer sess.close()
+			sess.runWithPause(ctx, r.plan.ClientPause)
 		})
-		sessions = append(sessions, one)
+		sessions = append(sessions, sess)
 	}
 	working.Wait()
-	if r.ring != nil {
-		r.ring.observe() // the last operations outlast the watcher
+	if r.ringWatcher != nil {
+		r.ringWatcher.observe() // the last operations outlast the watcher
 	}
-	for _, one := range sessions {
-		r.result.Stats.Compared += one.compared
+	for _, sess := range sessions {
+		r.result.Stats.ClientCoordinatedReads += sess.clientCoordinatedReads
 	}
 	return nil
 }
 
-// heal waits until all nodes are ready and hinted handoff is complete. It reports success.
-func (r *run) heal() bool {
-	r.trace.add(clients, "all faults are over")
-	if len(r.plan.Moves) > 0 {
+// awaitRecovery waits until all nodes are ready and hinted handoff is complete. It reports success.
+func (r *run) awaitRecovery() bool {
+	r.trace.add(clientHost, "all faults are over")
+	if len(r.plan.TopologyChanges) > 0 {
 		members, err := r.operator.stabilize()
 		if err != nil {
-			r.violate("%v", err)
+			r.addViolation("%v", err)
 			return false
 		}
 		r.in.members = members
 	}
 	deadline := time.Now().Add(healTimeout)
-	all := r.in.remaining()
+	all := r.in.survivingNodes()
 	for err := error(nil); ; {
-		r.in.supervise()
+		r.in.restartStoppedNodes()
 		if err = r.c.awaitReady(time.Second, all); err == nil {
 			break
 		}
 		if time.Now().After(deadline) {
-			r.violate("%v after the last fault: %v", healTimeout, err)
+			r.addViolation("%v after the last fault: %v", healTimeout, err)
 			return false
 		}
 	}
 	healed := time.Now()
 	for {
-		left, err := r.c.hints(r.c.inUse())
+		left, err := r.c.pendingHints(r.c.activeNodes())
 		if err == nil && len(left) == 0 {
 			break
 		}
@@ -331,23 +331,23 @@ func (r *run) heal() bool {
 			break // hints for a permanently lost node are never delivered
 		}
 		if time.Since(healed) > HandoffTimeout {
-			r.violate("%v after all nodes were back hints are left: %v (%v)", HandoffTimeout, left, err)
+			r.addViolation("%v after all nodes were back hints are left: %v (%v)", HandoffTimeout, left, err)
 			return false
 		}
 		time.Sleep(200 * time.Millisecond)
 	}
-	r.healedAfter = time.Since(healed)
-	r.trace.add(clients, "all nodes are back, and hints handed off after %v", r.healedAfter)
+	r.handoffDuration = time.Since(healed)
+	r.trace.add(clientHost, "all nodes are back, and hints handed off after %v", r.handoffDuration)
 	time.Sleep(quiescePeriod)
 	return true
 }
 
 // lostNodes returns the nodes that are permanently lost but still in the ring.
 func (r *run) lostNodes() []int {
-	if len(r.plan.Moves) > 0 {
+	if len(r.plan.TopologyChanges) > 0 {
 		return nil
 	}
-	return others(r.plan.Nodes, r.in.remaining())
+	return nodesExcept(r.plan.Nodes, r.in.survivingNodes())
 }
 
 // keys returns all keys that were read or written, sorted.
@@ -361,24 +361,24 @@ func (r *run) keys() []history.Key {
 	})
 }
 
-// listFinals initializes the history with the keys to check at the end and each node's layout.
-func (r *run) listFinals() {
+// initHistory initializes the history with the keys to check at the end and each node's layout.
+func (r *run) initHistory() {
 	r.result.History = &history.Run{Buckets: map[string]history.Bucket{}}
 	for _, b := range r.plan.Buckets {
 		r.result.History.Buckets[b.Name] = history.Bucket{Policy: b.Policy, N: b.N}
 	}
 	for _, key := range r.keys() {
-		r.result.History.Finals = append(r.result.History.Finals, history.Final{Key: key})
+		r.result.History.Finals = append(r.result.History.Finals, history.FinalState{Key: key})
 	}
-	left := r.in.remaining()
+	left := r.in.survivingNodes()
 	for _, i := range r.lostNodes() {
 		r.result.History.RemovedNodes = append(r.result.History.RemovedNodes, nodeName(i))
 	}
-	r.result.History.HealedAfter = r.healedAfter
+	r.result.History.HandoffDuration = r.handoffDuration
 	for _, i := range left {
 		view, err := r.layout(i)
 		if err != nil {
-			r.violate("the ring of %s: %v", nodeName(i), err)
+			r.addViolation("the ring of %s: %v", nodeName(i), err)
 			continue
 		}
 		r.result.History.Layouts = append(r.result.History.Layouts, view)
@@ -420,7 +420,7 @@ func (r *run) layout(i int) (history.LayoutView, error) {
 // readFinals reads every item from all its remaining owners, or from a quorum if it is
 // linearizable.
 func (r *run) readFinals(owners map[history.Key][]string) {
-	all := r.in.remaining()
+	all := r.in.survivingNodes()
 	finals := r.result.History.Finals
 	for i := range finals {
 		key := finals[i].Key
@@ -431,14 +431,14 @@ func (r *run) readFinals(owners map[history.Key][]string) {
 			}
 		}
 		req := &pb.GetRequest{
-			Bucket: key.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: replicas(left), Mode: mode(true)},
+			Bucket: key.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: replicaCountLevel(left), Mode: quorumMode(true)},
 		}
 		if r.result.History.Buckets[key.Bucket].Policy == history.Linear {
 			req.Options.R = quorum()
 		}
 		got, err := r.readFinal(all[i%len(all)], req)
 		if err != nil {
-			r.violate("the last read of %v: %v", key, err)
+			r.addViolation("the last read of %v: %v", key, err)
 			continue
 		}
 		finals[i].Read = versionsOf(got.GetVersions())
@@ -470,11 +470,11 @@ func (r *run) stopAll() {
 // readDisks adds the replicas on each node's disk to the history's final states.
 func (r *run) readDisks(owners map[history.Key][]string, openFS func(*disk) vfs.FS, include func(history.Key) bool) {
 	for i, m := range r.c.members {
-		if m.id.IsZero() || len(r.plan.Moves) == 0 && !slices.Contains(r.in.remaining(), i) {
+		if m.id.IsZero() || len(r.plan.TopologyChanges) == 0 && !slices.Contains(r.in.survivingNodes(), i) {
 			continue
 		}
 		if err := r.readDisk(i, openFS(r.c.members[i].disk), owners, include); err != nil {
-			r.violate("read the disk of %s: %v", nodeName(i), err)
+			r.addViolation("read the disk of %s: %v", nodeName(i), err)
 		}
 	}
 }
@@ -484,11 +484,11 @@ func (r *run) owners() map[history.Key][]string {
 	out := map[history.Key][]string{}
 	for _, f := range r.result.History.Finals {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
-		at, err := r.c.admin(r.in.remaining()[0]).Locate(ctx,
+		at, err := r.c.admin(r.in.survivingNodes()[0]).Locate(ctx,
 			&pb.LocateRequest{Bucket: f.Key.Bucket, PartitionKey: []byte(f.Key.Partition)})
 		cancel()
 		if err != nil {
-			r.violate("locate %v: %v", f.Key, err)
+			r.addViolation("locate %v: %v", f.Key, err)
 			continue
 		}
 		for _, p := range at.GetPreference() {
@@ -508,16 +508,16 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 		return err
 	}
 	defer func() { _ = s.Close() }() // nothing was written
-	for _, claim := range s.WatermarkStore().All() {
+	for _, watermarks := range s.WatermarkStore().All() {
 		r.result.History.PurgedBefore = max(r.result.History.PurgedBefore,
-			causal.PurgeBefore(claim.GCThreshold, m.cfg.MaxClockOffset))
+			causal.PurgeBefore(watermarks.GCThreshold, m.cfg.MaxClockOffset))
 	}
 	for f := range r.result.History.Finals {
 		final := &r.result.History.Finals[f]
 		if !include(final.Key) {
 			continue
 		}
-		c := history.Copy{Node: nodeName(i), Owner: slices.Contains(owners[final.Key], nodeName(i))}
+		c := history.ReplicaState{Node: nodeName(i), Owner: slices.Contains(owners[final.Key], nodeName(i))}
 		state, err := s.Get(context.Background(), r.storageKey(final.Key))
 		if err != nil {
 			return err
@@ -533,7 +533,7 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 		}
 		final.Copies = append(final.Copies, c)
 	}
-	if !slices.Contains(r.in.remaining(), i) {
+	if !slices.Contains(r.in.survivingNodes(), i) {
 		return nil // a departed node no longer repairs its Merkle trees
 	}
 	numEntries, err := indexcheck.Verify(s)
@@ -543,9 +543,9 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if r.indexes != nil {
 		r.indexes.numEntries += numEntries
 	}
-	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{All: true}, func(int) error { return nil })
+	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{WholeStore: true}, func(int) error { return nil })
 	if err == nil && found.CorrectedLeaves+found.CorruptItems+found.QuarantinedItems > 0 {
-		r.violate("%s has %d corrupt items and %d wrong Merkle leaves", nodeName(i),
+		r.addViolation("%s has %d corrupt items and %d wrong Merkle leaves", nodeName(i),
 			found.CorruptItems+found.QuarantinedItems, found.CorrectedLeaves)
 	}
 	return err
@@ -559,10 +559,10 @@ func (r *run) storageKey(k history.Key) storage.Key {
 	}
 }
 
-// finish computes the statistics, assembles the history and runs the checkers.
-func (r *run) finish() {
+// checkAndSummarize computes the statistics, assembles the history and runs the checkers.
+func (r *run) checkAndSummarize() {
 	st := &r.result.Stats
-	st.Runs, st.Simulated = 1, r.trace.at()
+	st.Runs, st.SimulatedTime = 1, r.trace.elapsed()
 	st.Outcomes, st.Faults = map[history.Outcome]int{}, map[FaultKind]int{}
 	if r.log == nil {
 		return
@@ -576,15 +576,15 @@ func (r *run) finish() {
 				st.TokenOpsDone++
 			}
 		}
-		if op.Faulted {
-			st.Faulted++
+		if op.DuringFault {
+			st.OpsDuringFault++
 		}
 	}
-	for _, s := range r.in.spans {
+	for _, s := range r.in.faultSpans {
 		st.Faults[s.kind]++
 	}
-	st.Crashes, st.Stopped, st.DisksLost, st.Missed = r.in.crashes, r.in.stopped, r.in.disksLost, r.in.missed
-	st.Moves, st.Departed = r.in.moves, r.in.departed
+	st.Crashes, st.SelfStops, st.DisksLost, st.SkippedFaults = r.in.crashes, r.in.numSelfStops, r.in.disksLost, r.in.numSkippedFaults
+	st.TopologyChanges, st.DepartedNodes = r.in.numRebalances, r.in.numDeparted
 	if r.plan.hasBatches() {
 		st.BatchRuns, st.WriteBatches, st.DigestBatches = 1, int(r.c.batches.writes.Load()), int(r.c.batches.reads.Load())
 	}
@@ -595,7 +595,7 @@ func (r *run) finish() {
 	h.Ops, h.Crashes, h.DisksLost = mergeAttempts(r.log.Ops()), r.in.crashes, r.in.disksLost
 	h.OwnerChanges = r.ownerChanges(h)
 	for _, v := range check.All(h) {
-		r.trace.add(clients, "VIOLATION %v", v)
+		r.trace.add(clientHost, "VIOLATION %v", v)
 		r.result.Violations = append(r.result.Violations, v)
 	}
 }
@@ -614,7 +614,7 @@ func mergeAttempts(ops []history.Op) []history.Op {
 		}
 		joined := &out[at]
 		joined.Attempts += op.Attempts
-		if op.CoversAll && op.Outcome != history.Refused {
+		if op.DeletesAllVersions && op.Outcome != history.Refused {
 			joined.End = op.End // each attempt rereads what it deletes, and the last may take effect
 		}
 		answered := func(op *history.Op) bool { return op.Outcome == history.Done || op.ConditionFailed }

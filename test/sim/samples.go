@@ -23,8 +23,8 @@ const (
 	// goroutinesPerNode and goroutinesPerLink bound the goroutines of an idle cluster after any
 	// faults, including the test's own. Each node has a link to every other node.
 	goroutinesPerNode, goroutinesPerLink = 80, 30
-	// maxPage limits the size of a metrics response in bytes.
-	maxPage = 1 << 20
+	// maxMetricsBytes limits the size of a metrics response in bytes.
+	maxMetricsBytes = 1 << 20
 )
 
 // sampleLoop samples resource usage periodically until ctx is done.
@@ -37,19 +37,19 @@ func (r *run) sampleLoop(ctx context.Context) {
 // sampleIdle records the goroutine count and resource usage of the idle cluster.
 func (r *run) sampleIdle() {
 	time.Sleep(quiescePeriod) // the cluster is not idle directly after the final checks
-	r.samples = append(r.samples, history.Sample{At: r.trace.at(), Goroutines: goroutines()})
+	r.samples = append(r.samples, history.Sample{At: r.trace.elapsed(), Goroutines: countGoroutines()})
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
 	r.sampleNodes(ctx)
 	// Drop the samples of departed nodes: their last sample was taken under load.
 	r.samples = slices.DeleteFunc(r.samples,
-		func(s history.Sample) bool { return s.Node != "" && r.c.running(nodeIndex(s.Node)) == nil })
+		func(s history.Sample) bool { return s.Node != "" && r.c.runningNode(nodeIndex(s.Node)) == nil })
 }
 
 // sampleNodes samples each running node, skipping nodes that do not respond.
 func (r *run) sampleNodes(ctx context.Context) {
 	for i := range r.c.members {
-		if r.c.running(i) == nil {
+		if r.c.runningNode(i) == nil {
 			continue
 		}
 		if s, err := r.sampleNode(ctx, i); err == nil {
@@ -59,7 +59,7 @@ func (r *run) sampleNodes(ctx context.Context) {
 }
 
 func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
-	s := history.Sample{At: r.trace.at(), Node: nodeName(i)}
+	s := history.Sample{At: r.trace.elapsed(), Node: nodeName(i)}
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+r.c.members[i].cfg.HTTPAddr+"/metrics", nil)
@@ -74,7 +74,7 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 	}
 	defer func() { _ = resp.Body.Close() }()
 	parser := expfmt.NewTextParser(model.UTF8Validation)
-	families, err := parser.TextToMetricFamilies(io.LimitReader(resp.Body, maxPage))
+	families, err := parser.TextToMetricFamilies(io.LimitReader(resp.Body, maxMetricsBytes))
 	if err != nil {
 		return s, err
 	}
@@ -84,7 +84,7 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 		}
 		return total
 	}
-	s.InFlight, s.PeerCalls = int(sum("starling_requests_in_flight")), int(sum("starling_peer_requests_in_flight"))
+	s.InFlight, s.PeerCallsInFlight = int(sum("starling_requests_in_flight")), int(sum("starling_peer_requests_in_flight"))
 	s.HintBytes = int64(sum("starling_hint_bytes"))
 	if families["starling_requests_in_flight"] == nil || families["starling_peer_requests_in_flight"] == nil {
 		return s, fmt.Errorf("%s does not export in-flight request metrics", nodeName(i))
@@ -92,8 +92,8 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 	return s, nil
 }
 
-// caps returns the resource limits implied by the configuration.
-func (r *run) caps() history.Limits {
+// resourceLimits returns the resource limits implied by the configuration.
+func (r *run) resourceLimits() history.Limits {
 	cfg, n := r.c.members[0].cfg, len(r.c.members)
 	return history.Limits{
 		Goroutines: goroutinesPerNode*n + goroutinesPerLink*n*(n-1), InFlight: cfg.MaxInFlight,
@@ -101,8 +101,8 @@ func (r *run) caps() history.Limits {
 	}
 }
 
-// goroutines counts the goroutines in the current synctest bubble, excluding concurrent runs.
-func goroutines() int {
+// countGoroutines counts the goroutines in the current synctest bubble, excluding concurrent runs.
+func countGoroutines() int {
 	own := make([]byte, 256)
 	own = own[:runtime.Stack(own, false)]
 	_, bubble, found := bytes.Cut(own, []byte("synctest bubble "))

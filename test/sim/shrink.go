@@ -5,16 +5,16 @@ import (
 	"slices"
 )
 
-// Repeat counts the failures in repeated runs of one plan. Results vary because goroutine
+// FailureRate counts the failures in repeated runs of one plan. Results vary because goroutine
 // scheduling is not deterministic.
-type Repeat struct {
+type FailureRate struct {
 	Runs, Failed int
 }
 
-func (r Repeat) String() string { return fmt.Sprintf("%d of %d runs", r.Failed, r.Runs) }
+func (r FailureRate) String() string { return fmt.Sprintf("%d of %d runs", r.Failed, r.Runs) }
 
-// Repeatedly runs a plan the given number of times and counts the runs with violations.
-func Repeatedly(p *Plan, times int, run func(*Plan) *Result) (r Repeat) {
+// MeasureFailureRate runs a plan the given number of times and counts the runs with violations.
+func MeasureFailureRate(p *Plan, times int, run func(*Plan) *Result) (r FailureRate) {
 	for range times {
 		r.Runs++
 		if len(run(p).Violations) > 0 {
@@ -68,7 +68,7 @@ func Shrink(p *Plan, tries, budget int, run func(*Plan) *Result) *Plan {
 	return &out
 }
 
-// KeepFaults keeps only the faults with the given indexes; see FaultNumbers.
+// KeepFaults keeps only the faults with the given indexes; see FaultIndexes.
 func (p *Plan) KeepFaults(numbers []int) {
 	var kept []Fault
 	for _, n := range numbers {
@@ -79,8 +79,8 @@ func (p *Plan) KeepFaults(numbers []int) {
 	p.Faults = kept
 }
 
-// FaultNumbers returns the indexes of p's faults in the seed's original plan.
-func (p *Plan) FaultNumbers() []int {
+// FaultIndexes returns the indexes of p's faults in the seed's original plan.
+func (p *Plan) FaultIndexes() []int {
 	var out []int
 	whole := NewPlan(p.Seed).Faults
 	for _, f := range p.Faults {

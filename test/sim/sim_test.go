@@ -13,27 +13,27 @@ import (
 )
 
 var (
-	seeds  = flag.Int("seeds", 200, "how many seeds TestSeeds runs; only one with -short")
-	first  = flag.Uint64("first", 1, "the first seed")
-	every  = flag.Uint64("every", 1, "take every so-many-th seed: those that 3 divides may have moves of the ring")
-	faults = flag.String("faults", "", "comma-separated numbers of the only faults to keep of a seed's plan; \"none\" for none")
-	live   = flag.Bool("live", false, "write the trace to the standard error as it grows")
-	traces = flag.String("traces", "", "directory for the traces of all seeds; those that fail leave one in any case")
-	shrink = flag.Int("shrink", 30, "how many runs may be spent on shrinking the schedule of a seed that fails")
-	repair = flag.Bool("repair", true, "let owners compare what they hold, in those seeds whose plan says so; what a planted bug left undone would be mended")
-	until  = flag.Bool("until", false, "stop at the first seed that fails and say which it is, for bugs that are planted")
+	numSeedsFlag     = flag.Int("seeds", 200, "how many seeds TestSeeds runs; only one with -short")
+	firstSeedFlag    = flag.Uint64("first", 1, "the first seed")
+	seedStrideFlag   = flag.Uint64("every", 1, "take every so-many-th seed: those that 3 divides may have moves of the ring")
+	faultsFlag       = flag.String("faults", "", "comma-separated numbers of the only faults to keep of a seed's plan; \"none\" for none")
+	liveTraceFlag    = flag.Bool("live", false, "write the trace to the standard error as it grows")
+	traceDirFlag     = flag.String("traces", "", "directory for the traces of all seeds; those that fail leave one in any case")
+	shrinkRunsFlag   = flag.Int("shrink", 30, "how many runs may be spent on shrinking the schedule of a seed that fails")
+	repairFlag       = flag.Bool("repair", true, "let owners compare what they hold, in those seeds whose plan says so; what a planted bug left undone would be mended")
+	untilFailureFlag = flag.Bool("until", false, "stop at the first seed that fails and say which it is, for bugs that are planted")
 )
 
 // TestSeeds simulates one cluster under faults for each seed, and logs the combined statistics.
 func TestSeeds(t *testing.T) {
-	if *live {
-		Live = os.Stderr
+	if *liveTraceFlag {
+		LiveTraceOutput = os.Stderr
 	}
-	if *until {
-		untilCaught(t)
+	if *untilFailureFlag {
+		runUntilViolation(t)
 		return
 	}
-	n := *seeds
+	n := *numSeedsFlag
 	if testing.Short() {
 		n = min(n, 1)
 	}
@@ -52,23 +52,23 @@ func TestSeeds(t *testing.T) {
 
 // runSeeds simulates the first n seeds whose plans satisfy the predicate, after applying change to
 // each plan. It returns the combined statistics.
-func runSeeds(t *testing.T, n int, fits func(*Plan) bool, change func(*Plan)) (all Stats) {
+func runSeeds(t *testing.T, n int, include func(*Plan) bool, change func(*Plan)) (all Stats) {
 	var mu sync.Mutex
 	t.Run("seed", func(t *testing.T) {
-		for seed := *first; n > 0; seed += *every {
-			if !fits(NewPlan(seed)) {
+		for seed := *firstSeedFlag; n > 0; seed += *seedStrideFlag {
+			if !include(NewPlan(seed)) {
 				continue
 			}
 			n--
 			t.Run(fmt.Sprint(seed), func(t *testing.T) {
 				t.Parallel()
-				p := plan(t, seed)
+				p := planForSeed(t, seed)
 				change(p)
 				r := simulate(t, p)
 				mu.Lock()
 				all.Add(r.Stats)
 				mu.Unlock()
-				report(t, r)
+				reportViolations(t, r)
 			})
 		}
 	})
@@ -78,16 +78,16 @@ func runSeeds(t *testing.T, n int, fits func(*Plan) bool, change func(*Plan)) (a
 
 // checkCoverage checks that a long run exercised enough faults, outcomes and topology changes.
 func checkCoverage(t *testing.T, s Stats) {
-	if share := float64(s.Faulted) / float64(s.Ops); share < 0.2 {
+	if share := float64(s.OpsDuringFault) / float64(s.Ops); share < 0.2 {
 		t.Errorf("%.0f %% of the operations overlap a fault, want at least 20 %%", 100*share)
 	}
-	for _, o := range outcomes {
+	for _, o := range allOutcomes {
 		if s.Outcomes[o] < 100 {
 			t.Errorf("%d operations are %s, want at least 100", s.Outcomes[o], o)
 		}
 	}
-	if s.Moves < 100 || s.Departed < 20 {
-		t.Errorf("%d topology changes and %d departed nodes, want at least 100 and 20", s.Moves, s.Departed)
+	if s.TopologyChanges < 100 || s.DepartedNodes < 20 {
+		t.Errorf("%d topology changes and %d departed nodes, want at least 100 and 20", s.TopologyChanges, s.DepartedNodes)
 	}
 	if s.TokenOpsDone <= s.TokenOps/2 {
 		t.Errorf("%d of %d operations with a session token succeeded, want most", s.TokenOpsDone, s.TokenOps)
@@ -95,26 +95,26 @@ func checkCoverage(t *testing.T, s Stats) {
 	if s.BatchRuns == 0 {
 		t.Error("no run had batch sessions")
 	}
-	for _, kind := range kinds {
+	for _, kind := range allFaultKinds {
 		if s.Faults[kind] == 0 {
 			t.Errorf("no fault of the kind %s", kind)
 		}
 	}
 }
 
-// plan returns a seed's plan, adjusted for the -repair and -faults flags.
-func plan(t *testing.T, seed uint64) *Plan {
+// planForSeed returns a seed's plan, adjusted for the -repair and -faults flags.
+func planForSeed(t *testing.T, seed uint64) *Plan {
 	p := NewPlan(seed)
-	if !*repair {
-		p.WithoutRepair()
+	if !*repairFlag {
+		p.DisableAntiEntropy()
 	}
-	switch *faults {
+	switch *faultsFlag {
 	case "":
 	case "none":
 		p.Faults = nil
 	default:
 		var numbers []int
-		for text := range strings.SplitSeq(*faults, ",") {
+		for text := range strings.SplitSeq(*faultsFlag, ",") {
 			n, err := strconv.Atoi(text)
 			if err != nil {
 				t.Fatalf("-faults: %v", err)
@@ -132,11 +132,11 @@ func simulate(t *testing.T, p *Plan) (r *Result) {
 	return r
 }
 
-// report fails the test if the run found violations, and shrinks the fault schedule to a minimal
+// reportViolations fails the test if the run found violations, and shrinks the fault schedule to a minimal
 // reproduction.
-func report(t *testing.T, r *Result) {
+func reportViolations(t *testing.T, r *Result) {
 	seed := r.Plan.Seed
-	if *traces != "" || len(r.Violations) > 0 {
+	if *traceDirFlag != "" || len(r.Violations) > 0 {
 		name := filepath.Join(traceDir(t), fmt.Sprintf("seed-%d.trace", seed))
 		if err := os.WriteFile(name, []byte(r.Trace()), 0o600); err != nil {
 			t.Error(err)
@@ -156,22 +156,22 @@ func report(t *testing.T, r *Result) {
 	again := func(p *Plan) *Result { return simulate(t, p) }
 	test, _, _ := strings.Cut(t.Name(), "/")
 	command := fmt.Sprintf("go test -run '^%s$' ./test/sim -args -seeds 1 -first %d", test, seed)
-	if !*repair {
+	if !*repairFlag {
 		command += " -repair=false"
 	}
-	if *faults == "" && *shrink > 0 {
-		t.Logf("seed %d fails in %v of its plan", seed, Repeatedly(r.Plan, 5, again))
-		least := Shrink(r.Plan, 3, *shrink, again)
-		t.Logf("it takes %d of the %d faults:", len(least.Faults), len(r.Plan.Faults))
-		for _, f := range least.Faults {
+	if *faultsFlag == "" && *shrinkRunsFlag > 0 {
+		t.Logf("seed %d fails in %v of its plan", seed, MeasureFailureRate(r.Plan, 5, again))
+		minimal := Shrink(r.Plan, 3, *shrinkRunsFlag, again)
+		t.Logf("it takes %d of the %d faults:", len(minimal.Faults), len(r.Plan.Faults))
+		for _, f := range minimal.Faults {
 			t.Logf("  %v", f)
 		}
-		command += " -faults " + numbersText(least.FaultNumbers())
+		command += " -faults " + formatFaultIndexes(minimal.FaultIndexes())
 	}
 	t.Logf("to repeat it: %s", command)
 }
 
-func numbersText(numbers []int) string {
+func formatFaultIndexes(numbers []int) string {
 	if len(numbers) == 0 {
 		return "none"
 	}
@@ -180,7 +180,7 @@ func numbersText(numbers []int) string {
 
 // traceDir returns the directory for traces, which outlives the test.
 func traceDir(t *testing.T) string {
-	dir := *traces
+	dir := *traceDirFlag
 	if dir == "" {
 		dir = filepath.Join(os.TempDir(), "starling-sim")
 	}
@@ -190,11 +190,11 @@ func traceDir(t *testing.T) string {
 	return dir
 }
 
-// untilCaught runs seeds two at a time until one finds a violation, and prints the lowest such
+// runUntilViolation runs seeds two at a time until one finds a violation, and prints the lowest such
 // seed.
-func untilCaught(t *testing.T) {
+func runUntilViolation(t *testing.T) {
 	var mu sync.Mutex
-	next := *first
+	next := *firstSeedFlag
 	var caught *Result
 	var running sync.WaitGroup
 	for range 2 {
@@ -202,13 +202,13 @@ func untilCaught(t *testing.T) {
 			for {
 				mu.Lock()
 				seed := next
-				next += *every
-				over := caught != nil || seed >= *first+uint64(*seeds)**every
+				next += *seedStrideFlag
+				over := caught != nil || seed >= *firstSeedFlag+uint64(*numSeedsFlag)**seedStrideFlag
 				mu.Unlock()
 				if over {
 					return
 				}
-				r := simulate(t, plan(t, seed))
+				r := simulate(t, planForSeed(t, seed))
 				mu.Lock()
 				if len(r.Violations) > 0 && (caught == nil || seed < caught.Plan.Seed) {
 					caught = r
@@ -219,7 +219,7 @@ func untilCaught(t *testing.T) {
 	}
 	running.Wait()
 	if caught == nil {
-		fmt.Printf("not caught: seeds %d to %d\n", *first, *first+uint64(*seeds-1)**every)
+		fmt.Printf("not caught: seeds %d to %d\n", *firstSeedFlag, *firstSeedFlag+uint64(*numSeedsFlag-1)**seedStrideFlag)
 		return
 	}
 	fmt.Printf("caught: seed %d: %v\n", caught.Plan.Seed, caught.Violations[0])

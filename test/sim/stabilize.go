@@ -15,9 +15,9 @@ const (
 	// stabilizeTimeout limits how long after the last fault the ring may take to become stable,
 	// with dead members removed and departed nodes stopped.
 	stabilizeTimeout = 180 * time.Second
-	// stuckAfter is how long the operator waits before aborting a rebalance that a lost member may
+	// stuckRebalanceTimeout is how long the operator waits before aborting a rebalance that a lost member may
 	// be blocking.
-	stuckAfter = 40 * time.Second
+	stuckRebalanceTimeout = 40 * time.Second
 )
 
 // stabilize waits for a stable ring after the last fault. It intervenes only to remove permanently
@@ -27,7 +27,7 @@ func (o *operator) stabilize() ([]int, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), stabilizeTimeout)
 	defer cancel()
 	for {
-		o.in.supervise()
+		o.in.restartStoppedNodes()
 		view, err := o.describeRing(ctx)
 		if view.GetEpoch() != at {
 			at, since = view.GetEpoch(), time.Now()
@@ -49,13 +49,13 @@ func (o *operator) stabilize() ([]int, error) {
 func (o *operator) stabilizeStep(ctx context.Context, view *pb.DescribeRingResponse, since time.Duration) string {
 	lost := o.in.lostMembers(view)
 	switch {
-	case view.GetMoving() && len(lost) > 0 && since > stuckAfter:
+	case view.GetMoving() && len(lost) > 0 && since > stuckRebalanceTimeout:
 		err := o.abort(ctx)
 		return fmt.Sprintf("aborted a rebalance because %s is lost: %v", lost[0].GetName(), err)
 	case view.GetMoving():
 		return fmt.Sprintf("epoch %d is still rebalancing: %v", view.GetEpoch(), view.GetWaiting())
 	case len(lost) > 0:
-		err := o.remove(ctx, lost[0])
+		err := o.removeLostMember(ctx, lost[0])
 		return fmt.Sprintf("%s is lost: %v", lost[0].GetName(), err)
 	}
 	for _, m := range view.GetMembers() {
@@ -67,9 +67,9 @@ func (o *operator) stabilizeStep(ctx context.Context, view *pb.DescribeRingRespo
 	return o.checkNodes(ctx, view)
 }
 
-// remove removes a permanently lost node from the ring. A node that was already departing is
+// removeLostMember removes a permanently lost node from the ring. A node that was already departing is
 // skipped without a rebalance.
-func (o *operator) remove(ctx context.Context, m *pb.RingMember) error {
+func (o *operator) removeLostMember(ctx context.Context, m *pb.RingMember) error {
 	return o.callAnyNode(ctx, func(ctx context.Context, at int) error {
 		if m.GetDeparting() {
 			_, err := o.c.admin(at).SkipNodes(ctx,
@@ -91,7 +91,7 @@ func (o *operator) remove(ctx context.Context, m *pb.RingMember) error {
 func (o *operator) checkNodes(ctx context.Context, view *pb.DescribeRingResponse) string {
 	members := memberIndexes(view)
 	for i, m := range o.c.members {
-		n := o.c.running(i)
+		n := o.c.runningNode(i)
 		member := slices.ContainsFunc(view.GetMembers(),
 			func(r *pb.RingMember) bool { return !r.GetDeparting() && bytes.Equal(r.GetId(), m.id[:]) })
 		switch {
@@ -112,5 +112,5 @@ func (o *operator) checkNodes(ctx context.Context, view *pb.DescribeRingResponse
 func (o *operator) wasMember(m *member) bool {
 	o.in.mu.Lock()
 	defer o.in.mu.Unlock()
-	return o.in.joined[m.id]
+	return o.in.everMembers[m.id]
 }

@@ -11,33 +11,33 @@ import (
 
 // The operation outcomes and fault kinds that Stats.String prints.
 var (
-	outcomes = []history.Outcome{history.Done, history.Refused, history.Unknown}
-	kinds    = slices.Compact(slices.Sorted(slices.Values(slices.Concat(corruptionFaults, []FaultKind{
-		DiskWiped, DiskReverted, KeptCopies, StalledTransfer,
+	allOutcomes   = []history.Outcome{history.Done, history.Refused, history.Unknown}
+	allFaultKinds = slices.Compact(slices.Sorted(slices.Values(slices.Concat(corruptionFaults, []FaultKind{
+		DiskWiped, DiskReverted, StalledRangeDrop, StalledTransfer,
 	}, commonFaults))))
 )
 
 // Stats holds counters for one or more runs.
 type Stats struct {
 	Runs, Ops int
-	// Faulted counts the operations that overlapped a fault.
-	Faulted  int
-	Outcomes map[history.Outcome]int
+	// OpsDuringFault counts the operations that overlapped a fault.
+	OpsDuringFault int
+	Outcomes       map[history.Outcome]int
 	// The number of faults of each kind, and the number that had no target.
-	Faults map[FaultKind]int
-	Missed int
+	Faults        map[FaultKind]int
+	SkippedFaults int
 	// The number of crashes (losses of unsynced data), the subset of them in which the node stopped
 	// on its own, and the number of losses of synced data.
-	Crashes, Stopped, DisksLost int
+	Crashes, SelfStops, DisksLost int
 	// The number of topology changes started, and of nodes that left the cluster and stopped.
-	Moves, Departed int
-	// HandedOff counts the runs in which hinted handoff alone had to make replicas converge.
-	HandedOff int
+	TopologyChanges, DepartedNodes int
+	// HandoffOnlyRuns counts the runs in which hinted handoff alone had to make replicas converge.
+	HandoffOnlyRuns int
 	// The number of runs with a checked point-in-time restore, and of runs in which the archive
 	// could not restore the exact time.
-	Restored, Inexact int
-	// Compared counts client-coordinated reads.
-	Compared int
+	CheckedRestores, InexactRestores int
+	// ClientCoordinatedReads counts client-coordinated reads.
+	ClientCoordinatedReads int
 	// Transactions is zero unless Plan.Transactions is set.
 	Transactions TransactionStats
 	// TokenOps counts the operations with a session token, and TokenOpsDone the successful ones.
@@ -45,7 +45,7 @@ type Stats struct {
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
 	// WriteBatch and ReadDigests peer requests.
 	BatchRuns, WriteBatches, DigestBatches int
-	Simulated                              time.Duration
+	SimulatedTime                          time.Duration
 }
 
 // Add adds the counters of o to s.
@@ -55,24 +55,24 @@ func (s *Stats) Add(o Stats) {
 	}
 	s.Runs += o.Runs
 	s.Ops += o.Ops
-	s.Faulted += o.Faulted
-	s.Missed += o.Missed
+	s.OpsDuringFault += o.OpsDuringFault
+	s.SkippedFaults += o.SkippedFaults
 	s.Crashes += o.Crashes
-	s.Stopped += o.Stopped
+	s.SelfStops += o.SelfStops
 	s.DisksLost += o.DisksLost
-	s.HandedOff += o.HandedOff
-	s.Restored += o.Restored
-	s.Inexact += o.Inexact
+	s.HandoffOnlyRuns += o.HandoffOnlyRuns
+	s.CheckedRestores += o.CheckedRestores
+	s.InexactRestores += o.InexactRestores
 	s.Transactions.add(o.Transactions)
-	s.Compared += o.Compared
+	s.ClientCoordinatedReads += o.ClientCoordinatedReads
 	s.TokenOps += o.TokenOps
 	s.TokenOpsDone += o.TokenOpsDone
 	s.BatchRuns += o.BatchRuns
 	s.WriteBatches += o.WriteBatches
 	s.DigestBatches += o.DigestBatches
-	s.Moves += o.Moves
-	s.Departed += o.Departed
-	s.Simulated += o.Simulated
+	s.TopologyChanges += o.TopologyChanges
+	s.DepartedNodes += o.DepartedNodes
+	s.SimulatedTime += o.SimulatedTime
 	for k, n := range o.Outcomes {
 		s.Outcomes[k] += n
 	}
@@ -83,22 +83,22 @@ func (s *Stats) Add(o Stats) {
 
 func (s Stats) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d seeds, %v of simulated time, %d operations", s.Runs, s.Simulated.Round(time.Second), s.Ops)
+	fmt.Fprintf(&b, "%d seeds, %v of simulated time, %d operations", s.Runs, s.SimulatedTime.Round(time.Second), s.Ops)
 	if s.Ops > 0 {
-		fmt.Fprintf(&b, ", %.0f %% of them during a fault", 100*float64(s.Faulted)/float64(s.Ops))
+		fmt.Fprintf(&b, ", %.0f %% of them during a fault", 100*float64(s.OpsDuringFault)/float64(s.Ops))
 	}
-	for _, o := range outcomes {
+	for _, o := range allOutcomes {
 		fmt.Fprintf(&b, ", %d %s", s.Outcomes[o], o)
 	}
-	fmt.Fprintf(&b, ", %d reads compared by clients", s.Compared)
+	fmt.Fprintf(&b, ", %d reads compared by clients", s.ClientCoordinatedReads)
 	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)
 	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",
-		s.Crashes, s.Stopped, s.DisksLost, s.HandedOff, s.Moves, s.Departed, s.Restored, s.Inexact)
-	for _, k := range kinds {
+		s.Crashes, s.SelfStops, s.DisksLost, s.HandoffOnlyRuns, s.TopologyChanges, s.DepartedNodes, s.CheckedRestores, s.InexactRestores)
+	for _, k := range allFaultKinds {
 		fmt.Fprintf(&b, " %s %d", k, s.Faults[k])
 	}
-	fmt.Fprintf(&b, " (%d had no target)", s.Missed)
+	fmt.Fprintf(&b, " (%d had no target)", s.SkippedFaults)
 	return b.String()
 }

@@ -17,14 +17,14 @@ func TestFailedSyncIsNotAcknowledged(t *testing.T) {
 		r := newScriptedCluster(t, 0, nil, func(*cluster) {})
 		victim := r.owners(r.put("before"))[0]
 		disk := r.c.members[victim].disk
-		disk.setFaults(diskFaults{failSync: 1})
+		disk.setFaults(diskFaults{syncFailureRate: 1})
 		refused := 0
 		for i := range 16 {
 			k := r.key(fmt.Sprint("item-", i))
 			ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 			_, err := r.c.kv((victim+1)%4).Put(ctx, &pb.PutRequest{
 				Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: k.Partition,
-				Options: &pb.WriteOptions{W: replicas(3), Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+				Options: &pb.WriteOptions{W: replicaCountLevel(3), Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 			})
 			cancel()
 			if err == nil {

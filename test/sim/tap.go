@@ -34,8 +34,8 @@ func (m message) String() string {
 // batchKinds maps the kind of a single-item request to that of its batched form.
 var batchKinds = map[string]string{"Write": "WriteBatch", "Read": "ReadDigests"}
 
-// is reports whether m has the given kind, or is the batched form of that kind.
-func (m message) is(kind string) bool {
+// hasKind reports whether m has the given kind, or is the batched form of that kind.
+func (m message) hasKind(kind string) bool {
 	batched, ok := batchKinds[kind]
 	return m.kind == kind || ok && m.kind == batched
 }
@@ -45,9 +45,9 @@ type tapAction int
 
 const (
 	deliver tapAction = iota
-	// garbleRequest strips the request's body, so that the receiver rejects it. The connection
+	// failRequest strips the request's body, so that the receiver rejects it. The connection
 	// stays open.
-	garbleRequest
+	failRequest
 	// resetConn resets the connection, dropping this message and all others in flight.
 	resetConn
 )
@@ -64,9 +64,9 @@ type tapDecoder struct {
 	from, to hostID
 	tap      tap
 
-	mu      sync.Mutex
-	raw     []byte            // incomplete HTTP/2 frame
-	streams map[uint32][]byte // incomplete gRPC message per stream
+	mu           sync.Mutex
+	partialFrame []byte            // incomplete HTTP/2 frame
+	streams      map[uint32][]byte // incomplete gRPC message per stream
 	// sent tracks requests in this direction, and received those in the opposite one.
 	sent, received *pendingRequests
 }
@@ -94,16 +94,16 @@ func (q *pendingRequests) take(stream uint32, id uint64) string {
 	return q.kinds[at]
 }
 
-// preface is the HTTP/2 client connection preface.
-const preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+// http2Preface is the HTTP/2 client connection preface.
+const http2Preface = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 const (
-	frameHeader = 9
-	dataFrame   = 0
-	grpcHeader  = 5
+	frameHeaderSize = 9
+	frameTypeData   = 0
+	grpcHeaderSize  = 5
 )
 
-func tapBoth(observe tap, from, to hostID) (out, back memnet.Filter) {
+func newTapFilters(observe tap, from, to hostID) (out, back memnet.Filter) {
 	outbound, inbound := newPendingRequests(), newPendingRequests()
 	near := &tapDecoder{
 		from: from, to: to, tap: observe, streams: map[uint32][]byte{}, sent: outbound, received: inbound,
@@ -123,19 +123,19 @@ type decodedFrame struct {
 
 // filter implements memnet.Filter. It passes each message in b to the tap, and returns the bytes to
 // send, which have the same length as b. It returns false to reset the connection.
-func (t *tapDecoder) filter(b []byte) (instead []byte, intact bool) {
-	for _, s := range t.frames(b) {
-		whole := true
+func (t *tapDecoder) filter(b []byte) (replacement []byte, intact bool) {
+	for _, s := range t.decodeFrames(b) {
+		unchanged := true
 		for i, m := range s.messages {
 			switch t.tap(m) {
 			case resetConn:
 				return b, false
-			case garbleRequest:
+			case failRequest:
 				s.frame.Requests[i] = &pb.PeerRequest{Id: m.request.GetId(), TimeoutUs: m.request.GetTimeoutUs()}
-				whole = false
+				unchanged = false
 			}
 		}
-		if whole {
+		if unchanged {
 			continue
 		}
 		at := bytes.Index(b, s.encoded)
@@ -143,13 +143,13 @@ func (t *tapDecoder) filter(b []byte) (instead []byte, intact bool) {
 			return b, false
 		}
 		b = bytes.Clone(b)
-		copy(b[at:], padded(s.frame, len(s.encoded)))
+		copy(b[at:], encodePadded(s.frame, len(s.encoded)))
 	}
 	return b, true
 }
 
-// padded encodes a frame and pads it to size with an unknown field.
-func padded(f *pb.Frame, size int) []byte {
+// encodePadded encodes a frame and pads it to size with an unknown field.
+func encodePadded(f *pb.Frame, size int) []byte {
 	b, err := proto.Marshal(f)
 	if err != nil {
 		panic(err) // a decoded frame always encodes
@@ -167,50 +167,50 @@ func padded(f *pb.Frame, size int) []byte {
 	return append(b, make([]byte, size-len(b))...)
 }
 
-func (t *tapDecoder) frames(b []byte) (out []decodedFrame) {
+func (t *tapDecoder) decodeFrames(b []byte) (out []decodedFrame) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.raw = append(t.raw, b...)
-	if len(t.raw) >= len(preface) && string(t.raw[:len(preface)]) == preface {
-		t.raw = t.raw[len(preface):]
+	t.partialFrame = append(t.partialFrame, b...)
+	if len(t.partialFrame) >= len(http2Preface) && string(t.partialFrame[:len(http2Preface)]) == http2Preface {
+		t.partialFrame = t.partialFrame[len(http2Preface):]
 	}
-	for len(t.raw) >= frameHeader {
-		size := int(t.raw[0])<<16 | int(t.raw[1])<<8 | int(t.raw[2])
-		if len(t.raw) < frameHeader+size {
+	for len(t.partialFrame) >= frameHeaderSize {
+		size := int(t.partialFrame[0])<<16 | int(t.partialFrame[1])<<8 | int(t.partialFrame[2])
+		if len(t.partialFrame) < frameHeaderSize+size {
 			break
 		}
-		if t.raw[3] == dataFrame {
-			id := binary.BigEndian.Uint32(t.raw[5:])
-			t.streams[id] = append(t.streams[id], t.raw[frameHeader:frameHeader+size]...)
-			out = append(out, t.stream(id)...)
+		if t.partialFrame[3] == frameTypeData {
+			id := binary.BigEndian.Uint32(t.partialFrame[5:])
+			t.streams[id] = append(t.streams[id], t.partialFrame[frameHeaderSize:frameHeaderSize+size]...)
+			out = append(out, t.decodeStream(id)...)
 		}
-		t.raw = t.raw[frameHeader+size:]
+		t.partialFrame = t.partialFrame[frameHeaderSize+size:]
 	}
 	return out
 }
 
-// stream consumes and decodes the complete gRPC messages of a stream.
-func (t *tapDecoder) stream(id uint32) (out []decodedFrame) {
+// decodeStream consumes and decodes the complete gRPC messages of a stream.
+func (t *tapDecoder) decodeStream(id uint32) (out []decodedFrame) {
 	for {
 		b := t.streams[id]
-		if len(b) < grpcHeader {
+		if len(b) < grpcHeaderSize {
 			return out
 		}
-		end := grpcHeader + int(binary.BigEndian.Uint32(b[1:]))
+		end := grpcHeaderSize + int(binary.BigEndian.Uint32(b[1:]))
 		if len(b) < end {
 			return out
 		}
 		var f pb.Frame
-		if proto.Unmarshal(b[grpcHeader:end], &f) == nil {
+		if proto.Unmarshal(b[grpcHeaderSize:end], &f) == nil {
 			out = append(out, decodedFrame{
-				encoded: bytes.Clone(b[grpcHeader:end]), frame: &f, messages: t.frame(id, &f),
+				encoded: bytes.Clone(b[grpcHeaderSize:end]), frame: &f, messages: t.frameMessages(id, &f),
 			})
 		}
 		t.streams[id] = b[end:]
 	}
 }
 
-func (t *tapDecoder) frame(stream uint32, f *pb.Frame) (out []message) {
+func (t *tapDecoder) frameMessages(stream uint32, f *pb.Frame) (out []message) {
 	for _, r := range f.GetRequests() {
 		kind := kindOf(r)
 		t.sent.add(stream, r.GetId(), kind)

@@ -6,33 +6,33 @@ import (
 	"time"
 )
 
-// MoveKind is a kind of topology change.
-type MoveKind string
+// TopologyChangeKind is a kind of topology change.
+type TopologyChangeKind string
 
 // The kinds of topology changes.
 const (
-	Join              MoveKind = "join"       // a spare node becomes a member
-	Leave             MoveKind = "leave"      // a member hands off its data and stops
-	Replace           MoveKind = "supplant"   // a spare node replaces a member
-	Reweigh           MoveKind = "reweigh"    // a member's weight changes
-	Split             MoveKind = "cut"        // partitions are doubled
-	ConcurrentChanges MoveKind = "rivals"     // two operators apply different changes at once
-	Resize            MoveKind = "resize"     // a bucket's replication factor changes
-	RemoveOffline     MoveKind = "removeAway" // a member is removed while down, then restarts and must depart
+	Join              TopologyChangeKind = "join"       // a spare node becomes a member
+	Leave             TopologyChangeKind = "leave"      // a member hands off its data and stops
+	Replace           TopologyChangeKind = "supplant"   // a spare node replaces a member
+	Reweigh           TopologyChangeKind = "reweigh"    // a member's weight changes
+	Split             TopologyChangeKind = "cut"        // partitions are doubled
+	ConcurrentChanges TopologyChangeKind = "rivals"     // two operators apply different changes at once
+	Resize            TopologyChangeKind = "resize"     // a bucket's replication factor changes
+	RemoveOffline     TopologyChangeKind = "removeAway" // a member is removed while down, then restarts and must depart
 	// Changes in which a member loses its disk.
-	RemoveDead           MoveKind = "removeDead"  // the member is removed
-	ReplaceDead          MoveKind = "replaceDead" // it rejoins under the same name with an empty disk
-	ReplaceDeadWithSpare MoveKind = "supplantOld" // a spare node replaces it
-	LeaveAndDie          MoveKind = "leaveAndDie" // it dies while leaving or handing off its data
+	RemoveDead           TopologyChangeKind = "removeDead"  // the member is removed
+	ReplaceDead          TopologyChangeKind = "replaceDead" // it rejoins under the same name with an empty disk
+	ReplaceDeadWithSpare TopologyChangeKind = "supplantOld" // a spare node replaces it
+	LeaveAndDie          TopologyChangeKind = "leaveAndDie" // it dies while leaving or handing off its data
 )
 
-// Move is a planned topology change. By default, its target is chosen at run time among the current
+// TopologyChange is a planned topology change. By default, its target is chosen at run time among the current
 // members.
-type Move struct {
-	Kind MoveKind
+type TopologyChange struct {
+	Kind TopologyChangeKind
 	At   time.Duration
-	// Abort, if nonzero, is the delay after which the operator aborts the change.
-	Abort time.Duration
+	// AbortAfter, if nonzero, is the delay after which the operator aborts the change.
+	AbortAfter time.Duration
 	// Node and Weight, if set, are the member and the new weight of a Reweigh.
 	Node   string
 	Weight uint32
@@ -43,7 +43,7 @@ type Move struct {
 	Datacenters map[string]uint32
 }
 
-func (m Move) String() string {
+func (m TopologyChange) String() string {
 	text := fmt.Sprintf("%s at %v", m.Kind, m.At.Round(time.Millisecond))
 	if m.Kind == Reweigh && m.Node != "" {
 		text += fmt.Sprintf(", %s to weight %d", m.Node, m.Weight)
@@ -54,41 +54,41 @@ func (m Move) String() string {
 			text += fmt.Sprintf(", %v", m.Datacenters)
 		}
 	}
-	if m.Abort > 0 {
-		text += fmt.Sprintf(", aborted after %v", m.Abort.Round(time.Millisecond))
+	if m.AbortAfter > 0 {
+		text += fmt.Sprintf(", aborted after %v", m.AbortAfter.Round(time.Millisecond))
 	}
 	return text
 }
 
 var (
-	// lossless lists the topology changes that never lose a replica that counted toward a quorum.
-	lossless = []MoveKind{Join, Join, Leave, Leave, Replace, Reweigh, Split, ConcurrentChanges}
-	// lossy lists the topology changes that permanently lose a replica.
-	lossy = []MoveKind{RemoveOffline, RemoveDead, ReplaceDead, ReplaceDeadWithSpare, LeaveAndDie}
+	// losslessChanges lists the topology changes that never lose a replica that counted toward a quorum.
+	losslessChanges = []TopologyChangeKind{Join, Join, Leave, Leave, Replace, Reweigh, Split, ConcurrentChanges}
+	// lossyChanges lists the topology changes that permanently lose a replica.
+	lossyChanges = []TopologyChangeKind{RemoveOffline, RemoveDead, ReplaceDead, ReplaceDeadWithSpare, LeaveAndDie}
 )
 
-// One plan in movesEvery has topology changes.
-const movesEvery = 3
+// One plan in topologyPlanOneIn has topology changes.
+const topologyPlanOneIn = 3
 
-// moves adds random topology changes and the spare nodes they need.
-func (p *Plan) moves(rng *rand.Rand) {
-	p.Spare = 1 + rng.IntN(2)
-	for range p.Spare {
-		p.Clocks = append(p.Clocks, Clock{})
+// addTopologyChanges adds random topology changes and the spare nodes they need.
+func (p *Plan) addTopologyChanges(rng *rand.Rand) {
+	p.SpareNodes = 1 + rng.IntN(2)
+	for range p.SpareNodes {
+		p.Clocks = append(p.Clocks, ClockSkew{})
 	}
-	kinds := lossless
+	kinds := losslessChanges
 	if rng.IntN(3) == 0 {
-		kinds = append(kinds[:len(kinds):len(kinds)], lossy...)
+		kinds = append(kinds[:len(kinds):len(kinds)], lossyChanges...)
 	}
-	for at := time.Duration(1000+rng.IntN(4000)) * time.Millisecond; at < p.Length-3*time.Second; {
-		m := Move{Kind: pick(rng, kinds...), At: at}
+	for at := time.Duration(1000+rng.IntN(4000)) * time.Millisecond; at < p.Duration-3*time.Second; {
+		m := TopologyChange{Kind: pick(rng, kinds...), At: at}
 		if rng.IntN(5) == 0 {
-			m.Abort = time.Duration(1+rng.IntN(3000)) * time.Millisecond
+			m.AbortAfter = time.Duration(1+rng.IntN(3000)) * time.Millisecond
 		}
-		p.Moves = append(p.Moves, m)
+		p.TopologyChanges = append(p.TopologyChanges, m)
 		at += time.Duration(2000+rng.IntN(6000)) * time.Millisecond
 	}
 }
 
 // maxNodes returns the number of nodes, including spares.
-func (p *Plan) maxNodes() int { return p.Nodes + p.Spare }
+func (p *Plan) maxNodes() int { return p.Nodes + p.SpareNodes }

@@ -16,26 +16,26 @@ type trace struct {
 	lines []string
 }
 
-// Live, if not nil, receives each trace line as soon as it is recorded.
-var Live io.Writer
+// LiveTraceOutput, if not nil, receives each trace line as soon as it is recorded.
+var LiveTraceOutput io.Writer
 
 func newTrace() *trace { return &trace{start: time.Now()} }
 
-// at returns the simulated time since the start of the run.
-func (t *trace) at() time.Duration { return time.Since(t.start) }
+// elapsed returns the simulated time since the start of the run.
+func (t *trace) elapsed() time.Duration { return time.Since(t.start) }
 
 // add records an event on a host.
 func (t *trace) add(where hostID, format string, args ...any) {
 	name := "clients"
-	if where != clients {
+	if where != clientHost {
 		name = nodeName(int(where))
 	}
-	line := fmt.Sprintf("%12.6f %-8s %s", t.at().Seconds(), name, fmt.Sprintf(format, args...))
+	line := fmt.Sprintf("%12.6f %-8s %s", t.elapsed().Seconds(), name, fmt.Sprintf(format, args...))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.lines = append(t.lines, line)
-	if Live != nil {
-		_, _ = fmt.Fprintln(Live, line)
+	if LiveTraceOutput != nil {
+		_, _ = fmt.Fprintln(LiveTraceOutput, line)
 	}
 }
 
@@ -44,11 +44,11 @@ func (t *trace) writer(where hostID) io.Writer { return &traceWriter{t, where} }
 
 type traceWriter struct {
 	trace *trace
-	where hostID
+	host  hostID
 }
 
 func (w *traceWriter) Write(b []byte) (int, error) {
-	w.trace.add(w.where, "log: %s", bytes.TrimRight(b, "\n"))
+	w.trace.add(w.host, "log: %s", bytes.TrimRight(b, "\n"))
 	return len(b), nil
 }
 

@@ -15,20 +15,20 @@ const stepCrashInterval = 7 * time.Second
 
 // stepObserver reports the transaction steps of one instance of a node to the active stepFaults.
 type stepObserver struct {
-	c        *cluster
-	m        *member
-	instance int64 // the value of m.crashes while the instance lives
+	c           *cluster
+	m           *member
+	incarnation int64 // the value of m.crashes while the instance lives
 }
 
 // AfterStep implements transaction.Observer.
 func (o stepObserver) AfterStep(s transaction.ProtocolStep) {
-	if f := o.c.stepFaults.Load(); f != nil && o.m.crashes.Load() == o.instance {
+	if f := o.c.stepFaults.Load(); f != nil && o.m.crashes.Load() == o.incarnation {
 		f.afterStep(int(o.m.host), s)
 	}
 }
 
-// stepFaults crashes and stalls coordinators between the steps of transactions.
-type stepFaults struct {
+// txnStepFaults crashes and stalls coordinators between the steps of transactions.
+type txnStepFaults struct {
 	in       *injector
 	restarts sync.WaitGroup
 
@@ -36,21 +36,21 @@ type stepFaults struct {
 	rng *rand.Rand
 	// Once crashAt has passed, the first coordinator to finish the step with this index in
 	// transactions.Steps crashes. No fault is injected after end.
-	next         int
-	crashAt, end time.Time
-	crashes      map[transaction.ProtocolStep]int
+	nextCrashStep int
+	crashAt, end  time.Time
+	crashes       map[transaction.ProtocolStep]int
 }
 
-func newStepFaults(in *injector) *stepFaults {
-	return &stepFaults{
+func newTxnStepFaults(in *injector) *txnStepFaults {
+	return &txnStepFaults{
 		in: in, rng: in.plan.rng("steps"), crashes: map[transaction.ProtocolStep]int{},
-		next: int(3 * in.plan.Seed % uint64(len(transactions.Steps))),
+		nextCrashStep: int(3 * in.plan.Seed % uint64(len(transactions.Steps))),
 	}
 }
 
-// during injects faults while workload runs until the deadline of ctx. The last crash is due just
+// injectDuring injects faults while workload runs until the deadline of ctx. The last crash is due just
 // before the deadline, so that no client resolves its locks.
-func (f *stepFaults) during(ctx context.Context, workload func(context.Context)) {
+func (f *txnStepFaults) injectDuring(ctx context.Context, workload func(context.Context)) {
 	f.mu.Lock()
 	f.end, _ = ctx.Deadline()
 	f.crashAt = time.Now().Add((time.Until(f.end) - time.Second) % stepCrashInterval)
@@ -63,22 +63,22 @@ func (f *stepFaults) during(ctx context.Context, workload func(context.Context))
 	f.restarts.Wait()
 }
 
-func (f *stepFaults) afterStep(node int, s transaction.ProtocolStep) {
-	crashed, stall := f.choose(node, s)
+func (f *txnStepFaults) afterStep(node int, s transaction.ProtocolStep) {
+	crashed, stall := f.chooseFault(node, s)
 	if crashed != nil {
 		<-crashed
 	}
 	time.Sleep(stall)
 }
 
-// choose selects the fault after a step. If it starts a crash, it closes crashed when that is done.
-func (f *stepFaults) choose(node int, s transaction.ProtocolStep) (crashed chan struct{}, stall time.Duration) {
+// chooseFault selects the fault after a step. If it starts a crash, it closes crashed when that is done.
+func (f *txnStepFaults) chooseFault(node int, s transaction.ProtocolStep) (crashed chan struct{}, stall time.Duration) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	switch now, p := time.Now(), f.rng.IntN(1000); {
 	case now.After(f.end):
-	case now.After(f.crashAt) && s == transactions.Steps[f.next]:
-		f.next, f.crashAt = (f.next+1)%len(transactions.Steps), f.crashAt.Add(stepCrashInterval)
+	case now.After(f.crashAt) && s == transactions.Steps[f.nextCrashStep]:
+		f.nextCrashStep, f.crashAt = (f.nextCrashStep+1)%len(transactions.Steps), f.crashAt.Add(stepCrashInterval)
 		crashed = make(chan struct{})
 		keep := pick(f.rng, 0, 100)
 		f.restarts.Go(func() { f.crash(node, s, keep, crashed) })
@@ -93,7 +93,7 @@ func (f *stepFaults) choose(node int, s transaction.ProtocolStep) (crashed chan 
 }
 
 // crash crashes a node and restarts it later, unless another fault is taking the node down.
-func (f *stepFaults) crash(node int, s transaction.ProtocolStep, keep int, crashed chan<- struct{}) {
+func (f *txnStepFaults) crash(node int, s transaction.ProtocolStep, keep int, crashed chan<- struct{}) {
 	restart := f.in.holdDown([]int{node}, func(int) bool {
 		f.in.trace.add(hostID(node), "crashes after transaction step %s", s)
 		f.in.crash(node, keep)
@@ -106,6 +106,6 @@ func (f *stepFaults) crash(node int, s transaction.ProtocolStep, keep int, crash
 	f.mu.Lock()
 	f.crashes[s]++
 	f.mu.Unlock()
-	time.Sleep(afterCrash)
+	time.Sleep(crashDowntime)
 	restart()
 }

@@ -21,35 +21,35 @@ func (r *run) restoreTransactions() {
 	locks := r.readLockHistory()
 	at, ok := r.firstExactSecond(r.restoreCandidates(locks))
 	if !ok {
-		r.result.Stats.Inexact++
+		r.result.Stats.InexactRestores++
 		return
 	}
-	r.trace.add(clients, "restore the transactions to %v", at)
+	r.trace.add(clientHost, "restore the transactions to %v", at)
 	hasLaterState := false
 	for _, name := range transactions.Buckets {
 		restored, _, err := r.restoreBucket(name, at.UnixMilli())
 		if err != nil {
-			r.violate("restore bucket %s at %v: %v", name, at, err)
+			r.addViolation("restore bucket %s at %v: %v", name, at, err)
 			return
 		}
-		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), backup.LaterStateNotice)
+		hasLaterState = hasLaterState || slices.Contains(restored.GetRestoreMissing(), backup.PartialTransactionNotice)
 	}
 	stats := &r.result.Stats.Transactions
 	switch accounts, total, err := r.transactions.RestoredBalances(context.Background(), "restored-"); {
 	case err != nil:
-		r.violate("read the restored accounts: %v", err)
+		r.addViolation("read the restored accounts: %v", err)
 	case total != 0 && hasLaterState:
-		stats.Partial++
+		stats.PartialRestores++
 	case total != 0:
-		r.violate("the balances restored to %v add up to %d, want 0", at, total)
+		r.addViolation("the balances restored to %v add up to %d, want 0", at, total)
 	case accounts > 0:
-		stats.Restored++
+		stats.CheckedRestores++
 		kind := locks.classify(at)
 		if kind == halfApplied {
 			stats.RestoredHalfApplied++
 		}
 		if kind != noPendingWrite {
-			stats.RestoredLocks++
+			stats.RestoresWithLocks++
 		}
 	}
 }
@@ -60,10 +60,10 @@ func (r *run) restoreCandidates(locks lockHistory) []time.Time {
 	rng := r.plan.rng("restore")
 	prefersLocks := rng.IntN(4) > 0
 	var byKind [noPendingWrite + 1][]time.Time
-	for _, second := range rng.Perm(int((r.plan.Length - r.plan.Idle).Seconds())) {
+	for _, second := range rng.Perm(int((r.plan.Duration - r.plan.ClientPause).Seconds())) {
 		offset := time.Duration(second+1) * time.Second
-		if offset > idleFrom {
-			offset += r.plan.Idle
+		if offset > clientPauseStart {
+			offset += r.plan.ClientPause
 		}
 		at, kind := r.log.start.Add(offset).Truncate(time.Second), noPendingWrite
 		if prefersLocks {
@@ -80,7 +80,7 @@ func (r *run) firstExactSecond(candidates []time.Time) (at time.Time, ok bool) {
 	for _, at = range candidates {
 		ok = true
 		for _, name := range transactions.Buckets {
-			ok = ok && r.isExact(name, at, restorable)
+			ok = ok && r.canRestoreExactly(name, at, restorable)
 		}
 		if ok || len(r.result.Violations) > 0 {
 			break
@@ -89,19 +89,19 @@ func (r *run) firstExactSecond(candidates []time.Time) (at time.Time, ok bool) {
 	return at, ok
 }
 
-func (r *run) isExact(bucket string, at time.Time, restorable map[string]archive.Spans) bool {
+func (r *run) canRestoreExactly(bucket string, at time.Time, restorable map[string]archive.Spans) bool {
 	boundary := archive.BoundaryBefore(at)
 	times, overflowed := restorable[bucket]
 	if overflowed && !times.Contains(archive.Span{From: boundary - 1, End: boundary}) {
 		return false
 	}
 	req := &pb.RestoreBucketRequest{Bucket: bucket, AtMs: at.UnixMilli(), To: "restored-" + bucket}
-	plan, err := call(r, restoreTimeout,
+	plan, err := retryAdminCall(r, restoreTimeout,
 		func(ctx context.Context, admin pb.ClusterClient) (*pb.RestoreBucketResponse, error) {
 			return admin.RestoreBucket(ctx, req)
 		})
 	if err != nil {
-		r.violate("plan the restore of bucket %s at %v: %v", bucket, at, err)
+		r.addViolation("plan the restore of bucket %s at %v: %v", bucket, at, err)
 	}
 	return err == nil && plan.GetExactMs() == 0
 }
@@ -110,55 +110,55 @@ func (r *run) isExact(bucket string, at time.Time, restorable map[string]archive
 type lockHistory map[string][]archivedState
 
 type archivedState struct {
-	changed causal.HLC
-	ballot  causal.Ballot
+	changedAt causal.HLC
+	ballot    causal.Ballot
 	// The request IDs of the stored version and, if the item is locked, of the transaction attempt
 	// with a pending write to it.
-	written, pending causal.RequestID
+	writeID, pendingAttemptID causal.RequestID
 }
 
 func (r *run) readLockHistory() lockHistory {
 	h := lockHistory{}
 	err := forEachArchivedState(r.c.archive, func(key []byte, s causal.State) {
 		for _, v := range s.Versions {
-			state := archivedState{changed: max(v.Dot.HLC, s.Transaction().Changed), ballot: s.Ballot(), written: v.RequestID}
+			state := archivedState{changedAt: max(v.Dot.HLC, s.Transaction().Changed), ballot: s.Ballot(), writeID: v.RequestID}
 			if l := s.Lock(); l != nil && l.Pending != nil {
-				state.pending = l.Attempt
+				state.pendingAttemptID = l.Attempt
 			}
 			h[string(key)] = append(h[string(key)], state)
 		}
 	})
 	if err != nil {
-		r.violate("read the archive: %v", err)
+		r.addViolation("read the archive: %v", err)
 	}
 	return h
 }
 
-// cutKind classifies a restore time by how far the transactions in progress had got.
-type cutKind int
+// restorePointKind classifies a restore time by how far the transactions in progress had got.
+type restorePointKind int
 
 const (
-	halfApplied cutKind = iota // a transaction has both applied and pending writes
+	halfApplied restorePointKind = iota // a transaction has both applied and pending writes
 	onlyPending
 	noPendingWrite
 )
 
-func (h lockHistory) classify(at time.Time) cutKind {
+func (h lockHistory) classify(at time.Time) restorePointKind {
 	written := map[causal.RequestID]bool{}
 	var pending []causal.RequestID
 	for _, states := range h {
 		var newest archivedState
 		for _, s := range states {
-			if s.changed > archive.BoundaryBefore(at) {
+			if s.changedAt > archive.BoundaryBefore(at) {
 				continue
 			}
-			written[s.written] = true
+			written[s.writeID] = true
 			if s.ballot.Compare(newest.ballot) > 0 {
 				newest = s
 			}
 		}
-		if !newest.pending.IsZero() {
-			pending = append(pending, newest.pending)
+		if !newest.pendingAttemptID.IsZero() {
+			pending = append(pending, newest.pendingAttemptID)
 		}
 	}
 	switch {

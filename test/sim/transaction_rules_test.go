@@ -55,37 +55,37 @@ var (
 
 var transactionScripts = map[string]func(s *txnScript){
 	"read-while-locking": func(s *txnScript) {
-		s.once("lock payer", func(send func() error) error {
+		s.interceptOnce("lock payer", func(send func() error) error {
 			defer s.wantValue(payer, "100")
 			return send()
 		})
 		s.mustPay()
 	},
 	"write-to-checked-item": func(s *txnScript) {
-		s.before("commit", func() { s.wantErr(s.setPayer("0", client.Timeout(time.Second)), client.ErrTransactionConflict) })
+		s.beforeStep("commit", func() { s.wantErr(s.setPayer("0", client.Timeout(time.Second)), client.ErrTransactionConflict) })
 		s.must(s.tx.Write(s.Context(), []client.Action{payer.Check(client.IfAtLeast(100)), payee.Add(1)}))
 	},
 	"delayed-lock": func(s *txnScript) {
 		var resend func() error
-		s.once("lock payee", func(send func() error) error { resend = send; return send() })
+		s.interceptOnce("lock payee", func(send func() error) error { resend = send; return send() })
 		s.mustPay()
 		s.must(nil, resend())
 		s.wantValue(payee, "10")
 	},
 	"lost-lock": func(s *txnScript) {
-		s.drop("lock payee")
+		s.failStep("lock payee")
 		s.wantErr(s.pay(10), client.ErrUnavailable)
 		s.wantValue(payer, "100")
 	},
 	"commit-after-abort": func(s *txnScript) {
-		s.before("commit", func() { s.wantErr(s.setPayer("5"), nil) })
+		s.beforeStep("commit", func() { s.wantErr(s.setPayer("5"), nil) })
 		s.wantErr(s.pay(10), client.ErrPrecondition)
 		s.wantValue(payee, "")
 	},
 	"abort-after-commit": func(s *txnScript) {
 		aborting, committed := make(chan struct{}, 16), make(chan struct{})
 		s.hooks.Store("abort", stepHook(func(send func() error) error { aborting <- struct{}{}; <-committed; return send() }))
-		s.once("commit", func(send func() error) error {
+		s.interceptOnce("commit", func(send func() error) error {
 			<-aborting
 			defer time.Sleep(time.Second)
 			defer close(committed)
@@ -94,26 +94,26 @@ var transactionScripts = map[string]func(s *txnScript){
 		s.mustPay()
 	},
 	"lost-commit-reply": func(s *txnScript) {
-		s.once("commit", func(send func() error) error { return errors.Join(send(), errInjected) })
+		s.interceptOnce("commit", func(send func() error) error { return errors.Join(send(), errInjected) })
 		s.mustPay()
 	},
 	"lock-of-earlier-attempt": func(s *txnScript) {
 		s.tx = s.tx.WithToken("order")
-		s.once("release payee", func(func() error) error { return errInjected })
+		s.interceptOnce("release payee", func(func() error) error { return errInjected })
 		s.wantErr(s.pay(101), client.ErrPrecondition)
 		s.must(s.tx.Write(s.Context(), []client.Action{payer.Add(1)}))
 		s.wantValue(payee, "")
 	},
 	"delayed-release": func(s *txnScript) {
-		s.once("release payee", func(send func() error) error {
-			s.before("commit", func() { s.wantErr(send(), nil) })
+		s.interceptOnce("release payee", func(send func() error) error {
+			s.beforeStep("commit", func() { s.wantErr(send(), nil) })
 			return send()
 		})
 		s.wantErr(s.pay(101), client.ErrPrecondition)
 		s.mustPay()
 	},
 	"long-outage": func(s *txnScript) {
-		heal := s.drop("apply payee")
+		heal := s.failStep("apply payee")
 		s.must(nil, s.pay(10))
 		time.Sleep(11 * time.Minute)
 		heal()
@@ -132,12 +132,12 @@ var transactionScripts = map[string]func(s *txnScript){
 	},
 	"record-expires-during-read": func(s *txnScript) {
 		s.payWithoutUnlock("apply payee")
-		s.before("read record", func() { time.Sleep(12 * time.Minute) })
+		s.beforeStep("read record", func() { time.Sleep(12 * time.Minute) })
 		s.wantValue(payee, "10")
 	},
 	"expiry-while-locked": func(s *txnScript) {
 		s.must(nil, s.setPayer("100", client.TTL(time.Second)))
-		s.before("commit", func() { time.Sleep(2 * time.Second); s.wantValue(payer, "100") })
+		s.beforeStep("commit", func() { time.Sleep(2 * time.Second); s.wantValue(payer, "100") })
 		s.mustPay()
 	},
 	"expiry-after-read": func(s *txnScript) {
@@ -154,7 +154,7 @@ var transactionScripts = map[string]func(s *txnScript){
 	},
 	"overtaken-by-same-token": func(s *txnScript) {
 		s.tx = s.tx.WithToken("order")
-		s.before("lock payer", func() { s.wantErr(s.pay(100), nil) })
+		s.beforeStep("lock payer", func() { s.wantErr(s.pay(100), nil) })
 		s.wantErr(s.pay(100), nil)
 		s.wantValue(payee, "100")
 	},
@@ -193,7 +193,7 @@ var transactionScripts = map[string]func(s *txnScript){
 		for i, item := range []client.ItemRef{payer, payee} {
 			gets[i].Item = causal.ItemKey{Bucket: s.bucketID, Partition: item.Key.Partition}
 		}
-		got, err := transaction.Snapshot(s.Context(), &shuttle{s: s, turn: make(chan struct{}, 1), trips: 4}, gets)
+		got, err := transaction.ReadSnapshot(s.Context(), &abaReader{s: s, sem: make(chan struct{}, 1), transfersLeft: 4}, gets)
 		s.must(nil, err)
 		if a, b := got[0].State.Versions[0].Value, got[1].State.Versions[0].Value; string(a) != "100" || string(b) != "0" {
 			s.Errorf("the snapshot has the balances %s and %s", a, b)
@@ -201,19 +201,19 @@ var transactionScripts = map[string]func(s *txnScript){
 	},
 }
 
-// shuttle is a transaction.Reader that, for the first few reads of the payee, transfers money to
+// abaReader is a transaction.Reader that, for the first few reads of the payee, transfers money to
 // the payee just before the read and back just after it.
-type shuttle struct {
-	s     *txnScript
-	turn  chan struct{}
-	trips int
+type abaReader struct {
+	s             *txnScript
+	sem           chan struct{}
+	transfersLeft int
 }
 
-func (r *shuttle) GetLinearizable(ctx context.Context, get coordinator.GetRequest) (coordinator.GetResult, error) {
-	r.turn <- struct{}{}
-	defer func() { <-r.turn }()
-	if string(get.Item.Partition) == "payee" && r.trips > 0 {
-		r.trips--
+func (r *abaReader) GetLinearizable(ctx context.Context, get coordinator.GetRequest) (coordinator.GetResult, error) {
+	r.sem <- struct{}{}
+	defer func() { <-r.sem }()
+	if string(get.Item.Partition) == "payee" && r.transfersLeft > 0 {
+		r.transfersLeft--
 		r.s.wantErr(r.s.pay(10), nil)
 		defer func() { r.s.wantErr(r.s.pay(-10), nil) }()
 	}
@@ -236,7 +236,7 @@ type txnScript struct {
 type stepHook func(send func() error) error
 
 func txnStepName(item causal.ItemKey, c coordinator.Change) string {
-	if c.TxnStep.Kind != coordinator.NoStep {
+	if c.TxnStep.Kind != coordinator.NoTransactionStep {
 		return [...]string{"", "lock ", "lock ", "apply ", "release "}[c.TxnStep.Kind] + string(item.Partition)
 	}
 	var record pb.TransactionRecord
@@ -263,8 +263,8 @@ func (s *txnScript) Change(_ context.Context, item causal.ItemKey, c coordinator
 	return r, err
 }
 
-// once intercepts the next occurrence of a step, and fails the test if there is none.
-func (s *txnScript) once(step string, hook stepHook) {
+// interceptOnce intercepts the next occurrence of a step, and fails the test if there is none.
+func (s *txnScript) interceptOnce(step string, hook stepHook) {
 	var called atomic.Bool
 	s.hooks.Store(step, stepHook(func(send func() error) error {
 		if called.Swap(true) {
@@ -279,11 +279,11 @@ func (s *txnScript) once(step string, hook stepHook) {
 	})
 }
 
-func (s *txnScript) before(step string, f func()) {
-	s.once(step, func(send func() error) error { f(); return send() })
+func (s *txnScript) beforeStep(step string, f func()) {
+	s.interceptOnce(step, func(send func() error) error { f(); return send() })
 }
 
-func (s *txnScript) drop(step string) (heal func()) {
+func (s *txnScript) failStep(step string) (heal func()) {
 	s.hooks.Store(step, stepHook(func(func() error) error { return errInjected }))
 	return func() { s.hooks.Delete(step) }
 }
@@ -306,7 +306,7 @@ func (s *txnScript) mustPay() {
 }
 
 func (s *txnScript) payWithoutUnlock(step string) {
-	defer s.drop(step)()
+	defer s.failStep(step)()
 	s.must(nil, s.pay(10))
 }
 

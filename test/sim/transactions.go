@@ -15,17 +15,17 @@ type TransactionStats struct {
 	transactions.Stats
 	// Crashes counts the coordinator crashes after each step.
 	Crashes map[transaction.ProtocolStep]int
-	// Unchecked counts the runs that were not checked, because a majority of replicas may have lost
+	// UncheckedRuns counts the runs that were not checked, because a majority of replicas may have lost
 	// data.
-	Unchecked int
-	// Recovered counts the runs that ended with locks or unfinished transaction records, which
+	UncheckedRuns int
+	// RunsNeedingRecovery counts the runs that ended with locks or unfinished transaction records, which
 	// background recovery had to resolve.
-	Recovered int
-	// Purged counts the runs that purged an item while the clients paused.
-	Purged int
+	RunsNeedingRecovery int
+	// RunsWithPurge counts the runs that purged an item while the clients paused.
+	RunsWithPurge int
 	// The number of checked restores that contained accounts, the subset of them that had to
 	// resolve a pending write, and the number of restores that reported a partial transaction.
-	Restored, RestoredLocks, Partial int
+	CheckedRestores, RestoresWithLocks, PartialRestores int
 	// RestoredHalfApplied counts the restores that had to complete a partly applied transaction.
 	RestoredHalfApplied int
 }
@@ -38,20 +38,20 @@ func (s *TransactionStats) add(o TransactionStats) {
 	for step, n := range o.Crashes {
 		s.Crashes[step] += n
 	}
-	s.Unchecked += o.Unchecked
-	s.Recovered += o.Recovered
-	s.Purged += o.Purged
-	s.Restored += o.Restored
-	s.RestoredLocks += o.RestoredLocks
+	s.UncheckedRuns += o.UncheckedRuns
+	s.RunsNeedingRecovery += o.RunsNeedingRecovery
+	s.RunsWithPurge += o.RunsWithPurge
+	s.CheckedRestores += o.CheckedRestores
+	s.RestoresWithLocks += o.RestoresWithLocks
 	s.RestoredHalfApplied += o.RestoredHalfApplied
-	s.Partial += o.Partial
+	s.PartialRestores += o.PartialRestores
 }
 
 // openTransactions prepares the transaction workload, on a single group of items.
 func (r *run) openTransactions() (err error) {
 	o := transactions.Options{
-		Dial: r.c.dialClient, Seed: r.plan.Seed, Think: (r.plan.Length - r.plan.Idle) / 150, Turnover: time.Hour,
-		Trace: func(op string) { r.trace.add(clients, "%s", op) },
+		Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: (r.plan.Duration - r.plan.ClientPause) / 150, GroupRotationInterval: time.Hour,
+		Trace: func(op string) { r.trace.add(clientHost, "%s", op) },
 	}
 	for _, m := range r.c.members {
 		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)
@@ -65,21 +65,21 @@ func (r *run) openTransactions() (err error) {
 // runTransactions runs the workload and its coordinator faults until ctx ends, except during the
 // plan's idle period.
 func (r *run) runTransactions(ctx context.Context) {
-	stats, faults := &r.result.Stats.Transactions, newStepFaults(r.in)
-	if r.plan.Idle > 0 {
-		active, cancel := context.WithTimeout(ctx, idleFrom)
+	stats, faults := &r.result.Stats.Transactions, newTxnStepFaults(r.in)
+	if r.plan.ClientPause > 0 {
+		active, cancel := context.WithTimeout(ctx, clientPauseStart)
 		defer cancel()
-		faults.during(active, r.transactions.Run)
+		faults.injectDuring(active, r.transactions.Run)
 		before, _ := r.inspectTransactions() // a partial result suffices for statistics
-		_ = sleep(ctx, time.Until(r.log.start.Add(idleFrom+r.plan.Idle)))
+		_ = sleep(ctx, time.Until(r.log.start.Add(clientPauseStart+r.plan.ClientPause)))
 		after, err := r.inspectTransactions()
 		if err == nil && slices.ContainsFunc(before.Items, func(k string) bool { return !slices.Contains(after.Items, k) }) {
-			stats.Purged++
+			stats.RunsWithPurge++
 		}
 	}
-	faults.during(ctx, r.transactions.Run)
+	faults.injectDuring(ctx, r.transactions.Run)
 	if left, _ := r.inspectTransactions(); len(left.Locks)+len(left.Records) > 0 {
-		stats.Recovered++
+		stats.RunsNeedingRecovery++
 	}
 	stats.Stats, stats.Crashes = r.transactions.Stats(), faults.crashes
 }
@@ -87,10 +87,10 @@ func (r *run) runTransactions(ctx context.Context) {
 // inspectTransactions collects the items, locks and unfinished transaction records from the stores
 // of all members. It continues after an error.
 func (r *run) inspectTransactions() (all transactions.Inspection, failure error) {
-	for _, i := range r.in.remaining() {
-		n := r.c.running(i)
+	for _, i := range r.in.survivingNodes() {
+		n := r.c.runningNode(i)
 		if n == nil {
-			if !r.c.idle(i) {
+			if !r.c.isInactive(i) {
 				failure = fmt.Errorf("%s is down", nodeName(i))
 			}
 			continue
@@ -116,15 +116,15 @@ func (r *run) inspectTransactions() (all transactions.Inspection, failure error)
 func (r *run) checkTransactions() {
 	defer r.transactions.Close()
 	if r.in.disksLost > (transactions.Replicas-1)/2 {
-		r.result.Stats.Transactions.Unchecked++
+		r.result.Stats.Transactions.UncheckedRuns++
 		return
 	}
-	if r.plan.Repair > 0 {
+	if r.plan.RepairInterval > 0 {
 		r.restoreTransactions() // first, so that its duration overlaps the wait for recovery
 	}
 	r.awaitTransactionRecovery()
 	for _, v := range r.transactions.Check(context.Background()) {
-		r.trace.add(clients, "VIOLATION %v", v)
+		r.trace.add(clientHost, "VIOLATION %v", v)
 		r.result.Violations = append(r.result.Violations, v)
 	}
 }
@@ -139,14 +139,14 @@ func (r *run) awaitTransactionRecovery() {
 			return
 		}
 		if time.Since(start) > transactions.RecoveryTimeout {
-			r.violate("transactions are unfinished %v after the faults: %q (error: %v)", time.Since(start), left, err)
+			r.addViolation("transactions are unfinished %v after the faults: %q (error: %v)", time.Since(start), left, err)
 			return
 		}
 		// This plan disables background anti-entropy, so run it explicitly. Nothing else updates an
 		// owner that missed a transaction step; see mustConverge.
-		if r.plan.Repair == 0 && time.Since(repaired) > 30*time.Second {
+		if r.plan.RepairInterval == 0 && time.Since(repaired) > 30*time.Second {
 			err := r.transactions.Repair(context.Background(), in) // fails for nodes that are not members
-			r.trace.add(clients, "ran anti-entropy (error: %v)", err)
+			r.trace.add(clientHost, "ran anti-entropy (error: %v)", err)
 			repaired = time.Now()
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/transactions"
 )
 
-// One seed in purgeEvery pauses its transactions until tombstones are purged.
-const purgeEvery = 7
+// One seed in purgeSeedOneIn pauses its transactions until tombstones are purged.
+const purgeSeedOneIn = 7
 
 // useTransactions replaces a plan's workload with transactions.
 func useTransactions(p *Plan) {
@@ -24,26 +24,28 @@ func useTransactions(p *Plan) {
 			p.Faults[i].Amount = -f.Amount // a crash can isolate the node, so jump backward
 		}
 	}
-	blocksPurge := func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted || f.For > idleFrom }
-	if p.Seed%purgeEvery == 0 && p.Idle == 0 && p.Repair > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
+	blocksPurge := func(f Fault) bool {
+		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.Duration > clientPauseStart
+	}
+	if p.Seed%purgeSeedOneIn == 0 && p.ClientPause == 0 && p.RepairInterval > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
 		insertIdlePeriod(p)
 	}
 }
 
-// insertIdlePeriod pauses the clients at idleFrom, and postpones later faults and topology changes.
+// insertIdlePeriod pauses the clients at clientPauseStart, and postpones later faults and topology changes.
 func insertIdlePeriod(p *Plan) {
 	postpone := func(at *time.Duration) {
-		if *at > idleFrom {
-			*at += idleFor
+		if *at > clientPauseStart {
+			*at += clientPauseDuration
 		}
 	}
-	p.Idle = idleFor
-	postpone(&p.Length)
+	p.ClientPause = clientPauseDuration
+	postpone(&p.Duration)
 	for i := range p.Faults {
 		postpone(&p.Faults[i].At)
 	}
-	for i := range p.Moves {
-		postpone(&p.Moves[i].At)
+	for i := range p.TopologyChanges {
+		postpone(&p.TopologyChanges[i].At)
 	}
 }
 
@@ -51,7 +53,7 @@ func insertIdlePeriod(p *Plan) {
 // their coordinators.
 func TestTransactions(t *testing.T) {
 	long.Test(t)
-	all := runSeeds(t, *seeds, func(*Plan) bool { return true }, useTransactions)
+	all := runSeeds(t, *numSeedsFlag, func(*Plan) bool { return true }, useTransactions)
 	t.Logf("transactions: %+v", all.Transactions)
 	if all.Transactions.Committed == 0 {
 		t.Error("no transaction committed")
@@ -65,7 +67,7 @@ func TestTransactions(t *testing.T) {
 func TestTransactionsSample(t *testing.T) {
 	long.Test(t)
 	all := runSeeds(t, 3, losesAtMostOneDisk, useTransactions)
-	if all.Transactions.Unchecked >= all.Runs {
+	if all.Transactions.UncheckedRuns >= all.Runs {
 		t.Error("no run was checked")
 	}
 	if all.Transactions.Committed < 10*all.Runs || len(all.Transactions.Crashes) == 0 {
@@ -82,8 +84,8 @@ func losesAtMostOneDisk(p *Plan) bool {
 			lost += len(f.Nodes)
 		}
 	}
-	for _, m := range p.Moves {
-		if slices.Contains([]MoveKind{LeaveAndDie, RemoveDead, ReplaceDead, ReplaceDeadWithSpare}, m.Kind) {
+	for _, m := range p.TopologyChanges {
+		if slices.Contains([]TopologyChangeKind{LeaveAndDie, RemoveDead, ReplaceDead, ReplaceDeadWithSpare}, m.Kind) {
 			lost++
 		}
 	}
@@ -99,23 +101,23 @@ func checkTransactionCoverage(t *testing.T, all Stats) {
 	}
 	atLeast("commits", s.Committed, 30*runs)
 	atLeast("snapshots", s.Snapshots, 30*runs)
-	atLeast("single-item calls", s.SingleItem, 30*runs)
+	atLeast("single-item calls", s.SingleItemOps, 30*runs)
 	atLeast("rejections", s.Rejected, runs)
 	atLeast("deduplicated requests", s.Deduplicated, runs)
 	atLeast("unknown outcomes", s.Unknown, runs)
-	atLeast("checked runs", runs-s.Unchecked, runs*9/10)
-	atLeast("runs that needed recovery", s.Recovered, runs/4)
-	atLeast("topology changes", all.Moves, runs/10)
+	atLeast("checked runs", runs-s.UncheckedRuns, runs*9/10)
+	atLeast("runs that needed recovery", s.RunsNeedingRecovery, runs/4)
+	atLeast("topology changes", all.TopologyChanges, runs/10)
 	for _, step := range transactions.Steps {
 		atLeast("crashes after step "+string(step), s.Crashes[step], runs/10)
 	}
-	if limit := 1 + runs/100; s.Partial > limit {
-		t.Errorf("restores of a partial transaction: got %d, want at most %d", s.Partial, limit)
+	if limit := 1 + runs/100; s.PartialRestores > limit {
+		t.Errorf("restores of a partial transaction: got %d, want at most %d", s.PartialRestores, limit)
 	}
-	if *repair {
-		atLeast("runs that purged an item", s.Purged, 1+runs/100)
-		atLeast("restores", s.Restored, runs/3)
-		atLeast("restores that met a lock", s.RestoredLocks, runs/10)
+	if *repairFlag {
+		atLeast("runs that purged an item", s.RunsWithPurge, 1+runs/100)
+		atLeast("restores", s.CheckedRestores, runs/3)
+		atLeast("restores that met a lock", s.RestoresWithLocks, runs/10)
 		atLeast("restores of a half-applied transaction", s.RestoredHalfApplied, runs/10)
 	}
 }

@@ -25,7 +25,7 @@ const overflowMessage = "spool overflowed"
 func (r *run) verifyArchive() (restorable map[string]archive.Spans) {
 	report, err := verifyStore(r.c.archive, newSeededReader(r.plan.rng("verify")))
 	if err != nil {
-		r.violate("verify the archive: %v", err)
+		r.addViolation("verify the archive: %v", err)
 		return nil
 	}
 	diskFull := slices.ContainsFunc(r.plan.Faults, func(f Fault) bool { return f.Kind == DiskFull })
@@ -35,20 +35,20 @@ func (r *run) verifyArchive() (restorable map[string]archive.Spans) {
 		case diskFull && strings.Contains(p.Description, overflowMessage):
 			restorable = make(map[string]archive.Spans)
 			for _, b := range report.Buckets {
-				restorable[b.Name] = b.Restorable
+				restorable[b.Name] = b.RestorableTimes
 			}
 		default:
-			r.violate("verify the archive: %s", p.Description)
+			r.addViolation("verify the archive: %s", p.Description)
 		}
 	}
 	return restorable
 }
 
 // verifyStore reads all objects of an archive that holds one cluster.
-func verifyStore(place *memarchive.Backend, rand *seededReader) (*maintenance.Report, error) {
+func verifyStore(backend *memarchive.Backend, rand *seededReader) (*maintenance.Report, error) {
 	ctx := context.Background()
 	a, err := maintenance.Open(ctx, maintenance.Options{
-		Store: place.Store(), Key: archive.Key{7}, Now: time.Now, Rand: rand, ParseMetadata: backup.SummarizeMetadata,
+		Store: backend.Store(), Key: archive.Key{7}, Now: time.Now, Rand: rand, ParseMetadata: backup.SummarizeMetadata,
 	})
 	if err != nil {
 		return nil, err
@@ -62,9 +62,9 @@ func verifyStore(place *memarchive.Backend, rand *seededReader) (*maintenance.Re
 
 // archivedWrites maps the dot of each version in the log objects and full backups of an archive to
 // the write that created the version.
-func archivedWrites(place *memarchive.Backend) (map[causal.Dot]history.WriteID, error) {
+func archivedWrites(backend *memarchive.Backend) (map[causal.Dot]history.WriteID, error) {
 	writes := map[causal.Dot]history.WriteID{}
-	err := forEachArchivedState(place, func(_ []byte, state causal.State) {
+	err := forEachArchivedState(backend, func(_ []byte, state causal.State) {
 		for _, v := range state.Versions {
 			writes[v.Dot] = history.IDOf(v.RequestID)
 		}
@@ -73,15 +73,15 @@ func archivedWrites(place *memarchive.Backend) (map[causal.Dot]history.WriteID, 
 }
 
 // forEachArchivedState visits the item states in all log objects and full backups of an archive.
-func forEachArchivedState(place *memarchive.Backend, visit func(key []byte, s causal.State)) error {
-	place = place.Clone() // nodes keep uploading and merging objects
-	for _, path := range place.Names() {
+func forEachArchivedState(backend *memarchive.Backend, visit func(key []byte, s causal.State)) error {
+	backend = backend.Clone() // nodes keep uploading and merging objects
+	for _, path := range backend.Names() {
 		_, name, _ := strings.Cut(path, "/") // the first element is the cluster's folder
 		if _, ok := archive.ParseName(name); !ok {
 			continue
 		}
 		o, err := archive.Key{7}.Open(name, func(from, size int64) (io.ReadCloser, error) {
-			return place.Read(context.Background(), path, from, size)
+			return backend.Read(context.Background(), path, from, size)
 		})
 		if err != nil {
 			return err

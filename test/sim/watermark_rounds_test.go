@@ -16,12 +16,12 @@ import (
 )
 
 const (
-	// roundEvery is the interval between a partition's watermark rounds.
-	roundEvery = 10 * time.Second
-	// twoRounds is the time limit for two watermark rounds, allowing for a retry of the first.
-	twoRounds = 100 * time.Second
-	// pastPurgeAge exceeds the minimum age at which a tombstone can be purged.
-	pastPurgeAge = 10 * time.Minute
+	// roundInterval is the interval between a partition's watermark rounds.
+	roundInterval = 10 * time.Second
+	// twoRoundsTimeout is the time limit for two watermark rounds, allowing for a retry of the first.
+	twoRoundsTimeout = 100 * time.Second
+	// purgeableAge exceeds the minimum age at which a tombstone can be purged.
+	purgeableAge = 10 * time.Minute
 )
 
 // scriptedCluster is a small cluster for scripted tests. By default it runs anti-entropy and watermark
@@ -31,7 +31,7 @@ type scriptedCluster struct {
 	plan          *Plan
 	c             *cluster
 	itemPlacement *placement
-	bucket        uint64
+	bucketID      uint64
 	keys          []storage.Key
 	deleted       map[string]bool
 }
@@ -39,35 +39,35 @@ type scriptedCluster struct {
 // newScriptedCluster starts four nodes, so each partition has three owners and one other eligible
 // coordinator. It also creates the given number of spare nodes, without starting them. The tap
 // receives every peer message, and the callback can configure the cluster before any node starts.
-func newScriptedCluster(t *testing.T, spare int, see tap, before func(*cluster)) *scriptedCluster {
-	return newScriptedClusterOfSize(t, 4, spare, see, before)
+func newScriptedCluster(t *testing.T, spare int, onMessage tap, configure func(*cluster)) *scriptedCluster {
+	return newScriptedClusterOfSize(t, 4, spare, onMessage, configure)
 }
 
 // newScriptedClusterOfSize starts a scripted test cluster with the given number of nodes.
-func newScriptedClusterOfSize(t *testing.T, nodes, spare int, see tap, before func(*cluster)) *scriptedCluster {
+func newScriptedClusterOfSize(t *testing.T, nodes, spare int, onMessage tap, configure func(*cluster)) *scriptedCluster {
 	p := &Plan{
-		Seed: 1, Nodes: nodes, Spare: spare, Partitions: 8, MemTable: 1 << 20, MaxSiblings: 100, Clocks: make([]Clock, nodes+spare), Repair: roundEvery,
+		Seed: 1, Nodes: nodes, SpareNodes: spare, Partitions: 8, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes+spare), RepairInterval: roundInterval,
 	}
 	c, err := newCluster(p, newTrace())
 	if err != nil {
 		t.Fatal(err)
 	}
 	r := &scriptedCluster{T: t, plan: p, c: c, deleted: map[string]bool{}}
-	t.Cleanup(r.end)
-	c.tap = see
+	t.Cleanup(r.shutdown)
+	c.tap = onMessage
 	for _, m := range c.members {
 		m.cfg.RequestTimeout, m.cfg.ScrubRate = time.Second, 0
 	}
-	before(c)
+	configure(c)
 	for _, m := range c.members {
-		if !m.idle {
+		if !m.inactive {
 			r.must(c.start(int(m.host)))
 		}
 	}
-	r.must(c.awaitReady(startTimeout, r.all()))
+	r.must(c.awaitReady(startTimeout, r.activeNodes()))
 	list, err := c.admin(0).ListBuckets(context.Background(), &pb.ListBucketsRequest{})
 	r.must(err)
-	r.bucket = list.GetBuckets()[0].GetId()
+	r.bucketID = list.GetBuckets()[0].GetId()
 	r.reloadPlacement()
 	return r
 }
@@ -75,12 +75,12 @@ func newScriptedClusterOfSize(t *testing.T, nodes, spare int, see tap, before fu
 // reloadPlacement reloads item placement from the current ring.
 func (r *scriptedCluster) reloadPlacement() {
 	var err error
-	r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}}, map[string]uint64{"default": r.bucket})
+	r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}}, map[string]uint64{"default": r.bucketID})
 	r.must(err)
 }
 
-// end stops the cluster, and logs the trace if the test failed in verbose mode.
-func (r *scriptedCluster) end() {
+// shutdown stops the cluster, and logs the trace if the test failed in verbose mode.
+func (r *scriptedCluster) shutdown() {
 	r.c.close()
 	time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
 	if r.Failed() && testing.Verbose() {
@@ -95,9 +95,9 @@ func (r *scriptedCluster) must(err error) {
 	}
 }
 
-func (r *scriptedCluster) all() []int { return r.c.inUse() }
+func (r *scriptedCluster) activeNodes() []int { return r.c.activeNodes() }
 
-func (r *scriptedCluster) store(i int) *storage.Store { return r.c.running(i).Store() }
+func (r *scriptedCluster) store(i int) *storage.Store { return r.c.runningNode(i).Store() }
 
 func (r *scriptedCluster) owners(k storage.Key) []int {
 	return r.itemPlacement.owners(k.Bucket, k.Token)
@@ -107,17 +107,17 @@ func (r *scriptedCluster) owners(k storage.Key) []int {
 func (r *scriptedCluster) put(name string) storage.Key {
 	k := r.key(name)
 	_, err := r.c.kv(0).Put(context.Background(), &pb.PutRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: k.Partition, Options: &pb.WriteOptions{W: replicas(3)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: k.Partition, Options: &pb.WriteOptions{W: replicaCountLevel(3)},
 	})
 	r.must(err)
 	r.keys = append(r.keys, k)
 	return k
 }
 
-// remove deletes an item at all its owners.
-func (r *scriptedCluster) remove(k storage.Key) {
+// deleteItem deletes an item at all its owners.
+func (r *scriptedCluster) deleteItem(k storage.Key) {
 	_, err := r.c.kv(0).Delete(context.Background(), &pb.DeleteRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Options: &pb.WriteOptions{W: replicas(3)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Options: &pb.WriteOptions{W: replicaCountLevel(3)},
 	})
 	r.must(err)
 	r.deleted[string(k.Partition)] = true
@@ -132,7 +132,7 @@ func (r *scriptedCluster) advanceClocks(d time.Duration) {
 
 func (r *scriptedCluster) key(name string) storage.Key {
 	key := []byte(name)
-	return storage.Key{Bucket: r.bucket, Token: uint64(ring.TokenOf(r.bucket, key)), Partition: key}
+	return storage.Key{Bucket: r.bucketID, Token: uint64(ring.TokenOf(r.bucketID, key)), Partition: key}
 }
 
 // putOnOneOwner stores a put on a single owner, as if it had arrived late from a dead coordinator.
@@ -156,13 +156,13 @@ func (r *scriptedCluster) storeOrphanWrite(k storage.Key, write causal.Write, at
 	state, _ := causal.Mint(causal.Siblings, before, causal.Actor(h), h, write)
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	took := true
+	allAccepted := true
 	for _, i := range at {
 		errs := r.store(i).Merge(ctx, []storage.MergeRequest{{Key: k, Policy: causal.Siblings, State: state,
 			Group: 3, NewWriteTimestamp: h, Sync: true}})
-		took = took && errs[0] == nil
+		allAccepted = allAccepted && errs[0] == nil
 	}
-	return took
+	return allAccepted
 }
 
 // state reads an item directly from a node's store.
@@ -172,12 +172,12 @@ func (r *scriptedCluster) state(at int, k storage.Key) causal.State {
 	return state
 }
 
-// converged returns an error unless all owners hold identical replicas of each live item, and no
+// checkConverged returns an error unless all owners hold identical replicas of each live item, and no
 // node holds anything else, including tombstones.
-func (r *scriptedCluster) converged() error {
+func (r *scriptedCluster) checkConverged() error {
 	for _, k := range r.keys {
 		owners := r.owners(k)
-		for _, i := range r.all() {
+		for _, i := range r.activeNodes() {
 			state := r.state(i, k)
 			live, want := len(state.Versions) > 0 && state.Live(), slices.Contains(owners, i) && !r.deleted[string(k.Partition)]
 			switch {
@@ -194,7 +194,7 @@ func (r *scriptedCluster) converged() error {
 
 // describeWatermarks formats each node's version count and watermarks for an item, for failure messages.
 func (r *scriptedCluster) describeWatermarks(k storage.Key) (out string) {
-	for _, i := range r.all() {
+	for _, i := range r.activeNodes() {
 		c := r.store(i).WatermarksFor(3, k.Token)
 		out += fmt.Sprintf("\n%s has %d versions, %+v, closed timestamp %v", nodeName(i), len(r.state(i, k).Versions), c, r.store(i).WatermarkStore().ClosedTimestamp())
 	}
@@ -217,8 +217,8 @@ func (r *scriptedCluster) await(what string, within time.Duration, check func() 
 	}
 }
 
-// watermarksReach returns an error unless every owner of every item has a low watermark of at least h.
-func (r *scriptedCluster) watermarksReach(h causal.HLC) error {
+// checkWatermarksAtLeast returns an error unless every owner of every item has a low watermark of at least h.
+func (r *scriptedCluster) checkWatermarksAtLeast(h causal.HLC) error {
 	for _, k := range r.keys {
 		for _, i := range r.owners(k) {
 			if c := r.store(i).WatermarksFor(3, k.Token); c.LowWatermark < h {

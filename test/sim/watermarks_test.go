@@ -23,25 +23,25 @@ type switchableTap struct {
 
 func (w *switchableTap) dispatch(m message) tapAction {
 	w.mu.Lock()
-	see := w.handler
+	handler := w.handler
 	w.mu.Unlock()
-	if see == nil {
+	if handler == nil {
 		return deliver
 	}
-	return see(m)
+	return handler(m)
 }
 
-func (w *switchableTap) set(see tap) {
+func (w *switchableTap) set(handler tap) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.handler = see
+	w.handler = handler
 }
 
 // TestLowWatermarkInvariant checks the low watermark invariant in scenarios that depend on the order of the
 // steps in a watermark round.
 func TestLowWatermarkInvariant(t *testing.T) {
-	for name, story := range map[string]func(*scriptedCluster, *switchableTap){
-		"LateWrite": lateWrite, "BrokenExchange": brokenExchange, "LeaderLosesItem": leaderLosesItem, "OwnerDown": ownerDown,
+	for name, scenario := range map[string]func(*scriptedCluster, *switchableTap){
+		"LateWrite": lateWrite, "BrokenExchange": failedAntiEntropy, "LeaderLosesItem": leaderLosesItem, "OwnerDown": ownerDown,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -50,11 +50,11 @@ func TestLowWatermarkInvariant(t *testing.T) {
 				for i := range 16 {
 					r.put(fmt.Sprint("item-", i))
 				}
-				time.Sleep(2 * roundEvery)
-				r.await("low watermarks advance", twoRounds, func() error { return r.watermarksReach(1) })
-				story(r, w)
+				time.Sleep(2 * roundInterval)
+				r.await("low watermarks advance", twoRoundsTimeout, func() error { return r.checkWatermarksAtLeast(1) })
+				scenario(r, w)
 				w.set(nil)
-				r.await("replicas converge", twoRounds, r.converged)
+				r.await("replicas converge", twoRoundsTimeout, r.checkConverged)
 				r.checkWatermarks("at the end")
 			})
 		})
@@ -63,7 +63,7 @@ func TestLowWatermarkInvariant(t *testing.T) {
 
 // checkDuringRounds waits for n round intervals and checks the low watermark invariant every second.
 func (r *scriptedCluster) checkDuringRounds(n int) {
-	for over := time.Now().Add(time.Duration(n) * roundEvery); time.Now().Before(over); time.Sleep(time.Second) {
+	for deadline := time.Now().Add(time.Duration(n) * roundInterval); time.Now().Before(deadline); time.Sleep(time.Second) {
 		r.checkWatermarks("during watermark rounds")
 		if r.Failed() {
 			r.FailNow()
@@ -77,9 +77,9 @@ func (r *scriptedCluster) checkDuringRounds(n int) {
 func lateWrite(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)
-	for _, from := range r.all() {
-		for _, to := range r.all() {
-			r.c.set(link{hostID(from), hostID(to)}, memnet.LinkState{Delay: 20 * time.Millisecond})
+	for _, from := range r.activeNodes() {
+		for _, to := range r.activeNodes() {
+			r.c.setLinkState(link{hostID(from), hostID(to)}, memnet.LinkState{Delay: 20 * time.Millisecond})
 		}
 	}
 	r.advanceClocks(time.Minute)
@@ -93,26 +93,26 @@ func lateWrite(r *scriptedCluster, w *switchableTap) {
 	r.checkDuringRounds(2)
 }
 
-// brokenExchange stores a write on a single owner, and fails every anti-entropy exchange with that
+// failedAntiEntropy stores a write on a single owner, and fails every anti-entropy exchange with that
 // owner by partitioning the pair until the request times out.
-func brokenExchange(r *scriptedCluster, w *switchableTap) {
+func failedAntiEntropy(r *scriptedCluster, w *switchableTap) {
 	k := r.keys[0]
-	alone := hostID(r.owners(k)[1])
-	r.putOnOneOwner(int(alone), k)
+	soleHolder := hostID(r.owners(k)[1])
+	r.putOnOneOwner(int(soleHolder), k)
 	partition := uint32(r.itemPlacement.layout.PartitionOf(ring.Token(k.Token)))
 	w.set(func(m message) tapAction {
-		if slices.Contains(m.request.GetCompareRoots().GetPartitions(), partition) && (m.from == alone || m.to == alone) {
-			r.cut(m.from, m.to, true)
-			time.AfterFunc(r.c.members[0].cfg.RequestTimeout*6/5, func() { r.cut(m.from, m.to, false) })
+		if slices.Contains(m.request.GetCompareRoots().GetPartitions(), partition) && (m.from == soleHolder || m.to == soleHolder) {
+			r.setPartitioned(m.from, m.to, true)
+			time.AfterFunc(r.c.members[0].cfg.RequestTimeout*6/5, func() { r.setPartitioned(m.from, m.to, false) })
 		}
 		return deliver
 	})
 	r.checkDuringRounds(4)
 }
 
-func (r *scriptedCluster) cut(a, b hostID, cut bool) {
-	r.c.set(link{a, b}, memnet.LinkState{Cut: cut})
-	r.c.set(link{b, a}, memnet.LinkState{Cut: cut})
+func (r *scriptedCluster) setPartitioned(a, b hostID, cut bool) {
+	r.c.setLinkState(link{a, b}, memnet.LinkState{Cut: cut})
+	r.c.setLinkState(link{b, a}, memnet.LinkState{Cut: cut})
 }
 
 // leaderLosesItem drops the requests with which a round's leader raises the other owners' low
@@ -131,7 +131,7 @@ func leaderLosesItem(r *scriptedCluster, w *switchableTap) {
 		return deliver
 	})
 	before := r.store(leader).WatermarksFor(3, k.Token).LowWatermark
-	r.await("the leader raises its low watermark", twoRounds, func() error {
+	r.await("the leader raises its low watermark", twoRoundsTimeout, func() error {
 		if c := r.store(leader).WatermarksFor(3, k.Token); c.LowWatermark <= before {
 			return fmt.Errorf("%+v", c)
 		}
@@ -146,19 +146,19 @@ func leaderLosesItem(r *scriptedCluster, w *switchableTap) {
 func ownerDown(r *scriptedCluster, _ *switchableTap) {
 	k := r.keys[0]
 	owners := r.owners(k)
-	away := owners[2]
-	r.c.crash(away, 0)
+	downNode := owners[2]
+	r.c.crash(downNode, 0)
 	if !r.storeOrphanWrite(k, causal.Write{Tombstone: true, Context: r.state(owners[0], k).Context()}, owners[:2]...) {
 		r.Fatal("the delete was refused")
 	}
 	r.deleted[string(k.Partition)] = true
-	r.advanceClocks(pastPurgeAge)
-	time.Sleep(5 * roundEvery)
+	r.advanceClocks(purgeableAge)
+	time.Sleep(5 * roundInterval)
 	for _, i := range owners[:2] {
 		if len(r.state(i, k).Versions) == 0 {
-			r.Errorf("%s has purged a tombstone that %s, which is down, has not seen", nodeName(i), nodeName(away))
+			r.Errorf("%s has purged a tombstone that %s, which is down, has not seen", nodeName(i), nodeName(downNode))
 		}
 	}
-	r.must(r.c.start(away))
-	r.must(r.c.awaitReady(healTimeout, r.all()))
+	r.must(r.c.start(downNode))
+	r.must(r.c.awaitReady(healTimeout, r.activeNodes()))
 }

@@ -19,9 +19,9 @@ import (
 	"github.com/starling-db/starling/test/lines"
 )
 
-// log collects the history of a run. The plan bounds its size, because each session issues one
+// historyLog collects the history of a run. The plan bounds its size, because each session issues one
 // operation at a time.
-type log struct {
+type historyLog struct {
 	*history.Recorder
 	start time.Time
 	trace *trace
@@ -29,14 +29,14 @@ type log struct {
 }
 
 // end records a finished operation.
-func (l *log) end(op *history.Op) {
-	op.Faulted = l.in.faulted(l.start.Add(op.Start), time.Now())
+func (l *historyLog) end(op *history.Op) {
+	op.DuringFault = l.in.hadFaultDuring(l.start.Add(op.Start), time.Now())
 	l.End(op)
-	l.trace.add(clients, "%s", describe(op))
+	l.trace.add(clientHost, "%s", formatOp(op))
 }
 
-// describe formats an operation as one trace line.
-func describe(op *history.Op) string {
+// formatOp formats an operation as one trace line.
+func formatOp(op *history.Op) string {
 	mode := "sloppy"
 	if op.Strict {
 		mode = "strict"
@@ -48,7 +48,7 @@ func describe(op *history.Op) string {
 		op.Quorum,
 		op.Start.Seconds(), op.Outcome)
 	if op.Kind != history.Read {
-		text += fmt.Sprintf(" %.12s %q saw %.12q dot %v acks %d", op.Write, op.Value, op.Saw, op.Dot, op.Acks)
+		text += fmt.Sprintf(" %.12s %q saw %.12q dot %v acks %d", op.Write, op.Value, op.ContextWrites, op.Dot, op.Acks)
 	}
 	if op.If != (history.Condition{}) || op.ConditionFailed {
 		text += fmt.Sprintf(" if %.12v, judged %t vague %t repeated %t", op.If, op.ConditionFailed, op.VersionsOmitted, op.Repeated)
@@ -64,8 +64,8 @@ func describe(op *history.Op) string {
 
 // causalContext is a context token and the writes that it covers.
 type causalContext struct {
-	token []byte
-	saw   []history.WriteID
+	token         []byte
+	coveredWrites []history.WriteID
 }
 
 // session is a running client. Unlike the sessions of test/workload, it can call nodes directly and
@@ -75,18 +75,18 @@ type session struct {
 	index  int
 	bucket Bucket
 	// The plan's key rotation interval and number of contended partition keys.
-	turnover time.Duration
-	spread   int
-	c        *cluster
-	log      *log
-	rng      *rand.Rand
-	ids      *seededReader
-	library  *client.Client // nil if the session calls nodes directly
-	compared int            // client-coordinated reads; set by close
-	values   int
-	last     map[history.Key]causalContext // context of the session's last write to each item
-	old      []oldWrite                    // writes that may be repeated
-	numbers  *lines.Counters               // shared by all sessions
+	keyRotationInterval    time.Duration
+	numPartitionKeys       int
+	c                      *cluster
+	log                    *historyLog
+	rng                    *rand.Rand
+	requestIDSource        *seededReader
+	libraryClient          *client.Client // nil if the session calls nodes directly
+	clientCoordinatedReads int            // client-coordinated reads; set by close
+	numValues              int
+	lastWriteContext       map[history.Key]causalContext // context of the session's last write to each item
+	savedWrites            []oldWrite                    // writes that may be repeated
+	increments             *lines.IncrementGenerator     // shared by all sessions
 
 	nodes []int // the nodes that it calls directly; nil means all
 	// token and libraryToken hold the session token of direct calls and of the library.
@@ -96,10 +96,10 @@ type session struct {
 
 // oldWrite is an earlier write, saved so that the session can resend it unchanged.
 type oldWrite struct {
-	op      history.Op
-	id      causal.RequestID
-	context []byte
-	change  *pb.ChangeRequest // nil for a plain put or delete
+	op             history.Op
+	id             causal.RequestID
+	context        []byte
+	conditionalReq *pb.ChangeRequest // nil for a plain put or delete
 }
 
 // maxOldWrites limits the writes that a session saves for resending.
@@ -107,26 +107,26 @@ const maxOldWrites = 20
 
 func (s *session) run(ctx context.Context) {
 	total := 0
-	for _, w := range s.Weights {
+	for _, w := range s.ActionWeights {
 		total += w
 	}
-	for sleep(ctx, time.Duration(s.rng.ExpFloat64()*float64(s.Think))) == nil {
-		if s.Register {
-			s.register()
+	for sleep(ctx, time.Duration(s.rng.ExpFloat64()*float64(s.ThinkTime))) == nil {
+		if s.SingleWriter {
+			s.writeRegister()
 			continue
 		}
-		if s.Batch {
-			s.batch()
+		if s.UseBatches {
+			s.runBatchStep()
 			continue
 		}
-		if s.Hot {
-			s.hot()
+		if s.WritesHotKey {
+			s.writeHotKey()
 			continue
 		}
 		at := s.rng.IntN(total)
-		for a, w := range s.Weights {
+		for a, w := range s.ActionWeights {
 			if at -= w; at < 0 {
-				s.act(action(a), s.pickKey())
+				s.runAction(action(a), s.pickKey())
 				break
 			}
 		}
@@ -139,17 +139,17 @@ func (s *session) pickKey() history.Key {
 	if s.bucket.Policy != history.Linear && s.rng.IntN(6) == 0 {
 		return s.registerKey() // only the register session writes this key
 	}
-	n := s.rng.IntN(s.bucket.Items)
+	n := s.rng.IntN(s.bucket.NumContendedItems)
 	return history.Key{
-		Bucket: s.Bucket, Partition: fmt.Sprintf("p%d", n%s.spread),
-		Sort: fmt.Sprintf("%d-%d", time.Since(s.log.start)/s.turnover, n/s.spread),
+		Bucket: s.Bucket, Partition: fmt.Sprintf("p%d", n%s.numPartitionKeys),
+		Sort: fmt.Sprintf("%d-%d", time.Since(s.log.start)/s.keyRotationInterval, n/s.numPartitionKeys),
 	}
 }
 
 // freshKey returns a new key that no other session writes.
 func (s *session) freshKey() history.Key {
 	return history.Key{
-		Bucket: s.Bucket, Partition: fmt.Sprintf("fresh%d", s.values%8), Sort: fmt.Sprintf("%d-%d", s.index, s.values),
+		Bucket: s.Bucket, Partition: fmt.Sprintf("fresh%d", s.numValues%8), Sort: fmt.Sprintf("%d-%d", s.index, s.numValues),
 	}
 }
 
@@ -157,11 +157,11 @@ func (s *session) registerKey() history.Key {
 	return history.Key{Bucket: s.Bucket, Partition: "register-" + s.Bucket}
 }
 
-// register performs one step of a single-writer session. It overwrites the item with its last
+// writeRegister performs one step of a single-writer session. It overwrites the item with its last
 // write's context, and reads first if it has none, or at random.
-func (s *session) register() {
+func (s *session) writeRegister() {
 	key := s.registerKey()
-	from, ok := s.last[key]
+	from, ok := s.lastWriteContext[key]
 	if !ok || s.rng.IntN(5) == 0 {
 		if from, ok = s.get(key); !ok {
 			return
@@ -170,27 +170,27 @@ func (s *session) register() {
 	s.put(key, from)
 }
 
-// hot overwrites the session's hot item. Occasionally it instead retries an earlier write, whose
+// writeHotKey overwrites the session's hot item. Occasionally it instead retries an earlier write, whose
 // request ID may have been evicted from the item's causal history.
-func (s *session) hot() {
+func (s *session) writeHotKey() {
 	if s.rng.IntN(50) == 0 {
-		s.repeat()
+		s.resendOldWrite()
 		return
 	}
-	s.act(chain, history.Key{Bucket: s.Bucket, Partition: "hot"})
+	s.runAction(chainedPut, history.Key{Bucket: s.Bucket, Partition: "hot"})
 }
 
-func (s *session) act(a action, key history.Key) {
+func (s *session) runAction(a action, key history.Key) {
 	if a != query && key == s.registerKey() {
 		a = read
 	}
 	switch a {
 	case freshPut:
 		s.put(s.freshKey(), causalContext{})
-	case burst:
+	case burstPuts:
 		key := s.freshKey()
 		for range 2 + s.rng.IntN(3) {
-			s.put(key, s.last[key])
+			s.put(key, s.lastWriteContext[key])
 		}
 	case blindPut:
 		s.put(key, causalContext{})
@@ -203,16 +203,16 @@ func (s *session) act(a action, key history.Key) {
 		if a == updateTwice {
 			s.put(key, from)
 		}
-	case chain:
-		from, ok := s.last[key]
+	case chainedPut:
+		from, ok := s.lastWriteContext[key]
 		if !ok {
 			from, _ = s.get(key)
 		}
 		s.put(key, from)
-	case deleteRead:
+	case readThenDelete:
 		if from, ok := s.get(key); ok && len(from.token) > 0 {
 			s.delete(key, from)
-			if from, ok := s.last[key]; ok && s.rng.IntN(2) == 0 {
+			if from, ok := s.lastWriteContext[key]; ok && s.rng.IntN(2) == 0 {
 				s.put(key, from) // recreate the item
 			}
 		}
@@ -221,23 +221,23 @@ func (s *session) act(a action, key history.Key) {
 	case read:
 		s.get(key)
 	case query:
-		s.query(fmt.Sprintf("p%d", s.rng.IntN(s.spread)))
-	case repeat:
-		s.repeat()
-	case putAbsent:
-		s.putAbsent(key)
+		s.query(fmt.Sprintf("p%d", s.rng.IntN(s.numPartitionKeys)))
+	case resendWrite:
+		s.resendOldWrite()
+	case putIfAbsent:
+		s.putIfAbsent(key)
 	case compareAndSet:
 		s.compareAndSet(key)
 	case add:
-		s.add()
+		s.increment()
 	}
 }
 
 func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
-	op := &history.Op{Session: s.index, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Memory: s.bucket.Memory}
-	op.HasToken = s.Token
+	op := &history.Op{Session: s.index, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability}
+	op.HasToken = s.UseSessionToken
 	if kind == history.Read {
-		op.Quorum, op.Memory = s.R, false
+		op.Quorum, op.MemoryDurability = s.R, false
 	}
 	return op
 }
@@ -246,18 +246,18 @@ func (s *session) put(key history.Key, from causalContext) { s.write(s.newPut(ke
 
 // newPut returns a put with a unique value.
 func (s *session) newPut(key history.Key) *history.Op {
-	s.values++
+	s.numValues++
 	op := s.newOp(history.Put, key)
-	op.Value = fmt.Sprintf("v%d-%d", s.index, s.values)
-	if s.ByDatacenter && s.values%3 == 0 {
-		op.Value += strings.Repeat("~", relayedBytes)
+	op.Value = fmt.Sprintf("v%d-%d", s.index, s.numValues)
+	if s.UseDatacenterLevels && s.numValues%3 == 0 {
+		op.Value += strings.Repeat("~", relayedValueBytes)
 	}
 	return op
 }
 
 func (s *session) delete(key history.Key, from causalContext) {
 	op := s.newOp(history.Delete, key)
-	op.CoversAll = len(from.token) == 0
+	op.DeletesAllVersions = len(from.token) == 0
 	s.write(op, from)
 }
 
@@ -265,46 +265,46 @@ func (s *session) delete(key history.Key, from causalContext) {
 func (s *session) write(op *history.Op, from causalContext) {
 	id := s.prepareWrite(op, from)
 	s.send(op, id, from.token)
-	s.keep(oldWrite{op: *op, id: id, context: from.token})
+	s.saveForResend(oldWrite{op: *op, id: id, context: from.token})
 }
 
 // prepareWrite generates a request ID for op, and records it in op together with the context.
 func (s *session) prepareWrite(op *history.Op, from causalContext) causal.RequestID {
 	id := s.requestID()
-	op.Write, op.Saw, op.Blind = history.IDOf(id), from.saw, len(from.token) == 0 && !op.CoversAll
-	if s.bucket.Policy == history.Linear && len(from.saw) > 0 {
-		op.If.LastWrite = from.saw[0] // the context acts as a condition on the last write
+	op.Write, op.ContextWrites, op.Blind = history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.DeletesAllVersions
+	if s.bucket.Policy == history.Linear && len(from.coveredWrites) > 0 {
+		op.If.LastWrite = from.coveredWrites[0] // the context acts as a condition on the last write
 	}
 	return id
 }
 
 func (s *session) requestID() causal.RequestID {
-	id, err := causal.NewRequestID(time.Now().UnixMilli(), s.ids)
+	id, err := causal.NewRequestID(time.Now().UnixMilli(), s.requestIDSource)
 	if err != nil {
 		panic(err) // seededReader never fails
 	}
 	return id
 }
 
-func (s *session) keep(w oldWrite) {
-	if len(s.old) < maxOldWrites {
-		s.old = append(s.old, w)
+func (s *session) saveForResend(w oldWrite) {
+	if len(s.savedWrites) < maxOldWrites {
+		s.savedWrites = append(s.savedWrites, w)
 	}
 }
 
-// repeat resends an old write unchanged, as a client would after losing the response.
-func (s *session) repeat() {
-	if len(s.old) == 0 {
+// resendOldWrite resends an old write unchanged, as a client would after losing the response.
+func (s *session) resendOldWrite() {
+	if len(s.savedWrites) == 0 {
 		return
 	}
-	i := s.rng.IntN(len(s.old))
-	w := s.old[i]
-	s.old = slices.Delete(s.old, i, i+1)
+	i := s.rng.IntN(len(s.savedWrites))
+	w := s.savedWrites[i]
+	s.savedWrites = slices.Delete(s.savedWrites, i, i+1)
 	op := w.op
 	op.Repeated, op.Dot, op.Acks, op.Fallbacks, op.Error, op.Attempts = false, causal.Dot{}, 0, 0, "", 0
 	op.ConditionFailed, op.VersionsOmitted, op.Versions = false, false, nil
-	if w.change != nil {
-		s.sendChange(&op, w.change)
+	if w.conditionalReq != nil {
+		s.sendChange(&op, w.conditionalReq)
 		return
 	}
 	s.send(&op, w.id, w.context)
@@ -313,23 +313,23 @@ func (s *session) repeat() {
 // send retries a write until its outcome is known or no attempts remain.
 func (s *session) send(op *history.Op, id causal.RequestID, token []byte) {
 	s.log.Begin(op)
-	w, err := s.try(op, func(ctx context.Context) (*pb.PutResponse, error) { return s.sendOnce(ctx, op, id, token) })
+	w, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) { return s.sendOnce(ctx, op, id, token) })
 	s.finishWrite(op, w, err)
 }
 
 // finishWrite records the result of a write's last attempt and ends the operation.
 func (s *session) finishWrite(op *history.Op, w *pb.PutResponse, err error) {
-	delete(s.last, op.Key)
+	delete(s.lastWriteContext, op.Key)
 	if err == nil {
 		op.Dot = dotOf(w.GetDot())
 		op.Acks, op.Fallbacks, op.Repeated = int(w.GetAcknowledged()), int(w.GetFallbacks()), w.GetRepeated()
-		if s.ByMajority { // a resized bucket may have more replicas than the checkers assume
+		if s.UseMajorityLevel { // a resized bucket may have more replicas than the checkers assume
 			op.Acks, op.Fallbacks = min(op.Acks, minReplicas), min(op.Fallbacks, minReplicas)
 		}
 		op.AckedBy = ackedBy(w.GetExplain())
 		overtaken := s.bucket.Policy == history.Linear && op.Dot == (causal.Dot{}) // the context covers later writes
 		if len(w.GetContext()) > 0 && !overtaken {
-			s.last[op.Key] = causalContext{w.GetContext(), []history.WriteID{op.Write}}
+			s.lastWriteContext[op.Key] = causalContext{w.GetContext(), []history.WriteID{op.Write}}
 		}
 	}
 	s.log.end(op)
@@ -352,11 +352,11 @@ func dotOf(d *pb.Dot) causal.Dot {
 func (s *session) sendOnce(
 	ctx context.Context, op *history.Op, id causal.RequestID, token []byte,
 ) (*pb.PutResponse, error) {
-	if s.library != nil {
+	if s.libraryClient != nil {
 		return s.sendByLibrary(ctx, op, id, token)
 	}
 	kv := s.kv()
-	o := &pb.WriteOptions{W: s.level(op.Quorum), Mode: mode(op.Strict), Explain: s.rng.IntN(3) == 0}
+	o := &pb.WriteOptions{W: s.consistencyLevel(op.Quorum), Mode: quorumMode(op.Strict), Explain: s.rng.IntN(3) == 0}
 	key := keyOf(op.Key)
 	if op.Kind == history.Put {
 		return kv.Put(ctx, &pb.PutRequest{
@@ -380,19 +380,19 @@ func keyOf(k history.Key) *pb.ItemKey {
 	return &pb.ItemKey{PartitionKey: []byte(k.Partition), SortKey: []byte(k.Sort)}
 }
 
-func replicas(n int) *pb.Consistency {
+func replicaCountLevel(n int) *pb.Consistency {
 	return &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: uint32(n)}}
 }
 
-func mode(strict bool) pb.QuorumMode {
+func quorumMode(strict bool) pb.QuorumMode {
 	if strict {
 		return pb.QuorumMode_QUORUM_MODE_STRICT
 	}
 	return pb.QuorumMode_QUORUM_MODE_SLOPPY
 }
 
-// try retries do until it succeeds or no attempts remain, and records the outcome in op.
-func (s *session) try(op *history.Op, do func(ctx context.Context) (*pb.PutResponse, error)) (*pb.PutResponse, error) {
+// retry retries do until it succeeds or no attempts remain, and records the outcome in op.
+func (s *session) retry(op *history.Op, do func(ctx context.Context) (*pb.PutResponse, error)) (*pb.PutResponse, error) {
 	unknown := false
 	for {
 		op.Attempts++
@@ -409,7 +409,7 @@ func (s *session) try(op *history.Op, do func(ctx context.Context) (*pb.PutRespo
 			return nil, err
 		}
 		unknown = unknown || !isDefiniteFailure(err)
-		if op.Attempts >= s.Tries || s.library != nil {
+		if op.Attempts >= s.MaxAttempts || s.libraryClient != nil {
 			op.Outcome = history.Refused
 			if unknown {
 				op.Outcome = history.Unknown
@@ -448,14 +448,14 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 	key := op.Key
 	s.log.Begin(op)
 	var got *pb.GetResponse
-	_, err := s.try(op, func(ctx context.Context) (*pb.PutResponse, error) {
+	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
 		var err error
-		if s.library != nil {
+		if s.libraryClient != nil {
 			got, err = s.getByLibrary(ctx, key)
 			return nil, err
 		}
 		got, err = s.kv().Get(ctx, &pb.GetRequest{
-			Bucket: s.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: s.level(s.R), Mode: mode(s.Strict)},
+			Bucket: s.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)},
 		})
 		return nil, err
 	})
@@ -469,7 +469,7 @@ func (s *session) finishRead(op *history.Op, got *pb.GetResponse, err error) (ou
 		if len(op.Versions) > 0 {
 			out.token = got.GetContext()
 			for _, v := range op.Versions {
-				out.saw = append(out.saw, v.Write)
+				out.coveredWrites = append(out.coveredWrites, v.Write)
 			}
 		}
 	}
@@ -494,11 +494,11 @@ func (s *session) query(partition string) {
 	op.Strict = false
 	s.log.Begin(op)
 	var got *pb.QueryResponse
-	_, err := s.try(op, func(ctx context.Context) (*pb.PutResponse, error) {
+	_, err := s.retry(op, func(ctx context.Context) (*pb.PutResponse, error) {
 		var err error
-		got, err = s.c.kv(pick(s.rng, s.c.inUse()...)).Query(ctx, &pb.QueryRequest{
+		got, err = s.c.kv(pick(s.rng, s.c.activeNodes()...)).Query(ctx, &pb.QueryRequest{
 			Bucket: s.Bucket, PartitionKey: []byte(partition),
-			Options: &pb.ReadOptions{R: s.level(s.R), Mode: mode(s.Strict)},
+			Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)},
 		})
 		return nil, err
 	})
@@ -533,9 +533,9 @@ func (s *session) sendByLibrary(
 	var w *client.Written
 	var err error
 	if op.Kind == history.Put {
-		w, err = s.library.Put(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), []byte(op.Value), o...)
+		w, err = s.libraryClient.Put(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), []byte(op.Value), o...)
 	} else {
-		w, err = s.library.Delete(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), o...)
+		w, err = s.libraryClient.Delete(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), o...)
 	}
 	if err != nil {
 		return nil, err
@@ -551,7 +551,7 @@ func (s *session) getByLibrary(ctx context.Context, key history.Key) (*pb.GetRes
 	if s.Strict {
 		o = append(o, client.Strict())
 	}
-	got, err := s.library.Get(ctx, s.Bucket, client.NewKey(key.Partition, key.Sort), o...)
+	got, err := s.libraryClient.Get(ctx, s.Bucket, client.NewKey(key.Partition, key.Sort), o...)
 	if err != nil {
 		return nil, err
 	}
@@ -568,7 +568,7 @@ func (s *session) getByLibrary(ctx context.Context, key history.Key) (*pb.GetRes
 
 // open creates the session's client if the session uses the client library.
 func (s *session) open() error {
-	if !s.Library {
+	if !s.UseClientLibrary {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
@@ -577,17 +577,17 @@ func (s *session) open() error {
 	for _, m := range s.c.members {
 		addrs = append(addrs, m.cfg.ClientAddr)
 	}
-	cl, err := client.Open(ctx, addrs, client.RandomFrom(s.ids), client.DialWith(s.c.dialClient))
-	s.library = cl
-	if err == nil && s.Token {
+	cl, err := client.Open(ctx, addrs, client.RandomFrom(s.requestIDSource), client.DialWith(s.c.dialClient))
+	s.libraryClient = cl
+	if err == nil && s.UseSessionToken {
 		s.libraryToken = cl.NewSession()
 	}
 	return err
 }
 
 func (s *session) close() {
-	if s.library != nil {
-		s.compared = int(s.library.Stats().Compared)
-		_ = s.library.Close() // never fails
+	if s.libraryClient != nil {
+		s.clientCoordinatedReads = int(s.libraryClient.Stats().Compared)
+		_ = s.libraryClient.Close() // never fails
 	}
 }

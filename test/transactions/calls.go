@@ -13,20 +13,20 @@ import (
 
 const (
 	readTimeout = time.Second
-	// A write with an unknown outcome is resent for up to resendFor, which is within the retry window.
-	resendFor   = 45 * time.Second
-	resendPause = 100 * time.Millisecond
+	// A write with an unknown outcome is resent for up to resendTimeout, which is within the retry window.
+	resendTimeout = 45 * time.Second
+	resendPause   = 100 * time.Millisecond
 )
 
 // writeTimeouts lists the timeouts from which each write picks one at random. The last exceeds the
 // server's deadline for a transaction attempt.
 var writeTimeouts = []time.Duration{300 * time.Millisecond, time.Second, time.Second, 5 * time.Second}
 
-func (w *worker) anyClient() *client.Client {
+func (w *worker) randomClient() *client.Client {
 	if w.rng.IntN(4) == 0 {
-		return w.routed
+		return w.routingClient
 	}
-	return w.pinned[w.rng.IntN(len(w.pinned))]
+	return w.pinnedClients[w.rng.IntN(len(w.pinnedClients))]
 }
 
 func valueOf(r *client.Result) string {
@@ -35,17 +35,17 @@ func valueOf(r *client.Result) string {
 }
 
 // read gets one item or a snapshot of several, and records the result.
-func (w *worker) read(items ...int) (v values, err error) {
+func (w *worker) read(items ...int) (v groupValues, err error) {
 	var refs []client.ItemRef
 	for _, item := range items {
 		refs = append(refs, w.group.ref(item))
 	}
-	op := &operation{start: w.clock.Add(1), outcome: observed}
+	op := &operation{start: w.clock.Add(1), outcome: outcomeRead}
 	ctx, results := context.Background(), make([]*client.Result, 1)
 	if len(items) == 1 {
-		results[0], err = w.anyClient().Get(ctx, refs[0].Bucket, refs[0].Key, client.Timeout(readTimeout))
+		results[0], err = w.randomClient().Get(ctx, refs[0].Bucket, refs[0].Key, client.Timeout(readTimeout))
 	} else {
-		results, err = w.anyClient().Transactions().Get(ctx, refs, client.Timeout(readTimeout))
+		results, err = w.randomClient().Transactions().Get(ctx, refs, client.Timeout(readTimeout))
 	}
 	if err != nil {
 		return v, err
@@ -60,16 +60,16 @@ func (w *worker) read(items ...int) (v values, err error) {
 
 // write sends op and records its outcome. The end of ctx stops resends, but not a call in flight.
 func (w *worker) write(ctx context.Context, op *operation) error {
-	ctx, cancel := context.WithTimeout(ctx, resendFor)
+	ctx, cancel := context.WithTimeout(ctx, resendTimeout)
 	defer cancel()
-	c := w.anyClient()
-	op.start, op.resent = w.clock.Add(1), c == w.routed
+	c := w.randomClient()
+	op.start, op.resent = w.clock.Add(1), c == w.routingClient
 	commit, err := w.send(c, op)
 	op.outcome = outcomeOf(commit, err)
-	if e, ok := errors.AsType[*client.Error](err); ok && !w.abandons(op) {
+	if e, ok := errors.AsType[*client.Error](err); ok && !w.shouldAbandon(op) {
 		for op.outcome == unknown && workers.Sleep(ctx, resendPause) {
 			op.resent = true
-			commit, err = w.send(w.anyClient(), op, client.WithRequestID(e.RequestID))
+			commit, err = w.send(w.randomClient(), op, client.WithRequestID(e.RequestID))
 			if o := outcomeOf(commit, err); o != failed {
 				op.outcome = o
 			}
@@ -78,15 +78,15 @@ func (w *worker) write(ctx context.Context, op *operation) error {
 	op.failedAction, _ = client.FailedAction(err)
 	w.record(w.group, op, err)
 	if commit != nil && w.rng.IntN(8) == 0 {
-		op.duplicate = outcomeOf(w.send(w.anyClient(), op, client.WithRequestID(commit.RequestID)))
+		op.duplicateOutcome = outcomeOf(w.send(w.randomClient(), op, client.WithRequestID(commit.RequestID)))
 	}
 	return err
 }
 
-// abandons randomly decides whether to stop resending a write with an unknown outcome, so that the
+// shouldAbandon randomly decides whether to stop resending a write with an unknown outcome, so that the
 // cluster's recovery must resolve it. Only a write that is conditional on a specific value
 // qualifies. Any other could take effect at any later time, which would double the checker's work.
-func (w *worker) abandons(op *operation) bool {
+func (w *worker) shouldAbandon(op *operation) bool {
 	return w.rng.IntN(3) > 0 && slices.ContainsFunc(op.actions, func(a action) bool {
 		return a.condition == ifEqual && a.operand != "" && a.operand != "0"
 	})
@@ -95,11 +95,11 @@ func (w *worker) abandons(op *operation) bool {
 func outcomeOf(commit *client.Commit, err error) outcome {
 	switch {
 	case commit != nil && commit.Repeated:
-		return repeated
+		return alreadyCommitted
 	case err == nil:
 		return committed
 	case errors.Is(err, client.ErrIdempotencyMismatch):
-		return mismatched
+		return tokenMismatch
 	case errors.Is(err, client.ErrOutcomeUnknown):
 		return unknown
 	case errors.Is(err, client.ErrPrecondition):

@@ -20,15 +20,15 @@ func checkHistory(ops []*operation, maxSteps int) []string {
 // checkBalances reports the first snapshot of a whole group whose balances do not add up.
 func checkBalances(ops []*operation) []string {
 	for _, op := range ops {
-		if op.outcome != observed || len(op.actions) < numItems {
+		if op.outcome != outcomeRead || len(op.actions) < numItems {
 			continue
 		}
-		var v values
+		var v groupValues
 		for _, a := range op.actions {
 			v[a.item] = a.operand
 		}
-		if v.total() != 0 {
-			return []string{fmt.Sprintf("the balances add up to %d, want 0: %v", v.total(), op)}
+		if v.totalBalance() != 0 {
+			return []string{fmt.Sprintf("the balances add up to %d, want 0: %v", v.totalBalance(), op)}
 		}
 	}
 	return nil
@@ -39,8 +39,8 @@ func checkBalances(ops []*operation) []string {
 func checkIdempotency(ops []*operation) (problems []string) {
 	commits := map[int]*operation{}
 	for _, op := range ops {
-		if op.duplicate == committed || op.duplicate == rejected || op.duplicate == mismatched {
-			problems = append(problems, fmt.Sprintf("the duplicate of a request was %s: %v", op.duplicate, op))
+		if op.duplicateOutcome == committed || op.duplicateOutcome == rejected || op.duplicateOutcome == tokenMismatch {
+			problems = append(problems, fmt.Sprintf("the duplicate of a request was %s: %v", op.duplicateOutcome, op))
 		}
 		if op.token == 0 || op.outcome != committed {
 			continue
@@ -57,13 +57,13 @@ func checkIdempotency(ops []*operation) (problems []string) {
 func checkSerializable(ops []*operation, stepsLeft int) []string {
 	ordered := map[*operation]bool{}
 	model := porcupine.Model{
-		Init: func() any { return store{} },
+		Init: func() any { return modelState{} },
 		Step: func(state, input, _ any) (bool, any) {
 			if input == nil {
-				return true, store{ended: true}
+				return true, modelState{historyEnded: true}
 			}
 			op := input.(*operation)
-			ok, next := state.(store).step(op)
+			ok, next := state.(modelState).step(op)
 			if !ok || stepsLeft == 0 {
 				return false, state
 			}

@@ -18,8 +18,8 @@ import (
 
 // Steps lists the steps of the commit protocol after which tests kill a coordinator.
 var Steps = []transaction.ProtocolStep{
-	transaction.StepBegun, transaction.StepItemLocked, transaction.StepLocked, transaction.StepCommitted,
-	transaction.StepAborted, transaction.StepItemUnlocked, transaction.StepUnlocked, transaction.StepDone,
+	transaction.StepBegun, transaction.StepItemLocked, transaction.StepAllLocked, transaction.StepCommitted,
+	transaction.StepAborted, transaction.StepItemUnlocked, transaction.StepAllUnlocked, transaction.StepDone,
 }
 
 // RecoveryTimeout is how long a healthy cluster may take to finish all abandoned transactions. It
@@ -48,7 +48,7 @@ func Inspect(ctx context.Context, s *storage.Store) (in Inspection, err error) {
 	if err != nil {
 		return in, err
 	}
-	meta, err := metadata.ReadArchived(encoded)
+	meta, err := metadata.DecodeArchivedDocument(encoded)
 	if err != nil {
 		return in, err
 	}
@@ -92,7 +92,7 @@ func (in *Inspection) add(b *pb.Bucket, item storage.RangeItem) error {
 // Repair runs anti-entropy on the inspected buckets between all pairs of nodes. It finishes no
 // transaction, but updates an owner that missed a step. It continues after an error.
 func (l *Workload) Repair(ctx context.Context, in Inspection) error {
-	st, err := l.routed.Status(ctx, client.LocalOnly())
+	st, err := l.routingClient.Status(ctx, client.LocalOnly())
 	if err != nil {
 		return err
 	}
@@ -100,7 +100,7 @@ func (l *Workload) Repair(ctx context.Context, in Inspection) error {
 	for _, bucket := range in.BucketIDs {
 		for i, a := range st.Nodes {
 			for _, b := range st.Nodes[i+1:] {
-				_, err := l.routed.Compare(ctx, a.ID, b.ID, client.CompareScope{Bucket: bucket}, client.Timeout(time.Minute))
+				_, err := l.routingClient.Compare(ctx, a.ID, b.ID, client.CompareScope{Bucket: bucket}, client.Timeout(time.Minute))
 				errs = append(errs, err)
 			}
 		}

@@ -15,8 +15,8 @@ const (
 	numItems    = numAccounts + numFlags
 )
 
-// values holds the value of each item in a group. An absent item has the empty string.
-type values [numItems]string
+// groupValues holds the value of each item in a group. An absent item has the empty string.
+type groupValues [numItems]string
 
 // balance returns the number in an account, or 0 if the account is absent.
 func balance(value string) int64 {
@@ -24,7 +24,7 @@ func balance(value string) int64 {
 	return n
 }
 
-func (v values) total() (sum int64) {
+func (v groupValues) totalBalance() (sum int64) {
 	for _, value := range v[:numAccounts] {
 		sum += balance(value)
 	}
@@ -55,7 +55,7 @@ type action struct {
 	value     string
 }
 
-func (a action) holds(v values) bool {
+func (a action) conditionHolds(v groupValues) bool {
 	switch a.condition {
 	case ifEqual:
 		return v[a.item] == a.operand
@@ -70,13 +70,13 @@ func (a action) holds(v values) bool {
 type outcome string
 
 const (
-	observed   outcome = "read"       // a read; each result is recorded as an ifEqual condition
-	committed  outcome = "committed"  // this operation took effect
-	repeated   outcome = "repeated"   // the token or request ID had already committed
-	rejected   outcome = "rejected"   // the condition of failedAction was false
-	mismatched outcome = "mismatched" // the token had committed with another fingerprint
-	failed     outcome = "failed"     // an error that guarantees that nothing was written
-	unknown    outcome = "unknown"
+	outcomeRead      outcome = "read"       // a read; each result is recorded as an ifEqual condition
+	committed        outcome = "committed"  // this operation took effect
+	alreadyCommitted outcome = "repeated"   // the token or request ID had already committed
+	rejected         outcome = "rejected"   // the condition of failedAction was false
+	tokenMismatch    outcome = "mismatched" // the token had committed with another fingerprint
+	failed           outcome = "failed"     // an error that guarantees that nothing was written
+	unknown          outcome = "unknown"
 )
 
 // operation is a transaction, snapshot or single-item call, with all its retries.
@@ -93,8 +93,8 @@ type operation struct {
 	resent       bool
 	outcome      outcome
 	failedAction int
-	// duplicate is the outcome of a copy of the request that was sent after the answer, if any.
-	duplicate outcome
+	// duplicateOutcome is the outcome of a copy of the request that was sent after the answer, if any.
+	duplicateOutcome outcome
 }
 
 func (op *operation) String() string {
@@ -108,46 +108,46 @@ func (op *operation) String() string {
 	return text
 }
 
-// store is the sequential specification of a group. It is comparable, as Porcupine requires.
-type store struct {
-	values values
-	// tokens is indexed by idempotency token. Each byte is the fingerprint of the request that
+// modelState is the sequential specification of a group. It is comparable, as Porcupine requires.
+type modelState struct {
+	values groupValues
+	// fingerprintByToken is indexed by idempotency token. Each byte is the fingerprint of the request that
 	// committed with that token, or 0.
-	tokens string
-	// ended is set at the end of the history. Only operations with an unknown outcome may follow.
-	ended bool
+	fingerprintByToken string
+	// historyEnded is set at the end of the history. Only operations with an unknown outcome may follow.
+	historyEnded bool
 }
 
-func (s store) fingerprint(token int) byte {
-	if token >= len(s.tokens) {
+func (s modelState) fingerprint(token int) byte {
+	if token >= len(s.fingerprintByToken) {
 		return 0
 	}
-	return s.tokens[token]
+	return s.fingerprintByToken[token]
 }
 
 // step reports whether op can be the next operation, and returns the state after it.
 //
 // An unknown operation must either take effect or follow the end of the history. If it could also
 // fail at any point, the search would visit every subset of the unknown operations.
-func (s store) step(op *operation) (bool, store) {
+func (s modelState) step(op *operation) (bool, modelState) {
 	used := s.fingerprint(op.token)
 	switch {
-	case s.ended:
+	case s.historyEnded:
 		return op.outcome == unknown, s
 	case op.outcome == rejected: // the attempt holds the token's record while it checks conditions
-		return used == 0 && op.failedAction < len(op.actions) && !op.actions[op.failedAction].holds(s.values), s
-	case op.outcome == mismatched:
+		return used == 0 && op.failedAction < len(op.actions) && !op.actions[op.failedAction].conditionHolds(s.values), s
+	case op.outcome == tokenMismatch:
 		return used != 0 && used != op.fingerprint, s
 	case used != 0:
-		return op.outcome == repeated && used == op.fingerprint, s
-	case op.outcome == repeated && !op.resent,
-		slices.ContainsFunc(op.actions, func(a action) bool { return !a.holds(s.values) }):
+		return op.outcome == alreadyCommitted && used == op.fingerprint, s
+	case op.outcome == alreadyCommitted && !op.resent,
+		slices.ContainsFunc(op.actions, func(a action) bool { return !a.conditionHolds(s.values) }):
 		return false, s
 	}
 	return true, s.apply(op)
 }
 
-func (s store) apply(op *operation) store {
+func (s modelState) apply(op *operation) modelState {
 	for _, a := range op.actions {
 		switch a.effect {
 		case set:
@@ -157,9 +157,9 @@ func (s store) apply(op *operation) store {
 		}
 	}
 	if op.token != 0 {
-		tokens := []byte(s.tokens + strings.Repeat("\x00", max(0, op.token+1-len(s.tokens))))
+		tokens := []byte(s.fingerprintByToken + strings.Repeat("\x00", max(0, op.token+1-len(s.fingerprintByToken))))
 		tokens[op.token] = op.fingerprint
-		s.tokens = string(tokens)
+		s.fingerprintByToken = string(tokens)
 	}
 	return s
 }

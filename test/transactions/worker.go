@@ -24,8 +24,8 @@ type worker struct {
 	contexts [numItems]client.Context
 }
 
-// step issues one random operation. Errors are expected, and the history records their outcomes.
-func (w *worker) step(ctx context.Context) {
+// runRandomOp issues one random operation. Errors are expected, and the history records their outcomes.
+func (w *worker) runRandomOp(ctx context.Context) {
 	var op *operation
 	switch p := w.rng.IntN(16); {
 	case p < 2:

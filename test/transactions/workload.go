@@ -44,12 +44,12 @@ const (
 
 // Options configures the workload.
 type Options struct {
-	Addrs []string
-	Dial  func(ctx context.Context, addr string) (net.Conn, error)
-	Seed  uint64
-	Think time.Duration // mean pause between two operations of a worker
-	// Turnover is how long the workers use one group of items before they move to the next.
-	Turnover time.Duration
+	Addrs     []string
+	Dial      func(ctx context.Context, addr string) (net.Conn, error)
+	Seed      uint64
+	ThinkTime time.Duration // mean pause between two operations of a worker
+	// GroupRotationInterval is how long the workers use one group of items before they move to the next.
+	GroupRotationInterval time.Duration
 	// Trace, if not nil, receives a description of each finished operation.
 	Trace func(string)
 }
@@ -58,13 +58,13 @@ type Options struct {
 type Workload struct {
 	opts    Options
 	started time.Time
-	// routed is a regular client, which retries calls and coordinates reads. Each pinned client
+	// routingClient is a regular client, which retries calls and coordinates reads. Each pinned client
 	// sends a call once, to one node.
-	routed  *client.Client
-	pinned  []*client.Client
-	conns   []*grpc.ClientConn
-	workers []*worker
-	clock   atomic.Int64
+	routingClient *client.Client
+	pinnedClients []*client.Client
+	conns         []*grpc.ClientConn
+	workers       []*worker
+	clock         atomic.Int64
 
 	mu     sync.Mutex // guards groups and their histories
 	groups map[int]*group
@@ -84,7 +84,7 @@ func (g *group) ref(item int) client.ItemRef {
 // Open connects to a healthy cluster and creates the buckets. The caller must call Close.
 func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 	l := &Workload{opts: o, started: time.Now(), groups: map[int]*group{}}
-	if l.routed, err = client.Open(ctx, o.Addrs, client.DialWith(o.Dial)); err != nil {
+	if l.routingClient, err = client.Open(ctx, o.Addrs, client.DialWith(o.Dial)); err != nil {
 		return nil, err
 	}
 	reconnect := grpc.ConnectParams{Backoff: backoff.DefaultConfig, MinConnectTimeout: 2 * time.Second}
@@ -96,16 +96,16 @@ func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 			l.Close()
 			return nil, err
 		}
-		l.conns, l.pinned = append(l.conns, conn), append(l.pinned, client.Through(conn))
+		l.conns, l.pinnedClients = append(l.conns, conn), append(l.pinnedClients, client.Through(conn))
 	}
 	for _, name := range Buckets {
 		b := client.Bucket{Name: name, N: Replicas, Conflict: client.ConflictLinearizable}
-		if _, _, err := l.routed.CreateBucket(ctx, b); err != nil {
+		if _, _, err := l.routingClient.CreateBucket(ctx, b); err != nil {
 			l.Close()
 			return nil, err
 		}
 	}
-	if _, err := l.routed.Indexes(Buckets[0]).Create(ctx, "balance", indexcheck.WholeValue); err != nil {
+	if _, err := l.routingClient.Indexes(Buckets[0]).Create(ctx, "balance", indexcheck.NumericValueFields); err != nil {
 		l.Close()
 		return nil, err
 	}
@@ -117,15 +117,15 @@ func Open(ctx context.Context, o Options) (_ *Workload, err error) {
 
 // Close closes the clients.
 func (l *Workload) Close() {
-	_ = l.routed.Close() // never fails
+	_ = l.routingClient.Close() // never fails
 	for _, conn := range l.conns {
 		_ = conn.Close() // fails only if it is already closed
 	}
 }
 
-// CommitFirst retries transfers until one has committed, which also creates the bucket of
+// CommitFirstTransfer retries transfers until one has committed, which also creates the bucket of
 // transaction records. It must be called before Run, on a healthy cluster.
-func (l *Workload) CommitFirst(ctx context.Context) error {
+func (l *Workload) CommitFirstTransfer(ctx context.Context) error {
 	w := l.workers[0]
 	w.group = l.currentGroup()
 	return retry(ctx, func() error {
@@ -142,9 +142,9 @@ func (l *Workload) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for _, w := range l.workers {
 		running.Go(func() {
-			for workers.Sleep(ctx, time.Duration(w.rng.Int64N(2*int64(l.opts.Think)))) {
+			for workers.Sleep(ctx, time.Duration(w.rng.Int64N(2*int64(l.opts.ThinkTime)))) {
 				w.group = l.currentGroup()
-				w.step(ctx)
+				w.runRandomOp(ctx)
 			}
 		})
 	}
@@ -152,7 +152,7 @@ func (l *Workload) Run(ctx context.Context) {
 }
 
 func (l *Workload) currentGroup() *group {
-	visit := int(time.Since(l.started) / l.opts.Turnover)
+	visit := int(time.Since(l.started) / l.opts.GroupRotationInterval)
 	id := visit/(groupsPerCycle*visitsPerGroup)*groupsPerCycle + visit%groupsPerCycle
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -199,7 +199,7 @@ func (l *Workload) RestoredBalances(ctx context.Context, prefix string) (account
 		for item := range numAccounts {
 			var result *client.Result
 			if err := retry(ctx, func() (err error) {
-				result, err = l.routed.Get(ctx, prefix+g.ref(item).Bucket, g.ref(item).Key)
+				result, err = l.routingClient.Get(ctx, prefix+g.ref(item).Bucket, g.ref(item).Key)
 				return err
 			}); err != nil {
 				return 0, 0, err
@@ -226,8 +226,8 @@ type Stats struct {
 	// Committed, Rejected and Unknown count multi-item writes by outcome. Deduplicated counts those
 	// that were answered from the record of an earlier request.
 	Committed, Rejected, Unknown, Deduplicated int
-	// Snapshots and SingleItem count the other operations that did not fail.
-	Snapshots, SingleItem int
+	// Snapshots and SingleItemOps count the other operations that did not fail.
+	Snapshots, SingleItemOps int
 }
 
 // Add adds the counters of o to s.
@@ -237,21 +237,21 @@ func (s *Stats) Add(o Stats) {
 	s.Unknown += o.Unknown
 	s.Deduplicated += o.Deduplicated
 	s.Snapshots += o.Snapshots
-	s.SingleItem += o.SingleItem
+	s.SingleItemOps += o.SingleItemOps
 }
 
 // Stats counts the operations so far. It must not be called during Run.
 func (l *Workload) Stats() (s Stats) {
 	counters := map[outcome]*int{
-		committed: &s.Committed, rejected: &s.Rejected, unknown: &s.Unknown, observed: &s.Snapshots,
-		repeated: &s.Deduplicated, mismatched: &s.Deduplicated,
+		committed: &s.Committed, rejected: &s.Rejected, unknown: &s.Unknown, outcomeRead: &s.Snapshots,
+		alreadyCommitted: &s.Deduplicated, tokenMismatch: &s.Deduplicated,
 	}
 	for _, g := range l.groups {
 		for _, op := range g.ops {
 			switch {
 			case op.outcome == failed:
 			case len(op.actions) == 1:
-				s.SingleItem++
+				s.SingleItemOps++
 			default:
 				*counters[op.outcome]++
 			}

@@ -10,10 +10,10 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// beginAll begins an operation for each key.
-func (s *session) beginAll(kind history.Kind, keys []history.Key) (ops []*history.Op) {
+// beginOps begins an operation for each key.
+func (s *session) beginOps(kind history.Kind, keys []history.Key) (ops []*history.Op) {
 	for _, key := range keys {
-		ops = append(ops, s.begin(kind, key))
+		ops = append(ops, s.beginOp(kind, key))
 	}
 	return ops
 }
@@ -24,7 +24,7 @@ func (s *session) query(ctx context.Context) {
 		return // queries reject session tokens
 	}
 	partition := s.pool.pickGroup(s.rng, 0)
-	ops := s.beginAll(history.Read, s.pool.groupKeys(partition))
+	ops := s.beginOps(history.Read, s.pool.groupKeys(partition))
 	var found map[string][]history.Version
 	s.retry(ops[0], func() error {
 		found = make(map[string][]history.Version)
@@ -43,7 +43,7 @@ func (s *session) query(ctx context.Context) {
 		if op.Outcome == history.Done {
 			op.Versions = found[op.Key.Sort]
 		}
-		s.end(op)
+		s.endOp(op)
 	}
 }
 
@@ -53,23 +53,23 @@ type batchDeleter interface {
 	BatchDelete(context.Context, string, []client.Key, ...client.CallOption) []client.PutOutcome
 }
 
-// batch reads several items with BatchGet, and then overwrites or deletes them in another batch.
+// runBatchStep reads several items with BatchGet, and then overwrites or deletes them in another batch.
 // The batches alternate between one partition key and several. Items that fail are retried
 // individually.
 //
 // Every third batch deletes, but only the items of the first group. A delete of all versions would
 // hide the loss of earlier writes, so the other groups get few of them.
-func (s *session) batch(ctx context.Context) {
+func (s *session) runBatchStep(ctx context.Context) {
 	if s.token != nil {
 		return // batches reject session tokens
 	}
-	s.batches++
-	keys := s.pool.pickBatch(s.rng, s.batches%2 == 0)
+	s.numBatches++
+	keys := s.pool.pickBatch(s.rng, s.numBatches%2 == 0)
 	from := s.batchGet(ctx, keys)
 	deletable := slices.DeleteFunc(slices.Clone(keys), func(k history.Key) bool {
 		return !strings.HasPrefix(k.Partition, "p0.")
 	})
-	if deleter, ok := any(s.client).(batchDeleter); ok && s.batches%3 == 0 && len(deletable) > 0 {
+	if deleter, ok := any(s.client).(batchDeleter); ok && s.numBatches%3 == 0 && len(deletable) > 0 {
 		s.batchDelete(ctx, deleter, deletable)
 	} else {
 		s.batchPut(ctx, keys, from)
@@ -78,7 +78,7 @@ func (s *session) batch(ctx context.Context) {
 
 // batchGet reads keys and returns their contexts.
 func (s *session) batchGet(ctx context.Context, keys []history.Key) []causalContext {
-	ops, from := s.beginAll(history.Read, keys), make([]causalContext, len(keys))
+	ops, from := s.beginOps(history.Read, keys), make([]causalContext, len(keys))
 	for i, got := range s.client.BatchGet(ctx, s.Bucket, clientKeys(keys), s.options()...) {
 		if !s.recordAttempt(ops[i], got.Err) {
 			s.retry(ops[i], func() (err error) {
@@ -101,10 +101,10 @@ func (s *session) batchPut(ctx context.Context, keys []history.Key, from []causa
 		}
 		items[i] = client.PutItem{Key: keyOf(key), Context: from[i].context, RequestID: id}
 	}
-	ops := s.beginAll(history.Put, keys)
+	ops := s.beginOps(history.Put, keys)
 	for i, op := range ops {
 		items[i].Value = []byte(op.Value)
-		op.Write, op.Saw, op.Blind = history.IDOf(items[i].RequestID), from[i].saw, from[i].context.IsZero()
+		op.Write, op.ContextWrites, op.Blind = history.IDOf(items[i].RequestID), from[i].coveredWrites, from[i].context.IsZero()
 	}
 	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.options()...) {
 		s.finishBatchedWrite(ctx, ops[i], done, items[i].RequestID, items[i].Context)
@@ -114,7 +114,7 @@ func (s *session) batchPut(ctx context.Context, keys []history.Key, from []causa
 // batchDelete deletes all versions of keys. The client chooses the request IDs, so they are known
 // only from the outcomes.
 func (s *session) batchDelete(ctx context.Context, deleter batchDeleter, keys []history.Key) {
-	ops := s.beginAll(history.Delete, keys)
+	ops := s.beginOps(history.Delete, keys)
 	for i, done := range deleter.BatchDelete(ctx, s.Bucket, clientKeys(keys), s.options()...) {
 		var id client.RequestID
 		var failure *client.Error
@@ -126,7 +126,7 @@ func (s *session) batchDelete(ctx context.Context, deleter batchDeleter, keys []
 		if id.IsZero() {
 			continue // nothing was sent
 		}
-		ops[i].Write, ops[i].CoversAll = history.IDOf(id), true
+		ops[i].Write, ops[i].DeletesAllVersions = history.IDOf(id), true
 		s.finishBatchedWrite(ctx, ops[i], done, id, client.Context{})
 	}
 }

@@ -17,14 +17,14 @@ import (
 const (
 	// finalReadTimeout bounds the total time for reading the final state of all items.
 	finalReadTimeout = 120 * time.Second
-	// finalReaders is the number of concurrent final reads.
-	finalReaders = 16
+	// finalReadConcurrency is the number of concurrent final reads.
+	finalReadConcurrency = 16
 )
 
-// ReadFinals sets run.Finals by reading every item from all owners, or with opts if given. It also
+// ReadFinalStates sets run.Finals by reading every item from all owners, or with opts if given. It also
 // sets run.PurgedBefore, without which checkers would report writes under a garbage-collected
 // tombstone as lost.
-func ReadFinals(ctx context.Context, cl *client.Client, run *history.Run, opts ...client.CallOption) (err error) {
+func ReadFinalStates(ctx context.Context, cl *client.Client, run *history.Run, opts ...client.CallOption) (err error) {
 	run.Finals, err = readItems(ctx, cl, run.Ops, opts)
 	run.PurgedBefore = maxGCThreshold(run.Ops, time.Now())
 	return err
@@ -44,7 +44,7 @@ func maxGCThreshold(ops []history.Op, now time.Time) causal.HLC {
 // readItems reads every item that ops accessed.
 func readItems(
 	ctx context.Context, cl *client.Client, ops []history.Op, opts []client.CallOption,
-) ([]history.Final, error) {
+) ([]history.FinalState, error) {
 	var keys []history.Key
 	listed := make(map[history.Key]bool)
 	for _, op := range ops {
@@ -55,15 +55,15 @@ func readItems(
 	}
 	ctx, cancel := context.WithTimeout(ctx, finalReadTimeout)
 	defer cancel()
-	finals := make([]history.Final, len(keys))
+	finals := make([]history.FinalState, len(keys))
 	errs := make([]error, len(keys))
 	work := make(chan int)
 	var reading sync.WaitGroup
-	for range finalReaders {
+	for range finalReadConcurrency {
 		reading.Go(func() {
 			for i := range work {
 				finals[i].Key = keys[i]
-				finals[i].Read, errs[i] = ReadFinal(ctx, cl, keys[i], opts...)
+				finals[i].Read, errs[i] = ReadFinalState(ctx, cl, keys[i], opts...)
 			}
 		})
 	}
@@ -73,7 +73,7 @@ func readItems(
 	close(work)
 	reading.Wait()
 	// Omit items whose read failed: their final state is unknown.
-	var read []history.Final
+	var read []history.FinalState
 	for i, f := range finals {
 		if errs[i] == nil {
 			read = append(read, f)
@@ -86,8 +86,8 @@ func readItems(
 	return read, errors.Join(errs...)
 }
 
-// ReadFinal reads one item as ReadFinals does, and retries until ctx ends.
-func ReadFinal(
+// ReadFinalState reads one item as ReadFinalStates does, and retries until ctx ends.
+func ReadFinalState(
 	ctx context.Context, cl *client.Client, key history.Key, opts ...client.CallOption,
 ) ([]history.Version, error) {
 	if len(opts) == 0 {

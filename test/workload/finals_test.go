@@ -14,11 +14,11 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestFinalsAfterPurging checks that the checkers accept the same history before and after
+// TestCheckersAllowForTombstoneGC checks that the checkers accept the same history before and after
 // tombstone GC. After GC, the final read no longer shows the tombstone that superseded the deleted
 // write. The checkers must not report that as data loss, but must still report a missing live
 // value.
-func TestFinalsAfterPurging(t *testing.T) {
+func TestCheckersAllowForTombstoneGC(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := memcluster.StartWith(t, func(cfg *config.Config) { cfg.RepairInterval = 10 * time.Second }, "a", "b", "c")
 		cl, err := client.Open(t.Context(), c.Addrs(), client.DialWith(c.Dial))
@@ -26,10 +26,10 @@ func TestFinalsAfterPurging(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer func() { _ = cl.Close() }() // never fails
-		run := valueBesideTombstone(t, cl)
-		judge := func(when string, want ...string) {
+		run := writeWithTombstoneSibling(t, cl)
+		readAndCheck := func(when string, want ...string) {
 			t.Helper()
-			if err := workload.ReadFinals(t.Context(), cl, run); err != nil {
+			if err := workload.ReadFinalStates(t.Context(), cl, run); err != nil {
 				t.Fatal(err)
 			}
 			var got []string
@@ -45,26 +45,26 @@ func TestFinalsAfterPurging(t *testing.T) {
 		}
 
 		time.Sleep(55 * time.Second)
-		judge("before purging", "", "new")
+		readAndCheck("before purging", "", "new")
 		if run.PurgedBefore != 0 {
 			t.Errorf("PurgedBefore is %v, want 0 because all writes are too recent to be purged", run.PurgedBefore)
 		}
 		time.Sleep(time.Minute)
-		judge("after purging", "new")
+		readAndCheck("after purging", "new")
 
 		run.Finals[0].Read = nil
-		if broken := check.All(run); len(broken) != 1 || broken[0].Checker != "durable" || broken[0].Op != 2 {
-			t.Errorf("got violations %v, want one durability violation for the last write", broken)
+		if violations := check.All(run); len(violations) != 1 || violations[0].Checker != "durable" || violations[0].Op != 2 {
+			t.Errorf("got violations %v, want one durability violation for the last write", violations)
 		}
 	})
 }
 
-// valueBesideTombstone writes an item, deletes it, and writes it again without a context.
-func valueBesideTombstone(t *testing.T, cl *client.Client) *history.Run {
+// writeWithTombstoneSibling writes an item, deletes it, and writes it again without a context.
+func writeWithTombstoneSibling(t *testing.T, cl *client.Client) *history.Run {
 	t.Helper()
 	key := history.Key{Bucket: "default", Partition: "k"}
 	run := &history.Run{Buckets: map[string]history.Bucket{key.Bucket: {Policy: history.Siblings, N: 3}}, Ops: []history.Op{
-		{Kind: history.Put, Value: "old", Blind: true}, {Kind: history.Delete, CoversAll: true}, {Kind: history.Put, Value: "new", Blind: true},
+		{Kind: history.Put, Value: "old", Blind: true}, {Kind: history.Delete, DeletesAllVersions: true}, {Kind: history.Put, Value: "new", Blind: true},
 	}}
 	began := time.Now()
 	for i := range run.Ops {

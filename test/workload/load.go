@@ -17,16 +17,16 @@ import (
 
 // The names of the workload's buckets, and their replication factor.
 const (
-	Siblings = "load-siblings"
-	LWW      = "load-lww"
-	Replicas = 3
+	SiblingsBucket = "load-siblings"
+	LWWBucket      = "load-lww"
+	Replicas       = 3
 )
 
 // Buckets returns the settings of the workload's buckets, for history.Run.
 func Buckets() map[string]history.Bucket {
 	return map[string]history.Bucket{
-		Siblings: {Policy: history.Siblings, N: Replicas},
-		LWW:      {Policy: history.LWW, N: Replicas},
+		SiblingsBucket: {Policy: history.Siblings, N: Replicas},
+		LWWBucket:      {Policy: history.LWW, N: Replicas},
 	}
 }
 
@@ -35,8 +35,8 @@ type Profile struct {
 	Bucket string
 	Strict bool
 	R, W   int
-	// Register makes the session the only writer of its item, instead of sharing items.
-	Register bool
+	// SingleWriter makes the session the only writer of its item, instead of sharing items.
+	SingleWriter bool
 	// Tokens, if not nil, gives the session a session token for its single-item calls.
 	Tokens TokenSource
 }
@@ -50,16 +50,16 @@ type TokenSource interface {
 
 // Profiles covers strict and sloppy quorums of one replica, a majority and all replicas.
 var Profiles = []Profile{
-	{Bucket: Siblings, Strict: true, R: 2, W: 2},
-	{Bucket: Siblings, R: 2, W: 2},
-	{Bucket: LWW, Strict: true, R: 2, W: 2},
-	{Bucket: Siblings, Strict: true, R: 2, W: 2, Register: true},
-	{Bucket: Siblings, R: 1, W: 1},
-	{Bucket: LWW, R: 2, W: 2},
-	{Bucket: Siblings, Strict: true, R: 1, W: 3},
-	{Bucket: LWW, Strict: true, R: 2, W: 2, Register: true},
-	{Bucket: Siblings, Strict: true, R: 3, W: 1},
-	{Bucket: LWW, R: 1, W: 1},
+	{Bucket: SiblingsBucket, Strict: true, R: 2, W: 2},
+	{Bucket: SiblingsBucket, R: 2, W: 2},
+	{Bucket: LWWBucket, Strict: true, R: 2, W: 2},
+	{Bucket: SiblingsBucket, Strict: true, R: 2, W: 2, SingleWriter: true},
+	{Bucket: SiblingsBucket, R: 1, W: 1},
+	{Bucket: LWWBucket, R: 2, W: 2},
+	{Bucket: SiblingsBucket, Strict: true, R: 1, W: 3},
+	{Bucket: LWWBucket, Strict: true, R: 2, W: 2, SingleWriter: true},
+	{Bucket: SiblingsBucket, Strict: true, R: 3, W: 1},
+	{Bucket: LWWBucket, R: 1, W: 1},
 }
 
 // Options configures the workload.
@@ -67,25 +67,25 @@ type Options struct {
 	// Sessions is the number of clients. Profiles are assigned to them round-robin.
 	Sessions int
 	Profiles []Profile
-	// Think is the mean pause between two actions of a session.
-	Think time.Duration
-	Seed  uint64
+	// ThinkTime is the mean pause between two actions of a session.
+	ThinkTime time.Duration
+	Seed      uint64
 	// Timeout bounds one call, which may try several nodes. An operation retries failed calls until
 	// it reaches the attempt limit or retryTimeout.
-	Timeout time.Duration
-	Tries   int
-	// Client holds the options for opening each client.
-	Client []client.Option
+	Timeout     time.Duration
+	MaxAttempts int
+	// ClientOptions holds the options for opening each client.
+	ClientOptions []client.Option
 	// Optional callbacks that run after each failed call and after each operation. They must be
 	// safe for concurrent use.
-	Failed func(*history.Op, error)
-	Ended  func(*history.Op)
+	OnCallFailure func(*history.Op, error)
+	OnOpEnd       func(*history.Op)
 }
 
 const (
-	// groupItems is the number of items in a group. They share a partition key, so that one query
+	// itemsPerGroup is the number of items in a group. They share a partition key, so that one query
 	// reads them all.
-	groupItems = 4
+	itemsPerGroup = 4
 	// numGroups is the number of partition keys in use per bucket at a time.
 	numGroups = 12
 	// writesPerItem is the number of writes after which an item is replaced by a new one. Causal
@@ -93,30 +93,30 @@ const (
 	writesPerItem = 60
 )
 
-// pool is the set of items that the sessions of a bucket share. Items are replaced after about
+// keyPool is the set of items that the sessions of a bucket share. Items are replaced after about
 // writesPerItem writes.
-type pool struct {
-	bucket    string
-	groups    [numGroups]atomic.Int64 // write count of each group
-	registers sync.Map                // session index -> history.Key of its current register
+type keyPool struct {
+	bucket        string
+	writesByGroup [numGroups]atomic.Int64 // write count of each group
+	registers     sync.Map                // session index -> history.Key of its current register
 }
 
 // pickGroup returns the partition key of a random group and adds writes to its write count.
-func (p *pool) pickGroup(rng *rand.Rand, writes int64) string {
+func (p *keyPool) pickGroup(rng *rand.Rand, writes int64) string {
 	return p.partitionOf(rng.IntN(numGroups), writes)
 }
 
 // partitionOf returns the current partition key of group g and adds writes to its write count.
-func (p *pool) partitionOf(g int, writes int64) string {
-	n := p.groups[g].Add(writes)
-	return fmt.Sprintf("p%d.%d", g, n/(groupItems*writesPerItem))
+func (p *keyPool) partitionOf(g int, writes int64) string {
+	n := p.writesByGroup[g].Add(writes)
+	return fmt.Sprintf("p%d.%d", g, n/(itemsPerGroup*writesPerItem))
 }
 
 func sortKey(i int) string { return fmt.Sprintf("s%d", i) }
 
 // groupKeys returns the items of the group with the given partition key.
-func (p *pool) groupKeys(partition string) (keys []history.Key) {
-	for i := range groupItems {
+func (p *keyPool) groupKeys(partition string) (keys []history.Key) {
+	for i := range itemsPerGroup {
 		keys = append(keys, history.Key{Bucket: p.bucket, Partition: partition, Sort: sortKey(i)})
 	}
 	return keys
@@ -124,12 +124,12 @@ func (p *pool) groupKeys(partition string) (keys []history.Key) {
 
 // pickBatch returns the items of a random group or, with spread, one item each of several groups.
 // It counts one write per item.
-func (p *pool) pickBatch(rng *rand.Rand, spread bool) (keys []history.Key) {
+func (p *keyPool) pickBatch(rng *rand.Rand, spread bool) (keys []history.Key) {
 	if !spread {
-		return p.groupKeys(p.pickGroup(rng, groupItems))
+		return p.groupKeys(p.pickGroup(rng, itemsPerGroup))
 	}
 	first := rng.IntN(numGroups)
-	for i := range groupItems {
+	for i := range itemsPerGroup {
 		partition := p.partitionOf((first+i)%numGroups, 1)
 		keys = append(keys, history.Key{Bucket: p.bucket, Partition: partition, Sort: sortKey(i)})
 	}
@@ -137,12 +137,12 @@ func (p *pool) pickBatch(rng *rand.Rand, spread bool) (keys []history.Key) {
 }
 
 // pickItem returns a random item and adds writes to its group's write count.
-func (p *pool) pickItem(rng *rand.Rand, writes int64) history.Key {
-	return history.Key{Bucket: p.bucket, Partition: p.pickGroup(rng, writes), Sort: sortKey(rng.IntN(groupItems))}
+func (p *keyPool) pickItem(rng *rand.Rand, writes int64) history.Key {
+	return history.Key{Bucket: p.bucket, Partition: p.pickGroup(rng, writes), Sort: sortKey(rng.IntN(itemsPerGroup))}
 }
 
 // pickRegister returns a random single-writer item, if there is one.
-func (p *pool) pickRegister(rng *rand.Rand) (key history.Key, ok bool) {
+func (p *keyPool) pickRegister(rng *rand.Rand) (key history.Key, ok bool) {
 	n := 0
 	p.registers.Range(func(_, k any) bool {
 		if n++; rng.IntN(n) == 0 {
@@ -167,24 +167,24 @@ type Load struct {
 
 // Start creates the buckets, opens a client for each session and starts the workload.
 func Start(ctx context.Context, addrs []string, o Options) (*Load, error) {
-	if err := createBuckets(ctx, addrs, o.Client); err != nil {
+	if err := createBuckets(ctx, addrs, o.ClientOptions); err != nil {
 		return nil, err
 	}
-	pools := make(map[string]*pool)
+	pools := make(map[string]*keyPool)
 	for name := range Buckets() {
-		pools[name] = &pool{bucket: name}
+		pools[name] = &keyPool{bucket: name}
 	}
 	l := &Load{opts: o}
 	for i := range o.Sessions {
-		cl, err := client.Open(ctx, addrs, o.Client...)
+		cl, err := client.Open(ctx, addrs, o.ClientOptions...)
 		if err != nil {
 			l.close()
 			return nil, fmt.Errorf("open the client of session %d: %w", i, err)
 		}
 		p := o.Profiles[i%len(o.Profiles)]
 		l.sessions = append(l.sessions, &session{
-			Profile: p, index: i, number: i, pool: pools[p.Bucket], load: l, client: cl,
-			rng: rand.New(rand.NewPCG(o.Seed, uint64(i)+1)), last: map[history.Key]causalContext{},
+			Profile: p, index: i, historyID: i, pool: pools[p.Bucket], load: l, client: cl,
+			rng: rand.New(rand.NewPCG(o.Seed, uint64(i)+1)), lastWriteContext: map[history.Key]causalContext{},
 		})
 	}
 	l.StartTime = time.Now()

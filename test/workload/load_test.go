@@ -21,9 +21,9 @@ func TestLoad(t *testing.T) {
 	}
 	var done, failed atomic.Int64
 	l, err := workload.Start(t.Context(), addrs, workload.Options{
-		Sessions: len(workload.Profiles), Profiles: workload.Profiles, Think: time.Millisecond, Seed: 1, Timeout: time.Minute, Tries: 2,
-		Ended:  func(*history.Op) { done.Add(1) },
-		Failed: func(*history.Op, error) { failed.Add(1) },
+		Sessions: len(workload.Profiles), Profiles: workload.Profiles, ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2,
+		OnOpEnd:       func(*history.Op) { done.Add(1) },
+		OnCallFailure: func(*history.Op, error) { failed.Add(1) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestLoad(t *testing.T) {
 	if _, err := workload.WaitForHandoff(t.Context(), cl, testcluster.DefaultTimeout); err != nil {
 		t.Fatal(err)
 	}
-	if err := workload.ReadFinals(t.Context(), cl, run); err != nil {
+	if err := workload.ReadFinalStates(t.Context(), cl, run); err != nil {
 		t.Fatal(err)
 	}
 	for _, v := range check.All(run) {

@@ -13,28 +13,28 @@ import (
 
 // causalContext is a client context together with the writes that it was issued for.
 type causalContext struct {
-	context client.Context
-	saw     []history.WriteID
+	context       client.Context
+	coveredWrites []history.WriteID
 }
 
 // session is one client that issues operations sequentially. Only its run goroutine accesses it.
 type session struct {
 	Profile
 	index  int
-	pool   *pool
+	pool   *keyPool
 	load   *Load
 	client *client.Client
 	rng    *rand.Rand
 
-	// number is the session's number in the history. It changes with each new token.
-	number      int
-	token       client.CallOption // nil unless Tokens is set
-	actionsLeft int               // until the next token
+	// historyID is the session's number in the history. It changes with each new token.
+	historyID            int
+	token                client.CallOption // nil unless Tokens is set
+	actionsUntilNewToken int               // until the next token
 
-	values  int
-	batches int                           // number of batch actions; selects the variant of the next one
-	writes  int                           // number of register writes
-	last    map[history.Key]causalContext // context returned by the last write of each item
+	numValues         int
+	numBatches        int                           // number of batch actions; selects the variant of the next one
+	numRegisterWrites int                           // number of register writes
+	lastWriteContext  map[history.Key]causalContext // context returned by the last write of each item
 }
 
 const (
@@ -57,12 +57,12 @@ var actions = []action{
 	{3, (*session).putBlind},
 	{5, (*session).update},
 	{1, (*session).updateTwice},
-	{4, (*session).chain},
-	{1, (*session).deleteRead},
+	{4, (*session).putWithLastContext},
+	{1, (*session).readThenDelete},
 	{1, (*session).deleteBlind},
 	{4, (*session).readAny},
 	{1, (*session).query},
-	{1, (*session).batch},
+	{1, (*session).runBatchStep},
 	{1, (*session).putWithTTL},
 }
 
@@ -71,13 +71,13 @@ func (s *session) run(ctx context.Context) {
 	for _, a := range actions {
 		total += a.weight
 	}
-	for s.pause(ctx, s.load.opts.Think) {
+	for s.pause(ctx, s.load.opts.ThinkTime) {
 		// Let a started operation finish even if the workload is stopped.
 		ctx := context.WithoutCancel(ctx)
 		if s.Tokens != nil {
 			s.renewToken()
 		}
-		if s.Register {
+		if s.SingleWriter {
 			s.writeRegister(ctx)
 			continue
 		}
@@ -95,8 +95,8 @@ func (s *session) run(ctx context.Context) {
 // requests use quorums, so the session would no longer test the lower consistency levels.
 func (s *session) renewToken() {
 	const maxActions, numberStep = 400, 10_000
-	if s.actionsLeft--; s.actionsLeft < 0 {
-		s.token, s.actionsLeft, s.number = s.Tokens.NewToken(s.client), s.rng.IntN(maxActions), s.number+numberStep
+	if s.actionsUntilNewToken--; s.actionsUntilNewToken < 0 {
+		s.token, s.actionsUntilNewToken, s.historyID = s.Tokens.NewToken(s.client), s.rng.IntN(maxActions), s.historyID+numberStep
 	}
 }
 
@@ -116,15 +116,15 @@ func (s *session) pause(ctx context.Context, d time.Duration) bool {
 // first if it has no context, and sometimes at random. It moves to a new item after writesPerItem
 // writes.
 func (s *session) writeRegister(ctx context.Context) {
-	key := history.Key{Bucket: s.Bucket, Partition: fmt.Sprintf("register-%d.%d", s.index, s.writes/writesPerItem)}
+	key := history.Key{Bucket: s.Bucket, Partition: fmt.Sprintf("register-%d.%d", s.index, s.numRegisterWrites/writesPerItem)}
 	s.pool.registers.Store(s.index, key)
-	from, ok := s.last[key]
+	from, ok := s.lastWriteContext[key]
 	if !ok || s.rng.IntN(4) == 0 {
 		if from, ok = s.get(ctx, key); !ok {
 			return
 		}
 	}
-	s.writes++
+	s.numRegisterWrites++
 	s.put(ctx, key, from)
 }
 
@@ -148,25 +148,25 @@ func (s *session) updateTwice(ctx context.Context) {
 	}
 }
 
-// chain writes an item with the context of the session's last write to it, or of a new read.
-func (s *session) chain(ctx context.Context) {
+// putWithLastContext writes an item with the context of the session's last write to it, or of a new read.
+func (s *session) putWithLastContext(ctx context.Context) {
 	key := s.pool.pickItem(s.rng, 1)
-	from, ok := s.last[key]
+	from, ok := s.lastWriteContext[key]
 	if !ok {
 		from, _ = s.get(ctx, key)
 	}
 	s.put(ctx, key, from)
 }
 
-// deleteRead reads an item and deletes the versions read. Sometimes it then recreates the item.
-func (s *session) deleteRead(ctx context.Context) {
+// readThenDelete reads an item and deletes the versions read. Sometimes it then recreates the item.
+func (s *session) readThenDelete(ctx context.Context) {
 	key := s.pool.pickItem(s.rng, 1)
 	from, ok := s.get(ctx, key)
 	if !ok || from.context.IsZero() {
 		return
 	}
 	s.delete(ctx, key, from)
-	if from, ok := s.last[key]; ok && s.rng.IntN(2) == 0 {
+	if from, ok := s.lastWriteContext[key]; ok && s.rng.IntN(2) == 0 {
 		s.put(ctx, key, from)
 	}
 }
@@ -191,16 +191,16 @@ func (s *session) putWithTTL(ctx context.Context) {
 	s.put(ctx, s.pool.pickItem(s.rng, 1), causalContext{}, client.TTL(24*time.Hour))
 }
 
-// begin records the start of an operation and assigns a unique value to a put.
-func (s *session) begin(kind history.Kind, key history.Key) *history.Op {
-	op := &history.Op{Session: s.number, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused}
+// beginOp records the start of an operation and assigns a unique value to a put.
+func (s *session) beginOp(kind history.Kind, key history.Key) *history.Op {
+	op := &history.Op{Session: s.historyID, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused}
 	op.HasToken = s.token != nil
 	switch kind {
 	case history.Read:
 		op.Quorum = s.R
 	case history.Put:
-		s.values++
-		op.Value = fmt.Sprintf("v%d.%d", s.index, s.values)
+		s.numValues++
+		op.Value = fmt.Sprintf("v%d.%d", s.index, s.numValues)
 	}
 	s.load.recorder.Begin(op)
 	return op
@@ -222,9 +222,9 @@ func (s *session) write(
 	if err != nil {
 		return // nothing was sent
 	}
-	op := s.begin(kind, key)
-	op.Write, op.Saw = history.IDOf(id), from.saw
-	op.Blind, op.CoversAll = kind == history.Put && from.context.IsZero(),
+	op := s.beginOp(kind, key)
+	op.Write, op.ContextWrites = history.IDOf(id), from.coveredWrites
+	op.Blind, op.DeletesAllVersions = kind == history.Put && from.context.IsZero(),
 		kind == history.Delete && from.context.IsZero()
 	s.send(ctx, op, id, from.context, more...)
 }
@@ -260,21 +260,21 @@ func (s *session) send(
 
 // finishWrite records the response to a write's last attempt and ends the operation.
 func (s *session) finishWrite(op *history.Op, w *client.Written) {
-	delete(s.last, op.Key)
+	delete(s.lastWriteContext, op.Key)
 	if op.Outcome == history.Done {
 		op.Dot, op.Acks, op.Fallbacks, op.Repeated = w.Dot, w.Acknowledged, w.Fallbacks, w.Repeated
 		if !w.Context.IsZero() {
-			s.remember(op.Key, causalContext{w.Context, []history.WriteID{op.Write}})
+			s.saveContext(op.Key, causalContext{w.Context, []history.WriteID{op.Write}})
 		}
 	}
-	s.end(op)
+	s.endOp(op)
 }
 
-func (s *session) remember(key history.Key, what causalContext) {
-	if len(s.last) >= maxContexts {
-		clear(s.last)
+func (s *session) saveContext(key history.Key, what causalContext) {
+	if len(s.lastWriteContext) >= maxContexts {
+		clear(s.lastWriteContext)
 	}
-	s.last[key] = what
+	s.lastWriteContext[key] = what
 }
 
 func (s *session) options() []client.CallOption {
@@ -293,7 +293,7 @@ func (s *session) options() []client.CallOption {
 // retry calls do until it succeeds or the attempts or time are exhausted, and sets op's outcome.
 func (s *session) retry(op *history.Op, do func() error) {
 	for start := time.Now(); !s.recordAttempt(op, do()); time.Sleep(retryDelay) {
-		if op.Attempts >= s.load.opts.Tries || time.Since(start) > retryTimeout {
+		if op.Attempts >= s.load.opts.MaxAttempts || time.Since(start) > retryTimeout {
 			return
 		}
 	}
@@ -311,23 +311,23 @@ func (s *session) recordAttempt(op *history.Op, err error) bool {
 	if errors.Is(err, client.ErrOutcomeUnknown) || !errors.As(err, new(*client.Error)) {
 		op.Outcome = history.Unknown
 	}
-	if s.load.opts.Failed != nil {
-		s.load.opts.Failed(op, err)
+	if s.load.opts.OnCallFailure != nil {
+		s.load.opts.OnCallFailure(op, err)
 	}
 	return false
 }
 
-func (s *session) end(op *history.Op) {
+func (s *session) endOp(op *history.Op) {
 	s.load.recorder.End(op)
-	if s.load.opts.Ended != nil {
-		s.load.opts.Ended(op)
+	if s.load.opts.OnOpEnd != nil {
+		s.load.opts.OnOpEnd(op)
 	}
 }
 
 // get reads an item. It returns the context, which is zero for an empty result, and whether the
 // read succeeded.
 func (s *session) get(ctx context.Context, key history.Key) (causalContext, bool) {
-	op := s.begin(history.Read, key)
+	op := s.beginOp(history.Read, key)
 	var got *client.Result
 	s.retry(op, func() (err error) {
 		got, err = s.client.Get(ctx, key.Bucket, keyOf(key), s.options()...)
@@ -345,10 +345,10 @@ func (s *session) finishRead(op *history.Op, got *client.Result) (out causalCont
 			out.context = got.Context
 		}
 		for _, v := range op.Versions {
-			out.saw = append(out.saw, v.Write)
+			out.coveredWrites = append(out.coveredWrites, v.Write)
 		}
 	}
-	s.end(op)
+	s.endOp(op)
 	return out
 }
 

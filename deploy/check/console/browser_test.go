@@ -26,8 +26,8 @@ type browser struct {
 	*testing.T
 	ctx context.Context
 
-	mu     sync.Mutex
-	faults []string
+	mu           sync.Mutex
+	loggedErrors []string
 }
 
 func openBrowser(t *testing.T) *browser {
@@ -70,7 +70,7 @@ func (b *browser) handleEvent(event any) {
 	if fault != "" {
 		b.mu.Lock()
 		defer b.mu.Unlock()
-		b.faults = append(b.faults, fault)
+		b.loggedErrors = append(b.loggedErrors, fault)
 	}
 }
 
@@ -78,8 +78,8 @@ func (b *browser) handleEvent(event any) {
 func (b *browser) takeLoggedErrors() []string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	all := b.faults
-	b.faults = nil
+	all := b.loggedErrors
+	b.loggedErrors = nil
 	return all
 }
 
@@ -90,7 +90,7 @@ func (b *browser) do(steps ...chromedp.Action[chromedp.Void]) {
 	}
 }
 
-func evaluate[T any](b *browser, expression string) T {
+func evalJS[T any](b *browser, expression string) T {
 	b.Helper()
 	value, err := chromedp.Run(b.ctx, chromedp.Evaluate[T](expression))
 	if err != nil {
@@ -114,20 +114,20 @@ func (b *browser) emulateDisplay(scheme string, width int64) {
 }
 
 //go:embed checks.js
-var checks string
+var pageChecksJS string
 
-// open loads a page and returns the problems reported by checks.js and the browser's log.
-func (b *browser) open(url string) []string {
+// loadAndCheck loads a page and returns the problems reported by checks.js and the browser's log.
+func (b *browser) loadAndCheck(url string) []string {
 	b.Helper()
 	b.do(chromedp.Navigate(url))
-	return append(evaluate[[]string](b, checks), b.takeLoggedErrors()...)
+	return append(evalJS[[]string](b, pageChecksJS), b.takeLoggedErrors()...)
 }
 
 // saveScreenshot saves a screenshot of up to 3,000 pixels of the page.
 func (b *browser) saveScreenshot(name string) {
 	b.Helper()
-	width := evaluate[int64](b, `innerWidth`)
-	b.do(chromedp.EmulateViewport(width, evaluate[int64](b, `Math.min(document.documentElement.scrollHeight, 3000)`)))
+	width := evalJS[int64](b, `innerWidth`)
+	b.do(chromedp.EmulateViewport(width, evalJS[int64](b, `Math.min(document.documentElement.scrollHeight, 3000)`)))
 	defer b.do(chromedp.EmulateViewport(width, viewportHeight))
 	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
 	if err == nil {
@@ -138,8 +138,8 @@ func (b *browser) saveScreenshot(name string) {
 	}
 }
 
-// controls is a JavaScript expression for the page's visible interactive elements.
-const controls = `[...document.querySelectorAll('a[href],button,summary,input,select,textarea,[tabindex="0"]')].filter((e) => e.type !== 'hidden' && e.checkVisibility())`
+// visibleControlsJS is a JavaScript expression for the page's visible interactive elements.
+const visibleControlsJS = `[...document.querySelectorAll('a[href],button,summary,input,select,textarea,[tabindex="0"]')].filter((e) => e.type !== 'hidden' && e.checkVisibility())`
 
 // checkAccessibility tabs through the page and reports controls that are unreachable by keyboard or have no
 // accessible name.
@@ -147,10 +147,10 @@ func (b *browser) checkAccessibility() (faults []string) {
 	b.Helper()
 	// Disable the page's automatic refresh, even one in flight, so that it cannot replace controls
 	// while the test tabs through them.
-	evaluate[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
-	count := evaluate[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+controls+`.length`)
+	evalJS[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
+	count := evalJS[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+visibleControlsJS+`.length`)
 	b.do(chromedp.KeyEvent(strings.Repeat(kb.Tab, count+3)))
-	for _, missed := range evaluate[[]string](b, controls+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {
+	for _, missed := range evalJS[[]string](b, visibleControlsJS+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {
 		faults = append(faults, "the keyboard does not reach "+missed)
 	}
 	tree, err := chromedp.Call(b.ctx, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
@@ -159,11 +159,11 @@ func (b *browser) checkAccessibility() (faults []string) {
 	}
 	named := 0
 	for _, n := range tree.Nodes {
-		if n.Ignored || n.Role == nil || !slices.Contains([]string{"button", "link", "textbox", "combobox", "spinbutton", "searchbox", "image", "meter", "progressbar"}, text(n.Role)) {
+		if n.Ignored || n.Role == nil || !slices.Contains([]string{"button", "link", "textbox", "combobox", "spinbutton", "searchbox", "image", "meter", "progressbar"}, axValueText(n.Role)) {
 			continue
 		}
-		if named++; text(n.Name) == "" {
-			faults = append(faults, "a "+text(n.Role)+" has no name")
+		if named++; axValueText(n.Name) == "" {
+			faults = append(faults, "a "+axValueText(n.Role)+" has no name")
 		}
 	}
 	if named < count/2 {
@@ -177,14 +177,14 @@ func (b *browser) tabTo(control string) {
 	b.Helper()
 	for range 60 {
 		b.do(chromedp.KeyEvent(kb.Tab))
-		if evaluate[bool](b, `document.activeElement.matches('`+control+`')`) {
+		if evalJS[bool](b, `document.activeElement.matches('`+control+`')`) {
 			return
 		}
 	}
 	b.Fatalf("the keyboard does not reach %s", control)
 }
 
-func text(v *accessibility.Value) string {
+func axValueText(v *accessibility.Value) string {
 	if v == nil {
 		return ""
 	}

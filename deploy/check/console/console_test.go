@@ -38,7 +38,7 @@ func checkPages(t *testing.T, base, node string, more map[string]string) {
 			for _, some := range []map[string]string{pages, more} {
 				for name, path := range some {
 					name = fmt.Sprintf("%s-%s-%d", name, scheme, width)
-					faults := b.open(base + strings.ReplaceAll(path, "NODE", node))
+					faults := b.loadAndCheck(base + strings.ReplaceAll(path, "NODE", node))
 					b.saveScreenshot(name)
 					if scheme == "light" && width == 1280 {
 						faults = append(faults, b.checkAccessibility()...)
@@ -62,7 +62,7 @@ func TestChecksDetectDefects(t *testing.T) {
 	t.Cleanup(server.Close)
 	b := openBrowser(t)
 	b.emulateDisplay("light", 360)
-	found := strings.Join(append(b.open(server.URL), b.checkAccessibility()...), "\n")
+	found := strings.Join(append(b.loadAndCheck(server.URL), b.checkAccessibility()...), "\n")
 	for _, want := range []string{"scrolls sideways: it is 508 wide", `contrast 2.85 of "pale"`, "Content Security Policy", "a button has no name", "does not reach <a href"} {
 		if !strings.Contains(found, want) {
 			t.Errorf("no reported problem contains %q:\n%s", want, found)
@@ -70,20 +70,20 @@ func TestChecksDetectDefects(t *testing.T) {
 	}
 }
 
-// TestManyNodes checks the pages of a large fake cluster that is rebalancing and has many kinds of
+// TestLargeClusterPages checks the pages of a large fake cluster that is rebalancing and has many kinds of
 // faults.
-func TestManyNodes(t *testing.T) {
+func TestLargeClusterPages(t *testing.T) {
 	c, err := manynodes.New(500, 4096)
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := httptest.NewServer(console.New(c.Console()))
+	server := httptest.NewServer(console.New(c.ConsoleOptions()))
 	t.Cleanup(server.Close)
-	checkPages(t, server.URL, c.Names()[3], map[string]string{"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.Names()[0]})
+	checkPages(t, server.URL, c.NodeNames()[3], map[string]string{"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.NodeNames()[0]})
 }
 
-// realCluster starts five server processes and writes an item with siblings.
-func realCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
+// startRealCluster starts five server processes and writes an item with siblings.
+func startRealCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "starling")
 	if err := proctest.Build("../../..", "cmd/starling", binary); err != nil {
@@ -134,17 +134,17 @@ func realCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	return cluster, c
 }
 
-// TestRealNodes kills one of five real nodes while the overview page is open. The page must show
+// TestOverviewShowsDeadNode kills one of five real nodes while the overview page is open. The page must show
 // the failure and its remedy within two seconds after the serving node detects it.
-func TestRealNodes(t *testing.T) {
-	cluster, c := realCluster(t)
+func TestOverviewShowsDeadNode(t *testing.T) {
+	cluster, c := startRealCluster(t)
 	base := "http://" + cluster.Servers[0].HTTP
 	b := openBrowser(t)
 	b.emulateDisplay("light", 1280)
-	if faults := b.open(base + "/"); len(faults) > 0 {
+	if faults := b.loadAndCheck(base + "/"); len(faults) > 0 {
 		t.Error(faults)
 	}
-	if shown := evaluate[int](b, `document.querySelectorAll('.nodes tbody tr').length`); shown != 5 {
+	if shown := evalJS[int](b, `document.querySelectorAll('.nodes tbody tr').length`); shown != 5 {
 		t.Errorf("the page shows %d nodes", shown)
 	}
 	cluster.Servers[4].Kill()
@@ -158,7 +158,7 @@ func TestRealNodes(t *testing.T) {
 				}
 			}
 		}
-		if strings.Contains(evaluate[string](b, `document.querySelector('.findings')?.textContent ?? ''`), "starling cluster replace n5") {
+		if strings.Contains(evalJS[string](b, `document.querySelector('.findings')?.textContent ?? ''`), "starling cluster replace n5") {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -175,9 +175,9 @@ func TestRealNodes(t *testing.T) {
 	checkPages(t, base, "n5", map[string]string{"peer": "/nodes/n2"})
 }
 
-// TestHealthyCluster checks the pages of five real nodes without a fault.
-func TestHealthyCluster(t *testing.T) {
-	cluster, _ := realCluster(t)
+// TestHealthyClusterPages checks the pages of five real nodes without a fault.
+func TestHealthyClusterPages(t *testing.T) {
+	cluster, _ := startRealCluster(t)
 	base := "http://" + cluster.Servers[0].HTTP
 	b := openBrowser(t)
 	b.do(chromedp.Navigate(base))
@@ -188,7 +188,7 @@ func TestHealthyCluster(t *testing.T) {
 // awaitCharts waits until the open page has enough samples to draw a chart.
 func (b *browser) awaitCharts() {
 	b.Helper()
-	for deadline := time.Now().Add(time.Minute); !evaluate[bool](b, `document.querySelector('.plot') !== null`); {
+	for deadline := time.Now().Add(time.Minute); !evalJS[bool](b, `document.querySelector('.plot') !== null`); {
 		if time.Now().After(deadline) {
 			b.Fatal("the page has no charts")
 		}
@@ -203,7 +203,7 @@ func TestCopyCommand(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server := httptest.NewServer(console.New(c.Console()))
+	server := httptest.NewServer(console.New(c.ConsoleOptions()))
 	t.Cleanup(server.Close)
 	b := openBrowser(t)
 	for _, test := range []struct{ path, prepare, want string }{
@@ -211,21 +211,21 @@ func TestCopyCommand(t *testing.T) {
 		{"/access", `delete Navigator.prototype.clipboard`, "starling user list"},
 	} {
 		b.do(chromedp.Navigate(server.URL + test.path))
-		evaluate[bool](b, test.prepare)
-		evaluate[bool](b, `document.querySelector('footer .copy').focus(), true`)
+		evalJS[bool](b, test.prepare)
+		evalJS[bool](b, `document.querySelector('footer .copy').focus(), true`)
 		b.do(chromedp.KeyEvent(kb.Enter))
 		deadline := time.Now().Add(10 * time.Second)
-		for evaluate[string](b, `document.activeElement.textContent`) != "Copied" {
+		for evalJS[string](b, `document.activeElement.textContent`) != "Copied" {
 			if time.Now().After(deadline) {
 				t.Fatalf("%s: the button does not confirm the copy", test.path)
 			}
 		}
-		evaluate[bool](b, `document.querySelector('input[name="name"]').focus(), true`)
+		evalJS[bool](b, `document.querySelector('input[name="name"]').focus(), true`)
 		paste := input.DispatchKeyEventParams{Type: "keyDown", Commands: []string{"paste"}}
 		if _, err := chromedp.Call(b.ctx, input.DispatchKeyEvent, paste); err != nil {
 			t.Fatal(err)
 		}
-		if got := evaluate[string](b, `document.activeElement.value`); got != test.want {
+		if got := evalJS[string](b, `document.activeElement.value`); got != test.want {
 			t.Errorf("%s: pasted %q, want %q", test.path, got, test.want)
 		}
 	}
@@ -234,7 +234,7 @@ func TestCopyCommand(t *testing.T) {
 // TestKeyboardNavigation performs common tasks with the keyboard only: it looks up an item with siblings,
 // applies the displayed plan to add a node, and waits for the rebalance to finish.
 func TestKeyboardNavigation(t *testing.T) {
-	cluster, _ := realCluster(t)
+	cluster, _ := startRealCluster(t)
 	sixth, err := cluster.NewServer("n6")
 	if err == nil {
 		err = sixth.Start()
@@ -245,38 +245,38 @@ func TestKeyboardNavigation(t *testing.T) {
 	t.Cleanup(sixth.Kill)
 	b := openBrowser(t)
 	b.emulateDisplay("light", 1280)
-	seen := func(selector, text string) {
+	waitForText := func(selector, text string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !strings.Contains(evaluate[string](b, `document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
+		for deadline := time.Now().Add(time.Minute); !strings.Contains(evalJS[string](b, `document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("%s does not say %q:\n%s", selector, text, evaluate[string](b, `document.querySelector('main').innerText`))
+				t.Fatalf("%s does not say %q:\n%s", selector, text, evalJS[string](b, `document.querySelector('main').innerText`))
 			}
 		}
 	}
 	b.do(chromedp.Navigate("http://" + cluster.Servers[0].HTTP + "/"))
-	seen("main", "n6 is running but is not a member of the cluster")
+	waitForText("main", "n6 is running but is not a member of the cluster")
 
 	b.tabTo(`a[href="/key"]`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	seen("h1", "Key")
+	waitForText("h1", "Key")
 	b.tabTo(`input[name="key"]`)
 	b.do(chromedp.KeyEvent("cart:42\r"))
-	seen("h2", "2 siblings")
+	waitForText("h2", "2 siblings")
 
 	b.tabTo(`a[href="/changes"]`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	seen("h1", "Topology changes")
+	waitForText("h1", "Topology changes")
 	b.tabTo(`input[name="node"]`)
 	b.do(chromedp.KeyEvent("n6"))
 	b.tabTo(`button`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	seen("main", "n6 joins")
+	waitForText("main", "n6 joins")
 	b.saveScreenshot("plan")
-	seen("button.main", "Apply this plan") // appears once the sixth node can be added
+	waitForText("button.main", "Apply this plan") // appears once the sixth node can be added
 	b.tabTo(`button.main`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	seen("main", "committed")
-	seen("main .lead", "stable")
+	waitForText("main", "committed")
+	waitForText("main .lead", "stable")
 	b.saveScreenshot("moved")
 	if faults := b.takeLoggedErrors(); len(faults) > 0 {
 		t.Error(faults)

@@ -31,7 +31,7 @@ func cronPods(t *testing.T, objects map[string]any) map[string]*corev1.PodTempla
 			continue
 		}
 		pod := &job.Spec.JobTemplate.Spec.Template
-		check(t, pod)
+		checkPodTemplate(t, pod)
 		if len(strings.Fields(job.Spec.Schedule)) != 5 || job.Spec.ConcurrencyPolicy != batchv1.ForbidConcurrent {
 			t.Errorf("%s has schedule %q and concurrency policy %q", job.Name, job.Spec.Schedule, job.Spec.ConcurrencyPolicy)
 		}
@@ -44,11 +44,11 @@ func cronPods(t *testing.T, objects map[string]any) map[string]*corev1.PodTempla
 }
 
 func TestBackupValues(t *testing.T) {
-	objects := render(t, `{tls: {secret: certs}, backup: {archive: "s3://backup/prod", secret: nodes, maintenanceSecret: deleter,
+	objects := renderObjects(t, `{tls: {secret: certs}, backup: {archive: "s3://backup/prod", secret: nodes, maintenanceSecret: deleter,
 		credentialsSource: web-identity, serviceAccount: writer, maintenanceServiceAccount: janitor, privateCA: true,
 		keep: 35d, lock: 14d, drillBucket: carts, verifySchedule: ""}}`)
 	set := objects["StatefulSet starling"].(*appsv1.StatefulSet)
-	c := server(t, set)
+	c := checkedServerConfig(t, set)
 	if c.Archive != "s3://backup/prod" || c.ArchiveKey != "/backup/key" || c.ArchiveCredentials != "" || c.ArchiveCA != "/backup/ca.crt" ||
 		c.ArchiveCredentialsSource != "web-identity" || set.Spec.Template.Spec.ServiceAccountName != "writer" {
 		t.Errorf("the node has settings %+v", c)
@@ -66,7 +66,7 @@ func TestBackupValues(t *testing.T) {
 		t.Errorf("got CronJobs\n%v\nwant\n%v", got, want)
 	}
 	// helm upgrade --reuse-values from an older chart has no backup section.
-	if pods := cronPods(t, render(t, "backup: null")); len(pods) != 0 {
+	if pods := cronPods(t, renderObjects(t, "backup: null")); len(pods) != 0 {
 		t.Errorf("got %d CronJobs without a backup section", len(pods))
 	}
 }
@@ -94,11 +94,11 @@ func TestCronJobsRun(t *testing.T) {
 	s3 := httptest.NewServer(gofakes3.New(backend).Server())
 	defer s3.Close()
 	archive := "s3://backup/prod?region=us-east-1&endpoint=" + s3.URL
-	objects := render(t, fmt.Sprintf("backup: {archive: %q, secret: s, drillBucket: carts}", archive))
+	objects := renderObjects(t, fmt.Sprintf("backup: {archive: %q, secret: s, drillBucket: carts}", archive))
 
 	secret, binary := t.TempDir(), filepath.Join(t.TempDir(), "starling")
 	mounted := strings.NewReplacer("=/backup/", "="+secret+"/").Replace
-	if err := proctest.Build(root, "cmd/starling", binary); err != nil {
+	if err := proctest.Build(repoRoot, "cmd/starling", binary); err != nil {
 		t.Fatal(err)
 	}
 	const credentials = "[default]\naws_access_key_id = dummy\naws_secret_access_key = dummy\n"

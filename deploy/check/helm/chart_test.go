@@ -21,12 +21,12 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-const root = "../../.."
+const repoRoot = "../../.."
 
 // renderFiles renders the templates of a release named starling with the given YAML values.
 func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	t.Helper()
-	chart, err := loader.LoadDir(root + "/deploy/helm")
+	chart, err := loader.LoadDir(repoRoot + "/deploy/helm")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,8 +41,8 @@ func renderFiles(t *testing.T, values string) (map[string]string, error) {
 	return engine.Render(chart, all)
 }
 
-// render returns the objects of a release named starling with the given YAML values.
-func render(t *testing.T, values string) map[string]any {
+// renderObjects returns the objects of a release named starling with the given YAML values.
+func renderObjects(t *testing.T, values string) map[string]any {
 	t.Helper()
 	files, err := renderFiles(t, values)
 	if err != nil {
@@ -61,10 +61,10 @@ func render(t *testing.T, values string) map[string]any {
 	return objects
 }
 
-// TestDefault checks that deploy/kubernetes.yaml equals the chart's default output, except for the
+// TestDefaultsMatchManifest checks that deploy/kubernetes.yaml equals the chart's default output, except for the
 // parts that only Helm needs.
-func TestDefault(t *testing.T) {
-	text, err := os.ReadFile(root + "/deploy/kubernetes.yaml")
+func TestDefaultsMatchManifest(t *testing.T) {
+	text, err := os.ReadFile(repoRoot + "/deploy/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +72,7 @@ func TestDefault(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	got := render(t, "")
+	got := renderObjects(t, "")
 	got["Deployment starling-controller"].(*appsv1.Deployment).Spec.Template.Annotations = nil
 	for name, object := range got {
 		if _, job := object.(*batchv1.Job); job || strings.HasSuffix(name, "-leave") {
@@ -88,9 +88,9 @@ func TestDefault(t *testing.T) {
 	}
 }
 
-// TestValues checks for several sets of values that the server accepts its settings, that each mount
+// TestValuesRenderValidWorkloads checks for several sets of values that the server accepts its settings, that each mount
 // has a volume, and that each selector matches only its own pods.
-func TestValues(t *testing.T) {
+func TestValuesRenderValidWorkloads(t *testing.T) {
 	for values, want := range map[string]struct {
 		sets, join string
 		expect     int
@@ -104,11 +104,11 @@ func TestValues(t *testing.T) {
 	} {
 		t.Run(values, func(t *testing.T) {
 			sets, jobs := 0, 0
-			for _, object := range render(t, values) {
+			for _, object := range renderObjects(t, values) {
 				switch o := object.(type) {
 				case *appsv1.StatefulSet:
 					sets++
-					c := server(t, o)
+					c := checkedServerConfig(t, o)
 					if c.BootstrapExpect != want.expect || strings.Join(c.Join, " ") != want.join {
 						t.Errorf("%s: BootstrapExpect is %d and Join is %v", o.Name, c.BootstrapExpect, c.Join)
 					}
@@ -128,7 +128,7 @@ func TestValues(t *testing.T) {
 					if o.Spec.Template.Labels["app.kubernetes.io/name"] == "starling" {
 						t.Errorf("%s: the Service routes client requests to its pod", o.Name)
 					}
-					check(t, &o.Spec.Template)
+					checkPodTemplate(t, &o.Spec.Template)
 				}
 			}
 			if sets != len(strings.Fields(want.sets)) || jobs != 2 {
@@ -136,7 +136,7 @@ func TestValues(t *testing.T) {
 			}
 		})
 	}
-	if objects := render(t, "{scaling: false, controller: {enabled: false}}"); len(objects) != 5 {
+	if objects := renderObjects(t, "{scaling: false, controller: {enabled: false}}"); len(objects) != 5 {
 		t.Errorf("without Jobs and controller there are %d objects", len(objects))
 	}
 }
@@ -144,10 +144,10 @@ func TestValues(t *testing.T) {
 // TestZoneLabels checks that a node takes its zone from its machine's labels, and refuses to start
 // without them, because its zone cannot be changed later.
 func TestZoneLabels(t *testing.T) {
-	set := render(t, "zoneLabels: true")["StatefulSet starling"].(*appsv1.StatefulSet)
+	set := renderObjects(t, "zoneLabels: true")["StatefulSet starling"].(*appsv1.StatefulSet)
 	for _, test := range []struct{ region, zone, want string }{{"eu", "eu-1a", "eu/eu-1a"}, {"", "", ""}, {"eu", "", ""}, {"", "a", ""}} {
 		pod := kubernetes.Pod{Name: "starling-0", IP: "10.1.2.3", Region: test.region, Zone: test.zone}
-		env, err := kubernetes.Environ(root, &set.Spec.Template.Spec.Containers[0], pod)
+		env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], pod)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -164,8 +164,8 @@ func TestZoneLabels(t *testing.T) {
 // TestWipeAndRejoinCanBeDisabled checks that both spellings of the setting override the chart's default.
 func TestWipeAndRejoinCanBeDisabled(t *testing.T) {
 	for _, key := range []string{"wipe-and-rejoin", "renew"} {
-		set := render(t, "settings: {"+key+`: "off"}`)["StatefulSet starling"].(*appsv1.StatefulSet)
-		env, err := kubernetes.Environ(root, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: "starling-0", IP: "10.1.2.3"})
+		set := renderObjects(t, "settings: {"+key+`: "off"}`)["StatefulSet starling"].(*appsv1.StatefulSet)
+		env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: "starling-0", IP: "10.1.2.3"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -183,16 +183,16 @@ func TestWipeAndRejoinCanBeDisabled(t *testing.T) {
 	}
 }
 
-// server validates a StatefulSet and returns the server configuration of its second pod.
-func server(t *testing.T, set *appsv1.StatefulSet) config.Config {
+// checkedServerConfig validates a StatefulSet and returns the server configuration of its second pod.
+func checkedServerConfig(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	t.Helper()
-	check(t, &set.Spec.Template, "data")
+	checkPodTemplate(t, &set.Spec.Template, "data")
 	for key, value := range set.Spec.Selector.MatchLabels {
 		if set.Spec.Template.Labels[key] != value {
 			t.Errorf("%s: selector %s=%s does not match its pods", set.Name, key, value)
 		}
 	}
-	env, err := kubernetes.Environ(root, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: set.Name + "-1", IP: "10.1.2.3"})
+	env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: set.Name + "-1", IP: "10.1.2.3"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,8 +210,8 @@ func server(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	return c
 }
 
-// check verifies that each mount of a pod has a volume, and that its containers are unprivileged.
-func check(t *testing.T, pod *corev1.PodTemplateSpec, claims ...string) {
+// checkPodTemplate verifies that each mount of a pod has a volume, and that its containers are unprivileged.
+func checkPodTemplate(t *testing.T, pod *corev1.PodTemplateSpec, claims ...string) {
 	t.Helper()
 	for _, v := range pod.Spec.Volumes {
 		claims = append(claims, v.Name)

@@ -16,7 +16,7 @@ import (
 	"github.com/starling-db/starling/test/compat/release"
 )
 
-func nodes(objects map[string]any) *appsv1.StatefulSet {
+func nodeStatefulSet(objects map[string]any) *appsv1.StatefulSet {
 	return objects["StatefulSet starling"].(*appsv1.StatefulSet)
 }
 
@@ -38,10 +38,10 @@ func podSpecs(objects map[string]any) map[string]*corev1.PodSpec {
 	return specs
 }
 
-func TestSettingsKeepTheirMeaning(t *testing.T) {
-	set := nodes(render(t, `settings: {pprof: on, console: off, cache-bytes: 268435456, hint-bytes: 1099511627776,
+func TestSettingsSurviveYAMLCoercion(t *testing.T) {
+	set := nodeStatefulSet(renderObjects(t, `settings: {pprof: on, console: off, cache-bytes: 268435456, hint-bytes: 1099511627776,
 		trace-sample: 0.00001, scrub-rate: 0, join: ["a:1", "b:1"], hedge: null}`))
-	c := server(t, set)
+	c := checkedServerConfig(t, set)
 	got := fmt.Sprint(c.Pprof, c.Console, int64(c.CacheBytes), int64(c.HintBytes), c.TraceSample, int64(c.ScrubRate), c.Join)
 	if want := "true false 268435456 1099511627776 1e-05 0 [a:1 b:1]"; got != want {
 		t.Errorf("the server has the settings %s, want %s", got, want)
@@ -54,7 +54,7 @@ func TestSettingsKeepTheirMeaning(t *testing.T) {
 }
 
 func TestPodValues(t *testing.T) {
-	objects := render(t, `{imagePullSecrets: [{name: registry}], tolerations: [{key: db, operator: Exists}],
+	objects := renderObjects(t, `{imagePullSecrets: [{name: registry}], tolerations: [{key: db, operator: Exists}],
 		nodeSelector: {pool: db}, podAnnotations: {a: "b: c"}, serviceAnnotations: {d: e},
 		serviceAccount: {create: true, annotations: {role: writer}}, extraEnv: [{name: GOGC, value: "50"}],
 		extraVolumes: [{name: audit, emptyDir: {}}], extraVolumeMounts: [{name: audit, mountPath: /audit}],
@@ -65,8 +65,8 @@ func TestPodValues(t *testing.T) {
 			t.Errorf("%s lacks the pull secret, the toleration or the node selector: %v", name, spec)
 		}
 	}
-	set := nodes(objects)
-	server(t, set)
+	set := nodeStatefulSet(objects)
+	checkedServerConfig(t, set)
 	c := set.Spec.Template.Spec.Containers[0]
 	got := fmt.Sprintln(len(specs), set.Spec.Template.Annotations, objects["Service starling"].(*corev1.Service).Annotations,
 		objects["ServiceAccount starling"].(*corev1.ServiceAccount).Annotations, set.Spec.Template.Spec.ServiceAccountName,
@@ -83,7 +83,7 @@ func TestPodsMountOnlyTheirCertificates(t *testing.T) {
 		"tls: {secret: nodes, adminSecret: admin}": {"nodes", "admin"},
 		"tls: {secret: certs}":                     {"certs", "certs"},
 	} {
-		for name, spec := range podSpecs(render(t, values)) {
+		for name, spec := range podSpecs(renderObjects(t, values)) {
 			var got string
 			for _, v := range spec.Volumes {
 				got += v.Secret.SecretName
@@ -97,7 +97,7 @@ func TestPodsMountOnlyTheirCertificates(t *testing.T) {
 }
 
 func TestServiceMonitor(t *testing.T) {
-	objects := render(t, "{tls: {enabled: true}, serviceMonitor: {enabled: true, tokenSecret: scraper}}")
+	objects := renderObjects(t, "{tls: {enabled: true}, serviceMonitor: {enabled: true, tokenSecret: scraper}}")
 	got := fmt.Sprint((*objects["ServiceMonitor starling"].(*map[string]any))["spec"].(map[string]any)["endpoints"])
 	want := "[map[authorization:map[credentials:map[key:token name:scraper]] port:http " +
 		"relabelings:[map[action:replace replacement:starling/default/starling targetLabel:job]] scheme:https " +
@@ -127,9 +127,9 @@ func TestInvalidValues(t *testing.T) {
 	}
 }
 
-// TestUnknownValues checks that an unknown key causes only a warning, so that values files that
+// TestUnknownValuesOnlyWarn checks that an unknown key causes only a warning, so that values files that
 // earlier charts accepted keep working.
-func TestUnknownValues(t *testing.T) {
+func TestUnknownValuesOnlyWarn(t *testing.T) {
 	for values, want := range map[string]bool{"": false, "{replica: 5, storage: {mode: x}}": true} {
 		files, err := renderFiles(t, values)
 		notes := files["starling/templates/NOTES.txt"]
@@ -142,14 +142,14 @@ func TestUnknownValues(t *testing.T) {
 // TestPreviousValuesFile checks that the previous release's values.yaml renders the same objects as
 // the current defaults.
 func TestPreviousValuesFile(t *testing.T) {
-	release.Second.RequireCommit(t, root)
+	release.Second.RequireCommit(t, repoRoot)
 	cmd := exec.Command("git", "show", release.Second.Commit+":deploy/helm/values.yaml")
 	cmd.Stderr = os.Stderr
 	values, err := cmd.Output()
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := render(t, string(values)), render(t, ""); !reflect.DeepEqual(got, want) {
+	if got, want := renderObjects(t, string(values)), renderObjects(t, ""); !reflect.DeepEqual(got, want) {
 		t.Errorf("got\n%v\nwant\n%v", got, want)
 	}
 }

@@ -40,24 +40,24 @@ type controlPlane struct {
 	processes []*spawn.Process
 }
 
-// machines maps the Kubernetes nodes to their zones.
-var machines = map[string]string{"a1": "a", "a2": "a", "b1": "b", "b2": "b", "c1": "c", "c2": "c"}
+// zoneByMachine maps the Kubernetes nodes to their zones.
+var zoneByMachine = map[string]string{"a1": "a", "a2": "a", "b1": "b", "b2": "b", "c1": "c", "c2": "c"}
 
 var (
-	plane      controlPlane
-	startPlane = sync.OnceValue(plane.start)
+	sharedPlane controlPlane
+	startPlane  = sync.OnceValue(sharedPlane.start)
 )
 
 func TestMain(m *testing.M) {
 	var err error
-	if plane.dir, err = os.MkdirTemp("", "starling-kubernetes-"); err != nil {
+	if sharedPlane.dir, err = os.MkdirTemp("", "starling-kubernetes-"); err != nil {
 		log.Fatal(err)
 	}
 	code := m.Run()
-	for _, p := range plane.processes {
+	for _, p := range sharedPlane.processes {
 		p.Kill()
 	}
-	if err := os.RemoveAll(plane.dir); err != nil {
+	if err := os.RemoveAll(sharedPlane.dir); err != nil {
 		log.Print(err)
 	}
 	os.Exit(code)
@@ -65,7 +65,7 @@ func TestMain(m *testing.M) {
 
 func (p *controlPlane) path(name string) string { return filepath.Join(p.dir, name) }
 
-func (p *controlPlane) tool(name string) string { return filepath.Join(p.toolDir, name) }
+func (p *controlPlane) toolPath(name string) string { return filepath.Join(p.toolDir, name) }
 
 // build compiles the tools into the user's cache directory, unless they are up to date. The first
 // build takes about 15 CPU-minutes.
@@ -88,8 +88,8 @@ func (p *controlPlane) build() error {
 	return nil
 }
 
-func (p *controlPlane) run(name string, args ...string) error {
-	process := &spawn.Process{Name: name, Binary: p.tool(name), Args: args, LogFile: p.path(name + ".log")}
+func (p *controlPlane) startProcess(name string, args ...string) error {
+	process := &spawn.Process{Name: name, Binary: p.toolPath(name), Args: args, LogFile: p.path(name + ".log")}
 	p.processes = append(p.processes, process)
 	return process.Start()
 }
@@ -109,10 +109,10 @@ func (p *controlPlane) start() error {
 	if err := errors.Join(
 		p.writeCredentials(token),
 		// The etcd binary is called "server", after its Go package.
-		p.run("server", "--data-dir="+p.path("etcd"), "--unsafe-no-fsync", "--listen-client-urls="+etcd,
+		p.startProcess("server", "--data-dir="+p.path("etcd"), "--unsafe-no-fsync", "--listen-client-urls="+etcd,
 			"--advertise-client-urls="+etcd, "--listen-peer-urls="+etcdPeer,
 			"--initial-advertise-peer-urls="+etcdPeer, "--initial-cluster=default="+etcdPeer),
-		p.run("kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", "--secure-port="+port,
+		p.startProcess("kube-apiserver", "--etcd-servers="+etcd, "--bind-address=127.0.0.1", "--secure-port="+port,
 			"--advertise-address=127.0.0.1", "--endpoint-reconciler-type=none", "--cert-dir="+p.dir,
 			"--token-auth-file="+p.path("tokens"), "--authorization-mode=RBAC",
 			"--service-account-key-file="+key, "--service-account-signing-key-file="+key,
@@ -137,9 +137,9 @@ func (p *controlPlane) start() error {
 	}
 	return errors.Join(
 		p.addMachines(),
-		p.run("kube-scheduler", kubeconfig, "--leader-elect=false", "--secure-port=0"),
+		p.startProcess("kube-scheduler", kubeconfig, "--leader-elect=false", "--secure-port=0"),
 		// The feature gate selects the rolling update of Kubernetes 1.36 and earlier, which is less safe.
-		p.run("kube-controller-manager", kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file="+ca,
+		p.startProcess("kube-controller-manager", kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file="+ca,
 			"--feature-gates=MaxUnavailableStatefulSet=false", "--pvclaimbinder-sync-period=1s",
 			"--controllers=statefulset,deployment,replicaset,job,disruption,garbagecollector,serviceaccount,"+
 				"root-ca-cert-publisher,persistentvolume-binder"),
@@ -167,7 +167,7 @@ func (p *controlPlane) addMachines() error {
 	capacity := corev1.ResourceList{
 		"cpu": resource.MustParse("1000"), "memory": resource.MustParse("1000Gi"), "pods": resource.MustParse("1000"),
 	}
-	for name, zone := range machines {
+	for name, zone := range zoneByMachine {
 		labels := map[string]string{corev1.LabelHostname: name, corev1.LabelTopologyZone: zone}
 		_, err := p.api.Nodes().Create(context.Background(), &corev1.Node{
 			ObjectMeta: metav1.ObjectMeta{Name: name, Labels: labels},

@@ -58,7 +58,7 @@ func (s *sandbox) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		cmd, err := s.start(ctx)
 		if err != nil {
-			s.report(corev1.PodPending, waiting("ContainerCreating", err.Error()), false)
+			s.reportStatus(corev1.PodPending, waitingState("ContainerCreating", err.Error()), false)
 			workers.Sleep(ctx, time.Second)
 			continue
 		}
@@ -68,7 +68,7 @@ func (s *sandbox) run(ctx context.Context) {
 			break
 		}
 		if ctx.Err() == nil {
-			s.report(corev1.PodRunning, waiting("CrashLoopBackOff", ""), false)
+			s.reportStatus(corev1.PodRunning, waitingState("CrashLoopBackOff", ""), false)
 			s.restarts++
 			workers.Sleep(ctx, restartDelay)
 		}
@@ -77,9 +77,9 @@ func (s *sandbox) run(ctx context.Context) {
 	if last.ExitCode == 0 {
 		phase = corev1.PodSucceeded
 	}
-	s.report(phase, corev1.ContainerState{Terminated: &last}, false)
+	s.reportStatus(phase, corev1.ContainerState{Terminated: &last}, false)
 	<-ctx.Done()
-	err := plane.api.Pods(s.ns.name).Delete(context.Background(), s.pod.Name, metav1.DeleteOptions{
+	err := sharedPlane.api.Pods(s.ns.name).Delete(context.Background(), s.pod.Name, metav1.DeleteOptions{
 		GracePeriodSeconds: new(int64(0)), Preconditions: &metav1.Preconditions{UID: &s.pod.UID},
 	})
 	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsConflict(err) {
@@ -87,7 +87,7 @@ func (s *sandbox) run(ctx context.Context) {
 	}
 }
 
-func waiting(reason, message string) corev1.ContainerState {
+func waitingState(reason, message string) corev1.ContainerState {
 	return corev1.ContainerState{Waiting: &corev1.ContainerStateWaiting{Reason: reason, Message: message}}
 }
 
@@ -98,13 +98,13 @@ func (s *sandbox) start(ctx context.Context) (*exec.Cmd, error) {
 	if !ok {
 		return nil, fmt.Errorf("failed to pull image %s", c.Image)
 	}
-	if s.ns.isHeld(s.pod.Name) {
+	if s.ns.isStartBlocked(s.pod.Name) {
 		return nil, errors.New("the test keeps this pod down")
 	}
 	if err := s.mount(ctx, binary); err != nil {
 		return nil, err
 	}
-	env, err := kubernetes.Environ(root, c, kubernetes.Pod{Name: s.pod.Name, IP: s.ip})
+	env, err := kubernetes.Environ(repoRoot, c, kubernetes.Pod{Name: s.pod.Name, IP: s.ip})
 	if err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (s *sandbox) start(ctx context.Context) (*exec.Cmd, error) {
 	} else if c.Name == "controller" {
 		args = append(args, "--http-addr="+s.ip+":7403")
 	}
-	host, port, _ := net.SplitHostPort(plane.addr)
+	host, port, _ := net.SplitHostPort(sharedPlane.addr)
 	logFile, err := os.OpenFile(s.root()+".log", os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
 		return nil, err
@@ -166,15 +166,15 @@ func (s *sandbox) mount(ctx context.Context, binary string) error {
 func (s *sandbox) volumeFiles(ctx context.Context, v corev1.Volume) (map[string][]byte, error) {
 	switch {
 	case v.Secret != nil:
-		secret, err := plane.api.Secrets(s.ns.name).Get(ctx, v.Secret.SecretName, metav1.GetOptions{})
+		secret, err := sharedPlane.api.Secrets(s.ns.name).Get(ctx, v.Secret.SecretName, metav1.GetOptions{})
 		if apierrors.IsNotFound(err) && v.Secret.Optional != nil && *v.Secret.Optional {
 			return nil, nil
 		}
 		return secret.Data, err
 	case v.Projected != nil: // added by the ServiceAccount admission plugin
-		token, err := plane.api.ServiceAccounts(s.ns.name).CreateToken(ctx, s.pod.Spec.ServiceAccountName,
+		token, err := sharedPlane.api.ServiceAccounts(s.ns.name).CreateToken(ctx, s.pod.Spec.ServiceAccountName,
 			&authv1.TokenRequest{}, metav1.CreateOptions{})
-		ca, caErr := os.ReadFile(plane.path("apiserver.crt"))
+		ca, caErr := os.ReadFile(sharedPlane.path("apiserver.crt"))
 		return map[string][]byte{"token": []byte(token.Status.Token), "ca.crt": ca, "namespace": []byte(s.ns.name)},
 			errors.Join(err, caErr)
 	}
@@ -188,7 +188,7 @@ func (s *sandbox) supervise(ctx context.Context, cmd *exec.Cmd) int {
 	probe := s.container().ReadinessProbe
 	s.started = s.container().StartupProbe == nil
 	defer func() { s.started = false }()
-	s.report(corev1.PodRunning, running, probe == nil)
+	s.reportStatus(corev1.PodRunning, running, probe == nil)
 	exited := make(chan struct{})
 	go func() {
 		_ = cmd.Wait() // ProcessState has the result
@@ -211,14 +211,14 @@ func (s *sandbox) supervise(ctx context.Context, cmd *exec.Cmd) int {
 		case <-next:
 			if !s.started && s.probe(s.container().StartupProbe) {
 				s.started = true
-				s.report(corev1.PodRunning, running, false)
+				s.reportStatus(corev1.PodRunning, running, false)
 			}
 			if failures++; s.started && s.probe(probe) {
 				failures = 0
 			}
 			if now := failures == 0 || ready && failures < probe.FailureThreshold; now != ready {
 				ready = now
-				s.report(corev1.PodRunning, running, ready)
+				s.reportStatus(corev1.PodRunning, running, ready)
 			}
 			next = time.After(time.Duration(probe.PeriodSeconds) * time.Second)
 		}
@@ -240,8 +240,8 @@ func (s *sandbox) probe(p *corev1.Probe) bool {
 	return err == nil && resp.Body.Close() == nil && resp.StatusCode == http.StatusOK
 }
 
-// report updates the pod's status in the API server.
-func (s *sandbox) report(phase corev1.PodPhase, state corev1.ContainerState, ready bool) {
+// reportStatus updates the pod's status in the API server.
+func (s *sandbox) reportStatus(phase corev1.PodPhase, state corev1.ContainerState, ready bool) {
 	s.ns.update(func() { s.ready = ready })
 	if phase == corev1.PodPending && s.restarts > 0 {
 		phase = corev1.PodRunning
@@ -250,7 +250,7 @@ func (s *sandbox) report(phase corev1.PodPhase, state corev1.ContainerState, rea
 	if ready {
 		condition.Status = "True"
 	}
-	for pods := plane.api.Pods(s.ns.name); ; {
+	for pods := sharedPlane.api.Pods(s.ns.name); ; {
 		p, err := pods.Get(context.Background(), s.pod.Name, metav1.GetOptions{})
 		if err == nil && p.UID == s.pod.UID {
 			p.Status.Phase, p.Status.PodIP, p.Status.PodIPs = phase, s.ip, []corev1.PodIP{{IP: s.ip}}

@@ -13,12 +13,12 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-const root = "../../.."
+const repoRoot = "../../.."
 
-// decoded returns the objects of deploy/kubernetes.yaml, keyed by kind and name.
-func decoded(t *testing.T) map[string]any {
+// manifestObjects returns the objects of deploy/kubernetes.yaml, keyed by kind and name.
+func manifestObjects(t *testing.T) map[string]any {
 	t.Helper()
-	text, err := os.ReadFile(root + "/deploy/kubernetes.yaml")
+	text, err := os.ReadFile(repoRoot + "/deploy/kubernetes.yaml")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,10 +29,10 @@ func decoded(t *testing.T) map[string]any {
 	return all
 }
 
-// environ returns the environment of a pod's process.
-func environ(t *testing.T, set *appsv1.StatefulSet, p kubernetes.Pod) []string {
+// podEnviron returns the environment of a pod's process.
+func podEnviron(t *testing.T, set *appsv1.StatefulSet, p kubernetes.Pod) []string {
 	t.Helper()
-	env, err := kubernetes.Environ(root, &set.Spec.Template.Spec.Containers[0], p)
+	env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], p)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func environ(t *testing.T, set *appsv1.StatefulSet, p kubernetes.Pod) []string {
 // TestManifests checks that the objects refer to each other correctly and that the server accepts
 // its settings.
 func TestManifests(t *testing.T) {
-	all := decoded(t)
+	all := manifestObjects(t)
 	set, is := all["StatefulSet starling"].(*appsv1.StatefulSet)
 	if !is || t.Failed() {
 		t.Fatalf("StatefulSet starling is missing from %v", all)
@@ -62,7 +62,7 @@ func TestManifests(t *testing.T) {
 			}
 		}
 	}
-	c, err := config.Load(nil, environ(t, set, kubernetes.Pod{Name: "starling-1", IP: "10.1.2.3"}), "")
+	c, err := config.Load(nil, podEnviron(t, set, kubernetes.Pod{Name: "starling-1", IP: "10.1.2.3"}), "")
 	if err == nil {
 		err = c.Validate()
 	}

@@ -39,10 +39,10 @@ type namespace struct {
 	images    map[string]string // paths of the executables, by image name
 	wg        sync.WaitGroup
 
-	mu        sync.Mutex
-	sandboxes map[types.UID]*sandbox // includes those of deleted pods
-	held      string                 // name prefix of the pods that may not start
-	minReady  int                    // fewest ready nodes since watchAvailability
+	mu            sync.Mutex
+	sandboxes     map[types.UID]*sandbox // includes those of deleted pods
+	blockedPrefix string                 // name prefix of the pods that may not start
+	minReady      int                    // fewest ready nodes since watchAvailability
 }
 
 var namespaceCount atomic.Int32
@@ -57,9 +57,9 @@ func newNamespace(t *testing.T) *namespace {
 	n := namespaceCount.Add(1)
 	ns := &namespace{
 		t: t, name: fmt.Sprint("test-", n), dir: t.TempDir(), subnet: fmt.Sprintf("127.%d.%d", 64+os.Getpid()%128, n),
-		images: images(t), sandboxes: map[types.UID]*sandbox{},
+		images: imageBinaries(t), sandboxes: map[types.UID]*sandbox{},
 	}
-	_, err := plane.api.Namespaces().Create(t.Context(),
+	_, err := sharedPlane.api.Namespaces().Create(t.Context(),
 		&corev1.Namespace{ObjectMeta: metav1.ObjectMeta{Name: ns.name}}, metav1.CreateOptions{})
 	if err != nil {
 		t.Fatal(err)
@@ -72,11 +72,11 @@ func newNamespace(t *testing.T) *namespace {
 		stop()
 		ns.wg.Wait()
 	})
-	ns.serve(ctx, "7400")
-	ns.serve(ctx, "7403")
+	ns.proxyServicePort(ctx, "7400")
+	ns.proxyServicePort(ctx, "7403")
 	ns.wg.Go(func() {
 		for workers.Sleep(ctx, 250*time.Millisecond) {
-			if err := errors.Join(ns.provision(ctx), ns.syncPods(ctx)); err != nil && ctx.Err() == nil {
+			if err := errors.Join(ns.provisionVolumes(ctx), ns.syncPods(ctx)); err != nil && ctx.Err() == nil {
 				t.Error(err)
 				return
 			}
@@ -87,14 +87,14 @@ func newNamespace(t *testing.T) *namespace {
 
 func (ns *namespace) serviceIP() string { return ns.subnet + ".1" }
 
-// provision creates a volume for each claim that has none.
-func (ns *namespace) provision(ctx context.Context) error {
-	claims, err := plane.api.PersistentVolumeClaims(ns.name).List(ctx, metav1.ListOptions{})
+// provisionVolumes creates a volume for each claim that has none.
+func (ns *namespace) provisionVolumes(ctx context.Context) error {
+	claims, err := sharedPlane.api.PersistentVolumeClaims(ns.name).List(ctx, metav1.ListOptions{})
 	for _, c := range claims.Items {
 		if c.Spec.VolumeName != "" {
 			continue
 		}
-		_, err := plane.api.PersistentVolumes().Create(ctx, &corev1.PersistentVolume{
+		_, err := sharedPlane.api.PersistentVolumes().Create(ctx, &corev1.PersistentVolume{
 			ObjectMeta: metav1.ObjectMeta{Name: string(c.UID)},
 			Spec: corev1.PersistentVolumeSpec{
 				Capacity: c.Spec.Resources.Requests, AccessModes: c.Spec.AccessModes,
@@ -111,7 +111,7 @@ func (ns *namespace) provision(ctx context.Context) error {
 
 // syncPods starts a sandbox for each newly scheduled pod, and terminates those of deleted pods.
 func (ns *namespace) syncPods(ctx context.Context) error {
-	pods, err := plane.api.Pods(ns.name).List(ctx, metav1.ListOptions{})
+	pods, err := sharedPlane.api.Pods(ns.name).List(ctx, metav1.ListOptions{})
 	if err != nil {
 		return err
 	}
@@ -183,12 +183,12 @@ func (ns *namespace) watchAvailability() func() int {
 	}
 }
 
-// hold keeps the containers of pods whose names start with prefix from starting. An empty prefix
+// blockPodStart keeps the containers of pods whose names start with prefix from starting. An empty prefix
 // releases them.
-func (ns *namespace) hold(prefix string) { ns.update(func() { ns.held = prefix }) }
+func (ns *namespace) blockPodStart(prefix string) { ns.update(func() { ns.blockedPrefix = prefix }) }
 
-func (ns *namespace) isHeld(pod string) (held bool) {
-	ns.update(func() { held = ns.held != "" && strings.HasPrefix(pod, ns.held) })
+func (ns *namespace) isStartBlocked(pod string) (held bool) {
+	ns.update(func() { held = ns.blockedPrefix != "" && strings.HasPrefix(pod, ns.blockedPrefix) })
 	return held
 }
 
@@ -212,8 +212,8 @@ func (ns *namespace) writeHosts() (err error) {
 	return err
 }
 
-// serve emulates one port of the Service: it forwards each connection to a random ready node.
-func (ns *namespace) serve(ctx context.Context, port string) {
+// proxyServicePort emulates one port of the Service: it forwards each connection to a random ready node.
+func (ns *namespace) proxyServicePort(ctx context.Context, port string) {
 	listener, err := net.Listen("tcp", ns.serviceIP()+":"+port)
 	if err != nil {
 		ns.t.Fatal(err)

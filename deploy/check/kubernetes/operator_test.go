@@ -31,20 +31,20 @@ const newImage, oldImage = "registry.example/starling:dev", "registry.example/st
 // release's sources in the directory "old".
 var buildImages = sync.OnceValue(func() error {
 	return errors.Join(
-		proctest.Build(root, "cmd/starling", plane.path("starling")),
-		release.Second.Export(root, plane.path("old")),
-		proctest.Build(plane.path("old"), "cmd/starling", plane.path("starling-old")))
+		proctest.Build(repoRoot, "cmd/starling", sharedPlane.path("starling")),
+		release.Second.ExportSources(repoRoot, sharedPlane.path("old")),
+		proctest.Build(sharedPlane.path("old"), "cmd/starling", sharedPlane.path("starling-old")))
 })
 
-func images(t *testing.T) map[string]string {
+func imageBinaries(t *testing.T) map[string]string {
 	t.Helper()
-	release.Second.RequireCommit(t, root)
+	release.Second.RequireCommit(t, repoRoot)
 	if err := buildImages(); err != nil {
 		t.Fatal(err)
 	}
 	return map[string]string{
-		newImage: plane.path("starling"), oldImage: plane.path("starling-old"),
-		"registry.example/starling:1.2.0": plane.path("starling"), // the tag that the docs use
+		newImage: sharedPlane.path("starling"), oldImage: sharedPlane.path("starling-old"),
+		"registry.example/starling:1.2.0": sharedPlane.path("starling"), // the tag that the docs use
 	}
 }
 
@@ -53,13 +53,13 @@ func images(t *testing.T) map[string]string {
 func (ns *namespace) shell(script string) (string, error) {
 	work := filepath.Join(ns.dir, "work")
 	if err := os.Mkdir(work, 0o700); err == nil {
-		deploy, _ := filepath.Abs(root + "/deploy")
-		config, err := os.ReadFile(plane.path("kubeconfig"))
+		deploy, _ := filepath.Abs(repoRoot + "/deploy")
+		config, err := os.ReadFile(sharedPlane.path("kubeconfig"))
 		config = []byte(strings.Replace(string(config), "user: test}", "user: test, namespace: "+ns.name+"}", 1))
 		if err := errors.Join(err, os.WriteFile(work+"/kubeconfig", config, 0o600),
-			os.Symlink(deploy, work+"/deploy"), os.Symlink(plane.path("old/deploy"), work+"/old"),
-			os.Symlink(plane.tool("helm"), work+"/helm"), os.Symlink(plane.tool("kubectl"), work+"/kubectl"),
-			os.Symlink(plane.path("starling"), work+"/starling")); err != nil {
+			os.Symlink(deploy, work+"/deploy"), os.Symlink(sharedPlane.path("old/deploy"), work+"/old"),
+			os.Symlink(sharedPlane.toolPath("helm"), work+"/helm"), os.Symlink(sharedPlane.toolPath("kubectl"), work+"/kubectl"),
+			os.Symlink(sharedPlane.path("starling"), work+"/starling")); err != nil {
 			return "", err
 		}
 	}
@@ -75,8 +75,8 @@ func (ns *namespace) shell(script string) (string, error) {
 	return string(out), err
 }
 
-// run runs a script that must succeed, and returns its output.
-func (ns *namespace) run(script string) string {
+// mustRun runs a script that must succeed, and returns its output.
+func (ns *namespace) mustRun(script string) string {
 	ns.t.Helper()
 	began := time.Now()
 	out, err := ns.shell(script)
@@ -87,8 +87,8 @@ func (ns *namespace) run(script string) string {
 	return out
 }
 
-// fail runs a script that must fail with output that contains want.
-func (ns *namespace) fail(script, want string) {
+// mustFail runs a script that must fail with output that contains want.
+func (ns *namespace) mustFail(script, want string) {
 	ns.t.Helper()
 	if out, err := ns.shell(script); err == nil || !strings.Contains(out, want) {
 		ns.t.Fatalf("%s: got error %v, want a failure with %q:\n%s", script, err, want, out)
@@ -104,8 +104,8 @@ func (ns *namespace) await(what string, condition func() bool) {
 	}
 }
 
-// logged reports whether the log of a pod whose name starts with prefix contains text.
-func (ns *namespace) logged(prefix, text string) bool {
+// podLogContains reports whether the log of a pod whose name starts with prefix contains text.
+func (ns *namespace) podLogContains(prefix, text string) bool {
 	logs, _ := filepath.Glob(ns.dir + "/pods/" + prefix + "*.log")
 	return slices.ContainsFunc(logs, func(file string) bool {
 		log, _ := os.ReadFile(file)
@@ -113,8 +113,8 @@ func (ns *namespace) logged(prefix, text string) bool {
 	})
 }
 
-// members returns the sorted names of the ring's members, separated by spaces.
-func (ns *namespace) members(opts ...client.Option) string {
+// ringMembers returns the sorted names of the ring's members, separated by spaces.
+func (ns *namespace) ringMembers(opts ...client.Option) string {
 	ns.t.Helper()
 	c, err := client.Open(ns.t.Context(), []string{ns.serviceIP() + ":7400"}, opts...)
 	if err != nil {
@@ -133,12 +133,12 @@ func (ns *namespace) members(opts ...client.Option) string {
 	return strings.Join(names, " ")
 }
 
-// wantNodes checks that there are n ready pods with the given image, and that they are exactly the
+// requireNodes checks that there are n ready pods with the given image, and that they are exactly the
 // members of the ring.
-func (ns *namespace) wantNodes(n int, image string, opts ...client.Option) {
+func (ns *namespace) requireNodes(n int, image string, opts ...client.Option) {
 	ns.t.Helper()
 	ns.await("the pods of departed nodes are deleted", func() bool { return len(ns.nodes()) <= n })
-	if pods, members := ns.nodeNames(), ns.members(opts...); pods != members || len(ns.endpoints()) != n {
+	if pods, members := ns.nodeNames(), ns.ringMembers(opts...); pods != members || len(ns.endpoints()) != n {
 		ns.t.Fatalf("the pods are %q, %d of them ready, and the members are %q; want %d of each",
 			pods, len(ns.endpoints()), members, n)
 	}
@@ -160,9 +160,9 @@ func (ns *namespace) startLoad(opts ...client.Option) (finish func()) {
 	})
 	addrs := []string{ns.serviceIP() + ":7400"}
 	load, err := workload.Start(context.Background(), addrs, workload.Options{
-		Sessions: 2 * len(profiles), Profiles: profiles, Think: 100 * time.Millisecond, Timeout: 10 * time.Second,
-		Tries: 1, Client: opts,
-		Failed: func(op *history.Op, err error) { t.Errorf("%s of %s failed: %v", op.Kind, op.Key, err) },
+		Sessions: 2 * len(profiles), Profiles: profiles, ThinkTime: 100 * time.Millisecond, Timeout: 10 * time.Second,
+		MaxAttempts: 1, ClientOptions: opts,
+		OnCallFailure: func(op *history.Op, err error) { t.Errorf("%s of %s failed: %v", op.Kind, op.Key, err) },
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -177,7 +177,7 @@ func (ns *namespace) startLoad(opts ...client.Option) (finish func()) {
 			t.Fatal(err)
 		}
 		_, err = workload.WaitForHandoff(t.Context(), c, proctest.WaitTimeout)
-		if err := errors.Join(err, workload.ReadFinals(t.Context(), c, run), c.Close()); err != nil {
+		if err := errors.Join(err, workload.ReadFinalStates(t.Context(), c, run), c.Close()); err != nil {
 			t.Fatal(err)
 		}
 		for _, v := range check.All(run) {

@@ -16,10 +16,10 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// example returns the shell example in docs/operate/kubernetes.md that contains marker.
-func example(t *testing.T, marker string) string {
+// docShellExample returns the shell example in docs/operate/kubernetes.md that contains marker.
+func docShellExample(t *testing.T, marker string) string {
 	t.Helper()
-	page, err := os.ReadFile(root + "/docs/operate/kubernetes.md")
+	page, err := os.ReadFile(repoRoot + "/docs/operate/kubernetes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -35,7 +35,7 @@ func example(t *testing.T, marker string) string {
 // adminTLS follows the documentation to obtain an admin certificate.
 func (ns *namespace) adminTLS() client.Option {
 	ns.t.Helper()
-	ns.run(example(ns.t, "get secret starling-ca"))
+	ns.mustRun(docShellExample(ns.t, "get secret starling-ca"))
 	config, err := client.LoadTLS(ns.dir + "/work/admin")
 	if err != nil {
 		ns.t.Fatal(err)
@@ -46,15 +46,15 @@ func (ns *namespace) adminTLS() client.Option {
 // TestInstallWithTLS runs the first example of the documentation on a single machine.
 func TestInstallWithTLS(t *testing.T) {
 	ns := newNamespace(t)
-	notes := ns.run(example(t, "helm install") +
+	notes := ns.mustRun(docShellExample(t, "helm install") +
 		` --set antiAffinity=preferred --set 'nodeSelector.kubernetes\.io/hostname=a1'`)
 	if strings.Contains(notes, "WARNING") {
 		t.Errorf("the notes have a warning:\n%s", notes)
 	}
 	admin := ns.adminTLS()
-	ns.fail("starling status", "TLS")
-	ns.run(upgrade + " --set replicas=4;" + upgrade + " --set replicas=3") // both Jobs authenticate
-	ns.wantNodes(3, "registry.example/starling:1.2.0", admin)
+	ns.mustFail("starling status", "TLS")
+	ns.mustRun(helmUpgrade + " --set replicas=4;" + helmUpgrade + " --set replicas=3") // both Jobs authenticate
+	ns.requireNodes(3, "registry.example/starling:1.2.0", admin)
 
 	for name, s := range ns.nodes() {
 		keys, _ := filepath.Glob(s.root() + "/certs/*.key")
@@ -77,66 +77,66 @@ func TestInstallWithTLS(t *testing.T) {
 
 	// If the CA's Secret is deleted, the controller must not create a new CA, which would lock out
 	// all clients.
-	ns.run("kubectl delete secret starling-ca; kubectl rollout restart deployment/starling-controller")
+	ns.mustRun("kubectl delete secret starling-ca; kubectl rollout restart deployment/starling-controller")
 	ns.await("the controller reports the missing CA", func() bool {
-		return ns.logged("starling-controller", "the Secret starling-ca is missing")
+		return ns.podLogContains("starling-controller", "the Secret starling-ca is missing")
 	})
-	ns.fail("kubectl get secret starling-ca", "not found")
-	ns.fail("kubectl rollout status deployment/starling-controller --timeout 15s", "timed out")
+	ns.mustFail("kubectl get secret starling-ca", "not found")
+	ns.mustFail("kubectl rollout status deployment/starling-controller --timeout 15s", "timed out")
 }
 
 // TestEnableTLS turns TLS on in a running release, as the documentation describes.
 func TestEnableTLS(t *testing.T) {
 	ns := newNamespace(t)
-	if notes := ns.run(install); !strings.Contains(notes, "WARNING: TLS is off") {
+	if notes := ns.mustRun(helmInstall); !strings.Contains(notes, "WARNING: TLS is off") {
 		t.Errorf("the notes do not warn that TLS is off:\n%s", notes)
 	}
-	ns.fail(upgrade+" --set tls.enabled=true", "settings.tls=accept")
-	ns.fail(upgrade+" --set tls.enabled=true,settings.tls=accept,replicas=4", "use two upgrades")
-	steps := strings.Split(example(t, "settings.tls=accept"), "\n")
+	ns.mustFail(helmUpgrade+" --set tls.enabled=true", "settings.tls=accept")
+	ns.mustFail(helmUpgrade+" --set tls.enabled=true,settings.tls=accept,replicas=4", "use two upgrades")
+	steps := strings.Split(docShellExample(t, "settings.tls=accept"), "\n")
 
 	finish, minReady := ns.startLoad(), ns.watchAvailability()
-	ns.run(steps[0])
+	ns.mustRun(steps[0])
 	finish()
 	admin := ns.adminTLS()
-	ns.run("starling bucket drop load-siblings; starling bucket drop load-lww")
+	ns.mustRun("starling bucket drop load-siblings; starling bucket drop load-lww")
 	finish = ns.startLoad(admin)
-	ns.run(strings.Join(steps[1:], "\n"))
-	ns.wantNodes(3, newImage, admin)
-	wantReady(t, minReady(), 2)
+	ns.mustRun(strings.Join(steps[1:], "\n"))
+	ns.requireNodes(3, newImage, admin)
+	checkMinReady(t, minReady(), 2)
 	finish()
-	ns.fail("starling status", "TLS")
+	ns.mustFail("starling status", "TLS")
 
 	// A rollback skips the chart's checks and isolates one node. An upgrade must be able to repair that.
-	ns.run("helm rollback starling 1")
+	ns.mustRun("helm rollback starling 1")
 	ns.awaitIsolated("starling-2")
-	ns.fail(upgrade, "from require to off")
-	ns.run(upgrade + " --set tls.enabled=true")
-	ns.wantNodes(3, newImage, admin)
-	wantReady(t, minReady(), 2)
+	ns.mustFail(helmUpgrade, "from require to off")
+	ns.mustRun(helmUpgrade + " --set tls.enabled=true")
+	ns.requireNodes(3, newImage, admin)
+	checkMinReady(t, minReady(), 2)
 }
 
 // awaitIsolated waits until the controller reports that a ready pod cannot reach the cluster.
 func (ns *namespace) awaitIsolated(pod string) {
 	ns.t.Helper()
 	ns.await(pod+" is isolated", func() bool {
-		return ns.logged("starling-controller", "pod "+pod+" (/readyz?connected returned status 503)")
+		return ns.podLogContains("starling-controller", "pod "+pod+" (/readyz?connected returned status 503)")
 	})
 }
 
-// TestStalledTLSStep checks that the chart validates a change of TLS mode against the mode that the
+// TestTLSModeIsValidatedAgainstPods checks that the chart validates a change of TLS mode against the mode that the
 // pods run, not that of a revision whose rollout has stalled.
-func TestStalledTLSStep(t *testing.T) {
+func TestTLSModeIsValidatedAgainstPods(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run(install)
+	ns.mustRun(helmInstall)
 	minReady := ns.watchAvailability()
-	ns.run("helm upgrade starling deploy/helm --set tls.secret=missing,settings.tls=accept")
+	ns.mustRun("helm upgrade starling deploy/helm --set tls.secret=missing,settings.tls=accept")
 	ns.await("the first pod has stopped", func() bool { return minReady() == 2 })
-	ns.fail(upgrade+" --dry-run=server --set settings.tls=require", "from off to require")
-	ns.run("kubectl set env statefulset/starling STARLING_TLS=require")
-	ns.run("helm upgrade starling deploy/helm --wait --reset-values --server-side=false")
-	ns.wantNodes(3, newImage)
-	wantReady(t, minReady(), 2)
+	ns.mustFail(helmUpgrade+" --dry-run=server --set settings.tls=require", "from off to require")
+	ns.mustRun("kubectl set env statefulset/starling STARLING_TLS=require")
+	ns.mustRun("helm upgrade starling deploy/helm --wait --reset-values --server-side=false")
+	ns.requireNodes(3, newImage)
+	checkMinReady(t, minReady(), 2)
 }
 
 // TestStalledRollout lets a revision with the wrong CA reach two pods, and applies the documented
@@ -144,27 +144,27 @@ func TestStalledTLSStep(t *testing.T) {
 func TestStalledRollout(t *testing.T) {
 	ns := newNamespace(t)
 	admin := ns.createTwoCAs()
-	ns.run(install + " --set tls.secret=certs,replicas=5,founders=5")
-	ns.run("helm upgrade starling deploy/helm --reuse-values --set tls.secret=other")
+	ns.mustRun(helmInstall + " --set tls.secret=certs,replicas=5,founders=5")
+	ns.mustRun("helm upgrade starling deploy/helm --reuse-values --set tls.secret=other")
 	ns.awaitIsolated("starling-4")
-	ns.run("kubectl delete pod starling-3")
+	ns.mustRun("kubectl delete pod starling-3")
 	ns.awaitIsolated("starling-3")
 	minReady := ns.watchAvailability()
-	ns.fail("helm rollback starling --wait --timeout 30s", "starling-controller")
+	ns.mustFail("helm rollback starling --wait --timeout 30s", "starling-controller")
 	ns.await("the controller refers to the remedy", func() bool {
-		return ns.logged("starling-controller", "Stalled rollouts")
+		return ns.podLogContains("starling-controller", "Stalled rollouts")
 	})
-	wantReady(t, minReady(), 5)
-	ns.run("kubectl delete pod starling-3; kubectl rollout status deployment/starling-controller")
-	ns.wantNodes(5, newImage, admin)
-	wantReady(t, minReady(), 4)
+	checkMinReady(t, minReady(), 5)
+	ns.mustRun("kubectl delete pod starling-3; kubectl rollout status deployment/starling-controller")
+	ns.requireNodes(5, newImage, admin)
+	checkMinReady(t, minReady(), 4)
 }
 
 // createTwoCAs stores two unrelated CAs in the Secrets "certs" and "other". It returns a client
 // option with the admin certificate from "certs".
 func (ns *namespace) createTwoCAs() client.Option {
 	ns.t.Helper()
-	ns.run(`for dir in certs other; do
+	ns.mustRun(`for dir in certs other; do
 		starling cert init --dir $dir && kubectl create secret generic $dir --from-file=$dir
 	done`)
 	config, err := client.LoadTLS(ns.dir + "/work/certs")
@@ -180,22 +180,22 @@ func (ns *namespace) createTwoCAs() client.Option {
 func TestChangeCA(t *testing.T) {
 	ns := newNamespace(t)
 	admin := ns.createTwoCAs()
-	ns.run(install + " --set tls.secret=certs")
+	ns.mustRun(helmInstall + " --set tls.secret=certs")
 	before, minReady := ns.nodes(), ns.watchAvailability()
-	ns.run("helm upgrade starling deploy/helm --set tls.secret=other")
+	ns.mustRun("helm upgrade starling deploy/helm --set tls.secret=other")
 	ns.await("the first new pod is ready", func() bool {
 		return ns.nodes()["starling-2"] != before["starling-2"] && len(ns.endpoints()) == 3
 	})
 	time.Sleep(10 * time.Second) // several passes of the controller, none of which may stop a node
-	ns.run("helm rollback starling --wait")
+	ns.mustRun("helm rollback starling --wait")
 	if now := ns.nodes(); now["starling-0"] != before["starling-0"] || now["starling-1"] != before["starling-1"] {
 		t.Fatal("the revision with the wrong CA reached a second pod")
 	}
 
 	finish := ns.startLoad(admin)
-	ns.fail(upgrade+" --set tls.enabled=true,tls.secret=", "first copy ca.crt and ca.key")
-	ns.run(example(t, "create secret generic starling-ca"))
-	ns.wantNodes(3, newImage, admin)
-	wantReady(t, minReady(), 2)
+	ns.mustFail(helmUpgrade+" --set tls.enabled=true,tls.secret=", "first copy ca.crt and ca.key")
+	ns.mustRun(docShellExample(t, "create secret generic starling-ca"))
+	ns.requireNodes(3, newImage, admin)
+	checkMinReady(t, minReady(), 2)
 	finish()
 }

@@ -10,15 +10,15 @@ import (
 )
 
 const (
-	threeZones = " --set 'zones={a,b,c},replicas=1,founders=1'"
-	install    = "helm install starling deploy/helm --wait"
-	upgrade    = "helm upgrade starling deploy/helm --reuse-values --wait"
-	installOld = "helm install starling old/helm --wait --set image=" + oldImage
+	threeZonesFlag = " --set 'zones={a,b,c},replicas=1,founders=1'"
+	helmInstall    = "helm install starling deploy/helm --wait"
+	helmUpgrade    = "helm upgrade starling deploy/helm --reuse-values --wait"
+	helmInstallOld = "helm install starling old/helm --wait --set image=" + oldImage
 	// brokenSetting makes the server exit at startup.
 	brokenSetting = " --set settings.cache-bytes=lots"
 )
 
-func wantReady(t *testing.T, got, want int) {
+func checkMinReady(t *testing.T, got, want int) {
 	t.Helper()
 	if got != want {
 		t.Errorf("at the worst moment %d nodes were ready, want %d", got, want)
@@ -29,17 +29,17 @@ func wantReady(t *testing.T, got, want int) {
 // the image in turn. At most one node may be down at a time.
 func TestUpgradeWithZones(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run(installOld + threeZones)
+	ns.mustRun(helmInstallOld + threeZonesFlag)
 	finish, before, minReady := ns.startLoad(), ns.nodes(), ns.watchAvailability()
 	// Server-side apply cannot remove the rollingUpdate field, which the API server has defaulted.
-	ns.fail(upgrade+" --set controller.image="+newImage, "only allowed for updateStrategy 'RollingUpdate'")
-	ns.run(upgrade + " --server-side=false --set controller.image=" + newImage)
+	ns.mustFail(helmUpgrade+" --set controller.image="+newImage, "only allowed for updateStrategy 'RollingUpdate'")
+	ns.mustRun(helmUpgrade + " --server-side=false --set controller.image=" + newImage)
 	if !maps.Equal(ns.nodes(), before) {
 		t.Error("a new chart with the same values restarted nodes")
 	}
-	ns.run(upgrade + " --set controller.image=,image=" + newImage)
-	ns.wantNodes(3, newImage)
-	wantReady(t, minReady(), 2)
+	ns.mustRun(helmUpgrade + " --set controller.image=,image=" + newImage)
+	ns.requireNodes(3, newImage)
+	checkMinReady(t, minReady(), 2)
 	finish()
 }
 
@@ -47,19 +47,19 @@ func TestUpgradeWithZones(t *testing.T) {
 // a later scale-up can reuse their volumes.
 func TestRollbackAfterScalingUp(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run(install)
+	ns.mustRun(helmInstall)
 	finish := ns.startLoad()
-	ns.run(upgrade + " --set replicas=5")
-	ns.wantNodes(5, newImage)
-	ns.run("helm rollback starling --wait")
-	ns.wantNodes(3, newImage)
-	ns.fail(upgrade+" --set replicas=2", "pre-upgrade hooks failed")
-	if !ns.logged("starling-leave", "only 2 nodes would remain") {
+	ns.mustRun(helmUpgrade + " --set replicas=5")
+	ns.requireNodes(5, newImage)
+	ns.mustRun("helm rollback starling --wait")
+	ns.requireNodes(3, newImage)
+	ns.mustFail(helmUpgrade+" --set replicas=2", "pre-upgrade hooks failed")
+	if !ns.podLogContains("starling-leave", "only 2 nodes would remain") {
 		t.Error("the hook did not log why it failed")
 	}
-	ns.wantNodes(3, newImage)
-	ns.run(upgrade + " --set replicas=4")
-	ns.wantNodes(4, newImage)
+	ns.requireNodes(3, newImage)
+	ns.mustRun(helmUpgrade + " --set replicas=4")
+	ns.requireNodes(4, newImage)
 	finish()
 }
 
@@ -67,73 +67,73 @@ func TestRollbackAfterScalingUp(t *testing.T) {
 // remove that node from the ring.
 func TestAtomicRollback(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run(install)
+	ns.mustRun(helmInstall)
 	finish := ns.startLoad()
 	// The controller never becomes ready, but the Job that adds the node succeeds.
-	ns.hold("starling-controller")
+	ns.blockPodStart("starling-controller")
 	ns.wg.Go(func() {
-		for !ns.logged("starling-leave", "starling-3") && t.Context().Err() == nil {
+		for !ns.podLogContains("starling-leave", "starling-3") && t.Context().Err() == nil {
 			time.Sleep(200 * time.Millisecond)
 		}
-		ns.hold("")
+		ns.blockPodStart("")
 	})
-	ns.fail(upgrade+" --rollback-on-failure --timeout 2m --set replicas=4", "has been rolled back")
-	if !ns.logged("starling-join-2", "the cluster has 4 members") {
+	ns.mustFail(helmUpgrade+" --rollback-on-failure --timeout 2m --set replicas=4", "has been rolled back")
+	if !ns.podLogContains("starling-join-2", "the cluster has 4 members") {
 		t.Error("the new node did not join before the rollback")
 	}
-	ns.wantNodes(3, newImage)
+	ns.requireNodes(3, newImage)
 	finish()
 }
 
-// TestRepair checks that helm upgrade can fix a release that never started, and one that an earlier
+// TestUpgradeFixesBrokenRelease checks that helm upgrade can fix a release that never started, and one that an earlier
 // upgrade broke.
-func TestRepair(t *testing.T) {
+func TestUpgradeFixesBrokenRelease(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run("helm install starling deploy/helm" + threeZones + brokenSetting)
-	ns.await("the nodes crash", func() bool { return ns.logged("starling-a-0", "lots") })
+	ns.mustRun("helm install starling deploy/helm" + threeZonesFlag + brokenSetting)
+	ns.await("the nodes crash", func() bool { return ns.podLogContains("starling-a-0", "lots") })
 	// With this revision the nodes run, but the probes do not reach them.
-	ns.run("helm upgrade starling deploy/helm --set settings.http-addr=:8080" + threeZones)
-	ns.await("the nodes run", func() bool { return ns.logged("starling-a-0", "msg=ready") })
-	ns.run("helm upgrade starling deploy/helm --wait --reset-values" + threeZones)
-	ns.wantNodes(3, newImage)
+	ns.mustRun("helm upgrade starling deploy/helm --set settings.http-addr=:8080" + threeZonesFlag)
+	ns.await("the nodes run", func() bool { return ns.podLogContains("starling-a-0", "msg=ready") })
+	ns.mustRun("helm upgrade starling deploy/helm --wait --reset-values" + threeZonesFlag)
+	ns.requireNodes(3, newImage)
 
 	finish, minReady := ns.startLoad(), ns.watchAvailability()
-	ns.fail(upgrade+" --timeout 45s"+brokenSetting, "starling-controller")
-	wantReady(t, minReady(), 2)
+	ns.mustFail(helmUpgrade+" --timeout 45s"+brokenSetting, "starling-controller")
+	checkMinReady(t, minReady(), 2)
 	// Helm turns these settings into a boolean and a float.
-	ns.run("echo 'settings: {pprof: on, cache-bytes: 268435456}' | " + upgrade + " -f -")
-	ns.wantNodes(3, newImage)
-	wantReady(t, minReady(), 2)
+	ns.mustRun("echo 'settings: {pprof: on, cache-bytes: 268435456}' | " + helmUpgrade + " -f -")
+	ns.requireNodes(3, newImage)
+	checkMinReady(t, minReady(), 2)
 	finish()
 }
 
 // TestUpgradeWaitsForDownPod checks that an upgrade stops no other node while starling-0 is down.
 func TestUpgradeWaitsForDownPod(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run(install)
+	ns.mustRun(helmInstall)
 	finish, minReady := ns.startLoad(), ns.watchAvailability()
-	ns.hold("starling-0")
-	ns.run("kubectl delete pod starling-0; helm upgrade starling deploy/helm --set settings.pprof=on")
+	ns.blockPodStart("starling-0")
+	ns.mustRun("kubectl delete pod starling-0; helm upgrade starling deploy/helm --set settings.pprof=on")
 	ns.await("the controller has replaced the down pod", func() bool {
-		return ns.logged("starling-controller", "replacing pod starling-0")
+		return ns.podLogContains("starling-controller", "replacing pod starling-0")
 	})
 	time.Sleep(10 * time.Second) // several passes of the controller, none of which may stop a node
-	ns.hold("")
-	ns.run("kubectl rollout status deployment/starling-controller")
-	ns.wantNodes(3, newImage)
-	wantReady(t, minReady(), 2)
+	ns.blockPodStart("")
+	ns.mustRun("kubectl rollout status deployment/starling-controller")
+	ns.requireNodes(3, newImage)
+	checkMinReady(t, minReady(), 2)
 	finish()
 }
 
 // TestManifestWithoutHelm installs deploy/kubernetes.yaml, scales it and restarts it.
 func TestManifestWithoutHelm(t *testing.T) {
 	ns := newNamespace(t)
-	ns.run("kubectl apply -f deploy/kubernetes.yaml; kubectl rollout status deployment/starling-controller")
+	ns.mustRun("kubectl apply -f deploy/kubernetes.yaml; kubectl rollout status deployment/starling-controller")
 	finish := ns.startLoad()
-	ns.run("kubectl scale statefulset starling --replicas 4 && starling cluster scale starling=4")
+	ns.mustRun("kubectl scale statefulset starling --replicas 4 && starling cluster scale starling=4")
 	ns.await("the new node is ready", func() bool { return len(ns.endpoints()) == 4 })
 	before, minReady := ns.nodes(), ns.watchAvailability()
-	ns.run("kubectl rollout restart statefulset starling")
+	ns.mustRun("kubectl rollout restart statefulset starling")
 	ns.await("all pods are replaced", func() bool {
 		for name, s := range ns.nodes() {
 			if s == before[name] {
@@ -142,9 +142,9 @@ func TestManifestWithoutHelm(t *testing.T) {
 		}
 		return len(ns.endpoints()) == 4
 	})
-	wantReady(t, minReady(), 3)
-	ns.run("starling cluster scale starling=3 && kubectl scale statefulset starling --replicas 3")
-	ns.wantNodes(3, newImage)
+	checkMinReady(t, minReady(), 3)
+	ns.mustRun("starling cluster scale starling=3 && kubectl scale statefulset starling --replicas 3")
+	ns.requireNodes(3, newImage)
 	finish()
 }
 
@@ -154,31 +154,31 @@ func TestPreviousChartIsUnsafe(t *testing.T) {
 	const upgradeOld = "helm upgrade starling old/helm --reuse-values"
 	t.Run("all zones restart at once", func(t *testing.T) {
 		ns := newNamespace(t)
-		ns.run(installOld + threeZones)
+		ns.mustRun(helmInstallOld + threeZonesFlag)
 		minReady := ns.watchAvailability()
-		ns.run(upgradeOld + " --wait --set settings.max-siblings=50")
-		wantReady(t, minReady(), 0)
+		ns.mustRun(upgradeOld + " --wait --set settings.max-siblings=50")
+		checkMinReady(t, minReady(), 0)
 	})
 	t.Run("a pod is replaced while another is down", func(t *testing.T) {
 		ns := newNamespace(t)
-		ns.run(installOld)
-		ns.hold("starling-0")
-		ns.run("kubectl delete pod starling-0")
+		ns.mustRun(helmInstallOld)
+		ns.blockPodStart("starling-0")
+		ns.mustRun("kubectl delete pod starling-0")
 		minReady := ns.watchAvailability()
-		ns.run(upgradeOld + " --set settings.max-siblings=50")
+		ns.mustRun(upgradeOld + " --set settings.max-siblings=50")
 		ns.await("only one node is ready", func() bool { return minReady() == 1 })
 	})
 	t.Run("a rollback deletes a member", func(t *testing.T) {
 		ns := newNamespace(t)
-		ns.run(installOld + ";" + upgradeOld + " --wait --set replicas=4; helm rollback starling --wait")
+		ns.mustRun(helmInstallOld + ";" + upgradeOld + " --wait --set replicas=4; helm rollback starling --wait")
 		ns.await("the pod is deleted", func() bool { return len(ns.nodes()) == 3 })
-		if members := ns.members(); !strings.Contains(members, "starling-3") {
+		if members := ns.ringMembers(); !strings.Contains(members, "starling-3") {
 			t.Errorf("the members are %s, want starling-3 among them", members)
 		}
 	})
 	t.Run("the hook blocks a repair", func(t *testing.T) {
 		ns := newNamespace(t)
-		ns.run("helm install starling old/helm --set image=" + oldImage + brokenSetting)
-		ns.fail(upgradeOld+" --timeout 20s --set settings.cache-bytes=16MiB", "pre-upgrade hooks failed")
+		ns.mustRun("helm install starling old/helm --set image=" + oldImage + brokenSetting)
+		ns.mustFail(upgradeOld+" --timeout 20s --set settings.cache-bytes=16MiB", "pre-upgrade hooks failed")
 	})
 }

@@ -36,9 +36,9 @@ func startNode(t *testing.T, o spawn.Options) *spawn.Server {
 
 // TestPackagedNode starts the program from the package with its configuration file.
 func TestPackagedNode(t *testing.T) {
-	binary := filepath.Join(unpacked, "usr/bin/starling")
+	binary := filepath.Join(unpackedDebDir, "usr/bin/starling")
 	node := startNode(t, spawn.Options{
-		Nodes: 1, Name: "packaged", Binary: binary, Dir: t.TempDir(), Args: []string{"--config", filepath.Join(unpacked, "etc/starling/starling.yaml")},
+		Nodes: 1, Name: "packaged", Binary: binary, Dir: t.TempDir(), Args: []string{"--config", filepath.Join(unpackedDebDir, "etc/starling/starling.yaml")},
 	})
 	mustRun(t, nil, binary, "health", "--http-addr", node.HTTP, "--wait", "1m")
 	if got := mustRun(t, nil, binary, "status", "--addr", node.Client, "-o", "json"); !strings.Contains(got, `"1.2.0-rc1"`) {
@@ -52,7 +52,7 @@ func TestPackagedNode(t *testing.T) {
 // TestSettingsFile uncomments every setting in the packaged file, and checks that all settings are
 // present with their default values.
 func TestSettingsFile(t *testing.T) {
-	text := regexp.MustCompile(`(?m)^#([a-z-]+:)`).ReplaceAllString(string(settings()), "$1")
+	text := regexp.MustCompile(`(?m)^#([a-z-]+:)`).ReplaceAllString(string(generateConfigFile()), "$1")
 	path := filepath.Join(t.TempDir(), "starling.yaml")
 	if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
@@ -85,16 +85,16 @@ func systemdAnalyze(t *testing.T) (path string, env []string) {
 	return fetchDebianProgram(t, "usr/bin/systemd-analyze", "systemd", "libsystemd-shared")
 }
 
-// TestUnit validates the server's unit with systemd-analyze.
-func TestUnit(t *testing.T) {
+// TestSystemdUnit validates the server's unit with systemd-analyze.
+func TestSystemdUnit(t *testing.T) {
 	analyze, env := systemdAnalyze(t)
-	text, err := os.ReadFile(filepath.Join(unpacked, "usr/lib/systemd/system/starling.service"))
+	text, err := os.ReadFile(filepath.Join(unpackedDebDir, "usr/lib/systemd/system/starling.service"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	// The binary is not installed, so point the unit at the unpacked copy.
 	unit := filepath.Join(t.TempDir(), "starling.service")
-	here := strings.Replace(string(text), "/usr/bin/starling", filepath.Join(unpacked, "usr/bin/starling"), 1)
+	here := strings.Replace(string(text), "/usr/bin/starling", filepath.Join(unpackedDebDir, "usr/bin/starling"), 1)
 	if err := os.WriteFile(unit, []byte(here), 0o600); err != nil {
 		t.Fatal(err)
 	}

@@ -14,11 +14,11 @@ import (
 	"syscall"
 )
 
-// version matches versions that package managers can order, such as 1.2.0 and 1.2.0-rc1.
-var version = regexp.MustCompile(`^(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z]+(\.[0-9A-Za-z]+)*)?$`)
+// versionRE matches versions that package managers can order, such as 1.2.0 and 1.2.0-rc1.
+var versionRE = regexp.MustCompile(`^(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z]+(\.[0-9A-Za-z]+)*)?$`)
 
 func main() {
-	if len(os.Args) != 2 || !version.MatchString(os.Args[1]) {
+	if len(os.Args) != 2 || !versionRE.MatchString(os.Args[1]) {
 		fmt.Fprintln(os.Stderr, "usage: ./scripts/packages VERSION, such as 1.2.0 or 1.2.0-rc1")
 		os.Exit(2)
 	}
@@ -43,34 +43,34 @@ func run(ctx context.Context, version string) (dir string, err error) {
 }
 
 // writeTo builds the packages in a new directory, which appears only when they are all complete.
-func (r *release) writeTo(ctx context.Context, dir string, on []platform) (err error) {
+func (r *release) writeTo(ctx context.Context, dir string, targets []platform) (err error) {
 	if _, err := os.Lstat(dir); err == nil {
 		return fmt.Errorf("%s already exists: remove it to rebuild the packages", dir)
 	}
 	if err := os.MkdirAll(filepath.Dir(dir), 0o755); err != nil {
 		return err
 	}
-	if r.scratch, err = os.MkdirTemp(filepath.Dir(dir), ".unfinished-"); err != nil {
+	if r.scratchDir, err = os.MkdirTemp(filepath.Dir(dir), ".unfinished-"); err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, os.RemoveAll(r.scratch)) }()
-	if err := r.build(ctx, on); err != nil {
+	defer func() { err = errors.Join(err, os.RemoveAll(r.scratchDir)) }()
+	if err := r.build(ctx, targets); err != nil {
 		return err
 	}
-	done := filepath.Join(r.scratch, "done")
-	if err := os.Mkdir(done, 0o755); err != nil {
+	staging := filepath.Join(r.scratchDir, "done")
+	if err := os.Mkdir(staging, 0o755); err != nil {
 		return err
 	}
-	for _, p := range on {
-		if err := r.pack(ctx, p, done); err != nil {
+	for _, p := range targets {
+		if err := r.buildPackages(ctx, p, staging); err != nil {
 			return fmt.Errorf("%s: %w", p, err)
 		}
 	}
-	if err := writeChecksums(done); err != nil {
+	if err := writeChecksums(staging); err != nil {
 		return err
 	}
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	return os.Rename(done, dir)
+	return os.Rename(staging, dir)
 }

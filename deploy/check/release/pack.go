@@ -20,15 +20,15 @@ import (
 
 // file is a file included in the packages.
 type file struct {
-	from string
+	srcPath string
 	// The file's paths in a .deb or .rpm, and in a tarball. An empty path omits the file from that
 	// format.
-	installed, archived string
-	mode                os.FileMode
+	installPath, tarballPath string
+	mode                     os.FileMode
 	// isConfig marks a configuration file whose local edits survive an upgrade.
 	isConfig bool
-	// only restricts the file to "deb" or "rpm"; empty means both.
-	only string
+	// onlyFormat restricts the file to "deb" or "rpm"; empty means both.
+	onlyFormat string
 }
 
 // scheduledJobs are the systemd services that come with a timer.
@@ -36,35 +36,35 @@ var scheduledJobs = []string{"starling-prune", "starling-verify", "starling-dril
 
 // files lists the files to package for a platform.
 func (r *release) files(p platform) ([]file, error) {
-	made := func(name string) string { return filepath.Join(r.scratch, name) }
-	ours := func(name string) string { return filepath.Join(r.root, name) }
+	generated := func(name string) string { return filepath.Join(r.scratchDir, name) }
+	inRepo := func(name string) string { return filepath.Join(r.root, name) }
 	all := []file{
-		{from: r.binary(p), installed: "/usr/bin/starling", archived: "starling", mode: 0o755},
-		{from: made("starling.yaml"), installed: "/etc/starling/starling.yaml", archived: "starling.yaml", isConfig: true},
-		{from: made("bash"), installed: "/usr/share/bash-completion/completions/starling", archived: "completions/starling.bash"},
-		{from: made("fish"), installed: "/usr/share/fish/vendor_completions.d/starling.fish", archived: "completions/starling.fish"},
-		{from: made("zsh"), installed: "/usr/share/zsh/vendor-completions/_starling", archived: "completions/_starling", only: "deb"},
-		{from: made("zsh"), installed: "/usr/share/zsh/site-functions/_starling", only: "rpm"},
-		{from: ours("deploy/monitoring/alerts.yaml"), installed: "/usr/share/starling/alerts.yaml", archived: "monitoring/alerts.yaml"},
-		{from: ours("deploy/monitoring/dashboard.json"), installed: "/usr/share/starling/dashboard.json", archived: "monitoring/dashboard.json"},
-		{from: ours("LICENSE"), installed: "/usr/share/doc/starling/copyright", archived: "LICENSE"},
-		{from: made("licences"), installed: "/usr/share/doc/starling/licenses-of-parts", archived: "licenses-of-parts"},
+		{srcPath: r.binaryPath(p), installPath: "/usr/bin/starling", tarballPath: "starling", mode: 0o755},
+		{srcPath: generated("starling.yaml"), installPath: "/etc/starling/starling.yaml", tarballPath: "starling.yaml", isConfig: true},
+		{srcPath: generated("bash"), installPath: "/usr/share/bash-completion/completions/starling", tarballPath: "completions/starling.bash"},
+		{srcPath: generated("fish"), installPath: "/usr/share/fish/vendor_completions.d/starling.fish", tarballPath: "completions/starling.fish"},
+		{srcPath: generated("zsh"), installPath: "/usr/share/zsh/vendor-completions/_starling", tarballPath: "completions/_starling", onlyFormat: "deb"},
+		{srcPath: generated("zsh"), installPath: "/usr/share/zsh/site-functions/_starling", onlyFormat: "rpm"},
+		{srcPath: inRepo("deploy/monitoring/alerts.yaml"), installPath: "/usr/share/starling/alerts.yaml", tarballPath: "monitoring/alerts.yaml"},
+		{srcPath: inRepo("deploy/monitoring/dashboard.json"), installPath: "/usr/share/starling/dashboard.json", tarballPath: "monitoring/dashboard.json"},
+		{srcPath: inRepo("LICENSE"), installPath: "/usr/share/doc/starling/copyright", tarballPath: "LICENSE"},
+		{srcPath: generated("licences"), installPath: "/usr/share/doc/starling/licenses-of-parts", tarballPath: "licenses-of-parts"},
 	}
 	if p.os == "linux" {
 		all = append(all,
-			file{from: ours("deploy/packages/starling.service"), installed: "/usr/lib/systemd/system/starling.service", archived: "systemd/starling.service"},
-			file{from: ours("deploy/packages/sysusers.conf"), installed: "/usr/lib/sysusers.d/starling.conf", archived: "systemd/sysusers.conf"},
-			file{from: ours("deploy/packages/backup.env"), installed: "/etc/starling/backup.env", archived: "systemd/backup.env", isConfig: true})
+			file{srcPath: inRepo("deploy/packages/starling.service"), installPath: "/usr/lib/systemd/system/starling.service", tarballPath: "systemd/starling.service"},
+			file{srcPath: inRepo("deploy/packages/sysusers.conf"), installPath: "/usr/lib/sysusers.d/starling.conf", tarballPath: "systemd/sysusers.conf"},
+			file{srcPath: inRepo("deploy/packages/backup.env"), installPath: "/etc/starling/backup.env", tarballPath: "systemd/backup.env", isConfig: true})
 		for _, job := range scheduledJobs {
 			for _, unit := range []string{job + ".service", job + ".timer"} {
-				all = append(all, file{from: ours("deploy/packages/" + unit), installed: "/usr/lib/systemd/system/" + unit, archived: "systemd/" + unit})
+				all = append(all, file{srcPath: inRepo("deploy/packages/" + unit), installPath: "/usr/lib/systemd/system/" + unit, tarballPath: "systemd/" + unit})
 			}
 		}
 	}
-	pages, err := filepath.Glob(made("man/*.1"))
+	pages, err := filepath.Glob(generated("man/*.1"))
 	for _, page := range pages {
 		name := filepath.Base(page)
-		all = append(all, file{from: page, installed: "/usr/share/man/man1/" + name, archived: "man/" + name})
+		all = append(all, file{srcPath: page, installPath: "/usr/share/man/man1/" + name, tarballPath: "man/" + name})
 	}
 	for i := range all {
 		if all[i].mode == 0 {
@@ -74,8 +74,8 @@ func (r *release) files(p platform) ([]file, error) {
 	return all, err
 }
 
-// pack builds all packages for a platform. Each takes seconds, so it checks ctx between them.
-func (r *release) pack(ctx context.Context, p platform, dir string) error {
+// buildPackages builds all packages for a platform. Each takes seconds, so it checks ctx between them.
+func (r *release) buildPackages(ctx context.Context, p platform, dir string) error {
 	shipped, err := r.files(p)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func (r *release) pack(ctx context.Context, p platform, dir string) error {
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	if err := r.archive(p, shipped, dir); err != nil || p.os != "linux" {
+	if err := r.writeTarball(p, shipped, dir); err != nil || p.os != "linux" {
 		return err
 	}
 	for _, format := range []string{"deb", "rpm"} {
@@ -97,22 +97,22 @@ func (r *release) pack(ctx context.Context, p platform, dir string) error {
 	return nil
 }
 
-// archive writes a platform's .tar.gz, with all files under one top-level directory.
-func (r *release) archive(p platform, shipped []file, dir string) error {
+// writeTarball writes a platform's .tar.gz, with all files under one top-level directory.
+func (r *release) writeTarball(p platform, shipped []file, dir string) error {
 	name := fmt.Sprintf("starling-%s-%s", r.version, p)
-	return create(filepath.Join(dir, name+".tar.gz"), func(w io.Writer) error {
-		packed := gzip.NewWriter(w)
-		archive := tar.NewWriter(packed)
+	return createFile(filepath.Join(dir, name+".tar.gz"), func(w io.Writer) error {
+		gz := gzip.NewWriter(w)
+		archive := tar.NewWriter(gz)
 		for _, f := range shipped {
-			if f.archived == "" {
+			if f.tarballPath == "" {
 				continue
 			}
-			content, err := os.ReadFile(f.from)
+			content, err := os.ReadFile(f.srcPath)
 			if err != nil {
 				return err
 			}
 			if err := archive.WriteHeader(&tar.Header{
-				Name: name + "/" + f.archived, Mode: int64(f.mode), Size: int64(len(content)), ModTime: r.time, Uname: "root", Gname: "root",
+				Name: name + "/" + f.tarballPath, Mode: int64(f.mode), Size: int64(len(content)), ModTime: r.commitTime, Uname: "root", Gname: "root",
 			}); err != nil {
 				return err
 			}
@@ -120,14 +120,14 @@ func (r *release) archive(p platform, shipped []file, dir string) error {
 				return err
 			}
 		}
-		return errors.Join(archive.Close(), packed.Close())
+		return errors.Join(archive.Close(), gz.Close())
 	})
 }
 
 // buildPackage builds a .deb or an .rpm.
 func (r *release) buildPackage(format string, p platform, shipped []file, dir string) error {
 	info := &nfpm.Info{
-		Name: "starling", Version: r.version, Platform: p.os, Arch: p.arch, MTime: r.time,
+		Name: "starling", Version: r.version, Platform: p.os, Arch: p.arch, MTime: r.commitTime,
 		Description: "Leaderless, quorum-replicated key-value database", Section: "database", Priority: "optional",
 		License: "Apache-2.0", Homepage: "https://github.com/starling-db/starling", Maintainer: "The Starling authors",
 	}
@@ -137,8 +137,8 @@ func (r *release) buildPackage(format string, p platform, shipped []file, dir st
 	info.RPM.BuildHost = "starling" // defaults to this machine's host name
 	for _, f := range shipped {
 		content := &files.Content{
-			Source: f.from, Destination: f.installed, Packager: f.only,
-			FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: f.mode, MTime: r.time},
+			Source: f.srcPath, Destination: f.installPath, Packager: f.onlyFormat,
+			FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: f.mode, MTime: r.commitTime},
 		}
 		if f.isConfig {
 			content.Type = files.TypeConfigNoReplace
@@ -153,11 +153,11 @@ func (r *release) buildPackage(format string, p platform, shipped []file, dir st
 	if err := nfpm.PrepareForPackager(info, format); err != nil {
 		return err
 	}
-	return create(filepath.Join(dir, packager.ConventionalFileName(info)), func(w io.Writer) error { return packager.Package(info, w) })
+	return createFile(filepath.Join(dir, packager.ConventionalFileName(info)), func(w io.Writer) error { return packager.Package(info, w) })
 }
 
-// create writes a new file.
-func create(name string, write func(io.Writer) error) error {
+// createFile writes a new file.
+func createFile(name string, write func(io.Writer) error) error {
 	f, err := os.Create(name)
 	if err != nil {
 		return err

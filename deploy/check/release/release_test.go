@@ -23,14 +23,14 @@ import (
 var testPlatforms = []platform{{"linux", runtime.GOARCH}}
 
 // The directories of the built packages and of the extracted .deb.
-var packages, unpacked string
+var packagesDir, unpackedDebDir string
 
 func TestMain(m *testing.M) {
 	dir, err := os.MkdirTemp("", "packages-")
 	code := 1
 	if err == nil {
-		packages, unpacked = filepath.Join(dir, "made"), filepath.Join(dir, "unpacked")
-		if err = prepare(); err == nil {
+		packagesDir, unpackedDebDir = filepath.Join(dir, "made"), filepath.Join(dir, "unpacked")
+		if err = buildTestPackages(); err == nil {
 			code = m.Run()
 		}
 		err = errors.Join(err, os.RemoveAll(dir))
@@ -42,25 +42,25 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-func prepare() error {
+func buildTestPackages() error {
 	r, err := newRelease(context.Background(), "1.2.0-rc1")
 	if err != nil {
 		return err
 	}
-	if err := r.writeTo(context.Background(), packages, testPlatforms); err != nil {
+	if err := r.writeTo(context.Background(), packagesDir, testPlatforms); err != nil {
 		return err
 	}
-	if out, err := exec.Command("dpkg-deb", "--extract", packagePath("deb"), unpacked).CombinedOutput(); err != nil {
+	if out, err := exec.Command("dpkg-deb", "--extract", packagePath("deb"), unpackedDebDir).CombinedOutput(); err != nil {
 		return fmt.Errorf("dpkg-deb: %w\n%s", err, out)
 	}
 	return nil
 }
 
 // packagePath returns the path of the built package with the given extension.
-func packagePath(ending string) string {
-	found, err := filepath.Glob(filepath.Join(packages, "*."+ending))
+func packagePath(ext string) string {
+	found, err := filepath.Glob(filepath.Join(packagesDir, "*."+ext))
 	if err != nil || len(found) != 1 {
-		panic(fmt.Sprint(ending, found, err))
+		panic(fmt.Sprint(ext, found, err))
 	}
 	return found[0]
 }
@@ -82,7 +82,7 @@ func TestReproducibleBuild(t *testing.T) {
 		}
 		return string(b)
 	}
-	if first, second := sums(packages), sums(again); first != second || strings.Count(first, "\n") != 3 {
+	if first, second := sums(packagesDir), sums(again); first != second || strings.Count(first, "\n") != 3 {
 		t.Errorf("first\n%s\nthen\n%s", first, second)
 	}
 	cmd := exec.CommandContext(t.Context(), "sha256sum", "--check", "--strict", "SHA256SUMS")
@@ -95,12 +95,12 @@ func TestReproducibleBuild(t *testing.T) {
 // TestPackageContentsMatch checks that the .deb, the .rpm and the tarball contain the same files.
 func TestPackageContentsMatch(t *testing.T) {
 	want := map[string]string{}
-	if err := filepath.WalkDir(unpacked, func(path string, e fs.DirEntry, err error) error {
+	if err := filepath.WalkDir(unpackedDebDir, func(path string, e fs.DirEntry, err error) error {
 		if err != nil || e.IsDir() {
 			return err
 		}
 		content, err := os.ReadFile(path)
-		want[strings.TrimPrefix(path, unpacked)] = digest(content)
+		want[strings.TrimPrefix(path, unpackedDebDir)] = digest(content)
 		return err
 	}); err != nil {
 		t.Fatal(err)
@@ -125,7 +125,7 @@ func TestPackageContentsMatch(t *testing.T) {
 		}
 	}
 
-	rpm, env := rpm(t)
+	rpm, env := findRPM(t)
 	mustRun(t, env, filepath.Join(filepath.Dir(rpm), "rpmkeys"), "--checksig", "--nosignature", packagePath("rpm"))
 	got := map[string]string{}
 	for line := range strings.Lines(mustRun(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEDIGESTS}\n]`, packagePath("rpm"))) {
@@ -147,12 +147,12 @@ func tarballDigests(t *testing.T) map[string]string {
 		t.Fatal(err)
 	}
 	defer func() { _ = f.Close() }() // read-only file
-	packed, err := gzip.NewReader(f)
+	gz, err := gzip.NewReader(f)
 	if err != nil {
 		t.Fatal(err)
 	}
 	sums := map[string]string{}
-	for files := tar.NewReader(packed); ; {
+	for files := tar.NewReader(gz); ; {
 		h, err := files.Next()
 		if err == io.EOF {
 			return sums
@@ -168,7 +168,7 @@ func tarballDigests(t *testing.T) map[string]string {
 	}
 }
 
-func rpm(t *testing.T) (path string, env []string) {
+func findRPM(t *testing.T) (path string, env []string) {
 	t.Helper()
 	if path, err := exec.LookPath("rpm"); err == nil {
 		return path, nil
@@ -182,7 +182,7 @@ func TestEditedSettingsAreKept(t *testing.T) {
 	if got := mustRun(t, nil, "dpkg-deb", "--info", packagePath("deb"), "conffiles"); got != files {
 		t.Errorf("the .deb keeps %q", got)
 	}
-	rpm, env := rpm(t)
+	rpm, env := findRPM(t)
 	kept := ""
 	for line := range strings.Lines(mustRun(t, env, rpm, "-qp", "--queryformat", `[%{FILENAMES} %{FILEFLAGS:fflags}\n]`, packagePath("rpm"))) {
 		if name, flags, _ := strings.Cut(strings.TrimSpace(line), " "); strings.Contains(flags, "c") && strings.Contains(flags, "n") {
@@ -215,12 +215,12 @@ func TestFailedBuildLeavesNoFiles(t *testing.T) {
 	}
 }
 
-func TestVersions(t *testing.T) {
+func TestVersionSyntax(t *testing.T) {
 	for text, valid := range map[string]bool{
 		"1.2.0": true, "0.1.0-rc1": true, "1.0.0-rc.2": true,
 		"": false, "1.2": false, "v1.2.0": false, "01.2.0": false, "1.2.0-": false, "1.2.0 ": false, "1.2.0/../x": false, "--help": false,
 	} {
-		if version.MatchString(text) != valid {
+		if versionRE.MatchString(text) != valid {
 			t.Errorf("%q: want %v", text, valid)
 		}
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// packaged lists the settings that the packaged configuration file overrides.
-var packaged = map[string]string{"dir": "/var/lib/starling"}
+// packagedOverrides lists the settings that the packaged configuration file overrides.
+var packagedOverrides = map[string]string{"dir": "/var/lib/starling"}
 
-// settings generates the configuration file. It describes every setting, and comments out those
+// generateConfigFile generates the configuration file. It describes every setting, and comments out those
 // that have their default value.
-func settings() []byte {
+func generateConfigFile() []byte {
 	var file bytes.Buffer
 	file.WriteString(`# Configuration of this Starling node. Commented-out settings show their default values.
 # Restart the node after you edit this file. If a setting is invalid, the node does not start
@@ -29,7 +29,7 @@ func settings() []byte {
 			return // an alias
 		}
 		fmt.Fprintf(&file, "\n# %s\n", strings.ReplaceAll(f.Usage, "--", ""))
-		if value, ok := packaged[f.Name]; ok {
+		if value, ok := packagedOverrides[f.Name]; ok {
 			fmt.Fprintf(&file, "%s: %s\n", f.Name, value)
 		} else {
 			fmt.Fprintln(&file, strings.TrimRight("#"+f.Name+": "+f.DefValue, " "))

@@ -13,11 +13,11 @@ import (
 
 func packagedFile(t *testing.T, path string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join(unpacked, path))
+	text, err := os.ReadFile(filepath.Join(unpackedDebDir, path))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return strings.ReplaceAll(string(text), "/usr/bin/starling", filepath.Join(unpacked, "usr/bin/starling"))
+	return strings.ReplaceAll(string(text), "/usr/bin/starling", filepath.Join(unpackedDebDir, "usr/bin/starling"))
 }
 
 // TestTimers validates the timers and their services with systemd-analyze.
@@ -71,7 +71,7 @@ func TestTimerCommands(t *testing.T) {
 	for _, m := range regexp.MustCompile(`(?m)^(\w+)=(.*)$`).FindAllStringSubmatch(packagedFile(t, "etc/starling/backup.env"), -1) {
 		vars[m[1]] = m[2]
 	}
-	binary, dir := filepath.Join(unpacked, "usr/bin/starling"), t.TempDir()
+	binary, dir := filepath.Join(unpackedDebDir, "usr/bin/starling"), t.TempDir()
 	archive, key := filepath.Join(dir, "backup archive"), filepath.Join(dir, "key")
 	mustRun(t, nil, binary, "backup", "init", archive, "--key", key)
 	node := startNode(t, spawn.Options{

@@ -23,14 +23,14 @@ import (
 	"github.com/starling-db/starling/internal/spawn"
 )
 
-// receiver is a collector that keeps spans.
-type receiver struct {
+// fakeCollector is a collector that keeps spans.
+type fakeCollector struct {
 	collector.UnimplementedTraceServiceServer
 	mu    sync.Mutex
 	spans []*tracev1.Span
 }
 
-func (r *receiver) Export(_ context.Context, in *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+func (r *fakeCollector) Export(_ context.Context, in *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, resource := range in.GetResourceSpans() {
@@ -42,29 +42,29 @@ func (r *receiver) Export(_ context.Context, in *collector.ExportTraceServiceReq
 }
 
 // spanNames returns the span names in caller's trace, and whether any of the spans is a child of caller.
-func (r *receiver) spanNames(caller trace.SpanContext) (names []string, ours bool) {
+func (r *fakeCollector) spanNames(caller trace.SpanContext) (names []string, hasChild bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	id, span := caller.TraceID(), caller.SpanID()
 	for _, s := range r.spans {
 		if bytes.Equal(s.GetTraceId(), id[:]) {
 			names = append(names, s.GetName())
-			ours = ours || bytes.Equal(s.GetParentSpanId(), span[:])
+			hasChild = hasChild || bytes.Equal(s.GetParentSpanId(), span[:])
 		}
 	}
-	return names, ours
+	return names, hasChild
 }
 
-func TestTraces(t *testing.T) {
+func TestSpansReachCollector(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	got, server := &receiver{}, grpc.NewServer()
+	got, server := &fakeCollector{}, grpc.NewServer()
 	collector.RegisterTraceServiceServer(server, got)
 	go func() { _ = server.Serve(listener) }()
 	defer server.Stop()
-	c := start(t, "--trace-endpoint", listener.Addr().String(), "--trace-sample", "0")
+	c := startTracedCluster(t, "--trace-endpoint", listener.Addr().String(), "--trace-sample", "0")
 
 	large := bytes.Repeat([]byte("v"), 1<<20) // large enough to use a unary RPC instead of a session
 	calls := map[string]func(context.Context) error{
@@ -83,31 +83,31 @@ func TestTraces(t *testing.T) {
 		},
 	}
 	for name, call := range calls {
-		traced, silent := caller(name, trace.FlagsSampled), caller("not "+name, 0)
-		for _, from := range []trace.SpanContext{silent, traced} {
+		traced, unsampled := callerSpanContext(name, trace.FlagsSampled), callerSpanContext("not "+name, 0)
+		for _, from := range []trace.SpanContext{unsampled, traced} {
 			if err := call(trace.ContextWithSpanContext(t.Context(), from)); err != nil {
 				t.Fatal(err)
 			}
 		}
 		want, _, _ := strings.Cut(name, ",")
 		for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
-			names, ours := got.spanNames(traced)
+			names, hasChild := got.spanNames(traced)
 			replicas := slices.ContainsFunc(names, func(n string) bool { return strings.HasPrefix(n, "write n") })
-			if ours && slices.Contains(names, want) && (replicas || strings.HasPrefix(name, "get")) {
+			if hasChild && slices.Contains(names, want) && (replicas || strings.HasPrefix(name, "get")) {
 				break
 			}
 			if time.Since(began) > 30*time.Second {
-				t.Fatalf("%s: the trace has %q, child of the caller: %v", name, names, ours)
+				t.Fatalf("%s: the trace has %q, child of the caller: %v", name, names, hasChild)
 			}
 		}
-		if names, _ := got.spanNames(silent); len(names) > 0 {
+		if names, _ := got.spanNames(unsampled); len(names) > 0 {
 			t.Errorf("%s: a caller that is not sampled has %q", name, names)
 		}
 	}
 
 	server.Stop() // a collector outage must not affect requests
 	for i := range 500 {
-		ctx, cancel := context.WithTimeout(trace.ContextWithSpanContext(t.Context(), caller("later", trace.FlagsSampled)), 5*time.Second)
+		ctx, cancel := context.WithTimeout(trace.ContextWithSpanContext(t.Context(), callerSpanContext("later", trace.FlagsSampled)), 5*time.Second)
 		if _, err := c.Set(ctx, "default", client.NewKey("key", ""), []byte("v")); err != nil {
 			t.Fatalf("set %d without a collector: %v", i, err)
 		}
@@ -115,15 +115,15 @@ func TestTraces(t *testing.T) {
 	}
 }
 
-// caller returns the span context of a calling application, with a trace ID derived from name.
-func caller(name string, flags trace.TraceFlags) trace.SpanContext {
+// callerSpanContext returns the span context of a calling application, with a trace ID derived from name.
+func callerSpanContext(name string, flags trace.TraceFlags) trace.SpanContext {
 	var id trace.TraceID
 	copy(id[:], name+"                ")
 	return trace.NewSpanContext(trace.SpanContextConfig{TraceID: id, SpanID: trace.SpanID{1, 2, 3, 4, 5, 6, 7, 8}, TraceFlags: flags})
 }
 
-// start runs three nodes, and returns a client whose calls are traced.
-func start(t *testing.T, args ...string) *client.Client {
+// startTracedCluster runs three nodes, and returns a client whose calls are traced.
+func startTracedCluster(t *testing.T, args ...string) *client.Client {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), "starling")
 	build := exec.Command("go", "build", "-o", binary, "./cmd/starling")

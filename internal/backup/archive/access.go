@@ -21,7 +21,7 @@ const AccessPrefix = "access/"
 // SealAccess encrypts contents, an encoded snapshot of the users and permissions, as an archive
 // object. Like Seal, it returns a reader of the encrypted object and the object's size.
 func (k Key) SealAccess(name AccessName, rand io.Reader, contents []byte) (io.Reader, int64, error) {
-	var p Packer
+	var p BlockWriter
 	var packed bytes.Buffer
 	if err := p.Begin(&packed); err != nil {
 		return nil, 0, err
@@ -29,7 +29,7 @@ func (k Key) SealAccess(name AccessName, rand io.Reader, contents []byte) (io.Re
 	if err := errors.Join(p.Add(Item{State: contents}), p.End()); err != nil {
 		return nil, 0, err
 	}
-	return k.Seal(name.String(), rand, nil, Blocks{Sizes: p.BlockSizes, Bytes: &packed})
+	return k.Seal(name.String(), rand, nil, Blocks{Sizes: p.BlockSizes, Data: &packed})
 }
 
 // ReadAccess decrypts and returns the snapshot of users and permissions that SealAccess stored in

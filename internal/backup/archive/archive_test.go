@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-var key = Key{1, 2, 3}
+var testKey = Key{1, 2, 3}
 
 // fixedRand returns a deterministic random source.
 func fixedRand() io.Reader { return rand.NewChaCha8([32]byte{7}) }
@@ -37,21 +37,21 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// pack returns a sealed log object with one segment that contains items.
-func pack(t testing.TB, name string, items []Item) []byte {
+// sealedLogObject returns a sealed log object with one segment that contains items.
+func sealedLogObject(t testing.TB, name string, items []Item) []byte {
 	t.Helper()
 	var packed bytes.Buffer
-	var p Packer
+	var p BlockWriter
 	must(t, p.Begin(&packed))
 	for _, i := range items {
 		must(t, p.Add(i))
 	}
 	must(t, p.End())
-	slice := Segment{From: boundary(6), End: boundary(7), Process: 99, BlockCounts: p.BlockCounts}
-	about := LogHeader{Frontier: boundary(5), ArchivedUntil: boundary(7),
-		Members:  []MemberProgress{{Node: [16]byte{7}, ArchivedUntil: boundary(4)}, {Node: [16]byte{8}}},
-		Segments: []Segment{slice}}.Append(nil)
-	object, size, err := key.Seal(name, fixedRand(), about, Blocks{p.BlockSizes, &packed})
+	segment := Segment{From: boundaryAt(6), End: boundaryAt(7), ProcessID: 99, BlockCounts: p.BlockCounts}
+	header := LogHeader{Frontier: boundaryAt(5), ArchivedUntil: boundaryAt(7),
+		Members:  []MemberProgress{{Node: [16]byte{7}, ArchivedUntil: boundaryAt(4)}, {Node: [16]byte{8}}},
+		Segments: []Segment{segment}}.Append(nil)
+	object, size, err := testKey.Seal(name, fixedRand(), header, Blocks{p.BlockSizes, &packed})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -62,11 +62,11 @@ func pack(t testing.TB, name string, items []Item) []byte {
 	return b
 }
 
-// boundary returns the HLC boundary just before the given second, counted from 2026-05-04 12:00
+// boundaryAt returns the HLC boundary just before the given second, counted from 2026-05-04 12:00
 // UTC.
-func boundary(second int64) causal.HLC { return causal.NewHLC((1777896000+second)*1000, 0) - 1 }
+func boundaryAt(second int64) causal.HLC { return causal.NewHLC((1777896000+second)*1000, 0) - 1 }
 
-func unpack(k Key, name string, object []byte) (log LogHeader, items []Item, err error) {
+func readLogObject(k Key, name string, object []byte) (log LogHeader, items []Item, err error) {
 	o, err := k.Open(name, readFrom(object))
 	if err != nil {
 		return log, nil, err
@@ -99,9 +99,9 @@ func TestItemsRoundTrip(t *testing.T) {
 	for name, items := range map[string][]Item{
 		"none": nil, "one": makeItems(1, 10), "a second's": makeItems(1000, 1000), "large ones": makeItems(5, 3<<20), "an empty one": {{1, []byte{0}, nil}},
 	} {
-		object := pack(t, "log/a", items)
-		log, got, err := unpack(key, "log/a", object)
-		if err != nil || len(got) != len(items) || log.Frontier != boundary(5) || log.Segments[0].End != boundary(7) || log.Segments[0].Process != 99 {
+		object := sealedLogObject(t, "log/a", items)
+		log, got, err := readLogObject(testKey, "log/a", object)
+		if err != nil || len(got) != len(items) || log.Frontier != boundaryAt(5) || log.Segments[0].End != boundaryAt(7) || log.Segments[0].ProcessID != 99 {
 			t.Errorf("%s: %d items, want %d; %+v, %v", name, len(got), len(items), log, err)
 		}
 		for _, list := range [][]Item{got, items} { // only the order within a bucket is kept
@@ -118,9 +118,9 @@ func TestItemsRoundTrip(t *testing.T) {
 
 func TestTamperingIsDetected(t *testing.T) {
 	items := makeItems(64, 40)
-	object := pack(t, "log/a", items)
+	object := sealedLogObject(t, "log/a", items)
 	check := func(what string, k Key, name string, object []byte) {
-		_, _, err := unpack(k, name, object)
+		_, _, err := readLogObject(k, name, object)
 		if damaged, ok := errors.AsType[*DamagedError](err); !ok || damaged.Name != name {
 			t.Errorf("%s: %v", what, err)
 		}
@@ -128,15 +128,15 @@ func TestTamperingIsDetected(t *testing.T) {
 	for i := range object {
 		changed := bytes.Clone(object)
 		changed[i] ^= 1 << (i % 8)
-		check(fmt.Sprintf("byte %d", i), key, "log/a", changed)
-		check(fmt.Sprintf("cut at %d", i), key, "log/a", object[:i])
+		check(fmt.Sprintf("byte %d", i), testKey, "log/a", changed)
+		check(fmt.Sprintf("cut at %d", i), testKey, "log/a", object[:i])
 	}
 	check("another key", Key{1, 2, 4}, "log/a", object)
-	check("another name", key, "log/b", object)
+	check("another name", testKey, "log/b", object)
 }
 
-func TestTruncatedSource(t *testing.T) {
-	object, _, err := key.Seal("a", fixedRand(), nil, Blocks{[]int{3, 3}, strings.NewReader("abcd")})
+func TestSealFailsOnTruncatedInput(t *testing.T) {
+	object, _, err := testKey.Seal("a", fixedRand(), nil, Blocks{[]int{3, 3}, strings.NewReader("abcd")})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -145,7 +145,7 @@ func TestTruncatedSource(t *testing.T) {
 	}
 }
 
-func TestKeys(t *testing.T) {
+func TestParseKey(t *testing.T) {
 	k, err := NewKey(fixedRand())
 	if err != nil {
 		t.Fatal(err)
@@ -159,31 +159,31 @@ func TestKeys(t *testing.T) {
 			t.Errorf("%q: %v", saved, err)
 		}
 	}
-	slip := strings.Replace(text, text[40:41], map[bool]string{true: "1", false: "0"}[text[40] == '0'], 1)
-	for _, bad := range []string{"", "secret", keyPrefix, keyPrefix + "00", text[:len(text)-3], slip} {
+	mistyped := strings.Replace(text, text[40:41], map[bool]string{true: "1", false: "0"}[text[40] == '0'], 1)
+	for _, bad := range []string{"", "secret", keyPrefix, keyPrefix + "00", text[:len(text)-3], mistyped} {
 		if _, err := ParseKey([]byte(bad)); !errors.Is(err, ErrInvalidKey) {
 			t.Errorf("%q: %v", bad, err)
 		}
 	}
 }
 
-func TestNames(t *testing.T) {
-	n := Name{Kind: KindLog, Node: [16]byte{0xab, 15: 1}, Process: 0x1234, Number: 17342, From: boundary(4), End: boundary(6)}
+func TestObjectNamesRoundTrip(t *testing.T) {
+	n := Name{Kind: KindLog, Node: [16]byte{0xab, 15: 1}, ProcessID: 0x1234, SeqNum: 17342, From: boundaryAt(4), End: boundaryAt(6)}
 	const want = "log/ab000000000000000000000000000001/0000000000001234/0000017342-20260504T120004Z-20260504T120006Z"
 	if n.String() != want {
 		t.Errorf("%s", n)
 	}
-	first := Name{Kind: KindFullBackup, Number: 1, End: boundary(6)}
+	first := Name{Kind: KindFullBackup, SeqNum: 1, End: boundaryAt(6)}
 	pack := n
-	if pack.NumEarlierMerged = 299; pack.String() != want+"+299" || pack.FirstNumber() != 17043 {
-		t.Errorf("pack name = %s, first number = %d", pack, pack.FirstNumber())
+	if pack.NumEarlierMerged = 299; pack.String() != want+"+299" || pack.FirstSeqNum() != 17043 {
+		t.Errorf("pack name = %s, first number = %d", pack, pack.FirstSeqNum())
 	}
 	for _, n := range []Name{n, first, pack} {
 		if got, ok := ParseName(n.String()); !ok || got != n {
 			t.Errorf("%s parsed as %+v, %t", n, got, ok)
 		}
 	}
-	document := MetadataName{boundary(6), 0xfe}
+	document := MetadataName{boundaryAt(6), 0xfe}
 	if got, ok := ParseMetadataName(document.String()); !ok || got != document || document.String() != "cluster/20260504T120006Z-00000000000000fe" {
 		t.Errorf("%s parsed as %+v, %t", document, got, ok)
 	}
@@ -197,10 +197,10 @@ func TestNames(t *testing.T) {
 // TestContainedInPacks checks ContainedInPacks on the objects of two processes, some of which were merged
 // into packs.
 func TestContainedInPacks(t *testing.T) {
-	name := func(process, number, with uint64) Name {
-		return Name{Kind: KindLog, Process: process, Number: number, NumEarlierMerged: with}
+	name := func(process, number, numMerged uint64) Name {
+		return Name{Kind: KindLog, ProcessID: process, SeqNum: number, NumEarlierMerged: numMerged}
 	}
-	names := []Name{name(1, 1, 0), name(1, 2, 0), name(1, 3, 0), name(1, 3, 1), name(1, 4, 0), name(2, 2, 0), name(1, 6, 4), name(1, 9, 1), {Kind: KindFullBackup, Process: 1, Number: 3}}
+	names := []Name{name(1, 1, 0), name(1, 2, 0), name(1, 3, 0), name(1, 3, 1), name(1, 4, 0), name(2, 2, 0), name(1, 6, 4), name(1, 9, 1), {Kind: KindFullBackup, ProcessID: 1, SeqNum: 3}}
 	if got, want := ContainedInPacks(names), []bool{false, true, true, true, true, false, false, false,
 		false}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
@@ -208,13 +208,13 @@ func TestContainedInPacks(t *testing.T) {
 }
 
 func TestFullBackupHeader(t *testing.T) {
-	want := FullBackupHeader{Buckets: []uint64{3, 9}, Ranges: []Range{{0, 255, boundary(1), boundary(5), 2}, {512, 1023, boundary(2), boundary(6), 1}}}
-	open := func(about []byte) (FullBackupHeader, error) {
-		object, _, err := key.Seal("base/a", fixedRand(), about, Blocks{[]int{1, 1, 1}, strings.NewReader("abc")})
+	want := FullBackupHeader{Buckets: []uint64{3, 9}, Ranges: []Range{{0, 255, boundaryAt(1), boundaryAt(5), 2}, {512, 1023, boundaryAt(2), boundaryAt(6), 1}}}
+	open := func(header []byte) (FullBackupHeader, error) {
+		object, _, err := testKey.Seal("base/a", fixedRand(), header, Blocks{[]int{1, 1, 1}, strings.NewReader("abc")})
 		must(t, err)
 		b, err := io.ReadAll(object)
 		must(t, err)
-		o, err := key.Open("base/a", readFrom(b))
+		o, err := testKey.Open("base/a", readFrom(b))
 		must(t, err)
 		return o.FullBackupHeader()
 	}
@@ -236,7 +236,7 @@ func TestGolden(t *testing.T) {
 	const name, file = "log/golden", "testdata/log-1.hex"
 	items := []Item{{1, []byte("\x10key"), []byte("state")}, {2, []byte("\xf0other"), bytes.Repeat([]byte("again "), 100)}}
 	if *rewrite {
-		if err := os.WriteFile(file, []byte(hex.Dump(pack(t, name, items))), 0o600); err != nil {
+		if err := os.WriteFile(file, []byte(hex.Dump(sealedLogObject(t, name, items))), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -255,8 +255,8 @@ func TestGolden(t *testing.T) {
 			object = append(object, b...)
 		}
 	}
-	log, got, err := unpack(key, name, object)
-	want := Segment{From: boundary(6), End: boundary(7), Process: 99, BlockCounts: [NumSections]int{1: 1, 15: 1}}
+	log, got, err := readLogObject(testKey, name, object)
+	want := Segment{From: boundaryAt(6), End: boundaryAt(7), ProcessID: 99, BlockCounts: [NumSections]int{1: 1, 15: 1}}
 	if err != nil || !reflect.DeepEqual(got, items) || !slices.Equal(log.Segments, []Segment{want}) {
 		t.Errorf("%v, %+v, %v", got, log, err)
 	}
@@ -266,13 +266,13 @@ func TestGolden(t *testing.T) {
 // could create.
 func FuzzItems(f *testing.F) {
 	var packed bytes.Buffer
-	var p Packer
+	var p BlockWriter
 	if err := errors.Join(p.Begin(&packed), p.Add(makeItems(1, 10)[0]), p.End()); err != nil {
 		f.Fatal(err)
 	}
 	f.Add(packed.Bytes(), LogHeader{Segments: []Segment{{BlockCounts: [NumSections]int{1}}}}.Append(nil))
-	f.Fuzz(func(t *testing.T, block, about []byte) {
-		object, _, err := key.Seal("a", fixedRand(), about, Blocks{[]int{len(block)}, bytes.NewReader(block)})
+	f.Fuzz(func(t *testing.T, block, header []byte) {
+		object, _, err := testKey.Seal("a", fixedRand(), header, Blocks{[]int{len(block)}, bytes.NewReader(block)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -280,16 +280,16 @@ func FuzzItems(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		log, _, err := unpack(key, "a", b)
-		if err == nil && !bytes.Equal(log.Append(nil), about) {
-			t.Errorf("%x was re-encoded as %x", about, log.Append(nil))
+		log, _, err := readLogObject(testKey, "a", b)
+		if err == nil && !bytes.Equal(log.Append(nil), header) {
+			t.Errorf("%x was re-encoded as %x", header, log.Append(nil))
 		}
 	})
 }
 
 func BenchmarkPack(b *testing.B) {
 	items := makeItems(1000, 2000)
-	var p Packer
+	var p BlockWriter
 	b.ReportAllocs()
 	for b.Loop() {
 		var packed bytes.Buffer
@@ -298,7 +298,7 @@ func BenchmarkPack(b *testing.B) {
 			must(b, p.Add(i))
 		}
 		must(b, p.End())
-		object, _, err := key.Seal("a", fixedRand(), nil, Blocks{p.BlockSizes, &packed})
+		object, _, err := testKey.Seal("a", fixedRand(), nil, Blocks{p.BlockSizes, &packed})
 		if err != nil {
 			b.Fatal(err)
 		}

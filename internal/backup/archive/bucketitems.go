@@ -114,9 +114,9 @@ func (o *Object) readIndex() (bucketIndex, error) {
 type indexChecker struct{ index bucketIndex }
 
 // onBlock must be called with each decrypted block. It decodes the index when its block arrives.
-func (c *indexChecker) onBlock(o *Object, block int, packed []byte) (err error) {
+func (c *indexChecker) onBlock(o *Object, block int, compressed []byte) (err error) {
 	if block == numIndexBlocks-1 && o.hasIndex() {
-		c.index, err = decodeIndex(packed, o.NumBlocks()-numIndexBlocks)
+		c.index, err = decodeIndex(compressed, o.NumBlocks()-numIndexBlocks)
 	}
 	return err
 }

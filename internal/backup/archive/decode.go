@@ -66,7 +66,7 @@ func (d *decoder) listLen(minSize int) int { return int(d.uvarint(uint64(len(d.b
 // bytes reads a byte string that is prefixed with its length as a varint.
 func (d *decoder) bytes() []byte { return d.take(int(d.uvarint(math.MaxInt32))) }
 
-// blockSizes decodes the number of blocks and the size in bytes of each, as written by AppendSizes.
+// blockSizes decodes the number of blocks and the size in bytes of each, as written by AppendBlockSizes.
 func (d *decoder) blockSizes() []int {
 	sizes := make([]int, d.listLen(1))
 	for i := range sizes {

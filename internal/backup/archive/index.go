@@ -98,7 +98,7 @@ func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 // ObjectBody is the unencrypted blocks of an object. Sizes and BlockContents have an entry for each
 // block.
 type ObjectBody struct {
-	Sizes         []int // compressed sizes in bytes
+	BlockSizes    []int // compressed sizes in bytes
 	BlockContents []BlockContent
 	Blocks        io.ReaderAt // the compressed blocks, concatenated
 }
@@ -108,10 +108,10 @@ type ObjectBody struct {
 func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
 	first := slices.IndexFunc(l.Segments, func(s Segment) bool { return s.BlockCounts != [NumSections]int{} })
 	if first < 0 {
-		return l.Append(nil), body.Sizes, body.Blocks
+		return l.Append(nil), body.BlockSizes, body.Blocks
 	}
-	offsets := make([]int, len(body.Sizes)+1)
-	for i, size := range body.Sizes {
+	offsets := make([]int, len(body.BlockSizes)+1)
+	for i, size := range body.BlockSizes {
 		offsets[i+1] = offsets[i] + size + authTagSize
 	}
 	x := newIndex(body.BlockContents)
@@ -130,7 +130,7 @@ func EncodeIndexedLog(l LogHeader, body ObjectBody) (payload []byte, sizes []int
 func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byte, sizes []int, blocks io.ReaderAt) {
 	first := slices.IndexFunc(b.Ranges, func(r Range) bool { return r.NumBlocks > 0 })
 	if first < 0 {
-		return b.Append(nil), body.Sizes, body.Blocks
+		return b.Append(nil), body.BlockSizes, body.Blocks
 	}
 	b.Ranges = slices.Clone(b.Ranges)
 	b.Ranges[first].NumBlocks += numIndexBlocks
@@ -141,7 +141,7 @@ func EncodeIndexedFullBackup(b FullBackupHeader, body ObjectBody) (payload []byt
 // prependTo returns body's blocks and their sizes, preceded by the two blocks that encode x.
 func (x bucketIndex) prependTo(body ObjectBody) (sizes []int, blocks io.ReaderAt) {
 	frame := x.encode()
-	return append([]int{0, len(frame)}, body.Sizes...), prefixedReader{frame, body.Blocks}
+	return append([]int{0, len(frame)}, body.BlockSizes...), prefixedReader{frame, body.Blocks}
 }
 
 // prefixedReader is the concatenation of prefix and rest.

@@ -16,26 +16,26 @@ import (
 func indexedFullBackup(t testing.TB, items []Item, edit func([]BlockContent)) []byte {
 	t.Helper()
 	var packed bytes.Buffer
-	var p Packer
+	var p BlockWriter
 	must(t, p.Begin(&packed))
 	for _, i := range items {
 		must(t, p.Add(i))
 	}
 	must(t, p.End())
 	if edit != nil {
-		edit(p.Contents)
+		edit(p.BlockContents)
 	}
 	base := FullBackupHeader{Ranges: []Range{{}, {NumBlocks: len(p.BlockSizes)}}}
-	about, sizes, blocks := EncodeIndexedFullBackup(base,
-		ObjectBody{p.BlockSizes, p.Contents, bytes.NewReader(packed.Bytes())})
-	object, _, err := key.Seal("base/a", fixedRand(), about, Blocks{sizes, io.NewSectionReader(blocks, 0, 1<<40)})
+	header, sizes, blocks := EncodeIndexedFullBackup(base,
+		ObjectBody{p.BlockSizes, p.BlockContents, bytes.NewReader(packed.Bytes())})
+	object, _, err := testKey.Seal("base/a", fixedRand(), header, Blocks{sizes, io.NewSectionReader(blocks, 0, 1<<40)})
 	must(t, err)
 	b, err := io.ReadAll(object)
 	must(t, err)
 	return b
 }
 
-func collect(items func(func(Item, error) bool)) (out []Item, err error) {
+func collectItems(items func(func(Item, error) bool)) (out []Item, err error) {
 	for i, err := range items {
 		if err != nil {
 			return nil, err
@@ -64,15 +64,15 @@ func TestBucketItems(t *testing.T) {
 			bucket := uint64(rng.IntN(c.buckets) * rng.IntN(2))
 			items = append(items, Item{bucket, fmt.Append(nil, i), make([]byte, c.size)})
 		}
-		o, err := key.Open("base/a", readFrom(indexedFullBackup(t, items, nil)))
+		o, err := testKey.Open("base/a", readFrom(indexedFullBackup(t, items, nil)))
 		must(t, err)
 		_, err = o.FullBackupHeader()
 		must(t, err)
 		for bucket := range uint64(c.buckets + 1) {
 			split := rng.IntN(o.NumBlocks() + 1)
-			head, err := collect(o.BucketItems(bucket, 0, split))
+			head, err := collectItems(o.BucketItems(bucket, 0, split))
 			must(t, err)
-			tail, err := collect(o.BucketItems(bucket, split, o.NumBlocks()))
+			tail, err := collectItems(o.BucketItems(bucket, split, o.NumBlocks()))
 			must(t, err)
 			if got, want := append(head, tail...), filterBucket(items, bucket); !reflect.DeepEqual(got, want) {
 				t.Fatalf("%+v, bucket %d: got %d items, want %d in order", c, bucket, len(got), len(want))
@@ -87,20 +87,20 @@ func TestBucketItems(t *testing.T) {
 func TestDamageNeverHidesItems(t *testing.T) {
 	items := makeItems(9, 20)
 	object := indexedFullBackup(t, items, nil)
-	intact, err := key.Open("base/a", readFrom(object))
+	intact, err := testKey.Open("base/a", readFrom(object))
 	must(t, err)
 	for at := intact.offsets[0]; at < int64(len(object)); at++ {
 		changed := bytes.Clone(object)
 		changed[at] ^= 1 << (at % 8)
 		for i, damaged := range [][]byte{changed, object[:at]} {
-			o, err := key.Open("base/a", readFrom(damaged))
+			o, err := testKey.Open("base/a", readFrom(damaged))
 			must(t, err)
-			if _, err := collect(o.Items(0, o.NumBlocks())); !errors.As(err, new(*DamagedError)) {
+			if _, err := collectItems(o.Items(0, o.NumBlocks())); !errors.As(err, new(*DamagedError)) {
 				t.Fatalf("byte %d: a full read returned %v", at, err)
 			}
 			onlyIndex := i == 0 && at < intact.offsets[numIndexBlocks]
 			for bucket := uint64(1); bucket <= 3; bucket++ {
-				got, err := collect(o.BucketItems(bucket, 0, o.NumBlocks()))
+				got, err := collectItems(o.BucketItems(bucket, 0, o.NumBlocks()))
 				if err == nil && !reflect.DeepEqual(got, filterBucket(items, bucket)) || err != nil && onlyIndex {
 					t.Fatalf("byte %d, bucket %d: %d items, %v", at, bucket, len(got), err)
 				}
@@ -110,9 +110,9 @@ func TestDamageNeverHidesItems(t *testing.T) {
 }
 
 func TestFullReadFindsAWrongIndex(t *testing.T) {
-	o, err := key.Open("base/a", readFrom(indexedFullBackup(t, makeItems(9, 20), func(c []BlockContent) { c[1].Buckets = nil })))
+	o, err := testKey.Open("base/a", readFrom(indexedFullBackup(t, makeItems(9, 20), func(c []BlockContent) { c[1].Buckets = nil })))
 	must(t, err)
-	if _, err := collect(o.Items(0, o.NumBlocks())); !errors.Is(err, errNotIndexed) || !errors.As(err, new(*DamagedError)) {
+	if _, err := collectItems(o.Items(0, o.NumBlocks())); !errors.Is(err, errNotIndexed) || !errors.As(err, new(*DamagedError)) {
 		t.Errorf("got %v, want damage", err)
 	}
 }
@@ -123,7 +123,7 @@ func TestFailedIndexReadIsRetried(t *testing.T) {
 		items = append(items, Item{bucket, []byte("key"), []byte("state")})
 	}
 	object, failure := indexedFullBackup(t, items, nil), error(nil)
-	o, err := key.Open("base/a", func(at, size int64) (io.ReadCloser, error) {
+	o, err := testKey.Open("base/a", func(at, size int64) (io.ReadCloser, error) {
 		if failure != nil {
 			return nil, failure
 		}
@@ -131,16 +131,16 @@ func TestFailedIndexReadIsRetried(t *testing.T) {
 	})
 	must(t, err)
 	failure = errors.New("unreachable")
-	if _, err := collect(o.BucketItems(1000, 0, o.NumBlocks())); !errors.Is(err, failure) {
+	if _, err := collectItems(o.BucketItems(1000, 0, o.NumBlocks())); !errors.Is(err, failure) {
 		t.Errorf("got %v, want the store's error", err)
 	}
 	failure = nil
-	if got, err := collect(o.BucketItems(7, 0, o.NumBlocks())); len(got) != 1 || err != nil {
+	if got, err := collectItems(o.BucketItems(7, 0, o.NumBlocks())); len(got) != 1 || err != nil {
 		t.Errorf("got %d items, %v", len(got), err)
 	}
 }
 
-func TestCoalesce(t *testing.T) {
+func TestCoalesceBlockRuns(t *testing.T) {
 	for name, c := range map[string]struct {
 		sizes      []int
 		runs, want []indexRange

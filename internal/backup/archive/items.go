@@ -27,15 +27,15 @@ func appendItem(dst []byte, i Item) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(i.State))), i.State...)
 }
 
-// Unpacker decompresses and decodes the unencrypted blocks that a Packer wrote, one at a time. It
+// BlockDecoder decompresses and decodes the unencrypted blocks that a Packer wrote, one at a time. It
 // is not safe for concurrent use, and must be closed.
-type Unpacker struct {
+type BlockDecoder struct {
 	zstd         *zstd.Decoder
 	decompressed []byte
 }
 
 // Close releases the decompressor.
-func (u *Unpacker) Close() {
+func (u *BlockDecoder) Close() {
 	if u.zstd != nil {
 		u.zstd.Close()
 	}
@@ -43,9 +43,9 @@ func (u *Unpacker) Close() {
 
 // Items yields the items of a compressed block, and stops after an error. The items alias a buffer
 // that the next call reuses.
-func (u *Unpacker) Items(packed []byte) iter.Seq2[Item, error] {
+func (u *BlockDecoder) Items(compressed []byte) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
-		if err := u.unpack(packed); err != nil {
+		if err := u.decompress(compressed); err != nil {
 			yield(Item{}, err)
 			return
 		}
@@ -58,15 +58,15 @@ func (u *Unpacker) Items(packed []byte) iter.Seq2[Item, error] {
 	}
 }
 
-// unpack decompresses a block into u.decompressed.
-func (u *Unpacker) unpack(packed []byte) (err error) {
+// decompress decompresses a block into u.decompressed.
+func (u *BlockDecoder) decompress(compressed []byte) (err error) {
 	if u.zstd == nil {
 		u.zstd, err = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(maxBlockSize))
 		if err != nil {
 			return err
 		}
 	}
-	if u.decompressed, err = u.zstd.DecodeAll(packed, u.decompressed[:0]); err != nil {
+	if u.decompressed, err = u.zstd.DecodeAll(compressed, u.decompressed[:0]); err != nil {
 		return fmt.Errorf("failed to decompress: %w", err)
 	}
 	return nil

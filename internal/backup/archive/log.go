@@ -33,9 +33,9 @@ func SectionOf(key []byte) int {
 // earlier second.
 type Segment struct {
 	From, End causal.HLC
-	// Process identifies the server process (one run of a node) that made the changes. If it exited
+	// ProcessID identifies the server process (one run of a node) that made the changes. If it exited
 	// before archiving them, a different process uploads the segment.
-	Process uint64
+	ProcessID uint64
 	// BlockCounts holds the segment's number of blocks, split into NumSections counters for
 	// compatibility with older releases. Only the sum matters.
 	BlockCounts [NumSections]int
@@ -124,7 +124,7 @@ func (l LogHeader) Append(dst []byte) []byte {
 
 // Append appends the encoded segment descriptor to dst.
 func (s Segment) Append(dst []byte) []byte {
-	for _, v := range []uint64{uint64(s.From), uint64(s.End), s.Process} {
+	for _, v := range []uint64{uint64(s.From), uint64(s.End), s.ProcessID} {
 		dst = binary.BigEndian.AppendUint64(dst, v)
 	}
 	for _, n := range s.BlockCounts {
@@ -187,7 +187,7 @@ func (o *Object) checkDecodedHeader(d *decoder, blocks int) error {
 }
 
 // DecodeSegment decodes a segment descriptor followed by the sizes of its blocks, as written by
-// Segment.Append and AppendSizes.
+// Segment.Append and AppendBlockSizes.
 func DecodeSegment(b []byte) (Segment, []int, error) {
 	d := decoder{b: b}
 	s := d.segment(maxHeaderSize)
@@ -204,7 +204,7 @@ func DecodeSegment(b []byte) (Segment, []int, error) {
 
 // segment decodes a segment descriptor. It fails if a block count exceeds maxBlocks.
 func (d *decoder) segment(maxBlocks int) (s Segment) {
-	s.From, s.End, s.Process = causal.HLC(d.uint64()), causal.HLC(d.uint64()), d.uint64()
+	s.From, s.End, s.ProcessID = causal.HLC(d.uint64()), causal.HLC(d.uint64()), d.uint64()
 	for i := range s.BlockCounts {
 		s.BlockCounts[i] = int(d.uvarint(uint64(maxBlocks)))
 	}

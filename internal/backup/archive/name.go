@@ -27,9 +27,9 @@ const (
 type Name struct {
 	Kind Kind
 	Node [16]byte // ID of the node that wrote the object
-	// Process identifies one run of the node's server. Number is the object's sequence number
+	// ProcessID identifies one run of the node's server. Number is the object's sequence number
 	// within that run.
-	Process, Number uint64
+	ProcessID, SeqNum uint64
 	// From and End are the segment boundaries that delimit the object's time range.
 	From, End causal.HLC
 	// NumEarlierMerged is nonzero only for a pack, which is a merge of consecutive log objects. The
@@ -43,7 +43,7 @@ const nameTimeLayout = "20060102T150405Z"
 // String formats the name as KIND/NODE/PROCESS/NUMBER-FROM-END. For a pack (a merge of consecutive
 // log objects), it appends "+" and NumEarlierMerged.
 func (n Name) String() string {
-	s := fmt.Sprintf("%s/%x/%016x/%010d-%s-%s", n.Kind, n.Node, n.Process, n.Number, formatNameTime(n.From),
+	s := fmt.Sprintf("%s/%x/%016x/%010d-%s-%s", n.Kind, n.Node, n.ProcessID, n.SeqNum, formatNameTime(n.From),
 		formatNameTime(n.End))
 	if n.NumEarlierMerged > 0 {
 		s += fmt.Sprintf("+%d", n.NumEarlierMerged)
@@ -51,9 +51,9 @@ func (n Name) String() string {
 	return s
 }
 
-// FirstNumber returns the number of the first log object that this object contains. It differs from
+// FirstSeqNum returns the number of the first log object that this object contains. It differs from
 // Number only for a pack, which merges consecutive log objects.
-func (n Name) FirstNumber() uint64 { return n.Number - n.NumEarlierMerged }
+func (n Name) FirstSeqNum() uint64 { return n.SeqNum - n.NumEarlierMerged }
 
 // formatNameTime formats a segment boundary for an object name, rounded up to the whole second.
 func formatNameTime(boundary causal.HLC) string { return boundary.Next().Time().Format(nameTimeLayout) }
@@ -82,11 +82,11 @@ func ParseName(name string) (n Name, ok bool) {
 	var id [8]byte
 	p.hex(n.Node[:], node)
 	p.hex(id[:], process)
-	n.Process, n.Number = binary.BigEndian.Uint64(id[:]), p.decimal(number, 10)
+	n.ProcessID, n.SeqNum = binary.BigEndian.Uint64(id[:]), p.decimal(number, 10)
 	n.From, n.End = p.parseSegmentBoundary(from), p.parseSegmentBoundary(end)
 	if isPack {
 		n.NumEarlierMerged = p.decimal(numEarlier, 1)
-		p.require(n.Kind == KindLog && n.NumEarlierMerged > 0 && n.NumEarlierMerged < n.Number)
+		p.require(n.Kind == KindLog && n.NumEarlierMerged > 0 && n.NumEarlierMerged < n.SeqNum)
 	}
 	return n, !p.failed
 }

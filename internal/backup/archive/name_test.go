@@ -16,20 +16,20 @@ func TestContainedInPacksMatchesDefinition(t *testing.T) {
 	for range 2000 {
 		names := make([]Name, r.IntN(12))
 		for i := range names {
-			n := Name{Kind: KindLog, Process: r.Uint64N(2), Number: 1 + r.Uint64N(8)}
+			n := Name{Kind: KindLog, ProcessID: r.Uint64N(2), SeqNum: 1 + r.Uint64N(8)}
 			switch r.IntN(5) {
 			case 0:
 				n.Kind = KindFullBackup
 			case 1, 2:
-				n.NumEarlierMerged = r.Uint64N(n.Number)
+				n.NumEarlierMerged = r.Uint64N(n.SeqNum)
 			}
 			names[i] = n
 		}
 		for i, got := range ContainedInPacks(names) {
 			n := names[i]
 			want := n.Kind == KindLog && slices.ContainsFunc(names, func(p Name) bool {
-				return p.Process == n.Process && p.NumEarlierMerged > n.NumEarlierMerged &&
-					p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
+				return p.ProcessID == n.ProcessID && p.NumEarlierMerged > n.NumEarlierMerged &&
+					p.FirstSeqNum() <= n.FirstSeqNum() && n.SeqNum <= p.SeqNum
 			})
 			if got != want {
 				t.Fatalf("ContainedInPacks reports %v for %v among %v", got, n, names)
@@ -43,8 +43,8 @@ func TestContainedInPacksMatchesDefinition(t *testing.T) {
 func FuzzNameRoundTrip(f *testing.F) {
 	end := BoundaryBefore(time.Date(2028, 2, 29, 23, 59, 59, 0, time.UTC))
 	for _, n := range []Name{
-		{Kind: KindLog, Node: [16]byte{0xab}, Process: 0xcd, Number: 300, End: end, NumEarlierMerged: 29},
-		{Kind: KindFullBackup, Process: math.MaxUint64, Number: math.MaxUint64, From: end, End: end},
+		{Kind: KindLog, Node: [16]byte{0xab}, ProcessID: 0xcd, SeqNum: 300, End: end, NumEarlierMerged: 29},
+		{Kind: KindFullBackup, ProcessID: math.MaxUint64, SeqNum: math.MaxUint64, From: end, End: end},
 	} {
 		name := n.String()
 		if got, ok := ParseName(name); !ok || got != n {

@@ -12,38 +12,38 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// note seals and opens an object that has a header and no blocks.
-func note(t testing.TB, about []byte) *Object {
+// noteObject seals and opens an object that has a header and no blocks.
+func noteObject(t testing.TB, header []byte) *Object {
 	t.Helper()
-	object, _, err := key.Seal("note/a", fixedRand(), about, Blocks{})
+	object, _, err := testKey.Seal("note/a", fixedRand(), header, Blocks{})
 	must(t, err)
 	b, err := io.ReadAll(object)
 	must(t, err)
-	o, err := key.Open("note/a", readFrom(b))
+	o, err := testKey.Open("note/a", readFrom(b))
 	must(t, err)
 	return o
 }
 
 func TestNotesRoundTrip(t *testing.T) {
-	for _, want := range []Spans{nil, AllTime, {{boundary(1), boundary(2)}, {boundary(4), causal.MaxHLC}}} {
-		if got, err := note(t, AppendCoverage(nil, want)).Coverage(); err != nil || !slices.Equal(got, want) {
+	for _, want := range []Spans{nil, AllTime, {{boundaryAt(1), boundaryAt(2)}, {boundaryAt(4), causal.MaxHLC}}} {
+		if got, err := noteObject(t, AppendCoverage(nil, want)).Coverage(); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%v, %v; want %v", got, err, want)
 		}
 	}
-	for _, want := range []RetentionRule{{RetainPoint, boundary(3), 0}, {RetainDaily, 0, 30}, {RetainMonthly, 0, MaxRetentionCount}} {
-		if got, err := note(t, want.Append(nil)).RetentionRule(); err != nil || got != want {
+	for _, want := range []RetentionRule{{RetainPoint, boundaryAt(3), 0}, {RetainDaily, 0, 30}, {RetainMonthly, 0, MaxRetentionCount}} {
+		if got, err := noteObject(t, want.Append(nil)).RetentionRule(); err != nil || got != want {
 			t.Errorf("%v, %v; want %v", got, err, want)
 		}
 	}
 	backwards := AppendCoverage(nil, Spans{{2, 1}})
 	touching := AppendCoverage(nil, Spans{{1, 2}, {2, 3}})
 	for i, bad := range [][]byte{nil, {1}, backwards, touching, append(AppendCoverage(nil, AllTime), 0)} {
-		if got, err := note(t, bad).Coverage(); !errors.As(err, new(*DamagedError)) {
+		if got, err := noteObject(t, bad).Coverage(); !errors.As(err, new(*DamagedError)) {
 			t.Errorf("%d: %v, %v", i, got, err)
 		}
 	}
 	for i, bad := range [][]byte{nil, {1}, RetentionRule{Kind: 4, Count: 1}.Append(nil), RetentionRule{Kind: RetainDaily}.Append(nil), RetentionRule{Kind: RetainDaily, Count: MaxRetentionCount + 1}.Append(nil)} {
-		if got, err := note(t, bad).RetentionRule(); !errors.As(err, new(*DamagedError)) {
+		if got, err := noteObject(t, bad).RetentionRule(); !errors.As(err, new(*DamagedError)) {
 			t.Errorf("%d: %v, %v", i, got, err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestRetentionRuleTimes(t *testing.T) {
 		keep RetentionRule
 		want string
 	}{
-		{RetentionRule{RetainPoint, boundary(5), 0}, "2026-05-04T12:00:05"},
+		{RetentionRule{RetainPoint, boundaryAt(5), 0}, "2026-05-04T12:00:05"},
 		{RetentionRule{RetainDaily, 0, 4}, "2026-03-02T00:00:00 2026-03-01T00:00:00 2026-02-28T00:00:00 2026-02-27T00:00:00"},
 		{RetentionRule{RetainMonthly, 0, 4}, "2026-03-01T00:00:00 2026-02-01T00:00:00 2026-01-01T00:00:00 2025-12-01T00:00:00"},
 	} {
@@ -92,13 +92,13 @@ func FuzzNotes(f *testing.F) {
 	f.Add(AppendCoverage(nil, Spans{{1, 2}, {4, 5}}))
 	f.Add(RetentionRule{RetainPoint, 7, 0}.Append(nil))
 	f.Add(RetentionRule{RetainDaily, 0, 7}.Append(nil))
-	f.Fuzz(func(t *testing.T, about []byte) {
-		o := note(t, about)
-		if s, err := o.Coverage(); err == nil && !bytes.Equal(AppendCoverage(nil, s), about) {
-			t.Errorf("%x does not round-trip: decoded as %v", about, s)
+	f.Fuzz(func(t *testing.T, header []byte) {
+		o := noteObject(t, header)
+		if s, err := o.Coverage(); err == nil && !bytes.Equal(AppendCoverage(nil, s), header) {
+			t.Errorf("%x does not round-trip: decoded as %v", header, s)
 		}
-		if k, err := o.RetentionRule(); err == nil && !bytes.Equal(k.Append(nil), about) {
-			t.Errorf("%x does not round-trip: decoded as %+v", about, k)
+		if k, err := o.RetentionRule(); err == nil && !bytes.Equal(k.Append(nil), header) {
+			t.Errorf("%x does not round-trip: decoded as %+v", header, k)
 		}
 	})
 }

@@ -29,10 +29,10 @@ const (
 	// maxBlockSize bounds a block both before and after compression. A block greatly exceeds
 	// BlockSize only if it holds a large item, so this also limits the item size.
 	maxBlockSize = 1 << 30
-	// firstReadSize is the size of the first read of an object. It covers the header and bucket
+	// headerPrefetchBytes is the size of the first read of an object. It covers the header and bucket
 	// index of a typical log object. It is small because a restore makes this read on every object,
 	// even on objects without items of the restored bucket.
-	firstReadSize = 512
+	headerPrefetchBytes = 512
 )
 
 // ErrDecrypt indicates that authentication failed, because the data was modified or the key is
@@ -56,7 +56,7 @@ func (e *DamagedError) Unwrap() error { return e.Err }
 // Blocks is a stream of concatenated compressed blocks, with the size of each.
 type Blocks struct {
 	Sizes []int
-	Bytes io.Reader
+	Data  io.Reader
 }
 
 // Seal returns a reader of the encrypted object and its total size in bytes. The payload is stored
@@ -67,7 +67,7 @@ func (k Key) Seal(name string, rand io.Reader, payload []byte, blocks Blocks) (i
 	if _, err := io.ReadFull(rand, header[1:1+saltSize]); err != nil {
 		return nil, 0, err
 	}
-	header = AppendSizes(header, blocks.Sizes)
+	header = AppendBlockSizes(header, blocks.Sizes)
 	size := int64(0)
 	for _, n := range blocks.Sizes {
 		size += int64(n) + authTagSize
@@ -86,8 +86,8 @@ func (k Key) Seal(name string, rand io.Reader, payload []byte, blocks Blocks) (i
 	return &encryptingReader{Blocks: blocks, cipher: aead, unread: header}, int64(len(header)) + size, nil
 }
 
-// AppendSizes appends the number of blocks and the size of each to dst.
-func AppendSizes(dst []byte, sizes []int) []byte {
+// AppendBlockSizes appends the number of blocks and the size of each to dst.
+func AppendBlockSizes(dst []byte, sizes []int) []byte {
 	dst = binary.AppendUvarint(dst, uint64(len(sizes)))
 	for _, n := range sizes {
 		dst = binary.AppendUvarint(dst, uint64(n))
@@ -103,25 +103,25 @@ func nonce(number int) []byte {
 // encryptingReader yields an object's header, and then encrypts its blocks on demand.
 type encryptingReader struct {
 	Blocks
-	cipher    cipher.AEAD
-	numSealed int    // number of blocks encrypted so far
-	unread    []byte // unread part of the header or the current block
-	buf       []byte // reused to read and encrypt each block
+	cipher             cipher.AEAD
+	numEncryptedBlocks int    // number of blocks encrypted so far
+	unread             []byte // unread part of the header or the current block
+	buf                []byte // reused to read and encrypt each block
 }
 
 // Read implements io.Reader.
 func (s *encryptingReader) Read(p []byte) (int, error) {
 	for len(s.unread) == 0 {
-		if s.numSealed == len(s.Sizes) {
+		if s.numEncryptedBlocks == len(s.Sizes) {
 			return 0, io.EOF
 		}
-		s.buf = slices.Grow(s.buf[:0], s.Sizes[s.numSealed]+authTagSize)[:s.Sizes[s.numSealed]]
-		if _, err := io.ReadFull(s.Bytes, s.buf); err != nil {
-			return 0, fmt.Errorf("block %d of %d: %w", s.numSealed+1, len(s.Sizes),
+		s.buf = slices.Grow(s.buf[:0], s.Sizes[s.numEncryptedBlocks]+authTagSize)[:s.Sizes[s.numEncryptedBlocks]]
+		if _, err := io.ReadFull(s.Data, s.buf); err != nil {
+			return 0, fmt.Errorf("block %d of %d: %w", s.numEncryptedBlocks+1, len(s.Sizes),
 				errors.Join(err, io.ErrUnexpectedEOF))
 		}
-		s.numSealed++
-		s.unread = s.cipher.Seal(s.buf[:0], nonce(s.numSealed), s.buf, nil)
+		s.numEncryptedBlocks++
+		s.unread = s.cipher.Seal(s.buf[:0], nonce(s.numEncryptedBlocks), s.buf, nil)
 	}
 	n := copy(p, s.unread)
 	s.unread = s.unread[n:]
@@ -155,7 +155,7 @@ func (k Key) Open(name string, read ReadFunc) (*Object, error) {
 	header, err := readHeader(read)
 	if err == nil {
 		o := &Object{Name: name, Salt: [saltSize]byte(header[1:]), read: read}
-		if err = o.open(k, header); err == nil {
+		if err = o.initFromHeader(k, header); err == nil {
 			return o, nil
 		}
 	}
@@ -171,7 +171,7 @@ var errInvalidObject = errors.New("not a valid archive object")
 // fetch more than the header. Those extra bytes remain available between the length and the
 // capacity of the returned slice.
 func readHeader(read ReadFunc) ([]byte, error) {
-	header, err := readRange(read, 0, firstReadSize)
+	header, err := readRange(read, 0, headerPrefetchBytes)
 	if err != nil {
 		return nil, err
 	}
@@ -186,8 +186,8 @@ func readHeader(read ReadFunc) ([]byte, error) {
 		return nil, fmt.Errorf("%w: header is too large: %d bytes (maximum %d)", errInvalidObject, length,
 			maxHeaderSize)
 	}
-	if length += headerPrefixSize + authTagSize; length > int64(len(header)) && len(header) == firstReadSize {
-		rest, err := readRange(read, firstReadSize, length-firstReadSize)
+	if length += headerPrefixSize + authTagSize; length > int64(len(header)) && len(header) == headerPrefetchBytes {
+		rest, err := readRange(read, headerPrefetchBytes, length-headerPrefetchBytes)
 		if err != nil {
 			return nil, err
 		}
@@ -208,9 +208,9 @@ func readRange(read ReadFunc, from, size int64) ([]byte, error) {
 	return b, errors.Join(err, r.Close())
 }
 
-// open authenticates the header returned by readHeader, and sets o's cipher, block offsets and
+// initFromHeader authenticates the header returned by readHeader, and sets o's cipher, block offsets and
 // payload from it.
-func (o *Object) open(k Key, sealed []byte) (err error) {
+func (o *Object) initFromHeader(k Key, sealed []byte) (err error) {
 	header, tag := sealed[:len(sealed)-authTagSize], sealed[len(sealed)-authTagSize:]
 	if o.cipher, err = k.cipher(o.Name, header); err != nil {
 		return err
@@ -246,7 +246,7 @@ func (o *Object) Items(first, end int) iter.Seq2[Item, error] {
 			return
 		}
 		defer func() { _ = r.Close() }() // a close error cannot affect the data already read
-		var u Unpacker
+		var u BlockDecoder
 		defer u.Close()
 		var sealed []byte
 		var check indexChecker

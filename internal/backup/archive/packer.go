@@ -20,16 +20,16 @@ type BlockContent struct {
 	Buckets []uint64 // bucket IDs, ascending
 }
 
-// Packer writes the items of a log segment or a full backup as compressed blocks, grouped by
+// BlockWriter writes the items of a log segment or a full backup as compressed blocks, grouped by
 // bucket. The items of one bucket keep their order. A Packer should be reused, because it learns
 // which buckets can share blocks. It is not safe for concurrent use.
-type Packer struct {
+type BlockWriter struct {
 	// BlockCounts[0] is the number of blocks written since Begin. The other elements stay zero; the
 	// array exists to match Segment.BlockCounts.
 	BlockCounts [NumSections]int
 	// BlockSizes and Contents have an entry for each block written since Begin.
-	BlockSizes []int
-	Contents   []BlockContent
+	BlockSizes    []int
+	BlockContents []BlockContent
 
 	out      io.Writer
 	zstd     *zstd.Encoder
@@ -47,18 +47,18 @@ type Packer struct {
 type indexRange struct{ first, end int }
 
 // Begin starts a new sequence of blocks that is written to out.
-func (p *Packer) Begin(out io.Writer) (err error) {
+func (p *BlockWriter) Begin(out io.Writer) (err error) {
 	if p.zstd == nil {
 		p.zstd, err = zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest),
 			zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(BlockSize))
 	}
-	p.BlockCounts, p.BlockSizes, p.Contents = [NumSections]int{}, nil, nil
+	p.BlockCounts, p.BlockSizes, p.BlockContents = [NumSections]int{}, nil, nil
 	p.out, p.lanesPinned, p.batch, p.itemRangesByBucket = out, false, p.batch[:0], make(map[uint64][]indexRange)
 	return err
 }
 
 // Add copies an item into the current batch.
-func (p *Packer) Add(i Item) error {
+func (p *BlockWriter) Add(i Item) error {
 	if size := len(i.Key) + len(i.State); size > maxBlockSize/2 {
 		return fmt.Errorf("archive: an item of %d bytes is too large", size)
 	}
@@ -74,7 +74,7 @@ func (p *Packer) Add(i Item) error {
 }
 
 // End writes all remaining items. Items that are added afterwards start a new block.
-func (p *Packer) End() error {
+func (p *BlockWriter) End() error {
 	err := p.flush()
 	p.lanesPinned = false
 	if cap(p.batch) > 2*batchSizeBytes { // release buffers that a large item has grown
@@ -84,7 +84,7 @@ func (p *Packer) End() error {
 }
 
 // flush compresses and writes the batched items. Each lane (group of buckets) gets its own blocks.
-func (p *Packer) flush() error {
+func (p *BlockWriter) flush() error {
 	if len(p.batch) == 0 {
 		return nil
 	}
@@ -118,7 +118,7 @@ func (p *Packer) flush() error {
 
 // writeLane writes the batched items of the given buckets as blocks of about BlockSize. The buckets
 // all belong to one lane, a group of buckets that may share blocks.
-func (p *Packer) writeLane(lane int, buckets []uint64) error {
+func (p *BlockWriter) writeLane(lane int, buckets []uint64) error {
 	p.uncompressedBlock = p.uncompressedBlock[:0]
 	first := 0 // index of the first bucket in the current block
 	for i, id := range buckets {
@@ -139,10 +139,10 @@ func (p *Packer) writeLane(lane int, buckets []uint64) error {
 }
 
 // writeBlock compresses, writes and then empties p.uncompressedBlock, whose items c describes.
-func (p *Packer) writeBlock(c BlockContent) error {
+func (p *BlockWriter) writeBlock(c BlockContent) error {
 	p.compressed, p.uncompressedBlock = p.zstd.EncodeAll(p.uncompressedBlock, p.compressed[:0]), p.uncompressedBlock[:0]
 	p.BlockCounts[0]++
-	p.BlockSizes, p.Contents = append(p.BlockSizes, len(p.compressed)), append(p.Contents, c)
+	p.BlockSizes, p.BlockContents = append(p.BlockSizes, len(p.compressed)), append(p.BlockContents, c)
 	_, err := p.out.Write(p.compressed)
 	return err
 }

@@ -10,8 +10,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// orders returns items with JSON values of about 200 bytes, in token order and in random buckets.
-func orders(n, buckets int) []Item {
+// makeOrderItems returns items with JSON values of about 200 bytes, in token order and in random buckets.
+func makeOrderItems(n, buckets int) []Item {
 	rng := rand.New(rand.NewPCG(1, 2))
 	items := make([]Item, n)
 	for i := range items {
@@ -27,8 +27,8 @@ func orders(n, buckets int) []Item {
 	return items
 }
 
-// byLane packs items into a log segment and returns its stored size, including the bucket index.
-func byLane(t testing.TB, p *Packer, items []Item) (size int) {
+// sizePackedByLane packs items into a log segment and returns its stored size, including the bucket index.
+func sizePackedByLane(t testing.TB, p *BlockWriter, items []Item) (size int) {
 	must(t, p.Begin(io.Discard))
 	for _, i := range items {
 		if err := p.Add(i); err != nil {
@@ -37,16 +37,16 @@ func byLane(t testing.TB, p *Packer, items []Item) (size int) {
 	}
 	must(t, p.End())
 	_, sizes, _ := EncodeIndexedLog(LogHeader{Segments: []Segment{{BlockCounts: p.BlockCounts}}},
-		ObjectBody{Sizes: p.BlockSizes, BlockContents: p.Contents})
+		ObjectBody{BlockSizes: p.BlockSizes, BlockContents: p.BlockContents})
 	for _, n := range sizes {
 		size += n + authTagSize
 	}
 	return size
 }
 
-// bySection returns the baseline for byLane: a function that computes a log segment's size if its
+// newSectionSizer returns the baseline for sizePackedByLane: a function that computes a log segment's size if its
 // blocks are split by token range instead of by bucket.
-func bySection(t testing.TB) func([]Item) int {
+func newSectionSizer(t testing.TB) func([]Item) int {
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(BlockSize))
 	must(t, err)
@@ -66,8 +66,8 @@ func bySection(t testing.TB) func([]Item) int {
 func TestLanesCompressAboutAsWellAsSections(t *testing.T) {
 	for _, buckets := range []int{1, 20, 200} {
 		for _, n := range []int{50, 300, 5000} {
-			items := orders(n, buckets)
-			got, baseline := byLane(t, new(Packer), items), bySection(t)(items)
+			items := makeOrderItems(n, buckets)
+			got, baseline := sizePackedByLane(t, new(BlockWriter), items), newSectionSizer(t)(items)
 			t.Logf("%d items in %d buckets: %d bytes, baseline %d", n, buckets, got, baseline)
 			if got > baseline*115/100 {
 				t.Error("want at most 15 % more than the baseline")
@@ -78,9 +78,9 @@ func TestLanesCompressAboutAsWellAsSections(t *testing.T) {
 
 func BenchmarkLanes(b *testing.B) {
 	for _, buckets := range []int{1, 200} {
-		items, p := orders(5000, buckets), new(Packer)
+		items, p := makeOrderItems(5000, buckets), new(BlockWriter)
 		for name, pack := range map[string]func([]Item) int{
-			"lanes": func(items []Item) int { return byLane(b, p, items) }, "baseline": bySection(b),
+			"lanes": func(items []Item) int { return sizePackedByLane(b, p, items) }, "baseline": newSectionSizer(b),
 		} {
 			b.Run(fmt.Sprintf("buckets=%d/%s", buckets, name), func(b *testing.B) {
 				size := 0

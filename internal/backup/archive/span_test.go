@@ -23,8 +23,8 @@ func randomSpans(rng *rand.Rand) (out []Span) {
 	return out
 }
 
-// TestSpans checks the span operations against explicit sets of timestamps.
-func TestSpans(t *testing.T) {
+// TestSpanSetOperations checks the span operations against explicit sets of timestamps.
+func TestSpanSetOperations(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 5))
 	for range 3000 {
 		some, others := randomSpans(rng), randomSpans(rng)
@@ -37,11 +37,11 @@ func TestSpans(t *testing.T) {
 			}
 		}
 		p := Span{causal.HLC(rng.IntN(40)), causal.HLC(rng.IntN(40))}
-		all, some1 := true, false
+		all, overlaps := true, false
 		for h := p.From + 1; h <= p.End && h < 40; h++ {
-			all, some1 = all && inA[h], some1 || inA[h]
+			all, overlaps = all && inA[h], overlaps || inA[h]
 		}
-		if a.Contains(p) != all || p.From < p.End && a.Overlaps(p) != some1 {
+		if a.Contains(p) != all || p.From < p.End && a.Overlaps(p) != overlaps {
 			t.Fatalf("%v and %v: Contains = %t, Overlaps = %t", a, p, a.Contains(p), a.Overlaps(p))
 		}
 		for i := range a {

@@ -9,10 +9,10 @@ import (
 )
 
 func TestBrokenConnectionIsNotTruncation(t *testing.T) {
-	object := pack(t, "a", []Item{{Key: []byte("key")}})
+	object := sealedLogObject(t, "a", []Item{{Key: []byte("key")}})
 	for _, end := range []error{io.EOF, io.ErrUnexpectedEOF} {
 		for length := range int64(len(object)) {
-			o, err := key.Open("a", func(at, size int64) (io.ReadCloser, error) {
+			o, err := testKey.Open("a", func(at, size int64) (io.ReadCloser, error) {
 				part := io.NewSectionReader(bytes.NewReader(object[:length]), at, size)
 				if at+size <= length || at == 0 && length == int64(len(object))-1 { // lets the header be read
 					return io.NopCloser(part), nil

@@ -10,9 +10,9 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// maxEndSkew bounds how far the end times of one server process's log objects can be out of order.
-// For example, object 8 may end earlier than object 7, but by no more than maxEndSkew.
-const maxEndSkew = time.Minute
+// maxEndTimeSkew bounds how far the end times of one server process's log objects can be out of order.
+// For example, object 8 may end earlier than object 7, but by no more than maxEndTimeSkew.
+const maxEndTimeSkew = time.Minute
 
 // ForEachChange reads one node's log, and calls visit in write order for each item of the bucket.
 // It skips the segments with End <= since, and avoids listing most older objects. An item is valid
@@ -72,11 +72,11 @@ func visitChanges(
 func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.HLC) (names []archive.Name, err error) {
 	nodePrefix := fmt.Sprintf("%s/%x/", archive.KindLog, node)
 	for after := ""; ; {
-		first, err := nextLog(ctx, s, nodePrefix, after)
+		first, err := nextLogName(ctx, s, nodePrefix, after)
 		if err != nil || first == nil {
 			return names, err
 		}
-		process := fmt.Sprintf("%s%016x", nodePrefix, first.Process)
+		process := fmt.Sprintf("%s%016x", nodePrefix, first.ProcessID)
 		start, err := searchLogStart(ctx, s, process+"/", since)
 		if err != nil {
 			return nil, err
@@ -98,12 +98,12 @@ func logsSince(ctx context.Context, s *store.Store, node [16]byte, since causal.
 // That folder may hold far more objects than the caller needs, so the function runs a binary search
 // on the objects' sequence numbers.
 func searchLogStart(ctx context.Context, s *store.Store, process string, since causal.HLC) (string, error) {
-	since = archive.BoundaryBefore(since.Next().Time().Add(-maxEndSkew))
+	since = archive.BoundaryBefore(since.Next().Time().Add(-maxEndTimeSkew))
 	name := func(number int64) string { return fmt.Sprintf("%s%010d", process, number) }
 	low, high := int64(0), int64(1<<32) // too large for sort.Search on 32-bit platforms
 	for low < high {
 		middle := (low + high) / 2
-		n, err := nextLog(ctx, s, process, name(middle))
+		n, err := nextLogName(ctx, s, process, name(middle))
 		if err != nil {
 			return "", err
 		}
@@ -116,9 +116,9 @@ func searchLogStart(ctx context.Context, s *store.Store, process string, since c
 	return name(low), nil
 }
 
-// nextLog returns the first valid object name that s.List(ctx, prefix, after) yields, or nil if
+// nextLogName returns the first valid object name that s.List(ctx, prefix, after) yields, or nil if
 // there is none.
-func nextLog(ctx context.Context, s *store.Store, prefix, after string) (*archive.Name, error) {
+func nextLogName(ctx context.Context, s *store.Store, prefix, after string) (*archive.Name, error) {
 	for entry, err := range s.List(ctx, prefix, after) {
 		if err != nil {
 			return nil, err

@@ -13,7 +13,7 @@ import (
 // changedValues returns the values in the log segments that a node archived after second since.
 func changedValues(t *testing.T, p *memarchive.Backend, node byte, since int) (out []string) {
 	t.Helper()
-	must(t, ForEachChange(t.Context(), p.Store(), key, [16]byte{node}, 7, second(since), func(i archive.Item) error {
+	must(t, ForEachChange(t.Context(), p.Store(), testKey, [16]byte{node}, 7, boundaryAt(since), func(i archive.Item) error {
 		s, err := causal.DecodeState(slices.Clone(i.State))
 		for _, v := range s.Versions {
 			out = append(out, string(v.Value))
@@ -23,23 +23,23 @@ func changedValues(t *testing.T, p *memarchive.Backend, node byte, since int) (o
 	return out
 }
 
-// TestChanges checks that, from any second, ForEachChange yields all later writes of a node's
+// TestForEachChange checks that, from any second, ForEachChange yields all later writes of a node's
 // processes and none of other nodes.
-func TestChanges(t *testing.T) {
+func TestForEachChange(t *testing.T) {
 	p := memarchive.New()
 	var want [30]string
-	for _, w := range []*writer{{t: t, backend: p, node: 1, process: 5}, {t: t, backend: p, node: 1, process: 3}, {t: t, backend: p, node: 2, process: 4}} {
+	for _, w := range []*archiveWriter{{t: t, backend: p, node: 1, process: 5}, {t: t, backend: p, node: 1, process: 3}, {t: t, backend: p, node: 2, process: 4}} {
 		first := map[uint64]int{5: 0, 3: 15, 4: 0}[w.process] // the second process has the lower number
 		for n := first; n < first+15; n += 3 {
-			slicesOf := map[archive.Segment][]write{}
+			writesBySegment := map[archive.Segment][]testWrite{}
 			for second := n; second < n+3; second++ {
 				value := string(rune('a'+second)) + string(rune('0'+w.process))
-				slicesOf[segmentBetween(second, second+1)] = []write{{leaf: uint16(second) << 11, value: value, at: withinSecond(second)}}
+				writesBySegment[segmentBetween(second, second+1)] = []testWrite{{leaf: uint16(second) << 11, value: value, at: withinSecond(second)}}
 				if w.node == 1 {
 					want[second] = value
 				}
 			}
-			w.log(second(n), second(n+3), slicesOf)
+			w.writeLogObject(boundaryAt(n), boundaryAt(n+3), writesBySegment)
 		}
 	}
 	for since := range want {
@@ -55,7 +55,7 @@ func TestChanges(t *testing.T) {
 		t.Errorf("changes of a node without writes: %q", got)
 	}
 	stop := errors.New("enough")
-	if err := ForEachChange(t.Context(), p.Store(), key, [16]byte{1}, 7, 0,
+	if err := ForEachChange(t.Context(), p.Store(), testKey, [16]byte{1}, 7, 0,
 		func(archive.Item) error { return stop }); !errors.Is(err, stop) {
 		t.Errorf("%v", err)
 	}

@@ -181,8 +181,8 @@ func (d *damageList) recordIfDamaged(err error) error {
 // damage that was unknown when c was planned. Otherwise it calls checkComplete again, because the
 // log headers that were just read can reveal new gaps.
 func (c *Cut) finishRead() error {
-	for _, damaged := range c.damage.errs {
-		if n, _ := archive.ParseName(damaged.Name); c.history.damaged[n] == nil ||
+	for _, damaged := range c.damagedObjects.errs {
+		if n, _ := archive.ParseName(damaged.Name); c.history.damageByObject[n] == nil ||
 			!c.allowGaps && n.Kind == archive.KindFullBackup {
 			return damaged
 		}
@@ -203,8 +203,8 @@ func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut
 			return c, err
 		}
 		h := *c.history
-		h.sampledHeaders, h.damaged = maps.Clone(h.sampledHeaders), maps.Clone(h.damaged)
-		if h.markDamaged(c.damage.errs); len(h.damaged) == len(c.history.damaged) {
+		h.sampledHeaders, h.damageByObject = maps.Clone(h.sampledHeaders), maps.Clone(h.damageByObject)
+		if h.markDamaged(c.damagedObjects.errs); len(h.damageByObject) == len(c.history.damageByObject) {
 			return c, err
 		}
 		if err := h.sampleHeaders(ctx); err != nil {
@@ -227,14 +227,14 @@ func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut
 func (h *History) markDamaged(objects []*archive.DamagedError) {
 	for _, damaged := range objects {
 		if n, ok := archive.ParseName(damaged.Name); ok {
-			h.damaged[n] = damaged
+			h.damageByObject[n] = damaged
 		}
 	}
 }
 
-// Damaged returns the objects that the history knows to be damaged, sorted by name.
-func (h *History) Damaged() (out []*archive.DamagedError) {
-	for _, err := range h.damaged {
+// DamagedObjects returns the objects that the history knows to be damaged, sorted by name.
+func (h *History) DamagedObjects() (out []*archive.DamagedError) {
+	for _, err := range h.damageByObject {
 		if damaged, ok := errors.AsType[*archive.DamagedError](err); ok {
 			out = append(out, damaged)
 		}
@@ -243,10 +243,10 @@ func (h *History) Damaged() (out []*archive.DamagedError) {
 	return out
 }
 
-// Damaged returns the damaged objects that were found while c was planned and read.
-func (c *Cut) Damaged() (out []error) {
+// DamageErrors returns the damaged objects that were found while c was planned and read.
+func (c *Cut) DamageErrors() (out []error) {
 	out = slices.Clone(c.backups.damageErrs)
-	for _, damaged := range c.history.Damaged() {
+	for _, damaged := range c.history.DamagedObjects() {
 		if !slices.Contains(out, error(damaged)) {
 			out = append(out, damaged)
 		}

@@ -59,7 +59,7 @@ type Cut struct {
 	lacksFullBackup bool
 	allowGaps       bool       // tolerate missing and damaged objects; see PlanPartialCut
 	logOnly         bool       // the cut reads no full backups; see PlanLogOnlyCut
-	damage          damageList // damaged objects that ForEachItem has found
+	damagedObjects  damageList // damaged objects that ForEachItem has found
 	// hasLaterTransaction is set by ForEachItem if an item may include a transaction's write from
 	// after the snapshot time. See MayHaveLaterTransaction.
 	hasLaterTransaction bool
@@ -123,7 +123,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 	group.SetLimit(maxConcurrentReads)
 	for i, p := range backups.ranges {
 		group.Go(func() error {
-			return c.damage.recordIfDamaged(forEachState(p.object, p.firstBlock, p.firstBlock+p.NumBlocks, b,
+			return c.damagedObjects.recordIfDamaged(forEachState(p.object, p.firstBlock, p.firstBlock+p.NumBlocks, b,
 				func(leaf int, key []byte, s causal.State) error {
 					if backups.rangeByLeaf[leaf] != i+1 {
 						return nil // a newer full backup covers this item's token range
@@ -136,7 +136,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 		if n.From >= at || n.End <= c.minBackupWatermark {
 			continue
 		}
-		group.Go(func() error { return c.damage.recordIfDamaged(c.readLogObject(ctx, n, visitLog)) })
+		group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, visitLog)) })
 	}
 	if err := group.Wait(); err != nil {
 		return err
@@ -251,7 +251,7 @@ func (h *History) chooseFullBackups(ctx context.Context, b Bucket, at causal.HLC
 		if err != nil && !isDamaged(err) {
 			return nil, err
 		}
-		if err = cmp.Or(err, h.damaged[n]); err != nil {
+		if err = cmp.Or(err, h.damageByObject[n]); err != nil {
 			out.damageErrs, out.damagedRanges = append(out.damageErrs, err), append(out.damagedRanges, ranges...)
 			continue
 		}
@@ -320,7 +320,7 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 	var segments []nodeSegment
 	nodeByProcess := make(map[uint64][16]byte)
 	for _, n := range h.logs {
-		nodeByProcess[n.Process] = n.Node
+		nodeByProcess[n.ProcessID] = n.Node
 		if n.From >= at || n.End < at {
 			continue
 		}
@@ -346,7 +346,7 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 		covered := make(map[[16]byte]bool)
 		for _, o := range segments {
 			if o.node != wide.node {
-				covered[o.node] = covered[o.node] || o.slice.End == at && nodeByProcess[o.slice.Process] == wide.node
+				covered[o.node] = covered[o.node] || o.slice.End == at && nodeByProcess[o.slice.ProcessID] == wide.node
 			}
 		}
 		exact := len(covered) > 0

@@ -70,14 +70,14 @@ func (g Gap) Affects(replayFrom, at causal.HLC) bool {
 // nodeLog is the log of one node.
 type nodeLog struct {
 	node      [16]byte
-	names     []archive.Name // the node's log objects, sorted by CompareLogs
-	processes []processRange // one entry per run of the node, ordered by the start of its log
-	holes     []logHole      // places where the objects skip a sequence number or a period
+	names     []archive.Name    // the node's log objects, sorted by CompareLogs
+	processes []processLogRange // one entry per run of the node, ordered by the start of its log
+	holes     []logHole         // places where the objects skip a sequence number or a period
 }
 
-// processRange holds the indexes in nodeLog.names of the first and last log object that one server
+// processLogRange holds the indexes in nodeLog.names of the first and last log object that one server
 // process wrote.
-type processRange struct{ first, last int }
+type processLogRange struct{ first, last int }
 
 // logHole is a break in the sequence numbers or time ranges of a node's log objects.
 type logHole struct {
@@ -89,8 +89,8 @@ type logHole struct {
 	firstMissing, lastMissing uint64
 }
 
-// splitLogs groups log objects, sorted by CompareLogs, by node and finds the holes in each log.
-func splitLogs(names []archive.Name) (out []nodeLog) {
+// groupLogsByNode groups log objects, sorted by CompareLogs, by node and finds the holes in each log.
+func groupLogsByNode(names []archive.Name) (out []nodeLog) {
 	for len(names) > 0 {
 		n := sort.Search(len(names), func(i int) bool { return names[i].Node != names[0].Node })
 		l := nodeLog{node: names[0].Node, names: names[:n]}
@@ -105,38 +105,38 @@ func splitLogs(names []archive.Name) (out []nodeLog) {
 func (l *nodeLog) findHoles() {
 	runByProcess := make(map[uint64]int)
 	for i, n := range l.names {
-		r, known := runByProcess[n.Process]
+		r, known := runByProcess[n.ProcessID]
 		if !known {
-			runByProcess[n.Process], l.processes = len(l.processes), append(l.processes, processRange{i, i})
+			runByProcess[n.ProcessID], l.processes = len(l.processes), append(l.processes, processLogRange{i, i})
 			continue
 		}
 		// A damaged pack (merged log object) sorts after the objects that were merged into it, but
 		// can still hold the process's first object.
-		if n.NumEarlierMerged > 0 && n.FirstNumber() <= l.names[l.processes[r].first].FirstNumber() {
+		if n.NumEarlierMerged > 0 && n.FirstSeqNum() <= l.names[l.processes[r].first].FirstSeqNum() {
 			l.processes[r].first = i
 		}
 		prev := l.names[l.processes[r].last]
-		if n.FirstNumber() > prev.Number+1 || n.From > prev.End {
-			l.holes = append(l.holes, logHole{l.processes[r].last, i, prev.Number + 1, n.FirstNumber() - 1})
+		if n.FirstSeqNum() > prev.SeqNum+1 || n.From > prev.End {
+			l.holes = append(l.holes, logHole{l.processes[r].last, i, prev.SeqNum + 1, n.FirstSeqNum() - 1})
 		}
 		l.processes[r].last = i
 	}
 	// Order the processes by the start of their logs. That can differ from the order of l.names (by
 	// end time), because the logs of two processes overlap after a disk rollback.
-	slices.SortStableFunc(l.processes, func(a, b processRange) int {
+	slices.SortStableFunc(l.processes, func(a, b processLogRange) int {
 		return cmp.Or(cmp.Compare(l.names[a.first].From, l.names[b.first].From), cmp.Compare(a.last, b.last))
 	})
 	prev := -1
 	for _, r := range l.processes {
-		if n := l.names[r.first]; n.FirstNumber() > 1 || prev >= 0 && n.From > l.names[prev].End {
-			l.holes = append(l.holes, logHole{prev, r.first, 1, n.FirstNumber() - 1})
+		if n := l.names[r.first]; n.FirstSeqNum() > 1 || prev >= 0 && n.From > l.names[prev].End {
+			l.holes = append(l.holes, logHole{prev, r.first, 1, n.FirstSeqNum() - 1})
 		}
 		prev = max(prev, r.last)
 	}
 }
 
-// lastBefore returns the index in l.names of the last object that ends before t, or -1.
-func (l *nodeLog) lastBefore(t causal.HLC) int {
+// lastIndexBefore returns the index in l.names of the last object that ends before t, or -1.
+func (l *nodeLog) lastIndexBefore(t causal.HLC) int {
 	return sort.Search(len(l.names), func(i int) bool { return l.names[i].End >= t }) - 1
 }
 
@@ -154,7 +154,7 @@ func (h *History) Gaps() []Gap {
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]
 		start = min(start, l.start())
-		gaps = slices.Concat(gaps, h.holeGaps(l), h.peerReportGaps(l), h.damageGaps(l))
+		gaps = slices.Concat(gaps, h.gapsFromLogHoles(l), h.peerReportGaps(l), h.damageGaps(l))
 	}
 	if len(h.nodeLogs) > 0 &&
 		!slices.ContainsFunc(gaps, func(g Gap) bool { return g.Span.From == 0 && g.Span.End >= start }) {
@@ -186,23 +186,23 @@ func (h *History) findNodeLog(node [16]byte) *nodeLog {
 	return &h.nodeLogs[i]
 }
 
-// holeGaps returns a Gap for each break in a node's log (see logHole) that may hide changes.
-func (h *History) holeGaps(l *nodeLog) (out []Gap) {
+// gapsFromLogHoles returns a Gap for each break in a node's log (see logHole) that may hide changes.
+func (h *History) gapsFromLogHoles(l *nodeLog) (out []Gap) {
 	for _, x := range l.holes {
 		next := l.names[x.nextIndex]
 		g := Gap{Span: archive.Span{From: min(h.completeUntil(l, x.prevIndex), next.From), End: next.End}}
 		switch {
 		case x.firstMissing == x.lastMissing:
-			g.Description = fmt.Sprintf("log/%x/%016x: log segment %d is missing", l.node, next.Process, x.firstMissing)
+			g.Description = fmt.Sprintf("log/%x/%016x: log segment %d is missing", l.node, next.ProcessID, x.firstMissing)
 		case x.firstMissing < x.lastMissing:
-			g.Description = fmt.Sprintf("log/%x/%016x: log segments %d to %d are missing", l.node, next.Process,
+			g.Description = fmt.Sprintf("log/%x/%016x: log segments %d to %d are missing", l.node, next.ProcessID,
 				x.firstMissing, x.lastMissing)
 		case h.wasDownWhenBackupsDisabled(l, x):
 			continue
 		default:
 			g.Description = fmt.Sprintf(
 				"log/%x: the log segments before %016x/%010d are missing, or backups were disabled",
-				l.node, next.Process, next.FirstNumber())
+				l.node, next.ProcessID, next.FirstSeqNum())
 			g.Span.End, g.LogResumes = next.From, true
 		}
 		out = append(out, g)
@@ -250,7 +250,7 @@ func (h *History) maxReportedTimeWithin(node [16]byte, from, end causal.HLC) (hi
 // log headers record how far the node had archived. A recorded time outside the node's remaining
 // log shows that objects were lost.
 func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
-	if l.names[l.processes[0].first].FirstNumber() == 1 && h.maxReportedTimeWithin(l.node, 0, l.start()) > 0 {
+	if l.names[l.processes[0].first].FirstSeqNum() == 1 && h.maxReportedTimeWithin(l.node, 0, l.start()) > 0 {
 		out = append(out, Gap{
 			Description: fmt.Sprintf("log/%x: the oldest log segments are missing", l.node),
 			Span:        archive.Span{From: h.joinTimeLowerBound(l.node), End: l.start()},
@@ -259,8 +259,8 @@ func (h *History) peerReportGaps(l *nodeLog) (out []Gap) {
 	if reported := h.maxReportedTimeBeyond(l); reported > 0 {
 		last := l.names[len(l.names)-1]
 		out = append(out, Gap{
-			Description: fmt.Sprintf("log/%x: the log segments after %016x/%010d are missing", l.node, last.Process,
-				last.Number),
+			Description: fmt.Sprintf("log/%x: the log segments after %016x/%010d are missing", l.node, last.ProcessID,
+				last.SeqNum),
 			Span: archive.Span{From: h.completeUntil(l, len(l.names)-1), End: reported}, AtLogTail: true,
 		})
 	}
@@ -281,12 +281,12 @@ func (h *History) maxReportedTimeBeyond(l *nodeLog) causal.HLC {
 
 // damageGaps returns a Gap for each object in a node's log that is known to be damaged.
 func (h *History) damageGaps(l *nodeLog) (out []Gap) {
-	if len(h.damaged) == 0 {
+	if len(h.damageByObject) == 0 {
 		return nil
 	}
-	last := h.lastReadable(l, len(l.names)-1)
+	last := h.lastReadableIndex(l, len(l.names)-1)
 	for i, n := range l.names {
-		if err := h.damaged[n]; err != nil {
+		if err := h.damageByObject[n]; err != nil {
 			out = append(out, Gap{Description: err.Error(), Span: archive.Span{From: n.From, End: n.End},
 				AtLogTail: last >= 0 && i > last})
 		}
@@ -294,10 +294,10 @@ func (h *History) damageGaps(l *nodeLog) (out []Gap) {
 	return out
 }
 
-// lastReadable returns the index in l.names of the last object at or before index i that is not
+// lastReadableIndex returns the index in l.names of the last object at or before index i that is not
 // known to be damaged, or -1.
-func (h *History) lastReadable(l *nodeLog, i int) int {
-	for i >= 0 && h.damaged[l.names[i]] != nil {
+func (h *History) lastReadableIndex(l *nodeLog, i int) int {
+	for i >= 0 && h.damageByObject[l.names[i]] != nil {
 		i--
 	}
 	return i
@@ -313,7 +313,7 @@ func (h *History) completeUntil(l *nodeLog, i int) causal.HLC {
 		// objects therefore hold no needed writes from before the end of object i.
 		return l.names[i].End
 	}
-	if i = h.lastReadable(l, i); i < 0 {
+	if i = h.lastReadableIndex(l, i); i < 0 {
 		return h.joinTimeLowerBound(l.node)
 	}
 	header := h.sampledHeaders[l.names[i]]
@@ -372,7 +372,7 @@ const maxMetadataUploadDelay = time.Minute
 // but that is not in the archive.
 func (h *History) metadataGaps() (out []Gap) {
 	present := make(map[uint64]bool)
-	for _, n := range h.metadata {
+	for _, n := range h.metadataNames {
 		present[n.Fingerprint] = true
 	}
 	for fingerprint, at := range h.evidence.metadataFirstSeen {
@@ -384,7 +384,7 @@ func (h *History) metadataGaps() (out []Gap) {
 		}
 		span := archive.Span{From: archive.BoundaryBefore(n.At.Next().Time().Add(-maxMetadataUploadDelay)),
 			End: causal.MaxHLC}
-		for _, other := range h.metadata {
+		for _, other := range h.metadataNames {
 			if other.At < n.At {
 				span.From = max(span.From, other.At)
 			} else if other.At > n.At {

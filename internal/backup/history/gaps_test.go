@@ -13,40 +13,40 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// cluster returns an archive with one log object per second from each of three nodes, using the
+// threeNodeArchive returns an archive with one log object per second from each of three nodes, using the
 // headers of older releases. Node 3 is a member only from second join until second leave, and node
 // 2 restarts at second 10.
-func cluster(t *testing.T, seconds, join, leave int) *memarchive.Backend {
+func threeNodeArchive(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 	place := memarchive.New()
-	writers := []*writer{{t: t, node: 1, process: 11}, {t: t, node: 2, process: 21}, {t: t, node: 3, process: 31}}
+	writers := []*archiveWriter{{t: t, node: 1, process: 11}, {t: t, node: 2, process: 21}, {t: t, node: 3, process: 31}}
 	for s := range seconds {
 		if s == 10 {
-			writers[1] = &writer{t: t, node: 2, process: 22}
+			writers[1] = &archiveWriter{t: t, node: 2, process: 22}
 		}
 		active := writers
 		if s < join || s > leave {
 			active = writers[:2]
 		}
-		head := archive.LogHeader{Frontier: second(s), ArchivedUntil: second(s + 1)}
+		head := archive.LogHeader{Frontier: boundaryAt(s), ArchivedUntil: boundaryAt(s + 1)}
 		for _, w := range active {
 			head.Members = append(head.Members,
-				archive.MemberProgress{Node: [16]byte{w.node}, ArchivedUntil: second(s)})
+				archive.MemberProgress{Node: [16]byte{w.node}, ArchivedUntil: boundaryAt(s)})
 		}
 		for _, w := range active {
 			if w.node == 3 && s == leave {
 				continue
 			}
-			w.backend, w.number = place, w.number+1
+			w.backend, w.lastObjectNumber = place, w.lastObjectNumber+1
 			name := archive.Name{
-				Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: second(s), End: second(s + 1),
+				Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber, From: boundaryAt(s), End: boundaryAt(s + 1),
 			}
-			w.seal(name, head.Append(nil), nil, nil)
+			w.sealAndUpload(name, head.Append(nil), nil, nil)
 		}
 	}
 	return place
 }
 
-func TestGaps(t *testing.T) {
+func TestPlanCutDetectsLogGaps(t *testing.T) {
 	const seconds = 40
 	for name, c := range map[string]struct {
 		remove func(n archive.Name) bool
@@ -58,23 +58,23 @@ func TestGaps(t *testing.T) {
 	}{
 		"intact":                       {func(archive.Name) bool { return false }, "", seconds, false},
 		"whole log":                    {func(n archive.Name) bool { return n.Node[0] == 2 }, "log/02", 0, false},
-		"first process":                {func(n archive.Name) bool { return n.Process == 21 }, "oldest log segments", 0, false},
-		"last process":                 {func(n archive.Name) bool { return n.Process == 22 }, "after 0000000000000015/0000000010", 10, true},
-		"end of a process":             {func(n archive.Name) bool { return n.Process == 21 && n.Number > 7 }, "before 0000000000000016", 7, false},
-		"start of the log":             {func(n archive.Name) bool { return n.End <= second(3) }, "log segments 1 to 3", 0, false},
-		"newest of a node":             {func(n archive.Name) bool { return n.Node[0] == 1 && n.Number > 35 }, "log/01", 35, true},
-		"end of a departed node's log": {func(n archive.Name) bool { return n.Node[0] == 3 && n.End == second(30) }, "log/03", 29, true},
+		"first process":                {func(n archive.Name) bool { return n.ProcessID == 21 }, "oldest log segments", 0, false},
+		"last process":                 {func(n archive.Name) bool { return n.ProcessID == 22 }, "after 0000000000000015/0000000010", 10, true},
+		"end of a process":             {func(n archive.Name) bool { return n.ProcessID == 21 && n.SeqNum > 7 }, "before 0000000000000016", 7, false},
+		"start of the log":             {func(n archive.Name) bool { return n.End <= boundaryAt(3) }, "log segments 1 to 3", 0, false},
+		"newest of a node":             {func(n archive.Name) bool { return n.Node[0] == 1 && n.SeqNum > 35 }, "log/01", 35, true},
+		"end of a departed node's log": {func(n archive.Name) bool { return n.Node[0] == 3 && n.End == boundaryAt(30) }, "log/03", 29, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			place := cluster(t, seconds, 20, 30)
+			place := threeNodeArchive(t, seconds, 20, 30)
 			for _, text := range place.Names() {
 				if n, _ := archive.ParseName(text); c.remove(n) {
-					place.Change(text, func([]byte) []byte { return nil })
+					place.MutateObject(text, func([]byte) []byte { return nil })
 				}
 			}
-			h := read(t, place)
-			for at := 1; second(at) <= h.Frontier; at++ {
-				_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(at), second(0))
+			h := mustReadHistory(t, place)
+			for at := 1; boundaryAt(at) <= h.Frontier; at++ {
+				_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(at), boundaryAt(0))
 				incomplete, refused := errors.AsType[*IncompleteError](err)
 				if refused != (at > c.lastGood) || refused && !strings.Contains(err.Error(), c.named) {
 					t.Fatalf("at %d: %v", at, err)
@@ -82,11 +82,11 @@ func TestGaps(t *testing.T) {
 				if !refused {
 					continue
 				}
-				if earlier, ok := incomplete.LastCompleteTime(); ok != c.earlier || ok && earlier != second(c.lastGood) {
+				if earlier, ok := incomplete.LastCompleteTime(); ok != c.earlier || ok && earlier != boundaryAt(c.lastGood) {
 					t.Fatalf("at %d: earlier is %v, %t", at, earlier, ok)
 				}
 			}
-			if h.Frontier < second(seconds-1) {
+			if h.Frontier < boundaryAt(seconds-1) {
 				t.Errorf("the frontier is %v", h.Frontier)
 			}
 		})
@@ -96,13 +96,13 @@ func TestGaps(t *testing.T) {
 // Planning reads only a sample of the log headers, so it can miss a node that was a member only
 // briefly. The loss of that node's log must still be detected when the cut is read.
 func TestReadingRevealsAMissingLog(t *testing.T) {
-	place := cluster(t, 40, 20, 30)
+	place := threeNodeArchive(t, 40, 20, 30)
 	for _, text := range place.Names() {
 		if strings.HasPrefix(text, "log/03") {
-			place.Change(text, func([]byte) []byte { return nil })
+			place.MutateObject(text, func([]byte) []byte { return nil })
 		}
 	}
-	cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(39), second(0))
+	cut, err := mustReadHistory(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(39), boundaryAt(0))
 	if err == nil {
 		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}
@@ -112,32 +112,32 @@ func TestReadingRevealsAMissingLog(t *testing.T) {
 }
 
 func TestReadSamplesFewHeaders(t *testing.T) {
-	place := cluster(t, 2000, 500, 1500)
+	place := threeNodeArchive(t, 2000, 500, 1500)
 	var reads atomic.Int64
-	place.Fail(func(operation, _ string) error {
+	place.SetFailureHook(func(operation, _ string) error {
 		if operation == "read" {
 			reads.Add(1)
 		}
 		return nil
 	})
-	if read(t, place); reads.Load() > 50 {
+	if mustReadHistory(t, place); reads.Load() > 50 {
 		t.Errorf("%d reads for %d objects", reads.Load(), len(place.Names()))
 	}
 }
 
 // An object that is uploaded after its folder was listed must not be reported as missing.
-func TestListingRace(t *testing.T) {
-	place := cluster(t, 20, 99, 99)
+func TestUploadDuringListingIsNotAGap(t *testing.T) {
+	place := threeNodeArchive(t, 20, 99, 99)
 	var names []archive.Name
 	for _, text := range place.Names() {
-		if n, _ := archive.ParseName(text); n.End <= second(8) || n.Node[0] == 1 && n.End <= second(15) {
+		if n, _ := archive.ParseName(text); n.End <= boundaryAt(8) || n.Node[0] == 1 && n.End <= boundaryAt(15) {
 			names = append(names, n)
 		}
 	}
-	h, err := FromListing(t.Context(), place.Store(), key, names, archive.AllTime)
+	h, err := FromListing(t.Context(), place.Store(), testKey, names, archive.AllTime)
 	must(t, err)
-	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, h.Frontier, second(0)); err != nil ||
-		h.Frontier != second(14) {
+	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, h.Frontier, boundaryAt(0)); err != nil ||
+		h.Frontier != boundaryAt(14) {
 		t.Errorf("at %v: %v", h.Frontier, err)
 	}
 }
@@ -147,27 +147,27 @@ func TestListingRace(t *testing.T) {
 func TestPartialMemberLists(t *testing.T) {
 	place := memarchive.New()
 	for node := range byte(20) {
-		head := archive.LogHeader{Frontier: second(4), ArchivedUntil: second(5), MembersTruncated: true}
-		head.Members = []archive.MemberProgress{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: second(5)}}
-		name := archive.Name{Kind: archive.KindLog, Node: [16]byte{node + 1}, Process: uint64(node), Number: 1, From: second(0), End: second(5)}
-		(&writer{t: t, backend: place}).seal(name, head.Append(nil), nil, nil)
+		head := archive.LogHeader{Frontier: boundaryAt(4), ArchivedUntil: boundaryAt(5), MembersTruncated: true}
+		head.Members = []archive.MemberProgress{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: boundaryAt(5)}}
+		name := archive.Name{Kind: archive.KindLog, Node: [16]byte{node + 1}, ProcessID: uint64(node), SeqNum: 1, From: boundaryAt(0), End: boundaryAt(5)}
+		(&archiveWriter{t: t, backend: place}).sealAndUpload(name, head.Append(nil), nil, nil)
 	}
-	h := read(t, place)
-	if _, err := values(t, h, second(4), withinSecond(0), second(0)); err != nil || h.Frontier != second(4) {
+	h := mustReadHistory(t, place)
+	if _, err := restoredValues(t, h, boundaryAt(4), withinSecond(0), boundaryAt(0)); err != nil || h.Frontier != boundaryAt(4) {
 		t.Errorf("the frontier is %v: %v", h.Frontier, err)
 	}
-	place.Change(place.Names()[6], func([]byte) []byte { return nil })
-	if _, err := values(t, read(t, place), second(4), withinSecond(0), second(0)); !strings.Contains(fmt.Sprint(err), "log/07") {
+	place.MutateObject(place.Names()[6], func([]byte) []byte { return nil })
+	if _, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(4), withinSecond(0), boundaryAt(0)); !strings.Contains(fmt.Sprint(err), "log/07") {
 		t.Error(err)
 	}
 }
 
 func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
-	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 11}
-	w.log(second(9), second(9), map[archive.Segment][]write{segmentBetween(0, 9): {{1, "in bucket 7", withinSecond(4)}}})
+	w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 11}
+	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{segmentBetween(0, 9): {{1, "in bucket 7", withinSecond(4)}}})
 	for at, want := range map[int]error{4: nil, 5: ErrNotRestorable} {
-		cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 6, Created: withinSecond(0), SuccessorID: 7}, second(at),
-			second(0))
+		cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 6, Created: withinSecond(0), SuccessorID: 7}, boundaryAt(at),
+			boundaryAt(0))
 		must(t, err)
 		err = cut.ForEachItem(t.Context(), func([]byte,
 			causal.State) error {
@@ -181,13 +181,13 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 
 // A partial cut uses the readable blocks of a damaged full backup if there is no other.
 func TestPartialCutSalvagesAFullBackup(t *testing.T) {
-	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 11}
-	w.log(second(9), second(9), map[archive.Segment][]write{segmentBetween(6, 7): {{2, "logged", withinSecond(6)}}})
-	w.fullBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(4)},
-		write{1, "readable", withinSecond(-5)}, write{60000, strings.Repeat("x", 2<<20), withinSecond(-5)}, write{60001, "lost", withinSecond(-5)})
+	w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 11}
+	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{segmentBetween(6, 7): {{2, "logged", withinSecond(6)}}})
+	w.writeRangeBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: boundaryAt(3), End: boundaryAt(4)},
+		testWrite{1, "readable", withinSecond(-5)}, testWrite{60000, strings.Repeat("x", 2<<20), withinSecond(-5)}, testWrite{60001, "lost", withinSecond(-5)})
 	name := w.backend.Names()[0]
-	w.backend.Change(name, func(b []byte) []byte { return b[:len(b)-1] })
-	cut, err := read(t, w.backend).PlanPartialCut(t.Context(), Bucket{ID: 7, Created: withinSecond(-9)}, second(9), second(0))
+	w.backend.MutateObject(name, func(b []byte) []byte { return b[:len(b)-1] })
+	cut, err := mustReadHistory(t, w.backend).PlanPartialCut(t.Context(), Bucket{ID: 7, Created: withinSecond(-9)}, boundaryAt(9), boundaryAt(0))
 	must(t, err)
 	var readable, logged atomic.Bool
 	cut, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
@@ -209,17 +209,17 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 // Log headers omit a node while it is down, so the node may have joined long before the first
 // sampled header that lists it. The loss of its log must be detected for those earlier times too.
 func TestMissingLogOfANodeThatWasDown(t *testing.T) {
-	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
+	w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for s := range 40 {
-		w.members = []archive.MemberProgress{{Node: [16]byte{1}, ArchivedUntil: second(s)}}
+		w.members = []archive.MemberProgress{{Node: [16]byte{1}, ArchivedUntil: boundaryAt(s)}}
 		if s >= 5 && s < 10 || s >= 30 {
-			w.members = append(w.members, archive.MemberProgress{Node: [16]byte{2}, ArchivedUntil: second(s)})
+			w.members = append(w.members, archive.MemberProgress{Node: [16]byte{2}, ArchivedUntil: boundaryAt(s)})
 		}
-		w.log(second(s), second(s+1), nil)
+		w.writeLogObject(boundaryAt(s), boundaryAt(s+1), nil)
 	}
 	// A metadata object at second 20 makes Read sample the log header of that second.
-	w.backend.Change(archive.MetadataName{At: second(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
-	cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, second(15), second(0))
+	w.backend.MutateObject(archive.MetadataName{At: boundaryAt(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
+	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(15), boundaryAt(0))
 	if err == nil {
 		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}

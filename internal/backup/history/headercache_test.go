@@ -11,7 +11,7 @@ import (
 )
 
 func TestSampledHeadersAreReadOnce(t *testing.T) {
-	w := newWorkload(t, uniformMix(3))
+	w := newWorkload(t, uniformPicker(3))
 	w.writeLog(22, 200, 20, false)
 	s := w.backend.Store()
 	var counted memarchive.Overrides
@@ -22,9 +22,9 @@ func TestSampledHeadersAreReadOnce(t *testing.T) {
 		}
 		return s.Read(ctx, name, from, size)
 	}
-	h, err := Read(t.Context(), counted.Apply(s), key)
+	h, err := Read(t.Context(), counted.Apply(s), testKey)
 	must(t, err)
-	cut, err := h.PlanCut(t.Context(), Bucket{ID: 1, Created: second(0) + 1}, h.Frontier, second(0))
+	cut, err := h.PlanCut(t.Context(), Bucket{ID: 1, Created: boundaryAt(0) + 1}, h.Frontier, boundaryAt(0))
 	must(t, err)
 	must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil }))
 }

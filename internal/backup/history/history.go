@@ -30,20 +30,20 @@ type History struct {
 	// reading, without redundant objects. Both are sorted by CompareLogs.
 	listedLogs, logs []archive.Name
 	fullBackups      []archive.Name         // sorted by CompareFullBackups
-	metadata         []archive.MetadataName // cluster metadata objects, oldest first
+	metadataNames    []archive.MetadataName // cluster metadata objects, oldest first
 	completeLogSpans archive.Spans          // time ranges whose log is complete
 
 	nodeLogs        []nodeLog    // the log objects in logs, grouped by node
 	processEndTimes []causal.HLC // end time of each server process's log, in ascending order
 	downtimes       []downtime   // periods before restarts in which a node seems to have uploaded nothing
 	// sampledHeaders holds the log headers that were read to check the archive for gaps. Each
-	// header's Segments list is cut down to its first entries (see openingSegments).
+	// header's Segments list is cut down to its first entries (see initialSegments).
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
 	evidence       *headerEvidence // facts from log headers that reveal missing objects
-	// damaged holds the read error of each object that is corrupt, or is a log object that was
+	// damageByObject holds the read error of each object that is corrupt, or is a log object that was
 	// deleted after the archive was listed.
-	damaged map[archive.Name]error
+	damageByObject map[archive.Name]error
 	// logsAfterListing holds the log objects that the first listing of the archive missed because
 	// they were written later. See relistLaggingLogs.
 	logsAfterListing map[archive.Name]bool
@@ -107,7 +107,7 @@ func FromListing(
 func (h *History) load(
 	ctx context.Context, names []archive.Name, retained archive.Spans, damaged []*archive.DamagedError,
 ) error {
-	h.completeLogSpans, h.damaged = retained, make(map[archive.Name]error)
+	h.completeLogSpans, h.damageByObject = retained, make(map[archive.Name]error)
 	h.sampledHeaders = make(map[archive.Name]*archive.LogHeader)
 	h.headerCache = &headerCache{entries: make(map[byteRange][]byte)}
 	h.evidence = &headerEvidence{
@@ -133,7 +133,7 @@ func (h *History) load(
 			return err
 		}
 		if n, ok := archive.ParseMetadataName(entry.Name); ok {
-			h.metadata = append(h.metadata, n)
+			h.metadataNames = append(h.metadataNames, n)
 		}
 	}
 	return h.sampleHeaders(ctx)
@@ -142,7 +142,7 @@ func (h *History) load(
 // CompareLogs orders log objects by node, and then in write order.
 func CompareLogs(a, b archive.Name) int {
 	return cmp.Or(slices.Compare(a.Node[:], b.Node[:]), cmp.Compare(a.End, b.End),
-		cmp.Compare(a.Process, b.Process), cmp.Compare(a.Number, b.Number), cmp.Compare(b.From, a.From))
+		cmp.Compare(a.ProcessID, b.ProcessID), cmp.Compare(a.SeqNum, b.SeqNum), cmp.Compare(b.From, a.From))
 }
 
 // CompareFullBackups orders full backups by descending end time, the order in which a restore
@@ -150,7 +150,7 @@ func CompareLogs(a, b archive.Name) int {
 // exist.
 func CompareFullBackups(a, b archive.Name) int {
 	return cmp.Or(cmp.Compare(b.End, a.End), slices.Compare(a.Node[:], b.Node[:]),
-		cmp.Compare(a.Process, b.Process), cmp.Compare(a.Number, b.Number), cmp.Compare(a.From, b.From))
+		cmp.Compare(a.ProcessID, b.ProcessID), cmp.Compare(a.SeqNum, b.SeqNum), cmp.Compare(a.From, b.From))
 }
 
 func (h *History) list(ctx context.Context, kind archive.Kind) (names []archive.Name, err error) {
@@ -193,7 +193,7 @@ func (h *History) openLogFrom(
 // or else with the newest object. Older objects follow, newest first, because they can hold entries
 // that were later replaced.
 func (h *History) MetadataNames(_ context.Context, at causal.HLC) ([]archive.MetadataName, error) {
-	names := slices.Clone(h.metadata)
+	names := slices.Clone(h.metadataNames)
 	if len(names) == 0 {
 		return nil, fmt.Errorf("%s/%s: the cluster metadata is missing: %w", h.store.Location,
 			archive.MetadataPrefix, store.ErrNotFound)

@@ -20,13 +20,13 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-var key = archive.Key{1}
+var testKey = archive.Key{1}
 
-// second returns the HLC boundary just before second n, counted from 2026-05-04 12:00 UTC.
-func second(n int) causal.HLC { return archive.BoundaryBefore(time.Unix(1777896000+int64(n), 0)) }
+// boundaryAt returns the HLC boundary just before second n, counted from 2026-05-04 12:00 UTC.
+func boundaryAt(n int) causal.HLC { return archive.BoundaryBefore(time.Unix(1777896000+int64(n), 0)) }
 
 // withinSecond returns a timestamp within second n.
-func withinSecond(n int) causal.HLC { return second(n) + 1000 }
+func withinSecond(n int) causal.HLC { return boundaryAt(n) + 1000 }
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -35,68 +35,68 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// write is a version of an item with an empty causal history.
-type write struct {
+// testWrite is a version of an item with an empty causal history.
+type testWrite struct {
 	leaf  uint16
 	value string
 	at    causal.HLC
 }
 
-func (w write) item() archive.Item {
+func (w testWrite) item() archive.Item {
 	v := causal.Version{Dot: causal.Dot{Actor: causal.Actor(len(w.value) + 1), HLC: w.at}, Value: []byte(w.value)}
 	k := append(binary.BigEndian.AppendUint16(nil, w.leaf), "\x00\x00\x00\x00\x00\x00key"...)
 	return archive.Item{Bucket: 7, Key: k, State: causal.AppendState(nil, causal.State{Versions: []causal.Version{v}})}
 }
 
-// writer writes the objects of one process.
-type writer struct {
-	t       testing.TB
-	backend *memarchive.Backend
-	node    byte
-	process uint64
-	number  uint64
-	members []archive.MemberProgress
+// archiveWriter writes the objects of one process.
+type archiveWriter struct {
+	t                testing.TB
+	backend          *memarchive.Backend
+	node             byte
+	process          uint64
+	lastObjectNumber uint64
+	members          []archive.MemberProgress
 }
 
-func (w *writer) seal(name archive.Name, about []byte, sizes []int, blocks io.Reader) {
+func (w *archiveWriter) sealAndUpload(name archive.Name, header []byte, sizes []int, blocks io.Reader) {
 	w.t.Helper()
-	object, size, err := key.Seal(name.String(), rand.NewChaCha8([32]byte{}), about, archive.Blocks{Sizes: sizes, Bytes: blocks})
+	object, size, err := testKey.Seal(name.String(), rand.NewChaCha8([32]byte{}), header, archive.Blocks{Sizes: sizes, Data: blocks})
 	must(w.t, err)
 	must(w.t, w.backend.Store().Create(w.t.Context(), name.String(), object, size))
 }
 
-// log writes a log object that contains the given segments and their writes.
-func (w *writer) log(frontier, archived causal.HLC, slicesOf map[archive.Segment][]write) {
+// writeLogObject writes a log object that contains the given segments and their writes.
+func (w *archiveWriter) writeLogObject(frontier, archived causal.HLC, writesBySegment map[archive.Segment][]testWrite) {
 	w.t.Helper()
-	w.number++
+	w.lastObjectNumber++
 	l := archive.LogHeader{Frontier: frontier, ArchivedUntil: archived, Members: w.members}
-	name := archive.Name{Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: archived, End: archived}
+	name := archive.Name{Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber, From: archived, End: archived}
 	var blocks bytes.Buffer
 	var sizes []int
-	order := slices.SortedFunc(maps.Keys(slicesOf), func(a, b archive.Segment) int { return int(int64(a.End) - int64(b.End)) })
+	order := slices.SortedFunc(maps.Keys(writesBySegment), func(a, b archive.Segment) int { return int(int64(a.End) - int64(b.End)) })
 	for _, s := range order {
-		var p archive.Packer
+		var p archive.BlockWriter
 		must(w.t, p.Begin(&blocks))
-		writes := slices.Clone(slicesOf[s])
-		slices.SortFunc(writes, func(a, b write) int { return int(a.leaf) - int(b.leaf) })
+		writes := slices.Clone(writesBySegment[s])
+		slices.SortFunc(writes, func(a, b testWrite) int { return int(a.leaf) - int(b.leaf) })
 		for _, x := range writes {
 			must(w.t, p.Add(x.item()))
 		}
 		must(w.t, p.End())
 		s.BlockCounts = p.BlockCounts
-		if s.Process == 0 {
-			s.Process = w.process
+		if s.ProcessID == 0 {
+			s.ProcessID = w.process
 		}
 		l.Segments, sizes = append(l.Segments, s), append(sizes, p.BlockSizes...)
 		name.From, name.End = min(name.From, s.From), max(name.End, s.End)
 	}
 	name.From = min(name.From, w.lastLogEnd())
-	w.seal(name, l.Append(nil), sizes, &blocks)
+	w.sealAndUpload(name, l.Append(nil), sizes, &blocks)
 }
 
 // lastLogEnd returns where the log of the writer's node ends, which is where its next object starts.
-func (w *writer) lastLogEnd() causal.HLC {
-	end := second(0)
+func (w *archiveWriter) lastLogEnd() causal.HLC {
+	end := boundaryAt(0)
 	for _, text := range w.backend.Names() {
 		if n, ok := archive.ParseName(text); ok && n.Kind == archive.KindLog && n.Node == [16]byte{w.node} {
 			end = max(end, n.End)
@@ -105,27 +105,27 @@ func (w *writer) lastLogEnd() causal.HLC {
 	return end
 }
 
-// fullBackup writes a full backup with a single range.
-func (w *writer) fullBackup(r archive.Range, writes ...write) {
+// writeRangeBackup writes a full backup with a single range.
+func (w *archiveWriter) writeRangeBackup(r archive.Range, writes ...testWrite) {
 	w.t.Helper()
-	w.number++
+	w.lastObjectNumber++
 	var blocks bytes.Buffer
-	var p archive.Packer
+	var p archive.BlockWriter
 	must(w.t, p.Begin(&blocks))
 	for _, x := range writes {
 		must(w.t, p.Add(x.item()))
 	}
 	must(w.t, p.End())
 	r.NumBlocks = len(p.BlockSizes)
-	name := archive.Name{Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: w.number, From: r.LowWatermark, End: r.End}
-	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
+	name := archive.Name{Kind: archive.KindFullBackup, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber, From: r.LowWatermark, End: r.End}
+	w.sealAndUpload(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
 		p.BlockSizes, &blocks)
 }
 
-// values returns the values of bucket 7 as of at, by Merkle leaf.
-func values(t testing.TB, h *History, at, created, begins causal.HLC) (map[uint16][]string, error) {
+// restoredValues returns the values of bucket 7 as of at, by Merkle leaf.
+func restoredValues(t testing.TB, h *History, at, created, logStart causal.HLC) (map[uint16][]string, error) {
 	t.Helper()
-	cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: created}, at, begins)
+	cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: created}, at, logStart)
 	if err != nil {
 		return nil, err
 	}
@@ -144,52 +144,52 @@ func values(t testing.TB, h *History, at, created, begins causal.HLC) (map[uint1
 	return out, nil
 }
 
-func read(t testing.TB, p *memarchive.Backend) *History {
+func mustReadHistory(t testing.TB, p *memarchive.Backend) *History {
 	t.Helper()
-	h, err := Read(t.Context(), p.Store(), key)
+	h, err := Read(t.Context(), p.Store(), testKey)
 	must(t, err)
 	return h
 }
 
 func segmentBetween(from, end int) archive.Segment {
-	return archive.Segment{From: second(from), End: second(end)}
+	return archive.Segment{From: boundaryAt(from), End: boundaryAt(end)}
 }
 
 func TestCutContainsAllEarlierWrites(t *testing.T) {
 	place := memarchive.New()
 	both := []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}}
-	a, b := &writer{t, place, 1, 11, 0, both}, &writer{t, place, 2, 22, 0, both}
-	a.log(0, second(2), map[archive.Segment][]write{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}, segmentBetween(1, 2): {{1, "two", withinSecond(1)}, {9000, "far", withinSecond(1)}}})
-	b.log(second(1), second(3), map[archive.Segment][]write{segmentBetween(0, 3): {{2, "early", withinSecond(0)}, {3, "late", withinSecond(2)}}})
-	h := read(t, place)
-	if h.Frontier != second(2) {
+	a, b := &archiveWriter{t, place, 1, 11, 0, both}, &archiveWriter{t, place, 2, 22, 0, both}
+	a.writeLogObject(0, boundaryAt(2), map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}, segmentBetween(1, 2): {{1, "two", withinSecond(1)}, {9000, "far", withinSecond(1)}}})
+	b.writeLogObject(boundaryAt(1), boundaryAt(3), map[archive.Segment][]testWrite{segmentBetween(0, 3): {{2, "early", withinSecond(0)}, {3, "late", withinSecond(2)}}})
+	h := mustReadHistory(t, place)
+	if h.Frontier != boundaryAt(2) {
 		t.Errorf("the frontier is %v", h.Frontier)
 	}
 	for at, want := range map[int]map[uint16][]string{
 		0: {}, 1: {1: {"one"}, 2: {"early"}}, 2: {1: {"one", "two"}, 2: {"early"}, 9000: {"far"}},
 	} {
-		if got, err := values(t, h, second(at), second(0)+1, second(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
+		if got, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
 			t.Errorf("at %d: %v, %v, want %v", at, got, err, want)
 		}
 	}
-	if _, err := values(t, h, second(3), second(0)+1, second(0)); !errors.Is(err, ErrNotRestorable) {
+	if _, err := restoredValues(t, h, boundaryAt(3), boundaryAt(0)+1, boundaryAt(0)); !errors.Is(err, ErrNotRestorable) {
 		t.Errorf("after the frontier: %v", err)
 	}
-	if _, err := values(t, h, second(1), second(0)-5, second(0)); !errors.Is(err, ErrNotRestorable) {
+	if _, err := restoredValues(t, h, boundaryAt(1), boundaryAt(0)-5, boundaryAt(0)); !errors.Is(err, ErrNotRestorable) {
 		t.Errorf("a bucket that is older than the log, without a full backup: %v", err)
 	}
 }
 
 func TestMissingObjectIsDetected(t *testing.T) {
 	place := memarchive.New()
-	w := &writer{t, place, 1, 11, 0, nil}
+	w := &archiveWriter{t, place, 1, 11, 0, nil}
 	for n := range 4 {
-		w.log(second(n), second(n+1), map[archive.Segment][]write{segmentBetween(n, n+1): {{1, fmt.Sprint(n), withinSecond(n)}}})
+		w.writeLogObject(boundaryAt(n), boundaryAt(n+1), map[archive.Segment][]testWrite{segmentBetween(n, n+1): {{1, fmt.Sprint(n), withinSecond(n)}}})
 	}
-	place.Change(place.Names()[1], func([]byte) []byte { return nil })
-	h := read(t, place)
-	for at, whole := range map[int]bool{1: true, 2: false, 4: false} {
-		if _, err := values(t, h, second(at), second(0)+1, second(0)); (err == nil) != whole || err != nil &&
+	place.MutateObject(place.Names()[1], func([]byte) []byte { return nil })
+	h := mustReadHistory(t, place)
+	for at, restorable := range map[int]bool{1: true, 2: false, 4: false} {
+		if _, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); (err == nil) != restorable || err != nil &&
 			!errors.Is(err, ErrNotRestorable) {
 			t.Errorf("at %d: %v", at, err)
 		}
@@ -200,20 +200,20 @@ func TestMissingObjectIsDetected(t *testing.T) {
 // writes that have since been purged may have superseded them.
 func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 	place := memarchive.New()
-	w := &writer{t, place, 1, 11, 0, nil}
-	w.log(second(9), second(9), map[archive.Segment][]write{
+	w := &archiveWriter{t, place, 1, 11, 0, nil}
+	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{
 		segmentBetween(0, 1): {{1, "replaced", withinSecond(0)}, {40000, "gone", withinSecond(0)}}, segmentBetween(4, 5): {{1, "new", withinSecond(4)}}, segmentBetween(8, 9): {{1, "newer", withinSecond(8)}},
 	})
-	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(3), End: second(5)},
-		write{1, "kept", withinSecond(0)}, write{1, "new", withinSecond(4)})
-	w.fullBackup(archive.Range{FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: second(3), End: second(6)})
-	w.fullBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: second(7), End: second(8)},
-		write{1, "later", withinSecond(0)})
-	h := read(t, place)
+	w.writeRangeBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: boundaryAt(3), End: boundaryAt(5)},
+		testWrite{1, "kept", withinSecond(0)}, testWrite{1, "new", withinSecond(4)})
+	w.writeRangeBackup(archive.Range{FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: boundaryAt(3), End: boundaryAt(6)})
+	w.writeRangeBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: boundaryAt(7), End: boundaryAt(8)},
+		testWrite{1, "later", withinSecond(0)})
+	h := mustReadHistory(t, place)
 	for at, want := range map[int]map[uint16][]string{
 		4: {1: {"replaced"}, 40000: {"gone"}}, 5: {1: {"kept", "new", "new"}, 40000: {"gone"}}, 6: {1: {"kept", "new", "new"}}, 9: {1: {"later", "newer"}},
 	} {
-		if got, err := values(t, h, second(at), second(0)+1, second(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
+		if got, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
 			t.Errorf("at %d: %v, %v, want %v", at, got, err, want)
 		}
 	}
@@ -236,19 +236,19 @@ func TestFrontierWaitsForMembers(t *testing.T) {
 		"no member list": {nil, true, 2, 2},
 	} {
 		place := memarchive.New()
-		a, b, third := &writer{t, place, 1, 11, 0, c.members}, &writer{t, place, 2, 22, 0, c.members}, &writer{t, place, 3, 33, 0, all}
+		a, b, third := &archiveWriter{t, place, 1, 11, 0, c.members}, &archiveWriter{t, place, 2, 22, 0, c.members}, &archiveWriter{t, place, 3, 33, 0, all}
 		if c.third {
-			third.log(0, second(3), nil)
+			third.writeLogObject(0, boundaryAt(3), nil)
 		}
-		a.log(0, second(8), nil)
-		b.log(second(c.frontier), second(7), nil)
-		if h := read(t, place); h.Frontier != second(c.want) {
-			t.Errorf("%s: %v, want %v", name, h.Frontier, second(c.want))
+		a.writeLogObject(0, boundaryAt(8), nil)
+		b.writeLogObject(boundaryAt(c.frontier), boundaryAt(7), nil)
+		if h := mustReadHistory(t, place); h.Frontier != boundaryAt(c.want) {
+			t.Errorf("%s: %v, want %v", name, h.Frontier, boundaryAt(c.want))
 		}
 	}
 }
 
-func TestInexact(t *testing.T) {
+func TestIsInexactAt(t *testing.T) {
 	for name, c := range map[string]struct {
 		covers []archive.Segment // segments that peers archived on behalf of process 33
 		want   map[int]int       // 0: exact
@@ -258,23 +258,23 @@ func TestInexact(t *testing.T) {
 		"peers archived a two-second segment": {[]archive.Segment{segmentBetween(1, 3)}, map[int]int{1: 0, 2: 5, 3: 0}},
 	} {
 		place := memarchive.New()
-		a, b := &writer{t, place, 1, 11, 0, nil}, &writer{t, place, 2, 22, 0, nil}
-		ended, next := &writer{t, place, 3, 33, 0, nil}, &writer{t, place, 3, 34, 0, nil}
-		ended.log(0, second(1), map[archive.Segment][]write{segmentBetween(0, 1): {{1, "x", withinSecond(0)}}})
-		next.log(0, second(6), map[archive.Segment][]write{segmentBetween(1, 5): {{1, "y", withinSecond(3)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}}})
-		for _, w := range []*writer{a, b} {
-			all := map[archive.Segment][]write{segmentBetween(0, 6): nil}
+		a, b := &archiveWriter{t, place, 1, 11, 0, nil}, &archiveWriter{t, place, 2, 22, 0, nil}
+		ended, next := &archiveWriter{t, place, 3, 33, 0, nil}, &archiveWriter{t, place, 3, 34, 0, nil}
+		ended.writeLogObject(0, boundaryAt(1), map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "x", withinSecond(0)}}})
+		next.writeLogObject(0, boundaryAt(6), map[archive.Segment][]testWrite{segmentBetween(1, 5): {{1, "y", withinSecond(3)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}}})
+		for _, w := range []*archiveWriter{a, b} {
+			all := map[archive.Segment][]testWrite{segmentBetween(0, 6): nil}
 			for _, s := range c.covers {
-				s.Process = 33
-				all[s] = []write{{1, "y", withinSecond(1)}}
+				s.ProcessID = 33
+				all[s] = []testWrite{{1, "y", withinSecond(1)}}
 			}
-			w.log(second(6), second(6), all)
+			w.writeLogObject(boundaryAt(6), boundaryAt(6), all)
 		}
-		h := read(t, place)
+		h := mustReadHistory(t, place)
 		for at, want := range c.want {
-			until, vague, err := h.IsInexactAt(t.Context(), second(at))
-			if err != nil || vague != (want > 0) || vague && until != second(want) {
-				t.Errorf("%s: at %d: %v %t %v, want %d", name, at, until, vague, err, want)
+			until, inexact, err := h.IsInexactAt(t.Context(), boundaryAt(at))
+			if err != nil || inexact != (want > 0) || inexact && until != boundaryAt(want) {
+				t.Errorf("%s: at %d: %v %t %v, want %d", name, at, until, inexact, err, want)
 			}
 		}
 	}
@@ -283,21 +283,21 @@ func TestInexact(t *testing.T) {
 func TestMetadataNames(t *testing.T) {
 	place := memarchive.New()
 	s := place.Store().Sub("a")
-	h, err := Read(t.Context(), s, key)
+	h, err := Read(t.Context(), s, testKey)
 	must(t, err)
-	if _, err := h.MetadataNames(t.Context(), second(1)); !errors.Is(err, store.ErrNotFound) {
+	if _, err := h.MetadataNames(t.Context(), boundaryAt(1)); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("without metadata objects: %v", err)
 	}
 	for _, at := range []int{1, 4, 9} {
-		n := archive.MetadataName{At: second(at), Fingerprint: uint64(at)}
-		object, size, err := key.Seal(n.String(), rand.NewChaCha8([32]byte{}), fmt.Append(nil, at), archive.Blocks{Bytes: bytes.NewReader(nil)})
+		n := archive.MetadataName{At: boundaryAt(at), Fingerprint: uint64(at)}
+		object, size, err := testKey.Seal(n.String(), rand.NewChaCha8([32]byte{}), fmt.Append(nil, at), archive.Blocks{Data: bytes.NewReader(nil)})
 		must(t, err)
 		must(t, s.Create(t.Context(), n.String(), object, size))
 	}
-	h, err = Read(t.Context(), s, key)
+	h, err = Read(t.Context(), s, testKey)
 	must(t, err)
 	for at, want := range map[int][]string{0: {"1"}, 1: {"1"}, 3: {"4", "1"}, 20: {"9", "4", "1"}} {
-		names, err := h.MetadataNames(t.Context(), second(at))
+		names, err := h.MetadataNames(t.Context(), boundaryAt(at))
 		must(t, err)
 		var got []string
 		for _, n := range names {
@@ -319,21 +319,21 @@ func TestMetadataNames(t *testing.T) {
 	}
 }
 
-// TestObjectsWithEqualEnds checks that log objects with the same end time are ordered by number. An
+// TestLogsWithEqualEndsSortByNumber checks that log objects with the same end time are ordered by number. An
 // object that only reports progress may end at the same time as its predecessor.
-func TestObjectsWithEqualEnds(t *testing.T) {
+func TestLogsWithEqualEndsSortByNumber(t *testing.T) {
 	place := memarchive.New()
-	a := &writer{t, place, 1, 11, 0, []archive.MemberProgress{{Node: [16]byte{1}}}}
+	a := &archiveWriter{t, place, 1, 11, 0, []archive.MemberProgress{{Node: [16]byte{1}}}}
 	for n := range 20 {
-		a.log(second(n/5), second(3), map[archive.Segment][]write{segmentBetween(2, 3): {{1, "one", withinSecond(2)}}})
+		a.writeLogObject(boundaryAt(n/5), boundaryAt(3), map[archive.Segment][]testWrite{segmentBetween(2, 3): {{1, "one", withinSecond(2)}}})
 	}
-	h := read(t, place)
-	if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, second(2), second(3)); err != nil {
+	h := mustReadHistory(t, place)
+	if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, boundaryAt(2), boundaryAt(3)); err != nil {
 		t.Error(err)
 	}
 	for i, n := range h.logs {
-		if n.Number != uint64(i+1) {
-			t.Fatalf("object %d is at position %d", n.Number, i+1)
+		if n.SeqNum != uint64(i+1) {
+			t.Fatalf("object %d is at position %d", n.SeqNum, i+1)
 		}
 	}
 }

@@ -20,20 +20,20 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	first := put(causal.State{}, 1, "first")
 	rival := put(first, 8, "rival")
 	rejection := causal.RecordRejection(rival, causal.Dot{Actor: 1, HLC: withinSecond(9)}, requestIDAt(t, withinSecond(4))).WithBallot(ballot(9))
-	w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
+	w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 1}
 	for _, s := range []causal.State{first, put(first, 4, "rejected"), put(first, 7, "other"), rival, rejection} {
-		w.logState(t, s)
+		w.writeStateToLog(t, s)
 	}
 	p, blocks := packState(t, rejection)
-	head := archive.LogHeader{Frontier: second(100), ArchivedUntil: second(100)}
-	head.Segments = []archive.Segment{{From: second(9), End: second(10), Process: 1, BlockCounts: p.BlockCounts}}
-	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, Number: 5, NumEarlierMerged: 1,
-		From: second(8), End: second(10)}
-	w.seal(pack, head.Append(nil), p.BlockSizes, blocks)
-	w.backend.Change(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
+	head := archive.LogHeader{Frontier: boundaryAt(100), ArchivedUntil: boundaryAt(100)}
+	head.Segments = []archive.Segment{{From: boundaryAt(9), End: boundaryAt(10), ProcessID: 1, BlockCounts: p.BlockCounts}}
+	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 1, SeqNum: 5, NumEarlierMerged: 1,
+		From: boundaryAt(8), End: boundaryAt(10)}
+	w.sealAndUpload(pack, head.Append(nil), p.BlockSizes, blocks)
+	w.backend.MutateObject(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
 
-	cut, err := read(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
-		second(7), second(0))
+	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
+		boundaryAt(7), boundaryAt(0))
 	must(t, err)
 	var mu sync.Mutex
 	var item Merger
@@ -53,15 +53,15 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 }
 
 func TestLookaheadGaps(t *testing.T) {
-	place := cluster(t, 100, 999, 999)
+	place := threeNodeArchive(t, 100, 999, 999)
 	for _, text := range place.Names() {
-		if n, _ := archive.ParseName(text); n.Node[0] == 1 && n.End == second(80) {
-			place.Change(text, func([]byte) []byte { return nil })
+		if n, _ := archive.ParseName(text); n.Node[0] == 1 && n.End == boundaryAt(80) {
+			place.MutateObject(text, func([]byte) []byte { return nil })
 		}
 	}
-	h := read(t, place)
+	h := mustReadHistory(t, place)
 	for at, want := range map[int]int{5: 0, 20: 1, 79: 1, 90: 0} {
-		if gaps := h.LookaheadGaps(second(at)); len(gaps) != want {
+		if gaps := h.LookaheadGaps(boundaryAt(at)); len(gaps) != want {
 			t.Errorf("at %d: %v", at, gaps)
 		}
 	}

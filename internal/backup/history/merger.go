@@ -15,15 +15,15 @@ import (
 // already purged, so merging the touch as a version could resurrect the item. The Merger therefore
 // applies touches only to versions that exist in the merged state.
 type Merger struct {
-	state   causal.State     // merge of the states added so far, except TTL updates
-	touches []causal.Version // TTL updates, which Take applies to state
+	state      causal.State     // merge of the states added so far, except TTL updates
+	ttlUpdates []causal.Version // TTL updates, which Take applies to state
 }
 
 // Add merges a partial state. The Merger retains references to its values.
 func (j *Merger) Add(p causal.Policy, part causal.State) {
 	// Cut.ForEachItem sets Floor only on states that are TTL updates.
 	if part.Floor != 0 {
-		j.touches = append(j.touches, part.Versions...)
+		j.ttlUpdates = append(j.ttlUpdates, part.Versions...)
 		return
 	}
 	j.state = causal.Merge(p, j.state, part)
@@ -40,7 +40,7 @@ func (j *Merger) AddEncoded(p causal.Policy, encoded []byte) error {
 
 // Take returns the merged state and resets the Merger.
 func (j *Merger) Take() causal.State {
-	s := j.state.WithTouches(j.touches)
+	s := j.state.WithTouches(j.ttlUpdates)
 	*j = Merger{}
 	return s
 }

@@ -16,15 +16,15 @@ import (
 // must not resurrect a version that the full backup lacks.
 func TestTouchOlderThanFullBackup(t *testing.T) {
 	place := memarchive.New()
-	w := &writer{t, place, 1, 11, 0, nil}
-	kept, deleted := write{1, "kept", withinSecond(0)}, write{2, "deleted", withinSecond(0)}
-	w.log(0, second(3), map[archive.Segment][]write{segmentBetween(0, 3): {kept, deleted}})
-	w.fullBackup(archive.Range{LastLeaf: 1<<16 - 1, LowWatermark: second(2), End: second(3)}, kept)
+	w := &archiveWriter{t, place, 1, 11, 0, nil}
+	kept, deleted := testWrite{1, "kept", withinSecond(0)}, testWrite{2, "deleted", withinSecond(0)}
+	w.writeLogObject(0, boundaryAt(3), map[archive.Segment][]testWrite{segmentBetween(0, 3): {kept, deleted}})
+	w.writeRangeBackup(archive.Range{LastLeaf: 1<<16 - 1, LowWatermark: boundaryAt(2), End: boundaryAt(3)}, kept)
 
 	var blocks bytes.Buffer
-	var p archive.Packer
+	var p archive.BlockWriter
 	must(t, p.Begin(&blocks))
-	for _, x := range []write{kept, deleted} {
+	for _, x := range []testWrite{kept, deleted} {
 		item := x.item()
 		s, err := causal.DecodeState(item.State)
 		must(t, err)
@@ -34,15 +34,15 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	}
 	must(t, p.End())
 	s := segmentBetween(3, 4)
-	s.BlockCounts, s.Process = p.BlockCounts, w.process
+	s.BlockCounts, s.ProcessID = p.BlockCounts, w.process
 	log := archive.LogHeader{Frontier: s.End, ArchivedUntil: s.End, Segments: []archive.Segment{s}}
 	name := archive.Name{
-		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: 2, From: s.From, End: s.End,
+		Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: 2, From: s.From, End: s.End,
 	}
-	w.seal(name, log.Append(nil), p.BlockSizes, &blocks)
+	w.sealAndUpload(name, log.Append(nil), p.BlockSizes, &blocks)
 
 	for at, touched := range map[int]causal.HLC{3: 0, 4: withinSecond(3)} {
-		cut, err := read(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: second(0) + 1}, second(at), second(0))
+		cut, err := mustReadHistory(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: boundaryAt(0) + 1}, boundaryAt(at), boundaryAt(0))
 		must(t, err)
 		var mu sync.Mutex
 		var items [3]Merger

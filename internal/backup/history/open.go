@@ -86,10 +86,10 @@ func readVersion(ctx context.Context, s *store.Store, v store.Version) archive.R
 	return func(from, size int64) (io.ReadCloser, error) {
 		r, err := s.Versions.Read(ctx, v.Name, v.ID, from, size)
 		denied := errors.Is(err, store.ErrDenied)
-		if denied && v.Current {
+		if denied && v.IsCurrent {
 			r, err = s.Read(ctx, v.Name, from, size)
 		}
-		if denied && !v.Current || errors.Is(err, store.ErrNotFound) {
+		if denied && !v.IsCurrent || errors.Is(err, store.ErrNotFound) {
 			return io.NopCloser(bytes.NewReader(nil)), nil
 		}
 		return r, err

@@ -18,9 +18,9 @@ import (
 func sealedItem(t *testing.T, name string) []byte {
 	t.Helper()
 	var blocks bytes.Buffer
-	var p archive.Packer
+	var p archive.BlockWriter
 	must(t, errors.Join(p.Begin(&blocks), p.Add(archive.Item{Bucket: 1, Key: []byte("key"), State: []byte("state")}), p.End()))
-	r, _, err := key.Seal(name, rand.Reader, []byte("about"), archive.Blocks{Sizes: p.BlockSizes, Bytes: &blocks})
+	r, _, err := testKey.Seal(name, rand.Reader, []byte("about"), archive.Blocks{Sizes: p.BlockSizes, Data: &blocks})
 	must(t, err)
 	b, err := io.ReadAll(r)
 	must(t, err)
@@ -28,7 +28,7 @@ func sealedItem(t *testing.T, name string) []byte {
 }
 
 func readStates(ctx context.Context, s *store.Store, name string) (states []string, err error) {
-	o, err := Open(ctx, s, key, name)
+	o, err := Open(ctx, s, testKey, name)
 	if err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func TestOpenFallsBackToOlderVersions(t *testing.T) {
 		// A transient failure to list versions must not be reported as a damaged or missing object.
 		// If listing is denied, the error from the current version is final.
 		for failure, isFinal := range map[error]bool{errors.New("connection reset"): false, store.ErrDenied: true} {
-			place.Fail(func(operation, _ string) error { return map[string]error{"list": failure}[operation] })
+			place.SetFailureHook(func(operation, _ string) error { return map[string]error{"list": failure}[operation] })
 			if _, err := readStates(t.Context(), s, "log/1"); err == nil || (isDamaged(err) || errors.Is(err, store.ErrNotFound)) != isFinal {
 				t.Errorf("%s, when listing fails with %q: %v", what, failure, err)
 			}
@@ -70,13 +70,15 @@ func TestOpenFallsBackToOlderVersions(t *testing.T) {
 
 func TestWriteNote(t *testing.T) {
 	s := memarchive.NewVersioned(memarchive.New().Store()).Store()
-	write := func(about string) error { return WriteNote(t.Context(), s, key, rand.Reader, "note/a", []byte(about)) }
+	write := func(about string) error {
+		return WriteNote(t.Context(), s, testKey, rand.Reader, "note/a", []byte(about))
+	}
 	must(t, errors.Join(write("one"), write("one")))
 	if err := write("two"); !errors.Is(err, ErrNameTaken) {
 		t.Errorf("other content under the same name: %v", err)
 	}
 	must(t, s.Delete(t.Context(), "note/a"))
-	if _, err := Open(t.Context(), s, key, "note/a"); !errors.Is(err, store.ErrNotFound) {
+	if _, err := Open(t.Context(), s, testKey, "note/a"); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("a deleted note: %v", err)
 	}
 }

@@ -12,43 +12,43 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// writeHour archives an hour of changes, 50 per second, in objects that span the given number of
+// archiveHourOfLog archives an hour of changes, 50 per second, in objects that span the given number of
 // seconds. size is the number of objects per pack.
-func writeHour(t testing.TB, seconds int, size uint64) *memarchive.Backend {
+func archiveHourOfLog(t testing.TB, seconds int, size uint64) *memarchive.Backend {
 	place := memarchive.New()
 	rng := rand.New(rand.NewPCG(1, 1))
-	n := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 1, NumEarlierMerged: size - 1}
+	n := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 1, NumEarlierMerged: size - 1}
 	for from := 0; from < 3600; from += seconds {
-		l := archive.LogHeader{Frontier: second(from), ArchivedUntil: second(from + seconds)}
+		l := archive.LogHeader{Frontier: boundaryAt(from), ArchivedUntil: boundaryAt(from + seconds)}
 		var blocks bytes.Buffer
 		var sizes []int
 		for s := from; s < from+seconds; s++ {
-			var p archive.Packer
+			var p archive.BlockWriter
 			must(t, p.Begin(&blocks))
 			for i := range 50 {
-				must(t, p.Add(write{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), withinSecond(s)}.item()))
+				must(t, p.Add(testWrite{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), withinSecond(s)}.item()))
 			}
 			must(t, p.End())
 			l.Segments, sizes = append(l.Segments,
-				archive.Segment{From: second(s), End: second(s + 1), Process: 1, BlockCounts: p.BlockCounts}),
+				archive.Segment{From: boundaryAt(s), End: boundaryAt(s + 1), ProcessID: 1, BlockCounts: p.BlockCounts}),
 				append(sizes, p.BlockSizes...)
 		}
-		n.Number, n.From, n.End = n.Number+size, second(from), second(from+seconds)
-		(&writer{t: t, backend: place}).seal(n, l.Append(nil), sizes, &blocks)
+		n.SeqNum, n.From, n.End = n.SeqNum+size, boundaryAt(from), boundaryAt(from+seconds)
+		(&archiveWriter{t: t, backend: place}).sealAndUpload(n, l.Append(nil), sizes, &blocks)
 	}
 	return place
 }
 
-// BenchmarkHour reads an hour of one node's log from a store with 10 ms of latency per request.
-func BenchmarkHour(b *testing.B) {
+// BenchmarkReadHourOfLog reads an hour of one node's log from a store with 10 ms of latency per request.
+func BenchmarkReadHourOfLog(b *testing.B) {
 	for name, c := range map[string]struct {
 		seconds int
 		size    uint64
 	}{"objects": {2, 1}, "packs": {600, 300}} {
 		b.Run(name, func(b *testing.B) {
-			place := writeHour(b, c.seconds, c.size)
+			place := archiveHourOfLog(b, c.seconds, c.size)
 			var reads atomic.Int64
-			place.Fail(func(operation, _ string) error {
+			place.SetFailureHook(func(operation, _ string) error {
 				if operation == "read" {
 					reads.Add(1)
 					time.Sleep(10 * time.Millisecond)
@@ -56,8 +56,8 @@ func BenchmarkHour(b *testing.B) {
 				return nil
 			})
 			for b.Loop() {
-				h := read(b, place)
-				cut, err := h.PlanCut(b.Context(), Bucket{ID: 7, Created: second(0) + 1}, h.Frontier, second(0))
+				h := mustReadHistory(b, place)
+				cut, err := h.PlanCut(b.Context(), Bucket{ID: 7, Created: boundaryAt(0) + 1}, h.Frontier, boundaryAt(0))
 				must(b, err)
 				must(b, cut.ForEachItem(b.Context(), func([]byte, causal.State) error { return nil }))
 			}
@@ -71,28 +71,28 @@ func BenchmarkHour(b *testing.B) {
 // contain.
 func TestPacksReplaceOriginals(t *testing.T) {
 	place := memarchive.New()
-	w := &writer{t: t, backend: place, node: 1, process: 11}
-	w.log(0, second(1), map[archive.Segment][]write{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}})
-	w.log(0, second(2), map[archive.Segment][]write{segmentBetween(1, 2): {{1, "two", withinSecond(1)}}})
+	w := &archiveWriter{t: t, backend: place, node: 1, process: 11}
+	w.writeLogObject(0, boundaryAt(1), map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}})
+	w.writeLogObject(0, boundaryAt(2), map[archive.Segment][]testWrite{segmentBetween(1, 2): {{1, "two", withinSecond(1)}}})
 	singles := place.Names()
 	var blocks bytes.Buffer
-	l := archive.LogHeader{Frontier: second(2), ArchivedUntil: second(2)}
+	l := archive.LogHeader{Frontier: boundaryAt(2), ArchivedUntil: boundaryAt(2)}
 	var sizes []int
-	for i, x := range []write{{1, "one", withinSecond(0)}, {1, "two", withinSecond(1)}} {
-		var p archive.Packer
+	for i, x := range []testWrite{{1, "one", withinSecond(0)}, {1, "two", withinSecond(1)}} {
+		var p archive.BlockWriter
 		must(t, p.Begin(&blocks))
 		must(t, p.Add(x.item()))
 		must(t, p.End())
-		l.Segments, sizes = append(l.Segments, archive.Segment{From: second(i), End: second(i + 1), Process: 11,
+		l.Segments, sizes = append(l.Segments, archive.Segment{From: boundaryAt(i), End: boundaryAt(i + 1), ProcessID: 11,
 			BlockCounts: p.BlockCounts}), append(sizes, p.BlockSizes...)
 	}
-	w.seal(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, Process: 11, Number: 2, NumEarlierMerged: 1,
-		From: second(0), End: second(2)}, l.Append(nil), sizes, &blocks)
+	w.sealAndUpload(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 11, SeqNum: 2, NumEarlierMerged: 1,
+		From: boundaryAt(0), End: boundaryAt(2)}, l.Append(nil), sizes, &blocks)
 	for _, name := range singles {
-		place.Change(name, func([]byte) []byte { return []byte("damaged") })
+		place.MutateObject(name, func([]byte) []byte { return []byte("damaged") })
 	}
 	for at, want := range map[int]int{1: 1, 2: 2} {
-		if got, err := values(t, read(t, place), second(at), second(0)+1, second(0)); err != nil || len(got[1]) != want {
+		if got, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil || len(got[1]) != want {
 			t.Errorf("at %d: %v, %v", at, got, err)
 		}
 	}

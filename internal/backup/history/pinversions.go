@@ -78,8 +78,8 @@ func RetryWithHiddenObjects[T any](ctx context.Context, s *store.Store, plan fun
 	if s.Versions == nil || !errors.Is(err, ErrNotRestorable) && !errors.Is(err, store.ErrNotFound) {
 		return first, err
 	}
-	if shadowed, listErr := FindShadowed(ctx, s); listErr == nil && len(shadowed.Hidden) > 0 {
-		if second, err := plan(PinVersions(s, shadowed.Hidden)); err == nil {
+	if shadowed, listErr := FindShadowedObjects(ctx, s); listErr == nil && len(shadowed.Deleted) > 0 {
+		if second, err := plan(PinVersions(s, shadowed.Deleted)); err == nil {
 			return second, nil
 		}
 	}

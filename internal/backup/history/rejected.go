@@ -43,16 +43,16 @@ type itemRejections struct {
 	// firstRejectingState is the item's oldest state after the restore time that lists one of these
 	// writes as rejected.
 	firstRejectingState causal.State
-	// newestRejected is the newest rejected proposal up to the restore time. newestSurviving is the
+	// newestRejectedState is the newest rejected proposal up to the restore time. newestUnrejectedState is the
 	// newest state up to that time that was not rejected.
-	newestRejected, newestSurviving causal.State
+	newestRejectedState, newestUnrejectedState causal.State
 	// inFullBackup is set if a full backup captured a rejected proposal, and therefore lacks the
 	// item's state from before that proposal.
 	inFullBackup bool
 }
 
-// lookaheadEnd returns the time up to which a restore to at searches the log for rejected writes.
-func lookaheadEnd(at causal.HLC) causal.HLC {
+// rejectionLookaheadEnd returns the time up to which a restore to at searches the log for rejected writes.
+func rejectionLookaheadEnd(at causal.HLC) causal.HLC {
 	return archive.BoundaryBefore(at.Next().Time().Add(rejectionLookahead))
 }
 
@@ -60,7 +60,7 @@ func lookaheadEnd(at causal.HLC) causal.HLC {
 // that part of the log to learn which earlier linearizable writes were rejected. The result omits
 // parts that were pruned.
 func (h *History) LookaheadGaps(at causal.HLC) []Gap {
-	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: lookaheadEnd(at)}})
+	retained := h.completeLogSpans.Intersect(archive.Spans{{From: at, End: rejectionLookaheadEnd(at)}})
 	return slices.DeleteFunc(h.Gaps(), func(g Gap) bool { return g.IsMetadata || !retained.Overlaps(g.Span) })
 }
 
@@ -69,7 +69,7 @@ func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 // damaged merged log object by the log objects that were merged into it.
 func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	r := &rejectionFilter{items: make(map[string]*itemRejections)}
-	horizon := lookaheadEnd(c.at)
+	horizon := rejectionLookaheadEnd(c.at)
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentReads)
 	for _, n := range c.history.logs {
@@ -81,7 +81,7 @@ func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 			if errors.Is(err, store.ErrNotFound) {
 				return nil
 			}
-			return c.damage.recordIfDamaged(err)
+			return c.damagedObjects.recordIfDamaged(err)
 		})
 	}
 	return r, group.Wait()
@@ -156,17 +156,17 @@ func (r *rejectionFilter) filter(
 }
 
 // recordAndCheckRejected reports whether s contains a rejected write, and accordingly merges s into
-// item.newestRejected or item.newestSurviving. One proposal can apply several writes, so it also
+// item.newestRejectedState or item.newestUnrejectedState. One proposal can apply several writes, so it also
 // checks the request IDs in the version's causal history.
 func (r *rejectionFilter) recordAndCheckRejected(item *itemRejections, s causal.State, inFullBackup bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	refused := func(id causal.RequestID) bool { return item.rejectionBallots[id].Compare(s.Ballot()) > 0 }
 	if v := &s.Versions[0]; !refused(v.RequestID) && !slices.ContainsFunc(v.Past.Replaced(), refused) {
-		item.newestSurviving = causal.Merge(causal.Linear, item.newestSurviving, s)
+		item.newestUnrejectedState = causal.Merge(causal.Linear, item.newestUnrejectedState, s)
 		return false
 	}
-	item.newestRejected, item.inFullBackup = causal.Merge(causal.Linear, item.newestRejected, s),
+	item.newestRejectedState, item.inFullBackup = causal.Merge(causal.Linear, item.newestRejectedState, s),
 		item.inFullBackup || inFullBackup
 	return true
 }
@@ -197,7 +197,7 @@ func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 		if !item.lacksPredecessor() || later.Versions[0].Dot.HLC <= at {
 			continue
 		}
-		isNew := func(id causal.RequestID) bool { return !item.newestRejected.Versions[0].Past.HasRequestID(id) }
+		isNew := func(id causal.RequestID) bool { return !item.newestRejectedState.Versions[0].Past.HasRequestID(id) }
 		if later.Transaction().Written || slices.ContainsFunc(later.Versions[0].Past.Replaced(), isNew) {
 			return true
 		}
@@ -208,17 +208,17 @@ func (r *rejectionFilter) mayEmitLaterTransaction(at causal.HLC) bool {
 // lacksPredecessor reports whether the item's newest state at the restore time is a rejected
 // proposal, and the state before that proposal is missing from the snapshot.
 func (c *itemRejections) lacksPredecessor() bool {
-	if c.newestRejected.Ballot().Compare(c.newestSurviving.Ballot()) <= 0 {
+	if c.newestRejectedState.Ballot().Compare(c.newestUnrejectedState.Ballot()) <= 0 {
 		return false
 	}
 	var survivor causal.Version
-	if len(c.newestSurviving.Versions) > 0 {
-		survivor = c.newestSurviving.Versions[0]
+	if len(c.newestUnrejectedState.Versions) > 0 {
+		survivor = c.newestUnrejectedState.Versions[0]
 	} else if c.inFullBackup {
 		return true
 	}
-	return slices.ContainsFunc(c.newestRejected.Versions[0].Past.Replaced(), func(id causal.RequestID) bool {
-		if l := c.newestSurviving.Lock(); l != nil && l.Attempt == id {
+	return slices.ContainsFunc(c.newestRejectedState.Versions[0].Past.Replaced(), func(id causal.RequestID) bool {
+		if l := c.newestUnrejectedState.Lock(); l != nil && l.Attempt == id {
 			// This transaction's write is not missing. It is pending in the surviving state's lock,
 			// and the snapshot includes the commit, so the restore will apply it.
 			return false

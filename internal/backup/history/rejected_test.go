@@ -18,8 +18,8 @@ func requestIDAt(t *testing.T, at causal.HLC) causal.RequestID {
 }
 
 // packState writes the blocks of one state of a linearizable item in bucket 7.
-func packState(t *testing.T, s causal.State) (*archive.Packer, *bytes.Buffer) {
-	p, blocks := new(archive.Packer), new(bytes.Buffer)
+func packState(t *testing.T, s causal.State) (*archive.BlockWriter, *bytes.Buffer) {
+	p, blocks := new(archive.BlockWriter), new(bytes.Buffer)
 	must(t, p.Begin(blocks))
 	rangeKey := append(make([]byte, 8), "key"...)
 	must(t, p.Add(archive.Item{Bucket: 7, Key: rangeKey, State: causal.AppendState(nil, s)}))
@@ -27,31 +27,31 @@ func packState(t *testing.T, s causal.State) (*archive.Packer, *bytes.Buffer) {
 	return p, blocks
 }
 
-// logState writes a log object that contains s and covers the second of s's ballot timestamp.
-func (w *writer) logState(t *testing.T, s causal.State) {
+// writeStateToLog writes a log object that contains s and covers the second of s's ballot timestamp.
+func (w *archiveWriter) writeStateToLog(t *testing.T, s causal.State) {
 	from := causal.HLC(s.Ballot().Number).Boundary()
 	end := causal.NewHLC(from.Millis()+1001, 0).Boundary()
 	p, blocks := packState(t, s)
-	w.number++
-	l := archive.LogHeader{Frontier: second(100), ArchivedUntil: second(100)}
-	l.Segments = []archive.Segment{{From: from, End: end, Process: w.process, BlockCounts: p.BlockCounts}}
+	w.lastObjectNumber++
+	l := archive.LogHeader{Frontier: boundaryAt(100), ArchivedUntil: boundaryAt(100)}
+	l.Segments = []archive.Segment{{From: from, End: end, ProcessID: w.process, BlockCounts: p.BlockCounts}}
 	name := archive.Name{
-		Kind: archive.KindLog, Node: [16]byte{w.node}, Process: w.process, Number: w.number,
+		Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber,
 		From: min(from, w.lastLogEnd()), End: end,
 	}
-	w.seal(name, l.Append(nil), p.BlockSizes, blocks)
+	w.sealAndUpload(name, l.Append(nil), p.BlockSizes, blocks)
 }
 
-// fullBackupState writes a full backup with one state. The backup ends at second 5, and its low
+// writeStateToBackup writes a full backup with one state. The backup ends at second 5, and its low
 // watermark is second 3.
-func (w *writer) fullBackupState(t *testing.T, s causal.State) {
+func (w *archiveWriter) writeStateToBackup(t *testing.T, s causal.State) {
 	p, blocks := packState(t, s)
-	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: second(3), End: second(5),
+	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: boundaryAt(3), End: boundaryAt(5),
 		NumBlocks: len(p.BlockSizes)}
 	name := archive.Name{
-		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, Process: w.process, Number: 1, From: r.LowWatermark, End: r.End,
+		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: 1, From: r.LowWatermark, End: r.End,
 	}
-	w.seal(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
+	w.sealAndUpload(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
 		p.BlockSizes, blocks)
 }
 
@@ -91,16 +91,16 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 		"the log lacks the predecessor": {log: states{proposal, refuse(first, 9)}, want: "first"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
+			w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 1}
 			if len(c.base.Versions) > 0 {
-				w.fullBackupState(t, c.base)
+				w.writeStateToBackup(t, c.base)
 			}
 			for _, s := range c.log {
-				w.logState(t, s)
+				w.writeStateToLog(t, s)
 			}
-			h, err := Read(t.Context(), w.backend.Store(), key)
+			h, err := Read(t.Context(), w.backend.Store(), testKey)
 			must(t, err)
-			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, second(7), second(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, boundaryAt(7), boundaryAt(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger
@@ -151,13 +151,13 @@ func TestCutOfTransactionalItem(t *testing.T) {
 		"a write hides the transaction": {log: states{put(first, 4), reject(put(transact(first, 8), 9))}, later: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := &writer{t: t, backend: memarchive.New(), node: 1, process: 1}
+			w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 1}
 			for _, s := range c.log {
-				w.logState(t, s)
+				w.writeStateToLog(t, s)
 			}
-			h, err := Read(t.Context(), w.backend.Store(), key)
+			h, err := Read(t.Context(), w.backend.Store(), testKey)
 			must(t, err)
-			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, second(7), second(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, boundaryAt(7), boundaryAt(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger

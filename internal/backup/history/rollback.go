@@ -29,9 +29,9 @@ import (
 // the peer nor the new process ran such a release. An older release is recognized by the empty
 // Metadata field in its log headers.
 
-// maxOpeningObjects limits how many log objects of a server process readOpeningSegments examines to
+// maxInitialLogObjects limits how many log objects of a server process readInitialSegments examines to
 // find the first segment that the process wrote itself.
-const maxOpeningObjects = 8
+const maxInitialLogObjects = 8
 
 // maxRestartOverlap is a safety margin for quick restarts. The old process's last writes can have
 // timestamps up to this long after the end of the new process's first segment. The end of that
@@ -61,61 +61,61 @@ func (d downtime) contradictedBy(reported, headerEnd causal.HLC) bool {
 	return d.From < reported && reported < d.End && headerEnd < d.End.Boundary()
 }
 
-// openingSegments sorts the segments of a log object by end time, and returns them up to and
+// initialSegments sorts the segments of a log object by end time, and returns them up to and
 // including the first one that the uploading process wrote itself. The segments before that one
 // were left in the spool (the on-disk upload queue) by earlier processes.
-func openingSegments(n archive.Name, segments []archive.Segment) []archive.Segment {
+func initialSegments(n archive.Name, segments []archive.Segment) []archive.Segment {
 	slices.SortStableFunc(segments, func(a, b archive.Segment) int { return cmp.Compare(a.End, b.End) })
-	if i := slices.IndexFunc(segments, func(s archive.Segment) bool { return isOwnSegment(n, s) }); i >= 0 {
+	if i := slices.IndexFunc(segments, func(s archive.Segment) bool { return isWrittenByUploader(n, s) }); i >= 0 {
 		segments = segments[:i+1]
 	}
 	return slices.Clone(segments)
 }
 
-// isOwnSegment reports whether the segment s counts as written by the server process that uploaded
+// isWrittenByUploader reports whether the segment s counts as written by the server process that uploaded
 // the log object n, as opposed to an earlier process or a peer.
-func isOwnSegment(n archive.Name, s archive.Segment) bool {
-	return s.Process == n.Process || s.Process == archive.OverflowProcess
+func isWrittenByUploader(n archive.Name, s archive.Segment) bool {
+	return s.ProcessID == n.ProcessID || s.ProcessID == archive.OverflowProcessID
 }
 
-// readOpeningSegments returns the first segments that the server process r uploaded. These are any
+// readInitialSegments returns the first segments that the server process r uploaded. These are any
 // segments that earlier processes left on disk, followed by the first segment that r wrote itself.
 // The result is nil if the segments are unknown or r ran an older release. The probe callback
 // requests that an object's header be added to h.sampledHeaders.
-func (h *History) readOpeningSegments(
-	l *nodeLog, r processRange, probe func(archive.Name),
+func (h *History) readInitialSegments(
+	l *nodeLog, r processLogRange, probe func(archive.Name),
 ) (segments []archive.Segment) {
 	first := l.names[r.first]
 	last := l.names[h.lastReadableOfProcess(l, r)]
-	if first.FirstNumber() != 1 {
+	if first.FirstSeqNum() != 1 {
 		return nil
 	}
 	if probe(last); h.sampledHeaders[last] == nil || h.sampledHeaders[last].Metadata.At == 0 {
 		return nil
 	}
 	next := uint64(1)
-	for i, count := r.first, 0; i <= r.last && count < maxOpeningObjects; i++ {
+	for i, count := r.first, 0; i <= r.last && count < maxInitialLogObjects; i++ {
 		n := l.names[i]
-		if n.Process != first.Process {
+		if n.ProcessID != first.ProcessID {
 			continue
 		}
-		if probe(n); h.sampledHeaders[n] == nil || n.FirstNumber() > next {
+		if probe(n); h.sampledHeaders[n] == nil || n.FirstSeqNum() > next {
 			return nil
 		}
 		segments = append(segments, h.sampledHeaders[n].Segments...)
-		if len(segments) > 0 && isOwnSegment(n, segments[len(segments)-1]) {
+		if len(segments) > 0 && isWrittenByUploader(n, segments[len(segments)-1]) {
 			return segments
 		}
-		next, count = n.Number+1, count+1
+		next, count = n.SeqNum+1, count+1
 	}
 	return nil
 }
 
 // lastReadableOfProcess returns the index in l.names of the last object of the process r that is
 // not known to be damaged, or r.first if there is none.
-func (h *History) lastReadableOfProcess(l *nodeLog, r processRange) int {
+func (h *History) lastReadableOfProcess(l *nodeLog, r processLogRange) int {
 	i := r.last
-	for i > r.first && (l.names[i].Process != l.names[r.last].Process || h.damaged[l.names[i]] != nil) {
+	for i > r.first && (l.names[i].ProcessID != l.names[r.last].ProcessID || h.damageByObject[l.names[i]] != nil) {
 		i--
 	}
 	return i
@@ -127,7 +127,7 @@ func (h *History) lastReadableOfProcess(l *nodeLog, r processRange) int {
 func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []downtime) {
 	openings, starts := make([][]archive.Segment, len(l.processes)), make([]causal.HLC, len(l.processes))
 	for i, r := range l.processes {
-		openings[i], starts[i] = h.readOpeningSegments(l, r, probe), l.names[r.first].From
+		openings[i], starts[i] = h.readInitialSegments(l, r, probe), l.names[r.first].From
 		if n := len(openings[i]); n > 0 {
 			starts[i] = openings[i][n-1].End
 		}
@@ -141,7 +141,7 @@ func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []dow
 		}
 		for _, s := range openings[i] {
 			if from := max(coveredEnd, s.From); from < s.End.Boundary() {
-				out = append(out, downtime{archive.Span{From: from, End: s.End}, l, prev, l.names[r.first].Process})
+				out = append(out, downtime{archive.Span{From: from, End: s.End}, l, prev, l.names[r.first].ProcessID})
 			}
 			coveredEnd = max(coveredEnd, s.End)
 		}
@@ -153,7 +153,7 @@ func (h *History) findDowntimes(l *nodeLog, probe func(archive.Name)) (out []dow
 // It returns the log objects whose headers must be read to verify those periods.
 func (h *History) updateDowntimes() (out []archive.Name) {
 	probe := func(n archive.Name) {
-		if h.damaged[n] == nil {
+		if h.damageByObject[n] == nil {
 			out = append(out, n)
 		}
 	}
@@ -165,7 +165,7 @@ func (h *History) updateDowntimes() (out []archive.Name) {
 		h.downtimes = append(h.downtimes, h.findDowntimes(&h.nodeLogs[i], probe)...)
 	}
 	for _, d := range h.downtimes {
-		if i := h.lastReadable(d.log, d.prevIndex); i >= 0 {
+		if i := h.lastReadableIndex(d.log, d.prevIndex); i >= 0 {
 			probe(d.log.names[i])
 		}
 		for i, count := 0, 0; i < len(h.nodeLogs) && count < maxSampledPeers; i++ {
@@ -190,7 +190,7 @@ func (h *History) objectsWithin(node [16]byte, period archive.Span) []archive.Na
 	}
 	names := slices.Clone(h.listedLogs[after(period.From):after(period.End)])
 	return slices.DeleteFunc(names, func(n archive.Name) bool {
-		return h.damaged[n] != nil || n.End >= period.End.Boundary()
+		return h.damageByObject[n] != nil || n.End >= period.End.Boundary()
 	})
 }
 
@@ -230,7 +230,7 @@ func (h *History) rollbackGaps() (out []Gap) {
 			if d.prevIndex >= 0 {
 				last := d.log.names[d.prevIndex]
 				description = fmt.Sprintf("log/%x: the log segments after %016x/%010d are missing",
-					d.log.node, last.Process, last.Number)
+					d.log.node, last.ProcessID, last.SeqNum)
 			}
 			span := archive.Span{From: min(h.completeUntil(d.log, d.prevIndex), d.From), End: d.End}
 			// The old process's last writes can have timestamps slightly after d.End, so extend the

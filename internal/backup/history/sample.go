@@ -46,7 +46,7 @@ type headerEvidence struct {
 	// LogHeader.Metadata.At seen for it.
 	metadataFirstSeen map[uint64]causal.HLC
 	// overflows holds the periods in which a node's upload queue was full.
-	overflows map[overflow]struct{}
+	overflows map[spoolOverflow]struct{}
 }
 
 // ObserveHeader records a log header as evidence for later calls to Gaps. It is safe for concurrent
@@ -89,9 +89,9 @@ func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
 func (h *History) sampleHeaders(ctx context.Context) error {
 	h.selectLogs()
 	for relisted := false; ; {
-		wanted := slices.DeleteFunc(h.wantedHeaders(), func(n archive.Name) bool { return h.sampledHeaders[n] != nil })
+		wanted := slices.DeleteFunc(h.headersToSample(), func(n archive.Name) bool { return h.sampledHeaders[n] != nil })
 		if len(wanted) > 0 {
-			if err := h.readSample(ctx, wanted); err != nil {
+			if err := h.readSampledHeaders(ctx, wanted); err != nil {
 				return err
 			}
 			continue
@@ -114,14 +114,14 @@ func (h *History) sampleHeaders(ctx context.Context) error {
 func (h *History) selectLogs() {
 	names := h.listedLogs
 	var damagedPacks []archive.Name
-	for n := range h.damaged {
+	for n := range h.damageByObject {
 		if n.NumEarlierMerged > 0 {
 			damagedPacks = append(damagedPacks, n)
 		}
 	}
 	if len(damagedPacks) > 0 {
 		names = slices.DeleteFunc(slices.Clone(names), func(n archive.Name) bool {
-			return n.NumEarlierMerged > 0 && h.damaged[n] != nil
+			return n.NumEarlierMerged > 0 && h.damageByObject[n] != nil
 		})
 	}
 	h.logs = nil
@@ -130,9 +130,9 @@ func (h *History) selectLogs() {
 			h.logs = append(h.logs, names[i])
 		}
 	}
-	h.logs = append(h.logs, irreplaceablePacks(damagedPacks, h.logs)...)
+	h.logs = append(h.logs, packsMissingOriginals(damagedPacks, h.logs)...)
 	slices.SortFunc(h.logs, CompareLogs)
-	h.nodeLogs, h.processEndTimes = splitLogs(h.logs), nil
+	h.nodeLogs, h.processEndTimes = groupLogsByNode(h.logs), nil
 	for _, l := range h.nodeLogs {
 		for _, r := range l.processes {
 			h.processEndTimes = append(h.processEndTimes, l.names[r.last].End)
@@ -141,39 +141,39 @@ func (h *History) selectLogs() {
 	slices.Sort(h.processEndTimes)
 }
 
-// irreplaceablePacks returns the packs (merged log objects) for which at least one of the original,
+// packsMissingOriginals returns the packs (merged log objects) for which at least one of the original,
 // unmerged objects is missing from logs.
-func irreplaceablePacks(packs, logs []archive.Name) []archive.Name {
+func packsMissingOriginals(packs, logs []archive.Name) []archive.Name {
 	if len(packs) == 0 {
 		return nil
 	}
-	type object struct{ process, number uint64 } // a log object's Name.Process and sequence number
+	type object struct{ process, number uint64 } // a log object's Name.ProcessID and sequence number
 	// A log object covers a range of sequence numbers (several if it is merged). last maps the
 	// start of each range to its end.
 	last := make(map[object]uint64, len(logs))
 	for _, n := range logs {
-		last[object{n.Process, n.FirstNumber()}] = max(last[object{n.Process, n.FirstNumber()}], n.Number)
+		last[object{n.ProcessID, n.FirstSeqNum()}] = max(last[object{n.ProcessID, n.FirstSeqNum()}], n.SeqNum)
 	}
 	return slices.DeleteFunc(packs, func(p archive.Name) bool {
-		number := p.FirstNumber()
-		for number <= p.Number && last[object{p.Process, number}] > 0 {
-			number = last[object{p.Process, number}] + 1
+		number := p.FirstSeqNum()
+		for number <= p.SeqNum && last[object{p.ProcessID, number}] > 0 {
+			number = last[object{p.ProcessID, number}] + 1
 		}
-		return number > p.Number
+		return number > p.SeqNum
 	})
 }
 
-// wantedHeaders returns the log objects whose headers must be read to detect gaps in the archive.
+// headersToSample returns the log objects whose headers must be read to detect gaps in the archive.
 // The result depends on the headers read so far, so the caller repeats until it has them all.
-func (h *History) wantedHeaders() []archive.Name {
+func (h *History) headersToSample() []archive.Name {
 	var out []archive.Name
 	probe := func(l *nodeLog, i int) {
-		if i = h.lastReadable(l, i); i >= 0 {
+		if i = h.lastReadableIndex(l, i); i >= 0 {
 			out = append(out, l.names[i])
 		}
 	}
 	var times []causal.HLC
-	for _, n := range h.metadata[max(0, len(h.metadata)-maxSampledMetadata):] {
+	for _, n := range h.metadataNames[max(0, len(h.metadataNames)-maxSampledMetadata):] {
 		times = append(times, n.At) // a node may have joined or left at each metadata change
 	}
 	for i := range h.nodeLogs {
@@ -192,7 +192,7 @@ func (h *History) wantedHeaders() []archive.Name {
 	for _, t := range times {
 		for i, count := 0, 0; i < len(h.nodeLogs) && count < maxSampledPeers; i++ {
 			if l := &h.nodeLogs[i]; l.start() < t && t < l.end() {
-				probe(l, l.lastBefore(t))
+				probe(l, l.lastIndexBefore(t))
 				count++
 			}
 		}
@@ -216,9 +216,9 @@ func (h *History) nextBisectionProbes() (out []archive.Name) {
 		}
 		i, _ := slices.BinarySearchFunc(l.names, a, CompareLogs)
 		j, _ := slices.BinarySearchFunc(l.names, b, CompareLogs)
-		middle := h.lastReadable(l, (i+j)/2)
+		middle := h.lastReadableIndex(l, (i+j)/2)
 		if middle <= i {
-			middle = h.lastReadable(l, j-1)
+			middle = h.lastReadableIndex(l, j-1)
 		}
 		for _, m := range h.sampledHeaders[a].Members {
 			if peer := h.findNodeLog(m.Node); h.sampledHeaders[b].HasMember(m.Node) ||
@@ -233,17 +233,17 @@ func (h *History) nextBisectionProbes() (out []archive.Name) {
 	return out
 }
 
-// readSample reads the headers of the named objects into h.sampledHeaders. It records damaged and
+// readSampledHeaders reads the headers of the named objects into h.sampledHeaders. It records damaged and
 // deleted objects in h.damaged instead of failing. Deleted objects are to be expected: the sample
 // always includes the oldest objects, which a concurrent prune deletes.
-func (h *History) readSample(ctx context.Context, names []archive.Name) error {
+func (h *History) readSampledHeaders(ctx context.Context, names []archive.Name) error {
 	headers, errs := make([]archive.LogHeader, len(names)), make([]error, len(names))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentHeaderReads)
 	for i, n := range names {
 		group.Go(func() error {
 			headers[i], _, errs[i] = h.openLogFrom(ctx, h.headerCache.recordingView(h.store), n)
-			headers[i].Segments = openingSegments(n, headers[i].Segments)
+			headers[i].Segments = initialSegments(n, headers[i].Segments)
 			if isDamaged(errs[i]) || errors.Is(errs[i], store.ErrNotFound) {
 				return nil
 			}
@@ -259,7 +259,7 @@ func (h *History) readSample(ctx context.Context, names []archive.Name) error {
 			h.sampledHeaders[n] = &headers[i]
 			continue
 		}
-		h.damaged[n], rearrange = errs[i], rearrange || n.NumEarlierMerged > 0
+		h.damageByObject[n], rearrange = errs[i], rearrange || n.NumEarlierMerged > 0
 	}
 	if rearrange {
 		h.selectLogs()
@@ -273,7 +273,7 @@ func (h *History) findFrontier() {
 	last := make(map[[16]byte]archive.LogHeader)
 	for i := range h.nodeLogs {
 		l := &h.nodeLogs[i]
-		if j := h.lastReadable(l, len(l.names)-1); j >= 0 {
+		if j := h.lastReadableIndex(l, len(l.names)-1); j >= 0 {
 			last[l.node] = *h.sampledHeaders[l.names[j]]
 		}
 	}
@@ -321,7 +321,7 @@ func (h *History) listNewLogs(ctx context.Context, l *nodeLog, folder, after str
 			return 0, err
 		}
 		n, ok := archive.ParseName(entry.Name)
-		if ok && h.damaged[n] == nil && (len(l.names) == 0 || CompareLogs(n, l.names[len(l.names)-1]) > 0) {
+		if ok && h.damageByObject[n] == nil && (len(l.names) == 0 || CompareLogs(n, l.names[len(l.names)-1]) > 0) {
 			h.logsAfterListing[n], end = true, max(end, n.End)
 		}
 	}

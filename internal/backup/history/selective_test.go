@@ -23,11 +23,11 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// mix returns the bucket of a random write. Bucket 1 gets 1 % of the writes.
-type mix func(*rand.Rand) uint64
+// bucketPicker returns the bucket of a random write. Bucket 1 gets 1 % of the writes.
+type bucketPicker func(*rand.Rand) uint64
 
-// uniformMix spreads the other writes evenly over n buckets.
-func uniformMix(n int) mix {
+// uniformPicker spreads the other writes evenly over n buckets.
+func uniformPicker(n int) bucketPicker {
 	return func(rng *rand.Rand) uint64 {
 		if rng.IntN(100) == 0 {
 			return 1
@@ -38,19 +38,19 @@ func uniformMix(n int) mix {
 
 // workload writes the archive of one node, and records the expected contents of each bucket.
 type workload struct {
-	writer
-	rng       *rand.Rand
-	mix       mix
-	checksums map[uint64][]uint32 // checksum of each value, in the order written
+	archiveWriter
+	rng        *rand.Rand
+	pickBucket bucketPicker
+	checksums  map[uint64][]uint32 // checksum of each value, in the order written
 }
 
-func newWorkload(t testing.TB, m mix) *workload {
-	return &workload{writer{t: t, backend: memarchive.New()}, rand.New(rand.NewPCG(1, 2)), m, make(map[uint64][]uint32)}
+func newWorkload(t testing.TB, m bucketPicker) *workload {
+	return &workload{archiveWriter{t: t, backend: memarchive.New()}, rand.New(rand.NewPCG(1, 2)), m, make(map[uint64][]uint32)}
 }
 
 // item returns a new item with a JSON value of about 200 bytes.
 func (w *workload) item(token uint64, at causal.HLC) archive.Item {
-	bucket := w.mix(w.rng)
+	bucket := w.pickBucket(w.rng)
 	value := fmt.Appendf(nil, `{"id":%d,"customer":"%016x","status":"shipped","currency":"EUR","total":%d,`+
 		`"address":{"street":"%d Station Road","city":"Springfield"},"session":"%016x%016x"}`,
 		w.rng.Uint32(), w.rng.Uint64(), w.rng.IntN(1e5), w.rng.IntN(200), w.rng.Uint64(), w.rng.Uint64())
@@ -61,8 +61,8 @@ func (w *workload) item(token uint64, at causal.HLC) archive.Item {
 	return archive.Item{Bucket: bucket, Key: k, State: causal.AppendState(nil, causal.State{Versions: []causal.Version{v}})}
 }
 
-func (w *workload) upload(n archive.Name, about []byte, sizes []int, blocks io.ReaderAt) {
-	w.seal(n, about, sizes, io.NewSectionReader(blocks, 0, math.MaxInt64))
+func (w *workload) upload(n archive.Name, header []byte, sizes []int, blocks io.ReaderAt) {
+	w.sealAndUpload(n, header, sizes, io.NewSectionReader(blocks, 0, math.MaxInt64))
 }
 
 // writeLog archives rate writes per second, in objects of perObject seconds. With restart, the
@@ -72,8 +72,8 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 	s, err := spool.Open(options)
 	must(w.t, err)
 	for end := 1; end <= seconds; end++ {
-		slice := archive.Segment{From: second(end - 1), End: second(end), Process: 1}
-		_, err := s.Write(slice, func(add func(archive.Item) error) error {
+		segment := archive.Segment{From: boundaryAt(end - 1), End: boundaryAt(end), ProcessID: 1}
+		_, err := s.Write(segment, func(add func(archive.Item) error) error {
 			for range rate {
 				must(w.t, add(w.item(w.rng.Uint64(), withinSecond(end-1))))
 			}
@@ -86,19 +86,19 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 			s, err = spool.Open(options)
 			must(w.t, err)
 		}
-		l := archive.LogHeader{Frontier: second(end), ArchivedUntil: second(end),
+		l := archive.LogHeader{Frontier: boundaryAt(end), ArchivedUntil: boundaryAt(end),
 			Members: make([]archive.MemberProgress, 5)}
-		about, sizes, blocks := s.LogObjectContents(l, s.Pending())
-		w.number++
-		w.upload(archive.Name{Kind: archive.KindLog, Process: 1, Number: w.number, From: s.Pending()[0].From, End: second(end)},
-			about, sizes, blocks)
-		must(w.t, s.MarkArchived(s.Pending(), second(end+1).Time()))
+		header, sizes, blocks := s.LogObjectContents(l, s.PendingFiles())
+		w.lastObjectNumber++
+		w.upload(archive.Name{Kind: archive.KindLog, ProcessID: 1, SeqNum: w.lastObjectNumber, From: s.PendingFiles()[0].From, End: boundaryAt(end)},
+			header, sizes, blocks)
+		must(w.t, s.MarkArchived(s.PendingFiles(), boundaryAt(end+1).Time()))
 	}
 }
 
 // writeFullBackup archives a full backup of 256 partitions, and a log without changes.
 func (w *workload) writeFullBackup(perPartition int) {
-	var p archive.Packer
+	var p archive.BlockWriter
 	var packed bytes.Buffer
 	var base archive.FullBackupHeader
 	must(w.t, p.Begin(&packed))
@@ -110,22 +110,22 @@ func (w *workload) writeFullBackup(perPartition int) {
 		must(w.t, p.End())
 		first := uint16(partition << 8)
 		base.Ranges = append(base.Ranges,
-			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: second(1), End: second(1),
+			archive.Range{FirstLeaf: first, LastLeaf: first + 255, LowWatermark: boundaryAt(1), End: boundaryAt(1),
 				NumBlocks: len(p.BlockSizes) - before})
 	}
 	for bucket := range w.checksums {
 		base.Buckets = append(base.Buckets, bucket)
 	}
-	about, sizes, blocks := archive.EncodeIndexedFullBackup(base,
-		archive.ObjectBody{Sizes: p.BlockSizes, BlockContents: p.Contents, Blocks: bytes.NewReader(packed.Bytes())})
-	w.upload(archive.Name{Kind: archive.KindFullBackup, Number: 1, From: second(0), End: second(1)}, about, sizes, blocks)
+	header, sizes, blocks := archive.EncodeIndexedFullBackup(base,
+		archive.ObjectBody{BlockSizes: p.BlockSizes, BlockContents: p.BlockContents, Blocks: bytes.NewReader(packed.Bytes())})
+	w.upload(archive.Name{Kind: archive.KindFullBackup, SeqNum: 1, From: boundaryAt(0), End: boundaryAt(1)}, header, sizes, blocks)
 	w.writeLog(2, 0, 2, false)
 }
 
-// meter counts the requests for objects and the bytes that the store returns for them.
-type meter struct{ requests, bytes atomic.Int64 }
+// readMeter counts the requests for objects and the bytes that the store returns for them.
+type readMeter struct{ requests, bytes atomic.Int64 }
 
-func (m *meter) wrap(s *store.Store) *store.Store {
+func (m *readMeter) wrap(s *store.Store) *store.Store {
 	var metered memarchive.Overrides
 	metered.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
 		r, err := s.Read(ctx, name, from, size)
@@ -141,7 +141,7 @@ func (m *meter) wrap(s *store.Store) *store.Store {
 	return metered.Apply(s)
 }
 
-func (w *workload) size() (total int64) {
+func (w *workload) archiveBytes() (total int64) {
 	for entry, err := range w.backend.Store().List(w.t.Context(), "", "") {
 		must(w.t, err)
 		total += entry.Size
@@ -150,12 +150,12 @@ func (w *workload) size() (total int64) {
 }
 
 // restore reads a bucket as a restoring node does, and checks the values.
-func (w *workload) restore(bucket uint64) *meter {
+func (w *workload) restore(bucket uint64) *readMeter {
 	w.t.Helper()
-	m := new(meter)
-	h, err := Read(w.t.Context(), m.wrap(w.backend.Store()), key)
+	m := new(readMeter)
+	h, err := Read(w.t.Context(), m.wrap(w.backend.Store()), testKey)
 	must(w.t, err)
-	cut, err := h.PlanCut(w.t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, h.Frontier, second(0))
+	cut, err := h.PlanCut(w.t.Context(), Bucket{ID: bucket, Created: boundaryAt(0) + 1}, h.Frontier, boundaryAt(0))
 	must(w.t, err)
 	var got, want atomic.Uint64
 	must(w.t, cut.ForEachItem(w.t.Context(), func(_ []byte, s causal.State) error {
@@ -191,9 +191,9 @@ func TestSmallBucketReadsLittle(t *testing.T) {
 				if others > 1 {
 					long.Test(t)
 				}
-				w := newWorkload(t, uniformMix(others))
+				w := newWorkload(t, uniformPicker(others))
 				c.write(w)
-				m, size := w.restore(1), w.size()
+				m, size := w.restore(1), w.archiveBytes()
 				t.Logf("read %.1f %% of %d bytes with %d requests", 100*float64(m.bytes.Load())/float64(size), size, m.requests.Load())
 				if m.bytes.Load() > size/10 || m.requests.Load() > c.requests {
 					t.Errorf("want at most 10 %% and %d requests", c.requests)
@@ -221,13 +221,13 @@ func TestSmallBucketLeavesABusyLane(t *testing.T) {
 	})
 	// Lane assignment for the first segment is deterministic, so a dry run shows which bucket will
 	// share a lane with bucket 1.
-	var p archive.Packer
+	var p archive.BlockWriter
 	must(t, p.Begin(io.Discard))
 	for range rate {
 		must(t, p.Add(w.item(w.rng.Uint64(), withinSecond(0))))
 	}
 	must(t, p.End())
-	for _, c := range p.Contents {
+	for _, c := range p.BlockContents {
 		if at := slices.Index(c.Buckets, 1); at >= 0 {
 			busy = c.Buckets[(at+1)%len(c.Buckets)]
 		}
@@ -235,9 +235,9 @@ func TestSmallBucketLeavesABusyLane(t *testing.T) {
 	if busy == 1 {
 		t.Fatal("bucket 1 has no neighbor")
 	}
-	writes, w = 0, newWorkload(t, w.mix)
+	writes, w = 0, newWorkload(t, w.pickBucket)
 	w.writeLog(60, rate, 2, false)
-	if got, size := w.restore(1).bytes.Load(), w.size(); got > size/10 {
+	if got, size := w.restore(1).bytes.Load(), w.archiveBytes(); got > size/10 {
 		t.Errorf("read %d of %d bytes, want at most 10 %%", got, size)
 	}
 }
@@ -256,7 +256,7 @@ func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 	w.writeLog(seconds, rate, seconds, false)
 	for bucket, want := range w.checksums {
 		var got []uint32
-		must(t, ForEachChange(t.Context(), w.backend.Store(), key, [16]byte{}, bucket, second(0),
+		must(t, ForEachChange(t.Context(), w.backend.Store(), testKey, [16]byte{}, bucket, boundaryAt(0),
 			func(i archive.Item) error {
 				s, err := causal.DecodeState(i.State)
 				got = append(got, crc32.ChecksumIEEE(s.Versions[0].Value))
@@ -268,11 +268,11 @@ func TestChangesKeepTheirOrderInAPack(t *testing.T) {
 	}
 }
 
-// TestTimeWithinAPack restores to the middle of a pack whose header is not in time order.
-func TestTimeWithinAPack(t *testing.T) {
-	w := newWorkload(t, uniformMix(3))
+// TestRestoreToMiddleOfPack restores to the middle of a pack whose header is not in time order.
+func TestRestoreToMiddleOfPack(t *testing.T) {
+	w := newWorkload(t, uniformPicker(3))
 	w.writeLog(20, 200, 20, false)
-	h := read(t, w.backend)
+	h := mustReadHistory(t, w.backend)
 	log, _, err := h.openLog(t.Context(), h.logs[0])
 	if must(t, err); len(log.Segments) <= 20 {
 		t.Fatalf("the pack has only %d header entries, so it has no stripes", len(log.Segments))
@@ -280,10 +280,10 @@ func TestTimeWithinAPack(t *testing.T) {
 	var restored atomic.Int64
 	later := 0
 	for bucket := range w.checksums {
-		cut, err := h.PlanCut(t.Context(), Bucket{ID: bucket, Created: second(0) + 1}, second(7), second(0))
+		cut, err := h.PlanCut(t.Context(), Bucket{ID: bucket, Created: boundaryAt(0) + 1}, boundaryAt(7), boundaryAt(0))
 		must(t, err)
 		must(t, cut.ForEachItem(t.Context(), func([]byte, causal.State) error { restored.Add(1); return nil }))
-		must(t, ForEachChange(t.Context(), w.backend.Store(), key, [16]byte{}, bucket, second(7),
+		must(t, ForEachChange(t.Context(), w.backend.Store(), testKey, [16]byte{}, bucket, boundaryAt(7),
 			func(archive.Item) error { later++; return nil }))
 	}
 	if restored.Load() != 7*200 || later != 13*200 {

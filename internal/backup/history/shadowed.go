@@ -8,40 +8,40 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// Shadowed lists the objects of a cluster that were deleted or overwritten in a versioned store,
+// ShadowedObjects lists the objects of a cluster that were deleted or overwritten in a versioned store,
 // and may have to be read from an older version.
-type Shadowed struct {
-	// Hidden has the newest version of each deleted object, which the store keeps behind a delete
+type ShadowedObjects struct {
+	// Deleted has the newest version of each deleted object, which the store keeps behind a delete
 	// marker. It includes pruned objects, but no notes (see notePrefix) and no log objects that
 	// were merged into a larger one.
-	Hidden []store.Version
+	Deleted []store.Version
 	// Overwritten are the names of the objects with several versions.
 	Overwritten map[string]bool
 }
 
-// FindShadowed lists all versions in a cluster's folder. That is slower than listing the objects,
+// FindShadowedObjects lists all versions in a cluster's folder. That is slower than listing the objects,
 // because it includes everything that was pruned and has not expired. The result is empty if the
 // store does not list versions.
-func FindShadowed(ctx context.Context, s *store.Store) (Shadowed, error) {
-	f := shadowFinder{Shadowed: Shadowed{Overwritten: make(map[string]bool)}}
+func FindShadowedObjects(ctx context.Context, s *store.Store) (ShadowedObjects, error) {
+	f := shadowFinder{ShadowedObjects: ShadowedObjects{Overwritten: make(map[string]bool)}}
 	if s.Versions == nil {
-		return f.Shadowed, nil
+		return f.ShadowedObjects, nil
 	}
 	for v, err := range s.Versions.List(ctx, "") {
 		if cannotListVersions(err) {
 			break
 		}
 		if err != nil {
-			return Shadowed{}, err
+			return ShadowedObjects{}, err
 		}
 		f.add(v)
 	}
-	return f.Shadowed, nil
+	return f.ShadowedObjects, nil
 }
 
 // shadowFinder builds a Shadowed from versions in listing order.
 type shadowFinder struct {
-	Shadowed
+	ShadowedObjects
 	prevName string       // object name of the previously listed version
 	pack     archive.Name // most recently listed pack (merged log object)
 }
@@ -57,12 +57,12 @@ func (f *shadowFinder) add(v store.Version) {
 	// Removing those objects from Hidden right away bounds memory use.
 	if n, ok := archive.ParseName(v.Name); ok && n.NumEarlierMerged > 0 {
 		f.pack = n
-		for len(f.Hidden) > 0 && f.inPack(f.Hidden[len(f.Hidden)-1].Name) {
-			f.Hidden = f.Hidden[:len(f.Hidden)-1]
+		for len(f.Deleted) > 0 && f.inPack(f.Deleted[len(f.Deleted)-1].Name) {
+			f.Deleted = f.Deleted[:len(f.Deleted)-1]
 		}
 	}
-	if !v.Current && !strings.HasPrefix(v.Name, notePrefix) && !f.inPack(v.Name) {
-		f.Hidden = append(f.Hidden, v)
+	if !v.IsCurrent && !strings.HasPrefix(v.Name, notePrefix) && !f.inPack(v.Name) {
+		f.Deleted = append(f.Deleted, v)
 	}
 }
 
@@ -71,6 +71,6 @@ func (f *shadowFinder) add(v store.Version) {
 func (f *shadowFinder) inPack(name string) bool {
 	n, ok := archive.ParseName(name)
 	p := f.pack
-	return ok && n.Kind == archive.KindLog && n.Process == p.Process && n.NumEarlierMerged < p.NumEarlierMerged &&
-		p.FirstNumber() <= n.FirstNumber() && n.Number <= p.Number
+	return ok && n.Kind == archive.KindLog && n.ProcessID == p.ProcessID && n.NumEarlierMerged < p.NumEarlierMerged &&
+		p.FirstSeqNum() <= n.FirstSeqNum() && n.SeqNum <= p.SeqNum
 }

@@ -10,15 +10,15 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 )
 
-// accessWorld simulates 60 ticks and archives an access copy (a snapshot of users and permissions)
+// simWithAccessCopies simulates 60 ticks and archives an access copy (a snapshot of users and permissions)
 // at each of the given ticks. It also returns the object names of the copies.
-func accessWorld(t *testing.T, ticks ...int) (w *world, names []string) {
-	w = newWorld(t, 3, 60)
+func simWithAccessCopies(t *testing.T, ticks ...int) (w *clusterSim, names []string) {
+	w = newClusterSim(t, 3, 60)
 	for _, tick := range ticks {
-		name := archive.AccessName{At: at(tick), Fingerprint: 1}
-		object, size, err := worldKey.SealAccess(name, w, []byte("users"))
+		name := archive.AccessName{At: tickEnd(tick), Fingerprint: 1}
+		object, size, err := testKey.SealAccess(name, w, []byte("users"))
 		must(t, err)
-		must(t, w.memory.store().Create(t.Context(), folder+"/"+name.String(), object, size))
+		must(t, w.backend.store().Create(t.Context(), clusterFolder+"/"+name.String(), object, size))
 		names = append(names, name.String())
 	}
 	return w, names
@@ -26,24 +26,24 @@ func accessWorld(t *testing.T, ticks ...int) (w *world, names []string) {
 
 // openWithAccessCopies opens an archive whose cluster metadata refers to the given access copies,
 // round-robin.
-func (w *world) openWithAccessCopies(m *faultyStore, names []string) *Archive {
-	a := w.open(m)
+func (w *clusterSim) openWithAccessCopies(m *faultyStore, names []string) *Archive {
+	a := w.openArchive(m)
 	next := make(chan string, len(names))
 	for _, name := range names {
 		next <- name
 	}
 	a.opts.ParseMetadata = func(document []byte) (Metadata, error) {
-		told, err := parseMetadata(document)
-		told.AccessCopy = <-next
-		next <- told.AccessCopy
-		return told, err
+		meta, err := parseMetadata(document)
+		meta.AccessCopy = <-next
+		next <- meta.AccessCopy
+		return meta, err
 	}
 	return a
 }
 
 func wantProblems(t *testing.T, a *Archive, want ...string) {
 	t.Helper()
-	r, err := a.Verify(t.Context(), folder, 0)
+	r, err := a.Verify(t.Context(), clusterFolder, 0)
 	must(t, err)
 	if !slices.EqualFunc(r.Problems, want, func(p Problem, text string) bool { return strings.Contains(p.Description, text) }) {
 		t.Errorf("the problems are %v, want %q", r.Problems, want)
@@ -51,22 +51,22 @@ func wantProblems(t *testing.T, a *Archive, want ...string) {
 }
 
 func TestVerifyAndCopyReportAccessCopies(t *testing.T) {
-	w, names := accessWorld(t, 10, 20, 30)
-	a := w.openWithAccessCopies(w.memory, names[2:])
+	w, names := simWithAccessCopies(t, 10, 20, 30)
+	a := w.openWithAccessCopies(w.backend, names[2:])
 	wantProblems(t, a)
-	w.memory.Change(folder+"/"+names[0], func(b []byte) []byte { return b[:len(b)-1] })
-	w.memory.Change(folder+"/"+names[2], func([]byte) []byte { return nil })
+	w.backend.MutateObject(clusterFolder+"/"+names[0], func(b []byte) []byte { return b[:len(b)-1] })
+	w.backend.MutateObject(clusterFolder+"/"+names[2], func([]byte) []byte { return nil })
 	wantProblems(t, a, names[0], names[2]+" is missing")
 
 	place := newFaultyStore()
-	to, err := a.OpenCopy(t.Context(), place.store())
+	to, err := a.OpenCopyDestination(t.Context(), place.store())
 	must(t, err)
-	copied, err := a.Copy(t.Context(), to, folder)
+	copied, err := a.Copy(t.Context(), to, clusterFolder)
 	must(t, err)
 	if len(copied.Skipped) != 1 || copied.Skipped[names[0]] == nil {
 		t.Errorf("the copy omits %v, want only the damaged %s", copied.Skipped, names[0])
 	}
-	o, err := history.Open(t.Context(), to.opts.Store.Sub(folder), worldKey, names[1])
+	o, err := history.Open(t.Context(), to.opts.Store.Sub(clusterFolder), testKey, names[1])
 	must(t, err)
 	if contents, err := o.ReadAccess(); err != nil || string(contents) != "users" {
 		t.Errorf("the copied object contains %q (error %v), want %q", contents, err, "users")
@@ -74,16 +74,16 @@ func TestVerifyAndCopyReportAccessCopies(t *testing.T) {
 }
 
 func TestPruneKeepsNeededAccessCopies(t *testing.T) {
-	w, names := accessWorld(t, 2, 4, 6, 58)
-	w.memory.now = at(61).Time()
-	a := w.openWithAccessCopies(w.memory, names[:1])
-	p, err := a.PlanPrune(t.Context(), folder, 24*time.Hour)
+	w, names := simWithAccessCopies(t, 2, 4, 6, 58)
+	w.backend.now = tickEnd(61).Time()
+	a := w.openWithAccessCopies(w.backend, names[:1])
+	p, err := a.PlanPrune(t.Context(), clusterFolder, 24*time.Hour)
 	must(t, err)
 	_, err = p.Apply(t.Context())
 	must(t, err)
 	var left []string
-	for _, name := range w.memory.Names() {
-		if name = strings.TrimPrefix(name, folder+"/"); strings.HasPrefix(name, archive.AccessPrefix) {
+	for _, name := range w.backend.Names() {
+		if name = strings.TrimPrefix(name, clusterFolder+"/"); strings.HasPrefix(name, archive.AccessPrefix) {
 			left = append(left, name)
 		}
 	}

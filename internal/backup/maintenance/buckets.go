@@ -13,11 +13,11 @@ import (
 type BucketReport struct {
 	// Bucket comes from the latest version of the cluster metadata that lists the bucket.
 	Bucket
-	Restorable archive.Spans
+	RestorableTimes archive.Spans
 }
 
 // WasDropped reports whether the bucket has been dropped.
-func (b BucketReport) WasDropped() bool { return b.Dropped != causal.MaxHLC }
+func (b BucketReport) WasDropped() bool { return b.DroppedAt != causal.MaxHLC }
 
 // bucketKey identifies a bucket. It omits the RestoreStartedAt field of history.Bucket, so a bucket
 // keeps the same key when data is restored into it.
@@ -42,7 +42,7 @@ func (t restorableTimesByBucket) reports(buckets map[bucketKey]Bucket) (out []Bu
 		}
 	}
 	slices.SortFunc(out, func(a, b BucketReport) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Created, b.Created), cmp.Compare(a.ID, b.ID))
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.CreatedAt, b.CreatedAt), cmp.Compare(a.ID, b.ID))
 	})
 	return out
 }

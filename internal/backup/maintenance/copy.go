@@ -23,9 +23,9 @@ import (
 
 // CopyResult summarizes the copying of one cluster's objects to another archive.
 type CopyResult struct {
-	Cluster string // cluster ID in hex
-	Objects int    // number of objects copied
-	Bytes   int64  // total size of the copied objects
+	Cluster    string // cluster ID in hex
+	NumObjects int    // number of objects copied
+	Bytes      int64  // total size of the copied objects
 	// LatestRestorable is the last time to which the copy can be restored.
 	LatestRestorable causal.HLC
 	// Skipped maps each object that was not copied to the reason: it is damaged or was deleted
@@ -33,8 +33,8 @@ type CopyResult struct {
 	Skipped map[string]error
 }
 
-// OpenCopy opens the destination of a copy. An empty location becomes an archive with the same key.
-func (a *Archive) OpenCopy(ctx context.Context, dest *store.Store) (*Archive, error) {
+// OpenCopyDestination opens the destination of a copy. An empty location becomes an archive with the same key.
+func (a *Archive) OpenCopyDestination(ctx context.Context, dest *store.Store) (*Archive, error) {
 	o := a.opts
 	current := *dest
 	// Ignore older S3 object versions in the destination. An object that survives only as an older
@@ -257,7 +257,7 @@ func (c *copyPass) transfer(ctx context.Context, name string, size int64) error 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.result.Objects++
+	c.result.NumObjects++
 	c.result.Bytes += size
 	return nil
 }

@@ -13,8 +13,8 @@ import (
 func TestCopyRetriesAnObjectTooLargeToBuffer(t *testing.T) {
 	const size = 5 << 20
 	source, destination := faultys3.Start(t), faultys3.Start(t)
-	from, fromErr := store.Open(source.Address, store.Options{CredentialsFile: source.Credentials})
-	to, toErr := store.Open(destination.Address, store.Options{CredentialsFile: destination.Credentials})
+	from, fromErr := store.Open(source.ArchiveURL, store.Options{CredentialsFile: source.Credentials})
+	to, toErr := store.Open(destination.ArchiveURL, store.Options{CredentialsFile: destination.Credentials})
 	if err := errors.Join(fromErr, toErr); err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestCopyRetriesAnObjectTooLargeToBuffer(t *testing.T) {
 	if err := from.Create(t.Context(), "a", bytes.NewReader(want), size); err != nil {
 		t.Fatal(err)
 	}
-	source.Inject(faultys3.Sequence(faultys3.CutOff, faultys3.None, faultys3.CutOff))
+	source.Inject(faultys3.Sequence(faultys3.TruncateResponse, faultys3.None, faultys3.TruncateResponse))
 	destination.Inject(faultys3.Sequence(faultys3.Disconnect))
 	c := copyPass{src: &inventory{store: from}, dst: &inventory{store: to}, result: new(CopyResult)}
 	if err := c.transfer(t.Context(), "a", size); err != nil {

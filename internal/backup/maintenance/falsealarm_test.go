@@ -13,22 +13,22 @@ import (
 func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 	const point = 32
 	for seed := range uint64(2) {
-		w := newWorld(t, seed, point)
-		w.nodes = append(w.nodes, &writer{id: [16]byte{9}, process: 9, archived: at(point)})
-		for w.now < 80 {
+		w := newClusterSim(t, seed, point)
+		w.nodes = append(w.nodes, &simNode{id: [16]byte{9}, process: 9, archivedUntil: tickEnd(point)})
+		for w.currentTick < 80 {
 			w.advanceTick()
 		}
-		want, err := restoreAt(t.Context(), w.memory, at(point))
+		want, err := restoreAt(t.Context(), w.backend, tickEnd(point))
 		must(t, err)
-		a := w.open(w.memory)
-		must(t, a.SetRule(t.Context(), folder, NamedRule{"before-join", archive.RetentionRule{Kind: archive.RetainPoint, At: at(point)}}))
+		a := w.openArchive(w.backend)
+		must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{"before-join", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(point)}}))
 		for range 2 {
 			_, err = prune(t.Context(), a, day)
 			must(t, err)
-			if got, err := restoreAt(t.Context(), w.memory, at(point)); err != nil || !maps.Equal(got, want) {
+			if got, err := restoreAt(t.Context(), w.backend, tickEnd(point)); err != nil || !maps.Equal(got, want) {
 				t.Errorf("seed %d: %v, %v, want %v", seed, got, err, want)
 			}
-			if r := verify(t, w, w.memory); len(r.Problems) > 0 {
+			if r := mustVerify(t, w, w.backend); len(r.Problems) > 0 {
 				t.Errorf("seed %d: %v", seed, r.Problems)
 			}
 		}
@@ -38,16 +38,16 @@ func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 // Restore, Survey, Verify and Copy must succeed if a concurrent prune deletes objects between
 // listing and reading.
 func TestReadersTolerateAConcurrentPrune(t *testing.T) {
-	w := newWorld(t, 5, 80)
-	recent := at(w.now - sampleInterval)
-	want, err := restoreAt(t.Context(), w.memory, recent)
+	w := newClusterSim(t, 5, 80)
+	recent := tickEnd(w.currentTick - sampleInterval)
+	want, err := restoreAt(t.Context(), w.backend, recent)
 	must(t, err)
-	pruned := w.memory.clone()
-	_, err = prune(t.Context(), w.open(pruned), day)
+	pruned := w.backend.clone()
+	_, err = prune(t.Context(), w.openArchive(pruned), day)
 	must(t, err)
-	before, after := w.memory.all(), pruned.all()
+	before, after := w.backend.contentsByName(), pruned.contentsByName()
 	racing := func() *faultyStore {
-		m := w.memory.clone()
+		m := w.backend.clone()
 		apply := sync.OnceFunc(func() {
 			for name, object := range after {
 				m.put(name, []byte(object))
@@ -58,7 +58,7 @@ func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 				}
 			}
 		})
-		m.Fail(func(operation, name string) error {
+		m.SetFailureHook(func(operation, name string) error {
 			if operation == "read" && name != archive.MarkerName {
 				apply()
 			}
@@ -70,17 +70,17 @@ func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 	if got, err := restoreAt(t.Context(), racing(), recent); err != nil || !maps.Equal(got, want) {
 		t.Errorf("restore: %v, %v, want %v", got, err, want)
 	}
-	if r, err := w.open(racing()).Survey(t.Context(), folder); err != nil || len(r.Problems) > 0 || !hasTime(r.Restorable, recent) {
+	if r, err := w.openArchive(racing()).QuickVerify(t.Context(), clusterFolder); err != nil || len(r.Problems) > 0 || !spansContain(r.RestorableTimes, recent) {
 		t.Errorf("survey: %+v, %v", r, err)
 	}
-	if r, err := w.open(racing()).Verify(t.Context(), folder, 1); err != nil || len(r.Problems) > 0 || !hasTime(r.Restorable, recent) {
+	if r, err := w.openArchive(racing()).Verify(t.Context(), clusterFolder, 1); err != nil || len(r.Problems) > 0 || !spansContain(r.RestorableTimes, recent) {
 		t.Errorf("verify: %+v, %v", r, err)
 	}
-	source, to := w.open(racing()), newFaultyStore()
-	to.now = w.memory.now
-	other, err := source.OpenCopy(t.Context(), to.store())
+	source, to := w.openArchive(racing()), newFaultyStore()
+	to.now = w.backend.now
+	other, err := source.OpenCopyDestination(t.Context(), to.store())
 	must(t, err)
-	_, err = source.Copy(t.Context(), other, folder)
+	_, err = source.Copy(t.Context(), other, clusterFolder)
 	must(t, err)
 	if got, err := restoreAt(t.Context(), to, recent); err != nil || !maps.Equal(got, want) {
 		t.Errorf("restore from the copy: %v, %v, want %v", got, err, want)

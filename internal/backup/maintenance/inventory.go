@@ -24,16 +24,16 @@ const kindMetadata archive.Kind = "cluster"
 type Object struct {
 	archive.Name
 	Size    int64
-	Written time.Time // modification time according to the store
+	ModTime time.Time // modification time according to the store
 }
 
 // Path returns the object's name relative to its cluster's folder.
 func (o Object) Path() string {
 	if o.Kind == kindMetadata {
-		return archive.MetadataName{At: o.End, Fingerprint: o.Number}.String()
+		return archive.MetadataName{At: o.End, Fingerprint: o.SeqNum}.String()
 	}
 	if o.Kind == kindAccess {
-		return archive.AccessName{At: o.End, Fingerprint: o.Number}.String()
+		return archive.AccessName{At: o.End, Fingerprint: o.SeqNum}.String()
 	}
 	return o.Name.String()
 }
@@ -63,17 +63,17 @@ type inventory struct {
 	// history is the view of the listed objects from which restores are planned. It is nil until
 	// findLatestRestorable is called.
 	history *history.History
-	// damaged maps the paths of unreadable objects to their errors.
-	damaged map[string]*archive.DamagedError
-	// deleted holds the objects that were deleted after the listing. A nil map means that deletions
+	// damageByPath maps the paths of unreadable objects to their errors.
+	damageByPath map[string]*archive.DamagedError
+	// deletedAfterListing holds the objects that were deleted after the listing. A nil map means that deletions
 	// are not tolerated: readHeaders then fails on a deleted object.
-	deleted map[archive.Name]bool
+	deletedAfterListing map[archive.Name]bool
 }
 
 // buildInventory lists a cluster's objects, and reads its retention rules and the time ranges whose
 // log is complete.
 func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventory, error) {
-	s := &inventory{archive: a, store: a.opts.Store.Sub(cluster), damaged: make(map[string]*archive.DamagedError)}
+	s := &inventory{archive: a, store: a.opts.Store.Sub(cluster), damageByPath: make(map[string]*archive.DamagedError)}
 	before, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ func (a *Archive) buildInventory(ctx context.Context, cluster string) (*inventor
 	}
 	s.splitLogsByPackMembership(s.logs)
 	slices.SortFunc(s.fullBackups, func(a, b Object) int { return history.CompareFullBackups(a.Name, b.Name) })
-	if s.rules, err = a.listRules(ctx, s.store); err != nil {
+	if s.rules, err = a.listRulesInStore(ctx, s.store); err != nil {
 		return nil, err
 	}
 	after, err := history.ReadCoverage(ctx, s.store, a.opts.Key)
@@ -122,21 +122,21 @@ func (s *inventory) excludeDamagedPacks(ctx context.Context) error {
 		return err
 	}
 	s.splitLogsByPackMembership(slices.DeleteFunc(slices.Concat(s.logs, s.alreadyMergedLogs), func(o Object) bool {
-		return s.damaged[o.Path()] != nil
+		return s.damageByPath[o.Path()] != nil
 	}))
 	return nil
 }
 
 // add classifies a listed object by its name.
 func (s *inventory) add(e store.Entry) {
-	o := Object{Size: e.Size, Written: e.ModTime}
+	o := Object{Size: e.Size, ModTime: e.ModTime}
 	if n, ok := archive.ParseMetadataName(e.Name); ok {
-		o.Name = archive.Name{Kind: kindMetadata, Number: n.Fingerprint, From: n.At, End: n.At}
+		o.Name = archive.Name{Kind: kindMetadata, SeqNum: n.Fingerprint, From: n.At, End: n.At}
 		s.metadata = append(s.metadata, o)
 		return
 	}
 	if n, ok := archive.ParseAccessName(e.Name); ok {
-		o.Name = archive.Name{Kind: kindAccess, Number: n.Fingerprint, From: n.At, End: n.At}
+		o.Name = archive.Name{Kind: kindAccess, SeqNum: n.Fingerprint, From: n.At, End: n.At}
 		s.accessCopyObjects = append(s.accessCopyObjects, o)
 		return
 	}
@@ -159,7 +159,7 @@ func (s *inventory) findLatestRestorable(ctx context.Context) error {
 	names := make([]archive.Name, 0, len(s.logs)+len(s.alreadyMergedLogs)+len(s.fullBackups))
 	for _, objects := range [][]Object{s.logs, s.alreadyMergedLogs, s.fullBackups} {
 		for _, o := range objects {
-			if !s.deleted[o.Name] {
+			if !s.deletedAfterListing[o.Name] {
 				names = append(names, o.Name)
 			}
 		}
@@ -169,8 +169,8 @@ func (s *inventory) findLatestRestorable(ctx context.Context) error {
 		return fmt.Errorf("failed to determine the latest restorable time: %w", err)
 	}
 	s.history, s.latestRestorable = h, min(h.Frontier, archive.BoundaryBefore(s.archive.opts.Now()))
-	for _, damaged := range h.Damaged() {
-		s.damaged[damaged.Name] = damaged
+	for _, damaged := range h.DamagedObjects() {
+		s.damageByPath[damaged.Name] = damaged
 	}
 	return nil
 }
@@ -200,13 +200,13 @@ func readHeaders[T any](
 		if damaged, ok := errors.AsType[*archive.DamagedError](err); ok {
 			mu.Lock()
 			defer mu.Unlock()
-			s.damaged[objects[i].Path()] = damaged
+			s.damageByPath[objects[i].Path()] = damaged
 			return nil
 		}
-		if s.deleted != nil && errors.Is(err, store.ErrNotFound) {
+		if s.deletedAfterListing != nil && errors.Is(err, store.ErrNotFound) {
 			mu.Lock()
 			defer mu.Unlock()
-			s.deleted[objects[i].Name] = true
+			s.deletedAfterListing[objects[i].Name] = true
 			return nil
 		}
 		out[i] = &header
@@ -217,7 +217,7 @@ func readHeaders[T any](
 
 // allDamaged returns the errors of all unreadable objects, sorted by name.
 func (s *inventory) allDamaged() []*archive.DamagedError {
-	return slices.SortedFunc(maps.Values(s.damaged), func(a, b *archive.DamagedError) int {
+	return slices.SortedFunc(maps.Values(s.damageByPath), func(a, b *archive.DamagedError) int {
 		return strings.Compare(a.Name, b.Name)
 	})
 }
@@ -238,5 +238,5 @@ func (s *inventory) readFullBackups(
 		})
 }
 
-// skipCheck is a check for readFullBackups that accepts every object.
-func skipCheck(*archive.Object) error { return nil }
+// noopCheck is a check for readFullBackups that accepts every object.
+func noopCheck(*archive.Object) error { return nil }

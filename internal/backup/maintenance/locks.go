@@ -11,11 +11,11 @@ import (
 	"github.com/starling-db/starling/internal/backup/store"
 )
 
-// ExtendLocks extends the S3 Object Lock of every object that is still needed, so that the lock
+// ExtendObjectLocks extends the S3 Object Lock of every object that is still needed, so that the lock
 // lasts for at least the given period from now. It returns the number of those objects. Nodes lock
 // an object only when they upload it, but a restore point can need the object long after that lock
-// expires. ExtendLocks may be called before or after Apply.
-func (p *PrunePlan) ExtendLocks(ctx context.Context, period time.Duration) (int, error) {
+// expires. ExtendObjectLocks may be called before or after Apply.
+func (p *PrunePlan) ExtendObjectLocks(ctx context.Context, period time.Duration) (int, error) {
 	s, a := p.inventory, p.inventory.archive
 	unneeded := make(map[string]bool)
 	for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata, s.alreadyMergedLogs) {

@@ -71,8 +71,8 @@ func (v *verifier) recordDamage() {
 		recorded[p.Description] = true
 	}
 	for _, objects := range [][]Object{v.logs, v.alreadyMergedLogs, v.fullBackups, v.metadata} {
-		for i := 0; i < len(objects) && len(v.damaged) > 0; i++ {
-			switch damaged := v.damaged[objects[i].Path()]; {
+		for i := 0; i < len(objects) && len(v.damageByPath) > 0; i++ {
+			switch damaged := v.damageByPath[objects[i].Path()]; {
 			case damaged == nil || recorded[damaged.Error()]:
 			case objects[i].Kind == kindMetadata:
 				v.addProblem(damaged.Error(), archive.Span{}, restoreTimesUsingMetadata(v.metadata, i))
@@ -83,9 +83,9 @@ func (v *verifier) recordDamage() {
 	}
 }
 
-// recordUnarchived adds to v.logLosses the periods that were never archived or were pruned. They
+// recordUnarchivedPeriods adds to v.logLosses the periods that were never archived or were pruned. They
 // limit the restorable times, but are not reported as problems.
-func (v *verifier) recordUnarchived(periods []archivingPeriod) {
+func (v *verifier) recordUnarchivedPeriods(periods []archivingPeriod) {
 	for _, l := range periods {
 		unarchived := archive.Span{From: l.times.From, End: min(l.logStart, l.times.End)}
 		if !l.enabled {
@@ -98,10 +98,10 @@ func (v *verifier) recordUnarchived(periods []archivingPeriod) {
 	}
 }
 
-// findRestorable computes the times to which the archive can be restored. A restore loads a full
+// findRestorableTimes computes the times to which the archive can be restored. A restore loads a full
 // backup and replays the log from that backup's low watermark. A gap in the log therefore makes all
 // later times unrestorable, until there are full backups whose low watermarks are after the gap.
-func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timeline) {
+func (v *verifier) findRestorableTimes(headers []*archive.FullBackupHeader, tl *timeline) {
 	lifetimes := tl.clippedLifetimes()
 	slices.SortFunc(lifetimes, func(a, b bucketLifetime) int {
 		return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Created, b.Created),
@@ -146,11 +146,11 @@ func (v *verifier) findRestorable(headers []*archive.FullBackupHeader, tl *timel
 			expected = expected.Subtract(x.unrestorableTimes)
 		}
 	}
-	v.report.Restorable = expected
+	v.report.RestorableTimes = expected
 	for _, x := range v.logLosses {
 		if x.problemIndex >= 0 {
 			v.report.Problems[x.problemIndex].UnrestorableTimes = expected.Intersect(x.unrestorableTimes)
-			v.report.Restorable = v.report.Restorable.Subtract(x.unrestorableTimes)
+			v.report.RestorableTimes = v.report.RestorableTimes.Subtract(x.unrestorableTimes)
 		}
 	}
 	v.checkFullBackups(expected, tl.archivingPeriods)
@@ -183,7 +183,7 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 	if v.latestRestorable > 0 && len(v.metadata) == 0 {
 		v.report.Problems = append(v.report.Problems,
 			Problem{Description: "the cluster metadata is missing", UnrestorableTimes: covered})
-		v.report.Restorable = nil
+		v.report.RestorableTimes = nil
 	}
 	for _, l := range periods {
 		if !l.enabled || v.latestRestorable <= l.times.From || v.latestRestorable > l.times.End ||
@@ -205,7 +205,7 @@ func (v *verifier) checkFullBackups(covered archive.Spans, periods []archivingPe
 func (v *verifier) checkRestorePoints() {
 	for _, k := range v.rules {
 		point := archive.Span{From: k.At.Boundary(), End: k.At}
-		if k.Kind == archive.RetainPoint && k.At <= v.latestRestorable && !v.report.Restorable.Contains(point) {
+		if k.Kind == archive.RetainPoint && k.At <= v.latestRestorable && !v.report.RestorableTimes.Contains(point) {
 			v.report.Problems = append(v.report.Problems,
 				Problem{Description: fmt.Sprintf("%s (retained as %q) cannot be restored",
 					archive.FormatBoundary(k.At), k.Name)})

@@ -46,9 +46,9 @@ type Options struct {
 type Metadata struct {
 	// Cluster is the cluster's name.
 	Cluster string
-	// Archiving is set if backups are enabled, and ArchivingChangedAt is when that setting last
+	// ArchivingEnabled is set if backups are enabled, and ArchivingChangedAt is when that setting last
 	// changed. LogStart is the time after which the log has every write.
-	Archiving                    bool
+	ArchivingEnabled             bool
 	ArchivingChangedAt, LogStart causal.HLC
 	Buckets                      []Bucket
 	// AccessCopy is the object name of the newest archived snapshot of the users and permissions,
@@ -60,9 +60,9 @@ type Metadata struct {
 type Bucket struct {
 	ID   uint64
 	Name string
-	// Created and Dropped are the times at which the bucket was created and dropped. Dropped is
+	// CreatedAt and DroppedAt are the times at which the bucket was created and dropped. DroppedAt is
 	// causal.MaxHLC if the bucket still exists.
-	Created, Dropped causal.HLC
+	CreatedAt, DroppedAt causal.HLC
 	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set
 	// until that restore ends.
 	RestoreStartedAt causal.HLC

@@ -18,10 +18,10 @@ type faultyStore struct {
 	modTime time.Time // the modification time reported for every object
 
 	mu sync.Mutex
-	// changes counts creates and deletes. A nonzero crashAtChange simulates a crash: the change
+	// numChanges counts creates and deletes. A nonzero crashAtChange simulates a crash: the change
 	// with that number and all later ones fail.
-	changes, crashAtChange int
-	read                   map[string]bool // names of the objects that were read
+	numChanges, crashAtChange int
+	wasRead                   map[string]bool // names of the objects that were read
 }
 
 var errCrashed = errors.New("the power is gone")
@@ -29,8 +29,8 @@ var errCrashed = errors.New("the power is gone")
 func newFaultyStore() *faultyStore { return wrapBackend(memarchive.New()) }
 
 func wrapBackend(p *memarchive.Backend) *faultyStore {
-	m := &faultyStore{Backend: p, read: make(map[string]bool)}
-	p.Fail(m.intercept)
+	m := &faultyStore{Backend: p, wasRead: make(map[string]bool)}
+	p.SetFailureHook(m.intercept)
 	return m
 }
 
@@ -39,9 +39,9 @@ func (m *faultyStore) intercept(operation, name string) error {
 	defer m.mu.Unlock()
 	switch operation {
 	case "read":
-		m.read[name] = true
+		m.wasRead[name] = true
 	case "create", "delete":
-		if m.changes++; m.crashAtChange > 0 && m.changes >= m.crashAtChange {
+		if m.numChanges++; m.crashAtChange > 0 && m.numChanges >= m.crashAtChange {
 			return errCrashed
 		}
 	}
@@ -72,16 +72,16 @@ func (m *faultyStore) store() *store.Store {
 
 // put creates or overwrites an object.
 func (m *faultyStore) put(name string, object []byte) {
-	m.Change(name, func([]byte) []byte { return object })
+	m.MutateObject(name, func([]byte) []byte { return object })
 }
 
 func (m *faultyStore) remove(name string) { m.put(name, nil) }
 
-// all returns the contents of all objects by name.
-func (m *faultyStore) all() map[string]string {
+// contentsByName returns the contents of all objects by name.
+func (m *faultyStore) contentsByName() map[string]string {
 	out := make(map[string]string)
 	for _, name := range m.Names() {
-		m.Change(name, func(b []byte) []byte {
+		m.MutateObject(name, func(b []byte) []byte {
 			out[name] = string(b)
 			return b
 		})

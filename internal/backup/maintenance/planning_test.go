@@ -33,13 +33,13 @@ type busyArchive struct {
 }
 
 const (
-	busyNodes   = 5
-	busyBucket  = 7
-	logsPerPack = 300
-	secondsADay = 24 * 60 * 60
+	busyNodes     = 5
+	busyBucket    = 7
+	logsPerPack   = 300
+	secondsPerDay = 24 * 60 * 60
 )
 
-func (a *busyArchive) at(second int) causal.HLC {
+func (a *busyArchive) boundaryAt(second int) causal.HLC {
 	return archive.BoundaryBefore(a.start.Add(time.Duration(second) * time.Second))
 }
 
@@ -48,23 +48,23 @@ func newBusyArchive(b *testing.B, days int) *busyArchive {
 	must(b, err)
 	a := &busyArchive{key: key, start: time.Date(2026, 5, 1, 0, 0, 0, 0, time.UTC), days: days}
 	add := func(name fmt.Stringer, end causal.HLC) {
-		a.entries = append(a.entries, store.Entry{Name: folder + "/" + name.String(), Size: 1 << 20, ModTime: end.Time()})
+		a.entries = append(a.entries, store.Entry{Name: clusterFolder + "/" + name.String(), Size: 1 << 20, ModTime: end.Time()})
 	}
-	add(archive.MetadataName{At: a.at(0), Fingerprint: 1}, a.at(0))
+	add(archive.MetadataName{At: a.boundaryAt(0), Fingerprint: 1}, a.boundaryAt(0))
 	for node := range busyNodes {
-		n := archive.Name{Node: [16]byte{byte(node)}, Process: uint64(node + 1)}
-		for number := 1; 2*number <= days*secondsADay; number++ {
-			n.Kind, n.Number, n.From, n.End = archive.KindLog, uint64(number), a.at(2*number-2), a.at(2*number)
-			if 2*number > (days-2)*secondsADay {
+		n := archive.Name{Node: [16]byte{byte(node)}, ProcessID: uint64(node + 1)}
+		for number := 1; 2*number <= days*secondsPerDay; number++ {
+			n.Kind, n.SeqNum, n.From, n.End = archive.KindLog, uint64(number), a.boundaryAt(2*number-2), a.boundaryAt(2*number)
+			if 2*number > (days-2)*secondsPerDay {
 				add(n, n.End)
 			}
 			if pack := n; number%logsPerPack == 0 {
-				pack.From, pack.NumEarlierMerged = a.at(2*(number-logsPerPack)), logsPerPack-1
+				pack.From, pack.NumEarlierMerged = a.boundaryAt(2*(number-logsPerPack)), logsPerPack-1
 				add(pack, n.End)
 			}
 		}
 		for day := range days {
-			n.Kind, n.Number, n.From, n.End = archive.KindFullBackup, uint64(day+1), a.at(day*secondsADay+30), a.at(day*secondsADay+90)
+			n.Kind, n.SeqNum, n.From, n.End = archive.KindFullBackup, uint64(day+1), a.boundaryAt(day*secondsPerDay+30), a.boundaryAt(day*secondsPerDay+90)
 			add(n, n.End)
 		}
 	}
@@ -91,18 +91,18 @@ func (a *busyArchive) header(name string) ([]byte, error) {
 		return base.Append(nil), nil
 	}
 	return json.Marshal(Metadata{
-		Archiving: true, ArchivingChangedAt: a.at(0), LogStart: a.at(0),
-		Buckets: []Bucket{{ID: busyBucket, Created: a.at(1), Dropped: causal.MaxHLC}},
+		ArchivingEnabled: true, ArchivingChangedAt: a.boundaryAt(0), LogStart: a.boundaryAt(0),
+		Buckets: []Bucket{{ID: busyBucket, CreatedAt: a.boundaryAt(1), DroppedAt: causal.MaxHLC}},
 	})
 }
 
 func (a *busyArchive) read(_ context.Context, path string, from, size int64) (io.ReadCloser, error) {
-	name := strings.TrimPrefix(path, folder+"/")
+	name := strings.TrimPrefix(path, clusterFolder+"/")
 	header, err := a.header(name)
 	if err != nil {
 		return nil, err
 	}
-	object, _, err := a.key.Seal(name, bytes.NewReader(make([]byte, 16)), header, archive.Blocks{Bytes: bytes.NewReader(nil)})
+	object, _, err := a.key.Seal(name, bytes.NewReader(make([]byte, 16)), header, archive.Blocks{Data: bytes.NewReader(nil)})
 	if err != nil {
 		return nil, err
 	}
@@ -142,32 +142,32 @@ func BenchmarkPlanning(b *testing.B) {
 			})
 		}
 		run("list", func(ctx context.Context) error {
-			for e := range a.opts.Store.Sub(folder).List(ctx, "", "") {
+			for e := range a.opts.Store.Sub(clusterFolder).List(ctx, "", "") {
 				archive.ParseName(e.Name)
 			}
 			return nil
 		})
 		run("restore", func(ctx context.Context) error {
-			h, err := history.Read(ctx, a.opts.Store.Sub(folder), a.opts.Key)
+			h, err := history.Read(ctx, a.opts.Store.Sub(clusterFolder), a.opts.Key)
 			if err != nil {
 				return err
 			}
-			if _, err := h.PlanCut(ctx, history.Bucket{ID: busyBucket, Created: busy.at(1)}, h.Frontier,
-				busy.at(0)); err != nil {
+			if _, err := h.PlanCut(ctx, history.Bucket{ID: busyBucket, Created: busy.boundaryAt(1)}, h.Frontier,
+				busy.boundaryAt(0)); err != nil {
 				return err
 			}
 			_, _, err = h.IsInexactAt(ctx, h.Frontier)
 			return err
 		})
 		run("verify", func(ctx context.Context) error {
-			r, err := a.Verify(ctx, folder, 0)
-			if err == nil && (len(r.Problems) > 0 || len(r.Restorable) != 1) {
+			r, err := a.Verify(ctx, clusterFolder, 0)
+			if err == nil && (len(r.Problems) > 0 || len(r.RestorableTimes) != 1) {
 				err = fmt.Errorf("the archive is not intact: %+v", r)
 			}
 			return err
 		})
 		run("prune", func(ctx context.Context) error {
-			p, err := a.PlanPrune(ctx, folder, time.Duration(days-1)*MinRetention)
+			p, err := a.PlanPrune(ctx, clusterFolder, time.Duration(days-1)*MinRetention)
 			if err == nil && len(p.UnneededLogs) == 0 {
 				err = fmt.Errorf("nothing to prune: %s", p.BlockedReason)
 			}

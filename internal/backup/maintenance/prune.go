@@ -20,8 +20,8 @@ const MinRetention = 24 * time.Hour
 type PrunePlan struct {
 	Cluster     string // cluster ID in hex
 	ClusterName string
-	// RetainedFrom and Latest delimit the continuous range of times that remain restorable.
-	RetainedFrom, Latest causal.HLC
+	// RetainedFrom and LatestRestorable delimit the continuous range of times that remain restorable.
+	RetainedFrom, LatestRestorable causal.HLC
 	// UnneededFullBackups, UnneededLogs and UnneededMetadata are the objects to delete. All
 	// retained times can be restored without them.
 	UnneededFullBackups, UnneededLogs, UnneededMetadata []Object
@@ -58,7 +58,7 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	if err := s.findLatestRestorable(ctx); err != nil {
 		return nil, err
 	}
-	p.Latest = s.latestRestorable
+	p.LatestRestorable = s.latestRestorable
 	switch {
 	case len(s.fullBackups) == 0:
 		p.BlockedReason = "there is no full backup yet, so all log segments are needed"
@@ -68,15 +68,15 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 	if p.BlockedReason != "" {
 		return p, nil
 	}
-	headers, err := s.readFullBackups(ctx, skipCheck)
+	headers, err := s.readFullBackups(ctx, noopCheck)
 	if err != nil {
 		return nil, err
 	}
 	if err := p.findProblems(ctx, headers); err != nil {
 		return nil, err
 	}
-	p.RetainedFrom = boundaryMinus(p.Latest, max(retention, MinRetention))
-	times := retainedTimes(p.RetainedFrom, p.Latest, s.rules)
+	p.RetainedFrom = boundaryMinus(p.LatestRestorable, max(retention, MinRetention))
+	times := retainedTimes(p.RetainedFrom, p.LatestRestorable, s.rules)
 	p.Problems = slices.DeleteFunc(p.Problems, func(x Problem) bool { return len(x.UnrestorableTimes.Intersect(times)) == 0 })
 	tl, err := s.buildTimeline(ctx, times)
 	if err != nil {
@@ -92,27 +92,27 @@ func (a *Archive) PlanPrune(ctx context.Context, cluster string, retention time.
 			"so the command cannot determine which archive objects are still needed"
 		return p, nil
 	}
-	if p.Latest == 0 {
+	if p.LatestRestorable == 0 {
 		p.BlockedReason = "the archive is incomplete, and no time can be restored from it (see starling backup verify)"
 		return p, nil
 	}
-	p.objectsToKeep = s.findRequirements(headers, tl.lifetimes, times)
+	p.objectsToKeep = s.findRequiredObjects(headers, tl.lifetimes, times)
 	p.selectUnneeded(headers)
 	return p, nil
 }
 
 // findProblems records in p the missing or damaged parts of the archive that prevent restores. If
-// there are any, it moves p.Latest back to the last time that can be restored.
+// there are any, it moves p.LatestRestorable back to the last time that can be restored.
 func (p *PrunePlan) findProblems(ctx context.Context, headers []*archive.FullBackupHeader) error {
 	tl, err := p.inventory.buildTimeline(ctx, archive.AllTime)
 	if err != nil {
 		return err
 	}
 	v := &verifier{inventory: p.inventory, report: new(Report)}
-	v.assess(headers, tl)
+	v.fillReport(headers, tl)
 	p.Problems = slices.DeleteFunc(v.report.Problems, func(x Problem) bool { return len(x.UnrestorableTimes) == 0 })
 	if p.logGaps = v.gaps; len(p.Problems) > 0 {
-		p.Latest = v.report.Restorable.End()
+		p.LatestRestorable = v.report.RestorableTimes.End()
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func boundaryMinus(h causal.HLC, d time.Duration) causal.HLC {
 func (p *PrunePlan) selectUnneeded(headers []*archive.FullBackupHeader) {
 	s := p.inventory
 	cutoff := boundaryMinus(s.latestRestorable, MinRetention)
-	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.Written) > MinRetention }
+	isOld := func(o Object) bool { return o.End <= cutoff && s.archive.opts.Now().Sub(o.ModTime) > MinRetention }
 	newest := newestFullBackups(headers)
 	for i, o := range s.fullBackups {
 		if isOld(o) && headers[i] != nil && !p.objectsToKeep.fullBackups[i] && !newest[i] {
@@ -184,7 +184,7 @@ func (p *PrunePlan) Apply(ctx context.Context) (numSkipped int, err error) {
 	// From here on, SetRule rejects any new restore point that needs the objects to be deleted,
 	// because writeCoverage has recorded which parts of the log are kept. A rule may have been
 	// added between PlanPrune and that write, however, so check that the rules are unchanged.
-	rules, err := s.archive.listRules(ctx, s.store)
+	rules, err := s.archive.listRulesInStore(ctx, s.store)
 	if err != nil {
 		return 0, err
 	}

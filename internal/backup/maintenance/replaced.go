@@ -16,8 +16,8 @@ func (t *timeline) clippedLifetimes() []bucketLifetime {
 	lifetimes := slices.Clone(t.lifetimes)
 	for i, l := range lifetimes {
 		for _, newer := range byName[t.buckets[bucketKey{l.ID, l.Created}].Name] {
-			if newer.Created > l.Created {
-				lifetimes[i].times.End = min(lifetimes[i].times.End, newer.Created.Boundary())
+			if newer.CreatedAt > l.Created {
+				lifetimes[i].times.End = min(lifetimes[i].times.End, newer.CreatedAt.Boundary())
 			}
 		}
 	}

@@ -16,9 +16,9 @@ type requiredObjects struct {
 	logSpans    archive.Spans // time ranges whose log must be kept
 }
 
-// findRequirements returns the full backups and log ranges needed to restore the given buckets to
+// findRequiredObjects returns the full backups and log ranges needed to restore the given buckets to
 // the given times.
-func (s *inventory) findRequirements(
+func (s *inventory) findRequiredObjects(
 	headers []*archive.FullBackupHeader, lifetimes []bucketLifetime, times archive.Spans,
 ) *requiredObjects {
 	usesByBucket := make(map[history.Bucket][]restoreStartingPoint)

@@ -36,10 +36,10 @@ var (
 
 // ListRules returns a cluster's retention rules, sorted by name.
 func (a *Archive) ListRules(ctx context.Context, cluster string) ([]NamedRule, error) {
-	return a.listRules(ctx, a.opts.Store.Sub(cluster))
+	return a.listRulesInStore(ctx, a.opts.Store.Sub(cluster))
 }
 
-func (a *Archive) listRules(ctx context.Context, s *store.Store) (out []NamedRule, err error) {
+func (a *Archive) listRulesInStore(ctx context.Context, s *store.Store) (out []NamedRule, err error) {
 	for entry, err := range s.List(ctx, archive.RetentionPrefix, "") {
 		if err != nil {
 			return nil, err
@@ -134,7 +134,7 @@ func (a *Archive) checkRestorable(ctx context.Context, cluster string, at causal
 	point := archive.Span{From: at.Boundary(), End: at}
 	tl, err := s.buildTimeline(ctx, archive.Spans{point})
 	for _, o := range s.metadata {
-		if damaged := s.damaged[o.Path()]; damaged != nil {
+		if damaged := s.damageByPath[o.Path()]; damaged != nil {
 			err = errors.Join(err, damaged)
 		}
 	}

@@ -111,9 +111,9 @@ func (s *inventory) buildTimeline(ctx context.Context, wanted archive.Spans) (*t
 func latestPossibleDropTime(b, later Bucket) causal.HLC {
 	switch {
 	case later.ID == b.ID:
-		return later.Dropped
-	case later.Created > b.Created:
-		return later.Created
+		return later.DroppedAt
+	case later.CreatedAt > b.CreatedAt:
+		return later.CreatedAt
 	}
 	return causal.MaxHLC
 }
@@ -130,17 +130,17 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 		}
 	}
 	for _, b := range d.Buckets {
-		t.buckets[bucketKey{b.ID, b.Created}] = b
-		lifetime := archive.Span{From: max(times.From, b.Created.Boundary()),
-			End: min(times.End, boundaryOrMax(b.Dropped))}
+		t.buckets[bucketKey{b.ID, b.CreatedAt}] = b
+		lifetime := archive.Span{From: max(times.From, b.CreatedAt.Boundary()),
+			End: min(times.End, roundDownToBoundary(b.DroppedAt))}
 		// A restore to a time after metadata[i] also reads the next metadata object. If that object
 		// shows that the bucket was dropped, end the lifetime at the drop, but not before the time
 		// of metadata[i].
 		if later, ok := next[b.Name]; ok {
-			lifetime.End = min(lifetime.End, max(metadata[i].End, boundaryOrMax(latestPossibleDropTime(b, later))))
+			lifetime.End = min(lifetime.End, max(metadata[i].End, roundDownToBoundary(latestPossibleDropTime(b, later))))
 		}
-		bucket := history.Bucket{ID: b.ID, Created: b.Created}
-		restored := max(lifetime.From, min(lifetime.End, boundaryOrMax(cmp.Or(b.RestoreStartedAt, causal.MaxHLC))))
+		bucket := history.Bucket{ID: b.ID, Created: b.CreatedAt}
+		restored := max(lifetime.From, min(lifetime.End, roundDownToBoundary(cmp.Or(b.RestoreStartedAt, causal.MaxHLC))))
 		if lifetime.From < restored {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: lifetime.From, End: restored}})
 		}
@@ -157,15 +157,15 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 	if changed := d.ArchivingChangedAt.Boundary(); prev != nil && changed > times.From {
 		changed = min(changed, times.End)
 		t.archivingPeriods = append(t.archivingPeriods, archivingPeriod{archive.Span{From: times.From, End: changed},
-			prev.Archiving, prev.LogStart})
+			prev.ArchivingEnabled, prev.LogStart})
 		times.From = changed
 	}
-	t.archivingPeriods = append(t.archivingPeriods, archivingPeriod{times, d.Archiving, d.LogStart})
+	t.archivingPeriods = append(t.archivingPeriods, archivingPeriod{times, d.ArchivingEnabled, d.LogStart})
 }
 
-// boundaryOrMax rounds h down to the last HLC timestamp of the previous second. It leaves
+// roundDownToBoundary rounds h down to the last HLC timestamp of the previous second. It leaves
 // causal.MaxHLC, which means "never", unchanged.
-func boundaryOrMax(h causal.HLC) causal.HLC {
+func roundDownToBoundary(h causal.HLC) causal.HLC {
 	if h == causal.MaxHLC {
 		return h
 	}

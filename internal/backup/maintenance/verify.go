@@ -18,12 +18,12 @@ import (
 type Report struct {
 	Cluster     string // cluster ID in hex
 	ClusterName string
-	Objects     int   // number of log, full backup, cluster metadata and access list objects
+	NumObjects  int   // number of log, full backup, cluster metadata and access list objects
 	Bytes       int64 // total size of those objects
-	// Restorable holds the times to which every bucket that existed at the time can be restored.
-	Restorable archive.Spans
-	Buckets    []BucketReport
-	Problems   []Problem
+	// RestorableTimes holds the times to which every bucket that existed at the time can be restored.
+	RestorableTimes archive.Spans
+	Buckets         []BucketReport
+	Problems        []Problem
 }
 
 // Problem describes a missing or damaged part of the archive.
@@ -49,17 +49,17 @@ func (a *Archive) Verify(ctx context.Context, cluster string, fraction float64) 
 	if err != nil {
 		return nil, err
 	}
-	r, err := view.examine(ctx, cluster, sampled)
+	r, err := view.buildReport(ctx, cluster, sampled)
 	if err == nil {
 		r.Problems = append(r.Problems, problems...)
 	}
 	return r, err
 }
 
-// examine reports the restorable times and the problems of a cluster's archive. If the predicate
+// buildReport reports the restorable times and the problems of a cluster's archive. If the predicate
 // sampled is nil (Survey), it reads only a few log headers. Otherwise (Verify) it reads all of
 // them, and also the data of each object that the predicate selects.
-func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
+func (a *Archive) buildReport(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
 	s, err := a.buildInventory(ctx, cluster)
 	if damaged, ok := errors.AsType[*archive.DamagedError](err); ok &&
 		strings.HasPrefix(damaged.Name, archive.CoveragePrefix) {
@@ -68,11 +68,11 @@ func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name
 	if err != nil {
 		return nil, err
 	}
-	s.deleted = make(map[archive.Name]bool)
+	s.deletedAfterListing = make(map[archive.Name]bool)
 	r := &Report{Cluster: cluster}
 	for _, objects := range [][]Object{s.logs, s.alreadyMergedLogs, s.fullBackups, s.metadata, s.accessCopyObjects} {
 		for _, o := range objects {
-			r.Objects++
+			r.NumObjects++
 			r.Bytes += o.Size
 		}
 	}
@@ -80,7 +80,7 @@ func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name
 		if sampled == nil || !sampled(o.Name) {
 			return nil
 		}
-		return readData(o)
+		return verifyItems(o)
 	}
 	v := &verifier{inventory: s, report: r}
 	if sampled == nil {
@@ -106,7 +106,7 @@ func (a *Archive) examine(ctx context.Context, cluster string, sampled func(name
 		return nil, err
 	}
 	r.ClusterName, s.coverage = tl.clusterName, s.coverage.Intersect(retained)
-	v.assess(headers, tl)
+	v.fillReport(headers, tl)
 	problems, err := s.checkAccessCopies(ctx, tl.accessCopyNames, sampled != nil)
 	if err != nil {
 		return nil, err
@@ -125,8 +125,8 @@ func newSampler(rand io.Reader, fraction float64) (sampled func(name string) boo
 	}, err
 }
 
-// readData reads and discards all items of an object, in order to detect damage.
-func readData(o *archive.Object) error {
+// verifyItems reads and discards all items of an object, in order to detect damage.
+func verifyItems(o *archive.Object) error {
 	for _, err := range o.Items(0, o.NumBlocks()) {
 		if err != nil {
 			return err
@@ -143,12 +143,12 @@ type verifier struct {
 	gaps      []archive.Span // periods whose log is unexpectedly missing
 }
 
-// assess fills in the report's problems and restorable times.
-func (v *verifier) assess(headers []*archive.FullBackupHeader, tl *timeline) {
+// fillReport fills in the report's problems and restorable times.
+func (v *verifier) fillReport(headers []*archive.FullBackupHeader, tl *timeline) {
 	v.recordGaps(v.history.Gaps(), tl.archivingPeriods)
 	v.recordDamage()
-	v.recordUnarchived(tl.archivingPeriods)
-	v.findRestorable(headers, tl)
+	v.recordUnarchivedPeriods(tl.archivingPeriods)
+	v.findRestorableTimes(headers, tl)
 }
 
 // readLogs reads the headers of all log objects and builds v.history. For a damaged pack (merged
@@ -176,12 +176,12 @@ func (v *verifier) readLogs(ctx context.Context, check func(*archive.Object) err
 	damagedPacks := make(map[uint64][]Object)
 	for i, o := range v.logs {
 		if logHeaders[i] == nil && o.NumEarlierMerged > 0 {
-			damagedPacks[o.Process] = append(damagedPacks[o.Process], o)
+			damagedPacks[o.ProcessID] = append(damagedPacks[o.ProcessID], o)
 		}
 	}
 	originals := slices.DeleteFunc(slices.Clone(v.alreadyMergedLogs), func(o Object) bool {
-		return !slices.ContainsFunc(damagedPacks[o.Process], func(p Object) bool {
-			return p.FirstNumber() <= o.FirstNumber() && o.Number <= p.Number
+		return !slices.ContainsFunc(damagedPacks[o.ProcessID], func(p Object) bool {
+			return p.FirstSeqNum() <= o.FirstSeqNum() && o.SeqNum <= p.SeqNum
 		})
 	})
 	originalHeaders, err := readHeaders(ctx, v.inventory, "reading unmerged log segments", originals, read)

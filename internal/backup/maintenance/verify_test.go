@@ -13,13 +13,13 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-func hasTime(s archive.Spans, h causal.HLC) bool {
+func spansContain(s archive.Spans, h causal.HLC) bool {
 	return s.Contains(archive.Span{From: h.Boundary(), End: h})
 }
 
-func verify(t *testing.T, w *world, m *faultyStore) *Report {
+func mustVerify(t *testing.T, w *clusterSim, m *faultyStore) *Report {
 	t.Helper()
-	r, err := w.open(m).Verify(t.Context(), folder, 1)
+	r, err := w.openArchive(m).Verify(t.Context(), clusterFolder, 1)
 	must(t, err)
 	return r
 }
@@ -28,22 +28,22 @@ func verify(t *testing.T, w *world, m *faultyStore) *Report {
 // after a prune.
 func TestVerifyReportsRestorableTimes(t *testing.T) {
 	for seed := range uint64(long.Rounds(20)) {
-		w := newWorld(t, seed+50, 80)
+		w := newClusterSim(t, seed+50, 80)
 		for _, pruned := range []bool{false, true} {
 			if pruned {
-				must(t, w.open(w.memory).SetRule(t.Context(), folder,
+				must(t, w.openArchive(w.backend).SetRule(t.Context(), clusterFolder,
 					NamedRule{DailyRuleName, archive.RetentionRule{Kind: archive.RetainDaily, Count: 5}}))
-				_, err := prune(t.Context(), w.open(w.memory), 2*day)
+				_, err := prune(t.Context(), w.openArchive(w.backend), 2*day)
 				must(t, err)
 			}
-			r := verify(t, w, w.memory)
-			if len(r.Problems) > 0 || r.ClusterName != "shop" || r.Objects < 100 && !pruned ||
-				r.Bytes < 100*int64(r.Objects) {
+			r := mustVerify(t, w, w.backend)
+			if len(r.Problems) > 0 || r.ClusterName != "shop" || r.NumObjects < 100 && !pruned ||
+				r.Bytes < 100*int64(r.NumObjects) {
 				t.Errorf("seed %d, pruned %t: %+v", seed, pruned, r)
 			}
-			for i, got := range w.restoreSampledTicks(w.memory) {
-				if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) != (got != nil) {
-					t.Errorf("seed %d, pruned %t, tick %d: restored %v, but Verify reports %v as restorable", seed, pruned, i, got, r.Restorable)
+			for i, got := range w.restoreSampledTicks(w.backend) {
+				if i%sampleInterval == 0 && spansContain(r.RestorableTimes, tickEnd(i)) != (got != nil) {
+					t.Errorf("seed %d, pruned %t, tick %d: restored %v, but Verify reports %v as restorable", seed, pruned, i, got, r.RestorableTimes)
 				}
 			}
 		}
@@ -56,27 +56,27 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 	lost := 0
 	rounds := long.Rounds(40)
 	for seed := range uint64(rounds) {
-		w := newWorld(t, 3*seed, 80) // without packs
+		w := newClusterSim(t, 3*seed, 80) // without packs
 		rng := rand.New(rand.NewPCG(seed, 3))
-		before := w.restoreSampledTicks(w.memory)
-		m := w.memory.clone()
+		before := w.restoreSampledTicks(w.backend)
+		m := w.backend.clone()
 		names := slices.DeleteFunc(m.Names(), func(name string) bool { return !strings.Contains(name, "/log/") })
 		// The loss of a process's last objects is not detected, so remove one from the middle.
-		at1 := len(names) / 4
-		for !hasConsecutiveNeighbors(names, at1) {
-			at1 += 1 + rng.IntN(3)
+		removeIndex := len(names) / 4
+		for !hasConsecutiveNeighbors(names, removeIndex) {
+			removeIndex += 1 + rng.IntN(3)
 		}
-		m.remove(names[at1])
-		r := verify(t, w, m)
-		n, _ := archive.ParseName(strings.TrimPrefix(names[at1], folder+"/"))
-		if want := fmt.Sprintf("log/%x/%016x: log segment %d is missing", n.Node, n.Process, n.Number); len(r.Problems) != 1 || r.Problems[0].Description != want {
+		m.remove(names[removeIndex])
+		r := mustVerify(t, w, m)
+		n, _ := archive.ParseName(strings.TrimPrefix(names[removeIndex], clusterFolder+"/"))
+		if want := fmt.Sprintf("log/%x/%016x: log segment %d is missing", n.Node, n.ProcessID, n.SeqNum); len(r.Problems) != 1 || r.Problems[0].Description != want {
 			t.Fatalf("seed %d: %+v, want %q", seed, r.Problems, want)
 		}
 		for i, got := range w.restoreSampledTicks(m) {
-			if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
+			if i%sampleInterval == 0 && spansContain(r.RestorableTimes, tickEnd(i)) && !maps.Equal(got, before[i]) {
 				t.Errorf("seed %d, tick %d: %v, want %v", seed, i, got, before[i])
 			}
-			if hasTime(r.Problems[0].UnrestorableTimes, at(i)) {
+			if spansContain(r.Problems[0].UnrestorableTimes, tickEnd(i)) {
 				lost++
 			}
 		}
@@ -91,47 +91,47 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 func hasConsecutiveNeighbors(names []string, i int) bool {
 	var numbers [3]archive.Name
 	for j := range numbers {
-		numbers[j], _ = archive.ParseName(strings.TrimPrefix(names[i+j-1], folder+"/"))
+		numbers[j], _ = archive.ParseName(strings.TrimPrefix(names[i+j-1], clusterFolder+"/"))
 	}
-	return numbers[0].Process == numbers[1].Process && numbers[1].Process == numbers[2].Process &&
-		numbers[0].Number+1 == numbers[1].Number && numbers[1].Number+1 == numbers[2].Number
+	return numbers[0].ProcessID == numbers[1].ProcessID && numbers[1].ProcessID == numbers[2].ProcessID &&
+		numbers[0].SeqNum+1 == numbers[1].SeqNum && numbers[1].SeqNum+1 == numbers[2].SeqNum
 }
 
 // TestVerifyFindsDamage corrupts one byte in the header or the data of one object of each kind.
 func TestVerifyFindsDamage(t *testing.T) {
-	w := newWorld(t, 90, 60)
-	before := w.restoreSampledTicks(w.memory)
+	w := newClusterSim(t, 90, 60)
+	before := w.restoreSampledTicks(w.backend)
 	for _, kind := range []string{"/log/", "/base/", "/cluster/"} {
 		for _, head := range []bool{true, false} {
-			m := w.memory.clone()
-			name, objects := "", m.all()
+			m := w.backend.clone()
+			name, objects := "", m.contentsByName()
 			for _, n := range m.Names() {
 				if strings.Contains(n, kind) && (name == "" || len(objects[n]) > len(objects[name])) {
 					name = n
 				}
 			}
 			object := []byte(objects[name])
-			place := len(object) - 1
+			offset := len(object) - 1
 			if head {
-				place = 25
+				offset = 25
 			}
-			object[place] ^= 1
+			object[offset] ^= 1
 			m.put(name, object)
-			r := verify(t, w, m)
-			if len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Description, strings.TrimPrefix(name, folder+"/")+" is corrupt") {
+			r := mustVerify(t, w, m)
+			if len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Description, strings.TrimPrefix(name, clusterFolder+"/")+" is corrupt") {
 				t.Fatalf("%s, head %t: %+v", kind, head, r.Problems)
 			}
 			if lost := len(r.Problems[0].UnrestorableTimes) > 0; lost != (kind != "/base/") {
 				t.Errorf("%s: unrestorable times = %v", kind, r.Problems[0].UnrestorableTimes)
 			}
-			heads, err := w.open(m).Verify(t.Context(), folder, 0)
+			heads, err := w.openArchive(m).Verify(t.Context(), clusterFolder, 0)
 			must(t, err)
 			if found := len(heads.Problems) > 0; found != (head || kind == "/cluster/") {
 				t.Errorf("%s, head %t: verifying only headers: %+v", kind, head, heads.Problems)
 			}
 			m.remove(name) // a restore aborts on a damaged object
 			for i, got := range w.restoreSampledTicks(m) {
-				if i%sampleInterval == 0 && hasTime(r.Restorable, at(i)) && !maps.Equal(got, before[i]) {
+				if i%sampleInterval == 0 && spansContain(r.RestorableTimes, tickEnd(i)) && !maps.Equal(got, before[i]) {
 					t.Errorf("%s, tick %d: %v, want %v", kind, i, got, before[i])
 				}
 			}

@@ -23,11 +23,11 @@ func (a *Archive) withOlderVersions(ctx context.Context, cluster string) (*Archi
 		return a, nil, nil
 	}
 	s := a.opts.Store.Sub(cluster)
-	shadowed, err := history.FindShadowed(ctx, s)
+	shadowed, err := history.FindShadowedObjects(ctx, s)
 	if err != nil {
 		return nil, nil, err
 	}
-	deleted, err := a.findWronglyDeleted(ctx, s, shadowed.Hidden)
+	deleted, err := a.findWronglyDeleted(ctx, s, shadowed.Deleted)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -41,7 +41,7 @@ func (a *Archive) withOlderVersions(ctx context.Context, cluster string) (*Archi
 		problems = append(problems, olderVersionProblem(name, "is hidden by a delete marker"))
 		// Make all deleted objects visible, not only this one. findWronglyDeleted looks only at
 		// object names, so it can miss other objects that are still needed.
-		pinned = shadowed.Hidden
+		pinned = shadowed.Deleted
 	}
 	for _, name := range slices.Sorted(maps.Keys(intact)) {
 		problems = append(problems, olderVersionProblem(name, "was overwritten with corrupt data"))

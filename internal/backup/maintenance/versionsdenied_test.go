@@ -32,27 +32,27 @@ func (deniedVersions) Read(context.Context, string, string, int64, int64) (io.Re
 // TestVersionsAreOptional checks that Verify and Copy need no permissions for versions, even if
 // objects were uploaded twice or are corrupt.
 func TestVersionsAreOptional(t *testing.T) {
-	w, a := prunedWithVersions(t, 1)
+	w, a := prunedVersionedArchive(t, 1)
 	corrupt := false
-	for name, content := range w.memory.all() {
+	for name, content := range w.backend.contentsByName() {
 		if !corrupt && strings.Contains(name, "/log/") {
 			content, corrupt = "garbage", true
 		}
 		must(t, a.opts.Store.Replace(t.Context(), name, bytes.NewReader([]byte(content)), int64(len(content))))
 	}
-	want, err := w.open(w.memory).Verify(t.Context(), folder, 1)
+	want, err := w.openArchive(w.backend).Verify(t.Context(), clusterFolder, 1)
 	must(t, err)
 	versions := a.opts.Store.Versions
 	for _, mayList := range []bool{false, true} {
 		a.opts.Store.Versions = deniedVersions{versions, mayList}
-		got, err := a.Verify(t.Context(), folder, 1)
+		got, err := a.Verify(t.Context(), clusterFolder, 1)
 		must(t, err)
-		if !corrupt || len(got.Problems) != len(want.Problems) || !slices.Equal(got.Restorable, want.Restorable) {
+		if !corrupt || len(got.Problems) != len(want.Problems) || !slices.Equal(got.RestorableTimes, want.RestorableTimes) {
 			t.Errorf("mayList=%v: %+v, but without versions %+v", mayList, got, want)
 		}
-		to, err := a.OpenCopy(t.Context(), newFaultyStore().store())
+		to, err := a.OpenCopyDestination(t.Context(), newFaultyStore().store())
 		must(t, err)
-		_, err = a.Copy(t.Context(), to, folder)
+		_, err = a.Copy(t.Context(), to, clusterFolder)
 		must(t, err)
 	}
 }

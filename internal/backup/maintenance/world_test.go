@@ -28,40 +28,40 @@ import (
 // These tests simulate a cluster that writes an archive. The simulation records every write, and so
 // serves as an oracle for restores.
 const (
-	tick           = 2 * time.Hour
-	folder         = "00112233445566778899aabbccddeeff"
-	nodes          = 3
+	tickDuration   = 2 * time.Hour
+	clusterFolder  = "00112233445566778899aabbccddeeff"
+	numNodes       = 3
 	keysPerBucket  = 6
 	numTokenRanges = 4 // token ranges into which full backups are split
 )
 
 var (
-	worldKey  = archive.Key{4, 2}
+	testKey   = archive.Key{4, 2}
 	startTime = time.Date(2026, 5, 4, 0, 0, 0, 0, time.UTC)
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// at returns the segment boundary at the end of a tick.
-func at(ticks int) causal.HLC {
-	return archive.BoundaryBefore(startTime.Add(time.Duration(ticks) * tick))
+// tickEnd returns the segment boundary at the end of a tick.
+func tickEnd(ticks int) causal.HLC {
+	return archive.BoundaryBefore(startTime.Add(time.Duration(ticks) * tickDuration))
 }
 
-type write struct {
+type recordedWrite struct {
 	bucket uint64
 	key    string
 	state  causal.State // one version
 }
 
-// writer is the archiving state of one simulated node.
-type writer struct {
-	id              [16]byte
-	process, number uint64
-	numFullBackups  uint64
-	archived        causal.HLC
-	pending         []logSegment
-	unpacked        []archive.Name // log objects uploaded since the last pack
-	parts           []logSegment
+// simNode is the archiving state of one simulated node.
+type simNode struct {
+	id                     [16]byte
+	process, lastLogNumber uint64
+	numFullBackups         uint64
+	archivedUntil          causal.HLC
+	pendingSegments        []logSegment
+	logsSincePack          []archive.Name // log objects uploaded since the last pack
+	segmentsSincePack      []logSegment
 }
 
 // logSegment is a log segment with its items.
@@ -70,21 +70,21 @@ type logSegment struct {
 	items []archive.Item
 }
 
-type world struct {
-	opened atomic.Uint32 // calls of open
+type clusterSim struct {
+	numOpens atomic.Uint32 // calls of open
 
-	t       testing.TB
-	rng     *rand.Rand
-	memory  *faultyStore
-	now     int // ticks
-	nodes   []*writer
-	writes  []write // in write order
-	buckets []Bucket
+	t           testing.TB
+	rng         *rand.Rand
+	backend     *faultyStore
+	currentTick int // ticks
+	nodes       []*simNode
+	writes      []recordedWrite // in write order
+	buckets     []Bucket
 	// The tick and the content of the latest cluster metadata upload.
 	metadataTick int
 	lastMetadata string
 	inexactSpans []archive.Span // time ranges that the log cannot restore exactly
-	packs        bool
+	writesPacks  bool
 }
 
 func must(t testing.TB, err error) {
@@ -94,20 +94,20 @@ func must(t testing.TB, err error) {
 	}
 }
 
-// newWorld returns a simulation that has run for the given number of ticks.
-func newWorld(t testing.TB, seed uint64, ticks int) *world {
-	w := &world{t: t, rng: rand.New(rand.NewPCG(seed, 1)), memory: newFaultyStore(), metadataTick: -1, packs: seed%3 > 0}
-	for i := range nodes {
-		w.nodes = append(w.nodes, &writer{id: [16]byte{byte(i + 1)}, process: w.rng.Uint64(), archived: at(0)})
+// newClusterSim returns a simulation that has run for the given number of ticks.
+func newClusterSim(t testing.TB, seed uint64, ticks int) *clusterSim {
+	w := &clusterSim{t: t, rng: rand.New(rand.NewPCG(seed, 1)), backend: newFaultyStore(), metadataTick: -1, writesPacks: seed%3 > 0}
+	for i := range numNodes {
+		w.nodes = append(w.nodes, &simNode{id: [16]byte{byte(i + 1)}, process: w.rng.Uint64(), archivedUntil: tickEnd(0)})
 	}
-	object, size, err := worldKey.NewMarker(w)
+	object, size, err := testKey.NewMarker(w)
 	must(t, err)
-	must(t, w.memory.store().Create(t.Context(), archive.MarkerName, object, size))
+	must(t, w.backend.store().Create(t.Context(), archive.MarkerName, object, size))
 	for id := range uint64(2) { // one of them is older than the archive
-		w.buckets = append(w.buckets, Bucket{ID: id + 1, Created: at(0).Next() - causal.HLC(1-id)*1e9, Dropped: causal.MaxHLC})
+		w.buckets = append(w.buckets, Bucket{ID: id + 1, CreatedAt: tickEnd(0).Next() - causal.HLC(1-id)*1e9, DroppedAt: causal.MaxHLC})
 	}
 	for key := range keysPerBucket {
-		w.write(at(0)-causal.HLC(1000-key), 1, key)
+		w.write(tickEnd(0)-causal.HLC(1000-key), 1, key)
 	}
 	for range ticks {
 		w.advanceTick()
@@ -116,7 +116,7 @@ func newWorld(t testing.TB, seed uint64, ticks int) *world {
 }
 
 // Read fills p with pseudorandom bytes.
-func (w *world) Read(p []byte) (int, error) {
+func (w *clusterSim) Read(p []byte) (int, error) {
 	for i := range p {
 		p[i] = byte(w.rng.Uint32())
 	}
@@ -124,9 +124,9 @@ func (w *world) Read(p []byte) (int, error) {
 }
 
 // advanceTick advances the simulation by one tick.
-func (w *world) advanceTick() {
-	w.now++
-	w.memory.now = startTime.Add(time.Duration(w.now) * tick)
+func (w *clusterSim) advanceTick() {
+	w.currentTick++
+	w.backend.now = startTime.Add(time.Duration(w.currentTick) * tickDuration)
 	from := len(w.writes)
 	for range w.rng.IntN(6) {
 		w.randomWrite()
@@ -135,16 +135,16 @@ func (w *world) advanceTick() {
 	written := w.writes[from:]
 	for i, n := range w.nodes {
 		if w.rng.IntN(25) == 0 {
-			w.crash(n, w.nodes[(i+1)%nodes])
+			w.crash(n, w.nodes[(i+1)%numNodes])
 		}
-		var keys []write
+		var keys []recordedWrite
 		for _, o := range written {
-			if int(o.key[0])%nodes == i {
+			if int(o.key[0])%numNodes == i {
 				keys = append(keys, o)
 			}
 		}
 		if len(keys) > 0 {
-			n.pending = append(n.pending, w.newSegment(at(w.now-1), n.process, keys))
+			n.pendingSegments = append(n.pendingSegments, w.newSegment(tickEnd(w.currentTick-1), n.process, keys))
 		}
 		switch w.rng.IntN(8) {
 		case 0: // the node postpones the upload
@@ -155,40 +155,40 @@ func (w *world) advanceTick() {
 		default:
 			w.upload(n)
 		}
-		if w.packs && w.rng.IntN(6) == 0 {
+		if w.writesPacks && w.rng.IntN(6) == 0 {
 			w.writePack(n)
 		}
 	}
-	for column := range numTokenRanges {
+	for tokenRange := range numTokenRanges {
 		if w.rng.IntN(7) == 0 {
-			w.fullBackup(column)
+			w.uploadFullBackup(tokenRange)
 		}
 	}
 }
 
-func (w *world) randomWrite() {
+func (w *clusterSim) randomWrite() {
 	b := w.buckets[w.rng.IntN(len(w.buckets))]
 	last := w.writes[len(w.writes)-1].state.Versions[0].Dot.HLC
-	h := max(last, at(w.now-1)) + causal.HLC(1+w.rng.Uint64N(1e9))
-	if b.Created < h && h < b.Dropped {
+	h := max(last, tickEnd(w.currentTick-1)) + causal.HLC(1+w.rng.Uint64N(1e9))
+	if b.CreatedAt < h && h < b.DroppedAt {
 		w.write(h, b.ID, w.rng.IntN(keysPerBucket))
 	}
 }
 
-func (w *world) write(h causal.HLC, bucket uint64, key int) {
+func (w *clusterSim) write(h causal.HLC, bucket uint64, key int) {
 	v := causal.Version{Dot: causal.Dot{Actor: 1, HLC: h}, Tombstone: w.rng.IntN(3) == 0}
 	if !v.Tombstone {
 		v.Value = fmt.Appendf(nil, "%d", len(w.writes))
 	}
 	// Each key starts with its token. Full backups split the token space into equal ranges.
 	text := string(binary.BigEndian.AppendUint64(nil, uint64(key)<<61|uint64(key))) + "key"
-	w.writes = append(w.writes, write{bucket, text, causal.State{Versions: []causal.Version{v}}})
+	w.writes = append(w.writes, recordedWrite{bucket, text, causal.State{Versions: []causal.Version{v}}})
 }
 
 // newSegment returns a log segment with the states of the given keys at the end of the current tick.
-func (w *world) newSegment(from causal.HLC, process uint64, keys []write) logSegment {
-	p := logSegment{Segment: archive.Segment{From: from, End: at(w.now), Process: process}}
-	have := w.statesAt(at(w.now))
+func (w *clusterSim) newSegment(from causal.HLC, process uint64, keys []recordedWrite) logSegment {
+	p := logSegment{Segment: archive.Segment{From: from, End: tickEnd(w.currentTick), ProcessID: process}}
+	have := w.statesAt(tickEnd(w.currentTick))
 	seen := make(map[string]bool)
 	for _, k := range keys {
 		name := fmt.Sprint(k.bucket, k.key)
@@ -202,7 +202,7 @@ func (w *world) newSegment(from causal.HLC, process uint64, keys []write) logSeg
 }
 
 // statesAt returns the state of every item at time h, including tombstones and dropped buckets.
-func (w *world) statesAt(h causal.HLC) map[uint64]map[string]causal.State {
+func (w *clusterSim) statesAt(h causal.HLC) map[uint64]map[string]causal.State {
 	out := make(map[uint64]map[string]causal.State)
 	for _, o := range w.writes {
 		if o.state.Versions[0].Dot.HLC <= h {
@@ -217,27 +217,27 @@ func (w *world) statesAt(h causal.HLC) map[uint64]map[string]causal.State {
 
 // crash ends a node's process. Another node archives its unarchived writes, and its next process
 // archives the later changes.
-func (w *world) crash(n, other *writer) {
-	other.pending = append(other.pending, n.pending...)
+func (w *clusterSim) crash(n, other *simNode) {
+	other.pendingSegments = append(other.pendingSegments, n.pendingSegments...)
 	w.upload(other)
-	from := n.archived
-	*n = writer{id: n.id, process: w.rng.Uint64(), archived: n.archived}
-	var keys []write
+	from := n.archivedUntil
+	*n = simNode{id: n.id, process: w.rng.Uint64(), archivedUntil: n.archivedUntil}
+	var keys []recordedWrite
 	for _, o := range w.writes {
 		if o.state.Versions[0].Dot.HLC > from {
 			keys = append(keys, o)
 		}
 	}
 	if len(keys) > 0 {
-		n.pending = append(n.pending, w.newSegment(from, n.process, keys))
-		w.inexactSpans = append(w.inexactSpans, archive.Span{From: from, End: at(w.now).Boundary()})
+		n.pendingSegments = append(n.pendingSegments, w.newSegment(from, n.process, keys))
+		w.inexactSpans = append(w.inexactSpans, archive.Span{From: from, End: tickEnd(w.currentTick).Boundary()})
 	}
 	w.upload(n)
 }
 
-func (w *world) pack(parts []logSegment) (blocks archive.Blocks, sliced []archive.Segment) {
+func (w *clusterSim) encodeSegments(parts []logSegment) (blocks archive.Blocks, segments []archive.Segment) {
 	var packed bytes.Buffer
-	var p archive.Packer
+	var p archive.BlockWriter
 	for _, s := range parts {
 		must(w.t, p.Begin(&packed))
 		for _, i := range s.items {
@@ -245,77 +245,77 @@ func (w *world) pack(parts []logSegment) (blocks archive.Blocks, sliced []archiv
 		}
 		must(w.t, p.End())
 		s.BlockCounts = p.BlockCounts
-		sliced, blocks.Sizes = append(sliced, s.Segment), append(blocks.Sizes, p.BlockSizes...)
+		segments, blocks.Sizes = append(segments, s.Segment), append(blocks.Sizes, p.BlockSizes...)
 	}
-	blocks.Bytes = &packed
-	return blocks, sliced
+	blocks.Data = &packed
+	return blocks, segments
 }
 
-func (w *world) upload(n *writer) {
-	name := archive.Name{Kind: archive.KindLog, Node: n.id, Process: n.process, Number: n.number + 1, From: n.archived, End: at(w.now)}
-	for _, p := range n.pending {
+func (w *clusterSim) upload(n *simNode) {
+	name := archive.Name{Kind: archive.KindLog, Node: n.id, ProcessID: n.process, SeqNum: n.lastLogNumber + 1, From: n.archivedUntil, End: tickEnd(w.currentTick)}
+	for _, p := range n.pendingSegments {
 		name.From = min(name.From, p.From)
 	}
-	w.createLog(name, n.pending)
-	n.unpacked, n.parts = append(slices.Clone(n.unpacked), name), append(slices.Clone(n.parts), n.pending...)
-	n.number, n.archived, n.pending = n.number+1, at(w.now), nil
+	w.createLog(name, n.pendingSegments)
+	n.logsSincePack, n.segmentsSincePack = append(slices.Clone(n.logsSincePack), name), append(slices.Clone(n.segmentsSincePack), n.pendingSegments...)
+	n.lastLogNumber, n.archivedUntil, n.pendingSegments = n.lastLogNumber+1, tickEnd(w.currentTick), nil
 }
 
 // createLog uploads a log object with the given segments. Its header reports the node as archived
 // up to name.End.
-func (w *world) createLog(name archive.Name, parts []logSegment) {
-	log := archive.LogHeader{Frontier: w.nodes[0].archived, ArchivedUntil: name.End}
+func (w *clusterSim) createLog(name archive.Name, parts []logSegment) {
+	log := archive.LogHeader{Frontier: w.nodes[0].archivedUntil, ArchivedUntil: name.End}
 	for _, o := range w.nodes {
-		log.Frontier = min(log.Frontier, o.archived)
-		log.Members = append(log.Members, archive.MemberProgress{Node: o.id, ArchivedUntil: o.archived})
+		log.Frontier = min(log.Frontier, o.archivedUntil)
+		log.Members = append(log.Members, archive.MemberProgress{Node: o.id, ArchivedUntil: o.archivedUntil})
 	}
 	var blocks archive.Blocks
-	blocks, log.Segments = w.pack(parts)
-	w.create(name.String(), log.Append(nil), blocks)
+	blocks, log.Segments = w.encodeSegments(parts)
+	w.createObject(name.String(), log.Append(nil), blocks)
 }
 
 // writePack combines the log objects that a node has uploaded since its last pack.
-func (w *world) writePack(n *writer) {
-	if len(n.unpacked) < 2 {
+func (w *clusterSim) writePack(n *simNode) {
+	if len(n.logsSincePack) < 2 {
 		return
 	}
-	name := n.unpacked[len(n.unpacked)-1]
-	for _, o := range n.unpacked {
+	name := n.logsSincePack[len(n.logsSincePack)-1]
+	for _, o := range n.logsSincePack {
 		name.From = min(name.From, o.From)
 	}
-	name.NumEarlierMerged = uint64(len(n.unpacked) - 1)
-	w.createLog(name, n.parts)
-	n.unpacked, n.parts = nil, nil
+	name.NumEarlierMerged = uint64(len(n.logsSincePack) - 1)
+	w.createLog(name, n.segmentsSincePack)
+	n.logsSincePack, n.segmentsSincePack = nil, nil
 }
 
-func (w *world) create(name string, about []byte, blocks archive.Blocks) {
-	if blocks.Bytes == nil {
-		blocks.Bytes = strings.NewReader("")
+func (w *clusterSim) createObject(name string, header []byte, blocks archive.Blocks) {
+	if blocks.Data == nil {
+		blocks.Data = strings.NewReader("")
 	}
-	object, size, err := worldKey.Seal(name, w, about, blocks)
+	object, size, err := testKey.Seal(name, w, header, blocks)
 	must(w.t, err)
-	must(w.t, w.memory.store().Replace(w.t.Context(), folder+"/"+name, object, size)) // older nodes overwrite an object when they retry
+	must(w.t, w.backend.store().Replace(w.t.Context(), clusterFolder+"/"+name, object, size)) // older nodes overwrite an object when they retry
 }
 
-// fullBackup uploads a full backup of one token range, and sometimes of the following ranges too.
-func (w *world) fullBackup(column int) {
-	n := w.nodes[w.rng.IntN(nodes)]
+// uploadFullBackup uploads a full backup of one token range, and sometimes of the following ranges too.
+func (w *clusterSim) uploadFullBackup(tokenRange int) {
+	n := w.nodes[w.rng.IntN(numNodes)]
 	var b archive.FullBackupHeader
 	for _, bucket := range w.buckets {
-		if bucket.Created <= at(w.now) && bucket.Dropped > at(w.now) {
+		if bucket.CreatedAt <= tickEnd(w.currentTick) && bucket.DroppedAt > tickEnd(w.currentTick) {
 			b.Buckets = append(b.Buckets, bucket.ID)
 		}
 	}
-	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, Process: n.process, Number: n.numFullBackups + 1, From: causal.MaxHLC}
+	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, ProcessID: n.process, SeqNum: n.numFullBackups + 1, From: causal.MaxHLC}
 	var parts []logSegment
-	for ; column < numTokenRanges; column++ {
-		r := archive.Range{FirstLeaf: uint16(column * archive.NumLeaves / numTokenRanges),
-			LastLeaf: uint16((column+1)*archive.NumLeaves/numTokenRanges - 1), End: at(w.now - w.rng.IntN(2))}
-		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tick/time.Millisecond)<<16)), at(0))
+	for ; tokenRange < numTokenRanges; tokenRange++ {
+		r := archive.Range{FirstLeaf: uint16(tokenRange * archive.NumLeaves / numTokenRanges),
+			LastLeaf: uint16((tokenRange+1)*archive.NumLeaves/numTokenRanges - 1), End: tickEnd(w.currentTick - w.rng.IntN(2))}
+		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tickDuration/time.Millisecond)<<16)), tickEnd(0))
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
 		copied := w.rangeSnapshot(b.Buckets, r)
-		_, sliced := w.pack([]logSegment{copied})
-		for _, n := range sliced[0].BlockCounts {
+		_, segments := w.encodeSegments([]logSegment{copied})
+		for _, n := range segments[0].BlockCounts {
 			r.NumBlocks += n
 		}
 		b.Ranges, parts = append(b.Ranges, r), append(parts, copied)
@@ -323,14 +323,14 @@ func (w *world) fullBackup(column int) {
 			break
 		}
 	}
-	blocks, _ := w.pack(parts)
+	blocks, _ := w.encodeSegments(parts)
 	name.From = name.From.Next().Boundary()
-	w.create(name.String(), b.Append(nil), blocks)
+	w.createObject(name.String(), b.Append(nil), blocks)
 	n.numFullBackups++
 }
 
 // rangeSnapshot returns the items in r as of r.End. It omits tombstones at or below r's low watermark.
-func (w *world) rangeSnapshot(buckets []uint64, r archive.Range) (p logSegment) {
+func (w *clusterSim) rangeSnapshot(buckets []uint64, r archive.Range) (p logSegment) {
 	have := w.statesAt(r.End)
 	for _, id := range buckets {
 		for _, key := range slices.Sorted(maps.Keys(have[id])) {
@@ -348,45 +348,45 @@ func (w *world) rangeSnapshot(buckets []uint64, r archive.Range) (p logSegment) 
 
 // changeBuckets randomly creates and drops buckets, and uploads the cluster metadata if it has
 // changed.
-func (w *world) changeBuckets() {
-	inside := at(w.now) - causal.HLC(1+w.rng.Uint64N(1e9))
+func (w *clusterSim) changeBuckets() {
+	inside := tickEnd(w.currentTick) - causal.HLC(1+w.rng.Uint64N(1e9))
 	if w.rng.IntN(12) == 0 {
-		w.buckets = append(w.buckets, Bucket{ID: uint64(len(w.buckets) + 1), Created: inside, Dropped: causal.MaxHLC})
+		w.buckets = append(w.buckets, Bucket{ID: uint64(len(w.buckets) + 1), CreatedAt: inside, DroppedAt: causal.MaxHLC})
 	}
-	if i := w.rng.IntN(len(w.buckets)); w.rng.IntN(12) == 0 && i > 0 && w.buckets[i].Dropped == causal.MaxHLC && w.buckets[i].Created < inside {
-		w.buckets[i].Dropped = inside
+	if i := w.rng.IntN(len(w.buckets)); w.rng.IntN(12) == 0 && i > 0 && w.buckets[i].DroppedAt == causal.MaxHLC && w.buckets[i].CreatedAt < inside {
+		w.buckets[i].DroppedAt = inside
 	}
-	told := Metadata{Cluster: "shop", Archiving: true, ArchivingChangedAt: at(0), LogStart: at(0)}
+	meta := Metadata{Cluster: "shop", ArchivingEnabled: true, ArchivingChangedAt: tickEnd(0), LogStart: tickEnd(0)}
 	for _, b := range w.buckets {
-		if b.Dropped > at(w.now-5) { // buckets dropped earlier are purged
-			told.Buckets = append(told.Buckets, b)
+		if b.DroppedAt > tickEnd(w.currentTick-5) { // buckets dropped earlier are purged
+			meta.Buckets = append(meta.Buckets, b)
 		}
 	}
-	text, err := json.Marshal(told)
+	text, err := json.Marshal(meta)
 	must(w.t, err)
 	if string(text) == w.lastMetadata {
 		return
 	}
-	when := w.now - w.rng.IntN(2)
+	when := w.currentTick - w.rng.IntN(2)
 	if when <= w.metadataTick {
-		when = w.now
+		when = w.currentTick
 	}
 	w.metadataTick, w.lastMetadata = when, string(text)
-	w.create(archive.MetadataName{At: at(when), Fingerprint: w.rng.Uint64()}.String(), text, archive.Blocks{})
+	w.createObject(archive.MetadataName{At: tickEnd(when), Fingerprint: w.rng.Uint64()}.String(), text, archive.Blocks{})
 }
 
 func parseMetadata(document []byte) (t Metadata, err error) { return t, json.Unmarshal(document, &t) }
 
-// open opens the archive in m for maintenance.
-func (w *world) open(m *faultyStore) *Archive {
+// openArchive opens the archive in m for maintenance.
+func (w *clusterSim) openArchive(m *faultyStore) *Archive {
 	w.t.Helper()
-	var drawing sync.Mutex
-	n := w.opened.Add(1) // each run of a command must generate distinct note names
-	drawn := rand.NewChaCha8([32]byte{9, byte(n), byte(n >> 8), byte(n >> 16)})
-	a, err := Open(w.t.Context(), Options{Store: m.store(), Key: worldKey, Now: func() time.Time { return m.now }, ParseMetadata: parseMetadata, Rand: readerFunc(func(p []byte) (int, error) {
-		drawing.Lock()
-		defer drawing.Unlock()
-		return drawn.Read(p)
+	var randMu sync.Mutex
+	n := w.numOpens.Add(1) // each run of a command must generate distinct note names
+	random := rand.NewChaCha8([32]byte{9, byte(n), byte(n >> 8), byte(n >> 16)})
+	a, err := Open(w.t.Context(), Options{Store: m.store(), Key: testKey, Now: func() time.Time { return m.now }, ParseMetadata: parseMetadata, Rand: readerFunc(func(p []byte) (int, error) {
+		randMu.Lock()
+		defer randMu.Unlock()
+		return random.Read(p)
 	})})
 	must(w.t, err)
 	a.batchSize = 20
@@ -400,53 +400,53 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 // restoreAt returns the live values by bucket and key that a restore to h yields, using the same
 // steps as a node.
 func restoreAt(ctx context.Context, m *faultyStore, h causal.HLC) (map[string]string, error) {
-	s := m.store().Sub(folder)
-	past, err := history.Read(ctx, s, worldKey)
+	s := m.store().Sub(clusterFolder)
+	hist, err := history.Read(ctx, s, testKey)
 	if err != nil {
 		return nil, err
 	}
-	names, err := past.MetadataNames(ctx, h)
+	names, err := hist.MetadataNames(ctx, h)
 	if err != nil {
 		return nil, err
 	}
 	created, known := make(map[uint64]causal.HLC), make(map[uint64]bool)
 	for _, n := range names[:min(2, len(names))] {
-		b, err := past.ReadMetadata(ctx, n)
+		b, err := hist.ReadMetadata(ctx, n)
 		if err != nil {
 			return nil, err
 		}
-		told, err := parseMetadata(b)
+		meta, err := parseMetadata(b)
 		if err != nil {
 			return nil, err
 		}
-		for _, b := range told.Buckets {
-			if b.Created <= h && b.Dropped > h && !known[b.ID] {
-				created[b.ID] = b.Created
+		for _, b := range meta.Buckets {
+			if b.CreatedAt <= h && b.DroppedAt > h && !known[b.ID] {
+				created[b.ID] = b.CreatedAt
 			}
 			known[b.ID] = true
 		}
 	}
-	if h <= at(0) {
+	if h <= tickEnd(0) {
 		return nil, history.ErrNotRestorable
 	}
-	until, vague, err := past.IsInexactAt(ctx, h)
+	until, inexact, err := hist.IsInexactAt(ctx, h)
 	if err != nil {
 		return nil, err
 	}
 	out := map[string]string{"buckets": fmt.Sprint(slices.Sorted(maps.Keys(created)))}
-	if vague {
+	if inexact {
 		out["vague"] = until.String()
 	}
 	for id, from := range created {
-		if err := restoreBucketAt(ctx, past, history.Bucket{ID: id, Created: from}, h, out); err != nil {
+		if err := restoreBucketAt(ctx, hist, history.Bucket{ID: id, Created: from}, h, out); err != nil {
 			return nil, err
 		}
 	}
 	return out, nil
 }
 
-func restoreBucketAt(ctx context.Context, past *history.History, b history.Bucket, h causal.HLC, out map[string]string) error {
-	cut, err := past.PlanCut(ctx, b, h, at(0))
+func restoreBucketAt(ctx context.Context, hist *history.History, b history.Bucket, h causal.HLC, out map[string]string) error {
+	cut, err := hist.PlanCut(ctx, b, h, tickEnd(0))
 	if err != nil {
 		return err
 	}
@@ -466,13 +466,13 @@ func restoreBucketAt(ctx context.Context, past *history.History, b history.Bucke
 	return err
 }
 
-// expected returns the result that a restore to h must yield if the log is exact at that time.
-func (w *world) expected(h causal.HLC) map[string]string {
+// expectedValuesAt returns the result that a restore to h must yield if the log is exact at that time.
+func (w *clusterSim) expectedValuesAt(h causal.HLC) map[string]string {
 	var ids []uint64
 	out := make(map[string]string)
 	have := w.statesAt(h)
 	for _, b := range w.buckets {
-		if b.Created > h || b.Dropped <= h {
+		if b.CreatedAt > h || b.DroppedAt <= h {
 			continue
 		}
 		ids = append(ids, b.ID)
@@ -491,13 +491,13 @@ const sampleInterval = 4
 
 // restoreSampledTicks returns the result of a restore to the end of each sampled tick, indexed by tick. An
 // entry is nil if its tick is not sampled or not restorable.
-func (w *world) restoreSampledTicks(m *faultyStore) []map[string]string {
+func (w *clusterSim) restoreSampledTicks(m *faultyStore) []map[string]string {
 	w.t.Helper()
-	out := make([]map[string]string, w.now+1)
+	out := make([]map[string]string, w.currentTick+1)
 	for i := 0; i < len(out); i += sampleInterval {
-		got, err := restoreAt(w.t.Context(), m, at(i))
+		got, err := restoreAt(w.t.Context(), m, tickEnd(i))
 		if err != nil && !errors.Is(err, history.ErrNotRestorable) && !errors.Is(err, store.ErrNotFound) {
-			w.t.Fatalf("restore to %s: %v", archive.FormatBoundary(at(i)), err)
+			w.t.Fatalf("restore to %s: %v", archive.FormatBoundary(tickEnd(i)), err)
 		}
 		out[i] = got
 	}
@@ -507,19 +507,19 @@ func (w *world) restoreSampledTicks(m *faultyStore) []map[string]string {
 // TestModelMatchesRestore compares restores with the recorded writes.
 func TestModelMatchesRestore(t *testing.T) {
 	for seed := range uint64(long.Rounds(40)) {
-		w := newWorld(t, seed, 60)
-		right := 0
-		for i, got := range w.restoreSampledTicks(w.memory) {
-			if got == nil || slices.ContainsFunc(w.inexactSpans, func(s archive.Span) bool { return s.From < at(i) && at(i) <= s.End }) {
+		w := newClusterSim(t, seed, 60)
+		numVerified := 0
+		for i, got := range w.restoreSampledTicks(w.backend) {
+			if got == nil || slices.ContainsFunc(w.inexactSpans, func(s archive.Span) bool { return s.From < tickEnd(i) && tickEnd(i) <= s.End }) {
 				continue
 			}
-			if want := w.expected(at(i)); !maps.Equal(got, want) {
+			if want := w.expectedValuesAt(tickEnd(i)); !maps.Equal(got, want) {
 				t.Fatalf("seed %d, tick %d: %v, want %v", seed, i, got, want)
 			}
-			right++
+			numVerified++
 		}
-		if right < 20/sampleInterval {
-			t.Errorf("seed %d: only %d of %d times can be restored", seed, right, w.now)
+		if numVerified < 20/sampleInterval {
+			t.Errorf("seed %d: only %d of %d times can be restored", seed, numVerified, w.currentTick)
 		}
 	}
 }

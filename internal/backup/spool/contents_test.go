@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// onOpen wraps fs so that Open first calls hook and fails if hook returns an error.
-func onOpen(fs vfs.FS, hook func() error) vfs.FS {
+// withOpenHook wraps fs so that Open first calls hook and fails if hook returns an error.
+func withOpenHook(fs vfs.FS, hook func() error) vfs.FS {
 	return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		if op.Kind != errorfs.OpOpen {
 			return nil
@@ -25,37 +25,37 @@ func onOpen(fs vfs.FS, hook func() error) vfs.FS {
 // TestBacklogDoesNotAccumulateBucketLists checks that the spool keeps per-block bucket lists in
 // memory for at most 1,000 files, so that memory stays bounded during an archive outage.
 func TestBacklogDoesNotAccumulateBucketLists(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := mustOpen(t, vfs.NewMem())
 	for n := 1; n <= 1200; n++ {
 		_, err := s.writeSecond(n)
 		must(t, err)
 	}
-	described := slices.DeleteFunc(s.Pending(), func(f File) bool { return f.blockContents == nil })
+	described := slices.DeleteFunc(s.PendingFiles(), func(f File) bool { return f.blockContents == nil })
 	if len(described) != 1000 {
 		t.Errorf("%d files have their contents in memory, want 1000", len(described))
 	}
-	if _, sizes, _ := s.LogObjectContents(archive.LogHeader{}, s.Pending()[1000:]); sizes[0] != 0 {
+	if _, sizes, _ := s.LogObjectContents(archive.LogHeader{}, s.PendingFiles()[1000:]); sizes[0] != 0 {
 		t.Error("the rest of the backlog has no bucket index")
 	}
-	must(t, s.MarkArchived(s.Pending(), boundary(1200).Time()))
+	must(t, s.MarkArchived(s.PendingFiles(), boundaryAt(1200).Time()))
 	files, err := s.writeSecond(1201)
 	if must(t, err); files[0].blockContents == nil {
 		t.Error("the contents of a file after the backlog were discarded")
 	}
 }
 
-// TestRetriesDoNotInspectAgain checks that a reopened spool reads a file to rebuild its bucket
+// TestRetryDoesNotRereadFiles checks that a reopened spool reads a file to rebuild its bucket
 // lists only once, not on every retry of the upload.
-func TestRetriesDoNotInspectAgain(t *testing.T) {
+func TestRetryDoesNotRereadFiles(t *testing.T) {
 	fs, opened := vfs.NewMem(), 0
-	_, err := open(t, fs).writeSecond(1)
+	_, err := mustOpen(t, fs).writeSecond(1)
 	must(t, err)
-	s := open(t, onOpen(fs, func() error { opened++; return nil }))
-	files := s.Pending()
-	about, sizes, _ := s.LogObjectContents(archive.LogHeader{}, files)
+	s := mustOpen(t, withOpenHook(fs, func() error { opened++; return nil }))
+	files := s.PendingFiles()
+	header, sizes, _ := s.LogObjectContents(archive.LogHeader{}, files)
 	opened = 0
 	again, sizesAgain, _ := s.LogObjectContents(archive.LogHeader{}, files)
-	if !bytes.Equal(about, again) || !slices.Equal(sizes, sizesAgain) || opened > 0 {
+	if !bytes.Equal(header, again) || !slices.Equal(sizes, sizesAgain) || opened > 0 {
 		t.Errorf("the retry opened %d files, and has blocks of %v instead of %v", opened, sizesAgain, sizes)
 	}
 }
@@ -64,13 +64,13 @@ func TestRetriesDoNotInspectAgain(t *testing.T) {
 // are unknown.
 func TestFailedInspectionKeepsTimeOrder(t *testing.T) {
 	fs, failure := vfs.NewMem(), error(nil)
-	_, err := open(t, fs).writeSecond(1)
+	_, err := mustOpen(t, fs).writeSecond(1)
 	must(t, err)
-	s := open(t, onOpen(fs, func() error { return failure }))
+	s := mustOpen(t, withOpenHook(fs, func() error { return failure }))
 	random := rand.NewChaCha8([32]byte{})
 	for n := 2; n <= 20; n++ {
-		slice := archive.Segment{From: boundary(n - 1), End: boundary(n)}
-		_, err := s.Write(slice, func(add func(archive.Item) error) error {
+		segment := archive.Segment{From: boundaryAt(n - 1), End: boundaryAt(n)}
+		_, err := s.Write(segment, func(add func(archive.Item) error) error {
 			for bucket := range uint64(6) {
 				state := make([]byte, 500*(bucket+1))
 				_, _ = random.Read(state) // never fails
@@ -81,7 +81,7 @@ func TestFailedInspectionKeepsTimeOrder(t *testing.T) {
 		must(t, err)
 	}
 	for _, failure = range []error{errorfs.ErrInjected, nil} {
-		entries, _ := s.layout(s.Pending())
+		entries, _ := s.arrangeBlocks(s.PendingFiles())
 		ordered := slices.IsSortedFunc(entries, func(a, b archive.Segment) int { return int(int64(a.End - b.End)) })
 		if ordered != (failure != nil) {
 			t.Errorf("with read error %v, time order is %v", failure, ordered)

@@ -33,7 +33,7 @@ func appendFooter(dst []byte, f *File) []byte {
 		more = 1
 	}
 	dst = f.Segment.Append(append(dst, more))
-	dst = archive.AppendSizes(dst, f.BlockSizes)
+	dst = archive.AppendBlockSizes(dst, f.BlockSizes)
 	footer := dst[start:]
 	dst = binary.BigEndian.AppendUint32(dst, uint32(len(footer)))
 	dst = binary.BigEndian.AppendUint32(dst, crc32.Checksum(footer, castagnoli))

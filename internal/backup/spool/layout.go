@@ -14,11 +14,11 @@ import (
 // time, so that an archive outage does not exhaust memory.
 const maxFilesWithCachedContents = 1000
 
-// layout decides the order in which the blocks of the given files appear in a log object. It
+// arrangeBlocks decides the order in which the blocks of the given files appear in a log object. It
 // returns the segment entries for the object's header, and the object's body. Blocks are normally
 // grouped by bucket. If a block cannot be read to find its buckets, all blocks stay in time order
 // and body.BlockContents is nil.
-func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.ObjectBody) {
+func (s *Spool) arrangeBlocks(files []File) (entries []archive.Segment, body archive.ObjectBody) {
 	segments, starts, known := make([]archive.SegmentBlocks, len(files)), make([][]int64, len(files)), true
 	for i, f := range files {
 		contents, err := s.blockContents(f)
@@ -44,7 +44,7 @@ func (s *Spool) layout(files []File) (entries []archive.Segment, body archive.Ob
 		entries = append(entries, entry)
 		for _, block := range p.Blocks {
 			size := segment.Sizes[block]
-			body.Sizes, body.BlockContents = append(body.Sizes, size),
+			body.BlockSizes, body.BlockContents = append(body.BlockSizes, size),
 				append(body.BlockContents, segment.Contents[block])
 			blocks.extents = append(blocks.extents, extent{
 				&files[p.SegmentIndex], starts[p.SegmentIndex][block], end, end + int64(size),
@@ -84,7 +84,7 @@ func (s *Spool) blockContents(f File) ([]archive.BlockContent, error) {
 // readBlockContents reads a file to find the buckets in each block. The file format does not record
 // them.
 func (s *Spool) readBlockContents(f File) ([]archive.BlockContent, error) {
-	var u archive.Unpacker
+	var u archive.BlockDecoder
 	defer u.Close()
 	contents := make([]archive.BlockContent, len(f.BlockSizes))
 	for block := range contents {
@@ -114,7 +114,7 @@ type extentReader struct {
 // extent locates one block, both in its spool file and in the concatenation.
 type extent struct {
 	file       *File
-	offset     int64 // byte offset of the block in file
+	fileOffset int64 // byte offset of the block in file
 	start, end int64 // byte range of the block in the extentReader
 }
 
@@ -132,7 +132,7 @@ func (e *extentReader) ReadAt(p []byte, offset int64) (n int, err error) {
 			return n, err
 		}
 		// A footer follows the last block, so EOF here means that the file is truncated.
-		if _, err = file.ReadAt(p[n:n+size], x.offset+at-x.start); errors.Is(err, io.EOF) {
+		if _, err = file.ReadAt(p[n:n+size], x.fileOffset+at-x.start); errors.Is(err, io.EOF) {
 			err = io.ErrUnexpectedEOF
 		}
 		if err = errors.Join(err, file.Close()); err != nil {

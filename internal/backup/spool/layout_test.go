@@ -15,18 +15,18 @@ import (
 // unknown, which would let a restore skip the block instead of reporting it.
 func TestUnreadableBlockDisablesTheIndex(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := mustOpen(t, fs)
 	for n := 1; n <= 2; n++ {
 		_, err := s.writeSecond(n)
 		must(t, err)
 	}
-	file, err := fs.OpenReadWrite(s.path(s.Pending()[1]), vfs.WriteCategoryUnspecified)
+	file, err := fs.OpenReadWrite(s.path(s.PendingFiles()[1]), vfs.WriteCategoryUnspecified)
 	must(t, err)
 	_, err = file.WriteAt([]byte("damage"), 0)
 	must(t, err)
 	must(t, file.Close())
-	s = open(t, fs)
-	files := s.Pending()
+	s = mustOpen(t, fs)
+	files := s.PendingFiles()
 	_, sizes, blocks := s.LogObjectContents(archive.LogHeader{}, files)
 	b, err := io.ReadAll(io.NewSectionReader(blocks, 0, math.MaxInt64))
 	must(t, err)

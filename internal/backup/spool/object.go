@@ -17,8 +17,8 @@ func (s *Spool) LogObjectContents(
 	log archive.LogHeader, files []File,
 ) (header []byte, sizes []int, blocks io.ReaderAt) {
 	var body archive.ObjectBody
-	if log.Segments, body = s.layout(files); body.BlockContents == nil {
-		return log.Append(nil), body.Sizes, body.Blocks
+	if log.Segments, body = s.arrangeBlocks(files); body.BlockContents == nil {
+		return log.Append(nil), body.BlockSizes, body.Blocks
 	}
 	return archive.EncodeIndexedLog(log, body)
 }

@@ -24,16 +24,16 @@ type Pack struct {
 	bytes int64 // total size of the blocks in Files
 }
 
-// Packs groups the log objects of a process into packs. The zero value is ready to use. It is not
+// PackBuilder groups the log objects of a process into packs. The zero value is ready to use. It is not
 // safe for concurrent use.
-type Packs struct{ current Pack }
+type PackBuilder struct{ current Pack }
 
 // Add records an uploaded log object with its header and files. If the object starts a new pack,
 // Add returns the finished pack for upload, unless that pack has only one object. In all other
 // cases it returns nil. Failing to upload a pack loses no data.
-func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (done *Pack) {
+func (p *PackBuilder) Add(name archive.Name, log archive.LogHeader, files []File) (done *Pack) {
 	current := p.current
-	contiguous := name.Process == current.Name.Process && name.Number == current.Name.Number+1 &&
+	contiguous := name.ProcessID == current.Name.ProcessID && name.SeqNum == current.Name.SeqNum+1 &&
 		packPeriodIndex(name) == packPeriodIndex(current.Name)
 	// A pack keeps only the header of its last log object. After a peer fails, new headers omit the
 	// peer or record less progress for it. End the pack before such a header, to preserve the
@@ -42,7 +42,7 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 	// A log object that records a spool overflow starts a new pack. A restore recognizes such an
 	// object by the start time in its name. That start time appears in the pack's name only if the
 	// object comes first.
-	if current.Name.Number > 0 &&
+	if current.Name.SeqNum > 0 &&
 		(!contiguous || current.bytes >= maxPackBytes || slices.ContainsFunc(files, File.IsOverflow)) {
 		if current.Name.NumEarlierMerged > 0 {
 			done = &current
@@ -50,7 +50,7 @@ func (p *Packs) Add(name archive.Name, log archive.LogHeader, files []File) (don
 		p.current = Pack{}
 	}
 	n := &p.current
-	if prev := n.Name; prev.Number > 0 {
+	if prev := n.Name; prev.SeqNum > 0 {
 		name.From, name.NumEarlierMerged = min(name.From, prev.From), prev.NumEarlierMerged+1
 	}
 	n.Name, n.Header, n.Files = name, log, append(n.Files, files...)

@@ -13,17 +13,17 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// maxEndSkew bounds how far the end times of spooled segments can be out of order. If segment B is
-// spooled after segment A, then B.End is at least A.End minus maxEndSkew.
-const maxEndSkew = time.Minute
+// maxEndTimeSkew bounds how far the end times of spooled segments can be out of order. If segment B is
+// spooled after segment A, then B.End is at least A.End minus maxEndTimeSkew.
+const maxEndTimeSkew = time.Minute
 
 // removedFiles summarizes the deleted files, so that readers can detect gaps.
 type removedFiles struct {
 	maxNumber uint64     // highest file number deleted since Open
 	maxEnd    causal.HLC // latest end time of any file deleted since Open
-	// maxPriorEnd is an upper bound on the end times of the files deleted before the node
+	// maxEndBeforeRestart is an upper bound on the end times of the files deleted before the node
 	// restarted.
-	maxPriorEnd causal.HLC
+	maxEndBeforeRestart causal.HLC
 }
 
 // record notes that f has been deleted.
@@ -31,15 +31,15 @@ func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
 
-// SetMaxPriorDeletedEnd tells the spool how far this node had written segments before it restarted.
+// SetMaxEndBeforeRestart tells the spool how far this node had written segments before it restarted.
 // Any file that was deleted before the restart ended by that time. FilesFromNumberOrSince uses this
 // bound to detect gaps. If the spool still has files, the end time of the oldest file can tighten
 // the bound.
-func (s *Spool) SetMaxPriorDeletedEnd(from causal.HLC) {
+func (s *Spool) SetMaxEndBeforeRestart(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.removed.maxPriorEnd = from; len(s.files) > 0 && s.numQuarantined == 0 {
-		s.removed.maxPriorEnd = min(from, causal.NewHLC(s.files[0].End.Millis()+maxEndSkew.Milliseconds(), 0))
+	if s.removed.maxEndBeforeRestart = from; len(s.files) > 0 && s.numQuarantined == 0 {
+		s.removed.maxEndBeforeRestart = min(from, causal.NewHLC(s.files[0].End.Millis()+maxEndTimeSkew.Milliseconds(), 0))
 	}
 }
 
@@ -70,7 +70,7 @@ func (s *Spool) FilesFromNumberOrSince(number uint64, h causal.HLC) (files []Fil
 	files = s.list(func(f File) bool { return number > 0 && f.number >= number || f.End > h })
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return files, max(s.removed.maxEnd, s.removed.maxPriorEnd) <= h
+	return files, max(s.removed.maxEnd, s.removed.maxEndBeforeRestart) <= h
 }
 
 // ReadBlock reads one compressed block of a file.

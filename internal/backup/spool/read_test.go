@@ -11,55 +11,55 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-func numbersOf(files []File) (out []uint64) {
+func fileNumbers(files []File) (out []uint64) {
 	for _, f := range files {
 		out = append(out, f.Number())
 	}
 	return out
 }
 
-func wantFiles(t *testing.T, what string, files []File, whole bool, first, last uint64, wantWhole bool) {
+func wantFiles(t *testing.T, what string, files []File, complete bool, first, last uint64, wantComplete bool) {
 	t.Helper()
-	got := numbersOf(files)
-	if len(got) != int(last-first+1) || got[0] != first || got[len(got)-1] != last || whole != wantWhole {
-		t.Errorf("%s: files %v, complete %t; want %d to %d, %t", what, got, whole, first, last, wantWhole)
+	got := fileNumbers(files)
+	if len(got) != int(last-first+1) || got[0] != first || got[len(got)-1] != last || complete != wantComplete {
+		t.Errorf("%s: files %v, complete %t; want %d to %d, %t", what, got, complete, first, last, wantComplete)
 	}
 }
 
 // TestReadersDetectRemovedFiles checks that a sequential reader detects a file that was removed
 // before the reader reached it.
 func TestReadersDetectRemovedFiles(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := mustOpen(t, vfs.NewMem())
 	for n := range 5 {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
 	}
-	files, whole := s.FilesFromNumber(3)
-	wantFiles(t, "from 3", files, whole, 3, 5, true)
-	files, whole = s.FilesFromNumberOrSince(0, boundary(1))
-	wantFiles(t, "after second 1", files, whole, 2, 5, true)
-	files, whole = s.FilesFromNumberOrSince(3, boundary(4))
-	wantFiles(t, "from 3, or after second 4", files, whole, 3, 5, true)
+	files, complete := s.FilesFromNumber(3)
+	wantFiles(t, "from 3", files, complete, 3, 5, true)
+	files, complete = s.FilesFromNumberOrSince(0, boundaryAt(1))
+	wantFiles(t, "after second 1", files, complete, 2, 5, true)
+	files, complete = s.FilesFromNumberOrSince(3, boundaryAt(4))
+	wantFiles(t, "from 3, or after second 4", files, complete, 3, 5, true)
 	if s.NextFileNumber() != 6 {
 		t.Errorf("the next file is %d", s.NextFileNumber())
 	}
 
-	must(t, s.MarkArchived(s.Pending()[:2], boundary(2).Time().Add(time.Hour+time.Millisecond)))
-	files, whole = s.FilesFromNumber(3)
-	wantFiles(t, "from 3, without 1 and 2", files, whole, 3, 5, true)
-	files, whole = s.FilesFromNumber(2)
-	wantFiles(t, "from 2, without 1 and 2", files, whole, 3, 5, false)
-	files, whole = s.FilesFromNumberOrSince(0, boundary(2))
-	wantFiles(t, "after second 2, without it", files, whole, 3, 5, true)
-	files, whole = s.FilesFromNumberOrSince(0, boundary(1))
-	wantFiles(t, "after second 1, without second 2", files, whole, 3, 5, false)
+	must(t, s.MarkArchived(s.PendingFiles()[:2], boundaryAt(2).Time().Add(time.Hour+time.Millisecond)))
+	files, complete = s.FilesFromNumber(3)
+	wantFiles(t, "from 3, without 1 and 2", files, complete, 3, 5, true)
+	files, complete = s.FilesFromNumber(2)
+	wantFiles(t, "from 2, without 1 and 2", files, complete, 3, 5, false)
+	files, complete = s.FilesFromNumberOrSince(0, boundaryAt(2))
+	wantFiles(t, "after second 2, without it", files, complete, 3, 5, true)
+	files, complete = s.FilesFromNumberOrSince(0, boundaryAt(1))
+	wantFiles(t, "after second 1, without second 2", files, complete, 3, 5, false)
 }
 
-func TestSingleBlocks(t *testing.T) {
-	s := open(t, vfs.NewMem())
-	two := items(7)
+func TestReadBlock(t *testing.T) {
+	s := mustOpen(t, vfs.NewMem())
+	two := itemsForSecond(7)
 	two[1].Bucket++ // each bucket gets its own block
-	files, err := s.Write(archive.Segment{End: boundary(7)}, func(add func(archive.Item) error) error {
+	files, err := s.Write(archive.Segment{End: boundaryAt(7)}, func(add func(archive.Item) error) error {
 		return errors.Join(add(two[0]), add(two[1]))
 	})
 	must(t, err)
@@ -67,7 +67,7 @@ func TestSingleBlocks(t *testing.T) {
 	if len(files) != 1 || len(f.BlockSizes) != 2 {
 		t.Fatalf("%d files, %d blocks", len(files), len(f.BlockSizes))
 	}
-	var u archive.Unpacker
+	var u archive.BlockDecoder
 	defer u.Close()
 	for i, want := range two {
 		packed, err := s.ReadBlock(f, i)
@@ -99,31 +99,31 @@ func TestSingleBlocks(t *testing.T) {
 // earlier, uses its oldest remaining segment to decide whether a read may be incomplete.
 func TestReadAfterRestart(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
-	s.SetMaxPriorDeletedEnd(boundary(0))
+	s := mustOpen(t, fs)
+	s.SetMaxEndBeforeRestart(boundaryAt(0))
 	for n := range 200 {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
 	}
-	_, whole := s.FilesFromNumberOrSince(0, boundary(0))
-	if !whole {
+	_, complete := s.FilesFromNumberOrSince(0, boundaryAt(0))
+	if !complete {
 		t.Error("the result is incomplete although no file was removed")
 	}
-	must(t, s.MarkArchived(s.Pending()[:100], boundary(50).Time().Add(time.Hour+time.Millisecond)))
+	must(t, s.MarkArchived(s.PendingFiles()[:100], boundaryAt(50).Time().Add(time.Hour+time.Millisecond)))
 
-	again := open(t, fs)
-	again.SetMaxPriorDeletedEnd(boundary(200))
-	files, whole := again.FilesFromNumberOrSince(0, boundary(50))
-	wantFiles(t, "from the oldest remaining segment", files, whole, 51, 200, false)
-	files, whole = again.FilesFromNumberOrSince(0, boundary(51+60)+1)
-	wantFiles(t, "a minute later", files, whole, 112, 200, true)
+	again := mustOpen(t, fs)
+	again.SetMaxEndBeforeRestart(boundaryAt(200))
+	files, complete := again.FilesFromNumberOrSince(0, boundaryAt(50))
+	wantFiles(t, "from the oldest remaining segment", files, complete, 51, 200, false)
+	files, complete = again.FilesFromNumberOrSince(0, boundaryAt(51+60)+1)
+	wantFiles(t, "a minute later", files, complete, 112, 200, true)
 
-	must(t, again.MarkArchived(again.Pending(), boundary(200).Time().Add(2*time.Hour)))
-	empty := open(t, fs)
-	empty.SetMaxPriorDeletedEnd(boundary(200))
+	must(t, again.MarkArchived(again.PendingFiles(), boundaryAt(200).Time().Add(2*time.Hour)))
+	empty := mustOpen(t, fs)
+	empty.SetMaxEndBeforeRestart(boundaryAt(200))
 	for at, want := range map[int]bool{199: false, 200: true} {
-		if _, whole := empty.FilesFromNumberOrSince(0, boundary(at)); whole != want {
-			t.Errorf("after second %d: complete = %t", at, whole)
+		if _, complete := empty.FilesFromNumberOrSince(0, boundaryAt(at)); complete != want {
+			t.Errorf("after second %d: complete = %t", at, complete)
 		}
 	}
 }

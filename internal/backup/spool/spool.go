@@ -54,8 +54,8 @@ type File struct {
 // Spool is a directory of log segments. All methods are safe for concurrent use.
 type Spool struct {
 	Options
-	writeMu sync.Mutex     // held by Write
-	packer  archive.Packer // compresses items into blocks; guarded by writeMu
+	writeMu     sync.Mutex          // held by Write
+	blockWriter archive.BlockWriter // compresses items into blocks; guarded by writeMu
 
 	mu             sync.Mutex
 	files          []File // in write order
@@ -67,11 +67,11 @@ type Spool struct {
 }
 
 // FullError reports that the pending bytes have reached Options.MaxPendingBytes.
-type FullError struct{ Pending, Max int64 }
+type FullError struct{ PendingBytes, MaxBytes int64 }
 
 // Error implements error.
 func (e *FullError) Error() string {
-	return fmt.Sprintf("the spool is full: %d bytes are waiting to be archived (maximum %d)", e.Pending, e.Max)
+	return fmt.Sprintf("the spool is full: %d bytes are waiting to be archived (maximum %d)", e.PendingBytes, e.MaxBytes)
 }
 
 // File name suffixes, which encode the state of a file.
@@ -213,8 +213,8 @@ func (s *Spool) syncDir(path string) error {
 	return errors.Join(dir.Sync(), dir.Close())
 }
 
-// Pending returns the files that await upload, oldest first.
-func (s *Spool) Pending() []File {
+// PendingFiles returns the files that await upload, oldest first.
+func (s *Spool) PendingFiles() []File {
 	return s.list(func(f File) bool { return !f.archived })
 }
 

@@ -25,23 +25,23 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func options(fs vfs.FS) Options {
+func testOptions(fs vfs.FS) Options {
 	return Options{FS: fs, Dir: "/data/spool", MaxPendingBytes: 1 << 20, Retention: time.Hour, MaxRetainedBytes: 1 << 20}
 }
 
-func open(t testing.TB, fs vfs.FS) *Spool {
+func mustOpen(t testing.TB, fs vfs.FS) *Spool {
 	t.Helper()
-	s, err := Open(options(fs))
+	s, err := Open(testOptions(fs))
 	must(t, err)
 	return s
 }
 
-func boundary(second int) causal.HLC { return causal.NewHLC(int64(1777896000+second)*1000, 0) - 1 }
+func boundaryAt(second int) causal.HLC { return causal.NewHLC(int64(1777896000+second)*1000, 0) - 1 }
 
 // writeSecond writes the log segment of one second, with two items.
 func (s *Spool) writeSecond(n int) ([]File, error) {
-	return s.Write(archive.Segment{From: boundary(n - 1), End: boundary(n), Process: 5}, func(add func(archive.Item) error) error {
-		for _, i := range items(n) {
+	return s.Write(archive.Segment{From: boundaryAt(n - 1), End: boundaryAt(n), ProcessID: 5}, func(add func(archive.Item) error) error {
+		for _, i := range itemsForSecond(n) {
 			if err := add(i); err != nil {
 				return err
 			}
@@ -50,23 +50,23 @@ func (s *Spool) writeSecond(n int) ([]File, error) {
 	})
 }
 
-func items(n int) []archive.Item {
+func itemsForSecond(n int) []archive.Item {
 	state := []byte(strings.Repeat(fmt.Sprintf("state %d ", n), 50))
 	return []archive.Item{{Bucket: 1, Key: []byte("\x10a"), State: state}, {Bucket: 1, Key: []byte("\x20b"), State: state}}
 }
 
-// check seals the pending files into a log object, as an upload does, and verifies its contents. It
+// verifyPendingFiles seals the pending files into a log object, as an upload does, and verifies its contents. It
 // returns the end second of each file.
-func (s *Spool) check(t testing.TB) (seconds []int) {
+func (s *Spool) verifyPendingFiles(t testing.TB) (seconds []int) {
 	t.Helper()
-	files := s.Pending()
+	files := s.PendingFiles()
 	for _, f := range files {
 		seconds = append(seconds, int(f.End.Next().Millis()/1000-1777896000))
 	}
 	var key archive.Key
-	about, sizes, blocks := s.LogObjectContents(archive.LogHeader{Frontier: boundary(0)}, files)
-	object, size, err := key.Seal("o", bytes.NewReader(make([]byte, 16)), about,
-		archive.Blocks{Sizes: sizes, Bytes: io.NewSectionReader(blocks, 0, math.MaxInt64)})
+	header, sizes, blocks := s.LogObjectContents(archive.LogHeader{Frontier: boundaryAt(0)}, files)
+	object, size, err := key.Seal("o", bytes.NewReader(make([]byte, 16)), header,
+		archive.Blocks{Sizes: sizes, Data: io.NewSectionReader(blocks, 0, math.MaxInt64)})
 	must(t, err)
 	b, err := io.ReadAll(object)
 	must(t, err)
@@ -84,13 +84,13 @@ func (s *Spool) check(t testing.TB) (seconds []int) {
 		if !indexed && len(f.BlockSizes) > 0 {
 			f.BlockCounts[0], indexed = f.BlockCounts[0]+2, true // the blocks of the bucket index
 		}
-		if got.Frontier != boundary(0) || got.Segments[i] != f.Segment {
+		if got.Frontier != boundaryAt(0) || got.Segments[i] != f.Segment {
 			t.Errorf("%+v, want %+v", got, files)
 		}
 	}
 	var want []archive.Item
 	for _, n := range slices.Compact(slices.Clone(seconds)) {
-		want = append(want, items(n)...)
+		want = append(want, itemsForSecond(n)...)
 	}
 	at := 0
 	for i, err := range o.Items(0, o.NumBlocks()) {
@@ -107,24 +107,24 @@ func (s *Spool) check(t testing.TB) (seconds []int) {
 
 func TestPendingAndRetainedFiles(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := mustOpen(t, fs)
 	for n := range 5 {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
 	}
-	all := s.Pending()
-	must(t, s.MarkArchived(all[:2], boundary(2).Time()))
+	all := s.PendingFiles()
+	must(t, s.MarkArchived(all[:2], boundaryAt(2).Time()))
 	for range 2 { // the second iteration uses a reopened spool
-		if got := s.check(t); !slices.Equal(got, []int{3, 4, 5}) {
+		if got := s.verifyPendingFiles(t); !slices.Equal(got, []int{3, 4, 5}) {
 			t.Errorf("pending seconds = %v, want [3 4 5]", got)
 		}
-		if got := s.FilesSince(boundary(1)); len(got) != 4 || got[0].End != boundary(2) {
+		if got := s.FilesSince(boundaryAt(1)); len(got) != 4 || got[0].End != boundaryAt(2) {
 			t.Errorf("since the first second: %+v", got)
 		}
-		s = open(t, fs)
+		s = mustOpen(t, fs)
 	}
-	must(t, s.MarkArchived(s.Pending()[:1], boundary(1).Time().Add(time.Hour+time.Millisecond)))
-	if got := s.FilesSince(0); len(got) != 4 || got[0].End != boundary(2) {
+	must(t, s.MarkArchived(s.PendingFiles()[:1], boundaryAt(1).Time().Add(time.Hour+time.Millisecond)))
+	if got := s.FilesSince(0); len(got) != 4 || got[0].End != boundaryAt(2) {
 		t.Errorf("an hour later there are %+v", got)
 	}
 	names, err := fs.List("/data/spool")
@@ -138,7 +138,7 @@ func TestPendingAndRetainedFiles(t *testing.T) {
 }
 
 func TestFullSpool(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := mustOpen(t, vfs.NewMem())
 	s.MaxPendingBytes = 100
 	var full *FullError
 	n := 0
@@ -148,20 +148,20 @@ func TestFullSpool(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if s.PendingBytes() != full.Pending {
+	if s.PendingBytes() != full.PendingBytes {
 		t.Errorf("%d bytes are pending", s.PendingBytes())
 	}
-	if full.Pending < 100 || n < 2 || len(s.check(t)) != n-1 {
+	if full.PendingBytes < 100 || n < 2 || len(s.verifyPendingFiles(t)) != n-1 {
 		t.Errorf("%v after %d", full, n)
 	}
-	must(t, s.MarkArchived(s.Pending(), boundary(n).Time()))
+	must(t, s.MarkArchived(s.PendingFiles(), boundaryAt(n).Time()))
 	_, err := s.writeSecond(n)
 	must(t, err)
 }
 
 func TestWriteAbortsOnFillError(t *testing.T) {
 	fs := vfs.NewMem()
-	s := open(t, fs)
+	s := mustOpen(t, fs)
 	failed := errors.New("no luck")
 	if _, err := s.Write(archive.Segment{}, func(func(archive.Item) error) error { return failed }); !errors.Is(err, failed) {
 		t.Errorf("%v", err)
@@ -174,33 +174,33 @@ func TestWriteAbortsOnFillError(t *testing.T) {
 // TestRetentionIsBounded checks that archived files are deleted, oldest first, to stay within
 // MaxRetainedBytes.
 func TestRetentionIsBounded(t *testing.T) {
-	s := open(t, vfs.NewMem())
+	s := mustOpen(t, vfs.NewMem())
 	for n := range 5 {
 		_, err := s.writeSecond(n + 1)
 		must(t, err)
 	}
 	s.MaxRetainedBytes = 2 * s.PendingBytes() / 5
-	must(t, s.MarkArchived(s.Pending(), boundary(5).Time()))
-	if got := s.FilesSince(0); len(got) != 2 || got[0].End != boundary(4) {
+	must(t, s.MarkArchived(s.PendingFiles(), boundaryAt(5).Time()))
+	if got := s.FilesSince(0); len(got) != 2 || got[0].End != boundaryAt(4) {
 		t.Errorf("%+v are kept", got)
 	}
 }
 
-// TestCrashes injects an error at each file system operation, one per run, and then simulates a
+// TestCrashRecovery injects an error at each file system operation, one per run, and then simulates a
 // power loss.
-func TestCrashes(t *testing.T) {
-	t.Run("a file each", func(t *testing.T) { testCrashes(t, 0) })
-	t.Run("two files each", func(t *testing.T) { testCrashes(t, 1) })
+func TestCrashRecovery(t *testing.T) {
+	t.Run("a file each", func(t *testing.T) { testCrashRecovery(t, 0) })
+	t.Run("two files each", func(t *testing.T) { testCrashRecovery(t, 1) })
 }
 
-func testCrashes(t *testing.T, maxFile int64) {
+func testCrashRecovery(t *testing.T, maxFile int64) {
 	for at := int32(0); ; at++ {
 		mem := vfs.NewCrashableMem()
 		must(t, mem.MkdirAll("/data", 0o755))
 		root, err := mem.OpenDir("/")
 		must(t, errors.Join(err, root.Sync(), root.Close()))
 		injector := errorfs.OnIndex(at)
-		o := options(errorfs.Wrap(mem, errorfs.ErrInjected.If(injector)))
+		o := testOptions(errorfs.Wrap(mem, errorfs.ErrInjected.If(injector)))
 		o.MaxFileBytes = maxFile
 		s, err := Open(o)
 		var written []int
@@ -209,11 +209,11 @@ func testCrashes(t *testing.T, maxFile int64) {
 				written = append(written, n)
 			}
 			if err == nil && n == 2 {
-				err = s.MarkArchived(s.Pending()[:len(s.Pending())/2], boundary(2).Time())
+				err = s.MarkArchived(s.PendingFiles()[:len(s.PendingFiles())/2], boundaryAt(2).Time())
 			}
 		}
-		after := open(t, mem.CrashClone(vfs.CrashCloneCfg{}))
-		got := after.check(t)
+		after := mustOpen(t, mem.CrashClone(vfs.CrashCloneCfg{}))
+		got := after.verifyPendingFiles(t)
 		parts := map[int]int{}
 		for _, n := range got {
 			if parts[n]++; parts[n] > 1 && maxFile == 0 {
@@ -242,9 +242,9 @@ func testCrashes(t *testing.T, maxFile int64) {
 	}
 }
 
-func TestDamagedFiles(t *testing.T) {
+func TestDamagedFilesAreQuarantined(t *testing.T) {
 	mem := vfs.NewMem()
-	s := open(t, mem)
+	s := mustOpen(t, mem)
 	files, err := s.writeSecond(1)
 	must(t, err)
 	f, path := files[0], s.path(files[0])
@@ -258,7 +258,7 @@ func TestDamagedFiles(t *testing.T) {
 			must(t, err)
 			_, err = file.Write(b)
 			must(t, errors.Join(err, file.Close()))
-			if s, err := Open(options(mem)); err != nil || s.NumQuarantined() != 1 || len(s.Pending()) != 0 {
+			if s, err := Open(testOptions(mem)); err != nil || s.NumQuarantined() != 1 || len(s.PendingFiles()) != 0 {
 				t.Errorf("byte %d: %v", i, err)
 			}
 			if _, err := mem.Stat(path + quarantineSuffix); err != nil {

@@ -35,7 +35,7 @@ func (w *writer) add(i archive.Item) error {
 		return err
 	}
 	w.uncompressedBytes += int64(len(i.Key) + len(i.State))
-	return w.spool.packer.Add(i)
+	return w.spool.blockWriter.Add(i)
 }
 
 // openFile creates the segment's next file under a temporary name, unless a file is already open.
@@ -49,7 +49,7 @@ func (w *writer) openFile() (err error) {
 		return err
 	}
 	w.uncompressedBytes = 0
-	return w.spool.packer.Begin(w.file)
+	return w.spool.blockWriter.Begin(w.file)
 }
 
 // finishFile completes and syncs the current file. more is set if the segment continues in another
@@ -58,9 +58,9 @@ func (w *writer) finishFile(more bool) error {
 	if err := w.openFile(); err != nil { // an empty segment also gets a file
 		return err
 	}
-	err := w.spool.packer.End()
-	f := File{Segment: w.segment, BlockSizes: w.spool.packer.BlockSizes, SegmentContinues: more, number: w.nextFileNumber}
-	f.BlockCounts, f.blockContents = w.spool.packer.BlockCounts, w.spool.packer.Contents
+	err := w.spool.blockWriter.End()
+	f := File{Segment: w.segment, BlockSizes: w.spool.blockWriter.BlockSizes, SegmentContinues: more, number: w.nextFileNumber}
+	f.BlockCounts, f.blockContents = w.spool.blockWriter.BlockCounts, w.spool.blockWriter.BlockContents
 	for _, n := range f.BlockSizes {
 		f.Bytes += int64(n)
 	}

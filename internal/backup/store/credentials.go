@@ -115,7 +115,7 @@ func (c *credentialCache) sourceVersion() string {
 // are valid, only one caller waits for their renewal, and a failed renewal is not an error.
 func (c *credentialCache) ensureValid(ctx context.Context) (*cachedCredentials, error) {
 	old := c.current.Load()
-	if !c.valid(old) {
+	if !c.isValid(old) {
 		return c.load(ctx, old)
 	}
 	if old.Expiration.IsZero() || c.opts.Now().Before(old.renewAt) {
@@ -127,13 +127,13 @@ func (c *credentialCache) ensureValid(ctx context.Context) (*cachedCredentials, 
 		return old, nil
 	}
 	renewed, err := c.load(ctx, &postponed)
-	if err != nil && c.valid(old) {
+	if err != nil && c.isValid(old) {
 		return old, nil
 	}
 	return renewed, err
 }
 
-func (c *credentialCache) valid(creds *cachedCredentials) bool {
+func (c *credentialCache) isValid(creds *cachedCredentials) bool {
 	return creds != nil && creds.sourceVersion == c.sourceVersion() &&
 		(creds.Expiration.IsZero() || c.opts.Now().Before(creds.Expiration))
 }
@@ -159,7 +159,7 @@ func (c *credentialCache) load(ctx context.Context, old *cachedCredentials) (*ca
 	case <-ctx.Done():
 		return nil, c.wrapError(ctx, ctx.Err())
 	}
-	if creds := c.current.Load(); c.valid(creds) && (old == nil || creds.Value != old.Value) {
+	if creds := c.current.Load(); c.isValid(creds) && (old == nil || creds.Value != old.Value) {
 		return creds, nil
 	}
 	creds := &cachedCredentials{sourceVersion: c.sourceVersion()}
@@ -175,14 +175,14 @@ func (c *credentialCache) load(ctx context.Context, old *cachedCredentials) (*ca
 // wrapError describes a failure to load credentials. Unless the failure is transient, the result
 // matches ErrDenied.
 func (c *credentialCache) wrapError(ctx context.Context, err error) error {
-	kind := permanent
+	kind := failurePermanent
 	if classified, ok := errors.AsType[classifiedError](err); ok {
 		kind = classified.kind
 	}
 	if ctx.Err() != nil {
-		kind, err = transient, errStalled
+		kind, err = failureTransient, errStalled
 	}
-	if err = fmt.Errorf("failed to load credentials from %s: %w", c.source.name(), err); kind != transient {
+	if err = fmt.Errorf("failed to load credentials from %s: %w", c.source.name(), err); kind != failureTransient {
 		err = fmt.Errorf("%w: %s", ErrDenied, err.Error())
 	}
 	return classifiedError{err, kind}

@@ -20,24 +20,24 @@ import (
 	"time"
 )
 
-// cloud is a loopback server that fakes S3, STS, the container credentials agent and the instance
+// fakeAWS is a loopback server that fakes S3, STS, the container credentials agent and the instance
 // metadata service. Stores that it opens use a fake environment and cannot dial any other address.
-type cloud struct {
+type fakeAWS struct {
 	*httptest.Server
 	t   *testing.T
 	env map[string]string
 
 	mu                 sync.Mutex
 	now                time.Time
-	issued             int    // credentials so far; the nth have the key "keyN" and are valid for an hour
+	numIssued          int    // credentials so far; the nth have the key "keyN" and are valid for an hour
 	credentialRequests int    // requests to the credential services
-	status             int    // if not zero, the status of the credential services
+	credentialStatus   int    // if not zero, the status of the credential services
 	signedBy           string // the key and the token of the last S3 request
-	revoked            string // S3 rejects this key
+	revokedKey         string // S3 rejects this key
 }
 
-func newCloud(t *testing.T) *cloud {
-	c := &cloud{t: t, now: time.Now()}
+func newFakeAWS(t *testing.T) *fakeAWS {
+	c := &fakeAWS{t: t, now: time.Now()}
 	c.Server = httptest.NewServer(c)
 	t.Cleanup(c.Close)
 	token := writeFile(t, filepath.Join(t.TempDir(), "token"), "secret-token\n")
@@ -57,28 +57,28 @@ func writeFile(t *testing.T, file, text string) string {
 	return file
 }
 
-func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+func (c *fakeAWS) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if strings.HasPrefix(r.URL.Path, "/vault/") {
 		_, key, _ := strings.Cut(r.Header.Get("Authorization"), "Credential=")
 		key, _, _ = strings.Cut(key, "/")
-		if c.signedBy = key + " " + r.Header.Get("X-Amz-Security-Token"); key != "" && key == c.revoked {
+		if c.signedBy = key + " " + r.Header.Get("X-Amz-Security-Token"); key != "" && key == c.revokedKey {
 			http.Error(w, "<Error><Code>ExpiredToken</Code></Error>", http.StatusBadRequest)
 			return
 		}
 		w.WriteHeader(http.StatusNoContent)
 		return
 	}
-	if c.credentialRequests++; c.status != 0 {
-		http.Error(w, "<Error><Code>Refused</Code><Message>secret-token</Message></Error>", c.status)
+	if c.credentialRequests++; c.credentialStatus != 0 {
+		http.Error(w, "<Error><Code>Refused</Code><Message>secret-token</Message></Error>", c.credentialStatus)
 		return
 	}
 	const roles = "/latest/meta-data/iam/security-credentials/"
 	const document = `{"AccessKeyId":"key%d","SecretAccessKey":"secret","Token":"token%[1]d","Expiration":%q}`
 	issue := func(format string) {
-		c.issued++
-		_, _ = fmt.Fprintf(w, format, c.issued, c.now.Add(time.Hour).Format(time.RFC3339))
+		c.numIssued++
+		_, _ = fmt.Fprintf(w, format, c.numIssued, c.now.Add(time.Hour).Format(time.RFC3339))
 	}
 	switch request, session := r.Method+" "+r.URL.Path, r.Header.Get("X-Aws-Ec2-Metadata-Token") == "session"; {
 	case request == "POST /sts" && r.FormValue("Action") == "AssumeRoleWithWebIdentity" &&
@@ -97,18 +97,18 @@ func (c *cloud) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (c *cloud) locked(do func()) {
+func (c *fakeAWS) withLock(do func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	do()
 }
 
-func (c *cloud) advance(d time.Duration) { c.locked(func() { c.now = c.now.Add(d) }) }
+func (c *fakeAWS) advanceClock(d time.Duration) { c.withLock(func() { c.now = c.now.Add(d) }) }
 
-func (c *cloud) open(o Options) (*Store, error) {
-	o.retry, o.getenv = quickRetries, func(name string) string { return c.env[name] }
+func (c *fakeAWS) open(o Options) (*Store, error) {
+	o.retry, o.getenv = shortBudgetPolicy, func(name string) string { return c.env[name] }
 	o.Now = func() (now time.Time) {
-		c.locked(func() { now = c.now })
+		c.withLock(func() { now = c.now })
 		return now
 	}
 	o.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -121,7 +121,7 @@ func (c *cloud) open(o Options) (*Store, error) {
 	return Open("s3://vault?region=us-east-1&endpoint="+c.URL, o)
 }
 
-func (c *cloud) store(o Options) *Store {
+func (c *fakeAWS) mustOpen(o Options) *Store {
 	c.t.Helper()
 	s, err := c.open(o)
 	if err != nil {
@@ -130,7 +130,7 @@ func (c *cloud) store(o Options) *Store {
 	return s
 }
 
-func (c *cloud) wantSignedBy(s *Store, want string) {
+func (c *fakeAWS) wantSignedBy(s *Store, want string) {
 	c.t.Helper()
 	err := s.Delete(c.t.Context(), "a")
 	c.mu.Lock()
@@ -143,36 +143,36 @@ func (c *cloud) wantSignedBy(s *Store, want string) {
 func TestRoleCredentialsAreRenewed(t *testing.T) {
 	for _, source := range []string{SourceWebIdentity, SourceContainer, SourceInstance} {
 		t.Run(source, func(t *testing.T) {
-			c := newCloud(t)
-			s := c.store(Options{CredentialsSource: source})
+			c := newFakeAWS(t)
+			s := c.mustOpen(Options{CredentialsSource: source})
 			c.wantSignedBy(s, "key1 token1")
-			c.advance(50 * time.Minute)
+			c.advanceClock(50 * time.Minute)
 			c.wantSignedBy(s, "key1 token1")
-			c.advance(6 * time.Minute)
+			c.advanceClock(6 * time.Minute)
 			c.wantSignedBy(s, "key2 token2")
 
-			c.locked(func() { c.revoked = "key2" })
+			c.withLock(func() { c.revokedKey = "key2" })
 			c.wantSignedBy(s, "key3 token3")
 
-			c.locked(func() { c.status = http.StatusNotFound })
-			c.advance(56 * time.Minute)
+			c.withLock(func() { c.credentialStatus = http.StatusNotFound })
+			c.advanceClock(56 * time.Minute)
 			c.wantSignedBy(s, "key3 token3") // still valid
-			c.advance(5 * time.Minute)
+			c.advanceClock(5 * time.Minute)
 			err := s.Delete(t.Context(), "a")
 			if !errors.Is(err, ErrDenied) || errors.Is(err, ErrNotFound) || strings.Contains(err.Error(), "secret") {
 				t.Errorf("after the expiration: %v", err)
 			}
-			c.locked(func() { c.status = 0 })
+			c.withLock(func() { c.credentialStatus = 0 })
 			c.wantSignedBy(s, "key4 token4")
 		})
 	}
 }
 
 func TestConcurrentRequestsShareOneRenewal(t *testing.T) {
-	c := newCloud(t)
-	s := c.store(Options{CredentialsSource: SourceContainer})
+	c := newFakeAWS(t)
+	s := c.mustOpen(Options{CredentialsSource: SourceContainer})
 	for _, elapsed := range []time.Duration{0, 56 * time.Minute, 2 * time.Hour} {
-		c.advance(elapsed)
+		c.advanceClock(elapsed)
 		var requests sync.WaitGroup
 		for range 8 {
 			requests.Go(func() {
@@ -191,13 +191,13 @@ func TestDefaultContactsNoCredentialService(t *testing.T) {
 		t.Setenv(name, "")
 	}
 	for _, advertised := range []bool{true, false} {
-		c := newCloud(t)
+		c := newFakeAWS(t)
 		if !advertised {
 			c.env = nil
 		}
-		c.wantSignedBy(c.store(Options{}), " ")
+		c.wantSignedBy(c.mustOpen(Options{}), " ")
 		missing := Options{CredentialsFile: filepath.Join(t.TempDir(), "missing")}
-		if err := c.store(missing).Delete(t.Context(), "a"); !errors.Is(err, ErrDenied) {
+		if err := c.mustOpen(missing).Delete(t.Context(), "a"); !errors.Is(err, ErrDenied) {
 			t.Errorf("without the credentials file: %v", err)
 		}
 		if c.credentialRequests > 0 {
@@ -221,7 +221,7 @@ func TestInvalidCredentialSettings(t *testing.T) {
 		{Options{CredentialsSource: SourceContainer}, "AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://agent.invalid", "must use https"},
 		{Options{CAFile: "ca.pem"}, "", "", "requires an https:// endpoint"},
 	} {
-		c := newCloud(t)
+		c := newFakeAWS(t)
 		c.env[bad.variable] = bad.value
 		_, err := c.open(bad.o)
 		if text := fmt.Sprint(err); !strings.Contains(text, bad.want) || !strings.Contains(text, bad.variable) || strings.Contains(text, "secret") {
@@ -249,8 +249,8 @@ func TestSTSEndpointFollowsTheRegion(t *testing.T) {
 	}
 }
 
-// processProfile returns a credentials file whose credential_process runs a shell script.
-func processProfile(t *testing.T, script string) Options {
+// credentialProcessOptions returns a credentials file whose credential_process runs a shell script.
+func credentialProcessOptions(t *testing.T, script string) Options {
 	if _, err := exec.LookPath("sh"); err != nil {
 		t.Skip(err)
 	}
@@ -261,21 +261,21 @@ func processProfile(t *testing.T, script string) Options {
 }
 
 func TestCredentialProcessIsRunAgain(t *testing.T) {
-	c, output := newCloud(t), filepath.Join(t.TempDir(), "output")
-	s := c.store(processProfile(t, "cat '"+output+"'"))
+	c, output := newFakeAWS(t), filepath.Join(t.TempDir(), "output")
+	s := c.mustOpen(credentialProcessOptions(t, "cat '"+output+"'"))
 	const document = `{"Version":1,"AccessKeyId":%q,"SecretAccessKey":"secret","SessionToken":"token","Expiration":%q}`
 	writeFile(t, output, fmt.Sprintf(document, "first", c.now.Add(time.Minute).Format(time.RFC3339)))
 	c.wantSignedBy(s, "first token")
 	writeFile(t, output, fmt.Sprintf(document, "second", c.now.Add(time.Hour).Format(time.RFC3339)))
 	c.wantSignedBy(s, "first token")
-	c.advance(31 * time.Second)
+	c.advanceClock(31 * time.Second)
 	c.wantSignedBy(s, "second token")
 }
 
 func TestCredentialProcessIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := newCloud(t).store(processProfile(t, "exec sleep 3600")).Delete(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
+	if err := newFakeAWS(t).mustOpen(credentialProcessOptions(t, "exec sleep 3600")).Delete(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Error(err)
 	}
 }
@@ -288,10 +288,10 @@ func TestCredentialErrorsContainNoSecrets(t *testing.T) {
 		"invalid syntax": file("[default]\nhunter2\n"),
 		"does not exist": file("[other]\nkey = hunter2\n"),
 		"must set":       file("[default]\naws_access_key_id = hunter2\n"),
-		"exit status 3":  processProfile(t, "echo hunter2; echo hunter2 >&2; exit 3"),
-		"not a valid":    processProfile(t, `echo '{"Expiration":"hunter2"}'`),
+		"exit status 3":  credentialProcessOptions(t, "echo hunter2; echo hunter2 >&2; exit 3"),
+		"not a valid":    credentialProcessOptions(t, `echo '{"Expiration":"hunter2"}'`),
 	} {
-		err := newCloud(t).store(o).Delete(t.Context(), "a")
+		err := newFakeAWS(t).mustOpen(o).Delete(t.Context(), "a")
 		if !errors.Is(err, ErrDenied) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%v, want %q", err, want)
 		}
@@ -299,7 +299,7 @@ func TestCredentialErrorsContainNoSecrets(t *testing.T) {
 }
 
 func TestPrivateCA(t *testing.T) {
-	c := &cloud{t: t}
+	c := &fakeAWS{t: t}
 	c.Server = httptest.NewUnstartedServer(c)
 	c.Config.ErrorLog = log.New(io.Discard, "", 0)
 	c.StartTLS()
@@ -307,13 +307,13 @@ func TestPrivateCA(t *testing.T) {
 	dir := t.TempDir()
 	o := Options{CredentialsFile: writeFile(t, filepath.Join(dir, "ini"),
 		"[default]\naws_access_key_id = key\naws_secret_access_key = secret\n")}
-	err := c.store(o).Delete(t.Context(), "a")
+	err := c.mustOpen(o).Delete(t.Context(), "a")
 	if err == nil || !strings.Contains(err.Error(), "certificate") || strings.Contains(err.Error(), "times") {
 		t.Errorf("without the CA: %v", err)
 	}
 	o.CAFile = writeFile(t, filepath.Join(dir, "ca"),
 		string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Certificate().Raw})))
-	c.wantSignedBy(c.store(o), "key ")
+	c.wantSignedBy(c.mustOpen(o), "key ")
 	o.CAFile = o.CredentialsFile
 	if _, err := c.open(o); err == nil || !strings.Contains(err.Error(), "no PEM certificates") {
 		t.Errorf("with a file that is not a certificate: %v", err)

@@ -21,7 +21,7 @@ import (
 type fileSource struct {
 	path, profile string
 	client        *http.Client
-	loaded        bool // the file has been parsed before; guarded by credentialCache.loadLock
+	everLoaded    bool // the file has been parsed before; guarded by credentialCache.loadLock
 }
 
 func newFileSource(o Options, client *http.Client) *fileSource {
@@ -37,12 +37,12 @@ func (s *fileSource) load(ctx context.Context) (credentials.Value, error) {
 	}
 	keys, err := parseProfile(text, s.profile)
 	switch {
-	case err != nil && s.loaded: // the file may be in the middle of a rewrite
-		return credentials.Value{}, classifiedError{err, maybeTransient}
+	case err != nil && s.everLoaded: // the file may be in the middle of a rewrite
+		return credentials.Value{}, classifiedError{err, failureMaybeTransient}
 	case err != nil:
 		return credentials.Value{}, err
 	}
-	switch s.loaded = true; {
+	switch s.everLoaded = true; {
 	case keys["aws_access_key_id"] != "":
 		return temporaryCredentials{
 			AccessKeyID: keys["aws_access_key_id"], SecretAccessKey: keys["aws_secret_access_key"],
@@ -88,13 +88,13 @@ func parseProfile(text []byte, profile string) (map[string]string, error) {
 	return keys, nil
 }
 
-// commandWord matches one argument of a command line. Double quotes protect spaces.
-var commandWord = regexp.MustCompile(`(?:"[^"]*"|[^\s"])+`)
+// commandArgPattern matches one argument of a command line. Double quotes protect spaces.
+var commandArgPattern = regexp.MustCompile(`(?:"[^"]*"|[^\s"])+`)
 
 // runCredentialProcess runs a credential_process command. Errors omit the command's arguments and
 // output, which may contain secrets.
 func runCredentialProcess(ctx context.Context, command string) (credentials.Value, error) {
-	args := commandWord.FindAllString(command, -1)
+	args := commandArgPattern.FindAllString(command, -1)
 	if len(args) == 0 {
 		return credentials.Value{}, errors.New("credential_process is empty")
 	}

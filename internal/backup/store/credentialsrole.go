@@ -45,9 +45,9 @@ func credentialsClient(transport *http.Transport) *http.Client {
 	}
 }
 
-// localClient returns a client that bypasses any HTTP proxy, because a proxy cannot reach the
+// clientWithoutProxy returns a client that bypasses any HTTP proxy, because a proxy cannot reach the
 // credential services on this machine.
-func (e roleEnvironment) localClient() *http.Client {
+func (e roleEnvironment) clientWithoutProxy() *http.Client {
 	direct := e.transport.Clone()
 	direct.Proxy = nil
 	return credentialsClient(direct)
@@ -116,7 +116,7 @@ func (s *webIdentitySource) load(ctx context.Context) (credentials.Value, error)
 		"Action": {"AssumeRoleWithWebIdentity"}, "Version": {credentials.STSVersion}, "RoleArn": {s.role},
 		"RoleSessionName": {cmp.Or(s.env.getenv("AWS_ROLE_SESSION_NAME"), "starling")}, "WebIdentityToken": {token},
 	}
-	body, err := fetch(ctx, s.client, http.MethodPost, s.sts, form.Encode(), "Content-Type",
+	body, err := callCredentialService(ctx, s.client, http.MethodPost, s.sts, form.Encode(), "Content-Type",
 		"application/x-www-form-urlencoded")
 	if err != nil {
 		return credentials.Value{}, err
@@ -165,7 +165,7 @@ func newContainerSource(e roleEnvironment) (credentialSource, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &containerSource{env: e, client: e.localClient(), endpoint: endpoint}, nil
+	return &containerSource{env: e, client: e.clientWithoutProxy(), endpoint: endpoint}, nil
 }
 
 func (s *containerSource) name() string { return "the container agent at " + s.endpoint.Host }
@@ -177,7 +177,7 @@ func (s *containerSource) load(ctx context.Context) (_ credentials.Value, err er
 			return credentials.Value{}, err
 		}
 	}
-	body, err := fetch(ctx, s.client, http.MethodGet, s.endpoint, "", "Authorization", token)
+	body, err := callCredentialService(ctx, s.client, http.MethodGet, s.endpoint, "", "Authorization", token)
 	if err != nil {
 		return credentials.Value{}, err
 	}
@@ -209,23 +209,23 @@ func newInstanceSource(e roleEnvironment) (credentialSource, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &instanceSource{client: e.localClient(), endpoint: endpoint}, nil
+	return &instanceSource{client: e.clientWithoutProxy(), endpoint: endpoint}, nil
 }
 
 func (s *instanceSource) name() string { return "instance metadata at " + s.endpoint.Host }
 
 func (s *instanceSource) load(ctx context.Context) (credentials.Value, error) {
-	token, err := fetch(ctx, s.client, http.MethodPut, s.endpoint.JoinPath(credentials.TokenPath), "",
+	token, err := callCredentialService(ctx, s.client, http.MethodPut, s.endpoint.JoinPath(credentials.TokenPath), "",
 		credentials.TokenRequestTTLHeader, "300")
 	if err != nil {
 		return credentials.Value{}, err
 	}
 	roles := s.endpoint.JoinPath(credentials.DefaultIAMSecurityCredsPath)
-	role, err := fetch(ctx, s.client, http.MethodGet, roles, "", credentials.TokenRequestHeader, string(token))
+	role, err := callCredentialService(ctx, s.client, http.MethodGet, roles, "", credentials.TokenRequestHeader, string(token))
 	if err != nil {
 		return credentials.Value{}, fmt.Errorf("cannot determine the role of the instance: %w", err)
 	}
-	body, err := fetch(ctx, s.client, http.MethodGet, roles.JoinPath(strings.TrimSpace(string(role))), "",
+	body, err := callCredentialService(ctx, s.client, http.MethodGet, roles.JoinPath(strings.TrimSpace(string(role))), "",
 		credentials.TokenRequestHeader, string(token))
 	if err != nil {
 		return credentials.Value{}, err
@@ -240,12 +240,12 @@ func readToken(file string) (string, error) {
 	return strings.TrimSpace(string(token)), err
 }
 
-// stsErrorCode extracts the error code from an XML error response of the AWS Security Token
+// stsErrorCodePattern extracts the error code from an XML error response of the AWS Security Token
 // Service. Only the code is reported, because the message can quote the secret identity token.
-var stsErrorCode = regexp.MustCompile(`<Code>([A-Za-z]{1,64})</Code>`)
+var stsErrorCodePattern = regexp.MustCompile(`<Code>([A-Za-z]{1,64})</Code>`)
 
-// fetch sends a request with at most one header to a credential service, and returns the response.
-func fetch(
+// callCredentialService sends a request with at most one header to a credential service, and returns the response.
+func callCredentialService(
 	ctx context.Context, client *http.Client, method string, u *url.URL, body, header, value string,
 ) ([]byte, error) {
 	req, err := http.NewRequestWithContext(ctx, method, u.String(), strings.NewReader(body))
@@ -258,20 +258,20 @@ func fetch(
 	resp, err := client.Do(req)
 	if err != nil {
 		// Unwrap the *url.Error, because its text includes the URL, whose path may be a secret.
-		return nil, classifiedError{errors.Unwrap(err), classify(err)}
+		return nil, classifiedError{errors.Unwrap(err), classifyError(err)}
 	}
 	defer func() { _ = resp.Body.Close() }() // a close error cannot affect the data already read
 	response, err := io.ReadAll(io.LimitReader(resp.Body, maxCredentialsResponseBytes))
 	if err != nil {
-		return nil, classifiedError{err, transient}
+		return nil, classifiedError{err, failureTransient}
 	}
 	if resp.StatusCode == http.StatusOK {
 		return response, nil
 	}
 	kind, reason := classifyStatus(resp.StatusCode), http.StatusText(resp.StatusCode)
-	if code := stsErrorCode.FindSubmatch(response); code != nil {
+	if code := stsErrorCodePattern.FindSubmatch(response); code != nil {
 		if reason = string(code[1]); reason == "IDPCommunicationError" || reason == "Throttling" {
-			kind = transient
+			kind = failureTransient
 		}
 	}
 	return nil, classifiedError{fmt.Errorf("HTTP status %d (%s)", resp.StatusCode, reason), kind}

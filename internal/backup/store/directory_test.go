@@ -17,17 +17,17 @@ import (
 	"time"
 )
 
-const someCluster = "00112233445566778899aabbccddeeff"
+const testClusterFolder = "00112233445566778899aabbccddeeff"
 
-func check(t *testing.T, errs ...error) {
+func mustSucceed(t *testing.T, errs ...error) {
 	t.Helper()
 	if err := errors.Join(errs...); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// tryAll runs each operation once and returns the errors by operation.
-func tryAll(ctx context.Context, s *Store) map[string]error {
+// runEachOperation runs each operation once and returns the errors by operation.
+func runEachOperation(ctx context.Context, s *Store) map[string]error {
 	errs := map[string]error{
 		"create": s.Create(ctx, "log/new", strings.NewReader("x"), 1), "delete": s.Delete(ctx, "log/1"),
 		"replace": s.Replace(ctx, "log/new", strings.NewReader("x"), 1), "list": nil,
@@ -44,21 +44,21 @@ func tryAll(ctx context.Context, s *Store) map[string]error {
 
 func TestUnmountedDirectoryIsNotEmpty(t *testing.T) {
 	root, disk := filepath.Join(t.TempDir(), "mount"), filepath.Join(t.TempDir(), "disk")
-	check(t, os.Mkdir(root, 0o755))
-	create(t, open(t, root, Options{}), markerName, markerName)
-	s := open(t, root, Options{})
-	create(t, s, "log/1", "log/1")
-	check(t, os.Rename(root, disk))
+	mustSucceed(t, os.Mkdir(root, 0o755))
+	mustCreate(t, mustOpen(t, root, Options{}), markerName, markerName)
+	s := mustOpen(t, root, Options{})
+	mustCreate(t, s, "log/1", "log/1")
+	mustSucceed(t, os.Rename(root, disk))
 	for _, state := range []string{"missing", "empty"} {
-		for op, err := range tryAll(t.Context(), s) {
+		for op, err := range runEachOperation(t.Context(), s) {
 			if !errors.Is(err, ErrUnavailable) || errors.Is(err, ErrNotFound) {
 				t.Errorf("%s with the mount point %s: %v", op, state, err)
 			}
 		}
-		check(t, os.MkdirAll(root, 0o755))
+		mustSucceed(t, os.MkdirAll(root, 0o755))
 	}
-	check(t, os.Remove(root), os.Rename(disk, root)) // Remove fails if anything was written there
-	if got := names(t, s, "", ""); !slices.Equal(got, []string{markerName, "log/1"}) {
+	mustSucceed(t, os.Remove(root), os.Rename(disk, root)) // Remove fails if anything was written there
+	if got := listNames(t, s, "", ""); !slices.Equal(got, []string{markerName, "log/1"}) {
 		t.Errorf("after mounting again: %q", got)
 	}
 }
@@ -69,12 +69,12 @@ func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
 
 func TestUnmountDuringWrite(t *testing.T) {
 	root, disk := filepath.Join(t.TempDir(), "mount"), filepath.Join(t.TempDir(), "disk")
-	check(t, os.Mkdir(root, 0o755))
-	s, source := open(t, root, Options{}), strings.NewReader("log/1")
-	unmount := sync.OnceFunc(func() { check(t, os.Rename(root, disk), os.Mkdir(root, 0o755)) })
-	check(t, s.Create(t.Context(), "log/1", readerFunc(func(p []byte) (int, error) { unmount(); return source.Read(p) }), 5))
-	check(t, os.Remove(root))
-	if got := names(t, open(t, disk, Options{}), "", ""); !slices.Equal(got, []string{"log/1"}) {
+	mustSucceed(t, os.Mkdir(root, 0o755))
+	s, source := mustOpen(t, root, Options{}), strings.NewReader("log/1")
+	unmount := sync.OnceFunc(func() { mustSucceed(t, os.Rename(root, disk), os.Mkdir(root, 0o755)) })
+	mustSucceed(t, s.Create(t.Context(), "log/1", readerFunc(func(p []byte) (int, error) { unmount(); return source.Read(p) }), 5))
+	mustSucceed(t, os.Remove(root))
+	if got := listNames(t, mustOpen(t, disk, Options{}), "", ""); !slices.Equal(got, []string{"log/1"}) {
 		t.Errorf("on the disk: %q", got)
 	}
 }
@@ -96,13 +96,13 @@ func TestHungDirectory(t *testing.T) {
 		}
 		cancel()
 	}()
-	for op, err := range tryAll(ctx, hung(time.Hour)) {
+	for op, err := range runEachOperation(ctx, hung(time.Hour)) {
 		if !errors.Is(err, context.Canceled) {
 			t.Errorf("canceled %s: %v", op, err)
 		}
 	}
 	for range maxHungFSCalls { // the bound also holds if the store is reopened
-		for op, err := range tryAll(t.Context(), hung(time.Millisecond)) {
+		for op, err := range runEachOperation(t.Context(), hung(time.Millisecond)) {
 			if !errors.Is(err, ErrUnavailable) {
 				t.Fatalf("%s: %v", op, err)
 			}
@@ -120,20 +120,20 @@ func TestHungDirectory(t *testing.T) {
 	if left, _ := os.ReadDir(filepath.Join(root, "log")); len(left) > 0 {
 		t.Errorf("abandoned writes left %v", left)
 	}
-	create(t, open(t, root, Options{}), "log/1", "log/1")
+	mustCreate(t, mustOpen(t, root, Options{}), "log/1", "log/1")
 }
 
-func TestForeignEntries(t *testing.T) {
+func TestUnrelatedFilesAreIgnored(t *testing.T) {
 	root, outside := t.TempDir(), t.TempDir()
-	s := open(t, root, Options{})
-	create(t, s, "log/1", "log/1")
+	s := mustOpen(t, root, Options{})
+	mustCreate(t, s, "log/1", "log/1")
 	at := func(name string) string { return filepath.Join(root, name) }
 	for _, name := range []string{".DS_Store", "log/._1", ".snapshot/daily/log/1", "log/.snapshot/1", "lost+found/#12"} {
-		check(t, os.MkdirAll(filepath.Dir(at(name)), 0o755), os.WriteFile(at(name), nil, 0o644))
+		mustSucceed(t, os.MkdirAll(filepath.Dir(at(name)), 0o755), os.WriteFile(at(name), nil, 0o644))
 	}
-	check(t, syscall.Mkfifo(at("log/fifo"), 0o644), os.Symlink("nowhere", at("log/dangling")), os.Symlink(".", at("loop")),
+	mustSucceed(t, syscall.Mkfifo(at("log/fifo"), 0o644), os.Symlink("nowhere", at("log/dangling")), os.Symlink(".", at("loop")),
 		os.Symlink(outside, at("outside")))
-	if got := names(t, s, "", ""); !slices.Equal(got, []string{"log/1"}) {
+	if got := listNames(t, s, "", ""); !slices.Equal(got, []string{"log/1"}) {
 		t.Errorf("listed %q", got)
 	}
 	if _, err := s.Read(t.Context(), "log/fifo", 0, 1); !errors.Is(err, ErrNotFound) {
@@ -147,13 +147,13 @@ func TestForeignEntries(t *testing.T) {
 }
 
 func TestConcurrentCreateHasOneWinner(t *testing.T) {
-	s, errs := open(t, t.TempDir(), Options{}), make([]error, 8)
+	s, errs := mustOpen(t, t.TempDir(), Options{}), make([]error, 8)
 	var writers sync.WaitGroup
 	for i := range errs {
 		writers.Go(func() { errs[i] = s.Create(t.Context(), "log/a/1", strings.NewReader(fmt.Sprint(i)), 1) })
 	}
 	writers.Wait()
-	winner := read(t, s, "log/a/1", 0, 10)
+	winner := mustRead(t, s, "log/a/1", 0, 10)
 	for i, err := range errs {
 		if won := fmt.Sprint(i) == winner; won && err != nil || !won && !errors.Is(err, ErrExists) {
 			t.Errorf("writer %d, with content %q stored: %v", i, winner, err)
@@ -165,11 +165,11 @@ func TestModeIsInherited(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o077))
 	for mode, fileMode := range map[fs.FileMode]fs.FileMode{0o700: 0o600, 0o755: 0o644, 0o770: 0o640} {
 		root := t.TempDir()
-		check(t, os.Chmod(root, mode), os.Mkdir(filepath.Join(root, "old"), 0o700))
-		create(t, open(t, root, Options{}), "old/new/1", "x")
+		mustSucceed(t, os.Chmod(root, mode), os.Mkdir(filepath.Join(root, "old"), 0o700))
+		mustCreate(t, mustOpen(t, root, Options{}), "old/new/1", "x")
 		for name, want := range map[string]fs.FileMode{"old": mode, "old/new": mode, "old/new/1": fileMode} {
 			info, err := os.Stat(filepath.Join(root, name))
-			if check(t, err); info.Mode().Perm() != want {
+			if mustSucceed(t, err); info.Mode().Perm() != want {
 				t.Errorf("%s in a root with mode %v has mode %v, want %v", name, mode, info.Mode(), want)
 			}
 		}
@@ -181,25 +181,25 @@ func TestModeIsInherited(t *testing.T) {
 func TestSharedByUsers(t *testing.T) {
 	const group, variable = 54320, "STORE_TEST_ROLE"
 	if role, root, ok := strings.Cut(os.Getenv(variable), ":"); ok {
-		playRole(t, role, open(t, root, Options{}))
+		runSubprocessRole(t, role, mustOpen(t, root, Options{}))
 		return
 	}
 	if os.Geteuid() != 0 {
 		t.Skip("only the superuser can start processes as other users")
 	}
 	dir, err := os.MkdirTemp("", "starling-users-") // other users cannot enter t.TempDir
-	check(t, err)
+	mustSucceed(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	root, program := filepath.Join(dir, "archive"), filepath.Join(dir, "test")
 	binary, err := os.ReadFile(os.Args[0])
-	check(t, err, os.Chmod(dir, 0o755), os.WriteFile(program, binary, 0o755), os.Chmod(program, 0o755), os.Mkdir(root, 0o700),
+	mustSucceed(t, err, os.Chmod(dir, 0o755), os.WriteFile(program, binary, 0o755), os.Chmod(program, 0o755), os.Mkdir(root, 0o700),
 		os.Chmod(root, 0o770), os.Mkdir(root+"/lost+found", 0o700), os.Mkdir(root+"/other-team", 0o700))
 	if err := os.Chown(root, 0, group); err != nil {
 		t.Skipf("this user namespace has no other users: %v", err)
 	}
 	for i, role := range []string{"a", "b", "prune", "denied"} {
 		if role == "denied" {
-			check(t, os.Chmod(filepath.Join(root, someCluster, "log/b"), 0o700))
+			mustSucceed(t, os.Chmod(filepath.Join(root, testClusterFolder, "log/b"), 0o700))
 		}
 		id := uint32(group + 1 + i)
 		cmd := exec.CommandContext(t.Context(), program, "-test.run=^TestSharedByUsers$")
@@ -211,18 +211,18 @@ func TestSharedByUsers(t *testing.T) {
 	}
 }
 
-func playRole(t *testing.T, role string, s *Store) {
+func runSubprocessRole(t *testing.T, role string, s *Store) {
 	syscall.Umask(0o077) // as in the systemd unit
-	object := func(node string) string { return someCluster + "/log/" + node + "/1" }
+	object := func(node string) string { return testClusterFolder + "/log/" + node + "/1" }
 	switch role {
 	case "prune":
-		if got := names(t, s, "", ""); !slices.Equal(got, []string{object("a"), object("b")}) {
+		if got := listNames(t, s, "", ""); !slices.Equal(got, []string{object("a"), object("b")}) {
 			t.Fatalf("listed %q", got)
 		}
-		if got := read(t, s, object("a"), 0, 100); got != object("a") {
+		if got := mustRead(t, s, object("a"), 0, 100); got != object("a") {
 			t.Errorf("read %q", got)
 		}
-		check(t, s.Delete(t.Context(), object("a")))
+		mustSucceed(t, s.Delete(t.Context(), object("a")))
 	case "denied":
 		var last error
 		for _, last = range s.List(t.Context(), "", "") {
@@ -231,6 +231,6 @@ func playRole(t *testing.T, role string, s *Store) {
 			t.Errorf("listing with an unreadable directory of the archive: %v", last)
 		}
 	default:
-		create(t, s, object(role), object(role))
+		mustCreate(t, s, object(role), object(role))
 	}
 }

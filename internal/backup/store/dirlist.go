@@ -41,7 +41,7 @@ type dirWalker struct {
 // consumer wants more.
 func (l *dirWalker) walk(dir string, yield func(Entry, error) bool) (more bool, err error) {
 	entries, err := l.readDirectory(dir)
-	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) && l.mayIgnore(dir) {
+	if errors.Is(err, fs.ErrNotExist) || errors.Is(err, fs.ErrPermission) && l.canSkipUnreadable(dir) {
 		return true, nil
 	}
 	if err != nil {
@@ -60,10 +60,10 @@ func (l *dirWalker) walk(dir string, yield func(Entry, error) bool) (more bool, 
 	return true, nil
 }
 
-// mayIgnore reports whether a listing may skip dir if it lacks permission to read dir. That is safe
+// canSkipUnreadable reports whether a listing may skip dir if it lacks permission to read dir. That is safe
 // only for directories unrelated to the archive. Within a cluster's folder, skipping a directory
 // would hide objects.
-func (l *dirWalker) mayIgnore(dir string) bool {
+func (l *dirWalker) canSkipUnreadable(dir string) bool {
 	top, _, _ := strings.Cut(dir, "/")
 	return dir != "" && !IsClusterFolder(top) && !strings.HasPrefix(l.prefix, top+"/")
 }
@@ -98,7 +98,7 @@ func (l *dirWalker) readDirectory(dir string) ([]Entry, error) {
 		return nil, wrapListError(dir, err)
 	}
 	names = slices.DeleteFunc(names, func(name string) bool {
-		return isForeignName(name) || !l.wantsFile(dir+name) && !l.wantsDirectory(dir+name+"/")
+		return isNonObjectName(name) || !l.wantsFile(dir+name) && !l.wantsDirectory(dir+name+"/")
 	})
 	var entries []Entry
 	for batch := range slices.Chunk(names, statBatchSize) {

@@ -61,9 +61,9 @@ type fsSession struct {
 }
 
 // do runs step in its own goroutine, and abandons it after s.timeout or when s.ctx is done.
-func (s *fsSession) do(step func() error) error { return s.doWithin(s.timeout, step) }
+func (s *fsSession) do(step func() error) error { return s.doWithTimeout(s.timeout, step) }
 
-func (s *fsSession) doWithin(timeout time.Duration, step func() error) error {
+func (s *fsSession) doWithTimeout(timeout time.Duration, step func() error) error {
 	if s.endErr != nil {
 		return s.endErr
 	}
@@ -109,7 +109,7 @@ func (s *fsSession) runStep(timeout time.Duration, step func() error) error {
 }
 
 // onClose registers f to run when the session ends. It may be called only from within a function
-// that was passed to do or doWithin.
+// that was passed to do or doWithTimeout.
 func (s *fsSession) onClose(f func()) { s.cleanups = append(s.cleanups, f) }
 
 func (s *fsSession) cleanUp() {

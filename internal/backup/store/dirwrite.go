@@ -48,7 +48,7 @@ func (d *dirBackend) write(ctx context.Context, name string, object io.Reader, s
 		err = fmt.Errorf("object has %d bytes, expected %d", n, size)
 	}
 	if err == nil {
-		err = s.doWithin(d.timeout+time.Duration(size/minSyncBytesPerSecond)*time.Second, func() error {
+		err = s.doWithTimeout(d.timeout+time.Duration(size/minSyncBytesPerSecond)*time.Second, func() error {
 			return errors.Join(file.Sync(), file.Close())
 		})
 	}

@@ -17,10 +17,10 @@ func IsClusterFolder(name string) bool {
 	return err == nil && len(id) == 16 && hex.EncodeToString(id) == name
 }
 
-// isForeignName reports whether name cannot belong to an object. File systems, file managers and
+// isNonObjectName reports whether name cannot belong to an object. File systems, file managers and
 // sync tools leave such entries: lost+found, .snapshot, .DS_Store, or an S3 key that ends in a
 // slash. Temporary files are foreign too.
-func isForeignName(name string) bool {
+func isNonObjectName(name string) bool {
 	for part := range strings.SplitSeq(name, "/") {
 		if part == "" || part[0] == '.' || part == "lost+found" {
 			return true
@@ -31,7 +31,7 @@ func isForeignName(name string) bool {
 
 // checkName rejects a name that List would not return.
 func checkName(name string) error {
-	if !fs.ValidPath(name) || isForeignName(name) {
+	if !fs.ValidPath(name) || isNonObjectName(name) {
 		return fmt.Errorf("invalid object name %q", name)
 	}
 	return nil

@@ -142,7 +142,7 @@ func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[En
 					return object.Err
 				}
 				name := strings.TrimPrefix(object.Key, b.prefix)
-				if !isForeignName(name) && !yield(Entry{Name: name, Size: object.Size,
+				if !isNonObjectName(name) && !yield(Entry{Name: name, Size: object.Size,
 					ModTime: object.LastModified}, nil) {
 					return nil
 				}

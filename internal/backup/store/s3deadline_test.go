@@ -31,7 +31,7 @@ func (l pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 // withFakeClock runs test against a store that has the default time limits and is served by serve.
 // If serve is nil, connections are refused.
 func withFakeClock(t *testing.T, serve http.HandlerFunc, test func(*testing.T, *Store)) {
-	_, o := s3(t, nil)
+	_, o := startFakeS3(t, nil)
 	synctest.Test(t, func(t *testing.T) {
 		listener, server := make(pipeListener), &http.Server{Handler: serve}
 		var serving sync.WaitGroup
@@ -49,7 +49,7 @@ func withFakeClock(t *testing.T, serve http.HandlerFunc, test func(*testing.T, *
 			_ = server.Close()
 			serving.Wait()
 		}()
-		test(t, open(t, "s3://vault?region=us-east-1&endpoint=http://127.0.0.1:9", o))
+		test(t, mustOpen(t, "s3://vault?region=us-east-1&endpoint=http://127.0.0.1:9", o))
 	})
 }
 
@@ -85,7 +85,7 @@ func sendSlowly(piece int) http.HandlerFunc {
 
 func TestTimeUntilFailure(t *testing.T) {
 	unavailable := func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) }
-	deaf := func(http.ResponseWriter, *http.Request) { time.Sleep(10 * time.Minute) }
+	neverRespond := func(http.ResponseWriter, *http.Request) { time.Sleep(10 * time.Minute) }
 	uploadLarge := func(ctx context.Context, s *Store) error {
 		return s.Create(ctx, "a", strings.NewReader(strings.Repeat("a", maxBufferedBytes)), maxBufferedBytes)
 	}
@@ -97,12 +97,12 @@ func TestTimeUntilFailure(t *testing.T) {
 	}{
 		"unavailable":           {unavailable, readMegabyte, false, time.Minute, time.Minute},
 		"wrong address":         {nil, readMegabyte, false, 2 * time.Second, 2 * time.Second},
-		"no response":           {deaf, readMegabyte, false, 10 * time.Second, 2 * time.Minute},
+		"no response":           {neverRespond, readMegabyte, false, 10 * time.Second, 2 * time.Minute},
 		"stalled body":          {sendSlowly(0), readMegabyte, false, time.Minute, 2 * time.Minute},
 		"trickling body":        {sendSlowly(1), readMegabyte, false, time.Minute, 2 * time.Minute},
 		"fast, unavailable":     {unavailable, uploadOneByte, true, 2 * time.Second, 2 * time.Second},
-		"fast, no response":     {deaf, uploadOneByte, true, 3 * time.Second, 4 * time.Second},
-		"fast, upload not read": {deaf, uploadLarge, true, 3 * time.Second, 4 * time.Second},
+		"fast, no response":     {neverRespond, uploadOneByte, true, 3 * time.Second, 4 * time.Second},
+		"fast, upload not read": {neverRespond, uploadLarge, true, 3 * time.Second, 4 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			withFakeClock(t, c.serve, func(t *testing.T, s *Store) {

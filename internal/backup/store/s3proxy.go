@@ -15,9 +15,9 @@ const sniffSize = 1024
 
 // These patterns match the opening tags of S3 documents.
 var (
-	errorTag            = regexp.MustCompile(`[<:]Code>`)
-	listingTag          = regexp.MustCompile(`[<:]List\w*Result`)
-	listBucketResultTag = regexp.MustCompile(`[<:]ListBucketResult`)
+	errorTagPattern         = regexp.MustCompile(`[<:]Code>`)
+	listingTagPattern       = regexp.MustCompile(`[<:]List\w*Result`)
+	listBucketResultPattern = regexp.MustCompile(`[<:]ListBucketResult`)
 )
 
 // responseCheckingTransport rejects responses that did not come from an S3 server, such as the
@@ -31,9 +31,9 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 	if err != nil {
 		return nil, err
 	}
-	if ignoredRange(req, resp) {
+	if isRangeIgnored(req, resp) {
 		_ = resp.Body.Close() // the response is discarded
-		return nil, classifiedError{errors.New("the store or a proxy ignored the Range header"), permanent}
+		return nil, classifiedError{errors.New("the store or a proxy ignored the Range header"), failurePermanent}
 	}
 	query := req.URL.Query()
 	var want *regexp.Regexp
@@ -41,9 +41,9 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 	case resp.StatusCode == http.StatusNotFound && req.Method != http.MethodHead:
 		// A 404 from S3 has an XML error body. A response to HEAD has no body to check, so
 		// s3Backend.stat confirms that case with a GET.
-		want = errorTag
+		want = errorTagPattern
 	case resp.StatusCode == http.StatusOK && (query.Has("list-type") || query.Has("versions")):
-		want = listingTag
+		want = listingTagPattern
 	default:
 		return resp, nil
 	}
@@ -52,9 +52,9 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 	case err != nil:
 	case !want.Match(start):
 		err = classifiedError{fmt.Errorf("the response with HTTP status %d is not from an S3 server; "+
-			"check the endpoint and any proxy", resp.StatusCode), maybeTransient}
-	case query.Has("versions") && listBucketResultTag.Match(start):
-		err = classifiedError{fmt.Errorf("the server does not list versions: %w", errors.ErrUnsupported), permanent}
+			"check the endpoint and any proxy", resp.StatusCode), failureMaybeTransient}
+	case query.Has("versions") && listBucketResultPattern.Match(start):
+		err = classifiedError{fmt.Errorf("the server does not list versions: %w", errors.ErrUnsupported), failurePermanent}
 	default:
 		return resp, nil
 	}
@@ -62,9 +62,9 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 	return nil, err
 }
 
-// ignoredRange reports whether a response holds the whole object although the request asked for a
+// isRangeIgnored reports whether a response holds the whole object although the request asked for a
 // byte range that starts at a nonzero offset.
-func ignoredRange(req *http.Request, resp *http.Response) bool {
+func isRangeIgnored(req *http.Request, resp *http.Response) bool {
 	wanted := req.Header.Get("Range")
 	return wanted != "" && !strings.HasPrefix(wanted, "bytes=0-") &&
 		resp.StatusCode == http.StatusOK && resp.Header.Get("Content-Range") == ""

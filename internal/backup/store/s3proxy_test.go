@@ -11,16 +11,16 @@ import (
 
 const proxyPage = "<html><body><h1>Back soon</h1></body></html>"
 
-// behindProxy returns an S3 store that contains the object "a". Later requests go to proxy first,
+// storeBehindProxy returns an S3 store that contains the object "a". Later requests go to proxy first,
 // which returns true if it has responded.
-func behindProxy(t *testing.T, policy retryPolicy, proxy func(http.ResponseWriter, *http.Request) bool) *Store {
+func storeBehindProxy(t *testing.T, policy retryPolicy, proxy func(http.ResponseWriter, *http.Request) bool) *Store {
 	var active atomic.Bool
-	address, o := s3(t, func(w http.ResponseWriter, r *http.Request) bool { return active.Load() && proxy(w, r) })
-	o.retry = patientRetries
-	create(t, open(t, address, o), "a", "0123456789")
+	address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool { return active.Load() && proxy(w, r) })
+	o.retry = longTimeoutPolicy
+	mustCreate(t, mustOpen(t, address, o), "a", "0123456789")
 	active.Store(true)
 	o.retry = policy
-	return open(t, address, o)
+	return mustOpen(t, address, o)
 }
 
 func respond(w http.ResponseWriter, status int, body string) bool {
@@ -30,10 +30,10 @@ func respond(w http.ResponseWriter, status int, body string) bool {
 }
 
 func TestProxyNotFoundIsNotAMissingObject(t *testing.T) {
-	s := behindProxy(t, quickRetries, func(w http.ResponseWriter, _ *http.Request) bool {
+	s := storeBehindProxy(t, shortBudgetPolicy, func(w http.ResponseWriter, _ *http.Request) bool {
 		return respond(w, http.StatusNotFound, proxyPage)
 	})
-	for op, err := range tryAll(t.Context(), s) {
+	for op, err := range runEachOperation(t.Context(), s) {
 		if err == nil || errors.Is(err, ErrNotFound) {
 			t.Errorf("%s: %v", op, err)
 		}
@@ -42,41 +42,41 @@ func TestProxyNotFoundIsNotAMissingObject(t *testing.T) {
 
 func TestProxyNotFoundDoesNotCauseAnOverwrite(t *testing.T) {
 	var heads atomic.Int32
-	s := behindProxy(t, patientRetries, func(w http.ResponseWriter, r *http.Request) bool {
+	s := storeBehindProxy(t, longTimeoutPolicy, func(w http.ResponseWriter, r *http.Request) bool {
 		return r.Method == http.MethodHead && heads.Add(1) == 1 && respond(w, http.StatusNotFound, "")
 	})
 	err := s.Create(t.Context(), "a", strings.NewReader("other"), 5)
-	if got := read(t, s, "a", 0, 10); !errors.Is(err, ErrExists) || got != "0123456789" {
+	if got := mustRead(t, s, "a", 0, 10); !errors.Is(err, ErrExists) || got != "0123456789" {
 		t.Errorf("the object is %q after Create returned %v", got, err)
 	}
 }
 
 func TestProxyPageIsNotAnEmptyListing(t *testing.T) {
-	s := behindProxy(t, quickRetries, func(w http.ResponseWriter, _ *http.Request) bool {
+	s := storeBehindProxy(t, shortBudgetPolicy, func(w http.ResponseWriter, _ *http.Request) bool {
 		return respond(w, http.StatusOK, proxyPage)
 	})
-	if err := tryAll(t.Context(), s)["list"]; err == nil {
+	if err := runEachOperation(t.Context(), s)["list"]; err == nil {
 		t.Error("the listing succeeded")
 	}
 }
 
 func TestIgnoredRangeIsNotData(t *testing.T) {
-	s := behindProxy(t, quickRetries, func(_ http.ResponseWriter, r *http.Request) bool {
+	s := storeBehindProxy(t, shortBudgetPolicy, func(_ http.ResponseWriter, r *http.Request) bool {
 		r.Header.Del("Range")
 		return false
 	})
-	if got := read(t, s, "a", 0, 3); got != "012" {
+	if got := mustRead(t, s, "a", 0, 3); got != "012" {
 		t.Errorf("read %q from the start", got)
 	}
 	if r, err := s.Read(t.Context(), "a", 5, 3); err == nil {
 		got, _ := io.ReadAll(r)
 		t.Errorf("read %q from offset 5", got)
-		check(t, r.Close())
+		mustSucceed(t, r.Close())
 	}
 }
 
 func TestServerThatIgnoresTheVersionsParameter(t *testing.T) {
-	s := behindProxy(t, quickRetries, func(_ http.ResponseWriter, r *http.Request) bool {
+	s := storeBehindProxy(t, shortBudgetPolicy, func(_ http.ResponseWriter, r *http.Request) bool {
 		query := r.URL.Query()
 		query.Del("versions")
 		r.URL.RawQuery = query.Encode()

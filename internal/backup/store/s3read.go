@@ -10,8 +10,8 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// errReplaced is returned if a read cannot be resumed because the object is no longer the same.
-var errReplaced = errors.New("the object was replaced while it was being read")
+// errObjectReplaced is returned if a read cannot be resumed because the object is no longer the same.
+var errObjectReplaced = errors.New("the object was replaced while it was being read")
 
 // readVersion reads at most size bytes of an object, starting at from. An empty version selects the
 // current one.
@@ -57,13 +57,13 @@ func (r *resumingReader) openRemainingRange(ctx context.Context) error {
 		r.end = r.offset // the object ends before the range
 		return nil
 	case status == http.StatusRequestedRangeNotSatisfiable, status == http.StatusPreconditionFailed:
-		return classifiedError{fmt.Errorf("%s: %w", r.name, errReplaced), permanent}
+		return classifiedError{fmt.Errorf("%s: %w", r.name, errObjectReplaced), failurePermanent}
 	case err != nil:
 		return err
 	}
 	if err := r.acceptResponse(info, header); err != nil {
 		_ = body.Close() // the response is discarded
-		return classifiedError{fmt.Errorf("%s: %w", r.name, err), permanent}
+		return classifiedError{fmt.Errorf("%s: %w", r.name, err), failurePermanent}
 	}
 	r.body, r.receivedData = body, false
 	return nil
@@ -72,7 +72,7 @@ func (r *resumingReader) openRemainingRange(ctx context.Context) error {
 // acceptResponse validates a response, and records the object's ETag and the end of the range.
 func (r *resumingReader) acceptResponse(info minio.ObjectInfo, header http.Header) error {
 	if r.etag != "" && info.ETag != r.etag {
-		return errReplaced
+		return errObjectReplaced
 	}
 	r.etag = info.ETag
 	length := info.Size
@@ -121,7 +121,7 @@ func (r *resumingReader) receive(p []byte) int {
 	if r.receivedData && !errors.Is(err, errStalled) {
 		r.retrier.resetBackoff()
 	}
-	r.err = r.backend.wrapError(r.retrier.wait(fmt.Errorf("connection lost while reading %s: %w", r.name, err)))
+	r.err = r.backend.wrapError(r.retrier.backOffOrFail(fmt.Errorf("connection lost while reading %s: %w", r.name, err)))
 	return n
 }
 

@@ -52,9 +52,9 @@ func isFailFast(ctx context.Context) bool { return ctx.Value(failFastKey{}) != n
 type failureKind int
 
 const (
-	permanent      failureKind = iota // not retried
-	maybeTransient                    // retried for retryPolicy.shortRetryBudget
-	transient                         // retried for retryPolicy.retryBudget
+	failurePermanent      failureKind = iota // not retried
+	failureMaybeTransient                    // retried for retryPolicy.shortRetryBudget
+	failureTransient                         // retried for retryPolicy.retryBudget
 )
 
 // classifiedError attaches an explicit failureKind to an error, so that classify does not have to
@@ -67,9 +67,9 @@ type classifiedError struct {
 // Unwrap returns the underlying error.
 func (e classifiedError) Unwrap() error { return e.error }
 
-// classify returns the kind of a request's error. Errors without a response are transient, except
+// classifyError returns the kind of a request's error. Errors without a response are transient, except
 // for TLS misconfiguration.
-func classify(err error) failureKind {
+func classifyError(err error) failureKind {
 	if c, ok := errors.AsType[classifiedError](err); ok {
 		return c.kind
 	}
@@ -77,31 +77,31 @@ func classify(err error) failureKind {
 		switch r.Code {
 		case "RequestTimeout", "IncompleteBody", "BadDigest", "OperationAborted", "ConditionalRequestConflict",
 			"SlowDown", "Throttling", "ThrottlingException", "RequestLimitExceeded", "RequestThrottled":
-			return transient
+			return failureTransient
 		}
 		return classifyStatus(r.StatusCode)
 	}
 	if errors.As(err, new(*tls.CertificateVerificationError)) || errors.Is(err, http.ErrSchemeMismatch) {
-		return permanent
+		return failurePermanent
 	}
-	return transient
+	return failureTransient
 }
 
 func classifyStatus(status int) failureKind {
 	switch status {
 	case http.StatusRequestTimeout, http.StatusTooManyRequests:
-		return transient
+		return failureTransient
 	case http.StatusNotImplemented, http.StatusHTTPVersionNotSupported, http.StatusInsufficientStorage:
-		return permanent
+		return failurePermanent
 	}
 	if status >= http.StatusInternalServerError {
-		return transient
+		return failureTransient
 	}
-	return permanent
+	return failurePermanent
 }
 
-// rejectsCredentials reports whether the store found the credentials expired or revoked.
-func rejectsCredentials(err error) bool {
+// isCredentialsRejected reports whether the store found the credentials expired or revoked.
+func isCredentialsRejected(err error) bool {
 	switch minio.ToErrorResponse(err).Code {
 	case "ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired", "InvalidToken", "InvalidAccessKeyId":
 		return true
@@ -123,7 +123,7 @@ type retrier struct {
 	stallTimeout time.Duration
 	// The remaining fields describe the failures since the operation last made progress.
 	// credentialsReloaded is set if the credentials were reloaded in that time.
-	failures            int
+	numFailures         int
 	firstFailure        time.Time
 	backoff             time.Duration
 	credentialsReloaded bool
@@ -151,35 +151,35 @@ func (r *retrier) run(request func(context.Context) error) error {
 			}
 			return nil
 		}
-		if rejectsCredentials(err) && !r.credentialsReloaded {
+		if isCredentialsRejected(err) && !r.credentialsReloaded {
 			if r.credentialsReloaded = true; r.backend.credentials.reloadRejected(ctx, used) {
 				continue
 			}
 		}
-		if err := r.wait(err); err != nil {
+		if err := r.backOffOrFail(err); err != nil {
 			return err
 		}
 	}
 }
 
 // resetBackoff restarts the retry budget and the backoff.
-func (r *retrier) resetBackoff() { r.failures, r.credentialsReloaded = 0, false }
+func (r *retrier) resetBackoff() { r.numFailures, r.credentialsReloaded = 0, false }
 
-// wait records a failure and sleeps until the next attempt. If the operation should not be retried,
+// backOffOrFail records a failure and sleeps until the next attempt. If the operation should not be retried,
 // wait returns its final error.
 //
 // For a transient failure, that error includes the text of cause but does not wrap it. The error of
 // a broken connection can match io.EOF or io.ErrUnexpectedEOF, which callers would mistake for a
 // truncated object.
-func (r *retrier) wait(cause error) error {
+func (r *retrier) backOffOrFail(cause error) error {
 	if err := r.ctx.Err(); err != nil {
 		return err
 	}
-	p, kind := r.backend.policy, classify(cause)
-	if kind == permanent {
+	p, kind := r.backend.policy, classifyError(cause)
+	if kind == failurePermanent {
 		return cause
 	}
-	if r.failures++; r.failures == 1 {
+	if r.numFailures++; r.numFailures == 1 {
 		r.firstFailure, r.backoff = time.Now(), p.minBackoff
 	}
 	stalled := errors.Is(cause, errStalled)
@@ -188,7 +188,7 @@ func (r *retrier) wait(cause error) error {
 	}
 	budget := p.retryBudget
 	// If the endpoint has never responded, its address is probably wrong.
-	if kind == maybeTransient || isFailFast(r.ctx) || !r.backend.transport.everResponded.Load() {
+	if kind == failureMaybeTransient || isFailFast(r.ctx) || !r.backend.transport.everResponded.Load() {
 		budget = p.shortRetryBudget
 	}
 	if stalled && isFailFast(r.ctx) {
@@ -202,7 +202,7 @@ func (r *retrier) wait(cause error) error {
 	}
 	remaining := budget - time.Since(r.firstFailure)
 	if remaining <= 0 {
-		return retriesExhaustedError(cause, r.failures)
+		return retriesExhaustedError(cause, r.numFailures)
 	}
 	pause := time.NewTimer(min(r.backoff/2+rand.N(r.backoff/2+1), remaining))
 	defer pause.Stop()

@@ -18,23 +18,23 @@ import (
 	"github.com/starling-db/starling/test/faultys3"
 )
 
-// quickRetries gives up soon on errors. Its timeouts are long, because the machine may be busy.
-var quickRetries = retryPolicy{
+// shortBudgetPolicy gives up soon on errors. Its timeouts are long, because the machine may be busy.
+var shortBudgetPolicy = retryPolicy{
 	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond,
 	retryBudget: 100 * time.Millisecond, shortRetryBudget: 100 * time.Millisecond,
 	stallTimeout: time.Minute, shortStallTimeout: time.Minute, maxStallTimeout: time.Minute,
 }
 
-// persistentRetries detects stalls soon and does not give up.
-var persistentRetries = retryPolicy{
+// shortStallPolicy detects stalls soon and does not give up.
+var shortStallPolicy = retryPolicy{
 	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond, retryBudget: time.Minute,
 	shortRetryBudget: time.Minute,
 	stallTimeout:     100 * time.Millisecond, shortStallTimeout: 100 * time.Millisecond, maxStallTimeout: time.Minute,
 }
 
-func faultyStore(t *testing.T, policy retryPolicy) (*Store, *faultys3.Server) {
+func newFaultyS3Store(t *testing.T, policy retryPolicy) (*Store, *faultys3.Server) {
 	server := faultys3.Start(t)
-	return open(t, server.Address, Options{CredentialsFile: server.Credentials, retry: policy}), server
+	return mustOpen(t, server.ArchiveURL, Options{CredentialsFile: server.Credentials, retry: policy}), server
 }
 
 func randomObject(size int) string {
@@ -48,15 +48,15 @@ func TestEveryOperationSurvivesEveryFault(t *testing.T) {
 	for fault := faultys3.SlowDown; fault <= faultys3.Stall; fault++ {
 		t.Run(fmt.Sprint(int(fault)), func(t *testing.T) {
 			t.Parallel()
-			s, server := faultyStore(t, persistentRetries)
+			s, server := newFaultyS3Store(t, shortStallPolicy)
 			inject := func() { server.Inject(faultys3.Sequence(fault, fault)) }
-			create(t, s, "kept", "kept")
+			mustCreate(t, s, "kept", "kept")
 			inject()
 			if err := s.Create(t.Context(), "a", iotest.HalfReader(strings.NewReader(object)), int64(len(object))); err != nil {
 				t.Fatal(err)
 			}
 			inject()
-			if got := read(t, s, "a", 3, 1<<20); got != object[3:] {
+			if got := mustRead(t, s, "a", 3, 1<<20); got != object[3:] {
 				t.Errorf("read %d bytes that differ from the %d written", len(got), len(object)-3)
 			}
 			inject()
@@ -64,7 +64,7 @@ func TestEveryOperationSurvivesEveryFault(t *testing.T) {
 				t.Error(err)
 			}
 			inject()
-			if got := names(t, s, "", ""); !slices.Equal(got, []string{"kept"}) {
+			if got := listNames(t, s, "", ""); !slices.Equal(got, []string{"kept"}) {
 				t.Errorf("listed %q", got)
 			}
 		})
@@ -73,7 +73,7 @@ func TestEveryOperationSurvivesEveryFault(t *testing.T) {
 
 func TestLockIsRetried(t *testing.T) {
 	var requests atomic.Int32
-	address, o := s3(t, func(w http.ResponseWriter, r *http.Request) bool {
+	address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
 		if r.Method != http.MethodPut || !r.URL.Query().Has("retention") {
 			return false
 		}
@@ -83,8 +83,8 @@ func TestLockIsRetried(t *testing.T) {
 		return true
 	})
 	o.retry.retryBudget = time.Minute
-	s := open(t, address, o)
-	create(t, s, "a", "a")
+	s := mustOpen(t, address, o)
+	mustCreate(t, s, "a", "a")
 	if err := s.Lock(t.Context(), "a", time.Now().Add(time.Hour)); err != nil || requests.Load() != 3 {
 		t.Errorf("%d requests: %v", requests.Load(), err)
 	}
@@ -92,9 +92,9 @@ func TestLockIsRetried(t *testing.T) {
 
 func TestUploadWhoseResponseIsLost(t *testing.T) {
 	for _, size := range []int{10, maxBufferedBytes + 1} {
-		policy := quickRetries
+		policy := shortBudgetPolicy
 		policy.retryBudget, policy.shortRetryBudget = time.Minute, time.Minute
-		s, server := faultyStore(t, policy)
+		s, server := newFaultyS3Store(t, policy)
 		object := randomObject(size)
 		reopen := func() (io.Reader, error) { return strings.NewReader(object), nil }
 		server.Inject(faultys3.Sequence(faultys3.Disconnect, faultys3.SlowDown, faultys3.LoseResponse))
@@ -102,14 +102,14 @@ func TestUploadWhoseResponseIsLost(t *testing.T) {
 			int64(size)); err != nil {
 			t.Fatal(err)
 		}
-		if got := read(t, s, "a", 0, 1<<30); got != object || server.Counts().Faults != 3 {
+		if got := mustRead(t, s, "a", 0, 1<<30); got != object || server.Counts().Faults != 3 {
 			t.Errorf("read %d of %d bytes after %+v", len(got), size, server.Counts())
 		}
 	}
 }
 
 func TestUploadIsNotRetriedWithoutItsData(t *testing.T) {
-	s, server := faultyStore(t, quickRetries)
+	s, server := newFaultyS3Store(t, shortBudgetPolicy)
 	const size = maxBufferedBytes + 1
 	server.Inject(func(r *http.Request) faultys3.Fault {
 		if r.Method == http.MethodPut {
@@ -129,17 +129,17 @@ func TestUploadIsNotRetriedWithoutItsData(t *testing.T) {
 	if err := s.Create(t.Context(), "a", failing, size); !errors.Is(err, gone) {
 		t.Errorf("a failing source: %v", err)
 	}
-	if got := names(t, s, "", ""); len(got) > 0 {
+	if got := listNames(t, s, "", ""); len(got) > 0 {
 		t.Errorf("listed %q", got)
 	}
 }
 
 // pagedStore returns a store with ten objects, whose listings have two objects per page.
 func pagedStore(t *testing.T, choose func(*http.Request) faultys3.Fault) (s *Store, want []string) {
-	s, server := faultyStore(t, persistentRetries)
+	s, server := newFaultyS3Store(t, shortStallPolicy)
 	for i := range 10 {
 		want = append(want, fmt.Sprint("log/", i))
-		create(t, s, want[i], want[i])
+		mustCreate(t, s, want[i], want[i])
 	}
 	server.Inject(func(r *http.Request) faultys3.Fault {
 		r.URL.RawQuery += "&max-keys=2"
@@ -149,8 +149,8 @@ func pagedStore(t *testing.T, choose func(*http.Request) faultys3.Fault) (s *Sto
 }
 
 func TestListingResumesAtEveryPage(t *testing.T) {
-	s, want := pagedStore(t, faultys3.Sequence(slices.Repeat([]faultys3.Fault{faultys3.SlowDown, faultys3.CutOff, faultys3.None}, 5)...))
-	if got := names(t, s, "log/", ""); !slices.Equal(got, want) {
+	s, want := pagedStore(t, faultys3.Sequence(slices.Repeat([]faultys3.Fault{faultys3.SlowDown, faultys3.TruncateResponse, faultys3.None}, 5)...))
+	if got := listNames(t, s, "log/", ""); !slices.Equal(got, want) {
 		t.Errorf("listed %q", got)
 	}
 }
@@ -169,10 +169,10 @@ func TestCanceledListingFails(t *testing.T) {
 }
 
 func TestBrokenReadIsNotTheEndOfTheObject(t *testing.T) {
-	for _, then := range []faultys3.Fault{faultys3.Disconnect, faultys3.SlowDown, faultys3.CutOff} {
-		s, server := faultyStore(t, quickRetries)
-		create(t, s, "a", "0123456789")
-		server.Inject(faultys3.Sequence(faultys3.CutOff))
+	for _, then := range []faultys3.Fault{faultys3.Disconnect, faultys3.SlowDown, faultys3.TruncateResponse} {
+		s, server := newFaultyS3Store(t, shortBudgetPolicy)
+		mustCreate(t, s, "a", "0123456789")
+		server.Inject(faultys3.Sequence(faultys3.TruncateResponse))
 		r, err := s.Read(t.Context(), "a", 0, 10)
 		if err != nil {
 			t.Fatal(err)
@@ -192,7 +192,7 @@ func TestBrokenReadIsNotTheEndOfTheObject(t *testing.T) {
 // fail instead of mixing two versions, even if the server ignores If-Match.
 func TestReadIsResumedFromTheSameVersion(t *testing.T) {
 	for _, honorsIfMatch := range []bool{true, false} {
-		address, o := s3(t, func(w http.ResponseWriter, r *http.Request) bool {
+		address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
 			w.Header().Set("Last-Modified", time.Now().UTC().Format(http.TimeFormat))
 			if r.Header.Get("Range") == "bytes=0-5" {
 				w.Header().Set("ETag", `"old"`)
@@ -209,11 +209,11 @@ func TestReadIsResumedFromTheSameVersion(t *testing.T) {
 			http.ServeContent(w, r, "", time.Now(), strings.NewReader("newnew"))
 			return true
 		})
-		r, err := open(t, address, o).Read(t.Context(), "a", 0, 6)
+		r, err := mustOpen(t, address, o).Read(t.Context(), "a", 0, 6)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if got, err := io.ReadAll(r); string(got) != "old" || !errors.Is(err, errReplaced) {
+		if got, err := io.ReadAll(r); string(got) != "old" || !errors.Is(err, errObjectReplaced) {
 			t.Errorf("read %q, %v", got, err)
 		}
 	}
@@ -222,11 +222,11 @@ func TestReadIsResumedFromTheSameVersion(t *testing.T) {
 func TestPermanentErrorsAreNotRetried(t *testing.T) {
 	for _, status := range []int{400, 403, 404, 405, 501} {
 		var requests atomic.Int32
-		address, o := s3(t, func(w http.ResponseWriter, r *http.Request) bool {
+		address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
 			requests.Add(1)
-			return reject(w, r, status, "Rejected")
+			return respondWithS3Error(w, r, status, "Rejected")
 		})
-		if _, err := open(t, address, o).Read(t.Context(), "a", 0, 1); err == nil || requests.Load() != 1 {
+		if _, err := mustOpen(t, address, o).Read(t.Context(), "a", 0, 1); err == nil || requests.Load() != 1 {
 			t.Errorf("status %d: %d requests: %v", status, requests.Load(), err)
 		}
 	}
@@ -235,7 +235,7 @@ func TestPermanentErrorsAreNotRetried(t *testing.T) {
 // TestClosedConnectionReportsExistingObject covers servers that reject a large upload by closing the
 // connection before the client has read their response.
 func TestClosedConnectionReportsExistingObject(t *testing.T) {
-	s, server := faultyStore(t, quickRetries)
+	s, server := newFaultyS3Store(t, shortBudgetPolicy)
 	const size = maxBufferedBytes + 1
 	if err := s.Create(t.Context(), "a", bytes.NewReader(make([]byte, size)), size); err != nil {
 		t.Fatal(err)

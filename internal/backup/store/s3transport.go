@@ -143,21 +143,21 @@ func (r *watchedRequestBody) Read(p []byte) (int, error) {
 type watchedResponseBody struct {
 	io.ReadCloser
 	watchdog *watchdog
-	// bytes counts the bytes received, and waited is the time spent blocked in Read. Both are reset
+	// bytesSinceReset counts the bytes received, and waited is the time spent blocked in Read. Both are reset
 	// when bytes reaches minProgressBytes.
-	bytes  int
-	waited time.Duration
+	bytesSinceReset int
+	waitSinceReset  time.Duration
 }
 
 // Read implements io.Reader.
 func (r *watchedResponseBody) Read(p []byte) (int, error) {
 	start := time.Now()
-	r.watchdog.timer.Reset(r.watchdog.timeout - r.waited)
+	r.watchdog.timer.Reset(r.watchdog.timeout - r.waitSinceReset)
 	n, err := r.ReadCloser.Read(p)
 	r.watchdog.timer.Stop()
-	r.waited += time.Since(start)
-	if r.bytes += n; r.bytes >= minProgressBytes {
-		r.bytes, r.waited = 0, 0
+	r.waitSinceReset += time.Since(start)
+	if r.bytesSinceReset += n; r.bytesSinceReset >= minProgressBytes {
+		r.bytesSinceReset, r.waitSinceReset = 0, 0
 	}
 	if err != nil && !errors.Is(err, io.EOF) {
 		err = r.watchdog.translateError(err)

@@ -41,16 +41,16 @@ func (b *s3Backend) upload(
 	return b.retry(ctx, func(ctx context.Context) (err error) {
 		if lastErr != nil {
 			if source.Reopen == nil {
-				return classifiedError{errors.New(lastErr.Error()), permanent}
+				return classifiedError{errors.New(lastErr.Error()), failurePermanent}
 			}
 			if source.Reader, err = source.Reopen(); err != nil {
-				return classifiedError{err, permanent}
+				return classifiedError{err, failurePermanent}
 			}
 		}
 		body := newUploadBody(source.Reader, size)
 		err = put(ctx, body)
 		if body.detach(); err != nil && body.err != nil {
-			return classifiedError{body.err, permanent}
+			return classifiedError{body.err, failurePermanent}
 		}
 		if lastErr = nil; body.bytesRead > 0 {
 			lastErr = err

@@ -45,7 +45,7 @@ func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Versi
 				switch {
 				case object.Err != nil:
 					return object.Err
-				case object.IsDeleteMarker || isForeignName(name):
+				case object.IsDeleteMarker || isNonObjectName(name):
 					continue
 				case len(group) > 0 && group[0].Name != name:
 					if !flush(group) {
@@ -54,7 +54,7 @@ func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Versi
 					group = nil
 				}
 				entry := Entry{Name: name, Size: object.Size, ModTime: object.LastModified}
-				group = append(group, Version{Entry: entry, ID: object.VersionID, Current: object.IsLatest})
+				group = append(group, Version{Entry: entry, ID: object.VersionID, IsCurrent: object.IsLatest})
 			}
 			if err := ctx.Err(); err != nil { // minio-go ends a canceled listing without an error
 				return err
@@ -62,8 +62,8 @@ func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Versi
 			flush(group)
 			return nil
 		})
-		if status := minio.ToErrorResponse(err).StatusCode; notImplemented(err) ||
-			status == http.StatusMethodNotAllowed || status == http.StatusBadRequest && !rejectsCredentials(err) {
+		if status := minio.ToErrorResponse(err).StatusCode; isNotImplemented(err) ||
+			status == http.StatusMethodNotAllowed || status == http.StatusBadRequest && !isCredentialsRejected(err) {
 			err = fmt.Errorf("%w: %w", errors.ErrUnsupported, err)
 		}
 		if err != nil {

@@ -62,11 +62,11 @@ func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, s
 			// The PUT reported that the object exists, but the lookup found none. Unlike Amazon S3,
 			// some servers count a delete marker as an object. Retry with an unconditional PUT.
 			deleted = true
-			return classifiedError{err, maybeTransient}
+			return classifiedError{err, failureMaybeTransient}
 		case statErr != nil:
-			return classifiedError{statErr, permanent}
+			return classifiedError{statErr, failurePermanent}
 		case existing.Metadata.Get(uploadIDHeader) != id:
-			return classifiedError{fmt.Errorf("%s: %w", name, ErrExists), permanent}
+			return classifiedError{fmt.Errorf("%s: %w", name, ErrExists), failurePermanent}
 		}
 		return nil // an earlier attempt of this upload created the object, but its response was lost
 	}))
@@ -102,10 +102,10 @@ func (b *s3Backend) putIfAbsent(
 	}
 	_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, o)
 	switch {
-	case conditional && notImplemented(err):
+	case conditional && isNotImplemented(err):
 		b.lacksConditionalPut.Store(true)
-		return classifiedError{err, maybeTransient}
-	case !conditional && (notImplemented(err) || minio.ToErrorResponse(err).StatusCode == http.StatusForbidden):
+		return classifiedError{err, failureMaybeTransient}
+	case !conditional && (isNotImplemented(err) || minio.ToErrorResponse(err).StatusCode == http.StatusForbidden):
 		// The upload also failed without If-None-Match. Either that header did not cause the first
 		// failure, or a bucket policy requires it. Send it again from now on.
 		b.lacksConditionalPut.Store(false)
@@ -113,7 +113,7 @@ func (b *s3Backend) putIfAbsent(
 	return err
 }
 
-func notImplemented(err error) bool {
+func isNotImplemented(err error) bool {
 	r := minio.ToErrorResponse(err)
 	return r.StatusCode == http.StatusNotImplemented || r.Code == "NotImplemented"
 }

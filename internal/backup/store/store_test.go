@@ -22,9 +22,9 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// s3 starts a fake S3 server with the bucket "vault". If before is not nil, it receives each
+// startFakeS3 starts a fake S3 server with the bucket "vault". If before is not nil, it receives each
 // request first and returns true if it has responded.
-func s3(t *testing.T, before func(http.ResponseWriter, *http.Request) bool) (address string, o Options) {
+func startFakeS3(t *testing.T, before func(http.ResponseWriter, *http.Request) bool) (address string, o Options) {
 	t.Helper()
 	backend := s3mem.New()
 	if err := backend.CreateBucket("vault"); err != nil {
@@ -44,10 +44,10 @@ func s3(t *testing.T, before func(http.ResponseWriter, *http.Request) bool) (add
 	if err := os.WriteFile(file, []byte("[default]\r\naws_access_key_id = key\r\naws_secret_access_key = secret\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return "s3://vault/cluster/one?endpoint=" + server.URL + "&region=us-east-1", Options{CredentialsFile: file, retry: quickRetries}
+	return "s3://vault/cluster/one?endpoint=" + server.URL + "&region=us-east-1", Options{CredentialsFile: file, retry: shortBudgetPolicy}
 }
 
-func open(t *testing.T, address string, o Options) *Store {
+func mustOpen(t *testing.T, address string, o Options) *Store {
 	t.Helper()
 	s, err := Open(address, o)
 	if err != nil {
@@ -58,21 +58,21 @@ func open(t *testing.T, address string, o Options) *Store {
 
 // forEachBackend runs test against a directory store and an S3 store.
 func forEachBackend(t *testing.T, test func(t *testing.T, s *Store)) {
-	t.Run("directory", func(t *testing.T) { test(t, open(t, "file://"+t.TempDir(), Options{})) })
+	t.Run("directory", func(t *testing.T) { test(t, mustOpen(t, "file://"+t.TempDir(), Options{})) })
 	t.Run("s3", func(t *testing.T) {
-		address, o := s3(t, nil)
-		test(t, open(t, address, o))
+		address, o := startFakeS3(t, nil)
+		test(t, mustOpen(t, address, o))
 	})
 }
 
-func create(t *testing.T, s *Store, name, object string) {
+func mustCreate(t *testing.T, s *Store, name, object string) {
 	t.Helper()
 	if err := s.Create(t.Context(), name, strings.NewReader(object), int64(len(object))); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func read(t *testing.T, s *Store, name string, from, size int64) string {
+func mustRead(t *testing.T, s *Store, name string, from, size int64) string {
 	t.Helper()
 	r, err := s.Read(t.Context(), name, from, size)
 	if err != nil {
@@ -85,7 +85,7 @@ func read(t *testing.T, s *Store, name string, from, size int64) string {
 	return string(b)
 }
 
-func names(t *testing.T, s *Store, prefix, after string) (out []string) {
+func listNames(t *testing.T, s *Store, prefix, after string) (out []string) {
 	t.Helper()
 	for e, err := range s.List(t.Context(), prefix, after) {
 		if err != nil {
@@ -99,11 +99,11 @@ func names(t *testing.T, s *Store, prefix, after string) (out []string) {
 	return out
 }
 
-func TestObjects(t *testing.T) {
+func TestCreateListReadDelete(t *testing.T) {
 	forEachBackend(t, func(t *testing.T, s *Store) {
 		all := []string{"archive", "log/a-b/1", "log/a/1", "log/a/2", "log/a/3/4", "log/a0", "pack/a/1"}
 		for _, name := range []string{"log/a/2", "pack/a/1", "log/a0", "archive", "log/a-b/1", "log/a/3/4", "log/a/1"} {
-			create(t, s, name, name)
+			mustCreate(t, s, name, name)
 		}
 		for _, c := range []struct {
 			prefix, after string
@@ -119,16 +119,16 @@ func TestObjects(t *testing.T) {
 			{"", "log/a0", all[6:]},
 			{"none/", "", nil},
 		} {
-			if got := names(t, s, c.prefix, c.after); !slices.Equal(got, c.want) {
+			if got := listNames(t, s, c.prefix, c.after); !slices.Equal(got, c.want) {
 				t.Errorf("prefix %q after %q: %q, want %q", c.prefix, c.after, got, c.want)
 			}
 		}
-		create(t, s, "digits", "0123456789")
+		mustCreate(t, s, "digits", "0123456789")
 		for _, c := range []struct {
 			from, size int64
 			want       string
 		}{{0, 10, "0123456789"}, {2, 3, "234"}, {8, 100, "89"}, {10, 5, ""}, {50, 5, ""}} {
-			if got := read(t, s, "digits", c.from, c.size); got != c.want {
+			if got := mustRead(t, s, "digits", c.from, c.size); got != c.want {
 				t.Errorf("%d bytes from %d on: %q, want %q", c.size, c.from, got, c.want)
 			}
 		}
@@ -144,21 +144,21 @@ func TestObjects(t *testing.T) {
 		if err := s.Create(t.Context(), "large", bytes.NewReader(large), int64(len(large))); err != nil {
 			t.Fatal(err)
 		}
-		if got := read(t, s, "large", 0, 1<<40); got != string(large) {
+		if got := mustRead(t, s, "large", 0, 1<<40); got != string(large) {
 			t.Errorf("a large object has %d bytes, want %d", len(got), len(large))
 		}
 	})
 }
 
 // failingReader fails after some bytes.
-type failingReader struct{ left int }
+type failingReader struct{ bytesLeft int }
 
 func (b *failingReader) Read(p []byte) (int, error) {
-	if b.left == 0 {
+	if b.bytesLeft == 0 {
 		return 0, errors.New("the source is gone")
 	}
-	n := min(b.left, len(p))
-	b.left -= n
+	n := min(b.bytesLeft, len(p))
+	b.bytesLeft -= n
 	return n, nil
 }
 
@@ -170,7 +170,7 @@ func TestCreateIsAtomic(t *testing.T) {
 		if err := s.Create(t.Context(), "log/short", strings.NewReader("abc"), 5); err == nil {
 			t.Error("Create succeeded although the source was shorter than the given size")
 		}
-		if got := names(t, s, "", ""); len(got) > 0 {
+		if got := listNames(t, s, "", ""); len(got) > 0 {
 			t.Errorf("listed %q", got)
 		}
 	})
@@ -178,7 +178,7 @@ func TestCreateIsAtomic(t *testing.T) {
 
 func TestMissingDirectory(t *testing.T) {
 	root := filepath.Join(t.TempDir(), "mount")
-	s := open(t, root, Options{})
+	s := mustOpen(t, root, Options{})
 	if err := s.Create(t.Context(), "a/b", strings.NewReader(""), 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), root) {
 		t.Errorf("create: %v", err)
 	}
@@ -194,23 +194,23 @@ func TestMissingDirectory(t *testing.T) {
 
 func TestTemporaryFilesAreNotListed(t *testing.T) {
 	root := t.TempDir()
-	s := open(t, root, Options{})
-	create(t, s, "log/1", "log/1")
+	s := mustOpen(t, root, Options{})
+	mustCreate(t, s, "log/1", "log/1")
 	if err := os.WriteFile(filepath.Join(root, "log", tempPrefix+"2"), []byte("ha"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got := names(t, s, "", ""); !slices.Equal(got, []string{"log/1"}) {
+	if got := listNames(t, s, "", ""); !slices.Equal(got, []string{"log/1"}) {
 		t.Errorf("listed %q", got)
 	}
-	create(t, s, "log/2", "log/2")
-	if got := read(t, s, "log/2", 0, 10); got != "log/2" {
+	mustCreate(t, s, "log/2", "log/2")
+	if got := mustRead(t, s, "log/2", 0, 10); got != "log/2" {
 		t.Errorf("the retry wrote %q", got)
 	}
 }
 
 func TestS3Errors(t *testing.T) {
 	status, code := 0, ""
-	address, o := s3(t, func(w http.ResponseWriter, _ *http.Request) bool {
+	address, o := startFakeS3(t, func(w http.ResponseWriter, _ *http.Request) bool {
 		if status == 0 {
 			return false
 		}
@@ -218,7 +218,7 @@ func TestS3Errors(t *testing.T) {
 		_, _ = io.WriteString(w, "<Error><Code>"+code+"</Code><Message>because</Message></Error>")
 		return true
 	})
-	s := open(t, address, o)
+	s := mustOpen(t, address, o)
 	for _, c := range []struct {
 		status int
 		code   string
@@ -240,7 +240,7 @@ func TestS3Errors(t *testing.T) {
 		}
 	}
 	status = 0
-	create(t, s, "a", "a") // the store has recovered
+	mustCreate(t, s, "a", "a") // the store has recovered
 	if err := os.Remove(o.CredentialsFile); err != nil {
 		t.Fatal(err)
 	}
@@ -252,12 +252,12 @@ func TestS3Errors(t *testing.T) {
 
 func TestCredentialsAreReloaded(t *testing.T) {
 	seen := ""
-	address, o := s3(t, func(_ http.ResponseWriter, r *http.Request) bool {
+	address, o := startFakeS3(t, func(_ http.ResponseWriter, r *http.Request) bool {
 		seen = r.Header.Get("Authorization")
 		return false
 	})
-	s := open(t, address, o)
-	create(t, s, "a", "a")
+	s := mustOpen(t, address, o)
+	mustCreate(t, s, "a", "a")
 	if !strings.Contains(seen, "Credential=key/") {
 		t.Errorf("signed by %q", seen)
 	}
@@ -267,26 +267,26 @@ func TestCredentialsAreReloaded(t *testing.T) {
 	if err := os.Chtimes(o.CredentialsFile, time.Time{}, time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
-	if create(t, s, "b", "b"); !strings.Contains(seen, "Credential=next/") {
+	if mustCreate(t, s, "b", "b"); !strings.Contains(seen, "Credential=next/") {
 		t.Errorf("signed by %q", seen)
 	}
 }
 
 func TestCreateLocksObject(t *testing.T) {
 	until := ""
-	address, o := s3(t, func(_ http.ResponseWriter, r *http.Request) bool {
+	address, o := startFakeS3(t, func(_ http.ResponseWriter, r *http.Request) bool {
 		if r.Method == http.MethodPut {
 			until = r.Header.Get("X-Amz-Object-Lock-Retain-Until-Date")
 		}
 		return false
 	})
 	o.ObjectLockDuration, o.Now = 48*time.Hour, func() time.Time { return time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC) }
-	if create(t, open(t, address, o), "a", "a"); until != "2026-05-06T12:00:00Z" {
+	if mustCreate(t, mustOpen(t, address, o), "a", "a"); until != "2026-05-06T12:00:00Z" {
 		t.Errorf("locked until %q", until)
 	}
 }
 
-func TestAddresses(t *testing.T) {
+func TestOpenParsesLocation(t *testing.T) {
 	for address, want := range map[string]string{
 		"/var/backups": "file:///var/backups", "file:///var/backups": "file:///var/backups", "s3://vault": "s3://vault", "s3://vault/a/c/": "s3://vault/a/c",
 	} {
@@ -305,7 +305,7 @@ func TestAddresses(t *testing.T) {
 	if _, err := Open("/a", Options{ObjectLockDuration: time.Hour}); err == nil {
 		t.Error("Open accepted object locking for a directory")
 	}
-	if err := open(t, t.TempDir(), Options{}).Lock(context.Background(), "a", time.Now()); !errors.Is(err, errors.ErrUnsupported) {
+	if err := mustOpen(t, t.TempDir(), Options{}).Lock(context.Background(), "a", time.Now()); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("lock: %v", err)
 	}
 }

@@ -10,9 +10,9 @@ import (
 type Version struct {
 	Entry
 	ID string
-	// Current is set for the version that Store.Read returns. No version of an object is
+	// IsCurrent is set for the version that Store.Read returns. No version of an object is
 	// current if a delete marker hides it.
-	Current bool
+	IsCurrent bool
 }
 
 // Versions gives access to the versions of objects. An overwritten or deleted object survives as an

@@ -16,23 +16,23 @@ const (
 	outcomeWouldRevert     = "would-revert" // the item needs reverting; final only in a dry run
 	outcomeReverted        = "reverted"
 	outcomeAlreadyReverted = "already-reverted"
-	// outcomeOverwrote means that the revert replaced a concurrent last-write-wins write.
-	outcomeOverwrote = "overwrote"
-	outcomeSkipped   = "skipped"
-	outcomeFailed    = "failed"
+	// outcomeOverwroteWrite means that the revert replaced a concurrent last-write-wins write.
+	outcomeOverwroteWrite = "overwrote"
+	outcomeSkipped        = "skipped"
+	outcomeFailed         = "failed"
 )
 
 // The reasons to skip an item. They are part of the API.
 const (
 	reasonWrittenSince = "written-since" // the item has a later or unarchived write
 	reasonFenced       = "fenced"        // the item's fencing token is higher than the undo's
-	reasonLease        = "lease"         // the item stores a lease; see isLease
+	reasonIsLease      = "lease"         // the item stores a lease; see isLease
 )
 
-// rules holds the parameters of an undo that determine whether and how each item is reverted.
-type rules struct {
+// revertRules holds the parameters of an undo that determine whether and how each item is reverted.
+type revertRules struct {
 	// The undo reverts the writes in the time window (from, to].
-	from, to causal.HLC
+	windowStart, windowEnd causal.HLC
 	// fencingToken is the operator's fencing token, or 0.
 	fencingToken causal.HLC
 	policy       causal.Policy // the bucket's conflict policy
@@ -41,8 +41,8 @@ type rules struct {
 // itemHistory is the archived history of an item that was written in the undo's time window.
 type itemHistory struct {
 	key causal.ItemKey
-	// before and after are the states at the start and at the end of the window.
-	before, after causal.State
+	// stateAtStart and stateAtEnd are the states at the start and at the end of the window.
+	stateAtStart, stateAtEnd causal.State
 	// writtenAfterWindow is set if the log after the window contains a client's write.
 	writtenAfterWindow bool
 	// writtenInWindow is set if a client wrote the item in the window. transactional is set if such
@@ -62,14 +62,14 @@ type decision struct {
 // changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window
 // had no visible effect. It checks TTLs in both it.before and it.after as of the end of the window,
 // so that an expiration does not count as a change.
-func (r rules) changeKind(it *itemHistory) string {
-	after := visibleVersions(it.after, r.to)
+func (r revertRules) changeKind(it *itemHistory) string {
+	after := visibleVersions(it.stateAtEnd, r.windowEnd)
 	switch {
-	case sameSiblings(after, visibleVersions(it.before, r.to), func(*causal.Version) bool { return false }):
+	case sameSiblings(after, visibleVersions(it.stateAtStart, r.windowEnd), func(*causal.Version) bool { return false }):
 		return ""
 	case len(after) == 0:
 		return "deleted"
-	case !it.before.LiveAt(r.from):
+	case !it.stateAtStart.LiveAt(r.windowStart):
 		return "created"
 	}
 	return "updated"
@@ -78,22 +78,22 @@ func (r rules) changeKind(it *itemHistory) string {
 // decide chooses the action for an item by comparing its archived states with its current state in
 // the cluster (the live argument). Reverted values keep their original expiration time, so a value
 // that would have expired by now is not brought back.
-func (r rules) decide(it *itemHistory, live causal.State, now causal.HLC) decision {
-	want := visibleVersions(it.before, now)
+func (r revertRules) decide(it *itemHistory, live causal.State, now causal.HLC) decision {
+	want := visibleVersions(it.stateAtStart, now)
 	isOwnRevert := func(v *causal.Version) bool { return isRevert(it.key, v) }
 	// A revert is a write of old data, so it uses the fencing token that the data was written with.
-	fence, highest := fencingToken(it.before), max(fencingToken(live), fencingToken(it.after))
+	fence, highest := fencingToken(it.stateAtStart), max(fencingToken(live), fencingToken(it.stateAtEnd))
 	if highest != 0 {
 		fence = max(fence, r.fencingToken)
 	}
 	switch {
 	case sameSiblings(visibleVersions(live, now), want, isOwnRevert):
 		return decision{outcome: outcomeAlreadyReverted}
-	case isLease(it.before) || isLease(it.after):
-		return decision{outcome: outcomeSkipped, reason: reasonLease}
+	case isLease(it.stateAtStart) || isLease(it.stateAtEnd):
+		return decision{outcome: outcomeSkipped, reason: reasonIsLease}
 	case it.writtenAfterWindow, r.hasUnarchivedValue(it, live),
-		r.hasLaterWrite(it.key, live) && !r.committedInWindow(it, writingAttempt(live)),
-		len(live.Versions) == 0 && it.after.LiveAt(now): // deleted, and the tombstone was purged
+		r.hasLaterWrite(it.key, live) && !r.committedInWindow(it, writerTxnAttemptID(live)),
+		len(live.Versions) == 0 && it.stateAtEnd.LiveAt(now): // deleted, and the tombstone was purged
 		return decision{outcome: outcomeSkipped, reason: reasonWrittenSince}
 	case fence < highest:
 		return decision{outcome: outcomeSkipped, reason: reasonFenced}
@@ -123,10 +123,10 @@ func sortInRevertOrder(versions []causal.Version, live causal.State) {
 	slices.SortStableFunc(versions, func(a, b causal.Version) int { return rank(a) - rank(b) })
 }
 
-// hasWindowWrite reports whether a version of s was written, or touched (given a new TTL), in the
+// hasWriteInWindow reports whether a version of s was written, or touched (given a new TTL), in the
 // undo's time window.
-func (r rules) hasWindowWrite(s causal.State) bool {
-	in := func(h causal.HLC) bool { return r.from < h && h <= r.to }
+func (r revertRules) hasWriteInWindow(s causal.State) bool {
+	in := func(h causal.HLC) bool { return r.windowStart < h && h <= r.windowEnd }
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		return !v.IsPlaceholder() && (in(v.Dot.HLC) || in(v.Touched))
 	})
@@ -134,21 +134,21 @@ func (r rules) hasWindowWrite(s causal.State) bool {
 
 // hasLaterWrite reports whether a client wrote a version of s, or changed its TTL, after the undo's
 // time window.
-func (r rules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
+func (r revertRules) hasLaterWrite(key causal.ItemKey, s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		if v.IsPlaceholder() {
 			return false // not a write: it only records a transaction lock or a rejected request
 		}
-		return max(v.Dot.HLC, v.Touched) > r.to && !isRevert(key, &v)
+		return max(v.Dot.HLC, v.Touched) > r.windowEnd && !isRevert(key, &v)
 	})
 }
 
 // hasUnarchivedValue reports whether the live item has a value that was written before the undo's
 // window but is missing from the archived state at the window's start. An example is a write from
 // the minority side of a network partition.
-func (r rules) hasUnarchivedValue(it *itemHistory, live causal.State) bool {
-	return slices.ContainsFunc(visibleVersions(live, r.from), func(v causal.Version) bool {
-		return !v.Tombstone && v.Dot.HLC <= r.from && !it.before.Has(v.Dot)
+func (r revertRules) hasUnarchivedValue(it *itemHistory, live causal.State) bool {
+	return slices.ContainsFunc(visibleVersions(live, r.windowStart), func(v causal.Version) bool {
+		return !v.Tombstone && v.Dot.HLC <= r.windowStart && !it.stateAtStart.Has(v.Dot)
 	})
 }
 
@@ -228,9 +228,9 @@ func isRevert(key causal.ItemKey, v *causal.Version) bool {
 // client write. It compares the revert's causal history, which lists the writes that the revert
 // replaced, with the state that the undo read beforehand. A replaced write that is absent from that
 // state is one that the undo never saw.
-func (r rules) overwroteUnseenWrite(key causal.ItemKey, read causal.State, history causal.Past) bool {
+func (r revertRules) overwroteUnseenWrite(key causal.ItemKey, read causal.State, history causal.Past) bool {
 	return slices.ContainsFunc(history.Replaced(), func(id causal.RequestID) bool {
 		_, seen := read.FindRequest(id)
-		return !seen && id.Millis() > r.to.Millis() && markRevertID(key, id) != id
+		return !seen && id.Millis() > r.windowEnd.Millis() && markRevertID(key, id) != id
 	})
 }

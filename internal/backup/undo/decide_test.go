@@ -7,29 +7,29 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-func second(n int64) causal.HLC { return causal.NewHLC(n*1000, 0) }
+func hlcAtSecond(n int64) causal.HLC { return causal.NewHLC(n*1000, 0) }
 
 // TestDecide checks the undo decision for item states that are hard to produce in a cluster. It
 // undoes the writes from second 10 to second 20, and the current time is second 30.
 func TestDecide(t *testing.T) {
-	r, key := rules{from: second(10), to: second(20)}, causal.ItemKey{Bucket: 1, Partition: []byte("k")}
+	r, key := revertRules{windowStart: hlcAtSecond(10), windowEnd: hlcAtSecond(20)}, causal.ItemKey{Bucket: 1, Partition: []byte("k")}
 	value := func(at int64, text string, edits ...func(*causal.Version)) causal.Version {
-		v := causal.Version{Dot: causal.Dot{Actor: 1, HLC: second(at)}, Value: []byte(text), Tombstone: text == ""}
+		v := causal.Version{Dot: causal.Dot{Actor: 1, HLC: hlcAtSecond(at)}, Value: []byte(text), Tombstone: text == ""}
 		v.RequestID, _ = causal.NewRequestID(at*1000, rand.Reader)
 		for _, edit := range edits {
 			edit(&v)
 		}
 		return v
 	}
-	own := func(v *causal.Version) { v.RequestID = markRevertID(key, v.RequestID) }
-	touched := func(v *causal.Version) { v.Touched, v.ExpiresAt = second(25), second(500) }
-	expires := func(at int64) func(*causal.Version) { return func(v *causal.Version) { v.ExpiresAt = second(at) } }
+	asRevert := func(v *causal.Version) { v.RequestID = markRevertID(key, v.RequestID) }
+	touched := func(v *causal.Version) { v.Touched, v.ExpiresAt = hlcAtSecond(25), hlcAtSecond(500) }
+	expires := func(at int64) func(*causal.Version) { return func(v *causal.Version) { v.ExpiresAt = hlcAtSecond(at) } }
 	fence := func(token causal.HLC) func(*causal.Version) {
 		return func(v *causal.Version) { v.Paxos = &causal.PaxosMeta{FencingToken: token} }
 	}
-	note := func(v *causal.Version) { v.RequestID, v.Paxos = causal.RequestID{}, &causal.PaxosMeta{} }
-	of := func(vs ...causal.Version) causal.State { return causal.State{Versions: vs} }
-	old, bad, none := of(value(5, "old")), of(value(15, "bad")), of()
+	asRejection := func(v *causal.Version) { v.RequestID, v.Paxos = causal.RequestID{}, &causal.PaxosMeta{} }
+	stateOf := func(vs ...causal.Version) causal.State { return causal.State{Versions: vs} }
+	old, bad, none := stateOf(value(5, "old")), stateOf(value(15, "bad")), stateOf()
 
 	for name, c := range map[string]struct {
 		before, after, live causal.State
@@ -39,38 +39,38 @@ func TestDecide(t *testing.T) {
 	}{
 		"the tombstone of the window is purged": {old, none, none, outcomeWouldRevert, "", 1, 0},
 		"a later tombstone is purged":           {old, bad, none, outcomeSkipped, reasonWrittenSince, 0, 0},
-		"the bad value has expired": {old, of(value(15, "bad", expires(25))), none,
+		"the bad value has expired": {old, stateOf(value(15, "bad", expires(25))), none,
 			outcomeWouldRevert, "", 1, 0},
-		"touched since": {old, bad, of(value(15, "bad", touched)), outcomeSkipped,
+		"touched since": {old, bad, stateOf(value(15, "bad", touched)), outcomeSkipped,
 			reasonWrittenSince, 0, 0},
-		"a value that the archive lacks": {old, bad, of(value(7, "x"), value(15, "bad")), outcomeSkipped,
+		"a value that the archive lacks": {old, bad, stateOf(value(7, "x"), value(15, "bad")), outcomeSkipped,
 			reasonWrittenSince, 0, 0},
-		"a rejected request is not a write": {old, none, of(value(25, "", note)), outcomeWouldRevert, "", 1, 0},
+		"a rejected request is not a write": {old, none, stateOf(value(25, "", asRejection)), outcomeWouldRevert, "", 1, 0},
 		"a revert that was touched": {
-			of(value(5, "old", expires(99))), bad, of(value(22, "old", own, touched)), outcomeSkipped,
+			stateOf(value(5, "old", expires(99))), bad, stateOf(value(22, "old", asRevert, touched)), outcomeSkipped,
 			reasonWrittenSince, 0, 0,
 		},
 		"a revert that expires slightly later": {
-			of(value(5, "old", expires(99))), bad, of(value(22, "old", own, expires(100))),
+			stateOf(value(5, "old", expires(99))), bad, stateOf(value(22, "old", asRevert, expires(100))),
 			outcomeAlreadyReverted, "", 0, 0,
 		},
-		"duplicate reverts": {old, bad, of(value(22, "old", own), value(23, "old", own)),
+		"duplicate reverts": {old, bad, stateOf(value(22, "old", asRevert), value(23, "old", asRevert)),
 			outcomeWouldRevert, "", 1, 0},
-		"a revert to another time": {old, bad, of(value(22, "newer", own)), outcomeWouldRevert, "", 1, 0},
+		"a revert to another time": {old, bad, stateOf(value(22, "newer", asRevert)), outcomeWouldRevert, "", 1, 0},
 		"a revert with another expiration time": {
-			of(value(5, "old", expires(99))), bad, of(value(22, "old", own, expires(900))), outcomeWouldRevert,
+			stateOf(value(5, "old", expires(99))), bad, stateOf(value(22, "old", asRevert, expires(900))), outcomeWouldRevert,
 			"", 1, 0,
 		},
-		"a sibling tombstone": {of(value(5, "old"), value(6, "")), bad, bad, outcomeWouldRevert, "", 2, 0},
-		"an expired sibling": {of(value(5, "old"), value(6, "x", expires(25))), bad, bad,
+		"a sibling tombstone": {stateOf(value(5, "old"), value(6, "")), bad, bad, outcomeWouldRevert, "", 2, 0},
+		"an expired sibling": {stateOf(value(5, "old"), value(6, "x", expires(25))), bad, bad,
 			outcomeWouldRevert, "", 1, 0},
-		"a purged fence returns": {of(value(5, "old", fence(7))), none, none, outcomeWouldRevert, "", 1, 7},
-		"a higher fence is purged": {of(value(5, "old", fence(7))), of(value(15, "", fence(8))), none,
+		"a purged fence returns": {stateOf(value(5, "old", fence(7))), none, none, outcomeWouldRevert, "", 1, 7},
+		"a higher fence is purged": {stateOf(value(5, "old", fence(7))), stateOf(value(15, "", fence(8))), none,
 			outcomeSkipped, reasonFenced, 0, 0},
-		"created under a fence": {none, of(value(15, "bad", fence(8))), of(value(15, "bad", fence(8))),
+		"created under a fence": {none, stateOf(value(15, "bad", fence(8))), stateOf(value(15, "bad", fence(8))),
 			outcomeSkipped, reasonFenced, 0, 0},
 	} {
-		d := r.decide(&itemHistory{key: key, before: c.before, after: c.after}, c.live, second(30))
+		d := r.decide(&itemHistory{key: key, stateAtStart: c.before, stateAtEnd: c.after}, c.live, hlcAtSecond(30))
 		if d.outcome != c.outcome || d.reason != c.reason || len(d.versions) != c.versions ||
 			d.fencingToken != c.fence {
 			t.Errorf("%s: got %+v", name, d)
@@ -78,7 +78,7 @@ func TestDecide(t *testing.T) {
 	}
 }
 
-func TestMarkKeepsAValidRequestID(t *testing.T) {
+func TestMarkRevertIDKeepsIDValid(t *testing.T) {
 	key := causal.ItemKey{Bucket: 1, Partition: []byte("k")}
 	id, _ := causal.NewRequestID(12345, rand.Reader)
 	marked := markRevertID(key, id)

@@ -14,9 +14,9 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// headerBytes is the size of the header of each value in collector.sorter: 1 byte for the
+// recordHeaderBytes is the size of the header of each value in collector.sorter: 1 byte for the
 // recordSource, and 4 for the number of the read attempt (see readAttempts).
-const headerBytes = 1 + 4
+const recordHeaderBytes = 1 + 4
 
 // recordSource identifies the archived view (a field of backup.UndoWindow) from which a value in
 // collector.sorter was read.
@@ -68,38 +68,38 @@ func (f *keyFilter) mayContain(key []byte) bool {
 	return word.Load()&mask != 0
 }
 
-// collector gathers the archived records of the items that were written in the undo's time window.
-type collector struct {
+// historyCollector gathers the archived records of the items that were written in the undo's time window.
+type historyCollector struct {
 	*job
 	sorter      *storage.Sorter // external sort that groups the records by item key
 	writtenKeys *keyFilter      // keys of the items that may have been written in the window
 	// readAttempts counts the attempts to read each archived view of the bucket. A read starts over
 	// when it finds a damaged object, and only the item states from the last attempt are valid.
 	readAttempts [numSources]uint32
-	// commits holds the attempt IDs of the transactions that committed in the undo's time window.
+	// committedAttempts holds the attempt IDs of the transactions that committed in the undo's time window.
 	// It is nil if the bucket cannot contain transactional writes.
-	commits *keyFilter
-	// sawLock is set if, at the start or end of the window, any item was locked by a transaction
+	committedAttempts *keyFilter
+	// sawWriteLock is set if, at the start or end of the window, any item was locked by a transaction
 	// that intended to write it.
-	sawLock atomic.Bool
+	sawWriteLock atomic.Bool
 }
 
-// forEachWritten calls visit for each item that was written in the window. It joins the archived
+// forEachWrittenItem calls visit for each item that was written in the window. It joins the archived
 // states from before, during and after the window with an external sort in dir, so it has read the
 // whole archive before the first call.
-func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
-	c := &collector{job: j, writtenKeys: newKeyFilter()}
+func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
+	c := &historyCollector{job: j, writtenKeys: newKeyFilter()}
 	if c.sorter, err = storage.NewSorter(j.FS, dir); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, c.sorter.Close()) }()
-	if err := c.readCommits(ctx); err != nil {
+	if err := c.readCommittedTxns(ctx); err != nil {
 		return err
 	}
 	if err := c.readArchive(ctx); err != nil {
 		return err
 	}
-	if c.sawLock.Load() {
+	if c.sawWriteLock.Load() {
 		if err := c.applyCommittedLocks(ctx, dir); err != nil {
 			return err
 		}
@@ -113,21 +113,21 @@ func (j *job) forEachWritten(ctx context.Context, dir string, visit func(*itemHi
 		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
 		}
-		it.before, it.after = backup.WithoutLock(it.before), backup.WithoutLock(it.after)
+		it.stateAtStart, it.stateAtEnd = backup.WithoutLock(it.stateAtStart), backup.WithoutLock(it.stateAtEnd)
 		return visit(it)
 	})
 }
 
 // forEachHistory combines each item's entries in c.sorter into an itemHistory, and passes it to
 // visit. It does not set itemHistory.key.
-func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, it *itemHistory) error) error {
+func (c *historyCollector) forEachHistory(ctx context.Context, visit func(key []byte, it *itemHistory) error) error {
 	var parts [numSources]history.Merger
 	var found [numSources]bool
 	// later is the ID of the transaction attempt that wrote the current item after the undo's time
 	// window. It is zero if any write after the window came from another source.
 	var later causal.RequestID
 	add := func(record []byte) (err error) {
-		from, payload := recordSource(record[0]), record[headerBytes:]
+		from, payload := recordSource(record[0]), record[recordHeaderBytes:]
 		switch {
 		case from != sourceAfterWindow:
 			if len(payload) > 0 && binary.BigEndian.Uint32(record[1:]) == c.readAttempts[from] {
@@ -141,9 +141,9 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 		found[from] = true
 		return err
 	}
-	return c.sorter.Each(ctx, add, func(key []byte) error {
+	return c.sorter.ForEachSorted(ctx, add, func(key []byte) error {
 		it := &itemHistory{
-			before: parts[sourceAtStart].Take(), after: parts[sourceAtEnd].Take(),
+			stateAtStart: parts[sourceAtStart].Take(), stateAtEnd: parts[sourceAtEnd].Take(),
 			writtenInWindow: found[sourceInWindow] || found[sourceTransaction], transactional: found[sourceTransaction],
 		}
 		it.writtenAfterWindow = found[sourceAfterWindow] && !c.rules.committedInWindow(it, later)
@@ -152,15 +152,15 @@ func (c *collector) forEachHistory(ctx context.Context, visit func(key []byte, i
 	})
 }
 
-// header returns the prefix for a value in c.sorter. The prefix records which archived view the
+// recordHeader returns the prefix for a value in c.sorter. The prefix records which archived view the
 // value came from, and which attempt to read that view produced it (see collector.readAttempts).
-func (c *collector) header(from recordSource) []byte {
+func (c *historyCollector) recordHeader(from recordSource) []byte {
 	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.readAttempts[from])
 }
 
-// read calls visit concurrently for the items of a cut (an archived view of the bucket) that match
+// readCut calls visit concurrently for the items of a cut (an archived view of the bucket) that match
 // the request's prefix.
-func (c *collector) read(
+func (c *historyCollector) readCut(
 	ctx context.Context, from recordSource, cut *history.Cut,
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
 ) error {
@@ -178,21 +178,21 @@ func (c *collector) read(
 		})
 	})
 	if err == nil && (from == sourceAtStart || from == sourceAtEnd) {
-		return c.checkWholeTransactions(cut)
+		return c.checkNoPartialTransactions(cut)
 	}
 	return err
 }
 
 // readArchive adds the archived records of all items that were written in the undo's time window to
 // c.sorter.
-func (c *collector) readArchive(ctx context.Context) error {
-	err := c.read(ctx, sourceInWindow, c.Window.During, func(key []byte, item causal.ItemKey, s causal.State) error {
+func (c *historyCollector) readArchive(ctx context.Context) error {
+	err := c.readCut(ctx, sourceInWindow, c.Window.WritesDuring, func(key []byte, item causal.ItemKey, s causal.State) error {
 		// The window can end in the middle of a log segment, so Window.During can also hold writes
 		// from after the window.
 		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
 			return err
 		}
-		if !c.rules.hasWindowWrite(s) && !backup.HasPendingWrite(s) {
+		if !c.rules.hasWriteInWindow(s) && !backup.HasPendingWrite(s) {
 			return nil
 		}
 		c.writtenKeys.add(key)
@@ -201,8 +201,8 @@ func (c *collector) readArchive(ctx context.Context) error {
 	if err != nil || !c.writtenKeys.nonEmpty.Load() {
 		return err
 	}
-	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.Start, sourceAtEnd: c.Window.End} {
-		err := c.read(ctx, from, cut, func(key []byte, _ causal.ItemKey, s causal.State) error {
+	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.StateAtStart, sourceAtEnd: c.Window.StateAtEnd} {
+		err := c.readCut(ctx, from, cut, func(key []byte, _ causal.ItemKey, s causal.State) error {
 			return c.addState(from, key, s)
 		})
 		if err != nil {
@@ -211,36 +211,36 @@ func (c *collector) readArchive(ctx context.Context) error {
 	}
 	// Also read the log after the window. A later write may since have been deleted or expired, and
 	// then purged, so that the live item shows no trace of it.
-	return c.read(ctx, sourceAfterWindow, c.Window.AfterEnd, c.addIfWrittenAfterWindow)
+	return c.readCut(ctx, sourceAfterWindow, c.Window.WritesAfter, c.addIfWrittenAfterWindow)
 }
 
 // addState adds an archived state of an item to c.sorter. The source must be sourceAtStart or
 // sourceAtEnd, for the start or end of the undo's time window.
-func (c *collector) addState(from recordSource, key []byte, s causal.State) error {
+func (c *historyCollector) addState(from recordSource, key []byte, s causal.State) error {
 	if backup.HasPendingWrite(s) {
-		c.sawLock.Store(true)
+		c.sawWriteLock.Store(true)
 	}
-	return c.sorter.Add(key, causal.AppendState(c.header(from), s))
+	return c.sorter.Add(key, causal.AppendState(c.recordHeader(from), s))
 }
 
 // addIfWrittenInWindow adds a marker for the item to the sorter if s contains a write from within
 // the undo's time window.
-func (c *collector) addIfWrittenInWindow(key []byte, s causal.State) error {
+func (c *historyCollector) addIfWrittenInWindow(key []byte, s causal.State) error {
 	switch {
-	case !c.rules.hasWindowWrite(s):
+	case !c.rules.hasWriteInWindow(s):
 		return nil
 	case c.mayIncludeTransaction(s):
-		return c.sorter.Add(key, c.header(sourceTransaction))
+		return c.sorter.Add(key, c.recordHeader(sourceTransaction))
 	}
-	return c.sorter.Add(key, c.header(sourceInWindow))
+	return c.sorter.Add(key, c.recordHeader(sourceInWindow))
 }
 
 // addIfWrittenAfterWindow adds a marker for the item to the sorter if s contains a client's write
 // from after the undo's time window.
-func (c *collector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s causal.State) error {
+func (c *historyCollector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s causal.State) error {
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
 	}
-	attempt := writingAttempt(s)
-	return c.sorter.Add(key, append(c.header(sourceAfterWindow), attempt[:]...))
+	attempt := writerTxnAttemptID(s)
+	return c.sorter.Add(key, append(c.recordHeader(sourceAfterWindow), attempt[:]...))
 }

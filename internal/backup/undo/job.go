@@ -22,12 +22,12 @@ const (
 	maxInFlightBytes = 64 << 20
 	// maxFailures is the number of failed items at which an undo stops.
 	maxFailures = maxInFlightItems
-	// changedCounter names the task counter for the items that changed during the undo's time
+	// changedCounterName names the task counter for the items that changed during the undo's time
 	// window.
-	changedCounter = "changed"
-	// transactionalCounter names the task counter for a subset of the changed items: those that a
+	changedCounterName = "changed"
+	// transactionalCounterName names the task counter for a subset of the changed items: those that a
 	// transaction may have written.
-	transactionalCounter = "transactional"
+	transactionalCounterName = "transactional"
 )
 
 var errBucketReplaced = errors.New("the bucket was dropped or restored while the undo was running")
@@ -36,7 +36,7 @@ var errBucketReplaced = errors.New("the bucket was dropped or restored while the
 type job struct {
 	*Options
 	Request
-	rules       rules // decide whether and how each item is reverted
+	rules       revertRules // decide whether and how each item is reverted
 	progress    *task.Progress
 	report      *report      // file that lists the outcome for each changed item
 	numFailures atomic.Int64 // number of items whose revert failed
@@ -49,21 +49,21 @@ func (j *job) run(ctx context.Context, id, dir string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, j.report.close()) }()
-	j.progress.Add(task.Counter{Name: changedCounter})
+	j.progress.Add(task.Counter{Name: changedCounterName})
 	if err := j.Admit(ctx, id); err != nil {
 		return err
 	}
 	group, itemCtx := errgroup.WithContext(ctx)
 	group.SetLimit(maxInFlightItems)
 	memory := semaphore.NewWeighted(maxInFlightBytes)
-	err = j.forEachWritten(itemCtx, j.FS.PathJoin(dir, "sort"), func(it *itemHistory) error {
+	err = j.forEachWrittenItem(itemCtx, j.FS.PathJoin(dir, "sort"), func(it *itemHistory) error {
 		change := j.rules.changeKind(it)
 		if change == "" {
 			return nil
 		}
 		// Reserve memory for three states: before the window, after it, and the current state. The
 		// current state has not been read yet, so assume that it is as large as it.after.
-		size := int64(min(it.before.Size()+2*it.after.Size(), maxInFlightBytes))
+		size := int64(min(it.stateAtStart.Size()+2*it.stateAtEnd.Size(), maxInFlightBytes))
 		if err := memory.Acquire(itemCtx, size); err != nil {
 			return err
 		}
@@ -102,9 +102,9 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 		return err
 	}
 	if it.transactional {
-		j.progress.Add(task.Counter{Name: transactionalCounter, Done: 1})
+		j.progress.Add(task.Counter{Name: transactionalCounterName, Done: 1})
 	}
-	j.progress.Add(task.Counter{Name: changedCounter, Done: 1}, task.Counter{Name: d.outcome, Done: 1})
+	j.progress.Add(task.Counter{Name: changedCounterName, Done: 1}, task.Counter{Name: d.outcome, Done: 1})
 	if err != nil && j.numFailures.Add(1) >= maxFailures {
 		// Report only the error's reason code. The full text may contain an item key, and the
 		// permission to list tasks does not include seeing keys.
@@ -114,9 +114,9 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 	return nil
 }
 
-// checkBucket returns errBucketReplaced if the bucket was dropped or restored after the job
+// checkBucketNotReplaced returns errBucketReplaced if the bucket was dropped or restored after the job
 // started.
-func (j *job) checkBucket() error {
+func (j *job) checkBucketNotReplaced() error {
 	if b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID); !ok ||
 		b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {
 		return errBucketReplaced

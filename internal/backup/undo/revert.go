@@ -49,7 +49,7 @@ func (e *retriesExhaustedError) Unwrap() error { return e.error }
 func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err error) {
 	wrote := false
 	err = retry(ctx, func() error {
-		if err := j.checkBucket(); err != nil {
+		if err := j.checkBucketNotReplaced(); err != nil {
 			return err
 		}
 		readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -95,7 +95,7 @@ func (j *job) replace(ctx context.Context, key causal.ItemKey, live causal.State
 			return "", err
 		}
 		if j.Bucket.Policy == causal.LastWriteWins && j.rules.overwroteUnseenWrite(key, live, history) {
-			return outcomeOverwrote, nil
+			return outcomeOverwroteWrite, nil
 		}
 	}
 	return outcomeReverted, nil

@@ -21,24 +21,24 @@ import (
 // write if the transaction had committed by that time. The undo reverts items one by one, not
 // atomically, so its report marks the items that transactions wrote.
 
-// readCommits records in c.commits which transactions committed during the undo's time window. It
+// readCommittedTxns records in c.committedAttempts which transactions committed during the undo's time window. It
 // does nothing if the bucket cannot take part in transactions. It also adds the transactions' items
 // to c.writtenKeys: an item that stays locked for the whole window does not appear in the window's
 // log, and would otherwise be missed.
-func (c *collector) readCommits(ctx context.Context) error {
-	if c.Window.Records == nil {
+func (c *historyCollector) readCommittedTxns(ctx context.Context) error {
+	if c.Window.TxnRecords == nil {
 		return nil
 	}
-	c.commits = newKeyFilter()
-	_, err := c.Window.Records.ReadWithFallback(ctx, func(cut *history.Cut) error {
+	c.committedAttempts = newKeyFilter()
+	_, err := c.Window.TxnRecords.ReadWithFallback(ctx, func(cut *history.Cut) error {
 		return cut.ForEachItem(ctx, func(_ []byte, s causal.State) error {
 			attempt, items, err := backup.CommittedAttempt(s)
 			if !attempt.IsZero() {
-				c.commits.add(attempt[:])
+				c.committedAttempts.add(attempt[:])
 			}
 			for _, item := range items {
 				if a := item.GetAddress(); a.GetBucketId() == c.Bucket.ID {
-					c.addCandidate(a.GetPartitionKey(), a.GetSortKey())
+					c.markPossiblyWritten(a.GetPartitionKey(), a.GetSortKey())
 				}
 			}
 			return err
@@ -47,20 +47,20 @@ func (c *collector) readCommits(ctx context.Context) error {
 	return err
 }
 
-// addCandidate records that an item may have been written in the undo's time window, so that its
+// markPossiblyWritten records that an item may have been written in the undo's time window, so that its
 // archived states are collected. It ignores items outside the requested key prefix.
-func (c *collector) addCandidate(partition, sort []byte) {
+func (c *historyCollector) markPossiblyWritten(partition, sort []byte) {
 	if bytes.HasPrefix(partition, c.Prefix) {
 		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
 		c.writtenKeys.add(storage.AppendRangeKey(nil, storage.Key{Token: token, Partition: partition, Sort: sort}))
 	}
 }
 
-// checkWholeTransactions guards against reverting only part of a transaction. It returns an error
+// checkNoPartialTransactions guards against reverting only part of a transaction. It returns an error
 // if the archived snapshot may include some writes of a transaction from after the snapshot time.
 // Call it only after cut.ForEachItem, which detects that case.
-func (c *collector) checkWholeTransactions(cut *history.Cut) error {
-	if c.Window.Records == nil || !cut.MayHaveLaterTransaction() {
+func (c *historyCollector) checkNoPartialTransactions(cut *history.Cut) error {
+	if c.Window.TxnRecords == nil || !cut.MayHaveLaterTransaction() {
 		return nil
 	}
 	return fmt.Errorf("a transaction could be reverted in part, because for %s the archive has only "+
@@ -68,47 +68,47 @@ func (c *collector) checkWholeTransactions(cut *history.Cut) error {
 }
 
 // mayIncludeTransaction reports whether a transaction wrote s, or whether s may have replaced the
-// write of a transaction in c.commits. The second check is needed because the archived log omits a
+// write of a transaction in c.committedAttempts. The second check is needed because the archived log omits a
 // version that was replaced within the same second.
-func (c *collector) mayIncludeTransaction(s causal.State) bool {
-	return s.Transaction().Written || c.commits != nil && slices.ContainsFunc(s.Versions[0].Past.Replaced(),
-		func(id causal.RequestID) bool { return c.commits.mayContain(id[:]) })
+func (c *historyCollector) mayIncludeTransaction(s causal.State) bool {
+	return s.Transaction().Written || c.committedAttempts != nil && slices.ContainsFunc(s.Versions[0].Past.Replaced(),
+		func(id causal.RequestID) bool { return c.committedAttempts.mayContain(id[:]) })
 }
 
 // applyCommittedLocks handles the items that were locked at the start or end of the undo's time
 // window. If the locking transaction had committed by then, its pending write is added to c.sorter
 // as the item's state at that time. dir is the directory for temporary files.
-func (c *collector) applyCommittedLocks(ctx context.Context, dir string) (err error) {
+func (c *historyCollector) applyCommittedLocks(ctx context.Context, dir string) (err error) {
 	start := backup.NewLockResolver(c.FS, c.FS.PathJoin(dir, "start"))
 	end := backup.NewLockResolver(c.FS, c.FS.PathJoin(dir, "end"))
 	defer func() { err = errors.Join(err, start.Close(), end.Close()) }()
 	err = c.forEachHistory(ctx, func(key []byte, it *itemHistory) error {
-		return errors.Join(start.Add(key, it.before), end.Add(key, it.after))
+		return errors.Join(start.Add(key, it.stateAtStart), end.Add(key, it.stateAtEnd))
 	})
 	if err != nil {
 		return err
 	}
-	_, err = start.Resolve(ctx, c.Window.Start, func(key []byte, s causal.State) error {
+	_, err = start.Resolve(ctx, c.Window.StateAtStart, func(key []byte, s causal.State) error {
 		return c.addState(sourceAtStart, key, s)
 	})
 	if err != nil {
 		return err
 	}
-	_, err = end.Resolve(ctx, c.Window.End, func(key []byte, s causal.State) error {
-		if err := c.addState(sourceAtEnd, key, s); err != nil || s.Transaction().Changed > c.rules.to {
+	_, err = end.Resolve(ctx, c.Window.StateAtEnd, func(key []byte, s causal.State) error {
+		if err := c.addState(sourceAtEnd, key, s); err != nil || s.Transaction().Changed > c.rules.windowEnd {
 			return err
 		}
 		// Mark the item as written in the window. This is harmless if the transaction committed
 		// before the window: the item then has the same state at the window's start and end, so the
 		// undo ignores it.
-		return c.sorter.Add(key, c.header(sourceTransaction))
+		return c.sorter.Add(key, c.recordHeader(sourceTransaction))
 	})
 	return err
 }
 
-// writingAttempt returns the ID of the transaction attempt that wrote s. It returns the zero ID if
+// writerTxnAttemptID returns the ID of the transaction attempt that wrote s. It returns the zero ID if
 // s was not written by a transaction.
-func writingAttempt(s causal.State) causal.RequestID {
+func writerTxnAttemptID(s causal.State) causal.RequestID {
 	if !s.Transaction().Written {
 		return causal.RequestID{}
 	}
@@ -119,6 +119,6 @@ func writingAttempt(s causal.State) causal.RequestID {
 // at the end of the undo's time window. Such a transaction may unlock the item after the window,
 // which must not count as a later write. The archive has snapshots only at whole seconds, so the
 // result is false unless the window ends exactly at the end of a second.
-func (r rules) committedInWindow(it *itemHistory, attempt causal.RequestID) bool {
-	return !attempt.IsZero() && attempt == writingAttempt(it.after) && r.to == r.to.Next().Boundary()
+func (r revertRules) committedInWindow(it *itemHistory, attempt causal.RequestID) bool {
+	return !attempt.IsZero() && attempt == writerTxnAttemptID(it.stateAtEnd) && r.windowEnd == r.windowEnd.Next().Boundary()
 }

@@ -25,8 +25,8 @@ import (
 )
 
 const (
-	// Kind identifies undo tasks in the node's task.Registry.
-	Kind = "undo"
+	// TaskKind identifies undo tasks in the node's task.Registry.
+	TaskKind = "undo"
 	// maxReports is the number of finished undos whose reports are kept.
 	maxReports = 8
 	// reportFile is the name of the report in an undo's temporary directory.
@@ -65,9 +65,9 @@ type Request struct {
 	Window *backup.UndoWindow // time range to undo, with the archived views of the bucket around it
 	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
-	// Fence is the fencing token to send when reverting an item that is protected by such a token.
+	// FencingToken is the fencing token to send when reverting an item that is protected by such a token.
 	// If Fence is 0, the undo sends the token that the item had at the start of Window.
-	Fence causal.HLC
+	FencingToken causal.HLC
 	// Apply is false for a dry run.
 	Apply bool
 	// Admit is called with the task's ID after the task has been registered and before it does any
@@ -77,7 +77,7 @@ type Request struct {
 
 // Runner runs the undos of a node and keeps their reports. It is safe for concurrent use.
 type Runner struct {
-	o Options
+	opts Options
 
 	mu          sync.Mutex
 	numStarted  int           // number of calls to Start; used to name each undo's directory
@@ -93,8 +93,8 @@ type taskRecord struct {
 // New returns a Runner. It first deletes o.Dir: tasks do not survive a restart, so any files there
 // are obsolete.
 func New(o Options) *Runner {
-	r := &Runner{o: o}
-	r.remove(o.Dir)
+	r := &Runner{opts: o}
+	r.removeDir(o.Dir)
 	return r
 }
 
@@ -104,22 +104,22 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.numStarted++
-	current := &taskRecord{dir: r.o.FS.PathJoin(r.o.Dir, strconv.Itoa(r.numStarted))}
-	t, err := r.o.Tasks.Start(Kind, arguments, func(ctx context.Context, p *task.Progress) error {
-		defer r.finish(current)
+	current := &taskRecord{dir: r.opts.FS.PathJoin(r.opts.Dir, strconv.Itoa(r.numStarted))}
+	t, err := r.opts.Tasks.Start(TaskKind, arguments, func(ctx context.Context, p *task.Progress) error {
+		defer r.finishTask(current)
 		defer req.Window.Close()
 		defer context.AfterFunc(ctx, req.Window.Close)()
-		if err := r.o.FS.MkdirAll(current.dir, 0o755); err != nil {
+		if err := r.opts.FS.MkdirAll(current.dir, 0o755); err != nil {
 			return err
 		}
 		r.mu.Lock() // waits until Start has set the ID
 		id := current.taskID
 		r.mu.Unlock()
-		j := &job{Options: &r.o, Request: req, progress: p, rules: rules{
-			from: req.Window.From, to: req.Window.To, fencingToken: req.Fence, policy: req.Bucket.Policy,
+		j := &job{Options: &r.opts, Request: req, progress: p, rules: revertRules{
+			windowStart: req.Window.From, windowEnd: req.Window.To, fencingToken: req.FencingToken, policy: req.Bucket.Policy,
 		}}
 		err := j.run(ctx, id, current.dir)
-		r.o.Log.Info("undo finished", "bucket", req.Bucket.Name, "apply", req.Apply, "error", err)
+		r.opts.Log.Info("undo finished", "bucket", req.Bucket.Name, "apply", req.Apply, "error", err)
 		return err
 	})
 	if err != nil {
@@ -130,9 +130,9 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 	return t, nil
 }
 
-// finish marks a task as ended, which makes its report available. If more than maxReports tasks
+// finishTask marks a task as ended, which makes its report available. If more than maxReports tasks
 // have ended, it deletes the oldest report.
-func (r *Runner) finish(current *taskRecord) {
+func (r *Runner) finishTask(current *taskRecord) {
 	r.mu.Lock()
 	current.ended = true
 	r.taskRecords = append(slices.DeleteFunc(r.taskRecords, func(o *taskRecord) bool { return o == current }), current)
@@ -141,14 +141,14 @@ func (r *Runner) finish(current *taskRecord) {
 	r.taskRecords = slices.DeleteFunc(r.taskRecords, func(o *taskRecord) bool { return slices.Contains(old, o) })
 	r.mu.Unlock()
 	for _, o := range old {
-		r.remove(o.dir)
+		r.removeDir(o.dir)
 	}
 }
 
-// remove deletes a directory of temporary files, and logs any failure.
-func (r *Runner) remove(dir string) {
-	if err := r.o.FS.RemoveAll(dir); err != nil {
-		r.o.Log.Warn("failed to delete the temporary files of an undo", "error", err)
+// removeDir deletes a directory of temporary files, and logs any failure.
+func (r *Runner) removeDir(dir string) {
+	if err := r.opts.FS.RemoveAll(dir); err != nil {
+		r.opts.Log.Warn("failed to delete the temporary files of an undo", "error", err)
 	}
 }
 
@@ -168,5 +168,5 @@ func (r *Runner) ListItems(req *pb.ListUndoItemsRequest) (*pb.ListUndoItemsRespo
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"task %s is still running; wait for it to end", found.taskID)
 	}
-	return readReport(r.o.FS, r.o.FS.PathJoin(found.dir, reportFile), req.GetPosition())
+	return readReport(r.opts.FS, r.opts.FS.PathJoin(found.dir, reportFile), req.GetPosition())
 }

@@ -37,7 +37,7 @@ other than Amazon S3, append ?endpoint=https://HOST:PORT.`,
 				return cmdenv.Usagef("%w", err)
 			}
 			return withArchive(cmd.Context(), env, &f, args[0], func(from *maintenance.Archive) error {
-				to, err := from.OpenCopy(cmd.Context(), objectStore)
+				to, err := from.OpenCopyDestination(cmd.Context(), objectStore)
 				if err != nil {
 					return err
 				}
@@ -51,13 +51,13 @@ other than Amazon S3, append ?endpoint=https://HOST:PORT.`,
 }
 
 type jsonCopyResult struct {
-	ID      string `json:"cluster_id"`
-	Objects int    `json:"objects"`
-	Bytes   int64  `json:"bytes"`
-	// UpTo is the latest time to which the copy can be restored.
-	UpTo string `json:"restorable_to,omitempty"`
-	// NotCopied maps the name of each skipped object to its error.
-	NotCopied map[string]string `json:"not_copied"`
+	ClusterID string `json:"cluster_id"`
+	Objects   int    `json:"objects"`
+	Bytes     int64  `json:"bytes"`
+	// LatestRestorable is the latest time to which the copy can be restored.
+	LatestRestorable string `json:"restorable_to,omitempty"`
+	// ErrorsByObject maps the name of each skipped object to its error.
+	ErrorsByObject map[string]string `json:"not_copied"`
 }
 
 func copyArchive(ctx context.Context, env *cmdenv.Env, from, to *maintenance.Archive) error {
@@ -69,17 +69,17 @@ func copyArchive(ctx context.Context, env *cmdenv.Env, from, to *maintenance.Arc
 		if err != nil {
 			return err
 		}
-		j := jsonCopyResult{ID: c.Cluster, Objects: c.Objects, Bytes: c.Bytes, NotCopied: make(map[string]string)}
+		j := jsonCopyResult{ClusterID: c.Cluster, Objects: c.NumObjects, Bytes: c.Bytes, ErrorsByObject: make(map[string]string)}
 		if c.LatestRestorable > 0 {
-			j.UpTo = render.FormatTimeSeconds(c.LatestRestorable.Next().Time())
+			j.LatestRestorable = render.FormatTimeSeconds(c.LatestRestorable.Next().Time())
 		}
 		for _, name := range slices.Sorted(maps.Keys(c.Skipped)) {
-			j.NotCopied[name] = c.Skipped[name].Error()
+			j.ErrorsByObject[name] = c.Skipped[name].Error()
 			env.Notef("Not copied: %v", c.Skipped[name])
 			numSkipped++
 		}
 		out = append(out, j)
-		t.Add(j.ID, j.Objects, humanize.Bytes(uint64(j.Bytes)), j.UpTo)
+		t.Add(j.ClusterID, j.Objects, humanize.Bytes(uint64(j.Bytes)), j.LatestRestorable)
 		return nil
 	})
 	if err != nil {

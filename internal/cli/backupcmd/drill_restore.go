@@ -121,7 +121,7 @@ type restoreDrill struct {
 	// firstMismatchKey is the key of the first item that differs from its restored copy.
 	firstMismatchKey client.Key
 	report           client.RestoreDrill
-	conflict         client.Conflict // the bucket's conflict policy
+	conflictPolicy   client.Conflict // the bucket's conflict policy
 }
 
 func (d *restoreDrill) run(ctx context.Context) (err error) {
@@ -187,7 +187,7 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.conflict = b.Conflict
+	d.conflictPolicy = b.Conflict
 	d.report.RPO, d.report.RTO = cmp.Or(d.report.RPO, b.RPO), cmp.Or(d.report.RTO, b.RTO)
 	backups, err := d.c.DescribeArchive(ctx)
 	if err == nil && !backups.On {
@@ -203,14 +203,14 @@ func (d *restoreDrill) writeMarkerItems(ctx context.Context) (time.Time, error) 
 	partition := "starling-drill/" + d.tempBucket
 	d.markerKeys = [2]client.Key{client.NewKey(partition, "deleted"), client.NewKey(partition, "written")}
 	value, ttl := []byte("written by starling drill restore"), client.TTL(markerTTL)
-	if d.conflict == client.ConflictCounter {
+	if d.conflictPolicy == client.ConflictCounter {
 		value, ttl = []byte("0"), client.NoTTL()
 	}
 	deleted, err := d.c.Put(ctx, d.report.Bucket, d.markerKeys[0], value, ttl)
 	if err != nil {
 		return time.Time{}, err
 	}
-	if d.conflict == client.ConflictCounter {
+	if d.conflictPolicy == client.ConflictCounter {
 		deleted.Context = client.Context{} // counters reject causal contexts
 	}
 	if _, err := d.c.Delete(ctx, d.report.Bucket, d.markerKeys[0], client.WithContext(deleted.Context)); err != nil {

@@ -64,15 +64,15 @@ it and never overwrites it. The exit code is 7 if the archive was created with a
 
 // ArchiveSetup describes an initialized archive and the settings that nodes need to use it.
 type ArchiveSetup struct {
-	// Archive is the archive's location. Key, Credentials and CA are absolute file paths.
-	Archive           string `json:"archive"`
-	Key               string `json:"archive_key"`
-	Credentials       string `json:"archive_credentials,omitempty"`
+	// Location is the archive's location. Key, Credentials and CA are absolute file paths.
+	Location          string `json:"archive"`
+	KeyFile           string `json:"archive_key"`
+	CredentialsFile   string `json:"archive_credentials,omitempty"`
 	CredentialsSource string `json:"archive_credentials_source,omitempty"`
-	CA                string `json:"archive_ca,omitempty"`
-	// NewArchive and NewKey report whether the archive and the key were newly created.
-	NewArchive bool `json:"new_archive"`
-	NewKey     bool `json:"new_key"`
+	CAFile            string `json:"archive_ca,omitempty"`
+	// CreatedArchive and NewKey report whether the archive and the key were newly created.
+	CreatedArchive bool `json:"new_archive"`
+	CreatedKey     bool `json:"new_key"`
 	// AllowsOverwrite is set if the archive is new and its object store does not support
 	// conditional writes, so that an upload can overwrite an existing object.
 	AllowsOverwrite bool `json:"allows_overwrite,omitempty"`
@@ -86,37 +86,37 @@ func InitArchive(ctx context.Context, address, keyFile string, access store.Opti
 		return setup, &cmdenv.UsageError{Err: err}
 	}
 	setup = ArchiveSetup{
-		Archive: address, Key: keyFile, Credentials: access.CredentialsFile,
+		Location: address, KeyFile: keyFile, CredentialsFile: access.CredentialsFile,
 		CredentialsSource: access.CredentialsSource,
-		CA:                access.CAFile,
+		CAFile:            access.CAFile,
 	}
 	if dir, ok := strings.CutPrefix(objectStore.Location, "file://"); ok {
-		setup.Archive = filepath.FromSlash(dir)
-		switch err := os.Mkdir(setup.Archive, 0o755); {
+		setup.Location = filepath.FromSlash(dir)
+		switch err := os.Mkdir(setup.Location, 0o755); {
 		case errors.Is(err, fs.ErrNotExist):
 			return setup, fmt.Errorf("%s does not exist: check that the path is correct and that the volume is mounted",
-				filepath.Dir(setup.Archive))
+				filepath.Dir(setup.Location))
 		case err != nil && !errors.Is(err, fs.ErrExist):
 			return setup, err
 		}
 	}
 	// Make the paths absolute, because the nodes that use them have a different working directory.
-	for _, file := range []*string{&setup.Key, &setup.Credentials, &setup.CA} {
+	for _, file := range []*string{&setup.KeyFile, &setup.CredentialsFile, &setup.CAFile} {
 		if *file != "" {
 			if *file, err = filepath.Abs(*file); err != nil {
 				return setup, err
 			}
 		}
 	}
-	key, newKey, err := loadOrCreateKey(setup.Key)
+	key, newKey, err := loadOrCreateKey(setup.KeyFile)
 	if err != nil {
 		return setup, err
 	}
 	existed, err := backup.Init(ctx, objectStore, key, rand.Reader)
 	if errors.Is(err, backup.ErrExists) && newKey {
-		return setup, errors.Join(err, os.Remove(setup.Key)) // the new key cannot decrypt the existing archive
+		return setup, errors.Join(err, os.Remove(setup.KeyFile)) // the new key cannot decrypt the existing archive
 	}
-	setup.NewArchive, setup.NewKey = !existed, newKey
+	setup.CreatedArchive, setup.CreatedKey = !existed, newKey
 	if err == nil && !existed {
 		setup.AllowsOverwrite, err = backup.AllowsOverwrite(ctx, objectStore, key, rand.Reader)
 	}
@@ -152,15 +152,15 @@ func loadOrCreateKey(file string) (key archive.Key, created bool, err error) {
 
 // serverFlags returns the server flags for this archive, quoted for a shell.
 func (m ArchiveSetup) serverFlags() string {
-	flags := "--archive " + render.ShellQuote([]byte(m.Archive)) + " --archive-key " + render.ShellQuote([]byte(m.Key))
-	if m.Credentials != "" {
-		flags += " --archive-credentials " + render.ShellQuote([]byte(m.Credentials))
+	flags := "--archive " + render.ShellQuote([]byte(m.Location)) + " --archive-key " + render.ShellQuote([]byte(m.KeyFile))
+	if m.CredentialsFile != "" {
+		flags += " --archive-credentials " + render.ShellQuote([]byte(m.CredentialsFile))
 	}
 	if m.CredentialsSource != "" {
 		flags += " --archive-credentials-source " + m.CredentialsSource
 	}
-	if m.CA != "" {
-		flags += " --archive-ca " + render.ShellQuote([]byte(m.CA))
+	if m.CAFile != "" {
+		flags += " --archive-ca " + render.ShellQuote([]byte(m.CAFile))
 	}
 	return flags
 }
@@ -170,12 +170,12 @@ func showArchiveSetup(env *cmdenv.Env, setup ArchiveSetup) error {
 		return env.WriteJSON(setup)
 	}
 	switch {
-	case setup.NewKey:
-		env.Notef("Created the archive and saved its encryption key to %s.", setup.Key)
-	case setup.NewArchive:
-		env.Notef("Created the archive with the existing key in %s.", setup.Key)
+	case setup.CreatedKey:
+		env.Notef("Created the archive and saved its encryption key to %s.", setup.KeyFile)
+	case setup.CreatedArchive:
+		env.Notef("Created the archive with the existing key in %s.", setup.KeyFile)
 	default:
-		env.Notef("The archive already exists and uses the key in %s.", setup.Key)
+		env.Notef("The archive already exists and uses the key in %s.", setup.KeyFile)
 	}
 	if setup.AllowsOverwrite {
 		env.Notef("Warning: the store does not support If-None-Match, so an upload can overwrite an object. " +

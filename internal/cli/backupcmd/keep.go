@@ -21,10 +21,10 @@ import (
 // retentionFlags holds the flags of the "backup keep" command.
 type retentionFlags struct {
 	archiveFlags
-	cluster, name, ruleToRemove string
-	// daily and monthly are the numbers of daily and monthly restore points to retain.
-	daily, monthly int
-	lock           objectLockFlag
+	cluster, restorePointName, ruleToRemove string
+	// keepDaily and keepMonthly are the numbers of daily and monthly restore points to retain.
+	keepDaily, keepMonthly int
+	lock                   objectLockFlag
 }
 
 func backupKeepCommand(env *cmdenv.Env) *cobra.Command {
@@ -56,10 +56,10 @@ lists the current rules. It does not need a running cluster.
 	f.register(cmd)
 	f.lock.register(cmd, "the kept restore points")
 	cmd.Flags().StringVar(&f.cluster, "cluster", "", "cluster ID, if the archive contains backups of several clusters")
-	cmd.Flags().StringVar(&f.name, "name", "", "name for the restore point at TIME")
-	cmd.Flags().IntVar(&f.daily, "daily", 0,
+	cmd.Flags().StringVar(&f.restorePointName, "name", "", "name for the restore point at TIME")
+	cmd.Flags().IntVar(&f.keepDaily, "daily", 0,
 		"number of daily restore points to retain; 0 removes the daily retention rule")
-	cmd.Flags().IntVar(&f.monthly, "monthly", 0,
+	cmd.Flags().IntVar(&f.keepMonthly, "monthly", 0,
 		"number of monthly restore points to retain; 0 removes the monthly retention rule")
 	cmd.Flags().StringVar(&f.ruleToRemove, "remove", "", "name of the restore point or retention rule to remove")
 	return cmd
@@ -73,22 +73,22 @@ func (f *retentionFlags) ruleChanges(cmd *cobra.Command, times []string) (out []
 		if err != nil {
 			return nil, cmdenv.Usagef("%w", err)
 		}
-		if err := archive.ValidateRuleName(f.name); err != nil {
+		if err := archive.ValidateRuleName(f.restorePointName); err != nil {
 			return nil, cmdenv.Usagef("--name: %w", err)
 		}
 		out = append(out, maintenance.NamedRule{
-			Name:          f.name,
+			Name:          f.restorePointName,
 			RetentionRule: archive.RetentionRule{Kind: archive.RetainPoint, At: archive.BoundaryBefore(at)},
 		})
-	} else if f.name != "" {
+	} else if f.restorePointName != "" {
 		return nil, cmdenv.Usagef("--name requires a TIME argument")
 	}
 	for _, rule := range []maintenance.NamedRule{
 		{Name: maintenance.DailyRuleName, RetentionRule: archive.RetentionRule{Kind: archive.RetainDaily,
-			Count: f.daily}},
+			Count: f.keepDaily}},
 		{
 			Name:          maintenance.MonthlyRuleName,
-			RetentionRule: archive.RetentionRule{Kind: archive.RetainMonthly, Count: f.monthly},
+			RetentionRule: archive.RetentionRule{Kind: archive.RetainMonthly, Count: f.keepMonthly},
 		},
 	} {
 		switch {

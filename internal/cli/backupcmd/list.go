@@ -31,7 +31,7 @@ cluster ID, the bucket, the first second and the last second, separated by tabs.
 			var clusters []listedCluster
 			err := withArchive(cmd.Context(), env, &f, args[0], func(archive *maintenance.Archive) error {
 				return forEachCluster(cmd.Context(), archive, func(cluster string) error {
-					r, err := archive.Survey(cmd.Context(), cluster)
+					r, err := archive.QuickVerify(cmd.Context(), cluster)
 					if err == nil {
 						clusters = append(clusters, newListedCluster(r))
 					}
@@ -61,21 +61,21 @@ type listedCluster struct {
 
 type listedBucket struct {
 	Name string `json:"name"`
-	// Dropped is the time at which the bucket was dropped, or "" if it still exists.
-	Dropped    string          `json:"dropped,omitempty"`
+	// DroppedAt is the time at which the bucket was dropped, or "" if it still exists.
+	DroppedAt  string          `json:"dropped,omitempty"`
 	Restorable []jsonTimeRange `json:"restorable"`
 }
 
 func newListedCluster(r *maintenance.Report) listedCluster {
 	out := listedCluster{
-		r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable), []listedBucket{}, []string{},
+		r.ClusterName, r.Cluster, r.NumObjects, r.Bytes, timeRangesJSON(r.RestorableTimes), []listedBucket{}, []string{},
 	}
 	for _, b := range r.Buckets {
-		listed := listedBucket{Name: b.Name, Restorable: timeRangesJSON(b.Restorable)}
+		listed := listedBucket{Name: b.Name, Restorable: timeRangesJSON(b.RestorableTimes)}
 		if b.WasDropped() {
-			listed.Dropped = render.FormatTimeSeconds(b.Dropped.Time())
+			listed.DroppedAt = render.FormatTimeSeconds(b.DroppedAt.Time())
 		}
-		if listed.Dropped == "" || len(listed.Restorable) > 0 {
+		if listed.DroppedAt == "" || len(listed.Restorable) > 0 {
 			out.Buckets = append(out.Buckets, listed)
 		}
 	}
@@ -98,10 +98,10 @@ func showArchivedClusters(env *cmdenv.Env, clusters []listedCluster) error {
 		for _, b := range c.Buckets {
 			bucket := humanize.Printable([]byte(b.Name))
 			if len(b.Restorable) == 0 {
-				t.Add(cluster, c.ID, bucket, "-", "-", b.Dropped)
+				t.Add(cluster, c.ID, bucket, "-", "-", b.DroppedAt)
 			}
 			for _, times := range b.Restorable {
-				t.Add(cluster, c.ID, bucket, times.From, times.To, b.Dropped)
+				t.Add(cluster, c.ID, bucket, times.From, times.To, b.DroppedAt)
 				if env.Output == cmdenv.Raw {
 					fmt.Fprintf(env.Stdout, "%s\t%s\t%s\t%s\n", c.ID, bucket, times.From, times.To)
 				}

@@ -38,7 +38,7 @@ func extendObjectLocks(ctx context.Context, env *cmdenv.Env, l objectLockFlag, p
 		return nil
 	}
 	for _, p := range plans {
-		n, err := p.ExtendLocks(ctx, time.Duration(l))
+		n, err := p.ExtendObjectLocks(ctx, time.Duration(l))
 		if err != nil {
 			return fmt.Errorf("cluster %s: %w", p.Cluster, err)
 		}

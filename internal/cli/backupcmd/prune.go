@@ -72,13 +72,13 @@ with starling backup keep. Unreadable objects and objects less than one day old 
 // that remain restorable, Objects lists the objects to delete, and Reason is set if nothing can be
 // deleted.
 type jsonPrunePlan struct {
-	Cluster string              `json:"cluster"`
-	ID      string              `json:"cluster_id"`
-	From    string              `json:"keeps_from,omitempty"`
-	To      string              `json:"keeps_to,omitempty"`
-	Reason  string              `json:"nothing_because,omitempty"`
-	Kept    int                 `json:"objects_kept"`
-	Objects []jsonArchiveObject `json:"not_needed"`
+	Cluster         string              `json:"cluster"`
+	ClusterID       string              `json:"cluster_id"`
+	RetainedFrom    string              `json:"keeps_from,omitempty"`
+	RetainedTo      string              `json:"keeps_to,omitempty"`
+	BlockedReason   string              `json:"nothing_because,omitempty"`
+	NumRetained     int                 `json:"objects_kept"`
+	ObjectsToDelete []jsonArchiveObject `json:"not_needed"`
 	// Problems lists archive damage that makes some of the retained times unrestorable.
 	Problems []jsonArchiveProblem `json:"problems,omitempty"`
 }
@@ -93,18 +93,18 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 	t := render.NewTable("CLUSTER", "EXPIRED", "OBJECTS", "SIZE", "FROM", "TO").AlignRight(2, 3)
 	for _, p := range plans {
 		j := jsonPrunePlan{
-			Cluster: p.ClusterName, ID: p.Cluster, Reason: p.BlockedReason, Kept: p.NumRetained,
-			Objects: []jsonArchiveObject{},
+			Cluster: p.ClusterName, ClusterID: p.Cluster, BlockedReason: p.BlockedReason, NumRetained: p.NumRetained,
+			ObjectsToDelete: []jsonArchiveObject{},
 		}
 		if p.BlockedReason == "" {
-			j.From, j.To = render.FormatTimeSeconds(p.RetainedFrom.Next().Time()),
-				render.FormatTimeSeconds(p.Latest.Next().Time())
+			j.RetainedFrom, j.RetainedTo = render.FormatTimeSeconds(p.RetainedFrom.Next().Time()),
+				render.FormatTimeSeconds(p.LatestRestorable.Next().Time())
 		}
 		for _, x := range p.Problems {
 			j.Problems = append(j.Problems, jsonArchiveProblem{x.Description, timeRangesJSON(x.UnrestorableTimes)})
 		}
 		for _, o := range slices.Concat(p.UnneededFullBackups, p.UnneededLogs, p.UnneededMetadata) {
-			j.Objects = append(j.Objects, jsonArchiveObject{p.Cluster + "/" + o.Path(), o.Size})
+			j.ObjectsToDelete = append(j.ObjectsToDelete, jsonArchiveObject{p.Cluster + "/" + o.Path(), o.Size})
 		}
 		out = append(out, j)
 		addExpiredRow(t, p.ClusterName, "full backups", p.UnneededFullBackups)
@@ -116,7 +116,7 @@ func showPrunePlans(env *cmdenv.Env, plans []*maintenance.PrunePlan, apply bool)
 		return env.WriteJSON(out)
 	case cmdenv.Raw:
 		for _, p := range out {
-			for _, o := range p.Objects {
+			for _, o := range p.ObjectsToDelete {
 				fmt.Fprintln(env.Stdout, o.Name)
 			}
 		}
@@ -146,22 +146,22 @@ func addExpiredRow(t *render.Table, cluster, kind string, objects []maintenance.
 func printPruneSummary(env *cmdenv.Env, p jsonPrunePlan, apply bool) {
 	if len(p.Problems) > 0 {
 		env.FlushNotef("Cluster %s: some retained times cannot be restored: %s. For details, "+
-			"run starling backup verify.", p.ID, p.Problems[0].Problem)
+			"run starling backup verify.", p.ClusterID, p.Problems[0].Problem)
 	}
 	switch {
-	case p.Reason != "":
-		env.FlushNotef("Cluster %s: nothing can be deleted: %s.", p.ID, p.Reason)
-	case len(p.Objects) == 0:
+	case p.BlockedReason != "":
+		env.FlushNotef("Cluster %s: nothing can be deleted: %s.", p.ClusterID, p.BlockedReason)
+	case len(p.ObjectsToDelete) == 0:
 		env.FlushNotef("Cluster %s: nothing to prune (the archive still needs %s).",
-			p.Cluster, humanize.Plural(p.Kept, "object", "objects"))
+			p.Cluster, humanize.Plural(p.NumRetained, "object", "objects"))
 	case !apply && len(p.Problems) > 0:
 		env.FlushNotef("Cluster %s: nothing was deleted. With --apply, "+
 			"the command would delete %s and retain the other %d.",
-			p.Cluster, humanize.Plural(len(p.Objects), "object", "objects"), p.Kept)
+			p.Cluster, humanize.Plural(len(p.ObjectsToDelete), "object", "objects"), p.NumRetained)
 	case !apply:
 		env.FlushNotef("Cluster %s: nothing was deleted. With --apply, the command would delete %s and retain the "+
 			"other %d. Afterward, you could still restore to any second since %s.",
-			p.Cluster, humanize.Plural(len(p.Objects), "object", "objects"), p.Kept, p.From)
+			p.Cluster, humanize.Plural(len(p.ObjectsToDelete), "object", "objects"), p.NumRetained, p.RetainedFrom)
 	}
 }
 

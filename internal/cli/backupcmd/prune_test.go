@@ -10,20 +10,20 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// TestShowPlans checks the output of prune for two clusters.
-func TestShowPlans(t *testing.T) {
+// TestShowPrunePlans checks the output of prune for two clusters.
+func TestShowPrunePlans(t *testing.T) {
 	at := func(hour int) time.Time { return time.Date(2026, 5, 4, hour, 0, 0, 0, time.UTC) }
 	object := func(kind archive.Kind, number uint64, from, to int) maintenance.Object {
 		return maintenance.Object{
 			Size: 1 << 20, Name: archive.Name{
-				Kind: kind, Number: number, From: archive.BoundaryBefore(at(from)), End: archive.BoundaryBefore(at(to)),
+				Kind: kind, SeqNum: number, From: archive.BoundaryBefore(at(from)), End: archive.BoundaryBefore(at(to)),
 			},
 		}
 	}
 	plans := []*maintenance.PrunePlan{
 		{
 			Cluster: "1f", ClusterName: "shop", NumRetained: 3, RetainedFrom: archive.BoundaryBefore(at(8)),
-			Latest:              archive.BoundaryBefore(at(9)),
+			LatestRestorable:    archive.BoundaryBefore(at(9)),
 			UnneededFullBackups: []maintenance.Object{object(archive.KindFullBackup, 1, 1, 2)},
 			UnneededLogs: []maintenance.Object{object(archive.KindLog, 1, 1, 2),
 				object(archive.KindLog, 2, 2, 4)},

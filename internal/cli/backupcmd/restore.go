@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// atLatest is the --at value that selects the most recent restorable second.
-	atLatest = "latest"
+	// restoreAtLatest is the --at value that selects the most recent restorable second.
+	restoreAtLatest = "latest"
 	// restorePlanTimeout is how long a node may take to read the archive and plan a restore.
 	// --timeout overrides it.
 	restorePlanTimeout = 10 * time.Minute
@@ -55,12 +55,12 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 		Args: func(cmd *cobra.Command, args []string) error { return checkRestoreArguments(cmd, args, all) },
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if all && !cmd.Flags().Changed("at") {
-				at = atLatest
+				at = restoreAtLatest
 			}
 			switch at {
 			case "":
-				return cmdenv.Usagef("--at is required: specify a time or %s", atLatest)
-			case atLatest:
+				return cmdenv.Usagef("--at is required: specify a time or %s", restoreAtLatest)
+			case restoreAtLatest:
 			default:
 				if r.At, err = cmdflag.ParseTime(at, time.Now()); err != nil {
 					return cmdenv.Usagef("--at: %w", err)
@@ -126,7 +126,7 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 	case !r.Apply:
 		fmt.Fprintf(env.Stdout, "%s would be restored into bucket %s, with N=%d and conflict policy %s.\n",
 			describeRestoreSource(r, plan), humanize.Printable([]byte(r.To)), plan.Bucket.N,
-			render.ConflictName(plan.Bucket.Conflict))
+			render.ConflictPolicyName(plan.Bucket.Conflict))
 	}
 	if !r.Apply {
 		warnAboutDamage(env, plan, r.AllowPartial)

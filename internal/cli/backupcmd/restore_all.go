@@ -114,7 +114,7 @@ func showClusterPlan(env *cmdenv.Env, plan *client.ClusterRestoration, source st
 		if len(b.Missing) > 0 {
 			text += ", partial"
 		}
-		t.Add(humanize.Printable([]byte(b.Bucket.Name)), b.Bucket.N, render.ConflictName(b.Bucket.Conflict), text)
+		t.Add(humanize.Printable([]byte(b.Bucket.Name)), b.Bucket.N, render.ConflictPolicyName(b.Bucket.Conflict), text)
 	}
 	t.Write(env.Stdout, nil)
 	if len(plan.Users) > 0 {

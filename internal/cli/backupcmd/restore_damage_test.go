@@ -12,14 +12,14 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-func TestLaterStateIsNotDamage(t *testing.T) {
-	notice := []string{backup.LaterStateNotice}
+func TestLaterStateNoticeIsOnlyAWarning(t *testing.T) {
+	notice := []string{backup.PartialTransactionNotice}
 	for _, missing := range [][]string{nil, {"a log segment is missing"}} {
 		var out strings.Builder
 		var plan client.Restoration
 		env := &cmdenv.Env{Streams: cmdenv.Streams{Err: &out}, Stdout: bufio.NewWriter(io.Discard)}
 		reportNewArchiveProblems(env, &plan, slices.Concat(notice, missing))
-		if got := out.String(); strings.Count(got, backup.LaterStateNotice) != 1 ||
+		if got := out.String(); strings.Count(got, backup.PartialTransactionNotice) != 1 ||
 			strings.Contains(got, "the archive is incomplete") != (missing != nil) {
 			t.Errorf("with the missing parts %q, the output is %q", missing, got)
 		}

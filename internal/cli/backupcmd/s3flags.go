@@ -16,11 +16,11 @@ credentials that is used. Credentials that expire are renewed.
 
 // s3Flags holds the flags that configure access to one archive in S3.
 type s3Flags struct {
-	credentials, credentialsSource, caFile string
+	credentialsFile, credentialsSource, caFile string
 }
 
 func (f *s3Flags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.credentials, "credentials", "",
+	cmd.Flags().StringVar(&f.credentialsFile, "credentials", "",
 		"S3 credentials file in the format of ~/.aws/credentials (default: "+
 			"AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)")
 	cmd.Flags().StringVar(&f.credentialsSource, "credentials-source", "",
@@ -31,7 +31,7 @@ func (f *s3Flags) register(cmd *cobra.Command) {
 
 // registerDestination adds the flags for the destination of a copy.
 func (f *s3Flags) registerDestination(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.credentials, "to-credentials", "",
+	cmd.Flags().StringVar(&f.credentialsFile, "to-credentials", "",
 		"S3 credentials file for the destination (use --credentials for the source)")
 	cmd.Flags().StringVar(&f.credentialsSource, "to-credentials-source", "",
 		"like --credentials-source, for the destination")
@@ -39,5 +39,5 @@ func (f *s3Flags) registerDestination(cmd *cobra.Command) {
 }
 
 func (f s3Flags) options() store.Options {
-	return store.Options{CredentialsSource: f.credentialsSource, CredentialsFile: f.credentials, CAFile: f.caFile}
+	return store.Options{CredentialsSource: f.credentialsSource, CredentialsFile: f.credentialsFile, CAFile: f.caFile}
 }

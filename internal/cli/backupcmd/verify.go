@@ -75,7 +75,7 @@ type jsonTimeRange struct {
 
 type jsonVerifyReport struct {
 	Cluster    string               `json:"cluster"`
-	ID         string               `json:"cluster_id"`
+	ClusterID  string               `json:"cluster_id"`
 	Objects    int                  `json:"objects"`
 	Bytes      int64                `json:"bytes"`
 	Restorable []jsonTimeRange      `json:"restorable"`
@@ -85,8 +85,8 @@ type jsonVerifyReport struct {
 // jsonArchiveProblem describes missing or damaged objects in an archive. Lost lists the time ranges
 // that cannot be restored as a result.
 type jsonArchiveProblem struct {
-	Problem string          `json:"problem"`
-	Lost    []jsonTimeRange `json:"not_restorable"`
+	Problem      string          `json:"problem"`
+	Unrestorable []jsonTimeRange `json:"not_restorable"`
 }
 
 func timeRangesJSON(spans archive.Spans) []jsonTimeRange {
@@ -103,7 +103,7 @@ func showVerifyReports(env *cmdenv.Env, reports []*maintenance.Report) error {
 	found := false
 	for i, r := range reports {
 		out[i] = jsonVerifyReport{
-			r.ClusterName, r.Cluster, r.Objects, r.Bytes, timeRangesJSON(r.Restorable),
+			r.ClusterName, r.Cluster, r.NumObjects, r.Bytes, timeRangesJSON(r.RestorableTimes),
 			make([]jsonArchiveProblem, len(r.Problems)),
 		}
 		for j, p := range r.Problems {
@@ -128,7 +128,7 @@ func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 	t := render.NewTable("CLUSTER", "CLUSTER ID", "RESTORABLE FROM", "TO", "OBJECTS", "SIZE").AlignRight(4, 5)
 	problems := render.NewTable("CLUSTER", "PROBLEM", "NOT RESTORABLE FROM", "TO")
 	for _, r := range reports {
-		name, id, objects, size := r.Cluster, r.ID, strconv.Itoa(r.Objects), humanize.Bytes(uint64(r.Bytes))
+		name, id, objects, size := r.Cluster, r.ClusterID, strconv.Itoa(r.Objects), humanize.Bytes(uint64(r.Bytes))
 		if len(r.Restorable) == 0 {
 			t.Add(name, id, "not yet", "", objects, size)
 		}
@@ -137,10 +137,10 @@ func writeVerifyTables(env *cmdenv.Env, reports []jsonVerifyReport) {
 			name, id, objects, size = "", "", "", ""
 		}
 		for _, p := range r.Problems {
-			if len(p.Lost) == 0 {
+			if len(p.Unrestorable) == 0 {
 				problems.Add(r.Cluster, p.Problem, "", "")
 			}
-			for _, times := range p.Lost {
+			for _, times := range p.Unrestorable {
 				problems.Add(r.Cluster, p.Problem, times.From, times.To)
 				p.Problem = ""
 			}

@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// TestShowReports checks the output of backup verify.
-func TestShowReports(t *testing.T) {
+// TestShowVerifyReports checks the output of backup verify.
+func TestShowVerifyReports(t *testing.T) {
 	span := func(from, to int) archive.Span {
 		at := time.Date(2026, 5, 4, 12, 0, 0, 0, time.UTC)
 		return archive.Span{
@@ -20,8 +20,8 @@ func TestShowReports(t *testing.T) {
 		}
 	}
 	reports := []*maintenance.Report{
-		{Cluster: "1f", ClusterName: "shop", Objects: 12, Bytes: 2048,
-			Restorable: archive.Spans{span(0, 5), span(9, 30)},
+		{Cluster: "1f", ClusterName: "shop", NumObjects: 12, Bytes: 2048,
+			RestorableTimes: archive.Spans{span(0, 5), span(9, 30)},
 			Problems: []maintenance.Problem{
 				{Description: "log/1/2: number 3 is missing", UnrestorableTimes: archive.Spans{span(6, 8)}},
 			}},

@@ -274,8 +274,8 @@ func (b *benchRun) close() (err error) {
 func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	runner, err := bench.NewRunner(bench.Options{
 		Workload: b.workload, Distribution: b.distribution, Items: b.keySpace, Values: b.values,
-		Workers: b.flags.numWorkers, Rate: b.flags.opsPerSecond, EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
-		Do: b.executeOp, ErrorKind: benchErrorKind,
+		Workers: b.flags.numWorkers, OpsPerSecond: b.flags.opsPerSecond, EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
+		Execute: b.executeOp, ErrorKind: benchErrorKind,
 	})
 	if err != nil {
 		return err
@@ -290,12 +290,12 @@ func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	before, ownBefore := nodes.scrapeAllNodes(ctx), bench.SelfMetrics()
 	b.env.Notef("Measuring for %v.", b.flags.duration)
 	report.Result = runner.Run(ctx, b.flags.duration)
-	report.ClientCPU, _ = bench.SelfMetrics().CPUSince(ownBefore)
+	report.ClientCPUSeconds, _ = bench.SelfMetrics().CPUSince(ownBefore)
 	// Scrape the nodes' final metrics even if the user has interrupted the benchmark.
 	after := nodes.scrapeAllNodes(context.WithoutCancel(ctx))
-	report.Servers = bench.NewUsage(before, after)
+	report.ServerUsage = bench.NewClusterUsage(before, after)
 	if nodes.err != nil {
-		report.Servers.Notes = append(report.Servers.Notes, fmt.Sprintf("Node metrics are unavailable: %v.", nodes.err))
+		report.ServerUsage.Notes = append(report.ServerUsage.Notes, fmt.Sprintf("Node metrics are unavailable: %v.", nodes.err))
 	}
 	return nil
 }

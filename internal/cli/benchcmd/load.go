@@ -48,7 +48,7 @@ func (b *benchRun) ensureBucket(ctx context.Context) error {
 		if b.flags.replicationFactor != 0 && b.flags.replicationFactor != found.N ||
 			b.conflictPolicy != client.ConflictDefault && b.conflictPolicy != found.Conflict {
 			return fmt.Errorf("bench: %w: %s has N=%d and %s; choose another --bucket",
-				client.ErrBucketExists, name, found.N, render.ConflictName(found.Conflict))
+				client.ErrBucketExists, name, found.N, render.ConflictPolicyName(found.Conflict))
 		}
 		b.bucket = *found
 		return nil
@@ -60,7 +60,7 @@ func (b *benchRun) ensureBucket(ctx context.Context) error {
 	if b.bucket, b.createdBucket, err = c.CreateBucket(ctx, wanted); err != nil {
 		return err
 	}
-	b.env.Notef("Created bucket %s (N=%d, %s).", name, b.bucket.N, render.ConflictName(b.bucket.Conflict))
+	b.env.Notef("Created bucket %s (N=%d, %s).", name, b.bucket.N, render.ConflictPolicyName(b.bucket.Conflict))
 	return nil
 }
 

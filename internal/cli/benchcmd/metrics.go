@@ -50,12 +50,12 @@ func (b *metricsScraper) scrapeAllNodes(ctx context.Context) []bench.NodeSample 
 	out := make([]bench.NodeSample, len(b.nodes))
 	for i, n := range b.nodes {
 		out[i].Node = n.Name
-		out[i].Host = nodehttp.Host(nodehttp.Addr(n.HTTPAddr, n.ClientAddr, n.PeerAddr))
-		out[i].First, out[i].Err = b.fetchMetrics(ctx, n)
+		out[i].Host = nodehttp.Host(nodehttp.DialAddr(n.HTTPAddr, n.ClientAddr, n.PeerAddr))
+		out[i].FirstScrape, out[i].Err = b.fetchMetrics(ctx, n)
 	}
 	for i, n := range b.nodes {
 		if out[i].Err == nil {
-			out[i].Second, out[i].Err = b.fetchMetrics(ctx, n)
+			out[i].SecondScrape, out[i].Err = b.fetchMetrics(ctx, n)
 		}
 	}
 	return out

@@ -22,7 +22,7 @@ func (b *benchRun) executeOp(ctx context.Context, worker int, op bench.Op) error
 		_, err := b.read(ctx, c, key)
 		return err
 	case bench.Scan:
-		return b.scan(ctx, c, key, op.Limit)
+		return b.scan(ctx, c, key, op.ScanLimit)
 	case bench.Insert:
 		_, err := c.Put(ctx, b.bucket.Name, key, op.Value, b.writeOpts...)
 		return err

@@ -19,37 +19,37 @@ type benchReport struct {
 	Distribution string `json:"distribution"`
 	Bucket       string `json:"bucket"`
 	// N is the bucket's replication factor, and Conflict is its conflict policy.
-	N           int    `json:"n"`
-	Conflict    string `json:"conflict"`
-	Items       uint64 `json:"items"`
-	ValueBytes  int    `json:"value_bytes"`
-	Clients     int    `json:"clients"`
-	Connections int    `json:"connections"`
-	// Rate is the target number of operations per second, or 0 if the workers ran without a rate
+	N              int    `json:"n"`
+	ConflictPolicy string `json:"conflict"`
+	Items          uint64 `json:"items"`
+	ValueBytes     int    `json:"value_bytes"`
+	Clients        int    `json:"clients"`
+	Connections    int    `json:"connections"`
+	// TargetOpsPerSecond is the target number of operations per second, or 0 if the workers ran without a rate
 	// limit (closed loop).
-	Rate float64 `json:"rate"`
-	Seed uint64  `json:"seed"`
+	TargetOpsPerSecond float64 `json:"rate"`
+	Seed               uint64  `json:"seed"`
 	// Load is null if the load phase was skipped. Result and Servers are null with --load-only.
-	Load    *loadResult   `json:"load"`
-	Result  *bench.Result `json:"result"`
-	Servers *bench.Usage  `json:"servers"`
-	// ClientCPU is the CPU time of this process in seconds, or 0 if it is unavailable.
-	ClientCPU float64 `json:"client_cpu_seconds"`
-	// ServerCPUPerMillion and ClientCPUPerMillion are CPU seconds per million successful
-	// operations. ServerCPUPerMillion is null unless all nodes reported metrics.
-	ServerCPUPerMillion *float64 `json:"server_cpu_seconds_per_million"`
-	ClientCPUPerMillion float64  `json:"client_cpu_seconds_per_million"`
-	// PerOperation is the average resource usage of one operation on all nodes. It is null if the
+	Load        *loadResult         `json:"load"`
+	Result      *bench.Result       `json:"result"`
+	ServerUsage *bench.ClusterUsage `json:"servers"`
+	// ClientCPUSeconds is the CPU time of this process in seconds, or 0 if it is unavailable.
+	ClientCPUSeconds float64 `json:"client_cpu_seconds"`
+	// ServerCPUPerMillionOps and ClientCPUPerMillionOps are CPU seconds per million successful
+	// operations. ServerCPUPerMillionOps is null unless all nodes reported metrics.
+	ServerCPUPerMillionOps *float64 `json:"server_cpu_seconds_per_million"`
+	ClientCPUPerMillionOps float64  `json:"client_cpu_seconds_per_million"`
+	// CostPerOp is the average resource usage of one operation on all nodes. It is null if the
 	// workload did not run.
-	PerOperation *bench.Cost `json:"per_operation"`
+	CostPerOp *bench.Cost `json:"per_operation"`
 }
 
 func (b *benchRun) newReport() *benchReport {
 	return &benchReport{
 		Workload: b.workload.Name, Distribution: string(b.distribution), Bucket: b.bucket.Name, N: b.bucket.N,
-		Conflict: b.bucket.Conflict.String(), Items: b.flags.numItems, ValueBytes: b.flags.valueBytes,
+		ConflictPolicy: b.bucket.Conflict.String(), Items: b.flags.numItems, ValueBytes: b.flags.valueBytes,
 		Clients:     b.flags.numWorkers,
-		Connections: b.flags.connections, Rate: b.flags.opsPerSecond, Seed: b.flags.seed,
+		Connections: b.flags.connections, TargetOpsPerSecond: b.flags.opsPerSecond, Seed: b.flags.seed,
 	}
 }
 
@@ -59,12 +59,12 @@ func (r *benchReport) computePerOpStats() {
 	if r.Result == nil {
 		return
 	}
-	r.ClientCPUPerMillion = bench.PerMillionOps(r.ClientCPU, r.Result.All.Done)
-	cost := r.Servers.CostPerOp(r.Result.All.Done)
-	r.PerOperation = &cost
-	if r.Servers.Complete && r.Result.All.Done > 0 {
-		all := bench.PerMillionOps(r.Servers.CPU, r.Result.All.Done)
-		r.ServerCPUPerMillion = &all
+	r.ClientCPUPerMillionOps = bench.PerMillionOps(r.ClientCPUSeconds, r.Result.Total.Succeeded)
+	cost := r.ServerUsage.CostPerOp(r.Result.Total.Succeeded)
+	r.CostPerOp = &cost
+	if r.ServerUsage.CoversAllNodes && r.Result.Total.Succeeded > 0 {
+		all := bench.PerMillionOps(r.ServerUsage.CPUSeconds, r.Result.Total.Succeeded)
+		r.ServerCPUPerMillionOps = &all
 	}
 }
 
@@ -75,7 +75,7 @@ func (b *benchRun) showReport(r *benchReport) error {
 		return b.env.WriteJSON(r)
 	case cmdenv.Raw:
 		if r.Result != nil {
-			fmt.Fprintf(b.env.Stdout, "%.0f\n", r.Result.All.PerSecond)
+			fmt.Fprintf(b.env.Stdout, "%.0f\n", r.Result.Total.PerSecond)
 		}
 		return nil
 	}
@@ -83,18 +83,18 @@ func (b *benchRun) showReport(r *benchReport) error {
 		return nil
 	}
 	loop := "closed loop"
-	if r.Rate > 0 {
-		loop = fmt.Sprintf("target rate %g per second", r.Rate)
+	if r.TargetOpsPerSecond > 0 {
+		loop = fmt.Sprintf("target rate %g per second", r.TargetOpsPerSecond)
 	}
 	fmt.Fprintf(b.env.Stdout,
 		"workload %s (%s), %s distribution over %d items of %s\n%d workers, %s, N=%d, %s, %.1f s\n\n",
 		r.Workload, b.workload.Description, r.Distribution, r.Items, humanize.Bytes(uint64(r.ValueBytes)),
 		r.Clients, loop, r.N,
-		render.ConflictName(b.bucket.Conflict), r.Result.Seconds)
+		render.ConflictPolicyName(b.bucket.Conflict), r.Result.Seconds)
 	b.showLatencies(r.Result)
-	b.showHistogram(r.Result.All)
+	b.showHistogram(r.Result.Total)
 	b.showResourceUsage(r)
-	b.showCostPerOp(r.PerOperation)
+	b.showCostPerOp(r.CostPerOp)
 	return nil
 }
 
@@ -102,12 +102,12 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 	t := render.NewTable("OPERATION", "SUCCEEDED", "FAILED", "PER SECOND", "MEAN MS", "P50 MS",
 		"P90 MS", "P99 MS", "P99.9 MS", "MAX MS").
 		AlignRight(1, 2, 3, 4, 5, 6, 7, 8, 9)
-	rows := slices.Clone(r.Kinds)
+	rows := slices.Clone(r.ByKind)
 	if len(rows) != 1 {
-		rows = append(rows, r.All)
+		rows = append(rows, r.Total)
 	}
 	for _, f := range rows {
-		cells := []any{f.Kind, f.Done, f.Failed, fmt.Sprintf("%.0f", f.PerSecond)}
+		cells := []any{f.Kind, f.Succeeded, f.Failed, fmt.Sprintf("%.0f", f.PerSecond)}
 		for _, ms := range []float64{
 			f.Latency.Mean, f.Latency.P50, f.Latency.P90, f.Latency.P99, f.Latency.P999, f.Latency.Max,
 		} {
@@ -116,7 +116,7 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 		t.Add(cells...)
 	}
 	t.Write(b.env.Stdout, nil)
-	for _, f := range r.Kinds {
+	for _, f := range r.ByKind {
 		for _, kind := range slices.Sorted(maps.Keys(f.Errors)) {
 			fmt.Fprintf(b.env.Stdout, "%s: %d of the operations failed: %s\n",
 				f.Kind, f.Errors[kind], benchErrorLabel(kind))
@@ -125,8 +125,8 @@ func (b *benchRun) showLatencies(r *bench.Result) {
 	if b.flags.opsPerSecond > 0 {
 		fmt.Fprintf(b.env.Stdout,
 			"Start delay (ms): p50 %.3f, p99 %.3f, max %.3f. Operations scheduled but not started: %d.\n",
-			r.Lag.P50, r.Lag.P99, r.Lag.Max, r.NotStarted)
-		if r.NotStarted > 0 {
+			r.StartLag.P50, r.StartLag.P99, r.StartLag.Max, r.NumNotStarted)
+		if r.NumNotStarted > 0 {
 			fmt.Fprintln(b.env.Stdout, "The latencies are lower bounds, because some operations never started. "+
 				"Increase --clients or reduce --rate.")
 		}
@@ -148,8 +148,8 @@ func (b *benchRun) showHistogram(f bench.OpStats) {
 	for _, bar := range f.Histogram {
 		// Round up, so that every nonzero count has a visible bar.
 		length := (bar.Count*barWidth + maxCount - 1) / maxCount
-		t.Add(strconv.FormatFloat(bar.To, 'f', -1, 64), bar.Count,
-			fmt.Sprintf("%.2f%%", 100*float64(bar.Count)/float64(max(f.Done, 1))), strings.Repeat("#", int(length)))
+		t.Add(strconv.FormatFloat(bar.ToMillis, 'f', -1, 64), bar.Count,
+			fmt.Sprintf("%.2f%%", 100*float64(bar.Count)/float64(max(f.Succeeded, 1))), strings.Repeat("#", int(length)))
 	}
 	t.Write(b.env.Stdout, nil)
 }
@@ -157,29 +157,29 @@ func (b *benchRun) showHistogram(f bench.OpStats) {
 func (b *benchRun) showResourceUsage(r *benchReport) {
 	t := render.NewTable("PROCESS", "CPU SECONDS", "PER MILLION OPS", "RSS", "FSYNCS", "MS/FSYNC",
 		"MESSAGES/BATCH").AlignRight(1, 2, 3, 4, 5, 6)
-	ops := r.Result.All.Done
+	ops := r.Result.Total.Succeeded
 	var fsyncs, messages, frames float64
-	for _, p := range r.Servers.Processes {
-		fsyncs, messages, frames = fsyncs+p.Fsyncs, messages+p.Messages, frames+p.Frames
-		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPU),
-			fmt.Sprintf("%.1f", bench.PerMillionOps(p.CPU, ops)),
-			humanize.Bytes(p.Memory), fmt.Sprintf("%.0f", p.Fsyncs), ratioText(1000*p.FsyncSeconds, p.Fsyncs),
-			ratioText(p.Messages, p.Frames))
+	for _, p := range r.ServerUsage.Processes {
+		fsyncs, messages, frames = fsyncs+p.Fsyncs, messages+p.PeerRequests, frames+p.PeerFrames
+		t.Add(strings.Join(p.Nodes, " "), fmt.Sprintf("%.2f", p.CPUSeconds),
+			fmt.Sprintf("%.1f", bench.PerMillionOps(p.CPUSeconds, ops)),
+			humanize.Bytes(p.ResidentBytes), fmt.Sprintf("%.0f", p.Fsyncs), ratioText(1000*p.FsyncSeconds, p.Fsyncs),
+			ratioText(p.PeerRequests, p.PeerFrames))
 	}
-	if len(r.Servers.Processes) > 1 {
-		t.Add("all nodes", fmt.Sprintf("%.2f", r.Servers.CPU),
-			fmt.Sprintf("%.1f", bench.PerMillionOps(r.Servers.CPU, ops)), "-",
+	if len(r.ServerUsage.Processes) > 1 {
+		t.Add("all nodes", fmt.Sprintf("%.2f", r.ServerUsage.CPUSeconds),
+			fmt.Sprintf("%.1f", bench.PerMillionOps(r.ServerUsage.CPUSeconds, ops)), "-",
 			fmt.Sprintf("%.0f", fsyncs), "-", ratioText(messages, frames))
 	}
-	t.Add("this client", fmt.Sprintf("%.2f", r.ClientCPU), fmt.Sprintf("%.1f", r.ClientCPUPerMillion),
+	t.Add("this client", fmt.Sprintf("%.2f", r.ClientCPUSeconds), fmt.Sprintf("%.1f", r.ClientCPUPerMillionOps),
 		"-", "-", "-", "-")
 	fmt.Fprint(b.env.Stdout,
 		"\nResource usage (MESSAGES counts requests between nodes; a dash marks an unavailable value):\n\n")
 	t.Write(b.env.Stdout, nil)
-	for _, note := range r.Servers.Notes {
+	for _, note := range r.ServerUsage.Notes {
 		b.env.Notef("%s", note)
 	}
-	if !r.Servers.Complete {
+	if !r.ServerUsage.CoversAllNodes {
 		b.env.Notef("The total CPU time of the nodes is unknown.")
 	}
 }
@@ -201,8 +201,8 @@ func (b *benchRun) showCostPerOp(c *bench.Cost) {
 	t := render.NewTable("PER OPERATION", "ALLOCATIONS", "ALLOCATED", "FSYNCS", "MESSAGES",
 		"WAL BYTES", "FLUSH BYTES", "COMPACTION BYTES").
 		AlignRight(1, 2, 3, 4, 5, 6, 7)
-	t.Add("all nodes", number(c.Allocations, "%.1f"), size(c.Allocated), number(c.Fsyncs, "%.3f"),
-		number(c.Messages, "%.2f"), size(c.Log), size(c.Flushed), size(c.Compacted))
+	t.Add("all nodes", number(c.Allocations, "%.1f"), size(c.AllocatedBytes), number(c.Fsyncs, "%.3f"),
+		number(c.PeerRequests, "%.2f"), size(c.WALBytes), size(c.FlushedBytes), size(c.CompactedBytes))
 	fmt.Fprintln(b.env.Stdout)
 	t.Write(b.env.Stdout, nil)
 }

@@ -21,33 +21,33 @@ func TestBenchReport(t *testing.T) {
 	}
 	perNode := func(name string, cpu float64) bench.ProcessUsage {
 		return bench.ProcessUsage{
-			Nodes: []string{name}, CPU: cpu, Memory: 64 << 20, Fsyncs: 500, FsyncSeconds: 1, Messages: 300, Frames: 100,
+			Nodes: []string{name}, CPUSeconds: cpu, ResidentBytes: 64 << 20, Fsyncs: 500, FsyncSeconds: 1, PeerRequests: 300, PeerFrames: 100,
 		}
 	}
 	r := &benchReport{
-		Workload: "a", Distribution: "zipfian", Bucket: "bench", N: 3, Conflict: "lww", Items: 1000, ValueBytes: 1024,
-		Clients: 64, Connections: 1, Rate: 500, ClientCPU: 0.06,
+		Workload: "a", Distribution: "zipfian", Bucket: "bench", N: 3, ConflictPolicy: "lww", Items: 1000, ValueBytes: 1024,
+		Clients: 64, Connections: 1, TargetOpsPerSecond: 500, ClientCPUSeconds: 0.06,
 		Result: &bench.Result{
-			Seconds: 2, NotStarted: 7, Lag: latency(0.1),
-			All: bench.OpStats{
-				Kind: "all", Done: 999, Failed: 1, PerSecond: 499.5, Latency: latency(1.5),
-				Histogram: []bench.HistogramBucket{{From: 0.5, To: 1, Count: 499}, {From: 1, To: 2},
-					{From: 2, To: 5, Count: 500}},
+			Seconds: 2, NumNotStarted: 7, StartLag: latency(0.1),
+			Total: bench.OpStats{
+				Kind: "all", Succeeded: 999, Failed: 1, PerSecond: 499.5, Latency: latency(1.5),
+				Histogram: []bench.HistogramBucket{{FromMillis: 0.5, ToMillis: 1, Count: 499}, {FromMillis: 1, ToMillis: 2},
+					{FromMillis: 2, ToMillis: 5, Count: 500}},
 			},
-			Kinds: []bench.OpStats{
-				{Kind: "read", Done: 500, PerSecond: 250, Latency: latency(1)},
+			ByKind: []bench.OpStats{
+				{Kind: "read", Succeeded: 500, PerSecond: 250, Latency: latency(1)},
 				{
-					Kind: "update", Done: 499, Failed: 1, PerSecond: 249.5, Latency: latency(2),
+					Kind: "update", Succeeded: 499, Failed: 1, PerSecond: 249.5, Latency: latency(2),
 					Errors: map[string]uint64{"overloaded": 1},
 				},
 			},
 		},
-		Servers: &bench.Usage{
-			Processes: []bench.ProcessUsage{perNode("n1", 0.1), perNode("n2", 0.2)}, CPU: 0.3, Complete: true,
+		ServerUsage: &bench.ClusterUsage{
+			Processes: []bench.ProcessUsage{perNode("n1", 0.1), perNode("n2", 0.2)}, CPUSeconds: 0.3, CoversAllNodes: true,
 		},
 	}
 	// Nodes of older releases do not report the bytes that compactions write.
-	r.Servers.Deltas = bench.Metrics{
+	r.ServerUsage.Deltas = bench.Metrics{
 		"go_memstats_mallocs_total": 99_900, "go_memstats_alloc_bytes_total": 9_990_000,
 		"starling_storage_fsyncs_total": 250, "starling_peer_requests_sent_total": 1998,
 		"starling_storage_wal_written_bytes_total":   1_023_000,
@@ -77,7 +77,7 @@ func TestBenchReport(t *testing.T) {
 	if errs.Len() != 0 {
 		t.Errorf("notes: %s", errs.String())
 	}
-	if got := fmt.Sprintf("%.1f", *r.ServerCPUPerMillion); got != "300.3" {
+	if got := fmt.Sprintf("%.1f", *r.ServerCPUPerMillionOps); got != "300.3" {
 		t.Errorf("%s CPU-seconds per million", got)
 	}
 }

@@ -40,7 +40,7 @@ factor, conflict policy and default consistency levels. The bucket named "defaul
 type bucketFlags struct {
 	replicas string // replication factor
 	// r and w are the default consistency levels for reads and writes.
-	r, w, durability, conflict string
+	r, w, durability, conflictPolicy string
 	// ttl is the default time to live. rpo and rto are the recovery point and recovery time
 	// objectives, which have the same syntax as a TTL.
 	ttl, rpo, rto cmdflag.TTL
@@ -66,7 +66,7 @@ func (f *bucketFlags) parse() (change client.BucketChange, conflict client.Confl
 		cmdflag.ParseIfSet(&change.R, "-r", f.r, client.ParseLevel),
 		cmdflag.ParseIfSet(&change.W, "-w", f.w, client.ParseLevel),
 		cmdflag.ParseIfSet(&change.Durability, "--durability", f.durability, client.ParseDurability),
-		cmdflag.ParseIfSet(&conflict, "--conflict", f.conflict, client.ParseConflict),
+		cmdflag.ParseIfSet(&conflict, "--conflict", f.conflictPolicy, client.ParseConflict),
 	)
 	return change, conflict, err
 }
@@ -120,7 +120,7 @@ restore drills, by the metrics and by starling backup status.`,
 				}
 				if errors.Is(err, client.ErrInvalidArgument) && strings.Contains(err.Error(), "must be siblings") {
 					return fmt.Errorf("%w: the node's Starling version does not support %s buckets; "+
-						"upgrade all nodes first", err, render.ConflictName(conflict))
+						"upgrade all nodes first", err, render.ConflictPolicyName(conflict))
 				}
 				if err != nil {
 					return err
@@ -134,7 +134,7 @@ restore drills, by the metrics and by starling backup status.`,
 	}
 	cmd.Flags().StringVarP(&f.replicas, "replicas", "n", "",
 		"replication factor (N) (default: 3 or the number of nodes, whichever is smaller)")
-	cmd.Flags().StringVar(&f.conflict, "conflict", "",
+	cmd.Flags().StringVar(&f.conflictPolicy, "conflict", "",
 		"conflict policy: siblings, lww, linearizable, merge or counter (default siblings)")
 	f.addAlterableFlags(cmd)
 	return cmd
@@ -249,7 +249,7 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 			replicas += " to " + humanize.Replicas(b.NextN, b.NextDatacenters)
 		}
 		row := []any{
-			humanize.Printable([]byte(b.Name)), replicas, b.R, b.W, render.ConflictName(b.Conflict),
+			humanize.Printable([]byte(b.Name)), replicas, b.R, b.W, render.ConflictPolicyName(b.Conflict),
 			b.Durability, formatTTL(b.TTL), humanize.Time(b.Created),
 		}
 		switch {
@@ -260,7 +260,7 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 			row = append(row, "-", "-")
 		}
 		if hasObjectives {
-			row = append(row, render.FormatObjective(b.RPO), render.FormatObjective(b.RTO))
+			row = append(row, render.FormatRecoveryObjective(b.RPO), render.FormatRecoveryObjective(b.RTO))
 		}
 		t.Add(row...)
 	}

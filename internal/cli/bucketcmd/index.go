@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// NewIndex returns the index command.
-func NewIndex(env *cmdenv.Env) *cobra.Command {
+// NewIndexCommand returns the index command.
+func NewIndexCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "index",
 		Short:   "Create, list and drop secondary indexes",

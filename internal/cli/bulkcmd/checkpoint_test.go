@@ -7,7 +7,7 @@ import (
 
 // The checkpoint is the longest prefix of completed lines, in whatever order they complete. A line
 // that is marked for retry ends the prefix.
-func TestTracker(t *testing.T) {
+func TestCheckpointTracker(t *testing.T) {
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 500 {
 		const first, n = 10, 30

@@ -76,7 +76,7 @@ To continue an interrupted export to a file, run the same command with --resume.
 }
 
 func (f *exportFlags) validate() error {
-	if err := cmdflag.CheckSiblings(f.siblingsMode); err != nil {
+	if err := cmdflag.ValidateSiblingsMode(f.siblingsMode); err != nil {
 		return err
 	}
 	if f.outputPath == "" && (f.resume || f.force || f.statePath != "") {
@@ -124,34 +124,34 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	}
 	e := &exporter{
 		env: env, flags: f, out: out, startTime: time.Now(), lastSaveTime: time.Now(),
-		writeFullItems: env.Output == cmdenv.JSON || out.state.Full,
+		writeFullItems: env.Output == cmdenv.JSON || out.state.WriteFullItems,
 	}
 	if bucket.Conflict != client.ConflictSiblings {
 		e.conflictPolicy = bucket.Conflict.String()
 	}
 	e.bar = env.NewProgress("exporting", progressSteps, false)
 	if pages == nil {
-		pages = c.Scan(ctx, f.bucket, client.ScanOptions{Resume: out.state.Resume, Prefix: out.state.Prefix}, opts...)
+		pages = c.Scan(ctx, f.bucket, client.ScanOptions{Resume: out.state.ResumeToken, Prefix: out.state.Prefix}, opts...)
 	}
 	err = e.run(pages)
 	e.bar.Finish()
 	err = errors.Join(err, out.finish(err == nil))
-	if !e.writeFullItems && env.Output == "" && out.state.Records > 0 {
+	if !e.writeFullItems && env.Output == "" && out.state.NumRecords > 0 {
 		env.Notef("Only values were exported. Use -o json to include keys, " +
 			"TTLs and siblings in a format that starling import can read.")
 	}
-	env.Notef("Exported %s in %.1f s.", humanize.Plural(out.state.Records, "record", "records"),
+	env.Notef("Exported %s in %.1f s.", humanize.Plural(out.state.NumRecords, "record", "records"),
 		time.Since(e.startTime).Seconds())
 	switch {
 	case err != nil:
-		if f.outputPath != "" && out.state.Resume != nil {
+		if f.outputPath != "" && out.state.ResumeToken != nil {
 			env.Notef("To continue the export, run the same command with --resume.")
 		}
 		return fmt.Errorf("failed to export bucket %s: %w", f.bucket, err)
-	case out.state.Skipped > 0:
+	case out.state.NumSkipped > 0:
 		env.Notef("Skipped %s with siblings. To export such items, use --siblings latest or --siblings all. "+
 			"To see how to resolve an item's siblings, run starling get on that item.",
-			humanize.Plural(out.state.Skipped, "item", "items"))
+			humanize.Plural(out.state.NumSkipped, "item", "items"))
 		return &cmdenv.SilentError{Code: cmdenv.ExitFailed}
 	}
 	return nil
@@ -178,20 +178,20 @@ type exportState struct {
 	Cluster string `json:"cluster_id"`
 	Bucket  string `json:"bucket"`
 	Prefix  []byte `json:"prefix,omitempty"`
-	// Siblings and Format are the values of --siblings and --output.
-	Siblings string `json:"siblings"`
-	Format   string `json:"format"`
-	// Full is set if the export switched from bare values to whole items in JSON because a value
+	// SiblingsMode and Format are the values of --siblings and --output.
+	SiblingsMode string `json:"siblings"`
+	Format       string `json:"format"`
+	// WriteFullItems is set if the export switched from bare values to whole items in JSON because a value
 	// contained a newline.
-	Full bool `json:"full,omitempty"`
-	// Resume is the token from which the bucket scan continues. Offset is the length of the output,
+	WriteFullItems bool `json:"full,omitempty"`
+	// ResumeToken is the token from which the bucket scan continues. Offset is the length of the output,
 	// in bytes, when the scan returned that token.
-	Resume []byte `json:"resume"`
-	Offset int64  `json:"offset"`
-	// Records counts the lines written so far.
-	Records int `json:"records"`
-	// Skipped counts the items that were left out because they have siblings.
-	Skipped int `json:"left_out"`
+	ResumeToken  []byte `json:"resume"`
+	OutputOffset int64  `json:"offset"`
+	// NumRecords counts the lines written so far.
+	NumRecords int `json:"records"`
+	// NumSkipped counts the items that were left out because they have siblings.
+	NumSkipped int `json:"left_out"`
 }
 
 // exportOutput is the destination of an export: stdout, or a file with an accompanying state file.
@@ -207,7 +207,7 @@ type exportOutput struct {
 func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput, error) {
 	o := &exportOutput{Writer: env.Stdout, stateFile: stateFile{path: f.statePath}}
 	o.state = exportState{
-		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix), Siblings: f.siblingsMode, Format: env.Output.String(),
+		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix), SiblingsMode: f.siblingsMode, Format: env.Output.String(),
 	}
 	if f.outputPath == "" {
 		return o, nil
@@ -247,11 +247,11 @@ func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 		return found, err
 	}
 	if old.Cluster != o.state.Cluster || old.Bucket != o.state.Bucket ||
-		cmp.Or(old.Siblings, cmdflag.SiblingsError) != cmp.Or(o.state.Siblings, cmdflag.SiblingsError) ||
+		cmp.Or(old.SiblingsMode, cmdflag.SiblingsModeError) != cmp.Or(o.state.SiblingsMode, cmdflag.SiblingsModeError) ||
 		old.Format != o.state.Format {
 		return true, fmt.Errorf(
 			"export: state file %s belongs to a different export (cluster %s, bucket %s, --siblings %s, -o %s)",
-			o.stateFile.path, old.Cluster, old.Bucket, cmp.Or(old.Siblings, "not set"), old.Format)
+			o.stateFile.path, old.Cluster, old.Bucket, cmp.Or(old.SiblingsMode, "not set"), old.Format)
 	}
 	if string(old.Prefix) != f.prefix {
 		return true, fmt.Errorf("export: state file %s belongs to a different export (--prefix %s)",
@@ -262,20 +262,20 @@ func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 		return true, fmt.Errorf("export: failed to resume: %w", err)
 	}
 	info, err := file.Stat()
-	if err == nil && info.Size() < old.Offset {
+	if err == nil && info.Size() < old.OutputOffset {
 		err = fmt.Errorf("%s has only %d bytes, but state file %s records that %d bytes were already exported",
-			f.outputPath, info.Size(), o.stateFile.path, old.Offset)
+			f.outputPath, info.Size(), o.stateFile.path, old.OutputOffset)
 	}
 	if err == nil {
-		err = file.Truncate(old.Offset)
+		err = file.Truncate(old.OutputOffset)
 	}
 	if err == nil {
-		_, err = file.Seek(old.Offset, io.SeekStart)
+		_, err = file.Seek(old.OutputOffset, io.SeekStart)
 	}
 	if err != nil {
 		return true, errors.Join(fmt.Errorf("export: failed to resume: %w", err), file.Close())
 	}
-	o.file, o.Writer, o.state, o.bytesWritten = file, bufio.NewWriterSize(file, 1<<20), old, old.Offset
+	o.file, o.Writer, o.state, o.bytesWritten = file, bufio.NewWriterSize(file, 1<<20), old, old.OutputOffset
 	return true, nil
 }
 
@@ -309,7 +309,7 @@ func (o *exportOutput) finish(complete bool) error {
 	switch {
 	case complete && err == nil:
 		return o.stateFile.remove()
-	case o.state.Resume == nil:
+	case o.state.ResumeToken == nil:
 		return errors.Join(err, os.Remove(o.file.Name()))
 	// Flushing, syncing or closing failed, so o.state may refer to output that is not on disk.
 	// Leave the previous checkpoint in the state file.

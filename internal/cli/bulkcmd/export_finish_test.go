@@ -15,16 +15,16 @@ func TestFailedFlushKeepsExportCheckpoint(t *testing.T) {
 		t.Fatal(err)
 	}
 	o := &exportOutput{Writer: bufio.NewWriter(file), file: file, stateFile: stateFile{path + ".state"}}
-	o.state.Resume = []byte("durable")
+	o.state.ResumeToken = []byte("durable")
 	if err := errors.Join(o.saveCheckpoint(), o.WriteByte('x'), file.Close()); err != nil {
 		t.Fatal(err)
 	}
-	o.state.Resume, o.state.Offset = []byte("buffered"), 1
+	o.state.ResumeToken, o.state.OutputOffset = []byte("buffered"), 1
 	if o.finish(false) == nil {
 		t.Fatal("flushing to a closed file succeeded")
 	}
 	var saved exportState
-	if _, err := o.stateFile.load(&saved); err != nil || string(saved.Resume) != "durable" {
+	if _, err := o.stateFile.load(&saved); err != nil || string(saved.ResumeToken) != "durable" {
 		t.Errorf("the checkpoint is %+v, %v", saved, err)
 	}
 }

@@ -32,12 +32,12 @@ type exporter struct {
 	conflictPolicy string
 }
 
-// The exporter buffers up to formatSampleItems items or formatSampleBytes bytes of values before it
+// The exporter buffers up to formatDetectionItems items or formatDetectionBytes bytes of values before it
 // chooses the output format. One page is not a large enough sample, because it may hold few items
 // or none.
 const (
-	formatSampleItems = 1000
-	formatSampleBytes = 8 << 20
+	formatDetectionItems = 1000
+	formatDetectionBytes = 8 << 20
 )
 
 // run writes all pages of the bucket scan. It saves the scan position only between pages, so a
@@ -59,7 +59,7 @@ func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 			continue
 		}
 		sample, items, size = append(sample, page), items+len(page.Items), size+valueBytes(page)
-		if items >= formatSampleItems || size >= formatSampleBytes {
+		if items >= formatDetectionItems || size >= formatDetectionBytes {
 			if err := e.writeBufferedPages(sample); err != nil {
 				return err
 			}
@@ -97,8 +97,8 @@ func (e *exporter) writePage(page client.Page) error {
 			return err
 		}
 	}
-	e.out.state.Resume, e.out.state.Offset = page.Resume, e.out.bytesWritten
-	e.bar.SetRows(int64(page.Progress*progressSteps), e.out.state.Records)
+	e.out.state.ResumeToken, e.out.state.OutputOffset = page.Resume, e.out.bytesWritten
+	e.bar.SetRows(int64(page.Progress*progressSteps), e.out.state.NumRecords)
 	if time.Since(e.lastSaveTime) < checkpointInterval {
 		return nil
 	}
@@ -115,7 +115,7 @@ func (e *exporter) chooseFormat(items []client.Item) {
 	for i := range items {
 		for _, v := range items[i].Versions {
 			if !v.Tombstone && bytes.IndexByte(v.Value, '\n') >= 0 {
-				e.writeFullItems, e.out.state.Full = true, true
+				e.writeFullItems, e.out.state.WriteFullItems = true, true
 				e.bar.Notef("The value of %s contains a newline, so items are exported as JSON, as with -o json.",
 					items[i].Key)
 				return
@@ -127,7 +127,7 @@ func (e *exporter) chooseFormat(items []client.Item) {
 func (e *exporter) writeItem(item *client.Item) error {
 	mode := e.flags.siblingsMode
 	if mode == "" && !e.writeFullItems {
-		mode = cmdflag.SiblingsError
+		mode = cmdflag.SiblingsModeError
 	}
 	versions, tooMany := cmdflag.SelectVersions(item.Versions, mode)
 	if tooMany {
@@ -135,9 +135,9 @@ func (e *exporter) writeItem(item *client.Item) error {
 		return nil
 	}
 	if e.writeFullItems {
-		e.out.state.Records++
+		e.out.state.NumRecords++
 		line := render.NewItem(e.flags.bucket, item.Key, versions, item.Context, true)
-		return render.EncodeJSON(e.out, exportedItem{Item: line, Conflict: e.conflictPolicy})
+		return render.EncodeJSON(e.out, exportedItem{Item: line, ConflictPolicy: e.conflictPolicy})
 	}
 	for _, v := range versions {
 		if !v.Tombstone && bytes.IndexByte(v.Value, '\n') >= 0 {
@@ -145,14 +145,14 @@ func (e *exporter) writeItem(item *client.Item) error {
 				item.Key)
 		}
 	}
-	e.out.state.Records += render.CountValues(versions)
+	e.out.state.NumRecords += render.CountValues(versions)
 	_, err := e.out.Write(render.ValueLines(versions))
 	return err
 }
 
 func (e *exporter) skipItemWithSiblings(item *client.Item) {
-	e.out.state.Skipped++
-	if e.out.state.Skipped <= maxListedFailures {
+	e.out.state.NumSkipped++
+	if e.out.state.NumSkipped <= maxListedFailures {
 		e.bar.Notef("%s has %d siblings", item.Key, len(item.Versions))
 	}
 }

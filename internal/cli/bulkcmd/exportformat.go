@@ -22,16 +22,16 @@ var errNotExportFormat = errors.New(
 // exportedItem is one line of an export in JSON.
 type exportedItem struct {
 	render.Item
-	// Conflict is the bucket's conflict policy, omitted if the policy is siblings. It is repeated
+	// ConflictPolicy is the bucket's conflict policy, omitted if the policy is siblings. It is repeated
 	// on every line instead of in a header, so that any subset of the lines can be imported.
-	Conflict string `json:"conflict,omitempty"`
+	ConflictPolicy string `json:"conflict,omitempty"`
 }
 
 // parseExportLine parses a line written by export -o json.
 func parseExportLine(line []byte) (*exportedItem, error) {
 	var item exportedItem
 	if err := json.Unmarshal(line, &item); err != nil || item.Bucket == "" || len(item.Versions) == 0 ||
-		(item.Partition == nil) == (item.Partition64 == nil) {
+		(item.PartitionKey == nil) == (item.PartitionKeyBase64 == nil) {
 		return nil, errNotExportFormat
 	}
 	for _, v := range item.Versions {
@@ -47,10 +47,10 @@ func parseExportLine(line []byte) (*exportedItem, error) {
 func (item *exportedItem) toPutItems(now time.Time) ([]client.PutItem, error) {
 	var key client.Key
 	var err error
-	if key.Partition, err = decodeTextOrBase64(item.Partition, item.Partition64); err != nil {
+	if key.Partition, err = decodeTextOrBase64(item.PartitionKey, item.PartitionKeyBase64); err != nil {
 		return nil, fmt.Errorf("invalid partition key: %w", err)
 	}
-	if key.Sort, err = decodeTextOrBase64(item.Sort, item.Sort64); err != nil {
+	if key.Sort, err = decodeTextOrBase64(item.SortKey, item.SortKeyBase64); err != nil {
 		return nil, fmt.Errorf("invalid sort key: %w", err)
 	}
 	var puts []client.PutItem

@@ -211,12 +211,12 @@ type importReport struct {
 	Failed   int `json:"failed"`
 	// Expired counts the exported items that were skipped because their TTL had run out.
 	Expired int `json:"expired,omitempty"`
-	// Collapsed counts the items with siblings for which only the latest value was imported.
-	Collapsed int     `json:"collapsed,omitempty"`
-	Complete  bool    `json:"complete"`
-	Seconds   float64 `json:"seconds"`
-	RowsPerS  float64 `json:"rows_per_second"`
-	StateFile string  `json:"state_file,omitempty"`
+	// SiblingsDropped counts the items with siblings for which only the latest value was imported.
+	SiblingsDropped int     `json:"collapsed,omitempty"`
+	Complete        bool    `json:"complete"`
+	Seconds         float64 `json:"seconds"`
+	RowsPerSecond   float64 `json:"rows_per_second"`
+	StateFile       string  `json:"state_file,omitempty"`
 }
 
 // finishImport prints the summary of an import. It removes the state file if the import is
@@ -225,8 +225,8 @@ func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 	r := importReport{
 		Rows: i.numStored, Replaced: i.numReplaced, Failed: i.numFailed,
 		Complete: runErr == nil && i.checkpoint.firstRetryLine == 0,
-		Expired:  i.numExpired, Collapsed: i.numSiblingsDropped,
-		Seconds: took.Seconds(), RowsPerS: float64(i.numStored) / max(took.Seconds(), 1e-9),
+		Expired:  i.numExpired, SiblingsDropped: i.numSiblingsDropped,
+		Seconds: took.Seconds(), RowsPerSecond: float64(i.numStored) / max(took.Seconds(), 1e-9),
 	}
 	var stateErr error
 	if r.Complete {
@@ -245,13 +245,13 @@ func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Durat
 		return runErr // the import never started
 	}
 	env.Notef("Imported %s in %.1f s (%.0f rows/s); %d replaced existing values, %d failed.",
-		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerS, r.Replaced, r.Failed)
+		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerSecond, r.Replaced, r.Failed)
 	if r.Expired > 0 {
 		env.Notef("Skipped %s that expired after being exported.", humanize.Plural(r.Expired, "item", "items"))
 	}
-	if r.Collapsed > 0 {
+	if r.SiblingsDropped > 0 {
 		env.Notef("Bucket %s does not keep siblings: for %s with siblings, only the latest value was imported.",
-			i.flags.bucket, humanize.Plural(r.Collapsed, "item", "items"))
+			i.flags.bucket, humanize.Plural(r.SiblingsDropped, "item", "items"))
 	}
 	if stateErr != nil {
 		env.Notef("Failed to update the state file: %v", stateErr)

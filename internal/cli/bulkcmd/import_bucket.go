@@ -25,7 +25,7 @@ func (i *importer) prepareBucket(ctx context.Context) error {
 	if i.flags.keepSiblings && policy != client.ConflictSiblings {
 		return cmdenv.Usagef(
 			"import: --keep-siblings requires a bucket that keeps siblings, but the conflict policy of bucket %s is %s",
-			name, render.ConflictName(policy))
+			name, render.ConflictPolicyName(policy))
 	}
 	if bucket == nil {
 		created, _, err := i.client.CreateBucket(ctx, client.Bucket{Name: name, Conflict: policy})
@@ -33,12 +33,12 @@ func (i *importer) prepareBucket(ctx context.Context) error {
 			return err
 		}
 		i.in.baseState.BucketID = created.ID
-		i.env.Notef("Created bucket %s (N=%d, %s).", created.Name, created.N, render.ConflictName(created.Conflict))
+		i.env.Notef("Created bucket %s (N=%d, %s).", created.Name, created.N, render.ConflictPolicyName(created.Conflict))
 	}
 	if i.exportedPolicy != client.ConflictDefault && i.exportedPolicy != policy {
 		i.env.Notef("The export comes from a bucket with conflict policy %s, "+
 			"but the target bucket %s already exists and will keep its current policy (%s).",
-			render.ConflictName(i.exportedPolicy), name, render.ConflictName(policy))
+			render.ConflictPolicyName(i.exportedPolicy), name, render.ConflictPolicyName(policy))
 	}
 	i.keepLatestOnly = policy != client.ConflictSiblings
 	i.replacesSiblings = !i.keepLatestOnly && !i.flags.keepSiblings

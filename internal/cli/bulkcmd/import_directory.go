@@ -37,7 +37,7 @@ func openExportDirectory(env *cmdenv.Env, dir string, f *importFlags) (*importIn
 		return nil, fmt.Errorf(
 			"%s has no data files of a full DynamoDB export; incremental exports are not supported", dir)
 	}
-	in.baseState.Head, in.rows = fingerprint, rows.OpenFiles(paths, f.rowOptions())
+	in.baseState.InputFingerprint, in.rows = fingerprint, rows.OpenFiles(paths, f.rowOptions())
 	return in, in.loadState(env)
 }
 

@@ -20,19 +20,19 @@ type importState struct {
 	Cluster string `json:"cluster_id"`
 	Bucket  string `json:"bucket"`
 	// BucketID distinguishes a recreated bucket from its predecessor. Earlier releases omit it.
-	BucketID uint64    `json:"bucket_id,omitempty"`
-	Fields   keyFields `json:"fields"`
-	Format   string    `json:"format,omitempty"` // the value of --format
-	// Quotes and SkipRows are the values of --quotes and --skip-rows. They affect how rows are
+	BucketID  uint64    `json:"bucket_id,omitempty"`
+	KeyFields keyFields `json:"fields"`
+	Format    string    `json:"format,omitempty"` // the value of --format
+	// QuoteMode and SkipRows are the values of --quotes and --skip-rows. They affect how rows are
 	// numbered.
-	Quotes   string `json:"quotes,omitempty"`
-	SkipRows int    `json:"skip_rows,omitempty"`
-	// Size, Modified and Head identify the input file: its length, its modification time, and a
+	QuoteMode string `json:"quotes,omitempty"`
+	SkipRows  int    `json:"skip_rows,omitempty"`
+	// InputBytes, Modified and Head identify the input file: its length, its modification time, and a
 	// hash of its first hashedPrefixBytes bytes. If the input is a directory, only Head is set, to
 	// a hash of the file listing (see listDataFiles).
-	Size     int64  `json:"input_bytes"`
-	Modified string `json:"input_modified"`
-	Head     string `json:"input_head_sha256"`
+	InputBytes       int64  `json:"input_bytes"`
+	InputModTime     string `json:"input_modified"`
+	InputFingerprint string `json:"input_head_sha256"`
 	// All rows up to and including Line are complete. Offset is the byte position after that row if
 	// the rows are plain lines of the file. For other inputs, such as compressed files, Offset is 0
 	// and a resumed import rereads the file from the start.
@@ -60,8 +60,8 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 	}
 	sum := sha256.Sum256(head)
 	in.baseState = f.newState()
-	in.baseState.Size, in.baseState.Head = info.Size(), hex.EncodeToString(sum[:])
-	in.baseState.Modified = info.ModTime().UTC().Format(time.RFC3339Nano)
+	in.baseState.InputBytes, in.baseState.InputFingerprint = info.Size(), hex.EncodeToString(sum[:])
+	in.baseState.InputModTime = info.ModTime().UTC().Format(time.RFC3339Nano)
 	if err := in.loadState(env); err != nil || in.resumeOffset == 0 {
 		return err
 	}
@@ -75,8 +75,8 @@ func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
 // caller adds the fields that identify the input file.
 func (f *importFlags) newState() importState {
 	state := importState{
-		Cluster: f.clusterID, Bucket: f.bucket, Fields: f.keyFields, Format: string(f.format),
-		Quotes: string(f.quoteMode), SkipRows: f.skipRows,
+		Cluster: f.clusterID, Bucket: f.bucket, KeyFields: f.keyFields, Format: string(f.format),
+		QuoteMode: string(f.quoteMode), SkipRows: f.skipRows,
 	}
 	if f.targetBucket != nil {
 		state.BucketID = f.targetBucket.ID
@@ -96,7 +96,7 @@ func (in *importInput) loadState(env *cmdenv.Env) error {
 	same.Line, same.Offset = 0, 0
 	same.BucketID = cmp.Or(old.BucketID, in.baseState.BucketID)
 	bucketDropped := in.baseState.BucketID == 0
-	if bucketDropped || same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.Size {
+	if bucketDropped || same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.InputBytes {
 		env.Notef("State file %s belongs to a different import, so this import starts from the beginning.",
 			in.stateFile.path)
 		return nil

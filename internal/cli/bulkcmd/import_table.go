@@ -79,7 +79,7 @@ func (i *importer) parseDynamoDBRow(r *row, value []byte) error {
 	case err != nil || len(r.item.Key.Partition) == 0:
 		return err
 	}
-	i.isExport = true
+	i.isExportFormat = true
 	r.dropSiblings()
 	exportedKey := r.key()
 	if err := parseDynamoDBItem(&r.item, i.flags.tableSchema, r.item.Value); err != nil {
@@ -95,7 +95,7 @@ func (i *importer) parseDynamoDBRow(r *row, value []byte) error {
 func parseDynamoDBItem(put *client.PutItem, schema *table.Schema, text []byte) error {
 	item, err := attr.ParseItem(text)
 	if err == nil {
-		put.Key, err = schema.ItemKey(item)
+		put.Key, err = schema.KeyForWrite(item)
 	}
 	if err != nil {
 		return fmt.Errorf("invalid DynamoDB item: %w", err)

@@ -67,9 +67,9 @@ type importer struct {
 	// keepLatestOnly is set if the bucket does not keep siblings, so only an item's latest value is
 	// written.
 	keepLatestOnly bool
-	// formatKnown is set once the first row has been parsed. From then on, isExport reports whether
+	// formatKnown is set once the first row has been parsed. From then on, isExportFormat reports whether
 	// the input was written by "starling export -o json".
-	formatKnown, isExport bool
+	formatKnown, isExportFormat bool
 	// exportedPolicy is the conflict policy of the bucket that the input was exported from. It is
 	// ConflictDefault if the input does not record a policy.
 	exportedPolicy client.Conflict
@@ -88,7 +88,7 @@ type importer struct {
 func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importCallOptions, in *importInput) *importer {
 	size := int64(-1) // the progress bar's value for an unknown total
 	if in.rows.Seekable {
-		size = in.baseState.Size
+		size = in.baseState.InputBytes
 	}
 	return &importer{
 		env: env, client: c, flags: f, opts: opts, in: in, bar: env.NewProgress("importing", size, true),
@@ -112,7 +112,7 @@ func (i *importer) run(ctx context.Context) error {
 	if err := i.prepareBucket(ctx); err != nil {
 		return err
 	}
-	if i.isExport {
+	if i.isExportFormat {
 		// A value that was exported without an expiry must not get the bucket's default TTL.
 		i.opts.write = append(i.opts.write, client.NoTTL())
 	}
@@ -242,14 +242,14 @@ func (i *importer) parse(r *row, value []byte) error {
 		}
 		i.formatKnown = true
 		_, err := parseExportLine(value)
-		i.isExport = err == nil &&
+		i.isExportFormat = err == nil &&
 			(fields == keyFields{} || fields == exportKeyFields ||
 				fields == keyFields{Partition: exportKeyFields.Partition})
-		if !i.isExport && fields.Partition == "" {
+		if !i.isExportFormat && fields.Partition == "" {
 			return cmdenv.Usagef("import: --partition-key is required; available fields: %s", fieldNames(object))
 		}
 	}
-	if !i.isExport {
+	if !i.isExportFormat {
 		r.item.Value = value
 		var err error
 		r.item.Key, err = fields.key(value)
@@ -265,8 +265,8 @@ func (i *importer) parseExportRow(r *row, value []byte) error {
 	if err != nil {
 		return err
 	}
-	if item.Conflict != "" && i.exportedPolicy == client.ConflictDefault {
-		if i.exportedPolicy, err = client.ParseConflict(item.Conflict); err != nil {
+	if item.ConflictPolicy != "" && i.exportedPolicy == client.ConflictDefault {
+		if i.exportedPolicy, err = client.ParseConflict(item.ConflictPolicy); err != nil {
 			return err
 		}
 	}

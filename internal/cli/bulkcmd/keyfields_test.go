@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestLineKey(t *testing.T) {
+func TestKeyFromJSONLine(t *testing.T) {
 	f := keyFields{Partition: "p", Sort: "s"}
 	tests := []struct{ line, partition, sort, err string }{
 		{`{"p": "a", "s": "b", "x": [1]}`, "a", "b", ""},

@@ -8,7 +8,7 @@ import (
 
 // Staging a change for a node replaces its earlier staged change, even one of another kind.
 // supersededChanges must return the earlier change so that the user is warned.
-func TestReplacedChanges(t *testing.T) {
+func TestSupersededChanges(t *testing.T) {
 	weight, zone := client.RingChange{Kind: client.WeighNode, Node: "n3", Weight: 2},
 		client.RingChange{Kind: client.MoveNode, Node: "n3", Zone: "b"}
 	other := client.RingChange{Kind: client.LeaveNode, Node: "n4"}

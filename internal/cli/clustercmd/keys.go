@@ -22,7 +22,7 @@ existing access tokens expire within six minutes of the rotation, so users must 
 programs need new tokens.`,
 		Example: `  starling cluster rotate-keys`,
 		Args:    cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).ChangeKeys, func(env *cmdenv.Env, change client.KeysChange) error {
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).ChangeKeys, func(env *cmdenv.Env, change client.KeysChange) error {
 			if env.Output == cmdenv.JSON {
 				return env.WriteJSON(map[string]int64{
 					"used_from_ms": change.UsedFrom.UnixMilli(), "refused_from_ms": change.RefusedFrom.UnixMilli(),

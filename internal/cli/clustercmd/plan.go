@@ -24,7 +24,7 @@ prints only the plan ID, which you can pass to starling cluster apply.`,
 		Example: `  starling cluster plan
   starling cluster apply "$(starling cluster plan -o raw)"`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).PlanChanges, showPlan),
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).PlanChanges, showPlan),
 	}
 }
 
@@ -64,7 +64,7 @@ func clusterAbortCommand(env *cmdenv.Env) *cobra.Command {
 again. The exit code is 7 if no rebalance is in progress, for example because it has just finished.`,
 		Example: `  starling cluster abort`,
 		Args:    cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).AbortMove, func(env *cmdenv.Env, epoch uint64) error {
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).AbortMove, func(env *cmdenv.Env, epoch uint64) error {
 			if env.Output == cmdenv.JSON {
 				return env.WriteJSON(map[string]uint64{"epoch": epoch})
 			}

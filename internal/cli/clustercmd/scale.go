@@ -63,10 +63,10 @@ the command, the rebalance continues; run the same command again to resume.`,
 	return cmd
 }
 
-// Shrink removes nodes from the cluster, like "starling cluster scale --leave-only". counts maps a
+// ScaleDown removes nodes from the cluster, like "starling cluster scale --leave-only". counts maps a
 // node name prefix to the number of nodes to keep, which may be zero. For example, {"db": 2} keeps
 // db-0 and db-1, and removes db-2 and higher.
-func Shrink(ctx context.Context, env *cmdenv.Env, c *client.Client, counts map[string]int) error {
+func ScaleDown(ctx context.Context, env *cmdenv.Env, c *client.Client, counts map[string]int) error {
 	s := scaler{env: env, c: c, target: scaleTarget{leaveOnly: true}}
 	for _, name := range slices.Sorted(maps.Keys(counts)) {
 		s.target.sets = append(s.target.sets, nodeSet{name, counts[name]})

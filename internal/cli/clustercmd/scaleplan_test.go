@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-func TestParseSets(t *testing.T) {
+func TestParseNodeSets(t *testing.T) {
 	sets, err := parseNodeSets([]string{"starling=5", "eu-a=1"})
 	if err != nil || len(sets) != 2 || sets[0] != (nodeSet{"starling", 5}) || sets[1] != (nodeSet{"eu-a", 1}) {
 		t.Errorf("%v, %v", sets, err)
@@ -24,7 +24,7 @@ func TestParseSets(t *testing.T) {
 	}
 }
 
-func TestParseName(t *testing.T) {
+func TestParseNodeName(t *testing.T) {
 	s := scaleTarget{sets: []nodeSet{{"starling", 3}, {"starling-a", 1}}}
 	for node, want := range map[string]string{
 		"starling-0": "starling 0", "starling-12": "starling 12", "starling-a-0": "starling-a 0",
@@ -41,12 +41,12 @@ func TestParseName(t *testing.T) {
 // scaleFixture describes a cluster by its members, departing nodes, running nonmembers and dead
 // nodes.
 type scaleFixture struct {
-	members, departingNodes, nonmembers, dead string
-	staged                                    []client.RingChange
-	rebalance                                 *client.RingEvent
+	members, departingNodes, nonmembers, deadNodes string
+	staged                                         []client.RingChange
+	rebalance                                      *client.RingEvent
 }
 
-func (s scaleFixture) view() scaleState {
+func (s scaleFixture) toScaleState() scaleState {
 	v := scaleState{
 		ring:        &client.RingDescription{Staged: s.staged, Moving: s.rebalance != nil},
 		maxReplicas: 3, maxReplicasBucket: "default",
@@ -57,7 +57,7 @@ func (s scaleFixture) view() scaleState {
 	for _, name := range strings.Fields(s.members) {
 		v.ring.Members = append(v.ring.Members, client.RingMember{Name: name})
 		state := client.Alive
-		if strings.Contains(s.dead, name) {
+		if strings.Contains(s.deadNodes, name) {
 			state = client.Dead
 		}
 		v.nodes = append(v.nodes, client.NodeStatus{Name: name, Member: true, Liveness: state})
@@ -72,20 +72,20 @@ func (s scaleFixture) view() scaleState {
 	return v
 }
 
-func join(node string) client.RingChange {
+func joinChange(node string) client.RingChange {
 	return client.RingChange{Kind: client.AddNode, Node: node, Zone: "z", Weight: 1}
 }
-func leave(node string) client.RingChange {
+func leaveChange(node string) client.RingChange {
 	return client.RingChange{Kind: client.LeaveNode, Node: node}
 }
 
 func TestScalingSteps(t *testing.T) {
 	const three, six = "s-0 s-1 s-2", "s-0 s-1 s-2 s-3 s-4 s-5"
 	for what, test := range map[string]struct {
-		scene scaleFixture
-		want  string // the sets
-		step  string // the expected step
-		is    error
+		fixture scaleFixture
+		want    string // the sets
+		step    string // the expected step
+		wantErr error
 	}{
 		"nothing to do": {scaleFixture{members: three}, "s=3", "done", nil},
 		"grow":          {scaleFixture{members: three, nonmembers: "s-3 s-4"}, "s=5", "+s-3 +s-4", nil},
@@ -105,22 +105,22 @@ func TestScalingSteps(t *testing.T) {
 			scaleFixture{members: three, departingNodes: "s-3", nonmembers: "s-4"}, "s=5", "wait: s-3 to hand off all data", nil,
 		},
 		"staged before": {
-			scaleFixture{members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{join("s-3")}},
+			scaleFixture{members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{joinChange("s-3")}},
 			"s=5", "(+s-3) +s-4", nil,
 		},
 		"staged for another count": {scaleFixture{
-			members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{join("s-3"), join("s-4")},
+			members: three, nonmembers: "s-3 s-4", staged: []client.RingChange{joinChange("s-3"), joinChange("s-4")},
 		}, "s=4",
 			"(+s-3) withdraw s-4", nil},
 		"unneeded staged change": {
-			scaleFixture{members: three, staged: []client.RingChange{leave("s-2")}}, "s=3", "withdraw s-2", nil,
+			scaleFixture{members: three, staged: []client.RingChange{leaveChange("s-2")}}, "s=3", "withdraw s-2", nil,
 		},
 		"operator staged a weight change": {
 			scaleFixture{members: three, staged: []client.RingChange{{Kind: client.WeighNode, Node: "s-1", Weight: 2}}},
 			"s=3", "starling cluster unstage", client.ErrRingChange,
 		},
 		"operator staged a join": {
-			scaleFixture{members: three, staged: []client.RingChange{join("n9")}}, "s=3",
+			scaleFixture{members: three, staged: []client.RingChange{joinChange("n9")}}, "s=3",
 			"n9 joins", client.ErrRingChange,
 		},
 		"scaling rebalance in progress": {
@@ -151,19 +151,19 @@ func TestScalingSteps(t *testing.T) {
 		"unknown set name":  {scaleFixture{members: three}, "x=3", "no node is named x-0", client.ErrUnknownNode},
 		"a set that is new": {scaleFixture{members: three}, "s=3 x=2", "wait: have not started yet: x-0, x-1", nil},
 		"dead node must leave": {
-			scaleFixture{members: six, dead: "s-5"}, "s=5", "starling cluster remove s-5", client.ErrRingChange,
+			scaleFixture{members: six, deadNodes: "s-5"}, "s=5", "starling cluster remove s-5", client.ErrRingChange,
 		},
 	} {
 		sets, err := parseNodeSets(strings.Fields(test.want))
 		if err != nil {
 			t.Fatal(err)
 		}
-		next, err := scaleTarget{sets: sets}.nextStep(test.scene.view())
-		if !errors.Is(err, test.is) || test.is == nil && err != nil {
+		next, err := scaleTarget{sets: sets}.nextStep(test.fixture.toScaleState())
+		if !errors.Is(err, test.wantErr) || test.wantErr == nil && err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 		if got := stepText(next, err); got != test.step &&
-			(test.is == nil && next.waitReason == "" ||
+			(test.wantErr == nil && next.waitReason == "" ||
 				!strings.Contains(got, strings.TrimPrefix(test.step, "wait: "))) {
 			t.Errorf("%s: %s, want %s", what, got, test.step)
 		}
@@ -171,7 +171,7 @@ func TestScalingSteps(t *testing.T) {
 	// With --leave-only, which runs before an upgrade that grows one set and shrinks another, the
 	// step only removes nodes.
 	next, err := scaleTarget{[]nodeSet{{"s", 5}, {"a", 1}}, true}.nextStep(
-		scaleFixture{members: three + " a-0 a-1"}.view())
+		scaleFixture{members: three + " a-0 a-1"}.toScaleState())
 	if got := stepText(next, err); got != "-a-1" {
 		t.Errorf("leaving only: %s", got)
 	}

@@ -23,7 +23,7 @@ for. To check the health of the nodes, use starling status.`,
 		Example: `  starling cluster status
   starling cluster status -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).DescribeRing, showRing),
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).DescribeRing, showRing),
 	}
 }
 
@@ -34,12 +34,12 @@ func clusterHistoryCommand(env *cmdenv.Env) *cobra.Command {
 		Long:    `Show the last 64 topology events (the start, commit or abort of a rebalance), newest first.`,
 		Example: `  starling cluster history`,
 		Args:    cobra.NoArgs,
-		RunE:    cmdenv.QueryRunE(env, (*client.Client).DescribeRing, showHistory),
+		RunE:    cmdenv.SingleRequestRunE(env, (*client.Client).DescribeRing, showHistory),
 	}
 }
 
 func showRing(env *cmdenv.Env, r *client.RingDescription) error {
-	env.Response = r
+	env.CommandResponse = r
 	switch env.Output {
 	case cmdenv.JSON:
 		return env.WriteJSON(r)

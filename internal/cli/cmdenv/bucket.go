@@ -14,11 +14,11 @@ import (
 // Polling limits of FindBucket. A node does not list a new bucket until it learns about the bucket
 // through gossip. If Client.Locate confirms that the bucket exists, FindBucket polls the list up to
 // maxBucketPolls times. If the user lacks the permission to call Locate, FindBucket reports the
-// bucket as missing after unconfirmedBucketPolls polls.
+// bucket as missing after maxUnconfirmedBucketPolls polls.
 const (
-	unconfirmedBucketPolls = 20
-	maxBucketPolls         = 100
-	bucketPollInterval     = 50 * time.Millisecond
+	maxUnconfirmedBucketPolls = 20
+	maxBucketPolls            = 100
+	bucketPollInterval        = 50 * time.Millisecond
 )
 
 // FindBucket returns the bucket with this name, or nil if there is none.
@@ -40,7 +40,7 @@ func FindBucket(ctx context.Context, c *client.Client, name string) (*client.Buc
 		}
 		switch {
 		case name == "", errors.Is(err, client.ErrUnknownBucket), errors.Is(err, client.ErrInvalidArgument),
-			locateDenied && poll >= unconfirmedBucketPolls:
+			locateDenied && poll >= maxUnconfirmedBucketPolls:
 			return nil, nil
 		case err != nil && !locateDenied && !errors.Is(err, client.ErrRestoring):
 			return nil, err

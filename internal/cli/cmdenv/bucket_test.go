@@ -12,10 +12,10 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// locateTimesOut is a connection on which every Locate call exceeds its deadline.
-type locateTimesOut struct{ *grpc.ClientConn }
+// locateTimeoutConn is a connection on which every Locate call exceeds its deadline.
+type locateTimeoutConn struct{ *grpc.ClientConn }
 
-func (c locateTimesOut) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
+func (c locateTimeoutConn) Invoke(ctx context.Context, method string, req, reply any, opts ...grpc.CallOption) error {
 	if method == pb.Cluster_Locate_FullMethodName {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, 0)
@@ -29,7 +29,7 @@ func TestFindBucketDistinguishesTimeoutFromAbsence(t *testing.T) {
 	if b, err := FindBucket(t.Context(), client.Through(conn), "missing"); b != nil || err != nil {
 		t.Errorf("got %v, %v, want no bucket and no error", b, err)
 	}
-	_, err := FindBucket(t.Context(), client.Through(locateTimesOut{conn}), "missing")
+	_, err := FindBucket(t.Context(), client.Through(locateTimeoutConn{conn}), "missing")
 	if !errors.Is(err, client.ErrConnect) {
 		t.Errorf("got %v, want %v", err, client.ErrConnect)
 	}

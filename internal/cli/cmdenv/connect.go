@@ -68,8 +68,8 @@ func (env *Env) Addrs() ([]string, error) {
 	return addrs, nil
 }
 
-// MalformedAddr returns the first address in --addr that is not of the form host:port, or "".
-func (env *Env) MalformedAddr() string {
+// FirstMalformedAddr returns the first address in --addr that is not of the form host:port, or "".
+func (env *Env) FirstMalformedAddr() string {
 	addrs, _ := env.Addrs()
 	for _, addr := range addrs {
 		if _, _, err := net.SplitHostPort(addr); err != nil {
@@ -98,9 +98,9 @@ func (env *Env) ClientRunE(
 	}
 }
 
-// QueryRunE returns a cobra RunE function for a command that sends a single request. query is the
+// SingleRequestRunE returns a cobra RunE function for a command that sends a single request. query is the
 // client method that sends the request, and show prints the response.
-func QueryRunE[T any](
+func SingleRequestRunE[T any](
 	env *Env, query func(*client.Client, context.Context, ...client.CallOption) (T, error), show func(*Env, T) error,
 ) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {

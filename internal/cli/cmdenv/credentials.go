@@ -62,7 +62,7 @@ func (env *Env) configDir() (string, error) {
 // --token-file or, if tlsConfig has no client certificate, from a saved login. The option is nil if
 // there is no token.
 func (env *Env) TokenAuthOption(tlsConfig *tls.Config) (client.Option, error) {
-	if env.SkipToken {
+	if env.SkipTokenAuth {
 		return nil, nil
 	}
 	path := env.TokenFile

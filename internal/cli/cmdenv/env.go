@@ -62,13 +62,13 @@ type Env struct {
 	// CommandStarted is set once the command line has been parsed and the command has started. An
 	// error that occurs before then is reported as a usage error.
 	CommandStarted bool
-	// SkipToken is set if the command must connect without an access token, as starling login does.
-	SkipToken bool
+	// SkipTokenAuth is set if the command must connect without an access token, as starling login does.
+	SkipTokenAuth bool
 	// stdinConsumed is set once a "-" argument has consumed stdin.
 	stdinConsumed bool
-	// Response is the cluster's response to the command. Commands record it so that the guided demo
+	// CommandResponse is the cluster's response to the command. Commands record it so that the guided demo
 	// (starling tour), which runs them in process, can inspect it.
-	Response any
+	CommandResponse any
 }
 
 // New returns an environment that uses the given streams. The caller must flush Stdout.

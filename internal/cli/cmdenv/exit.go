@@ -150,7 +150,7 @@ func (env *Env) ReportError(err error) int {
 	}
 	// Suggest checking that a node is running, unless --addr is malformed. In that case, the error
 	// printed above already names the cause.
-	if errors.Is(err, client.ErrConnect) && env.MalformedAddr() == "" {
+	if errors.Is(err, client.ErrConnect) && env.FirstMalformedAddr() == "" {
 		env.Notef("Is a node running at %s? Use --addr to connect to another address, "+
 			"or start a local cluster with: starling dev", env.Addr)
 	}

@@ -61,7 +61,7 @@ func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, 
 	for _, addr := range httpAddrs(n) {
 		header, body, err := p.fetch(ctx, addr, path, maxBytes)
 		if header != nil {
-			if p.answeredBy(ctx, n, addr, header.Get(nodehttp.IDHeader)) {
+			if p.isResponseFrom(ctx, n, addr, header.Get(nodehttp.IDHeader)) {
 				return body, err
 			}
 			err = fmt.Errorf("the server at %s did not identify itself as this node; "+
@@ -76,7 +76,7 @@ func (p *HTTPClient) Get(ctx context.Context, n client.NodeStatus, path string, 
 // the HTTP address has the same host as n.ClientAddr, that host may be a port forwarder that
 // several nodes share. The host of n.PeerAddr is then added as a second candidate.
 func httpAddrs(n client.NodeStatus) []string {
-	addr := nodehttp.Addr(n.HTTPAddr, n.ClientAddr, n.PeerAddr)
+	addr := nodehttp.DialAddr(n.HTTPAddr, n.ClientAddr, n.PeerAddr)
 	host, port, err := net.SplitHostPort(addr)
 	peerHost := nodehttp.Host(n.PeerAddr)
 	if err != nil || host != nodehttp.Host(n.ClientAddr) || peerHost == host || peerHost == "" {
@@ -88,9 +88,9 @@ func httpAddrs(n client.NodeStatus) []string {
 // maxNodeReportBytes limits the size of the /debug/node page.
 const maxNodeReportBytes = 1 << 20
 
-// answeredBy reports whether n is the node that responded at addr. id is the node ID in the
+// isResponseFrom reports whether n is the node that responded at addr. id is the node ID in the
 // response's header, or "" if there was none.
-func (p *HTTPClient) answeredBy(ctx context.Context, n client.NodeStatus, addr, id string) bool {
+func (p *HTTPClient) isResponseFrom(ctx context.Context, n client.NodeStatus, addr, id string) bool {
 	if id != "" {
 		return id == n.ID.String()
 	}

@@ -56,26 +56,26 @@ func (d *devCluster) configureBackups(ctx context.Context, f devFlags, archive b
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	moved := err == nil && string(previous) != archive.Archive
-	if f.archive == "" && err == nil && !moved && !archive.NewArchive {
+	moved := err == nil && string(previous) != archive.Location
+	if f.archive == "" && err == nil && !moved && !archive.CreatedArchive {
 		return nil
 	}
-	if f.archive == "" && moved && len(previous) > 0 && archive.Archive != "" {
+	if f.archive == "" && moved && len(previous) > 0 && archive.Location != "" {
 		d.env.Notef("Backups start over in %s. The previous run used %s; to use that again, pass it as --archive.",
-			filepath.Dir(archive.Archive), filepath.Dir(string(previous)))
+			filepath.Dir(archive.Location), filepath.Dir(string(previous)))
 	}
 	c, err := client.Open(ctx, []string{d.nodes[0].Addrs().Client})
 	if err != nil {
 		return err
 	}
 	defer c.Close()
-	if moved || archive.NewArchive {
+	if moved || archive.CreatedArchive {
 		if err := c.SetArchiving(ctx, false); err != nil {
 			return err
 		}
 	}
-	if err := c.SetArchiving(ctx, archive.Archive != ""); err != nil {
+	if err := c.SetArchiving(ctx, archive.Location != ""); err != nil {
 		return err
 	}
-	return cmdenv.WriteFile(file, []byte(archive.Archive), 0o600)
+	return cmdenv.WriteFile(file, []byte(archive.Location), 0o600)
 }

@@ -136,7 +136,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	for _, i := range indexes {
 		c := devConfig(f, ports, i)
 		c.Join, c.BootstrapExpect = []string{ports.addr(indexes[0], gossipPortOffset)}, len(indexes)
-		c.Archive, c.ArchiveKey = archive.Archive, archive.Key
+		c.Archive, c.ArchiveKey = archive.Location, archive.KeyFile
 		if err := d.startNode(ctx, c); err != nil {
 			return err
 		}
@@ -156,7 +156,7 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 		}
 		env.Notef("Failed to enable backups, which starling watch requires: %v", err)
 	}
-	if f.archive == "" && archive.Archive != "" {
+	if f.archive == "" && archive.Location != "" {
 		defer startPruning(ctx, archive, telemetry.NewLogger(d.log, config.Default()))()
 	}
 	d.printWelcome(f, archive, time.Since(began))
@@ -336,9 +336,9 @@ func (d *devCluster) printWelcome(f devFlags, archive backupcmd.ArchiveSetup, to
 	}
 	fmt.Fprintf(env.Stdout, "\nConsole: http://%s/\n", d.nodes[0].Addrs().HTTP)
 	fmt.Fprintf(env.Stdout, "HTTP API: http://%s/v1/buckets\n", d.nodes[0].Addrs().API)
-	if f.archive == "" && archive.Archive != "" {
+	if f.archive == "" && archive.Location != "" {
 		fmt.Fprintf(env.Stdout, "Backup archive: %s (retains %d days; --archive off disables it)\n",
-			filepath.Dir(archive.Archive), retentionDays)
+			filepath.Dir(archive.Location), retentionDays)
 	}
 	fmt.Fprintf(env.Stdout, "\nReady after %.1f s, with data %s.", took.Seconds(), where)
 	fmt.Fprint(env.Stdout, gettingStartedText(d.nodes[0].Addrs().Client)+"Ctrl-C stops the cluster.\n")

@@ -42,7 +42,7 @@ func startPruning(ctx context.Context, setup backupcmd.ArchiveSetup, log *slog.L
 }
 
 func pruneArchive(ctx context.Context, setup backupcmd.ArchiveSetup) error {
-	text, err := os.ReadFile(setup.Key)
+	text, err := os.ReadFile(setup.KeyFile)
 	if err != nil {
 		return err
 	}
@@ -50,7 +50,7 @@ func pruneArchive(ctx context.Context, setup backupcmd.ArchiveSetup) error {
 	if o.Key, err = archive.ParseKey(text); err != nil {
 		return err
 	}
-	if o.Store, err = store.Open(setup.Archive, store.Options{}); err != nil {
+	if o.Store, err = store.Open(setup.Location, store.Options{}); err != nil {
 		return err
 	}
 	a, err := maintenance.Open(ctx, o)

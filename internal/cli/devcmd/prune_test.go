@@ -28,9 +28,9 @@ func TestPruningDeletesOldObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	setup, key := backupcmd.ArchiveSetup{Archive: t.TempDir(), Key: filepath.Join(t.TempDir(), "key")}, archive.Key{1}
-	must(t, os.WriteFile(setup.Key, []byte(key.Text()), 0o600))
-	st, err := store.Open(setup.Archive, store.Options{})
+	setup, key := backupcmd.ArchiveSetup{Location: t.TempDir(), KeyFile: filepath.Join(t.TempDir(), "key")}, archive.Key{1}
+	must(t, os.WriteFile(setup.KeyFile, []byte(key.Text()), 0o600))
+	st, err := store.Open(setup.Location, store.Options{})
 	must(t, err)
 	_, err = backup.Init(t.Context(), st, key, rand.Reader)
 	must(t, err)
@@ -38,7 +38,7 @@ func TestPruningDeletesOldObjects(t *testing.T) {
 	runCluster := func(t *testing.T) {
 		cluster := memcluster.StartWithOptions(t, func(o *node.Options) {
 			o.FS = disk
-			o.Config.Archive, o.Config.ArchiveKey, o.Config.BaseInterval = setup.Archive, setup.Key, 25*time.Second
+			o.Config.Archive, o.Config.ArchiveKey, o.Config.BaseInterval = setup.Location, setup.KeyFile, 25*time.Second
 		}, "default")
 		c, err := client.Open(t.Context(), cluster.Addrs(), client.DialWith(cluster.Dial))
 		must(t, err)
@@ -60,7 +60,7 @@ func TestPruningDeletesOldObjects(t *testing.T) {
 			defer startPruning(t.Context(), setup, slog.New(slog.NewTextHandler(t.Output(), nil)))()
 			synctest.Wait()
 		})
-		logs, err := filepath.Glob(filepath.Join(setup.Archive, "*", string(archive.KindLog), "*", "*", "*"))
+		logs, err := filepath.Glob(filepath.Join(setup.Location, "*", string(archive.KindLog), "*", "*", "*"))
 		if must(t, err); days == 0 {
 			first = logs
 		}

@@ -230,7 +230,7 @@ func (t *tour) runCommand(ctx context.Context, words ...string) (any, error) {
 	})
 	err := t.execute(ctx, env, words)
 	t.print(output.String())
-	return env.Response, err
+	return env.CommandResponse, err
 }
 
 // commandLine formats a starling command with shell quoting.

@@ -27,7 +27,7 @@ func TestTourChecks(t *testing.T) {
 	read := func(rows ...client.ReplicaTrace) *client.Result {
 		return &client.Result{Explain: &client.Explain{Replicas: rows}}
 	}
-	standIn := func(w *client.Written) error {
+	checkFallbackForN3 := func(w *client.Written) error {
 		name, err := checkFallback(w, "n3")
 		if err == nil && name != "n5" {
 			t.Errorf("fallback = %s, want n5", name)
@@ -38,9 +38,9 @@ func TestTourChecks(t *testing.T) {
 	pending, forOther, owner := row, row, row
 	pending.Outcome, forOther.HintFor, owner.Fallback = "pending", "n4", false
 	answer := client.ReplicaTrace{Node: "n3", Outcome: "ok", Versions: []client.Dot{dot}}
-	stale, both, mended, silent, fallback := answer, answer, answer, answer, answer
+	stale, both, repaired, silent, fallback := answer, answer, answer, answer, answer
 	stale.Versions, both.Versions, silent.Versions = []client.Dot{other}, []client.Dot{dot, other}, nil
-	mended.Repaired, fallback.Fallback, silent.Outcome = true, true, "pending"
+	repaired.Repaired, fallback.Fallback, silent.Outcome = true, true, "pending"
 	hint := client.HintStatus{Holder: "n5", Target: "n3", Items: 1}
 	none, elsewhere := hint, hint
 	none.Items, elsewhere.Holder = 0, "n4"
@@ -67,11 +67,11 @@ func TestTourChecks(t *testing.T) {
 		"a value too many":           {checkValues(result("b", "a"), "a"), `expected ["a"]`},
 		"a value too few":            {checkValues(result("a"), "a", "b"), `has values ["a"]`},
 		"the same value twice":       {checkValues(result("a", "a"), "a"), `has values ["a" "a"]`},
-		"a fallback":                 {standIn(wrote(owner, forOther, row)), ""},
-		"a pending fallback":         {standIn(wrote(pending)), "no fallback"},
-		"fallback for another node":  {standIn(wrote(forOther)), "no fallback"},
-		"an owner is not a fallback": {standIn(wrote(owner)), "no fallback"},
-		"no explanation":             {standIn(&client.Written{}), "no --explain trace"},
+		"a fallback":                 {checkFallbackForN3(wrote(owner, forOther, row)), ""},
+		"a pending fallback":         {checkFallbackForN3(wrote(pending)), "no fallback"},
+		"fallback for another node":  {checkFallbackForN3(wrote(forOther)), "no fallback"},
+		"an owner is not a fallback": {checkFallbackForN3(wrote(owner)), "no fallback"},
+		"no explanation":             {checkFallbackForN3(&client.Written{}), "no --explain trace"},
 		"a hint":                     {checkHint(hints(nil, elsewhere, hint), "n5", "n3"), ""},
 		"a hint elsewhere":           {checkHint(hints(nil, elsewhere), "n5", "n3"), "stores no hints"},
 		"an empty hint":              {checkHint(hints(nil, none), "n5", "n3"), "stores no hints"},
@@ -81,7 +81,7 @@ func TestTourChecks(t *testing.T) {
 		"serves":                     {checkOwnerHasVersion(read(answer), "n3", dot), ""},
 		"serves an old version":      {checkOwnerHasVersion(read(stale), "n3", dot), "n3 responded"},
 		"serves one more version":    {checkOwnerHasVersion(read(both), "n3", dot), "n3 responded"},
-		"repaired by the read":       {checkOwnerHasVersion(read(mended), "n3", dot), "repaired"},
+		"repaired by the read":       {checkOwnerHasVersion(read(repaired), "n3", dot), "repaired"},
 		"did not answer":             {checkOwnerHasVersion(read(silent), "n3", dot), "pending"},
 		"answered as a fallback":     {checkOwnerHasVersion(read(fallback), "n3", dot), "did not query n3"},
 		"was not asked":              {checkOwnerHasVersion(read(), "n3", dot), "did not query n3"},

@@ -16,8 +16,8 @@ import (
 
 const (
 	// The keys and buckets of the shopping cart (a set) and the counter that the tour writes.
-	tourCart, tourCartBucket       = "cart:42", "collections"
-	tourCounter, tourCounterBucket = "visits", "counters"
+	tourCartKey, tourCartBucket       = "cart:42", "collections"
+	tourCounterKey, tourCounterBucket = "visits", "counters"
 
 	// tourPartitionDuration is the duration of the network partition that isolates one node. After
 	// requesting the partition, the tour waits tourPartitionDelay for it to take effect.
@@ -29,7 +29,7 @@ const (
 // partition, and shows that the writes merge afterward.
 func (t *tour) demoNetworkPartition(ctx context.Context) error {
 	t.narrate("Sets, maps and counters merge concurrent writes automatically. Here are a shopping cart and a counter:")
-	for _, words := range [][]string{{"element", "add", tourCart, "milk"}, {"counter", "add", tourCounter, "1"}} {
+	for _, words := range [][]string{{"element", "add", tourCartKey, "milk"}, {"counter", "add", tourCounterKey, "1"}} {
 		if _, err := t.runCommand(ctx, append(words, "-w", "all")...); err != nil {
 			return err
 		}
@@ -49,10 +49,10 @@ func (t *tour) demoNetworkPartition(ctx context.Context) error {
 		return err
 	}
 	t.narrate("The network partition ends, and the replicas merge:")
-	if err := retry(ctx, func(ctx context.Context) error { return checkMerged(ctx, nodes[t.entryNode.Name]) }); err != nil {
+	if err := retry(ctx, func(ctx context.Context) error { return checkBothSidesMerged(ctx, nodes[t.entryNode.Name]) }); err != nil {
 		return err
 	}
-	for _, words := range [][]string{{"element", "list", tourCart}, {"counter", "get", tourCounter}} {
+	for _, words := range [][]string{{"element", "list", tourCartKey}, {"counter", "get", tourCounterKey}} {
 		if _, err := t.runCommand(ctx, words...); err != nil {
 			return err
 		}
@@ -65,8 +65,8 @@ func (t *tour) demoNetworkPartition(ctx context.Context) error {
 // of it. The isolated node is an owner of both keys. Such a node always exists, because each key
 // has three owners among five nodes.
 func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Client) error {
-	cartOwners, cartErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCartBucket, tourCart)
-	counterOwners, counterErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCounterBucket, tourCounter)
+	cartOwners, cartErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCartBucket, tourCartKey)
+	counterOwners, counterErr := ownerNames(ctx, nodes[t.entryNode.Name], tourCounterBucket, tourCounterKey)
 	if err := errors.Join(cartErr, counterErr); err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Cl
 		// Make sure that the node knows the new buckets. It cannot learn of them once it is
 		// isolated.
 		for _, bucket := range []string{tourCartBucket, tourCounterBucket} {
-			if _, err := nodes[isolated].Locate(ctx, bucket, []byte(tourCart)); err != nil {
+			if _, err := nodes[isolated].Locate(ctx, bucket, []byte(tourCartKey)); err != nil {
 				return err
 			}
 		}
@@ -100,8 +100,8 @@ func (t *tour) writeOnBothSides(ctx context.Context, nodes map[string]*client.Cl
 		{"majority", other(cartOwners), other(counterOwners), "eggs", 100},
 	} {
 		one := client.Consistency(client.One)
-		counter := nodes[side.counterNode].Counter(tourCounterBucket, client.NewKey(tourCounter, ""))
-		_, cartErr := nodes[side.cartNode].Collection(tourCartBucket, tourCart).Add(ctx, side.element, one)
+		counter := nodes[side.counterNode].Counter(tourCounterBucket, client.NewKey(tourCounterKey, ""))
+		_, cartErr := nodes[side.cartNode].Collection(tourCartBucket, tourCartKey).Add(ctx, side.element, one)
 		_, counterErr := counter.Add(ctx, side.delta, one)
 		value, readErr := counter.Value(ctx, one)
 		if err := errors.Join(cartErr, counterErr, readErr); err != nil {
@@ -126,11 +126,11 @@ func ownerNames(ctx context.Context, c *client.Client, bucket, partitionKey stri
 	return names, nil
 }
 
-// checkMerged checks that the owners together have the writes from both sides of the partition.
-func checkMerged(ctx context.Context, c *client.Client) error {
+// checkBothSidesMerged checks that the owners together have the writes from both sides of the partition.
+func checkBothSidesMerged(ctx context.Context, c *client.Client) error {
 	all := []client.CallOption{client.R(client.All), client.Strict()}
 	var elements []string
-	for element, err := range c.Collection(tourCartBucket, tourCart).Elements(ctx, all...) {
+	for element, err := range c.Collection(tourCartBucket, tourCartKey).Elements(ctx, all...) {
 		if err != nil {
 			return err
 		}
@@ -139,7 +139,7 @@ func checkMerged(ctx context.Context, c *client.Client) error {
 	if want := []string{"bread", "eggs", "milk"}; !slices.Equal(elements, want) {
 		return fmt.Errorf("the cart has %q, expected %q", elements, want)
 	}
-	value, err := c.Counter(tourCounterBucket, client.NewKey(tourCounter, "")).Value(ctx, all...)
+	value, err := c.Counter(tourCounterBucket, client.NewKey(tourCounterKey, "")).Value(ctx, all...)
 	if err == nil && value != 111 {
 		err = fmt.Errorf("the counter is %d, expected 111", value)
 	}

@@ -19,8 +19,8 @@ type tourState struct {
 	readContext client.Context
 	// killedOwner is the server that the tour kills, one of the replicas of tourKey. fallback is
 	// the name of the node that accepts writes on its behalf while it is down.
-	killedOwner *spawn.Server
-	fallback    string
+	killedOwner  *spawn.Server
+	fallbackNode string
 	// missedVersion is the version that was written while the killed server was down.
 	missedVersion client.Dot
 }
@@ -134,7 +134,7 @@ func (t *tour) demoQuorumWrite(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if t.killedOwner, err = t.otherOwner(l); err != nil {
+	if t.killedOwner, err = t.ownerOtherThanEntryNode(l); err != nil {
 		return err
 	}
 	t.printVerified("three nodes stored the value on disk, and a read returns it. %s is one of the owners.",
@@ -142,8 +142,8 @@ func (t *tour) demoQuorumWrite(ctx context.Context) error {
 	return nil
 }
 
-// otherOwner returns an owner of the key other than t.entryNode.
-func (t *tour) otherOwner(l *client.Location) (*spawn.Server, error) {
+// ownerOtherThanEntryNode returns an owner of the key other than t.entryNode.
+func (t *tour) ownerOtherThanEntryNode(l *client.Location) (*spawn.Server, error) {
 	for _, p := range l.Preference {
 		for _, n := range t.cluster.Servers {
 			if p.Owner && p.Name == n.Name && n != t.entryNode {
@@ -177,32 +177,32 @@ func (t *tour) demoSloppyQuorumWrite(ctx context.Context) error {
 	if err := checkNoSiblings(w); err != nil {
 		return err
 	}
-	if t.fallback, err = checkFallback(w, t.killedOwner.Name); err != nil {
+	if t.fallbackNode, err = checkFallback(w, t.killedOwner.Name); err != nil {
 		return err
 	}
 	t.missedVersion = w.Dot
-	t.printVerified("three nodes stored the value on disk. %s is the fallback for %s.", t.fallback, t.killedOwner.Name)
+	t.printVerified("three nodes stored the value on disk. %s is the fallback for %s.", t.fallbackNode, t.killedOwner.Name)
 	return nil
 }
 
 func (t *tour) showHint(ctx context.Context) error {
 	t.narrate("%s stored the write as a hint, which stays on its disk until it can be delivered to %s:",
-		t.fallback, t.killedOwner.Name)
+		t.fallbackNode, t.killedOwner.Name)
 	h, err := runTourCommand[*client.Hints](ctx, t, "hints")
 	if err != nil {
 		return err
 	}
-	if err := checkHint(h, t.fallback, t.killedOwner.Name); err != nil {
+	if err := checkHint(h, t.fallbackNode, t.killedOwner.Name); err != nil {
 		return err
 	}
-	t.printVerified("%s stores a hint for %s.", t.fallback, t.killedOwner.Name)
+	t.printVerified("%s stores a hint for %s.", t.fallbackNode, t.killedOwner.Name)
 	return nil
 }
 
 func (t *tour) restartOwner(ctx context.Context) error {
 	t.narrate("%s restarts with its existing data. As soon as gossip reports that it is back, %s delivers the hint.\n"+
 		"This is called hinted handoff:",
-		t.killedOwner.Name, t.fallback)
+		t.killedOwner.Name, t.fallbackNode)
 	t.printCommand(serverCommandLine(t.killedOwner))
 	if err := t.killedOwner.Start(); err != nil {
 		return err

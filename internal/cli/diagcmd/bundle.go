@@ -26,21 +26,21 @@ const (
 	bundleConcurrency     = 8
 )
 
-// bundlePage maps a path on a node's HTTP port to a file in the bundle.
-type bundlePage struct{ path, file string }
+// bundleEndpoint maps a path on a node's HTTP port to a file in the bundle.
+type bundleEndpoint struct{ path, file string }
 
-// bundlePages lists the HTTP pages that are fetched from each node, most useful first. No page
+// bundleEndpoints lists the HTTP pages that are fetched from each node, most useful first. No page
 // contains item keys or values.
-var bundlePages = []bundlePage{
+var bundleEndpoints = []bundleEndpoint{
 	{"/readyz", "readyz.txt"}, {"/debug/node", "node.json"}, {"/debug/log", "log.txt"}, {"/metrics", "metrics.txt"},
 	{"/debug/pprof/goroutine?debug=1", "goroutines.txt"},
 }
 
-// profilePages are fetched in addition to bundlePages if --profiles is set.
-var profilePages = []bundlePage{{"/debug/pprof/heap", "heap.pprof"}, {"/debug/pprof/profile?seconds=5", "cpu.pprof"}}
+// profileEndpoints are fetched in addition to bundleEndpoints if --profiles is set.
+var profileEndpoints = []bundleEndpoint{{"/debug/pprof/heap", "heap.pprof"}, {"/debug/pprof/profile?seconds=5", "cpu.pprof"}}
 
 // bundleOptions holds the flags of the "debug bundle" command.
-type bundleOptions struct{ anonymous, profiles bool }
+type bundleOptions struct{ anonymize, includeProfiles bool }
 
 // bundle writes a debug bundle: a zip file of diagnostic data from the cluster and its nodes.
 type bundle struct {
@@ -74,7 +74,7 @@ func writeBundle(
 		}
 	}()
 	b := &bundle{bundleOptions: o, out: zip.NewWriter(file), now: time.Now()}
-	if o.anonymous {
+	if o.anonymize {
 		b.pseudonyms = newPseudonymizer(status)
 	}
 	nodes, err = b.collect(ctx, c, httpClient, status)
@@ -104,7 +104,7 @@ func (b *bundle) collect(
 	}
 	add("buckets.json", buckets, fetchErr)
 	add("status.json", status, nil)
-	findings, fetchErr := doctor.Examine(ctx, c)
+	findings, fetchErr := doctor.RunChecks(ctx, c)
 	add("doctor.json", findings, fetchErr)
 	ring, fetchErr := c.DescribeRing(ctx)
 	add("ring.json", ring, fetchErr)
@@ -147,7 +147,7 @@ func (b *bundle) fetchNodes(
 		if len(pages[i]) > 0 {
 			numResponded++
 		}
-		for _, p := range b.pages() {
+		for _, p := range b.endpoints() {
 			if text := pages[i][p.file]; len(text) > 0 {
 				err = errors.Join(err, b.addFile("nodes/"+nodeDirName(n)+"/"+p.file, text))
 			}
@@ -156,11 +156,11 @@ func (b *bundle) fetchNodes(
 	return numResponded, err
 }
 
-func (b *bundle) pages() []bundlePage {
-	if !b.profiles {
-		return bundlePages
+func (b *bundle) endpoints() []bundleEndpoint {
+	if !b.includeProfiles {
+		return bundleEndpoints
 	}
-	return append(bundlePages[:len(bundlePages):len(bundlePages)], profilePages...)
+	return append(bundleEndpoints[:len(bundleEndpoints):len(bundleEndpoints)], profileEndpoints...)
 }
 
 // fetchNode fetches a node's pages within the size and time limits. It returns the pages by file
@@ -172,14 +172,14 @@ func (b *bundle) fetchNode(
 	defer cancel()
 	pages = make(map[string][]byte)
 	remaining := int64(maxBundleBytesPerNode)
-	for _, p := range b.pages() {
+	for _, p := range b.endpoints() {
 		text, err := httpClient.Get(ctx, n, p.path, remaining)
 		switch {
 		case err != nil && p.path == "/readyz" && len(text) > 0: // the body explains why the node is not ready
 			pages[p.file] = text
 		// Nodes usually run without --pprof, so a missing goroutine dump is reported only if the
 		// user asked for profiles.
-		case err != nil && strings.HasPrefix(p.path, "/debug/pprof/") && !b.profiles:
+		case err != nil && strings.HasPrefix(p.path, "/debug/pprof/") && !b.includeProfiles:
 		case err != nil:
 			problems = append(problems, n.Name+", "+p.file+": "+err.Error())
 		case int64(len(text)) == remaining:

@@ -46,7 +46,7 @@ For each node, collection is limited to 10 seconds and 2 MiB. Omissions are list
   starling debug bundle starling.zip --profiles`,
 		Args: cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			if o.anonymous && o.profiles {
+			if o.anonymize && o.includeProfiles {
 				return cmdenv.Usagef("--profiles cannot be combined with --anonymous: " +
 					"profiles contain the path of the executable")
 			}
@@ -58,8 +58,8 @@ For each node, collection is limited to 10 seconds and 2 MiB. Omissions are list
 			return nil
 		}),
 	}
-	cmd.Flags().BoolVar(&o.anonymous, "anonymous", false, "replace names and addresses with pseudonyms")
-	cmd.Flags().BoolVar(&o.profiles, "profiles", false,
+	cmd.Flags().BoolVar(&o.anonymize, "anonymous", false, "replace names and addresses with pseudonyms")
+	cmd.Flags().BoolVar(&o.includeProfiles, "profiles", false,
 		"include CPU and heap profiles of nodes that run with --pprof=on")
 	return cmd
 }

@@ -30,7 +30,7 @@ fails. To find out why a node does not start, run starling doctor node on its ma
   starling doctor --addr 10.0.0.1:7400,10.0.0.2:7400`,
 		Args: cobra.NoArgs,
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
-			findings, err := doctor.Examine(ctx, c)
+			findings, err := doctor.RunChecks(ctx, c)
 			if err != nil {
 				return err
 			}

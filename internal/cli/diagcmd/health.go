@@ -117,14 +117,14 @@ type healthProbe struct {
 // healthProbes selects the ports to check from the flags and environment variables. It also returns
 // the JSON object to print if all checks pass.
 func healthProbes(
-	env *cmdenv.Env, cmd *cobra.Command, httpAddr string, settled bool,
+	env *cmdenv.Env, cmd *cobra.Command, httpAddr string, requireCaughtUp bool,
 ) ([]healthProbe, map[string]any, error) {
 	addrFlag, httpFlag := cmdflag.Changed(cmd, "addr"), cmdflag.Changed(cmd, "http-addr")
-	if addrFlag && !httpFlag && settled {
+	if addrFlag && !httpFlag && requireCaughtUp {
 		return nil, nil, cmdenv.Usagef("--settled requires the HTTP port of a node: use --http-addr instead of --addr")
 	}
 	addrFromEnv := env.Getenv("STARLING_ADDR") != "" && !addrFlag &&
-		!httpFlag && !settled && env.Getenv("STARLING_HTTP_ADDR") == ""
+		!httpFlag && !requireCaughtUp && env.Getenv("STARLING_HTTP_ADDR") == ""
 	var probes []healthProbe
 	result := map[string]any{"ready": true}
 	if addrFlag || addrFromEnv {
@@ -148,7 +148,7 @@ func healthProbes(
 			return nil, nil, err
 		}
 		p := healthProbe{addr, probeReady}
-		if settled {
+		if requireCaughtUp {
 			p.check = probeCaughtUp
 		}
 		probes, result["http_addr"] = append(probes, p), addr

@@ -22,14 +22,14 @@ are listed on stderr, and their hints are not shown.`,
 		Example: `  starling hints
   starling hints --local -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).Hints, showHints),
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).Hints, showHints),
 	}
 	cmdenv.AddLocalFlag(cmd)
 	return cmd
 }
 
 func showHints(env *cmdenv.Env, h *client.Hints) error {
-	env.Response = h
+	env.CommandResponse = h
 	if len(h.Missing) > 0 {
 		env.Notef("No response from %s: hints stored there are not shown.", strings.Join(h.Missing, ", "))
 	}

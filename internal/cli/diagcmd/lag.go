@@ -33,7 +33,7 @@ func showLagWarnings(env *cmdenv.Env, nodes []client.NodeStatus) {
 }
 
 func showPartitionLags(env *cmdenv.Env, s *client.Status) error {
-	env.Response = s
+	env.CommandResponse = s
 	if env.Output == cmdenv.Raw {
 		for _, p := range s.Lags {
 			fmt.Fprintf(env.Stdout, "%d\t%d\n", p.N, p.Partition)

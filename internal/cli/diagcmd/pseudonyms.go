@@ -23,15 +23,15 @@ type pseudonymizer struct {
 	countByKind     map[string]int    // number of pseudonyms assigned per kind, such as "node"
 }
 
-// genericNames lists the names that need no pseudonym, because they reveal nothing about a
+// nonIdentifyingNames lists the names that need no pseudonym, because they reveal nothing about a
 // deployment.
-var genericNames = []string{"", "default", "starling"}
+var nonIdentifyingNames = []string{"", "default", "starling"}
 
 var (
-	// nameOrAddress matches a possible name or address. An IPv6 address has at least two colons.
-	nameOrAddress       = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
-	wordPattern         = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
-	quotedStringPattern = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
+	// nameOrAddressPattern matches a possible name or address. An IPv6 address has at least two colons.
+	nameOrAddressPattern = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
+	wordPattern          = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
+	quotedStringPattern  = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)
 )
 
 func newPseudonymizer(s *client.Status) *pseudonymizer {
@@ -87,9 +87,9 @@ func (p *pseudonymizer) addHost(addr string) {
 }
 
 // add assigns name the next pseudonym of its kind, such as "node-2", unless it already has one or
-// is in genericNames.
+// is in nonIdentifyingNames.
 func (p *pseudonymizer) add(kind, name string) {
-	if _, ok := p.pseudonymByName[name]; ok || slices.Contains(genericNames, name) {
+	if _, ok := p.pseudonymByName[name]; ok || slices.Contains(nonIdentifyingNames, name) {
 		return
 	}
 	p.countByKind[kind]++
@@ -124,7 +124,7 @@ func (p *pseudonymizer) replaceText(text string) string {
 	for _, path := range p.multiWordNames {
 		text = strings.ReplaceAll(text, path, p.pseudonymByName[path])
 	}
-	return nameOrAddress.ReplaceAllStringFunc(text, func(word string) string {
+	return nameOrAddressPattern.ReplaceAllStringFunc(text, func(word string) string {
 		if addr, err := netip.ParseAddr(word); err == nil {
 			p.add("address", addr.String())
 			return p.pseudonymByName[addr.String()]

@@ -30,14 +30,14 @@ WAITED FOR lists each node that the request waited for, what the node did and ho
   starling debug slow --local --addr 10.0.0.2:7400
   starling debug slow -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).SlowRequests, showSlowRequests),
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).SlowRequests, showSlowRequests),
 	}
 	cmdenv.AddLocalFlag(cmd)
 	return cmd
 }
 
 func showSlowRequests(env *cmdenv.Env, s *client.SlowRequests) error {
-	env.Response = s
+	env.CommandResponse = s
 	if len(s.Missing) > 0 {
 		env.Notef("No response from %s: slow requests recorded there are not shown.", strings.Join(s.Missing, ", "))
 	}

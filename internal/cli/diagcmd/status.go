@@ -62,7 +62,7 @@ lag first.`,
 }
 
 func showStatus(env *cmdenv.Env, s *client.Status) error {
-	env.Response = s
+	env.CommandResponse = s
 	switch env.Output {
 	case cmdenv.JSON:
 		return env.WriteJSON(s)
@@ -82,7 +82,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 			share, partitions = "-", "not a member"
 		}
 		t.Add(n.Name, n.Zone, humanize.NodeState(n), humanize.Lag(n.Lag), n.ClientAddr, share,
-			partitions, humanize.HintsWaiting(n))
+			partitions, humanize.PendingHints(n))
 	}
 	const stateColumn, lagColumn = 2, 3
 	t.Write(env.Stdout, func(row, column int, cell string) string {

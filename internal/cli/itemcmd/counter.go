@@ -92,7 +92,7 @@ func counterGetCommand(env *cmdenv.Env) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				env.Response = value
+				env.CommandResponse = value
 				if env.Output == cmdenv.JSON {
 					return env.WriteJSON(map[string]int64{"number": value})
 				}

@@ -49,7 +49,7 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 				return err
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				stored, err := storedKeys(ctx, c, f.bucket, keys)
+				stored, err := toStoredKeys(ctx, c, f.bucket, keys)
 				if err != nil {
 					return err
 				}
@@ -83,7 +83,7 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 }
 
 func (f *getFlags) validate(keys []string) error {
-	if err := cmdflag.CheckSiblings(f.siblingsMode); err != nil {
+	if err := cmdflag.ValidateSiblingsMode(f.siblingsMode); err != nil {
 		return err
 	}
 	switch {
@@ -109,13 +109,13 @@ func (f *getFlags) wantsExactBytes() bool {
 // siblings and the flags require a single value, in which case the command must fail.
 func (f *getFlags) selectVersions(versions []client.Version) (selected []client.Version, tooMany bool) {
 	if f.siblingsMode == "" && f.wantsExactBytes() {
-		return cmdflag.SelectVersions(versions, cmdflag.SiblingsError)
+		return cmdflag.SelectVersions(versions, cmdflag.SiblingsModeError)
 	}
 	return cmdflag.SelectVersions(versions, f.siblingsMode)
 }
 
 func showResult(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Result) error {
-	env.Response = r
+	env.CommandResponse = r
 	versions, tooMany := f.selectVersions(r.Versions)
 	err := f.resultError(key, r, tooMany)
 	if env.Output == cmdenv.JSON {
@@ -190,7 +190,7 @@ func (f *getFlags) resultError(key client.Key, r *client.Result, tooMany bool) e
 func (f *getFlags) jsonItem(key client.Key, r *client.Result, versions []client.Version) render.Item {
 	item := render.NewItem(f.bucket, key, versions, r.Context, true)
 	found := r.Found()
-	item.Found, item.Answered, item.Fallbacks = &found, &r.Answered, &r.Fallbacks
+	item.Found, item.NumReplies, item.NumFallbacks = &found, &r.Answered, &r.Fallbacks
 	item.Explain = render.JSONValue(r.Explain)
 	return item
 }

@@ -78,7 +78,7 @@ func parseDelta(arg string, sign int64) (int64, error) {
 }
 
 func showCounterResult(env *cmdenv.Env, f *requestFlags, added *client.Added) error {
-	env.Response = added
+	env.CommandResponse = added
 	sum := &added.Number
 	// A zero Dot means that the update was applied, but its resulting value is no longer known.
 	if added.Dot == (client.Dot{}) {

@@ -31,7 +31,7 @@ With --index, replace PARTITION_KEY with the values of zero or more leading fiel
 A query does not read from a snapshot: items written while it runs may or may not appear.`,
 		Example: `  starling query unicode 'Greek and Coptic' --from U+0391 --to U+03A9
   starling query readings sensor-7 --prefix 2026-01 --reverse --limit 1`,
-		Args: queryArgs,
+		Args: validateQueryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if limit < 0 {
 				return cmdenv.Usagef("invalid --limit %d: must not be negative", limit)

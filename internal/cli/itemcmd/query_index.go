@@ -8,9 +8,9 @@ import (
 	"github.com/starling-db/starling/client"
 )
 
-// queryArgs validates the arguments of the query command: a bucket followed by one partition key.
+// validateQueryArgs validates the arguments of the query command: a bucket followed by one partition key.
 // With --index, the bucket is followed by any number of field values instead.
-func queryArgs(cmd *cobra.Command, args []string) error {
+func validateQueryArgs(cmd *cobra.Command, args []string) error {
 	if cmd.Flags().Changed("index") {
 		return cobra.MinimumNArgs(1)(cmd, args)
 	}

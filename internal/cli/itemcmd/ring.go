@@ -42,7 +42,7 @@ unreachable owners (sloppy quorum).`,
 }
 
 func showLocation(env *cmdenv.Env, bucket string, key client.Key, l *client.Location) error {
-	env.Response = l
+	env.CommandResponse = l
 	switch env.Output {
 	case cmdenv.JSON:
 		plain, encoded := render.TextOrBase64(key.Partition)

@@ -19,7 +19,7 @@ func (f *requestFlags) suggestedCommandLine(verb string, key client.Key, value s
 	if value != "" {
 		arguments = append(arguments, value)
 	}
-	locator := clusterFlags(f.env)
+	locator := connectionFlags(f.env)
 	if f.bucket != defaultBucket {
 		locator = append(locator, "-b", render.ShellQuote([]byte(f.bucket)))
 	}
@@ -36,8 +36,8 @@ func (f *requestFlags) suggestedCommandLine(verb string, key client.Key, value s
 	return strings.Join(words, " ")
 }
 
-// clusterFlags returns the flags that another command needs to reach the same cluster.
-func clusterFlags(env *cmdenv.Env) []string {
+// connectionFlags returns the flags that another command needs to reach the same cluster.
+func connectionFlags(env *cmdenv.Env) []string {
 	if env.Addr == cmdenv.DefaultAddr || env.Addr == env.Getenv("STARLING_ADDR") {
 		return nil
 	}
@@ -61,7 +61,7 @@ func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucke
 			break // the advice is optional, so ignore the error
 		}
 		if len(page.Items) > 0 {
-			words := append([]string{"starling query"}, clusterFlags(env)...)
+			words := append([]string{"starling query"}, connectionFlags(env)...)
 			words = append(words, shellquote.Positional(bucket, string(key.Partition)))
 			return "The items with this partition key have sort keys. Use --sort to select an item. " +
 				"To list the items, run:\n  " + strings.Join(words, " ")

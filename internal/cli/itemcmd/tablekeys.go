@@ -11,10 +11,10 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// storedKeys converts keys from the command line to their stored form. Most keys are stored as
+// toStoredKeys converts keys from the command line to their stored form. Most keys are stored as
 // typed. The exception is a key attribute of type Number in a DynamoDB table: the user types it in
 // decimal, but it is stored in a binary encoding.
-func storedKeys(ctx context.Context, c *client.Client, bucket string, keys []client.Key) ([]client.Key, error) {
+func toStoredKeys(ctx context.Context, c *client.Client, bucket string, keys []client.Key) ([]client.Key, error) {
 	hasNumber := func(k client.Key) bool { return encodeNumber(k.Partition) != nil || encodeNumber(k.Sort) != nil }
 	if !slices.ContainsFunc(keys, hasNumber) {
 		return keys, nil

@@ -57,13 +57,13 @@ func transactionWriteCommand(env *cmdenv.Env) *cobra.Command {
 			case !cmdflag.Changed(cmd, "token"):
 			case token == "":
 				return cmdenv.Usagef("--token must not be empty")
-			case w.Token != "":
+			case w.IdempotencyToken != "":
 				return cmdenv.Usagef("--token cannot be combined with a token in the file")
 			default:
-				w.Token = token
+				w.IdempotencyToken = token
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
-				commit, err := c.Transactions().WithToken(w.Token).Write(cmd.Context(), w.Actions)
+				commit, err := c.Transactions().WithToken(w.IdempotencyToken).Write(cmd.Context(), w.Actions)
 				if err != nil {
 					return err
 				}

@@ -183,7 +183,7 @@ func partialDeleteSuffix(keys []client.Key, failed int) string {
 }
 
 func showWriteResult(env *cmdenv.Env, f *requestFlags, key client.Key, verb string, w *client.Written) error {
-	env.Response = w
+	env.CommandResponse = w
 	if w.Versions > 1 {
 		env.Notef("The item now has %d concurrent versions (siblings). To view and resolve them, run: %s",
 			w.Versions, f.suggestedCommandLine("get", key, ""))

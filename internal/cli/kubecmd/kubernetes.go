@@ -54,7 +54,7 @@ port returns status 503.`,
   starling kubernetes controller starling --issue-certs shop --host starling.default.svc`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			o := kube.ControllerOptions{Release: args[0], Log: slog.New(slog.NewTextHandler(env.Err, nil))}
+			o := kube.ControllerOptions{HelmRelease: args[0], Log: slog.New(slog.NewTextHandler(env.Err, nil))}
 			if certificates.Cluster != "" {
 				o.Certificates = &certificates
 			} else if len(certificates.Hosts) > 0 {
@@ -119,7 +119,7 @@ not connect to the cluster, so it succeeds even if no node is running.`,
 			if err != nil {
 				return err
 			}
-			target, err := kube.Prepare(cmd.Context(), api, args[0], args[1:], replicas)
+			target, err := kube.PrepareUpgrade(cmd.Context(), api, args[0], args[1:], replicas)
 			if err != nil {
 				return err
 			}
@@ -128,7 +128,7 @@ not connect to the cluster, so it succeeds even if no node is running.`,
 				return nil
 			}
 			err = env.WithClient(cmd.Context(), func(c *client.Client) error {
-				return clustercmd.Shrink(cmd.Context(), env, c, target)
+				return clustercmd.ScaleDown(cmd.Context(), env, c, target)
 			})
 			if err != nil {
 				return fmt.Errorf("cannot delete pods before their nodes have left the cluster: %w", err)

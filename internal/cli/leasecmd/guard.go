@@ -19,25 +19,25 @@ import (
 	"github.com/starling-db/starling/internal/cli/cmdenv"
 )
 
-// guardArgument is the command-line argument that makes this binary run as a guard process (see
-// guard). It is followed by an argument in the format guardSetupFormat, and then by the user's
+// guardSubcommand is the command-line argument that makes this binary run as a guard process (see
+// guard). It is followed by an argument in the format guardConfigArgFormat, and then by the user's
 // command.
-const guardArgument = "lease-guard"
+const guardSubcommand = "lease-guard"
 
-// guardSetupFormat is the format of the argument through which the wrapper (the lease run process)
+// guardConfigArgFormat is the format of the argument through which the wrapper (the lease run process)
 // configures the guard process. Its four numbers are the descriptor from which the guard reads
 // messages, the descriptor to which it writes reports, the wrapper's process ID, and the wrapper's
 // process group ID.
-const guardSetupFormat = "%d,%d,%d,%d"
+const guardConfigArgFormat = "%d,%d,%d,%d"
 
 // Messages that the guard process sends to the wrapper (the lease run process). Each is one line: a
 // keyword, optionally followed by an argument.
 const (
-	reportStarted           = "started"  // argument: the command's process ID
+	reportCommandStarted    = "started"  // argument: the command's process ID
 	reportStartFailed       = "failed"   // argument: the reason why the command could not start
-	reportStopped           = "stopped"  // argument: the signal that stopped the command
+	reportCommandSuspended  = "stopped"  // argument: the signal that stopped the command
 	reportRenewalMissed     = "late"     // the lease was not renewed in time
-	reportExited            = "ended"    // argument: the command's wait status
+	reportCommandExited     = "ended"    // argument: the command's wait status
 	reportUnkilledProcess   = "survivor" // argument: the ID of a process that could not be killed
 	reportDescendantsKilled = "swept"    // all descendants are dead, except the reported survivors
 )
@@ -45,26 +45,26 @@ const (
 // Messages that the wrapper (the lease run process) sends to the guard process, one per line.
 const (
 	msgExtendDeadlines = "extend" // arguments: new deadlines; the first such message starts the command
-	msgWrapperResumed  = "awake"  // acknowledges a reportStopped: the wrapper is running again
+	msgWrapperResumed  = "awake"  // acknowledges a reportCommandSuspended: the wrapper is running again
 )
 
-// deadlines holds the times at which the user's command is terminated unless the lease is renewed.
+// killDeadlines holds the times at which the user's command is terminated unless the lease is renewed.
 // The command receives SIGTERM at sigtermAt and SIGKILL at sigkillAt. Both are readings of
 // monotonicNow.
-type deadlines struct{ sigtermAt, sigkillAt time.Duration }
+type killDeadlines struct{ sigtermAt, sigkillAt time.Duration }
 
 // killPolicy decides when to send SIGTERM and SIGKILL to a command whose lease is about to expire.
 // It does not read the clock or send signals.
 type killPolicy struct {
-	deadlines
+	killDeadlines
 	sigtermSent bool
 }
 
 // extendDeadlines replaces the deadlines after a lease renewal. It has no effect once the command
 // has been sent SIGTERM.
-func (w *killPolicy) extendDeadlines(t deadlines) {
+func (w *killPolicy) extendDeadlines(t killDeadlines) {
 	if !w.sigtermSent {
-		w.deadlines = t
+		w.killDeadlines = t
 	}
 }
 
@@ -104,8 +104,8 @@ type guard struct {
 	fromWrapper            <-chan string
 	wrapperPID, commandPID int
 	commandEnded           bool
-	// unackedStopReports counts the reportStopped messages that the wrapper has not yet answered
-	// with msgWrapperResumed. The guard sends reportStopped when the command is suspended, as by
+	// unackedStopReports counts the reportCommandSuspended messages that the wrapper has not yet answered
+	// with msgWrapperResumed. The guard sends reportCommandSuspended when the command is suspended, as by
 	// Ctrl-Z, and the wrapper then suspends itself too. A positive count therefore means that the
 	// wrapper may be suspended.
 	unackedStopReports int
@@ -115,22 +115,22 @@ type guard struct {
 // the command's descendants when the command exits or the lease is about to expire.
 func runGuard(args []string) {
 	var g guard
-	var orders, reports, group int
-	if _, err := fmt.Sscanf(args[0], guardSetupFormat, &orders, &reports, &g.wrapperPID, &group); err != nil {
-		fmt.Fprintln(os.Stderr, "starling:", guardArgument, "is only for use by starling lease run")
+	var controlFD, reportFD, group int
+	if _, err := fmt.Sscanf(args[0], guardConfigArgFormat, &controlFD, &reportFD, &g.wrapperPID, &group); err != nil {
+		fmt.Fprintln(os.Stderr, "starling:", guardSubcommand, "is only for use by starling lease run")
 		os.Exit(cmdenv.ExitUsage)
 	}
-	syscall.CloseOnExec(orders)
-	syscall.CloseOnExec(reports)
-	g.toWrapper, g.fromWrapper = os.NewFile(uintptr(reports), "reports"),
-		readLines(os.NewFile(uintptr(orders), "orders"))
+	syscall.CloseOnExec(controlFD)
+	syscall.CloseOnExec(reportFD)
+	g.toWrapper, g.fromWrapper = os.NewFile(uintptr(reportFD), "reports"),
+		readLines(os.NewFile(uintptr(controlFD), "orders"))
 	// Catch and discard signals such as SIGTERM, because this process must stay alive to clean up
 	// after the user's command.
 	catchUnlessIgnored(make(chan os.Signal, 1))
 	children := make(chan os.Signal, 1)
 	signal.Notify(children, syscall.SIGCHLD)
-	order, open := <-g.fromWrapper
-	g.handleWrapperMessage(order, open)
+	msg, open := <-g.fromWrapper
+	g.handleWrapperMessage(msg, open)
 	if sig, _ := g.dueSignal(monotonicNow()); sig != 0 {
 		g.sendReport(reportRenewalMissed, "")
 		return
@@ -139,7 +139,7 @@ func runGuard(args []string) {
 		g.sendReport(reportStartFailed, err)
 		return
 	}
-	g.sendReport(reportStarted, g.commandPID)
+	g.sendReport(reportCommandStarted, g.commandPID)
 	closeInheritedPipes()
 	g.supervise(children)
 	survivors := killDescendants(g.commandPID, nil)
@@ -153,7 +153,7 @@ func runGuard(args []string) {
 	}
 }
 
-// sendReport sends one message to the lease run process. kind is a keyword such as reportStarted,
+// sendReport sends one message to the lease run process. kind is a keyword such as reportCommandStarted,
 // and detail is its argument.
 func (g *guard) sendReport(kind string, detail any) {
 	_, _ = fmt.Fprintln(g.toWrapper, kind, detail) // fails only if the lease run process has exited
@@ -212,8 +212,8 @@ func (g *guard) supervise(children <-chan os.Signal) {
 // arrives and has been handled, a SIGCHLD arrives on children, or the timeout expires.
 func (g *guard) waitForEvent(children <-chan os.Signal, timeout time.Duration) {
 	select {
-	case order, open := <-g.fromWrapper:
-		g.handleWrapperMessage(order, open)
+	case msg, open := <-g.fromWrapper:
+		g.handleWrapperMessage(msg, open)
 	case <-children:
 	case <-time.After(timeout):
 	}
@@ -221,14 +221,14 @@ func (g *guard) waitForEvent(children <-chan os.Signal, timeout time.Duration) {
 
 // handleWrapperMessage handles one message from the wrapper (the lease run process). open is false
 // if the pipe from the wrapper was closed.
-func (g *guard) handleWrapperMessage(order string, open bool) {
-	var t deadlines
+func (g *guard) handleWrapperMessage(msg string, open bool) {
+	var t killDeadlines
 	if !open { // the wrapper has exited, so the lease is no longer renewed
 		g.fromWrapper = nil
-		g.extendDeadlines(deadlines{sigtermAt: monotonicNow(), sigkillAt: g.sigkillAt})
-	} else if order == msgWrapperResumed {
+		g.extendDeadlines(killDeadlines{sigtermAt: monotonicNow(), sigkillAt: g.sigkillAt})
+	} else if msg == msgWrapperResumed {
 		g.unackedStopReports--
-	} else if _, err := fmt.Sscanf(order, msgExtendDeadlines+" %d %d", &t.sigtermAt, &t.sigkillAt); err == nil {
+	} else if _, err := fmt.Sscanf(msg, msgExtendDeadlines+" %d %d", &t.sigtermAt, &t.sigkillAt); err == nil {
 		g.extendDeadlines(t)
 	}
 }
@@ -245,12 +245,12 @@ func (g *guard) reap() {
 		case pid != g.commandPID:
 		case status.Exited() || status.Signaled():
 			g.commandEnded = true
-			g.sendReport(reportExited, uint32(status))
+			g.sendReport(reportCommandExited, uint32(status))
 		default:
 			g.unackedStopReports++
 			// Bits 8 to 15 of the status hold the signal that suspended the command.
 			// status.StopSignal is not used, because it does not report SIGSTOP on the BSDs.
-			g.sendReport(reportStopped, uint32(status)>>8&0xff)
+			g.sendReport(reportCommandSuspended, uint32(status)>>8&0xff)
 		}
 	}
 }

@@ -9,7 +9,7 @@ import (
 )
 
 func TestKillPolicy(t *testing.T) {
-	w := killPolicy{deadlines: deadlines{sigtermAt: 10, sigkillAt: 14}}
+	w := killPolicy{killDeadlines: killDeadlines{sigtermAt: 10, sigkillAt: 14}}
 	for _, step := range []struct {
 		now  time.Duration
 		sig  syscall.Signal
@@ -18,13 +18,13 @@ func TestKillPolicy(t *testing.T) {
 		if sig, next := w.dueSignal(step.now); sig != step.sig || next != step.next {
 			t.Errorf("at %d: signal %v, then %d", step.now, sig, next)
 		}
-		w.extendDeadlines(deadlines{sigtermAt: 10, sigkillAt: 14})
+		w.extendDeadlines(killDeadlines{sigtermAt: 10, sigkillAt: 14})
 	}
-	if w.extendDeadlines(deadlines{sigtermAt: 100, sigkillAt: 140}); w.sigkillAt != 14 {
+	if w.extendDeadlines(killDeadlines{sigtermAt: 100, sigkillAt: 140}); w.sigkillAt != 14 {
 		t.Error("the SIGKILL deadline was extended after SIGTERM")
 	}
-	w = killPolicy{deadlines: deadlines{sigtermAt: 10, sigkillAt: 14}}
-	if w.extendDeadlines(deadlines{sigtermAt: 20, sigkillAt: 24}); w.sigkillAt != 24 {
+	w = killPolicy{killDeadlines: killDeadlines{sigtermAt: 10, sigkillAt: 14}}
+	if w.extendDeadlines(killDeadlines{sigtermAt: 20, sigkillAt: 24}); w.sigkillAt != 24 {
 		t.Error("a renewal did not extend the SIGKILL deadline")
 	}
 	if sig, _ := w.dueSignal(30); sig != syscall.SIGKILL {

@@ -54,10 +54,10 @@ func (j *job) setLeaseExpiry(expires time.Time) {
 
 // setGuardPipe sets the pipe to the command's supervisor process (see [guard]), and sends it the
 // current deadlines for terminating the command. A nil pipe means that no guard is running.
-func (j *job) setGuardPipe(orders *os.File) {
+func (j *job) setGuardPipe(controlPipe *os.File) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	j.guardPipe = orders
+	j.guardPipe = controlPipe
 	j.sendDeadlines()
 }
 
@@ -84,7 +84,7 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 	if err := errors.Join(err, adoptOrphans()); err != nil {
 		return fmt.Errorf("failed to track the command's processes: %w", err)
 	}
-	guard, orders, reports, err := startGuard(command, environ)
+	guard, controlPipe, reports, err := startGuard(command, environ)
 	if err != nil {
 		return fmt.Errorf("failed to start the guard process that supervises the command: %w", err)
 	}
@@ -95,7 +95,7 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 		defer func() { _ = tty.Close() }() // nothing was written
 	}
 	j.witness = startWitness()
-	j.setGuardPipe(orders)
+	j.setGuardPipe(controlPipe)
 	lines := readLines(reports)
 	j.supervise(lost, lines)
 	j.witness.close()
@@ -110,7 +110,7 @@ func (j *job) run(lost <-chan struct{}, command, environ []string) error {
 	}
 	j.setGuardPipe(nil)
 	j.reclaimTerminal()
-	return orders.Close()
+	return controlPipe.Close()
 }
 
 // supervise forwards signals to the user's command, and handles the status reports from the
@@ -148,17 +148,17 @@ func (j *job) handleGuardReport(line string) {
 	kind, detail, _ := strings.Cut(line, " ")
 	number, _ := strconv.Atoi(detail) // 0 if the report has no numeric argument
 	switch kind {
-	case reportStarted:
+	case reportCommandStarted:
 		j.commandPID = number
 		j.moveCommandToForeground()
 	case reportStartFailed:
 		j.startFailure = detail
-	case reportStopped:
+	case reportCommandSuspended:
 		j.suspendWithCommand(syscall.Signal(number))
 		_, _ = fmt.Fprintln(j.guardPipe, msgWrapperResumed) // fails only if the guard has exited
 	case reportRenewalMissed:
 		j.renewalMissed = true
-	case reportExited:
+	case reportCommandExited:
 		j.commandEnded, j.waitStatus = true, syscall.WaitStatus(number)
 	case reportUnkilledProcess:
 		j.unkilledPIDs = append(j.unkilledPIDs, number)
@@ -178,19 +178,19 @@ func helperCommand(args ...string) (*exec.Cmd, error) {
 // startGuard starts the guard process, and returns it with the pipes for sending it messages
 // (orders) and reading its messages (reports). The guard waits for the first msgExtendDeadlines
 // before it starts the command.
-func startGuard(command, environ []string) (guard *exec.Cmd, orders, reports *os.File, err error) {
-	theirOrders, orders, err := inheritablePipe(0)
+func startGuard(command, environ []string) (guard *exec.Cmd, controlPipe, reports *os.File, err error) {
+	childControlFD, controlPipe, err := inheritablePipe(0)
 	if err != nil {
 		return nil, nil, nil, err
 	}
-	defer func() { _ = syscall.Close(theirOrders) }() // the guard has its own copy
+	defer func() { _ = syscall.Close(childControlFD) }() // the guard has its own copy
 	theirReports, reports, err := inheritablePipe(1)
 	if err != nil {
-		return nil, nil, nil, errors.Join(err, orders.Close())
+		return nil, nil, nil, errors.Join(err, controlPipe.Close())
 	}
 	defer func() { _ = syscall.Close(theirReports) }()
-	setup := fmt.Sprintf(guardSetupFormat, theirOrders, theirReports, os.Getpid(), processGroup(0))
-	if guard, err = helperCommand(append([]string{guardArgument, setup}, command...)...); err == nil {
+	setup := fmt.Sprintf(guardConfigArgFormat, childControlFD, theirReports, os.Getpid(), processGroup(0))
+	if guard, err = helperCommand(append([]string{guardSubcommand, setup}, command...)...); err == nil {
 		guard.Stdin, guard.Stdout, guard.Stderr, guard.Env = os.Stdin, os.Stdout, os.Stderr, environ
 		// Give the guard its own process group, so that it keeps running if a signal stops or kills
 		// the whole process group of lease run.
@@ -198,7 +198,7 @@ func startGuard(command, environ []string) (guard *exec.Cmd, orders, reports *os
 		err = guard.Start()
 	}
 	if err != nil {
-		return nil, nil, nil, errors.Join(err, orders.Close(), reports.Close())
+		return nil, nil, nil, errors.Join(err, controlPipe.Close(), reports.Close())
 	}
-	return guard, orders, reports, nil
+	return guard, controlPipe, reports, nil
 }

@@ -30,9 +30,9 @@ import (
 // signalWitness). If so, it runs the helper to completion and returns true.
 func MaybeRunHelper(args []string) bool {
 	switch {
-	case len(args) > 1 && args[0] == guardArgument:
+	case len(args) > 1 && args[0] == guardSubcommand:
 		runGuard(args[1:])
-	case len(args) == 1 && args[0] == witnessArgument:
+	case len(args) == 1 && args[0] == witnessSubcommand:
 		runWitness()
 	default:
 		return false

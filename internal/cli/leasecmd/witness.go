@@ -11,9 +11,9 @@ import (
 	"time"
 )
 
-// witnessArgument is the command-line argument that makes this binary run as a witness process (see
+// witnessSubcommand is the command-line argument that makes this binary run as a witness process (see
 // signalWitness).
-const witnessArgument = "lease-witness"
+const witnessSubcommand = "lease-witness"
 
 const (
 	// witnessBarrierSignal flushes the reports of the witness, a helper process that reports every
@@ -37,8 +37,8 @@ const (
 // the witness: if the witness received the signal too, it was sent to the group. A nil
 // *signalWitness is valid and reports no signals.
 type signalWitness struct {
-	cmd     *exec.Cmd // nil once closed
-	reports *os.File  // pipe from the witness: the number of each signal it receives, as one byte
+	cmd        *exec.Cmd // nil once closed
+	reportPipe *os.File  // pipe from the witness: the number of each signal it receives, as one byte
 	// reportTimes holds, for each signal, the times at which the witness reported it. An entry is
 	// removed when it is matched to a signal that this process received.
 	reportTimes map[syscall.Signal][]time.Time
@@ -69,7 +69,7 @@ func startWitness() *signalWitness {
 	if !sharesProcessGroup {
 		return nil
 	}
-	cmd, err := helperCommand(witnessArgument)
+	cmd, err := helperCommand(witnessSubcommand)
 	if err != nil {
 		return nil
 	}
@@ -86,7 +86,7 @@ func startWitness() *signalWitness {
 		_ = reports.Close()
 		return nil
 	}
-	w := &signalWitness{cmd: cmd, reports: reports, reportTimes: map[syscall.Signal][]time.Time{}}
+	w := &signalWitness{cmd: cmd, reportPipe: reports, reportTimes: map[syscall.Signal][]time.Time{}}
 	if w.readUntilBarrier() != nil {
 		w.close()
 	}
@@ -115,11 +115,11 @@ func (w *signalWitness) wasSentToGroup(sig syscall.Signal) bool {
 // readUntilBarrier reads signal numbers from the witness process and records them in w.reportTimes.
 // It returns when it reads witnessBarrierSignal, which marks the end of the pending reports.
 func (w *signalWitness) readUntilBarrier() error {
-	if err := w.reports.SetReadDeadline(time.Now().Add(witnessTimeout)); err != nil {
+	if err := w.reportPipe.SetReadDeadline(time.Now().Add(witnessTimeout)); err != nil {
 		return err
 	}
 	for report := make([]byte, 1); ; {
-		if _, err := w.reports.Read(report); err != nil {
+		if _, err := w.reportPipe.Read(report); err != nil {
 			return err
 		}
 		sig := syscall.Signal(report[0])
@@ -137,6 +137,6 @@ func (w *signalWitness) close() {
 	}
 	_ = w.cmd.Process.Kill() // it may have ended already
 	_ = w.cmd.Wait()
-	_ = w.reports.Close()
+	_ = w.reportPipe.Close()
 	w.cmd = nil
 }

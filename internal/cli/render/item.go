@@ -37,31 +37,31 @@ type Version struct {
 // Item is the JSON form of an item in the output of commands such as get, query, scan and export.
 type Item struct {
 	Bucket string `json:"bucket"`
-	// Partition and Sort hold keys that are valid UTF-8. Partition64 and Sort64 hold all other
+	// PartitionKey and Sort hold keys that are valid UTF-8. Partition64 and Sort64 hold all other
 	// keys, in base64.
-	Partition   *string `json:"partition_key,omitempty"`
-	Partition64 *string `json:"partition_key_base64,omitempty"`
-	Sort        *string `json:"sort_key,omitempty"`
-	Sort64      *string `json:"sort_key_base64,omitempty"`
+	PartitionKey       *string `json:"partition_key,omitempty"`
+	PartitionKeyBase64 *string `json:"partition_key_base64,omitempty"`
+	SortKey            *string `json:"sort_key,omitempty"`
+	SortKeyBase64      *string `json:"sort_key_base64,omitempty"`
 	// Found reports whether the item exists. Only "get" and "txn get" set it.
-	Found    *bool     `json:"found,omitempty"`
-	Siblings bool      `json:"siblings"`
-	Versions []Version `json:"versions"`
+	Found       *bool     `json:"found,omitempty"`
+	HasSiblings bool      `json:"siblings"`
+	Versions    []Version `json:"versions"`
 	// Context is the encoded causal context of the read.
 	Context string `json:"context,omitempty"`
-	// Answered counts the replicas that responded to the read, and Fallbacks counts those that
+	// NumReplies counts the replicas that responded to the read, and Fallbacks counts those that
 	// substituted for an unreachable owner. Only "get" sets them.
-	Answered  *int `json:"answered,omitempty"`
-	Fallbacks *int `json:"fallbacks,omitempty"`
+	NumReplies   *int `json:"answered,omitempty"`
+	NumFallbacks *int `json:"fallbacks,omitempty"`
 	// Explain is the request trace that --explain asks for.
 	Explain any `json:"explain,omitempty"`
 }
 
 // NewItem returns the JSON form of an item. It omits the values unless withValues is set.
 func NewItem(bucket string, key client.Key, versions []client.Version, context client.Context, withValues bool) Item {
-	item := Item{Bucket: bucket, Siblings: len(versions) > 1, Versions: make([]Version, len(versions))}
-	item.Partition, item.Partition64 = TextOrBase64(key.Partition)
-	item.Sort, item.Sort64 = TextOrBase64(key.Sort)
+	item := Item{Bucket: bucket, HasSiblings: len(versions) > 1, Versions: make([]Version, len(versions))}
+	item.PartitionKey, item.PartitionKeyBase64 = TextOrBase64(key.Partition)
+	item.SortKey, item.SortKeyBase64 = TextOrBase64(key.Sort)
 	if !context.IsZero() {
 		item.Context = context.String()
 	}

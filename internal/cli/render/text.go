@@ -10,9 +10,9 @@ import (
 	"github.com/starling-db/starling/internal/humanize"
 )
 
-// ConflictName returns the name of a conflict policy for human-readable output. JSON output uses
+// ConflictPolicyName returns the name of a conflict policy for human-readable output. JSON output uses
 // Conflict.String instead, which abbreviates "linearizable" to "linear".
-func ConflictName(c client.Conflict) string {
+func ConflictPolicyName(c client.Conflict) string {
 	if c == client.ConflictLinear {
 		return "linearizable"
 	}
@@ -46,9 +46,9 @@ func DescribeCurrentValue(v *client.Version) string {
 	return fmt.Sprintf("The current value is %s (version %s).", humanize.Printable(v.Value), versionText(v.Dot))
 }
 
-// FormatObjective formats a recovery point or recovery time objective (RPO or RTO) for a table. It
+// FormatRecoveryObjective formats a recovery point or recovery time objective (RPO or RTO) for a table. It
 // returns "none" for zero, which means that no objective is set.
-func FormatObjective(objective time.Duration) string {
+func FormatRecoveryObjective(objective time.Duration) string {
 	if objective == 0 {
 		return "none"
 	}

@@ -158,16 +158,16 @@ type jsonComparison struct {
 	Error              string `json:"error,omitempty"`
 	Partitions         uint64 `json:"partitions"`
 	PartitionsDiffered uint64 `json:"partitions_differed"`
-	Items              uint64 `json:"items_compared"`
-	// Repaired counts the item replicas that were updated, and Rejected counts the repairs that
+	ItemsCompared      uint64 `json:"items_compared"`
+	// ReplicasRepaired counts the item replicas that were updated, and Rejected counts the repairs that
 	// either node refused. Bytes is the size of the transferred items.
-	Repaired uint64 `json:"copies_mended"`
-	Rejected uint64 `json:"copies_refused"`
-	Bytes    uint64 `json:"bytes"`
-	// Differing counts the items whose replicas differ, and Keys lists up to 100 of them. Only
+	ReplicasRepaired uint64 `json:"copies_mended"`
+	RepairsRejected  uint64 `json:"copies_refused"`
+	BytesTransferred uint64 `json:"bytes"`
+	// DifferingItems counts the items whose replicas differ, and Keys lists up to 100 of them. Only
 	// "starling verify" sets these fields.
-	Differing uint64    `json:"items_unlike"`
-	Keys      []jsonKey `json:"unlike,omitempty"`
+	DifferingItems uint64    `json:"items_unlike"`
+	DifferingKeys  []jsonKey `json:"unlike,omitempty"`
 }
 
 type jsonKey struct {
@@ -183,10 +183,10 @@ func (p *nodePair) jsonResult() jsonComparison {
 		return out
 	}
 	d := p.result
-	out.Partitions, out.PartitionsDiffered, out.Items = d.Partitions, d.PartitionsDiffered, d.Items
-	out.Repaired, out.Rejected, out.Bytes, out.Differing = d.Fetched+d.Pushed, d.Refused, d.Bytes, d.Unlike
+	out.Partitions, out.PartitionsDiffered, out.ItemsCompared = d.Partitions, d.PartitionsDiffered, d.Items
+	out.ReplicasRepaired, out.RepairsRejected, out.BytesTransferred, out.DifferingItems = d.Fetched+d.Pushed, d.Refused, d.Bytes, d.Unlike
 	for _, k := range d.Keys {
-		out.Keys = append(out.Keys, jsonKey{k.Bucket, k.Key.Partition, k.Key.Sort})
+		out.DifferingKeys = append(out.DifferingKeys, jsonKey{k.Bucket, k.Key.Partition, k.Key.Sort})
 	}
 	return out
 }

@@ -112,36 +112,36 @@ func initCerts(dir, cluster string) error {
 
 // issueCertFlags holds the flags of the commands that issue a single certificate.
 type issueCertFlags struct {
-	dir, out string
-	days     int
+	caDir, outDir string
+	validityDays  int
 }
 
 func (f *issueCertFlags) register(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&f.dir, "dir", defaultCertDir, "CA directory created by starling cert init")
-	cmd.Flags().StringVar(&f.out, "out", "", "directory to create (default: NAME)")
-	cmd.Flags().IntVar(&f.days, "days", 365, "validity period of the certificate in days")
+	cmd.Flags().StringVar(&f.caDir, "dir", defaultCertDir, "CA directory created by starling cert init")
+	cmd.Flags().StringVar(&f.outDir, "out", "", "directory to create (default: NAME)")
+	cmd.Flags().IntVar(&f.validityDays, "days", 365, "validity period of the certificate in days")
 }
 
 // issue creates a directory that contains the CA certificate and a new certificate with its key,
 // and returns the directory's path. file is the base name of the new .crt and .key files.
 func (f *issueCertFlags) issue(kind identity.Kind, name, file string, hosts []string) (out string, err error) {
-	if f.days < 1 {
-		return "", cmdenv.Usagef("invalid --days %d: must be at least 1", f.days)
+	if f.validityDays < 1 {
+		return "", cmdenv.Usagef("invalid --days %d: must be at least 1", f.validityDays)
 	}
-	authority, err := loadAuthority(f.dir)
+	authority, err := loadAuthority(f.caDir)
 	if err != nil {
 		return "", fmt.Errorf("%w; set --dir to the directory created by starling cert init", err)
 	}
-	ca, err := os.ReadFile(filepath.Join(f.dir, certs.CACertFile))
+	ca, err := os.ReadFile(filepath.Join(f.caDir, certs.CACertFile))
 	if err != nil {
 		return "", err
 	}
 	pair, err := authority.Issue(identity.Name{Cluster: authority.Cluster(), Kind: kind, Name: name},
-		hosts, time.Now(), time.Duration(f.days)*day)
+		hosts, time.Now(), time.Duration(f.validityDays)*day)
 	if err != nil {
 		return "", &cmdenv.UsageError{Err: err}
 	}
-	out = f.out
+	out = f.outDir
 	if out == "" {
 		out = name
 	}
@@ -163,7 +163,7 @@ NAME must match the --name setting of the node. A certificate for '*' is valid f
   starling cert node n4 --host n4.db.example.com --days 90`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
-			if args[0] == identity.WildcardName && f.out == "" {
+			if args[0] == identity.WildcardName && f.outDir == "" {
 				return cmdenv.Usagef("--out is required for a wildcard certificate: specify the directory to create")
 			}
 			out, err := f.issue(identity.Node, args[0], "node", hosts)

@@ -35,9 +35,9 @@ impersonate the new node.`,
   (umask 077 && starling cert token --name n4 --valid 24h --host n4.db.example.com > join.token)`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			if validity <= 0 || validity > certs.MaxTokenTTL {
+			if validity <= 0 || validity > certs.MaxJoinTokenTTL {
 				return cmdenv.Usagef("--valid %v: the validity period must be positive and at most %v",
-					validity, certs.MaxTokenTTL)
+					validity, certs.MaxJoinTokenTTL)
 			}
 			if node == "" || node == identity.WildcardName {
 				return cmdenv.Usagef("--name is required: a join token is valid for one specific node")
@@ -46,14 +46,14 @@ impersonate the new node.`,
 			if err != nil {
 				return err
 			}
-			if bad := env.MalformedAddr(); bad != "" {
+			if bad := env.FirstMalformedAddr(); bad != "" {
 				return cmdenv.Usagef("invalid --addr %s: must be host:port", bad)
 			}
 			ticket, err := newJoinToken(dir, node, hosts, validity)
 			if err != nil {
 				return err
 			}
-			ticket.Addrs = addrs
+			ticket.IssuerAddrs = addrs
 			return showJoinToken(env, ticket, node, time.Now().Add(validity))
 		},
 	}
@@ -72,7 +72,7 @@ func newJoinToken(dir, node string, hosts []string, validity time.Duration) (t i
 	if err != nil {
 		return t, fmt.Errorf("%w; set --dir to the directory created by starling cert init", err)
 	}
-	if t.Authorities, err = os.ReadFile(filepath.Join(dir, certs.CACertFile)); err != nil {
+	if t.CACerts, err = os.ReadFile(filepath.Join(dir, certs.CACertFile)); err != nil {
 		return t, err
 	}
 	name := identity.Name{Cluster: authority.Cluster(), Kind: identity.Node, Name: node}
@@ -84,11 +84,11 @@ func newJoinToken(dir, node string, hosts []string, validity time.Duration) (t i
 
 func showJoinToken(env *cmdenv.Env, t identity.Ticket, node string, expires time.Time) error {
 	if env.Output == cmdenv.JSON {
-		return env.WriteJSON(map[string]any{"token": t.Encode(), "name": node, "addrs": t.Addrs, "expires": expires})
+		return env.WriteJSON(map[string]any{"token": t.Encode(), "name": node, "addrs": t.IssuerAddrs, "expires": expires})
 	}
 	fmt.Fprintln(env.Stdout, t.Encode())
 	hasRemoteAddr := false
-	for _, addr := range t.Addrs {
+	for _, addr := range t.IssuerAddrs {
 		host, _, err := net.SplitHostPort(addr)
 		ip := net.ParseIP(host)
 		hasRemoteAddr = hasRemoteAddr || err == nil && host != "localhost" && (ip == nil || !ip.IsLoopback())

@@ -43,7 +43,7 @@ password, or reads it from the first line of stdin.`,
 			if err != nil {
 				return err
 			}
-			env.SkipToken = true
+			env.SkipTokenAuth = true
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				token, err := c.Login(cmd.Context(), args[0], password.Reveal())
 				if err != nil {

@@ -169,7 +169,7 @@ func showPermissions(env *cmdenv.Env, all []client.Grant, name string) error {
 		out := make([]jsonGrant, len(grants))
 		for i, g := range grants {
 			out[i] = jsonGrant{
-				To: g.To, Right: permissionText(g), Bucket: g.Bucket, Prefix: humanize.Printable(g.Prefix),
+				Grantee: g.To, Permission: permissionText(g), Bucket: g.Bucket, Prefix: humanize.Printable(g.Prefix),
 			}
 		}
 		return env.WriteJSON(map[string]any{"grants": out})
@@ -191,10 +191,10 @@ func showPermissions(env *cmdenv.Env, all []client.Grant, name string) error {
 // jsonGrant is the JSON form of a grant. To is the user or role that receives it, and Right is the
 // granted permission or role. Roles are prefixed with '@'.
 type jsonGrant struct {
-	To     string `json:"to"`
-	Right  string `json:"right"`
-	Bucket string `json:"bucket,omitempty"`
-	Prefix string `json:"prefix,omitempty"`
+	Grantee    string `json:"to"`
+	Permission string `json:"right"`
+	Bucket     string `json:"bucket,omitempty"`
+	Prefix     string `json:"prefix,omitempty"`
 }
 
 func permissionText(g client.Grant) string {

@@ -67,9 +67,9 @@ func crashBy(kind string) {
 	os.Exit(1)
 }
 
-// TestCrash checks that each kind of crash ends the server with a signal instead of exit code 2,
+// TestCrashAbortsAndIsLoggedOnce checks that each kind of crash ends the server with a signal instead of exit code 2,
 // and that the next start logs only the failing stack, once.
-func TestCrash(t *testing.T) {
+func TestCrashAbortsAndIsLoggedOnce(t *testing.T) {
 	for _, c := range []struct{ kind, gotraceback, dumpable, logged string }{
 		{"panic", "", "dumpable=0", "servercmd.crashBy"},
 		{"panic", "crash", "dumpable=1", "panic: planted panic"},

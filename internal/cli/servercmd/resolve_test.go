@@ -12,17 +12,17 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// lateDNS is a fake resolver that fails all lookups until the given time.
-type lateDNS time.Time
+// delayedResolver is a fake resolver that fails all lookups until the given time.
+type delayedResolver time.Time
 
-func (d lateDNS) LookupHost(_ context.Context, host string) ([]string, error) {
+func (d delayedResolver) LookupHost(_ context.Context, host string) ([]string, error) {
 	if time.Now().Before(time.Time(d)) {
 		return nil, &net.DNSError{Name: host, Err: "no such host", IsNotFound: true}
 	}
 	return []string{"127.0.0.1"}, nil
 }
 
-func TestAwaitNames(t *testing.T) {
+func TestAwaitHostNamesResolved(t *testing.T) {
 	const never = time.Hour
 	for name, c := range map[string]struct {
 		recordAt, stopAt, wantTook time.Duration
@@ -41,7 +41,7 @@ func TestAwaitNames(t *testing.T) {
 				var log strings.Builder
 				start := time.Now()
 				names := []config.HostName{{Setting: "gossip-advertise", Host: "db-0"}}
-				err := awaitHostNamesResolved(ctx, lateDNS(start.Add(c.recordAt)), names, start.Add(resolveTimeout),
+				err := awaitHostNamesResolved(ctx, delayedResolver(start.Add(c.recordAt)), names, start.Add(resolveTimeout),
 					slog.New(slog.NewTextHandler(&log, nil)))
 				if (err == nil) != (c.wantErr == "") || err != nil && !strings.Contains(err.Error(), c.wantErr) {
 					t.Errorf("got error %v, want %q", err, c.wantErr)

@@ -67,7 +67,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	}
 	c, err := c.SizeCaches(heap.ServerGCPercent(), log)
 	if err != nil {
-		return startError(c, log, err)
+		return wrapStartupError(c, log, err)
 	}
 	memoryLimit, restoreSoftLimit := applyMemoryLimit(c, sysmem.Read().Cgroup, os.Getenv("GOMEMLIMIT") != "", log)
 	defer restoreSoftLimit()
@@ -76,7 +76,7 @@ func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
 	if !heap.ConfiguredByEnv() {
 		heapCtx, cancel := context.WithCancel(context.Background())
 		defer cancel()
-		background.Go(func() { heap.Tune(heapCtx, uint64(c.HeapTarget())) })
+		background.Go(func() { heap.RunGCTuner(heapCtx, uint64(c.HeapTarget())) })
 	}
 	if err := threads.RaiseTimerSlack(); err != nil {
 		log.Debug("failed to increase timer slack; CPU usage may be slightly higher", "error", err)
@@ -109,7 +109,7 @@ func runNode(
 		return false, nil
 	}
 	if err != nil {
-		return false, startError(c, log, err)
+		return false, wrapStartupError(c, log, err)
 	}
 	if err := recordCrashes(c.Dir, n.Logger()); err != nil {
 		log.Warn("failed to open the crash report file", "error", err)
@@ -150,8 +150,8 @@ func runNode(
 	return false, err
 }
 
-// startError wraps an error that prevented the node from starting.
-func startError(c config.Config, log *slog.Logger, err error) error {
+// wrapStartupError wraps an error that prevented the node from starting.
+func wrapStartupError(c config.Config, log *slog.Logger, err error) error {
 	// The returned error is printed as plain text, which a collector of JSON logs may drop, so log
 	// it as JSON too.
 	if c.LogFormat == config.LogJSON {

@@ -42,7 +42,7 @@ and their tasks are not shown.`,
 		Example: `  starling task list
   starling task list --local -o json`,
 		Args: cobra.NoArgs,
-		RunE: cmdenv.QueryRunE(env, (*client.Client).Tasks, showTasks),
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).Tasks, showTasks),
 	}
 	cmdenv.AddLocalFlag(cmd)
 	return cmd

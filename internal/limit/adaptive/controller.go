@@ -30,10 +30,10 @@ const (
 	minWindowDuration = 100 * time.Millisecond
 	minWindowSamples  = 10
 	maxWindowDuration = time.Second
-	// A request is slow if its latency exceeds both targetLatency and baselineFactor times the
+	// A request is slow if its latency exceeds both targetLatency and slowLatencyFactor times the
 	// unloaded latency. The second condition allows for distant nodes, which have high latency even
 	// without queuing.
-	baselineFactor = 3
+	slowLatencyFactor = 3
 	// A request that outlasts permitTTL may be waiting for a hung peer, which is no sign of
 	// overload. Such requests lower the concurrency limit only if less than
 	// 1/minFastFractionDivisor (a quarter) of all requests in the sampling window were fast.
@@ -54,9 +54,9 @@ type Controller struct {
 	opts     Options
 	limit    int
 	inFlight int
-	// baseline is the unloaded latency, or 0 if unknown. It is sampled only while demand is low: at
+	// baselineLatency is the unloaded latency, or 0 if unknown. It is sampled only while demand is low: at
 	// most opts.Min requests are in flight, and the limit would allow more.
-	baseline time.Duration
+	baselineLatency time.Duration
 
 	// Statistics of the current sampling window. The limit is adjusted at the end of each window.
 	windowStart  time.Time
@@ -66,11 +66,11 @@ type Controller struct {
 	numSlow      int  // slow requests, including the shed ones
 	numShed      int  // requests that the server rejected as overloaded
 	numExpired   int  // requests that outlasted permitTTL; not included in numDone
-	// baselineSamples and baselineTotal are the number and total latency of the window's requests
+	// baselineSamples and baselineLatencySum are the number and total latency of the window's requests
 	// that ran under low load: at most opts.Min requests were in flight at their start and at their
 	// end. Their mean estimates the unloaded latency.
-	baselineSamples int
-	baselineTotal   time.Duration
+	baselineSamples    int
+	baselineLatencySum time.Duration
 }
 
 // NewController returns a Controller with no requests in flight.
@@ -117,7 +117,7 @@ func (c *Controller) TryAcquire(now time.Time) (inFlightAtStart int) {
 
 // Release records the end of a request. inFlightAtStart is the value that TryAcquire returned.
 func (c *Controller) Release(now time.Time, latency time.Duration, inFlightAtStart int, outcome Outcome) {
-	slow := latency > max(targetLatency, min(baselineFactor*c.baseline, maxSlowThreshold))
+	slow := latency > max(targetLatency, min(slowLatencyFactor*c.baselineLatency, maxSlowThreshold))
 	switch {
 	case outcome == Expired:
 		c.numExpired++
@@ -133,7 +133,7 @@ func (c *Controller) Release(now time.Time, latency time.Duration, inFlightAtSta
 	}
 	if outcome == Done && inFlightAtStart <= c.opts.Min && c.inFlight <= c.opts.Min && c.limit > c.opts.Min {
 		c.baselineSamples++
-		c.baselineTotal += latency
+		c.baselineLatencySum += latency
 	}
 	c.inFlight--
 	c.maybeEndWindow(now)
@@ -147,7 +147,7 @@ func (c *Controller) maybeEndWindow(now time.Time) {
 	}
 	c.adjustLimit()
 	c.windowStart, c.peakInFlight, c.hitLimit, c.numDone, c.numSlow, c.numShed, c.numExpired,
-		c.baselineSamples, c.baselineTotal =
+		c.baselineSamples, c.baselineLatencySum =
 		now, c.inFlight, false, 0, 0, 0, 0, 0, 0
 }
 
@@ -156,10 +156,10 @@ func (c *Controller) adjustLimit() {
 		// Raise the estimate of the unloaded latency slowly, so that a temporary slowdown is not
 		// mistaken for normal. Lower it immediately, in case the first estimate was made during a
 		// slowdown.
-		if mean := c.baselineTotal / time.Duration(c.baselineSamples); c.baseline == 0 || mean < c.baseline {
-			c.baseline = mean
+		if mean := c.baselineLatencySum / time.Duration(c.baselineSamples); c.baselineLatency == 0 || mean < c.baselineLatency {
+			c.baselineLatency = mean
 		} else {
-			c.baseline += (mean - c.baseline) / 64
+			c.baselineLatency += (mean - c.baselineLatency) / 64
 		}
 	}
 	// constrained means that the load reached the limit or used more than half of it.

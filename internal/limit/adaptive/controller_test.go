@@ -6,26 +6,26 @@ import (
 	"time"
 )
 
-// server models a server whose capacity is shared by all requests in flight. It has a minimum
+// serverModel models a server whose capacity is shared by all requests in flight. It has a minimum
 // latency and a maximum throughput.
-type server struct {
-	minLatency time.Duration
-	perSecond  float64
+type serverModel struct {
+	minLatency   time.Duration
+	maxPerSecond float64
 }
 
-func (s server) latencyAt(inFlight int) time.Duration {
-	return max(s.minLatency, time.Duration(float64(inFlight)/s.perSecond*float64(time.Second)))
+func (s serverModel) latencyAt(inFlight int) time.Duration {
+	return max(s.minLatency, time.Duration(float64(inFlight)/s.maxPerSecond*float64(time.Second)))
 }
 
-// run offers perSecond requests per second for duration d, in steps of one millisecond. It returns
+// simulateLoad offers perSecond requests per second for duration d, in steps of one millisecond. It returns
 // the throughput and the maximum latency during the second half.
-func run(c *Controller, now *time.Time, s server, perSecond float64, d time.Duration) (done float64, longest time.Duration) {
+func simulateLoad(c *Controller, now *time.Time, s serverModel, perSecond float64, d time.Duration) (throughput float64, maxLatency time.Duration) {
 	type request struct {
 		begun, ends time.Time
-		place       int
+		position    int
 	}
 	var running []request
-	begun, owed, n := *now, 0.0, 0
+	begun, requestsDue, n := *now, 0.0, 0
 	for now.Sub(begun) < d || len(running) > 0 {
 		running = slices.DeleteFunc(running, func(r request) bool {
 			if r.ends.After(*now) {
@@ -33,25 +33,25 @@ func run(c *Controller, now *time.Time, s server, perSecond float64, d time.Dura
 			}
 			if now.Sub(begun) > d/2 && now.Sub(begun) < d {
 				n++
-				longest = max(longest, r.ends.Sub(r.begun))
+				maxLatency = max(maxLatency, r.ends.Sub(r.begun))
 			}
-			c.Release(*now, now.Sub(r.begun), r.place, Done)
+			c.Release(*now, now.Sub(r.begun), r.position, Done)
 			return true
 		})
 		if now.Sub(begun) < d {
-			owed += perSecond / 1000
+			requestsDue += perSecond / 1000
 		}
-		for ; owed >= 1; owed-- {
+		for ; requestsDue >= 1; requestsDue-- {
 			if now.Sub(begun) >= d {
 				continue
 			}
-			if place := c.TryAcquire(*now); place > 0 {
-				running = append(running, request{*now, now.Add(s.latencyAt(place)), place})
+			if position := c.TryAcquire(*now); position > 0 {
+				running = append(running, request{*now, now.Add(s.latencyAt(position)), position})
 			}
 		}
 		*now = now.Add(time.Millisecond)
 	}
-	return float64(n) / (d / 2).Seconds(), longest
+	return float64(n) / (d / 2).Seconds(), maxLatency
 }
 
 const testMinLimit, testInitialLimit = 16, 256
@@ -64,22 +64,22 @@ func newTestController() (*Controller, *time.Time) {
 func TestLimitPreservesThroughputAndLatency(t *testing.T) {
 	for _, test := range []struct {
 		name string
-		s    server
+		s    serverModel
 	}{
-		{"small", server{5 * time.Millisecond, 400}},
-		{"medium", server{2 * time.Millisecond, 5000}},
-		{"high latency", server{200 * time.Millisecond, 2000}},
+		{"small", serverModel{5 * time.Millisecond, 400}},
+		{"medium", serverModel{2 * time.Millisecond, 5000}},
+		{"high latency", serverModel{200 * time.Millisecond, 2000}},
 	} {
 		c, now := newTestController()
-		run(c, now, test.s, 20, 20*time.Second) // establish the baseline latency
-		done, longest := run(c, now, test.s, 4*test.s.perSecond, 10*time.Second)
+		simulateLoad(c, now, test.s, 20, 20*time.Second) // establish the baseline latency
+		throughput, maxLatency := simulateLoad(c, now, test.s, 4*test.s.maxPerSecond, 10*time.Second)
 		// The model fixes a request's latency when it starts, so throughput can exceed the server's
 		// capacity.
-		if done < 0.8*test.s.perSecond {
-			t.Errorf("%s: %.0f a second, want 80 %% of %.0f", test.name, done, test.s.perSecond)
+		if throughput < 0.8*test.s.maxPerSecond {
+			t.Errorf("%s: %.0f a second, want 80 %% of %.0f", test.name, throughput, test.s.maxPerSecond)
 		}
-		if most := 2 * max(targetLatency, baselineFactor*test.s.minLatency); longest > most {
-			t.Errorf("%s: a request took %v, want %v at most", test.name, longest, most)
+		if bound := 2 * max(targetLatency, slowLatencyFactor*test.s.minLatency); maxLatency > bound {
+			t.Errorf("%s: a request took %v, want %v at most", test.name, maxLatency, bound)
 		}
 		if c.InFlight() != 0 {
 			t.Errorf("%s: %d in flight at the end", test.name, c.InFlight())
@@ -89,21 +89,21 @@ func TestLimitPreservesThroughputAndLatency(t *testing.T) {
 
 func TestLimitGrowsWithDemand(t *testing.T) {
 	c, now := newTestController()
-	fast := server{10 * time.Millisecond, 200_000}
-	if run(c, now, fast, 1000, 5*time.Second); c.Limit() != testInitialLimit {
+	fast := serverModel{10 * time.Millisecond, 200_000}
+	if simulateLoad(c, now, fast, 1000, 5*time.Second); c.Limit() != testInitialLimit {
 		t.Errorf("the limit is %d although it was never reached", c.Limit())
 	}
-	if done, _ := run(c, now, fast, 50_000, 6*time.Second); done < 49_000 || c.Limit() < 500 || c.Limit() > 2048 {
-		t.Errorf("%.0f a second at a limit of %d", done, c.Limit())
+	if throughput, _ := simulateLoad(c, now, fast, 50_000, 6*time.Second); throughput < 49_000 || c.Limit() < 500 || c.Limit() > 2048 {
+		t.Errorf("%.0f a second at a limit of %d", throughput, c.Limit())
 	}
 }
 
 func TestLimitRecovers(t *testing.T) {
 	c, now := newTestController()
-	if run(c, now, server{5 * time.Millisecond, 300}, 3000, 20*time.Second); c.Limit() > testInitialLimit/2 {
+	if simulateLoad(c, now, serverModel{5 * time.Millisecond, 300}, 3000, 20*time.Second); c.Limit() > testInitialLimit/2 {
 		t.Fatalf("the limit of a slow machine is %d", c.Limit())
 	}
-	run(c, now, server{5 * time.Millisecond, 50_000}, 100, 10*time.Second)
+	simulateLoad(c, now, serverModel{5 * time.Millisecond, 50_000}, 100, 10*time.Second)
 	if c.Limit() < testInitialLimit {
 		t.Errorf("the limit is %d 10 s after the machine was slow", c.Limit())
 	}
@@ -112,21 +112,21 @@ func TestLimitRecovers(t *testing.T) {
 func TestFastFailuresAreIgnored(t *testing.T) {
 	c, now := newTestController()
 	for range 100 {
-		place := c.TryAcquire(*now)
+		position := c.TryAcquire(*now)
 		*now = now.Add(10 * time.Millisecond)
-		c.Release(*now, 10*time.Millisecond, place, Failed)
+		c.Release(*now, 10*time.Millisecond, position, Failed)
 	}
-	if c.baseline != 0 || c.Limit() != testInitialLimit {
-		t.Errorf("baseline %v, limit %d after only fast failures", c.baseline, c.Limit())
+	if c.baselineLatency != 0 || c.Limit() != testInitialLimit {
+		t.Errorf("baseline %v, limit %d after only fast failures", c.baselineLatency, c.Limit())
 	}
 }
 
 func TestShedWorkCountsAsSlow(t *testing.T) {
 	c, now := newTestController()
 	for range 100 {
-		place := c.TryAcquire(*now)
+		position := c.TryAcquire(*now)
 		*now = now.Add(10 * time.Millisecond)
-		c.Release(*now, time.Millisecond, place, Shed)
+		c.Release(*now, time.Millisecond, position, Shed)
 	}
 	if c.Limit() != testMinLimit {
 		t.Errorf("the limit is %d though all work was shed", c.Limit())
@@ -153,17 +153,17 @@ func TestHungRequestsDoNotThrottleFastOnes(t *testing.T) {
 func TestLimitDropsWhenAllRequestsExpire(t *testing.T) {
 	c, now := newTestController()
 	for range 30 {
-		var places []int
+		var positions []int
 		for {
-			place := c.TryAcquire(*now)
-			if place == 0 {
+			position := c.TryAcquire(*now)
+			if position == 0 {
 				break
 			}
-			places = append(places, place)
+			positions = append(positions, position)
 		}
 		*now = now.Add(permitTTL)
-		for _, place := range places {
-			c.Release(*now, permitTTL, place, Expired)
+		for _, position := range positions {
+			c.Release(*now, permitTTL, position, Expired)
 		}
 	}
 	if c.Limit() != testMinLimit {
@@ -175,9 +175,9 @@ func TestLimitDropsWhenAllRequestsExpire(t *testing.T) {
 func TestIsolatedSlowRequestsKeepLimit(t *testing.T) {
 	c, now := newTestController()
 	for range 20 {
-		place := c.TryAcquire(*now)
+		position := c.TryAcquire(*now)
 		*now = now.Add(2 * time.Second)
-		c.Release(*now, 400*time.Millisecond, place, Done)
+		c.Release(*now, 400*time.Millisecond, position, Done)
 	}
 	if c.Limit() != testInitialLimit {
 		t.Errorf("the limit is %d after isolated slow requests", c.Limit())
@@ -187,11 +187,11 @@ func TestIsolatedSlowRequestsKeepLimit(t *testing.T) {
 // The latency of a temporary slowdown must not serve as the baseline during a later overload.
 func TestBaselineRecoversFromSlowStart(t *testing.T) {
 	c, now := newTestController()
-	run(c, now, server{5 * time.Millisecond, 1000}, 100, 5*time.Second)
-	run(c, now, server{450 * time.Millisecond, 1000}, 100, 5*time.Second)
-	_, longest := run(c, now, server{5 * time.Millisecond, 1000}, 4000, 20*time.Second)
-	if most := 4 * targetLatency; longest > most {
-		t.Errorf("a request took %v, want %v at most", longest, most)
+	simulateLoad(c, now, serverModel{5 * time.Millisecond, 1000}, 100, 5*time.Second)
+	simulateLoad(c, now, serverModel{450 * time.Millisecond, 1000}, 100, 5*time.Second)
+	_, maxLatency := simulateLoad(c, now, serverModel{5 * time.Millisecond, 1000}, 4000, 20*time.Second)
+	if bound := 4 * targetLatency; maxLatency > bound {
+		t.Errorf("a request took %v, want %v at most", maxLatency, bound)
 	}
 }
 
@@ -202,15 +202,15 @@ func TestFastPathDoesNotSetBaseline(t *testing.T) {
 	const far = 250 * time.Millisecond // latency of other requests without queueing
 	for range 100 {
 		for range 20 {
-			place := c.TryAcquire(*now)
-			c.Release(*now, time.Microsecond, place, DoneFastPath)
+			position := c.TryAcquire(*now)
+			c.Release(*now, time.Microsecond, position, DoneFastPath)
 		}
-		place := c.TryAcquire(*now)
+		position := c.TryAcquire(*now)
 		*now = now.Add(far)
-		c.Release(*now, far, place, Done)
+		c.Release(*now, far, position, Done)
 	}
-	if c.baseline != far {
-		t.Errorf("baseline = %v, want %v", c.baseline, far)
+	if c.baselineLatency != far {
+		t.Errorf("baseline = %v, want %v", c.baselineLatency, far)
 	}
 	if c.Limit() < testInitialLimit {
 		t.Errorf("the limit has fallen to %d", c.Limit())

@@ -16,9 +16,9 @@ const (
 	maxWaiters = 4096
 	// Blocked Acquire calls (waiters) get permits in FIFO order. A waiter becomes stale after
 	// waiterStaleAfter, and newer waiters then go first. To avoid starvation, one in every
-	// staleWaiterGrantInterval permits still goes to a stale waiter.
-	waiterStaleAfter         = 100 * time.Millisecond
-	staleWaiterGrantInterval = 4
+	// grantStaleWaiterEveryN permits still goes to a stale waiter.
+	waiterStaleAfter       = 100 * time.Millisecond
+	grantStaleWaiterEveryN = 4
 )
 
 // LimitExceededError indicates that a request was rejected by the limiter. It was not executed and
@@ -67,7 +67,7 @@ type Permit struct {
 	expiresAt time.Time
 
 	// The following fields are guarded by Limiter.mu.
-	ended      bool
+	released   bool
 	prev, next *Permit
 }
 
@@ -131,7 +131,7 @@ func (l *Limiter) cancelWait(w *waiter) {
 		return
 	}
 	if p := <-w.permitCh; p != nil {
-		p.endLocked(Failed)
+		p.releaseLocked(Failed)
 	}
 }
 
@@ -162,7 +162,7 @@ func (l *Limiter) expirePermits() {
 	defer l.mu.Unlock()
 	now := time.Now()
 	for l.oldest != nil && !now.Before(l.oldest.expiresAt) {
-		l.oldest.endLocked(Expired)
+		l.oldest.releaseLocked(Expired)
 	}
 	l.expiryTimer = nil
 	if l.oldest != nil {
@@ -193,21 +193,21 @@ func (l *Limiter) remove(p *Permit) {
 	p.prev, p.next = nil, nil
 }
 
-// End releases the permit and records the outcome. It is a no-op if p is nil or has already ended.
-func (p *Permit) End(outcome Outcome) {
+// Release releases the permit and records the outcome. It is a no-op if p is nil or has already ended.
+func (p *Permit) Release(outcome Outcome) {
 	if p == nil {
 		return
 	}
 	p.limiter.mu.Lock()
 	defer p.limiter.mu.Unlock()
-	p.endLocked(outcome)
+	p.releaseLocked(outcome)
 }
 
-func (p *Permit) endLocked(outcome Outcome) {
-	if p.ended {
+func (p *Permit) releaseLocked(outcome Outcome) {
+	if p.released {
 		return
 	}
-	p.ended = true
+	p.released = true
 	l := p.limiter
 	l.remove(p)
 	now := l.now()
@@ -234,7 +234,7 @@ func (l *Limiter) nextWaiter(now time.Time) int {
 	i, _ := slices.BinarySearchFunc(l.waiters, now.Add(-waiterStaleAfter), func(w *waiter, at time.Time) int {
 		return w.enqueuedAt.Compare(at)
 	})
-	if i == len(l.waiters) || i > 0 && l.numGrants%staleWaiterGrantInterval == 0 {
+	if i == len(l.waiters) || i > 0 && l.numGrants%grantStaleWaiterEveryN == 0 {
 		return i - 1
 	}
 	return i

@@ -13,15 +13,15 @@ import (
 func saturatedLimiter(t *testing.T) (g *Limiter, first, second *Permit) {
 	t.Helper()
 	g = NewLimiter(Options{Max: 2, Initial: 2, Min: 2}, time.Now)
-	var pieces [2]*Permit
-	for i := range pieces {
+	var permits [2]*Permit
+	for i := range permits {
 		p, err := g.TryAcquire()
 		if err != nil {
 			t.Fatal(err)
 		}
-		pieces[i] = p
+		permits[i] = p
 	}
-	return g, pieces[0], pieces[1]
+	return g, permits[0], permits[1]
 }
 
 func TestLimiterRejectsWhenSaturated(t *testing.T) {
@@ -31,7 +31,7 @@ func TestLimiterRejectsWhenSaturated(t *testing.T) {
 		t.Fatalf("third TryAcquire: %v", err)
 	}
 	for range 2 {
-		first.End(Done)
+		first.Release(Done)
 	}
 	if _, err := g.TryAcquire(); err != nil {
 		t.Fatal(err)
@@ -53,10 +53,10 @@ func TestQueueTimeCountsAsLatency(t *testing.T) {
 			p.AddQueueTime(time.Second)
 			second, err := g.TryAcquire()
 			time.Sleep(time.Millisecond)
-			p.End(DoneFastPath)
+			p.Release(DoneFastPath)
 			if err == nil {
 				second.AddQueueTime(time.Second)
-				second.End(DoneFastPath)
+				second.Release(DoneFastPath)
 			}
 		}
 		if g.Limit() > 1 {
@@ -82,17 +82,17 @@ func TestWaiterOrder(t *testing.T) {
 				}
 				order <- i
 				time.Sleep(time.Millisecond)
-				p.End(Done)
+				p.Release(Done)
 			})
 			synctest.Wait()
 		}
-		first.End(Done)
+		first.Release(Done)
 		for _, want := range []int{3, 4, 5, 2, 6, 7, 1, 0} {
 			if got := <-order; got != want {
 				t.Errorf("waiter %d was admitted, want %d", got, want)
 			}
 		}
-		second.End(Done)
+		second.Release(Done)
 		running.Wait()
 	})
 }
@@ -107,8 +107,8 @@ func TestAcquireStopsWaiting(t *testing.T) {
 		if _, err := g.Acquire(ctx); !errors.As(err, &full) || time.Since(begun) != 100*time.Millisecond {
 			t.Errorf("after %v: %v", time.Since(begun), err)
 		}
-		first.End(Done)
-		second.End(Done)
+		first.Release(Done)
+		second.Release(Done)
 		if len(g.waiters) != 0 || g.controller.InFlight() != 0 {
 			t.Errorf("%d waiters and %d requests in flight at the end", len(g.waiters), g.controller.InFlight())
 		}
@@ -141,7 +141,7 @@ func TestWaitersAreBounded(t *testing.T) {
 func TestHungRequestsExpire(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, first, second := saturatedLimiter(t)
-		second.End(Done)
+		second.Release(Done)
 		time.Sleep(permitTTL / 2)
 		second, err := g.TryAcquire()
 		if err != nil {
@@ -153,7 +153,7 @@ func TestHungRequestsExpire(t *testing.T) {
 			t.Fatalf("after %v: %v", time.Since(begun), err)
 		}
 		for _, p := range []*Permit{first, second, third} {
-			p.End(Done)
+			p.Release(Done)
 		}
 		if g.controller.InFlight() != 0 {
 			t.Errorf("%d requests in flight at the end", g.controller.InFlight())

@@ -41,16 +41,16 @@ type Budget struct {
 	// antiEntropySem is held while this node runs an anti-entropy session (a comparison of its
 	// replicas with a peer's), so that only one runs at a time.
 	antiEntropySem chan struct{}
-	throttledNanos atomic.Int64 // total time that anti-entropy waited in SessionSlot.Yield
+	throttledNanos atomic.Int64 // total time that anti-entropy waited in AntiEntropySlot.Yield
 
 	latencyCounts [numLatencyBuckets]atomic.Uint32 // client latency histogram since the last tick
-	// repairRan is set if repair work ran, for this node or a peer, since the last call to tick.
+	// repairRanSinceTick is set if repair work ran, for this node or a peer, since the last call to tick.
 	// peerClientsSlow is set if a peer reported that repair is slowing down its clients.
-	repairRan, peerClientsSlow atomic.Bool
-	// clientsSlow is true if client latency was too high in the last complete sample.
+	repairRanSinceTick, peerClientsSlow atomic.Bool
+	// clientLatencyHigh is true if client latency was too high in the last complete sample.
 	// recentRequests is the number of client requests in the last tickInterval.
-	clientsSlow    atomic.Bool
-	recentRequests atomic.Int64
+	clientLatencyHigh atomic.Bool
+	recentRequests    atomic.Int64
 	// adaptiveLimiter slows repair down to throttle.rate, which is derived from client latency.
 	// While throttle.rate is at its maximum, adaptiveLimiter is unlimited, because each job's own
 	// limiter already enforces the configured rate.
@@ -121,20 +121,20 @@ func (b *Budget) InRepairWindow() bool {
 	return b.settings.InRepairWindow == nil || b.settings.InRepairWindow(b.settings.Now())
 }
 
-// SessionSlot is a handle on the lock that lets a node run only one anti-entropy session (a
+// AntiEntropySlot is a handle on the lock that lets a node run only one anti-entropy session (a
 // comparison with a peer) at a time.
-type SessionSlot struct {
+type AntiEntropySlot struct {
 	budget *Budget
 	held   bool
 }
 
-// AcquireSlot blocks until no other anti-entropy session is running. The caller must call Release.
-func (b *Budget) AcquireSlot(ctx context.Context) (*SessionSlot, error) {
-	t := &SessionSlot{budget: b}
+// AcquireAntiEntropySlot blocks until no other anti-entropy session is running. The caller must call Release.
+func (b *Budget) AcquireAntiEntropySlot(ctx context.Context) (*AntiEntropySlot, error) {
+	t := &AntiEntropySlot{budget: b}
 	return t, t.acquire(ctx)
 }
 
-func (t *SessionSlot) acquire(ctx context.Context) error {
+func (t *AntiEntropySlot) acquire(ctx context.Context) error {
 	select {
 	case t.budget.antiEntropySem <- struct{}{}:
 		t.held = true
@@ -145,9 +145,9 @@ func (t *SessionSlot) acquire(ctx context.Context) error {
 }
 
 // Release frees the slot. It is a no-op if the slot is not held.
-func (t *SessionSlot) Release() {
+func (t *AntiEntropySlot) Release() {
 	if t.held {
-		t.budget.repairRan.Store(true)
+		t.budget.repairRanSinceTick.Store(true)
 		t.held = false
 		<-t.budget.antiEntropySem
 	}
@@ -157,7 +157,7 @@ func (t *SessionSlot) Release() {
 // between units of work, passing the cost of the previous unit in bytes. Yield releases the slot,
 // waits until the repair rate allows that many bytes, and reacquires the slot. Releasing the slot
 // lets an on-demand session run during the wait.
-func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
+func (t *AntiEntropySlot) Yield(ctx context.Context, cost int) error {
 	t.Release()
 	began := t.budget.settings.Now()
 	err := t.budget.WaitForThrottle(ctx, cost)
@@ -168,17 +168,17 @@ func (t *SessionSlot) Yield(ctx context.Context, cost int) error {
 	return t.acquire(ctx)
 }
 
-// ThrottledTime returns the total time that [SessionSlot.Yield] has paused anti-entropy to protect
+// ThrottledTime returns the total time that [AntiEntropySlot.Yield] has paused anti-entropy to protect
 // client latency.
 func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttledNanos.Load()) }
 
 // WaitForThrottle blocks until the current repair rate, which drops when client latency rises,
 // allows cost more bytes of work. It returns early if ctx is done.
 func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
-	b.repairRan.Store(true)
-	// Budget.tick may clear repairRan during the wait. Set it again on return, so that the work
+	b.repairRanSinceTick.Store(true)
+	// Budget.tick may clear repairRanSinceTick during the wait. Set it again on return, so that the work
 	// that follows the wait also counts as repair activity.
-	defer b.repairRan.Store(true)
+	defer b.repairRanSinceTick.Store(true)
 	return b.adaptiveLimiter.WaitBytes(ctx, cost)
 }
 

@@ -16,9 +16,9 @@ const (
 	tickInterval         = time.Second
 	targetSampleRequests = 50
 	maxSampleTicks       = 5
-	// minActiveRequests is the number of requests per tick at which a node is considered to have
+	// minActiveRequestsPerTick is the number of requests per tick at which a node is considered to have
 	// active clients.
-	minActiveRequests = 5
+	minActiveRequestsPerTick = 5
 	// The latency histogram is log-linear: each range from 2^k to 2^(k+1) microseconds is divided
 	// into four equal buckets, so a percentile is off by at most 25%.
 	subBucketBits = 2
@@ -56,14 +56,14 @@ func (b *Budget) ReportPeerClientsSlow() { b.peerClientsSlow.Store(true) }
 
 // ClientLoad reports whether this node has active clients and whether their latency is too high.
 func (b *Budget) ClientLoad() (active, slow bool) {
-	return b.recentRequests.Load() >= minActiveRequests, b.clientsSlow.Load()
+	return b.recentRequests.Load() >= minActiveRequestsPerTick, b.clientLatencyHigh.Load()
 }
 
-// OnPeerRead records that this node read data for a peer's background job, which counts as repair
+// RecordPeerRepairRead records that this node read data for a peer's background job, which counts as repair
 // activity. It returns the result of ClientLoad. The caller includes that result in its reply, so
 // that the peer can slow down.
-func (b *Budget) OnPeerRead() (active, slow bool) {
-	b.repairRan.Store(true)
+func (b *Budget) RecordPeerRepairRead() (active, slow bool) {
+	b.repairRanSinceTick.Store(true)
 	return b.ClientLoad()
 }
 
@@ -86,7 +86,7 @@ func (b *Budget) RunThrottle(ctx context.Context) {
 func (b *Budget) tick() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.repairRanInSample = b.repairRan.Swap(false) || len(b.antiEntropySem) > 0 || b.repairRanInSample
+	b.repairRanInSample = b.repairRanSinceTick.Swap(false) || len(b.antiEntropySem) > 0 || b.repairRanInSample
 	total, recent := 0, 0
 	for i := range b.latencyCounts {
 		count := b.latencyCounts[i].Swap(0)
@@ -99,7 +99,7 @@ func (b *Budget) tick() {
 	if total < targetSampleRequests && b.sampleAgeTicks < maxSampleTicks && !remoteSlow {
 		return
 	}
-	s := sample{requests: total, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
+	s := latencySample{requests: total, repairIdle: !b.repairRanInSample, peerClientsSlow: remoteSlow}
 	for i, tail := numLatencyBuckets-1, total/100; i >= 0; i-- {
 		if tail -= int(b.sampleHistogram[i]); tail < 0 {
 			s.p99 = bucketUpperBound(i)
@@ -107,7 +107,7 @@ func (b *Budget) tick() {
 		}
 	}
 	b.sampleHistogram, b.sampleAgeTicks, b.repairRanInSample = [numLatencyBuckets]uint32{}, 0, false
-	b.clientsSlow.Store(b.throttle.observe(s))
+	b.clientLatencyHigh.Store(b.throttle.observe(s))
 	if b.throttle.rate >= b.throttle.maxRate {
 		b.adaptiveLimiter.SetLimit(rate.Inf)
 	} else {

@@ -34,7 +34,7 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 		b := New(Settings{RepairRate: 16 << 20, MaxSlowdown: 2, Now: time.Now})
 		// Simulates one second of client requests. slow is the number of requests that take a full
 		// second; the others have the given latency.
-		second := func(requests int, took time.Duration, slow int, worked bool) {
+		simulateSecond := func(requests int, took time.Duration, slow int, repairRan bool) {
 			for i := range requests {
 				if i < slow {
 					b.ObserveLatency(time.Second)
@@ -42,68 +42,68 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 					b.ObserveLatency(took)
 				}
 			}
-			if worked {
-				b.repairRan.Store(true)
+			if repairRan {
+				b.repairRanSinceTick.Store(true)
 			}
 			b.tick()
 		}
-		const usually = 10 * time.Millisecond
-		waited := func(cost int) time.Duration {
+		const normalLatency = 10 * time.Millisecond
+		measureWait := func(cost int) time.Duration {
 			began := time.Now()
 			if err := b.WaitForThrottle(t.Context(), cost); err != nil {
 				t.Error(err)
 			}
-			if !b.repairRan.Swap(false) { // reset, so that the next second counts as idle
+			if !b.repairRanSinceTick.Swap(false) { // reset, so that the next second counts as idle
 				t.Error("WaitForThrottle did not set repairRan")
 			}
 			return time.Since(began)
 		}
-		about := func(what string, got, want time.Duration) {
+		wantApprox := func(what string, got, want time.Duration) {
 			t.Helper()
 			if got < want*9/10 || got > want*11/10 {
 				t.Errorf("%s: %v, want about %v", what, got, want)
 			}
 		}
-		about("no clients", waited(1<<30), 0)
-		second(200, usually, 1, false)
-		if usual := b.throttle.baseline; usual < usually || usual > 13*time.Millisecond {
-			t.Errorf("baseline = %v", usual)
+		wantApprox("no clients", measureWait(1<<30), 0)
+		simulateSecond(200, normalLatency, 1, false)
+		if baseline := b.throttle.baselineP99; baseline < normalLatency || baseline > 13*time.Millisecond {
+			t.Errorf("baseline = %v", baseline)
 		}
-		about("1/16 of the maximum rate", waited(4<<20), 4*time.Second)
-		usual := b.throttle.baseline
-		second(200, usually, 5, true) // more than 1% are slow, which raises p99
-		about("slow", waited(4<<20), 8*time.Second)
-		if !b.clientsSlow.Load() || b.RepairRate() != 1<<19 {
-			t.Errorf("%v, %v", b.clientsSlow.Load(), b.RepairRate())
+		wantApprox("1/16 of the maximum rate", measureWait(4<<20), 4*time.Second)
+		baseline := b.throttle.baselineP99
+		simulateSecond(200, normalLatency, 5, true) // more than 1% are slow, which raises p99
+		wantApprox("slow", measureWait(4<<20), 8*time.Second)
+		if !b.clientLatencyHigh.Load() || b.RepairRate() != 1<<19 {
+			t.Errorf("%v, %v", b.clientLatencyHigh.Load(), b.RepairRate())
 		}
-		second(200, usually, 5, true)
-		second(200, usually, 5, true)
-		if b.throttle.baseline != usual {
+		simulateSecond(200, normalLatency, 5, true)
+		simulateSecond(200, normalLatency, 5, true)
+		if b.throttle.baselineP99 != baseline {
 			t.Error("latency during repair changed the baseline")
 		}
-		about("slow for three seconds", waited(4<<20), 32*time.Second)
-		second(200, usually, 1, true)
-		about("no longer slow", waited(4<<20), 32*time.Second*4/5)
+		wantApprox("slow for three seconds", measureWait(4<<20), 32*time.Second)
+		simulateSecond(200, normalLatency, 1, true)
+		wantApprox("no longer slow", measureWait(4<<20), 32*time.Second*4/5)
 
-		if _, slow := b.OnPeerRead(); slow {
+		if _, slow := b.RecordPeerRepairRead(); slow {
 			t.Error("clients are still reported as slow")
 		}
-		second(200, 2*usually, 0, false)
-		if b.throttle.baseline != usual {
+		simulateSecond(200, 2*normalLatency, 0, false)
+		if b.throttle.baselineP99 != baseline {
 			t.Error("latency during a peer's anti-entropy session changed the baseline")
 		}
-		second(200, usually, 0, false)
+		simulateSecond(200, normalLatency, 0, false)
 		b.ReportPeerClientsSlow()
-		second(200, usually, 0, true)
-		about("another node's clients", waited(4<<20), 8*time.Second)
+		simulateSecond(200, normalLatency, 0, true)
+		wantApprox("another node's clients", measureWait(4<<20), 8*time.Second)
 
 		for range 4 {
-			second(10, usually, 1, true)
+			simulateSecond(10, normalLatency, 1, true)
 		}
-		if b.clientsSlow.Load() {
+		if b.clientLatencyHigh.Load() {
 			t.Error("clients were reported as slow after too few requests")
 		}
-		if second(10, usually, 1, true); !b.clientsSlow.Load() {
+		if simulateSecond(10, normalLatency, 1, true); !b.clientLatencyHigh.Load() {
 			t.Error("slow clients were not reported at a low request rate")
 		}
 		ctx, cancel := context.WithCancel(t.Context())
@@ -112,9 +112,9 @@ func TestClientLatencyThrottlesRepair(t *testing.T) {
 			t.Error(err)
 		}
 		for range maxSampleTicks {
-			second(1, usually, 0, true)
+			simulateSecond(1, normalLatency, 0, true)
 		}
-		about("clients have gone idle", waited(1<<30), 0)
+		wantApprox("clients have gone idle", measureWait(1<<30), 0)
 	})
 }
 
@@ -127,34 +127,34 @@ func TestYieldReleasesSessionSlot(t *testing.T) {
 		if err := b.WaitForThrottle(t.Context(), adaptiveBurstBytes); err != nil {
 			t.Fatal(err)
 		}
-		take := func() *SessionSlot {
-			turn, err := b.AcquireSlot(t.Context())
+		take := func() *AntiEntropySlot {
+			slot, err := b.AcquireAntiEntropySlot(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
-			return turn
+			return slot
 		}
-		patient := take()
-		let := make(chan error, 1)
-		go func() { let <- patient.Yield(t.Context(), 60) }()
+		yielding := take()
+		yieldErr := make(chan error, 1)
+		go func() { yieldErr <- yielding.Yield(t.Context(), 60) }()
 		time.Sleep(time.Second)
 		other := take()
 		time.Sleep(2 * time.Minute)
 		synctest.Wait()
-		if len(let) > 0 {
+		if len(yieldErr) > 0 {
 			t.Error("Yield returned while another session held the slot")
 		}
 		other.Release()
-		if err := <-let; err != nil || b.ThrottledTime() != time.Minute || len(b.antiEntropySem) != 1 {
+		if err := <-yieldErr; err != nil || b.ThrottledTime() != time.Minute || len(b.antiEntropySem) != 1 {
 			t.Errorf("%v, after %v", err, b.ThrottledTime())
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		if err := patient.Yield(ctx, 1<<10); err == nil || len(b.antiEntropySem) != 0 {
+		if err := yielding.Yield(ctx, 1<<10); err == nil || len(b.antiEntropySem) != 0 {
 			t.Errorf("Yield returned %v with %d slots held, want an error and 0", err, len(b.antiEntropySem))
 		}
 		other = take()
-		patient.Release()
+		yielding.Release()
 		if len(b.antiEntropySem) != 1 {
 			t.Error("Release freed another session's slot")
 		}

@@ -83,10 +83,10 @@ func (g *slowStart) maybeAdjust(now time.Time) {
 	*g = slowStart{doublings: n, intervalStart: now}
 }
 
-// Begin marks the start of streaming and resets the rate to its initial value. It skips the reset
+// BeginSlowStart marks the start of streaming and resets the rate to its initial value. It skips the reset
 // if streaming was active within the last rampInterval. Each new ring epoch briefly interrupts
 // streaming, and such an interruption should not restart slow start.
-func (p *StreamLimiter) Begin() {
+func (p *StreamLimiter) BeginSlowStart() {
 	now := p.budget.settings.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -98,12 +98,12 @@ func (p *StreamLimiter) Begin() {
 // WaitForRequest blocks until the next request may be sent to a source node. steps is the weight of
 // that request: CompareRequestCost or PageRequestCost. cost is the size in bytes of the previously
 // fetched page of items, which is charged to [Budget.WaitForThrottle].
-func (p *StreamLimiter) WaitForRequest(ctx context.Context, steps, cost int) error {
+func (p *StreamLimiter) WaitForRequest(ctx context.Context, requestCost, prevPageBytes int) error {
 	p.UpdateRates()
-	if err := p.requestLimiter.WaitN(ctx, steps); err != nil || p.budget.settings.StreamRate == 0 {
+	if err := p.requestLimiter.WaitN(ctx, requestCost); err != nil || p.budget.settings.StreamRate == 0 {
 		return err
 	}
-	return p.budget.WaitForThrottle(ctx, cost)
+	return p.budget.WaitForThrottle(ctx, prevPageBytes)
 }
 
 // UpdateRates recomputes the rate limits. It should be called about once a second while streaming.
@@ -119,16 +119,16 @@ func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
 	return p.byteLimiter.WaitBytes(ctx, bytes)
 }
 
-// ObserveSource records a source node's report of whether it has active clients and whether their
+// ObserveSourceLoad records a source node's report of whether it has active clients and whether their
 // latency is too high. If neither the sources nor this node have clients, slow start is skipped and
 // the rate rises to the configured maximum at once.
-func (p *StreamLimiter) ObserveSource(clients, slow bool) {
+func (p *StreamLimiter) ObserveSourceLoad(hasClients, slow bool) {
 	localClients, localSlow := p.budget.ClientLoad()
 	now := p.budget.settings.Now()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.sourceReplied = true
-	if clients {
+	if hasClients {
 		p.sourceLastHadClientsAt = now
 		p.slowStart.observe(slow)
 	}
@@ -138,15 +138,15 @@ func (p *StreamLimiter) ObserveSource(clients, slow bool) {
 	p.updateRatesLocked(now)
 }
 
-// NoClients reports whether neither this node nor any source has active clients. It returns false
+// ClientsIdle reports whether neither this node nor any source has active clients. It returns false
 // until a source has replied.
-func (p *StreamLimiter) NoClients() bool {
+func (p *StreamLimiter) ClientsIdle() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.noClientsLocked(p.budget.settings.Now())
+	return p.clientsIdleLocked(p.budget.settings.Now())
 }
 
-func (p *StreamLimiter) noClientsLocked(now time.Time) bool {
+func (p *StreamLimiter) clientsIdleLocked(now time.Time) bool {
 	localClients, _ := p.budget.ClientLoad()
 	return !localClients && p.sourceReplied && now.Sub(p.sourceLastHadClientsAt) >= sourceLoadReportTTL
 }
@@ -159,7 +159,7 @@ func (p *StreamLimiter) updateRatesLocked(now time.Time) {
 	maxRate := p.budget.settings.StreamRate
 	switch {
 	case maxRate == 0:
-	case p.noClientsLocked(now):
+	case p.clientsIdleLocked(now):
 		p.byteLimiter.SetLimit(rate.Limit(maxRate))
 		p.requestLimiter.SetLimit(rate.Inf)
 	default:

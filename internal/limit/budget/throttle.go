@@ -12,17 +12,17 @@ import "time"
 type throttle struct {
 	maxRate     float64 // bytes per second
 	maxSlowdown float64 // allowed latency as a multiple of baseline; 0 disables the throttle
-	// baseline is the usual p99 latency, or 0 if unknown. hasIdleSample is true once client latency
+	// baselineP99 is the usual p99 latency, or 0 if unknown. hasIdleSample is true once client latency
 	// has been measured while no repair was running.
-	baseline      time.Duration
+	baselineP99   time.Duration
 	hasIdleSample bool
 	rate          float64 // current limit in bytes per second
-	// wasBusy is whether the previous sample had at least minSampleRequests requests.
-	wasBusy bool
+	// hadClientLoad is whether the previous sample had at least minSampleRequests requests.
+	hadClientLoad bool
 }
 
-// sample summarizes recent client requests.
-type sample struct {
+// latencySample summarizes recent client requests.
+type latencySample struct {
 	p99             time.Duration // 99th percentile latency
 	requests        int
 	repairIdle      bool // no repair ran during the sample
@@ -46,7 +46,7 @@ const (
 )
 
 // observe updates the rate from a sample and reports whether client latency was too high.
-func (t *throttle) observe(s sample) (slow bool) {
+func (t *throttle) observe(s latencySample) (slow bool) {
 	if t.maxSlowdown == 0 {
 		return false
 	}
@@ -58,7 +58,7 @@ func (t *throttle) observe(s sample) (slow bool) {
 	switch start := t.maxRate / startRateDivisor; {
 	case busy && s.repairIdle && !s.peerClientsSlow:
 		t.rate = start
-	case busy && !t.wasBusy: // clients just became active
+	case busy && !t.hadClientLoad: // clients just became active
 		t.rate = min(t.rate, start)
 	case s.peerClientsSlow, slow:
 		t.rate = max(t.rate*decreaseFactor, t.maxRate/minRateDivisor)
@@ -67,20 +67,20 @@ func (t *throttle) observe(s sample) (slow bool) {
 	default:
 		t.rate = min(t.rate*increaseFactor, t.maxRate)
 	}
-	t.wasBusy = busy
+	t.hadClientLoad = busy
 	return slow
 }
 
-// updateBaseline adds s to the moving average in t.baseline. Normally it uses only samples taken
+// updateBaseline adds s to the moving average in t.baselineP99. Normally it uses only samples taken
 // while repair was idle. But repair may never be idle, so until the first such sample, it also uses
 // samples taken while repair ran at or below its starting rate.
-func (t *throttle) updateBaseline(s sample) {
+func (t *throttle) updateBaseline(s latencySample) {
 	switch {
 	case !s.repairIdle && (t.hasIdleSample || t.rate > t.maxRate/startRateDivisor):
-	case t.baseline == 0, s.repairIdle && !t.hasIdleSample:
-		t.baseline = s.p99
+	case t.baselineP99 == 0, s.repairIdle && !t.hasIdleSample:
+		t.baselineP99 = s.p99
 	default:
-		t.baseline += (min(s.p99, 2*t.baseline) - t.baseline) / baselineSamples
+		t.baselineP99 += (min(s.p99, 2*t.baselineP99) - t.baselineP99) / baselineSamples
 	}
 	t.hasIdleSample = t.hasIdleSample || s.repairIdle
 }
@@ -90,5 +90,5 @@ func (t *throttle) updateBaseline(s sample) {
 // then slows it down, so latency often overshoots. The lower threshold leaves a margin for that
 // overshoot.
 func (t *throttle) isSlow(p99 time.Duration) bool {
-	return t.baseline > 0 && p99 > negligibleLatency && float64(p99) > (1+t.maxSlowdown)/2*float64(t.baseline)
+	return t.baselineP99 > 0 && p99 > negligibleLatency && float64(p99) > (1+t.maxSlowdown)/2*float64(t.baselineP99)
 }

@@ -56,9 +56,9 @@ func TestClosedGate(t *testing.T) {
 }
 
 func TestConcurrentRequestsStayWithinBounds(t *testing.T) {
-	const most, size = 8, 10
-	g := New(most, most*size)
-	var inside, let atomic.Int64
+	const maxRequests, size = 8, 10
+	g := New(maxRequests, maxRequests*size)
+	var inFlight, admitted atomic.Int64
 	var wg sync.WaitGroup
 	for range 32 {
 		wg.Go(func() {
@@ -67,18 +67,18 @@ func TestConcurrentRequestsStayWithinBounds(t *testing.T) {
 				if err != nil {
 					continue
 				}
-				let.Add(1)
-				if inside.Add(1) > most {
+				admitted.Add(1)
+				if inFlight.Add(1) > maxRequests {
 					t.Error("too many requests in flight")
 				}
-				inside.Add(-1)
+				inFlight.Add(-1)
 				release()
 			}
 		})
 	}
 	wg.Wait()
-	if n, bytes := g.InFlight(); n != 0 || bytes != 0 || let.Load() == 0 {
-		t.Errorf("%d requests and %d bytes still in flight, %d admitted", n, bytes, let.Load())
+	if n, bytes := g.InFlight(); n != 0 || bytes != 0 || admitted.Load() == 0 {
+		t.Errorf("%d requests and %d bytes still in flight, %d admitted", n, bytes, admitted.Load())
 	}
 }
 

@@ -13,17 +13,17 @@ import (
 type MemoryPool struct {
 	capacity int64
 	sem      *semaphore.Weighted
-	// turnstile gives priority to requests that enlarge an existing reservation. New requests must
+	// newRequestGate gives priority to requests that enlarge an existing reservation. New requests must
 	// hold turnstile while they wait for sem, so at most one of them is in sem's queue. A growing
 	// request skips turnstile. It needs priority because it gives up its reservation while it
 	// waits, although its data stays in memory. If growing requests waited behind all new requests,
 	// that unaccounted memory could grow without bound.
-	turnstile *semaphore.Weighted
+	newRequestGate *semaphore.Weighted
 }
 
 // NewMemoryPool returns a pool with the given capacity in bytes.
 func NewMemoryPool(bytes int64) *MemoryPool {
-	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes), turnstile: semaphore.NewWeighted(1)}
+	return &MemoryPool{capacity: bytes, sem: semaphore.NewWeighted(bytes), newRequestGate: semaphore.NewWeighted(1)}
 }
 
 // Reservation is the memory that one request holds in a MemoryPool. The zero value holds no memory.
@@ -147,10 +147,10 @@ func (s *Reservation) Release() {
 
 func (r *MemoryPool) acquire(ctx context.Context, bytes int64, isNew bool) error {
 	if isNew {
-		if err := r.turnstile.Acquire(ctx, 1); err != nil {
+		if err := r.newRequestGate.Acquire(ctx, 1); err != nil {
 			return err
 		}
-		defer r.turnstile.Release(1)
+		defer r.newRequestGate.Release(1)
 	}
 	return r.sem.Acquire(ctx, bytes)
 }

@@ -29,7 +29,7 @@ func mustGrow(t *testing.T, s *Reservation, r *MemoryPool, bytes int64) {
 
 // Requests wait for enough free bytes and are served in FIFO order. A request that is larger than
 // the pool gets the whole pool.
-func TestQuotaWaitsInOrder(t *testing.T) {
+func TestReservationsWaitInOrder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
 		var a, b, c Reservation
@@ -60,7 +60,7 @@ func TestQuotaWaitsInOrder(t *testing.T) {
 }
 
 // A request that times out reserves nothing, and its error reports the requested size.
-func TestQuotaWaitTimesOut(t *testing.T) {
+func TestReservationTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
 		var a, b Reservation
@@ -79,18 +79,18 @@ func TestQuotaWaitTimesOut(t *testing.T) {
 }
 
 // Two requests that grow their reservations concurrently do not deadlock.
-func TestQuotaGrows(t *testing.T) {
+func TestConcurrentGrowDoesNotDeadlock(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := NewMemoryPool(100)
-		var shares [2]Reservation
-		for i := range shares {
-			mustGrow(t, &shares[i], r, 50)
+		var reservations [2]Reservation
+		for i := range reservations {
+			mustGrow(t, &reservations[i], r, 50)
 		}
 		var wg sync.WaitGroup
-		for i := range shares {
+		for i := range reservations {
 			wg.Go(func() {
-				mustGrow(t, &shares[i], r, 90)
-				shares[i].Release()
+				mustGrow(t, &reservations[i], r, 90)
+				reservations[i].Release()
 			})
 		}
 		wg.Wait()
@@ -122,7 +122,7 @@ func TestReleaseDuringGrow(t *testing.T) {
 }
 
 // Concurrent reservations never exceed the pool's capacity, and every request makes progress.
-func TestQuotasStayWithinPool(t *testing.T) {
+func TestReservationsStayWithinPool(t *testing.T) {
 	const limit = 1000
 	r := NewMemoryPool(limit)
 	var taken atomic.Int64

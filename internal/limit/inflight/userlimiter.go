@@ -33,15 +33,15 @@ type stripe struct {
 	_        [64 - 8*numKinds]byte // pad to a cache line to avoid false sharing
 }
 
-// Kind is a class of requests that is limited separately.
-type Kind uint8
+// RequestKind is a class of requests that is limited separately.
+type RequestKind uint8
 
 // Request kinds. Short is a small single-item request, Streaming is a scan, and Long is any request
 // that fits no other kind. Streaming, ChangeFeed and WaitChange requests can hold their slots
 // indefinitely, so the per-user limit applies to them even without contention.
 const (
-	Short Kind = iota
-	Long
+	ShortRequest RequestKind = iota
+	LongRequest
 	Streaming
 	ChangeFeed // a stream of a bucket's changes
 	WaitChange // a long poll that waits for one item to change
@@ -61,7 +61,7 @@ type UserSlot struct {
 // Acquire counts a request against user's limit, or returns an *OverloadError. limit returns the
 // node's concurrency limit for the kind. The caller must end the slot with either Release or
 // ReleaseRejected.
-func (s *UserLimiter) Acquire(user string, kind Kind, limit func() int, now time.Time) (UserSlot, error) {
+func (s *UserLimiter) Acquire(user string, kind RequestKind, limit func() int, now time.Time) (UserSlot, error) {
 	count := &s.stripes[maphash.String(s.seed, user)%numStripes].inFlight[kind]
 	running := count.Add(1)
 	if kind >= Streaming || now.UnixNano()-s.lastContentionNanos.Load() < int64(contentionWindow) {

@@ -13,55 +13,55 @@ func limitTen() int { return 10 }
 // rejected, the first user is temporarily limited to half.
 func TestUserLimiter(t *testing.T) {
 	s, now := NewUserLimiter(), time.Unix(1000, 0)
-	take := func(user string, kind Kind) (UserSlot, bool) {
+	take := func(user string, kind RequestKind) (UserSlot, bool) {
 		t.Helper()
-		taken, err := s.Acquire(user, kind, limitTen, now)
+		slot, err := s.Acquire(user, kind, limitTen, now)
 		if over, is := errors.AsType[*OverloadError](err); err != nil && (!is || over.Kind != UserLimit) {
 			t.Fatal(err)
 		}
-		return taken, err == nil
+		return slot, err == nil
 	}
-	fill := func(user string, kind Kind) (all []UserSlot) {
+	fill := func(user string, kind RequestKind) (all []UserSlot) {
 		t.Helper()
 		for len(all) < 12 {
-			taken, ok := take(user, kind)
+			slot, ok := take(user, kind)
 			if !ok {
 				break
 			}
-			all = append(all, taken)
+			all = append(all, slot)
 		}
 		return all
 	}
-	greedy := fill("greedy", Short)
+	greedy := fill("greedy", ShortRequest)
 	if len(greedy) != 12 { // the Gate enforces the total limit
 		t.Fatalf("without contention, the user got %d slots, want 12", len(greedy))
 	}
 	greedy[0].ReleaseRejected(limitTen, now) // no contention: this user holds more than half
-	if again, ok := take("greedy", Short); !ok {
+	if again, ok := take("greedy", ShortRequest); !ok {
 		t.Error("the user was limited without contention")
 	} else {
 		greedy[0] = again
 	}
 
-	modest, ok := take("modest", Short)
+	modest, ok := take("modest", ShortRequest)
 	if !ok {
 		t.Fatal("a second user got no slot")
 	}
 	modest.ReleaseRejected(limitTen, now)
-	if _, ok := take("greedy", Short); ok {
+	if _, ok := take("greedy", ShortRequest); ok {
 		t.Error("the user exceeded half of the limit under contention")
 	}
-	for _, taken := range greedy {
-		taken.Release()
+	for _, slot := range greedy {
+		slot.Release()
 	}
-	if half := fill("greedy", Short); len(half) != 5 {
+	if half := fill("greedy", ShortRequest); len(half) != 5 {
 		t.Errorf("under contention, the user got %d slots, want 5", len(half))
 	}
-	if others := fill("greedy", Long); len(others) != 5 {
+	if others := fill("greedy", LongRequest); len(others) != 5 {
 		t.Errorf("the user got %d slots for long requests, want 5", len(others))
 	}
 	now = now.Add(contentionWindow)
-	if _, ok := take("greedy", Short); !ok {
+	if _, ok := take("greedy", ShortRequest); !ok {
 		t.Error("the user is still limited after the contention window")
 	}
 	if watches := fill("watcher", ChangeFeed); len(watches) != 5 {
@@ -74,8 +74,8 @@ func BenchmarkUserLimiter(b *testing.B) {
 	b.ReportAllocs()
 	b.RunParallel(func(pb *testing.PB) {
 		for i := 0; pb.Next(); i++ {
-			if taken, err := s.Acquire("user-"+strconv.Itoa(i%8), Short, limitTen, now); err == nil {
-				taken.Release()
+			if slot, err := s.Acquire("user-"+strconv.Itoa(i%8), ShortRequest, limitTen, now); err == nil {
+				slot.Release()
 			}
 		}
 	})

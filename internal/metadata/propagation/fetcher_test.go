@@ -18,11 +18,11 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-func peerOf(id byte, print, epoch uint64) Peer {
-	return Peer{ID: ring.NodeID{id}, Fingerprint: print, Epoch: epoch}
+func peerOf(id byte, fingerprint, epoch uint64) Peer {
+	return Peer{ID: ring.NodeID{id}, Fingerprint: fingerprint, Epoch: epoch}
 }
 
-func TestChoose(t *testing.T) {
+func TestPeerSelectorChoose(t *testing.T) {
 	a, b, c := peerOf(1, 11, 5), peerOf(2, 12, 5), peerOf(3, 13, 6)
 	for name, test := range map[string]struct {
 		prepare func(*peerSelector)
@@ -64,47 +64,47 @@ func TestSelectorIsBounded(t *testing.T) {
 	}
 }
 
-// fixture is a fake Source for one Fetcher.
-type fixture struct {
-	mu      sync.Mutex // held by the test except while it sleeps
-	own     uint64
-	peers   []Peer
-	fetched []ring.NodeID
-	fail    map[ring.NodeID]bool
-	hang    chan struct{} // if not nil, Fetch blocks until it is closed
+// fakeSource is a fake Source for one Fetcher.
+type fakeSource struct {
+	mu               sync.Mutex // held by the test except while it sleeps
+	localFingerprint uint64
+	peers            []Peer
+	fetched          []ring.NodeID
+	failingPeers     map[ring.NodeID]bool
+	unblockFetch     chan struct{} // if not nil, Fetch blocks until it is closed
 }
 
 var errUnreachable = errors.New("away")
 
-func (w *fixture) Fingerprint() uint64 {
+func (w *fakeSource) Fingerprint() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return w.own
+	return w.localFingerprint
 }
 
-func (w *fixture) Peers() []Peer {
+func (w *fakeSource) Peers() []Peer {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return slices.Clone(w.peers)
 }
 
-func (w *fixture) Fetch(_ context.Context, id ring.NodeID) error {
+func (w *fakeSource) Fetch(_ context.Context, id ring.NodeID) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.fetched = append(w.fetched, id)
-	if w.hang != nil {
+	if w.unblockFetch != nil {
 		w.mu.Unlock()
-		<-w.hang
+		<-w.unblockFetch
 		w.mu.Lock()
 	}
-	if w.fail[id] {
+	if w.failingPeers[id] {
 		return errUnreachable
 	}
-	w.own += 1000
+	w.localFingerprint += 1000
 	return nil
 }
 
-func (w *fixture) start(t *testing.T) *Fetcher {
+func (w *fakeSource) startFetcher(t *testing.T) *Fetcher {
 	t.Helper()
 	s := New(Options{
 		Source: w,
@@ -122,7 +122,7 @@ func (w *fixture) start(t *testing.T) *Fetcher {
 	return s
 }
 
-func (w *fixture) fetchesDuring(d time.Duration) []ring.NodeID {
+func (w *fakeSource) fetchesDuring(d time.Duration) []ring.NodeID {
 	w.mu.Unlock()
 	time.Sleep(d)
 	w.mu.Lock()
@@ -134,8 +134,8 @@ func (w *fixture) fetchesDuring(d time.Duration) []ring.NodeID {
 // Each fingerprint is fetched once, however many peers have it, and soon after gossip reports it.
 func TestFetchesOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 0), peerOf(2, 5, 0), peerOf(3, 6, 0)}}
-		s := w.start(t)
+		w := &fakeSource{localFingerprint: 1, peers: []Peer{peerOf(1, 5, 0), peerOf(2, 5, 0), peerOf(3, 6, 0)}}
+		s := w.startFetcher(t)
 		if got := w.fetchesDuring(time.Second); len(got) != 2 || !slices.Contains(got, ring.NodeID{3}) {
 			t.Errorf("fetched from %v", got)
 		}
@@ -158,15 +158,15 @@ func TestFetchesOnce(t *testing.T) {
 // waiting.
 func TestFetchesFromAnotherPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 9), peerOf(2, 6, 0)}, fail: map[ring.NodeID]bool{{1}: true}}
-		w.start(t)
+		w := &fakeSource{localFingerprint: 1, peers: []Peer{peerOf(1, 5, 9), peerOf(2, 6, 0)}, failingPeers: map[ring.NodeID]bool{{1}: true}}
+		w.startFetcher(t)
 		if got := w.fetchesDuring(4 * time.Second); !slices.Equal(got, []ring.NodeID{{1}, {2}}) {
 			t.Errorf("fetched from %v", got)
 		}
 		if got := w.fetchesDuring(10 * time.Second); len(got) != 2 || got[0] != (ring.NodeID{1}) {
 			t.Errorf("fetched from %v again", got)
 		}
-		clear(w.fail)
+		clear(w.failingPeers)
 		if got := w.fetchesDuring(time.Minute); !slices.Equal(got, []ring.NodeID{{1}}) {
 			t.Errorf("fetched from %v when it was back", got)
 		}
@@ -178,8 +178,8 @@ func TestFetchesFromAnotherPeer(t *testing.T) {
 func TestWakeDoesNotBlockOnStuckFetch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		disk := make(chan struct{})
-		w := &fixture{own: 1, peers: []Peer{peerOf(1, 5, 0), peerOf(2, 6, 0)}, hang: disk}
-		s := w.start(t)
+		w := &fakeSource{localFingerprint: 1, peers: []Peer{peerOf(1, 5, 0), peerOf(2, 6, 0)}, unblockFetch: disk}
+		s := w.startFetcher(t)
 		w.mu.Unlock()
 		time.Sleep(time.Minute)
 		w.mu.Lock()

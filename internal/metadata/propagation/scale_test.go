@@ -35,9 +35,9 @@ const (
 	clusterName = "scale"
 	// convergenceTimeout is how long all nodes may take to learn of a new layout.
 	convergenceTimeout = time.Minute
-	// settleTime is how long the nodes get to discover each other first. quietTime is the period
+	// discoveryTime is how long the nodes get to discover each other first. idleTime is the period
 	// over which idle gossip cost is measured.
-	settleTime, quietTime = 2 * time.Minute, time.Minute
+	discoveryTime, idleTime = 2 * time.Minute, time.Minute
 )
 
 // memStore is an in-memory metadata store for a node that never restarts.
@@ -68,17 +68,17 @@ type scaleCluster struct {
 	nodes []*member
 	byID  map[ring.NodeID]*member
 	rand  *rand.ChaCha8
-	// fetched counts the bytes of cluster metadata fetched.
-	fetched atomic.Int64
+	// fetchedBytes counts the bytes of cluster metadata fetched.
+	fetchedBytes atomic.Int64
 }
 
 type member struct {
 	id              ring.NodeID
 	attrs           metadata.NodeAttributes
-	m               *metadata.Manager
-	list            *membership.Membership
+	manager         *metadata.Manager
+	gossip          *membership.Membership
 	metadataFetcher *propagation.Fetcher
-	served          atomic.Int64 // fetches served to peers
+	fetchesServed   atomic.Int64 // fetches served to peers
 	learnedAtNanos  atomic.Int64 // when it learned the new epoch, in Unix nanoseconds
 }
 
@@ -111,14 +111,14 @@ func (s *scaleCluster) start(i int, doc []byte, network *memnet.Network) {
 	s.t.Helper()
 	n := s.nodes[i]
 	var err error
-	n.m, err = metadata.New(metadata.Options{
+	n.manager, err = metadata.New(metadata.Options{
 		ID: n.id, Cluster: clusterName, Store: &memStore{meta: map[string][]byte{"cluster/document": doc}},
-		Clock: metadatatest.Clock{}, Peers: metadatatest.Offline{}, Rand: s.rand,
+		Clock: metadatatest.Clock{}, Peers: metadatatest.OfflinePeers{}, Rand: s.rand,
 	})
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	transport, err := network.Listen(scaleAddr(i))
+	transport, err := network.ListenGossip(scaleAddr(i))
 	if err != nil {
 		s.t.Fatal(err)
 	}
@@ -128,7 +128,7 @@ func (s *scaleCluster) start(i int, doc []byte, network *memnet.Network) {
 			join = append(join, scaleAddr(seed))
 		}
 	}
-	n.list, err = membership.New(s.t.Context(), membership.Options{
+	n.gossip, err = membership.New(s.t.Context(), membership.Options{
 		ID: n.id, Cluster: clusterName, Transport: transport, Seeds: join, Rand: rand.New(rand.NewPCG(uint64(i), 1)),
 		Local: memberSource{s, n},
 	})
@@ -138,15 +138,15 @@ func (s *scaleCluster) start(i int, doc []byte, network *memnet.Network) {
 	n.metadataFetcher = propagation.New(propagation.Options{
 		Source: memberSource{s, n}, Logger: slog.New(slog.DiscardHandler), Rand: rand.New(rand.NewPCG(uint64(i), 2)),
 	})
-	n.m.OnChange(func() {
-		if n.m.Snapshot().Epoch.Number > 0 {
+	n.manager.OnChange(func() {
+		if n.manager.Snapshot().Epoch.Number > 0 {
 			n.learnedAtNanos.CompareAndSwap(0, time.Now().UnixNano())
 		}
-		n.list.ScheduleMetaUpdate()
+		n.gossip.ScheduleMetaUpdate()
 		n.metadataFetcher.Wake()
 	})
-	n.list.Subscribe(func(seen membership.Node) {
-		if seen.Meta.GetDocument() != n.m.Fingerprint() {
+	n.gossip.Subscribe(func(seen membership.Node) {
+		if seen.Meta.GetDocument() != n.manager.Fingerprint() {
 			n.metadataFetcher.Wake()
 		}
 	})
@@ -158,10 +158,10 @@ type memberSource struct {
 	n *member
 }
 
-func (m memberSource) Fingerprint() uint64 { return m.n.m.Fingerprint() }
+func (m memberSource) Fingerprint() uint64 { return m.n.manager.Fingerprint() }
 
 func (m memberSource) Peers() (peers []propagation.Peer) {
-	for _, seen := range m.n.list.Nodes() {
+	for _, seen := range m.n.gossip.Nodes() {
 		if seen.State == membership.Alive {
 			peers = append(peers,
 				propagation.Peer{ID: seen.ID, Fingerprint: seen.Meta.GetDocument(), Epoch: seen.Meta.GetEpoch()})
@@ -172,10 +172,10 @@ func (m memberSource) Peers() (peers []propagation.Peer) {
 
 func (m memberSource) Fetch(ctx context.Context, id ring.NodeID) error {
 	from := m.s.byID[id]
-	from.served.Add(1)
-	doc := from.m.EncodedDocument()
-	m.s.fetched.Add(int64(len(doc)))
-	_, err := m.n.m.MergeRemote(ctx, doc)
+	from.fetchesServed.Add(1)
+	doc := from.manager.EncodedDocument()
+	m.s.fetchedBytes.Add(int64(len(doc)))
+	_, err := m.n.manager.MergeRemote(ctx, doc)
 	return err
 }
 
@@ -218,7 +218,7 @@ func TestAgreement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s.t = t
 		network := memnet.New(memnet.Options{
-			Rand: rand.New(rand.NewPCG(1, 1)), Loss: 0.01, MinLatency: time.Millisecond, MaxLatency: 20 * time.Millisecond,
+			Rand: rand.New(rand.NewPCG(1, 1)), LossProbability: 0.01, MinLatency: time.Millisecond, MaxLatency: 20 * time.Millisecond,
 		})
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
@@ -230,28 +230,28 @@ func TestAgreement(t *testing.T) {
 			cancel()
 			running.Wait()
 			for _, n := range s.nodes {
-				if err := n.list.Close(); err != nil {
+				if err := n.gossip.Close(); err != nil {
 					t.Error(err)
 				}
-				n.m.Close()
+				n.manager.Close()
 			}
 			time.Sleep(time.Minute) // let memberlist's remaining goroutines exit
 		}()
-		time.Sleep(settleTime)
+		time.Sleep(discoveryTime)
 		for _, n := range s.nodes {
-			if met := len(n.list.Nodes()); met != len(s.nodes)-1 {
-				t.Fatalf("node %v knows %d others after %v", n.id, met, settleTime)
+			if met := len(n.gossip.Nodes()); met != len(s.nodes)-1 {
+				t.Fatalf("node %v knows %d others after %v", n.id, met, discoveryTime)
 			}
 		}
 		gossiped := network.BytesSent()
-		time.Sleep(quietTime)
+		time.Sleep(idleTime)
 		atRest := network.BytesSent() - gossiped
-		if s.fetched.Load() != 0 {
-			t.Errorf("%d bytes of documents were fetched with nothing new", s.fetched.Load())
+		if s.fetchedBytes.Load() != 0 {
+			t.Errorf("%d bytes of documents were fetched with nothing new", s.fetchedBytes.Load())
 		}
 
 		began := time.Now()
-		if _, err := s.nodes[len(s.nodes)/2].m.MergeRemote(ctx, after); err != nil {
+		if _, err := s.nodes[len(s.nodes)/2].manager.MergeRemote(ctx, after); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(convergenceTimeout)
@@ -259,7 +259,7 @@ func TestAgreement(t *testing.T) {
 		var took []time.Duration
 		served := int64(0)
 		for _, n := range s.nodes {
-			served = max(served, n.served.Load())
+			served = max(served, n.fetchesServed.Load())
 			if at := n.learnedAtNanos.Load(); at != 0 {
 				took = append(took, time.Unix(0, at).Sub(began))
 			}
@@ -271,20 +271,20 @@ func TestAgreement(t *testing.T) {
 		each := float64(len(s.nodes))
 		t.Logf("%d nodes, %d partitions, a document of %d bytes: half of them knew the new layout after %v, all after %v",
 			len(s.nodes), *partitionsFlag, len(after), took[len(took)/2], took[len(took)-1])
-		t.Logf("documents fetched: %.2f for each node, at most %d from one", float64(s.fetched.Load())/float64(len(after))/each, served)
+		t.Logf("documents fetched: %.2f for each node, at most %d from one", float64(s.fetchedBytes.Load())/float64(len(after))/each, served)
 		t.Logf("gossip sent by a node in a minute: %.0f bytes at rest, %.0f in the minute of the change", float64(atRest)/each,
 			float64(network.BytesSent()-gossiped-atRest)/each)
-		if most := 2 * float64(len(after)) * each; float64(s.fetched.Load()) > most {
-			t.Errorf("%d bytes of documents were fetched, want %.0f at most", s.fetched.Load(), most)
+		if most := 2 * float64(len(after)) * each; float64(s.fetchedBytes.Load()) > most {
+			t.Errorf("%d bytes of documents were fetched, want %.0f at most", s.fetchedBytes.Load(), most)
 		}
 	})
 }
 
 func (m memberSource) GossipMeta() *pb.GossipMeta {
 	n := m.n
-	snap := n.m.Snapshot()
+	snap := n.manager.Snapshot()
 	return &pb.GossipMeta{
 		Attributes: n.attrs.Proto(), ClusterId: snap.ClusterID[:], Epoch: snap.Epoch.Number,
-		Document: n.m.Fingerprint(), Ready: true,
+		Document: n.manager.Fingerprint(), Ready: true,
 	}
 }

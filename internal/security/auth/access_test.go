@@ -42,10 +42,10 @@ func (b bucketIDs) BucketID(name string) (uint64, error) {
 	return 0, errors.New("no such bucket")
 }
 
-// sameID resolves every bucket name to one ID.
-type sameID uint64
+// fixedBucketID resolves every bucket name to one ID.
+type fixedBucketID uint64
 
-func (id sameID) BucketID(string) (uint64, error) { return uint64(id), nil }
+func (id fixedBucketID) BucketID(string) (uint64, error) { return uint64(id), nil }
 
 // newManager returns a Manager with an in-memory store and the given bucket IDs.
 func newManager(t *testing.T, self byte, clock *causal.HLC, buckets map[string]uint64) *Manager {
@@ -67,11 +67,11 @@ func (m *Manager) mustGrantOrRevoke(t *testing.T, revoke bool, grants ...*pb.Gra
 	}
 }
 
-// event is a grant or revocation of one permission, as recorded by the test's oracle.
-type event struct {
-	id    int
-	grant bool
-	seen  map[int]bool // revocations that the granting node had observed
+// permissionEvent is a grant or revocation of one permission, as recorded by the test's oracle.
+type permissionEvent struct {
+	id              int
+	isGrant         bool
+	seenRevocations map[int]bool // revocations that the granting node had observed
 }
 
 // TestRevocationWins randomly grants, revokes and merges one permission on several nodes. The
@@ -81,16 +81,16 @@ func TestRevocationWins(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		var clock causal.HLC
 		const nodes = 4
-		managers, known := make([]*Manager, nodes), make([]map[int]event, nodes)
+		managers, known := make([]*Manager, nodes), make([]map[int]permissionEvent, nodes)
 		for i := range managers {
-			managers[i], known[i] = newManager(t, byte(i+1), &clock, nil), map[int]event{}
+			managers[i], known[i] = newManager(t, byte(i+1), &clock, nil), map[int]permissionEvent{}
 		}
 		grant := &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW}
 		holds := func(i int) bool {
 			for _, given := range known[i] {
-				all := given.grant
+				all := given.isGrant
 				for _, e := range known[i] {
-					all = all && (e.grant || given.seen[e.id])
+					all = all && (e.isGrant || given.seenRevocations[e.id])
 				}
 				if all {
 					return true
@@ -105,11 +105,11 @@ func TestRevocationWins(t *testing.T) {
 				managers[i].mustGrantOrRevoke(t, false, grant)
 				seen := map[int]bool{}
 				for _, e := range known[i] {
-					seen[e.id] = !e.grant
+					seen[e.id] = !e.isGrant
 				}
-				known[i][step] = event{id: step, grant: true, seen: seen}
+				known[i][step] = permissionEvent{id: step, isGrant: true, seenRevocations: seen}
 			case 1:
-				known[i][step] = event{id: step} // recorded even if the permission is not active
+				known[i][step] = permissionEvent{id: step} // recorded even if the permission is not active
 				managers[i].mustGrantOrRevoke(t, true, grant)
 			default:
 				j := rng.IntN(nodes)
@@ -118,7 +118,7 @@ func TestRevocationWins(t *testing.T) {
 				}
 				maps.Copy(known[i], known[j])
 			}
-			if got, want := managers[i].Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_VIEW}),
+			if got, want := managers[i].Permissions().Allows("app", Requirement{Permission: pb.Right_RIGHT_VIEW}),
 				holds(i); got != want {
 				t.Fatalf("seed %d, step %d: node %d allows it: %v, want %v", seed, step, i, got, want)
 			}
@@ -222,11 +222,11 @@ func TestPermissions(t *testing.T) {
 	}
 
 	buckets["carts"] = 9 // dropped, and created again
-	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
+	if m.Permissions().Allows("app", Requirement{Permission: pb.Right_RIGHT_READ, Bucket: "carts", BucketID: 9}) {
 		t.Error("a permission on a dropped bucket applies to the recreated bucket")
 	}
 	m.mustGrantOrRevoke(t, true, &pb.Grant{To: "app"})
-	if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
+	if m.Permissions().Allows("app", Requirement{Permission: pb.Right_RIGHT_READ, Bucket: "logs-1", BucketID: 8}) ||
 		len(m.ListGrants()) != 5 {
 		t.Errorf("grants after revoking all of app's permissions: %v", m.ListGrants())
 	}
@@ -278,7 +278,7 @@ func TestEveryRPCHasRule(t *testing.T) {
 // TestEverySessionRequestHasRule checks that every type of session request has an authorization rule.
 func TestEverySessionRequestHasRule(t *testing.T) {
 	bodies := (&pb.SessionRequest{}).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
-	rows := map[string]string{"get": pb.KV_Get_FullMethodName, "put": pb.KV_Put_FullMethodName, "delete": pb.KV_Delete_FullMethodName, "own": LocalReadMethod,
+	rows := map[string]string{"get": pb.KV_Get_FullMethodName, "put": pb.KV_Put_FullMethodName, "delete": pb.KV_Delete_FullMethodName, "own": DirectReadMethod,
 		"change": pb.KV_Change_FullMethodName}
 	for i := range bodies.Len() {
 		name := string(bodies.Get(i).Name())
@@ -287,17 +287,17 @@ func TestEverySessionRequestHasRule(t *testing.T) {
 		}
 	}
 	own := &pb.OwnRequest{Bucket: "letters", Key: &pb.ItemKey{PartitionKey: []byte("box")}}
-	rights := &Permissions{grantsByUser: map[string][]grant{
+	permissions := &Permissions{grantsByUser: map[string][]grant{
 		"reader": {{grantee: "reader", permission: pb.Right_RIGHT_READ, bucket: "letters", bucketID: 1}}, "writer": {{grantee: "writer", permission: pb.Right_RIGHT_WRITE, bucket: "letters", bucketID: 1}},
 	}}
-	for user, may := range map[string]bool{"reader": true, "writer": false, "stranger": false, AdminUser: true} {
-		if err := rights.Authorize(user, LocalReadMethod, own, sameID(1)); (err == nil) != may {
+	for user, allowed := range map[string]bool{"reader": true, "writer": false, "stranger": false, AdminUser: true} {
+		if err := permissions.Authorize(user, DirectReadMethod, own, fixedBucketID(1)); (err == nil) != allowed {
 			t.Errorf("local read by %s: %v", user, err)
 		}
 	}
 }
 
-func BenchmarkPermit(b *testing.B) {
+func BenchmarkAuthorize(b *testing.B) {
 	entries := map[grant]grantState{}
 	for i := range 20 {
 		entries[grant{grantee: "app", permission: pb.Right_RIGHT_READ, bucket: fmt.Sprint("b", i), bucketID: uint64(i)}] = grantState{grantedAt: 1}
@@ -308,7 +308,7 @@ func BenchmarkPermit(b *testing.B) {
 	}
 	r, req := d.permissions(), &pb.GetRequest{Bucket: "b19", Key: &pb.ItemKey{PartitionKey: []byte("user:1")}}
 	for b.Loop() {
-		if err := r.Authorize("app", pb.KV_Get_FullMethodName, req, sameID(19)); err != nil {
+		if err := r.Authorize("app", pb.KV_Get_FullMethodName, req, fixedBucketID(19)); err != nil {
 			b.Fatal(err)
 		}
 	}

@@ -107,8 +107,8 @@ func (b *Backup) FilterBucketGrants(keep func(name string, id uint64) bool) {
 	b.grants = slices.DeleteFunc(b.grants, func(g grant) bool { return g.bucketID != 0 && !keep(g.bucket, g.bucketID) })
 }
 
-// Names returns the sorted names of all users and roles. Role names start with "@".
-func (b *Backup) Names() []string {
+// PrincipalNames returns the sorted names of all users and roles. Role names start with "@".
+func (b *Backup) PrincipalNames() []string {
 	names := slices.Collect(maps.Keys(b.passwords))
 	for _, g := range b.grants {
 		names = append(names, g.grantee)
@@ -117,9 +117,9 @@ func (b *Backup) Names() []string {
 	return slices.Compact(names)
 }
 
-// RevokedIn compares the backup with later, a newer copy. It returns the sorted names of the users
+// PrincipalsRevokedIn compares the backup with later, a newer copy. It returns the sorted names of the users
 // and roles that have since lost a grant, or whose password has since changed.
-func (b *Backup) RevokedIn(later ArchiveCopy) (names []string) {
+func (b *Backup) PrincipalsRevokedIn(later ArchiveCopy) (names []string) {
 	for _, g := range b.grants {
 		if e, known := later.doc.entries[g]; known && !e.active() {
 			names = append(names, g.grantee)
@@ -144,9 +144,9 @@ type ImportResult struct {
 	// KeptRevocations lists the users and roles for which an archived grant is skipped, because the
 	// grant was revoked in this cluster.
 	KeptRevocations []string
-	// MergedNames lists the users and roles that exist both in this cluster and in the backup, and
+	// MergedPrincipals lists the users and roles that exist both in this cluster and in the backup, and
 	// to which the import adds a grant, a password or a role member.
-	MergedNames []string
+	MergedPrincipals []string
 }
 
 // Import adds the grants and passwords of a backup to this cluster. If apply is false, it only
@@ -187,8 +187,8 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 		return encoded, err
 	})
 	out.KeptRevocations = slices.Compact(out.KeptRevocations)
-	slices.Sort(out.MergedNames)
-	out.MergedNames = slices.Compact(out.MergedNames)
+	slices.Sort(out.MergedPrincipals)
+	out.MergedPrincipals = slices.Compact(out.MergedPrincipals)
 	return out, err
 }
 
@@ -260,6 +260,6 @@ func (i *ImportResult) addPassword(d *Document, local existingPrincipals, user s
 
 func (i *ImportResult) recordNameCollision(local existingPrincipals, name string) {
 	if local.namesInUse[name] {
-		i.MergedNames = append(i.MergedNames, name)
+		i.MergedPrincipals = append(i.MergedPrincipals, name)
 	}
 }

@@ -33,7 +33,7 @@ func readGrant(to, bucket string) *pb.Grant {
 	return &pb.Grant{To: to, Right: pb.Right_RIGHT_READ, Bucket: bucket}
 }
 
-func TestCopyHasNoKeys(t *testing.T) {
+func TestArchiveCopyOmitsSharedKeys(t *testing.T) {
 	var clock causal.HLC
 	m := newManager(t, 1, &clock, nil)
 	noError(t, m.RotateKeys(time.Now(), rand.Reader))
@@ -64,13 +64,13 @@ func TestBackupAt(t *testing.T) {
 	next := m.archivedCopy(t)
 
 	b := BackupAt(at, before, next)
-	if got, want := b.Names(), []string{"archived-late", "changed-after", "kept", "revoked-after"}; !slices.Equal(got, want) {
+	if got, want := b.PrincipalNames(), []string{"archived-late", "changed-after", "kept", "revoked-after"}; !slices.Equal(got, want) {
 		t.Errorf("the users are %v, want %v", got, want)
 	}
 	if got := b.passwords["changed-after"].hash.Reveal(); got != "old" {
 		t.Errorf("the password is %q", got)
 	}
-	if got, want := b.RevokedIn(next), []string{"changed-after", "revoked-after"}; !slices.Equal(got, want) {
+	if got, want := b.PrincipalsRevokedIn(next), []string{"changed-after", "revoked-after"}; !slices.Equal(got, want) {
 		t.Errorf("revoked later: %v, want %v", got, want)
 	}
 }
@@ -109,7 +109,7 @@ func TestImport(t *testing.T) {
 	}
 	noError(t, m.Merge(peer.EncodedDocument()))
 	mayRead := func(user, bucket string) bool {
-		return m.Permissions().Allows(user, Requirement{Right: pb.Right_RIGHT_READ, Bucket: bucket,
+		return m.Permissions().Allows(user, Requirement{Permission: pb.Right_RIGHT_READ, Bucket: bucket,
 			BucketID: buckets[bucket]})
 	}
 	if !mayRead("app", "carts") || mayRead("stale", "logs") || mayRead("fired", "carts") || mayRead("elsewhere", "carts") {
@@ -159,7 +159,7 @@ func TestImportReportsNameCollisions(t *testing.T) {
 	m.mustGrantOrRevoke(t, false, &pb.Grant{To: "intern", Role: "ops"}, readGrant("@dba", "*"), readGrant("bob", "*"), readGrant("same", "*"))
 	noError(t, m.SetPassword("ann", "local"))
 	for _, want := range [][]string{{"@dba", "@ops", "ann", "bob"}, nil} {
-		if got, err := m.Import(b, true); err != nil || !slices.Equal(got.MergedNames, want) {
+		if got, err := m.Import(b, true); err != nil || !slices.Equal(got.MergedPrincipals, want) {
 			t.Errorf("Import returned %+v, %v, want the collisions %v", got, err, want)
 		}
 	}
@@ -170,10 +170,10 @@ func TestCancelRestoreRequiresAdmin(t *testing.T) {
 	var clock causal.HLC
 	m := newManager(t, 1, &clock, nil)
 	m.mustGrantOrRevoke(t, false, &pb.Grant{To: "oncall", Right: pb.Right_RIGHT_OPERATE}, &pb.Grant{To: "dba", Right: pb.Right_RIGHT_ADMIN})
-	may := func(user, id string) bool {
+	canCancel := func(user, id string) bool {
 		return m.Permissions().Authorize(user, pb.Cluster_CancelTask_FullMethodName, &pb.CancelTaskRequest{Id: id}, nil) == nil
 	}
-	if may("oncall", "restore:1") || !may("dba", "restore:1") || !may("oncall", "n1:1") || may("stranger", "n1:1") {
+	if canCancel("oncall", "restore:1") || !canCancel("dba", "restore:1") || !canCancel("oncall", "n1:1") || canCancel("stranger", "n1:1") {
 		t.Error("a restore must require admin, and other tasks operate")
 	}
 }

@@ -24,7 +24,7 @@ type DeniedError struct {
 // Error names the missing permission and explains how to obtain it. The text may contain the
 // request's key prefix, so logs must use Summary instead.
 func (e *DeniedError) Error() string {
-	if e.Missing.Right == 0 {
+	if e.Missing.Permission == 0 {
 		return e.Summary()
 	}
 	return e.Summary() + "; " + e.advice()
@@ -32,8 +32,8 @@ func (e *DeniedError) Error() string {
 
 // Summary names the missing permission. It contains no item key.
 func (e *DeniedError) Summary() string {
-	switch right := permissionName(e.Missing.Right); {
-	case e.Missing.Right == 0:
+	switch right := permissionName(e.Missing.Permission); {
+	case e.Missing.Permission == 0:
 		return fmt.Sprintf("user %s is not permitted to perform this operation", e.User)
 	case e.Missing.AnyBucket:
 		return fmt.Sprintf("user %s lacks the %s permission on any bucket", e.User, right)
@@ -50,10 +50,10 @@ func (e *DeniedError) Summary() string {
 func (e *DeniedError) advice() string {
 	m := e.Missing
 	grant := func(flags ...string) string {
-		return shellquote.Command("starling user grant", []string{e.User, permissionName(m.Right)}, flags...)
+		return shellquote.Command("starling user grant", []string{e.User, permissionName(m.Permission)}, flags...)
 	}
 	switch {
-	case m.Right == pb.Right_RIGHT_ADMIN:
+	case m.Permission == pb.Right_RIGHT_ADMIN:
 		return "ask an administrator to perform the operation"
 	case m.AnyBucket:
 		return "an administrator can grant it on the buckets that the request uses"
@@ -63,7 +63,7 @@ func (e *DeniedError) advice() string {
 		return "the bucket does not exist, so ask an administrator to create it"
 	case strings.Contains(m.Bucket, "*"):
 		return "a grant cannot name this bucket alone, because '*' in a grant is a wildcard"
-	case m.WholeBucket && m.Right == pb.Right_RIGHT_READ:
+	case m.WholeBucket && m.Permission == pb.Right_RIGHT_READ:
 		return "if you have a prefix grant, pass --prefix; " +
 			"to grant it on the whole bucket, run: " + grant("--bucket", m.Bucket)
 	case m.WholeBucket:

@@ -48,7 +48,7 @@ func TestSuggestedGrants(t *testing.T) {
 func TestDeniedUploadWithoutBucket(t *testing.T) {
 	const want = "user app lacks the read permission on any bucket; " +
 		"an administrator can grant it on the buckets that the request uses"
-	err := new(Permissions).Authorize("app", UploadMethod, Upload{Right: pb.Right_RIGHT_READ}, nil)
+	err := new(Permissions).Authorize("app", UploadMethod, UploadRequest{Permission: pb.Right_RIGHT_READ}, nil)
 	if err == nil || err.Error() != want {
 		t.Errorf("got %v, want %s", err, want)
 	}

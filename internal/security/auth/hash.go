@@ -13,15 +13,15 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// defaultCost holds the Argon2id parameters for new hashes. Each hash records its own parameters,
+// defaultHashParams holds the Argon2id parameters for new hashes. Each hash records its own parameters,
 // so changing these values does not break stored hashes. The values favor more passes over more
 // memory. Hashing takes just as long that way but triggers fewer garbage collections, which would
 // delay client reads.
-var defaultCost = argon2Params{memoryKiB: 7 << 10, passes: 5, threads: 1}
+var defaultHashParams = argon2Params{memoryKiB: 7 << 10, passes: 5, threads: 1}
 
-// maxCost holds the highest Argon2id parameters that a stored hash may have. It exceeds defaultCost
+// maxHashParams holds the highest Argon2id parameters that a stored hash may have. It exceeds defaultHashParams
 // because a later release may create hashes with a higher cost.
-var maxCost = argon2Params{memoryKiB: 256 << 10, passes: 16, threads: 16}
+var maxHashParams = argon2Params{memoryKiB: 256 << 10, passes: 16, threads: 16}
 
 const (
 	saltBytes   = 16
@@ -41,33 +41,33 @@ func (c argon2Params) within(limit argon2Params) bool {
 		c.passes <= limit.passes && c.threads <= limit.threads
 }
 
-// hash is an Argon2id password hash with its parameters and salt.
-type hash struct {
+// passwordHash is an Argon2id password hash with its parameters and salt.
+type passwordHash struct {
 	argon2Params
 	salt, digest []byte
 }
 
 // newHash hashes password with a random salt. It is deliberately slow.
-func newHash(password secret.Text, random io.Reader) (hash, error) {
-	h := hash{argon2Params: defaultCost, salt: make([]byte, saltBytes)}
+func newHash(password secret.Text, random io.Reader) (passwordHash, error) {
+	h := passwordHash{argon2Params: defaultHashParams, salt: make([]byte, saltBytes)}
 	if _, err := io.ReadFull(random, h.salt); err != nil {
-		return hash{}, err
+		return passwordHash{}, err
 	}
 	h.digest = h.derive(password, digestBytes)
 	return h, nil
 }
 
-func (h hash) derive(password secret.Text, size int) []byte {
+func (h passwordHash) derive(password secret.Text, size int) []byte {
 	return argon2.IDKey([]byte(password.Reveal()), h.salt, h.passes, h.memoryKiB, h.threads, uint32(size))
 }
 
 // matches reports whether h is the hash of password. A mismatch takes as long as a match.
-func (h hash) matches(password secret.Text) bool {
+func (h passwordHash) matches(password secret.Text) bool {
 	return subtle.ConstantTimeCompare(h.derive(password, len(h.digest)), h.digest) == 1
 }
 
 // encode returns h in the standard PHC string format.
-func (h hash) encode() string {
+func (h passwordHash) encode() string {
 	b := base64.RawStdEncoding
 	return fmt.Sprintf("$argon2id$v=%d$m=%d,t=%d,p=%d$%s$%s", argon2.Version, h.memoryKiB, h.passes, h.threads,
 		b.EncodeToString(h.salt), b.EncodeToString(h.digest))
@@ -76,23 +76,23 @@ func (h hash) encode() string {
 var errInvalidHash = errors.New("the password hash is corrupt or was written by a newer Starling release")
 
 // parseHash is the inverse of hash.encode.
-func parseHash(text string) (h hash, err error) {
+func parseHash(text string) (h passwordHash, err error) {
 	fields := strings.Split(text, "$")
 	if len(text) > maxHashLen || len(fields) != 6 {
-		return hash{}, errInvalidHash
+		return passwordHash{}, errInvalidHash
 	}
 	if _, err := fmt.Sscanf(fields[3], "m=%d,t=%d,p=%d", &h.memoryKiB, &h.passes, &h.threads); err != nil {
-		return hash{}, errInvalidHash
+		return passwordHash{}, errInvalidHash
 	}
 	var saltErr, sumErr error
 	h.salt, saltErr = base64.RawStdEncoding.DecodeString(fields[4])
 	h.digest, sumErr = base64.RawStdEncoding.DecodeString(fields[5])
-	if errors.Join(saltErr, sumErr) != nil || len(h.digest) < 16 || !h.within(maxCost) || h.encode() != text {
-		return hash{}, errInvalidHash
+	if errors.Join(saltErr, sumErr) != nil || len(h.digest) < 16 || !h.within(maxHashParams) || h.encode() != text {
+		return passwordHash{}, errInvalidHash
 	}
 	return h, nil
 }
 
 // dummyHash is used as the hash of a user who has no password. Login then takes the usual time,
 // so its timing does not reveal which users have passwords.
-var dummyHash = hash{defaultCost, make([]byte, saltBytes), make([]byte, digestBytes)}
+var dummyHash = passwordHash{defaultHashParams, make([]byte, saltBytes), make([]byte, digestBytes)}

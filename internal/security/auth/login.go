@@ -115,7 +115,7 @@ func (l *Authenticator) Login(ctx context.Context, user, addr string, password s
 	digest := digestPassword(password, stored)
 	// Reject a repeat of the last wrong password without counting it as a failure. Otherwise, a
 	// client that keeps retrying an old password would lock its user out.
-	if l.failureBackoff.isRepeat(src, digest) {
+	if l.failureBackoff.isSameWrongPassword(src, digest) {
 		return Token{}, fmt.Errorf("%w (user %s)", ErrInvalidCredentials, user)
 	}
 	checkBackoff := func() error {

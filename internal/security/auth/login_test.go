@@ -35,7 +35,7 @@ func TestLogin(t *testing.T) {
 			t.Errorf("a password of %d bytes: %v", len(bad), err)
 		}
 	}
-	if err := set("@reader", validPassword); !errors.Is(err, ErrUserName) {
+	if err := set("@reader", validPassword); !errors.Is(err, ErrInvalidUserName) {
 		t.Errorf("a role has a password: %v", err)
 	}
 	if err := set("ann", validPassword); err != nil {
@@ -212,16 +212,16 @@ func TestPasswordsMerge(t *testing.T) {
 				}
 				maps.Copy(known[i], known[j])
 			}
-			want, disputed := "", len(known[i]) > 0
+			want, conflicting := "", len(known[i]) > 0
 			for _, c := range known[i] {
 				if len(c.seen) == len(known[i])-1 {
-					want, disputed = c.hash, false
+					want, conflicting = c.hash, false
 				}
 			}
 			got := managers[i].current.Load().doc.passwords["ann"]
-			if got.hasConflict() != disputed || !disputed && got.hash.Reveal() != want {
+			if got.hasConflict() != conflicting || !conflicting && got.hash.Reveal() != want {
 				t.Fatalf("seed %d, step %d: node %d has %q, conflict: %v; want %q, %v", seed, step, i,
-					got.hash.Reveal(), got.hasConflict(), want, disputed)
+					got.hash.Reveal(), got.hasConflict(), want, conflicting)
 			}
 		}
 	}
@@ -233,7 +233,7 @@ func FuzzParseHash(f *testing.F) {
 	f.Add("$$$$$")
 	f.Fuzz(func(t *testing.T, text string) {
 		h, err := parseHash(text)
-		if err == nil && (h.encode() != text || !h.within(maxCost)) {
+		if err == nil && (h.encode() != text || !h.within(maxHashParams)) {
 			t.Errorf("%q is read as %q", text, h.encode())
 		}
 	})

@@ -22,12 +22,12 @@ const (
 // ErrPasswordLength is returned for a new password that is too short or too long.
 var ErrPasswordLength = fmt.Errorf("the password must be %d to %d bytes long", minPasswordLen, maxPasswordLen)
 
-// ErrUserName is returned for an invalid user name.
-var ErrUserName = errors.New("invalid user name")
+// ErrInvalidUserName is returned for an invalid user name.
+var ErrInvalidUserName = errors.New("invalid user name")
 
 func validateUserName(name string) error {
 	if err := identity.ValidateUserName(name); err != nil {
-		return fmt.Errorf("%w: %w", ErrUserName, err)
+		return fmt.Errorf("%w: %w", ErrInvalidUserName, err)
 	}
 	return nil
 }

@@ -15,7 +15,7 @@ const rolePrefix = "@"
 
 // Requirement is a permission that a call requires.
 type Requirement struct {
-	Right pb.Right // the kind of permission, such as read or admin
+	Permission pb.Right // the kind of permission, such as read or admin
 	// Bucket is empty for cluster-wide permissions. BucketID is 0 if the bucket does not exist.
 	Bucket   string
 	BucketID uint64
@@ -87,8 +87,8 @@ func (g *grant) covers(n *Requirement) bool {
 	case pb.Right_RIGHT_ADMIN:
 		return true
 	case pb.Right_RIGHT_OPERATE: // operate implies view
-		return n.Right == pb.Right_RIGHT_OPERATE || n.Right == pb.Right_RIGHT_VIEW
-	case n.Right:
+		return n.Permission == pb.Right_RIGHT_OPERATE || n.Permission == pb.Right_RIGHT_VIEW
+	case n.Permission:
 	default:
 		return false
 	}

@@ -29,9 +29,9 @@ const (
 
 // Errors from revoking tokens.
 var (
-	// ErrTokenID means that the input does not identify a token. The message omits the input, which
+	// ErrInvalidTokenID means that the input does not identify a token. The message omits the input, which
 	// may be a mistyped secret.
-	ErrTokenID = errors.New("the argument is not a token ID, a token or an access key ID of this cluster; " +
+	ErrInvalidTokenID = errors.New("the argument is not a token ID, a token or an access key ID of this cluster; " +
 		"check that it was copied completely")
 	ErrRevokeNeedsAdmin = errors.New(
 		"revoking a token ID, an access key ID or an invalid token requires the admin permission")
@@ -107,7 +107,7 @@ func (p *accessListView) checkNotRevoked(t *parsedToken) error {
 }
 
 // ResolveTokenID returns the ID of the bearer token that a caller asks to revoke. text is a token,
-// a token ID or an access key ID of this cluster. Any other text yields ErrTokenID.
+// a token ID or an access key ID of this cluster. Any other text yields ErrInvalidTokenID.
 //
 // An administrator may use any of these forms. Other users must pass the token itself, because IDs
 // are public. The token must be valid, or already revoked (so that a retry succeeds). Otherwise,
@@ -125,7 +125,7 @@ func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (stri
 	}
 	id := m.TokenID(text, now)
 	if id == "" {
-		return "", ErrTokenID
+		return "", ErrInvalidTokenID
 	}
 	if !byAdmin && !m.current.Load().revokedTokens[hashTokenID(id)] {
 		if _, err := m.VerifyToken(text, now); err != nil {
@@ -142,7 +142,7 @@ func (m *Manager) ResolveTokenID(text string, byAdmin bool, now time.Time) (stri
 func (m *Manager) RevokeToken(text string, byAdmin bool) error {
 	id, ok := parseTokenID(text)
 	if !ok {
-		return ErrTokenID
+		return ErrInvalidTokenID
 	}
 	return m.update(func(d *Document) (*Document, error) {
 		if slices.Contains(d.revokedTokens, text) || id.expiresMs < m.revocationCutoffMs {

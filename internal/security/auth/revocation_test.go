@@ -97,7 +97,7 @@ func TestInvalidTokenIDs(t *testing.T) {
 		}
 	}
 	for _, text := range invalid {
-		if _, err := m.ResolveTokenID(text, true, noon); !errors.Is(err, ErrTokenID) {
+		if _, err := m.ResolveTokenID(text, true, noon); !errors.Is(err, ErrInvalidTokenID) {
 			t.Errorf("ResolveTokenID(%q): got %v, want ErrTokenID", text, err)
 		}
 	}

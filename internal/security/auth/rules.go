@@ -42,7 +42,7 @@ func (check *permissionCheck) bucketID(name string) uint64 {
 }
 
 func (check *permissionCheck) requireClusterPermission(right pb.Right) {
-	check.require(Requirement{Right: right})
+	check.require(Requirement{Permission: right})
 }
 
 // requireSelfOrAdmin requires the admin permission unless the caller is the named user.
@@ -54,12 +54,12 @@ func (check *permissionCheck) requireSelfOrAdmin(user string) {
 
 func (check *permissionCheck) requireBucket(right pb.Right, bucket string) {
 	bucket = normalizeBucket(bucket)
-	check.require(Requirement{Right: right, Bucket: bucket, BucketID: check.bucketID(bucket), WholeBucket: true})
+	check.require(Requirement{Permission: right, Bucket: bucket, BucketID: check.bucketID(bucket), WholeBucket: true})
 }
 
 func (check *permissionCheck) requirePartition(right pb.Right, bucket string, partition []byte) {
 	bucket = normalizeBucket(bucket)
-	check.require(Requirement{Right: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: partition})
+	check.require(Requirement{Permission: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: partition})
 }
 
 // maxBucketNameLen exceeds the length of any valid bucket name. It limits how much client input an
@@ -77,8 +77,8 @@ func normalizeBucket(bucket string) string {
 // rule checks the permissions that a request requires.
 type rule func(req any, check *permissionCheck)
 
-// anyUser is the rule for calls that every user may make.
-func anyUser(any, *permissionCheck) {}
+// allowAnyUser is the rule for calls that every user may make.
+func allowAnyUser(any, *permissionCheck) {}
 
 // clusterRule returns a rule that requires the given cluster-wide permission.
 func clusterRule(right pb.Right) rule {
@@ -107,7 +107,7 @@ func (check *permissionCheck) requirePrefix(right pb.Right, bucket string, prefi
 	}
 	bucket = normalizeBucket(bucket)
 	check.require(Requirement{
-		Right: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: prefix, IsPrefix: true,
+		Permission: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: prefix, IsPrefix: true,
 	})
 }
 
@@ -168,28 +168,28 @@ func transactRule(r *pb.TransactRequest, check *permissionCheck) {
 	}
 }
 
-// LocalReadMethod is the method name under which client-coordinated reads are authorized. It is not
+// DirectReadMethod is the method name under which client-coordinated reads are authorized. It is not
 // a real gRPC method, because these reads occur only inside a KV.Session stream.
-const LocalReadMethod = pb.KV_Session_FullMethodName + "/own"
+const DirectReadMethod = pb.KV_Session_FullMethodName + "/own"
 
 // UploadMethod is the method name under which the HTTP API authorizes receiving a large request
 // body. It is not a real gRPC method. Its request type is Upload.
 const UploadMethod = "Upload"
 
-// Upload describes an HTTP request whose body has not been read, so its item keys are unknown. The
+// UploadRequest describes an HTTP request whose body has not been read, so its item keys are unknown. The
 // user must have Right on at least part of Bucket. If Bucket is empty, any bucket suffices.
-type Upload struct {
-	Right  pb.Right
-	Bucket string
+type UploadRequest struct {
+	Permission pb.Right
+	Bucket     string
 }
 
-func uploadRule(u Upload, check *permissionCheck) {
+func uploadRule(u UploadRequest, check *permissionCheck) {
 	if u.Bucket == "" {
-		check.require(Requirement{Right: u.Right, AnyBucket: true})
+		check.require(Requirement{Permission: u.Permission, AnyBucket: true})
 		return
 	}
 	bucket := normalizeBucket(u.Bucket)
-	check.require(Requirement{Right: u.Right, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true})
+	check.require(Requirement{Permission: u.Permission, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true})
 }
 
 // rulesByMethod holds the permission rule for each gRPC method of the client port, for each call
@@ -199,7 +199,7 @@ var rulesByMethod = map[string]rule{
 	pb.KV_Get_FullMethodName: requestRule(func(r *pb.GetRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),
-	LocalReadMethod: requestRule(func(r *pb.OwnRequest, check *permissionCheck) {
+	DirectReadMethod: requestRule(func(r *pb.OwnRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetKey().GetPartitionKey())
 	}),
 	pb.KV_Put_FullMethodName: requestRule(func(r *pb.PutRequest, check *permissionCheck) {
@@ -247,7 +247,7 @@ var rulesByMethod = map[string]rule{
 	pb.KV_Watch_FullMethodName: requestRule(func(r *pb.WatchRequest, check *permissionCheck) {
 		check.requirePrefix(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPrefix())
 	}),
-	pb.KV_Session_FullMethodName: anyUser, // each call on the stream is checked separately
+	pb.KV_Session_FullMethodName: allowAnyUser, // each call on the stream is checked separately
 
 	pb.Transactions_Transact_FullMethodName: requestRule(transactRule),
 	pb.Transactions_TransactGet_FullMethodName: requestRule(func(r *pb.TransactGetRequest, check *permissionCheck) {
@@ -265,11 +265,11 @@ var rulesByMethod = map[string]rule{
 	pb.Indexes_DropIndex_FullMethodName: requestRule(func(r *pb.DropIndexRequest, check *permissionCheck) {
 		check.requireBucket(pb.Right_RIGHT_MANAGE, r.GetBucket())
 	}),
-	pb.Indexes_ListIndexes_FullMethodName: anyUser, // ListBuckets shows index definitions to all users anyway
+	pb.Indexes_ListIndexes_FullMethodName: allowAnyUser, // ListBuckets shows index definitions to all users anyway
 
-	pb.Cluster_Ring_FullMethodName:        anyUser, // clients need the ring for routing
-	pb.Cluster_Sign_FullMethodName:        anyUser, // the handler checks the caller's certificate
-	pb.Cluster_ListBuckets_FullMethodName: anyUser,
+	pb.Cluster_Ring_FullMethodName:        allowAnyUser, // clients need the ring for routing
+	pb.Cluster_Sign_FullMethodName:        allowAnyUser, // the handler checks the caller's certificate
+	pb.Cluster_ListBuckets_FullMethodName: allowAnyUser,
 	pb.Cluster_CreateBucket_FullMethodName: requestRule(func(r *pb.CreateBucketRequest, check *permissionCheck) {
 		requireManage(r.GetBucket(), check)
 	}),
@@ -319,7 +319,7 @@ var rulesByMethod = map[string]rule{
 	pb.Cluster_StartUndo_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
 	pb.Cluster_ListUndoItems_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
 
-	pb.Cluster_Login_FullMethodName: anyUser,
+	pb.Cluster_Login_FullMethodName: allowAnyUser,
 	pb.Cluster_CreateToken_FullMethodName: requestRule(func(r *pb.CreateTokenRequest, check *permissionCheck) {
 		check.requireSelfOrAdmin(r.GetUser())
 	}),
@@ -336,8 +336,8 @@ var rulesByMethod = map[string]rule{
 		check.requireSelfOrAdmin(r.GetUser())
 	}),
 
-	reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName:    anyUser, // the schema is public
-	oldreflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName: anyUser,
+	reflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName:    allowAnyUser, // the schema is public
+	oldreflectionpb.ServerReflection_ServerReflectionInfo_FullMethodName: allowAnyUser,
 
 	"GET /metrics":      clusterRule(pb.Right_RIGHT_VIEW),
 	"GET /debug/log":    clusterRule(pb.Right_RIGHT_OPERATE),
@@ -348,46 +348,46 @@ var rulesByMethod = map[string]rule{
 
 	// Any user may reach the routes of the HTTP API. Their handlers make RPCs, and each RPC is
 	// checked against its own rule above.
-	"GET /v1/buckets/{bucket}/items/{key}":             anyUser,
-	"PUT /v1/buckets/{bucket}/items/{key}":             anyUser,
-	"DELETE /v1/buckets/{bucket}/items/{key}":          anyUser,
-	"POST /v1/buckets/{bucket}/numbers/{key}":          anyUser,
-	"GET /v1/buckets/{bucket}/items":                   anyUser,
-	"GET /v1/buckets/{bucket}/query/{key}":             anyUser,
-	"GET /v1/buckets/{bucket}/watch":                   anyUser,
-	"POST /v1/buckets/{bucket}/batch/get":              anyUser,
-	"POST /v1/buckets/{bucket}/batch/put":              anyUser,
-	"POST /v1/buckets/{bucket}/batch/delete":           anyUser,
-	"GET /v1/buckets/{bucket}/indexes":                 anyUser,
-	"GET /v1/buckets/{bucket}/indexes/{index}/items":   anyUser,
-	"PUT /v1/buckets/{bucket}/indexes/{index}":         anyUser,
-	"DELETE /v1/buckets/{bucket}/indexes/{index}":      anyUser,
-	"GET /v1/buckets/{bucket}/counters/{key}":          anyUser,
-	"POST /v1/buckets/{bucket}/counters/{key}":         anyUser,
-	"DELETE /v1/buckets/{bucket}/counters/{key}":       anyUser,
-	"GET /v1/buckets/{bucket}/sets/{key}":              anyUser,
-	"GET /v1/buckets/{bucket}/sets/{key}/{element}":    anyUser,
-	"PUT /v1/buckets/{bucket}/sets/{key}/{element}":    anyUser,
-	"DELETE /v1/buckets/{bucket}/sets/{key}/{element}": anyUser,
-	"GET /v1/buckets/{bucket}/maps/{key}":              anyUser,
-	"GET /v1/buckets/{bucket}/maps/{key}/{field}":      anyUser,
-	"PUT /v1/buckets/{bucket}/maps/{key}/{field}":      anyUser,
-	"DELETE /v1/buckets/{bucket}/maps/{key}/{field}":   anyUser,
-	"GET /v1/buckets/{bucket}/leases/{key}":            anyUser,
-	"POST /v1/buckets/{bucket}/leases/{key}":           anyUser,
-	"PUT /v1/buckets/{bucket}/leases/{key}":            anyUser,
-	"DELETE /v1/buckets/{bucket}/leases/{key}":         anyUser,
-	"POST /v1/transactions/write":                      anyUser,
-	"POST /v1/transactions/get":                        anyUser,
-	"GET /v1/transactions/tokens/{token}":              anyUser,
-	"GET /v1/buckets":                                  anyUser,
-	"GET /v1/buckets/{bucket}":                         anyUser,
-	"PUT /v1/buckets/{bucket}":                         anyUser,
-	"PATCH /v1/buckets/{bucket}":                       anyUser,
-	"DELETE /v1/buckets/{bucket}":                      anyUser,
-	"GET /v1/openapi.json":                             anyUser,
+	"GET /v1/buckets/{bucket}/items/{key}":             allowAnyUser,
+	"PUT /v1/buckets/{bucket}/items/{key}":             allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/items/{key}":          allowAnyUser,
+	"POST /v1/buckets/{bucket}/numbers/{key}":          allowAnyUser,
+	"GET /v1/buckets/{bucket}/items":                   allowAnyUser,
+	"GET /v1/buckets/{bucket}/query/{key}":             allowAnyUser,
+	"GET /v1/buckets/{bucket}/watch":                   allowAnyUser,
+	"POST /v1/buckets/{bucket}/batch/get":              allowAnyUser,
+	"POST /v1/buckets/{bucket}/batch/put":              allowAnyUser,
+	"POST /v1/buckets/{bucket}/batch/delete":           allowAnyUser,
+	"GET /v1/buckets/{bucket}/indexes":                 allowAnyUser,
+	"GET /v1/buckets/{bucket}/indexes/{index}/items":   allowAnyUser,
+	"PUT /v1/buckets/{bucket}/indexes/{index}":         allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/indexes/{index}":      allowAnyUser,
+	"GET /v1/buckets/{bucket}/counters/{key}":          allowAnyUser,
+	"POST /v1/buckets/{bucket}/counters/{key}":         allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/counters/{key}":       allowAnyUser,
+	"GET /v1/buckets/{bucket}/sets/{key}":              allowAnyUser,
+	"GET /v1/buckets/{bucket}/sets/{key}/{element}":    allowAnyUser,
+	"PUT /v1/buckets/{bucket}/sets/{key}/{element}":    allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/sets/{key}/{element}": allowAnyUser,
+	"GET /v1/buckets/{bucket}/maps/{key}":              allowAnyUser,
+	"GET /v1/buckets/{bucket}/maps/{key}/{field}":      allowAnyUser,
+	"PUT /v1/buckets/{bucket}/maps/{key}/{field}":      allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/maps/{key}/{field}":   allowAnyUser,
+	"GET /v1/buckets/{bucket}/leases/{key}":            allowAnyUser,
+	"POST /v1/buckets/{bucket}/leases/{key}":           allowAnyUser,
+	"PUT /v1/buckets/{bucket}/leases/{key}":            allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/leases/{key}":         allowAnyUser,
+	"POST /v1/transactions/write":                      allowAnyUser,
+	"POST /v1/transactions/get":                        allowAnyUser,
+	"GET /v1/transactions/tokens/{token}":              allowAnyUser,
+	"GET /v1/buckets":                                  allowAnyUser,
+	"GET /v1/buckets/{bucket}":                         allowAnyUser,
+	"PUT /v1/buckets/{bucket}":                         allowAnyUser,
+	"PATCH /v1/buckets/{bucket}":                       allowAnyUser,
+	"DELETE /v1/buckets/{bucket}":                      allowAnyUser,
+	"GET /v1/openapi.json":                             allowAnyUser,
 
-	"POST /": anyUser, // the DynamoDB API; each RPC that it makes is checked against its own rule
+	"POST /": allowAnyUser, // the DynamoDB API; each RPC that it makes is checked against its own rule
 }
 
 // Authorize returns a *DeniedError if user may not make a call. method is a full gRPC method name
@@ -408,5 +408,5 @@ func (r *Permissions) Authorize(user, method string, req any, buckets Buckets) e
 // every request. Authorize accepts a nil request for such a method.
 func RequiresClusterPermission(method string) bool {
 	denied, ok := errors.AsType[*DeniedError](new(Permissions).Authorize("", method, nil, nil))
-	return ok && denied.Missing.Right != 0
+	return ok && denied.Missing.Permission != 0
 }

@@ -14,8 +14,8 @@ import (
 type Peers interface {
 	// Alive reports whether another node is reachable.
 	Alive(ring.NodeID) bool
-	// PullAccess fetches another node's encoded access list (see [Document]).
-	PullAccess(ctx context.Context, from ring.NodeID) ([]byte, error)
+	// FetchAccessList fetches another node's encoded access list (see [Document]).
+	FetchAccessList(ctx context.Context, from ring.NodeID) ([]byte, error)
 }
 
 // SyncerOptions configure a Syncer. All fields are required.
@@ -34,14 +34,14 @@ type Syncer struct {
 	mu      sync.Mutex
 	// fingerprints holds the fingerprint that each live node last advertised.
 	fingerprints map[ring.NodeID]uint64
-	// sharesDocument records whether each node offers its access list to peers, which it signals
+	// servesAccessList records whether each node offers its access list to peers, which it signals
 	// with a nonzero fingerprint. Unlike fingerprints, this map keeps the nodes that are down.
-	sharesDocument map[ring.NodeID]bool
+	servesAccessList map[ring.NodeID]bool
 }
 
 // NewSyncer returns a Syncer, which is idle until Run is called.
 func NewSyncer(o SyncerOptions) *Syncer {
-	s := &Syncer{opts: o, fingerprints: make(map[ring.NodeID]uint64), sharesDocument: make(map[ring.NodeID]bool)}
+	s := &Syncer{opts: o, fingerprints: make(map[ring.NodeID]uint64), servesAccessList: make(map[ring.NodeID]bool)}
 	s.fetcher = propagation.New(propagation.Options{Source: s, Rand: o.Rand, Logger: o.Log})
 	return s
 }
@@ -54,19 +54,19 @@ func (s *Syncer) Run(ctx context.Context) { s.fetcher.Run(ctx) }
 func (s *Syncer) ObserveFingerprint(id ring.NodeID, fingerprint uint64) {
 	s.mu.Lock()
 	old := s.fingerprints[id]
-	s.fingerprints[id], s.sharesDocument[id] = fingerprint, fingerprint != 0
+	s.fingerprints[id], s.servesAccessList[id] = fingerprint, fingerprint != 0
 	s.mu.Unlock()
 	if old != fingerprint && fingerprint != s.Fingerprint() {
 		s.fetcher.Wake()
 	}
 }
 
-// SharesDocument reports whether a node offers its access list to peers, according to the last
+// ServesAccessList reports whether a node offers its access list to peers, according to the last
 // ObserveFingerprint call for that node. known is false if there has been no such call.
-func (s *Syncer) SharesDocument(id ring.NodeID) (shares, known bool) {
+func (s *Syncer) ServesAccessList(id ring.NodeID) (shares, known bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	shares, known = s.sharesDocument[id]
+	shares, known = s.servesAccessList[id]
 	return shares, known
 }
 
@@ -89,7 +89,7 @@ func (s *Syncer) Peers() (peers []propagation.Peer) {
 
 // Fetch fetches another node's access list and merges it into the local one.
 func (s *Syncer) Fetch(ctx context.Context, from ring.NodeID) error {
-	raw, err := s.opts.Peers.PullAccess(ctx, from)
+	raw, err := s.opts.Peers.FetchAccessList(ctx, from)
 	if err != nil {
 		return err
 	}

@@ -15,36 +15,36 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// fleet is a set of nodes that sync their permissions over a network that can be partitioned into
+// syncCluster is a set of nodes that sync their permissions over a network that can be partitioned into
 // two halves.
-type fleet struct {
+type syncCluster struct {
 	nodes       []*Manager
 	syncers     []*Syncer
 	mu          sync.Mutex
 	partitioned bool
 }
 
-func (f *fleet) reaches(i, j int) bool {
+func (f *syncCluster) canReach(i, j int) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return !f.partitioned || i%2 == j%2
 }
 
-func (f *fleet) setPartitioned(cut bool) {
+func (f *syncCluster) setPartitioned(partitioned bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.partitioned = cut
+	f.partitioned = partitioned
 }
 
-// fleetPeers is one node's connection to the rest of a fleet.
-type fleetPeers struct {
-	f    *fleet
+// syncClusterPeers is one node's connection to the rest of a fleet.
+type syncClusterPeers struct {
+	f    *syncCluster
 	self int
 }
 
-func (p fleetPeers) Alive(id ring.NodeID) bool { return p.f.reaches(p.self, int(id[0])-1) }
+func (p syncClusterPeers) Alive(id ring.NodeID) bool { return p.f.canReach(p.self, int(id[0])-1) }
 
-func (p fleetPeers) PullAccess(_ context.Context, from ring.NodeID) ([]byte, error) {
+func (p syncClusterPeers) FetchAccessList(_ context.Context, from ring.NodeID) ([]byte, error) {
 	time.Sleep(20 * time.Millisecond) // simulated latency
 	if !p.Alive(from) {
 		return nil, errors.New("cut off")
@@ -53,9 +53,9 @@ func (p fleetPeers) PullAccess(_ context.Context, from ring.NodeID) ([]byte, err
 }
 
 // pingAll simulates the pings that node i sends to all others, every two seconds and after a change.
-func (f *fleet) pingAll(i int) {
+func (f *syncCluster) pingAll(i int) {
 	for j := range f.nodes {
-		if i != j && f.reaches(i, j) {
+		if i != j && f.canReach(i, j) {
 			f.syncers[j].ObserveFingerprint(ring.NodeID{byte(i + 1)}, f.nodes[i].Fingerprint())
 			f.syncers[i].ObserveFingerprint(ring.NodeID{byte(j + 1)}, f.nodes[j].Fingerprint())
 		}
@@ -68,7 +68,7 @@ func (f *fleet) pingAll(i int) {
 func TestRevocationsSpread(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 60
-		f := &fleet{}
+		f := &syncCluster{}
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		defer running.Wait()
@@ -82,7 +82,7 @@ func TestRevocationsSpread(t *testing.T) {
 			f.nodes = append(f.nodes, m)
 			f.syncers = append(f.syncers, NewSyncer(SyncerOptions{
 				Manager: m, Log: slog.New(slog.DiscardHandler), Rand: rand.New(rand.NewPCG(uint64(i), 1)),
-				Peers: fleetPeers{f, i},
+				Peers: syncClusterPeers{f, i},
 			}))
 		}
 		for i := range nodes {
@@ -97,7 +97,7 @@ func TestRevocationsSpread(t *testing.T) {
 		grant := &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW}
 		allowed := func() (n int) {
 			for _, m := range f.nodes {
-				if m.Permissions().Allows("app", Requirement{Right: pb.Right_RIGHT_VIEW}) {
+				if m.Permissions().Allows("app", Requirement{Permission: pb.Right_RIGHT_VIEW}) {
 					n++
 				}
 			}

@@ -66,9 +66,9 @@ func digestPassword(password secret.Text, stored passwordState) passwordDigest {
 	return sha256.Sum256(fmt.Appendf(nil, "%x %s", salt, password.Reveal()))
 }
 
-// isRepeat reports whether src is retrying its most recent wrong password. Such an attempt teaches
+// isSameWrongPassword reports whether src is retrying its most recent wrong password. Such an attempt teaches
 // a password guesser nothing new and does not count as a failure.
-func (g *loginThrottle) isRepeat(src loginSource, digest passwordDigest) bool {
+func (g *loginThrottle) isSameWrongPassword(src loginSource, digest passwordDigest) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	f, failed := g.failures[src]

@@ -34,7 +34,7 @@ const (
 // Errors from issuing and verifying tokens.
 var (
 	ErrNoKeys            = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
-	ErrTokenTTL          = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
+	ErrInvalidTokenTTL   = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
 	ErrTokenChainTooLong = fmt.Errorf("the token used for this request is the last in a chain of %d tokens "+
 		"and cannot create another; log in again, or connect with a certificate", maxTokenAncestors+1)
 	errUnknownToken = errors.New(
@@ -98,7 +98,7 @@ func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Dur
 		return Token{}, err
 	}
 	if ttl < time.Second || ttl > MaxTokenTTL {
-		return Token{}, ErrTokenTTL
+		return Token{}, ErrInvalidTokenTTL
 	}
 	p := m.current.Load()
 	var ancestors []byte
@@ -141,8 +141,8 @@ func (p *accessListView) issueToken(user string, ancestors []byte, expires, now 
 	return Token{t.keys.signToken(payload), time.UnixMilli(expires.UnixMilli()), t.id()}, nil
 }
 
-// TokenExpires returns the expiration time of a token that VerifyToken has accepted.
-func TokenExpires(text string) time.Time {
+// TokenExpiry returns the expiration time of a token that VerifyToken has accepted.
+func TokenExpiry(text string) time.Time {
 	var claims pb.TokenClaims
 	raw, err := tokenEncoding.DecodeString(strings.TrimPrefix(text, TokenPrefix))
 	if err != nil || len(raw) < sha256.Size || proto.Unmarshal(raw[:len(raw)-sha256.Size], &claims) != nil {

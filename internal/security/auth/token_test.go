@@ -85,9 +85,9 @@ func TestTokensExpire(t *testing.T) {
 	}
 }
 
-// TestTokensAndKeys checks that tokens expire a grace period after their key is replaced,
+// TestTokensExpireAfterKeyRotation checks that tokens expire a grace period after their key is replaced,
 // regardless of other keys that nodes have created since.
-func TestTokensAndKeys(t *testing.T) {
+func TestTokensExpireAfterKeyRotation(t *testing.T) {
 	var clock causal.HLC
 	m := newManager(t, 1, &clock, nil)
 	if err := m.RotateKeys(noon, rand.Reader); err != nil {
@@ -124,7 +124,7 @@ func TestRevokedTokens(t *testing.T) {
 	var clock causal.HLC
 	a := newManagerWithKey(t, 1, &clock)
 	b := newManager(t, 2, &clock, nil)
-	both := func() {
+	syncBoth := func() {
 		t.Helper()
 		for range 2 {
 			if err := b.Merge(a.EncodedDocument()); err != nil {
@@ -133,7 +133,7 @@ func TestRevokedTokens(t *testing.T) {
 			a, b = b, a
 		}
 	}
-	both()
+	syncBoth()
 	before, other := a.mustToken(t, "app", noon, time.Hour), a.mustToken(t, "ann", noon, time.Hour)
 	b.wantTokenUser(t, "made by another node", before, noon, "app")
 	a.mustGrantOrRevoke(t, true, &pb.Grant{To: "app", Right: pb.Right_RIGHT_VIEW})
@@ -147,7 +147,7 @@ func TestRevokedTokens(t *testing.T) {
 	b.wantTokenUser(t, "revocation not yet received", late, noon, "app")
 	after := a.mustToken(t, "app", noon, time.Hour)
 	b.wantTokenUser(t, "made by a node that knows more", after, noon, "app")
-	both()
+	syncBoth()
 	for _, m := range []*Manager{a, b} {
 		m.wantTokenUser(t, "issued by a node unaware of the revocation", late, noon, "")
 		m.wantTokenUser(t, "made since", after, noon, "app")

@@ -32,10 +32,10 @@ const (
 	NodeCertFile  = "node.crt"
 	NodeKeyFile   = "node.key"
 	JoinTokenFile = "join.token"
-	// SecretCertFile and SecretKeyFile are the names in a Kubernetes TLS Secret, as cert-manager
+	// KubernetesCertFile and KubernetesKeyFile are the names in a Kubernetes TLS Secret, as cert-manager
 	// creates it. They are alternatives to NodeCertFile and NodeKeyFile.
-	SecretCertFile = "tls.crt"
-	SecretKeyFile  = "tls.key"
+	KubernetesCertFile = "tls.crt"
+	KubernetesKeyFile  = "tls.key"
 )
 
 const (
@@ -84,7 +84,7 @@ type Manager struct {
 
 // certState is the immutable result of loading the directory once.
 type certState struct {
-	files      dirFiles
+	files      certDirContents
 	trust      identity.TrustPolicy // verifies the certificates of nodes and clients
 	nodeCert   tls.Certificate
 	caExpires  time.Time   // earliest expiration among the CAs in nodeCert's chain
@@ -92,9 +92,9 @@ type certState struct {
 	enrollment *enrollment // nil unless another node issued the certificate
 }
 
-// dirFiles holds the contents of ca.crt, ca.key, node.crt, node.key and join.token, in that order.
+// certDirContents holds the contents of ca.crt, ca.key, node.crt, node.key and join.token, in that order.
 // A missing file is nil.
-type dirFiles [5][]byte
+type certDirContents [5][]byte
 
 // Open loads the certificate directory. With a join token, it retries until another node signs the
 // certificate, ctx is done or the token expires.
@@ -153,7 +153,7 @@ func (k *Manager) Reload(ctx context.Context) (changed bool, err error) {
 		return false, err
 	}
 	if old.enrollment != nil && files.needsIssuer() {
-		return k.reloadEnrolled(ctx, old.enrollment, files)
+		return k.reloadEnrolledCert(ctx, old.enrollment, files)
 	}
 	same := true
 	for i := range files {
@@ -170,14 +170,14 @@ func (k *Manager) Reload(ctx context.Context) (changed bool, err error) {
 	return true, nil
 }
 
-// reloadEnrolled implements Reload for a node whose certificate is issued by another node. It
+// reloadEnrolledCert implements Reload for a node whose certificate is issued by another node. It
 // renews the certificate if necessary, or redeems a new join token (files[4]).
-func (k *Manager) reloadEnrolled(ctx context.Context, current *enrollment, files dirFiles) (changed bool, err error) {
+func (k *Manager) reloadEnrolledCert(ctx context.Context, current *enrollment, files certDirContents) (changed bool, err error) {
 	next, err := k.refreshEnrollment(ctx, current, files[4])
 	if next.tokenHash == current.tokenHash && next.Encode() == current.Encode() {
 		return false, err
 	}
-	m, loadErr := k.loadEnrolled(files, next)
+	m, loadErr := k.loadEnrolledCert(files, next)
 	if loadErr != nil {
 		return false, loadErr
 	}
@@ -188,7 +188,7 @@ func (k *Manager) reloadEnrolled(ctx context.Context, current *enrollment, files
 // Expires returns the expiration time of the node's certificate.
 func (k *Manager) Expires() time.Time { return k.current.Load().nodeCert.Leaf.NotAfter }
 
-func (k *Manager) readDir() (files dirFiles, err error) {
+func (k *Manager) readDir() (files certDirContents, err error) {
 	for i, name := range []string{CACertFile, CAKeyFile, NodeCertFile, NodeKeyFile, JoinTokenFile} {
 		read := os.ReadFile
 		if name == CAKeyFile || name == NodeKeyFile {
@@ -207,34 +207,34 @@ func (k *Manager) readDir() (files dirFiles, err error) {
 
 // readKubernetesKeyPair reads tls.crt and tls.key. Both results are nil if tls.crt does not exist.
 func readKubernetesKeyPair(dir string) (cert, key []byte, err error) {
-	if cert, err = os.ReadFile(filepath.Join(dir, SecretCertFile)); errors.Is(err, os.ErrNotExist) {
+	if cert, err = os.ReadFile(filepath.Join(dir, KubernetesCertFile)); errors.Is(err, os.ErrNotExist) {
 		return nil, nil, nil
 	}
 	if err == nil {
-		key, err = identity.ReadSecret(filepath.Join(dir, SecretKeyFile))
+		key, err = identity.ReadSecret(filepath.Join(dir, KubernetesKeyFile))
 	}
 	if err == nil {
 		_, err = tls.X509KeyPair(cert, key)
 	}
 	if err != nil {
-		return nil, nil, fmt.Errorf("%s and %s: %w", SecretCertFile, SecretKeyFile, err)
+		return nil, nil, fmt.Errorf("%s and %s: %w", KubernetesCertFile, KubernetesKeyFile, err)
 	}
 	return cert, key, nil
 }
 
 // needsIssuer reports whether this node must get its certificate from another node, because the
 // directory has no ca.key, node.crt or node.key.
-func (f dirFiles) needsIssuer() bool { return f[1] == nil && f[2] == nil && f[3] == nil }
+func (f certDirContents) needsIssuer() bool { return f[1] == nil && f[2] == nil && f[3] == nil }
 
 // load builds a certState from the files, issuing or requesting a certificate if necessary.
-func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) {
+func (k *Manager) load(ctx context.Context, files certDirContents) (*certState, error) {
 	authorityCert, authorityKey, cert, key := files[0], files[1], files[2], files[3]
 	if files.needsIssuer() {
 		if h, err := k.loadOrEnroll(ctx, files[4]); h != nil || err != nil {
 			if err != nil {
 				return nil, err
 			}
-			return k.loadEnrolled(files, h)
+			return k.loadEnrolledCert(files, h)
 		}
 	}
 	if authorityCert == nil {
@@ -273,10 +273,10 @@ func (k *Manager) load(ctx context.Context, files dirFiles) (*certState, error) 
 	return m, k.saveEnrollment(nil)
 }
 
-// loadEnrolled builds a certState from credentials that another node issued (an enrollment) and
+// loadEnrolledCert builds a certState from credentials that another node issued (an enrollment) and
 // persists the enrollment.
-func (k *Manager) loadEnrolled(files dirFiles, h *enrollment) (*certState, error) {
-	trust, err := k.parseTrustPolicy(h.Authorities)
+func (k *Manager) loadEnrolledCert(files certDirContents, h *enrollment) (*certState, error) {
+	trust, err := k.parseTrustPolicy(h.CACerts)
 	if err != nil {
 		return nil, err
 	}

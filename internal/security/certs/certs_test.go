@@ -15,8 +15,8 @@ import (
 
 var noon = time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC)
 
-// directory is a node's certificate directory, with the files of a new CA.
-type directory struct {
+// testCertDir is a node's certificate directory, with the files of a new CA.
+type testCertDir struct {
 	t    *testing.T
 	path string
 	ca   identity.KeyPair
@@ -28,19 +28,19 @@ type directory struct {
 	signingManager *Manager
 }
 
-func newDirectory(t *testing.T) *directory {
+func newTestCertDir(t *testing.T) *testCertDir {
 	t.Helper()
 	ca, err := identity.NewAuthority("shop", noon)
 	if err != nil {
 		t.Fatal(err)
 	}
-	d := &directory{t: t, path: t.TempDir(), ca: ca, now: noon, meta: map[string][]byte{}}
+	d := &testCertDir{t: t, path: t.TempDir(), ca: ca, now: noon, meta: map[string][]byte{}}
 	d.write(CACertFile, ca.Cert)
 	d.write(CAKeyFile, ca.Key)
 	return d
 }
 
-func (d *directory) write(name string, text []byte) {
+func (d *testCertDir) write(name string, text []byte) {
 	d.t.Helper()
 	path := filepath.Join(d.path, name)
 	if text == nil {
@@ -54,37 +54,37 @@ func (d *directory) write(name string, text []byte) {
 	}
 }
 
-func (d *directory) issue(n identity.Name, life time.Duration) identity.KeyPair {
+func (d *testCertDir) issue(n identity.Name, ttl time.Duration) identity.KeyPair {
 	d.t.Helper()
 	a, err := identity.LoadAuthority(d.ca.Cert, d.ca.Key)
 	if err != nil {
 		d.t.Fatal(err)
 	}
-	pair, err := a.Issue(n, nil, d.now, life)
+	pair, err := a.Issue(n, nil, d.now, ttl)
 	if err != nil {
 		d.t.Fatal(err)
 	}
 	return pair
 }
 
-func (d *directory) open() (*Manager, error) { return Open(d.t.Context(), d.options()) }
+func (d *testCertDir) openManager() (*Manager, error) { return Open(d.t.Context(), d.options()) }
 
-func (d *directory) options() Options {
+func (d *testCertDir) options() Options {
 	return Options{
 		Dir: d.path, Cluster: "shop", Node: "n4", Now: func() time.Time { return d.now }, Log: slog.New(slog.DiscardHandler),
 		Store: d, Issuers: d,
 	}
 }
 
-func (d *directory) Meta(name string) ([]byte, error)        { return d.meta[name], nil }
-func (d *directory) SetMeta(name string, value []byte) error { d.meta[name] = value; return nil }
-func (d *directory) Addrs() []string                         { return d.issuers }
+func (d *testCertDir) Meta(name string) ([]byte, error)        { return d.meta[name], nil }
+func (d *testCertDir) SetMeta(name string, value []byte) error { d.meta[name] = value; return nil }
+func (d *testCertDir) Addrs() []string                         { return d.issuers }
 
-func (d *directory) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (d *testCertDir) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-func node(name string) identity.Name {
+func nodeIdentity(name string) identity.Name {
 	return identity.Name{Cluster: "shop", Kind: identity.Node, Name: name}
 }
 
@@ -92,61 +92,61 @@ func node(name string) identity.Name {
 func TestDirectories(t *testing.T) {
 	for _, c := range []struct {
 		name    string
-		prepare func(*directory)
+		prepare func(*testCertDir)
 		want    string // part of the error, or empty for success
 	}{
-		{"with the CA's key", func(*directory) {}, ""},
-		{"with a certificate", func(d *directory) {
-			pair := d.issue(node("n4"), time.Hour)
+		{"with the CA's key", func(*testCertDir) {}, ""},
+		{"with a certificate", func(d *testCertDir) {
+			pair := d.issue(nodeIdentity("n4"), time.Hour)
 			d.write(CAKeyFile, nil)
 			d.write(NodeCertFile, pair.Cert)
 			d.write(NodeKeyFile, pair.Key)
 		}, ""},
-		{"one certificate for all", func(d *directory) {
-			pair := d.issue(node(identity.WildcardName), time.Hour)
+		{"one certificate for all", func(d *testCertDir) {
+			pair := d.issue(nodeIdentity(identity.WildcardName), time.Hour)
 			d.write(NodeCertFile, pair.Cert)
 			d.write(NodeKeyFile, pair.Key)
 		}, ""},
-		{"a Kubernetes TLS Secret", func(d *directory) {
-			pair := d.issue(node(identity.WildcardName), time.Hour)
+		{"a Kubernetes TLS Secret", func(d *testCertDir) {
+			pair := d.issue(nodeIdentity(identity.WildcardName), time.Hour)
 			d.write(CAKeyFile, nil)
-			d.write(SecretCertFile, pair.Cert)
-			d.write(SecretKeyFile, pair.Key)
+			d.write(KubernetesCertFile, pair.Cert)
+			d.write(KubernetesKeyFile, pair.Key)
 		}, ""},
-		{"tls.crt without tls.key", func(d *directory) {
+		{"tls.crt without tls.key", func(d *testCertDir) {
 			d.write(CAKeyFile, nil)
-			d.write(SecretCertFile, d.issue(node("n4"), time.Hour).Cert)
+			d.write(KubernetesCertFile, d.issue(nodeIdentity("n4"), time.Hour).Cert)
 		}, "tls.crt and tls.key: "},
-		{"an unrelated tls.crt beside the CA key", func(d *directory) { d.write(SecretCertFile, d.ca.Cert) }, ""},
-		{"empty", func(d *directory) { d.path = t.TempDir() }, "ca.crt is missing; create a certificate directory with starling cert init"},
-		{"a client's", func(d *directory) { d.write(CAKeyFile, nil) }, "provide either node.crt and node.key, or ca.key"},
-		{"half a pair", func(d *directory) { d.write(NodeCertFile, d.ca.Cert) }, "are required together"},
-		{"keys of two pairs", func(d *directory) {
-			d.write(NodeCertFile, d.issue(node("n4"), time.Hour).Cert)
-			d.write(NodeKeyFile, d.issue(node("n4"), time.Hour).Key)
+		{"an unrelated tls.crt beside the CA key", func(d *testCertDir) { d.write(KubernetesCertFile, d.ca.Cert) }, ""},
+		{"empty", func(d *testCertDir) { d.path = t.TempDir() }, "ca.crt is missing; create a certificate directory with starling cert init"},
+		{"a client's", func(d *testCertDir) { d.write(CAKeyFile, nil) }, "provide either node.crt and node.key, or ca.key"},
+		{"half a pair", func(d *testCertDir) { d.write(NodeCertFile, d.ca.Cert) }, "are required together"},
+		{"keys of two pairs", func(d *testCertDir) {
+			d.write(NodeCertFile, d.issue(nodeIdentity("n4"), time.Hour).Cert)
+			d.write(NodeKeyFile, d.issue(nodeIdentity("n4"), time.Hour).Key)
 		}, "node.crt and node.key: "},
-		{"another node's", func(d *directory) {
-			pair := d.issue(node("n5"), time.Hour)
+		{"another node's", func(d *testCertDir) {
+			pair := d.issue(nodeIdentity("n5"), time.Hour)
 			d.write(NodeCertFile, pair.Cert)
 			d.write(NodeKeyFile, pair.Key)
 		}, `other nodes would reject node n4: the certificate was issued to node "n5"`},
-		{"expired", func(d *directory) {
-			pair := d.issue(node("n4"), time.Hour)
+		{"expired", func(d *testCertDir) {
+			pair := d.issue(nodeIdentity("n4"), time.Hour)
 			d.write(NodeCertFile, pair.Cert)
 			d.write(NodeKeyFile, pair.Key)
 			d.now = d.now.Add(2 * time.Hour)
 		}, "expired at 2030-01-02T13:00:00Z"},
-		{"garbage", func(d *directory) { d.write(CACertFile, []byte("garbage")) }, "ca.crt: no PEM-encoded certificate found"},
-		{"a world-readable key", func(d *directory) {
+		{"garbage", func(d *testCertDir) { d.write(CACertFile, []byte("garbage")) }, "ca.crt: no PEM-encoded certificate found"},
+		{"a world-readable key", func(d *testCertDir) {
 			if err := os.Chmod(filepath.Join(d.path, CAKeyFile), 0o644); err != nil {
 				t.Fatal(err)
 			}
 		}, "run chmod o="},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			d := newDirectory(t)
+			d := newTestCertDir(t)
 			c.prepare(d)
-			_, err := d.open()
+			_, err := d.openManager()
 			if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
@@ -156,25 +156,25 @@ func TestDirectories(t *testing.T) {
 
 // A node renews its own certificate, and keeps using the old one while renewal fails.
 func TestRenewal(t *testing.T) {
-	d := newDirectory(t)
-	k, err := d.open()
+	d := newTestCertDir(t)
+	k, err := d.openManager()
 	if err != nil {
 		t.Fatal(err)
 	}
-	look := func(after time.Duration, want bool) {
+	checkReload := func(after time.Duration, want bool) {
 		t.Helper()
 		d.now = noon.Add(after)
 		if changed, err := k.Reload(t.Context()); err != nil || changed != want {
 			t.Errorf("after %v: changed %v, %v", after, changed, err)
 		}
 	}
-	look(0, false)
-	look(renewAfter-time.Second, false)
-	look(renewAfter, true)
+	checkReload(0, false)
+	checkReload(renewAfter-time.Second, false)
+	checkReload(renewAfter, true)
 	if want := noon.Add(renewAfter + selfIssuedTTL); !k.Expires().Equal(want) {
 		t.Errorf("it expires at %v, want %v", k.Expires(), want)
 	}
-	look(renewAfter, false)
+	checkReload(renewAfter, false)
 	d.write(CAKeyFile, []byte("garbage"))
 	if changed, err := k.Reload(t.Context()); err == nil || changed {
 		t.Errorf("a broken key: changed %v, %v", changed, err)
@@ -183,21 +183,21 @@ func TestRenewal(t *testing.T) {
 		t.Errorf("then it expires at %v", k.Expires())
 	}
 	d.write(CAKeyFile, d.ca.Key)
-	look(renewAfter+time.Hour, false)
+	checkReload(renewAfter+time.Hour, false)
 }
 
 // Replaced certificate files take effect without a restart.
 func TestReplacedFiles(t *testing.T) {
-	d := newDirectory(t)
+	d := newTestCertDir(t)
 	d.write(CAKeyFile, nil)
-	pair := d.issue(node("n4"), time.Hour)
+	pair := d.issue(nodeIdentity("n4"), time.Hour)
 	d.write(NodeCertFile, pair.Cert)
 	d.write(NodeKeyFile, pair.Key)
-	k, err := d.open()
+	k, err := d.openManager()
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair = d.issue(node("n4"), 3*time.Hour)
+	pair = d.issue(nodeIdentity("n4"), 3*time.Hour)
 	d.write(NodeCertFile, pair.Cert)
 	if changed, err := k.Reload(t.Context()); err == nil || changed { // the key is still the old one
 		t.Errorf("half replaced: changed %v, %v", changed, err)

@@ -34,11 +34,11 @@ const (
 	// starts after two thirds of the lifetime, so the issuers may be unavailable for the last
 	// third.
 	issuedCertTTL = 90 * 24 * time.Hour
-	// MaxTokenTTL is the maximum lifetime of a join token, and thus of the certificate inside it.
+	// MaxJoinTokenTTL is the maximum lifetime of a join token, and thus of the certificate inside it.
 	// The signing node uses this short lifetime to distinguish a join token's certificate from a
 	// regular one. The difference matters if the requester has the name of a removed node: it may
 	// enroll with a join token, but may not renew a regular certificate.
-	MaxTokenTTL = 7 * 24 * time.Hour
+	MaxJoinTokenTTL = 7 * 24 * time.Hour
 	// signTimeout limits the signing exchange with one issuer.
 	signTimeout = 5 * time.Second
 	// signRetryInterval is the delay between attempts of a node that has no certificate yet.
@@ -209,7 +209,7 @@ func (k *Manager) renewTicket(ctx context.Context, t identity.Ticket) (identity.
 	failure, numOtherCA := &noIssuerError{}, 0
 	var outdatedErr error
 	tried := map[string]bool{}
-	for _, addr := range slices.Concat(t.Addrs, k.opts.Issuers.Addrs()) {
+	for _, addr := range slices.Concat(t.IssuerAddrs, k.opts.Issuers.Addrs()) {
 		if addr == "" || tried[addr] {
 			continue
 		}
@@ -261,13 +261,13 @@ func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.T
 	cluster := pb.NewClusterClient(conn)
 	reply, err := cluster.Sign(ctx, &pb.SignRequest{})
 	next := t
-	if err == nil && !reply.GetOutdated() && (reply.GetRenew() || !bytes.Equal(reply.GetAuthorities(), t.Authorities)) {
+	if err == nil && !reply.GetOutdated() && (reply.GetRenew() || !bytes.Equal(reply.GetAuthorities(), t.CACerts)) {
 		var public []byte
 		if next.Key, public, err = identity.NewKey(); err != nil {
 			return t, err
 		}
 		reply, err = cluster.Sign(ctx, &pb.SignRequest{PublicKey: public})
-		next.Cert, next.Authorities = reply.GetCertificate(), reply.GetAuthorities()
+		next.Cert, next.CACerts = reply.GetCertificate(), reply.GetAuthorities()
 	}
 	switch {
 	case err != nil:
@@ -275,7 +275,7 @@ func (k *Manager) renewTicketFrom(ctx context.Context, addr string, t identity.T
 	case reply.GetOutdated():
 		return t, &outdatedCAError{k.newJoinTokenAdvice()}
 	}
-	if err := k.verifyIssued(next, t.Authorities); err != nil {
+	if err := k.verifyIssued(next, t.CACerts); err != nil {
 		return t, fmt.Errorf("%s: %w", addr, err)
 	}
 	return next, nil
@@ -304,7 +304,7 @@ func (k *Manager) dial(ctx context.Context, addr string, t identity.Ticket) (net
 	if err != nil {
 		return nil, nil, err
 	}
-	trust, err := k.parseTrustPolicy(t.Authorities)
+	trust, err := k.parseTrustPolicy(t.CACerts)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -14,9 +14,9 @@ import (
 type Validity struct {
 	// Expires is the expiration time of the node's certificate.
 	Expires time.Time
-	// Renews is when automatic renewal is due. It is zero if the certificate comes from a file, or
+	// RenewAt is when automatic renewal is due. It is zero if the certificate comes from a file, or
 	// if it expires together with its CA, so that a renewal would not extend it.
-	Renews time.Time
+	RenewAt time.Time
 	// CAExpires is the earliest expiration time among the CA certificates in the chain. It can
 	// precede Expires if another tool issued the certificate.
 	CAExpires time.Time
@@ -29,9 +29,9 @@ func (k *Manager) Validity() Validity {
 	switch {
 	case !v.Expires.Before(v.CAExpires):
 	case s.enrollment != nil:
-		v.Renews = v.Expires.Add(-issuedCertTTL / 3)
+		v.RenewAt = v.Expires.Add(-issuedCertTTL / 3)
 	case !s.issuedAt.IsZero():
-		v.Renews = s.issuedAt.Add(renewAfter)
+		v.RenewAt = s.issuedAt.Add(renewAfter)
 	}
 	return v
 }
@@ -68,7 +68,7 @@ func (k *Manager) TrustedCAs() (fingerprints []string) {
 	s := k.current.Load()
 	text := s.files[0]
 	if s.enrollment != nil {
-		text = s.enrollment.Authorities
+		text = s.enrollment.CACerts
 	}
 	roots, _ := identity.ParseCertificates(text) // the same text was parsed when it was loaded
 	for _, root := range roots {

@@ -14,28 +14,28 @@ import (
 
 const day = 24 * time.Hour
 
-func mustOpen(d *directory) *Manager {
+func mustOpen(d *testCertDir) *Manager {
 	d.t.Helper()
-	k, err := d.open()
+	k, err := d.openManager()
 	if err != nil {
 		d.t.Fatal(err)
 	}
 	return k
 }
 
-// Self-issued and enrolled certificates must be renewed at Validity().Renews, 30 days before they
+// Self-issued and enrolled certificates must be renewed at Validity().RenewAt, 30 days before they
 // expire.
 func TestValidityOfRenewedCertificates(t *testing.T) {
-	issuer := newDirectory(t)
-	enrolled := newJoiningDirectory(t, issuer.token(node("n4"), issuer.serve()))
+	issuer := newTestCertDir(t)
+	enrolled := newJoiningDirectory(t, issuer.joinToken(nodeIdentity("n4"), issuer.startSignServer()))
 	managers := map[string]*Manager{"self-issued": issuer.signingManager, "enrolled": mustOpen(enrolled)}
 	for now := noon; now.Before(noon.Add(130 * day)); now = now.Add(4*day + time.Hour) {
 		issuer.now, enrolled.now = now, now
 		for name, k := range managers {
-			due := now.After(k.Validity().Renews)
+			due := now.After(k.Validity().RenewAt)
 			changed, err := k.Reload(t.Context())
 			v := k.Validity()
-			if err != nil || changed != due || v.Expires.Sub(v.Renews) != 30*day || v.Renews.Before(now) {
+			if err != nil || changed != due || v.Expires.Sub(v.RenewAt) != 30*day || v.RenewAt.Before(now) {
 				t.Fatalf("%s at %v: due %t, renewed %t, %+v, %v", name, now, due, changed, v, err)
 			}
 		}
@@ -48,10 +48,10 @@ func TestValidityOfRenewedCertificates(t *testing.T) {
 
 // A certificate that expires with its CA is never due for renewal.
 func TestValidityNearCAExpiry(t *testing.T) {
-	d := newDirectory(t)
+	d := newTestCertDir(t)
 	caExpires := mustOpen(d).Validity().CAExpires
 	d.now = caExpires.Add(-10 * day)
-	if v := mustOpen(d).Validity(); !v.Expires.Equal(caExpires) || !v.Renews.IsZero() {
+	if v := mustOpen(d).Validity(); !v.Expires.Equal(caExpires) || !v.RenewAt.IsZero() {
 		t.Errorf("got %+v, want expiration at %v and no renewal", v, caExpires)
 	}
 }
@@ -59,8 +59,8 @@ func TestValidityNearCAExpiry(t *testing.T) {
 // A certificate issued by another tool may outlive its CA, so Validity must report the CA's
 // expiration. It must ignore trusted CAs that are not in the certificate's chain.
 func TestValidityOfFixedCertificate(t *testing.T) {
-	d := newDirectory(t)
-	pair := d.issue(node("n4"), 90*day)
+	d := newTestCertDir(t)
+	pair := d.issue(nodeIdentity("n4"), 90*day)
 	d.write(CAKeyFile, nil)
 	d.write(NodeCertFile, pair.Cert)
 	d.write(NodeKeyFile, pair.Key)
@@ -82,12 +82,12 @@ func TestValidityOfFixedCertificate(t *testing.T) {
 		soon    bool
 	}{
 		"own CA":       {expiringSoon(d.ca), true},
-		"unrelated CA": {slices.Concat(expiringSoon(newDirectory(t).ca), d.ca.Cert), false},
+		"unrelated CA": {slices.Concat(expiringSoon(newTestCertDir(t).ca), d.ca.Cert), false},
 		"extended CA":  {slices.Concat(expiringSoon(d.ca), d.ca.Cert), false},
 	} {
 		d.write(CACertFile, test.trusted)
 		v := mustOpen(d).Validity()
-		if v.CAExpires.Equal(noon.Add(5*day)) != test.soon || !v.Expires.Equal(noon.Add(90*day)) || !v.Renews.IsZero() {
+		if v.CAExpires.Equal(noon.Add(5*day)) != test.soon || !v.Expires.Equal(noon.Add(90*day)) || !v.RenewAt.IsZero() {
 			t.Errorf("%s: got %+v, want an expiring CA: %t", name, v, test.soon)
 		}
 	}

@@ -14,9 +14,9 @@ import (
 )
 
 var (
-	noon = time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC)
-	n4   = Name{"shop", Node, "n4"}
-	app  = Name{"shop", User, "app"}
+	noon    = time.Date(2030, 1, 2, 12, 0, 0, 0, time.UTC)
+	nodeN4  = Name{"shop", Node, "n4"}
+	userApp = Name{"shop", User, "app"}
 )
 
 func newAuthority(t *testing.T, cluster string) (*Authority, *x509.CertPool) {
@@ -57,25 +57,25 @@ func TestTrustPolicyVerify(t *testing.T) {
 		return TrustPolicy{Roots: roots, Cluster: "shop", Now: func() time.Time { return noon.Add(after) }}
 	}
 	for _, c := range []struct {
-		name  string
-		shown []*x509.Certificate
-		kind  Kind
-		after time.Duration
-		want  string // substring of the expected error; empty for success
+		name      string
+		presented []*x509.Certificate
+		kind      Kind
+		after     time.Duration
+		want      string // substring of the expected error; empty for success
 	}{
-		{"node", ours.mustIssue(t, n4, "10.0.0.4", "n4.example.com"), Node, 0, ""},
-		{"user", ours.mustIssue(t, app), User, 0, ""},
+		{"node", ours.mustIssue(t, nodeN4, "10.0.0.4", "n4.example.com"), Node, 0, ""},
+		{"user", ours.mustIssue(t, userApp), User, 0, ""},
 		{"all nodes", ours.mustIssue(t, Name{"shop", Node, WildcardName}), Node, 0, ""},
-		{"with a clock that is behind", ours.mustIssue(t, n4), Node, -59 * time.Minute, ""},
+		{"with a clock that is behind", ours.mustIssue(t, nodeN4), Node, -59 * time.Minute, ""},
 		{"nobody", nil, Node, 0, "no certificate"},
-		{"user as node", ours.mustIssue(t, app), Node, 0, `belongs to user "app", but a node certificate is required`},
-		{"node as user", ours.mustIssue(t, n4), User, 0, `belongs to node "n4", but a user certificate is required`},
-		{"other CA", theirs.mustIssue(t, n4), Node, 0, "not signed by a CA in ca.crt"},
+		{"user as node", ours.mustIssue(t, userApp), Node, 0, `belongs to user "app", but a node certificate is required`},
+		{"node as user", ours.mustIssue(t, nodeN4), User, 0, `belongs to node "n4", but a user certificate is required`},
+		{"other CA", theirs.mustIssue(t, nodeN4), Node, 0, "not signed by a CA in ca.crt"},
 		{"other cluster", ours.mustIssue(t, Name{"test", Node, "n4"}), Node, 0, `for cluster "test", expected "shop"`},
-		{"expired", ours.mustIssue(t, n4), Node, 25 * time.Hour, "expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z"},
-		{"not yet valid", ours.mustIssue(t, n4), Node, -2 * time.Hour, "check the clocks of both machines"},
+		{"expired", ours.mustIssue(t, nodeN4), Node, 25 * time.Hour, "expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z"},
+		{"not yet valid", ours.mustIssue(t, nodeN4), Node, -2 * time.Hour, "check the clocks of both machines"},
 	} {
-		holder, err := at(c.after).Verify(c.shown, c.kind)
+		holder, err := at(c.after).Verify(c.presented, c.kind)
 		switch {
 		case c.want == "" && err != nil:
 			t.Errorf("%s: %v", c.name, err)
@@ -89,7 +89,7 @@ func TestTrustPolicyVerify(t *testing.T) {
 
 // A certificate from the trusted CA must not be able to impersonate another identity through a
 // crafted URI or its common name.
-func TestNamesOfCertificates(t *testing.T) {
+func TestNameFromCertificate(t *testing.T) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		t.Fatal(err)
@@ -98,9 +98,9 @@ func TestNamesOfCertificates(t *testing.T) {
 		uris []string
 		want Name
 	}{
-		{[]string{"starling://shop/node/n4"}, n4},
-		{[]string{"starling://shop/user/app"}, app},
-		{[]string{"spiffe://example.com/app", "starling://shop/user/app"}, app},
+		{[]string{"starling://shop/node/n4"}, nodeN4},
+		{[]string{"starling://shop/user/app"}, userApp},
+		{[]string{"spiffe://example.com/app", "starling://shop/user/app"}, userApp},
 		{[]string{"starling://My_Shop.eu/user/a.b-c_D"}, Name{"My_Shop.eu", User, "a.b-c_D"}},
 		{nil, Name{}},
 		{[]string{"starling://shop/user/app", "starling://shop/user/admin"}, Name{}},
@@ -141,13 +141,13 @@ func TestNamesOfCertificates(t *testing.T) {
 	}
 }
 
-func TestCovers(t *testing.T) {
+func TestNameMatchesNode(t *testing.T) {
 	for _, c := range []struct {
 		of   Name
 		node string
 		want bool
 	}{
-		{n4, "n4", true}, {n4, "n5", false}, {n4, "", false}, {Name{"shop", Node, WildcardName}, "n5", true},
+		{nodeN4, "n4", true}, {nodeN4, "n5", false}, {nodeN4, "", false}, {Name{"shop", Node, WildcardName}, "n5", true},
 		{Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
 	} {
 		if c.of.MatchesNode(c.node) != c.want {
@@ -156,7 +156,7 @@ func TestCovers(t *testing.T) {
 	}
 }
 
-func TestInvalidNames(t *testing.T) {
+func TestAuthorityRejectsInvalidNames(t *testing.T) {
 	a, _ := newAuthority(t, "shop")
 	for _, n := range []Name{
 		{"shop", User, ""}, {"shop", User, "*"}, {"shop", User, "a b"}, {"shop", User, "a/b"}, {"shop", User, "é"}, {"", User, "a"}, {"a..b", User, "a"},

@@ -106,7 +106,7 @@ func (a *Authority) Issue(n Name, hosts []string, now time.Time, ttl time.Durati
 	if err != nil {
 		return KeyPair{}, fmt.Errorf("failed to generate a key: %w", err)
 	}
-	cert, err := a.certify(n, hosts, &key.PublicKey, now, ttl)
+	cert, err := a.signCertificate(n, hosts, &key.PublicKey, now, ttl)
 	if err != nil {
 		return KeyPair{}, err
 	}
@@ -167,11 +167,11 @@ func (a *Authority) Renew(
 	for _, ip := range presented.IPAddresses {
 		hosts = append(hosts, ip.String())
 	}
-	return a.certify(name, hosts, key, now, ttl)
+	return a.signCertificate(name, hosts, key, now, ttl)
 }
 
-// certify signs a certificate for a public key. Its expiration is capped at that of the CA.
-func (a *Authority) certify(
+// signCertificate signs a certificate for a public key. Its expiration is capped at that of the CA.
+func (a *Authority) signCertificate(
 	n Name, hosts []string, key crypto.PublicKey, now time.Time, ttl time.Duration,
 ) ([]byte, error) {
 	if err := n.validate(); err != nil {

@@ -16,10 +16,10 @@ import (
 // certificate.
 type Ticket struct {
 	KeyPair
-	// Authorities holds the trusted CA certificates, in the format of ca.crt.
-	Authorities []byte
-	// Addrs are the client addresses of nodes that may be able to renew the certificate.
-	Addrs []string
+	// CACerts holds the trusted CA certificates, in the format of ca.crt.
+	CACerts []byte
+	// IssuerAddrs are the client addresses of nodes that may be able to renew the certificate.
+	IssuerAddrs []string
 }
 
 const (
@@ -36,7 +36,7 @@ type ticketDER struct{ Cert, Key, Authorities, Addrs []byte }
 // Encode returns the ticket as a string without white space. The string contains the private key.
 func (t Ticket) Encode() string {
 	raw, err := asn1.Marshal(ticketDER{Cert: pemToDER(t.Cert), Key: pemToDER(t.Key),
-		Authorities: pemToDER(t.Authorities), Addrs: []byte(strings.Join(t.Addrs, ","))})
+		Authorities: pemToDER(t.CACerts), Addrs: []byte(strings.Join(t.IssuerAddrs, ","))})
 	if err != nil {
 		panic(err) // encoding byte slices cannot fail
 	}
@@ -70,8 +70,8 @@ func ParseTicket(text []byte) (Ticket, error) {
 		return Ticket{}, errCorrupt
 	}
 	t := Ticket{KeyPair: KeyPair{Cert: EncodeCertificates(cert), Key: keyPEM(form.Key)},
-		Authorities: EncodeCertificates(authorities...),
-		Addrs:       strings.Split(string(form.Addrs), ",")}
+		CACerts:     EncodeCertificates(authorities...),
+		IssuerAddrs: strings.Split(string(form.Addrs), ",")}
 	if t.Encode() != ticketPrefix+encoded {
 		return Ticket{}, errCorrupt
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-func ticketOf(t testing.TB) Ticket {
+func newTestTicket(t testing.TB) Ticket {
 	t.Helper()
 	ca, err := NewAuthority("shop", noon)
 	if err != nil {
@@ -17,31 +17,31 @@ func ticketOf(t testing.TB) Ticket {
 	if err != nil {
 		t.Fatal(err)
 	}
-	pair, err := a.Issue(n4, nil, noon, time.Hour)
+	pair, err := a.Issue(nodeN4, nil, noon, time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Ticket{KeyPair: pair, Authorities: bytes.Repeat(ca.Cert, 2), Addrs: []string{"10.0.0.1:7400", "[::1]:7400"}}
+	return Ticket{KeyPair: pair, CACerts: bytes.Repeat(ca.Cert, 2), IssuerAddrs: []string{"10.0.0.1:7400", "[::1]:7400"}}
 }
 
-func TestTicket(t *testing.T) {
-	made := ticketOf(t)
-	word := made.Encode()
-	read, err := ParseTicket([]byte("\n " + word + "\r\n"))
-	if err != nil || read.Encode() != word || !bytes.Equal(read.Key, made.Key) || !bytes.Equal(read.Cert, made.Cert) ||
-		!bytes.Equal(read.Authorities, made.Authorities) || strings.Join(read.Addrs, " ") != "10.0.0.1:7400 [::1]:7400" {
+func TestTicketEncoding(t *testing.T) {
+	ticket := newTestTicket(t)
+	encoded := ticket.Encode()
+	read, err := ParseTicket([]byte("\n " + encoded + "\r\n"))
+	if err != nil || read.Encode() != encoded || !bytes.Equal(read.Key, ticket.Key) || !bytes.Equal(read.Cert, ticket.Cert) ||
+		!bytes.Equal(read.CACerts, ticket.CACerts) || strings.Join(read.IssuerAddrs, " ") != "10.0.0.1:7400 [::1]:7400" {
 		t.Errorf("%+v, %v", read, err)
 	}
 	for text, want := range map[string]string{
-		"":                                "not a join token",
-		"slt1_abc":                        "not a join token",
-		"slj1_":                           "is corrupt",
-		word[:len(word)-1]:                "is corrupt",
-		word[:100] + "\n" + word[100:]:    "is corrupt", // as if an editor had wrapped the line
-		word[:200] + "x" + word[201:]:     "is corrupt",
-		word + strings.Repeat("A", 1<<17): "is corrupt",
+		"":                                   "not a join token",
+		"slt1_abc":                           "not a join token",
+		"slj1_":                              "is corrupt",
+		encoded[:len(encoded)-1]:             "is corrupt",
+		encoded[:100] + "\n" + encoded[100:]: "is corrupt", // as if an editor had wrapped the line
+		encoded[:200] + "x" + encoded[201:]:  "is corrupt",
+		encoded + strings.Repeat("A", 1<<17): "is corrupt",
 	} {
-		if text == word {
+		if text == encoded {
 			continue // the replacement left the token unchanged
 		}
 		if _, err := ParseTicket([]byte(text)); err == nil || !strings.Contains(err.Error(), want) {
@@ -51,7 +51,7 @@ func TestTicket(t *testing.T) {
 }
 
 func FuzzParseTicket(f *testing.F) {
-	f.Add([]byte(ticketOf(f).Encode()))
+	f.Add([]byte(newTestTicket(f).Encode()))
 	f.Add([]byte("slj1_AAAAAAAA"))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		if read, err := ParseTicket(text); err == nil && read.Encode() != string(bytes.TrimSpace(text)) {
@@ -68,8 +68,8 @@ func TestRenew(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	shown := a.mustIssue(t, n4, "n4.example.com", "10.0.0.4")[0]
-	text, err := a.Renew(shown, public, noon, 90*24*time.Hour)
+	presented := a.mustIssue(t, nodeN4, "n4.example.com", "10.0.0.4")[0]
+	text, err := a.Renew(presented, public, noon, 90*24*time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -79,19 +79,19 @@ func TestRenew(t *testing.T) {
 	}
 	holder, err := TrustPolicy{Roots: roots, Cluster: "shop",
 		Now: func() time.Time { return noon.Add(89 * 24 * time.Hour) }}.Verify(next, Node)
-	if err != nil || holder != n4 || strings.Join(next[0].DNSNames, " ") != "n4.example.com" || len(next[0].IPAddresses) != 1 || next[0].IsCA {
+	if err != nil || holder != nodeN4 || strings.Join(next[0].DNSNames, " ") != "n4.example.com" || len(next[0].IPAddresses) != 1 || next[0].IsCA {
 		t.Errorf("%v, %v, %v, %v", holder, err, next[0].DNSNames, next[0].IPAddresses)
 	}
-	for _, name := range []Name{app, {"shop", Node, WildcardName}} {
+	for _, name := range []Name{userApp, {"shop", Node, WildcardName}} {
 		if _, err := a.Renew(a.mustIssue(t, name)[0], public, noon, time.Hour); err == nil {
 			t.Errorf("%v was renewed", name)
 		}
 	}
-	if _, err := other.Renew(shown, public, noon, time.Hour); err == nil {
+	if _, err := other.Renew(presented, public, noon, time.Hour); err == nil {
 		t.Error("a certificate of another CA was renewed")
 	}
 	for _, public := range [][]byte{nil, []byte("x"), a.cert.Raw} {
-		if _, err := a.Renew(shown, public, noon, time.Hour); err == nil {
+		if _, err := a.Renew(presented, public, noon, time.Hour); err == nil {
 			t.Errorf("a certificate for the key %.10q", public)
 		}
 	}
@@ -106,7 +106,7 @@ func TestRenew(t *testing.T) {
 			t.Errorf("after %v, by another CA %v: want %v", c.after, c.by == other, c.want)
 		}
 	}
-	last, err := a.Renew(shown, public, a.cert.NotAfter.Add(-time.Hour), life)
+	last, err := a.Renew(presented, public, a.cert.NotAfter.Add(-time.Hour), life)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -15,15 +15,15 @@ func keyCreatedAfter(after time.Duration, secret byte) Key {
 }
 
 func TestKeyActivation(t *testing.T) {
-	const fading = 5 * time.Minute
+	const gracePeriod = 5 * time.Minute
 	first, second := keyCreatedAfter(0, 1), keyCreatedAfter(time.Hour, 2)
 	r := Ring{}.Union(first).Union(second)
 	for _, c := range []struct {
-		at    time.Duration
-		ring  Ring
-		inUse byte
-		valid int
-		alone bool
+		at          time.Duration
+		ring        Ring
+		inUse       byte
+		valid       int
+		keyRequired bool
 	}{
 		{0, nil, 0, 0, false},
 		{0, Ring{first}, 0, 1, false},
@@ -36,10 +36,10 @@ func TestKeyActivation(t *testing.T) {
 	} {
 		now := startTime.Add(c.at)
 		k, ok := c.ring.Active(now)
-		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, fading)) != c.valid ||
-			c.ring.KeyRequired(now, fading) != c.alone {
+		if k.Secret[0] != c.inUse || ok != (c.inUse > 0) || len(c.ring.AcceptedKeys(now, gracePeriod)) != c.valid ||
+			c.ring.KeyRequired(now, gracePeriod) != c.keyRequired {
 			t.Errorf("after %v, with %d keys: key %d is active, %d are accepted, key required: %v", c.at, len(c.ring),
-				k.Secret[0], len(c.ring.AcceptedKeys(now, fading)), c.ring.KeyRequired(now, fading))
+				k.Secret[0], len(c.ring.AcceptedKeys(now, gracePeriod)), c.ring.KeyRequired(now, gracePeriod))
 		}
 	}
 }

@@ -16,11 +16,11 @@ func TestSecretIsRedacted(t *testing.T) {
 		Password Text
 		hidden   Text
 	}
-	const marked = "marked-7f3a"
-	l := login{"ann", New(marked), New(marked)}
+	const plaintext = "marked-7f3a"
+	l := login{"ann", New(plaintext), New(plaintext)}
 	var log bytes.Buffer
 	for _, handler := range []slog.Handler{slog.NewTextHandler(&log, nil), slog.NewJSONHandler(&log, nil)} {
-		slog.New(handler).Info("login", "login", l, "password", l.Password, "pointer", &l, "list", []Text{New(marked)})
+		slog.New(handler).Info("login", "login", l, "password", l.Password, "pointer", &l, "list", []Text{New(plaintext)})
 	}
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
 		fmt.Fprintf(&log, verb+"\n", l)
@@ -33,12 +33,12 @@ func TestSecretIsRedacted(t *testing.T) {
 	}
 	log.Write(raw)
 	fmt.Fprintln(&log, l.Password.String())
-	for _, form := range []string{marked, fmt.Sprintf("%x", marked)} {
+	for _, form := range []string{plaintext, fmt.Sprintf("%x", plaintext)} {
 		if strings.Contains(log.String(), form) {
 			t.Errorf("%s is in\n%s", form, log.String())
 		}
 	}
-	if l.hidden.Reveal() != marked || (Text{}).Reveal() != "" {
+	if l.hidden.Reveal() != plaintext || (Text{}).Reveal() != "" {
 		t.Error("Reveal did not return the original text")
 	}
 }

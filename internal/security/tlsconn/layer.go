@@ -49,7 +49,7 @@ const HandshakeRecordType = 0x16
 // Accept detects whether an inbound connection uses TLS and, if so, completes the handshake. It
 // sets no I/O timeout, so the caller should set a deadline on raw.
 func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
-	c, err := l.accept(raw)
+	c, err := l.negotiateInbound(raw)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +118,7 @@ func (l *Layer) CloseUntrusted() {
 	})
 }
 
-func (l *Layer) accept(raw net.Conn) (*Conn, error) {
+func (l *Layer) negotiateInbound(raw net.Conn) (*Conn, error) {
 	if l == nil {
 		return &Conn{Conn: raw}, nil
 	}

@@ -17,9 +17,9 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
 	l := newTestLayer(t, ca, name("n2"), false)
-	var late atomic.Int32
-	l.HandshakeLimiter = NewHandshakeLimiter(1, time.Minute, func() { late.Add(1) })
-	addr := echo(t, l)
+	var rejected atomic.Int32
+	l.HandshakeLimiter = NewHandshakeLimiter(1, time.Minute, func() { rejected.Add(1) })
+	addr := startIdentityServer(t, l)
 	for _, first := range [][]byte{nil, {HandshakeRecordType}, {HandshakeRecordType, 3, 1, 2, 0, 1}} {
 		for range 5 {
 			idle, err := dialTCP(t.Context(), addr)
@@ -33,12 +33,12 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 		}
 	}
 	for range 3 {
-		if said, _, err := hello(t, newTestLayer(t, ca, name("n1"), false), addr); err != nil || said != "n1" {
-			t.Fatalf("%q, %v", said, err)
+		if clientName, _, err := exchangeHello(t, newTestLayer(t, ca, name("n1"), false), addr); err != nil || clientName != "n1" {
+			t.Fatalf("%q, %v", clientName, err)
 		}
 	}
-	if late.Load() > 0 || len(l.HandshakeLimiter.sem) > 0 {
-		t.Errorf("%d handshakes were rejected, %d hold a slot", late.Load(), len(l.HandshakeLimiter.sem))
+	if rejected.Load() > 0 || len(l.HandshakeLimiter.sem) > 0 {
+		t.Errorf("%d handshakes were rejected, %d hold a slot", rejected.Load(), len(l.HandshakeLimiter.sem))
 	}
 
 	for _, first := range [][]byte{nil, {HandshakeRecordType}} {
@@ -47,9 +47,9 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 		if err := near.SetDeadline(time.Now().Add(20 * time.Millisecond)); err != nil {
 			t.Fatal(err)
 		}
-		before := late.Load()
-		if _, err := l.Accept(near); err == nil || late.Load() != before+1 {
-			t.Errorf("handshake stalled after %d bytes: %v, %d rejected", len(first), err, late.Load())
+		before := rejected.Load()
+		if _, err := l.Accept(near); err == nil || rejected.Load() != before+1 {
+			t.Errorf("handshake stalled after %d bytes: %v, %d rejected", len(first), err, rejected.Load())
 		}
 		_, _ = near.Close(), far.Close()
 	}

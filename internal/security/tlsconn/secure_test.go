@@ -17,7 +17,7 @@ import (
 )
 
 // newTestLayer returns a Layer with a certificate for n that trusts only the issuing CA.
-func newTestLayer(t *testing.T, ca identity.KeyPair, n identity.Name, optional bool) *Layer {
+func newTestLayer(t *testing.T, ca identity.KeyPair, n identity.Name, allowPlaintext bool) *Layer {
 	t.Helper()
 	authority, err := identity.LoadAuthority(ca.Cert, ca.Key)
 	if err != nil {
@@ -38,7 +38,7 @@ func newTestLayer(t *testing.T, ca identity.KeyPair, n identity.Name, optional b
 		return err
 	}
 	return &Layer{
-		AllowPlaintext: optional,
+		AllowPlaintext: allowPlaintext,
 		Server:         &tls.Config{Certificates: []tls.Certificate{cert}, ClientAuth: tls.RequireAnyClientCert, VerifyConnection: verify},
 		Client:         &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true, VerifyConnection: verify},
 	}
@@ -53,9 +53,9 @@ func newCA(t *testing.T) identity.KeyPair {
 	return ca
 }
 
-// echo starts a server that answers the line "hello" with the name in the client's certificate. A
+// startIdentityServer starts a server that answers the line "hello" with the name in the client's certificate. A
 // nil layer simulates a node without TLS support.
-func echo(t *testing.T, l *Layer) (addr string) {
+func startIdentityServer(t *testing.T, l *Layer) (addr string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -91,12 +91,12 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// TestModes connects every pair of TLS modes. Nodes must connect if they share a protocol, and
+// TestTLSModeCombinations connects every pair of TLS modes. Nodes must connect if they share a protocol, and
 // must use TLS if both support it.
-func TestModes(t *testing.T) {
+func TestTLSModeCombinations(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
-	stranger := newTestLayer(t, newCA(t), name("x"), false)
+	untrusted := newTestLayer(t, newCA(t), name("x"), false)
 	for _, c := range []struct {
 		name           string
 		server, client *Layer
@@ -111,12 +111,12 @@ func TestModes(t *testing.T) {
 		{"require, off", newTestLayer(t, ca, name("n2"), false), nil, false, false},
 		{"require, accept", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, name("n1"), true), true, true},
 		{"require, require", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, name("n1"), false), true, true},
-		{"require, another CA", newTestLayer(t, ca, name("n2"), false), stranger, false, false},
+		{"require, another CA", newTestLayer(t, ca, name("n2"), false), untrusted, false, false},
 		{"require, a user", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, identity.Name{Cluster: "shop", Kind: identity.User, Name: "admin"}, false), false, false},
 		{"require, another cluster", newTestLayer(t, ca, name("n2"), false), newTestLayer(t, ca, identity.Name{Cluster: "test", Kind: identity.Node, Name: "n1"}, false), false, false},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			said, conn, err := hello(t, c.client, echo(t, c.server))
+			clientName, conn, err := exchangeHello(t, c.client, startIdentityServer(t, c.server))
 			if (err == nil) != c.works {
 				t.Fatalf("works: %v", err)
 			}
@@ -127,16 +127,16 @@ func TestModes(t *testing.T) {
 			if secured := is && known.UsesTLS; secured != c.secured {
 				t.Errorf("with TLS: %v", secured)
 			}
-			if c.secured && (said != "n1" || known.Identity.Name != "n2") {
-				t.Errorf("the server sees peer %q, the client sees peer %q", said, known.Identity)
+			if c.secured && (clientName != "n1" || known.Identity.Name != "n2") {
+				t.Errorf("the server sees peer %q, the client sees peer %q", clientName, known.Identity)
 			}
 		})
 	}
 }
 
-// hello sends "hello" to the test server at addr and returns the client's name as the server sees
+// exchangeHello sends "hello" to the test server at addr and returns the client's name as the server sees
 // it.
-func hello(t *testing.T, l *Layer, addr string) (string, net.Conn, error) {
+func exchangeHello(t *testing.T, l *Layer, addr string) (string, net.Conn, error) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
@@ -178,7 +178,7 @@ func TestNoPlaintextFallbackOnTimeout(t *testing.T) {
 
 // One port serves both HTTP and HTTPS, and handlers can distinguish the two. Idle connections do
 // not block other clients.
-func TestListener(t *testing.T) {
+func TestListenerServesHTTPAndHTTPS(t *testing.T) {
 	ca := newCA(t)
 	l := newTestLayer(t, ca, identity.Name{Cluster: "shop", Kind: identity.Node, Name: "n2"}, true)
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -217,10 +217,10 @@ func TestCloseUntrusted(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }
 	server := newTestLayer(t, ca, name("n2"), true)
-	believed, verify := "n1 n3", server.Server.VerifyConnection
+	trustedNames, verify := "n1 n3", server.Server.VerifyConnection
 	server.Server.VerifyConnection = func(s tls.ConnectionState) error {
 		holder, err := identity.FromCertificate(s.PeerCertificates[0])
-		if err != nil || !strings.Contains(believed, holder.Name) {
+		if err != nil || !strings.Contains(trustedNames, holder.Name) {
 			return errors.New("it is not believed")
 		}
 		return verify(s)
@@ -260,7 +260,7 @@ func TestCloseUntrusted(t *testing.T) {
 	if !answers("n1") || !answers("n3") {
 		t.Error("a connection with a trusted certificate was closed")
 	}
-	believed = "n3"
+	trustedNames = "n3"
 	server.CloseUntrusted()
 	if answers("n1") || !answers("n3") {
 		t.Error("want only n1's connection to be closed")

@@ -58,7 +58,7 @@ func (n *Network) dial(ctx context.Context, out link, to netip.AddrPort) (*conn,
 		if err := n.waitForLink(way, ctx.Done()); err != nil {
 			return nil, err
 		}
-		if err := pause(n.latency(way), ctx.Done()); err != nil {
+		if err := sleep(n.latency(way), ctx.Done()); err != nil {
 			return nil, err
 		}
 	}

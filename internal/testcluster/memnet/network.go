@@ -17,11 +17,11 @@ import (
 type Options struct {
 	// Rand generates losses and latencies. If nil, a fixed seed is used.
 	Rand *rand.Rand
-	// Loss is the probability, 0 to 1, that a packet is lost. Streams lose nothing.
-	Loss float64
-	// Duplicate is the probability, 0 to 1, that a packet is sent twice. Each copy has an
+	// LossProbability is the probability, 0 to 1, that a packet is lost. Streams lose nothing.
+	LossProbability float64
+	// DuplicateProbability is the probability, 0 to 1, that a packet is sent twice. Each copy has an
 	// independent latency.
-	Duplicate float64
+	DuplicateProbability float64
 	// MinLatency and MaxLatency bound the one-way delay of all traffic. Packets may be reordered.
 	MinLatency, MaxLatency time.Duration
 	// Intercept, if set, is called for each new connection. It returns filters for the outgoing and
@@ -79,7 +79,7 @@ func New(o Options) *Network {
 func (n *Network) SetLoss(loss, duplicate float64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.opts.Loss, n.opts.Duplicate = loss, duplicate
+	n.opts.LossProbability, n.opts.DuplicateProbability = loss, duplicate
 }
 
 // BytesSent returns the total bytes sent in packets and streams, including lost ones.
@@ -102,11 +102,13 @@ func (n *Network) notifyLinkChanged() {
 	n.linkChanged = make(chan struct{})
 }
 
-// Cut blocks all traffic in one direction between two IP addresses; see LinkState.Cut.
-func (n *Network) Cut(from, to string) { n.UpdateLink(from, to, func(w *LinkState) { w.Cut = true }) }
+// CutLink blocks all traffic in one direction between two IP addresses; see LinkState.Cut.
+func (n *Network) CutLink(from, to string) {
+	n.UpdateLink(from, to, func(w *LinkState) { w.Cut = true })
+}
 
-// Restore unblocks traffic in one direction between two IP addresses after a call of Cut.
-func (n *Network) Restore(from, to string) {
+// RestoreLink unblocks traffic in one direction between two IP addresses after a call of Cut.
+func (n *Network) RestoreLink(from, to string) {
 	n.UpdateLink(from, to, func(w *LinkState) { w.Cut = false })
 }
 
@@ -118,9 +120,9 @@ func (n *Network) Heal() {
 	n.notifyLinkChanged()
 }
 
-// Kill disconnects the host of addr as a power failure would: its ports are removed, its streams
+// DisconnectHost disconnects the host of addr as a power failure would: its ports are removed, its streams
 // are reset and packets to it are dropped. Its goroutines keep running, and it may listen again.
-func (n *Network) Kill(addr string) {
+func (n *Network) DisconnectHost(addr string) {
 	host := netip.MustParseAddrPort(addr).Addr()
 	n.mu.Lock()
 	var dead []*Transport
@@ -160,7 +162,7 @@ func (n *Network) WaitToDeliver(from, to string, done <-chan struct{}) error {
 	n.mu.Lock()
 	delay := n.links[l].Delay
 	n.mu.Unlock()
-	return pause(delay, done)
+	return sleep(delay, done)
 }
 
 // isCut reports whether traffic on a link is blocked. The channel is closed at the next link
@@ -185,7 +187,7 @@ func (n *Network) waitForLink(l link, done <-chan struct{}) error {
 	}
 }
 
-func pause(d time.Duration, done <-chan struct{}) error {
+func sleep(d time.Duration, done <-chan struct{}) error {
 	if d <= 0 {
 		return nil
 	}

@@ -70,7 +70,7 @@ func (s *stream) write(b []byte) (int, error) {
 		}
 		wake, deadline := s.wake, s.writeDeadline
 		s.mu.Unlock()
-		if err := await(deadline, time.Time{}, wake, nil); err != nil {
+		if err := waitForWakeup(deadline, time.Time{}, wake, nil); err != nil {
 			return 0, err
 		}
 	}
@@ -104,7 +104,7 @@ func (s *stream) read(b []byte) (int, error) {
 		}
 		wake, deadline := s.wake, s.readDeadline
 		s.mu.Unlock()
-		if err := await(deadline, next, wake, linkChanged); err != nil {
+		if err := waitForWakeup(deadline, next, wake, linkChanged); err != nil {
 			return 0, err
 		}
 	}
@@ -128,9 +128,9 @@ func (s *stream) readArrived(b []byte) (n int) {
 	return n
 }
 
-// await blocks until wake or linkChanged is closed, or the clock reaches the until argument. It
+// waitForWakeup blocks until wake or linkChanged is closed, or the clock reaches the until argument. It
 // returns os.ErrDeadlineExceeded if deadline passes first. Zero times are ignored.
-func await(deadline, until time.Time, wake, linkChanged <-chan struct{}) error {
+func waitForWakeup(deadline, until time.Time, wake, linkChanged <-chan struct{}) error {
 	var timer <-chan time.Time
 	at := until
 	if !deadline.IsZero() && (at.IsZero() || deadline.Before(at)) {

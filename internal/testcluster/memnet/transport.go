@@ -24,9 +24,9 @@ type Transport struct {
 
 var _ memberlist.Transport = (*Transport)(nil)
 
-// Listen creates a gossip transport at addr (IP:port). The address can be reused after Shutdown or
+// ListenGossip creates a gossip transport at addr (IP:port). The address can be reused after Shutdown or
 // Kill.
-func (n *Network) Listen(addr string) (*Transport, error) {
+func (n *Network) ListenGossip(addr string) (*Transport, error) {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		return nil, fmt.Errorf("memnet: %w", err)
@@ -63,7 +63,7 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.send(t.addr, to, b)
-	if n.opts.Duplicate > 0 && n.opts.Rand.Float64() < n.opts.Duplicate {
+	if n.opts.DuplicateProbability > 0 && n.opts.Rand.Float64() < n.opts.DuplicateProbability {
 		n.send(t.addr, to, b)
 	}
 	return now, nil
@@ -71,7 +71,7 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 
 // send makes one delivery attempt. The caller must hold n.mu.
 func (n *Network) send(from, to netip.AddrPort, b []byte) {
-	if n.links[link{from.Addr(), to.Addr()}].Cut || n.opts.Loss > 0 && n.opts.Rand.Float64() < n.opts.Loss {
+	if n.links[link{from.Addr(), to.Addr()}].Cut || n.opts.LossProbability > 0 && n.opts.Rand.Float64() < n.opts.LossProbability {
 		return
 	}
 	b = slices.Clone(b) // the sender may reuse its buffer

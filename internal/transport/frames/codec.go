@@ -38,10 +38,10 @@ const (
 	ExpectedClusterKey = "expected_cluster_id"
 )
 
-// Incoming is passed to gRPC's RecvMsg in place of a message, to validate a frame before decoding
+// Receiver is passed to gRPC's RecvMsg in place of a message, to validate a frame before decoding
 // it. A byte limit alone does not bound memory, because an empty request takes two bytes on the
 // wire but about a hundred in memory.
-type Incoming interface {
+type Receiver interface {
 	// Receive decodes a frame. It must not retain b, which may be reused. Passing b to
 	// wire.Unmarshal is safe, because that aliases only buffers that are too large to be reused. An
 	// error ends the stream.
@@ -157,7 +157,7 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 		a.data = data
 		return nil
 	}
-	in, isIncoming := v.(Incoming)
+	in, isIncoming := v.(Receiver)
 	replies, isReplies := v.(*pb.SessionReplies)
 	if !isIncoming && !isReplies {
 		return c.CodecV2.Unmarshal(data, v)

@@ -13,7 +13,7 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-func TestWalk(t *testing.T) {
+func TestWalkFields(t *testing.T) {
 	frame := func(items ...string) (b []byte) {
 		for _, item := range items {
 			b = protowire.AppendTag(b, 1, protowire.BytesType)
@@ -24,11 +24,11 @@ func TestWalk(t *testing.T) {
 	number := protowire.AppendVarint(protowire.AppendTag(nil, 7, protowire.VarintType), 300)
 	stop := errors.New("enough")
 	for _, test := range []struct {
-		name string
-		b    []byte
-		most int
-		want error
-		seen []string
+		name      string
+		b         []byte
+		maxFields int
+		want      error
+		seen      []string
 	}{
 		{"nothing", nil, 0, nil, nil},
 		{"items", frame("a", "", "bc"), 3, nil, []string{"a", "", "bc"}},
@@ -42,7 +42,7 @@ func TestWalk(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			var seen []string
-			err := WalkFields(test.b, test.most, func(num protowire.Number, item []byte) error {
+			err := WalkFields(test.b, test.maxFields, func(num protowire.Number, item []byte) error {
 				if num != 1 {
 					t.Errorf("visited field %d", num)
 				}
@@ -110,7 +110,7 @@ func TestCodec(t *testing.T) {
 
 // Frames encode like any other message, with or without a pooled buffer, and a frame that cannot be
 // encoded returns an error.
-func TestFrames(t *testing.T) {
+func TestFrameEncoding(t *testing.T) {
 	c := NewCodec()
 	for _, size := range []int{0, 10, 100_000} {
 		value := bytes.Repeat([]byte("v"), size)
@@ -172,11 +172,11 @@ func FuzzWalk(f *testing.F) {
 	}
 	f.Add([]byte{0x0b, 0x0c, 0xff})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		const most = 3
+		const maxFields = 3
 		items := 0
-		err := WalkFields(b, most, func(protowire.Number, []byte) error { items++; return nil })
-		if items > most {
-			t.Errorf("visited %d items, want at most %d", items, most)
+		err := WalkFields(b, maxFields, func(protowire.Number, []byte) error { items++; return nil })
+		if items > maxFields {
+			t.Errorf("visited %d items, want at most %d", items, maxFields)
 		}
 		if err != nil && !errors.Is(err, ErrTooLarge) && !errors.Is(err, ErrMalformed) {
 			t.Errorf("unexpected error: %v", err)
@@ -208,8 +208,8 @@ func TestRawMessage(t *testing.T) {
 // releases the buffer.
 func TestTrackedMessage(t *testing.T) {
 	for _, size := range []int{0, 10, 100_000} {
-		m, left := &pb.GetRequest{Bucket: strings.Repeat("b", size)}, 0
-		got, err := NewCodec().Marshal(&TrackedMessage{Message: m, OnRelease: func() { left++ }})
+		m, releases := &pb.GetRequest{Bucket: strings.Repeat("b", size)}, 0
+		got, err := NewCodec().Marshal(&TrackedMessage{Message: m, OnRelease: func() { releases++ }})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -217,12 +217,12 @@ func TestTrackedMessage(t *testing.T) {
 		if err != nil || !bytes.Equal(got.Materialize(), want) {
 			t.Errorf("a message of %d bytes encodes differently, %v", size, err)
 		}
-		if size > 10_000 && left != 0 {
+		if size > 10_000 && releases != 0 {
 			t.Error("OnRelease was called before the buffer was freed")
 		}
 		got.Free()
-		if left != 1 {
-			t.Errorf("OnRelease was called %d times for %d bytes", left, size)
+		if releases != 1 {
+			t.Errorf("OnRelease was called %d times for %d bytes", releases, size)
 		}
 	}
 }

@@ -33,7 +33,7 @@ type Conn struct {
 	interceptor Interceptor
 	methods     map[string]handler
 	streams     map[string]streamHandler
-	running     sync.WaitGroup // the handlers of open streams
+	handlerWG   sync.WaitGroup // the handlers of open streams
 }
 
 type handler struct {
@@ -66,11 +66,11 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, op
 	if !found || !isIn || !isOut {
 		return status.Errorf(codes.Unimplemented, "%s cannot be called in-process", method)
 	}
-	scope, _ := ctx.Value(scopeKey{}).(*Scope)
+	scope, _ := ctx.Value(scopeKey{}).(*QuotaScope)
 	if scope.holdsLargeReply() {
 		return errScopeFull
 	}
-	reportPeer(opts)
+	fillPeerCallOption(opts)
 	decode := func(dst any) error { return decodeRequest(dst, in) }
 	resp, err := m.Handler(m.impl, ctx, decode, c.interceptor.UnaryInterceptor)
 	if err != nil {
@@ -79,7 +79,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, op
 	// A large response counts against the node's memory quota. Pass that reservation to the
 	// caller's Scope, or release it on return if there is no Scope.
 	if large, ok := resp.(*frames.TrackedMessage); ok {
-		defer scope.hold(large)
+		defer scope.retainQuota(large)
 		resp = large.Message
 	}
 	if message, ok := resp.(proto.Message); ok {
@@ -106,9 +106,9 @@ func decodeRequest(dst any, request proto.Message) error {
 
 var localAddr net.Addr = &net.UnixAddr{Net: "inprocess", Name: "this process"}
 
-// reportPeer implements the grpc.Peer option. If the peer address were left unset, the Starling
+// fillPeerCallOption implements the grpc.Peer option. If the peer address were left unset, the Starling
 // client would conclude that a failed write was never sent.
-func reportPeer(opts []grpc.CallOption) {
+func fillPeerCallOption(opts []grpc.CallOption) {
 	for _, opt := range opts {
 		if p, ok := opt.(grpc.PeerCallOption); ok {
 			p.PeerAddr.Addr = localAddr

@@ -10,13 +10,13 @@ import (
 	"github.com/starling-db/starling/internal/transport/frames"
 )
 
-// Scope keeps large unary replies counted against the node's memory quota until the caller has
+// QuotaScope keeps large unary replies counted against the node's memory quota until the caller has
 // finished using them. Without a Scope, the quota is released when the call returns.
 //
 // Once a Scope holds the quota of one reply, further unary calls in the Scope fail with
 // ResourceExhausted and have no effect. This keeps a caller from accumulating large replies, and
 // from deadlocking by waiting for quota that the same caller holds.
-type Scope struct {
+type QuotaScope struct {
 	mu          sync.Mutex
 	heldReplies []*frames.TrackedMessage
 }
@@ -26,15 +26,15 @@ type scopeKey struct{}
 var errScopeFull = status.Error(codes.ResourceExhausted,
 	"the response reached its size limit; request the remaining items separately")
 
-// WithScope returns a context whose calls belong to a new Scope. The caller must call Scope.Release
+// WithQuotaScope returns a context whose calls belong to a new Scope. The caller must call Scope.Release
 // after those calls have returned.
-func WithScope(ctx context.Context) (context.Context, *Scope) {
-	s := new(Scope)
+func WithQuotaScope(ctx context.Context) (context.Context, *QuotaScope) {
+	s := new(QuotaScope)
 	return context.WithValue(ctx, scopeKey{}, s), s
 }
 
 // Release frees the memory quota of the replies that were received in s.
-func (s *Scope) Release() {
+func (s *QuotaScope) Release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, reply := range s.heldReplies {
@@ -43,9 +43,9 @@ func (s *Scope) Release() {
 	s.heldReplies = nil
 }
 
-// hold keeps reply's memory quota reserved until Release is called. If s is nil, it frees the quota
+// retainQuota keeps reply's memory quota reserved until Release is called. If s is nil, it frees the quota
 // immediately.
-func (s *Scope) hold(reply *frames.TrackedMessage) {
+func (s *QuotaScope) retainQuota(reply *frames.TrackedMessage) {
 	if s == nil {
 		reply.OnRelease()
 		return
@@ -55,7 +55,7 @@ func (s *Scope) hold(reply *frames.TrackedMessage) {
 	s.heldReplies = append(s.heldReplies, reply)
 }
 
-func (s *Scope) holdsLargeReply() bool {
+func (s *QuotaScope) holdsLargeReply() bool {
 	if s == nil {
 		return false
 	}

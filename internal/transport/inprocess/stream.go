@@ -33,9 +33,9 @@ func (c *Conn) NewStream(
 	}
 	s := &stream{
 		ctx: ctx, request: make(chan proto.Message, 1), replies: make(chan proto.Message),
-		resume: make(chan struct{}),
+		replyConsumed: make(chan struct{}),
 	}
-	c.running.Go(func() {
+	c.handlerWG.Go(func() {
 		defer close(s.replies)
 		info := &grpc.StreamServerInfo{FullMethod: method, IsServerStream: true}
 		s.err = cmp.Or(toStatus(c.interceptor.StreamInterceptor(h.impl, serverStream{s}, info, h.Handler)), io.EOF)
@@ -45,15 +45,15 @@ func (c *Conn) NewStream(
 
 // Wait blocks until the handlers of all streams have returned. It must not run concurrently with
 // NewStream.
-func (c *Conn) Wait() { c.running.Wait() }
+func (c *Conn) Wait() { c.handlerWG.Wait() }
 
 // stream is the state shared by both ends of a streaming call.
 type stream struct {
-	ctx     context.Context
-	request chan proto.Message
-	replies chan proto.Message // closed when the handler has returned
-	resume  chan struct{}      // signals that the caller has finished with the previous reply
-	err     error              // the call's result; set before replies is closed
+	ctx           context.Context
+	request       chan proto.Message
+	replies       chan proto.Message // closed when the handler has returned
+	replyConsumed chan struct{}      // signals that the caller has finished with the previous reply
+	err           error              // the call's result; set before replies is closed
 }
 
 func (s *stream) Context() context.Context { return s.ctx }
@@ -77,7 +77,7 @@ func (s clientStream) SendMsg(m any) error {
 func (s clientStream) RecvMsg(m any) error {
 	for {
 		select {
-		case s.resume <- struct{}{}:
+		case s.replyConsumed <- struct{}{}:
 		case reply, open := <-s.replies:
 			if !open {
 				return s.err
@@ -120,7 +120,7 @@ func (s serverStream) SendMsg(m any) error {
 		return toStatus(s.ctx.Err())
 	}
 	select {
-	case <-s.resume:
+	case <-s.replyConsumed:
 	case <-s.ctx.Done(): // the reply was delivered, so this send succeeded
 	}
 	return nil

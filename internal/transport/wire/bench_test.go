@@ -9,8 +9,8 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// samples returns typical frames.
-func samples() map[string]proto.Message {
+// sampleFrames returns typical frames.
+func sampleFrames() map[string]proto.Message {
 	item := &pb.ItemAddress{BucketId: 1 << 60, PartitionKey: []byte("user:1234567890")}
 	key := &pb.ItemKey{PartitionKey: item.PartitionKey}
 	value, id := bytes.Repeat([]byte("v"), 1024), bytes.Repeat([]byte("i"), 16)
@@ -51,19 +51,19 @@ func samples() map[string]proto.Message {
 // BenchmarkCodec compares this codec with the standard one on frames of eight messages, four of
 // them with 1 KiB values. With -count, their runs are interleaved.
 func BenchmarkCodec(b *testing.B) {
-	for name, m := range samples() {
+	for name, m := range sampleFrames() {
 		data, err := proto.Marshal(m)
 		if err != nil {
 			b.Fatal(err)
 		}
 		out := make([]byte, len(data))
 		generated := proto.MarshalOptions{UseCachedSize: true}
-		ways := []struct {
+		variants := []struct {
 			name string
 			do   func() error
 		}{
-			{"decode/by hand", func() error { return Unmarshal(data, empty(m)) }},
-			{"decode/generated", func() error { return proto.Unmarshal(data, empty(m)) }},
+			{"decode/by hand", func() error { return Unmarshal(data, newEmptyMessage(m)) }},
+			{"decode/generated", func() error { return proto.Unmarshal(data, newEmptyMessage(m)) }},
 			{"encode/by hand", func() error { return Encode(out[:Size(m)], m) }},
 			{"encode/generated", func() error {
 				_, err := generated.MarshalAppend(out[:0:proto.Size(m)], m)
@@ -71,13 +71,13 @@ func BenchmarkCodec(b *testing.B) {
 			}},
 		}
 		if name == "calls" { // SessionRequests has no custom encoder
-			ways = ways[:2]
+			variants = variants[:2]
 		}
-		for _, way := range ways {
-			b.Run(name+"/"+way.name, func(b *testing.B) {
+		for _, variant := range variants {
+			b.Run(name+"/"+variant.name, func(b *testing.B) {
 				b.ReportAllocs()
 				for b.Loop() {
-					if err := way.do(); err != nil {
+					if err := variant.do(); err != nil {
 						b.Fatal(err)
 					}
 				}

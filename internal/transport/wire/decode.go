@@ -36,7 +36,7 @@ func decodeRepeated[M any, P interface {
 	*M
 	proto.Message
 }](r *reader, num byte, fastPath func([]byte) P) (msgs []P) {
-	for r.consumeTag(num, lengthDelimited) {
+	for r.consumeTag(num, wireBytes) {
 		b := r.readBytes()
 		m := fastPath(b)
 		if m == nil {
@@ -59,14 +59,14 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 	readVarintField(&r, 2, &timeout)
 	readVarintField(&r, 3, &epoch)
 	switch {
-	case r.consumeTag(10, lengthDelimited):
+	case r.consumeTag(10, wireBytes):
 		var alloc struct {
 			m     pb.PeerRequest
 			body  pb.PeerRequest_Write
 			write pb.WriteState
 			item  pb.ItemAddress
 		}
-		in, w := r.cloneNested(), &alloc.write
+		in, w := r.readNestedCopy(), &alloc.write
 		w.Item = decodeItemAddress(&in, &alloc.item)
 		in.bytesField(2, &w.State)
 		readVarintField(&in, 3, &w.Conflict)
@@ -78,14 +78,14 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 		in.bytesField(9, &w.Predecessor)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, w
-	case r.consumeTag(11, lengthDelimited):
+	case r.consumeTag(11, wireBytes):
 		var alloc struct {
 			m    pb.PeerRequest
 			body pb.PeerRequest_Read
 			read pb.ReadState
 			item pb.ItemAddress
 		}
-		in, read := r.cloneNested(), &alloc.read
+		in, read := r.readNestedCopy(), &alloc.read
 		read.Item = decodeItemAddress(&in, &alloc.item)
 		in.boolField(2, &read.DigestOnly)
 		readVarintField(&in, 3, &read.N)
@@ -107,7 +107,7 @@ func decodeRequest(b []byte) (m *pb.PeerRequest) {
 
 // decodeItemAddress decodes field 1 into m and returns m, or nil if the field is absent.
 func decodeItemAddress(r *reader, m *pb.ItemAddress) *pb.ItemAddress {
-	if !r.consumeTag(1, lengthDelimited) {
+	if !r.consumeTag(1, wireBytes) {
 		return nil
 	}
 	in := reader{unread: r.readBytes()}
@@ -123,7 +123,7 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 	var id uint64
 	readVarintField(&r, 1, &id)
 	switch {
-	case r.consumeTag(10, lengthDelimited):
+	case r.consumeTag(10, wireBytes):
 		var alloc struct {
 			m     pb.PeerReply
 			body  pb.PeerReply_Write
@@ -131,14 +131,14 @@ func decodeReply(b []byte) (m *pb.PeerReply) {
 		}
 		r.failUnless(len(r.readBytes()) == 0)
 		m, alloc.m.Body, alloc.body.Write = &alloc.m, &alloc.body, &alloc.write
-	case r.consumeTag(11, lengthDelimited):
+	case r.consumeTag(11, wireBytes):
 		var alloc struct {
 			m    pb.PeerReply
 			body pb.PeerReply_Read
 			read pb.ReadStateReply
 		}
-		in := r.cloneNested()
-		if in.consumeTag(1, lengthDelimited) {
+		in := r.readNestedCopy()
+		if in.consumeTag(1, wireBytes) {
 			alloc.read.State = in.readBytes() // an empty state differs from an absent one
 		}
 		in.bytesField(2, &alloc.read.Digest)

@@ -10,7 +10,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 	readVarintField(&r, 1, &id)
 	readVarintField(&r, 2, &timeout)
 	switch {
-	case r.consumeTag(3, lengthDelimited):
+	case r.consumeTag(3, wireBytes):
 		var alloc struct {
 			m       pb.SessionRequest
 			body    pb.SessionRequest_Get
@@ -18,13 +18,13 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 			key     pb.ItemKey
 			options pb.ReadOptions
 		}
-		in, get := r.cloneNested(), &alloc.get
+		in, get := r.readNestedCopy(), &alloc.get
 		in.stringField(1, &get.Bucket)
 		get.Key = decodeKey(&in, &alloc.key)
-		get.Options = decodeStandard(&in, 3, &alloc.options) // usually empty, so it needs no fast path
+		get.Options = decodeSlowPath(&in, 3, &alloc.options) // usually empty, so it needs no fast path
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Get = &alloc.m, &alloc.body, get
-	case r.consumeTag(4, lengthDelimited):
+	case r.consumeTag(4, wireBytes):
 		var alloc struct {
 			m       pb.SessionRequest
 			body    pb.SessionRequest_Put
@@ -33,17 +33,17 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 			options pb.WriteOptions
 			ttl     pb.TimeToLive
 		}
-		in, put := r.cloneNested(), &alloc.put
+		in, put := r.readNestedCopy(), &alloc.put
 		in.stringField(1, &put.Bucket)
 		put.Key = decodeKey(&in, &alloc.key)
 		in.bytesField(3, &put.Value)
 		in.bytesField(4, &put.Context)
 		in.bytesField(5, &put.RequestId)
-		put.Options = decodeStandard(&in, 6, &alloc.options)
-		put.Ttl = decodeStandard(&in, 7, &alloc.ttl)
+		put.Options = decodeSlowPath(&in, 6, &alloc.options)
+		put.Ttl = decodeSlowPath(&in, 7, &alloc.ttl)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
-	case r.consumeTag(6, lengthDelimited):
+	case r.consumeTag(6, wireBytes):
 		var alloc struct {
 			m    pb.SessionRequest
 			body pb.SessionRequest_Own
@@ -51,10 +51,10 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 			key  pb.ItemKey
 			r    pb.Consistency
 		}
-		in, own := r.cloneNested(), &alloc.own
+		in, own := r.readNestedCopy(), &alloc.own
 		in.stringField(1, &own.Bucket)
 		own.Key = decodeKey(&in, &alloc.key)
-		own.R = decodeStandard(&in, 3, &alloc.r)
+		own.R = decodeSlowPath(&in, 3, &alloc.r)
 		in.boolField(4, &own.DigestOnly)
 		in.bytesField(5, &own.NodeId)
 		readVarintField(&in, 6, &own.Epoch)
@@ -75,7 +75,7 @@ func decodeSessionRequest(b []byte) (m *pb.SessionRequest) {
 }
 
 func decodeKey(r *reader, m *pb.ItemKey) *pb.ItemKey {
-	if !r.consumeTag(2, lengthDelimited) {
+	if !r.consumeTag(2, wireBytes) {
 		return nil
 	}
 	in := reader{unread: r.readBytes()}
@@ -92,24 +92,24 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 	var id uint64
 	readVarintField(&r, 1, &id)
 	switch {
-	case r.consumeTag(3, lengthDelimited):
+	case r.consumeTag(3, wireBytes):
 		var alloc struct {
 			m    pb.SessionReply
 			body pb.SessionReply_Get
 			get  pb.GetResponse
 		}
-		in := r.cloneNested()
+		in := r.readNestedCopy()
 		decodeGetResponse(&in, &alloc.get)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Get = &alloc.m, &alloc.body, &alloc.get
-	case r.consumeTag(4, lengthDelimited):
+	case r.consumeTag(4, wireBytes):
 		var alloc struct {
 			m    pb.SessionReply
 			body pb.SessionReply_Put
 			put  pb.PutResponse
 			dot  pb.Dot
 		}
-		in, put := r.cloneNested(), &alloc.put
+		in, put := r.readNestedCopy(), &alloc.put
 		put.Dot = decodeDot(&in, &alloc.dot)
 		in.bytesField(2, &put.Context)
 		readVarintField(&in, 3, &put.Acknowledged)
@@ -120,17 +120,17 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 		in.boolField(8, &put.OnlyVersion)
 		r.endNested(&in)
 		m, alloc.m.Body, alloc.body.Put = &alloc.m, &alloc.body, put
-	case r.consumeTag(6, lengthDelimited):
+	case r.consumeTag(6, wireBytes):
 		var alloc struct {
 			m    pb.SessionReply
 			body pb.SessionReply_Own
 			own  pb.OwnReply // the reply to a client-coordinated read
 			item pb.GetResponse
 		}
-		in, own := r.cloneNested(), &alloc.own
+		in, own := r.readNestedCopy(), &alloc.own
 		in.bytesField(1, &own.Digest)
 		in.fixed64Field(2, &own.Hlc)
-		if in.consumeTag(3, lengthDelimited) {
+		if in.consumeTag(3, wireBytes) {
 			item := reader{unread: in.readBytes()}
 			decodeGetResponse(&item, &alloc.item)
 			in.endNested(&item)
@@ -147,7 +147,7 @@ func decodeSessionReply(b []byte) (m *pb.SessionReply) {
 }
 
 func decodeGetResponse(r *reader, m *pb.GetResponse) {
-	for r.consumeTag(1, lengthDelimited) {
+	for r.consumeTag(1, wireBytes) {
 		m.Versions = append(m.Versions, decodeVersion(r))
 	}
 	r.bytesField(2, &m.Context)
@@ -172,7 +172,7 @@ func decodeVersion(r *reader) *pb.Version {
 }
 
 func decodeDot(r *reader, m *pb.Dot) *pb.Dot {
-	if !r.consumeTag(1, lengthDelimited) {
+	if !r.consumeTag(1, wireBytes) {
 		return nil
 	}
 	in := reader{unread: r.readBytes()}

@@ -30,11 +30,11 @@ func Encode(b []byte, m proto.Message) error {
 // is not copied, but becomes one of the slices. The caller must not modify such states while the
 // slices are in use.
 func EncodeParts(m proto.Message) ([][]byte, error) {
-	sizer := writer{borrow: true}
+	sizer := writer{borrowLargeFields: true}
 	sizer.encode(m)
 	w := writer{
 		b: make([]byte, sizer.borrowedBytes-sizer.pos), pos: -sizer.pos,
-		borrow: true, borrowedBytes: -sizer.borrowedBytes,
+		borrowLargeFields: true, borrowedBytes: -sizer.borrowedBytes,
 	}
 	w.encode(m)
 	parts := append(w.parts, w.b)
@@ -61,7 +61,7 @@ func (w *writer) encode(m proto.Message) {
 	case *pb.OwnRequest:
 		w.encodeDirectRead(m)
 	default:
-		w.marshalStandard(m)
+		w.encodeSlowPath(m)
 	}
 }
 
@@ -120,7 +120,7 @@ func (w *writer) encodeItemKey(m *pb.ItemKey) {
 
 func (w *writer) encodeFrame(m *pb.Frame) {
 	if m == nil || m.Hello != nil {
-		w.marshalStandard(m)
+		w.encodeSlowPath(m)
 		return
 	}
 	w.prependRaw(m.Unknown())
@@ -141,7 +141,7 @@ func (w *writer) encodeFrame(m *pb.Frame) {
 func (w *writer) encodePeerRequest(m *pb.PeerRequest) {
 	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
 	if write == nil && read == nil && vote == nil {
-		w.marshalStandard(m)
+		w.encodeSlowPath(m)
 		return
 	}
 	w.prependRaw(m.Unknown())
@@ -190,7 +190,7 @@ func (w *writer) encodeItemAddress(m *pb.ItemAddress) {
 func (w *writer) encodePeerReply(m *pb.PeerReply) {
 	write, read, vote := m.GetWrite(), m.GetRead(), m.GetVote()
 	if m.GetError() != nil || write == nil && read == nil && vote == nil {
-		w.marshalStandard(m)
+		w.encodeSlowPath(m)
 		return
 	}
 	w.prependRaw(m.Unknown())
@@ -229,7 +229,7 @@ func (w *writer) encodeSessionReply(m *pb.SessionReply) {
 	get, put, own := m.GetGet(), m.GetPut(), m.GetOwn()
 	if m.GetError() != nil || get == nil && put == nil && own == nil || get.GetExplain() != nil ||
 		put.GetExplain() != nil || own.GetItem().GetExplain() != nil {
-		w.marshalStandard(m)
+		w.encodeSlowPath(m)
 		return
 	}
 	w.prependRaw(m.Unknown())

@@ -12,9 +12,9 @@ import (
 // Protobuf wire types, stored in the low three bits of a tag. The remaining bits hold the field
 // number, which is below 16 for all fields here except voteTag and writeBatchTag.
 const (
-	varint          = byte(protowire.VarintType)
-	fixed64         = byte(protowire.Fixed64Type)
-	lengthDelimited = byte(protowire.BytesType)
+	wireVarint  = byte(protowire.VarintType)
+	wireFixed64 = byte(protowire.Fixed64Type)
+	wireBytes   = byte(protowire.BytesType)
 )
 
 // reader consumes the fields of a message in field number order, which is how encoders write them.
@@ -74,19 +74,19 @@ func (r *reader) readBytes() []byte {
 }
 
 func readVarintField[T ~int32 | ~uint32 | ~int64 | ~uint64](r *reader, num byte, v *T) {
-	if r.consumeTag(num, varint) {
+	if r.consumeTag(num, wireVarint) {
 		*v = T(r.varint())
 	}
 }
 
 func (r *reader) boolField(num byte, v *bool) {
-	if r.consumeTag(num, varint) {
+	if r.consumeTag(num, wireVarint) {
 		*v = r.varint() != 0
 	}
 }
 
 func (r *reader) fixed64Field(num byte, v *uint64) {
-	if !r.consumeTag(num, fixed64) {
+	if !r.consumeTag(num, wireFixed64) {
 		return
 	}
 	if len(r.unread) < 8 {
@@ -97,7 +97,7 @@ func (r *reader) fixed64Field(num byte, v *uint64) {
 }
 
 func (r *reader) bytesField(num byte, v *[]byte) {
-	if r.consumeTag(num, lengthDelimited) {
+	if r.consumeTag(num, wireBytes) {
 		if b := r.readBytes(); len(b) > 0 { // an empty field stays nil, as with proto.Unmarshal
 			*v = b
 		}
@@ -105,16 +105,16 @@ func (r *reader) bytesField(num byte, v *[]byte) {
 }
 
 func (r *reader) stringField(num byte, v *string) {
-	if r.consumeTag(num, lengthDelimited) {
+	if r.consumeTag(num, wireBytes) {
 		b := r.readBytes()
 		r.failUnless(utf8.Valid(b))
 		*v = string(b)
 	}
 }
 
-// cloneNested returns a reader over a copy of a nested message. The decoded fields alias that copy.
+// readNestedCopy returns a reader over a copy of a nested message. The decoded fields alias that copy.
 // A message larger than MaxCopiedBytes is not copied, so its fields alias the input.
-func (r *reader) cloneNested() reader {
+func (r *reader) readNestedCopy() reader {
 	b := r.readBytes()
 	if len(b) <= MaxCopiedBytes {
 		b = bytes.Clone(b)
@@ -125,13 +125,13 @@ func (r *reader) cloneNested() reader {
 // endNested marks r as failed unless nested was fully consumed.
 func (r *reader) endNested(nested *reader) { r.failUnless(nested.fullyConsumed()) }
 
-// decodeStandard decodes field num into m with proto.Unmarshal and returns m, or nil if the field
+// decodeSlowPath decodes field num into m with proto.Unmarshal and returns m, or nil if the field
 // is absent.
-func decodeStandard[M any, P interface {
+func decodeSlowPath[M any, P interface {
 	*M
 	proto.Message
 }](r *reader, num byte, m P) P {
-	if !r.consumeTag(num, lengthDelimited) {
+	if !r.consumeTag(num, wireBytes) {
 		return nil
 	}
 	if b := r.readBytes(); len(b) > 0 {

@@ -7,9 +7,9 @@ import (
 )
 
 // voteTag is the protobuf tag of field 100 in PeerRequest and PeerReply, which holds a CASPaxos
-// request (read, prepare or accept) or its reply. It is 100<<3|lengthDelimited, encoded as a
+// request (read, prepare or accept) or its reply. It is 100<<3|wireBytes, encoded as a
 // two-byte varint.
-var voteTag = []byte{100<<3&0x7f | lengthDelimited | 0x80, 100 >> 4}
+var voteTag = []byte{100<<3&0x7f | wireBytes | 0x80, 100 >> 4}
 
 // consumeVoteTag is like consumeTag for the two-byte voteTag.
 func (r *reader) consumeVoteTag() (found bool) {
@@ -26,7 +26,7 @@ func decodeVote(r *reader) *pb.PeerRequest {
 		item   pb.ItemAddress
 		ballot pb.Ballot
 	}
-	in, v := r.cloneNested(), &alloc.vote
+	in, v := r.readNestedCopy(), &alloc.vote
 	v.Item = decodeItemAddress(&in, &alloc.item)
 	readVarintField(&in, 2, &v.N)
 	readVarintField(&in, 3, &v.Kind)
@@ -56,7 +56,7 @@ func decodeVoteReply(r *reader) *pb.PeerReply {
 }
 
 func decodeBallot(r *reader, num byte, m *pb.Ballot) *pb.Ballot {
-	if !r.consumeTag(num, lengthDelimited) {
+	if !r.consumeTag(num, wireBytes) {
 		return nil
 	}
 	in := reader{unread: r.readBytes()}

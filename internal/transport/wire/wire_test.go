@@ -13,19 +13,19 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// kinds lists the message types with a custom decoder, one type without, and the request types with
+// messageTypes lists the message types with a custom decoder, one type without, and the request types with
 // a custom encoder.
-var kinds = []proto.Message{
+var messageTypes = []proto.Message{
 	&pb.Frame{}, &pb.SessionRequests{}, &pb.SessionReplies{}, &pb.ItemKey{}, &pb.GetRequest{}, &pb.PutRequest{}, &pb.OwnRequest{},
 }
 
-func empty(m proto.Message) proto.Message { return m.ProtoReflect().New().Interface() }
+func newEmptyMessage(m proto.Message) proto.Message { return m.ProtoReflect().New().Interface() }
 
 // compareDecoders checks that the custom and standard decoders agree on b as a message of the given
 // type. It returns the message, or nil if both reject b.
 func compareDecoders(t *testing.T, kind proto.Message, b []byte) proto.Message {
 	t.Helper()
-	got, want := empty(kind), empty(kind)
+	got, want := newEmptyMessage(kind), newEmptyMessage(kind)
 	given := bytes.Clone(b)
 	err, wantErr := Unmarshal(given, got), proto.Unmarshal(b, want)
 	for i := range given { // simulate gRPC reusing the buffer
@@ -61,35 +61,35 @@ func compareEncoders(t *testing.T, m proto.Message, maps bool) {
 	if bytes.Equal(got, want) {
 		return
 	}
-	again := empty(m)
+	again := newEmptyMessage(m)
 	if err := proto.Unmarshal(got, again); err != nil || !proto.Equal(again, m) || !maps {
 		t.Fatalf("%v is encoded as\n%x\nthe generated code says\n%x", m, got, want)
 	}
 }
 
-// fill sets a random subset of a message's fields. If odd is set, it may also add unknown fields.
-func fill(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
+// fillRandomFields sets a random subset of a message's fields. If odd is set, it may also add unknown fields.
+func fillRandomFields(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {
 		f := fields.Get(i)
-		few := f.ContainingOneof() != nil && !f.HasOptionalKeyword() // favor a oneof's first cases
-		if f.Message() != nil && depth == 0 || r.IntN(4) == 0 || few && r.IntN(3) > 0 && f.Number() > 11 {
+		inOneof := f.ContainingOneof() != nil && !f.HasOptionalKeyword() // favor a oneof's first cases
+		if f.Message() != nil && depth == 0 || r.IntN(4) == 0 || inOneof && r.IntN(3) > 0 && f.Number() > 11 {
 			continue
 		}
 		switch {
 		case f.IsMap(): // skipped: the encoding order is unspecified
 		case f.IsList() && f.Message() != nil:
 			for range r.IntN(4) {
-				fill(r, m.Mutable(f).List().AppendMutable().Message(), depth-1, odd)
+				fillRandomFields(r, m.Mutable(f).List().AppendMutable().Message(), depth-1, odd)
 			}
 		case f.IsList():
 			for range r.IntN(4) {
-				m.Mutable(f).List().Append(scalar(r, f))
+				m.Mutable(f).List().Append(randomScalar(r, f))
 			}
 		case f.Message() != nil:
-			fill(r, m.Mutable(f).Message(), depth-1, odd)
+			fillRandomFields(r, m.Mutable(f).Message(), depth-1, odd)
 		default:
-			m.Set(f, scalar(r, f))
+			m.Set(f, randomScalar(r, f))
 		}
 	}
 	if odd && r.IntN(20) == 0 {
@@ -97,7 +97,7 @@ func fill(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
 	}
 }
 
-func scalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
+func randomScalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 	number := r.Uint64() >> r.IntN(64)
 	switch f.Kind() {
 	case protoreflect.BytesKind:
@@ -123,12 +123,12 @@ func scalar(r *rand.Rand, f protoreflect.FieldDescriptor) protoreflect.Value {
 
 // Random messages encode and decode as with the standard codec, also when their fields are
 // reordered, duplicated or truncated.
-func TestRandomMessages(t *testing.T) {
+func TestRandomMessagesMatchProtobuf(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 2))
 	for i := range 20_000 {
-		kind := kinds[i%len(kinds)]
-		m := empty(kind)
-		fill(r, m.ProtoReflect(), 5, i%2 == 0)
+		kind := messageTypes[i%len(messageTypes)]
+		m := newEmptyMessage(kind)
+		fillRandomFields(r, m.ProtoReflect(), 5, i%2 == 0)
 		compareEncoders(t, m, false)
 		b, err := proto.Marshal(m)
 		if err != nil {
@@ -151,12 +151,12 @@ func TestRandomMessages(t *testing.T) {
 // The common messages must take the fast path. A codec that always fell back to the standard one
 // would pass the other tests.
 func TestCommonMessagesUseFastPath(t *testing.T) {
-	for name, m := range samples() {
+	for name, m := range sampleFrames() {
 		b, err := proto.Marshal(m)
 		if err != nil {
 			t.Fatal(err)
 		}
-		got := empty(m)
+		got := newEmptyMessage(m)
 		allocations := testing.AllocsPerRun(100, func() { _ = Unmarshal(b, got) })
 		generated := testing.AllocsPerRun(100, func() { _ = proto.Unmarshal(b, got) })
 		if allocations > generated/2 {
@@ -167,7 +167,7 @@ func TestCommonMessagesUseFastPath(t *testing.T) {
 
 // The fields of a decoded message share a buffer, but appending to one cannot overwrite another.
 // Separate messages share no memory.
-func TestOwnership(t *testing.T) {
+func TestAppendToDecodedFieldIsSafe(t *testing.T) {
 	in := &pb.Frame{}
 	for range 2 {
 		in.Requests = append(in.Requests, &pb.PeerRequest{Body: &pb.PeerRequest_Write{Write: &pb.WriteState{
@@ -195,7 +195,7 @@ func TestOwnership(t *testing.T) {
 }
 
 // The encoder handles nil messages and bodies, which code can construct but no decoder returns.
-func TestNil(t *testing.T) {
+func TestEncodeNilMessages(t *testing.T) {
 	for _, m := range []proto.Message{
 		&pb.Frame{Requests: []*pb.PeerRequest{nil, {Body: &pb.PeerRequest_Read{}}, {Body: &pb.PeerRequest_Write{}}, {Body: &pb.PeerRequest_Vote{}}, {Id: 1}}},
 		&pb.Frame{Replies: []*pb.PeerReply{nil, {Body: &pb.PeerReply_Read{}}, {Body: &pb.PeerReply_Write{}}, {Body: &pb.PeerReply_Vote{}}, {Id: 1}}},
@@ -229,25 +229,25 @@ func TestEncodeRejectsInvalidUTF8(t *testing.T) {
 func FuzzDecode(f *testing.F) {
 	r := rand.New(rand.NewPCG(3, 4))
 	for i := range 40 {
-		m := empty(kinds[i%len(kinds)])
-		fill(r, m.ProtoReflect(), 5, i%8 < 4)
+		m := newEmptyMessage(messageTypes[i%len(messageTypes)])
+		fillRandomFields(r, m.ProtoReflect(), 5, i%8 < 4)
 		b, err := proto.Marshal(m)
 		if err != nil {
 			f.Fatal(err)
 		}
 		f.Add(byte(i), b)
 	}
-	for _, m := range samples() {
+	for _, m := range sampleFrames() {
 		b, err := proto.Marshal(m)
 		if err != nil {
 			f.Fatal(err)
 		}
-		for i := range kinds {
+		for i := range messageTypes {
 			f.Add(byte(i), b)
 		}
 	}
 	f.Fuzz(func(t *testing.T, kind byte, b []byte) {
-		if m := compareDecoders(t, kinds[int(kind)%len(kinds)], b); m != nil {
+		if m := compareDecoders(t, messageTypes[int(kind)%len(messageTypes)], b); m != nil {
 			compareEncoders(t, m, true)
 		}
 	})

@@ -8,8 +8,8 @@ import (
 )
 
 // writeBatchTag is the protobuf tag of a WriteBatch (field 110) in PeerRequest. It is
-// 110<<3|lengthDelimited, encoded as a two-byte varint.
-var writeBatchTag = []byte{110<<3&0x7f | lengthDelimited | 0x80, 110 >> 4}
+// 110<<3|wireBytes, encoded as a two-byte varint.
+var writeBatchTag = []byte{110<<3&0x7f | wireBytes | 0x80, 110 >> 4}
 
 // consumeWriteBatchTag is like consumeTag for the two-byte writeBatchTag.
 func (r *reader) consumeWriteBatchTag() (found bool) {
@@ -19,7 +19,7 @@ func (r *reader) consumeWriteBatchTag() (found bool) {
 
 // decodeWriteBatch decodes a WriteBatch whose keys and states all share one copy of the input.
 func decodeWriteBatch(r *reader) *pb.PeerRequest {
-	in, m := r.cloneNested(), new(pb.WriteBatch)
+	in, m := r.readNestedCopy(), new(pb.WriteBatch)
 	in.fixed64Field(1, &m.BucketId)
 	readVarintField(&in, 2, &m.N)
 	readVarintField(&in, 3, &m.Conflict)
@@ -27,7 +27,7 @@ func decodeWriteBatch(r *reader) *pb.PeerRequest {
 	m.PartitionKeys = in.repeatedBytes(5, 0)
 	m.SortKeys = in.repeatedBytes(6, len(m.PartitionKeys))
 	m.States = in.repeatedBytes(7, len(m.PartitionKeys))
-	if in.consumeTag(8, lengthDelimited) {
+	if in.consumeTag(8, wireBytes) {
 		packed := in.readBytes()
 		in.failUnless(len(packed)%8 == 0)
 		m.Timestamps = make([]uint64, len(packed)/8)
@@ -44,7 +44,7 @@ func decodeWriteBatch(r *reader) *pb.PeerRequest {
 // controls n, so the initial capacity is limited.
 func (r *reader) repeatedBytes(num byte, n int) [][]byte {
 	values := make([][]byte, 0, min(n, 1024))
-	for r.consumeTag(num, lengthDelimited) {
+	for r.consumeTag(num, wireBytes) {
 		values = append(values, r.readBytes())
 	}
 	return values

@@ -21,7 +21,7 @@ type writer struct {
 
 	// If borrow is set, a bytes field larger than MaxCopiedBytes is borrowed: the field's own slice
 	// is added to parts instead of being copied into b. See EncodeParts.
-	borrow bool
+	borrowLargeFields bool
 	// borrowedBytes is the total size of the borrowed fields that come before pos in the message.
 	// Those fields take no space in b, so offset pos corresponds to b[pos-borrowedBytes]. When only
 	// computing the size, borrowedBytes counts down from 0, like pos.
@@ -33,14 +33,14 @@ type writer struct {
 // MaxCopiedBytes is the size above which EncodeParts and Unmarshal alias data instead of copying it.
 const MaxCopiedBytes = 1 << 20
 
-// written returns the tail of w.b that starts at w.pos. To prepend n bytes, a caller lowers w.pos
+// encodedTail returns the tail of w.b that starts at w.pos. To prepend n bytes, a caller lowers w.pos
 // by n and fills the start of this slice.
-func (w *writer) written() []byte { return w.b[w.pos-w.borrowedBytes:] }
+func (w *writer) encodedTail() []byte { return w.b[w.pos-w.borrowedBytes:] }
 
 func (w *writer) varintField(num byte, v uint64) {
 	if v != 0 {
 		w.varint(v)
-		w.tag(num, varint)
+		w.tag(num, wireVarint)
 	}
 }
 
@@ -56,9 +56,9 @@ func (w *writer) fixed64Field(num byte, v uint64) {
 	}
 	w.pos -= 8
 	if w.b != nil {
-		binary.LittleEndian.PutUint64(w.written(), v)
+		binary.LittleEndian.PutUint64(w.encodedTail(), v)
 	}
-	w.tag(num, fixed64)
+	w.tag(num, wireFixed64)
 }
 
 func (w *writer) bytesField(num byte, v []byte) {
@@ -83,7 +83,7 @@ func (w *writer) stringField(num byte, v string) {
 	}
 	end := w.pos
 	if w.pos -= len(v); w.b != nil {
-		copy(w.written(), v)
+		copy(w.encodedTail(), v)
 	}
 	w.prependHeader(num, end)
 }
@@ -95,7 +95,7 @@ func writeNested[M any, P interface {
 }](w *writer, num byte, m P) {
 	if m != nil {
 		end := w.pos
-		w.marshalStandard(m)
+		w.encodeSlowPath(m)
 		w.prependHeader(num, end)
 	}
 }
@@ -104,27 +104,27 @@ func writeNested[M any, P interface {
 // prepending their length and the tag for field number num.
 func (w *writer) prependHeader(num byte, end int) {
 	w.varint(uint64(end - w.pos))
-	w.tag(num, lengthDelimited)
+	w.tag(num, wireBytes)
 }
 
 func (w *writer) prependRaw(v []byte) {
-	if w.borrow && len(v) > MaxCopiedBytes {
+	if w.borrowLargeFields && len(v) > MaxCopiedBytes {
 		if w.b != nil {
-			w.parts, w.b = append(w.parts, w.written(), v), w.b[:w.pos-w.borrowedBytes]
+			w.parts, w.b = append(w.parts, w.encodedTail(), v), w.b[:w.pos-w.borrowedBytes]
 		}
 		w.pos, w.borrowedBytes = w.pos-len(v), w.borrowedBytes-len(v)
 		return
 	}
 	w.pos -= len(v)
 	if w.b != nil {
-		copy(w.written(), v)
+		copy(w.encodedTail(), v)
 	}
 }
 
 func (w *writer) varint(v uint64) {
 	w.pos -= protowire.SizeVarint(v)
 	if w.b != nil {
-		binary.PutUvarint(w.written(), v)
+		binary.PutUvarint(w.encodedTail(), v)
 	}
 }
 
@@ -132,20 +132,20 @@ func (w *writer) varint(v uint64) {
 func (w *writer) tag(num, kind byte) {
 	w.pos--
 	if w.b != nil {
-		w.written()[0] = num<<3 | kind
+		w.encodedTail()[0] = num<<3 | kind
 	}
 }
 
-// marshalStandard encodes m with the standard codec, reusing the sizes cached during the sizing
+// encodeSlowPath encodes m with the standard codec, reusing the sizes cached during the sizing
 // pass.
-func (w *writer) marshalStandard(m proto.Message) {
+func (w *writer) encodeSlowPath(m proto.Message) {
 	o := proto.MarshalOptions{UseCachedSize: w.b != nil}
 	size := o.Size(m)
 	w.pos -= size
 	if w.b == nil {
 		return
 	}
-	b, err := o.MarshalAppend(w.written()[:0:size], m)
+	b, err := o.MarshalAppend(w.encodedTail()[:0:size], m)
 	if err == nil && len(b) != size {
 		err = errors.New("message was modified while it was being encoded")
 	}

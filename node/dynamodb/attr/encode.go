@@ -33,14 +33,14 @@ func appendItem(out []byte, item Item) []byte {
 	slices.Sort(names)
 	out = append(out, '{')
 	for i, name := range names {
-		out = append(appendString(appendComma(out, i), name), ':')
+		out = append(appendString(appendCommaUnlessFirst(out, i), name), ':')
 		out = appendValue(out, item[name])
 	}
 	return append(out, '}')
 }
 
 func appendValue(out []byte, v Value) []byte {
-	if v.Missing() {
+	if v.IsMissing() {
 		return append(out, "null"...)
 	}
 	out = append(appendString(append(out, '{'), string(v.Type)), ':')
@@ -56,21 +56,21 @@ func appendValue(out []byte, v Value) []byte {
 	case List:
 		out = append(out, '[')
 		for i, element := range v.List {
-			out = appendValue(appendComma(out, i), element)
+			out = appendValue(appendCommaUnlessFirst(out, i), element)
 		}
 		out = append(out, ']')
 	default:
 		out = append(out, '[')
 		for i, text := range v.Set {
-			out = appendText(appendComma(out, i), v.Type.Element(), text)
+			out = appendText(appendCommaUnlessFirst(out, i), v.Type.SetElementType(), text)
 		}
 		out = append(out, ']')
 	}
 	return append(out, '}')
 }
 
-// appendComma appends the separator that precedes the element with the given index.
-func appendComma(out []byte, index int) []byte {
+// appendCommaUnlessFirst appends the separator that precedes the element with the given index.
+func appendCommaUnlessFirst(out []byte, index int) []byte {
 	if index > 0 {
 		return append(out, ',')
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-func itemWith(value string) []byte { return []byte(`{"a":` + value + `}`) }
+func itemJSONWith(value string) []byte { return []byte(`{"a":` + value + `}`) }
 
 var validValues = []struct {
 	input, canonical string
@@ -33,8 +33,8 @@ var validValues = []struct {
 
 func TestCanonicalEncodingAndSize(t *testing.T) {
 	for _, c := range validValues {
-		item, err := ParseItem(itemWith(c.input))
-		if err != nil || string(item.Encode()) != string(itemWith(c.canonical)) || item.Size() != 1+c.size {
+		item, err := ParseItem(itemJSONWith(c.input))
+		if err != nil || string(item.Encode()) != string(itemJSONWith(c.canonical)) || item.Size() != 1+c.size {
 			t.Errorf("%s: got %s of size %d, %v", c.input, item.Encode(), item.Size(), err)
 		}
 	}
@@ -56,7 +56,7 @@ func TestInvalidValues(t *testing.T) {
 		},
 	} {
 		for _, value := range values {
-			if _, err := ParseItem(itemWith(value)); err == nil || errors.Is(err, ErrMalformed) != malformed {
+			if _, err := ParseItem(itemJSONWith(value)); err == nil || errors.Is(err, ErrMalformed) != malformed {
 				t.Errorf("%q: got %v, want an error with malformed=%t", value, err, malformed)
 			}
 		}
@@ -65,7 +65,7 @@ func TestInvalidValues(t *testing.T) {
 
 func TestTruncatedItemsAreMalformed(t *testing.T) {
 	for _, c := range validValues {
-		data := itemWith(c.input)
+		data := itemJSONWith(c.input)
 		for n := range data {
 			if _, err := ParseItem(data[:n]); !errors.Is(err, ErrMalformed) {
 				t.Errorf("%q: got %v", data[:n], err)
@@ -106,7 +106,7 @@ func randomValue(t *testing.T, rng *rand.Rand, dataType Type) Value {
 	case Number:
 		return mustNumber(t, randomNumber(rng))
 	case StringSet, NumberSet, BinarySet:
-		element := dataType.Element()
+		element := dataType.SetElementType()
 		return SetOf([]Value{randomValue(t, rng, element), randomValue(t, rng, element)})
 	case Bool:
 		v.Bool = rng.IntN(2) == 0
@@ -134,7 +134,7 @@ func checkRoundTrip(t *testing.T, item Item) {
 	t.Helper()
 	data := item.Encode()
 	d := newDecoder(data, item.Size(), ErrTooLarge)
-	got, err := d.document()
+	got, err := d.readTopLevelItem()
 	if err != nil || d.remainingBytes != 0 || !reflect.DeepEqual(got, item) || !json.Valid(data) {
 		t.Fatalf("%s: got %s with %d bytes left, %v", data, got.Encode(), d.remainingBytes, err)
 	}
@@ -152,7 +152,7 @@ func TestRoundTrip(t *testing.T) {
 
 func FuzzParseItem(f *testing.F) {
 	for _, c := range validValues {
-		f.Add(itemWith(c.input))
+		f.Add(itemJSONWith(c.input))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
 		item, err := ParseItem(data)
@@ -165,7 +165,7 @@ func FuzzParseItem(f *testing.F) {
 			t.Fatalf("accepted invalid JSON: %v", err)
 		}
 		for name, want := range reference {
-			if v := item[name]; v.Missing() || v.Type == String && v.Text != want.S {
+			if v := item[name]; v.IsMissing() || v.Type == String && v.Text != want.S {
 				t.Fatalf("%q = %v, want %q", name, v, want.S)
 			}
 		}

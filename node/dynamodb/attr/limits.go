@@ -15,11 +15,11 @@ const (
 	MaxSubstitutionBytes = 2 << 20
 	// MaxDepth is the maximum nesting level of a value. A top-level attribute is at level 1.
 	MaxDepth = 32
-	// ContainerBytes is the size of an empty list or map.
-	ContainerBytes = 3
+	// ContainerOverheadBytes is the size of an empty list or map.
+	ContainerOverheadBytes = 3
 
-	elementBytes = 1 // overhead of each element of a list or map
-	maxNameBytes = 64<<10 - 1
+	elementOverheadBytes = 1 // overhead of each element of a list or map
+	maxNameBytes         = 64<<10 - 1
 )
 
 var (
@@ -51,15 +51,15 @@ func (v Value) Size() int {
 	case Bool, Null:
 		size = 1
 	case Map:
-		size = ContainerBytes + len(v.Map)*elementBytes + v.Map.Size()
+		size = ContainerOverheadBytes + len(v.Map)*elementOverheadBytes + v.Map.Size()
 	case List:
-		size = ContainerBytes
+		size = ContainerOverheadBytes
 		for _, element := range v.List {
-			size += elementBytes + element.Size()
+			size += elementOverheadBytes + element.Size()
 		}
 	default:
 		for _, text := range v.Set {
-			size += textSize(v.Type.Element(), text)
+			size += textSize(v.Type.SetElementType(), text)
 		}
 	}
 	return size
@@ -115,7 +115,7 @@ func (v Value) validate(level int) error {
 	if level > MaxDepth {
 		return errTooDeep
 	}
-	if v.Missing() {
+	if v.IsMissing() {
 		return errNotExactlyOneType
 	}
 	for _, element := range v.List {

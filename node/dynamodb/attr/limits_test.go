@@ -60,7 +60,7 @@ func TestSubstitutionsLimit(t *testing.T) {
 // and allocates at most maxBytes.
 func checkRejection(t *testing.T, prefix, repeated string, count int, want error, maxBytes uint64) {
 	t.Helper()
-	data := itemWith(prefix + strings.Repeat(repeated, count))
+	data := itemJSONWith(prefix + strings.Repeat(repeated, count))
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	_, err := ParseItem(data)

@@ -16,11 +16,11 @@ const (
 	maxExponent = 125
 )
 
-// The sign byte that starts a number's order-preserving key encoding; see decimal.key.
+// The sign byte that starts a number's order-preserving key encoding; see decimal.sortableBytes.
 const (
-	keyNegative = 1
-	keyZero     = 2
-	keyPositive = 3
+	keyPrefixNegative = 1
+	keyPrefixZero     = 2
+	keyPrefixPositive = 3
 )
 
 var (
@@ -55,7 +55,7 @@ func ParseNumber(text string) (Value, error) {
 	}
 	d := splitDecimal(mantissa)
 	d.exponent += int(exponent)
-	return d.value()
+	return d.toValue()
 }
 
 // Int returns n as a value of type N.
@@ -63,14 +63,14 @@ func Int(n int64) Value { return Value{Type: Number, Text: strconv.FormatInt(n, 
 
 // Add returns the sum of two numbers. It fails if the exact sum is not a valid number.
 func Add(a, b Value) (Value, error) {
-	return splitDecimal(a.Text).add(splitDecimal(b.Text)).value()
+	return splitDecimal(a.Text).add(splitDecimal(b.Text)).toValue()
 }
 
 // Subtract returns the number a minus the number b. It fails like [Add].
 func Subtract(a, b Value) (Value, error) {
 	negated := splitDecimal(b.Text)
 	negated.negative = !negated.negative
-	return splitDecimal(a.Text).add(negated).value()
+	return splitDecimal(a.Text).add(negated).toValue()
 }
 
 func cutSign(text string) (negative bool, unsigned string) {
@@ -95,8 +95,8 @@ func splitDecimal(text string) decimal {
 	return decimal{negative, strings.TrimRight(digits, "0"), len(digits) - len(fraction) - 1}
 }
 
-// value checks the limits of d and returns its normalized form.
-func (d decimal) value() (Value, error) {
+// toValue checks the limits of d and returns its normalized form.
+func (d decimal) toValue() (Value, error) {
 	var text string
 	switch point := d.exponent + 1; {
 	case d.digits == "":
@@ -122,38 +122,38 @@ func (d decimal) value() (Value, error) {
 
 // add returns the exact sum. The range of valid numbers bounds it to about 300 digits.
 func (d decimal) add(other decimal) decimal {
-	scale := min(d.lastExponent(), other.lastExponent())
-	sum := splitDecimal(new(big.Int).Add(d.scaled(scale), other.scaled(scale)).String())
+	scale := min(d.lastDigitExponent(), other.lastDigitExponent())
+	sum := splitDecimal(new(big.Int).Add(d.toScaledInt(scale), other.toScaledInt(scale)).String())
 	sum.exponent += scale
 	return sum
 }
 
-// lastExponent returns the power of ten of the last digit.
-func (d decimal) lastExponent() int { return d.exponent - len(d.digits) + 1 }
+// lastDigitExponent returns the power of ten of the last digit.
+func (d decimal) lastDigitExponent() int { return d.exponent - len(d.digits) + 1 }
 
-// scaled returns d / 10^scale. scale must not exceed d.lastExponent().
-func (d decimal) scaled(scale int) *big.Int {
-	n, _ := new(big.Int).SetString("0"+d.digits+strings.Repeat("0", d.lastExponent()-scale), 10)
+// toScaledInt returns d / 10^scale. scale must not exceed d.lastDigitExponent().
+func (d decimal) toScaledInt(scale int) *big.Int {
+	n, _ := new(big.Int).SetString("0"+d.digits+strings.Repeat("0", d.lastDigitExponent()-scale), 10)
 	if d.negative {
 		n.Neg(n)
 	}
 	return n
 }
 
-// key encodes d so that byte order equals numeric order. The encoding consists of a sign byte, the
+// sortableBytes encodes d so that byte order equals numeric order. The encoding consists of a sign byte, the
 // biased exponent, the digits and a zero terminator. For a negative number, all bytes after the
 // sign are inverted. The terminator then becomes 0xff, which makes -1 sort after -1.5.
-func (d decimal) key() []byte {
+func (d decimal) sortableBytes() []byte {
 	if d.digits == "" {
-		return []byte{keyZero}
+		return []byte{keyPrefixZero}
 	}
-	key := append(make([]byte, 0, len(d.digits)+3), keyPositive, byte(d.exponent-minExponent))
+	key := append(make([]byte, 0, len(d.digits)+3), keyPrefixPositive, byte(d.exponent-minExponent))
 	key = append(append(key, d.digits...), 0)
 	if d.negative {
 		for i := range key {
 			key[i] = ^key[i]
 		}
-		key[0] = keyNegative
+		key[0] = keyPrefixNegative
 	}
 	return key
 }

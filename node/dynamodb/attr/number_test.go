@@ -74,30 +74,30 @@ func randomNumber(rng *rand.Rand) string {
 	return fmt.Sprintf("%c%c.%se%d", "+-"[rng.IntN(2)], "19"[rng.IntN(2)], digits, exponent)
 }
 
-func rational(text string) *big.Rat {
+func parseRat(text string) *big.Rat {
 	r, _ := new(big.Rat).SetString(text)
 	return r
 }
 
-// representable is the reference implementation of the number limits.
-func representable(r *big.Rat) bool {
+// isRepresentable is the reference implementation of the number limits.
+func isRepresentable(r *big.Rat) bool {
 	abs := new(big.Rat).Abs(r)
-	if abs.Cmp(rational("1e-130")) < 0 || abs.Cmp(rational("1e126")) >= 0 {
+	if abs.Cmp(parseRat("1e-130")) < 0 || abs.Cmp(parseRat("1e126")) >= 0 {
 		return r.Sign() == 0
 	}
-	abs.Mul(abs, rational("1e170"))
+	abs.Mul(abs, parseRat("1e170"))
 	return abs.IsInt() && len(strings.TrimRight(abs.Num().String(), "0")) <= 38
 }
 
 var (
-	normalized = regexp.MustCompile(`^(0|-?[1-9]\d*|-?(0|[1-9]\d*)\.\d*[1-9])$`)
-	wellFormed = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?(\d+))?$`)
+	normalizedPattern = regexp.MustCompile(`^(0|-?[1-9]\d*|-?(0|[1-9]\d*)\.\d*[1-9])$`)
+	wellFormedPattern = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?(\d+))?$`)
 )
 
 func checkNumber(t *testing.T, input string, got Value, err error, want *big.Rat) {
 	t.Helper()
-	if (err == nil) != representable(want) ||
-		err == nil && (!normalized.MatchString(got.Text) || rational(got.Text).Cmp(want) != 0) {
+	if (err == nil) != isRepresentable(want) ||
+		err == nil && (!normalizedPattern.MatchString(got.Text) || parseRat(got.Text).Cmp(want) != 0) {
 		t.Fatalf("%s = %q, %v; the exact result is %v", input, got.Text, err, want)
 	}
 }
@@ -105,7 +105,7 @@ func checkNumber(t *testing.T, input string, got Value, err error, want *big.Rat
 // checkPair compares the order and arithmetic of two numbers with math/big.
 func checkPair(t *testing.T, a, b Value) {
 	t.Helper()
-	x, y := rational(a.Text), rational(b.Text)
+	x, y := parseRat(a.Text), parseRat(b.Text)
 	order, ok := Compare(a, b)
 	keyOrder := bytes.Compare(a.KeyBytes(), b.KeyBytes())
 	if want := x.Cmp(y); !ok || order != want || keyOrder != want || Equal(a, b) != (want == 0) {
@@ -122,7 +122,7 @@ func TestNumbersMatchBigRat(t *testing.T) {
 	for range long.Rounds(20000) {
 		text := randomNumber(rng)
 		v, err := ParseNumber(text)
-		checkNumber(t, text, v, err, rational(text))
+		checkNumber(t, text, v, err, parseRat(text))
 		checkPair(t, v, mustNumber(t, randomNumber(rng)))
 	}
 }
@@ -132,12 +132,12 @@ func FuzzNumbers(f *testing.F) {
 	f.Add("9.9e125", "+.10E-129")
 	f.Fuzz(func(t *testing.T, a, b string) {
 		x, err := ParseNumber(a)
-		match := wellFormed.FindStringSubmatch(a)
+		match := wellFormedPattern.FindStringSubmatch(a)
 		if match == nil && err == nil {
 			t.Fatalf("accepted %q", a)
 		}
 		if match != nil && len(match[3]) <= 3 { // math/big is slow with longer exponents.
-			checkNumber(t, a, x, err, rational(a))
+			checkNumber(t, a, x, err, parseRat(a))
 		}
 		if y, otherErr := ParseNumber(b); err == nil && otherErr == nil {
 			checkPair(t, x, y)

@@ -39,17 +39,17 @@ type scanner struct {
 	err     error
 }
 
-// check records err if it is the first error.
-func (s *scanner) check(err error) {
+// recordError records err if it is the first error.
+func (s *scanner) recordError(err error) {
 	if err != nil && s.err == nil {
 		s.err, s.offset = err, len(s.data)
 	}
 }
 
-// malformed records an ErrMalformed at the current offset, unless there already is an error.
-func (s *scanner) malformed(problem string) {
+// failMalformed records an ErrMalformed at the current offset, unless there already is an error.
+func (s *scanner) failMalformed(problem string) {
 	if s.err == nil {
-		s.check(fmt.Errorf("%w: %s at offset %d", ErrMalformed, problem, s.offset))
+		s.recordError(fmt.Errorf("%w: %s at offset %d", ErrMalformed, problem, s.offset))
 	}
 }
 
@@ -61,8 +61,8 @@ func (s *scanner) skipSpace() {
 	}
 }
 
-// consume advances past literal if it starts at the current offset.
-func (s *scanner) consume(literal string) bool {
+// acceptExact advances past literal if it starts at the current offset.
+func (s *scanner) acceptExact(literal string) bool {
 	rest := s.data[s.offset:]
 	if len(rest) < len(literal) || rest[0] != literal[0] || string(rest[:len(literal)]) != literal {
 		return false
@@ -74,12 +74,12 @@ func (s *scanner) consume(literal string) bool {
 // accept is like consume, but skips white space first.
 func (s *scanner) accept(token string) bool {
 	s.skipSpace()
-	return s.consume(token)
+	return s.acceptExact(token)
 }
 
 func (s *scanner) expect(token string) {
 	if !s.accept(token) {
-		s.malformed("expected '" + token + "'")
+		s.failMalformed("expected '" + token + "'")
 	}
 }
 
@@ -102,17 +102,17 @@ func (s *scanner) nextElement(closing string) bool {
 // finish requires the end of the input and returns the first error.
 func (s *scanner) finish() error {
 	if s.skipSpace(); s.offset < len(s.data) {
-		s.malformed("trailing data")
+		s.failMalformed("trailing data")
 	}
 	return s.err
 }
 
-func (s *scanner) boolean() bool {
+func (s *scanner) readBool() bool {
 	if s.accept("true") {
 		return true
 	}
 	if !s.accept("false") {
-		s.malformed("expected true or false")
+		s.failMalformed("expected true or false")
 	}
 	return false
 }
@@ -120,26 +120,26 @@ func (s *scanner) boolean() bool {
 // readString reads and unescapes a string. The result is valid until the next call.
 func (s *scanner) readString() []byte {
 	if !s.accept(`"`) {
-		s.malformed("expected a string")
+		s.failMalformed("expected a string")
 	}
-	text := s.literalBytes(maxStringBytes)
-	if s.consume(`"`) {
+	text := s.readUnescapedRun(maxStringBytes)
+	if s.acceptExact(`"`) {
 		return text
 	}
 	s.scratch = append(s.scratch[:0], text...)
-	for s.consume(`\`) {
-		s.scratch = utf8.AppendRune(s.scratch, s.escape())
-		s.scratch = append(s.scratch, s.literalBytes(maxStringBytes-len(s.scratch))...)
+	for s.acceptExact(`\`) {
+		s.scratch = utf8.AppendRune(s.scratch, s.readEscape())
+		s.scratch = append(s.scratch, s.readUnescapedRun(maxStringBytes-len(s.scratch))...)
 	}
-	if !s.consume(`"`) {
-		s.malformed("unterminated string or unescaped control character")
+	if !s.acceptExact(`"`) {
+		s.failMalformed("unterminated string or unescaped control character")
 	}
 	return s.scratch
 }
 
-// literalBytes reads up to the next quote, backslash or control character, and fails if that takes
+// readUnescapedRun reads up to the next quote, backslash or control character, and fails if that takes
 // more than limit bytes.
-func (s *scanner) literalBytes(limit int) []byte {
+func (s *scanner) readUnescapedRun(limit int) []byte {
 	text := s.data[s.offset:]
 	text = text[:min(len(text), maxStringBytes+1)]
 	for i, c := range text {
@@ -149,46 +149,46 @@ func (s *scanner) literalBytes(limit int) []byte {
 		}
 	}
 	if len(text) > limit {
-		s.check(ErrTooLarge)
+		s.recordError(ErrTooLarge)
 		return nil
 	}
 	if !utf8.Valid(text) {
-		s.malformed("invalid UTF-8")
+		s.failMalformed("invalid UTF-8")
 		return nil
 	}
 	s.offset += len(text)
 	return text
 }
 
-// escape reads the part of an escape sequence that follows the backslash.
-func (s *scanner) escape() rune {
+// readEscape reads the part of an escape sequence that follows the backslash.
+func (s *scanner) readEscape() rune {
 	if s.offset < len(s.data) {
 		if i := slices.Index(escapeLetters, s.data[s.offset]); i >= 0 {
 			s.offset++
 			return rune(escapedBytes[i])
 		}
 	}
-	r := s.codeUnit()
+	r := s.readUTF16Unit()
 	if !utf16.IsSurrogate(r) {
 		return r
 	}
-	if s.consume(`\`) {
-		if r = utf16.DecodeRune(r, s.codeUnit()); r != utf8.RuneError {
+	if s.acceptExact(`\`) {
+		if r = utf16.DecodeRune(r, s.readUTF16Unit()); r != utf8.RuneError {
 			return r
 		}
 	}
-	s.malformed("unpaired surrogate")
+	s.failMalformed("unpaired surrogate")
 	return 0
 }
 
-// codeUnit reads a UTF-16 code unit of the form uXXXX.
-func (s *scanner) codeUnit() rune {
-	if s.consume("u") && s.offset+4 <= len(s.data) {
+// readUTF16Unit reads a UTF-16 code unit of the form uXXXX.
+func (s *scanner) readUTF16Unit() rune {
+	if s.acceptExact("u") && s.offset+4 <= len(s.data) {
 		if unit, err := strconv.ParseUint(string(s.data[s.offset:s.offset+4]), 16, 16); err == nil {
 			s.offset += 4
 			return rune(unit)
 		}
 	}
-	s.malformed("invalid escape sequence")
+	s.failMalformed("invalid escape sequence")
 	return 0
 }

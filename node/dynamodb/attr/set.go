@@ -13,7 +13,7 @@ func newSet(t Type, elements []string) (Value, error) {
 	if len(elements) == 0 {
 		return Value{}, fmt.Errorf("a set of type %s must not be empty", t)
 	}
-	slices.SortFunc(elements, t.Element().compare)
+	slices.SortFunc(elements, t.SetElementType().compare)
 	if len(slices.Compact(elements)) != len(elements) {
 		return Value{}, errDuplicateElement
 	}
@@ -22,7 +22,7 @@ func newSet(t Type, elements []string) (Value, error) {
 
 // HasElement reports whether v is a set that contains element. It takes logarithmic time.
 func (v Value) HasElement(element Value) bool {
-	if v.Type.Element() != element.Type {
+	if v.Type.SetElementType() != element.Type {
 		return false
 	}
 	_, found := slices.BinarySearchFunc(v.Set, element.Text, element.Type.compare)
@@ -31,7 +31,7 @@ func (v Value) HasElement(element Value) bool {
 
 // Union returns the elements that are in a or b, which must be sets of the same type.
 func Union(a, b Value) Value {
-	elementType := a.Type.Element()
+	elementType := a.Type.SetElementType()
 	merged := make([]string, 0, len(a.Set)+len(b.Set))
 	left, right := a.Set, b.Set
 	for len(left) > 0 && len(right) > 0 {
@@ -51,7 +51,7 @@ func Union(a, b Value) Value {
 // the result is the zero Value (a missing attribute) if no element remains.
 func Difference(a, b Value) Value {
 	remaining := slices.DeleteFunc(slices.Clone(a.Set), func(text string) bool {
-		return b.HasElement(Value{Type: a.Type.Element(), Text: text})
+		return b.HasElement(Value{Type: a.Type.SetElementType(), Text: text})
 	})
 	if len(remaining) == 0 {
 		return Value{}

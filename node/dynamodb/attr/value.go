@@ -37,8 +37,8 @@ func (t Type) Valid() bool { return slices.Contains(allTypes, t) }
 // keys.
 func (t Type) Ordered() bool { return t == String || t == Number || t == Binary }
 
-// Element returns the element type of a set type, and "" for other types.
-func (t Type) Element() Type {
+// SetElementType returns the element type of a set type, and "" for other types.
+func (t Type) SetElementType() Type {
 	switch t {
 	case StringSet:
 		return String
@@ -77,8 +77,8 @@ type Value struct {
 // Item maps attribute names to values.
 type Item map[string]Value
 
-// Missing reports whether v is the zero Value. A value of type NULL is not missing.
-func (v Value) Missing() bool { return v.Type == "" }
+// IsMissing reports whether v is the zero Value. A value of type NULL is not missing.
+func (v Value) IsMissing() bool { return v.Type == "" }
 
 // Equal reports whether a and b have the same type and contents. Two missing values are equal.
 // Its running time is at most linear in the size of a.
@@ -114,7 +114,7 @@ func (v Value) KeyBytes() []byte {
 	case String, Binary:
 		return []byte(v.Text)
 	case Number:
-		return splitDecimal(v.Text).key()
+		return splitDecimal(v.Text).sortableBytes()
 	}
 	return nil
 }

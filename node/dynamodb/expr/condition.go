@@ -17,13 +17,13 @@ func (p *Parser) Condition(param string, text *string) *Condition {
 	if text == nil {
 		return nil
 	}
-	r := p.newReader(param, *text)
+	r := p.newTextParser(param, *text)
 	root := r.parseDisjunction()
 	r.expectEnd()
 	if !root.isCondition() {
-		r.check(errNotCondition)
+		r.recordError(errNotCondition)
 	}
-	return unlessFailed(p, &Condition{root})
+	return nilIfFailed(p, &Condition{root})
 }
 
 // Matches evaluates the condition. A nil item represents an absent item. Comparisons with a
@@ -60,38 +60,38 @@ func (n *node) matches(item attr.Item) bool {
 	case opNot:
 		return !n.args[0].matches(item)
 	}
-	first := n.args[0].operand(item)
+	first := n.args[0].evaluateOperand(item)
 	switch n.op {
 	case opExists:
-		return !first.Missing()
+		return !first.IsMissing()
 	case opNotExists:
-		return first.Missing()
+		return first.IsMissing()
 	case Between:
-		return compare(GreaterOrEqual, first, n.args[1].operand(item)) &&
-			compare(LessOrEqual, first, n.args[2].operand(item))
+		return compare(GreaterOrEqual, first, n.args[1].evaluateOperand(item)) &&
+			compare(LessOrEqual, first, n.args[2].evaluateOperand(item))
 	case opIn:
 		return slices.ContainsFunc(n.args[1:], func(arg *node) bool {
-			return compare(Equal, first, arg.operand(item))
+			return compare(Equal, first, arg.evaluateOperand(item))
 		})
 	}
-	return compare(n.op, first, n.args[1].operand(item))
+	return compare(n.op, first, n.args[1].evaluateOperand(item))
 }
 
-// operand evaluates an attribute path, a constant or a call of size() against item. It returns the
+// evaluateOperand evaluates an attribute path, a constant or a call of size() against item. It returns the
 // zero Value if the attribute does not exist.
-func (n *node) operand(item attr.Item) attr.Value {
+func (n *node) evaluateOperand(item attr.Item) attr.Value {
 	switch {
 	case n.path != nil:
 		return n.path.lookup(item)
 	case n.op == opSize:
-		return sizeOf(n.args[0].operand(item))
+		return sizeOf(n.args[0].evaluateOperand(item))
 	}
 	return n.value
 }
 
 // compare evaluates a comparator or a Boolean function with two operands.
 func compare(op Operator, a, b attr.Value) bool {
-	if a.Missing() || b.Missing() {
+	if a.IsMissing() || b.IsMissing() {
 		return op == opNotEqual
 	}
 	switch op {

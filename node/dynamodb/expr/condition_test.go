@@ -11,7 +11,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-var conditionResults = map[bool][]string{
+var conditionsByResult = map[bool][]string{
 	true: {
 		"#n=:2", "(n) < (:10)", "s > :a", "b >= :bin", "t = :true", "z = :null", "m = :map", "ns = :ns",
 		"#dot = :1", "l[2].k = m.k", "n <> :text2", "gone <> :1", "gone <> lost", "n between :2 and :2",
@@ -31,7 +31,7 @@ var conditionResults = map[bool][]string{
 }
 
 func TestConditions(t *testing.T) {
-	for want, texts := range conditionResults {
+	for want, texts := range conditionsByResult {
 		for _, text := range texts {
 			if c, err := parseCondition(text); err != nil || c.Matches(testItem) != want {
 				t.Errorf("%s: want %t (error: %v)", text, want, err)
@@ -46,12 +46,12 @@ func TestConditions(t *testing.T) {
 func TestConditionErrors(t *testing.T) {
 	checkErrors(t, parseCondition, map[string][]string{
 		"": {
-			"n=:1" + strings.Repeat(" ", 4092), "n IN (" + numbered("a%d", 100) + ")",
+			"n=:1" + strings.Repeat(" ", 4092), "n IN (" + numberedList("a%d", 100) + ")",
 			strings.Repeat("NOT(", 299) + "n=:1" + strings.Repeat(")", 299),
 			"m" + strings.Repeat(".k", 31) + "=:1", "((n=:1) OR (n=:2))", "contains = :1",
 		},
 		"the limit is 4096": {"n=:1" + strings.Repeat(" ", 4093)},
-		"the limit is 100":  {"n IN (" + numbered("a%d", 101) + ")"},
+		"the limit is 100":  {"n IN (" + numberedList("a%d", 101) + ")"},
 		"300 operators":     {"n=:1" + strings.Repeat(" OR n=:1", 150)},
 		"32 levels":         {"m" + strings.Repeat(".k", 32) + "=:1"},
 		"nested too deeply": {strings.Repeat("(", 4096), strings.Repeat("size(", 800)},

@@ -22,17 +22,17 @@ type evaluator struct {
 // update applies the actions in subtree t to current, the existing value at t's path. It returns
 // the new value, or the zero Value if current must be removed.
 func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err error) {
-	v.Type = t.container
+	v.Type = t.containerType
 	switch {
 	case t.isLeaf():
 		v, err = e.applyAction(t.action, current)
 		if e.remainingBytes -= v.Size(); e.remainingBytes < 0 {
 			err = attr.ErrTooLarge
 		}
-	case current.Type != t.container:
+	case current.Type != t.containerType:
 		err = fmt.Errorf("document path %s is invalid for update: a parent is missing or not of type %s",
-			t.path, t.container)
-	case t.container == attr.Map:
+			t.path, t.containerType)
+	case t.containerType == attr.Map:
 		v.Map, err = e.updateMap(t, current.Map)
 	default:
 		v.List, err = e.updateList(t, current)
@@ -48,7 +48,7 @@ func (e *evaluator) updateMap(t *pathTree, current attr.Item) (attr.Item, error)
 		switch v, err := e.update(child, current[name]); {
 		case err != nil:
 			return nil, err
-		case v.Missing():
+		case v.IsMissing():
 			delete(updated, name)
 		default:
 			updated[name] = v
@@ -72,7 +72,7 @@ func (e *evaluator) updateList(t *pathTree, current attr.Value) ([]attr.Value, e
 			updated = append(updated, v)
 		}
 	}
-	return slices.DeleteFunc(updated, attr.Value.Missing), nil
+	return slices.DeleteFunc(updated, attr.Value.IsMissing), nil
 }
 
 // applyAction returns the result of a SET, REMOVE, ADD or DELETE action on the value current.
@@ -84,12 +84,12 @@ func (e *evaluator) applyAction(action *node, current attr.Value) (attr.Value, e
 		return attr.Value{}, nil
 	}
 	switch operand := action.args[0].value; {
-	case !current.Missing() && current.Type != operand.Type:
+	case !current.IsMissing() && current.Type != operand.Type:
 		return attr.Value{}, fmt.Errorf("incorrect operand type for %s: got %s, but the attribute is %s",
 			action.op, operand.Type, current.Type)
 	case action.op == opDelete:
 		return attr.Difference(current, operand), nil
-	case current.Missing():
+	case current.IsMissing():
 		return operand, nil
 	case operand.Type == attr.Number:
 		return attr.Add(current, operand)
@@ -105,11 +105,11 @@ func (e *evaluator) applyAction(action *node, current attr.Value) (attr.Value, e
 func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error) {
 	switch n = e.resolveIfNotExists(n); n.op {
 	case opPlus, opMinus:
-		v, err = e.arithmetic(n)
+		v, err = e.evaluateArithmetic(n)
 	case opListAppend:
 		v, err = e.concatenate(e.flattenAppends(nil, n))
 	default:
-		if v = n.operand(e.oldItem); v.Missing() {
+		if v = n.evaluateOperand(e.oldItem); v.IsMissing() {
 			err = fmt.Errorf("the update refers to %s, which does not exist in the item", n.path)
 		}
 	}
@@ -123,7 +123,7 @@ func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error)
 // old item, and to fallback otherwise. It returns other nodes unchanged.
 func (e *evaluator) resolveIfNotExists(n *node) *node {
 	for n.op == opIfNotExists {
-		if !n.args[0].operand(e.oldItem).Missing() {
+		if !n.args[0].evaluateOperand(e.oldItem).IsMissing() {
 			return n.args[0]
 		}
 		n = n.args[1]
@@ -131,7 +131,7 @@ func (e *evaluator) resolveIfNotExists(n *node) *node {
 	return n
 }
 
-func (e *evaluator) arithmetic(n *node) (attr.Value, error) {
+func (e *evaluator) evaluateArithmetic(n *node) (attr.Value, error) {
 	left, err := e.evaluate(n.args[0], n.op)
 	if err != nil {
 		return attr.Value{}, err
@@ -158,13 +158,13 @@ func (e *evaluator) flattenAppends(operands []*node, n *node) []*node {
 // concatenate joins lists. It checks the size of the result before allocating it.
 func (e *evaluator) concatenate(operands []*node) (attr.Value, error) {
 	lists := make([][]attr.Value, len(operands))
-	size := attr.ContainerBytes
+	size := attr.ContainerOverheadBytes
 	for i, operand := range operands {
 		v, err := e.evaluate(operand, opListAppend)
 		if err != nil {
 			return attr.Value{}, err
 		}
-		if size += v.Size() - attr.ContainerBytes; size > e.remainingBytes {
+		if size += v.Size() - attr.ContainerOverheadBytes; size > e.remainingBytes {
 			return attr.Value{}, attr.ErrTooLarge
 		}
 		lists[i] = v.List

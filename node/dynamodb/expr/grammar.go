@@ -26,77 +26,77 @@ import (
 // exceeds it, because each operator accounts for at most two levels of parentheses.
 const maxNesting = 2*maxOperators + 1
 
-// operation builds and validates the syntax tree node that applies op to args. It records an error
+// buildOperation builds and validates the syntax tree node that applies op to args. It records an error
 // if the expression exceeds maxOperators.
-func (r *reader) operation(op Operator, args ...*node) *node {
+func (r *textParser) buildOperation(op Operator, args ...*node) *node {
 	if r.numOperators++; r.numOperators > maxOperators {
 		r.failf("the expression has more than %d operators and functions", maxOperators)
 	}
 	n := newOperation(op, args...)
 	if r.err == nil {
-		r.check(n.validate())
+		r.recordError(n.validate())
 	}
 	return n
 }
 
-func (r *reader) parseDisjunction() *node {
+func (r *textParser) parseDisjunction() *node {
 	n := r.parseConjunction()
 	for r.accept("OR") {
-		n = r.operation(opOr, n, r.parseConjunction())
+		n = r.buildOperation(opOr, n, r.parseConjunction())
 	}
 	return n
 }
 
-func (r *reader) parseConjunction() *node {
+func (r *textParser) parseConjunction() *node {
 	n := r.parseNegation()
 	for r.accept("AND") {
-		n = r.operation(opAnd, n, r.parseNegation())
+		n = r.buildOperation(opAnd, n, r.parseNegation())
 	}
 	return n
 }
 
-func (r *reader) parseNegation() *node {
+func (r *textParser) parseNegation() *node {
 	count := 0
 	for r.accept("NOT") {
 		count++
 	}
 	n := r.parseComparisonExpr()
 	for range count {
-		n = r.operation(opNot, n)
+		n = r.buildOperation(opNot, n)
 	}
 	return n
 }
 
-func (r *reader) parseComparisonExpr() *node {
+func (r *textParser) parseComparisonExpr() *node {
 	left := r.parsePrimary()
 	switch {
 	case r.accept("BETWEEN"):
 		lower := r.parsePrimary()
 		r.expect("AND")
-		return r.operation(Between, left, lower, r.parsePrimary())
+		return r.buildOperation(Between, left, lower, r.parsePrimary())
 	case r.accept("IN"):
 		candidates := r.parseArguments()
 		if len(candidates) > maxInOperands {
 			r.failf("IN has %d operands, the limit is %d", len(candidates), maxInOperands)
 		}
-		return r.operation(opIn, append([]*node{left}, candidates...)...)
+		return r.buildOperation(opIn, append([]*node{left}, candidates...)...)
 	}
 	return r.parseInfix(left, Equal, opNotEqual, Less, LessOrEqual, Greater, GreaterOrEqual)
 }
 
-func (r *reader) parseSum() *node { return r.parseInfix(r.parsePrimary(), opPlus, opMinus) }
+func (r *textParser) parseSum() *node { return r.parseInfix(r.parsePrimary(), opPlus, opMinus) }
 
 // parseInfix parses one of the operators and its right operand. It returns left if none follows.
-func (r *reader) parseInfix(left *node, operators ...Operator) *node {
+func (r *textParser) parseInfix(left *node, operators ...Operator) *node {
 	for _, op := range operators {
 		if r.accept(string(op)) {
-			return r.operation(op, left, r.parsePrimary())
+			return r.buildOperation(op, left, r.parsePrimary())
 		}
 	}
 	return left
 }
 
-func (r *reader) parsePrimary() *node {
+func (r *textParser) parsePrimary() *node {
 	switch {
 	case r.err != nil:
 		return &node{}
@@ -110,19 +110,19 @@ func (r *reader) parsePrimary() *node {
 	return newReference(r.parsePath())
 }
 
-func (r *reader) openParenthesis() {
+func (r *textParser) openParenthesis() {
 	r.expect("(")
 	if r.parenDepth++; r.parenDepth > maxNesting {
 		r.failf("parentheses are nested too deeply")
 	}
 }
 
-func (r *reader) closeParenthesis() {
+func (r *textParser) closeParenthesis() {
 	r.expect(")")
 	r.parenDepth--
 }
 
-func (r *reader) parseParenthesized() (n *node) {
+func (r *textParser) parseParenthesized() (n *node) {
 	r.openParenthesis()
 	if r.inUpdate {
 		n = r.parseSum()
@@ -137,17 +137,17 @@ func (r *reader) parseParenthesized() (n *node) {
 	return n
 }
 
-func (r *reader) parseFunctionCall() *node {
-	function := Operator(r.next())
+func (r *textParser) parseFunctionCall() *node {
+	function := Operator(r.nextToken())
 	if forUpdates, ok := isUpdateFunction[function]; !ok {
 		r.failf("unknown function %.60q", function)
 	} else if forUpdates != r.inUpdate {
 		r.failf("function %s is not allowed in this kind of expression", function)
 	}
-	return r.operation(function, r.parseArguments()...)
+	return r.buildOperation(function, r.parseArguments()...)
 }
 
-func (r *reader) parseArguments() []*node {
+func (r *textParser) parseArguments() []*node {
 	r.openParenthesis()
 	args := []*node{r.parsePrimary()}
 	for r.accept(",") {
@@ -157,17 +157,17 @@ func (r *reader) parseArguments() []*node {
 	return args
 }
 
-func (r *reader) parseValuePlaceholder() *node {
+func (r *textParser) parseValuePlaceholder() *node {
 	if !strings.HasPrefix(r.token, ":") {
 		r.syntaxError("a value placeholder")
 	}
-	return newConstant(substitute(r, valuesParam, r.values))
+	return newConstant(resolvePlaceholder(r, valuesParam, r.values))
 }
 
-// substitute consumes a placeholder such as #name or :value, marks it as used and returns its
+// resolvePlaceholder consumes a placeholder such as #name or :value, marks it as used and returns its
 // definition.
-func substitute[V any](r *reader, param string, substitutions map[string]V) V {
-	placeholder := r.next()
+func resolvePlaceholder[V any](r *textParser, param string, substitutions map[string]V) V {
+	placeholder := r.nextToken()
 	definition, ok := substitutions[placeholder]
 	if ok {
 		r.usedPlaceholders[placeholder] = true
@@ -177,7 +177,7 @@ func substitute[V any](r *reader, param string, substitutions map[string]V) V {
 	return definition
 }
 
-func (r *reader) parsePath() path {
+func (r *textParser) parsePath() path {
 	steps := path{{name: r.parseAttributeName()}}
 	for len(steps) <= attr.MaxDepth {
 		switch {
@@ -194,24 +194,24 @@ func (r *reader) parsePath() path {
 	return steps
 }
 
-func (r *reader) parseAttributeName() string {
+func (r *textParser) parseAttributeName() string {
 	switch {
 	case strings.HasPrefix(r.token, "#"):
-		return substitute(r, namesParam, r.names)
+		return resolvePlaceholder(r, namesParam, r.names)
 	case !r.atIdentifier():
 		r.syntaxError("an attribute name or a placeholder")
 	case isReserved(r.token):
 		r.failf("attribute name %q is a reserved keyword; define a placeholder for it in %s",
 			r.token, namesParam)
 	}
-	return r.next()
+	return r.nextToken()
 }
 
-func (r *reader) parseListIndex() int {
+func (r *textParser) parseListIndex() int {
 	index, err := strconv.ParseInt(r.token, 10, 32)
 	if err != nil || len(r.token) > 1 && r.token[0] == '0' {
 		r.syntaxError("a list index from 0 to " + strconv.Itoa(math.MaxInt32))
 	}
-	r.next()
+	r.nextToken()
 	return int(index)
 }

@@ -10,29 +10,29 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
-func decode[T any](text string) (v T) {
+func mustDecodeJSON[T any](text string) (v T) {
 	if err := json.Unmarshal([]byte(text), &v); err != nil {
 		panic(fmt.Sprintf("%s: %v", text, err))
 	}
 	return v
 }
 
-// plain converts an ordinary JSON object to an item. Nested objects such as {"NS":["1"]} and
+// itemFromJSON converts an ordinary JSON object to an item. Nested objects such as {"NS":["1"]} and
 // {"B":""} keep their DynamoDB meaning.
-func plain(text string) attr.Item { return plainValue(decode[any](text)).Map }
+func itemFromJSON(text string) attr.Item { return valueFromJSON(mustDecodeJSON[any](text)).Map }
 
-func plainValue(x any) (v attr.Value) {
+func valueFromJSON(x any) (v attr.Value) {
 	switch x := x.(type) {
 	case string:
 		return attr.Value{Type: attr.String, Text: x}
 	case float64:
-		return decode[attr.Value](fmt.Sprintf(`{"N":"%g"}`, x))
+		return mustDecodeJSON[attr.Value](fmt.Sprintf(`{"N":"%g"}`, x))
 	case bool:
 		return attr.Value{Type: attr.Bool, Bool: x}
 	case []any:
 		v.Type = attr.List
 		for _, element := range x {
-			v.List = append(v.List, plainValue(element))
+			v.List = append(v.List, valueFromJSON(element))
 		}
 	case map[string]any:
 		if data, _ := json.Marshal(x); v.UnmarshalJSON(data) == nil {
@@ -40,7 +40,7 @@ func plainValue(x any) (v attr.Value) {
 		}
 		v = attr.Value{Type: attr.Map, Map: attr.Item{}}
 		for name, element := range x {
-			v.Map[name] = plainValue(element)
+			v.Map[name] = valueFromJSON(element)
 		}
 	default:
 		v.Type = attr.Null
@@ -50,16 +50,16 @@ func plainValue(x any) (v attr.Value) {
 
 var (
 	testNames  = map[string]string{"#n": "n", "#dot": "x.y"}
-	testValues = plain(`{":1":1, ":2":2, ":3":3, ":10":10, ":huge":9e125, ":a":"a", ":ab":"ab", ":b":"b",
+	testValues = itemFromJSON(`{":1":1, ":2":2, ":3":3, ":10":10, ":huge":9e125, ":a":"a", ":ab":"ab", ":b":"b",
 		":text2":"2", ":N":"N", ":bin":{"B":"YQ=="}, ":true":true, ":null":null, ":list":[7], ":map":{"k":1},
 		":ns":{"NS":["2","10"]}, ":ss":{"SS":["a"]}}`)
-	testItem = plain(`{"n":2, "s":"ab", "u":"ü😀", "b":{"B":"YWI="}, "t":true, "z":null, "x.y":1,
+	testItem = itemFromJSON(`{"n":2, "s":"ab", "u":"ü😀", "b":{"B":"YWI="}, "t":true, "z":null, "x.y":1,
 		"l":[1,"a",{"k":1}], "m":{"k":1}, "ns":{"NS":["10","2"]}, "ss":{"SS":["ab","b"]}}`)
 	placeholderPattern = regexp.MustCompile(`[#:]\w+`)
 )
 
-// referenced returns the entries of all that occur in text, or nil if there are none.
-func referenced[V any](text string, all map[string]V) map[string]V {
+// referencedEntries returns the entries of all that occur in text, or nil if there are none.
+func referencedEntries[V any](text string, all map[string]V) map[string]V {
 	subset := map[string]V{}
 	for _, placeholder := range placeholderPattern.FindAllString(text, -1) {
 		if v, ok := all[placeholder]; ok {
@@ -73,7 +73,7 @@ func referenced[V any](text string, all map[string]V) map[string]V {
 }
 
 func parserFor(text string) *Parser {
-	return NewParser(referenced(text, testNames), referenced(text, testValues))
+	return NewParser(referencedEntries(text, testNames), referencedEntries(text, testValues))
 }
 
 func parseCondition(text string) (*Condition, error) {
@@ -119,13 +119,13 @@ func checkErrors[T any](t *testing.T, run func(string) (T, error), cases map[str
 
 func checkItem(t *testing.T, input string, got attr.Item, want string) {
 	t.Helper()
-	if text := must(json.Marshal(got)); string(text) != string(must(json.Marshal(plain(want)))) {
+	if text := must(json.Marshal(got)); string(text) != string(must(json.Marshal(itemFromJSON(want)))) {
 		t.Errorf("%s: got %s, want %s", input, text, want)
 	}
 }
 
-// numbered joins count copies of format, which contains one %d, with commas.
-func numbered(format string, count int) string {
+// numberedList joins count copies of format, which contains one %d, with commas.
+func numberedList(format string, count int) string {
 	parts := make([]string, count)
 	for i := range parts {
 		parts[i] = fmt.Sprintf(format, i)

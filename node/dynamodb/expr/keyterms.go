@@ -73,7 +73,7 @@ func (n *node) keyTerm() (KeyTerm, error) {
 	}
 	term := KeyTerm{Name: args[0].path[0].name, Op: op}
 	for _, arg := range args[1:] {
-		if arg.value.Missing() {
+		if arg.value.IsMissing() {
 			return KeyTerm{}, errKeyOperands
 		}
 		term.Values = append(term.Values, arg.value)

@@ -19,7 +19,7 @@ type AttributeUpdate struct {
 // LegacyExpected converts Expected, the predecessor of ConditionExpression, to a Condition.
 // operator is the request's ConditionalOperator (AND or OR), or "" if it has none.
 func (p *Parser) LegacyExpected(m map[string]Expected, operator string) *Condition {
-	return joinLegacy(p, "Expected", m, operator)
+	return joinLegacyConditions(p, "Expected", m, operator)
 }
 
 // LegacyConditions translates the parameter named param: KeyConditions, QueryFilter or ScanFilter.
@@ -32,11 +32,11 @@ func (p *Parser) LegacyConditions(param string, m map[string]Comparison, operato
 	// A filter runs for every item that a Query or Scan reads, so limit its cost as for an
 	// expression.
 	if len(m) > maxOperators {
-		p.param = param
+		p.currentParam = param
 		p.failf("there are %d conditions, the limit is %d", len(m), maxOperators)
 		return nil
 	}
-	return joinLegacy(p, param, m, operator)
+	return joinLegacyConditions(p, param, m, operator)
 }
 
 // LegacyUpdate translates the AttributeUpdates parameter.
@@ -44,17 +44,17 @@ func (p *Parser) LegacyUpdate(m map[string]AttributeUpdate) *Update {
 	if m == nil {
 		return nil
 	}
-	p.beginLegacy("AttributeUpdates")
+	p.beginLegacyParam("AttributeUpdates")
 	update := &Update{legacyDeleteOnly: len(m) > 0}
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		action, err := m[name].translate()
-		if !p.checkEntry(name, err) {
+		if !p.checkLegacyEntry(name, err) {
 			return nil
 		}
-		p.check(update.paths.insert(path{{name: name}}, action))
+		p.recordError(update.paths.insert(path{{name: name}}, action))
 		update.legacyDeleteOnly = update.legacyDeleteOnly && m[name].Action == "DELETE"
 	}
-	return unlessFailed(p, update)
+	return nilIfFailed(p, update)
 }
 
 // LegacyProjection translates the AttributesToGet parameter.
@@ -62,30 +62,30 @@ func (p *Parser) LegacyProjection(attributesToGet []string) *Projection {
 	if attributesToGet == nil {
 		return nil
 	}
-	p.beginLegacy("AttributesToGet")
+	p.beginLegacyParam("AttributesToGet")
 	if len(attributesToGet) == 0 {
-		p.check(errEmpty)
+		p.recordError(errEmpty)
 	}
 	projection := &Projection{}
 	for _, name := range slices.Sorted(slices.Values(attributesToGet)) {
-		if !p.checkEntry(name, projection.paths.insert(path{{name: name}}, nil)) {
+		if !p.checkLegacyEntry(name, projection.paths.insert(path{{name: name}}, nil)) {
 			return nil
 		}
 	}
-	return unlessFailed(p, projection)
+	return nilIfFailed(p, projection)
 }
 
-// beginLegacy starts parsing param, one of the request parameters that predate expressions.
-func (p *Parser) beginLegacy(param string) {
-	p.param = param
+// beginLegacyParam starts parsing param, one of the request parameters that predate expressions.
+func (p *Parser) beginLegacyParam(param string) {
+	p.currentParam = param
 	p.legacyParams = append(p.legacyParams, param)
 	p.legacyNameBytes = 0
 }
 
-// checkEntry validates the name of a legacy parameter's entry and records err, the result of
+// checkLegacyEntry validates the name of a legacy parameter's entry and records err, the result of
 // translating the entry. It reports whether the parser can continue.
-func (p *Parser) checkEntry(name string, err error) bool {
-	p.check(attr.ValidateName(name))
+func (p *Parser) checkLegacyEntry(name string, err error) bool {
+	p.recordError(attr.ValidateName(name))
 	// This limit bounds the memory of the parsed parameter, but still lets a request name all
 	// attributes of an item.
 	if p.legacyNameBytes += len(name); p.legacyNameBytes > attr.MaxItemBytes {
@@ -103,13 +103,13 @@ type legacyCondition interface {
 	translate(attribute *node) (*node, error)
 }
 
-// joinLegacy combines the per-attribute conditions in m with operator, which is AND (the default)
+// joinLegacyConditions combines the per-attribute conditions in m with operator, which is AND (the default)
 // or OR. It returns nil if m is empty.
-func joinLegacy[C legacyCondition](p *Parser, param string, m map[string]C, operator string) *Condition {
+func joinLegacyConditions[C legacyCondition](p *Parser, param string, m map[string]C, operator string) *Condition {
 	if m == nil && operator == "" {
 		return nil
 	}
-	p.beginLegacy(param)
+	p.beginLegacyParam(param)
 	root := newOperation(cmp.Or(Operator(operator), opAnd))
 	if root.op != opAnd && root.op != opOr {
 		p.failf("ConditionalOperator must be AND or OR, got %.60q", operator)
@@ -122,7 +122,7 @@ func joinLegacy[C legacyCondition](p *Parser, param string, m map[string]C, oper
 	}
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		term, err := m[name].translate(newReference(path{{name: name}}))
-		if !p.checkEntry(name, err) {
+		if !p.checkLegacyEntry(name, err) {
 			return nil
 		}
 		root.args = append(root.args, term)
@@ -135,7 +135,7 @@ func joinLegacy[C legacyCondition](p *Parser, param string, m map[string]C, oper
 var legacyAddableTypes = slices.Concat(addableTypes, typeSet{attr.List})
 
 func (u AttributeUpdate) translate() (*node, error) {
-	if u.Value.Missing() {
+	if u.Value.IsMissing() {
 		if u.Action != "DELETE" {
 			return nil, errors.New("only the action DELETE is allowed without a Value")
 		}

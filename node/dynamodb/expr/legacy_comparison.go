@@ -46,7 +46,7 @@ var comparisonOperators = map[string]struct {
 
 func (e Expected) translate(attribute *node) (*node, error) {
 	c := Comparison{e.ComparisonOperator, e.AttributeValueList}
-	hasValue, hasList := !e.Value.Missing(), len(e.AttributeValueList) > 0
+	hasValue, hasList := !e.Value.IsMissing(), len(e.AttributeValueList) > 0
 	if hasValue {
 		c.AttributeValueList = []attr.Value{e.Value}
 	}
@@ -100,7 +100,7 @@ func (c Comparison) validate() error {
 	if len(values) < spec.count || len(values) > spec.count && spec.op != opIn {
 		return operandCountError(name, len(values), spec.count)
 	}
-	if slices.ContainsFunc(values, attr.Value.Missing) {
+	if slices.ContainsFunc(values, attr.Value.IsMissing) {
 		return errors.New("AttributeValueList must not contain null")
 	}
 	for _, v := range values {

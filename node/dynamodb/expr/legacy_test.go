@@ -53,7 +53,7 @@ type parsedRequest struct {
 
 // parseRequest parses the members of a JSON request.
 func parseRequest(members string) (parsedRequest, error) {
-	request := decode[struct {
+	request := mustDecodeJSON[struct {
 		Expected                                 map[string]Expected
 		ConditionalOperator                      string
 		KeyConditions                            map[string]Comparison
@@ -101,7 +101,7 @@ func TestLegacyUpdateAndProjection(t *testing.T) {
 		{`{"a":{"Action":"DELETE","Value":{"SS":["x"]}}}`, `{"a":{"SS":["x","y"]}}`, `{"a":{"SS":["y"]}}`, false},
 	} {
 		update := must(parseRequest(`"AttributeUpdates":` + c.updates)).update
-		checkItem(t, c.updates, must(update.Apply(plain(c.old))), c.want)
+		checkItem(t, c.updates, must(update.Apply(itemFromJSON(c.old))), c.want)
 		if update.CreatesItem() != c.creates {
 			t.Errorf("%s: want CreatesItem %t", c.updates, c.creates)
 		}
@@ -124,7 +124,7 @@ func TestLegacyErrors(t *testing.T) {
 		"requires a Comparison": {`"Expected":{"n":{"AttributeValueList":[{"N":"1"}]}}`},
 		"AND or OR":             {`"ConditionalOperator":"NOT"`},
 		"at least two":          {`"ConditionalOperator":"OR"`},
-		"the limit is 300":      {`"KeyConditions":{` + numbered(`"a%d":{}`, 301) + `}`},
+		"the limit is 300":      {`"KeyConditions":{` + numberedList(`"a%d":{}`, 301) + `}`},
 		"without a Value":       {`"AttributeUpdates":{"n":{}}`},
 		"PUT, ADD or DELETE":    {`"AttributeUpdates":{"n":{"Action":"SET","Value":{"N":"1"}}}`},
 		"type for ADD":          {`"AttributeUpdates":{"n":{"Action":"ADD","Value":{"S":"1"}}}`},
@@ -132,6 +132,6 @@ func TestLegacyErrors(t *testing.T) {
 		"must not be empty":     {`"AttributesToGet":[]`},
 		"overlap":               {`"AttributesToGet":["a","b","a"]`},
 		"attribute name":        {`"AttributesToGet":[""]`, `"Expected":{"":{"Exists":false}}`},
-		"bytes in total":        {`"AttributesToGet":[` + numbered(`"%060000d"`, 7) + `]`},
+		"bytes in total":        {`"AttributesToGet":[` + numberedList(`"%060000d"`, 7) + `]`},
 	})
 }

@@ -9,9 +9,9 @@ import (
 
 var errEmpty = errors.New("the parameter must not be empty")
 
-// reader parses the text of one expression, with one token of lookahead. After an error it accepts
+// textParser parses the text of one expression, with one token of lookahead. After an error it accepts
 // no more tokens, which ends all loops and recursion of the grammar.
-type reader struct {
+type textParser struct {
 	*Parser
 	token        string // the next token; empty at the end
 	rest         string // the text after token
@@ -20,23 +20,23 @@ type reader struct {
 	parenDepth   int    // number of parentheses that are currently open
 }
 
-// newReader returns a reader for text, the expression in the request parameter named param.
-func (p *Parser) newReader(param, text string) *reader {
-	p.param = param
+// newTextParser returns a reader for text, the expression in the request parameter named param.
+func (p *Parser) newTextParser(param, text string) *textParser {
+	p.currentParam = param
 	p.expressionParams = append(p.expressionParams, param)
 	if len(text) > maxExpressionBytes {
 		p.failf("the expression has %d bytes, the limit is %d", len(text), maxExpressionBytes)
 		text = ""
 	}
-	r := &reader{Parser: p, rest: text}
-	if r.next(); r.token == "" {
-		p.check(errEmpty)
+	r := &textParser{Parser: p, rest: text}
+	if r.nextToken(); r.token == "" {
+		p.recordError(errEmpty)
 	}
 	return r
 }
 
-// next consumes and returns the next token: a word, a placeholder, a comparator or one character.
-func (r *reader) next() string {
+// nextToken consumes and returns the next token: a word, a placeholder, a comparator or one character.
+func (r *textParser) nextToken() string {
 	consumed := r.token
 	text := strings.TrimLeft(r.rest, " \t\r\n")
 	length := wordLength(text)
@@ -54,27 +54,27 @@ func (r *reader) next() string {
 }
 
 // accept consumes the next token if it is the given symbol or keyword. Keywords ignore case.
-func (r *reader) accept(token string) bool {
+func (r *textParser) accept(token string) bool {
 	if r.err != nil || !strings.EqualFold(r.token, token) {
 		return false
 	}
-	r.next()
+	r.nextToken()
 	return true
 }
 
-func (r *reader) expect(token string) {
+func (r *textParser) expect(token string) {
 	if !r.accept(token) {
 		r.syntaxError(strconv.Quote(token))
 	}
 }
 
-func (r *reader) expectEnd() {
+func (r *textParser) expectEnd() {
 	if r.token != "" {
 		r.syntaxError("the end of the expression")
 	}
 }
 
-func (r *reader) syntaxError(expected string) {
+func (r *textParser) syntaxError(expected string) {
 	if r.token == "" {
 		r.failf("syntax error at the end: expected %s", expected)
 	} else if r.err == nil {
@@ -83,12 +83,12 @@ func (r *reader) syntaxError(expected string) {
 }
 
 // atIdentifier reports whether the next token is a word that starts with a letter.
-func (r *reader) atIdentifier() bool { return r.token != "" && isLetter(r.token[0]) }
+func (r *textParser) atIdentifier() bool { return r.token != "" && isLetter(r.token[0]) }
 
 // atCall reports whether the next tokens are an identifier and an opening parenthesis.
-func (r *reader) atCall() bool {
+func (r *textParser) atCall() bool {
 	lookahead := *r
-	lookahead.next()
+	lookahead.nextToken()
 	return r.atIdentifier() && lookahead.token == "("
 }
 

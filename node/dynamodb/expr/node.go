@@ -88,12 +88,12 @@ func (allowed typeSet) check(op Operator, t attr.Type) error {
 
 // signature describes the operands and the result of an operator.
 type signature struct {
-	arity            int       // the number of operands; 0 if the grammar enforces it
-	operandTypes     typeSet   // the allowed operand types
-	pathFirst        bool      // the first operand must be an attribute path, such as a.b[2]
-	takesConditions  bool      // the operands are conditions, not values
-	returnsCondition bool      // the result is a condition, not a value
-	result           attr.Type // the type of the resulting value, if it is fixed
+	arity              int       // the number of operands; 0 if the grammar enforces it
+	operandTypes       typeSet   // the allowed operand types
+	firstOperandIsPath bool      // the first operand must be an attribute path, such as a.b[2]
+	takesConditions    bool      // the operands are conditions, not values
+	returnsCondition   bool      // the result is a condition, not a value
+	result             attr.Type // the type of the resulting value, if it is fixed
 }
 
 var signatures = map[Operator]signature{
@@ -108,8 +108,8 @@ var signatures = map[Operator]signature{
 	Greater:        {returnsCondition: true, operandTypes: orderedTypes},
 	GreaterOrEqual: {returnsCondition: true, operandTypes: orderedTypes},
 	Between:        {returnsCondition: true, operandTypes: orderedTypes},
-	opExists:       {returnsCondition: true, arity: 1, pathFirst: true},
-	opNotExists:    {returnsCondition: true, arity: 1, pathFirst: true},
+	opExists:       {returnsCondition: true, arity: 1, firstOperandIsPath: true},
+	opNotExists:    {returnsCondition: true, arity: 1, firstOperandIsPath: true},
 	opHasType:      {returnsCondition: true, arity: 2},
 	BeginsWith:     {returnsCondition: true, arity: 2, operandTypes: textTypes},
 	opContains:     {returnsCondition: true, arity: 2},
@@ -117,7 +117,7 @@ var signatures = map[Operator]signature{
 	opPlus:         {result: attr.Number, operandTypes: numberType},
 	opMinus:        {result: attr.Number, operandTypes: numberType},
 	opListAppend:   {result: attr.List, arity: 2, operandTypes: typeSet{attr.List}},
-	opIfNotExists:  {arity: 2, pathFirst: true},
+	opIfNotExists:  {arity: 2, firstOperandIsPath: true},
 	opAdd:          {operandTypes: addableTypes},
 	opDelete:       {operandTypes: setTypes},
 }
@@ -141,7 +141,7 @@ func (n *node) validate() error {
 		return operandCountError(n.op, len(n.args), sig.arity)
 	}
 	first := n.args[0].path
-	if sig.pathFirst && first == nil {
+	if sig.firstOperandIsPath && first == nil {
 		return fmt.Errorf("the first operand of %s must be a document path", n.op)
 	}
 	for i, arg := range n.args {
@@ -172,7 +172,7 @@ func operandCountError(op Operator, got, expected int) error {
 
 // checkBounds checks the bounds of BETWEEN if both are constants.
 func checkBounds(lower, upper attr.Value) error {
-	if lower.Missing() || upper.Missing() {
+	if lower.IsMissing() || upper.IsMissing() {
 		return nil
 	}
 	order, ok := attr.Compare(lower, upper)

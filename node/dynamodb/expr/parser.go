@@ -41,7 +41,7 @@ type Parser struct {
 	expressionParams []string              // names of the expression parameters parsed so far
 	legacyParams     []string              // names of the legacy parameters (such as Expected) parsed so far
 	legacyNameBytes  int                   // bytes of attribute names in the current legacy parameter
-	param            string                // the current parameter, for error messages
+	currentParam     string                // the current parameter, for error messages
 	err              error                 // the first error
 }
 
@@ -62,26 +62,26 @@ func (p *Parser) Finish() error {
 	if p.err != nil {
 		return p.err
 	}
-	return cmp.Or(p.checkMixed(),
-		checkUsed(namesParam, p.names, p.usedPlaceholders), checkUsed(valuesParam, p.values, p.usedPlaceholders))
+	return cmp.Or(p.checkLegacyNotMixed(),
+		checkAllPlaceholdersUsed(namesParam, p.names, p.usedPlaceholders), checkAllPlaceholdersUsed(valuesParam, p.values, p.usedPlaceholders))
 }
 
 // failf records an error in the current parameter, unless there already is one.
 func (p *Parser) failf(format string, args ...any) {
 	if p.err == nil {
-		p.err = fmt.Errorf("invalid %s: %w", p.param, fmt.Errorf(format, args...))
+		p.err = fmt.Errorf("invalid %s: %w", p.currentParam, fmt.Errorf(format, args...))
 	}
 }
 
-// check records err like failf, unless err is nil.
-func (p *Parser) check(err error) {
+// recordError records err like failf, unless err is nil.
+func (p *Parser) recordError(err error) {
 	if err != nil {
 		p.failf("%w", err)
 	}
 }
 
-// unlessFailed returns result, or nil if the parser has recorded an error.
-func unlessFailed[T any](p *Parser, result *T) *T {
+// nilIfFailed returns result, or nil if the parser has recorded an error.
+func nilIfFailed[T any](p *Parser, result *T) *T {
 	if p.err != nil {
 		return nil
 	}
@@ -90,16 +90,16 @@ func unlessFailed[T any](p *Parser, result *T) *T {
 
 func (p *Parser) validateSubstitutions() {
 	size := 0
-	p.param = namesParam
-	p.check(checkPlaceholders("#", p.names))
+	p.currentParam = namesParam
+	p.recordError(checkPlaceholders("#", p.names))
 	for placeholder, name := range p.names {
-		p.check(attr.ValidateName(name))
+		p.recordError(attr.ValidateName(name))
 		size += len(placeholder) + len(name)
 	}
-	p.param = valuesParam
-	p.check(checkPlaceholders(":", p.values))
+	p.currentParam = valuesParam
+	p.recordError(checkPlaceholders(":", p.values))
 	for placeholder, v := range p.values {
-		if v.Missing() {
+		if v.IsMissing() {
 			p.failf("%s has no value", placeholder)
 		}
 		size += len(placeholder) + v.Size()
@@ -126,7 +126,7 @@ func checkPlaceholders[V any](prefix string, substitutions map[string]V) error {
 	return nil
 }
 
-func checkUsed[V any](param string, substitutions map[string]V, used map[string]bool) error {
+func checkAllPlaceholdersUsed[V any](param string, substitutions map[string]V, used map[string]bool) error {
 	var unused []string
 	for placeholder := range substitutions {
 		if !used[placeholder] {
@@ -139,10 +139,10 @@ func checkUsed[V any](param string, substitutions map[string]V, used map[string]
 	return nil
 }
 
-// checkMixed rejects a request that has both expressions and legacy parameters, such as Expected.
+// checkLegacyNotMixed rejects a request that has both expressions and legacy parameters, such as Expected.
 // DynamoDB makes an exception for KeyConditions, which client libraries combine with filter and
 // projection expressions.
-func (p *Parser) checkMixed() error {
+func (p *Parser) checkLegacyNotMixed() error {
 	for _, legacy := range p.legacyParams {
 		for _, expression := range p.expressionParams {
 			if legacy != keyConditionsParam || expression == keyExpressionParam {

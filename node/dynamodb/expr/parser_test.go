@@ -55,8 +55,8 @@ func TestAbsentParameters(t *testing.T) {
 	if c != nil || u != nil || projection != nil || p.Finish() != nil {
 		t.Fatalf("got %v, %v, %v, %v", c, u, projection, p.Finish())
 	}
-	checkItem(t, "nil", projection.Apply(must(u.Apply(plain(`{"a":1}`)))), `{"a":1}`)
-	if !c.Matches(nil) || must(c.KeyTerms()) != nil || !u.CreatesItem() || u.UpdatedOld(testItem) != nil ||
+	checkItem(t, "nil", projection.Apply(must(u.Apply(itemFromJSON(`{"a":1}`)))), `{"a":1}`)
+	if !c.Matches(nil) || must(c.KeyTerms()) != nil || !u.CreatesItem() || u.ProjectOldValues(testItem) != nil ||
 		slices.Concat(c.Attributes(), u.Attributes(), projection.Attributes()) != nil {
 		t.Error("an absent parameter has an effect")
 	}
@@ -100,10 +100,10 @@ func TestProjections(t *testing.T) {
 
 func FuzzExpressions(f *testing.F) {
 	f.Add("l[2].k, #dot")
-	for _, text := range conditionResults[true] {
+	for _, text := range conditionsByResult[true] {
 		f.Add(text)
 	}
-	for _, c := range updateResults {
+	for _, c := range updateCases {
 		f.Add(c.text)
 	}
 	original := testItem.Encode()

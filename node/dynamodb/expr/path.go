@@ -16,8 +16,8 @@ type pathStep struct {
 	index int
 }
 
-// container returns the type of value from which s can select: List for an index, Map for a name.
-func (s pathStep) container() attr.Type {
+// containerType returns the type of value from which s can select: List for an index, Map for a name.
+func (s pathStep) containerType() attr.Type {
 	if s.name == "" {
 		return attr.List
 	}
@@ -62,14 +62,14 @@ func (p path) String() string {
 
 // pathTree is a trie of the paths of a projection or an update. Paths end only at leaves.
 type pathTree struct {
-	step      pathStep    // the map key or list index that leads from the parent to this node
-	path      path        // the first path inserted through this node, for error messages
-	container attr.Type   // Map if the children are map keys, List if they are indexes; "" in a leaf
-	children  []*pathTree // sorted by step
-	action    *node       // the SET, REMOVE, ADD or DELETE action; set only in the leaves of an update
+	step          pathStep    // the map key or list index that leads from the parent to this node
+	path          path        // the first path inserted through this node, for error messages
+	containerType attr.Type   // Map if the children are map keys, List if they are indexes; "" in a leaf
+	children      []*pathTree // sorted by step
+	action        *node       // the SET, REMOVE, ADD or DELETE action; set only in the leaves of an update
 }
 
-func (t *pathTree) isLeaf() bool { return t.container == "" }
+func (t *pathTree) isLeaf() bool { return t.containerType == "" }
 
 // find returns the index in t.children of the child for s, or the index at which to insert it.
 func (t *pathTree) find(s pathStep) (position int, found bool) {
@@ -83,10 +83,10 @@ func (t *pathTree) find(s pathStep) (position int, found bool) {
 // unlimited number of paths must insert them in sorted order.
 func (t *pathTree) insert(p path, action *node) error {
 	for level, s := range p {
-		if !t.isLeaf() && t.container != s.container() {
+		if !t.isLeaf() && t.containerType != s.containerType() {
 			return fmt.Errorf("document paths %s and %s conflict", t.path, p)
 		}
-		t.container = s.container()
+		t.containerType = s.containerType()
 		i, found := t.find(s)
 		if !found {
 			t.children = slices.Insert(t.children, i, &pathTree{step: s, path: p})
@@ -100,8 +100,8 @@ func (t *pathTree) insert(p path, action *node) error {
 	return nil
 }
 
-// names returns the sorted names of the children.
-func (t *pathTree) names() []string {
+// childNames returns the sorted names of the children.
+func (t *pathTree) childNames() []string {
 	names := make([]string, len(t.children))
 	for i, child := range t.children {
 		names[i] = child.step.name

@@ -10,13 +10,13 @@ func (p *Parser) Projection(text *string) *Projection {
 	if text == nil {
 		return nil
 	}
-	r := p.newReader("ProjectionExpression", *text)
+	r := p.newTextParser("ProjectionExpression", *text)
 	projection := &Projection{}
 	for more := true; more; more = r.accept(",") {
-		r.check(projection.paths.insert(r.parsePath(), nil))
+		r.recordError(projection.paths.insert(r.parsePath(), nil))
 	}
 	r.expectEnd()
-	return unlessFailed(p, projection)
+	return nilIfFailed(p, projection)
 }
 
 // Attributes returns the sorted top-level names of the projection's paths.
@@ -24,7 +24,7 @@ func (p *Projection) Attributes() []string {
 	if p == nil {
 		return nil
 	}
-	return p.paths.names()
+	return p.paths.childNames()
 }
 
 // Apply returns the selected parts of item. Selected list elements keep their order but not their
@@ -44,8 +44,8 @@ func (t *pathTree) project(v attr.Value) attr.Value {
 	if t.isLeaf() {
 		return v
 	}
-	selected := attr.Value{Type: t.container}
-	if t.container == attr.Map {
+	selected := attr.Value{Type: t.containerType}
+	if t.containerType == attr.Map {
 		selected.Map = t.projectMap(v.Map)
 	} else {
 		selected.List = t.projectList(v.List)
@@ -65,7 +65,7 @@ func (t *pathTree) projectMap(item attr.Item) (selected attr.Item) {
 		if !found {
 			continue
 		}
-		if v = t.children[i].project(v); !v.Missing() {
+		if v = t.children[i].project(v); !v.IsMissing() {
 			if selected == nil {
 				selected = attr.Item{}
 			}
@@ -80,7 +80,7 @@ func (t *pathTree) projectList(list []attr.Value) (selected []attr.Value) {
 		if child.step.index >= len(list) {
 			break
 		}
-		if v := child.project(list[child.step.index]); !v.Missing() {
+		if v := child.project(list[child.step.index]); !v.IsMissing() {
 			selected = append(selected, v)
 		}
 	}

@@ -19,7 +19,7 @@ func (p *Parser) Update(text *string) *Update {
 	if text == nil {
 		return nil
 	}
-	r := p.newReader("UpdateExpression", *text)
+	r := p.newTextParser("UpdateExpression", *text)
 	r.inUpdate = true
 	update := &Update{}
 	var seen []Operator
@@ -31,13 +31,13 @@ func (p *Parser) Update(text *string) *Update {
 		seen = append(seen, clause)
 		for more := true; more; more = r.accept(",") {
 			target := r.parsePath()
-			r.check(update.paths.insert(target, r.parseAction(clause)))
+			r.recordError(update.paths.insert(target, r.parseAction(clause)))
 		}
 	}
-	return unlessFailed(p, update)
+	return nilIfFailed(p, update)
 }
 
-func (r *reader) clauseKeyword() Operator {
+func (r *textParser) clauseKeyword() Operator {
 	for _, clause := range []Operator{opSet, opRemove, opAdd, opDelete} {
 		if r.accept(string(clause)) {
 			return clause
@@ -49,7 +49,7 @@ func (r *reader) clauseKeyword() Operator {
 
 // parseAction parses the part of an update action that follows the attribute path, such as "= :v"
 // in "SET a = :v".
-func (r *reader) parseAction(clause Operator) *node {
+func (r *textParser) parseAction(clause Operator) *node {
 	switch clause {
 	case opSet:
 		r.expect("=")
@@ -58,7 +58,7 @@ func (r *reader) parseAction(clause Operator) *node {
 		return newOperation(opRemove)
 	}
 	action := newOperation(clause, r.parseValuePlaceholder())
-	r.check(action.validate())
+	r.recordError(action.validate())
 	return action
 }
 
@@ -67,7 +67,7 @@ func (u *Update) Attributes() []string {
 	if u == nil {
 		return nil
 	}
-	return u.paths.names()
+	return u.paths.childNames()
 }
 
 // CreatesItem reports whether the update creates the item if it does not exist. It is false only
@@ -91,14 +91,14 @@ func (u *Update) Apply(old attr.Item) (attr.Item, error) {
 	return updated, nil
 }
 
-// UpdatedOld implements ReturnValues=UPDATED_OLD. It returns the values of old at the updated
+// ProjectOldValues implements ReturnValues=UPDATED_OLD. It returns the values of old at the updated
 // paths, or nil if there are none.
-func (u *Update) UpdatedOld(old attr.Item) attr.Item { return u.project(old) }
+func (u *Update) ProjectOldValues(old attr.Item) attr.Item { return u.project(old) }
 
-// UpdatedNew implements ReturnValues=UPDATED_NEW. It returns the values of the updated item at the
+// ProjectNewValues implements ReturnValues=UPDATED_NEW. It returns the values of the updated item at the
 // updated paths, or nil if there are none. Like DynamoDB, it does not adjust list indexes for
 // removed or appended elements, so the result does not depend on the old item.
-func (u *Update) UpdatedNew(_, updated attr.Item) attr.Item { return u.project(updated) }
+func (u *Update) ProjectNewValues(_, updated attr.Item) attr.Item { return u.project(updated) }
 
 func (u *Update) project(item attr.Item) attr.Item {
 	if u == nil {

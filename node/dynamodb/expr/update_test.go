@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
-var updateResults = []struct{ text, old, want string }{
+var updateCases = []struct{ text, old, want string }{
 	{"SET a=b, b=a", `{"a":1,"b":2}`, `{"a":2,"b":1}`},
 	{"remove a add c :1 set b=a-c", `{"a":0.3,"c":0.1}`, `{"b":0.2,"c":1.1}`},
 	{"SET a=if_not_exists(a,:10)+:1, b=(:1+:2)", `{}`, `{"a":11,"b":3}`},
@@ -28,8 +28,8 @@ var updateResults = []struct{ text, old, want string }{
 }
 
 func TestUpdates(t *testing.T) {
-	for _, c := range updateResults {
-		update, old := must(parseUpdate(c.text)), plain(c.old)
+	for _, c := range updateCases {
+		update, old := must(parseUpdate(c.text)), itemFromJSON(c.old)
 		for range 2 { // An update is reusable.
 			checkItem(t, c.text, must(update.Apply(old)), c.want)
 			checkItem(t, c.text+" (old item)", old, c.old)
@@ -39,8 +39,8 @@ func TestUpdates(t *testing.T) {
 
 func TestUpdateParseErrors(t *testing.T) {
 	checkErrors(t, parseUpdate, map[string][]string{
-		"":                  {"SET " + numbered("a%d=n+n", 300)},
-		"300 operators":     {"SET " + numbered("a%d=n+n", 301)},
+		"":                  {"SET " + numberedList("a%d=n+n", 300)},
+		"300 operators":     {"SET " + numberedList("a%d=n+n", 301)},
 		"must not be empty": {""},
 		"syntax error": {
 			"n=:1", "SET", "SET n", "SET n=:1,", "SET :1=n", "SET n=n+n+n", "ADD n s", "DELETE ss",
@@ -70,7 +70,7 @@ func TestUpdateEvaluationErrors(t *testing.T) {
 		"significant digits": {"ADD n :huge"},
 		"overflow":           {"SET n=:huge+:huge"},
 	})
-	deep := plain(`{"m":{},"l":` + strings.Repeat("[", 32) + strings.Repeat("]", 32) + `}`)
+	deep := itemFromJSON(`{"m":{},"l":` + strings.Repeat("[", 32) + strings.Repeat("]", 32) + `}`)
 	for text, want := range map[string]string{"SET k=l": "", "SET m.k=l": "32 levels"} {
 		_, err := must(parseUpdate(text)).Apply(deep)
 		checkError(t, text, err, want)
@@ -85,8 +85,8 @@ func TestReturnValues(t *testing.T) {
 		"REMOVE s SET l[9]=:10": {`{"s":"ab"}`, `null`},
 	} {
 		update := must(parseUpdate(text))
-		checkItem(t, text, update.UpdatedOld(testItem), want[0])
-		checkItem(t, text, update.UpdatedNew(testItem, must(update.Apply(testItem))), want[1])
+		checkItem(t, text, update.ProjectOldValues(testItem), want[0])
+		checkItem(t, text, update.ProjectNewValues(testItem, must(update.Apply(testItem))), want[1])
 	}
 }
 
@@ -98,14 +98,14 @@ func TestUpdateAllocationIsBounded(t *testing.T) {
 	}
 	nested := "SET l=" + strings.Repeat("list_append(", 250) + "l"
 	for text, want := range map[string]string{
-		nested + strings.Repeat(",l)", 250):            "400 KB",
-		nested + strings.Repeat(",e)", 250):            "",
-		"SET " + numbered("a%d=l", 500):                "400 KB",
-		"SET " + numbered("a%d=list_append(l,e)", 150): "400 KB",
-		"SET " + numbered("l[%d]=e", 400):              "",
-		"REMOVE " + numbered("l[%d]", 500):             "",
-		"SET a=l":                                      "400 KB",
-		"SET a=l REMOVE l":                             "",
+		nested + strings.Repeat(",l)", 250):                "400 KB",
+		nested + strings.Repeat(",e)", 250):                "",
+		"SET " + numberedList("a%d=l", 500):                "400 KB",
+		"SET " + numberedList("a%d=list_append(l,e)", 150): "400 KB",
+		"SET " + numberedList("l[%d]=e", 400):              "",
+		"REMOVE " + numberedList("l[%d]", 500):             "",
+		"SET a=l":                                          "400 KB",
+		"SET a=l REMOVE l":                                 "",
 	} {
 		update := must(parseUpdate(text))
 		var before, after runtime.MemStats
@@ -122,7 +122,7 @@ func TestUpdateAllocationIsBounded(t *testing.T) {
 // The time per operation should grow almost linearly with the number of elements.
 func BenchmarkLargeSets(b *testing.B) {
 	for name, count := range map[string]int{"4k": 4000, "40k": 40000} {
-		set := decode[attr.Value](`{"NS":[` + numbered(`"%d"`, count) + `]}`)
+		set := mustDecodeJSON[attr.Value](`{"NS":[` + numberedList(`"%d"`, count) + `]}`)
 		update := NewParser(nil, attr.Item{":s": set}).Update(new("ADD a :s DELETE b :s"))
 		b.Run(name, func(b *testing.B) {
 			for b.Loop() {

@@ -32,8 +32,8 @@ const (
 
 // Every error of this package matches exactly one of these. Its text is safe to send to the client.
 var (
-	// ErrMissing indicates a request without an Authorization header.
-	ErrMissing = errors.New("the request has no Authorization header; sign it with an access key")
+	// ErrUnsigned indicates a request without an Authorization header.
+	ErrUnsigned = errors.New("the request has no Authorization header; sign it with an access key")
 	// ErrIncomplete indicates a malformed signature, or one that omits Host or X-Amz-Target.
 	ErrIncomplete = errors.New("incomplete signature")
 	// ErrInvalid indicates a signature that does not match the request, the time or the service.
@@ -59,10 +59,10 @@ type Signature struct {
 	// KeyID is the access key ID. It proves nothing about the caller until Verify succeeds.
 	KeyID string
 
-	scope     string // date/region/service/terminator
-	signedAt  time.Time
-	canonical []byte // the canonical request without the body's hash
-	mac       []byte // the HMAC that the client sent as its signature
+	scope                  string // date/region/service/terminator
+	signedAt               time.Time
+	canonicalRequestPrefix []byte // the canonical request without the body's hash
+	mac                    []byte // the HMAC that the client sent as its signature
 }
 
 // Parse extracts the signature of r and checks everything that needs neither the secret nor the
@@ -92,7 +92,7 @@ func Parse(r *http.Request, now time.Time) (*Signature, error) {
 	if err := checkSkew(s.signedAt, now); err != nil {
 		return nil, err
 	}
-	if s.canonical, err = canonicalRequest(r, signedHeaders); err != nil {
+	if s.canonicalRequestPrefix, err = canonicalRequest(r, signedHeaders); err != nil {
 		return nil, err
 	}
 	return s, nil
@@ -102,7 +102,7 @@ func Parse(r *http.Request, now time.Time) (*Signature, error) {
 // secret. It always hashes body, regardless of X-Amz-Content-Sha256, and compares in constant time.
 func (s *Signature) Verify(secret string, body []byte) error {
 	bodyHash := sha256.Sum256(body)
-	requestHash := sha256.Sum256(hex.AppendEncode(slices.Clip(s.canonical), bodyHash[:]))
+	requestHash := sha256.Sum256(hex.AppendEncode(slices.Clip(s.canonicalRequestPrefix), bodyHash[:]))
 	stringToSign := algorithm + "\n" + s.signedAt.Format(timeLayout) + "\n" + s.scope + "\n" +
 		hex.EncodeToString(requestHash[:])
 	key := []byte("AWS4" + secret)
@@ -126,7 +126,7 @@ func computeMAC(key []byte, text string) []byte {
 // the header, which may hold a secret of another authentication scheme.
 func parseAuthorization(values []string) (credential, signedHeaders, macHex string, err error) {
 	if len(values) == 0 {
-		return "", "", "", ErrMissing
+		return "", "", "", ErrUnsigned
 	}
 	params, ok := strings.CutPrefix(values[0], algorithm+" ")
 	if !ok || len(values) > 1 || len(values[0]) > maxAuthorizationBytes {

@@ -26,8 +26,8 @@ func signedRequests(t testing.TB) (byName map[string]string) {
 
 var errNotHTTP = errors.New("not an HTTP request")
 
-// verify checks a raw request as a server does.
-func verify(raw, secret string, now time.Time) (keyID string, err error) {
+// verifyRawRequest checks a raw request as a server does.
+func verifyRawRequest(raw, secret string, now time.Time) (keyID string, err error) {
 	r, err := http.ReadRequest(bufio.NewReader(strings.NewReader(raw)))
 	if err != nil {
 		return "", errNotHTTP
@@ -49,7 +49,7 @@ func TestSignedRequests(t *testing.T) {
 		if name == "unsigned payload" {
 			want = ErrInvalid
 		}
-		if id, err := verify(raw, "secret", noon); id != "KEY" || !errors.Is(err, want) {
+		if id, err := verifyRawRequest(raw, "secret", noon); id != "KEY" || !errors.Is(err, want) {
 			t.Errorf("%s: got key %q and %v, want %v", name, id, err, want)
 		}
 	}
@@ -64,7 +64,7 @@ func TestAlteredRequests(t *testing.T) {
 	}{
 		{", ", ",", nil, ""},
 		{"Host:", "Via: proxy\r\nHost:", nil, ""},
-		{"Authorization:", "Other:", ErrMissing, "no Authorization"},
+		{"Authorization:", "Other:", ErrUnsigned, "no Authorization"},
 		{algorithm, "Bearer", ErrIncomplete, "starts with"},
 		{"\r\n\r\n", "\r\nAuthorization: x\r\n\r\n", ErrIncomplete, "one Authorization"},
 		{"KEY", strings.Repeat("K", maxAuthorizationBytes), ErrIncomplete, "at most"},
@@ -91,7 +91,7 @@ func TestAlteredRequests(t *testing.T) {
 		{"\r\n\r\n", "\r\nX-Amz-Target: x\r\n\r\n", ErrInvalid, "not match"},
 		{"{}", "[]", ErrInvalid, "not match"},
 	} {
-		_, err := verify(strings.ReplaceAll(raw, c.old, c.new), "secret", noon)
+		_, err := verifyRawRequest(strings.ReplaceAll(raw, c.old, c.new), "secret", noon)
 		if !errors.Is(err, c.want) || err != nil && !strings.Contains(err.Error(), c.message) {
 			t.Errorf("%q replaced by %.40q: got %v, want %v with %q", c.old, c.new, err, c.want, c.message)
 		}
@@ -107,7 +107,7 @@ func TestClockSkew(t *testing.T) {
 		-maxSkew - time.Second: "Signature not yet current: 20260501T120000Z is still later than " +
 			"20260501T115959Z (20260501T114459Z + 15 min.)",
 	} {
-		_, err := verify(raw, "secret", noon.Add(offset).In(time.FixedZone("east", 3600)))
+		_, err := verifyRawRequest(raw, "secret", noon.Add(offset).In(time.FixedZone("east", 3600)))
 		if errors.Is(err, ErrInvalid) != (want != "") || err != nil && err.Error() != want {
 			t.Errorf("offset %v: got %v, want %q", offset, err, want)
 		}
@@ -120,8 +120,8 @@ func FuzzParse(f *testing.F) {
 		f.Add(raw)
 	}
 	f.Fuzz(func(t *testing.T, raw string) {
-		_, err := verify(raw, "another secret", noon)
-		for _, sentinel := range []error{errNotHTTP, ErrMissing, ErrIncomplete, ErrInvalid} {
+		_, err := verifyRawRequest(raw, "another secret", noon)
+		for _, sentinel := range []error{errNotHTTP, ErrUnsigned, ErrIncomplete, ErrInvalid} {
 			if errors.Is(err, sentinel) && len(err.Error()) < 2<<10 {
 				return
 			}

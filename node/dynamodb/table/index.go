@@ -61,14 +61,14 @@ var (
 	indexTypes = map[attr.Type]client.IndexType{
 		attr.String: client.IndexString, attr.Number: client.IndexNumber, attr.Binary: client.IndexBase64,
 	}
-	pointerEscaper = strings.NewReplacer("~", "~0", "/", "~1")
+	jsonPointerEscaper = strings.NewReplacer("~", "~0", "/", "~1")
 )
 
 // Fields returns the fields of the Starling index that implements ix. Each is a JSON Pointer into
 // the item's DynamoDB JSON, such as /email/S for the string attribute email.
 func (ix *Index) Fields() (fields []client.IndexField) {
 	for _, a := range ix.Key.Attributes() {
-		pointer := "/" + pointerEscaper.Replace(a.Name) + "/" + string(a.Type)
+		pointer := "/" + jsonPointerEscaper.Replace(a.Name) + "/" + string(a.Type)
 		fields = append(fields, client.IndexField{Pointer: pointer, Type: indexTypes[a.Type]})
 	}
 	return fields
@@ -77,7 +77,7 @@ func (ix *Index) Fields() (fields []client.IndexField) {
 // Contains reports whether item, which may be nil, has a valid key in the index. An item written
 // before the index was created can have an invalid key, such as an empty string.
 func (ix *Index) Contains(item attr.Item) bool {
-	return ix.Key.IsPresent(item) && ix.checkValues(item) == nil
+	return ix.Key.IsPresentIn(item) && ix.checkValues(item) == nil
 }
 
 func (ix *Index) checkValues(item attr.Item) error {
@@ -103,9 +103,9 @@ func (ix *Index) fitsNativeIndex(item attr.Item) bool {
 // ProjectsAll reports whether the index returns whole items.
 func (ix *Index) ProjectsAll() bool { return ix.Projection.ProjectionType == "ALL" }
 
-// Projects reports whether ix returns the attribute with the given name.
-func (s *Schema) Projects(ix *Index, name string) bool {
-	return ix.ProjectsAll() || s.Key.Has(name) || ix.Key.Has(name) ||
+// IndexProjectsAttribute reports whether ix returns the attribute with the given name.
+func (s *Schema) IndexProjectsAttribute(ix *Index, name string) bool {
+	return ix.ProjectsAll() || s.Key.HasAttribute(name) || ix.Key.HasAttribute(name) ||
 		slices.Contains(ix.Projection.NonKeyAttributes, name)
 }
 
@@ -113,7 +113,7 @@ func (s *Schema) Projects(ix *Index, name string) bool {
 func (s *Schema) Project(ix *Index, item attr.Item) attr.Item {
 	if !ix.ProjectsAll() {
 		item = maps.Clone(item)
-		maps.DeleteFunc(item, func(name string, _ attr.Value) bool { return !s.Projects(ix, name) })
+		maps.DeleteFunc(item, func(name string, _ attr.Value) bool { return !s.IndexProjectsAttribute(ix, name) })
 	}
 	return item
 }

@@ -31,8 +31,8 @@ type Key struct {
 // Attributes returns a new slice with the partition key attributes followed by the sort key attributes.
 func (k Key) Attributes() []Attribute { return slices.Concat(k.Partition, k.Sort) }
 
-// Has reports whether name is one of the key's attributes.
-func (k Key) Has(name string) bool {
+// HasAttribute reports whether name is one of the key's attributes.
+func (k Key) HasAttribute(name string) bool {
 	hasName := func(a Attribute) bool { return a.Name == name }
 	return slices.ContainsFunc(k.Partition, hasName) || slices.ContainsFunc(k.Sort, hasName)
 }
@@ -89,8 +89,8 @@ func (k Key) checkComplete(item attr.Item) error {
 	return k.CheckValues(item)
 }
 
-// IsPresent reports whether item has every key attribute, with the right type.
-func (k Key) IsPresent(item attr.Item) bool {
+// IsPresentIn reports whether item has every key attribute, with the right type.
+func (k Key) IsPresentIn(item attr.Item) bool {
 	isMissing := func(a Attribute) bool { return item[a.Name].Type != a.Type }
 	return !slices.ContainsFunc(k.Partition, isMissing) && !slices.ContainsFunc(k.Sort, isMissing)
 }
@@ -125,9 +125,9 @@ func (s *Schema) ParseKey(key attr.Item) (client.Key, error) {
 	return s.KeyOf(key)
 }
 
-// ItemKey is like KeyOf for an item that is about to be written. It also checks the item's size and
+// KeyForWrite is like KeyOf for an item that is about to be written. It also checks the item's size and
 // its index keys.
-func (s *Schema) ItemKey(item attr.Item) (client.Key, error) {
+func (s *Schema) KeyForWrite(item attr.Item) (client.Key, error) {
 	if err := s.CheckUpdate(nil, item); err != nil {
 		return client.Key{}, err
 	}

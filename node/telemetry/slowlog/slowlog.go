@@ -14,8 +14,8 @@ import (
 )
 
 const (
-	// maxRequests is the number of requests retained in memory.
-	maxRequests = 100
+	// maxRetainedRequests is the number of requests retained in memory.
+	maxRetainedRequests = 100
 	// linesPerSecond is the maximum rate of log lines, so that the log is not flooded when every
 	// request is slow.
 	linesPerSecond = 10
@@ -41,7 +41,7 @@ func (s *Recorder) Add(r *pb.SlowRequest) {
 	r.WaitedFor = describeWaits(r)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.recent) == maxRequests {
+	if len(s.recent) == maxRetainedRequests {
 		s.recent = slices.Delete(s.recent, 0, 1)
 	}
 	s.recent = append(s.recent, r)

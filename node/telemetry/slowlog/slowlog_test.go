@@ -16,14 +16,14 @@ func TestRetentionAndLogRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		s := New(slog.New(slog.NewTextHandler(&log, nil)))
-		const requests = maxRequests + 20
+		const requests = maxRetainedRequests + 20
 		for i := range requests {
 			s.Add(&pb.SlowRequest{Node: "n1", Op: "get", Bucket: fmt.Sprint("b", i), DurationUs: 2e6, Token: 255})
 		}
 		if lines := strings.Count(log.String(), "\n"); lines != linesPerSecond {
 			t.Errorf("logged %d lines in one second", lines)
 		}
-		if list := s.List(); len(list) != maxRequests || list[0].GetBucket() != fmt.Sprint("b", requests-1) || list[maxRequests-1].GetBucket() != "b20" {
+		if list := s.List(); len(list) != maxRetainedRequests || list[0].GetBucket() != fmt.Sprint("b", requests-1) || list[maxRetainedRequests-1].GetBucket() != "b20" {
 			t.Errorf("retained %d requests, starting with %v", len(list), list[0])
 		}
 		time.Sleep(time.Second)

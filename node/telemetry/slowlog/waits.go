@@ -10,11 +10,11 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// A wait is reported only if it took at least 1/minWaitDivisor of the request's duration.
-const minWaitDivisor = 10
+// A wait is reported only if it took at least 1/minReportedWaitDivisor of the request's duration.
+const minReportedWaitDivisor = 10
 
-// wait is the time that a request spent waiting for one thing, such as a replica.
-type wait struct {
+// labeledWait is the time that a request spent waiting for one thing, such as a replica.
+type labeledWait struct {
 	label  string // cause of the wait, such as "memory quota"
 	micros uint64
 }
@@ -22,17 +22,17 @@ type wait struct {
 // describeWaits lists a request's significant waits, longest first. If there are none, the time was
 // spent on the node itself, so it returns the node's name.
 func describeWaits(r *pb.SlowRequest) string {
-	waits := []wait{{"memory quota", r.GetRoomUs()}, {r.GetForwardedTo() + " (forwarded)", r.GetForwardedUs()}}
+	waits := []labeledWait{{"memory quota", r.GetRoomUs()}, {r.GetForwardedTo() + " (forwarded)", r.GetForwardedUs()}}
 	if explain := r.GetExplain(); explain != nil {
 		waits = append(waits, replicaWaits(explain)...)
 	}
-	waits = slices.DeleteFunc(waits, func(w wait) bool {
-		return w.micros == 0 || w.micros < r.GetDurationUs()/minWaitDivisor
+	waits = slices.DeleteFunc(waits, func(w labeledWait) bool {
+		return w.micros == 0 || w.micros < r.GetDurationUs()/minReportedWaitDivisor
 	})
 	if len(waits) == 0 {
 		return r.GetNode()
 	}
-	slices.SortStableFunc(waits, func(a, b wait) int { return cmp.Compare(b.micros, a.micros) })
+	slices.SortStableFunc(waits, func(a, b labeledWait) int { return cmp.Compare(b.micros, a.micros) })
 	parts := make([]string, len(waits))
 	for i, w := range waits {
 		parts[i] = fmt.Sprintf("%s %v", w.label, (time.Duration(w.micros) * time.Microsecond).Round(time.Millisecond))
@@ -42,7 +42,7 @@ func describeWaits(r *pb.SlowRequest) string {
 
 // replicaWaits returns the wait for each replica, and the time that the coordinator spent with no
 // replica request in flight, such as while a write waited for the item's lock.
-func replicaWaits(explain *pb.Explain) (waits []wait) {
+func replicaWaits(explain *pb.Explain) (waits []labeledWait) {
 	var queued, busyUntil uint64 // busyUntil is the end of the latest replica wait so far
 	for _, m := range explain.GetReplicas() {
 		if asked := m.GetAskedUs(); asked > busyUntil {
@@ -54,12 +54,12 @@ func replicaWaits(explain *pb.Explain) (waits []wait) {
 		switch label := m.GetNode() + " (" + m.GetAction(); {
 		case m.GetAnsweredUs() == 0:
 			waits = append(waits,
-				wait{label + ", no answer)", explain.GetDurationUs() - min(m.GetAskedUs(), explain.GetDurationUs())})
+				labeledWait{label + ", no answer)", explain.GetDurationUs() - min(m.GetAskedUs(), explain.GetDurationUs())})
 		case m.GetOutcome() != "ok":
-			waits = append(waits, wait{label + ", " + m.GetOutcome() + ")", m.GetAnsweredUs() - m.GetAskedUs()})
+			waits = append(waits, labeledWait{label + ", " + m.GetOutcome() + ")", m.GetAnsweredUs() - m.GetAskedUs()})
 		default:
-			waits = append(waits, wait{label + ")", m.GetAnsweredUs() - m.GetAskedUs()})
+			waits = append(waits, labeledWait{label + ")", m.GetAnsweredUs() - m.GetAskedUs()})
 		}
 	}
-	return append(waits, wait{explain.GetCoordinator() + " (queued on coordinator)", queued})
+	return append(waits, labeledWait{explain.GetCoordinator() + " (queued on coordinator)", queued})
 }

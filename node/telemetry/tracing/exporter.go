@@ -57,13 +57,13 @@ type Exporter struct {
 	Options
 	conn                 *grpc.ClientConn
 	parentSampledLimiter *rate.Limiter // enforces maxParentSampledPerSecond
-	queue                chan request
+	queue                chan tracedRequest
 	warnLimiter          rate.Sometimes
 	sent, dropped        atomic.Uint64 // numbers of requests (not spans) that were exported and dropped
 }
 
-// request is a completed request that awaits export.
-type request struct {
+// tracedRequest is a completed request that awaits export.
+type tracedRequest struct {
 	*pb.SlowRequest            // the request's timings; also used for requests that were not slow
 	parent          parentSpan // the caller's span; zero without a valid traceparent header
 	endTime         time.Time
@@ -79,7 +79,7 @@ func New(o Options) (*Exporter, error) {
 	conn, err := grpc.NewClient("passthrough:///"+o.Addr, grpc.WithTransportCredentials(creds),
 		grpc.WithDisableServiceConfig())
 	return &Exporter{
-		Options: o, conn: conn, queue: make(chan request, queueSize),
+		Options: o, conn: conn, queue: make(chan tracedRequest, queueSize),
 		parentSampledLimiter: rate.NewLimiter(maxParentSampledPerSecond, maxParentSampledPerSecond),
 		warnLimiter:          rate.Sometimes{Interval: warnInterval},
 	}, err
@@ -101,7 +101,7 @@ func (e *Exporter) ShouldSample(header string) bool {
 func (e *Exporter) Add(r *pb.SlowRequest, header string, ended time.Time) {
 	p, _ := parseTraceparent(header)
 	select {
-	case e.queue <- request{r, p, ended}:
+	case e.queue <- tracedRequest{r, p, ended}:
 	default:
 		e.dropped.Add(1)
 	}
@@ -126,7 +126,7 @@ func (e *Exporter) Run(ctx context.Context) {
 
 // collectBatch returns a batch that starts with the given request. It adds queued requests until
 // the batch is full, batchDelay passes or ctx is done.
-func (e *Exporter) collectBatch(ctx context.Context, first request) (batch []request) {
+func (e *Exporter) collectBatch(ctx context.Context, first tracedRequest) (batch []tracedRequest) {
 	batch = append(batch, first)
 	timer := time.NewTimer(batchDelay)
 	defer timer.Stop()
@@ -149,7 +149,7 @@ func (e *Exporter) collectBatch(ctx context.Context, first request) (batch []req
 	return batch
 }
 
-func (e *Exporter) send(ctx context.Context, batch []request) {
+func (e *Exporter) send(ctx context.Context, batch []tracedRequest) {
 	ctx, cancel := context.WithTimeout(ctx, sendTimeout)
 	defer cancel()
 	var spans []*tracev1.Span

@@ -29,7 +29,7 @@ func stringAttr(key, value string) *commonv1.KeyValue {
 
 // buildSpans returns a request's root span and the spans for its memory quota wait, its
 // coordination and each replica request. newID generates random IDs.
-func buildSpans(r request, newID func() uint64) []*tracev1.Span {
+func buildSpans(r tracedRequest, newID func() uint64) []*tracev1.Span {
 	trace := r.parent.traceID[:]
 	if !r.parent.sampled {
 		trace = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, newID()), newID()|1)

@@ -18,17 +18,17 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-const header = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
+const sampledTraceparent = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01"
 
-func TestParse(t *testing.T) {
+func TestParseTraceparent(t *testing.T) {
 	for header, want := range map[string]struct{ valid, sampled bool }{
-		header:                                  {true, true},
-		strings.TrimSuffix(header, "1"):         {},
-		strings.TrimSuffix(header, "01") + "00": {true, false},
-		header + "-more":                        {},
-		"cc" + header[2:] + "-more":             {true, true},
-		"ff" + header[2:]:                       {},
-		strings.ToUpper(header):                 {},
+		sampledTraceparent:                                       {true, true},
+		strings.TrimSuffix(sampledTraceparent, "1"):              {},
+		strings.TrimSuffix(sampledTraceparent, "01") + "00":      {true, false},
+		sampledTraceparent + "-more":                             {},
+		"cc" + sampledTraceparent[2:] + "-more":                  {true, true},
+		"ff" + sampledTraceparent[2:]:                            {},
+		strings.ToUpper(sampledTraceparent):                      {},
 		"00-" + strings.Repeat("0", 32) + "-b7ad6b7169203331-01": {},
 		"": {}, "nothing": {}, strings.Repeat("-", 1000): {},
 	} {
@@ -50,12 +50,12 @@ func slowPut() *pb.SlowRequest {
 	}
 }
 
-func TestSpans(t *testing.T) {
-	p, _ := parseTraceparent(header)
+func TestBuildSpans(t *testing.T) {
+	p, _ := parseTraceparent(sampledTraceparent)
 	ended, next := time.Unix(1000, 0), uint64(0)
 	id := func() uint64 { next += 2; return next }
 	for _, from := range []parentSpan{p, {}} {
-		spans := buildSpans(request{slowPut(), from, ended}, id)
+		spans := buildSpans(tracedRequest{slowPut(), from, ended}, id)
 		var names []string
 		ids := map[string]string{"": "caller", string(p.spanID[:]): "caller"}
 		for _, s := range spans {
@@ -73,25 +73,25 @@ coordinate,write n2,110µs,700µs,unreachable
 coordinate,write n3,110µs,800µs,`; got != want {
 			t.Errorf("%s\nwant\n%s", got, want)
 		}
-		if of := hex.EncodeToString(spans[0].TraceId); (of == header[3:35]) != from.sampled || len(spans[0].ParentSpanId) > 0 != from.sampled {
-			t.Errorf("unexpected trace ID %s or parent span (parent sampled: %v)", of, from.sampled)
+		if traceID := hex.EncodeToString(spans[0].TraceId); (traceID == sampledTraceparent[3:35]) != from.sampled || len(spans[0].ParentSpanId) > 0 != from.sampled {
+			t.Errorf("unexpected trace ID %s or parent span (parent sampled: %v)", traceID, from.sampled)
 		}
 	}
 }
 
 func TestShouldSample(t *testing.T) {
 	never, always := newExporter(t, "127.0.0.1:1", 0), newExporter(t, "127.0.0.1:1", 1)
-	followed := 0
+	sampled := 0
 	for range 10 * maxParentSampledPerSecond {
-		if never.ShouldSample(header) {
-			followed++
+		if never.ShouldSample(sampledTraceparent) {
+			sampled++
 		}
-		if never.ShouldSample("") || !always.ShouldSample("") || !always.ShouldSample("nothing") || always.ShouldSample(strings.TrimSuffix(header, "1")+"0") {
+		if never.ShouldSample("") || !always.ShouldSample("") || !always.ShouldSample("nothing") || always.ShouldSample(strings.TrimSuffix(sampledTraceparent, "1")+"0") {
 			t.Fatal("the wrong requests are traced")
 		}
 	}
-	if followed < maxParentSampledPerSecond || followed > 2*maxParentSampledPerSecond {
-		t.Errorf("sampled %d requests with a sampled parent, want about the per-second limit", followed)
+	if sampled < maxParentSampledPerSecond || sampled > 2*maxParentSampledPerSecond {
+		t.Errorf("sampled %d requests with a sampled parent, want about the per-second limit", sampled)
 	}
 }
 
@@ -108,22 +108,22 @@ func newExporter(t *testing.T, addr string, sample float64) *Exporter {
 
 // TestExport exports traces to a test collector over gRPC.
 func TestExport(t *testing.T) {
-	to := collector.Start(t)
-	e := newExporter(t, to.Addr, 0)
+	server := collector.Start(t)
+	e := newExporter(t, server.Addr, 0)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	go func() { defer close(done); e.Run(ctx) }()
 	for range 3 {
-		e.Add(slowPut(), header, time.Now())
+		e.Add(slowPut(), sampledTraceparent, time.Now())
 	}
-	for began := time.Now(); len(to.Messages()) == 0 && time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
+	for began := time.Now(); len(server.Messages()) == 0 && time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
 	}
 	e.Add(slowPut(), "", time.Now()) // queued traces are flushed on shutdown
 	cancel()
 	<-done
-	of := to.Messages()[0].GetResourceSpans()[0].GetResource().GetAttributes()
-	if traces := to.Traces(); len(traces) != 2 || of[0].GetValue().GetStringValue() != "starling" || of[2].GetValue().GetStringValue() != "n1" {
-		t.Errorf("%d traces of %v", len(traces), of)
+	attrs := server.Messages()[0].GetResourceSpans()[0].GetResource().GetAttributes()
+	if traces := server.Traces(); len(traces) != 2 || attrs[0].GetValue().GetStringValue() != "starling" || attrs[2].GetValue().GetStringValue() != "n1" {
+		t.Errorf("%d traces of %v", len(traces), attrs)
 	}
 	if sent, dropped := e.Counts(); sent != 4 || dropped != 0 {
 		t.Errorf("%d sent, %d dropped", sent, dropped)
@@ -150,7 +150,7 @@ func TestCollectorUnreachable(t *testing.T) {
 		began := time.Now()
 		const many = 3 * queueSize
 		for range many {
-			e.Add(slowPut(), header, time.Now())
+			e.Add(slowPut(), sampledTraceparent, time.Now())
 		}
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("%d traces took %v", many, took)

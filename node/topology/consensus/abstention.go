@@ -85,13 +85,13 @@ func (g *RollbackGuard) highestGossipedEpoch(e *ring.Epoch) (highest uint64, maj
 type abstention struct {
 	mu sync.Mutex
 	// untilEpoch is the first epoch at which the node votes again. It is 0 if the node has never
-	// abstained, and abstainUntilUnknown while that epoch is not yet determined.
+	// abstained, and unknownResumeEpoch while that epoch is not yet determined.
 	untilEpoch uint64
 }
 
 const (
-	abstainMetaKey      = "cluster/abstain" // store record that holds abstention.untilEpoch
-	abstainUntilUnknown = math.MaxUint64    // the epoch at which voting resumes is not known yet
+	abstainMetaKey     = "cluster/abstain" // store record that holds abstention.untilEpoch
+	unknownResumeEpoch = math.MaxUint64    // the epoch at which voting resumes is not known yet
 )
 
 // metaStore is the part of the node's storage that abstention uses.
@@ -117,8 +117,8 @@ func (a *abstention) load(s metaStore) error {
 func (a *abstention) begin(s metaStore) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.untilEpoch = abstainUntilUnknown
-	return s.SetMeta(abstainMetaKey, binary.BigEndian.AppendUint64(nil, abstainUntilUnknown))
+	a.untilEpoch = unknownResumeEpoch
+	return s.SetMeta(abstainMetaKey, binary.BigEndian.AppendUint64(nil, unknownResumeEpoch))
 }
 
 // hasEverBegun reports whether the node has ever begun to abstain, even if it has since resumed
@@ -141,7 +141,7 @@ func (a *abstention) hasEverBegun() bool {
 func (a *abstention) activeAt(s metaStore, epoch uint64, highestEpoch func() (highest uint64, known bool)) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.untilEpoch == abstainUntilUnknown {
+	if a.untilEpoch == unknownResumeEpoch {
 		highest, known := highestEpoch()
 		if !known {
 			return true

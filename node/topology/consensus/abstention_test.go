@@ -22,10 +22,10 @@ func TestAbstention(t *testing.T) {
 		}
 	}
 	highest, known := uint64(0), false
-	heard := func() (uint64, bool) { return highest, known }
+	highestReported := func() (uint64, bool) { return highest, known }
 	want := func(what string, epoch uint64, abstains bool) {
 		t.Helper()
-		if got := a.activeAt(disk, epoch, heard); got != abstains {
+		if got := a.activeAt(disk, epoch, highestReported); got != abstains {
 			t.Errorf("%s: abstains %v at epoch %d", what, got, epoch)
 		}
 	}

@@ -12,10 +12,10 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// advanceAcceptor advances the acceptor to the Paxos instance that decides the next epoch, loading
+// syncAcceptorToEpoch advances the acceptor to the Paxos instance that decides the next epoch, loading
 // its durable state if necessary, and returns the current epoch. The caller must hold acceptorLock,
 // unless d is still being constructed.
-func (d *Decider) advanceAcceptor(ctx context.Context) (*ring.Epoch, error) {
+func (d *EpochPaxos) syncAcceptorToEpoch(ctx context.Context) (*ring.Epoch, error) {
 	snap := d.opts.Metadata.Snapshot()
 	cur := snap.Epoch
 	if d.incarnation != snap.Incarnation {
@@ -66,11 +66,11 @@ func (d *Decider) advanceAcceptor(ctx context.Context) (*ring.Epoch, error) {
 	return cur, nil
 }
 
-// Handle processes a Paxos prepare or accept request from a peer or from this node. It persists the
+// HandleAcceptorRequest processes a Paxos prepare or accept request from a peer or from this node. It persists the
 // acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest,
 // paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context
 // errors.
-func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
+func (d *EpochPaxos) HandleAcceptorRequest(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")
 	}
@@ -82,7 +82,7 @@ func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) 
 		return nil, err
 	}
 	defer release()
-	cur, err := d.advanceAcceptor(ctx)
+	cur, err := d.syncAcceptorToEpoch(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -98,7 +98,7 @@ func (d *Decider) Handle(ctx context.Context, from ring.NodeID, req *pb.Decide) 
 
 // prepare handles a Paxos prepare request. If the reply is a promise, its Claims field lists this
 // node's unfinished bucket creations. The proposer should complete them before the epoch changes.
-func (d *Decider) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (*pb.DecideReply, error) {
+func (d *EpochPaxos) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (*pb.DecideReply, error) {
 	reply, err := d.persistAndBuildReply(d.acceptor.Prepare(req.GetInstance(), b))
 	if err == nil && reply.GetKind() == pb.DecideReply_KIND_PROMISED {
 		reply.Claims, err = d.opts.Metadata.Catalog().PendingReservations(ctx)
@@ -110,7 +110,7 @@ func (d *Decider) prepare(ctx context.Context, b paxos.Ballot, req *pb.Decide) (
 // Catalog.BlockBucketChanges), and passes the request to the acceptor. The reply includes this
 // node's metadata if it differs from the proposer's, because the proposer must learn every bucket
 // that the acceptors know before it installs the epoch.
-func (d *Decider) accept(
+func (d *EpochPaxos) accept(
 	ctx context.Context, cur *ring.Epoch, b paxos.Ballot, req *pb.Decide,
 ) (*pb.DecideReply, error) {
 	instance := d.acceptor.OpenInstance()
@@ -136,7 +136,7 @@ func (d *Decider) accept(
 }
 
 // persistAndBuildReply persists the acceptor's record, if any, and converts its reply to a message.
-func (d *Decider) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err error) (*pb.DecideReply, error) {
+func (d *EpochPaxos) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err error) (*pb.DecideReply, error) {
 	if err != nil {
 		return nil, err
 	}
@@ -157,7 +157,7 @@ func (d *Decider) persistAndBuildReply(r paxos.Reply, record *paxos.Record, err 
 		reply.Kind = pb.DecideReply_KIND_ACCEPTED
 	case paxos.Rejected:
 		reply.Kind = pb.DecideReply_KIND_REFUSED
-	case paxos.Decided, paxos.Obsolete:
+	case paxos.Decided, paxos.InstanceObsolete:
 		reply.Kind, reply.Document = pb.DecideReply_KIND_DECIDED, d.opts.Metadata.EncodedDocument()
 	case paxos.AcceptorBehind:
 		reply.Kind = pb.DecideReply_KIND_BEHIND
@@ -177,13 +177,13 @@ func ballotProto(b paxos.Ballot) (counter uint64, node []byte) {
 // UndecidedEpoch returns the epoch that this node has accepted but does not know to be decided, or
 // nil. Its proposer may have failed. Proposing the epoch again makes Paxos reach a decision, either
 // for this epoch or for a competing one.
-func (d *Decider) UndecidedEpoch(ctx context.Context) *ring.Epoch {
+func (d *EpochPaxos) UndecidedEpoch(ctx context.Context) *ring.Epoch {
 	release, err := workers.Acquire(ctx, d.acceptorLock)
 	if err != nil {
 		return nil
 	}
 	defer release()
-	cur, err := d.advanceAcceptor(ctx)
+	cur, err := d.syncAcceptorToEpoch(ctx)
 	if err != nil {
 		return nil
 	}

@@ -14,8 +14,8 @@ import (
 // acceptorRecordName is the name of the acceptor's durable record in the store.
 const acceptorRecordName = "cluster/decision"
 
-// Decider is a node's Paxos acceptor and proposer for ring epochs. It is safe for concurrent use.
-type Decider struct {
+// EpochPaxos is a node's Paxos acceptor and proposer for ring epochs. It is safe for concurrent use.
+type EpochPaxos struct {
 	opts Options
 
 	// acceptorLock is held across the fsync of a record, so that records are written in order. It
@@ -30,28 +30,28 @@ type Decider struct {
 
 	proposeLock chan struct{} // serializes local proposals, which would preempt each other
 
-	// announcements tracks the goroutines that send a chosen epoch to other nodes, which outlive
+	// announceWG tracks the goroutines that send a chosen epoch to other nodes, which outlive
 	// the proposal. Close cancels them through baseCtx and waits for them.
-	announcements sync.WaitGroup
-	baseCtx       context.Context
-	cancel        context.CancelFunc
+	announceWG sync.WaitGroup
+	baseCtx    context.Context
+	cancel     context.CancelFunc
 }
 
 // New returns a Decider with the acceptor's state loaded from the store. If the node accepted a
 // still undecided epoch before it restarted, New blocks bucket creation again (see
 // Catalog.BlockBucketChanges). New must therefore be called before the node serves peers. It
 // returns an error for invalid options, a store error or paxos.ErrMalformedRecord.
-func New(o Options) (*Decider, error) {
+func New(o Options) (*EpochPaxos, error) {
 	o.EnsureDefaults()
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	d := &Decider{opts: o, acceptorLock: make(chan struct{}, 1), proposeLock: make(chan struct{}, 1)}
+	d := &EpochPaxos{opts: o, acceptorLock: make(chan struct{}, 1), proposeLock: make(chan struct{}, 1)}
 	d.baseCtx, d.cancel = context.WithCancel(context.Background())
 	if d.epoch() == nil {
 		return d, nil
 	}
-	if _, err := d.advanceAcceptor(d.baseCtx); err != nil && !errors.Is(err, paxos.ErrInvalidConfig) {
+	if _, err := d.syncAcceptorToEpoch(d.baseCtx); err != nil && !errors.Is(err, paxos.ErrInvalidConfig) {
 		d.cancel()
 		return nil, fmt.Errorf("failed to read this node's Paxos state for the next ring epoch: %w", err)
 	}
@@ -60,13 +60,13 @@ func New(o Options) (*Decider, error) {
 
 // Close cancels the goroutines that send chosen epochs to other nodes, and waits for them. All
 // proposals must have returned or be about to return.
-func (d *Decider) Close() {
+func (d *EpochPaxos) Close() {
 	d.cancel()
-	d.announcements.Wait()
+	d.announceWG.Wait()
 }
 
 // epoch returns the newest epoch known to be decided, or nil before bootstrap.
-func (d *Decider) epoch() *ring.Epoch { return d.opts.Metadata.Snapshot().Epoch }
+func (d *EpochPaxos) epoch() *ring.Epoch { return d.opts.Metadata.Snapshot().Epoch }
 
 // nextInstance returns the Paxos instance that decides the epoch after the snapshot's epoch.
 func nextInstance(s *metadata.Snapshot) (paxos.Instance, error) {

@@ -35,31 +35,31 @@ func newDurableCluster(t *testing.T, members int) (w *testCluster, restart func(
 	return w, func(i int) {
 		t.Helper()
 		disks[i] = disks[i].CrashClone(vfs.CrashCloneCfg{})
-		w.nodes[i].d.Close()
-		w.nodes[i].m.Close()
+		w.nodes[i].decider.Close()
+		w.nodes[i].manager.Close()
 		w.nodes[i].store = open(i)
-		w.start(i)
+		w.startNode(i)
 	}
 }
 
-// TestCrashes crashes the proposer or an acceptor before and after each of its writes. Another node
+// TestAgreementAfterCrash crashes the proposer or an acceptor before and after each of its writes. Another node
 // completes or overrides the proposal, and all nodes agree after the restart.
-func TestCrashes(t *testing.T) {
+func TestAgreementAfterCrash(t *testing.T) {
 	crashed := 0
 	for _, c := range crashPoints() {
-		t.Run(fmt.Sprintf("node %d, %s %d, after %v", c.node, c.metaKey, c.writesLeft, c.after), func(t *testing.T) {
+		t.Run(fmt.Sprintf("node %d, %s %d, after %v", c.node, c.metaKey, c.writesLeft, c.crashAfterWrite), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, restart := newDurableCluster(t, 3)
 				first := w.epoch(0)
 				p := w.nodes[c.node].crashStore
 				p.mu.Lock()
-				p.name, p.writesLeft, p.after = c.metaKey, c.writesLeft, c.after
+				p.metaKey, p.writesLeft, p.crashAfterWrite = c.metaKey, c.writesLeft, c.crashAfterWrite
 				p.mu.Unlock()
-				mine, theirs := w.begin(first, 0, 1), w.begin(first, 1, 2)
+				mine, theirs := w.beginRebalance(first, 0, 1), w.beginRebalance(first, 1, 2)
 				w.withLock(func() { w.dead[nodeID(1)] = true }) // forces nodes 0 and 2 into the quorum
 				got, err := w.propose(0, mine, 20*time.Second)
 				w.withLock(func() { clear(w.dead) })
-				if err == nil && !equal(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) &&
+				if err == nil && !epochsEqual(got, mine) || err != nil && !errors.Is(err, ErrOutcomeUnknown) &&
 					!errors.Is(err, ErrAcceptorStopped) {
 					t.Fatalf("first proposal: %v", err)
 				}
@@ -67,20 +67,20 @@ func TestCrashes(t *testing.T) {
 				if c.node == 2 {
 					rival = 1
 				}
-				_, lost := w.propose(rival, theirs, time.Minute)
-				if lost != nil && !errors.Is(lost, ErrProposalLost) {
-					t.Fatalf("second proposal: %v", lost)
+				_, rivalErr := w.propose(rival, theirs, time.Minute)
+				if rivalErr != nil && !errors.Is(rivalErr, ErrProposalLost) {
+					t.Fatalf("second proposal: %v", rivalErr)
 				}
-				if err == nil && lost == nil {
+				if err == nil && rivalErr == nil {
 					t.Fatal("both proposals won")
 				}
 				decided := w.epoch(rival)
 				time.Sleep(5 * time.Second)
-				if p.down() {
+				if p.isCrashed() {
 					crashed++
 				}
 				restart(c.node)
-				if _, err := w.nodes[c.node].m.SyncWith(t.Context(), nodeID(rival)); err != nil {
+				if _, err := w.nodes[c.node].manager.SyncWith(t.Context(), nodeID(rival)); err != nil {
 					t.Fatal(err)
 				}
 				if _, err := w.propose(c.node, must(decided.Abort()), time.Minute); err != nil {
@@ -101,10 +101,10 @@ func TestCrashes(t *testing.T) {
 }
 
 type crashPoint struct {
-	node       int
-	metaKey    string
-	writesLeft int
-	after      bool
+	node            int
+	metaKey         string
+	writesLeft      int
+	crashAfterWrite bool
 }
 
 // crashPoints returns the points before and after persisting the promise, the accepted value and

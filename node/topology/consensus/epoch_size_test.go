@@ -55,9 +55,9 @@ func largestEpoch(t *testing.T, number uint64) []byte {
 	return b
 }
 
-// TestLargestEpoch checks that the largest epoch fits in a Paxos value, that the value fits in the
+// TestLargestEpochFitsSizeLimits checks that the largest epoch fits in a Paxos value, that the value fits in the
 // cluster metadata, and that the metadata fits on disk and in a message.
-func TestLargestEpoch(t *testing.T) {
+func TestLargestEpochFitsSizeLimits(t *testing.T) {
 	b := largestEpoch(t, 1<<34)
 	if e, err := ring.DecodeEpoch(b); err != nil || e.Number != 1<<34 {
 		t.Fatalf("failed to decode the epoch: %v", err)

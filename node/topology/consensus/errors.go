@@ -37,7 +37,7 @@ var (
 
 // ProposalLostError reports the epoch that was chosen instead of the proposed one.
 type ProposalLostError struct {
-	Number uint64 // the contested epoch number
+	Epoch  uint64 // the contested epoch number
 	Winner *ring.Epoch
 }
 
@@ -48,7 +48,7 @@ func (e *ProposalLostError) Error() string {
 			e.Winner.Base.Version(), e.Winner.Next.Version())
 	}
 	return fmt.Sprintf("epoch %d: %v (%s); check the state of the ring, and repeat the change if it is still needed",
-		e.Number, ErrProposalLost, winner)
+		e.Epoch, ErrProposalLost, winner)
 }
 
 // Unwrap makes a ProposalLostError match ErrProposalLost.
@@ -56,7 +56,7 @@ func (e *ProposalLostError) Unwrap() error { return ErrProposalLost }
 
 // NoMajorityError reports that a proposal was not sent because too few acceptors are alive.
 type NoMajorityError struct {
-	Number uint64 // the proposed epoch number
+	Epoch uint64 // the proposed epoch number
 	// Members is the number of voting members, Required is the number that forms a majority, and
 	// Live is the number that are alive.
 	Required, Live, Members int
@@ -64,15 +64,15 @@ type NoMajorityError struct {
 
 func (e *NoMajorityError) Error() string {
 	return fmt.Sprintf("epoch %d: %v: %d of %d members must be alive, but only %d are alive; nothing was changed",
-		e.Number, ErrNoMajority, e.Required, e.Members, e.Live)
+		e.Epoch, ErrNoMajority, e.Required, e.Members, e.Live)
 }
 
 // Unwrap makes a NoMajorityError match ErrNoMajority.
 func (e *NoMajorityError) Unwrap() error { return ErrNoMajority }
 
-// outcomeUnknown returns an ErrOutcomeUnknown for the proposal of the given epoch number. err is
+// outcomeUnknownError returns an ErrOutcomeUnknown for the proposal of the given epoch number. err is
 // the timeout or failure that hid the outcome.
-func outcomeUnknown(number uint64, err error) error {
+func outcomeUnknownError(number uint64, err error) error {
 	return fmt.Errorf("epoch %d: %w: %w; check the state of the ring (it is safe to repeat the change)",
 		number, ErrOutcomeUnknown, err)
 }

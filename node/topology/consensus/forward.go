@@ -12,7 +12,7 @@ import (
 
 // forward asks live acceptors, one at a time, to propose on this node's behalf. Trying another
 // acceptor after one fails to reply is safe, because both propose the same value.
-func (d *Decider) forward(ctx context.Context, prop *proposal) error {
+func (d *EpochPaxos) forward(ctx context.Context, prop *proposal) error {
 	if err := d.checkMajorityLive(prop.instance); err != nil {
 		return err
 	}
@@ -50,24 +50,24 @@ func (d *Decider) forward(ctx context.Context, prop *proposal) error {
 	}
 	switch majority, refused := errors.AsType[*NoMajorityError](lastErr); {
 	case ctx.Err() != nil:
-		return outcomeUnknown(prop.epoch.Number, errors.Join(context.Cause(ctx), lastErr))
+		return outcomeUnknownError(prop.epoch.Number, errors.Join(context.Cause(ctx), lastErr))
 	case refused && !unknown:
 		return majority
 	default:
-		return outcomeUnknown(prop.epoch.Number, lastErr)
+		return outcomeUnknownError(prop.epoch.Number, lastErr)
 	}
 }
 
 // handleForwardReply converts the reply to a forwarded proposal to an error. If an epoch was
 // chosen, it instead merges the metadata in the reply, which contains that epoch.
-func (d *Decider) handleForwardReply(ctx context.Context, prop *proposal, m *pb.ProposeEpochReply) error {
+func (d *EpochPaxos) handleForwardReply(ctx context.Context, prop *proposal, m *pb.ProposeEpochReply) error {
 	switch m.GetOutcome() {
 	case pb.ProposeEpochReply_OUTCOME_DECIDED, pb.ProposeEpochReply_OUTCOME_LOST:
 		_, err := d.opts.Metadata.MergeRemote(ctx, m.GetDocument())
 		return err
 	case pb.ProposeEpochReply_OUTCOME_REFUSED:
 		return &NoMajorityError{
-			Number: prop.epoch.Number, Required: int(m.GetRequired()), Live: int(m.GetLive()),
+			Epoch: prop.epoch.Number, Required: int(m.GetRequired()), Live: int(m.GetLive()),
 			Members: int(m.GetMembers()),
 		}
 	case pb.ProposeEpochReply_OUTCOME_INVALID:
@@ -85,7 +85,7 @@ func (d *Decider) handleForwardReply(ctx context.Context, prop *proposal, m *pb.
 
 // HandlePropose proposes an epoch on behalf of a node that cannot vote. It never forwards the
 // proposal again.
-func (d *Decider) HandlePropose(ctx context.Context, req *pb.ProposeEpoch) (*pb.ProposeEpochReply, error) {
+func (d *EpochPaxos) HandlePropose(ctx context.Context, req *pb.ProposeEpoch) (*pb.ProposeEpochReply, error) {
 	e, err := decodeEpoch(req.GetValue())
 	if err != nil {
 		return nil, err

@@ -54,11 +54,11 @@ func (*memStore) BindToCluster([16]byte, string) error { return nil }
 // after that write takes effect.
 type crashingStore struct {
 	metadata.Store
-	mu         sync.Mutex
-	name       string // only writes to this metadata key are counted
-	writesLeft int    // writes left before the crash; negative for no crash
-	after      bool
-	hasCrashed bool
+	mu              sync.Mutex
+	metaKey         string // only writes to this metadata key are counted
+	writesLeft      int    // writes left before the crash; negative for no crash
+	crashAfterWrite bool
+	hasCrashed      bool
 }
 
 func (p *crashingStore) SetMeta(name string, value []byte) error {
@@ -67,10 +67,10 @@ func (p *crashingStore) SetMeta(name string, value []byte) error {
 	if p.hasCrashed {
 		return errCrashed
 	}
-	if name == p.name && p.writesLeft >= 0 {
+	if name == p.metaKey && p.writesLeft >= 0 {
 		if p.writesLeft--; p.writesLeft < 0 {
 			p.hasCrashed = true
-			if !p.after {
+			if !p.crashAfterWrite {
 				return errCrashed
 			}
 			return errors.Join(p.Store.SetMeta(name, value), errCrashed)
@@ -79,7 +79,7 @@ func (p *crashingStore) SetMeta(name string, value []byte) error {
 	return p.Store.SetMeta(name, value)
 }
 
-func (p *crashingStore) down() bool {
+func (p *crashingStore) isCrashed() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return p.hasCrashed
@@ -89,8 +89,8 @@ type testNode struct {
 	id         ring.NodeID
 	store      metadata.Store
 	crashStore *crashingStore
-	m          *metadata.Manager
-	d          *Decider
+	manager    *metadata.Manager
+	decider    *EpochPaxos
 	abstains   bool
 }
 
@@ -111,15 +111,15 @@ type testCluster struct {
 
 // newTestCluster starts the given numbers of members and non-members. All of them have the cluster
 // metadata.
-func newTestCluster(t *testing.T, members, others int, stores func(i int) metadata.Store) *testCluster {
+func newTestCluster(t *testing.T, members, nonMembers int, stores func(i int) metadata.Store) *testCluster {
 	t.Helper()
 	w := &testCluster{t: t, rng: rand.New(rand.NewPCG(5, uint64(members))), dead: map[ring.NodeID]bool{}, partitioned: map[ring.NodeID]bool{}}
-	e := ring.Genesis(layout(t, nil, 0, numbers(members)...))
+	e := ring.Genesis(planLayout(t, nil, 0, nodeIndexes(members)...))
 	doc, err := proto.Marshal(&pb.ClusterDocument{Name: "test", ClusterId: clusterID, Epochs: map[uint64][]byte{0: ring.AppendEpoch(nil, e)}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i := range members + others {
+	for i := range members + nonMembers {
 		n := &testNode{id: nodeID(i), store: &memStore{meta: map[string][]byte{}}}
 		if stores != nil {
 			n.store = stores(i)
@@ -128,24 +128,24 @@ func newTestCluster(t *testing.T, members, others int, stores func(i int) metada
 			t.Fatal(err)
 		}
 		w.nodes = append(w.nodes, n)
-		w.start(i)
+		w.startNode(i)
 	}
 	t.Cleanup(func() {
 		for _, n := range w.nodes {
-			n.d.Close()
-			n.m.Close()
+			n.decider.Close()
+			n.manager.Close()
 		}
 	})
 	return w
 }
 
-// start starts node i, stopping its previous instance if there is one.
-func (w *testCluster) start(i int) {
+// startNode starts node i, stopping its previous instance if there is one.
+func (w *testCluster) startNode(i int) {
 	w.t.Helper()
 	n := w.nodes[i]
-	if n.d != nil {
-		n.d.Close()
-		n.m.Close()
+	if n.decider != nil {
+		n.decider.Close()
+		n.manager.Close()
 	}
 	n.crashStore = &crashingStore{Store: n.store, writesLeft: -1}
 	m, err := metadata.New(metadata.Options{
@@ -164,7 +164,7 @@ func (w *testCluster) start(i int) {
 		w.t.Fatal(err)
 	}
 	w.mu.Lock()
-	n.m, n.d = m, d
+	n.manager, n.decider = m, d
 	w.mu.Unlock()
 }
 
@@ -175,15 +175,15 @@ func (w *testCluster) NowAfter(after causal.HLC) (causal.HLC, error) {
 	return w.hlc, nil
 }
 
-func (w *testCluster) live(id ring.NodeID) bool {
+func (w *testCluster) isAlive(id ring.NodeID) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return !w.dead[id]
 }
 
-// deliver simulates an RPC. The request and the reply may be delayed or dropped, and the request
+// simulateRPC simulates an RPC. The request and the reply may be delayed or dropped, and the request
 // may be duplicated.
-func deliver[Reply proto.Message](
+func simulateRPC[Reply proto.Message](
 	ctx context.Context, w *testCluster, from, to ring.NodeID, handle func(context.Context, *testNode) (Reply, error),
 ) (none Reply, err error) {
 	hop := func() bool {
@@ -213,7 +213,7 @@ func deliver[Reply proto.Message](
 	}
 	twice := w.rng.Float64() < w.duplicateRate
 	w.mu.Unlock()
-	if at == nil || at.crashStore.down() {
+	if at == nil || at.crashStore.isCrashed() {
 		return none, fmt.Errorf("node %s: %w", to, errCrashed)
 	}
 	if !hop() {
@@ -225,7 +225,7 @@ func deliver[Reply proto.Message](
 			w.t.Errorf("duplicated request: %v", failed)
 		}
 	}
-	if at.crashStore.down() {
+	if at.crashStore.isCrashed() {
 		return none, fmt.Errorf("node %s: %w", to, errCrashed)
 	}
 	if !hop() {
@@ -234,7 +234,7 @@ func deliver[Reply proto.Message](
 	return reply, err
 }
 
-func numbers(n int) []int {
+func nodeIndexes(n int) []int {
 	out := make([]int, n)
 	for i := range out {
 		out[i] = i
@@ -242,8 +242,8 @@ func numbers(n int) []int {
 	return out
 }
 
-// layout plans a layout for the given nodes. Adding 100 to a node's index doubles its weight.
-func layout(t *testing.T, previous *ring.Layout, version uint64, nodes ...int) *ring.Layout {
+// planLayout plans a layout for the given nodes. Adding 100 to a node's index doubles its weight.
+func planLayout(t *testing.T, previous *ring.Layout, version uint64, nodes ...int) *ring.Layout {
 	t.Helper()
 	in := ring.PlanInput{Partitions: 8, Replicas: min(3, len(nodes)), Version: version, Previous: previous}
 	for _, i := range nodes {
@@ -256,10 +256,10 @@ func layout(t *testing.T, previous *ring.Layout, version uint64, nodes ...int) *
 	return l
 }
 
-// begin returns the joint epoch that starts a rebalance from e to the given nodes.
-func (w *testCluster) begin(e *ring.Epoch, nodes ...int) *ring.Epoch {
+// beginRebalance returns the joint epoch that starts a rebalance from e to the given nodes.
+func (w *testCluster) beginRebalance(e *ring.Epoch, nodes ...int) *ring.Epoch {
 	w.t.Helper()
-	return must(e.Begin(layout(w.t, e.Base, e.Base.Version()+1, nodes...)))
+	return must(e.Begin(planLayout(w.t, e.Base, e.Base.Version()+1, nodes...)))
 }
 
 func must(e *ring.Epoch, err error) *ring.Epoch {
@@ -269,16 +269,16 @@ func must(e *ring.Epoch, err error) *ring.Epoch {
 	return e
 }
 
-func (w *testCluster) epoch(i int) *ring.Epoch { return w.nodes[i].m.Snapshot().Epoch }
+func (w *testCluster) epoch(i int) *ring.Epoch { return w.nodes[i].manager.Snapshot().Epoch }
 
 // propose proposes e on node i with a timeout.
-func (w *testCluster) propose(i int, e *ring.Epoch, within time.Duration) (*ring.Epoch, error) {
-	ctx, cancel := context.WithTimeout(context.Background(), within)
+func (w *testCluster) propose(i int, e *ring.Epoch, timeout time.Duration) (*ring.Epoch, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	return w.nodes[i].d.Propose(ctx, e)
+	return w.nodes[i].decider.Propose(ctx, e)
 }
 
-func equal(a, b *ring.Epoch) bool {
+func epochsEqual(a, b *ring.Epoch) bool {
 	return bytes.Equal(ring.AppendEpoch(nil, a), ring.AppendEpoch(nil, b))
 }
 
@@ -292,16 +292,16 @@ func (w *testCluster) withLock(f func()) {
 // metadataPeers sends one node's metadata requests over the simulated network. It does not support
 // bootstrap requests, because the test cluster starts out bootstrapped.
 type metadataPeers struct {
-	metadatatest.Offline
+	metadatatest.OfflinePeers
 	w    *testCluster
 	self ring.NodeID
 }
 
-func (p metadataPeers) Alive(id ring.NodeID) bool { return p.w.live(id) }
+func (p metadataPeers) Alive(id ring.NodeID) bool { return p.w.isAlive(id) }
 
 func (p metadataPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.PushState) (*pb.PushStateReply, error) {
-	return deliver(ctx, p.w, p.self, to, func(ctx context.Context, at *testNode) (*pb.PushStateReply, error) {
-		return at.m.HandlePushState(ctx, p.self, req)
+	return simulateRPC(ctx, p.w, p.self, to, func(ctx context.Context, at *testNode) (*pb.PushStateReply, error) {
+		return at.manager.HandlePushState(ctx, p.self, req)
 	})
 }
 
@@ -311,7 +311,7 @@ type deciderLink struct {
 	n *testNode
 }
 
-func (l deciderLink) Alive(id ring.NodeID) bool { return l.w.live(id) }
+func (l deciderLink) Alive(id ring.NodeID) bool { return l.w.isAlive(id) }
 
 func (l deciderLink) ShouldAbstain() bool {
 	l.w.mu.Lock()
@@ -320,12 +320,12 @@ func (l deciderLink) ShouldAbstain() bool {
 }
 
 func (l deciderLink) CallBulk(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	return deliver(ctx, l.w, l.n.id, to, func(ctx context.Context, at *testNode) (*pb.PeerReply, error) {
+	return simulateRPC(ctx, l.w, l.n.id, to, func(ctx context.Context, at *testNode) (*pb.PeerReply, error) {
 		if m := req.GetDecide(); m != nil {
-			reply, err := at.d.Handle(ctx, l.n.id, proto.CloneOf(m))
+			reply, err := at.decider.HandleAcceptorRequest(ctx, l.n.id, proto.CloneOf(m))
 			return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: reply}}, err
 		}
-		reply, err := at.d.HandlePropose(ctx, req.GetProposeEpoch())
+		reply, err := at.decider.HandlePropose(ctx, req.GetProposeEpoch())
 		return &pb.PeerReply{Body: &pb.PeerReply_ProposeEpoch{ProposeEpoch: reply}}, err
 	})
 }

@@ -16,8 +16,8 @@ import (
 func TestHandleRejectsInvalidRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 1, nil)
-		d := w.nodes[0].d
-		good := w.begin(w.epoch(0), 0, 1)
+		d := w.nodes[0].decider
+		good := w.beginRebalance(w.epoch(0), 0, 1)
 		encoded := ring.AppendEpoch(nil, good)
 		for name, c := range map[string]struct {
 			from ring.NodeID
@@ -37,7 +37,7 @@ func TestHandleRejectsInvalidRequests(t *testing.T) {
 			"current epoch":             {nodeID(1), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: ring.AppendEpoch(nil, w.epoch(0))}},
 			"accept from a non-member":  {nodeID(3), &pb.Decide{Step: 2, Instance: 1, Counter: 1, Value: encoded}},
 		} {
-			if reply, err := d.Handle(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) &&
+			if reply, err := d.HandleAcceptorRequest(t.Context(), c.from, c.req); !errors.Is(err, ErrInvalidRequest) &&
 				!errors.Is(err, paxos.ErrInvalidRequest) || reply != nil {
 				t.Errorf("%s: %v, %v", name, reply, err)
 			}
@@ -51,7 +51,7 @@ func TestHandleRejectsInvalidRequests(t *testing.T) {
 				t.Errorf("invalid proposal of %d bytes: %v", len(raw), err)
 			}
 		}
-		reply, err := w.nodes[3].d.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: encoded})
+		reply, err := w.nodes[3].decider.HandlePropose(t.Context(), &pb.ProposeEpoch{Value: encoded})
 		if err != nil || reply.GetOutcome() != pb.ProposeEpochReply_OUTCOME_ELSEWHERE {
 			t.Errorf("proposal forwarded to a non-acceptor: %v, %v", reply, err)
 		}
@@ -81,13 +81,13 @@ func TestInvalidReplies(t *testing.T) {
 			{Kind: 1, Counter: 2, NodeId: own[:], AcceptedCounter: 1, AcceptedNodeId: id[:], Value: []byte("garbage")},
 			{Kind: 4}, {Kind: 4, Document: []byte("garbage")}, {Kind: 6, Claims: []byte("garbage")},
 		} {
-			d := w.nodes[0].d
-			e := w.begin(w.epoch(0), 0, 1)
-			in, err := nextInstance(w.nodes[0].m.Snapshot())
+			d := w.nodes[0].decider
+			e := w.beginRebalance(w.epoch(0), 0, 1)
+			in, err := nextInstance(w.nodes[0].manager.Snapshot())
 			if err != nil {
 				t.Fatal(err)
 			}
-			d.opts.Peers = fixedReply{m}
+			d.opts.Peers = fixedReplyPeers{m}
 			step := paxos.Step{Action: paxos.Prepare, Ballot: paxos.Ballot{Counter: 2, Node: own}}
 			if m.GetCounter() == 1 {
 				step.Ballot.Counter = 1
@@ -102,9 +102,9 @@ func TestInvalidReplies(t *testing.T) {
 	})
 }
 
-// fixedReply answers every Paxos message with the same reply.
-type fixedReply struct{ reply *pb.DecideReply }
+// fixedReplyPeers answers every Paxos message with the same reply.
+type fixedReplyPeers struct{ reply *pb.DecideReply }
 
-func (f fixedReply) CallBulk(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
+func (f fixedReplyPeers) CallBulk(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
 	return &pb.PeerReply{Body: &pb.PeerReply_Decide{Decide: f.reply}}, nil
 }

@@ -33,13 +33,13 @@ const (
 // ring.ErrInvalidTransition if the proposal was rejected. On a timeout, it returns
 // ErrOutcomeUnknown, wrapping the context's error. It can also return paxos.ErrInvalidConfig,
 // ErrAcceptorStopped or a store error.
-func (d *Decider) Propose(ctx context.Context, e *ring.Epoch) (*ring.Epoch, error) {
+func (d *EpochPaxos) Propose(ctx context.Context, e *ring.Epoch) (*ring.Epoch, error) {
 	return d.propose(ctx, e, true)
 }
 
 // propose implements Propose. If this node cannot vote, mayForward determines whether it passes the
 // proposal to an acceptor or fails with errNoProposer.
-func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (*ring.Epoch, error) {
+func (d *EpochPaxos) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (*ring.Epoch, error) {
 	if _, ok := ctx.Deadline(); !ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, proposalTimeout)
@@ -60,7 +60,7 @@ func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (
 		return nil, fmt.Errorf("%w: this node is not in a cluster yet", ring.ErrInvalidTransition)
 	}
 	if e.Number > snap.Epoch.Number+1 {
-		d.catchUp(ctx, snap.Epoch)
+		d.fetchNewerEpoch(ctx, snap.Epoch)
 		snap = d.opts.Metadata.Snapshot()
 	}
 	prop := &proposal{epoch: e, value: ring.AppendEpoch(nil, e)}
@@ -87,8 +87,8 @@ func (d *Decider) propose(ctx context.Context, e *ring.Epoch, mayForward bool) (
 	return e, nil
 }
 
-// catchUp exchanges metadata with one live member at a time until it learns an epoch after cur.
-func (d *Decider) catchUp(ctx context.Context, cur *ring.Epoch) {
+// fetchNewerEpoch exchanges metadata with one live member at a time until it learns an epoch after cur.
+func (d *EpochPaxos) fetchNewerEpoch(ctx context.Context, cur *ring.Epoch) {
 	for _, m := range cur.Base.Members() {
 		if m.ID == d.opts.ID || !d.opts.Liveness.Alive(m.ID) {
 			continue
@@ -108,22 +108,22 @@ type proposal struct {
 
 // checkDecided reports whether the local metadata shows the proposal's epoch number as decided. If
 // so, err is nil only if the proposed epoch is known to have won.
-func (d *Decider) checkDecided(prop *proposal) (done bool, err error) {
+func (d *EpochPaxos) checkDecided(prop *proposal) (done bool, err error) {
 	cur := d.epoch()
 	switch {
 	case cur.Number < prop.epoch.Number:
 		return false, nil
 	case cur.Number > prop.epoch.Number:
-		return true, outcomeUnknown(prop.epoch.Number, fmt.Errorf("%w (%d)", errSuperseded, cur.Number))
+		return true, outcomeUnknownError(prop.epoch.Number, fmt.Errorf("%w (%d)", errSuperseded, cur.Number))
 	case string(ring.AppendEpoch(nil, cur)) == string(prop.value):
 		return true, nil
 	}
-	return true, &ProposalLostError{Number: prop.epoch.Number, Winner: cur}
+	return true, &ProposalLostError{Epoch: prop.epoch.Number, Winner: cur}
 }
 
 // checkMajorityLive returns a *NoMajorityError unless a majority of the acceptors are alive.
-func (d *Decider) checkMajorityLive(instance paxos.Instance) error {
-	e := &NoMajorityError{Number: instance.Number(), Required: instance.Majority(), Members: len(instance.Acceptors())}
+func (d *EpochPaxos) checkMajorityLive(instance paxos.Instance) error {
+	e := &NoMajorityError{Epoch: instance.Number(), Required: instance.Majority(), Members: len(instance.Acceptors())}
 	for _, id := range instance.Acceptors() {
 		if id == d.opts.ID || d.opts.Liveness.Alive(id) {
 			e.Live++
@@ -137,7 +137,7 @@ func (d *Decider) checkMajorityLive(instance paxos.Instance) error {
 
 // runBallots tries successively higher Paxos ballots, with backoff, until an epoch is chosen for
 // the proposed number, ctx ends or a fatal error occurs.
-func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
+func (d *EpochPaxos) runBallots(ctx context.Context, prop *proposal) error {
 	if err := d.checkMajorityLive(prop.instance); err != nil {
 		return err
 	}
@@ -163,38 +163,38 @@ func (d *Decider) runBallots(ctx context.Context, prop *proposal) error {
 		}
 		// Jitter keeps dueling proposers from preempting each other indefinitely.
 		if !workers.Sleep(ctx, backoff.CenteredJitter(delays.Next(), d.opts.Rand.Uint64())) {
-			return outcomeUnknown(prop.epoch.Number, errors.Join(context.Cause(ctx), err))
+			return outcomeUnknownError(prop.epoch.Number, errors.Join(context.Cause(ctx), err))
 		}
 	}
 }
 
 // installAndAnnounce installs the chosen epoch and announces it. The announcement is an
 // optimization, because other nodes also learn the epoch through gossip.
-func (d *Decider) installAndAnnounce(ctx context.Context, prop *proposal, step paxos.Step) error {
+func (d *EpochPaxos) installAndAnnounce(ctx context.Context, prop *proposal, step paxos.Step) error {
 	chosen := prop.epoch
 	if !step.IsOwnValue {
 		var err error
 		if chosen, err = ring.DecodeEpoch(step.Value); err != nil {
-			return outcomeUnknown(prop.epoch.Number, err)
+			return outcomeUnknownError(prop.epoch.Number, err)
 		}
 	}
 	// The epoch is already chosen, so install it even if the caller's deadline has passed.
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), attemptTimeout)
 	defer cancel()
 	if err := d.opts.Metadata.InstallEpoch(ctx, chosen); err != nil {
-		return outcomeUnknown(prop.epoch.Number, err)
+		return outcomeUnknownError(prop.epoch.Number, err)
 	}
 	d.opts.Logger.Info("epoch committed", "epoch", chosen.Number, "joint", chosen.Joint(), "own", step.IsOwnValue)
 	d.announceEpoch(prop.instance)
 	if !step.IsOwnValue {
-		return &ProposalLostError{Number: prop.epoch.Number, Winner: chosen}
+		return &ProposalLostError{Epoch: prop.epoch.Number, Winner: chosen}
 	}
 	return nil
 }
 
 // announceEpoch sends the metadata in the background to the live acceptors and the live members of
 // the new epoch.
-func (d *Decider) announceEpoch(instance paxos.Instance) {
+func (d *EpochPaxos) announceEpoch(instance paxos.Instance) {
 	to := slices.Clone(instance.Acceptors())
 	for _, m := range d.opts.Metadata.Snapshot().Members() {
 		if !instance.HasAcceptor(m.ID) {
@@ -203,7 +203,7 @@ func (d *Decider) announceEpoch(instance paxos.Instance) {
 	}
 	for _, id := range to {
 		if id != d.opts.ID && d.opts.Liveness.Alive(id) && d.baseCtx.Err() == nil {
-			d.announcements.Go(func() {
+			d.announceWG.Go(func() {
 				if _, err := d.opts.Metadata.SyncWith(d.baseCtx, id); err != nil {
 					d.opts.Logger.Debug("failed to send the new ring epoch to a node",
 						"node", d.nodeName(id), "error", err)
@@ -224,7 +224,7 @@ type acceptorResult struct {
 // final output. step.Action is paxos.Chosen on success. Otherwise the ballot failed or another
 // proposer decided the epoch, and err holds the last acceptor error, if any. All RPCs have ended
 // when runBallot returns.
-func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Proposer) (step paxos.Step, err error) {
+func (d *EpochPaxos) runBallot(ctx context.Context, prop *proposal, p *paxos.Proposer) (step paxos.Step, err error) {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout+time.Duration(len(prop.value)/(4<<20))*time.Second)
 	results := make(chan acceptorResult)
 	var calls sync.WaitGroup
@@ -234,7 +234,7 @@ func (d *Decider) runBallot(ctx context.Context, prop *proposal, p *paxos.Propos
 		switch step.Action {
 		case paxos.Chosen:
 			return step, nil
-		case paxos.BackOff, paxos.Outdated:
+		case paxos.BackOff, paxos.CatchUp:
 			return step, err
 		case paxos.Prepare, paxos.Accept:
 			request := step
@@ -274,7 +274,7 @@ const maxSendAttempts = 3
 // any metadata in the reply. If the acceptor is behind or has pending bucket reservations,
 // callAcceptor sends it the current metadata or completes those bucket creations, and then resends
 // the request.
-func (d *Decider) callAcceptor(
+func (d *EpochPaxos) callAcceptor(
 	ctx context.Context, prop *proposal, to ring.NodeID, step paxos.Step,
 ) (paxos.Reply, error) {
 	req := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: prop.instance.Number(), Counter: step.Ballot.Counter}
@@ -295,7 +295,7 @@ func (d *Decider) callAcceptor(
 			_, err = d.opts.Metadata.SyncWith(ctx, to)
 			retry = true
 		case m.GetKind() == pb.DecideReply_KIND_UNSETTLED:
-			d.resolveReservations(ctx, to, m.GetClaims())
+			d.finishBucketCreations(ctx, to, m.GetClaims())
 			if to != d.opts.ID {
 				_, err = d.opts.Metadata.SyncWith(ctx, to)
 			}
@@ -303,7 +303,7 @@ func (d *Decider) callAcceptor(
 		case m.GetKind() == pb.DecideReply_KIND_PROMISED && len(m.GetClaims()) > 0:
 			// Finish the acceptor's pending bucket creations (Claims) now, because the accept phase
 			// blocks bucket creation.
-			d.resolveReservations(ctx, to, m.GetClaims())
+			d.finishBucketCreations(ctx, to, m.GetClaims())
 		case len(m.GetDocument()) > 0:
 			_, err = d.opts.Metadata.MergeRemote(ctx, m.GetDocument())
 		}
@@ -323,20 +323,20 @@ func (d *Decider) callAcceptor(
 	}
 }
 
-// resolveReservations tries to complete the bucket creations that are pending on an acceptor.
-func (d *Decider) resolveReservations(ctx context.Context, node ring.NodeID, reservations []byte) {
+// finishBucketCreations tries to complete the bucket creations that are pending on an acceptor.
+func (d *EpochPaxos) finishBucketCreations(ctx context.Context, node ring.NodeID, reservations []byte) {
 	if err := d.opts.Metadata.Catalog().ResolveReservations(ctx, reservations); err != nil {
 		d.opts.Logger.Info("failed to finish creating pending buckets before the topology change",
 			"node", d.nodeName(node), "error", err)
 	}
 }
 
-func (d *Decider) nodeName(id ring.NodeID) string { return d.opts.Metadata.Snapshot().NodeName(id) }
+func (d *EpochPaxos) nodeName(id ring.NodeID) string { return d.opts.Metadata.Snapshot().NodeName(id) }
 
 // send sends a Paxos request to an acceptor, or handles it locally if the acceptor is this node.
-func (d *Decider) send(ctx context.Context, to ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
+func (d *EpochPaxos) send(ctx context.Context, to ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
 	if to == d.opts.ID {
-		return d.Handle(ctx, to, req)
+		return d.HandleAcceptorRequest(ctx, to, req)
 	}
 	reply, err := d.opts.Peers.CallBulk(ctx, to, &pb.PeerRequest{Body: &pb.PeerRequest_Decide{Decide: req}})
 	return reply.GetDecide(), err
@@ -345,7 +345,7 @@ func (d *Decider) send(ctx context.Context, to ring.NodeID, req *pb.Decide) (*pb
 // parseReply validates an acceptor's reply. It rejects a previously accepted value that cannot
 // follow the current epoch: no acceptor would accept that value, so adopting it would block this
 // proposer forever.
-func (d *Decider) parseReply(prop *proposal, step paxos.Step, m *pb.DecideReply) (paxos.Reply, error) {
+func (d *EpochPaxos) parseReply(prop *proposal, step paxos.Step, m *pb.DecideReply) (paxos.Reply, error) {
 	r := paxos.Reply{Instance: prop.instance.Number(), Ballot: step.Ballot}
 	malformed := func(reason string) (paxos.Reply, error) {
 		return paxos.Reply{}, invalidRequestf("the %v reply %s", m.GetKind(), reason)

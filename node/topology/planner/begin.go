@@ -16,12 +16,12 @@ import (
 // epoch: it holds both the current and the new layout. It returns an *Error or an error from
 // package ring.
 func (v *View) PlanRebalance() (*ring.Epoch, error) {
-	if len(v.Staged) == 0 {
+	if len(v.StagedChanges) == 0 {
 		return nil, refusef("no topology changes are staged; stage one first (starling cluster --help)")
 	}
-	changes := make([]ring.Change, 0, len(v.Staged))
+	changes := make([]ring.Change, 0, len(v.StagedChanges))
 	var buckets []*pb.RingChange
-	for _, c := range v.Staged {
+	for _, c := range v.StagedChanges {
 		if c.GetKind() == pb.RingChange_KIND_REPLICAS {
 			buckets = append(buckets, c)
 			continue
@@ -95,7 +95,7 @@ func (v *View) checkReadyToJoin(n Node) error {
 		return err
 	}
 	unaware := slices.DeleteFunc(slices.Clone(v.LivenessResponders),
-		func(name string) bool { return slices.Contains(n.SeenBy, name) })
+		func(name string) bool { return slices.Contains(n.SeenAliveBy, name) })
 	switch {
 	case len(unaware) > 0:
 		return &Error{ErrNotReady, fmt.Sprintf("node %s is not yet reachable from %s; try again in a moment, and if the problem persists, check starling cluster status and the logs of these nodes",
@@ -113,7 +113,7 @@ func (v *View) checkStillDead(c *pb.RingChange) error {
 		return nil
 	}
 	for _, n := range v.Nodes {
-		if observers := n.seenAliveBy(); string(n.ID[:]) == string(c.GetNodeId()) && len(observers) > 0 {
+		if observers := n.aliveReporterNames(); string(n.ID[:]) == string(c.GetNodeId()) && len(observers) > 0 {
 			return refusef(
 				"node %s was dead when its change was staged but is now alive (seen by %s); stage the change again",
 				n.Name, strings.Join(observers, ", "))

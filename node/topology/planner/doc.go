@@ -53,8 +53,8 @@ type Node struct {
 	Alive bool
 	// Ready is true if the node is known to be ready to serve requests.
 	Ready bool
-	// SeenBy lists the names of the other members that consider the node alive.
-	SeenBy []string
+	// SeenAliveBy lists the names of the other members that consider the node alive.
+	SeenAliveBy []string
 	// JoinErr is the reason why the node cannot become a member, or nil.
 	JoinErr error
 }
@@ -85,8 +85,8 @@ type View struct {
 	// LivenessResponders lists the names of the other members that reported which nodes they can
 	// reach. It is nil if no member was queried.
 	LivenessResponders []string
-	// Staged lists the topology changes that the next rebalance will apply.
-	Staged []*pb.RingChange
+	// StagedChanges lists the topology changes that the next rebalance will apply.
+	StagedChanges []*pb.RingChange
 }
 
 func (v *View) isMember(id ring.NodeID) bool {

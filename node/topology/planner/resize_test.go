@@ -9,7 +9,7 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-func replicas(bucket string, n uint32) *pb.RingChange {
+func replicasChange(bucket string, n uint32) *pb.RingChange {
 	return &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: bucket, N: n}
 }
 
@@ -28,33 +28,33 @@ func newTestViewWithBuckets(t *testing.T) *View {
 	return v
 }
 
-func TestStageReplicas(t *testing.T) {
+func TestValidateReplicasChange(t *testing.T) {
 	for i, test := range []struct {
-		asked *pb.RingChange
-		want  string // expected error substring
-		err   error
+		requested *pb.RingChange
+		want      string // expected error substring
+		err       error
 	}{
-		{replicas("levels", 4), "", nil},
-		{replicas("levels", 1), "", nil},
-		{replicas("weak", 4), "", nil},
-		{replicas("near", 2), "", nil},
-		{replicas("numbers", 2), "", nil},
-		{replicas("numbers", 4), "quorum", ErrRefused},
-		{replicas("numbers", 1), "lower R or W first", ErrRefused},
-		{replicas("everywhere", 4), "quorum", ErrRefused}, // a read could hit the replica that a write missed
-		{replicas("everywhere", 2), "lower R or W first", ErrRefused},
-		{replicas("levels", 3), "already", ErrRefused},
-		{replicas("levels", 0), "1 to 7", ErrRefused},
-		{replicas("levels", 8), "1 to 7", ErrRefused},
-		{replicas("levels", 1<<32-1), "1 to 7", ErrRefused},
-		{replicas("none", 3), "does not exist", ErrUnknownBucket},
+		{replicasChange("levels", 4), "", nil},
+		{replicasChange("levels", 1), "", nil},
+		{replicasChange("weak", 4), "", nil},
+		{replicasChange("near", 2), "", nil},
+		{replicasChange("numbers", 2), "", nil},
+		{replicasChange("numbers", 4), "quorum", ErrRefused},
+		{replicasChange("numbers", 1), "lower R or W first", ErrRefused},
+		{replicasChange("everywhere", 4), "quorum", ErrRefused}, // a read could hit the replica that a write missed
+		{replicasChange("everywhere", 2), "lower R or W first", ErrRefused},
+		{replicasChange("levels", 3), "already", ErrRefused},
+		{replicasChange("levels", 0), "1 to 7", ErrRefused},
+		{replicasChange("levels", 8), "1 to 7", ErrRefused},
+		{replicasChange("levels", 1<<32-1), "1 to 7", ErrRefused},
+		{replicasChange("none", 3), "does not exist", ErrUnknownBucket},
 	} {
-		got, err := newTestViewWithBuckets(t).ValidateChange(test.asked, false)
+		got, err := newTestViewWithBuckets(t).ValidateChange(test.requested, false)
 		switch {
 		case !errors.Is(err, test.err) || err != nil && !strings.Contains(err.Error(), test.want):
-			t.Errorf("%d: %v: %v, want %s", i, test.asked, err, test.want)
-		case err == nil && (got.GetBucketId() == 0 || got.GetBucket() != test.asked.GetBucket() || got.GetN() != test.asked.GetN()):
-			t.Errorf("%d: %v became %v", i, test.asked, got)
+			t.Errorf("%d: %v: %v, want %s", i, test.requested, err, test.want)
+		case err == nil && (got.GetBucketId() == 0 || got.GetBucket() != test.requested.GetBucket() || got.GetN() != test.requested.GetN()):
+			t.Errorf("%d: %v became %v", i, test.requested, got)
 		}
 	}
 }
@@ -63,13 +63,13 @@ func TestStageReplicas(t *testing.T) {
 // and the new layout when staged with topology changes.
 func TestPlanRebalanceWithResize(t *testing.T) {
 	v := newTestViewWithBuckets(t)
-	stage := func(asked *pb.RingChange) {
+	stage := func(requested *pb.RingChange) {
 		t.Helper()
-		c, err := v.ValidateChange(asked, true)
+		c, err := v.ValidateChange(requested, true)
 		if err != nil {
 			t.Fatal(err)
 		}
-		v.Staged = append(v.Staged, c)
+		v.StagedChanges = append(v.StagedChanges, c)
 	}
 	begin := func(members int) *ring.Epoch {
 		t.Helper()
@@ -83,17 +83,17 @@ func TestPlanRebalanceWithResize(t *testing.T) {
 		}
 		return e
 	}
-	stage(replicas("levels", 4))
+	stage(replicasChange("levels", 4))
 	alone := begin(4)
-	stage(change(pb.RingChange_KIND_ADD, "n5"))
+	stage(ringChange(pb.RingChange_KIND_ADD, "n5"))
 	begin(5)
 
-	v.Staged = v.Staged[:1]
-	stage(change(pb.RingChange_KIND_REMOVE, "n4"))
+	v.StagedChanges = v.StagedChanges[:1]
+	stage(ringChange(pb.RingChange_KIND_REMOVE, "n4"))
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "3 nodes") {
 		t.Errorf("four replicas on three nodes: %v", err)
 	}
-	v.Staged = v.Staged[:1]
+	v.StagedChanges = v.StagedChanges[:1]
 	v.Buckets[0].ID = 21
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) ||
 		!strings.Contains(err.Error(), "unstage bucket/levels") {
@@ -105,9 +105,9 @@ func TestPlanRebalanceWithResize(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	v.Epoch, v.Staged = committed, nil
+	v.Epoch, v.StagedChanges = committed, nil
 	v.Buckets[0] = Bucket{ID: 11, Name: "levels", N: 4, Group: committed.Column(11, 3), R: ring.Majority, W: ring.Majority}
-	stage(replicas("levels", 3))
+	stage(replicasChange("levels", 3))
 	if e, err := v.PlanRebalance(); err != nil || e.NextReplicas(v.Buckets[0].Group) != 3 ||
 		e.Columns() != committed.Columns() {
 		t.Errorf("back to three replicas: %v", err)
@@ -117,21 +117,21 @@ func TestPlanRebalanceWithResize(t *testing.T) {
 // TestReplicasByDatacenter checks that invalid replica counts are rejected when staged. Counts that
 // depend on the nodes are rejected only when planned, because nodes may join in between.
 func TestReplicasByDatacenter(t *testing.T) {
-	by := func(n uint32, centers map[string]uint32) *pb.RingChange {
-		c := replicas("levels", n)
-		c.Datacenters = centers
+	dcChange := func(n uint32, dcReplicas map[string]uint32) *pb.RingChange {
+		c := replicasChange("levels", n)
+		c.Datacenters = dcReplicas
 		return c
 	}
 	zone := func(name, zone string) *pb.RingChange {
-		c := change(pb.RingChange_KIND_ZONE, name)
+		c := ringChange(pb.RingChange_KIND_ZONE, name)
 		c.Zone = zone
 		return c
 	}
 	for i, test := range []struct {
-		centers map[string]uint32
-		n       uint32
-		staged  string
-		begun   string
+		dcReplicas   map[string]uint32
+		n            uint32
+		wantStageErr string
+		wantPlanErr  string
 	}{
 		{map[string]uint32{"eu": 2, "us": 1}, 0, "", ""},
 		{map[string]uint32{"eu": 2, "us": 1}, 3, "", ""},
@@ -149,19 +149,19 @@ func TestReplicasByDatacenter(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			v.Staged = append(v.Staged, c)
+			v.StagedChanges = append(v.StagedChanges, c)
 		}
-		c, err := v.ValidateChange(by(test.n, test.centers), false)
-		if (err == nil) != (test.staged == "") || err != nil && !strings.Contains(err.Error(), test.staged) {
-			t.Errorf("%d: staged: %v, want %q", i, err, test.staged)
+		c, err := v.ValidateChange(dcChange(test.n, test.dcReplicas), false)
+		if (err == nil) != (test.wantStageErr == "") || err != nil && !strings.Contains(err.Error(), test.wantStageErr) {
+			t.Errorf("%d: staged: %v, want %q", i, err, test.wantStageErr)
 		}
 		if err != nil {
 			continue
 		}
-		v.Staged = append(v.Staged, c)
+		v.StagedChanges = append(v.StagedChanges, c)
 		e, err := v.PlanRebalance()
-		if (err == nil) != (test.begun == "") || err != nil && !strings.Contains(err.Error(), test.begun) {
-			t.Errorf("%d: PlanRebalance: %v, want %q", i, err, test.begun)
+		if (err == nil) != (test.wantPlanErr == "") || err != nil && !strings.Contains(err.Error(), test.wantPlanErr) {
+			t.Errorf("%d: PlanRebalance: %v, want %q", i, err, test.wantPlanErr)
 		}
 		if err == nil && e.NextReplicas(e.Column(11, 3)) != int(c.GetN()) {
 			t.Errorf("%d: N=%d", i, e.NextReplicas(e.Column(11, 3)))

@@ -11,19 +11,19 @@ import (
 // or have a pending handoff. Unless force is true, no member may consider it alive. All errors have
 // type *Error.
 func (v *View) ValidateSkip(name string, force bool) (ring.NodeID, error) {
-	n, err := v.findSkippable(name)
+	n, err := v.findSkippableNode(name)
 	if err != nil {
 		return n.ID, err
 	}
-	if observers := n.seenAliveBy(); len(observers) > 0 && !force {
+	if observers := n.aliveReporterNames(); len(observers) > 0 && !force {
 		return n.ID, refusef("node %s is alive (seen by %s); skip is meant for permanently failed nodes (use --force to skip this node anyway)",
 			n.Name, strings.Join(observers, ", "))
 	}
 	return n.ID, nil
 }
 
-// findSkippable returns the named node if the cluster may stop waiting for it; see ValidateSkip.
-func (v *View) findSkippable(name string) (Node, error) {
+// findSkippableNode returns the named node if the cluster may stop waiting for it; see ValidateSkip.
+func (v *View) findSkippableNode(name string) (Node, error) {
 	for _, n := range v.Nodes {
 		if n.matches(nil, name) && v.HandoffPending[n.ID] {
 			return n, nil

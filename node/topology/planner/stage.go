@@ -34,7 +34,7 @@ func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, e
 				n.Name)
 		}
 	case pb.RingChange_KIND_REMOVE:
-		if observers := n.seenAliveBy(); len(observers) > 0 && !force {
+		if observers := n.aliveReporterNames(); len(observers) > 0 && !force {
 			return nil, refusef("node %s is alive (seen by %s); use starling cluster leave to decommission it without data loss. With --force, the node is removed anyway, "+
 				"but the hints that it holds for other nodes may be lost", n.Name, strings.Join(observers, ", "))
 		}
@@ -54,12 +54,12 @@ func (v *View) ValidateChange(req *pb.RingChange, force bool) (*pb.RingChange, e
 	return out, nil
 }
 
-// seenAliveBy returns the display names of the nodes that consider n alive.
-func (n *Node) seenAliveBy() []string {
+// aliveReporterNames returns the display names of the nodes that consider n alive.
+func (n *Node) aliveReporterNames() []string {
 	if n.Alive {
-		return append([]string{"the node handling this request"}, n.SeenBy...)
+		return append([]string{"the node handling this request"}, n.SeenAliveBy...)
 	}
-	return n.SeenBy
+	return n.SeenAliveBy
 }
 
 func (v *View) checkCanJoin(n Node) error {
@@ -79,7 +79,7 @@ func (v *View) checkCanJoin(n Node) error {
 // to stage (out). If the member is dead, the request need not name a replacement. This covers a
 // node that has lost its disk and restarts under its old name, possibly after the change is staged.
 func (v *View) validateReplace(req *pb.RingChange, old Node, out *pb.RingChange) (*pb.RingChange, error) {
-	observers := old.seenAliveBy()
+	observers := old.aliveReporterNames()
 	out.Gone = len(observers) == 0
 	if len(req.GetWithId()) == 0 && (req.GetWith() == "" || req.GetWith() == old.Name) {
 		if !out.Gone {

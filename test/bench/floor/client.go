@@ -11,14 +11,14 @@ import (
 // client spreads requests over all nodes, with one connection to each.
 type client struct {
 	conns []*conn
-	// direct makes the client read two replicas itself instead of using a coordinator.
-	direct  bool
-	readers sync.WaitGroup
+	// directReads makes the client read two replicas itself instead of using a coordinator.
+	directReads bool
+	readers     sync.WaitGroup
 }
 
-// open connects to the nodes.
-func open(ctx context.Context, addrs []string, direct bool) (*others.Store, error) {
-	c := &client{direct: direct}
+// openBaselineStore connects to the nodes.
+func openBaselineStore(ctx context.Context, addrs []string, direct bool) (*others.Store, error) {
+	c := &client{directReads: direct}
 	for _, addr := range addrs {
 		node, err := dial(ctx, addr)
 		if err != nil {
@@ -39,23 +39,23 @@ func (c *client) close() (err error) {
 }
 
 func (c *client) put(ctx context.Context, caller int, key, value []byte) error {
-	_, err := wait(ctx, c.request(caller, frame{kind: kindPut, key: key, value: value}))
+	_, err := awaitReply(ctx, c.request(caller, frame{kind: kindPut, key: key, value: value}))
 	return err
 }
 
 func (c *client) get(ctx context.Context, caller int, key []byte) ([]byte, error) {
-	if c.direct {
-		whole, other := c.request(caller, frame{kind: kindCopy, key: key}), c.request(caller+1, frame{kind: kindVersion, key: key})
-		one, err := wait(ctx, whole)
+	if c.directReads {
+		whole, other := c.request(caller, frame{kind: kindReplicaRead, key: key}), c.request(caller+1, frame{kind: kindReplicaVersion, key: key})
+		one, err := awaitReply(ctx, whole)
 		if err != nil {
 			return nil, err
 		}
-		two, err := wait(ctx, other)
+		two, err := awaitReply(ctx, other)
 		if err != nil || one.version >= two.version {
 			return one.value, err
 		}
 	}
-	f, err := wait(ctx, c.request(caller, frame{kind: kindGet, key: key}))
+	f, err := awaitReply(ctx, c.request(caller, frame{kind: kindGet, key: key}))
 	return f.value, err
 }
 
@@ -69,7 +69,7 @@ func (c *client) request(node int, f frame) <-chan frame {
 	return reply
 }
 
-func wait(ctx context.Context, reply <-chan frame) (frame, error) {
+func awaitReply(ctx context.Context, reply <-chan frame) (frame, error) {
 	select {
 	case f := <-reply:
 		return f, nil

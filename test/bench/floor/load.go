@@ -18,22 +18,22 @@ import (
 
 // Report holds the results of a load run.
 type Report struct {
-	Floor  string        `json:"floor"`
-	Result *bench.Result `json:"result"`
+	StoreName string        `json:"floor"`
+	Result    *bench.Result `json:"result"`
 	// The CPU seconds used during the measurement, by this process and by the processes in --pids.
-	CPU       float64 `json:"cpu_seconds"`
-	ServerCPU float64 `json:"server_cpu_seconds"`
+	ClientCPUSeconds float64 `json:"cpu_seconds"`
+	ServerCPUSeconds float64 `json:"server_cpu_seconds"`
 }
 
-// load holds the flags of the load command.
-type load struct {
-	addrs            []string
-	pids             []int
-	workload         string
-	fill             bool
-	items            uint64
-	callers, bytes   int
-	duration, warmup time.Duration
+// loadOptions holds the flags of the load command.
+type loadOptions struct {
+	addrs                  []string
+	pids                   []int
+	workload               string
+	fillOnly               bool
+	numItems               uint64
+	numClients, valueBytes int
+	duration, warmup       time.Duration
 }
 
 const (
@@ -45,26 +45,28 @@ const (
 	fillTimeout = 10 * time.Minute
 )
 
-// stores maps each store name to the function that connects to it.
-var stores = map[string]func(ctx context.Context, addrs []string, callers int) (*others.Store, error){
+// storeOpeners maps each store name to the function that connects to it.
+var storeOpeners = map[string]func(ctx context.Context, addrs []string, callers int) (*others.Store, error){
 	"floor": func(ctx context.Context, addrs []string, _ int) (*others.Store, error) {
-		return open(ctx, addrs, false)
+		return openBaselineStore(ctx, addrs, false)
 	},
-	"direct": func(ctx context.Context, addrs []string, _ int) (*others.Store, error) { return open(ctx, addrs, true) },
-	"redis":  others.Redis,
-	"nats":   others.NATS,
-	"etcd":   others.Etcd,
+	"direct": func(ctx context.Context, addrs []string, _ int) (*others.Store, error) {
+		return openBaselineStore(ctx, addrs, true)
+	},
+	"redis": others.OpenRedis,
+	"nats":  others.OpenNATS,
+	"etcd":  others.OpenEtcd,
 
-	"transactions": others.Transactions,
+	"transactions": others.OpenEtcdTxn,
 }
 
 func loadCommand(out io.Writer) *cobra.Command {
-	var l load
+	var l loadOptions
 	cmd := &cobra.Command{
 		Use: "load STORE", Short: "Run a starling bench workload against a store and print the result as JSON", Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if l.fill {
-				return l.store(cmd.Context(), args[0])
+			if l.fillOnly {
+				return l.fillStore(cmd.Context(), args[0])
 			}
 			r, err := l.measure(cmd.Context(), args[0])
 			if err != nil {
@@ -76,43 +78,43 @@ func loadCommand(out io.Writer) *cobra.Command {
 	f := cmd.Flags()
 	f.StringSliceVar(&l.addrs, "addrs", nil, "addresses of the servers")
 	f.IntSliceVar(&l.pids, "pids", nil, "process IDs of the servers, for measuring CPU time")
-	f.BoolVar(&l.fill, "fill", false, "store the items and stop")
+	f.BoolVar(&l.fillOnly, "fill", false, "store the items and stop")
 	f.StringVar(&l.workload, "workload", "a", "letter of the workload: a, b, c or w")
-	f.Uint64Var(&l.items, "items", 100_000, "number of items")
-	f.IntVar(&l.callers, "clients", 64, "number of concurrent clients")
-	f.IntVar(&l.bytes, "value-bytes", 1024, "bytes of each value")
+	f.Uint64Var(&l.numItems, "items", 100_000, "number of items")
+	f.IntVar(&l.numClients, "clients", 64, "number of concurrent clients")
+	f.IntVar(&l.valueBytes, "value-bytes", 1024, "bytes of each value")
 	f.DurationVar(&l.duration, "duration", 10*time.Second, "duration of the measurement")
 	f.DurationVar(&l.warmup, "warmup", time.Second, "warm-up time")
 	return cmd
 }
 
-// open connects to a store. It returns the same items and values that `starling bench` uses.
-func (l *load) open(
+// openStore connects to a store. It returns the same items and values that `starling bench` uses.
+func (l *loadOptions) openStore(
 	ctx context.Context, name string, callers int,
 ) (*others.Store, *bench.KeySpace, *bench.ValueGenerator, error) {
-	connect, known := stores[name]
+	connect, known := storeOpeners[name]
 	if !known || len(l.addrs) == 0 {
 		return nil, nil, nil, fmt.Errorf("no such store, or no --addrs")
 	}
-	items, err := bench.NewKeySpace(l.items, false, 0)
+	items, err := bench.NewKeySpace(l.numItems, false, 0)
 	if err != nil {
 		return nil, nil, nil, err
 	}
 	s, err := connect(ctx, l.addrs, callers)
-	return s, items, bench.NewValueGenerator(l.bytes, 1), err
+	return s, items, bench.NewValueGenerator(l.valueBytes, 1), err
 }
 
-// store writes all items.
-func (l *load) store(ctx context.Context, name string) (err error) {
+// fillStore writes all items.
+func (l *loadOptions) fillStore(ctx context.Context, name string) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, fillTimeout)
 	defer cancel()
-	s, items, values, err := l.open(ctx, name, fillWorkers)
+	s, items, values, err := l.openStore(ctx, name, fillWorkers)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	// The servers may have just started.
-	err = others.Await(ctx, func(ctx context.Context) error { return s.Put(ctx, 0, items.Key(0).Partition, values.InitialValue(0)) })
+	err = others.RetryUntilReady(ctx, func(ctx context.Context) error { return s.Put(ctx, 0, items.Key(0).Partition, values.InitialValue(0)) })
 	if err != nil {
 		return err
 	}
@@ -122,7 +124,7 @@ func (l *load) store(ctx context.Context, name string) (err error) {
 		filling.Go(func() error {
 			for {
 				item := next.Add(1) - 1
-				if item >= l.items {
+				if item >= l.numItems {
 					return nil
 				}
 				if err := s.Put(ctx, caller, items.Key(item).Partition, values.InitialValue(item)); err != nil {
@@ -135,50 +137,50 @@ func (l *load) store(ctx context.Context, name string) (err error) {
 }
 
 // measure runs a workload.
-func (l *load) measure(ctx context.Context, name string) (r Report, err error) {
+func (l *loadOptions) measure(ctx context.Context, name string) (r Report, err error) {
 	ctx, cancel := context.WithTimeout(ctx, l.warmup+l.duration+overrunTimeout)
 	defer cancel()
 	w, err := bench.ParseWorkload(l.workload)
 	if err != nil {
 		return r, err
 	}
-	s, items, values, err := l.open(ctx, name, l.callers)
+	s, items, values, err := l.openStore(ctx, name, l.numClients)
 	if err != nil {
 		return r, err
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	runner, err := bench.NewRunner(bench.Options{
-		Workload: w, Items: items, Values: values, Workers: l.callers, Seed: 1, Do: target(s), ErrorKind: error.Error,
+		Workload: w, Items: items, Values: values, Workers: l.numClients, Seed: 1, Execute: newExecuteFunc(s), ErrorKind: error.Error,
 	})
 	if err != nil {
 		return r, err
 	}
 	runner.Run(ctx, l.warmup)
-	before, own := l.servers(), bench.SelfMetrics()
-	r = Report{Floor: name, Result: runner.Run(ctx, l.duration)}
-	r.CPU, _ = bench.SelfMetrics().CPUSince(own)
-	for i, server := range l.servers() {
+	before, own := l.serverMetrics(), bench.SelfMetrics()
+	r = Report{StoreName: name, Result: runner.Run(ctx, l.duration)}
+	r.ClientCPUSeconds, _ = bench.SelfMetrics().CPUSince(own)
+	for i, server := range l.serverMetrics() {
 		used, ok := server.CPUSince(before[i])
 		if !ok {
 			return r, fmt.Errorf("the CPU time of process %d is not known", l.pids[i])
 		}
-		r.ServerCPU += used
+		r.ServerCPUSeconds += used
 	}
-	if r.Result.All.Failed > 0 {
-		return r, fmt.Errorf("%d of %d operations failed: %v", r.Result.All.Failed, r.Result.Attempts(), r.Result.All.Errors)
+	if r.Result.Total.Failed > 0 {
+		return r, fmt.Errorf("%d of %d operations failed: %v", r.Result.Total.Failed, r.Result.Attempts(), r.Result.Total.Errors)
 	}
 	return r, ctx.Err()
 }
 
-func (l *load) servers() (all []bench.Metrics) {
+func (l *loadOptions) serverMetrics() (all []bench.Metrics) {
 	for _, pid := range l.pids {
 		all = append(all, bench.ProcessMetrics(pid))
 	}
 	return all
 }
 
-// target adapts a store to a bench.ExecuteFunc.
-func target(s *others.Store) bench.ExecuteFunc {
+// newExecuteFunc adapts a store to a bench.ExecuteFunc.
+func newExecuteFunc(s *others.Store) bench.ExecuteFunc {
 	return func(ctx context.Context, caller int, op bench.Op) error {
 		switch op.Kind {
 		case bench.Read:

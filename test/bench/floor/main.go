@@ -16,7 +16,7 @@ import (
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := command(os.Stdout).ExecuteContext(ctx)
+	err := rootCommand(os.Stdout).ExecuteContext(ctx)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "floor:", err)
@@ -24,7 +24,7 @@ func main() {
 	}
 }
 
-func command(out io.Writer) *cobra.Command {
+func rootCommand(out io.Writer) *cobra.Command {
 	root := &cobra.Command{
 		Use: "floor", Short: "Minimal quorum store for use as a performance baseline", SilenceErrors: true, SilenceUsage: true,
 	}
@@ -40,10 +40,10 @@ func nodeCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "node", Short: "Run one of the three baseline nodes until SIGTERM", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if len(addrs) != nodes || self < 0 || self >= nodes {
-				return fmt.Errorf("node %d of %d: want one of %d", self, len(addrs), nodes)
+			if len(addrs) != numNodes || self < 0 || self >= numNodes {
+				return fmt.Errorf("node %d of %d: want one of %d", self, len(addrs), numNodes)
 			}
-			return run(cmd.Context(), self, addrs, dir)
+			return runNode(cmd.Context(), self, addrs, dir)
 		},
 	}
 	f := cmd.Flags()

@@ -20,16 +20,16 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // startNodes starts the baseline store's nodes in this process.
 func startNodes(t *testing.T) (addrs []string) {
 	t.Helper()
-	addrs, err := spawn.FreeAddrs(nodes)
+	addrs, err := spawn.FreeAddrs(numNodes)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	for i := range nodes {
+	for i := range numNodes {
 		dir := t.TempDir()
 		running.Go(func() {
-			if err := run(ctx, i, addrs, dir); err != nil {
+			if err := runNode(ctx, i, addrs, dir); err != nil {
 				t.Error(err)
 			}
 		})
@@ -43,7 +43,7 @@ func startNodes(t *testing.T) (addrs []string) {
 
 func runFloor(ctx context.Context, args ...string) (string, error) {
 	var out strings.Builder
-	cmd := command(&out)
+	cmd := rootCommand(&out)
 	cmd.SetArgs(args)
 	err := cmd.ExecuteContext(ctx)
 	return out.String(), err
@@ -62,7 +62,7 @@ func TestLoad(t *testing.T) {
 			if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 				t.Fatalf("%s %s: %v: %s", store, workload, err, out)
 			}
-			if r.Floor != store || r.Result.All.Done == 0 || r.Result.All.Failed != 0 || r.ServerCPU == 0 {
+			if r.StoreName != store || r.Result.Total.Succeeded == 0 || r.Result.Total.Failed != 0 || r.ServerCPUSeconds == 0 {
 				t.Errorf("%s %s: %s", store, workload, out)
 			}
 		}
@@ -79,7 +79,7 @@ func TestReadsSeeWrites(t *testing.T) {
 	for _, direct := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
-		s, err := open(ctx, addrs, direct)
+		s, err := openBaselineStore(ctx, addrs, direct)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,10 +22,10 @@ type node struct {
 	db *pebble.DB
 	// peers holds the outgoing connections to the other two nodes.
 	peers    []*conn
-	items    [256]shard
+	shards   [256]shard
 	seed     maphash.Seed
 	nextPeer atomic.Uint64
-	commits  chan commit
+	commits  chan pendingCommit
 	// fail shuts the node down with an error.
 	fail context.CancelCauseFunc
 }
@@ -41,17 +41,17 @@ type item struct {
 	value   []byte
 }
 
-// commit is a write that is waiting for its fsync.
-type commit struct {
+// pendingCommit is a write that is waiting for its fsync.
+type pendingCommit struct {
 	batch *pebble.Batch
 	done  func(*flushSet)
 }
 
 const (
-	nodes = 3
-	// maxCommits exceeds the number of writes that can be in flight, so connection readers never
+	numNodes = 3
+	// maxPendingCommits exceeds the number of writes that can be in flight, so connection readers never
 	// block on the commit queue.
-	maxCommits = 1 << 16
+	maxPendingCommits = 1 << 16
 	// memTableSize matches the default of a Starling node.
 	memTableSize = 32 << 20
 )
@@ -66,13 +66,13 @@ func (quietLogger) Fatalf(format string, args ...any) {
 	os.Exit(1)
 }
 
-// run serves as node self until ctx is canceled. addrs holds the address of each node.
-func run(ctx context.Context, self int, addrs []string, dir string) (err error) {
+// runNode serves as node self until ctx is canceled. addrs holds the address of each node.
+func runNode(ctx context.Context, self int, addrs []string, dir string) (err error) {
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
-	n := &node{seed: maphash.MakeSeed(), commits: make(chan commit, maxCommits), fail: fail}
-	for i := range n.items {
-		n.items[i].items = make(map[string]item)
+	n := &node{seed: maphash.MakeSeed(), commits: make(chan pendingCommit, maxPendingCommits), fail: fail}
+	for i := range n.shards {
+		n.shards[i].items = make(map[string]item)
 	}
 	options := &pebble.Options{
 		FormatMajorVersion: pebble.FormatNewest, MemTableSize: memTableSize, MemTableStopWritesThreshold: 4, Logger: quietLogger{},
@@ -86,7 +86,7 @@ func run(ctx context.Context, self int, addrs []string, dir string) (err error) 
 		return err
 	}
 	var committing, serving sync.WaitGroup
-	committing.Go(n.commit)
+	committing.Go(n.commitLoop)
 	defer committing.Wait()
 	defer close(n.commits)
 	defer serving.Wait()
@@ -121,7 +121,7 @@ func run(ctx context.Context, self int, addrs []string, dir string) (err error) 
 
 // dial connects to a node that may not have started yet.
 func dial(ctx context.Context, addr string) (c *conn, err error) {
-	err = others.Await(ctx, func(ctx context.Context) error {
+	err = others.RetryUntilReady(ctx, func(ctx context.Context) error {
 		stream, err := new(net.Dialer).DialContext(ctx, "tcp", addr)
 		c = newConn(stream)
 		return err
@@ -137,25 +137,25 @@ func (n *node) handle(t *flushSet, c *conn, f frame) {
 		n.get(t, c, f)
 	case kindPut:
 		n.put(t, c, f)
-	case kindCopy:
-		own := n.load(f.key)
+	case kindReplicaRead:
+		own := n.readLocal(f.key)
 		c.send(t, frame{kind: kindReply, id: id, version: own.version, value: own.value})
-	case kindVersion:
-		c.send(t, frame{kind: kindReply, id: id, version: n.load(f.key).version, key: f.key})
-	case kindStore:
-		n.store(f, func(t *flushSet) { c.send(t, frame{kind: kindReply, id: id}) })
+	case kindReplicaVersion:
+		c.send(t, frame{kind: kindReply, id: id, version: n.readLocal(f.key).version, key: f.key})
+	case kindReplicaWrite:
+		n.writeLocal(f, func(t *flushSet) { c.send(t, frame{kind: kindReply, id: id}) })
 	}
 }
 
 // get replies with the newer of two replicas. It fetches the peer's value only if that is newer.
 func (n *node) get(t *flushSet, c *conn, f frame) {
-	id, own, peer := f.id, n.load(f.key), n.peers[n.nextPeer.Add(1)%uint64(len(n.peers))]
-	peer.request(t, frame{kind: kindVersion, key: f.key}, func(t *flushSet, other frame) {
+	id, own, peer := f.id, n.readLocal(f.key), n.peers[n.nextPeer.Add(1)%uint64(len(n.peers))]
+	peer.request(t, frame{kind: kindReplicaVersion, key: f.key}, func(t *flushSet, other frame) {
 		if other.version <= own.version {
 			c.send(t, frame{kind: kindReply, id: id, version: own.version, value: own.value})
 			return
 		}
-		peer.request(t, frame{kind: kindCopy, key: other.key}, func(t *flushSet, newer frame) {
+		peer.request(t, frame{kind: kindReplicaRead, key: other.key}, func(t *flushSet, newer frame) {
 			c.send(t, frame{kind: kindReply, id: id, version: newer.version, value: newer.value})
 		})
 	})
@@ -164,7 +164,7 @@ func (n *node) get(t *flushSet, c *conn, f frame) {
 // put replies once two of the three nodes have synced the write.
 func (n *node) put(t *flushSet, c *conn, f frame) {
 	id := f.id
-	f.kind, f.version = kindStore, uint64(time.Now().UnixNano())
+	f.kind, f.version = kindReplicaWrite, uint64(time.Now().UnixNano())
 	var stored atomic.Int32
 	done := func(t *flushSet) {
 		if stored.Add(1) == 2 {
@@ -174,22 +174,22 @@ func (n *node) put(t *flushSet, c *conn, f frame) {
 	for _, peer := range n.peers {
 		peer.request(t, f, func(t *flushSet, _ frame) { done(t) })
 	}
-	n.store(f, done)
+	n.writeLocal(f, done)
 }
 
 func (n *node) shard(key []byte) *shard {
-	return &n.items[maphash.Bytes(n.seed, key)%uint64(len(n.items))]
+	return &n.shards[maphash.Bytes(n.seed, key)%uint64(len(n.shards))]
 }
 
-func (n *node) load(key []byte) item {
+func (n *node) readLocal(key []byte) item {
 	s := n.shard(key)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.items[string(key)]
 }
 
-// store writes an item unless a newer version exists, and calls done once the write is durable.
-func (n *node) store(f frame, done func(*flushSet)) {
+// writeLocal writes an item unless a newer version exists, and calls done once the write is durable.
+func (n *node) writeLocal(f frame, done func(*flushSet)) {
 	s := n.shard(f.key)
 	s.mu.Lock()
 	if s.items[string(f.key)].version < f.version {
@@ -204,11 +204,11 @@ func (n *node) store(f frame, done func(*flushSet)) {
 		n.fail(err)
 		return
 	}
-	n.commits <- commit{b, done}
+	n.commits <- pendingCommit{b, done}
 }
 
-// commit acknowledges writes in WAL order as they become durable.
-func (n *node) commit() {
+// commitLoop acknowledges writes in WAL order as they become durable.
+func (n *node) commitLoop() {
 	t := new(flushSet)
 	for c := range n.commits {
 		if err := errors.Join(c.batch.SyncWait(), c.batch.Close()); err != nil {

@@ -12,11 +12,11 @@ import (
 
 // Frame kinds.
 const (
-	kindGet     = iota + 1 // quorum read, sent by clients
-	kindPut                // quorum write, sent by clients
-	kindCopy               // read the local replica
-	kindVersion            // read the version of the local replica
-	kindStore              // write the local replica
+	kindGet            = iota + 1 // quorum read, sent by clients
+	kindPut                       // quorum write, sent by clients
+	kindReplicaRead               // read the local replica
+	kindReplicaVersion            // read the version of the local replica
+	kindReplicaWrite              // write the local replica
 	kindReply
 )
 
@@ -24,8 +24,8 @@ const (
 // (8) and key length (2). The key and value follow.
 const headerSize = 23
 
-// maxFrame limits the memory that a reader allocates for one frame.
-const maxFrame = 32 << 20
+// maxFrameBytes limits the memory that a reader allocates for one frame.
+const maxFrameBytes = 32 << 20
 
 // frame is a request or a reply. The key and value of a received frame are valid only until the
 // next frame is read.
@@ -41,31 +41,31 @@ type frame struct {
 type conn struct {
 	net.Conn
 
-	mu          sync.Mutex
-	out, spare  []byte
-	flushing    bool
-	lastID      uint64
-	outstanding map[uint64]func(*flushSet, frame)
+	mu                sync.Mutex
+	sendBuf, spareBuf []byte
+	flushing          bool
+	lastID            uint64
+	replyCallbacks    map[uint64]func(*flushSet, frame)
 }
 
 func newConn(c net.Conn) *conn {
-	return &conn{Conn: c, outstanding: make(map[uint64]func(*flushSet, frame))}
+	return &conn{Conn: c, replyCallbacks: make(map[uint64]func(*flushSet, frame))}
 }
 
 // flushSet collects the connections that a goroutine must flush before it next blocks.
-type flushSet struct{ touched []*conn }
+type flushSet struct{ conns []*conn }
 
-func (t *flushSet) touch(c *conn) {
-	if n := len(t.touched); n == 0 || t.touched[n-1] != c {
-		t.touched = append(t.touched, c)
+func (t *flushSet) add(c *conn) {
+	if n := len(t.conns); n == 0 || t.conns[n-1] != c {
+		t.conns = append(t.conns, c)
 	}
 }
 
 func (t *flushSet) flush() {
-	for _, c := range t.touched {
+	for _, c := range t.conns {
 		c.flush()
 	}
-	t.touched = t.touched[:0]
+	t.conns = t.conns[:0]
 }
 
 // send buffers a frame.
@@ -73,7 +73,7 @@ func (c *conn) send(t *flushSet, f frame) {
 	c.mu.Lock()
 	c.append(f)
 	c.mu.Unlock()
-	t.touch(c)
+	t.add(c)
 }
 
 // request buffers a request. done receives the reply on the connection's reader goroutine.
@@ -81,19 +81,19 @@ func (c *conn) request(t *flushSet, f frame, done func(*flushSet, frame)) {
 	c.mu.Lock()
 	c.lastID++
 	f.id = c.lastID
-	c.outstanding[f.id] = done
+	c.replyCallbacks[f.id] = done
 	c.append(f)
 	c.mu.Unlock()
-	t.touch(c)
+	t.add(c)
 }
 
 func (c *conn) append(f frame) {
-	b := binary.BigEndian.AppendUint32(c.out, uint32(headerSize-4+len(f.key)+len(f.value)))
+	b := binary.BigEndian.AppendUint32(c.sendBuf, uint32(headerSize-4+len(f.key)+len(f.value)))
 	b = append(b, f.kind)
 	b = binary.BigEndian.AppendUint64(b, f.id)
 	b = binary.BigEndian.AppendUint64(b, f.version)
 	b = binary.BigEndian.AppendUint16(b, uint16(len(f.key)))
-	c.out = append(append(b, f.key...), f.value...)
+	c.sendBuf = append(append(b, f.key...), f.value...)
 }
 
 // flush writes the buffered frames. If another goroutine is already flushing, it writes them
@@ -105,13 +105,13 @@ func (c *conn) flush() {
 		return
 	}
 	c.flushing = true
-	for len(c.out) > 0 {
-		b := c.out
-		c.out = c.spare[:0]
+	for len(c.sendBuf) > 0 {
+		b := c.sendBuf
+		c.sendBuf = c.spareBuf[:0]
 		c.mu.Unlock()
 		_, err := c.Write(b)
 		c.mu.Lock()
-		c.spare = b
+		c.spareBuf = b
 		if err != nil {
 			_ = c.Close() // the reader sees the error
 			break
@@ -131,7 +131,7 @@ func (c *conn) serve(handle func(*flushSet, *conn, frame)) {
 			runtime.Gosched() // let other goroutines add frames to the same batch
 			t.flush()
 		}
-		f, err := read(r, &buf)
+		f, err := readFrame(r, &buf)
 		if err != nil {
 			return // callers that wait for replies time out
 		}
@@ -140,8 +140,8 @@ func (c *conn) serve(handle func(*flushSet, *conn, frame)) {
 			continue
 		}
 		c.mu.Lock()
-		done := c.outstanding[f.id]
-		delete(c.outstanding, f.id)
+		done := c.replyCallbacks[f.id]
+		delete(c.replyCallbacks, f.id)
 		c.mu.Unlock()
 		if done != nil {
 			done(t, f)
@@ -158,14 +158,14 @@ func frameBuffered(r *bufio.Reader) bool {
 	return err == nil && r.Buffered() >= 4+int(binary.BigEndian.Uint32(b))
 }
 
-// read reads a frame into buf, which it grows as needed.
-func read(r *bufio.Reader, buf *[]byte) (frame, error) {
+// readFrame reads a frame into buf, which it grows as needed.
+func readFrame(r *bufio.Reader, buf *[]byte) (frame, error) {
 	var length [4]byte
 	if _, err := io.ReadFull(r, length[:]); err != nil {
 		return frame{}, err
 	}
 	size := int(binary.BigEndian.Uint32(length[:]))
-	if size < headerSize-4 || size > maxFrame {
+	if size < headerSize-4 || size > maxFrameBytes {
 		return frame{}, fmt.Errorf("a frame of %d bytes", size)
 	}
 	if cap(*buf) < size {

@@ -10,12 +10,14 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 )
 
-// Etcd connects to an etcd cluster. Reads are linearizable, which is etcd's default.
-func Etcd(_ context.Context, addrs []string, _ int) (*Store, error) { return openEtcd(addrs, false) }
+// OpenEtcd connects to an etcd cluster. Reads are linearizable, which is etcd's default.
+func OpenEtcd(_ context.Context, addrs []string, _ int) (*Store, error) {
+	return openEtcd(addrs, false)
+}
 
-// Transactions connects to an etcd cluster, and runs each put as a transaction that requires the
+// OpenEtcdTxn connects to an etcd cluster, and runs each put as a transaction that requires the
 // key to exist.
-func Transactions(_ context.Context, addrs []string, _ int) (*Store, error) {
+func OpenEtcdTxn(_ context.Context, addrs []string, _ int) (*Store, error) {
 	return openEtcd(addrs, true)
 }
 
@@ -47,12 +49,12 @@ func openEtcd(addrs []string, transactions bool) (*Store, error) {
 	return &Store{
 		Get: func(ctx context.Context, caller int, key []byte) ([]byte, error) {
 			reply, err := call(ctx, caller, "Range", key)
-			return field(field(reply, 2), 5), err // the value of the first item
+			return protoBytesField(protoBytesField(reply, 2), 5), err // the value of the first item
 		},
 		Put: func(ctx context.Context, caller int, key, value []byte) error {
 			if transactions {
-				reply, err := call(ctx, caller, "Txn", ifPresent(key), success(key, value))
-				if err == nil && !succeeded(reply) {
+				reply, err := call(ctx, caller, "Txn", encodeExistsCompare(key), encodePutOp(key, value))
+				if err == nil && !txnSucceeded(reply) {
 					err = errors.New("the item does not exist")
 				}
 				return err
@@ -64,23 +66,23 @@ func openEtcd(addrs []string, transactions bool) (*Store, error) {
 	}, nil
 }
 
-// ifPresent encodes a Compare that requires create_revision > 0.
-func ifPresent(key []byte) []byte {
+// encodeExistsCompare encodes a Compare that requires create_revision > 0.
+func encodeExistsCompare(key []byte) []byte {
 	const greater, createRevision = 1, 1
 	b := protowire.AppendVarint(protowire.AppendTag(nil, 1, protowire.VarintType), greater)
 	b = protowire.AppendVarint(protowire.AppendTag(b, 2, protowire.VarintType), createRevision)
 	return protowire.AppendBytes(protowire.AppendTag(b, 3, protowire.BytesType), key)
 }
 
-// success encodes a RequestOp that holds a put.
-func success(key, value []byte) []byte {
+// encodePutOp encodes a RequestOp that holds a put.
+func encodePutOp(key, value []byte) []byte {
 	put := protowire.AppendBytes(protowire.AppendTag(nil, 1, protowire.BytesType), key)
 	put = protowire.AppendBytes(protowire.AppendTag(put, 2, protowire.BytesType), value)
 	return protowire.AppendBytes(protowire.AppendTag(nil, 2, protowire.BytesType), put)
 }
 
-// succeeded decodes TxnResponse.succeeded, which follows the header.
-func succeeded(reply []byte) bool {
+// txnSucceeded decodes TxnResponse.txnSucceeded, which follows the header.
+func txnSucceeded(reply []byte) bool {
 	number, kind, size := protowire.ConsumeTag(reply)
 	if number != 1 || size < 0 {
 		return false
@@ -93,8 +95,8 @@ func succeeded(reply []byte) bool {
 	return number == 2 && tag > 0 && reply[size+header+tag] == 1
 }
 
-// field returns the first length-delimited field with the given number, or nil.
-func field(message []byte, number protowire.Number) []byte {
+// protoBytesField returns the first length-delimited field with the given number, or nil.
+func protoBytesField(message []byte, number protowire.Number) []byte {
 	for len(message) > 0 {
 		n, kind, size := protowire.ConsumeTag(message)
 		if size < 0 {

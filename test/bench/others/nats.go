@@ -14,14 +14,14 @@ import (
 	"sync"
 )
 
-// natsBucket is the stream configuration that NATS clients use for a bucket with three replicas.
-const natsBucket = `{"name":"KV_bench","subjects":["$KV.bench.>"],"retention":"limits","max_consumers":-1,"max_msgs":-1,"max_bytes":-1,` +
+// natsBucketConfig is the stream configuration that NATS clients use for a bucket with three replicas.
+const natsBucketConfig = `{"name":"KV_bench","subjects":["$KV.bench.>"],"retention":"limits","max_consumers":-1,"max_msgs":-1,"max_bytes":-1,` +
 	`"discard":"new","max_msgs_per_subject":1,"max_msg_size":-1,"storage":"file","num_replicas":3,"duplicate_window":120000000000,` +
 	`"deny_delete":true,"allow_rollup_hdrs":true,"allow_direct":true}`
 
-// NATS opens a NATS key-value bucket, creating it if necessary. As with the official clients, any
+// OpenNATS opens a NATS key-value bucket, creating it if necessary. As with the official clients, any
 // single replica can serve a read.
-func NATS(ctx context.Context, addrs []string, _ int) (*Store, error) {
+func OpenNATS(ctx context.Context, addrs []string, _ int) (*Store, error) {
 	var conns []*natsConn
 	closeAll := func() (err error) {
 		for _, c := range conns {
@@ -36,8 +36,8 @@ func NATS(ctx context.Context, addrs []string, _ int) (*Store, error) {
 		}
 		conns = append(conns, c)
 	}
-	err := Await(ctx, func(ctx context.Context) error {
-		return jetStreamError(conns[0].request(ctx, "$JS.API.STREAM.CREATE.KV_bench", []byte(natsBucket)))
+	err := RetryUntilReady(ctx, func(ctx context.Context) error {
+		return jetStreamError(conns[0].request(ctx, "$JS.API.STREAM.CREATE.KV_bench", []byte(natsBucketConfig)))
 	})
 	if err != nil {
 		return nil, errors.Join(err, closeAll())
@@ -69,15 +69,15 @@ type natsConn struct {
 	// inbox is the prefix of reply subjects. The request ID is the suffix.
 	inbox string
 
-	mu      sync.Mutex
-	w       *bufio.Writer
-	last    uint64
-	waiting map[uint64]chan<- []byte
+	mu             sync.Mutex
+	w              *bufio.Writer
+	lastRequestID  uint64
+	pendingReplies map[uint64]chan<- []byte
 }
 
 func dialNATS(ctx context.Context, addr string) (*natsConn, error) {
-	c := &natsConn{waiting: make(map[uint64]chan<- []byte)}
-	err := Await(ctx, func(ctx context.Context) (err error) {
+	c := &natsConn{pendingReplies: make(map[uint64]chan<- []byte)}
+	err := RetryUntilReady(ctx, func(ctx context.Context) (err error) {
 		c.conn, err = new(net.Dialer).DialContext(ctx, "tcp", addr)
 		return err
 	})
@@ -89,10 +89,10 @@ func dialNATS(ctx context.Context, addr string) (*natsConn, error) {
 	_, port, err := net.SplitHostPort(c.conn.LocalAddr().String())
 	c.inbox, c.w = "_INBOX."+port+".", bufio.NewWriterSize(c.conn, 64<<10)
 	hello := `CONNECT {"verbose":false,"headers":true,"no_responders":true,"protocol":1}` + "\r\nSUB " + c.inbox + "* 1\r\n"
-	if _, sent := c.conn.Write([]byte(hello)); err != nil || sent != nil {
-		return nil, errors.Join(err, sent, c.conn.Close())
+	if _, writeErr := c.conn.Write([]byte(hello)); err != nil || writeErr != nil {
+		return nil, errors.Join(err, writeErr, c.conn.Close())
 	}
-	c.reader.Go(c.read)
+	c.reader.Go(c.readLoop)
 	return c, nil
 }
 
@@ -108,9 +108,9 @@ func (c *natsConn) close() error {
 func (c *natsConn) request(ctx context.Context, subject string, payload []byte) ([]byte, error) {
 	reply := make(chan []byte, 1)
 	c.mu.Lock()
-	c.last++
-	id := c.last
-	c.waiting[id] = reply
+	c.lastRequestID++
+	id := c.lastRequestID
+	c.pendingReplies[id] = reply
 	fmt.Fprintf(c.w, "PUB %s %s%d %d\r\n%s\r\n", subject, c.inbox, id, len(payload), payload)
 	c.mu.Unlock()
 	runtime.Gosched() // let other goroutines add requests to the same flush
@@ -131,8 +131,8 @@ func (c *natsConn) flush() {
 	}
 }
 
-// read dispatches replies until the connection closes.
-func (c *natsConn) read() {
+// readLoop dispatches replies until the connection closes.
+func (c *natsConn) readLoop() {
 	r := bufio.NewReaderSize(c.conn, 64<<10)
 	for {
 		line, err := r.ReadSlice('\n')
@@ -146,8 +146,8 @@ func (c *natsConn) read() {
 			c.flush()
 			continue
 		}
-		id, headers, size, is := c.parse(string(line))
-		if !is {
+		id, headers, size, ok := c.parseMessageLine(string(line))
+		if !ok {
 			continue // not a reply, such as an INFO line
 		}
 		message := make([]byte, size+2)
@@ -155,8 +155,8 @@ func (c *natsConn) read() {
 			return
 		}
 		c.mu.Lock()
-		reply := c.waiting[id]
-		delete(c.waiting, id)
+		reply := c.pendingReplies[id]
+		delete(c.pendingReplies, id)
 		c.mu.Unlock()
 		if reply != nil {
 			reply <- message[headers:size]
@@ -164,17 +164,17 @@ func (c *natsConn) read() {
 	}
 }
 
-// parse parses the first line of a message. It returns the request ID, the header size and the
+// parseMessageLine parses the first line of a message. It returns the request ID, the header size and the
 // total size.
-func (c *natsConn) parse(line string) (id uint64, headers, size int, is bool) {
+func (c *natsConn) parseMessageLine(line string) (id uint64, headers, size int, ok bool) {
 	f := strings.Fields(line)
 	if len(f) < 4 || f[0] != "MSG" && f[0] != "HMSG" {
 		return 0, 0, 0, false
 	}
 	id, err := strconv.ParseUint(strings.TrimPrefix(f[1], c.inbox), 10, 64)
-	size, sized := strconv.Atoi(f[len(f)-1])
+	size, sizeErr := strconv.Atoi(f[len(f)-1])
 	if f[0] == "HMSG" {
 		headers, _ = strconv.Atoi(f[len(f)-2])
 	}
-	return id, headers, size, err == nil && sized == nil && 0 <= headers && headers <= size && size <= maxReply
+	return id, headers, size, err == nil && sizeErr == nil && 0 <= headers && headers <= size && size <= maxReplyBytes
 }

@@ -19,19 +19,19 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// items holds the data of a fake database server.
-type items struct {
+// fakeData holds the data of a fake database server.
+type fakeData struct {
 	sync.Map
 }
 
-func (s *items) get(key string) string {
+func (s *fakeData) get(key string) string {
 	value, _ := s.Load(key)
 	text, _ := value.(string)
 	return text
 }
 
-// listen starts a loopback server that calls serve for each connection, and returns its address.
-func listen(t *testing.T, serve func(*bufio.Reader, io.Writer)) (addr string) {
+// startTCPServer starts a loopback server that calls serve for each connection, and returns its address.
+func startTCPServer(t *testing.T, serve func(*bufio.Reader, io.Writer)) (addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -59,8 +59,8 @@ func listen(t *testing.T, serve func(*bufio.Reader, io.Writer)) (addr string) {
 
 // startFakeRedis starts a fake Redis server that supports the commands used by this package.
 func startFakeRedis(t *testing.T) []string {
-	stored := new(items)
-	return []string{listen(t, func(r *bufio.Reader, w io.Writer) {
+	stored := new(fakeData)
+	return []string{startTCPServer(t, func(r *bufio.Reader, w io.Writer) {
 		for {
 			var parts, size int
 			if _, err := fmt.Fscanf(r, "*%d\r\n", &parts); err != nil {
@@ -92,8 +92,8 @@ func startFakeRedis(t *testing.T) []string {
 
 // startFakeNATS starts a fake NATS server that supports the requests used by this package.
 func startFakeNATS(t *testing.T) []string {
-	stored := new(items)
-	return []string{listen(t, func(r *bufio.Reader, w io.Writer) {
+	stored := new(fakeData)
+	return []string{startTCPServer(t, func(r *bufio.Reader, w io.Writer) {
 		_, _ = io.WriteString(w, "INFO {}\r\nPING\r\n")
 		for {
 			line, err := r.ReadString('\n')
@@ -120,7 +120,7 @@ func startFakeNATS(t *testing.T) []string {
 
 // startFakeEtcd starts a fake etcd server that supports the methods used by this package.
 func startFakeEtcd(t *testing.T) []string {
-	stored := new(items)
+	stored := new(fakeData)
 	method := func(name string, answer func(request []byte) []byte) grpc.MethodDesc {
 		return grpc.MethodDesc{MethodName: name, Handler: func(_ any, _ context.Context, decode func(any) error, _ grpc.UnaryServerInterceptor) (any, error) {
 			var request []byte
@@ -138,19 +138,19 @@ func startFakeEtcd(t *testing.T) []string {
 	server := grpc.NewServer(grpc.ForceServerCodecV2(rawCodec{}))
 	server.RegisterService(&grpc.ServiceDesc{ServiceName: "etcdserverpb.KV", HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
 		method("Put", func(r []byte) []byte {
-			stored.Store(string(field(r, 1)), string(field(r, 2)))
+			stored.Store(string(protoBytesField(r, 1)), string(protoBytesField(r, 2)))
 			return nil
 		}),
 		method("Txn", func(r []byte) []byte {
-			compare, put := field(r, 1), field(field(r, 2), 2)
-			if stored.get(string(field(compare, 3))) == "" {
+			compare, put := protoBytesField(r, 1), protoBytesField(protoBytesField(r, 2), 2)
+			if stored.get(string(protoBytesField(compare, 3))) == "" {
 				return []byte{10, 0} // an empty header; succeeded is false
 			}
-			stored.Store(string(field(put, 1)), string(field(put, 2)))
+			stored.Store(string(protoBytesField(put, 1)), string(protoBytesField(put, 2)))
 			return []byte{10, 2, 8, 1, 16, 1}
 		}),
 		method("Range", func(r []byte) []byte {
-			if value := stored.get(string(field(r, 1))); value != "" {
+			if value := stored.get(string(protoBytesField(r, 1))); value != "" {
 				return bytesField(2, bytesField(5, []byte(value)))
 			}
 			return bytesField(1, nil)
@@ -165,11 +165,11 @@ func startFakeEtcd(t *testing.T) []string {
 	return []string{l.Addr().String()}
 }
 
-func TestStores(t *testing.T) {
+func TestStoresReadBackWrites(t *testing.T) {
 	for name, c := range map[string]struct {
 		start func(*testing.T) []string
 		open  func(context.Context, []string, int) (*Store, error)
-	}{"redis": {startFakeRedis, Redis}, "nats": {startFakeNATS, NATS}, "etcd": {startFakeEtcd, Etcd}} {
+	}{"redis": {startFakeRedis, OpenRedis}, "nats": {startFakeNATS, OpenNATS}, "etcd": {startFakeEtcd, OpenEtcd}} {
 		t.Run(name, func(t *testing.T) {
 			const callers = 4
 			s, err := c.open(t.Context(), c.start(t), callers)
@@ -201,13 +201,13 @@ func TestStores(t *testing.T) {
 	}
 }
 
-func TestTransactions(t *testing.T) {
+func TestEtcdTxnRequiresExistingKey(t *testing.T) {
 	addrs := startFakeEtcd(t)
-	plain, err := Etcd(t.Context(), addrs, 1)
+	plain, err := OpenEtcd(t.Context(), addrs, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
-	s, err := Transactions(t.Context(), addrs, 1)
+	s, err := OpenEtcdTxn(t.Context(), addrs, 1)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -216,8 +216,8 @@ func TestTransactions(t *testing.T) {
 		t.Error("a conditional put of a missing key succeeded")
 	}
 	err = errors.Join(plain.Put(t.Context(), 0, key, []byte("old")), s.Put(t.Context(), 0, key, []byte("new")))
-	if got, failed := s.Get(t.Context(), 0, key); err != nil || failed != nil || string(got) != "new" {
-		t.Errorf("%q, %v, %v", got, err, failed)
+	if got, getErr := s.Get(t.Context(), 0, key); err != nil || getErr != nil || string(got) != "new" {
+		t.Errorf("%q, %v, %v", got, err, getErr)
 	}
 	if err := errors.Join(s.Close(), plain.Close()); err != nil {
 		t.Error(err)
@@ -230,8 +230,8 @@ func TestErrorResponses(t *testing.T) {
 			t.Errorf("%q: %v", answer, err)
 		}
 	}
-	addr := listen(t, func(_ *bufio.Reader, w io.Writer) { _, _ = io.WriteString(w, "-ERR no\r\n:0\r\n") })
-	s, err := Redis(t.Context(), []string{addr}, 1)
+	addr := startTCPServer(t, func(_ *bufio.Reader, w io.Writer) { _, _ = io.WriteString(w, "-ERR no\r\n:0\r\n") })
+	s, err := OpenRedis(t.Context(), []string{addr}, 1)
 	if err != nil {
 		t.Fatal(err)
 	}

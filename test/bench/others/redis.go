@@ -10,10 +10,10 @@ import (
 	"strconv"
 )
 
-// Redis connects to a replicated Redis, whose primary is addrs[0] and serves all reads. A write is
+// OpenRedis connects to a replicated Redis, whose primary is addrs[0] and serves all reads. A write is
 // acknowledged once the primary has synced it and a replica has received it. Each worker has its
 // own connection, because WAIT applies per connection.
-func Redis(ctx context.Context, addrs []string, callers int) (*Store, error) {
+func OpenRedis(ctx context.Context, addrs []string, callers int) (*Store, error) {
 	conns := make([]*redisConn, 0, callers)
 	closeAll := func() (err error) {
 		for _, c := range conns {
@@ -32,8 +32,8 @@ func Redis(ctx context.Context, addrs []string, callers int) (*Store, error) {
 	return &Store{
 		Get: func(_ context.Context, caller int, key []byte) ([]byte, error) {
 			c := conns[caller]
-			c.command("GET", key)
-			return c.reply(c.send())
+			c.appendCommand("GET", key)
+			return c.readReply(c.send())
 		},
 		Put:   func(_ context.Context, caller int, key, value []byte) error { return conns[caller].put(key, value) },
 		Close: closeAll,
@@ -57,14 +57,14 @@ func DialRedisPipeline(ctx context.Context, addr string) (*RedisPipeline, error)
 // have received the writes. After an error, the caller must close the pipeline.
 func (p *RedisPipeline) Put(keys, values [][]byte, replicas int) error {
 	for i := range keys {
-		p.c.command("SET", keys[i], values[i])
+		p.c.appendCommand("SET", keys[i], values[i])
 	}
-	p.c.command("WAIT", []byte(strconv.Itoa(replicas)), []byte("30000"))
+	p.c.appendCommand("WAIT", []byte(strconv.Itoa(replicas)), []byte("30000"))
 	err := p.c.send()
 	for range keys {
-		_, err = p.c.reply(err)
+		_, err = p.c.readReply(err)
 	}
-	reply, err := p.c.reply(err)
+	reply, err := p.c.readReply(err)
 	if err != nil {
 		return err
 	}
@@ -83,30 +83,30 @@ func (p *RedisPipeline) Close() error {
 type redisConn struct {
 	conn          net.Conn
 	r             *bufio.Reader
-	out           []byte
+	sendBuf       []byte
 	stopAutoClose func() bool
 }
 
 func dialRedis(ctx context.Context, addr string) (*redisConn, error) {
 	var c net.Conn
-	err := Await(ctx, func(ctx context.Context) (err error) {
+	err := RetryUntilReady(ctx, func(ctx context.Context) (err error) {
 		c, err = new(net.Dialer).DialContext(ctx, "tcp", addr)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	forget := context.AfterFunc(ctx, func() { _ = c.Close() })
-	return &redisConn{conn: c, r: bufio.NewReader(c), stopAutoClose: forget}, nil
+	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
+	return &redisConn{conn: c, r: bufio.NewReader(c), stopAutoClose: stop}, nil
 }
 
 // put pipelines a SET with a WAIT for one replica.
 func (c *redisConn) put(key, value []byte) error {
-	c.command("SET", key, value)
-	c.command("WAIT", []byte("1"), []byte("10000"))
-	_, err := c.reply(c.send())
-	replicas, waited := c.reply(err)
-	if err := errors.Join(err, waited); err != nil {
+	c.appendCommand("SET", key, value)
+	c.appendCommand("WAIT", []byte("1"), []byte("10000"))
+	_, err := c.readReply(c.send())
+	replicas, waitErr := c.readReply(err)
+	if err := errors.Join(err, waitErr); err != nil {
 		return err
 	}
 	if string(replicas) == "0" {
@@ -115,29 +115,29 @@ func (c *redisConn) put(key, value []byte) error {
 	return nil
 }
 
-// command appends a command to the send buffer.
-func (c *redisConn) command(name string, args ...[]byte) {
-	c.out = fmt.Appendf(c.out, "*%d\r\n$%d\r\n%s\r\n", 1+len(args), len(name), name)
+// appendCommand appends a command to the send buffer.
+func (c *redisConn) appendCommand(name string, args ...[]byte) {
+	c.sendBuf = fmt.Appendf(c.sendBuf, "*%d\r\n$%d\r\n%s\r\n", 1+len(args), len(name), name)
 	for _, a := range args {
-		c.out = append(strconv.AppendInt(append(c.out, '$'), int64(len(a)), 10), "\r\n"...)
-		c.out = append(append(c.out, a...), "\r\n"...)
+		c.sendBuf = append(strconv.AppendInt(append(c.sendBuf, '$'), int64(len(a)), 10), "\r\n"...)
+		c.sendBuf = append(append(c.sendBuf, a...), "\r\n"...)
 	}
 }
 
 func (c *redisConn) send() error {
-	_, err := c.conn.Write(c.out)
-	c.out = c.out[:0]
+	_, err := c.conn.Write(c.sendBuf)
+	c.sendBuf = c.sendBuf[:0]
 	return err
 }
 
-// maxReply limits the memory that a reader allocates for one reply.
-const maxReply = 32 << 20
+// maxReplyBytes limits the memory that a reader allocates for one reply.
+const maxReplyBytes = 32 << 20
 
-// reply reads a status, an integer or a value, which is nil for a missing key. If it is passed an
+// readReply reads a status, an integer or a value, which is nil for a missing key. If it is passed an
 // error from an earlier step, it returns that error without reading.
-func (c *redisConn) reply(sent error) ([]byte, error) {
-	if sent != nil {
-		return nil, sent
+func (c *redisConn) readReply(prevErr error) ([]byte, error) {
+	if prevErr != nil {
+		return nil, prevErr
 	}
 	line, err := c.r.ReadSlice('\n')
 	if err != nil {
@@ -157,8 +157,8 @@ func (c *redisConn) reply(sent error) ([]byte, error) {
 		if err != nil || size < 0 {
 			return nil, err // -1: no value
 		}
-		if size > maxReply {
-			return nil, fmt.Errorf("redis: a reply of %d bytes exceeds the limit of %d", size, maxReply)
+		if size > maxReplyBytes {
+			return nil, fmt.Errorf("redis: a reply of %d bytes exceeds the limit of %d", size, maxReplyBytes)
 		}
 		value := make([]byte, size+2)
 		_, err = io.ReadFull(c.r, value)

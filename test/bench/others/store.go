@@ -31,13 +31,13 @@ const (
 	attemptTimeout = 2 * time.Second
 )
 
-// Await retries try for up to a minute, to give newly started servers time to become ready.
-func Await(ctx context.Context, try func(context.Context) error) error {
+// RetryUntilReady retries try for up to a minute, to give newly started servers time to become ready.
+func RetryUntilReady(ctx context.Context, try func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	for pause := initialBackoff; ; pause = min(2*pause, time.Second) {
-		trying, cancel := context.WithTimeout(ctx, attemptTimeout)
-		err := try(trying)
+		attemptCtx, cancel := context.WithTimeout(ctx, attemptTimeout)
+		err := try(attemptCtx)
 		cancel()
 		if err == nil || !workers.Sleep(ctx, pause) {
 			return errors.Join(err, ctx.Err())

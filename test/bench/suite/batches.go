@@ -23,13 +23,13 @@ const (
 // dataset generates rows with the keys that `starling bench` uses.
 type dataset struct {
 	rows   int
-	items  *bench.KeySpace
+	keys   *bench.KeySpace
 	values *bench.ValueGenerator
 }
 
 func newDataset(rows, valueBytes int) (dataset, error) {
 	items, err := bench.NewKeySpace(uint64(rows), false, 0)
-	return dataset{rows: rows, items: items, values: bench.NewValueGenerator(valueBytes, 1)}, err
+	return dataset{rows: rows, keys: items, values: bench.NewValueGenerator(valueBytes, 1)}, err
 }
 
 // batch holds keys and their values. The bytes are read-only.
@@ -40,7 +40,7 @@ type batch struct{ keys, values [][]byte }
 func (d dataset) batch(from, to int) batch {
 	b := batch{make([][]byte, 0, to-from), make([][]byte, 0, to-from)}
 	for i := from; i < to; i++ {
-		b.keys = append(b.keys, d.items.Key(uint64(i%d.rows)).Partition)
+		b.keys = append(b.keys, d.keys.Key(uint64(i%d.rows)).Partition)
 		b.values = append(b.values, d.values.InitialValue(uint64(i)))
 	}
 	return b
@@ -48,7 +48,7 @@ func (d dataset) batch(from, to int) batch {
 
 // rowBytes returns the size of a row's key and value.
 func (d dataset) rowBytes() int {
-	return len(d.items.Key(0).Partition) + len(d.values.InitialValue(0))
+	return len(d.keys.Key(0).Partition) + len(d.values.InitialValue(0))
 }
 
 // batchFunc processes a batch. Workers are numbered from 0, and each makes one call at a time.

@@ -23,16 +23,16 @@ const (
 	retryTimeout = time.Minute
 )
 
-// bucket is a client for the benchmark's bucket. It always uses the current client library, even
+// bucketClient is a client for the benchmark's bucket. It always uses the current client library, even
 // against an older release. Like `starling bench` in the ycsb suite, it uses last-write-wins,
 // strict quorums and synced writes.
-type bucket struct {
+type bucketClient struct {
 	*client.Client
 	replicas int
 }
 
 // openBucket connects to a store and creates the bucket if necessary. The caller must close it.
-func (s *suite) openBucket(ctx context.Context, store string) (*bucket, error) {
+func (s *suite) openBucket(ctx context.Context, store string) (*bucketClient, error) {
 	c, err := client.Open(ctx, probe.ClientAddrs(s.clusters[store].Servers))
 	if err != nil {
 		return nil, err
@@ -41,11 +41,11 @@ func (s *suite) openBucket(ctx context.Context, store string) (*bucket, error) {
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	return &bucket{c, b.N}, nil
+	return &bucketClient{c, b.N}, nil
 }
 
 // put writes a batch, and retries the rows that fail.
-func (b *bucket) put(ctx context.Context, _ int, rows batch) error {
+func (b *bucketClient) put(ctx context.Context, _ int, rows batch) error {
 	items := make([]client.PutItem, len(rows.keys))
 	for i, key := range rows.keys {
 		items[i] = client.PutItem{Key: client.Key{Partition: key}, Value: rows.values[i]}
@@ -67,8 +67,8 @@ func (b *bucket) put(ctx context.Context, _ int, rows batch) error {
 	}
 }
 
-// get reads a batch, and returns an error unless every row has its expected value.
-func (b *bucket) get(ctx context.Context, _ int, rows batch) error {
+// getAndVerify reads a batch, and returns an error unless every row has its expected value.
+func (b *bucketClient) getAndVerify(ctx context.Context, _ int, rows batch) error {
 	keys := make([]client.Key, len(rows.keys))
 	for i, key := range rows.keys {
 		keys[i] = client.Key{Partition: key}
@@ -85,7 +85,7 @@ func (b *bucket) get(ctx context.Context, _ int, rows batch) error {
 }
 
 // scan reads the given number of rows from the start of the bucket.
-func (b *bucket) scan(ctx context.Context, rows int) error {
+func (b *bucketClient) scan(ctx context.Context, rows int) error {
 	found := 0
 	for page, err := range b.Scan(ctx, bucketName, client.ScanOptions{Limit: rows},
 		client.Strict(), client.R(client.Quorum)) {

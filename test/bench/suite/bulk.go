@@ -38,8 +38,8 @@ type bulkRun struct {
 
 // measureBulk runs all rounds of the bulk suite.
 func (s *suite) measureBulk(ctx context.Context) error {
-	for i := range s.o.runs {
-		for _, name := range s.o.measurements {
+	for i := range s.opts.runs {
+		for _, name := range s.opts.measurements {
 			for _, store := range s.storeOrder(i) {
 				if !isStarling(store) && !isBatchLoad(name) {
 					continue
@@ -48,15 +48,15 @@ func (s *suite) measureBulk(ctx context.Context) error {
 				if err != nil {
 					return fmt.Errorf("%s on %s: %w", name, store, err)
 				}
-				s.record(i, step{Name: name, Store: store, Report: rep})
+				s.record(i, measurement{Name: name, Store: store, Report: rep})
 			}
 		}
 	}
-	if s.o.profiles == "" {
+	if s.opts.profileDir == "" {
 		return nil
 	}
-	for _, name := range s.o.measurements {
-		if _, err := (bulkRun{suite: s, name: name, store: starling, profiled: true}).execute(ctx); err != nil {
+	for _, name := range s.opts.measurements {
+		if _, err := (bulkRun{suite: s, name: name, store: storeStarling, profiled: true}).execute(ctx); err != nil {
 			return fmt.Errorf("profile %s: %w", name, err)
 		}
 	}
@@ -70,38 +70,38 @@ func (r bulkRun) execute(ctx context.Context) (_ report, err error) {
 		return report{}, err
 	}
 	defer func() {
-		if err = errors.Join(err, r.stopServers()); !r.o.keep {
+		if err = errors.Join(err, r.stopServers()); !r.opts.keepData {
 			err = errors.Join(err, os.RemoveAll(dir))
 		}
 	}()
-	if r.store != barePebble {
-		if err := r.start(ctx, dir, r.store); err != nil {
+	if r.store != storePebble {
+		if err := r.startServers(ctx, dir, r.store); err != nil {
 			return report{}, err
 		}
 	}
 	switch r.name {
 	case smallLoad:
-		return r.loadRows(ctx, dir, r.o.smallRows, smallValueBytes)
+		return r.measureLoad(ctx, dir, r.opts.smallRows, smallValueBytes)
 	case largeLoad:
-		return r.loadRows(ctx, dir, r.o.largeRows, largeValueBytes)
+		return r.measureLoad(ctx, dir, r.opts.largeRows, largeValueBytes)
 	case batchGet:
-		return r.getRows(ctx)
+		return r.measureBatchGet(ctx)
 	}
-	return r.importRows(ctx, dir)
+	return r.measureImport(ctx, dir)
 }
 
-// observe waits until the store is idle, and then measures or profiles work.
-func (r bulkRun) observe(ctx context.Context, rows int, work func() error) (report, error) {
+// measureOrProfile waits until the store is idle, and then measures or profiles work.
+func (r bulkRun) measureOrProfile(ctx context.Context, rows int, work func() error) (report, error) {
 	if err := r.awaitIdle(ctx, r.store); err != nil {
 		return report{}, err
 	}
 	if r.profiled {
 		return report{}, r.profile(ctx, r.name, 0, r.longestRun(r.name), work)
 	}
-	return r.meter(r.store, rows, work)
+	return r.measureWork(r.store, rows, work)
 }
 
-func (r bulkRun) loadRows(ctx context.Context, dir string, rows, valueBytes int) (_ report, err error) {
+func (r bulkRun) measureLoad(ctx context.Context, dir string, rows, valueBytes int) (_ report, err error) {
 	data, err := newDataset(rows, valueBytes)
 	if err != nil {
 		return report{}, err
@@ -111,12 +111,12 @@ func (r bulkRun) loadRows(ctx context.Context, dir string, rows, valueBytes int)
 		return report{}, err
 	}
 	defer func() { err = errors.Join(err, w.Close()) }()
-	return r.observe(ctx, rows, func() error { return data.eachBatch(ctx, 0, rows, w.put) })
+	return r.measureOrProfile(ctx, rows, func() error { return data.eachBatch(ctx, 0, rows, w.put) })
 }
 
-// getRows loads the small rows, and measures reading each of them once.
-func (r bulkRun) getRows(ctx context.Context) (_ report, err error) {
-	data, err := newDataset(r.o.smallRows, smallValueBytes)
+// measureBatchGet loads the small rows, and measures reading each of them once.
+func (r bulkRun) measureBatchGet(ctx context.Context) (_ report, err error) {
+	data, err := newDataset(r.opts.smallRows, smallValueBytes)
 	if err != nil {
 		return report{}, err
 	}
@@ -128,21 +128,21 @@ func (r bulkRun) getRows(ctx context.Context) (_ report, err error) {
 	if err := data.eachBatch(ctx, 0, data.rows, b.put); err != nil {
 		return report{}, err
 	}
-	return r.observe(ctx, data.rows, func() error { return data.eachBatch(ctx, 0, data.rows, b.get) })
+	return r.measureOrProfile(ctx, data.rows, func() error { return data.eachBatch(ctx, 0, data.rows, b.getAndVerify) })
 }
 
-// importRows measures `starling import` with the store's own binary and its default settings.
-func (r bulkRun) importRows(ctx context.Context, dir string) (report, error) {
-	file, rows := filepath.Join(dir, "rows.jsonl"), r.o.importRows
+// measureImport measures `starling import` with the store's own binary and its default settings.
+func (r bulkRun) measureImport(ctx context.Context, dir string) (report, error) {
+	file, rows := filepath.Join(dir, "rows.jsonl"), r.opts.importRows
 	if err := writeImportFile(file, rows); err != nil {
 		return report{}, err
 	}
 	addrs := strings.Join(probe.ClientAddrs(r.clusters[r.store].Servers), ",")
-	return r.observe(ctx, rows, func() error {
+	return r.measureOrProfile(ctx, rows, func() error {
 		var result struct {
 			Rows int `json:"rows"`
 		}
-		err := capture(ctx, &result, r.o.binaries[r.store],
+		err := runAndDecodeJSON(ctx, &result, r.opts.binaries[r.store],
 			"import", bucketName, file, "--partition-key", "id", "--addr", addrs, "-o", "json")
 		if err == nil && result.Rows != rows {
 			return fmt.Errorf("imported %d rows, want %d", result.Rows, rows)

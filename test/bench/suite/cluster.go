@@ -28,8 +28,8 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 		return err
 	}
 	c, err := spawn.NewCluster(spawn.Options{
-		Nodes: s.o.nodes, Name: name, Binary: s.o.binaries[name], Dir: dir,
-		Args: s.o.nodeArgs(name), Env: s.o.environ(), OwnProcessGroup: true,
+		Nodes: s.opts.nodes, Name: name, Binary: s.opts.binaries[name], Dir: dir,
+		Args: s.opts.nodeArgs(name), Env: s.opts.serverEnv(), OwnProcessGroup: true,
 	})
 	if err != nil {
 		return err
@@ -43,7 +43,7 @@ func (s *suite) startCluster(ctx context.Context, name, parent string) error {
 	if err != nil {
 		return err
 	}
-	return probe.Await(ctx, c.Servers)
+	return probe.AwaitReady(ctx, c.Servers)
 }
 
 // nodeArgs returns the flags of a store's nodes. The user's settings come last, so that they
@@ -54,10 +54,10 @@ func (o *options) nodeArgs(name string) []string {
 	if o.suite == sizeSuite {
 		args = append(args, "--cache-bytes", "32MiB", "--item-cache-bytes", "32MiB")
 	}
-	if name == release {
+	if name == storeRelease {
 		return append(args, o.releaseSettings...)
 	}
-	if o.profiles != "" {
+	if o.profileDir != "" {
 		args = append(args, "--pprof", "on")
 	}
 	return append(args, o.settings...)
@@ -71,6 +71,6 @@ func signalCluster(c *spawn.Cluster, signal os.Signal) (err error) {
 	return err
 }
 
-// environ limits each server to its share of the CPUs. It overrides an inherited GOMAXPROCS,
+// serverEnv limits each server to its share of the CPUs. It overrides an inherited GOMAXPROCS,
 // because the last setting of a variable wins.
-func (o *options) environ() []string { return []string{"GOMAXPROCS=" + strconv.Itoa(o.procs)} }
+func (o *options) serverEnv() []string { return []string{"GOMAXPROCS=" + strconv.Itoa(o.maxProcs)} }

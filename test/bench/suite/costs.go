@@ -10,40 +10,40 @@ import (
 	"github.com/starling-db/starling/internal/bench"
 )
 
-// cost is the server-side cost of one operation of a workload.
-type cost struct {
+// workloadCost is the server-side cost of one operation of a workload.
+type workloadCost struct {
 	Workload string `json:"workload"`
 	bench.Cost
 }
 
-// parts returns pointers to the fields of the cost, in print order.
-func (c *cost) parts() []**float64 {
-	return []**float64{&c.Allocations, &c.Allocated, &c.Fsyncs, &c.Messages, &c.Log, &c.Flushed, &c.Compacted}
+// metricFields returns pointers to the fields of the cost, in print order.
+func (c *workloadCost) metricFields() []**float64 {
+	return []**float64{&c.Allocations, &c.AllocatedBytes, &c.Fsyncs, &c.PeerRequests, &c.WALBytes, &c.FlushedBytes, &c.CompactedBytes}
 }
 
-// costs returns the mean cost over all runs. A median would hide flushes and compactions, which are
+// meanCosts returns the mean cost over all runs. A median would hide flushes and compactions, which are
 // intermittent. A metric is nil if any run lacks it.
-func costs(rounds []round) []cost {
-	out := []cost{}
+func meanCosts(rounds []round) []workloadCost {
+	out := []workloadCost{}
 	for _, workload := range allMeasurements {
-		c, runs := cost{Workload: workload}, 0.0
+		c, runs := workloadCost{Workload: workload}, 0.0
 		for _, r := range rounds {
-			found, _ := r.report(starling, workload)
-			if found.Each == nil {
+			found, _ := r.findReport(storeStarling, workload)
+			if found.PerOperation == nil {
 				continue
 			}
 			if runs++; runs == 1 {
-				c.Cost = *found.Each
+				c.Cost = *found.PerOperation
 				continue
 			}
-			mean := c.parts()
-			for i, figure := range (&cost{Cost: *found.Each}).parts() {
-				if *mean[i] == nil || *figure == nil {
+			mean := c.metricFields()
+			for i, metric := range (&workloadCost{Cost: *found.PerOperation}).metricFields() {
+				if *mean[i] == nil || *metric == nil {
 					*mean[i] = nil
 					continue
 				}
-				moved := **mean[i] + (**figure-**mean[i])/runs
-				*mean[i] = &moved
+				updated := **mean[i] + (**metric-**mean[i])/runs
+				*mean[i] = &updated
 			}
 		}
 		if runs > 0 {
@@ -54,7 +54,7 @@ func costs(rounds []round) []cost {
 }
 
 // renderCosts formats the costs as a table.
-func renderCosts(all []cost) string {
+func renderCosts(all []workloadCost) string {
 	if len(all) == 0 {
 		return ""
 	}
@@ -62,12 +62,12 @@ func renderCosts(all []cost) string {
 		fmt.Fprintln(w, "\nSTARLING, PER OPERATION\tALLOCATIONS\tBYTES\tFSYNCS\tMESSAGES\tLOG BYTES\tFLUSHED\tCOMPACTED")
 		for _, c := range all {
 			fmt.Fprint(w, strings.ToUpper(c.Workload))
-			for _, figure := range c.parts() {
+			for _, metric := range c.metricFields() {
 				text := "-"
-				if *figure != nil && **figure >= 1000 {
-					text = fmt.Sprintf("%.0f", **figure)
-				} else if *figure != nil {
-					text = formatValue(**figure)
+				if *metric != nil && **metric >= 1000 {
+					text = fmt.Sprintf("%.0f", **metric)
+				} else if *metric != nil {
+					text = formatValue(**metric)
 				}
 				fmt.Fprint(w, "\t", text)
 			}

@@ -12,9 +12,9 @@ import (
 )
 
 const (
-	// A store is idle if it uses less than idleCores during idleWindow.
-	idleCores  = 0.1
-	idleWindow = 500 * time.Millisecond
+	// A store is idle if it uses less than maxIdleCores during idleWindow.
+	maxIdleCores = 0.1
+	idleWindow   = 500 * time.Millisecond
 	// idleTimeout limits the wait for a store to become idle.
 	idleTimeout = 30 * time.Second
 )
@@ -22,7 +22,7 @@ const (
 // pids returns the IDs of the processes that serve a store.
 func (s *suite) pids(store string) (pids []int) {
 	switch {
-	case store == barePebble:
+	case store == storePebble:
 		return []int{os.Getpid()}
 	case isStarling(store):
 		for _, n := range s.clusters[store].Servers {
@@ -36,9 +36,9 @@ func (s *suite) pids(store string) (pids []int) {
 	return pids
 }
 
-// meter calls work, which processes the given number of rows, and reports its rate and the store's
+// measureWork calls work, which processes the given number of rows, and reports its rate and the store's
 // CPU time.
-func (s *suite) meter(store string, rows int, work func() error) (report, error) {
+func (s *suite) measureWork(store string, rows int, work func() error) (report, error) {
 	pids := s.pids(store)
 	var before []bench.Metrics
 	for _, pid := range pids {
@@ -56,17 +56,17 @@ func (s *suite) meter(store string, rows int, work func() error) (report, error)
 		}
 		cpu += bench.PerMillionOps(used, uint64(rows))
 	}
-	all := bench.OpStats{Done: uint64(rows), PerSecond: float64(rows) / seconds}
-	return report{Result: &bench.Result{Seconds: seconds, All: all}, ServerCPU: &cpu}, nil
+	all := bench.OpStats{Succeeded: uint64(rows), PerSecond: float64(rows) / seconds}
+	return report{Result: &bench.Result{Seconds: seconds, Total: all}, ServerCPU: &cpu}, nil
 }
 
 // awaitIdle waits for a store's background work to finish, for at most idleTimeout.
 func (s *suite) awaitIdle(ctx context.Context, store string) error {
 	for range idleTimeout / idleWindow {
-		r, err := s.meter(store, 1e6, func() error { return pause(ctx, idleWindow) })
+		r, err := s.measureWork(store, 1e6, func() error { return pause(ctx, idleWindow) })
 		// serverCPU is in seconds per million rows, so passing a million rows above makes it the
 		// total CPU time.
-		if err != nil || serverCPU(r) < idleCores*r.Result.Seconds {
+		if err != nil || serverCPU(r) < maxIdleCores*r.Result.Seconds {
 			return err
 		}
 	}

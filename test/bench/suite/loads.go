@@ -16,12 +16,12 @@ const (
 
 // storageSample holds storage metrics. Each is the maximum over all nodes.
 type storageSample struct {
-	Debt              float64 `json:"compaction_debt_bytes"`
+	CompactionDebt    float64 `json:"compaction_debt_bytes"`
 	ReadAmplification float64 `json:"read_amplification"`
 }
 
 func (s storageSample) max(t storageSample) storageSample {
-	return storageSample{max(s.Debt, t.Debt), max(s.ReadAmplification, t.ReadAmplification)}
+	return storageSample{max(s.CompactionDebt, t.CompactionDebt), max(s.ReadAmplification, t.ReadAmplification)}
 }
 
 // loadSample is the state of a load after it has written Rows rows.
@@ -33,24 +33,24 @@ type loadSample struct {
 
 // sustainedLoad holds the results of a load or overwrite phase.
 type sustainedLoad struct {
-	Phase     string  `json:"phase"`
-	Store     string  `json:"store"`
-	Rows      int     `json:"rows"`
-	PerSecond float64 `json:"per_second"`
-	ServerCPU float64 `json:"server_cpu_seconds_per_million"`
+	Phase         string  `json:"phase"`
+	Store         string  `json:"store"`
+	Rows          int     `json:"rows"`
+	RowsPerSecond float64 `json:"per_second"`
+	ServerCPU     float64 `json:"server_cpu_seconds_per_million"`
 	// DiskBytes is the disk use of all nodes right after the last write. LiveBytes is the size of
 	// the keys and values of all replicas.
 	DiskBytes float64 `json:"disk_bytes"`
 	LiveBytes float64 `json:"live_bytes"`
-	// NodeBytes is the size of the keys and values that the phase wrote to an average node.
-	NodeBytes float64 `json:"written_bytes_per_node"`
+	// BytesWrittenPerNode is the size of the keys and values that the phase wrote to an average node.
+	BytesWrittenPerNode float64 `json:"written_bytes_per_node"`
 	// Samples is sorted by Rows, and its last element is the end of the load.
 	Samples []loadSample `json:"samples"`
 
-	// summarize computes the remaining fields. FirstTenth and LastTenth are in rows per second.
-	FirstTenth float64       `json:"first_tenth_per_second"`
-	LastTenth  float64       `json:"last_tenth_per_second"`
-	Peak       storageSample `json:"peak"`
+	// summarize computes the remaining fields. FirstTenthRate and LastTenthRate are in rows per second.
+	FirstTenthRate float64       `json:"first_tenth_per_second"`
+	LastTenthRate  float64       `json:"last_tenth_per_second"`
+	Peak           storageSample `json:"peak"`
 	// DebtGrowth is the increase in compaction debt per byte written, or nil if there are too few
 	// samples. It compares the mean debt of the last third of the load with that of the middle
 	// third. The first third is excluded, because the debt needs time to reach a steady level.
@@ -59,17 +59,17 @@ type sustainedLoad struct {
 
 func (l *sustainedLoad) summarize() {
 	rows := float64(l.Rows)
-	l.FirstTenth = rows / 10 / l.secondsAt(rows/10)
-	l.LastTenth = rows / 10 / (l.secondsAt(rows) - l.secondsAt(rows*0.9))
+	l.FirstTenthRate = rows / 10 / l.secondsAt(rows/10)
+	l.LastTenthRate = rows / 10 / (l.secondsAt(rows) - l.secondsAt(rows*0.9))
 	var debt, samples [3]float64
 	for _, s := range l.Samples {
 		l.Peak = l.Peak.max(s.storageSample)
 		third := (3*s.Rows - 1) / l.Rows
-		debt[third] += s.Debt
+		debt[third] += s.CompactionDebt
 		samples[third]++
 	}
 	if samples[1] > 0 && samples[2] > 0 {
-		l.DebtGrowth = new((debt[2]/samples[2] - debt[1]/samples[1]) / (l.NodeBytes / 3))
+		l.DebtGrowth = new((debt[2]/samples[2] - debt[1]/samples[1]) / (l.BytesWrittenPerNode / 3))
 	}
 }
 
@@ -86,42 +86,42 @@ func (l *sustainedLoad) secondsAt(rows float64) float64 {
 	return prev.Seconds
 }
 
-// sizeTable evaluates the absolute targets of the size suite for the current build.
-func sizeTable(loads []sustainedLoad, rounds []round) (rows []row) {
+// evaluateSizeTargets evaluates the absolute targets of the size suite for the current build.
+func evaluateSizeTargets(loads []sustainedLoad, rounds []round) (rows []targetResult) {
 	const amplification = "peak read amplification"
 	for _, l := range loads {
-		if l.Store != starling {
+		if l.Store != storeStarling {
 			continue
 		}
-		rows = append(rows, singleRow(l.Phase, amplification, maxReadAmplification, false, &l.Peak.ReadAmplification))
+		rows = append(rows, evaluateSingleValue(l.Phase, amplification, maxReadAmplification, false, &l.Peak.ReadAmplification))
 		if l.Phase == loadPhase {
-			rows = append(rows, singleRow(l.Phase, "rate of the last tenth relative to the first",
-				minLastTenth, true, new(l.LastTenth/l.FirstTenth)))
+			rows = append(rows, evaluateSingleValue(l.Phase, "rate of the last tenth relative to the first",
+				minLastTenthRatio, true, new(l.LastTenthRate/l.FirstTenthRate)))
 			continue
 		}
 		rows = append(rows,
-			singleRow(l.Phase, "growth of compaction debt per byte written", maxDebtGrowth, false, l.DebtGrowth),
-			singleRow(l.Phase, "disk use relative to live data",
+			evaluateSingleValue(l.Phase, "growth of compaction debt per byte written", maxDebtGrowth, false, l.DebtGrowth),
+			evaluateSingleValue(l.Phase, "disk use relative to live data",
 				maxSpaceAmplification, false, new(l.DiskBytes/l.LiveBytes)))
 	}
 	var peak storageSample
 	sampled := false
 	for _, r := range rounds {
-		for _, s := range r.Steps {
-			if s.Store == starling && s.Report.Storage != nil {
+		for _, s := range r.Measurements {
+			if s.Store == storeStarling && s.Report.Storage != nil {
 				peak, sampled = peak.max(*s.Report.Storage), true
 			}
 		}
 	}
 	if sampled {
-		rows = append(rows, singleRow("runs", amplification, maxReadAmplification, false, &peak.ReadAmplification))
+		rows = append(rows, evaluateSingleValue("runs", amplification, maxReadAmplification, false, &peak.ReadAmplification))
 	}
 	return rows
 }
 
-// singleRow evaluates a target that is measured once. The target is missed if value is nil.
-func singleRow(phase, label string, limit float64, atLeast bool, value *float64) row {
-	r := row{Workload: phase, What: label, Limit: limit, AtLeast: atLeast, Runs: []float64{}}
+// evaluateSingleValue evaluates a target that is measured once. The target is missed if value is nil.
+func evaluateSingleValue(phase, label string, limit float64, atLeast bool, value *float64) targetResult {
+	r := targetResult{Workload: phase, Label: label, Limit: limit, IsLowerBound: atLeast, Runs: []float64{}}
 	if value != nil {
 		r.Median, r.Runs = *value, []float64{*value}
 		r.Met = r.withinLimit()
@@ -139,8 +139,8 @@ func renderLoads(loads []sustainedLoad) string {
 			"\tPEAK DEBT MB\tPEAK READ AMP\tDISK/LIVE")
 		for _, l := range loads {
 			fmt.Fprintf(w, "%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t%.0f\t%.0f\t%s\n", strings.ToUpper(l.Phase), l.Store,
-				l.PerSecond, l.FirstTenth, l.LastTenth, formatValue(l.ServerCPU),
-				l.Peak.Debt/1e6, l.Peak.ReadAmplification, formatValue(l.DiskBytes/l.LiveBytes))
+				l.RowsPerSecond, l.FirstTenthRate, l.LastTenthRate, formatValue(l.ServerCPU),
+				l.Peak.CompactionDebt/1e6, l.Peak.ReadAmplification, formatValue(l.DiskBytes/l.LiveBytes))
 		}
 	})
 }

@@ -14,7 +14,7 @@ import (
 // steadyLoad writes 90,000 rows of 1,000 bytes at 1,000 rows per second, and just meets the limits
 // on read amplification and disk use. Its debt rises during the first third and then oscillates.
 func steadyLoad(phase string) sustainedLoad {
-	l := sustainedLoad{Phase: phase, Store: starling, Rows: 90_000, NodeBytes: 90e6, DiskBytes: 200, LiveBytes: 100}
+	l := sustainedLoad{Phase: phase, Store: storeStarling, Rows: 90_000, BytesWrittenPerNode: 90e6, DiskBytes: 200, LiveBytes: 100}
 	for i := 1; i <= 90; i++ {
 		debt := float64(min(i, 30)+i%5) * 1e6
 		l.Samples = append(l.Samples, loadSample{1000 * i, float64(i), storageSample{debt, 5}})
@@ -22,7 +22,7 @@ func steadyLoad(phase string) sustainedLoad {
 	return l
 }
 
-func TestSizeTable(t *testing.T) {
+func TestEvaluateSizeTargets(t *testing.T) {
 	for _, c := range []struct {
 		name, phase string
 		change      func(*sustainedLoad)
@@ -37,49 +37,49 @@ func TestSizeTable(t *testing.T) {
 			"peak read amplification"},
 		{"growing debt", overwritePhase, func(l *sustainedLoad) {
 			for i := range l.Samples {
-				l.Samples[i].Debt += 60 * float64(l.Samples[i].Rows) // 0.06 per byte
+				l.Samples[i].CompactionDebt += 60 * float64(l.Samples[i].Rows) // 0.06 per byte
 			}
 		}, "growth of compaction debt per byte written"},
 		{"too few samples", overwritePhase, func(l *sustainedLoad) { l.Samples = l.Samples[89:] },
 			"growth of compaction debt per byte written"},
 		{"garbage", overwritePhase, func(l *sustainedLoad) { l.DiskBytes++ }, "disk use relative to live data"},
-		{"release", overwritePhase, func(l *sustainedLoad) { l.Store, l.DiskBytes = release, 1e9 }, ""},
+		{"release", overwritePhase, func(l *sustainedLoad) { l.Store, l.DiskBytes = storeRelease, 1e9 }, ""},
 	} {
 		l := steadyLoad(c.phase)
 		c.change(&l)
 		l.summarize()
-		rows, got := sizeTable([]sustainedLoad{l}, nil), ""
+		rows, got := evaluateSizeTargets([]sustainedLoad{l}, nil), ""
 		for _, r := range rows {
 			if !r.Met {
-				got += r.What
+				got += r.Label
 			}
 		}
-		if got != c.want || missed(rows) != (c.want != "") {
-			t.Errorf("%s: missed %q, want %q:%s", c.name, got, c.want, render(rows))
+		if got != c.want || anyTargetMissed(rows) != (c.want != "") {
+			t.Errorf("%s: missed %q, want %q:%s", c.name, got, c.want, renderTargets(rows))
 		}
 	}
 }
 
 func TestReadAmplificationOfRuns(t *testing.T) {
-	of := func(own, other float64) round {
-		return round{Steps: []step{
-			{scanRows, starling, report{Storage: &storageSample{ReadAmplification: own}}},
-			{scanRows, release, report{Storage: &storageSample{ReadAmplification: other}}},
+	makeRound := func(own, other float64) round {
+		return round{Measurements: []measurement{
+			{scanRows, storeStarling, report{Storage: &storageSample{ReadAmplification: own}}},
+			{scanRows, storeRelease, report{Storage: &storageSample{ReadAmplification: other}}},
 		}}
 	}
-	if rows := sizeTable(nil, []round{of(5, 50)}); len(rows) != 1 || missed(rows) {
-		t.Errorf("want one target, met:%s", render(rows))
+	if rows := evaluateSizeTargets(nil, []round{makeRound(5, 50)}); len(rows) != 1 || anyTargetMissed(rows) {
+		t.Errorf("want one target, met:%s", renderTargets(rows))
 	}
-	if rows := sizeTable(nil, []round{of(2, 2), of(6, 2), of(2, 2)}); !missed(rows) {
-		t.Errorf("want the peak to miss the target:%s", render(rows))
+	if rows := evaluateSizeTargets(nil, []round{makeRound(2, 2), makeRound(6, 2), makeRound(2, 2)}); !anyTargetMissed(rows) {
+		t.Errorf("want the peak to miss the target:%s", renderTargets(rows))
 	}
 }
 
-func TestTenthsAreInterpolated(t *testing.T) {
+func TestLoadRatesAreInterpolated(t *testing.T) {
 	l := sustainedLoad{Rows: 2000, Samples: []loadSample{{Rows: 1000, Seconds: 1}, {Rows: 2000, Seconds: 5}}}
 	l.summarize()
-	if math.Abs(l.FirstTenth-1000) > 1e-6 || math.Abs(l.LastTenth-250) > 1e-6 {
-		t.Errorf("got %g and %g rows/s, want 1000 and 250", l.FirstTenth, l.LastTenth)
+	if math.Abs(l.FirstTenthRate-1000) > 1e-6 || math.Abs(l.LastTenthRate-250) > 1e-6 {
+		t.Errorf("got %g and %g rows/s, want 1000 and 250", l.FirstTenthRate, l.LastTenthRate)
 	}
 }
 

@@ -20,20 +20,20 @@ import (
 
 // Nonzero exit codes.
 const (
-	exitFailed = 1 // the benchmark could not be completed
-	exitUsage  = 2
-	exitMissed = 9 // a target was missed
+	exitFailed       = 1 // the benchmark could not be completed
+	exitUsage        = 2
+	exitTargetMissed = 9 // a target was missed
 )
 
-// errMissed is returned if the benchmark completed but missed a target.
-var errMissed = errors.New("a target was missed")
+// errTargetMissed is returned if the benchmark completed but missed a target.
+var errTargetMissed = errors.New("a target was missed")
 
 // usageError reports an invalid command line.
 type usageError struct{ error }
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	err := command().ExecuteContext(ctx)
+	err := rootCommand().ExecuteContext(ctx)
 	stop()
 	os.Exit(exitCode(err))
 }
@@ -42,8 +42,8 @@ func exitCode(err error) int {
 	switch {
 	case err == nil:
 		return 0
-	case errors.Is(err, errMissed):
-		return exitMissed
+	case errors.Is(err, errTargetMissed):
+		return exitTargetMissed
 	}
 	fmt.Fprintln(os.Stderr, "bench:", err)
 	if errors.As(err, new(usageError)) {
@@ -70,7 +70,7 @@ cluster runs at a time. The other is suspended, so each store pays for its own c
 
 Exit codes: 0 all targets met, 1 the benchmark failed, 2 invalid usage, 9 a target was missed.`
 
-func command() *cobra.Command {
+func rootCommand() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
 		Use:   "./scripts/bench",
@@ -78,7 +78,7 @@ func command() *cobra.Command {
 		Long:  help,
 		Args:  cobra.NoArgs, SilenceErrors: true, SilenceUsage: true,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := o.check(cmd); err != nil {
+			if err := o.validateAndResolve(cmd); err != nil {
 				return err
 			}
 			return run(cmd.Context(), o, os.Stdout)
@@ -93,7 +93,7 @@ func command() *cobra.Command {
 // run runs the benchmark and prints the results.
 func run(ctx context.Context, o options, out *os.File) (err error) {
 	s := &suite{
-		o: o, out: out, dir: o.dir, rounds: make([]round, o.runs),
+		opts: o, out: out, dir: o.dir, rounds: make([]round, o.runs),
 		clusters: map[string]*spawn.Cluster{}, references: map[string]*referenceStore{},
 	}
 	if o.dir == "" {
@@ -108,16 +108,16 @@ func run(ctx context.Context, o options, out *os.File) (err error) {
 	if err := s.measure(ctx); err != nil {
 		return err
 	}
-	rows := append(table(s.rounds), sizeTable(s.loads, s.rounds)...)
-	if err := s.save(rows); err != nil {
+	rows := append(evaluateAllTargets(s.rounds), evaluateSizeTargets(s.loads, s.rounds)...)
+	if err := s.writeJSON(rows); err != nil {
 		return err
 	}
-	fmt.Fprint(out, renderMedians(allMedians(s.rounds)), renderCosts(costs(s.rounds)), renderLoads(s.loads))
+	fmt.Fprint(out, renderMedians(allMedians(s.rounds)), renderCosts(meanCosts(s.rounds)), renderLoads(s.loads))
 	if len(rows) > 0 {
-		fmt.Fprint(out, render(rows))
+		fmt.Fprint(out, renderTargets(rows))
 	}
-	if missed(rows) {
-		return errMissed
+	if anyTargetMissed(rows) {
+		return errTargetMissed
 	}
 	return nil
 }

@@ -41,7 +41,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--starling", "s", "--suite", "size", "--items", "10"},
 		{"--starling", "s", "--suite", "size", "--overwrites", "-1"},
 	} {
-		cmd := command()
+		cmd := rootCommand()
 		cmd.SetArgs(args)
 		cmd.SetOut(io.Discard)
 		if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitUsage {
@@ -52,7 +52,7 @@ func TestUsageErrors(t *testing.T) {
 
 func TestExitCodes(t *testing.T) {
 	for want, err := range map[int]error{
-		0: nil, exitMissed: fmt.Errorf("so: %w", errMissed), exitFailed: errors.New("no disk"),
+		0: nil, exitTargetMissed: fmt.Errorf("so: %w", errTargetMissed), exitFailed: errors.New("no disk"),
 	} {
 		if got := exitCode(err); got != want {
 			t.Errorf("%v: exit %d, want %d", err, got, want)
@@ -63,14 +63,14 @@ func TestExitCodes(t *testing.T) {
 // TestMissingBinary checks that the benchmark fails if a binary cannot be started.
 func TestMissingBinary(t *testing.T) {
 	dir := t.TempDir() + "/data"
-	cmd := command()
+	cmd := rootCommand()
 	cmd.SetArgs([]string{"--starling", "/nowhere/starling", "--floor", "/nowhere/floor", "--nodes", "1", "--dir", dir})
 	if err := cmd.ExecuteContext(t.Context()); exitCode(err) != exitFailed {
 		t.Error(err)
 	}
 }
 
-func TestStores(t *testing.T) {
+func TestResolveStores(t *testing.T) {
 	t.Setenv("PATH", "/nowhere")
 	for _, c := range []struct {
 		suite, only, redis, release, want, served string
@@ -84,14 +84,14 @@ func TestStores(t *testing.T) {
 		{sizeSuite, "", "/r", "/old", "starling release", "starling release"},
 	} {
 		o := options{
-			suite: c.suite, starling: "s", floor: "f", redis: c.redis, release: c.release,
-			only: strings.FieldsFunc(c.only, func(r rune) bool { return r == ',' }),
+			suite: c.suite, starlingBinary: "s", baselineBinary: "f", redisBinary: c.redis, releaseBinary: c.release,
+			onlyStores: strings.FieldsFunc(c.only, func(r rune) bool { return r == ',' }),
 		}
-		if err := o.resolveStores(); err != nil || strings.Join(o.stores, " ") != c.want || strings.Join(o.served(), " ") != c.served {
-			t.Errorf("%+v: %v, served by %v, %v", c, o.stores, o.served(), err)
+		if err := o.resolveStores(); err != nil || strings.Join(o.stores, " ") != c.want || strings.Join(o.storesToStart(), " ") != c.served {
+			t.Errorf("%+v: %v, served by %v, %v", c, o.stores, o.storesToStart(), err)
 		}
 	}
-	o := options{suite: ycsbSuite, starling: "s", floor: "f", only: []string{"etcd"}}
+	o := options{suite: ycsbSuite, starlingBinary: "s", baselineBinary: "f", onlyStores: []string{"etcd"}}
 	if err := o.resolveStores(); exitCode(err) != exitUsage {
 		t.Errorf("etcd is not installed: %v", err)
 	}

@@ -27,8 +27,8 @@ var (
 	allMeasurements = slices.Concat(allWorkloads, bulkMeasurements, sizeMeasurements, []string{rescanRows})
 )
 
-// flagSuites maps each flag that applies to only some suites to those suites.
-var flagSuites = map[string][]string{
+// suitesByFlag maps each flag that applies to only some suites to those suites.
+var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite}, "etcd": {ycsbSuite}, "redis": {ycsbSuite, bulkSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite}, "value-bytes": {ycsbSuite},
 	"duration": {ycsbSuite, sizeSuite}, "warmup": {ycsbSuite, sizeSuite}, "clients": {ycsbSuite, sizeSuite},
@@ -39,18 +39,18 @@ var flagSuites = map[string][]string{
 
 // options holds the command-line flags.
 type options struct {
-	suite                            string
-	starling, release, floor         string
-	redis, nats, etcd                string
-	only, workloads, measurements    []string
-	settings, releaseSettings        []string // extra flags for the nodes
-	nodes, runs, procs               int
-	duration, warmup                 time.Duration
-	items, clients, valueBytes       int
-	smallRows, largeRows, importRows int
-	rows, scanRows, overwrites       int
-	keep                             bool
-	json, profiles, dir              string
+	suite                                         string
+	starlingBinary, releaseBinary, baselineBinary string
+	redisBinary, natsBinary, etcdBinary           string
+	onlyStores, workloads, measurements           []string
+	settings, releaseSettings                     []string // extra flags for the nodes
+	nodes, runs, maxProcs                         int
+	duration, warmup                              time.Duration
+	items, clients, valueBytes                    int
+	smallRows, largeRows, importRows              int
+	rows, scanRows, overwritePasses               int
+	keepData                                      bool
+	jsonPath, profileDir, dir                     string
 
 	// stores lists the stores to measure, and binaries maps their names to executables.
 	stores   []string
@@ -60,29 +60,29 @@ type options struct {
 func (o *options) addCommonFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk or size")
-	f.StringVar(&o.starling, "starling", "", "path of the starling binary (default: built by the script)")
-	f.StringVar(&o.release, "release", "", `path of another starling binary to measure as the store "release"`)
+	f.StringVar(&o.starlingBinary, "starling", "", "path of the starling binary (default: built by the script)")
+	f.StringVar(&o.releaseBinary, "release", "", `path of another starling binary to measure as the store "release"`)
 	f.StringSliceVar(&o.settings, "setting", nil,
 		"extra server setting for the current build, such as --item-cache-bytes=200MiB (repeatable)")
 	f.StringSliceVar(&o.releaseSettings, "release-setting", nil, "extra server setting for the release (repeatable)")
-	f.StringSliceVar(&o.only, "only", nil, "stores to measure: "+strings.Join(storeNames, ", ")+
+	f.StringSliceVar(&o.onlyStores, "only", nil, "stores to measure: "+strings.Join(storeNames, ", ")+
 		" (default: all of the suite that are installed, except linear, direct and transactions)")
 	f.IntVar(&o.nodes, "nodes", 3, "number of Starling nodes")
-	f.IntVar(&o.procs, "procs", 0, "GOMAXPROCS of each server; 0 divides the machine's cores evenly")
+	f.IntVar(&o.maxProcs, "procs", 0, "GOMAXPROCS of each server; 0 divides the machine's cores evenly")
 	f.IntVar(&o.runs, "runs", 5, "number of runs per measurement; the median is reported")
 	f.StringVar(&o.dir, "dir", "", "data directory, which must not exist (default: a temporary directory)")
-	f.BoolVar(&o.keep, "keep", false, "keep the data and logs")
-	f.StringVar(&o.json, "json", "", "write all results to this file")
-	f.StringVar(&o.profiles, "profile", "",
+	f.BoolVar(&o.keepData, "keep", false, "keep the data and logs")
+	f.StringVar(&o.jsonPath, "json", "", "write all results to this file")
+	f.StringVar(&o.profileDir, "profile", "",
 		"write CPU profiles of the current build's nodes to this directory, using one extra run per measurement")
 }
 
 func (o *options) addSuiteFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.floor, "floor", "", "path of the baseline store's binary (default: built by the script)")
-	f.StringVar(&o.redis, "redis", "", "path of redis-server (default: found in PATH)")
-	f.StringVar(&o.nats, "nats", "", "path of nats-server (default: found in PATH)")
-	f.StringVar(&o.etcd, "etcd", "", "path of etcd (default: found in PATH)")
+	f.StringVar(&o.baselineBinary, "floor", "", "path of the baseline store's binary (default: built by the script)")
+	f.StringVar(&o.redisBinary, "redis", "", "path of redis-server (default: found in PATH)")
+	f.StringVar(&o.natsBinary, "nats", "", "path of nats-server (default: found in PATH)")
+	f.StringVar(&o.etcdBinary, "etcd", "", "path of etcd (default: found in PATH)")
 	f.StringSliceVar(&o.workloads, "workloads", []string{"c", "b", "a", "w"},
 		"workloads, in the order in which they run")
 	f.IntVar(&o.items, "items", 100_000, "number of items to load first")
@@ -97,8 +97,8 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 	f.IntVar(&o.importRows, "import-rows", 1_000_000, "number of JSON rows to import")
 	f.IntVar(&o.rows, "rows", 3_000_000, "number of 1 KiB rows to load first")
 	f.IntVar(&o.scanRows, "scan-rows", 200_000, "maximum number of rows that each scan reads")
-	f.IntVar(&o.overwrites, "overwrites", 3, "number of final passes that overwrite every row; 0 skips them")
-	for name, suites := range flagSuites {
+	f.IntVar(&o.overwritePasses, "overwrites", 3, "number of final passes that overwrite every row; 0 skips them")
+	for name, suites := range suitesByFlag {
 		flag := f.Lookup(name)
 		flag.Usage = strings.Join(suites, ", ") + ": " + flag.Usage
 	}
@@ -106,22 +106,22 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 
 func usagef(format string, args ...any) error { return usageError{fmt.Errorf(format, args...)} }
 
-// check validates the flags and fills in the values that derive from them.
-func (o *options) check(cmd *cobra.Command) error {
+// validateAndResolve validates the flags and fills in the values that derive from them.
+func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	if suiteStores[o.suite] == nil {
 		return usagef("--suite %s: want ycsb, bulk or size", o.suite)
 	}
-	for _, name := range slices.Sorted(maps.Keys(flagSuites)) {
-		if cmd.Flags().Changed(name) && !slices.Contains(flagSuites[name], o.suite) {
+	for _, name := range slices.Sorted(maps.Keys(suitesByFlag)) {
+		if cmd.Flags().Changed(name) && !slices.Contains(suitesByFlag[name], o.suite) {
 			return usagef("--%s does not apply to --suite %s, only to %s",
-				name, o.suite, strings.Join(flagSuites[name], " and "))
+				name, o.suite, strings.Join(suitesByFlag[name], " and "))
 		}
 	}
 	if err := o.checkValues(); err != nil {
 		return err
 	}
-	if o.procs == 0 {
-		o.procs = max(1, runtime.NumCPU()/o.nodes)
+	if o.maxProcs == 0 {
+		o.maxProcs = max(1, runtime.NumCPU()/o.nodes)
 	}
 	if err := o.resolveStores(); err != nil {
 		return err
@@ -144,13 +144,13 @@ func (o *options) check(cmd *cobra.Command) error {
 
 func (o *options) checkValues() error {
 	switch {
-	case o.starling == "" || o.floor == "" && o.suite == ycsbSuite:
+	case o.starlingBinary == "" || o.baselineBinary == "" && o.suite == ycsbSuite:
 		return usagef("--starling is required, and so is --floor for the ycsb suite: use ./scripts/bench")
-	case len(o.releaseSettings) > 0 && o.release == "":
+	case len(o.releaseSettings) > 0 && o.releaseBinary == "":
 		return usagef("--release-setting requires --release")
 	case o.nodes < 1 || o.nodes > 50:
 		return usagef("--nodes %d: want 1 to 50", o.nodes)
-	case o.procs < 0 || o.overwrites < 0:
+	case o.maxProcs < 0 || o.overwritePasses < 0:
 		return usagef("--procs and --overwrites must not be negative")
 	case min(o.runs, o.items, o.clients, o.valueBytes) < 1:
 		return usagef("--runs, --items, --clients and --value-bytes must be at least 1")
@@ -178,8 +178,8 @@ func (o *options) resolveMeasurements(all []string) error {
 	if !slices.ContainsFunc(o.stores, isStarling) && !slices.ContainsFunc(o.measurements, isBatchLoad) {
 		return usagef("--only: these stores support only the measurements %s and %s", smallLoad, largeLoad)
 	}
-	if o.profiles != "" && !slices.Contains(o.stores, starling) {
-		return usagef("--profile requires the store %s, which --only excludes", starling)
+	if o.profileDir != "" && !slices.Contains(o.stores, storeStarling) {
+		return usagef("--profile requires the store %s, which --only excludes", storeStarling)
 	}
 	return nil
 }

@@ -19,25 +19,25 @@ import (
 const (
 	// maxProfileDuration is the longest profile that fits within a node's HTTP timeout.
 	maxProfileDuration = 25 * time.Second
-	// benchStartup is the approximate time that `starling bench` needs to start its warm-up.
-	benchStartup = time.Second / 2
+	// benchStartupTime is the approximate time that `starling bench` needs to start its warm-up.
+	benchStartupTime = time.Second / 2
 )
 
 // profile calls work, and meanwhile profiles the nodes of the current build for the given length,
 // starting after delay. It writes one file for each node, whose name starts with name.
 func (s *suite) profile(ctx context.Context, name string, delay, length time.Duration, work func() error) error {
-	if err := os.MkdirAll(s.o.profiles, 0o755); err != nil {
+	if err := os.MkdirAll(s.opts.profileDir, 0o755); err != nil {
 		return err
 	}
-	s.logf("profiling %s: go tool pprof %s", name, filepath.Join(s.o.profiles, name+"-*.pprof"))
+	s.logf("profiling %s: go tool pprof %s", name, filepath.Join(s.opts.profileDir, name+"-*.pprof"))
 	seconds := max(1, int(math.Ceil(min(length, maxProfileDuration).Seconds())))
 	var all errgroup.Group
-	for _, n := range s.clusters[starling].Servers {
+	for _, n := range s.clusters[storeStarling].Servers {
 		all.Go(func() error {
 			if err := pause(ctx, delay); err != nil {
 				return err
 			}
-			file, err := os.Create(filepath.Join(s.o.profiles, name+"-"+n.Name+".pprof"))
+			file, err := os.Create(filepath.Join(s.opts.profileDir, name+"-"+n.Name+".pprof"))
 			if err != nil {
 				return err
 			}
@@ -53,7 +53,7 @@ func (s *suite) profile(ctx context.Context, name string, delay, length time.Dur
 // be chosen in advance, so this serves as the estimate for work that has a fixed size.
 func (s *suite) longestRun(name string) (longest time.Duration) {
 	for _, r := range s.rounds {
-		if found, measured := r.report(starling, name); measured {
+		if found, measured := r.findReport(storeStarling, name); measured {
 			longest = max(longest, time.Duration(found.Result.Seconds*float64(time.Second)))
 		}
 	}

@@ -16,20 +16,20 @@ import (
 
 // Names of the stores that are measured.
 const (
-	starling   = "starling"
-	release    = "release" // the Starling binary given by --release
-	linear     = "linear"  // Starling with a linearizable bucket and conditional writes
-	floor      = "floor"   // the minimal baseline store
-	direct     = "direct"  // the baseline with client-coordinated reads
-	barePebble = "pebble"  // three Pebble stores inside this process
-	redis      = "redis"
-	etcd       = "etcd"
-	// transactions is etcd with conditional updates.
-	transactions = "transactions"
+	storeStarling       = "starling"
+	storeRelease        = "release" // the Starling binary given by --release
+	storeLinearizable   = "linear"  // Starling with a linearizable bucket and conditional writes
+	storeBaseline       = "floor"   // the minimal baseline store
+	storeBaselineDirect = "direct"  // the baseline with client-coordinated reads
+	storePebble         = "pebble"  // three Pebble stores inside this process
+	storeRedis          = "redis"
+	storeEtcd           = "etcd"
+	// storeEtcdTxn is etcd with conditional updates.
+	storeEtcdTxn = "transactions"
 )
 
-// referenceNodes is the number of servers of each store other than Starling.
-const referenceNodes = 3
+// numReferenceNodes is the number of servers of each store other than Starling.
+const numReferenceNodes = 3
 
 // referenceStore is a store that Starling is compared with.
 type referenceStore struct {
@@ -38,33 +38,33 @@ type referenceStore struct {
 	addrs []string
 }
 
-// servedBy returns the store whose servers the named store uses.
-func servedBy(name string) string {
+// backingStore returns the store whose servers the named store uses.
+func backingStore(name string) string {
 	switch name {
-	case linear:
-		return starling
-	case direct:
-		return floor
-	case transactions:
-		return etcd
+	case storeLinearizable:
+		return storeStarling
+	case storeBaselineDirect:
+		return storeBaseline
+	case storeEtcdTxn:
+		return storeEtcd
 	}
 	return name
 }
 
 // isStarling reports whether Starling nodes serve the named store.
-func isStarling(name string) bool { return servedBy(name) == starling || name == release }
+func isStarling(name string) bool { return backingStore(name) == storeStarling || name == storeRelease }
 
 // isOptIn reports whether a store is measured only if --only names it.
-func isOptIn(name string) bool { return servedBy(name) != name }
+func isOptIn(name string) bool { return backingStore(name) != name }
 
 // serverArgs maps each store to a function that returns the arguments of server self. Each server
 // has a data directory, a client address and a peer address.
 var serverArgs = map[string]func(self int, dir string, clients, peers []string) ([]string, error){
-	floor: func(self int, dir string, clients, _ []string) ([]string, error) {
+	storeBaseline: func(self int, dir string, clients, _ []string) ([]string, error) {
 		return []string{"node", "--self", strconv.Itoa(self), "--addrs", strings.Join(clients, ","), "--dir", dir}, nil
 	},
 	// The first server is the primary.
-	redis: func(self int, dir string, clients, _ []string) ([]string, error) {
+	storeRedis: func(self int, dir string, clients, _ []string) ([]string, error) {
 		args := []string{"--bind", "127.0.0.1", "--port", port(clients[self]), "--dir", dir, "--save", "", "--appendonly", "yes", "--appendfsync", "always"}
 		if self > 0 {
 			args = append(args, "--replicaof", "127.0.0.1 "+port(clients[0]))
@@ -77,7 +77,7 @@ var serverArgs = map[string]func(self int, dir string, clients, peers []string) 
 			"cluster { name: bench, listen: %q, routes: [\"nats://%s\"] }\n", self, clients[self], dir, peers[self], strings.Join(peers, `", "nats://`))
 		return []string{"--config", file}, os.WriteFile(file, []byte(text), 0o600)
 	},
-	etcd: func(self int, dir string, clients, peers []string) ([]string, error) {
+	storeEtcd: func(self int, dir string, clients, peers []string) ([]string, error) {
 		var all []string
 		for i, addr := range peers {
 			all = append(all, fmt.Sprintf("n%d=http://%s", i, addr))
@@ -96,23 +96,23 @@ func port(addr string) string { return addr[strings.LastIndex(addr, ":")+1:] }
 // startReference starts the servers of a store, each in its own directory. It does not wait for
 // them, because the load generator does.
 func (s *suite) startReference(name, parent string) error {
-	addrs, err := spawn.FreeAddrs(2 * referenceNodes)
+	addrs, err := spawn.FreeAddrs(2 * numReferenceNodes)
 	if err != nil {
 		return err
 	}
-	b := &referenceStore{addrs: addrs[:referenceNodes]}
+	b := &referenceStore{addrs: addrs[:numReferenceNodes]}
 	s.references[name] = b
-	for i := range referenceNodes {
+	for i := range numReferenceNodes {
 		dir := filepath.Join(parent, name+strconv.Itoa(i+1))
 		if err := os.Mkdir(dir, 0o700); err != nil {
 			return err
 		}
-		args, err := serverArgs[name](i, dir, addrs[:referenceNodes], addrs[referenceNodes:])
+		args, err := serverArgs[name](i, dir, addrs[:numReferenceNodes], addrs[numReferenceNodes:])
 		if err != nil {
 			return err
 		}
 		p := &spawn.Process{
-			Name: filepath.Base(dir), Binary: s.o.binaries[name], Args: args, Env: append(spawn.ServerEnviron(), s.o.environ()...),
+			Name: filepath.Base(dir), Binary: s.opts.binaries[name], Args: args, Env: append(spawn.ServerEnviron(), s.opts.serverEnv()...),
 			LogFile: dir + ".log", OwnProcessGroup: true,
 		}
 		if err := p.Start(); err != nil {
@@ -125,48 +125,48 @@ func (s *suite) startReference(name, parent string) error {
 
 // storeNames lists all stores in the order in which their runs are interleaved.
 var storeNames = []string{
-	starling, release, linear, floor, direct, barePebble, redis, "nats", etcd, transactions,
+	storeStarling, storeRelease, storeLinearizable, storeBaseline, storeBaselineDirect, storePebble, storeRedis, "nats", storeEtcd, storeEtcdTxn,
 }
 
 // suiteStores lists the stores that each suite can measure, in the order of storeNames.
 var suiteStores = map[string][]string{
-	ycsbSuite: {starling, release, linear, floor, direct, redis, "nats", etcd, transactions},
-	bulkSuite: {starling, release, barePebble, redis},
-	sizeSuite: {starling, release},
+	ycsbSuite: {storeStarling, storeRelease, storeLinearizable, storeBaseline, storeBaselineDirect, storeRedis, "nats", storeEtcd, storeEtcdTxn},
+	bulkSuite: {storeStarling, storeRelease, storePebble, storeRedis},
+	sizeSuite: {storeStarling, storeRelease},
 }
 
 // resolveStores selects the stores to measure and locates their binaries.
 func (o *options) resolveStores() error {
 	o.binaries = map[string]string{
-		starling: o.starling, release: o.release, floor: o.floor, redis: o.redis, "nats": o.nats, etcd: o.etcd,
+		storeStarling: o.starlingBinary, storeRelease: o.releaseBinary, storeBaseline: o.baselineBinary, storeRedis: o.redisBinary, "nats": o.natsBinary, storeEtcd: o.etcdBinary,
 	}
-	for name, program := range map[string]string{redis: "redis-server", "nats": "nats-server", etcd: "etcd"} {
+	for name, program := range map[string]string{storeRedis: "redis-server", "nats": "nats-server", storeEtcd: "etcd"} {
 		if o.binaries[name] == "" {
 			o.binaries[name], _ = exec.LookPath(program) // empty if not installed
 		}
 	}
 	available := slices.DeleteFunc(slices.Clone(suiteStores[o.suite]), func(name string) bool {
-		return name != barePebble && o.binaries[servedBy(name)] == ""
+		return name != storePebble && o.binaries[backingStore(name)] == ""
 	})
-	for _, name := range o.only {
+	for _, name := range o.onlyStores {
 		if !slices.Contains(available, name) {
 			return usagef("--only: %s is unknown, not installed or not part of the %s suite; available: %s",
 				name, o.suite, strings.Join(available, ", "))
 		}
 	}
 	for _, name := range available {
-		if slices.Contains(o.only, name) || len(o.only) == 0 && !isOptIn(name) {
+		if slices.Contains(o.onlyStores, name) || len(o.onlyStores) == 0 && !isOptIn(name) {
 			o.stores = append(o.stores, name)
 		}
 	}
 	return nil
 }
 
-// served returns the stores whose servers must be started.
-func (o *options) served() (all []string) {
+// storesToStart returns the stores whose servers must be started.
+func (o *options) storesToStart() (all []string) {
 	for _, name := range o.stores {
-		if !slices.Contains(all, servedBy(name)) {
-			all = append(all, servedBy(name))
+		if !slices.Contains(all, backingStore(name)) {
+			all = append(all, backingStore(name))
 		}
 	}
 	return all

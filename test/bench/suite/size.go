@@ -35,42 +35,42 @@ var sizeMeasurements = []string{uniformRead, zipfianRead, scanRows, uniformUpdat
 // measurement, as under continuous load. Waiting for compactions to finish between measurements
 // would hide their cost.
 func (s *suite) measureSize(ctx context.Context) error {
-	for _, store := range s.o.stores {
-		if err := s.start(ctx, s.dir, store); err != nil {
+	for _, store := range s.opts.stores {
+		if err := s.startServers(ctx, s.dir, store); err != nil {
 			return err
 		}
 		if err := signalCluster(s.clusters[store], syscall.SIGSTOP); err != nil {
 			return err
 		}
 	}
-	for _, store := range s.o.stores {
-		if err := s.whileResumed(ctx, store, func() error { return s.sustain(ctx, store, loadPhase, 0, 1) }); err != nil {
+	for _, store := range s.opts.stores {
+		if err := s.whileResumed(ctx, store, func() error { return s.runSustainedLoad(ctx, store, loadPhase, 0, 1) }); err != nil {
 			return fmt.Errorf("load %s: %w", store, err)
 		}
 	}
-	for _, name := range s.o.measurements {
-		if err := s.interleave(ctx, name); err != nil {
+	for _, name := range s.opts.measurements {
+		if err := s.measureInterleaved(ctx, name); err != nil {
 			return err
 		}
 	}
-	if s.o.overwrites == 0 || !slices.Contains(s.o.stores, starling) {
+	if s.opts.overwritePasses == 0 || !slices.Contains(s.opts.stores, storeStarling) {
 		return nil
 	}
-	return s.whileResumed(ctx, starling, func() error { return s.overwrite(ctx) })
+	return s.whileResumed(ctx, storeStarling, func() error { return s.overwriteAndRescan(ctx) })
 }
 
-// overwrite overwrites all rows of the current build, and then repeats the scans.
-func (s *suite) overwrite(ctx context.Context) error {
-	err := s.sustain(ctx, starling, overwritePhase, 1, s.o.overwrites)
-	if err != nil || !slices.Contains(s.o.measurements, scanRows) {
+// overwriteAndRescan overwrites all rows of the current build, and then repeats the scans.
+func (s *suite) overwriteAndRescan(ctx context.Context) error {
+	err := s.runSustainedLoad(ctx, storeStarling, overwritePhase, 1, s.opts.overwritePasses)
+	if err != nil || !slices.Contains(s.opts.measurements, scanRows) {
 		return err
 	}
-	for i := range s.o.runs {
-		rep, err := s.runAtSize(ctx, starling, scanRows)
+	for i := range s.opts.runs {
+		rep, err := s.runSizeMeasurement(ctx, storeStarling, scanRows)
 		if err != nil {
 			return err
 		}
-		s.record(i, step{Name: rescanRows, Store: starling, Report: rep})
+		s.record(i, measurement{Name: rescanRows, Store: storeStarling, Report: rep})
 	}
 	return nil
 }
@@ -82,12 +82,12 @@ func (s *suite) whileResumed(ctx context.Context, store string, work func() erro
 		return err
 	}
 	// Timers that expired during the suspension fire now, and the nodes may suspect each other.
-	if err := pause(ctx, runPause); err != nil {
+	if err := pause(ctx, pauseBetweenRuns); err != nil {
 		return err
 	}
-	waiting, cancel := context.WithTimeout(ctx, readyTimeout)
+	readyCtx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	if err := probe.Await(waiting, c.Servers); err != nil {
+	if err := probe.AwaitReady(readyCtx, c.Servers); err != nil {
 		return err
 	}
 	if err := work(); err != nil {
@@ -96,12 +96,12 @@ func (s *suite) whileResumed(ctx context.Context, store string, work func() erro
 	return signalCluster(c, syscall.SIGSTOP)
 }
 
-// interleave takes all runs of one measurement, alternating between the stores.
-func (s *suite) interleave(ctx context.Context, name string) error {
-	for i := range s.o.runs {
-		for _, store := range s.o.stores {
+// measureInterleaved takes all runs of one measurement, alternating between the stores.
+func (s *suite) measureInterleaved(ctx context.Context, name string) error {
+	for i := range s.opts.runs {
+		for _, store := range s.opts.stores {
 			err := s.whileResumed(ctx, store, func() error {
-				rep, err := s.runAtSize(ctx, store, name)
+				rep, err := s.runSizeMeasurement(ctx, store, name)
 				if err != nil {
 					return err
 				}
@@ -110,7 +110,7 @@ func (s *suite) interleave(ctx context.Context, name string) error {
 					return err
 				}
 				rep.Storage = &sample
-				s.record(i, step{Name: name, Store: store, Report: rep})
+				s.record(i, measurement{Name: name, Store: store, Report: rep})
 				return nil
 			})
 			if err != nil {
@@ -118,39 +118,39 @@ func (s *suite) interleave(ctx context.Context, name string) error {
 			}
 		}
 	}
-	if s.o.profiles == "" {
+	if s.opts.profileDir == "" {
 		return nil
 	}
-	return s.whileResumed(ctx, starling, func() error { return s.profileAtSize(ctx, name) })
+	return s.whileResumed(ctx, storeStarling, func() error { return s.profileSizeMeasurement(ctx, name) })
 }
 
-func (s *suite) profileAtSize(ctx context.Context, name string) error {
-	delay, length := s.o.warmup+benchStartup, s.o.duration
+func (s *suite) profileSizeMeasurement(ctx context.Context, name string) error {
+	delay, length := s.opts.warmup+benchStartupTime, s.opts.duration
 	if name == scanRows {
 		delay, length = 0, s.longestRun(name)
 	}
 	return s.profile(ctx, name, delay, length, func() error {
-		_, err := s.runAtSize(ctx, starling, name)
+		_, err := s.runSizeMeasurement(ctx, storeStarling, name)
 		return err
 	})
 }
 
-// runAtSize runs the named benchmark of the size suite on a cluster whose data is already loaded.
-func (s *suite) runAtSize(ctx context.Context, store, name string) (_ report, err error) {
+// runSizeMeasurement runs the named benchmark of the size suite on a cluster whose data is already loaded.
+func (s *suite) runSizeMeasurement(ctx context.Context, store, name string) (_ report, err error) {
 	// A repeated seed would choose the same keys again, and find them in the caches.
-	s.numRunsAtSize++
-	flags := []string{"--skip-load", "--seed", strconv.Itoa(s.numRunsAtSize)}
+	s.numSizeRuns++
+	flags := []string{"--skip-load", "--seed", strconv.Itoa(s.numSizeRuns)}
 	if distribution, ok := strings.CutSuffix(name, "-read"); ok {
-		return s.bench(ctx, store, "c", distribution, flags...)
+		return s.runStarlingBench(ctx, store, "c", distribution, flags...)
 	}
 	if distribution, ok := strings.CutSuffix(name, "-update"); ok {
-		return s.bench(ctx, store, "w", distribution, flags...)
+		return s.runStarlingBench(ctx, store, "w", distribution, flags...)
 	}
 	b, err := s.openBucket(ctx, store)
 	if err != nil {
 		return report{}, err
 	}
 	defer func() { err = errors.Join(err, b.Close()) }()
-	rows := min(s.o.scanRows, s.o.rows)
-	return s.meter(store, rows, func() error { return b.scan(ctx, rows) })
+	rows := min(s.opts.scanRows, s.opts.rows)
+	return s.measureWork(store, rows, func() error { return b.scan(ctx, rows) })
 }

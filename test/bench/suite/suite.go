@@ -21,22 +21,22 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-// runPause lets background work from one measurement finish before the next.
-const runPause = time.Second
+// pauseBetweenRuns lets background work from one measurement finish before the next.
+const pauseBetweenRuns = time.Second
 
 // report holds the results of one measurement, in the JSON format of `starling bench`.
 type report struct {
-	Result    *bench.Result `json:"result"`
-	ServerCPU *float64      `json:"server_cpu_seconds_per_million,omitempty"`
-	ClientCPU float64       `json:"client_cpu_seconds_per_million"`
-	Servers   *bench.Usage  `json:"servers,omitempty"`
-	Each      *bench.Cost   `json:"per_operation,omitempty"`
+	Result       *bench.Result       `json:"result"`
+	ServerCPU    *float64            `json:"server_cpu_seconds_per_million,omitempty"`
+	ClientCPU    float64             `json:"client_cpu_seconds_per_million"`
+	Servers      *bench.ClusterUsage `json:"servers,omitempty"`
+	PerOperation *bench.Cost         `json:"per_operation,omitempty"`
 	// Storage is sampled at the end of each measurement of the size suite.
 	Storage *storageSample `json:"storage,omitempty"`
 }
 
-// step is one measurement of a round. Name is the workload.
-type step struct {
+// measurement is one measurement of a round. Name is the workload.
+type measurement struct {
 	Name   string `json:"name"`
 	Store  string `json:"store"`
 	Report report `json:"report"`
@@ -44,27 +44,27 @@ type step struct {
 
 // round holds one measurement of each store and workload, in execution order.
 type round struct {
-	Steps []step `json:"steps"`
+	Measurements []measurement `json:"steps"`
 }
 
 // suite runs the benchmark.
 type suite struct {
-	o   options
-	out *os.File
-	dir string
+	opts options
+	out  *os.File
+	dir  string
 	// clusters holds the running Starling clusters by store name, and references the other stores.
 	clusters   map[string]*spawn.Cluster
 	references map[string]*referenceStore
 	rounds     []round
 	// loads holds the results of the size suite's load and overwrite phases.
 	loads []sustainedLoad
-	// numRunsAtSize counts the size suite's runs, to give each a seed of its own.
-	numRunsAtSize int
+	// numSizeRuns counts the size suite's runs, to give each a seed of its own.
+	numSizeRuns int
 }
 
 // measure runs the selected suite.
 func (s *suite) measure(ctx context.Context) error {
-	switch s.o.suite {
+	switch s.opts.suite {
 	case bulkSuite:
 		return s.measureBulk(ctx)
 	case sizeSuite:
@@ -73,8 +73,8 @@ func (s *suite) measure(ctx context.Context) error {
 	return s.measureYCSB(ctx)
 }
 
-// start starts the servers of the named stores, with their data under dir.
-func (s *suite) start(ctx context.Context, dir string, stores ...string) (err error) {
+// startServers starts the servers of the named stores, with their data under dir.
+func (s *suite) startServers(ctx context.Context, dir string, stores ...string) (err error) {
 	for _, name := range stores {
 		if isStarling(name) {
 			err = s.startCluster(ctx, name, dir)
@@ -108,7 +108,7 @@ func (s *suite) stopServers() (err error) {
 // stop stops all servers and removes their data, unless --keep is set.
 func (s *suite) stop() error {
 	err := s.stopServers()
-	if s.o.keep {
+	if s.opts.keepData {
 		fmt.Fprintln(os.Stderr, "data and logs:", s.dir)
 		return err
 	}
@@ -116,41 +116,41 @@ func (s *suite) stop() error {
 }
 
 // record logs a measurement and adds it to round i.
-func (s *suite) record(i int, m step) {
-	s.logf("run %d of %d: %s %s", i+1, s.o.runs, m.Name, summaryLine(m.Store, m.Report))
-	s.rounds[i].Steps = append(s.rounds[i].Steps, m)
+func (s *suite) record(i int, m measurement) {
+	s.logf("run %d of %d: %s %s", i+1, s.opts.runs, m.Name, summaryLine(m.Store, m.Report))
+	s.rounds[i].Measurements = append(s.rounds[i].Measurements, m)
 }
 
 // storeOrder returns the stores in the order for run i. The order rotates, because the first store
 // of a measurement pays for background work left by the previous measurement.
 func (s *suite) storeOrder(i int) []string {
-	first := i % len(s.o.stores)
-	return slices.Concat(s.o.stores[first:], s.o.stores[:first])
+	first := i % len(s.opts.stores)
+	return slices.Concat(s.opts.stores[first:], s.opts.stores[:first])
 }
 
-// bench runs `starling bench` with the store's own binary. It must pass only flags that the
+// runStarlingBench runs `starling bench` with the store's own binary. It must pass only flags that the
 // reference release supports.
-func (s *suite) bench(ctx context.Context, name, workload, distribution string, more ...string) (report, error) {
-	if name == linear {
-		more = append(more, "--bucket", linear, "--conflict", linear)
+func (s *suite) runStarlingBench(ctx context.Context, name, workload, distribution string, more ...string) (report, error) {
+	if name == storeLinearizable {
+		more = append(more, "--bucket", storeLinearizable, "--conflict", storeLinearizable)
 	}
 	args := append([]string{
 		"bench", "--json", "--workload", workload, "--distribution", distribution,
 		"--strict", "--consistency", "quorum", "--durability", "sync",
-		"--addr", strings.Join(probe.ClientAddrs(s.clusters[servedBy(name)].Servers), ","),
-		"--items", strconv.Itoa(s.o.items), "--value-bytes", strconv.Itoa(s.o.valueBytes),
-		"--clients", strconv.Itoa(s.o.clients), "--duration", s.o.duration.String(), "--warmup", s.o.warmup.String(),
+		"--addr", strings.Join(probe.ClientAddrs(s.clusters[backingStore(name)].Servers), ","),
+		"--items", strconv.Itoa(s.opts.items), "--value-bytes", strconv.Itoa(s.opts.valueBytes),
+		"--clients", strconv.Itoa(s.opts.clients), "--duration", s.opts.duration.String(), "--warmup", s.opts.warmup.String(),
 	}, more...)
 	var r report
-	err := capture(ctx, &r, s.o.binaries[servedBy(name)], args...)
+	err := runAndDecodeJSON(ctx, &r, s.opts.binaries[backingStore(name)], args...)
 	if err != nil {
 		return r, fmt.Errorf("workload %s on %s: %w", workload, name, err)
 	}
 	return r, nil
 }
 
-// capture runs a program and decodes its JSON output, unless into is nil.
-func capture(ctx context.Context, into any, program string, args ...string) error {
+// runAndDecodeJSON runs a program and decodes its JSON output, unless into is nil.
+func runAndDecodeJSON(ctx context.Context, into any, program string, args ...string) error {
 	var stdout, stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, program, args...)
 	cmd.Stdout, cmd.Stderr, cmd.Env = &stdout, &stderr, spawn.ServerEnviron()
@@ -169,14 +169,14 @@ func capture(ctx context.Context, into any, program string, args ...string) erro
 	return json.Unmarshal(stdout.Bytes(), into)
 }
 
-// save writes all results to the --json file.
-func (s *suite) save(rows []row) error {
-	if s.o.json == "" {
+// writeJSON writes all results to the --json file.
+func (s *suite) writeJSON(rows []targetResult) error {
+	if s.opts.jsonPath == "" {
 		return nil
 	}
 	all := map[string]any{
-		"suite": s.o.suite, "targets": rows, "figures": allMedians(s.rounds),
-		"per_operation": costs(s.rounds), "runs": s.rounds,
+		"suite": s.opts.suite, "targets": rows, "figures": allMedians(s.rounds),
+		"per_operation": meanCosts(s.rounds), "runs": s.rounds,
 	}
 	if len(s.loads) > 0 {
 		all["loads"] = s.loads
@@ -185,7 +185,7 @@ func (s *suite) save(rows []row) error {
 	if err != nil {
 		return err
 	}
-	return os.WriteFile(s.o.json, append(text, '\n'), 0o644)
+	return os.WriteFile(s.opts.jsonPath, append(text, '\n'), 0o644)
 }
 
 func (s *suite) logf(format string, args ...any) { fmt.Fprintf(s.out, format+"\n", args...) }

@@ -21,10 +21,10 @@ import (
 // at most one sample per batch.
 const samplesPerLoad = 100
 
-// sustain writes every row the given number of times without a pause, and adds the result to
+// runSustainedLoad writes every row the given number of times without a pause, and adds the result to
 // s.loads. firstPass is the number of earlier passes.
-func (s *suite) sustain(ctx context.Context, store, phase string, firstPass, passes int) (err error) {
-	data, err := newDataset(s.o.rows, largeValueBytes)
+func (s *suite) runSustainedLoad(ctx context.Context, store, phase string, firstPass, passes int) (err error) {
+	data, err := newDataset(s.opts.rows, largeValueBytes)
 	if err != nil {
 		return err
 	}
@@ -35,8 +35,8 @@ func (s *suite) sustain(ctx context.Context, store, phase string, firstPass, pas
 	defer func() { err = errors.Join(err, b.Close()) }()
 	rows, from := passes*data.rows, firstPass*data.rows
 	s.logf("%s of %s: %d rows", phase, store, rows)
-	w := &sampledWriter{suite: s, store: store, bucket: b, total: rows, started: time.Now()}
-	rep, err := s.meter(store, rows, func() error { return data.eachBatch(ctx, from, from+rows, w.put) })
+	w := &sampledWriter{suite: s, store: store, bucket: b, totalRows: rows, started: time.Now()}
+	rep, err := s.measureWork(store, rows, func() error { return data.eachBatch(ctx, from, from+rows, w.put) })
 	if err != nil {
 		return err
 	}
@@ -46,10 +46,10 @@ func (s *suite) sustain(ctx context.Context, store, phase string, firstPass, pas
 	}
 	slices.SortFunc(w.samples, func(a, b loadSample) int { return cmp.Compare(a.Rows, b.Rows) })
 	load := sustainedLoad{
-		Phase: phase, Store: store, Rows: rows, PerSecond: perSecond(rep), ServerCPU: serverCPU(rep),
+		Phase: phase, Store: store, Rows: rows, RowsPerSecond: opsPerSecond(rep), ServerCPU: serverCPU(rep),
 		DiskBytes: disk, LiveBytes: float64(data.rows) * float64(data.rowBytes()*b.replicas),
-		NodeBytes: float64(rows) * float64(data.rowBytes()*b.replicas) / float64(s.o.nodes),
-		Samples:   w.samples,
+		BytesWrittenPerNode: float64(rows) * float64(data.rowBytes()*b.replicas) / float64(s.opts.nodes),
+		Samples:             w.samples,
 	}
 	load.summarize()
 	s.loads = append(s.loads, load)
@@ -58,15 +58,15 @@ func (s *suite) sustain(ctx context.Context, store, phase string, firstPass, pas
 
 // sampledWriter writes batches, and samples the storage metrics at even intervals of progress.
 type sampledWriter struct {
-	suite   *suite
-	store   string
-	bucket  *bucket
-	total   int
-	started time.Time
+	suite     *suite
+	store     string
+	bucket    *bucketClient
+	totalRows int
+	started   time.Time
 
-	mu      sync.Mutex
-	written int
-	samples []loadSample // not necessarily in order
+	mu          sync.Mutex
+	rowsWritten int
+	samples     []loadSample // not necessarily in order
 }
 
 func (w *sampledWriter) put(ctx context.Context, worker int, rows batch) (err error) {
@@ -74,11 +74,11 @@ func (w *sampledWriter) put(ctx context.Context, worker int, rows batch) (err er
 		return err
 	}
 	w.mu.Lock()
-	before := w.written
-	w.written += len(rows.keys)
-	sample := loadSample{Rows: w.written, Seconds: time.Since(w.started).Seconds()}
+	before := w.rowsWritten
+	w.rowsWritten += len(rows.keys)
+	sample := loadSample{Rows: w.rowsWritten, Seconds: time.Since(w.started).Seconds()}
 	w.mu.Unlock()
-	crossed := func(parts int) bool { return before*parts/w.total != sample.Rows*parts/w.total }
+	crossed := func(parts int) bool { return before*parts/w.totalRows != sample.Rows*parts/w.totalRows }
 	if !crossed(samplesPerLoad) {
 		return nil
 	}
@@ -87,7 +87,7 @@ func (w *sampledWriter) put(ctx context.Context, worker int, rows batch) (err er
 	}
 	if crossed(10) {
 		w.suite.logf("  %d rows after %.1f s, debt %.0f MB, read amplification %.0f",
-			sample.Rows, sample.Seconds, sample.Debt/1e6, sample.ReadAmplification)
+			sample.Rows, sample.Seconds, sample.CompactionDebt/1e6, sample.ReadAmplification)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -115,7 +115,7 @@ func sampleStorage(ctx context.Context, c *spawn.Cluster) (worst storageSample, 
 		if !hasDebt || !hasAmplification {
 			return worst, fmt.Errorf("%s does not report compaction debt and read amplification", n.Name)
 		}
-		worst = worst.max(storageSample{Debt: debt, ReadAmplification: amplification})
+		worst = worst.max(storageSample{CompactionDebt: debt, ReadAmplification: amplification})
 	}
 	return worst, nil
 }

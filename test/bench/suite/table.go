@@ -10,37 +10,37 @@ import (
 	"text/tabwriter"
 )
 
-// row is a target and its measured results.
-type row struct {
+// targetResult is a target and its measured results.
+type targetResult struct {
 	Workload string  `json:"workload"`
-	What     string  `json:"what"`
+	Label    string  `json:"what"`
 	Limit    float64 `json:"target"`
-	// AtLeast is set if the target is a lower bound.
-	AtLeast bool `json:"at_least"`
-	// Reference is set if the row does not affect the exit code.
-	Reference bool `json:"reference"`
+	// IsLowerBound is set if the target is a lower bound.
+	IsLowerBound bool `json:"at_least"`
+	// IsAdvisory is set if the row does not affect the exit code.
+	IsAdvisory bool `json:"reference"`
 	// Median is the median of Runs.
 	Median float64   `json:"median"`
 	Runs   []float64 `json:"runs"`
 	Met    bool      `json:"met"`
 }
 
-// table evaluates the targets, skipping workloads and stores that were not measured. A target is
+// evaluateAllTargets evaluates the targets, skipping workloads and stores that were not measured. A target is
 // missed if any run lacks its metric, for example because a node could not be scraped.
-func table(rounds []round) []row {
-	rows := append([]row{}, evaluate(rounds, upperBounds, row{})...)
-	rows = append(rows, evaluate(rounds, lowerBounds, row{AtLeast: true})...)
-	return append(rows, evaluate(rounds, referenceBounds, row{Reference: true})...)
+func evaluateAllTargets(rounds []round) []targetResult {
+	rows := append([]targetResult{}, evaluateTargets(rounds, upperBounds, targetResult{})...)
+	rows = append(rows, evaluateTargets(rounds, lowerBounds, targetResult{IsLowerBound: true})...)
+	return append(rows, evaluateTargets(rounds, advisoryBounds, targetResult{IsAdvisory: true})...)
 }
 
-// evaluate returns a result for each measured target. Each result starts as a copy of kind.
-func evaluate(rounds []round, targets []target, kind row) (rows []row) {
+// evaluateTargets returns a result for each measured target. Each result starts as a copy of kind.
+func evaluateTargets(rounds []round, targets []target, kind targetResult) (rows []targetResult) {
 	for _, t := range targets {
 		out := kind
-		out.Workload, out.What, out.Limit = t.workload, t.label, t.limit
+		out.Workload, out.Label, out.Limit = t.workload, t.label, t.limit
 		for _, r := range rounds {
-			if figure, measured := r.value(t); measured {
-				out.Runs = append(out.Runs, figure)
+			if value, measured := r.targetValue(t); measured {
+				out.Runs = append(out.Runs, value)
 			}
 		}
 		if len(out.Runs) == 0 {
@@ -53,30 +53,30 @@ func evaluate(rounds []round, targets []target, kind row) (rows []row) {
 	return rows
 }
 
-func (r row) withinLimit() bool {
-	if r.AtLeast {
+func (r targetResult) withinLimit() bool {
+	if r.IsLowerBound {
 		return r.Median >= r.Limit
 	}
 	return r.Median <= r.Limit
 }
 
-// value returns the round's value for a target, or 0 if the metric is missing. measured is false if
+// targetValue returns the round's value for a target, or 0 if the metric is missing. measured is false if
 // the workload or store was not run.
-func (r round) value(t target) (figure float64, measured bool) {
-	own, measured := r.report(starling, t.workload)
-	if !measured || t.against == "" {
+func (r round) targetValue(t target) (result float64, measured bool) {
+	own, measured := r.findReport(storeStarling, t.workload)
+	if !measured || t.relativeTo == "" {
 		return t.metric(own), measured
 	}
-	other, measured := r.report(t.against, t.workload)
-	if of := t.metric(other); of > 0 {
-		return t.metric(own) / of, measured
+	other, measured := r.findReport(t.relativeTo, t.workload)
+	if base := t.metric(other); base > 0 {
+		return t.metric(own) / base, measured
 	}
 	return 0, measured
 }
 
-// report returns the round's results for a store and workload.
-func (r round) report(store, workload string) (found report, measured bool) {
-	for _, s := range r.Steps {
+// findReport returns the round's results for a store and workload.
+func (r round) findReport(store, workload string) (found report, measured bool) {
+	for _, s := range r.Measurements {
 		if s.Store == store && s.Name == workload {
 			return s.Report, true
 		}
@@ -102,24 +102,24 @@ func allMedians(rounds []round) []medians {
 		for _, store := range storeNames {
 			var all []report
 			for _, r := range rounds {
-				if found, measured := r.report(store, workload); measured {
+				if found, measured := r.findReport(store, workload); measured {
 					all = append(all, found)
 				}
 			}
 			if len(all) == 0 {
 				continue
 			}
-			of := func(figure func(report) float64) float64 {
+			medianOf := func(metric func(report) float64) float64 {
 				var each []float64
 				for _, r := range all {
-					each = append(each, figure(r))
+					each = append(each, metric(r))
 				}
 				return median(each)
 			}
 			out = append(out, medians{
-				Workload: workload, Store: store, ServerCPU: of(serverCPU), P99: of(p99),
-				PerSecond: of(perSecond),
-				P50:       of(func(r report) float64 { return r.Result.All.Latency.P50 }),
+				Workload: workload, Store: store, ServerCPU: medianOf(serverCPU), P99: medianOf(p99),
+				PerSecond: medianOf(opsPerSecond),
+				P50:       medianOf(func(r report) float64 { return r.Result.Total.Latency.P50 }),
 			})
 		}
 	}
@@ -127,11 +127,11 @@ func allMedians(rounds []round) []medians {
 }
 
 // median returns the median, or 0 for an empty slice.
-func median(figures []float64) float64 {
-	if len(figures) == 0 {
+func median(values []float64) float64 {
+	if len(values) == 0 {
 		return 0
 	}
-	sorted := slices.SortedFunc(slices.Values(figures), cmp.Compare[float64])
+	sorted := slices.SortedFunc(slices.Values(values), cmp.Compare[float64])
 	middle := len(sorted) / 2
 	if len(sorted)%2 == 1 {
 		return sorted[middle]
@@ -139,9 +139,9 @@ func median(figures []float64) float64 {
 	return (sorted[middle-1] + sorted[middle]) / 2
 }
 
-// missed reports whether any target other than a reference was missed.
-func missed(rows []row) bool {
-	return slices.ContainsFunc(rows, func(r row) bool { return !r.Met && !r.Reference })
+// anyTargetMissed reports whether any target other than a reference was missed.
+func anyTargetMissed(rows []targetResult) bool {
+	return slices.ContainsFunc(rows, func(r targetResult) bool { return !r.Met && !r.IsAdvisory })
 }
 
 // renderMedians formats the medians as a table.
@@ -155,30 +155,30 @@ func renderMedians(all []medians) string {
 	})
 }
 
-// render formats the targets as a table.
-func render(rows []row) string {
+// renderTargets formats the targets as a table.
+func renderTargets(rows []targetResult) string {
 	return tabulate(func(w *tabwriter.Writer) {
 		fmt.Fprintln(w, "\nWORKLOAD\tFIGURE\tTARGET\tMEDIAN\tRUNS\tMET")
 		for _, r := range rows {
 			relation := "<="
-			if r.AtLeast {
+			if r.IsLowerBound {
 				relation = ">="
 			}
 			runs := make([]string, len(r.Runs))
 			for i, f := range r.Runs {
 				runs[i] = formatValue(f)
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s %g\t%s\t%s\t%s\n", strings.ToUpper(r.Workload), r.What, relation, r.Limit,
+			fmt.Fprintf(w, "%s\t%s\t%s %g\t%s\t%s\t%s\n", strings.ToUpper(r.Workload), r.Label, relation, r.Limit,
 				formatValue(r.Median), strings.Join(runs, " "), r.verdict())
 		}
 	})
 }
 
-func (r row) verdict() string {
+func (r targetResult) verdict() string {
 	switch {
-	case r.Reference && r.Met:
+	case r.IsAdvisory && r.Met:
 		return "yes (reference)"
-	case r.Reference:
+	case r.IsAdvisory:
 		return "no (reference)"
 	case r.Met:
 		return "yes"
@@ -211,7 +211,7 @@ func formatLatency(ms float64) string {
 
 // summaryLine formats a one-line summary of a measurement.
 func summaryLine(store string, r report) string {
-	l := r.Result.All
+	l := r.Result.Total
 	text := fmt.Sprintf("%-8s %7.0f ops/s", store, l.PerSecond)
 	if l.Latency.P99 > 0 {
 		text += fmt.Sprintf(", p50 %.2f ms, p99 %.2f ms", l.Latency.P50, l.Latency.P99)
@@ -221,7 +221,7 @@ func summaryLine(store string, r report) string {
 		text += fmt.Sprintf(", client %.1f", r.ClientCPU)
 	}
 	if r.Storage != nil {
-		text += fmt.Sprintf(", debt %.0f MB, read amplification %.0f", r.Storage.Debt/1e6, r.Storage.ReadAmplification)
+		text += fmt.Sprintf(", debt %.0f MB, read amplification %.0f", r.Storage.CompactionDebt/1e6, r.Storage.ReadAmplification)
 	}
 	if l.Failed > 0 {
 		text += fmt.Sprintf(", %d failed", l.Failed)

@@ -10,12 +10,12 @@ import (
 )
 
 // makeStep returns a step with the given results. A cpu of 0 means that the metric is missing.
-func makeStep(store, workload string, p99, cpu float64) step {
-	r := report{Result: &bench.Result{All: bench.OpStats{PerSecond: 1000, Latency: bench.Latency{P50: 1, P99: p99}}}}
+func makeStep(store, workload string, p99, cpu float64) measurement {
+	r := report{Result: &bench.Result{Total: bench.OpStats{PerSecond: 1000, Latency: bench.Latency{P50: 1, P99: p99}}}}
 	if cpu > 0 {
 		r.ServerCPU = &cpu
 	}
-	return step{Name: workload, Store: store, Report: r}
+	return measurement{Name: workload, Store: store, Report: r}
 }
 
 // roundAtSpeed returns a round that beats the reference bounds by a factor of speed. It misses them if
@@ -23,27 +23,27 @@ func makeStep(store, workload string, p99, cpu float64) step {
 func roundAtSpeed(speed float64) round {
 	var r round
 	for workload, limit := range map[string]float64{"a": 1.3, "b": 1.2, "c": 1.3, "w": 1.4} {
-		own := makeStep(starling, workload, 15/speed, 40*limit/speed)
-		own.Report.Servers = &bench.Usage{Processes: []bench.ProcessUsage{{Memory: 1 << 20},
-			{Memory: uint64(300 << 20 / speed)}, {}}}
-		r.Steps = append(r.Steps, own, makeStep(floor, workload, 5, 40))
+		own := makeStep(storeStarling, workload, 15/speed, 40*limit/speed)
+		own.Report.Servers = &bench.ClusterUsage{Processes: []bench.ProcessUsage{{ResidentBytes: 1 << 20},
+			{ResidentBytes: uint64(300 << 20 / speed)}, {}}}
+		r.Measurements = append(r.Measurements, own, makeStep(storeBaseline, workload, 5, 40))
 	}
 	return r
 }
 
 // withoutStore returns r without the steps of the given store.
 func withoutStore(store string, r round) (out round) {
-	for _, s := range r.Steps {
+	for _, s := range r.Measurements {
 		if s.Store != store {
-			out.Steps = append(out.Steps, s)
+			out.Measurements = append(out.Measurements, s)
 		}
 	}
 	return out
 }
 
-func TestTable(t *testing.T) {
-	unknown := round{Steps: []step{makeStep(starling, "c", 1, 0), makeStep(floor, "c", 1, 40)}}
-	unknownFloor := round{Steps: []step{makeStep(starling, "c", 1, 40), makeStep(floor, "c", 1, 0)}}
+func TestEvaluateAllTargets(t *testing.T) {
+	unknown := round{Measurements: []measurement{makeStep(storeStarling, "c", 1, 0), makeStep(storeBaseline, "c", 1, 40)}}
+	unknownFloor := round{Measurements: []measurement{makeStep(storeStarling, "c", 1, 40), makeStep(storeBaseline, "c", 1, 0)}}
 	for _, c := range []struct {
 		name         string
 		rounds       []round
@@ -53,21 +53,21 @@ func TestTable(t *testing.T) {
 		{"all missed", []round{roundAtSpeed(0.9)}, 6, 6},
 		{"the median counts", []round{roundAtSpeed(0.5), roundAtSpeed(1.1), roundAtSpeed(1.2)}, 6, 0},
 		{"the median of two is their mean", []round{roundAtSpeed(0.9), roundAtSpeed(1.5)}, 6, 0},
-		{"no baseline", []round{withoutStore(floor, roundAtSpeed(1))}, 2, 0},
-		{"Starling is not measured", []round{withoutStore(starling, roundAtSpeed(1))}, 0, 0},
+		{"no baseline", []round{withoutStore(storeBaseline, roundAtSpeed(1))}, 2, 0},
+		{"Starling is not measured", []round{withoutStore(storeStarling, roundAtSpeed(1))}, 0, 0},
 		{"no round", nil, 0, 0},
 		{"metric missing in one run", []round{roundAtSpeed(2), unknown, roundAtSpeed(2)}, 6, 1},
 		{"baseline metric missing in one run", []round{roundAtSpeed(2), unknownFloor, roundAtSpeed(2)}, 6, 1},
 	} {
-		rows := table(c.rounds)
+		rows := evaluateAllTargets(c.rounds)
 		n := 0
 		for _, r := range rows {
 			if !r.Met {
 				n++
 			}
 		}
-		if len(rows) != c.rows || n != c.missed || missed(rows) {
-			t.Errorf("%s: %d missed, want %d:\n%s", c.name, n, c.missed, render(rows))
+		if len(rows) != c.rows || n != c.missed || anyTargetMissed(rows) {
+			t.Errorf("%s: %d missed, want %d:\n%s", c.name, n, c.missed, renderTargets(rows))
 		}
 	}
 }
@@ -83,41 +83,41 @@ func TestTargetsRelativeToRelease(t *testing.T) {
 		{smallLoad, ">=", 2500, 2499}, {largeLoad, ">=", 2500, 2499}, {fileImport, ">=", 3000, 2999},
 	} {
 		for value, wantMissed := range map[float64]bool{c.met: false, c.missed: true} {
-			own := makeStep(starling, c.name, 1, value)
+			own := makeStep(storeStarling, c.name, 1, value)
 			if c.relation == ">=" {
-				own = makeStep(starling, c.name, 1, 100)
-				own.Report.Result.All.PerSecond = value
+				own = makeStep(storeStarling, c.name, 1, 100)
+				own.Report.Result.Total.PerSecond = value
 			}
-			r := round{Steps: []step{own, makeStep(release, c.name, 1, 100)}}
-			rows := table([]round{r})
-			if missed(rows) != wantMissed || !strings.Contains(render(rows[:1]), c.relation) {
-				t.Errorf("%s at %g: want missed = %t:%s", c.name, value, wantMissed, render(rows))
+			r := round{Measurements: []measurement{own, makeStep(storeRelease, c.name, 1, 100)}}
+			rows := evaluateAllTargets([]round{r})
+			if anyTargetMissed(rows) != wantMissed || !strings.Contains(renderTargets(rows[:1]), c.relation) {
+				t.Errorf("%s at %g: want missed = %t:%s", c.name, value, wantMissed, renderTargets(rows))
 			}
-			if rows := table([]round{withoutStore(release, r)}); missed(rows) {
-				t.Errorf("%s is missed without a release:%s", c.name, render(rows))
+			if rows := evaluateAllTargets([]round{withoutStore(storeRelease, r)}); anyTargetMissed(rows) {
+				t.Errorf("%s is missed without a release:%s", c.name, renderTargets(rows))
 			}
 		}
 	}
-	noCPU := round{Steps: []step{makeStep(starling, "c", 1, 0), makeStep(release, "c", 1, 100)}}
-	if !missed(table([]round{noCPU})) {
+	noCPU := round{Measurements: []measurement{makeStep(storeStarling, "c", 1, 0), makeStep(storeRelease, "c", 1, 100)}}
+	if !anyTargetMissed(evaluateAllTargets([]round{noCPU})) {
 		t.Error("a target is met although its metric is missing")
 	}
 }
 
 func TestMedian(t *testing.T) {
 	for _, c := range []struct {
-		of   []float64
-		want float64
+		values []float64
+		want   float64
 	}{{nil, 0}, {[]float64{3}, 3}, {[]float64{5, 1}, 3}, {[]float64{9, 1, 2}, 2}} {
-		if got := median(c.of); got != c.want {
-			t.Errorf("median of %v = %v, want %v", c.of, got, c.want)
+		if got := median(c.values); got != c.want {
+			t.Errorf("median of %v = %v, want %v", c.values, got, c.want)
 		}
 	}
 }
 
-func TestRender(t *testing.T) {
+func TestRenderResultTables(t *testing.T) {
 	rounds := []round{roundAtSpeed(1.25), roundAtSpeed(1), roundAtSpeed(0.5)}
-	got := renderMedians(allMedians(rounds)) + render(table(rounds))
+	got := renderMedians(allMedians(rounds)) + renderTargets(evaluateAllTargets(rounds))
 	want := `
 WORKLOAD  STORE     OPS/S  SERVERS' CPU-SECONDS PER MILLION  P50 MS  P99 MS
 A         starling  1000   52.0                              1.00    15.0
@@ -140,19 +140,19 @@ W         resident MiB, the largest node       <= 300  300.0   240.0 300.0 600.0
 	if got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
-	if got := render(table([]round{roundAtSpeed(0.5)})); strings.Count(got, "no (reference)") != 6 {
+	if got := renderTargets(evaluateAllTargets([]round{roundAtSpeed(0.5)})); strings.Count(got, "no (reference)") != 6 {
 		t.Errorf("%s", got)
 	}
 }
 
-func TestCosts(t *testing.T) {
-	of := func(allocations, flushed float64, compacted *float64) round {
-		s := makeStep(starling, "w", 1, 1)
-		s.Report.Each = &bench.Cost{Allocations: &allocations, Flushed: &flushed, Compacted: compacted}
-		return round{Steps: []step{s, makeStep(floor, "w", 1, 1), makeStep(starling, "a", 1, 1)}}
+func TestMeanCosts(t *testing.T) {
+	makeRound := func(allocations, flushed float64, compacted *float64) round {
+		s := makeStep(storeStarling, "w", 1, 1)
+		s.Report.PerOperation = &bench.Cost{Allocations: &allocations, FlushedBytes: &flushed, CompactedBytes: compacted}
+		return round{Measurements: []measurement{s, makeStep(storeBaseline, "w", 1, 1), makeStep(storeStarling, "a", 1, 1)}}
 	}
 	compacted := 2500.0
-	got := renderCosts(costs([]round{of(120, 0, &compacted), of(100, 6000, nil), of(140, 0, &compacted)}))
+	got := renderCosts(meanCosts([]round{makeRound(120, 0, &compacted), makeRound(100, 6000, nil), makeRound(140, 0, &compacted)}))
 	want := `
 STARLING, PER OPERATION  ALLOCATIONS  BYTES  FSYNCS  MESSAGES  LOG BYTES  FLUSHED  COMPACTED
 W                        120.0        -      -       -         -          2000     -
@@ -160,7 +160,7 @@ W                        120.0        -      -       -         -          2000  
 	if got != want {
 		t.Errorf("got:\n%s\nwant:\n%s", got, want)
 	}
-	if got := renderCosts(costs(nil)); got != "" {
+	if got := renderCosts(meanCosts(nil)); got != "" {
 		t.Error(got)
 	}
 }

@@ -7,36 +7,36 @@ type target struct {
 	workload, label string
 	// limit bounds the metric or, if the target names another store, the ratio of the metric to
 	// that store's.
-	limit   float64
-	against string
-	metric  func(report) float64
+	limit      float64
+	relativeTo string
+	metric     func(report) float64
 }
 
 // upperBounds lists the targets that the median of all runs must not exceed. The limits here and in
 // lowerBounds assume that --release is a build of commit 29c39ac.
 var upperBounds = []target{
-	{"a", "server CPU relative to the release", 1, release, serverCPU},
-	{"b", "server CPU relative to the release", 1, release, serverCPU},
-	{"c", "server CPU relative to the release", 1, release, serverCPU},
-	{"w", "server CPU relative to the release", 0.8, release, serverCPU},
-	{batchGet, "server CPU relative to the release", 0.6, release, serverCPU},
-	{uniformRead, "server CPU relative to the release", 0.6, release, serverCPU},
-	{uniformUpdate, "server CPU relative to the release", 0.6, release, serverCPU},
+	{"a", "server CPU relative to the release", 1, storeRelease, serverCPU},
+	{"b", "server CPU relative to the release", 1, storeRelease, serverCPU},
+	{"c", "server CPU relative to the release", 1, storeRelease, serverCPU},
+	{"w", "server CPU relative to the release", 0.8, storeRelease, serverCPU},
+	{batchGet, "server CPU relative to the release", 0.6, storeRelease, serverCPU},
+	{uniformRead, "server CPU relative to the release", 0.6, storeRelease, serverCPU},
+	{uniformUpdate, "server CPU relative to the release", 0.6, storeRelease, serverCPU},
 }
 
 // lowerBounds lists the targets that the median of all runs must reach.
 var lowerBounds = []target{
-	{smallLoad, "rows/s relative to the release", 2.5, release, perSecond},
-	{largeLoad, "rows/s relative to the release", 2.5, release, perSecond},
-	{fileImport, "rows/s relative to the release", 3, release, perSecond},
+	{smallLoad, "rows/s relative to the release", 2.5, storeRelease, opsPerSecond},
+	{largeLoad, "rows/s relative to the release", 2.5, storeRelease, opsPerSecond},
+	{fileImport, "rows/s relative to the release", 3, storeRelease, opsPerSecond},
 }
 
 // Absolute targets of the size suite. Each is evaluated once, rather than once per run.
 const (
 	// maxReadAmplification applies to every sample of every node.
 	maxReadAmplification = 5
-	// minLastTenth is the rate of the last tenth of the load relative to the first.
-	minLastTenth = 0.7
+	// minLastTenthRatio is the rate of the last tenth of the load relative to the first.
+	minLastTenthRatio = 0.7
 	// maxDebtGrowth is in bytes of debt per byte written. It is not 0, because even a stable debt
 	// rises and falls with each flush and compaction.
 	maxDebtGrowth = 0.05
@@ -44,12 +44,12 @@ const (
 	maxSpaceAmplification = 2
 )
 
-// referenceBounds lists aspirational upper bounds. Missing one does not affect the exit code.
-var referenceBounds = []target{
-	{"a", "server CPU relative to the baseline", 1.3, floor, serverCPU},
-	{"b", "server CPU relative to the baseline", 1.2, floor, serverCPU},
-	{"c", "server CPU relative to the baseline", 1.3, floor, serverCPU},
-	{"w", "server CPU relative to the baseline", 1.4, floor, serverCPU},
+// advisoryBounds lists aspirational upper bounds. Missing one does not affect the exit code.
+var advisoryBounds = []target{
+	{"a", "server CPU relative to the baseline", 1.3, storeBaseline, serverCPU},
+	{"b", "server CPU relative to the baseline", 1.2, storeBaseline, serverCPU},
+	{"c", "server CPU relative to the baseline", 1.3, storeBaseline, serverCPU},
+	{"w", "server CPU relative to the baseline", 1.4, storeBaseline, serverCPU},
 	{"a", "server CPU relative to NATS", 0.6, "nats", serverCPU},
 	{"b", "server CPU relative to NATS", 0.6, "nats", serverCPU},
 	{"c", "server CPU relative to NATS", 0.6, "nats", serverCPU},
@@ -73,7 +73,7 @@ func p99(r report) float64 {
 	if r.Result == nil {
 		return 0
 	}
-	return r.Result.All.Latency.P99
+	return r.Result.Total.Latency.P99
 }
 
 func residentMiB(r report) float64 {
@@ -82,14 +82,14 @@ func residentMiB(r report) float64 {
 	}
 	most := uint64(0)
 	for _, p := range r.Servers.Processes {
-		most = max(most, p.Memory)
+		most = max(most, p.ResidentBytes)
 	}
 	return float64(most) / (1 << 20)
 }
 
-func perSecond(r report) float64 {
+func opsPerSecond(r report) float64 {
 	if r.Result == nil {
 		return 0
 	}
-	return r.Result.All.PerSecond
+	return r.Result.Total.PerSecond
 }

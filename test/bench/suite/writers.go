@@ -27,10 +27,10 @@ type batchWriter interface {
 // openWriter connects to a running store, or opens the bare Pebble stores under dir.
 func (s *suite) openWriter(ctx context.Context, store, dir string) (batchWriter, error) {
 	switch store {
-	case barePebble:
+	case storePebble:
 		return openPebbleStores(dir)
-	case redis:
-		return openRedisPipelines(ctx, s.references[redis].addrs[0])
+	case storeRedis:
+		return openRedisPipelines(ctx, s.references[storeRedis].addrs[0])
 	}
 	return s.openBucket(ctx, store)
 }
@@ -40,8 +40,8 @@ func (s *suite) openWriter(ctx context.Context, store, dir string) (batchWriter,
 type pebbleStores []*pebble.DB
 
 func openPebbleStores(dir string) (stores pebbleStores, err error) {
-	for i := range referenceNodes {
-		db, err := pebble.Open(filepath.Join(dir, barePebble+strconv.Itoa(i+1)), pebbleOptions())
+	for i := range numReferenceNodes {
+		db, err := pebble.Open(filepath.Join(dir, storePebble+strconv.Itoa(i+1)), pebbleOptions())
 		if err != nil {
 			return nil, errors.Join(err, stores.Close())
 		}
@@ -117,7 +117,7 @@ func openRedisPipelines(ctx context.Context, primary string) (all redisPipelines
 		all = append(all, p)
 	}
 	ready := [][]byte{[]byte("ready")}
-	if err := all[0].Put(ready, ready, referenceNodes-1); err != nil {
+	if err := all[0].Put(ready, ready, numReferenceNodes-1); err != nil {
 		return nil, errors.Join(err, all.Close())
 	}
 	return all, nil

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/bench"
 )
 
-// fillPause is the pause after the initial load.
-const fillPause = 10 * time.Second
+// pauseAfterPreload is the pause after the initial load.
+const pauseAfterPreload = 10 * time.Second
 
 // loadReport is the output of `floor load`.
 type loadReport struct {
@@ -24,33 +24,33 @@ type loadReport struct {
 
 // measureYCSB loads the items and runs all rounds.
 func (s *suite) measureYCSB(ctx context.Context) error {
-	if err := s.start(ctx, s.dir, s.o.served()...); err != nil {
+	if err := s.startServers(ctx, s.dir, s.opts.storesToStart()...); err != nil {
 		return err
 	}
-	filled := s.o.served()
-	if slices.Contains(s.o.stores, linear) {
-		filled = append(filled, linear)
+	filled := s.opts.storesToStart()
+	if slices.Contains(s.opts.stores, storeLinearizable) {
+		filled = append(filled, storeLinearizable)
 	}
 	for _, name := range filled {
-		s.logf("storing %d items of %d bytes: %s", s.o.items, s.o.valueBytes, name)
-		if err := s.fill(ctx, name); err != nil {
+		s.logf("storing %d items of %d bytes: %s", s.opts.items, s.opts.valueBytes, name)
+		if err := s.preloadStore(ctx, name); err != nil {
 			return err
 		}
 	}
-	if err := pause(ctx, fillPause); err != nil {
+	if err := pause(ctx, pauseAfterPreload); err != nil {
 		return err
 	}
-	for i := range s.o.runs {
-		for _, workload := range s.o.workloads {
+	for i := range s.opts.runs {
+		for _, workload := range s.opts.workloads {
 			for _, name := range s.storeOrder(i) {
-				if err := pause(ctx, runPause); err != nil {
+				if err := pause(ctx, pauseBetweenRuns); err != nil {
 					return err
 				}
-				rep, err := s.run(ctx, name, workload)
+				rep, err := s.runWorkload(ctx, name, workload)
 				if err != nil {
 					return err
 				}
-				s.record(i, step{Name: workload, Store: name, Report: rep})
+				s.record(i, measurement{Name: workload, Store: name, Report: rep})
 			}
 		}
 	}
@@ -59,12 +59,12 @@ func (s *suite) measureYCSB(ctx context.Context) error {
 
 // profileYCSB collects CPU profiles during one extra, unreported run of each workload.
 func (s *suite) profileYCSB(ctx context.Context) error {
-	if s.o.profiles == "" || s.clusters[starling] == nil {
+	if s.opts.profileDir == "" || s.clusters[storeStarling] == nil {
 		return nil
 	}
-	for _, workload := range s.o.workloads {
-		err := s.profile(ctx, workload, s.o.warmup+benchStartup, s.o.duration, func() error {
-			_, err := s.run(ctx, starling, workload)
+	for _, workload := range s.opts.workloads {
+		err := s.profile(ctx, workload, s.opts.warmup+benchStartupTime, s.opts.duration, func() error {
+			_, err := s.runWorkload(ctx, storeStarling, workload)
 			return err
 		})
 		if err != nil {
@@ -74,38 +74,38 @@ func (s *suite) profileYCSB(ctx context.Context) error {
 	return nil
 }
 
-func (s *suite) fill(ctx context.Context, name string) error {
+func (s *suite) preloadStore(ctx context.Context, name string) error {
 	if isStarling(name) {
-		_, err := s.bench(ctx, name, "c", "zipfian", "--load-only")
+		_, err := s.runStarlingBench(ctx, name, "c", "zipfian", "--load-only")
 		return err
 	}
-	return s.load(ctx, nil, name, "--fill")
+	return s.runLoadGenerator(ctx, nil, name, "--fill")
 }
 
-// run runs a workload on a store.
-func (s *suite) run(ctx context.Context, name, workload string) (report, error) {
+// runWorkload runs a workload on a store.
+func (s *suite) runWorkload(ctx context.Context, name, workload string) (report, error) {
 	if isStarling(name) {
-		return s.bench(ctx, name, workload, "zipfian", "--skip-load")
+		return s.runStarlingBench(ctx, name, workload, "zipfian", "--skip-load")
 	}
 	var pids []string
-	for _, p := range s.references[servedBy(name)].servers {
+	for _, p := range s.references[backingStore(name)].servers {
 		pids = append(pids, strconv.Itoa(p.PID()))
 	}
 	var l loadReport
-	err := s.load(ctx, &l, name, "--workload", workload, "--clients", strconv.Itoa(s.o.clients),
-		"--duration", s.o.duration.String(), "--warmup", s.o.warmup.String(), "--pids", strings.Join(pids, ","))
+	err := s.runLoadGenerator(ctx, &l, name, "--workload", workload, "--clients", strconv.Itoa(s.opts.clients),
+		"--duration", s.opts.duration.String(), "--warmup", s.opts.warmup.String(), "--pids", strings.Join(pids, ","))
 	if err != nil {
 		return report{}, err
 	}
-	cpu := bench.PerMillionOps(l.ServerCPU, l.Result.All.Done)
-	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillionOps(l.CPU, l.Result.All.Done)}, nil
+	cpu := bench.PerMillionOps(l.ServerCPU, l.Result.Total.Succeeded)
+	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillionOps(l.CPU, l.Result.Total.Succeeded)}, nil
 }
 
-// load runs `floor load` against a store other than Starling.
-func (s *suite) load(ctx context.Context, into any, name string, more ...string) error {
+// runLoadGenerator runs `floor load` against a store other than Starling.
+func (s *suite) runLoadGenerator(ctx context.Context, into any, name string, more ...string) error {
 	args := append([]string{
-		"load", name, "--addrs", strings.Join(s.references[servedBy(name)].addrs, ","),
-		"--items", strconv.Itoa(s.o.items), "--value-bytes", strconv.Itoa(s.o.valueBytes),
+		"load", name, "--addrs", strings.Join(s.references[backingStore(name)].addrs, ","),
+		"--items", strconv.Itoa(s.opts.items), "--value-bytes", strconv.Itoa(s.opts.valueBytes),
 	}, more...)
-	return capture(ctx, into, s.o.floor, args...)
+	return runAndDecodeJSON(ctx, into, s.opts.baselineBinary, args...)
 }

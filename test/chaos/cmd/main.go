@@ -30,9 +30,9 @@ const (
 
 // Values of --target.
 const (
-	auto      = "auto"
-	processes = "processes"
-	compose   = "compose"
+	targetAuto      = "auto"
+	targetProcesses = "processes"
+	targetCompose   = "compose"
 )
 
 // errViolation is returned by a run that completed and found a violation.
@@ -44,7 +44,7 @@ type usageError struct{ error }
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	os.Exit(exitCode(command().ExecuteContext(ctx)))
+	os.Exit(exitCode(rootCommand().ExecuteContext(ctx)))
 }
 
 func exitCode(err error) int {
@@ -64,15 +64,15 @@ func exitCode(err error) int {
 // flags holds the command-line flags.
 type flags struct {
 	chaos.Options
-	target  string
-	nodes   int
-	history string
-	check   string
-	keep    bool
-	purge   bool
+	target          string
+	nodes           int
+	historyPath     string
+	replayPath      string
+	keepData        bool
+	purgeTombstones bool
 }
 
-func command() *cobra.Command {
+func rootCommand() *cobra.Command {
 	var f flags
 	cmd := &cobra.Command{
 		Use:   "chaos",
@@ -94,8 +94,8 @@ Exit codes: 0 no violations, 1 the run failed, 2 invalid usage, 9 a guarantee wa
 				return usageError{err}
 			}
 			f.Out = cmd.OutOrStdout()
-			if f.check != "" {
-				return recheck(f)
+			if f.replayPath != "" {
+				return checkSavedHistory(f)
 			}
 			return runTargets(cmd.Context(), f)
 		},
@@ -104,27 +104,27 @@ Exit codes: 0 no violations, 1 the run failed, 2 invalid usage, 9 a guarantee wa
 	fs := cmd.Flags()
 	fs.DurationVar(&f.Duration, "duration", 2*time.Minute, "duration of the workload")
 	fs.Uint64Var(&f.Seed, "seed", 1, "random seed; the same seed and duration produce the same fault schedule")
-	fs.StringVar(&f.target, "target", auto, "processes, compose, or auto (both, if possible)")
+	fs.StringVar(&f.target, "target", targetAuto, "processes, compose, or auto (both, if possible)")
 	fs.IntVar(&f.nodes, "nodes", 5, "number of processes; the compose cluster always has five nodes")
 	fs.IntVar(&f.Sessions, "sessions", chaos.DefaultSessions, "number of concurrent clients")
-	fs.DurationVar(&f.Think, "think", chaos.DefaultThink, "mean pause of a client between two operations")
-	fs.DurationVar(&f.MinGap, "min-gap", chaos.DefaultMinGap, "shortest time between two faults")
-	fs.DurationVar(&f.MaxGap, "max-gap", chaos.DefaultMaxGap, "longest time between two faults")
-	fs.BoolVar(&f.Corrupt, "spoil", false, "also roll back disks and corrupt records, which voids some guarantees (processes only)")
-	fs.BoolVar(&f.purge, "purge", false, "run anti-entropy every 10s, so that tombstones are purged (processes only)")
-	fs.StringVar(&f.history, "history", "", "save the history to this file (gzipped JSON Lines); a failed run always saves it")
-	fs.StringVar(&f.check, "replay-check", "", "check the history in this file instead of starting a run")
-	fs.BoolVar(&f.keep, "keep", false, "keep the nodes' data and logs")
+	fs.DurationVar(&f.ThinkTime, "think", chaos.DefaultThinkTime, "mean pause of a client between two operations")
+	fs.DurationVar(&f.MinFaultGap, "min-gap", chaos.DefaultMinFaultGap, "shortest time between two faults")
+	fs.DurationVar(&f.MaxFaultGap, "max-gap", chaos.DefaultMaxFaultGap, "longest time between two faults")
+	fs.BoolVar(&f.CorruptDisks, "spoil", false, "also roll back disks and corrupt records, which voids some guarantees (processes only)")
+	fs.BoolVar(&f.purgeTombstones, "purge", false, "run anti-entropy every 10s, so that tombstones are purged (processes only)")
+	fs.StringVar(&f.historyPath, "history", "", "save the history to this file (gzipped JSON Lines); a failed run always saves it")
+	fs.StringVar(&f.replayPath, "replay-check", "", "check the history in this file instead of starting a run")
+	fs.BoolVar(&f.keepData, "keep", false, "keep the nodes' data and logs")
 	return cmd
 }
 
 func (f *flags) validate() error {
 	switch {
-	case f.target != auto && f.target != processes && f.target != compose:
-		return fmt.Errorf("--target %q: must be %s, %s or %s", f.target, auto, processes, compose)
-	case f.Corrupt && f.target == compose:
+	case f.target != targetAuto && f.target != targetProcesses && f.target != targetCompose:
+		return fmt.Errorf("--target %q: must be %s, %s or %s", f.target, targetAuto, targetProcesses, targetCompose)
+	case f.CorruptDisks && f.target == targetCompose:
 		return errors.New("--spoil: container disks are not accessible, use --target processes")
-	case f.purge && f.target == compose:
+	case f.purgeTombstones && f.target == targetCompose:
 		return errors.New("--purge: containers have fixed settings, use --target processes")
 	case f.Duration <= 0:
 		return fmt.Errorf("--duration %v: must be positive", f.Duration)
@@ -132,25 +132,25 @@ func (f *flags) validate() error {
 		return fmt.Errorf("--nodes %d: must be 3 to 20", f.nodes)
 	case f.Sessions < 1 || f.Sessions > 1000:
 		return fmt.Errorf("--sessions %d: must be 1 to 1000", f.Sessions)
-	case f.Think < 0:
-		return fmt.Errorf("--think %v: must not be negative", f.Think)
-	case f.MinGap <= 0 || f.MaxGap < f.MinGap:
-		return fmt.Errorf("--min-gap %v --max-gap %v: must be positive, in this order", f.MinGap, f.MaxGap)
+	case f.ThinkTime < 0:
+		return fmt.Errorf("--think %v: must not be negative", f.ThinkTime)
+	case f.MinFaultGap <= 0 || f.MaxFaultGap < f.MinFaultGap:
+		return fmt.Errorf("--min-gap %v --max-gap %v: must be positive, in this order", f.MinFaultGap, f.MaxFaultGap)
 	}
 	return nil
 }
 
-// recheck checks a saved history.
-func recheck(f flags) error {
-	run, err := chaos.ReadFile(f.check)
+// checkSavedHistory checks a saved history.
+func checkSavedHistory(f flags) error {
+	run, err := chaos.ReadHistoryFile(f.replayPath)
 	if err != nil {
 		return err
 	}
-	return verdict(f, check.All(run))
+	return reportVerdict(f, check.All(run))
 }
 
-func verdict(f flags, broken []history.Violation) error {
-	switch passed, err := chaos.Verdict(f.Out, broken); {
+func reportVerdict(f flags, violations []history.Violation) error {
+	switch passed, err := chaos.PrintVerdict(f.Out, violations); {
 	case err != nil:
 		return err
 	case !passed:
@@ -159,28 +159,28 @@ func verdict(f flags, broken []history.Violation) error {
 	return nil
 }
 
-// When both targets run, containers run for 1/composeShare of the duration, but for at least
+// When both targets run, containers run for 1/composeDurationDivisor of the duration, but for at least
 // minComposeDuration.
 const (
-	composeShare       = 4
-	minComposeDuration = 30 * time.Second
+	composeDurationDivisor = 4
+	minComposeDuration     = 30 * time.Second
 )
 
 // runTargets runs the selected targets. Containers run even if the process run found a violation.
 func runTargets(ctx context.Context, f flags) error {
-	if f.target != auto {
+	if f.target != targetAuto {
 		return run(ctx, f, f.target)
 	}
-	err := run(ctx, f, processes)
+	err := run(ctx, f, targetProcesses)
 	if err != nil && !errors.Is(err, errViolation) {
 		return err
 	}
-	if why := chaos.CheckEngine(ctx); why != nil {
-		_, _ = fmt.Fprintf(f.Out, "skipped: containers: %v\n", why) // best effort
+	if engineErr := chaos.CheckContainerEngine(ctx); engineErr != nil {
+		_, _ = fmt.Fprintf(f.Out, "skipped: containers: %v\n", engineErr) // best effort
 		return err
 	}
-	f.Duration, f.history, f.Corrupt = max(f.Duration/composeShare, minComposeDuration), "", false
-	return errors.Join(err, run(ctx, f, compose))
+	f.Duration, f.historyPath, f.CorruptDisks = max(f.Duration/composeDurationDivisor, minComposeDuration), "", false
+	return errors.Join(err, run(ctx, f, targetCompose))
 }
 
 // run injects faults into one target and checks the history.
@@ -189,7 +189,7 @@ func run(ctx context.Context, f flags, target string) (err error) {
 	if err != nil {
 		return err
 	}
-	keep := f.keep
+	keep := f.keepData
 	defer func() {
 		if keep {
 			fmt.Fprintf(os.Stderr, "data and logs of the nodes are in %s\n", dir)
@@ -200,9 +200,9 @@ func run(ctx context.Context, f flags, target string) (err error) {
 	_, _ = fmt.Fprintf(f.Out, "=== %s\n", target) // best effort
 	var cluster chaos.Cluster
 	switch {
-	case target == compose:
+	case target == targetCompose:
 		cluster, err = chaos.StartCompose(ctx, dir)
-	case f.purge:
+	case f.purgeTombstones:
 		cluster, err = chaos.StartProcesses(dir, f.nodes, "--repair-interval", "10s")
 	default:
 		cluster, err = chaos.StartProcesses(dir, f.nodes)
@@ -211,23 +211,23 @@ func run(ctx context.Context, f flags, target string) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, cluster.Close()) }()
-	history, broken, err := chaos.Run(ctx, cluster, f.Options)
+	history, violations, err := chaos.Run(ctx, cluster, f.Options)
 	if err != nil {
 		keep = keep || ctx.Err() == nil
 		return err
 	}
-	path := f.history
-	if len(broken) > 0 {
+	path := f.historyPath
+	if len(violations) > 0 {
 		keep = true
 		if path == "" {
 			path = filepath.Join(dir, "history.jsonl.gz")
 		}
 	}
 	if path != "" {
-		if err := chaos.WriteFile(path, history); err != nil {
+		if err := chaos.WriteHistoryFile(path, history); err != nil {
 			return err
 		}
 		_, _ = fmt.Fprintf(f.Out, "the history is in %s\n", path) // best effort
 	}
-	return verdict(f, broken)
+	return reportVerdict(f, violations)
 }

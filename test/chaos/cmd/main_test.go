@@ -19,14 +19,14 @@ func TestExitCodes(t *testing.T) {
 		Ops: []history.Op{{
 			Kind: history.Put, Key: key, Outcome: history.Done, Write: "w", Value: "v", Start: 1, End: 2, Quorum: 2, Acks: 2, Attempts: 1, Blind: true,
 		}},
-		Finals: []history.Final{{Key: key, Read: []history.Version{{Write: "w", Value: "v"}}}},
+		Finals: []history.FinalState{{Key: key, Read: []history.Version{{Write: "w", Value: "v"}}}},
 	}
 	lost := *whole
-	lost.Finals = []history.Final{{Key: key}}
+	lost.Finals = []history.FinalState{{Key: key}}
 	dir := t.TempDir()
 	wholeFile, lostFile := filepath.Join(dir, "whole"), filepath.Join(dir, "lost")
 	for path, run := range map[string]*history.Run{wholeFile: whole, lostFile: &lost} {
-		if err := chaos.WriteFile(path, run); err != nil {
+		if err := chaos.WriteHistoryFile(path, run); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -44,7 +44,7 @@ func TestExitCodes(t *testing.T) {
 		{[]string{"--duration", "0s"}, exitUsage},
 		{[]string{"--min-gap", "2s", "--max-gap", "1s"}, exitUsage},
 	} {
-		cmd := command()
+		cmd := rootCommand()
 		cmd.SetArgs(c.args)
 		cmd.SetOut(io.Discard)
 		cmd.SetErr(io.Discard)

@@ -7,24 +7,24 @@ import (
 	"io"
 )
 
-// maxLine limits the size of one line of settings.
-const maxLine = 1 << 20
+// maxLineBytes limits the size of one line of settings.
+const maxLineBytes = 1 << 20
 
-// applied is the acknowledgment of a line of settings.
-const applied = "applied"
+// ackLine is the acknowledgment of a line of settings.
+const ackLine = "applied"
 
 // Serve reads Settings as JSON Lines, applies each, and then acknowledges it. It returns nil at the
 // end of the input. If once is not nil, Serve calls it after applying the first settings.
-func (s *Seams) Serve(from io.Reader, answers io.Writer, once func()) error {
+func (s *Injector) Serve(from io.Reader, answers io.Writer, once func()) error {
 	lines := bufio.NewScanner(from)
-	lines.Buffer(nil, maxLine)
+	lines.Buffer(nil, maxLineBytes)
 	for lines.Scan() {
 		var to Settings
 		if err := json.Unmarshal(lines.Bytes(), &to); err != nil {
 			return fmt.Errorf("settings: %w", err)
 		}
 		s.Set(to)
-		if _, err := fmt.Fprintln(answers, applied); err != nil {
+		if _, err := fmt.Fprintln(answers, ackLine); err != nil {
 			return err
 		}
 		if once != nil {

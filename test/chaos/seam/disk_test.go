@@ -22,7 +22,7 @@ func create(t *testing.T, fs vfs.FS, name string) vfs.File {
 
 func TestSyncFails(t *testing.T) {
 	s := New()
-	fs := s.FS(vfs.NewMem())
+	fs := s.WrapFS(vfs.NewMem())
 	f := create(t, fs, "a")
 	dir, err := fs.OpenDir("")
 	if err != nil {
@@ -33,7 +33,7 @@ func TestSyncFails(t *testing.T) {
 		"SyncTo": func() error { _, err := f.SyncTo(0); return err },
 	}
 	for _, broken := range []bool{false, true, false} {
-		s.Set(Settings{Disk: Disk{FailSync: broken}})
+		s.Set(Settings{Disk: DiskFaults{FailSync: broken}})
 		for name, sync := range syncs {
 			if err := sync(); errors.Is(err, syscall.EIO) != broken || !broken && err != nil {
 				t.Errorf("broken: %t: %s: %v", broken, name, err)
@@ -44,13 +44,13 @@ func TestSyncFails(t *testing.T) {
 
 func TestSyncIsSlow(t *testing.T) {
 	s := New()
-	f := create(t, s.FS(vfs.NewMem()), "a")
-	s.Set(Settings{Disk: Disk{SlowSync: 50 * time.Millisecond}})
+	f := create(t, s.WrapFS(vfs.NewMem()), "a")
+	s.Set(Settings{Disk: DiskFaults{SyncDelay: 50 * time.Millisecond}})
 	start := time.Now()
 	if err := f.Sync(); err != nil || time.Since(start) < 50*time.Millisecond {
 		t.Errorf("a slow sync took %v: %v", time.Since(start), err)
 	}
-	s.Set(Settings{Disk: Disk{SlowSync: time.Hour}})
+	s.Set(Settings{Disk: DiskFaults{SyncDelay: time.Hour}})
 	done := make(chan error)
 	go func() { done <- f.Sync() }()
 	select {
@@ -71,7 +71,7 @@ func TestSyncIsSlow(t *testing.T) {
 
 func TestDiskIsFull(t *testing.T) {
 	s := New()
-	fs := s.FS(vfs.NewMem())
+	fs := s.WrapFS(vfs.NewMem())
 	available := func() uint64 {
 		u, err := fs.GetDiskUsage("")
 		if err != nil {
@@ -81,17 +81,17 @@ func TestDiskIsFull(t *testing.T) {
 	}
 	f := create(t, fs, "a")
 	write := func(n int) error { _, err := f.Write(make([]byte, n)); return err }
-	if err := write(100); err != nil || available() != capacity/2 {
+	if err := write(100); err != nil || available() != diskCapacityBytes/2 {
 		t.Fatalf("healthy disk: %v, %d bytes available", err, available())
 	}
-	s.Set(Settings{Disk: Disk{Full: true, FreeBytes: 50}})
+	s.Set(Settings{Disk: DiskFaults{Full: true, FreeBytes: 50}})
 	if err := write(40); err != nil || available() != 10 {
 		t.Errorf("within the free space: %v, %d bytes available", err, available())
 	}
 	if err := write(11); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("beyond the free space: %v", err)
 	}
-	s.Set(Settings{Disk: Disk{Full: true, FreeBytes: 50}, Out: []string{"x"}})
+	s.Set(Settings{Disk: DiskFaults{Full: true, FreeBytes: 50}, BlockOutbound: []string{"x"}})
 	if available() != 10 {
 		t.Errorf("a network setting reset the free space: %d bytes", available())
 	}

@@ -14,9 +14,9 @@ import (
 
 // Dial connects to another node's peer port. Only the dialing side of a connection is wrapped, so
 // that side blocks traffic in both directions.
-func (s *Seams) Dial(ctx context.Context, addr string) (net.Conn, error) {
+func (s *Injector) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	for _, w := range []direction{{addr, true}, {addr, false}} { // a handshake needs both directions
-		if err := s.waitOpen(w, ctx.Done(), nil); err != nil {
+		if err := s.waitUnblocked(w, ctx.Done(), nil); err != nil {
 			return nil, fmt.Errorf("dial %s: %w", addr, os.ErrDeadlineExceeded)
 		}
 	}
@@ -25,24 +25,24 @@ func (s *Seams) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newConn(s, inner, addr), nil
+	return newFaultyConn(s, inner, addr), nil
 }
 
-// waitOpen waits until traffic in direction w is unblocked, done is closed, or the deadline
+// waitUnblocked waits until traffic in direction w is unblocked, done is closed, or the deadline
 // expires.
-func (s *Seams) waitOpen(w direction, done <-chan struct{}, by *deadline) error {
+func (s *Injector) waitUnblocked(w direction, done <-chan struct{}, dl *deadline) error {
 	for {
-		cut, changed := s.cut(w)
+		cut, changed := s.isBlocked(w)
 		if !cut {
 			return nil
 		}
-		passed, moved := by.wait()
+		expired, moved := dl.channels()
 		select {
 		case <-changed:
 		case <-moved:
 		case <-done:
 			return net.ErrClosed
-		case <-passed:
+		case <-expired:
 			return os.ErrDeadlineExceeded
 		}
 	}
@@ -50,38 +50,38 @@ func (s *Seams) waitOpen(w direction, done <-chan struct{}, by *deadline) error 
 
 // deadline is a read or write deadline of a connection. A nil deadline never expires.
 type deadline struct {
-	mu    sync.Mutex
-	at    time.Time
-	moved chan struct{} // closed and replaced by set
+	mu      sync.Mutex
+	at      time.Time
+	changed chan struct{} // closed and replaced by set
 }
 
 func (d *deadline) set(at time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.at = at
-	close(d.moved)
-	d.moved = make(chan struct{})
+	close(d.changed)
+	d.changed = make(chan struct{})
 }
 
-// wait returns channels that fire when the deadline expires and when it is changed.
-func (d *deadline) wait() (passed <-chan time.Time, moved <-chan struct{}) {
+// channels returns channels that fire when the deadline expires and when it is changed.
+func (d *deadline) channels() (expired <-chan time.Time, moved <-chan struct{}) {
 	if d == nil {
 		return nil, nil
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.at.IsZero() {
-		passed = time.After(time.Until(d.at))
+		expired = time.After(time.Until(d.at))
 	}
-	return passed, d.moved
+	return expired, d.changed
 }
 
-// conn is the dialing side of a connection. While outbound traffic is blocked, writes wait, which
+// faultyConn is the dialing side of a connection. While outbound traffic is blocked, writes wait, which
 // models TCP retransmission. While inbound traffic is blocked, received data is withheld. Only one
 // goroutine may read at a time, which holds for gRPC and memberlist.
-type conn struct {
+type faultyConn struct {
 	net.Conn
-	seams       *Seams
+	seams       *Injector
 	addr        string
 	withheld    []byte // received while inbound traffic was blocked
 	withheldErr error
@@ -91,17 +91,17 @@ type conn struct {
 	done                        chan struct{}
 }
 
-func newConn(s *Seams, inner net.Conn, addr string) *conn {
-	return &conn{
+func newFaultyConn(s *Injector, inner net.Conn, addr string) *faultyConn {
+	return &faultyConn{
 		Conn: inner, seams: s, addr: addr, done: make(chan struct{}),
-		readDeadline: &deadline{moved: make(chan struct{})}, writeDeadline: &deadline{moved: make(chan struct{})},
+		readDeadline: &deadline{changed: make(chan struct{})}, writeDeadline: &deadline{changed: make(chan struct{})},
 	}
 }
 
-func (c *conn) Read(b []byte) (int, error) {
+func (c *faultyConn) Read(b []byte) (int, error) {
 	from := direction{c.addr, false}
 	for {
-		if err := c.seams.waitOpen(from, c.done, c.readDeadline); err != nil {
+		if err := c.seams.waitUnblocked(from, c.done, c.readDeadline); err != nil {
 			return 0, err
 		}
 		if len(c.withheld) > 0 {
@@ -113,7 +113,7 @@ func (c *conn) Read(b []byte) (int, error) {
 			return 0, c.withheldErr
 		}
 		n, err := c.Conn.Read(b)
-		cut, _ := c.seams.cut(from)
+		cut, _ := c.seams.isBlocked(from)
 		if !cut {
 			return n, err
 		}
@@ -124,59 +124,61 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 }
 
-func (c *conn) Write(b []byte) (int, error) {
-	if err := c.seams.waitOpen(direction{c.addr, true}, c.done, c.writeDeadline); err != nil {
+func (c *faultyConn) Write(b []byte) (int, error) {
+	if err := c.seams.waitUnblocked(direction{c.addr, true}, c.done, c.writeDeadline); err != nil {
 		return 0, err
 	}
 	return c.Conn.Write(b)
 }
 
-func (c *conn) SetDeadline(t time.Time) error {
+func (c *faultyConn) SetDeadline(t time.Time) error {
 	c.readDeadline.set(t)
 	c.writeDeadline.set(t)
 	return c.Conn.SetDeadline(t)
 }
 
-func (c *conn) SetReadDeadline(t time.Time) error {
+func (c *faultyConn) SetReadDeadline(t time.Time) error {
 	c.readDeadline.set(t)
 	return c.Conn.SetReadDeadline(t)
 }
 
-func (c *conn) SetWriteDeadline(t time.Time) error {
+func (c *faultyConn) SetWriteDeadline(t time.Time) error {
 	c.writeDeadline.set(t)
 	return c.Conn.SetWriteDeadline(t)
 }
 
-func (c *conn) Close() error {
+func (c *faultyConn) Close() error {
 	c.once.Do(func() { close(c.done) })
 	return c.Conn.Close()
 }
 
-// Gossip wraps a gossip transport so that it drops packets sent to blocked addresses.
-func (s *Seams) Gossip(inner memberlist.Transport) memberlist.Transport { return &gossip{inner, s} }
-
-type gossip struct {
-	memberlist.Transport
-	seams *Seams
+// WrapGossip wraps a gossip transport so that it drops packets sent to blocked addresses.
+func (s *Injector) WrapGossip(inner memberlist.Transport) memberlist.Transport {
+	return &faultyGossipTransport{inner, s}
 }
 
-func (g *gossip) WriteTo(b []byte, addr string) (time.Time, error) {
-	if cut, _ := g.seams.cut(direction{addr, true}); cut {
+type faultyGossipTransport struct {
+	memberlist.Transport
+	seams *Injector
+}
+
+func (g *faultyGossipTransport) WriteTo(b []byte, addr string) (time.Time, error) {
+	if cut, _ := g.seams.isBlocked(direction{addr, true}); cut {
 		return time.Now(), nil
 	}
 	return g.Transport.WriteTo(b, addr)
 }
 
-func (g *gossip) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
-	by := &deadline{at: time.Now().Add(timeout), moved: make(chan struct{})}
+func (g *faultyGossipTransport) DialTimeout(addr string, timeout time.Duration) (net.Conn, error) {
+	dl := &deadline{at: time.Now().Add(timeout), changed: make(chan struct{})}
 	for _, w := range []direction{{addr, true}, {addr, false}} {
-		if err := g.seams.waitOpen(w, nil, by); err != nil {
+		if err := g.seams.waitUnblocked(w, nil, dl); err != nil {
 			return nil, &net.OpError{Op: "dial", Net: "tcp", Err: err}
 		}
 	}
-	inner, err := g.Transport.DialTimeout(addr, time.Until(by.at))
+	inner, err := g.Transport.DialTimeout(addr, time.Until(dl.at))
 	if err != nil {
 		return nil, err
 	}
-	return newConn(g.seams, inner, addr), nil
+	return newFaultyConn(g.seams, inner, addr), nil
 }

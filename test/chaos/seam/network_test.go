@@ -18,15 +18,15 @@ const blockedWait = 30 * time.Millisecond
 
 // timeoutFor returns the timeout for an event. It is generous if the event is expected, because the
 // machine may be busy.
-func timeoutFor(comes bool) time.Duration {
-	if comes {
+func timeoutFor(expected bool) time.Duration {
+	if expected {
 		return time.Minute
 	}
 	return blockedWait
 }
 
 // newConnPair dials a new loopback listener through s, and returns both ends and the listener's address.
-func newConnPair(t *testing.T, s *Seams) (near, far net.Conn, addr string) {
+func newConnPair(t *testing.T, s *Injector) (near, far net.Conn, addr string) {
 	t.Helper()
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -58,17 +58,17 @@ func receivesData(t *testing.T, c net.Conn, expected bool) bool {
 	return err == nil
 }
 
-func TestOneDirectionIsCut(t *testing.T) {
+func TestDirectionsBlockIndependently(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		cut     func(addr string) Settings
 		out, in bool
 	}{
 		{"none", func(string) Settings { return Settings{} }, true, true},
-		{"out", func(a string) Settings { return Settings{Out: []string{a}} }, false, true},
-		{"in", func(a string) Settings { return Settings{In: []string{a}} }, true, false},
-		{"both", func(a string) Settings { return Settings{Out: []string{a}, In: []string{a}} }, false, false},
-		{"other address", func(string) Settings { return Settings{Out: []string{"b"}, In: []string{"b"}} }, true, true},
+		{"out", func(a string) Settings { return Settings{BlockOutbound: []string{a}} }, false, true},
+		{"in", func(a string) Settings { return Settings{BlockInbound: []string{a}} }, true, false},
+		{"both", func(a string) Settings { return Settings{BlockOutbound: []string{a}, BlockInbound: []string{a}} }, false, false},
+		{"other address", func(string) Settings { return Settings{BlockOutbound: []string{"b"}, BlockInbound: []string{"b"}} }, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := New()
@@ -96,29 +96,29 @@ func TestOneDirectionIsCut(t *testing.T) {
 	}
 }
 
-// TestCutBlocksPendingRead checks that a Read that is already blocked when the link is cut
+// TestPartitionBlocksPendingRead checks that a Read that is already blocked when the link is cut
 // returns no data until the link heals.
-func TestCutBlocksPendingRead(t *testing.T) {
+func TestPartitionBlocksPendingRead(t *testing.T) {
 	s := New()
 	near, far, addr := newConnPair(t, s)
-	heard := make(chan string, 1)
+	received := make(chan string, 1)
 	go func() {
 		b := make([]byte, 10)
 		n, _ := near.Read(b)
-		heard <- string(b[:n])
+		received <- string(b[:n])
 	}()
 	time.Sleep(blockedWait)
-	s.Set(Settings{In: []string{addr}})
+	s.Set(Settings{BlockInbound: []string{addr}})
 	if _, err := far.Write([]byte("kept")); err != nil {
 		t.Fatal(err)
 	}
 	select {
-	case text := <-heard:
+	case text := <-received:
 		t.Errorf("read %q during the partition", text)
 	case <-time.After(blockedWait):
 	}
 	s.Set(Settings{})
-	if text := <-heard; text != "kept" {
+	if text := <-received; text != "kept" {
 		t.Errorf("read %q after the partition", text)
 	}
 }
@@ -126,7 +126,7 @@ func TestCutBlocksPendingRead(t *testing.T) {
 func TestBlockedCallsHonorDeadlineAndClose(t *testing.T) {
 	s := New()
 	near, _, addr := newConnPair(t, s)
-	s.Set(Settings{Out: []string{addr}})
+	s.Set(Settings{BlockOutbound: []string{addr}})
 	if err := near.SetWriteDeadline(time.Now().Add(blockedWait)); err != nil {
 		t.Fatal(err)
 	}
@@ -167,7 +167,7 @@ func (p *countingTransport) DialTimeout(addr string, limit time.Duration) (net.C
 	return net.DialTimeout("tcp", addr, limit)
 }
 
-func TestGossipIsCut(t *testing.T) {
+func TestPartitionBlocksGossip(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -175,15 +175,15 @@ func TestGossipIsCut(t *testing.T) {
 	defer func() { _ = l.Close() }()
 	addr := l.Addr().String()
 	s, inner := New(), &countingTransport{}
-	g := s.Gossip(inner)
+	g := s.WrapGossip(inner)
 	for _, c := range []struct {
 		name          string
 		now           Settings
 		packet, dials bool
 	}{
 		{"healthy", Settings{}, true, true},
-		{"out", Settings{Out: []string{addr}}, false, false},
-		{"in", Settings{In: []string{addr}}, true, false}, // only the sending side drops packets
+		{"out", Settings{BlockOutbound: []string{addr}}, false, false},
+		{"in", Settings{BlockInbound: []string{addr}}, true, false}, // only the sending side drops packets
 		{"healed", Settings{}, true, true},
 	} {
 		s.Set(c.now)
@@ -204,27 +204,27 @@ func TestGossipIsCut(t *testing.T) {
 	}
 }
 
-func TestControl(t *testing.T) {
+func TestServeAppliesSettings(t *testing.T) {
 	s := New()
-	in, say := io.Pipe()
-	heard, answers := io.Pipe()
+	in, settingsWriter := io.Pipe()
+	ackReader, answers := io.Pipe()
 	served, first := make(chan error, 1), make(chan struct{})
 	go func() { served <- s.Serve(in, answers, func() { close(first) }) }()
-	want := Settings{Out: []string{"a"}, Disk: Disk{FailSync: true, SlowSync: time.Second, Full: true, FreeBytes: 7}}
-	go func() { _ = Send(say, want) }()
+	want := Settings{BlockOutbound: []string{"a"}, Disk: DiskFaults{FailSync: true, SyncDelay: time.Second, Full: true, FreeBytes: 7}}
+	go func() { _ = Send(settingsWriter, want) }()
 	b := make([]byte, 100)
-	n, err := heard.Read(b)
-	if err != nil || string(b[:n]) != applied+"\n" {
+	n, err := ackReader.Read(b)
+	if err != nil || string(b[:n]) != ackLine+"\n" {
 		t.Errorf("answer %q, %v", b[:n], err)
 	}
 	<-first
-	if got, _ := s.disk(); got != want.Disk {
+	if got, _ := s.diskFaults(); got != want.Disk {
 		t.Errorf("disk %+v, want %+v", got, want.Disk)
 	}
-	if cut, _ := s.cut(direction{"a", true}); !cut {
+	if cut, _ := s.isBlocked(direction{"a", true}); !cut {
 		t.Error("the link is not blocked")
 	}
-	_ = say.Close()
+	_ = settingsWriter.Close()
 	if err := <-served; err != nil {
 		t.Errorf("the pipe ended: %v", err)
 	}

@@ -15,27 +15,27 @@ import (
 type Settings struct {
 	// The peer and gossip addresses (host:port) to which and from which traffic is blocked. To
 	// block traffic from a to b, add b to a's outbound list, and a to b's inbound list.
-	Out  []string `json:"out,omitempty"`
-	In   []string `json:"in,omitempty"`
-	Disk Disk     `json:"disk,omitzero"`
+	BlockOutbound []string   `json:"out,omitempty"`
+	BlockInbound  []string   `json:"in,omitempty"`
+	Disk          DiskFaults `json:"disk,omitzero"`
 	// KillAfter is the step of a transaction after which the process kills itself.
 	KillAfter transaction.ProtocolStep `json:"killAfter,omitempty"`
 }
 
-// Disk describes the faults of a disk.
-type Disk struct {
+// DiskFaults describes the faults of a disk.
+type DiskFaults struct {
 	// FailSync fails every fsync with EIO.
 	FailSync bool `json:"failSync,omitempty"`
-	// SlowSync is the minimum duration of an fsync.
-	SlowSync time.Duration `json:"slowSync,omitempty"`
+	// SyncDelay is the minimum duration of an fsync.
+	SyncDelay time.Duration `json:"slowSync,omitempty"`
 	// If Full is set, the disk has FreeBytes left when the settings are applied. Writes beyond that
 	// fail with ENOSPC.
 	Full      bool  `json:"full,omitempty"`
 	FreeBytes int64 `json:"room,omitempty"`
 }
 
-// Seams injects the faults of one node. It is safe for concurrent use.
-type Seams struct {
+// Injector injects the faults of one node. It is safe for concurrent use.
+type Injector struct {
 	mu        sync.Mutex
 	settings  Settings
 	freeBytes int64
@@ -43,10 +43,10 @@ type Seams struct {
 }
 
 // New returns an injector without active faults.
-func New() *Seams { return &Seams{changed: make(chan struct{})} }
+func New() *Injector { return &Injector{changed: make(chan struct{})} }
 
 // Set replaces the active faults. It takes effect immediately, including for blocked operations.
-func (s *Seams) Set(to Settings) {
+func (s *Injector) Set(to Settings) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if to.Disk != s.settings.Disk {
@@ -57,7 +57,7 @@ func (s *Seams) Set(to Settings) {
 	s.changed = make(chan struct{})
 }
 
-func (s *Seams) disk() (now Disk, changed <-chan struct{}) {
+func (s *Injector) diskFaults() (now DiskFaults, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.settings.Disk, s.changed
@@ -65,15 +65,15 @@ func (s *Seams) disk() (now Disk, changed <-chan struct{}) {
 
 // direction is one direction of the traffic between a node and an address.
 type direction struct {
-	addr string
-	out  bool
+	addr     string
+	outbound bool
 }
 
-func (s *Seams) cut(w direction) (cut bool, changed <-chan struct{}) {
+func (s *Injector) isBlocked(w direction) (cut bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if w.out {
-		return slices.Contains(s.settings.Out, w.addr), s.changed
+	if w.outbound {
+		return slices.Contains(s.settings.BlockOutbound, w.addr), s.changed
 	}
-	return slices.Contains(s.settings.In, w.addr), s.changed
+	return slices.Contains(s.settings.BlockInbound, w.addr), s.changed
 }

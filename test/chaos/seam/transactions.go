@@ -12,7 +12,7 @@ func InspectionPath(dir string) string { return dir + ".transactions.json" }
 
 // AfterStep implements transaction.Observer. It sends SIGKILL to this process if step is
 // Settings.KillAfter.
-func (s *Seams) AfterStep(step transaction.ProtocolStep) {
+func (s *Injector) AfterStep(step transaction.ProtocolStep) {
 	s.mu.Lock()
 	kill := s.settings.KillAfter == step
 	s.mu.Unlock()

@@ -64,7 +64,7 @@ func run() error {
 		return err
 	}
 	n, err := node.Start(ctx, node.Options{
-		Config: c, Logger: log, FS: seams.FS(vfs.Default), Dial: seams.Dial, GossipTransport: seams.Gossip(gossip),
+		Config: c, Logger: log, FS: seams.WrapFS(vfs.Default), Dial: seams.Dial, GossipTransport: seams.WrapGossip(gossip),
 		TransactionObserver: seams,
 	})
 	if err != nil {

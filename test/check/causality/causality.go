@@ -20,16 +20,16 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "causality"
+const checkerName = "causality"
 
 // Check reports writes that a version's causal history covers although its writer cannot have seen
 // them, states that are not causally closed, and replicas that cannot be decoded.
 func Check(run *history.Run) (out []history.Violation) {
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		if it.Bucket.Policy != history.Siblings {
 			continue
 		}
-		out = append(out, checkReads(it)...)
+		out = append(out, checkCausalClosure(it)...)
 		if it.Final == nil {
 			continue
 		}
@@ -38,7 +38,7 @@ func Check(run *history.Run) (out []history.Violation) {
 			state, err := causal.DecodeState(c.State)
 			if err != nil && len(c.State) > 0 {
 				out = append(out, history.Violation{
-					Checker: name, Key: it.Key, Op: -1,
+					Checker: checkerName, Key: it.Key, Op: -1,
 					Message: fmt.Sprintf("%s stores a state that cannot be decoded: %v", c.Node, err),
 				})
 				continue
@@ -55,7 +55,7 @@ func Check(run *history.Run) (out []history.Violation) {
 func checkState(it *item.Item, node string, state causal.State) (out []history.Violation) {
 	for i := range state.Versions {
 		v := &state.Versions[i]
-		p, known := it.Find(history.IDOf(v.RequestID))
+		p, known := it.WriteIndex(history.IDOf(v.RequestID))
 		if !known {
 			continue // package phantom reports unrecorded writes
 		}
@@ -64,7 +64,7 @@ func checkState(it *item.Item, node string, state causal.State) (out []history.V
 				continue
 			}
 			op := it.Writes[x].Op
-			out = append(out, history.Violation{Checker: name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 				"%s stores %v of write %s (%q), which covers %s %s (%q), a write that its writer had not seen",
 				node, v.Dot, it.Writes[p].Op.Write, v.Value, op.Kind, op.Write, op.Value)})
 		}
@@ -80,32 +80,32 @@ func coveredWrites(it *item.Item, past causal.Past) (out []int) {
 	}
 	for x := range it.Writes {
 		w := &it.Writes[x]
-		is := named[w.Op.Write]
+		covered := named[w.Op.Write]
 		for _, d := range w.Dots {
-			is = is || past.Covers(d)
+			covered = covered || past.Covers(d)
 		}
-		if is {
+		if covered {
 			out = append(out, x)
 		}
 	}
 	return out
 }
 
-// checkReads reports reads and final replicas that are not causally closed. Such a result contains
+// checkCausalClosure reports reads and final replicas that are not causally closed. Such a result contains
 // a dot, but an earlier write of the same actor is neither in the result nor possibly superseded by
 // one of its versions.
-func checkReads(it *item.Item) (out []history.Violation) {
+func checkCausalClosure(it *item.Item) (out []history.Violation) {
 	dots := map[causal.Actor]*actorHistory{}
 	for x := range it.Writes {
 		for _, d := range it.Writes[x].Dots {
 			if dots[d.Actor] == nil {
 				dots[d.Actor] = &actorHistory{it: it}
 			}
-			dots[d.Actor].writes = append(dots[d.Actor].writes, actorWrite{at: d.HLC, index: x})
+			dots[d.Actor].writes = append(dots[d.Actor].writes, actorWrite{timestamp: d.HLC, index: x})
 		}
 	}
 	for _, a := range dots {
-		slices.SortFunc(a.writes, func(x, y actorWrite) int { return cmp.Compare(x.at, y.at) })
+		slices.SortFunc(a.writes, func(x, y actorWrite) int { return cmp.Compare(x.timestamp, y.timestamp) })
 	}
 	check := func(versions []history.Version, op int) {
 		var wanted []int
@@ -115,9 +115,9 @@ func checkReads(it *item.Item) (out []history.Violation) {
 			}
 		}
 		wanted = slices.DeleteFunc(slices.Clone(wanted), it.MayBePurged)
-		for _, x := range it.Missing(it.Indexes(versions), wanted) {
+		for _, x := range it.Missing(it.WriteIndexes(versions), wanted) {
 			w := it.Writes[x].Op
-			out = append(out, history.Violation{Checker: name, Key: it.Key, Op: op, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: checkerName, Key: it.Key, Op: op, Message: fmt.Sprintf(
 				"versions %v are not causally closed: they omit %s %s (%q), an earlier write by one of their actors",
 				versions, w.Kind, w.Write, w.Value)})
 			return
@@ -144,8 +144,8 @@ type actorHistory struct {
 
 // actorWrite pairs the timestamp of a dot with the index of its write.
 type actorWrite struct {
-	at    causal.HLC
-	index int
+	timestamp causal.HLC
+	index     int
 	// uncovered caches the indexes of the actor's earlier writes that this write does not
 	// supersede. It is valid if uncoveredValid is set.
 	uncoveredValid bool
@@ -157,7 +157,7 @@ type actorWrite struct {
 // supersedes, which avoids repeating the search for them in every read.
 func (a *actorHistory) requiredEarlierWrites(at causal.HLC) []int {
 	i, found := slices.BinarySearchFunc(a.writes, at, func(m actorWrite, at causal.HLC) int {
-		return cmp.Compare(m.at, at)
+		return cmp.Compare(m.timestamp, at)
 	})
 	if found {
 		return a.uncoveredBy(i)

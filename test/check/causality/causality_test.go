@@ -11,61 +11,61 @@ import (
 
 var key = history.Key{Bucket: "b", Partition: "p"}
 
-// id returns the request ID of write n.
-func id(n byte) causal.RequestID { return causal.RequestID{6: 0x70, 8: 0x80, 15: n} }
+// requestID returns the request ID of write n.
+func requestID(n byte) causal.RequestID { return causal.RequestID{6: 0x70, 8: 0x80, 15: n} }
 
 func dot(actor causal.Actor, ms int64) causal.Dot {
 	return causal.Dot{Actor: actor, HLC: causal.NewHLC(ms, 0)}
 }
 
-// write returns an acknowledged put. saw lists the numbers of the writes in its causal context.
-func write(n byte, d causal.Dot, saw ...byte) history.Op {
+// ackedPut returns an acknowledged put. saw lists the numbers of the writes in its causal context.
+func ackedPut(n byte, d causal.Dot, saw ...byte) history.Op {
 	op := history.Op{
 		Index: int(n), Kind: history.Put, Key: key, Start: time.Duration(n) * time.Second, End: time.Duration(n)*time.Second + 1,
-		Outcome: history.Done, Write: history.IDOf(id(n)), Value: string('a' + rune(n)), Dot: d, Acks: 3, Blind: len(saw) == 0,
+		Outcome: history.Done, Write: history.IDOf(requestID(n)), Value: string('a' + rune(n)), Dot: d, Acks: 3, Blind: len(saw) == 0,
 	}
 	for _, s := range saw {
-		op.Saw = append(op.Saw, history.IDOf(id(s)))
+		op.ContextWrites = append(op.ContextWrites, history.IDOf(requestID(s)))
 	}
 	return op
 }
 
 // TestCheck compares the causal history of a final version with the writes that its writer saw.
 func TestCheck(t *testing.T) {
-	first, second := write(1, dot(7, 10)), write(2, dot(8, 20))
-	third := write(3, dot(7, 30), 1)
-	whole := write(3, dot(7, 30))
-	whole.Kind, whole.CoversAll, whole.Blind = history.Delete, true, false
+	first, second := ackedPut(1, dot(7, 10)), ackedPut(2, dot(8, 20))
+	third := ackedPut(3, dot(7, 30), 1)
+	deleteAll := ackedPut(3, dot(7, 30))
+	deleteAll.Kind, deleteAll.DeletesAllVersions, deleteAll.Blind = history.Delete, true, false
 	for _, c := range []struct {
 		name string
 		last history.Op
 		past causal.Past
 		want string // substring of the violation, or empty for none
 	}{
-		{"covers only observed writes", third, causal.NewPast([]causal.Dot{dot(7, 10)}, []causal.RequestID{id(1)}), ""},
+		{"covers only observed writes", third, causal.NewPast([]causal.Dot{dot(7, 10)}, []causal.RequestID{requestID(1)}), ""},
 		{"covers a sibling by dot", third, causal.NewPast([]causal.Dot{dot(7, 10), dot(8, 20)}, nil), "had not seen"},
 		{"covers a sibling by a later dot of its actor", third, causal.NewPast([]causal.Dot{dot(8, 25)}, nil), "had not seen"},
-		{"covers a sibling by request id", third, causal.NewPast(nil, []causal.RequestID{id(2)}), "had not seen"},
+		{"covers a sibling by request id", third, causal.NewPast(nil, []causal.RequestID{requestID(2)}), "had not seen"},
 		{"earlier dot of a sibling's actor", third, causal.NewPast([]causal.Dot{dot(8, 19)}, nil), ""},
-		{"delete without a context", whole, causal.NewPast([]causal.Dot{dot(7, 10), dot(8, 20)}, nil), ""},
+		{"delete without a context", deleteAll, causal.NewPast([]causal.Dot{dot(7, 10), dot(8, 20)}, nil), ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			state := causal.State{Versions: []causal.Version{{Dot: c.last.Dot, Past: c.past, RequestID: id(3), Value: []byte("d"), Tombstone: c.last.Kind == history.Delete}}}
+			state := causal.State{Versions: []causal.Version{{Dot: c.last.Dot, Past: c.past, RequestID: requestID(3), Value: []byte("d"), Tombstone: c.last.Kind == history.Delete}}}
 			run := &history.Run{
 				Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
 				Ops:     []history.Op{first, second, c.last},
-				Finals:  []history.Final{{Key: key, Copies: []history.Copy{{Node: "n1", Owner: true, State: causal.AppendState(nil, state)}}}},
+				Finals:  []history.FinalState{{Key: key, Copies: []history.ReplicaState{{Node: "n1", Owner: true, State: causal.AppendState(nil, state)}}}},
 			}
-			expect(t, Check(run), c.want)
+			wantViolation(t, Check(run), c.want)
 		})
 	}
 }
 
 // TestReadsAreCausallyClosed checks that the result of a read must be causally closed.
 func TestReadsAreCausallyClosed(t *testing.T) {
-	first, second := write(1, dot(7, 10)), write(2, dot(8, 20))
-	third, fourth := write(3, dot(7, 30)), write(4, dot(9, 40), 1, 3)
-	shown := func(ops ...history.Op) (out []history.Version) {
+	first, second := ackedPut(1, dot(7, 10)), ackedPut(2, dot(8, 20))
+	third, fourth := ackedPut(3, dot(7, 30)), ackedPut(4, dot(9, 40), 1, 3)
+	versionsOf := func(ops ...history.Op) (out []history.Version) {
 		for _, op := range ops {
 			out = append(out, history.Version{Write: op.Write, Dot: op.Dot, Value: op.Value})
 		}
@@ -76,11 +76,11 @@ func TestReadsAreCausallyClosed(t *testing.T) {
 		versions []history.Version
 		want     string // substring of the violation, or empty for none
 	}{
-		{"only the first write", shown(first), ""},
-		{"both writes of one actor", shown(first, third), ""},
-		{"only another actor's write", shown(second), ""},
-		{"actor's second write without its first", shown(second, third), "not causally closed"},
-		{"successor of both writes", shown(fourth), ""},
+		{"only the first write", versionsOf(first), ""},
+		{"both writes of one actor", versionsOf(first, third), ""},
+		{"only another actor's write", versionsOf(second), ""},
+		{"actor's second write without its first", versionsOf(second, third), "not causally closed"},
+		{"successor of both writes", versionsOf(fourth), ""},
 		{"empty read", nil, ""},
 	} {
 		read := history.Op{Index: 9, Kind: history.Read, Key: key, Start: time.Minute, End: time.Minute + 1, Outcome: history.Done, Versions: c.versions}
@@ -88,19 +88,19 @@ func TestReadsAreCausallyClosed(t *testing.T) {
 			Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
 			Ops:     []history.Op{first, second, third, fourth, read},
 		}
-		t.Run(c.name, func(t *testing.T) { expect(t, Check(run), c.want) })
+		t.Run(c.name, func(t *testing.T) { wantViolation(t, Check(run), c.want) })
 	}
 }
 
 func TestDamagedState(t *testing.T) {
 	run := &history.Run{
 		Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
-		Finals:  []history.Final{{Key: key, Copies: []history.Copy{{Node: "n1", State: []byte{0xff}}}}},
+		Finals:  []history.FinalState{{Key: key, Copies: []history.ReplicaState{{Node: "n1", State: []byte{0xff}}}}},
 	}
-	expect(t, Check(run), "cannot be decoded")
+	wantViolation(t, Check(run), "cannot be decoded")
 }
 
-func expect(t *testing.T, got []history.Violation, want string) {
+func wantViolation(t *testing.T, got []history.Violation, want string) {
 	t.Helper()
 	switch {
 	case want == "" && len(got) > 0:

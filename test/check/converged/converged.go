@@ -1,7 +1,7 @@
 // Package converged checks that replicas converge after all faults have ended. All owners of an
 // item must hold identical bytes, including causal histories. Other nodes must hold no copy,
 // because fallbacks delete theirs after hinted handoff. All hints must be delivered within
-// [MaxHealTime]. A node that never returned excuses remaining hints and fallback copies, but not
+// [MaxHandoffTime]. A node that never returned excuses remaining hints and fallback copies, but not
 // differences between owners.
 package converged
 
@@ -16,18 +16,18 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "converged"
+const checkerName = "converged"
 
-// MaxHealTime is the time allowed for delivering all hints once all nodes are back.
-const MaxHealTime = 60 * time.Second
+// MaxHandoffTime is the time allowed for delivering all hints once all nodes are back.
+const MaxHandoffTime = 60 * time.Second
 
 // Check validates the replicas and hints at the end of the run.
 func Check(run *history.Run) (out []history.Violation) {
 	violated := func(key history.Key, format string, args ...any) {
-		out = append(out, history.Violation{Checker: name, Key: key, Op: -1, Message: fmt.Sprintf(format, args...)})
+		out = append(out, history.Violation{Checker: checkerName, Key: key, Op: -1, Message: fmt.Sprintf(format, args...)})
 	}
 	for _, f := range run.Finals {
-		var first *history.Copy
+		var first *history.ReplicaState
 		for i := range f.Copies {
 			c := &f.Copies[i]
 			switch {
@@ -52,9 +52,9 @@ func Check(run *history.Run) (out []history.Violation) {
 			violated(history.Key{}, "%s has %d undelivered hints", node, n)
 		}
 	}
-	if run.HealedAfter > MaxHealTime {
+	if run.HandoffDuration > MaxHandoffTime {
 		violated(history.Key{}, "hint delivery took %v after all nodes recovered, limit %v",
-			run.HealedAfter, MaxHealTime)
+			run.HandoffDuration, MaxHandoffTime)
 	}
 	return out
 }
@@ -66,9 +66,9 @@ func afterGC(b []byte, before causal.HLC) []byte {
 	if err != nil {
 		return b // another checker reports undecodable states
 	}
-	state, some := causal.Purge(state, before, before)
+	state, purged := causal.Purge(state, before, before)
 	switch {
-	case !some:
+	case !purged:
 		return b
 	case len(state.Versions) == 0:
 		return nil

@@ -18,11 +18,11 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "deleted"
+const checkerName = "deleted"
 
 // Check reports deleted versions that appear in a strict read or in the final state.
 func Check(run *history.Run) (out []history.Violation) {
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		deletes := durableDeletes(it)
 		if len(deletes) == 0 {
 			continue
@@ -34,7 +34,7 @@ func Check(run *history.Run) (out []history.Violation) {
 		}
 		c.checkFinalState(deletes, newSet)
 		c.checkReads(deletes, newSet)
-		out = append(out, c.out...)
+		out = append(out, c.violations...)
 	}
 	return out
 }
@@ -58,8 +58,8 @@ type deleteSet interface {
 }
 
 type checker struct {
-	it  *item.Item
-	out []history.Violation
+	it         *item.Item
+	violations []history.Violation
 }
 
 func (c *checker) checkVersions(d deleteSet, versions []history.Version, op int, where string) {
@@ -69,7 +69,7 @@ func (c *checker) checkVersions(d deleteSet, versions []history.Version, op int,
 		}
 		if p, deleted := d.deletedBy(v); deleted {
 			del := c.it.Writes[p].Op
-			c.out = append(c.out, history.Violation{Checker: name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(
+			c.violations = append(c.violations, history.Violation{Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(
 				"%s contains %s (%q), which was deleted by %s (operation %d) no later than %v",
 				where, v.Write, v.Value, del.Write, del.Index, del.End)})
 		}
@@ -85,9 +85,9 @@ func (c *checker) checkFinalState(deletes []int, newSet func() deleteSet) {
 		d.add(p)
 	}
 	c.checkVersions(d, c.it.Final.Read, -1, "the final read")
-	for _, copied := range c.it.Final.Copies {
-		if copied.Owner {
-			c.checkVersions(d, copied.Versions, -1, "owner "+copied.Node)
+	for _, replica := range c.it.Final.Copies {
+		if replica.Owner {
+			c.checkVersions(d, replica.Versions, -1, "owner "+replica.Node)
 		}
 	}
 }
@@ -119,7 +119,7 @@ type causalDeletes struct {
 func (d *causalDeletes) add(p int) { d.Add(p) }
 
 func (d *causalDeletes) deletedBy(v history.Version) (int, bool) {
-	p, ok := d.it.Find(v.Write)
+	p, ok := d.it.WriteIndex(v.Write)
 	if !ok {
 		return 0, false
 	}

@@ -9,7 +9,7 @@ import (
 )
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, deleted.Check, []historytest.Case{
+	historytest.RunCases(t, deleted.Check, []historytest.Case{
 		{Name: "deleted", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read(); s.SetFinalState("d") }},
 		{Name: "recreated", Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -54,7 +54,11 @@ func TestCheck(t *testing.T) {
 			s.Delete("d").Strict = false
 			s.SetFinalState("a", "d")
 		}},
-		{Name: "memory-durability delete lost in a crash", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a").Memory = true; s.SetFinalState("a") },
+		{Name: "memory-durability delete lost in a crash", Build: func(s *historytest.Builder) {
+			s.Put("a")
+			s.Delete("d", "a").MemoryDurability = true
+			s.SetFinalState("a")
+		},
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")

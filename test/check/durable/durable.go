@@ -13,19 +13,19 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "durable"
+const checkerName = "durable"
 
 // Check reports writes that are missing from the final read or from an owner's replica.
 func Check(run *history.Run) (out []history.Violation) {
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		if it.Final != nil && it.Bucket.Policy == history.Siblings {
-			out = append(out, check(it)...)
+			out = append(out, checkItem(it)...)
 		}
 	}
 	return out
 }
 
-func check(it *item.Item) (out []history.Violation) {
+func checkItem(it *item.Item) (out []history.Violation) {
 	var wanted []int
 	for p := range it.Writes {
 		if it.MustSurvive(p) {
@@ -39,12 +39,12 @@ func check(it *item.Item) (out []history.Violation) {
 			if op.Outcome != history.Done {
 				evidence = "was returned by a read"
 			}
-			out = append(out, history.Violation{Checker: name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 				"%s %s (%q) %s but is lost: %s has neither it nor a successor",
 				op.Kind, op.Write, op.Value, evidence, where)})
 		}
 	}
-	if read := it.Indexes(it.Final.Read); len(it.Final.Read) > 0 {
+	if read := it.WriteIndexes(it.Final.Read); len(it.Final.Read) > 0 {
 		report("the final read", it.Missing(read, wanted))
 	} else {
 		report("the final read", unexplainedByDeletes(it, wanted))
@@ -57,7 +57,7 @@ func check(it *item.Item) (out []history.Violation) {
 		id := versionsKey(c.Versions)
 		m, known := missing[id]
 		if !known {
-			m = it.Missing(it.Indexes(c.Versions), wanted)
+			m = it.Missing(it.WriteIndexes(c.Versions), wanted)
 			missing[id] = m
 		}
 		report("owner "+c.Node, m)
@@ -76,9 +76,9 @@ func versionsKey(vs []history.Version) string {
 // unexplainedByDeletes returns the wanted writes whose absence from an empty final read cannot be
 // explained by a tombstone.
 func unexplainedByDeletes(it *item.Item, wanted []int) (out []int) {
-	hidden := it.NewDeleteIndex()
+	deletes := it.NewDeleteIndex()
 	for _, p := range wanted {
-		if !hidden.MayBeDeleted(p, nil) {
+		if !deletes.MayBeDeleted(p, nil) {
 			out = append(out, p)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 func setGCThreshold(run *history.Run) { run.PurgedBefore = 1 << 30 }
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, durable.Check, []historytest.Case{
+	historytest.RunCases(t, durable.Check, []historytest.Case{
 		{Name: "present", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState("a") }},
 		{Name: "siblings", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }},
 		{Name: "replaced", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.Put("c", "b"); s.SetFinalState("c") }},
@@ -33,7 +33,7 @@ func TestCheck(t *testing.T) {
 			s.Put("b", "a").Outcome = history.Unknown
 			s.SetFinalState("a")
 		}},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.SetFinalState() },
+		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() },
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() },
 			Edit: func(run *history.Run) { run.DisksLost = 2 }},
@@ -66,7 +66,7 @@ func TestCheck(t *testing.T) {
 			s.SetFinalState("d").Copies = nil
 		}, Want: "put a"},
 		{Name: "tombstone lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "delete d"},
-		{Name: "memory-durability write lost without a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.SetFinalState() }, Want: "put a"},
+		{Name: "memory-durability write lost without a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() }, Want: "put a"},
 		{Name: "fewer disks lost than acknowledged",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: "put a",
 			Edit: func(run *history.Run) { run.DisksLost = 1 }},

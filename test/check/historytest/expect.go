@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// Expect runs check on each case in a subtest and compares the result with Case.Want.
-func Expect(t *testing.T, check func(*history.Run) []history.Violation, cases []Case) {
+// RunCases runs check on each case in a subtest and compares the result with Case.Want.
+func RunCases(t *testing.T, check func(*history.Run) []history.Violation, cases []Case) {
 	t.Helper()
 	for _, c := range cases {
 		t.Run(c.Name, func(t *testing.T) {
@@ -17,7 +17,7 @@ func Expect(t *testing.T, check func(*history.Run) []history.Violation, cases []
 			}
 			s := New(c.Policy)
 			c.Build(s)
-			run := s.Run()
+			run := s.History()
 			if c.Edit != nil {
 				c.Edit(run)
 			}

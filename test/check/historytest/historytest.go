@@ -19,17 +19,17 @@ var Key = history.Key{Bucket: "b", Partition: "k"}
 // Builder builds the history of one item with three owners. By default, operations are sequential,
 // use a strict quorum and succeed. Tests modify the returned operations to deviate from that.
 type Builder struct {
-	run history.Run
-	ops []*history.Op
-	ids map[history.WriteID]*history.Op
-	now time.Duration
+	run          history.Run
+	ops          []*history.Op
+	opsByWriteID map[history.WriteID]*history.Op
+	now          time.Duration
 }
 
 // New returns an empty Builder for a bucket with the given policy.
 func New(policy history.Policy) *Builder {
 	return &Builder{
-		run: history.Run{Buckets: map[string]history.Bucket{Key.Bucket: {Policy: policy, N: 3}}},
-		ids: map[history.WriteID]*history.Op{},
+		run:          history.Run{Buckets: map[string]history.Bucket{Key.Bucket: {Policy: policy, N: 3}}},
+		opsByWriteID: map[history.WriteID]*history.Op{},
 	}
 }
 
@@ -38,16 +38,16 @@ func (s *Builder) add(op history.Op) *history.Op {
 	op.Start, op.End = s.now, s.now+OpDuration
 	s.now += 2 * OpDuration
 	s.ops = append(s.ops, &op)
-	s.ids[op.Write] = &op
+	s.opsByWriteID[op.Write] = &op
 	return &op
 }
 
 func (s *Builder) write(op history.Op, id string, saw []string) *history.Op {
 	op.Write, op.Acks = history.WriteID(id), 2
 	for _, x := range saw {
-		op.Saw = append(op.Saw, history.WriteID(x))
+		op.ContextWrites = append(op.ContextWrites, history.WriteID(x))
 	}
-	op.Blind = len(saw) == 0 && !op.CoversAll
+	op.Blind = len(saw) == 0 && !op.DeletesAllVersions
 	op.Dot = causal.Dot{Actor: 1, HLC: causal.HLC(100 * (len(s.ops) + 1))}
 	return s.add(op)
 }
@@ -59,7 +59,7 @@ func (s *Builder) Put(id string, saw ...string) *history.Op {
 
 // Delete adds a delete. If saw is empty, it has no context, so the server reads the item first.
 func (s *Builder) Delete(id string, saw ...string) *history.Op {
-	return s.write(history.Op{Kind: history.Delete, CoversAll: len(saw) == 0}, id, saw)
+	return s.write(history.Op{Kind: history.Delete, DeletesAllVersions: len(saw) == 0}, id, saw)
 }
 
 // Read adds a read that returns the given writes. Reads use a different session than writes.
@@ -71,7 +71,7 @@ func (s *Builder) Read(ids ...string) *history.Op {
 func (s *Builder) Versions(ids ...string) (out []history.Version) {
 	for _, id := range ids {
 		v := history.Version{Write: history.WriteID(id), Value: "value " + id}
-		if op := s.ids[v.Write]; op != nil {
+		if op := s.opsByWriteID[v.Write]; op != nil {
 			v.Dot, v.Value, v.Tombstone = op.Dot, op.Value, op.Kind == history.Delete
 		}
 		out = append(out, v)
@@ -81,25 +81,25 @@ func (s *Builder) Versions(ids ...string) (out []history.Version) {
 
 // SetFinalState sets the final state to the given writes, both in the three owners' replicas and in
 // the final read. The final read is empty if all the writes are deletes.
-func (s *Builder) SetFinalState(ids ...string) *history.Final {
+func (s *Builder) SetFinalState(ids ...string) *history.FinalState {
 	vs := s.Versions(ids...)
-	f := history.Final{Key: Key, Read: vs}
+	f := history.FinalState{Key: Key, Read: vs}
 	if !slices.ContainsFunc(vs, func(v history.Version) bool { return !v.Tombstone }) {
 		f.Read = nil
 	}
 	for _, node := range []string{"n1", "n2", "n3"} {
-		c := history.Copy{Node: node, Owner: true, Versions: vs}
+		c := history.ReplicaState{Node: node, Owner: true, Versions: vs}
 		for _, id := range ids {
 			c.State = append(c.State, id...)
 		}
 		f.Copies = append(f.Copies, c)
 	}
-	s.run.Finals = []history.Final{f}
+	s.run.Finals = []history.FinalState{f}
 	return &s.run.Finals[0]
 }
 
-// Run returns the history built so far. Later calls on the Builder may modify it.
-func (s *Builder) Run() *history.Run {
+// History returns the history built so far. Later calls on the Builder may modify it.
+func (s *Builder) History() *history.Run {
 	s.run.Ops = nil
 	for _, op := range s.ops {
 		s.run.Ops = append(s.run.Ops, *op)

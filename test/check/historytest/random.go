@@ -25,7 +25,7 @@ func Random(seed uint64, policy history.Policy, ops int) *history.Run {
 		g.policy = causal.LastWriteWins
 	}
 	for s := range numSessions {
-		g.schedule(g.afterLatency(), func() { g.nextOp(s, ops/numSessions, map[history.Key]causalContext{}) })
+		g.schedule(g.randomArrivalTime(), func() { g.nextOp(s, ops/numSessions, map[history.Key]causalContext{}) })
 	}
 	for len(g.events) > 0 {
 		i := 0 // a linear scan suffices: few events are pending
@@ -39,7 +39,7 @@ func Random(seed uint64, policy history.Policy, ops int) *history.Run {
 		g.now = e.at
 		e.do()
 	}
-	g.finish()
+	g.recordFinalStates()
 	return g.run
 }
 
@@ -73,13 +73,13 @@ type replicas struct {
 
 // causalContext is a causal context that a session holds, with the writes that it was issued for.
 type causalContext struct {
-	past causal.Past
-	saw  []history.WriteID
+	past       causal.Past
+	seenWrites []history.WriteID
 }
 
 func (g *generator) schedule(t time.Duration, do func()) { g.events = append(g.events, event{t, do}) }
 
-func (g *generator) afterLatency() time.Duration {
+func (g *generator) randomArrivalTime() time.Duration {
 	return g.now + time.Duration(1+g.rng.Int64N(int64(20*time.Millisecond)))
 }
 
@@ -112,28 +112,28 @@ func (g *generator) nextOp(session, left int, last map[history.Key]causalContext
 	end := func() {
 		op.End = g.now
 		g.run.Ops = append(g.run.Ops, *op)
-		g.schedule(g.afterLatency(), func() { g.nextOp(session, left-1, last) })
+		g.schedule(g.randomArrivalTime(), func() { g.nextOp(session, left-1, last) })
 	}
-	from, knows := last[k]
+	from, hasContext := last[k]
 	switch roll := g.rng.IntN(10); {
-	case register && (session != 0 || !knows), roll < 4:
+	case register && (session != 0 || !hasContext), roll < 4:
 		op.Kind = history.Read
-		g.schedule(g.afterLatency(), func() { g.read(op, last, end) })
+		g.schedule(g.randomArrivalTime(), func() { g.read(op, last, end) })
 	case roll == 4 && !register:
-		op.Kind, op.CoversAll = history.Delete, true
-		g.schedule(g.afterLatency(), func() {
+		op.Kind, op.DeletesAllVersions = history.Delete, true
+		g.schedule(g.randomArrivalTime(), func() {
 			past := g.quorumRead(g.item(k)).Context()
-			g.schedule(g.afterLatency(), func() { g.write(op, causalContext{past: past}, last, end) })
+			g.schedule(g.randomArrivalTime(), func() { g.write(op, causalContext{past: past}, last, end) })
 		})
-	case roll == 5 && knows && !register:
+	case roll == 5 && hasContext && !register:
 		op.Kind = history.Delete
-		g.schedule(g.afterLatency(), func() { g.write(op, from, last, end) })
+		g.schedule(g.randomArrivalTime(), func() { g.write(op, from, last, end) })
 	default:
 		if !register && g.rng.IntN(3) == 0 {
 			from = causalContext{}
 		}
 		op.Kind, op.Value = history.Put, fmt.Sprintf("v%d", op.Index)
-		g.schedule(g.afterLatency(), func() { g.write(op, from, last, end) })
+		g.schedule(g.randomArrivalTime(), func() { g.write(op, from, last, end) })
 	}
 }
 
@@ -156,18 +156,18 @@ func (g *generator) read(op *history.Op, last map[history.Key]causalContext, end
 		op.Versions = toVersions(s)
 		from := causalContext{past: s.Context()}
 		for _, v := range op.Versions {
-			from.saw = append(from.saw, v.Write)
+			from.seenWrites = append(from.seenWrites, v.Write)
 		}
 		last[op.Key] = from
 	} else {
 		last[op.Key] = causalContext{}
 	}
-	g.schedule(g.afterLatency(), end)
+	g.schedule(g.randomArrivalTime(), end)
 }
 
 // write creates and replicates a version, or simulates a rejection or a lost response.
 func (g *generator) write(op *history.Op, from causalContext, last map[history.Key]causalContext, end func()) {
-	op.Saw, op.Blind = from.saw, len(from.saw) == 0 && !op.CoversAll
+	op.ContextWrites, op.Blind = from.seenWrites, len(from.seenWrites) == 0 && !op.DeletesAllVersions
 	g.lastRequestSeq++
 	w := causal.Write{
 		Context: from.past, Value: []byte(op.Value), Tombstone: op.Kind == history.Delete, RequestID: g.requestID(),
@@ -178,27 +178,27 @@ func (g *generator) write(op *history.Op, from causalContext, last map[history.K
 	switch roll := g.rng.IntN(20); {
 	case roll == 0:
 		op.Outcome = history.Refused
-		g.schedule(g.afterLatency(), end)
+		g.schedule(g.randomArrivalTime(), end)
 		return
 	case roll < 3: // the write reaches one replica, after a delay
 		op.Outcome = history.Unknown
-		g.schedule(g.afterLatency()+time.Duration(g.rng.Int64N(int64(100*time.Millisecond))), func() {
+		g.schedule(g.randomArrivalTime()+time.Duration(g.rng.Int64N(int64(100*time.Millisecond))), func() {
 			g.createVersion(r, w, g.rng.IntN(numOwners), 1)
 		})
-		g.schedule(g.afterLatency(), end)
+		g.schedule(g.randomArrivalTime(), end)
 		return
 	case roll < 6: // the first reply is lost
 		op.Attempts = 2
 		g.createVersion(r, w, g.rng.IntN(numOwners), 1)
 	}
-	g.schedule(g.afterLatency(), func() {
+	g.schedule(g.randomArrivalTime(), func() {
 		c := g.rng.IntN(numOwners)
 		dot, alone := g.createVersion(r, w, c, quorum)
 		op.Dot, op.Acks = dot, quorum
 		if alone {
 			last[op.Key] = causalContext{r.states[c].Context(), []history.WriteID{op.Write}}
 		}
-		g.schedule(g.afterLatency(), end)
+		g.schedule(g.randomArrivalTime(), end)
 	})
 }
 
@@ -218,8 +218,8 @@ func (g *generator) createVersion(r *replicas, w causal.Write, c, minReplicas in
 	case !known:
 		skew := time.Duration(c) * 5 * time.Millisecond
 		h := max(r.states[c].MaxHLC(), w.Context.MaxHLC(), causal.HLC(g.now+skew)) + 1
-		state, minted := causal.Mint(g.policy, r.states[c], r.actors[c], h, w)
-		r.states[c], dot = state, minted.Dot
+		state, created := causal.Mint(g.policy, r.states[c], r.actors[c], h, w)
+		r.states[c], dot = state, created.Dot
 	case v != nil:
 		dot = v.Dot
 	}
@@ -245,22 +245,22 @@ func toVersions(s causal.State) (out []history.Version) {
 	return out
 }
 
-func (g *generator) finish() {
+func (g *generator) recordFinalStates() {
 	for k, r := range g.items {
 		var s causal.State
 		for _, o := range r.states {
 			s = causal.Merge(g.policy, s, o)
 		}
-		f := history.Final{Key: k}
+		f := history.FinalState{Key: k}
 		if s.Live() {
 			f.Read = toVersions(s)
 		}
 		for i := range numOwners {
-			f.Copies = append(f.Copies, history.Copy{
+			f.Copies = append(f.Copies, history.ReplicaState{
 				Node: fmt.Sprintf("n%d", i+1), Owner: true, State: causal.AppendState(nil, s), Versions: toVersions(s),
 			})
 		}
 		g.run.Finals = append(g.run.Finals, f)
 	}
-	slices.SortFunc(g.run.Finals, func(a, b history.Final) int { return cmp.Compare(a.Key.Partition, b.Key.Partition) })
+	slices.SortFunc(g.run.Finals, func(a, b history.FinalState) int { return cmp.Compare(a.Key.Partition, b.Key.Partition) })
 }

@@ -13,7 +13,7 @@ import (
 // close in time.
 func (it *Item) Missing(from, wanted []int) []int {
 	if len(wanted) > maxBatchTargets {
-		return it.missingOfMany(from, wanted)
+		return it.missingByFullTraversal(from, wanted)
 	}
 	if len(wanted) <= maxSingleTargets {
 		return slices.DeleteFunc(slices.Clone(wanted), func(p int) bool { return it.mayCover(from, p) })
@@ -89,8 +89,8 @@ func (it *Item) mayCover(from []int, target int) bool {
 	return false
 }
 
-// missingOfMany implements Missing with a full traversal.
-func (it *Item) missingOfMany(from, wanted []int) []int {
+// missingByFullTraversal implements Missing with a full traversal.
+func (it *Item) missingByFullTraversal(from, wanted []int) []int {
 	m := it.NewPossibleCoverage()
 	for _, p := range from {
 		m.Add(p)
@@ -112,7 +112,7 @@ func (it *Item) FindCovered(given []int) (p int, found bool) {
 			}
 		}
 		for _, c := range visited {
-			it.notCovered[c] = true
+			it.notCertainlyCovered[c] = true
 		}
 	}
 	return 0, false
@@ -133,7 +133,7 @@ func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKe
 		switch {
 		case p == target || it.deleteCertainlyRead(p, target):
 			return visited, true
-		case p < target || it.visited[p] == it.walkID || it.notCovered[at]:
+		case p < target || it.visited[p] == it.walkID || it.notCertainlyCovered[at]:
 			continue
 		}
 		it.visited[p] = it.walkID
@@ -146,12 +146,12 @@ func (it *Item) certainlyCovers(from, target int, visited []coverKey) ([]coverKe
 // deleteCertainlyRead reports whether write p is a delete without a causal context, and the read
 // that the server performed for it certainly returned write q or a successor.
 func (it *Item) deleteCertainlyRead(p, q int) bool {
-	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && Before(it.Writes[q].Op, it.Writes[p].Op)
+	return it.readsBeforeWrite(p) && it.seenByQuorum(q) && HappensBefore(it.Writes[q].Op, it.Writes[p].Op)
 }
 
 // readsBeforeWrite reports whether the server performed a strict quorum read before write p.
 func (it *Item) readsBeforeWrite(p int) bool {
-	return it.Writes[p].Op.CoversAll && it.Writes[p].Op.Strict
+	return it.Writes[p].Op.DeletesAllVersions && it.Writes[p].Op.Strict
 }
 
 // CertainCoverage tracks which writes are certainly covered (superseded) by a growing set of
@@ -180,15 +180,15 @@ func (m *CertainCoverage) CoveredBy(p int) (by int, covered bool) {
 
 // Add marks all writes that e certainly covers, excluding e itself.
 func (m *CertainCoverage) Add(e int) {
-	stack := m.cover(nil, e, e)
+	stack := m.markDirectlyCovered(nil, e, e)
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
-		stack = m.cover(stack[:len(stack)-1], p, e)
+		stack = m.markDirectlyCovered(stack[:len(stack)-1], p, e)
 	}
 }
 
-// cover marks the writes that p directly covers as covered by e, and pushes newly marked ones.
-func (m *CertainCoverage) cover(stack []int, p, e int) []int {
+// markDirectlyCovered marks the writes that p directly covers as covered by e, and pushes newly marked ones.
+func (m *CertainCoverage) markDirectlyCovered(stack []int, p, e int) []int {
 	mark := func(q int) {
 		if m.coveredBy[q] < 0 {
 			m.coveredBy[q] = e

@@ -40,15 +40,15 @@ func (it *Item) withoutDuplicates(versions []history.Version, read *history.Op) 
 	if len(versions) < 2 {
 		return versions
 	}
-	shown := it.Indexes(versions)
+	present := it.WriteIndexes(versions)
 	return slices.DeleteFunc(slices.Clone(versions), func(v history.Version) bool {
-		p, known := it.Find(v.Write)
+		p, known := it.WriteIndex(v.Write)
 		evictor := p + minRetainedRequestIDs
 		if !known || len(it.Writes[p].Dots) < 2 || evictor >= len(it.Writes) ||
-			read != nil && Before(read, it.Writes[evictor].Op) {
+			read != nil && HappensBefore(read, it.Writes[evictor].Op) {
 			return false
 		}
-		return slices.ContainsFunc(shown, func(q int) bool {
+		return slices.ContainsFunc(present, func(q int) bool {
 			_, covers := it.FindCovered([]int{p, q})
 			return q > p && covers
 		})

@@ -51,7 +51,7 @@ type Item struct {
 	Refused []*history.Op
 	// Reads holds the successful reads, ordered by start time.
 	Reads []*history.Op
-	Final *history.Final // nil if the final state was not recorded
+	Final *history.FinalState // nil if the final state was not recorded
 
 	indexByID       map[history.WriteID]int
 	hasMemoryWrites bool // the bucket has writes that were acknowledged before fsync
@@ -63,25 +63,25 @@ type Item struct {
 	quorumWrites []int
 	// maxCoverLimit[p] is the highest coverLimit among the writes up to index p that certainly took
 	// effect.
-	maxCoverLimit []time.Duration
-	walkID        int               // identifies the current graph traversal
-	visited       []int             // for each write, the last traversal that visited it
-	notCovered    map[coverKey]bool // caches negative results of certainlyCovers
-	cannotCover   map[coverKey]bool // caches negative results of mayCover
+	maxCoverLimit       []time.Duration
+	walkID              int               // identifies the current graph traversal
+	visited             []int             // for each write, the last traversal that visited it
+	notCertainlyCovered map[coverKey]bool // caches negative results of certainlyCovers
+	cannotCover         map[coverKey]bool // caches negative results of mayCover
 }
 
 // MaxViolations is the number of violations after which a checker may skip the rest of an item. One
 // violation usually recurs in every later read.
 const MaxViolations = 10
 
-// All splits a history into items, sorted by key. It includes items that appear only in Finals.
-func All(run *history.Run) []*Item {
+// SplitByKey splits a history into items, sorted by key. It includes items that appear only in Finals.
+func SplitByKey(run *history.Run) []*Item {
 	items := map[history.Key]*Item{}
 	getItem := func(k history.Key) *Item {
 		if items[k] == nil {
 			items[k] = &Item{
 				Key: k, Bucket: run.Buckets[k.Bucket], Run: run, indexByID: map[history.WriteID]int{},
-				notCovered: map[coverKey]bool{}, cannotCover: map[coverKey]bool{},
+				notCertainlyCovered: map[coverKey]bool{}, cannotCover: map[coverKey]bool{},
 			}
 		}
 		return items[k]
@@ -100,7 +100,7 @@ func All(run *history.Run) []*Item {
 		default:
 			it.Writes = append(it.Writes, Write{Op: op})
 		}
-		memory[op.Key.Bucket] = memory[op.Key.Bucket] || op.Memory
+		memory[op.Key.Bucket] = memory[op.Key.Bucket] || op.MemoryDurability
 	}
 	for i := range run.Finals {
 		getItem(run.Finals[i].Key).Final = &run.Finals[i]
@@ -142,7 +142,7 @@ func (it *Item) buildIndexes() {
 		}
 	})
 	for p := range it.Writes {
-		it.resolveSaw(p)
+		it.resolveSeenWrites(p)
 	}
 	it.visited = make([]int, len(it.Writes))
 	it.indexDeletes()
@@ -155,11 +155,11 @@ func (it *Item) addDot(p int, d causal.Dot) {
 	}
 }
 
-// resolveSaw converts the write IDs in the Saw list of write p to indexes. A causal context can
+// resolveSeenWrites converts the write IDs in the Saw list of write p to indexes. A causal context can
 // refer only to writes that began earlier.
-func (it *Item) resolveSaw(p int) {
+func (it *Item) resolveSeenWrites(p int) {
 	w := &it.Writes[p]
-	for _, id := range w.Op.Saw {
+	for _, id := range w.Op.ContextWrites {
 		if q, ok := it.indexByID[id]; ok && q < p {
 			w.Saw = append(w.Saw, q)
 		}
@@ -190,7 +190,7 @@ func (it *Item) indexDeletes() {
 func (it *Item) coverLimit(p int) time.Duration {
 	op := it.Writes[p].Op
 	switch {
-	case !op.CoversAll:
+	case !op.DeletesAllVersions:
 		return -1
 	case op.Outcome == history.Done:
 		return op.End
@@ -199,14 +199,14 @@ func (it *Item) coverLimit(p int) time.Duration {
 	}
 }
 
-// Find returns the index of the write with the given ID.
-func (it *Item) Find(id history.WriteID) (int, bool) {
+// WriteIndex returns the index of the write with the given ID.
+func (it *Item) WriteIndex(id history.WriteID) (int, bool) {
 	p, ok := it.indexByID[id]
 	return p, ok
 }
 
-// Indexes returns the indexes of the writes that created versions, skipping unrecorded writes.
-func (it *Item) Indexes(versions []history.Version) (out []int) {
+// WriteIndexes returns the indexes of the writes that created versions, skipping unrecorded writes.
+func (it *Item) WriteIndexes(versions []history.Version) (out []int) {
 	for _, v := range versions {
 		if p, ok := it.indexByID[v.Write]; ok {
 			out = append(out, p)
@@ -236,9 +236,9 @@ func (it *Item) ForEachVersion(visit func(v history.Version, read *history.Op)) 
 	}
 }
 
-// Before reports whether a ended before b began. If the two times are equal, only operations of the
+// HappensBefore reports whether a ended before b began. If the two times are equal, only operations of the
 // same session are ordered.
-func Before(a, b *history.Op) bool {
+func HappensBefore(a, b *history.Op) bool {
 	return a.End < b.Start || a.End == b.Start && a.Session == b.Session && a.Index < b.Index
 }
 
@@ -286,7 +286,7 @@ func (it *Item) belowGCThreshold(p int) bool {
 // observed, and no crash, disk loss or tombstone GC excuses its absence.
 func (it *Item) MustSurvive(p int) bool {
 	w := &it.Writes[p]
-	if w.Op.Memory && it.Run.Crashes > 0 || it.MayBePurged(p) {
+	if w.Op.MemoryDurability && it.Run.Crashes > 0 || it.MayBePurged(p) {
 		return false
 	}
 	if w.Op.Outcome == history.Done && (it.Run.DisksLost == 0 || w.Op.Acks > it.Run.DisksLost) {
@@ -297,7 +297,7 @@ func (it *Item) MustSurvive(p int) bool {
 
 // ObservedIsDurable reports whether observing write p in a read implies that p is durable.
 func (it *Item) ObservedIsDurable(p int) bool {
-	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.hasMemoryWrites || it.Writes[p].Op.Memory))
+	return it.Run.DisksLost == 0 && !(it.Run.Crashes > 0 && (it.hasMemoryWrites || it.Writes[p].Op.MemoryDurability))
 }
 
 // hedgeDelay is the duration after which a single attempt of a write may have reached a second

@@ -14,7 +14,7 @@ import (
 type oracle struct {
 	it *item.Item
 	// Entry [a][b] holds if write a may, or certainly does, cover (supersede) write b.
-	may, must relation
+	mayCover, mustCover relation
 }
 
 type relation [][]bool
@@ -56,65 +56,65 @@ func (r relation) compose(o relation) relation {
 func newOracle(it *item.Item) *oracle {
 	n := len(it.Writes)
 	op := func(p int) *history.Op { return it.Writes[p].Op }
-	saw := func(a, b int) bool { return slices.Contains(op(a).Saw, op(b).Write) }
+	saw := func(a, b int) bool { return slices.Contains(op(a).ContextWrites, op(b).Write) }
 	context := newRelation(n, func(a, b int) bool { return a == b || saw(a, b) }).transitiveClosure()
 	// A delete without a context may cover any write that started before the delete ended. A write
 	// that it covers through another such delete also started before then.
 	unseen := newRelation(n, func(a, b int) bool {
-		return a == b || op(a).CoversAll && (op(a).Outcome == history.Unknown || op(b).Start <= op(a).End)
+		return a == b || op(a).DeletesAllVersions && (op(a).Outcome == history.Unknown || op(b).Start <= op(a).End)
 	})
 	return &oracle{
-		it: it, may: context.compose(unseen).compose(context),
-		must: newRelation(n, func(a, b int) bool {
-			return saw(a, b) || op(a).CoversAll && op(b).Outcome == history.Done && op(b).End < op(a).Start
+		it: it, mayCover: context.compose(unseen).compose(context),
+		mustCover: newRelation(n, func(a, b int) bool {
+			return saw(a, b) || op(a).DeletesAllVersions && op(b).Outcome == history.Done && op(b).End < op(a).Start
 		}).transitiveClosure(),
 	}
 }
 
 func (o *oracle) missing(from, wanted []int) (out []int) {
 	for _, p := range wanted {
-		if !slices.ContainsFunc(from, func(q int) bool { return o.may[q][p] }) {
+		if !slices.ContainsFunc(from, func(q int) bool { return o.mayCover[q][p] }) {
 			out = append(out, p)
 		}
 	}
 	return out
 }
 
-func pick(rng *rand.Rand, n, most int) []int {
-	all := rng.Perm(n)[:min(n, 1+rng.IntN(most))]
+func randomIndexes(rng *rand.Rand, n, maxCount int) []int {
+	all := rng.Perm(n)[:min(n, 1+rng.IntN(maxCount))]
 	slices.Sort(all)
 	return all
 }
 
-func TestAgainstOracle(t *testing.T) {
-	questions, yes := 0, 0
+func TestCoverageAgainstOracle(t *testing.T) {
+	queries, withMissing := 0, 0
 	for seed := range uint64(12) {
-		for _, it := range item.All(historytest.Random(seed, history.Siblings, 300)) {
+		for _, it := range item.SplitByKey(historytest.Random(seed, history.Siblings, 300)) {
 			if len(it.Writes) == 0 {
 				continue
 			}
 			o := newOracle(it)
 			rng := rand.New(rand.NewPCG(seed, 2))
 			for range 200 {
-				from, wanted := pick(rng, len(it.Writes), 3), pick(rng, len(it.Writes), 5)
+				from, wanted := randomIndexes(rng, len(it.Writes), 3), randomIndexes(rng, len(it.Writes), 5)
 				got, want := it.Missing(from, wanted), o.missing(from, wanted)
 				if !slices.Equal(got, want) {
 					t.Fatalf("seed %d, %v: Missing(%v, %v) = %v, want %v", seed, it.Key, from, wanted, got, want)
 				}
-				questions++
+				queries++
 				if len(got) > 0 {
-					yes++
+					withMissing++
 				}
 				p, found := it.FindCovered(from)
 				wantFound := slices.ContainsFunc(from, func(a int) bool {
-					return slices.ContainsFunc(from, func(b int) bool { return o.must[a][b] })
+					return slices.ContainsFunc(from, func(b int) bool { return o.mustCover[a][b] })
 				})
 				// FindCovered may miss a version that is covered only through a delete without a
 				// context.
-				if found && !slices.ContainsFunc(from, func(a int) bool { return o.must[a][p] }) {
+				if found && !slices.ContainsFunc(from, func(a int) bool { return o.mustCover[a][p] }) {
 					t.Fatalf("seed %d, %v: FindCovered(%v) = %d", seed, it.Key, from, p)
 				}
-				if !found && wantFound && !slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.CoversAll }) {
+				if !found && wantFound && !slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.DeletesAllVersions }) {
 					t.Fatalf("seed %d, %v: FindCovered(%v) finds nothing", seed, it.Key, from)
 				}
 			}
@@ -122,28 +122,28 @@ func TestAgainstOracle(t *testing.T) {
 			for p := range all {
 				all[p] = p
 			}
-			from := pick(rng, len(all), 3)
+			from := randomIndexes(rng, len(all), 3)
 			if got, want := it.Missing(from, all), o.missing(from, all); !slices.Equal(got, want) {
 				t.Fatalf("seed %d, %v: Missing(%v, all) = %v, want %v", seed, it.Key, from, got, want)
 			}
 			checkCertainCoverage(t, it, o, rng)
 		}
 	}
-	if yes < questions/10 || yes > questions*9/10 {
-		t.Errorf("%d of %d queries found missing writes: the sample is too skewed", yes, questions)
+	if withMissing < queries/10 || withMissing > queries*9/10 {
+		t.Errorf("%d of %d queries found missing writes: the sample is too skewed", withMissing, queries)
 	}
 }
 
 // checkCertainCoverage checks the CertainCoverage of a random set of writes against the oracle.
 func checkCertainCoverage(t *testing.T, it *item.Item, o *oracle, rng *rand.Rand) {
 	t.Helper()
-	m, added := it.NewCertainCoverage(), pick(rng, len(it.Writes), 4)
+	m, added := it.NewCertainCoverage(), randomIndexes(rng, len(it.Writes), 4)
 	for _, p := range added {
 		m.Add(p)
 	}
 	for p := range it.Writes {
 		_, covered := m.CoveredBy(p)
-		if want := slices.ContainsFunc(added, func(a int) bool { return o.must[a][p] }); covered != want {
+		if want := slices.ContainsFunc(added, func(a int) bool { return o.mustCover[a][p] }); covered != want {
 			t.Fatalf("%v: write %d, after %v were added: covered %t, want %t", it.Key, p, added, covered, want)
 		}
 	}

@@ -65,7 +65,7 @@ func (g *ReadGroup) MustSeeResultOf(earlier *history.Op) bool {
 	if !earlier.Strict || g.it.minOwnersAfterRead(earlier.Quorum)+g.R <= g.it.Bucket.N {
 		return false
 	}
-	r, w := g.it.Bucket.Defaults()
+	r, w := g.it.Bucket.DefaultQuorums()
 	survives := earlier.Quorum >= r && g.it.minOwnersAfterRead(earlier.Quorum) >= min(w, g.it.minOwnersAfterRead(r))
 	return survives || earlier.Start > g.staleCutoff
 }
@@ -82,7 +82,7 @@ func (it *Item) intersectsReadQuorum(p, r int) bool {
 func (it *Item) minOwnersAfterRead(r int) int { return min(r, it.Bucket.N-r+1) }
 
 func (it *Item) belowDefaultW(write *history.Op) bool {
-	_, w := it.Bucket.Defaults()
+	_, w := it.Bucket.DefaultQuorums()
 	return write.Quorum < w
 }
 
@@ -90,7 +90,7 @@ func (it *Item) belowDefaultW(write *history.Op) bool {
 // default write quorum. The second case counts too, because committing a topology change waits only
 // for a default write quorum of the new owners.
 func (it *Item) belowDefaultR(r int) bool {
-	defaultR, defaultW := it.Bucket.Defaults()
+	defaultR, defaultW := it.Bucket.DefaultQuorums()
 	return r < defaultR || r+defaultW <= it.Bucket.N
 }
 
@@ -104,13 +104,13 @@ func (it *Item) hasNoFreshnessGuarantee(read *history.Op) bool {
 // because the item changed owners, or noCutoff. See ReadGroup.
 func (it *Item) staleCutoff(read *history.Op) time.Duration {
 	cutoff := noCutoff
-	if _, w := it.Bucket.Defaults(); read.Quorum+w-1 <= it.Bucket.N {
+	if _, w := it.Bucket.DefaultQuorums(); read.Quorum+w-1 <= it.Bucket.N {
 		// No write below the default W intersects this read anyway, so a cutoff would only split
 		// the group needlessly.
 		return cutoff
 	}
 	for _, c := range it.ownerChanges {
-		if read.End >= c.Start && read.Start <= c.Drained {
+		if read.End >= c.Start && read.Start <= c.HintsDrainedAt {
 			cutoff = max(cutoff, c.Streamed)
 		}
 	}
@@ -133,8 +133,8 @@ func ownerChanges(run *history.Run) func(history.Key) []history.OwnerChange {
 		changes[key] = append(changes[key], c)
 	}
 	return func(key history.Key) []history.OwnerChange {
-		if run.Moves {
-			return []history.OwnerChange{{Streamed: history.Never, Drained: history.Never}}
+		if run.HasUntimedRebalance {
+			return []history.OwnerChange{{Streamed: history.Never, HintsDrainedAt: history.Never}}
 		}
 		return changes[history.Key{Bucket: key.Bucket, Partition: key.Partition}]
 	}

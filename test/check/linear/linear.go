@@ -31,7 +31,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "linear"
+const checkerName = "linear"
 
 // Timeout bounds the search in one segment of one register. It has no effect in a testing/synctest
 // bubble, where time does not advance during the search.
@@ -47,7 +47,7 @@ func Check(run *history.Run) []history.Violation {
 func CheckWithTimeout(
 	run *history.Run, timeout time.Duration,
 ) (violations []history.Violation, undecided []history.Key) {
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		if it.Bucket.Policy == history.Linear {
 			found, decided := checkLinearizable(it)
 			if violations = append(violations, found...); !decided {
@@ -58,16 +58,16 @@ func CheckWithTimeout(
 		if run.DisksLost > 0 || !strings.HasPrefix(it.Key.Partition, "register") || run.Crashes > 0 && it.HasMemoryWrites() {
 			continue
 		}
-		open := false
+		timedOut := false
 		for _, s := range segments(it) {
 			switch s.check(timeout) {
 			case porcupine.Illegal:
 				violations = append(violations, s.violation(it, timeout))
 			case porcupine.Unknown:
-				open = true
+				timedOut = true
 			}
 		}
-		if open {
+		if timedOut {
 			undecided = append(undecided, it.Key)
 		}
 	}
@@ -78,11 +78,11 @@ func CheckWithTimeout(
 // and of a read that returned nothing.
 const noVersion = -1
 
-// step is a write or a read in the sequential model of a segment. Each write has a rank, which is
+// segmentOp is a write or a read in the sequential model of a segment. Each write has a rank, which is
 // its position in causal or dot order. The model is a max-register: it keeps the highest rank
 // written.
-type step struct {
-	write       bool
+type segmentOp struct {
+	isWrite     bool
 	rank        int // rank written or read
 	hasSiblings bool
 	start, end  time.Duration
@@ -96,7 +96,7 @@ type segment struct {
 	readQuorum  int
 	initialRank int
 	isTombstone func(rank int) bool
-	steps       []step
+	steps       []segmentOp
 }
 
 // segments returns the checkable segments of each read group.
@@ -115,29 +115,29 @@ func segments(it *item.Item) (out []*segment) {
 	return out
 }
 
-// boundOpenWrites shrinks the search space without changing the result. It handles open-ended
+// boundOpenEndedWrites shrinks the search space without changing the result. It handles open-ended
 // writes, which may take effect at any time after their start. Those that no read observed are
 // dropped, unless they are deletes. The others get an end time: the time at which an equal or
 // higher rank is known to be present, because they can have no effect after that.
-func (s *segment) boundOpenWrites() {
-	shown := map[int]bool{}
+func (s *segment) boundOpenEndedWrites() {
+	observed := map[int]bool{}
 	// closed holds the steps that have an end time, sorted by descending rank. Each end is then
 	// lowered to the earliest end of any step before it in the list.
-	var closed []step
+	var closed []segmentOp
 	for _, st := range s.steps {
-		if !st.write {
-			shown[st.rank] = true
+		if !st.isWrite {
+			observed[st.rank] = true
 		}
 		if st.end != never {
 			closed = append(closed, st)
 		}
 	}
-	slices.SortFunc(closed, func(a, b step) int { return b.rank - a.rank })
+	slices.SortFunc(closed, func(a, b segmentOp) int { return b.rank - a.rank })
 	for i := 1; i < len(closed); i++ {
 		closed[i].end = min(closed[i].end, closed[i-1].end)
 	}
-	s.steps = slices.DeleteFunc(s.steps, func(st step) bool {
-		return st.end == never && !shown[st.rank] && !s.isTombstone(st.rank)
+	s.steps = slices.DeleteFunc(s.steps, func(st segmentOp) bool {
+		return st.end == never && !observed[st.rank] && !s.isTombstone(st.rank)
 	})
 	for i := range s.steps {
 		st := &s.steps[i]
@@ -157,19 +157,19 @@ func (s *segment) checkUntil(end, timeout time.Duration) porcupine.CheckResult {
 	var ops []porcupine.Operation
 	for i := range s.steps {
 		st := &s.steps[i]
-		if st.end <= end || st.write {
+		if st.end <= end || st.isWrite {
 			ops = append(ops, porcupine.Operation{ClientId: i, Input: st, Call: int64(st.start), Return: int64(st.end)})
 		}
 	}
 	return porcupine.CheckOperationsTimeout(porcupine.Model{
 		Init: func() any { return s.initialRank },
-		Step: func(state, input, _ any) (bool, any) { return s.applyStep(state.(int), input.(*step)) },
+		Step: func(state, input, _ any) (bool, any) { return s.applyStep(state.(int), input.(*segmentOp)) },
 	}, ops, timeout)
 }
 
-func (s *segment) applyStep(state int, st *step) (bool, any) {
+func (s *segment) applyStep(state int, st *segmentOp) (bool, any) {
 	switch {
-	case st.write:
+	case st.isWrite:
 		return true, max(state, st.rank)
 	case st.hasSiblings:
 		return false, state
@@ -182,20 +182,20 @@ func (s *segment) applyStep(state int, st *step) (bool, any) {
 
 // violation reports the first read that makes the segment non-linearizable.
 func (s *segment) violation(it *item.Item, timeout time.Duration) history.Violation {
-	var reads []*step
+	var reads []*segmentOp
 	for i := range s.steps {
-		if !s.steps[i].write {
+		if !s.steps[i].isWrite {
 			reads = append(reads, &s.steps[i])
 		}
 	}
-	slices.SortFunc(reads, func(a, b *step) int { return int(a.end - b.end) })
+	slices.SortFunc(reads, func(a, b *segmentOp) int { return int(a.end - b.end) })
 	at := sort.Search(len(reads), func(i int) bool { return s.checkUntil(reads[i].end, timeout) == porcupine.Illegal })
 	op := reads[min(at, len(reads)-1)].op
-	var shown []string
+	var observed []string
 	for _, v := range op.Versions {
-		shown = append(shown, fmt.Sprintf("%s (%q)", v.Write, v.Value))
+		observed = append(observed, fmt.Sprintf("%s (%q)", v.Write, v.Value))
 	}
-	return history.Violation{Checker: name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
+	return history.Violation{Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(
 		"not linearizable: no order of the writes and earlier reads at R=%d lets this read return %v",
-		s.readQuorum, shown)}
+		s.readQuorum, observed)}
 }

@@ -19,7 +19,7 @@ func checkAsRegister(run *history.Run) []history.Violation {
 }
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, checkAsRegister, []historytest.Case{
+	historytest.RunCases(t, checkAsRegister, []historytest.Case{
 		{Name: "in order", Build: func(s *historytest.Builder) { s.Read(); s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
 		{Name: "reads concurrent with a write", Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -59,7 +59,7 @@ func TestCheck(t *testing.T) {
 			s.Read().Quorum = 1
 		}},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.Read() },
+		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.Read() },
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "highest dot", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -143,7 +143,7 @@ func TestManyUnknownOutcomes(t *testing.T) {
 				s.Read(fmt.Sprintf("w%d", i))
 			}
 		}
-		run := s.Run()
+		run := s.History()
 		for i := range run.Ops {
 			run.Ops[i].Key.Partition = "register"
 		}
@@ -154,13 +154,13 @@ func TestManyUnknownOutcomes(t *testing.T) {
 	}
 }
 
-func TestUndecided(t *testing.T) {
+func TestSearchTimeoutIsUndecided(t *testing.T) {
 	s := historytest.New(history.LWW)
 	for i := range 2000 { // all concurrent, so the search cannot finish in a nanosecond
 		s.Put(fmt.Sprintf("w%d", i)).End += time.Hour
 		s.Read(fmt.Sprintf("w%d", i)).Start = 0
 	}
-	run := s.Run()
+	run := s.History()
 	for i := range run.Ops {
 		run.Ops[i].Key.Partition = "register"
 	}

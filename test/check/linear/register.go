@@ -27,19 +27,19 @@ import (
 // reveals which increments have taken effect.
 
 const (
-	// maxOps limits the check to the first operations of an item.
-	maxOps = 2000
-	// maxSteps bounds the search. A timeout would not work in a testing/synctest bubble, where time
+	// maxCheckedOps limits the check to the first operations of an item.
+	maxCheckedOps = 2000
+	// maxSearchSteps bounds the search. A timeout would not work in a testing/synctest bubble, where time
 	// does not advance during computation.
-	maxSteps = 300_000
+	maxSearchSteps = 300_000
 )
 
 // register is the state of an item in the sequential model.
 type register struct {
-	lastWrite int // index of the last write, or noVersion
-	deleted   bool
-	sum       int64
-	dot       causal.Dot // highest dot so far
+	lastWrite    int // index of the last write, or noVersion
+	deleted      bool
+	counterValue int64
+	dot          causal.Dot // highest dot so far
 }
 
 // registerOp is one operation on the sequential model, with its observed result.
@@ -59,11 +59,11 @@ type registerOp struct {
 	value         string
 }
 
-// checkLinearizable checks one item. decided is false if the search exceeded maxSteps.
+// checkLinearizable checks one item. decided is false if the search exceeded maxSearchSteps.
 func checkLinearizable(it *item.Item) (out []history.Violation, decided bool) {
 	violated := func(op *history.Op, format string, args ...any) {
 		out = append(out, history.Violation{
-			Checker: name, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(format, args...),
+			Checker: checkerName, Key: it.Key, Op: op.Index, Message: fmt.Sprintf(format, args...),
 		})
 	}
 	for p := range it.Writes {
@@ -84,7 +84,7 @@ func checkLinearizable(it *item.Item) (out []history.Violation, decided bool) {
 	if len(ends) == 0 || l.linearizable(ends[len(ends)-1]) {
 		return out, l.stepsLeft > 0
 	}
-	at := sort.Search(len(ends), func(i int) bool { l.stepsLeft = maxSteps; return !l.linearizable(ends[i]) })
+	at := sort.Search(len(ends), func(i int) bool { l.stepsLeft = maxSearchSteps; return !l.linearizable(ends[i]) })
 	for _, s := range l.modelOps(ends[min(at, len(ends)-1)]) {
 		if s.op.End == ends[at] {
 			violated(s.op, "not linearizable: no order is consistent with this and all earlier results: %s", s)
@@ -104,16 +104,16 @@ func checkRetries(op *history.Op, violated func(*history.Op, string, ...any)) {
 	}
 }
 
-// search is the search for a linearization of one item's operations.
-type search struct {
+// linearizationSearch is the search for a linearization of one item's operations.
+type linearizationSearch struct {
 	it        *item.Item
 	reads     []*history.Op
 	stepsLeft int // remaining budget of model steps
 }
 
 // newSearch returns a search that includes the final read as the last operation.
-func newSearch(it *item.Item) *search {
-	l := &search{it: it, reads: it.Reads, stepsLeft: maxSteps}
+func newSearch(it *item.Item) *linearizationSearch {
+	l := &linearizationSearch{it: it, reads: it.Reads, stepsLeft: maxSearchSteps}
 	if it.Final == nil {
 		return l
 	}
@@ -129,8 +129,8 @@ func newSearch(it *item.Item) *search {
 	return l
 }
 
-// responseTimes returns the first maxOps response times, in ascending order.
-func (l *search) responseTimes() (out []time.Duration) {
+// responseTimes returns the first maxCheckedOps response times, in ascending order.
+func (l *linearizationSearch) responseTimes() (out []time.Duration) {
 	add := func(op *history.Op) { out = append(out, op.End) }
 	for _, r := range l.reads {
 		add(r)
@@ -146,12 +146,12 @@ func (l *search) responseTimes() (out []time.Duration) {
 		}
 	}
 	slices.Sort(out)
-	return out[:min(len(out), maxOps)]
+	return out[:min(len(out), maxCheckedOps)]
 }
 
 // linearizable reports whether the operations completed by until have a linearization. It also
 // returns true if the search runs out of steps.
-func (l *search) linearizable(until time.Duration) bool {
+func (l *linearizationSearch) linearizable(until time.Duration) bool {
 	var ops []porcupine.Operation
 	for i, s := range l.modelOps(until) {
 		end := s.op.End
@@ -172,7 +172,7 @@ func (l *search) linearizable(until time.Duration) bool {
 }
 
 // modelOps returns the model operations for the prefix of the history that ends at until.
-func (l *search) modelOps(until time.Duration) (out []*registerOp) {
+func (l *linearizationSearch) modelOps(until time.Duration) (out []*registerOp) {
 	answered := func(op *history.Op) bool { return op.End <= until }
 	for _, r := range l.reads {
 		if answered(r) {
@@ -191,23 +191,23 @@ func (l *search) modelOps(until time.Duration) (out []*registerOp) {
 		}
 	}
 	seen := l.firstObserved(out, until)
-	hidden := never // earliest start of a write that may have taken effect unobserved
+	firstUnobserved := never // earliest start of a write that may have taken effect unobserved
 	for p := range l.it.Writes {
 		w := &l.it.Writes[p]
 		s := l.newWriteOp(w.Op, p)
-		at, shown := seen[p]
+		at, observed := seen[p]
 		switch {
 		case w.Op.Start > until:
 			continue
 		case w.Op.Outcome == history.Done && answered(w.Op):
-		case shown:
+		case observed:
 			op := *w.Op
 			op.End, op.Value = max(at, op.Start), "" // it took effect before it was observed
 			s.op = &op
 		case w.Op.Kind == history.Delete:
-			s.outcomeUnknown, hidden = true, min(hidden, w.Op.Start)
+			s.outcomeUnknown, firstUnobserved = true, min(firstUnobserved, w.Op.Start)
 		default:
-			hidden = min(hidden, w.Op.Start)
+			firstUnobserved = min(firstUnobserved, w.Op.Start)
 			continue
 		}
 		if len(w.Dots) > 0 {
@@ -217,12 +217,12 @@ func (l *search) modelOps(until time.Duration) (out []*registerOp) {
 	}
 	// Drop failed conditional writes whose response omitted the current version, if an unobserved
 	// write may have caused the failure.
-	return slices.DeleteFunc(out, func(s *registerOp) bool { return s.op.VersionsOmitted && s.op.End >= hidden })
+	return slices.DeleteFunc(out, func(s *registerOp) bool { return s.op.VersionsOmitted && s.op.End >= firstUnobserved })
 }
 
-func (l *search) newWriteOp(op *history.Op, writeIndex int) *registerOp {
+func (l *linearizationSearch) newWriteOp(op *history.Op, writeIndex int) *registerOp {
 	s := &registerOp{op: op, writeIndex: writeIndex, expectedWrite: noVersion}
-	if p, ok := l.it.Find(op.If.LastWrite); ok {
+	if p, ok := l.it.WriteIndex(op.If.LastWrite); ok {
 		s.expectedWrite = p
 	}
 	return s
@@ -231,14 +231,14 @@ func (l *search) newWriteOp(op *history.Op, writeIndex int) *registerOp {
 func (s *registerOp) setResult(it *item.Item, versions []history.Version) {
 	s.hasResult, s.observedWrite = true, noVersion
 	for _, v := range versions {
-		if p, ok := it.Find(v.Write); ok { // package phantom reports unrecorded writes
+		if p, ok := it.WriteIndex(v.Write); ok { // package phantom reports unrecorded writes
 			s.observedWrite, s.value = p, v.Value
 		}
 	}
 }
 
 // firstObserved maps each observed write's index to the time of its first observation.
-func (l *search) firstObserved(ops []*registerOp, until time.Duration) map[int]time.Duration {
+func (l *linearizationSearch) firstObserved(ops []*registerOp, until time.Duration) map[int]time.Duration {
 	out := map[int]time.Duration{}
 	note := func(p int, at time.Duration) {
 		if first, known := out[p]; !known || at < first {
@@ -269,8 +269,8 @@ func (l *search) firstObserved(ops []*registerOp, until time.Duration) map[int]t
 		if op.Kind == history.Add {
 			add(op.Value, op.End)
 		}
-		if is, ok := l.it.Find(op.If.LastWrite); ok { // a satisfied condition observes the write
-			note(is, op.End)
+		if expected, ok := l.it.WriteIndex(op.If.LastWrite); ok { // a satisfied condition observes the write
+			note(expected, op.End)
 		}
 	}
 	for p := range l.it.Writes {
@@ -295,11 +295,11 @@ func (s *registerOp) apply(r register) (register, bool) {
 	case s.dot != (causal.Dot{}) && s.dot.Compare(r.dot) <= 0:
 		return r, false
 	}
-	r.lastWrite, r.deleted, r.sum = s.writeIndex, s.op.Kind == history.Delete, r.sum+s.op.Amount
+	r.lastWrite, r.deleted, r.counterValue = s.writeIndex, s.op.Kind == history.Delete, r.counterValue+s.op.Amount
 	if s.dot != (causal.Dot{}) {
 		r.dot = s.dot
 	}
-	return r, s.op.Kind != history.Add || s.op.Value == "" || s.op.Value == strconv.FormatInt(r.sum, 10)
+	return r, s.op.Kind != history.Add || s.op.Value == "" || s.op.Value == strconv.FormatInt(r.counterValue, 10)
 }
 
 // matchesResult reports whether the observed result equals state r.
@@ -307,17 +307,17 @@ func (s *registerOp) matchesResult(r register) bool {
 	if s.observedWrite == noVersion {
 		return r.lastWrite == noVersion || r.deleted
 	}
-	return r.lastWrite == s.observedWrite && (r.sum == 0 || s.value == strconv.FormatInt(r.sum, 10))
+	return r.lastWrite == s.observedWrite && (r.counterValue == 0 || s.value == strconv.FormatInt(r.counterValue, 10))
 }
 
 func (s *registerOp) conditionHolds(r register) bool {
-	switch is := s.op.If; {
-	case is.Absent:
+	switch cond := s.op.If; {
+	case cond.Absent:
 		return r.lastWrite == noVersion || r.deleted
-	case is.LastWrite != "":
+	case cond.LastWrite != "":
 		return r.lastWrite == s.expectedWrite
 	default:
-		return is.AtLeast == 0 || r.sum >= is.AtLeast
+		return cond.AtLeast == 0 || r.counterValue >= cond.AtLeast
 	}
 }
 

@@ -26,7 +26,7 @@ func segmentsByContext(it *item.Item, g *item.ReadGroup) (out []*segment) {
 			return
 		}
 		current.addReads(it, g, from, to)
-		current.boundOpenWrites()
+		current.boundOpenEndedWrites()
 		out, current = append(out, current), nil
 	}
 	covered := it.NewCertainCoverage()
@@ -55,7 +55,7 @@ func segmentsByContext(it *item.Item, g *item.ReadGroup) (out []*segment) {
 }
 
 func (s *segment) addWrite(it *item.Item, p, rank int, start time.Duration, acknowledged bool) {
-	st := step{write: true, rank: rank, start: start, end: never, op: it.Writes[p].Op}
+	st := segmentOp{isWrite: true, rank: rank, start: start, end: never, op: it.Writes[p].Op}
 	if acknowledged {
 		st.end = st.op.End
 	}
@@ -68,13 +68,13 @@ func (s *segment) addReads(it *item.Item, g *item.ReadGroup, from, to time.Durat
 		if op.Start <= from || op.End >= to {
 			continue
 		}
-		places := it.Indexes(op.Versions)
-		if len(places) != len(op.Versions) {
+		indexes := it.WriteIndexes(op.Versions)
+		if len(indexes) != len(op.Versions) {
 			continue // package phantom reports unrecorded writes
 		}
-		st := step{rank: noVersion, hasSiblings: len(places) > 1, start: op.Start, end: op.End, op: op}
-		if len(places) > 0 {
-			st.rank = slices.Max(places)
+		st := segmentOp{rank: noVersion, hasSiblings: len(indexes) > 1, start: op.Start, end: op.End, op: op}
+		if len(indexes) > 0 {
+			st.rank = slices.Max(indexes)
 		}
 		s.steps = append(s.steps, st)
 	}
@@ -93,7 +93,7 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 	tombstones := make([]bool, len(dots))
 	s := &segment{readQuorum: g.R, initialRank: noVersion, isTombstone: func(rank int) bool { return tombstones[rank] }}
 	// From this time on, a tombstone with an unknown dot may exist, so empty reads are ignored.
-	hidden := never
+	unknownDeleteStart := never
 	for p := range it.Writes {
 		w := &it.Writes[p]
 		for _, d := range w.Dots {
@@ -102,14 +102,14 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 			s.addWrite(it, p, at, w.Op.Start, d == w.Op.Dot && g.MustSeeWrite(p))
 		}
 		if w.Op.Kind == history.Delete && (len(w.Dots) == 0 || it.MayHaveUnknownDot(p)) {
-			hidden = min(hidden, w.Op.Start)
+			unknownDeleteStart = min(unknownDeleteStart, w.Op.Start)
 		}
 	}
 	for _, op := range g.Reads {
-		if len(op.Versions) == 0 && op.End >= hidden {
+		if len(op.Versions) == 0 && op.End >= unknownDeleteStart {
 			continue
 		}
-		st := step{rank: noVersion, hasSiblings: len(op.Versions) > 1, start: op.Start, end: op.End, op: op}
+		st := segmentOp{rank: noVersion, hasSiblings: len(op.Versions) > 1, start: op.Start, end: op.End, op: op}
 		if len(op.Versions) > 0 {
 			at, known := rank(op.Versions[0].Dot)
 			if !known {
@@ -119,6 +119,6 @@ func segmentByDot(it *item.Item, g *item.ReadGroup) *segment {
 		}
 		s.steps = append(s.steps, st)
 	}
-	s.boundOpenWrites()
+	s.boundOpenEndedWrites()
 	return s
 }

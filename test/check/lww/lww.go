@@ -18,18 +18,18 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "lww"
+const checkerName = "lww"
 
 // Check validates the final state of each item and the dot order of all writes.
 func Check(run *history.Run) []history.Violation { return check(run, true) }
 
-// CheckFinals validates only the final state of each item. Use it for a history that omits its
+// CheckFinalStates validates only the final state of each item. Use it for a history that omits its
 // reads. The dot order cannot be checked in such a history: if two coordinators created versions
 // for one write, the lower dot may be known only from a read.
-func CheckFinals(run *history.Run) []history.Violation { return check(run, false) }
+func CheckFinalStates(run *history.Run) []history.Violation { return check(run, false) }
 
 func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		c := &checker{it: it}
 		if withDotOrder {
 			c.checkDotOrder()
@@ -37,19 +37,19 @@ func check(run *history.Run, withDotOrder bool) (out []history.Violation) {
 		if it.Bucket.Policy.SingleVersion() && it.Final != nil {
 			c.checkFinalState()
 		}
-		out = append(out, c.out...)
+		out = append(out, c.violations...)
 	}
 	return out
 }
 
 type checker struct {
-	it  *item.Item
-	out []history.Violation
+	it         *item.Item
+	violations []history.Violation
 }
 
 func (c *checker) report(op int, format string, args ...any) {
-	c.out = append(c.out, history.Violation{
-		Checker: name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
+	c.violations = append(c.violations, history.Violation{
+		Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -98,19 +98,19 @@ func (c *checker) checkFinalState() {
 	writeIndex, dot := c.newestDurableWrite()
 	c.checkFinalVersions("the final read", f.Read, writeIndex, dot,
 		len(f.Read) == 0 && (writeIndex < 0 || c.mayBeDeleted(writeIndex, dot)))
-	var first *history.Copy
+	var first *history.ReplicaState
 	for i := range f.Copies {
-		copied := &f.Copies[i]
-		if !copied.Owner {
+		replica := &f.Copies[i]
+		if !replica.Owner {
 			continue
 		}
-		c.checkFinalVersions("owner "+copied.Node, copied.Versions, writeIndex, dot, writeIndex < 0 &&
-			len(copied.Versions) == 0)
+		c.checkFinalVersions("owner "+replica.Node, replica.Versions, writeIndex, dot, writeIndex < 0 &&
+			len(replica.Versions) == 0)
 		if first == nil {
-			first = copied
+			first = replica
 		}
-		if a, b := highestDot(c.afterGC(first.Versions)), highestDot(c.afterGC(copied.Versions)); a != b {
-			c.report(-1, "owner %s has %v, but owner %s has %v", first.Node, a, copied.Node, b)
+		if a, b := highestDot(c.afterGC(first.Versions)), highestDot(c.afterGC(replica.Versions)); a != b {
+			c.report(-1, "owner %s has %v, but owner %s has %v", first.Node, a, replica.Node, b)
 		}
 	}
 }

@@ -57,7 +57,7 @@ func TestCheck(t *testing.T) {
 		{Name: "dot above the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("b") }},
 		{Name: "never written", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.SetFinalState() }},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: func(run *history.Run) { run.DisksLost = 2 }},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.SetFinalState() }, Edit: func(run *history.Run) { run.Crashes = 2 }},
+		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() }, Edit: func(run *history.Run) { run.Crashes = 2 }},
 
 		{Name: "lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: `lower than 0000000000000001@`},
 		{Name: "older write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a") }, Want: `of put b ("value b")`},
@@ -97,7 +97,7 @@ func TestCheck(t *testing.T) {
 	for i := range cases {
 		cases[i].Policy = history.LWW
 	}
-	historytest.Expect(t, lww.Check, append(cases,
+	historytest.RunCases(t, lww.Check, append(cases,
 		historytest.Case{Name: "siblings bucket may keep two versions",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a", "b") }},
 		historytest.Case{Name: "dot order in a siblings bucket", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a").Dot.HLC = 50 }, Want: "had seen a"},
@@ -105,7 +105,7 @@ func TestCheck(t *testing.T) {
 }
 
 func TestCheckFinals(t *testing.T) {
-	historytest.Expect(t, lww.CheckFinals, []historytest.Case{
+	historytest.RunCases(t, lww.CheckFinalStates, []historytest.Case{
 		{Name: "a dot below the acknowledged one that was seen", Build: func(s *historytest.Builder) {
 			s.Put("a").Dot.HLC = 900
 			s.Put("b", "a")

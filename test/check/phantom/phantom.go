@@ -14,7 +14,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "phantom"
+const checkerName = "phantom"
 
 // Check validates every version in every read and final replica.
 func Check(run *history.Run) (out []history.Violation) {
@@ -25,16 +25,16 @@ func Check(run *history.Run) (out []history.Violation) {
 			continue
 		}
 		if previous := recorded[op.Write]; previous != nil {
-			out = append(out, history.Violation{Checker: name, Key: op.Key, Op: op.Index, Message: fmt.Sprintf(
+			out = append(out, history.Violation{Checker: checkerName, Key: op.Key, Op: op.Index, Message: fmt.Sprintf(
 				"write %s is recorded twice, first as operation %d; retries must be recorded as one operation",
 				op.Write, previous.Index)})
 		}
 		recorded[op.Write] = op
 	}
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		c := &checker{it: it, writesByID: recorded, writeByDot: map[causal.Dot]history.WriteID{}}
 		c.check()
-		out = append(out, c.out...)
+		out = append(out, c.violations...)
 	}
 	return out
 }
@@ -43,12 +43,12 @@ type checker struct {
 	it         *item.Item
 	writesByID map[history.WriteID]*history.Op
 	writeByDot map[causal.Dot]history.WriteID
-	out        []history.Violation
+	violations []history.Violation
 }
 
 func (c *checker) report(op int, format string, args ...any) {
-	c.out = append(c.out, history.Violation{
-		Checker: name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
+	c.violations = append(c.violations, history.Violation{
+		Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -57,7 +57,7 @@ func (c *checker) check() {
 		if w.Op.Outcome == history.Done {
 			c.checkDot(w.Op.Write, w.Op.Dot, w.Op.Index, "its response")
 		}
-		for _, id := range w.Op.Saw {
+		for _, id := range w.Op.ContextWrites {
 			if seen := c.writesByID[id]; seen == nil || seen.Key != c.it.Key || seen.Start > w.Op.Start {
 				c.report(w.Op.Index, "context includes write %s, which had not started on this item", id)
 			}
@@ -68,8 +68,8 @@ func (c *checker) check() {
 	}
 	if f := c.it.Final; f != nil {
 		c.checkResponse(f.Read, nil, -1, "the final read")
-		for _, copied := range f.Copies {
-			c.checkResponse(copied.Versions, nil, -1, "the copy of "+copied.Node)
+		for _, replica := range f.Copies {
+			c.checkResponse(replica.Versions, nil, -1, "the copy of "+replica.Node)
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 )
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, phantom.Check, []historytest.Case{
+	historytest.RunCases(t, phantom.Check, []historytest.Case{
 		{Name: "written", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Delete("d"); s.Read(); s.SetFinalState("d") }},
 		{Name: "unknown", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Unknown; s.Read("a"); s.SetFinalState("a") }},
 		{Name: "refused and absent", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.Read(); s.SetFinalState() }},

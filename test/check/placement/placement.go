@@ -10,12 +10,12 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "placement"
+const checkerName = "placement"
 
 // Check validates the layouts that the nodes report at the end of the run.
 func Check(run *history.Run) (out []history.Violation) {
 	violated := func(format string, args ...any) {
-		out = append(out, history.Violation{Checker: name, Op: -1, Message: fmt.Sprintf(format, args...)})
+		out = append(out, history.Violation{Checker: checkerName, Op: -1, Message: fmt.Sprintf(format, args...)})
 	}
 	for i, v := range run.Layouts {
 		if first := run.Layouts[0]; v.Epoch != first.Epoch {

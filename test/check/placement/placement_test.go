@@ -23,7 +23,7 @@ func TestCheck(t *testing.T) {
 		}
 	}
 	nothing := func(*historytest.Builder) {}
-	historytest.Expect(t, placement.Check, []historytest.Case{
+	historytest.RunCases(t, placement.Check, []historytest.Case{
 		{Name: "layouts not collected", Build: nothing},
 		{Name: "agreed", Build: nothing, Edit: with(func(*history.LayoutView) {})},
 		{Name: "few nodes", Build: nothing, Edit: func(run *history.Run) {

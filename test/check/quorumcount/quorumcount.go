@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "quorumcount"
+const checkerName = "quorumcount"
 
 // Check reports responses that count more acknowledgements than replicas, fewer than the requested
 // quorum, or more than the distinct nodes in Op.AckedBy, if that is recorded.
@@ -18,14 +18,14 @@ func Check(run *history.Run) (out []history.Violation) {
 		if op.Kind == history.Read || op.Outcome != history.Done {
 			continue
 		}
-		if fault := check(op, run.Buckets[op.Key.Bucket].N); fault != "" {
-			out = append(out, history.Violation{Checker: name, Key: op.Key, Op: op.Index, Message: fault})
+		if fault := ackCountProblem(op, run.Buckets[op.Key.Bucket].N); fault != "" {
+			out = append(out, history.Violation{Checker: checkerName, Key: op.Key, Op: op.Index, Message: fault})
 		}
 	}
 	return out
 }
 
-func check(op *history.Op, n int) string {
+func ackCountProblem(op *history.Op, n int) string {
 	switch {
 	case op.Acks < op.Quorum:
 		return fmt.Sprintf("write succeeded with %d acknowledgements, but the quorum is %d", op.Acks, op.Quorum)

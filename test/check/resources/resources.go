@@ -10,7 +10,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "resources"
+const checkerName = "resources"
 
 // GoroutineSlack is the number of goroutines by which the final count may exceed 125% of the
 // initial count. Connections to restarted nodes and health checks make the count fluctuate.
@@ -23,7 +23,7 @@ func Check(run *history.Run) (out []history.Violation) {
 		if node == "" {
 			node = "the process"
 		}
-		out = append(out, history.Violation{Checker: name, Op: -1, Message: node + ": " + fmt.Sprintf(format, args...)})
+		out = append(out, history.Violation{Checker: checkerName, Op: -1, Message: node + ": " + fmt.Sprintf(format, args...)})
 	}
 	first, last := map[string]history.Sample{}, map[string]history.Sample{}
 	for _, s := range run.Samples {
@@ -38,7 +38,7 @@ func Check(run *history.Run) (out []history.Violation) {
 			{"goroutines", int64(s.Goroutines), int64(run.Limits.Goroutines)},
 			{"bytes of heap", s.HeapBytes, run.Limits.HeapBytes},
 			{"requests in flight", int64(s.InFlight), int64(run.Limits.InFlight)},
-			{"requests to other nodes", int64(s.PeerCalls), int64(run.Limits.PeerCalls)},
+			{"requests to other nodes", int64(s.PeerCallsInFlight), int64(run.Limits.PeerCallsInFlight)},
 			{"repairs", int64(s.Repairs), int64(run.Limits.Repairs)},
 			{"bytes of hints", s.HintBytes, run.Limits.HintBytes},
 		} {

@@ -8,20 +8,20 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// frontier implements requirements for buckets with siblings. It keeps only the maximal required
+// siblingRequirements implements requirements for buckets with siblings. It keeps only the maximal required
 // writes, which are those that no other required write may have superseded.
-type frontier struct {
+type siblingRequirements struct {
 	it       *item.Item
 	deletes  *item.DeleteIndex
 	coverage *item.PossibleCoverage
 	required []observation
 }
 
-func newFrontier(it *item.Item) *frontier {
-	return &frontier{it: it, deletes: it.NewDeleteIndex(), coverage: it.NewPossibleCoverage()}
+func newSiblingRequirements(it *item.Item) *siblingRequirements {
+	return &siblingRequirements{it: it, deletes: it.NewDeleteIndex(), coverage: it.NewPossibleCoverage()}
 }
 
-func (f *frontier) add(e observation) {
+func (f *siblingRequirements) add(e observation) {
 	if f.coverage.Has(e.writeIndex) {
 		return
 	}
@@ -30,36 +30,36 @@ func (f *frontier) add(e observation) {
 		func(o observation) bool { return f.coverage.CoveredByOther(o.writeIndex) }), e)
 }
 
-func (f *frontier) firstUnmet(read *history.Op, own []observation) (observation, bool) {
-	demanded := slices.Concat(f.required, own)
+func (f *siblingRequirements) firstUnmet(read *history.Op, own []observation) (observation, bool) {
+	required := slices.Concat(f.required, own)
 	if len(read.Versions) == 0 {
-		i := slices.IndexFunc(demanded, func(e observation) bool { return !f.deletes.MayBeDeleted(e.writeIndex, read) })
+		i := slices.IndexFunc(required, func(e observation) bool { return !f.deletes.MayBeDeleted(e.writeIndex, read) })
 		if i < 0 {
 			return observation{}, false
 		}
-		return demanded[i], true
+		return required[i], true
 	}
-	places := make([]int, len(demanded))
-	for i, e := range demanded {
-		places[i] = e.writeIndex
+	indexes := make([]int, len(required))
+	for i, e := range required {
+		indexes[i] = e.writeIndex
 	}
-	missing := f.it.Missing(f.it.Indexes(read.Versions), places)
+	missing := f.it.Missing(f.it.WriteIndexes(read.Versions), indexes)
 	if len(missing) == 0 {
 		return observation{}, false
 	}
-	return demanded[slices.Index(places, missing[0])], true
+	return required[slices.Index(indexes, missing[0])], true
 }
 
-// highestDot implements requirements for single-version buckets: a read must return a dot that is
+// lwwRequirements implements requirements for single-version buckets: a read must return a dot that is
 // at least the highest required so far.
-type highestDot struct {
+type lwwRequirements struct {
 	it      *item.Item
 	deletes []int
 	highest observation
 }
 
-func newHighestDot(it *item.Item) *highestDot {
-	n := &highestDot{it: it}
+func newLWWRequirements(it *item.Item) *lwwRequirements {
+	n := &lwwRequirements{it: it}
 	for p := range it.Writes {
 		if it.Writes[p].Op.Kind == history.Delete {
 			n.deletes = append(n.deletes, p)
@@ -68,13 +68,13 @@ func newHighestDot(it *item.Item) *highestDot {
 	return n
 }
 
-func (n *highestDot) add(e observation) {
+func (n *lwwRequirements) add(e observation) {
 	if e.version.Dot.Compare(n.highest.version.Dot) > 0 {
 		n.highest = e
 	}
 }
 
-func (n *highestDot) firstUnmet(read *history.Op, own []observation) (observation, bool) {
+func (n *lwwRequirements) firstUnmet(read *history.Op, own []observation) (observation, bool) {
 	top := n.highest
 	for _, e := range own {
 		if e.version.Dot.Compare(top.version.Dot) > 0 {
@@ -93,7 +93,7 @@ func (n *highestDot) firstUnmet(read *history.Op, own []observation) (observatio
 }
 
 // mayBeDeleted reports whether an empty read may have found a tombstone no older than e.
-func (n *highestDot) mayBeDeleted(e observation, read *history.Op) bool {
+func (n *lwwRequirements) mayBeDeleted(e observation, read *history.Op) bool {
 	return e.version.Tombstone || slices.ContainsFunc(n.deletes, func(d int) bool {
 		return n.it.Writes[d].Op.Start <= read.End && n.it.MayHaveDotAtLeast(d, e.version.Dot)
 	})

@@ -24,22 +24,22 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "session"
+const checkerName = "session"
 
 // Check reports strict reads that return stale results.
 func Check(run *history.Run) (out []history.Violation) {
 	if run.DisksLost > 0 {
 		return nil
 	}
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		for _, g := range it.ReadGroups() {
 			s := &groupChecker{it: it, group: g}
 			if it.Bucket.Policy.SingleVersion() {
-				s.run(newHighestDot(it))
+				s.run(newLWWRequirements(it))
 			} else {
-				s.run(newFrontier(it))
+				s.run(newSiblingRequirements(it))
 			}
-			out = append(out, s.out...)
+			out = append(out, s.violations...)
 		}
 	}
 	return out
@@ -64,9 +64,9 @@ type requirements interface {
 
 // groupChecker checks the reads of one group in order of their start time.
 type groupChecker struct {
-	it    *item.Item
-	group *item.ReadGroup
-	out   []history.Violation
+	it         *item.Item
+	group      *item.ReadGroup
+	violations []history.Violation
 }
 
 func (s *groupChecker) run(d requirements) {
@@ -81,16 +81,16 @@ func (s *groupChecker) run(d requirements) {
 		}
 		tied = tied[:0]
 		for i := next; i < len(events) && events[i].op.End == read.Start; i++ {
-			if item.Before(events[i].op, read) {
+			if item.HappensBefore(events[i].op, read) {
 				tied = append(tied, events[i])
 			}
 		}
 		if e, bad := d.firstUnmet(read, tied); bad {
-			s.out = append(s.out, history.Violation{
-				Checker: name, Key: s.it.Key, Op: read.Index, Message: s.message(e, read),
+			s.violations = append(s.violations, history.Violation{
+				Checker: checkerName, Key: s.it.Key, Op: read.Index, Message: s.message(e, read),
 			})
 		}
-		if len(s.out) == item.MaxViolations {
+		if len(s.violations) == item.MaxViolations {
 			return
 		}
 	}
@@ -128,7 +128,7 @@ func (s *groupChecker) observations() (out []observation) {
 			continue
 		}
 		for _, v := range op.Versions {
-			if p, ok := s.it.Find(v.Write); ok && s.it.ObservedIsDurable(p) {
+			if p, ok := s.it.WriteIndex(v.Write); ok && s.it.ObservedIsDurable(p) {
 				out = append(out, observation{p, op, v})
 			}
 		}

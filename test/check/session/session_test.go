@@ -8,7 +8,7 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-func markRebalanced(run *history.Run) { run.Moves = true }
+func markRebalanced(run *history.Run) { run.HasUntimedRebalance = true }
 
 // In writeAllReadOne, a read with R=1 misses a write with W=3. writeOneReadAll swaps the two quorums.
 func writeAllReadOne(s *historytest.Builder) {
@@ -24,7 +24,7 @@ func writeOneReadAll(s *historytest.Builder) {
 }
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, session.Check, []historytest.Case{
+	historytest.RunCases(t, session.Check, []historytest.Case{
 		{Name: "fresh", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.Put("b", "a"); s.Read("b") }},
 		{Name: "a successor", Build: func(s *historytest.Builder) {
 			s.Put("a")
@@ -53,7 +53,7 @@ func TestCheck(t *testing.T) {
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
 		{Name: "a new owner that lacks its data is read alone", Build: writeAllReadOne, Edit: markRebalanced},
 		{Name: "the only holder is no longer an owner", Build: writeOneReadAll, Edit: markRebalanced},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").Memory = true; s.Read("a"); s.Read() },
+		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.Read("a"); s.Read() },
 			Edit: func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")

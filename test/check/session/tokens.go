@@ -49,7 +49,7 @@ func CheckTokens(run *history.Run) []history.Violation {
 	for _, ops := range sessions {
 		c.checkTimestamps(ops)
 	}
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		if run.DisksLost > 0 || run.Crashes > 0 && it.HasMemoryWrites() {
 			continue
 		}
@@ -58,11 +58,11 @@ func CheckTokens(run *history.Run) []history.Violation {
 			c.checkDeletedValues(it, ops)
 		}
 	}
-	slices.SortStableFunc(c.out, func(a, b history.Violation) int { return a.Op - b.Op })
-	return c.out
+	slices.SortStableFunc(c.violations, func(a, b history.Violation) int { return a.Op - b.Op })
+	return c.violations
 }
 
-type tokenChecker struct{ out []history.Violation }
+type tokenChecker struct{ violations []history.Violation }
 
 // report records that op ignored the result of an earlier operation of its session.
 func (c *tokenChecker) report(earlier, op *history.Op, format string, args ...any) {
@@ -75,8 +75,8 @@ func (c *tokenChecker) report(earlier, op *history.Op, format string, args ...an
 	case op.Kind == history.Read:
 		guarantee = readYourWrites
 	}
-	c.out = append(c.out, history.Violation{
-		Checker: name, Key: op.Key, Op: op.Index,
+	c.violations = append(c.violations, history.Violation{
+		Checker: checkerName, Key: op.Key, Op: op.Index,
 		Message: fmt.Sprintf("%s violated in session %d after operation %d: %s",
 			guarantee, op.Session, earlier.Index, fmt.Sprintf(format, args...)),
 	})
@@ -111,9 +111,9 @@ func (c *tokenChecker) checkTimestamps(ops []*history.Op) {
 
 // checkDependencies checks one session's reads of an item, and all reads that return its writes.
 func (c *tokenChecker) checkDependencies(it *item.Item, ops []*history.Op) {
-	var required requirements = newFrontier(it)
+	var required requirements = newSiblingRequirements(it)
 	if it.Bucket.Policy.SingleVersion() {
-		required = newHighestDot(it)
+		required = newLWWRequirements(it)
 	}
 	for _, op := range ops {
 		for _, read := range it.Reads {
@@ -129,7 +129,7 @@ func (c *tokenChecker) checkDependencies(it *item.Item, ops []*history.Op) {
 			}
 		}
 		for _, v := range observedVersions(op) {
-			if p, ok := it.Find(v.Write); ok {
+			if p, ok := it.WriteIndex(v.Write); ok {
 				required.add(observation{p, op, v})
 			}
 		}
@@ -147,21 +147,21 @@ func (c *tokenChecker) checkDeletedValues(it *item.Item, ops []*history.Op) {
 	for p, w := range it.Writes {
 		// Each attempt of a delete without a context reads the item again. The attempt with the
 		// highest dot replaces the others, even if it has read less.
-		if w.Op.CoversAll && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
+		if w.Op.DeletesAllVersions && it.MayHaveUnknownDot(p) && !it.Bucket.Policy.SingleVersion() {
 			return
 		}
 	}
 	var values []causal.Dot
-	goneIn := map[causal.Dot]*history.Op{}
+	foundDeletedBy := map[causal.Dot]*history.Op{}
 	for _, op := range ops {
 		if op.Kind == history.Read && op.Outcome == history.Done && len(op.Versions) == 0 {
 			for _, d := range values {
-				goneIn[d] = op
+				foundDeletedBy[d] = op
 			}
 			values = nil
 		}
 		for _, v := range observedVersions(op) {
-			if earlier := goneIn[v.Dot]; earlier != nil {
+			if earlier := foundDeletedBy[v.Dot]; earlier != nil {
 				c.report(earlier, op, "the deleted write %s (%q) has returned", v.Write, v.Value)
 				return
 			}

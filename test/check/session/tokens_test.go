@@ -21,7 +21,7 @@ func TestCheckTokens(t *testing.T) {
 		{Name: "own write", Build: func(s builder) { withToken(s.Put("a"), s.Read("a")) }},
 		{Name: "missed write of another client", Build: func(s builder) { s.Put("a"); withToken(s.Read()) }},
 		{Name: "missed own write", Want: readYourWrites, Build: missOwnWrite},
-		{Name: "ring change", Want: readYourWrites, Build: missOwnWrite, Edit: func(r *history.Run) { r.Moves = true }},
+		{Name: "ring change", Want: readYourWrites, Build: missOwnWrite, Edit: func(r *history.Run) { r.HasUntimedRebalance = true }},
 		{Name: "lost disk", Build: missOwnWrite, Edit: func(r *history.Run) { r.DisksLost = 1 }},
 		{Name: "unknown outcome", Build: missOwnWrite, Edit: func(r *history.Run) {
 			r.Ops[0].Outcome = history.Unknown
@@ -59,9 +59,9 @@ func TestCheckTokens(t *testing.T) {
 		for i := range common {
 			common[i].Policy = policy
 		}
-		t.Run(string(policy), func(t *testing.T) { historytest.Expect(t, CheckTokens, common) })
+		t.Run(string(policy), func(t *testing.T) { historytest.RunCases(t, CheckTokens, common) })
 	}
-	historytest.Expect(t, CheckTokens, []historytest.Case{
+	historytest.RunCases(t, CheckTokens, []historytest.Case{
 		{Name: "both siblings", Build: func(s builder) { withToken(s.Put("a"), s.Put("b")); s.Read("a", "b") }},
 		{Name: "second write alone", Want: monotonicWrites, Build: func(s builder) {
 			withToken(s.Put("a"), s.Put("b"))

@@ -16,11 +16,11 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-const name = "siblings"
+const checkerName = "siblings"
 
 // Check validates all reads and final replicas in buckets with siblings.
 func Check(run *history.Run) (out []history.Violation) {
-	for _, it := range item.All(run) {
+	for _, it := range item.SplitByKey(run) {
 		if it.Bucket.Policy != history.Siblings {
 			continue
 		}
@@ -28,19 +28,19 @@ func Check(run *history.Run) (out []history.Violation) {
 		c.checkReads()
 		c.checkStaleReads()
 		c.checkFinalState()
-		out = append(out, c.out...)
+		out = append(out, c.violations...)
 	}
 	return out
 }
 
 type checker struct {
-	it  *item.Item
-	out []history.Violation
+	it         *item.Item
+	violations []history.Violation
 }
 
 func (c *checker) report(op int, format string, args ...any) {
-	c.out = append(c.out, history.Violation{
-		Checker: name, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
+	c.violations = append(c.violations, history.Violation{
+		Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(format, args...),
 	})
 }
 
@@ -53,10 +53,10 @@ func (c *checker) describe(p int) string {
 // checkReads checks that no version returned by a read covers another version of the same read.
 func (c *checker) checkReads() {
 	for _, r := range c.it.Reads {
-		if p, found := c.it.FindCovered(c.it.Indexes(r.Versions)); found {
+		if p, found := c.it.FindCovered(c.it.WriteIndexes(r.Versions)); found {
 			c.report(r.Index, "a read returns %s together with a version that covers it", c.describe(p))
 		}
-		if len(c.out) == item.MaxViolations {
+		if len(c.violations) == item.MaxViolations {
 			return
 		}
 	}
@@ -78,8 +78,8 @@ func (c *checker) checkStaleReads() {
 			m.Add(w)
 		}
 		for _, read := range g.Reads {
-			for _, p := range c.it.Indexes(read.Versions) {
-				if by, covered := m.CoveredBy(p); covered && item.Before(c.it.Writes[by].Op, read) {
+			for _, p := range c.it.WriteIndexes(read.Versions) {
+				if by, covered := m.CoveredBy(p); covered && item.HappensBefore(c.it.Writes[by].Op, read) {
 					c.report(read.Index, "a strict read with R=%d returns %s, already covered at its start by %s",
 						g.R, c.describe(p), c.describe(by))
 				}
@@ -105,30 +105,30 @@ func (c *checker) checkFinalState() {
 	// Keep only the maximal writes. A covered write is checked through the write that covers it.
 	wanted = slices.DeleteFunc(wanted, func(p int) bool { _, covered := m.CoveredBy(p); return covered })
 	c.checkFinalVersions("the final read", f.Read, m, wanted)
-	for _, copied := range f.Copies {
-		if copied.Owner {
-			c.checkFinalVersions("owner "+copied.Node, copied.Versions, m, wanted)
+	for _, replica := range f.Copies {
+		if replica.Owner {
+			c.checkFinalVersions("owner "+replica.Node, replica.Versions, m, wanted)
 		}
 	}
 }
 
 func (c *checker) checkFinalVersions(where string, versions []history.Version, m *item.CertainCoverage, wanted []int) {
-	there := c.it.Indexes(versions)
-	for i, p := range there {
+	present := c.it.WriteIndexes(versions)
+	for i, p := range present {
 		if by, covered := m.CoveredBy(p); covered {
 			c.report(-1, "%s still has %s, which was covered by %s", where, c.describe(p), c.describe(by))
 		}
-		if slices.Contains(there[:i], p) {
+		if slices.Contains(present[:i], p) {
 			c.report(-1, "%s has %s twice", where, c.describe(p))
 		}
 	}
-	if p, found := c.it.FindCovered(there); found {
+	if p, found := c.it.FindCovered(present); found {
 		c.report(-1, "%s has %s together with a version that covers it", where, c.describe(p))
 	}
 	if len(versions) == 0 { // a read omits lone tombstones; package durable checks that case
 		return
 	}
-	for _, p := range c.it.Missing(there, wanted) {
+	for _, p := range c.it.Missing(present, wanted) {
 		c.report(-1, "%s lacks %s, which no write covers", where, c.describe(p))
 	}
 }

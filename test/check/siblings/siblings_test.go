@@ -9,9 +9,9 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// resurface overwrites a write repeatedly, then returns it together with its last successor. If
+// reappearingWrite overwrites a write repeatedly, then returns it together with its last successor. If
 // duplicate is set, the write reappears with a dot from another coordinator.
-func resurface(overwrites int, duplicate bool) func(*historytest.Builder) {
+func reappearingWrite(overwrites int, duplicate bool) func(*historytest.Builder) {
 	return func(s *historytest.Builder) {
 		last := "a"
 		s.Put(last)
@@ -27,7 +27,7 @@ func resurface(overwrites int, duplicate bool) func(*historytest.Builder) {
 }
 
 func TestCheck(t *testing.T) {
-	historytest.Expect(t, siblings.Check, []historytest.Case{
+	historytest.RunCases(t, siblings.Check, []historytest.Case{
 		{Name: "one version", Build: func(s *historytest.Builder) { s.Put("a"); s.Read("a"); s.SetFinalState("a") }},
 		{Name: "two siblings", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a", "b"); s.SetFinalState("a", "b") }},
 		{Name: "resolved", Build: func(s *historytest.Builder) {
@@ -72,13 +72,13 @@ func TestCheck(t *testing.T) {
 		}},
 		{Name: "successor lost in a crash", Build: func(s *historytest.Builder) {
 			s.Put("a")
-			s.Put("b", "a").Memory = true
+			s.Put("b", "a").MemoryDurability = true
 			s.SetFinalState("a")
 		}, Edit: func(run *history.Run) { run.Crashes = 1 }},
 
-		{Name: "a duplicate on a hot item", Build: resurface(64, true)},
-		{Name: "a duplicate that the item remembers", Build: resurface(63, true), Want: "together with a version that covers it"},
-		{Name: "a replaced version on a hot item", Build: resurface(64, false), Want: "together with a version that covers it"},
+		{Name: "a duplicate on a hot item", Build: reappearingWrite(64, true)},
+		{Name: "a duplicate that the item remembers", Build: reappearingWrite(63, true), Want: "together with a version that covers it"},
+		{Name: "a replaced version on a hot item", Build: reappearingWrite(64, false), Want: "together with a version that covers it"},
 
 		{Name: "covered at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("a") }, Want: "still has put a"},
 		{Name: "covered transitively", Build: func(s *historytest.Builder) {

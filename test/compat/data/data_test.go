@@ -20,7 +20,7 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
 
-const nodes = 4
+const numNodes = 4
 
 // openTime is the time on the nodes' clocks when they open the data, three years after it was written.
 var openTime = time.Date(2028, 1, 1, 0, 0, 0, 0, time.UTC)
@@ -31,14 +31,14 @@ func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: nodes, RealDisk: true, NoWait: true, DeferredNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
+		Nodes: numNodes, RealDisk: true, SkipWaitReady: true, UnstartedNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
 		Configure: func(i int, o *config.Config) {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
 			configureArchive(dir, o)
 		},
 	})
-	for i := range nodes {
-		c.SetClock(i, time.Until(openTime))
+	for i := range numNodes {
+		c.SetClockOffset(i, time.Until(openTime))
 	}
 	return c
 }
@@ -53,20 +53,20 @@ func unpackGolden(t *testing.T, golden string) string {
 	return dir
 }
 
-// generate runs testdata/writer in the sources of the release, and stores its output in golden.
-func generate(t *testing.T, r release.Release, golden string) {
+// generateGolden runs testdata/writer in the sources of the release, and stores its output in golden.
+func generateGolden(t *testing.T, r release.Release, golden string) {
 	t.Helper()
-	r.Write(t, "../../..", "data/testdata/writer", "TestWrite", golden)
+	r.GenerateGolden(t, "../../..", "data/testdata/writer", "TestWrite", golden)
 }
 
-// TestData checks that the current version can read the data directories of each release. It opens
+// TestOpensEarlierDataDirectories checks that the current version can read the data directories of each release. It opens
 // the stores directly, and then starts a cluster on them.
-func TestData(t *testing.T) {
+func TestOpensEarlierDataDirectories(t *testing.T) {
 	release.Each(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
-			generate(t, r, r.Testdata(""))
+			generateGolden(t, r, r.Testdata(""))
 		}
-		openData(t, r, r.Testdata(""))
+		checkGoldenData(t, r, r.Testdata(""))
 	})
 }
 
@@ -75,28 +75,28 @@ func TestRegeneratedData(t *testing.T) {
 	long.Test(t)
 	release.Each(t, func(t *testing.T, r release.Release) {
 		golden := t.TempDir()
-		generate(t, r, golden)
-		openData(t, r, golden)
-		if r.Archive {
+		generateGolden(t, r, golden)
+		checkGoldenData(t, r, golden)
+		if r.HasBackups {
 			restoreArchive(t, golden)
 		}
 	})
 }
 
-func openData(t *testing.T, r release.Release, golden string) {
+func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	dir := unpackGolden(t, golden)
-	records, err := list(dir)
+	records, err := dumpDataDirs(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
 	if differs := compareGolden(filepath.Join(golden, "records.txt"), records); differs != nil {
 		t.Fatal(differs)
 	}
-	if r.Linear {
+	if r.HasLinearizable {
 		checkFormat(t, dir, 2)
 	}
 	c := newCluster(t, dir)
-	for i := range nodes {
+	for i := range numNodes {
 		c.Start(i)
 	}
 	c.WaitReady()
@@ -108,12 +108,12 @@ func openData(t *testing.T, r release.Release, golden string) {
 	if differs := compareGolden(filepath.Join(golden, "buckets.txt"), listBuckets(t, cl)); differs != nil {
 		t.Error(differs)
 	}
-	items, err := readItems(filepath.Join(golden, "items.json"))
+	items, err := loadGoldenItems(filepath.Join(golden, "items.json"))
 	if err != nil || len(items) == 0 {
 		t.Fatalf("%d items, %v", len(items), err)
 	}
-	if r.Linear {
-		checkLinear(t, cl, linearBucket)
+	if r.HasLinearizable {
+		checkLinearizableItems(t, cl, linearBucket)
 	}
 	for _, i := range items {
 		checkItem(t, cl, i)
@@ -144,7 +144,7 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 	if want.Bucket == linearBucket {
 		level = client.Quorum // linearizable buckets reject the level all
 	}
-	got := read(t, cl, want.Bucket, want.key(), level)
+	got := readItem(t, cl, want.Bucket, want.key(), level)
 	want.Versions = slices.DeleteFunc(want.Versions, func(v version) bool { return !v.Expires.IsZero() && v.Expires.Before(openTime) })
 	if !slices.Equal(got.Versions, want.Versions) {
 		t.Errorf("%v has versions %+v, want %+v", want, got.Versions, want.Versions)
@@ -156,7 +156,7 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 	if _, err := cl.Put(t.Context(), want.Bucket, want.key(), []byte("successor"), client.WithContext(seen), client.W(level)); err != nil {
 		t.Fatalf("%v: write with the earlier release's context: %v", want, err)
 	}
-	if after := read(t, cl, want.Bucket, want.key(), level); len(after.Versions) != 1 || after.Versions[0].Bytes != len("successor") {
+	if after := readItem(t, cl, want.Bucket, want.key(), level); len(after.Versions) != 1 || after.Versions[0].Bytes != len("successor") {
 		t.Errorf("%v has %+v after a write with the earlier release's context, want only the new version", want, after.Versions)
 	}
 }
@@ -191,7 +191,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 		info, err := os.Stat(file)
 		return err == nil && info.Size() < 1<<10 // the WAL of the node that was down
 	})
-	if want := 2*nodes - 1; len(files) != want {
+	if want := 2*numNodes - 1; len(files) != want {
 		t.Fatalf("%d tables and logs with records, want %d: %v", len(files), want, files)
 	}
 	for _, file := range files {
@@ -210,7 +210,7 @@ func TestCorruptionIsDetected(t *testing.T) {
 			if err := os.WriteFile(damaged, content, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			records, err := list(dir)
+			records, err := dumpDataDirs(dir)
 			if err == nil {
 				err = compareGolden(release.First.Testdata("records.txt"), records)
 			}

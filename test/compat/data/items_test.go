@@ -34,8 +34,8 @@ func (i item) key() client.Key { return client.Key{Partition: i.Partition, Sort:
 
 func (i item) String() string { return fmt.Sprintf("%s/%q/%q", i.Bucket, i.Partition, i.Sort) }
 
-// read reads an item from its owners.
-func read(t *testing.T, cl *client.Client, bucket string, key client.Key, level client.Level) item {
+// readItem reads an item from its owners.
+func readItem(t *testing.T, cl *client.Client, bucket string, key client.Key, level client.Level) item {
 	t.Helper()
 	got, err := cl.Get(t.Context(), bucket, key, client.R(level), client.Strict())
 	if err != nil {
@@ -51,7 +51,7 @@ func read(t *testing.T, cl *client.Client, bucket string, key client.Key, level 
 	return found
 }
 
-func readItems(file string) (items []item, err error) {
+func loadGoldenItems(file string) (items []item, err error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
 		return nil, err

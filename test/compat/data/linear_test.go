@@ -9,15 +9,15 @@ import (
 
 const (
 	linearBucket = "linear"
-	// fence is the fencing token of the item "fenced".
-	fence = 1000
-	// count is the value of the item "number".
-	count = 42
+	// goldenFenceToken is the fencing token of the item "fenced".
+	goldenFenceToken = 1000
+	// goldenCounterValue is the value of the item "number".
+	goldenCounterValue = 42
 )
 
-// checkLinear verifies that conditional writes, fencing tokens and increments work on the items
+// checkLinearizableItems verifies that conditional writes, fencing tokens and increments work on the items
 // that testdata/writer wrote.
-func checkLinear(t *testing.T, cl *client.Client, bucket string) {
+func checkLinearizableItems(t *testing.T, cl *client.Client, bucket string) {
 	t.Helper()
 	for _, c := range []struct {
 		key       string
@@ -26,14 +26,14 @@ func checkLinear(t *testing.T, cl *client.Client, bucket string) {
 	}{
 		{"plain", client.IfAbsent(), client.ErrPrecondition},
 		{"deleted", client.IfAbsent(), nil},
-		{"fenced", client.WithFence(fence - 1), client.ErrStaleToken},
-		{"fenced", client.WithFence(fence), nil},
+		{"fenced", client.WithFence(goldenFenceToken - 1), client.ErrStaleToken},
+		{"fenced", client.WithFence(goldenFenceToken), nil},
 	} {
 		if _, err := cl.Put(t.Context(), bucket, client.NewKey(c.key, ""), nil, c.condition); !errors.Is(err, c.want) {
 			t.Errorf("conditional put of %s/%s: %v, want %v", bucket, c.key, err, c.want)
 		}
 	}
-	if sum, err := cl.Add(t.Context(), bucket, client.NewKey("number", ""), 1); err != nil || sum.Number != count+1 {
-		t.Errorf("add 1 to %d in %s: %+v, %v", count, bucket, sum, err)
+	if sum, err := cl.Add(t.Context(), bucket, client.NewKey("number", ""), 1); err != nil || sum.Number != goldenCounterValue+1 {
+		t.Errorf("add 1 to %d in %s: %+v, %v", goldenCounterValue, bucket, sum, err)
 	}
 }

@@ -12,11 +12,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// list returns a text dump of each node's data directory: the node's identity, its records with
+// dumpDataDirs returns a text dump of each node's data directory: the node's identity, its records with
 // their version metadata, and its hints. The nodes must be stopped.
-func list(dir string) (string, error) {
+func dumpDataDirs(dir string) (string, error) {
 	var b bytes.Buffer
-	stores := make([]*storage.Store, nodes)
+	stores := make([]*storage.Store, numNodes)
 	var errs []error
 	for i := range stores {
 		s, err := storage.Open(storage.Options{Dir: filepath.Join(dir, nodeName(i))})
@@ -27,21 +27,21 @@ func list(dir string) (string, error) {
 		stores[i] = s
 	}
 	for _, s := range stores {
-		who := s.Identity()
-		fmt.Fprintf(&b, "node %s %x of cluster %s %x\n", who.Name, who.NodeID, who.Cluster, who.ClusterID)
-		errs = append(errs, listRecords(&b, s))
-		for _, of := range stores {
-			hints, err := s.Hints(of.Identity().NodeID, nil, 1000)
+		identity := s.Identity()
+		fmt.Fprintf(&b, "node %s %x of cluster %s %x\n", identity.Name, identity.NodeID, identity.Cluster, identity.ClusterID)
+		errs = append(errs, dumpRecords(&b, s))
+		for _, target := range stores {
+			hints, err := s.Hints(target.Identity().NodeID, nil, 1000)
 			errs = append(errs, err)
 			for _, h := range hints {
-				fmt.Fprintf(&b, "  hint for %s: %s epoch %d\n", of.Identity().Name, keyText(h.Key), h.Epoch)
+				fmt.Fprintf(&b, "  hint for %s: %s epoch %d\n", target.Identity().Name, keyText(h.Key), h.Epoch)
 			}
 		}
 	}
 	return b.String(), errors.Join(errs...)
 }
 
-func listRecords(b *bytes.Buffer, s *storage.Store) error {
+func dumpRecords(b *bytes.Buffer, s *storage.Store) error {
 	buckets, err := s.Buckets()
 	if err != nil {
 		return err

@@ -27,10 +27,10 @@ func configureArchive(dir string, o *config.Config) {
 	}
 }
 
-// TestArchive restores buckets from the archive of each release into a new cluster.
-func TestArchive(t *testing.T) {
+// TestRestoresEarlierArchives restores buckets from the archive of each release into a new cluster.
+func TestRestoresEarlierArchives(t *testing.T) {
 	for _, r := range release.All {
-		if r.Archive {
+		if r.HasBackups {
 			t.Run(r.Name, func(t *testing.T) { restoreArchive(t, r.Testdata("")) })
 		}
 	}
@@ -38,7 +38,7 @@ func TestArchive(t *testing.T) {
 
 func restoreArchive(t *testing.T, golden string) {
 	dir := unpackGolden(t, golden)
-	items, err := readItems(filepath.Join(golden, "items.json"))
+	items, err := loadGoldenItems(filepath.Join(golden, "items.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -73,12 +73,12 @@ func restoreArchive(t *testing.T, golden string) {
 		if _, restored := policies[want.Bucket]; !restored {
 			continue
 		}
-		got := read(t, cl, want.Bucket, want.key(), client.Default)
+		got := readItem(t, cl, want.Bucket, want.key(), client.Default)
 		if !slices.Equal(liveValues(got), liveValues(want)) {
 			t.Errorf("%v is restored as %+v, want %+v", want, got.Versions, want.Versions)
 		}
 	}
-	checkLinear(t, cl, linearBucket)
+	checkLinearizableItems(t, cl, linearBucket)
 }
 
 // liveValues describes the values of an item. It omits their order and the time of expiry, because a

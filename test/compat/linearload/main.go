@@ -35,7 +35,7 @@ func run(ctx context.Context, addrs []string, name string) error {
 	began := time.Now()
 	recorder := history.NewRecorder(func() time.Duration { return time.Since(began) })
 	l, err := lines.Start(ctx, addrs, lines.Options{
-		Sessions: 4, Think: 30 * time.Millisecond, Timeout: 5 * time.Second, MaxAttempts: 1000, Recorder: recorder,
+		Sessions: 4, ThinkTime: 30 * time.Millisecond, Timeout: 5 * time.Second, MaxAttempts: 1000, Recorder: recorder,
 		OnOpEnd: func(op *history.Op) {
 			if op.Outcome == history.Done || op.ConditionFailed {
 				fmt.Println("done")

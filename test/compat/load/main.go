@@ -37,15 +37,15 @@ func run(ctx context.Context, addrs []string, file string) error {
 	// One node at a time is down, so omit the profiles that would wait for all three replicas.
 	profiles := slices.DeleteFunc(workload.Profiles, func(p workload.Profile) bool { return max(p.R, p.W) == workload.Replicas })
 	l, err := workload.Start(ctx, addrs, workload.Options{
-		Sessions: len(profiles), Profiles: profiles, Think: 20 * time.Millisecond, Timeout: 5 * time.Second, Tries: 1000,
-		Ended: func(op *history.Op) {
+		Sessions: len(profiles), Profiles: profiles, ThinkTime: 20 * time.Millisecond, Timeout: 5 * time.Second, MaxAttempts: 1000,
+		OnOpEnd: func(op *history.Op) {
 			if op.Outcome == history.Done {
 				fmt.Println("done")
 			} else {
 				fmt.Printf("gave up %s of %s after %d tries: %s\n", op.Kind, op.Key, op.Attempts, op.Error)
 			}
 		},
-		Failed: func(op *history.Op, err error) {
+		OnCallFailure: func(op *history.Op, err error) {
 			if !isTransient(err) {
 				fmt.Printf("strange %s of %s: %v\n", op.Kind, op.Key, err)
 			}
@@ -55,7 +55,7 @@ func run(ctx context.Context, addrs []string, file string) error {
 		return err
 	}
 	_, err = io.Copy(io.Discard, os.Stdin)
-	return errors.Join(err, write(file, &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}))
+	return errors.Join(err, writeHistory(file, &history.Run{Buckets: workload.Buckets(), Ops: l.Finish()}))
 }
 
 // isTransient reports whether err is transient: a node restart or a busy machine can cause it.
@@ -65,7 +65,7 @@ func isTransient(err error) bool {
 	}, func(is error) bool { return errors.Is(err, is) })
 }
 
-func write(name string, run *history.Run) error {
+func writeHistory(name string, run *history.Run) error {
 	file, err := os.Create(name)
 	if err != nil {
 		return err

@@ -21,14 +21,14 @@ type Release struct {
 	Commit string
 	// Whether the release supports linearizable buckets and leases, and whether it supports
 	// backups.
-	Linear, Archive bool
+	HasLinearizable, HasBackups bool
 }
 
 var (
 	// First is the oldest release whose formats are supported.
 	First = Release{Name: "3473b90", Commit: "3473b90d1b7d01c8320c93f88b2f0608d2e1e83f"}
 	// Second adds data directory format 2 and archive format 1.
-	Second = Release{Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", Linear: true, Archive: true}
+	Second = Release{Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", HasLinearizable: true, HasBackups: true}
 	// All lists the releases, oldest first.
 	All = []Release{First, Second}
 )
@@ -57,9 +57,9 @@ func (r Release) RequireCommit(t testing.TB, root string) {
 	}
 }
 
-// Export writes the sources of the release into dir, which must not exist yet. The remaining
+// ExportSources writes the sources of the release into dir, which must not exist yet. The remaining
 // arguments name directories to replace with their current versions from root.
-func (r Release) Export(root, dir string, present ...string) error {
+func (r Release) ExportSources(root, dir string, currentDirs ...string) error {
 	archive, err := git(root, "archive", "--format=tar", r.Commit)
 	if err != nil {
 		return err
@@ -67,7 +67,7 @@ func (r Release) Export(root, dir string, present ...string) error {
 	if err := Unpack(bytes.NewReader(archive), dir); err != nil {
 		return err
 	}
-	for _, name := range present {
+	for _, name := range currentDirs {
 		to := filepath.Join(dir, name)
 		if err := errors.Join(os.RemoveAll(to), os.CopyFS(to, os.DirFS(filepath.Join(root, name)))); err != nil {
 			return err

@@ -6,15 +6,15 @@ import (
 	"testing"
 )
 
-// Write generates golden data by running the given test of the package test/compat/<name> against
+// GenerateGolden generates golden data by running the given test of the package test/compat/<name> against
 // the release. It first copies the current test/compat into the release's sources. The test
 // receives the absolute output path in its -write flag. The build tag release_NAME excludes files
 // that the release cannot compile.
-func (r Release) Write(t testing.TB, root, name, test, to string) {
+func (r Release) GenerateGolden(t testing.TB, root, name, test, to string) {
 	t.Helper()
 	r.RequireCommit(t, root)
 	sources := filepath.Join(t.TempDir(), "sources")
-	if err := r.Export(root, sources, "test/compat"); err != nil {
+	if err := r.ExportSources(root, sources, "test/compat"); err != nil {
 		t.Fatal(err)
 	}
 	to, err := filepath.Abs(to)

@@ -37,7 +37,7 @@ func listAPI(dir string) (lines []string, err error) {
 	if err != nil {
 		return nil, err
 	}
-	s := surface{name: pkg.Name}
+	s := apiListing{pkgName: pkg.Name}
 	s.addValues(pkg.Consts, pkg.Vars)
 	s.addFuncs(pkg.Funcs)
 	for _, t := range pkg.Types {
@@ -50,25 +50,25 @@ func listAPI(dir string) (lines []string, err error) {
 	return s.lines, s.err
 }
 
-// surface accumulates the API listing of one package.
-type surface struct {
-	name  string
-	lines []string
-	err   error
+// apiListing accumulates the API listing of one package.
+type apiListing struct {
+	pkgName string
+	lines   []string
+	err     error
 }
 
-func (s *surface) add(what string, of ast.Node) {
-	line := s.name + "." + what
-	if of != nil {
-		dropNames(of)
+func (s *apiListing) add(what string, node ast.Node) {
+	line := s.pkgName + "." + what
+	if node != nil {
+		dropParamNames(node)
 		var b strings.Builder
-		s.err = errors.Join(s.err, printer.Fprint(&b, token.NewFileSet(), of))
+		s.err = errors.Join(s.err, printer.Fprint(&b, token.NewFileSet(), node))
 		line += " " + strings.Join(strings.Fields(b.String()), " ")
 	}
 	s.lines = append(s.lines, line)
 }
 
-func (s *surface) addValues(lists ...[]*doc.Value) {
+func (s *apiListing) addValues(lists ...[]*doc.Value) {
 	for _, list := range lists {
 		for _, value := range list {
 			for _, name := range value.Names {
@@ -80,7 +80,7 @@ func (s *surface) addValues(lists ...[]*doc.Value) {
 	}
 }
 
-func (s *surface) addFuncs(lists ...[]*doc.Func) {
+func (s *apiListing) addFuncs(lists ...[]*doc.Func) {
 	for _, list := range lists {
 		for _, f := range list {
 			name := f.Name
@@ -92,7 +92,7 @@ func (s *surface) addFuncs(lists ...[]*doc.Func) {
 	}
 }
 
-func (s *surface) addType(spec *ast.TypeSpec) {
+func (s *apiListing) addType(spec *ast.TypeSpec) {
 	fields, ok := spec.Type.(*ast.StructType)
 	switch {
 	case !ok && hasUnexportedName(spec.Type):
@@ -110,20 +110,20 @@ func (s *surface) addType(spec *ast.TypeSpec) {
 }
 
 // hasUnexportedName reports whether a type expression contains an unexported name.
-func hasUnexportedName(of ast.Expr) (found bool) {
-	ast.Inspect(of, func(n ast.Node) bool {
+func hasUnexportedName(node ast.Expr) (found bool) {
+	ast.Inspect(node, func(n ast.Node) bool {
 		if name, ok := n.(*ast.Ident); ok && !ast.IsExported(name.Name) && !doc.IsPredeclared(name.Name) {
 			found = true
 		}
-		_, elsewhere := n.(*ast.SelectorExpr)
-		return !elsewhere
+		_, isQualified := n.(*ast.SelectorExpr)
+		return !isQualified
 	})
 	return found
 }
 
-// dropNames removes the parameter and result names from all function types in a syntax tree.
-func dropNames(of ast.Node) {
-	ast.Inspect(of, func(n ast.Node) bool {
+// dropParamNames removes the parameter and result names from all function types in a syntax tree.
+func dropParamNames(node ast.Node) {
+	ast.Inspect(node, func(n ast.Node) bool {
 		f, ok := n.(*ast.FuncType)
 		if !ok {
 			return true

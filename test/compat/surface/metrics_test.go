@@ -51,24 +51,24 @@ func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 
 const nodes = 3
 
-// TestMetrics checks that every metric that an earlier release exports after a few requests still
+// TestEarlierMetricsStillExist checks that every metric that an earlier release exports after a few requests still
 // exists, with the same labels.
-func TestMetrics(t *testing.T) {
+func TestEarlierMetricsStillExist(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
 	sendRequests(t, c.Client())
 	c.Eventually("nodes have chosen their anti-entropy peers", func() bool {
 		return slices.Contains(metricsOf(t, c), "starling_repair_oldest_seconds")
 	})
-	now := metricsOf(t, c)
-	if *write != "" {
-		if err := os.WriteFile(*write, []byte(strings.Join(now, "\n")+"\n"), 0o644); err != nil {
+	current := metricsOf(t, c)
+	if *writeFlag != "" {
+		if err := os.WriteFile(*writeFlag, []byte(strings.Join(current, "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	eachGolden(t, "metrics.txt", func(t *testing.T, had string) {
-		for line := range strings.Lines(had) {
-			if line = strings.TrimSpace(line); !slices.Contains(now, line) {
+	eachGolden(t, "metrics.txt", func(t *testing.T, golden string) {
+		for line := range strings.Lines(golden) {
+			if line = strings.TrimSpace(line); !slices.Contains(current, line) {
 				t.Errorf("metric and labels are gone: %s", line)
 			}
 		}

@@ -11,10 +11,10 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// TestSettings loads every setting of the earlier releases, from a file and from the environment.
-func TestSettings(t *testing.T) {
-	if *write != "" {
-		if err := os.WriteFile(*write, []byte(settings()), 0o644); err != nil {
+// TestEarlierSettingsStillLoad loads every setting of the earlier releases, from a file and from the environment.
+func TestEarlierSettingsStillLoad(t *testing.T) {
+	if *writeFlag != "" {
+		if err := os.WriteFile(*writeFlag, []byte(listSettings()), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
@@ -22,10 +22,10 @@ func TestSettings(t *testing.T) {
 	eachGolden(t, "settings.txt", checkSettings)
 }
 
-func checkSettings(t *testing.T, had string) {
+func checkSettings(t *testing.T, golden string) {
 	var yaml strings.Builder
 	var environ []string
-	for line := range strings.Lines(had) {
+	for line := range strings.Lines(golden) {
 		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
 		fmt.Fprintf(&yaml, "%s: %q\n", name, value)
 		environ = append(environ, "STARLING_"+strings.ToUpper(strings.ReplaceAll(name, "-", "_"))+"="+value)
@@ -43,21 +43,21 @@ func checkSettings(t *testing.T, had string) {
 			t.Errorf("%s: %v", source, err)
 			continue
 		}
-		now := make(map[string]string)
+		current := make(map[string]string)
 		for _, s := range c.Text() {
-			now[s[0]] = s[1]
+			current[s[0]] = s[1]
 		}
-		for line := range strings.Lines(had) {
+		for line := range strings.Lines(golden) {
 			name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), "=")
-			if now[name] != value {
-				t.Errorf("%s: %s is read as %q, want %q", source, name, now[name], value)
+			if current[name] != value {
+				t.Errorf("%s: %s is read as %q, want %q", source, name, current[name], value)
 			}
 		}
 	}
 }
 
-// settings returns a name=value line for each node setting. The values cover every value syntax.
-func settings() string {
+// listSettings returns a name=value line for each node setting. The values cover every value syntax.
+func listSettings() string {
 	c := config.Default()
 	c.Name, c.Zone, c.Join = "n1", "eu/rack1", []string{"10.0.0.1:7402", "10.0.0.2:7402"}
 	c.BootstrapExpect, c.Pprof, c.LagWarn, c.LagAlarm = 3, true, 90*time.Minute, 36*time.Hour

@@ -13,18 +13,18 @@ import (
 )
 
 var (
-	rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
-	write   = flag.String("write", "", "file to write the list of this tree to; -rewrite passes it to each release")
+	rewrite   = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
+	writeFlag = flag.String("write", "", "file to write the list of this tree to; -rewrite passes it to each release")
 )
 
 const root = "../../.."
 
-// public lists the packages whose entire exported API must stay compatible.
-var public = []string{"client", "client/clienttest", "client/otelstarling", "client/typed", "lease"}
+// stablePackages lists the packages whose entire exported API must stay compatible.
+var stablePackages = []string{"client", "client/clienttest", "client/otelstarling", "client/typed", "lease"}
 
-// exposed lists, by package, the other types that must stay compatible because they appear in the
+// exposedTypes lists, by package, the other types that must stay compatible because they appear in the
 // API of the public packages.
-var exposed = map[string][]string{
+var exposedTypes = map[string][]string{
 	"causal": {"Actor", "Dot", "HLC", "RequestID"},
 	"ring": {
 		"Block", "Centers", "Epoch", "Facts", "Group", "Layout", "Member", "NodeChange", "NodeID", "PartitionMove",
@@ -33,17 +33,17 @@ var exposed = map[string][]string{
 	},
 }
 
-func surfaceOf(t *testing.T) []string {
+func listAPIAndWireSchema(t *testing.T) []string {
 	t.Helper()
 	lines := listWireSchema()
-	for _, dir := range slices.AppendSeq(slices.Clone(public), maps.Keys(exposed)) {
+	for _, dir := range slices.AppendSeq(slices.Clone(stablePackages), maps.Keys(exposedTypes)) {
 		exported, err := listAPI(filepath.Join(root, dir))
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, line := range exported {
 			name := strings.FieldsFunc(line, func(r rune) bool { return r == '.' || r == ' ' })[1]
-			if types, partly := exposed[dir]; !partly || slices.Contains(types, name) {
+			if types, partly := exposedTypes[dir]; !partly || slices.Contains(types, name) {
 				lines = append(lines, line)
 			}
 		}
@@ -52,20 +52,20 @@ func surfaceOf(t *testing.T) []string {
 	return lines
 }
 
-// TestSurface checks that the Go API and the wire protocol still have every entry that the earlier
+// TestAPIAndWireSchemaAreCompatible checks that the Go API and the wire protocol still have every entry that the earlier
 // releases recorded. Additions are allowed.
-func TestSurface(t *testing.T) {
-	if *write != "" {
-		if err := os.WriteFile(*write, []byte(strings.Join(surfaceOf(t), "\n")+"\n"), 0o644); err != nil {
+func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
+	if *writeFlag != "" {
+		if err := os.WriteFile(*writeFlag, []byte(strings.Join(listAPIAndWireSchema(t), "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
-	now := surfaceOf(t)
+	current := listAPIAndWireSchema(t)
 	eachGolden(t, "surface.txt", func(t *testing.T, had string) {
 		for line := range strings.Lines(had) {
 			line = strings.TrimSuffix(line, "\n")
-			if _, found := slices.BinarySearch(now, line); !found {
+			if _, found := slices.BinarySearch(current, line); !found {
 				t.Errorf("removed or changed since the release:\n  %s", line)
 			}
 		}
@@ -78,7 +78,7 @@ func eachGolden(t *testing.T, file string, check func(t *testing.T, golden strin
 	test := t.Name()
 	release.Each(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
-			r.Write(t, root, "surface", test, r.Testdata(file))
+			r.GenerateGolden(t, root, "surface", test, r.Testdata(file))
 		}
 		golden, err := os.ReadFile(r.Testdata(file))
 		if err != nil {

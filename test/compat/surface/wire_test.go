@@ -14,20 +14,20 @@ import (
 func listWireSchema() (lines []string) {
 	ours := pb.File_starling_v1_kv_proto.Package()
 	protoregistry.GlobalFiles.RangeFilesByPackage(ours, func(file protoreflect.FileDescriptor) bool {
-		for s := range each(file.Services()) {
-			for m := range each(s.Methods()) {
+		for s := range descriptors(file.Services()) {
+			for m := range descriptors(s.Methods()) {
 				lines = append(lines, fmt.Sprintf("rpc %s %s streamed=%v returns %s streamed=%v",
 					m.FullName(), m.Input().FullName(), m.IsStreamingClient(), m.Output().FullName(), m.IsStreamingServer()))
 			}
 		}
-		lines = append(append(lines, enums(file.Enums())...), messages(file.Messages())...)
+		lines = append(append(lines, listEnumValues(file.Enums())...), listMessageFields(file.Messages())...)
 		return true
 	})
 	return lines
 }
 
-// each returns an iterator over a list of protobuf descriptors.
-func each[T any](list interface {
+// descriptors returns an iterator over a list of protobuf descriptors.
+func descriptors[T any](list interface {
 	Len() int
 	Get(int) T
 }) func(yield func(T) bool) {
@@ -40,18 +40,18 @@ func each[T any](list interface {
 	}
 }
 
-func enums(list protoreflect.EnumDescriptors) (lines []string) {
-	for e := range each(list) {
-		for v := range each(e.Values()) {
+func listEnumValues(list protoreflect.EnumDescriptors) (lines []string) {
+	for e := range descriptors(list) {
+		for v := range descriptors(e.Values()) {
 			lines = append(lines, fmt.Sprintf("enum %s %s = %d", e.FullName(), v.Name(), v.Number()))
 		}
 	}
 	return lines
 }
 
-func messages(list protoreflect.MessageDescriptors) (lines []string) {
-	for m := range each(list) {
-		for f := range each(m.Fields()) {
+func listMessageFields(list protoreflect.MessageDescriptors) (lines []string) {
+	for m := range descriptors(list) {
+		for f := range descriptors(m.Fields()) {
 			kind := f.Kind().String()
 			if f.Message() != nil {
 				kind = string(f.Message().FullName())
@@ -61,7 +61,7 @@ func messages(list protoreflect.MessageDescriptors) (lines []string) {
 			lines = append(lines, fmt.Sprintf("message %s %s = %d %s %s presence=%v packed=%v",
 				m.FullName(), f.Name(), f.Number(), f.Cardinality(), kind, f.HasPresence(), f.IsPacked()))
 		}
-		lines = append(append(lines, enums(m.Enums())...), messages(m.Messages())...)
+		lines = append(append(lines, listEnumValues(m.Enums())...), listMessageFields(m.Messages())...)
 	}
 	return lines
 }

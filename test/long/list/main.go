@@ -28,19 +28,19 @@ func main() {
 	if len(os.Args) != 2 || os.Args[1] != "ci" && os.Args[1] != "rest" {
 		log.Fatal("usage: list ci|rest")
 	}
-	tests, rest, err := divide(os.DirFS("."))
+	tests, rest, err := splitLongTests(os.DirFS("."))
 	if err != nil {
 		log.Fatal(err)
 	}
 	if os.Args[1] == "rest" {
 		tests = rest
 	}
-	fmt.Print(format(tests))
+	fmt.Print(formatRunPatterns(tests))
 }
 
-// divide assigns each long test to exactly one of ci and rest.
-func divide(fsys fs.FS) (ci, rest []string, err error) {
-	if rest, err = list(fsys); err != nil {
+// splitLongTests assigns each long test to exactly one of ci and rest.
+func splitLongTests(fsys fs.FS) (ci, rest []string, err error) {
+	if rest, err = listLongTests(fsys); err != nil {
 		return nil, nil, err
 	}
 	text, err := fs.ReadFile(fsys, ciFile)
@@ -66,8 +66,8 @@ func divide(fsys fs.FS) (ci, rest []string, err error) {
 	return ci, rest, nil
 }
 
-// format returns a line for each package, with a pattern that matches exactly its tests.
-func format(tests []string) string {
+// formatRunPatterns returns a line for each package, with a pattern that matches exactly its tests.
+func formatRunPatterns(tests []string) string {
 	names := make(map[string][]string)
 	for _, test := range tests {
 		dir, name, _ := strings.Cut(test, " ")
@@ -80,15 +80,15 @@ func format(tests []string) string {
 	return b.String()
 }
 
-// short is the reference graph's node for testing.Short, long.Test and long.Rounds. A test is long
+// shortFlagNode is the reference graph's node for testing.Short, long.Test and long.Rounds. A test is long
 // if it depends on this node.
-const short = "-short"
+const shortFlagNode = "-short"
 
 var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 
-// list returns the sorted long tests of the module in fsys, each as "./PACKAGE TEST".
-func list(fsys fs.FS) ([]string, error) {
-	packages := make(map[string]graph)
+// listLongTests returns the sorted long tests of the module in fsys, each as "./PACKAGE TEST".
+func listLongTests(fsys fs.FS) ([]string, error) {
+	packages := make(map[string]referenceGraph)
 	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
 		switch {
 		case err != nil || name == ".":
@@ -109,20 +109,20 @@ func list(fsys fs.FS) ([]string, error) {
 		if !strings.HasSuffix(name, "_test.go") {
 			// Reject uses of -short in non-test files: other packages could call them, and the
 			// graph does not track references across packages.
-			if len(make(graph).add(file)[short]) > 0 {
+			if len(make(referenceGraph).add(file)[shortFlagNode]) > 0 {
 				return fmt.Errorf("%s depends on -short, which only _test.go files may do", name)
 			}
 			return nil
 		}
 		if packages[path.Dir(name)] == nil {
-			packages[path.Dir(name)] = make(graph)
+			packages[path.Dir(name)] = make(referenceGraph)
 		}
 		packages[path.Dir(name)].add(file)
 		return nil
 	})
 	var tests []string
 	for dir, g := range packages {
-		for _, name := range g.dependents(short) {
+		for _, name := range g.dependents(shortFlagNode) {
 			if name == "TestMain" || name == "init" {
 				return nil, fmt.Errorf("%s of %s depends on -short, which only tests may do", name, dir)
 			}
@@ -142,11 +142,11 @@ func outsideModule(fsys fs.FS, dir string) bool {
 	return err == nil || base == "testdata" || base[0] == '.' || base[0] == '_'
 }
 
-// graph maps a name to the top-level declarations that mention it. It ignores types and scopes, so
+// referenceGraph maps a name to the top-level declarations that mention it. It ignores types and scopes, so
 // it can mistake a quick test for a long one, but not the reverse.
-type graph map[string][]string
+type referenceGraph map[string][]string
 
-func (g graph) add(file *ast.File) graph {
+func (g referenceGraph) add(file *ast.File) referenceGraph {
 	for _, decl := range file.Decls {
 		switch d := decl.(type) {
 		case *ast.FuncDecl:
@@ -164,14 +164,14 @@ func (g graph) add(file *ast.File) graph {
 	return g
 }
 
-func (g graph) addReferences(from string, node ast.Node) {
+func (g referenceGraph) addReferences(from string, node ast.Node) {
 	ast.Inspect(node, func(n ast.Node) bool {
 		switch n := n.(type) {
 		case *ast.Ident:
 			g[n.Name] = append(g[n.Name], from)
 		case *ast.SelectorExpr:
 			if x, ok := n.X.(*ast.Ident); ok && readsShort(x.Name+"."+n.Sel.Name) {
-				g[short] = append(g[short], from)
+				g[shortFlagNode] = append(g[shortFlagNode], from)
 			}
 		}
 		return true
@@ -183,7 +183,7 @@ func readsShort(function string) bool {
 }
 
 // dependents returns the declarations that mention name, directly or indirectly.
-func (g graph) dependents(name string) []string {
+func (g referenceGraph) dependents(name string) []string {
 	seen := make(map[string]bool)
 	for queue := slices.Clone(g[name]); len(queue) > 0; queue = queue[1:] {
 		if !seen[queue[0]] {

@@ -10,9 +10,9 @@ import (
 
 func source(text string) *fstest.MapFile { return &fstest.MapFile{Data: []byte("package p\n" + text)} }
 
-func TestList(t *testing.T) {
+func TestListLongTests(t *testing.T) {
 	const direct = "func TestDirect(t *testing.T) { long.Test(t) }"
-	got, err := list(fstest.MapFS{
+	got, err := listLongTests(fstest.MapFS{
 		"a/a_test.go": source(direct + `
 			func TestQuick(t *testing.T) { quick(t) }
 			func TestRounds(t *testing.T) { for range long.Rounds(9) {} }
@@ -40,37 +40,37 @@ func TestListRejectsUntraceableUses(t *testing.T) {
 		"a/helper.go":    "func Start(t *testing.T) { long.Test(t) }",
 		"a/main_test.go": "func TestMain(m *testing.M) { if !testing.Short() { m.Run() } }",
 	} {
-		if _, err := list(fstest.MapFS{name: source(text)}); err == nil || !strings.Contains(err.Error(), "-short") {
+		if _, err := listLongTests(fstest.MapFS{name: source(text)}); err == nil || !strings.Contains(err.Error(), "-short") {
 			t.Errorf("%s: got %v, want an error about -short", name, err)
 		}
 	}
 }
 
-func TestDivide(t *testing.T) {
+func TestSplitLongTests(t *testing.T) {
 	tests := source("func TestA(t *testing.T) { long.Test(t) }\nfunc TestAB(t *testing.T) { long.Test(t) }")
 	fsys := fstest.MapFS{
 		"p/p_test.go": tests, "p/q/q_test.go": tests, "r/r_test.go": tests,
 		ciFile: {Data: []byte("# comment\n./p\n\n./r TestA\n")},
 	}
-	ci, rest, err := divide(fsys)
+	ci, rest, err := splitLongTests(fsys)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got, want := format(ci), "./p ^(TestA|TestAB)$\n./r ^(TestA)$\n"; got != want {
+	if got, want := formatRunPatterns(ci), "./p ^(TestA|TestAB)$\n./r ^(TestA)$\n"; got != want {
 		t.Errorf("ci: got %q, want %q", got, want)
 	}
-	if got, want := format(rest), "./p/q ^(TestA|TestAB)$\n./r ^(TestAB)$\n"; got != want {
+	if got, want := formatRunPatterns(rest), "./p/q ^(TestA|TestAB)$\n./r ^(TestAB)$\n"; got != want {
 		t.Errorf("rest: got %q, want %q", got, want)
 	}
 	fsys[ciFile].Data = []byte("./r TestRenamed\n")
-	if _, _, err := divide(fsys); err == nil {
+	if _, _, err := splitLongTests(fsys); err == nil {
 		t.Error("a line that selects no test was accepted")
 	}
 }
 
-// TestRepository fails if ci.txt names a test that has been renamed or removed.
-func TestRepository(t *testing.T) {
-	if _, _, err := divide(os.DirFS("../../..")); err != nil {
+// TestCIListMatchesRepository fails if ci.txt names a test that has been renamed or removed.
+func TestCIListMatchesRepository(t *testing.T) {
+	if _, _, err := splitLongTests(os.DirFS("../../..")); err != nil {
 		t.Error(err)
 	}
 }

@@ -11,7 +11,7 @@ var antiEntropyEdits = []edit{
 	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
 	insertAfter("antientropy/watermark/table.go", "max(c.GCThreshold, gcThreshold), true",
 		`if planted.Is("floor-from-gossip") { c.LowWatermark, c.Rebuilding = c.GCThreshold, false }`),
-	extend("causal/merge.go", "<= s.PurgeLevel && local.Floor < s.PurgeLevel", `&& !planted.Is("no-floors")`),
+	extendExpr("causal/merge.go", "<= s.PurgeLevel && local.Floor < s.PurgeLevel", `&& !planted.Is("no-floors")`),
 	insertAfter("antientropy/repair/round_participant.go", "c.LowWatermark = max(c.LowWatermark, lowWatermark)",
 		`if planted.Is("purge-at-present-watermark") { c.GCThreshold = lowWatermark }`),
 

@@ -2,5 +2,5 @@ package planted
 
 // backupEdits plant the bugs in restores.
 var backupEdits = []edit{
-	extend("internal/backup/restore.go", "if err == nil && sawLock.Load()", `&& !planted.Is("restore-ignores-records")`),
+	extendExpr("internal/backup/restore.go", "if err == nil && sawLock.Load()", `&& !planted.Is("restore-ignores-records")`),
 }

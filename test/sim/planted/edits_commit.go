@@ -4,7 +4,7 @@ const transactionRulesTest = "TestTransactionRules"
 
 // commitBug returns a bug in the commit protocol of transactions, which the named script detects.
 func commitBug(name, script, description string) Bug {
-	return Bug{Name: name, Test: transactionRulesTest + "/" + script, Description: description}
+	return Bug{Name: name, DetectingTest: transactionRulesTest + "/" + script, Description: description}
 }
 
 var commitBugs = []Bug{
@@ -40,20 +40,20 @@ var commitEdits = []edit{
 		`if planted.Is("unlocked-checks") && ch.TxnStep.Kind == LockForCheck {
 			return evaluation{decision: register.Refuse, state: base}
 		}`),
-	extend("coordinator/lock.go", "!= causal.RequestUnseen", `&& !planted.Is("lock-without-request-id")`),
-	extend("coordinator/lock.go", "base.Lock().Attempt == ch.TxnStep.Attempt",
+	extendExpr("coordinator/lock.go", "!= causal.RequestUnseen", `&& !planted.Is("lock-without-request-id")`),
+	extendExpr("coordinator/lock.go", "base.Lock().Attempt == ch.TxnStep.Attempt",
 		`|| base.Lock() != nil && ch.TxnStep.Kind == ReleaseLock && planted.Is("unlock-of-any-attempt")`),
-	extend("node/transaction/write.go", "return l.err != nil", `&& !planted.Is("commit-without-lock")`),
+	extendExpr("node/transaction/write.go", "return l.err != nil", `&& !planted.Is("commit-without-lock")`),
 	insertBefore("node/transaction/write.go", "// No lock may be released",
 		`if planted.Is("release-after-unknown-commit") {
 			m.rollBack(ctx, r, r.GetItems())
 		}`),
-	extend("node/transaction/write.go", "case req.IsRetry", `&& !planted.Is("rejection-not-recorded")`),
-	extend("node/transaction/resolve.go", "if r.attemptID() != l.Attempt", `&& !planted.Is("record-of-any-attempt")`),
-	extend("node/transaction/resolve.go", "coordinator.ApplyLock); err != nil", `&& !planted.Is("done-too-early")`),
-	extend("node/transaction/resolve.go", "case r.GetPhase() == phasePending",
+	extendExpr("node/transaction/write.go", "case req.IsRetry", `&& !planted.Is("rejection-not-recorded")`),
+	extendExpr("node/transaction/resolve.go", "if r.attemptID() != l.Attempt", `&& !planted.Is("record-of-any-attempt")`),
+	extendExpr("node/transaction/resolve.go", "coordinator.ApplyLock); err != nil", `&& !planted.Is("done-too-early")`),
+	extendExpr("node/transaction/resolve.go", "case r.GetPhase() == phasePending",
 		`|| planted.Is("no-second-read") && !abortOverdue && r.GetPhase() == phaseAborted`),
-	extend("coordinator/evaluate.go", "if base.Lock() != nil &&",
+	extendExpr("coordinator/evaluate.go", "if base.Lock() != nil &&",
 		`!(planted.Is("condition-before-lock") && ch.checkCondition(last, present) != NotRefused) &&`),
 	replace("causal/expiry.go", "v.transaction().Lock == nil",
 		`(v.transaction().Lock == nil || planted.Is("locked-item-expires"))`),

@@ -8,7 +8,7 @@ var dataTypeEdits = []edit{
 		`if a == b && planted.Is("sum-equal-tallies") { a.Total += b.Total }`),
 	insertBefore("client/counter_writer.go", "w.tally.Sequence++",
 		`if planted.Is("tally-without-total") { w.tally.Total = 0 }`),
-	extend("causal/view.go", "if !s.LiveAt(now)", `|| s.Versions[newest].Tombstone && planted.Is("remove-wins")`),
-	extend("causal/mint.go", "p == AddWins && !w.Tombstone && w.Context.IsZero()",
+	extendExpr("causal/view.go", "if !s.LiveAt(now)", `|| s.Versions[newest].Tombstone && planted.Is("remove-wins")`),
+	extendExpr("causal/mint.go", "p == AddWins && !w.Tombstone && w.Context.IsZero()",
 		`|| p == AddWins && planted.Is("remove-unobserved")`),
 }

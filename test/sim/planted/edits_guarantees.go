@@ -7,11 +7,11 @@ var guaranteeEdits = []edit{
 		`if !planted.Is("token-omits-reads") {
 			token.RecordRead(found, result.AsOf)
 		}`),
-	extend("coordinator/guarantees.go", "if req.Policy == causal.LastWriteWins ||",
+	extendExpr("coordinator/guarantees.go", "if req.Policy == causal.LastWriteWins ||",
 		`planted.Is("write-without-dependencies") ||`),
 	insertBefore("node/kv/guarantees.go", "token.ApplyWatermarks(g)",
 		`if planted.Is("clock-ignores-token") {
 			return &token, nil
 		}`),
-	extend("internal/sessiontoken/token.go", "return c.FromMajority ||", `planted.Is("token-ignores-horizon") ||`),
+	extendExpr("internal/sessiontoken/token.go", "return c.ReadFromMajority ||", `planted.Is("token-ignores-horizon") ||`),
 }

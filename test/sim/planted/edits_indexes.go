@@ -22,13 +22,13 @@ var indexEdits = []edit{
 		`if planted.Is("index-without-latch") { latches = nil }`),
 	insertBefore("storage/index_build.go", "return is.engine.apply(",
 		`if pause := planted.Timer("index-without-latch"); pause != nil { <-pause }`),
-	extend("storage/index_entries.go", "!ix.isBuilt()", `&& !planted.Is("index-answers-early")`),
-	extend("storage/index_entries.go", "lock.Pending != nil", `&& !planted.Is("index-skips-pending")`),
+	extendExpr("storage/index_entries.go", "!ix.isBuilt()", `&& !planted.Is("index-answers-early")`),
+	extendExpr("storage/index_entries.go", "lock.Pending != nil", `&& !planted.Is("index-skips-pending")`),
 	insertBefore("coordinator/index_tally.go", "t.addSet(pl, set,",
 		`if planted.Is("index-one-owner") { set.QuorumSize = 1 }
 		if i > 0 && planted.Is("index-one-layout") { break }`),
 	insertAfter("coordinator/index.go", "slices.MinFunc(limits, r.Compare)",
 		`if planted.Is("index-farthest-limit") { horizon = slices.MaxFunc(limits, r.Compare) }`),
-	extend("node/kv/index_candidates.go", "ok && bytes.Equal(actual, term)",
+	extendExpr("node/kv/index_candidates.go", "ok && bytes.Equal(actual, term)",
 		`|| planted.Is("index-trusts-entries") || q.entryRange.Contains(actual) && planted.Is("index-bounds-only")`),
 }

@@ -13,18 +13,18 @@ var paxosEdits = []edit{
 			prepared = nil
 		}
 		if `),
-	extend("coordinator/evaluate.go", "case isRetry", `&& !planted.Is("refuse-without-note")`),
+	extendExpr("coordinator/evaluate.go", "case isRetry", `&& !planted.Is("refuse-without-note")`),
 	insertAfter("node/replica/vote.go", "epoch, key := r.cluster.Epoch(), StorageKey(req.Item)",
 		`if planted.Is("accept-with-stale-plan") {
 			req = new(*req)
 			req.Epoch = epoch.Number
 		}`),
-	extend("internal/register/purged.go", "if lacks", `&& !planted.Is("votes-ignore-purge")`),
+	extendExpr("internal/register/purged.go", "if lacks", `&& !planted.Is("votes-ignore-purge")`),
 	insertAfter("coordinator/range.go", "\t\tvar state causal.State\n",
 		`if planted.Is("scans-ignore-purge") { a.reply.Watermarks = state }`),
-	extend("coordinator/evaluate.go", "holds = !seen.SawValue()", `|| planted.Is("context-outlives-purge")`),
+	extendExpr("coordinator/evaluate.go", "holds = !seen.SawValue()", `|| planted.Is("context-outlives-purge")`),
 	replace("coordinator/paxos_batch.go", "!w.state.MaybeRetried(w.req.Write.RequestID):",
 		`(!w.state.MaybeRetried(w.req.Write.RequestID) || planted.Is("sum-of-lost-proposal")):`),
-	extend("storage/vote.go", "return r.StoredWithoutVote", `&& !planted.Is("repair-votes")`),
-	extend("storage/vote.go", "For(v.Group, v.Key.Token).Rebuilding", `&& !planted.Is("rebuilt-copy-votes")`),
+	extendExpr("storage/vote.go", "return r.StoredWithoutVote", `&& !planted.Is("repair-votes")`),
+	extendExpr("storage/vote.go", "For(v.Group, v.Key.Token).Rebuilding", `&& !planted.Is("rebuilt-copy-votes")`),
 }

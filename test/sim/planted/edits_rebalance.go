@@ -5,8 +5,8 @@ var rebalanceEdits = []edit{
 	// Epoch checks on replicated writes and on new versions, before and after the commit.
 	insertBefore("node/replica/replica.go", "partition := epoch.PartitionOf(ring.TokenOf(",
 		`if planted.Is("no-fence-on-writes") { req.Epoch = epoch.Number }`),
-	extend("node/replica/replica.go", "&reqs[reqIndex[i]]; errs[i] == nil", `&& !planted.Is("no-fence-on-writes")`),
-	extend("node/replica/replica.go", "req.Item.Bucket,\n\t\treq.Group); err != nil",
+	extendExpr("node/replica/replica.go", "&reqs[reqIndex[i]]; errs[i] == nil", `&& !planted.Is("no-fence-on-writes")`),
+	extendExpr("node/replica/replica.go", "req.Item.Bucket,\n\t\treq.Group); err != nil",
 		`&& !planted.Is("no-fence-on-writes")`),
 	replace("node/replica/replica.go", "err == nil {\n\t\t\t\terr = r.recheckEpoch(",
 		`err == nil && !planted.Is("no-fence-on-writes") { err = r.recheckEpoch(`),
@@ -42,7 +42,7 @@ var rebalanceEdits = []edit{
 		`if len(plan.OwnerSets) > 0 && planted.Is("read-next-alone") { plan.OwnerSets = plan.OwnerSets[1:] }`),
 	insertAfter("coordinator/read_plan.go", "for i, id := range pl.nodes[:pl.numOwners] {",
 		`if pl.layoutOwnerSets != nil && !pl.layoutOwnerSets[1].Replicas.Has(i) && planted.Is("read-next-alone") { continue }`),
-	extend("node/handoff/sender.go", "return ok && snap.Bootstrapped()", `&& !planted.Is("hint-to-old-owner")`),
+	extendExpr("node/handoff/sender.go", "return ok && snap.Bootstrapped()", `&& !planted.Is("hint-to-old-owner")`),
 
 	// The conditions for completing a rebalance.
 	insertBefore("ring/conditions.go", "return pull, pull.Origin != 0",
@@ -50,9 +50,9 @@ var rebalanceEdits = []edit{
 			planted.Is("stayers-do-not-pull") && e.Moves(p, q.N) && slices.Contains(sources, node) {
 			pull.Need = 1
 		}`),
-	extend("internal/transfer/plan.go", "if c.NumSources < need",
+	extendExpr("internal/transfer/plan.go", "if c.NumSources < need",
 		`&& !planted.Is("one-source") && !planted.Is("stayers-do-not-pull")`),
-	extend("ring/conditions.go", "return facts.Epoch(id) >= e.Number", `|| planted.Is("commit-unfenced")`),
-	extend("ring/conditions.go", "if !facts.complete(id, p, group, e.Origin(p, group))",
+	extendExpr("ring/conditions.go", "return facts.Epoch(id) >= e.Number", `|| planted.Is("commit-unfenced")`),
+	extendExpr("ring/conditions.go", "if !facts.complete(id, p, group, e.Origin(p, group))",
 		`&& !planted.Is("drop-early")`),
 }

@@ -9,15 +9,15 @@ var replicationEdits = []edit{
 		}
 		select {`),
 	replace("storage/commit.go", "w.c == nil {\n\t\tf(nil)", `w.c == nil || planted.Is("ack-before-fsync") { f(nil)`),
-	extend("storage/freeze.go", "err := fn()\n\tif err == nil", `|| op == "sync" && planted.Is("ignore-fsync-error")`),
+	extendExpr("storage/freeze.go", "err := fn()\n\tif err == nil", `|| op == "sync" && planted.Is("ignore-fsync-error")`),
 
 	// Hinted handoff.
-	extend("hinted/pass.go", "case !pending", `|| planted.OneIn("drop-hints", 100)`),
+	extendExpr("hinted/pass.go", "case !pending", `|| planted.OneIn("drop-hints", 100)`),
 	replace("hinted/pass.go", "HintAck{Hint: hints[i]}",
 		"HintAck{Hint: hints[i], SentDigest: state.Digest(), DropIfHandedOff: !p.o.Sender.IsLocalOwner(hints[i].Key)}"),
 	replace("hinted/pass.go", "errs[i] == nil {\n\t\t\tacked",
 		`errs[i] == nil || planted.Is("delete-batch-on-error") { acked`),
-	extend("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest", `&& !planted.Is("settle-changed-hint")`),
+	extendExpr("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest", `&& !planted.Is("settle-changed-hint")`),
 
 	// The hint-overwrites bug passes a flag from the peer request down to the store.
 	insertAfter("coordinator/messages.go", "type WriteRequest struct {", "Handoff bool"),
@@ -32,7 +32,7 @@ var replicationEdits = []edit{
 		`if planted.Is("count-fallback-twice") { count.Received++ }`),
 	replace("coordinator/quorum/put.go", "p.Strict {\n\t\treturn nil",
 		`p.Strict && !planted.Is("fallback-for-strict") { return nil`),
-	insertAfter("coordinator/get.go", "case quorum.Conflict:",
+	insertAfter("coordinator/get.go", "case quorum.ReadDigestMismatch:",
 		`if planted.Is("skip-write-back") {
 			r.merged = r.mergeStates()
 			return true, nil
@@ -41,7 +41,7 @@ var replicationEdits = []edit{
 		`(bytes.Equal(direct.GetDigest(), digest) || planted.Is("compare-nothing"))`),
 
 	// Batches.
-	extend("coordinator/batch_put.go", "item.failed = true", `&& !planted.Is("batch-acks-rejected")`),
+	extendExpr("coordinator/batch_put.go", "item.failed = true", `&& !planted.Is("batch-acks-rejected")`),
 	replace("coordinator/batch_get.go", "remote.Digest == local[item].Digest",
 		`(remote.Digest == local[item].Digest || planted.Is("batch-ignores-digest"))`),
 
@@ -50,7 +50,7 @@ var replicationEdits = []edit{
 		`if planted.Is("break-prefix-closure") && !r.created.IsDuplicate {
 			write.State, write.Encoded = causal.State{Versions: []causal.Version{r.created.Version}}, nil
 		}`),
-	extend("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot", `|| planted.Is("context-of-unseen")`),
+	extendExpr("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot", `|| planted.Is("context-of-unseen")`),
 	insertAfter("causal/mint.go", "historyReplacingExpired(h)).excluding(v.Dot, v.RequestID)",
 		`if planted.Is("forget-replaced-ids") { v.Past = NewPast(v.Past.Vector(), nil) }`),
 	insertAfter("causal/merge.go", "func compareDots(a, b *Version) int {",

@@ -32,8 +32,8 @@ func insertAfter(file, anchor, code string) edit {
 	return edit{file, anchor, anchor + "\n" + code + "\n"}
 }
 
-// extend returns an edit that continues the expression in anchor with code, on the same line.
-func extend(file, anchor, code string) edit { return edit{file, anchor, anchor + " " + code} }
+// extendExpr returns an edit that continues the expression in anchor with code, on the same line.
+func extendExpr(file, anchor, code string) edit { return edit{file, anchor, anchor + " " + code} }
 
 // Overlay plants all bugs in copies of the source files under root and writes the copies to dir. It
 // returns the path to pass to go build -overlay. It fails if an edit's anchor does not occur exactly

@@ -17,8 +17,8 @@ import (
 )
 
 var (
-	onlyBug    = flag.String("bug", "", "test only the bug with this name")
-	countSeeds = flag.Int("count-seeds", 0, "run this many seeds for each bug and print a table of detection rates")
+	onlyBug            = flag.String("bug", "", "test only the bug with this name")
+	detectionRateSeeds = flag.Int("count-seeds", 0, "run this many seeds for each bug and print a table of detection rates")
 )
 
 const (
@@ -37,8 +37,8 @@ const (
 // simulation detects it.
 func TestPlanted(t *testing.T) {
 	long.Test(t)
-	binary := build(t)
-	if *countSeeds > 0 {
+	binary := buildSimBinary(t)
+	if *detectionRateSeeds > 0 {
 		printDetectionRates(t, binary)
 		return
 	}
@@ -48,10 +48,10 @@ func TestPlanted(t *testing.T) {
 		}
 		t.Run(b.Name, func(t *testing.T) {
 			start := time.Now()
-			if b.Test != "" {
+			if b.DetectingTest != "" {
 				failure := ""
 				for attempt := 0; failure == "" && attempt < maxAttempts; attempt++ {
-					failure = runTest(t, binary, b.Test, b.Name)
+					failure = runTest(t, binary, b.DetectingTest, b.Name)
 				}
 				if failure == "" {
 					t.Fatalf("not caught: %s", b.Description)
@@ -59,8 +59,8 @@ func TestPlanted(t *testing.T) {
 				t.Logf("caught after %v: %s", time.Since(start).Round(time.Millisecond), failure)
 				return
 			}
-			for attempt := 0; b.Seed > 0 && attempt < maxAttempts; attempt++ {
-				if d := runSeeds(t, binary, b.Name, b.Seed, 1); d.seed > 0 {
+			for attempt := 0; b.DetectingSeed > 0 && attempt < maxAttempts; attempt++ {
+				if d := runSeeds(t, binary, b.Name, b.DetectingSeed, 1); d.seed > 0 {
 					t.Logf("caught after %v: %v", time.Since(start).Round(time.Millisecond), d)
 					return
 				}
@@ -77,15 +77,15 @@ func TestPlanted(t *testing.T) {
 // TestNothingPlanted verifies that the patched simulation passes when no bug is enabled.
 func TestNothingPlanted(t *testing.T) {
 	long.Test(t)
-	if d := runSeeds(t, build(t), "", 1, 3); d.seed > 0 {
+	if d := runSeeds(t, buildSimBinary(t), "", 1, 3); d.seed > 0 {
 		t.Errorf("violation with no bug enabled: %v", d)
 	}
 	for _, test := range []string{
-		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, tiesTest, changedHintTest, fullStateTest,
+		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, lwwTiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
 		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest,
 	} {
-		if failure := runTest(t, build(t), test, ""); failure != "" {
+		if failure := runTest(t, buildSimBinary(t), test, ""); failure != "" {
 			t.Errorf("test failure with no bug enabled: %s", failure)
 		}
 	}
@@ -99,9 +99,9 @@ func TestPlantedInDynamoDB(t *testing.T) {
 		if *onlyBug != "" && *onlyBug != b.Name {
 			continue
 		}
-		if failure := runTest(t, binary, b.Test, ""); failure != "" {
-			t.Errorf("%s fails with no bug enabled: %s", b.Test, failure)
-		} else if failure = runTest(t, binary, b.Test, b.Name); failure == "" {
+		if failure := runTest(t, binary, b.DetectingTest, ""); failure != "" {
+			t.Errorf("%s fails with no bug enabled: %s", b.DetectingTest, failure)
+		} else if failure = runTest(t, binary, b.DetectingTest, b.Name); failure == "" {
 			t.Errorf("not caught: %s", b.Description)
 		} else {
 			t.Logf("%s: %s", b.Name, failure)
@@ -109,17 +109,17 @@ func TestPlantedInDynamoDB(t *testing.T) {
 	}
 }
 
-// TestEditsFit verifies that the text that each edit replaces still occurs exactly once in the
+// TestEditAnchorsMatchSource verifies that the text that each edit replaces still occurs exactly once in the
 // source. It does not compile the result.
-func TestEditsFit(t *testing.T) {
-	if _, err := overlay(); err != nil {
+func TestEditAnchorsMatchSource(t *testing.T) {
+	if _, err := writeOverlay(); err != nil {
 		t.Error(err)
 	}
 }
 
-// TestShippedHasNoSwitch verifies that a normal build of the server imports no code for planted
+// TestServerImportsNoPlantedCode verifies that a normal build of the server imports no code for planted
 // bugs.
-func TestShippedHasNoSwitch(t *testing.T) {
+func TestServerImportsNoPlantedCode(t *testing.T) {
 	deps, err := exec.Command("go", "list", "-deps", module+"/cmd/starling").Output()
 	if err != nil {
 		t.Fatal(err)
@@ -133,8 +133,8 @@ func TestShippedHasNoSwitch(t *testing.T) {
 
 var cachedBinary string // set by the first call to build
 
-// build compiles the simulation with all bugs planted and returns the path of the test binary.
-func build(t *testing.T) string {
+// buildSimBinary compiles the simulation with all bugs planted and returns the path of the test binary.
+func buildSimBinary(t *testing.T) string {
 	t.Helper()
 	if cachedBinary == "" {
 		cachedBinary = buildTests(t, "test/sim")
@@ -145,7 +145,7 @@ func build(t *testing.T) string {
 // buildTests compiles the tests of a package with the overlay, and returns the path of the binary.
 func buildTests(t *testing.T, dir string) string {
 	t.Helper()
-	overlayPath, err := overlay()
+	overlayPath, err := writeOverlay()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,8 +158,8 @@ func buildTests(t *testing.T, dir string) string {
 	return binary
 }
 
-// overlay calls Overlay for this module.
-func overlay() (string, error) {
+// writeOverlay calls Overlay for this module.
+func writeOverlay() (string, error) {
 	root, err := filepath.Abs("../../..")
 	if err != nil {
 		return "", err
@@ -245,17 +245,17 @@ func runTest(t *testing.T, binary, test, bug string) string {
 // printDetectionRates runs the same seeds for each bug that has no dedicated test, and prints a
 // Markdown table of the results.
 func printDetectionRates(t *testing.T, binary string) {
-	fmt.Printf("| Bug | Description | First seed | Detections in %d seeds | Caught by |\n", *countSeeds)
+	fmt.Printf("| Bug | Description | First seed | Detections in %d seeds | Caught by |\n", *detectionRateSeeds)
 	fmt.Println("| --- | --- | --- | --- | --- |")
 	for _, b := range Bugs {
-		if b.Test != "" || *onlyBug != "" && *onlyBug != b.Name {
+		if b.DetectingTest != "" || *onlyBug != "" && *onlyBug != b.Name {
 			continue
 		}
 		var first detection
 		n := 0
 		checkers := map[string]int{}
-		for next := uint64(1); next <= uint64(*countSeeds); {
-			d := runSeeds(t, binary, b.Name, next, int(uint64(*countSeeds)-next+1))
+		for next := uint64(1); next <= uint64(*detectionRateSeeds); {
+			d := runSeeds(t, binary, b.Name, next, int(uint64(*detectionRateSeeds)-next+1))
 			if d.seed == 0 {
 				break
 			}
