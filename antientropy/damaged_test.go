@@ -27,7 +27,8 @@ func TestSessionWithCorruptItems(t *testing.T) {
 			t.Fatal(err)
 		}
 		if i < 4 {
-			if ok, err := p.stores[side].Quarantine().AddCorruptRecord(t.Context(), storage.AppendKey(nil, k)); err != nil || !ok {
+			if ok, err := p.stores[side].Quarantine().AddCorruptRecord(t.Context(),
+				storage.AppendKey(nil, k)); err != nil || !ok {
 				t.Fatal(ok, err)
 			}
 			quarantined = append(quarantined, k)

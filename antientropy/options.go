@@ -83,8 +83,8 @@ type Peer interface {
 	// Push sends items to a node and returns one error per item: nil once the item is merged and
 	// fsynced, or ErrItemRejected if the node refuses that particular item.
 	Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error
-	// ObserveTimestamp advances the local clock to a timestamp received from a peer. If Observe returns an
-	// error, the caller must reject the data that carried the timestamp.
+	// ObserveTimestamp advances the local clock to a timestamp received from a peer. If it returns
+	// an error, the caller must reject the data that carried the timestamp.
 	ObserveTimestamp(causal.HLC) error
 }
 

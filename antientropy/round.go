@@ -36,7 +36,7 @@ type WatermarkUpdate struct {
 	Node       ring.NodeID // the owner that receives the update
 	ProcessID  uint64
 	Partitions []GroupPartition // the owner's partitions for which the round succeeded
-	// GCThresholds[i] is the new GC threshold of Parts[i]. Thresholds are never lowered.
+	// GCThresholds[i] is the new GC threshold of Partitions[i]. Thresholds are never lowered.
 	GCThresholds []causal.HLC
 }
 

@@ -175,7 +175,8 @@ func (r *RoundLeader) Failures() map[GroupPartition]RoundFailure {
 // Run leads rounds for partitions as they become due, until ctx is done.
 func (r *RoundLeader) Run(ctx context.Context) {
 	for r.opts.Interval > 0 && workers.SleepOrWake(ctx, pollInterval, r.wake) {
-		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Partitions) > 0 && r.opts.Budget.InRepairWindow() {
+		if due := r.duePartitions(r.opts.Cluster.Assignment()); len(due.Partitions) > 0 &&
+			r.opts.Budget.InRepairWindow() {
 			r.runRound(ctx, due)
 		}
 	}
@@ -218,7 +219,8 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 		r.opts.Logger.Warn("failed to start an anti-entropy watermark round", "error", err)
 		return
 	}
-	round := NewRound(causal.NewHLC(max(now.Millis()-r.opts.MaxWriteDuration.Milliseconds(), 0), 0), assignment.Partitions)
+	round := NewRound(causal.NewHLC(max(now.Millis()-r.opts.MaxWriteDuration.Milliseconds(), 0), 0),
+		assignment.Partitions)
 	coordinators := slices.DeleteFunc(round.Coordinators(), func(id ring.NodeID) bool {
 		up := r.opts.Cluster.MayBeUp(id)
 		if !up {

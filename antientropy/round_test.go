@@ -37,8 +37,8 @@ func randomParticipants(rng *rand.Rand, n int) []RoundParticipants {
 	return out
 }
 
-// TestRoundSkipsFailedPartitions injects random failures into rounds and checks that the watermarks advance exactly for
-// the partitions that had no failure.
+// TestRoundSkipsFailedPartitions injects random failures into rounds and checks that the watermarks
+// advance exactly for the partitions that had no failure.
 func TestRoundSkipsFailedPartitions(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
@@ -138,7 +138,8 @@ func TestRoundSkipsFailedPartitions(t *testing.T) {
 			for i, p := range update.Partitions {
 				updateCounts[p]++
 				if update.GCThresholds[i] != lowWatermarks[p] {
-					t.Fatalf("GC threshold is %v, want the lowest watermark %v", update.GCThresholds[i], lowWatermarks[p])
+					t.Fatalf("GC threshold is %v, want the lowest watermark %v",
+						update.GCThresholds[i], lowWatermarks[p])
 				}
 			}
 		}
@@ -153,7 +154,8 @@ func TestRoundSkipsFailedPartitions(t *testing.T) {
 				advanced++
 			}
 			if updateCounts[s.GroupPartition] != want || bad != wantFailed[s.GroupPartition] {
-				t.Fatalf("%d owners got an update for %v, want %d; failed: %q", updateCounts[s.GroupPartition], s.GroupPartition, want, failed[s.GroupPartition])
+				t.Fatalf("%d owners got an update for %v, want %d; failed: %q",
+					updateCounts[s.GroupPartition], s.GroupPartition, want, failed[s.GroupPartition])
 			}
 		}
 	}
@@ -295,13 +297,16 @@ func TestScheduleAllAt(t *testing.T) {
 	})
 }
 
-// TestRoundLeaderRepeatsAndRetries checks that rounds repeat and run their steps in order. Partitions blocked by a down
-// node are retried soon, without repeating the round for the others.
+// TestRoundLeaderRepeatsAndRetries checks that rounds repeat and run their steps in order.
+// Partitions blocked by a down node are retried soon, without repeating the round for the others.
 func TestRoundLeaderRepeatsAndRetries(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(3, 4))
-		c := &fakeRoundCluster{rng: rng, parts: randomParticipants(rng, 8), downNodes: map[ring.NodeID]bool{}, advanceCounts: map[GroupPartition]int{}}
+		c := &fakeRoundCluster{
+			rng: rng, parts: randomParticipants(rng, 8), downNodes: map[ring.NodeID]bool{},
+			advanceCounts: map[GroupPartition]int{},
+		}
 		interval := 10 * time.Minute
 		r := c.startLeader(t, interval)
 		time.Sleep(35 * time.Second)

@@ -87,7 +87,8 @@ func (r *Runner) Run(ctx context.Context) {
 			if ctx.Err() != nil || !r.opts.Budget.InRepairWindow() {
 				break
 			}
-			if err := r.runScheduled(ctx, id); err != nil && !errors.Is(err, errRepairWindowClosed) && ctx.Err() == nil {
+			if err := r.runScheduled(ctx, id); err != nil && !errors.Is(err, errRepairWindowClosed) &&
+				ctx.Err() == nil {
 				r.opts.Logger.Warn("anti-entropy exchange with a peer failed",
 					"peer", r.opts.Members.Name(id), "error", err)
 			}

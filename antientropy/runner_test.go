@@ -50,7 +50,8 @@ func TestRunnerSchedulesSessions(t *testing.T) {
 		}
 		p.responderDown.Store(false)
 		r.ScheduleNow(responderID)
-		if got := statsAfter(2 * time.Second); got.Sessions != before.Sessions+1 || responderSchedule(r).lastErr != nil {
+		if got := statsAfter(2 * time.Second); got.Sessions != before.Sessions+1 ||
+			responderSchedule(r).lastErr != nil {
 			t.Errorf("after it came back: %+v, before %+v", got, before)
 		}
 		if oldest, ok := r.OldestSyncTime(); !ok || time.Since(oldest) > 3*time.Second {
@@ -130,7 +131,8 @@ func TestRunnerHonorsRepairWindow(t *testing.T) {
 			t.Errorf("sessions ran after the window closed: %+v", again)
 		}
 		open.Store(true)
-		if got := statsAfter(2 * time.Second); got.Sessions != 3 || time.Since(responderSchedule(r).lastSuccess) > 2*time.Second {
+		if got := statsAfter(2 * time.Second); got.Sessions != 3 ||
+			time.Since(responderSchedule(r).lastSuccess) > 2*time.Second {
 			t.Errorf("when it opened again: %+v", got)
 		}
 		p.requireEqual()

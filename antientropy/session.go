@@ -174,7 +174,8 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) erro
 			}
 			remote = append(remote, hashes...)
 		}
-		if err := walk.Compare(buildTree(sess.opts.Store, sess.plan, shared, sess.currentPartition), remote); err != nil {
+		if err := walk.Compare(buildTree(sess.opts.Store, sess.plan, shared, sess.currentPartition),
+			remote); err != nil {
 			return err
 		}
 	}
@@ -419,7 +420,8 @@ func (sess *session) reconcile(
 	missing, peerWatermarks := keysMissingOnPeer(local, resp), decodeWatermarks(resp)
 	if peerWatermarks.PurgeLevel > watermarks.LowWatermark {
 		if !watermarks.Rebuilding {
-			sess.opts.StaleHandler.OnStaleReplica(GroupPartition{shared.Group, sess.currentPartition}, peerWatermarks.PurgeLevel)
+			sess.opts.StaleHandler.OnStaleReplica(GroupPartition{shared.Group, sess.currentPartition},
+				peerWatermarks.PurgeLevel)
 		}
 		// The peer may lack an item because the item was deleted and the peer has purged the
 		// tombstone. Merge an empty state that carries the peer's watermarks, which drops the
@@ -532,8 +534,8 @@ func (sess *session) recordMerge(err error, counter *uint64, side string) error 
 	return nil
 }
 
-// markPartitionUnresolved adds the current partition to sess.Doubtful, the list of partitions whose replicas
-// may still differ after the anti-entropy session.
+// markPartitionUnresolved adds the current partition to sess.Doubtful, the list of partitions whose
+// replicas may still differ after the anti-entropy session.
 func (sess *session) markPartitionUnresolved() {
 	if n := len(sess.Doubtful); n == 0 || sess.Doubtful[n-1] != uint32(sess.currentPartition) {
 		sess.Doubtful = append(sess.Doubtful, uint32(sess.currentPartition))

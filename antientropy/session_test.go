@@ -37,7 +37,7 @@ type replicaPair struct {
 	opts             Options
 	plan             SyncPlan
 	responderDown    atomic.Bool
-	futureTimestamps []causal.HLC // timestamps that Observe rejects
+	futureTimestamps []causal.HLC // timestamps that ObserveTimestamp rejects
 	hlc              causal.HLC
 	messageCount     int   // messages sent by the initiator
 	overheadBytes    int64 // request and reply bytes, excluding item states
@@ -104,7 +104,9 @@ func (p *replicaPair) recordMessage(bytes int) error {
 	return nil
 }
 
-func (p *replicaPair) Call(ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.PeerRequest) (*pb.PeerReply, error) {
+func (p *replicaPair) Call(
+	ctx context.Context, _ ring.NodeID, epoch uint64, req *pb.PeerRequest,
+) (*pb.PeerReply, error) {
 	if err := p.recordMessage(proto.Size(req)); err != nil {
 		return nil, err
 	}
@@ -272,7 +274,8 @@ func TestSessionSendsOnlyDifferences(t *testing.T) {
 		t.Errorf("%+v", report)
 	}
 	if report.Bytes < lost*1000 || int64(report.Bytes)+p.overheadBytes > 2*lost*1000 {
-		t.Errorf("%d bytes of states and %d of overhead for %d bytes that were lost", report.Bytes, p.overheadBytes, lost*1000)
+		t.Errorf("%d bytes of states and %d of overhead for %d bytes that were lost",
+			report.Bytes, p.overheadBytes, lost*1000)
 	}
 	p.requireEqual()
 	p.sync()

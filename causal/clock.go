@@ -54,7 +54,7 @@ type Clock struct {
 	now       func() time.Time // reads the wall clock
 	maxOffset time.Duration    // how far an observed timestamp may be ahead of the wall clock
 
-	mu              sync.Mutex // guards latestTimestamp and bound; never held while calling now or blocking
+	mu              sync.Mutex // guards latestTimestamp and upperBound; never held while calling now or blocking
 	latestTimestamp HLC        // highest timestamp issued or observed
 	upperBound      HLC        // persisted upper limit on issued timestamps
 }

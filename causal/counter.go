@@ -85,7 +85,7 @@ func (f foldedTallies) compare(o foldedTallies) int {
 // and a running total (a Tally) for each other writer.
 type tallySet struct {
 	folded  foldedTallies
-	tallies []Tally // one per writer that is not included in fold, sorted by writer ID
+	tallies []Tally // one per writer that is not included in folded, sorted by writer ID
 }
 
 // splitTallies splits a sorted list by the timestamp in each writer's ID. The first result holds
@@ -167,20 +167,21 @@ func (s tallySet) foldUpTo(ms int64) tallySet {
 	}}
 }
 
-// counterState is the decoded state of a counter. The added field holds all increments, and the
-// canceled field holds those that a delete or put has undone. The counter's value is the difference
-// of their sums. A delete or put cancels only the increments that it has seen, so a concurrent
-// increment survives.
+// counterState is the decoded state of a counter. The increments field holds all increments, and
+// the canceledIncrements field holds those that a delete or put has undone. The counter's value is
+// the difference of their sums. A delete or put cancels only the increments that it has seen, so a
+// concurrent increment survives.
 type counterState struct{ increments, canceledIncrements tallySet }
 
 // join merges two states of the same counter.
 func (c counterState) join(o counterState) counterState {
-	c.increments, c.canceledIncrements = c.increments.join(o.increments), c.canceledIncrements.join(o.canceledIncrements)
+	c.increments, c.canceledIncrements =
+		c.increments.join(o.increments), c.canceledIncrements.join(o.canceledIncrements)
 	// Suppose that a counter is deleted, purged and then incremented again. Its new fold (the sum
 	// of expired writers) excludes the writers from before the delete. The deleted state may later
-	// return, for example from a backup. The old writers are then in c.canceled but not in c.added.
-	// Remove them from c.canceled too, or their increments would be subtracted without having been
-	// added.
+	// return, for example from a backup. The old writers are then in c.canceledIncrements but not
+	// in c.increments. Remove them from c.canceledIncrements too, or their increments would be
+	// subtracted without having been added.
 	first := c.increments.folded.firstMillis
 	if c.canceledIncrements.folded.lastMillis < first {
 		c.canceledIncrements.folded = foldedTallies{}
@@ -191,11 +192,12 @@ func (c counterState) join(o counterState) counterState {
 
 // isDeleted reports whether every increment of the counter has been canceled.
 func (c counterState) isDeleted() bool {
-	return c.increments.folded.compare(c.canceledIncrements.folded) == 0 && slices.Equal(c.increments.tallies, c.canceledIncrements.tallies)
+	return c.increments.folded.compare(c.canceledIncrements.folded) == 0 &&
+		slices.Equal(c.increments.tallies, c.canceledIncrements.tallies)
 }
 
 // apply returns c with the write w applied. c must not include w's tally yet. apply also collapses
-// the writers whose lifetimes ended by foldMillis into one sum (see fold).
+// the writers whose lifetimes ended by foldMillis into one sum (see foldedTallies).
 func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (counterState, error) {
 	if w.Writer.Millis() <= max(foldMillis, c.increments.folded.lastMillis) {
 		return c, ErrWriterClosed

@@ -44,7 +44,8 @@ func DecodeState(b []byte) (State, error) {
 	format := d.byte()
 	if d.err == nil && format != stateFormat && format != stateFormatWithGCThreshold {
 		d.pos = 0
-		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)", format, stateFormat, stateFormatWithGCThreshold))
+		d.fail(fmt.Sprintf("unsupported format %d (expected %d or %d)",
+			format, stateFormat, stateFormatWithGCThreshold))
 	}
 	s := State{Floor: HLC(d.uvarint())}
 	if format == stateFormatWithGCThreshold {

@@ -79,7 +79,8 @@ func randomStateWithValues(rng *rand.Rand) State {
 // TestGoldenPaxosMeta pins the encoding of a version's Paxos metadata.
 func TestGoldenPaxosMeta(t *testing.T) {
 	v := Version{Dot: Dot{1, 2}, Value: []byte("v"),
-		Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6, NewestRetriedMillis: 7, RejectedIDs: []RequestID{testRequestID(1)}}}
+		Paxos: &PaxosMeta{Ballot: Ballot{3, 4}, FencingToken: 5, NewestEvictedMillis: 6,
+			NewestRetriedMillis: 7, RejectedIDs: []RequestID{testRequestID(1)}}}
 	raw, _ := hex.DecodeString("01" + "00" + "01" + "10" + "00000000000000010000000000000002" +
 		"00000000000000030000000000000004" + "0000000000000005" + "0000000000000006" + "0000000000000007" + "01" + "00000000000170008000000000000000" + "0176")
 	s := stateOf(v)

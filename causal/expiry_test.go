@@ -90,7 +90,9 @@ func TestExpiredVersionIsRetained(t *testing.T) {
 	if c := both.Context(); !c.Covers(expired.Dot) || !c.HasRequestID(expired.RequestID) {
 		t.Error("the context does not cover the expired version")
 	}
-	next, _ := Mint(Siblings, both, 3, now, Write{Context: both.Context(), RequestID: testRequestID(3), Value: []byte("new")})
+	next, _ := Mint(Siblings, both, 3, now, Write{
+		Context: both.Context(), RequestID: testRequestID(3), Value: []byte("new"),
+	})
 	requireVersions(t, next, 3)
 	// A retry of the expired write is still recognized as a duplicate.
 	if v, known := both.FindRequest(testRequestID(1)); !known || v.ExpiresAt != 20 {
@@ -113,7 +115,9 @@ func TestExpiredVersionIsRetained(t *testing.T) {
 func TestWritesReplaceExpiredVersions(t *testing.T) {
 	var s State
 	for i := range 20 {
-		s, _ = Mint(Siblings, s, 1, NewHLC(int64(100+10*i), 0), Write{RequestID: testRequestID(i + 1), TTL: 25 * time.Millisecond, Value: []byte("v")})
+		s, _ = Mint(Siblings, s, 1, NewHLC(int64(100+10*i), 0), Write{
+			RequestID: testRequestID(i + 1), TTL: 25 * time.Millisecond, Value: []byte("v"),
+		})
 		if want := min(i+1, 3); len(s.Versions) != want {
 			t.Errorf("after %d writes: %s, want %d versions", i+1, describeState(s), want)
 		}
@@ -130,7 +134,8 @@ func TestRetryAcrossPartitionExpiresLater(t *testing.T) {
 	here, _ := Mint(Siblings, State{}, 1, NewHLC(1000, 0), w)
 	there, later := Mint(Siblings, State{}, 2, NewHLC(9000, 0), w)
 	for _, merged := range []State{Merge(Siblings, here, there), Merge(Siblings, there, here)} {
-		if len(merged.Versions) != 1 || merged.Versions[0].ExpiresAt != later.ExpiresAt || later.ExpiresAt != NewHLC(69_000, 0) {
+		if len(merged.Versions) != 1 || merged.Versions[0].ExpiresAt != later.ExpiresAt ||
+			later.ExpiresAt != NewHLC(69_000, 0) {
 			t.Errorf("%s expires at %v, want %v", describeState(merged), merged.Versions[0].ExpiresAt, later.ExpiresAt)
 		}
 	}
@@ -157,7 +162,8 @@ func TestOnlyExpiredVersionsAreReplaced(t *testing.T) {
 			for id, at := range expires {
 				live := at == 0 || at > now
 				if there, known := s.FindRequest(id); !known || live != (there != nil) {
-					t.Fatalf("write %d: live: %t, present: %t, known: %t, in %s", requestNumber(id), live, there != nil, known, describeState(s))
+					t.Fatalf("write %d: live: %t, present: %t, known: %t, in %s",
+						requestNumber(id), live, there != nil, known, describeState(s))
 				}
 				if live {
 					want++

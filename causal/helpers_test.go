@@ -18,7 +18,7 @@ func testRequestID(n int) RequestID {
 	return r
 }
 
-// requestNumber is the inverse of rid.
+// requestNumber is the inverse of testRequestID.
 func requestNumber(r RequestID) int { return int(r[4])<<8 | int(r[5]) }
 
 // makeVersion returns a version for request n with the given dot and causal history.

@@ -94,7 +94,8 @@ func TestMergeMatchesReference(t *testing.T) {
 			a, b := randomState(rng, p), randomState(rng, p)
 			got, want := Merge(p, a, b), naiveMerge(p, a, b)
 			if !sameState(got, want) {
-				t.Fatalf("%v:\na %s\nb %s\ngot  %s\nwant %s", p, describeState(a), describeState(b), describeState(got), describeState(want))
+				t.Fatalf("%v:\na %s\nb %s\ngot  %s\nwant %s",
+					p, describeState(a), describeState(b), describeState(got), describeState(want))
 			}
 			if back := Merge(p, b, a); !sameState(got, back) {
 				t.Fatalf("%v: not commutative:\na %s\nb %s", p, describeState(a), describeState(b))
@@ -196,8 +197,9 @@ func TestGCThresholdDropsPurgedVersions(t *testing.T) {
 	requireVersions(t, Merge(Siblings, purged, stateOf(gone)), 2)
 }
 
-// TestMergeRestoresLostVersion checks that Merge distinguishes a lost version from a purged one. A version that one
-// replica lacks survives if its holder's low watermark has reached that replica's GC threshold.
+// TestMergeRestoresLostVersion checks that Merge distinguishes a lost version from a purged one. A
+// version that one replica lacks survives if its holder's low watermark has reached that replica's
+// GC threshold.
 func TestMergeRestoresLostVersion(t *testing.T) {
 	v := makeVersion(1, 10, 1, Past{})
 	lost := State{Floor: 50, PurgeLevel: 30}
@@ -236,7 +238,8 @@ func TestPurge(t *testing.T) {
 	if again, changed := Purge(got, level, before); changed || &again.Versions[0] != &got.Versions[0] {
 		t.Fatal("purged twice")
 	}
-	if got.PurgeableAt() != young.Dot.HLC || (State{}).PurgeableAt() != 0 || stateOf(makeVersion(1, 5, 1, Past{})).PurgeableAt() != 0 {
+	if got.PurgeableAt() != young.Dot.HLC || (State{}).PurgeableAt() != 0 ||
+		stateOf(makeVersion(1, 5, 1, Past{})).PurgeableAt() != 0 {
 		t.Fatal(got.PurgeableAt())
 	}
 	if s, _ := Purge(stateOf(tomb), level, before); s.Versions != nil {

@@ -23,7 +23,8 @@ func TestNewPastNormalizes(t *testing.T) {
 	ids := []RequestID{testRequestID(2), {}, testRequestID(1), testRequestID(2)}
 	before := slices.Clone(vector)
 	p := NewPast(vector, ids)
-	if !slices.Equal(p.Vector(), []Dot{{1, 5}, {3, 4}}) || !slices.Equal(p.Replaced(), []RequestID{testRequestID(1), testRequestID(2)}) {
+	if !slices.Equal(p.Vector(), []Dot{{1, 5}, {3, 4}}) ||
+		!slices.Equal(p.Replaced(), []RequestID{testRequestID(1), testRequestID(2)}) {
 		t.Fatal(p)
 	}
 	if !slices.Equal(vector, before) {
@@ -82,8 +83,12 @@ func TestContextCoversAllVersions(t *testing.T) {
 }
 
 func TestStateOverwriteContext(t *testing.T) {
-	own, over := NewPast([]Dot{{1, 10}}, []RequestID{testRequestID(1)}), NewPast([]Dot{{1, 10}, {2, 20}}, []RequestID{testRequestID(1), testRequestID(2)})
-	s := State{Versions: []Version{{Dot: Dot{3, 30}, RequestID: testRequestID(3), Past: own}, {Dot: Dot{4, 40}, RequestID: testRequestID(4), Past: over}}}
+	own, over := NewPast([]Dot{{1, 10}}, []RequestID{testRequestID(1)}),
+		NewPast([]Dot{{1, 10}, {2, 20}}, []RequestID{testRequestID(1), testRequestID(2)})
+	s := State{Versions: []Version{
+		{Dot: Dot{3, 30}, RequestID: testRequestID(3), Past: own},
+		{Dot: Dot{4, 40}, RequestID: testRequestID(4), Past: over},
+	}}
 	for _, c := range []struct {
 		name string
 		id   RequestID
@@ -107,9 +112,13 @@ func TestStateOverwriteContext(t *testing.T) {
 func TestDeleteRetriedAtStaleReplica(t *testing.T) {
 	old := makeVersion(1, 10, 1, Past{})
 	behind := stateOf(old)
-	done, _ := Mint(Siblings, behind, 2, 20, Write{Context: behind.OverwriteContext(testRequestID(2)), RequestID: testRequestID(2), Tombstone: true})
+	done, _ := Mint(Siblings, behind, 2, 20, Write{
+		Context: behind.OverwriteContext(testRequestID(2)), RequestID: testRequestID(2), Tombstone: true,
+	})
 	ahead, later := Mint(Siblings, done, 3, 30, Write{RequestID: testRequestID(3), Value: []byte("later")})
-	again, _ := Mint(Siblings, behind, 4, 40, Write{Context: ahead.OverwriteContext(testRequestID(2)), RequestID: testRequestID(2), Tombstone: true})
+	again, _ := Mint(Siblings, behind, 4, 40, Write{
+		Context: ahead.OverwriteContext(testRequestID(2)), RequestID: testRequestID(2), Tombstone: true,
+	})
 	for _, merged := range []State{Merge(Siblings, ahead, again), Merge(Siblings, again, ahead)} {
 		if len(merged.Versions) != 2 || indexOfDot(merged.Versions, later.Dot) < 0 {
 			t.Errorf("the value written after the delete is gone: %v", merged)

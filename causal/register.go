@@ -7,9 +7,9 @@ import (
 
 // A linearizable item remembers the IDs of applied and rejected requests, so that it can recognize
 // retries. Each ID adds 16 bytes to every copy of the item, so these constants limit their number.
-// The newest minRetainedRequestIDs are kept for the whole RetryWindow. Further IDs, up to maxRetainedRequestIDs
-// in total, are kept only for requestIDBurstRetention, the period in which clients retry unanswered
-// requests.
+// The newest minRetainedRequestIDs are kept for the whole RetryWindow. Further IDs, up to
+// maxRetainedRequestIDs in total, are kept only for requestIDBurstRetention, the period in which
+// clients retry unanswered requests.
 const (
 	minRetainedRequestIDs   = 256
 	maxRetainedRequestIDs   = 1024
@@ -178,7 +178,8 @@ func (v *Version) keepNewestRequestIDs(applied, rejected []RequestID, now HLC) {
 		oldestMillis := (*oldest)[0].Millis()
 		n := len(applied) + len(rejected)
 		if oldestMillis >= retryWindowStart(now) &&
-			(n <= minRetainedRequestIDs || n <= maxRetainedRequestIDs && oldestMillis >= now.Millis()-requestIDBurstRetention.Milliseconds()) {
+			(n <= minRetainedRequestIDs ||
+				n <= maxRetainedRequestIDs && oldestMillis >= now.Millis()-requestIDBurstRetention.Milliseconds()) {
 			break
 		}
 		*oldest, o.NewestEvictedMillis = (*oldest)[1:], max(o.NewestEvictedMillis, oldestMillis)

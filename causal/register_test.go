@@ -62,7 +62,8 @@ func TestRegisterRetainsRequestIDs(t *testing.T) {
 			s, retried[id] = s.MarkRetried(id), true
 		}
 		v := &s.Versions[0]
-		if n := len(v.Past.Replaced()) + len(v.Paxos.RejectedIDs); n > maxRetainedRequestIDs || len(v.Past.Vector()) > 0 {
+		if n := len(v.Past.Replaced()) + len(v.Paxos.RejectedIDs); n > maxRetainedRequestIDs ||
+			len(v.Past.Vector()) > 0 {
 			t.Fatalf("step %d: %d request ids and %d dots are remembered", i, n, len(v.Past.Vector()))
 		}
 		s = s.WithBallot(Ballot{Number: uint64(h), Actor: 1})

@@ -20,12 +20,16 @@ func newReplica() *replica {
 }
 
 func (r *replica) put(hlc HLC, n int, ctx Past) State {
-	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{Context: ctx, RequestID: testRequestID(n), Value: []byte{byte(n)}})
+	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{
+		Context: ctx, RequestID: testRequestID(n), Value: []byte{byte(n)},
+	})
 	return r.State
 }
 
 func (r *replica) del(hlc HLC, n int, ctx Past) State {
-	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{Context: ctx, RequestID: testRequestID(n), Tombstone: true})
+	r.State, _ = Mint(Siblings, r.State, r.actor, hlc, Write{
+		Context: ctx, RequestID: testRequestID(n), Tombstone: true,
+	})
 	return r.State
 }
 
@@ -216,7 +220,9 @@ func TestMintExcludesVersionFromOwnHistory(t *testing.T) {
 }
 
 func TestMintKeepsWatermarks(t *testing.T) {
-	s, v := Mint(Siblings, State{Floor: 50, PurgeLevel: 45}, 1, 40, Write{RequestID: testRequestID(1), Tombstone: true, Value: []byte("x")})
+	s, v := Mint(Siblings, State{Floor: 50, PurgeLevel: 45}, 1, 40, Write{
+		RequestID: testRequestID(1), Tombstone: true, Value: []byte("x"),
+	})
 	if s.Floor != 50 || s.PurgeLevel != 45 || len(s.Versions) != 1 || v.Value != nil {
 		t.Fatalf("%s, %v", describeState(s), v)
 	}

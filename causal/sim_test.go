@@ -437,7 +437,8 @@ func checkSemilatticeLaws(t *testing.T, p Policy, a, b, c State) {
 	t.Helper()
 	ab, ba := Merge(p, a, b), Merge(p, b, a)
 	if !sameState(ab, ba) {
-		t.Fatalf("not commutative:\na %s\nb %s\n%s\n%s", describeState(a), describeState(b), describeState(ab), describeState(ba))
+		t.Fatalf("not commutative:\na %s\nb %s\n%s\n%s",
+			describeState(a), describeState(b), describeState(ab), describeState(ba))
 	}
 	if aa := Merge(p, a, a); !sameState(aa, a) {
 		t.Fatalf("not idempotent: %s became %s", describeState(a), describeState(aa))
@@ -447,7 +448,8 @@ func checkSemilatticeLaws(t *testing.T, p Policy, a, b, c State) {
 	}
 	left, right := Merge(p, ab, c), Merge(p, a, Merge(p, b, c))
 	if !sameState(left, right) {
-		t.Fatalf("not associative:\na %s\nb %s\nc %s\n%s\n%s", describeState(a), describeState(b), describeState(c), describeState(left), describeState(right))
+		t.Fatalf("not associative:\na %s\nb %s\nc %s\n%s\n%s",
+			describeState(a), describeState(b), describeState(c), describeState(left), describeState(right))
 	}
 	checkCanonical(t, left)
 }

@@ -136,7 +136,8 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 	send := func(ctx context.Context, e *endpoint, group []batchItem,
 		opts ...grpc.CallOption) ([]batchReply[*pb.PutResponse], error) {
 		request := &pb.BatchPutRequest{
-			Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter), Items: make([]*pb.BatchPutItem, len(group)),
+			Bucket: bucket, Options: o.writeOptionsProto(c.opts.datacenter),
+			Items: make([]*pb.BatchPutItem, len(group)),
 		}
 		for i, w := range group {
 			item := &items[w.index]

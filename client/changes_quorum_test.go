@@ -30,7 +30,8 @@ func TestWatchEndsWithoutAQuorum(t *testing.T) {
 		}
 		cluster.InterceptReplies(func(_ context.Context, _ string, m any) error {
 			if reply, ok := m.(*pb.WatchResponse); ok && len(reply.GetChanges()) > 0 {
-				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few replicas")
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE,
+					"too few replicas")
 			}
 			return nil
 		})

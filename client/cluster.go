@@ -268,7 +268,8 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 
 func nodeStatusFromProto(n *pb.NodeStatus) NodeStatus {
 	return NodeStatus{
-		ID: nodeIDFromBytes(n.Id), Name: n.Name, Zone: n.Zone, Liveness: Liveness(n.Liveness), Ready: n.Ready, Reason: n.Reason,
+		ID: nodeIDFromBytes(n.Id), Name: n.Name, Zone: n.Zone, Liveness: Liveness(n.Liveness),
+		Ready: n.Ready, Reason: n.Reason,
 		ClientAddr: n.ClientAddr, PeerAddr: n.PeerAddr, GossipAddr: n.GossipAddr, HTTPAddr: n.HttpAddr,
 		Version:    n.Version,
 		Partitions: int(n.Partitions), Share: n.Share, Member: n.Member, HintsWaiting: n.HintsWaiting,
@@ -357,14 +358,16 @@ func (c *Client) Locate(ctx context.Context, bucket string, partition []byte, op
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Hints(ctx context.Context, opts ...CallOption) (*Hints, error) {
 	req := &pb.HintsRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, newAdminCall("hints", kindRead, opts, optLocalOnly), pb.ClusterClient.Hints, req)
+	reply, err := invokeCluster(ctx, c, newAdminCall("hints", kindRead, opts, optLocalOnly),
+		pb.ClusterClient.Hints, req)
 	if err != nil {
 		return nil, err
 	}
 	return &Hints{Missing: reply.Missing, Hints: mapSlice(reply.Hints, func(s *pb.HintStatus) HintStatus {
 		return HintStatus{
-			Holder: s.Holder, Target: s.Target, HolderID: nodeIDFromBytes(s.HolderId), TargetID: nodeIDFromBytes(s.TargetId),
-			Items: s.Items, Bytes: s.Bytes, Oldest: durationFromMillis(s.OldestMs),
+			Holder: s.Holder, Target: s.Target, HolderID: nodeIDFromBytes(s.HolderId),
+			TargetID: nodeIDFromBytes(s.TargetId),
+			Items:    s.Items, Bytes: s.Bytes, Oldest: durationFromMillis(s.OldestMs),
 		}
 	})}, nil
 }

@@ -131,7 +131,8 @@ func (c *Client) conditionalWrite(
 	}
 	op.requestID = id
 	request.Bucket, request.Key, request.Condition, request.Fence = bucket, key.proto(), condition, o.fencingToken
-	request.RequestId, request.Options, request.Again = id[:], o.writeOptionsProto(c.opts.datacenter), op.hasCallerRequestID
+	request.RequestId, request.Options, request.Again =
+		id[:], o.writeOptionsProto(c.opts.datacenter), op.hasCallerRequestID
 	reply, err := invoke(ctx, c, op, func(ctx context.Context, e *endpoint,
 		opts ...grpc.CallOption) (*pb.ChangeResponse, error) {
 		// Mark any further attempt as a retry, because this attempt may take effect even if it

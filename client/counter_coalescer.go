@@ -57,7 +57,7 @@ type incrementBatch struct {
 	cancel context.CancelFunc // aborts the request; nil until the batch is sent
 
 	waitingCallers sync.WaitGroup // counts the callers that have not yet returned
-	done           chan struct{}  // closed when written or err is set
+	done           chan struct{}  // closed when result or err is set
 	result         *Written
 	err            error
 }

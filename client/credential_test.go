@@ -67,8 +67,8 @@ func TestTokensAreRenewed(t *testing.T) {
 	})
 }
 
-// TestRejectedTokenIsReplacedOnce checks that the calls that shared a rejected token fetch only one replacement,
-// and that a freshly issued token is not replaced.
+// TestRejectedTokenIsReplacedOnce checks that the calls that shared a rejected token fetch only one
+// replacement, and that a freshly issued token is not replaced.
 func TestRejectedTokenIsReplacedOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		i := newFakeTokenIssuer(t, 12*time.Hour)

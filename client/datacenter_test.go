@@ -28,7 +28,8 @@ func TestLocalDatacenterIsPreferred(t *testing.T) {
 			}
 		}
 		putAndGet()
-		if puts, gets := callCounts(remote, "Put"), callCounts(remote, "Get"); slices.Max(puts) > 0 || slices.Max(gets) > 0 {
+		if puts, gets := callCounts(remote, "Put"), callCounts(remote, "Get"); slices.Max(puts) > 0 ||
+			slices.Max(gets) > 0 {
 			t.Errorf("remote nodes received calls: puts %v, gets %v", puts, gets)
 		}
 		for _, local := range []int{2, 4} {

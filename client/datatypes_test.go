@@ -102,7 +102,8 @@ func TestCounterDeduplicatesRetries(t *testing.T) {
 		d.cluster.InterceptReplies(interceptIncrement(0, status.Error(codes.Unavailable, "reply lost")))
 		d.add(10, client.ErrOutcomeUnknown) // every node applies it
 		d.cluster.InterceptReplies(nil)
-		d.cluster.Intercept(interceptIncrement(0, memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "starting")))
+		d.cluster.Intercept(interceptIncrement(0,
+			memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_NOT_READY, "starting")))
 		d.add(100, client.ErrUnavailable)
 		d.cluster.Intercept(interceptIncrement(0, status.Error(codes.Unimplemented, "unknown method")))
 		d.add(100, client.ErrUnsupported)
@@ -249,7 +250,8 @@ func TestCounterSustainsOneShotIncrements(t *testing.T) {
 		}
 		d.requireCounter(total)
 		for range causal.MaxCounterWriters {
-			if _, err := d.counter.Add(d.Context(), 1, d.withNewRequestID()); errors.Is(err, client.ErrTooManySiblings) {
+			if _, err := d.counter.Add(d.Context(), 1,
+				d.withNewRequestID()); errors.Is(err, client.ErrTooManySiblings) {
 				return
 			}
 		}

@@ -84,7 +84,9 @@ func (e *endpoint) servesDirectReads(bucket string, now time.Time) bool {
 // fields set. It returns nil if the Client has not yet opened a KV.Session stream to some owner in
 // the client's datacenter. The caller then falls back to a server-coordinated get, which opens a
 // stream.
-func (p *endpointPool) directReadOwners(owners []ownerCandidate, datacenter, bucket string, now time.Time) []ownerCandidate {
+func (p *endpointPool) directReadOwners(
+	owners []ownerCandidate, datacenter, bucket string, now time.Time,
+) []ownerCandidate {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	usable := owners[:0]

@@ -132,7 +132,9 @@ func (c *directReadCluster) requestCounts(t *testing.T) (gets, copies, digests i
 }
 
 // setHandler sets the handler for client-coordinated reads on the given nodes.
-func (c *directReadCluster) setHandler(handler func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int) {
+func (c *directReadCluster) setHandler(
+	handler func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error), nodes ...int,
+) {
 	for _, i := range nodes {
 		c.nodes[i].directReadHandler.Store(&handler)
 	}

@@ -110,7 +110,9 @@ func TestDirectReadFallsBackOnExpiry(t *testing.T) {
 				}, int(i))
 			}
 		}
-		for ahead, want := range map[int64]string{0: clientCoordinated, 999: clientCoordinated, 1000: nodeCoordinated, 1500: nodeCoordinated} {
+		for ahead, want := range map[int64]string{
+			0: clientCoordinated, 999: clientCoordinated, 1000: nodeCoordinated, 1500: nodeCoordinated,
+		} {
 			if setClockAhead(ahead); getValue(t, c) != want {
 				t.Errorf("the other owner's clock is %d ms ahead of one that shows 1000, and the value expires "+
 					"at 2000: the read was not served %s", ahead, want)
@@ -211,12 +213,14 @@ func TestDirectReadAvoidsRejectingOwner(t *testing.T) {
 			if n := countDirectReads(6); n != 6 {
 				t.Errorf("%d of 6 reads went directly to the other two owners", n)
 			}
-			if requestCount := nodes.nodes[copyOwner].fullReads.Load() + nodes.nodes[copyOwner].digestReads.Load(); requestCount != 0 {
+			if requestCount := nodes.nodes[copyOwner].fullReads.Load() +
+				nodes.nodes[copyOwner].digestReads.Load(); requestCount != 0 {
 				t.Errorf("the rejecting owner got %d more requests", requestCount)
 			}
 			time.Sleep(test.avoidFor)
 			countDirectReads(3)
-			if requestCount := nodes.nodes[copyOwner].fullReads.Load() + nodes.nodes[copyOwner].digestReads.Load(); requestCount == 0 {
+			if requestCount := nodes.nodes[copyOwner].fullReads.Load() +
+				nodes.nodes[copyOwner].digestReads.Load(); requestCount == 0 {
 				t.Errorf("after %v the node is still not asked", test.avoidFor)
 			}
 		}
@@ -229,7 +233,9 @@ func TestDirectReadAvoidsOverloadedOwner(t *testing.T) {
 		nodes := startDirectReadCluster(t)
 		c := nodes.openClient(t)
 		getValue(t, c)
-		copyOwner := nodes.nodes[slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool { return n.fullReads.Load() > 0 })]
+		copyOwner := nodes.nodes[slices.IndexFunc(nodes.nodes, func(n *directReadNode) bool {
+			return n.fullReads.Load() > 0
+		})]
 		busy := func(context.Context, *pb.OwnRequest) (*pb.OwnReply, error) {
 			return nil, memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "too many")
 		}

@@ -119,7 +119,8 @@ func (c *Client) RecordDrill(ctx context.Context, d Drill, opts ...CallOption) e
 			Writes: uint64(f.Writes), Reads: uint64(f.Reads), Failed: uint64(f.Failed), Missing: uint64(f.Missing),
 		}
 	}
-	_, err := invokeCluster(ctx, c, newAdminCall("record drill", kindIdempotentWrite, opts), pb.ClusterClient.RecordDrill, request)
+	_, err := invokeCluster(ctx, c, newAdminCall("record drill", kindIdempotentWrite, opts),
+		pb.ClusterClient.RecordDrill, request)
 	return err
 }
 
@@ -133,7 +134,8 @@ func (c *Client) RecordDrill(ctx context.Context, d Drill, opts ...CallOption) e
 // Supported options: [Timeout].
 func (c *Client) ListDrills(ctx context.Context, cluster string, limit int, opts ...CallOption) ([]Drill, error) {
 	request := &pb.ListDrillsRequest{Cluster: cluster, Limit: uint32(max(limit, 0))}
-	reply, err := invokeCluster(ctx, c, newAdminCall("list drills", kindRead, opts), pb.ClusterClient.ListDrills, request)
+	reply, err := invokeCluster(ctx, c, newAdminCall("list drills", kindRead, opts),
+		pb.ClusterClient.ListDrills, request)
 	if err != nil {
 		return nil, err
 	}

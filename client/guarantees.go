@@ -51,7 +51,7 @@ type Session struct {
 // NewSession starts a [Session]. It contacts no node.
 func (c *Client) NewSession() *Session { return new(Session) }
 
-// ResumeSession continues a session from its [Session.UseSessionToken]. An empty token starts a new session.
+// ResumeSession continues a session from its [Session.Token]. An empty token starts a new session.
 // To merge several sessions, pass the concatenation of their tokens. If the token is corrupt, the
 // error matches [ErrInvalidSession]. If the token is from another cluster, the session's first call
 // fails.

@@ -47,7 +47,8 @@ func TestWaitChangeOnASlowNode(t *testing.T) {
 			}
 			return nil
 		})
-		if v, err := c.WaitChange(timeoutContext(t), linearBucket, key, client.Dot{}); err != nil || v == nil || v.Dot != w.Dot {
+		if v, err := c.WaitChange(timeoutContext(t), linearBucket, key, client.Dot{}); err != nil ||
+			v == nil || v.Dot != w.Dot {
 			t.Errorf("got %+v, %v", v, err)
 		}
 	})

@@ -157,8 +157,9 @@ func TestHedgeCountsAsAttempt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newHedgeFixture(t)
 		r.opts.maxAttempts = 1
-		r.handlers["a"], r.handlers["b"] = replyAfter(20*time.Millisecond, "", errNodeUnreachable), replyAfter(5*time.Millisecond,
-			"", errors.New("other"))
+		r.handlers["a"], r.handlers["b"] =
+			replyAfter(20*time.Millisecond, "", errNodeUnreachable), replyAfter(5*time.Millisecond,
+				"", errors.New("other"))
 		_, err := r.call(t, hedgedGet)
 		var e *Error
 		if !errors.As(err, &e) || e.Tries != 2 || e.Addr != "a" || e.Message != "cannot connect: gone" {

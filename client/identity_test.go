@@ -104,8 +104,8 @@ func countItems(ctx context.Context, c *client.Client) (n int, err error) {
 	return n, nil
 }
 
-// checkClientUsesCluster checks that c reads from and writes to the named cluster. For each i in [from, to), it
-// writes three items: over a session, as a unary call and in a batch.
+// checkClientUsesCluster checks that c reads from and writes to the named cluster. For each i in
+// [from, to), it writes three items: over a session, as a unary call and in a batch.
 func checkClientUsesCluster(t *testing.T, c *client.Client, name string, from, to int) {
 	t.Helper()
 	for i := from; i < to; i++ {

@@ -60,7 +60,8 @@ func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...C
 		for left, token := max(r.Limit, 0), r.Resume; ; {
 			reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.QueryIndex, &pb.QueryIndexRequest{
 				Bucket: x.bucket, Index: name, Equal: r.Equal, From: from, To: to, Prefix: r.Prefix, Reverse: r.Reverse,
-				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readOptionsProto(x.client.opts.datacenter),
+				Limit: uint32(min(left, maxPageItems)), PageToken: token,
+				Options: o.readOptionsProto(x.client.opts.datacenter),
 			}, texts...)
 			if err != nil {
 				yield(Page{}, err)

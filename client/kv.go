@@ -58,7 +58,8 @@ func (c *Client) put(
 		s := o.session // if the closure below captured o, o would escape to the heap
 		request := &pb.PutRequest{
 			Bucket: bucket, Key: key.proto(), Value: value,
-			Context: o.causalContext.Bytes(), RequestId: id[:], Options: o.writeOptionsProto(c.opts.datacenter), Ttl: o.ttl,
+			Context: o.causalContext.Bytes(), RequestId: id[:],
+			Options: o.writeOptionsProto(c.opts.datacenter), Ttl: o.ttl,
 		}
 		return func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.PutResponse, error) {
 			if s != nil {

@@ -20,7 +20,8 @@ func TestPutGetDelete(t *testing.T) {
 		if r := mustGet(t, c, key); r.Found() || r.Siblings() || !r.Context.IsZero() {
 			t.Fatalf("an item that was never written: %+v", r)
 		}
-		w := mustPut(t, c, key, "2", client.W(client.All), client.Strict(), client.WithDurability(client.DurabilitySync))
+		w := mustPut(t, c, key, "2", client.W(client.All), client.Strict(),
+			client.WithDurability(client.DurabilitySync))
 		if w.Acknowledged != 3 || w.Versions != 1 || w.Repeated || w.Context.IsZero() {
 			t.Fatalf("%+v", w)
 		}

@@ -93,8 +93,8 @@ func (c *Client) SetPassword(ctx context.Context, user, password string, opts ..
 }
 
 // ChangePassword is like [Client.SetPassword], but for a Client that authenticates with a token or
-// login. The argument named present is the authenticated user's current password, and password is
-// the new password.
+// login. oldPassword is the authenticated user's current password, and password is the new
+// password.
 func (c *Client) ChangePassword(ctx context.Context, user, oldPassword, password string, opts ...CallOption) error {
 	_, err := invokeCluster(ctx, c, c.opts.tlsOnlyCall("set a password", kindNonIdempotent, opts),
 		pb.ClusterClient.SetPassword,

@@ -61,7 +61,8 @@ func (c *Client) Query(
 		for {
 			request := &pb.QueryRequest{
 				Bucket: bucket, PartitionKey: partition, From: r.From, To: r.To, Reverse: r.Reverse,
-				Limit: uint32(min(left, maxPageItems)), PageToken: token, Options: o.readOptionsProto(c.opts.datacenter),
+				Limit: uint32(min(left, maxPageItems)), PageToken: token,
+				Options: o.readOptionsProto(c.opts.datacenter),
 			}
 			page, sent, err := queryPage(ctx, c, request, r.Prefix, &o)
 			if err != nil {

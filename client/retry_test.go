@@ -230,7 +230,8 @@ func TestBatchGetRefetchesOverflow(t *testing.T) {
 		cluster.Nodes[0].InterceptReplies(func(_ context.Context, _ string, reply any) error {
 			if r, ok := reply.(*pb.BatchGetResponse); ok {
 				full := status.Convert(
-					memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED, "the response is full"),
+					memcluster.ServerError(codes.ResourceExhausted, pb.Reason_REASON_OVERLOADED,
+						"the response is full"),
 				).Proto()
 				for _, result := range r.GetResults()[1:] {
 					result.Result = &pb.BatchGetResult_Error{Error: full}

@@ -99,7 +99,8 @@ type Staging struct {
 //
 // Supported options: [Timeout].
 func (c *Client) StageChanges(ctx context.Context, s Staging, opts ...CallOption) ([]RingChange, error) {
-	reply, err := invokeCluster(ctx, c, newAdminCall("stage changes", kindIdempotentWrite, opts), pb.ClusterClient.StageChanges,
+	reply, err := invokeCluster(ctx, c, newAdminCall("stage changes", kindIdempotentWrite, opts),
+		pb.ClusterClient.StageChanges,
 		&pb.StageChangesRequest{
 			Changes: mapSlice(s.Changes, RingChange.proto), Withdraw: s.Withdraw, WithdrawAll: s.WithdrawAll,
 			Force: s.Force,

@@ -217,7 +217,8 @@ func TestPartitionedNodeIsAvoided(t *testing.T) {
 		})
 		isolated.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" {
-				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE,
+					"too few", 2, 0, 1)
 			}
 			return nil
 		})

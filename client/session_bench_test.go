@@ -34,7 +34,9 @@ func BenchmarkPut(b *testing.B) {
 	})
 }
 
-func benchSessionAndUnary(b *testing.B, call func(b *testing.B, c *client.Client, key client.Key, seen *client.Context) error) {
+func benchSessionAndUnary(
+	b *testing.B, call func(b *testing.B, c *client.Client, key client.Key, seen *client.Context) error,
+) {
 	const callers = 64
 	cluster := testcluster.New(b, testcluster.Options{Nodes: 1})
 	var keys atomic.Int64

@@ -260,7 +260,9 @@ func TestSessionOpenFailure(t *testing.T) {
 // If a node does not support sessions, the client uses unary RPCs for a while before it tries a
 // session again.
 func TestSessionUnsupportedByNode(t *testing.T) {
-	r := newSessionFixture(t, func(*serverSession) error { return status.Error(codes.Unimplemented, "unknown method Session") })
+	r := newSessionFixture(t, func(*serverSession) error {
+		return status.Error(codes.Unimplemented, "unknown method Session")
+	})
 	if _, err := r.get(t.Context(), "k"); !errors.Is(err, errUseUnary) {
 		t.Error(err)
 	}
@@ -278,7 +280,10 @@ func TestSessionQueueIsBounded(t *testing.T) {
 	r.openGate = make(chan struct{})
 	ctx, cancel := context.WithCancel(t.Context())
 	wait := r.startConcurrentGets(ctx, maxQueuedCalls)
-	r.eventually("all calls queued", func() bool { queued, _ := r.queuedAndInFlight(); return queued == maxQueuedCalls })
+	r.eventually("all calls queued", func() bool {
+		queued, _ := r.queuedAndInFlight()
+		return queued == maxQueuedCalls
+	})
 	_, err := r.get(t.Context(), "one too many")
 	checkCallError(t, err, codes.Unavailable, "", false)
 	cancel()
@@ -459,7 +464,8 @@ func TestSessionLargeReply(t *testing.T) {
 		numUnary int32
 	}{{getRequestFor("k"), 1}, {getRequestFor("k"), 2}, {other, 2}} {
 		got, err := r.sendGet(t.Context(), step.request)
-		if numUnary := r.node.unaryGets.Load(); err != nil || string(got.GetContext()) != "k" || numUnary != step.numUnary {
+		if numUnary := r.node.unaryGets.Load(); err != nil || string(got.GetContext()) != "k" ||
+			numUnary != step.numUnary {
 			t.Errorf("%v, %v; %d unary gets, want %d", got, err, numUnary, step.numUnary)
 		}
 	}

@@ -152,7 +152,8 @@ func (c *Client) StartRepair(ctx context.Context, scope RepairScope, opts ...Cal
 // Supported options: [Timeout] and [LocalOnly].
 func (c *Client) Tasks(ctx context.Context, opts ...CallOption) (*Tasks, error) {
 	req := &pb.ListTasksRequest{Local: newCallOptions(opts).localOnly}
-	reply, err := invokeCluster(ctx, c, newAdminCall("tasks", kindRead, opts, optLocalOnly), pb.ClusterClient.ListTasks, req)
+	reply, err := invokeCluster(ctx, c, newAdminCall("tasks", kindRead, opts, optLocalOnly),
+		pb.ClusterClient.ListTasks, req)
 	if err != nil {
 		return nil, err
 	}
@@ -191,7 +192,7 @@ const (
 )
 
 // WaitTask blocks until a task ends and returns its final snapshot. Check [Task.State] to see
-// whether it succeeded. If the callback seen is not nil, WaitTask calls it with the initial
+// whether it succeeded. If onProgress is not nil, WaitTask calls it with the initial
 // snapshot and after each change. If ctx is done first, WaitTask returns an error and the task
 // keeps running. Other errors are the same as for [Client.Task].
 //

@@ -213,7 +213,7 @@ type routeBuilder struct {
 	pool                         *endpointPool
 	avoidAddr                    string // address of a node to try last
 	addedAddrs                   map[string]bool
-	preferredAddrs, avoidedAddrs []string // the route is preferred followed by avoided
+	preferredAddrs, avoidedAddrs []string // the route is preferredAddrs followed by avoidedAddrs
 }
 
 func (r *routeBuilder) add(addr string) {

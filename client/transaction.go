@@ -115,7 +115,9 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 	return &Commit{RequestID: id, Repeated: reply.GetRepeated()}, nil
 }
 
-func (t Transactions) send(ctx context.Context, op callSpec, request *pb.TransactRequest) (*pb.TransactResponse, error) {
+func (t Transactions) send(
+	ctx context.Context, op callSpec, request *pb.TransactRequest,
+) (*pb.TransactResponse, error) {
 	return invoke(ctx, t.client, op,
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.TransactResponse, error) {
 			// Mark any further attempt as a retry, because this attempt may take effect even if it

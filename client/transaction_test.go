@@ -77,7 +77,8 @@ func (l *bankFixture) checkBalances(a, b string) {
 	}
 }
 
-// startStalledWrite starts a transaction that stalls after a step. The returned function waits for its result.
+// startStalledWrite starts a transaction that stalls after a step. The returned function waits for
+// its result.
 func (l *bankFixture) startStalledWrite(at transaction.ProtocolStep, actions []client.Action) (wait func() error) {
 	l.stallAfter.Store(&at)
 	result := make(chan error, 1)
@@ -136,7 +137,8 @@ func TestTransactionIdempotency(t *testing.T) {
 		l.must(nil, err)
 		order = l.tx.WithToken("order-2")
 		for range 2 {
-			if _, err := order.Write(l.Context(), transferActions(50), client.WithRequestID(id)); !errors.Is(err, client.ErrPrecondition) {
+			if _, err := order.Write(l.Context(), transferActions(50),
+				client.WithRequestID(id)); !errors.Is(err, client.ErrPrecondition) {
 				l.Errorf("got %v, want a rejection", err)
 			}
 			l.must(l.c.Add(l.Context(), alice.Bucket, alice.Key, 10))

@@ -140,7 +140,8 @@ func TestUpdateOfSiblings(t *testing.T) {
 			t.Fatalf("%+v", u)
 		}
 		mustPut(t, c, key, "z")
-		if u = mustUpdate(t, c, key, appendWord("c"), client.WithResolver(unionResolver)); string(u.Value) != "a b z c" ||
+		if u = mustUpdate(t, c, key, appendWord("c"),
+			client.WithResolver(unionResolver)); string(u.Value) != "a b z c" ||
 			u.Versions != 1 {
 			t.Fatalf("%+v", u)
 		}

@@ -107,7 +107,8 @@ func TestInvalidCallOptions(t *testing.T) {
 		}
 		want := "WithRequestID: " + damaged.String()
 		checkRejectedLocally(t, put["put"](client.WithRequestID(damaged)), "put", client.ErrInvalidArgument, want)
-		checkRejectedLocally(t, remove["delete"](client.WithRequestID(damaged)), "delete", client.ErrInvalidArgument, want)
+		checkRejectedLocally(t, remove["delete"](client.WithRequestID(damaged)),
+			"delete", client.ErrInvalidArgument, want)
 		outcomes := c.BatchPut(ctx, bucket, []client.PutItem{{Key: key, RequestID: damaged}})
 		checkRejectedLocally(t, outcomes[0].Err, "batch put", client.ErrInvalidArgument, want)
 		if n := totalRequests(cluster); n != 0 {

@@ -88,7 +88,8 @@ func TestWaitChangeErrors(t *testing.T) {
 		linearBucket, key := createLinearizableBucket(t, c), client.NewKey("k", "")
 		ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 		defer cancel()
-		if got := <-startWaitChange(ctx, c, linearBucket, key, client.Dot{}); !errors.Is(got.err, context.DeadlineExceeded) ||
+		if got := <-startWaitChange(ctx, c, linearBucket, key,
+			client.Dot{}); !errors.Is(got.err, context.DeadlineExceeded) ||
 			got.elapsed != 2*time.Minute {
 			t.Errorf("nothing has changed: %+v", got)
 		}

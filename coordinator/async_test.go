@@ -30,13 +30,17 @@ func (m *asyncAdapter) wrapWait(wait func(context.Context) error) func(context.C
 	}
 }
 
-func (m *asyncAdapter) wrapWrite(write func(context.Context, ring.NodeID, WriteRequest) error) func(context.Context, ring.NodeID, WriteRequest, func(error)) {
+func (m *asyncAdapter) wrapWrite(
+	write func(context.Context, ring.NodeID, WriteRequest) error,
+) func(context.Context, ring.NodeID, WriteRequest, func(error)) {
 	return func(ctx context.Context, id ring.NodeID, req WriteRequest, done func(error)) {
 		m.wrapWait(func(ctx context.Context) error { return write(ctx, id, req) })(ctx, done)
 	}
 }
 
-func (m *asyncAdapter) wrapRead(read func(context.Context, ring.NodeID, ReadRequest) (ReadReply, error)) func(context.Context, ring.NodeID, ReadRequest, func(ReadReply, error)) {
+func (m *asyncAdapter) wrapRead(
+	read func(context.Context, ring.NodeID, ReadRequest) (ReadReply, error),
+) func(context.Context, ring.NodeID, ReadRequest, func(ReadReply, error)) {
 	return func(ctx context.Context, id ring.NodeID, req ReadRequest, done func(ReadReply, error)) {
 		m.running.Go(func() {
 			ctx, cancel := enforceDeadline(ctx)

@@ -28,14 +28,16 @@ type BatchReplicas interface {
 	// WriteBatch merges states into another owner's replica. Unless the request fails as a whole,
 	// done receives one outcome per state.
 	WriteBatch(
-		ctx context.Context, to ring.NodeID, scope BatchSettings, states []*BatchItemState, done func([]WriteOutcome, error),
+		ctx context.Context, to ring.NodeID, scope BatchSettings, states []*BatchItemState,
+		done func([]WriteOutcome, error),
 	)
 	// ReadLocalBatch reads the durable states of items from the local replica. It skips large items.
 	ReadLocalBatch(context.Context, BatchSettings, []causal.ItemKey) []BatchReadReply
 	// ReadDigests reads the digests of items from another owner's replica. Unless the request fails
 	// as a whole, done receives one entry per item.
 	ReadDigests(
-		ctx context.Context, from ring.NodeID, scope BatchSettings, items []causal.ItemKey, done func([]BatchReadReply, error),
+		ctx context.Context, from ring.NodeID, scope BatchSettings, items []causal.ItemKey,
+		done func([]BatchReadReply, error),
 	)
 }
 

@@ -89,7 +89,7 @@ type batchGetItem struct {
 type digestMessage struct {
 	owner       ring.NodeID      // the owner to read from
 	itemIndexes []int            // indexes in inflightBatchGet.items
-	digests     []BatchReadReply // the answer, parallel to items; nil if the request failed
+	digests     []BatchReadReply // the answer, parallel to itemIndexes; nil if the request failed
 }
 
 // add adds an item to the batch, unless the item must be read with Get. index is the item's
@@ -150,12 +150,13 @@ func (b *inflightBatchGet) requestDigests(ctx context.Context) <-chan *digestMes
 		for i, item := range m.itemIndexes {
 			keys[i] = b.keys[item]
 		}
-		b.c.batchReplicas.ReadDigests(msgCtx, m.owner, b.placer.settings, keys, func(digests []BatchReadReply, err error) {
-			if err == nil {
-				m.digests = digests
-			}
-			answers <- m
-		})
+		b.c.batchReplicas.ReadDigests(msgCtx, m.owner, b.placer.settings, keys,
+			func(digests []BatchReadReply, err error) {
+				if err == nil {
+					m.digests = digests
+				}
+				answers <- m
+			})
 	}
 	return answers
 }

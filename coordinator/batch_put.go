@@ -40,7 +40,8 @@ type BatchStatus uint8
 const (
 	// BatchNotAttempted means that the write had no effect.
 	BatchNotAttempted BatchStatus = iota
-	// BatchOutcomeUnknown means that the write may take effect, but is not known to have reached its quorum.
+	// BatchOutcomeUnknown means that the write may take effect, but is not known to have reached
+	// its quorum.
 	BatchOutcomeUnknown
 	// BatchSucceeded means that the write reached its quorum.
 	BatchSucceeded
@@ -49,7 +50,7 @@ const (
 // PutBatchResult is the result of one write in a batch.
 type PutBatchResult struct {
 	Status BatchStatus
-	// PutResult is valid if Status is Succeeded.
+	// PutResult is valid if Status is BatchSucceeded.
 	PutResult
 	// NoSiblingAcks counts the owners that confirmed that the new version has no siblings on
 	// their replica. It is zero if any owner acknowledged the write without confirming that.
@@ -61,9 +62,9 @@ type PutBatchResult struct {
 // has succeeded or cannot succeed in this batch.
 //
 // The caller must pass every write that did not succeed to DispatchPut, with the same request ID,
-// and with MayHaveApplied set if its status is Attempted. As with Put, an owner that misses a write
-// receives it through hinted handoff. Unlike Put, PutBatch sends no copy to a fallback if an owner
-// fails after the write has succeeded.
+// and with MayHaveApplied set if its status is BatchOutcomeUnknown. As with Put, an owner that
+// misses a write receives it through hinted handoff. Unlike Put, PutBatch sends no copy to a
+// fallback if an owner fails after the write has succeeded.
 func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBatchResult {
 	results := make([]PutBatchResult, len(req.Writes))
 	placer := c.newBatchPlacer(BatchSettings{Bucket: req.Bucket, Group: req.Group, Policy: req.Policy, Sync: req.Sync})
@@ -155,7 +156,7 @@ type chunkItem struct {
 type chunkMessage struct {
 	to          ring.NodeID
 	itemIndexes []int          // indexes in putChunk.items
-	outcomes    []WriteOutcome // parallel to items; nil unless the owner answered successfully
+	outcomes    []WriteOutcome // parallel to itemIndexes; nil unless the owner answered successfully
 }
 
 // chunkAnswer is an owner's answer to a chunkMessage.

@@ -36,8 +36,12 @@ func BenchmarkRequests(b *testing.B) {
 			},
 			write: func(_ context.Context, _ ring.NodeID, _ WriteRequest, done func(error)) { done(nil) },
 			read:  func(_ context.Context, _ ring.NodeID, _ ReadRequest, done func(ReadReply, error)) { done(answer, nil) },
-			vote: func(_ context.Context, _ ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
-				done(register.Reply[causal.State]{Granted: true, Register: register.Register[causal.State]{Promised: req.Ballot}}, nil)
+			vote: func(
+				_ context.Context, _ ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+			) {
+				done(register.Reply[causal.State]{
+					Granted: true, Register: register.Register[causal.State]{Promised: req.Ballot},
+				}, nil)
 			},
 		},
 	})

@@ -107,7 +107,8 @@ func TestCloseFailsPendingChanges(t *testing.T) {
 		nodes[2].setFaults(0, false, true)
 		var got []error
 		for i := range 100 {
-			nodes[0].coord.StartChange(t.Context(), changeRequest(item, 1+i, conditionalPut("b", Condition{})), func(_ ChangeResult, err error) { got = append(got, err) })
+			nodes[0].coord.StartChange(t.Context(), changeRequest(item, 1+i, conditionalPut("b", Condition{})),
+				func(_ ChangeResult, err error) { got = append(got, err) })
 			if i == 0 {
 				synctest.Wait()
 			}
@@ -121,7 +122,8 @@ func TestCloseFailsPendingChanges(t *testing.T) {
 				t.Errorf("a queued change: %v", err)
 			}
 		}
-		if _, err := nodes[0].coord.Change(t.Context(), changeRequest(item, 200, conditionalPut("c", Condition{}))); err != ErrClosed {
+		if _, err := nodes[0].coord.Change(t.Context(),
+			changeRequest(item, 200, conditionalPut("c", Condition{}))); err != ErrClosed {
 			t.Errorf("a change after Close: %v", err)
 		}
 	})
@@ -171,7 +173,10 @@ func TestPreparedBallotIsDropped(t *testing.T) {
 		synctest.Wait()
 		mustChange(t, nodes[1], changeRequest(item, 2, conditionalPut("b", Condition{})))
 		synctest.Wait()
-		requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, 3, conditionalPut("c", Condition{Kind: IfValue, Value: []byte("a")}))), ConditionFalse, "b")
-		requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, 4, conditionalPut("c", Condition{Kind: IfValue, Value: []byte("b")}))), 0, "c")
+		requireChangeResult(t, mustChange(t, nodes[0],
+			changeRequest(item, 3, conditionalPut("c", Condition{Kind: IfValue, Value: []byte("a")}))),
+			ConditionFalse, "b")
+		requireChangeResult(t, mustChange(t, nodes[0],
+			changeRequest(item, 4, conditionalPut("c", Condition{Kind: IfValue, Value: []byte("b")}))), 0, "c")
 	})
 }

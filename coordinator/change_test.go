@@ -95,7 +95,10 @@ func TestClosedTimestampDiscardsBallot(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, nodes := c.itemAndNodes("k", 3)
 		var closedTimestamp, prepared causal.HLC
-		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(), ClosedTimestamp: func() causal.HLC { return closedTimestamp }})
+		coord := newTestCoordinator(testOptions{
+			Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(),
+			ClosedTimestamp: func() causal.HLC { return closedTimestamp },
+		})
 		defer coord.Close()
 		for i, step := range []struct {
 			belowPrepared causal.HLC
@@ -132,14 +135,16 @@ func TestChangeWithOneOwnerDown(t *testing.T) {
 					nodes[lost].setFaults(fault.delay, fault.down, fault.silent)
 					begun := time.Now()
 					for i := range 5 {
-						requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, i, Change{IsIncrement: true, Delta: 1})),
+						requireChangeResult(t, mustChange(t, nodes[0],
+							changeRequest(item, i, Change{IsIncrement: true, Delta: 1})),
 							0, fmt.Sprint(i+1))
 					}
 					if took := time.Since(begun); took != 0 {
 						t.Errorf("took %v", took)
 					}
 					time.Sleep(time.Minute)
-					if hintedOwners := nodes[0].hintTargets(item); (len(hintedOwners) == 1 && hintedOwners[0] == nodes[lost].id) != (fault.delay == 0) {
+					if hintedOwners := nodes[0].hintTargets(item); (len(hintedOwners) == 1 &&
+						hintedOwners[0] == nodes[lost].id) != (fault.delay == 0) {
 						t.Errorf("hints are stored for %v", hintedOwners)
 					}
 				})
@@ -156,8 +161,11 @@ func TestRejectingOwnerGetsHint(t *testing.T) {
 		item, nodes := c.itemAndNodes("k", 3)
 		mustChange(t, nodes[0], changeRequest(item, 0, conditionalPut("a", Condition{})))
 		rival := register.Ballot{Number: uint64(wallClockHLC()) + 1<<30, Actor: 1}
-		nodes[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: rival}})
-		requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, 1, conditionalPut("b", Condition{}))), 0, "b")
+		nodes[2].handleVote(&VoteRequest{
+			Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: rival},
+		})
+		requireChangeResult(t, mustChange(t, nodes[0],
+			changeRequest(item, 1, conditionalPut("b", Condition{}))), 0, "b")
 		synctest.Wait()
 		if hintedOwners := nodes[0].hintTargets(item); len(hintedOwners) != 1 || hintedOwners[0] != nodes[2].id {
 			t.Errorf("hints are stored for %v, want %v", hintedOwners, nodes[2].id)
@@ -182,7 +190,8 @@ func TestChangeWithReorderedReplies(t *testing.T) {
 					})
 				}
 				for i := range 4 { // alternate between two coordinators
-					requireChangeResult(t, mustChange(t, nodes[i%2], changeRequest(item, i, Change{IsIncrement: true, Delta: 1})),
+					requireChangeResult(t, mustChange(t, nodes[i%2],
+						changeRequest(item, i, Change{IsIncrement: true, Delta: 1})),
 						0, fmt.Sprint(i+1))
 				}
 				synctest.Wait()
@@ -235,7 +244,8 @@ func TestConcurrentAdds(t *testing.T) {
 		}
 		all.Wait()
 		if len(sums)+numWithoutSum != callers*each || numWithoutSum > callers {
-			t.Errorf("%d distinct sums and %d results without a sum, want %d in total", len(sums), numWithoutSum, callers*each)
+			t.Errorf("%d distinct sums and %d results without a sum, want %d in total",
+				len(sums), numWithoutSum, callers*each)
 		}
 		if got := linearizableValue(t, nodes[2], item); got != fmt.Sprint(callers*each) {
 			t.Errorf("the number is %s, want %d", got, callers*each)
@@ -247,8 +257,8 @@ func TestConcurrentAdds(t *testing.T) {
 	})
 }
 
-// TestRetriedChangeGetsOriginalOutcome checks that a retry gets the original outcome from any coordinator, regardless
-// of later writes.
+// TestRetriedChangeGetsOriginalOutcome checks that a retry gets the original outcome from any
+// coordinator, regardless of later writes.
 func TestRetriedChangeGetsOriginalOutcome(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -257,7 +267,8 @@ func TestRetriedChangeGetsOriginalOutcome(t *testing.T) {
 		refused := changeRequest(item, 2, conditionalPut("b", Condition{Kind: IfAbsent}))
 		refused.IsRetry = true // an earlier attempt may still take effect
 		dot := mustChange(t, nodes[0], applied).Dot
-		if again := mustChange(t, nodes[1], applied); !again.IsDuplicate || again.RefusalReason != 0 || again.Dot != dot {
+		if again := mustChange(t, nodes[1], applied); !again.IsDuplicate ||
+			again.RefusalReason != 0 || again.Dot != dot {
 			t.Errorf("%+v, want dot %v", again, dot)
 		}
 		requireChangeResult(t, mustChange(t, nodes[0], refused), ConditionFalse, "a")
@@ -358,14 +369,15 @@ func TestChangeWithoutAMajority(t *testing.T) {
 					t.Errorf("retry: %+v", res)
 				}
 				nodes[0].setFaults(0, false, false)
-				requireChangeResult(t, mustChange(t, nodes[0], changeRequest(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
+				requireChangeResult(t, mustChange(t, nodes[0],
+					changeRequest(item, 3, Change{IsIncrement: true, Delta: 1})), 0, "2")
 			})
 		})
 	}
 }
 
-// TestUnproposedChangeFailsDefinitely checks that a change that never had a majority is reported as having no
-// effect, immediately if the coordinator knows that the owners are down.
+// TestUnproposedChangeFailsDefinitely checks that a change that never had a majority is reported as
+// having no effect, immediately if the coordinator knows that the owners are down.
 func TestUnproposedChangeFailsDefinitely(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
@@ -386,7 +398,8 @@ func TestUnproposedChangeFailsDefinitely(t *testing.T) {
 		if n := nodes[0].messageCount(register.Accept); n != 0 {
 			t.Errorf("%d proposals were sent", n)
 		}
-		if _, err := nodes[3].coord.Change(t.Context(), changeRequest(item, 2, conditionalPut("a", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
+		if _, err := nodes[3].coord.Change(t.Context(),
+			changeRequest(item, 2, conditionalPut("a", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("a fallback coordinates: %v", err)
 		}
 	})
@@ -408,13 +421,16 @@ func TestCompetingProposers(t *testing.T) {
 				for i := range each {
 					for try := 0; ; try++ { // compare and set
 						now := mustChange(t, nodes[rival],
-							changeRequest(item, rival<<14|i<<7|try, Change{IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40}}))
+							changeRequest(item, rival<<14|i<<7|try, Change{
+								IsIncrement: true, If: Condition{Kind: IfAtLeast, Min: 1 << 40},
+							}))
 						value := valueOf(now.State)
 						condition := Condition{Kind: IfValue, Value: []byte(value)}
 						if value == "" {
 							condition = Condition{Kind: IfAbsent}
 						}
-						res := mustChange(t, nodes[rival], changeRequest(item, rival<<14|1<<13|i<<7|try, conditionalPut(value+"x", condition)))
+						res := mustChange(t, nodes[rival],
+							changeRequest(item, rival<<14|1<<13|i<<7|try, conditionalPut(value+"x", condition)))
 						if res.RefusalReason == 0 {
 							break
 						}
@@ -430,9 +446,9 @@ func TestCompetingProposers(t *testing.T) {
 	})
 }
 
-// TestChangeCompletedByOtherProposer loses the answer to a proposal, which a competing coordinator then completes
-// and overwrites. The first coordinator must find its request ID in the item's history and still
-// report the result of its change.
+// TestChangeCompletedByOtherProposer loses the answer to a proposal, which a competing coordinator
+// then completes and overwrites. The first coordinator must find its request ID in the item's
+// history and still report the result of its change.
 func TestChangeCompletedByOtherProposer(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
@@ -453,7 +469,8 @@ func TestChangeCompletedByOtherProposer(t *testing.T) {
 				}
 			})
 		time.Sleep(time.Millisecond)
-		requireChangeResult(t, mustChange(t, nodes[1], changeRequest(item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
+		requireChangeResult(t, mustChange(t, nodes[1],
+			changeRequest(item, 2, Change{IsIncrement: true, Delta: 1})), 0, "2")
 		time.Sleep(time.Second)
 		synctest.Wait()
 		requireChangeResult(t, first, 0, "1")
@@ -473,14 +490,17 @@ func TestRefusalReportsChosenValue(t *testing.T) {
 		rival := func(n *fakeNode, value string) { // makes one owner accept a value
 			a, _ := n.handleVote(&VoteRequest{Item: item})
 			b := a.Promised.Next()
-			state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 7, HLC: wallClockHLC()}, causal.Write{Value: []byte(value)}, 0).WithBallot(b)
+			state := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 7, HLC: wallClockHLC()},
+				causal.Write{Value: []byte(value)}, 0).WithBallot(b)
 			n.handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: state}})
 		}
 		var mu sync.Mutex
 		proposals := map[register.Ballot]bool{}
 		replicas := nodes[0].replicas()
 		vote := replicas.vote
-		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+		replicas.vote = func(
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+		) {
 			mu.Lock()
 			defer mu.Unlock()
 			isNew := req.Kind == register.Accept && !proposals[req.Ballot]
@@ -533,25 +553,30 @@ func TestChangeReevaluationFails(t *testing.T) {
 		item, nodes := c.itemAndNodes("k", 3)
 		replicas, broken, readings := nodes[0].replicas(), errors.New("the clock is broken"), 0
 		vote := replicas.vote
-		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+		replicas.vote = func(
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+		) {
 			if readings == 1 && req.Kind == register.Accept && to != nodes[0].id {
 				done(register.Reply[causal.State]{}, errDown)
 				return
 			}
 			vote(ctx, to, req, done)
 		}
-		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas, NowAfter: func(h causal.HLC) (causal.HLC, error) {
-			if readings++; readings > 1 {
-				return 0, broken
-			}
-			return max(h, wallClockHLC()).Next(), nil
-		}})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas,
+			NowAfter: func(h causal.HLC) (causal.HLC, error) {
+				if readings++; readings > 1 {
+					return 0, broken
+				}
+				return max(h, wallClockHLC()).Next(), nil
+			}})
 		defer coord.Close()
-		if _, err := coord.Change(t.Context(), changeRequest(item, 1, conditionalPut("a", Condition{}))); !errors.Is(err,
+		if _, err := coord.Change(t.Context(),
+			changeRequest(item, 1, conditionalPut("a", Condition{}))); !errors.Is(err,
 			ErrOutcomeUnknown) || !errors.Is(err, broken) {
 			t.Errorf("%v", err)
 		}
-		if _, err := coord.Change(t.Context(), changeRequest(item, 2, conditionalPut("b", Condition{}))); err != broken {
+		if _, err := coord.Change(t.Context(),
+			changeRequest(item, 2, conditionalPut("b", Condition{}))); err != broken {
 			t.Errorf("a change that was never evaluated: %v", err)
 		}
 		nodes[2].setFaults(0, true, false) // force a read from the owner that accepted "a"
@@ -568,12 +593,14 @@ func TestChangeWithSlowClock(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, nodes := c.itemAndNodes("k", 3)
 		slow := newTestCoordinator(testOptions{
-			Cluster: nodes[1].clusterView(), Replicas: nodes[1].replicas(), Now: func() time.Time { return time.Now().Add(-5 * time.Second) },
+			Cluster: nodes[1].clusterView(), Replicas: nodes[1].replicas(),
+			Now: func() time.Time { return time.Now().Add(-5 * time.Second) },
 		})
 		defer slow.Close()
 		before := mustChange(t, nodes[0], changeRequest(item, 1, conditionalPut("a", Condition{}))).Dot
 		begun := time.Now()
-		res, err := slow.Change(t.Context(), changeRequest(item, 2, conditionalPut("b", Condition{Kind: IfValue, Value: []byte("a")})))
+		res, err := slow.Change(t.Context(),
+			changeRequest(item, 2, conditionalPut("b", Condition{Kind: IfValue, Value: []byte("a")})))
 		if err != nil || res.RefusalReason != 0 || res.Dot.HLC <= before.HLC ||
 			time.Since(begun) > 10*time.Millisecond {
 			t.Errorf("%+v, %v after %v", res, err, time.Since(begun))
@@ -590,7 +617,9 @@ func TestFuturePromiseDoesNotDelayChanges(t *testing.T) {
 		item, nodes := c.itemAndNodes("k", 3)
 		replicas := nodes[0].replicas()
 		vote := replicas.vote
-		replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+		replicas.vote = func(
+			ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+		) {
 			if ahead := time.Until(causal.HLC(req.Ballot.Number).Time()); ahead > 500*time.Millisecond {
 				done(register.Reply[causal.State]{}, errors.New("the clock is too far ahead"))
 				return
@@ -599,15 +628,23 @@ func TestFuturePromiseDoesNotDelayChanges(t *testing.T) {
 		}
 		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
-		futureBallot := register.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Second).UnixMilli(), 0)), Actor: 1}
-		nodes[2].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: futureBallot}})
+		futureBallot := register.Ballot{
+			Number: uint64(causal.NewHLC(time.Now().Add(time.Second).UnixMilli(), 0)), Actor: 1,
+		}
+		nodes[2].handleVote(&VoteRequest{
+			Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: futureBallot},
+		})
 		other, _ := c.itemAndNodes("other", 3)
 		for i, it := range []causal.ItemKey{item, other, item} {
 			if i == 2 { // a competing proposer
-				nodes[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClockHLC()) + 50, Actor: 1}}})
+				nodes[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{
+					Kind: register.Prepare, Ballot: register.Ballot{Number: uint64(wallClockHLC()) + 50, Actor: 1},
+				}})
 			}
 			begun := time.Now()
-			if _, err := coord.Change(t.Context(), changeRequest(it, i, conditionalPut("a", Condition{}))); err != nil || time.Since(begun) > 10*time.Millisecond {
+			if _, err := coord.Change(t.Context(),
+				changeRequest(it, i, conditionalPut("a", Condition{}))); err != nil ||
+				time.Since(begun) > 10*time.Millisecond {
 				t.Errorf("change %d: %v after %v", i, err, time.Since(begun))
 			}
 			synctest.Wait()
@@ -651,7 +688,9 @@ func TestChangeDuringRebalance(t *testing.T) {
 			t.Errorf("fetched the epoch %d times, and took %v", at.epochFetches, time.Since(begun))
 		}
 		synctest.Wait()
-		for i, lost := range [][]*fakeNode{nodesExcept(m.baseOwners, m.nextOwners), nodesExcept(m.nextOwners, m.baseOwners)} {
+		for i, lost := range [][]*fakeNode{
+			nodesExcept(m.baseOwners, m.nextOwners), nodesExcept(m.nextOwners, m.baseOwners),
+		} {
 			for _, n := range lost {
 				n.setFaults(0, true, false)
 			}
@@ -672,7 +711,8 @@ func TestChangeDuringRebalance(t *testing.T) {
 		for _, n := range m.nodes {
 			n.setEpoch(committed)
 		}
-		if _, err := nodesExcept(m.baseOwners, m.nextOwners)[0].coord.Change(t.Context(), changeRequest(m.item, 5, conditionalPut("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
+		if _, err := nodesExcept(m.baseOwners, m.nextOwners)[0].coord.Change(t.Context(),
+			changeRequest(m.item, 5, conditionalPut("x", Condition{}))); !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("an owner of the old layout coordinates: %v", err)
 		}
 		// The two increments that failed may or may not have been applied. The acknowledged one

@@ -41,7 +41,10 @@ func TestChangeWhenOwnersCannotAccept(t *testing.T) {
 				failing := map[ring.NodeID]error{}
 				replicas := nodes[0].replicas()
 				vote := replicas.vote
-				replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+				replicas.vote = func(
+					ctx context.Context, to ring.NodeID, req *VoteRequest,
+					done func(register.Reply[causal.State], error),
+				) {
 					if err := failing[to]; err != nil && req.Kind != register.Query {
 						done(register.Reply[causal.State]{}, err)
 						return
@@ -52,7 +55,8 @@ func TestChangeWhenOwnersCannotAccept(t *testing.T) {
 				defer coord.Close()
 				for i, want := range []error{nil, test.first, test.second} {
 					begun := time.Now()
-					_, err := coord.Change(t.Context(), changeRequest(item, i, conditionalPut(fmt.Sprint(i), Condition{})))
+					_, err := coord.Change(t.Context(),
+						changeRequest(item, i, conditionalPut(fmt.Sprint(i), Condition{})))
 					if took := time.Since(begun); !errors.Is(err, want) || took > 10*time.Millisecond {
 						t.Errorf("change %d: %v after %v, want %v", i, err, took, want)
 					}
@@ -73,12 +77,13 @@ func TestOversizedChangeIsRejected(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, nodes := c.itemAndNodes("k", 3)
 		large := errors.New("too large")
-		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(), CheckSize: func(before, after causal.State) error {
-			if len(valueOf(after)) > 3 && len(valueOf(after)) > len(valueOf(before)) {
-				return large
-			}
-			return nil
-		}})
+		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(),
+			CheckSize: func(before, after causal.State) error {
+				if len(valueOf(after)) > 3 && len(valueOf(after)) > len(valueOf(before)) {
+					return large
+				}
+				return nil
+			}})
 		defer coord.Close()
 		for i, value := range []string{"a", "long", "b", "longer", "c"} {
 			res, err := coord.Change(t.Context(), changeRequest(item, i, conditionalPut(value, Condition{})))

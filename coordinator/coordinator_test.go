@@ -36,7 +36,9 @@ func TestPutReachesAllOwners(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, nodes := c.itemAndNodes("k", 3)
-		res := mustPut(t, nodes[0], PutRequest{Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{}), Explain: true})
+		res := mustPut(t, nodes[0], PutRequest{
+			Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{}), Explain: true,
+		})
 		if res.Received < 2 || res.Fallbacks != 0 {
 			t.Errorf("received %d, fallbacks %d", res.Received, res.Fallbacks)
 		}
@@ -107,7 +109,9 @@ func TestRefusedStrictWriteHasNoEffect(t *testing.T) {
 		item, nodes := c.itemAndNodes("k", 3)
 		c.setHealth(nodes[1].id, Down)
 		c.setHealth(nodes[2].id, Down)
-		_, err := nodes[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: testWrite(1, "v", causal.Past{})})
+		_, err := nodes[0].coord.Put(t.Context(), PutRequest{
+			Item: item, Group: 3, W: 2, Strict: true, Write: testWrite(1, "v", causal.Past{}),
+		})
 		var q *QuorumError
 		if !errors.As(err, &q) || !errors.Is(err, ErrTooFewLiveReplicas) || q.Required != 2 || q.Live != 1 {
 			t.Fatalf("error %v, want ErrTooFewLiveReplicas with 2 required and 1 live", err)
@@ -132,7 +136,9 @@ func TestFailedStrictWriteIsUnknownAndStoresHints(t *testing.T) {
 		c := newFakeCluster(t, 5)
 		item, nodes := c.itemAndNodes("k", 3)
 		nodes[1].down, nodes[2].down = true, true
-		_, err := nodes[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: testWrite(1, "v", causal.Past{})})
+		_, err := nodes[0].coord.Put(t.Context(), PutRequest{
+			Item: item, Group: 3, W: 2, Strict: true, Write: testWrite(1, "v", causal.Past{}),
+		})
 		if !errors.Is(err, ErrOutcomeUnknown) {
 			t.Fatalf("error %v, want unknown", err)
 		}
@@ -150,7 +156,9 @@ func TestPutOutcomeUnknownAfterDeadline(t *testing.T) {
 		nodes[1].unresponsive, nodes[2].unresponsive = true, true
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
-		_, err := nodes[0].coord.Put(ctx, PutRequest{Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{})})
+		_, err := nodes[0].coord.Put(ctx, PutRequest{
+			Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{}),
+		})
 		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("error %v, want ErrOutcomeUnknown and DeadlineExceeded", err)
 		}
@@ -167,7 +175,9 @@ func TestOnlyEligibleNodesCoordinate(t *testing.T) {
 				outsider = n
 			}
 		}
-		_, err := outsider.coord.Put(t.Context(), PutRequest{Item: item, Group: 1, W: 1, Write: testWrite(1, "v", causal.Past{})})
+		_, err := outsider.coord.Put(t.Context(), PutRequest{
+			Item: item, Group: 1, W: 1, Write: testWrite(1, "v", causal.Past{}),
+		})
 		if !errors.Is(err, ErrNotCoordinator) {
 			t.Errorf("error %v, want ErrNotCoordinator", err)
 		}
@@ -218,7 +228,8 @@ func TestReadFailsIfWriteBackFails(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, nodes := c.itemAndNodes("k", 3)
-		nodes[0].merge(item, createVersionOn(causal.State{}, 9, 2000, testWrite(1, "new", causal.Past{})), ring.NodeID{})
+		nodes[0].merge(item,
+			createVersionOn(causal.State{}, 9, 2000, testWrite(1, "new", causal.Past{})), ring.NodeID{})
 		writable := nodes[0]
 		// Replicas serve reads but reject writes.
 		r := writable.replicas()
@@ -245,7 +256,7 @@ func TestLateReplicaIsRepairedAfterReply(t *testing.T) {
 		nodes[0].merge(item, s, ring.NodeID{})
 		nodes[1].merge(item, s, ring.NodeID{})
 		nodes[2].delay = 50 * time.Millisecond
-		nodes[1].delay = 40 * time.Millisecond // so places[2] gets a hedge and answers late
+		nodes[1].delay = 40 * time.Millisecond // so nodes[2] gets a hedge and answers late
 		start := time.Now()
 		got, err := nodes[0].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 2, Strict: true, Explain: true})
 		if err != nil || len(got.State.Versions) != 1 {
@@ -333,10 +344,12 @@ func TestCloseWaitsForBackgroundWork(t *testing.T) {
 		if took := time.Since(start); took > 0 {
 			t.Errorf("close took %v: it must cancel background writes", took)
 		}
-		if _, err := nodes[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 1}); !errors.Is(err, ErrClosed) {
+		if _, err := nodes[0].coord.Put(t.Context(),
+			PutRequest{Item: item, Group: 3, W: 1}); !errors.Is(err, ErrClosed) {
 			t.Errorf("put after close: %v", err)
 		}
-		if _, err := nodes[0].coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 1}); !errors.Is(err, ErrClosed) {
+		if _, err := nodes[0].coord.Get(t.Context(),
+			GetRequest{Item: item, Group: 3, R: 1}); !errors.Is(err, ErrClosed) {
 			t.Errorf("get after close: %v", err)
 		}
 	})
@@ -394,7 +407,9 @@ func TestCloseFailsPendingRequest(t *testing.T) {
 		nodes[1].unresponsive, nodes[2].unresponsive = true, true
 		failed := make(chan error, 2)
 		go func() {
-			_, err := nodes[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{})})
+			_, err := nodes[0].coord.Put(t.Context(), PutRequest{
+				Item: item, Group: 3, W: 2, Write: testWrite(1, "v", causal.Past{}),
+			})
 			failed <- err
 		}()
 		go func() {
@@ -425,9 +440,12 @@ func TestMessageDeadlinesIgnoreWallClock(t *testing.T) {
 		item, nodes := c.itemAndNodes("k", 3)
 		for _, off := range []time.Duration{-time.Hour, time.Hour} {
 			coord := newTestCoordinator(testOptions{
-				Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(), Now: func() time.Time { return time.Now().Add(off) },
+				Cluster: nodes[0].clusterView(), Replicas: nodes[0].replicas(),
+				Now: func() time.Time { return time.Now().Add(off) },
 			})
-			if _, err := coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 3, Strict: true, Write: testWrite(byte(off>>40), "v", causal.Past{})}); err != nil {
+			if _, err := coord.Put(t.Context(), PutRequest{
+				Item: item, Group: 3, W: 3, Strict: true, Write: testWrite(byte(off>>40), "v", causal.Past{}),
+			}); err != nil {
 				t.Errorf("off by %v: %v", off, err)
 			}
 			if _, err := coord.Get(t.Context(), GetRequest{Item: item, Group: 3, R: 3, Strict: true}); err != nil {
@@ -461,7 +479,9 @@ func TestStalledLocalDisk(t *testing.T) {
 			return m, err
 		}
 		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
-		put, err := coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: 2, Strict: true, Write: testWrite(1, "v", causal.Past{})})
+		put, err := coord.Put(t.Context(), PutRequest{
+			Item: item, Group: 3, W: 2, Strict: true, Write: testWrite(1, "v", causal.Past{}),
+		})
 		if err != nil || put.Received != 2 {
 			t.Errorf("put: %+v, %v", put.Count, err)
 		}

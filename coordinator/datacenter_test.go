@@ -23,7 +23,9 @@ type fakeDatacenters struct {
 
 func newFakeDatacenters(t *testing.T) *fakeDatacenters {
 	t.Helper()
-	c := &fakeDatacenters{fakeCluster: newFakeClusterInZones(t, 6, "eu/1", "eu/2", "eu/3", "us/1", "us/2", "us/3", "eu/1", "eu/2")}
+	c := &fakeDatacenters{
+		fakeCluster: newFakeClusterInZones(t, 6, "eu/1", "eu/2", "eu/3", "us/1", "us/2", "us/3", "eu/1", "eu/2"),
+	}
 	item, _ := c.fakeCluster.itemAndNodes("k", 6)
 	c.item = item
 	p := c.epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
@@ -45,7 +47,9 @@ func newFakeDatacenters(t *testing.T) *fakeDatacenters {
 }
 
 func (c *fakeDatacenters) putRequest(seq byte, level int) PutRequest {
-	return PutRequest{Item: c.item, Group: 6, W: level, Write: testWrite(seq, string('a'+rune(seq)), causal.Past{}), Explain: true}
+	return PutRequest{
+		Item: c.item, Group: 6, W: level, Write: testWrite(seq, string('a'+rune(seq)), causal.Past{}), Explain: true,
+	}
 }
 
 func (c *fakeDatacenters) getRequest(level int) GetRequest {
@@ -274,8 +278,8 @@ func TestLocalLevelsDuringRebalance(t *testing.T) {
 	})
 }
 
-// TestWriteToOwnersNeedsEachDatacenter checks that WriteToOwners needs a quorum in every datacenter, because the
-// copy may have counted toward a local quorum in any of them.
+// TestWriteToOwnersNeedsEachDatacenter checks that WriteToOwners needs a quorum in every
+// datacenter, because the copy may have counted toward a local quorum in any of them.
 func TestWriteToOwnersNeedsEachDatacenter(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		c := newFakeDatacenters(t)

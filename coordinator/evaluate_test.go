@@ -37,7 +37,9 @@ func TestEvaluateChange(t *testing.T) {
 	seen := causal.NewPast([]causal.Dot{dotAt(baseMillis)}, nil)
 	old := causal.NewPast([]causal.Dot{dotAt(baseMillis - 1)}, nil)
 	put := causal.Write{Value: []byte("new")}
-	putWithContext := func(context causal.Past) causal.Write { return causal.Write{Value: []byte("new"), Context: context} }
+	putWithContext := func(context causal.Past) causal.Write {
+		return causal.Write{Value: []byte("new"), Context: context}
+	}
 	ifSeen := func(context causal.Past) Change {
 		return Change{Write: putWithContext(context), If: Condition{Kind: IfLatestSeen}}
 	}
@@ -57,16 +59,21 @@ func TestEvaluateChange(t *testing.T) {
 		{"absent, item exists", seven, Change{Write: put, If: Condition{Kind: IfAbsent}}, register.Refuse, ConditionFalse, "7"},
 		{"present", seven, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Apply, 0, "new"},
 		{"present, no item", none, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
-		{"present, deleted", deleted, Change{Write: put, If: Condition{Kind: IfPresent}}, register.Refuse, ConditionFalse, ""},
+		{"present, deleted", deleted, Change{Write: put, If: Condition{Kind: IfPresent}},
+			register.Refuse, ConditionFalse, ""},
 		{"present, expired: no slower clock may show it again", expired, Change{Write: put, If: Condition{Kind: IfPresent}}, register.RecordRefusal, ConditionFalse, ""},
 		{"that version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
-		{"that version, with a recorded rejection", withRejection, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
+		{"that version, with a recorded rejection", withRejection,
+			Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Apply, 0, "new"},
 		{"another version", seven, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis - 1)}}, register.Refuse, ConditionFalse, "7"},
-		{"that version, deleted", deleted, Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}}, register.Refuse, ConditionFalse, ""},
+		{"that version, deleted", deleted,
+			Change{Write: put, If: Condition{Kind: IfVersion, Version: dotAt(baseMillis)}},
+			register.Refuse, ConditionFalse, ""},
 		{"that value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("7")}}, register.Apply, 0, "new"},
 		{"another value", seven, Change{Write: put, If: Condition{Kind: IfValue, Value: []byte("8")}}, register.Refuse, ConditionFalse, "7"},
 		{"an empty value, no item", none, Change{Write: put, If: Condition{Kind: IfValue}}, register.Refuse, ConditionFalse, ""},
-		{"seen", seven, Change{Write: putWithContext(seen), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
+		{"seen", seven, Change{Write: putWithContext(seen), If: Condition{Kind: IfLatestSeen}},
+			register.Apply, 0, "new"},
 		{"seen by its request id", seven, Change{Write: putWithContext(causal.NewPast(nil,
 			[]causal.RequestID{requestIDAt(baseMillis, 1)})), If: Condition{Kind: IfLatestSeen}}, register.Apply, 0, "new"},
 		{"seen something older", seven, Change{Write: putWithContext(old), If: Condition{Kind: IfLatestSeen}},
@@ -102,8 +109,10 @@ func TestEvaluateChange(t *testing.T) {
 			if last, present := lastVersion(got.state, causal.NewHLC(baseMillis+5, 0)); present {
 				value = string(last.Value)
 			}
-			if got.decision != c.wantDecision || got.reason != c.wantReason || value != c.value || got.requestIDExpired {
-				t.Fatalf("%+v with value %q, want decision %d for reason %d and %q", got, value, c.wantDecision, c.wantReason, c.value)
+			if got.decision != c.wantDecision || got.reason != c.wantReason ||
+				value != c.value || got.requestIDExpired {
+				t.Fatalf("%+v with value %q, want decision %d for reason %d and %q",
+					got, value, c.wantDecision, c.wantReason, c.value)
 			}
 			if c.wantDecision == register.Apply || c.wantDecision == register.RecordRefusal {
 				return

@@ -44,7 +44,8 @@ func TestGetOfAnExpiredItem(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				if got.AsOf != wallClockHLC() || got.State.LiveAt(got.AsOf) != test.live || !slices.Equal(sortedValues(got.State), []string{"v"}) {
+				if got.AsOf != wallClockHLC() || got.State.LiveAt(got.AsOf) != test.live ||
+					!slices.Equal(sortedValues(got.State), []string{"v"}) {
 					t.Errorf("live at %v is %t, of %v", got.AsOf, got.State.LiveAt(got.AsOf), sortedValues(got.State))
 				}
 				if !got.State.Context().Covers(s.Versions[0].Dot) {

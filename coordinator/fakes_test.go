@@ -39,7 +39,8 @@ func newTestCoordinator(o testOptions) *Coordinator {
 	}
 	return New(Options{
 		Cluster: view, Peers: view, Replicas: replicas, Local: replicas, Clock: clock,
-		Admission: noopAdmission{}, Workers: goroutineWorkers{}, Metrics: noopMetrics{}, Log: slog.New(slog.DiscardHandler),
+		Admission: noopAdmission{}, Workers: goroutineWorkers{}, Metrics: noopMetrics{},
+		Log: slog.New(slog.DiscardHandler),
 	})
 }
 

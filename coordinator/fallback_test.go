@@ -40,14 +40,16 @@ func TestReadsUseSameFallbacksAsWrites(t *testing.T) {
 				list, owners := coord.readCandidates(pl, false)
 				for at, from := range list[owners:] {
 					if ownerByFallback[from.node] != from.hintFor {
-						t.Fatalf("item %d, owners %03b down: %v is asked for %v, but writes went to %v", i, down, from.node, from.hintFor, ownerByFallback)
+						t.Fatalf("item %d, owners %03b down: %v is asked for %v, but writes went to %v",
+							i, down, from.node, from.hintFor, ownerByFallback)
 					}
 					if from.node != pl.nodes[pl.numOwners+at] {
 						outOfOrder++
 					}
 				}
 				if len(list)-owners != len(ownerByFallback) {
-					t.Fatalf("item %d, owners %03b down: reads use %d fallbacks, writes use %d", i, down, len(list)-owners, len(ownerByFallback))
+					t.Fatalf("item %d, owners %03b down: reads use %d fallbacks, writes use %d",
+						i, down, len(list)-owners, len(ownerByFallback))
 				}
 			}
 			for _, n := range nodes {

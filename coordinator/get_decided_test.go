@@ -36,7 +36,8 @@ func TestProposalsAreResolved(t *testing.T) {
 		coord := newTestCoordinator(testOptions{Cluster: nodes[0].clusterView(), Replicas: replicas})
 		defer coord.Close()
 		for i, want := range []error{nil, errDiskFull} {
-			if _, err := coord.Change(t.Context(), changeRequest(item, i, conditionalPut("v", Condition{}))); !errors.Is(err, want) {
+			if _, err := coord.Change(t.Context(),
+				changeRequest(item, i, conditionalPut("v", Condition{}))); !errors.Is(err, want) {
 				t.Fatalf("change %d: %v, want %v", i, err, want)
 			}
 			synctest.Wait()
@@ -72,7 +73,9 @@ func TestGetResolvingProposalFencesDelayedProposal(t *testing.T) {
 		accepted := 0
 		for _, owner := range nodes[:3] {
 			answer := make(chan bool, 1)
-			replicas.Vote(t.Context(), owner.id, req, func(a register.Reply[causal.State], _ error) { answer <- a.Granted })
+			replicas.Vote(t.Context(), owner.id, req, func(a register.Reply[causal.State], _ error) {
+				answer <- a.Granted
+			})
 			if <-answer {
 				accepted++
 			}

@@ -32,8 +32,9 @@ type IndexPage struct {
 // IndexReply is one node's answer to an IndexRequest.
 type IndexReply struct {
 	IndexPage
-	// ExcludedPartitions lists the partitions in which the node is excluded from quorums. Incomplete lists
-	// the partitions whose data the node is still receiving. Both are sorted.
+	// ExcludedPartitions lists the partitions in which the node is excluded from quorums.
+	// StreamingPartitions lists the partitions whose data the node is still receiving. Both are
+	// sorted.
 	ExcludedPartitions, StreamingPartitions []uint32
 }
 

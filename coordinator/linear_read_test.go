@@ -67,7 +67,8 @@ func TestGetLinearizableCompletesPartialWrite(t *testing.T) {
 		places[2].setFaults(0, true, false)
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
 		defer cancel()
-		if _, err := places[0].coord.Change(ctx, changeRequest(item, 2, conditionalPut("b", Condition{}))); !errors.Is(err,
+		if _, err := places[0].coord.Change(ctx,
+			changeRequest(item, 2, conditionalPut("b", Condition{}))); !errors.Is(err,
 			ErrOutcomeUnknown) {
 			t.Fatal(err)
 		}
@@ -131,7 +132,8 @@ func TestExpiredStaysGone(t *testing.T) {
 				c := newFakeCluster(t, 5)
 				item, places := c.itemAndNodes("k", 3)
 				slow := newTestCoordinator(testOptions{
-					Cluster: places[1].clusterView(), Replicas: places[1].replicas(), Now: func() time.Time { return time.Now().Add(-500 * time.Millisecond) },
+					Cluster: places[1].clusterView(), Replicas: places[1].replicas(),
+					Now: func() time.Time { return time.Now().Add(-500 * time.Millisecond) },
 				})
 				defer slow.Close()
 				shown := func() string {
@@ -169,7 +171,8 @@ func TestExpiredStaysGone(t *testing.T) {
 						}
 					case "change":
 						if res := mustChange(t, places[0],
-							changeRequest(item, 2+i, conditionalPut("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
+							changeRequest(item, 2+i,
+								conditionalPut("b", Condition{Kind: IfPresent}))); res.RefusalReason != ConditionFalse {
 							t.Errorf("%+v", res)
 						}
 					}

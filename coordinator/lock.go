@@ -21,7 +21,7 @@ import (
 type TransactionStep struct {
 	Kind TransactionStepKind
 	// RecordKey is the key of the transaction record, which stores whether the transaction has
-	// committed. Attempt identifies one attempt to run the transaction. See causal.Lock.
+	// committed. AttemptID identifies one attempt to run the transaction. See causal.Lock.
 	RecordKey [16]byte
 	AttemptID causal.RequestID
 }
@@ -34,7 +34,8 @@ const (
 	// NoTransactionStep marks an ordinary write, which neither locks nor unlocks the item.
 	NoTransactionStep TransactionStepKind = iota
 	// LockForWrite locks the item if the change's condition holds, and stores the change's write in
-	// the lock. It is refused as Locked, without waiting, if another attempt holds the lock.
+	// the lock. It is refused as LockedByOtherTxn, without waiting, if another attempt holds the
+	// lock.
 	LockForWrite
 	// LockForCheck is like LockForWrite, but stores no write. It is for an item on which the
 	// transaction only checks a condition.

@@ -12,9 +12,11 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// changeWithDelayedProposal sends req to the first owner, but delays its proposal until the meanwhile callback has
-// run on the second owner. It returns the result of the delayed attempt.
-func changeWithDelayedProposal(t *testing.T, nodes []*fakeNode, req ChangeRequest, meanwhile func(*fakeNode)) ChangeResult {
+// changeWithDelayedProposal sends req to the first owner, but delays its proposal until the
+// meanwhile callback has run on the second owner. It returns the result of the delayed attempt.
+func changeWithDelayedProposal(
+	t *testing.T, nodes []*fakeNode, req ChangeRequest, meanwhile func(*fakeNode),
+) ChangeResult {
 	t.Helper()
 	replicas := nodes[0].replicas()
 	vote := replicas.vote

@@ -18,7 +18,9 @@ type fakeAcceptor struct {
 }
 
 // vote implements Replicas.Vote.
-func (n *fakeNode) vote(ctx context.Context, id ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+func (n *fakeNode) vote(
+	ctx context.Context, id ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+) {
 	n.async.running.Go(func() {
 		ctx, cancel := enforceDeadline(ctx)
 		defer cancel()

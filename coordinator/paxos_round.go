@@ -43,8 +43,8 @@ type paxosRound struct {
 	votes          chan vote         // responses to the last message sent
 	hints          *proposalHints    // collects the owners that need a hint for the last proposal
 	grantingOwners quorum.ReplicaSet // owners that promised or accepted in response to the last message
-	// prevGrantingOwners is the last nonempty value of granted. Errors report its count if no owner has
-	// granted the current message yet.
+	// prevGrantingOwners is the last nonempty value of grantingOwners. Errors report its count if
+	// no owner has granted the current message yet.
 	prevGrantingOwners quorum.ReplicaSet
 	newerEpochOwners   quorum.ReplicaSet // owners that reported a newer epoch
 	nodeFailures       []NodeFailure     // latest error of each owner

@@ -23,7 +23,7 @@ type preparedBallot = register.PreparedBallot[causal.State]
 type preparedBallotCache struct {
 	mu               sync.Mutex
 	youngGen, oldGen map[string]*preparedBallot // the two generations, keyed by queueKey(item)
-	youngGenBytes    int                        // size of the states in young
+	youngGenBytes    int                        // size of the states in youngGen
 }
 
 // take removes and returns an item's prepared ballot, or nil. A ballot must never be used twice.

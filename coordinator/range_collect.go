@@ -15,8 +15,8 @@ import (
 // because fallbacks hold only hinted writes and cannot show that a page is complete.
 //
 // quorum.Get likewise requires an owner's answer before it reports an item as absent. To reuse that
-// rule, collect reports every response with the digest of an absent item. Differences between the
-// responses are resolved later, per item.
+// rule, collectReplies reports every response with the digest of an absent item. Differences
+// between the responses are resolved later, per item.
 func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

@@ -130,7 +130,8 @@ func TestRangeWritesBackDivergentItems(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, 3)
 		item, nodes := c.itemHeldBy(0, 3)
-		if got := readAllSortKeys(t, nodes[0], causal.ItemKey{Bucket: 1, Partition: item.Partition}, 5, false); !slices.Equal(got, []string{"a"}) {
+		if got := readAllSortKeys(t, nodes[0], causal.ItemKey{Bucket: 1, Partition: item.Partition},
+			5, false); !slices.Equal(got, []string{"a"}) {
 			t.Fatalf("read %v", got)
 		}
 		holders := 0
@@ -181,7 +182,8 @@ func TestRangeSkipsIncompleteOwner(t *testing.T) {
 		nodes[0].rangeIncomplete, nodes[0].delay, nodes[1].unresponsive = true, hedgeDelay/2, true
 		began := time.Now()
 		page, err := nodes[0].coord.Range(t.Context(), firstPageRequest(item, 1))
-		if took, want := time.Since(began), hedgeDelay/2+hedgeDelay; err != nil || len(page.Items) != 1 || took != want {
+		if took, want := time.Since(began), hedgeDelay/2+hedgeDelay; err != nil ||
+			len(page.Items) != 1 || took != want {
 			t.Errorf("%d items after %v, %v; want 1 after %v", len(page.Items), took, err, want)
 		}
 	})

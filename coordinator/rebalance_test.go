@@ -44,7 +44,8 @@ func newFakeRebalance(t *testing.T, nodes, before, gone, stay int) *fakeRebalanc
 	for i := range 1000 {
 		m.item = causal.ItemKey{Bucket: 1, Partition: []byte{byte(i), byte(i >> 8)}}
 		p := m.baseLayout.PartitionOf(ring.TokenOf(m.item.Bucket, m.item.Partition))
-		m.baseOwners, m.nextOwners, m.commonOwners = m.nodesByID(m.baseLayout.Owners(p, 3)), m.nodesByID(m.nextLayout.Owners(p, 3)), nil
+		m.baseOwners, m.nextOwners, m.commonOwners =
+			m.nodesByID(m.baseLayout.Owners(p, 3)), m.nodesByID(m.nextLayout.Owners(p, 3)), nil
 		for _, n := range m.baseOwners {
 			if slices.Contains(m.nextOwners, n) {
 				m.commonOwners = append(m.commonOwners, n)
@@ -72,7 +73,9 @@ func nodesExcept(in, out []*fakeNode) []*fakeNode {
 }
 
 func (m *fakeRebalance) putRequest(seq byte) PutRequest {
-	return PutRequest{Item: m.item, Group: 3, W: 2, Strict: true, Write: testWrite(seq, string('a'+rune(seq)), causal.Past{})}
+	return PutRequest{
+		Item: m.item, Group: 3, W: 2, Strict: true, Write: testWrite(seq, string('a'+rune(seq)), causal.Past{}),
+	}
 }
 
 func (m *fakeRebalance) getRequest() GetRequest {
@@ -198,7 +201,9 @@ func TestRebalanceToleratesOneDownOwnerPerLayout(t *testing.T) {
 	for _, knownDown := range []bool{false, true} {
 		withFakeTime(t, func(t *testing.T) {
 			m := newFakeRebalance(t, 8, 5, 2, 1)
-			for _, n := range []*fakeNode{nodesExcept(m.baseOwners, m.nextOwners)[0], nodesExcept(m.nextOwners, m.baseOwners)[0]} {
+			for _, n := range []*fakeNode{
+				nodesExcept(m.baseOwners, m.nextOwners)[0], nodesExcept(m.nextOwners, m.baseOwners)[0],
+			} {
 				n.down = true
 				if knownDown {
 					m.setHealth(n.id, Down)
@@ -268,12 +273,14 @@ func TestAbsenceNeedsOwnerOfEachLayout(t *testing.T) {
 		if got, err := m.nextOwners[0].coord.Get(t.Context(), read); !errors.Is(err, ErrAbsenceUnconfirmed) {
 			t.Errorf("get: %q, %v, want %v", sortedValues(got.State), err, ErrAbsenceUnconfirmed)
 		}
-		if page, err := m.nextOwners[0].coord.Range(t.Context(), m.pageRequest(false)); !errors.Is(err, ErrAbsenceUnconfirmed) {
+		if page, err := m.nextOwners[0].coord.Range(t.Context(),
+			m.pageRequest(false)); !errors.Is(err, ErrAbsenceUnconfirmed) {
 			t.Errorf("range: %v, %v, want %v", page.Items, err, ErrAbsenceUnconfirmed)
 		}
 		m.setHealth(m.baseOwners[1].id, Slow)
 		m.baseOwners[1].down, m.baseOwners[1].delay = false, time.Second
-		m.baseOwners[1].merge(m.item, createVersionOn(causal.State{}, 9, 2000, testWrite(1, "v", causal.Past{})), ring.NodeID{})
+		m.baseOwners[1].merge(m.item,
+			createVersionOn(causal.State{}, 9, 2000, testWrite(1, "v", causal.Past{})), ring.NodeID{})
 		if got, err := m.nextOwners[0].coord.Get(t.Context(), read); err != nil || len(got.State.Versions) != 1 {
 			t.Errorf("get with a slow owner: %q, %v", sortedValues(got.State), err)
 		}
@@ -306,11 +313,13 @@ func TestRangeDuringRebalance(t *testing.T) {
 				t.Fatalf("by %v: %+v, %v", n.id, page, err)
 			}
 		}
-		if base, next := countHolders(m.baseOwners, m.item, "v"), countHolders(m.nextOwners, m.item, "v"); base != 3 || next != 2 {
+		if base, next := countHolders(m.baseOwners, m.item, "v"),
+			countHolders(m.nextOwners, m.item, "v"); base != 3 || next != 2 {
 			t.Errorf("%d and %d owners hold the returned state, want all that could be reached", base, next)
 		}
 		m.nextOwners[1].down = true
-		if _, err := m.baseOwners[0].coord.Range(t.Context(), m.pageRequest(true)); !errors.Is(err, ErrTooFewResponses) {
+		if _, err := m.baseOwners[0].coord.Range(t.Context(),
+			m.pageRequest(true)); !errors.Is(err, ErrTooFewResponses) {
 			t.Errorf("one owner of the next layout left: %v", err)
 		}
 	})
@@ -321,7 +330,8 @@ func TestRangeDuringRebalance(t *testing.T) {
 func TestRouteDuringRebalance(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
 		m := newFakeRebalance(t, 8, 5, 2, 1)
-		owners := slices.Concat(m.commonOwners, nodesExcept(m.baseOwners, m.nextOwners), nodesExcept(m.nextOwners, m.baseOwners))
+		owners := slices.Concat(m.commonOwners, nodesExcept(m.baseOwners, m.nextOwners),
+			nodesExcept(m.nextOwners, m.baseOwners))
 		for _, n := range m.nodes {
 			route := n.coord.Route(m.item, 3, true)
 			want := slices.Clone(owners)
@@ -372,7 +382,9 @@ func TestRebalanceSplitsPartitions(t *testing.T) {
 		for _, id := range m.ids[2:] {
 			members = append(members, ring.Member{ID: id, Zone: "z", Weight: 1})
 		}
-		next, err := ring.Plan(ring.PlanInput{Members: members, Partitions: 32, Replicas: 3, Version: 3, Previous: split})
+		next, err := ring.Plan(ring.PlanInput{
+			Members: members, Partitions: 32, Replicas: 3, Version: 3, Previous: split,
+		})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -386,7 +398,8 @@ func TestRebalanceSplitsPartitions(t *testing.T) {
 			m.nextOwners = m.nodesByID(next.Owners(next.PartitionOf(token), 3))
 			mustPut(t, m.baseOwners[0], m.putRequest(1))
 			synctest.Wait()
-			if base, next := countHolders(m.baseOwners, m.item, "b"), countHolders(m.nextOwners, m.item, "b"); base != 3 || next != 3 {
+			if base, next := countHolders(m.baseOwners, m.item, "b"),
+				countHolders(m.nextOwners, m.item, "b"); base != 3 || next != 3 {
 				t.Fatalf("item %d: %d owners of the old layout and %d of the next hold it", i, base, next)
 			}
 			got, err := m.nextOwners[0].coord.Get(t.Context(), m.getRequest())
@@ -413,8 +426,10 @@ func TestPageEndsAtPartitionBoundary(t *testing.T) {
 		_, part := split.PartitionRange(0)
 		nextPartition := binary.BigEndian.AppendUint64(nil, uint64(part)+1)
 		for _, n := range m.nodes {
-			n.items[string(binary.BigEndian.AppendUint64(nil, 5))+"\x01x"] = createVersionOn(causal.State{}, 9, 2000, testWrite(1, "in it", causal.Past{}))
-			n.items[string(nextPartition)+"\x01x"] = createVersionOn(causal.State{}, 9, 2001, testWrite(2, "behind it", causal.Past{}))
+			n.items[string(binary.BigEndian.AppendUint64(nil, 5))+"\x01x"] =
+				createVersionOn(causal.State{}, 9, 2000, testWrite(1, "in it", causal.Past{}))
+			n.items[string(nextPartition)+"\x01x"] =
+				createVersionOn(causal.State{}, 9, 2001, testWrite(2, "behind it", causal.Past{}))
 		}
 		read := m.pageRequest(true)
 		read.Token, read.Start, read.End = 0, nil, binary.BigEndian.AppendUint64(nil, uint64(whole)+1)

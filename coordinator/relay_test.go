@@ -77,7 +77,9 @@ func TestRelaySendsStateOnce(t *testing.T) {
 // TestRelayFailure checks that the state is sent directly: immediately if the relay fails, and
 // after half the write timeout if it does not respond.
 func TestRelayFailure(t *testing.T) {
-	for name, wantDelay := range map[string]time.Duration{"down": 0, "silent": 50*time.Millisecond + 10*time.Millisecond} {
+	for name, wantDelay := range map[string]time.Duration{
+		"down": 0, "silent": 50*time.Millisecond + 10*time.Millisecond,
+	} {
 		t.Run(name, func(t *testing.T) {
 			withFakeTime(t, func(t *testing.T) {
 				r := newFakeRelay(t)

@@ -46,11 +46,14 @@ func TestRequestsAreReplanned(t *testing.T) {
 			m := newStaleEpochRebalance(t, remainingOwner)
 			res := mustPut(t, m.commonOwners[0], m.putRequest(1))
 			synctest.Wait()
-			if base, next := countHolders(m.baseOwners, m.item, "b"), countHolders(m.nextOwners, m.item, "b"); base != 3 || next != 3 {
+			if base, next := countHolders(m.baseOwners, m.item, "b"),
+				countHolders(m.nextOwners, m.item, "b"); base != 3 || next != 3 {
 				t.Errorf("%d old owners and %d next ones hold it", base, next)
 			}
-			if len(res.State.Versions) != 1 || m.commonOwners[0].epochFetches != 1 || m.commonOwners[0].currentEpoch() != m.joint {
-				t.Errorf("%d versions, %d epoch fetches: %v", len(res.State.Versions), m.commonOwners[0].epochFetches, m.commonOwners[0].currentEpoch().Number)
+			if len(res.State.Versions) != 1 || m.commonOwners[0].epochFetches != 1 ||
+				m.commonOwners[0].currentEpoch() != m.joint {
+				t.Errorf("%d versions, %d epoch fetches: %v",
+					len(res.State.Versions), m.commonOwners[0].epochFetches, m.commonOwners[0].currentEpoch().Number)
 			}
 		})
 	})
@@ -70,7 +73,8 @@ func TestRequestsAreReplanned(t *testing.T) {
 				}
 				coordNode := m.commonOwners[0]
 				coordNode.mu.Lock()
-				coordNode.health[nodesExcept(m.baseOwners, m.nextOwners)[1].id] = Down // force a read from the up-to-date owner
+				// Force a read from the up-to-date owner.
+				coordNode.health[nodesExcept(m.baseOwners, m.nextOwners)[1].id] = Down
 				coordNode.mu.Unlock()
 				var items int
 				var err error
@@ -116,7 +120,9 @@ func TestRebalanceStartsDuringWrite(t *testing.T) {
 // that has already created a version then reports an unknown outcome.
 func TestReplanningTerminates(t *testing.T) {
 	withFakeTime(t, func(t *testing.T) {
-		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.baseOwners, m.nextOwners)[:1] })
+		m := newStaleEpochRebalance(t, func(m *fakeRebalance) []*fakeNode {
+			return nodesExcept(m.baseOwners, m.nextOwners)[:1]
+		})
 		committed, err := m.joint.Commit()
 		if err != nil {
 			t.Fatal(err)
@@ -132,13 +138,21 @@ func TestReplanningTerminates(t *testing.T) {
 		m := newStaleEpochRebalance(t, remainingOwner)
 		coordNode := m.commonOwners[0]
 		fetches := 0
-		coordNode.coord.cluster.(*fakeClusterView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { fetches++; return errDown }
-		if _, err := coordNode.coord.Put(t.Context(), m.putRequest(1)); !errors.Is(err, ErrOutcomeUnknown) || fetches != 1 {
+		coordNode.coord.cluster.(*fakeClusterView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error {
+			fetches++
+			return errDown
+		}
+		if _, err := coordNode.coord.Put(t.Context(), m.putRequest(1)); !errors.Is(err, ErrOutcomeUnknown) ||
+			fetches != 1 {
 			t.Errorf("put whose epoch fetch fails: %v, after %d tries", err, fetches)
 		}
 		// A fetch that succeeds without advancing the epoch is not repeated.
-		coordNode.coord.cluster.(*fakeClusterView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error { fetches++; return nil }
-		if _, err := coordNode.coord.Get(t.Context(), m.getRequest()); !errors.Is(err, ErrTooFewResponses) || fetches != 2 {
+		coordNode.coord.cluster.(*fakeClusterView).fetchEpoch = func(context.Context, ring.NodeID, uint64) error {
+			fetches++
+			return nil
+		}
+		if _, err := coordNode.coord.Get(t.Context(), m.getRequest()); !errors.Is(err, ErrTooFewResponses) ||
+			fetches != 2 {
 			t.Errorf("get whose epoch fetch returns no newer epoch: %v, after %d tries", err, fetches)
 		}
 	})
@@ -158,8 +172,12 @@ func TestWriteToOwnersDuringRebalance(t *testing.T) {
 		"one of each": {func(m *fakeRebalance) []*fakeNode {
 			return []*fakeNode{nodesExcept(m.baseOwners, m.nextOwners)[0], nodesExcept(m.nextOwners, m.baseOwners)[0]}
 		}, true},
-		"two of the old":     {func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.baseOwners, m.nextOwners) }, false},
-		"two of the next":    {func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.nextOwners, m.baseOwners) }, false},
+		"two of the old": {
+			func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.baseOwners, m.nextOwners) }, false,
+		},
+		"two of the next": {
+			func(m *fakeRebalance) []*fakeNode { return nodesExcept(m.nextOwners, m.baseOwners) }, false,
+		},
 		"the one that stays": {remainingOwner, true},
 		"that and one of each": {func(m *fakeRebalance) []*fakeNode {
 			return []*fakeNode{m.commonOwners[0], nodesExcept(m.nextOwners, m.baseOwners)[0]}
@@ -180,9 +198,11 @@ func TestWriteToOwnersDuringRebalance(t *testing.T) {
 					if c.want != (err == nil) || err != nil && !errors.Is(err, ErrOutcomeUnknown) {
 						t.Errorf("%v, want success %v", err, c.want)
 					}
-					hasQuorums := countHolders(m.baseOwners, m.item, "v") >= 2 && countHolders(m.nextOwners, m.item, "v") >= 2
+					hasQuorums := countHolders(m.baseOwners, m.item, "v") >= 2 &&
+						countHolders(m.nextOwners, m.item, "v") >= 2
 					if hasQuorums != c.want {
-						t.Errorf("%d and %d hold it", countHolders(m.baseOwners, m.item, "v"), countHolders(m.nextOwners, m.item, "v"))
+						t.Errorf("%d and %d hold it",
+							countHolders(m.baseOwners, m.item, "v"), countHolders(m.nextOwners, m.item, "v"))
 					}
 				})
 			})

@@ -54,7 +54,9 @@ func TestLevelsDuringResize(t *testing.T) {
 						}
 					}
 					// The caller may have read the bucket's settings before its N changed.
-					_, err := owners[0].coord.Put(t.Context(), PutRequest{Item: item, Group: 3, W: test.level, Strict: true, Write: testWrite(1, "a", causal.Past{})})
+					_, err := owners[0].coord.Put(t.Context(), PutRequest{
+						Item: item, Group: 3, W: test.level, Strict: true, Write: testWrite(1, "a", causal.Past{}),
+					})
 					if (err == nil) != test.ok || err != nil && !errors.Is(err, ErrTooFewLiveReplicas) {
 						t.Errorf("a write at %d with %v: %v", test.level, test.up, err)
 					}
@@ -77,7 +79,9 @@ func TestResizeInvalidatesPlan(t *testing.T) {
 		before := c.epoch
 		c.beginResize(item.Bucket, 5)
 		owners[0].setEpoch(before)
-		mustPut(t, owners[0], PutRequest{Item: item, Group: 3, W: ring.All, Strict: true, Write: testWrite(1, "a", causal.Past{})})
+		mustPut(t, owners[0], PutRequest{
+			Item: item, Group: 3, W: ring.All, Strict: true, Write: testWrite(1, "a", causal.Past{}),
+		})
 		if held := countHolders(owners, item, "a"); held != 5 {
 			t.Errorf("%d of 5 owners hold it", held)
 		}

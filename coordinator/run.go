@@ -93,7 +93,8 @@ type slowTimer struct {
 
 // begin initializes the event loop. The calling goroutine owns it and must call processEvents.
 func (r *requestLoop) begin(ctx context.Context, c *Coordinator, handler requestHandler) {
-	r.c, r.handler, r.ctx, r.msgCtx, r.isProcessing, r.events = c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
+	r.c, r.handler, r.ctx, r.msgCtx, r.isProcessing, r.events =
+		c, handler, ctx, c.messageContext(ctx), true, r.eventsBuf[:0]
 	r.msgDeadline, _ = r.msgCtx.Deadline()
 	c.runningWork.Add(1)
 }

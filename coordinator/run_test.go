@@ -54,8 +54,8 @@ func (l *fakeHandler) failureEventsForInFlight() []event {
 	return out
 }
 
-// TestRequestLoopHandlesEachAnswerOnce checks that each answer is handled once, by one goroutine at a time, whether it arrives
-// before or after the request loop becomes idle.
+// TestRequestLoopHandlesEachAnswerOnce checks that each answer is handled once, by one goroutine at
+// a time, whether it arrives before or after the request loop becomes idle.
 func TestRequestLoopHandlesEachAnswerOnce(t *testing.T) {
 	c := newTestCoordinator(testOptions{})
 	defer c.Close()
@@ -70,7 +70,8 @@ func TestRequestLoopHandlesEachAnswerOnce(t *testing.T) {
 		senders.Wait()
 		<-l.done
 		if l.handledAnswers != numAnswers || l.abandonedAnswers != 0 || l.replyCount != 1 || l.replyErr != nil {
-			t.Fatalf("round %d: handled %d of %d, %d lost, replied %d times with %v", round, l.handledAnswers, numAnswers, l.abandonedAnswers, l.replyCount, l.replyErr)
+			t.Fatalf("round %d: handled %d of %d, %d lost, replied %d times with %v",
+				round, l.handledAnswers, numAnswers, l.abandonedAnswers, l.replyCount, l.replyErr)
 		}
 		l.postEvent(event{}) // a duplicate after the loop has finished
 		if l.handledAnswers != numAnswers {
@@ -99,7 +100,8 @@ func TestRequestLoopDuringClose(t *testing.T) {
 		others.Wait() // Close waits for the loop to finish
 		<-l.done
 		if l.handledAnswers != 3 || l.abandonedAnswers == 0 || l.replyCount != 1 {
-			t.Fatalf("round %d: handled %d of 3, %d lost, replied %d times", round, l.handledAnswers, l.abandonedAnswers, l.replyCount)
+			t.Fatalf("round %d: handled %d of 3, %d lost, replied %d times",
+				round, l.handledAnswers, l.abandonedAnswers, l.replyCount)
 		}
 	}
 }
@@ -141,7 +143,8 @@ func TestRequestLoopTimeouts(t *testing.T) {
 				synctest.Wait()
 				l.mu.Lock()
 				if l.slowEvents != 2 || l.replyCount != 1 || !errors.Is(l.replyErr, c.want) || l.handledAnswers != 0 {
-					t.Errorf("%d replicas are slow, and the loop has replied %d times with %v", l.slowEvents, l.replyCount, l.replyErr)
+					t.Errorf("%d replicas are slow, and the loop has replied %d times with %v",
+						l.slowEvents, l.replyCount, l.replyErr)
 				}
 				l.mu.Unlock()
 				<-l.done
@@ -179,7 +182,8 @@ func TestFallbackAfterReply(t *testing.T) {
 		}
 		time.Sleep(100 * time.Millisecond)
 		synctest.Wait()
-		if got := sortedValues(nodes[3].state(item)); len(got) != 1 || !slices.Contains(nodes[3].hintTargets(item), nodes[2].id) {
+		if got := sortedValues(nodes[3].state(item)); len(got) != 1 ||
+			!slices.Contains(nodes[3].hintTargets(item), nodes[2].id) {
 			t.Errorf("the fallback has %v, and hints for %v", got, nodes[3].hintTargets(item))
 		}
 	})

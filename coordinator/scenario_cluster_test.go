@@ -80,7 +80,8 @@ const itemName = "cart"
 func newScenarioCluster(t *testing.T, nodes, n int) *scenarioCluster {
 	t.Helper()
 	s := &scenarioCluster{
-		t: t, replicationFactor: n, item: causal.ItemKey{Bucket: 1, Partition: []byte(itemName)}, blockedLinks: map[[2]*scenarioNode]bool{},
+		t: t, replicationFactor: n, item: causal.ItemKey{Bucket: 1, Partition: []byte(itemName)},
+		blockedLinks:  map[[2]*scenarioNode]bool{},
 		deliveryGates: map[*scenarioNode]chan struct{}{}, versionNames: map[causal.Dot]string{},
 	}
 	var members []ring.Member
@@ -398,7 +399,10 @@ func (h hintSender) Send(ctx context.Context, target ring.NodeID, batch []hinted
 	p, s := h.p, h.p.node.s
 	errs := make([]error, len(batch))
 	for i, item := range batch {
-		req := WriteRequest{Item: s.item, Group: s.replicationFactor, State: item.State, Sync: true, Epoch: p.node.currentEpoch().Number}
+		req := WriteRequest{
+			Item: s.item, Group: s.replicationFactor, State: item.State, Sync: true,
+			Epoch: p.node.currentEpoch().Number,
+		}
 		errs[i] = p.call(ctx, s.node(target), func(to *process) error { return to.write(ctx, req) })
 		h.onDelivery(s.node(target), item.State, errs[i])
 	}

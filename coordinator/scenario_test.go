@@ -41,7 +41,10 @@ import (
 func TestScenarios(t *testing.T) {
 	datadriven.Walk(t, "testdata", func(t *testing.T, path string) {
 		synctest.Test(t, func(t *testing.T) {
-			s := &scenario{contexts: map[string]causal.Past{}, requestIDs: map[string]causal.RequestID{}, rand: rand.NewChaCha8([32]byte{1})}
+			s := &scenario{
+				contexts: map[string]causal.Past{}, requestIDs: map[string]causal.RequestID{},
+				rand: rand.NewChaCha8([32]byte{1}),
+			}
 			datadriven.RunTest(t, path, s.run)
 		})
 	})

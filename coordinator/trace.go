@@ -51,8 +51,8 @@ type traceRecorder struct {
 	closed   bool // the reply was sent; later events are ignored
 }
 
-// traceEntry is the compact form of a TraceMessage. Its replica and owner fields are indexes into
-// the request's list of nodes.
+// traceEntry is the compact form of a TraceMessage. Its replicaIndex and ownerIndex fields are
+// indexes into the request's list of nodes.
 type traceEntry struct {
 	sentMicros, answeredMicros uint32 // offsets from the start; answeredMicros is 0 until answered
 	replicaIndex               uint8  // the node that received the message

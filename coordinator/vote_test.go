@@ -18,14 +18,19 @@ func TestProposalReachesLocalNodeFirst(t *testing.T) {
 			c := newFakeCluster(t, 5)
 			item, nodes := c.itemAndNodes("k", 3)
 			b := register.Ballot{Number: uint64(wallClockHLC()), Actor: 9}
-			unfinished := causal.ApplyRegisterWrite(causal.State{}, causal.Dot{Actor: 9, HLC: wallClockHLC()}, causal.Write{Value: []byte("a")}, 0).WithBallot(b)
+			unfinished := causal.ApplyRegisterWrite(causal.State{},
+				causal.Dot{Actor: 9, HLC: wallClockHLC()}, causal.Write{Value: []byte("a")}, 0).WithBallot(b)
 			n := nodes[at]
 			nodes[2].setFaults(0, true, false) // force a quorum of the other two owners
-			nodes[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: unfinished}})
+			nodes[1].handleVote(&VoteRequest{Item: item, Message: register.Message[causal.State]{
+				Kind: register.Accept, Ballot: b, Value: unfinished,
+			}})
 			var acceptTargets []ring.NodeID
 			replicas := n.replicas()
 			vote := replicas.vote
-			replicas.vote = func(ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error)) {
+			replicas.vote = func(
+				ctx context.Context, to ring.NodeID, req *VoteRequest, done func(register.Reply[causal.State], error),
+			) {
 				if req.Kind == register.Accept {
 					acceptTargets = append(acceptTargets, to)
 				}

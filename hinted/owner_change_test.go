@@ -61,7 +61,9 @@ func TestRedirectedHintsDoNotWaitForTarget(t *testing.T) {
 // A redirected hint that fails to reach a quorum is retried without another ring change.
 func TestRedirectedHintsAreRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newReplayFixture(t, func(o *Options) { fixtureOf(o).ownersChangedFn = func(storage.Hint) bool { return true } })
+		g := newReplayFixture(t, func(o *Options) {
+			fixtureOf(o).ownersChangedFn = func(storage.Hint) bool { return true }
+		})
 		g.setDown(peer, true)
 		tries := 0
 		g.deliveryErr = func(ring.NodeID, Handoff) error {
@@ -84,7 +86,9 @@ func TestRedirectedHintsAreRetried(t *testing.T) {
 // down and the ring does not change again.
 func TestRedirectedHintIsResentAfterItemChanges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		g := newReplayFixture(t, func(o *Options) { fixtureOf(o).ownersChangedFn = func(storage.Hint) bool { return true } })
+		g := newReplayFixture(t, func(o *Options) {
+			fixtureOf(o).ownersChangedFn = func(storage.Hint) bool { return true }
+		})
 		g.setDown(peer, true)
 		g.addHint(peer, "a", 10)
 		g.onSend = sync.OnceFunc(func() { g.addHint(peer, "a", 20) })

@@ -29,8 +29,8 @@ type passResult struct {
 	err             error // nil if the pass reached the end without failures
 }
 
-// replayCursor is the state that one [replayPass] over a target's hints leaves for the next. It lets the next
-// pass skip a batch that keeps failing.
+// replayCursor is the state that one [replayPass] over a target's hints leaves for the next. It
+// lets the next pass skip a batch that keeps failing.
 type replayCursor struct {
 	// resumeAfter is the hint after which the next pass starts, or nil to start at the oldest hint.
 	resumeAfter *storage.Hint
@@ -126,7 +126,9 @@ func (p *replayPass) skipCorrupt(err error) error {
 // maxBatchBytes. It processes at least one hint and returns the last hint processed. It deletes
 // obsolete hints and skips unreadable ones. If the target is down, it also skips hints whose items
 // still have the same owners.
-func (p *replayPass) loadBatch(ctx context.Context, hints []storage.Hint) (batch []Handoff, last *storage.Hint, err error) {
+func (p *replayPass) loadBatch(
+	ctx context.Context, hints []storage.Hint,
+) (batch []Handoff, last *storage.Hint, err error) {
 	var bytes int64
 	var obsolete []storage.HintAck
 	for i := range hints {

@@ -142,7 +142,8 @@ func (r *Replayer) finishPass(t *targetState, done *replayPass) {
 		r.counters.corruptHints.Add(done.numCorrupt - t.numCorruptHints)
 		t.numCorruptHints = done.numCorrupt
 		if done.numCorrupt > 0 {
-			r.opts.Logger.Error("skipping corrupt hints", "target", r.opts.Members.Name(done.target), "hints", done.numCorrupt)
+			r.opts.Logger.Error("skipping corrupt hints", "target", r.opts.Members.Name(done.target),
+				"hints", done.numCorrupt)
 		}
 	}
 	if done.numDelivered > 0 {

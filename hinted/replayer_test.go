@@ -68,7 +68,9 @@ func (g *replayFixture) OwnersChanged(h storage.Hint) bool {
 }
 
 func newReplayFixture(t *testing.T, tune func(*Options)) *replayFixture {
-	g := &replayFixture{t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), acceptedKeys: make(map[ring.NodeID][]string)}
+	g := &replayFixture{
+		t: t, fs: vfs.NewMem(), down: make(map[ring.NodeID]bool), acceptedKeys: make(map[ring.NodeID][]string),
+	}
 	g.openStore()
 	g.opts = Options{
 		Store:   g.store.HintStore(),
@@ -223,7 +225,8 @@ func TestHintsAreSentOldestFirstAfterRestart(t *testing.T) {
 		if n := g.pendingHints(peer) + g.pendingHints(otherPeer); n != 0 {
 			t.Errorf("%d hints are left", n)
 		}
-		if s := g.replayer.Stats(); s.Delivered != 3*maxBatchItems+5 || s.Failed+s.AckedButChanged != 0 || s.CorruptHints != 0 || s.ActiveTargets != 0 || s.DeliveredBytes == 0 {
+		if s := g.replayer.Stats(); s.Delivered != 3*maxBatchItems+5 ||
+			s.Failed+s.AckedButChanged != 0 || s.CorruptHints != 0 || s.ActiveTargets != 0 || s.DeliveredBytes == 0 {
 			t.Errorf("stats are %+v", s)
 		}
 	})

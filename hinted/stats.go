@@ -2,11 +2,11 @@ package hinted
 
 import "sync/atomic"
 
-// Stats holds a Replayer's metrics. Corrupt and Active are gauges; the other fields are cumulative
-// counters.
+// Stats holds a Replayer's metrics. CorruptHints and ActiveTargets are gauges; the other fields are
+// cumulative counters.
 type Stats struct {
-	// Delivered counts hints that were acknowledged durably and deleted. Bytes is the total size of
-	// their states.
+	// Delivered counts hints that were acknowledged durably and deleted. DeliveredBytes is the
+	// total size of their states.
 	Delivered, DeliveredBytes uint64
 	// AckedButChanged counts acknowledged hints whose item had changed and must be sent again.
 	AckedButChanged uint64

@@ -46,7 +46,8 @@ func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.M
 	return errs
 }
 
-// ObserveTimestamp advances the local clock to a peer's timestamp h, or fails if h is too far in the future.
+// ObserveTimestamp advances the local clock to a peer's timestamp h, or fails if h is too far in
+// the future.
 func (p sessionPeer) ObserveTimestamp(h causal.HLC) error {
 	err := p.opts.Clock.Observe(h)
 	if err != nil {

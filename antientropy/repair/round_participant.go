@@ -102,7 +102,9 @@ func (r *Rounds) partitionsWithHints(
 		if !known {
 			return antientropy.GroupPartition{}, false
 		}
-		return antientropy.GroupPartition{Group: b.ReplicationGroup, Partition: snap.Epoch.PartitionOf(ring.Token(token))}, true
+		return antientropy.GroupPartition{
+			Group: b.ReplicationGroup, Partition: snap.Epoch.PartitionOf(ring.Token(token)),
+		}, true
 	}
 	want := func(bucket, token uint64) bool {
 		if snap.IsBucketDropped(bucket) {

@@ -74,7 +74,8 @@ func (s *Sessions) verifyTrees(ctx context.Context) {
 	if !s.opts.Store.MerkleTrees().NeedsRecount() {
 		return
 	}
-	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{WholeStore: true}, budget.NewScanPacer(ctx))
+	result, err := s.opts.Store.MerkleTrees().Recount(ctx, storage.LeafRange{WholeStore: true},
+		budget.NewScanPacer(ctx))
 	switch {
 	case ctx.Err() != nil:
 	case err != nil:
@@ -170,7 +171,9 @@ func (s *Sessions) Compare(ctx context.Context, req *pb.CompareRequest) (*pb.Com
 // HandleSessionRequest serves one request of an anti-entropy session that a peer initiated. Both nodes
 // must be at the same epoch, because a partition number can denote a different range in another
 // epoch.
-func (s *Sessions) HandleSessionRequest(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+func (s *Sessions) HandleSessionRequest(
+	ctx context.Context, from ring.NodeID, m *pb.PeerRequest,
+) (*pb.PeerReply, error) {
 	if err := s.opts.Peers.RequireSameEpoch(s.opts.Metadata.Epoch(), m.GetEpoch()); err != nil {
 		return nil, err
 	}

@@ -54,7 +54,8 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 				peerView.record(self, process, 0, allMembers)
 				lost := own.confirmOrDetectRollback(peer, peerView.recordedPosition(self), process, startPosition)
 				if lost > 0 != current.lacks {
-					t.Fatalf("process %d opens its log at %d, and the peer has recorded %d: found %d, want %v", process, startPosition, highest, lost, current.lacks)
+					t.Fatalf("process %d opens its log at %d, and the peer has recorded %d: found %d, want %v",
+						process, startPosition, highest, lost, current.lacks)
 				}
 				if lost > 0 {
 					rollbacks++

@@ -98,7 +98,8 @@ func TestPeerPositionsAreSaved(t *testing.T) {
 		t.Error("an unchanged position scheduled a save")
 	}
 	reloaded := &Detector{opts: d.opts, peerClockBounds: newPeerClockBounds(), peerLogPositions: newLogPositions()}
-	if err := reloaded.loadPeerPositions(); err != nil || reloaded.PeerClockBound(ring.NodeID{1}, 7) != 100 || reloaded.PeerClockBound(ring.NodeID{1}, 8) != 0 {
+	if err := reloaded.loadPeerPositions(); err != nil || reloaded.PeerClockBound(ring.NodeID{1}, 7) != 100 ||
+		reloaded.PeerClockBound(ring.NodeID{1}, 8) != 0 {
 		t.Errorf("%v was loaded, %v", reloaded.peerClockBounds.byNode, err)
 	}
 	if err := store.Close(); err != nil {

@@ -185,7 +185,8 @@ func (s *Scrubber) convergeOwners(
 		// Read even from an owner that is rebuilding, because it may hold the only other copy of a
 		// write. Waiting for its rebuild would deadlock: the rebuild cannot finish until this node
 		// has repaired the item.
-		s.opts.Replicas.ReadRemote(ctx, owners[i], coordinator.ReadRequest{Item: item, Group: b.ReplicationGroup, Epoch: epoch},
+		s.opts.Replicas.ReadRemote(ctx, owners[i],
+			coordinator.ReadRequest{Item: item, Group: b.ReplicationGroup, Epoch: epoch},
 			true, func(r coordinator.ReadReply, err error) {
 				replies[i] = r
 				done(err)

@@ -139,7 +139,8 @@ func TestResolverPrecedence(t *testing.T) {
 		}{
 			{"table's Merge", &merging, nil, wordSet{"a", "b", "c", "d"}},
 			{"client's Resolver", &plain, nil, wordSet{"client"}},
-			{"call's Resolver", &merging, []client.CallOption{client.WithResolver(keepOne(`["call"]`))}, wordSet{"call"}},
+			{"call's Resolver", &merging, []client.CallOption{client.WithResolver(keepOne(`["call"]`))},
+				wordSet{"call"}},
 		} {
 			if got, _, err := test.table.Get(ctx, "k", test.opts...); err != nil || !slices.Equal(got, test.want) {
 				t.Errorf("%s: %v, %v, want %v", test.name, got, err, test.want)
@@ -194,7 +195,8 @@ func TestUpdate(t *testing.T) {
 		}
 
 		enough := errors.New("enough")
-		if u, err := update(true, func(wordSet) (wordSet, error) { return nil, enough }); u != nil || !errors.Is(err, enough) {
+		if u, err := update(true, func(wordSet) (wordSet, error) { return nil, enough }); u != nil ||
+			!errors.Is(err, enough) {
 			t.Errorf("%+v, %v", u, err)
 		}
 		u, err = update(true, func(wordSet) (wordSet, error) { return nil, client.ErrDelete })

@@ -116,7 +116,10 @@ func TestDatacenterReadsSeeIntersectingWrites(t *testing.T) {
 			c[d] = 1 + rng.IntN(3)
 		}
 		n := c.numOwners()
-		w := &rebalanceSim{t: t, rng: rng, seed: seed, ownerCounts: jointOwners{both: n}, writesByOwner: make([]ReplicaSet, n), failOneIn: 2 + rng.IntN(10)}
+		w := &rebalanceSim{
+			t: t, rng: rng, seed: seed, ownerCounts: jointOwners{both: n},
+			writesByOwner: make([]ReplicaSet, n), failOneIn: 2 + rng.IntN(10),
+		}
 		type seen struct {
 			writes ReplicaSet
 			by     []OwnerSet

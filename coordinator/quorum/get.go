@@ -291,7 +291,9 @@ func (g *Get) requestMissingStates() []Action {
 // isFetchingState reports whether a state with digest d is being fetched from a replica that is not
 // slow.
 func (g *Get) isFetchingState(d causal.Digest) bool {
-	return g.anyReplica(func(p *replicaRead) bool { return p.countsTowardQuorum() && p.digest == d && p.readInFlight && !p.slow })
+	return g.anyReplica(func(p *replicaRead) bool {
+		return p.countsTowardQuorum() && p.digest == d && p.readInFlight && !p.slow
+	})
 }
 
 // hasStateForDigest reports whether the caller has received a state with digest d.
@@ -332,7 +334,8 @@ func (g *Get) updateVerdict() {
 		g.verdict = ReadDigestMismatch
 	case !g.sets.satisfied(g.countPerSet(func(p *replicaRead) bool { return !p.failed })):
 		g.verdict = ReadFailed
-	case g.hasUnconfirmedEmptyQuorum() && !g.anyReplica(func(p *replicaRead) bool { return p.readInFlight || !p.readSent }):
+	case g.hasUnconfirmedEmptyQuorum() &&
+		!g.anyReplica(func(p *replicaRead) bool { return p.readInFlight || !p.readSent }):
 		g.verdict = ReadFailed
 	}
 }
@@ -348,8 +351,8 @@ func (g *Get) markResultHolders() {
 	}
 }
 
-// IsPartOfResult reports whether a replica's state is part of the result. If the verdict is Agreed,
-// the replica must have returned the agreed digest. Otherwise any valid answer counts.
+// IsPartOfResult reports whether a replica's state is part of the result. If the verdict is
+// ReadAgreed, the replica must have returned the agreed digest. Otherwise any valid answer counts.
 func (g *Get) IsPartOfResult(replica int) bool {
 	p := g.replica(replica)
 	if p == nil {

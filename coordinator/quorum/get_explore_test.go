@@ -16,7 +16,7 @@ type getBounds struct {
 	maxSlow       int  // reads that may be late
 	maxFailures   int  // reads and write-backs that may fail
 	pastVerdict   bool // continue exploring after the verdict
-	unusualEvents bool // include unsolicited states, and replies between Conflict and write-back
+	unusualEvents bool // include unsolicited states, and replies between ReadDigestMismatch and write-back
 	noReduction   bool // disable the state reduction of keyOfGet
 }
 
@@ -37,9 +37,12 @@ type getBounds struct {
 // and fewer faults. With -short, the longer explorations are skipped.
 func TestGetExhaustive(t *testing.T) {
 	bounds := []getBounds{
-		{n: 1, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true, noReduction: true},
-		{n: 2, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true, noReduction: true},
-		{n: 3, maxDigests: 3, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true, unusualEvents: true, noReduction: true},
+		{n: 1, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true,
+			unusualEvents: true, noReduction: true},
+		{n: 2, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true,
+			unusualEvents: true, noReduction: true},
+		{n: 3, maxDigests: 3, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true,
+			unusualEvents: true, noReduction: true},
 		{n: 4, maxDigests: 2, maxSlow: unlimited, maxFailures: unlimited, pastVerdict: true},
 		{n: 5, maxDigests: 2, maxSlow: 0, maxFailures: unlimited, pastVerdict: true},
 	}
@@ -227,7 +230,9 @@ func (e *getExplorer) possibleEvents(h getModel, facts []replicaFacts, late, fai
 	for replica, f := range facts {
 		if f.reading || e.bounds.unusualEvents && !f.readSent {
 			for _, d := range e.candidateDigests(h, facts, e.bounds.maxDigests) {
-				events = append(events, getEvent{kind: "replied", replica: replica, full: f.kind == ReadFull, digest: d})
+				events = append(events, getEvent{
+					kind: "replied", replica: replica, full: f.kind == ReadFull, digest: d,
+				})
 				if e.bounds.unusualEvents && f.kind == ReadDigest {
 					events = append(events, getEvent{kind: "replied", replica: replica, full: true, digest: d})
 				}
@@ -332,7 +337,8 @@ func (e *getExplorer) check(g *Get, h getModel, facts []replicaFacts) {
 			writing++
 		}
 	}
-	if g.Verdict() == ReadPending && reading == 0 || g.Verdict() == ReadDigestMismatch && g.WriteBackStarted() && writing == 0 {
+	if g.Verdict() == ReadPending && reading == 0 ||
+		g.Verdict() == ReadDigestMismatch && g.WriteBackStarted() && writing == 0 {
 		e.t.Fatalf("%v: pending with no request in flight", h)
 	}
 	e.checkSpuriousEvents(g, h, facts)
@@ -386,7 +392,8 @@ func checkActions(t *testing.T, h getModel, before []replicaFacts, ev getEvent) 
 			ok = false
 		case f.readSent: // a second read must fetch the full state for a digest that still lacks one
 			now := h.facts()
-			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.replica) && hasQuorumInEachSet(h.plan.specOwnerSets(), countedReplicas(now))
+			ok = ok && a.Kind == ReadFull && (f.answered || a.Replica == ev.replica) &&
+				hasQuorumInEachSet(h.plan.specOwnerSets(), countedReplicas(now))
 			ok = ok && !slices.ContainsFunc(now, func(o replicaFacts) bool {
 				return o.countsForQuorum() && o.hasFullState && o.digest == now[a.Replica].digest
 			})
@@ -407,7 +414,8 @@ func checkActions(t *testing.T, h getModel, before []replicaFacts, ev getEvent) 
 	if ev.kind == "join" {
 		checkWriteBackTargets(t, h, before, ev)
 	}
-	must := ev.kind == "fail" && !before[ev.replica].hasSubstitute || ev.kind == "slow" && !before[ev.replica].hasSubstitute && len(ev.actions) == 0
+	must := ev.kind == "fail" && !before[ev.replica].hasSubstitute ||
+		ev.kind == "slow" && !before[ev.replica].hasSubstitute && len(ev.actions) == 0
 	if must && h.state.verdict == ReadPending && h.plan.specSubstitute(ev.replica, fresh, before) >= 0 {
 		t.Fatalf("%v: no substitute for replica %d", h, ev.replica)
 	}
@@ -472,7 +480,7 @@ type getModel struct {
 	plan              GetPlan
 	events            []getEvent
 	state             specState
-	eventsUntilAgreed int // how many events led to the verdict Agreed
+	eventsUntilAgreed int // how many events led to the verdict ReadAgreed
 	quorums           []ReplicaSet
 }
 
@@ -602,7 +610,9 @@ func (h getModel) markAgreed(facts []replicaFacts) {
 // fallbacks have replied.
 func (p GetPlan) specAbsenceUnconfirmed(facts []replicaFacts) bool {
 	votes := countedReplicas(facts)
-	found := slices.ContainsFunc(facts, func(f replicaFacts) bool { return f.countsForQuorum() && f.digest != emptyDigest })
+	found := slices.ContainsFunc(facts, func(f replicaFacts) bool {
+		return f.countsForQuorum() && f.digest != emptyDigest
+	})
 	return !found && hasQuorumInEachSet(p.specOwnerSets(), votes) && !p.includesOwnerOfEachSet(votes)
 }
 
@@ -688,7 +698,8 @@ func (p GetPlan) specReadVerdict(quorums []ReplicaSet, facts []replicaFacts) (Ge
 		}
 		verdict = ReadDigestMismatch
 	}
-	if verdict == ReadPending && (!hasQuorumInEachSet(p.specOwnerSets(), alive) || p.specAbsenceUnconfirmed(facts) && !mayGetReply) {
+	if verdict == ReadPending && (!hasQuorumInEachSet(p.specOwnerSets(), alive) ||
+		p.specAbsenceUnconfirmed(facts) && !mayGetReply) {
 		verdict = ReadFailed
 	}
 	return verdict, causal.Digest{}

@@ -32,7 +32,8 @@ func TestGetJointExhaustive(t *testing.T) {
 			{jointOwners{0, 3, 3}, getBounds{maxDigests: 2, maxSlow: 1, maxFailures: 1, pastVerdict: true}},
 		}
 	case testing.Short():
-		walks = append(walks[:7], walk{jointOwners{2, 1, 1}, getBounds{maxDigests: 2, maxSlow: 0, maxFailures: 1, pastVerdict: true}})
+		walks = append(walks[:7],
+			walk{jointOwners{2, 1, 1}, getBounds{maxDigests: 2, maxSlow: 0, maxFailures: 1, pastVerdict: true}})
 	}
 	for _, w := range walks {
 		t.Run(fmt.Sprintf("%v %+v", w.jointOwners, w.bounds), func(t *testing.T) {

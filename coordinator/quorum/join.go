@@ -12,8 +12,8 @@ type ReplicaDigest struct {
 // states from a read quorum. Range reads use it for read repair of the items in a page.
 //
 // The result is the merge of all answers, even if R of them agree. Any difference between the
-// digests therefore yields the verdict Conflict, which calls for a write-back. The exception is a
-// read with R=1 and a single [OwnerSet], which needs no write-back.
+// digests therefore yields the verdict ReadDigestMismatch, which calls for a write-back. The
+// exception is a read with R=1 and a single [OwnerSet], which needs no write-back.
 func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	g := NewGet(plan)
 	g.Start()
@@ -28,9 +28,9 @@ func NewGetFromAnswers(plan GetPlan, answers []ReplicaDigest) *Get {
 	return g
 }
 
-// StartWriteBack starts the write-back phase. Call it once, after the verdict becomes Conflict. The
-// caller first merges the states of all replicas for which IsPartOfResult is true, and passes the
-// digest of the merged state.
+// StartWriteBack starts the write-back phase. Call it once, after the verdict becomes
+// ReadDigestMismatch. The caller first merges the states of all replicas for which IsPartOfResult
+// is true, and passes the digest of the merged state.
 //
 // In each owner set, N-R+1 replicas must hold the merged state. Every later read of R replicas then
 // includes one of them, so reads are monotonic. StartWriteBack returns a write-back for every

@@ -19,8 +19,8 @@ type OwnerSet struct {
 	Replicas ReplicaSet
 }
 
-// effectiveWriteBackQuorum returns how many replicas must hold the merged state of a get, deriving the number
-// from N and QuorumSize if WriteBackQuorum is zero.
+// effectiveWriteBackQuorum returns how many replicas must hold the merged state of a get, deriving
+// the number from N and QuorumSize if WriteBackQuorum is zero.
 func (s *OwnerSet) effectiveWriteBackQuorum() int {
 	switch {
 	case s.WriteBackQuorum > 0:

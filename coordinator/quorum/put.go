@@ -6,7 +6,7 @@ import "slices"
 // list order: first the owners, then the fallbacks.
 type PutPlan struct {
 	// N is the number of owners. During a rebalance, it counts both the old and the new owners. If
-	// Up is shorter than N, all replicas are owners.
+	// ReplicaUp is shorter than N, all replicas are owners.
 	N int
 	// W is the number of owners that must acknowledge, at least 1. OwnerSets overrides it.
 	W int
@@ -18,7 +18,8 @@ type PutPlan struct {
 	Strict bool
 	// ReplicaUp reports for each replica whether it is usable.
 	ReplicaUp []bool
-	// SelfIndex is the coordinator's own replica index. That replica is usable regardless of Up.
+	// SelfIndex is the coordinator's own replica index. That replica is usable regardless of
+	// ReplicaUp.
 	SelfIndex int
 	// Datacenters holds an arbitrary datacenter ID for each replica, or is nil if there is one
 	// datacenter. Fallbacks in the owner's datacenter are preferred.

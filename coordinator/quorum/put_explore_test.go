@@ -57,7 +57,8 @@ func putPlans(n, numReplicas, mask int) []PutPlan {
 			continue
 		}
 		for w := 1; w <= n+1; w++ {
-			plans = append(plans, PutPlan{N: n, W: w, ReplicaUp: up, SelfIndex: self}, PutPlan{N: n, W: w, ReplicaUp: up, SelfIndex: self, Strict: true})
+			plans = append(plans, PutPlan{N: n, W: w, ReplicaUp: up, SelfIndex: self},
+				PutPlan{N: n, W: w, ReplicaUp: up, SelfIndex: self, Strict: true})
 		}
 	}
 	return plans
@@ -74,7 +75,8 @@ func explorePut(t *testing.T, plan PutPlan) int {
 		t.Fatalf("%+v: refusal %+v, %v, want %+v, %v", plan, count, refused, want, wantRefused)
 	}
 	owner := slices.Index(plan.ReplicaUp, true)
-	if refused || plan.SelfIndex < plan.N && plan.SelfIndex != owner || slices.Contains(plan.ReplicaUp[plan.N:], false) {
+	if refused || plan.SelfIndex < plan.N && plan.SelfIndex != owner ||
+		slices.Contains(plan.ReplicaUp[plan.N:], false) {
 		return 0
 	}
 	e := &putExplorer{t: t, plan: plan, canSucceed: map[putStateKey]bool{}}

@@ -81,7 +81,10 @@ func (m jointOwners) putPlans(fallbacks, mask int) []PutPlan {
 		for base := 1; base <= m.both+m.baseOnly+1; base++ {
 			for next := 1; next <= m.both+m.nextOnly; next++ {
 				for _, strict := range []bool{false, true} {
-					plans = append(plans, PutPlan{N: m.numOwners(), OwnerSets: m.jointOwnerSets(base, next), ReplicaUp: up, SelfIndex: self, Strict: strict})
+					plans = append(plans, PutPlan{
+						N: m.numOwners(), OwnerSets: m.jointOwnerSets(base, next),
+						ReplicaUp: up, SelfIndex: self, Strict: strict,
+					})
 				}
 			}
 		}
@@ -226,7 +229,8 @@ func runRandomPut(t *testing.T, rng *rand.Rand, plan PutPlan) PutVerdict {
 			if !h.isInFlight(replica) {
 				continue
 			}
-			events = append(events, putEvent{kind: eventAck, replica: replica}, putEvent{kind: eventFail, replica: replica})
+			events = append(events, putEvent{kind: eventAck, replica: replica},
+				putEvent{kind: eventFail, replica: replica})
 			if !h.hasEvent(eventSlow, replica) {
 				events = append(events, putEvent{kind: eventSlow, replica: replica})
 			}

@@ -147,7 +147,8 @@ func TestFallbacksPreferOwnerDatacenter(t *testing.T) {
 	}
 	requireSends(t, "with the last owner down", NewPut(twoDCPlan(0, 2)).Start(), Send{0, 0}, Send{1, 1}, Send{5, 2})
 	requireSends(t, "with two down", NewPut(twoDCPlan(1, 0, 2)).Start(), Send{1, 1}, Send{5, 0}, Send{3, 2})
-	requireSends(t, "a remote fallback coordinates", NewPut(twoDCPlan(4, 0, 1)).Start(), Send{2, 2}, Send{4, 0}, Send{3, 1})
+	requireSends(t, "a remote fallback coordinates", NewPut(twoDCPlan(4, 0, 1)).Start(),
+		Send{2, 2}, Send{4, 0}, Send{3, 1})
 	p := NewPut(twoDCPlan(1))
 	requireSends(t, "a failure", p.MarkFailed(0), Send{5, 0})
 	requireSends(t, "another one", p.MarkFailed(2), Send{3, 2})

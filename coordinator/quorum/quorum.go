@@ -30,8 +30,9 @@ const (
 // String returns the name of the verdict.
 func (v PutVerdict) String() string { return enumName(v, "pending", "won", "lost") }
 
-// GetVerdict is the status of a get. It moves from ReadPending to Agreed, Conflict or ReadFailed,
-// and from Conflict, after Get.StartWriteBack, to ReadWrittenBack or ReadFailed. It never moves back.
+// GetVerdict is the status of a get. It moves from ReadPending to ReadAgreed, ReadDigestMismatch or
+// ReadFailed, and from ReadDigestMismatch, after Get.StartWriteBack, to ReadWrittenBack or
+// ReadFailed. It never moves back.
 type GetVerdict uint8
 
 const (

@@ -47,7 +47,10 @@ type rebalanceSim struct {
 func newRebalanceSim(t *testing.T, rng *rand.Rand, seed uint64) *rebalanceSim {
 	m := jointOwners{both: rng.IntN(4)}
 	m.baseOnly, m.nextOnly = max(1-m.both, rng.IntN(6-m.both)), max(1-m.both, rng.IntN(6-m.both))
-	w := &rebalanceSim{t: t, rng: rng, seed: seed, ownerCounts: m, writesByOwner: make([]ReplicaSet, m.numOwners()), failOneIn: 2 + rng.IntN(10)}
+	w := &rebalanceSim{
+		t: t, rng: rng, seed: seed, ownerCounts: m, writesByOwner: make([]ReplicaSet, m.numOwners()),
+		failOneIn: 2 + rng.IntN(10),
+	}
 	for i, ownerSet := range m.jointOwnerSets(0, 0) {
 		w.r[i] = ownerSet.N/2 + 1 + rng.IntN(ownerSet.N-ownerSet.N/2)
 		w.w[i] = min(ownerSet.N, ownerSet.N-w.r[i]+1+rng.IntN(2))
@@ -154,7 +157,8 @@ func (w *rebalanceSim) get(plan GetPlan) {
 			}
 		case ReadAgreed, ReadWrittenBack:
 			if result := w.mergedResult(g, states, full); w.visibleWrites&^result != 0 {
-				w.t.Fatalf("seed %d, owners %v, R %v, W %v: read %b, want at least %b; stored %b", w.seed, w.ownerCounts, w.r, w.w, result, w.visibleWrites, w.writesByOwner)
+				w.t.Fatalf("seed %d, owners %v, R %v, W %v: read %b, want at least %b; stored %b",
+					w.seed, w.ownerCounts, w.r, w.w, result, w.visibleWrites, w.writesByOwner)
 			} else {
 				w.visibleWrites |= result
 				w.numSucceeded++

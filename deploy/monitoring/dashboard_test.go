@@ -68,7 +68,8 @@ func templateVariable(name, title, series string, many bool) object {
 		label = "name"
 	}
 	v := object{
-		"name": name, "label": title, "type": "query", "datasource": datasource, "refresh": 2, "sort": 1, "multi": many, "includeAll": many,
+		"name": name, "label": title, "type": "query", "datasource": datasource,
+		"refresh": 2, "sort": 1, "multi": many, "includeAll": many,
 		"query": object{"query": "label_values(" + series + ", " + label + ")", "refId": name},
 	}
 	if many {
@@ -93,7 +94,9 @@ func layOutPanels() (all []object) {
 		}
 		var targets []object
 		for n, l := range p.queries {
-			targets = append(targets, object{"refId": string(rune('A' + n)), "datasource": datasource, "expr": l.query, "legendFormat": l.legend})
+			targets = append(targets, object{
+				"refId": string(rune('A' + n)), "datasource": datasource, "expr": l.query, "legendFormat": l.legend,
+			})
 		}
 		all = append(all, object{
 			"id": 1 + i, "type": "timeseries", "title": p.title, "datasource": datasource, "targets": targets,

@@ -81,17 +81,21 @@ var lifeCycles = []lifeCycle{
 		{`starling_requests_total{verb="get",result="ok"}`, withRestarts(980), patternOf(980), nil},
 		{`starling_requests_total{verb="get",result="NOT_FOUND"}`, patternOf(200), patternOf(200), nil},
 		{`starling_requests_total{verb="digest",result="ok"}`, patternOf(9000), patternOf(9000), nil},
-		{`starling_requests_total{verb="put",result="QUORUM_NOT_REACHED"}`, patternOf(absent, 5, 0), patternOf(20), patternOf(0)},
+		{`starling_requests_total{verb="put",result="QUORUM_NOT_REACHED"}`,
+			patternOf(absent, 5, 0), patternOf(20), patternOf(0)},
 	}},
 	{"StarlingRequestsSlow", minute, 30, []signal{
-		{`starling_request_duration_seconds_bucket{verb="get",le="0.5"}`, concat(constant(100, 20), patternOf(90)), patternOf(90), patternOf(100)},
+		{`starling_request_duration_seconds_bucket{verb="get",le="0.5"}`,
+			concat(constant(100, 20), patternOf(90)), patternOf(90), patternOf(100)},
 		{`starling_request_duration_seconds_bucket{verb="get",le="1"}`, patternOf(100), patternOf(100), nil},
 		{`starling_request_duration_seconds_bucket{verb="get",le="+Inf"}`, patternOf(100), patternOf(100), nil},
 		{`starling_request_duration_seconds_bucket{verb="watch",le="0.5"}`, patternOf(0), patternOf(0), nil},
 		{`starling_request_duration_seconds_bucket{verb="watch",le="+Inf"}`, patternOf(100), patternOf(100), nil},
 	}},
-	{"StarlingRequestsShed", minute, 30, singleSignal("starling_requests_shed_total", concat(constant(0, 11), patternOf(50)), patternOf(1))},
-	{"StarlingCallsRefused", minute, 30, singleSignal("starling_requests_refused_total", withRestarts(30), patternOf(120))},
+	{"StarlingRequestsShed", minute, 30,
+		singleSignal("starling_requests_shed_total", concat(constant(0, 11), patternOf(50)), patternOf(1))},
+	{"StarlingCallsRefused", minute, 30,
+		singleSignal("starling_requests_refused_total", withRestarts(30), patternOf(120))},
 	{"StarlingNodesDown", minute, 20, []signal{ // a rolling restart
 		{`up{instance="a"}`, patternOf(0, 0, 0, 1, 1, 1, 1), patternOf(0), nil},
 		{`up{instance="b"}`, patternOf(1, 1, 1, 0, 0, 0, 1), patternOf(0), nil},
@@ -102,24 +106,32 @@ var lifeCycles = []lifeCycle{
 		{`starling_peers{instance="b",state="dead"}`, patternOf(4), patternOf(absent), patternOf(0)},
 	}},
 	{"StarlingNodeDown", minute, 20, singleSignal("up", patternOf(1, 1, 0, 0, 0, 1), patternOf(0))},
-	{"StarlingMemberDead", minute, 20, singleSignal(`starling_peers{state="dead"}`, patternOf(0, 1, 1, 1, 0), patternOf(1))},
-	{"StarlingMemberDead", minute, 20, singleSignal(`starling_peers{state="left"}`, patternOf(0, 1, 1, 1, 0), patternOf(1))},
+	{"StarlingMemberDead", minute, 20,
+		singleSignal(`starling_peers{state="dead"}`, patternOf(0, 1, 1, 1, 0), patternOf(1))},
+	{"StarlingMemberDead", minute, 20,
+		singleSignal(`starling_peers{state="left"}`, patternOf(0, 1, 1, 1, 0), patternOf(1))},
 	{"StarlingNotReady", minute, 20, singleSignal("starling_ready", patternOf(absent, 0, 0, 1, 1), patternOf(0))},
 	{"StarlingClocksDiffer", minute, 20, []signal{
 		{`starling_clock_refusals_total{source="peer"}`, patternOf(absent), patternOf(1), patternOf(0)},
 	}},
-	{"StarlingClocksDiffer", minute, 20, singleSignal("starling_clock_ahead_seconds", patternOf(0, 0.1, 0.3), patternOf(0.4))},
+	{"StarlingClocksDiffer", minute, 20,
+		singleSignal("starling_clock_ahead_seconds", patternOf(0, 0.1, 0.3), patternOf(0.4))},
 	{"StarlingVersionsDiffer", hour, 30, []signal{ // the first upgrade takes eight hours
-		{`starling_build_info{instance="a",version="1"}`, concat(constant(1, 10), constant(absent, 20)), patternOf(absent), patternOf(absent)},
-		{`starling_build_info{instance="a",version="2"}`, concat(constant(absent, 10), constant(1, 20)), patternOf(absent), patternOf(absent)},
+		{`starling_build_info{instance="a",version="1"}`,
+			concat(constant(1, 10), constant(absent, 20)), patternOf(absent), patternOf(absent)},
+		{`starling_build_info{instance="a",version="2"}`,
+			concat(constant(absent, 10), constant(1, 20)), patternOf(absent), patternOf(absent)},
 		{`starling_build_info{instance="a",version="3"}`, patternOf(absent), patternOf(1), patternOf(1)},
-		{`starling_build_info{instance="b",version="1"}`, concat(constant(1, 18), constant(absent, 12)), patternOf(absent), patternOf(absent)},
-		{`starling_build_info{instance="b",version="2"}`, concat(constant(absent, 18), constant(1, 12)), patternOf(1), patternOf(absent)},
+		{`starling_build_info{instance="b",version="1"}`,
+			concat(constant(1, 18), constant(absent, 12)), patternOf(absent), patternOf(absent)},
+		{`starling_build_info{instance="b",version="2"}`,
+			concat(constant(absent, 18), constant(1, 12)), patternOf(1), patternOf(absent)},
 		{`starling_build_info{instance="b",version="3"}`, patternOf(absent), patternOf(absent), patternOf(1)},
 	}},
 	{"StarlingDiskFull", minute, 20, singleSignal("starling_disk_full", withRestarts(0), patternOf(1))},
 	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // an import fills a fifth of a new disk in half an hour
-		"starling_disk_free_bytes", concat(ramp(1000, -33, 6), ramp(800, -0.01, 114)), ramp(798, -3, 120), patternOf(2000),
+		"starling_disk_free_bytes", concat(ramp(1000, -33, 6), ramp(800, -0.01, 114)),
+		ramp(798, -3, 120), patternOf(2000),
 	}}},
 	{"StarlingDiskFullSoon", 5 * minute, 120, []signal{{ // an import on an idle disk; later, a burst every 150 minutes
 		"starling_disk_free_bytes", concat(constant(1200, 30), ramp(1200, -33, 6), constant(1000, 84)),
@@ -146,23 +158,30 @@ var lifeCycles = []lifeCycle{
 		{"starling_storage_fsync_seconds_total", concat(constant(0, 10), constant(6, 10)), patternOf(60), nil},
 		{"starling_storage_fsyncs_total", concat(constant(0, 10), constant(600, 10)), patternOf(600), nil},
 	}},
-	{"StarlingCompactionLate", minute, 30, singleSignal("starling_storage_l0_files", concat(ramp(40, -5, 8), patternOf(0)), patternOf(40))},
-	{"StarlingRecordsDamaged", hour, 30, singleSignal("starling_scrub_damaged_total", withRestarts(0), concat(constant(0, 29), patternOf(1)))},
+	{"StarlingCompactionLate", minute, 30,
+		singleSignal("starling_storage_l0_files", concat(ramp(40, -5, 8), patternOf(0)), patternOf(40))},
+	{"StarlingRecordsDamaged", hour, 30,
+		singleSignal("starling_scrub_damaged_total", withRestarts(0), concat(constant(0, 29), patternOf(1)))},
 	{"StarlingRecordsDamaged", hour, 30, []signal{ // a new process finds the record before its first scrape
 		{"starling_scrub_damaged_total", patternOf(absent), concat(constant(absent, 29), patternOf(1)), patternOf(0)},
-		{"process_start_time_seconds", patternOf(absent), concat(constant(absent, 29), patternOf(59*3600)), patternOf(59 * 3600)},
+		{"process_start_time_seconds", patternOf(absent),
+			concat(constant(absent, 29), patternOf(59*3600)), patternOf(59 * 3600)},
 	}},
-	{"StarlingDamageStays", 5 * minute, 40, singleSignal("starling_scrub_waiting", concat(constant(1, 6), constant(0, 14)), patternOf(1))},
+	{"StarlingDamageStays", 5 * minute, 40,
+		singleSignal("starling_scrub_waiting", concat(constant(1, 6), constant(0, 14)), patternOf(1))},
 	{"StarlingHintsOld", minute, 70, []signal{{ // the target is down for ten minutes at a time
 		`starling_hint_oldest_seconds{target="b"}`, concat(ramp(0, 60, 10), constant(absent, 4)), ramp(0, 60, 70), nil,
 	}}},
 	{"StarlingHintsMany", minute, 20, []signal{
 		{`starling_hint_bytes{target="b"}`, patternOf(1e6, gib, absent), ramp(0, gib/5, 20), nil},
 	}},
-	{"StarlingHintsStuck", minute, 40, singleSignal("starling_hint_failures_total", concat(patternOf(0, 9, 9), constant(0, 17)), patternOf(6))},
+	{"StarlingHintsStuck", minute, 40,
+		singleSignal("starling_hint_failures_total", concat(patternOf(0, 9, 9), constant(0, 17)), patternOf(6))},
 	{"StarlingHintsStuck", minute, 40, singleSignal("starling_hints_corrupt", withRestarts(0), patternOf(1))},
-	{"StarlingTransactionsStuck", minute, 40, singleSignal("starling_transaction_stuck_locks", patternOf(0, 2, 2), patternOf(1))},
-	{"StarlingTransactionsStuck", minute, 40, singleSignal("starling_transaction_stuck_records", patternOf(0, 2, 2), patternOf(1))},
+	{"StarlingTransactionsStuck", minute, 40,
+		singleSignal("starling_transaction_stuck_locks", patternOf(0, 2, 2), patternOf(1))},
+	{"StarlingTransactionsStuck", minute, 40,
+		singleSignal("starling_transaction_stuck_records", patternOf(0, 2, 2), patternOf(1))},
 	{"StarlingReplicasNotCompared", hour, 60, []signal{{ // repair runs only in a nightly window
 		"starling_watermark_oldest_seconds", concat(ramp(600, 3600, 16), constant(600, 8)), ramp(600, 3600, 60), nil,
 	}}},
@@ -173,28 +192,34 @@ var lifeCycles = []lifeCycle{
 	{"StarlingMoveStands", minute, 120, []signal{ // a new node pauses briefly; later, it stalls after the commit
 		{"starling_ring_moving", concat(constant(1, 30), constant(0, 90)), patternOf(0), patternOf(0)},
 		{"starling_transfer_ranges_missing", concat(constant(5, 30), constant(0, 90)), patternOf(5), patternOf(0)},
-		{"starling_transfer_bytes_total", concat(constant(0, 25), constant(9, 5), constant(0, 90)), patternOf(0), patternOf(0)},
+		{"starling_transfer_bytes_total",
+			concat(constant(0, 25), constant(9, 5), constant(0, 90)), patternOf(0), patternOf(0)},
 	}},
 	certificateCycle("StarlingCertificateExpiresSoon"), caCycle("StarlingCertificateExpiresSoon"),
 	certificateCycle("StarlingCertificateExpires"), caCycle("StarlingCertificateExpires"),
 	{"StarlingAuditDropped", minute, 20, singleSignal("starling_audit_dropped_total", withRestarts(0), patternOf(1))},
 	{"StarlingRPOMissed", minute, 20, singleSignal("starling_buckets_rpo_missed", patternOf(0, 1, 1, 0), patternOf(1))},
-	{"StarlingArchiveLate", minute, 20, singleSignal("starling_archive_loss_seconds", patternOf(0, 2, 45, 4), ramp(2, 60, 20))},
-	{"StarlingArchiveUnrestorable", minute, 20, singleSignal("starling_archive_unrestorable", withRestarts(0), patternOf(1))},
+	{"StarlingArchiveLate", minute, 20,
+		singleSignal("starling_archive_loss_seconds", patternOf(0, 2, 45, 4), ramp(2, 60, 20))},
+	{"StarlingArchiveUnrestorable", minute, 20,
+		singleSignal("starling_archive_unrestorable", withRestarts(0), patternOf(1))},
 	{"StarlingArchiveUnrestorable", minute, 80, []signal{
 		{"starling_archive_check_failed", concat(constant(0, 20), constant(1, 15), constant(0, 45)), patternOf(1), nil},
 	}},
 	{"StarlingArchiveOutOfReach", minute, 30, []signal{ // an idle node has a single failure
-		{"starling_archive_uploads_failed_total", concat(constant(1, 10), constant(0, 10), patternOf(1), constant(0, 9)), patternOf(6), nil},
+		{"starling_archive_uploads_failed_total",
+			concat(constant(1, 10), constant(0, 10), patternOf(1), constant(0, 9)), patternOf(6), nil},
 		{"starling_archive_uploads_total", concat(constant(30, 10), constant(0, 20)), patternOf(0), nil},
 	}},
-	{"StarlingSpoolFills", minute, 20, singleSignal("starling_archive_spool_bytes", patternOf(0, 1e8), ramp(0, gib/4, 20))},
+	{"StarlingSpoolFills", minute, 20,
+		singleSignal("starling_archive_spool_bytes", patternOf(0, 1e8), ramp(0, gib/4, 20))},
 	{"StarlingBaseOld", 30 * minute, 110, []signal{{ // a new node takes over partitions
 		"starling_archive_base_age_seconds", concat(patternOf(90*days), ramp(0, 1800, 49)), ramp(0, 1800, 110), nil,
 	}}},
 	{"StarlingRTOMissed", 5 * minute, 20, singleSignal("starling_buckets_rto_missed", withRestarts(0), patternOf(1))},
 	{"StarlingDrillFailed", minute, 20, singleSignal("starling_drill_failed", withRestarts(0), patternOf(1))},
-	{"StarlingDrillDue", 12 * hour, 70, singleSignal("starling_drill_age_seconds", ramp(0, days/2, 14), ramp(0, days/2, 70))},
+	{"StarlingDrillDue", 12 * hour, 70,
+		singleSignal("starling_drill_age_seconds", ramp(0, days/2, 14), ramp(0, days/2, 70))},
 }
 
 // certificateCycle returns the life cycle of a certificate that stops being renewed. Node b does
@@ -213,7 +238,8 @@ func certificateCycle(alert string) lifeCycle {
 func caCycle(alert string) lifeCycle {
 	return lifeCycle{alert, 12 * hour, 179, []signal{
 		{"starling_certificate_expires_seconds", renewedCertLifetime, renewedCertLifetime, nil},
-		{"starling_ca_expires_seconds", ramp(180*days, -days/2, 179), ramp(90*days, -days/2, 179), patternOf(3000 * days)},
+		{"starling_ca_expires_seconds",
+			ramp(180*days, -days/2, 179), ramp(90*days, -days/2, 179), patternOf(3000 * days)},
 	}}
 }
 
@@ -274,8 +300,8 @@ func TestStorageFailuresInMixedCluster(t *testing.T) {
 	})
 }
 
-// TestNodeDownAlertsSelectJobs checks that the alerts on failed scrapes cover the jobs of the Helm chart, keep
-// clusters apart, and ignore other jobs.
+// TestNodeDownAlertsSelectJobs checks that the alerts on failed scrapes cover the jobs of the Helm
+// chart, keep clusters apart, and ignore other jobs.
 func TestNodeDownAlertsSelectJobs(t *testing.T) {
 	long.Test(t)
 	down := slices.Repeat(patternOf(0), 10)

@@ -28,7 +28,8 @@ func latencyQuantile(q string) string {
 }
 
 var panels = []panel{
-	{"Requests", "Request rate", "reqps", singleQuery("sum by (verb) ("+rate(`starling_requests_total{verb!="digest"}`)+")", "{{verb}}")},
+	{"Requests", "Request rate", "reqps",
+		singleQuery("sum by (verb) ("+rate(`starling_requests_total{verb!="digest"}`)+")", "{{verb}}")},
 	{"", "Error rate", "percentunit", singleQuery(
 		"1 - "+sum(rate(`starling_requests_total{result="ok"}`))+" / "+sum(rate("starling_requests_total")), "all")},
 	{"", "Latency (p99)", "s", singleQuery(latencyQuantile("0.99"), "{{verb}}")},
@@ -39,7 +40,8 @@ var panels = []panel{
 	}},
 
 	{"Replicas", "Pending hints", "short", singleQuery(sum(forSelectedNodes("starling_hints"))+" or vector(0)", "all")},
-	{"", "Age of oldest hint", "s", singleQuery("max("+forSelectedNodes("starling_hint_oldest_seconds")+") or vector(0)", "all")},
+	{"", "Age of oldest hint", "s",
+		singleQuery("max("+forSelectedNodes("starling_hint_oldest_seconds")+") or vector(0)", "all")},
 	{"", "Repair lag", "s", perNode(forSelectedNodes("starling_watermark_oldest_seconds"))},
 	{"", "Repaired items", "cps", []panelQuery{
 		{sum(rate("starling_repair_items_fetched_total")), "anti-entropy"}, {sum(rate("starling_read_repairs_total")) + " or vector(0)", "read repair"},
@@ -50,7 +52,8 @@ var panels = []panel{
 	}},
 
 	{"Ring", "Ready nodes", "short", singleQuery(sum(forSelectedNodes("starling_ready")), "ready")},
-	{"", "Peers by state", "short", singleQuery("max by (state) ("+forSelectedNodes("starling_peers")+")", "{{state}}")},
+	{"", "Peers by state", "short",
+		singleQuery("max by (state) ("+forSelectedNodes("starling_peers")+")", "{{state}}")},
 	{"", "Rebalance data remaining", "bytes", perNode(forSelectedNodes("starling_transfer_bytes_left"))},
 	{"", "Rebalance throughput", "Bps", perNode(rate("starling_transfer_bytes_total"))},
 

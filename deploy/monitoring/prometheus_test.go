@@ -111,8 +111,8 @@ func (w *prometheusServer) instantQuery(query string) ([]float64, error) {
 	return values, nil
 }
 
-// TestHealthyClusterChartsAndAlerts runs a workload on five healthy nodes, and checks that every chart has data
-// and that no alert condition holds.
+// TestHealthyClusterChartsAndAlerts runs a workload on five healthy nodes, and checks that every
+// chart has data and that no alert condition holds.
 func TestHealthyClusterChartsAndAlerts(t *testing.T) {
 	long.Test(t)
 	c := proctest.New(t, proctest.Options{Name: "watched"})

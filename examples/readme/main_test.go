@@ -23,7 +23,8 @@ func TestProgram(t *testing.T) {
 		t.Fatalf("want %s once in:\n%s", defaultAddr, text)
 	}
 	cluster := clienttest.Start(t, clienttest.Options{})
-	out, err := exec.Command(build(t, strings.Replace(string(text), defaultAddr, cluster.Addrs()[0], 1))).CombinedOutput()
+	out, err := exec.Command(
+		build(t, strings.Replace(string(text), defaultAddr, cluster.Addrs()[0], 1))).CombinedOutput()
 	if want := "merged 2 siblings: 2 apples, 3 pears\n"; err != nil || string(out) != want {
 		t.Errorf("%v: %q, want %q", err, out, want)
 	}

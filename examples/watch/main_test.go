@@ -92,7 +92,9 @@ func build(t *testing.T, addr string) string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for path, b := range map[string][]byte{replacement: []byte(strings.Replace(string(text), defaultAddr, addr, 1)), overlay: list} {
+	for path, b := range map[string][]byte{
+		replacement: []byte(strings.Replace(string(text), defaultAddr, addr, 1)), overlay: list,
+	} {
 		if err := os.WriteFile(path, b, 0o600); err != nil {
 			t.Fatal(err)
 		}

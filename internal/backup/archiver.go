@@ -117,8 +117,9 @@ func (a *Archiver) Start(ctx context.Context) error {
 func (a *Archiver) startArchiving(ctx context.Context) error {
 	snap := a.opts.Metadata.Snapshot()
 	s, err := spool.Open(spool.Options{
-		FS: a.opts.FS, Dir: a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool"), MaxPendingBytes: a.opts.Config.MaxSpoolBytes,
-		Retention: time.Hour, MaxRetainedBytes: a.opts.Config.MaxSpoolBytes / 8,
+		FS: a.opts.FS, Dir: a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool"),
+		MaxPendingBytes: a.opts.Config.MaxSpoolBytes,
+		Retention:       time.Hour, MaxRetainedBytes: a.opts.Config.MaxSpoolBytes / 8,
 	})
 	if err != nil {
 		return err
@@ -386,7 +387,8 @@ func (a *Archiver) setProblem(problem string, err error) {
 	}
 	switch {
 	case errors.Is(before, errArchiveNotContacted) && err == nil:
-	case err != nil && (before == nil || errors.Is(before, errArchiveNotContacted) && !errors.Is(err, errNotConfigured)):
+	case err != nil && (before == nil || errors.Is(before, errArchiveNotContacted) &&
+		!errors.Is(err, errNotConfigured)):
 		a.opts.Log.Warn(problem+"; will retry", "error", err)
 	case err == nil && before != nil:
 		a.opts.Log.Info("recovered from an earlier archiving problem: "+problem, "error_before", before)
@@ -484,7 +486,8 @@ func (a *Archiver) Shutdown(ctx context.Context) {
 		err = errors.Join(err, a.saveState(true, a.opts.Store.SetMeta))
 	}
 	if err != nil {
-		a.opts.Log.Warn("some changes have not been archived; they will be uploaded when the node restarts", "error", err)
+		a.opts.Log.Warn("some changes have not been archived; they will be uploaded when the node restarts",
+			"error", err)
 	}
 }
 

@@ -34,9 +34,10 @@ func TestResumeAsksPeersToArchiveSpool(t *testing.T) {
 				t.Fatal(err)
 			}
 			if c.spooled > 0 {
-				_, err = s.Write(archive.Segment{From: second(2), End: second(c.spooled), ProcessID: 7}, func(add func(archive.Item) error) error {
-					return add(archive.Item{Bucket: 1, Key: []byte("key"), State: []byte("state")})
-				})
+				_, err = s.Write(archive.Segment{From: second(2), End: second(c.spooled), ProcessID: 7},
+					func(add func(archive.Item) error) error {
+						return add(archive.Item{Bucket: 1, Key: []byte("key"), State: []byte("state")})
+					})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -187,10 +187,10 @@ func (mon *Monitor) inspectArchive(ctx context.Context, requests *atomic.Int64) 
 	return opened.QuickVerify(ctx, ClusterFolder(mon.opts.Metadata.Snapshot().ClusterID))
 }
 
-// archiveCheckFromReport converts a survey of the archive's objects into the result of a check. The parameter
-// uploaded is the time up to which the members report that they have uploaded all writes. If the
-// archive cannot be restored to about that time, the result reports a problem. The starting flag
-// means that the first full backup is not expected to be complete yet.
+// archiveCheckFromReport converts a survey of the archive's objects into the result of a check. The
+// parameter uploaded is the time up to which the members report that they have uploaded all writes.
+// If the archive cannot be restored to about that time, the result reports a problem. The starting
+// flag means that the first full backup is not expected to be complete yet.
 func archiveCheckFromReport(report *maintenance.Report, uploaded causal.HLC, starting bool) *pb.ArchiveCheck {
 	out := new(pb.ArchiveCheck)
 	for _, span := range report.RestorableTimes {

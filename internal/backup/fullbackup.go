@@ -149,8 +149,8 @@ func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Wate
 	return f.opts.Store.WatermarksFor(p.Group, uint64(first))
 }
 
-// backUpPartitions uploads one full backup object with as many of the due partitions as fit, and updates their
-// entries in the records map. number is the sequence number in the object's name.
+// backUpPartitions uploads one full backup object with as many of the due partitions as fit, and
+// updates their entries in the records map. number is the sequence number in the object's name.
 func (f *fullBackupRunner) backUpPartitions(
 	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
 ) error {

@@ -158,7 +158,8 @@ func (l *progressLedger) report() *pb.ArchiveReport {
 // markTakenOver records that this node has archived all writes that it received from a process.
 func (l *progressLedger) markTakenOver(process uint64) {
 	if !slices.Contains(l.takenOverProcesses, process) {
-		l.takenOverProcesses = append(slices.Clone(l.takenOverProcesses[max(0, len(l.takenOverProcesses)+1-maxTakenOverProcesses):]), process)
+		l.takenOverProcesses = append(
+			slices.Clone(l.takenOverProcesses[max(0, len(l.takenOverProcesses)+1-maxTakenOverProcesses):]), process)
 	}
 }
 

@@ -88,7 +88,8 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 	}
 	k.tick()
 	k.checkFrontier(1, 30, 3)
-	if ended := k.ledgers[testNodeID(1)].report().GetEnded(); len(ended) != 1 || ended[0].GetProcess() != 3 || ended[0].GetArchived() != 30 {
+	if ended := k.ledgers[testNodeID(1)].report().GetEnded(); len(ended) != 1 ||
+		ended[0].GetProcess() != 3 || ended[0].GetArchived() != 30 {
 		t.Errorf("reported ended processes %v, want process 3 archived until 30", ended)
 	}
 	k.ledgers[testNodeID(1)].markTakenOver(3)
@@ -163,7 +164,8 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 		third.archivedUntil = 70
 		third.markTakenOver(1)
 		third.markTakenOver(2)
-		third.updateLiveness(k.members, func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
+		third.updateLiveness(k.members,
+			func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }, k.now, true)
 	}
 	k.checkFrontier(1, 90, 0)
 	if len(k.ledgers[testNodeID(1)].progressByNode(k.members)) != 2 {
@@ -249,8 +251,8 @@ func TestStartingNodeWaitsForPeers(t *testing.T) {
 	k.checkFrontier(1, 80, 2)
 }
 
-// TestSecondFailureRepeatsTakeover checks that if a member returns from a network partition and fails again,
-// all other members must repeat the takeover of its writes.
+// TestSecondFailureRepeatsTakeover checks that if a member returns from a network partition and
+// fails again, all other members must repeat the takeover of its writes.
 func TestSecondFailureRepeatsTakeover(t *testing.T) {
 	k := newLedgerCluster(t, 3)
 	third := k.ledgers[testNodeID(3)]
@@ -289,7 +291,8 @@ func TestOldTakeoversAreEvicted(t *testing.T) {
 		l.markTakenOver(process)
 		l.markTakenOver(process)
 	}
-	if len(l.takenOverProcesses) != maxTakenOverProcesses || l.takenOverProcesses[maxTakenOverProcesses-1] != 2*maxTakenOverProcesses-1 ||
+	if len(l.takenOverProcesses) != maxTakenOverProcesses ||
+		l.takenOverProcesses[maxTakenOverProcesses-1] != 2*maxTakenOverProcesses-1 ||
 		l.takenOverProcesses[0] != maxTakenOverProcesses {
 		t.Errorf("%v", l.takenOverProcesses)
 	}
@@ -303,7 +306,8 @@ func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
 		peer := k.ledgers[testNodeID(2)]
 		peer.lastHeader = peer.nextLogHeader(k.members, causal.NewHLC(k.now.UnixMilli(), 0))
 		k.tick()
-		_, _, found := k.ledgers[testNodeID(1)].findPartialPartition(map[ring.NodeID]*pb.ArchiveReport{testNodeID(2): peer.report()},
+		_, _, found := k.ledgers[testNodeID(1)].findPartialPartition(
+			map[ring.NodeID]*pb.ArchiveReport{testNodeID(2): peer.report()},
 			func(id ring.NodeID) bool { return k.health(id).responsive }, k.now)
 		return found
 	}

@@ -105,7 +105,8 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	for _, f := range a.spool.PendingFiles() {
 		if size += f.Bytes; len(b.files) > 0 && size > maxObjectBytes || len(b.files) == maxObjectFiles {
 			end := b.files[len(b.files)-1]
-			if b.archivedUntil, includesAll = end.End, false; end.SegmentContinues { // the segment continues in the next batch
+			if b.archivedUntil, includesAll = end.End, false; end.SegmentContinues {
+				// The segment continues in the next batch.
 				b.archivedUntil = end.From
 			}
 			break
@@ -119,7 +120,8 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 	}
 	members := a.opts.Metadata.Snapshot().DataHolders()
 	frontier, _ := a.ledger.frontier(members)
-	advancesFrontier := a.ledger.lastClusterWrite() > a.ledger.archivedUntil && b.archivedUntil > a.ledger.archivedUntil ||
+	advancesFrontier := a.ledger.lastClusterWrite() > a.ledger.archivedUntil &&
+		b.archivedUntil > a.ledger.archivedUntil ||
 		a.uploadedHeadersAreStale(frontier)
 	idle := idleUploadInterval
 	if a.problems[problemNoDirectUpload] != nil { // detect soon when direct uploads work again

@@ -150,7 +150,8 @@ func (b *browser) checkAccessibility() (faults []string) {
 	evalJS[bool](b, `Element.prototype.replaceChildren = () => {}, true`)
 	count := evalJS[int](b, `window.met = new Set(); document.activeElement.blur(); document.addEventListener('focusin', (e) => met.add(e.target)); `+visibleControlsJS+`.length`)
 	b.do(chromedp.KeyEvent(strings.Repeat(kb.Tab, count+3)))
-	for _, missed := range evalJS[[]string](b, visibleControlsJS+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {
+	for _, missed := range evalJS[[]string](b,
+		visibleControlsJS+`.filter((e) => !met.has(e)).map((e) => e.outerHTML.slice(0, 120))`) {
 		faults = append(faults, "the keyboard does not reach "+missed)
 	}
 	tree, err := chromedp.Call(b.ctx, accessibility.GetFullAXTree, accessibility.GetFullAXTreeParams{})
@@ -159,7 +160,11 @@ func (b *browser) checkAccessibility() (faults []string) {
 	}
 	named := 0
 	for _, n := range tree.Nodes {
-		if n.Ignored || n.Role == nil || !slices.Contains([]string{"button", "link", "textbox", "combobox", "spinbutton", "searchbox", "image", "meter", "progressbar"}, axValueText(n.Role)) {
+		if n.Ignored || n.Role == nil || !slices.Contains(
+			[]string{
+				"button", "link", "textbox", "combobox", "spinbutton", "searchbox", "image", "meter", "progressbar",
+			},
+			axValueText(n.Role)) {
 			continue
 		}
 		if named++; axValueText(n.Name) == "" {

@@ -79,7 +79,8 @@ func TestLargeClusterPages(t *testing.T) {
 	}
 	server := httptest.NewServer(console.New(c.ConsoleOptions()))
 	t.Cleanup(server.Close)
-	checkPages(t, server.URL, c.NodeNames()[3], map[string]string{"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.NodeNames()[0]})
+	checkPages(t, server.URL, c.NodeNames()[3],
+		map[string]string{"login": "/login", "task": "/tasks/n1-1", "own": "/nodes/" + c.NodeNames()[0]})
 }
 
 // startRealCluster starts five server processes and writes an item with siblings.
@@ -134,8 +135,8 @@ func startRealCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 	return cluster, c
 }
 
-// TestOverviewShowsDeadNode kills one of five real nodes while the overview page is open. The page must show
-// the failure and its remedy within two seconds after the serving node detects it.
+// TestOverviewShowsDeadNode kills one of five real nodes while the overview page is open. The page
+// must show the failure and its remedy within two seconds after the serving node detects it.
 func TestOverviewShowsDeadNode(t *testing.T) {
 	cluster, c := startRealCluster(t)
 	base := "http://" + cluster.Servers[0].HTTP
@@ -158,7 +159,8 @@ func TestOverviewShowsDeadNode(t *testing.T) {
 				}
 			}
 		}
-		if strings.Contains(evalJS[string](b, `document.querySelector('.findings')?.textContent ?? ''`), "starling cluster replace n5") {
+		if strings.Contains(evalJS[string](b, `document.querySelector('.findings')?.textContent ?? ''`),
+			"starling cluster replace n5") {
 			break
 		}
 		if time.Now().After(deadline) {
@@ -247,9 +249,11 @@ func TestKeyboardNavigation(t *testing.T) {
 	b.emulateDisplay("light", 1280)
 	waitForText := func(selector, text string) {
 		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !strings.Contains(evalJS[string](b, `document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
+		for deadline := time.Now().Add(time.Minute); !strings.Contains(evalJS[string](b,
+			`document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
 			if time.Now().After(deadline) {
-				t.Fatalf("%s does not say %q:\n%s", selector, text, evalJS[string](b, `document.querySelector('main').innerText`))
+				t.Fatalf("%s does not say %q:\n%s",
+					selector, text, evalJS[string](b, `document.querySelector('main').innerText`))
 			}
 		}
 	}

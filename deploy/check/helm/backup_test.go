@@ -44,7 +44,8 @@ func cronPods(t *testing.T, objects map[string]any) map[string]*corev1.PodTempla
 }
 
 func TestBackupValues(t *testing.T) {
-	objects := renderObjects(t, `{tls: {secret: certs}, backup: {archive: "s3://backup/prod", secret: nodes, maintenanceSecret: deleter,
+	objects := renderObjects(t,
+		`{tls: {secret: certs}, backup: {archive: "s3://backup/prod", secret: nodes, maintenanceSecret: deleter,
 		credentialsSource: web-identity, serviceAccount: writer, maintenanceServiceAccount: janitor, privateCA: true,
 		keep: 35d, lock: 14d, drillBucket: carts, verifySchedule: ""}}`)
 	set := objects["StatefulSet starling"].(*appsv1.StatefulSet)

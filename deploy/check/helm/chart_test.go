@@ -61,8 +61,8 @@ func renderObjects(t *testing.T, values string) map[string]any {
 	return objects
 }
 
-// TestDefaultsMatchManifest checks that deploy/kubernetes.yaml equals the chart's default output, except for the
-// parts that only Helm needs.
+// TestDefaultsMatchManifest checks that deploy/kubernetes.yaml equals the chart's default output,
+// except for the parts that only Helm needs.
 func TestDefaultsMatchManifest(t *testing.T) {
 	text, err := os.ReadFile(repoRoot + "/deploy/kubernetes.yaml")
 	if err != nil {
@@ -88,8 +88,8 @@ func TestDefaultsMatchManifest(t *testing.T) {
 	}
 }
 
-// TestValuesRenderValidWorkloads checks for several sets of values that the server accepts its settings, that each mount
-// has a volume, and that each selector matches only its own pods.
+// TestValuesRenderValidWorkloads checks for several sets of values that the server accepts its
+// settings, that each mount has a volume, and that each selector matches only its own pods.
 func TestValuesRenderValidWorkloads(t *testing.T) {
 	for values, want := range map[string]struct {
 		sets, join string
@@ -165,7 +165,8 @@ func TestZoneLabels(t *testing.T) {
 func TestWipeAndRejoinCanBeDisabled(t *testing.T) {
 	for _, key := range []string{"wipe-and-rejoin", "renew"} {
 		set := renderObjects(t, "settings: {"+key+`: "off"}`)["StatefulSet starling"].(*appsv1.StatefulSet)
-		env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: "starling-0", IP: "10.1.2.3"})
+		env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0],
+			kubernetes.Pod{Name: "starling-0", IP: "10.1.2.3"})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -192,7 +193,9 @@ func checkedServerConfig(t *testing.T, set *appsv1.StatefulSet) config.Config {
 			t.Errorf("%s: selector %s=%s does not match its pods", set.Name, key, value)
 		}
 	}
-	env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{Name: set.Name + "-1", IP: "10.1.2.3"})
+	env, err := kubernetes.Environ(repoRoot, &set.Spec.Template.Spec.Containers[0], kubernetes.Pod{
+		Name: set.Name + "-1", IP: "10.1.2.3",
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -210,7 +213,8 @@ func checkedServerConfig(t *testing.T, set *appsv1.StatefulSet) config.Config {
 	return c
 }
 
-// checkPodTemplate verifies that each mount of a pod has a volume, and that its containers are unprivileged.
+// checkPodTemplate verifies that each mount of a pod has a volume, and that its containers are
+// unprivileged.
 func checkPodTemplate(t *testing.T, pod *corev1.PodTemplateSpec, claims ...string) {
 	t.Helper()
 	for _, v := range pod.Spec.Volumes {

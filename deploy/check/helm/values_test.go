@@ -39,7 +39,8 @@ func podSpecs(objects map[string]any) map[string]*corev1.PodSpec {
 }
 
 func TestSettingsSurviveYAMLCoercion(t *testing.T) {
-	set := nodeStatefulSet(renderObjects(t, `settings: {pprof: on, console: off, cache-bytes: 268435456, hint-bytes: 1099511627776,
+	set := nodeStatefulSet(renderObjects(t,
+		`settings: {pprof: on, console: off, cache-bytes: 268435456, hint-bytes: 1099511627776,
 		trace-sample: 0.00001, scrub-rate: 0, join: ["a:1", "b:1"], hedge: null}`))
 	c := checkedServerConfig(t, set)
 	got := fmt.Sprint(c.Pprof, c.Console, int64(c.CacheBytes), int64(c.HintBytes), c.TraceSample, int64(c.ScrubRate), c.Join)

@@ -139,7 +139,8 @@ func (p *controlPlane) start() error {
 		p.addMachines(),
 		p.startProcess("kube-scheduler", kubeconfig, "--leader-elect=false", "--secure-port=0"),
 		// The feature gate selects the rolling update of Kubernetes 1.36 and earlier, which is less safe.
-		p.startProcess("kube-controller-manager", kubeconfig, "--leader-elect=false", "--secure-port=0", "--root-ca-file="+ca,
+		p.startProcess("kube-controller-manager", kubeconfig, "--leader-elect=false",
+			"--secure-port=0", "--root-ca-file="+ca,
 			"--feature-gates=MaxUnavailableStatefulSet=false", "--pvclaimbinder-sync-period=1s",
 			"--controllers=statefulset,deployment,replicaset,job,disruption,garbagecollector,serviceaccount,"+
 				"root-ca-cert-publisher,persistentvolume-binder"),

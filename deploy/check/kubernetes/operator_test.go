@@ -58,7 +58,8 @@ func (ns *namespace) shell(script string) (string, error) {
 		config = []byte(strings.Replace(string(config), "user: test}", "user: test, namespace: "+ns.name+"}", 1))
 		if err := errors.Join(err, os.WriteFile(work+"/kubeconfig", config, 0o600),
 			os.Symlink(deploy, work+"/deploy"), os.Symlink(sharedPlane.path("old/deploy"), work+"/old"),
-			os.Symlink(sharedPlane.toolPath("helm"), work+"/helm"), os.Symlink(sharedPlane.toolPath("kubectl"), work+"/kubectl"),
+			os.Symlink(sharedPlane.toolPath("helm"), work+"/helm"),
+			os.Symlink(sharedPlane.toolPath("kubectl"), work+"/kubectl"),
 			os.Symlink(sharedPlane.path("starling"), work+"/starling")); err != nil {
 			return "", err
 		}

@@ -124,8 +124,8 @@ func (ns *namespace) awaitIsolated(pod string) {
 	})
 }
 
-// TestTLSModeIsValidatedAgainstPods checks that the chart validates a change of TLS mode against the mode that the
-// pods run, not that of a revision whose rollout has stalled.
+// TestTLSModeIsValidatedAgainstPods checks that the chart validates a change of TLS mode against
+// the mode that the pods run, not that of a revision whose rollout has stalled.
 func TestTLSModeIsValidatedAgainstPods(t *testing.T) {
 	ns := newNamespace(t)
 	ns.mustRun(helmInstall)

@@ -85,8 +85,8 @@ func TestAtomicRollback(t *testing.T) {
 	finish()
 }
 
-// TestUpgradeFixesBrokenRelease checks that helm upgrade can fix a release that never started, and one that an earlier
-// upgrade broke.
+// TestUpgradeFixesBrokenRelease checks that helm upgrade can fix a release that never started, and
+// one that an earlier upgrade broke.
 func TestUpgradeFixesBrokenRelease(t *testing.T) {
 	ns := newNamespace(t)
 	ns.mustRun("helm install starling deploy/helm" + threeZonesFlag + brokenSetting)

@@ -55,7 +55,8 @@ func commandOutput(ctx context.Context, dir string, env []string, name string, a
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		err = fmt.Errorf("%s %s: %w\n%s", name, strings.Join(args, " "), errors.Join(err, context.Cause(ctx)), stderr.Bytes())
+		err = fmt.Errorf("%s %s: %w\n%s",
+			name, strings.Join(args, " "), errors.Join(err, context.Cause(ctx)), stderr.Bytes())
 	}
 	return out, err
 }
@@ -76,8 +77,10 @@ func (r *release) build(ctx context.Context, targets []platform) error {
 		// Override the caller's Go environment so that the build is reproducible. Omitting debug
 		// information lets it share the build cache with scripts/test.
 		env := []string{"GOOS=" + p.os, "GOARCH=" + p.arch, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off", "GOEXPERIMENT=", "GOAMD64=v1", "GOARM64=v8.0"}
-		if _, err := commandOutput(ctx, r.root, env, "go", "build", "-buildvcs=true", "-trimpath", "-gcflags=all=-dwarf=false",
-			"-ldflags=-X github.com/starling-db/starling/node.Version="+r.version, "-o", r.binaryPath(p), "./cmd/starling"); err != nil {
+		if _, err := commandOutput(ctx, r.root, env, "go", "build", "-buildvcs=true",
+			"-trimpath", "-gcflags=all=-dwarf=false",
+			"-ldflags=-X github.com/starling-db/starling/node.Version="+r.version,
+			"-o", r.binaryPath(p), "./cmd/starling"); err != nil {
 			return err
 		}
 	}
@@ -106,7 +109,8 @@ var licenseFileRE = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)`)
 // writeLicenses collects the licenses of all linked modules. Most must be distributed with the
 // binary.
 func (r *release) writeLicenses(ctx context.Context) error {
-	modules, err := commandOutput(ctx, r.root, nil, "go", "list", "-deps", "-f", "{{with .Module}}{{if .Version}}{{.Path}}\t{{.Dir}}{{end}}{{end}}", "./cmd/starling")
+	modules, err := commandOutput(ctx, r.root, nil, "go", "list", "-deps", "-f",
+		"{{with .Module}}{{if .Version}}{{.Path}}\t{{.Dir}}{{end}}{{end}}", "./cmd/starling")
 	if err != nil {
 		return err
 	}

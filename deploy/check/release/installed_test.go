@@ -38,7 +38,8 @@ func startNode(t *testing.T, o spawn.Options) *spawn.Server {
 func TestPackagedNode(t *testing.T) {
 	binary := filepath.Join(unpackedDebDir, "usr/bin/starling")
 	node := startNode(t, spawn.Options{
-		Nodes: 1, Name: "packaged", Binary: binary, Dir: t.TempDir(), Args: []string{"--config", filepath.Join(unpackedDebDir, "etc/starling/starling.yaml")},
+		Nodes: 1, Name: "packaged", Binary: binary, Dir: t.TempDir(),
+		Args: []string{"--config", filepath.Join(unpackedDebDir, "etc/starling/starling.yaml")},
 	})
 	mustRun(t, nil, binary, "health", "--http-addr", node.HTTP, "--wait", "1m")
 	if got := mustRun(t, nil, binary, "status", "--addr", node.Client, "-o", "json"); !strings.Contains(got, `"1.2.0-rc1"`) {

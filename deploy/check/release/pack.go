@@ -40,24 +40,57 @@ func (r *release) files(p platform) ([]file, error) {
 	inRepo := func(name string) string { return filepath.Join(r.root, name) }
 	all := []file{
 		{srcPath: r.binaryPath(p), installPath: "/usr/bin/starling", tarballPath: "starling", mode: 0o755},
-		{srcPath: generated("starling.yaml"), installPath: "/etc/starling/starling.yaml", tarballPath: "starling.yaml", isConfig: true},
-		{srcPath: generated("bash"), installPath: "/usr/share/bash-completion/completions/starling", tarballPath: "completions/starling.bash"},
-		{srcPath: generated("fish"), installPath: "/usr/share/fish/vendor_completions.d/starling.fish", tarballPath: "completions/starling.fish"},
-		{srcPath: generated("zsh"), installPath: "/usr/share/zsh/vendor-completions/_starling", tarballPath: "completions/_starling", onlyFormat: "deb"},
+		{
+			srcPath: generated("starling.yaml"), installPath: "/etc/starling/starling.yaml",
+			tarballPath: "starling.yaml", isConfig: true,
+		},
+		{
+			srcPath: generated("bash"), installPath: "/usr/share/bash-completion/completions/starling",
+			tarballPath: "completions/starling.bash",
+		},
+		{
+			srcPath: generated("fish"), installPath: "/usr/share/fish/vendor_completions.d/starling.fish",
+			tarballPath: "completions/starling.fish",
+		},
+		{
+			srcPath: generated("zsh"), installPath: "/usr/share/zsh/vendor-completions/_starling",
+			tarballPath: "completions/_starling", onlyFormat: "deb",
+		},
 		{srcPath: generated("zsh"), installPath: "/usr/share/zsh/site-functions/_starling", onlyFormat: "rpm"},
-		{srcPath: inRepo("deploy/monitoring/alerts.yaml"), installPath: "/usr/share/starling/alerts.yaml", tarballPath: "monitoring/alerts.yaml"},
-		{srcPath: inRepo("deploy/monitoring/dashboard.json"), installPath: "/usr/share/starling/dashboard.json", tarballPath: "monitoring/dashboard.json"},
+		{
+			srcPath:     inRepo("deploy/monitoring/alerts.yaml"),
+			installPath: "/usr/share/starling/alerts.yaml", tarballPath: "monitoring/alerts.yaml",
+		},
+		{
+			srcPath:     inRepo("deploy/monitoring/dashboard.json"),
+			installPath: "/usr/share/starling/dashboard.json", tarballPath: "monitoring/dashboard.json",
+		},
 		{srcPath: inRepo("LICENSE"), installPath: "/usr/share/doc/starling/copyright", tarballPath: "LICENSE"},
-		{srcPath: generated("licences"), installPath: "/usr/share/doc/starling/licenses-of-parts", tarballPath: "licenses-of-parts"},
+		{
+			srcPath: generated("licences"), installPath: "/usr/share/doc/starling/licenses-of-parts",
+			tarballPath: "licenses-of-parts",
+		},
 	}
 	if p.os == "linux" {
 		all = append(all,
-			file{srcPath: inRepo("deploy/packages/starling.service"), installPath: "/usr/lib/systemd/system/starling.service", tarballPath: "systemd/starling.service"},
-			file{srcPath: inRepo("deploy/packages/sysusers.conf"), installPath: "/usr/lib/sysusers.d/starling.conf", tarballPath: "systemd/sysusers.conf"},
-			file{srcPath: inRepo("deploy/packages/backup.env"), installPath: "/etc/starling/backup.env", tarballPath: "systemd/backup.env", isConfig: true})
+			file{
+				srcPath:     inRepo("deploy/packages/starling.service"),
+				installPath: "/usr/lib/systemd/system/starling.service", tarballPath: "systemd/starling.service",
+			},
+			file{
+				srcPath:     inRepo("deploy/packages/sysusers.conf"),
+				installPath: "/usr/lib/sysusers.d/starling.conf", tarballPath: "systemd/sysusers.conf",
+			},
+			file{
+				srcPath: inRepo("deploy/packages/backup.env"), installPath: "/etc/starling/backup.env",
+				tarballPath: "systemd/backup.env", isConfig: true,
+			})
 		for _, job := range scheduledJobs {
 			for _, unit := range []string{job + ".service", job + ".timer"} {
-				all = append(all, file{srcPath: inRepo("deploy/packages/" + unit), installPath: "/usr/lib/systemd/system/" + unit, tarballPath: "systemd/" + unit})
+				all = append(all, file{
+					srcPath:     inRepo("deploy/packages/" + unit),
+					installPath: "/usr/lib/systemd/system/" + unit, tarballPath: "systemd/" + unit,
+				})
 			}
 		}
 	}
@@ -112,7 +145,8 @@ func (r *release) writeTarball(p platform, shipped []file, dir string) error {
 				return err
 			}
 			if err := archive.WriteHeader(&tar.Header{
-				Name: name + "/" + f.tarballPath, Mode: int64(f.mode), Size: int64(len(content)), ModTime: r.commitTime, Uname: "root", Gname: "root",
+				Name: name + "/" + f.tarballPath, Mode: int64(f.mode), Size: int64(len(content)),
+				ModTime: r.commitTime, Uname: "root", Gname: "root",
 			}); err != nil {
 				return err
 			}
@@ -153,7 +187,9 @@ func (r *release) buildPackage(format string, p platform, shipped []file, dir st
 	if err := nfpm.PrepareForPackager(info, format); err != nil {
 		return err
 	}
-	return createFile(filepath.Join(dir, packager.ConventionalFileName(info)), func(w io.Writer) error { return packager.Package(info, w) })
+	return createFile(filepath.Join(dir, packager.ConventionalFileName(info)), func(w io.Writer) error {
+		return packager.Package(info, w)
+	})
 }
 
 // createFile writes a new file.

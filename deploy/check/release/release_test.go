@@ -50,7 +50,8 @@ func buildTestPackages() error {
 	if err := r.writeTo(context.Background(), packagesDir, testPlatforms); err != nil {
 		return err
 	}
-	if out, err := exec.Command("dpkg-deb", "--extract", packagePath("deb"), unpackedDebDir).CombinedOutput(); err != nil {
+	if out, err := exec.Command("dpkg-deb", "--extract", packagePath("deb"),
+		unpackedDebDir).CombinedOutput(); err != nil {
 		return fmt.Errorf("dpkg-deb: %w\n%s", err, out)
 	}
 	return nil

@@ -30,7 +30,9 @@ type fakeCollector struct {
 	spans []*tracev1.Span
 }
 
-func (r *fakeCollector) Export(_ context.Context, in *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+func (r *fakeCollector) Export(
+	_ context.Context, in *collector.ExportTraceServiceRequest,
+) (*collector.ExportTraceServiceResponse, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, resource := range in.GetResourceSpans() {
@@ -107,7 +109,8 @@ func TestSpansReachCollector(t *testing.T) {
 
 	server.Stop() // a collector outage must not affect requests
 	for i := range 500 {
-		ctx, cancel := context.WithTimeout(trace.ContextWithSpanContext(t.Context(), callerSpanContext("later", trace.FlagsSampled)), 5*time.Second)
+		ctx, cancel := context.WithTimeout(
+			trace.ContextWithSpanContext(t.Context(), callerSpanContext("later", trace.FlagsSampled)), 5*time.Second)
 		if _, err := c.Set(ctx, "default", client.NewKey("key", ""), []byte("v")); err != nil {
 			t.Fatalf("set %d without a collector: %v", i, err)
 		}

@@ -101,7 +101,8 @@ func TestItemsRoundTrip(t *testing.T) {
 	} {
 		object := sealedLogObject(t, "log/a", items)
 		log, got, err := readLogObject(testKey, "log/a", object)
-		if err != nil || len(got) != len(items) || log.Frontier != boundaryAt(5) || log.Segments[0].End != boundaryAt(7) || log.Segments[0].ProcessID != 99 {
+		if err != nil || len(got) != len(items) || log.Frontier != boundaryAt(5) ||
+			log.Segments[0].End != boundaryAt(7) || log.Segments[0].ProcessID != 99 {
 			t.Errorf("%s: %d items, want %d; %+v, %v", name, len(got), len(items), log, err)
 		}
 		for _, list := range [][]Item{got, items} { // only the order within a bucket is kept
@@ -168,7 +169,10 @@ func TestParseKey(t *testing.T) {
 }
 
 func TestObjectNamesRoundTrip(t *testing.T) {
-	n := Name{Kind: KindLog, Node: [16]byte{0xab, 15: 1}, ProcessID: 0x1234, SeqNum: 17342, From: boundaryAt(4), End: boundaryAt(6)}
+	n := Name{
+		Kind: KindLog, Node: [16]byte{0xab, 15: 1}, ProcessID: 0x1234, SeqNum: 17342,
+		From: boundaryAt(4), End: boundaryAt(6),
+	}
 	const want = "log/ab000000000000000000000000000001/0000000000001234/0000017342-20260504T120004Z-20260504T120006Z"
 	if n.String() != want {
 		t.Errorf("%s", n)
@@ -200,7 +204,11 @@ func TestContainedInPacks(t *testing.T) {
 	name := func(process, number, numMerged uint64) Name {
 		return Name{Kind: KindLog, ProcessID: process, SeqNum: number, NumEarlierMerged: numMerged}
 	}
-	names := []Name{name(1, 1, 0), name(1, 2, 0), name(1, 3, 0), name(1, 3, 1), name(1, 4, 0), name(2, 2, 0), name(1, 6, 4), name(1, 9, 1), {Kind: KindFullBackup, ProcessID: 1, SeqNum: 3}}
+	names := []Name{
+		name(1, 1, 0), name(1, 2, 0), name(1, 3, 0), name(1, 3, 1), name(1, 4, 0),
+		name(2, 2, 0), name(1, 6, 4), name(1, 9, 1),
+		{Kind: KindFullBackup, ProcessID: 1, SeqNum: 3},
+	}
 	if got, want := ContainedInPacks(names), []bool{false, true, true, true, true, false, false, false,
 		false}; !slices.Equal(got, want) {
 		t.Errorf("%v, want %v", got, want)
@@ -208,7 +216,9 @@ func TestContainedInPacks(t *testing.T) {
 }
 
 func TestFullBackupHeader(t *testing.T) {
-	want := FullBackupHeader{Buckets: []uint64{3, 9}, Ranges: []Range{{0, 255, boundaryAt(1), boundaryAt(5), 2}, {512, 1023, boundaryAt(2), boundaryAt(6), 1}}}
+	want := FullBackupHeader{Buckets: []uint64{3, 9}, Ranges: []Range{
+		{0, 255, boundaryAt(1), boundaryAt(5), 2}, {512, 1023, boundaryAt(2), boundaryAt(6), 1},
+	}}
 	open := func(header []byte) (FullBackupHeader, error) {
 		object, _, err := testKey.Seal("base/a", fixedRand(), header, Blocks{[]int{1, 1, 1}, strings.NewReader("abc")})
 		must(t, err)

@@ -8,5 +8,5 @@
 // log objects, its originals. Full backups (FullBackupHeader) hold snapshots of token ranges.
 // Cluster metadata and notes are objects without blocks, and are therefore not encrypted.
 //
-// A Packer compresses items into blocks, Key.Seal encrypts an object, and Key.Open reads it.
+// A BlockWriter compresses items into blocks, Key.Seal encrypts an object, and Key.Open reads it.
 package archive

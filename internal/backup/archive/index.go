@@ -95,8 +95,8 @@ func coalesceBlockRuns(runs []indexRange, offsets []int) []indexRange {
 	return out
 }
 
-// ObjectBody is the unencrypted blocks of an object. Sizes and BlockContents have an entry for each
-// block.
+// ObjectBody is the unencrypted blocks of an object. BlockSizes and BlockContents have an entry for
+// each block.
 type ObjectBody struct {
 	BlockSizes    []int // compressed sizes in bytes
 	BlockContents []BlockContent

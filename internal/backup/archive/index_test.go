@@ -110,9 +110,11 @@ func TestDamageNeverHidesItems(t *testing.T) {
 }
 
 func TestFullReadFindsAWrongIndex(t *testing.T) {
-	o, err := testKey.Open("base/a", readFrom(indexedFullBackup(t, makeItems(9, 20), func(c []BlockContent) { c[1].Buckets = nil })))
+	o, err := testKey.Open("base/a",
+		readFrom(indexedFullBackup(t, makeItems(9, 20), func(c []BlockContent) { c[1].Buckets = nil })))
 	must(t, err)
-	if _, err := collectItems(o.Items(0, o.NumBlocks())); !errors.Is(err, errNotIndexed) || !errors.As(err, new(*DamagedError)) {
+	if _, err := collectItems(o.Items(0, o.NumBlocks())); !errors.Is(err, errNotIndexed) ||
+		!errors.As(err, new(*DamagedError)) {
 		t.Errorf("got %v, want damage", err)
 	}
 }

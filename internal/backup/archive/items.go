@@ -27,8 +27,8 @@ func appendItem(dst []byte, i Item) []byte {
 	return append(binary.AppendUvarint(dst, uint64(len(i.State))), i.State...)
 }
 
-// BlockDecoder decompresses and decodes the unencrypted blocks that a Packer wrote, one at a time. It
-// is not safe for concurrent use, and must be closed.
+// BlockDecoder decompresses and decodes the unencrypted blocks that a BlockWriter wrote, one at a
+// time. It is not safe for concurrent use, and must be closed.
 type BlockDecoder struct {
 	zstd         *zstd.Decoder
 	decompressed []byte

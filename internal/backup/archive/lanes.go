@@ -5,14 +5,14 @@ import (
 	"slices"
 )
 
-// NumLanes is the number of lanes. A lane is a group of buckets whose items a Packer may put in the
-// same block. Limiting the number of lanes keeps blocks large enough to compress well, even with
-// many buckets. Reading a bucket means reading its whole lane, which for a small bucket is about
-// 1/NumLanes of the data.
+// NumLanes is the number of lanes. A lane is a group of buckets whose items a BlockWriter may put
+// in the same block. Limiting the number of lanes keeps blocks large enough to compress well, even
+// with many buckets. Reading a bucket means reading its whole lane, which for a small bucket is
+// about 1/NumLanes of the data.
 const NumLanes = 20
 
 // weightDecayPerBatch is the factor by which a bucket's recent data volume (laneAssignment.weight)
-// decays each time a Packer writes a batch of items.
+// decays each time a BlockWriter writes a batch of items.
 const weightDecayPerBatch = 1 - 1.0/256
 
 // laneBalancer assigns buckets to lanes (groups of buckets that share blocks) so that the lanes

@@ -134,7 +134,7 @@ func (s Segment) Append(dst []byte) []byte {
 }
 
 // minSegmentSize is the minimum encoded size of a Segment in bytes: 8 each for From, End and
-// Process, and 1 for each block count.
+// ProcessID, and 1 for each block count.
 const minSegmentSize = 3*8 + NumSections
 
 // LogHeader decodes the object's payload as the header of a log object.

@@ -27,13 +27,13 @@ const (
 type Name struct {
 	Kind Kind
 	Node [16]byte // ID of the node that wrote the object
-	// ProcessID identifies one run of the node's server. Number is the object's sequence number
+	// ProcessID identifies one run of the node's server. SeqNum is the object's sequence number
 	// within that run.
 	ProcessID, SeqNum uint64
 	// From and End are the segment boundaries that delimit the object's time range.
 	From, End causal.HLC
 	// NumEarlierMerged is nonzero only for a pack, which is a merge of consecutive log objects. The
-	// pack contains the objects numbered Number-NumEarlierMerged through Number, so readers can
+	// pack contains the objects numbered SeqNum-NumEarlierMerged through SeqNum, so readers can
 	// skip those objects.
 	NumEarlierMerged uint64
 }
@@ -52,7 +52,7 @@ func (n Name) String() string {
 }
 
 // FirstSeqNum returns the number of the first log object that this object contains. It differs from
-// Number only for a pack, which merges consecutive log objects.
+// SeqNum only for a pack, which merges consecutive log objects.
 func (n Name) FirstSeqNum() uint64 { return n.SeqNum - n.NumEarlierMerged }
 
 // formatNameTime formats a segment boundary for an object name, rounded up to the whole second.

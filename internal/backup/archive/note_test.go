@@ -30,7 +30,9 @@ func TestNotesRoundTrip(t *testing.T) {
 			t.Errorf("%v, %v; want %v", got, err, want)
 		}
 	}
-	for _, want := range []RetentionRule{{RetainPoint, boundaryAt(3), 0}, {RetainDaily, 0, 30}, {RetainMonthly, 0, MaxRetentionCount}} {
+	for _, want := range []RetentionRule{
+		{RetainPoint, boundaryAt(3), 0}, {RetainDaily, 0, 30}, {RetainMonthly, 0, MaxRetentionCount},
+	} {
 		if got, err := noteObject(t, want.Append(nil)).RetentionRule(); err != nil || got != want {
 			t.Errorf("%v, %v; want %v", got, err, want)
 		}

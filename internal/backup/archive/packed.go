@@ -28,7 +28,8 @@ func ContainedInPacks(names []Name) []bool {
 		// later than n.
 		index, first := packs[n.ProcessID], n.FirstSeqNum()
 		out[i] = n.Kind == KindLog && first > 0 &&
-			(index.maxSeqNumInPacksStartingBy(first-1) >= n.SeqNum || index.maxSeqNumInPacksStartingBy(first) > n.SeqNum)
+			(index.maxSeqNumInPacksStartingBy(first-1) >= n.SeqNum ||
+				index.maxSeqNumInPacksStartingBy(first) > n.SeqNum)
 	}
 	return out
 }

@@ -9,7 +9,8 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// batchSizeBytes is how many bytes of items a Packer collects before it divides them into blocks.
+// batchSizeBytes is how many bytes of items a BlockWriter collects before it divides them into
+// blocks.
 const batchSizeBytes = 4 * BlockSize
 
 // BlockContent describes the items in a block.
@@ -21,13 +22,13 @@ type BlockContent struct {
 }
 
 // BlockWriter writes the items of a log segment or a full backup as compressed blocks, grouped by
-// bucket. The items of one bucket keep their order. A Packer should be reused, because it learns
-// which buckets can share blocks. It is not safe for concurrent use.
+// bucket. The items of one bucket keep their order. A BlockWriter should be reused, because it
+// learns which buckets can share blocks. It is not safe for concurrent use.
 type BlockWriter struct {
 	// BlockCounts[0] is the number of blocks written since Begin. The other elements stay zero; the
 	// array exists to match Segment.BlockCounts.
 	BlockCounts [NumSections]int
-	// BlockSizes and Contents have an entry for each block written since Begin.
+	// BlockSizes and BlockContents have an entry for each block written since Begin.
 	BlockSizes    []int
 	BlockContents []BlockContent
 

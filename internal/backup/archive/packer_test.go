@@ -44,8 +44,8 @@ func sizePackedByLane(t testing.TB, p *BlockWriter, items []Item) (size int) {
 	return size
 }
 
-// newSectionSizer returns the baseline for sizePackedByLane: a function that computes a log segment's size if its
-// blocks are split by token range instead of by bucket.
+// newSectionSizer returns the baseline for sizePackedByLane: a function that computes a log
+// segment's size if its blocks are split by token range instead of by bucket.
 func newSectionSizer(t testing.TB) func([]Item) int {
 	e, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(BlockSize))

@@ -13,13 +13,14 @@ import (
 // changedValues returns the values in the log segments that a node archived after second since.
 func changedValues(t *testing.T, p *memarchive.Backend, node byte, since int) (out []string) {
 	t.Helper()
-	must(t, ForEachChange(t.Context(), p.Store(), testKey, [16]byte{node}, 7, boundaryAt(since), func(i archive.Item) error {
-		s, err := causal.DecodeState(slices.Clone(i.State))
-		for _, v := range s.Versions {
-			out = append(out, string(v.Value))
-		}
-		return err
-	}))
+	must(t, ForEachChange(t.Context(), p.Store(), testKey, [16]byte{node}, 7, boundaryAt(since),
+		func(i archive.Item) error {
+			s, err := causal.DecodeState(slices.Clone(i.State))
+			for _, v := range s.Versions {
+				out = append(out, string(v.Value))
+			}
+			return err
+		}))
 	return out
 }
 
@@ -28,13 +29,18 @@ func changedValues(t *testing.T, p *memarchive.Backend, node byte, since int) (o
 func TestForEachChange(t *testing.T) {
 	p := memarchive.New()
 	var want [30]string
-	for _, w := range []*archiveWriter{{t: t, backend: p, node: 1, process: 5}, {t: t, backend: p, node: 1, process: 3}, {t: t, backend: p, node: 2, process: 4}} {
+	for _, w := range []*archiveWriter{
+		{t: t, backend: p, node: 1, process: 5}, {t: t, backend: p, node: 1, process: 3},
+		{t: t, backend: p, node: 2, process: 4},
+	} {
 		first := map[uint64]int{5: 0, 3: 15, 4: 0}[w.process] // the second process has the lower number
 		for n := first; n < first+15; n += 3 {
 			writesBySegment := map[archive.Segment][]testWrite{}
 			for second := n; second < n+3; second++ {
 				value := string(rune('a'+second)) + string(rune('0'+w.process))
-				writesBySegment[segmentBetween(second, second+1)] = []testWrite{{leaf: uint16(second) << 11, value: value, at: withinSecond(second)}}
+				writesBySegment[segmentBetween(second, second+1)] = []testWrite{
+					{leaf: uint16(second) << 11, value: value, at: withinSecond(second)},
+				}
 				if w.node == 1 {
 					want[second] = value
 				}

@@ -11,11 +11,14 @@ import (
 	"github.com/starling-db/starling/test/memarchive"
 )
 
-// historyWithDamagedBackup returns an archive with two full backups, and the name of the newer, damaged one.
+// historyWithDamagedBackup returns an archive with two full backups, and the name of the newer,
+// damaged one.
 func historyWithDamagedBackup(t *testing.T) (*History, string) {
 	place := memarchive.New()
 	w := &archiveWriter{t: t, backend: place, node: 1, process: 11}
-	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{segmentBetween(4, 5): {{1, "new", withinSecond(4)}}, segmentBetween(8, 9): {{1, "newer", withinSecond(8)}}})
+	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{
+		segmentBetween(4, 5): {{1, "new", withinSecond(4)}}, segmentBetween(8, 9): {{1, "newer", withinSecond(8)}},
+	})
 	w.writeRangeBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: boundaryAt(3), End: boundaryAt(4)},
 		testWrite{1, "kept", withinSecond(0)})
 	w.writeRangeBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: boundaryAt(7), End: boundaryAt(8)},
@@ -28,7 +31,8 @@ func historyWithDamagedBackup(t *testing.T) (*History, string) {
 func TestOlderFullBackupReplacesDamagedOne(t *testing.T) {
 	h, _ := historyWithDamagedBackup(t)
 	want := map[uint16][]string{1: {"kept", "new", "newer"}}
-	if got, err := restoredValues(t, h, boundaryAt(9), boundaryAt(0)+1, boundaryAt(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
+	if got, err := restoredValues(t, h, boundaryAt(9), boundaryAt(0)+1, boundaryAt(0)); err != nil ||
+		!maps.EqualFunc(got, want, slices.Equal[[]string]) {
 		t.Errorf("%v, %v, want %v", got, err, want)
 	}
 }
@@ -37,7 +41,8 @@ func TestOlderFullBackupReplacesDamagedOne(t *testing.T) {
 // with one taken before the bucket was restored.
 func TestNoFallbackAcrossRestore(t *testing.T) {
 	h, name := historyWithDamagedBackup(t)
-	_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), RestoreStartedAt: withinSecond(6)}, boundaryAt(9), boundaryAt(0))
+	_, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), RestoreStartedAt: withinSecond(6)},
+		boundaryAt(9), boundaryAt(0))
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), name) {
 		t.Errorf("%v, want a refusal that names %s", err, name)
 	}

@@ -193,7 +193,8 @@ func (h *History) gapsFromLogHoles(l *nodeLog) (out []Gap) {
 		g := Gap{Span: archive.Span{From: min(h.completeUntil(l, x.prevIndex), next.From), End: next.End}}
 		switch {
 		case x.firstMissing == x.lastMissing:
-			g.Description = fmt.Sprintf("log/%x/%016x: log segment %d is missing", l.node, next.ProcessID, x.firstMissing)
+			g.Description = fmt.Sprintf("log/%x/%016x: log segment %d is missing",
+				l.node, next.ProcessID, x.firstMissing)
 		case x.firstMissing < x.lastMissing:
 			g.Description = fmt.Sprintf("log/%x/%016x: log segments %d to %d are missing", l.node, next.ProcessID,
 				x.firstMissing, x.lastMissing)

@@ -18,7 +18,9 @@ import (
 // 2 restarts at second 10.
 func threeNodeArchive(t *testing.T, seconds, join, leave int) *memarchive.Backend {
 	place := memarchive.New()
-	writers := []*archiveWriter{{t: t, node: 1, process: 11}, {t: t, node: 2, process: 21}, {t: t, node: 3, process: 31}}
+	writers := []*archiveWriter{
+		{t: t, node: 1, process: 11}, {t: t, node: 2, process: 21}, {t: t, node: 3, process: 31},
+	}
 	for s := range seconds {
 		if s == 10 {
 			writers[1] = &archiveWriter{t: t, node: 2, process: 22}
@@ -38,7 +40,8 @@ func threeNodeArchive(t *testing.T, seconds, join, leave int) *memarchive.Backen
 			}
 			w.backend, w.lastObjectNumber = place, w.lastObjectNumber+1
 			name := archive.Name{
-				Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber, From: boundaryAt(s), End: boundaryAt(s + 1),
+				Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process,
+				SeqNum: w.lastObjectNumber, From: boundaryAt(s), End: boundaryAt(s + 1),
 			}
 			w.sealAndUpload(name, head.Append(nil), nil, nil)
 		}
@@ -56,14 +59,26 @@ func TestPlanCutDetectsLogGaps(t *testing.T) {
 		lastGood int
 		earlier  bool
 	}{
-		"intact":                       {func(archive.Name) bool { return false }, "", seconds, false},
-		"whole log":                    {func(n archive.Name) bool { return n.Node[0] == 2 }, "log/02", 0, false},
-		"first process":                {func(n archive.Name) bool { return n.ProcessID == 21 }, "oldest log segments", 0, false},
-		"last process":                 {func(n archive.Name) bool { return n.ProcessID == 22 }, "after 0000000000000015/0000000010", 10, true},
-		"end of a process":             {func(n archive.Name) bool { return n.ProcessID == 21 && n.SeqNum > 7 }, "before 0000000000000016", 7, false},
-		"start of the log":             {func(n archive.Name) bool { return n.End <= boundaryAt(3) }, "log segments 1 to 3", 0, false},
-		"newest of a node":             {func(n archive.Name) bool { return n.Node[0] == 1 && n.SeqNum > 35 }, "log/01", 35, true},
-		"end of a departed node's log": {func(n archive.Name) bool { return n.Node[0] == 3 && n.End == boundaryAt(30) }, "log/03", 29, true},
+		"intact":    {func(archive.Name) bool { return false }, "", seconds, false},
+		"whole log": {func(n archive.Name) bool { return n.Node[0] == 2 }, "log/02", 0, false},
+		"first process": {
+			func(n archive.Name) bool { return n.ProcessID == 21 }, "oldest log segments", 0, false,
+		},
+		"last process": {
+			func(n archive.Name) bool { return n.ProcessID == 22 }, "after 0000000000000015/0000000010", 10, true,
+		},
+		"end of a process": {
+			func(n archive.Name) bool { return n.ProcessID == 21 && n.SeqNum > 7 }, "before 0000000000000016", 7, false,
+		},
+		"start of the log": {
+			func(n archive.Name) bool { return n.End <= boundaryAt(3) }, "log segments 1 to 3", 0, false,
+		},
+		"newest of a node": {
+			func(n archive.Name) bool { return n.Node[0] == 1 && n.SeqNum > 35 }, "log/01", 35, true,
+		},
+		"end of a departed node's log": {
+			func(n archive.Name) bool { return n.Node[0] == 3 && n.End == boundaryAt(30) }, "log/03", 29, true,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			place := threeNodeArchive(t, seconds, 20, 30)
@@ -82,7 +97,8 @@ func TestPlanCutDetectsLogGaps(t *testing.T) {
 				if !refused {
 					continue
 				}
-				if earlier, ok := incomplete.LastCompleteTime(); ok != c.earlier || ok && earlier != boundaryAt(c.lastGood) {
+				if earlier, ok := incomplete.LastCompleteTime(); ok != c.earlier ||
+					ok && earlier != boundaryAt(c.lastGood) {
 					t.Fatalf("at %d: earlier is %v, %t", at, earlier, ok)
 				}
 			}
@@ -102,7 +118,8 @@ func TestReadingRevealsAMissingLog(t *testing.T) {
 			place.MutateObject(text, func([]byte) []byte { return nil })
 		}
 	}
-	cut, err := mustReadHistory(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(39), boundaryAt(0))
+	cut, err := mustReadHistory(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)},
+		boundaryAt(39), boundaryAt(0))
 	if err == nil {
 		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}
@@ -136,7 +153,8 @@ func TestUploadDuringListingIsNotAGap(t *testing.T) {
 	}
 	h, err := FromListing(t.Context(), place.Store(), testKey, names, archive.AllTime)
 	must(t, err)
-	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, h.Frontier, boundaryAt(0)); err != nil ||
+	if _, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)},
+		h.Frontier, boundaryAt(0)); err != nil ||
 		h.Frontier != boundaryAt(14) {
 		t.Errorf("at %v: %v", h.Frontier, err)
 	}
@@ -149,24 +167,31 @@ func TestPartialMemberLists(t *testing.T) {
 	for node := range byte(20) {
 		head := archive.LogHeader{Frontier: boundaryAt(4), ArchivedUntil: boundaryAt(5), MembersTruncated: true}
 		head.Members = []archive.MemberProgress{{Node: [16]byte{(node+1)%20 + 1}, ArchivedUntil: boundaryAt(5)}}
-		name := archive.Name{Kind: archive.KindLog, Node: [16]byte{node + 1}, ProcessID: uint64(node), SeqNum: 1, From: boundaryAt(0), End: boundaryAt(5)}
+		name := archive.Name{
+			Kind: archive.KindLog, Node: [16]byte{node + 1}, ProcessID: uint64(node),
+			SeqNum: 1, From: boundaryAt(0), End: boundaryAt(5),
+		}
 		(&archiveWriter{t: t, backend: place}).sealAndUpload(name, head.Append(nil), nil, nil)
 	}
 	h := mustReadHistory(t, place)
-	if _, err := restoredValues(t, h, boundaryAt(4), withinSecond(0), boundaryAt(0)); err != nil || h.Frontier != boundaryAt(4) {
+	if _, err := restoredValues(t, h, boundaryAt(4), withinSecond(0), boundaryAt(0)); err != nil ||
+		h.Frontier != boundaryAt(4) {
 		t.Errorf("the frontier is %v: %v", h.Frontier, err)
 	}
 	place.MutateObject(place.Names()[6], func([]byte) []byte { return nil })
-	if _, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(4), withinSecond(0), boundaryAt(0)); !strings.Contains(fmt.Sprint(err), "log/07") {
+	if _, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(4), withinSecond(0),
+		boundaryAt(0)); !strings.Contains(fmt.Sprint(err), "log/07") {
 		t.Error(err)
 	}
 }
 
 func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 	w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 11}
-	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{segmentBetween(0, 9): {{1, "in bucket 7", withinSecond(4)}}})
+	w.writeLogObject(boundaryAt(9), boundaryAt(9),
+		map[archive.Segment][]testWrite{segmentBetween(0, 9): {{1, "in bucket 7", withinSecond(4)}}})
 	for at, want := range map[int]error{4: nil, 5: ErrNotRestorable} {
-		cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 6, Created: withinSecond(0), SuccessorID: 7}, boundaryAt(at),
+		cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(),
+			Bucket{ID: 6, Created: withinSecond(0), SuccessorID: 7}, boundaryAt(at),
 			boundaryAt(0))
 		must(t, err)
 		err = cut.ForEachItem(t.Context(), func([]byte,
@@ -182,12 +207,15 @@ func TestWriteToSuccessorRevealsMissingMetadata(t *testing.T) {
 // A partial cut uses the readable blocks of a damaged full backup if there is no other.
 func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 	w := &archiveWriter{t: t, backend: memarchive.New(), node: 1, process: 11}
-	w.writeLogObject(boundaryAt(9), boundaryAt(9), map[archive.Segment][]testWrite{segmentBetween(6, 7): {{2, "logged", withinSecond(6)}}})
+	w.writeLogObject(boundaryAt(9), boundaryAt(9),
+		map[archive.Segment][]testWrite{segmentBetween(6, 7): {{2, "logged", withinSecond(6)}}})
 	w.writeRangeBackup(archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: boundaryAt(3), End: boundaryAt(4)},
-		testWrite{1, "readable", withinSecond(-5)}, testWrite{60000, strings.Repeat("x", 2<<20), withinSecond(-5)}, testWrite{60001, "lost", withinSecond(-5)})
+		testWrite{1, "readable", withinSecond(-5)}, testWrite{60000, strings.Repeat("x", 2<<20), withinSecond(-5)},
+		testWrite{60001, "lost", withinSecond(-5)})
 	name := w.backend.Names()[0]
 	w.backend.MutateObject(name, func(b []byte) []byte { return b[:len(b)-1] })
-	cut, err := mustReadHistory(t, w.backend).PlanPartialCut(t.Context(), Bucket{ID: 7, Created: withinSecond(-9)}, boundaryAt(9), boundaryAt(0))
+	cut, err := mustReadHistory(t, w.backend).PlanPartialCut(t.Context(),
+		Bucket{ID: 7, Created: withinSecond(-9)}, boundaryAt(9), boundaryAt(0))
 	must(t, err)
 	var readable, logged atomic.Bool
 	cut, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
@@ -218,8 +246,11 @@ func TestMissingLogOfANodeThatWasDown(t *testing.T) {
 		w.writeLogObject(boundaryAt(s), boundaryAt(s+1), nil)
 	}
 	// A metadata object at second 20 makes Read sample the log header of that second.
-	w.backend.MutateObject(archive.MetadataName{At: boundaryAt(20), Fingerprint: 1}.String(), func([]byte) []byte { return []byte("unread") })
-	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(15), boundaryAt(0))
+	w.backend.MutateObject(archive.MetadataName{At: boundaryAt(20), Fingerprint: 1}.String(), func([]byte) []byte {
+		return []byte("unread")
+	})
+	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(),
+		Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(15), boundaryAt(0))
 	if err == nil {
 		err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	}

@@ -60,7 +60,8 @@ type archiveWriter struct {
 
 func (w *archiveWriter) sealAndUpload(name archive.Name, header []byte, sizes []int, blocks io.Reader) {
 	w.t.Helper()
-	object, size, err := testKey.Seal(name.String(), rand.NewChaCha8([32]byte{}), header, archive.Blocks{Sizes: sizes, Data: blocks})
+	object, size, err := testKey.Seal(name.String(), rand.NewChaCha8([32]byte{}),
+		header, archive.Blocks{Sizes: sizes, Data: blocks})
 	must(w.t, err)
 	must(w.t, w.backend.Store().Create(w.t.Context(), name.String(), object, size))
 }
@@ -70,10 +71,15 @@ func (w *archiveWriter) writeLogObject(frontier, archived causal.HLC, writesBySe
 	w.t.Helper()
 	w.lastObjectNumber++
 	l := archive.LogHeader{Frontier: frontier, ArchivedUntil: archived, Members: w.members}
-	name := archive.Name{Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber, From: archived, End: archived}
+	name := archive.Name{
+		Kind: archive.KindLog, Node: [16]byte{w.node}, ProcessID: w.process,
+		SeqNum: w.lastObjectNumber, From: archived, End: archived,
+	}
 	var blocks bytes.Buffer
 	var sizes []int
-	order := slices.SortedFunc(maps.Keys(writesBySegment), func(a, b archive.Segment) int { return int(int64(a.End) - int64(b.End)) })
+	order := slices.SortedFunc(maps.Keys(writesBySegment), func(a, b archive.Segment) int {
+		return int(int64(a.End) - int64(b.End))
+	})
 	for _, s := range order {
 		var p archive.BlockWriter
 		must(w.t, p.Begin(&blocks))
@@ -117,7 +123,10 @@ func (w *archiveWriter) writeRangeBackup(r archive.Range, writes ...testWrite) {
 	}
 	must(w.t, p.End())
 	r.NumBlocks = len(p.BlockSizes)
-	name := archive.Name{Kind: archive.KindFullBackup, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: w.lastObjectNumber, From: r.LowWatermark, End: r.End}
+	name := archive.Name{
+		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, ProcessID: w.process,
+		SeqNum: w.lastObjectNumber, From: r.LowWatermark, End: r.End,
+	}
 	w.sealAndUpload(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
 		p.BlockSizes, &blocks)
 }
@@ -159,8 +168,13 @@ func TestCutContainsAllEarlierWrites(t *testing.T) {
 	place := memarchive.New()
 	both := []archive.MemberProgress{{Node: [16]byte{1}}, {Node: [16]byte{2}}}
 	a, b := &archiveWriter{t, place, 1, 11, 0, both}, &archiveWriter{t, place, 2, 22, 0, both}
-	a.writeLogObject(0, boundaryAt(2), map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}, segmentBetween(1, 2): {{1, "two", withinSecond(1)}, {9000, "far", withinSecond(1)}}})
-	b.writeLogObject(boundaryAt(1), boundaryAt(3), map[archive.Segment][]testWrite{segmentBetween(0, 3): {{2, "early", withinSecond(0)}, {3, "late", withinSecond(2)}}})
+	a.writeLogObject(0, boundaryAt(2), map[archive.Segment][]testWrite{
+		segmentBetween(0, 1): {{1, "one", withinSecond(0)}},
+		segmentBetween(1, 2): {{1, "two", withinSecond(1)}, {9000, "far", withinSecond(1)}},
+	})
+	b.writeLogObject(boundaryAt(1), boundaryAt(3), map[archive.Segment][]testWrite{
+		segmentBetween(0, 3): {{2, "early", withinSecond(0)}, {3, "late", withinSecond(2)}},
+	})
 	h := mustReadHistory(t, place)
 	if h.Frontier != boundaryAt(2) {
 		t.Errorf("the frontier is %v", h.Frontier)
@@ -168,14 +182,17 @@ func TestCutContainsAllEarlierWrites(t *testing.T) {
 	for at, want := range map[int]map[uint16][]string{
 		0: {}, 1: {1: {"one"}, 2: {"early"}}, 2: {1: {"one", "two"}, 2: {"early"}, 9000: {"far"}},
 	} {
-		if got, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
+		if got, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil ||
+			!maps.EqualFunc(got, want, slices.Equal[[]string]) {
 			t.Errorf("at %d: %v, %v, want %v", at, got, err, want)
 		}
 	}
-	if _, err := restoredValues(t, h, boundaryAt(3), boundaryAt(0)+1, boundaryAt(0)); !errors.Is(err, ErrNotRestorable) {
+	if _, err := restoredValues(t, h, boundaryAt(3), boundaryAt(0)+1,
+		boundaryAt(0)); !errors.Is(err, ErrNotRestorable) {
 		t.Errorf("after the frontier: %v", err)
 	}
-	if _, err := restoredValues(t, h, boundaryAt(1), boundaryAt(0)-5, boundaryAt(0)); !errors.Is(err, ErrNotRestorable) {
+	if _, err := restoredValues(t, h, boundaryAt(1), boundaryAt(0)-5,
+		boundaryAt(0)); !errors.Is(err, ErrNotRestorable) {
 		t.Errorf("a bucket that is older than the log, without a full backup: %v", err)
 	}
 }
@@ -184,12 +201,14 @@ func TestMissingObjectIsDetected(t *testing.T) {
 	place := memarchive.New()
 	w := &archiveWriter{t, place, 1, 11, 0, nil}
 	for n := range 4 {
-		w.writeLogObject(boundaryAt(n), boundaryAt(n+1), map[archive.Segment][]testWrite{segmentBetween(n, n+1): {{1, fmt.Sprint(n), withinSecond(n)}}})
+		w.writeLogObject(boundaryAt(n), boundaryAt(n+1),
+			map[archive.Segment][]testWrite{segmentBetween(n, n+1): {{1, fmt.Sprint(n), withinSecond(n)}}})
 	}
 	place.MutateObject(place.Names()[1], func([]byte) []byte { return nil })
 	h := mustReadHistory(t, place)
 	for at, restorable := range map[int]bool{1: true, 2: false, 4: false} {
-		if _, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); (err == nil) != restorable || err != nil &&
+		if _, err := restoredValues(t, h, boundaryAt(at),
+			boundaryAt(0)+1, boundaryAt(0)); (err == nil) != restorable || err != nil &&
 			!errors.Is(err, ErrNotRestorable) {
 			t.Errorf("at %d: %v", at, err)
 		}
@@ -206,14 +225,17 @@ func TestFullBackupSupersedesLogBeforeWatermark(t *testing.T) {
 	})
 	w.writeRangeBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: boundaryAt(3), End: boundaryAt(5)},
 		testWrite{1, "kept", withinSecond(0)}, testWrite{1, "new", withinSecond(4)})
-	w.writeRangeBackup(archive.Range{FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: boundaryAt(3), End: boundaryAt(6)})
+	w.writeRangeBackup(archive.Range{
+		FirstLeaf: 36864, LastLeaf: 40959, LowWatermark: boundaryAt(3), End: boundaryAt(6),
+	})
 	w.writeRangeBackup(archive.Range{FirstLeaf: 0, LastLeaf: 4095, LowWatermark: boundaryAt(7), End: boundaryAt(8)},
 		testWrite{1, "later", withinSecond(0)})
 	h := mustReadHistory(t, place)
 	for at, want := range map[int]map[uint16][]string{
 		4: {1: {"replaced"}, 40000: {"gone"}}, 5: {1: {"kept", "new", "new"}, 40000: {"gone"}}, 6: {1: {"kept", "new", "new"}}, 9: {1: {"later", "newer"}},
 	} {
-		if got, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil || !maps.EqualFunc(got, want, slices.Equal[[]string]) {
+		if got, err := restoredValues(t, h, boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil ||
+			!maps.EqualFunc(got, want, slices.Equal[[]string]) {
 			t.Errorf("at %d: %v, %v, want %v", at, got, err, want)
 		}
 	}
@@ -236,7 +258,8 @@ func TestFrontierWaitsForMembers(t *testing.T) {
 		"no member list": {nil, true, 2, 2},
 	} {
 		place := memarchive.New()
-		a, b, third := &archiveWriter{t, place, 1, 11, 0, c.members}, &archiveWriter{t, place, 2, 22, 0, c.members}, &archiveWriter{t, place, 3, 33, 0, all}
+		a, b, third := &archiveWriter{t, place, 1, 11, 0, c.members},
+			&archiveWriter{t, place, 2, 22, 0, c.members}, &archiveWriter{t, place, 3, 33, 0, all}
 		if c.third {
 			third.writeLogObject(0, boundaryAt(3), nil)
 		}
@@ -260,8 +283,11 @@ func TestIsInexactAt(t *testing.T) {
 		place := memarchive.New()
 		a, b := &archiveWriter{t, place, 1, 11, 0, nil}, &archiveWriter{t, place, 2, 22, 0, nil}
 		ended, next := &archiveWriter{t, place, 3, 33, 0, nil}, &archiveWriter{t, place, 3, 34, 0, nil}
-		ended.writeLogObject(0, boundaryAt(1), map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "x", withinSecond(0)}}})
-		next.writeLogObject(0, boundaryAt(6), map[archive.Segment][]testWrite{segmentBetween(1, 5): {{1, "y", withinSecond(3)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}}})
+		ended.writeLogObject(0, boundaryAt(1),
+			map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "x", withinSecond(0)}}})
+		next.writeLogObject(0, boundaryAt(6), map[archive.Segment][]testWrite{
+			segmentBetween(1, 5): {{1, "y", withinSecond(3)}}, segmentBetween(5, 6): {{1, "z", withinSecond(5)}},
+		})
 		for _, w := range []*archiveWriter{a, b} {
 			all := map[archive.Segment][]testWrite{segmentBetween(0, 6): nil}
 			for _, s := range c.covers {
@@ -290,7 +316,8 @@ func TestMetadataNames(t *testing.T) {
 	}
 	for _, at := range []int{1, 4, 9} {
 		n := archive.MetadataName{At: boundaryAt(at), Fingerprint: uint64(at)}
-		object, size, err := testKey.Seal(n.String(), rand.NewChaCha8([32]byte{}), fmt.Append(nil, at), archive.Blocks{Data: bytes.NewReader(nil)})
+		object, size, err := testKey.Seal(n.String(), rand.NewChaCha8([32]byte{}),
+			fmt.Append(nil, at), archive.Blocks{Data: bytes.NewReader(nil)})
 		must(t, err)
 		must(t, s.Create(t.Context(), n.String(), object, size))
 	}
@@ -319,13 +346,14 @@ func TestMetadataNames(t *testing.T) {
 	}
 }
 
-// TestLogsWithEqualEndsSortByNumber checks that log objects with the same end time are ordered by number. An
-// object that only reports progress may end at the same time as its predecessor.
+// TestLogsWithEqualEndsSortByNumber checks that log objects with the same end time are ordered by
+// number. An object that only reports progress may end at the same time as its predecessor.
 func TestLogsWithEqualEndsSortByNumber(t *testing.T) {
 	place := memarchive.New()
 	a := &archiveWriter{t, place, 1, 11, 0, []archive.MemberProgress{{Node: [16]byte{1}}}}
 	for n := range 20 {
-		a.writeLogObject(boundaryAt(n/5), boundaryAt(3), map[archive.Segment][]testWrite{segmentBetween(2, 3): {{1, "one", withinSecond(2)}}})
+		a.writeLogObject(boundaryAt(n/5), boundaryAt(3),
+			map[archive.Segment][]testWrite{segmentBetween(2, 3): {{1, "one", withinSecond(2)}}})
 	}
 	h := mustReadHistory(t, place)
 	if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, boundaryAt(2), boundaryAt(3)); err != nil {

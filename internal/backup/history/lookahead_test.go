@@ -26,13 +26,16 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	}
 	p, blocks := packState(t, rejection)
 	head := archive.LogHeader{Frontier: boundaryAt(100), ArchivedUntil: boundaryAt(100)}
-	head.Segments = []archive.Segment{{From: boundaryAt(9), End: boundaryAt(10), ProcessID: 1, BlockCounts: p.BlockCounts}}
+	head.Segments = []archive.Segment{
+		{From: boundaryAt(9), End: boundaryAt(10), ProcessID: 1, BlockCounts: p.BlockCounts},
+	}
 	pack := archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 1, SeqNum: 5, NumEarlierMerged: 1,
 		From: boundaryAt(8), End: boundaryAt(10)}
 	w.sealAndUpload(pack, head.Append(nil), p.BlockSizes, blocks)
 	w.backend.MutateObject(pack.String(), func(b []byte) []byte { return b[:len(b)-1] })
 
-	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
+	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(),
+		Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
 		boundaryAt(7), boundaryAt(0))
 	must(t, err)
 	var mu sync.Mutex

@@ -42,7 +42,8 @@ func TestTouchOlderThanFullBackup(t *testing.T) {
 	w.sealAndUpload(name, log.Append(nil), p.BlockSizes, &blocks)
 
 	for at, touched := range map[int]causal.HLC{3: 0, 4: withinSecond(3)} {
-		cut, err := mustReadHistory(t, place).PlanCut(t.Context(), Bucket{ID: 7, Created: boundaryAt(0) + 1}, boundaryAt(at), boundaryAt(0))
+		cut, err := mustReadHistory(t, place).PlanCut(t.Context(),
+			Bucket{ID: 7, Created: boundaryAt(0) + 1}, boundaryAt(at), boundaryAt(0))
 		must(t, err)
 		var mu sync.Mutex
 		var items [3]Merger

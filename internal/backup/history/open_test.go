@@ -60,7 +60,9 @@ func TestOpenFallsBackToOlderVersions(t *testing.T) {
 		// A transient failure to list versions must not be reported as a damaged or missing object.
 		// If listing is denied, the error from the current version is final.
 		for failure, isFinal := range map[error]bool{errors.New("connection reset"): false, store.ErrDenied: true} {
-			place.SetFailureHook(func(operation, _ string) error { return map[string]error{"list": failure}[operation] })
+			place.SetFailureHook(func(operation, _ string) error {
+				return map[string]error{"list": failure}[operation]
+			})
 			if _, err := readStates(t.Context(), s, "log/1"); err == nil || (isDamaged(err) || errors.Is(err, store.ErrNotFound)) != isFinal {
 				t.Errorf("%s, when listing fails with %q: %v", what, failure, err)
 			}

@@ -21,7 +21,8 @@ func TestReadingRevealsAnOverflow(t *testing.T) {
 		}
 		w.writeLogObject(s.End, s.End, map[archive.Segment][]testWrite{s: {{1, "value", withinSecond(i)}}})
 	}
-	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(5), boundaryAt(0))
+	cut, err := mustReadHistory(t, w.backend).PlanCut(t.Context(),
+		Bucket{ID: 7, Created: withinSecond(0)}, boundaryAt(5), boundaryAt(0))
 	must(t, err)
 	err = cut.ForEachItem(t.Context(), func([]byte, causal.State) error { return nil })
 	if !errors.Is(err, ErrNotRestorable) || !strings.Contains(err.Error(), "spool overflowed") {

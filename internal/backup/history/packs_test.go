@@ -26,7 +26,9 @@ func archiveHourOfLog(t testing.TB, seconds int, size uint64) *memarchive.Backen
 			var p archive.BlockWriter
 			must(t, p.Begin(&blocks))
 			for i := range 50 {
-				must(t, p.Add(testWrite{uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), withinSecond(s)}.item()))
+				must(t, p.Add(testWrite{
+					uint16(i * 1300), string(make([]byte, 500+rng.IntN(500))), withinSecond(s),
+				}.item()))
 			}
 			must(t, p.End())
 			l.Segments, sizes = append(l.Segments,
@@ -72,8 +74,10 @@ func BenchmarkReadHourOfLog(b *testing.B) {
 func TestPacksReplaceOriginals(t *testing.T) {
 	place := memarchive.New()
 	w := &archiveWriter{t: t, backend: place, node: 1, process: 11}
-	w.writeLogObject(0, boundaryAt(1), map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}})
-	w.writeLogObject(0, boundaryAt(2), map[archive.Segment][]testWrite{segmentBetween(1, 2): {{1, "two", withinSecond(1)}}})
+	w.writeLogObject(0, boundaryAt(1),
+		map[archive.Segment][]testWrite{segmentBetween(0, 1): {{1, "one", withinSecond(0)}}})
+	w.writeLogObject(0, boundaryAt(2),
+		map[archive.Segment][]testWrite{segmentBetween(1, 2): {{1, "two", withinSecond(1)}}})
 	singles := place.Names()
 	var blocks bytes.Buffer
 	l := archive.LogHeader{Frontier: boundaryAt(2), ArchivedUntil: boundaryAt(2)}
@@ -83,16 +87,19 @@ func TestPacksReplaceOriginals(t *testing.T) {
 		must(t, p.Begin(&blocks))
 		must(t, p.Add(x.item()))
 		must(t, p.End())
-		l.Segments, sizes = append(l.Segments, archive.Segment{From: boundaryAt(i), End: boundaryAt(i + 1), ProcessID: 11,
-			BlockCounts: p.BlockCounts}), append(sizes, p.BlockSizes...)
+		l.Segments, sizes = append(l.Segments,
+			archive.Segment{From: boundaryAt(i), End: boundaryAt(i + 1), ProcessID: 11,
+				BlockCounts: p.BlockCounts}), append(sizes, p.BlockSizes...)
 	}
-	w.sealAndUpload(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 11, SeqNum: 2, NumEarlierMerged: 1,
+	w.sealAndUpload(archive.Name{Kind: archive.KindLog, Node: [16]byte{1}, ProcessID: 11,
+		SeqNum: 2, NumEarlierMerged: 1,
 		From: boundaryAt(0), End: boundaryAt(2)}, l.Append(nil), sizes, &blocks)
 	for _, name := range singles {
 		place.MutateObject(name, func([]byte) []byte { return []byte("damaged") })
 	}
 	for at, want := range map[int]int{1: 1, 2: 2} {
-		if got, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(at), boundaryAt(0)+1, boundaryAt(0)); err != nil || len(got[1]) != want {
+		if got, err := restoredValues(t, mustReadHistory(t, place), boundaryAt(at),
+			boundaryAt(0)+1, boundaryAt(0)); err != nil || len(got[1]) != want {
 			t.Errorf("at %d: %v, %v", at, got, err)
 		}
 	}

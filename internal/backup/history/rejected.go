@@ -43,8 +43,8 @@ type itemRejections struct {
 	// firstRejectingState is the item's oldest state after the restore time that lists one of these
 	// writes as rejected.
 	firstRejectingState causal.State
-	// newestRejectedState is the newest rejected proposal up to the restore time. newestUnrejectedState is the
-	// newest state up to that time that was not rejected.
+	// newestRejectedState is the newest rejected proposal up to the restore time.
+	// newestUnrejectedState is the newest state up to that time that was not rejected.
 	newestRejectedState, newestUnrejectedState causal.State
 	// inFullBackup is set if a full backup captured a rejected proposal, and therefore lacks the
 	// item's state from before that proposal.

@@ -49,7 +49,8 @@ func (w *archiveWriter) writeStateToBackup(t *testing.T, s causal.State) {
 	r := archive.Range{LastLeaf: archive.NumLeaves - 1, LowWatermark: boundaryAt(3), End: boundaryAt(5),
 		NumBlocks: len(p.BlockSizes)}
 	name := archive.Name{
-		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, ProcessID: w.process, SeqNum: 1, From: r.LowWatermark, End: r.End,
+		Kind: archive.KindFullBackup, Node: [16]byte{w.node}, ProcessID: w.process,
+		SeqNum: 1, From: r.LowWatermark, End: r.End,
 	}
 	w.sealAndUpload(name, archive.FullBackupHeader{Buckets: []uint64{7}, Ranges: []archive.Range{r}}.Append(nil),
 		p.BlockSizes, blocks)
@@ -100,7 +101,8 @@ func TestCutOmitsRejectedProposals(t *testing.T) {
 			}
 			h, err := Read(t.Context(), w.backend.Store(), testKey)
 			must(t, err)
-			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, boundaryAt(7), boundaryAt(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
+				boundaryAt(7), boundaryAt(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger
@@ -157,7 +159,8 @@ func TestCutOfTransactionalItem(t *testing.T) {
 			}
 			h, err := Read(t.Context(), w.backend.Store(), testKey)
 			must(t, err)
-			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true}, boundaryAt(7), boundaryAt(0))
+			cut, err := h.PlanCut(t.Context(), Bucket{ID: 7, Created: withinSecond(0), Linearizable: true},
+				boundaryAt(7), boundaryAt(0))
 			must(t, err)
 			var mu sync.Mutex
 			var item Merger

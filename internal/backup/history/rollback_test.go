@@ -17,7 +17,8 @@ type restartScenario struct {
 	// spooledUntil is the last second of the segments that process 22 finds in the spool and uploads
 	// first.
 	spooledUntil int
-	// peerReportsEarly makes node 1 report archive progress for process 22 before that process's first upload.
+	// peerReportsEarly makes node 1 report archive progress for process 22 before that process's
+	// first upload.
 	peerReportsEarly bool
 	// oldReleaseNode is the node that runs an older release.
 	oldReleaseNode byte
@@ -73,7 +74,8 @@ func (r restartScenario) writeArchive(t *testing.T) *memarchive.Backend {
 		all = append(all, segment(22, s-1, s))
 	}
 	seconds := func(s archive.Segment) (from, end int) {
-		return int(s.From.Time().Sub(boundaryAt(0).Time()).Seconds()), int(s.End.Time().Sub(boundaryAt(0).Time()).Seconds())
+		return int(s.From.Time().Sub(boundaryAt(0).Time()).Seconds()),
+			int(s.End.Time().Sub(boundaryAt(0).Time()).Seconds())
 	}
 	for i, s := range all {
 		from, end := seconds(s)

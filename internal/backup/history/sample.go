@@ -89,7 +89,9 @@ func (h *History) ObserveHeader(n archive.Name, header archive.LogHeader) {
 func (h *History) sampleHeaders(ctx context.Context) error {
 	h.selectLogs()
 	for relisted := false; ; {
-		wanted := slices.DeleteFunc(h.headersToSample(), func(n archive.Name) bool { return h.sampledHeaders[n] != nil })
+		wanted := slices.DeleteFunc(h.headersToSample(), func(n archive.Name) bool {
+			return h.sampledHeaders[n] != nil
+		})
 		if len(wanted) > 0 {
 			if err := h.readSampledHeaders(ctx, wanted); err != nil {
 				return err

@@ -45,7 +45,9 @@ type workload struct {
 }
 
 func newWorkload(t testing.TB, m bucketPicker) *workload {
-	return &workload{archiveWriter{t: t, backend: memarchive.New()}, rand.New(rand.NewPCG(1, 2)), m, make(map[uint64][]uint32)}
+	return &workload{
+		archiveWriter{t: t, backend: memarchive.New()}, rand.New(rand.NewPCG(1, 2)), m, make(map[uint64][]uint32),
+	}
 }
 
 // item returns a new item with a JSON value of about 200 bytes.
@@ -90,7 +92,10 @@ func (w *workload) writeLog(seconds, rate, perObject int, restart bool) {
 			Members: make([]archive.MemberProgress, 5)}
 		header, sizes, blocks := s.LogObjectContents(l, s.PendingFiles())
 		w.lastObjectNumber++
-		w.upload(archive.Name{Kind: archive.KindLog, ProcessID: 1, SeqNum: w.lastObjectNumber, From: s.PendingFiles()[0].From, End: boundaryAt(end)},
+		w.upload(archive.Name{
+			Kind: archive.KindLog, ProcessID: 1, SeqNum: w.lastObjectNumber,
+			From: s.PendingFiles()[0].From, End: boundaryAt(end),
+		},
 			header, sizes, blocks)
 		must(w.t, s.MarkArchived(s.PendingFiles(), boundaryAt(end+1).Time()))
 	}
@@ -117,8 +122,11 @@ func (w *workload) writeFullBackup(perPartition int) {
 		base.Buckets = append(base.Buckets, bucket)
 	}
 	header, sizes, blocks := archive.EncodeIndexedFullBackup(base,
-		archive.ObjectBody{BlockSizes: p.BlockSizes, BlockContents: p.BlockContents, Blocks: bytes.NewReader(packed.Bytes())})
-	w.upload(archive.Name{Kind: archive.KindFullBackup, SeqNum: 1, From: boundaryAt(0), End: boundaryAt(1)}, header, sizes, blocks)
+		archive.ObjectBody{
+			BlockSizes: p.BlockSizes, BlockContents: p.BlockContents, Blocks: bytes.NewReader(packed.Bytes()),
+		})
+	w.upload(archive.Name{Kind: archive.KindFullBackup, SeqNum: 1, From: boundaryAt(0), End: boundaryAt(1)},
+		header, sizes, blocks)
 	w.writeLog(2, 0, 2, false)
 }
 

@@ -39,7 +39,7 @@ func FindShadowedObjects(ctx context.Context, s *store.Store) (ShadowedObjects, 
 	return f.ShadowedObjects, nil
 }
 
-// shadowFinder builds a Shadowed from versions in listing order.
+// shadowFinder builds a ShadowedObjects from versions in listing order.
 type shadowFinder struct {
 	ShadowedObjects
 	prevName string       // object name of the previously listed version
@@ -54,7 +54,7 @@ func (f *shadowFinder) add(v store.Version) {
 	}
 	f.prevName = v.Name
 	// A pack (merged log object) sorts next to the last of the objects that were merged into it.
-	// Removing those objects from Hidden right away bounds memory use.
+	// Removing those objects from Deleted right away bounds memory use.
 	if n, ok := archive.ParseName(v.Name); ok && n.NumEarlierMerged > 0 {
 		f.pack = n
 		for len(f.Deleted) > 0 && f.inPack(f.Deleted[len(f.Deleted)-1].Name) {

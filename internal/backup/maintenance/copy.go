@@ -33,7 +33,8 @@ type CopyResult struct {
 	Skipped map[string]error
 }
 
-// OpenCopyDestination opens the destination of a copy. An empty location becomes an archive with the same key.
+// OpenCopyDestination opens the destination of a copy. An empty location becomes an archive with
+// the same key.
 func (a *Archive) OpenCopyDestination(ctx context.Context, dest *store.Store) (*Archive, error) {
 	o := a.opts
 	current := *dest

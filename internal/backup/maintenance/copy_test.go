@@ -99,7 +99,8 @@ func TestCopyRecordsCoverage(t *testing.T) {
 		return nil
 	})
 	if _, err := w.copyTo(to); err != nil || early.Load() > 0 || afterHalfCovered.Load() == 0 {
-		t.Errorf("%d objects copied into a covered range (want 0), %d after half was covered (want > 0), error %v", early.Load(), afterHalfCovered.Load(), err)
+		t.Errorf("%d objects copied into a covered range (want 0), %d after half was covered (want > 0), error %v",
+			early.Load(), afterHalfCovered.Load(), err)
 	}
 }
 
@@ -137,7 +138,8 @@ func TestCopySkipsDamagedObjects(t *testing.T) {
 	var name string
 	for _, n := range w.backend.Names() {
 		o, ok := archive.ParseName(strings.TrimPrefix(n, clusterFolder+"/"))
-		if ok && o.Kind == archive.KindLog && o.From < o.End && o.End > tickEnd(30) && o.End <= tickEnd(40) && n > name {
+		if ok && o.Kind == archive.KindLog && o.From < o.End && o.End > tickEnd(30) &&
+			o.End <= tickEnd(40) && n > name {
 			name = n
 		}
 	}
@@ -217,7 +219,8 @@ func TestCopyToInvalidDestination(t *testing.T) {
 	if _, err := w.copyTo(foreign); !errors.Is(err, archive.ErrWrongKey) {
 		t.Errorf("an archive with another key: %v", err)
 	}
-	if _, err := Open(t.Context(), Options{Store: newFaultyStore().store(), Key: testKey}); !errors.Is(err, store.ErrNotFound) {
+	if _, err := Open(t.Context(),
+		Options{Store: newFaultyStore().store(), Key: testKey}); !errors.Is(err, store.ErrNotFound) {
 		t.Errorf("no archive: %v", err)
 	}
 }

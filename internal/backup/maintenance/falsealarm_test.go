@@ -21,7 +21,9 @@ func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 		want, err := restoreAt(t.Context(), w.backend, tickEnd(point))
 		must(t, err)
 		a := w.openArchive(w.backend)
-		must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{"before-join", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(point)}}))
+		must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{"before-join", archive.RetentionRule{
+			Kind: archive.RetainPoint, At: tickEnd(point),
+		}}))
 		for range 2 {
 			_, err = prune(t.Context(), a, day)
 			must(t, err)
@@ -35,7 +37,7 @@ func TestRestorePointBeforeAJoinSurvivesPrune(t *testing.T) {
 	}
 }
 
-// Restore, Survey, Verify and Copy must succeed if a concurrent prune deletes objects between
+// Restore, QuickVerify, Verify and Copy must succeed if a concurrent prune deletes objects between
 // listing and reading.
 func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 	w := newClusterSim(t, 5, 80)
@@ -70,10 +72,12 @@ func TestReadersTolerateAConcurrentPrune(t *testing.T) {
 	if got, err := restoreAt(t.Context(), racing(), recent); err != nil || !maps.Equal(got, want) {
 		t.Errorf("restore: %v, %v, want %v", got, err, want)
 	}
-	if r, err := w.openArchive(racing()).QuickVerify(t.Context(), clusterFolder); err != nil || len(r.Problems) > 0 || !spansContain(r.RestorableTimes, recent) {
+	if r, err := w.openArchive(racing()).QuickVerify(t.Context(), clusterFolder); err != nil ||
+		len(r.Problems) > 0 || !spansContain(r.RestorableTimes, recent) {
 		t.Errorf("survey: %+v, %v", r, err)
 	}
-	if r, err := w.openArchive(racing()).Verify(t.Context(), clusterFolder, 1); err != nil || len(r.Problems) > 0 || !spansContain(r.RestorableTimes, recent) {
+	if r, err := w.openArchive(racing()).Verify(t.Context(), clusterFolder, 1); err != nil ||
+		len(r.Problems) > 0 || !spansContain(r.RestorableTimes, recent) {
 		t.Errorf("verify: %+v, %v", r, err)
 	}
 	source, to := w.openArchive(racing()), newFaultyStore()

@@ -19,7 +19,8 @@ func TestPruneCountsFromTheLastRestorableTime(t *testing.T) {
 		}
 	}
 	for _, name := range w.backend.Names() { // recent full backups would bridge the gap
-		if n, _ := archive.ParseName(strings.TrimPrefix(name, clusterFolder+"/")); n.Kind == archive.KindFullBackup && n.End > tickEnd(50) {
+		if n, _ := archive.ParseName(strings.TrimPrefix(name, clusterFolder+"/")); n.Kind == archive.KindFullBackup &&
+			n.End > tickEnd(50) {
 			w.backend.remove(name)
 		}
 	}
@@ -27,7 +28,8 @@ func TestPruneCountsFromTheLastRestorableTime(t *testing.T) {
 	p, err := w.openArchive(w.backend).PlanPrune(t.Context(), clusterFolder, 2*day)
 	must(t, err)
 	if p.LatestRestorable > tickEnd(50) || len(p.Problems) == 0 || len(p.UnneededLogs) == 0 {
-		t.Fatalf("latest %v, problems %v, %d log objects to delete", p.LatestRestorable, p.Problems, len(p.UnneededLogs))
+		t.Fatalf("latest %v, problems %v, %d log objects to delete",
+			p.LatestRestorable, p.Problems, len(p.UnneededLogs))
 	}
 	_, err = p.Apply(t.Context())
 	must(t, err)

@@ -65,8 +65,8 @@ type inventory struct {
 	history *history.History
 	// damageByPath maps the paths of unreadable objects to their errors.
 	damageByPath map[string]*archive.DamagedError
-	// deletedAfterListing holds the objects that were deleted after the listing. A nil map means that deletions
-	// are not tolerated: readHeaders then fails on a deleted object.
+	// deletedAfterListing holds the objects that were deleted after the listing. A nil map means
+	// that deletions are not tolerated: readHeaders then fails on a deleted object.
 	deletedAfterListing map[archive.Name]bool
 }
 

@@ -48,13 +48,16 @@ func newBusyArchive(b *testing.B, days int) *busyArchive {
 	must(b, err)
 	a := &busyArchive{key: key, start: time.Date(2026, 5, 1, 0, 0, 0, 0, time.UTC), days: days}
 	add := func(name fmt.Stringer, end causal.HLC) {
-		a.entries = append(a.entries, store.Entry{Name: clusterFolder + "/" + name.String(), Size: 1 << 20, ModTime: end.Time()})
+		a.entries = append(a.entries, store.Entry{
+			Name: clusterFolder + "/" + name.String(), Size: 1 << 20, ModTime: end.Time(),
+		})
 	}
 	add(archive.MetadataName{At: a.boundaryAt(0), Fingerprint: 1}, a.boundaryAt(0))
 	for node := range busyNodes {
 		n := archive.Name{Node: [16]byte{byte(node)}, ProcessID: uint64(node + 1)}
 		for number := 1; 2*number <= days*secondsPerDay; number++ {
-			n.Kind, n.SeqNum, n.From, n.End = archive.KindLog, uint64(number), a.boundaryAt(2*number-2), a.boundaryAt(2*number)
+			n.Kind, n.SeqNum, n.From, n.End =
+				archive.KindLog, uint64(number), a.boundaryAt(2*number-2), a.boundaryAt(2*number)
 			if 2*number > (days-2)*secondsPerDay {
 				add(n, n.End)
 			}
@@ -64,7 +67,9 @@ func newBusyArchive(b *testing.B, days int) *busyArchive {
 			}
 		}
 		for day := range days {
-			n.Kind, n.SeqNum, n.From, n.End = archive.KindFullBackup, uint64(day+1), a.boundaryAt(day*secondsPerDay+30), a.boundaryAt(day*secondsPerDay+90)
+			n.Kind, n.SeqNum, n.From, n.End =
+				archive.KindFullBackup, uint64(day+1),
+				a.boundaryAt(day*secondsPerDay+30), a.boundaryAt(day*secondsPerDay+90)
 			add(n, n.End)
 		}
 	}
@@ -102,7 +107,8 @@ func (a *busyArchive) read(_ context.Context, path string, from, size int64) (io
 	if err != nil {
 		return nil, err
 	}
-	object, _, err := a.key.Seal(name, bytes.NewReader(make([]byte, 16)), header, archive.Blocks{Data: bytes.NewReader(nil)})
+	object, _, err := a.key.Seal(name, bytes.NewReader(make([]byte, 16)), header,
+		archive.Blocks{Data: bytes.NewReader(nil)})
 	if err != nil {
 		return nil, err
 	}

@@ -29,7 +29,8 @@ type retentionPolicy struct {
 func randomPolicy(w *clusterSim, rng *rand.Rand) (out retentionPolicy) {
 	out.retention = time.Duration(rng.IntN(6)) * day
 	for range rng.IntN(3) {
-		out.restorePointTicks = append(out.restorePointTicks, (w.currentTick/4+rng.IntN(w.currentTick/2))/sampleInterval*sampleInterval)
+		out.restorePointTicks = append(out.restorePointTicks,
+			(w.currentTick/4+rng.IntN(w.currentTick/2))/sampleInterval*sampleInterval)
 	}
 	out.numDailyPoints = rng.IntN(2) * rng.IntN(8)
 	return out
@@ -50,7 +51,9 @@ func (w retentionPolicy) retains(now, targetTick int) bool {
 func (w retentionPolicy) setRules(t *testing.T, a *Archive) retentionPolicy {
 	var points []int
 	for i, targetTick := range w.restorePointTicks {
-		k := NamedRule{fmt.Sprintf("point-%d", i), archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(targetTick)}}
+		k := NamedRule{fmt.Sprintf("point-%d", i), archive.RetentionRule{
+			Kind: archive.RetainPoint, At: tickEnd(targetTick),
+		}}
 		if err := a.SetRule(t.Context(), clusterFolder, k); err == nil {
 			points = append(points, targetTick)
 		}
@@ -63,8 +66,8 @@ func (w retentionPolicy) setRules(t *testing.T, a *Archive) retentionPolicy {
 	return w
 }
 
-// checkRestoresAfterPrune checks restores after a prune against restores before it. A retained time must give the
-// same result; any other time must give the same result or fail.
+// checkRestoresAfterPrune checks restores after a prune against restores before it. A retained time
+// must give the same result; any other time must give the same result or fail.
 func checkRestoresAfterPrune(t *testing.T, what string, w retentionPolicy, before, after []map[string]string) {
 	t.Helper()
 	for i, was := range before {
@@ -98,15 +101,18 @@ func TestPrunePreservesRetainedTimes(t *testing.T) {
 		deleted += all
 		for range 2 {
 			broken.numChanges, broken.crashAtChange = 0, 1+rng.IntN(all+1)
-			if _, err := prune(t.Context(), w.openArchive(broken), policy.retention); !errors.Is(err, errCrashed) && broken.numChanges >= broken.crashAtChange {
+			if _, err := prune(t.Context(), w.openArchive(broken), policy.retention); !errors.Is(err, errCrashed) &&
+				broken.numChanges >= broken.crashAtChange {
 				t.Errorf("an interrupted prune returned %v, want errCrashed", err)
 			}
 			broken.crashAtChange = 0
-			checkRestoresAfterPrune(t, fmt.Sprintf("seed %d, broken", seed), policy, before, w.restoreSampledTicks(broken))
+			checkRestoresAfterPrune(t, fmt.Sprintf("seed %d, broken", seed), policy,
+				before, w.restoreSampledTicks(broken))
 		}
 		_, err = prune(t.Context(), w.openArchive(broken), policy.retention)
 		must(t, err)
-		checkRestoresAfterPrune(t, fmt.Sprintf("seed %d, in the end", seed), policy, before, w.restoreSampledTicks(broken))
+		checkRestoresAfterPrune(t, fmt.Sprintf("seed %d, in the end", seed), policy,
+			before, w.restoreSampledTicks(broken))
 		again, err := w.openArchive(broken).PlanPrune(t.Context(), clusterFolder, policy.retention)
 		if err != nil || len(again.UnneededFullBackups)+len(again.UnneededLogs)+len(again.UnneededMetadata) > 0 {
 			t.Errorf("seed %d: a second prune finds %d, %d, %d more, %v", seed, len(again.UnneededFullBackups),
@@ -158,14 +164,16 @@ func TestPruneDeletesUnneededObjects(t *testing.T) {
 	}
 	var unread []string
 	for _, name := range w.backend.Names() {
-		if n, ok := archive.ParseName(strings.TrimPrefix(name, clusterFolder+"/")); ok && n.End <= tickEnd(w.currentTick-int(day/tickDuration)) && !w.backend.wasRead[name] {
+		if n, ok := archive.ParseName(strings.TrimPrefix(name, clusterFolder+"/")); ok &&
+			n.End <= tickEnd(w.currentTick-int(day/tickDuration)) && !w.backend.wasRead[name] {
 			unread = append(unread, name)
 		}
 	}
 	// A few objects per node are kept to prove that none is missing, and the log is kept from the
 	// minimum low watermark of all full backups.
 	if len(unread) > 3*numNodes {
-		t.Errorf("%d objects remain, and %d are never read by a restore: %q", len(w.backend.Names()), len(unread), unread)
+		t.Errorf("%d objects remain, and %d are never read by a restore: %q",
+			len(w.backend.Names()), len(unread), unread)
 	}
 }
 
@@ -199,7 +207,9 @@ func TestPruneKeepsNewestFullBackups(t *testing.T) {
 	newest := make(map[int]archive.Name) // by token range
 	a := w.openArchive(w.backend)
 	a.opts.ParseMetadata = func([]byte) (Metadata, error) {
-		return Metadata{Buckets: []Bucket{{ID: 99, CreatedAt: tickEnd(w.currentTick - 1), DroppedAt: causal.MaxHLC}}}, nil
+		return Metadata{
+			Buckets: []Bucket{{ID: 99, CreatedAt: tickEnd(w.currentTick - 1), DroppedAt: causal.MaxHLC}},
+		}, nil
 	}
 	for _, name := range w.backend.Names() {
 		n, ok := archive.ParseName(strings.TrimPrefix(name, clusterFolder+"/"))
@@ -239,7 +249,8 @@ func TestPruneOfInactiveArchive(t *testing.T) {
 	w.backend.now = w.backend.now.Add(365 * day)
 	_, err := prune(t.Context(), w.openArchive(w.backend), 3*day)
 	must(t, err)
-	checkRestoresAfterPrune(t, "a year later", retentionPolicy{retention: 3 * day}, before, w.restoreSampledTicks(w.backend))
+	checkRestoresAfterPrune(t, "a year later", retentionPolicy{retention: 3 * day},
+		before, w.restoreSampledTicks(w.backend))
 }
 
 func TestPruneWithMissingPrerequisites(t *testing.T) {
@@ -290,13 +301,16 @@ func TestPruneSkipsUnreadableObjects(t *testing.T) {
 	w := newClusterSim(t, 10, 100)
 	p, err := w.openArchive(w.backend).PlanPrune(t.Context(), clusterFolder, day)
 	must(t, err)
-	damaged := []string{clusterFolder + "/" + p.UnneededLogs[3].Path(), clusterFolder + "/" + p.UnneededFullBackups[0].Path()}
+	damaged := []string{
+		clusterFolder + "/" + p.UnneededLogs[3].Path(), clusterFolder + "/" + p.UnneededFullBackups[0].Path(),
+	}
 	damage := func(b []byte) []byte { return append([]byte{99}, b[1:]...) }
 	for _, name := range damaged {
 		w.backend.MutateObject(name, damage)
 	}
 	foreign := []string{
-		clusterFolder + "/pack/old", clusterFolder + "/log/old", clusterFolder + "/" + archive.CoveragePrefix + "1.bak", "other/log/old",
+		clusterFolder + "/pack/old", clusterFolder + "/log/old",
+		clusterFolder + "/" + archive.CoveragePrefix + "1.bak", "other/log/old",
 		"lost+found",
 	}
 	for _, name := range foreign {
@@ -366,15 +380,17 @@ func TestPruneDetectsConcurrentRuleChange(t *testing.T) {
 	a := w.openArchive(w.backend)
 	p, err := a.PlanPrune(t.Context(), clusterFolder, day)
 	must(t, err)
-	must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{"before", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(50)}}))
+	must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{"before", archive.RetentionRule{
+		Kind: archive.RetainPoint, At: tickEnd(50),
+	}}))
 	count := len(w.backend.Names())
 	if _, err := p.Apply(t.Context()); !errors.Is(err, ErrRulesChanged) || len(w.backend.Names()) != count {
 		t.Errorf("%v, and %d objects instead of %d", err, len(w.backend.Names()), count)
 	}
 }
 
-// TestFindRestoreStartingPoints compares the full backups selected for restores with an oracle that evaluates
-// each time separately.
+// TestFindRestoreStartingPoints compares the full backups selected for restores with an oracle that
+// evaluates each time separately.
 func TestFindRestoreStartingPoints(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 1))
 	for range 200 {
