@@ -9,7 +9,8 @@ import (
 	"github.com/starling-db/starling/test/memcluster"
 )
 
-// hangInterceptor is an interceptor that makes a node unresponsive to clients while its connections stay open.
+// hangInterceptor is an interceptor that makes a node unresponsive to clients while its connections
+// stay open.
 func hangInterceptor(ctx context.Context, _ string, _ any) error {
 	<-ctx.Done()
 	return ctx.Err()

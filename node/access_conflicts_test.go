@@ -12,8 +12,9 @@ import (
 
 func testConflictSamplesRequireRead(t *testing.T, g *secureNode) {
 	const bucket, name = "sampled", "conflict-viewer"
-	_, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).CreateBucket(t.Context(),
-		&pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: bucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}})
+	_, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).
+		CreateBucket(t.Context(),
+			&pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: bucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,8 @@ func TestUsersWithLimitedPermissions(t *testing.T) {
 
 func (g *secureNode) mustCreateBucket(name string) {
 	g.t.Helper()
-	_, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).CreateBucket(g.t.Context(), &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}})
+	_, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).
+		CreateBucket(g.t.Context(), &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}})
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -302,8 +303,8 @@ func testCrossBucketTokens(t *testing.T, g *secureNode) {
 	}
 }
 
-// testRecreatedBucketLosesGrants checks that a grant does not survive dropping a bucket and recreating it under the same
-// name.
+// testRecreatedBucketLosesGrants checks that a grant does not survive dropping a bucket and
+// recreating it under the same name.
 func testRecreatedBucketLosesGrants(t *testing.T, g *secureNode) {
 	g.mustCreateBucket("leased")
 	g.grant(&pb.Grant{To: "tenant", Right: pb.Right_RIGHT_READ, Bucket: "leased"})
@@ -312,7 +313,8 @@ func testRecreatedBucketLosesGrants(t *testing.T, g *secureNode) {
 	if _, err := app.Get(t.Context(), get); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).DropBucket(t.Context(), &pb.DropBucketRequest{Name: "leased"}); err != nil {
+	if _, err := pb.NewClusterClient(g.dialClientPort(g.tlsConfigFor(userIdentity("admin"), time.Hour))).
+		DropBucket(t.Context(), &pb.DropBucketRequest{Name: "leased"}); err != nil {
 		t.Fatal(err)
 	}
 	g.mustCreateBucket("leased")

@@ -55,7 +55,8 @@ func (p *apiProbe) requestContext(scheme string) context.Context {
 }
 
 func (p *apiProbe) clientForUser(name string) *client.Client {
-	c, err := client.Open(p.t.Context(), []string{p.Addrs().Client}, client.WithTLS(p.tlsConfigFor(userIdentity(name), time.Hour)))
+	c, err := client.Open(p.t.Context(), []string{p.Addrs().Client},
+		client.WithTLS(p.tlsConfigFor(userIdentity(name), time.Hour)))
 	if err != nil {
 		p.t.Fatal(err)
 	}

@@ -47,7 +47,8 @@ func (a *instrumentedArchive) open(address string, o store.Options) (*store.Stor
 					return
 				}
 			}
-			for i := int64(0); i < a.extraEntries.Load() && yield(store.Entry{Name: fmt.Sprintf("%sz%09d", prefix, i)}, nil); {
+			for i := int64(0); i < a.extraEntries.Load() &&
+				yield(store.Entry{Name: fmt.Sprintf("%sz%09d", prefix, i)}, nil); {
 				i++
 			}
 		}
@@ -55,7 +56,9 @@ func (a *instrumentedArchive) open(address string, o store.Options) (*store.Stor
 	return out.Apply(archiveStore), nil
 }
 
-func withInstrumentedArchive(t *testing.T, test func(*testing.T, *memcluster.Cluster, *client.Client, *instrumentedArchive)) {
+func withInstrumentedArchive(
+	t *testing.T, test func(*testing.T, *memcluster.Cluster, *client.Client, *instrumentedArchive),
+) {
 	configure := newArchiveConfigurer(t)
 	synctest.Test(t, func(t *testing.T) {
 		a := new(instrumentedArchive)

@@ -96,7 +96,9 @@ func writeGoldenArchive(t *testing.T, file string) {
 		time.Sleep(time.Second)
 	}
 	c.put(0, &pb.PutRequest{Bucket: "carts", Key: key("k0001", ""), Value: []byte("sibling")})
-	want := goldenArchiveContents{PointInTime: c.bucketContents(0, "carts"), At: time.Now().Truncate(time.Second).Add(time.Second)}
+	want := goldenArchiveContents{
+		PointInTime: c.bucketContents(0, "carts"), At: time.Now().Truncate(time.Second).Add(time.Second),
+	}
 	time.Sleep(time.Until(want.At) + 100*time.Millisecond)
 	for i := range 10 {
 		c.delete(i%3, &pb.DeleteRequest{Bucket: "carts", Key: key(numberedName("k", i), "")})

@@ -47,7 +47,8 @@ func TestArchiveMetrics(t *testing.T) {
 		must(t, cl.SetArchiving(t.Context(), true))
 		put()
 		time.Sleep(20 * time.Minute)
-		if loss, spool, uploads, failed := metric("loss_seconds"), metric("spool_bytes"), metric("uploads_total"), metric("uploads_failed_total"); loss != 0 ||
+		if loss, spool, uploads, failed := metric("loss_seconds"), metric("spool_bytes"),
+			metric("uploads_total"), metric("uploads_failed_total"); loss != 0 ||
 			spool != 0 || uploads == 0 || failed != 0 {
 			t.Errorf("archive up to date: loss %v, spool %v, uploads %v, failed %v", loss, spool, uploads, failed)
 		}
@@ -63,7 +64,8 @@ func TestArchiveMetrics(t *testing.T) {
 		if loss := metric("loss_seconds"); loss < 290 || loss > 370 {
 			t.Errorf("loss is %v s after 300", loss)
 		}
-		if spool, failed := metric("spool_bytes"), metric("uploads_failed_total"); spool == 0 || failed == 0 || metric("uploads_total") != uploads {
+		if spool, failed := metric("spool_bytes"), metric("uploads_failed_total"); spool == 0 ||
+			failed == 0 || metric("uploads_total") != uploads {
 			t.Errorf("during the outage: spool %v, failed %v", spool, failed)
 		}
 		a, err := cl.DescribeArchive(t.Context())

@@ -36,12 +36,14 @@ func TestEachRefusedAdministrativeCallIsAudited(t *testing.T) {
 	g := startLoginNode(t)
 	conn := g.dialClientPort(g.tlsConfigFor(userIdentity("app"), time.Hour))
 	_, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("PLANTED")})
-	if status.Code(err) != codes.PermissionDenied || g.countLogLines("event=refused") != 1 || g.countLogLines("PLANTED") > 0 {
+	if status.Code(err) != codes.PermissionDenied || g.countLogLines("event=refused") != 1 ||
+		g.countLogLines("PLANTED") > 0 {
 		t.Errorf("a refused read must be logged without its key: %v\n%s", err, g.log.String())
 	}
 	refused := 0
 	for _, method := range g.grpcMethods() {
-		if strings.Contains(method, ".Cluster/") && status.Code(callWithEmptyRequest(t, conn, method)) == codes.PermissionDenied {
+		if strings.Contains(method, ".Cluster/") &&
+			status.Code(callWithEmptyRequest(t, conn, method)) == codes.PermissionDenied {
 			refused++
 			if n := g.countLogLines("WARN", "event="+path.Base(method)+" ", "user=app", "outcome=FORBIDDEN"); n != 1 {
 				t.Errorf("%s has %d audit entries, want 1", method, n)
@@ -76,7 +78,8 @@ func TestLargeAdministrativeRequestsAreAuthorizedFirst(t *testing.T) {
 		{userIdentity("app"), pb.Cluster_Ring_FullMethodName, "too large"},
 		{userIdentity("admin"), pb.Cluster_ChangeRights_FullMethodName, "failed to decode"},
 	} {
-		err := g.dialClientPort(g.tlsConfigFor(c.caller, time.Hour)).Invoke(t.Context(), c.method, request, &emptypb.Empty{})
+		err := g.dialClientPort(g.tlsConfigFor(c.caller, time.Hour)).Invoke(t.Context(),
+			c.method, request, &emptypb.Empty{})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s by %q: got %v, want %q", c.method, c.caller.Name, err, c.want)
 		}

@@ -67,7 +67,9 @@ func (s *batchScript) run() {
 	s.put("retry", first)
 	contexts := s.put("blind write", s.makeItems("b", nil))
 	contexts = s.put("with context", s.makeItems("c", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
-	s.put("with TTL", s.makeItems("d", func(i int, w *pb.BatchPutItem) { w.Context, w.Ttl = contexts[i], ttl(time.Hour) }))
+	s.put("with TTL", s.makeItems("d", func(i int, w *pb.BatchPutItem) {
+		w.Context, w.Ttl = contexts[i], ttl(time.Hour)
+	}))
 	s.put("keep TTL", s.makeItems("e", func(_ int, w *pb.BatchPutItem) {
 		w.Context, w.Ttl = []byte("*"), &pb.TimeToLive{Keep: new(pb.KeepTimeToLive)}
 	}))

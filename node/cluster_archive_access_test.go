@@ -23,7 +23,9 @@ import (
 // revocation was never archived.
 func TestRestoreWarnsOfMissingRevocation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &archiveProxyFixture{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
+		w := &archiveProxyFixture{
+			T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New(),
+		}
 		must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
 		_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 		must(t, err)
@@ -37,8 +39,10 @@ func TestRestoreWarnsOfMissingRevocation(t *testing.T) {
 			p, err := n.PlanClusterRestore(t.Context(), atMs)
 			must(t, err)
 			got := strings.Join(p.Warnings, "; ")
-			if !slices.Equal(p.Users.PrincipalNames(), users) || !strings.Contains(got, warning) || warning == "" && got != "" {
-				t.Errorf("the plan has the users %v and the warnings %q, want %v and %q", p.Users.PrincipalNames(), got, users, warning)
+			if !slices.Equal(p.Users.PrincipalNames(), users) ||
+				!strings.Contains(got, warning) || warning == "" && got != "" {
+				t.Errorf("the plan has the users %v and the warnings %q, want %v and %q",
+					p.Users.PrincipalNames(), got, users, warning)
 			}
 		}
 		denyCopies := func(operation, name string) error {
@@ -78,7 +82,9 @@ func TestRestoreWarnsOfMissingRevocation(t *testing.T) {
 // No object may reveal users, grants or password hashes to a reader who lacks the archive key.
 func TestArchivedUsersAreEncrypted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &archiveProxyFixture{T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New()}
+		w := &archiveProxyFixture{
+			T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New(),
+		}
 		must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
 		_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
 		must(t, err)
@@ -94,7 +100,8 @@ func TestArchivedUsersAreEncrypted(t *testing.T) {
 		p, err := n.PlanClusterRestore(t.Context(), 0)
 		must(t, err)
 		if !slices.Equal(p.Users.PrincipalNames(), []string{user}) || len(p.Warnings) > 0 {
-			t.Errorf("the plan has the users %v and the warnings %q, want only %s", p.Users.PrincipalNames(), p.Warnings, user)
+			t.Errorf("the plan has the users %v and the warnings %q, want only %s",
+				p.Users.PrincipalNames(), p.Warnings, user)
 		}
 		// A plaintext fingerprint would let a reader confirm a guess of the users and grants.
 		fingerprint := fmt.Sprintf("%016x", users.Fingerprint())

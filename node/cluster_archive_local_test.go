@@ -116,7 +116,8 @@ func TestArchiveProxyWithS3(t *testing.T) {
 	server, dir := faultys3.Start(t), t.TempDir()
 	keyFile, faultyCredentials := filepath.Join(dir, "key"), filepath.Join(dir, "credentials")
 	must(t, os.WriteFile(keyFile, []byte(archive.Key{1}.Text()), 0o600))
-	must(t, os.WriteFile(faultyCredentials, []byte("[default]\naws_access_key_id = unlucky\naws_secret_access_key = dummy\n"), 0o600))
+	must(t, os.WriteFile(faultyCredentials,
+		[]byte("[default]\naws_access_key_id = unlucky\naws_secret_access_key = dummy\n"), 0o600))
 	archiveStore, err := store.Open(server.ArchiveURL, store.Options{CredentialsFile: server.Credentials})
 	must(t, err)
 	_, err = backup.Init(t.Context(), archiveStore, archive.Key{1}, rand.Reader)

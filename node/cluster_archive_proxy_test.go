@@ -87,7 +87,8 @@ func startProxyFixture(t *testing.T) *archiveProxyFixture {
 func newProxyFixture(t *testing.T) *archiveProxyFixture {
 	w := &archiveProxyFixture{
 		T: t, key: archive.Key{1}, keyFile: filepath.Join(t.TempDir(), "key"), archiveBackend: memarchive.New(),
-		faults: map[string]linkFault{}, uploadAttempts: map[string]int{}, uploaders: map[string]string{}, delayedUploads: map[string][]byte{},
+		faults: map[string]linkFault{}, uploadAttempts: map[string]int{},
+		uploaders: map[string]string{}, delayedUploads: map[string][]byte{},
 	}
 	must(t, os.WriteFile(w.keyFile, []byte(w.key.Text()), 0o600))
 	_, err := backup.Init(t.Context(), w.archiveBackend.Store(), w.key, rand.Reader)
@@ -102,7 +103,9 @@ func (w *archiveProxyFixture) startWithArchiving(nodes int, open func(string) *s
 	time.Sleep(5*time.Second + 300*time.Millisecond) // writes stay clear of second boundaries
 }
 
-func (w *archiveProxyFixture) startCluster(name string, nodes int, open func(string) *store.Store) (*memcluster.Cluster, *client.Client) {
+func (w *archiveProxyFixture) startCluster(
+	name string, nodes int, open func(string) *store.Store,
+) (*memcluster.Cluster, *client.Client) {
 	c := memcluster.StartWithOptions(w, func(o *node.Options) {
 		o.Config.Cluster, o.Config.Archive, o.Config.ArchiveKey = name, "memory", w.keyFile
 		o.Config.Partitions = 16
@@ -285,7 +288,9 @@ func (w *archiveProxyFixture) checkRestoreAfterLoss() {
 	}
 	_, cl := w.startCluster("new", 1, func(string) *store.Store { return backend.Store() })
 	for _, b := range proxyBuckets {
-		r, err := cl.RestoreBucket(w.Context(), client.RestoreRequest{Bucket: b.Name, To: b.Name, Apply: true, AllowPartial: w.allowPartial})
+		r, err := cl.RestoreBucket(w.Context(), client.RestoreRequest{
+			Bucket: b.Name, To: b.Name, Apply: true, AllowPartial: w.allowPartial,
+		})
 		must(w, err)
 		if lost.Sub(r.At) > maxRPO || !r.Exact.IsZero() {
 			w.Errorf("bucket %s: restored %+v after a loss at %v", b.Name, r, lost)

@@ -20,8 +20,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// newArchiveConfigurer initializes an archive in a temporary directory and returns a function that configures
-// a node to use it.
+// newArchiveConfigurer initializes an archive in a temporary directory and returns a function that
+// configures a node to use it.
 func newArchiveConfigurer(t testing.TB) func(int, *config.Config) {
 	t.Helper()
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "key")

@@ -32,7 +32,9 @@ func (c *cluster) clusterIDs() (ids []string) {
 // Nodes that start at different times report that they are waiting for the bootstrap node, and then
 // form a single cluster that survives a crash of all nodes.
 func TestBootstrap(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait, UnstartedNodes: []int{0, 3}, SkipWaitReady: true})
+	c := newParallelCluster(t, testcluster.Options{
+		Configure: withLongSlowReplicaWait, UnstartedNodes: []int{0, 3}, SkipWaitReady: true,
+	})
 	for _, i := range []int{1, 2, 4} {
 		c.Eventually(c.Name(i)+" says that it waits", func() bool { return strings.Contains(c.reasonNotReady(i), "waiting for") })
 		_, err := c.tryPut(i, &pb.PutRequest{Key: key("early", ""), Value: []byte("x")})

@@ -17,10 +17,13 @@ func TestBucketLifecycle(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Configure: withLongSlowReplicaWait})
 	ctx, cancel := context.WithTimeout(context.Background(), testcluster.DefaultTimeout)
 	defer cancel()
-	wanted := &pb.Bucket{Name: "birds", N: 5, R: consistencyReplicas(2), W: levelAll, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW}
+	wanted := &pb.Bucket{
+		Name: "birds", N: 5, R: consistencyReplicas(2), W: levelAll, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LWW,
+	}
 	c.createBucket(wanted)
 	first := c.lookUpBucket(3, "birds")
-	if first.GetN() != 5 || !proto.Equal(first.GetR(), consistencyReplicas(2)) || !proto.Equal(first.GetW(), levelAll) ||
+	if first.GetN() != 5 || !proto.Equal(first.GetR(), consistencyReplicas(2)) ||
+		!proto.Equal(first.GetW(), levelAll) ||
 		first.GetConflict() != wanted.GetConflict() || first.GetDurability() != pb.Durability_DURABILITY_SYNC {
 		t.Errorf("created bucket: %v", first)
 	}
@@ -34,7 +37,8 @@ func TestBucketLifecycle(t *testing.T) {
 	for i := range c.Size() {
 		c.Eventually(c.Name(i)+" knows the change", func() bool {
 			b := c.lookUpBucket(i, "birds")
-			return proto.Equal(b.GetW(), levelQuorum) && proto.Equal(b.GetR(), consistencyReplicas(2)) && b.GetId() == first.GetId()
+			return proto.Equal(b.GetW(), levelQuorum) && proto.Equal(b.GetR(), consistencyReplicas(2)) &&
+				b.GetId() == first.GetId()
 		})
 	}
 	dropBucketWhileNodeDown(ctx, c, first)
@@ -71,7 +75,10 @@ func dropBucketWhileNodeDown(ctx context.Context, c *cluster, first *pb.Bucket) 
 	c.put(0, &pb.PutRequest{Bucket: "birds", Key: k, Value: []byte("old"), Options: &pb.WriteOptions{W: levelAll}})
 	const downNode = 4
 	c.crashAndWaitDead(downNode)
-	c.put(0, &pb.PutRequest{Bucket: "birds", Key: key("hint", ""), Value: []byte("a hint for the node that is away"), Options: &pb.WriteOptions{W: levelQuorum}})
+	c.put(0, &pb.PutRequest{
+		Bucket: "birds", Key: key("hint", ""), Value: []byte("a hint for the node that is away"),
+		Options: &pb.WriteOptions{W: levelQuorum},
+	})
 	c.Eventually("the bucket is dropped", func() bool { // a timed-out drop may still apply
 		_, err := c.Admin(1).DropBucket(ctx, &pb.DropBucketRequest{Name: "birds"})
 		return err == nil || reasonOf(err) == "UNKNOWN_BUCKET"

@@ -21,7 +21,8 @@ func (c *cluster) localReadRequest(at int, bucket string, k *pb.ItemKey) *pb.Own
 	b, e, id := c.lookUpBucket(at, bucket), c.Node(at).Ring(), c.ID(at)
 	group := e.Column(b.GetId(), int(b.GetN()))
 	return &pb.OwnRequest{
-		Bucket: bucket, Key: k, NodeId: id[:], Epoch: e.Number, Column: uint32(group), BucketId: b.GetId(), Owners: uint32(e.Replicas(group)/2 + 1),
+		Bucket: bucket, Key: k, NodeId: id[:], Epoch: e.Number, Column: uint32(group),
+		BucketId: b.GetId(), Owners: uint32(e.Replicas(group)/2 + 1),
 	}
 }
 
@@ -55,7 +56,10 @@ func (c *cluster) wantLocalReadRejected(at int, req *pb.OwnRequest, what string,
 // TestClientCoordinatedReads checks that an owner serves its local replica to a client only if the
 // request matches its own view of the ring, the bucket and the consistency level.
 func TestClientCoordinatedReads(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) { withLongSlowReplicaWait(i, cfg); withFewPartitions(i, cfg) }})
+	c := newParallelCluster(t, testcluster.Options{
+		ManualRebalance: true,
+		Configure:       func(i int, cfg *config.Config) { withLongSlowReplicaWait(i, cfg); withFewPartitions(i, cfg) },
+	})
 	e := c.Node(0).Ring()
 	k, other := key("own", "x"), key("own", "never")
 	c.put(0, &pb.PutRequest{Key: k, Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
@@ -71,7 +75,8 @@ func TestClientCoordinatedReads(t *testing.T) {
 		}
 		req.DigestOnly = true
 		digestReply, ok := c.localRead(at, req)
-		if !ok || digestReply.GetItem() != nil || !bytes.Equal(digestReply.GetDigest(), got.GetDigest()) || digest != nil && !bytes.Equal(digest, got.GetDigest()) {
+		if !ok || digestReply.GetItem() != nil || !bytes.Equal(digestReply.GetDigest(), got.GetDigest()) ||
+			digest != nil && !bytes.Equal(digest, got.GetDigest()) {
 			t.Errorf("%s has the digest %v, %v; its copy comes with %x", c.Name(at), digestReply, ok, got.GetDigest())
 		}
 		digest = got.GetDigest()
@@ -171,7 +176,9 @@ func TestClientCoordinatedReadOfLargeItem(t *testing.T) {
 	c.put(0, &pb.PutRequest{Key: k, Value: make([]byte, 2<<20)})
 	s := c.openSession(0)
 	s.send(&pb.SessionRequest{Id: 1, Body: &pb.SessionRequest_Own{Own: c.localReadRequest(0, "default", k)}})
-	if r := s.expectReply(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(status.FromProto(r.GetError()).Message(), "Get") {
+	if r := s.expectReply(1, pb.Reason_REASON_VALUE_TOO_LARGE); !strings.Contains(
+		status.FromProto(r.GetError()).Message(), "Get",
+	) {
 		t.Error(r)
 	}
 }

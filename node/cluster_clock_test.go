@@ -89,7 +89,9 @@ func TestClockSkew(t *testing.T) {
 				c.Start(skewedNode)
 			}
 			c.WaitReady()
-			resp := c.put(skewedNode, &pb.PutRequest{Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll}})
+			resp := c.put(skewedNode, &pb.PutRequest{
+				Key: key(t.Name(), "after"), Value: []byte("right"), Options: &pb.WriteOptions{W: levelAll},
+			})
 			if ahead := time.Until(writeTime(resp)); ahead > time.Second || ahead < -time.Minute {
 				t.Errorf("after the clock was corrected, a write's timestamp is %v ahead", ahead)
 			}

@@ -34,7 +34,9 @@ func TestClockJump(t *testing.T) {
 	}
 	c.SetClockOffset(skewedNode, 0)
 	c.WaitReady()
-	resp := c.put(skewedNode, &pb.PutRequest{Key: key("jump", "after"), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
+	resp := c.put(skewedNode, &pb.PutRequest{
+		Key: key("jump", "after"), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll},
+	})
 	if ahead := time.Until(writeTime(resp)); ahead > 2*time.Second || ahead < -time.Minute {
 		t.Errorf("a write after the clock was set right is dated %v ahead", ahead)
 	}

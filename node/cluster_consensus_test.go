@@ -65,7 +65,8 @@ func TestEpochConsensus(t *testing.T) {
 		won, lost, other = theirs, other, lost
 	}
 	var l *consensus.ProposalLostError
-	if lost != nil || !errors.As(other, &l) || l.Epoch != 1 || !bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
+	if lost != nil || !errors.As(other, &l) || l.Epoch != 1 ||
+		!bytes.Equal(ring.AppendEpoch(nil, l.Winner), ring.AppendEpoch(nil, won)) {
 		t.Fatalf("competing proposals: the winner returned %v, the loser %v", lost, other)
 	}
 	aborted, err := won.Abort()

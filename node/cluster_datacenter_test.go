@@ -37,7 +37,9 @@ func TestPartitionedDatacenters(t *testing.T) {
 		t.Error("a local read missed a write at EACH_QUORUM")
 	}
 	large, relayed := make([]byte, 64<<10), 0
-	for _, m := range c.put(eu, &pb.PutRequest{Bucket: "far", Key: key("large", ""), Value: large, Options: &pb.WriteOptions{W: levelAll, Explain: true}}).GetExplain().GetReplicas() {
+	for _, m := range c.put(eu, &pb.PutRequest{
+		Bucket: "far", Key: key("large", ""), Value: large, Options: &pb.WriteOptions{W: levelAll, Explain: true},
+	}).GetExplain().GetReplicas() {
 		if m.GetAction() == "relay" && m.GetOutcome() == "ok" && m.GetZone()[:2] == "us" {
 			relayed++
 		}

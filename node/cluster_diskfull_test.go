@@ -82,7 +82,9 @@ func TestFullDisks(t *testing.T) {
 		c.SetDiskFree(i, freeBytes)
 	}
 	c.Eventually("writes resume", func() bool {
-		_, err := c.tryPut(full, &pb.PutRequest{Key: k(12), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll, Mode: strict.Mode}})
+		_, err := c.tryPut(full, &pb.PutRequest{
+			Key: k(12), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll, Mode: strict.Mode},
+		})
 		return err == nil
 	})
 	c.Eventually("the node is caught up", func() bool {

@@ -161,7 +161,10 @@ func testExpiryOnAllNodes(c *cluster) {
 				c.t.Errorf("scan through %s: %q", c.Name(at), keys)
 			}
 		}
-		resp := c.put(at, &pb.PutRequest{Bucket: "expiry", Key: k, Value: []byte("v"), Context: got.GetContext(), Ttl: ttl(time.Millisecond), Options: allOwnersWriteOptions()})
+		resp := c.put(at, &pb.PutRequest{
+			Bucket: "expiry", Key: k, Value: []byte("v"), Context: got.GetContext(),
+			Ttl: ttl(time.Millisecond), Options: allOwnersWriteOptions(),
+		})
 		if resp.GetVersions() != 1 {
 			c.t.Errorf("%d versions: the context does not cover the expired version", resp.GetVersions())
 		}
@@ -189,7 +192,9 @@ func testSiblingExpiry(c *cluster) {
 	}
 	c.waitExpired(written)
 	got := c.checkValues(2, "", k, "stays")
-	if resp := c.put(3, &pb.PutRequest{Key: k, Value: []byte("new"), Context: got.GetContext(), Options: allOwnersWriteOptions()}); resp.GetVersions() != 1 {
+	if resp := c.put(3, &pb.PutRequest{
+		Key: k, Value: []byte("new"), Context: got.GetContext(), Options: allOwnersWriteOptions(),
+	}); resp.GetVersions() != 1 {
 		c.t.Errorf("%d versions after a write with the context", resp.GetVersions())
 	}
 	seen := c.checkValues(4, "", k, "new")
@@ -269,7 +274,9 @@ func testBucketDefaultTTL(c *cluster) {
 	checkTTL := func(what string, at int, want time.Duration, t *pb.TimeToLive) {
 		c.t.Helper()
 		k := key(what, c.Name(at))
-		resp := c.put(at, &pb.PutRequest{Bucket: bucket, Key: k, Value: []byte("v"), Ttl: t, Options: allOwnersWriteOptions()})
+		resp := c.put(at, &pb.PutRequest{
+			Bucket: bucket, Key: k, Value: []byte("v"), Ttl: t, Options: allOwnersWriteOptions(),
+		})
 		expires := int64(0)
 		if want > 0 {
 			expires = writeTime(resp).Add(want).UnixMilli()
@@ -283,7 +290,9 @@ func testBucketDefaultTTL(c *cluster) {
 		c.t.Helper()
 		c.alterBucket(&pb.AlterBucketRequest{Name: bucket, Ttl: t})
 		for at := range c.Size() {
-			c.Eventually(c.Name(at)+" knows the change", func() bool { return c.lookUpBucket(at, bucket).GetTtlMs() == want.Milliseconds() })
+			c.Eventually(c.Name(at)+" knows the change", func() bool {
+				return c.lookUpBucket(at, bucket).GetTtlMs() == want.Milliseconds()
+			})
 		}
 	}
 	for at := range c.Size() {

@@ -29,11 +29,15 @@ func TestPartitionBetweenTwoNodes(t *testing.T) {
 		probe := key("cut", numberedName("probe", len(probes)))
 		probes = append(probes, probe)
 		resp, err := c.tryPut(a, &pb.PutRequest{Key: probe, Value: []byte("x"), Options: &pb.WriteOptions{Explain: true}})
-		return err == nil && resp.GetExplain().GetCoordinator() == c.Name(a) && c.replicaTrace(resp.GetExplain(), unreachable, "write") == nil
+		return err == nil && resp.GetExplain().GetCoordinator() == c.Name(a) &&
+			c.replicaTrace(resp.GetExplain(), unreachable, "write") == nil
 	})
 	for range 20 {
 		got := c.get(a, &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelQuorum}})
-		resp := c.put(a, &pb.PutRequest{Key: k, Value: []byte("meanwhile"), Context: got.GetContext(), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
+		resp := c.put(a, &pb.PutRequest{
+			Key: k, Value: []byte("meanwhile"), Context: got.GetContext(),
+			Options: &pb.WriteOptions{W: levelAll, Explain: true},
+		})
 		if resp.GetAcknowledged() != 3 {
 			t.Errorf("%d acknowledged, want 3", resp.GetAcknowledged())
 		}
@@ -68,7 +72,9 @@ func TestSlowOwnersAreWaitedFor(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	resp, err := c.KV(others[0]).Put(ctx, &pb.PutRequest{Key: k, Value: []byte("patience"), Options: &pb.WriteOptions{W: levelAll}})
+	resp, err := c.KV(others[0]).Put(ctx, &pb.PutRequest{
+		Key: k, Value: []byte("patience"), Options: &pb.WriteOptions{W: levelAll},
+	})
 	if err != nil || resp.GetAcknowledged() != 3 {
 		t.Errorf("%d acknowledged, %v; want 3", resp.GetAcknowledged(), err)
 	}
@@ -87,7 +93,9 @@ func TestHintBudgetExhausted(t *testing.T) {
 	k := func(sort string) *pb.ItemKey { return key("budget", sort) }
 	owners, _ := c.Owners("", k("").GetPartitionKey())
 	c.crashAndWaitDead(owners[2])
-	_, err := c.tryPut(owners[0], &pb.PutRequest{Key: k("all"), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
+	_, err := c.tryPut(owners[0], &pb.PutRequest{
+		Key: k("all"), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll},
+	})
 	if reason := reasonOf(err); reason != "OUTCOME_UNKNOWN" && reason != "QUORUM_UNAVAILABLE" {
 		t.Errorf("a write that needs a fallback: %v (reason %q)", err, reason)
 	}
@@ -121,7 +129,9 @@ func TestReplicasWithSmallerLimits(t *testing.T) {
 	for n := range 4 {
 		value := strings.Repeat(string(rune('a'+n)), large)
 		want = append(want, value)
-		resp := c.put(0, &pb.PutRequest{Key: k, Value: []byte(value), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
+		resp := c.put(0, &pb.PutRequest{
+			Key: k, Value: []byte(value), Options: &pb.WriteOptions{W: levelAll, Explain: true},
+		})
 		if x := resp.GetExplain(); x.GetCoordinator() != c.Name(0) {
 			t.Fatalf("%s coordinated, want %s", x.GetCoordinator(), c.Name(0))
 		}

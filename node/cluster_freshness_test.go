@@ -67,7 +67,8 @@ func TestFreshness(t *testing.T) {
 	cancel()
 	faults.Wait()
 	t.Logf("%v: writes %d acknowledged, %d refused, %d unknown; reads %d answered, %d failed; with siblings %d; faults: %d cuts, %d delays, %d crashes",
-		time.Since(start).Round(time.Millisecond), f.ackedWrites.Load(), f.rejectedWrites.Load(), f.unknownWrites.Load(), f.successfulReads.Load(), f.failedReads.Load(),
+		time.Since(start).Round(time.Millisecond), f.ackedWrites.Load(), f.rejectedWrites.Load(),
+		f.unknownWrites.Load(), f.successfulReads.Load(), f.failedReads.Load(),
 		f.siblingReads.Load(), f.netPartitions.Load(), f.delays.Load(), f.crashes.Load())
 	f.finalCheck(t)
 }
@@ -101,7 +102,8 @@ type freshnessWorkload struct {
 // shouldContinue reports whether to continue. Unless stopped early, the run lasts until it has completed the
 // requested operations and injected at least one partition and one crash.
 func (f *freshnessWorkload) shouldContinue() bool {
-	return (f.successfulOps.Load() < f.targetOps || f.netPartitions.Load() == 0 || f.crashes.Load() == 0) && !f.stop.Load()
+	return (f.successfulOps.Load() < f.targetOps || f.netPartitions.Load() == 0 || f.crashes.Load() == 0) &&
+		!f.stop.Load()
 }
 
 // reportViolation reports a non-nil err as an invariant violation, and stops the run after five.

@@ -249,8 +249,10 @@ func testInvalidArguments(c *cluster) {
 		{"level 9 of 3", "", good, consistencyReplicas(9), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
 		{"level 4 of 3", "", good, consistencyReplicas(4), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
 		{"level 0", "", good, consistencyReplicas(0), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
-		{"level 4294967295", "", good, consistencyReplicas(1<<32 - 1), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
-		{"a level that does not exist", "", good, consistencyLevel(99), codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"level 4294967295", "", good, consistencyReplicas(1<<32 - 1),
+			codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
+		{"a level that does not exist", "", good, consistencyLevel(99),
+			codes.InvalidArgument, pb.Reason_REASON_INVALID_CONSISTENCY},
 	} {
 		for i, call := range []func() error{
 			func() error {

@@ -106,8 +106,8 @@ func (c *cluster) storedStates(i int, bucket uint64, keys []*pb.ItemKey) (states
 	return states, hints
 }
 
-// stopAndCheckReplicas stops all nodes and checks that the owners of each item store identical versions, and
-// that other nodes store none.
+// stopAndCheckReplicas stops all nodes and checks that the owners of each item store identical
+// versions, and that other nodes store none.
 func (c *cluster) stopAndCheckReplicas(keys ...*pb.ItemKey) {
 	c.t.Helper()
 	bucket := c.lookUpBucket(0, "default").GetId()
@@ -161,7 +161,9 @@ func TestHandoffOfOneOwner(t *testing.T) {
 	a, b, deadOwner, fallback := owners[0], owners[1], owners[2], others[0]
 	c.crashAndWaitDead(deadOwner)
 
-	put := c.put(a, &pb.PutRequest{Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
+	put := c.put(a, &pb.PutRequest{
+		Key: k, Value: []byte("kept"), Options: &pb.WriteOptions{W: levelAll, Explain: true},
+	})
 	if put.GetAcknowledged() != 3 || put.GetFallbacks() != 1 {
 		t.Errorf("acknowledged %d, of fallbacks %d; want 3 and 1", put.GetAcknowledged(), put.GetFallbacks())
 	}
@@ -169,11 +171,13 @@ func TestHandoffOfOneOwner(t *testing.T) {
 	if x.GetCoordinator() != c.Name(a) || x.GetReceivedBy() != "" || x.GetN() != 3 || x.GetRequired() != 3 || x.GetReceived() != 3 {
 		t.Errorf("explain: %v", x)
 	}
-	if m := c.replicaTrace(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(deadOwner) || m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
+	if m := c.replicaTrace(x, fallback, "write"); !m.GetFallback() || m.GetHintFor() != c.Name(deadOwner) ||
+		m.GetOutcome() != "ok" || m.GetAnsweredUs() == 0 {
 		t.Errorf("the fallback's trace: %v", m)
 	}
 	for _, owner := range []int{a, b} {
-		if m := c.replicaTrace(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" || m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
+		if m := c.replicaTrace(x, owner, "write"); m == nil || m.GetFallback() || m.GetHintFor() != "" ||
+			m.GetOutcome() != "ok" || len(m.GetVersions()) != 1 {
 			t.Errorf("an owner's trace: %v", m)
 		}
 	}
@@ -241,8 +245,13 @@ func TestHandoffOfAllOwners(t *testing.T) {
 
 	// Use a strict read: on a busy machine, a sloppy read may also query others[0], which has no
 	// copy.
-	got := c.get(others[0], &pb.GetRequest{Key: k, Options: &pb.ReadOptions{R: levelOne, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
-	put := c.put(others[1], &pb.PutRequest{Key: k, Value: []byte("one owner"), Context: got.GetContext(), Options: &pb.WriteOptions{W: levelAll, Explain: true}})
+	got := c.get(others[0], &pb.GetRequest{
+		Key: k, Options: &pb.ReadOptions{R: levelOne, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+	})
+	put := c.put(others[1], &pb.PutRequest{
+		Key: k, Value: []byte("one owner"), Context: got.GetContext(),
+		Options: &pb.WriteOptions{W: levelAll, Explain: true},
+	})
 	if put.GetFallbacks() != 2 || put.GetExplain().GetCoordinator() != c.Name(owners[0]) || put.GetExplain().GetReceivedBy() != c.Name(others[1]) {
 		t.Errorf("a write with one owner left: %v", put)
 	}

@@ -79,8 +79,8 @@ func newParallelCluster(t *testing.T, o testcluster.Options) *cluster {
 	return newCluster(t, o)
 }
 
-// withLongSlowReplicaWait makes nodes wait for a slow owner instead of trying another node. On a busy machine any
-// owner may be slow, and some tests check which nodes took part.
+// withLongSlowReplicaWait makes nodes wait for a slow owner instead of trying another node. On a
+// busy machine any owner may be slow, and some tests check which nodes took part.
 func withLongSlowReplicaWait(_ int, cfg *config.Config) { cfg.SlowReplica = callTimeout }
 
 // forSubtest returns a view of the cluster that reports failures to the subtest t.
@@ -177,7 +177,9 @@ func (c *cluster) createBucket(b *pb.Bucket) {
 	}
 	for i := range c.Size() {
 		if c.Node(i) != nil {
-			c.Eventually(c.Name(i)+" knows bucket "+b.GetName(), func() bool { return c.lookUpBucket(i, b.GetName()) != nil })
+			c.Eventually(c.Name(i)+" knows bucket "+b.GetName(), func() bool {
+				return c.lookUpBucket(i, b.GetName()) != nil
+			})
 		}
 	}
 }

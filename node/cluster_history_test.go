@@ -37,8 +37,8 @@ func (h *itemHistory) recordAck(write int) {
 	h.markRequired(write)
 }
 
-// recordRejection records that a write was definitely not applied. It returns an error if a read has already
-// returned the write.
+// recordRejection records that a write was definitely not applied. It returns an error if a read
+// has already returned the write.
 func (h *itemHistory) recordRejection(write int) error {
 	h.mu.Lock()
 	defer h.mu.Unlock()

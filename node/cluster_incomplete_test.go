@@ -29,7 +29,9 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 	}})
 	value, bucket := strings.Repeat("v", 1000), c.lookUpBucket(0, "default").GetId()
 	for i := range items {
-		c.put(0, &pb.PutRequest{Key: key(fmt.Sprint(i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(0, &pb.PutRequest{
+			Key: key(fmt.Sprint(i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
 	genesis := c.Node(0).Ring()
 	joint, err := genesis.Begin(c.reweightLayout(genesis.Base, c.ID(slowNode)))
@@ -51,20 +53,25 @@ func TestReadAtOneSkipsIncompleteOwner(t *testing.T) {
 		}
 	}
 	readOne := &pb.ReadOptions{R: levelOne}
-	if keys, _ := c.querySortKeys(slowNode, &pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: readOne}); len(keys) != 1 {
+	if keys, _ := c.querySortKeys(slowNode,
+		&pb.QueryRequest{PartitionKey: k.GetPartitionKey(), Options: readOne}); len(keys) != 1 {
 		t.Errorf("a query through the new owner finds %d items, want 1", len(keys))
 	}
 	localReq := c.localReadRequest(slowNode, "default", k)
 	if _, ok := c.localRead(slowNode, localReq); !ok {
 		t.Error("the new owner rejected a client-coordinated quorum read")
 	}
-	c.wantLocalReadRejected(slowNode, localReq, "that asks no other owner", func(r *pb.OwnRequest) { r.R, r.Owners = levelOne, 1 })
-	if got := c.get(slowNode, &pb.GetRequest{Key: k, Options: readOne}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
+	c.wantLocalReadRejected(slowNode, localReq, "that asks no other owner",
+		func(r *pb.OwnRequest) { r.R, r.Owners = levelOne, 1 })
+	if got := c.get(slowNode, &pb.GetRequest{
+		Key: k, Options: readOne,
+	}); !slices.Equal(valuesOf(got.GetVersions()), []string{value}) {
 		t.Errorf("a get through the new owner finds %d versions, want 1", len(got.GetVersions()))
 	}
 
 	item := causal.ItemKey{Bucket: bucket, Partition: k.GetPartitionKey()}
-	if read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(slowNode), item); err != nil || !read || !scan {
+	if read, scan, err := c.Node(0).PeerReportsIncomplete(t.Context(), c.ID(slowNode), item); err != nil ||
+		!read || !scan {
 		t.Errorf("the new owner reports itself incomplete: read %t, range read %t; %v", read, scan, err)
 	}
 	for _, owner := range e.Owners(e.PartitionOf(ring.TokenOf(bucket, item.Partition)), 3) {

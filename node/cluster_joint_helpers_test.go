@@ -53,7 +53,8 @@ func (c *cluster) jointEpochForLeave(leaving, splitFactor int) *ring.Epoch {
 		}
 		version++
 	}
-	members := slices.DeleteFunc(slices.Clone(stable.Base.Members()), func(m ring.Member) bool { return m.ID == c.ID(leaving) })
+	members := slices.DeleteFunc(slices.Clone(stable.Base.Members()),
+		func(m ring.Member) bool { return m.ID == c.ID(leaving) })
 	next, err := ring.Plan(ring.PlanInput{
 		Members: members, Partitions: previous.Partitions(), Replicas: min(stable.Base.Replicas(), len(members)), Version: version, Previous: previous,
 	})
@@ -106,7 +107,8 @@ func (c *cluster) checkQuorumRead(by int, k *pb.ItemKey, want string) {
 	}
 }
 
-// checkQuorumReadOnAllNodes checks the value of each key with a strict quorum read through every running node.
+// checkQuorumReadOnAllNodes checks the value of each key with a strict quorum read through every
+// running node.
 func (c *cluster) checkQuorumReadOnAllNodes(want string, keys []*pb.ItemKey) {
 	c.t.Helper()
 	for _, k := range keys {

@@ -36,7 +36,8 @@ func TestNodesLearnEpochsFromRequests(t *testing.T) {
 			cl.put(via, &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll}})
 			cl.deliverEpoch(joint, c.informedNodes(cl, via)...)
 			cl.put(via, &pb.PutRequest{
-				Key: k, Value: []byte("in it"), Context: cl.get(via, &pb.GetRequest{Key: k, Options: strictRead}).GetContext(),
+				Key: k, Value: []byte("in it"),
+				Context: cl.get(via, &pb.GetRequest{Key: k, Options: strictRead}).GetContext(),
 				Options: &pb.WriteOptions{W: levelAll, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 			})
 			for _, i := range append(base, next...) {
@@ -78,7 +79,9 @@ func TestRequestsDuringRebalance(t *testing.T) {
 			keys := append(c.keysByMovement(joint, true, 12), c.keysByMovement(joint, false, 4)...)
 			before, since := keys[:6], keys[6:]
 			for i, k := range before {
-				c.put(i%c.Size(), &pb.PutRequest{Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll}})
+				c.put(i%c.Size(), &pb.PutRequest{
+					Key: k, Value: []byte("before"), Options: &pb.WriteOptions{W: levelAll},
+				})
 			}
 			const staleNode, down = 0, 3
 			c.crashAndWaitDead(down)
@@ -115,7 +118,9 @@ func TestRequestsDuringRebalance(t *testing.T) {
 			c.checkQuorumReadOnAllNodes("after", since)
 			c.startAndWaitReady(down)
 			c.Eventually("all nodes have the epoch that ended the rebalance", func() bool {
-				return !slices.ContainsFunc(c.runningNodes(), func(i int) bool { return c.Node(i).Ring().Number != ended.Number })
+				return !slices.ContainsFunc(c.runningNodes(), func(i int) bool {
+					return c.Node(i).Ring().Number != ended.Number
+				})
 			})
 			c.checkQuorumReadOnAllNodes("after", since)
 			c.waitHintsDrained()
@@ -133,10 +138,11 @@ func TestHintsFollowRebalance(t *testing.T) {
 	for name, ownerReturns := range map[string]bool{"former owner stays down": false, "former owner returns": true} {
 		t.Run(name, func(t *testing.T) {
 			const leaving = 4
-			c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) {
-				withFewPartitions(i, cfg)
-				withLongSlowReplicaWait(i, cfg)
-			}})
+			c := newParallelCluster(t,
+				testcluster.Options{ManualRebalance: true, Configure: func(i int, cfg *config.Config) {
+					withFewPartitions(i, cfg)
+					withLongSlowReplicaWait(i, cfg)
+				}})
 			bucket := c.lookUpBucket(0, "default").GetId()
 			joint := c.jointEpochForLeave(leaving, 1)
 			keys := c.keysByMovement(joint, true, 8)
@@ -286,9 +292,13 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{ManualRebalance: true, Configure: withFrequentWatermarkRounds})
 	c.createBucket(&pb.Bucket{Name: "single", N: 1}) // two eligible coordinators per partition
 	for i := range 20 {
-		c.put(i%c.Size(), &pb.PutRequest{Key: key(numberedName("item", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%c.Size(), &pb.PutRequest{
+			Key: key(numberedName("item", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
-	c.Eventually("each partition has had a round", func() bool { return c.metricSum("round_partitions_total") >= 2*roundTestPartitions })
+	c.Eventually("each partition has had a round", func() bool {
+		return c.metricSum("round_partitions_total") >= 2*roundTestPartitions
+	})
 	joint := c.jointEpochForLeave(4, 1)
 	c.deliverEpoch(joint, c.runningNodes()...)
 	advanced := c.metricSum("round_partitions_total")
@@ -306,8 +316,10 @@ func TestWatermarkRoundsWaitForRebalance(t *testing.T) {
 	time.Sleep(11 * time.Second)
 	// Rounds that were in flight when the rebalance began may finish, but must not advance a low
 	// watermark.
-	if now := c.metricSum("round_partitions_total"); maxLowWatermark() != before || now > advanced+2*roundTestPartitions {
-		t.Errorf("low watermark went from %v to %v during a rebalance; %v partitions had rounds", before, maxLowWatermark(), now-advanced)
+	if now := c.metricSum("round_partitions_total"); maxLowWatermark() != before ||
+		now > advanced+2*roundTestPartitions {
+		t.Errorf("low watermark went from %v to %v during a rebalance; %v partitions had rounds",
+			before, maxLowWatermark(), now-advanced)
 	}
 	aborted, err := joint.Abort()
 	if err != nil {

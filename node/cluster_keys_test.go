@@ -55,7 +55,9 @@ func TestKeyRotation(t *testing.T) {
 	put := func(at int, causalCtx []byte) ([]byte, error) { // no request ID: node clocks run ahead
 		ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
 		defer cancel()
-		resp, err := c.KV(at).Put(ctx, &pb.PutRequest{Key: item, Value: []byte("x"), Context: causalCtx, Options: &pb.WriteOptions{W: levelAll}})
+		resp, err := c.KV(at).Put(ctx, &pb.PutRequest{
+			Key: item, Value: []byte("x"), Context: causalCtx, Options: &pb.WriteOptions{W: levelAll},
+		})
 		return resp.GetContext(), err
 	}
 	first, err := put(0, nil)

@@ -132,7 +132,8 @@ func (c *cluster) checkLagReasons(at, stopped int) {
 			}
 		}
 		lag := nodes[c.Name(at)].GetLag()
-		return numLed > 0 && numLed < len(own.GetLags()) && int(lag.GetSetbackPartitions()) == numLed && strings.Contains(lag.GetSetback(), c.Name(stopped))
+		return numLed > 0 && numLed < len(own.GetLags()) && int(lag.GetSetbackPartitions()) == numLed &&
+			strings.Contains(lag.GetSetback(), c.Name(stopped))
 	})
 	c.Eventually("/readyz names the stopped node", func() bool {
 		code, body := c.getReadyz(at)

@@ -55,7 +55,9 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 	want := map[string][]string{}
 	for i := range 20 {
 		k := numberedName("k", i)
-		c.mustChange(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(k)}, Fence: 1000})
+		c.mustChange(i%5, &pb.ChangeRequest{
+			Bucket: "stock", Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(k)}, Fence: 1000,
+		})
 		want[k] = []string{k}
 	}
 	resent := &pb.ChangeRequest{Bucket: "stock", Key: key("k0000", ""), Action: &pb.ChangeRequest_Put{Put: []byte("resent")}}
@@ -67,7 +69,9 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 	ahead := causal.Ballot{Number: uint64(causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)), Actor: math.MaxUint64}
 	c.mustVote(owners[0], rejectedLocally, 9, register.Message[causal.State]{Kind: register.Prepare, Ballot: ahead})
 	_, err := c.Node(owners[0]).Change(t.Context(), coordinator.ChangeRequest{
-		Item: rejectedLocally, Group: 3, Change: coordinator.Change{Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")}},
+		Item: rejectedLocally, Group: 3, Change: coordinator.Change{
+			Write: causal.Write{RequestID: causal.RequestID(requestID()), Value: []byte("by two")},
+		},
 	})
 	must(t, err)
 	want["refused"] = []string{"by two"}
@@ -76,10 +80,11 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 	owners, others := c.Owners("stock", unfinished.Partition)
 	now := causal.NewHLC(time.Now().UnixMilli(), 0)
 	b := causal.Ballot{Number: uint64(now), Actor: 9}
-	c.mustVote(owners[1], unfinished, 9, register.Message[causal.State]{Kind: register.Accept, Ballot: b, Value: causal.State{Versions: []causal.Version{{
-		Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
-		Paxos: &causal.PaxosMeta{Ballot: b},
-	}}}})
+	c.mustVote(owners[1], unfinished, 9, register.Message[causal.State]{Kind: register.Accept,
+		Ballot: b, Value: causal.State{Versions: []causal.Version{{
+			Dot: causal.Dot{Actor: 9, HLC: now}, RequestID: causal.RequestID(requestID()), Value: []byte("finished"),
+			Paxos: &causal.PaxosMeta{Ballot: b},
+		}}}})
 	c.Eventually("a non-owner completes the proposal", func() bool {
 		got, err := c.Node(others[0]).ReadLinearizable(t.Context(), coordinator.GetRequest{Item: unfinished, Group: 3})
 		must(t, err)
@@ -90,7 +95,10 @@ func TestRestoreLinearizableBucket(t *testing.T) {
 	at := time.Now().Truncate(time.Second).Add(time.Second)
 	time.Sleep(time.Until(at) + 100*time.Millisecond)
 	for i := range 10 {
-		c.mustChange(i%5, &pb.ChangeRequest{Bucket: "stock", Key: key(numberedName("k", i), ""), Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000})
+		c.mustChange(i%5, &pb.ChangeRequest{
+			Bucket: "stock", Key: key(numberedName("k", i), ""),
+			Action: &pb.ChangeRequest_Delete{Delete: true}, Fence: 2000,
+		})
 	}
 	c.waitArchived(2)
 	for _, to := range []string{"noon", "again"} {

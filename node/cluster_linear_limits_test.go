@@ -20,8 +20,8 @@ func linearizablePut(bucket, k, value string) *pb.ChangeRequest {
 	return &pb.ChangeRequest{Bucket: bucket, Key: key(k, ""), Action: &pb.ChangeRequest_Put{Put: []byte(value)}, RequestId: requestID()}
 }
 
-// checkLinearizableRead checks an item of a linearizable bucket, read through node at. If want is empty, the
-// item must be absent.
+// checkLinearizableRead checks an item of a linearizable bucket, read through node at. If want is
+// empty, the item must be absent.
 func (c *cluster) checkLinearizableRead(at int, bucket, k string, want ...string) {
 	c.t.Helper()
 	got := valuesOf(c.get(at, &pb.GetRequest{Bucket: bucket, Key: key(k, "")}).GetVersions())
@@ -46,7 +46,9 @@ func TestLinearizableBucketLimits(t *testing.T) {
 	c.mustChange(0, linearizablePut("line", "k", "small"))
 	_, err := c.tryChange(1, linearizablePut("line", "k", string(bytes.Repeat([]byte("x"), maxBytes))))
 	wantReason(t, "an item that gets too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
-	_, err = c.tryPut(1, &pb.PutRequest{Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), maxBytes), RequestId: requestID()})
+	_, err = c.tryPut(1, &pb.PutRequest{
+		Bucket: "line", Key: key("k", ""), Value: bytes.Repeat([]byte("x"), maxBytes), RequestId: requestID(),
+	})
 	wantReason(t, "a put that makes it too large", err, pb.Reason_REASON_VALUE_TOO_LARGE)
 	c.checkLinearizableRead(2, "line", "k", "small")
 

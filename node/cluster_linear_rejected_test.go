@@ -36,7 +36,9 @@ func sleepUntilNextSecond() time.Time {
 
 // Neither a watch nor a restore shows a conditional write that was proposed and then rejected.
 func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createLinearizableBucket("b")
@@ -84,7 +86,9 @@ func TestRejectedWriteIsNotWatchedOrRestored(t *testing.T) {
 // A watch from the past shows each second's committed value of a linearizable item, not only the
 // current one.
 func TestWatchReplaysLinearizableHistory(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createLinearizableBucket("b")

@@ -37,7 +37,9 @@ func (c *counterWorkload) incrementAndVerify(when string) {
 	alive := c.runningNodes()
 	for i, k := range c.keys {
 		at := alive[(i+int(c.wantCount))%len(alive)]
-		got := c.mustChange(at, &pb.ChangeRequest{Bucket: "line", Key: key(k, ""), Action: &pb.ChangeRequest_Add{Add: 1}, RequestId: c.requestID()})
+		got := c.mustChange(at, &pb.ChangeRequest{
+			Bucket: "line", Key: key(k, ""), Action: &pb.ChangeRequest_Add{Add: 1}, RequestId: c.requestID(),
+		})
 		if got.GetNumber() != c.wantCount {
 			c.t.Errorf("%s: %s has %d by %s, want %d", when, k, got.GetNumber(), c.Name(at), c.wantCount)
 		}
@@ -77,7 +79,8 @@ func TestLinearizableBucketMaintenance(t *testing.T) {
 	c.incrementAndVerify("at first")
 
 	c.startSpareNodes(3, 4)
-	c.applyRingChanges(1, c.cluster.ringChange(pb.RingChange_KIND_ADD, 3), c.cluster.ringChange(pb.RingChange_KIND_ADD, 4))
+	c.applyRingChanges(1, c.cluster.ringChange(pb.RingChange_KIND_ADD, 3),
+		c.cluster.ringChange(pb.RingChange_KIND_ADD, 4))
 	c.incrementAndVerify("after two nodes have joined")
 	c.applyRingChanges(2, &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "line", N: 5})
 	c.incrementAndVerify("with five replicas")
@@ -92,13 +95,16 @@ func TestLinearizableBucketMaintenance(t *testing.T) {
 	c.Eventually("all replicas are equal", func() bool { return c.countDifferences(c.runningNodes()) == 0 })
 	c.incrementAndVerify("then")
 
-	c.applyRingChanges(2, c.cluster.ringChange(pb.RingChange_KIND_LEAVE, 0), &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "line", N: 3})
+	c.applyRingChanges(2, c.cluster.ringChange(pb.RingChange_KIND_LEAVE, 0),
+		&pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "line", N: 3})
 	<-c.Node(0).Done()
 	c.Stop(0)
 	c.incrementAndVerify("after a node has left")
 
 	for _, k := range c.keys {
-		c.mustChange(2, &pb.ChangeRequest{Bucket: "line", Key: key(k, ""), Action: &pb.ChangeRequest_Delete{Delete: true}})
+		c.mustChange(2, &pb.ChangeRequest{
+			Bucket: "line", Key: key(k, ""), Action: &pb.ChangeRequest_Delete{Delete: true},
+		})
 	}
 	c.clockOffset = 10 * time.Minute
 	for i := 1; i < 5; i++ {

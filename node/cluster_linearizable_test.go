@@ -85,7 +85,9 @@ func TestLinearizableWrites(t *testing.T) {
 }
 
 // incrementWithRetry increments an item, retrying on successive nodes until the outcome is known.
-func (c *cluster) incrementWithRetry(item causal.ItemKey, id causal.RequestID, at int) (coordinator.ChangeResult, error) {
+func (c *cluster) incrementWithRetry(
+	item causal.ItemKey, id causal.RequestID, at int,
+) (coordinator.ChangeResult, error) {
 	var lastErr error
 	for attempt := range 100 {
 		if n := c.Node((at + attempt) % 3); n != nil {

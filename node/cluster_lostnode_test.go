@@ -25,8 +25,10 @@ func TestRemoveLostNode(t *testing.T) {
 		"no loss": {buckets: []*pb.Bucket{
 			{Name: "pairs", N: 2}, {Name: "linear", N: 2, Conflict: linear}, {Name: "read-all", N: 3, R: levelAll},
 		}},
-		"reads at one":  {[]*pb.Bucket{{Name: "pairs", N: 2, R: levelOne, W: levelAll}}, "starling cluster skip n4"},
-		"writes at one": {[]*pb.Bucket{{Name: "pairs", N: 2, R: levelAll, W: levelOne}}, "starling cluster skip n4 --accept-loss"},
+		"reads at one": {[]*pb.Bucket{{Name: "pairs", N: 2, R: levelOne, W: levelAll}}, "starling cluster skip n4"},
+		"writes at one": {
+			[]*pb.Bucket{{Name: "pairs", N: 2, R: levelAll, W: levelOne}}, "starling cluster skip n4 --accept-loss",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: withFewPartitions})

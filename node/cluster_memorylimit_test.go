@@ -101,7 +101,9 @@ func TestMemoryLimitCoversAllLargeRequests(t *testing.T) {
 // other.
 func TestMemoryLimitBoundsWaitingRequests(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: withLongSlowReplicaWait})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 2, MemoryLimit: tinyMemoryLimit, Configure: withLongSlowReplicaWait,
+	})
 	bucket := &pb.Bucket{Name: "single", N: 1}
 	if _, err := c.Admin(0).CreateBucket(t.Context(), &pb.CreateBucketRequest{Bucket: bucket}); err != nil {
 		t.Fatal(err)

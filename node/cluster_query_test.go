@@ -178,7 +178,9 @@ func (c *cluster) checkScan(rng *rand.Rand, oracle map[string]map[string]string)
 	}
 }
 
-func (c *cluster) runPartialScan(rng *rand.Rand, req *pb.ScanRequest, got map[string]map[string]string, progress *float64) (done bool) {
+func (c *cluster) runPartialScan(
+	rng *rand.Rand, req *pb.ScanRequest, got map[string]map[string]string, progress *float64,
+) (done bool) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()

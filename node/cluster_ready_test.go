@@ -23,7 +23,9 @@ func TestForwardToAStartingNode(t *testing.T) {
 		k.PartitionKey = append(k.GetPartitionKey(), 'a')
 	}
 	c.SetClockOffset(skewedNode, time.Hour) // alive but not ready, so the starting owner waits for it
-	c.Eventually(c.Name(skewedNode)+" finds its clock off", func() bool { return strings.Contains(c.reasonNotReady(skewedNode), "its clock differs by") })
+	c.Eventually(c.Name(skewedNode)+" finds its clock off", func() bool {
+		return strings.Contains(c.reasonNotReady(skewedNode), "its clock differs by")
+	})
 	for range 10 { // on a busy machine the rejection may miss the deadline
 		c.Stop(owner)
 		c.Start(owner)

@@ -81,7 +81,9 @@ func TestSkipDeadNodeDuringRebuild(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{})
 	put := func(value string) {
 		for i := range 40 {
-			c.put(i%3, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll}})
+			c.put(i%3, &pb.PutRequest{
+				Key: key(fmt.Sprint("item-", i), ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll},
+			})
 		}
 	}
 	put("old")
@@ -144,7 +146,9 @@ func TestRecoverFromMajorityLoss(t *testing.T) {
 	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{})
 	for i := range 100 {
-		c.put(i%5, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%5, &pb.PutRequest{
+			Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
 	kept := 0
 	for i := range 100 {
@@ -192,14 +196,19 @@ func TestRecoverFromMajorityLoss(t *testing.T) {
 		t.Helper()
 		found := 0
 		for i := range 100 {
-			found += len(c.get(i%2, &pb.GetRequest{Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelQuorum}}).GetVersions())
+			found += len(c.get(i%2, &pb.GetRequest{
+				Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelQuorum},
+			}).GetVersions())
 		}
 		if found != kept {
 			t.Errorf("%d items are there, want the %d of which a survivor had a copy", found, kept)
 		}
 	}
 	check()
-	c.put(0, &pb.PutRequest{Key: key("new", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
+	c.put(0, &pb.PutRequest{
+		Key: key("new", ""), Value: []byte("v"),
+		Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+	})
 	c.Start(2)
 	c.Eventually("the returning node is rejected", func() bool {
 		st, err := c.Status(2)

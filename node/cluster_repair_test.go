@@ -43,7 +43,9 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	keys := make([]*pb.ItemKey, items)
 	for i := range keys {
 		keys[i] = key(fmt.Sprint("item-", i), "")
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: keys[i], Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%c.Size(), &pb.PutRequest{
+			Bucket: "default", Key: keys[i], Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
 	if got := c.get(0, &pb.GetRequest{Bucket: "default", Key: keys[0]}); len(got.GetVersions()) != 1 {
 		t.Fatal("nothing was written")
@@ -69,7 +71,8 @@ func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 				continue
 			}
 			lost = append(lost, copied{i, storageKeyOf(k)})
-			if err := s.FaultInjector().InjectLoss(context.Background(), storageKeyOf(k), i == 3 && j%8 == 3); err != nil {
+			if err := s.FaultInjector().InjectLoss(context.Background(),
+				storageKeyOf(k), i == 3 && j%8 == 3); err != nil {
 				t.Fatal(err)
 			}
 		}

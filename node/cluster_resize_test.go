@@ -98,7 +98,9 @@ func TestResizeBucket(t *testing.T) {
 		k := key(fmt.Sprint("item-", i), "")
 		keys = append(keys, k)
 		for _, bucket := range []string{"carts", "other"} {
-			c.put(i%5, &pb.PutRequest{Bucket: bucket, Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+			c.put(i%5, &pb.PutRequest{
+				Bucket: bucket, Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+			})
 		}
 	}
 	ctx, stop := context.WithCancel(context.Background())
@@ -117,7 +119,9 @@ func TestResizeBucket(t *testing.T) {
 	check := func(n int) {
 		t.Helper()
 		for i := range c.Size() {
-			c.Eventually(fmt.Sprintf("%s has %d replicas at %s", carts.GetName(), n, c.Name(i)), func() bool { return c.lookUpBucket(i, "carts").GetN() == uint32(n) })
+			c.Eventually(fmt.Sprintf("%s has %d replicas at %s", carts.GetName(), n, c.Name(i)), func() bool {
+				return c.lookUpBucket(i, "carts").GetN() == uint32(n)
+			})
 		}
 		c.waitBucketOnlyOnOwners(carts, n, keys)
 		c.waitBucketOnlyOnOwners(other, 3, keys)
@@ -125,8 +129,10 @@ func TestResizeBucket(t *testing.T) {
 			c.checkValues(i%5, "carts", k, fmt.Sprint(i))
 		}
 	}
-	wantReason(t, "more replicas than nodes", c.tryApplyRingChange(replicationChange("carts", 6)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "an unknown bucket", c.stageRingChanges(0, replicationChange("none", 2)), pb.Reason_REASON_UNKNOWN_BUCKET)
+	wantReason(t, "more replicas than nodes", c.tryApplyRingChange(replicationChange("carts", 6)),
+		pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "an unknown bucket", c.stageRingChanges(0, replicationChange("none", 2)),
+		pb.Reason_REASON_UNKNOWN_BUCKET)
 	for _, n := range []int{5, 2} {
 		c.applyRingChanges(n%5, replicationChange("carts", uint32(n)))
 		check(n)
@@ -149,7 +155,9 @@ func TestResizeByDatacenter(t *testing.T) {
 	for i := range 30 {
 		k := key(fmt.Sprint("item-", i), "")
 		keys = append(keys, k)
-		c.put(i%6, &pb.PutRequest{Bucket: "carts", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%6, &pb.PutRequest{
+			Bucket: "carts", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
 	ctx, stop := context.WithCancel(context.Background())
 	var counters sync.WaitGroup
@@ -173,7 +181,8 @@ func TestResizeByDatacenter(t *testing.T) {
 		return change
 	}
 	wantReason(t, "more than there are nodes", c.tryApplyRingChange(changeFor(5, 4, 1)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "N differs from the sum over datacenters", c.tryApplyRingChange(changeFor(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "N differs from the sum over datacenters",
+		c.tryApplyRingChange(changeFor(4, 3, 2)), pb.Reason_REASON_RING_CHANGE)
 	for _, want := range []struct{ eu, us int }{{3, 2}, {0, 3}, {}} {
 		n, change := want.eu+want.us, changeFor(0, uint32(want.eu), uint32(want.us))
 		if n == 0 {
@@ -209,7 +218,9 @@ func TestResizeKeepsWatermarks(t *testing.T) {
 	for i := range 40 {
 		c.put(i%c.Size(), &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x")})
 	}
-	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundTestPartitions })
+	c.Eventually("GC thresholds are set", func() bool {
+		return c.metricSum("round_partitions_total") >= 4*roundTestPartitions
+	})
 	before := make([][]storage.Watermarks, c.Size())
 	numMarks := 0
 	for i := range before {
@@ -227,7 +238,8 @@ func TestResizeKeepsWatermarks(t *testing.T) {
 	for i, nodeMarks := range before { // no watermark round starts this soon after a rebalance
 		for _, marks := range nodeMarks {
 			first, _ := e.PartitionRange(marks.Partition)
-			if now := c.Node(i).Store().WatermarksFor(group, uint64(first)); now.LowWatermark < marks.LowWatermark || now.GCThreshold < marks.GCThreshold || now.Rebuilding {
+			if now := c.Node(i).Store().WatermarksFor(group, uint64(first)); now.LowWatermark < marks.LowWatermark ||
+				now.GCThreshold < marks.GCThreshold || now.Rebuilding {
 				t.Errorf("%s has watermarks %+v, had %+v", c.Name(i), now, marks)
 			}
 		}
@@ -269,7 +281,8 @@ func testResizeWhileRebuilding(t *testing.T) {
 	for p := range begun.Partitions() {
 		group := begun.Column(id, 3)
 		first, _ := begun.PartitionRange(p)
-		if marks := n.Store().WatermarksFor(group, uint64(first)); begun.IsOwner(p, group, n.ID()) && !marks.Rebuilding {
+		if marks := n.Store().WatermarksFor(group, uint64(first)); begun.IsOwner(p, group, n.ID()) &&
+			!marks.Rebuilding {
 			t.Fatalf("partition %d is not excluded from quorums: %+v", p, marks)
 		}
 	}

@@ -24,7 +24,8 @@ import (
 // includes any labels.
 func (c *cluster) metricValue(i int, name string) float64 {
 	c.t.Helper()
-	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).FindStringSubmatch(c.fetchMetrics(i))
+	found := regexp.MustCompile(`(?m)^starling_` + regexp.QuoteMeta(name) + ` ([0-9.e+]+)$`).
+		FindStringSubmatch(c.fetchMetrics(i))
 	if found == nil {
 		c.t.Fatalf("%s has no metric %s", c.Name(i), name)
 	}
@@ -86,7 +87,8 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 		t.Errorf("only %d partitions have a low watermark on disk", len(stored))
 	}
 	for p, marks := range stored {
-		if age := time.Since(marks.LowWatermark.Time()); marks.Rebuilding || marks.GCThreshold > marks.LowWatermark || age < 0 || age > time.Minute {
+		if age := time.Since(marks.LowWatermark.Time()); marks.Rebuilding ||
+			marks.GCThreshold > marks.LowWatermark || age < 0 || age > time.Minute {
 			t.Errorf("partition %d: %+v, %v old", p, marks, age)
 		}
 	}
@@ -108,7 +110,9 @@ func TestRoundsAdvanceLowWatermarks(t *testing.T) {
 		t.Errorf("the watermarks of %v partitions advanced without n5", now-advanced)
 	}
 	c.startAndWaitReady(4)
-	c.Eventually("low watermarks advance again", func() bool { return c.metricSum("round_partitions_total") >= advanced+roundTestPartitions })
+	c.Eventually("low watermarks advance again", func() bool {
+		return c.metricSum("round_partitions_total") >= advanced+roundTestPartitions
+	})
 }
 
 // A node refuses to close a timestamp from before it learned the current ring. Until then it
@@ -152,9 +156,14 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Configure: withFrequentWatermarkRounds})
 	const items = 60
 	for i := range items {
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%c.Size(), &pb.PutRequest{
+			Bucket: "default", Key: key(fmt.Sprint("item-", i), ""),
+			Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
-	c.Eventually("GC thresholds are set", func() bool { return c.metricSum("round_partitions_total") >= 4*roundTestPartitions })
+	c.Eventually("GC thresholds are set", func() bool {
+		return c.metricSum("round_partitions_total") >= 4*roundTestPartitions
+	})
 	c.crashAndWaitDead(1)
 	s := c.Storage(1)
 	var stale []storage.Watermarks
@@ -193,7 +202,9 @@ func TestStaleCopyIsRebuilt(t *testing.T) {
 	}
 	c.startAndWaitReady(1)
 	for i := range items {
-		got := c.get(1, &pb.GetRequest{Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelOne}})
+		got := c.get(1, &pb.GetRequest{
+			Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Options: &pb.ReadOptions{R: levelOne},
+		})
 		if len(got.GetVersions()) != 1 {
 			t.Errorf("item %d has %d versions", i, len(got.GetVersions()))
 		}
@@ -243,7 +254,8 @@ func TestIdleWatermarkRoundTraffic(t *testing.T) {
 	}})
 	for i := range 1000 {
 		c.put(i%c.Size(), &pb.PutRequest{
-			Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x"), Options: &pb.WriteOptions{W: levelAll},
+			Bucket: "default", Key: key(fmt.Sprint("item-", i), ""), Value: []byte("x"),
+			Options: &pb.WriteOptions{W: levelAll},
 		})
 	}
 	rounds := func(n float64, since float64) {

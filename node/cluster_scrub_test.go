@@ -84,7 +84,9 @@ func TestScrubRepairs(t *testing.T) {
 	var keys []*pb.ItemKey
 	for i := range 60 {
 		k := key(fmt.Sprint("item-", i), "")
-		c.put(0, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte(valueOf(k)), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(0, &pb.PutRequest{
+			Bucket: "default", Key: k, Value: []byte(valueOf(k)), Options: &pb.WriteOptions{W: levelAll},
+		})
 		if owners, _ := c.Owners("default", k.GetPartitionKey()); slices.Contains(owners, 1) {
 			keys = append(keys, k)
 		}
@@ -120,7 +122,9 @@ func TestScrubRepairs(t *testing.T) {
 	}
 	c.SetClockOffset(1, -time.Hour)
 	scrubbed = c.scrubMetric(1, "records_total")
-	c.Eventually("scrubbing continues after the clock is set back", func() bool { return c.scrubMetric(1, "records_total") > scrubbed+2*len(keys) })
+	c.Eventually("scrubbing continues after the clock is set back", func() bool {
+		return c.scrubMetric(1, "records_total") > scrubbed+2*len(keys)
+	})
 }
 
 // While another owner is down, a corrupt item is excluded from quorums but still stores writes
@@ -153,7 +157,9 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 	checkNoQuorum := func() {
 		t.Helper()
 		for _, at := range []int{corrupt, third} {
-			got, err := c.tryGet(at, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: levelQuorum, Mode: strict}})
+			got, err := c.tryGet(at, &pb.GetRequest{
+				Bucket: "default", Key: k, Options: &pb.ReadOptions{R: levelQuorum, Mode: strict},
+			})
 			if err == nil {
 				t.Errorf("a quorum read counted the corrupt replica: %q", valuesOf(got.GetVersions()))
 			}
@@ -162,15 +168,22 @@ func TestCorruptionWhileOwnerIsDown(t *testing.T) {
 	checkNoQuorum()
 	c.Eventually("the item awaits repair", func() bool { return c.scrubMetric(corrupt, "waiting") == 1 })
 	checkNoQuorum()
-	c.put(corrupt, &pb.PutRequest{Bucket: "default", Key: k, Value: []byte("second"), Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: strict}})
+	c.put(corrupt, &pb.PutRequest{
+		Bucket: "default", Key: k, Value: []byte("second"),
+		Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: strict},
+	})
 	checkNoQuorum()
-	got := c.get(corrupt, &pb.GetRequest{Bucket: "default", Key: k, Options: &pb.ReadOptions{R: levelOne, Mode: strict}})
+	got := c.get(corrupt, &pb.GetRequest{
+		Bucket: "default", Key: k, Options: &pb.ReadOptions{R: levelOne, Mode: strict},
+	})
 	if !slices.Equal(valuesOf(got.GetVersions()), []string{"second"}) {
 		t.Errorf("the intact replica returned %q", valuesOf(got.GetVersions()))
 	}
 	c.Crash(corrupt)
 	c.startAndWaitReady(corrupt)
-	c.Eventually("the item awaits repair after a restart", func() bool { return c.scrubMetric(corrupt, "waiting") == 1 })
+	c.Eventually("the item awaits repair after a restart", func() bool {
+		return c.scrubMetric(corrupt, "waiting") == 1
+	})
 	checkNoQuorum()
 	c.startAndWaitReady(downOwner)
 	c.Eventually("the item is repaired", func() bool {

@@ -148,7 +148,8 @@ func testSessionCalls(c *cluster) {
 		c.t.Errorf("%v", put)
 	}
 	s.send(getCall(8, "calls", levelAll))
-	if got := s.expectReply(8, reasonOK).GetGet(); len(got.GetVersions()) != 1 || string(got.GetVersions()[0].GetValue()) != "v" {
+	if got := s.expectReply(8, reasonOK).GetGet(); len(got.GetVersions()) != 1 ||
+		string(got.GetVersions()[0].GetValue()) != "v" {
 		c.t.Errorf("%v", got)
 	}
 	s.send(deleteCall(9, "calls"))
@@ -218,7 +219,9 @@ func testSessionErrorsMatchUnary(c *cluster) {
 	for id, call := range []*pb.SessionRequest{
 		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "none", Key: key("k", "")}}},
 		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "default"}}},
-		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{Bucket: "default", Key: key("k", ""), Options: &pb.ReadOptions{R: consistencyReplicas(9)}}}},
+		{Body: &pb.SessionRequest_Get{Get: &pb.GetRequest{
+			Bucket: "default", Key: key("k", ""), Options: &pb.ReadOptions{R: consistencyReplicas(9)},
+		}}},
 		{Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Bucket: "default", Key: key("k", ""), Context: []byte("no context")}}},
 		{Body: &pb.SessionRequest_Delete{Delete: &pb.DeleteRequest{Bucket: "default", Key: key("k", ""), RequestId: []byte("short")}}},
 	} {
@@ -233,7 +236,8 @@ func testSessionErrorsMatchUnary(c *cluster) {
 			_, err = c.KV(1).Delete(ctx, body.Delete)
 		}
 		s.send(call)
-		if got := s.nextReply(); got.GetId() != uint64(id) || !proto.Equal(got.GetError(), status.Convert(err).Proto()) || reasonOf(err) == "" {
+		if got := s.nextReply(); got.GetId() != uint64(id) ||
+			!proto.Equal(got.GetError(), status.Convert(err).Proto()) || reasonOf(err) == "" {
 			c.t.Errorf("session reply %v, unary error %v", got, err)
 		}
 	}
@@ -349,7 +353,9 @@ func testSessionLargeValues(c *cluster) {
 func testSessionSlowReader(c *cluster) {
 	long.Test(c.t)
 	value := strings.Repeat("x", 256<<10)
-	c.put(0, &pb.PutRequest{Bucket: "default", Key: key("slow", ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll}})
+	c.put(0, &pb.PutRequest{
+		Bucket: "default", Key: key("slow", ""), Value: []byte(value), Options: &pb.WriteOptions{W: levelAll},
+	})
 	s := c.openSession(0)
 	sent := make(chan error, 1)
 	const frames, calls = 8, 50 // 100 MiB of replies

@@ -112,7 +112,10 @@ func testPutContext(c *cluster) {
 		c.t.Fatalf("a first put: %v", first)
 	}
 	// Write to all owners, because any of them may coordinate the third put.
-	second := c.put(1, &pb.PutRequest{Key: k, Value: []byte("2"), Context: first.GetContext(), Options: &pb.WriteOptions{W: levelAll, Mode: pb.QuorumMode_QUORUM_MODE_STRICT}})
+	second := c.put(1, &pb.PutRequest{
+		Key: k, Value: []byte("2"), Context: first.GetContext(),
+		Options: &pb.WriteOptions{W: levelAll, Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
+	})
 	if second.GetVersions() != 1 || len(second.GetContext()) == 0 {
 		c.t.Fatalf("a put with a context: %v", second)
 	}

@@ -41,7 +41,8 @@ func TestSlowRequestLog(t *testing.T) {
 		t.Error("a slow read returned a trace that the client did not request")
 	}
 	checkLogged(at, "get", func(r *pb.SlowRequest) bool {
-		return r.GetOp() == "get" && r.GetBucket() == "default" && r.GetOutcome() == "ok" && r.GetToken() != 0 && len(r.GetExplain().GetReplicas()) == 3 && strings.HasPrefix(r.GetWaitedFor(), c.Name(slowPeer)+" (")
+		return r.GetOp() == "get" && r.GetBucket() == "default" && r.GetOutcome() == "ok" && r.GetToken() != 0 &&
+			len(r.GetExplain().GetReplicas()) == 3 && strings.HasPrefix(r.GetWaitedFor(), c.Name(slowPeer)+" (")
 	})
 	for _, from := range owners {
 		for _, to := range owners {
@@ -55,9 +56,10 @@ func TestSlowRequestLog(t *testing.T) {
 	checkLogged(other, "put that is forwarded", func(r *pb.SlowRequest) bool {
 		return r.GetOp() == "put" && r.GetForwardedTo() != "" && strings.Contains(r.GetWaitedFor(), "(forwarded)") && r.GetToken() != 0
 	})
-	checkLogged(c.Index(c.lastSlowRequest(other).GetForwardedTo()), "put that another node forwarded", func(r *pb.SlowRequest) bool {
-		return r.GetOp() == "put" && r.GetForwarded() && r.GetExplain() != nil
-	})
+	checkLogged(c.Index(c.lastSlowRequest(other).GetForwardedTo()),
+		"put that another node forwarded", func(r *pb.SlowRequest) bool {
+			return r.GetOp() == "put" && r.GetForwarded() && r.GetExplain() != nil
+		})
 	c.Heal()
 
 	release := c.Node(at).ExhaustMemoryQuota(t)

@@ -69,7 +69,10 @@ func TestRepairIsATask(t *testing.T) {
 	const items = 10
 	for _, b := range buckets {
 		for i := range items {
-			c.put(0, &pb.PutRequest{Bucket: b, Key: key(fmt.Sprint("item-", i), ""), Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll}})
+			c.put(0, &pb.PutRequest{
+				Bucket: b, Key: key(fmt.Sprint("item-", i), ""),
+				Value: []byte("v"), Options: &pb.WriteOptions{W: levelAll},
+			})
 		}
 	}
 	ids := []uint64{c.lookUpBucket(0, "default").GetId(), c.lookUpBucket(0, "other").GetId()}

@@ -136,7 +136,9 @@ func TestTopologyChanges(t *testing.T) {
 	id := c.lookUpBucket(0, "default").GetId()
 	for i := range 200 {
 		k := key(fmt.Sprint("item-", i), "")
-		c.put(i%3, &pb.PutRequest{Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%3, &pb.PutRequest{
+			Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 		keys = append(keys, storage.Key{Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey()})
 	}
 	check := func() {
@@ -160,9 +162,12 @@ func TestTopologyChanges(t *testing.T) {
 	c.Crash(1)
 	c.Wipe(1)
 	c.Eventually("n2 is dead", func() bool { return c.Liveness(1, 0) == pb.Liveness_LIVENESS_DEAD })
-	wantReason(t, "a leave of a dead node", c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 1)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "a removal of a live node", c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 2)), pb.Reason_REASON_RING_CHANGE)
-	wantReason(t, "an unknown node", c.stageRingChanges(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: "n9"}), pb.Reason_REASON_UNKNOWN_NODE)
+	wantReason(t, "a leave of a dead node", c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_LEAVE, 1)),
+		pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "a removal of a live node", c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REMOVE, 2)),
+		pb.Reason_REASON_RING_CHANGE)
+	wantReason(t, "an unknown node", c.stageRingChanges(0, &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: "n9"}),
+		pb.Reason_REASON_UNKNOWN_NODE)
 	lost := c.ID(1)
 	if err := c.stageRingChanges(0, c.ringChange(pb.RingChange_KIND_REPLACE, 1)); err != nil {
 		t.Fatal(err)
@@ -181,7 +186,8 @@ func TestTopologyChanges(t *testing.T) {
 	c.waitItemsOnlyOnOwners(keys)
 	check()
 
-	shrunk := c.applyRingChanges(2, c.ringChange(pb.RingChange_KIND_LEAVE, 0), c.ringChange(pb.RingChange_KIND_LEAVE, 3))
+	shrunk := c.applyRingChanges(2, c.ringChange(pb.RingChange_KIND_LEAVE, 0),
+		c.ringChange(pb.RingChange_KIND_LEAVE, 3))
 	if n := len(shrunk.Base.Members()); n != 3 {
 		t.Fatalf("%d members after two have left", n)
 	}
@@ -260,7 +266,9 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 		return true
 	})
 	for i := range 100 {
-		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%4, &pb.PutRequest{
+			Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
 	if c.pendingHints(0) == 0 {
 		t.Fatal("no node holds hints for n5")

@@ -52,7 +52,8 @@ func TestTraces(t *testing.T) {
 		want []string // expected span names
 	}{
 		{"put", unaryPut(owners[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
-		{"put that is forwarded", unaryPut(others[0]), []string{"put default", "coordinate", "write " + c.Name(owners[0])}},
+		{"put that is forwarded", unaryPut(others[0]),
+			[]string{"put default", "coordinate", "write " + c.Name(owners[0])}},
 		{"get in a session", inSession, []string{"get default", "coordinate"}},
 	} {
 		id := [16]byte{15: byte(i + 1)}

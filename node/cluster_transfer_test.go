@@ -118,7 +118,9 @@ func TestRebalanceStreamsAndDropsRanges(t *testing.T) {
 	id := c.lookUpBucket(0, "default").GetId()
 	for i := range 300 {
 		k := key(fmt.Sprint("item-", i), "")
-		c.put(i%c.Size(), &pb.PutRequest{Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%c.Size(), &pb.PutRequest{
+			Bucket: "default", Key: k, Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 		keys = append(keys, storage.Key{
 			Bucket: id, Token: uint64(ring.TokenOf(id, k.GetPartitionKey())), Partition: k.GetPartitionKey(), Sort: k.GetSortKey(),
 		})

@@ -280,7 +280,9 @@ func TestUndoRacesWithAWrite(t *testing.T) {
 					}
 				}
 			}
-			checkMapsEqual(t, "contents", got, map[string][]string{"updated": want.updated, "deleted": want.updated, "created": want.created})
+			checkMapsEqual(t, "contents", got, map[string][]string{
+				"updated": want.updated, "deleted": want.updated, "created": want.created,
+			})
 		})
 	}
 }
@@ -352,11 +354,13 @@ func TestUndoReportsFailures(t *testing.T) {
 	})
 	id, err := c.startUndo(0, r)
 	must(t, err)
-	if got := c.waitForUndo(id, client.TaskFailed); got["fine"] != "created reverted" || !strings.HasPrefix(got["stuck"], "created failed") {
+	if got := c.waitForUndo(id, client.TaskFailed); got["fine"] != "created reverted" ||
+		!strings.HasPrefix(got["stuck"], "created failed") {
 		t.Errorf("the report is %q", got)
 	}
 	c.Stop(3) // a majority is enough
-	checkMapsEqual(t, "second run", c.runUndo(1, r), map[string]string{"fine": "created already-reverted", "stuck": "created reverted"})
+	checkMapsEqual(t, "second run", c.runUndo(1, r),
+		map[string]string{"fine": "created already-reverted", "stuck": "created reverted"})
 }
 
 // TestUndoKeepsExpiration checks that reverted values keep their original expiration times.
@@ -384,7 +388,8 @@ func TestUndoKeepsExpiration(t *testing.T) {
 			if got := c.runUndo(0, r); len(got) != 4 {
 				t.Errorf("the report is %q", got)
 			}
-			checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"deleted": {"old"}, "touched": {"old"}, "forever": {"old"}})
+			checkMapsEqual(t, "contents", c.sortedContents(),
+				map[string][]string{"deleted": {"old"}, "touched": {"old"}, "forever": {"old"}})
 			if off := c.versions("deleted")[0].GetExpiresAtMs() - expires; off < -2 || off > 2500 {
 				t.Errorf("the deleted value expires %d ms later than before", off)
 			}
@@ -454,7 +459,8 @@ func TestUndoSeesPurgedDeletes(t *testing.T) {
 		resp := c.get(0, &pb.GetRequest{Bucket: "b", Key: key("closed", ""), Options: &pb.ReadOptions{R: levelAll}})
 		return len(resp.GetContext()) == 0
 	})
-	checkMapsEqual(t, "report", c.runUndo(0, r), map[string]string{"closed": "deleted skipped written-since", "lost": "deleted reverted"})
+	checkMapsEqual(t, "report", c.runUndo(0, r),
+		map[string]string{"closed": "deleted skipped written-since", "lost": "deleted reverted"})
 	checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}})
 }
 
@@ -480,17 +486,20 @@ func TestUndoWindowEndIsExact(t *testing.T) {
 			time.Sleep(time.Until(r.To))
 			c.set("updated", "good")
 			c.set("repaired", "good")
-			checkMapsEqual(t, "report", c.runUndo(0, r), map[string]string{"lost": "deleted reverted", "repaired": "updated skipped written-since"})
-			checkMapsEqual(t, "contents", c.sortedContents(), map[string][]string{"lost": {"old"}, "updated": {"good"}, "repaired": {"good"}})
+			checkMapsEqual(t, "report", c.runUndo(0, r),
+				map[string]string{"lost": "deleted reverted", "repaired": "updated skipped written-since"})
+			checkMapsEqual(t, "contents", c.sortedContents(),
+				map[string][]string{"lost": {"old"}, "updated": {"good"}, "repaired": {"good"}})
 		})
 	}
 }
 
 // TestUndoSurvivesDamagedFullBackups checks that an undo falls back to the log.
 func TestUndoSurvivesDamagedFullBackups(t *testing.T) {
-	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS, withFrequentWatermarkRounds, func(_ int, cfg *config.Config) {
-		cfg.BaseInterval = 2 * time.Second
-	})
+	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS,
+		withFrequentWatermarkRounds, func(_ int, cfg *config.Config) {
+			cfg.BaseInterval = 2 * time.Second
+		})
 	random := rand.NewChaCha8([32]byte{})
 	for i := range 40 {
 		value := make([]byte, 10_000)
@@ -532,7 +541,8 @@ func TestUndoRejectsInvalidRequests(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	checkRejected := func(r client.UndoRequest, reason pb.Reason, text string) {
 		t.Helper()
-		if _, err := c.startUndo(0, r); reasonOf(err) != rpcerr.ReasonName(reason) || !strings.Contains(err.Error(), text) {
+		if _, err := c.startUndo(0, r); reasonOf(err) != rpcerr.ReasonName(reason) ||
+			!strings.Contains(err.Error(), text) {
 			t.Errorf("got %v, want %v with %q", err, reason, text)
 		}
 	}

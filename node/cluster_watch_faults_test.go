@@ -42,7 +42,9 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 		"one broken link": func(c *cluster) { c.CutLinkBothWays(1, 2) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+			c := newParallelCluster(t, testcluster.Options{
+				Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+			})
 			c.setArchiving(true)
 			c.waitArchived(2)
 			start := time.Now()
@@ -73,7 +75,9 @@ func TestWatchOnAPartitionedNode(t *testing.T) {
 // node, the watch ends before any checkpoint passes the member's new writes.
 func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.Crash(2)
@@ -111,7 +115,9 @@ func TestWatchWhenAMemberRestartsBehindABrokenLink(t *testing.T) {
 // After a bucket is dropped and recreated, a watch can resume from a checkpoint of the new bucket
 // but not from one of the old bucket.
 func TestWatchOfARecreatedBucket(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	beforeAll := c.waitArchived(0).Add(time.Second)
 	c.waitArchived(0)
@@ -173,7 +179,9 @@ func TestScanOfADroppedBucket(t *testing.T) {
 // The spool of a node whose disk was rolled back lacks its later writes, so a watch reads them from
 // the archive.
 func TestWatchAfterADiskRollback(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.Stop(1)
@@ -181,7 +189,9 @@ func TestWatchAfterADiskRollback(t *testing.T) {
 	c.startAndWaitReady(1)
 	c.waitArchived(0) // the first log segments after a restart contain the writes of all nodes
 	start := sleepUntilNextSecond()
-	c.put(1, &pb.PutRequest{Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: consistencyReplicas(3)}})
+	c.put(1, &pb.PutRequest{
+		Key: key("k", ""), Value: []byte("v"), Options: &pb.WriteOptions{W: consistencyReplicas(3)},
+	})
 	c.waitArchived(0)
 	c.Stop(1)
 	rollBackDisk()

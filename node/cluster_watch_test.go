@@ -34,7 +34,10 @@ type watchRecorder struct {
 func (c *cluster) startWatch(cl *client.Client, bucket string, o client.WatchOptions) *watchRecorder {
 	c.t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	w := &watchRecorder{c: c, cancel: cancel, done: make(chan struct{}), latestEvents: map[string]client.Event{}, seenValues: map[string]bool{}}
+	w := &watchRecorder{
+		c: c, cancel: cancel, done: make(chan struct{}), latestEvents: map[string]client.Event{},
+		seenValues: map[string]bool{},
+	}
 	go func() {
 		defer close(w.done)
 		for changes, err := range cl.Watch(ctx, bucket, o, client.Timeout(callTimeout)) {
@@ -186,7 +189,9 @@ func TestWatchMissesNothing(t *testing.T) {
 // log, are read from the archive.
 func TestWatchWhenANodeLeaves(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 4, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	c.waitArchived(0) // initially each node also archives writes that other nodes coordinated
 	cl := c.Client()
@@ -215,11 +220,14 @@ func TestWatchWhenANodeLeaves(t *testing.T) {
 // TestWatchFromTheBeginning builds a copy of a bucket from a watch: first the existing items, then
 // updates, deletes and expirations.
 func TestWatchFromTheBeginning(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 3, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	cl := c.Client()
 	set := func(key, value string, opts ...client.CallOption) {
 		t.Helper()
-		_, err := cl.Set(t.Context(), "", client.NewKey(key, ""), []byte(value), append(opts, client.Timeout(callTimeout))...)
+		_, err := cl.Set(t.Context(), "", client.NewKey(key, ""), []byte(value),
+			append(opts, client.Timeout(callTimeout))...)
 		must(t, err)
 	}
 	want := map[string]string{}
@@ -294,7 +302,9 @@ func TestWatchOfALargeItem(t *testing.T) {
 }
 
 func TestWatchRejectsInvalidRequests(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	cl := c.Client()
 	for what, o := range map[string]struct {
@@ -321,7 +331,9 @@ func TestWatchRejectsInvalidRequests(t *testing.T) {
 // TestWatchOfARestoredBucket checks that a watch cannot resume from before a restore, because
 // restored items produce no events.
 func TestWatchOfARestoredBucket(t *testing.T) {
-	c := newParallelCluster(t, testcluster.Options{Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t))})
+	c := newParallelCluster(t, testcluster.Options{
+		Nodes: 1, Configure: withLongRequestTimeout(newArchiveConfigurer(t)),
+	})
 	c.setArchiving(true)
 	c.waitArchived(0)
 	c.createBucket(&pb.Bucket{Name: "from"})

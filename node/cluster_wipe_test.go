@@ -71,7 +71,9 @@ func TestWipeAndRejoin(t *testing.T) {
 	c.startSpareNodes(3)
 	c.applyRingChanges(0, c.ringChange(pb.RingChange_KIND_ADD, 3))
 	for i := range 50 {
-		c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+		c.put(i%4, &pb.PutRequest{
+			Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+		})
 	}
 	c.Crash(3)
 	c.startAndCheckNotWiped(3, "a member that was dead")
@@ -136,7 +138,10 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 			}
 			crashAndWait(4)
 			for i := range 200 {
-				c.put(i%4, &pb.PutRequest{Key: key(fmt.Sprint("item-", i), ""), Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll}})
+				c.put(i%4, &pb.PutRequest{
+					Key:   key(fmt.Sprint("item-", i), ""),
+					Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
+				})
 			}
 			if c.pendingHints(3) == 0 {
 				t.Fatal("n4 holds no hints for n5")

@@ -132,7 +132,8 @@ func (n *Node) SimulateDiskRollback() {
 // streamed.
 func (n *Node) AdvanceLowWatermark(ctx context.Context, first, last ring.Token, lowWatermark causal.HLC) error {
 	w := transfer.Task{Transfer: storage.Transfer{FirstToken: uint64(first), LastToken: uint64(last), Group: 3}}
-	return n.watermarks.AdvanceStreamedWatermarks(ctx, []transfer.WatermarkUpdate{{Task: w, LowWatermark: lowWatermark}})
+	return n.watermarks.AdvanceStreamedWatermarks(ctx,
+		[]transfer.WatermarkUpdate{{Task: w, LowWatermark: lowWatermark}})
 }
 
 // DropPartition drops partition p at N=3, as if the drop had been planned at epoch e.

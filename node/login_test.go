@@ -142,7 +142,9 @@ func (g *loginNode) httpGet(path, token string) (code int, body string) {
 }
 
 // openReflectionStream opens a raw stream with a fixed token that is never refreshed.
-func (g *loginNode) openReflectionStream(token string) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
+func (g *loginNode) openReflectionStream(
+	token string,
+) grpc.BidiStreamingClient[reflectionpb.ServerReflectionRequest, reflectionpb.ServerReflectionResponse] {
 	g.t.Helper()
 	tlsConfig, err := client.LoadTLS(g.caOnlyDir)
 	if err != nil {
@@ -178,7 +180,8 @@ func TestTokenAuthentication(t *testing.T) {
 		t.Fatal(err)
 	}
 	var logins int
-	ann := g.mustOpenClient(g.caOnlyDir, client.WithLogin("ann", func(context.Context) (string, error) { logins++; return password, nil }))
+	ann := g.mustOpenClient(g.caOnlyDir,
+		client.WithLogin("ann", func(context.Context) (string, error) { logins++; return password, nil }))
 	key := client.Key{Partition: []byte("k")}
 	for range 20 {
 		if _, err := ann.Put(ctx, "default", key, []byte("v")); err != nil {
@@ -220,7 +223,8 @@ func TestTokenAuthentication(t *testing.T) {
 	}
 	// A token determines the caller's identity, even if the connection has another user's
 	// certificate.
-	if _, err := g.mustOpenClient(g.adminCertDir, client.WithToken(staticSecret(token.Text()))).ListRights(ctx); !errors.Is(err, client.ErrPermission) {
+	if _, err := g.mustOpenClient(g.adminCertDir, client.WithToken(staticSecret(token.Text()))).
+		ListRights(ctx); !errors.Is(err, client.ErrPermission) {
 		t.Errorf("admin's certificate with ann's token: %v", err)
 	}
 
@@ -303,7 +307,8 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	}
 	forged := token.Text()[:len(token.Text())-4] + "AAAA"
 	for _, text := range []string{token.Text(), forged, token.Text() + " " + password} {
-		c, err := g.openClient(g.caOnlyDir, client.WithToken(func(context.Context) (string, error) { return text, nil }))
+		c, err := g.openClient(g.caOnlyDir,
+			client.WithToken(func(context.Context) (string, error) { return text, nil }))
 		record(err)
 		if err == nil {
 			_, err := c.ListRights(ctx)
@@ -361,7 +366,9 @@ func TestTokenCreationPermissions(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			for _, transport := range []credentials.TransportCredentials{insecure.NewCredentials(), credentials.NewTLS(tlsConfig)} {
+			for _, transport := range []credentials.TransportCredentials{
+				insecure.NewCredentials(), credentials.NewTLS(tlsConfig),
+			} {
 				conn, err := grpc.NewClient(g.Addrs().Client, grpc.WithTransportCredentials(transport))
 				if err != nil {
 					t.Fatal(err)

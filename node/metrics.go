@@ -17,7 +17,9 @@ func (m metricSource) Sample() telemetry.Sample {
 	n := m.n
 	replay, gossip := n.hintReplayer.Stats(), n.membership.Stats()
 	s := telemetry.Sample{
-		Info: []telemetry.NodeInfo{{Cluster: n.cfg.Cluster, Name: n.cfg.Name, Version: Version, Zone: n.cfg.Zone, One: 1}},
+		Info: []telemetry.NodeInfo{
+			{Cluster: n.cfg.Cluster, Name: n.cfg.Name, Version: Version, Zone: n.cfg.Zone, One: 1},
+		},
 		Node: m.nodeStats(), Peers: m.peerCounts(), Hints: m.hintStats(),
 		HintedHandoff: telemetry.HintedHandoff{
 			Delivered: replay.Delivered, Bytes: replay.DeliveredBytes, Failed: replay.Failed,

@@ -16,9 +16,12 @@ func (m metricSource) RepairStats() telemetry.Repairs {
 	t := m.n.repairSessions.Stats()
 	out := telemetry.Repairs{
 		Exchanges: t.Sessions, Failed: t.FailedSessions,
-		Partitions: t.ComparedPartitions, PartitionsDiffered: t.DifferingPartitions, Leaves: t.DifferingLeaves, Items: t.ComparedItems,
-		Fetched: t.FetchedItems, Pushed: t.PushedItems, ItemsRefused: t.RejectedItems, LeavesRehashed: t.CorrectedLeaves,
-		Bytes: t.TransferredBytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(), Rate: m.n.backgroundBudget.RepairRate(),
+		Partitions: t.ComparedPartitions, PartitionsDiffered: t.DifferingPartitions,
+		Leaves: t.DifferingLeaves, Items: t.ComparedItems,
+		Fetched: t.FetchedItems, Pushed: t.PushedItems, ItemsRefused: t.RejectedItems,
+		LeavesRehashed: t.CorrectedLeaves,
+		Bytes:          t.TransferredBytes, ThrottledTime: m.n.backgroundBudget.ThrottledTime(),
+		Rate: m.n.backgroundBudget.RepairRate(),
 	}
 	if oldest, ok := m.n.repairSessions.OldestSyncTime(); ok {
 		out.MaxExchangeAge = m.n.opts.Now().Sub(oldest)

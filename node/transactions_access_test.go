@@ -64,7 +64,8 @@ func TestTransactionPermissions(t *testing.T) {
 
 	// Each user has separate idempotency tokens.
 	for _, name := range []string{"ann", "admin"} {
-		service, token := pb.NewTransactionsClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour))), []byte("shared")
+		service, token := pb.NewTransactionsClient(g.dialClientPort(g.tlsConfigFor(userIdentity(name), time.Hour))),
+			[]byte("shared")
 		for _, used := range []bool{false, true} {
 			got, err := service.Transact(ctx, &pb.TransactRequest{Token: token})
 			if err != nil || got.GetCommitted() != used {

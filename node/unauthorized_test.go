@@ -43,7 +43,8 @@ func TestUnauthorizedClients(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) { test(t, g.forSubtest(t)) })
 	}
-	if _, err := g.kvClientFor("admin").Put(t.Context(), &pb.PutRequest{Key: itemKey("afterwards"), Value: []byte("fine")}); err != nil {
+	if _, err := g.kvClientFor("admin").Put(t.Context(),
+		&pb.PutRequest{Key: itemKey("afterwards"), Value: []byte("fine")}); err != nil {
 		t.Errorf("the node no longer serves writes: %v", err)
 	}
 }
@@ -80,7 +81,10 @@ func TestPermissionTableCoversHTTPPaths(t *testing.T) {
 	if len(g.httpSrv.RoutePatterns) < 4 {
 		t.Errorf("the port serves %v", g.httpSrv.RoutePatterns)
 	}
-	for who, want := range map[identity.Name]int{userIdentity("admin"): http.StatusOK, userIdentity("nothing"): http.StatusForbidden, {}: http.StatusUnauthorized} {
+	for who, want := range map[identity.Name]int{
+		userIdentity("admin"): http.StatusOK, userIdentity("nothing"): http.StatusForbidden,
+		{}: http.StatusUnauthorized,
+	} {
 		web := &http.Client{Transport: &http.Transport{TLSClientConfig: g.withALPN(g.tlsConfigFor(who, time.Hour), "http")}}
 		for _, pattern := range g.httpSrv.RoutePatterns {
 			want := want
@@ -118,8 +122,9 @@ func testCertificatesPerPort(t *testing.T, g *secureNode) {
 		open string // the ports that keep the connection open
 	}{
 		{"a user", g.tlsConfigFor(userIdentity("app"), time.Hour), "client http"},
-		{"a node", g.tlsConfigFor(nodeIdentity("n2"), time.Hour), "client peer gossip"}, // the client port is for certificate renewal
-		{"nobody", g.tlsConfigFor(identity.Name{}, 0), "client http"},                   // for health checks
+		// The client port is for certificate renewal.
+		{"a node", g.tlsConfigFor(nodeIdentity("n2"), time.Hour), "client peer gossip"},
+		{"nobody", g.tlsConfigFor(identity.Name{}, 0), "client http"}, // for health checks
 		{"a user of another cluster", g.tlsConfigFor(inOtherCluster(userIdentity("admin")), time.Hour), ""},
 		{"a node of another cluster", g.tlsConfigFor(inOtherCluster(nodeIdentity("n2")), time.Hour), ""},
 		{"a user of another CA", otherCA.tlsConfigFor(userIdentity("admin"), time.Hour), ""},
@@ -147,7 +152,9 @@ func testCertificatesPerPort(t *testing.T, g *secureNode) {
 		if _, err := pb.NewKVClient(conn).Get(t.Context(), &pb.GetRequest{Key: itemKey("a")}); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("%v gets an item: %v", who, err)
 		}
-		if err := callWithEmptyRequest(t, conn, pb.Cluster_ListRights_FullMethodName); status.Code(err) != codes.Unauthenticated {
+		if err := callWithEmptyRequest(
+			t, conn, pb.Cluster_ListRights_FullMethodName,
+		); status.Code(err) != codes.Unauthenticated {
 			t.Errorf("ListRights as %v: %v", who, err)
 		}
 	}
@@ -212,7 +219,8 @@ func (g *secureNode) grpcMethods() (all []string) {
 	return all
 }
 
-// callWithEmptyRequest makes a call with an empty request, and returns its error, or that of its first reply.
+// callWithEmptyRequest makes a call with an empty request, and returns its error, or that of its
+// first reply.
 func callWithEmptyRequest(t *testing.T, conn *grpc.ClientConn, method string) error {
 	t.Helper()
 	stream, err := conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
@@ -259,7 +267,8 @@ type rawHTTP2Client struct {
 
 func (g *secureNode) dialRawHTTP2() *rawHTTP2Client {
 	g.t.Helper()
-	conn, err := tls.Dial("tcp", g.Addrs().Client, g.withALPN(g.tlsConfigFor(userIdentity("admin"), time.Hour), "client"))
+	conn, err := tls.Dial("tcp", g.Addrs().Client,
+		g.withALPN(g.tlsConfigFor(userIdentity("admin"), time.Hour), "client"))
 	if err != nil {
 		g.t.Fatal(err)
 	}
@@ -288,7 +297,9 @@ func (h *rawHTTP2Client) call(path string) codes.Code {
 		}
 	}
 	err := errors.Join(
-		h.framer.WriteHeaders(http2.HeadersFrameParam{StreamID: h.streamID, BlockFragment: h.headers.Bytes(), EndHeaders: true}),
+		h.framer.WriteHeaders(http2.HeadersFrameParam{
+			StreamID: h.streamID, BlockFragment: h.headers.Bytes(), EndHeaders: true,
+		}),
 		h.framer.WriteData(h.streamID, true, make([]byte, 5)))
 	for err == nil {
 		var frame http2.Frame
@@ -331,7 +342,8 @@ func testGarbageOnConnect(t *testing.T, g *secureNode) {
 				garbage = append([]byte("GET /metrics HTTP/1.1\r\n"), garbage...)
 			case 3: // HTTP/2 frames of various types with a correct length field
 				frame := binary.BigEndian.AppendUint32(nil, uint32(len(garbage))<<8|uint32(round/6))
-				garbage = append(append(append([]byte(http2.ClientPreface), frame...), byte(round), 0, 0, 0, 1), garbage...)
+				garbage = append(append(append([]byte(http2.ClientPreface), frame...), byte(round), 0, 0, 0, 1),
+					garbage...)
 			case 4:
 				garbage = append([]byte("\xf4\x08starling"), garbage...) // this cluster's gossip label
 			case 5:

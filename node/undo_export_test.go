@@ -40,7 +40,9 @@ type staleItemStore struct {
 	firstReads sync.Map // causal.State by partition key
 }
 
-func (s *staleItemStore) ReadState(ctx context.Context, b *metadata.Bucket, key causal.ItemKey) (causal.State, causal.HLC, error) {
+func (s *staleItemStore) ReadState(
+	ctx context.Context, b *metadata.Bucket, key causal.ItemKey,
+) (causal.State, causal.HLC, error) {
 	live, now, err := s.ItemStore.ReadState(ctx, b, key)
 	if err != nil {
 		return live, now, err

@@ -21,7 +21,8 @@ func (n *Node) openBackup(ctx context.Context) error {
 
 func backupConfig(c config.Config) backup.Config {
 	return backup.Config{
-		NodeName: c.Name, DataDir: c.Dir, ArchiveLocation: c.Archive, ArchiveKeyFile: c.ArchiveKey, ArchiveCAFile: c.ArchiveCA,
+		NodeName: c.Name, DataDir: c.Dir, ArchiveLocation: c.Archive,
+		ArchiveKeyFile: c.ArchiveKey, ArchiveCAFile: c.ArchiveCA,
 		ArchiveCredentialsFile: c.ArchiveCredentials, ArchiveCredentialsSource: c.ArchiveCredentialsSource,
 		ArchiveInterval: c.ArchiveInterval, ObjectLockDuration: c.ArchiveLock, MaxSpoolBytes: int64(c.ArchiveSpool),
 		FullBackupInterval: c.BaseInterval, RepairWindow: c.RepairWindow,

@@ -11,7 +11,8 @@ func (n *Node) openKV() {
 	n.kv = kv.New(kv.Options{
 		Config: n.cfg, Rand: n.opts.Rand, Clock: n.clock, Metadata: n.metadataManager, Cluster: n.view,
 		Buckets:        n.buckets,
-		SealerProvider: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator, Replicas: n.replicas, Peers: n.peers,
+		SealerProvider: n.sharedKeys, Gate: n.admission, Coordinator: n.coordinator,
+		Replicas: n.replicas, Peers: n.peers,
 		ChangeFeed: n.backup.Feed, Workers: n.workers, ChangeWaiters: &n.changeWaiters, Ready: n.status.Ready(),
 		Stopping: n.stoppingCtx, Memory: n.memory,
 	})

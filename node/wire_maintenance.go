@@ -42,7 +42,8 @@ func (n *Node) openRollbackDetector(startClockBound causal.HLC) (err error) {
 		Logger:   n.log,
 	})
 	n.rollbackDetector, err = rollback.Open(rollback.Options{
-		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager, Members: n.view, Watermarks: n.watermarks,
+		Self: n.id, Store: n.store, Clock: n.clock, Metadata: n.metadataManager,
+		Members: n.view, Watermarks: n.watermarks,
 		Listener: rollbackListener{n}, Ready: n.status.Ready(), Stopping: n.stoppingCtx, Background: &n.backgroundWG,
 		Logger: n.log,
 	}, startClockBound)

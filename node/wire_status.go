@@ -10,7 +10,8 @@ import (
 func (n *Node) openStatus() {
 	n.clockSkew = clockguard.NewSkewTracker(n.clock, n.view)
 	n.status = cluster.NewServingStatus(cluster.ServingStatusOptions{
-		Store: n.store, Metadata: n.metadataManager, ClockGuard: n.clockGuard, Skew: n.clockSkew, Stopping: n.stoppingCtx,
+		Store: n.store, Metadata: n.metadataManager, ClockGuard: n.clockGuard,
+		Skew: n.clockSkew, Stopping: n.stoppingCtx,
 		AutoJoin: n.cfg.AutoJoin,
 	})
 }

@@ -81,7 +81,9 @@ func TestReplaceMovesNothingElse(t *testing.T) {
 			if old%2 == 0 { // also cover an ID that sorts first
 				replacement = NodeID{0, 1}
 			}
-			next, err := PlanChanges(l, []Change{{Kind: ReplaceNode, Node: gone.ID, With: replacement, Zone: gone.Zone}}, 2)
+			next, err := PlanChanges(l, []Change{
+				{Kind: ReplaceNode, Node: gone.ID, With: replacement, Zone: gone.Zone},
+			}, 2)
 			if err != nil {
 				t.Fatal(err)
 			}

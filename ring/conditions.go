@@ -92,14 +92,16 @@ func (e *Epoch) MayCommit(q Quorums, facts Facts) (blocked []Block) {
 			continue
 		}
 		for _, d := range e.oldOwnerRequirements(p, q) {
-			blocked = appendConditionIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.numRequired}, d.owners,
+			blocked = appendConditionIfUnmet(blocked,
+				Block{Partition: p, N: q.N, Rule: OldFenced, Need: d.numRequired}, d.owners,
 				func(id NodeID) bool {
 					return facts.Epoch(id) >= e.Number
 				})
 		}
 		origin := e.NextOrigin(p, q.N)
 		for _, d := range e.streamRequirements(p, q) {
-			blocked = appendConditionIfUnmet(blocked, Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.numRequired},
+			blocked = appendConditionIfUnmet(blocked,
+				Block{Partition: p, N: q.N, Rule: NewComplete, Need: d.numRequired},
 				d.owners,
 				func(id NodeID) bool {
 					return facts.complete(id, p, q.N, origin)

@@ -75,7 +75,8 @@ func TestMayCommit(t *testing.T) {
 		}
 	}
 	s := fenced(1, 2, 1).String()
-	if want := "partition 1 at N=3: 1 of the required 2 old owners have acknowledged the rebalance; waiting for 1 more from the nodes [" + simNodeID(1).String() + "]"; s != want {
+	if want := "partition 1 at N=3: 1 of the required 2 old owners have acknowledged the rebalance; waiting for 1 more from the nodes [" +
+		simNodeID(1).String() + "]"; s != want {
 		t.Errorf("got %q, want %q", s, want)
 	}
 	if got := complete(0, 1).String(); !slices.Contains([]string{"partition 1 at N=3: 0 of the required 1 new owners have received all their data; waiting for 1 more from the nodes []"}, got) || Rule(9).String() != "unknown" {
@@ -117,7 +118,8 @@ func TestMayCommitIsMonotonic(t *testing.T) {
 			t.Fatalf("%+v: at %v, complete %v blocks a commit that a subset allows", q, at, complete)
 		}
 		for i := range 5 {
-			if stable.MayDrop(simNodeID(i), 1, 3, less) && !stable.MayDrop(simNodeID(i), 1, 3, makeFacts(at, complete)) {
+			if stable.MayDrop(simNodeID(i), 1, 3, less) &&
+				!stable.MayDrop(simNodeID(i), 1, 3, makeFacts(at, complete)) {
 				t.Fatalf("more progress revoked node %d's permission to drop", i)
 			}
 		}
@@ -158,7 +160,8 @@ func TestMayDrop(t *testing.T) {
 	}
 	// Ownership depends on N: a node that is an owner only at a larger N may drop the data of a
 	// smaller N.
-	if joint.MayDrop(simNodeID(2), 1, 3, makeFacts(nil, nil)) || !joint.MayDrop(simNodeID(4), 1, 2, makeFacts(nil, nil)) {
+	if joint.MayDrop(simNodeID(2), 1, 3, makeFacts(nil, nil)) ||
+		!joint.MayDrop(simNodeID(4), 1, 2, makeFacts(nil, nil)) {
 		t.Error("MayDrop ignores N")
 	}
 }

@@ -49,7 +49,12 @@ func encodedTestEpochs(t testing.TB) [][]byte {
 func TestEncodingIsFixed(t *testing.T) {
 	members := []Member{{ID: NodeID{2}, Zone: "b", Weight: 300}, {ID: NodeID{1}, Zone: "a", Weight: 1}, {ID: NodeID{3}, Zone: "b", Weight: 1}}
 	l := newLayout(7, []Member{members[1], members[0], members[2]}, 2, 2, []uint16{1, 0, 0, 2})
-	e := &Epoch{Number: 5, Base: l, Next: l, ownerHistory: ownerHistory{lastChanged: make(epochTable, 14), ownersSince: make(epochTable, 14), nextOwnersSince: make(epochTable, 14)}}
+	e := &Epoch{
+		Number: 5, Base: l, Next: l,
+		ownerHistory: ownerHistory{
+			lastChanged: make(epochTable, 14), ownersSince: make(epochTable, 14), nextOwnersSince: make(epochTable, 14),
+		},
+	}
 	e.lastChanged[13], e.nextOwnersSince[13] = 5, 5
 	e.lastChanged[0], e.ownersSince[0], e.nextOwnersSince[0] = 4, 3, 3
 	layout := "07" + "0102" + "02" + "0161" + "0162" + "03" +

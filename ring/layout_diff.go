@@ -16,7 +16,9 @@ type layoutDiff struct {
 // compareLayouts matches the members of the old layout a with those of the new layout b, so that
 // their owner lists can be compared.
 func compareLayouts(a, b *Layout) *layoutDiff {
-	d := &layoutDiff{a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatchedMembers: make([]int, 0, 2*MaxReplicas)}
+	d := &layoutDiff{
+		a: a, b: b, memberIndexInB: make([]int, len(a.members)), unmatchedMembers: make([]int, 0, 2*MaxReplicas),
+	}
 	common := make([][2]int, 0, len(a.members)) // old and new datacenter index of each node in both layouts
 	for i, m := range a.members {
 		j, ok := b.memberIndex(m.ID)

@@ -129,7 +129,11 @@ type ownerOracle struct {
 }
 
 func newOwnerOracle(h epochHistory) *ownerOracle {
-	o := &ownerOracle{epochs: h, ownerSets: make([][numOracleCells][MaxReplicas][2]uint32, len(h)), lastChanged: make([][numOracleCells][MaxReplicas]uint64, len(h))}
+	o := &ownerOracle{
+		epochs:      h,
+		ownerSets:   make([][numOracleCells][MaxReplicas][2]uint32, len(h)),
+		lastChanged: make([][numOracleCells][MaxReplicas]uint64, len(h)),
+	}
 	set := newOwnerMaskFunc()
 	for i, e := range h {
 		for c := range numOracleCells {

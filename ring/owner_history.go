@@ -5,7 +5,7 @@ package ring
 type ownerHistory struct {
 	lastChanged     epochTable // epoch in which a rebalance of the partition last began or ended
 	ownersSince     epochTable // epoch that introduced the current owners; see Epoch.Origin
-	nextOwnersSince epochTable // like origin, for the future owners; set only during a rebalance
+	nextOwnersSince epochTable // like ownersSince, for the future owners; set only during a rebalance
 }
 
 // beginRebalance returns the ownership history for the epoch that starts a rebalance. The caller must then

@@ -53,21 +53,25 @@ func TestPlacementAgainstOracle(t *testing.T) {
 			t.Fatal(err)
 		}
 		centers := randomDCReplicas(r)
-		s, splitPlacement := newPlacement(l, centers.Replicas(), centers), newPlacement(split, centers.Replicas(), centers)
+		s, splitPlacement := newPlacement(l, centers.Replicas(), centers),
+			newPlacement(split, centers.Replicas(), centers)
 		for range 8 {
 			p := r.IntN(l.Partitions())
 			owners, coordinators, all := s.owners(p), s.coordinators(p), s.preferenceList(p)
 			if want := oraclePlacement(l, p, centers, 1); !sameSet(owners, want) {
 				t.Fatalf("%v of %v: %v, want %v", centers, l.Preference(p), owners, want)
 			}
-			if want := oraclePlacement(l, p, centers, 2); !sameSet(coordinators, want) || !slices.Equal(coordinators[:len(owners)], owners) {
+			if want := oraclePlacement(l, p, centers, 2); !sameSet(coordinators, want) ||
+				!slices.Equal(coordinators[:len(owners)], owners) {
 				t.Fatalf("%v: coordinators %v of owners %v, want %v", centers, coordinators, owners, want)
 			}
 			if !sameSet(all, l.Preference(p)) || !slices.Equal(all[:len(coordinators)], coordinators) {
 				t.Fatalf("%v: preference %v, coordinators %v", centers, all, coordinators)
 			}
-			if part := 4*p + r.IntN(4); !slices.Equal(splitPlacement.owners(part), owners) || !slices.Equal(splitPlacement.coordinators(part), coordinators) {
-				t.Fatalf("%v: a part of partition %d has owners %v, and the whole %v", centers, p, splitPlacement.owners(part), owners)
+			if part := 4*p + r.IntN(4); !slices.Equal(splitPlacement.owners(part), owners) ||
+				!slices.Equal(splitPlacement.coordinators(part), coordinators) {
+				t.Fatalf("%v: a part of partition %d has owners %v, and the whole %v",
+					centers, p, splitPlacement.owners(part), owners)
 			}
 			if slices.ContainsFunc(owners, func(id NodeID) bool { return !slices.Contains(l.Owners(p, MaxReplicas), id) }) {
 				outsideOwnerList++

@@ -325,8 +325,8 @@ func (a *annealer) randomNonzeroCostRow() int {
 }
 
 // trySwap tries to exchange the nodes at position m of the owner lists of partitions p and q. If an
-// exchanged node conflicts with the node at another position (see planner.placementsConflict), that position
-// is exchanged too, and so on.
+// exchanged node conflicts with the node at another position (see planner.placementsConflict), that
+// position is exchanged too, and so on.
 func (a *annealer) trySwap(p, q, m int) {
 	// p0 and q0 are the owner lists before the swap, and p1 and q1 are the lists after it.
 	p0, q0 := a.row(p), a.row(q)
@@ -345,7 +345,8 @@ func (a *annealer) trySwap(p, q, m int) {
 		costP += a.cellCost(p, x, p1[x]) - a.cellCost(p, x, p0[x])
 		costQ += a.cellCost(q, x, q1[x]) - a.cellCost(q, x, q0[x])
 		for y := range a.replicas {
-			if (swapped|todo)>>y&1 == 0 && (a.placementsConflict(x, p1[x], y, p1[y]) || a.placementsConflict(x, q1[x], y, q1[y])) {
+			if (swapped|todo)>>y&1 == 0 &&
+				(a.placementsConflict(x, p1[x], y, p1[y]) || a.placementsConflict(x, q1[x], y, q1[y])) {
 				todo |= 1 << y
 			}
 		}
@@ -421,7 +422,8 @@ func (a *annealer) tryAssign(p, m, node int) {
 		cost += a.cellCost(p, y, other) - a.cellCost(p, y, node)
 	}
 	for x := range next {
-		if x != m && a.placementsConflict(m, node, x, next[x]) || y >= 0 && x != y && a.placementsConflict(y, other, x, next[x]) {
+		if x != m && a.placementsConflict(m, node, x, next[x]) ||
+			y >= 0 && x != y && a.placementsConflict(y, other, x, next[x]) {
 			return
 		}
 	}

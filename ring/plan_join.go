@@ -114,7 +114,8 @@ func newInserter(pl *planner, quota []int) *newNodeInserter {
 			j.remainingSlots[idx/members] += slots
 		}
 	}
-	j.numCandidates = min(maxCandidates, max(minCandidates, maxJoinRowsExamined/4/max(1, j.remainingSlots[pl.replicas-1])))
+	j.numCandidates = min(maxCandidates,
+		max(minCandidates, maxJoinRowsExamined/4/max(1, j.remainingSlots[pl.replicas-1])))
 	return j
 }
 

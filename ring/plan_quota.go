@@ -2,8 +2,8 @@ package ring
 
 import "container/heap"
 
-// nodeQuotasPerColumn returns how often each node should appear at each position (column) of the owner lists.
-// The result is indexed by column*len(members)+node.
+// nodeQuotasPerColumn returns how often each node should appear at each position (column) of the
+// owner lists. The result is indexed by column*len(members)+node.
 //
 // Each column has one slot per partition. The slots are distributed like parliamentary seats, by
 // the Sainte-Laguë method: each slot goes to the node that has the fewest slots relative to its

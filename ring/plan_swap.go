@@ -94,7 +94,8 @@ func (pl *planner) planSwap(p, q, m, node int) (t rowSwap, ok bool) {
 		x := bits.TrailingZeros(todo)
 		todo &^= 1 << x
 		for y := range m + 1 {
-			if y == x || !pl.placementsConflict(x, a[x], y, a[y]) && (x == m || !pl.placementsConflict(x, b[x], y, b[y])) {
+			if y == x || !pl.placementsConflict(x, a[x], y, a[y]) &&
+				(x == m || !pl.placementsConflict(x, b[x], y, b[y])) {
 				continue
 			}
 			if p == q || moved>>y&1 != 0 {

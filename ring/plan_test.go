@@ -321,7 +321,8 @@ func TestPlanJoinMovesItsShare(t *testing.T) {
 	} {
 		for _, partitions := range []int{256, 4096, 16384}[:long.Rounds(3)] {
 			for seed := range uint64(min(3, 16384/partitions)) {
-				if own, others := measureJoin(t, rand.New(rand.NewPCG(seed, 6)), c.nodes, c.zones, partitions); others > 1 {
+				if own, others := measureJoin(t, rand.New(rand.NewPCG(seed, 6)),
+					c.nodes, c.zones, partitions); others > 1 {
 					t.Errorf("%d nodes in %d zones, %d partitions: a join moves %d replicas to existing nodes, its share is %d", c.nodes, c.zones, partitions, others, own)
 				}
 			}
@@ -431,7 +432,8 @@ func TestPlanSequentialJoinsInAnyZones(t *testing.T) {
 			}
 		})
 	}
-	t.Logf("%d of %d joins moved several replicas to existing nodes; %d went to existing nodes, %d to new ones", inexact, joins, extraMoves, shares)
+	t.Logf("%d of %d joins moved several replicas to existing nodes; %d went to existing nodes, %d to new ones",
+		inexact, joins, extraMoves, shares)
 	if inexact > joins/25 || extraMoves > shares/100 {
 		t.Error("too many replicas moved to existing nodes")
 	}
@@ -476,7 +478,8 @@ func TestPlanSpreadsNewOwners(t *testing.T) {
 			extraNewOwners += max(0, n-1)
 		}
 		if least := max(0, all-c.partitions); extraNewOwners > least+c.partitions/20 {
-			t.Errorf("%+v: %d of %d new owners are not the first of their partition, the minimum is %d", c, extraNewOwners, all, least)
+			t.Errorf("%+v: %d of %d new owners are not the first of their partition, the minimum is %d",
+				c, extraNewOwners, all, least)
 		}
 	}
 }

@@ -142,9 +142,9 @@ func (pl *planner) countNodesPerColumn(cells []int) []int {
 	return counts
 }
 
-// cumulativeColumnCounts turns the result of countNodesPerColumn into running totals over the columns. Element
-// (N-1)*len(members)+node is then the number of partitions that the node owns at replication factor
-// N.
+// cumulativeColumnCounts turns the result of countNodesPerColumn into running totals over the
+// columns. Element (N-1)*len(members)+node is then the number of partitions that the node owns at
+// replication factor N.
 func (pl *planner) cumulativeColumnCounts(counts []int) []int {
 	sums := slices.Clone(counts)
 	for idx := len(pl.members); idx < len(sums); idx++ {
@@ -192,9 +192,9 @@ func (pl *planner) placementsConflict(x, a, y, b int) bool {
 // nodesInterchangeable reports whether the placement constraints treat nodes a and b alike at position m
 // of an owner list, so that exchanging them cannot resolve a conflict. That is true if a == b.
 //
-// An owner list uses each datacenter once per round-robin pass (see assignRoundRobinPasses). Two nodes of one
-// datacenter are therefore also alike, unless m starts a new pass. The same rule applies to two
-// nodes of one zone and the passes over the zones.
+// An owner list uses each datacenter once per round-robin pass (see assignRoundRobinPasses). Two
+// nodes of one datacenter are therefore also alike, unless m starts a new pass. The same rule
+// applies to two nodes of one zone and the passes over the zones.
 func (pl *planner) nodesInterchangeable(m, a, b int) bool {
 	if a == emptyCell || b == emptyCell || a == b {
 		return a == b
@@ -211,7 +211,7 @@ func (pl *planner) nodesInterchangeable(m, a, b int) bool {
 }
 
 // canPlace reports whether node can take position m of partition p's owner list without violating the
-// placement constraints (see conflicts).
+// placement constraints (see placementsConflict).
 func (pl *planner) canPlace(p, m, node int) bool {
 	for x, other := range pl.row(p) {
 		if x != m && pl.placementsConflict(m, node, x, other) {

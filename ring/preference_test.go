@@ -146,7 +146,8 @@ func checkTargets(t *testing.T, l *Layout, p, n int, got []Target, up func(NodeI
 			}
 			continue
 		}
-		if hasFallback[target.HintFor] || up(target.HintFor) || !l.IsOwner(p, n, target.HintFor) || l.IsOwner(p, n, target.Node) {
+		if hasFallback[target.HintFor] || up(target.HintFor) ||
+			!l.IsOwner(p, n, target.HintFor) || l.IsOwner(p, n, target.Node) {
 			t.Fatalf("target %v: want a fallback for one unreachable owner", target)
 		}
 		hasFallback[target.HintFor] = true

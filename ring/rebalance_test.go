@@ -6,7 +6,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-var simQuorums = []Quorums{{3, 2, 2}, {2, 1, 2}, {2, 2, 1}, {3, 1, 3}, {3, 3, 1}, {1, 1, 1}, {5, 3, 3}, {3, 2, 3}, {3, 3, 3}}
+var simQuorums = []Quorums{
+	{3, 2, 2}, {2, 1, 2}, {2, 2, 1}, {3, 1, 3}, {3, 3, 1}, {1, 1, 1}, {5, 3, 3}, {3, 2, 3}, {3, 3, 3},
+}
 
 // TestRebalancesLoseNoWrites checks that no write is lost across random rebalances, retries and splits,
 // however late the nodes learn of them.
@@ -49,7 +51,9 @@ func TestEveryRebalanceRuleIsNeeded(t *testing.T) {
 		"commit before streaming completes":   {off: disabledRules{commitBeforeStreamed: true}},
 		"an origin is used again":             {off: disabledRules{reuseCompletionID: true}},
 		"drop before all owners are complete": {off: disabledRules{dropEarly: true}, checkDrops: true},
-		"sources of two layouts add up":       {off: disabledRules{keepStaleSources: true}, checkDrops: true, firstSeed: 450},
+		"sources of two layouts add up": {
+			off: disabledRules{keepStaleSources: true}, checkDrops: true, firstSeed: 450,
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := c.firstSeed; seed < c.firstSeed+3000; seed++ {

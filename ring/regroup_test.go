@@ -21,7 +21,8 @@ func TestDatacenterChangeMovesPartition(t *testing.T) {
 		wantMoveAtN3 bool // whether the first three owners of partition 0, nodes 1, 4 and 2, move
 		wantMoveAtN6 bool
 	}{
-		{"zones change within datacenters", twoDCs, [6]string{"eu/2", "eu/1", "eu/1", "us/7", "us/2", "us/3"}, false, false},
+		{"zones change within datacenters", twoDCs,
+			[6]string{"eu/2", "eu/1", "eu/1", "us/7", "us/2", "us/3"}, false, false},
 		{"two nodes swap datacenters", twoDCs, [6]string{"eu/1", "eu/2", "us/3", "us/1", "us/2", "eu/3"}, false, true},
 		{"one node changes datacenter", twoDCs, [6]string{"eu/1", "us/2", "eu/3", "us/1", "us/2", "us/3"}, true, true},
 		{"datacenters swap names", twoDCs, [6]string{"us/1", "us/2", "us/3", "eu/1", "eu/2", "eu/3"}, true, true},

@@ -149,7 +149,8 @@ func checkReplicationGroup(t *testing.T, e *Epoch, p, c int, ref bucketOracle, i
 	if group.Centers == nil && !slices.Equal(e.Owners(p, c), e.Base.Owners(e.basePartition(p), e.Replicas(c))) ||
 		group.NextCenters == nil && !slices.Equal(e.NextOwners(p, c),
 			e.partitioningLayout().Owners(p, e.NextReplicas(c))) ||
-		group.Centers != nil && !sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), group.Centers, 1)) ||
+		group.Centers != nil &&
+			!sameSet(e.Owners(p, c), oraclePlacement(e.Base, e.basePartition(p), group.Centers, 1)) ||
 		group.NextCenters != nil && !sameSet(e.NextOwners(p, c),
 			oraclePlacement(e.partitioningLayout(), p, group.NextCenters, 1)) {
 		t.Fatalf("epoch %d, partition %d, group %d: owners differ from the layouts'", i, p, c)

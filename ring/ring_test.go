@@ -103,7 +103,8 @@ func checkZoneSpread(t *testing.T, l *Layout, list []NodeID) {
 		}
 		for zone, n := range held {
 			if n > maxPerZone {
-				t.Fatalf("zone %s holds %d of the first %d, want at most %d (zones %v)", zone, n, i+1, maxPerZone, sizes)
+				t.Fatalf("zone %s holds %d of the first %d, want at most %d (zones %v)",
+					zone, n, i+1, maxPerZone, sizes)
 			}
 		}
 	}

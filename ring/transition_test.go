@@ -40,7 +40,8 @@ func checkCellAgainstOracle(t *testing.T, o *ownerOracle, i, c int) {
 	first, last := e.PartitionRange(p)
 	for n := 1; n <= MaxReplicas; n++ {
 		want := uint64(0)
-		for k := c &^ (numOracleCells/e.Partitions() - 1); k < numOracleCells && cellToken(k) >= first && cellToken(k) <= last; k++ {
+		for k := c &^ (numOracleCells/e.Partitions() - 1); k < numOracleCells &&
+			cellToken(k) >= first && cellToken(k) <= last; k++ {
 			want = max(want, o.lastChangeEpoch(i, k, n))
 		}
 		if got := e.Changed(p, n); got != want {
@@ -306,7 +307,8 @@ func TestEncodingOfSplits(t *testing.T) {
 			}
 			cells := e.Partitions() * MaxReplicas
 			if got.Partitions() != e.Partitions() || !got.Base.Equal(e.Base) || got.Joint() != e.Joint() || got.Joint() && !got.Next.Equal(e.Next) ||
-				!slices.Equal(got.lastChanged.clone(cells), e.lastChanged.clone(cells)) || !slices.Equal(got.ownersSince.clone(cells), e.ownersSince.clone(cells)) ||
+				!slices.Equal(got.lastChanged.clone(cells), e.lastChanged.clone(cells)) ||
+				!slices.Equal(got.ownersSince.clone(cells), e.ownersSince.clone(cells)) ||
 				!slices.Equal(got.nextOwnersSince.clone(cells), e.nextOwnersSince.clone(cells)) {
 				t.Fatalf("epoch %d changed in the round trip", e.Number)
 			}

@@ -47,9 +47,9 @@ type preferenceWalker struct {
 	dcPass          roundRobinPass   // current round-robin pass over the datacenters
 	deferredMembers []uint16         // visited members that are waiting for a later pass
 	list            []uint16         // the preference list so far, as member indexes
-	// quotaPerDC[d] is the number of nodes that the caller needs from datacenter d. If quota is not nil,
-	// the walker does not alternate between datacenters. This does not affect the order of the
-	// nodes within each datacenter.
+	// quotaPerDC[d] is the number of nodes that the caller needs from datacenter d. If quotaPerDC
+	// is not nil, the walker does not alternate between datacenters. This does not affect the order
+	// of the nodes within each datacenter.
 	quotaPerDC []int
 }
 
@@ -106,7 +106,9 @@ func (w *preferenceWalker) visit(m uint16) {
 	}
 	w.visited[m] = true
 	w.deferredMembers = append(w.deferredMembers, m)
-	for i := slices.IndexFunc(w.deferredMembers, w.isEligible); i >= 0; i = slices.IndexFunc(w.deferredMembers, w.isEligible) {
+	for i := slices.IndexFunc(w.deferredMembers, w.isEligible); i >= 0; i = slices.IndexFunc(
+		w.deferredMembers, w.isEligible,
+	) {
 		w.add(w.deferredMembers[i])
 		w.deferredMembers = slices.Delete(w.deferredMembers, i, i+1)
 	}
@@ -117,7 +119,8 @@ func (w *preferenceWalker) visit(m uint16) {
 func (w *preferenceWalker) isEligible(m uint16) bool {
 	z := w.layout.memberZone[m]
 	d := w.layout.zoneDC[z]
-	return (w.quotaPerDC != nil || w.dcCounts[d] == w.dcPass.startCount) && w.zoneCounts[z] == w.zonePasses[d].startCount
+	return (w.quotaPerDC != nil || w.dcCounts[d] == w.dcPass.startCount) &&
+		w.zoneCounts[z] == w.zonePasses[d].startCount
 }
 
 // belowQuota reports whether the preference list still needs more nodes from some datacenter.
@@ -149,8 +152,8 @@ func (w *preferenceWalker) add(m uint16) {
 // roundRobinPass is one round-robin pass over groups of nodes (datacenters or zones). Groups
 // without unused nodes are skipped. Among the rest, the groups with the fewest nodes in the
 // preference list take part and supply one node each. startCount is the number of nodes that each
-// participant had in the list when the pass began. remaining is the number of participants that
-// have yet to supply a node.
+// participant had in the list when the pass began. remainingGroups is the number of participants
+// that have yet to supply a node.
 type roundRobinPass struct{ startCount, remainingGroups int }
 
 // nextPass returns the next round-robin pass over groups, which are datacenter or zone indexes.

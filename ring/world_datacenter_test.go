@@ -67,7 +67,8 @@ func (w *simulation) isOnQuorum(copies, owners uint, level, by int) bool {
 // read misses it.
 func (w *simulation) minCopiesAfterRead(owners int) int {
 	if w.isDatacenterAware() && !IsPerDatacenter(w.quorums.R) {
-		return max(1, owners-RequiredResponses(w.quorums.R, w.replicationFactors(w.epochs.last())[0])+1) // there may be fewer than N owners, and a non-numeric W does not compensate
+		// There may be fewer than N owners, and a non-numeric W does not compensate.
+		return max(1, owners-RequiredResponses(w.quorums.R, w.replicationFactors(w.epochs.last())[0])+1)
 	}
 	return min(w.readRepairQuorum(w.replicationFactors(w.epochs.last())[0]), owners)
 }

@@ -29,7 +29,8 @@ func (w *simulation) completionID(e *Epoch, p int, origin uint64) uint64 {
 func (w *simulation) progressFacts(e *Epoch) Facts {
 	complete := func(id NodeID, p int, origin uint64) bool {
 		for k := range numSimRegisters {
-			if e.PartitionOf(registerToken(k)) == p && w.nodes[simNodeIndex(id)].streamedOrigins[k]>>w.completionID(e, p, origin)&1 == 0 {
+			if e.PartitionOf(registerToken(k)) == p &&
+				w.nodes[simNodeIndex(id)].streamedOrigins[k]>>w.completionID(e, p, origin)&1 == 0 {
 				return false
 			}
 		}
@@ -44,7 +45,8 @@ func (w *simulation) progressFacts(e *Epoch) Facts {
 		},
 		Complete: func(id NodeID, p, n int, origin uint64) bool {
 			stays := slices.Contains(e.Owners(p, n), id) && (e.Origin(p, n) == 0 || complete(id, p, e.Origin(p, n)))
-			return w.disabled.commitBeforeStreamed || w.disabled.retainedOwnersSkipStream && stays || complete(id, p, origin)
+			return w.disabled.commitBeforeStreamed || w.disabled.retainedOwnersSkipStream && stays ||
+				complete(id, p, origin)
 		},
 	}
 }
@@ -55,7 +57,8 @@ func (w *simulation) maybeDropRegister(i, k int) {
 	e := w.epochs[w.nodes[i].epoch]
 	p := e.PartitionOf(registerToken(k))
 	sets := w.ownerSets[w.nodes[i].epoch][k]
-	if (sets[0]|sets[1])>>i&1 != 0 || !w.disabled.dropEarly && !e.MayDrop(simNodeID(i), p, w.bucketGroup(e), w.progressFacts(e)) {
+	if (sets[0]|sets[1])>>i&1 != 0 ||
+		!w.disabled.dropEarly && !e.MayDrop(simNodeID(i), p, w.bucketGroup(e), w.progressFacts(e)) {
 		return
 	}
 	dropped := w.nodes[i].data[k]
@@ -85,8 +88,10 @@ func (w *simulation) checkDurability() {
 				copies |= uint(w.nodes[simNodeIndex(id)].data[k]>>n&1) << simNodeIndex(id)
 			}
 			for center, by := range []int{0, numSimNodes - 1} {
-				if w.ackedWrites[center][k]>>n&1 == 1 && !w.isOnQuorum(copies, nodeMask(owners), resolveLevel(w.quorums.W, w.replicationFactors(e)[0]), by) ||
-					w.observedWrites[center][k]>>n&1 == 1 && !w.isOnQuorum(copies, nodeMask(owners), w.minCopiesAfterRead(len(owners)), by) {
+				if w.ackedWrites[center][k]>>n&1 == 1 && !w.isOnQuorum(copies, nodeMask(owners),
+					resolveLevel(w.quorums.W, w.replicationFactors(e)[0]), by) ||
+					w.observedWrites[center][k]>>n&1 == 1 &&
+						!w.isOnQuorum(copies, nodeMask(owners), w.minCopiesAfterRead(len(owners)), by) {
 					w.violation = fmt.Sprintf("epoch %d: a write to register %d is on %d of its owners", e.Number, k, popCount(copies))
 				}
 			}

@@ -86,7 +86,9 @@ func TestResizesLoseNoWrites(t *testing.T) {
 }
 
 var (
-	simDCReplicas   = []Centers{{"a": 3, "b": 2}, {"a": 1, "b": 2}, {"a": 2}, {"b": 3}, {"a": 2, "b": 2}, {"a": 1, "b": 3}, {"a": 3, "b": 3}}
+	simDCReplicas = []Centers{
+		{"a": 3, "b": 2}, {"a": 1, "b": 2}, {"a": 2}, {"b": 3}, {"a": 2, "b": 2}, {"a": 1, "b": 3}, {"a": 3, "b": 3},
+	}
 	dcResizeQuorums = append([]Quorums{
 		{3, LocalQuorum, LocalQuorum}, {3, EachQuorum, LocalQuorum}, {3, LocalQuorum, EachQuorum}, {4, EachQuorum, EachQuorum}, {3, All, LocalOne},
 	}, resizeQuorums...)
@@ -113,14 +115,16 @@ func TestDatacenterResizesLoseNoWrites(t *testing.T) {
 		reads += w.reads
 		for i, e := range w.epochs[1:] {
 			own, _ := e.Resized(w.bucketGroup(e))
-			if was, _ := w.epochs[i].Resized(w.bucketGroup(w.epochs[i])); !e.Joint() && !maps.Equal(own.Centers, was.Centers) {
+			if was, _ := w.epochs[i].Resized(w.bucketGroup(w.epochs[i])); !e.Joint() &&
+				!maps.Equal(own.Centers, was.Centers) {
 				dcResizes++
 			}
 		}
 	}
 	t.Logf("%d commits, %d per-datacenter resizes, %d reads", commits, dcResizes, reads)
 	if commits < 500 || dcResizes < 100 || reads < 2500 {
-		t.Fatalf("%d commits, %d per-datacenter resizes, and %d reads: too few for adequate coverage", commits, dcResizes, reads)
+		t.Fatalf("%d commits, %d per-datacenter resizes, and %d reads: too few for adequate coverage",
+			commits, dcResizes, reads)
 	}
 }
 
@@ -197,7 +201,8 @@ func TestStreamAfterBucketLeftGroup(t *testing.T) {
 		stream(0, 1)
 		stream(1, 1)
 		stream(1, 0)
-		if blocked := w.epochs.last().MayCommit(w.rebalanceQuorums(w.epochs.last()), w.progressFacts(w.epochs.last())); len(blocked) > 0 {
+		if blocked := w.epochs.last().MayCommit(w.rebalanceQuorums(w.epochs.last()),
+			w.progressFacts(w.epochs.last())); len(blocked) > 0 {
 			t.Fatal(blocked)
 		}
 		w.epochs.endRebalance(true)

@@ -18,38 +18,43 @@ type disabledRules struct {
 	skipEpochCheck, compareOwnerSets, skipStreamEpochCheck bool // skip or weaken the replicas' epoch check
 	readOnlyOldLayout, readOnlyNewLayout                   bool // in a joint epoch only one layout's quorum is read
 	streamFromOneSource, retainedOwnersSkipStream          bool
-	writeQuorumSources                                     bool // use only enough sources to intersect every write quorum
-	commitWithoutOldOwners, commitBeforeStreamed           bool
-	dropEarly, keepStaleSources, reuseCompletionID         bool
-	globalMajority                                         bool // use global majorities in place of per-datacenter quorums
-	serveStaleGroup, serveStaleStreams, useOldN            bool // these apply when a bucket's N changes
+	// Use only enough sources to intersect every write quorum.
+	writeQuorumSources                             bool
+	commitWithoutOldOwners, commitBeforeStreamed   bool
+	dropEarly, keepStaleSources, reuseCompletionID bool
+	// Use global majorities in place of per-datacenter quorums.
+	globalMajority                              bool
+	serveStaleGroup, serveStaleStreams, useOldN bool // these apply when a bucket's N changes
 }
 
 // simulation simulates a small cluster that rebalances while clients read and write a few keys
 // (registers). A register's value is the set of all writes that it has received, so later writes
 // cannot hide a lost one: a write counts as lost as soon as some quorum misses it.
 type simulation struct {
-	r                  *rand.Rand
-	quorums            Quorums
-	disabled           disabledRules
-	epochs             epochHistory
-	ownerSets          [][numSimRegisters][2]uint // by epoch: the owners in both layouts
-	nodes              []simNode
-	ops                []operation
-	writeCounts        [numSimRegisters]int
-	ackedWrites        [2][numSimRegisters]uint64            // acknowledged writes, by coordinator datacenter (0 if only one)
+	r           *rand.Rand
+	quorums     Quorums
+	disabled    disabledRules
+	epochs      epochHistory
+	ownerSets   [][numSimRegisters][2]uint // by epoch: the owners in both layouts
+	nodes       []simNode
+	ops         []operation
+	writeCounts [numSimRegisters]int
+	// Acknowledged writes, by coordinator datacenter (0 if only one).
+	ackedWrites        [2][numSimRegisters]uint64
 	ackedWritesByEpoch [numSimRegisters][maxSimEpochs]uint64 // acknowledged writes, by the epoch they were planned at
-	observedWrites     [2][numSimRegisters]uint64            // like acked, for writes returned by reads, acknowledged or not
-	ownerListPool      [][numSimRegisters][]uint16           // owner lists for new layouts; few, so that layouts recur
-	ownerSetsByID      []uint                                // owner sets by ID; replaces origins under reuseCompletionID
-	layoutVersion      uint64
-	replicaChoices     []int     // candidate values of N; nil disables resizing
-	dcReplicaChoices   []Centers // candidate per-datacenter replica counts
-	partitionedNode    int       // the partitioned node; none if >= numSimNodes
-	commits            int
-	reads              int
-	violation          string // the first invariant violation
-	checkDrops         bool   // also fail if a drop leaves an owner without a write that it should have
+	// Like ackedWrites, for writes returned by reads, acknowledged or not.
+	observedWrites [2][numSimRegisters]uint64
+	ownerListPool  [][numSimRegisters][]uint16 // owner lists for new layouts; few, so that layouts recur
+	// Owner sets by ID; replaces origins under reuseCompletionID.
+	ownerSetsByID    []uint
+	layoutVersion    uint64
+	replicaChoices   []int     // candidate values of N; nil disables resizing
+	dcReplicaChoices []Centers // candidate per-datacenter replica counts
+	partitionedNode  int       // the partitioned node; none if >= numSimNodes
+	commits          int
+	reads            int
+	violation        string // the first invariant violation
+	checkDrops       bool   // also fail if a drop leaves an owner without a write that it should have
 }
 
 type simNode struct {
@@ -78,7 +83,10 @@ type operation struct {
 
 func newSimulation(seed uint64, q Quorums, off disabledRules, sizes ...int) *simulation {
 	r := rand.New(rand.NewPCG(seed, 81))
-	w := &simulation{r: r, quorums: q, disabled: off, replicaChoices: sizes, nodes: make([]simNode, numSimNodes), partitionedNode: r.IntN(2 * numSimNodes)}
+	w := &simulation{
+		r: r, quorums: q, disabled: off, replicaChoices: sizes,
+		nodes: make([]simNode, numSimNodes), partitionedNode: r.IntN(2 * numSimNodes),
+	}
 	var members []Member
 	for i := range numSimNodes {
 		members = append(members, Member{ID: simNodeID(i), Weight: 1, Zone: w.zone(i)})
@@ -93,7 +101,8 @@ func newSimulation(seed uint64, q Quorums, off disabledRules, sizes ...int) *sim
 		w.ownerListPool = append(w.ownerListPool, rows)
 	}
 	partitions := 1 << r.IntN(3)
-	w.epochs = epochHistory{Genesis(newLayout(0, members, partitions, w.ownerListLen(), w.flattenOwnerLists(w.ownerListPool[0], partitions, w.ownerListLen())))}
+	w.epochs = epochHistory{Genesis(newLayout(0, members, partitions, w.ownerListLen(),
+		w.flattenOwnerLists(w.ownerListPool[0], partitions, w.ownerListLen())))}
 	w.recordOwnerSets()
 	return w
 }
@@ -176,7 +185,10 @@ func (w *simulation) startOperation(read bool) {
 	}
 	k := w.randomRegister()
 	by := w.r.IntN(numSimNodes)
-	op := operation{isRead: read, register: k, coordinatorIndex: by, epoch: w.nodes[by].epoch, seenByAll: math.MaxUint64, requiredWrites: w.requiredWrites(by, k)}
+	op := operation{
+		isRead: read, register: k, coordinatorIndex: by, epoch: w.nodes[by].epoch,
+		seenByAll: math.MaxUint64, requiredWrites: w.requiredWrites(by, k),
+	}
 	if !read {
 		if w.writeCounts[k] == 64 {
 			return
@@ -202,7 +214,8 @@ func (w *simulation) deliver(at, i int) {
 	if op.repairing {
 		answered = &op.repairAcks
 	}
-	if (old|next)&^*answered&(1<<i) == 0 || !w.canReach(op.coordinatorIndex, i) || !w.acceptRequest(i, op.epoch, op.register, false) {
+	if (old|next)&^*answered&(1<<i) == 0 || !w.canReach(op.coordinatorIndex, i) ||
+		!w.acceptRequest(i, op.epoch, op.register, false) {
 		return
 	}
 	*answered |= 1 << i
@@ -234,7 +247,9 @@ func (w *simulation) deliver(at, i int) {
 		if op.requiredWrites&^op.seenByAny != 0 {
 			w.violation = fmt.Sprintf("a read of register %d at epoch %d misses an acknowledged or previously read write", op.register, op.epoch)
 		}
-		if 2*resolveLevel(w.quorums.R, n[0]) > n[0] && 2*resolveLevel(w.quorums.R, n[1]) > n[1] || IsPerDatacenter(w.quorums.R) && w.quorums.R != LocalOne { // otherwise reads are not monotonic, even without a rebalance
+		// Without this condition, reads are not monotonic even when there is no rebalance.
+		if 2*resolveLevel(w.quorums.R, n[0]) > n[0] && 2*resolveLevel(w.quorums.R, n[1]) > n[1] ||
+			IsPerDatacenter(w.quorums.R) && w.quorums.R != LocalOne {
 			w.observedWrites[w.datacenterIndex(op.coordinatorIndex)][op.register] |= op.seenByAny
 		}
 	}
@@ -265,22 +280,26 @@ func (w *simulation) streamRegister(t, s, k int) {
 	p := e.PartitionOf(registerToken(k))
 	stream, ok := e.Pull(simNodeID(t), p, w.rebalanceQuorums(e))
 	name := w.completionID(e, p, stream.Origin)
-	if !ok || n.streamedOrigins[k]>>name&1 != 0 || nodeMask(stream.Sources)>>s&1 == 0 || !w.canReach(t, s) || !w.acceptRequest(s, n.epoch, k, true) {
+	if !ok || n.streamedOrigins[k]>>name&1 != 0 || nodeMask(stream.Sources)>>s&1 == 0 ||
+		!w.canReach(t, s) || !w.acceptRequest(s, n.epoch, k, true) {
 		return
 	}
-	if e.Changed(p, w.bucketGroup(e)) > uint64(n.streamEpoch[k]) && !(w.disabled.keepStaleSources && n.streamOrigin[k] == stream.Origin) {
+	if e.Changed(p, w.bucketGroup(e)) > uint64(n.streamEpoch[k]) &&
+		!(w.disabled.keepStaleSources && n.streamOrigin[k] == stream.Origin) {
 		n.streamedFrom[k] = 0
 	}
 	n.streamEpoch[k], n.streamOrigin[k] = n.epoch, stream.Origin
 	n.streamedFrom[k] |= 1 << s
-	if w.bucketGroup(w.epochs[w.nodes[s].epoch]) == w.bucketGroup(e) { // otherwise the source omits the bucket, which has left the group
+	// The source omits the bucket if the bucket has left the group.
+	if w.bucketGroup(w.epochs[w.nodes[s].epoch]) == w.bucketGroup(e) {
 		n.data[k] |= w.nodes[s].data[k]
 	}
 	switch {
 	case w.disabled.streamFromOneSource:
 		stream.Need = 1
 	case w.disabled.writeQuorumSources:
-		stream.Need = clampQuorum(len(stream.Sources), len(stream.Sources)-resolveLevel(w.quorums.W, w.replicationFactors(e)[0])+1)
+		stream.Need = clampQuorum(len(stream.Sources),
+			len(stream.Sources)-resolveLevel(w.quorums.W, w.replicationFactors(e)[0])+1)
 	}
 	if popCount(n.streamedFrom[k]) >= stream.Need {
 		n.streamedOrigins[k] |= 1 << name
@@ -317,12 +336,14 @@ func (w *simulation) randomNextLayout(l *Layout) *Layout {
 	}
 	replicas := w.ownerListLen()
 	if w.replicaChoices != nil {
-		return newLayout(w.layoutVersion, l.members, partitions, replicas, w.flattenOwnerLists(w.ownerListPool[w.r.IntN(len(w.ownerListPool))], partitions, replicas))
+		return newLayout(w.layoutVersion, l.members, partitions, replicas,
+			w.flattenOwnerLists(w.ownerListPool[w.r.IntN(len(w.ownerListPool))], partitions, replicas))
 	}
 	if least := max(1, w.quorums.R, w.quorums.W); w.r.IntN(5) == 0 {
 		replicas = least + w.r.IntN(w.quorums.N-least+1) // a cluster that has too few nodes for N
 	}
-	return newLayout(w.layoutVersion, l.members, partitions, replicas, w.flattenOwnerLists(w.ownerListPool[w.r.IntN(len(w.ownerListPool))], partitions, replicas))
+	return newLayout(w.layoutVersion, l.members, partitions, replicas,
+		w.flattenOwnerLists(w.ownerListPool[w.r.IntN(len(w.ownerListPool))], partitions, replicas))
 }
 
 func popCount(set uint) (n int) {

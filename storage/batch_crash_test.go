@@ -72,8 +72,8 @@ func (s *testStore) mergeBatch(t testing.TB, puts []PutRequest) {
 	must(t, errors.Join(s.Merge(t.Context(), merges)...))
 }
 
-// Batch number i adds a sibling to the items of all earlier batches, and creates newItemsPerCrashBatch more.
-// The larger batches span several blocks of the write-ahead log.
+// Batch number i adds a sibling to the items of all earlier batches, and creates
+// newItemsPerCrashBatch more. The larger batches span several blocks of the write-ahead log.
 const crashBatches, newItemsPerCrashBatch = 3, 20
 
 func crashBatchValue(i int) string { return `"` + strings.Repeat(fmt.Sprint(i), 498) + `"` }

@@ -49,7 +49,9 @@ func (s *Store) DropBucket(ctx context.Context, bucket uint64) error {
 // between: a hint without an item is harmless (see HintStore.deleteOrphan), but an item stored for
 // another node would never be handed off without its hint. hadItems reports whether there was
 // anything to remove.
-func (s *Store) applyDrop(ctx context.Context, bucket uint64, indexes []int) (c *inFlightCommit, hadItems bool, err error) {
+func (s *Store) applyDrop(
+	ctx context.Context, bucket uint64, indexes []int,
+) (c *inFlightCommit, hadItems bool, err error) {
 	b := s.engine.newBatch()
 	b.invalidatesWholeCache, b.droppedBucket = true, &bucket
 	for _, start := range [][]byte{

@@ -442,7 +442,9 @@ func TestBackgroundMergeIsNotCached(t *testing.T) {
 
 // Memtables do not reduce the block cache's capacity, so hot items are read from disk only once.
 func TestMemtablesDoNotShrinkBlockCache(t *testing.T) {
-	s := openTestStore(t, vfs.NewMem(), withItemCache(-1), func(o *Options) { o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20 })
+	s := openTestStore(t, vfs.NewMem(), withItemCache(-1), func(o *Options) {
+		o.CacheBytes, o.MemTableBytes = 4<<20, 3<<20
+	})
 	const items, popular = 10_000, 200
 	for first := 0; first < items; first += 500 {
 		var merges []MergeRequest

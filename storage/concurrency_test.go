@@ -17,7 +17,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// walSyncBlocker is an errorfs.Injector that blocks WAL fsyncs until it can receive from hold.
+// walSyncBlocker is an errorfs.Injector that blocks WAL fsyncs until it can receive from unblock.
 type walSyncBlocker struct{ unblock chan struct{} }
 
 func (f *walSyncBlocker) String() string { return "slow log" }
@@ -73,7 +73,9 @@ func TestWriteIsInvisibleUntilDurable(t *testing.T) {
 			"get":      func() error { _, err := s.Get(shortCtx, k); return err },
 			"range":    func() error { _, _, err := s.Range(shortCtx, RangeRequest{Bucket: 7}); return err },
 			"hint":     func() error { _, _, err := s.HintStore().ItemState(shortCtx, Hint{Key: k}); return err },
-			"merge":    func() error { return s.Merge(shortCtx, []MergeRequest{{Key: k, State: repeated.State, Sync: true}})[0] },
+			"merge": func() error {
+				return s.Merge(shortCtx, []MergeRequest{{Key: k, State: repeated.State, Sync: true}})[0]
+			},
 		} {
 			if err := wait(); !errors.Is(err, context.DeadlineExceeded) {
 				t.Errorf("%s did not wait: %v", name, err)

@@ -24,8 +24,8 @@ const (
 // Conflict describes a lost update: last-write-wins discarded a version in favor of a write that
 // had not seen that version.
 type Conflict struct {
-	// Key is the item's key. If Truncated is set, it holds only the first bytes of a long partition
-	// key or sort key.
+	// Key is the item's key. If KeyTruncated is set, it holds only the first bytes of a long
+	// partition key or sort key.
 	Key          Key
 	KeyTruncated bool
 	DetectedAt   time.Time

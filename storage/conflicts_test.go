@@ -165,7 +165,8 @@ func TestConflictLogIsBounded(t *testing.T) {
 	if n := log.Count(hot.Bucket); n != 100 || len(got) != maxConflictSamples || string(got[0].Key.Partition) != "31" {
 		t.Fatalf("got %d conflicts and the samples %v", n, got)
 	}
-	if c := got[len(got)-1]; string(c.Key.Partition) != "hot" || len(c.Key.Sort) != maxSampledKeyBytes || !c.KeyTruncated {
+	if c := got[len(got)-1]; string(c.Key.Partition) != "hot" ||
+		len(c.Key.Sort) != maxSampledKeyBytes || !c.KeyTruncated {
 		t.Errorf("got %v, want a truncated copy of the hot key", c)
 	}
 	must(t, s.DropBucket(t.Context(), hot.Bucket))

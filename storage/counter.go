@@ -21,8 +21,9 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	}
 	state := s.mergeWithBaseState(it, &p)
 	// A reset cancels the increments that the coordinator read from the replicas, which are in
-	// w.ReadState. Merge w.ReadState into the item instead of p.Base. Skipping p.Base is safe: it
-	// holds earlier writes of the client's session, and w.ReadState includes those writes too.
+	// w.ReadState. Merge w.ReadState into the item instead of p.BaseState. Skipping p.BaseState is
+	// safe: it holds earlier writes of the client's session, and w.ReadState includes those writes
+	// too.
 	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}

@@ -48,7 +48,8 @@ func (s *testStore) wantCorruptRecordErrors(t testing.TB, k Key) {
 	_, _, rangeErr := s.Range(ctx, RangeRequest{Bucket: k.Bucket})
 	_, _, putErr := s.Put(ctx, PutRequest{Key: k, Write: s.newWrite("z")})
 	for what, err := range map[string]error{
-		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr, "add hint": s.HintStore().Add(ctx, k, testNodeID(1),
+		"get": getErr, "digest": digestErr, "range": rangeErr, "put": putErr,
+		"add hint": s.HintStore().Add(ctx, k, testNodeID(1),
 			1),
 	} {
 		var corrupt *CorruptRecordError
@@ -128,7 +129,8 @@ func TestQuarantinedRecordLifecycle(t *testing.T) {
 	if again, err := s.Quarantine().AddCorruptRecord(context.Background(), AppendKey(nil, k)); err != nil || again {
 		t.Errorf("quarantined again: %v, %v", again, err)
 	}
-	repaired, err := s.Quarantine().Repair(context.Background(), RepairRequest{Key: k, State: s.remoteState(t, "fetched")})
+	repaired, err := s.Quarantine().Repair(context.Background(),
+		RepairRequest{Key: k, State: s.remoteState(t, "fetched")})
 	if err != nil || !repaired {
 		t.Fatalf("repaired %v, %v", repaired, err)
 	}
@@ -388,7 +390,9 @@ func TestScrub(t *testing.T) {
 	s.engine.merkleLeaves.set(miscounted, s.engine.merkleLeaves.get(miscounted).plus(Leaf{Items: 1}))
 	var all RecountStats
 	var read int
-	progress := ScrubProgress{CurrentStartMillis: testStartMillis, LastStartMillis: testStartMillis - 5, LastEndMillis: testStartMillis - 1}
+	progress := ScrubProgress{
+		CurrentStartMillis: testStartMillis, LastStartMillis: testStartMillis - 5, LastEndMillis: testStartMillis - 1,
+	}
 	for steps := 0; ; steps++ {
 		found, next, more, err := s.MerkleTrees().Scrub(ctx, progress.Position, func(n int) error { read += n; return nil })
 		must(t, err)
@@ -477,7 +481,9 @@ func (s *testStore) forEachQuarantined(visit func(QuarantinedRecord) error) erro
 		func(key, value []byte) (bool, error) {
 			q, err := decodeQuarantined(key, value)
 			if err != nil {
-				return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "entry of the quarantine", Err: err}
+				return false, &CorruptRecordError{
+					Key: slices.Clone(key), RecordKind: "entry of the quarantine", Err: err,
+				}
 			}
 			return true, visit(q)
 		})

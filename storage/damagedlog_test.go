@@ -171,7 +171,9 @@ func TestTornWriteAfterSyncedOffset(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := cloneWithUnsynced(crashedFS)
-			editFile(t, fs, newestWALPath(t, fs), func(b []byte) []byte { return append(b[:synced.size:synced.size], tail...) })
+			editFile(t, fs, newestWALPath(t, fs), func(b []byte) []byte {
+				return append(b[:synced.size:synced.size], tail...)
+			})
 			wantItemsAfterOpen(t, fs, 10)
 		})
 	}

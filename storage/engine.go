@@ -67,8 +67,9 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(), largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
-		cache: newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(),
+		largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
+		cache:           newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
 	}

@@ -246,7 +246,8 @@ func (e *HintQuotaError) Error() string {
 // below the reserve.
 type DiskFullError struct {
 	Dir string
-	// FreeBytes is the available space and Reserve is the space that the store keeps free, in bytes.
+	// FreeBytes is the available space and ReserveBytes is the space that the store keeps free, in
+	// bytes.
 	FreeBytes, ReserveBytes uint64
 }
 

@@ -189,7 +189,9 @@ func TestFailedBlobFile(t *testing.T) {
 			errorfs.OpFileSyncData, errorfs.OpFileSyncTo},
 	} {
 		mem := vfs.NewCrashableMem()
-		f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return isBlob(op.Path) && slices.Contains(kinds, op.Kind) }}
+		f := &faultInjector{
+			shouldFail: func(op errorfs.Op) bool { return isBlob(op.Path) && slices.Contains(kinds, op.Kind) },
+		}
 		s := openTestStore(t, errorfs.Wrap(mem, f))
 		s.put(t, testKey("a", ""), s.newWrite(largeValue(1)))
 		f.enabled.Store(true)
@@ -197,7 +199,9 @@ func TestFailedBlobFile(t *testing.T) {
 		if err := s.Close(); !errors.Is(err, ErrFailed) {
 			t.Errorf("%s: close: %v", name, err)
 		}
-		checkAfterCrash(t, mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, testKey("a", "")), largeValue(1)) })
+		checkAfterCrash(t, mem, func(t *testing.T, s *testStore) {
+			wantValues(t, s.get(t, testKey("a", "")), largeValue(1))
+		})
 	}
 }
 

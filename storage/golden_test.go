@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// TestOnDiskEncodingsAreFixed pins the on-disk encodings. Changing them requires a new format number, and code that
-// still reads the old format.
+// TestOnDiskEncodingsAreFixed pins the on-disk encodings. Changing them requires a new format
+// number, and code that still reads the old format.
 func TestOnDiskEncodingsAreFixed(t *testing.T) {
 	k := Key{Bucket: 0x0102030405060708, Token: 0xF0F1F2F3F4F5F6F7, Partition: []byte("a\x00b"), Sort: []byte("s")}
 	r := record{actorProcessID: 1, actor: 2, hintTargets: []hintTarget{{node: testNodeID(9), kind: kindHintOnly,
@@ -47,8 +47,10 @@ func TestOnDiskEncodingsAreFixed(t *testing.T) {
 			t.Errorf("%s is\n%s, not\n%s", name, got, c.want)
 		}
 	}
-	id := identityRecord{Identity: Identity{Format: 1, NodeID: testNodeID(9), Name: "n1", ClusterID: testNodeID(8), Cluster: "c"},
-		DatabaseCreated: true}
+	id := identityRecord{
+		Identity:        Identity{Format: 1, NodeID: testNodeID(9), Name: "n1", ClusterID: testNodeID(8), Cluster: "c"},
+		DatabaseCreated: true,
+	}
 	const file = `starling data directory, written by the server: do not edit
 format: 1
 node-id: 09000000-0000-0000-0000-000000000009

@@ -152,7 +152,9 @@ func TestHintBudget(t *testing.T) {
 	ctx := context.Background()
 	value := string(make([]byte, 1000))
 	merge := func(k string, target NodeID) error {
-		return s.Merge(ctx, []MergeRequest{{Key: testKey(k, ""), State: s.remoteState(t, value), FallbackFor: target}})[0]
+		return s.Merge(ctx, []MergeRequest{
+			{Key: testKey(k, ""), State: s.remoteState(t, value), FallbackFor: target},
+		})[0]
 	}
 	must(t, merge("1", testNodeID(1)))
 	must(t, merge("2", testNodeID(1)))
@@ -269,7 +271,8 @@ func (s *testStore) ackHintsRandomly(t testing.TB, r *rand.Rand, target NodeID) 
 		if errs[i] != nil {
 			t.Fatalf("ack: %v", errs[i])
 		}
-		if _, pending, err := s.HintStore().ItemState(context.Background(), st.Hint); err != nil || pending == deleted[i] {
+		if _, pending, err := s.HintStore().ItemState(context.Background(), st.Hint); err != nil ||
+			pending == deleted[i] {
 			t.Fatalf("deleted %t, pending %t, %v", deleted[i], pending, err)
 		}
 	}

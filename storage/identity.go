@@ -80,7 +80,8 @@ func decodeIdentity(path string, b []byte) (identityRecord, error) {
 		return identityRecord{}, &UnsupportedFormatError{Path: path, Found: r.Format, MaxSupported: MaxDirFormat}
 	}
 	var node, cluster string
-	_, err := fmt.Sscanf(fields, identityBodyFormat, &r.Format, &node, &r.Name, &cluster, &r.Cluster, &r.DatabaseCreated)
+	_, err := fmt.Sscanf(fields, identityBodyFormat, &r.Format, &node,
+		&r.Name, &cluster, &r.Cluster, &r.DatabaseCreated)
 	if err == nil {
 		r.NodeID, err = uuid.Parse(node)
 	}

@@ -12,7 +12,8 @@ import (
 
 func sampleIdentity() identityRecord {
 	return identityRecord{Identity: Identity{
-		Format: MaxDirFormat, NodeID: testNodeID(9), Name: "node \"1\"\n", ClusterID: testNodeID(8), Cluster: "ästhetik",
+		Format: MaxDirFormat, NodeID: testNodeID(9), Name: "node \"1\"\n",
+		ClusterID: testNodeID(8), Cluster: "ästhetik",
 	}, DatabaseCreated: true}
 }
 

@@ -266,7 +266,8 @@ func TestCrashDuringIngest(t *testing.T) {
 		transfer := Transfer{FirstToken: 0, LastToken: 1<<64 - 1, Group: 3, OriginEpoch: 1}
 		must(t, s.TransferLog().SetProgress(context.Background(),
 			TransferProgress{Transfer: transfer, Source: testNodeID(1), Done: true}))
-		must(t, s.TransferLog().MarkComplete(context.Background(), CompletedTransfer{Transfer: transfer, NumSources: 1}))
+		must(t, s.TransferLog().MarkComplete(context.Background(),
+			CompletedTransfer{Transfer: transfer, NumSources: 1}))
 		withLock(func() { on = false })
 		seen := make(map[bool]int)
 		for i, m := range images {
@@ -279,7 +280,8 @@ func TestCrashDuringIngest(t *testing.T) {
 			must(t, err)
 			whole := len(all) == len(merges)
 			if seen[whole]++; !whole && (len(all) > 0 || m.acknowledged || len(completed)+len(progress) > 0) {
-				t.Fatalf("crash %d of %d: %d of %d items, acknowledged %t, %d completed transfers", i, len(images), len(all),
+				t.Fatalf("crash %d of %d: %d of %d items, acknowledged %t, %d completed transfers",
+					i, len(images), len(all),
 					len(merges), m.acknowledged, len(completed))
 			}
 			if !recovered.MerkleTrees().NeedsRecount() {

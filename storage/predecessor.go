@@ -19,9 +19,9 @@ import (
 
 const predecessorHashesSize = merkle.HashSize + len(causal.Digest{})
 
-// predecessorHashes returns PutResult.PredecessorHashes for a put that is about to replace it.old. The result
-// is the hash of the item's Merkle leaf followed by the digest of the old state, or nil if replicas
-// must read the item. The caller must hold the item's latch.
+// predecessorHashes returns PutResult.PredecessorHashes for a put that is about to replace it.old.
+// The result is the hash of the item's Merkle leaf followed by the digest of the old state, or nil
+// if replicas must read the item. The caller must hold the item's latch.
 //
 // The result is nil for a large record. Such a record may have a summary (a copy without its
 // values, see summary.go), and a replica that skipped the read would not know to delete the
@@ -45,7 +45,8 @@ func (s *Store) predecessorHashes(it *itemUpdate, p *PutRequest) []byte {
 // hints, because a blind overwrite would lose the record's list of hint targets. The caller must
 // hold the item's latch, and must not change the item twice in one batch.
 func (s *Store) inferItemWithoutRead(m *MergeRequest) *itemUpdate {
-	if len(m.PredecessorHashes) != predecessorHashesSize || m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
+	if len(m.PredecessorHashes) != predecessorHashesSize ||
+		m.Policy != causal.LastWriteWins || m.Key.Validate() != nil ||
 		s.trees.NeedsRecount() || !s.items.hintUsage.isEmpty() {
 		return nil
 	}

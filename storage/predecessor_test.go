@@ -27,13 +27,14 @@ func (s *testStore) coordinatePut(t *testing.T, k Key, policy causal.Policy, val
 	r, _, err := s.Put(t.Context(), PutRequest{Key: k, Policy: policy, Write: s.newWrite(value)})
 	must(t, err)
 	return MergeRequest{
-		Key: k, Policy: policy, State: r.State, NewWriteTimestamp: r.Version.Dot.HLC, PredecessorHashes: r.PredecessorHashes,
+		Key: k, Policy: policy, State: r.State, NewWriteTimestamp: r.Version.Dot.HLC,
+		PredecessorHashes: r.PredecessorHashes,
 	}
 }
 
-// A replica can skip reading the record that a merge overwrites if the coordinator's Predecessor
-// shows that both nodes had the same Merkle leaf. To detect a read, the test corrupts the replica's
-// old record.
+// A replica can skip reading the record that a merge overwrites if the coordinator's
+// PredecessorHashes show that both nodes had the same Merkle leaf. To detect a read, the test
+// corrupts the replica's old record.
 func TestPredecessorAvoidsRecordRead(t *testing.T) {
 	k := keyInSameLeaf("p", 0)
 	for _, c := range []struct {

@@ -146,8 +146,8 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 	before := it.old.state
 	changed := !result.AlreadyApplied || p.Policy == causal.Counter
 	// A retry creates no version, so there is normally nothing to store. However, this replica may
-	// have just received the earlier attempt's version through the merge with p.Base, and must then
-	// store it.
+	// have just received the earlier attempt's version through the merge with p.BaseState, and must
+	// then store it.
 	if !changed && p.BaseState != nil && len(result.State.Versions) > 0 {
 		it.new.state, changed = result.State, !sameState(before, result.State)
 	}
@@ -214,7 +214,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 }
 
 // mergeWithBaseState returns the state on which the put builds: the stored state, merged with any earlier
-// writes that the caller supplied in p.Base.
+// writes that the caller supplied in p.BaseState.
 func (s *Store) mergeWithBaseState(it *itemUpdate, p *PutRequest) causal.State {
 	if p.BaseState == nil {
 		return it.old.state

@@ -132,7 +132,8 @@ func (m *putBatchModel) randomPut() pairedPut {
 	return pair
 }
 
-// checkRandomBatch writes one batch, passes the skipped puts to Put, and compares every outcome with the oracle's.
+// checkRandomBatch writes one batch, passes the skipped puts to Put, and compares every outcome
+// with the oracle's.
 func (m *putBatchModel) checkRandomBatch(t *testing.T) {
 	pairs := make([]pairedPut, 1+m.rng.IntN(40))
 	for i := range pairs {

@@ -23,8 +23,9 @@ type Quarantine struct {
 // Until Repair, reads return *CorruptRecordError, merges are accepted, and the Merkle leaf excludes
 // the item.
 //
-// Isolate returns false if the record is intact, missing or already quarantined. If the item cache
-// still has a good copy, Isolate restores the record from that copy and also returns false.
+// AddCorruptRecord returns false if the record is intact, missing or already quarantined. If the
+// item cache still has a good copy, AddCorruptRecord restores the record from that copy and also
+// returns false.
 func (q *Quarantine) AddCorruptRecord(ctx context.Context, key []byte) (quarantined bool, err error) {
 	if len(key) < minItemKeySize || key[0] != itemPrefix {
 		return false, nil

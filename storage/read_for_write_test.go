@@ -55,7 +55,9 @@ func TestNewKeyWritesUseBloomFilters(t *testing.T) {
 // If a write's lookup hits an unreadable SSTable, both the write and the store fail. The item must
 // not be mistaken for a new one.
 func TestUnreadableTableFailsWrites(t *testing.T) {
-	f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt }}
+	f := &faultInjector{
+		shouldFail: func(op errorfs.Op) bool { return isSSTableOrBlob(op.Path) && op.Kind == errorfs.OpFileReadAt },
+	}
 	s := openTestStore(t, errorfs.Wrap(vfs.NewMem(), f), func(o *Options) { o.ItemCacheBytes = -1 })
 	k := testKey("a", "")
 	s.put(t, k, s.newWrite(strings.Repeat("v", 1000)))

@@ -129,7 +129,8 @@ func appendRecord(dst, key []byte, r *record) []byte {
 func decodeRecord(key, b []byte) (record, error) {
 	var r record
 	if len(b) > 0 {
-		r.quarantined, r.storedWithoutVote, r.isSummary = b[0] == quarantinedFormat, b[0] == storedWithoutVoteFormat, b[0] == summaryFormat
+		r.quarantined, r.storedWithoutVote, r.isSummary =
+			b[0] == quarantinedFormat, b[0] == storedWithoutVoteFormat, b[0] == summaryFormat
 	}
 	b, err := verifyHeader(key, b, r.format())
 	if err != nil {

@@ -126,7 +126,8 @@ func TestHintKeyOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(5, 6))
 	for range 20_000 {
 		sa, sb := causal.HLC(r.Uint64()>>r.IntN(64)), causal.HLC(r.Uint64()>>r.IntN(64))
-		a, b := appendHintKey(nil, testNodeID(1), sa, edgeCaseKey(r)), appendHintKey(nil, testNodeID(1), sb, edgeCaseKey(r))
+		a, b := appendHintKey(nil, testNodeID(1), sa, edgeCaseKey(r)),
+			appendHintKey(nil, testNodeID(1), sb, edgeCaseKey(r))
 		if sa != sb && (bytes.Compare(a, b) < 0) != (sa < sb) {
 			t.Fatalf("%d and %d are out of order", sa, sb)
 		}

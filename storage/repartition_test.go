@@ -26,7 +26,9 @@ func TestRepartitionWatermarks(t *testing.T) {
 		"same partition count": {2, 2, []Watermarks{marks(1, 20, 10)}, []Watermarks{marks(1, 20, 10)}},
 		"split": {2, 4, []Watermarks{marks(1, 20, 10)},
 			[]Watermarks{marks(4, 20, 10), marks(5, 20, 10), marks(6, 20, 10), marks(7, 20, 10)}},
-		"split while rebuilding": {2, 3, []Watermarks{rebuilding(0, 10)}, []Watermarks{rebuilding(0, 10), rebuilding(1, 10)}},
+		"split while rebuilding": {
+			2, 3, []Watermarks{rebuilding(0, 10)}, []Watermarks{rebuilding(0, 10), rebuilding(1, 10)},
+		},
 		"split undone": {3, 2, []Watermarks{marks(2, 20, 10), marks(3, 20, 10)},
 			[]Watermarks{marks(1, 20, 10)}},
 		"lowest low watermark wins": {3, 2, []Watermarks{marks(2, 20, 10), marks(3, 30, 10)},
@@ -34,7 +36,9 @@ func TestRepartitionWatermarks(t *testing.T) {
 		"one part has no watermarks": {3, 2, []Watermarks{marks(2, 20, 0)}, nil},
 		"one part has a higher GC threshold": {3, 2, []Watermarks{marks(2, 20, 5), marks(3, 30, 25)},
 			[]Watermarks{rebuilding(1, 25)}},
-		"one part is rebuilding": {3, 2, []Watermarks{marks(2, 20, 5), rebuilding(3, 7)}, []Watermarks{rebuilding(1, 7)}},
+		"one part is rebuilding": {
+			3, 2, []Watermarks{marks(2, 20, 5), rebuilding(3, 7)}, []Watermarks{rebuilding(1, 7)},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			fs := vfs.NewMem()

@@ -77,8 +77,8 @@ func newSegmentLog(e *engine) *SegmentLog {
 	return sl
 }
 
-// Segment holds this node's changes for continuous backup, between the timestamps From and End. The
-// reader must close it.
+// Segment holds this node's changes for continuous backup, between the timestamps Start and End.
+// The reader must close it.
 type Segment struct {
 	Start, End causal.HLC
 
@@ -365,7 +365,7 @@ func (sl *SegmentLog) RecordState(k Key, state causal.State) {
 }
 
 // NeedsScan reports whether the segment lacks a complete list of its changes. ForEachItem then
-// scans for every item newer than From, and cannot filter by process.
+// scans for every item newer than Start, and cannot filter by process.
 func (l *Segment) NeedsScan() bool { return l.needsScan.Load() }
 
 // HasNoChangesBy reports whether the segment certainly contains no change by the node processes

@@ -84,7 +84,8 @@ func (t *Token) decode(text string) error {
 		return errCorrupt
 	}
 	field := binary.BigEndian.Uint64
-	t.maxObservedHLC, t.evictionHorizon = max(t.maxObservedHLC, causal.HLC(field(b[5:]))), max(t.evictionHorizon, causal.HLC(field(b[13:])))
+	t.maxObservedHLC, t.evictionHorizon =
+		max(t.maxObservedHLC, causal.HLC(field(b[5:]))), max(t.evictionHorizon, causal.HLC(field(b[13:])))
 	t.entries = slices.Grow(t.entries, (end-headerSize)/entrySize)
 	for e := range slices.Chunk(b[headerSize:end], entrySize) {
 		if e[40] > 1 {

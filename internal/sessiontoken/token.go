@@ -30,15 +30,15 @@ var ErrInvalid = errors.New("invalid session token")
 //
 // Invariant: each version that the session has written or read meets one of three conditions. (1)
 // It is listed in entries. (2) It is implied by the listed versions: a replica that has them also
-// has this version, or one that replaced it. (3) Its timestamp is at most horizon, and a majority
-// of the owners have received it.
+// has this version, or one that replaced it. (3) Its timestamp is at most evictionHorizon, and a
+// majority of the owners have received it.
 type Token struct {
-	clusterIDHash uint32 // hash of the cluster ID; zero until Bind
+	clusterIDHash uint32 // hash of the cluster ID; zero until BindToCluster
 	// maxObservedHLC is the highest timestamp that the session has observed.
 	maxObservedHLC causal.HLC
 	// evictionHorizon summarizes the versions that the session has observed but that are missing from
 	// entries, because they were evicted or are purged tombstones. None of those versions has a
-	// timestamp above horizon.
+	// timestamp above evictionHorizon.
 	evictionHorizon causal.HLC
 	entries         []entry // sorted by compareEntries
 }
@@ -183,8 +183,9 @@ func (t *Token) record(c ObservedState, versions []causal.Version) {
 }
 
 // normalize sorts and deduplicates t.entries in place, so no other Token may share the slice. It
-// then evicts the oldest entries until the token fits Capacity, and raises t.evictionHorizon to the highest
-// evicted timestamp. An entry can be evicted only if a majority of the owners hold its version.
+// then evicts the oldest entries until the token fits SoftMaxEntries, and raises t.evictionHorizon
+// to the highest evicted timestamp. An entry can be evicted only if a majority of the owners hold
+// its version.
 func (t *Token) normalize() {
 	slices.SortFunc(t.entries, compareEntries)
 	unique := t.entries[:0]
@@ -207,8 +208,8 @@ func (t *Token) normalize() {
 }
 
 // HasCapacityFor reports whether the token has space for n versions of the item that have not yet reached
-// a majority of the owners. Entries for such versions cannot be evicted, so at most Capacity of
-// them fit.
+// a majority of the owners. Entries for such versions cannot be evicted, so at most SoftMaxEntries
+// of them fit.
 func (t *Token) HasCapacityFor(key causal.ItemKey, n int) bool {
 	item, pinned := newItemID(key), 0
 	for _, e := range t.entries {
@@ -234,19 +235,21 @@ func (t *Token) ApplyWatermarks(w Watermarks) {
 	}
 	t.entries = slices.Clone(t.entries)
 	for i, e := range t.entries {
-		t.entries[i].storedOnMajority = e.storedOnMajority || e.dot.HLC <= w.LowWatermark(e.item.bucket, ring.Token(e.item.hash))
+		t.entries[i].storedOnMajority = e.storedOnMajority ||
+			e.dot.HLC <= w.LowWatermark(e.item.bucket, ring.Token(e.item.hash))
 	}
 	t.normalize()
 }
 
 // MergeReply updates t after a call. sent is the token in the request, and received is the token in
-// the reply. Parallel calls may have changed t in the meantime, so Advance applies only the
-// difference between sent and received. If sent is zero, Advance merges all of received into t.
+// the reply. Parallel calls may have changed t in the meantime, so MergeReply applies only the
+// difference between sent and received. If sent is zero, MergeReply merges all of received into t.
 func (t *Token) MergeReply(sent, received Token) error {
 	if err := t.bindToClusterHash(received.clusterIDHash); err != nil {
 		return err
 	}
-	t.maxObservedHLC, t.evictionHorizon = max(t.maxObservedHLC, received.maxObservedHLC), max(t.evictionHorizon, received.evictionHorizon)
+	t.maxObservedHLC, t.evictionHorizon =
+		max(t.maxObservedHLC, received.maxObservedHLC), max(t.evictionHorizon, received.evictionHorizon)
 	t.entries = slices.DeleteFunc(slices.Clone(t.entries), func(e entry) bool {
 		return sent.has(e) && !received.has(e)
 	})

@@ -38,7 +38,7 @@ type Limits struct {
 func Read() Limits { return readFromFS(os.DirFS("/"), physicalMemory()) }
 
 // readFromFS returns the limits found in the file system root. physical is the machine's memory according
-// to a system call. read prefers /proc/meminfo, because LXC reports a container's memory only
+// to a system call. readFromFS prefers /proc/meminfo, because LXC reports a container's memory only
 // there. It falls back to physical if the file is hidden, for example by systemd's ProcSubset=pid.
 func readFromFS(root fs.FS, physical uint64) Limits {
 	var l Limits

@@ -39,9 +39,11 @@ var cgroupCases = []struct {
 	want  Limit
 }{
 	{"no cgroups", fakeRootFS{}, Limit{}},
-	{"v2 namespace", fakeRootFS{procCgroupPath: "0::/", mountInfoPath: mountV2, "cg/memory.max": "500"}, Limit{500, "cgroup memory.max"}},
+	{"v2 namespace", fakeRootFS{procCgroupPath: "0::/", mountInfoPath: mountV2, "cg/memory.max": "500"},
+		Limit{500, "cgroup memory.max"}},
 	{"v2 unlimited", fakeRootFS{procCgroupPath: "0::/a", mountInfoPath: mountV2, "cg/a/memory.max": "max"}, Limit{}},
-	{"v2 above the machine", fakeRootFS{procCgroupPath: "0::/", mountInfoPath: mountV2, "cg/memory.max": "9000"}, Limit{}},
+	{"v2 above the machine", fakeRootFS{procCgroupPath: "0::/", mountInfoPath: mountV2, "cg/memory.max": "9000"},
+		Limit{}},
 	{"v2 lowest ancestor", fakeRootFS{
 		procCgroupPath: "0::/a/b:1/c", mountInfoPath: mountV2, "cg/other/memory.max": "100",
 		"cg/a/memory.max": "700", "cg/a/b:1/memory.max": "300", "cg/a/b:1/c/memory.max": "500",
@@ -49,7 +51,8 @@ var cgroupCases = []struct {
 	{"v2 throttle limit", fakeRootFS{
 		procCgroupPath: "0::/a", mountInfoPath: mountV2, "cg/a/memory.max": "500", "cg/a/memory.high": "400",
 	}, Limit{400, "cgroup memory.high"}},
-	{"v2 outside the namespace", fakeRootFS{procCgroupPath: "0::/../a", mountInfoPath: mountV2, "cg/memory.max": "500"}, Limit{}},
+	{"v2 outside the namespace", fakeRootFS{procCgroupPath: "0::/../a", mountInfoPath: mountV2, "cg/memory.max": "500"},
+		Limit{}},
 	{"v1 beside v2", fakeRootFS{
 		procCgroupPath: "5:cpu:/x\n4:memory:/a/b\n0::/", mountInfoPath: mountV2 + "\n" + mountV1,
 		"cg/memory/x/memory.limit_in_bytes": "100", "cg/memory/a/memory.limit_in_bytes": "600",
@@ -81,13 +84,17 @@ func TestCgroupLimit(t *testing.T) {
 }
 
 func TestMachineMemory(t *testing.T) {
-	if got := (fakeRootFS{"proc/meminfo": "MemTotal:   3 kB\nMemFree: 1 kB"}).readLimits(t, 8000); got.Machine.Bytes != 3072 {
+	if got := (fakeRootFS{
+		"proc/meminfo": "MemTotal:   3 kB\nMemFree: 1 kB",
+	}).readLimits(t, 8000); got.Machine.Bytes != 3072 {
 		t.Errorf("with /proc/meminfo: got %+v, want 3072 bytes", got)
 	}
 	if got := (fakeRootFS{}).readLimits(t, 8000); got.Machine.Bytes != 8000 {
 		t.Errorf("without /proc/meminfo: got %+v, want 8000 bytes", got)
 	}
-	noLimit := fakeRootFS{procCgroupPath: "4:memory:/", mountInfoPath: mountV1, "cg/memory/memory.limit_in_bytes": unlimitedV1}
+	noLimit := fakeRootFS{
+		procCgroupPath: "4:memory:/", mountInfoPath: mountV1, "cg/memory/memory.limit_in_bytes": unlimitedV1,
+	}
 	if got := noLimit.readLimits(t, 0); got != (Limits{}) {
 		t.Errorf("with unknown memory: got %+v, want no limits", got)
 	}

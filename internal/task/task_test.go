@@ -92,7 +92,9 @@ func TestLifecycle(t *testing.T) {
 		if len(after.Parts) != 1 || after.State != Running {
 			t.Error("a copy changed with the task")
 		}
-		if got := waitUntilFinished(t, r, mustStartTask(t, r, func(context.Context, *Progress) error { return nil }).ID); got.State != Done || got.Error != "" {
+		if got := waitUntilFinished(t, r, mustStartTask(t, r, func(context.Context, *Progress) error {
+			return nil
+		}).ID); got.State != Done || got.Error != "" {
 			t.Errorf("nothing failed: %+v", got)
 		}
 	})

@@ -15,7 +15,7 @@ func (c *Cluster) CutLink(from, to int) {
 	c.network.CutLink(gossipHost(from), gossipHost(to))
 }
 
-// RestoreLink unblocks traffic from one node to another after a call of Cut.
+// RestoreLink unblocks traffic from one node to another after a call of CutLink.
 func (c *Cluster) RestoreLink(from, to int) {
 	c.network.RestoreLink(gossipHost(from), gossipHost(to))
 }
@@ -40,7 +40,7 @@ func (c *Cluster) SetLinkDelay(from, to int, d time.Duration) {
 	c.network.UpdateLink(gossipHost(from), gossipHost(to), func(w *memnet.LinkState) { w.Delay = d })
 }
 
-// Heal restores all links that Cut blocked and removes all delays.
+// Heal restores all links that CutLink blocked and removes all delays.
 func (c *Cluster) Heal() { c.network.Heal() }
 
 // SetClockOffset offsets a node's clock by d. The offset survives restarts.

@@ -28,12 +28,13 @@ func (c *Cluster) TryStart(i int) error {
 	m := c.members[i]
 	d := &dialer{network: c.network, conns: map[*linkConn]struct{}{}}
 	o := node.Options{
-		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance, MemoryLimit: c.opts.MemoryLimit,
-		Console: c.opts.Console,
-		API:     c.opts.API,
-		Now:     func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
-		Listen:  m.listen,
-		Dial:    func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
+		Config: m.cfg, Logger: m.log.logger(m.cfg.Name), ManualMoves: c.opts.ManualRebalance,
+		MemoryLimit: c.opts.MemoryLimit,
+		Console:     c.opts.Console,
+		API:         c.opts.API,
+		Now:         func() time.Time { return time.Now().Add(time.Duration(m.clockOffsetNanos.Load())) },
+		Listen:      m.listen,
+		Dial:        func(ctx context.Context, addr string) (net.Conn, error) { return c.dial(ctx, d, i, addr) },
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -27,7 +27,9 @@ func BenchmarkStreamRanges(b *testing.B) {
 		for i := range 500 {
 			r.hlc++
 			s, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(r.hlc), r.hlc, causal.Write{Value: value})
-			merges = append(merges, storage.MergeRequest{Key: storageKey(bucket, fmt.Sprint(from+i)), State: s, Group: 3})
+			merges = append(merges, storage.MergeRequest{
+				Key: storageKey(bucket, fmt.Sprint(from+i)), State: s, Group: 3,
+			})
 		}
 		for _, s := range r.sources {
 			if err := errors.Join(s.Merge(context.Background(), merges)...); err != nil {
@@ -35,7 +37,9 @@ func BenchmarkStreamRanges(b *testing.B) {
 			}
 		}
 	}
-	r.opts.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
+	r.opts.Fetcher = fetcherFunc(func(
+		ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
+	) (*pb.PullRangeReply, error) {
 		source := PageServer{Store: r.sources[id], Catalog: r}
 		part, err := ParseRange(req)
 		if err != nil {

@@ -15,7 +15,9 @@ import (
 // transferForLeaves returns a transfer that covers the Merkle leaves first through last, inclusive.
 func transferForLeaves(first, last int) storage.Transfer {
 	const shift = 64 - storage.LeafBits
-	return storage.Transfer{FirstToken: uint64(first) << shift, LastToken: uint64(last)<<shift | (1<<shift - 1), Group: 3}
+	return storage.Transfer{
+		FirstToken: uint64(first) << shift, LastToken: uint64(last)<<shift | (1<<shift - 1), Group: 3,
+	}
 }
 
 // A range splits into at most maxHashesPerRange leaf-aligned subranges that cover it without gaps.
@@ -52,11 +54,15 @@ func TestDifferingSubranges(t *testing.T) {
 				}
 			}
 			parts := differingSubranges(m, own, theirs)
-			if len(parts) > maxSubranges || !slices.IsSortedFunc(parts, func(a, b storage.Transfer) int { return int(int64(a.LastToken>>1) - int64(b.FirstToken>>1)) }) {
+			if len(parts) > maxSubranges || !slices.IsSortedFunc(parts, func(a, b storage.Transfer) int {
+				return int(int64(a.LastToken>>1) - int64(b.FirstToken>>1))
+			}) {
 				t.Fatalf("%d parts: %+v", len(parts), parts)
 			}
 			reads := func(of storage.Transfer) bool {
-				return slices.ContainsFunc(parts, func(p storage.Transfer) bool { return p.FirstToken <= of.FirstToken && of.LastToken <= p.LastToken })
+				return slices.ContainsFunc(parts, func(p storage.Transfer) bool {
+					return p.FirstToken <= of.FirstToken && of.LastToken <= p.LastToken
+				})
 			}
 			for i, part := range all {
 				if own[i] != theirs[i] && !reads(part) {
@@ -64,7 +70,9 @@ func TestDifferingSubranges(t *testing.T) {
 				}
 			}
 			for _, p := range parts {
-				first, last := slices.IndexFunc(all, func(a storage.Transfer) bool { return a.FirstToken == p.FirstToken }), slices.IndexFunc(all, func(a storage.Transfer) bool { return a.LastToken == p.LastToken })
+				first, last :=
+					slices.IndexFunc(all, func(a storage.Transfer) bool { return a.FirstToken == p.FirstToken }),
+					slices.IndexFunc(all, func(a storage.Transfer) bool { return a.LastToken == p.LastToken })
 				if own[first] == theirs[first] || own[last] == theirs[last] {
 					t.Fatal("a subrange begins or ends with a part whose hashes match")
 				}
@@ -99,13 +107,15 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 			t.Errorf("watermarks %+v; a source with matching hashes must count as read", c)
 		}
 		r.requireItemsFrom(1, 2, 3)
-		r.streamTask.OriginEpoch, r.streamTask.SelfIsSource, r.streamTask.Sources, r.requests = 6, true, []ring.NodeID{nodeID(3)}, nil
+		r.streamTask.OriginEpoch, r.streamTask.SelfIsSource, r.streamTask.Sources, r.requests =
+			6, true, []ring.NodeID{nodeID(3)}, nil
 		if r.streamToEnd(); len(r.requests) != 1 || !r.requests[0].Compare {
 			t.Errorf("requests of an existing owner: %+v", r.requests)
 		}
 		r.streamTask.OriginEpoch, r.requests = 7, nil
 		r.putOnSources("one more", 10, 3)
-		if r.streamToEnd(); countItemPages(r.requests) != 1 || r.isFullRange(r.requests[1]) || len(r.requests[1].Have) > 5 {
+		if r.streamToEnd(); countItemPages(r.requests) != 1 ||
+			r.isFullRange(r.requests[1]) || len(r.requests[1].Have) > 5 {
 			t.Errorf("requests with one differing item: %+v", r.requests)
 		}
 		r.requireItemsFrom(3)

@@ -22,7 +22,8 @@ func TestMarkOptionalSources(t *testing.T) {
 		{"one of a quorum", []ring.Quorums{{N: 3, R: 3, W: 2}}, []ring.NodeID{nodeID(1)}, true},
 		{"a whole quorum", majorityQuorums, []ring.NodeID{nodeID(1), nodeID(2)}, false},
 		{"two of all", []ring.Quorums{{N: 3, R: 3, W: ring.All}}, []ring.NodeID{nodeID(1), nodeID(2)}, true},
-		{"another bucket has W=1", []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}}, []ring.NodeID{nodeID(1)}, false},
+		{"another bucket has W=1", []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 3, R: 3, W: 1}},
+			[]ring.NodeID{nodeID(1)}, false},
 	} {
 		tasks := Plan(joint, nodeID(4), c.quorums, nil, noNodeLost, 0)
 		MarkOptionalSources(tasks, joint, c.quorums, func(n ring.NodeID) bool { return slices.Contains(c.dead, n) })
@@ -45,7 +46,8 @@ func TestOptionalSource(t *testing.T) {
 			r.putOnSources("a", 10, 1)
 			r.putOnSources("b", 10, 2)
 			r.putOnSources("c", 10, 3)
-			r.streamTask.NumRequiredSources, r.streamTask.OptionalSources, r.down[nodeID(3)] = 3, []ring.NodeID{nodeID(3)}, down
+			r.streamTask.NumRequiredSources, r.streamTask.OptionalSources, r.down[nodeID(3)] =
+				3, []ring.NodeID{nodeID(3)}, down
 			r.streamToEnd()
 			if !r.isVisible("a") || !r.isVisible("b") || r.isVisible("c") == down {
 				t.Errorf("down %v: a %v, b %v, c %v", down, r.isVisible("a"), r.isVisible("b"), r.isVisible("c"))

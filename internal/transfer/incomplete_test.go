@@ -19,7 +19,8 @@ func TestMayBeIncomplete(t *testing.T) {
 	for _, m := range members {
 		mv := &Mover{opts: MoverOptions{Self: m.ID}}
 		plan := func(e *ring.Epoch, marks []storage.CompletedTransfer) []Task {
-			tasks := Plan(e, m.ID, []ring.Quorums{{N: 3, R: 2, W: 2}}, marks, func(ring.NodeID) bool { return false }, 0)
+			tasks := Plan(e, m.ID, []ring.Quorums{{N: 3, R: 2, W: 2}}, marks,
+				func(ring.NodeID) bool { return false }, 0)
 			mv.incompletePartitions.Store(newIncompleteSet(e, tasks))
 			return tasks
 		}

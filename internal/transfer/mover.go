@@ -154,7 +154,8 @@ func (mv *Mover) ProgressForEpochs(planned, streaming uint64) *pb.MoveProgress {
 			out.Error = err.Error()
 		}
 	case streaming == epoch:
-		out.Ranges, out.RangesDone, out.BytesLeft = uint32(p.PlannedRanges), uint32(p.CompletedRanges), uint64(max(p.BytesLeft, 0))
+		out.Ranges, out.RangesDone, out.BytesLeft =
+			uint32(p.PlannedRanges), uint32(p.CompletedRanges), uint64(max(p.BytesLeft, 0))
 	}
 	if elapsed := mv.opts.Clock.WallTime().Sub(p.StartTime); p.FetchedBytes > 0 && out.BytesLeft > 0 {
 		out.TimeLeftMs = int64(float64(elapsed.Milliseconds()) * float64(out.BytesLeft) / float64(p.FetchedBytes))

@@ -8,9 +8,9 @@
 // docs/internals/topology.md explains.
 //
 // Plan computes the ranges that a node must stream. Streamer fetches them page by page and resumes
-// from checkpoints, and PageServer serves the pages. Tracker collects the progress of other nodes.
-// LeftoverRanges and DroppableRanges select the ranges to delete. Mover combines these for one
-// node, and handles the peer requests of a rebalance.
+// from checkpoints, and PageServer serves the pages. CompletionTracker collects the progress of
+// other nodes. LeftoverRanges and DroppableRanges select the ranges to delete. Mover combines these
+// for one node, and handles the peer requests of a rebalance.
 package transfer
 
 import (

@@ -214,7 +214,9 @@ func indexCompletedRanges(complete []storage.CompletedTransfer) completedRangeIn
 		out[k] = append(out[k], c)
 	}
 	for _, list := range out {
-		slices.SortFunc(list, func(a, b storage.CompletedTransfer) int { return cmp.Compare(a.FirstToken, b.FirstToken) })
+		slices.SortFunc(list, func(a, b storage.CompletedTransfer) int {
+			return cmp.Compare(a.FirstToken, b.FirstToken)
+		})
 	}
 	return out
 }

@@ -82,13 +82,19 @@ func TestPlan(t *testing.T) {
 		"strong writes":                  {joint, 4, []ring.Quorums{{N: 3, R: 1, W: 3}}, nil, 4, 1, false, 3, ReplicaIncoming},
 		"complete":                       {joint, 4, majorityQuorums, completionMarkers(newcomer), 0, 0, false, 0, 0},
 		"completed from too few sources": {joint, 4, []ring.Quorums{{N: 3, R: 3, W: 1}}, completionMarkers(newcomer), 4, 3, false, 3, ReplicaIncoming},
-		"complete, in part":              {joint, 4, majorityQuorums, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming},
-		"after the commit":               {after, 4, majorityQuorums, nil, 4, 2, true, 2, ReplicaIncoming},
-		"complete, and committed":        {after, 4, majorityQuorums, completionMarkers(newcomer), 0, 0, false, 0, 0},
-		"aborted":                        {aborted, 4, majorityQuorums, nil, 0, 0, false, 0, 0},
-		"tried again":                    {again, 4, majorityQuorums, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming},
-		"tried again, remaining owner":   {again, 2, majorityQuorums, completionMarkers(existingOwner), 4, 2, true, 2, ReplicaComplete},
-		"two replication factors":        {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 7, R: 4, W: 4}}, nil, 8, 0, false, 3, ReplicaIncoming},
+		"complete, in part": {
+			joint, 4, majorityQuorums, completionMarkers(newcomer)[:3], 1, 2, false, 3, ReplicaIncoming,
+		},
+		"after the commit":        {after, 4, majorityQuorums, nil, 4, 2, true, 2, ReplicaIncoming},
+		"complete, and committed": {after, 4, majorityQuorums, completionMarkers(newcomer), 0, 0, false, 0, 0},
+		"aborted":                 {aborted, 4, majorityQuorums, nil, 0, 0, false, 0, 0},
+		"tried again": {
+			again, 4, majorityQuorums, completionMarkers(newcomer), 4, 2, false, 3, ReplicaIncoming,
+		},
+		"tried again, remaining owner": {
+			again, 2, majorityQuorums, completionMarkers(existingOwner), 4, 2, true, 2, ReplicaComplete,
+		},
+		"two replication factors": {joint, 4, []ring.Quorums{{N: 3, R: 2, W: 2}, {N: 7, R: 4, W: 4}}, nil, 8, 0, false, 3, ReplicaIncoming},
 	} {
 		tasks := Plan(c.e, nodeID(c.self), c.quorums, c.complete, noNodeLost, 3)
 		if len(tasks) != c.tasks {
@@ -192,7 +198,8 @@ func TestDroppableRangesAndTracker(t *testing.T) {
 
 	tracker = NewCompletionTracker(joint, majorityQuorums)
 	queries := tracker.PendingQueries(nil)
-	if _, old := queries[nodeID(1)]; !old || len(queries) != 4 || len(queries[nodeID(4)]) != 4 || queries[nodeID(4)][0].NumSources != 2 {
+	if _, old := queries[nodeID(1)]; !old || len(queries) != 4 || len(queries[nodeID(4)]) != 4 ||
+		queries[nodeID(4)][0].NumSources != 2 {
 		t.Fatalf("pending queries: %v", queries)
 	}
 	for n := 1; n <= 4; n++ {
@@ -227,13 +234,16 @@ func TestPickNextRead(t *testing.T) {
 		"the first":         {from: 1, change: func(*job) {}},
 		"the first is busy": {from: 2, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(*job) {}},
 		"it is busy, and leaving": {
-			busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
+			busy:   map[ring.NodeID]int{nodeID(1): maxReadsPerSource},
+			change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
 		},
 		"it is leaving, and another one is needed": {
-			from: 2, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources = 1 },
+			from: 2, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource},
+			change: func(j *job) { j.NumLeavingSources = 1 },
 		},
 		"it was leaving, and is down": {
-			from: 2, down: 1, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
+			from: 2, down: 1, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource},
+			change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
 		},
 		"the first is down":  {from: 2, down: 1, change: func(*job) {}},
 		"the first was read": {from: 2, change: func(j *job) { j.sourcesRead[nodeID(1)] = true }},

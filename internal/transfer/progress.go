@@ -12,7 +12,8 @@ import (
 
 // Progress describes the current or most recent call to Stream.
 type Progress struct {
-	// PlannedRanges is the number of planned ranges, and Done is the number of completed ones.
+	// PlannedRanges is the number of planned ranges, and CompletedRanges is the number of completed
+	// ones.
 	PlannedRanges, CompletedRanges int
 	// Pages, Items and BytesSinceStartup count the data fetched since startup, and Errors counts the failed
 	// attempts to read a range or mark it complete.
@@ -48,7 +49,8 @@ type rangeProgress struct{ sourcesLeft, totalItems, itemsRead int64 }
 func (t *progressStats) begin(tasks []Task, now time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.progress.PlannedRanges, t.progress.CompletedRanges, t.progress.StartTime, t.progress.FetchedBytes = len(tasks), 0, now, 0
+	t.progress.PlannedRanges, t.progress.CompletedRanges, t.progress.StartTime, t.progress.FetchedBytes =
+		len(tasks), 0, now, 0
 	// Errors of a previous call to Stream do not apply to this one.
 	t.progress.LastError = ""
 	t.activeSources, t.ranges = make(map[ring.NodeID]bool), make(map[storage.Transfer]*rangeProgress, len(tasks))

@@ -42,7 +42,9 @@ func TestPurgeDuringStreaming(t *testing.T) {
 		r.putOnSources("kept", 10, 1, 2, 3)
 		purged := false
 		page := r.opts.Fetcher.FetchPage
-		r.opts.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
+		r.opts.Fetcher = fetcherFunc(func(
+			ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
+		) (*pb.PullRangeReply, error) {
 			if !purged && r.isVisible("deleted") { // streamed from the first source
 				r.putOnSources("later", 10, 1, 2, 3)
 				r.purgeItem("deleted", 1, 2, 3)

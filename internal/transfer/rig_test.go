@@ -76,7 +76,8 @@ func openStore(t testing.TB, fs vfs.FS, dir string) *storage.Store {
 // verifyTrees verifies a store's Merkle hashes, as a node does at startup.
 func verifyTrees(t testing.TB, s *storage.Store) *storage.Store {
 	t.Helper()
-	if _, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{WholeStore: true}, func(int) error { return nil }); err != nil {
+	if _, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{WholeStore: true},
+		func(int) error { return nil }); err != nil {
 		t.Fatal(err)
 	}
 	return s
@@ -88,8 +89,11 @@ func newStreamFixture(t testing.TB) *streamFixture {
 		t: t, fs: vfs.NewCrashableMem(), sources: map[ring.NodeID]*storage.Store{}, hlc: causal.NewHLC(1_000, 0), down: map[ring.NodeID]bool{}, checkpointThreshold: 1,
 	}
 	r.store = verifyTrees(t, openStore(t, r.fs, "/new"))
-	r.streamTask = Task{Transfer: storage.Transfer{LastToken: math.MaxUint64, Group: 3, OriginEpoch: 5}, NumRequiredSources: 2,
-		OwnersChangedEpoch: 5}
+	r.streamTask = Task{
+		Transfer:           storage.Transfer{LastToken: math.MaxUint64, Group: 3, OriginEpoch: 5},
+		NumRequiredSources: 2,
+		OwnersChangedEpoch: 5,
+	}
 	for i := 1; i <= 3; i++ {
 		r.sources[nodeID(i)] = verifyTrees(t, openStore(t, vfs.NewMem(), "/source"))
 		r.streamTask.Sources = append(r.streamTask.Sources, nodeID(i))
@@ -145,7 +149,9 @@ func (h watermarksWithHook) AdvanceStreamedWatermarks(ctx context.Context, updat
 	return h.advance(ctx, updates)
 }
 
-func (r *streamFixture) FetchPage(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
+func (r *streamFixture) FetchPage(
+	ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
+) (*pb.PullRangeReply, error) {
 	r.requests, r.requestSources = append(r.requests, req), append(r.requestSources, id)
 	source := PageServer{Store: r.sources[id], Catalog: r}
 	part, err := ParseRange(req)
@@ -216,7 +222,8 @@ func (r *streamFixture) fillSourcesWith(items, size int) {
 
 func (r *streamFixture) setWatermarks(on *storage.Store, lowWatermark, gcThreshold causal.HLC) {
 	r.t.Helper()
-	if err := on.WatermarkStore().Set(context.Background(), 0, []storage.Watermarks{{Group: 3, LowWatermark: lowWatermark, GCThreshold: gcThreshold}}); err != nil {
+	if err := on.WatermarkStore().Set(context.Background(), 0,
+		[]storage.Watermarks{{Group: 3, LowWatermark: lowWatermark, GCThreshold: gcThreshold}}); err != nil {
 		r.t.Fatal(err)
 	}
 }

@@ -153,7 +153,9 @@ func (s PageServer) fillPage(
 // ParseRange validates an untrusted page request and returns its range. It returns ErrInvalidPage
 // if the request is malformed.
 func ParseRange(req *pb.PullRange) (storage.Transfer, error) {
-	r := storage.Transfer{FirstToken: req.GetFirstToken(), LastToken: req.GetLastToken(), Group: int(min(req.GetN(), 1<<16))}
+	r := storage.Transfer{
+		FirstToken: req.GetFirstToken(), LastToken: req.GetLastToken(), Group: int(min(req.GetN(), 1<<16)),
+	}
 	if err := r.Validate(); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrInvalidPage, err)
 	}

@@ -115,8 +115,8 @@ func (sr *sourceReader) readSubrange(ctx context.Context, started bool) error {
 	return nil
 }
 
-// throttle waits until the rate limits allow the next request to the source. steps is the fixed
-// cost of that type of request, and cost is the size of the previous page in bytes.
+// throttle waits until the rate limits allow the next request to the source. requestCost is the
+// fixed cost of that type of request, and prevPageBytes is the size of the previous page in bytes.
 func (sr *sourceReader) throttle(ctx context.Context, requestCost, prevPageBytes int) error {
 	if err := sr.streamer.opts.Budget.Stream.WaitForRequest(ctx, requestCost, prevPageBytes); err != nil {
 		return fmt.Errorf("%w: %w", errLocalFailure, err)
@@ -160,7 +160,8 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	if err != nil {
 		return 0, false, err
 	}
-	sr.pendingMerges, sr.pendingMergeBytes = append(append(sr.pendingMerges, merges...), purges...), sr.pendingMergeBytes+size
+	sr.pendingMerges, sr.pendingMergeBytes =
+		append(append(sr.pendingMerges, merges...), purges...), sr.pendingMergeBytes+size
 	idle := opts.Budget.Stream.ClientsIdle()
 	if !idle || !page.GetMore() || len(purges) > 0 || sr.pendingMergeBytes >= sr.streamer.checkpointBytes {
 		if err := sr.flush(ctx, idle); err != nil {

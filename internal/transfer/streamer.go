@@ -26,7 +26,8 @@ type Streamer struct {
 func New(opts Options) *Streamer { return &Streamer{opts: opts, checkpointBytes: 4 << 20} }
 
 // jobResult is the result of a goroutine that Stream started. A goroutine that read a range from
-// one node sets job and source. A goroutine that durably marked ranges as complete sets finalized.
+// one node sets job and source. A goroutine that durably marked ranges as complete sets
+// finalizedJobs.
 type jobResult struct {
 	job           *job
 	source        ring.NodeID
@@ -384,8 +385,10 @@ func (r *streamRun) isLocalReplicaUsable(task Task) (bool, error) {
 	if !task.SelfIsSource {
 		return false, nil
 	}
-	damaged, err := r.streamer.opts.Store.MerkleTrees().HasQuarantinedItems(r.streamer.opts.Catalog.BucketsInGroup(task.Group),
-		storage.LeafOf(task.FirstToken), storage.LeafOf(task.LastToken))
+	damaged, err := r.streamer.opts.Store.MerkleTrees().HasQuarantinedItems(
+		r.streamer.opts.Catalog.BucketsInGroup(task.Group),
+		storage.LeafOf(task.FirstToken), storage.LeafOf(task.LastToken),
+	)
 	return err == nil && !damaged, err
 }
 

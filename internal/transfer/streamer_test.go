@@ -43,7 +43,8 @@ func TestStreamRanges(t *testing.T) {
 		r.requireItemsFrom(1, 2, 3) // every item is on two sources, so any two cover all items
 		got := p.Progress()
 		// Items that both sources have are sent only once.
-		if got.PlannedRanges != 1 || got.CompletedRanges != 1 || got.Items != 1200 || got.BytesSinceStartup < 900*2<<10 || got.BytesSinceStartup > 950*2<<10 ||
+		if got.PlannedRanges != 1 || got.CompletedRanges != 1 || got.Items != 1200 ||
+			got.BytesSinceStartup < 900*2<<10 || got.BytesSinceStartup > 950*2<<10 ||
 			got.Errors != 0 || got.BytesLeft != 0 || len(got.ActiveSources) != 0 {
 			t.Errorf("progress %+v", got)
 		}
@@ -201,7 +202,8 @@ func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 				}
 				r.requireItemsFrom(1, 2, 3)
 				const page = MaxPageBytes / (2 << 10)
-				if most := slices.Max(append(store.bulkSizes, 0)); c.wantBuffered && (len(store.regularSizes) > 0 || most < 3*page || most > 5*page) {
+				if most := slices.Max(append(store.bulkSizes, 0)); c.wantBuffered &&
+					(len(store.regularSizes) > 0 || most < 3*page || most > 5*page) {
 					t.Errorf("regular merge sizes %v, bulk merge sizes %v", store.regularSizes, store.bulkSizes)
 				}
 				if !c.wantBuffered && (len(store.bulkSizes) > 0 || slices.Max(store.regularSizes) > page) {
@@ -312,7 +314,10 @@ func TestCompletionIsPerOriginEpoch(t *testing.T) {
 }
 
 func TestInvalidPagesAreRejected(t *testing.T) {
-	foreign := &pb.ComparedItem{Key: itemKey(9, storage.AppendRangeKey(nil, storageKey(9, "x"))), State: causal.AppendState(nil, causal.State{})}
+	foreign := &pb.ComparedItem{
+		Key:   itemKey(9, storage.AppendRangeKey(nil, storageKey(9, "x"))),
+		State: causal.AppendState(nil, causal.State{}),
+	}
 	wide, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, MaxPageBytes/2)})
 	large := causal.AppendState(nil, wide)
 	var many []*pb.ComparedItem // each item is valid on its own
@@ -367,7 +372,9 @@ func TestInvalidPagesAreRejected(t *testing.T) {
 // A reply of a type unknown to this version must not be treated as an empty page.
 func TestMismatchedReply(t *testing.T) {
 	runWithFixture(t, func(t *testing.T, r *streamFixture) {
-		r.opts.Fetcher = fetcherFunc(func(context.Context, ring.NodeID, uint64, *pb.PullRange) (*pb.PullRangeReply, error) {
+		r.opts.Fetcher = fetcherFunc(func(
+			context.Context, ring.NodeID, uint64, *pb.PullRange,
+		) (*pb.PullRangeReply, error) {
 			return nil, nil
 		})
 		r.requireStuck(ErrInvalidPage)
@@ -396,7 +403,9 @@ func TestIneligibleSources(t *testing.T) {
 				r.requireStuck(ErrCorruptRange) // a quarantined item also disqualifies the source
 				state, err := r.sources[nodeID(2)].Get(ctx, storageKey(bucket, "p3"))
 				if err == nil {
-					_, err = s.Quarantine().Repair(ctx, storage.RepairRequest{Key: storageKey(bucket, "p3"), State: state})
+					_, err = s.Quarantine().Repair(ctx, storage.RepairRequest{
+						Key: storageKey(bucket, "p3"), State: state,
+					})
 				}
 				return err
 			},
@@ -489,7 +498,9 @@ func TestStreamingWithLostReplicas(t *testing.T) {
 			}
 		})
 	}
-	joint := must[*ring.Epoch](t)(ring.Genesis(planLayout(t, 1, 4, nil, 1, 2, 3)).Begin(planLayout(t, 2, 4, planLayout(t, 1, 4, nil, 1, 2, 3), 2, 3, 4)))
+	joint := must[*ring.Epoch](t)(ring.Genesis(planLayout(t, 1, 4, nil, 1, 2, 3)).Begin(
+		planLayout(t, 2, 4, planLayout(t, 1, 4, nil, 1, 2, 3), 2, 3, 4),
+	))
 	tasks := Plan(joint, nodeID(4), majorityQuorums, nil, func(of ring.NodeID) bool { return of == nodeID(1) }, 0)
 	if len(tasks) != 4 || len(tasks[0].Sources) != 2 || tasks[0].NumRequiredSources != 2 {
 		t.Errorf("%+v", tasks)
@@ -520,7 +531,9 @@ func testBatchedFinalization(t *testing.T, ranges, bad, maxCalls int) {
 		}
 		var mu sync.Mutex
 		page := r.opts.Fetcher.FetchPage
-		r.opts.Fetcher = fetcherFunc(func(ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange) (*pb.PullRangeReply, error) {
+		r.opts.Fetcher = fetcherFunc(func(
+			ctx context.Context, id ring.NodeID, epoch uint64, req *pb.PullRange,
+		) (*pb.PullRangeReply, error) {
 			mu.Lock()
 			defer mu.Unlock()
 			return page(ctx, id, epoch, req)

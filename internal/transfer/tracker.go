@@ -11,7 +11,8 @@ import (
 
 // CompletionTracker caches the progress of all nodes during one epoch. For each node, it holds the latest
 // epoch that the node reported and the ranges that the node has finished streaming. Progress never
-// reverses, so a cached fact is never queried again. A Tracker is safe for concurrent use.
+// reverses, so a cached fact is never queried again. A CompletionTracker is safe for concurrent
+// use.
 type CompletionTracker struct {
 	epoch   *ring.Epoch
 	quorums []ring.Quorums // replication groups and default R and W of the buckets
@@ -21,7 +22,7 @@ type CompletionTracker struct {
 	completedRanges map[ring.NodeID]map[storage.Transfer]bool // ranges that each node has finished streaming
 }
 
-// NewCompletionTracker returns an empty Tracker for epoch e.
+// NewCompletionTracker returns an empty CompletionTracker for epoch e.
 func NewCompletionTracker(e *ring.Epoch, quorums []ring.Quorums) *CompletionTracker {
 	return &CompletionTracker{
 		epoch: e, quorums: quorums, nodeEpochs: make(map[ring.NodeID]uint64),
@@ -69,7 +70,9 @@ func (t *CompletionTracker) PendingQueries(drop []Range) map[ring.NodeID][]stora
 // RecordReply records node id's reply to a progress query. epoch is the node's ring epoch. queried
 // lists the ranges that the node was asked about, and complete holds the indexes of those that it
 // has finished streaming.
-func (t *CompletionTracker) RecordReply(id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32) {
+func (t *CompletionTracker) RecordReply(
+	id ring.NodeID, epoch uint64, queried []storage.CompletedTransfer, complete []uint32,
+) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.nodeEpochs[id] = max(t.nodeEpochs[id], epoch)

@@ -69,8 +69,8 @@ func (e *ExpiredError) Unwrap() error { return e.Err }
 // OverloadError indicates that the send queue for a peer is full. The request was not sent.
 type OverloadError struct {
 	Peer Peer
-	// QueuedRequests is the number of queued requests. Bytes is the total size of queued and
-	// in-flight requests.
+	// QueuedRequests is the number of queued requests. OutstandingBytes is the total size of queued
+	// and in-flight requests.
 	QueuedRequests, OutstandingBytes int
 }
 

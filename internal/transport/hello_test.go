@@ -62,7 +62,9 @@ func TestDifferentClustersRejectEachOther(t *testing.T) {
 			handled := Handler(func(context.Context, Peer, []*Request) { t.Error("a request was handled") })
 			id := testIdentity(2)
 			change(&id)
-			_, p, s := newPoolAndServer(t, handled, func(_, s *Options) { fakeNodeOf(s).self = func() Identity { return id } })
+			_, p, s := newPoolAndServer(t, handled, func(_, s *Options) {
+				fakeNodeOf(s).self = func() Identity { return id }
+			})
 			_, err := p.Call(t.Context(), peerTwo, pingRequest())
 			var re *HelloRefusedError
 			if !errors.As(err, &re) || re.Peer != peerTwo {

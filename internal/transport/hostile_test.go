@@ -52,7 +52,9 @@ func rawStreamWithoutHello(t *testing.T, n *memNet, addr string) clientStream {
 func TestStreamProtocolViolations(t *testing.T) {
 	hello := testIdentity(1).hello(NodeID{2}, time.Now())
 	tests := map[string]func(clientStream) error{
-		"no Hello":             func(st clientStream) error { return st.Send(&pb.Frame{Requests: []*pb.PeerRequest{pingRequest()}}) },
+		"no Hello": func(st clientStream) error {
+			return st.Send(&pb.Frame{Requests: []*pb.PeerRequest{pingRequest()}})
+		},
 		"an empty first frame": func(st clientStream) error { return st.Send(&pb.Frame{}) },
 		"requests with a Hello": func(st clientStream) error {
 			return st.Send(&pb.Frame{Hello: hello, Requests: []*pb.PeerRequest{pingRequest()}})
@@ -107,7 +109,9 @@ func TestInvalidRequests(t *testing.T) {
 	hugeTimeout.Id, hugeTimeout.TimeoutUs = 3, 1<<63
 	noTimeout := pingRequest()
 	noTimeout.Id = 2
-	if err := st.Send(&pb.Frame{Requests: []*pb.PeerRequest{{Id: 1, TimeoutUs: 1}, noTimeout, hugeTimeout}}); err != nil {
+	if err := st.Send(&pb.Frame{
+		Requests: []*pb.PeerRequest{{Id: 1, TimeoutUs: 1}, noTimeout, hugeTimeout},
+	}); err != nil {
 		t.Fatal(err)
 	}
 	got := map[uint64]string{}

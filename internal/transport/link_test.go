@@ -49,7 +49,8 @@ func TestFramesAreBounded(t *testing.T) {
 		}
 	}
 	var ended []error
-	expired := newCall(pingRequest(), time.Now().Add(-1), func(_ *pb.PeerReply, err error) { ended = append(ended, err) })
+	expired := newCall(pingRequest(), time.Now().Add(-1),
+		func(_ *pb.PeerReply, err error) { ended = append(ended, err) })
 	if err := s.submit(expired); err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,9 @@ func TestLogPositionsAreReported(t *testing.T) {
 	vote := func(kind pb.VoteKind) *pb.PeerRequest {
 		return &pb.PeerRequest{Body: &pb.PeerRequest_Vote{Vote: &pb.VoteItem{Kind: kind}}}
 	}
-	for _, durableReq := range []*pb.PeerRequest{writeRequest(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT)} {
+	for _, durableReq := range []*pb.PeerRequest{
+		writeRequest(1), vote(pb.VoteKind_VOTE_KIND_PREPARE), vote(pb.VoteKind_VOTE_KIND_ACCEPT),
+	} {
 		// Use fake time so that a slow machine cannot cause timeouts.
 		synctest.Test(t, func(t *testing.T) { testLogPositionsAreReported(t, durableReq) })
 	}
@@ -30,9 +32,12 @@ func testLogPositionsAreReported(t *testing.T, durableReq *pb.PeerRequest) {
 			return &pb.RememberedLog{Process: uint64(id[0]), Acknowledged: process * 10, Earlier: 5}
 		}
 		fakeNodeOf(o).onHello = func(id NodeID, of uint64, r *pb.RememberedLog) {
-			events <- fmt.Sprintf("%d greets as %d and remembers %d, %d, %d", id[0], of, r.GetProcess(), r.GetAcknowledged(), r.GetEarlier())
+			events <- fmt.Sprintf("%d greets as %d and remembers %d, %d, %d",
+				id[0], of, r.GetProcess(), r.GetAcknowledged(), r.GetEarlier())
 		}
-		fakeNodeOf(o).onPeerPosition = func(id NodeID, of, at uint64) { events <- fmt.Sprintf("%d as %d is at %d", id[0], of, at) }
+		fakeNodeOf(o).onPeerPosition = func(id NodeID, of, at uint64) {
+			events <- fmt.Sprintf("%d as %d is at %d", id[0], of, at)
+		}
 	}
 	var one, two atomic.Uint64
 	one.Store(100)

@@ -84,7 +84,10 @@ func startServer(n *memNet, addr string, o Options, h Handler) *testServer {
 }
 
 func serveOn(lis net.Listener, o Options, h Handler) *testServer {
-	s := &testServer{Server: NewServer(o, func(*Request) bool { return false }, h), grpcServer: grpc.NewServer(ServerOptions(nil)...)}
+	s := &testServer{
+		Server:     NewServer(o, func(*Request) bool { return false }, h),
+		grpcServer: grpc.NewServer(ServerOptions(nil)...),
+	}
 	pb.RegisterReplicaServer(s.grpcServer, s.Server)
 	go func() { _ = s.grpcServer.Serve(lis) }()
 	return s

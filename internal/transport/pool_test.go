@@ -137,7 +137,8 @@ func TestCallsToFrozenPeer(t *testing.T) {
 		if overloads == 0 || expired < 16 {
 			t.Errorf("%d expired, %d shed", expired, overloads)
 		}
-		if st := p.Stats(false); st.Queued+st.InFlight != 0 || st.OutstandingBytes != 0 || st.Overloads != uint64(overloads) {
+		if st := p.Stats(false); st.Queued+st.InFlight != 0 || st.OutstandingBytes != 0 ||
+			st.Overloads != uint64(overloads) {
 			t.Errorf("expired calls were not released: %+v", st)
 		}
 		time.Sleep(20 * time.Second) // long enough for the keepalive to time out
@@ -237,7 +238,8 @@ func TestCallRejectsUnsendableRequests(t *testing.T) {
 	ctx, cancel := context.WithCancel(context.Background())
 	cancel()
 	var ee *ExpiredError
-	if _, err := p.Call(ctx, peerTwo, pingRequest()); !errors.As(err, &ee) || ee.Sent || !errors.Is(err, context.Canceled) {
+	if _, err := p.Call(ctx, peerTwo, pingRequest()); !errors.As(err, &ee) ||
+		ee.Sent || !errors.Is(err, context.Canceled) {
 		t.Errorf("cancelled: %v", err)
 	}
 	var ue *UnreachableError

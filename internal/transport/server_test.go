@@ -56,9 +56,10 @@ func TestDeadlinePropagates(t *testing.T) {
 
 func TestExpiredRequestsAreSkipped(t *testing.T) {
 	begun := 0
-	s := NewServer(testOptions(newMemNet(), testIdentity(2)), func(*Request) bool { return false }, Handler(func(_ context.Context, _ Peer, batch []*Request) {
-		begun += len(batch)
-	}))
+	s := NewServer(testOptions(newMemNet(), testIdentity(2)), func(*Request) bool { return false },
+		Handler(func(_ context.Context, _ Peer, batch []*Request) {
+			begun += len(batch)
+		}))
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	a := &responder{server: s, opts: &s.opts, ctx: ctx, cancel: cancel}
@@ -140,7 +141,8 @@ func TestServerLoadShedding(t *testing.T) {
 				if got[""] == 0 || got[""]+got["OVERLOADED"] != 50 {
 					t.Errorf("answers: %v", got)
 				}
-				if st := s.Server.Stats(); st.InFlight != 0 || st.InFlightBytes != 0 || st.Overloads != uint64(got["OVERLOADED"]) {
+				if st := s.Server.Stats(); st.InFlight != 0 || st.InFlightBytes != 0 ||
+					st.Overloads != uint64(got["OVERLOADED"]) {
 					t.Errorf("stats: %+v", st)
 				}
 			})

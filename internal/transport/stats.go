@@ -12,8 +12,8 @@ type linkCounters struct {
 type Stats struct {
 	// Streams is the number of open or connecting streams.
 	Streams int
-	// Queued and InFlight count the requests waiting to be sent and waiting for a reply. Bytes is
-	// their total size.
+	// Queued and InFlight count the requests waiting to be sent and waiting for a reply.
+	// OutstandingBytes is their total size.
 	Queued, InFlight, OutstandingBytes int
 
 	// Connects counts completed handshakes, including reconnections.
@@ -56,8 +56,8 @@ func (p *Pool) Stats(bulk bool) (st Stats) {
 
 // ServerStats holds the statistics of a Server. Counters are cumulative since it was created.
 type ServerStats struct {
-	// Streams is the number of open streams. InFlight and Bytes are the number and total size of
-	// admitted, unanswered requests.
+	// Streams is the number of open streams. InFlight and InFlightBytes are the number and total
+	// size of admitted, unanswered requests.
 	Streams, InFlight, InFlightBytes int
 
 	// HellosRefused counts streams whose handshake message (Hello) was rejected.

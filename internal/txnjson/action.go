@@ -13,7 +13,7 @@ import (
 
 // action holds the JSON fields of one transaction action, except for the bucket and key.
 type action struct {
-	op, ttl, fencingToken    *string // op is "put", "delete" etc.; fence is a lease's fencing token
+	op, ttl, fencingToken    *string // op is "put", "delete" etc.; fencingToken is a lease's fencing token
 	ifVersion, causalContext *string // write conditions: a version (dot), or a causal context
 	value, ifValue           byteField
 	delta, ifAtLeast         *int64

@@ -124,8 +124,8 @@ func (p *Pool) scheduleSweep() {
 	p.sweepTimer = time.AfterFunc(p.idleTimeout, p.sweepIdleWorkers)
 }
 
-// sweepIdleWorkers stops the workers that have been idle since the previous sweep. A periodic sweep is cheaper
-// than resetting a per-worker timer for every function.
+// sweepIdleWorkers stops the workers that have been idle since the previous sweep. A periodic sweep
+// is cheaper than resetting a per-worker timer for every function.
 func (p *Pool) sweepIdleWorkers() {
 	defer p.wg.Done()
 	p.mu.Lock()

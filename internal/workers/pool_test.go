@@ -27,7 +27,8 @@ func checkWorkerCounts(t *testing.T, p *Pool, count, free int) {
 	}
 }
 
-// runConcurrently runs n functions concurrently and waits until they have returned and their workers are idle.
+// runConcurrently runs n functions concurrently and waits until they have returned and their
+// workers are idle.
 func runConcurrently(p *Pool, n int) {
 	release := make(chan struct{})
 	for range n {

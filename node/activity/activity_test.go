@@ -141,7 +141,8 @@ func TestRunSamplesLoadAndState(t *testing.T) {
 		defer cancel()
 		synctest.Wait()
 		for _, state := range []State{
-			{}, {UnavailableReason: "9 MiB free"}, {UnavailableReason: "8 MiB free"}, {DiskBytes: 4711, CertificateExpires: noon},
+			{}, {UnavailableReason: "9 MiB free"}, {UnavailableReason: "8 MiB free"},
+			{DiskBytes: 4711, CertificateExpires: noon},
 		} {
 			source.Store(&state)
 			for range 80 {
@@ -220,7 +221,8 @@ func TestProcessUsageIsSplitAmongNodes(t *testing.T) {
 			go NewRecorder("n1", "test", time.Now).Run(t.Context(), telemetry.NewMetrics("test"), source)
 		}
 		synctest.Wait()
-		if got := (processUsage{time.Second, true, 100}).perNodeShare(); got != (processUsage{time.Second / 2, true, 50}) {
+		if got := (processUsage{time.Second, true, 100}).perNodeShare(); got !=
+			(processUsage{time.Second / 2, true, 50}) {
 			t.Errorf("the share of one of two nodes is %+v", got)
 		}
 	})

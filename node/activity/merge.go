@@ -66,7 +66,8 @@ func (m *Merger) Add(reply *pb.ReadActivityReply) {
 		if sum.Nodes++; sum.Nodes == 1 {
 			sum.CpuCores, sum.MemoryBytes = cpu, t.MemoryBytes
 		} else {
-			sum.CpuCores, sum.MemoryBytes = sumIfBothSet(sum.CpuCores, cpu), sumIfBothSet(sum.MemoryBytes, t.MemoryBytes)
+			sum.CpuCores, sum.MemoryBytes =
+				sumIfBothSet(sum.CpuCores, cpu), sumIfBothSet(sum.MemoryBytes, t.MemoryBytes)
 		}
 	}
 }

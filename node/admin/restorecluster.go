@@ -146,8 +146,9 @@ func (s *backupHandler) previewUserImport(
 		strings.Join(effect.KeptPasswords, ", "))
 	warn(len(effect.KeptRevocations) > 0, "grants that were revoked in this cluster stay revoked: %s",
 		strings.Join(effect.KeptRevocations, ", "))
-	warn(len(effect.MergedPrincipals) > 0, "these users and roles already exist in this cluster, and gain the archived grants, "+
-		"passwords or members of the same name: %s", strings.Join(effect.MergedPrincipals, ", "))
+	warn(len(effect.MergedPrincipals) > 0,
+		"these users and roles already exist in this cluster, and gain the archived grants, "+
+			"passwords or members of the same name: %s", strings.Join(effect.MergedPrincipals, ", "))
 	warn(!s.cfg.Rights(),
 		"this cluster does not enforce permissions (--auth off, or it accepts plaintext connections)")
 	warn(p.Cluster != s.cfg.Cluster, "certificates that were issued for cluster %q are not valid in cluster %q",

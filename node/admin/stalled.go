@@ -163,7 +163,9 @@ func (r remedy) instructions(names []string) string {
 func (s *topologyHandler) downNodeAdviceForPlan(snap *metadata.Snapshot, joint *ring.Epoch) []string {
 	var quorums []ring.Quorums
 	for _, b := range snap.Buckets() {
-		if q := (ring.Quorums{N: joint.Column(b.ID, b.ReplicationGroup), R: b.R, W: b.W}); !slices.Contains(quorums, q) {
+		if q := (ring.Quorums{
+			N: joint.Column(b.ID, b.ReplicationGroup), R: b.R, W: b.W,
+		}); !slices.Contains(quorums, q) {
 			quorums = append(quorums, q)
 		}
 	}

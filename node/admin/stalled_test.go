@@ -9,8 +9,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// TestStalledRebalanceRemedies checks the remedy suggested when a rebalance replaces a down node (the first of
-// four), for various N, R and W.
+// TestStalledRebalanceRemedies checks the remedy suggested when a rebalance replaces a down node
+// (the first of four), for various N, R and W.
 func TestStalledRebalanceRemedies(t *testing.T) {
 	old, other := ring.NodeID{1}, ring.NodeID{2}
 	oneZone, twoDatacenters, loneNode := []string{"", "", "", ""}, []string{"eu/1", "eu/2", "us/1", "us/2"}, []string{"eu/1", "us/1", "us/2", "us/3"}
@@ -41,7 +41,8 @@ func TestStalledRebalanceRemedies(t *testing.T) {
 		{name: "local_quorum", zones: twoDatacenters, quorums: levels(4, ring.LocalQuorum, ring.LocalQuorum)},
 		{name: "local_one", zones: twoDatacenters, quorums: levels(4, ring.All, ring.LocalOne), want: remedyAcceptLoss},
 		{name: "local_quorum of one node", zones: loneNode, quorums: levels(3, ring.LocalQuorum, ring.LocalQuorum), want: remedyAcceptLoss},
-		{name: "each_quorum of one node", zones: loneNode, quorums: levels(3, ring.LocalQuorum, ring.EachQuorum), want: remedySkipNode},
+		{name: "each_quorum of one node", zones: loneNode, quorums: levels(3, ring.LocalQuorum, ring.EachQuorum),
+			want: remedySkipNode},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			e := epochReplacingFirstNode(t, c.zones)

@@ -267,8 +267,9 @@ func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	gossip, transactions := s.gossip.Stats(), s.transactions.Stats()
 	out := &pb.NodeTroubles{
 		IndexBuilds: uint32(s.store.Indexes().NumBuilding()),
-		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic, RejectedNodes: gossip.RefusedNodes,
-		StuckLocks: uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
+		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
+		RejectedNodes: gossip.RefusedNodes,
+		StuckLocks:    uint64(transactions.StuckLocks), StuckRecords: uint64(transactions.StuckRecords),
 	}
 	var last time.Time
 	if out.Shed, last = s.admission.ShedStats(); out.Shed > 0 {

@@ -54,7 +54,8 @@ func (s *taskHandler) StartUndo(ctx context.Context, req *pb.StartUndoRequest) (
 		return &pb.StartUndoResponse{Task: running}, err
 	}
 	started, err := s.undoRunner.Start(undo.Request{
-		Bucket: b, Window: window, Prefix: req.GetPrefix(), FencingToken: causal.HLC(req.GetFence()), Apply: req.GetApply(),
+		Bucket: b, Window: window, Prefix: req.GetPrefix(),
+		FencingToken: causal.HLC(req.GetFence()), Apply: req.GetApply(),
 		Admit: func(ctx context.Context, id string) error { return s.awaitExclusiveUndo(ctx, id, arguments) },
 	}, arguments)
 	if err != nil {

@@ -40,7 +40,9 @@ func (s *bucketHandler) collectUsage(ctx context.Context) map[uint64]bucketUsage
 	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
 		for _, u := range usage {
 			sum := totals[u.GetId()]
-			totals[u.GetId()] = bucketUsage{sum.items + u.GetItems(), sum.bytes + u.GetBytes(), append(sum.reportingNodes, id)}
+			totals[u.GetId()] = bucketUsage{
+				sum.items + u.GetItems(), sum.bytes + u.GetBytes(), append(sum.reportingNodes, id),
+			}
 		}
 	}
 	add(s.self, s.localUsage())

@@ -34,7 +34,8 @@ func (n *fakeNode) Name(id ring.NodeID) string                           { retur
 func (n *fakeNode) KeyToken(string, []byte) uint64                       { return 7 }
 func (n *fakeNode) Authorize(context.Context, string, string, any) error { return nil }
 
-// TestEnterRequiresReadiness checks which kinds of call are admitted before and after the node becomes ready.
+// TestEnterRequiresReadiness checks which kinds of call are admitted before and after the node
+// becomes ready.
 func TestEnterRequiresReadiness(t *testing.T) {
 	node := &fakeNode{notReadyReason: "it is starting"}
 	g := New(Options{
@@ -90,7 +91,8 @@ func TestLatencyIncludesQueueTime(t *testing.T) {
 		Metrics: telemetry.NewMetrics("test"),
 		Status:  node, Latency: node, Cluster: node,
 	})
-	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)}, auth.DirectReadMethod, &pb.OwnRequest{})
+	_, done, err := g.Enter(&Call{Context: t.Context(), ReceivedAt: time.Now().Add(-time.Hour)},
+		auth.DirectReadMethod, &pb.OwnRequest{})
 	if err != nil || done(nil) != nil || node.latency < time.Hour {
 		t.Errorf("%v, and it took %v", err, node.latency)
 	}

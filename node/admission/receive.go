@@ -34,7 +34,8 @@ func (g *Gate) MessageReader(ctx context.Context) *frames.MessageReader {
 func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) error {
 	r := g.MessageReader(call)
 	if r == nil {
-		return g.readAndDecode(call, declaredRequestSize(call), req, func(m *frames.RawMessage) error { return receive(m) })
+		return g.readAndDecode(call, declaredRequestSize(call), req,
+			func(m *frames.RawMessage) error { return receive(m) })
 	}
 	size, err := r.NextSize(g.opts.MaxMessageBytes)
 	if errors.Is(err, io.EOF) {
@@ -43,8 +44,8 @@ func (g *Gate) receiveRequest(call *Call, req any, receive func(any) error) erro
 		return err
 	}
 	// The callback reads the message and then waits for the client to half-close the stream.
-	// g.receive reserves call.MemoryQuota only after the callback returns, so a client that never
-	// half-closes cannot tie up that memory.
+	// g.readAndDecode reserves call.MemoryQuota only after the callback returns, so a client that
+	// never half-closes cannot tie up that memory.
 	return g.readAndDecode(call, size, req, func(m *frames.RawMessage) error {
 		if err := r.ReadBody(m); err != nil {
 			return err

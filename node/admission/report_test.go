@@ -31,13 +31,27 @@ func TestSlowRequestReports(t *testing.T) {
 		sinks    string // "s": reported to the slow log; "t": to the tracer
 		replicas []uint64
 	}{
-		"quick":                   {slow: 2 * time.Second, steps: []func(context.Context){step("a", 10*ms)}},
-		"slow":                    {slow: 500 * ms, steps: []func(context.Context){step("a", 600*ms)}, sinks: "s", replicas: []uint64{600000}},
-		"traced":                  {slow: 2 * time.Second, traced: true, steps: []func(context.Context){step("a", 10*ms)}, sinks: "t", replicas: []uint64{10000}},
-		"both":                    {slow: 500 * ms, traced: true, sinks: "st"},
-		"slow requests are off":   {traced: true, sinks: "t"},
-		"one after the other":     {slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), step("b", 400*ms)}, sinks: "s", replicas: []uint64{300000, 700000}},
-		"side by side, the later": {slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), func(ctx context.Context) { RecordExplain(ctx, newExplain("b", 200*ms)) }}, sinks: "s", replicas: []uint64{300000}},
+		"quick": {slow: 2 * time.Second, steps: []func(context.Context){step("a", 10*ms)}},
+		"slow": {
+			slow: 500 * ms, steps: []func(context.Context){step("a", 600*ms)}, sinks: "s", replicas: []uint64{600000},
+		},
+		"traced": {
+			slow: 2 * time.Second, traced: true, steps: []func(context.Context){step("a", 10*ms)},
+			sinks: "t", replicas: []uint64{10000},
+		},
+		"both":                  {slow: 500 * ms, traced: true, sinks: "st"},
+		"slow requests are off": {traced: true, sinks: "t"},
+		"one after the other": {
+			slow: 500 * ms, steps: []func(context.Context){step("a", 300*ms), step("b", 400*ms)},
+			sinks: "s", replicas: []uint64{300000, 700000},
+		},
+		"side by side, the later": {
+			slow: 500 * ms,
+			steps: []func(context.Context){
+				step("a", 300*ms), func(ctx context.Context) { RecordExplain(ctx, newExplain("b", 200*ms)) },
+			},
+			sinks: "s", replicas: []uint64{300000},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -65,7 +79,8 @@ func TestSlowRequestReports(t *testing.T) {
 				for _, m := range report.GetExplain().GetReplicas() {
 					replicas = append(replicas, m.GetAnsweredUs())
 				}
-				if !slices.Equal(replicas, c.replicas) || report.GetDurationUs() != 1e6 || report.GetOutcome() != "INTERNAL" || report.GetBucket() != "default" || report.GetToken() != 7 {
+				if !slices.Equal(replicas, c.replicas) || report.GetDurationUs() != 1e6 ||
+					report.GetOutcome() != "INTERNAL" || report.GetBucket() != "default" || report.GetToken() != 7 {
 					t.Errorf("%v", report)
 				}
 				RecordExplain(call, newExplain("late", ms)) // must not modify the delivered report

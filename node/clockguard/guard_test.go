@@ -43,7 +43,8 @@ func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 	}
 	correctReadings.Store(1 << 40)
 	wanted := causal.NewHLC(begun.Add(time.Hour).UnixMilli(), 0)
-	if err := k.RaiseUpperBound(t.Context(), wanted); err != nil || clock.Bound() > maxBound || store.HLCBound() > maxBound {
+	if err := k.RaiseUpperBound(t.Context(), wanted); err != nil ||
+		clock.Bound() > maxBound || store.HLCBound() > maxBound {
 		t.Errorf("future timestamp requested after the clock was corrected: bound %v, %v", clock.Bound(), err)
 	}
 }

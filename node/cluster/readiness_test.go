@@ -68,7 +68,8 @@ func TestNotReadyGossipIsVerified(t *testing.T) {
 			}
 		}, now)
 		if _, unready := r.notReadySince(id); unready != test.unready || !slices.Equal(probed, []ring.NodeID{id}) {
-			t.Errorf("%s: unready %v after asking %v, want %v after asking %v alone", name, unready, probed, test.unready, id)
+			t.Errorf("%s: unready %v after asking %v, want %v after asking %v alone",
+				name, unready, probed, test.unready, id)
 		}
 		if _, unready := r.notReadySince(other); unready {
 			t.Errorf("%s: a node that gossip reported as ready is marked not ready", name)

@@ -311,7 +311,8 @@ func (a fakeInterfaceAddr) Network() string { return "ip+net" }
 func (a fakeInterfaceAddr) String() string  { return string(a) }
 
 func TestAdvertise(t *testing.T) {
-	all := []net.Addr{fakeInterfaceAddr("127.0.0.1/8"), fakeInterfaceAddr("fe80::1/64"), fakeInterfaceAddr("203.0.113.5/24"), fakeInterfaceAddr("10.1.2.3/16"),
+	all := []net.Addr{fakeInterfaceAddr("127.0.0.1/8"), fakeInterfaceAddr("fe80::1/64"),
+		fakeInterfaceAddr("203.0.113.5/24"), fakeInterfaceAddr("10.1.2.3/16"),
 		fakeInterfaceAddr("192.168.0.9/24")}
 	for _, c := range []struct {
 		bound, override string

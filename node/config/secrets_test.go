@@ -25,7 +25,8 @@ func TestWithoutSecrets(t *testing.T) {
 // TestNamedListsFreeFormSettings checks that Named lists every text or list setting, except the keyword-like ones below,
 // which cannot identify a machine or directory.
 func TestNamedListsFreeFormSettings(t *testing.T) {
-	keywordSettings := []string{"console", "pprof", "tls", "client-tls", "auth", "insecure", "auto-join", "renew", "hedge",
+	keywordSettings := []string{"console", "pprof", "tls", "client-tls",
+		"auth", "insecure", "auto-join", "renew", "hedge",
 		"repair-window", "drills", "log-level", "log-format"}
 	for _, s := range settings {
 		if text := s.kind == kindText ||

@@ -112,7 +112,9 @@ func TestActivityOfRealNodes(t *testing.T) {
 	c.waitForText("/nodes/n3", "<figure", " cores", "n3</a> started", "!n1</a> started")
 	c.waitForText("/nodes", "1 node is unhealthy", "alive: rejecting writes", "<small>full</small>")
 	c.waitForText("/events", "degraded: rejecting writes")
-	if _, err := c.n1Client.Activity(t.Context(), client.ActivityScope{Node: "n9"}); !errors.Is(err, client.ErrUnknownNode) {
+	if _, err := c.n1Client.Activity(t.Context(), client.ActivityScope{
+		Node: "n9",
+	}); !errors.Is(err, client.ErrUnknownNode) {
 		t.Errorf("the activity of an unknown node: %v", err)
 	}
 
@@ -172,7 +174,9 @@ func TestNodesAreSortedByName(t *testing.T) {
 		"/nodes": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10 n11 n12", "/": "n1 n2 n3 n4 n5 n6 n7 n8 n9 n10",
 	} {
 		var names []string
-		for _, match := range row.FindAllStringSubmatch(serveRequest(newRenamedConsole(t), "GET", path).Body.String(), -1) {
+		for _, match := range row.FindAllStringSubmatch(
+			serveRequest(newRenamedConsole(t), "GET", path).Body.String(), -1,
+		) {
 			names = append(names, match[1])
 		}
 		if got := strings.Join(names, " "); got != want {
@@ -207,5 +211,6 @@ func TestPlaceholdersHaveNoCopyButton(t *testing.T) {
 }
 
 func TestEventsAreEscaped(t *testing.T) {
-	checkPageText(t, newRenamedConsole(t), "/events", "&lt;b&gt;run starling bucket drop carts&lt;/b&gt;", "!<i>", "!<code>")
+	checkPageText(t, newRenamedConsole(t), "/events",
+		"&lt;b&gt;run starling bucket drop carts&lt;/b&gt;", "!<i>", "!<code>")
 }

@@ -111,7 +111,8 @@ func (p *backupsPage) applyArchiveCheck(check *client.ArchiveCheck) {
 		return
 	}
 	if n := len(check.Restorable); n > 0 {
-		p.Restore, p.Since = formatTimeToSecond(check.Restorable[n-1].Until), formatTimeToSecond(check.Restorable[n-1].From)
+		p.Restore, p.Since =
+			formatTimeToSecond(check.Restorable[n-1].Until), formatTimeToSecond(check.Restorable[n-1].From)
 	} else {
 		p.State = badge{classWarning, "the first full backup is not complete"}
 	}

@@ -164,7 +164,10 @@ func (p chartBuilder) chart(title string, u axisUnit, allSeries ...series) chart
 	}
 	last := len(p.Intervals) - 1
 	for k, s := range allSeries {
-		line := chartLine{Class: s.cssClass, Name: s.name, Latest: u.formatOrNoData(values[k][last]), Path: p.svgLinePath(values[k], top)}
+		line := chartLine{
+			Class: s.cssClass, Name: s.name, Latest: u.formatOrNoData(values[k][last]),
+			Path: p.svgLinePath(values[k], top),
+		}
 		if v := peak(values[k]); !math.IsNaN(v) {
 			line.Peak = u.format(v)
 		}

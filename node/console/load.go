@@ -12,7 +12,7 @@ import (
 // chartRange is a selectable time range. Name is its value in the range query parameter.
 type chartRange struct {
 	Name, Label string
-	// length is the duration of the range, and tick is the time between axis labels.
+	// length is the duration of the range, and tickInterval is the time between axis labels.
 	length, tickInterval time.Duration
 }
 

@@ -35,7 +35,8 @@ const (
 	// maxUnreservedBytes is the most memory that a request body or a response may use without
 	// reserving it from one of the node's memory pools.
 	maxUnreservedBytes = jsonMemoryFactor * nodehttp.SmallBodyBytes
-	// jsonMemoryFactor estimates how many copies of a JSON text are in memory while it is decoded or encoded.
+	// jsonMemoryFactor estimates how many copies of a JSON text are in memory while it is decoded
+	// or encoded.
 	jsonMemoryFactor = 4
 )
 
@@ -137,7 +138,9 @@ func (r *request) reserveResponseMemory(ctx context.Context, size int) error {
 
 // reserveMemory grows quota to size bytes of memory from pool, and waits up to maxMemoryWait if the pool
 // is full. Small sizes need no reservation.
-func (r *request) reserveMemory(ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64) error {
+func (r *request) reserveMemory(
+	ctx context.Context, pool *inflight.MemoryPool, quota *inflight.Reservation, size int64,
+) error {
 	if size <= maxUnreservedBytes || quota.TryGrow(pool, size) {
 		return nil
 	}

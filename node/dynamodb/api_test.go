@@ -40,7 +40,8 @@ func testItems(c apiCaller) {
 	if string(stored) != `{"k":{"S":"a"},"n":{"N":"1.5"}}` {
 		c.Errorf("the native API reads %s", stored)
 	}
-	c.onNode(1).do("UpdateItem", `%s,%s,%s,"ReturnValues":"UPDATED_NEW"`, t, keyA, incrementParams).wantOK(`Attributes={"n":{"N":"2.5"}}`)
+	c.onNode(1).do("UpdateItem", `%s,%s,%s,"ReturnValues":"UPDATED_NEW"`, t, keyA, incrementParams).
+		wantOK(`Attributes={"n":{"N":"2.5"}}`)
 	c.onNode(2).do("GetItem", `%s,%s,"ProjectionExpression":"x","ReturnConsumedCapacity":"TOTAL"`, t, keyA).
 		wantOK("Item={}", "ConsumedCapacity.CapacityUnits=0.5")
 	c.do("DeleteItem", `%s,%s,"Expected":{"n":{"Exists":false}},"ReturnValuesOnConditionCheckFailure":"ALL_OLD"`, t, keyA).
@@ -77,7 +78,9 @@ func testTables(c apiCaller) {
 	c.do("PutItem", `%s,"Item":{"k":{"S":"c"},"n":{"S":"x"}}`, t).wantError(validationError)
 	c.do("UpdateItem", `%s,%s,"UpdateExpression":"SET m = n"`, t, keyB).wantOK()
 	c.onNode(2).do("DeleteTable", "%s", t).wantError(validationError)
-	c.do("UpdateTable", `%s,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`, t).wantOK()
+	c.do("UpdateTable",
+		`%s,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`, t).
+		wantOK()
 	c.onNode(1).do("DescribeTable", "%s", t).wantOK("Table.GlobalSecondaryIndexes=", "Table.AttributeDefinitions.#=1")
 	stale := target{c.api.localTable("a-table"), client.NewKey("a", "")}
 	c.onNode(2).do("DeleteTable", "%s", t).wantOK()
@@ -126,7 +129,8 @@ func testBatches(c apiCaller) {
 	c.do("BatchWriteItem", writes, a+","+b).wantOK("UnprocessedItems.batches=[" + b + "]")
 	c.do("BatchWriteItem", writes, b).wantError(throttled)
 	c.do("BatchGetItem", `"RequestItems":{"batches":{"Keys":[{"k":{"S":"b"}},{"k":{"S":"a"}}],"ProjectionExpression":"k"}}`).
-		wantOK(`Responses.batches=[{"k":{"S":"a"}}]`, `UnprocessedKeys.batches={"Keys":[{"k":{"S":"b"}}],"ProjectionExpression":"k"}`)
+		wantOK(`Responses.batches=[{"k":{"S":"a"}}]`,
+			`UnprocessedKeys.batches={"Keys":[{"k":{"S":"b"}}],"ProjectionExpression":"k"}`)
 	failB(errLostReply)
 	c.do("BatchWriteItem", writes, a+","+b).wantError(internalServerError)
 }
@@ -140,7 +144,8 @@ func testTransactions(c apiCaller) {
 	c.do("TransactWriteItems", items, `"k":{"S":"b"}`, "first").wantError(idempotencyMismatch)
 	c.do("TransactWriteItems", items, `"k":{"S":"a"}`, "second").wantError(validationError)
 	c.do("TransactWriteItems", items, `"k":{"S":"b"}`, "second").
-		wantError(transactionCanceled, "CancellationReasons.0.Code=None", "CancellationReasons.1.Code=ConditionalCheckFailed")
+		wantError(transactionCanceled, "CancellationReasons.0.Code=None",
+			"CancellationReasons.1.Code=ConditionalCheckFailed")
 	c.do("TransactGetItems", `"TransactItems":[{"Get":{%s,%s}},{"Get":{%[1]s,"Key":{"k":{"S":"c"}}}}]`, t, keyA).
 		wantOK("Responses.0.Item.n.N=1", "Responses.1={}")
 
@@ -173,13 +178,15 @@ func testInvalidRequests(c apiCaller) {
 		{"ListTables", `}{`, serializationError, "JSON"},
 		{"Scan", "\"TableName\":\"\xff\"", serializationError, "UTF-8"},
 	} {
-		if got := c.do(test.operation, "%s", test.members).wantError(test.want); !strings.Contains(got.body, test.mentions) {
+		if got := c.do(test.operation, "%s", test.members).
+			wantError(test.want); !strings.Contains(got.body, test.mentions) {
 			c.Errorf("%s does not mention %s", got.body, test.mentions)
 		}
 	}
 	c.send("GET", "").wantOK()
 	c.send("POST", "{}").wantError(unknownOperation)
-	c.send("POST", "{}", "X-Amz-Target", targetPrefix+"ListTables", "Origin", "https://other.example").wantError(accessDenied)
+	c.send("POST", "{}", "X-Amz-Target", targetPrefix+"ListTables", "Origin", "https://other.example").
+		wantError(accessDenied)
 }
 
 func testOversizedRequests(c apiCaller) {

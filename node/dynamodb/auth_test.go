@@ -77,7 +77,8 @@ func TestPermissions(t *testing.T) {
 	writer.do("BatchWriteItem", `"RequestItems":{"secure":[{"PutRequest":{"Item":{"k":{"S":"a"}}}},`+
 		`{"PutRequest":{"Item":{"k":{"S":"b"}}}}]}`).wantError(accessDenied)
 	admin.do("Scan", "%s", table).wantOK("Count=0")
-	writer.do("PutItem", "%s,%s", table, `"Item":{"k":{"S":"a"},"e":{"N":"`+fmt.Sprint(time.Now().Unix()-1)+`"}}`).wantOK()
+	writer.do("PutItem", "%s,%s", table,
+		`"Item":{"k":{"S":"a"},"e":{"N":"`+fmt.Sprint(time.Now().Unix()-1)+`"}}`).wantOK()
 
 	// A user without the read permission must not read an item by joining another user's group commit.
 	update := func(c apiCaller) func() response {

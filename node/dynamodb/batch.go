@@ -25,7 +25,8 @@ const (
 // isRetryable reports whether err is a transient failure that had no effect. A batch returns the
 // affected item as unprocessed.
 func isRetryable(err error) bool {
-	return hasErrorType(err, throttled) || hasErrorType(err, serviceUnavailable) || hasErrorType(err, transactionConflict)
+	return hasErrorType(err, throttled) || hasErrorType(err, serviceUnavailable) ||
+		hasErrorType(err, transactionConflict)
 }
 
 // batchError returns the error of a whole batch, given the error of each item. As in DynamoDB,
@@ -95,7 +96,9 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 	changes, errs := make([]itemChange, len(writes)), make([]error, len(writes))
 	workers.ParallelFor(len(writes), func(i int) { changes[i], errs[i] = r.blindWrite(ctx, writes[i].itemWrite) })
 	if err := batchError(errs); err != nil {
-		if slices.ContainsFunc(errs, func(err error) bool { return err == nil || hasErrorType(err, internalServerError) }) {
+		if slices.ContainsFunc(errs, func(err error) bool {
+			return err == nil || hasErrorType(err, internalServerError)
+		}) {
 			return nil, internalf("the batch may have been written in part: %s", toAPIError(err).Message)
 		}
 		return nil, err

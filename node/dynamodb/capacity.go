@@ -25,8 +25,9 @@ func (p capacityParams) newMeter() capacityMeter {
 
 // capacityMeter computes the capacity units that DynamoDB would charge for a request.
 type capacityMeter struct {
-	// enabled is set if the request asked for its consumed capacity, and byIndex if it also asked
-	// for a breakdown by index. transactional is set for transactions, which cost twice as much.
+	// enabled is set if the request asked for its consumed capacity, and reportPerIndex if it also
+	// asked for a breakdown by index. transactional is set for transactions, which cost twice as
+	// much.
 	enabled, reportPerIndex, transactional bool
 	tables                                 []*consumedCapacity
 }

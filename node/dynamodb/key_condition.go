@@ -12,8 +12,9 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-// keyRange is the range of keys that a Query selects. equal holds the exact values of the leading
-// key attributes. from, to and prefix restrict the next key attribute, and are nil if unused.
+// keyRange is the range of keys that a Query selects. equalityValues holds the exact values of the
+// leading key attributes. from, to and prefix restrict the next key attribute, and are nil if
+// unused.
 type keyRange struct {
 	equalityValues   []attr.Value
 	from, to, prefix *attr.Value

@@ -95,7 +95,8 @@ func testPageSize(c apiCaller) {
 	c.do("Query", `%s,"Select":"COUNT"`, query).wantOK("Count=3", "Items=", "LastEvaluatedKey.s.N=2")
 	query += `,"IndexName":"local","ConsistentRead":true`
 	c.do("Query", "%s", query).wantOK("Count=4", "LastEvaluatedKey=")
-	c.do("Query", `%s,"FilterExpression":"attribute_exists(v)"`, query).wantOK("Count=3", "Items.0.v=", "LastEvaluatedKey.s.N=1")
+	c.do("Query", `%s,"FilterExpression":"attribute_exists(v)"`, query).
+		wantOK("Count=3", "Items.0.v=", "LastEvaluatedKey.s.N=1")
 }
 
 func TestSegmentsPartitionTheRing(t *testing.T) {

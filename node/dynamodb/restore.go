@@ -17,9 +17,11 @@ func (r *request) describeContinuousBackups(ctx context.Context, in *tableNameIn
 	return response, err
 }
 
-// continuousBackupsStatus builds the response to DescribeContinuousBackups. Point-in-time recovery counts as
-// enabled if the cluster is writing to a backup archive.
-func (r *request) continuousBackupsStatus(ctx context.Context, tableName string) (response jsonObject, enabled bool, _ error) {
+// continuousBackupsStatus builds the response to DescribeContinuousBackups. Point-in-time recovery
+// counts as enabled if the cluster is writing to a backup archive.
+func (r *request) continuousBackupsStatus(
+	ctx context.Context, tableName string,
+) (response jsonObject, enabled bool, _ error) {
 	t, err := r.refreshAndFindTable(ctx, tableName)
 	if err != nil {
 		return nil, false, replaceErrorType(err, resourceNotFound, tableNotFound)

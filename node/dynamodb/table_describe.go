@@ -80,7 +80,8 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 		CreationDateTime: unixSeconds(b.Created), ItemCount: b.Items, TableSizeBytes: b.Bytes,
 		AttributeDefinitions: s.KeyAttributes(), KeySchema: describeKey(s.Key),
 		DeletionProtectionEnabled: s.DeletionProtection,
-		BillingModeSummary:        jsonObject{"BillingMode": s.BillingMode}, capacityDescription: describeCapacity(s.Capacity),
+		BillingModeSummary:        jsonObject{"BillingMode": s.BillingMode},
+		capacityDescription:       describeCapacity(s.Capacity),
 	}
 	if b.Restoring {
 		d.TableStatus = "CREATING"
@@ -109,7 +110,9 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 // clientBucket converts the table's bucket metadata to the client.Bucket that newTableDescription
 // takes. The item count and size are left zero.
 func (t *tableInfo) clientBucket() client.Bucket {
-	return client.Bucket{Name: t.Name, ID: t.bucket.ID, Created: t.bucket.CreatedAt.Time(), Restoring: t.bucket.Restore != nil}
+	return client.Bucket{
+		Name: t.Name, ID: t.bucket.ID, Created: t.bucket.CreatedAt.Time(), Restoring: t.bucket.Restore != nil,
+	}
 }
 
 // fetchTableDescription asks the nodes for the size of a table and the state of its indexes.

@@ -167,7 +167,8 @@ func (a *api) sweepTables(ctx context.Context) {
 // to limit the load.
 func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) {
 	start, numItems := time.Now(), 0
-	for native, err := range a.client.Scan(ctx, t.Name, client.ScanOptions{Resume: p.resumeToken, Limit: sweepBatchItems}) {
+	for native, err := range a.client.Scan(ctx, t.Name,
+		client.ScanOptions{Resume: p.resumeToken, Limit: sweepBatchItems}) {
 		if err == nil {
 			p.resumeToken, numItems = native.Resume, numItems+len(native.Items)
 			err = a.deleteExpired(ctx, t.Name, native.Items)

@@ -77,7 +77,9 @@ func (c apiCaller) runQueued(writeErr error, requests ...func() response) []resp
 	responses := make([]response, len(requests))
 	for i, request := range requests {
 		running.Go(func() { responses[i] = request() })
-		c.cluster.Eventually("the request is queued", func() bool { return reading.Load() && c.numQueuedWrites() == i+1 })
+		c.cluster.Eventually("the request is queued", func() bool {
+			return reading.Load() && c.numQueuedWrites() == i+1
+		})
 	}
 	return responses
 }

@@ -79,8 +79,10 @@ func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff)
 			w = ring.All
 		}
 		return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
-			W:            w,
-			WriteRequest: coordinator.WriteRequest{Item: item, Group: b.ReplicationGroup, Policy: b.Policy, State: h.State},
+			W: w,
+			WriteRequest: coordinator.WriteRequest{
+				Item: item, Group: b.ReplicationGroup, Policy: b.Policy, State: h.State,
+			},
 		})
 	}
 	_, err := s.peers.CallBulk(ctx, target, &pb.PeerRequest{

@@ -31,7 +31,8 @@ func TestAPI(t *testing.T) {
 	for name, test := range map[string]func(*apiCaller){
 		"items": testItems, "contexts": testContexts, "keys": testKeys, "conditions": testConditions,
 		"pages": testPages, "batches": testBatches, "buckets": testBuckets, "leases": testLeases,
-		"invalid": testInvalidRequests, "browsers": testHostAndOriginChecks, "bodies": testBodyLimits, "examples": testExamples,
+		"invalid": testInvalidRequests, "browsers": testHostAndOriginChecks,
+		"bodies": testBodyLimits, "examples": testExamples,
 		"indexes": testIndexes, "counters": testCounters, "collections": testCollections, "sessions": testSessions,
 		"transactions": testTransactions,
 	} {

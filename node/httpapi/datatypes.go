@@ -58,9 +58,9 @@ func (r *request) addToCounter(ctx context.Context) error {
 	return r.sendWriteResult(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
 }
 
-// putCollectionEntry writes an element of a set or a field of a map. Unlike putItem, it does not need to read
-// the item first. It avoids client.Collection, which would list the buckets to check the conflict
-// policy; requireMergeBucket has already checked it.
+// putCollectionEntry writes an element of a set or a field of a map. Unlike putItem, it does not
+// need to read the item first. It avoids client.Collection, which would list the buckets to check
+// the conflict policy; requireMergeBucket has already checked it.
 func (r *request) putCollectionEntry(ctx context.Context) error {
 	value, err := r.readValue(ctx)
 	if err != nil {

@@ -89,7 +89,8 @@ func checkAgainstOpenAPI(r response, requestBody string) error {
 	spec := jsonAt(operation, "responses", strconv.Itoa(r.StatusCode))
 	if r.StatusCode >= http.StatusBadRequest {
 		spec = jsonAt(operation, "responses", "default")
-	} else if s := jsonAt(operation, "requestBody", "content", "application/json", "schema"); s != nil && requestBody != "" {
+	} else if s := jsonAt(operation, "requestBody", "content", "application/json", "schema"); s != nil &&
+		requestBody != "" {
 		if err := checkJSON(s, requestBody); err != nil {
 			return fmt.Errorf("request: %w", err)
 		}

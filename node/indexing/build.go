@@ -101,7 +101,8 @@ func (b *builder) reconcile(ctx context.Context) (err error) {
 // startTask starts a task that builds an index, unless that build is running or paused, or too many
 // are running. The next call to reconcile tries again.
 func (b *builder) startTask(id storage.IndexID, bucket *metadata.Bucket, ix *metadata.Index) {
-	if _, paused := b.pausedUntil[id]; paused || b.runningTaskIDs[id] != "" || len(b.runningTaskIDs) >= maxConcurrentBuilds {
+	if _, paused := b.pausedUntil[id]; paused || b.runningTaskIDs[id] != "" ||
+		len(b.runningTaskIDs) >= maxConcurrentBuilds {
 		return
 	}
 	arguments := []task.Argument{{Name: "bucket", Value: bucket.Name}, {Name: "index", Value: ix.Name}}

@@ -40,7 +40,8 @@ func TestBatchBudget(t *testing.T) {
 					t.Errorf("%v", err)
 				}
 			})
-			if responseBytes := int(kept.Load()) * proto.Size(item); responseBytes > limit && kept.Load() != 1 || kept.Load() == 0 {
+			if responseBytes := int(kept.Load()) * proto.Size(item); responseBytes > limit && kept.Load() != 1 ||
+				kept.Load() == 0 {
 				t.Fatalf("items of %d bytes: a response holds %d of them", size, kept.Load())
 			}
 			if maxConcurrent := int(maxConcurrent.Load()); maxConcurrent > max(1, limit/size) {
@@ -60,11 +61,15 @@ func TestBatchBudgetWithFailedReads(t *testing.T) {
 	budget := newBatchBudget(100)
 	failure := errors.New("no luck")
 	for range 10 {
-		if _, err := budget.readIfFits(func() (*pb.GetResponse, error) { return nil, failure }); !errors.Is(err, failure) {
+		if _, err := budget.readIfFits(func() (*pb.GetResponse, error) {
+			return nil, failure
+		}); !errors.Is(err, failure) {
 			t.Fatal(err)
 		}
 	}
-	if _, err := budget.readIfFits(func() (*pb.GetResponse, error) { return &pb.GetResponse{Context: make([]byte, 90)}, nil }); err != nil {
+	if _, err := budget.readIfFits(func() (*pb.GetResponse, error) {
+		return &pb.GetResponse{Context: make([]byte, 90)}, nil
+	}); err != nil {
 		t.Fatal(err)
 	}
 }

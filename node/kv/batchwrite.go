@@ -94,7 +94,7 @@ type writeBatch struct {
 	sharedSettings *write
 
 	writes         []coordinator.BatchWrite // writes queued for Coordinator.PutBatch
-	requestIndexes []int                    // indexes[i] is the position of writes[i] in the request
+	requestIndexes []int                    // requestIndexes[i] is the position of writes[i] in the request
 	// overwriteIndexes holds indexes into the writes slice. Each marks a write that replaces all existing
 	// versions (see wildcardContext), so its item must first be read to obtain a causal context.
 	overwriteIndexes []int
@@ -125,7 +125,8 @@ func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteO
 	}
 	found, err := s.buckets.Bucket(ctx, bucket)
 	if err == nil && found.Policy != causal.Linear && found.Policy != causal.Counter {
-		b.sharedSettings, _ = s.newWriteFromOptions(found, o) // on error, common stays nil and each item reports the error
+		// On error, sharedSettings stays nil and each item reports the error.
+		b.sharedSettings, _ = s.newWriteFromOptions(found, o)
 	}
 	return b, nil
 }
@@ -162,7 +163,8 @@ func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, conten
 	if wildcard {
 		b.overwriteIndexes = append(b.overwriteIndexes, len(b.writes))
 	}
-	b.writes, b.requestIndexes = append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.requestIndexes, i)
+	b.writes, b.requestIndexes =
+		append(b.writes, coordinator.BatchWrite{Item: w.key, Write: w.Write}), append(b.requestIndexes, i)
 }
 
 // run executes the queued writes with Coordinator.PutBatch and records their outcomes.
@@ -172,7 +174,8 @@ func (b *writeBatch) run(ctx context.Context) {
 	}
 	w := *b.sharedSettings
 	results := b.s.coordinator.PutBatch(ctx, coordinator.PutBatchRequest{
-		Bucket: w.bucket.ID, Group: w.bucket.ReplicationGroup, W: w.writeLevel, Policy: w.bucket.Policy, Strict: w.strictQuorum,
+		Bucket: w.bucket.ID, Group: w.bucket.ReplicationGroup, W: w.writeLevel,
+		Policy: w.bucket.Policy, Strict: w.strictQuorum,
 		Sync: w.sync, Writes: b.writes,
 	})
 	readQuorum := b.readQuorum()

@@ -44,7 +44,9 @@ func (s *Service) Change(ctx context.Context, req *pb.ChangeRequest) (*pb.Change
 }
 
 // startConditionalWrite is the asynchronous form of Change, which performs a conditional write.
-func (s *Service) startConditionalWrite(ctx context.Context, req *pb.ChangeRequest, done func(*pb.ChangeResponse, error)) {
+func (s *Service) startConditionalWrite(
+	ctx context.Context, req *pb.ChangeRequest, done func(*pb.ChangeResponse, error),
+) {
 	var err error
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		done(nil, err)

@@ -137,7 +137,8 @@ func (s *Service) planDirectRead(
 	}
 	epoch := s.cluster.Epoch()
 	// Column is the API's name for a replication group.
-	group, partition := epoch.Column(b.ID, b.ReplicationGroup), epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
+	group, partition := epoch.Column(b.ID, b.ReplicationGroup),
+		epoch.PartitionOf(ring.TokenOf(item.Bucket, item.Partition))
 	if group != int(req.GetColumn()) {
 		return nil, read, staleClientError("the replication factor of bucket", b.Name)
 	}

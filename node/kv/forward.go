@@ -110,7 +110,9 @@ type conditionalWriteForwarder struct {
 	response *pb.ChangeResponse // set when Forward succeeds
 }
 
-func (f *conditionalWriteForwarder) Forward(ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool) error {
+func (f *conditionalWriteForwarder) Forward(
+	ctx context.Context, to ring.NodeID, timeout time.Duration, isRetry bool,
+) error {
 	m := proto.CloneOf(f.request)
 	m.Again = isRetry
 	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Change{Change: m}}, timeout)

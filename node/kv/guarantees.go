@@ -22,7 +22,7 @@ type SessionGuarantees struct {
 	s *Service
 }
 
-// NewSessionGuarantees returns a Guarantees service that executes requests on s.
+// NewSessionGuarantees returns a SessionGuarantees service that executes requests on s.
 func NewSessionGuarantees(s *Service) *SessionGuarantees { return &SessionGuarantees{s: s} }
 
 // sessionTokenContext passes a session token to the write handlers of Service, which record each
@@ -111,7 +111,9 @@ func (g *SessionGuarantees) LowWatermark(bucket uint64, position ring.Token) cau
 }
 
 // get reads an item with the guarantees of the session token, such as read-your-writes.
-func (g *SessionGuarantees) get(ctx context.Context, req *pb.GetRequest, token *sessiontoken.Token) (*pb.GetResponse, error) {
+func (g *SessionGuarantees) get(
+	ctx context.Context, req *pb.GetRequest, token *sessiontoken.Token,
+) (*pb.GetResponse, error) {
 	get, err := g.s.parseGet(ctx, req)
 	if err != nil {
 		return nil, err
@@ -153,7 +155,9 @@ func (f forwarder) forwardWithToken(
 }
 
 // coordinateForwarded coordinates a write that another node forwarded along with a session token.
-func (g *SessionGuarantees) coordinateForwarded(ctx context.Context, m *pb.GuaranteedForward) (*pb.ForwardReply, error) {
+func (g *SessionGuarantees) coordinateForwarded(
+	ctx context.Context, m *pb.GuaranteedForward,
+) (*pb.ForwardReply, error) {
 	// openSessionToken needs the cluster ID, which a starting node may lack.
 	if err := g.s.gate.CheckServing(); err != nil {
 		return nil, err

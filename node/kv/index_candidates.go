@@ -37,7 +37,9 @@ const (
 // complete. It returns the page token for the next page, or nil if there is none.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	q.batchSize = firstCandidateBatchSize
-	req := coordinator.IndexRequest{Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.ReplicationGroup, Range: q.entryRange}
+	req := coordinator.IndexRequest{
+		Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.ReplicationGroup, Range: q.entryRange,
+	}
 	var last []byte // the last entry examined
 	for {
 		start := time.Now()
@@ -121,7 +123,7 @@ func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined 
 // addIfMatches checks an item against the index entry that pointed to it. term is that entry's encoding
 // of the indexed fields. If a version of the item still has exactly that term, the item is added to
 // the response. Any other term has its own index entry, so it does not count here even if it is
-// within the query's bounds. examine returns false if the item matches but does not fit in the
+// within the query's bounds. addIfMatches returns false if the item matches but does not fit in the
 // response.
 func (q *indexQuery) addIfMatches(ctx context.Context, term []byte, item *pb.Item) bool {
 	size := proto.Size(item)

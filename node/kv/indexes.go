@@ -61,7 +61,7 @@ type indexQuery struct {
 	entryRange index.Range
 	// fingerprint is a hash of the query's parameters, used to reject page tokens of other queries.
 	fingerprint []byte
-	// limit is the maximum number of items in the page. level is the read consistency level.
+	// limit is the maximum number of items in the page. readLevel is the read consistency level.
 	limit, readLevel int
 	readOptions      *pb.ReadOptions
 

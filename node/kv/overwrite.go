@@ -18,7 +18,8 @@ import (
 func (s *Service) readBeforeWrite(ctx context.Context, w *write, o *pb.WriteOptions) (coordinator.GetResult, error) {
 	read := func(ctx context.Context, r int) (coordinator.GetResult, error) {
 		got, err := s.coordinator.PreReadWithToken(ctx, coordinator.GetRequest{
-			Item: w.key, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy, Strict: w.strictQuorum, Sync: w.sync,
+			Item: w.key, Group: w.bucket.ReplicationGroup, R: r, Policy: w.bucket.Policy,
+			Strict: w.strictQuorum, Sync: w.sync,
 		}, w.sessionToken)
 		s.explainer.recordTrace(ctx, got.Trace, false)
 		return got, err

@@ -32,9 +32,9 @@ const prefixScanHeartbeat = 250 * time.Millisecond
 // binary search.
 type prefixFilter struct {
 	prefix []byte
-	// pendingResponse is the response being assembled, and pendingBytes is the size of its items. A response
-	// above admission.LargeMessageBytes is sent before another page is read, so the items kept
-	// between pages need no memory quota.
+	// pendingResponse is the response being assembled, and pendingBytes is the size of its items. A
+	// response above admission.LargeMessageBytes is sent before another page is read, so the items
+	// kept between pages need no memory quota.
 	pendingResponse *pb.ScanResponse
 	pendingBytes    int
 	lastSent        time.Time // when the previous response was sent; see prefixScanHeartbeat
@@ -99,7 +99,8 @@ func (s *scan) filterPage(call *admission.Call, page coordinator.Page) (matched 
 		if item == nil {
 			continue
 		}
-		if len(f.pendingResponse.Items) == scanPageItems || f.pendingBytes > 0 && f.pendingBytes+size > admission.LargeMessageBytes {
+		if len(f.pendingResponse.Items) == scanPageItems ||
+			f.pendingBytes > 0 && f.pendingBytes+size > admission.LargeMessageBytes {
 			// Keep the memory quota for the rest of the page. Release it early only if the client
 			// is too slow to accept this response.
 			timer := time.AfterFunc(admission.SlowReaderTimeout, call.MemoryQuota.Release)
@@ -143,9 +144,9 @@ func (s *scan) matchItem(stored coordinator.RangeItem, page *coordinator.Page) (
 	return items[0], size, nil
 }
 
-// redactScanError sanitizes the error of a page read. It removes details that could describe an item outside
-// the prefix, such as the item's size or the ring token of a corrupt record. A quorum error keeps
-// its counts and its list of failed nodes.
+// redactScanError sanitizes the error of a page read. It removes details that could describe an
+// item outside the prefix, such as the item's size or the ring token of a corrupt record. A quorum
+// error keeps its counts and its list of failed nodes.
 func redactScanError(err error) error {
 	if q, ok := errors.AsType[*coordinator.QuorumError](err); ok {
 		redacted := *q

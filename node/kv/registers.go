@@ -68,7 +68,10 @@ func (r registers) Change(
 	if err != nil {
 		return none, err
 	}
-	f := &transactionStepForwarder{forwarder: forwarder(r), request: coordinator.ChangeRequest{Item: item, Group: b.ReplicationGroup, Change: change}}
+	f := &transactionStepForwarder{
+		forwarder: forwarder(r),
+		request:   coordinator.ChangeRequest{Item: item, Group: b.ReplicationGroup, Change: change},
+	}
 	local, err := workers.Await(func(done func(coordinator.ChangeResult, error)) {
 		r.s.coordinator.DispatchChange(ctx, f.request, b.N, f, done)
 	})
@@ -156,7 +159,8 @@ func decodeTransactionStep(b *metadata.Bucket, m *pb.TransactionStep) (r coordin
 	version := m.GetConditionVersion()
 	r = coordinator.ChangeRequest{Group: b.ReplicationGroup, IsRetry: m.GetAgain(), Change: coordinator.Change{
 		TxnStep: coordinator.TransactionStep{
-			Kind: coordinator.TransactionStepKind(m.GetKind()), RecordKey: [16]byte(m.GetRecord()), AttemptID: causal.RequestID(m.GetAttempt()),
+			Kind: coordinator.TransactionStepKind(m.GetKind()), RecordKey: [16]byte(m.GetRecord()),
+			AttemptID: causal.RequestID(m.GetAttempt()),
 		},
 		Write: causal.Write{
 			RequestID: causal.RequestID(m.GetRequestId()), Value: m.GetValue(), Tombstone: m.GetTombstone(),

@@ -14,7 +14,9 @@ func TestTransactionStepEncoding(t *testing.T) {
 	want := coordinator.ChangeRequest{
 		Item: causal.ItemKey{Bucket: 1, Partition: []byte("p"), Sort: []byte("s")}, Group: 3, IsRetry: true,
 		Change: coordinator.Change{
-			TxnStep: coordinator.TransactionStep{Kind: coordinator.LockForWrite, RecordKey: [16]byte{2}, AttemptID: causal.RequestID{3}},
+			TxnStep: coordinator.TransactionStep{
+				Kind: coordinator.LockForWrite, RecordKey: [16]byte{2}, AttemptID: causal.RequestID{3},
+			},
 			Write: causal.Write{
 				RequestID: causal.RequestID{4}, Value: []byte("v"), Tombstone: true, TTL: 5, Context: causal.AbsentContext(),
 			},

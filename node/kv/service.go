@@ -113,7 +113,8 @@ type Peers interface {
 func New(o Options) *Service {
 	return &Service{
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, clusterMetadata: o.Metadata, cluster: o.Cluster,
-		buckets: o.Buckets, sealerProvider: o.SealerProvider, gate: o.Gate, coordinator: o.Coordinator, replicas: o.Replicas,
+		buckets: o.Buckets, sealerProvider: o.SealerProvider, gate: o.Gate,
+		coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
 		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate},
 	}

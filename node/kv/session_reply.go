@@ -38,7 +38,8 @@ func (s *session) enqueueReply(m *pb.SessionRequest, reply *pb.SessionReply) {
 		return
 	}
 	nodeBytes := &s.kv.queuedReplyBytes
-	sessionFull := out.size > sessionLimitExemptBytes && s.queuedBytes > 0 && s.queuedBytes+out.size > maxSessionReplyBytes
+	sessionFull := out.size > sessionLimitExemptBytes && s.queuedBytes > 0 &&
+		s.queuedBytes+out.size > maxSessionReplyBytes
 	// All streams share the node's limit on unsent replies. A stream that uses more than 1/8 of
 	// that limit may not take the node's last quarter. One stream can thus queue a burst of
 	// replies, but a stalled stream leaves memory for the others.

@@ -180,7 +180,8 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 		}
 	}
 	const firstReplies = 2 * 901 << 10 // the last two sessions each queue one reply over the limit
-	if queuedBytes := node.queuedReplyBytes.Load(); queuedBytes > maxNodeReplyBytes+int64(refused)*sessionLimitExemptBytes+firstReplies ||
+	if queuedBytes := node.queuedReplyBytes.Load(); queuedBytes >
+		maxNodeReplyBytes+int64(refused)*sessionLimitExemptBytes+firstReplies ||
 		queuedBytes < maxNodeReplyBytes*9/10 {
 		t.Errorf("%d bytes are queued, limit %d", queuedBytes, maxNodeReplyBytes)
 	}
@@ -261,7 +262,9 @@ func TestSessionDrains(t *testing.T) {
 // Every input is either rejected or decodes to a frame within the limits.
 func FuzzSessionFrame(f *testing.F) {
 	for _, m := range []*pb.SessionRequests{
-		{}, {Requests: newGetCalls(1, 3)}, {Requests: []*pb.SessionRequest{{Id: 1, TimeoutUs: 2, Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Value: []byte("v")}}}}},
+		{}, {Requests: newGetCalls(1, 3)}, {Requests: []*pb.SessionRequest{
+			{Id: 1, TimeoutUs: 2, Body: &pb.SessionRequest_Put{Put: &pb.PutRequest{Value: []byte("v")}}},
+		}},
 	} {
 		b, err := proto.Marshal(m)
 		if err != nil {

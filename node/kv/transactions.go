@@ -54,7 +54,8 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 		return nil, err
 	}
 	resp := &pb.TransactResponse{
-		Committed: result.Refusal == coordinator.NotRefused, Repeated: result.IsDuplicate, Hlc: uint64(t.s.clock.Peek()),
+		Committed: result.Refusal == coordinator.NotRefused,
+		Repeated:  result.IsDuplicate, Hlc: uint64(t.s.clock.Peek()),
 	}
 	if !resp.GetCommitted() {
 		rejection := conditionalWriteRejections[min(result.Refusal, coordinator.PreviouslyRefused)]
@@ -84,7 +85,9 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	if err != nil {
 		return nil, err
 	}
-	req := &transaction.Request{IsRetry: m.GetAgain(), HasIdempotencyToken: len(m.GetToken()) > 0, Fingerprint: m.GetFingerprint()}
+	req := &transaction.Request{
+		IsRetry: m.GetAgain(), HasIdempotencyToken: len(m.GetToken()) > 0, Fingerprint: m.GetFingerprint(),
+	}
 	if req.ID, err = causal.ParseRequestID(id); err != nil {
 		return nil, invalidArgument("%s", rpcerr.TrimPackagePrefix(err))
 	}
@@ -130,9 +133,9 @@ func checkTransactLimits(m *pb.TransactRequest) error {
 	return nil
 }
 
-// transactionRecordKey derives the key of a transaction record from the idempotency token, or from the request
-// ID if there is no token. The key also depends on the user, so that the tokens and IDs of
-// different users never collide.
+// transactionRecordKey derives the key of a transaction record from the idempotency token, or from
+// the request ID if there is no token. The key also depends on the user, so that the tokens and IDs
+// of different users never collide.
 func transactionRecordKey(user string, token []byte, id causal.RequestID) [16]byte {
 	if len(token) > 0 {
 		id = causal.RequestID{}

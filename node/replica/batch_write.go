@@ -212,7 +212,8 @@ func (s *Service) decodeBatchMerge(
 		w.PredecessorHashes = m.Predecessors[i]
 	}
 	return storage.MergeRequest{
-		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group, PredecessorHashes: w.PredecessorHashes,
+		Key: StorageKey(w.Item), Policy: scope.Policy, State: w.State, Group: scope.Group,
+		PredecessorHashes: w.PredecessorHashes,
 		NewWriteTimestamp: causal.HLC(m.Timestamps[i]), FromClientBatch: true, Sync: scope.Sync, Epoch: scope.Epoch,
 	}, true
 }

@@ -25,7 +25,9 @@ type WatermarkRounds interface {
 // (see counterWritersSoftLimit). Every owner makes this check, because only the owner that runs the
 // partition's rounds can schedule one, and that owner may not be the write's coordinator.
 func hasManyCounterWriters(s causal.State) bool {
-	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool { return v.CounterWriters() > counterWritersSoftLimit })
+	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
+		return v.CounterWriters() > counterWritersSoftLimit
+	})
 }
 
 // scheduleEarlyWatermarkRound requests an anti-entropy pass over the key's partition, after which a

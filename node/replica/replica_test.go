@@ -22,18 +22,20 @@ func TestTokenBounds(t *testing.T) {
 		first, last uint64
 		ok          bool
 	}{
-		"everything":               {nil, nil, 0, math.MaxUint64, true},
-		"one partition":            {keyAt(16), keyAt(32), 16, 31, true},
-		"to the end of the ring":   {keyAt(16), nil, 16, math.MaxUint64, true},
-		"within a token":           {keyAt(16, 1), keyAt(16, 1, 5), 16, 16, true},
-		"to a key of another one":  {keyAt(16, 1), keyAt(20, 1), 16, 20, true},
-		"backwards":                {keyAt(17), keyAt(16, 1), 17, 16, false},
-		"nothing":                  {keyAt(16), keyAt(16), 16, 15, false},
-		"to the first token":       {nil, keyAt(0), 0, math.MaxUint64, false},
-		"from no token":            {[]byte{1}, nil, 0, math.MaxUint64, false},
-		"to no token":              {nil, []byte{1}, 0, math.MaxUint64, false},
-		"to the empty key":         {nil, []byte{}, 0, math.MaxUint64, false},
-		"the last token, to a key": {keyAt(math.MaxUint64), keyAt(math.MaxUint64, 9), math.MaxUint64, math.MaxUint64, true},
+		"everything":              {nil, nil, 0, math.MaxUint64, true},
+		"one partition":           {keyAt(16), keyAt(32), 16, 31, true},
+		"to the end of the ring":  {keyAt(16), nil, 16, math.MaxUint64, true},
+		"within a token":          {keyAt(16, 1), keyAt(16, 1, 5), 16, 16, true},
+		"to a key of another one": {keyAt(16, 1), keyAt(20, 1), 16, 20, true},
+		"backwards":               {keyAt(17), keyAt(16, 1), 17, 16, false},
+		"nothing":                 {keyAt(16), keyAt(16), 16, 15, false},
+		"to the first token":      {nil, keyAt(0), 0, math.MaxUint64, false},
+		"from no token":           {[]byte{1}, nil, 0, math.MaxUint64, false},
+		"to no token":             {nil, []byte{1}, 0, math.MaxUint64, false},
+		"to the empty key":        {nil, []byte{}, 0, math.MaxUint64, false},
+		"the last token, to a key": {
+			keyAt(math.MaxUint64), keyAt(math.MaxUint64, 9), math.MaxUint64, math.MaxUint64, true,
+		},
 	} {
 		first, last, ok := tokenBounds(c.start, c.end)
 		if ok != c.ok || ok && (uint64(first) != c.first || uint64(last) != c.last) {

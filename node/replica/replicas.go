@@ -281,7 +281,9 @@ func (p *Replicas) scanReplica(
 		if err != nil {
 			return out, err
 		}
-		out.Items = append(out.Items, coordinator.RangeItem{Key: item.GetKey(), State: s, StoredWithoutVote: item.GetLate()})
+		out.Items = append(out.Items, coordinator.RangeItem{
+			Key: item.GetKey(), State: s, StoredWithoutVote: item.GetLate(),
+		})
 	}
 	return out, nil
 }

@@ -213,7 +213,9 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)
 	for i, item := range got.Items {
-		reply.Items[i] = &pb.RangeItem{Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.StoredWithoutVote}
+		reply.Items[i] = &pb.RangeItem{
+			Key: item.Key, State: causal.AppendState(nil, item.State), Late: item.StoredWithoutVote,
+		}
 	}
 	return &pb.PeerReply{Body: &pb.PeerReply_Range{Range: reply}}, nil
 }

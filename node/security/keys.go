@@ -98,7 +98,8 @@ func (k *Keys) ActivateSharedKeys(ctx context.Context, gossip Gossip) error {
 	// keeps using them for the same period.
 	seal := !unshared || now.Sub(since) < keyring.PropagationDelay
 	gossip.UseKeys(keys, membership.KeyPolicy{
-		Encrypt: seal, SendKeysToPeers: k.opts.PeersAuthenticated, AllNodesShareKeys: !unshared, LastNodeWithoutKeysAt: last,
+		Encrypt: seal, SendKeysToPeers: k.opts.PeersAuthenticated,
+		AllNodesShareKeys: !unshared, LastNodeWithoutKeysAt: last,
 	})
 	if k.opts.View.Snapshot().Bootstrapped() {
 		k.updateSealer(keys, now, seal, !unshared && now.Sub(last) > contextKeyGracePeriod)

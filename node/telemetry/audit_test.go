@@ -87,7 +87,8 @@ func TestAuditLog(t *testing.T) {
 	}
 	for file, event := range map[string]string{path: "two", path + ".taken": "one"} {
 		var line struct{ Msg, Server, Event string }
-		if err := json.Unmarshal([]byte(readFile(t, file)), &line); err != nil || line.Server != "n1" || line.Event != event {
+		if err := json.Unmarshal([]byte(readFile(t, file)), &line); err != nil ||
+			line.Server != "n1" || line.Event != event {
 			t.Errorf("%s has %+v, %v", file, line, err)
 		}
 	}
@@ -116,7 +117,8 @@ func TestAuditLogInvalidPath(t *testing.T) {
 	for _, path := range []string{t.TempDir(), filepath.Join(t.TempDir(), "none", "audit")} {
 		c := config.Default()
 		c.AuditLog = path
-		if _, err := OpenAuditLog(c, slog.New(slog.DiscardHandler)); err == nil || !strings.Contains(err.Error(), "--audit-log") {
+		if _, err := OpenAuditLog(c, slog.New(slog.DiscardHandler)); err == nil ||
+			!strings.Contains(err.Error(), "--audit-log") {
 			t.Errorf("%s: %v", path, err)
 		}
 	}

@@ -53,7 +53,8 @@ func TestLinesDroppedWhenBlocked(t *testing.T) {
 		_ = w.Close()
 		<-read
 		written := strings.Count(got.String(), "x\n")
-		if want := fmt.Sprintf("the log output was blocked\" lines=%d", lines-written); written < lineQueueSize || !strings.Contains(got.String(), want) ||
+		if want := fmt.Sprintf("the log output was blocked\" lines=%d", lines-written); written < lineQueueSize ||
+			!strings.Contains(got.String(), want) ||
 			!strings.HasSuffix(got.String(), "again\n") {
 			t.Errorf("%d of %d lines, want %q in:\n%s", written, lines, want, got.String()[max(0, got.Len()-200):])
 		}

@@ -27,7 +27,8 @@ func TestLogBuffer(t *testing.T) {
 	log.With("first", key).WithGroup("in").Error("damaged", "key", key, "error",
 		&storage.CorruptRecordError{Key: key, RecordKind: "item", Err: errors.New("torn")})
 	log.Debug("not of this level")
-	if hex := fmt.Sprintf("%x", "planted"); strings.Count(fullLog.String(), hex) != 2 || strings.Contains(read(), hex) || strings.Count(read(), "(redacted)") != 2 {
+	if hex := fmt.Sprintf("%x", "planted"); strings.Count(fullLog.String(), hex) != 2 ||
+		strings.Contains(read(), hex) || strings.Count(read(), "(redacted)") != 2 {
 		t.Errorf("log %s, kept %s", fullLog.String(), read())
 	}
 	if got := read(); !strings.Contains(got, "server=n1") || !strings.Contains(got, "torn") || strings.Count(got, "\n") != 1 {

@@ -109,7 +109,8 @@ func TestHealthAndReadinessProbes(t *testing.T) {
 	}
 	reason := errors.New("waiting for 2 of 3 nodes to found the cluster")
 	n.readyErr.Store(&reason)
-	if code, body := httpGet(t, addr, "/readyz"); code != http.StatusServiceUnavailable || !strings.Contains(body, reason.Error()) {
+	if code, body := httpGet(t, addr, "/readyz"); code != http.StatusServiceUnavailable ||
+		!strings.Contains(body, reason.Error()) {
 		t.Errorf("/readyz: %d %s", code, body)
 	}
 	if code, _ := httpGet(t, addr, "/healthz"); code != http.StatusOK {
@@ -117,7 +118,8 @@ func TestHealthAndReadinessProbes(t *testing.T) {
 	}
 	failed := errors.New("disk: input/output error")
 	n.healthErr.Store(&failed)
-	if code, body := httpGet(t, addr, "/healthz"); code != http.StatusServiceUnavailable || !strings.Contains(body, failed.Error()) {
+	if code, body := httpGet(t, addr, "/healthz"); code != http.StatusServiceUnavailable ||
+		!strings.Contains(body, failed.Error()) {
 		t.Errorf("/healthz: %d %s", code, body)
 	}
 	if code, _ := httpGet(t, addr, "/secret"); code != http.StatusNotFound {

@@ -53,9 +53,9 @@ type RequestTotals struct {
 	// Failures counts the requests in Latency that were rejected or failed. An unmet write condition
 	// is not a failure.
 	Failures uint64
-	// numShed counts all requests rejected because of overload. overloaded counts the requests that
-	// the per-request metrics recorded with the result OVERLOADED. The difference estimates how
-	// many were rejected before they reached those metrics (see EarlyRejections).
+	// numShed counts all requests rejected because of overload. numOverloadedResults counts the
+	// requests that the per-request metrics recorded with the result OVERLOADED. The difference
+	// estimates how many were rejected before they reached those metrics (see EarlyRejections).
 	numShed, numOverloadedResults uint64
 }
 

@@ -47,7 +47,8 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 			pendingTicks = 0
 			m.proposeEpoch(ctx, "previously accepted ring epoch", pending)
 		}
-		if rank := m.opts.View.RankAmongLiveMembers(e); rank >= 0 && tick%(1+rank*staggerTicksPerRank) == rank*staggerTicksPerRank {
+		if rank := m.opts.View.RankAmongLiveMembers(e); rank >= 0 &&
+			tick%(1+rank*staggerTicksPerRank) == rank*staggerTicksPerRank {
 			if e.Joint() {
 				m.tryCommitRebalance(ctx, e, tracker)
 			} else {
@@ -58,8 +59,8 @@ func (m *Manager) maintainRing(ctx context.Context, e *ring.Epoch, quorums []rin
 	}
 }
 
-// tryCommitRebalance proposes the epoch that completes the rebalance begun by epoch e. It does nothing while
-// the rebalance is blocked, for example by unfinished range streaming.
+// tryCommitRebalance proposes the epoch that completes the rebalance begun by epoch e. It does
+// nothing while the rebalance is blocked, for example by unfinished range streaming.
 func (m *Manager) tryCommitRebalance(ctx context.Context, e *ring.Epoch, tracker *transfer.CompletionTracker) {
 	if len(m.opts.RangeStreamer.PollCommitBlockers(ctx, tracker)) > 0 {
 		return

@@ -79,8 +79,8 @@ func (m *Manager) TrackRebalance(ctx context.Context, joint *ring.Epoch, p *task
 
 var errRebalanceAborted = errors.New("the rebalance was aborted; the ring is unchanged")
 
-// AbortRebalance commits, through Paxos, the epoch that restores the layout from before the rebalance. joint
-// is the epoch that began the rebalance.
+// AbortRebalance commits, through Paxos, the epoch that restores the layout from before the
+// rebalance. joint is the epoch that began the rebalance.
 func (m *Manager) AbortRebalance(ctx context.Context, joint *ring.Epoch) (*ring.Epoch, error) {
 	aborted, err := joint.Abort()
 	if err != nil {

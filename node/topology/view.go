@@ -30,7 +30,9 @@ func (m *Manager) PlannerView(snap *metadata.Snapshot, reports LivenessReports) 
 		v.HandoffPending[id] = true
 	}
 	for _, b := range snap.Buckets() {
-		v.Buckets = append(v.Buckets, planner.Bucket{ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W})
+		v.Buckets = append(v.Buckets, planner.Bucket{
+			ID: b.ID, Name: b.Name, N: b.N, Group: b.ReplicationGroup, R: b.R, W: b.W,
+		})
 	}
 	for _, id := range m.opts.View.KnownNodes(snap) {
 		a := m.opts.View.Attributes(id)
@@ -56,7 +58,8 @@ func (m *Manager) CollectLiveness(ctx context.Context) LivenessReports {
 		reports.responders = append(reports.responders, m.opts.View.Name(responder))
 		for _, id := range reply.GetTellMove().GetAlive() {
 			if len(id) == len(ring.NodeID{}) {
-				reports.SeenAliveBy[ring.NodeID(id)] = append(reports.SeenAliveBy[ring.NodeID(id)], m.opts.View.Name(responder))
+				reports.SeenAliveBy[ring.NodeID(id)] = append(reports.SeenAliveBy[ring.NodeID(id)],
+					m.opts.View.Name(responder))
 			}
 		}
 	})

@@ -111,9 +111,9 @@ type Options struct {
 type Manager struct {
 	opts Options
 
-	mu sync.Mutex // prevents a cleanup from starting while stop is called
+	mu sync.Mutex // prevents a cleanup from starting while cancelCleanups is called
 	// cleanupCtx is the parent context of the goroutines that unlock items after a commit or abort
-	// (see cleanUp). stop cancels it.
+	// (see cleanUp). cancelCleanups cancels it.
 	cleanupCtx     context.Context
 	cancelCleanups context.CancelFunc
 	cleanupWG      sync.WaitGroup

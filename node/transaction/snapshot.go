@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// snapshotTimeout limits the duration of Snapshot. It must be far below the age at which a
+	// snapshotTimeout limits the duration of ReadSnapshot. It must be far below the age at which a
 	// tombstone can be purged. Otherwise, an absent item could be written, deleted and purged
 	// unnoticed between two reads.
 	snapshotTimeout = 10 * time.Second

@@ -34,8 +34,8 @@ type Request struct {
 	ID          causal.RequestID
 	// IsRetry reports that the request was sent before, and that the earlier copy may still run.
 	IsRetry bool
-	// HasIdempotencyToken reports that the request has an idempotency token. Requests with other IDs may then
-	// share the record.
+	// HasIdempotencyToken reports that the request has an idempotency token. Requests with other
+	// IDs may then share the record.
 	HasIdempotencyToken bool
 	Actions             []Action
 }
@@ -236,7 +236,8 @@ func (l lockOutcome) failed() bool { return l.err != nil || l.refusal != coordin
 // rejectsTransaction reports whether the lock was refused for a reason that fails the whole
 // transaction, such as a false condition. A conflict with another lock only causes a retry.
 func (l lockOutcome) rejectsTransaction() bool {
-	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.LockedByOtherTxn && l.refusal != coordinator.StaleTxnAttempt
+	return l.refusal != coordinator.NotRefused && l.refusal != coordinator.LockedByOtherTxn &&
+		l.refusal != coordinator.StaleTxnAttempt
 }
 
 // lock locks one item for the transaction whose record is r. If a finished transaction attempt

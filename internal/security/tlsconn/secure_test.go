@@ -53,8 +53,8 @@ func newCA(t *testing.T) identity.KeyPair {
 	return ca
 }
 
-// startIdentityServer starts a server that answers the line "hello" with the name in the client's certificate. A
-// nil layer simulates a node without TLS support.
+// startIdentityServer starts a server that answers the line "hello" with the name in the client's
+// certificate. A nil layer simulates a node without TLS support.
 func startIdentityServer(t *testing.T, l *Layer) (addr string) {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
@@ -91,8 +91,8 @@ func dialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return new(net.Dialer).DialContext(ctx, "tcp", addr)
 }
 
-// TestTLSModeCombinations connects every pair of TLS modes. Nodes must connect if they share a protocol, and
-// must use TLS if both support it.
+// TestTLSModeCombinations connects every pair of TLS modes. Nodes must connect if they share a
+// protocol, and must use TLS if both support it.
 func TestTLSModeCombinations(t *testing.T) {
 	ca := newCA(t)
 	name := func(n string) identity.Name { return identity.Name{Cluster: "shop", Kind: identity.Node, Name: n} }

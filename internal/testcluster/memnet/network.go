@@ -107,7 +107,7 @@ func (n *Network) CutLink(from, to string) {
 	n.UpdateLink(from, to, func(w *LinkState) { w.Cut = true })
 }
 
-// RestoreLink unblocks traffic in one direction between two IP addresses after a call of Cut.
+// RestoreLink unblocks traffic in one direction between two IP addresses after a call of CutLink.
 func (n *Network) RestoreLink(from, to string) {
 	n.UpdateLink(from, to, func(w *LinkState) { w.Cut = false })
 }

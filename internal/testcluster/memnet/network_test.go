@@ -38,7 +38,8 @@ func TestPacketLatency(t *testing.T) {
 		}
 		buf[0] = 'x' // the sender may reuse its buffer
 		p := <-to.PacketCh()
-		if took := time.Since(start); string(p.Buf) != "hello" || p.From.String() != addrA || took < 10*time.Millisecond || took > 20*time.Millisecond {
+		if took := time.Since(start); string(p.Buf) != "hello" || p.From.String() != addrA ||
+			took < 10*time.Millisecond || took > 20*time.Millisecond {
 			t.Errorf("%q from %s after %s", p.Buf, p.From, took)
 		}
 	})

@@ -25,7 +25,7 @@ type Transport struct {
 var _ memberlist.Transport = (*Transport)(nil)
 
 // ListenGossip creates a gossip transport at addr (IP:port). The address can be reused after Shutdown or
-// Kill.
+// DisconnectHost.
 func (n *Network) ListenGossip(addr string) (*Transport, error) {
 	at, err := netip.ParseAddrPort(addr)
 	if err != nil {
@@ -71,7 +71,8 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 
 // send makes one delivery attempt. The caller must hold n.mu.
 func (n *Network) send(from, to netip.AddrPort, b []byte) {
-	if n.links[link{from.Addr(), to.Addr()}].Cut || n.opts.LossProbability > 0 && n.opts.Rand.Float64() < n.opts.LossProbability {
+	if n.links[link{from.Addr(), to.Addr()}].Cut ||
+		n.opts.LossProbability > 0 && n.opts.Rand.Float64() < n.opts.LossProbability {
 		return
 	}
 	b = slices.Clone(b) // the sender may reuse its buffer

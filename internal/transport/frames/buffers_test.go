@@ -5,7 +5,10 @@ import "testing"
 // Get returns a buffer of the requested length, even if it was last used with a shorter one.
 func TestBufferPool(t *testing.T) {
 	var p bufferPool
-	for _, test := range []struct{ length, capacity int }{{0, 1 << 10}, {1, 1 << 10}, {1 << 10, 1 << 10}, {1<<10 + 1, 2 << 10}, {1 << 20, 1 << 20}, {1<<20 + 1, 1<<20 + 1}} {
+	for _, test := range []struct{ length, capacity int }{
+		{0, 1 << 10}, {1, 1 << 10}, {1 << 10, 1 << 10}, {1<<10 + 1, 2 << 10},
+		{1 << 20, 1 << 20}, {1<<20 + 1, 1<<20 + 1},
+	} {
 		b := p.Get(test.length)
 		if len(*b) != test.length || cap(*b) != test.capacity {
 			t.Errorf("Get(%d) returned length %d, capacity %d", test.length, len(*b), cap(*b))

@@ -61,7 +61,7 @@ type RawMessage struct{ data mem.BufferSlice }
 // Len returns the encoded size in bytes.
 func (a *RawMessage) Len() int { return a.data.Len() }
 
-// Decode unmarshals the message into v, which is a protobuf message or an Incoming.
+// Decode unmarshals the message into v, which is a protobuf message or a Receiver.
 func (a *RawMessage) Decode(v any) error { return NewCodec().Unmarshal(a.data, v) }
 
 // Free releases the message's buffers.
@@ -98,7 +98,7 @@ func (releaseCallback) Get(length int) *[]byte { b := make([]byte, length); retu
 // Put runs the callback.
 func (f releaseCallback) Put(*[]byte) { f() }
 
-// Codec extends gRPC's protobuf codec with support for Incoming, *RawMessage, *SizedMessage and
+// Codec extends gRPC's protobuf codec with support for Receiver, *RawMessage, *SizedMessage and
 // *TrackedMessage. It encodes internode frames and KV.Session replies with the faster package wire.
 type Codec struct{ encoding.CodecV2 }
 
@@ -149,7 +149,7 @@ func encodeWithoutCopying(m proto.Message) (data mem.BufferSlice, err error) {
 	return data, err
 }
 
-// Unmarshal decodes a message, or delegates to v if it is an Incoming. gRPC has already limited the
+// Unmarshal decodes a message, or delegates to v if it is a Receiver. gRPC has already limited the
 // length of data.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if a, ok := v.(*RawMessage); ok {

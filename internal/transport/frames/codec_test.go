@@ -67,7 +67,7 @@ func TestWalkFields(t *testing.T) {
 	}
 }
 
-// recordingIncoming is an Incoming that records a copy of its input, because it must not retain the
+// recordingIncoming is a Receiver that records a copy of its input, because it must not retain the
 // original.
 type recordingIncoming struct {
 	b   []byte

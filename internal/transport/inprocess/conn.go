@@ -77,7 +77,7 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, op
 		return toStatus(err)
 	}
 	// A large response counts against the node's memory quota. Pass that reservation to the
-	// caller's Scope, or release it on return if there is no Scope.
+	// caller's QuotaScope, or release it on return if there is no QuotaScope.
 	if large, ok := resp.(*frames.TrackedMessage); ok {
 		defer scope.retainQuota(large)
 		resp = large.Message

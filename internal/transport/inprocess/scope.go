@@ -11,9 +11,9 @@ import (
 )
 
 // QuotaScope keeps large unary replies counted against the node's memory quota until the caller has
-// finished using them. Without a Scope, the quota is released when the call returns.
+// finished using them. Without a QuotaScope, the quota is released when the call returns.
 //
-// Once a Scope holds the quota of one reply, further unary calls in the Scope fail with
+// Once a QuotaScope holds the quota of one reply, further unary calls in the QuotaScope fail with
 // ResourceExhausted and have no effect. This keeps a caller from accumulating large replies, and
 // from deadlocking by waiting for quota that the same caller holds.
 type QuotaScope struct {
@@ -26,8 +26,8 @@ type scopeKey struct{}
 var errScopeFull = status.Error(codes.ResourceExhausted,
 	"the response reached its size limit; request the remaining items separately")
 
-// WithQuotaScope returns a context whose calls belong to a new Scope. The caller must call Scope.Release
-// after those calls have returned.
+// WithQuotaScope returns a context whose calls belong to a new QuotaScope. The caller must call
+// QuotaScope.Release after those calls have returned.
 func WithQuotaScope(ctx context.Context) (context.Context, *QuotaScope) {
 	s := new(QuotaScope)
 	return context.WithValue(ctx, scopeKey{}, s), s

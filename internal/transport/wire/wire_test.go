@@ -67,7 +67,8 @@ func compareEncoders(t *testing.T, m proto.Message, maps bool) {
 	}
 }
 
-// fillRandomFields sets a random subset of a message's fields. If odd is set, it may also add unknown fields.
+// fillRandomFields sets a random subset of a message's fields. If odd is set, it may also add
+// unknown fields.
 func fillRandomFields(r *rand.Rand, m protoreflect.Message, depth int, odd bool) {
 	fields := m.Descriptor().Fields()
 	for i := range fields.Len() {

@@ -19,8 +19,8 @@ type writer struct {
 	pos int
 	err error
 
-	// If borrow is set, a bytes field larger than MaxCopiedBytes is borrowed: the field's own slice
-	// is added to parts instead of being copied into b. See EncodeParts.
+	// If borrowLargeFields is set, a bytes field larger than MaxCopiedBytes is borrowed: the
+	// field's own slice is added to parts instead of being copied into b. See EncodeParts.
 	borrowLargeFields bool
 	// borrowedBytes is the total size of the borrowed fields that come before pos in the message.
 	// Those fields take no space in b, so offset pos corresponds to b[pos-borrowedBytes]. When only

@@ -140,9 +140,9 @@ func (d decimal) toScaledInt(scale int) *big.Int {
 	return n
 }
 
-// sortableBytes encodes d so that byte order equals numeric order. The encoding consists of a sign byte, the
-// biased exponent, the digits and a zero terminator. For a negative number, all bytes after the
-// sign are inverted. The terminator then becomes 0xff, which makes -1 sort after -1.5.
+// sortableBytes encodes d so that byte order equals numeric order. The encoding consists of a sign
+// byte, the biased exponent, the digits and a zero terminator. For a negative number, all bytes
+// after the sign are inverted. The terminator then becomes 0xff, which makes -1 sort after -1.5.
 func (d decimal) sortableBytes() []byte {
 	if d.digits == "" {
 		return []byte{keyPrefixZero}

@@ -71,7 +71,7 @@ func (s *scanner) acceptExact(literal string) bool {
 	return true
 }
 
-// accept is like consume, but skips white space first.
+// accept is like acceptExact, but skips white space first.
 func (s *scanner) accept(token string) bool {
 	s.skipSpace()
 	return s.acceptExact(token)

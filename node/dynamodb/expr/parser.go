@@ -63,7 +63,8 @@ func (p *Parser) Finish() error {
 		return p.err
 	}
 	return cmp.Or(p.checkLegacyNotMixed(),
-		checkAllPlaceholdersUsed(namesParam, p.names, p.usedPlaceholders), checkAllPlaceholdersUsed(valuesParam, p.values, p.usedPlaceholders))
+		checkAllPlaceholdersUsed(namesParam, p.names, p.usedPlaceholders),
+		checkAllPlaceholdersUsed(valuesParam, p.values, p.usedPlaceholders))
 }
 
 // failf records an error in the current parameter, unless there already is one.

@@ -23,7 +23,8 @@ func TestRetentionAndLogRateLimit(t *testing.T) {
 		if lines := strings.Count(log.String(), "\n"); lines != linesPerSecond {
 			t.Errorf("logged %d lines in one second", lines)
 		}
-		if list := s.List(); len(list) != maxRetainedRequests || list[0].GetBucket() != fmt.Sprint("b", requests-1) || list[maxRetainedRequests-1].GetBucket() != "b20" {
+		if list := s.List(); len(list) != maxRetainedRequests || list[0].GetBucket() != fmt.Sprint("b", requests-1) ||
+			list[maxRetainedRequests-1].GetBucket() != "b20" {
 			t.Errorf("retained %d requests, starting with %v", len(list), list[0])
 		}
 		time.Sleep(time.Second)

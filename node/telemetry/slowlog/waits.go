@@ -54,7 +54,8 @@ func replicaWaits(explain *pb.Explain) (waits []labeledWait) {
 		switch label := m.GetNode() + " (" + m.GetAction(); {
 		case m.GetAnsweredUs() == 0:
 			waits = append(waits,
-				labeledWait{label + ", no answer)", explain.GetDurationUs() - min(m.GetAskedUs(), explain.GetDurationUs())})
+				labeledWait{label + ", no answer)",
+					explain.GetDurationUs() - min(m.GetAskedUs(), explain.GetDurationUs())})
 		case m.GetOutcome() != "ok":
 			waits = append(waits, labeledWait{label + ", " + m.GetOutcome() + ")", m.GetAnsweredUs() - m.GetAskedUs()})
 		default:

@@ -73,7 +73,8 @@ coordinate,write n2,110µs,700µs,unreachable
 coordinate,write n3,110µs,800µs,`; got != want {
 			t.Errorf("%s\nwant\n%s", got, want)
 		}
-		if traceID := hex.EncodeToString(spans[0].TraceId); (traceID == sampledTraceparent[3:35]) != from.sampled || len(spans[0].ParentSpanId) > 0 != from.sampled {
+		if traceID := hex.EncodeToString(spans[0].TraceId); (traceID == sampledTraceparent[3:35]) != from.sampled ||
+			len(spans[0].ParentSpanId) > 0 != from.sampled {
 			t.Errorf("unexpected trace ID %s or parent span (parent sampled: %v)", traceID, from.sampled)
 		}
 	}
@@ -86,7 +87,8 @@ func TestShouldSample(t *testing.T) {
 		if never.ShouldSample(sampledTraceparent) {
 			sampled++
 		}
-		if never.ShouldSample("") || !always.ShouldSample("") || !always.ShouldSample("nothing") || always.ShouldSample(strings.TrimSuffix(sampledTraceparent, "1")+"0") {
+		if never.ShouldSample("") || !always.ShouldSample("") || !always.ShouldSample("nothing") ||
+			always.ShouldSample(strings.TrimSuffix(sampledTraceparent, "1")+"0") {
 			t.Fatal("the wrong requests are traced")
 		}
 	}
@@ -116,13 +118,15 @@ func TestExport(t *testing.T) {
 	for range 3 {
 		e.Add(slowPut(), sampledTraceparent, time.Now())
 	}
-	for began := time.Now(); len(server.Messages()) == 0 && time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
+	for began := time.Now(); len(server.Messages()) == 0 &&
+		time.Since(began) < time.Minute; time.Sleep(time.Millisecond) {
 	}
 	e.Add(slowPut(), "", time.Now()) // queued traces are flushed on shutdown
 	cancel()
 	<-done
 	attrs := server.Messages()[0].GetResourceSpans()[0].GetResource().GetAttributes()
-	if traces := server.Traces(); len(traces) != 2 || attrs[0].GetValue().GetStringValue() != "starling" || attrs[2].GetValue().GetStringValue() != "n1" {
+	if traces := server.Traces(); len(traces) != 2 || attrs[0].GetValue().GetStringValue() != "starling" ||
+		attrs[2].GetValue().GetStringValue() != "n1" {
 		t.Errorf("%d traces of %v", len(traces), attrs)
 	}
 	if sent, dropped := e.Counts(); sent != 4 || dropped != 0 {

@@ -66,11 +66,13 @@ func (d *EpochPaxos) syncAcceptorToEpoch(ctx context.Context) (*ring.Epoch, erro
 	return cur, nil
 }
 
-// HandleAcceptorRequest processes a Paxos prepare or accept request from a peer or from this node. It persists the
-// acceptor's state before replying. Errors include ErrInvalidRequest, paxos.ErrInvalidRequest,
-// paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped, metadata.ErrNotBootstrapped and context
-// errors.
-func (d *EpochPaxos) HandleAcceptorRequest(ctx context.Context, from ring.NodeID, req *pb.Decide) (*pb.DecideReply, error) {
+// HandleAcceptorRequest processes a Paxos prepare or accept request from a peer or from this node.
+// It persists the acceptor's state before replying. Errors include ErrInvalidRequest,
+// paxos.ErrInvalidRequest, paxos.ErrInvalidConfig, ErrAbstains, ErrAcceptorStopped,
+// metadata.ErrNotBootstrapped and context errors.
+func (d *EpochPaxos) HandleAcceptorRequest(
+	ctx context.Context, from ring.NodeID, req *pb.Decide,
+) (*pb.DecideReply, error) {
 	if from.IsZero() {
 		return nil, invalidRequestf("the request has no sender")
 	}

@@ -57,7 +57,9 @@ func TestCompetingProposers(t *testing.T) {
 			w := newTestCluster(t, size, 0, nil)
 			w.rng, w.lossRate, w.duplicateRate, w.maxLatency = rng, 0.2*rng.Float64(), 0.3, 200*time.Millisecond
 			first := w.epoch(0)
-			proposals := []*ring.Epoch{w.beginRebalance(first, 0, 1), w.beginRebalance(first, 1, 2), w.beginRebalance(first, 0, 2)}[:2+rng.IntN(2)]
+			proposals := []*ring.Epoch{
+				w.beginRebalance(first, 0, 1), w.beginRebalance(first, 1, 2), w.beginRebalance(first, 0, 2),
+			}[:2+rng.IntN(2)]
 			errs := make([]error, len(proposals))
 			var all sync.WaitGroup
 			for i, e := range proposals {
@@ -94,9 +96,9 @@ func TestCompetingProposers(t *testing.T) {
 	}
 }
 
-// TestMinorityCannotCommit checks proposals without a majority. A proposer fails immediately if it knows that
-// most nodes are dead, and otherwise reports an unknown outcome at its deadline. Nothing is chosen
-// in either case, so the majority can later choose a different epoch.
+// TestMinorityCannotCommit checks proposals without a majority. A proposer fails immediately if it
+// knows that most nodes are dead, and otherwise reports an unknown outcome at its deadline. Nothing
+// is chosen in either case, so the majority can later choose a different epoch.
 func TestMinorityCannotCommit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 5, 1, nil)
@@ -139,8 +141,8 @@ func TestMinorityCannotCommit(t *testing.T) {
 	})
 }
 
-// TestLaggingAcceptorCatchesUp checks that a node that missed two epochs is brought up to date when its vote is
-// needed for the third.
+// TestLaggingAcceptorCatchesUp checks that a node that missed two epochs is brought up to date when
+// its vote is needed for the third.
 func TestLaggingAcceptorCatchesUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, 3, 0, nil)
@@ -180,7 +182,9 @@ func TestAbstainingNodeDoesNotVote(t *testing.T) {
 		w.withLock(func() { w.nodes[0].abstains = true })
 		e := w.beginRebalance(w.epoch(0), 0, 1)
 		prepare := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 1, Counter: 1}
-		if _, err := w.nodes[0].decider.HandleAcceptorRequest(t.Context(), nodeID(1), prepare); !errors.Is(err, ErrAbstains) {
+		if _, err := w.nodes[0].decider.HandleAcceptorRequest(
+			t.Context(), nodeID(1), prepare,
+		); !errors.Is(err, ErrAbstains) {
 			t.Errorf("prepare: got %v, want ErrAbstains", err)
 		}
 		if got, err := w.propose(0, e, time.Minute); err != nil || !epochsEqual(got, e) {
@@ -239,7 +243,9 @@ func TestNoVoteWithStaleMetadata(t *testing.T) {
 		}
 		w.startNode(1)
 		prepare := &pb.Decide{Step: pb.Decide_STEP_PREPARE, Instance: 3, Counter: 1 << 30}
-		if _, err := w.nodes[1].decider.HandleAcceptorRequest(t.Context(), nodeID(2), prepare); !errors.Is(err, paxos.ErrInvalidConfig) {
+		if _, err := w.nodes[1].decider.HandleAcceptorRequest(
+			t.Context(), nodeID(2), prepare,
+		); !errors.Is(err, paxos.ErrInvalidConfig) {
 			t.Errorf("prepare with stale metadata: %v", err)
 		}
 		if _, err := w.nodes[1].manager.SyncWith(t.Context(), nodeID(0)); err != nil {

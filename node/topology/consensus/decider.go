@@ -37,7 +37,7 @@ type EpochPaxos struct {
 	cancel     context.CancelFunc
 }
 
-// New returns a Decider with the acceptor's state loaded from the store. If the node accepted a
+// New returns an EpochPaxos with the acceptor's state loaded from the store. If the node accepted a
 // still undecided epoch before it restarted, New blocks bucket creation again (see
 // Catalog.BlockBucketChanges). New must therefore be called before the node serves peers. It
 // returns an error for invalid options, a store error or paxos.ErrMalformedRecord.

@@ -42,12 +42,14 @@ func newDurableCluster(t *testing.T, members int) (w *testCluster, restart func(
 	}
 }
 
-// TestAgreementAfterCrash crashes the proposer or an acceptor before and after each of its writes. Another node
-// completes or overrides the proposal, and all nodes agree after the restart.
+// TestAgreementAfterCrash crashes the proposer or an acceptor before and after each of its writes.
+// Another node completes or overrides the proposal, and all nodes agree after the restart.
 func TestAgreementAfterCrash(t *testing.T) {
 	crashed := 0
 	for _, c := range crashPoints() {
-		t.Run(fmt.Sprintf("node %d, %s %d, after %v", c.node, c.metaKey, c.writesLeft, c.crashAfterWrite), func(t *testing.T) {
+		t.Run(fmt.Sprintf(
+			"node %d, %s %d, after %v", c.node, c.metaKey, c.writesLeft, c.crashAfterWrite,
+		), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w, restart := newDurableCluster(t, 3)
 				first := w.epoch(0)

@@ -55,8 +55,8 @@ func largestEpoch(t *testing.T, number uint64) []byte {
 	return b
 }
 
-// TestLargestEpochFitsSizeLimits checks that the largest epoch fits in a Paxos value, that the value fits in the
-// cluster metadata, and that the metadata fits on disk and in a message.
+// TestLargestEpochFitsSizeLimits checks that the largest epoch fits in a Paxos value, that the
+// value fits in the cluster metadata, and that the metadata fits on disk and in a message.
 func TestLargestEpochFitsSizeLimits(t *testing.T) {
 	b := largestEpoch(t, 1<<34)
 	if e, err := ring.DecodeEpoch(b); err != nil || e.Number != 1<<34 {

@@ -305,7 +305,7 @@ func (p metadataPeers) PushState(ctx context.Context, to ring.NodeID, req *pb.Pu
 	})
 }
 
-// deciderLink connects a node's Decider to the test cluster.
+// deciderLink connects a node's EpochPaxos to the test cluster.
 type deciderLink struct {
 	w *testCluster
 	n *testNode

@@ -47,7 +47,8 @@ func TestMembershipChangeKeepsBuckets(t *testing.T) {
 				t.Errorf("node %d at epoch %d: want epoch 2 and the existing bucket", i, snap.Epoch.Number)
 			}
 		}
-		if _, _, err := w.nodes[3].manager.Catalog().Create(t.Context(), &pb.Bucket{Name: "known", N: 1}); !errors.Is(err, metadata.ErrBucketExists) {
+		if _, _, err := w.nodes[3].manager.Catalog().Create(t.Context(),
+			&pb.Bucket{Name: "known", N: 1}); !errors.Is(err, metadata.ErrBucketExists) {
 			t.Errorf("duplicate create after the membership change: %v", err)
 		}
 	})
@@ -64,7 +65,8 @@ func TestProposerLearnsExistingBuckets(t *testing.T) {
 			t.Fatal(err)
 		}
 		one := &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: 1}}
-		if _, err := w.nodes[0].manager.Catalog().Alter(t.Context(), &pb.AlterBucketRequest{Name: "late", W: one}); err != nil {
+		if _, err := w.nodes[0].manager.Catalog().Alter(t.Context(),
+			&pb.AlterBucketRequest{Name: "late", W: one}); err != nil {
 			t.Fatal(err)
 		}
 		w.withLock(func() { clear(w.partitioned); w.dead[nodeID(0)] = true })
@@ -99,7 +101,8 @@ func TestResolveReservations(t *testing.T) {
 		}
 		w.withLock(func() { clear(w.partitioned) })
 		accept := &pb.Decide{Step: pb.Decide_STEP_ACCEPT, Instance: 2, Counter: 1, Value: ring.AppendEpoch(nil, must(begun.Commit()))}
-		if reply, err := w.nodes[0].decider.HandleAcceptorRequest(t.Context(), nodeID(1), accept); err != nil || reply.GetKind() != pb.DecideReply_KIND_UNSETTLED {
+		if reply, err := w.nodes[0].decider.HandleAcceptorRequest(t.Context(), nodeID(1), accept); err != nil ||
+			reply.GetKind() != pb.DecideReply_KIND_UNSETTLED {
 			t.Fatalf("asked to accept: %v, %v", reply.GetKind(), err)
 		}
 		w.withLock(func() { w.dead[nodeID(2)] = true })

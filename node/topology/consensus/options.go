@@ -28,7 +28,7 @@ type Peers interface {
 	CallBulk(ctx context.Context, to ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error)
 }
 
-// Options configures a Decider. All fields except Logger are required.
+// Options configures an EpochPaxos. All fields except Logger are required.
 type Options struct {
 	ID ring.NodeID // this node's ID
 	// Store persists this node's Paxos promises and accepted value.

@@ -28,11 +28,16 @@ func newTestView(t *testing.T) *View {
 	seven := map[ring.NodeID]bool{nodeID(7): true}
 	v := &View{Epoch: ring.Genesis(l), Departed: seven, HandoffPending: seven}
 	for i := 1; i <= 8; i++ {
-		v.Nodes = append(v.Nodes, Node{ID: nodeID(i), Name: fmt.Sprint("n", i), Zone: fmt.Sprint("z", i), Alive: i != 3 && i != 4 && i != 6, Ready: true})
+		v.Nodes = append(v.Nodes, Node{
+			ID: nodeID(i), Name: fmt.Sprint("n", i), Zone: fmt.Sprint("z", i),
+			Alive: i != 3 && i != 4 && i != 6, Ready: true,
+		})
 	}
 	v.Nodes[2].SeenAliveBy = []string{"n1"}
 	v.Nodes[7].Name = "n4"
-	v.Nodes = append(v.Nodes, Node{ID: nodeID(10), Name: "n10", Alive: true, Ready: true, JoinErr: errors.New("its version is too old")})
+	v.Nodes = append(v.Nodes, Node{
+		ID: nodeID(10), Name: "n10", Alive: true, Ready: true, JoinErr: errors.New("its version is too old"),
+	})
 	return v
 }
 
@@ -59,7 +64,8 @@ func TestValidateChange(t *testing.T) {
 		{ringChange(add, "n5"), false, `KIND_ADD n5 zone "z5" weight 1`, nil},
 		{&pb.RingChange{Kind: add, Node: "n5", Zone: "b", Weight: 3}, false, `KIND_ADD n5 zone "b" weight 3`, nil},
 		{ringChange(add, nodeID(5).String()), false, `KIND_ADD n5 zone "z5" weight 1`, nil},
-		{ringChange(add, "n4"), false, `KIND_ADD n4 zone "z8" weight 1`, nil}, // gossip admits a duplicate name only if the node may join
+		// Gossip admits a duplicate name only if the node may join.
+		{ringChange(add, "n4"), false, `KIND_ADD n4 zone "z8" weight 1`, nil},
 		{ringChange(add, "n1"), false, "already a member", ErrRefused},
 		{ringChange(add, "n6"), false, "is unreachable", ErrRefused},
 		{ringChange(add, "n7"), false, "cannot rejoin", ErrRefused},
@@ -148,7 +154,8 @@ func TestPlanRebalance(t *testing.T) {
 		t.Fatal(err)
 	}
 	want := []ring.Member{
-		{ID: nodeID(1), Zone: "a", Weight: 1}, {ID: nodeID(2), Zone: "a", Weight: 2}, {ID: nodeID(5), Zone: "z5", Weight: 1}, {ID: nodeID(8), Zone: "z8", Weight: 1},
+		{ID: nodeID(1), Zone: "a", Weight: 1}, {ID: nodeID(2), Zone: "a", Weight: 2},
+		{ID: nodeID(5), Zone: "z5", Weight: 1}, {ID: nodeID(8), Zone: "z8", Weight: 1},
 	}
 	if !begun.Joint() || begun.Next.Version() != 8 || !slices.Equal(begun.Next.Members(), want) {
 		t.Errorf("%v", begun.Next.Members())
@@ -179,7 +186,9 @@ func TestPlanRebalance(t *testing.T) {
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) || !strings.Contains(err.Error(), "n5") {
 		t.Errorf("new node down: %v", err)
 	}
-	v.StagedChanges = []*pb.RingChange{{Kind: pb.RingChange_KIND_WEIGHT, NodeId: v.Nodes[1].ID[:], Node: "n2", Weight: 1}}
+	v.StagedChanges = []*pb.RingChange{
+		{Kind: pb.RingChange_KIND_WEIGHT, NodeId: v.Nodes[1].ID[:], Node: "n2", Weight: 1},
+	}
 	if _, err := v.PlanRebalance(); !errors.Is(err, ErrRefused) {
 		t.Errorf("no-op change: %v", err)
 	}

@@ -53,7 +53,8 @@ func TestValidateReplicasChange(t *testing.T) {
 		switch {
 		case !errors.Is(err, test.err) || err != nil && !strings.Contains(err.Error(), test.want):
 			t.Errorf("%d: %v: %v, want %s", i, test.requested, err, test.want)
-		case err == nil && (got.GetBucketId() == 0 || got.GetBucket() != test.requested.GetBucket() || got.GetN() != test.requested.GetN()):
+		case err == nil && (got.GetBucketId() == 0 || got.GetBucket() != test.requested.GetBucket() ||
+			got.GetN() != test.requested.GetN()):
 			t.Errorf("%d: %v became %v", i, test.requested, got)
 		}
 	}
@@ -152,7 +153,8 @@ func TestReplicasByDatacenter(t *testing.T) {
 			v.StagedChanges = append(v.StagedChanges, c)
 		}
 		c, err := v.ValidateChange(dcChange(test.n, test.dcReplicas), false)
-		if (err == nil) != (test.wantStageErr == "") || err != nil && !strings.Contains(err.Error(), test.wantStageErr) {
+		if (err == nil) != (test.wantStageErr == "") ||
+			err != nil && !strings.Contains(err.Error(), test.wantStageErr) {
 			t.Errorf("%d: staged: %v, want %q", i, err, test.wantStageErr)
 		}
 		if err != nil {
