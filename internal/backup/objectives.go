@@ -62,7 +62,8 @@ func (ds *Drills) run(ctx context.Context) {
 func (ds *Drills) refresh(ctx context.Context, maxAge time.Duration) {
 	now := ds.opts.Now()
 	ds.cache.mu.Lock()
-	due, known := ds.cache.lastRefreshAttempt.IsZero() || now.Sub(ds.cache.lastRefreshAttempt) >= maxAge, ds.cache.allDrills
+	due, known := ds.cache.lastRefreshAttempt.IsZero() || now.Sub(ds.cache.lastRefreshAttempt) >= maxAge,
+		ds.cache.allDrills
 	if due {
 		ds.cache.lastRefreshAttempt = now
 	}

@@ -18,7 +18,8 @@ import (
 // have passed the end of the overflow. Archiver.spoolOverflowEnd holds that time.
 
 const (
-	// spoolOverflowMetaKey is the storage metadata key that persists Archiver.spoolOverflowEnd across restarts.
+	// spoolOverflowMetaKey is the storage metadata key that persists Archiver.spoolOverflowEnd
+	// across restarts.
 	spoolOverflowMetaKey = "node/archive-overflow"
 	// backupRequestTimeout is the deadline of one request for a full backup.
 	backupRequestTimeout = 10 * time.Second
@@ -45,8 +46,8 @@ func (a *Archiver) lastOverflowEnd() causal.HLC {
 // were discarded because the spool was full. A replacement always has its start moved back in time,
 // and finds its changes by scanning the database (segment.NeedsScan).
 //
-// The overflow may have happened before a restart, so the function also loads a.overflowEnd from
-// disk. The first segment after a restart always needs a scan, and so triggers that load.
+// The overflow may have happened before a restart, so the function also loads a.spoolOverflowEnd
+// from disk. The first segment after a restart always needs a scan, and so triggers that load.
 func (a *Archiver) replacesDiscardedSegments(segment *storage.Segment) (bool, error) {
 	if !segment.NeedsScan() {
 		return false, nil

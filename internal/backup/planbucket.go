@@ -255,7 +255,9 @@ func bucketsAt(versions []*metadata.ArchivedDocument, at causal.HLC) map[string]
 	out := make(map[string]*pb.Bucket)
 	for _, t := range versions {
 		for name, b := range t.BucketsAt(at) {
-			if slices.ContainsFunc(versions, func(t *metadata.ArchivedDocument) bool { return t.WasDroppedAtOrBefore(b, at) }) {
+			if slices.ContainsFunc(versions, func(t *metadata.ArchivedDocument) bool {
+				return t.WasDroppedAtOrBefore(b, at)
+			}) {
 				continue
 			}
 			if newer := out[name]; newer == nil ||

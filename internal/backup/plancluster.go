@@ -94,7 +94,7 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	return p, nil
 }
 
-// markStartedBuckets sets Started for each planned bucket that has a matching restore in
+// markStartedBuckets sets AlreadyStarted for each planned bucket that has a matching restore in
 // localRestores. It reports whether all buckets have one.
 func (p *ClusterPlan) markStartedBuckets(localRestores []metadata.RestoreRecord) (all bool) {
 	for i, b := range p.Buckets {
@@ -241,9 +241,9 @@ func bucketsToRestore(versions []*metadata.ArchivedDocument, at causal.HLC) (nam
 	return names, warnings
 }
 
-// wasRestoringAt reports whether a restore into a bucket was running at the given time. records holds
-// the bucket's restore records from several versions of the metadata. They can disagree: if an
-// older release ran the restore, the recorded end time advances with each later change to the
+// wasRestoringAt reports whether a restore into a bucket was running at the given time. records
+// holds the bucket's restore records from several versions of the metadata. They can disagree: if
+// an older release ran the restore, the recorded end time advances with each later change to the
 // bucket. The earliest end time therefore counts.
 func wasRestoringAt(records []metadata.RestoreRecord, at causal.HLC) bool {
 	// Both variables hold the start time of a restore. begun identifies the latest restore that had

@@ -80,7 +80,9 @@ func (u *Uploader) putViaProxy(ctx context.Context, proxy ring.NodeID, o plainte
 	for _, n := range o.blockSizes {
 		req.BlockSizes = append(req.BlockSizes, uint32(n))
 	}
-	reply, err := u.opts.Peers.CallBulk(ctx, proxy, &pb.PeerRequest{Body: &pb.PeerRequest_UploadObject{UploadObject: req}})
+	reply, err := u.opts.Peers.CallBulk(ctx, proxy, &pb.PeerRequest{
+		Body: &pb.PeerRequest_UploadObject{UploadObject: req},
+	})
 	if f, ok := errors.AsType[*rpcerr.Fault](err); ok && f.Code == codes.AlreadyExists {
 		return fmt.Errorf("node %s failed to write %s: %w", u.opts.Members.Name(proxy), o.name, history.ErrNameTaken)
 	}
@@ -159,8 +161,8 @@ func proxiedObject(from ring.NodeID, req *pb.UploadObject) (plaintextObject, err
 	return o, nil
 }
 
-// remoteBlockReader fetches an object's blocks from the node that asked this node to upload the object.
-// It caches the last chunk. It is not safe for concurrent use.
+// remoteBlockReader fetches an object's blocks from the node that asked this node to upload the
+// object. It caches the last chunk. It is not safe for concurrent use.
 type remoteBlockReader struct {
 	ctx            context.Context
 	peers          Peers

@@ -71,15 +71,31 @@ func TestHedgedUpload(t *testing.T) {
 		err, directErr error
 		attempts       int
 	}{
-		"direct":           {routes: []scriptedRoute{{attemptDuration: s}, {}}, took: s, attempts: 1},
-		"slow but moving":  {routes: []scriptedRoute{{attemptDuration: 9 * s, reportsProgress: true}, {}}, took: 9 * s, attempts: 1},
-		"error":            {routes: []scriptedRoute{{err: denied}, {attemptDuration: s}}, winner: 1, took: s, directErr: denied, attempts: 2},
-		"hang":             {routes: []scriptedRoute{{attemptDuration: never}, {}}, winner: 1, took: 2 * s, directErr: errStalled, attempts: 2},
-		"two hang":         {routes: []scriptedRoute{{attemptDuration: never}, {attemptDuration: never}, {}}, winner: 2, took: 4 * s, directErr: errStalled, attempts: 3},
-		"direct overtakes": {routes: []scriptedRoute{{attemptDuration: 3 * s}, {attemptDuration: 3 * s}}, took: 3 * s, attempts: 2},
-		"name taken":       {routes: []scriptedRoute{{attemptDuration: never}, {err: taken}, {}}, took: 2 * s, err: taken, attempts: 2},
+		"direct": {routes: []scriptedRoute{{attemptDuration: s}, {}}, took: s, attempts: 1},
+		"slow but moving": {
+			routes: []scriptedRoute{{attemptDuration: 9 * s, reportsProgress: true}, {}}, took: 9 * s, attempts: 1,
+		},
+		"error": {
+			routes: []scriptedRoute{{err: denied}, {attemptDuration: s}},
+			winner: 1, took: s, directErr: denied, attempts: 2,
+		},
+		"hang": {
+			routes: []scriptedRoute{{attemptDuration: never}, {}}, winner: 1,
+			took: 2 * s, directErr: errStalled, attempts: 2,
+		},
+		"two hang": {
+			routes: []scriptedRoute{{attemptDuration: never}, {attemptDuration: never}, {}},
+			winner: 2, took: 4 * s, directErr: errStalled, attempts: 3,
+		},
+		"direct overtakes": {
+			routes: []scriptedRoute{{attemptDuration: 3 * s}, {attemptDuration: 3 * s}}, took: 3 * s, attempts: 2,
+		},
+		"name taken": {
+			routes: []scriptedRoute{{attemptDuration: never}, {err: taken}, {}}, took: 2 * s, err: taken, attempts: 2,
+		},
 		"overdue": {
-			routes: []scriptedRoute{{attemptDuration: 9 * s, reportsProgress: true}, {}}, overdue: 4 * s, winner: 1, took: 4 * s, directErr: errStalled, attempts: 2,
+			routes:  []scriptedRoute{{attemptDuration: 9 * s, reportsProgress: true}, {}},
+			overdue: 4 * s, winner: 1, took: 4 * s, directErr: errStalled, attempts: 2,
 		},
 		"all fail": {routes: []scriptedRoute{{err: denied}, {err: busy}}, err: denied, directErr: denied, attempts: 2},
 	} {

@@ -48,8 +48,8 @@ const (
 	numRestoreWriters = 2
 	// maxMergeBytes and maxMergeItems limit the size of a write batch.
 	maxMergeBytes, maxMergeItems = 4 << 20, 8192
-	// idleBatchSizeFactor multiplies the batch limits while there is no client traffic. Large batches
-	// are faster, but would delay client requests.
+	// idleBatchSizeFactor multiplies the batch limits while there is no client traffic. Large
+	// batches are faster, but would delay client requests.
 	idleBatchSizeFactor = 8
 	// maxRestoreBackoff is the maximum delay before a failed phase of a restore is retried.
 	maxRestoreBackoff = time.Minute
@@ -313,7 +313,8 @@ var errRestoreAborted = errors.New("the restore was canceled, or the ring has ch
 // bucket is no longer being restored or the ring has changed.
 func (w *bucketWriter) flush() error {
 	if current, ok := w.restorer.opts.Metadata.Snapshot().BucketByID(w.bucket.ID); !ok || current.Restore == nil ||
-		bucketRestoreID(current) != bucketRestoreID(w.bucket) || w.restorer.opts.Metadata.Snapshot().Epoch != w.snap.Epoch {
+		bucketRestoreID(current) != bucketRestoreID(w.bucket) ||
+		w.restorer.opts.Metadata.Snapshot().Epoch != w.snap.Epoch {
 		return errRestoreAborted
 	}
 	merges, size := w.merges, w.batchBytes

@@ -22,9 +22,9 @@ const (
 	maxRetainedSegments = 20
 )
 
-// processTakeover tracks archiving on behalf of another server process. That process ended, or is presumed
-// dead, before it had archived all of its writes. This node therefore archives the writes that it
-// received from the process as a replica.
+// processTakeover tracks archiving on behalf of another server process. That process ended, or is
+// presumed dead, before it had archived all of its writes. This node therefore archives the writes
+// that it received from the process as a replica.
 type processTakeover struct {
 	processID uint64 // ID of the ended process
 	// from is the time up to which the process had archived its own writes.
@@ -34,8 +34,8 @@ type processTakeover struct {
 	until causal.HLC
 }
 
-// spoolPendingSegments writes the finished log segments to the spool (the on-disk upload queue). It also
-// spools the writes that this node received from ended server processes (see takeover).
+// spoolPendingSegments writes the finished log segments to the spool (the on-disk upload queue). It
+// also spools the writes that this node received from ended server processes (see processTakeover).
 func (a *Archiver) spoolPendingSegments(ctx context.Context) error {
 	for _, segment := range a.unspooledSegments() {
 		if err := a.writeSegment(ctx, segment); err != nil {
@@ -114,7 +114,9 @@ func (a *Archiver) spoolSegment(
 ) (hasChanges bool, err error) {
 	space := a.opts.Store.SpaceStats()
 	remaining := availableSpoolBytes(space, a.spool.PendingBytes())
-	full := &storage.DiskFullError{Dir: a.opts.Config.DataDir, FreeBytes: space.FreeBytes, ReserveBytes: space.ReserveBytes}
+	full := &storage.DiskFullError{
+		Dir: a.opts.Config.DataDir, FreeBytes: space.FreeBytes, ReserveBytes: space.ReserveBytes,
+	}
 	if remaining <= 0 {
 		return false, full
 	}
@@ -131,8 +133,8 @@ func (a *Archiver) spoolSegment(
 	return hasChanges, err
 }
 
-// availableSpoolBytes returns how many bytes the disk can spare for a segment. A node whose disk is full
-// must still spool its last writes, or the whole cluster's latest restorable time would stop
+// availableSpoolBytes returns how many bytes the disk can spare for a segment. A node whose disk is
+// full must still spool its last writes, or the whole cluster's latest restorable time would stop
 // advancing. On a full disk, the segments that await upload may use an eighth of the reserved disk
 // space, but must leave a quarter of the reserve free for compactions. waiting is the current size
 // of those segments in bytes.
@@ -177,7 +179,9 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 			c.until = c.until.Next()
 		}
 		a.mu.Lock()
-		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o processTakeover) bool { return o.processID == c.processID }), c)
+		a.takeovers = append(slices.DeleteFunc(a.takeovers, func(o processTakeover) bool {
+			return o.processID == c.processID
+		}), c)
 		a.takeovers = a.takeovers[max(0, len(a.takeovers)-maxTakenOverProcesses):]
 		a.mu.Unlock()
 	}
@@ -188,7 +192,9 @@ func (a *Archiver) takeOverEndedProcesses(ctx context.Context) error {
 // that it received from the process after the given time. It does nothing if an existing takeover
 // covers that period. The caller holds mu.
 func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
-	if slices.ContainsFunc(a.takeovers, func(c processTakeover) bool { return c.processID == process && c.from <= from }) {
+	if slices.ContainsFunc(a.takeovers, func(c processTakeover) bool {
+		return c.processID == process && c.from <= from
+	}) {
 		return
 	}
 	if current, ok := a.takeoverRequests[process]; !ok || from < current {

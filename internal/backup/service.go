@@ -35,9 +35,12 @@ func New(options Options) *Service {
 		Archiver: archiver,
 		Uploader: uploader,
 		Planner:  &Planner{opts: o, conn: conn, archiver: archiver},
-		Feed:     &ChangeFeed{opts: o, conn: conn, archiver: archiver, spoolReadSem: make(chan struct{}, maxSpoolReaders)},
+		Feed: &ChangeFeed{
+			opts: o, conn: conn, archiver: archiver, spoolReadSem: make(chan struct{}, maxSpoolReaders),
+		},
 		Monitor: &Monitor{
-			opts: o, conn: conn, peers: peers, restores: restores, archiver: archiver, fullBackups: full, drills: drills,
+			opts: o, conn: conn, peers: peers, restores: restores,
+			archiver: archiver, fullBackups: full, drills: drills,
 			checkCh: make(chan struct{}, 1),
 		},
 		Drills:      drills,

@@ -49,9 +49,10 @@ const (
 	readAheadBytes = 256 << 10
 )
 
-// problemNoDirectUpload is the key in Archiver.problems for a node that can upload only through another
-// member (a proxy). A node reports only its alphabetically first problem (see firstProblem), so
-// this text must sort after those of the more serious problems, which prevent archiving.
+// problemNoDirectUpload is the key in Archiver.problems for a node that can upload only through
+// another member (a proxy). A node reports only its alphabetically first problem (see
+// firstProblem), so this text must sort after those of the more serious problems, which prevent
+// archiving.
 const problemNoDirectUpload = "this node cannot upload to the archive directly"
 
 // errStalled is the error of a direct upload that was still running when an upload through a proxy
@@ -285,7 +286,7 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 	return err
 }
 
-// progressReader signals the progressed channel after each read.
+// progressReader signals progressCh after each read.
 type progressReader struct {
 	io.ReaderAt
 	progressCh chan struct{}

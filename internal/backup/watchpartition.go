@@ -36,12 +36,14 @@ func (a *Archiver) checkNotPartitioned(snap *metadata.Snapshot) error {
 			"use another node", a.opts.Config.NodeName, reachable, len(members))
 	case partial:
 		return rpcerr.NotReady("node %s cannot reach node %s (which is reachable from node %s), so the change feed "+
-			"could miss writes; use another node", a.opts.Config.NodeName, a.opts.Members.Name(hidden), a.opts.Members.Name(via))
+			"could miss writes; use another node",
+			a.opts.Config.NodeName, a.opts.Members.Name(hidden), a.opts.Members.Name(via))
 	}
 	return nil
 }
 
-// countReachable counts the members, this node included, that have responded within archiveFallbackDelay.
+// countReachable counts the members, this node included, that have responded within
+// archiveFallbackDelay.
 func (l *progressLedger) countReachable(members []ring.NodeID, alive func(ring.NodeID) bool, now time.Time) (n int) {
 	for _, id := range members {
 		if m := l.members[id]; m == nil || alive(id) || now.Sub(m.lastSeen) < archiveFallbackDelay {
@@ -66,7 +68,8 @@ func (l *progressLedger) findPartialPartition(
 		}
 		m := l.members[s.node]
 		since, stopped := l.stoppedWaitingAt(m)
-		if stopped && !alive(s.node) && now.Sub(m.lastSeen) >= failureGracePeriod && s.at.Sub(since) > archiveFallbackDelay {
+		if stopped && !alive(s.node) && now.Sub(m.lastSeen) >= failureGracePeriod &&
+			s.at.Sub(since) > archiveFallbackDelay {
 			return s.node, s.reporter, true
 		}
 	}

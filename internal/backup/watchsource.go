@@ -35,7 +35,8 @@ type watchSource struct {
 	nextPosition *pb.SpoolPosition // the next position to read in the node's spool
 	// spoolHasGap is set if the node deleted log segments from its disk before the watch read them.
 	spoolHasGap bool
-	// unresponsiveSince is when the node stopped responding, or zero if it answered the last request.
+	// unresponsiveSince is when the node stopped responding, or zero if it answered the last
+	// request.
 	unresponsiveSince time.Time
 	// archivedAtLastRead avoids rereading the archive for an unresponsive node that has archived
 	// nothing new. It holds the node's reported archiving progress as of the watch's last archive
@@ -59,10 +60,12 @@ func (s *watchSource) recordFailure(now time.Time) (stalled bool) {
 // emitError wraps an error from emit, to distinguish it from a read error.
 type emitError struct{ error }
 
-// emitNodeChanges emits the new changes of one node. The member flag is false if the node has left the
-// cluster. The result is true if all of the node's changes up to the archive frontier have been
+// emitNodeChanges emits the new changes of one node. The member flag is false if the node has left
+// the cluster. The result is true if all of the node's changes up to the archive frontier have been
 // emitted.
-func (w *Watch) emitNodeChanges(ctx context.Context, id ring.NodeID, s *watchSource, member bool) (complete bool, err error) {
+func (w *Watch) emitNodeChanges(
+	ctx context.Context, id ring.NodeID, s *watchSource, member bool,
+) (complete bool, err error) {
 	responded := member && (id == w.feed.opts.Self || w.feed.opts.Members.Responsive(id))
 	if responded {
 		err := w.readSpool(ctx, id, s)
@@ -149,7 +152,9 @@ func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.Read
 	if id == w.feed.opts.Self {
 		return w.feed.ReadChanges(ctx, req)
 	}
-	reply, err := w.feed.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{Body: &pb.PeerRequest_ReadChanges{ReadChanges: req}})
+	reply, err := w.feed.opts.Peers.CallBulk(ctx, id, &pb.PeerRequest{
+		Body: &pb.PeerRequest_ReadChanges{ReadChanges: req},
+	})
 	if err == nil && reply.GetReadChanges().GetNext() == nil {
 		err = rpcerr.MalformedReply(w.feed.opts.Members.Name(id), "changes")
 	}

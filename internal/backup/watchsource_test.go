@@ -53,7 +53,8 @@ func serviceWithoutArchive(t *testing.T, now *time.Time) *Service {
 	}
 	t.Cleanup(func() { manager.Close() })
 	return New(Options{
-		Self: testNodeID(1), Store: store, Metadata: manager, Log: slog.New(slog.DiscardHandler), Members: liveMembers{},
+		Self: testNodeID(1), Store: store, Metadata: manager,
+		Log: slog.New(slog.DiscardHandler), Members: liveMembers{},
 		Now: func() time.Time { return *now },
 	})
 }

@@ -23,7 +23,9 @@ const watchRetention = 24 * time.Hour
 // HLC timestamp of a second). The feed delivers the changes after that boundary. If from is zero,
 // the start is the current time minus lookback, but not before backups were enabled. Errors are
 // suitable for clients.
-func (f *ChangeFeed) ResolveWatchStart(ctx context.Context, from time.Time, lookback time.Duration) (causal.HLC, error) {
+func (f *ChangeFeed) ResolveWatchStart(
+	ctx context.Context, from time.Time, lookback time.Duration,
+) (causal.HLC, error) {
 	for {
 		snap := f.opts.Metadata.Snapshot()
 		now := f.opts.Clock.Peek()

@@ -14,10 +14,11 @@ import (
 )
 
 const (
-	// undoArchiveWaitTimeout is how long OpenUndoWindow waits until all writes of the period to undo
-	// are archived.
+	// undoArchiveWaitTimeout is how long OpenUndoWindow waits until all writes of the period to
+	// undo are archived.
 	undoArchiveWaitTimeout = 30 * time.Second
-	// undoArchivePollInterval is how often OpenUndoWindow checks the archive's progress while it waits.
+	// undoArchivePollInterval is how often OpenUndoWindow checks the archive's progress while it
+	// waits.
 	undoArchivePollInterval = 100 * time.Millisecond
 )
 
@@ -30,13 +31,14 @@ type UndoWindow struct {
 	// The period to revert is (From, To]. From is a segment boundary, the last HLC timestamp of a
 	// second.
 	From, To causal.HLC
-	// StateAtStart is the bucket at From. End is the bucket at the first segment boundary at or after To.
+	// StateAtStart is the bucket at From. StateAtEnd is the bucket at the first segment boundary at
+	// or after To.
 	StateAtStart, StateAtEnd *history.Cut
-	// WritesDuring holds the writes between Start and End, and WritesAfter has the archived writes after
-	// End.
+	// WritesDuring holds the writes between StateAtStart and StateAtEnd, and WritesAfter has the
+	// archived writes after StateAtEnd.
 	WritesDuring, WritesAfter *history.Cut
-	// TxnRecords holds the transaction records written between Start and End. It is nil unless the
-	// bucket is linearizable and the cluster has used transactions.
+	// TxnRecords holds the transaction records written between StateAtStart and StateAtEnd. It is
+	// nil unless the bucket is linearizable and the cluster has used transactions.
 	TxnRecords *history.Cut
 
 	cancel context.CancelFunc // aborts the archive reads of all the cuts above
@@ -79,7 +81,7 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 }
 
 // planWindowCuts waits for the undo's period to be archived, and then sets the archived views of
-// the bucket in w (Start, End and so on). archiveStart is when backups were enabled.
+// the bucket in w (StateAtStart, StateAtEnd and so on). archiveStart is when backups were enabled.
 func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadata.Bucket, archiveStart causal.HLC) error {
 	end := segmentBoundaryAfter(w.To.Millis())
 	awaited := end
@@ -117,8 +119,8 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 	return err
 }
 
-// planExactCut returns a view of the bucket's archived state at the given time. It fails if the archive
-// can only approximate that state (see History.IsInexactAt).
+// planExactCut returns a view of the bucket's archived state at the given time. It fails if the
+// archive can only approximate that state (see History.IsInexactAt).
 func planExactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
 ) (*history.Cut, error) {

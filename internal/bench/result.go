@@ -11,14 +11,14 @@ import (
 type Result struct {
 	// Seconds is the length of the period in which operations were started.
 	Seconds float64 `json:"seconds"`
-	// Total covers all operations. Kinds has an entry for each kind that occurred.
+	// Total covers all operations. ByKind has an entry for each kind that occurred.
 	Total  OpStats   `json:"all"`
 	ByKind []OpStats `json:"kinds"`
-	// NumNotStarted counts open-loop operations that were due but found no free worker before the run
-	// ended.
+	// NumNotStarted counts open-loop operations that were due but found no free worker before the
+	// run ended.
 	NumNotStarted uint64 `json:"not_started"`
-	// StartLag is the start lag: the delay between the scheduled and actual start of operations. It is
-	// negligible in a closed loop, where operations have no fixed schedule.
+	// StartLag is the delay between the scheduled and actual start of operations. It
+	// is negligible in a closed loop, where operations have no fixed schedule.
 	StartLag Latency `json:"start_lag"`
 	// Interrupted reports whether the run was canceled early.
 	Interrupted bool `json:"interrupted"`
@@ -27,7 +27,8 @@ type Result struct {
 // OpStats holds the statistics of one kind of operation.
 type OpStats struct {
 	Kind string `json:"kind"` // operation name, such as "read", or "all" for the total
-	// Succeeded counts successes and Failed counts failures. Errors breaks Failed down by error kind.
+	// Succeeded counts successes and Failed counts failures. Errors breaks Failed down by error
+	// kind.
 	Succeeded uint64            `json:"done"`
 	Failed    uint64            `json:"failed"`
 	Errors    map[string]uint64 `json:"errors"`
@@ -51,7 +52,7 @@ type Latency struct {
 	Max  float64 `json:"max_ms"`
 }
 
-// HistogramBucket is a histogram bucket that counts latencies in (From, To].
+// HistogramBucket is a histogram bucket that counts latencies in (FromMillis, ToMillis].
 type HistogramBucket struct {
 	FromMillis float64 `json:"from_ms"`
 	ToMillis   float64 `json:"to_ms"`

@@ -23,15 +23,16 @@ type Options struct {
 	Values       *ValueGenerator
 	// Workers is the maximum number of operations in flight.
 	Workers int
-	// OpsPerSecond is the number of operations to start per second, regardless of completions (open loop).
-	// If it is 0, each worker starts an operation as soon as its previous one ends (closed loop).
+	// OpsPerSecond is the number of operations to start per second, regardless of completions (open
+	// loop). If it is 0, each worker starts an operation as soon as its previous one ends (closed
+	// loop).
 	OpsPerSecond float64
 	// EvenArrivals spaces open-loop operations evenly. By default, arrivals are a Poisson process.
 	EvenArrivals bool
 	// Seed seeds all random choices.
 	Seed uint64
-	// Execute executes an operation. ErrorKind maps the errors of Do to a small set of labels, by which
-	// the result counts failures.
+	// Execute executes an operation. ErrorKind maps the errors of Execute to a small set of labels,
+	// by which the result counts failures.
 	Execute   ExecuteFunc
 	ErrorKind func(error) string
 }

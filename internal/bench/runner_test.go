@@ -40,7 +40,8 @@ func sleepingOp(d time.Duration) func(context.Context) error {
 func TestClosedLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := runReadWorkload(t, Options{Workers: 4}, time.Second, sleepingOp(10*time.Millisecond))
-		if r.Total.Succeeded != 400 || r.Total.PerSecond != 400 || r.Seconds != 1 || r.NumNotStarted != 0 || r.Interrupted {
+		if r.Total.Succeeded != 400 || r.Total.PerSecond != 400 ||
+			r.Seconds != 1 || r.NumNotStarted != 0 || r.Interrupted {
 			t.Errorf("%+v", r)
 		}
 		if l := r.Total.Latency; l.P50 < 9.99 || l.P50 > 10.01 || l.Max != l.P50 || r.StartLag.Max > 0.001 {
@@ -118,12 +119,13 @@ func countSlowerThan(r *Result, edge float64) (n uint64) {
 func TestUnstartedOperations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var inFlight, maxInFlight atomic.Int64
-		r := runReadWorkload(t, Options{Workers: 2, OpsPerSecond: 10, EvenArrivals: true}, 5*time.Second, func(context.Context) error {
-			maxInFlight.Store(max(maxInFlight.Load(), inFlight.Add(1)))
-			time.Sleep(time.Second)
-			inFlight.Add(-1)
-			return nil
-		})
+		r := runReadWorkload(t, Options{Workers: 2, OpsPerSecond: 10, EvenArrivals: true},
+			5*time.Second, func(context.Context) error {
+				maxInFlight.Store(max(maxInFlight.Load(), inFlight.Add(1)))
+				time.Sleep(time.Second)
+				inFlight.Add(-1)
+				return nil
+			})
 		if r.Total.Succeeded+r.NumNotStarted != 49 || r.Total.Succeeded != 10 { // due at 0.1, 0.2, ... 4.9 s
 			t.Errorf("%d done, %d not started", r.Total.Succeeded, r.NumNotStarted)
 		}
@@ -138,7 +140,8 @@ func TestUnstartedOperations(t *testing.T) {
 func TestExcessiveRate(t *testing.T) {
 	for _, even := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
-			r := runReadWorkload(t, Options{Workers: 1, OpsPerSecond: 1e8, EvenArrivals: even}, time.Minute, sleepingOp(time.Second))
+			r := runReadWorkload(t, Options{Workers: 1, OpsPerSecond: 1e8, EvenArrivals: even},
+				time.Minute, sleepingOp(time.Second))
 			// Random intervals are truncated to whole nanoseconds, so slightly more operations are
 			// due.
 			if r.Total.Succeeded != 60 || r.NumNotStarted < 5_990_000_000 || r.NumNotStarted > 6_060_000_000 {
@@ -185,7 +188,8 @@ func TestErrorsAreCountedByKind(t *testing.T) {
 			}
 			return nil
 		})
-		if r.Total.Succeeded != 70 || r.Total.Failed != 30 || r.Total.Errors["refused"] != 10 || r.Total.Errors["late"] != 20 {
+		if r.Total.Succeeded != 70 || r.Total.Failed != 30 ||
+			r.Total.Errors["refused"] != 10 || r.Total.Errors["late"] != 20 {
 			t.Errorf("%+v", r.Total)
 		}
 		if r.ErrorFraction() != 0.3 || r.Attempts() != 100 || r.Total.PerSecond != 70 {
@@ -200,7 +204,8 @@ func TestInterruptedRunKeepsResults(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond+time.Microsecond)
 			defer cancel()
-			r := runReadWorkloadContext(t, ctx, Options{Workers: 1, OpsPerSecond: rate, EvenArrivals: true}, time.Minute,
+			r := runReadWorkloadContext(t, ctx,
+				Options{Workers: 1, OpsPerSecond: rate, EvenArrivals: true}, time.Minute,
 				func(ctx context.Context) error {
 					if !sleepUntil(ctx, time.Now().Add(10*time.Millisecond)) {
 						return ctx.Err()

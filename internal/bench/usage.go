@@ -7,8 +7,9 @@ import (
 )
 
 // NodeSample holds two consecutive scrapes of a node's metrics. The caller scrapes all nodes in
-// order (First), and then again in the same order (Second). Comparing the two passes reveals which
-// nodes run in the same OS process (see sameProcess), so that its CPU time is counted only once.
+// order (FirstScrape), and then again in the same order (SecondScrape). Comparing the two passes
+// reveals which nodes run in the same OS process (see sameProcess), so that its CPU time is counted
+// only once.
 type NodeSample struct {
 	// Node is the node's name, and Host is the host of its metrics endpoint.
 	Node, Host                string
@@ -22,7 +23,8 @@ type ClusterUsage struct {
 	Processes []ProcessUsage `json:"processes"`
 	// Notes describe missing metrics and other caveats.
 	Notes []string `json:"notes"`
-	// CPUSeconds is the total CPU time in seconds. Complete reports whether it covers every node.
+	// CPUSeconds is the total CPU time in seconds. CoversAllNodes reports whether it covers every
+	// node.
 	CPUSeconds     float64 `json:"cpu_seconds"`
 	CoversAllNodes bool    `json:"complete"`
 	// Deltas maps a counter's name to its increase during the run, summed over all nodes. It holds
@@ -43,15 +45,16 @@ type ProcessUsage struct {
 	Fsyncs       float64 `json:"fsyncs"`
 	FsyncSeconds float64 `json:"fsync_seconds"`
 	WALBytes     float64 `json:"log_bytes"`
-	// PeerRequests counts requests to other nodes, and Frames counts the batches that carried them.
+	// PeerRequests counts requests to other nodes, and PeerFrames counts the batches that carried
+	// them.
 	PeerRequests float64 `json:"peer_messages"`
 	PeerFrames   float64 `json:"peer_frames"`
 	// ShedRequests counts client requests that were rejected because of overload.
 	ShedRequests float64 `json:"shed"`
 }
 
-// NewClusterUsage computes the resource usage between the samples from before and after a run. Both slices
-// must list the same nodes in the same order.
+// NewClusterUsage computes the resource usage between the samples from before and after a run. Both
+// slices must list the same nodes in the same order.
 func NewClusterUsage(before, after []NodeSample) *ClusterUsage {
 	u := &ClusterUsage{CoversAllNodes: len(before) > 0 && len(before) == len(after), Deltas: make(Metrics)}
 	counted := make([]bool, len(after))
@@ -109,14 +112,15 @@ func (u *ClusterUsage) addDeltas(names []string, before, after NodeSample) {
 // Cost is the average cluster-wide cost of one operation, excluding CPU time. A field is nil if it
 // is unknown, since older releases lack some metrics.
 type Cost struct {
-	// Allocations counts heap objects, and Allocated is their size in bytes.
+	// Allocations counts heap objects, and AllocatedBytes is their size in bytes.
 	Allocations    *float64 `json:"allocations"`
 	AllocatedBytes *float64 `json:"allocated_bytes"`
 	// Fsyncs counts WAL syncs.
 	Fsyncs *float64 `json:"fsyncs"`
 	// PeerRequests are requests from one node to another.
 	PeerRequests *float64 `json:"peer_messages"`
-	// WALBytes, Flushed and Compacted are the bytes written by the WAL, flushes and compactions.
+	// WALBytes, FlushedBytes and CompactedBytes are the bytes written by the WAL, flushes and
+	// compactions.
 	WALBytes       *float64 `json:"log_bytes"`
 	FlushedBytes   *float64 `json:"flushed_bytes"`
 	CompactedBytes *float64 `json:"compacted_bytes"`
@@ -136,7 +140,8 @@ func (u *ClusterUsage) CostPerOp(operations uint64) Cost {
 	return Cost{
 		Allocations: perOp(metricAllocations), AllocatedBytes: perOp(metricAllocatedBytes),
 		Fsyncs: perOp(metricFsyncs), PeerRequests: perOp(metricPeerRequests),
-		WALBytes: perOp(metricWALBytes), FlushedBytes: perOp(metricFlushedBytes), CompactedBytes: perOp(metricCompactedBytes),
+		WALBytes: perOp(metricWALBytes), FlushedBytes: perOp(metricFlushedBytes),
+		CompactedBytes: perOp(metricCompactedBytes),
 	}
 }
 
@@ -161,7 +166,8 @@ func checkComparable(before, after NodeSample) error {
 // clock tick. So sameProcess also checks the allocated-bytes counter: if x and y read the same
 // counter, its four readings cannot decrease in the order in which they were scraped.
 func sameProcess(x, y NodeSample) bool {
-	if x.Host != y.Host || x.FirstScrape[metricStartTime] == 0 || x.FirstScrape[metricStartTime] != y.FirstScrape[metricStartTime] {
+	if x.Host != y.Host || x.FirstScrape[metricStartTime] == 0 ||
+		x.FirstScrape[metricStartTime] != y.FirstScrape[metricStartTime] {
 		return false
 	}
 	readings := []float64{

@@ -82,7 +82,8 @@ func TestUsageOfProcesses(t *testing.T) {
 		t.Fatalf("%+v", u)
 	}
 	p := u.Processes[1]
-	if p.Nodes[0] != "n2" || p.CPUSeconds != 4 || p.ResidentBytes != 1000 || p.Fsyncs != 8 || p.PeerRequests/p.PeerFrames != 3 {
+	if p.Nodes[0] != "n2" || p.CPUSeconds != 4 || p.ResidentBytes != 1000 ||
+		p.Fsyncs != 8 || p.PeerRequests/p.PeerFrames != 3 {
 		t.Errorf("%+v", p)
 	}
 }

@@ -96,10 +96,13 @@ func TestArchiveCommands(t *testing.T) {
 	}
 	dest, credentials := fakeS3(t)
 	out = cli{}.mustRun(t, "backup", "copy", dir, dest, "--key", key, "--to-credentials", credentials)
-	if again := (cli{}).mustRun(t, "backup", "copy", dir, dest, "--key", key, "--to-credentials", credentials); !strings.Contains(again, "  0  ") || strings.Contains(out, "  0  ") {
+	if again := (cli{}).mustRun(t, "backup", "copy", dir, dest, "--key", key,
+		"--to-credentials", credentials); !strings.Contains(again, "  0  ") ||
+		strings.Contains(out, "  0  ") {
 		t.Errorf("copy printed\n%s\nand then\n%s", out, again)
 	}
-	if was, is := verifySummary(t, dir, "--key", key), verifySummary(t, dest, "--key", key, "--credentials", credentials); was != is {
+	if was, is := verifySummary(t, dir, "--key", key),
+		verifySummary(t, dest, "--key", key, "--credentials", credentials); was != is {
 		t.Errorf("restorable range: source %s, copy %s", was, is)
 	}
 	removeSecondLogObject(t, dir)

@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/internal/cli/render"
 )
 
-// checkBackupList runs "backup list" and returns the only cluster in the output. It also checks that restore
-// accepts both ends of each listed range and rejects the second before the range.
+// checkBackupList runs "backup list" and returns the only cluster in the output. It also checks
+// that restore accepts both ends of each listed range and rejects the second before the range.
 func (c backedUpCluster) checkBackupList(t *testing.T) listedCluster {
 	t.Helper()
 	var clusters []listedCluster

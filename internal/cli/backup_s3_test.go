@@ -24,9 +24,9 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// startS3WithPrivateCA starts a fake S3 server whose certificate has a private CA. The server accepts only the
-// access key issued by a fake container credentials agent. startS3WithPrivateCA points the AWS environment
-// variables at that agent.
+// startS3WithPrivateCA starts a fake S3 server whose certificate has a private CA. The server
+// accepts only the access key issued by a fake container credentials agent. startS3WithPrivateCA
+// points the AWS environment variables at that agent.
 func startS3WithPrivateCA(t *testing.T) (endpoint, caFile string) {
 	agent := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		_, _ = io.WriteString(w, `{"AccessKeyId":"role","SecretAccessKey":"dummy"}`)

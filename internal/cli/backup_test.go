@@ -40,7 +40,8 @@ func TestBackupInit(t *testing.T) {
 	}
 
 	var again backupcmd.ArchiveSetup
-	if err := json.Unmarshal([]byte(cli{}.mustRun(t, "backup", "init", "file://"+archiveDir, "--key", key, "-o", "json")), &again); err != nil ||
+	if err := json.Unmarshal([]byte(cli{}.mustRun(t, "backup", "init", "file://"+archiveDir,
+		"--key", key, "-o", "json")), &again); err != nil ||
 		again != (backupcmd.ArchiveSetup{Location: archiveDir, KeyFile: key}) {
 		t.Errorf("the second time: %+v, %v", again, err)
 	}

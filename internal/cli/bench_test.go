@@ -93,8 +93,8 @@ func checkBenchReport(t *testing.T, r benchReport, w bench.Workload) {
 	}
 }
 
-// checkBenchMakesNoSiblings checks that a benchmark with one client creates no siblings, even if it loads the
-// same bucket twice.
+// checkBenchMakesNoSiblings checks that a benchmark with one client creates no siblings, even if it
+// loads the same bucket twice.
 func checkBenchMakesNoSiblings(t *testing.T, addr string) {
 	for range 2 {
 		r := cli{}.runBench(t, "--addr", addr, "--workload", "w", "--bucket", "kept", "--conflict", "siblings",
@@ -160,7 +160,8 @@ func TestBenchCountsErrors(t *testing.T) {
 			if method != "Put" {
 				return nil
 			}
-			return memcluster.ServerError(codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS, "no more", 0, 0, 0)
+			return memcluster.ServerError(codes.FailedPrecondition, pb.Reason_REASON_TOO_MANY_SIBLINGS,
+				"no more", 0, 0, 0)
 		})
 		args := []string{
 			"bench", "--workload", "w", "--items", "20", "--skip-load", "--warmup", "0s",

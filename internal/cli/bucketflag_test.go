@@ -68,7 +68,8 @@ func TestBucketFlagSelectsTheBucket(t *testing.T) {
 				c.args + " -b probe -b other":   `--bucket is given twice ("probe" and "other")`,
 				c.args + " --bucket=":           "the bucket name must not be empty",
 			} {
-				if got := r.run(name, args, ""); got.code != cmdenv.ExitUsage || got.requestLog != "" || !got.contains(message) {
+				if got := r.run(name, args, ""); got.code != cmdenv.ExitUsage ||
+					got.requestLog != "" || !got.contains(message) {
 					t.Errorf("starling %s %s: want the usage error %q, got %v", name, args, message, got)
 				}
 			}

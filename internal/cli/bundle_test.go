@@ -63,7 +63,8 @@ func TestBundle(t *testing.T) {
 	admin.mustRun(t, "user", "grant", "ann", "view", "operate", "admin")
 	tokenResult := admin.run(t, "user", "token", "ann")
 	// Retry until the node has created its first token signing keys.
-	for began := time.Now(); tokenResult.code != cmdenv.ExitOK && time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
+	for began := time.Now(); tokenResult.code != cmdenv.ExitOK &&
+		time.Since(began) < time.Minute; time.Sleep(20 * time.Millisecond) {
 		tokenResult = admin.run(t, "user", "token", "ann")
 	}
 	secret := tokenResult.out

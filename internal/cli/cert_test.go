@@ -34,7 +34,8 @@ func listDir(t *testing.T, dir string) string {
 func TestCertCommands(t *testing.T) {
 	c, dir := cli{}, t.TempDir()
 	certs, app, n4 := filepath.Join(dir, "certs"), filepath.Join(dir, "app"), filepath.Join(dir, "n4")
-	if out := c.mustRun(t, "cert", "init", "--dir", certs, "--cluster", "shop"); out != "--cluster shop --certs "+certs+"\n" {
+	if out := c.mustRun(t, "cert", "init", "--dir", certs,
+		"--cluster", "shop"); out != "--cluster shop --certs "+certs+"\n" {
 		t.Errorf("init prints %q", out)
 	}
 	ca, err := os.ReadFile(filepath.Join(certs, "ca.crt"))

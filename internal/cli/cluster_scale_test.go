@@ -31,7 +31,8 @@ func TestClusterScale(t *testing.T) {
 			!strings.Contains(r.stderr, want) {
 			t.Errorf("%v: exit %d: %s%s", args, r.code, r.out, r.stderr)
 		}
-		if out := c.mustRun(t, "cluster", "status"); strings.Contains(out, "staged") || strings.Contains(out, "moving") {
+		if out := c.mustRun(t, "cluster", "status"); strings.Contains(out, "staged") ||
+			strings.Contains(out, "moving") {
 			t.Errorf("%v left behind: %s", args, out)
 		}
 	}

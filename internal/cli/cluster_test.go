@@ -12,8 +12,8 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// TestClusterTopologyCommands grows a cluster from three to five nodes, aborts a rebalance, decommissions a node
-// and removes a dead one.
+// TestClusterTopologyCommands grows a cluster from three to five nodes, aborts a rebalance,
+// decommissions a node and removes a dead one.
 func TestClusterTopologyCommands(t *testing.T) {
 	markLongAndParallel(t)
 	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, SpareNodes: 2, IgnoreUnrelatedGoroutines: true})
@@ -60,7 +60,8 @@ func TestClusterTopologyCommands(t *testing.T) {
 	if staged := ring().Staged; len(staged) != 2 || staged[0].Kind != "join" || staged[0].Weight != 1 {
 		t.Errorf("staged: %+v", staged)
 	}
-	if out := c.mustRun(t, "cluster", "unstage", "n5"); strings.Contains(out, "n5") || !strings.Contains(out, "n4 joins") {
+	if out := c.mustRun(t, "cluster", "unstage", "n5"); strings.Contains(out, "n5") ||
+		!strings.Contains(out, "n4 joins") {
 		t.Errorf("unstage: %s", out)
 	}
 	cluster.Eventually("n1 knows n5", func() bool { return c.run(t, "cluster", "join", "n5").code == cmdenv.ExitOK })

@@ -213,7 +213,8 @@ func (r remoteCompleter) completeBuckets(
 		for _, b := range buckets {
 			if isCompletionSafe(b.Name) {
 				names = append(names,
-					cobra.CompletionWithDesc(b.Name, fmt.Sprintf("N=%d, %s", b.N, render.ConflictPolicyName(b.Conflict))))
+					cobra.CompletionWithDesc(b.Name,
+						fmt.Sprintf("N=%d, %s", b.N, render.ConflictPolicyName(b.Conflict))))
 			}
 		}
 		return names, err

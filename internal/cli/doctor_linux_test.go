@@ -39,13 +39,17 @@ var (
 		provoke func(*testing.T) string
 		helps   string
 	}{
-		"unknown setting":                          {provokeUnknownSetting, "STARLING_NAEM"},
-		"port:":                                    {provokePortInUse, "choose another address with --peer-addr"},
-		"is in use by another process":             {provokeDirInUse, "the node is already running"},
-		"belongs to cluster":                       {provokeWrongCluster, "--cluster"},
-		"has format":                               {provokeNewerFormat, "use the Starling version that wrote the data"},
-		"features of a newer version":              {provokeNewerMetadata, "the same version as the other nodes"},
-		"restore the whole directory":              {provokeDamagedIdentity, "replace the old cluster member with this node"},
+		"unknown setting":              {provokeUnknownSetting, "STARLING_NAEM"},
+		"port:":                        {provokePortInUse, "choose another address with --peer-addr"},
+		"is in use by another process": {provokeDirInUse, "the node is already running"},
+		"belongs to cluster":           {provokeWrongCluster, "--cluster"},
+		"has format": {
+			provokeNewerFormat, "use the Starling version that wrote the data",
+		},
+		"features of a newer version": {provokeNewerMetadata, "the same version as the other nodes"},
+		"restore the whole directory": {
+			provokeDamagedIdentity, "replace the old cluster member with this node",
+		},
 		"no space left on":                         {provokeDiskFull, "free up space"},
 		"no network interface has a usable":        {provokeNoInterface, "set --client-advertise"},
 		"waiting for more nodes":                   {provokeTooFewNodes, "start the other nodes"},
@@ -336,8 +340,9 @@ func provokeNoInterface(t *testing.T) string {
 		t.TempDir(), "--client-addr", ":0", "--insecure", "on")
 }
 
-// awaitDoctorOutput reruns the doctor for up to a minute until its output contains the given text, and
-// returns the last output. It retries because a new node at first reports only that it is starting.
+// awaitDoctorOutput reruns the doctor for up to a minute until its output contains the given text,
+// and returns the last output. It retries because a new node at first reports only that it is
+// starting.
 func awaitDoctorOutput(t *testing.T, addrs node.Addrs, message string) (got string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); time.Now().Before(deadline); time.Sleep(100 * time.Millisecond) {
@@ -493,7 +498,8 @@ func TestDoctorFindsRuntimeProblems(t *testing.T) {
 	if err := servercmd.CloseNode(nodes[2], 0); err != nil {
 		t.Fatal(err)
 	}
-	expectDiagnosis(t, addrs, "2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
+	expectDiagnosis(t, addrs,
+		"2 nodes are down, so a quorum may be unavailable for items that have two replicas on those nodes",
 		"starling ring KEY")
 }
 

@@ -187,7 +187,7 @@ func isJSON(text string) bool {
 	}
 }
 
-// observedRun is the result of a command. sent records its connections and requests.
+// observedRun is the result of a command. requestLog records its connections and requests.
 type observedRun struct {
 	runResult
 	requestLog string
@@ -218,8 +218,8 @@ type commandRecorder struct {
 	stalledStage string
 }
 
-// blockedMethods lists the RPC methods that are recorded but not executed, because they would change
-// the node that all commands share.
+// blockedMethods lists the RPC methods that are recorded but not executed, because they would
+// change the node that all commands share.
 var blockedMethods = strings.Fields(`AbortMove AlterBucket ApplyChanges ChangeKeys Disturb DropBucket Recover
 	RestoreBucket RestoreCluster SetArchiving SkipNodes StageChanges StartFullBackup`)
 

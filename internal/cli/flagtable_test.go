@@ -2,9 +2,9 @@ package cli
 
 import "maps"
 
-// flagProbes is a set of flag tests. Each key is a flag with its arguments. Each value is evidence that
-// the command honors the flag: text that appears in its output or requests (as compact JSON) only
-// if the flag is given. See commandRecorder.run for variables such as $DIR.
+// flagProbes is a set of flag tests. Each key is a flag with its arguments. Each value is evidence
+// that the command honors the flag: text that appears in its output or requests (as compact JSON)
+// only if the flag is given. See commandRecorder.run for variables such as $DIR.
 type flagProbes map[string]string
 
 func mergeProbes(groups ...flagProbes) flagProbes {
@@ -27,8 +27,8 @@ func testedIn(file string, flags ...string) flagProbes {
 
 const (
 	testedInPrefix = "tested in "
-	// noVisibleEffect marks a flag whose effect this test cannot observe. The command only has to accept
-	// it.
+	// noVisibleEffect marks a flag whose effect this test cannot observe. The command only has to
+	// accept it.
 	noVisibleEffect = "accepted"
 )
 
@@ -36,13 +36,13 @@ const (
 type flagCase struct {
 	// args are the arguments and flags that make the command run.
 	args string
-	// rejectedFlags lists the global flags and output formats that the command must reject. It must honor
-	// all others.
+	// rejectedFlags lists the global flags and output formats that the command must reject. It must
+	// honor all others.
 	rejectedFlags string
 	// flags has a probe for each local flag, and may replace the standard probes of global flags.
 	flags flagProbes
-	// hasConfigFlags is true if the command has the node configuration flags (config.AddFlags). They need
-	// no probes, because node/config tests them.
+	// hasConfigFlags is true if the command has the node configuration flags (config.AddFlags).
+	// They need no probes, because node/config tests them.
 	hasConfigFlags bool
 }
 
@@ -89,21 +89,27 @@ var (
 	localProbes       = flagProbes{"--local": `"local":true`}
 	repairScopeProbes = flagProbes{"--node nobody": "nobody", "--partition 99999": "99999"}
 	policyProbes      = flagProbes{
-		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON, "--durability memory": "DURABILITY_MEMORY",
-		"--ttl 7h": `"25200000"`, "--rpo 7s": `"rpoMs":"7000"`, "--rto 7s": `"rtoMs":"7000"`,
+		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON,
+		"--durability memory": "DURABILITY_MEMORY",
+		"--ttl 7h":            `"25200000"`, "--rpo 7s": `"rpoMs":"7000"`, "--rto 7s": `"rtoMs":"7000"`,
 	}
 	permissionProbes  = flagProbes{"--bucket other": otherBucketJSON, "--prefix p": `"prefix":"cA=="`}
 	leaseHolderProbes = mergeProbes(bucketProbes, flagProbes{"--token 1": "token must be 16 hex digits"})
 	acquireProbes     = mergeProbes(bucketProbes, flagProbes{"--ttl 7h": `"ms":"25201000"`})
-	archiveProbes     = mergeProbes(flagProbes{"--key $DIR/missing": "/missing"}, testedIn("backup_archive_test.go", "--credentials"),
+	archiveProbes     = mergeProbes(flagProbes{"--key $DIR/missing": "/missing"},
+		testedIn("backup_archive_test.go", "--credentials"),
 		s3Probes)
 	s3Probes = flagProbes{
 		"--credentials-source container": "requires an s3:// location",
 		"--archive-ca $DIR/ca":           "requires an s3:// location",
 	}
-	certIssueProbes      = flagProbes{"--dir $DIR/missing": "/missing", "--days 0": "must be at least 1", "--out $NEW-out": "-out"}
+	certIssueProbes = flagProbes{
+		"--dir $DIR/missing": "/missing", "--days 0": "must be at least 1", "--out $NEW-out": "-out",
+	}
 	configProbes         = flagProbes{"--config $DIR/other.yaml": "other.yaml"}
-	completionScriptCase = flagCase{rejectedFlags: connectionFlagNames + " json", flags: flagProbes{"--no-descriptions": "__completeNoDesc"}}
+	completionScriptCase = flagCase{
+		rejectedFlags: connectionFlagNames + " json", flags: flagProbes{"--no-descriptions": "__completeNoDesc"},
+	}
 
 	collectionWriteProbes = mergeProbes(flagProbes{"--bucket other": `bucket "other"`}, writeProbes, explainProbes)
 )
@@ -114,9 +120,10 @@ var flagCases = map[string]flagCase{
 	"set":    {args: "k v", flags: mergeProbes(sessionProbes, valueWriteProbes, readProbes)},
 	"put":    {args: "k v", flags: mergeProbes(sessionProbes, valueWriteProbes, contextProbes)},
 	"delete": {args: "k", flags: mergeProbes(sessionProbes, conditionalWriteProbes, contextProbes, readProbes)},
-	"touch": {args: "n -b counts --ttl 1d", flags: mergeProbes(itemProbes, readProbes, writeProbes, explainProbes, flagProbes{
-		"--ttl 7h": `"ms":"25200000"`,
-	})},
+	"touch": {args: "n -b counts --ttl 1d",
+		flags: mergeProbes(itemProbes, readProbes, writeProbes, explainProbes, flagProbes{
+			"--ttl 7h": `"ms":"25200000"`,
+		})},
 	"get": {args: "twins", flags: mergeProbes(sessionProbes, itemProbes, readProbes, explainProbes, flagProbes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
 	})},
@@ -197,9 +204,13 @@ var flagCases = map[string]flagCase{
 		rejectedFlags: "raw", flags: flagProbes{"--bucket other": `"sampleBucket":"other"`},
 	},
 	"debug bundle": {args: "$DIR/missing/bundle.zip", flags: testedIn("bundle_test.go", "--anonymous", "--profiles")},
-	"repair":       {rejectedFlags: "raw", flags: mergeProbes(positionalBucketProbes, repairScopeProbes, testedIn("task_test.go", "--detach"))},
+	"repair": {
+		rejectedFlags: "raw",
+		flags:         mergeProbes(positionalBucketProbes, repairScopeProbes, testedIn("task_test.go", "--detach")),
+	},
 	"verify": {rejectedFlags: "raw",
-		flags: mergeProbes(positionalBucketProbes, flagProbes{"--node nobody": "nobody"}, testedIn("repair_test.go", "--partition"))},
+		flags: mergeProbes(positionalBucketProbes, flagProbes{"--node nobody": "nobody"},
+			testedIn("repair_test.go", "--partition"))},
 	"task list":   {rejectedFlags: "raw", flags: localProbes},
 	"task show":   {args: "t", rejectedFlags: "raw"},
 	"task wait":   {args: "t", rejectedFlags: "raw"},
@@ -220,8 +231,10 @@ var flagCases = map[string]flagCase{
 	"cluster apply":       {flags: testedIn("cluster_test.go", "--detach")},
 	"cluster join":        {args: "n2", flags: flagProbes{"--zone z": `"zone":"z"`, "--weight 7": `"weight":7`}},
 	"cluster remove":      {args: "n1", flags: flagProbes{"--force": `"force":true`}},
-	"cluster skip":        {args: "n1", flags: flagProbes{"--force": `"force":true`, "--accept-loss": `"acceptLoss":true`}},
-	"cluster recover":     {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
+	"cluster skip": {
+		args: "n1", flags: flagProbes{"--force": `"force":true`, "--accept-loss": `"acceptLoss":true`},
+	},
+	"cluster recover": {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
 	"cluster scale": {args: "s=1 --wait 0s", flags: mergeProbes(flagProbes{
 		"--leave-only":    noVisibleEffect,
 		"--timeout 300ms": noVisibleEffect, // the command retries calls that time out
@@ -256,19 +269,22 @@ var flagCases = map[string]flagCase{
 	"backup copy": {args: "$DIR/archive $NEW --key $DIR/key", rejectedFlags: connectionFlagNames + " raw",
 		flags: mergeProbes(archiveProbes, testedIn("backup_archive_test.go", "--to-credentials"),
 			testedIn("backup_s3_test.go", "--to-credentials-source", "--to-archive-ca"))},
-	"backup keep": {args: "$DIR/archive --key $DIR/key", rejectedFlags: connectionFlagNames + " raw", flags: mergeProbes(archiveProbes, flagProbes{
-		"--daily 7": "7 days", "--monthly 7": "7 months", "--remove unheard": "unheard",
-		"--lock 14d": "--lock requires an S3 bucket", "--name n": "--name requires a TIME",
-		"--cluster 00": "--cluster 00",
-	})},
-	"restore": {args: "default --at latest --to new", flags: mergeProbes(positionalBucketProbes, restoreAllFlags, flagProbes{
-		"--at soon": "soon", "--to newer": `"newer"`, "--prefix p": `"prefix":"cA=="`,
-		"--cluster 00ff": "00ff", "--apply": `"apply":true`, "--allow-partial": `"allowPartial":true`,
-	})},
-	"undo": {args: "default --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z", flags: mergeProbes(positionalBucketProbes, flagProbes{
-		"--from soon": "soon", "--to soon": "soon", "--prefix p": `"prefix":"cA=="`,
-		"--fence 0000000000000007": `"fence":"7"`, "--apply": `"apply":true`,
-	})},
+	"backup keep": {args: "$DIR/archive --key $DIR/key", rejectedFlags: connectionFlagNames + " raw",
+		flags: mergeProbes(archiveProbes, flagProbes{
+			"--daily 7": "7 days", "--monthly 7": "7 months", "--remove unheard": "unheard",
+			"--lock 14d": "--lock requires an S3 bucket", "--name n": "--name requires a TIME",
+			"--cluster 00": "--cluster 00",
+		})},
+	"restore": {args: "default --at latest --to new",
+		flags: mergeProbes(positionalBucketProbes, restoreAllFlags, flagProbes{
+			"--at soon": "soon", "--to newer": `"newer"`, "--prefix p": `"prefix":"cA=="`,
+			"--cluster 00ff": "00ff", "--apply": `"apply":true`, "--allow-partial": `"allowPartial":true`,
+		})},
+	"undo": {args: "default --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z",
+		flags: mergeProbes(positionalBucketProbes, flagProbes{
+			"--from soon": "soon", "--to soon": "soon", "--prefix p": `"prefix":"cA=="`,
+			"--fence 0000000000000007": `"fence":"7"`, "--apply": `"apply":true`,
+		})},
 	"drill list": {rejectedFlags: "raw", flags: flagProbes{"--limit 7": `"limit":7`, "--cluster 00ff": "00ff"}},
 	"drill restore": {args: "missing", rejectedFlags: "raw",
 		flags: mergeProbes(positionalBucketProbes, testedIn("drill_test.go", "--rpo", "--rto"))},
@@ -279,8 +295,10 @@ var flagCases = map[string]flagCase{
 		flags: flagProbes{"--dir $NEW-probe": "-probe", "--cluster shop": "--cluster shop"}},
 	"cert node": {args: "n --dir $DIR/certs --out $NEW", rejectedFlags: connectionFlagNames,
 		flags: mergeProbes(certIssueProbes, testedIn("cert_test.go", "--host"))},
-	"cert client": {args: "app --dir $DIR/certs --out $NEW", rejectedFlags: connectionFlagNames, flags: certIssueProbes},
-	"cert show":   {rejectedFlags: "addr datacenter token-file timeout"},
+	"cert client": {
+		args: "app --dir $DIR/certs --out $NEW", rejectedFlags: connectionFlagNames, flags: certIssueProbes,
+	},
+	"cert show": {rejectedFlags: "addr datacenter token-file timeout"},
 	"cert token": {args: "--dir $DIR/certs --name n", rejectedFlags: "datacenter cert-dir token-file timeout",
 		flags: mergeProbes(testedIn("../../test/proctest/changeca_test.go", "--host"), flagProbes{
 			"--dir $DIR/missing": "/missing", "--name=": "--name is required", "--valid 0s": "must be positive",
@@ -290,8 +308,12 @@ var flagCases = map[string]flagCase{
 	"health": {args: "--http-addr portless", rejectedFlags: "datacenter token-file", flags: mergeProbes(
 		testedIn("health_test.go", "--addr", "--http-addr", "--settled", "--wait", "--timeout"),
 		testedIn("../../test/proctest/tls_test.go", "--cert-dir"))},
-	"server":      {args: "--config $DIR/missing", rejectedFlags: connectionFlagNames, hasConfigFlags: true, flags: configProbes},
-	"doctor node": {args: "--config $DIR/missing", rejectedFlags: connectionFlagNames, hasConfigFlags: true, flags: configProbes},
+	"server": {
+		args: "--config $DIR/missing", rejectedFlags: connectionFlagNames, hasConfigFlags: true, flags: configProbes,
+	},
+	"doctor node": {
+		args: "--config $DIR/missing", rejectedFlags: connectionFlagNames, hasConfigFlags: true, flags: configProbes,
+	},
 	"dev": {args: "--nodes 0", rejectedFlags: connectionFlagNames + " json raw", flags: mergeProbes(
 		flagProbes{"--verbose": noVisibleEffect, "--api-cors-origins localhost": "invalid origin"},
 		testedIn("dev_test.go", "--dir", "--archive", "--nodes", "--datacenters", "--ephemeral"))},
@@ -303,7 +325,8 @@ var flagCases = map[string]flagCase{
 	// Outside a pod, the command fails before it connects to the cluster.
 	"kubernetes prepare": {args: "starling starling --replicas 1", rejectedFlags: "json raw", flags: flagProbes{
 		"--replicas 0": "must be at least 1", "--addr a:1": noVisibleEffect, "--datacenter eu": noVisibleEffect,
-		"--cert-dir $DIR/certs": noVisibleEffect, "--token-file $DIR/token": noVisibleEffect, "--timeout 1m": noVisibleEffect,
+		"--cert-dir $DIR/certs": noVisibleEffect, "--token-file $DIR/token": noVisibleEffect,
+		"--timeout 1m": noVisibleEffect,
 	}},
 	"man":     {args: "$DIR/rows.csv", rejectedFlags: connectionFlagNames},
 	"version": {rejectedFlags: connectionFlagNames},

@@ -270,7 +270,8 @@ func TestImportStopsWithoutAQuorumAndResumes(t *testing.T) {
 		var n atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" && n.Add(1) > 60 {
-				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE,
+					"too few", 2, 0, 1)
 			}
 			return nil
 		})
@@ -315,7 +316,8 @@ func TestImportRetries(t *testing.T) {
 		var n atomic.Int32
 		cluster.Intercept(func(_ context.Context, method string, _ any) error {
 			if method == "Put" && n.Add(1) <= 300 {
-				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE, "too few", 2, 0, 1)
+				return memcluster.ServerError(codes.Unavailable, pb.Reason_REASON_QUORUM_UNAVAILABLE,
+					"too few", 2, 0, 1)
 			}
 			return nil
 		})
@@ -450,7 +452,8 @@ func TestExportOfANewline(t *testing.T) {
 			c.mustRun(t, "set", "--bucket", "few", fmt.Sprintf("k%d", i), "one line")
 		}
 		c.mustRun(t, "set", "--bucket", "few", "k9", "two\nlines")
-		if got := c.mustRun(t, "export", "few"); strings.Count(got, "\n") != 6 || !strings.Contains(got, `"two\nlines"`) {
+		if got := c.mustRun(t, "export", "few"); strings.Count(got, "\n") != 6 ||
+			!strings.Contains(got, `"two\nlines"`) {
 			t.Errorf("%q", got)
 		}
 	})

@@ -213,7 +213,9 @@ func TestLeaseRunPassesDescriptors(t *testing.T) {
 		},
 		"script without interpreter": {`echo 'echo "=ran $1"' >job; chmod +x job; $RUN -- ./job x`, []string{"ran x"}},
 	} {
-		t.Run(name, func(t *testing.T) { newShellSession(t, cluster, test.script).startOnSocket().runDialog(test.dialog...) })
+		t.Run(name, func(t *testing.T) {
+			newShellSession(t, cluster, test.script).startOnSocket().runDialog(test.dialog...)
+		})
 	}
 }
 

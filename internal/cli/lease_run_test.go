@@ -68,7 +68,8 @@ func startLeaseRun(t *testing.T, cluster *clienttest.Cluster, script string, fla
 	l := &leaseProcess{fifoPath: filepath.Join(t.TempDir(), "out")}
 	l.Cmd = exec.Command(binary,
 		slices.Concat([]string{"lease", "run"}, flags, []string{"--", "sh", "-c", `exec >"$OUT"; ` + script})...)
-	l.Env, l.Stderr = append(os.Environ(), "STARLING_ADDR="+strings.Join(cluster.Addrs(), ","), "OUT="+l.fifoPath), &l.stderrText
+	l.Env, l.Stderr = append(os.Environ(),
+		"STARLING_ADDR="+strings.Join(cluster.Addrs(), ","), "OUT="+l.fifoPath), &l.stderrText
 	if err := errors.Join(syscall.Mkfifo(l.fifoPath, 0o600), l.Start()); err != nil {
 		t.Fatal(err)
 	}
@@ -91,8 +92,8 @@ func (l *leaseProcess) readFirstLine(t *testing.T) string {
 	return strings.TrimSpace(line)
 }
 
-// ignoreSIGTERMScript is a script that ignores SIGTERM, as does its child. It prints the PID of its parent,
-// the guard process.
+// ignoreSIGTERMScript is a script that ignores SIGTERM, as does its child. It prints the PID of its
+// parent, the guard process.
 const ignoreSIGTERMScript = `trap "" TERM; sleep 1000 & echo $PPID; while :; do sleep 1; done`
 
 func startLeaseCluster(t *testing.T) (*clienttest.Cluster, *client.Client) {

@@ -88,8 +88,8 @@ func (c cli) mustRun(t testing.TB, args ...string) string {
 	return r.out
 }
 
-// markLongAndParallel marks a test as long and runs it in parallel. It is for tests that start a cluster
-// and mostly wait.
+// markLongAndParallel marks a test as long and runs it in parallel. It is for tests that start a
+// cluster and mostly wait.
 func markLongAndParallel(t *testing.T) {
 	t.Helper()
 	long.Test(t)

@@ -45,7 +45,8 @@ func TestDamageFoundByARunningTask(t *testing.T) {
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := backedUpCluster{
-			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archiveDir: filepath.Join(s.dir, "archive"),
+			cli:        cli{cluster: memcluster.StartWith(t, configure, "default")},
+			archiveDir: filepath.Join(s.dir, "archive"),
 		}
 		c.mustRun(t, "backup", "enable")
 		time.Sleep(time.Minute)
@@ -75,7 +76,8 @@ func TestPartialRestoreReportsDamagedData(t *testing.T) {
 	configure := s.withArchive(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := backedUpCluster{
-			cli: cli{cluster: memcluster.StartWith(t, configure, "default")}, archiveDir: filepath.Join(s.dir, "archive"),
+			cli:        cli{cluster: memcluster.StartWith(t, configure, "default")},
+			archiveDir: filepath.Join(s.dir, "archive"),
 		}
 		c.mustRun(t, "backup", "enable")
 		time.Sleep(time.Minute)

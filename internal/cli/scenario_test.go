@@ -73,8 +73,8 @@ func (s *scenario) withArchive(t *testing.T) func(*config.Config) {
 	return func(c *config.Config) { c.Archive, c.ArchiveKey = place, key }
 }
 
-// fakeArchiveProgress reports the same archiving progress for all nodes except one with a problem, because
-// the real progress differs between runs.
+// fakeArchiveProgress reports the same archiving progress for all nodes except one with a problem,
+// because the real progress differs between runs.
 func (s *scenario) fakeArchiveProgress(r *pb.DescribeArchiveResponse) {
 	if !r.GetOn() {
 		return
@@ -278,7 +278,8 @@ func (s *scenario) maskVaryingOutput(text string) string {
 	return uuidPattern.ReplaceAllString(text, "REQUEST-ID")
 }
 
-// splitCommandLine splits a command line. Single quotes group words, and \n and \x00 are unescaped as in Go.
+// splitCommandLine splits a command line. Single quotes group words, and \n and \x00 are unescaped
+// as in Go.
 func splitCommandLine(line string) []string {
 	var out []string
 	quoted, open := false, false

@@ -14,7 +14,8 @@ func TestUndoOfPurgedItemWithTombstoneSibling(t *testing.T) {
 	long.Test(t)
 	withDrillCluster(t, func(t *testing.T, c cli) {
 		var first struct{ Context string }
-		if err := json.Unmarshal([]byte(c.mustRun(t, "set", "k", "old", "-b", "carts", "-o", "json")), &first); err != nil {
+		if err := json.Unmarshal([]byte(c.mustRun(t, "set", "k", "old", "-b", "carts", "-o", "json")),
+			&first); err != nil {
 			t.Fatal(err)
 		}
 		c.mustRun(t, "put", "k", "kept", "-b", "carts", "--context", first.Context)

@@ -19,16 +19,16 @@ var (
 	commandStartPattern = regexp.MustCompile(`(?:^|[ (])(starling) [a-z]`)
 	// shellWordPattern matches a space and one shell word, which may contain quotes and escapes.
 	shellWordPattern = regexp.MustCompile(`^ (?:'[^']*'|"[^"]*"|\\.|,[^ ]|[^ ,;()'"\\])+`)
-	// commandEndingWords are English words that mark the end of a command within a sentence, such as "to"
-	// in "run starling status to list the nodes".
+	// commandEndingWords are English words that mark the end of a command within a sentence, such
+	// as "to" in "run starling status to list the nodes".
 	commandEndingWords = strings.Fields("after again against and as at before because but first for from if in instead " +
 		"on once or so that then there to unless until when where which while with")
 )
 
 // SplitCommands separates the starling commands in advice from the surrounding prose. A command
-// ends at punctuation or at one of commandEndingWords. Pass only advice that Starling generated, with all
-// arguments quoted by quoteArgs. Otherwise, user-controlled text could be presented as a command to
-// run.
+// ends at punctuation or at one of commandEndingWords. Pass only advice that Starling generated,
+// with all arguments quoted by quoteArgs. Otherwise, user-controlled text could be presented as a
+// command to run.
 func SplitCommands(advice string) (parts []TextPart) {
 	for advice != "" {
 		match := commandStartPattern.FindStringSubmatchIndex(advice)
@@ -59,8 +59,8 @@ func commandLength(text string) int {
 }
 
 // quoteArgs quotes the arguments of a command in advice, like shellquote.Positional. It also quotes
-// an argument that is in commandEndingWords or ends in punctuation, because SplitCommands or a human reader
-// would otherwise take it for the end of the command.
+// an argument that is in commandEndingWords or ends in punctuation, because SplitCommands or a
+// human reader would otherwise take it for the end of the command.
 func quoteArgs(args ...string) string {
 	var words []string
 	if slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, "-") }) {

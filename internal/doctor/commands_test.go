@@ -44,7 +44,8 @@ func TestSplitCommands(t *testing.T) {
 	}
 }
 
-// concatenatedText returns the text of a string concatenation, with X in place of each variable part.
+// concatenatedText returns the text of a string concatenation, with X in place of each variable
+// part.
 func concatenatedText(e ast.Expr) string {
 	switch e := e.(type) {
 	case *ast.BinaryExpr:

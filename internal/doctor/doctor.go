@@ -55,7 +55,7 @@ func RunChecks(ctx context.Context, c Cluster) ([]Finding, error) {
 
 // StatusWarnings returns warnings to display next to the table of nodes in a status report. They
 // cover nodes that lack their data, certificates that are about to expire, and security settings
-// that differ between nodes. Examine reports the same problems. Unlike Examine, StatusWarnings
+// that differ between nodes. RunChecks reports the same problems. Unlike RunChecks, StatusWarnings
 // leaves Finding.Check empty.
 func StatusWarnings(s *client.Status) []Finding {
 	return slices.Concat(missingDataFindings(s), certificateFindings(s), securitySettingFindings(s))

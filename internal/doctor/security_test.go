@@ -22,7 +22,7 @@ func securedState() clusterState {
 	return s
 }
 
-// TestStatusWarnings changes the status of node b, and checks that Examine's checks and
+// TestStatusWarnings changes the status of node b, and checks that RunChecks and
 // StatusWarnings report the same single finding, or none.
 func TestStatusWarnings(t *testing.T) {
 	now := healthyState().status.Time
@@ -99,9 +99,9 @@ func TestUnsecuredPeerIsReported(t *testing.T) {
 	}
 }
 
-// TestIncompleteNodeStatusIsReported checks that diagnose warns about a node whose status is incomplete.
-// StatusWarnings must not warn, because it also receives statuses that were requested with
-// client.LocalOnly.
+// TestIncompleteNodeStatusIsReported checks that diagnose warns about a node whose status is
+// incomplete. StatusWarnings must not warn, because it also receives statuses that were requested
+// with client.LocalOnly.
 func TestIncompleteNodeStatusIsReported(t *testing.T) {
 	for name, test := range map[string]struct {
 		counters *client.NodeTroubles

@@ -47,8 +47,8 @@ func CurrentGCPercent() int {
 }
 
 // ServerGCPercent returns the GOGC value that a server uses once its live heap has reached the
-// target size. If the environment configures the garbage collector, the server does not run Tune
-// and keeps the current value. Otherwise Tune lowers GOGC to minGCPercent.
+// target size. If the environment configures the garbage collector, the server does not run
+// RunGCTuner and keeps the current value. Otherwise RunGCTuner lowers GOGC to minGCPercent.
 func ServerGCPercent() int {
 	if ConfiguredByEnv() {
 		return CurrentGCPercent()
@@ -67,8 +67,8 @@ func CollectIfNeeded(size int64) {
 	}
 }
 
-// RunGCTuner keeps the heap near target bytes until ctx is done, and then restores the original GOGC. The
-// setting is process-wide, so only one Tune may run at a time.
+// RunGCTuner keeps the heap near target bytes until ctx is done, and then restores the original
+// GOGC. The setting is process-wide, so only one RunGCTuner may run at a time.
 func RunGCTuner(ctx context.Context, target uint64) {
 	original := debug.SetGCPercent(maxGCPercent)
 	defer debug.SetGCPercent(original)

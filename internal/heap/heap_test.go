@@ -36,8 +36,8 @@ func TestGCPercent(t *testing.T) {
 
 var liveHeap [][]byte
 
-// When the live heap approaches the target, Tune keeps the heap goal near the target. It restores
-// the previous GC percent when it returns.
+// When the live heap approaches the target, RunGCTuner keeps the heap goal near the target. It
+// restores the previous GC percent when it returns.
 func TestTune(t *testing.T) {
 	before := debug.SetGCPercent(100)
 	defer debug.SetGCPercent(before)

@@ -39,8 +39,8 @@ func (s *scanner) scan(b []byte) bool {
 	return end != invalidOffset && skipSpace(b, end) == len(b)
 }
 
-// scanValue scans the JSON value that starts at b[i]. wanted is the set of indexed fields whose paths
-// point to this value or to something nested in it.
+// scanValue scans the JSON value that starts at b[i]. wanted is the set of indexed fields whose
+// paths point to this value or to something nested in it.
 func (s *scanner) scanValue(b []byte, i, depth int, wanted fieldSet) (end int) {
 	switch byteAt(b, i) {
 	case '"':
@@ -98,8 +98,8 @@ func (s *scanner) scanObjectOrArray(b []byte, i, depth int, wanted fieldSet, clo
 	}
 }
 
-// scanKey scans an object key and the colon after it. It returns the offset of the key's value, and the
-// subset of wanted whose next path segment equals the key.
+// scanKey scans an object key and the colon after it. It returns the offset of the key's value, and
+// the subset of wanted whose next path segment equals the key.
 func (s *scanner) scanKey(b []byte, i, depth int, wanted fieldSet) (end int, inner fieldSet) {
 	if byteAt(b, i) != '"' {
 		return invalidOffset, 0
@@ -150,8 +150,8 @@ func literalEnd(b []byte, i int, literal string) int {
 	return i + len(literal)
 }
 
-// skipPlainStringBytes skips bytes other than quotes, backslashes and control characters, eight at a time. It
-// may stop early near the end of b.
+// skipPlainStringBytes skips bytes other than quotes, backslashes and control characters, eight at
+// a time. It may stop early near the end of b.
 func skipPlainStringBytes(b []byte, i int) int {
 	const ones = 0x0101010101010101
 	for ; i+8 <= len(b); i += 8 {

@@ -26,8 +26,8 @@ type fakePod struct {
 	probeStatus int
 }
 
-// fakeHelmRelease is an http.RoundTripper that fakes the Kubernetes API server and the nodes of a Helm
-// release named "s". It injects faults that tests with a real control plane cannot.
+// fakeHelmRelease is an http.RoundTripper that fakes the Kubernetes API server and the nodes of a
+// Helm release named "s". It injects faults that tests with a real control plane cannot.
 type fakeHelmRelease struct {
 	pods        []fakePod
 	denySecrets atomic.Bool
@@ -86,7 +86,10 @@ func TestRolloutProbes(t *testing.T) {
 		{"new pod is isolated", []fakePod{healthy, {"new", "True", 503}}, "", "status 503"},
 		{"new pod does not answer", []fakePod{healthy, {"new", "True", statusUnreachable}}, "", "no route to host"},
 		{"proxy rejects the probe", []fakePod{healthy, {"new", "True", 403}}, "", "status 403"},
-		{"old pod does not answer", []fakePod{{"old", "True", statusUnreachable}, healthy}, "POST pods/s-0/eviction", "s-0"},
+		{
+			"old pod does not answer", []fakePod{{"old", "True", statusUnreachable}, healthy},
+			"POST pods/s-0/eviction", "s-0",
+		},
 		{"unready pod does not serve", []fakePod{isolated, {"old", "False", 503}}, "DELETE pods/s-1", "replacing"},
 		{"unready pod may serve", []fakePod{isolated, {"old", "False", statusUnreachable}}, "", "pod s-1, pod s-0"},
 		{"two old pods are isolated", []fakePod{isolated, isolated}, "", "Stalled rollouts"},

@@ -9,13 +9,17 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// PrepareUpgrade runs before Helm applies a new revision of a release. names lists the StatefulSets of the
-// new revision, and replicas is the number of pods in each. If the revision removes any pods,
-// Prepare returns the future size of every StatefulSet by name. The nodes in the removed pods must
-// leave the cluster before the revision is applied. If no pod is removed, Prepare returns nil.
+// PrepareUpgrade runs before Helm applies a new revision of a release. names lists the StatefulSets
+// of the new revision, and replicas is the number of pods in each. If the revision removes any
+// pods, PrepareUpgrade returns the future size of every StatefulSet by name. The nodes in the
+// removed pods must leave the cluster before the revision is applied. If no pod is removed,
+// PrepareUpgrade returns nil.
 //
-// Prepare needs no running node, so that it does not block a revision that repairs a release.
-func PrepareUpgrade(ctx context.Context, api *Client, release string, names []string, replicas int) (map[string]int, error) {
+// PrepareUpgrade needs no running node, so that it does not block a revision that repairs a
+// release.
+func PrepareUpgrade(
+	ctx context.Context, api *Client, release string, names []string, replicas int,
+) (map[string]int, error) {
 	if err := stopJoinJobs(ctx, api, release); err != nil {
 		return nil, err
 	}

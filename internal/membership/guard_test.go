@@ -65,7 +65,9 @@ func TestRealSockets(t *testing.T) {
 	b := startLoopbackNode(t, 2, "one", a.Addr())
 	foreign := startLoopbackNode(t, 3, "two", a.Addr())
 	eventuallyRealTime(t, "two nodes did not meet", func() bool { return len(a.Nodes()) == 1 && len(b.Nodes()) == 1 })
-	eventuallyRealTime(t, "another cluster's gossip was not counted", func() bool { return a.Stats().ForeignClusterTraffic > 0 })
+	eventuallyRealTime(t, "another cluster's gossip was not counted", func() bool {
+		return a.Stats().ForeignClusterTraffic > 0
+	})
 	if len(foreign.Nodes()) != 0 {
 		t.Errorf("clusters met: %v", foreign.Nodes())
 	}

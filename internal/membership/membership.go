@@ -27,19 +27,19 @@ type Membership struct {
 	meta atomic.Pointer[[]byte]
 	// publishedMeta is the metadata that memberlist last accepted and is gossiping.
 	publishedMeta atomic.Pointer[[]byte]
-	// testingOnSelfAlive is set only by tests. It runs when memberlist processes an alive message about
-	// this node. If it returns an error, memberlist drops the message.
+	// testingOnSelfAlive is set only by tests. It runs when memberlist processes an alive message
+	// about this node. If it returns an error, memberlist drops the message.
 	testingOnSelfAlive atomic.Pointer[func() error]
 	// metaUpdateCh asks announceLoop to broadcast this node's metadata. leaveCh asks it to
 	// broadcast that this node is leaving.
 	metaUpdateCh chan struct{}
 	leaveCh      chan leaveRequest
-	// addrConflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop retry
-	// soon and reset its backoff.
+	// addrConflictCh notifies rejoinLoop of an address conflict. rejoinTrigger makes rejoinLoop
+	// retry soon and reset its backoff.
 	addrConflictCh, rejoinTrigger chan struct{}
-	// addrAnnounceRoundsLeft is the number of further iterations in which rejoinLoop also contacts live
-	// peers, to announce this node's current address. It is set when a peer reports a different
-	// address for this node's ID.
+	// addrAnnounceRoundsLeft is the number of further iterations in which rejoinLoop also contacts
+	// live peers, to announce this node's current address. It is set when a peer reports a
+	// different address for this node's ID.
 	addrAnnounceRoundsLeft atomic.Int32
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
@@ -106,7 +106,7 @@ func (m *Membership) start(ip string, port int) error {
 	return nil
 }
 
-// resolveAdvertiseAddr splits Advertise and resolves its host, because gossip carries only IP
+// resolveAdvertiseAddr splits AdvertiseAddr and resolves its host, because gossip carries only IP
 // addresses.
 func (o Options) resolveAdvertiseAddr(ctx context.Context) (ip string, port int, err error) {
 	if o.AdvertiseAddr == "" {
@@ -171,9 +171,9 @@ func (m *Membership) Close() error {
 
 // Stats holds gossip counters, cumulative since New.
 type Stats struct {
-	// ForeignClusterTraffic counts packets and streams labeled with another cluster's name. InvalidTraffic
-	// counts those that are not gossip or fail decryption or the TLS handshake. ExcessStreams
-	// counts streams closed because of the stream limit.
+	// ForeignClusterTraffic counts packets and streams labeled with another cluster's name.
+	// InvalidTraffic counts those that are not gossip or fail decryption or the TLS handshake.
+	// ExcessStreams counts streams closed because of the stream limit.
 	ForeignClusterTraffic, InvalidTraffic, ExcessStreams uint64
 	// RefusedNodes counts messages about nodes that had malformed metadata or failed validation.
 	RefusedNodes uint64

@@ -53,12 +53,16 @@ func TestKilledNodeIsDetected(t *testing.T) {
 		eventually(t, time.Minute, "five nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 
 		net.DisconnectHost(peers[4].addr)
-		took := eventually(t, time.Minute, "the death is seen by all", func() bool { return allSeeState(peers[:4], peers[4:], Dead) })
+		took := eventually(t, time.Minute, "the death is seen by all", func() bool {
+			return allSeeState(peers[:4], peers[4:], Dead)
+		})
 		t.Logf("detected after %s", took)
 
 		peers[4].stop()
 		peers[4] = startPeer(t, net, 5, peerOptions{seeds: []string{hostAddr(1)}})
-		took = eventually(t, time.Minute, "the return is seen by all", func() bool { return allSeeState(peers, peers, Alive) })
+		took = eventually(t, time.Minute, "the return is seen by all", func() bool {
+			return allSeeState(peers, peers, Alive)
+		})
 		t.Logf("back after %s", took)
 	})
 }
@@ -114,7 +118,9 @@ func TestLongPartitionHeals(t *testing.T) {
 		})
 		time.Sleep(10 * time.Minute)
 		net.Heal()
-		took := eventually(t, time.Minute, "the sides meet again", func() bool { return allSeeState(peers, peers, Alive) })
+		took := eventually(t, time.Minute, "the sides meet again", func() bool {
+			return allSeeState(peers, peers, Alive)
+		})
 		t.Logf("met again after %s", took)
 	})
 }
@@ -217,7 +223,9 @@ func TestLongNamesAreRefusedAtStart(t *testing.T) {
 func TestFeatureLevelOmittedIfMetaTooLong(t *testing.T) {
 	id := nodeID(1)
 	full := func(name int, featureLevel uint32) *pb.GossipMeta {
-		return &pb.GossipMeta{Attributes: &pb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", name), Knows: featureLevel}}
+		return &pb.GossipMeta{
+			Attributes: &pb.NodeAttributes{Id: id[:], Name: strings.Repeat("n", name), Knows: featureLevel},
+		}
 	}
 	longest := 0
 	for checkMeta(id, full(longest+1, 0)) == nil {

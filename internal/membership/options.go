@@ -69,8 +69,8 @@ type Options struct {
 	// address of Transport is used.
 	AdvertiseAddr string
 	// Transport carries gossip; see Listen. Required. Membership.Close shuts the transport down. If
-	// New fails, it also shuts the transport down, except when the options are invalid or Advertise
-	// cannot be resolved.
+	// New fails, it also shuts the transport down, except when the options are invalid or
+	// AdvertiseAddr cannot be resolved.
 	Transport memberlist.Transport
 
 	// TLS provides TLS for streams; if nil, they use plaintext. Packets are encrypted with the

@@ -18,7 +18,9 @@ func TestLostNodeIsRejoinedPromptly(t *testing.T) {
 			time.Sleep(time.Minute)
 			net.DisconnectHost(peers[4].addr)
 			peers[4].stop()
-			eventually(t, time.Minute, "the others notice", func() bool { return allSeeState(peers[:4], peers[4:], Dead) })
+			eventually(t, time.Minute, "the others notice", func() bool {
+				return allSeeState(peers[:4], peers[4:], Dead)
+			})
 			peers[4] = startPeer(t, net, 5, peerOptions{})
 			eventually(t, time.Minute, "it is found", func() bool { return allSeeState(peers[:4], peers[4:], Alive) })
 		}
@@ -29,7 +31,10 @@ func TestLostNodeIsRejoinedPromptly(t *testing.T) {
 func TestNewPeerIsJoinedPromptly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := newLossyLAN()
-		peers := []*peer{startPeer(t, net, 1, peerOptions{storedAddrs: []string{hostAddr(3)}}), startPeer(t, net, 2, peerOptions{seeds: []string{hostAddr(1)}})}
+		peers := []*peer{
+			startPeer(t, net, 1, peerOptions{storedAddrs: []string{hostAddr(3)}}),
+			startPeer(t, net, 2, peerOptions{seeds: []string{hostAddr(1)}}),
+		}
 		defer func() { stopPeers(peers) }()
 		eventually(t, time.Minute, "two nodes meet", func() bool { return allSeeState(peers, peers, Alive) })
 		for range 10 {

@@ -24,22 +24,42 @@ func TestAcceptedPackets(t *testing.T) {
 		sharedFor                   time.Duration // time since some node last lacked the keys
 		accepted                    bool
 	}{
-		"plaintext":                        {accepted: true},
-		"plaintext to a node with keys":    {to: keyring.Ring{old}, accepted: true},
-		"plaintext when all encrypt":       {to: keyring.Ring{old}, mustEncrypt: true, sharedFor: time.Hour},
-		"plaintext just after key sharing": {to: keyring.Ring{old}, mustEncrypt: true, sharedFor: time.Minute, accepted: true},
-		"plaintext while the key is new":   {to: keyring.Ring{new}, mustEncrypt: true, accepted: true},
-		"sealed":                           {from: keyring.Ring{old}, to: keyring.Ring{old}, senderEncrypts: true, mustEncrypt: true, sharedFor: time.Hour, accepted: true},
-		"to a node that does not encrypt":  {from: keyring.Ring{old}, to: keyring.Ring{old}, senderEncrypts: true, accepted: true},
-		"by the previous key":              {from: keyring.Ring{old}, to: keyring.Ring{new, old}, senderEncrypts: true, mustEncrypt: true, accepted: true},
-		"by a newer key":                   {from: keyring.Ring{new, old}, to: keyring.Ring{new, old}, senderEncrypts: true, mustEncrypt: true, accepted: true},
-		"by a key that was replaced":       {from: keyring.Ring{old}, to: keyring.Ring{keyWithAge(30*time.Minute, 4), old}, senderEncrypts: true, mustEncrypt: true},
-		"by an unknown key":                {from: keyring.Ring{other}, to: keyring.Ring{old}, senderEncrypts: true, mustEncrypt: true},
-		"unknown key, plaintext allowed":   {from: keyring.Ring{other}, to: keyring.Ring{old}, senderEncrypts: true},
+		"plaintext":                     {accepted: true},
+		"plaintext to a node with keys": {to: keyring.Ring{old}, accepted: true},
+		"plaintext when all encrypt":    {to: keyring.Ring{old}, mustEncrypt: true, sharedFor: time.Hour},
+		"plaintext just after key sharing": {
+			to: keyring.Ring{old}, mustEncrypt: true, sharedFor: time.Minute, accepted: true,
+		},
+		"plaintext while the key is new": {to: keyring.Ring{new}, mustEncrypt: true, accepted: true},
+		"sealed": {
+			from: keyring.Ring{old}, to: keyring.Ring{old}, senderEncrypts: true,
+			mustEncrypt: true, sharedFor: time.Hour, accepted: true,
+		},
+		"to a node that does not encrypt": {
+			from: keyring.Ring{old}, to: keyring.Ring{old}, senderEncrypts: true, accepted: true,
+		},
+		"by the previous key": {
+			from: keyring.Ring{old}, to: keyring.Ring{new, old},
+			senderEncrypts: true, mustEncrypt: true, accepted: true,
+		},
+		"by a newer key": {
+			from: keyring.Ring{new, old}, to: keyring.Ring{new, old},
+			senderEncrypts: true, mustEncrypt: true, accepted: true,
+		},
+		"by a key that was replaced": {
+			from: keyring.Ring{old}, to: keyring.Ring{keyWithAge(30*time.Minute, 4), old},
+			senderEncrypts: true, mustEncrypt: true,
+		},
+		"by an unknown key": {
+			from: keyring.Ring{other}, to: keyring.Ring{old}, senderEncrypts: true, mustEncrypt: true,
+		},
+		"unknown key, plaintext allowed": {from: keyring.Ring{other}, to: keyring.Ring{old}, senderEncrypts: true},
 	} {
 		from, to := &keyManager{now: time.Now}, &keyManager{now: time.Now}
 		from.setKeys(c.from, KeyPolicy{Encrypt: c.senderEncrypts})
-		to.setKeys(c.to, KeyPolicy{AllNodesShareKeys: c.mustEncrypt, LastNodeWithoutKeysAt: time.Now().Add(-c.sharedFor)})
+		to.setKeys(c.to, KeyPolicy{
+			AllNodesShareKeys: c.mustEncrypt, LastNodeWithoutKeysAt: time.Now().Add(-c.sharedFor),
+		})
 		body := []byte("a message of gossip")
 		packet := from.current.Load().encrypt(append(bytes.Clone(label), body...), body)
 		if encrypted := !bytes.Contains(packet, body); encrypted != c.senderEncrypts || encrypted &&

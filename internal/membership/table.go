@@ -22,8 +22,8 @@ type Node struct {
 	Meta *pb.GossipMeta
 	// Addr is its gossip address, IP and port.
 	Addr string
-	// State is Alive, Dead or Left according to gossip alone; see Detector for Suspect. Since is
-	// when the node entered that state.
+	// State is Alive, Dead or Left according to gossip alone; see Detector for Suspect. StateSince
+	// is when the node entered that state.
 	State      State
 	StateSince time.Time
 }
@@ -164,7 +164,9 @@ func (t *Table) put(n Node) {
 func (t *Table) removeDownNodes(before time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool { return n.State != Alive && n.StateSince.Before(before) })
+	maps.DeleteFunc(t.nodes, func(_ ring.NodeID, n Node) bool {
+		return n.State != Alive && n.StateSince.Before(before)
+	})
 }
 
 // Subscribe registers a callback for all table changes. Changes are delivered one at a time, in

@@ -10,8 +10,9 @@ import (
 const maxLevelsPerStep = 4
 
 // Walk finds the leaves that differ between two trees of equal height by breadth-first descent. The
-// initiator sends the nodes returned by Pending to the peer, which replies with [DescendantHashes].
-// The initiator passes the reply to Compare, and repeats until no nodes are pending.
+// initiator sends the nodes returned by PendingNodes to the peer, which replies with
+// [DescendantHashes]. The initiator passes the reply to Compare, and repeats until no nodes are
+// pending.
 //
 // Either tree may change during a walk. The walk may then report leaves that no longer differ, or
 // miss new differences, which the next walk finds.
@@ -19,18 +20,18 @@ type Walk struct {
 	height         int
 	depth          int   // the depth that the walk has reached; the root is at depth 0
 	differingNodes []int // indexes of the tree nodes at the current depth whose hashes differ
-	maxNodes       int   // the maximum length of nodes
+	maxNodes       int   // the maximum length of differingNodes
 }
 
-// NewWalk starts comparing two trees whose root hashes differ. bits is the height of both trees. To
-// limit the size of its messages and its result, the walk follows only the first maxNodes differing
-// tree nodes per level. A maxNodes below 1 counts as 1.
+// NewWalk starts comparing two trees of the given height whose root hashes differ.
+// To limit the size of its messages and its result, the walk follows only the first maxNodes
+// differing tree nodes per level. A maxNodes below 1 counts as 1.
 func NewWalk(height, maxNodes int) *Walk {
 	return &Walk{height: height, differingNodes: []int{0}, maxNodes: max(maxNodes, 1)}
 }
 
-// PendingNodes returns the nodes whose descendants must be compared next, and their depth. It returns no
-// nodes once the walk is complete.
+// PendingNodes returns the nodes whose descendants must be compared next, and their depth. It
+// returns no nodes once the walk is complete.
 func (w *Walk) PendingNodes() (depth int, nodes []int) {
 	if w.depth == w.height {
 		return w.depth, nil
@@ -95,5 +96,5 @@ func DescendantHashes(t *Tree, depth int, nodes []int) ([]Hash, error) {
 }
 
 // levelsPerStep returns the number of tree levels that a [Walk] at the given depth descends in its
-// next round trip. bits is the height of the tree.
+// next round trip.
 func levelsPerStep(height, depth int) int { return min(maxLevelsPerStep, height-depth) }

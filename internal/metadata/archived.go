@@ -43,8 +43,8 @@ func (a *ArchivedDocument) BucketsAt(at causal.HLC) map[string]*pb.Bucket {
 type ArchivedBucket struct {
 	ID   uint64
 	Name string
-	// CreatedAt and DroppedAt are the times at which the bucket was created and dropped. Dropped is
-	// causal.MaxHLC if the bucket has not been dropped.
+	// CreatedAt and DroppedAt are the times at which the bucket was created and dropped. DroppedAt
+	// is causal.MaxHLC if the bucket has not been dropped.
 	CreatedAt, DroppedAt causal.HLC
 	// RestoreStartedAt is when the last restore into the bucket started, or 0. Restoring is set
 	// until that restore ends.

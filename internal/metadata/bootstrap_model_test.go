@@ -71,7 +71,10 @@ type modelReply struct {
 }
 
 func newModel(t *testing.T, nodes int, rules plantedBugs) *bootstrapModel {
-	m := &bootstrapModel{t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document), bugs: rules, replyCache: make(map[modelRequest]modelReply)}
+	m := &bootstrapModel{
+		t: t, nodes: nodes, proposals: make(map[int8]*pb.Propose), docs: make(map[int8]*Document),
+		bugs: rules, replyCache: make(map[modelRequest]modelReply),
+	}
 	c := newCluster(t, nodes, func(o *Options) { o.ExpectedMembers = nodes })
 	var members []Candidate
 	for i := range nodes {

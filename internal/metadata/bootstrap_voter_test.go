@@ -32,7 +32,8 @@ func newTestVoter(t *testing.T) (bootstrapVoter, *pb.Propose) {
 	}
 	proposer := nodeID(0)
 	return bootstrapVoter{self: nodeID(2), cluster: "test", expectedMembers: 3, doc: own}, &pb.Propose{
-		Step: pb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen), FounderId: proposer[:], Document: d.Bytes(),
+		Step: pb.Propose_STEP_VOTE, ProposalId: bytes.Repeat([]byte{1}, proposalIDLen),
+		FounderId: proposer[:], Document: d.Bytes(),
 	}
 }
 
@@ -139,8 +140,13 @@ func bootstrappedDocument(t *testing.T) *Document {
 
 func TestErrorMessages(t *testing.T) {
 	for want, err := range map[string]error{
-		"2 of 3 members must be alive, but only 1 are alive; nothing was changed":          &MajorityError{Op: opCreate, Bucket: "b", RequiredAcks: 2, LiveMembers: 1, Members: 3, NotAttempted: true},
-		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{Op: opDrop, Bucket: "b", RequiredAcks: 2, ReceivedAcks: 1, LiveMembers: 3, Members: 3, Causes: []MemberError{{"n1", errMessageLost}}},
+		"2 of 3 members must be alive, but only 1 are alive; nothing was changed": &MajorityError{
+			Op: opCreate, Bucket: "b", RequiredAcks: 2, LiveMembers: 1, Members: 3, NotAttempted: true,
+		},
+		"stored on only 1 members, but must be stored on 2 of the 3 members (3 are alive)": &MajorityError{
+			Op: opDrop, Bucket: "b", RequiredAcks: 2, ReceivedAcks: 1, LiveMembers: 3,
+			Members: 3, Causes: []MemberError{{"n1", errMessageLost}},
+		},
 		`bucket "b": unknown bucket`:                   fmt.Errorf("bucket %q: %w", "b", ErrUnknownBucket),
 		`bucket "b": n must be`:                        &InvalidSettingError{"b", "n", "must be 1 to 7"},
 		"epoch 4 is x on this node and y on the other": &ConflictError{"epoch 4", "x", "y"},

@@ -51,9 +51,10 @@ type Bucket struct {
 	// Generation distinguishes buckets that have had the same name: it increases when a dropped
 	// bucket's name is reused. ID is derived from Name and Generation (see BucketID).
 	Generation uint64
-	// N is the replication factor. Group is the ID of the bucket's replication group, a set of
-	// buckets with the same replica placement. A new bucket is in the group whose ID equals its N.
-	// If its replication is changed later, the bucket gets its own group; see ring.Epoch.Columns.
+	// N is the replication factor. ReplicationGroup is the ID of the bucket's replication group, a
+	// set of buckets with the same replica placement. A new bucket is in the group whose ID equals
+	// its N. If its replication is changed later, the bucket gets its own group; see
+	// ring.Epoch.Columns.
 	N, ReplicationGroup int
 	// R and W are the default read and write consistency: a replica count or a level such as
 	// ring.Majority.

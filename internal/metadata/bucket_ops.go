@@ -46,9 +46,11 @@ func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created
 	return c.createBucket(ctx, in, nil)
 }
 
-// createBucket implements Create. If restore is not nil, the bucket starts out closed to clients, to be
-// filled from an archive.
-func (c *Catalog) createBucket(ctx context.Context, in *pb.Bucket, restore *pb.Restore) (b *Bucket, created bool, err error) {
+// createBucket implements Create. If restore is not nil, the bucket starts out closed to clients,
+// to be filled from an archive.
+func (c *Catalog) createBucket(
+	ctx context.Context, in *pb.Bucket, restore *pb.Restore,
+) (b *Bucket, created bool, err error) {
 	release, err := c.beginBucketOp(ctx, opCreate, in.GetName())
 	if err != nil {
 		return nil, false, err

@@ -322,7 +322,9 @@ func TestNextCreateCompletesWinningReservation(t *testing.T) {
 
 func FuzzDecodeEntry(f *testing.F) {
 	u := newDocumentGenerator(f, 1)
-	d, err := proto.Marshal(&pb.ClusterDocument{Name: "test", ClusterId: u.clusterID, Buckets: map[string]*pb.BucketEntry{"a": u.bucketEntry("a")}})
+	d, err := proto.Marshal(&pb.ClusterDocument{
+		Name: "test", ClusterId: u.clusterID, Buckets: map[string]*pb.BucketEntry{"a": u.bucketEntry("a")},
+	})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -159,7 +159,7 @@ func (m *Manager) recordDepartures(ctx context.Context, build func(cur *Document
 }
 
 // deadNodeDepartures builds departure records that mark the nodes as permanently dead. If lost is
-// true, their data is also marked as lost. If voteless is true, the nodes no longer vote on ring
+// true, their data is also marked as lost. If nonVoting is true, the nodes no longer vote on ring
 // epochs or bucket changes.
 func (d *Document) deadNodeDepartures(lost, nonVoting bool, nodes []ring.NodeID) map[string]*pb.Departure {
 	out := make(map[string]*pb.Departure, len(nodes))
@@ -175,7 +175,7 @@ func (d *Document) deadNodeDepartures(lost, nonVoting bool, nodes []ring.NodeID)
 	return out
 }
 
-// departuresByNode returns the records of nodes that are out of the ring. The candidates flag
+// departuresByNode returns the records of nodes that are out of the ring. The abortedJoins flag
 // selects which: nodes whose join was aborted (true), or former members (false).
 func (d *Document) departuresByNode(abortedJoins bool) map[ring.NodeID]Departure {
 	out := make(map[ring.NodeID]Departure)

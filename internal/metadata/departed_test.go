@@ -70,7 +70,8 @@ func TestAbortedJoinOfUnawareNode(t *testing.T) {
 		}
 	}
 	c.converge(t)
-	if snap := node.Snapshot(); !snap.Bootstrapped() || snap.IsMember(joiner) || !slices.Contains(snap.DataHolders(), joiner) {
+	if snap := node.Snapshot(); !snap.Bootstrapped() || snap.IsMember(joiner) ||
+		!slices.Contains(snap.DataHolders(), joiner) {
 		t.Fatalf("bootstrapped %v, holders %v", snap.Bootstrapped(), snap.DataHolders())
 	}
 	if err := node.MarkHandoffComplete(t.Context()); err != nil {
@@ -107,7 +108,8 @@ func TestConcurrentRecoveries(t *testing.T) {
 		t.Fatal(err)
 	}
 	a, b := c.node(0).Snapshot(), c.node(1).Snapshot()
-	if a.Incarnation != b.Incarnation || a.Incarnation>>32 != 1 || !slices.Equal(a.Voters(), survivors) || !slices.Equal(b.Voters(), survivors) {
+	if a.Incarnation != b.Incarnation || a.Incarnation>>32 != 1 ||
+		!slices.Equal(a.Voters(), survivors) || !slices.Equal(b.Voters(), survivors) {
 		t.Errorf("incarnations %x and %x, voters %v and %v", a.Incarnation, b.Incarnation, a.Voters(), b.Voters())
 	}
 	if again, err := c.node(0).UnsafeRecover(ctx, survivors); err != nil ||

@@ -25,7 +25,10 @@ type documentGenerator struct {
 }
 
 func newDocumentGenerator(t testing.TB, seed uint64) *documentGenerator {
-	u := &documentGenerator{r: rand.New(rand.NewPCG(seed, 1)), clusterID: bytes.Repeat([]byte{byte(seed%250) + 1}, clusterIDLen), epochs: make(map[uint64][]byte)}
+	u := &documentGenerator{
+		r: rand.New(rand.NewPCG(seed, 1)), clusterID: bytes.Repeat([]byte{byte(seed%250) + 1}, clusterIDLen),
+		epochs: make(map[uint64][]byte),
+	}
 	e := ring.Genesis(testLayout(t, 3, 0))
 	for n := range uint64(3) {
 		u.epochs[n] = ring.AppendEpoch(nil, e)
@@ -97,8 +100,8 @@ func (u *documentGenerator) generate(t testing.TB) *Document {
 	return doc
 }
 
-// historyEntry returns a history entry for epoch n. Its install time is random, as it differs between
-// nodes.
+// historyEntry returns a history entry for epoch n. Its install time is random, as it differs
+// between nodes.
 func (u *documentGenerator) historyEntry(n uint64) *pb.EpochChange {
 	return &pb.EpochChange{Kind: pb.EpochChange_KIND_BEGUN, ToVersion: n, AtHlc: 1 + u.r.Uint64N(3)}
 }
@@ -221,17 +224,21 @@ func TestMalformedDocumentsAreRefused(t *testing.T) {
 		t.Fatal(err)
 	}
 	for what, mutate := range map[string]func(*pb.ClusterDocument){
-		"no name":                     func(d *pb.ClusterDocument) { d.Name = "" },
-		"a long name":                 func(d *pb.ClusterDocument) { d.Name = strings.Repeat("x", 256) },
-		"a short id":                  func(d *pb.ClusterDocument) { d.ClusterId = d.ClusterId[:15] },
-		"an id of zeroes":             func(d *pb.ClusterDocument) { d.ClusterId = make([]byte, 16) },
-		"epochs without an id":        func(d *pb.ClusterDocument) { d.ClusterId = nil },
-		"an id without epochs":        func(d *pb.ClusterDocument) { d.Epochs = nil },
-		"a torn epoch":                func(d *pb.ClusterDocument) { d.Epochs[0] = d.Epochs[0][:9] },
-		"an epoch of another number":  func(d *pb.ClusterDocument) { d.Epochs[7] = d.Epochs[0] },
-		"a node under another's key":  func(d *pb.ClusterDocument) { d.Nodes[strings.Repeat("ab", 16)] = anyValue(d.Nodes) },
-		"a node without an id":        func(d *pb.ClusterDocument) { d.Nodes[""] = &pb.NodeAttributes{} },
-		"a node with a long name":     func(d *pb.ClusterDocument) { anyValue(d.Nodes).Name = strings.Repeat("x", 256) },
+		"no name":                    func(d *pb.ClusterDocument) { d.Name = "" },
+		"a long name":                func(d *pb.ClusterDocument) { d.Name = strings.Repeat("x", 256) },
+		"a short id":                 func(d *pb.ClusterDocument) { d.ClusterId = d.ClusterId[:15] },
+		"an id of zeroes":            func(d *pb.ClusterDocument) { d.ClusterId = make([]byte, 16) },
+		"epochs without an id":       func(d *pb.ClusterDocument) { d.ClusterId = nil },
+		"an id without epochs":       func(d *pb.ClusterDocument) { d.Epochs = nil },
+		"a torn epoch":               func(d *pb.ClusterDocument) { d.Epochs[0] = d.Epochs[0][:9] },
+		"an epoch of another number": func(d *pb.ClusterDocument) { d.Epochs[7] = d.Epochs[0] },
+		"a node under another's key": func(d *pb.ClusterDocument) {
+			d.Nodes[strings.Repeat("ab", 16)] = anyValue(d.Nodes)
+		},
+		"a node without an id": func(d *pb.ClusterDocument) { d.Nodes[""] = &pb.NodeAttributes{} },
+		"a node with a long name": func(d *pb.ClusterDocument) {
+			anyValue(d.Nodes).Name = strings.Repeat("x", 256)
+		},
 		"an entry without a bucket":   func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket = nil },
 		"a bucket under another name": func(d *pb.ClusterDocument) { d.Buckets["c"] = d.Buckets["b"] },
 		"n of 8":                      func(d *pb.ClusterDocument) { d.Buckets["b"].Bucket.N = 8 },

@@ -20,7 +20,8 @@ type EpochChange struct {
 	Number uint64 // the number of the new epoch
 	// Kind indicates whether the epoch began, committed or aborted a rebalance.
 	Kind pb.EpochChange_Kind
-	// FromLayoutVersion and ToLayoutVersion are the versions of the ring layout before and after the rebalance.
+	// FromLayoutVersion and ToLayoutVersion are the versions of the ring layout before and after
+	// the rebalance.
 	FromLayoutVersion, ToLayoutVersion uint64
 	// InstalledAt is the earliest known HLC timestamp at which a node installed the epoch.
 	InstalledAt uint64
@@ -29,7 +30,8 @@ type EpochChange struct {
 	Added, Removed, Changed []ring.NodeID
 	// NewPartitionCount is the new partition count, or 0 if the count is unchanged.
 	NewPartitionCount int
-	// ResizedBuckets lists the buckets whose replication changes, identified by ID only. It is read-only.
+	// ResizedBuckets lists the buckets whose replication changes, identified by ID only. It is
+	// read-only.
 	ResizedBuckets []*pb.ResizedBucket
 }
 
@@ -220,7 +222,8 @@ func (d *Document) history() []EpochChange {
 	for _, n := range slices.Sorted(maps.Keys(d.wire.GetHistory())) {
 		c := d.wire.GetHistory()[n]
 		out = append(out, EpochChange{
-			Number: n, Kind: c.GetKind(), FromLayoutVersion: c.GetFromVersion(), ToLayoutVersion: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
+			Number: n, Kind: c.GetKind(), FromLayoutVersion: c.GetFromVersion(),
+			ToLayoutVersion: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
 			Added: nodeIDs(c.GetAdded()), Removed: nodeIDs(c.GetRemoved()),
 			Changed: nodeIDs(c.GetChanged()), NewPartitionCount: int(c.GetPartitions()), ResizedBuckets: c.GetBuckets(),
 		})

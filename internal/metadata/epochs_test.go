@@ -38,8 +38,8 @@ func beginRebalance(t testing.TB, from *ring.Epoch, nodes ...int) *ring.Epoch {
 	return mustEpoch(from.Begin(l))
 }
 
-// TestInstallEpoch checks that an installed epoch is durable and notifies subscribers, that the document
-// keeps only the newest epoch, and that conflicting epochs are rejected.
+// TestInstallEpoch checks that an installed epoch is durable and notifies subscribers, that the
+// document keeps only the newest epoch, and that conflicting epochs are rejected.
 func TestInstallEpoch(t *testing.T) {
 	c := bootstrapCluster(t, 3)
 	m := c.node(0)
@@ -71,7 +71,8 @@ func TestInstallEpoch(t *testing.T) {
 		{committed, 2, 2, ErrConflict},
 	} {
 		err := m.InstallEpoch(t.Context(), step.e)
-		if !errors.Is(err, step.err) || m.Snapshot().Epoch.Number != step.number || notifications != step.notifications {
+		if !errors.Is(err, step.err) || m.Snapshot().Epoch.Number != step.number ||
+			notifications != step.notifications {
 			t.Errorf("step %d: %v, at %d, %d notifications", i, err, m.Snapshot().Epoch.Number, notifications)
 		}
 	}
@@ -84,7 +85,10 @@ func TestInstallEpoch(t *testing.T) {
 	snap := again.Snapshot()
 	none := []ring.NodeID{}
 	want := []EpochChange{
-		{Number: 1, Kind: pb.EpochChange_KIND_BEGUN, ToLayoutVersion: 1, Added: none, Removed: []ring.NodeID{nodeID(2)}, Changed: none},
+		{
+			Number: 1, Kind: pb.EpochChange_KIND_BEGUN, ToLayoutVersion: 1,
+			Added: none, Removed: []ring.NodeID{nodeID(2)}, Changed: none,
+		},
 		{Number: 2, Kind: pb.EpochChange_KIND_ABORTED, ToLayoutVersion: 1, Added: none, Removed: none, Changed: none},
 	}
 	for i := range snap.History {
@@ -287,7 +291,9 @@ func TestUnresolvableReservations(t *testing.T) {
 		reservations = append(reservations, e)
 	}
 	c.setDead(nodeID(2), true)
-	raw, err := proto.Marshal(&pb.ClusterDocument{Name: "test", Buckets: map[string]*pb.BucketEntry{"open": reservations[0]}})
+	raw, err := proto.Marshal(&pb.ClusterDocument{
+		Name: "test", Buckets: map[string]*pb.BucketEntry{"open": reservations[0]},
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

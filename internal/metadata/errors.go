@@ -79,8 +79,9 @@ type MajorityError struct {
 	// Op is the attempted operation, such as "create bucket".
 	Op     string
 	Bucket string
-	// Members is the number of voting members, and Required is the number that forms a majority.
-	// Received counts the members that persisted the change, and Live counts those that were alive.
+	// Members is the number of voting members, and RequiredAcks is the number that forms a
+	// majority. ReceivedAcks counts the members that persisted the change, and LiveMembers counts
+	// those that were alive.
 	RequiredAcks, ReceivedAcks, LiveMembers, Members int
 	// NotAttempted is true if the change was not attempted because too few members were alive.
 	// Otherwise the outcome is unknown, because the change may still spread from the members that

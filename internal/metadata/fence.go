@@ -131,9 +131,9 @@ func (c *Catalog) encodeReservations(pending map[string]*pb.BucketEntry) ([]byte
 	return raw, nil
 }
 
-// pendingReservationsLocked returns the unfinished bucket creations that this node has voted for, keyed
-// by bucket name. A creation is finished once the cluster metadata shows its outcome. The caller
-// must hold stateLock.
+// pendingReservationsLocked returns the unfinished bucket creations that this node has voted for,
+// keyed by bucket name. A creation is finished once the cluster metadata shows its outcome. The
+// caller must hold stateLock.
 func (c *Catalog) pendingReservationsLocked() map[string]*pb.BucketEntry {
 	pending := maps.Clone(c.reservations)
 	doc := c.meta.current.Load().doc

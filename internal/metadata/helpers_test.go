@@ -34,12 +34,12 @@ var (
 // nodeID is the id of the test's node i.
 func nodeID(i int) ring.NodeID { return ring.NodeID{0: 0x60, 6: 0x40, 8: 0x80, 15: byte(i + 1)} }
 
-// numTestClusters counts the test clusters. It seeds their random sources, so that they generate different
-// IDs.
+// numTestClusters counts the test clusters. It seeds their random sources, so that they generate
+// different IDs.
 var numTestClusters atomic.Uint32
 
-// fakeDisk is a node's fake storage, on which every write is durable. It can simulate a process crash
-// after a set number of writes.
+// fakeDisk is a node's fake storage, on which every write is durable. It can simulate a process
+// crash after a set number of writes.
 type fakeDisk struct {
 	mu               sync.Mutex
 	meta             map[string][]byte
@@ -182,7 +182,10 @@ func (c *cluster) start(id ring.NodeID) *Manager {
 
 func (c *cluster) attributes(id ring.NodeID) NodeAttributes {
 	name := c.names[id]
-	return NodeAttributes{ID: id, Name: name, Zone: "z", PeerAddr: name + ":7401", GossipAddr: name + ":7402", FeatureLevel: CurrentFeatureLevel}
+	return NodeAttributes{
+		ID: id, Name: name, Zone: "z", PeerAddr: name + ":7401",
+		GossipAddr: name + ":7402", FeatureLevel: CurrentFeatureLevel,
+	}
 }
 
 func (c *cluster) NowAfter(after causal.HLC) (causal.HLC, error) {
@@ -226,8 +229,8 @@ func (c *cluster) setDead(id ring.NodeID, dead bool) {
 	c.dead[id] = dead
 }
 
-// setMessageFilter replaces the message filter; nil delivers all messages. Earlier requests may still be
-// in flight.
+// setMessageFilter replaces the message filter; nil delivers all messages. Earlier requests may
+// still be in flight.
 func (c *cluster) setMessageFilter(deliver func(from, to ring.NodeID) bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -260,7 +263,10 @@ func (c *cluster) candidates(except ring.NodeID) []Candidate {
 }
 
 // simulateRPC carries one request and its reply, either of which may be lost.
-func simulateRPC[Req, Reply any](ctx context.Context, c *cluster, from, to ring.NodeID, req Req, handle func(*Manager, context.Context, ring.NodeID, Req) (Reply, error)) (none Reply, err error) {
+func simulateRPC[Req, Reply any](
+	ctx context.Context, c *cluster, from, to ring.NodeID, req Req,
+	handle func(*Manager, context.Context, ring.NodeID, Req) (Reply, error),
+) (none Reply, err error) {
 	c.mu.Lock()
 	deliver, m, d := c.messageFilter, c.nodes[to], c.disks[to]
 	c.mu.Unlock()

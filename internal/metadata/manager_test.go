@@ -194,7 +194,9 @@ func TestBootstrapPlan(t *testing.T) {
 		"not the bootstrap node": {bootstrapView{expectedMembers: 3, candidates: three}, stepWait},
 		"no --bootstrap-expect":  {bootstrapView{candidates: three}, stepWait},
 		"two of one name":        {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: []Candidate{three[0], three[1], cand(2, "b")}}, stepWait},
-		"a cluster is there":     {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{bootstrapped}, three...)}, stepWait},
+		"a cluster is there": {bootstrapView{
+			isBootstrapNode: true, expectedMembers: 3, candidates: append([]Candidate{bootstrapped}, three...),
+		}, stepWait},
 		"proposed": {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three,
 			proposedMembers: proposal}, stepCollectVotes},
 		"one away":              {bootstrapView{isBootstrapNode: true, expectedMembers: 3, candidates: three[:2], proposedMembers: proposal}, stepWait},
@@ -224,9 +226,15 @@ func TestBootstrapPlan(t *testing.T) {
 		s    bootstrapView
 		want string
 	}{
-		"name taken":                     {bootstrapView{candidates: []Candidate{bootstrapped, me}}, "a different --name"},
-		"name taken, auto-join":          {bootstrapView{autoJoin: true, candidates: []Candidate{bootstrapped, me}}, "a different --name"},
-		"a cluster is there":             {bootstrapView{hasSeeds: true, candidates: []Candidate{bootstrapped, three[0]}}, "cluster join a`"},
+		"name taken": {
+			bootstrapView{candidates: []Candidate{bootstrapped, me}}, "a different --name",
+		},
+		"name taken, auto-join": {
+			bootstrapView{autoJoin: true, candidates: []Candidate{bootstrapped, me}}, "a different --name",
+		},
+		"a cluster is there": {
+			bootstrapView{hasSeeds: true, candidates: []Candidate{bootstrapped, three[0]}}, "cluster join a`",
+		},
 		"unreachable seeds":              {bootstrapView{hasSeeds: true, candidates: three[:1]}, "check --join and --cluster"},
 		"no seeds":                       {bootstrapView{candidates: three[:1]}, "--bootstrap-expect 1"},
 		"others without a cluster there": {bootstrapView{hasSeeds: true, candidates: three}, "cluster join a`"},

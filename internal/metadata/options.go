@@ -99,8 +99,8 @@ type Options struct {
 	Logger *slog.Logger
 }
 
-// FirstSeedChecker checks whether this node has the first address in --join, which makes it the bootstrap
-// node.
+// FirstSeedChecker checks whether this node has the first address in --join, which makes it the
+// bootstrap node.
 type FirstSeedChecker interface {
 	// IsSelf reports whether the address is now known to refer to this node and to no other.
 	IsSelf(ctx context.Context) bool

@@ -208,7 +208,8 @@ func (m *Manager) loadOrphanBucketIDs() error {
 		return err
 	}
 	if len(raw)%8 != 0 {
-		return fmt.Errorf("invalid metadata record %q: length %d is not a multiple of 8", orphanBucketsMetaKey, len(raw))
+		return fmt.Errorf("invalid metadata record %q: length %d is not a multiple of 8",
+			orphanBucketsMetaKey, len(raw))
 	}
 	for ; len(raw) > 0; raw = raw[8:] {
 		m.orphanBucketIDs = append(m.orphanBucketIDs, binary.BigEndian.Uint64(raw))

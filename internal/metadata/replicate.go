@@ -116,7 +116,8 @@ func (c *Catalog) reserveBucketName(
 	name := requested.GetBucket().GetName()
 	t := c.newTallyAtEpoch(opCreate, name, epoch)
 	p := &reservationVotes{
-		requested: requested, members: t.Members, required: t.RequiredAcks, replies: make(map[ring.NodeID]*pb.BucketEntry),
+		requested: requested, members: t.Members, required: t.RequiredAcks,
+		replies: make(map[ring.NodeID]*pb.BucketEntry),
 	}
 	doc := c.meta.current.Load().doc
 	droppedGen := doc.lastDroppedBucketGeneration(name)

@@ -32,7 +32,8 @@ func TestResizedBucket(t *testing.T) {
 		for i := range 5 {
 			snap := c.node(i).Snapshot()
 			b, ok := snap.Bucket("b")
-			if !ok || b.N != int(n) || b.Proto().GetN() != n || b.Proto().GetNextN() != next || b.ReplicationGroup != snap.Epoch.Column(bucket.ID, 3) {
+			if !ok || b.N != int(n) || b.Proto().GetN() != n || b.Proto().GetNextN() != next ||
+				b.ReplicationGroup != snap.Epoch.Column(bucket.ID, 3) {
 				t.Fatalf("node %d: %+v, %v, want N=%d and then %d", i, b, b.Proto(), n, next)
 			}
 		}
@@ -64,7 +65,8 @@ func TestResizedBucket(t *testing.T) {
 	c.installEpochs(t, mustEpoch(c.node(0).Snapshot().Epoch.Abort()))
 	want(5, 0)
 	history := c.node(0).Snapshot().History
-	if b := history[0].ResizedBuckets; len(b) != 1 || b[0].GetBucketId() != bucket.ID || b[0].GetFrom() != 3 || b[0].GetTo() != 5 {
+	if b := history[0].ResizedBuckets; len(b) != 1 || b[0].GetBucketId() != bucket.ID ||
+		b[0].GetFrom() != 3 || b[0].GetTo() != 5 {
 		t.Errorf("the history has %v", b)
 	}
 }
@@ -100,7 +102,9 @@ func TestBucketByDatacenter(t *testing.T) {
 		t.Errorf("created with replicas by datacenter: %v", err)
 	}
 	e := c.node(0).Snapshot().Epoch
-	c.installEpochs(t, mustEpoch(e.Begin(e.Base.Renumber(e.Base.Version()+1), ring.Resize{Bucket: bucket.ID, Made: 3, To: 3, Centers: ring.Centers{"": 2, "eu": 1}})))
+	c.installEpochs(t, mustEpoch(e.Begin(e.Base.Renumber(e.Base.Version()+1), ring.Resize{
+		Bucket: bucket.ID, Made: 3, To: 3, Centers: ring.Centers{"": 2, "eu": 1},
+	})))
 	c.converge(t)
 	if b, _ := c.node(1).Snapshot().Bucket("b"); b.Proto().GetNextN() != 3 || b.Proto().GetNextDatacenters()["eu"] != 1 || b.Proto().GetDatacenters() != nil {
 		t.Errorf("while it changes: %v", b.Proto())
@@ -114,7 +118,8 @@ func TestBucketByDatacenter(t *testing.T) {
 	if b, _ := snap.Bucket("b"); b.Proto().GetNextN() != 0 || b.Proto().GetDatacenters()["eu"] != 1 || b.W != 3 {
 		t.Errorf("afterwards: %v", b.Proto())
 	}
-	if last := snap.History[len(snap.History)-2].ResizedBuckets; len(last) != 1 || last[0].GetToDatacenters()["eu"] != 1 || last[0].GetFromDatacenters() != nil {
+	if last := snap.History[len(snap.History)-2].ResizedBuckets; len(last) != 1 ||
+		last[0].GetToDatacenters()["eu"] != 1 || last[0].GetFromDatacenters() != nil {
 		t.Errorf("epoch history: %v", last)
 	}
 }

@@ -109,7 +109,8 @@ func TestInterruptedDropRestoringKeepsTheBucketClosed(t *testing.T) {
 // restoringCluster returns three nodes that know of a restore into the bucket "carts".
 func restoringCluster(t *testing.T) (*cluster, *Bucket) {
 	c := bootstrapCluster(t, 3)
-	b, _, err := c.node(0).catalog.createBucket(t.Context(), &pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
+	b, _, err := c.node(0).catalog.createBucket(t.Context(),
+		&pb.Bucket{Name: "carts"}, &pb.Restore{BucketId: 1, AtHlc: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,8 +24,8 @@ type HostResolver interface {
 }
 
 // SeedResolver uses DNS to determine whether the first --join address refers to this node, which
-// would make this node the bootstrap node. It implements FirstSeed and is not safe for concurrent
-// use.
+// would make this node the bootstrap node. It implements FirstSeedChecker and is not safe for
+// concurrent use.
 //
 // If two nodes both acted as the bootstrap node, they could split the votes or form two clusters.
 // SeedResolver therefore repeats the lookup only if the name did not resolve at startup. It gives
@@ -48,7 +48,7 @@ func (r *SeedResolver) IsSelfAtStartup(ctx context.Context) bool {
 }
 
 // IsSelf reports whether repeated DNS lookups have confirmed that the first --join address refers
-// only to this node. It implements FirstSeed.
+// only to this node. It implements FirstSeedChecker.
 func (r *SeedResolver) IsSelf(ctx context.Context) bool {
 	if r.resolvedToOtherNode || time.Now().Before(r.nextLookup) {
 		return false
@@ -71,8 +71,8 @@ func (r *SeedResolver) lookup(ctx context.Context, host string) ([]string, error
 	return ips, err
 }
 
-// resolvesOnlyToSelf reports whether the DNS answer ips appears to name only this host: it contains ownIP,
-// and has at most one IPv4 and one IPv6 address.
+// resolvesOnlyToSelf reports whether the DNS answer ips appears to name only this host: it contains
+// ownIP, and has at most one IPv4 and one IPv6 address.
 func resolvesOnlyToSelf(ips []string, ownIP string) bool {
 	ipByFamily := make(map[bool]string)
 	for _, ip := range ips {

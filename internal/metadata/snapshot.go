@@ -72,7 +72,8 @@ type Snapshot struct {
 	// Nodes holds the attributes of all known nodes, including non-members. Only Epoch determines
 	// membership.
 	Nodes map[ring.NodeID]NodeAttributes
-	// StagedChanges lists the topology changes staged for the next rebalance, sorted by StagedChangeKey.
+	// StagedChanges lists the topology changes staged for the next rebalance, sorted by
+	// StagedChangeKey.
 	StagedChanges []*pb.RingChange
 	// Departed holds the former members, which can never rejoin. AbortedJoins holds the nodes that
 	// were joining when a rebalance was aborted. Those nodes may try to join again.
@@ -190,8 +191,8 @@ func (s *Snapshot) IsMember(id ring.NodeID) bool {
 	return s.Epoch != nil && (isMember(s.Epoch.Base, id) || isMember(s.Epoch.Next, id))
 }
 
-// IsNonLeavingMember reports whether id is a member that is not leaving. During a rebalance, that means
-// a member of the target ring (Epoch.Next).
+// IsNonLeavingMember reports whether id is a member that is not leaving. During a rebalance, that
+// means a member of the target ring (Epoch.Next).
 func (s *Snapshot) IsNonLeavingMember(id ring.NodeID) bool {
 	switch {
 	case s.Epoch == nil:

@@ -25,7 +25,8 @@ import (
 // stagedPartitionsKey is the map key under which a change to the partition count is staged.
 const stagedPartitionsKey = "partitions"
 
-// stagedBucketKeyPrefix precedes the bucket name in the StagedChangeKey of a replication factor change.
+// stagedBucketKeyPrefix precedes the bucket name in the StagedChangeKey of a replication factor
+// change.
 const stagedBucketKeyPrefix = "bucket/"
 
 // ErrRebalancing means that changes cannot be staged because a rebalance is in progress.

@@ -19,8 +19,9 @@ func removeNodeChange(i int, gone bool) *pb.RingChange {
 	return &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, NodeId: id[:], Gone: gone}
 }
 
-// TestStagedChangeLifecycle checks that a staged change propagates, replaces an earlier change for the same node,
-// can be withdrawn, is rejected during a rebalance, survives an abort and is discarded by a commit.
+// TestStagedChangeLifecycle checks that a staged change propagates, replaces an earlier change for
+// the same node, can be withdrawn, is rejected during a rebalance, survives an abort and is
+// discarded by a commit.
 func TestStagedChangeLifecycle(t *testing.T) {
 	c := bootstrapCluster(t, 4)
 	ctx := t.Context()
@@ -32,7 +33,9 @@ func TestStagedChangeLifecycle(t *testing.T) {
 	}
 	want := func(at int, changes ...*pb.RingChange) {
 		t.Helper()
-		if got := c.node(at).Snapshot().StagedChanges; !slices.EqualFunc(got, changes, func(a, b *pb.RingChange) bool { return proto.Equal(a, b) }) {
+		if got := c.node(at).Snapshot().StagedChanges; !slices.EqualFunc(got, changes, func(a, b *pb.RingChange) bool {
+			return proto.Equal(a, b)
+		}) {
 			t.Errorf("node %d has staged %v, want %v", at, got, changes)
 		}
 	}
@@ -88,8 +91,8 @@ func TestStagedChangeLifecycle(t *testing.T) {
 	}
 }
 
-// TestStagedChangesMergeInAnyOrder checks that the merge order does not matter for metadata from nodes with
-// different layouts.
+// TestStagedChangesMergeInAnyOrder checks that the merge order does not matter for metadata from
+// nodes with different layouts.
 func TestStagedChangesMergeInAnyOrder(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 9))
 	first := ring.Genesis(testLayout(t, 3, 5))
@@ -109,7 +112,8 @@ func TestStagedChangesMergeInAnyOrder(t *testing.T) {
 			key := hex.EncodeToString(id[:])
 			if at := rng.Uint64N(4); at > 0 {
 				w.Staged[key] = &pb.StagedChange{
-					Change: removeNodeChange(i, rng.IntN(2) == 0), BaseVersion: 5 + rng.Uint64N(e.Base.Version()-4), StagedHlc: at, Withdrawn: rng.IntN(3) == 0,
+					Change: removeNodeChange(i, rng.IntN(2) == 0), BaseVersion: 5 + rng.Uint64N(e.Base.Version()-4),
+					StagedHlc: at, Withdrawn: rng.IntN(3) == 0,
 				}
 			}
 			if rng.IntN(2) == 0 {
@@ -156,7 +160,11 @@ func TestInvalidStagedChanges(t *testing.T) {
 		"a departed name":      func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{"n1": {Epoch: 1}} },
 		"departure at epoch 0": func(w *pb.ClusterDocument) { w.Departed = map[string]*pb.Departure{StagedChangeKey(good): {}} },
 		"too many partitions": func(w *pb.ClusterDocument) {
-			w.Staged = map[string]*pb.StagedChange{stagedPartitionsKey: {StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30}}}
+			w.Staged = map[string]*pb.StagedChange{
+				stagedPartitionsKey: {
+					StagedHlc: 1, Change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 1 << 30},
+				},
+			}
 		},
 	} {
 		if _, err := base.withChange(change); !errors.Is(err, ErrMalformed) {

@@ -12,12 +12,12 @@ import (
 const IDHeader = "Starling-Node-Id"
 
 // DialAddr returns a dialable address for a node's HTTP port. httpAddr is the node's HTTP listen
-// address or advertised address. If it names a specific host, Addr returns it unchanged. Otherwise,
-// as in ":8080", Addr takes the host from clientAddr.
+// address or advertised address. If it names a specific host, DialAddr returns it unchanged.
+// Otherwise, as in ":8080", DialAddr takes the host from clientAddr.
 //
-// If clientAddr is a loopback address, Addr takes the host from peerAddr instead. A loopback client
-// address usually means that the node runs in a container with a forwarded client port. On the
-// container's host, the HTTP port number may belong to another node.
+// If clientAddr is a loopback address, DialAddr takes the host from peerAddr instead. A loopback
+// client address usually means that the node runs in a container with a forwarded client port. On
+// the container's host, the HTTP port number may belong to another node.
 func DialAddr(httpAddr, clientAddr, peerAddr string) string {
 	host, port, err := net.SplitHostPort(httpAddr)
 	if ip, _ := netip.ParseAddr(host); err != nil || host != "" && !ip.IsUnspecified() {

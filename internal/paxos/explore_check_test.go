@@ -110,7 +110,8 @@ func (e *explorer) check(w modelState) string {
 		return all.violation
 	}
 	for proposerIndex := range w.proposers {
-		if reported := e.reportedValue(w, proposerIndex); reported != "" && (all.chosen == nil || reported != all.chosen.value) {
+		if reported := e.reportedValue(w, proposerIndex); reported != "" &&
+			(all.chosen == nil || reported != all.chosen.value) {
 			return fmt.Sprintf("proposer %d would end with %q, which was not chosen", proposerIndex, reported)
 		}
 	}
@@ -233,7 +234,8 @@ func TestExhaustive(t *testing.T) {
 	}
 	switch {
 	case *exhaustive:
-		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{1, 2}}, exploration{maxCounter: 2, incarnations: [2]int{2, 2}})
+		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{1, 2}},
+			exploration{maxCounter: 2, incarnations: [2]int{2, 2}})
 	case !testing.Short():
 		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{2, 1}})
 	}
@@ -253,8 +255,8 @@ func TestExhaustive(t *testing.T) {
 	}
 }
 
-// TestExhaustiveDetectsDisabledRules disables one safety rule at a time, and checks that the search finds a
-// violation.
+// TestExhaustiveDetectsDisabledRules disables one safety rule at a time, and checks that the search
+// finds a violation.
 func TestExhaustiveDetectsDisabledRules(t *testing.T) {
 	for _, name := range ruleNames() {
 		t.Run(name, func(t *testing.T) {

@@ -139,8 +139,10 @@ type proposerResult struct {
 
 func explore(t *testing.T, x exploration) *explorer {
 	e := &explorer{
-		t: t, exploration: x, instance: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{}, proposerResults: map[[2]int]proposerResult{}, initialStates: map[[2]int]int{},
-		uncontendedOutcomes: map[[acceptorCount]uint16]string{}, visited: map[modelState]bool{}, tallyCache: map[bitSet]tallyResult{},
+		t: t, exploration: x, instance: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{},
+		proposerResults: map[[2]int]proposerResult{}, initialStates: map[[2]int]int{},
+		uncontendedOutcomes: map[[acceptorCount]uint16]string{},
+		visited:             map[modelState]bool{}, tallyCache: map[bitSet]tallyResult{},
 	}
 	e.records.intern("", Record{})
 	var w modelState
@@ -306,7 +308,8 @@ func (e *explorer) deliverReply(w modelState, number int) {
 	if e.proposerStates.list[w.proposers[m.proposerIndex]].incarnation != m.incarnation {
 		return
 	}
-	e.applyProposerResult(w, e.stepProposer(int(w.proposers[m.proposerIndex]), number), edge{"hears", m.proposerIndex, m.from, number})
+	e.applyProposerResult(w, e.stepProposer(int(w.proposers[m.proposerIndex]), number),
+		edge{"hears", m.proposerIndex, m.from, number})
 }
 
 // stepProposer returns the result of delivering a reply to a proposer. It memoizes the result.
@@ -333,7 +336,10 @@ func (e *explorer) internStep(a proposerState, s Step) proposerResult {
 	var r proposerResult
 	if s.Action == Prepare || s.Action == Accept {
 		for _, id := range s.To {
-			m := message{proposerIndex: a.proposerIndex, incarnation: a.incarnation, request: e.rules.request(a.p, s, e.instance.index(id))}
+			m := message{
+				proposerIndex: a.proposerIndex, incarnation: a.incarnation,
+				request: e.rules.request(a.p, s, e.instance.index(id)),
+			}
 			r.sends = append(r.sends, e.internMessage(m))
 		}
 	}

@@ -22,7 +22,8 @@ func wantStep(t *testing.T, s Step, summary string) {
 	for _, id := range s.To {
 		to += fmt.Sprint(id[0] - 1)
 	}
-	if got := fmt.Sprintf("%v to %q at %d: %q, own %v", s.Action, to, s.Ballot.Counter, s.Value, s.IsOwnValue); got != summary {
+	if got := fmt.Sprintf("%v to %q at %d: %q, own %v",
+		s.Action, to, s.Ballot.Counter, s.Value, s.IsOwnValue); got != summary {
 		t.Errorf("got  %s\nwant %s", got, summary)
 	}
 }
@@ -65,7 +66,8 @@ func TestProposerAdoptsHighestAcceptedValue(t *testing.T) {
 	p.Start()
 	p.Handle(testNode(0), promisedReply(1, Ballot{}, ""))
 	p.Handle(testNode(1), promisedReply(1, Ballot{8, testNode(2)}, "high"))
-	wantStep(t, p.Handle(testNode(2), promisedReply(1, Ballot{7, testNode(3)}, "low")), `accept to "01234" at 1: "high", own false`)
+	wantStep(t, p.Handle(testNode(2), promisedReply(1, Ballot{7, testNode(3)}, "low")),
+		`accept to "01234" at 1: "high", own false`)
 	p.Handle(testNode(3), acceptedReply(1))
 	p.Handle(testNode(1), acceptedReply(1))
 	wantStep(t, p.Handle(testNode(2), acceptedReply(1)), `chosen to "" at 0: "high", own false`)
@@ -117,12 +119,15 @@ func TestProposerReservesItsBallot(t *testing.T) {
 func TestProposerHandlesInstanceMismatch(t *testing.T) {
 	p := testProposer(t, 3)
 	p.Start()
-	wantStep(t, p.Handle(testNode(2), Reply{Kind: AcceptorBehind, Instance: 3, OpenInstance: 2}), `teach to "2" at 0: "", own false`)
+	wantStep(t, p.Handle(testNode(2), Reply{Kind: AcceptorBehind, Instance: 3, OpenInstance: 2}),
+		`teach to "2" at 0: "", own false`)
 	wantStep(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 2, Value: []byte("another instance")}), waitStep)
 	past := *p
-	wantStep(t, past.Handle(testNode(1), Reply{Kind: InstanceObsolete, Instance: 3, OpenInstance: 9}), `outdated to "" at 0: "", own false`)
+	wantStep(t, past.Handle(testNode(1), Reply{Kind: InstanceObsolete, Instance: 3, OpenInstance: 9}),
+		`outdated to "" at 0: "", own false`)
 	wantStep(t, past.Start(), waitStep)
-	wantStep(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 3, Value: []byte("theirs")}), `chosen to "" at 0: "theirs", own false`)
+	wantStep(t, p.Handle(testNode(1), Reply{Kind: Decided, Instance: 3, Value: []byte("theirs")}),
+		`chosen to "" at 0: "theirs", own false`)
 }
 
 func TestSingleNodeProposer(t *testing.T) {

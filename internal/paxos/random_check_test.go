@@ -36,13 +36,14 @@ func (w *simulation) simulate() {
 	}
 	for i := range w.nodes {
 		if n := &w.nodes[i]; w.violation == "" && n.lastDecidedInstance != w.nodes[soleProposer].lastDecidedInstance {
-			w.fail("node %d knows of %d instances, node %d of %d", i, n.lastDecidedInstance, soleProposer, w.nodes[soleProposer].lastDecidedInstance)
+			w.fail("node %d knows of %d instances, node %d of %d",
+				i, n.lastDecidedInstance, soleProposer, w.nodes[soleProposer].lastDecidedInstance)
 		}
 	}
 }
 
-// TestRandomSimulation runs at least 100,000 random steps by default. Its counters confirm that the runs
-// covered every kind of event.
+// TestRandomSimulation runs at least 100,000 random steps by default. Its counters confirm that the
+// runs covered every kind of event.
 func TestRandomSimulation(t *testing.T) {
 	t.Parallel()
 	var sum simStats
@@ -65,11 +66,12 @@ func TestRandomSimulation(t *testing.T) {
 	}
 }
 
-// rarelyDetectedRules lists the rules whose absence random runs rarely detect. TestExhaustiveDetectsDisabledRules covers them.
+// rarelyDetectedRules lists the rules whose absence random runs rarely detect.
+// TestExhaustiveDetectsDisabledRules covers them.
 var rarelyDetectedRules = []string{"PromiseDurable", "OwnBallotOnce", "SelfFirst"}
 
-// TestRandomDetectsDisabledRules disables each of the other rules, one at a time, and checks that some run
-// finds a violation.
+// TestRandomDetectsDisabledRules disables each of the other rules, one at a time, and checks that
+// some run finds a violation.
 func TestRandomDetectsDisabledRules(t *testing.T) {
 	for _, name := range ruleNames() {
 		if slices.Contains(rarelyDetectedRules, name) {

@@ -9,7 +9,8 @@ import (
 
 var seedsFlag = flag.Uint64("seeds", defaultSeeds, "how many random runs")
 
-// defaultSeeds is a number of seeds that suffices to hit every event that TestRandomSimulation counts.
+// defaultSeeds is a number of seeds that suffices to hit every event that TestRandomSimulation
+// counts.
 const defaultSeeds = 300
 
 // In the randomized simulation, five nodes decide a sequence of instances, and three of them
@@ -64,7 +65,8 @@ type simulation struct {
 	violation         string
 }
 
-// eventOdds holds event probabilities. They are randomized per run, so that different faults dominate.
+// eventOdds holds event probabilities. They are randomized per run, so that different faults
+// dominate.
 type eventOdds struct {
 	crash, announce, propose, sync int // per 1000 steps; the other steps deliver a message
 	lost, duplicated               int // losses and duplicates per 100 messages
@@ -116,7 +118,8 @@ func (w *simulation) startNode(i int) {
 		}
 	}
 	var err error
-	if n.acceptor, err = NewAcceptor(testNode(i), testInstance(w.t, n.lastDecidedInstance+1, numSimNodes), []byte(n.lastDecidedValue), w.rules.recoveredRecord(record)); err != nil {
+	if n.acceptor, err = NewAcceptor(testNode(i), testInstance(w.t, n.lastDecidedInstance+1, numSimNodes),
+		[]byte(n.lastDecidedValue), w.rules.recoveredRecord(record)); err != nil {
 		w.t.Fatal(err)
 	}
 	n.proposer, n.unsynced = nil, nil
@@ -254,7 +257,9 @@ func (w *simulation) executeStep(i int, s Step) {
 // sendDecision sends one node's latest decision to another node.
 func (w *simulation) sendDecision(from, to int) {
 	if n := &w.nodes[from]; n.lastDecidedInstance > 0 {
-		w.messages = append(w.messages, simMessage{isDecision: true, request: request{to: to, instance: n.lastDecidedInstance, value: n.lastDecidedValue}})
+		w.messages = append(w.messages, simMessage{
+			isDecision: true, request: request{to: to, instance: n.lastDecidedInstance, value: n.lastDecidedValue},
+		})
 	}
 }
 
@@ -276,7 +281,8 @@ func (w *simulation) propose(i int) {
 	if n.proposer == nil {
 		var err error
 		w.numValuesProposed++
-		if n.proposer, err = NewProposer(testNode(i), n.acceptor.OpenInstance(), fmt.Appendf(nil, "v%d", w.numValuesProposed)); err != nil {
+		if n.proposer, err = NewProposer(testNode(i), n.acceptor.OpenInstance(),
+			fmt.Appendf(nil, "v%d", w.numValuesProposed)); err != nil {
 			w.t.Fatal(err)
 		}
 	}

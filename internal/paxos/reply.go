@@ -16,7 +16,8 @@ const (
 	Rejected
 	// Decided means that the instance has already chosen Value.
 	Decided
-	// InstanceObsolete means that the instance was decided, but the acceptor no longer has its value.
+	// InstanceObsolete means that the instance was decided, but the acceptor no longer has its
+	// value.
 	InstanceObsolete
 	// AcceptorBehind means that the acceptor is still at the earlier instance OpenInstance. It
 	// cannot vote in the requested instance until it has learned the decisions that it missed.
@@ -44,6 +45,6 @@ type Reply struct {
 	// acceptor and must not be modified.
 	Value []byte
 	// OpenInstance is the number of the instance in which the acceptor currently votes. It is set
-	// in Decided, Obsolete and AcceptorBehind replies.
+	// in Decided, InstanceObsolete and AcceptorBehind replies.
 	OpenInstance uint64
 }

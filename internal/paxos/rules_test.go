@@ -54,7 +54,8 @@ type request struct {
 	to       int
 }
 
-// startAttempt calls p.Start, and undoes the effects of FullMajority and SelfFirst if they are disabled.
+// startAttempt calls p.Start, and undoes the effects of FullMajority and SelfFirst if they are
+// disabled.
 func (r safetyRules) startAttempt(p *Proposer) Step {
 	s := p.Start()
 	if !r.FullMajority {

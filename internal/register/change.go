@@ -74,7 +74,7 @@ type PreparedBallot[V any] struct {
 // Step is the coordinator's next action. The zero value means to wait for more answers.
 type Step[V any] struct {
 	// Send is the message to broadcast to all owners. Once it is sent, the coordinator must discard
-	// late answers to earlier messages instead of passing them to Change.OnReply.
+	// late answers to earlier messages instead of passing them to Proposer.OnReply.
 	Send Message[V]
 	// Retry reports that the attempt failed. The coordinator starts another after a backoff.
 	Retry bool
@@ -102,14 +102,14 @@ type Proposer[V any] struct {
 	replies  map[int]Reply[V] // answers to the last message, by replica index
 }
 
-// NewProposer returns a Change. isRetry reports that the request was sent before, to any node.
+// NewProposer returns a Proposer. isRetry reports that the request was sent before, to any node.
 func NewProposer[V any](evaluate Evaluator[V], isRetry bool) *Proposer[V] {
 	return &Proposer[V]{evaluate: evaluate, isRetry: isRetry}
 }
 
 // Begin starts an attempt in the given ring epoch. prepared is optional and may let the attempt
-// skip the prepare phase; the caller must not give it to any other Change. newBallot must return a
-// ballot higher than any that this coordinator has generated or observed.
+// skip the prepare phase; the caller must not give it to any other Proposer. newBallot must return
+// a ballot higher than any that this coordinator has generated or observed.
 func (c *Proposer[V]) Begin(
 	epoch uint64, quorum QuorumFunc, prepared *PreparedBallot[V], newBallot func() Ballot,
 ) Step[V] {
@@ -186,10 +186,12 @@ func (c *Proposer[V]) stepForDecision(decision Decision, value, base V, empty, a
 	return c.send(Message[V]{Kind: Accept, Ballot: c.ballot, Value: base})
 }
 
-// highestAccepted returns the answer with the highest accepted ballot. agreed is true if a quorum has voted
-// for exactly that ballot. Only owners that satisfy the predicate counted are considered. A deleted
-// value whose tombstone was purged counts as no value (see withoutPurgedValue).
-func highestAccepted[V any](answers map[int]Reply[V], counted func(int) bool, quorum QuorumFunc) (best Reply[V], agreed bool) {
+// highestAccepted returns the answer with the highest accepted ballot. agreed is true if a quorum
+// has voted for exactly that ballot. Only owners that satisfy the predicate counted are considered.
+// A deleted value whose tombstone was purged counts as no value (see withoutPurgedValue).
+func highestAccepted[V any](
+	answers map[int]Reply[V], counted func(int) bool, quorum QuorumFunc,
+) (best Reply[V], agreed bool) {
 	for replica, a := range answers {
 		if a = withoutPurgedValue(a, answers); counted(replica) && a.Accepted.Compare(best.Accepted) > 0 {
 			best = a

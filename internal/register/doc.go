@@ -5,7 +5,7 @@
 // next ballot, so the same coordinator's next change takes one round trip.
 //
 // The package is pure: it uses no clock, disk or network. An owner updates its Register while
-// holding the item's lock, and answers only once the update is durable. Change and Read are the
+// holding the item's lock, and answers only once the update is durable. Proposer and Read are the
 // coordinator's state machines. The coordinator sends the messages that they return, and passes the
 // owners' answers back to them.
 //

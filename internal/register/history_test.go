@@ -9,17 +9,17 @@ import (
 // requestIDLifetime is how long a request ID can take effect after it was generated.
 const requestIDLifetime = 40
 
-// itemVersion is one version of the item, with a pointer to the version that it replaced. Evaluators
-// follow the chain only back to the last write to an empty register, because a purge discards
-// earlier request IDs. The history checker follows the whole chain.
+// itemVersion is one version of the item, with a pointer to the version that it replaced.
+// Evaluators follow the chain only back to the last write to an empty register, because a purge
+// discards earlier request IDs. The history checker follows the whole chain.
 type itemVersion struct {
-	depth             int // number of preceding links
+	depth             int // number of preceding versions
 	parent            *itemVersion
 	fromEmptyRegister bool
 	writeID           int // ID of the write that produced the content
 	createdAt         int
 	requestID         int
-	isRefusal         bool // the link only records that its request was refused
+	isRefusal         bool // the version only records that its request was refused
 	present           bool // false: a tombstone
 }
 
@@ -48,7 +48,8 @@ const (
 	readOnly
 )
 
-// clientCall is a client operation. After a timeout, the client may retry it with the same request ID.
+// clientCall is a client operation. After a timeout, the client may retry it with the same request
+// ID.
 type clientCall struct {
 	id, startedAt   int
 	cond            condition
@@ -64,8 +65,8 @@ type clientCall struct {
 // after it was refused.
 type history struct {
 	calls            []*clientCall
-	lastObserved     *itemVersion // the latest link that a client has observed
-	lastPurged       *itemVersion // the latest purged link; the parent of writes to an empty register
+	lastObserved     *itemVersion // the latest version that a client has observed
+	lastPurged       *itemVersion // latest purged version; the parent of writes to an empty register
 	appliedRequests  map[int]bool
 	rejectedRequests map[int]bool
 	numResponses     int
@@ -79,8 +80,12 @@ func (w *simulation) evaluatorFor(c *clientCall) Evaluator[*itemVersion] {
 		if isEmpty {
 			base, parent = nil, w.lastPurged
 		}
-		next := itemVersion{depth: parent.depth + 1, parent: parent, fromEmptyRegister: isEmpty, createdAt: w.time, requestID: c.id, present: c.cond != ifPresent}
-		holds := c.cond == unconditional || c.cond == ifAbsent && !base.exists() || c.cond == ifPresent && base.exists() ||
+		next := itemVersion{
+			depth: parent.depth + 1, parent: parent, fromEmptyRegister: isEmpty,
+			createdAt: w.time, requestID: c.id, present: c.cond != ifPresent,
+		}
+		holds := c.cond == unconditional || c.cond == ifAbsent && !base.exists() ||
+			c.cond == ifPresent && base.exists() ||
 			c.cond == ifWriteID && base.exists() && base.writeID == c.expectedWriteID
 		switch known := base.findByRequest(c.id); {
 		case known != nil && known.isRefusal:
@@ -100,8 +105,8 @@ func (w *simulation) evaluatorFor(c *clientCall) Evaluator[*itemVersion] {
 	}
 }
 
-// startCall starts c on a coordinator. It does nothing unless that node is a voting owner and, if c is a
-// write, has no other write to the item in flight.
+// startCall starts c on a coordinator. It does nothing unless that node is a voting owner and, if c
+// is a write, has no other write to the item in flight.
 func (w *simulation) startCall(c *clientCall, at int) {
 	o := w.owners[at]
 	if o.rebuilding || !slices.Contains(w.members(o.mem.epoch), at) || c.cond != readOnly && o.activeWrite != nil {
@@ -130,7 +135,8 @@ func (w *simulation) respond(a *attempt, s Step[*itemVersion]) {
 	if at == nil {
 		at = w.lastPurged
 	}
-	if found := at.findByRequest(c.id); found != nil && found.depth <= c.minDepth || found == nil && at.depth < c.minDepth {
+	if found := at.findByRequest(c.id); found != nil && found.depth <= c.minDepth ||
+		found == nil && at.depth < c.minDepth {
 		w.violation = "a response is older than a value observed before its call began"
 		return
 	}
@@ -274,7 +280,9 @@ func (w *simulation) repair(from, to int) {
 
 // stepClient starts a new call or retries a pending one.
 func (w *simulation) stepClient(i int) {
-	w.calls = slices.DeleteFunc(w.calls, func(c *clientCall) bool { return c.done || w.time > c.startedAt+2*requestIDLifetime })
+	w.calls = slices.DeleteFunc(w.calls, func(c *clientCall) bool {
+		return c.done || w.time > c.startedAt+2*requestIDLifetime
+	})
 	if len(w.calls) > 0 && w.IntN(2) == 0 {
 		if c := w.calls[w.IntN(len(w.calls))]; c.numAttempts < 4 {
 			w.startCall(c, i)
@@ -282,7 +290,10 @@ func (w *simulation) stepClient(i int) {
 		return
 	}
 	if len(w.calls) < 6 {
-		c := &clientCall{id: w.nextID(), startedAt: w.time, cond: condition(w.IntN(5)), expectedWriteID: w.lastObserved.writeID, minDepth: w.lastObserved.depth}
+		c := &clientCall{
+			id: w.nextID(), startedAt: w.time, cond: condition(w.IntN(5)),
+			expectedWriteID: w.lastObserved.writeID, minDepth: w.lastObserved.depth,
+		}
 		w.calls = append(w.calls, c)
 		w.startCall(c, i)
 	}
@@ -347,7 +358,9 @@ func TestLinearizableHistory(t *testing.T) {
 
 // TestPlantedBugsAreDetected plants one bug at a time, and checks that the simulation detects it.
 func TestPlantedBugsAreDetected(t *testing.T) {
-	for _, bug := range []plantedBug{answersBeforeSync, acceptPromisesNothing, repairCountsAsVote, rebalanceIgnoresOldOwners, refusalsNotRecorded} {
+	for _, bug := range []plantedBug{
+		answersBeforeSync, acceptPromisesNothing, repairCountsAsVote, rebalanceIgnoresOldOwners, refusalsNotRecorded,
+	} {
 		t.Run(string(bug), func(t *testing.T) {
 			t.Parallel()
 			for seed := range uint64(20_000) {

@@ -31,7 +31,10 @@ func TestObsoleteValues(t *testing.T) {
 		{"deleted and purged", [2]Reply[string]{answerWith("old", 10, 15, 5), answerWith("", 0, 60, 50)}, "", true},
 		{"at the threshold", [2]Reply[string]{answerWith("old", 50, 49, 0), answerWith("", 0, 60, 50)}, "", true},
 		{"above the threshold", [2]Reply[string]{answerWith("new", 51, 0, 0), answerWith("", 0, 60, 50)}, "new", false},
-		{"lost by the other", [2]Reply[string]{answerWith("live", 10, 50, 5), answerWith("", 0, 60, 50)}, "live", false},
+		{
+			"lost by the other", [2]Reply[string]{answerWith("live", 10, 50, 5), answerWith("", 0, 60, 50)},
+			"live", false,
+		},
 		{"held by both", [2]Reply[string]{answerWith("live", 10, 0, 0), answerWith("live", 10, 60, 50)}, "live", true},
 		{"never chosen", [2]Reply[string]{answerWith("lost", 20, 0, 0), answerWith("live", 10, 60, 50)}, "live", false},
 		{"written again", [2]Reply[string]{answerWith("old", 10, 0, 0), answerWith("new", 70, 60, 50)}, "new", false},

@@ -6,7 +6,7 @@ import (
 )
 
 // This file simulates one linearizable item: its owners, which crash, lose data, are repaired and
-// are replaced, the messages between them, and the glue around Register, Change and Read.
+// are replaced, the messages between them, and the glue around Register, Proposer and Read.
 // history_test.go has the clients and the checker.
 
 // plantedBug names a deliberate protocol bug that the history checker must detect.
@@ -86,13 +86,17 @@ func newSimulation(seed uint64, bug plantedBug) *simulation {
 	w := &simulation{Rand: rand.New(rand.NewPCG(seed, 1)), bug: bug, epochs: []epoch{{0, -1, 0, -1}}}
 	w.numReplicas = []int{3, 3, 2, 5}[w.IntN(4)]
 	initial := &itemVersion{}
-	w.history = history{lastObserved: initial, lastPurged: initial, appliedRequests: map[int]bool{}, rejectedRequests: map[int]bool{}}
+	w.history = history{
+		lastObserved: initial, lastPurged: initial, appliedRequests: map[int]bool{}, rejectedRequests: map[int]bool{},
+	}
 	nodes := w.numReplicas + w.IntN(3)
 	for range 4 {
 		w.layouts = append(w.layouts, w.Perm(nodes)[:w.numReplicas])
 	}
 	for range nodes {
-		w.owners = append(w.owners, &owner{actor: uint64(w.nextID()), streamedFrom: map[int]bool{}, streamDoneByOrigin: map[int]bool{0: true}})
+		w.owners = append(w.owners, &owner{
+			actor: uint64(w.nextID()), streamedFrom: map[int]bool{}, streamDoneByOrigin: map[int]bool{0: true},
+		})
 	}
 	return w
 }
@@ -120,7 +124,7 @@ func (w *simulation) startAttempt(a *attempt) {
 	}))
 }
 
-// executeStep executes a step returned by a Change or a Read.
+// executeStep executes a step returned by a Proposer or a Read.
 func (w *simulation) executeStep(a *attempt, s Step[*itemVersion]) {
 	o := w.owners[a.coordinator]
 	switch {
@@ -341,8 +345,8 @@ func (w *simulation) members(e int) []int {
 	return all
 }
 
-// advanceToEpoch durably advances node i to epoch e. The node drops its data if it is not an owner in one of
-// the epochs on the way.
+// advanceToEpoch durably advances node i to epoch e. The node drops its data if it is not an owner
+// in one of the epochs on the way.
 func (w *simulation) advanceToEpoch(i, e int) {
 	o := w.owners[i]
 	for o.mem.epoch < e {
@@ -389,7 +393,8 @@ func (w *simulation) streamFrom(i, from int) {
 	if at.next >= 0 {
 		origin, into = at.nextOrigin, at.next
 	}
-	if !slices.Contains(w.layouts[into], i) || o.streamDoneByOrigin[origin] || !slices.Contains(w.layouts[at.base], from) || s.mem.epoch > o.mem.epoch || o.rebuilding || s.rebuilding {
+	if !slices.Contains(w.layouts[into], i) || o.streamDoneByOrigin[origin] ||
+		!slices.Contains(w.layouts[at.base], from) || s.mem.epoch > o.mem.epoch || o.rebuilding || s.rebuilding {
 		return
 	}
 	w.advanceToEpoch(from, o.mem.epoch)

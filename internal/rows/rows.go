@@ -141,14 +141,16 @@ func Resume(file io.Reader, line int, offset int64) *Reader {
 const formatDetectionBytes = 1 << 20
 
 // peekHead returns the buffered input, reading until it includes the first nonblank line or
-// formatDetectionBytes bytes. It waits for no more input, because a pipe may stay open indefinitely.
+// formatDetectionBytes bytes. It waits for no more input, because a pipe may stay open
+// indefinitely.
 func peekHead(text *bufio.Reader) []byte {
 	for n := 1; ; {
 		head, err := text.Peek(n)
 		if err == nil {
 			head, err = text.Peek(text.Buffered())
 		}
-		if err != nil || len(head) >= formatDetectionBytes || bytes.IndexByte(bytes.TrimLeft(head, " \t\r\n"), '\n') >= 0 {
+		if err != nil || len(head) >= formatDetectionBytes ||
+			bytes.IndexByte(bytes.TrimLeft(head, " \t\r\n"), '\n') >= 0 {
 			return head
 		}
 		n = len(head) + 1

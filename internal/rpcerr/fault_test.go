@@ -46,7 +46,8 @@ func TestErrorsMapToCodeAndReason(t *testing.T) {
 		if f.Code != test.code || f.Reason != test.reason {
 			t.Errorf("%v: %v %v, want %v %v", test.err, f.Code, f.Reason, test.code, test.reason)
 		}
-		if forwarded := FromPeer(ToPeer(test.err)); forwarded.Code != test.code || forwarded.Reason != test.reason || forwarded.Message != f.Message {
+		if forwarded := FromPeer(ToPeer(test.err)); forwarded.Code != test.code ||
+			forwarded.Reason != test.reason || forwarded.Message != f.Message {
 			t.Errorf("%v over a peer: %v %v %q", test.err, forwarded.Code, forwarded.Reason, forwarded.Message)
 		}
 	}
@@ -64,10 +65,12 @@ func TestInvalidContextFault(t *testing.T) {
 func TestReplicaFailuresSurviveForwarding(t *testing.T) {
 	err := &coordinator.QuorumError{Kind: coordinator.ErrOutcomeUnknown,
 		Count: quorum.Count{Required: 2, Received: 1}, Causes: []coordinator.NodeFailure{
-			{Node: "a", Err: errors.New("gone")}, {Node: "b", Err: errors.New(strings.Repeat("ü", maxReplicaErrorBytes))},
+			{Node: "a", Err: errors.New("gone")},
+			{Node: "b", Err: errors.New(strings.Repeat("ü", maxReplicaErrorBytes))},
 		}}
 	got := FromPeer(ToPeer(err)).Metadata
-	if got["failed-a"] != "gone" || got["failed-b"] != strings.Repeat("ü", maxReplicaErrorBytes/2) || got["received"] != "1" {
+	if got["failed-a"] != "gone" || got["failed-b"] != strings.Repeat("ü", maxReplicaErrorBytes/2) ||
+		got["received"] != "1" {
 		t.Fatal(got)
 	}
 }
@@ -112,7 +115,8 @@ func TestClassifyCoordinatorError(t *testing.T) {
 		{refusal("A_NEW_ONE", codes.OK), true, true},
 		{refusal("TOO_MANY_SIBLINGS", codes.FailedPrecondition), false, false},
 	} {
-		if f := ClassifyCoordinatorError(test.err); f.Retryable != test.retryable || f.MayHaveApplied != test.mayHaveApplied {
+		if f := ClassifyCoordinatorError(test.err); f.Retryable != test.retryable ||
+			f.MayHaveApplied != test.mayHaveApplied {
 			t.Errorf("%v: %+v; want Retryable %t, MayHaveApplied %t", test.err, f, test.retryable, test.mayHaveApplied)
 		}
 	}

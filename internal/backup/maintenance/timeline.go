@@ -137,10 +137,12 @@ func (t *timeline) add(metadata []Object, i int, d, prev, following *Metadata) {
 		// shows that the bucket was dropped, end the lifetime at the drop, but not before the time
 		// of metadata[i].
 		if later, ok := next[b.Name]; ok {
-			lifetime.End = min(lifetime.End, max(metadata[i].End, roundDownToBoundary(latestPossibleDropTime(b, later))))
+			lifetime.End = min(lifetime.End,
+				max(metadata[i].End, roundDownToBoundary(latestPossibleDropTime(b, later))))
 		}
 		bucket := history.Bucket{ID: b.ID, Created: b.CreatedAt}
-		restored := max(lifetime.From, min(lifetime.End, roundDownToBoundary(cmp.Or(b.RestoreStartedAt, causal.MaxHLC))))
+		restored := max(lifetime.From,
+			min(lifetime.End, roundDownToBoundary(cmp.Or(b.RestoreStartedAt, causal.MaxHLC))))
 		if lifetime.From < restored {
 			t.lifetimes = append(t.lifetimes, bucketLifetime{bucket, archive.Span{From: lifetime.From, End: restored}})
 		}

@@ -20,7 +20,8 @@ type Report struct {
 	ClusterName string
 	NumObjects  int   // number of log, full backup, cluster metadata and access list objects
 	Bytes       int64 // total size of those objects
-	// RestorableTimes holds the times to which every bucket that existed at the time can be restored.
+	// RestorableTimes holds the times to which every bucket that existed at the time can be
+	// restored.
 	RestorableTimes archive.Spans
 	Buckets         []BucketReport
 	Problems        []Problem
@@ -56,9 +57,9 @@ func (a *Archive) Verify(ctx context.Context, cluster string, fraction float64) 
 	return r, err
 }
 
-// buildReport reports the restorable times and the problems of a cluster's archive. If the predicate
-// sampled is nil (Survey), it reads only a few log headers. Otherwise (Verify) it reads all of
-// them, and also the data of each object that the predicate selects.
+// buildReport reports the restorable times and the problems of a cluster's archive. If the
+// predicate sampled is nil (QuickVerify), it reads only a few log headers. Otherwise (Verify) it
+// reads all of them, and also the data of each object that the predicate selects.
 func (a *Archive) buildReport(ctx context.Context, cluster string, sampled func(name string) bool) (*Report, error) {
 	s, err := a.buildInventory(ctx, cluster)
 	if damaged, ok := errors.AsType[*archive.DamagedError](err); ok &&

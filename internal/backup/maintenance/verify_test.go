@@ -43,7 +43,8 @@ func TestVerifyReportsRestorableTimes(t *testing.T) {
 			}
 			for i, got := range w.restoreSampledTicks(w.backend) {
 				if i%sampleInterval == 0 && spansContain(r.RestorableTimes, tickEnd(i)) != (got != nil) {
-					t.Errorf("seed %d, pruned %t, tick %d: restored %v, but Verify reports %v as restorable", seed, pruned, i, got, r.RestorableTimes)
+					t.Errorf("seed %d, pruned %t, tick %d: restored %v, but Verify reports %v as restorable",
+						seed, pruned, i, got, r.RestorableTimes)
 				}
 			}
 		}
@@ -69,7 +70,8 @@ func TestVerifyFindsMissingObjects(t *testing.T) {
 		m.remove(names[removeIndex])
 		r := mustVerify(t, w, m)
 		n, _ := archive.ParseName(strings.TrimPrefix(names[removeIndex], clusterFolder+"/"))
-		if want := fmt.Sprintf("log/%x/%016x: log segment %d is missing", n.Node, n.ProcessID, n.SeqNum); len(r.Problems) != 1 || r.Problems[0].Description != want {
+		if want := fmt.Sprintf("log/%x/%016x: log segment %d is missing",
+			n.Node, n.ProcessID, n.SeqNum); len(r.Problems) != 1 || r.Problems[0].Description != want {
 			t.Fatalf("seed %d: %+v, want %q", seed, r.Problems, want)
 		}
 		for i, got := range w.restoreSampledTicks(m) {
@@ -118,7 +120,9 @@ func TestVerifyFindsDamage(t *testing.T) {
 			object[offset] ^= 1
 			m.put(name, object)
 			r := mustVerify(t, w, m)
-			if len(r.Problems) != 1 || !strings.Contains(r.Problems[0].Description, strings.TrimPrefix(name, clusterFolder+"/")+" is corrupt") {
+			if len(r.Problems) != 1 ||
+				!strings.Contains(r.Problems[0].Description,
+					strings.TrimPrefix(name, clusterFolder+"/")+" is corrupt") {
 				t.Fatalf("%s, head %t: %+v", kind, head, r.Problems)
 			}
 			if lost := len(r.Problems[0].UnrestorableTimes) > 0; lost != (kind != "/base/") {

@@ -39,7 +39,8 @@ func TestPrunedVersionsAreNotReported(t *testing.T) {
 		must(t, err)
 		got, err := a.Verify(t.Context(), clusterFolder, 0)
 		must(t, err)
-		if len(got.Problems) > 0 || got.NumObjects != want.NumObjects || !slices.Equal(got.RestorableTimes, want.RestorableTimes) {
+		if len(got.Problems) > 0 || got.NumObjects != want.NumObjects ||
+			!slices.Equal(got.RestorableTimes, want.RestorableTimes) {
 			t.Errorf("seed %d: %+v, but without versions %+v", seed, got, want)
 		}
 	}
@@ -72,7 +73,8 @@ func TestOlderVersionsAreUsed(t *testing.T) {
 			must(t, err)
 			after, err := a.Verify(t.Context(), clusterFolder, 1)
 			must(t, err)
-			if lost := before.RestorableTimes.Subtract(after.RestorableTimes); len(lost) > 0 || len(after.Problems) < before.NumObjects/4 {
+			if lost := before.RestorableTimes.Subtract(after.RestorableTimes); len(lost) > 0 ||
+				len(after.Problems) < before.NumObjects/4 {
 				t.Errorf("lost %v, with %d problems in %d objects", lost, len(after.Problems), before.NumObjects)
 			}
 			for _, p := range after.Problems {
@@ -107,7 +109,9 @@ func TestLockedObjectsSuffice(t *testing.T) {
 		return nil
 	}}.Apply(a.opts.Store)
 	const kept = 4 * sampleInterval
-	must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{"release", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(kept)}}))
+	must(t, a.SetRule(t.Context(), clusterFolder, NamedRule{
+		"release", archive.RetentionRule{Kind: archive.RetainPoint, At: tickEnd(kept)},
+	}))
 	p, err := a.PlanPrune(t.Context(), clusterFolder, 48*time.Hour)
 	must(t, err)
 	_, err = p.ExtendObjectLocks(t.Context(), time.Hour)

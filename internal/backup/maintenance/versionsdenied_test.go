@@ -47,7 +47,8 @@ func TestVersionsAreOptional(t *testing.T) {
 		a.opts.Store.Versions = deniedVersions{versions, mayList}
 		got, err := a.Verify(t.Context(), clusterFolder, 1)
 		must(t, err)
-		if !corrupt || len(got.Problems) != len(want.Problems) || !slices.Equal(got.RestorableTimes, want.RestorableTimes) {
+		if !corrupt || len(got.Problems) != len(want.Problems) ||
+			!slices.Equal(got.RestorableTimes, want.RestorableTimes) {
 			t.Errorf("mayList=%v: %+v, but without versions %+v", mayList, got, want)
 		}
 		to, err := a.OpenCopyDestination(t.Context(), newFaultyStore().store())

@@ -96,15 +96,21 @@ func must(t testing.TB, err error) {
 
 // newClusterSim returns a simulation that has run for the given number of ticks.
 func newClusterSim(t testing.TB, seed uint64, ticks int) *clusterSim {
-	w := &clusterSim{t: t, rng: rand.New(rand.NewPCG(seed, 1)), backend: newFaultyStore(), metadataTick: -1, writesPacks: seed%3 > 0}
+	w := &clusterSim{
+		t: t, rng: rand.New(rand.NewPCG(seed, 1)), backend: newFaultyStore(), metadataTick: -1, writesPacks: seed%3 > 0,
+	}
 	for i := range numNodes {
-		w.nodes = append(w.nodes, &simNode{id: [16]byte{byte(i + 1)}, process: w.rng.Uint64(), archivedUntil: tickEnd(0)})
+		w.nodes = append(w.nodes, &simNode{
+			id: [16]byte{byte(i + 1)}, process: w.rng.Uint64(), archivedUntil: tickEnd(0),
+		})
 	}
 	object, size, err := testKey.NewMarker(w)
 	must(t, err)
 	must(t, w.backend.store().Create(t.Context(), archive.MarkerName, object, size))
 	for id := range uint64(2) { // one of them is older than the archive
-		w.buckets = append(w.buckets, Bucket{ID: id + 1, CreatedAt: tickEnd(0).Next() - causal.HLC(1-id)*1e9, DroppedAt: causal.MaxHLC})
+		w.buckets = append(w.buckets, Bucket{
+			ID: id + 1, CreatedAt: tickEnd(0).Next() - causal.HLC(1-id)*1e9, DroppedAt: causal.MaxHLC,
+		})
 	}
 	for key := range keysPerBucket {
 		w.write(tickEnd(0)-causal.HLC(1000-key), 1, key)
@@ -252,12 +258,16 @@ func (w *clusterSim) encodeSegments(parts []logSegment) (blocks archive.Blocks, 
 }
 
 func (w *clusterSim) upload(n *simNode) {
-	name := archive.Name{Kind: archive.KindLog, Node: n.id, ProcessID: n.process, SeqNum: n.lastLogNumber + 1, From: n.archivedUntil, End: tickEnd(w.currentTick)}
+	name := archive.Name{
+		Kind: archive.KindLog, Node: n.id, ProcessID: n.process, SeqNum: n.lastLogNumber + 1,
+		From: n.archivedUntil, End: tickEnd(w.currentTick),
+	}
 	for _, p := range n.pendingSegments {
 		name.From = min(name.From, p.From)
 	}
 	w.createLog(name, n.pendingSegments)
-	n.logsSincePack, n.segmentsSincePack = append(slices.Clone(n.logsSincePack), name), append(slices.Clone(n.segmentsSincePack), n.pendingSegments...)
+	n.logsSincePack, n.segmentsSincePack = append(slices.Clone(n.logsSincePack), name),
+		append(slices.Clone(n.segmentsSincePack), n.pendingSegments...)
 	n.lastLogNumber, n.archivedUntil, n.pendingSegments = n.lastLogNumber+1, tickEnd(w.currentTick), nil
 }
 
@@ -294,10 +304,12 @@ func (w *clusterSim) createObject(name string, header []byte, blocks archive.Blo
 	}
 	object, size, err := testKey.Seal(name, w, header, blocks)
 	must(w.t, err)
-	must(w.t, w.backend.store().Replace(w.t.Context(), clusterFolder+"/"+name, object, size)) // older nodes overwrite an object when they retry
+	// Older nodes overwrite an object when they retry.
+	must(w.t, w.backend.store().Replace(w.t.Context(), clusterFolder+"/"+name, object, size))
 }
 
-// uploadFullBackup uploads a full backup of one token range, and sometimes of the following ranges too.
+// uploadFullBackup uploads a full backup of one token range, and sometimes of the following ranges
+// too.
 func (w *clusterSim) uploadFullBackup(tokenRange int) {
 	n := w.nodes[w.rng.IntN(numNodes)]
 	var b archive.FullBackupHeader
@@ -306,11 +318,15 @@ func (w *clusterSim) uploadFullBackup(tokenRange int) {
 			b.Buckets = append(b.Buckets, bucket.ID)
 		}
 	}
-	name := archive.Name{Kind: archive.KindFullBackup, Node: n.id, ProcessID: n.process, SeqNum: n.numFullBackups + 1, From: causal.MaxHLC}
+	name := archive.Name{
+		Kind: archive.KindFullBackup, Node: n.id, ProcessID: n.process,
+		SeqNum: n.numFullBackups + 1, From: causal.MaxHLC,
+	}
 	var parts []logSegment
 	for ; tokenRange < numTokenRanges; tokenRange++ {
 		r := archive.Range{FirstLeaf: uint16(tokenRange * archive.NumLeaves / numTokenRanges),
-			LastLeaf: uint16((tokenRange+1)*archive.NumLeaves/numTokenRanges - 1), End: tickEnd(w.currentTick - w.rng.IntN(2))}
+			LastLeaf: uint16((tokenRange+1)*archive.NumLeaves/numTokenRanges - 1),
+			End:      tickEnd(w.currentTick - w.rng.IntN(2))}
 		r.LowWatermark = max(r.End-causal.HLC(w.rng.Int64N(int64(3*tickDuration/time.Millisecond)<<16)), tickEnd(0))
 		name.From, name.End = min(name.From, r.LowWatermark), max(name.End, r.End)
 		copied := w.rangeSnapshot(b.Buckets, r)
@@ -351,9 +367,12 @@ func (w *clusterSim) rangeSnapshot(buckets []uint64, r archive.Range) (p logSegm
 func (w *clusterSim) changeBuckets() {
 	inside := tickEnd(w.currentTick) - causal.HLC(1+w.rng.Uint64N(1e9))
 	if w.rng.IntN(12) == 0 {
-		w.buckets = append(w.buckets, Bucket{ID: uint64(len(w.buckets) + 1), CreatedAt: inside, DroppedAt: causal.MaxHLC})
+		w.buckets = append(w.buckets, Bucket{
+			ID: uint64(len(w.buckets) + 1), CreatedAt: inside, DroppedAt: causal.MaxHLC,
+		})
 	}
-	if i := w.rng.IntN(len(w.buckets)); w.rng.IntN(12) == 0 && i > 0 && w.buckets[i].DroppedAt == causal.MaxHLC && w.buckets[i].CreatedAt < inside {
+	if i := w.rng.IntN(len(w.buckets)); w.rng.IntN(12) == 0 && i > 0 &&
+		w.buckets[i].DroppedAt == causal.MaxHLC && w.buckets[i].CreatedAt < inside {
 		w.buckets[i].DroppedAt = inside
 	}
 	meta := Metadata{Cluster: "shop", ArchivingEnabled: true, ArchivingChangedAt: tickEnd(0), LogStart: tickEnd(0)}
@@ -372,7 +391,8 @@ func (w *clusterSim) changeBuckets() {
 		when = w.currentTick
 	}
 	w.metadataTick, w.lastMetadata = when, string(text)
-	w.createObject(archive.MetadataName{At: tickEnd(when), Fingerprint: w.rng.Uint64()}.String(), text, archive.Blocks{})
+	w.createObject(archive.MetadataName{At: tickEnd(when), Fingerprint: w.rng.Uint64()}.String(),
+		text, archive.Blocks{})
 }
 
 func parseMetadata(document []byte) (t Metadata, err error) { return t, json.Unmarshal(document, &t) }
@@ -383,11 +403,13 @@ func (w *clusterSim) openArchive(m *faultyStore) *Archive {
 	var randMu sync.Mutex
 	n := w.numOpens.Add(1) // each run of a command must generate distinct note names
 	random := rand.NewChaCha8([32]byte{9, byte(n), byte(n >> 8), byte(n >> 16)})
-	a, err := Open(w.t.Context(), Options{Store: m.store(), Key: testKey, Now: func() time.Time { return m.now }, ParseMetadata: parseMetadata, Rand: readerFunc(func(p []byte) (int, error) {
-		randMu.Lock()
-		defer randMu.Unlock()
-		return random.Read(p)
-	})})
+	a, err := Open(w.t.Context(), Options{
+		Store: m.store(), Key: testKey, Now: func() time.Time { return m.now }, ParseMetadata: parseMetadata,
+		Rand: readerFunc(func(p []byte) (int, error) {
+			randMu.Lock()
+			defer randMu.Unlock()
+			return random.Read(p)
+		})})
 	must(w.t, err)
 	a.batchSize = 20
 	return a
@@ -445,7 +467,9 @@ func restoreAt(ctx context.Context, m *faultyStore, h causal.HLC) (map[string]st
 	return out, nil
 }
 
-func restoreBucketAt(ctx context.Context, hist *history.History, b history.Bucket, h causal.HLC, out map[string]string) error {
+func restoreBucketAt(
+	ctx context.Context, hist *history.History, b history.Bucket, h causal.HLC, out map[string]string,
+) error {
 	cut, err := hist.PlanCut(ctx, b, h, tickEnd(0))
 	if err != nil {
 		return err
@@ -466,7 +490,8 @@ func restoreBucketAt(ctx context.Context, hist *history.History, b history.Bucke
 	return err
 }
 
-// expectedValuesAt returns the result that a restore to h must yield if the log is exact at that time.
+// expectedValuesAt returns the result that a restore to h must yield if the log is exact at that
+// time.
 func (w *clusterSim) expectedValuesAt(h causal.HLC) map[string]string {
 	var ids []uint64
 	out := make(map[string]string)
@@ -510,7 +535,10 @@ func TestModelMatchesRestore(t *testing.T) {
 		w := newClusterSim(t, seed, 60)
 		numVerified := 0
 		for i, got := range w.restoreSampledTicks(w.backend) {
-			if got == nil || slices.ContainsFunc(w.inexactSpans, func(s archive.Span) bool { return s.From < tickEnd(i) && tickEnd(i) <= s.End }) {
+			if got == nil ||
+				slices.ContainsFunc(w.inexactSpans, func(s archive.Span) bool {
+					return s.From < tickEnd(i) && tickEnd(i) <= s.End
+				}) {
 				continue
 			}
 			if want := w.expectedValuesAt(tickEnd(i)); !maps.Equal(got, want) {

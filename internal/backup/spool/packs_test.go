@@ -7,8 +7,8 @@ import (
 	"github.com/starling-db/starling/internal/backup/archive"
 )
 
-// TestPacksSpanTenMinutes checks that half an hour of log objects, one every two seconds, forms three ten-minute
-// packs.
+// TestPacksSpanTenMinutes checks that half an hour of log objects, one every two seconds, forms
+// three ten-minute packs.
 func TestPacksSpanTenMinutes(t *testing.T) {
 	var p PackBuilder
 	var got []*Pack
@@ -17,7 +17,10 @@ func TestPacksSpanTenMinutes(t *testing.T) {
 		if n%3 > 0 { // every third object has no writes
 			files = []File{{Bytes: 10, number: uint64(2 * n)}, {Bytes: 10, number: uint64(2*n + 1)}}
 		}
-		name := archive.Name{Kind: archive.KindLog, ProcessID: 5, SeqNum: uint64(n), From: boundaryAt(2 * (n - 1)), End: boundaryAt(2 * n)}
+		name := archive.Name{
+			Kind: archive.KindLog, ProcessID: 5, SeqNum: uint64(n),
+			From: boundaryAt(2 * (n - 1)), End: boundaryAt(2 * n),
+		}
 		if pack := p.Add(name, archive.LogHeader{ArchivedUntil: name.End}, files); pack != nil {
 			got = append(got, pack)
 		}

@@ -13,8 +13,8 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// maxEndTimeSkew bounds how far the end times of spooled segments can be out of order. If segment B is
-// spooled after segment A, then B.End is at least A.End minus maxEndTimeSkew.
+// maxEndTimeSkew bounds how far the end times of spooled segments can be out of order. If segment B
+// is spooled after segment A, then B.End is at least A.End minus maxEndTimeSkew.
 const maxEndTimeSkew = time.Minute
 
 // removedFiles summarizes the deleted files, so that readers can detect gaps.
@@ -31,15 +31,16 @@ func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
 
-// SetMaxEndBeforeRestart tells the spool how far this node had written segments before it restarted.
-// Any file that was deleted before the restart ended by that time. FilesFromNumberOrSince uses this
-// bound to detect gaps. If the spool still has files, the end time of the oldest file can tighten
-// the bound.
+// SetMaxEndBeforeRestart tells the spool how far this node had written segments before it
+// restarted. Any file that was deleted before the restart ended by that time.
+// FilesFromNumberOrSince uses this bound to detect gaps. If the spool still has files, the end time
+// of the oldest file can tighten the bound.
 func (s *Spool) SetMaxEndBeforeRestart(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.removed.maxEndBeforeRestart = from; len(s.files) > 0 && s.numQuarantined == 0 {
-		s.removed.maxEndBeforeRestart = min(from, causal.NewHLC(s.files[0].End.Millis()+maxEndTimeSkew.Milliseconds(), 0))
+		s.removed.maxEndBeforeRestart = min(from,
+			causal.NewHLC(s.files[0].End.Millis()+maxEndTimeSkew.Milliseconds(), 0))
 	}
 }
 

@@ -71,7 +71,8 @@ type FullError struct{ PendingBytes, MaxBytes int64 }
 
 // Error implements error.
 func (e *FullError) Error() string {
-	return fmt.Sprintf("the spool is full: %d bytes are waiting to be archived (maximum %d)", e.PendingBytes, e.MaxBytes)
+	return fmt.Sprintf("the spool is full: %d bytes are waiting to be archived (maximum %d)",
+		e.PendingBytes, e.MaxBytes)
 }
 
 // File name suffixes, which encode the state of a file.

@@ -40,14 +40,15 @@ func boundaryAt(second int) causal.HLC { return causal.NewHLC(int64(1777896000+s
 
 // writeSecond writes the log segment of one second, with two items.
 func (s *Spool) writeSecond(n int) ([]File, error) {
-	return s.Write(archive.Segment{From: boundaryAt(n - 1), End: boundaryAt(n), ProcessID: 5}, func(add func(archive.Item) error) error {
-		for _, i := range itemsForSecond(n) {
-			if err := add(i); err != nil {
-				return err
+	return s.Write(archive.Segment{From: boundaryAt(n - 1), End: boundaryAt(n), ProcessID: 5},
+		func(add func(archive.Item) error) error {
+			for _, i := range itemsForSecond(n) {
+				if err := add(i); err != nil {
+					return err
+				}
 			}
-		}
-		return nil
-	})
+			return nil
+		})
 }
 
 func itemsForSecond(n int) []archive.Item {
@@ -55,8 +56,8 @@ func itemsForSecond(n int) []archive.Item {
 	return []archive.Item{{Bucket: 1, Key: []byte("\x10a"), State: state}, {Bucket: 1, Key: []byte("\x20b"), State: state}}
 }
 
-// verifyPendingFiles seals the pending files into a log object, as an upload does, and verifies its contents. It
-// returns the end second of each file.
+// verifyPendingFiles seals the pending files into a log object, as an upload does, and verifies its
+// contents. It returns the end second of each file.
 func (s *Spool) verifyPendingFiles(t testing.TB) (seconds []int) {
 	t.Helper()
 	files := s.PendingFiles()
@@ -186,8 +187,8 @@ func TestRetentionIsBounded(t *testing.T) {
 	}
 }
 
-// TestCrashRecovery injects an error at each file system operation, one per run, and then simulates a
-// power loss.
+// TestCrashRecovery injects an error at each file system operation, one per run, and then simulates
+// a power loss.
 func TestCrashRecovery(t *testing.T) {
 	t.Run("a file each", func(t *testing.T) { testCrashRecovery(t, 0) })
 	t.Run("two files each", func(t *testing.T) { testCrashRecovery(t, 1) })

@@ -59,7 +59,10 @@ func (w *writer) finishFile(more bool) error {
 		return err
 	}
 	err := w.spool.blockWriter.End()
-	f := File{Segment: w.segment, BlockSizes: w.spool.blockWriter.BlockSizes, SegmentContinues: more, number: w.nextFileNumber}
+	f := File{
+		Segment: w.segment, BlockSizes: w.spool.blockWriter.BlockSizes,
+		SegmentContinues: more, number: w.nextFileNumber,
+	}
 	f.BlockCounts, f.blockContents = w.spool.blockWriter.BlockCounts, w.spool.blockWriter.BlockContents
 	for _, n := range f.BlockSizes {
 		f.Bytes += int64(n)

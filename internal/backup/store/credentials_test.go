@@ -275,7 +275,8 @@ func TestCredentialProcessIsRunAgain(t *testing.T) {
 func TestCredentialProcessIsCanceled(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	if err := newFakeAWS(t).mustOpen(credentialProcessOptions(t, "exec sleep 3600")).Delete(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
+	if err := newFakeAWS(t).mustOpen(credentialProcessOptions(t, "exec sleep 3600")).
+		Delete(ctx, "a"); !errors.Is(err, context.DeadlineExceeded) {
 		t.Error(err)
 	}
 }

@@ -45,8 +45,8 @@ func credentialsClient(transport *http.Transport) *http.Client {
 	}
 }
 
-// clientWithoutProxy returns a client that bypasses any HTTP proxy, because a proxy cannot reach the
-// credential services on this machine.
+// clientWithoutProxy returns a client that bypasses any HTTP proxy, because a proxy cannot reach
+// the credential services on this machine.
 func (e roleEnvironment) clientWithoutProxy() *http.Client {
 	direct := e.transport.Clone()
 	direct.Proxy = nil
@@ -221,11 +221,13 @@ func (s *instanceSource) load(ctx context.Context) (credentials.Value, error) {
 		return credentials.Value{}, err
 	}
 	roles := s.endpoint.JoinPath(credentials.DefaultIAMSecurityCredsPath)
-	role, err := callCredentialService(ctx, s.client, http.MethodGet, roles, "", credentials.TokenRequestHeader, string(token))
+	role, err := callCredentialService(ctx, s.client, http.MethodGet,
+		roles, "", credentials.TokenRequestHeader, string(token))
 	if err != nil {
 		return credentials.Value{}, fmt.Errorf("cannot determine the role of the instance: %w", err)
 	}
-	body, err := callCredentialService(ctx, s.client, http.MethodGet, roles.JoinPath(strings.TrimSpace(string(role))), "",
+	body, err := callCredentialService(ctx, s.client, http.MethodGet,
+		roles.JoinPath(strings.TrimSpace(string(role))), "",
 		credentials.TokenRequestHeader, string(token))
 	if err != nil {
 		return credentials.Value{}, err
@@ -244,7 +246,8 @@ func readToken(file string) (string, error) {
 // Service. Only the code is reported, because the message can quote the secret identity token.
 var stsErrorCodePattern = regexp.MustCompile(`<Code>([A-Za-z]{1,64})</Code>`)
 
-// callCredentialService sends a request with at most one header to a credential service, and returns the response.
+// callCredentialService sends a request with at most one header to a credential service, and
+// returns the response.
 func callCredentialService(
 	ctx context.Context, client *http.Client, method string, u *url.URL, body, header, value string,
 ) ([]byte, error) {

@@ -72,7 +72,8 @@ func TestUnmountDuringWrite(t *testing.T) {
 	mustSucceed(t, os.Mkdir(root, 0o755))
 	s, source := mustOpen(t, root, Options{}), strings.NewReader("log/1")
 	unmount := sync.OnceFunc(func() { mustSucceed(t, os.Rename(root, disk), os.Mkdir(root, 0o755)) })
-	mustSucceed(t, s.Create(t.Context(), "log/1", readerFunc(func(p []byte) (int, error) { unmount(); return source.Read(p) }), 5))
+	mustSucceed(t, s.Create(t.Context(), "log/1",
+		readerFunc(func(p []byte) (int, error) { unmount(); return source.Read(p) }), 5))
 	mustSucceed(t, os.Remove(root))
 	if got := listNames(t, mustOpen(t, disk, Options{}), "", ""); !slices.Equal(got, []string{"log/1"}) {
 		t.Errorf("on the disk: %q", got)
@@ -131,7 +132,8 @@ func TestUnrelatedFilesAreIgnored(t *testing.T) {
 	for _, name := range []string{".DS_Store", "log/._1", ".snapshot/daily/log/1", "log/.snapshot/1", "lost+found/#12"} {
 		mustSucceed(t, os.MkdirAll(filepath.Dir(at(name)), 0o755), os.WriteFile(at(name), nil, 0o644))
 	}
-	mustSucceed(t, syscall.Mkfifo(at("log/fifo"), 0o644), os.Symlink("nowhere", at("log/dangling")), os.Symlink(".", at("loop")),
+	mustSucceed(t, syscall.Mkfifo(at("log/fifo"), 0o644),
+		os.Symlink("nowhere", at("log/dangling")), os.Symlink(".", at("loop")),
 		os.Symlink(outside, at("outside")))
 	if got := listNames(t, s, "", ""); !slices.Equal(got, []string{"log/1"}) {
 		t.Errorf("listed %q", got)
@@ -192,7 +194,8 @@ func TestSharedByUsers(t *testing.T) {
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	root, program := filepath.Join(dir, "archive"), filepath.Join(dir, "test")
 	binary, err := os.ReadFile(os.Args[0])
-	mustSucceed(t, err, os.Chmod(dir, 0o755), os.WriteFile(program, binary, 0o755), os.Chmod(program, 0o755), os.Mkdir(root, 0o700),
+	mustSucceed(t, err, os.Chmod(dir, 0o755), os.WriteFile(program, binary, 0o755),
+		os.Chmod(program, 0o755), os.Mkdir(root, 0o700),
 		os.Chmod(root, 0o770), os.Mkdir(root+"/lost+found", 0o700), os.Mkdir(root+"/other-team", 0o700))
 	if err := os.Chown(root, 0, group); err != nil {
 		t.Skipf("this user namespace has no other users: %v", err)

@@ -54,7 +54,9 @@ func (t responseCheckingTransport) RoundTrip(req *http.Request) (*http.Response,
 		err = classifiedError{fmt.Errorf("the response with HTTP status %d is not from an S3 server; "+
 			"check the endpoint and any proxy", resp.StatusCode), failureMaybeTransient}
 	case query.Has("versions") && listBucketResultPattern.Match(start):
-		err = classifiedError{fmt.Errorf("the server does not list versions: %w", errors.ErrUnsupported), failurePermanent}
+		err = classifiedError{
+			fmt.Errorf("the server does not list versions: %w", errors.ErrUnsupported), failurePermanent,
+		}
 	default:
 		return resp, nil
 	}

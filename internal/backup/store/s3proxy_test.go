@@ -11,11 +11,13 @@ import (
 
 const proxyPage = "<html><body><h1>Back soon</h1></body></html>"
 
-// storeBehindProxy returns an S3 store that contains the object "a". Later requests go to proxy first,
-// which returns true if it has responded.
+// storeBehindProxy returns an S3 store that contains the object "a". Later requests go to proxy
+// first, which returns true if it has responded.
 func storeBehindProxy(t *testing.T, policy retryPolicy, proxy func(http.ResponseWriter, *http.Request) bool) *Store {
 	var active atomic.Bool
-	address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool { return active.Load() && proxy(w, r) })
+	address, o := startFakeS3(t, func(w http.ResponseWriter, r *http.Request) bool {
+		return active.Load() && proxy(w, r)
+	})
 	o.retry = longTimeoutPolicy
 	mustCreate(t, mustOpen(t, address, o), "a", "0123456789")
 	active.Store(true)

@@ -10,7 +10,8 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// errObjectReplaced is returned if a read cannot be resumed because the object is no longer the same.
+// errObjectReplaced is returned if a read cannot be resumed because the object is no longer the
+// same.
 var errObjectReplaced = errors.New("the object was replaced while it was being read")
 
 // readVersion reads at most size bytes of an object, starting at from. An empty version selects the
@@ -121,7 +122,8 @@ func (r *resumingReader) receive(p []byte) int {
 	if r.receivedData && !errors.Is(err, errStalled) {
 		r.retrier.resetBackoff()
 	}
-	r.err = r.backend.wrapError(r.retrier.backOffOrFail(fmt.Errorf("connection lost while reading %s: %w", r.name, err)))
+	r.err = r.backend.wrapError(r.retrier.backOffOrFail(
+		fmt.Errorf("connection lost while reading %s: %w", r.name, err)))
 	return n
 }
 

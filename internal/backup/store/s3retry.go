@@ -67,8 +67,8 @@ type classifiedError struct {
 // Unwrap returns the underlying error.
 func (e classifiedError) Unwrap() error { return e.error }
 
-// classifyError returns the kind of a request's error. Errors without a response are transient, except
-// for TLS misconfiguration.
+// classifyError returns the kind of a request's error. Errors without a response are transient,
+// except for TLS misconfiguration.
 func classifyError(err error) failureKind {
 	if c, ok := errors.AsType[classifiedError](err); ok {
 		return c.kind
@@ -165,8 +165,8 @@ func (r *retrier) run(request func(context.Context) error) error {
 // resetBackoff restarts the retry budget and the backoff.
 func (r *retrier) resetBackoff() { r.numFailures, r.credentialsReloaded = 0, false }
 
-// backOffOrFail records a failure and sleeps until the next attempt. If the operation should not be retried,
-// wait returns its final error.
+// backOffOrFail records a failure and sleeps until the next attempt. If the operation should not be
+// retried, backOffOrFail returns its final error.
 //
 // For a transient failure, that error includes the text of cause but does not wrap it. The error of
 // a broken connection can match io.EOF or io.ErrUnexpectedEOF, which callers would mistake for a

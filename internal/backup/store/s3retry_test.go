@@ -18,7 +18,8 @@ import (
 	"github.com/starling-db/starling/test/faultys3"
 )
 
-// shortBudgetPolicy gives up soon on errors. Its timeouts are long, because the machine may be busy.
+// shortBudgetPolicy gives up soon on errors. Its timeouts are long, because the machine may be
+// busy.
 var shortBudgetPolicy = retryPolicy{
 	minBackoff: time.Millisecond, maxBackoff: 10 * time.Millisecond,
 	retryBudget: 100 * time.Millisecond, shortRetryBudget: 100 * time.Millisecond,
@@ -149,7 +150,9 @@ func pagedStore(t *testing.T, choose func(*http.Request) faultys3.Fault) (s *Sto
 }
 
 func TestListingResumesAtEveryPage(t *testing.T) {
-	s, want := pagedStore(t, faultys3.Sequence(slices.Repeat([]faultys3.Fault{faultys3.SlowDown, faultys3.TruncateResponse, faultys3.None}, 5)...))
+	s, want := pagedStore(t, faultys3.Sequence(slices.Repeat([]faultys3.Fault{
+		faultys3.SlowDown, faultys3.TruncateResponse, faultys3.None,
+	}, 5)...))
 	if got := listNames(t, s, "log/", ""); !slices.Equal(got, want) {
 		t.Errorf("listed %q", got)
 	}

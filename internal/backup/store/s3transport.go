@@ -143,8 +143,8 @@ func (r *watchedRequestBody) Read(p []byte) (int, error) {
 type watchedResponseBody struct {
 	io.ReadCloser
 	watchdog *watchdog
-	// bytesSinceReset counts the bytes received, and waited is the time spent blocked in Read. Both are reset
-	// when bytes reaches minProgressBytes.
+	// bytesSinceReset counts the bytes received, and waitSinceReset is the time spent blocked in
+	// Read. Both are reset when bytesSinceReset reaches minProgressBytes.
 	bytesSinceReset int
 	waitSinceReset  time.Duration
 }

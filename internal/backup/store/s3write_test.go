@@ -47,7 +47,8 @@ func TestRetryDoesNotClaimAnotherWritersObject(t *testing.T) {
 
 // longTimeoutPolicy neither gives up nor times out on a busy machine.
 var longTimeoutPolicy = retryPolicy{
-	minBackoff: shortBudgetPolicy.minBackoff, maxBackoff: shortBudgetPolicy.maxBackoff, retryBudget: shortBudgetPolicy.stallTimeout,
+	minBackoff: shortBudgetPolicy.minBackoff, maxBackoff: shortBudgetPolicy.maxBackoff,
+	retryBudget:      shortBudgetPolicy.stallTimeout,
 	shortRetryBudget: shortBudgetPolicy.stallTimeout, stallTimeout: shortBudgetPolicy.stallTimeout,
 	shortStallTimeout: shortBudgetPolicy.stallTimeout,
 	maxStallTimeout:   shortBudgetPolicy.stallTimeout,

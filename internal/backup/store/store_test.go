@@ -22,8 +22,8 @@ import (
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// startFakeS3 starts a fake S3 server with the bucket "vault". If before is not nil, it receives each
-// request first and returns true if it has responded.
+// startFakeS3 starts a fake S3 server with the bucket "vault". If before is not nil, it receives
+// each request first and returns true if it has responded.
 func startFakeS3(t *testing.T, before func(http.ResponseWriter, *http.Request) bool) (address string, o Options) {
 	t.Helper()
 	backend := s3mem.New()
@@ -44,7 +44,9 @@ func startFakeS3(t *testing.T, before func(http.ResponseWriter, *http.Request) b
 	if err := os.WriteFile(file, []byte("[default]\r\naws_access_key_id = key\r\naws_secret_access_key = secret\r\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	return "s3://vault/cluster/one?endpoint=" + server.URL + "&region=us-east-1", Options{CredentialsFile: file, retry: shortBudgetPolicy}
+	return "s3://vault/cluster/one?endpoint=" + server.URL + "&region=us-east-1", Options{
+		CredentialsFile: file, retry: shortBudgetPolicy,
+	}
 }
 
 func mustOpen(t *testing.T, address string, o Options) *Store {
@@ -305,7 +307,8 @@ func TestOpenParsesLocation(t *testing.T) {
 	if _, err := Open("/a", Options{ObjectLockDuration: time.Hour}); err == nil {
 		t.Error("Open accepted object locking for a directory")
 	}
-	if err := mustOpen(t, t.TempDir(), Options{}).Lock(context.Background(), "a", time.Now()); !errors.Is(err, errors.ErrUnsupported) {
+	if err := mustOpen(t, t.TempDir(), Options{}).
+		Lock(context.Background(), "a", time.Now()); !errors.Is(err, errors.ErrUnsupported) {
 		t.Errorf("lock: %v", err)
 	}
 }

@@ -60,12 +60,13 @@ type decision struct {
 }
 
 // changeKind returns "created", "updated" or "deleted" for an item, or "" if the undo's time window
-// had no visible effect. It checks TTLs in both it.before and it.after as of the end of the window,
-// so that an expiration does not count as a change.
+// had no visible effect. It checks TTLs in both it.stateAtStart and it.stateAtEnd as of the end of
+// the window, so that an expiration does not count as a change.
 func (r revertRules) changeKind(it *itemHistory) string {
 	after := visibleVersions(it.stateAtEnd, r.windowEnd)
 	switch {
-	case sameSiblings(after, visibleVersions(it.stateAtStart, r.windowEnd), func(*causal.Version) bool { return false }):
+	case sameSiblings(after, visibleVersions(it.stateAtStart, r.windowEnd),
+		func(*causal.Version) bool { return false }):
 		return ""
 	case len(after) == 0:
 		return "deleted"

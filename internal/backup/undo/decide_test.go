@@ -12,7 +12,8 @@ func hlcAtSecond(n int64) causal.HLC { return causal.NewHLC(n*1000, 0) }
 // TestDecide checks the undo decision for item states that are hard to produce in a cluster. It
 // undoes the writes from second 10 to second 20, and the current time is second 30.
 func TestDecide(t *testing.T) {
-	r, key := revertRules{windowStart: hlcAtSecond(10), windowEnd: hlcAtSecond(20)}, causal.ItemKey{Bucket: 1, Partition: []byte("k")}
+	r, key := revertRules{windowStart: hlcAtSecond(10), windowEnd: hlcAtSecond(20)},
+		causal.ItemKey{Bucket: 1, Partition: []byte("k")}
 	value := func(at int64, text string, edits ...func(*causal.Version)) causal.Version {
 		v := causal.Version{Dot: causal.Dot{Actor: 1, HLC: hlcAtSecond(at)}, Value: []byte(text), Tombstone: text == ""}
 		v.RequestID, _ = causal.NewRequestID(at*1000, rand.Reader)
@@ -45,7 +46,9 @@ func TestDecide(t *testing.T) {
 			reasonWrittenSince, 0, 0},
 		"a value that the archive lacks": {old, bad, stateOf(value(7, "x"), value(15, "bad")), outcomeSkipped,
 			reasonWrittenSince, 0, 0},
-		"a rejected request is not a write": {old, none, stateOf(value(25, "", asRejection)), outcomeWouldRevert, "", 1, 0},
+		"a rejected request is not a write": {
+			old, none, stateOf(value(25, "", asRejection)), outcomeWouldRevert, "", 1, 0,
+		},
 		"a revert that was touched": {
 			stateOf(value(5, "old", expires(99))), bad, stateOf(value(22, "old", asRevert, touched)), outcomeSkipped,
 			reasonWrittenSince, 0, 0,
@@ -58,7 +61,8 @@ func TestDecide(t *testing.T) {
 			outcomeWouldRevert, "", 1, 0},
 		"a revert to another time": {old, bad, stateOf(value(22, "newer", asRevert)), outcomeWouldRevert, "", 1, 0},
 		"a revert with another expiration time": {
-			stateOf(value(5, "old", expires(99))), bad, stateOf(value(22, "old", asRevert, expires(900))), outcomeWouldRevert,
+			stateOf(value(5, "old", expires(99))), bad,
+			stateOf(value(22, "old", asRevert, expires(900))), outcomeWouldRevert,
 			"", 1, 0,
 		},
 		"a sibling tombstone": {stateOf(value(5, "old"), value(6, "")), bad, bad, outcomeWouldRevert, "", 2, 0},

@@ -14,8 +14,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// recordHeaderBytes is the size of the header of each value in collector.sorter: 1 byte for the
-// recordSource, and 4 for the number of the read attempt (see readAttempts).
+// recordHeaderBytes is the size of the header of each value in historyCollector.sorter: 1 byte for
+// the recordSource, and 4 for the number of the read attempt (see readAttempts).
 const recordHeaderBytes = 1 + 4
 
 // recordSource identifies the archived view (a field of backup.UndoWindow) from which a value in
@@ -68,7 +68,8 @@ func (f *keyFilter) mayContain(key []byte) bool {
 	return word.Load()&mask != 0
 }
 
-// historyCollector gathers the archived records of the items that were written in the undo's time window.
+// historyCollector gathers the archived records of the items that were written in the undo's time
+// window.
 type historyCollector struct {
 	*job
 	sorter      *storage.Sorter // external sort that groups the records by item key
@@ -76,17 +77,17 @@ type historyCollector struct {
 	// readAttempts counts the attempts to read each archived view of the bucket. A read starts over
 	// when it finds a damaged object, and only the item states from the last attempt are valid.
 	readAttempts [numSources]uint32
-	// committedAttempts holds the attempt IDs of the transactions that committed in the undo's time window.
-	// It is nil if the bucket cannot contain transactional writes.
+	// committedAttempts holds the attempt IDs of the transactions that committed in the undo's time
+	// window. It is nil if the bucket cannot contain transactional writes.
 	committedAttempts *keyFilter
-	// sawWriteLock is set if, at the start or end of the window, any item was locked by a transaction
-	// that intended to write it.
+	// sawWriteLock is set if, at the start or end of the window, any item was locked by a
+	// transaction that intended to write it.
 	sawWriteLock atomic.Bool
 }
 
-// forEachWrittenItem calls visit for each item that was written in the window. It joins the archived
-// states from before, during and after the window with an external sort in dir, so it has read the
-// whole archive before the first call.
+// forEachWrittenItem calls visit for each item that was written in the window. It joins the
+// archived states from before, during and after the window with an external sort in dir, so it has
+// read the whole archive before the first call.
 func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*itemHistory) error) (err error) {
 	c := &historyCollector{job: j, writtenKeys: newKeyFilter()}
 	if c.sorter, err = storage.NewSorter(j.FS, dir); err != nil {
@@ -152,14 +153,15 @@ func (c *historyCollector) forEachHistory(ctx context.Context, visit func(key []
 	})
 }
 
-// recordHeader returns the prefix for a value in c.sorter. The prefix records which archived view the
-// value came from, and which attempt to read that view produced it (see collector.readAttempts).
+// recordHeader returns the prefix for a value in c.sorter. The prefix records which archived view
+// the value came from, and which attempt to read that view produced it (see
+// historyCollector.readAttempts).
 func (c *historyCollector) recordHeader(from recordSource) []byte {
 	return binary.BigEndian.AppendUint32([]byte{byte(from)}, c.readAttempts[from])
 }
 
-// readCut calls visit concurrently for the items of a cut (an archived view of the bucket) that match
-// the request's prefix.
+// readCut calls visit concurrently for the items of a cut (an archived view of the bucket) that
+// match the request's prefix.
 func (c *historyCollector) readCut(
 	ctx context.Context, from recordSource, cut *history.Cut,
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
@@ -186,22 +188,25 @@ func (c *historyCollector) readCut(
 // readArchive adds the archived records of all items that were written in the undo's time window to
 // c.sorter.
 func (c *historyCollector) readArchive(ctx context.Context) error {
-	err := c.readCut(ctx, sourceInWindow, c.Window.WritesDuring, func(key []byte, item causal.ItemKey, s causal.State) error {
-		// The window can end in the middle of a log segment, so Window.During can also hold writes
-		// from after the window.
-		if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
-			return err
-		}
-		if !c.rules.hasWriteInWindow(s) && !backup.HasPendingWrite(s) {
-			return nil
-		}
-		c.writtenKeys.add(key)
-		return c.addIfWrittenInWindow(key, s)
-	})
+	err := c.readCut(ctx, sourceInWindow, c.Window.WritesDuring,
+		func(key []byte, item causal.ItemKey, s causal.State) error {
+			// The window can end in the middle of a log segment, so Window.WritesDuring can also
+			// hold writes from after the window.
+			if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
+				return err
+			}
+			if !c.rules.hasWriteInWindow(s) && !backup.HasPendingWrite(s) {
+				return nil
+			}
+			c.writtenKeys.add(key)
+			return c.addIfWrittenInWindow(key, s)
+		})
 	if err != nil || !c.writtenKeys.nonEmpty.Load() {
 		return err
 	}
-	for from, cut := range map[recordSource]*history.Cut{sourceAtStart: c.Window.StateAtStart, sourceAtEnd: c.Window.StateAtEnd} {
+	for from, cut := range map[recordSource]*history.Cut{
+		sourceAtStart: c.Window.StateAtStart, sourceAtEnd: c.Window.StateAtEnd,
+	} {
 		err := c.readCut(ctx, from, cut, func(key []byte, _ causal.ItemKey, s causal.State) error {
 			return c.addState(from, key, s)
 		})

@@ -21,10 +21,10 @@ import (
 // write if the transaction had committed by that time. The undo reverts items one by one, not
 // atomically, so its report marks the items that transactions wrote.
 
-// readCommittedTxns records in c.committedAttempts which transactions committed during the undo's time window. It
-// does nothing if the bucket cannot take part in transactions. It also adds the transactions' items
-// to c.writtenKeys: an item that stays locked for the whole window does not appear in the window's
-// log, and would otherwise be missed.
+// readCommittedTxns records in c.committedAttempts which transactions committed during the undo's
+// time window. It does nothing if the bucket cannot take part in transactions. It also adds the
+// transactions' items to c.writtenKeys: an item that stays locked for the whole window does not
+// appear in the window's log, and would otherwise be missed.
 func (c *historyCollector) readCommittedTxns(ctx context.Context) error {
 	if c.Window.TxnRecords == nil {
 		return nil
@@ -47,8 +47,8 @@ func (c *historyCollector) readCommittedTxns(ctx context.Context) error {
 	return err
 }
 
-// markPossiblyWritten records that an item may have been written in the undo's time window, so that its
-// archived states are collected. It ignores items outside the requested key prefix.
+// markPossiblyWritten records that an item may have been written in the undo's time window, so that
+// its archived states are collected. It ignores items outside the requested key prefix.
 func (c *historyCollector) markPossiblyWritten(partition, sort []byte) {
 	if bytes.HasPrefix(partition, c.Prefix) {
 		token := uint64(ring.TokenOf(c.Bucket.ID, partition))
@@ -56,9 +56,9 @@ func (c *historyCollector) markPossiblyWritten(partition, sort []byte) {
 	}
 }
 
-// checkNoPartialTransactions guards against reverting only part of a transaction. It returns an error
-// if the archived snapshot may include some writes of a transaction from after the snapshot time.
-// Call it only after cut.ForEachItem, which detects that case.
+// checkNoPartialTransactions guards against reverting only part of a transaction. It returns an
+// error if the archived snapshot may include some writes of a transaction from after the snapshot
+// time. Call it only after cut.ForEachItem, which detects that case.
 func (c *historyCollector) checkNoPartialTransactions(cut *history.Cut) error {
 	if c.Window.TxnRecords == nil || !cut.MayHaveLaterTransaction() {
 		return nil
@@ -68,8 +68,8 @@ func (c *historyCollector) checkNoPartialTransactions(cut *history.Cut) error {
 }
 
 // mayIncludeTransaction reports whether a transaction wrote s, or whether s may have replaced the
-// write of a transaction in c.committedAttempts. The second check is needed because the archived log omits a
-// version that was replaced within the same second.
+// write of a transaction in c.committedAttempts. The second check is needed because the archived
+// log omits a version that was replaced within the same second.
 func (c *historyCollector) mayIncludeTransaction(s causal.State) bool {
 	return s.Transaction().Written || c.committedAttempts != nil && slices.ContainsFunc(s.Versions[0].Past.Replaced(),
 		func(id causal.RequestID) bool { return c.committedAttempts.mayContain(id[:]) })
@@ -106,8 +106,8 @@ func (c *historyCollector) applyCommittedLocks(ctx context.Context, dir string) 
 	return err
 }
 
-// writerTxnAttemptID returns the ID of the transaction attempt that wrote s. It returns the zero ID if
-// s was not written by a transaction.
+// writerTxnAttemptID returns the ID of the transaction attempt that wrote s. It returns the zero ID
+// if s was not written by a transaction.
 func writerTxnAttemptID(s causal.State) causal.RequestID {
 	if !s.Transaction().Written {
 		return causal.RequestID{}
@@ -120,5 +120,6 @@ func writerTxnAttemptID(s causal.State) causal.RequestID {
 // which must not count as a later write. The archive has snapshots only at whole seconds, so the
 // result is false unless the window ends exactly at the end of a second.
 func (r revertRules) committedInWindow(it *itemHistory, attempt causal.RequestID) bool {
-	return !attempt.IsZero() && attempt == writerTxnAttemptID(it.stateAtEnd) && r.windowEnd == r.windowEnd.Next().Boundary()
+	return !attempt.IsZero() && attempt == writerTxnAttemptID(it.stateAtEnd) &&
+		r.windowEnd == r.windowEnd.Next().Boundary()
 }

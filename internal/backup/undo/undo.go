@@ -65,8 +65,8 @@ type Request struct {
 	Window *backup.UndoWindow // time range to undo, with the archived views of the bucket around it
 	// Prefix limits the undo to the items whose partition keys start with it.
 	Prefix []byte
-	// FencingToken is the fencing token to send when reverting an item that is protected by such a token.
-	// If Fence is 0, the undo sends the token that the item had at the start of Window.
+	// FencingToken is the fencing token to send when reverting an item that is protected by such a
+	// token. If it is 0, the undo sends the token that the item had at the start of Window.
 	FencingToken causal.HLC
 	// Apply is false for a dry run.
 	Apply bool
@@ -116,7 +116,8 @@ func (r *Runner) Start(req Request, arguments []task.Argument) (task.Task, error
 		id := current.taskID
 		r.mu.Unlock()
 		j := &job{Options: &r.opts, Request: req, progress: p, rules: revertRules{
-			windowStart: req.Window.From, windowEnd: req.Window.To, fencingToken: req.FencingToken, policy: req.Bucket.Policy,
+			windowStart: req.Window.From, windowEnd: req.Window.To,
+			fencingToken: req.FencingToken, policy: req.Bucket.Policy,
 		}}
 		err := j.run(ctx, id, current.dir)
 		r.opts.Log.Info("undo finished", "bucket", req.Bucket.Name, "apply", req.Apply, "error", err)

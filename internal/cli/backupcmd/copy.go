@@ -69,7 +69,9 @@ func copyArchive(ctx context.Context, env *cmdenv.Env, from, to *maintenance.Arc
 		if err != nil {
 			return err
 		}
-		j := jsonCopyResult{ClusterID: c.Cluster, Objects: c.NumObjects, Bytes: c.Bytes, ErrorsByObject: make(map[string]string)}
+		j := jsonCopyResult{
+			ClusterID: c.Cluster, Objects: c.NumObjects, Bytes: c.Bytes, ErrorsByObject: make(map[string]string),
+		}
 		if c.LatestRestorable > 0 {
 			j.LatestRestorable = render.FormatTimeSeconds(c.LatestRestorable.Next().Time())
 		}

@@ -181,7 +181,8 @@ func showRecoveryObjectives(env *cmdenv.Env, objectives []client.RecoveryWish) {
 		case w.RTO > 0 && w.Restore == 0:
 			result = "no drill yet"
 		}
-		t.Add(humanize.Printable([]byte(w.Bucket)), render.FormatRecoveryObjective(w.RPO), formatMeasuredDuration(w.Loss),
+		t.Add(humanize.Printable([]byte(w.Bucket)),
+			render.FormatRecoveryObjective(w.RPO), formatMeasuredDuration(w.Loss),
 			render.FormatRecoveryObjective(w.RTO), restore, result)
 	}
 	fmt.Fprintln(env.Stdout)

@@ -64,13 +64,14 @@ it and never overwrites it. The exit code is 7 if the archive was created with a
 
 // ArchiveSetup describes an initialized archive and the settings that nodes need to use it.
 type ArchiveSetup struct {
-	// Location is the archive's location. Key, Credentials and CA are absolute file paths.
+	// Location is the archive's location. KeyFile, CredentialsFile and CAFile are absolute file
+	// paths.
 	Location          string `json:"archive"`
 	KeyFile           string `json:"archive_key"`
 	CredentialsFile   string `json:"archive_credentials,omitempty"`
 	CredentialsSource string `json:"archive_credentials_source,omitempty"`
 	CAFile            string `json:"archive_ca,omitempty"`
-	// CreatedArchive and NewKey report whether the archive and the key were newly created.
+	// CreatedArchive and CreatedKey report whether the archive and the key were newly created.
 	CreatedArchive bool `json:"new_archive"`
 	CreatedKey     bool `json:"new_key"`
 	// AllowsOverwrite is set if the archive is new and its object store does not support
@@ -152,7 +153,8 @@ func loadOrCreateKey(file string) (key archive.Key, created bool, err error) {
 
 // serverFlags returns the server flags for this archive, quoted for a shell.
 func (m ArchiveSetup) serverFlags() string {
-	flags := "--archive " + render.ShellQuote([]byte(m.Location)) + " --archive-key " + render.ShellQuote([]byte(m.KeyFile))
+	flags := "--archive " + render.ShellQuote([]byte(m.Location)) +
+		" --archive-key " + render.ShellQuote([]byte(m.KeyFile))
 	if m.CredentialsFile != "" {
 		flags += " --archive-credentials " + render.ShellQuote([]byte(m.CredentialsFile))
 	}

@@ -68,7 +68,8 @@ type listedBucket struct {
 
 func newListedCluster(r *maintenance.Report) listedCluster {
 	out := listedCluster{
-		r.ClusterName, r.Cluster, r.NumObjects, r.Bytes, timeRangesJSON(r.RestorableTimes), []listedBucket{}, []string{},
+		r.ClusterName, r.Cluster, r.NumObjects, r.Bytes,
+		timeRangesJSON(r.RestorableTimes), []listedBucket{}, []string{},
 	}
 	for _, b := range r.Buckets {
 		listed := listedBucket{Name: b.Name, Restorable: timeRangesJSON(b.RestorableTimes)}

@@ -68,9 +68,9 @@ with starling backup keep. Unreadable objects and objects less than one day old 
 	return cmd
 }
 
-// jsonPrunePlan is the JSON output of "backup prune" for one cluster. From and To bound the times
-// that remain restorable, Objects lists the objects to delete, and Reason is set if nothing can be
-// deleted.
+// jsonPrunePlan is the JSON output of "backup prune" for one cluster. RetainedFrom and RetainedTo
+// bound the times that remain restorable, ObjectsToDelete lists the objects to delete, and
+// BlockedReason is set if nothing can be deleted.
 type jsonPrunePlan struct {
 	Cluster         string              `json:"cluster"`
 	ClusterID       string              `json:"cluster_id"`

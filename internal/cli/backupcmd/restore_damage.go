@@ -56,8 +56,8 @@ func awaitRestoreAndReportMissing(
 // adds them to plan. It skips the problems that plan.Missing already lists.
 func reportNewArchiveProblems(env *cmdenv.Env, plan *client.Restoration, found []string) {
 	name := humanize.Printable([]byte(plan.Bucket.Name))
-	// LaterStateNotice warns that a transaction may be restored only in part. Nodes list it among
-	// the missing parts although the archive is intact, so move it to the warnings.
+	// PartialTransactionNotice warns that a transaction may be restored only in part. Nodes list it
+	// among the missing parts although the archive is intact, so move it to the warnings.
 	if i := slices.Index(found, backup.PartialTransactionNotice); i >= 0 {
 		env.FlushNotef("Bucket %s: %s.", name, backup.PartialTransactionNotice)
 		plan.Warnings, found = append(plan.Warnings, backup.PartialTransactionNotice), slices.Delete(found, i, i+1)

@@ -82,8 +82,8 @@ type jsonVerifyReport struct {
 	Problems   []jsonArchiveProblem `json:"problems"`
 }
 
-// jsonArchiveProblem describes missing or damaged objects in an archive. Lost lists the time ranges
-// that cannot be restored as a result.
+// jsonArchiveProblem describes missing or damaged objects in an archive. Unrestorable lists the
+// time ranges that cannot be restored as a result.
 type jsonArchiveProblem struct {
 	Problem      string          `json:"problem"`
 	Unrestorable []jsonTimeRange `json:"not_restorable"`

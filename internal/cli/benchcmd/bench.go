@@ -274,7 +274,8 @@ func (b *benchRun) close() (err error) {
 func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	runner, err := bench.NewRunner(bench.Options{
 		Workload: b.workload, Distribution: b.distribution, Items: b.keySpace, Values: b.values,
-		Workers: b.flags.numWorkers, OpsPerSecond: b.flags.opsPerSecond, EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
+		Workers: b.flags.numWorkers, OpsPerSecond: b.flags.opsPerSecond,
+		EvenArrivals: b.flags.fixedIntervals, Seed: b.flags.seed,
 		Execute: b.executeOp, ErrorKind: benchErrorKind,
 	})
 	if err != nil {
@@ -295,7 +296,8 @@ func (b *benchRun) measure(ctx context.Context, report *benchReport) error {
 	after := nodes.scrapeAllNodes(context.WithoutCancel(ctx))
 	report.ServerUsage = bench.NewClusterUsage(before, after)
 	if nodes.err != nil {
-		report.ServerUsage.Notes = append(report.ServerUsage.Notes, fmt.Sprintf("Node metrics are unavailable: %v.", nodes.err))
+		report.ServerUsage.Notes = append(report.ServerUsage.Notes,
+			fmt.Sprintf("Node metrics are unavailable: %v.", nodes.err))
 	}
 	return nil
 }

@@ -18,18 +18,18 @@ type benchReport struct {
 	Workload     string `json:"workload"`
 	Distribution string `json:"distribution"`
 	Bucket       string `json:"bucket"`
-	// N is the bucket's replication factor, and Conflict is its conflict policy.
+	// N is the bucket's replication factor, and ConflictPolicy is its conflict policy.
 	N              int    `json:"n"`
 	ConflictPolicy string `json:"conflict"`
 	Items          uint64 `json:"items"`
 	ValueBytes     int    `json:"value_bytes"`
 	Clients        int    `json:"clients"`
 	Connections    int    `json:"connections"`
-	// TargetOpsPerSecond is the target number of operations per second, or 0 if the workers ran without a rate
-	// limit (closed loop).
+	// TargetOpsPerSecond is the target number of operations per second, or 0 if the workers ran
+	// without a rate limit (closed loop).
 	TargetOpsPerSecond float64 `json:"rate"`
 	Seed               uint64  `json:"seed"`
-	// Load is null if the load phase was skipped. Result and Servers are null with --load-only.
+	// Load is null if the load phase was skipped. Result and ServerUsage are null with --load-only.
 	Load        *loadResult         `json:"load"`
 	Result      *bench.Result       `json:"result"`
 	ServerUsage *bench.ClusterUsage `json:"servers"`
@@ -149,7 +149,8 @@ func (b *benchRun) showHistogram(f bench.OpStats) {
 		// Round up, so that every nonzero count has a visible bar.
 		length := (bar.Count*barWidth + maxCount - 1) / maxCount
 		t.Add(strconv.FormatFloat(bar.ToMillis, 'f', -1, 64), bar.Count,
-			fmt.Sprintf("%.2f%%", 100*float64(bar.Count)/float64(max(f.Succeeded, 1))), strings.Repeat("#", int(length)))
+			fmt.Sprintf("%.2f%%", 100*float64(bar.Count)/float64(max(f.Succeeded, 1))),
+			strings.Repeat("#", int(length)))
 	}
 	t.Write(b.env.Stdout, nil)
 }

@@ -21,17 +21,20 @@ func TestBenchReport(t *testing.T) {
 	}
 	perNode := func(name string, cpu float64) bench.ProcessUsage {
 		return bench.ProcessUsage{
-			Nodes: []string{name}, CPUSeconds: cpu, ResidentBytes: 64 << 20, Fsyncs: 500, FsyncSeconds: 1, PeerRequests: 300, PeerFrames: 100,
+			Nodes: []string{name}, CPUSeconds: cpu, ResidentBytes: 64 << 20,
+			Fsyncs: 500, FsyncSeconds: 1, PeerRequests: 300, PeerFrames: 100,
 		}
 	}
 	r := &benchReport{
-		Workload: "a", Distribution: "zipfian", Bucket: "bench", N: 3, ConflictPolicy: "lww", Items: 1000, ValueBytes: 1024,
+		Workload: "a", Distribution: "zipfian", Bucket: "bench", N: 3,
+		ConflictPolicy: "lww", Items: 1000, ValueBytes: 1024,
 		Clients: 64, Connections: 1, TargetOpsPerSecond: 500, ClientCPUSeconds: 0.06,
 		Result: &bench.Result{
 			Seconds: 2, NumNotStarted: 7, StartLag: latency(0.1),
 			Total: bench.OpStats{
 				Kind: "all", Succeeded: 999, Failed: 1, PerSecond: 499.5, Latency: latency(1.5),
-				Histogram: []bench.HistogramBucket{{FromMillis: 0.5, ToMillis: 1, Count: 499}, {FromMillis: 1, ToMillis: 2},
+				Histogram: []bench.HistogramBucket{{FromMillis: 0.5, ToMillis: 1, Count: 499},
+					{FromMillis: 1, ToMillis: 2},
 					{FromMillis: 2, ToMillis: 5, Count: 500}},
 			},
 			ByKind: []bench.OpStats{
@@ -43,7 +46,8 @@ func TestBenchReport(t *testing.T) {
 			},
 		},
 		ServerUsage: &bench.ClusterUsage{
-			Processes: []bench.ProcessUsage{perNode("n1", 0.1), perNode("n2", 0.2)}, CPUSeconds: 0.3, CoversAllNodes: true,
+			Processes:  []bench.ProcessUsage{perNode("n1", 0.1), perNode("n2", 0.2)},
+			CPUSeconds: 0.3, CoversAllNodes: true,
 		},
 	}
 	// Nodes of older releases do not report the bytes that compactions write.

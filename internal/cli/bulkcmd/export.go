@@ -131,7 +131,8 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	}
 	e.bar = env.NewProgress("exporting", progressSteps, false)
 	if pages == nil {
-		pages = c.Scan(ctx, f.bucket, client.ScanOptions{Resume: out.state.ResumeToken, Prefix: out.state.Prefix}, opts...)
+		pages = c.Scan(ctx, f.bucket,
+			client.ScanOptions{Resume: out.state.ResumeToken, Prefix: out.state.Prefix}, opts...)
 	}
 	err = e.run(pages)
 	e.bar.Finish()
@@ -173,7 +174,7 @@ func prefetchPage(next func() (client.Page, error, bool)) (iter.Seq2[client.Page
 
 // exportState records the progress of an export.
 type exportState struct {
-	// Cluster is the cluster ID in hex. The Resume token is valid only in the cluster that issued
+	// Cluster is the cluster ID in hex. ResumeToken is valid only in the cluster that issued
 	// it.
 	Cluster string `json:"cluster_id"`
 	Bucket  string `json:"bucket"`
@@ -181,11 +182,11 @@ type exportState struct {
 	// SiblingsMode and Format are the values of --siblings and --output.
 	SiblingsMode string `json:"siblings"`
 	Format       string `json:"format"`
-	// WriteFullItems is set if the export switched from bare values to whole items in JSON because a value
-	// contained a newline.
+	// WriteFullItems is set if the export switched from bare values to whole items in JSON because
+	// a value contained a newline.
 	WriteFullItems bool `json:"full,omitempty"`
-	// ResumeToken is the token from which the bucket scan continues. Offset is the length of the output,
-	// in bytes, when the scan returned that token.
+	// ResumeToken is the token from which the bucket scan continues. OutputOffset is the length of
+	// the output, in bytes, when the scan returned that token.
 	ResumeToken  []byte `json:"resume"`
 	OutputOffset int64  `json:"offset"`
 	// NumRecords counts the lines written so far.
@@ -207,7 +208,8 @@ type exportOutput struct {
 func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput, error) {
 	o := &exportOutput{Writer: env.Stdout, stateFile: stateFile{path: f.statePath}}
 	o.state = exportState{
-		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix), SiblingsMode: f.siblingsMode, Format: env.Output.String(),
+		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix),
+		SiblingsMode: f.siblingsMode, Format: env.Output.String(),
 	}
 	if f.outputPath == "" {
 		return o, nil
@@ -247,7 +249,8 @@ func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
 		return found, err
 	}
 	if old.Cluster != o.state.Cluster || old.Bucket != o.state.Bucket ||
-		cmp.Or(old.SiblingsMode, cmdflag.SiblingsModeError) != cmp.Or(o.state.SiblingsMode, cmdflag.SiblingsModeError) ||
+		cmp.Or(old.SiblingsMode, cmdflag.SiblingsModeError) !=
+			cmp.Or(o.state.SiblingsMode, cmdflag.SiblingsModeError) ||
 		old.Format != o.state.Format {
 		return true, fmt.Errorf(
 			"export: state file %s belongs to a different export (cluster %s, bucket %s, --siblings %s, -o %s)",

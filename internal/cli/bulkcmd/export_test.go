@@ -13,7 +13,9 @@ import (
 func TestExportDiscardsStaleState(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "out")
 	f := &exportFlags{outputPath: path, statePath: path + exportStateSuffix, force: true}
-	if err := (stateFile{path: f.statePath}).save(exportState{ResumeToken: []byte("old"), OutputOffset: 10}); err != nil {
+	if err := (stateFile{path: f.statePath}).save(exportState{
+		ResumeToken: []byte("old"), OutputOffset: 10,
+	}); err != nil {
 		t.Fatal(err)
 	}
 	out, err := openExport(new(cmdenv.Env), f, "cluster")

@@ -33,7 +33,8 @@ func (i *importer) prepareBucket(ctx context.Context) error {
 			return err
 		}
 		i.in.baseState.BucketID = created.ID
-		i.env.Notef("Created bucket %s (N=%d, %s).", created.Name, created.N, render.ConflictPolicyName(created.Conflict))
+		i.env.Notef("Created bucket %s (N=%d, %s).",
+			created.Name, created.N, render.ConflictPolicyName(created.Conflict))
 	}
 	if i.exportedPolicy != client.ConflictDefault && i.exportedPolicy != policy {
 		i.env.Notef("The export comes from a bucket with conflict policy %s, "+

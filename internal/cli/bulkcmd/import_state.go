@@ -27,9 +27,9 @@ type importState struct {
 	// numbered.
 	QuoteMode string `json:"quotes,omitempty"`
 	SkipRows  int    `json:"skip_rows,omitempty"`
-	// InputBytes, Modified and Head identify the input file: its length, its modification time, and a
-	// hash of its first hashedPrefixBytes bytes. If the input is a directory, only Head is set, to
-	// a hash of the file listing (see listDataFiles).
+	// InputBytes, InputModTime and InputFingerprint identify the input file: its length, its
+	// modification time, and a hash of its first hashedPrefixBytes bytes. If the input is a
+	// directory, only InputFingerprint is set, to a hash of the file listing (see listDataFiles).
 	InputBytes       int64  `json:"input_bytes"`
 	InputModTime     string `json:"input_modified"`
 	InputFingerprint string `json:"input_head_sha256"`

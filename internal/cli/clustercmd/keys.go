@@ -22,16 +22,17 @@ existing access tokens expire within six minutes of the rotation, so users must 
 programs need new tokens.`,
 		Example: `  starling cluster rotate-keys`,
 		Args:    cobra.NoArgs,
-		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).ChangeKeys, func(env *cmdenv.Env, change client.KeysChange) error {
-			if env.Output == cmdenv.JSON {
-				return env.WriteJSON(map[string]int64{
-					"used_from_ms": change.UsedFrom.UnixMilli(), "refused_from_ms": change.RefusedFrom.UnixMilli(),
-				})
-			}
-			env.Notef("Nodes will start using the new key at %s. Starting at %s, "+
-				"they will reject gossip that uses the old key.",
-				change.UsedFrom.Format(time.TimeOnly), change.RefusedFrom.Format(time.TimeOnly))
-			return nil
-		}),
+		RunE: cmdenv.SingleRequestRunE(env, (*client.Client).ChangeKeys,
+			func(env *cmdenv.Env, change client.KeysChange) error {
+				if env.Output == cmdenv.JSON {
+					return env.WriteJSON(map[string]int64{
+						"used_from_ms": change.UsedFrom.UnixMilli(), "refused_from_ms": change.RefusedFrom.UnixMilli(),
+					})
+				}
+				env.Notef("Nodes will start using the new key at %s. Starting at %s, "+
+					"they will reject gossip that uses the old key.",
+					change.UsedFrom.Format(time.TimeOnly), change.RefusedFrom.Format(time.TimeOnly))
+				return nil
+			}),
 	}
 }

@@ -28,7 +28,8 @@ func TestPruningDeletesOldObjects(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	setup, key := backupcmd.ArchiveSetup{Location: t.TempDir(), KeyFile: filepath.Join(t.TempDir(), "key")}, archive.Key{1}
+	setup, key := backupcmd.ArchiveSetup{Location: t.TempDir(), KeyFile: filepath.Join(t.TempDir(), "key")},
+		archive.Key{1}
 	must(t, os.WriteFile(setup.KeyFile, []byte(key.Text()), 0o600))
 	st, err := store.Open(setup.Location, store.Options{})
 	must(t, err)

@@ -49,7 +49,9 @@ func (t *tour) demoNetworkPartition(ctx context.Context) error {
 		return err
 	}
 	t.narrate("The network partition ends, and the replicas merge:")
-	if err := retry(ctx, func(ctx context.Context) error { return checkBothSidesMerged(ctx, nodes[t.entryNode.Name]) }); err != nil {
+	if err := retry(ctx, func(ctx context.Context) error {
+		return checkBothSidesMerged(ctx, nodes[t.entryNode.Name])
+	}); err != nil {
 		return err
 	}
 	for _, words := range [][]string{{"element", "list", tourCartKey}, {"counter", "get", tourCounterKey}} {
@@ -126,7 +128,8 @@ func ownerNames(ctx context.Context, c *client.Client, bucket, partitionKey stri
 	return names, nil
 }
 
-// checkBothSidesMerged checks that the owners together have the writes from both sides of the partition.
+// checkBothSidesMerged checks that the owners together have the writes from both sides of the
+// partition.
 func checkBothSidesMerged(ctx context.Context, c *client.Client) error {
 	all := []client.CallOption{client.R(client.All), client.Strict()}
 	var elements []string

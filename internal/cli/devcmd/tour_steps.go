@@ -17,8 +17,8 @@ const tourKey = "greeting"
 type tourState struct {
 	// readContext is the causal context that the most recent read returned.
 	readContext client.Context
-	// killedOwner is the server that the tour kills, one of the replicas of tourKey. fallback is
-	// the name of the node that accepts writes on its behalf while it is down.
+	// killedOwner is the server that the tour kills, one of the replicas of tourKey. fallbackNode
+	// is the name of the node that accepts writes on its behalf while it is down.
 	killedOwner  *spawn.Server
 	fallbackNode string
 	// missedVersion is the version that was written while the killed server was down.
@@ -181,7 +181,8 @@ func (t *tour) demoSloppyQuorumWrite(ctx context.Context) error {
 		return err
 	}
 	t.missedVersion = w.Dot
-	t.printVerified("three nodes stored the value on disk. %s is the fallback for %s.", t.fallbackNode, t.killedOwner.Name)
+	t.printVerified("three nodes stored the value on disk. %s is the fallback for %s.",
+		t.fallbackNode, t.killedOwner.Name)
 	return nil
 }
 

@@ -15,7 +15,8 @@ func TestTourServerCommandLine(t *testing.T) {
 	}
 	for _, n := range c.Servers {
 		line := strings.ReplaceAll(serverCommandLine(n), " \\\n    ", " ")
-		if got := splitCommandLine(line); strings.Join(got[1:], "\x00") != strings.Join(n.Args, "\x00") || got[0] != "starling" {
+		if got := splitCommandLine(line); strings.Join(got[1:], "\x00") != strings.Join(n.Args, "\x00") ||
+			got[0] != "starling" {
 			t.Errorf("%s is started as %q", line, n.Args)
 		}
 	}

@@ -37,7 +37,10 @@ var bundleEndpoints = []bundleEndpoint{
 }
 
 // profileEndpoints are fetched in addition to bundleEndpoints if --profiles is set.
-var profileEndpoints = []bundleEndpoint{{"/debug/pprof/heap", "heap.pprof"}, {"/debug/pprof/profile?seconds=5", "cpu.pprof"}}
+var profileEndpoints = []bundleEndpoint{
+	{"/debug/pprof/heap", "heap.pprof"},
+	{"/debug/pprof/profile?seconds=5", "cpu.pprof"},
+}
 
 // bundleOptions holds the flags of the "debug bundle" command.
 type bundleOptions struct{ anonymize, includeProfiles bool }

@@ -28,7 +28,8 @@ type pseudonymizer struct {
 var nonIdentifyingNames = []string{"", "default", "starling"}
 
 var (
-	// nameOrAddressPattern matches a possible name or address. An IPv6 address has at least two colons.
+	// nameOrAddressPattern matches a possible name or address. An IPv6 address has at least two
+	// colons.
 	nameOrAddressPattern = regexp.MustCompile(`[0-9A-Fa-f]*:[0-9A-Fa-f]*:[0-9A-Fa-f:.]*[0-9A-Fa-f]|[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
 	wordPattern          = regexp.MustCompile(`[\pL\pN_](?:[\pL\pN_.-]*[\pL\pN_])?`)
 	quotedStringPattern  = regexp.MustCompile(`"(?:[^"\\]|\\.)*"`)

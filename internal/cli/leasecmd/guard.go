@@ -24,10 +24,10 @@ import (
 // command.
 const guardSubcommand = "lease-guard"
 
-// guardConfigArgFormat is the format of the argument through which the wrapper (the lease run process)
-// configures the guard process. Its four numbers are the descriptor from which the guard reads
-// messages, the descriptor to which it writes reports, the wrapper's process ID, and the wrapper's
-// process group ID.
+// guardConfigArgFormat is the format of the argument through which the wrapper (the lease run
+// process) configures the guard process. Its four numbers are the descriptor from which the guard
+// reads messages, the descriptor to which it writes reports, the wrapper's process ID, and the
+// wrapper's process group ID.
 const guardConfigArgFormat = "%d,%d,%d,%d"
 
 // Messages that the guard process sends to the wrapper (the lease run process). Each is one line: a
@@ -48,8 +48,8 @@ const (
 	msgWrapperResumed  = "awake"  // acknowledges a reportCommandSuspended: the wrapper is running again
 )
 
-// killDeadlines holds the times at which the user's command is terminated unless the lease is renewed.
-// The command receives SIGTERM at sigtermAt and SIGKILL at sigkillAt. Both are readings of
+// killDeadlines holds the times at which the user's command is terminated unless the lease is
+// renewed. The command receives SIGTERM at sigtermAt and SIGKILL at sigkillAt. Both are readings of
 // monotonicNow.
 type killDeadlines struct{ sigtermAt, sigkillAt time.Duration }
 
@@ -104,10 +104,10 @@ type guard struct {
 	fromWrapper            <-chan string
 	wrapperPID, commandPID int
 	commandEnded           bool
-	// unackedStopReports counts the reportCommandSuspended messages that the wrapper has not yet answered
-	// with msgWrapperResumed. The guard sends reportCommandSuspended when the command is suspended, as by
-	// Ctrl-Z, and the wrapper then suspends itself too. A positive count therefore means that the
-	// wrapper may be suspended.
+	// unackedStopReports counts the reportCommandSuspended messages that the wrapper has not yet
+	// answered with msgWrapperResumed. The guard sends reportCommandSuspended when the command is
+	// suspended, as by Ctrl-Z, and the wrapper then suspends itself too. A positive count therefore
+	// means that the wrapper may be suspended.
 	unackedStopReports int
 }
 
@@ -153,8 +153,8 @@ func runGuard(args []string) {
 	}
 }
 
-// sendReport sends one message to the lease run process. kind is a keyword such as reportCommandStarted,
-// and detail is its argument.
+// sendReport sends one message to the lease run process. kind is a keyword such as
+// reportCommandStarted, and detail is its argument.
 func (g *guard) sendReport(kind string, detail any) {
 	_, _ = fmt.Fprintln(g.toWrapper, kind, detail) // fails only if the lease run process has exited
 }

@@ -176,8 +176,8 @@ func helperCommand(args ...string) (*exec.Cmd, error) {
 }
 
 // startGuard starts the guard process, and returns it with the pipes for sending it messages
-// (orders) and reading its messages (reports). The guard waits for the first msgExtendDeadlines
-// before it starts the command.
+// (controlPipe) and reading its messages (reports). The guard waits for the first
+// msgExtendDeadlines before it starts the command.
 func startGuard(command, environ []string) (guard *exec.Cmd, controlPipe, reports *os.File, err error) {
 	childControlFD, controlPipe, err := inheritablePipe(0)
 	if err != nil {

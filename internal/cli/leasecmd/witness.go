@@ -11,8 +11,8 @@ import (
 	"time"
 )
 
-// witnessSubcommand is the command-line argument that makes this binary run as a witness process (see
-// signalWitness).
+// witnessSubcommand is the command-line argument that makes this binary run as a witness process
+// (see signalWitness).
 const witnessSubcommand = "lease-witness"
 
 const (

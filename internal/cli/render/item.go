@@ -37,8 +37,8 @@ type Version struct {
 // Item is the JSON form of an item in the output of commands such as get, query, scan and export.
 type Item struct {
 	Bucket string `json:"bucket"`
-	// PartitionKey and Sort hold keys that are valid UTF-8. Partition64 and Sort64 hold all other
-	// keys, in base64.
+	// PartitionKey and SortKey hold keys that are valid UTF-8. PartitionKeyBase64 and SortKeyBase64
+	// hold all other keys, in base64.
 	PartitionKey       *string `json:"partition_key,omitempty"`
 	PartitionKeyBase64 *string `json:"partition_key_base64,omitempty"`
 	SortKey            *string `json:"sort_key,omitempty"`
@@ -49,7 +49,7 @@ type Item struct {
 	Versions    []Version `json:"versions"`
 	// Context is the encoded causal context of the read.
 	Context string `json:"context,omitempty"`
-	// NumReplies counts the replicas that responded to the read, and Fallbacks counts those that
+	// NumReplies counts the replicas that responded to the read, and NumFallbacks counts those that
 	// substituted for an unreachable owner. Only "get" sets them.
 	NumReplies   *int `json:"answered,omitempty"`
 	NumFallbacks *int `json:"fallbacks,omitempty"`

@@ -100,7 +100,8 @@ func showRepair(env *cmdenv.Env, task *client.Task) error {
 	for i := range parts {
 		j := repairResult(&parts[i])
 		if out = append(out, j); j.Error == "" {
-			t.Add(j.Node, j.Peer, j.Partitions, j.PartitionsDiffered, j.ReplicasRepaired, j.RepairsRejected, humanize.Bytes(j.BytesTransferred))
+			t.Add(j.Node, j.Peer, j.Partitions, j.PartitionsDiffered, j.ReplicasRepaired,
+				j.RepairsRejected, humanize.Bytes(j.BytesTransferred))
 		}
 	}
 	if env.Output == cmdenv.JSON {
@@ -117,7 +118,8 @@ func showRepair(env *cmdenv.Env, task *client.Task) error {
 func repairResult(p *client.TaskPart) jsonComparison {
 	count := func(name string) uint64 { return uint64(p.Counter(name).Done) }
 	out := jsonComparison{
-		Error: p.Error, Partitions: count("ranges"), PartitionsDiffered: count("differed"), ItemsCompared: count("items"),
+		Error: p.Error, Partitions: count("ranges"),
+		PartitionsDiffered: count("differed"), ItemsCompared: count("items"),
 		ReplicasRepaired: count("mended"), RepairsRejected: count("refused"), BytesTransferred: count("bytes"),
 	}
 	for i, to := range []*string{&out.Node, &out.Peer} {

@@ -159,13 +159,13 @@ type jsonComparison struct {
 	Partitions         uint64 `json:"partitions"`
 	PartitionsDiffered uint64 `json:"partitions_differed"`
 	ItemsCompared      uint64 `json:"items_compared"`
-	// ReplicasRepaired counts the item replicas that were updated, and Rejected counts the repairs that
-	// either node refused. Bytes is the size of the transferred items.
+	// ReplicasRepaired counts the item replicas that were updated, and RepairsRejected counts the
+	// repairs that either node refused. BytesTransferred is the size of the transferred items.
 	ReplicasRepaired uint64 `json:"copies_mended"`
 	RepairsRejected  uint64 `json:"copies_refused"`
 	BytesTransferred uint64 `json:"bytes"`
-	// DifferingItems counts the items whose replicas differ, and Keys lists up to 100 of them. Only
-	// "starling verify" sets these fields.
+	// DifferingItems counts the items whose replicas differ, and DifferingKeys lists up to 100 of
+	// them. Only "starling verify" sets these fields.
 	DifferingItems uint64    `json:"items_unlike"`
 	DifferingKeys  []jsonKey `json:"unlike,omitempty"`
 }
@@ -184,7 +184,8 @@ func (p *nodePair) jsonResult() jsonComparison {
 	}
 	d := p.result
 	out.Partitions, out.PartitionsDiffered, out.ItemsCompared = d.Partitions, d.PartitionsDiffered, d.Items
-	out.ReplicasRepaired, out.RepairsRejected, out.BytesTransferred, out.DifferingItems = d.Fetched+d.Pushed, d.Refused, d.Bytes, d.Unlike
+	out.ReplicasRepaired, out.RepairsRejected, out.BytesTransferred, out.DifferingItems =
+		d.Fetched+d.Pushed, d.Refused, d.Bytes, d.Unlike
 	for _, k := range d.Keys {
 		out.DifferingKeys = append(out.DifferingKeys, jsonKey{k.Bucket, k.Key.Partition, k.Key.Sort})
 	}

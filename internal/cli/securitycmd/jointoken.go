@@ -84,7 +84,9 @@ func newJoinToken(dir, node string, hosts []string, validity time.Duration) (t i
 
 func showJoinToken(env *cmdenv.Env, t identity.Ticket, node string, expires time.Time) error {
 	if env.Output == cmdenv.JSON {
-		return env.WriteJSON(map[string]any{"token": t.Encode(), "name": node, "addrs": t.IssuerAddrs, "expires": expires})
+		return env.WriteJSON(map[string]any{
+			"token": t.Encode(), "name": node, "addrs": t.IssuerAddrs, "expires": expires,
+		})
 	}
 	fmt.Fprintln(env.Stdout, t.Encode())
 	hasRemoteAddr := false

@@ -188,8 +188,8 @@ func showPermissions(env *cmdenv.Env, all []client.Grant, name string) error {
 	return nil
 }
 
-// jsonGrant is the JSON form of a grant. To is the user or role that receives it, and Right is the
-// granted permission or role. Roles are prefixed with '@'.
+// jsonGrant is the JSON form of a grant. Grantee is the user or role that receives it, and
+// Permission is the granted permission or role. Roles are prefixed with '@'.
 type jsonGrant struct {
 	Grantee    string `json:"to"`
 	Permission string `json:"right"`

@@ -67,8 +67,8 @@ func crashBy(kind string) {
 	os.Exit(1)
 }
 
-// TestCrashAbortsAndIsLoggedOnce checks that each kind of crash ends the server with a signal instead of exit code 2,
-// and that the next start logs only the failing stack, once.
+// TestCrashAbortsAndIsLoggedOnce checks that each kind of crash ends the server with a signal
+// instead of exit code 2, and that the next start logs only the failing stack, once.
 func TestCrashAbortsAndIsLoggedOnce(t *testing.T) {
 	for _, c := range []struct{ kind, gotraceback, dumpable, logged string }{
 		{"panic", "", "dumpable=0", "servercmd.crashBy"},

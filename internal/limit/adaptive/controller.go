@@ -54,8 +54,8 @@ type Controller struct {
 	opts     Options
 	limit    int
 	inFlight int
-	// baselineLatency is the unloaded latency, or 0 if unknown. It is sampled only while demand is low: at
-	// most opts.Min requests are in flight, and the limit would allow more.
+	// baselineLatency is the unloaded latency, or 0 if unknown. It is sampled only while demand is
+	// low: at most opts.Min requests are in flight, and the limit would allow more.
 	baselineLatency time.Duration
 
 	// Statistics of the current sampling window. The limit is adjusted at the end of each window.
@@ -66,9 +66,9 @@ type Controller struct {
 	numSlow      int  // slow requests, including the shed ones
 	numShed      int  // requests that the server rejected as overloaded
 	numExpired   int  // requests that outlasted permitTTL; not included in numDone
-	// baselineSamples and baselineLatencySum are the number and total latency of the window's requests
-	// that ran under low load: at most opts.Min requests were in flight at their start and at their
-	// end. Their mean estimates the unloaded latency.
+	// baselineSamples and baselineLatencySum are the number and total latency of the window's
+	// requests that ran under low load: at most opts.Min requests were in flight at their start and
+	// at their end. Their mean estimates the unloaded latency.
 	baselineSamples    int
 	baselineLatencySum time.Duration
 }
@@ -156,7 +156,8 @@ func (c *Controller) adjustLimit() {
 		// Raise the estimate of the unloaded latency slowly, so that a temporary slowdown is not
 		// mistaken for normal. Lower it immediately, in case the first estimate was made during a
 		// slowdown.
-		if mean := c.baselineLatencySum / time.Duration(c.baselineSamples); c.baselineLatency == 0 || mean < c.baselineLatency {
+		if mean := c.baselineLatencySum / time.Duration(c.baselineSamples); c.baselineLatency == 0 ||
+			mean < c.baselineLatency {
 			c.baselineLatency = mean
 		} else {
 			c.baselineLatency += (mean - c.baselineLatency) / 64

@@ -17,9 +17,11 @@ func (s serverModel) latencyAt(inFlight int) time.Duration {
 	return max(s.minLatency, time.Duration(float64(inFlight)/s.maxPerSecond*float64(time.Second)))
 }
 
-// simulateLoad offers perSecond requests per second for duration d, in steps of one millisecond. It returns
-// the throughput and the maximum latency during the second half.
-func simulateLoad(c *Controller, now *time.Time, s serverModel, perSecond float64, d time.Duration) (throughput float64, maxLatency time.Duration) {
+// simulateLoad offers perSecond requests per second for duration d, in steps of one millisecond. It
+// returns the throughput and the maximum latency during the second half.
+func simulateLoad(
+	c *Controller, now *time.Time, s serverModel, perSecond float64, d time.Duration,
+) (throughput float64, maxLatency time.Duration) {
 	type request struct {
 		begun, ends time.Time
 		position    int
@@ -93,14 +95,16 @@ func TestLimitGrowsWithDemand(t *testing.T) {
 	if simulateLoad(c, now, fast, 1000, 5*time.Second); c.Limit() != testInitialLimit {
 		t.Errorf("the limit is %d although it was never reached", c.Limit())
 	}
-	if throughput, _ := simulateLoad(c, now, fast, 50_000, 6*time.Second); throughput < 49_000 || c.Limit() < 500 || c.Limit() > 2048 {
+	if throughput, _ := simulateLoad(c, now, fast, 50_000, 6*time.Second); throughput < 49_000 ||
+		c.Limit() < 500 || c.Limit() > 2048 {
 		t.Errorf("%.0f a second at a limit of %d", throughput, c.Limit())
 	}
 }
 
 func TestLimitRecovers(t *testing.T) {
 	c, now := newTestController()
-	if simulateLoad(c, now, serverModel{5 * time.Millisecond, 300}, 3000, 20*time.Second); c.Limit() > testInitialLimit/2 {
+	if simulateLoad(c, now, serverModel{5 * time.Millisecond, 300},
+		3000, 20*time.Second); c.Limit() > testInitialLimit/2 {
 		t.Fatalf("the limit of a slow machine is %d", c.Limit())
 	}
 	simulateLoad(c, now, serverModel{5 * time.Millisecond, 50_000}, 100, 10*time.Second)

@@ -57,7 +57,7 @@ type waiter struct {
 	permitCh   chan *Permit
 }
 
-// Permit represents one in-flight request. The holder must call End.
+// Permit represents one in-flight request. The holder must call Release.
 type Permit struct {
 	limiter         *Limiter
 	inFlightAtStart int // requests in flight when the permit was issued, including this one
@@ -193,7 +193,8 @@ func (l *Limiter) remove(p *Permit) {
 	p.prev, p.next = nil, nil
 }
 
-// Release releases the permit and records the outcome. It is a no-op if p is nil or has already ended.
+// Release releases the permit and records the outcome. It is a no-op if p is nil or has already
+// been released.
 func (p *Permit) Release(outcome Outcome) {
 	if p == nil {
 		return

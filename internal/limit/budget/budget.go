@@ -44,8 +44,8 @@ type Budget struct {
 	throttledNanos atomic.Int64 // total time that anti-entropy waited in AntiEntropySlot.Yield
 
 	latencyCounts [numLatencyBuckets]atomic.Uint32 // client latency histogram since the last tick
-	// repairRanSinceTick is set if repair work ran, for this node or a peer, since the last call to tick.
-	// peerClientsSlow is set if a peer reported that repair is slowing down its clients.
+	// repairRanSinceTick is set if repair work ran, for this node or a peer, since the last call to
+	// tick. peerClientsSlow is set if a peer reported that repair is slowing down its clients.
 	repairRanSinceTick, peerClientsSlow atomic.Bool
 	// clientLatencyHigh is true if client latency was too high in the last complete sample.
 	// recentRequests is the number of client requests in the last tickInterval.
@@ -128,7 +128,8 @@ type AntiEntropySlot struct {
 	held   bool
 }
 
-// AcquireAntiEntropySlot blocks until no other anti-entropy session is running. The caller must call Release.
+// AcquireAntiEntropySlot blocks until no other anti-entropy session is running. The caller must
+// call Release.
 func (b *Budget) AcquireAntiEntropySlot(ctx context.Context) (*AntiEntropySlot, error) {
 	t := &AntiEntropySlot{budget: b}
 	return t, t.acquire(ctx)
@@ -168,16 +169,16 @@ func (t *AntiEntropySlot) Yield(ctx context.Context, cost int) error {
 	return t.acquire(ctx)
 }
 
-// ThrottledTime returns the total time that [AntiEntropySlot.Yield] has paused anti-entropy to protect
-// client latency.
+// ThrottledTime returns the total time that [AntiEntropySlot.Yield] has paused anti-entropy to
+// protect client latency.
 func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttledNanos.Load()) }
 
 // WaitForThrottle blocks until the current repair rate, which drops when client latency rises,
 // allows cost more bytes of work. It returns early if ctx is done.
 func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	b.repairRanSinceTick.Store(true)
-	// Budget.tick may clear repairRanSinceTick during the wait. Set it again on return, so that the work
-	// that follows the wait also counts as repair activity.
+	// Budget.tick may clear repairRanSinceTick during the wait. Set it again on return, so that the
+	// work that follows the wait also counts as repair activity.
 	defer b.repairRanSinceTick.Store(true)
 	return b.adaptiveLimiter.WaitBytes(ctx, cost)
 }

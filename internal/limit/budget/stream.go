@@ -83,9 +83,9 @@ func (g *slowStart) maybeAdjust(now time.Time) {
 	*g = slowStart{doublings: n, intervalStart: now}
 }
 
-// BeginSlowStart marks the start of streaming and resets the rate to its initial value. It skips the reset
-// if streaming was active within the last rampInterval. Each new ring epoch briefly interrupts
-// streaming, and such an interruption should not restart slow start.
+// BeginSlowStart marks the start of streaming and resets the rate to its initial value. It skips
+// the reset if streaming was active within the last rampInterval. Each new ring epoch briefly
+// interrupts streaming, and such an interruption should not restart slow start.
 func (p *StreamLimiter) BeginSlowStart() {
 	now := p.budget.settings.Now()
 	p.mu.Lock()
@@ -95,9 +95,9 @@ func (p *StreamLimiter) BeginSlowStart() {
 	}
 }
 
-// WaitForRequest blocks until the next request may be sent to a source node. steps is the weight of
-// that request: CompareRequestCost or PageRequestCost. cost is the size in bytes of the previously
-// fetched page of items, which is charged to [Budget.WaitForThrottle].
+// WaitForRequest blocks until the next request may be sent to a source node. requestCost is the
+// weight of that request: CompareRequestCost or PageRequestCost. prevPageBytes is the size in bytes
+// of the previously fetched page of items, which is charged to [Budget.WaitForThrottle].
 func (p *StreamLimiter) WaitForRequest(ctx context.Context, requestCost, prevPageBytes int) error {
 	p.UpdateRates()
 	if err := p.requestLimiter.WaitN(ctx, requestCost); err != nil || p.budget.settings.StreamRate == 0 {
@@ -119,9 +119,9 @@ func (p *StreamLimiter) WaitBytes(ctx context.Context, bytes int) error {
 	return p.byteLimiter.WaitBytes(ctx, bytes)
 }
 
-// ObserveSourceLoad records a source node's report of whether it has active clients and whether their
-// latency is too high. If neither the sources nor this node have clients, slow start is skipped and
-// the rate rises to the configured maximum at once.
+// ObserveSourceLoad records a source node's report of whether it has active clients and whether
+// their latency is too high. If neither the sources nor this node have clients, slow start is
+// skipped and the rate rises to the configured maximum at once.
 func (p *StreamLimiter) ObserveSourceLoad(hasClients, slow bool) {
 	localClients, localSlow := p.budget.ClientLoad()
 	now := p.budget.settings.Now()

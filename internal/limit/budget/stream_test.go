@@ -85,8 +85,10 @@ func TestResumedStreamKeepsRate(t *testing.T) {
 			p.ObserveSourceLoad(false, false)
 			p.slowStart = slowStart{doublings: 3, intervalStart: time.Now()}
 			time.Sleep(c.after)
-			if p.BeginSlowStart(); p.slowStart.doublings != c.wantDoublings || p.sourceReplied != (c.wantDoublings > 0) {
-				t.Errorf("%v after another stream: %d doublings, want %d", c.after, p.slowStart.doublings, c.wantDoublings)
+			if p.BeginSlowStart(); p.slowStart.doublings != c.wantDoublings ||
+				p.sourceReplied != (c.wantDoublings > 0) {
+				t.Errorf("%v after another stream: %d doublings, want %d",
+					c.after, p.slowStart.doublings, c.wantDoublings)
 			}
 		}
 	})

@@ -11,9 +11,9 @@ import "time"
 // adapts to slowdowns that repair did not cause. throttle does no I/O and reads no clock.
 type throttle struct {
 	maxRate     float64 // bytes per second
-	maxSlowdown float64 // allowed latency as a multiple of baseline; 0 disables the throttle
-	// baselineP99 is the usual p99 latency, or 0 if unknown. hasIdleSample is true once client latency
-	// has been measured while no repair was running.
+	maxSlowdown float64 // allowed latency as a multiple of baselineP99; 0 disables the throttle
+	// baselineP99 is the usual p99 latency, or 0 if unknown. hasIdleSample is true once client
+	// latency has been measured while no repair was running.
 	baselineP99   time.Duration
 	hasIdleSample bool
 	rate          float64 // current limit in bytes per second

@@ -13,11 +13,11 @@ import (
 type MemoryPool struct {
 	capacity int64
 	sem      *semaphore.Weighted
-	// newRequestGate gives priority to requests that enlarge an existing reservation. New requests must
-	// hold turnstile while they wait for sem, so at most one of them is in sem's queue. A growing
-	// request skips turnstile. It needs priority because it gives up its reservation while it
-	// waits, although its data stays in memory. If growing requests waited behind all new requests,
-	// that unaccounted memory could grow without bound.
+	// newRequestGate gives priority to requests that enlarge an existing reservation. New requests
+	// must hold newRequestGate while they wait for sem, so at most one of them is in sem's queue. A
+	// growing request skips newRequestGate. It needs priority because it gives up its reservation
+	// while it waits, although its data stays in memory. If growing requests waited behind all new
+	// requests, that unaccounted memory could grow without bound.
 	newRequestGate *semaphore.Weighted
 }
 

@@ -36,9 +36,9 @@ type stripe struct {
 // RequestKind is a class of requests that is limited separately.
 type RequestKind uint8
 
-// Request kinds. Short is a small single-item request, Streaming is a scan, and Long is any request
-// that fits no other kind. Streaming, ChangeFeed and WaitChange requests can hold their slots
-// indefinitely, so the per-user limit applies to them even without contention.
+// Request kinds. ShortRequest is a small single-item request, Streaming is a scan, and LongRequest
+// is any request that fits no other kind. Streaming, ChangeFeed and WaitChange requests can hold
+// their slots indefinitely, so the per-user limit applies to them even without contention.
 const (
 	ShortRequest RequestKind = iota
 	LongRequest

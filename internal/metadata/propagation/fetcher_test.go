@@ -158,7 +158,10 @@ func TestFetchesOnce(t *testing.T) {
 // waiting.
 func TestFetchesFromAnotherPeer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := &fakeSource{localFingerprint: 1, peers: []Peer{peerOf(1, 5, 9), peerOf(2, 6, 0)}, failingPeers: map[ring.NodeID]bool{{1}: true}}
+		w := &fakeSource{
+			localFingerprint: 1, peers: []Peer{peerOf(1, 5, 9), peerOf(2, 6, 0)},
+			failingPeers: map[ring.NodeID]bool{{1}: true},
+		}
 		w.startFetcher(t)
 		if got := w.fetchesDuring(4 * time.Second); !slices.Equal(got, []ring.NodeID{{1}, {2}}) {
 			t.Errorf("fetched from %v", got)

@@ -218,7 +218,8 @@ func TestAgreement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s.t = t
 		network := memnet.New(memnet.Options{
-			Rand: rand.New(rand.NewPCG(1, 1)), LossProbability: 0.01, MinLatency: time.Millisecond, MaxLatency: 20 * time.Millisecond,
+			Rand: rand.New(rand.NewPCG(1, 1)), LossProbability: 0.01,
+			MinLatency: time.Millisecond, MaxLatency: 20 * time.Millisecond,
 		})
 		ctx, cancel := context.WithCancel(context.Background())
 		var running sync.WaitGroup
@@ -271,7 +272,8 @@ func TestAgreement(t *testing.T) {
 		each := float64(len(s.nodes))
 		t.Logf("%d nodes, %d partitions, a document of %d bytes: half of them knew the new layout after %v, all after %v",
 			len(s.nodes), *partitionsFlag, len(after), took[len(took)/2], took[len(took)-1])
-		t.Logf("documents fetched: %.2f for each node, at most %d from one", float64(s.fetchedBytes.Load())/float64(len(after))/each, served)
+		t.Logf("documents fetched: %.2f for each node, at most %d from one",
+			float64(s.fetchedBytes.Load())/float64(len(after))/each, served)
 		t.Logf("gossip sent by a node in a minute: %.0f bytes at rest, %.0f in the minute of the change", float64(atRest)/each,
 			float64(network.BytesSent()-gossiped-atRest)/each)
 		if most := 2 * float64(len(after)) * each; float64(s.fetchedBytes.Load()) > most {

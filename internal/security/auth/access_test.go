@@ -278,7 +278,8 @@ func TestEveryRPCHasRule(t *testing.T) {
 // TestEverySessionRequestHasRule checks that every type of session request has an authorization rule.
 func TestEverySessionRequestHasRule(t *testing.T) {
 	bodies := (&pb.SessionRequest{}).ProtoReflect().Descriptor().Oneofs().ByName("body").Fields()
-	rows := map[string]string{"get": pb.KV_Get_FullMethodName, "put": pb.KV_Put_FullMethodName, "delete": pb.KV_Delete_FullMethodName, "own": DirectReadMethod,
+	rows := map[string]string{"get": pb.KV_Get_FullMethodName, "put": pb.KV_Put_FullMethodName,
+		"delete": pb.KV_Delete_FullMethodName, "own": DirectReadMethod,
 		"change": pb.KV_Change_FullMethodName}
 	for i := range bodies.Len() {
 		name := string(bodies.Get(i).Name())

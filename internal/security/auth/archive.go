@@ -117,8 +117,8 @@ func (b *Backup) PrincipalNames() []string {
 	return slices.Compact(names)
 }
 
-// PrincipalsRevokedIn compares the backup with later, a newer copy. It returns the sorted names of the users
-// and roles that have since lost a grant, or whose password has since changed.
+// PrincipalsRevokedIn compares the backup with later, a newer copy. It returns the sorted names of
+// the users and roles that have since lost a grant, or whose password has since changed.
 func (b *Backup) PrincipalsRevokedIn(later ArchiveCopy) (names []string) {
 	for _, g := range b.grants {
 		if e, known := later.doc.entries[g]; known && !e.active() {
@@ -144,8 +144,8 @@ type ImportResult struct {
 	// KeptRevocations lists the users and roles for which an archived grant is skipped, because the
 	// grant was revoked in this cluster.
 	KeptRevocations []string
-	// MergedPrincipals lists the users and roles that exist both in this cluster and in the backup, and
-	// to which the import adds a grant, a password or a role member.
+	// MergedPrincipals lists the users and roles that exist both in this cluster and in the backup,
+	// and to which the import adds a grant, a password or a role member.
 	MergedPrincipals []string
 }
 

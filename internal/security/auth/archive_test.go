@@ -64,7 +64,8 @@ func TestBackupAt(t *testing.T) {
 	next := m.archivedCopy(t)
 
 	b := BackupAt(at, before, next)
-	if got, want := b.PrincipalNames(), []string{"archived-late", "changed-after", "kept", "revoked-after"}; !slices.Equal(got, want) {
+	if got, want := b.PrincipalNames(),
+		[]string{"archived-late", "changed-after", "kept", "revoked-after"}; !slices.Equal(got, want) {
 		t.Errorf("the users are %v, want %v", got, want)
 	}
 	if got := b.passwords["changed-after"].hash.Reveal(); got != "old" {
@@ -173,7 +174,8 @@ func TestCancelRestoreRequiresAdmin(t *testing.T) {
 	canCancel := func(user, id string) bool {
 		return m.Permissions().Authorize(user, pb.Cluster_CancelTask_FullMethodName, &pb.CancelTaskRequest{Id: id}, nil) == nil
 	}
-	if canCancel("oncall", "restore:1") || !canCancel("dba", "restore:1") || !canCancel("oncall", "n1:1") || canCancel("stranger", "n1:1") {
+	if canCancel("oncall", "restore:1") || !canCancel("dba", "restore:1") ||
+		!canCancel("oncall", "n1:1") || canCancel("stranger", "n1:1") {
 		t.Error("a restore must require admin, and other tasks operate")
 	}
 }

@@ -13,14 +13,14 @@ import (
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
-// defaultHashParams holds the Argon2id parameters for new hashes. Each hash records its own parameters,
-// so changing these values does not break stored hashes. The values favor more passes over more
-// memory. Hashing takes just as long that way but triggers fewer garbage collections, which would
-// delay client reads.
+// defaultHashParams holds the Argon2id parameters for new hashes. Each hash records its own
+// parameters, so changing these values does not break stored hashes. The values favor more passes
+// over more memory. Hashing takes just as long that way but triggers fewer garbage collections,
+// which would delay client reads.
 var defaultHashParams = argon2Params{memoryKiB: 7 << 10, passes: 5, threads: 1}
 
-// maxHashParams holds the highest Argon2id parameters that a stored hash may have. It exceeds defaultHashParams
-// because a later release may create hashes with a higher cost.
+// maxHashParams holds the highest Argon2id parameters that a stored hash may have. It exceeds
+// defaultHashParams because a later release may create hashes with a higher cost.
 var maxHashParams = argon2Params{memoryKiB: 256 << 10, passes: 16, threads: 16}
 
 const (
@@ -75,7 +75,7 @@ func (h passwordHash) encode() string {
 
 var errInvalidHash = errors.New("the password hash is corrupt or was written by a newer Starling release")
 
-// parseHash is the inverse of hash.encode.
+// parseHash is the inverse of passwordHash.encode.
 func parseHash(text string) (h passwordHash, err error) {
 	fields := strings.Split(text, "$")
 	if len(text) > maxHashLen || len(fields) != 6 {

@@ -59,7 +59,9 @@ func (check *permissionCheck) requireBucket(right pb.Right, bucket string) {
 
 func (check *permissionCheck) requirePartition(right pb.Right, bucket string, partition []byte) {
 	bucket = normalizeBucket(bucket)
-	check.require(Requirement{Permission: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: partition})
+	check.require(Requirement{
+		Permission: right, Bucket: bucket, BucketID: check.bucketID(bucket), Partition: partition,
+	})
 }
 
 // maxBucketNameLen exceeds the length of any valid bucket name. It limits how much client input an
@@ -168,16 +170,17 @@ func transactRule(r *pb.TransactRequest, check *permissionCheck) {
 	}
 }
 
-// DirectReadMethod is the method name under which client-coordinated reads are authorized. It is not
-// a real gRPC method, because these reads occur only inside a KV.Session stream.
+// DirectReadMethod is the method name under which client-coordinated reads are authorized. It is
+// not a real gRPC method, because these reads occur only inside a KV.Session stream.
 const DirectReadMethod = pb.KV_Session_FullMethodName + "/own"
 
 // UploadMethod is the method name under which the HTTP API authorizes receiving a large request
-// body. It is not a real gRPC method. Its request type is Upload.
+// body. It is not a real gRPC method. Its request type is UploadRequest.
 const UploadMethod = "Upload"
 
-// UploadRequest describes an HTTP request whose body has not been read, so its item keys are unknown. The
-// user must have Right on at least part of Bucket. If Bucket is empty, any bucket suffices.
+// UploadRequest describes an HTTP request whose body has not been read, so its item keys are
+// unknown. The user must have Permission on at least part of Bucket. If Bucket is empty, any bucket
+// suffices.
 type UploadRequest struct {
 	Permission pb.Right
 	Bucket     string
@@ -189,7 +192,9 @@ func uploadRule(u UploadRequest, check *permissionCheck) {
 		return
 	}
 	bucket := normalizeBucket(u.Bucket)
-	check.require(Requirement{Permission: u.Permission, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true})
+	check.require(Requirement{
+		Permission: u.Permission, Bucket: bucket, BucketID: check.bucketID(bucket), AnyPartition: true,
+	})
 }
 
 // rulesByMethod holds the permission rule for each gRPC method of the client port, for each call

@@ -15,8 +15,8 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// syncCluster is a set of nodes that sync their permissions over a network that can be partitioned into
-// two halves.
+// syncCluster is a set of nodes that sync their permissions over a network that can be partitioned
+// into two halves.
 type syncCluster struct {
 	nodes       []*Manager
 	syncers     []*Syncer
@@ -36,7 +36,7 @@ func (f *syncCluster) setPartitioned(partitioned bool) {
 	f.partitioned = partitioned
 }
 
-// syncClusterPeers is one node's connection to the rest of a fleet.
+// syncClusterPeers is one node's connection to the rest of a syncCluster.
 type syncClusterPeers struct {
 	f    *syncCluster
 	self int

@@ -66,8 +66,8 @@ func digestPassword(password secret.Text, stored passwordState) passwordDigest {
 	return sha256.Sum256(fmt.Appendf(nil, "%x %s", salt, password.Reveal()))
 }
 
-// isSameWrongPassword reports whether src is retrying its most recent wrong password. Such an attempt teaches
-// a password guesser nothing new and does not count as a failure.
+// isSameWrongPassword reports whether src is retrying its most recent wrong password. Such an
+// attempt teaches a password guesser nothing new and does not count as a failure.
 func (g *loginThrottle) isSameWrongPassword(src loginSource, digest passwordDigest) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()

@@ -33,8 +33,9 @@ const (
 
 // Errors from issuing and verifying tokens.
 var (
-	ErrNoKeys            = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
-	ErrInvalidTokenTTL   = fmt.Errorf("the token lifetime must be between 1 second and %d days", MaxTokenTTL/(24*time.Hour))
+	ErrNoKeys          = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
+	ErrInvalidTokenTTL = fmt.Errorf("the token lifetime must be between 1 second and %d days",
+		MaxTokenTTL/(24*time.Hour))
 	ErrTokenChainTooLong = fmt.Errorf("the token used for this request is the last in a chain of %d tokens "+
 		"and cannot create another; log in again, or connect with a certificate", maxTokenAncestors+1)
 	errUnknownToken = errors.New(

@@ -32,8 +32,8 @@ const (
 	NodeCertFile  = "node.crt"
 	NodeKeyFile   = "node.key"
 	JoinTokenFile = "join.token"
-	// KubernetesCertFile and KubernetesKeyFile are the names in a Kubernetes TLS Secret, as cert-manager
-	// creates it. They are alternatives to NodeCertFile and NodeKeyFile.
+	// KubernetesCertFile and KubernetesKeyFile are the names in a Kubernetes TLS Secret, as
+	// cert-manager creates it. They are alternatives to NodeCertFile and NodeKeyFile.
 	KubernetesCertFile = "tls.crt"
 	KubernetesKeyFile  = "tls.key"
 )
@@ -92,8 +92,8 @@ type certState struct {
 	enrollment *enrollment // nil unless another node issued the certificate
 }
 
-// certDirContents holds the contents of ca.crt, ca.key, node.crt, node.key and join.token, in that order.
-// A missing file is nil.
+// certDirContents holds the contents of ca.crt, ca.key, node.crt, node.key and join.token, in that
+// order. A missing file is nil.
 type certDirContents [5][]byte
 
 // Open loads the certificate directory. With a join token, it retries until another node signs the
@@ -172,7 +172,9 @@ func (k *Manager) Reload(ctx context.Context) (changed bool, err error) {
 
 // reloadEnrolledCert implements Reload for a node whose certificate is issued by another node. It
 // renews the certificate if necessary, or redeems a new join token (files[4]).
-func (k *Manager) reloadEnrolledCert(ctx context.Context, current *enrollment, files certDirContents) (changed bool, err error) {
+func (k *Manager) reloadEnrolledCert(
+	ctx context.Context, current *enrollment, files certDirContents,
+) (changed bool, err error) {
 	next, err := k.refreshEnrollment(ctx, current, files[4])
 	if next.tokenHash == current.tokenHash && next.Encode() == current.Encode() {
 		return false, err

@@ -118,8 +118,14 @@ func TestDirectories(t *testing.T) {
 			d.write(KubernetesCertFile, d.issue(nodeIdentity("n4"), time.Hour).Cert)
 		}, "tls.crt and tls.key: "},
 		{"an unrelated tls.crt beside the CA key", func(d *testCertDir) { d.write(KubernetesCertFile, d.ca.Cert) }, ""},
-		{"empty", func(d *testCertDir) { d.path = t.TempDir() }, "ca.crt is missing; create a certificate directory with starling cert init"},
-		{"a client's", func(d *testCertDir) { d.write(CAKeyFile, nil) }, "provide either node.crt and node.key, or ca.key"},
+		{
+			"empty", func(d *testCertDir) { d.path = t.TempDir() },
+			"ca.crt is missing; create a certificate directory with starling cert init",
+		},
+		{
+			"a client's", func(d *testCertDir) { d.write(CAKeyFile, nil) },
+			"provide either node.crt and node.key, or ca.key",
+		},
 		{"half a pair", func(d *testCertDir) { d.write(NodeCertFile, d.ca.Cert) }, "are required together"},
 		{"keys of two pairs", func(d *testCertDir) {
 			d.write(NodeCertFile, d.issue(nodeIdentity("n4"), time.Hour).Cert)
@@ -136,7 +142,10 @@ func TestDirectories(t *testing.T) {
 			d.write(NodeKeyFile, pair.Key)
 			d.now = d.now.Add(2 * time.Hour)
 		}, "expired at 2030-01-02T13:00:00Z"},
-		{"garbage", func(d *testCertDir) { d.write(CACertFile, []byte("garbage")) }, "ca.crt: no PEM-encoded certificate found"},
+		{
+			"garbage", func(d *testCertDir) { d.write(CACertFile, []byte("garbage")) },
+			"ca.crt: no PEM-encoded certificate found",
+		},
 		{"a world-readable key", func(d *testCertDir) {
 			if err := os.Chmod(filepath.Join(d.path, CAKeyFile), 0o644); err != nil {
 				t.Fatal(err)

@@ -55,7 +55,9 @@ func (d *testCertDir) reloadSigner() {
 
 // joinToken makes a join token.
 func (d *testCertDir) joinToken(n identity.Name, addrs ...string) []byte {
-	return []byte(identity.Ticket{KeyPair: d.issue(n, time.Hour), CACerts: d.ca.Cert, IssuerAddrs: addrs}.Encode() + "\n")
+	return []byte(identity.Ticket{
+		KeyPair: d.issue(n, time.Hour), CACerts: d.ca.Cert, IssuerAddrs: addrs,
+	}.Encode() + "\n")
 }
 
 // newJoiningDirectory returns the directory of a new node, which contains only a join token.
@@ -192,11 +194,28 @@ func TestInvalidTokens(t *testing.T) {
 		{name: "expired", token: good, after: 2 * time.Hour, want: "join.token: the certificate expired at 2030-01-02T13:00:00Z (current time: 2030-01-02T14:00:00Z); create a new join token with starling cert token --name n4"},
 		{name: "not yet valid", token: good, after: -2 * time.Hour, want: "check the clocks of both machines"},
 		{name: "damaged", token: good[:300], want: "join.token: the join token is corrupt or incomplete; copy the whole token again"},
-		{name: "another node's", token: authority.joinToken(nodeIdentity("n5"), addr), want: `the certificate was issued for node "n5", but this node is "n4" (--name)`},
-		{name: "a user's", token: authority.joinToken(identity.Name{Cluster: "shop", Kind: identity.User, Name: "n4"}, addr), want: `the certificate was issued for user "n4"`},
-		{name: "another cluster's", token: authority.joinToken(identity.Name{Cluster: "test", Kind: identity.Node, Name: "n4"}, addr), want: `the certificate was issued for cluster "test", but this node belongs to "shop" (--cluster)`},
-		{name: "another CA's", token: otherCA.joinToken(nodeIdentity("n4"), addr), want: "the cluster now uses a different CA; create a new join token"},
-		{name: "issuer unreachable", token: authority.joinToken(nodeIdentity("n4"), closed.Addr().String()), want: "connection refused", retryable: true},
+		{
+			name: "another node's", token: authority.joinToken(nodeIdentity("n5"), addr),
+			want: `the certificate was issued for node "n5", but this node is "n4" (--name)`,
+		},
+		{
+			name:  "a user's",
+			token: authority.joinToken(identity.Name{Cluster: "shop", Kind: identity.User, Name: "n4"}, addr),
+			want:  `the certificate was issued for user "n4"`,
+		},
+		{
+			name:  "another cluster's",
+			token: authority.joinToken(identity.Name{Cluster: "test", Kind: identity.Node, Name: "n4"}, addr),
+			want:  `the certificate was issued for cluster "test", but this node belongs to "shop" (--cluster)`,
+		},
+		{
+			name: "another CA's", token: otherCA.joinToken(nodeIdentity("n4"), addr),
+			want: "the cluster now uses a different CA; create a new join token",
+		},
+		{
+			name: "issuer unreachable", token: authority.joinToken(nodeIdentity("n4"), closed.Addr().String()),
+			want: "connection refused", retryable: true,
+		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			d := newJoiningDirectory(t, c.token)

@@ -87,7 +87,8 @@ func TestValidityOfFixedCertificate(t *testing.T) {
 	} {
 		d.write(CACertFile, test.trusted)
 		v := mustOpen(d).Validity()
-		if v.CAExpires.Equal(noon.Add(5*day)) != test.soon || !v.Expires.Equal(noon.Add(90*day)) || !v.RenewAt.IsZero() {
+		if v.CAExpires.Equal(noon.Add(5*day)) != test.soon ||
+			!v.Expires.Equal(noon.Add(90*day)) || !v.RenewAt.IsZero() {
 			t.Errorf("%s: got %+v, want an expiring CA: %t", name, v, test.soon)
 		}
 	}

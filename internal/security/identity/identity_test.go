@@ -68,11 +68,20 @@ func TestTrustPolicyVerify(t *testing.T) {
 		{"all nodes", ours.mustIssue(t, Name{"shop", Node, WildcardName}), Node, 0, ""},
 		{"with a clock that is behind", ours.mustIssue(t, nodeN4), Node, -59 * time.Minute, ""},
 		{"nobody", nil, Node, 0, "no certificate"},
-		{"user as node", ours.mustIssue(t, userApp), Node, 0, `belongs to user "app", but a node certificate is required`},
-		{"node as user", ours.mustIssue(t, nodeN4), User, 0, `belongs to node "n4", but a user certificate is required`},
+		{
+			"user as node", ours.mustIssue(t, userApp), Node, 0,
+			`belongs to user "app", but a node certificate is required`,
+		},
+		{
+			"node as user", ours.mustIssue(t, nodeN4), User, 0,
+			`belongs to node "n4", but a user certificate is required`,
+		},
 		{"other CA", theirs.mustIssue(t, nodeN4), Node, 0, "not signed by a CA in ca.crt"},
 		{"other cluster", ours.mustIssue(t, Name{"test", Node, "n4"}), Node, 0, `for cluster "test", expected "shop"`},
-		{"expired", ours.mustIssue(t, nodeN4), Node, 25 * time.Hour, "expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z"},
+		{
+			"expired", ours.mustIssue(t, nodeN4), Node, 25 * time.Hour,
+			"expired at 2030-01-03T12:00:00Z (current time: 2030-01-03T13:00:00Z",
+		},
 		{"not yet valid", ours.mustIssue(t, nodeN4), Node, -2 * time.Hour, "check the clocks of both machines"},
 	} {
 		holder, err := at(c.after).Verify(c.presented, c.kind)
@@ -147,7 +156,8 @@ func TestNameMatchesNode(t *testing.T) {
 		node string
 		want bool
 	}{
-		{nodeN4, "n4", true}, {nodeN4, "n5", false}, {nodeN4, "", false}, {Name{"shop", Node, WildcardName}, "n5", true},
+		{nodeN4, "n4", true}, {nodeN4, "n5", false}, {nodeN4, "", false},
+		{Name{"shop", Node, WildcardName}, "n5", true},
 		{Name{"shop", User, "n4"}, "n4", false}, {Name{}, "", false},
 	} {
 		if c.of.MatchesNode(c.node) != c.want {

@@ -21,15 +21,19 @@ func newTestTicket(t testing.TB) Ticket {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Ticket{KeyPair: pair, CACerts: bytes.Repeat(ca.Cert, 2), IssuerAddrs: []string{"10.0.0.1:7400", "[::1]:7400"}}
+	return Ticket{
+		KeyPair: pair, CACerts: bytes.Repeat(ca.Cert, 2), IssuerAddrs: []string{"10.0.0.1:7400", "[::1]:7400"},
+	}
 }
 
 func TestTicketEncoding(t *testing.T) {
 	ticket := newTestTicket(t)
 	encoded := ticket.Encode()
 	read, err := ParseTicket([]byte("\n " + encoded + "\r\n"))
-	if err != nil || read.Encode() != encoded || !bytes.Equal(read.Key, ticket.Key) || !bytes.Equal(read.Cert, ticket.Cert) ||
-		!bytes.Equal(read.CACerts, ticket.CACerts) || strings.Join(read.IssuerAddrs, " ") != "10.0.0.1:7400 [::1]:7400" {
+	if err != nil || read.Encode() != encoded || !bytes.Equal(read.Key, ticket.Key) ||
+		!bytes.Equal(read.Cert, ticket.Cert) ||
+		!bytes.Equal(read.CACerts, ticket.CACerts) ||
+		strings.Join(read.IssuerAddrs, " ") != "10.0.0.1:7400 [::1]:7400" {
 		t.Errorf("%+v, %v", read, err)
 	}
 	for text, want := range map[string]string{
@@ -79,7 +83,8 @@ func TestRenew(t *testing.T) {
 	}
 	holder, err := TrustPolicy{Roots: roots, Cluster: "shop",
 		Now: func() time.Time { return noon.Add(89 * 24 * time.Hour) }}.Verify(next, Node)
-	if err != nil || holder != nodeN4 || strings.Join(next[0].DNSNames, " ") != "n4.example.com" || len(next[0].IPAddresses) != 1 || next[0].IsCA {
+	if err != nil || holder != nodeN4 || strings.Join(next[0].DNSNames, " ") != "n4.example.com" ||
+		len(next[0].IPAddresses) != 1 || next[0].IsCA {
 		t.Errorf("%v, %v, %v, %v", holder, err, next[0].DNSNames, next[0].IPAddresses)
 	}
 	for _, name := range []Name{userApp, {"shop", Node, WildcardName}} {

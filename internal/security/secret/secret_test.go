@@ -20,7 +20,8 @@ func TestSecretIsRedacted(t *testing.T) {
 	l := login{"ann", New(plaintext), New(plaintext)}
 	var log bytes.Buffer
 	for _, handler := range []slog.Handler{slog.NewTextHandler(&log, nil), slog.NewJSONHandler(&log, nil)} {
-		slog.New(handler).Info("login", "login", l, "password", l.Password, "pointer", &l, "list", []Text{New(plaintext)})
+		slog.New(handler).Info("login", "login", l, "password", l.Password,
+			"pointer", &l, "list", []Text{New(plaintext)})
 	}
 	for _, verb := range []string{"%v", "%+v", "%#v", "%s", "%q", "%x", "%d"} {
 		fmt.Fprintf(&log, verb+"\n", l)

@@ -33,7 +33,8 @@ func TestIdleHandshakesHoldNoSlot(t *testing.T) {
 		}
 	}
 	for range 3 {
-		if clientName, _, err := exchangeHello(t, newTestLayer(t, ca, name("n1"), false), addr); err != nil || clientName != "n1" {
+		if clientName, _, err := exchangeHello(t, newTestLayer(t, ca, name("n1"), false), addr); err != nil ||
+			clientName != "n1" {
 			t.Fatalf("%q, %v", clientName, err)
 		}
 	}
