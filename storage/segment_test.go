@@ -95,7 +95,8 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	}
 	if first.Start != from || first.End != second.Start || second.End != third.Start ||
 		third.End.Next().Millis()%1000 != 0 {
-		t.Errorf("segments from %v to %v to %v to %v to %v", first.Start, first.End, second.Start, second.End, third.End)
+		t.Errorf("segments from %v to %v to %v to %v to %v",
+			first.Start, first.End, second.Start, second.End, third.End)
 	}
 	must(t, second.Close())
 	must(t, second.Close())

@@ -17,8 +17,8 @@ import (
 )
 
 // Sorter is an external merge sorter for key-value pairs. It spills to a temporary directory, which
-// Close removes. No key may be a prefix of another. Add is safe for concurrent use; Each must be
-// called after all calls to Add.
+// Close removes. No key may be a prefix of another. Add is safe for concurrent use; ForEachSorted
+// must be called after all calls to Add.
 type Sorter struct {
 	fs       vfs.FS
 	dir      string
@@ -100,7 +100,9 @@ func (s *Sorter) writeRun(path string, pairs []keyValue) error {
 // ForEachSorted iterates over the keys in order. For each key, it passes each of the key's values to the
 // value callback, and then passes the key to the end callback. The arguments are valid only during
 // the call.
-func (s *Sorter) ForEachSorted(ctx context.Context, value func(b []byte) error, end func(key []byte) error) (err error) {
+func (s *Sorter) ForEachSorted(
+	ctx context.Context, value func(b []byte) error, end func(key []byte) error,
+) (err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.buffer) > 0 {
@@ -159,6 +161,6 @@ func (s *Sorter) openMergedIterator(ctx context.Context) (*pebble.Iterator, erro
 
 // Close deletes the Sorter's directory.
 func (s *Sorter) Close() error {
-	_ = s.runWriter.Wait() // Add or Each reports write errors
+	_ = s.runWriter.Wait() // Add or ForEachSorted reports write errors
 	return s.fs.RemoveAll(s.dir)
 }

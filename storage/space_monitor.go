@@ -199,7 +199,8 @@ type SpaceStats struct {
 func (s *Store) SpaceStats() SpaceStats {
 	w := s.engine.space
 	return SpaceStats{
-		FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load(), Full: spaceLevel(w.level.Load()) != spaceOK,
+		FreeBytes: w.freeBytes.Load(), ReserveBytes: w.effectiveReserve.Load(),
+		Full:           spaceLevel(w.level.Load()) != spaceOK,
 		RejectedWrites: w.rejectedWrites.Load(),
 	}
 }

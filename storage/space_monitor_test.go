@@ -78,8 +78,9 @@ func TestFullDisk(t *testing.T) {
 	if r := s.put(t, a, first, testNodeID(9)); !r.AlreadyApplied { // retries are still recognized
 		t.Error("the retry was not recognized")
 	}
-	if got := s.SpaceStats(); got != (SpaceStats{FreeBytes: testDiskReserve - 1, ReserveBytes: testDiskReserve, Full: true,
-		RejectedWrites: 4}) {
+	if got := s.SpaceStats(); got != (SpaceStats{
+		FreeBytes: testDiskReserve - 1, ReserveBytes: testDiskReserve, Full: true, RejectedWrites: 4,
+	}) {
 		t.Errorf("got %+v", got)
 	}
 	wantValues(t, s.get(t, a), "x")
@@ -252,7 +253,8 @@ func TestBallastSavesAWrite(t *testing.T) {
 	wantValues(t, s.get(t, testKey("during", "")), "x")
 	must(t, s.Err())
 	q.enabled.Store(false)
-	setFreeDiskBytes(q.mem, testDiskReserve+testDiskReserve/8) // too little to recreate the ballast and keep the reserve
+	// too little to recreate the ballast and keep the reserve
+	setFreeDiskBytes(q.mem, testDiskReserve+testDiskReserve/8)
 	s.engine.space.tick()
 	wantDiskFull(t, s.tryPut(testKey("after", ""), "x"))
 	setFreeDiskBytes(q.mem, 1<<30)
@@ -291,7 +293,9 @@ func TestENOSPCAfterBallastFailsStore(t *testing.T) {
 		}
 		_ = s.Close()
 		q.enabled.Store(false)
-		checkAfterCrash(t, q.mem, func(t *testing.T, s *testStore) { wantValues(t, s.get(t, testKey("before", "")), "x") })
+		checkAfterCrash(t, q.mem, func(t *testing.T, s *testStore) {
+			wantValues(t, s.get(t, testKey("before", "")), "x")
+		})
 	}
 }
 

@@ -60,7 +60,9 @@ func TestKeyRecreatedAfterClockRegression(t *testing.T) {
 			newWrite := s.newWrite("new")
 			newWrite.Context = tomb.Context()
 			recreated := put(newWrite)
-			for _, order := range [][]causal.State{{value, tomb, recreated}, {recreated, tomb, value}, {tomb, recreated, value}} {
+			for _, order := range [][]causal.State{
+				{value, tomb, recreated}, {recreated, tomb, value}, {tomb, recreated, value},
+			} {
 				var got causal.State
 				for _, one := range order {
 					got = causal.Merge(policy, got, one)
@@ -142,7 +144,9 @@ func editFile(t *testing.T, fs vfs.FS, name string, change func([]byte) []byte) 
 func TestDirIsSyncedAfterFailedOpen(t *testing.T) {
 	for _, parent := range []string{"/", "/data"} {
 		mem := vfs.NewCrashableMem()
-		f := &faultInjector{shouldFail: func(op errorfs.Op) bool { return op.Kind == errorfs.OpFileSync && op.Path == parent }}
+		f := &faultInjector{shouldFail: func(op errorfs.Op) bool {
+			return op.Kind == errorfs.OpFileSync && op.Path == parent
+		}}
 		f.enabled.Store(true)
 		if s, err := tryOpenTestStore(errorfs.Wrap(mem, f)); err == nil {
 			mustClose(t, s)

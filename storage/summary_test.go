@@ -252,7 +252,8 @@ func TestLeafIsCorrectAfterOverwritingACorruptRecord(t *testing.T) {
 	w := s.newWrite("new")
 	w.Context = s.put(t, k, s.newWrite(padToSummaryThreshold("old"))).State.Context()
 	must(t, s.FaultInjector().InjectCorruption(t.Context(), k))
-	if stats, err := s.MerkleTrees().Recount(t.Context(), LeafRange{WholeStore: true}, noDelay); err != nil || stats.CorruptItems != 1 {
+	if stats, err := s.MerkleTrees().Recount(t.Context(), LeafRange{WholeStore: true},
+		noDelay); err != nil || stats.CorruptItems != 1 {
 		t.Fatalf("recount: got %+v and error %v, want one corrupt item", stats, err)
 	}
 	s.put(t, k, w)

@@ -90,7 +90,8 @@ type writeThrottle struct {
 func (e *engine) throttleWrite(ctx context.Context, sizeBytes int) {
 	t := &e.throttle
 	now := time.Since(t.start)
-	if elapsed := now - time.Duration(t.lastSampleNanos.Load()); elapsed >= throttleSampleInterval && t.sampleMu.TryLock() {
+	if elapsed := now - time.Duration(t.lastSampleNanos.Load()); elapsed >= throttleSampleInterval &&
+		t.sampleMu.TryLock() {
 		t.lastSampleNanos.Store(int64(now))
 		next := nextDelayPerKiB(time.Duration(t.delayPerKiB.Load()), elapsed, e.sampleBacklog(elapsed))
 		t.delayPerKiB.Store(int64(next))

@@ -17,8 +17,8 @@ type TransferLog struct {
 }
 
 // Transfer identifies a range that an owner streams during a rebalance: the items of one
-// replication group with tokens in [First, Last]. The range must consist of whole Merkle leaves.
-// OriginEpoch is the ring epoch in which the range got its current set of owners (see
+// replication group with tokens in [FirstToken, LastToken]. The range must consist of whole Merkle
+// leaves. OriginEpoch is the ring epoch in which the range got its current set of owners (see
 // ring.Epoch.Origin). This node may also have owned the range before that epoch.
 type Transfer struct {
 	FirstToken, LastToken uint64
@@ -31,7 +31,8 @@ func (m Transfer) Validate() error {
 	const leafOffsetMask = 1<<(64-LeafBits) - 1
 	if m.FirstToken > m.LastToken || m.FirstToken&leafOffsetMask != 0 || m.LastToken&leafOffsetMask != leafOffsetMask ||
 		m.Group < 1 || m.Group > 255 {
-		return fmt.Errorf("storage: invalid range transfer: tokens %016x to %016x in replication group %d", m.FirstToken, m.LastToken, m.Group)
+		return fmt.Errorf("storage: invalid range transfer: tokens %016x to %016x in replication group %d",
+			m.FirstToken, m.LastToken, m.Group)
 	}
 	return nil
 }

@@ -87,8 +87,10 @@ func TestInvalidTransfers(t *testing.T) {
 		t.Errorf("one of two records can be read, got %v, %v", list, err)
 	}
 	for _, m := range []Transfer{
-		{FirstToken: 1, LastToken: 1<<63 - 1, Group: 3}, {LastToken: 1 << 63, Group: 3}, {FirstToken: 1 << 63, LastToken: 1<<63 - 1,
-			Group: 3}, {LastToken: math.MaxUint64},
+		{FirstToken: 1, LastToken: 1<<63 - 1, Group: 3},
+		{LastToken: 1 << 63, Group: 3},
+		{FirstToken: 1 << 63, LastToken: 1<<63 - 1, Group: 3},
+		{LastToken: math.MaxUint64},
 	} {
 		if s.TransferLog().MarkComplete(ctx, CompletedTransfer{m, 1}) == nil ||
 			s.TransferLog().SetProgress(ctx, TransferProgress{Transfer: m}) == nil {

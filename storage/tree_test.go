@@ -196,8 +196,9 @@ func TestRecountCorrectsLeaves(t *testing.T) {
 		t.Errorf("once more: %+v, %v", found, err)
 	}
 	errStop := errors.New("tired")
-	if _, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, func(int) error { return errStop }); !errors.Is(err,
-		errStop) {
+	if _, err := s.MerkleTrees().Recount(ctx, LeafRange{WholeStore: true}, func(int) error {
+		return errStop
+	}); !errors.Is(err, errStop) {
 		t.Errorf("got %v", err)
 	}
 }
@@ -260,7 +261,9 @@ func TestConcurrentRecounts(t *testing.T) {
 	}
 	var wg sync.WaitGroup
 	var wrong [3]int
-	for i, r := range []LeafRange{{WholeStore: true}, {Bucket: 7, Last: LeafCount - 1}, {Bucket: 7, Last: LeafCount - 1}} {
+	for i, r := range []LeafRange{
+		{WholeStore: true}, {Bucket: 7, Last: LeafCount - 1}, {Bucket: 7, Last: LeafCount - 1},
+	} {
 		wg.Go(func() {
 			found, err := s.MerkleTrees().Recount(context.Background(), r,
 				func(int) error { runtime.Gosched(); return nil })

@@ -133,7 +133,9 @@ func TestCompactionOfADamagedBlob(t *testing.T) {
 	mem := vfs.NewCrashableMem()
 	writeAndOverwriteHalf(t, mem, items)
 	editFile(t, mem, blobFiles(t, mem)[0], func(b []byte) []byte { b[len(b)/2] ^= 1; return b })
-	s, err := tryOpenTestStore(mem, withoutBlobRewrites, func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 })
+	s, err := tryOpenTestStore(mem, withoutBlobRewrites, func(o *Options) {
+		o.valueSeparation.MaxBlobReferenceDepth = 1
+	})
 	must(t, err)
 	s.put(t, testKey("0", ""), s.newWrite("small"))
 	must(t, s.engine.db.Flush())
@@ -218,7 +220,9 @@ func TestValueSeparationOracle(t *testing.T) {
 	at := func(bucket uint64, i int) Key { return bucketKey(bucket, fmt.Sprint(i), "") }
 	rewrites := int64(0)
 	for round := range long.Rounds(100) {
-		s := openTestStore(t, mem, withEagerBlobRewrites, withItemCache(-1), func(o *Options) { o.valueSeparation.MaxBlobReferenceDepth = 1 + round%4 })
+		s := openTestStore(t, mem, withEagerBlobRewrites, withItemCache(-1), func(o *Options) {
+			o.valueSeparation.MaxBlobReferenceDepth = 1 + round%4
+		})
 		for range 300 {
 			bucket, i := uint64(r.IntN(buckets)), r.IntN(items)
 			k := at(bucket, i)
@@ -333,11 +337,13 @@ func TestObsoleteValuesAreReclaimed(t *testing.T) {
 				withEagerBlobRewrites(o)
 				o.valueSeparation.TargetGarbageRatio = defaultValueSeparation.TargetGarbageRatio
 			})
-			maxBytes := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10) // allow for SSTable overhead
+			// allow for SSTable overhead
+			maxBytes := uint64(c.left*(defaultValueSeparation.MinimumSize+100)*3/2 + 16<<10)
 			eventually(t, "disk space is reclaimed", func() bool { return diskUsage(t, mem) <= maxBytes })
 			eventually(t, "the metrics match the disk usage", func() bool {
 				m, size := s.Metrics(), diskUsage(t, mem)
-				return m.DiskBytes-m.WALBytes >= size && m.DiskBytes-m.WALBytes < size+64<<10 // allow for the MANIFEST and OPTIONS files
+				// allow for the MANIFEST and OPTIONS files
+				return m.DiskBytes-m.WALBytes >= size && m.DiskBytes-m.WALBytes < size+64<<10
 			})
 			t.Logf("%d bytes after them, of %d", diskUsage(t, mem), maxBytes)
 		})
@@ -350,8 +356,8 @@ func TestSmallValuesStayInline(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openTestStore(t, mem, func(o *Options) { o.valueSeparation = defaultValueSeparation })
 	for i := range 100 {
-		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite(largeValue(i)[:defaultValueSeparation.MinimumSize/2]), testNodeID(1),
-			testNodeID(2), testNodeID(3))
+		s.put(t, testKey(fmt.Sprint(i), ""), s.newWrite(largeValue(i)[:defaultValueSeparation.MinimumSize/2]),
+			testNodeID(1), testNodeID(2), testNodeID(3))
 	}
 	s.compact(t)
 	if files := blobFiles(t, mem); len(files) > 0 {

@@ -142,7 +142,9 @@ func (acc *Acceptor) loadRegister(it *itemUpdate) (register.Register[causal.Stat
 // storeRegister writes the changes that a vote made to r. If there are none, it still returns a
 // commit that finishes once the earlier writes to the item's stripe are durable. The argument from
 // is the ID of the coordinating process.
-func (acc *Acceptor) storeRegister(it *itemUpdate, r *register.Register[causal.State], from uint64) (*inFlightCommit, error) {
+func (acc *Acceptor) storeRegister(
+	it *itemUpdate, r *register.Register[causal.State], from uint64,
+) (*inFlightCommit, error) {
 	it.promise.ballot = r.Promised
 	admit := acc.engine.space.admit
 	// Reading an item that a transaction has locked can require a write to resolve the lock. Let

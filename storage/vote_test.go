@@ -76,10 +76,13 @@ func (s *testStore) mergeAtBallot(t testing.TB, k Key, b causal.Ballot, value st
 }
 
 // wantRegister checks the Paxos acceptor state of k, including its StoredWithoutVote flag.
-func (s *testStore) wantRegister(t testing.TB, k Key, promised, accepted causal.Ballot, withoutVote bool, value string) {
+func (s *testStore) wantRegister(
+	t testing.TB, k Key, promised, accepted causal.Ballot, withoutVote bool, value string,
+) {
 	t.Helper()
 	a := s.queryRegister(t, k)
-	if a.Promised != promised || a.Accepted != accepted || a.StoredWithoutVote != withoutVote || joinedValues(a.Value) != value {
+	if a.Promised != promised || a.Accepted != accepted || a.StoredWithoutVote != withoutVote ||
+		joinedValues(a.Value) != value {
 		t.Fatalf("promised %v, accepted %v, stored without vote %t, %q; want %v, %v, %t, %q", a.Promised, a.Accepted,
 			a.StoredWithoutVote,
 			joinedValues(a.Value), promised, accepted, withoutVote, value)
@@ -197,7 +200,8 @@ func TestPromiseCreatesNoItem(t *testing.T) {
 		t.Errorf("there is a record: %x, %v", b, err)
 	}
 	// Accepting a value implies a promise, so the separate promise record is deleted.
-	if !s.accept(t, k, ballot(5, 1), "x") || !s.accept(t, k, ballot(5, 1).Next(), "y") || s.countStoredPromises(t) != 0 {
+	if !s.accept(t, k, ballot(5, 1), "x") || !s.accept(t, k, ballot(5, 1).Next(), "y") ||
+		s.countStoredPromises(t) != 0 {
 		t.Error("an accept failed or left a separate promise record")
 	}
 	s.prepare(t, k, ballot(9, 1))
@@ -285,7 +289,8 @@ func TestClosedTimestampPurgesPromises(t *testing.T) {
 		t.Error("a ballot at the closed timestamp was granted")
 	}
 	s.mergeAtBallot(t, low, ballot(6, 1), "x")
-	closedTS := causal.Ballot{Number: ballot(7, 0).Number + 1} // reported so that a coordinator with a slow clock can catch up
+	// reported so that a coordinator with a slow clock can catch up
+	closedTS := causal.Ballot{Number: ballot(7, 0).Number + 1}
 	s.wantRegister(t, low, closedTS, ballot(6, 1), true, "x")
 	s.wantRegister(t, high, ballot(9, 1), causal.Ballot{}, false, "")
 	if !s.accept(t, low, ballot(8, 1), "y") {
@@ -401,9 +406,10 @@ func TestVotesAreArchived(t *testing.T) {
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
 		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
 		_, c, err := s.Acceptor().StartVote(context.Background(),
-			VoteRequest{Key: testKey(name, ""), Group: 3, SenderProcessID: from, Message: register.Message[causal.State]{
-				Kind: register.Accept, Ballot: b, Value: proposedState(b, "x"),
-			}})
+			VoteRequest{Key: testKey(name, ""), Group: 3, SenderProcessID: from,
+				Message: register.Message[causal.State]{
+					Kind: register.Accept, Ballot: b, Value: proposedState(b, "x"),
+				}})
 		must(t, errors.Join(err, c.Wait(context.Background())))
 	}
 	segment := s.finishSegment(t)
@@ -631,7 +637,8 @@ func TestVoteRejectsInvalidMessages(t *testing.T) {
 			t.Error("merged a state without exactly one ballot")
 		}
 	}
-	if _, _, err := s.Put(ctx, PutRequest{Key: testKey("a", ""), Policy: causal.Linear, Write: s.newWrite("x")}); err == nil {
+	if _, _, err := s.Put(ctx,
+		PutRequest{Key: testKey("a", ""), Policy: causal.Linear, Write: s.newWrite("x")}); err == nil {
 		t.Error("a linearizable put bypassed Paxos")
 	}
 	s.wantRegister(t, testKey("a", ""), causal.Ballot{}, causal.Ballot{}, false, "")
@@ -726,7 +733,8 @@ func runRegisterModel(t *testing.T, seed uint64) {
 		switch p := rng.IntN(100); {
 		case p < 30:
 			done := r.Prepare(b, closedTS)
-			wantAnswer(step, "prepare", i, s.vote(t, k, register.Message[causal.State]{Kind: register.Prepare, Ballot: b}),
+			wantAnswer(step, "prepare", i,
+				s.vote(t, k, register.Message[causal.State]{Kind: register.Prepare, Ballot: b}),
 				register.Reply[causal.State]{Granted: done, Register: *r})
 		case p < 60:
 			done := r.Accept(b, value, closedTS)

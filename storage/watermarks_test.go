@@ -15,10 +15,14 @@ import (
 const testPartitionBits = 4 // 16 partitions
 
 // setWatermarks sets the watermarks of k's partition for buckets with N=3.
-func (s *testStore) setWatermarks(t testing.TB, k Key, lowWatermark, gcThreshold causal.HLC, rebuilding bool) Watermarks {
+func (s *testStore) setWatermarks(
+	t testing.TB, k Key, lowWatermark, gcThreshold causal.HLC, rebuilding bool,
+) Watermarks {
 	t.Helper()
-	c := Watermarks{Group: 3, Partition: int(k.Token >> (64 - testPartitionBits)), LowWatermark: lowWatermark, GCThreshold: gcThreshold,
-		Rebuilding: rebuilding}
+	c := Watermarks{
+		Group: 3, Partition: int(k.Token >> (64 - testPartitionBits)),
+		LowWatermark: lowWatermark, GCThreshold: gcThreshold, Rebuilding: rebuilding,
+	}
 	must(t, s.WatermarkStore().Set(context.Background(), testPartitionBits, []Watermarks{c}))
 	return c
 }
@@ -94,7 +98,9 @@ func TestGCThresholdRejectsOldVersions(t *testing.T) {
 	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: gcThreshold - 1}), Group: 3,
 		Sync: true})
 	wantValues(t, s.get(t, k), "")
-	s.merge(t, MergeRequest{Key: k, State: old.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{
+		Key: k, State: old.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true,
+	})
 	wantValues(t, s.get(t, k), "old")
 	if got := s.get(t, k); got.Floor != 0 || got.PurgeLevel != 0 {
 		t.Fatalf("watermarks were stored with the item: %+v", got)
@@ -102,7 +108,9 @@ func TestGCThresholdRejectsOldVersions(t *testing.T) {
 	s.checkMerkleLeaves(t)
 	// A rebuilding owner drops versions that other replicas report as purged.
 	s.setWatermarks(t, k, 0, gcThreshold, true)
-	s.merge(t, MergeRequest{Key: k, State: causal.State{Floor: gcThreshold, PurgeLevel: gcThreshold}, Group: 3, Sync: true})
+	s.merge(t, MergeRequest{
+		Key: k, State: causal.State{Floor: gcThreshold, PurgeLevel: gcThreshold}, Group: 3, Sync: true,
+	})
 	if items, _, err := s.Range(context.Background(), RangeRequest{Bucket: 7}); err != nil || len(items) != 0 {
 		t.Fatalf("%v %v", items, err)
 	}
@@ -260,7 +268,9 @@ func TestPurgedTombstoneIsNotReimported(t *testing.T) {
 	s.put(t, k, s.newWrite("sync"))
 	must(t, s.FaultInjector().InjectLoss(context.Background(), k, false))
 	written := s.engine.db.Metrics().WAL.BytesIn
-	s.merge(t, MergeRequest{Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true})
+	s.merge(t, MergeRequest{
+		Key: k, State: theirs.WithWatermarksFrom(causal.State{Floor: gcThreshold}), Group: 3, Sync: true,
+	})
 	if len(s.get(t, k).Versions) != 0 || s.engine.db.Metrics().WAL.BytesIn != written {
 		t.Fatal("the purged tombstone was written again")
 	}

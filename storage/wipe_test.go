@@ -77,7 +77,8 @@ func TestCrashDuringWipe(t *testing.T) {
 func TestWipeRejectsWrongOrOpenDirectory(t *testing.T) {
 	fs := vfs.NewMem()
 	id := createPopulatedDir(t, fs)
-	if err := Wipe(fs, "/data/node", testNodeID(1)); err == nil || !strings.Contains(err.Error(), "nothing was deleted") {
+	if err := Wipe(fs, "/data/node", testNodeID(1)); err == nil ||
+		!strings.Contains(err.Error(), "nothing was deleted") {
 		t.Errorf("another node's directory: %v", err)
 	}
 	s := openTestStore(t, fs)

@@ -104,7 +104,8 @@ func (c *composeCluster) Start(i int) error {
 		return nil
 	}
 	if !n.stopped {
-		n.unexpectedExits = append(n.unexpectedExits, fmt.Sprintf("%s exited unexpectedly; log tail:\n%s", nodeName(i), containerLogTail(n.id)))
+		n.unexpectedExits = append(n.unexpectedExits,
+			fmt.Sprintf("%s exited unexpectedly; log tail:\n%s", nodeName(i), containerLogTail(n.id)))
 	}
 	if _, err := docker("start", n.id); err != nil {
 		return err
@@ -235,7 +236,8 @@ func (c *composeCluster) UnexpectedExits() (all []string) {
 		n.mu.Lock()
 		all = append(all, n.unexpectedExits...)
 		n.mu.Unlock()
-		bad, err := runCommand(nil, nil, "sh", "-c", `docker logs "$1" 2>&1 | grep -E -A 20 -m 1 '^(panic|fatal error): ' || true`, "sh", n.id)
+		bad, err := runCommand(nil, nil, "sh", "-c",
+			`docker logs "$1" 2>&1 | grep -E -A 20 -m 1 '^(panic|fatal error): ' || true`, "sh", n.id)
 		switch {
 		case err != nil:
 			all = append(all, err.Error())

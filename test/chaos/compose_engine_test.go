@@ -80,7 +80,8 @@ func (s *composeFixture) checkUnprivileged() {
 // machine.
 func (s *composeFixture) hostPID(i int) (pid int, ok bool) {
 	s.Helper()
-	if _, err := fmt.Sscan(s.docker("inspect", "-f", "{{.State.Pid}}", s.containerIDs[i]), &pid); err != nil || pid <= 1 {
+	if _, err := fmt.Sscan(s.docker("inspect", "-f", "{{.State.Pid}}", s.containerIDs[i]),
+		&pid); err != nil || pid <= 1 {
 		s.Fatalf("%s has process %d: %v", nodeName(i), pid, err)
 	}
 	// The engine may run in a VM, in which case the PID could belong to an unrelated local process.

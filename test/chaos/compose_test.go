@@ -201,7 +201,8 @@ func (s *composeFixture) compose(args ...string) string {
 
 // runCLI runs the binary on this machine, against all nodes.
 func (s *composeFixture) runCLI(args ...string) (string, error) {
-	return runCommandContext(s.Context(), nil, []string{"STARLING_ADDR=" + strings.Join(s.ClientAddrs(), ",")}, s.binary, args...)
+	return runCommandContext(s.Context(), nil,
+		[]string{"STARLING_ADDR=" + strings.Join(s.ClientAddrs(), ",")}, s.binary, args...)
 }
 
 // eventually retries try until it succeeds or composeStepTimeout expires. Retries are needed because any single

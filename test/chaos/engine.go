@@ -55,9 +55,11 @@ func runCommand(stdin io.Reader, env []string, name string, args ...string) (str
 	return runCommandContext(ctx, stdin, env, name, args...)
 }
 
-// runCommandContext runs a command and returns its stdout. It uses a separate process group, so Ctrl-C in the
-// terminal does not reach the command.
-func runCommandContext(ctx context.Context, stdin io.Reader, env []string, name string, args ...string) (string, error) {
+// runCommandContext runs a command and returns its stdout. It uses a separate process group, so
+// Ctrl-C in the terminal does not reach the command.
+func runCommandContext(
+	ctx context.Context, stdin io.Reader, env []string, name string, args ...string,
+) (string, error) {
 	cmd := exec.CommandContext(ctx, name, args...)
 	var out, errs bytes.Buffer
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = stdin, &out, &errs

@@ -50,7 +50,10 @@ type injector struct {
 }
 
 func newInjector(c Cluster, start time.Time, logf func(string, ...any)) *injector {
-	return &injector{cluster: c, start: start, logf: logf, linkFaultCounts: map[Link]int{}, downFaultCounts: map[int]int{}, otherFaultCounts: map[int]int{}}
+	return &injector{
+		cluster: c, start: start, logf: logf, linkFaultCounts: map[Link]int{},
+		downFaultCounts: map[int]int{}, otherFaultCounts: map[int]int{},
+	}
 }
 
 func (in *injector) elapsed() time.Duration { return time.Since(in.start) }
@@ -117,7 +120,8 @@ func (in *injector) runEvent(ctx context.Context, e Event) {
 		fault.ReadyAt = in.elapsed()
 	}
 	fault.Note = strings.TrimPrefix(errSuffix(errors.Join(err, exitErr, healErr, readyErr)), ": ")
-	in.logf("%6.1fs  - %v healed after %.1fs, recovered after %.1fs%s", in.elapsed().Seconds(), e, (fault.HealedAt - fault.BeganAt).Seconds(),
+	in.logf("%6.1fs  - %v healed after %.1fs, recovered after %.1fs%s",
+		in.elapsed().Seconds(), e, (fault.HealedAt - fault.BeganAt).Seconds(),
 		(fault.end() - fault.BeganAt).Seconds(), errSuffix(errors.Join(exitErr, healErr, readyErr)))
 	in.mu.Lock()
 	in.injected = append(in.injected, fault)

@@ -21,7 +21,7 @@ func WriteHistoryFile(path string, run *history.Run) (err error) {
 	return history.Write(gz, run)
 }
 
-// ReadHistoryFile loads a history saved by WriteFile.
+// ReadHistoryFile loads a history saved by WriteHistoryFile.
 func ReadHistoryFile(path string) (*history.Run, error) {
 	file, err := os.Open(path)
 	if err != nil {

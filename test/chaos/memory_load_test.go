@@ -58,7 +58,9 @@ type valueClient struct {
 	writes, reads uint64
 }
 
-func startLargeValueLoad(ctx context.Context, t *testing.T, s memoryScenario, nodes []memoryLimitedNode) *largeValueLoad {
+func startLargeValueLoad(
+	ctx context.Context, t *testing.T, s memoryScenario, nodes []memoryLimitedNode,
+) *largeValueLoad {
 	l := &largeValueLoad{
 		body: make([]byte, cmp.Or(s.valueBytes, 16<<20)-8), sharedKey: s.sharedKey, failures: make(map[string]int),
 	}

@@ -24,7 +24,8 @@ import (
 var (
 	memoryLimit       = flag.String("memory", "1g", "memory limit of each container in TestMemoryLimit; 0 means none")
 	memoryImage       = flag.String("image", "", "image for TestMemoryLimit; by default, the test builds one")
-	memoryTestTimeout = flag.Duration("progress", 5*time.Minute, "time in which all clients of TestMemoryLimit must finish")
+	memoryTestTimeout = flag.Duration("progress", 5*time.Minute,
+		"time in which all clients of TestMemoryLimit must finish")
 )
 
 // memoryScenario is a cluster and a workload of large values.
@@ -138,7 +139,9 @@ func startLimitedNodes(t *testing.T, image string, count int, flags []string) []
 	var seeds []string
 	for i := range nodes {
 		a := free[4*i:]
-		nodes[i] = memoryLimitedNode{name: nodeName(i), addrs: spawn.Addrs{Client: a[0], Peer: a[1], Gossip: a[2], HTTP: a[3]}}
+		nodes[i] = memoryLimitedNode{
+			name: nodeName(i), addrs: spawn.Addrs{Client: a[0], Peer: a[1], Gossip: a[2], HTTP: a[3]},
+		}
 		seeds = append(seeds, a[2])
 	}
 	flags = append([]string{"--bootstrap-expect", strconv.Itoa(count)}, flags...)

@@ -116,7 +116,8 @@ func (p *project) ClientAddrs() (addrs []string) {
 	return addrs
 }
 
-// setContainerConnected disconnects a node's container from the network, or reconnects it with the same address.
+// setContainerConnected disconnects a node's container from the network, or reconnects it with the
+// same address.
 func (p *project) setContainerConnected(i int, id string, plugged bool) error {
 	network := p.name + "_default"
 	args := []string{"network", "disconnect", "-f", network, id}

@@ -77,7 +77,8 @@ func writeReport(w io.Writer, ops []history.Op, faults []InjectedFault) error {
 		if f.ReadyAt > 0 {
 			after = formatSeconds(f.ReadyAt - f.HealedAt)
 		}
-		row("%s\t%s\t%s\t%s\t  %v%s\n", formatSeconds(f.BeganAt), formatSeconds(f.HealedAt-f.BeganAt), after, all[i], f.Event, note)
+		row("%s\t%s\t%s\t%s\t  %v%s\n",
+			formatSeconds(f.BeganAt), formatSeconds(f.HealedAt-f.BeganAt), after, all[i], f.Event, note)
 	}
 
 	row("\nkind\tfaults\toperations\trefused\tunknown\tslow\tslowest\t\n")

@@ -125,7 +125,8 @@ func Run(ctx context.Context, c Cluster, o Options) (*history.Run, []history.Vio
 		return nil, nil, err
 	}
 	linearizable, err := lines.Start(ctx, c.ClientAddrs(), lines.Options{
-		Sessions: numLinearizableSessions, First: o.Sessions, ThinkTime: 5 * o.ThinkTime, Seed: o.Seed, Timeout: callTimeout, MaxAttempts: callAttempts, Recorder: l.Recorder(), OnOpEnd: t.add,
+		Sessions: numLinearizableSessions, First: o.Sessions, ThinkTime: 5 * o.ThinkTime, Seed: o.Seed,
+		Timeout: callTimeout, MaxAttempts: callAttempts, Recorder: l.Recorder(), OnOpEnd: t.add,
 	})
 	if err != nil {
 		_ = l.Finish()

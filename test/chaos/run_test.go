@@ -48,7 +48,9 @@ func TestChaosOnProcessCluster(t *testing.T) {
 		}
 	}
 	for _, f := range run.Finals {
-		if owners := slices.DeleteFunc(slices.Clone(f.Copies), func(c history.ReplicaState) bool { return !c.Owner }); len(owners) != workload.Replicas {
+		if owners := slices.DeleteFunc(slices.Clone(f.Copies), func(c history.ReplicaState) bool {
+			return !c.Owner
+		}); len(owners) != workload.Replicas {
 			t.Errorf("%v: inspected %d owner replicas, want %d", f.Key, len(owners), workload.Replicas)
 		}
 	}
@@ -154,7 +156,9 @@ func TestReport(t *testing.T) {
 			t.Errorf("operation %d is under a fault: %t", i, ops[i].DuringFault)
 		}
 	}
-	want := []faultImpact{{numOps: 2, refused: 1, unknown: 1, slow: 1, slowest: 3 * second}, {numOps: 1, slowest: second}}
+	want := []faultImpact{
+		{numOps: 2, refused: 1, unknown: 1, slow: 1, slowest: 3 * second}, {numOps: 1, slowest: second},
+	}
 	if got := faultImpacts(ops, faults); !slices.Equal(got, want) {
 		t.Errorf("impacts %+v, want %+v", got, want)
 	}

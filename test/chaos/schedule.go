@@ -122,7 +122,8 @@ func GenerateSchedule(p ScheduleOptions) []Event {
 		}
 		e := Event{
 			Index: len(events), At: at, Kind: deck[next],
-			Duration: min(minFaultDuration+time.Duration(rng.Int64N(int64(maxFaultDuration-minFaultDuration))), p.Duration-at).Truncate(time.Millisecond),
+			Duration: min(minFaultDuration+time.Duration(rng.Int64N(int64(maxFaultDuration-minFaultDuration))),
+				p.Duration-at).Truncate(time.Millisecond),
 		}
 		deck = slices.Delete(deck, next, next+1)
 		if corruptingFaults[e.Kind] {

@@ -10,11 +10,14 @@ import (
 var allKinds = []FaultKind{Kill, Pause, NetworkPartition, OneWayPartition, SyncError, SyncDelay, DiskFull, RestartAll}
 
 func testScheduleOptions(seed uint64, d time.Duration) ScheduleOptions {
-	return ScheduleOptions{Seed: seed, Duration: d, Nodes: 5, Kinds: allKinds, MinGap: 5 * time.Second, MaxGap: 10 * time.Second}
+	return ScheduleOptions{
+		Seed: seed, Duration: d, Nodes: 5, Kinds: allKinds, MinGap: 5 * time.Second, MaxGap: 10 * time.Second,
+	}
 }
 
 func TestScheduleIsDeterministic(t *testing.T) {
-	a, b := GenerateSchedule(testScheduleOptions(1, 10*time.Minute)), GenerateSchedule(testScheduleOptions(1, 10*time.Minute))
+	a, b := GenerateSchedule(testScheduleOptions(1, 10*time.Minute)),
+		GenerateSchedule(testScheduleOptions(1, 10*time.Minute))
 	if !reflect.DeepEqual(a, b) {
 		t.Error("two schedules of one plan differ")
 	}
@@ -41,7 +44,8 @@ func TestSchedule(t *testing.T) {
 			}
 			before = e.At
 			if e.Index != i || e.Duration < minFaultDuration || e.At+e.Duration > p.Duration {
-				t.Errorf("seed %d: fault %d, %v: number %d, lasts %v of %v", seed, i, e, e.Index, e.Duration, p.Duration)
+				t.Errorf("seed %d: fault %d, %v: number %d, lasts %v of %v",
+					seed, i, e, e.Index, e.Duration, p.Duration)
 			}
 			checkFaultTargets(t, seed, e, busy)
 		}
@@ -130,7 +134,8 @@ func TestCorruptionFaultsDoNotOverlap(t *testing.T) {
 				continue
 			}
 			if e.At < repairedAt {
-				t.Errorf("seed %d: %v begins at %v, before the previous corruption is repaired at %v", seed, e, e.At, repairedAt)
+				t.Errorf("seed %d: %v begins at %v, before the previous corruption is repaired at %v",
+					seed, e, e.At, repairedAt)
 			}
 			repairedAt = e.At + e.Duration + minCorruptionGap
 		}

@@ -62,7 +62,8 @@ func openTransactions(ctx context.Context, cluster Cluster, o Options) (*transac
 		return nil, nil
 	}
 	w, err := transactions.Open(ctx, transactions.Options{
-		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed, ThinkTime: 60 * time.Millisecond, GroupRotationInterval: 20 * time.Second,
+		Addrs: c.ClientAddrs(), Dial: dialTCP, Seed: o.Seed,
+		ThinkTime: 60 * time.Millisecond, GroupRotationInterval: 20 * time.Second,
 	})
 	if err != nil {
 		return nil, err

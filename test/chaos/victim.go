@@ -58,7 +58,8 @@ func newNodeProcess(s *spawn.Server) *nodeProcess {
 			return
 		}
 		if v.disk == (seam.DiskFaults{}) && time.Since(v.diskChangedAt) > diskFaultGrace {
-			v.unexpectedExits = append(v.unexpectedExits, fmt.Sprintf("%s exited unexpectedly (%v); log tail:\n%s", v.Name, state, v.Tail(15)))
+			v.unexpectedExits = append(v.unexpectedExits,
+				fmt.Sprintf("%s exited unexpectedly (%v); log tail:\n%s", v.Name, state, v.Tail(15)))
 		}
 	}
 	return v

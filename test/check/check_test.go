@@ -67,7 +67,9 @@ var violationCases = []struct {
 	}},
 	{"covered version in the final state", history.Siblings, "siblings", 100, func(e *historyEditor) bool {
 		w := e.pickOp(func(op *history.Op) bool { return len(op.ContextWrites) > 0 && op.Outcome == history.Done })
-		e.editFinalState(w.Key, func(vs []history.Version) []history.Version { return append(vs, e.version(w.ContextWrites[0])) })
+		e.editFinalState(w.Key, func(vs []history.Version) []history.Version {
+			return append(vs, e.version(w.ContextWrites[0]))
+		})
 		return true
 	}},
 	{"deleted version is resurrected", history.Siblings, "deleted", 100, func(e *historyEditor) bool {
@@ -77,7 +79,9 @@ var violationCases = []struct {
 		if d == nil || e.version(d.ContextWrites[0]).Tombstone {
 			return false
 		}
-		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.ContextWrites[0])} })
+		e.editFinalState(d.Key, func([]history.Version) []history.Version {
+			return []history.Version{e.version(d.ContextWrites[0])}
+		})
 		return true
 	}},
 	{"deleted version is resurrected", history.LWW, "deleted", 100, func(e *historyEditor) bool {
@@ -87,7 +91,9 @@ var violationCases = []struct {
 		if d == nil || e.version(d.ContextWrites[0]).Tombstone {
 			return false
 		}
-		e.editFinalState(d.Key, func([]history.Version) []history.Version { return []history.Version{e.version(d.ContextWrites[0])} })
+		e.editFinalState(d.Key, func([]history.Version) []history.Version {
+			return []history.Version{e.version(d.ContextWrites[0])}
+		})
 		return true
 	}},
 	{"an acknowledged write is lost", history.Siblings, "durable", 60, func(e *historyEditor) bool {
@@ -138,7 +144,8 @@ var violationCases = []struct {
 	}},
 	{"write has a lower dot than its context", history.LWW, "lww", 100, func(e *historyEditor) bool {
 		w := e.pickOp(func(op *history.Op) bool {
-			return len(op.ContextWrites) > 1 && op.Outcome == history.Done || len(op.ContextWrites) == 1 && op.Attempts == 1 && op.Outcome == history.Done
+			return len(op.ContextWrites) > 1 && op.Outcome == history.Done ||
+				len(op.ContextWrites) == 1 && op.Attempts == 1 && op.Outcome == history.Done
 		})
 		if x := e.pickOp(func(op *history.Op) bool { return op.Write == w.ContextWrites[0] }); x.Attempts > 1 {
 			return false
@@ -182,7 +189,10 @@ type historyEditor struct {
 }
 
 func newHistoryEditor(seed uint64, policy history.Policy) *historyEditor {
-	e := &historyEditor{run: historytest.Random(seed, policy, 400), rng: rand.New(rand.NewPCG(seed, 1)), versions: map[history.WriteID]history.Version{}}
+	e := &historyEditor{
+		run: historytest.Random(seed, policy, 400), rng: rand.New(rand.NewPCG(seed, 1)),
+		versions: map[history.WriteID]history.Version{},
+	}
 	for _, op := range e.run.Ops {
 		if op.Kind != history.Read && op.Outcome == history.Done {
 			e.versions[op.Write] = history.Version{Write: op.Write, Dot: op.Dot, Value: op.Value, Tombstone: op.Kind == history.Delete}

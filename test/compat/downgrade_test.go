@@ -32,13 +32,16 @@ func downgradeAndUpgrade(t *testing.T, r release.Release) {
 	write := func(cl *client.Client, round int) {
 		for i := round * part; i < items; i++ {
 			want[i] = fmt.Sprint(round, strings.Repeat(fmt.Sprint(" ", i), 300))
-			if _, err := cl.Put(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""), []byte(want[i]), client.WithContext(contexts[i])); err != nil {
+			if _, err := cl.Put(t.Context(), "default", client.NewKey(fmt.Sprint(i), ""),
+				[]byte(want[i]), client.WithContext(contexts[i])); err != nil {
 				t.Fatal(err)
 			}
 		}
 	}
 	write(c.Client(), 0)
-	for round, binary := range []string{currentBinary, earlier.starling, earlier.starling, currentBinary, currentBinary} {
+	for round, binary := range []string{
+		currentBinary, earlier.starling, earlier.starling, currentBinary, currentBinary,
+	} {
 		c.Terminate(proctest.WaitTimeout, 0)
 		node.Process.Binary = binary
 		c.Restart(0) // recovery flushes the WAL to SSTables

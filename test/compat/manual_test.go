@@ -55,8 +55,9 @@ func flagsByCommand(t *testing.T, binary string) map[string][]string {
 	return all
 }
 
-// TestEarlierFlagsStillExist checks that every command and flag of the earlier releases still exists. This also
-// covers the server's settings, which have the same names in the environment and the config file.
+// TestEarlierFlagsStillExist checks that every command and flag of the earlier releases still
+// exists. This also covers the server's settings, which have the same names in the environment and
+// the config file.
 func TestEarlierFlagsStillExist(t *testing.T) {
 	long.Test(t)
 	currentBinary, err := proctest.Binary()
@@ -112,8 +113,10 @@ func TestScriptsCoverAllCommands(t *testing.T) {
 	}
 	for name := range flagsByCommand(t, currentBinary) {
 		begins := func(line string) bool { return line == name || strings.HasPrefix(line, name+" ") }
-		matchesName := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name } // flagsByCommand turns hyphens into spaces
-		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, matchesName) && !slices.ContainsFunc(scriptLines, begins) {
+		// flagsByCommand turns hyphens into spaces
+		matchesName := func(command string) bool { return strings.ReplaceAll(command, "-", " ") == name }
+		if !slices.Contains(commandsWithoutJSON, name) && !slices.ContainsFunc(exemptCommands, matchesName) &&
+			!slices.ContainsFunc(scriptLines, begins) {
 			t.Errorf("starling %s is not in the script, nor among those that print no JSON or are exempt: see script_test.go", name)
 		}
 	}

@@ -17,8 +17,8 @@ import (
 
 var rewrite = flag.Bool("rewrite", false, "regenerate testdata with the earlier releases")
 
-// TestJSONOutputIsCompatible runs each script once with the current binary, and compares the output with that of
-// every release. Fields may be added, but none may be removed or change its type.
+// TestJSONOutputIsCompatible runs each script once with the current binary, and compares the output
+// with that of every release. Fields may be added, but none may be removed or change its type.
 func TestJSONOutputIsCompatible(t *testing.T) {
 	long.Test(t)
 	t.Parallel()

@@ -64,7 +64,8 @@ func buildRelease(r release.Release) (binaries, error) {
 		return p, err
 	}
 	// Use this tree's workload sources, because this tree must parse the histories that they write.
-	if err := r.ExportSources(moduleRoot, sources, "test/history", "test/workload", "test/lines", "test/compat"); err != nil {
+	if err := r.ExportSources(moduleRoot, sources, "test/history",
+		"test/workload", "test/lines", "test/compat"); err != nil {
 		return p, err
 	}
 	if err := proctest.Build(sources, "cmd/starling", p.starling); err != nil {

@@ -216,7 +216,8 @@ func (s *scriptCluster) addNode() {
 		s.t.Fatal(err)
 	}
 	s.awaitOnSurvivors("n4 is known", func(n *proctest.Node) bool {
-		return slices.Contains(strings.Fields(runCommand(s.t, s.binary, n.Client, "status", "--local", "-o", "raw").stdout), s.extraNode.Name)
+		return slices.Contains(strings.Fields(runCommand(s.t, s.binary, n.Client, "status", "--local", "-o", "raw").stdout),
+			s.extraNode.Name)
 	})
 }
 
@@ -229,8 +230,8 @@ func (s *scriptCluster) killTwoNodes() {
 	})
 }
 
-// awaitAntiEntropyPeers waits until the nodes have chosen their anti-entropy peers, because that adds fields
-// to the output of status.
+// awaitAntiEntropyPeers waits until the nodes have chosen their anti-entropy peers, because that
+// adds fields to the output of status.
 func (s *scriptCluster) awaitAntiEntropyPeers() {
 	s.awaitOnSurvivors("status reports anti-entropy timings", func(n *proctest.Node) bool {
 		return strings.Contains(runCommand(s.t, s.binary, n.Client, "status", "-o", "json").stdout, `"exchange_ms"`)

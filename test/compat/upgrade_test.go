@@ -76,7 +76,8 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 		checkSetCommand(t, c, current, true)
 		checkBatches(t, c, fmt.Sprintf("batch-%d", i))
 		if last := i == c.Size()-1; !last && !r.HasBackups {
-			if got := runCommand(t, current, c.Node(i).Client, "backup", "enable"); got.code != 7 || !strings.Contains(got.stderr, "version") {
+			if got := runCommand(t, current, c.Node(i).Client, "backup", "enable"); got.code != 7 ||
+				!strings.Contains(got.stderr, "version") {
 				t.Errorf("backup enable with %d of %d nodes upgraded: exit %d: %s", i+1, c.Size(), got.code, got.stderr)
 			}
 		}

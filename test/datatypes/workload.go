@@ -141,14 +141,17 @@ func (l *Workload) readFinal(ctx context.Context, it *itemHistory, level client.
 	if it.key.Bucket == counterBucket {
 		return l.readCounter(ctx, l.routingClient, it, client.R(level), client.Strict())
 	}
-	value, err := l.routingClient.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort, client.R(level), client.Strict())
+	value, err := l.routingClient.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort,
+		client.R(level), client.Strict())
 	if it.finalValue = string(value); errors.Is(err, client.ErrNotFound) {
 		return nil
 	}
 	return err
 }
 
-func (l *Workload) readCounter(ctx context.Context, c *client.Client, it *itemHistory, opts ...client.CallOption) error {
+func (l *Workload) readCounter(
+	ctx context.Context, c *client.Client, it *itemHistory, opts ...client.CallOption,
+) error {
 	count, err := c.Counter(counterBucket, it.clientKey()).Value(ctx, opts...)
 	if err == nil {
 		l.mu.Lock()
@@ -245,7 +248,8 @@ func (w *worker) increment(slot int) {
 		d.strict = true
 		w.delete(it, d)
 	case p < 8:
-		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.R(client.One), client.Timeout(callTimeout)) // faults are expected
+		// faults are expected
+		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.R(client.One), client.Timeout(callTimeout))
 	}
 }
 
@@ -258,7 +262,8 @@ func (w *worker) addElement(slot int) {
 	var seen *client.Result
 	read := func(now bool) {
 		if now {
-			seen, _ = w.randomPinnedClient().Get(ctx, setBucket, it.clientKey(), client.R(client.One), client.Timeout(callTimeout))
+			seen, _ = w.randomPinnedClient().Get(ctx, setBucket, it.clientKey(),
+				client.R(client.One), client.Timeout(callTimeout))
 		}
 	}
 	when := w.rng.IntN(3)
@@ -281,7 +286,8 @@ func (w *worker) sendAndSaveForResend(send func()) {
 }
 
 func (w *worker) delete(it *itemHistory, d *write, opts ...client.CallOption) {
-	d.recordAttempt(w.randomPinnedClient().Delete(context.Background(), it.key.Bucket, it.clientKey(), d.options(opts...)...))
+	d.recordAttempt(w.randomPinnedClient().Delete(context.Background(),
+		it.key.Bucket, it.clientKey(), d.options(opts...)...))
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	it.deletes = append(it.deletes, d)

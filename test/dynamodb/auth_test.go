@@ -71,7 +71,8 @@ func (c *cluster) testSignatures(t *testing.T, key accessKey) {
 		"truncated ID":      {accessKey{key.ID[:len(key.ID)-8], key.Secret}, 0, "UnrecognizedClientException"},
 		"unknown ID":        {dummyKey, 0, "UnrecognizedClientException"},
 	} {
-		checkEqual(t, name, c.errorType(t, c.newRequest(t, 0, tc.key, time.Now().Add(tc.skew), "ListTables", "{}")), tc.want)
+		checkEqual(t, name,
+			c.errorType(t, c.newRequest(t, 0, tc.key, time.Now().Add(tc.skew), "ListTables", "{}")), tc.want)
 	}
 }
 

@@ -63,8 +63,9 @@ func BenchmarkHotItem(b *testing.B) {
 		totals[i] += n
 		return float64(n) / time.Since(start).Seconds()
 	})
-	runScript(b, c.db, fmt.Sprintf("Scan TableName: counters -> Items: !unordered [{pk: sdk, n: %d}, {pk: http, n: %d}]",
-		totals[1], totals[2]))
+	runScript(b, c.db,
+		fmt.Sprintf("Scan TableName: counters -> Items: !unordered [{pk: sdk, n: %d}, {pk: http, n: %d}]",
+			totals[1], totals[2]))
 	for i, name := range []string{"native", "sdk", "http"} {
 		b.ReportMetric(rates[i], name+"-ops/s")
 	}

@@ -197,5 +197,6 @@ func (c *cluster) testStarlingCLI(t *testing.T) {
 	must(t, os.WriteFile(file, export.Bytes(), 0o600))
 	c.cli(t, "import --bucket imported", file)
 	runScript(t, c.db, "GetItem TableName: imported, Key: {pk: ann} -> Item: {pk: ann, n: 1.5}")
-	checkEqual(t, "value", strings.TrimSpace(c.cli(t, "get ann --bucket imported")), `{"n":{"N":"1.5"},"pk":{"S":"ann"}}`)
+	checkEqual(t, "value", strings.TrimSpace(c.cli(t, "get ann --bucket imported")),
+		`{"n":{"N":"1.5"},"pk":{"S":"ann"}}`)
 }

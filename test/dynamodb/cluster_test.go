@@ -111,7 +111,8 @@ func (k accessKey) Retrieve(context.Context) (aws.Credentials, error) {
 // createTable creates a table whose only key attribute is the string pk.
 func createTable(t testing.TB, db *dynamodb.Client, name string) {
 	t.Helper()
-	runScript(t, db, `CreateTable TableName: `+name+`, BillingMode: PAY_PER_REQUEST, {{attrs "pk:S"}}, {{key "pk"}} -> ok`)
+	runScript(t, db,
+		`CreateTable TableName: `+name+`, BillingMode: PAY_PER_REQUEST, {{attrs "pk:S"}}, {{key "pk"}} -> ok`)
 }
 
 // cli runs a starling command on the cluster as its administrator, and returns the output.

@@ -87,8 +87,9 @@ func TestConcurrentTransfers(t *testing.T) {
 		checkEqual(t, "error of an increment", err, nil)
 	}
 	clients.Wait()
-	runScript(t, c.db, fmt.Sprintf("use counters\nScan -> Items: !unordered [{pk: a, n: %d, v: -%d}, {pk: b, v: %[2]d}]",
-		each, pairs*each))
+	runScript(t, c.db,
+		fmt.Sprintf("use counters\nScan -> Items: !unordered [{pk: a, n: %d, v: -%d}, {pk: b, v: %[2]d}]",
+			each, pairs*each))
 }
 
 // TestConcurrentTableChanges checks that changes through different nodes do not overwrite each other.

@@ -132,7 +132,9 @@ func (h *history) record(key string, op porcupine.Operation) {
 
 // send makes the call and sets observed. A failed condition is a result, not an error.
 func (c *registerCall) send(ctx context.Context, db *dynamodb.Client, key string) error {
-	put := &dynamodb.PutItemInput{TableName: new("counters"), Item: item{"pk": stringAttr(key), "n": numberAttr(c.value)}}
+	put := &dynamodb.PutItemInput{
+		TableName: new("counters"), Item: item{"pk": stringAttr(key), "n": numberAttr(c.value)},
+	}
 	switch c.kind {
 	case "get":
 		out, err := db.GetItem(ctx, &dynamodb.GetItemInput{TableName: put.TableName, Key: item{"pk": stringAttr(key)}})

@@ -29,7 +29,8 @@ func match(want *yaml.Node, got reflect.Value) error {
 		return errors.New("absent")
 	}
 	if it, ok := got.Interface().(item); ok {
-		return errIfUnequal("item", formatAttr(&types.AttributeValueMemberM{Value: it}), formatAttr(attributeValue(want)))
+		return errIfUnequal("item", formatAttr(&types.AttributeValueMemberM{Value: it}),
+			formatAttr(attributeValue(want)))
 	}
 	switch got.Kind() {
 	case reflect.Pointer:

@@ -43,7 +43,8 @@ func TestQueryPages(t *testing.T) {
 			reversed := len(keys) - 1 - i
 			for _, pk := range []string{"o", "p", "p\x00"} {
 				putItem(t, c.db, table, item{
-					"pk": stringAttr(pk), "sk": key, "sk_rank": numberAttr(i), "ik": keys[reversed], "ik_rank": numberAttr(reversed),
+					"pk": stringAttr(pk), "sk": key, "sk_rank": numberAttr(i),
+					"ik": keys[reversed], "ik_rank": numberAttr(reversed),
 				})
 			}
 		}
@@ -124,7 +125,8 @@ func TestPagesReturnEachItemOnce(t *testing.T) {
 				}, "sk")...)
 			}
 			slices.Sort(got)
-			checkEqual(t, fmt.Sprintf("index %q in %d segments", aws.ToString(index), segments), got, intRange(0, items))
+			checkEqual(t, fmt.Sprintf("index %q in %d segments", aws.ToString(index), segments),
+				got, intRange(0, items))
 		}
 	}
 	for _, forward := range []bool{true, false} {

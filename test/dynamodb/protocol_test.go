@@ -98,7 +98,8 @@ func (c *cluster) testUnsupportedOperations(t *testing.T) {
 			runScript(t, c.db, "use things\n"+op+" -> UnknownOperationException Message: !contains "+op)
 		}
 	}
-	runScript(t, c.db, `DescribeEndpoints -> Endpoints: [{Address: !contains "127.0.0.1:", CachePeriodInMinutes: present}]`)
+	runScript(t, c.db,
+		`DescribeEndpoints -> Endpoints: [{Address: !contains "127.0.0.1:", CachePeriodInMinutes: present}]`)
 }
 
 // testARNs checks that a table's ARN can replace its name.

@@ -197,8 +197,9 @@ type Run struct {
 	Crashes int `json:"crashes,omitempty"`
 	// OwnerChanges are the periods in which items changed owners.
 	OwnerChanges []OwnerChange `json:"ownerChanges,omitempty"`
-	// HasUntimedRebalance reports that the topology changed at times that were not recorded, as in the files of
-	// earlier releases. Checkers then treat the whole run as an OwnerChange of every item.
+	// HasUntimedRebalance reports that the topology changed at times that were not recorded, as in
+	// the files of earlier releases. Checkers then treat the whole run as an OwnerChange of every
+	// item.
 	HasUntimedRebalance bool `json:"moves,omitempty"`
 	// RemovedNodes lists the nodes that never restarted. Hints for them remain.
 	RemovedNodes []string `json:"gone,omitempty"`

@@ -20,12 +20,22 @@ func sampleRun() *history.Run {
 		Buckets: map[string]history.Bucket{"b": {Policy: history.LWW, N: 3}},
 		Ops: []history.Op{
 			{Index: 1, Kind: history.Put, Key: key, Start: 1, End: 3, Outcome: history.Done, Attempts: 2, Quorum: 2, Strict: true, Write: "w",
-				Value: v.Value, Dot: v.Dot, Acks: 2, DuringFault: true, ContextWrites: []history.WriteID{"x"}, AckedBy: []history.Ack{{Node: "n1"}}},
+				Value: v.Value, Dot: v.Dot, Acks: 2, DuringFault: true,
+				ContextWrites: []history.WriteID{"x"}, AckedBy: []history.Ack{{Node: "n1"}}},
 			{Index: 0, Session: 1, Kind: history.Read, Key: key, End: 4, Outcome: history.Done, Versions: []history.Version{v}},
-			{Index: 2, Kind: history.Delete, Key: key, Start: 4, End: 5, Outcome: history.Unknown, Error: "too late", DeletesAllVersions: true},
+			{
+				Index: 2, Kind: history.Delete, Key: key, Start: 4, End: 5,
+				Outcome: history.Unknown, Error: "too late", DeletesAllVersions: true,
+			},
 		},
-		Finals:  []history.FinalState{{Key: key, Read: []history.Version{v}, Copies: []history.ReplicaState{{Node: "n1", Owner: true, State: []byte{0, 255}}}}},
-		Crashes: 1, DisksLost: 2, RemovedNodes: []string{"n9"}, HintsLeft: map[string]int{"n1": 0}, HandoffDuration: time.Second,
+		Finals: []history.FinalState{
+			{
+				Key: key, Read: []history.Version{v},
+				Copies: []history.ReplicaState{{Node: "n1", Owner: true, State: []byte{0, 255}}},
+			},
+		},
+		Crashes: 1, DisksLost: 2, RemovedNodes: []string{"n9"},
+		HintsLeft: map[string]int{"n1": 0}, HandoffDuration: time.Second,
 		Samples: []history.Sample{{At: 1, Node: "n1", Goroutines: 5}}, Limits: history.Limits{InFlight: 3},
 		Layouts: []history.LayoutView{{Node: "n1", Epoch: 1, Digest: "d", Nodes: []string{"n1"}, Owners: [][]string{{"n1"}}, N: 3}},
 	}
@@ -87,8 +97,10 @@ func TestWriteFails(t *testing.T) {
 
 func TestSummarize(t *testing.T) {
 	s := history.Summarize(sampleRun())
-	got := fmt.Sprintf("%d %d %d %d, %d done, %d unknown, %d refused, %.2f", s.Ops, s.Items, s.AckedWrites, s.OpsDuringFault,
-		s.CountByOutcome(history.Done), s.CountByOutcome(history.Unknown), s.CountByOutcome(history.Refused), s.FractionDuringFault())
+	got := fmt.Sprintf("%d %d %d %d, %d done, %d unknown, %d refused, %.2f",
+		s.Ops, s.Items, s.AckedWrites, s.OpsDuringFault,
+		s.CountByOutcome(history.Done), s.CountByOutcome(history.Unknown),
+		s.CountByOutcome(history.Refused), s.FractionDuringFault())
 	if want := "3 1 1 1, 2 done, 1 unknown, 0 refused, 0.33"; got != want {
 		t.Errorf("%s, want %s", got, want)
 	}

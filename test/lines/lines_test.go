@@ -27,7 +27,8 @@ func TestLoad(t *testing.T) {
 	recorder := history.NewRecorder(func() time.Duration { return time.Since(began) })
 	var done atomic.Int64
 	l, err := lines.Start(t.Context(), addrs, lines.Options{
-		Sessions: 5, ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2, Recorder: recorder, OnOpEnd: func(*history.Op) { done.Add(1) },
+		Sessions: 5, ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute,
+		MaxAttempts: 2, Recorder: recorder, OnOpEnd: func(*history.Op) { done.Add(1) },
 	})
 	if err != nil {
 		t.Fatal(err)

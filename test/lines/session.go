@@ -215,8 +215,9 @@ func (s *session) retry(op *history.Op, do func(...client.CallOption) error) {
 
 func keyOf(k history.Key) client.Key { return client.NewKey(k.Partition, k.Sort) }
 
-// IncrementGenerator generates counter increments. The increments of one counter are distinct powers of two,
-// so the counter's value shows which of them were applied. It is safe for concurrent use.
+// IncrementGenerator generates counter increments. The increments of one counter are distinct
+// powers of two, so the counter's value shows which of them were applied. It is safe for concurrent
+// use.
 type IncrementGenerator struct{ count atomic.Int64 }
 
 // addsPerCounter is the number of increments after which a new counter is used.

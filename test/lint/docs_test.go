@@ -31,8 +31,8 @@ var (
 	identifier = regexp.MustCompile(`\w+`)
 )
 
-// TestDocReferencesResolve checks that links, anchors and cited Go names resolve, and that the table of contents
-// is complete.
+// TestDocReferencesResolve checks that links, anchors and cited Go names resolve, and that the
+// table of contents is complete.
 func TestDocReferencesResolve(t *testing.T) {
 	for _, problem := range checkDocs(t, os.DirFS("../..")) {
 		t.Error(problem)

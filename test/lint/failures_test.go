@@ -21,7 +21,8 @@ const (
 
 var inlineCode = regexp.MustCompile("`([^`]+)`")
 
-// TestFailureCatalogCitesTests checks that every row of the failure catalog names a test, and that the tests exist.
+// TestFailureCatalogCitesTests checks that every row of the failure catalog names a test, and that
+// the tests exist.
 func TestFailureCatalogCitesTests(t *testing.T) {
 	root := os.DirFS("../..")
 	sources, err := parseSources(root)

@@ -15,7 +15,8 @@ import (
 // troubleshootingPage quotes product messages in its tables that have a "Message" column.
 const troubleshootingPage = "docs/operate/troubleshooting.md"
 
-// TestDocumentedMessagesExist checks that every message quoted in the troubleshooting guide occurs in the code.
+// TestDocumentedMessagesExist checks that every message quoted in the troubleshooting guide occurs
+// in the code.
 func TestDocumentedMessagesExist(t *testing.T) {
 	root := os.DirFS("../..")
 	sources, err := parseSources(root)

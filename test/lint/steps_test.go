@@ -54,9 +54,9 @@ func runScript(t *testing.T, fail, script string, args ...string) (commands []st
 	return strings.Split(string(text), "\n"), err
 }
 
-// TestScriptsRunEachStepOnce checks that .ci/run and `scripts/test --rest` each run their own steps exactly once,
-// and none of the other's. A failure of any step must fail the script, even if the step runs in the
-// background.
+// TestScriptsRunEachStepOnce checks that .ci/run and `scripts/test --rest` each run their own steps
+// exactly once, and none of the other's. A failure of any step must fail the script, even if the
+// step runs in the background.
 func TestScriptsRunEachStepOnce(t *testing.T) {
 	long.Test(t)
 	type script struct{ command, steps []string }

@@ -31,8 +31,8 @@ func New() *Backend { return &Backend{objects: make(map[string][]byte)} }
 // ErrResponseLost simulates a lost response: a write that fails with it still takes effect.
 var ErrResponseLost = errors.New("the response was lost")
 
-// SetFailureHook installs a hook that runs before each operation (create, read, list, delete). An error from
-// f fails the operation. A nil f removes the hook.
+// SetFailureHook installs a hook that runs before each operation (create, read, list, delete). An
+// error from f fails the operation. A nil f removes the hook.
 func (p *Backend) SetFailureHook(f func(operation, name string) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -72,7 +72,8 @@ func (p *Backend) Store() *store.Store {
 // Lock implements store.Backend. Like the directory backend, it does not support object locks.
 func (p *Backend) Lock(context.Context, string, time.Time) error { return errors.ErrUnsupported }
 
-// runHookAndLock runs the failure hook. On success it returns with p.mu held, and the caller must unlock it.
+// runHookAndLock runs the failure hook. On success it returns with p.mu held, and the caller must
+// unlock it.
 func (p *Backend) runHookAndLock(ctx context.Context, operation, name string) error {
 	if err := ctx.Err(); err != nil {
 		return err

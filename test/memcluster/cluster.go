@@ -114,7 +114,8 @@ func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
 		return errors.Join(err, transport.Shutdown())
 	}
 	n.conn, err = grpc.NewClient("passthrough:///"+directPrefix+n.Addr, grpc.WithContextDialer(c.Dial),
-		grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)))
+		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(maxMessageBytes)))
 	if err != nil {
 		panic(err) // the options are constant
 	}

@@ -115,13 +115,15 @@ func (n *Node) serve(_ any, stream grpc.ServerStream) error {
 	if err := stream.RecvMsg(request); err != nil {
 		return err
 	}
-	return n.relay(stream.Context(), fullMethod, request, func(reply proto.Message) error { return stream.SendMsg(reply) })
+	return n.relay(stream.Context(), fullMethod, request, func(reply proto.Message) error {
+		return stream.SendMsg(reply)
+	})
 }
 
 // newMessages returns an empty request and an empty reply of a method.
 func newMessages(fullMethod string) (request, reply proto.Message, err error) {
-	found, err := protoregistry.GlobalFiles.FindDescriptorByName(protoreflect.FullName(strings.ReplaceAll(fullMethod[1:],
-		"/", ".")))
+	found, err := protoregistry.GlobalFiles.FindDescriptorByName(
+		protoreflect.FullName(strings.ReplaceAll(fullMethod[1:], "/", ".")))
 	if err != nil {
 		return nil, nil, err
 	}
@@ -135,7 +137,9 @@ func newMessages(fullMethod string) (request, reply proto.Message, err error) {
 }
 
 // relay forwards a request to the node and passes each reply to send.
-func (n *Node) relay(ctx context.Context, fullMethod string, request proto.Message, send func(proto.Message) error) error {
+func (n *Node) relay(
+	ctx context.Context, fullMethod string, request proto.Message, send func(proto.Message) error,
+) error {
 	method := path.Base(fullMethod)
 	if err := n.onRequest(ctx, method, request); err != nil {
 		return err

@@ -23,7 +23,8 @@ func (w *world) exchangeItem(p int, half bool) {
 	}
 	if process := [2]int{x.processID, y.processID}; !e.active || e.processIDs != process {
 		*e = exchange{
-			active: true, processIDs: process, lowWatermarks: [2]causal.HLC{w.offeredWatermark(a), w.offeredWatermark(b)},
+			active: true, processIDs: process,
+			lowWatermarks: [2]causal.HLC{w.offeredWatermark(a), w.offeredWatermark(b)},
 		}
 		if w.round.active && (w.round.closedBy == allNodes || !w.rules.RepairAfterClose) {
 			e.roundNumber = w.round.number

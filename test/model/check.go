@@ -67,7 +67,8 @@ func (c checker) checkStep() {
 		}
 		readable |= 1 << i
 		if revived := has[i] & c.w.superseded; revived != 0 {
-			c.w.fail("revived: %s has w%d, which a purged causal history had superseded", nodeNames[i], lowestIndex(revived))
+			c.w.fail("revived: %s has w%d, which a purged causal history had superseded",
+				nodeNames[i], lowestIndex(revived))
 		}
 	}
 	c.checkLowWatermarks(has)
@@ -150,7 +151,8 @@ func (c checker) checkFinalState() {
 		vs := owned(0, item)
 		for i := 1; i < numOwners; i++ {
 			if o := owned(i, item); !sameDots(vs, o) {
-				c.w.fail("diverged: item %d is %s at A and %s at %s", item, c.w.formatVersions(vs), c.w.formatVersions(o), nodeNames[i])
+				c.w.fail("diverged: item %d is %s at A and %s at %s",
+					item, c.w.formatVersions(vs), c.w.formatVersions(o), nodeNames[i])
 				return
 			}
 		}

@@ -39,8 +39,8 @@ func explain(r Rules, seed uint64, steps int) string {
 	return strings.Join(MinimizedTrace(r, seed, steps), "\n")
 }
 
-// TestNoViolationWithAllRules checks that the model has no violations with all rules enabled, and that the runs
-// exercised every kind of event in Stats.
+// TestNoViolationWithAllRules checks that the model has no violations with all rules enabled, and
+// that the runs exercised every kind of event in Stats.
 func TestNoViolationWithAllRules(t *testing.T) {
 	long.Test(t)
 	t.Parallel()
@@ -50,8 +50,11 @@ func TestNoViolationWithAllRules(t *testing.T) {
 	}
 	t.Logf("%d seeds: %+v", numSeedsOrDefault(10_000), all)
 	for name, n := range map[string]int{
-		"acknowledged writes": all.AckedWrites, "rounds": all.Rounds, "aborted rounds": all.AbortedRounds, "purged tombstones": all.PurgedTombstones,
-		"purged causal histories": all.PurgedHistories, "rebuilt owners": all.Rebuilds, "refused writes": all.RejectedWrites, "undetected data losses": all.UndetectedLosses, "lost items": all.LostItems,
+		"acknowledged writes": all.AckedWrites, "rounds": all.Rounds,
+		"aborted rounds": all.AbortedRounds, "purged tombstones": all.PurgedTombstones,
+		"purged causal histories": all.PurgedHistories, "rebuilt owners": all.Rebuilds,
+		"refused writes":         all.RejectedWrites,
+		"undetected data losses": all.UndetectedLosses, "lost items": all.LostItems,
 	} {
 		if n == 0 {
 			t.Errorf("no %s: the model proves nothing about them", name)

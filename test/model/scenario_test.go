@@ -252,9 +252,9 @@ func TestLateRepairAcrossRound(t *testing.T) {
 	})
 }
 
-// TestItemLossDoesNotSpread checks that one owner's data loss does not spread. Owner C silently loses an item,
-// so its low watermark implies that the missing versions were superseded. If the other owners
-// trusted that, anti-entropy would delete their copies too.
+// TestItemLossDoesNotSpread checks that one owner's data loss does not spread. Owner C silently
+// loses an item, so its low watermark implies that the missing versions were superseded. If the
+// other owners trusted that, anti-entropy would delete their copies too.
 func TestItemLossDoesNotSpread(t *testing.T) {
 	t.Parallel()
 	runScenario(t, "WatermarkProtectsVersions", "lost", func(w *world) {

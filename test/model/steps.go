@@ -52,28 +52,32 @@ var (
 	balancedMix = [numOps]int{
 		opPut: 12, opRetry: 5, opRead: 10, opDeliver: 16, opDropMessage: 2, opSync: 3,
 		opCrash: 3, opStart: 5, opWipe: 1,
-		opSnapshotDisk: 2, opRollBackDisk: 2, opSendHint: 4, opHandOff: 3, opExchangeItem: 5, opExchangePair: 3, opAdvanceTime: 8,
+		opSnapshotDisk: 2, opRollBackDisk: 2, opSendHint: 4, opHandOff: 3,
+		opExchangeItem: 5, opExchangePair: 3, opAdvanceTime: 8,
 		opClockJump: 1, opStartRound: 2, opCloseTimestamp: 8, opCommitRound: 2, opRaiseLowWatermark: 4,
 		opPurge: 4, opFullRound: 3, opCloseTimestampAll: 3,
 		opExchangeAll: 2, opReadOwner: 3, opGossip: 2, opLoseItem: 2,
 	}
 	roundMix = [numOps]int{
 		opPut: 9, opRetry: 4, opRead: 9, opDeliver: 7, opDropMessage: 1, opSync: 2, opCrash: 2, opStart: 5, opWipe: 1,
-		opSnapshotDisk: 2, opRollBackDisk: 2, opSendHint: 2, opHandOff: 5, opExchangeItem: 3, opExchangePair: 3, opAdvanceTime: 10,
+		opSnapshotDisk: 2, opRollBackDisk: 2, opSendHint: 2, opHandOff: 5,
+		opExchangeItem: 3, opExchangePair: 3, opAdvanceTime: 10,
 		opClockJump: 1, opStartRound: 1, opCloseTimestamp: 3, opCommitRound: 2, opRaiseLowWatermark: 5,
 		opPurge: 5, opFullRound: 12, opCloseTimestampAll: 2,
 		opExchangeAll: 2, opReadOwner: 4, opGossip: 3, opLoseItem: 2,
 	}
 	interleavedMix = [numOps]int{
 		opPut: 8, opRetry: 2, opRead: 4, opDeliver: 4, opDropMessage: 2, opSync: 1, opCrash: 2, opStart: 5, opWipe: 1,
-		opSnapshotDisk: 1, opRollBackDisk: 1, opSendHint: 1, opHandOff: 3, opExchangeItem: 4, opExchangePair: 5, opAdvanceTime: 5,
+		opSnapshotDisk: 1, opRollBackDisk: 1, opSendHint: 1, opHandOff: 3,
+		opExchangeItem: 4, opExchangePair: 5, opAdvanceTime: 5,
 		opClockJump: 1, opStartRound: 3, opCloseTimestamp: 5, opCommitRound: 6, opRaiseLowWatermark: 6,
 		opPurge: 3, opFullRound: 1, opCloseTimestampAll: 5,
 		opExchangeAll: 1, opReadOwner: 3, opGossip: 1, opLoseItem: 2,
 	}
 	diskFaultMix = [numOps]int{
 		opPut: 8, opRetry: 3, opRead: 5, opDeliver: 6, opDropMessage: 1, opSync: 1, opCrash: 4, opStart: 6, opWipe: 3,
-		opSnapshotDisk: 4, opRollBackDisk: 6, opSendHint: 1, opHandOff: 4, opExchangeItem: 8, opExchangePair: 2, opAdvanceTime: 8,
+		opSnapshotDisk: 4, opRollBackDisk: 6, opSendHint: 1, opHandOff: 4,
+		opExchangeItem: 8, opExchangePair: 2, opAdvanceTime: 8,
 		opClockJump: 1, opRaiseLowWatermark: 3, opPurge: 6, opFullRound: 12, opExchangeAll: 2,
 		opReadOwner: 10, opGossip: 3, opLoseItem: 2,
 	}

@@ -48,7 +48,10 @@ type runConfig struct {
 }
 
 func newMode(rng *rand.Rand) runConfig {
-	m := runConfig{ackBeforeSync: rng.IntN(3) == 0, sendBeforeSync: rng.IntN(3) == 0, sloppy: rng.IntN(3) > 0, writeQuorum: 1 + rng.IntN(2)}
+	m := runConfig{
+		ackBeforeSync: rng.IntN(3) == 0, sendBeforeSync: rng.IntN(3) == 0,
+		sloppy: rng.IntN(3) > 0, writeQuorum: 1 + rng.IntN(2),
+	}
 	spread := []int{1, 4, 40}[rng.IntN(3)]
 	for i := range m.skews {
 		m.skews[i] = rng.IntN(spread)
@@ -91,7 +94,8 @@ type world struct {
 
 // Stats counts the events of a run, so that a test can verify that it exercised the protocol.
 type Stats struct {
-	AckedWrites, Rounds, AbortedRounds, PurgedTombstones, PurgedHistories, Rebuilds, RejectedWrites, UndetectedLosses, LostItems int
+	AckedWrites, Rounds, AbortedRounds, PurgedTombstones, PurgedHistories,
+	Rebuilds, RejectedWrites, UndetectedLosses, LostItems int
 }
 
 func (s *Stats) add(o Stats) {

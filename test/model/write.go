@@ -38,8 +38,8 @@ func (w *world) newPut(coordinator, item int, t readContext, tombstone bool, rea
 	w.attemptWrite(n, coordinator, reach)
 }
 
-// attemptWrite makes one attempt of write n: it creates the version unless the coordinator already knows it,
-// and replicates it. reach is the set of owners that the coordinator can reach.
+// attemptWrite makes one attempt of write n: it creates the version unless the coordinator already
+// knows it, and replicates it. reach is the set of owners that the coordinator can reach.
 func (w *world) attemptWrite(n, coordinator int, reach bitSet) {
 	wr, c := &w.writes[n], &w.nodes[coordinator]
 	r := w.record(coordinator, wr.item)
@@ -50,7 +50,8 @@ func (w *world) attemptWrite(n, coordinator int, reach bitSet) {
 	}
 	k := len(w.attempts)
 	w.attempts = append(w.attempts, attempt{
-		write: n, coordinator: coordinator, processID: c.processID, ackDeadline: w.now + requestTimeout, localCopyOwner: coordinator,
+		write: n, coordinator: coordinator, processID: c.processID,
+		ackDeadline: w.now + requestTimeout, localCopyOwner: coordinator,
 	})
 	w.log("put w%d item %d at %s, reaches %v, known %v; %s has %v",
 		n, wr.item, nodeNames[coordinator], reach, known, nodeNames[coordinator], r.versions)

@@ -252,7 +252,8 @@ type matrix struct {
 	cluster        *memcluster.Cluster
 	client         *client.Client
 	resolverCalled atomic.Bool
-	// takesPartitionKey is set while the receiver under test is not the Client itself, such as a typed.Table.
+	// takesPartitionKey is set while the receiver under test is not the Client itself, such as a
+	// typed.Table.
 	takesPartitionKey bool
 
 	mu       sync.Mutex

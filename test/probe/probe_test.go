@@ -11,8 +11,8 @@ import (
 	"github.com/starling-db/starling/internal/spawn"
 )
 
-// Await must return as soon as a server exits, and both its error and CrashReport must include the
-// panic from the server's log.
+// AwaitReady must return as soon as a server exits, and both its error and CrashReport must include
+// the panic from the server's log.
 func TestAwaitReportsCrash(t *testing.T) {
 	dir := t.TempDir()
 	binary := filepath.Join(dir, "server")
@@ -29,7 +29,8 @@ func TestAwaitReportsCrash(t *testing.T) {
 		}
 		t.Cleanup(s.Kill)
 	}
-	if err := AwaitReady(t.Context(), c.Servers); err == nil || !strings.Contains(err.Error(), "has ended; its log ends:\npanic: at the disco") {
+	if err := AwaitReady(t.Context(), c.Servers); err == nil ||
+		!strings.Contains(err.Error(), "has ended; its log ends:\npanic: at the disco") {
 		t.Error(err)
 	}
 	for _, s := range c.Servers {

@@ -134,7 +134,8 @@ func TestCARotation(t *testing.T) {
 func (c *Cluster) newJoinTokenDir(certs, node string) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	token, err := c.runCLI("cert", "token", "--dir", certs, "--name", node, "--addr", c.Node(0).Client+","+c.Node(1).Client, "--host", "127.0.0.1", "-o", "raw")
+	token, err := c.runCLI("cert", "token", "--dir", certs, "--name", node,
+		"--addr", c.Node(0).Client+","+c.Node(1).Client, "--host", "127.0.0.1", "-o", "raw")
 	if err != nil {
 		c.t.Fatalf("make a token: %v: %s", err, token)
 	}

@@ -22,7 +22,8 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-var convergeItemsFlag = flag.Int("converge-items", 2000, "how many items of 1 KiB TestConvergence stores on each of three replicas")
+var convergeItemsFlag = flag.Int("converge-items", 2000,
+	"how many items of 1 KiB TestConvergence stores on each of three replicas")
 
 // repairPollInterval is the interval at which repair progress is polled.
 const repairPollInterval = time.Second
@@ -74,7 +75,8 @@ func storeItems(t *testing.T, tr *traffic, items int) {
 			value := make([]byte, 1<<10)
 			// Random values defeat compression in the file system and in sstables.
 			_, _ = rand.NewChaCha8([32]byte(fmt.Appendf(nil, "%032d", i))).Read(value)
-			_, err := tr.clients[i%numLoadClients].Put(context.Background(), bucket, client.NewKey(fmt.Sprint("item/", i), ""), value, client.W(client.All))
+			_, err := tr.clients[i%numLoadClients].Put(context.Background(), bucket,
+				client.NewKey(fmt.Sprint("item/", i), ""), value, client.W(client.All))
 			return err
 		})
 	}
@@ -98,7 +100,9 @@ func (c *Cluster) sumMetrics(names ...string) (sumMetrics float64) {
 // measureRepair removes one in every oneIn items from the last node, which replicates all items. It
 // returns the number and size of the lost items, the time from the node's restart until they are
 // repaired, the bytes sent for repair, and the client operations in that period.
-func (c *Cluster) measureRepair(tr *traffic, oneIn int) (lost, bytes int, took time.Duration, sent float64, seen loadPhase) {
+func (c *Cluster) measureRepair(
+	tr *traffic, oneIn int,
+) (lost, bytes int, took time.Duration, sent float64, seen loadPhase) {
 	c.t.Helper()
 	last := c.Size() - 1
 	_, b := epochAndBucket(c.t.(*testing.T), tr.clients[0])
@@ -135,7 +139,8 @@ func (c *Cluster) measureRepair(tr *traffic, oneIn int) (lost, bytes int, took t
 	defer end()
 	c.Within(10*time.Minute, "the lost items are repaired", func() bool {
 		time.Sleep(repairPollInterval) // a scrape costs milliseconds and must not slow the clients
-		return c.sumMetrics("starling_repair_items_fetched_total", "starling_repair_items_pushed_total")-repaired >= float64(lost)
+		return c.sumMetrics("starling_repair_items_fetched_total",
+			"starling_repair_items_pushed_total")-repaired >= float64(lost)
 	})
 	took, sent = time.Since(start), c.sumMetrics("starling_repair_bytes_total")-before
 	end()

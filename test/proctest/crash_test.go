@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestSyncedWritesSurviveKillAll kills all nodes at once under load. Every write that was acknowledged as synced must
-// survive the restart.
+// TestSyncedWritesSurviveKillAll kills all nodes at once under load. Every write that was
+// acknowledged as synced must survive the restart.
 func TestSyncedWritesSurviveKillAll(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})

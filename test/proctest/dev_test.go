@@ -78,7 +78,8 @@ func TestDevOnBusyMachine(t *testing.T) {
 			continue
 		}
 		i++
-		put := exec.Command(binary, "put", "--addr", devFirstAddrPattern.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
+		put := exec.Command(binary, "put",
+			"--addr", devFirstAddrPattern.FindStringSubmatch(dev.ReadLog())[1], "greeting", "hello")
 		put.Env = dev.Env
 		if out, err := put.CombinedOutput(); err != nil {
 			t.Errorf("start %d: a put right after dev was ready: %v: %s\n%s", i, err, out, dev.ReadLog())
@@ -93,8 +94,8 @@ func TestDevOnBusyMachine(t *testing.T) {
 	}
 }
 
-// exitedOnPortConflict waits until dev is ready or has exited. It reports whether dev exited because another
-// process bound one of its ports first.
+// exitedOnPortConflict waits until dev is ready or has exited. It reports whether dev exited
+// because another process bound one of its ports first.
 func exitedOnPortConflict(t *testing.T, dev *spawn.Process) bool {
 	t.Helper()
 	for end := time.Now().Add(WaitTimeout); !devReadyPattern.MatchString(dev.ReadLog()); time.Sleep(5 * time.Millisecond) {

@@ -23,8 +23,10 @@ import (
 )
 
 var (
-	disasterRunsFlag      = flag.Int("disasters", 1, "how many times TestRestoreAfterClusterLoss loses the whole cluster")
-	disasterLoadTimeFlag  = flag.Duration("disaster-load", 40*time.Second, "how long clients write before the cluster is lost, at most")
+	disasterRunsFlag = flag.Int("disasters", 1,
+		"how many times TestRestoreAfterClusterLoss loses the whole cluster")
+	disasterLoadTimeFlag = flag.Duration("disaster-load", 40*time.Second,
+		"how long clients write before the cluster is lost, at most")
 	disasterWriteRateFlag = flag.Int("disaster-rate", 300, "writes a second before that")
 )
 
@@ -32,21 +34,27 @@ var (
 // nodes are destroyed.
 const maxDataLoss = 5 * time.Second
 
-// TestRestoreAfterClusterLoss destroys all nodes and their disks at a random time, under load and while single
-// nodes are being killed and restarted. A new cluster of a different size restores the archive. It
-// must have every write acknowledged up to the reported restore time, which must not precede the
-// time that the old cluster reported as archived.
+// TestRestoreAfterClusterLoss destroys all nodes and their disks at a random time, under load and
+// while single nodes are being killed and restarted. A new cluster of a different size restores the
+// archive. It must have every write acknowledged up to the reported restore time, which must not
+// precede the time that the old cluster reported as archived.
 func TestRestoreAfterClusterLoss(t *testing.T) {
 	long.Test(t)
 	for n := range *disasterRunsFlag {
-		t.Run(fmt.Sprint(n), func(t *testing.T) { loseClusterAndRestore(t, replacementConfigs[n%len(replacementConfigs)]) })
+		t.Run(fmt.Sprint(n), func(t *testing.T) {
+			loseClusterAndRestore(t, replacementConfigs[n%len(replacementConfigs)])
+		})
 	}
 }
 
 // replacementConfig is the configuration of the cluster that replaces the lost one.
 type replacementConfig struct{ nodes, replicas, partitions int }
 
-var replacementConfigs = []replacementConfig{{nodes: 3, replicas: 3, partitions: 256}, {nodes: 7, replicas: 5, partitions: 64}, {nodes: 1, replicas: 1, partitions: 16}}
+var replacementConfigs = []replacementConfig{
+	{nodes: 3, replicas: 3, partitions: 256},
+	{nodes: 7, replicas: 5, partitions: 64},
+	{nodes: 1, replicas: 1, partitions: 16},
+}
 
 func loseClusterAndRestore(t *testing.T, next replacementConfig) {
 	dir, file := t.TempDir(), filepath.Join(t.TempDir(), "key")
@@ -65,7 +73,8 @@ func loseClusterAndRestore(t *testing.T, next replacementConfig) {
 	_, _, err = cl.CreateBucket(t.Context(), client.Bucket{Name: "counts", Conflict: client.ConflictLWW})
 	must(t, err)
 	w := startCounterWorkload(t, c)
-	until, worst, down := w.killRandomNodes(c, cl, (time.Duration(mathrand.Int64N(int64(*disasterLoadTimeFlag)))+*disasterLoadTimeFlag)/2)
+	until, worst, down := w.killRandomNodes(c, cl,
+		(time.Duration(mathrand.Int64N(int64(*disasterLoadTimeFlag)))+*disasterLoadTimeFlag)/2)
 	c.Kill9(slices.DeleteFunc(c.AllIndexes(), func(i int) bool { return i == down })...)
 	lost := time.Now()
 	w.stop()
@@ -171,7 +180,9 @@ func (w *counterWorkload) numAcked() (n int) {
 // killRandomNodes periodically kills and restarts a random node. It returns the time up to which the
 // archive is complete, the largest archive lag observed, and the index of the node that is still
 // down, or -1.
-func (w *counterWorkload) killRandomNodes(c *Cluster, cl *client.Client, length time.Duration) (until time.Time, worst time.Duration, down int) {
+func (w *counterWorkload) killRandomNodes(
+	c *Cluster, cl *client.Client, length time.Duration,
+) (until time.Time, worst time.Duration, down int) {
 	down = -1
 	next := time.Now().Add(5 * time.Second)
 	for end := time.Now().Add(length); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {

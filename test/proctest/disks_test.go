@@ -119,7 +119,8 @@ func compareDisks(t *testing.T, c *Cluster, cl *client.Client) int {
 				}
 			case !ok || !firstHasItem:
 				if id != owners[0] || ok != firstHasItem {
-					report("%q: owner %s has it: %t; owner %s: %t", key.Partition, names[id], ok, names[owners[0]], firstHasItem)
+					report("%q: owner %s has it: %t; owner %s: %t",
+						key.Partition, names[id], ok, names[owners[0]], firstHasItem)
 				}
 			case !sameVersions(first, state):
 				report("%q: owner %s holds %v, owner %s %v", key.Partition, names[owners[0]], dots(first), names[id], dots(state))

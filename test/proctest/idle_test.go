@@ -98,7 +98,8 @@ func startReadBenchmark(b *testing.B) (*Cluster, *tls.Config, *client.Client) {
 	c.Terminate(WaitTimeout, 0)
 	c.Node(0).Args = append(c.Node(0).Args, "--certs", certs)
 	c.Restart(0)
-	if out, err := c.runCLI("health", "--addr", c.Node(0).Client, "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
+	if out, err := c.runCLI("health", "--addr", c.Node(0).Client,
+		"--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
 		b.Fatalf("the node is not ready: %v: %s", err, out)
 	}
 	security, err := client.LoadTLS(certs)

@@ -12,7 +12,8 @@ import (
 	"github.com/starling-db/starling/test/probe"
 )
 
-var joinItemsFlag = flag.Int("join-items", 0, "how many items of 1 KiB TestJoinRate stores before a node joins; 0: it is left out")
+var joinItemsFlag = flag.Int("join-items", 0,
+	"how many items of 1 KiB TestJoinRate stores before a node joins; 0: it is left out")
 
 // TestJoinRate adds a node to three fully replicated nodes, first without and then with a transfer
 // rate limit. The node must not stream faster than the limit.
@@ -35,7 +36,8 @@ func TestJoinRate(t *testing.T) {
 		joinAndCheckRate(t, n, c, cl, float64(rate))
 		var leaveErr error
 		c.Within(WaitTimeout, "the new node starts leaving", func() bool {
-			if _, leaveErr = cl.StageChanges(t.Context(), client.Staging{Changes: ringChangesFor(client.LeaveNode, n.Name)}); leaveErr == nil {
+			if _, leaveErr = cl.StageChanges(t.Context(),
+				client.Staging{Changes: ringChangesFor(client.LeaveNode, n.Name)}); leaveErr == nil {
 				_, _, leaveErr = cl.ApplyChanges(t.Context(), "")
 			}
 			return leaveErr == nil
@@ -46,13 +48,14 @@ func TestJoinRate(t *testing.T) {
 	}
 }
 
-// joinAndCheckRate adds a node and checks the rate at which it streams its new ranges. The last argument is the
-// limit in bytes per second, or 0 for none.
+// joinAndCheckRate adds a node and checks the rate at which it streams its new ranges. The last
+// argument is the limit in bytes per second, or 0 for none.
 func joinAndCheckRate(t *testing.T, n *Node, c *Cluster, cl *client.Client, rateLimit float64) {
 	t.Helper()
 	var err error
 	c.Within(WaitTimeout, "the new node starts joining", func() bool {
-		if _, err = cl.StageChanges(t.Context(), client.Staging{Changes: ringChangesFor(client.AddNode, n.Name)}); err == nil {
+		if _, err = cl.StageChanges(t.Context(),
+			client.Staging{Changes: ringChangesFor(client.AddNode, n.Name)}); err == nil {
 			_, _, err = cl.ApplyChanges(t.Context(), "")
 		}
 		return err == nil
@@ -63,7 +66,8 @@ func joinAndCheckRate(t *testing.T, n *Node, c *Cluster, cl *client.Client, rate
 		time.Sleep(80 * time.Millisecond) // frequent scrapes would distort the measurement
 		metrics, err := probe.Metrics(t.Context(), n)
 		bytes = metrics["starling_transfer_bytes_total"]
-		return err == nil && bytes > 0 && metrics["starling_transfer_ranges"] == metrics["starling_transfer_ranges_done"]
+		return err == nil && bytes > 0 &&
+			metrics["starling_transfer_ranges"] == metrics["starling_transfer_ranges_done"]
 	})
 	took := time.Since(began)
 	rate := bytes / took.Seconds()

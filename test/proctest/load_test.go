@@ -164,7 +164,8 @@ func (l *writeLoad) put(ctx context.Context, cl *client.Client, r *writeRecord, 
 // recordFailure records a failed attempt. If any attempt has an unknown outcome, so does the write.
 func (r *writeRecord) recordFailure(err error) {
 	var e *client.Error
-	notApplied := errors.Is(err, client.ErrUnavailable) || errors.Is(err, client.ErrConnect) || errors.Is(err, client.ErrOverloaded)
+	notApplied := errors.Is(err, client.ErrUnavailable) ||
+		errors.Is(err, client.ErrConnect) || errors.Is(err, client.ErrOverloaded)
 	if !errors.As(err, &e) || !notApplied {
 		r.Outcome = history.Unknown
 	}
@@ -189,8 +190,10 @@ func summary(records []*writeRecord) string {
 		return "no writes"
 	}
 	return fmt.Sprintf("%d writes: %d acknowledged, %d refused, %d unknown; p50 %v, p99 %v, longest %v (%d tries, %s)",
-		len(s), by[history.Done], by[history.Refused], by[history.Unknown], s[len(s)/2].latency().Round(time.Microsecond),
-		s[len(s)/100].latency().Round(time.Microsecond), s[0].latency().Round(time.Millisecond), s[0].Attempts, s[0].key)
+		len(s), by[history.Done], by[history.Refused],
+		by[history.Unknown], s[len(s)/2].latency().Round(time.Microsecond),
+		s[len(s)/100].latency().Round(time.Microsecond),
+		s[0].latency().Round(time.Millisecond), s[0].Attempts, s[0].key)
 }
 
 // startedBetween returns the records that began in [from, to].

@@ -28,7 +28,8 @@ func TestLogin(t *testing.T) {
 		c.Node(i).Args = append(c.Node(i).Args, "--certs", certs)
 	}
 	c.Restart(c.AllIndexes()...)
-	if out, err := c.runCLI("health", "--addr", strings.Join(addrs, ","), "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
+	if out, err := c.runCLI("health", "--addr", strings.Join(addrs, ","),
+		"--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
 		t.Fatalf("the cluster is not ready: %v: %s", err, out)
 	}
 	c.checkLogins(t, certs)
@@ -80,8 +81,14 @@ func (c *Cluster) checkLogins(t *testing.T, certs string) {
 		{2, "", "user token bob --cert-dir " + caOnlyDir, 4, "user ann lacks the admin permission"},
 		{1, "", "user token ann --ttl 9000h --cert-dir " + caOnlyDir, 2, "366 days"},
 		{1, "", "user token ann --ttl 1h --cert-dir " + caOnlyDir, 0, "slt1_"},
-		{1, "", "user token ann --cert-dir " + caOnlyDir, 4, "the new token must not outlive the token used to request it"},
-		{1, "wrong password\n" + password, "user password ann --cert-dir " + caOnlyDir, 4, "incorrect user name or password"},
+		{
+			1, "", "user token ann --cert-dir " + caOnlyDir, 4,
+			"the new token must not outlive the token used to request it",
+		},
+		{
+			1, "wrong password\n" + password, "user password ann --cert-dir " + caOnlyDir,
+			4, "incorrect user name or password",
+		},
 		{1, "", "logout --cert-dir " + caOnlyDir, 0, ""},
 		{1, "", "get login --cert-dir " + caOnlyDir, 4, "starling login"},
 		{1, "", "get login --cert-dir " + caOnlyDir + " --token-file " + token, 0, "1"},

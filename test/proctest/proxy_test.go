@@ -14,9 +14,9 @@ import (
 )
 
 // replyDropProxies runs one TCP proxy for each node address that a client dials. When armed, a proxy
-// forwards a request that contains lostReplyKeyPrefix and then closes the connection instead of forwarding the
-// reply. Matching the key avoids dropping the reply to the ring request with which the client
-// verifies a new connection.
+// forwards a request that contains lostReplyKeyPrefix and then closes the connection instead of
+// forwarding the reply. Matching the key avoids dropping the reply to the ring request with which
+// the client verifies a new connection.
 type replyDropProxies struct {
 	t          testing.TB
 	armed      atomic.Bool
@@ -122,7 +122,8 @@ func (p *replyDropProxies) forwardReplies(to io.Writer, from io.Reader, requests
 		if _, err := io.ReadFull(from, head[:]); err != nil {
 			return
 		}
-		if (head[3] == frameTypeHeaders || head[3] == frameTypeData) && requests.sawKey.Load() && p.armed.CompareAndSwap(true, false) {
+		if (head[3] == frameTypeHeaders || head[3] == frameTypeData) &&
+			requests.sawKey.Load() && p.armed.CompareAndSwap(true, false) {
 			p.numDropped.Add(1)
 			return
 		}

@@ -123,7 +123,8 @@ func startDevShell(t *testing.T) (run func(script string) (output string)) {
 		script = strings.ReplaceAll(script, "127.0.0.1:7404", devAPIAddrPattern.FindStringSubmatch(dev.ReadLog())[1])
 		script = strings.ReplaceAll(script, "curl ", "curl -fsS --noproxy '*' ")
 		cmd := exec.CommandContext(t.Context(), "bash", "-e", "-c", `starling() { "$0" "$@"; }; `+script, binary)
-		cmd.Env = append(spawn.ServerEnviron(), "STARLING_ADDR="+devFirstAddrPattern.FindStringSubmatch(dev.ReadLog())[1])
+		cmd.Env = append(spawn.ServerEnviron(),
+			"STARLING_ADDR="+devFirstAddrPattern.FindStringSubmatch(dev.ReadLog())[1])
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v: %s", script, err, out)

@@ -129,7 +129,8 @@ var killStages = []killStage{
 }
 
 func startedStreaming(n *Node, logText string, epoch uint64) bool {
-	return strings.Contains(logText, fmt.Sprintf(`msg="streaming token ranges from their current owners" server=%s epoch=%d `, n.Name, epoch))
+	return strings.Contains(logText,
+		fmt.Sprintf(`msg="streaming token ranges from their current owners" server=%s epoch=%d `, n.Name, epoch))
 }
 
 // streamingProgress returns the number of ranges that n must stream in an epoch, and how many are done.
@@ -246,7 +247,9 @@ func (m *rebalanceCluster) runChange(c ringChange, s killStage) {
 	if s.reachedBy != nil {
 		var victim *Node
 		m.Within(WaitTimeout, c.name+": a node reaches the stage "+s.name, func() bool {
-			i := slices.IndexFunc(m.nodes, func(n *Node) bool { return s.reachedBy(n, n.ReadLog()[logOffsets[n]:], startEpoch) })
+			i := slices.IndexFunc(m.nodes, func(n *Node) bool {
+				return s.reachedBy(n, n.ReadLog()[logOffsets[n]:], startEpoch)
+			})
 			if i >= 0 {
 				victim = m.nodes[i]
 			}

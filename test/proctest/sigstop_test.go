@@ -11,8 +11,9 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// TestSloppyWritesWithSuspendedNode sends SIGSTOP to one node under load, so that its connections stay open but silent.
-// Sloppy writes must keep succeeding, and the replicas must converge after the node resumes.
+// TestSloppyWritesWithSuspendedNode sends SIGSTOP to one node under load, so that its connections
+// stay open but silent. Sloppy writes must keep succeeding, and the replicas must converge after
+// the node resumes.
 func TestSloppyWritesWithSuspendedNode(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -40,7 +41,8 @@ func TestSloppyWritesWithSuspendedNode(t *testing.T) {
 	t.Logf("after:  %s", summary(startedBetween(records, returned, time.Now())))
 	for _, r := range records {
 		if r.Outcome != history.Done {
-			t.Errorf("%s: a sloppy write was %v after %d tries in %v: %v", r.key, r.Outcome, r.Attempts, r.latency(), r.err)
+			t.Errorf("%s: a sloppy write was %v after %d tries in %v: %v",
+				r.key, r.Outcome, r.Attempts, r.latency(), r.err)
 		}
 	}
 	checkDuration(t, "the slowest write was acknowledged", slowestFirst(records)[0].latency(), maxDetectionTime)

@@ -21,14 +21,17 @@ const (
 	loadTimeAroundFault = 3 * time.Second
 )
 
-// TestSloppyWritesWithTwoNodesDown kills two of five nodes under load. Sloppy writes must keep succeeding, no
-// acknowledged write may be lost, and the replicas must converge after the nodes restart.
+// TestSloppyWritesWithTwoNodesDown kills two of five nodes under load. Sloppy writes must keep
+// succeeding, no acknowledged write may be lost, and the replicas must converge after the nodes
+// restart.
 func TestSloppyWritesWithTwoNodesDown(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
 	cl := c.Client()
 	quorum := []client.CallOption{client.Consistency(client.Quorum), client.Sloppy()}
-	l := startLoad(c, loadOptions{putOpts: quorum, getOpts: quorum, retryUntilAcked: true, pause: 10 * time.Millisecond})
+	l := startLoad(c, loadOptions{
+		putOpts: quorum, getOpts: quorum, retryUntilAcked: true, pause: 10 * time.Millisecond,
+	})
 	time.Sleep(loadTimeAroundFault)
 
 	killed := time.Now()
@@ -54,7 +57,8 @@ func TestSloppyWritesWithTwoNodesDown(t *testing.T) {
 	}
 	for _, r := range records {
 		if r.Outcome != history.Done {
-			t.Errorf("%s: a sloppy write was %v after %d tries in %v: %v", r.key, r.Outcome, r.Attempts, r.latency(), r.err)
+			t.Errorf("%s: a sloppy write was %v after %d tries in %v: %v",
+				r.key, r.Outcome, r.Attempts, r.latency(), r.err)
 		}
 	}
 	checkDuration(t, "the slowest write was acknowledged", slowestFirst(records)[0].latency(), found)

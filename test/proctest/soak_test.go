@@ -60,7 +60,9 @@ func TestSoak(t *testing.T) {
 	c := New(t, Options{Args: []string{"--memtable-bytes", "1MiB", "--cache-bytes", "4MiB"}})
 	cl := c.Client()
 	opts := []client.CallOption{client.Consistency(client.Quorum), client.Timeout(2 * time.Second)}
-	l := startLoad(c, loadOptions{putOpts: opts, getOpts: opts, retryUntilAcked: true, keysPerWriter: soakKeys, discardRecords: true})
+	l := startLoad(c, loadOptions{
+		putOpts: opts, getOpts: opts, retryUntilAcked: true, keysPerWriter: soakKeys, discardRecords: true,
+	})
 	start := time.Now()
 	warm := start.Add(*soakFlag / 10)
 	fifth := (*soakFlag - *soakFlag/10) / 5
@@ -163,7 +165,9 @@ func (s *resourceSeries) median(metricIndex int, from, to time.Time) (float64, b
 
 // checkGrowth compares the first and last fifths of the run. It returns a table of results and whether
 // any metric exceeded its limit. Missing samples count as growth.
-func checkGrowth(c *Cluster, all []*resourceSeries, warm time.Time, fifth time.Duration, ended time.Time) (table string, grew bool) {
+func checkGrowth(
+	c *Cluster, all []*resourceSeries, warm time.Time, fifth time.Duration, ended time.Time,
+) (table string, grew bool) {
 	var b strings.Builder
 	w := tabwriter.NewWriter(&b, 0, 0, 2, ' ', tabwriter.AlignRight)
 	_, _ = fmt.Fprint(w, "\nnode\tfigure\tfirst fifth\tlast fifth\tat most\tverdict\t\n")
@@ -178,7 +182,8 @@ func checkGrowth(c *Cluster, all []*resourceSeries, warm time.Time, fifth time.D
 			case last > limit:
 				verdict, grew = "GREW", true
 			}
-			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t\n", c.Node(i).Name, f.name, first/f.displayDivisor, last/f.displayDivisor, limit/f.displayDivisor, verdict)
+			_, _ = fmt.Fprintf(w, "%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t\n",
+				c.Node(i).Name, f.name, first/f.displayDivisor, last/f.displayDivisor, limit/f.displayDivisor, verdict)
 		}
 	}
 	_ = w.Flush() // writing to a strings.Builder cannot fail

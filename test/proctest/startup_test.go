@@ -40,8 +40,8 @@ func wantStartFailure(t *testing.T, n *Node, wantOutput ...string) {
 	}
 }
 
-// TestRejectsLockedOrForeignDataDir checks that a server rejects a data directory that is in use or belongs to
-// another cluster.
+// TestRejectsLockedOrForeignDataDir checks that a server rejects a data directory that is in use or
+// belongs to another cluster.
 func TestRejectsLockedOrForeignDataDir(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{Nodes: 1})

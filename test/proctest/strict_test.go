@@ -22,8 +22,9 @@ import (
 // individual write adds the scheduling delay that delayProbe measures.
 const maxRejectionLatency = 100 * time.Millisecond
 
-// TestStrictWritesFailFastWithoutQuorum kills two of five nodes under a strict-quorum load. Writes that lack a quorum must
-// fail fast with the required and live replica counts, and no rejected write may ever be read.
+// TestStrictWritesFailFastWithoutQuorum kills two of five nodes under a strict-quorum load. Writes
+// that lack a quorum must fail fast with the required and live replica counts, and no rejected
+// write may ever be read.
 func TestStrictWritesFailFastWithoutQuorum(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -138,7 +139,9 @@ func (m *delayProbe) finish() time.Duration {
 const numProbeWrites = 50
 
 // writeProbes sequentially writes keys that lack a quorum and checks that each write is rejected.
-func writeProbes(t *testing.T, c *Cluster, hasNoQuorum func(client.Key) bool, opts []client.CallOption) (out []*writeRecord) {
+func writeProbes(
+	t *testing.T, c *Cluster, hasNoQuorum func(client.Key) bool, opts []client.CallOption,
+) (out []*writeRecord) {
 	t.Helper()
 	cl := c.Client()
 	for n := 0; len(out) < numProbeWrites; n++ {
@@ -156,15 +159,16 @@ func writeProbes(t *testing.T, c *Cluster, hasNoQuorum func(client.Key) bool, op
 	return out
 }
 
-// checkRejectionLatency logs the latency of rejected writes. With -strict-figures, the median must be within
-// maxRejectionLatency and the maximum within limit.
+// checkRejectionLatency logs the latency of rejected writes. With -strict-figures, the median must
+// be within maxRejectionLatency and the maximum within limit.
 func checkRejectionLatency(t *testing.T, what string, records []*writeRecord, limit time.Duration) {
 	t.Helper()
 	s := slowestFirst(records)
 	median, worst := s[len(s)/2].latency(), s[0].latency()
 	t.Logf("%d %s: p50 %v, p99 %v, longest %v", len(s), what, median, s[len(s)/100].latency(), worst)
 	if *enforceTargetsFlag && (median > maxRejectionLatency || worst > limit) {
-		t.Errorf("%s took %v at the median and %v at worst, more than %v or %v", what, median, worst, maxRejectionLatency, limit)
+		t.Errorf("%s took %v at the median and %v at worst, more than %v or %v",
+			what, median, worst, maxRejectionLatency, limit)
 	}
 }
 
@@ -183,7 +187,9 @@ const forwardTimeout = 500 * time.Millisecond
 
 // checkRefusals checks that writes without a quorum were promptly rejected once the survivors had
 // detected the failure.
-func checkRefusals(t *testing.T, records []*writeRecord, hasNoQuorum func(client.Key) bool, detected time.Time, limit time.Duration) {
+func checkRefusals(
+	t *testing.T, records []*writeRecord, hasNoQuorum func(client.Key) bool, detected time.Time, limit time.Duration,
+) {
 	t.Helper()
 	var refusals []*writeRecord
 	first := time.Time{}

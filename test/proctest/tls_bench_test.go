@@ -21,11 +21,13 @@ func BenchmarkTLS(b *testing.B) {
 	}
 	secured.Restart(secured.AllIndexes()...)
 	addrs := strings.Join(probe.ClientAddrs(secured.Servers), ",")
-	if out, err := secured.runCLI("health", "--addr", addrs, "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
+	if out, err := secured.runCLI("health", "--addr", addrs,
+		"--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
 		b.Fatalf("the cluster with TLS is not ready: %v: %s", err, out)
 	}
 	user := secured.makeCerts("client", "app", "--dir", certs)
-	if out, err := secured.runCLI("user", "grant", "app", "read", "write", "manage", "--bucket", "*", "--cert-dir", certs); err != nil {
+	if out, err := secured.runCLI("user", "grant", "app", "read", "write", "manage",
+		"--bucket", "*", "--cert-dir", certs); err != nil {
 		b.Fatalf("%v: %s", err, out)
 	}
 	if out, err := secured.runCLI("user", "grant", "app", "view", "--cert-dir", certs); err != nil {

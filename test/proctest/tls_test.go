@@ -27,9 +27,9 @@ import (
 	"github.com/starling-db/starling/test/workload"
 )
 
-// TestRollingMigrationToTLS migrates a cluster from plaintext to TLS and back with rolling restarts under load,
-// killing one node in each pass. It then requires TLS on all ports and checks that unauthenticated
-// callers are rejected.
+// TestRollingMigrationToTLS migrates a cluster from plaintext to TLS and back with rolling restarts
+// under load, killing one node in each pass. It then requires TLS on all ports and checks that
+// unauthenticated callers are rejected.
 func TestRollingMigrationToTLS(t *testing.T) {
 	long.Test(t)
 	c := New(t, Options{})
@@ -76,7 +76,8 @@ func TestRollingMigrationToTLS(t *testing.T) {
 				func() string { return fmt.Sprintf("on %v of %d", c.sumMetrics("starling_gossip_sealed"), c.Size()) })
 		}
 		if mode != nil { // clients can switch to TLS during the migration
-			if out, err := c.runCLI("set", "round", fmt.Sprint(round), "--cert-dir", certs, "-w", "all", "--strict"); err != nil {
+			if out, err := c.runCLI("set", "round", fmt.Sprint(round),
+				"--cert-dir", certs, "-w", "all", "--strict"); err != nil {
 				t.Errorf("round %d: with TLS: %v: %s", round, err, out)
 			}
 		}
@@ -97,7 +98,8 @@ func TestRollingMigrationToTLS(t *testing.T) {
 		c.Node(i).Args = append(plain[i][:len(plain[i]):len(plain[i])], "--certs", certs)
 	}
 	c.Restart(c.AllIndexes()...)
-	if out, err := c.runCLI("health", "--addr", strings.Join(addrs, ","), "--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
+	if out, err := c.runCLI("health", "--addr", strings.Join(addrs, ","),
+		"--cert-dir", certs, "--wait", WaitTimeout.String()); err != nil {
 		t.Fatalf("the cluster is not ready: %v: %s", err, out)
 	}
 	c.checkCredentials(t, certs)
@@ -109,7 +111,8 @@ func TestRollingMigrationToTLS(t *testing.T) {
 func (c *Cluster) startMixedLoad(t *testing.T, failed *atomic.Int64, opts ...client.Option) *workload.Load {
 	t.Helper()
 	l, err := workload.Start(t.Context(), probe.ClientAddrs(c.Servers), workload.Options{
-		Sessions: 16, ThinkTime: 10 * time.Millisecond, Seed: 1, Timeout: 10 * time.Second, MaxAttempts: 3, ClientOptions: opts,
+		Sessions: 16, ThinkTime: 10 * time.Millisecond, Seed: 1,
+		Timeout: 10 * time.Second, MaxAttempts: 3, ClientOptions: opts,
 		Profiles: []workload.Profile{
 			{Bucket: workload.SiblingsBucket, Strict: true, R: 2, W: 2}, {Bucket: workload.LWWBucket, R: 2, W: 2},
 			{Bucket: workload.SiblingsBucket, Strict: true, R: 2, W: 2, SingleWriter: true},

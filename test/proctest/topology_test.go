@@ -55,7 +55,9 @@ func TestTopologyChanges(t *testing.T) {
 		names = append(names, n.Name)
 	}
 	baseline := c.measureBaseline(tr, "five") // the baseline includes the three extra processes
-	c.measureRebalance(tr, cl, s, baseline, "three join", func() []client.RingChange { return ringChangesFor(client.AddNode, names...) })
+	c.measureRebalance(tr, cl, s, baseline, "three join", func() []client.RingChange {
+		return ringChangesFor(client.AddNode, names...)
+	})
 
 	baseline = c.measureBaseline(tr, "eight") // more members add load, even without a rebalance
 	lost := c.Node(1)
@@ -104,7 +106,9 @@ func (c *Cluster) measureBaseline(tr *traffic, members string) loadPhase {
 
 // measureRebalance stages and applies changes, and runs a load until the rebalance completes. It
 // compares the latency with the given baseline.
-func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stallLog, baseline loadPhase, what string, changes func() []client.RingChange) {
+func (c *Cluster) measureRebalance(
+	tr *traffic, cl *client.Client, s *stallLog, baseline loadPhase, what string, changes func() []client.RingChange,
+) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Minute)
 	defer cancel()
@@ -142,7 +146,8 @@ func (c *Cluster) measureRebalance(tr *traffic, cl *client.Client, s *stallLog, 
 	tail := float64(filtered.percentile(0.99)) / float64(filteredBaseline.percentile(0.99))
 	c.t.Logf("%s, in %v: %v, p99 %.2f times that at rest%s", what, took, seen, tail, seen.errorSummary())
 	if left := len(filtered.samples); left < len(seen.samples) {
-		c.t.Logf("that is without stalls of the machine: %d operations, p99 %v; at rest %v", left, filtered.percentile(0.99), filteredBaseline.percentile(0.99))
+		c.t.Logf("that is without stalls of the machine: %d operations, p99 %v; at rest %v",
+			left, filtered.percentile(0.99), filteredBaseline.percentile(0.99))
 	}
 	if failed := len(seen.samples) - seen.numSucceeded(); failed > 0 && *enforceTargetsFlag {
 		c.t.Errorf("%s: %d operations failed", what, failed)

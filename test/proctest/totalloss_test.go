@@ -64,8 +64,9 @@ func (o *operatorShell) startCluster(nodes int, tls bool) *Cluster {
 	return c
 }
 
-// TestRestoreAllAfterClusterLoss kills all nodes of a TLS cluster with three buckets and two users. The single
-// restore command in docs/operate/backup.md must recover everything into a new, smaller cluster.
+// TestRestoreAllAfterClusterLoss kills all nodes of a TLS cluster with three buckets and two users.
+// The single restore command in docs/operate/backup.md must recover everything into a new, smaller
+// cluster.
 func TestRestoreAllAfterClusterLoss(t *testing.T) {
 	long.Test(t)
 	blocks := slices.DeleteFunc(shellBlocks(t, "docs/operate/backup.md"), func(b string) bool { return !strings.Contains(b, "restore --all") })

@@ -235,7 +235,8 @@ func (tr *traffic) checkAvailable() {
 			}
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), WaitTimeout)
-		got, err := workload.ReadFinalState(ctx, cl, history.Key{Bucket: loadBucket, Partition: string(key.Partition)}, opts...)
+		got, err := workload.ReadFinalState(ctx, cl,
+			history.Key{Bucket: loadBucket, Partition: string(key.Partition)}, opts...)
 		cancel()
 		if err != nil || len(got) != 1 || got[0].Value != string(value) {
 			tr.t.Fatalf("%s is %v, %v; want %q", key, got, err, value)

@@ -28,8 +28,12 @@ func TestKilledTransactionCoordinator(t *testing.T) {
 	if err := errors.Join(StatSources(), Build("", "test/chaos/victim", binary)); err != nil {
 		t.Fatal(err)
 	}
-	for step, want := range map[transaction.ProtocolStep]string{transaction.StepAllLocked: "1", transaction.StepCommitted: "2"} {
-		t.Run(string(step), func(t *testing.T) { checkKilledCoordinator(t, startWithKillAtStep(t, binary, step), want) })
+	for step, want := range map[transaction.ProtocolStep]string{
+		transaction.StepAllLocked: "1", transaction.StepCommitted: "2",
+	} {
+		t.Run(string(step), func(t *testing.T) {
+			checkKilledCoordinator(t, startWithKillAtStep(t, binary, step), want)
+		})
 	}
 }
 

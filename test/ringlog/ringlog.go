@@ -82,7 +82,9 @@ func (l Log) changesOf(bucket uint64, n int, token ring.Token) []history.OwnerCh
 	)
 	begin := func() {
 		if !open {
-			out = append(out, history.OwnerChange{Start: previous, Streamed: history.Never, HintsDrainedAt: history.Never})
+			out = append(out, history.OwnerChange{
+				Start: previous, Streamed: history.Never, HintsDrainedAt: history.Never,
+			})
 		}
 		open = true
 	}

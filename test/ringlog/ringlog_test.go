@@ -85,7 +85,9 @@ func TestOwnerChanges(t *testing.T) {
 			}
 			var got [][3]int
 			for _, change := range log.OwnerChanges(run, map[string]uint64{"b": bucketID}) {
-				got = append(got, [3]int{seconds(change.Start), seconds(change.Streamed), seconds(change.HintsDrainedAt)})
+				got = append(got, [3]int{
+					seconds(change.Start), seconds(change.Streamed), seconds(change.HintsDrainedAt),
+				})
 			}
 			if !slices.Equal(got, c.want) {
 				t.Errorf("owner changes %v, want %v", got, c.want)

@@ -29,13 +29,15 @@ func (s *server) runStarling(args ...string) (string, error) {
 
 // runBackupCommand runs a backup command with the maintenance credentials.
 func (s *server) runBackupCommand(command string, args ...string) (string, error) {
-	return s.runStarling(slices.Concat([]string{"backup", command, s.location(), "--key", s.path("key"), "--credentials", s.path(maintenanceUser)}, args)...)
+	return s.runStarling(slices.Concat([]string{"backup", command, s.location(),
+		"--key", s.path("key"), "--credentials", s.path(maintenanceUser)}, args)...)
 }
 
 // startNode starts a new one-node cluster, and returns a function that runs commands against it.
 func (s *server) startNode() (*proctest.Cluster, func(...string) (string, error)) {
 	c := proctest.New(s.t, proctest.Options{Nodes: 1, Env: []string{"AWS_EC2_METADATA_DISABLED=true"}, Args: []string{
-		"--archive", s.location(), "--archive-key", s.path("key"), "--archive-credentials", s.path(nodeUser), "--archive-lock", "24h",
+		"--archive", s.location(), "--archive-key", s.path("key"),
+		"--archive-credentials", s.path(nodeUser), "--archive-lock", "24h",
 	}})
 	return c, func(args ...string) (string, error) {
 		return s.runStarling(append(args, "--addr", c.Node(0).Client)...)
@@ -91,7 +93,8 @@ func TestRestoreFromOlderVersions(t *testing.T) {
 			}
 		}
 		second := t.TempDir()
-		must(t, errOf(s.runBackupCommand("copy", second)), errOf(s.runStarling("backup", "verify", second, "--key", s.path("key"), "--data", "100%")))
+		must(t, errOf(s.runBackupCommand("copy", second)),
+			errOf(s.runStarling("backup", "verify", second, "--key", s.path("key"), "--data", "100%")))
 	}
 }
 

@@ -155,7 +155,9 @@ func (s *server) client(user string) *minio.Client {
 }
 
 func (s *server) openStore(user string, lock time.Duration) *store.Store {
-	archiveStore, err := store.Open(s.location(), store.Options{CredentialsFile: s.path(user), ObjectLockDuration: lock})
+	archiveStore, err := store.Open(s.location(), store.Options{
+		CredentialsFile: s.path(user), ObjectLockDuration: lock,
+	})
 	must(s.t, err)
 	return archiveStore
 }

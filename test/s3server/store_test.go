@@ -107,7 +107,8 @@ func TestListAndReadObjectVersions(t *testing.T) {
 	var got []string
 	for v, err := range s.Versions.List(t.Context(), "") {
 		must(t, err)
-		got = append(got, fmt.Sprint(v.Name, " ", contentOrError(s.Versions.Read(t.Context(), v.Name, v.ID, 0, v.Size)), " ", v.IsCurrent))
+		got = append(got, fmt.Sprint(v.Name, " ",
+			contentOrError(s.Versions.Read(t.Context(), v.Name, v.ID, 0, v.Size)), " ", v.IsCurrent))
 	}
 	if want := []string{"a a3 true", "a a2 false", "a a1 false", "b b1 false", "c c1 true"}; !slices.Equal(got, want) {
 		t.Errorf("versions %q, want %q", got, want)

@@ -95,7 +95,9 @@ func (s *session) runBatchStep() {
 
 // batchGet reads keys with one request, and returns the contexts of the reads that succeeded.
 func (s *session) batchGet(keys []history.Key) map[history.Key]causalContext {
-	req := &pb.BatchGetRequest{Bucket: s.Bucket, Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)}}
+	req := &pb.BatchGetRequest{
+		Bucket: s.Bucket, Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)},
+	}
 	ops := make([]*history.Op, len(keys))
 	for i, key := range keys {
 		ops[i], req.Keys = s.newOp(history.Read, key), append(req.Keys, keyOf(key))
@@ -120,7 +122,9 @@ func (s *session) batchGet(keys []history.Key) map[history.Key]causalContext {
 
 // batchPut overwrites keys and creates some new items, with one request.
 func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalContext) {
-	req := &pb.BatchPutRequest{Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)}}
+	req := &pb.BatchPutRequest{
+		Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)},
+	}
 	var writes []*batchedWrite
 	for i := range len(keys) + newItemsPerBatch {
 		key := s.freshKey()
@@ -144,7 +148,9 @@ func (s *session) batchPut(keys []history.Key, contexts map[history.Key]causalCo
 
 // batchDelete deletes keys with one request. About half of the deletes have no context.
 func (s *session) batchDelete(keys []history.Key, contexts map[history.Key]causalContext) {
-	req := &pb.BatchDeleteRequest{Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)}}
+	req := &pb.BatchDeleteRequest{
+		Bucket: s.Bucket, Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)},
+	}
 	var writes []*batchedWrite
 	for _, key := range keys {
 		op, from := s.newOp(history.Delete, key), pick(s.rng, contexts[key], causalContext{})

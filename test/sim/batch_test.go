@@ -67,7 +67,8 @@ func TestBatchReadComparesDigests(t *testing.T) {
 		})
 		r.must(err)
 		resp, err := r.c.kv(owners[0]).BatchGet(t.Context(), &pb.BatchGetRequest{
-			Bucket: "default", Keys: []*pb.ItemKey{key}, Options: &pb.ReadOptions{R: replicaCountLevel(2), Mode: quorumMode(true)},
+			Bucket: "default", Keys: []*pb.ItemKey{key},
+			Options: &pb.ReadOptions{R: replicaCountLevel(2), Mode: quorumMode(true)},
 		})
 		got, err := itemResult(resp.GetResults(), 0, err)
 		r.must(err)

@@ -29,7 +29,8 @@ func TestReadyNodesTakePuts(t *testing.T) {
 func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 	const nodes = 5
 	c, err := newCluster(&Plan{
-		Seed: seed, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes), GossipLoss: loss,
+		Seed: seed, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20,
+		MaxSiblings: 100, Clocks: make([]ClockSkew, nodes), GossipLoss: loss,
 	}, newTrace())
 	if err != nil {
 		t.Fatal(err)

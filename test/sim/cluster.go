@@ -78,7 +78,8 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 	for i := range p.maxNodes() {
 		m := &member{
 			inactive: i >= p.Nodes,
-			host:     hostID(i), cfg: config.Default(), clock: newWallClock(p.Clocks[i]), disk: newDisk(p.rng("disk", i)),
+			host:     hostID(i), cfg: config.Default(),
+			clock: newWallClock(p.Clocks[i]), disk: newDisk(p.rng("disk", i)),
 			rand: newSeededReader(p.rng("node", i)),
 		}
 		m.cfg.Name, m.cfg.Cluster, m.cfg.Dir = nodeName(i), "sim", "/data"

@@ -17,12 +17,14 @@ type replicaTracker struct {
 	mu             sync.Mutex
 	holders        map[string]map[int]bool // set of nodes, by storage key
 	targetReplicas map[string]int
-	peakReplicas   map[string]int // highest replica count so far, capped at want
+	peakReplicas   map[string]int // highest replica count so far, capped at targetReplicas
 	violations     []string
 }
 
 func newReplicaTracker() *replicaTracker {
-	return &replicaTracker{holders: map[string]map[int]bool{}, targetReplicas: map[string]int{}, peakReplicas: map[string]int{}}
+	return &replicaTracker{
+		holders: map[string]map[int]bool{}, targetReplicas: map[string]int{}, peakReplicas: map[string]int{},
+	}
 }
 
 // watch starts enforcing the invariant for an item, with a target of want replicas.
@@ -64,7 +66,8 @@ func (c *replicaTracker) setHolder(key string, node int, present bool) {
 func (c *replicaTracker) check(key string) {
 	disks := c.holderNames(key)
 	if n := len(disks); n < c.peakReplicas[key] {
-		c.violations = append(c.violations, fmt.Sprintf("%q lost a replica: it was on %d disks, and is now on %v", key, c.peakReplicas[key], disks))
+		c.violations = append(c.violations,
+			fmt.Sprintf("%q lost a replica: it was on %d disks, and is now on %v", key, c.peakReplicas[key], disks))
 	}
 	c.peakReplicas[key] = max(c.peakReplicas[key], min(len(disks), c.targetReplicas[key]))
 }
@@ -115,7 +118,8 @@ func (c *replicaTracker) verifyAgainstStore(node int, s *storage.Store, keys []s
 		inWAL := c.holders[string(storage.AppendKey(nil, k))][node]
 		c.mu.Unlock()
 		if present := len(state.Versions) > 0; present != inWAL {
-			return fmt.Errorf("%s is in the store of %s: %v, but according to the WAL: %v", k.Partition, nodeName(node), present, inWAL)
+			return fmt.Errorf("%s is in the store of %s: %v, but according to the WAL: %v",
+				k.Partition, nodeName(node), present, inWAL)
 		}
 	}
 	return nil

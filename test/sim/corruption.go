@@ -207,7 +207,9 @@ func (in *injector) listKeys(ctx context.Context, s *storage.Store) (keys []stor
 
 // hasRedundantReplica returns the digest of the item in s, and reports whether another running owner has
 // stored or superseded all of its versions.
-func (in *injector) hasRedundantReplica(ctx context.Context, s *storage.Store, k storage.Key, at int) (causal.Digest, bool) {
+func (in *injector) hasRedundantReplica(
+	ctx context.Context, s *storage.Store, k storage.Key, at int,
+) (causal.Digest, bool) {
 	owners := in.placement.owners(k.Bucket, k.Token)
 	own, err := s.Get(ctx, k)
 	if err != nil || len(own.Versions) == 0 || !slices.Contains(owners, at) {

@@ -28,23 +28,38 @@ type topologyOp struct {
 }
 
 var topologyOps = []topologyOp{
-	{name: "join", change: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(joiner)}, wantMembers: []int{0, 1, 2, 3, 4}},
-	{name: "leave", change: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)}, wantMembers: []int{0, 1, 2}},
-	{name: "remove", change: &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(leaver)}, wantMembers: []int{0, 1, 2}},
-	{name: "replace", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver)}, wantMembers: []int{0, 1, 2, 3}},
 	{
-		name: "weight", change: &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(leaver), Weight: 4}, wantMembers: []int{0, 1, 2, 3},
-		isApplied: func(v *pb.DescribeRingResponse) bool { return differentWeight(v, nodeName(leaver)) == 4%3+1 },
+		name: "join", change: &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(joiner)},
+		wantMembers: []int{0, 1, 2, 3, 4},
 	},
 	{
-		name: "zone", change: &pb.RingChange{Kind: pb.RingChange_KIND_ZONE, Node: nodeName(leaver), Zone: "far"}, wantMembers: []int{0, 1, 2, 3},
+		name: "leave", change: &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(leaver)},
+		wantMembers: []int{0, 1, 2},
+	},
+	{
+		name: "remove", change: &pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(leaver)},
+		wantMembers: []int{0, 1, 2},
+	},
+	{
+		name: "replace", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver)},
+		wantMembers: []int{0, 1, 2, 3},
+	},
+	{
+		name: "weight", change: &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(leaver), Weight: 4},
+		wantMembers: []int{0, 1, 2, 3},
+		isApplied:   func(v *pb.DescribeRingResponse) bool { return differentWeight(v, nodeName(leaver)) == 4%3+1 },
+	},
+	{
+		name: "zone", change: &pb.RingChange{Kind: pb.RingChange_KIND_ZONE, Node: nodeName(leaver), Zone: "far"},
+		wantMembers: []int{0, 1, 2, 3},
 		isApplied: func(v *pb.DescribeRingResponse) bool {
 			return slices.ContainsFunc(v.GetMembers(), func(m *pb.RingMember) bool { return m.GetZone() == "far" })
 		},
 	},
 	{
-		name: "split", change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 16}, wantMembers: []int{0, 1, 2, 3},
-		isApplied: func(v *pb.DescribeRingResponse) bool { return v.GetPartitions() == 16 },
+		name: "split", change: &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 16},
+		wantMembers: []int{0, 1, 2, 3},
+		isApplied:   func(v *pb.DescribeRingResponse) bool { return v.GetPartitions() == 16 },
 	},
 	{name: "abort", change: &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}},
 }
@@ -52,8 +67,10 @@ var topologyOps = []topologyOp{
 var (
 	syncCrashModes    = []string{unsyncedLost, unsyncedKept}
 	messageCrashSides = []string{requester, responder}
-	streamingOps      = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"} // a split moves no data
-	rangeDroppingOps  = []string{"join", "leave", "weight", "zone", "abort"}                      // a live node gives up ranges
+	// a split moves no data
+	streamingOps = []string{"join", "leave", "remove", "replace", "weight", "zone", "abort"}
+	// a live node gives up ranges
+	rangeDroppingOps = []string{"join", "leave", "weight", "zone", "abort"}
 )
 
 // rebalanceStages lists the stages of a rebalance at which nodes crash. At a disk write, the crash either
@@ -77,9 +94,15 @@ var rebalanceStages = []struct {
 	{name: "a page is merged", kind: itemsStreamed, at: syncCrashModes, of: streamingOps, late: true},
 	{name: "a source was read", kind: sourceProgress, at: syncCrashModes, of: streamingOps, late: true},
 	{name: "a range is complete", kind: rangeStreamed, at: syncCrashModes, of: streamingOps, late: true},
-	{name: "a node checks whether the rebalance can commit", kind: "ReadMoves", at: messageCrashSides, of: streamingOps},
+	{
+		name: "a node checks whether the rebalance can commit",
+		kind: "ReadMoves", at: messageCrashSides, of: streamingOps,
+	},
 	{name: "the end is committed and known to some nodes", kind: rebalanceEnded, at: syncCrashModes, late: true},
-	{name: "a node checks whether it may drop a range", kind: rangeDropCheck, at: messageCrashSides, of: []string{"join", "leave", "weight", "zone"}},
+	{
+		name: "a node checks whether it may drop a range", kind: rangeDropCheck,
+		at: messageCrashSides, of: []string{"join", "leave", "weight", "zone"},
+	},
 	{name: "ranges are dropped", kind: itemsDropped, at: syncCrashModes, of: rangeDroppingOps, late: true},
 	{name: "hints are delivered", kind: hintDelivered, at: syncCrashModes, of: []string{"leave"}},
 	{name: "the node is gone", kind: departureFinished, at: syncCrashModes, of: []string{"leave", "abort"}},
@@ -245,7 +268,8 @@ func (m *rebalanceObserver) submitChange(op topologyOp) {
 	defer cancel()
 	err := m.operator.startRebalance(ctx, proto.CloneOf(op.change))
 	if op.wantMembers == nil && err == nil {
-		for began := time.Now(); time.Since(began) < time.Second && !(m.sawStep(itemsStreamed) && m.sawStep(rangeStreamed)); {
+		for began := time.Now(); time.Since(began) < time.Second &&
+			!(m.sawStep(itemsStreamed) && m.sawStep(rangeStreamed)); {
 			time.Sleep(10 * time.Millisecond)
 		}
 		err = m.operator.abort(ctx)
@@ -266,7 +290,8 @@ func (m *rebalanceObserver) checkCompleted(op topologyOp) error {
 		return fmt.Errorf("epoch %d is still rebalancing: %v", view.GetEpoch(), view.GetWaiting())
 	}
 	have := memberIndexes(view)
-	if slices.Sort(have); op.wantMembers != nil && !slices.Equal(have, op.wantMembers) || len(m.in.lostMembers(view)) > 0 || op.isApplied != nil && !op.isApplied(view) {
+	if slices.Sort(have); op.wantMembers != nil && !slices.Equal(have, op.wantMembers) ||
+		len(m.in.lostMembers(view)) > 0 || op.isApplied != nil && !op.isApplied(view) {
 		m.submitChange(op)
 		return fmt.Errorf("members %v", have)
 	}

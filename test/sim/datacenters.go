@@ -23,7 +23,9 @@ const relayedValueBytes = 4 << 10
 func (p *Plan) UseTwoDatacenters() {
 	rng := p.rng("datacenters")
 	p.Zones = []string{"eu/1", "us/1", "eu/2", "us/2", "eu/3"}
-	p.Buckets = []Bucket{{Name: "wide", Policy: history.Siblings, N: p.Nodes, NumContendedItems: p.Buckets[0].NumContendedItems}}
+	p.Buckets = []Bucket{
+		{Name: "wide", Policy: history.Siblings, N: p.Nodes, NumContendedItems: p.Buckets[0].NumContendedItems},
+	}
 	p.Sessions = slices.DeleteFunc(p.Sessions, func(s Session) bool { return s.Bucket == linearBucket })
 	for i := range p.Sessions {
 		s := &p.Sessions[i]

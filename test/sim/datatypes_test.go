@@ -18,7 +18,9 @@ func useDataTypes(p *Plan) {
 func repeatFaultsDuringGC(p *Plan) {
 	const delay = 100 * time.Second
 	for _, f := range p.Faults {
-		if slices.Contains([]FaultKind{Isolate, MinorityPartition, BridgePartition, OneWay, Flap, LostReplies, Crash}, f.Kind) {
+		if slices.Contains([]FaultKind{
+			Isolate, MinorityPartition, BridgePartition, OneWay, Flap, LostReplies, Crash,
+		}, f.Kind) {
 			f.At += delay
 			p.Faults = append(p.Faults, f)
 		}

@@ -25,7 +25,8 @@ var deletesFlag = flag.Int("deletes", 500, "how many items TestDeletedStaysDelet
 // maxPurgeDelay bounds the time until a tombstone is purged: two watermark rounds, the minimum
 // tombstone age (the longest write, the retry window and the clock offset), and time for gossip and
 // the purge itself.
-const maxPurgeDelay = 2*deletesRepairInterval + deletesRepairInterval/5 + 15*time.Second + causal.RetryWindow + 20*time.Second
+const maxPurgeDelay = 2*deletesRepairInterval + deletesRepairInterval/5 + 15*time.Second +
+	causal.RetryWindow + 20*time.Second
 
 const deletesRepairInterval = 30 * time.Second
 
@@ -58,7 +59,10 @@ func TestDeletedStaysDeletedLinearizable(t *testing.T) {
 
 func deletedStaysDeleted(t *testing.T, bucket string) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &Plan{Seed: 1, Nodes: 5, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, 5), RepairInterval: deletesRepairInterval}
+		p := &Plan{
+			Seed: 1, Nodes: 5, Partitions: 16, MemTableBytes: 1 << 20, MaxSiblings: 100,
+			Clocks: make([]ClockSkew, 5), RepairInterval: deletesRepairInterval,
+		}
 		trace := newTrace()
 		c, err := newCluster(p, trace)
 		if err != nil {
@@ -204,7 +208,9 @@ func (d *deleteScenario) deleteMost() {
 	d.forEachItem(func(i, at int, id []byte) error {
 		ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
-		_, err := d.c.kv(at).Delete(ctx, &pb.DeleteRequest{Bucket: d.bucketName, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, RequestId: id})
+		_, err := d.c.kv(at).Delete(ctx, &pb.DeleteRequest{
+			Bucket: d.bucketName, Key: &pb.ItemKey{PartitionKey: d.keys[i]}, RequestId: id,
+		})
 		return err
 	}, d.isDeleted)
 }
@@ -234,7 +240,9 @@ func (d *deleteScenario) openDiskSnapshot(i int) *storage.Store {
 
 func (d *deleteScenario) itemState(s *storage.Store, i int) causal.State {
 	key := d.keys[i]
-	state, err := s.Get(context.Background(), storage.Key{Bucket: d.bucketID, Token: uint64(ring.TokenOf(d.bucketID, key)), Partition: key})
+	state, err := s.Get(context.Background(), storage.Key{
+		Bucket: d.bucketID, Token: uint64(ring.TokenOf(d.bucketID, key)), Partition: key,
+	})
 	d.must(err)
 	return state
 }
@@ -264,9 +272,11 @@ func (d *deleteScenario) checkDisks(when string) {
 		s := d.openDiskSnapshot(at)
 		for i := range d.keys {
 			state := d.itemState(s, i)
-			if want := d.isOwner[i][at] && !d.isDeleted(i); (len(state.Versions) == 1 && state.Live()) != want || !want && len(state.Versions) > 0 {
+			if want := d.isOwner[i][at] && !d.isDeleted(i); (len(state.Versions) == 1 && state.Live()) != want ||
+				!want && len(state.Versions) > 0 {
 				if wrong++; wrong < 10 {
-					d.Errorf("%s: %s has a wrong replica of item %d (deleted: %v): %v", when, nodeName(at), i, d.isDeleted(i), state.Versions)
+					d.Errorf("%s: %s has a wrong replica of item %d (deleted: %v): %v",
+						when, nodeName(at), i, d.isDeleted(i), state.Versions)
 				}
 			}
 		}

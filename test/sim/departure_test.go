@@ -39,15 +39,18 @@ func TestDepartingNodeDies(t *testing.T) {
 		}
 		_, err = m.scriptedCluster.c.admin(0).SkipNodes(ctx, &pb.SkipNodesRequest{Nodes: []string{nodeName(leaver)}})
 		m.must(err)
-		m.await("low watermarks advance again", twoRoundsTimeout, func() error { return m.checkWatermarksAtLeast(before + 1) })
-		if view, err = m.operator.describeRing(ctx); err != nil || slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
+		m.await("low watermarks advance again", twoRoundsTimeout, func() error {
+			return m.checkWatermarksAtLeast(before + 1)
+		})
+		if view, err = m.operator.describeRing(ctx); err != nil ||
+			slices.ContainsFunc(view.GetMembers(), (*pb.RingMember).GetDeparting) {
 			t.Errorf("the skipped node is still departing: %v, %v", view.GetMembers(), err)
 		}
 	})
 }
 
-// TestWriteSurvivesOnlyHolderLeaving checks that a write survives when the only owner that has it leaves. This
-// arises when a W=1 write is acknowledged and the owner crashes before storing hints.
+// TestWriteSurvivesOnlyHolderLeaving checks that a write survives when the only owner that has it
+// leaves. This arises when a W=1 write is acknowledged and the owner crashes before storing hints.
 func TestWriteSurvivesOnlyHolderLeaving(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newRebalanceObserver(t, true)
@@ -60,7 +63,9 @@ func TestWriteSurvivesOnlyHolderLeaving(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 		defer cancel()
-		m.must(m.operator.startRebalance(ctx, &pb.RingChange{Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner)}))
+		m.must(m.operator.startRebalance(ctx, &pb.RingChange{
+			Kind: pb.RingChange_KIND_REPLACE, Node: nodeName(leaver), With: nodeName(joiner),
+		}))
 		m.await("the leaving node stops", time.Minute, func() error {
 			if m.in.restartStoppedNodes(); !m.scriptedCluster.c.isInactive(leaver) {
 				return errors.New("the node is still running")

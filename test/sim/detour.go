@@ -31,7 +31,8 @@ const (
 // tombstone GC in between. The plan must have no other topology changes.
 func (p *Plan) addMoveAwayAndBack(rng *rand.Rand) {
 	const resume = clientPauseStart + clientPauseDuration
-	p.RepairInterval, p.KeyRotationInterval, p.NumPartitionKeys, p.ClientPause = 10*time.Second, time.Hour, detourItems, clientPauseDuration
+	p.RepairInterval, p.KeyRotationInterval, p.NumPartitionKeys, p.ClientPause =
+		10*time.Second, time.Hour, detourItems, clientPauseDuration
 	p.Duration = max(p.Duration, clientPauseStart+10*time.Second) + clientPauseDuration
 	node := nodeName(rng.IntN(p.Nodes))
 	p.TopologyChanges = []TopologyChange{
@@ -92,7 +93,9 @@ func (s *session) dropDeleteContexts() {
 	for _, op := range s.log.Ops() {
 		deletes[op.Write] = op.Kind == history.Delete
 	}
-	maps.DeleteFunc(s.lastWriteContext, func(_ history.Key, from causalContext) bool { return deletes[from.coveredWrites[0]] })
+	maps.DeleteFunc(s.lastWriteContext, func(_ history.Key, from causalContext) bool {
+		return deletes[from.coveredWrites[0]]
+	})
 }
 
 // rebalanceStalls counts the active faults that block a step of a topology change.

@@ -161,7 +161,8 @@ func (g *mount) sampleFaults() (a diskFaults, failSync, failWrite bool) {
 		return a, false, false
 	}
 	a = d.faults
-	return a, a.syncFailureRate > 0 && d.rng.Float64() < a.syncFailureRate, a.writeFailureRate > 0 && d.rng.Float64() < a.writeFailureRate
+	return a, a.syncFailureRate > 0 && d.rng.Float64() < a.syncFailureRate,
+		a.writeFailureRate > 0 && d.rng.Float64() < a.writeFailureRate
 }
 
 // inject runs before every file system operation. Only WAL syncs may block: Pebble may hold a mutex
@@ -242,7 +243,9 @@ type faultFS struct {
 
 func (s *faultFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
 	a, _, _ := s.mount.sampleFaults()
-	u := vfs.DiskUsage{TotalBytes: diskCapacityBytes, AvailBytes: diskCapacityBytes / 2, UsedBytes: diskCapacityBytes / 2}
+	u := vfs.DiskUsage{
+		TotalBytes: diskCapacityBytes, AvailBytes: diskCapacityBytes / 2, UsedBytes: diskCapacityBytes / 2,
+	}
 	if a.full {
 		u.AvailBytes, u.UsedBytes = uint64(a.freeBytes), diskCapacityBytes-uint64(a.freeBytes)
 	}

@@ -16,7 +16,10 @@ import (
 func TestNamesOfDroppedBucketsAreForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const nodes = 3
-		c, err := newCluster(&Plan{Seed: 1, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes)}, newTrace())
+		c, err := newCluster(&Plan{
+			Seed: 1, Nodes: nodes, Partitions: 64, MemTableBytes: 1 << 20, MaxSiblings: 100,
+			Clocks: make([]ClockSkew, nodes),
+		}, newTrace())
 		if err != nil {
 			t.Fatal(err)
 		}

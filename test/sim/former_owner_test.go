@@ -26,13 +26,17 @@ type formerOwnerCluster struct {
 func TestFormerOwnerReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := new(switchableTap)
-		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w, newOwner: -1}
+		p := &rebalanceScenario{
+			scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w, newOwner: -1,
+		}
 		p.operator = newOperator(newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement))
 		r := &formerOwnerCluster{rebalanceScenario: p, bucketIDs: map[string]uint64{"default": p.bucketID}}
 		r.bucketIDs[linearBucket] = createLinearizableBucket(p, p.scriptedCluster.c)
 		heavy := p.pickItemMovedByWeight()
 
-		read, created, added, updated := r.putNewItem(linearBucket), r.putNewItem(linearBucket), r.putNewItem(linearBucket), r.putNewItem(linearBucket)
+		read, created, added, updated :=
+			r.putNewItem(linearBucket), r.putNewItem(linearBucket),
+			r.putNewItem(linearBucket), r.putNewItem(linearBucket)
 		listed, fenced := r.putNewItem(linearBucket), r.putNewItem(linearBucket)
 		siblingRead, siblingListed := r.putNewItem("default"), r.putNewItem("default")
 		beforeDelete := r.get(updated).GetContext()
@@ -50,7 +54,8 @@ func TestFormerOwnerReturns(t *testing.T) {
 		p.await("the tombstones are purged", 2*twoRoundsTimeout, r.checkPurged)
 
 		unrepaired := []func(message) bool{
-			matchRequests(p.oldOwner, -1, "ReadMoves", "PullRange", "CompareItems"), matchRequests(-1, p.oldOwner, "CompareItems"),
+			matchRequests(p.oldOwner, -1, "ReadMoves", "PullRange", "CompareItems"),
+			matchRequests(-1, p.oldOwner, "CompareItems"),
 		}
 		r.blockRequests(unrepaired...)
 		p.setWeight(heavy, 1)
@@ -74,10 +79,12 @@ func TestFormerOwnerReturns(t *testing.T) {
 		if got := r.putIf(created, &pb.Condition{Is: &pb.Condition_Absent{Absent: true}}); got.GetRefused() != 0 {
 			t.Errorf("a put if absent finds the deleted %v", got.GetPresent())
 		}
-		if got := r.conditionalWrite(added, &pb.ChangeRequest{Action: &pb.ChangeRequest_Add{Add: 1}}); got.GetNumber() != 1 {
+		if got := r.conditionalWrite(added,
+			&pb.ChangeRequest{Action: &pb.ChangeRequest_Add{Add: 1}}); got.GetNumber() != 1 {
 			t.Errorf("adding 1 to a deleted number gives %d", got.GetNumber())
 		}
-		if got := r.putIf(updated, contextCondition(beforeDelete)); got.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
+		if got := r.putIf(updated,
+			contextCondition(beforeDelete)); got.GetRefused() != pb.Reason_REASON_PRECONDITION_FAILED {
 			t.Errorf("a put with a context from before the delete is not rejected: %v", got)
 		}
 		if got := r.putIf(updated, contextCondition(afterDelete)); got.GetRefused() != 0 {
@@ -172,7 +179,9 @@ func (r *formerOwnerCluster) get(k storage.Key) *pb.GetResponse {
 }
 
 func (r *formerOwnerCluster) query(k storage.Key) []*pb.Item {
-	m := &pb.QueryRequest{Bucket: r.bucketOf(k), PartitionKey: k.Partition, Options: &pb.ReadOptions{Mode: quorumMode(true)}}
+	m := &pb.QueryRequest{
+		Bucket: r.bucketOf(k), PartitionKey: k.Partition, Options: &pb.ReadOptions{Mode: quorumMode(true)},
+	}
 	return viaFormerOwner(r, func(ctx context.Context, kv pb.KVClient) (*pb.QueryResponse, error) {
 		return kv.Query(ctx, m)
 	}).GetItems()

@@ -21,7 +21,8 @@ func TestWritesReplicateFullState(t *testing.T) {
 		owners := r.owners(k)
 		r.putOnOneOwner(owners[0], k)
 		_, err := r.c.kv(owners[0]).Put(context.Background(), &pb.PutRequest{
-			Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: []byte("second"), Options: &pb.WriteOptions{W: replicaCountLevel(3)},
+			Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition},
+			Value: []byte("second"), Options: &pb.WriteOptions{W: replicaCountLevel(3)},
 		})
 		r.must(err)
 		for _, i := range owners {

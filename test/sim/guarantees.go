@@ -31,7 +31,8 @@ func (p *Plan) AddTokenSessions() {
 				ThinkTime: (p.Duration - p.ClientPause) / time.Duration(150+15*fresh),
 				Timeout:   pick(rng, 300*time.Millisecond, time.Second), MaxAttempts: 1 + rng.IntN(3),
 				ActionWeights: [numActions]int{
-					freshPut: fresh, blindPut: 2, update: 3, chainedPut: 1, readThenDelete: 1, deleteBlind: rng.IntN(2), read: 8,
+					freshPut: fresh, blindPut: 2, update: 3, chainedPut: 1,
+					readThenDelete: 1, deleteBlind: rng.IntN(2), read: 8,
 				},
 			})
 		}
@@ -95,7 +96,9 @@ func (k sessionTokenKV) Put(ctx context.Context, r *pb.PutRequest, _ ...grpc.Cal
 	return resp.GetPut(), err
 }
 
-func (k sessionTokenKV) Delete(ctx context.Context, r *pb.DeleteRequest, _ ...grpc.CallOption) (*pb.DeleteResponse, error) {
+func (k sessionTokenKV) Delete(
+	ctx context.Context, r *pb.DeleteRequest, _ ...grpc.CallOption,
+) (*pb.DeleteResponse, error) {
 	resp, err := k.call(ctx, &pb.GuaranteedRequest{Request: &pb.GuaranteedRequest_Delete{Delete: r}})
 	return resp.GetDelete(), err
 }

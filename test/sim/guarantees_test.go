@@ -41,7 +41,8 @@ func (s *sessionScenario) newSession(token bool) *session {
 	return &session{
 		Session: Session{Bucket: "default", UseSessionToken: token, R: 1, W: 1, Timeout: time.Second, MaxAttempts: 1},
 		index:   s.numSessions, c: s.c, log: s.log, rng: s.plan.rng("session", s.numSessions),
-		requestIDSource: newSeededReader(s.plan.rng("ids", s.numSessions)), lastWriteContext: map[history.Key]causalContext{},
+		requestIDSource:  newSeededReader(s.plan.rng("ids", s.numSessions)),
+		lastWriteContext: map[history.Key]causalContext{},
 	}
 }
 
@@ -112,8 +113,8 @@ func TestSessionGuarantees(t *testing.T) {
 	})
 }
 
-// testNoExtraPeerRequests checks that a session token causes no extra peer requests while all replicas are up
-// to date.
+// testNoExtraPeerRequests checks that a session token causes no extra peer requests while all
+// replicas are up to date.
 func (s *sessionScenario) testNoExtraPeerRequests() {
 	count := func(token bool, level int) int64 {
 		var n atomic.Int64
@@ -308,7 +309,9 @@ func (s *sessionScenario) countStaleReads(reads int, kv func(node int) pb.KVClie
 		s.must(err)
 		contexts[i%16] = written.GetContext()
 		for node := range 4 {
-			got, err := kv(node).Get(s.Context(), &pb.GetRequest{Key: key, Options: &pb.ReadOptions{R: replicaCountLevel(1)}})
+			got, err := kv(node).Get(s.Context(), &pb.GetRequest{
+				Key: key, Options: &pb.ReadOptions{R: replicaCountLevel(1)},
+			})
 			s.must(err)
 			if !slices.ContainsFunc(got.GetVersions(), func(v *pb.Version) bool {
 				return slices.Equal(v.Value, value)

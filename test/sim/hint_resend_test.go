@@ -24,7 +24,8 @@ func TestChangedHintIsSentAgain(t *testing.T) {
 		})
 		k := r.key("item")
 		owners := r.owners(k)
-		owner, fallback := owners[0], slices.IndexFunc(r.activeNodes(), func(i int) bool { return !slices.Contains(owners, i) })
+		owner, fallback := owners[0],
+			slices.IndexFunc(r.activeNodes(), func(i int) bool { return !slices.Contains(owners, i) })
 		var state causal.State
 		storeHint := func(value string) {
 			h := max(r.store(fallback).WatermarkStore().ClosedTimestamp(), state.MaxHLC()) + 1

@@ -27,8 +27,9 @@ type hotKey struct {
 func TestHotKeys(t *testing.T) {
 	long.Test(t)
 	for name, scenario := range map[string]func(hotKey){
-		"LateRetry": lateRetry, "OvertakenFirstAttempt": delayedFirstAttempt, "RestartsWhileNodeIsDown": restartsWhileNodeIsDown,
-		"SetReadsAtQuorum": setReplacesMissedVersion,
+		"LateRetry": lateRetry, "OvertakenFirstAttempt": delayedFirstAttempt,
+		"RestartsWhileNodeIsDown": restartsWhileNodeIsDown,
+		"SetReadsAtQuorum":        setReplacesMissedVersion,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -68,7 +69,8 @@ func (h hotKey) overwrite(at, n int) (resp *pb.PutResponse) {
 func (h hotKey) wantValues(want ...string) {
 	h.Helper()
 	resp, err := h.c.kv(0).Get(context.Background(), &pb.GetRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: h.k.Partition}, Options: &pb.ReadOptions{R: replicaCountLevel(3)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: h.k.Partition},
+		Options: &pb.ReadOptions{R: replicaCountLevel(3)},
 	})
 	h.must(err)
 	var got []string

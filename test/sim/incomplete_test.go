@@ -53,7 +53,9 @@ func TestIncompleteArchives(t *testing.T) {
 					d.resetArchive()
 				}
 				t.Log(outcomes)
-				for _, o := range []string{outcomeExact, outcomeFallback, outcomeEarlier, outcomeRefused, outcomeFailedMidway} {
+				for _, o := range []string{
+					outcomeExact, outcomeFallback, outcomeEarlier, outcomeRefused, outcomeFailedMidway,
+				} {
 					if outcomes[o] < cases/50 {
 						t.Errorf("only %d restores were %s", outcomes[o], o)
 					}
@@ -122,7 +124,8 @@ func (d *archiveDamager) checkIntact() {
 	report := d.verify()
 	d.latestRestorable = report.RestorableTimes.End().Next().Time()
 	if len(report.Problems) > 0 || d.rec.to.Sub(d.latestRestorable) > 6*time.Second {
-		d.Fatalf("the intact archive, which ends at %v, is restorable until %v: %v", d.rec.to, d.latestRestorable, report.Problems)
+		d.Fatalf("the intact archive, which ends at %v, is restorable until %v: %v",
+			d.rec.to, d.latestRestorable, report.Problems)
 	}
 	if packs, bases := len(d.namesContaining("+")), len(d.namesContaining("/base/")); packs < 3 || bases < 10 {
 		d.Fatalf("the archive has %d packs and %d full backups", packs, bases)
@@ -159,7 +162,9 @@ func (d *archiveDamager) checkBoundaries() {
 // checkClusterPlan checks that the plan of a cluster restore includes a bucket if and only if the
 // bucket existed at the restore time.
 func (d *archiveDamager) checkClusterPlan(name string, at time.Time) {
-	plan, err := d.c.admin(0).RestoreCluster(d.Context(), &pb.RestoreClusterRequest{AtMs: at.UnixMilli(), Cluster: d.clusterFolder})
+	plan, err := d.c.admin(0).RestoreCluster(d.Context(), &pb.RestoreClusterRequest{
+		AtMs: at.UnixMilli(), Cluster: d.clusterFolder,
+	})
 	d.must(err)
 	has := slices.ContainsFunc(plan.GetBuckets(), func(p *pb.RestoreBucketResponse) bool { return p.GetBucket().GetName() == name })
 	if b := d.rec.bucketAt(name, at); has && b == nil || !has && b.isOpenAt(at) {
@@ -171,8 +176,12 @@ func (d *archiveDamager) checkClusterPlan(name string, at time.Time) {
 // re-creation of a bucket. A restore to the latest time must warn if it falls back to the dropped
 // bucket.
 func (d *archiveDamager) checkFallbackAcrossDrop() {
-	earlier := d.rec.buckets[slices.IndexFunc(d.rec.buckets, func(b *recordedBucket) bool { return !b.dropEnd.IsZero() })]
-	newest := slices.MaxFunc(d.namesContaining("/log/"), func(a, b string) int { return objectEndTime(a).Compare(objectEndTime(b)) })
+	earlier := d.rec.buckets[slices.IndexFunc(d.rec.buckets, func(b *recordedBucket) bool {
+		return !b.dropEnd.IsZero()
+	})]
+	newest := slices.MaxFunc(d.namesContaining("/log/"), func(a, b string) int {
+		return objectEndTime(a).Compare(objectEndTime(b))
+	})
 	warned := false
 	for s := -4; s <= 5; s++ {
 		end := earlier.dropEnd.Add(time.Duration(s) * time.Second)
@@ -204,13 +213,14 @@ func (d *archiveDamager) isCoveredByVerify(b *recordedBucket, at time.Time) bool
 		return b.isOpenAt(at)
 	}
 	return slices.ContainsFunc(d.namesContaining("/cluster/"), func(name string) (intact bool) {
-		d.rec.backend.MutateObject(name, func(now []byte) []byte { intact = bytes.Equal(now, d.intactObjects[name]); return now })
+		d.rec.backend.MutateObject(name,
+			func(now []byte) []byte { intact = bytes.Equal(now, d.intactObjects[name]); return now })
 		return intact && objectEndTime(name).After(b.createEnd) && at.Sub(objectEndTime(name)) > 2*time.Second
 	})
 }
 
-// checkPlansMatchVerify checks that verification reports a time as restorable if and only if a restore to that
-// time can be planned for every bucket.
+// checkPlansMatchVerify checks that verification reports a time as restorable if and only if a
+// restore to that time can be planned for every bucket.
 func (d *archiveDamager) checkPlansMatchVerify(report *maintenance.Report, at time.Time) {
 	var refusal error
 	for _, name := range []string{"default", "old", "new", "reused", "copy"} {
@@ -228,7 +238,9 @@ func (d *archiveDamager) checkPlansMatchVerify(report *maintenance.Report, at ti
 }
 
 func (d *archiveDamager) namesContaining(part string) []string {
-	return slices.DeleteFunc(slices.Clone(d.objectNames), func(name string) bool { return !strings.Contains(name, part) })
+	return slices.DeleteFunc(slices.Clone(d.objectNames), func(name string) bool {
+		return !strings.Contains(name, part)
+	})
 }
 
 // objectEndTime returns the time in an object's name.
@@ -256,16 +268,22 @@ func (d *archiveDamager) pickObjects() (what string, names []string) {
 		scope = pick(d.rng, process, process, path.Dir(process), path.Dir(process), "/base/", "/cluster/")
 		return scope, d.namesContaining(scope)
 	case 1:
-		return fmt.Sprint(scope, " until ", at), slices.DeleteFunc(names, func(n string) bool { return objectEndTime(n).After(at) })
+		return fmt.Sprint(scope, " until ", at), slices.DeleteFunc(names, func(n string) bool {
+			return objectEndTime(n).After(at)
+		})
 	case 2, 3, 9:
 		if d.rng.IntN(3) > 0 {
 			at = d.latestRestorable.Add(-time.Duration(d.rng.IntN(20)) * time.Second)
 		}
-		return fmt.Sprint(scope, " from ", at), slices.DeleteFunc(names, func(n string) bool { return objectEndTime(n).Before(at) })
+		return fmt.Sprint(scope, " from ", at), slices.DeleteFunc(names, func(n string) bool {
+			return objectEndTime(n).Before(at)
+		})
 	case 4:
 		until := at.Add(time.Duration(d.rng.IntN(20)) * time.Second)
 		return fmt.Sprint(scope, " from ", at, " until ", until),
-			slices.DeleteFunc(names, func(n string) bool { return objectEndTime(n).Before(at) || objectEndTime(n).After(until) })
+			slices.DeleteFunc(names, func(n string) bool {
+				return objectEndTime(n).Before(at) || objectEndTime(n).After(until)
+			})
 	case 5:
 		name := pick(d.rng, d.namesContaining(pick(d.rng, "/log/", "/cluster/"))...)
 		return name, []string{name}
@@ -275,7 +293,9 @@ func (d *archiveDamager) pickObjects() (what string, names []string) {
 		scope = pick(d.rng, "/base/", "+")
 	}
 	odds := pick(d.rng, 2, 5, 20)
-	return fmt.Sprintf("1 in %d of %s", odds, scope), slices.DeleteFunc(d.namesContaining(scope), func(string) bool { return d.rng.IntN(odds) > 0 })
+	return fmt.Sprintf("1 in %d of %s", odds, scope), slices.DeleteFunc(d.namesContaining(scope), func(string) bool {
+		return d.rng.IntN(odds) > 0
+	})
 }
 
 // damage removes, truncates or modifies some parts of the archive.
@@ -303,7 +323,8 @@ func (d *archiveDamager) damage() {
 					return nil
 				}
 				d.corrupted = true
-				d.corruptedBackupOrPack = d.corruptedBackupOrPack || strings.Contains(name, "/base/") || strings.Contains(name, "+")
+				d.corruptedBackupOrPack = d.corruptedBackupOrPack ||
+					strings.Contains(name, "/base/") || strings.Contains(name, "+")
 				if how == "truncate" {
 					return b[:d.rng.IntN(len(b))]
 				}
@@ -327,7 +348,9 @@ func (d *archiveDamager) runRandomCase() string {
 // restore is planned or, if afterPlanning is set, right after.
 func (d *archiveDamager) restore(bucket string, at time.Time, latest, afterPlanning bool, damage func()) string {
 	d.numRestores++
-	req := &pb.RestoreBucketRequest{Bucket: bucket, To: fmt.Sprint("restored", d.numRestores), Apply: true, Cluster: d.clusterFolder}
+	req := &pb.RestoreBucketRequest{
+		Bucket: bucket, To: fmt.Sprint("restored", d.numRestores), Apply: true, Cluster: d.clusterFolder,
+	}
 	if !latest {
 		req.AtMs = at.UnixMilli()
 	}

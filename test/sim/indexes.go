@@ -48,7 +48,8 @@ func (r *run) runIndexes(ctx context.Context) {
 			generations[slot]++
 		}
 		if step%20 == 0 {
-			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step), indexcheck.NumericValueFields, limit); err == nil {
+			if _, err := c.Indexes(indexedBucket).Create(ctx, fmt.Sprint(step),
+				indexcheck.NumericValueFields, limit); err == nil {
 				name = fmt.Sprint(step)
 			}
 		}

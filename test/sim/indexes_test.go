@@ -21,7 +21,9 @@ import (
 func TestIndexQueryRules(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w, ctx := new(switchableTap), t.Context()
-		p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w, newOwner: 4}
+		p := &rebalanceScenario{
+			scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w, newOwner: 4,
+		}
 		newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement).activate(p.newOwner)
 		owners := p.owners(p.key("item"))
 		p.oldOwner, p.b, p.c, p.nonOwner = owners[0], owners[1], owners[2], nodesExcept(4, owners)[0]
@@ -55,7 +57,8 @@ func TestIndexQueryRules(t *testing.T) {
 		}
 		p.dropRequests(matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.oldOwner, "ReadIndex"))
 		wantNoQuorum("of a partition")
-		p.startReplacement(matchRequests(-1, -1, "PullRange"), matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.newOwner, "ReadIndex"))
+		p.startReplacement(matchRequests(-1, -1, "PullRange"),
+			matchRequests(-1, p.c, "ReadIndex"), matchRequests(-1, p.newOwner, "ReadIndex"))
 		wantNoQuorum("in the next layout")
 	})
 }

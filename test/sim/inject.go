@@ -51,7 +51,8 @@ func newInjector(c *cluster, p *Plan, t *trace, itemPlacement *placement) *injec
 	return &injector{
 		c: c, plan: p, trace: t, corrupted: map[string]bool{}, placement: itemPlacement,
 		everMembers: map[ring.NodeID]bool{},
-		cuts:        map[link]int{}, delays: map[link]time.Duration{}, heldDown: map[int]bool{}, diskWiped: map[int]bool{},
+		cuts:        map[link]int{}, delays: map[link]time.Duration{},
+		heldDown: map[int]bool{}, diskWiped: map[int]bool{},
 		snapshots: map[int]diskSnapshot{},
 	}
 }
@@ -163,7 +164,8 @@ func (in *injector) startFault(ctx context.Context, f Fault) (heal func()) {
 	case SlowLink:
 		return in.delayLinks([]link{{hostID(f.Nodes[0]), hostID(f.Nodes[1])}}, f.Amount)
 	case SlowNode:
-		return in.delayLinks(append(oneWayLinks(f.Nodes, nodesExcept(n, f.Nodes)), link{hostID(f.Nodes[0]), clientHost}), f.Amount)
+		return in.delayLinks(append(oneWayLinks(f.Nodes, nodesExcept(n, f.Nodes)), link{hostID(f.Nodes[0]), clientHost}),
+			f.Amount)
 	case LossyGossip:
 		in.c.network.SetLoss(0.4, 0.3)
 		return func() { in.c.network.SetLoss(in.plan.GossipLoss, in.plan.GossipDuplicate) }
@@ -413,8 +415,8 @@ func (in *injector) flap(ctx context.Context, f Fault) (heal func()) {
 	}
 }
 
-// hadFaultDuring reports whether any fault was active in the interval. StalledRangeDrop does not count: it lasts
-// for most of a run and hinders no request.
+// hadFaultDuring reports whether any fault was active in the interval. StalledRangeDrop does not
+// count: it lasts for most of a run and hinders no request.
 func (in *injector) hadFaultDuring(from, until time.Time) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()

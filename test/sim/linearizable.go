@@ -16,8 +16,8 @@ import (
 // linearBucket is the name of the linearizable bucket.
 const linearBucket = "line"
 
-// addLinearizableBucket adds a linearizable bucket and its sessions. It uses a separate random source, so the rest
-// of the plan is unaffected.
+// addLinearizableBucket adds a linearizable bucket and its sessions. It uses a separate random
+// source, so the rest of the plan is unaffected.
 func (p *Plan) addLinearizableBucket(rng *rand.Rand) {
 	if len(p.Buckets) == 1 {
 		return // memory-only plan: a linearizable bucket's syncs would persist all writes

@@ -27,7 +27,8 @@ type paxosCluster struct {
 // exercise.
 func TestPaxosRules(t *testing.T) {
 	for name, scenario := range map[string]func(*paxosCluster){
-		"RepairIsNotAccept": repairDoesNotCountAsAccept, "RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakesFirstAttempt,
+		"RepairIsNotAccept":         repairDoesNotCountAsAccept,
+		"RolledBackOwnerIsExcluded": rolledBackOwnerIsExcluded, "RetryOvertakes": retryOvertakesFirstAttempt,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -35,7 +36,9 @@ func TestPaxosRules(t *testing.T) {
 				l := &paxosCluster{scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w}
 				l.bucketID = createLinearizableBucket(l, l.scriptedCluster.c)
 				var err error
-				l.itemPlacement, err = loadPlacement(l.scriptedCluster.c, []Bucket{{Name: linearBucket, Policy: history.Linear, N: 3}}, map[string]uint64{linearBucket: l.bucketID})
+				l.itemPlacement, err = loadPlacement(l.scriptedCluster.c,
+					[]Bucket{{Name: linearBucket, Policy: history.Linear, N: 3}},
+					map[string]uint64{linearBucket: l.bucketID})
 				l.must(err)
 				l.k = l.key("item")
 				at := l.owners(l.k)
@@ -89,7 +92,9 @@ func (l *paxosCluster) compareAndSet(via int, expected, value string) error {
 func (l *paxosCluster) read(via int) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
-	got, err := l.scriptedCluster.c.kv(via).Get(ctx, &pb.GetRequest{Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition}})
+	got, err := l.scriptedCluster.c.kv(via).Get(ctx, &pb.GetRequest{
+		Bucket: linearBucket, Key: &pb.ItemKey{PartitionKey: l.k.Partition},
+	})
 	if err != nil || len(got.GetVersions()) == 0 {
 		return "", err
 	}
@@ -168,9 +173,9 @@ func rolledBackOwnerIsExcluded(l *paxosCluster) {
 	}
 }
 
-// retryOvertakesFirstAttempt blocks the Paxos proposal of an increment, while a second increment and a retry of
-// the first commit through another node. When the first attempt resumes, it must find its request
-// ID applied and report the same sum as the retry.
+// retryOvertakesFirstAttempt blocks the Paxos proposal of an increment, while a second increment
+// and a retry of the first commit through another node. When the first attempt resumes, it must
+// find its request ID applied and report the same sum as the retry.
 func retryOvertakesFirstAttempt(l *paxosCluster) {
 	l.must(l.compareAndSet(l.a, "", "0"))
 	id, err := causal.NewRequestID(time.Now().UnixMilli(), newSeededReader(l.plan.rng("ids")))

@@ -21,7 +21,8 @@ func TestLWWTiesConverge(t *testing.T) {
 		})
 		r.must(err)
 		r.bucketID = made.GetBucket().GetId()
-		r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}}, map[string]uint64{"last": r.bucketID})
+		r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "last", Policy: history.LWW, N: 3}},
+			map[string]uint64{"last": r.bucketID})
 		r.must(err)
 		k := r.key("tie")
 		r.keys = append(r.keys, k)

@@ -139,7 +139,9 @@ func (o *operator) callAnyNode(ctx context.Context, do func(ctx context.Context,
 // clear once the failure detector catches up.
 func (o *operator) startRebalance(ctx context.Context, change *pb.RingChange) error {
 	for {
-		err := o.callAnyNode(ctx, func(ctx context.Context, at int) error { return o.stageAndApply(ctx, at, true, change) })
+		err := o.callAnyNode(ctx, func(ctx context.Context, at int) error {
+			return o.stageAndApply(ctx, at, true, change)
+		})
 		if err == nil {
 			return nil
 		}
@@ -200,7 +202,9 @@ func (o *operator) applyConcurrently(ctx context.Context, view *pb.DescribeRingR
 
 // prepareChange picks the target of a topology change, starts or kills nodes as the kind requires, and
 // returns the change to stage.
-func (o *operator) prepareChange(kind TopologyChangeKind, view *pb.DescribeRingResponse, rng *rand.Rand) (*pb.RingChange, error) {
+func (o *operator) prepareChange(
+	kind TopologyChangeKind, view *pb.DescribeRingResponse, rng *rand.Rand,
+) (*pb.RingChange, error) {
 	members := memberIndexes(view)
 	node, spare := pick(rng, members...), o.in.pickSpareNode(members)
 	switch {
@@ -208,7 +212,8 @@ func (o *operator) prepareChange(kind TopologyChangeKind, view *pb.DescribeRingR
 		return nil, errors.New("one member is dead already")
 	case spare < 0 && slices.Contains([]TopologyChangeKind{Join, Replace, ReplaceDeadWithSpare}, kind):
 		return nil, errors.New("no spare node is left")
-	case slices.Contains([]TopologyChangeKind{Leave, LeaveAndDie, RemoveOffline, RemoveDead}, kind) && len(members) <= minMembers:
+	case slices.Contains([]TopologyChangeKind{Leave, LeaveAndDie, RemoveOffline, RemoveDead}, kind) &&
+		len(members) <= minMembers:
 		return nil, fmt.Errorf("cannot remove one of only %d members", len(members))
 	case kind == Split && view.GetPartitions() >= maxPartitions:
 		return nil, fmt.Errorf("%d partitions are enough", view.GetPartitions())

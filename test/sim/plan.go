@@ -20,7 +20,8 @@ type Plan struct {
 	Partitions        int
 	// Zones holds the zone of each node. If it is nil, all nodes share one zone.
 	Zones []string
-	// MemTableBytes is the size of a memtable in bytes. A small one makes flushes and compactions part of the run.
+	// MemTableBytes is the size of a memtable in bytes. A small one makes flushes and compactions
+	// part of the run.
 	MemTableBytes int64
 	MaxSiblings   int
 	// GossipLoss and GossipDuplicate are the fractions of gossip packets dropped and duplicated.
@@ -30,8 +31,8 @@ type Plan struct {
 	Sessions                    []Session
 	// NumPartitionKeys is the number of partition keys that the contended items are spread over.
 	NumPartitionKeys int
-	// KeyRotationInterval is how long sessions contend for one set of items before moving to the next, so that
-	// later writes do not hide a replica that missed an update.
+	// KeyRotationInterval is how long sessions contend for one set of items before moving to the
+	// next, so that later writes do not hide a replica that missed an update.
 	KeyRotationInterval time.Duration
 	// RepairInterval is the anti-entropy interval. Zero disables anti-entropy.
 	RepairInterval time.Duration
@@ -163,7 +164,9 @@ func NewPlan(seed uint64) *Plan {
 	}
 	p.generateFaults(rng)
 	if len(p.TopologyChanges) > 0 { // limit disk losses: a rebalance cannot finish with two of three replicas lost
-		loses := slices.ContainsFunc(p.TopologyChanges, func(m TopologyChange) bool { return slices.Contains(lossyChanges, m.Kind) })
+		loses := slices.ContainsFunc(p.TopologyChanges, func(m TopologyChange) bool {
+			return slices.Contains(lossyChanges, m.Kind)
+		})
 		p.Faults = slices.DeleteFunc(p.Faults,
 			func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted && loses })
 	}
@@ -182,14 +185,15 @@ func NewPlan(seed uint64) *Plan {
 	return p
 }
 
-// maybeAddHotKeySession adds a session that repeatedly overwrites one item of the first bucket, with probability
-// 1/3.
+// maybeAddHotKeySession adds a session that repeatedly overwrites one item of the first bucket,
+// with probability 1/3.
 func (p *Plan) maybeAddHotKeySession(rng *rand.Rand) {
 	if rng.IntN(3) > 0 {
 		return
 	}
 	p.Sessions = append(p.Sessions, Session{
-		Bucket: p.Buckets[0].Name, WritesHotKey: true, Strict: rng.IntN(2) == 0, R: 2, W: 2, ThinkTime: 30 * time.Millisecond,
+		Bucket: p.Buckets[0].Name, WritesHotKey: true,
+		Strict: rng.IntN(2) == 0, R: 2, W: 2, ThinkTime: 30 * time.Millisecond,
 		Timeout: 300 * time.Millisecond, MaxAttempts: 1 + rng.IntN(4), UseClientLibrary: rng.IntN(2) == 0,
 	})
 }
@@ -204,7 +208,8 @@ func (p *Plan) addRepeatedPartition(rng *rand.Rand) {
 	p.Faults = nil
 	for at := time.Second; at < p.Duration-6*time.Second; {
 		f := Fault{
-			Kind: MinorityPartition, At: at, Duration: 4*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond, Nodes: pair,
+			Kind: MinorityPartition, At: at,
+			Duration: 4*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond, Nodes: pair,
 		}
 		p.Faults = append(p.Faults, f)
 		at += f.Duration + 2*time.Second + time.Duration(rng.IntN(2000))*time.Millisecond
@@ -240,7 +245,9 @@ func (p *Plan) generateBuckets(rng *rand.Rand) {
 		p.Buckets = append(p.Buckets, Bucket{Name: "wide", Policy: history.Siblings, N: 5, NumContendedItems: numItems})
 	}
 	if rng.IntN(6) == 0 { // memory-only plan: no other bucket's sync persists its writes
-		p.Buckets = []Bucket{{Name: "memory", Policy: history.Siblings, N: 3, MemoryDurability: true, NumContendedItems: numItems}}
+		p.Buckets = []Bucket{
+			{Name: "memory", Policy: history.Siblings, N: 3, MemoryDurability: true, NumContendedItems: numItems},
+		}
 	}
 }
 
@@ -368,13 +375,15 @@ func (f Fault) String() string {
 
 // commonFaults are the kinds of faults that any run may have.
 var commonFaults = []FaultKind{
-	Isolate, MinorityPartition, RingPartition, BridgePartition, OneWay, DropInbound, DropOutbound, Flap, SlowLink, SlowNode, LossyGossip, LostReplies,
+	Isolate, MinorityPartition, RingPartition, BridgePartition, OneWay,
+	DropInbound, DropOutbound, Flap, SlowLink, SlowNode, LossyGossip, LostReplies,
 	Crash, Crash, CrashMany, Restart, Pause, ClockJump, SyncError, WriteError, SlowDisk, DiskFull,
 }
 
 // noCrashFaults keep all nodes running, so every node must finish the work it accepted.
 var noCrashFaults = []FaultKind{
-	Isolate, MinorityPartition, RingPartition, BridgePartition, OneWay, DropInbound, DropOutbound, Flap, SlowLink, SlowNode, LossyGossip, LostReplies, ClockJump,
+	Isolate, MinorityPartition, RingPartition, BridgePartition, OneWay, DropInbound,
+	DropOutbound, Flap, SlowLink, SlowNode, LossyGossip, LostReplies, ClockJump,
 }
 
 // In one of diskLossOneIn runs that allow crashes, a disk loses synced data, which can be visible

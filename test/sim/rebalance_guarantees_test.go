@@ -45,7 +45,10 @@ func TestRebalanceGuarantees(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := new(switchableTap)
-				p := &rebalanceScenario{scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout), switchableTap: w, newOwner: 4}
+				p := &rebalanceScenario{
+					scriptedCluster: newScriptedCluster(t, 1, w.dispatch, useLongRequestTimeout),
+					switchableTap:   w, newOwner: 4,
+				}
 				in := newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement)
 				p.operator = newOperator(in)
 				in.activate(p.newOwner)
@@ -87,7 +90,8 @@ func useLongRequestTimeout(c *cluster) {
 func (p *rebalanceScenario) dropRequests(also ...func(message) bool) {
 	allowHandoff, other := p.allowHandoff, hostID(p.nonOwner)
 	p.set(func(m message) tapAction {
-		isRepair := !m.isReply && slices.Contains(antiEntropyKinds, m.kind) && !(allowHandoff && m.kind == "Handoff" && m.from == other)
+		isRepair := !m.isReply && slices.Contains(antiEntropyKinds, m.kind) &&
+			!(allowHandoff && m.kind == "Handoff" && m.from == other)
 		if isRepair || slices.ContainsFunc(also, func(lost func(message) bool) bool { return lost(m) }) {
 			return failRequest
 		}
@@ -180,10 +184,12 @@ func (p *rebalanceScenario) checkReadSees(bucket string, via int, value string, 
 	for until := time.Now().Add(clientRetryTimeout); time.Now().Before(until); time.Sleep(500 * time.Millisecond) {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 		got, err := p.scriptedCluster.c.kv(via).Get(ctx, &pb.GetRequest{
-			Bucket: bucket, Key: &pb.ItemKey{PartitionKey: p.k.Partition}, Options: &pb.ReadOptions{R: replicaCountLevel(r), Mode: quorumMode(true)},
+			Bucket: bucket, Key: &pb.ItemKey{PartitionKey: p.k.Partition},
+			Options: &pb.ReadOptions{R: replicaCountLevel(r), Mode: quorumMode(true)},
 		})
 		cancel()
-		p.scriptedCluster.c.trace.add(clientHost, "read of %q through %s: %d versions, %v", value, nodeName(via), len(got.GetVersions()), err)
+		p.scriptedCluster.c.trace.add(clientHost, "read of %q through %s: %d versions, %v",
+			value, nodeName(via), len(got.GetVersions()), err)
 		if err != nil {
 			continue
 		}
@@ -251,9 +257,11 @@ func staleEpochReader(p *rebalanceScenario) {
 func staleEpochSource(p *rebalanceScenario) {
 	p.startReplacement(epochUpdatesFor(p.oldOwner), epochUpdatesFor(p.b), matchRequests(-1, p.oldOwner, "PullRange"))
 	time.Sleep(3 * time.Second)
-	p.dropRequests(epochUpdatesFor(p.oldOwner), epochUpdatesFor(p.b), matchRequests(-1, p.oldOwner, "PullRange"), matchRequests(p.oldOwner, p.c))
+	p.dropRequests(epochUpdatesFor(p.oldOwner), epochUpdatesFor(p.b),
+		matchRequests(-1, p.oldOwner, "PullRange"), matchRequests(p.oldOwner, p.c))
 	acked := p.write("default", p.oldOwner, "between", 2)
-	p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(-1, p.oldOwner, "PullRange"), matchRequests(p.oldOwner, p.c))
+	p.dropRequests(epochUpdatesFor(p.oldOwner),
+		matchRequests(-1, p.oldOwner, "PullRange"), matchRequests(p.oldOwner, p.c))
 	if acked && p.awaitCommit() {
 		p.dropRequests(epochUpdatesFor(p.oldOwner), matchRequests(p.c, p.b))
 		p.checkReadSees("default", p.c, "between", 2)
@@ -325,7 +333,9 @@ func hintHolderLeaves(p *rebalanceScenario) {
 	p.writeWithHint("with a hint")
 	p.allowHandoff = true
 	p.dropRequests()
-	p.must(p.operator.startRebalance(context.Background(), &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(p.nonOwner)}))
+	p.must(p.operator.startRebalance(context.Background(), &pb.RingChange{
+		Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(p.nonOwner),
+	}))
 	p.await("the leaving node stops", time.Minute, func() error {
 		select {
 		case <-p.scriptedCluster.c.runningNode(p.nonOwner).Done():
@@ -344,16 +354,18 @@ func ownershipABA(p *rebalanceScenario) {
 	heavy := p.pickItemMovedByWeight()
 	sent, release := make(chan struct{}), make(chan struct{})
 	var began atomic.Bool
-	p.dropRequests(matchRequests(p.oldOwner, p.c, "Write"), matchRequests(-1, p.oldOwner, "PullRange"), func(m message) bool {
-		if matchRequests(p.oldOwner, p.b, "Write")(m) {
-			if began.CompareAndSwap(false, true) {
-				close(sent)
+	p.dropRequests(matchRequests(p.oldOwner, p.c, "Write"), matchRequests(-1, p.oldOwner, "PullRange"),
+		func(m message) bool {
+			if matchRequests(p.oldOwner, p.b, "Write")(m) {
+				if began.CompareAndSwap(false, true) {
+					close(sent)
+				}
+				// Block on a channel: a second message blocked on a mutex would stop synctest's
+				// clock.
+				<-release
 			}
-			// Block on a channel: a second message blocked on a mutex would stop synctest's clock.
-			<-release
-		}
-		return false
-	})
+			return false
+		})
 	acked := make(chan error)
 	go func() {
 		ctx, cancel := context.WithTimeout(context.Background(), 50*time.Second)
@@ -384,7 +396,9 @@ func staleReplicaReturns(p *rebalanceScenario) {
 	p.setWeight(heavy, 3)
 	p.deleteItem(p.k)
 	p.advanceClocks(purgeableAge)
-	p.await("the tombstone is purged", 2*twoRoundsTimeout, func() error { return errors.Join(p.checkAbsent(p.b), p.checkAbsent(p.c)) })
+	p.await("the tombstone is purged", 2*twoRoundsTimeout, func() error {
+		return errors.Join(p.checkAbsent(p.b), p.checkAbsent(p.c))
+	})
 	if p.checkAbsent(p.oldOwner) == nil {
 		p.Error("the former owner did not keep its stale replica")
 	}
@@ -415,8 +429,8 @@ func (p *rebalanceScenario) setWeight(at int, weight uint32) {
 	})
 }
 
-// pickItemMovedByWeight switches to an item whose owners change when some node's weight is raised, and change
-// back when the weight is restored. It returns that node.
+// pickItemMovedByWeight switches to an item whose owners change when some node's weight is raised,
+// and change back when the weight is restored. It returns that node.
 func (p *rebalanceScenario) pickItemMovedByWeight() int {
 	base := p.itemPlacement.layout
 	for id, heavy := range p.itemPlacement.nodeIndexByID {
@@ -436,7 +450,10 @@ func (p *rebalanceScenario) pickItemMovedByWeight() int {
 				continue
 			}
 			p.k = p.put(string(k.Partition))
-			p.oldOwner, p.b, p.c = p.itemPlacement.nodeIndexByID[owners[left]], p.itemPlacement.nodeIndexByID[owners[(left+1)%3]], p.itemPlacement.nodeIndexByID[owners[(left+2)%3]]
+			p.oldOwner, p.b, p.c =
+				p.itemPlacement.nodeIndexByID[owners[left]],
+				p.itemPlacement.nodeIndexByID[owners[(left+1)%3]],
+				p.itemPlacement.nodeIndexByID[owners[(left+2)%3]]
 			return heavy
 		}
 	}
@@ -452,7 +469,8 @@ func onlyStaleSource(p *rebalanceScenario) {
 		p.Fatal("the write was not acknowledged")
 	}
 	blind := func(m message) bool { return matchRequests(-1, -1, "PullRange")(m) && m.to != hostID(p.b) }
-	lost := []func(message) bool{blind, matchRequests(p.oldOwner, -1, "Write"), matchRequests(p.c, -1, "Write")} // also block hints
+	// also block hints
+	lost := []func(message) bool{blind, matchRequests(p.oldOwner, -1, "Write"), matchRequests(p.c, -1, "Write")}
 	p.startReplacement(lost...)
 	p.awaitCommit()
 	p.dropRequests(append(lost, matchRequests(p.b, p.c))...)
@@ -485,7 +503,9 @@ func newOwnerStalls(p *rebalanceScenario) {
 func readOneWriteAll(p *rebalanceScenario) {
 	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 	defer cancel()
-	_, err := p.scriptedCluster.c.admin(p.nonOwner).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: "all", N: 3, R: replicaCountLevel(1), W: replicaCountLevel(3)}})
+	_, err := p.scriptedCluster.c.admin(p.nonOwner).CreateBucket(ctx, &pb.CreateBucketRequest{
+		Bucket: &pb.Bucket{Name: "all", N: 3, R: replicaCountLevel(1), W: replicaCountLevel(3)},
+	})
 	p.must(err)
 	time.Sleep(2 * time.Second)
 	p.startReplacement(epochUpdatesFor(p.oldOwner))

@@ -37,7 +37,10 @@ const leaver, joiner = 3, 4
 // newRebalanceObserver starts a cluster that crashes nodes at the given steps. Anti-entropy is
 // disabled unless the caller requests it, because a rebalance must be correct without it.
 func newRebalanceObserver(t *testing.T, withAntiEntropy bool, at ...crashPoint) *rebalanceObserver {
-	m := &rebalanceObserver{crashInjector: crashInjector{pendingCrashes: at, stepCounts: map[crashPoint]int{}}, replicas: newReplicaTracker(), metadataByNode: map[int]*pb.ClusterDocument{}}
+	m := &rebalanceObserver{
+		crashInjector: crashInjector{pendingCrashes: at, stepCounts: map[crashPoint]int{}},
+		replicas:      newReplicaTracker(), metadataByNode: map[int]*pb.ClusterDocument{},
+	}
 	m.crashInjector.onCrash = m.reloadFromDisk
 	m.scriptedCluster = newScriptedCluster(t, 1, m.onMessage, func(c *cluster) {
 		m.crashInjector.c = c
@@ -73,7 +76,9 @@ const (
 const rangeDropCheck = "ReadMoves to drop"
 
 // rebalanceMessages lists the message kinds of the rebalance protocol.
-var rebalanceMessages = []string{"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", rangeDropCheck}
+var rebalanceMessages = []string{
+	"PREPARE", "ACCEPT", "PushState", "PullState", "PullRange", "ReadMoves", rangeDropCheck,
+}
 
 // onMessage is the cluster's tap. It makes each rebalance request and reply a crash point for its sender,
 // just before the message is sent.
@@ -193,7 +198,9 @@ func numStagedChanges(doc *pb.ClusterDocument) (n int) {
 // may not have survived.
 func (m *rebalanceObserver) reloadFromDisk(node int) {
 	one := m.crashInjector.c.members[node]
-	s, err := storage.Open(storage.Options{Dir: one.cfg.Dir, FS: one.disk.snapshot(100), CacheBytes: 1 << 20, MemTableBytes: 1 << 20})
+	s, err := storage.Open(storage.Options{
+		Dir: one.cfg.Dir, FS: one.disk.snapshot(100), CacheBytes: 1 << 20, MemTableBytes: 1 << 20,
+	})
 	if err == nil {
 		err = errors.Join(m.replicas.loadFromStore(node, s, m.keys), m.loadMetadata(node, s), s.Close())
 	}
@@ -225,7 +232,9 @@ func (m *rebalanceObserver) advanceWatermarks() {
 		var watermarks []storage.Watermarks
 		for p := range m.plan.Partitions {
 			if slices.Contains(m.itemPlacement.layout.Owners(p, 3), ring.NodeID(m.idOf(i))) {
-				watermarks = append(watermarks, storage.Watermarks{Group: 3, Partition: p, LowWatermark: through.LowWatermark})
+				watermarks = append(watermarks, storage.Watermarks{
+					Group: 3, Partition: p, LowWatermark: through.LowWatermark,
+				})
 			}
 		}
 		m.must(m.store(i).WatermarkStore().CloseTimestamp(ctx, through.LowWatermark))

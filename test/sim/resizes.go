@@ -21,9 +21,10 @@ var replicasPerDatacenter = map[int][]map[string]uint32{
 	5: {{"eu": 3, "us": 2}, {"eu": 2, "us": 3}},
 }
 
-// AddReplicationChanges replaces every second topology change, and every one that loses a replica, with a change
-// of a bucket's replication factor to 3, 4 or 5. It removes disk wipes and bit flips. Half of the
-// plans have two datacenters, and most of their resizes set per-datacenter replica counts.
+// AddReplicationChanges replaces every second topology change, and every one that loses a replica,
+// with a change of a bucket's replication factor to 3, 4 or 5. It removes disk wipes and bit flips.
+// Half of the plans have two datacenters, and most of their resizes set per-datacenter replica
+// counts.
 func (p *Plan) AddReplicationChanges() {
 	rng := p.rng("resizing")
 	twoDatacenters := rng.IntN(2) == 0
@@ -35,7 +36,9 @@ func (p *Plan) AddReplicationChanges() {
 	}
 	p.Buckets = slices.DeleteFunc(p.Buckets, func(b Bucket) bool { return b.MemoryDurability || b.N != minReplicas })
 	if len(p.Buckets) == 0 {
-		p.Buckets = []Bucket{{Name: "default", Policy: history.Siblings, N: minReplicas, NumContendedItems: p.NumPartitionKeys}}
+		p.Buckets = []Bucket{
+			{Name: "default", Policy: history.Siblings, N: minReplicas, NumContendedItems: p.NumPartitionKeys},
+		}
 	}
 	hasBucket := func(name string) bool {
 		return slices.ContainsFunc(p.Buckets, func(b Bucket) bool { return b.Name == name })

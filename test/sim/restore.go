@@ -147,7 +147,8 @@ func (r *run) restoreAll() {
 		}
 		got, inexact, err := r.restoreBucket(b.Name, at)
 		if b.Name == "default" && err != nil && strings.Contains(err.Error(), "before the first full backup") {
-			r.trace.add(clientHost, "bucket %s is older than the archive, which has no full backup for that time", b.Name)
+			r.trace.add(clientHost,
+				"bucket %s is older than the archive, which has no full backup for that time", b.Name)
 			continue
 		}
 		// If a node's backup spool overflowed, the restore may be rejected, but only if
@@ -218,7 +219,9 @@ func historyUpTo(ops []history.Op, start time.Time, at causal.HLC) (out []histor
 		out = append(out, op)
 	}
 	for i := range out { // a retried write may have seen later writes
-		out[i].ContextWrites = slices.DeleteFunc(slices.Clone(out[i].ContextWrites), func(id history.WriteID) bool { return !kept[id] })
+		out[i].ContextWrites = slices.DeleteFunc(slices.Clone(out[i].ContextWrites), func(id history.WriteID) bool {
+			return !kept[id]
+		})
 	}
 	return out
 }

@@ -167,7 +167,8 @@ func (r *rollbackCluster) checkAcked(acked map[int]string) error {
 // Every write that two replicas acknowledged must survive.
 func TestRecentRollbackUnderFaults(t *testing.T) {
 	long.Test(t)
-	runSeeds(t, min(*numSeedsFlag, 20), func(p *Plan) bool { return len(p.TopologyChanges) == 0 }, (*Plan).AddRecentRollback)
+	runSeeds(t, min(*numSeedsFlag, 20), func(p *Plan) bool { return len(p.TopologyChanges) == 0 },
+		(*Plan).AddRecentRollback)
 }
 
 // TestRebuildWithCorruptPeer rolls back one owner's disk while another owner has corrupt items. The

@@ -149,7 +149,9 @@ func roundWithCrash(t *testing.T, at crashPoint, rebuilt bool) (counted map[cras
 		r := newScriptedCluster(t, 0, s.onMessage, func(c *cluster) {
 			s.c = c
 			for _, m := range c.members {
-				m.disk.onSync = func() { s.recordStep(crashPoint{kind: "sync", victim: nodeName(int(m.host))}, int(m.host)) }
+				m.disk.onSync = func() {
+					s.recordStep(crashPoint{kind: "sync", victim: nodeName(int(m.host))}, int(m.host))
+				}
 			}
 		})
 		image := r.divergeReplicas()

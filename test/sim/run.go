@@ -274,9 +274,11 @@ func (r *run) runWorkload() error {
 	for i, s := range r.plan.Sessions {
 		at := slices.IndexFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == s.Bucket })
 		sess := &session{
-			Session: s, index: i, bucket: r.plan.Buckets[at], keyRotationInterval: r.plan.KeyRotationInterval, numPartitionKeys: r.plan.NumPartitionKeys,
+			Session: s, index: i, bucket: r.plan.Buckets[at],
+			keyRotationInterval: r.plan.KeyRotationInterval, numPartitionKeys: r.plan.NumPartitionKeys,
 			c: r.c, log: r.log, rng: r.plan.rng("session", i),
-			requestIDSource: newSeededReader(r.plan.rng("ids", i)), lastWriteContext: map[history.Key]causalContext{}, increments: numbers,
+			requestIDSource:  newSeededReader(r.plan.rng("ids", i)),
+			lastWriteContext: map[history.Key]causalContext{}, increments: numbers,
 		}
 		working.Go(func() {
 			if err := sess.open(); err != nil {
@@ -431,7 +433,8 @@ func (r *run) readFinals(owners map[history.Key][]string) {
 			}
 		}
 		req := &pb.GetRequest{
-			Bucket: key.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: replicaCountLevel(left), Mode: quorumMode(true)},
+			Bucket: key.Bucket, Key: keyOf(key),
+			Options: &pb.ReadOptions{R: replicaCountLevel(left), Mode: quorumMode(true)},
 		}
 		if r.result.History.Buckets[key.Bucket].Policy == history.Linear {
 			req.Options.R = quorum()
@@ -543,7 +546,9 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if r.indexes != nil {
 		r.indexes.numEntries += numEntries
 	}
-	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{WholeStore: true}, func(int) error { return nil })
+	found, err := s.MerkleTrees().Recount(context.Background(), storage.LeafRange{WholeStore: true}, func(int) error {
+		return nil
+	})
 	if err == nil && found.CorrectedLeaves+found.CorruptItems+found.QuarantinedItems > 0 {
 		r.addViolation("%s has %d corrupt items and %d wrong Merkle leaves", nodeName(i),
 			found.CorruptItems+found.QuarantinedItems, found.CorrectedLeaves)
@@ -583,7 +588,8 @@ func (r *run) checkAndSummarize() {
 	for _, s := range r.in.faultSpans {
 		st.Faults[s.kind]++
 	}
-	st.Crashes, st.SelfStops, st.DisksLost, st.SkippedFaults = r.in.crashes, r.in.numSelfStops, r.in.disksLost, r.in.numSkippedFaults
+	st.Crashes, st.SelfStops, st.DisksLost, st.SkippedFaults =
+		r.in.crashes, r.in.numSelfStops, r.in.disksLost, r.in.numSkippedFaults
 	st.TopologyChanges, st.DepartedNodes = r.in.numRebalances, r.in.numDeparted
 	if r.plan.hasBatches() {
 		st.BatchRuns, st.WriteBatches, st.DigestBatches = 1, int(r.c.batches.writes.Load()), int(r.c.batches.reads.Load())

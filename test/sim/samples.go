@@ -84,7 +84,8 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 		}
 		return total
 	}
-	s.InFlight, s.PeerCallsInFlight = int(sum("starling_requests_in_flight")), int(sum("starling_peer_requests_in_flight"))
+	s.InFlight, s.PeerCallsInFlight =
+		int(sum("starling_requests_in_flight")), int(sum("starling_peer_requests_in_flight"))
 	s.HintBytes = int64(sum("starling_hint_bytes"))
 	if families["starling_requests_in_flight"] == nil || families["starling_peer_requests_in_flight"] == nil {
 		return s, fmt.Errorf("%s does not export in-flight request metrics", nodeName(i))

@@ -13,15 +13,21 @@ import (
 )
 
 var (
-	numSeedsFlag     = flag.Int("seeds", 200, "how many seeds TestSeeds runs; only one with -short")
-	firstSeedFlag    = flag.Uint64("first", 1, "the first seed")
-	seedStrideFlag   = flag.Uint64("every", 1, "take every so-many-th seed: those that 3 divides may have moves of the ring")
-	faultsFlag       = flag.String("faults", "", "comma-separated numbers of the only faults to keep of a seed's plan; \"none\" for none")
-	liveTraceFlag    = flag.Bool("live", false, "write the trace to the standard error as it grows")
-	traceDirFlag     = flag.String("traces", "", "directory for the traces of all seeds; those that fail leave one in any case")
-	shrinkRunsFlag   = flag.Int("shrink", 30, "how many runs may be spent on shrinking the schedule of a seed that fails")
-	repairFlag       = flag.Bool("repair", true, "let owners compare what they hold, in those seeds whose plan says so; what a planted bug left undone would be mended")
-	untilFailureFlag = flag.Bool("until", false, "stop at the first seed that fails and say which it is, for bugs that are planted")
+	numSeedsFlag   = flag.Int("seeds", 200, "how many seeds TestSeeds runs; only one with -short")
+	firstSeedFlag  = flag.Uint64("first", 1, "the first seed")
+	seedStrideFlag = flag.Uint64("every", 1,
+		"take every so-many-th seed: those that 3 divides may have moves of the ring")
+	faultsFlag = flag.String("faults", "",
+		"comma-separated numbers of the only faults to keep of a seed's plan; \"none\" for none")
+	liveTraceFlag = flag.Bool("live", false, "write the trace to the standard error as it grows")
+	traceDirFlag  = flag.String("traces", "",
+		"directory for the traces of all seeds; those that fail leave one in any case")
+	shrinkRunsFlag = flag.Int("shrink", 30,
+		"how many runs may be spent on shrinking the schedule of a seed that fails")
+	repairFlag = flag.Bool("repair", true,
+		"let owners compare what they hold, in those seeds whose plan says so; what a planted bug left undone would be mended")
+	untilFailureFlag = flag.Bool("until", false,
+		"stop at the first seed that fails and say which it is, for bugs that are planted")
 )
 
 // TestSeeds simulates one cluster under faults for each seed, and logs the combined statistics.
@@ -87,7 +93,8 @@ func checkCoverage(t *testing.T, s Stats) {
 		}
 	}
 	if s.TopologyChanges < 100 || s.DepartedNodes < 20 {
-		t.Errorf("%d topology changes and %d departed nodes, want at least 100 and 20", s.TopologyChanges, s.DepartedNodes)
+		t.Errorf("%d topology changes and %d departed nodes, want at least 100 and 20",
+			s.TopologyChanges, s.DepartedNodes)
 	}
 	if s.TokenOpsDone <= s.TokenOps/2 {
 		t.Errorf("%d of %d operations with a session token succeeded, want most", s.TokenOpsDone, s.TokenOps)
@@ -219,7 +226,8 @@ func runUntilViolation(t *testing.T) {
 	}
 	running.Wait()
 	if caught == nil {
-		fmt.Printf("not caught: seeds %d to %d\n", *firstSeedFlag, *firstSeedFlag+uint64(*numSeedsFlag-1)**seedStrideFlag)
+		fmt.Printf("not caught: seeds %d to %d\n",
+			*firstSeedFlag, *firstSeedFlag+uint64(*numSeedsFlag-1)**seedStrideFlag)
 		return
 	}
 	fmt.Printf("caught: seed %d: %v\n", caught.Plan.Seed, caught.Violations[0])

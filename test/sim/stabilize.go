@@ -15,8 +15,8 @@ const (
 	// stabilizeTimeout limits how long after the last fault the ring may take to become stable,
 	// with dead members removed and departed nodes stopped.
 	stabilizeTimeout = 180 * time.Second
-	// stuckRebalanceTimeout is how long the operator waits before aborting a rebalance that a lost member may
-	// be blocking.
+	// stuckRebalanceTimeout is how long the operator waits before aborting a rebalance that a lost
+	// member may be blocking.
 	stuckRebalanceTimeout = 40 * time.Second
 )
 

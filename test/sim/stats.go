@@ -95,7 +95,8 @@ func (s Stats) String() string {
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)
 	fmt.Fprintf(&b, "\nnodes: %d crashes, %d of them stopped by themselves, %d disks lost; %d runs in which hints alone made replicas converge\nring: %d moves, %d nodes left\narchive: %d runs restored at some second, %d with an inexact restore time\nfaults:",
-		s.Crashes, s.SelfStops, s.DisksLost, s.HandoffOnlyRuns, s.TopologyChanges, s.DepartedNodes, s.CheckedRestores, s.InexactRestores)
+		s.Crashes, s.SelfStops, s.DisksLost, s.HandoffOnlyRuns,
+		s.TopologyChanges, s.DepartedNodes, s.CheckedRestores, s.InexactRestores)
 	for _, k := range allFaultKinds {
 		fmt.Fprintf(&b, " %s %d", k, s.Faults[k])
 	}

@@ -26,8 +26,8 @@ const (
 	LeaveAndDie          TopologyChangeKind = "leaveAndDie" // it dies while leaving or handing off its data
 )
 
-// TopologyChange is a planned topology change. By default, its target is chosen at run time among the current
-// members.
+// TopologyChange is a planned topology change. By default, its target is chosen at run time among
+// the current members.
 type TopologyChange struct {
 	Kind TopologyChangeKind
 	At   time.Duration

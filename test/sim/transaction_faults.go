@@ -13,11 +13,12 @@ import (
 // stepCrashInterval is the time between two coordinator crashes.
 const stepCrashInterval = 7 * time.Second
 
-// stepObserver reports the transaction steps of one instance of a node to the active stepFaults.
+// stepObserver reports the transaction steps of one incarnation of a node to the active
+// txnStepFaults.
 type stepObserver struct {
 	c           *cluster
 	m           *member
-	incarnation int64 // the value of m.crashes while the instance lives
+	incarnation int64 // the value of m.crashes during this incarnation
 }
 
 // AfterStep implements transaction.Observer.

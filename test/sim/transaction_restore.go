@@ -121,7 +121,9 @@ func (r *run) readLockHistory() lockHistory {
 	h := lockHistory{}
 	err := forEachArchivedState(r.c.archive, func(key []byte, s causal.State) {
 		for _, v := range s.Versions {
-			state := archivedState{changedAt: max(v.Dot.HLC, s.Transaction().Changed), ballot: s.Ballot(), writeID: v.RequestID}
+			state := archivedState{
+				changedAt: max(v.Dot.HLC, s.Transaction().Changed), ballot: s.Ballot(), writeID: v.RequestID,
+			}
 			if l := s.Lock(); l != nil && l.Pending != nil {
 				state.pendingAttemptID = l.Attempt
 			}

@@ -62,7 +62,9 @@ var transactionScripts = map[string]func(s *txnScript){
 		s.mustPay()
 	},
 	"write-to-checked-item": func(s *txnScript) {
-		s.beforeStep("commit", func() { s.wantErr(s.setPayer("0", client.Timeout(time.Second)), client.ErrTransactionConflict) })
+		s.beforeStep("commit", func() {
+			s.wantErr(s.setPayer("0", client.Timeout(time.Second)), client.ErrTransactionConflict)
+		})
 		s.must(s.tx.Write(s.Context(), []client.Action{payer.Check(client.IfAtLeast(100)), payee.Add(1)}))
 	},
 	"delayed-lock": func(s *txnScript) {
@@ -193,7 +195,8 @@ var transactionScripts = map[string]func(s *txnScript){
 		for i, item := range []client.ItemRef{payer, payee} {
 			gets[i].Item = causal.ItemKey{Bucket: s.bucketID, Partition: item.Key.Partition}
 		}
-		got, err := transaction.ReadSnapshot(s.Context(), &abaReader{s: s, sem: make(chan struct{}, 1), transfersLeft: 4}, gets)
+		got, err := transaction.ReadSnapshot(s.Context(),
+			&abaReader{s: s, sem: make(chan struct{}, 1), transfersLeft: 4}, gets)
 		s.must(nil, err)
 		if a, b := got[0].State.Versions[0].Value, got[1].State.Versions[0].Value; string(a) != "100" || string(b) != "0" {
 			s.Errorf("the snapshot has the balances %s and %s", a, b)

@@ -50,7 +50,8 @@ func (s *TransactionStats) add(o TransactionStats) {
 // openTransactions prepares the transaction workload, on a single group of items.
 func (r *run) openTransactions() (err error) {
 	o := transactions.Options{
-		Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: (r.plan.Duration - r.plan.ClientPause) / 150, GroupRotationInterval: time.Hour,
+		Dial: r.c.dialClient, Seed: r.plan.Seed,
+		ThinkTime: (r.plan.Duration - r.plan.ClientPause) / 150, GroupRotationInterval: time.Hour,
 		Trace: func(op string) { r.trace.add(clientHost, "%s", op) },
 	}
 	for _, m := range r.c.members {
@@ -139,7 +140,8 @@ func (r *run) awaitTransactionRecovery() {
 			return
 		}
 		if time.Since(start) > transactions.RecoveryTimeout {
-			r.addViolation("transactions are unfinished %v after the faults: %q (error: %v)", time.Since(start), left, err)
+			r.addViolation("transactions are unfinished %v after the faults: %q (error: %v)",
+				time.Since(start), left, err)
 			return
 		}
 		// This plan disables background anti-entropy, so run it explicitly. Nothing else updates an

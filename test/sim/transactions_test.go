@@ -27,7 +27,8 @@ func useTransactions(p *Plan) {
 	blocksPurge := func(f Fault) bool {
 		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.Duration > clientPauseStart
 	}
-	if p.Seed%purgeSeedOneIn == 0 && p.ClientPause == 0 && p.RepairInterval > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
+	if p.Seed%purgeSeedOneIn == 0 && p.ClientPause == 0 &&
+		p.RepairInterval > 0 && !slices.ContainsFunc(p.Faults, blocksPurge) {
 		insertIdlePeriod(p)
 	}
 }

@@ -15,7 +15,7 @@ type walEntry struct {
 // blocks.
 type walReader struct {
 	partialChunk []byte // incomplete chunk
-	offset       int    // offset of raw in its block
+	offset       int    // offset of partialChunk in its block
 	batch        []byte // chunks of the incomplete batch
 }
 
@@ -38,7 +38,8 @@ func (l *walReader) feed(b []byte) (out []walEntry) {
 		if len(l.partialChunk) < min(blockRemaining, minHeaderSize) {
 			return out
 		}
-		if blockRemaining < minHeaderSize || l.partialChunk[chunkEncodingOffset] == 0 { // the rest of the block is empty
+		if blockRemaining < minHeaderSize || l.partialChunk[chunkEncodingOffset] == 0 {
+			// the rest of the block is empty
 			if len(l.partialChunk) < blockRemaining {
 				return out
 			}

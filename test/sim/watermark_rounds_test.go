@@ -44,9 +44,12 @@ func newScriptedCluster(t *testing.T, spare int, onMessage tap, configure func(*
 }
 
 // newScriptedClusterOfSize starts a scripted test cluster with the given number of nodes.
-func newScriptedClusterOfSize(t *testing.T, nodes, spare int, onMessage tap, configure func(*cluster)) *scriptedCluster {
+func newScriptedClusterOfSize(
+	t *testing.T, nodes, spare int, onMessage tap, configure func(*cluster),
+) *scriptedCluster {
 	p := &Plan{
-		Seed: 1, Nodes: nodes, SpareNodes: spare, Partitions: 8, MemTableBytes: 1 << 20, MaxSiblings: 100, Clocks: make([]ClockSkew, nodes+spare), RepairInterval: roundInterval,
+		Seed: 1, Nodes: nodes, SpareNodes: spare, Partitions: 8, MemTableBytes: 1 << 20,
+		MaxSiblings: 100, Clocks: make([]ClockSkew, nodes+spare), RepairInterval: roundInterval,
 	}
 	c, err := newCluster(p, newTrace())
 	if err != nil {
@@ -75,7 +78,8 @@ func newScriptedClusterOfSize(t *testing.T, nodes, spare int, onMessage tap, con
 // reloadPlacement reloads item placement from the current ring.
 func (r *scriptedCluster) reloadPlacement() {
 	var err error
-	r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}}, map[string]uint64{"default": r.bucketID})
+	r.itemPlacement, err = loadPlacement(r.c, []Bucket{{Name: "default", Policy: history.Siblings, N: 3}},
+		map[string]uint64{"default": r.bucketID})
 	r.must(err)
 }
 
@@ -107,7 +111,8 @@ func (r *scriptedCluster) owners(k storage.Key) []int {
 func (r *scriptedCluster) put(name string) storage.Key {
 	k := r.key(name)
 	_, err := r.c.kv(0).Put(context.Background(), &pb.PutRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Value: k.Partition, Options: &pb.WriteOptions{W: replicaCountLevel(3)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition},
+		Value: k.Partition, Options: &pb.WriteOptions{W: replicaCountLevel(3)},
 	})
 	r.must(err)
 	r.keys = append(r.keys, k)
@@ -117,7 +122,8 @@ func (r *scriptedCluster) put(name string) storage.Key {
 // deleteItem deletes an item at all its owners.
 func (r *scriptedCluster) deleteItem(k storage.Key) {
 	_, err := r.c.kv(0).Delete(context.Background(), &pb.DeleteRequest{
-		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition}, Options: &pb.WriteOptions{W: replicaCountLevel(3)},
+		Bucket: "default", Key: &pb.ItemKey{PartitionKey: k.Partition},
+		Options: &pb.WriteOptions{W: replicaCountLevel(3)},
 	})
 	r.must(err)
 	r.deleted[string(k.Partition)] = true
@@ -217,7 +223,8 @@ func (r *scriptedCluster) await(what string, within time.Duration, check func() 
 	}
 }
 
-// checkWatermarksAtLeast returns an error unless every owner of every item has a low watermark of at least h.
+// checkWatermarksAtLeast returns an error unless every owner of every item has a low watermark of
+// at least h.
 func (r *scriptedCluster) checkWatermarksAtLeast(h causal.HLC) error {
 	for _, k := range r.keys {
 		for _, i := range r.owners(k) {

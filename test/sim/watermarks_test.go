@@ -41,7 +41,8 @@ func (w *switchableTap) set(handler tap) {
 // steps in a watermark round.
 func TestLowWatermarkInvariant(t *testing.T) {
 	for name, scenario := range map[string]func(*scriptedCluster, *switchableTap){
-		"LateWrite": lateWrite, "BrokenExchange": failedAntiEntropy, "LeaderLosesItem": leaderLosesItem, "OwnerDown": ownerDown,
+		"LateWrite": lateWrite, "BrokenExchange": failedAntiEntropy,
+		"LeaderLosesItem": leaderLosesItem, "OwnerDown": ownerDown,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -101,7 +102,8 @@ func failedAntiEntropy(r *scriptedCluster, w *switchableTap) {
 	r.putOnOneOwner(int(soleHolder), k)
 	partition := uint32(r.itemPlacement.layout.PartitionOf(ring.Token(k.Token)))
 	w.set(func(m message) tapAction {
-		if slices.Contains(m.request.GetCompareRoots().GetPartitions(), partition) && (m.from == soleHolder || m.to == soleHolder) {
+		if slices.Contains(m.request.GetCompareRoots().GetPartitions(), partition) &&
+			(m.from == soleHolder || m.to == soleHolder) {
 			r.setPartitioned(m.from, m.to, true)
 			time.AfterFunc(r.c.members[0].cfg.RequestTimeout*6/5, func() { r.setPartitioned(m.from, m.to, false) })
 		}

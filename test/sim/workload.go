@@ -149,7 +149,8 @@ func (s *session) pickKey() history.Key {
 // freshKey returns a new key that no other session writes.
 func (s *session) freshKey() history.Key {
 	return history.Key{
-		Bucket: s.Bucket, Partition: fmt.Sprintf("fresh%d", s.numValues%8), Sort: fmt.Sprintf("%d-%d", s.index, s.numValues),
+		Bucket: s.Bucket, Partition: fmt.Sprintf("fresh%d", s.numValues%8),
+		Sort: fmt.Sprintf("%d-%d", s.index, s.numValues),
 	}
 }
 
@@ -234,7 +235,10 @@ func (s *session) runAction(a action, key history.Key) {
 }
 
 func (s *session) newOp(kind history.Kind, key history.Key) *history.Op {
-	op := &history.Op{Session: s.index, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability}
+	op := &history.Op{
+		Session: s.index, Kind: kind, Key: key, Strict: s.Strict,
+		Quorum: s.W, MemoryDurability: s.bucket.MemoryDurability,
+	}
 	op.HasToken = s.UseSessionToken
 	if kind == history.Read {
 		op.Quorum, op.MemoryDurability = s.R, false
@@ -271,7 +275,8 @@ func (s *session) write(op *history.Op, from causalContext) {
 // prepareWrite generates a request ID for op, and records it in op together with the context.
 func (s *session) prepareWrite(op *history.Op, from causalContext) causal.RequestID {
 	id := s.requestID()
-	op.Write, op.ContextWrites, op.Blind = history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.DeletesAllVersions
+	op.Write, op.ContextWrites, op.Blind =
+		history.IDOf(id), from.coveredWrites, len(from.token) == 0 && !op.DeletesAllVersions
 	if s.bucket.Policy == history.Linear && len(from.coveredWrites) > 0 {
 		op.If.LastWrite = from.coveredWrites[0] // the context acts as a condition on the last write
 	}
@@ -392,7 +397,9 @@ func quorumMode(strict bool) pb.QuorumMode {
 }
 
 // retry retries do until it succeeds or no attempts remain, and records the outcome in op.
-func (s *session) retry(op *history.Op, do func(ctx context.Context) (*pb.PutResponse, error)) (*pb.PutResponse, error) {
+func (s *session) retry(
+	op *history.Op, do func(ctx context.Context) (*pb.PutResponse, error),
+) (*pb.PutResponse, error) {
 	unknown := false
 	for {
 		op.Attempts++
@@ -455,7 +462,8 @@ func (s *session) read(op *history.Op) (causalContext, bool) {
 			return nil, err
 		}
 		got, err = s.kv().Get(ctx, &pb.GetRequest{
-			Bucket: s.Bucket, Key: keyOf(key), Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)},
+			Bucket: s.Bucket, Key: keyOf(key),
+			Options: &pb.ReadOptions{R: s.consistencyLevel(s.R), Mode: quorumMode(s.Strict)},
 		})
 		return nil, err
 	})
@@ -533,7 +541,8 @@ func (s *session) sendByLibrary(
 	var w *client.Written
 	var err error
 	if op.Kind == history.Put {
-		w, err = s.libraryClient.Put(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), []byte(op.Value), o...)
+		w, err = s.libraryClient.Put(ctx, s.Bucket,
+			client.NewKey(op.Key.Partition, op.Key.Sort), []byte(op.Value), o...)
 	} else {
 		w, err = s.libraryClient.Delete(ctx, s.Bucket, client.NewKey(op.Key.Partition, op.Key.Sort), o...)
 	}

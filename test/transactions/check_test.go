@@ -55,29 +55,40 @@ func TestCheckHistory(t *testing.T) {
 		ops  []*operation
 		want string
 	}{
-		"commit":              {sequentialHistory(payment(committed), snapshot("-5", "5")), ""},
-		"rejection":           {sequentialHistory(payment(committed), payment(committed), payment(rejected)), ""},
-		"late unknown write":  {sequentialHistory(payment(unknown), get(0, ""), get(1, "5")), ""},
-		"lost unknown write":  {sequentialHistory(payment(unknown), snapshot("", "")), ""},
-		"resent request":      {sequentialHistory(resent, get(1, "5")), ""},
-		"reordered writes":    {sequentialHistory(setIfAbsent(4, 3), setIfAbsent(5, 4)), ""},
-		"reused token":        {sequentialHistory(tokenPayment(unknown, 1), tokenPayment(alreadyCommitted, 1), tokenPayment(tokenMismatch, 2)), ""},
-		"stale snapshot":      {sequentialHistory(payment(committed), snapshot("", "")), illegal},
-		"torn snapshot":       {sequentialHistory(payment(unknown), snapshot("-5", "")), "add up to -5"},
-		"torn reads":          {sequentialHistory(payment(unknown), get(0, "-5"), get(1, "")), illegal},
-		"write skew":          {sequentialHistory(setIfAbsent(4, 5), setIfAbsent(5, 4)), illegal},
-		"failed with effect":  {sequentialHistory(payment(failed), get(1, "5")), illegal},
-		"applied twice":       {sequentialHistory(payment(unknown), get(1, "10")), illegal},
-		"false rejection":     {sequentialHistory(payment(rejected)), illegal},
-		"ignored condition":   {sequentialHistory(payment(committed), payment(committed), payment(committed)), illegal},
-		"two token commits":   {sequentialHistory(tokenPayment(committed, 1), tokenPayment(committed, 1)), "committed twice"},
-		"two token effects":   {sequentialHistory(tokenPayment(unknown, 1), tokenPayment(unknown, 1), get(1, "10")), illegal},
-		"false repeat":        {sequentialHistory(tokenPayment(alreadyCommitted, 1)), illegal},
-		"false mismatch":      {sequentialHistory(tokenPayment(committed, 1), tokenPayment(tokenMismatch, 1)), illegal},
-		"ignored fingerprint": {sequentialHistory(tokenPayment(committed, 1), tokenPayment(alreadyCommitted, 2)), illegal},
-		"late rejection":      {sequentialHistory(payment(committed), tokenPayment(committed, 1), tokenPayment(rejected, 1)), illegal},
-		"token rejection":     {sequentialHistory(payment(committed), payment(committed), tokenPayment(rejected, 1)), ""},
-		"two answers":         {sequentialHistory(contradicted), "duplicate of a request was rejected"},
+		"commit":             {sequentialHistory(payment(committed), snapshot("-5", "5")), ""},
+		"rejection":          {sequentialHistory(payment(committed), payment(committed), payment(rejected)), ""},
+		"late unknown write": {sequentialHistory(payment(unknown), get(0, ""), get(1, "5")), ""},
+		"lost unknown write": {sequentialHistory(payment(unknown), snapshot("", "")), ""},
+		"resent request":     {sequentialHistory(resent, get(1, "5")), ""},
+		"reordered writes":   {sequentialHistory(setIfAbsent(4, 3), setIfAbsent(5, 4)), ""},
+		"reused token": {sequentialHistory(tokenPayment(unknown, 1), tokenPayment(alreadyCommitted, 1),
+			tokenPayment(tokenMismatch, 2)), ""},
+		"stale snapshot":     {sequentialHistory(payment(committed), snapshot("", "")), illegal},
+		"torn snapshot":      {sequentialHistory(payment(unknown), snapshot("-5", "")), "add up to -5"},
+		"torn reads":         {sequentialHistory(payment(unknown), get(0, "-5"), get(1, "")), illegal},
+		"write skew":         {sequentialHistory(setIfAbsent(4, 5), setIfAbsent(5, 4)), illegal},
+		"failed with effect": {sequentialHistory(payment(failed), get(1, "5")), illegal},
+		"applied twice":      {sequentialHistory(payment(unknown), get(1, "10")), illegal},
+		"false rejection":    {sequentialHistory(payment(rejected)), illegal},
+		"ignored condition":  {sequentialHistory(payment(committed), payment(committed), payment(committed)), illegal},
+		"two token commits": {
+			sequentialHistory(tokenPayment(committed, 1), tokenPayment(committed, 1)), "committed twice",
+		},
+		"two token effects": {
+			sequentialHistory(tokenPayment(unknown, 1), tokenPayment(unknown, 1), get(1, "10")), illegal,
+		},
+		"false repeat":   {sequentialHistory(tokenPayment(alreadyCommitted, 1)), illegal},
+		"false mismatch": {sequentialHistory(tokenPayment(committed, 1), tokenPayment(tokenMismatch, 1)), illegal},
+		"ignored fingerprint": {
+			sequentialHistory(tokenPayment(committed, 1), tokenPayment(alreadyCommitted, 2)), illegal,
+		},
+		"late rejection": {
+			sequentialHistory(payment(committed), tokenPayment(committed, 1), tokenPayment(rejected, 1)), illegal,
+		},
+		"token rejection": {
+			sequentialHistory(payment(committed), payment(committed), tokenPayment(rejected, 1)), "",
+		},
+		"two answers": {sequentialHistory(contradicted), "duplicate of a request was rejected"},
 	} {
 		got := strings.Join(checkHistory(c.ops, maxSearchSteps), "\n")
 		if (got == "") != (c.want == "") || !strings.Contains(got, c.want) {

@@ -100,7 +100,8 @@ func (l *Workload) Repair(ctx context.Context, in Inspection) error {
 	for _, bucket := range in.BucketIDs {
 		for i, a := range st.Nodes {
 			for _, b := range st.Nodes[i+1:] {
-				_, err := l.routingClient.Compare(ctx, a.ID, b.ID, client.CompareScope{Bucket: bucket}, client.Timeout(time.Minute))
+				_, err := l.routingClient.Compare(ctx, a.ID, b.ID,
+					client.CompareScope{Bucket: bucket}, client.Timeout(time.Minute))
 				errs = append(errs, err)
 			}
 		}

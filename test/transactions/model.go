@@ -135,7 +135,8 @@ func (s modelState) step(op *operation) (bool, modelState) {
 	case s.historyEnded:
 		return op.outcome == unknown, s
 	case op.outcome == rejected: // the attempt holds the token's record while it checks conditions
-		return used == 0 && op.failedAction < len(op.actions) && !op.actions[op.failedAction].conditionHolds(s.values), s
+		return used == 0 && op.failedAction < len(op.actions) &&
+			!op.actions[op.failedAction].conditionHolds(s.values), s
 	case op.outcome == tokenMismatch:
 		return used != 0 && used != op.fingerprint, s
 	case used != 0:

@@ -104,7 +104,8 @@ func (s *session) batchPut(ctx context.Context, keys []history.Key, from []causa
 	ops := s.beginOps(history.Put, keys)
 	for i, op := range ops {
 		items[i].Value = []byte(op.Value)
-		op.Write, op.ContextWrites, op.Blind = history.IDOf(items[i].RequestID), from[i].coveredWrites, from[i].context.IsZero()
+		op.Write, op.ContextWrites, op.Blind =
+			history.IDOf(items[i].RequestID), from[i].coveredWrites, from[i].context.IsZero()
 	}
 	for i, done := range s.client.BatchPut(ctx, s.Bucket, items, s.options()...) {
 		s.finishBatchedWrite(ctx, ops[i], done, items[i].RequestID, items[i].Context)

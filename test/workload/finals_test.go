@@ -53,7 +53,8 @@ func TestCheckersAllowForTombstoneGC(t *testing.T) {
 		readAndCheck("after purging", "new")
 
 		run.Finals[0].Read = nil
-		if violations := check.All(run); len(violations) != 1 || violations[0].Checker != "durable" || violations[0].Op != 2 {
+		if violations := check.All(run); len(violations) != 1 ||
+			violations[0].Checker != "durable" || violations[0].Op != 2 {
 			t.Errorf("got violations %v, want one durability violation for the last write", violations)
 		}
 	})
@@ -64,7 +65,8 @@ func writeWithTombstoneSibling(t *testing.T, cl *client.Client) *history.Run {
 	t.Helper()
 	key := history.Key{Bucket: "default", Partition: "k"}
 	run := &history.Run{Buckets: map[string]history.Bucket{key.Bucket: {Policy: history.Siblings, N: 3}}, Ops: []history.Op{
-		{Kind: history.Put, Value: "old", Blind: true}, {Kind: history.Delete, DeletesAllVersions: true}, {Kind: history.Put, Value: "new", Blind: true},
+		{Kind: history.Put, Value: "old", Blind: true},
+		{Kind: history.Delete, DeletesAllVersions: true}, {Kind: history.Put, Value: "new", Blind: true},
 	}}
 	began := time.Now()
 	for i := range run.Ops {

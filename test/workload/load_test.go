@@ -21,7 +21,8 @@ func TestLoad(t *testing.T) {
 	}
 	var done, failed atomic.Int64
 	l, err := workload.Start(t.Context(), addrs, workload.Options{
-		Sessions: len(workload.Profiles), Profiles: workload.Profiles, ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2,
+		Sessions: len(workload.Profiles), Profiles: workload.Profiles,
+		ThinkTime: time.Millisecond, Seed: 1, Timeout: time.Minute, MaxAttempts: 2,
 		OnOpEnd:       func(*history.Op) { done.Add(1) },
 		OnCallFailure: func(*history.Op, error) { failed.Add(1) },
 	})

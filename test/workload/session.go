@@ -96,7 +96,8 @@ func (s *session) run(ctx context.Context) {
 func (s *session) renewToken() {
 	const maxActions, numberStep = 400, 10_000
 	if s.actionsUntilNewToken--; s.actionsUntilNewToken < 0 {
-		s.token, s.actionsUntilNewToken, s.historyID = s.Tokens.NewToken(s.client), s.rng.IntN(maxActions), s.historyID+numberStep
+		s.token, s.actionsUntilNewToken, s.historyID =
+			s.Tokens.NewToken(s.client), s.rng.IntN(maxActions), s.historyID+numberStep
 	}
 }
 
@@ -116,7 +117,9 @@ func (s *session) pause(ctx context.Context, d time.Duration) bool {
 // first if it has no context, and sometimes at random. It moves to a new item after writesPerItem
 // writes.
 func (s *session) writeRegister(ctx context.Context) {
-	key := history.Key{Bucket: s.Bucket, Partition: fmt.Sprintf("register-%d.%d", s.index, s.numRegisterWrites/writesPerItem)}
+	key := history.Key{
+		Bucket: s.Bucket, Partition: fmt.Sprintf("register-%d.%d", s.index, s.numRegisterWrites/writesPerItem),
+	}
 	s.pool.registers.Store(s.index, key)
 	from, ok := s.lastWriteContext[key]
 	if !ok || s.rng.IntN(4) == 0 {
@@ -193,7 +196,9 @@ func (s *session) putWithTTL(ctx context.Context) {
 
 // beginOp records the start of an operation and assigns a unique value to a put.
 func (s *session) beginOp(kind history.Kind, key history.Key) *history.Op {
-	op := &history.Op{Session: s.historyID, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused}
+	op := &history.Op{
+		Session: s.historyID, Kind: kind, Key: key, Strict: s.Strict, Quorum: s.W, Outcome: history.Refused,
+	}
 	op.HasToken = s.token != nil
 	switch kind {
 	case history.Read:

@@ -45,7 +45,8 @@ func (c *client) put(ctx context.Context, caller int, key, value []byte) error {
 
 func (c *client) get(ctx context.Context, caller int, key []byte) ([]byte, error) {
 	if c.directReads {
-		whole, other := c.request(caller, frame{kind: kindReplicaRead, key: key}), c.request(caller+1, frame{kind: kindReplicaVersion, key: key})
+		whole, other := c.request(caller, frame{kind: kindReplicaRead, key: key}),
+			c.request(caller+1, frame{kind: kindReplicaVersion, key: key})
 		one, err := awaitReply(ctx, whole)
 		if err != nil {
 			return nil, err

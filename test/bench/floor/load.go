@@ -114,7 +114,9 @@ func (l *loadOptions) fillStore(ctx context.Context, name string) (err error) {
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	// The servers may have just started.
-	err = others.RetryUntilReady(ctx, func(ctx context.Context) error { return s.Put(ctx, 0, items.Key(0).Partition, values.InitialValue(0)) })
+	err = others.RetryUntilReady(ctx, func(ctx context.Context) error {
+		return s.Put(ctx, 0, items.Key(0).Partition, values.InitialValue(0))
+	})
 	if err != nil {
 		return err
 	}
@@ -150,7 +152,8 @@ func (l *loadOptions) measure(ctx context.Context, name string) (r Report, err e
 	}
 	defer func() { err = errors.Join(err, s.Close()) }()
 	runner, err := bench.NewRunner(bench.Options{
-		Workload: w, Items: items, Values: values, Workers: l.numClients, Seed: 1, Execute: newExecuteFunc(s), ErrorKind: error.Error,
+		Workload: w, Items: items, Values: values, Workers: l.numClients,
+		Seed: 1, Execute: newExecuteFunc(s), ErrorKind: error.Error,
 	})
 	if err != nil {
 		return r, err
@@ -167,7 +170,8 @@ func (l *loadOptions) measure(ctx context.Context, name string) (r Report, err e
 		r.ServerCPUSeconds += used
 	}
 	if r.Result.Total.Failed > 0 {
-		return r, fmt.Errorf("%d of %d operations failed: %v", r.Result.Total.Failed, r.Result.Attempts(), r.Result.Total.Errors)
+		return r, fmt.Errorf("%d of %d operations failed: %v",
+			r.Result.Total.Failed, r.Result.Attempts(), r.Result.Total.Errors)
 	}
 	return r, ctx.Err()
 }

@@ -62,7 +62,8 @@ func TestLoad(t *testing.T) {
 			if err != nil || json.Unmarshal([]byte(out), &r) != nil {
 				t.Fatalf("%s %s: %v: %s", store, workload, err, out)
 			}
-			if r.StoreName != store || r.Result.Total.Succeeded == 0 || r.Result.Total.Failed != 0 || r.ServerCPUSeconds == 0 {
+			if r.StoreName != store || r.Result.Total.Succeeded == 0 ||
+				r.Result.Total.Failed != 0 || r.ServerCPUSeconds == 0 {
 				t.Errorf("%s %s: %s", store, workload, out)
 			}
 		}

@@ -18,7 +18,9 @@ type workloadCost struct {
 
 // metricFields returns pointers to the fields of the cost, in print order.
 func (c *workloadCost) metricFields() []**float64 {
-	return []**float64{&c.Allocations, &c.AllocatedBytes, &c.Fsyncs, &c.PeerRequests, &c.WALBytes, &c.FlushedBytes, &c.CompactedBytes}
+	return []**float64{
+		&c.Allocations, &c.AllocatedBytes, &c.Fsyncs, &c.PeerRequests, &c.WALBytes, &c.FlushedBytes, &c.CompactedBytes,
+	}
 }
 
 // meanCosts returns the mean cost over all runs. A median would hide flushes and compactions, which are

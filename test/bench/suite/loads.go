@@ -93,14 +93,16 @@ func evaluateSizeTargets(loads []sustainedLoad, rounds []round) (rows []targetRe
 		if l.Store != storeStarling {
 			continue
 		}
-		rows = append(rows, evaluateSingleValue(l.Phase, amplification, maxReadAmplification, false, &l.Peak.ReadAmplification))
+		rows = append(rows,
+			evaluateSingleValue(l.Phase, amplification, maxReadAmplification, false, &l.Peak.ReadAmplification))
 		if l.Phase == loadPhase {
 			rows = append(rows, evaluateSingleValue(l.Phase, "rate of the last tenth relative to the first",
 				minLastTenthRatio, true, new(l.LastTenthRate/l.FirstTenthRate)))
 			continue
 		}
 		rows = append(rows,
-			evaluateSingleValue(l.Phase, "growth of compaction debt per byte written", maxDebtGrowth, false, l.DebtGrowth),
+			evaluateSingleValue(l.Phase, "growth of compaction debt per byte written",
+				maxDebtGrowth, false, l.DebtGrowth),
 			evaluateSingleValue(l.Phase, "disk use relative to live data",
 				maxSpaceAmplification, false, new(l.DiskBytes/l.LiveBytes)))
 	}
@@ -114,7 +116,8 @@ func evaluateSizeTargets(loads []sustainedLoad, rounds []round) (rows []targetRe
 		}
 	}
 	if sampled {
-		rows = append(rows, evaluateSingleValue("runs", amplification, maxReadAmplification, false, &peak.ReadAmplification))
+		rows = append(rows,
+			evaluateSingleValue("runs", amplification, maxReadAmplification, false, &peak.ReadAmplification))
 	}
 	return rows
 }

@@ -14,7 +14,9 @@ import (
 // steadyLoad writes 90,000 rows of 1,000 bytes at 1,000 rows per second, and just meets the limits
 // on read amplification and disk use. Its debt rises during the first third and then oscillates.
 func steadyLoad(phase string) sustainedLoad {
-	l := sustainedLoad{Phase: phase, Store: storeStarling, Rows: 90_000, BytesWrittenPerNode: 90e6, DiskBytes: 200, LiveBytes: 100}
+	l := sustainedLoad{
+		Phase: phase, Store: storeStarling, Rows: 90_000, BytesWrittenPerNode: 90e6, DiskBytes: 200, LiveBytes: 100,
+	}
 	for i := 1; i <= 90; i++ {
 		debt := float64(min(i, 30)+i%5) * 1e6
 		l.Samples = append(l.Samples, loadSample{1000 * i, float64(i), storageSample{debt, 5}})
@@ -70,7 +72,8 @@ func TestReadAmplificationOfRuns(t *testing.T) {
 	if rows := evaluateSizeTargets(nil, []round{makeRound(5, 50)}); len(rows) != 1 || anyTargetMissed(rows) {
 		t.Errorf("want one target, met:%s", renderTargets(rows))
 	}
-	if rows := evaluateSizeTargets(nil, []round{makeRound(2, 2), makeRound(6, 2), makeRound(2, 2)}); !anyTargetMissed(rows) {
+	if rows := evaluateSizeTargets(nil,
+		[]round{makeRound(2, 2), makeRound(6, 2), makeRound(2, 2)}); !anyTargetMissed(rows) {
 		t.Errorf("want the peak to miss the target:%s", renderTargets(rows))
 	}
 }

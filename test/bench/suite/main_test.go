@@ -87,7 +87,8 @@ func TestResolveStores(t *testing.T) {
 			suite: c.suite, starlingBinary: "s", baselineBinary: "f", redisBinary: c.redis, releaseBinary: c.release,
 			onlyStores: strings.FieldsFunc(c.only, func(r rune) bool { return r == ',' }),
 		}
-		if err := o.resolveStores(); err != nil || strings.Join(o.stores, " ") != c.want || strings.Join(o.storesToStart(), " ") != c.served {
+		if err := o.resolveStores(); err != nil || strings.Join(o.stores, " ") != c.want ||
+			strings.Join(o.storesToStart(), " ") != c.served {
 			t.Errorf("%+v: %v, served by %v, %v", c, o.stores, o.storesToStart(), err)
 		}
 	}

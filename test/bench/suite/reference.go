@@ -112,7 +112,8 @@ func (s *suite) startReference(name, parent string) error {
 			return err
 		}
 		p := &spawn.Process{
-			Name: filepath.Base(dir), Binary: s.opts.binaries[name], Args: args, Env: append(spawn.ServerEnviron(), s.opts.serverEnv()...),
+			Name: filepath.Base(dir), Binary: s.opts.binaries[name], Args: args,
+			Env:     append(spawn.ServerEnviron(), s.opts.serverEnv()...),
 			LogFile: dir + ".log", OwnProcessGroup: true,
 		}
 		if err := p.Start(); err != nil {
@@ -125,12 +126,16 @@ func (s *suite) startReference(name, parent string) error {
 
 // storeNames lists all stores in the order in which their runs are interleaved.
 var storeNames = []string{
-	storeStarling, storeRelease, storeLinearizable, storeBaseline, storeBaselineDirect, storePebble, storeRedis, "nats", storeEtcd, storeEtcdTxn,
+	storeStarling, storeRelease, storeLinearizable, storeBaseline,
+	storeBaselineDirect, storePebble, storeRedis, "nats", storeEtcd, storeEtcdTxn,
 }
 
 // suiteStores lists the stores that each suite can measure, in the order of storeNames.
 var suiteStores = map[string][]string{
-	ycsbSuite: {storeStarling, storeRelease, storeLinearizable, storeBaseline, storeBaselineDirect, storeRedis, "nats", storeEtcd, storeEtcdTxn},
+	ycsbSuite: {
+		storeStarling, storeRelease, storeLinearizable, storeBaseline,
+		storeBaselineDirect, storeRedis, "nats", storeEtcd, storeEtcdTxn,
+	},
 	bulkSuite: {storeStarling, storeRelease, storePebble, storeRedis},
 	sizeSuite: {storeStarling, storeRelease},
 }
@@ -138,7 +143,8 @@ var suiteStores = map[string][]string{
 // resolveStores selects the stores to measure and locates their binaries.
 func (o *options) resolveStores() error {
 	o.binaries = map[string]string{
-		storeStarling: o.starlingBinary, storeRelease: o.releaseBinary, storeBaseline: o.baselineBinary, storeRedis: o.redisBinary, "nats": o.natsBinary, storeEtcd: o.etcdBinary,
+		storeStarling: o.starlingBinary, storeRelease: o.releaseBinary, storeBaseline: o.baselineBinary,
+		storeRedis: o.redisBinary, "nats": o.natsBinary, storeEtcd: o.etcdBinary,
 	}
 	for name, program := range map[string]string{storeRedis: "redis-server", "nats": "nats-server", storeEtcd: "etcd"} {
 		if o.binaries[name] == "" {

@@ -44,7 +44,9 @@ func (s *suite) measureSize(ctx context.Context) error {
 		}
 	}
 	for _, store := range s.opts.stores {
-		if err := s.whileResumed(ctx, store, func() error { return s.runSustainedLoad(ctx, store, loadPhase, 0, 1) }); err != nil {
+		if err := s.whileResumed(ctx, store, func() error {
+			return s.runSustainedLoad(ctx, store, loadPhase, 0, 1)
+		}); err != nil {
 			return fmt.Errorf("load %s: %w", store, err)
 		}
 	}

@@ -130,7 +130,9 @@ func (s *suite) storeOrder(i int) []string {
 
 // runStarlingBench runs `starling bench` with the store's own binary. It must pass only flags that the
 // reference release supports.
-func (s *suite) runStarlingBench(ctx context.Context, name, workload, distribution string, more ...string) (report, error) {
+func (s *suite) runStarlingBench(
+	ctx context.Context, name, workload, distribution string, more ...string,
+) (report, error) {
 	if name == storeLinearizable {
 		more = append(more, "--bucket", storeLinearizable, "--conflict", storeLinearizable)
 	}
@@ -139,7 +141,8 @@ func (s *suite) runStarlingBench(ctx context.Context, name, workload, distributi
 		"--strict", "--consistency", "quorum", "--durability", "sync",
 		"--addr", strings.Join(probe.ClientAddrs(s.clusters[backingStore(name)].Servers), ","),
 		"--items", strconv.Itoa(s.opts.items), "--value-bytes", strconv.Itoa(s.opts.valueBytes),
-		"--clients", strconv.Itoa(s.opts.clients), "--duration", s.opts.duration.String(), "--warmup", s.opts.warmup.String(),
+		"--clients", strconv.Itoa(s.opts.clients),
+		"--duration", s.opts.duration.String(), "--warmup", s.opts.warmup.String(),
 	}, more...)
 	var r report
 	err := runAndDecodeJSON(ctx, &r, s.opts.binaries[backingStore(name)], args...)

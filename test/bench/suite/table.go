@@ -25,8 +25,8 @@ type targetResult struct {
 	Met    bool      `json:"met"`
 }
 
-// evaluateAllTargets evaluates the targets, skipping workloads and stores that were not measured. A target is
-// missed if any run lacks its metric, for example because a node could not be scraped.
+// evaluateAllTargets evaluates the targets, skipping workloads and stores that were not measured. A
+// target is missed if any run lacks its metric, for example because a node could not be scraped.
 func evaluateAllTargets(rounds []round) []targetResult {
 	rows := append([]targetResult{}, evaluateTargets(rounds, upperBounds, targetResult{})...)
 	rows = append(rows, evaluateTargets(rounds, lowerBounds, targetResult{IsLowerBound: true})...)
@@ -221,7 +221,8 @@ func summaryLine(store string, r report) string {
 		text += fmt.Sprintf(", client %.1f", r.ClientCPU)
 	}
 	if r.Storage != nil {
-		text += fmt.Sprintf(", debt %.0f MB, read amplification %.0f", r.Storage.CompactionDebt/1e6, r.Storage.ReadAmplification)
+		text += fmt.Sprintf(", debt %.0f MB, read amplification %.0f",
+			r.Storage.CompactionDebt/1e6, r.Storage.ReadAmplification)
 	}
 	if l.Failed > 0 {
 		text += fmt.Sprintf(", %d failed", l.Failed)

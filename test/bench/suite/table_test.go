@@ -42,8 +42,12 @@ func withoutStore(store string, r round) (out round) {
 }
 
 func TestEvaluateAllTargets(t *testing.T) {
-	unknown := round{Measurements: []measurement{makeStep(storeStarling, "c", 1, 0), makeStep(storeBaseline, "c", 1, 40)}}
-	unknownFloor := round{Measurements: []measurement{makeStep(storeStarling, "c", 1, 40), makeStep(storeBaseline, "c", 1, 0)}}
+	unknown := round{
+		Measurements: []measurement{makeStep(storeStarling, "c", 1, 0), makeStep(storeBaseline, "c", 1, 40)},
+	}
+	unknownFloor := round{
+		Measurements: []measurement{makeStep(storeStarling, "c", 1, 40), makeStep(storeBaseline, "c", 1, 0)},
+	}
 	for _, c := range []struct {
 		name         string
 		rounds       []round
@@ -148,11 +152,17 @@ W         resident MiB, the largest node       <= 300  300.0   240.0 300.0 600.0
 func TestMeanCosts(t *testing.T) {
 	makeRound := func(allocations, flushed float64, compacted *float64) round {
 		s := makeStep(storeStarling, "w", 1, 1)
-		s.Report.PerOperation = &bench.Cost{Allocations: &allocations, FlushedBytes: &flushed, CompactedBytes: compacted}
-		return round{Measurements: []measurement{s, makeStep(storeBaseline, "w", 1, 1), makeStep(storeStarling, "a", 1, 1)}}
+		s.Report.PerOperation = &bench.Cost{
+			Allocations: &allocations, FlushedBytes: &flushed, CompactedBytes: compacted,
+		}
+		return round{
+			Measurements: []measurement{s, makeStep(storeBaseline, "w", 1, 1), makeStep(storeStarling, "a", 1, 1)},
+		}
 	}
 	compacted := 2500.0
-	got := renderCosts(meanCosts([]round{makeRound(120, 0, &compacted), makeRound(100, 6000, nil), makeRound(140, 0, &compacted)}))
+	got := renderCosts(meanCosts([]round{
+		makeRound(120, 0, &compacted), makeRound(100, 6000, nil), makeRound(140, 0, &compacted),
+	}))
 	want := `
 STARLING, PER OPERATION  ALLOCATIONS  BYTES  FSYNCS  MESSAGES  LOG BYTES  FLUSHED  COMPACTED
 W                        120.0        -      -       -         -          2000     -

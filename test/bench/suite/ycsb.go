@@ -98,7 +98,9 @@ func (s *suite) runWorkload(ctx context.Context, name, workload string) (report,
 		return report{}, err
 	}
 	cpu := bench.PerMillionOps(l.ServerCPU, l.Result.Total.Succeeded)
-	return report{Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillionOps(l.CPU, l.Result.Total.Succeeded)}, nil
+	return report{
+		Result: l.Result, ServerCPU: &cpu, ClientCPU: bench.PerMillionOps(l.CPU, l.Result.Total.Succeeded),
+	}, nil
 }
 
 // runLoadGenerator runs `floor load` against a store other than Starling.

@@ -110,9 +110,12 @@ Exit codes: 0 no violations, 1 the run failed, 2 invalid usage, 9 a guarantee wa
 	fs.DurationVar(&f.ThinkTime, "think", chaos.DefaultThinkTime, "mean pause of a client between two operations")
 	fs.DurationVar(&f.MinFaultGap, "min-gap", chaos.DefaultMinFaultGap, "shortest time between two faults")
 	fs.DurationVar(&f.MaxFaultGap, "max-gap", chaos.DefaultMaxFaultGap, "longest time between two faults")
-	fs.BoolVar(&f.CorruptDisks, "spoil", false, "also roll back disks and corrupt records, which voids some guarantees (processes only)")
-	fs.BoolVar(&f.purgeTombstones, "purge", false, "run anti-entropy every 10s, so that tombstones are purged (processes only)")
-	fs.StringVar(&f.historyPath, "history", "", "save the history to this file (gzipped JSON Lines); a failed run always saves it")
+	fs.BoolVar(&f.CorruptDisks, "spoil", false,
+		"also roll back disks and corrupt records, which voids some guarantees (processes only)")
+	fs.BoolVar(&f.purgeTombstones, "purge", false,
+		"run anti-entropy every 10s, so that tombstones are purged (processes only)")
+	fs.StringVar(&f.historyPath, "history", "",
+		"save the history to this file (gzipped JSON Lines); a failed run always saves it")
 	fs.StringVar(&f.replayPath, "replay-check", "", "check the history in this file instead of starting a run")
 	fs.BoolVar(&f.keepData, "keep", false, "keep the nodes' data and logs")
 	return cmd

@@ -67,8 +67,12 @@ func TestDirectionsBlockIndependently(t *testing.T) {
 		{"none", func(string) Settings { return Settings{} }, true, true},
 		{"out", func(a string) Settings { return Settings{BlockOutbound: []string{a}} }, false, true},
 		{"in", func(a string) Settings { return Settings{BlockInbound: []string{a}} }, true, false},
-		{"both", func(a string) Settings { return Settings{BlockOutbound: []string{a}, BlockInbound: []string{a}} }, false, false},
-		{"other address", func(string) Settings { return Settings{BlockOutbound: []string{"b"}, BlockInbound: []string{"b"}} }, true, true},
+		{"both", func(a string) Settings {
+			return Settings{BlockOutbound: []string{a}, BlockInbound: []string{a}}
+		}, false, false},
+		{"other address", func(string) Settings {
+			return Settings{BlockOutbound: []string{"b"}, BlockInbound: []string{"b"}}
+		}, true, true},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			s := New()
@@ -210,7 +214,10 @@ func TestServeAppliesSettings(t *testing.T) {
 	ackReader, answers := io.Pipe()
 	served, first := make(chan error, 1), make(chan struct{})
 	go func() { served <- s.Serve(in, answers, func() { close(first) }) }()
-	want := Settings{BlockOutbound: []string{"a"}, Disk: DiskFaults{FailSync: true, SyncDelay: time.Second, Full: true, FreeBytes: 7}}
+	want := Settings{
+		BlockOutbound: []string{"a"},
+		Disk:          DiskFaults{FailSync: true, SyncDelay: time.Second, Full: true, FreeBytes: 7},
+	}
 	go func() { _ = Send(settingsWriter, want) }()
 	b := make([]byte, 100)
 	n, err := ackReader.Read(b)

@@ -64,7 +64,8 @@ func run() error {
 		return err
 	}
 	n, err := node.Start(ctx, node.Options{
-		Config: c, Logger: log, FS: seams.WrapFS(vfs.Default), Dial: seams.Dial, GossipTransport: seams.WrapGossip(gossip),
+		Config: c, Logger: log, FS: seams.WrapFS(vfs.Default),
+		Dial: seams.Dial, GossipTransport: seams.WrapGossip(gossip),
 		TransactionObserver: seams,
 	})
 	if err != nil {

@@ -22,7 +22,8 @@ func dot(actor causal.Actor, ms int64) causal.Dot {
 func ackedPut(n byte, d causal.Dot, saw ...byte) history.Op {
 	op := history.Op{
 		Index: int(n), Kind: history.Put, Key: key, Start: time.Duration(n) * time.Second, End: time.Duration(n)*time.Second + 1,
-		Outcome: history.Done, Write: history.IDOf(requestID(n)), Value: string('a' + rune(n)), Dot: d, Acks: 3, Blind: len(saw) == 0,
+		Outcome: history.Done, Write: history.IDOf(requestID(n)),
+		Value: string('a' + rune(n)), Dot: d, Acks: 3, Blind: len(saw) == 0,
 	}
 	for _, s := range saw {
 		op.ContextWrites = append(op.ContextWrites, history.IDOf(requestID(s)))
@@ -42,19 +43,30 @@ func TestCheck(t *testing.T) {
 		past causal.Past
 		want string // substring of the violation, or empty for none
 	}{
-		{"covers only observed writes", third, causal.NewPast([]causal.Dot{dot(7, 10)}, []causal.RequestID{requestID(1)}), ""},
+		{
+			"covers only observed writes", third,
+			causal.NewPast([]causal.Dot{dot(7, 10)}, []causal.RequestID{requestID(1)}), "",
+		},
 		{"covers a sibling by dot", third, causal.NewPast([]causal.Dot{dot(7, 10), dot(8, 20)}, nil), "had not seen"},
 		{"covers a sibling by a later dot of its actor", third, causal.NewPast([]causal.Dot{dot(8, 25)}, nil), "had not seen"},
-		{"covers a sibling by request id", third, causal.NewPast(nil, []causal.RequestID{requestID(2)}), "had not seen"},
+		{
+			"covers a sibling by request id", third,
+			causal.NewPast(nil, []causal.RequestID{requestID(2)}), "had not seen",
+		},
 		{"earlier dot of a sibling's actor", third, causal.NewPast([]causal.Dot{dot(8, 19)}, nil), ""},
 		{"delete without a context", deleteAll, causal.NewPast([]causal.Dot{dot(7, 10), dot(8, 20)}, nil), ""},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			state := causal.State{Versions: []causal.Version{{Dot: c.last.Dot, Past: c.past, RequestID: requestID(3), Value: []byte("d"), Tombstone: c.last.Kind == history.Delete}}}
+			state := causal.State{Versions: []causal.Version{{
+				Dot: c.last.Dot, Past: c.past, RequestID: requestID(3),
+				Value: []byte("d"), Tombstone: c.last.Kind == history.Delete,
+			}}}
 			run := &history.Run{
 				Buckets: map[string]history.Bucket{"b": {Policy: history.Siblings, N: 3}},
 				Ops:     []history.Op{first, second, c.last},
-				Finals:  []history.FinalState{{Key: key, Copies: []history.ReplicaState{{Node: "n1", Owner: true, State: causal.AppendState(nil, state)}}}},
+				Finals: []history.FinalState{{Key: key, Copies: []history.ReplicaState{
+					{Node: "n1", Owner: true, State: causal.AppendState(nil, state)},
+				}}},
 			}
 			wantViolation(t, Check(run), c.want)
 		})

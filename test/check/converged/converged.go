@@ -24,7 +24,9 @@ const MaxHandoffTime = 60 * time.Second
 // Check validates the replicas and hints at the end of the run.
 func Check(run *history.Run) (out []history.Violation) {
 	violated := func(key history.Key, format string, args ...any) {
-		out = append(out, history.Violation{Checker: checkerName, Key: key, Op: -1, Message: fmt.Sprintf(format, args...)})
+		out = append(out, history.Violation{
+			Checker: checkerName, Key: key, Op: -1, Message: fmt.Sprintf(format, args...),
+		})
 	}
 	for _, f := range run.Finals {
 		var first *history.ReplicaState

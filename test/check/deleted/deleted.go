@@ -69,9 +69,11 @@ func (c *checker) checkVersions(d deleteSet, versions []history.Version, op int,
 		}
 		if p, deleted := d.deletedBy(v); deleted {
 			del := c.it.Writes[p].Op
-			c.violations = append(c.violations, history.Violation{Checker: checkerName, Key: c.it.Key, Op: op, Message: fmt.Sprintf(
-				"%s contains %s (%q), which was deleted by %s (operation %d) no later than %v",
-				where, v.Write, v.Value, del.Write, del.Index, del.End)})
+			c.violations = append(c.violations, history.Violation{
+				Checker: checkerName, Key: c.it.Key, Op: op,
+				Message: fmt.Sprintf("%s contains %s (%q), which was deleted by %s (operation %d) no later than %v",
+					where, v.Write, v.Value, del.Write, del.Index, del.End),
+			})
 		}
 	}
 }

@@ -33,8 +33,9 @@ func TestCheck(t *testing.T) {
 			s.Put("b", "a").Outcome = history.Unknown
 			s.SetFinalState("a")
 		}},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() },
-			Edit: func(run *history.Run) { run.Crashes = 1 }},
+		{Name: "memory-durability write lost in a crash",
+			Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() },
+			Edit:  func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() },
 			Edit: func(run *history.Run) { run.DisksLost = 2 }},
 		{Name: "last write wins", Policy: history.LWW,
@@ -66,7 +67,11 @@ func TestCheck(t *testing.T) {
 			s.SetFinalState("d").Copies = nil
 		}, Want: "put a"},
 		{Name: "tombstone lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "delete d"},
-		{Name: "memory-durability write lost without a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() }, Want: "put a"},
+		{
+			Name:  "memory-durability write lost without a crash",
+			Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() },
+			Want:  "put a",
+		},
 		{Name: "fewer disks lost than acknowledged",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: "put a",
 			Edit: func(run *history.Run) { run.DisksLost = 1 }},

@@ -262,5 +262,7 @@ func (g *generator) recordFinalStates() {
 		}
 		g.run.Finals = append(g.run.Finals, f)
 	}
-	slices.SortFunc(g.run.Finals, func(a, b history.FinalState) int { return cmp.Compare(a.Key.Partition, b.Key.Partition) })
+	slices.SortFunc(g.run.Finals, func(a, b history.FinalState) int {
+		return cmp.Compare(a.Key.Partition, b.Key.Partition)
+	})
 }

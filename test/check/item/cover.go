@@ -187,7 +187,8 @@ func (m *CertainCoverage) Add(e int) {
 	}
 }
 
-// markDirectlyCovered marks the writes that p directly covers as covered by e, and pushes newly marked ones.
+// markDirectlyCovered marks the writes that p directly covers as covered by e, and pushes newly
+// marked ones.
 func (m *CertainCoverage) markDirectlyCovered(stack []int, p, e int) []int {
 	mark := func(q int) {
 		if m.coveredBy[q] < 0 {

@@ -114,7 +114,8 @@ func TestCoverageAgainstOracle(t *testing.T) {
 				if found && !slices.ContainsFunc(from, func(a int) bool { return o.mustCover[a][p] }) {
 					t.Fatalf("seed %d, %v: FindCovered(%v) = %d", seed, it.Key, from, p)
 				}
-				if !found && wantFound && !slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.DeletesAllVersions }) {
+				if !found && wantFound &&
+					!slices.ContainsFunc(it.Writes, func(w item.Write) bool { return w.Op.DeletesAllVersions }) {
 					t.Fatalf("seed %d, %v: FindCovered(%v) finds nothing", seed, it.Key, from)
 				}
 			}

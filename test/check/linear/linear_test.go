@@ -59,8 +59,9 @@ func TestCheck(t *testing.T) {
 			s.Read().Quorum = 1
 		}},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.Read() },
-			Edit: func(run *history.Run) { run.Crashes = 1 }},
+		{Name: "memory-durability write lost in a crash",
+			Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.Read() },
+			Edit:  func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "highest dot", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Dot.HLC = 50

@@ -217,7 +217,9 @@ func (l *linearizationSearch) modelOps(until time.Duration) (out []*registerOp) 
 	}
 	// Drop failed conditional writes whose response omitted the current version, if an unobserved
 	// write may have caused the failure.
-	return slices.DeleteFunc(out, func(s *registerOp) bool { return s.op.VersionsOmitted && s.op.End >= firstUnobserved })
+	return slices.DeleteFunc(out, func(s *registerOp) bool {
+		return s.op.VersionsOmitted && s.op.End >= firstUnobserved
+	})
 }
 
 func (l *linearizationSearch) newWriteOp(op *history.Op, writeIndex int) *registerOp {

@@ -14,7 +14,8 @@ import (
 
 // failCondition marks op as failing its condition, and records the versions that it observed.
 func failCondition(s *historytest.Builder, op *history.Op, cond history.Condition, observed ...string) {
-	op.Outcome, op.ConditionFailed, op.Dot, op.If, op.Versions = history.Refused, true, causal.Dot{}, cond, s.Versions(observed...)
+	op.Outcome, op.ConditionFailed, op.Dot, op.If, op.Versions =
+		history.Refused, true, causal.Dot{}, cond, s.Versions(observed...)
 }
 
 // addIncrement records an increment by n that returned sum. A sum of 0 means an unknown outcome.
@@ -82,9 +83,17 @@ func TestLinearizableBucket(t *testing.T) {
 		{Name: "stale", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("a") }, Want: "(operation 2): not linearizable"},
 		{Name: "one disk lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }, Want: "(operation 1)"},
 		{Name: "lost at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Read("b"); s.SetFinalState("a") }, Want: "not linearizable"},
-		{Name: "applied against its condition", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Put("c").If = ifLastWrite("a") }, Want: "(operation 2)"},
+		{
+			Name:  "applied against its condition",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.Put("c").If = ifLastWrite("a") },
+			Want:  "(operation 2)",
+		},
 		{Name: "two if-absent puts succeed", Build: func(s *historytest.Builder) { s.Put("a").If = absent; s.Put("b").If = absent }, Want: "(operation 1)"},
-		{Name: "refused although the condition holds", Build: func(s *historytest.Builder) { s.Put("a"); failCondition(s, s.Put("b"), ifLastWrite("a"), "a") }, Want: "(operation 1)"},
+		{
+			Name:  "refused although the condition holds",
+			Build: func(s *historytest.Builder) { s.Put("a"); failCondition(s, s.Put("b"), ifLastWrite("a"), "a") },
+			Want:  "(operation 1)",
+		},
 		{Name: "refusal returns a stale version", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); failCondition(s, s.Put("c"), absent, "a") }, Want: "(operation 2)"},
 		{Name: "lost after a read returned it", Build: func(s *historytest.Builder) {
 			s.Put("a")

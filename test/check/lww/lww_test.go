@@ -57,7 +57,11 @@ func TestCheck(t *testing.T) {
 		{Name: "dot above the observed dot", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("b") }},
 		{Name: "never written", Build: func(s *historytest.Builder) { s.Put("a").Outcome = history.Refused; s.SetFinalState() }},
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Edit: func(run *history.Run) { run.DisksLost = 2 }},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() }, Edit: func(run *history.Run) { run.Crashes = 2 }},
+		{
+			Name:  "memory-durability write lost in a crash",
+			Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.SetFinalState() },
+			Edit:  func(run *history.Run) { run.Crashes = 2 },
+		},
 
 		{Name: "lost", Build: func(s *historytest.Builder) { s.Put("a"); s.SetFinalState() }, Want: `lower than 0000000000000001@`},
 		{Name: "older write wins", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b"); s.SetFinalState("a") }, Want: `of put b ("value b")`},

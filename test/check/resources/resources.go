@@ -23,7 +23,9 @@ func Check(run *history.Run) (out []history.Violation) {
 		if node == "" {
 			node = "the process"
 		}
-		out = append(out, history.Violation{Checker: checkerName, Op: -1, Message: node + ": " + fmt.Sprintf(format, args...)})
+		out = append(out, history.Violation{
+			Checker: checkerName, Op: -1, Message: node + ": " + fmt.Sprintf(format, args...),
+		})
 	}
 	first, last := map[string]history.Sample{}, map[string]history.Sample{}
 	for _, s := range run.Samples {

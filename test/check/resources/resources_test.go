@@ -18,7 +18,9 @@ func TestCheck(t *testing.T) {
 		{Name: "no samples", Build: nothing},
 		{Name: "within limits", Build: nothing, Edit: samples(caps,
 			history.Sample{Goroutines: 400},
-			history.Sample{Goroutines: 4000, HeapBytes: 1000, InFlight: 10, PeerCallsInFlight: 20, Repairs: 5, HintBytes: 100},
+			history.Sample{
+				Goroutines: 4000, HeapBytes: 1000, InFlight: 10, PeerCallsInFlight: 20, Repairs: 5, HintBytes: 100,
+			},
 			history.Sample{Goroutines: 400 + 100 + resources.GoroutineSlack},
 		)},
 		{Name: "no limits", Build: nothing, Edit: samples(history.Limits{}, history.Sample{InFlight: 1000}, history.Sample{})},
@@ -29,7 +31,10 @@ func TestCheck(t *testing.T) {
 
 		{Name: "heap", Build: nothing, Edit: samples(caps, history.Sample{HeapBytes: 1001}), Want: "the process: 1001 bytes of heap at 0s, limit 1000"},
 		{Name: "requests", Build: nothing, Edit: samples(caps, history.Sample{InFlight: 11}, history.Sample{}), Want: "11 requests in flight"},
-		{Name: "peers", Build: nothing, Edit: samples(caps, history.Sample{Node: "n1", PeerCallsInFlight: 21}), Want: "n1: 21 requests to other nodes"},
+		{
+			Name: "peers", Build: nothing, Edit: samples(caps, history.Sample{Node: "n1", PeerCallsInFlight: 21}),
+			Want: "n1: 21 requests to other nodes",
+		},
 		{Name: "repairs", Build: nothing, Edit: samples(caps, history.Sample{Repairs: 6}, history.Sample{}), Want: "6 repairs"},
 		{Name: "hints", Build: nothing, Edit: samples(caps, history.Sample{HintBytes: 101}), Want: "101 bytes of hints"},
 		{Name: "goroutine leak", Build: nothing, Edit: samples(caps,

@@ -53,8 +53,9 @@ func TestCheck(t *testing.T) {
 		{Name: "disks lost", Build: func(s *historytest.Builder) { s.Put("a"); s.Read() }, Edit: func(run *history.Run) { run.DisksLost = 1 }},
 		{Name: "a new owner that lacks its data is read alone", Build: writeAllReadOne, Edit: markRebalanced},
 		{Name: "the only holder is no longer an owner", Build: writeOneReadAll, Edit: markRebalanced},
-		{Name: "memory-durability write lost in a crash", Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.Read("a"); s.Read() },
-			Edit: func(run *history.Run) { run.Crashes = 1 }},
+		{Name: "memory-durability write lost in a crash",
+			Build: func(s *historytest.Builder) { s.Put("a").MemoryDurability = true; s.Read("a"); s.Read() },
+			Edit:  func(run *history.Run) { run.Crashes = 1 }},
 		{Name: "last write wins", Policy: history.LWW, Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Put("b").Dot.HLC = 50 // the coordinator's clock lags

@@ -21,7 +21,10 @@ func TestCheckTokens(t *testing.T) {
 		{Name: "own write", Build: func(s builder) { withToken(s.Put("a"), s.Read("a")) }},
 		{Name: "missed write of another client", Build: func(s builder) { s.Put("a"); withToken(s.Read()) }},
 		{Name: "missed own write", Want: readYourWrites, Build: missOwnWrite},
-		{Name: "ring change", Want: readYourWrites, Build: missOwnWrite, Edit: func(r *history.Run) { r.HasUntimedRebalance = true }},
+		{
+			Name: "ring change", Want: readYourWrites, Build: missOwnWrite,
+			Edit: func(r *history.Run) { r.HasUntimedRebalance = true },
+		},
 		{Name: "lost disk", Build: missOwnWrite, Edit: func(r *history.Run) { r.DisksLost = 1 }},
 		{Name: "unknown outcome", Build: missOwnWrite, Edit: func(r *history.Run) {
 			r.Ops[0].Outcome = history.Unknown

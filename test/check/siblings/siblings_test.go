@@ -77,8 +77,14 @@ func TestCheck(t *testing.T) {
 		}, Edit: func(run *history.Run) { run.Crashes = 1 }},
 
 		{Name: "a duplicate on a hot item", Build: reappearingWrite(64, true)},
-		{Name: "a duplicate that the item remembers", Build: reappearingWrite(63, true), Want: "together with a version that covers it"},
-		{Name: "a replaced version on a hot item", Build: reappearingWrite(64, false), Want: "together with a version that covers it"},
+		{
+			Name: "a duplicate that the item remembers", Build: reappearingWrite(63, true),
+			Want: "together with a version that covers it",
+		},
+		{
+			Name: "a replaced version on a hot item", Build: reappearingWrite(64, false),
+			Want: "together with a version that covers it",
+		},
 
 		{Name: "covered at the end", Build: func(s *historytest.Builder) { s.Put("a"); s.Put("b", "a"); s.SetFinalState("a") }, Want: "still has put a"},
 		{Name: "covered transitively", Build: func(s *historytest.Builder) {

@@ -31,7 +31,8 @@ func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: numNodes, RealDisk: true, SkipWaitReady: true, UnstartedNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
+		Nodes: numNodes, RealDisk: true, SkipWaitReady: true,
+		UnstartedNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
 		Configure: func(i int, o *config.Config) {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
 			configureArchive(dir, o)
@@ -59,8 +60,8 @@ func generateGolden(t *testing.T, r release.Release, golden string) {
 	r.GenerateGolden(t, "../../..", "data/testdata/writer", "TestWrite", golden)
 }
 
-// TestOpensEarlierDataDirectories checks that the current version can read the data directories of each release. It opens
-// the stores directly, and then starts a cluster on them.
+// TestOpensEarlierDataDirectories checks that the current version can read the data directories of
+// each release. It opens the stores directly, and then starts a cluster on them.
 func TestOpensEarlierDataDirectories(t *testing.T) {
 	release.Each(t, func(t *testing.T, r release.Release) {
 		if *rewrite {
@@ -156,7 +157,8 @@ func checkItem(t *testing.T, cl *client.Client, want item) {
 	if _, err := cl.Put(t.Context(), want.Bucket, want.key(), []byte("successor"), client.WithContext(seen), client.W(level)); err != nil {
 		t.Fatalf("%v: write with the earlier release's context: %v", want, err)
 	}
-	if after := readItem(t, cl, want.Bucket, want.key(), level); len(after.Versions) != 1 || after.Versions[0].Bytes != len("successor") {
+	if after := readItem(t, cl, want.Bucket, want.key(), level); len(after.Versions) != 1 ||
+		after.Versions[0].Bytes != len("successor") {
 		t.Errorf("%v has %+v after a write with the earlier release's context, want only the new version", want, after.Versions)
 	}
 }

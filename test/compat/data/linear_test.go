@@ -33,7 +33,8 @@ func checkLinearizableItems(t *testing.T, cl *client.Client, bucket string) {
 			t.Errorf("conditional put of %s/%s: %v, want %v", bucket, c.key, err, c.want)
 		}
 	}
-	if sum, err := cl.Add(t.Context(), bucket, client.NewKey("number", ""), 1); err != nil || sum.Number != goldenCounterValue+1 {
+	if sum, err := cl.Add(t.Context(), bucket, client.NewKey("number", ""), 1); err != nil ||
+		sum.Number != goldenCounterValue+1 {
 		t.Errorf("add 1 to %d in %s: %+v, %v", goldenCounterValue, bucket, sum, err)
 	}
 }

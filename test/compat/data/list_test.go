@@ -28,7 +28,8 @@ func dumpDataDirs(dir string) (string, error) {
 	}
 	for _, s := range stores {
 		identity := s.Identity()
-		fmt.Fprintf(&b, "node %s %x of cluster %s %x\n", identity.Name, identity.NodeID, identity.Cluster, identity.ClusterID)
+		fmt.Fprintf(&b, "node %s %x of cluster %s %x\n",
+			identity.Name, identity.NodeID, identity.Cluster, identity.ClusterID)
 		errs = append(errs, dumpRecords(&b, s))
 		for _, target := range stores {
 			hints, err := s.Hints(target.Identity().NodeID, nil, 1000)

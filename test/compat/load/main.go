@@ -37,7 +37,8 @@ func run(ctx context.Context, addrs []string, file string) error {
 	// One node at a time is down, so omit the profiles that would wait for all three replicas.
 	profiles := slices.DeleteFunc(workload.Profiles, func(p workload.Profile) bool { return max(p.R, p.W) == workload.Replicas })
 	l, err := workload.Start(ctx, addrs, workload.Options{
-		Sessions: len(profiles), Profiles: profiles, ThinkTime: 20 * time.Millisecond, Timeout: 5 * time.Second, MaxAttempts: 1000,
+		Sessions: len(profiles), Profiles: profiles,
+		ThinkTime: 20 * time.Millisecond, Timeout: 5 * time.Second, MaxAttempts: 1000,
 		OnOpEnd: func(op *history.Op) {
 			if op.Outcome == history.Done {
 				fmt.Println("done")

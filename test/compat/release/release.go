@@ -28,7 +28,9 @@ var (
 	// First is the oldest release whose formats are supported.
 	First = Release{Name: "3473b90", Commit: "3473b90d1b7d01c8320c93f88b2f0608d2e1e83f"}
 	// Second adds data directory format 2 and archive format 1.
-	Second = Release{Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", HasLinearizable: true, HasBackups: true}
+	Second = Release{
+		Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", HasLinearizable: true, HasBackups: true,
+	}
 	// All lists the releases, oldest first.
 	All = []Release{First, Second}
 )

@@ -51,8 +51,8 @@ func metricsOf(t *testing.T, c *testcluster.Cluster) []string {
 
 const nodes = 3
 
-// TestEarlierMetricsStillExist checks that every metric that an earlier release exports after a few requests still
-// exists, with the same labels.
+// TestEarlierMetricsStillExist checks that every metric that an earlier release exports after a few
+// requests still exists, with the same labels.
 func TestEarlierMetricsStillExist(t *testing.T) {
 	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
 	sendRequests(t, c.Client())

@@ -11,7 +11,8 @@ import (
 	"github.com/starling-db/starling/node/config"
 )
 
-// TestEarlierSettingsStillLoad loads every setting of the earlier releases, from a file and from the environment.
+// TestEarlierSettingsStillLoad loads every setting of the earlier releases, from a file and from
+// the environment.
 func TestEarlierSettingsStillLoad(t *testing.T) {
 	if *writeFlag != "" {
 		if err := os.WriteFile(*writeFlag, []byte(listSettings()), 0o644); err != nil {

@@ -52,11 +52,12 @@ func listAPIAndWireSchema(t *testing.T) []string {
 	return lines
 }
 
-// TestAPIAndWireSchemaAreCompatible checks that the Go API and the wire protocol still have every entry that the earlier
-// releases recorded. Additions are allowed.
+// TestAPIAndWireSchemaAreCompatible checks that the Go API and the wire protocol still have every
+// entry that the earlier releases recorded. Additions are allowed.
 func TestAPIAndWireSchemaAreCompatible(t *testing.T) {
 	if *writeFlag != "" {
-		if err := os.WriteFile(*writeFlag, []byte(strings.Join(listAPIAndWireSchema(t), "\n")+"\n"), 0o644); err != nil {
+		if err := os.WriteFile(*writeFlag,
+			[]byte(strings.Join(listAPIAndWireSchema(t), "\n")+"\n"), 0o644); err != nil {
 			t.Fatal(err)
 		}
 		return

@@ -40,7 +40,8 @@ func TestListRejectsUntraceableUses(t *testing.T) {
 		"a/helper.go":    "func Start(t *testing.T) { long.Test(t) }",
 		"a/main_test.go": "func TestMain(m *testing.M) { if !testing.Short() { m.Run() } }",
 	} {
-		if _, err := listLongTests(fstest.MapFS{name: source(text)}); err == nil || !strings.Contains(err.Error(), "-short") {
+		if _, err := listLongTests(fstest.MapFS{name: source(text)}); err == nil ||
+			!strings.Contains(err.Error(), "-short") {
 			t.Errorf("%s: got %v, want an error about -short", name, err)
 		}
 	}

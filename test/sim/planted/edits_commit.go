@@ -49,7 +49,8 @@ var commitEdits = []edit{
 			m.rollBack(ctx, r, r.GetItems())
 		}`),
 	extendExpr("node/transaction/write.go", "case req.IsRetry", `&& !planted.Is("rejection-not-recorded")`),
-	extendExpr("node/transaction/resolve.go", "if r.attemptID() != l.Attempt", `&& !planted.Is("record-of-any-attempt")`),
+	extendExpr("node/transaction/resolve.go", "if r.attemptID() != l.Attempt",
+		`&& !planted.Is("record-of-any-attempt")`),
 	extendExpr("node/transaction/resolve.go", "coordinator.ApplyLock); err != nil", `&& !planted.Is("done-too-early")`),
 	extendExpr("node/transaction/resolve.go", "case r.GetPhase() == phasePending",
 		`|| planted.Is("no-second-read") && !abortOverdue && r.GetPhase() == phaseAborted`),

@@ -2,14 +2,38 @@ package planted
 
 // dynamoDBBugs are detected by the tests of node/dynamodb, because the simulation has no HTTP clients.
 var dynamoDBBugs = []Bug{
-	{Name: "ddb-reevaluate", DetectingTest: "TestAPI/unknown_outcome", Description: "an update is applied again after a lost reply"},
-	{Name: "ddb-answer-early", DetectingTest: "TestAPI/failed_group", Description: "a condition fails on an item that is never stored"},
-	{Name: "ddb-shared-queue", DetectingTest: "TestPermissions", Description: "a write uses another user's permissions"},
-	{Name: "ddb-read-one", DetectingTest: "TestIsolatedNodeRejectsRequests", Description: "GetItem reads a single replica"},
-	{Name: "ddb-negative-keys", DetectingTest: "TestAPI/paging", Description: "negative keys sort by their absolute value"},
-	{Name: "ddb-limit-after-filter", DetectingTest: "TestAPI/paging", Description: "Limit counts only the matching items"},
-	{Name: "ddb-blind-expiry", DetectingTest: "TestAPI/ttl", Description: "TTL deletes an item that was renewed after the scan"},
-	{Name: "ddb-trust-body-hash", DetectingTest: "TestPermissions", Description: "a signature is accepted for another body"},
+	{
+		Name: "ddb-reevaluate", DetectingTest: "TestAPI/unknown_outcome",
+		Description: "an update is applied again after a lost reply",
+	},
+	{
+		Name: "ddb-answer-early", DetectingTest: "TestAPI/failed_group",
+		Description: "a condition fails on an item that is never stored",
+	},
+	{
+		Name: "ddb-shared-queue", DetectingTest: "TestPermissions",
+		Description: "a write uses another user's permissions",
+	},
+	{
+		Name: "ddb-read-one", DetectingTest: "TestIsolatedNodeRejectsRequests",
+		Description: "GetItem reads a single replica",
+	},
+	{
+		Name: "ddb-negative-keys", DetectingTest: "TestAPI/paging",
+		Description: "negative keys sort by their absolute value",
+	},
+	{
+		Name: "ddb-limit-after-filter", DetectingTest: "TestAPI/paging",
+		Description: "Limit counts only the matching items",
+	},
+	{
+		Name: "ddb-blind-expiry", DetectingTest: "TestAPI/ttl",
+		Description: "TTL deletes an item that was renewed after the scan",
+	},
+	{
+		Name: "ddb-trust-body-hash", DetectingTest: "TestPermissions",
+		Description: "a signature is accepted for another body",
+	},
 }
 
 var dynamoDBEdits = []edit{

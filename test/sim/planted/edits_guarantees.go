@@ -13,5 +13,6 @@ var guaranteeEdits = []edit{
 		`if planted.Is("clock-ignores-token") {
 			return &token, nil
 		}`),
-	extendExpr("internal/sessiontoken/token.go", "return c.ReadFromMajority ||", `planted.Is("token-ignores-horizon") ||`),
+	extendExpr("internal/sessiontoken/token.go", "return c.ReadFromMajority ||",
+		`planted.Is("token-ignores-horizon") ||`),
 }

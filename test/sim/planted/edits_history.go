@@ -10,7 +10,8 @@ var historyEdits = []edit{
 			it.new.actorProcessID, it.new.actor = a.engine.processID, causal.Actor(saved)
 		}
 		defer func() { planted.SaveActor(a, string(it.dbKey), uint64(it.new.actor)) }()`),
-	extendExpr("storage/actor.go", "vectorLen >= vectorLenToUseDurableActor", `&& !planted.Is("actor-for-each-restart")`),
+	extendExpr("storage/actor.go", "vectorLen >= vectorLenToUseDurableActor",
+		`&& !planted.Is("actor-for-each-restart")`),
 	extendExpr("storage/request_log.go", "if w.RequestID.IsZero() ||", `planted.Is("ignore-horizon") ||`),
 	extendExpr("causal/compact.go", "if excess <= 0", `|| planted.Is("unbounded-history")`),
 	insertBefore("causal/compact.go", "checkpoint := p.vectorEntry(checkpointTimeActor)\n",

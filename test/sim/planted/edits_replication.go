@@ -9,7 +9,8 @@ var replicationEdits = []edit{
 		}
 		select {`),
 	replace("storage/commit.go", "w.c == nil {\n\t\tf(nil)", `w.c == nil || planted.Is("ack-before-fsync") { f(nil)`),
-	extendExpr("storage/freeze.go", "err := fn()\n\tif err == nil", `|| op == "sync" && planted.Is("ignore-fsync-error")`),
+	extendExpr("storage/freeze.go", "err := fn()\n\tif err == nil",
+		`|| op == "sync" && planted.Is("ignore-fsync-error")`),
 
 	// Hinted handoff.
 	extendExpr("hinted/pass.go", "case !pending", `|| planted.OneIn("drop-hints", 100)`),
@@ -17,7 +18,8 @@ var replicationEdits = []edit{
 		"HintAck{Hint: hints[i], SentDigest: state.Digest(), DropIfHandedOff: !p.o.Sender.IsLocalOwner(hints[i].Key)}"),
 	replace("hinted/pass.go", "errs[i] == nil {\n\t\t\tacked",
 		`errs[i] == nil || planted.Is("delete-batch-on-error") { acked`),
-	extendExpr("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest", `&& !planted.Is("settle-changed-hint")`),
+	extendExpr("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest",
+		`&& !planted.Is("settle-changed-hint")`),
 
 	// The hint-overwrites bug passes a flag from the peer request down to the store.
 	insertAfter("coordinator/messages.go", "type WriteRequest struct {", "Handoff bool"),
@@ -50,7 +52,8 @@ var replicationEdits = []edit{
 		`if planted.Is("break-prefix-closure") && !r.created.IsDuplicate {
 			write.State, write.Encoded = causal.State{Versions: []causal.Version{r.created.Version}}, nil
 		}`),
-	extendExpr("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot", `|| planted.Is("context-of-unseen")`),
+	extendExpr("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot",
+		`|| planted.Is("context-of-unseen")`),
 	insertAfter("causal/mint.go", "historyReplacingExpired(h)).excluding(v.Dot, v.RequestID)",
 		`if planted.Is("forget-replaced-ids") { v.Past = NewPast(v.Past.Vector(), nil) }`),
 	insertAfter("causal/merge.go", "func compareDots(a, b *Version) int {",

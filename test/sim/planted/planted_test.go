@@ -18,7 +18,8 @@ import (
 
 var (
 	onlyBug            = flag.String("bug", "", "test only the bug with this name")
-	detectionRateSeeds = flag.Int("count-seeds", 0, "run this many seeds for each bug and print a table of detection rates")
+	detectionRateSeeds = flag.Int("count-seeds", 0,
+		"run this many seeds for each bug and print a table of detection rates")
 )
 
 const (
@@ -109,8 +110,8 @@ func TestPlantedInDynamoDB(t *testing.T) {
 	}
 }
 
-// TestEditAnchorsMatchSource verifies that the text that each edit replaces still occurs exactly once in the
-// source. It does not compile the result.
+// TestEditAnchorsMatchSource verifies that the text that each edit replaces still occurs exactly
+// once in the source. It does not compile the result.
 func TestEditAnchorsMatchSource(t *testing.T) {
 	if _, err := writeOverlay(); err != nil {
 		t.Error(err)
@@ -131,7 +132,7 @@ func TestServerImportsNoPlantedCode(t *testing.T) {
 	}
 }
 
-var cachedBinary string // set by the first call to build
+var cachedBinary string // set by the first call to buildSimBinary
 
 // buildSimBinary compiles the simulation with all bugs planted and returns the path of the test binary.
 func buildSimBinary(t *testing.T) string {

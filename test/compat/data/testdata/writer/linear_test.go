@@ -27,7 +27,7 @@ func (w *writer) writeLinearAndArchive() []client.Bucket {
 	w.put(b.Name, "plain", "", "value", client.IfAbsent())
 	w.put(b.Name, "replaced", "", "old")
 	w.put(b.Name, "expires late", "", "there", client.TTL(century))
-	// These items are not in items.json, because checkLinear changes them.
+	// These items are not in items.json, because checkLinearizableItems changes them.
 	_, fencedErr := w.cl.Put(ctx, b.Name, client.NewKey("fenced", ""), []byte("value"), client.WithFence(fence))
 	_, deletedErr := w.cl.Put(ctx, b.Name, client.NewKey("deleted", ""), []byte("gone"))
 	_, numberErr := w.cl.Add(ctx, b.Name, client.NewKey("number", ""), count-1)
