@@ -53,24 +53,46 @@ func (d *divergenceDetector) observeVote(_ ring.NodeID, a register.Reply[causal.
 }
 
 // startLinearizableRepair reads an item from all owners in the background. Like any Get, that read
-// sends the newest version to the owners that lack it. If the repair fails, or too many repairs are
-// running, it is left to the next read.
+// sends the newest version to the owners that lack it. If the repair fails or exceeds the rate
+// limit, it is left to a later read.
 func (c *Coordinator) startLinearizableRepair(item causal.ItemKey, group int) {
-	if c.beginRequest() != nil {
+	if !c.linearRepairs.allow(queueKey(item), time.Now()) || c.beginRequest() != nil {
 		return
 	}
 	defer c.runningWork.Done()
-	select {
-	case c.linearRepairSem <- struct{}{}:
-	default:
-		return
-	}
 	c.spawn(func() {
-		defer func() { <-c.linearRepairSem }()
 		ctx, cancel := context.WithTimeout(c.closeCtx, lateReplyTimeout)
 		defer cancel()
 		_, _ = c.Get(ctx, GetRequest{
 			Item: item, Group: group, R: ring.All, Policy: causal.Linear, Strict: true, Sync: true,
+			isBackground: true,
 		})
 	})
+}
+
+// maxRepairsPerWindow is the number of items that a repairLimiter allows in one window.
+const maxRepairsPerWindow = 64
+
+// repairLimiter is a fixed-window rate limiter for read repairs. A window lasts lateReplyTimeout, the
+// lifetime of a repair, so the limiter also bounds the memory that repairs hold. It allows each item
+// once per window. Otherwise, every read would repeat a repair that cannot succeed, for example
+// because an owner's disk is full. The zero value is ready for use.
+type repairLimiter struct {
+	mu           sync.Mutex
+	windowEnd    time.Time
+	allowedItems map[string]bool // keys of the items allowed in the current window
+}
+
+// allow reports whether a repair of the item may start, and counts it if so.
+func (l *repairLimiter) allow(key string, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if !now.Before(l.windowEnd) {
+		l.windowEnd, l.allowedItems = now.Add(lateReplyTimeout), make(map[string]bool)
+	}
+	if l.allowedItems[key] || len(l.allowedItems) == maxRepairsPerWindow {
+		return false
+	}
+	l.allowedItems[key] = true
+	return true
 }

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"slices"
+	"strconv"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -64,5 +65,24 @@ func TestLinearizableReadRepairConditions(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+func TestRepairLimiter(t *testing.T) {
+	var l repairLimiter
+	start := time.Now()
+	for i := range maxRepairsPerWindow {
+		if !l.allow(strconv.Itoa(i), start) {
+			t.Fatalf("item %d was rejected below the limit", i)
+		}
+		if l.allow(strconv.Itoa(i), start) {
+			t.Fatalf("item %d was allowed twice in one window", i)
+		}
+	}
+	if l.allow("extra", start.Add(lateReplyTimeout-1)) {
+		t.Error("an item was allowed above the limit")
+	}
+	if !l.allow("0", start.Add(lateReplyTimeout)) {
+		t.Error("an item was rejected in the next window")
 	}
 }
