@@ -105,7 +105,7 @@ func (c *Cluster) Client(opts ...client.Option) *client.Client {
 }
 
 // ClientAt is like [Cluster.Client], but places the client next to a node in the network. During a
-// [Cluster.Partition], the client reaches only the nodes on that node's side, and [Cluster.SetLinkDelay]
+// [Cluster.Partition], the client reaches only the nodes on that node's side, and [Cluster.Delay]
 // on that node also delays the client. Stopping the node does not stop the client. A
 // [client.DialWith] option bypasses the simulated network, and with it these faults.
 func (c *Cluster) ClientAt(node int, opts ...client.Option) *client.Client {

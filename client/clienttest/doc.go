@@ -15,7 +15,7 @@
 //
 // # Fault injection
 //
-// [Cluster.Suspend], [Cluster.Kill], [Cluster.Partition] and [Cluster.SetLinkDelay] inject faults, and
+// [Cluster.Stop], [Cluster.Kill], [Cluster.Partition] and [Cluster.Delay] inject faults, and
 // [Cluster.Restart] and [Cluster.Heal] undo them. All of them take effect immediately, but as in
 // production, the other nodes take a few seconds to detect that a node is dead. Until then, a
 // strict write that needs the node waits for it and fails with [client.ErrOutcomeUnknown].
