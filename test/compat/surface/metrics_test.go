@@ -54,7 +54,7 @@ const nodes = 3
 // TestEarlierMetricsStillExist checks that every metric that an earlier release exports after a few
 // requests still exists, with the same labels.
 func TestEarlierMetricsStillExist(t *testing.T) {
-	c := testcluster.New(t, testcluster.Options{Nodes: nodes, IgnoreUnrelatedGoroutines: true})
+	c := testcluster.New(t, testcluster.Options{Nodes: nodes})
 	sendRequests(t, c.Client())
 	c.Eventually("nodes have chosen their anti-entropy peers", func() bool {
 		return slices.Contains(metricsOf(t, c), "starling_repair_oldest_seconds")
