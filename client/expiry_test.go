@@ -175,7 +175,7 @@ func TestTouch(t *testing.T) {
 		c := openClient(t, cluster)
 		key := client.NewKey("session", "")
 		_, err := c.Touch(t.Context(), bucket, key, time.Hour)
-		if e, ok := errors.AsType[*client.Error](err); !errors.Is(err, client.ErrNotFound) || ok && e.Op != "touch" {
+		if e, ok := errors.AsType[*client.Error](err); !errors.Is(err, client.ErrNotFound) || !ok || e.Op != "touch" {
 			t.Errorf("Touch of a missing item: %v", err)
 		}
 		mustPut(t, c, key, "v", client.TTL(time.Minute))

@@ -169,7 +169,13 @@ func TestQueryAndScanResolveSiblings(t *testing.T) {
 				t.Fatalf("%s: %q, %v", what, v, err)
 			}
 			// An item that resolves to a delete is omitted, but still counts toward the limit.
-			if items = read(what, 3, mergeTwoDeleteThree); len(items) != 2 {
+			deleteTwoMergeThree := func(key client.Key, siblings []client.Version) ([]byte, error) {
+				if len(siblings) == 2 {
+					return deletingResolver(key, siblings)
+				}
+				return unionResolver(key, siblings)
+			}
+			if items = read(what, 2, deleteTwoMergeThree); len(items) != 1 {
 				t.Fatalf("%s: %+v", what, items)
 			}
 			// An unresolvable item does not end the iteration.

@@ -143,7 +143,7 @@ func TestNoWipeWithPendingHints(t *testing.T) {
 					Value: fmt.Append(nil, i), Options: &pb.WriteOptions{W: levelAll},
 				})
 			}
-			if c.pendingHints(3) == 0 {
+			if len(c.Node(3).Store().HintStore().Stats()) == 0 {
 				t.Fatal("n4 holds no hints for n5")
 			}
 			if kind == pb.RingChange_KIND_REMOVE {

@@ -331,7 +331,13 @@ func TestSecretsAreNotDisclosed(t *testing.T) {
 	rights, err := admin.ListRights(ctx)
 	record(err)
 	record(rights)
-	_, metrics := g.httpGet("/metrics", "")
+	if err := admin.GrantRights(ctx, []client.Grant{{To: "ann", Right: client.View}}); err != nil {
+		t.Fatal(err)
+	}
+	code, metrics := g.httpGet("/metrics", token.Text())
+	if code != http.StatusOK {
+		t.Fatalf("/metrics: status %d", code)
+	}
 	output.WriteString(metrics)
 	record(g.accessControl.Manager())
 	output.WriteString(g.log.String())

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
@@ -387,13 +388,14 @@ func TestScrub(t *testing.T) {
 	must(t, s.FaultInjector().InjectCorruption(ctx, bucketKey(37, "21", "")))
 	must(t, s.engine.db.Flush())
 	miscounted := leafIDForItem(AppendKey(nil, bucketKey(7, "40", "")))
-	s.engine.merkleLeaves.set(miscounted, s.engine.merkleLeaves.get(miscounted).plus(Leaf{Items: 1}))
+	wrongLeaf := s.engine.merkleLeaves.get(miscounted).plus(Leaf{Items: 1})
 	var all RecountStats
 	var read int
 	progress := ScrubProgress{
 		CurrentStartMillis: testStartMillis, LastStartMillis: testStartMillis - 5, LastEndMillis: testStartMillis - 1,
 	}
 	for steps := 0; ; steps++ {
+		s.engine.merkleLeaves.set(miscounted, wrongLeaf) // in memory only, so a restart undoes it
 		found, next, more, err := s.MerkleTrees().Scrub(ctx, progress.Position, func(n int) error { read += n; return nil })
 		must(t, err)
 		all = all.plus(found)
@@ -415,7 +417,7 @@ func TestScrub(t *testing.T) {
 		}
 	}
 	// Besides the miscounted leaf, the leaves of the two corrupt items are also incorrect.
-	if all.Items != items || all.CorruptItems != 2 || read < items*50 {
+	if all.Items != items || all.CorruptItems != 2 || all.CorrectedLeaves != 3 || read < items*50 {
 		t.Errorf("%+v, %d bytes", all, read)
 	}
 	s.quarantineCorrupt(t)
@@ -446,9 +448,10 @@ func TestScrubOfACorruptBlock(t *testing.T) {
 	mustClose(t, s)
 	corruptTables(t, mem)
 	s, err := tryOpenTestStore(mem)
-	if err != nil {
+	if pebble.IsCorruptionError(err) {
 		return // Open already detected the corruption
 	}
+	must(t, err)
 	defer s.Close()
 	for at, more := (ScrubPosition{}), true; more && err == nil; {
 		_, at, more, err = s.MerkleTrees().Scrub(context.Background(), at, noDelay)

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
@@ -240,9 +241,10 @@ func TestCorruptTable(t *testing.T) {
 	mustClose(t, s)
 	corruptTables(t, mem)
 	s, err := tryOpenTestStore(mem)
-	if err != nil {
+	if pebble.IsCorruptionError(err) {
 		return // Open already detected the corruption
 	}
+	must(t, err)
 	defer s.Close()
 	if state, err := s.Get(context.Background(), k); err == nil {
 		t.Fatalf("got %+v", state)

@@ -18,7 +18,7 @@ func TestNoDecompressors(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	var registered []string
+	registered := []string{"unknown, because the handler did not run"}
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, stream grpc.ServerStream) error {
 		// The client advertises all registered compressors.
 		registered, err = grpc.ClientSupportedCompressors(stream.Context())

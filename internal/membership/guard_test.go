@@ -141,7 +141,7 @@ func TestIdleStreamsAreBounded(t *testing.T) {
 	eventuallyRealTime(t, "streams beyond the bound were not rejected", func() bool { return m.Stats().ExcessStreams >= 20 })
 	last := open[len(open)-1]
 	_ = last.SetReadDeadline(time.Now().Add(5 * time.Second))
-	if _, err := last.Read(make([]byte, 1)); err != io.EOF && !strings.Contains(err.Error(), "reset") {
+	if _, err := last.Read(make([]byte, 1)); err == nil || err != io.EOF && !strings.Contains(err.Error(), "reset") {
 		t.Errorf("the last stream: %v", err)
 	}
 }
@@ -152,7 +152,8 @@ func TestListenErrors(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer func() { _ = taken.Shutdown() }()
-	for _, bind := range []string{addr, "nowhere", "127.0.0.1:99999", "no.such.host.invalid:1"} {
+	// The resolver rejects a host name with an empty label without sending a DNS query.
+	for _, bind := range []string{addr, "nowhere", "127.0.0.1:99999", "empty..label:1"} {
 		if _, _, err := Listen(t.Context(), bind, nil); err == nil {
 			t.Errorf("listened on %s", bind)
 		}

@@ -101,7 +101,8 @@ func (d *deleteScenario) runScenario() {
 	d.c.crash(downNode, 0)
 	crashing, stop := context.WithCancel(context.Background())
 	var crashes sync.WaitGroup
-	crashes.Go(func() { d.crashOthers(crashing, downNode) })
+	crashRNG := rand.New(rand.NewPCG(d.rng.Uint64(), 0)) // d.rng is not safe for concurrent use
+	crashes.Go(func() { d.crashOthers(crashing, crashRNG, downNode) })
 	d.deleteMost()
 	stop()
 	crashes.Wait()
@@ -217,9 +218,9 @@ func (d *deleteScenario) deleteMost() {
 
 // crashOthers repeatedly crashes and restarts a random node whose index is below the given one,
 // until ctx ends.
-func (d *deleteScenario) crashOthers(ctx context.Context, numCandidates int) {
+func (d *deleteScenario) crashOthers(ctx context.Context, rng *rand.Rand, numCandidates int) {
 	for sleep(ctx, 300*time.Millisecond) == nil {
-		i := d.rng.IntN(numCandidates)
+		i := rng.IntN(numCandidates)
 		d.c.crash(i, 50)
 		_ = sleep(ctx, 2*time.Second)
 		if err := d.c.start(i); err != nil {

@@ -184,10 +184,12 @@ func TestMissingDirectory(t *testing.T) {
 	if err := s.Create(t.Context(), "a/b", strings.NewReader(""), 0); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), root) {
 		t.Errorf("create: %v", err)
 	}
+	var listErrs []error
 	for _, err := range s.List(t.Context(), "", "") {
-		if !errors.Is(err, ErrNotFound) {
-			t.Errorf("list: %v", err)
-		}
+		listErrs = append(listErrs, err)
+	}
+	if len(listErrs) != 1 || !errors.Is(listErrs[0], ErrNotFound) {
+		t.Errorf("list: %v, want one ErrNotFound", listErrs)
 	}
 	if _, err := os.Stat(root); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("the missing directory was created: %v", err)

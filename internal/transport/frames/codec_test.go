@@ -67,14 +67,14 @@ func TestWalkFields(t *testing.T) {
 	}
 }
 
-// recordingIncoming is a Receiver that records a copy of its input, because it must not retain the
+// recordingReceiver is a Receiver that records a copy of its input, because it must not retain the
 // original.
-type recordingIncoming struct {
+type recordingReceiver struct {
 	b   []byte
 	err error
 }
 
-func (r *recordingIncoming) Receive(b []byte) error {
+func (r *recordingReceiver) Receive(b []byte) error {
 	r.b = bytes.Clone(b)
 	return r.err
 }
@@ -83,7 +83,7 @@ func TestCodec(t *testing.T) {
 	c := NewCodec()
 	// The message may be split across buffers.
 	pieces := mem.BufferSlice{mem.SliceBuffer("hello, "), mem.SliceBuffer("world")}
-	var in recordingIncoming
+	var in recordingReceiver
 	if err := c.Unmarshal(pieces, &in); err != nil || string(in.b) != "hello, world" {
 		t.Errorf("%q, %v", in.b, err)
 	}
