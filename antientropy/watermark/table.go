@@ -97,8 +97,9 @@ func (t *Table) LocalPartitions() []antientropy.GroupPartition {
 // SetRebuilding marks a replica as rebuilding and clears its low watermark. It keeps the highest
 // known GC threshold.
 func SetRebuilding(watermarks *storage.Watermarks, gcThreshold causal.HLC) {
-	watermarks.LowWatermark, watermarks.GCThreshold, watermarks.Rebuilding =
-		0, max(watermarks.GCThreshold, gcThreshold), true
+	watermarks.LowWatermark = 0
+	watermarks.GCThreshold = max(watermarks.GCThreshold, gcThreshold)
+	watermarks.Rebuilding = true
 }
 
 var errNotBootstrapped = errors.New("this node is not in a cluster yet")

@@ -9,8 +9,10 @@ var antiEntropyEdits = []edit{
 	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",
 		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Peek() }`),
 	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
-	insertAfter("antientropy/watermark/table.go", "max(c.GCThreshold, gcThreshold), true",
-		`if planted.Is("floor-from-gossip") { c.LowWatermark, c.Rebuilding = c.GCThreshold, false }`),
+	insertAfter("antientropy/watermark/table.go", "watermarks.Rebuilding = true",
+		`if planted.Is("floor-from-gossip") {
+			watermarks.LowWatermark, watermarks.Rebuilding = watermarks.GCThreshold, false
+		}`),
 	extendExpr("causal/merge.go", "<= s.PurgeLevel && local.Floor < s.PurgeLevel", `&& !planted.Is("no-floors")`),
 	insertAfter("antientropy/repair/round_participant.go", "c.LowWatermark = max(c.LowWatermark, lowWatermark)",
 		`if planted.Is("purge-at-present-watermark") { c.GCThreshold = lowWatermark }`),
@@ -27,15 +29,15 @@ var antiEntropyEdits = []edit{
 		}
 		earlyErrs := make(map[pairKey]error)
 		if planted.Is("exchange-before-attest") {
-			early := NewRound(round.LowWatermark, assignment.Parts)
+			early := NewRound(round.LowWatermark, assignment.Partitions)
 			for _, id := range early.Coordinators() {
 				early.processIDs[id] = 1
 			}
 			for _, pair := range early.PairsToSync() {
-				_, earlyErrs[pairKey{pair.A, pair.B, pair.Group}] = r.opts.Peer.Sync(ctx, pair)
+				_, earlyErrs[pairKey{pair.A, pair.B, pair.Group}] = r.opts.Peer.SyncPair(ctx, pair)
 			}
 		}`),
-	replace("antientropy/round_leader.go", "unresolved, err := r.opts.Peer.Sync(ctx, pair)",
+	replace("antientropy/round_leader.go", "unresolved, err := r.opts.Peer.SyncPair(ctx, pair)",
 		`var unresolved []uint32
 		var err error
 		switch {
@@ -44,7 +46,7 @@ var antiEntropyEdits = []edit{
 		case planted.Is("round-without-down-member") &&
 			!(r.opts.Cluster.MayBeUp(pair.A) && r.opts.Cluster.MayBeUp(pair.B)):
 		default:
-			unresolved, err = r.opts.Peer.Sync(ctx, pair)
+			unresolved, err = r.opts.Peer.SyncPair(ctx, pair)
 		}`),
 	replace("antientropy/round.go", "err != nil:\n\t\t\tp.failf(\"anti-entropy between",
 		`err != nil && !planted.Is("partial-round-is-full"): p.failf("anti-entropy between`),

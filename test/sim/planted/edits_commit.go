@@ -34,14 +34,14 @@ var commitEdits = []edit{
 		}
 		if (planted.Is("unconditional-commit") || planted.Is("locks-before-record")) && next.GetPhase() == phaseCommitted ||
 			planted.Is("unconditional-abort") && value == nil {
-			change.If.Kind = coordinator.Always
+			change.If.Kind = coordinator.Unconditional
 		}`),
 	insertBefore("coordinator/lock.go", "lock := &causal.Lock{",
 		`if planted.Is("unlocked-checks") && ch.TxnStep.Kind == LockForCheck {
 			return evaluation{decision: register.Refuse, state: base}
 		}`),
 	extendExpr("coordinator/lock.go", "!= causal.RequestUnseen", `&& !planted.Is("lock-without-request-id")`),
-	extendExpr("coordinator/lock.go", "base.Lock().Attempt == ch.TxnStep.Attempt",
+	extendExpr("coordinator/lock.go", "base.Lock().Attempt == ch.TxnStep.AttemptID",
 		`|| base.Lock() != nil && ch.TxnStep.Kind == ReleaseLock && planted.Is("unlock-of-any-attempt")`),
 	extendExpr("node/transaction/write.go", "return l.err != nil", `&& !planted.Is("commit-without-lock")`),
 	insertBefore("node/transaction/write.go", "// No lock may be released",
@@ -56,12 +56,12 @@ var commitEdits = []edit{
 		`|| planted.Is("no-second-read") && !abortOverdue && r.GetPhase() == phaseAborted`),
 	extendExpr("coordinator/evaluate.go", "if base.Lock() != nil &&",
 		`!(planted.Is("condition-before-lock") && ch.checkCondition(last, present) != NotRefused) &&`),
-	replace("causal/expiry.go", "v.transaction().Lock == nil",
-		`(v.transaction().Lock == nil || planted.Is("locked-item-expires"))`),
-	replace("causal/purge.go", "v.transaction().Lock == nil",
-		`(v.transaction().Lock == nil || planted.Is("locked-item-is-purged"))`),
-	replace("coordinator/range.go", "item.merged.Lock() == nil",
-		`(item.merged.Lock() == nil || planted.Is("page-skips-locked-tombstone") && !item.merged.Live())`),
+	replace("causal/expiry.go", "v.transactionMeta().Lock == nil",
+		`(v.transactionMeta().Lock == nil || planted.Is("locked-item-expires"))`),
+	replace("causal/purge.go", "v.transactionMeta().Lock == nil",
+		`(v.transactionMeta().Lock == nil || planted.Is("locked-item-is-purged"))`),
+	replace("coordinator/range.go", "item.state.Lock() == nil",
+		`(item.state.Lock() == nil || planted.Is("page-skips-locked-tombstone") && !item.state.Live())`),
 	replace("node/transaction/snapshot.go", "x[0].Dot == y[0].Dot",
 		`(x[0].Dot == y[0].Dot || planted.Is("snapshot-compares-values") && slices.Equal(x[0].Value, y[0].Value))`),
 }

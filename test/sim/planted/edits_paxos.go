@@ -4,11 +4,11 @@ package planted
 var paxosEdits = []edit{
 	replace("coordinator/paxos_round.go", "if prepared = nil; ",
 		`if planted.Is("keep-lead") && prepared != nil {
-			next := r.c.preparedBallots.take(r.key)
+			next := r.c.preparedBallots.take(r.itemKey)
 			if next == nil {
 				next = prepared
 			}
-			r.c.preparedBallots.put(r.key, next)
+			r.c.preparedBallots.put(r.itemKey, next)
 		} else {
 			prepared = nil
 		}

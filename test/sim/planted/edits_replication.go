@@ -15,7 +15,7 @@ var replicationEdits = []edit{
 	// Hinted handoff.
 	extendExpr("hinted/pass.go", "case !pending", `|| planted.OneIn("drop-hints", 100)`),
 	replace("hinted/pass.go", "HintAck{Hint: hints[i]}",
-		"HintAck{Hint: hints[i], SentDigest: state.Digest(), DropIfHandedOff: !p.o.Sender.IsLocalOwner(hints[i].Key)}"),
+		"HintAck{Hint: hints[i], SentDigest: state.Digest(), DropIfHandedOff: !p.opts.Sender.IsLocalOwner(hints[i].Key)}"),
 	replace("hinted/pass.go", "errs[i] == nil {\n\t\t\tacked",
 		`errs[i] == nil || planted.Is("delete-batch-on-error") { acked`),
 	extendExpr("storage/hint_ack.go", "it.old.state.Digest() != ack.SentDigest",
@@ -36,7 +36,7 @@ var replicationEdits = []edit{
 		`p.Strict && !planted.Is("fallback-for-strict") { return nil`),
 	insertAfter("coordinator/get.go", "case quorum.ReadDigestMismatch:",
 		`if planted.Is("skip-write-back") {
-			r.merged = r.mergeStates()
+			r.mergedState = r.mergeStates()
 			return true, nil
 		}`),
 	replace("client/direct_read_run.go", "bytes.Equal(direct.GetDigest(), digest)",
@@ -49,8 +49,8 @@ var replicationEdits = []edit{
 
 	// Conflict resolution.
 	insertBefore("coordinator/put.go", "if s.Owner != s.Replica {\n\t\twrite.HintFor",
-		`if planted.Is("break-prefix-closure") && !r.created.IsDuplicate {
-			write.State, write.Encoded = causal.State{Versions: []causal.Version{r.created.Version}}, nil
+		`if planted.Is("break-prefix-closure") && !r.localWrite.IsDuplicate {
+			write.State, write.EncodedState = causal.State{Versions: []causal.Version{r.localWrite.Version}}, nil
 		}`),
 	extendExpr("node/kv/write.go", "res.State.Versions[0].Dot == res.Version.Dot",
 		`|| planted.Is("context-of-unseen")`),
