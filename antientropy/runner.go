@@ -98,10 +98,9 @@ func (r *Runner) Run(ctx context.Context) {
 
 // runScheduled syncs the partitions that have not been synced with the peer recently.
 func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
-	// Skip partitions that were synced since the previous scheduled session, for example by a
-	// watermark round. The previous scheduled session must not itself cause a skip. The interval
-	// has 5% jitter, so that session ran at least 19/20 of an interval ago. Look back only that
-	// far.
+	// Skip partitions that an unscheduled sync has covered since the previous scheduled session.
+	// The interval has 5% jitter, so that session ran at least 95% (19/20) of an interval ago.
+	// Looking back any further could count that session's own syncs as recent.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
 	for _, shared := range r.opts.Planner.Plan(id).Groups {
 		unsynced := r.partitionsUnsyncedSince(id, shared, since)

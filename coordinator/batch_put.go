@@ -343,7 +343,9 @@ func (k *putChunk) reportSlowOwners() {
 
 // fillResults fills in the results of the writes that have reached their quorum.
 func (k *putChunk) fillResults(results []PutBatchResult) {
-	counts := make([]*quorum.Count, len(k.tallies)) // per placement; nil if its writes lack a quorum
+	// Writes that go to the same replicas share one quorum tally. counts has an entry for each
+	// tally, which stays nil if those writes did not reach their quorum.
+	counts := make([]*quorum.Count, len(k.tallies))
 	for i, tally := range k.tallies {
 		if tally != nil && tally.Verdict() == quorum.PutSucceeded {
 			counts[i] = new(k.placer.placements[i].quorumCountToReport(tally.WorstSetProgress(), tally.ProgressForSet))

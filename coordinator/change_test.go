@@ -515,7 +515,9 @@ func TestRefusalReportsChosenValue(t *testing.T) {
 						rival(p, "old")
 					}
 				}
-			case req.Kind == register.Accept && n == 2: // first attempt to record the refusal
+			case req.Kind == register.Accept && n == 2:
+				// The put's IfAbsent condition now fails, because "old" exists. This is the
+				// coordinator's first attempt to commit that failure through Paxos.
 				if lost = to != nodes[0].id; isNew {
 					rival(nodes[2], "never")
 				}

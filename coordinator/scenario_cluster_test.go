@@ -357,7 +357,8 @@ func (p *process) read(ctx context.Context, req ReadRequest) (ReadReply, error) 
 	return reply, err
 }
 
-// checkRequestEpoch returns an error if the node's epoch does not allow a request planned at the given one.
+// checkRequestEpoch returns an error if this node, at its current ring epoch, must reject a
+// request. planned is the ring epoch that the coordinator used to choose the request's replicas.
 func (p *process) checkRequestEpoch(planned uint64, n int) error {
 	epoch := p.node.currentEpoch()
 	if v := epoch.Fence(planned, p.node.s.partition, n); v != ring.Serve {

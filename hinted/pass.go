@@ -124,8 +124,10 @@ func (p *replayPass) skipCorrupt(err error) error {
 
 // loadBatch reads the current item state for each hint in order, until the batch reaches
 // maxBatchBytes. It processes at least one hint and returns the last hint processed. It deletes
-// obsolete hints and skips unreadable ones. If the target is down, it also skips hints whose items
-// still have the same owners.
+// obsolete hints and skips unreadable ones.
+//
+// If the target is down, loadBatch loads only the items whose owners have changed since the hinted
+// write, because those can be delivered to the new owners instead.
 func (p *replayPass) loadBatch(
 	ctx context.Context, hints []storage.Hint,
 ) (batch []Handoff, last *storage.Hint, err error) {

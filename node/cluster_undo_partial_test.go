@@ -10,8 +10,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// TestUndoReadsAllOwners checks that an undo sees a write that reached only one owner, as the last
-// writes of a crashed undo can. An undo that missed such a write would add a duplicate sibling.
+// TestUndoReadsAllOwners checks that an undo sees a write that reached only one owner. An earlier
+// undo that crashed can leave such a write behind. Missing it would add a duplicate sibling.
 func TestUndoReadsAllOwners(t *testing.T) {
 	c := newUndoCluster(t, pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS)
 	const keys = 30

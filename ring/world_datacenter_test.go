@@ -67,7 +67,8 @@ func (w *simulation) isOnQuorum(copies, owners uint, level, by int) bool {
 // read misses it.
 func (w *simulation) minCopiesAfterRead(owners int) int {
 	if w.isDatacenterAware() && !IsPerDatacenter(w.quorums.R) {
-		// There may be fewer than N owners, and a non-numeric W does not compensate.
+		// Every set of R owners must include a copy. Use the actual number of owners, which may be
+		// below N: a named write level such as LocalQuorum does not add copies for missing owners.
 		return max(1, owners-RequiredResponses(w.quorums.R, w.replicationFactors(w.epochs.last())[0])+1)
 	}
 	return min(w.readRepairQuorum(w.replicationFactors(w.epochs.last())[0]), owners)

@@ -57,7 +57,8 @@ func (r *crashRecorder) setRNG(rng *rand.Rand) {
 	r.rng = rng
 }
 
-// mergeBatch stores puts as a replica receives them from their coordinator.
+// mergeBatch simulates a replica that receives a batch of writes from a coordinator. It creates a
+// version for each PutRequest and merges the versions into the store.
 func (s *testStore) mergeBatch(t testing.TB, puts []PutRequest) {
 	t.Helper()
 	merges := make([]MergeRequest, len(puts))

@@ -311,8 +311,8 @@ func BenchmarkPutWithSegmentLog(b *testing.B) {
 	}
 }
 
-// The first segment after a restart must cover the whole downtime, even if the first write to
-// arrive has a timestamp from within the downtime.
+// Continuous backup groups changes into segments by time. The first segment after a restart must
+// span the node's whole downtime, even if the first write to arrive is timestamped within it.
 func TestFirstSegmentSpansDowntime(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	s.overwrite(t, testKey("a", ""), "1")

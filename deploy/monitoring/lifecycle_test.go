@@ -325,8 +325,8 @@ func TestNodeDownAlertsSelectJobs(t *testing.T) {
 
 var metricNameRE = regexp.MustCompile(`starling_\w+`)
 
-// TestLifeCyclesAreComplete checks that nodes export every metric that an alert uses, and that one
-// of the alert's life cycles includes the metric.
+// TestLifeCyclesAreComplete checks every metric that an alert rule uses. Nodes must export the
+// metric, and at least one of that alert's test cases (in the lifeCycles table) must supply it.
 func TestLifeCyclesAreComplete(t *testing.T) {
 	exported, err := os.ReadFile("../../docs/reference/metrics.md") // generated from the registry
 	if err != nil {

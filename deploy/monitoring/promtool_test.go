@@ -68,7 +68,8 @@ func (r *replay) files(t *testing.T, rulesPath string) (rules, test string) {
 	return rules, b.String() + "  promql_expr_test:\n" + strings.Join(r.expectations, "")
 }
 
-// runReplays checks the syntax of alerts.yaml and runs the replays.
+// runReplays uses promtool to check the syntax of alerts.yaml and to run each replay: a test case
+// that evaluates alert rules over a series of metric samples.
 func runReplays(t *testing.T, replays ...*replay) {
 	t.Helper()
 	dir, test := t.TempDir(), []string{"test", "rules"}

@@ -80,9 +80,10 @@ func (w *Watch) addDepartedSources(snap *metadata.Snapshot) {
 // false only if an epoch without the node was installed at least a minute before that time.
 func mayHaveWrittenAfter(history []metadata.EpochChange, d metadata.Departure, since causal.HLC) bool {
 	return !slices.ContainsFunc(history, func(c metadata.EpochChange) bool {
-		// d.Epoch is normally the first epoch without the node. After a forced removal, the node is
-		// still a member in d.Epoch if that epoch began a rebalance (KIND_BEGUN) or preceded a
-		// recovery (d.DataLost).
+		// excluded is true if epoch c certainly does not contain the node. That normally holds from
+		// d.Epoch on. But a forcibly removed node may still be a member in:
+		//   - an epoch that only begins a rebalance (KIND_BEGUN);
+		//   - d.Epoch itself, if an operator declared the node's data lost (d.DataLost).
 		excluded := c.Kind != pb.EpochChange_KIND_BEGUN && (c.Number > d.Epoch || c.Number == d.Epoch && !d.DataLost)
 		return excluded && !causal.HLC(c.InstalledAt).Time().Add(time.Minute).After(since.Time())
 	})

@@ -197,7 +197,9 @@ func TestLeaseRunWithoutCluster(t *testing.T) {
 	handlesSIGTERM := startLeaseRun(t, cluster, `trap "echo asked >&2; exit 0" TERM; echo; while :; do sleep 0.1; done`,
 		"a", "--ttl", "3s")
 	ignoresSIGTERM := startLeaseRun(t, cluster, ignoreSIGTERMScript, "b", "--ttl", "3s")
-	guardStopped := startLeaseRun(t, cluster, ignoreSIGTERMScript, "c", "--ttl", "3s") // its guard is stopped
+	// The guard is the helper process that kills the command before the lease expires. In this
+	// third case, the test suspends the guard with SIGSTOP.
+	guardStopped := startLeaseRun(t, cluster, ignoreSIGTERMScript, "c", "--ttl", "3s")
 	handlesSIGTERM.readFirstLine(t)
 	ignoresSIGTERM.readFirstLine(t)
 	guard, err := strconv.Atoi(guardStopped.readFirstLine(t))

@@ -75,11 +75,12 @@ func (c *Catalog) epochState() (epoch uint64, changing bool) {
 	return e.Number, e.Number < fenceEpoch
 }
 
-// BlockBucketChanges must be called before this node accepts epoch e in Paxos. It stops the node
-// from granting bucket name reservations, and thus from helping to create buckets, until an epoch
-// with e's number is decided. If reservations are pending, it returns a *PendingReservationsError
-// unless force is true. The block is not durable: after a restart, the acceptor must call
-// BlockBucketChanges again before the node serves reservation requests.
+// BlockBucketChanges must be called before this node accepts epoch e in Paxos. Creating a bucket
+// requires a majority of the members to reserve its name, and a new epoch can change the members.
+// The node therefore grants no name reservations until an epoch with e's number is decided.
+//
+// If reservations are pending, it returns a *PendingReservationsError unless force is true. The
+// block is not durable: after a restart, call it again before serving reservation requests.
 func (c *Catalog) BlockBucketChanges(ctx context.Context, e *ring.Epoch, force bool) error {
 	release, err := workers.Acquire(ctx, c.meta.stateLock)
 	if err != nil {

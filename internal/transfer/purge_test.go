@@ -70,8 +70,9 @@ func TestPurgeDuringStreaming(t *testing.T) {
 	})
 }
 
-// The only source that had purged tombstones is lost after the new owner adopted its GC threshold.
-// The range still completes, and purged items do not reappear.
+// A new owner is streaming a range. Only one source node has garbage-collected a tombstone. The new
+// owner adopts that source's tombstone GC threshold, and then the source is lost. Streaming must
+// still finish, and the deleted item must not reappear.
 func TestLossOfSourceAtGCThreshold(t *testing.T) {
 	for left := range 2 {
 		runWithFixture(t, func(t *testing.T, r *streamFixture) {

@@ -198,7 +198,8 @@ func TestRepliesOfAllSessionsAreBounded(t *testing.T) {
 	}
 }
 
-// Under a memory limit, one session can queue a full burst, and stalled sessions do not fail others.
+// Sessions share the node's memory budget for queued replies. One session must be able to queue up
+// to maxSessionReplyBytes, and two sessions whose clients stop reading must leave room for a third.
 func TestStalledSessionsLeaveCapacityForOthers(t *testing.T) {
 	node := &Service{memory: config.Default().MemoryBudget(1 << 30)}
 	const replyBytes = 100 << 10

@@ -21,9 +21,10 @@ type WatermarkRounds interface {
 	ScheduleEarly(group, partition int)
 }
 
-// hasManyCounterWriters reports whether the counter s is large enough to need an early watermark round
-// (see counterWritersSoftLimit). Every owner makes this check, because only the owner that runs the
-// partition's rounds can schedule one, and that owner may not be the write's coordinator.
+// hasManyCounterWriters reports whether the counter s has more than counterWritersSoftLimit
+// writers. Such a counter needs an early anti-entropy pass, after which it can be compacted. One
+// designated owner per partition schedules these passes. It may not be the write's coordinator, so
+// the check runs on every owner.
 func hasManyCounterWriters(s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {
 		return v.CounterWriters() > counterWritersSoftLimit

@@ -86,7 +86,8 @@ func (c *composeCluster) UnsupportedFaults() []string {
 	return why
 }
 
-// Running also returns true if the engine cannot be queried.
+// Running reports whether node i's container is running. If "docker inspect" fails, it assumes that
+// the container is running.
 func (c *composeCluster) Running(i int) bool {
 	state, err := docker("inspect", "-f", "{{.State.Running}}", c.nodes[i].id)
 	return err != nil || state == "true"

@@ -50,9 +50,10 @@ func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 		before := b.awaitNextSecond()
 		b.startStalledTxn(transaction.StepAllLocked, b.item("a", "y").Add(1))()
-		// Make the state of x at one second unrecoverable: the archive sees its first write only
-		// inside a Paxos proposal whose request is later rejected. An undo that starts or ends at
-		// that second must fail.
+		// Create a point in time (ambiguous) for which the backup archive lacks the value of item
+		// x. The true value is "1", but the archive holds only a Paxos proposal that overwrites it
+		// and is later rejected. An undo that starts or ends at that time needs the value, so it
+		// must fail.
 		first, rejected := b.firstWriteState([]byte("1")), b.requestID(time.Now())
 		b.acceptProposal("a", "x", causal.ApplyRegisterWrite(first, nextDot(), causal.Write{RequestID: rejected}, 0))
 		ambiguous := b.awaitNextSecond()

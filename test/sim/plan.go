@@ -48,8 +48,8 @@ type Plan struct {
 	DataTypes bool
 	// Indexes adds a workload on secondary indexes.
 	Indexes bool
-	// Transactions adds a workload of transactions, and crashes their coordinators. The final
-	// restore check then covers only that workload's buckets.
+	// Transactions adds a workload of transactions, and crashes their coordinators. If the run ends
+	// by restoring a backup and verifying it, only this workload's buckets are restored.
 	Transactions bool
 }
 

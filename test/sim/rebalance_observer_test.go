@@ -65,7 +65,7 @@ const (
 	itemsStreamed     = "pulled"    // items streamed from other nodes
 	sourceProgress    = "sourced"   // streaming progress for one source
 	rangeStreamed     = "complete"  // a range is fully streamed
-	rebalanceEnded    = "ended"     // the committed epoch that ends the rebalance
+	rebalanceEnded    = "ended"     // the rebalance's final epoch is stored as committed
 	itemsDropped      = "dropped"   // items that the node no longer owns are deleted
 	hintDelivered     = "handed on" // a delivered hint is deleted
 	departureFinished = "gone"      // the departed node has nothing left to hand off

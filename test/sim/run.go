@@ -621,7 +621,9 @@ func mergeAttempts(ops []history.Op) []history.Op {
 		joined := &out[at]
 		joined.Attempts += op.Attempts
 		if op.DeletesAllVersions && op.Outcome != history.Refused {
-			joined.End = op.End // each attempt rereads what it deletes, and the last may take effect
+			// A retry of this delete reads the item again and may delete newer versions than the
+			// first attempt saw. The merged operation therefore lasts until the retry ends.
+			joined.End = op.End
 		}
 		answered := func(op *history.Op) bool { return op.Outcome == history.Done || op.ConditionFailed }
 		switch {

@@ -41,8 +41,8 @@ type History struct {
 	sampledHeaders map[archive.Name]*archive.LogHeader
 	headerCache    *headerCache
 	evidence       *headerEvidence // facts from log headers that reveal missing objects
-	// damageByObject holds the read error of each object that is corrupt, or is a log object that was
-	// deleted after the archive was listed.
+	// damageByObject holds the read errors of two kinds of objects: corrupt objects, and log
+	// objects that were deleted after the archive was listed.
 	damageByObject map[archive.Name]error
 	// logsAfterListing holds the log objects that the first listing of the archive missed because
 	// they were written later. See relistLaggingLogs.

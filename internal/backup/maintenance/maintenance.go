@@ -77,7 +77,8 @@ type Archive struct {
 	batchSize int // objects deleted or copied per batch; a field so that tests can change it
 }
 
-// Open checks that the archive exists and that the key belongs to it.
+// Open opens the archive in o.Store. It fails if the archive does not exist or if o.Key is not the
+// archive's encryption key.
 func Open(ctx context.Context, o Options) (*Archive, error) {
 	if o.Progress == nil {
 		o.Progress = func(string, int, int) {}

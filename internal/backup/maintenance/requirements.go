@@ -47,8 +47,8 @@ func (s *inventory) findRequiredObjects(
 }
 
 // newestFullBackups reports, for each full backup, whether it is the newest backup of at least one
-// token range. headers must be sorted newest first. Pruning always keeps these backups, whichever
-// buckets the cluster metadata lists.
+// token range. headers must be sorted newest first. Pruning never deletes these backups, even if no
+// known bucket needs them.
 func newestFullBackups(headers []*archive.FullBackupHeader) []bool {
 	out := make([]bool, len(headers))
 	var covered [archive.NumLeaves]bool

@@ -31,10 +31,10 @@ func (r *removedFiles) record(f File) {
 	r.maxNumber, r.maxEnd = max(r.maxNumber, f.number), max(r.maxEnd, f.End)
 }
 
-// SetMaxEndBeforeRestart tells the spool how far this node had written segments before it
-// restarted. Any file that was deleted before the restart ended by that time.
-// FilesFromNumberOrSince uses this bound to detect gaps. If the spool still has files, the end time
-// of the oldest file can tighten the bound.
+// SetMaxEndBeforeRestart sets an upper bound on the end times of the spool files deleted before
+// this node restarted. FilesFromNumberOrSince uses the bound to detect gaps. from is the end time
+// of the last segment written before the restart. If the spool still has files, the oldest file's
+// end time may lower the bound.
 func (s *Spool) SetMaxEndBeforeRestart(from causal.HLC) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

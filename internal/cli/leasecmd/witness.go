@@ -16,10 +16,10 @@ import (
 const witnessSubcommand = "lease-witness"
 
 const (
-	// witnessBarrierSignal flushes the reports of the witness, a helper process that reports every
-	// signal it receives (see [signalWitness]). lease run sends it this signal and waits for the
-	// report. By then, all earlier signals have been reported, because Linux delivers pending
-	// signals in ascending order and 64 is the highest.
+	// witnessBarrierSignal is used to wait until the witness, a helper process that echoes each
+	// signal it receives, has caught up (see [signalWitness]). The "starling lease run" command
+	// sends this signal to the witness and waits for its echo. All earlier signals are echoed
+	// first, because Linux delivers pending signals in ascending order and 64 is the highest.
 	witnessBarrierSignal = syscall.Signal(64)
 	// witnessTimeout bounds the wait for the witness process to respond. After a timeout, lease run
 	// continues without a witness.

@@ -173,8 +173,8 @@ func (t *AntiEntropySlot) Yield(ctx context.Context, cost int) error {
 // protect client latency.
 func (b *Budget) ThrottledTime() time.Duration { return time.Duration(b.throttledNanos.Load()) }
 
-// WaitForThrottle blocks until the current repair rate, which drops when client latency rises,
-// allows cost more bytes of work. It returns early if ctx is done.
+// WaitForThrottle blocks until the repair rate limiter admits a piece of work, or ctx is done. cost
+// is the size of the work in bytes. The rate limit drops when client latency rises.
 func (b *Budget) WaitForThrottle(ctx context.Context, cost int) error {
 	b.repairRanSinceTick.Store(true)
 	// Budget.tick may clear repairRanSinceTick during the wait. Set it again on return, so that the

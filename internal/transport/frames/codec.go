@@ -42,9 +42,10 @@ const (
 // it. A byte limit alone does not bound memory, because an empty request takes two bytes on the
 // wire but about a hundred in memory.
 type Receiver interface {
-	// Receive decodes a frame. It must not retain b, which may be reused. Passing b to
-	// wire.Unmarshal is safe, because that aliases only buffers that are too large to be reused. An
-	// error ends the stream.
+	// Receive decodes a frame. An error ends the stream.
+	//
+	// The caller may reuse b if len(b) <= wire.MaxCopiedBytes, so the result must not point into
+	// such a buffer. wire.Unmarshal follows this rule.
 	Receive(b []byte) error
 }
 

@@ -37,10 +37,12 @@ type EpochPaxos struct {
 	cancel     context.CancelFunc
 }
 
-// New returns an EpochPaxos with the acceptor's state loaded from the store. If the node accepted a
-// still undecided epoch before it restarted, New blocks bucket creation again (see
-// Catalog.BlockBucketChanges). New must therefore be called before the node serves peers. It
-// returns an error for invalid options, a store error or paxos.ErrMalformedRecord.
+// New returns an EpochPaxos with the acceptor's state loaded from the store. It fails on invalid
+// options, a store error or paxos.ErrMalformedRecord.
+//
+// Call New before the node serves peers. A node that has accepted an epoch must not help create
+// buckets until the epoch is decided. That block is held only in memory, so New restores it after a
+// restart (see Catalog.BlockBucketChanges).
 func New(o Options) (*EpochPaxos, error) {
 	o.EnsureDefaults()
 	if err := o.Validate(); err != nil {

@@ -118,7 +118,8 @@ func (it *Item) FindCovered(given []int) (p int, found bool) {
 	return 0, false
 }
 
-// coverKey is a cache key which records that write does not cover target.
+// coverKey is a pair of indexes into Item.Writes. It is the key of the notCertainlyCovered cache,
+// which holds the pairs whose first write is not known to supersede the second.
 type coverKey struct{ write, target int }
 
 // certainlyCovers reports whether from certainly covers target. It appends the writes that it
