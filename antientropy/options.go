@@ -54,9 +54,9 @@ type Store interface {
 	MerkleTrees() *storage.MerkleTrees
 }
 
-// SharedGroup describes the data that two nodes share in one replication group: the group's
+// SharedReplicationGroup describes the data that two nodes share in one replication group: the group's
 // buckets, and the partitions that both nodes own.
-type SharedGroup struct {
+type SharedReplicationGroup struct {
 	// Group identifies the replication group.
 	Group int
 	// Buckets holds the bucket IDs in ascending order.
@@ -72,7 +72,7 @@ type SyncPlan struct {
 	Epoch uint64 // ring epoch from which the plan was computed
 	// PartitionBits is log2 of the number of partitions. It is at most storage.LeafBits.
 	PartitionBits int
-	Groups        []SharedGroup // one entry per replication group in which the nodes share data
+	Groups        []SharedReplicationGroup // one entry per replication group in which the nodes share data
 }
 
 // Peer is the transport to other owners. Blocking methods return promptly once ctx is done.

@@ -30,17 +30,17 @@ type Responder struct {
 func (a Responder) findGroup(req interface {
 	GetN() uint32
 	GetBucketId() uint64
-}, partitions ...uint32) (SharedGroup, error) {
+}, partitions ...uint32) (SharedReplicationGroup, error) {
 	groups := a.Plan.ForBucket(req.GetBucketId()).Groups
-	i := slices.IndexFunc(groups, func(s SharedGroup) bool { return s.Group == int(req.GetN()) })
+	i := slices.IndexFunc(groups, func(s SharedReplicationGroup) bool { return s.Group == int(req.GetN()) })
 	if i < 0 {
-		return SharedGroup{}, fmt.Errorf(
+		return SharedReplicationGroup{}, fmt.Errorf(
 			"%w: the two nodes share no partitions with replication factor %d in bucket %x (bucket id 0 means any bucket)",
 			ErrInvalidMessage, req.GetN(), req.GetBucketId())
 	}
 	for _, p := range partitions {
 		if _, ok := slices.BinarySearch(groups[i].Partitions, int(p)); !ok {
-			return SharedGroup{},
+			return SharedReplicationGroup{},
 				fmt.Errorf("%w: partition %d is not owned by both nodes in the exchange", ErrInvalidMessage, p)
 		}
 	}
@@ -217,7 +217,7 @@ func leafRange(plan SyncPlan, p int) (first, count int) {
 }
 
 // rootHash returns the Merkle root of partition p, which is the sum of its leaf hashes.
-func rootHash(s Store, plan SyncPlan, shared SharedGroup, p int) merkle.Hash {
+func rootHash(s Store, plan SyncPlan, shared SharedReplicationGroup, p int) merkle.Hash {
 	first, count := leafRange(plan, p)
 	var sum merkle.Hash
 	for _, l := range s.MerkleTrees().Leaves(make([]storage.Leaf, 0, count), shared.Buckets, first, first+count-1) {
@@ -227,7 +227,7 @@ func rootHash(s Store, plan SyncPlan, shared SharedGroup, p int) merkle.Hash {
 }
 
 // buildTree builds the Merkle tree of partition p from the current leaf hashes.
-func buildTree(s Store, plan SyncPlan, shared SharedGroup, p int) *merkle.Tree {
+func buildTree(s Store, plan SyncPlan, shared SharedReplicationGroup, p int) *merkle.Tree {
 	t := merkle.New(storage.LeafBits - plan.PartitionBits)
 	first, count := leafRange(plan, p)
 	for i, l := range s.MerkleTrees().Leaves(make([]storage.Leaf, 0, count), shared.Buckets, first, first+count-1) {
@@ -291,7 +291,7 @@ func decodeKey(key []byte) (storage.Key, error) {
 
 // rehashLeaves recomputes the hashes of the Merkle tree leaves first through last in every bucket
 // of the group. It returns the number of leaves whose stored hash was wrong.
-func rehashLeaves(ctx context.Context, s Store, shared SharedGroup, first, last int) (numWrong int, err error) {
+func rehashLeaves(ctx context.Context, s Store, shared SharedReplicationGroup, first, last int) (numWrong int, err error) {
 	for _, bucket := range shared.Buckets {
 		result, err := s.MerkleTrees().Recount(ctx, storage.LeafRange{
 			Bucket: bucket, First: first, Last: last,

@@ -124,7 +124,7 @@ func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 
 // partitionsUnsyncedSince returns the group's partitions that have not been synced with the peer since the
 // given time.
-func (r *Runner) partitionsUnsyncedSince(id ring.NodeID, shared SharedGroup, since time.Time) (unsynced []int) {
+func (r *Runner) partitionsUnsyncedSince(id ring.NodeID, shared SharedReplicationGroup, since time.Time) (unsynced []int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range shared.Partitions {

@@ -11,7 +11,7 @@ func (p SyncPlan) ForBucket(bucket uint64) SyncPlan {
 	if bucket == 0 {
 		return p
 	}
-	var groups []SharedGroup
+	var groups []SharedReplicationGroup
 	for _, s := range p.Groups {
 		if restricted, ok := s.ForBucket(bucket); ok {
 			groups = append(groups, restricted)
@@ -23,7 +23,7 @@ func (p SyncPlan) ForBucket(bucket uint64) SyncPlan {
 
 // ForBucket restricts the group to one bucket and reports whether the group contains it. If bucket
 // is 0, it returns the group unchanged.
-func (s SharedGroup) ForBucket(bucket uint64) (SharedGroup, bool) {
+func (s SharedReplicationGroup) ForBucket(bucket uint64) (SharedReplicationGroup, bool) {
 	if bucket == 0 {
 		return s, true
 	}

@@ -39,7 +39,7 @@ func TestSessionScopedToBucket(t *testing.T) {
 }
 
 func TestSyncPlanForBucket(t *testing.T) {
-	plan := SyncPlan{Epoch: 1, Groups: []SharedGroup{
+	plan := SyncPlan{Epoch: 1, Groups: []SharedReplicationGroup{
 		{Group: 2, Buckets: []uint64{1, 2}, Policies: []causal.Policy{causal.Siblings, causal.LastWriteWins}, Partitions: []int{7}},
 		{Group: 3, Buckets: []uint64{3}, Policies: []causal.Policy{causal.Siblings}, Partitions: []int{8}},
 	}}

@@ -35,7 +35,7 @@ type Scope struct {
 }
 
 // selectPartitions returns the group's partitions that are in scope.
-func (s Scope) selectPartitions(shared SharedGroup) []int {
+func (s Scope) selectPartitions(shared SharedReplicationGroup) []int {
 	if s.Group != 0 && s.Group != shared.Group {
 		return nil
 	}
@@ -108,7 +108,7 @@ var errReplyMismatch = fmt.Errorf("%w: the reply does not match the request", Er
 
 // syncPartitions compares the Merkle roots of the given partitions with the peer's roots in one
 // request, and then syncs each partition that differs.
-func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, partitions []int) error {
+func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicationGroup, partitions []int) error {
 	if err := sess.yieldToForeground(ctx); err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedGroup, par
 }
 
 // syncPartition descends the current partition's Merkle tree and syncs the leaves that differ.
-func (sess *session) syncPartition(ctx context.Context, shared SharedGroup) error {
+func (sess *session) syncPartition(ctx context.Context, shared SharedReplicationGroup) error {
 	walk := merkle.NewWalk(storage.LeafBits-sess.plan.PartitionBits, storage.LeafCount)
 	for {
 		depth, nodes := walk.PendingNodes()
@@ -220,7 +220,7 @@ func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 
 // syncLeaves compares and repairs the items in the Merkle tree leaves first through last, one page
 // at a time.
-func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, last int) error {
+func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGroup, first, last int) error {
 	differed := false
 	for after := []byte(nil); ; {
 		watermarks := sess.opts.Store.WatermarksFor(shared.Group, firstToken(sess.plan, sess.currentPartition))
@@ -268,7 +268,7 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedGroup, first, 
 
 // newItemsRequest returns a request for the Merkle tree leaves first through last of the current
 // partition.
-func (sess *session) newItemsRequest(shared SharedGroup, first, last int) *pb.CompareItems {
+func (sess *session) newItemsRequest(shared SharedReplicationGroup, first, last int) *pb.CompareItems {
 	return &pb.CompareItems{
 		N: uint32(shared.Group), Partition: uint32(sess.currentPartition), FirstLeaf: uint32(first),
 		LastLeaf: uint32(last), BucketId: sess.scope.Bucket,
@@ -302,7 +302,7 @@ func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.Compar
 // correctLeafHashes handles Merkle tree leaves whose hashes differed although their items match.
 // Either one side's leaf hash is wrong or the leaf changed after the comparison. It recomputes the
 // local hashes and, if they were correct, asks the peer to recompute its own.
-func (sess *session) correctLeafHashes(ctx context.Context, shared SharedGroup, first, last int) error {
+func (sess *session) correctLeafHashes(ctx context.Context, shared SharedReplicationGroup, first, last int) error {
 	numWrong, err := rehashLeaves(ctx, sess.opts.Store, shared, first, last)
 	sess.numCorrectedLeaves += numWrong
 	if err != nil || numWrong > 0 {
@@ -327,7 +327,7 @@ type remoteItem struct {
 // skips an item whose bucket is not in sess.plan, for example because the bucket was created after
 // the session started.
 func (sess *session) fetchItems(
-	ctx context.Context, shared SharedGroup, page *pb.CompareItems,
+	ctx context.Context, shared SharedReplicationGroup, page *pb.CompareItems,
 ) (resp *pb.CompareItemsReply, items []remoteItem, err error) {
 	reply, err := sess.opts.Peer.Call(ctx, sess.peer, sess.plan.Epoch, &pb.PeerRequest{
 		Body: &pb.PeerRequest_CompareItems{CompareItems: page},
@@ -387,7 +387,7 @@ func (sess *session) fetchItems(
 }
 
 // policy returns a bucket's conflict policy, or false if the bucket is not in s.
-func (s SharedGroup) policy(bucket uint64) (causal.Policy, bool) {
+func (s SharedReplicationGroup) policy(bucket uint64) (causal.Policy, bool) {
 	for i, b := range s.Buckets {
 		if b == bucket {
 			return s.Policies[i], true
@@ -397,7 +397,7 @@ func (s SharedGroup) policy(bucket uint64) (causal.Policy, bool) {
 }
 
 // newMerge returns a request to merge state s into the item with the given key.
-func (sess *session) newMerge(shared SharedGroup, key []byte, s causal.State) storage.MergeRequest {
+func (sess *session) newMerge(shared SharedReplicationGroup, key []byte, s causal.State) storage.MergeRequest {
 	k, _ := decodeKey(key) // the key is local or was validated by fetchItems
 	policy, _ := shared.policy(k.Bucket)
 	return storage.MergeRequest{Key: k, Policy: policy, State: s, Group: shared.Group, Sync: true,
@@ -406,7 +406,7 @@ func (sess *session) newMerge(shared SharedGroup, key []byte, s causal.State) st
 
 // reconcile merges the fetched items locally and pushes the items that the peer lacks.
 func (sess *session) reconcile(
-	ctx context.Context, shared SharedGroup, watermarks storage.Watermarks, local []storage.LeafItem,
+	ctx context.Context, shared SharedReplicationGroup, watermarks storage.Watermarks, local []storage.LeafItem,
 	resp *pb.CompareItemsReply, items []remoteItem,
 ) error {
 	remote := make(map[string]causal.Digest, len(items))

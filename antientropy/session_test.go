@@ -65,11 +65,11 @@ func newReplicaPair(t *testing.T, change ...func(*Options)) *replicaPair {
 		})
 		p.stores[i] = s
 	}
-	share := SharedGroup{Group: 3, Buckets: []uint64{bucketA, bucketB}, Policies: []causal.Policy{causal.Siblings, causal.LastWriteWins}}
+	share := SharedReplicationGroup{Group: 3, Buckets: []uint64{bucketA, bucketB}, Policies: []causal.Policy{causal.Siblings, causal.LastWriteWins}}
 	for i := range 1 << partitionBits {
 		share.Partitions = append(share.Partitions, i)
 	}
-	p.plan = SyncPlan{Epoch: 3, PartitionBits: partitionBits, Groups: []SharedGroup{share}}
+	p.plan = SyncPlan{Epoch: 3, PartitionBits: partitionBits, Groups: []SharedReplicationGroup{share}}
 	p.opts = Options{
 		Store: p.stores[0], Peer: p, Planner: p, Members: p, StaleHandler: p, Interval: 10 * time.Minute,
 		Budget: budget.New(budget.Settings{Now: time.Now}), Now: time.Now, Rand: rand.New(rand.NewPCG(1, 1)),

@@ -195,7 +195,7 @@ func TestRandomFromNil(t *testing.T) {
 }
 
 // DialWith(nil) uses the default dialer.
-func TestDialWithNil(t *testing.T) {
+func TestNilDialerUsesDefault(t *testing.T) {
 	c, err := client.Open(timeoutContext(t), exampleCluster().Addrs(), client.DialWith(nil))
 	if err != nil {
 		t.Fatal(err)

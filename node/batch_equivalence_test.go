@@ -78,13 +78,13 @@ func (s *batchScript) run() {
 	contexts = s.put("wildcard", wildcard)
 	s.put("invalid items", s.makeItems("h", invalidateEveryOtherItem))
 	s.put("wildcard retry", wildcard)
-	s.delete("delete with context", s.makeItems("", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
+	s.deleteItemsAndReadBack("delete with context", s.makeItems("", func(i int, w *pb.BatchPutItem) { w.Context = contexts[i] }))
 	s.put("large values", s.makeItems("i", func(i int, w *pb.BatchPutItem) { w.Value = make([]byte, i%3*40<<10) }))
-	s.delete("invalid deletes", s.makeItems("", invalidateEveryOtherItem))
+	s.deleteItemsAndReadBack("invalid deletes", s.makeItems("", invalidateEveryOtherItem))
 	deletes := s.makeItems("", nil)
-	s.delete("delete", deletes)
+	s.deleteItemsAndReadBack("delete", deletes)
 	s.put("after delete", s.makeItems("j", nil))
-	s.delete("delete retry", deletes)
+	s.deleteItemsAndReadBack("delete retry", deletes)
 }
 
 func invalidateEveryOtherItem(i int, w *pb.BatchPutItem) {
@@ -138,8 +138,8 @@ func (s *batchScript) put(step string, items []*pb.BatchPutItem) [][]byte {
 	return s.get(step)
 }
 
-// delete deletes items, ignoring their values and TTLs, and then reads all keys.
-func (s *batchScript) delete(step string, items []*pb.BatchPutItem) {
+// deleteItemsAndReadBack deletes items, ignoring their values and TTLs, and then reads all keys.
+func (s *batchScript) deleteItemsAndReadBack(stepName string, items []*pb.BatchPutItem) {
 	req := &pb.BatchDeleteRequest{Bucket: s.bucket}
 	for _, w := range items {
 		req.Items = append(req.Items, &pb.BatchDeleteItem{Key: w.Key, Context: w.Context, RequestId: w.RequestId})
@@ -160,10 +160,10 @@ func (s *batchScript) delete(step string, items []*pb.BatchPutItem) {
 			r, err = s.kv.Delete(s.t.Context(),
 				&pb.DeleteRequest{Bucket: s.bucket, Key: w.Key, Context: w.Context, RequestId: w.RequestId})
 		}
-		s.record(step, i, err, "versions=%d repeated=%t context=%t",
+		s.record(stepName, i, err, "versions=%d repeated=%t context=%t",
 			r.GetVersions(), r.GetRepeated(), len(r.GetContext()) > 0)
 	}
-	s.get(step)
+	s.get(stepName)
 }
 
 func (s *batchScript) get(step string) (contexts [][]byte) {

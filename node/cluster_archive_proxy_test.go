@@ -258,9 +258,9 @@ func (w *archiveProxyFixture) runWorkload(seconds int) (rpo time.Duration) {
 	return rpo
 }
 
-func (w *archiveProxyFixture) runWorkloadWithinRPO(seconds int) {
+func (w *archiveProxyFixture) runWorkloadAndCheckRPO(durationSeconds int) {
 	w.Helper()
-	rpo := w.runWorkload(seconds)
+	rpo := w.runWorkload(durationSeconds)
 	if w.Logf("RPO %v", rpo); rpo > maxRPO {
 		w.Errorf("the archive was %v behind, want at most %v", rpo, maxRPO)
 	}
@@ -350,7 +350,7 @@ func TestArchiveProxyTotalLoss(t *testing.T) {
 				failing := w.nodeNames()[:test.nodes]
 				w.setFault(test.fault, failing...)
 				w.createBuckets()
-				w.runWorkloadWithinRPO(22)
+				w.runWorkloadAndCheckRPO(22)
 				w.wantProblems(test.problem, failing...)
 				w.checkRestoreAfterLoss()
 			})
@@ -372,7 +372,7 @@ func TestArchiveProxyLateUploads(t *testing.T) {
 		w.runWorkload(70) // longer than the deadline of an upload
 		w.setFault(linkHealthy, nodes[1:]...)
 		w.runWorkload(15)
-		w.runWorkloadWithinRPO(15)
+		w.runWorkloadAndCheckRPO(15)
 		w.setFault(linkHangs, nodes[0])
 		w.runWorkload(6) // until a proxy has uploaded the last delayed object
 		before := w.archiveBackend.Names()
@@ -392,13 +392,13 @@ func TestArchiveProxyFailover(t *testing.T) {
 		w := startProxyFixture(t)
 		w.createBuckets()
 		w.setFault(linkHangs, "n1")
-		w.runWorkloadWithinRPO(8)
+		w.runWorkloadAndCheckRPO(8)
 		a, err := w.client.DescribeArchive(t.Context())
 		must(t, err)
 		problem := a.Nodes[slices.IndexFunc(a.Nodes, func(n client.ArchivingNode) bool { return n.Name == "n1" })].Problem
 		_, proxy, _ := strings.Cut(problem, "(node ")
 		w.setFault(linkHangs, proxy[:2])
-		w.runWorkloadWithinRPO(15)
+		w.runWorkloadAndCheckRPO(15)
 		w.wantProblems("on its behalf", "n1", proxy[:2])
 		w.setFault(linkHealthy, "n1", proxy[:2])
 		time.Sleep(25 * time.Second) // an idle cluster recovers too
@@ -494,7 +494,7 @@ func TestArchiveProxySlowLink(t *testing.T) {
 		w.runWorkload(30)
 		w.setFault(linkHealthy, nodes[1:]...)
 		w.runWorkload(55)
-		w.runWorkloadWithinRPO(30)
+		w.runWorkloadAndCheckRPO(30)
 		w.wantProblems("on its behalf", nodes[0])
 		w.checkRestoreAfterLoss()
 	})

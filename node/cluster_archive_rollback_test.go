@@ -80,7 +80,7 @@ func TestLostLogBeforeADiskRollback(t *testing.T) {
 		h, err := archivehistory.Read(t.Context(), archiveStore.Sub(clusters[0]), secret)
 		must(t, err)
 		end := archive.BoundaryBefore(at)
-		_, err = h.PlanLogOnlyCut(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
+		_, err = h.PlanChangesFromLog(t.Context(), archivehistory.Bucket{}, end.Boundary(), end)
 		return err
 	}
 	if err := replay(); err != nil || verifyNamesLog() {

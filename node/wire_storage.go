@@ -15,7 +15,7 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 	store, err := storage.Open(storage.Options{
 		Dir: n.cfg.Dir, FS: n.opts.FS, Name: n.cfg.Name, Rand: n.opts.Rand, Logger: n.log,
 		CacheBytes: int64(n.cfg.CacheBytes), MemTableBytes: int64(n.cfg.MemTableBytes),
-		ItemCacheBytes:     itemCacheBytes(n.cfg.ItemCacheBytes),
+		ItemCacheBytes:     toItemCacheSizeOption(n.cfg.ItemCacheBytes),
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),
 		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: int64(n.cfg.MaxStateBytes),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
@@ -35,13 +35,13 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 	return nil
 }
 
-// itemCacheBytes converts the cache size setting to the storage option. A setting of 0 disables the
+// toItemCacheSizeOption converts the cache size setting to the storage option. A setting of 0 disables the
 // cache. Package storage treats 0 as "use the default", so 0 becomes -1.
-func itemCacheBytes(b config.Bytes) int64 {
-	if b == 0 {
+func toItemCacheSizeOption(configured config.Bytes) int64 {
+	if configured == 0 {
 		return -1
 	}
-	return int64(b)
+	return int64(configured)
 }
 
 // checkDataDirCluster returns an error if the data directory belongs to a different cluster.

@@ -19,7 +19,7 @@ const NoArchive = math.MaxUint64
 // The store purges nothing newer than h, because a tombstone must be archived before it is removed.
 // The store also rejects a new write at or below h from an exited process; a live process archives
 // its own writes. Passing NoArchive with no exited processes lifts both restrictions.
-func (sl *SegmentLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
+func (sl *BackupChangeLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 	sl.archivedUpTo.Store(uint64(h))
 	sl.exitedProcesses.Store(&exited)
 }
@@ -27,7 +27,7 @@ func (sl *SegmentLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 // archiveCutoff returns the timestamp at or below which a new write from the given node process
 // (see Store.ProcessID) is too late to be included in the backup archive. The cutoff is zero unless
 // that process has exited, because a live process archives its own writes.
-func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
+func (sl *BackupChangeLog) archiveCutoff(process uint64) causal.HLC {
 	if ended := sl.exitedProcesses.Load(); ended == nil || !slices.Contains(*ended, process) {
 		return 0
 	}
@@ -40,7 +40,7 @@ func (sl *SegmentLog) archiveCutoff(process uint64) causal.HLC {
 //
 // An unreadable item ends the scan with *CorruptRecordError, because a backup without it would be
 // incomplete. The scan periodically passes the number of bytes read to throttle, which may block.
-func (sl *SegmentLog) ForEachItemInLeaves(
+func (sl *BackupChangeLog) ForEachItemInLeaves(
 	ctx context.Context, r LeafRange, throttle func(bytes int) error, visit func(key, state []byte) error,
 ) (until causal.HLC, err error) {
 	if err := sl.engine.enterOp(); err != nil {

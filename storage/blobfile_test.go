@@ -129,7 +129,7 @@ func TestDamagedBlob(t *testing.T) {
 func TestSegmentWithDamagedBlob(t *testing.T) {
 	mem := vfs.NewMem()
 	s := openTestStore(t, mem)
-	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 	s.finishSegment(t)
 	s.merge(t, MergeRequest{Key: testKey("k", ""), State: s.remoteState(t, largeValue(0)), SenderProcessID: 9})
 	segment := s.finishSegment(t)

@@ -13,7 +13,7 @@ var ErrCounterRebuilding = errors.New("storage: cannot write to a counter while 
 
 // writeCounter applies an increment or a reset to a counter, and sets the item's new state. It
 // creates a version even for a retry of a request that was already applied. The caller must hold
-// the item's latch, and SegmentLog.mu for reading.
+// the item's latch, and BackupChangeLog.mu for reading.
 func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	watermarks := s.watermarks.For(p.Group, p.Key.Token)
 	if watermarks.Rebuilding {

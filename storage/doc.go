@@ -20,15 +20,15 @@
 //	MerkleTrees     leaves for anti-entropy, recounts and scrubs (tree.go, scrub.go)
 //	Purger          garbage collection of tombstones and expired values (purge.go)
 //	Quarantine      isolation and repair of corrupt items (quarantine_item.go, damage.go)
-//	SegmentLog      log segments and snapshots for backups (segment.go, archive.go)
+//	BackupChangeLog      log segments and snapshots for backups (segment.go, archive.go)
 //	TransferLog     checkpoints of range transfers (transfers.go)
 //	WatermarkStore  watermarks and the closed timestamp (watermarks.go)
 //
 // No component refers back to Store. The components that modify items do so through itemTable,
 // which stages a record with its hints, its Paxos promise (promiseTable) and the change to its
 // Merkle leaf. At the bottom, engine owns Pebble, the latches and the commit pipeline. The pipeline
-// updates the item cache, the in-memory Merkle leaves, SegmentLog and LogPosition with each batch.
-// The engine therefore refers to SegmentLog and LogPosition, which also refer to the engine.
+// updates the item cache, the in-memory Merkle leaves, BackupChangeLog and LogPosition with each batch.
+// The engine therefore refers to BackupChangeLog and LogPosition, which also refer to the engine.
 //
 // # Layout
 //
@@ -79,7 +79,7 @@
 //
 //  1. The latch of leafMaintenanceStripe, or Segment.readMu.
 //  2. Item latches in ascending order, or the latch of metaStripe.
-//  3. SegmentLog.mu.
+//  3. BackupChangeLog.mu.
 //  4. The mutexes of in-memory structures, such as the hint quota totals and the shards of the
 //     cache, the Merkle leaves and a backup log segment.
 //

@@ -48,8 +48,8 @@ type engine struct {
 	cache        *itemCache
 	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
 	merkleLeaves *leafIndex
-	segments     *SegmentLog  // change log for continuous backup
-	logPosition  *LogPosition // write-ahead log position, to detect disk rollbacks
+	segments     *BackupChangeLog // change log for continuous backup
+	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
 
 	ops opTracker // in-flight operations, which Store.Close waits for
 	// syncQueue queues the applied batches for syncLoop, which waits for their fsyncs.
@@ -73,7 +73,7 @@ func openEngine(o Options) (*engine, error) {
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
 	}
-	e.segments, e.logPosition = newSegmentLog(e), &LogPosition{engine: e}
+	e.segments, e.logPosition = newBackupChangeLog(e), &LogPosition{engine: e}
 	reportsDiskUsage := e.space.start()
 	err = e.openDatabase()
 	if err != nil && !dir.identity.Load().DatabaseCreated {

@@ -31,7 +31,7 @@ type itemUpdate struct {
 	oldRecordInferred bool
 	// skipCache keeps the new record out of the item cache.
 	skipCache        bool
-	segmentLogLocked bool // the caller holds SegmentLog.mu for reading
+	segmentLogLocked bool // the caller holds BackupChangeLog.mu for reading
 	// processID identifies the node process that made the change, for continuous backup. It is 0 if
 	// no version was written or received.
 	processID uint64

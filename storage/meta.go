@@ -35,7 +35,7 @@ var (
 	// rollbackCountKey holds ActorAllocator.rollbackCount, the number of disk rollbacks detected.
 	rollbackCountKey = []byte{systemPrefix, 'a', 'c', 't', 'o', 'r', 's'}
 	// defaultLeafModTimeKey holds the modification time that continuous backup assumes for Merkle
-	// leaves that were stored without one. See SegmentLog.defaultLeafModTime.
+	// leaves that were stored without one. See BackupChangeLog.defaultLeafModTime.
 	defaultLeafModTimeKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
 	// summaryMarkerKey holds the value with which Open detects stale summaries, which are copies of
 	// large records without their values. See engine.summaryMarker.

@@ -24,7 +24,7 @@ func IsCommitRecord(record, proposal causal.State) bool {
 
 // ResolveProposal records the outcome of one of this process's proposals in the open backup log
 // segment: either a majority accepted it (chosen), or every owner is known to have discarded it.
-func (sl *SegmentLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
+func (sl *BackupChangeLog) ResolveProposal(k Key, b causal.Ballot, chosen bool) {
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()
 	if sl.openSegment == nil {

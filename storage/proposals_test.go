@@ -13,22 +13,22 @@ import (
 // also stores a later undecided proposal, but omits one that no owner stored.
 func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
-	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 	s.finishSegment(t)
 	ballot := func(n uint64) causal.Ballot { return causal.Ballot{Number: uint64(s.clock.Peek()) + 2*n, Actor: 1} }
 	first, second := ballot(1), ballot(2)
 	for _, name := range []string{"undecided", "chosen", "overwritten", "both chosen", "discarded"} {
 		s.accept(t, testKey(name, ""), first, "x")
 		if name != "undecided" {
-			s.SegmentLog().ResolveProposal(testKey(name, ""), first, true)
+			s.BackupChangeLog().ResolveProposal(testKey(name, ""), first, true)
 		}
 	}
 	s.accept(t, testKey("overwritten", ""), second, "y")
 	s.accept(t, testKey("both chosen", ""), second, "y")
-	s.SegmentLog().ResolveProposal(testKey("both chosen", ""), second, true)
+	s.BackupChangeLog().ResolveProposal(testKey("both chosen", ""), second, true)
 	for name, chosen := range map[string]bool{"discarded": false, "stored elsewhere": true} {
-		s.SegmentLog().RecordState(testKey(name, ""), proposedState(second, "y"))
-		s.SegmentLog().ResolveProposal(testKey(name, ""), second, chosen)
+		s.BackupChangeLog().RecordState(testKey(name, ""), proposedState(second, "y"))
+		s.BackupChangeLog().ResolveProposal(testKey(name, ""), second, chosen)
 	}
 	states := s.segmentItems(t, s.finishSegment(t), s.ProcessID())
 	for name, want := range map[string][]string{
@@ -47,7 +47,7 @@ func TestSegmentRecordsProposalOutcomes(t *testing.T) {
 			t.Errorf("%s: the segment has %q, want %q", name, got, want)
 		}
 	}
-	must(t, s.SegmentLog().Disable(t.Context()))
+	must(t, s.BackupChangeLog().Disable(t.Context()))
 	if entries := s.segments.numEntries.Load(); entries != 0 {
 		t.Errorf("%d segment log entries remain", entries)
 	}

@@ -299,7 +299,7 @@ func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
 	const size = 20
 	for _, crossing := range []int{0, 1, size / 2, size - 1} {
 		s := openTestStore(t, vfs.NewMem())
-		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+		must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 		must(t, s.finishSegment(t).Close()) // the first segment is found by scanning
 		s.time.advance(900 * time.Millisecond)
 		s.putBatch(t, s.newPuts("earlier", size, "v"))
@@ -309,7 +309,7 @@ func TestPutBatchAcrossSegmentBoundary(t *testing.T) {
 		s.time.advance(200 * time.Millisecond)
 		s.finishSegment(t)
 		var counts []int
-		for _, segment := range s.SegmentLog().FinishedSegments() {
+		for _, segment := range s.BackupChangeLog().FinishedSegments() {
 			items := s.segmentItems(t, segment, s.ProcessID())
 			counts = append(counts, len(items))
 			for k, states := range items {

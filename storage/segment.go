@@ -23,7 +23,7 @@ import (
 // snapshots are consistent without coordination: if they include a write, they also include the
 // writes that causally precede it.
 //
-// A write holds SegmentLog.mu for reading from the time it reads the clock until it is applied.
+// A write holds BackupChangeLog.mu for reading from the time it reads the clock until it is applied.
 // Taking a snapshot requires the lock exclusively, so the snapshot includes every write before its
 // boundary. Each applied change is recorded in the segment that is open at the time.
 
@@ -42,9 +42,9 @@ const (
 	segmentShards = 16
 )
 
-// SegmentLog records the store's changes in log segments for continuous backup. It holds the open
+// BackupChangeLog records the store's changes in log segments for continuous backup. It holds the open
 // segment and the finished ones that readers have not yet closed.
-type SegmentLog struct {
+type BackupChangeLog struct {
 	engine *engine
 
 	mu sync.RWMutex
@@ -71,8 +71,8 @@ type SegmentLog struct {
 	seed            maphash.Seed
 }
 
-func newSegmentLog(e *engine) *SegmentLog {
-	sl := &SegmentLog{engine: e, seed: e.cache.seed, maxEntries: maxSegmentEntries}
+func newBackupChangeLog(e *engine) *BackupChangeLog {
+	sl := &BackupChangeLog{engine: e, seed: e.cache.seed, maxEntries: maxSegmentEntries}
 	sl.archivedUpTo.Store(NoArchive)
 	return sl
 }
@@ -82,7 +82,7 @@ func newSegmentLog(e *engine) *SegmentLog {
 type Segment struct {
 	Start, End causal.HLC
 
-	segmentLog *SegmentLog
+	segmentLog *BackupChangeLog
 	snapshot   *pebble.Snapshot // the database at End
 	shards     [segmentShards]segmentShard
 	// needsScan is set if the segment's entries do not list all of its changes, for example after a
@@ -123,7 +123,7 @@ type segmentEntry struct {
 // Start enables log segments. The first segment starts at the given timestamp, and includes every
 // item with a later timestamp, regardless of when the item was stored. Start does nothing if
 // segments are already enabled.
-func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
+func (sl *BackupChangeLog) Start(ctx context.Context, from causal.HLC) error {
 	clock := sl.engine.clock.Load()
 	if clock == nil {
 		return ErrNoClock
@@ -157,7 +157,7 @@ func (sl *SegmentLog) Start(ctx context.Context, from causal.HLC) error {
 // ExtendBackTo moves the start of the open segment back to the given timestamp, so that the segment
 // includes every item with a later timestamp. Use it to include the changes of earlier segments
 // that will not be archived.
-func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
+func (sl *BackupChangeLog) ExtendBackTo(from causal.HLC) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if sl.openSegment != nil && from < sl.openSegment.Start {
@@ -170,7 +170,7 @@ func (sl *SegmentLog) ExtendBackTo(from causal.HLC) {
 // boundary is in the future. Call it at shutdown, after the last write. It also raises the clock's
 // persisted bound (see Store.SetHLCBound), so that the next process issues only timestamps after
 // the boundary.
-func (sl *SegmentLog) FinishOpenSegment() error {
+func (sl *BackupChangeLog) FinishOpenSegment() error {
 	if err := sl.engine.enterOp(); err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (sl *SegmentLog) FinishOpenSegment() error {
 }
 
 // Disable durably turns off log segments and change tracking, and closes all segments.
-func (sl *SegmentLog) Disable(ctx context.Context) error {
+func (sl *BackupChangeLog) Disable(ctx context.Context) error {
 	err := sl.engine.commitMeta(ctx, true, func(b *batch) error { return b.setMeta(defaultLeafModTimeKey, nil) })
 	if err != nil {
 		return err
@@ -196,7 +196,7 @@ func (sl *SegmentLog) Disable(ctx context.Context) error {
 	return sl.closeAll()
 }
 
-func (sl *SegmentLog) closeAll() error {
+func (sl *BackupChangeLog) closeAll() error {
 	sl.mu.Lock()
 	all := sl.finished
 	if sl.openSegment != nil {
@@ -214,7 +214,7 @@ func (sl *SegmentLog) closeAll() error {
 
 // load reads the persisted defaultLeafModTime during Open. It is zero if backup log segments are
 // disabled.
-func (sl *SegmentLog) load() error {
+func (sl *BackupChangeLog) load() error {
 	b, err := sl.engine.readMeta(defaultLeafModTimeKey)
 	if err == nil && len(b) == 8 {
 		sl.defaultLeafModTime.Store(binary.BigEndian.Uint64(b))
@@ -224,7 +224,7 @@ func (sl *SegmentLog) load() error {
 
 // FinishedSegments returns the segments that no longer accept changes and have not been released
 // with [Segment.Close], oldest first.
-func (sl *SegmentLog) FinishedSegments() []*Segment {
+func (sl *BackupChangeLog) FinishedSegments() []*Segment {
 	sl.mu.RLock()
 	defer sl.mu.RUnlock()
 	return slices.Clone(sl.finished)
@@ -233,7 +233,7 @@ func (sl *SegmentLog) FinishedSegments() []*Segment {
 // MaybeRotate finishes the open segment and starts a new one if the clock has passed a one-second
 // boundary. Call it periodically, because an idle store has no writes that would finish the
 // segment.
-func (sl *SegmentLog) MaybeRotate() error {
+func (sl *BackupChangeLog) MaybeRotate() error {
 	if err := sl.engine.enterOp(); err != nil {
 		return err
 	}
@@ -249,7 +249,7 @@ func (sl *SegmentLog) MaybeRotate() error {
 
 // needsRotation reports whether h is in a later second than the open segment, which must then be
 // finished (see rotate) before h is stored.
-func (sl *SegmentLog) needsRotation(h causal.HLC) bool {
+func (sl *BackupChangeLog) needsRotation(h causal.HLC) bool {
 	lastBoundary := sl.lastBoundary.Load()
 	return lastBoundary != 0 && uint64(h.Boundary()) > lastBoundary
 }
@@ -257,7 +257,7 @@ func (sl *SegmentLog) needsRotation(h causal.HLC) bool {
 // rotate finishes the open segment with a snapshot at the last one-second boundary before h, and
 // opens the next segment. It also advances the HLC to that boundary, so setting the wall clock back
 // cannot add writes to a finished segment.
-func (sl *SegmentLog) rotate(h causal.HLC) {
+func (sl *BackupChangeLog) rotate(h causal.HLC) {
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if !sl.needsRotation(h) {
@@ -290,7 +290,7 @@ func (sl *SegmentLog) rotate(h causal.HLC) {
 
 // applyInSegment records b's changes in the open backup log segment, and calls apply to write them
 // to Pebble. Holding sl.mu keeps the segment from being finished between the two steps.
-func (sl *SegmentLog) applyInSegment(b *batch, apply func() error) error {
+func (sl *BackupChangeLog) applyInSegment(b *batch, apply func() error) error {
 	if len(b.recordChanges) == 0 {
 		return apply()
 	}
@@ -308,7 +308,7 @@ func (sl *SegmentLog) applyInSegment(b *batch, apply func() error) error {
 
 // addEntry records the change ch in the open backup log segment. If this process made the change
 // (own is true), it will soon archive the record, so the entry keeps the record in memory.
-func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
+func (sl *BackupChangeLog) addEntry(ch *recordChange, own bool) {
 	if ch.processID == 0 && ch.removedState == nil {
 		return
 	}
@@ -340,7 +340,7 @@ func (sl *SegmentLog) addEntry(ch *recordChange, own bool) {
 
 // RecordState adds an item's state to the open backup log segment, whether or not the state is
 // stored locally. Use it for a state that this process wrote and that other nodes may hold.
-func (sl *SegmentLog) RecordState(k Key, state causal.State) {
+func (sl *BackupChangeLog) RecordState(k Key, state causal.State) {
 	if sl.engine.enterOp() != nil {
 		return // the process is exiting, so other nodes will archive its writes
 	}
@@ -521,7 +521,7 @@ func emitExtraStates(entries []*segmentEntry, emit func(uint64, []byte, []byte) 
 
 // emitRecord emits the state in an encoded record. It skips a corrupt record and queues it for
 // quarantine, after which it is repaired from the other owners.
-func (sl *SegmentLog) emitRecord(key, value []byte, emit func(uint64, []byte, []byte) error) error {
+func (sl *BackupChangeLog) emitRecord(key, value []byte, emit func(uint64, []byte, []byte) error) error {
 	var format byte
 	if len(value) > 0 { // an unreadable blob file yields an empty value
 		format = value[0]
@@ -636,7 +636,7 @@ func (l *Segment) sortedEntries() []*segmentEntry {
 // it falls within the open backup log segment. The caller must hold sl.mu for reading. If the
 // timestamp is in a later second, nextTimestamp briefly releases the lock to start the next
 // segment, and retries.
-func (sl *SegmentLog) nextTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID) (causal.HLC, error) {
+func (sl *BackupChangeLog) nextTimestamp(clock *causal.Clock, after causal.HLC, id causal.RequestID) (causal.HLC, error) {
 	for {
 		h, err := requestTimestamp(clock, after, id)
 		if err != nil || !sl.needsRotation(h) {

@@ -57,8 +57,8 @@ func (s *testStore) wantSegmentItems(t testing.TB, l *Segment, want map[string]s
 func (s *testStore) finishSegment(t testing.TB) *Segment {
 	t.Helper()
 	s.time.advance(time.Second)
-	must(t, s.SegmentLog().MaybeRotate())
-	all := s.SegmentLog().FinishedSegments()
+	must(t, s.BackupChangeLog().MaybeRotate())
+	all := s.BackupChangeLog().FinishedSegments()
 	if len(all) == 0 {
 		t.Fatal("no segment has ended")
 	}
@@ -67,11 +67,11 @@ func (s *testStore) finishSegment(t testing.TB) *Segment {
 
 func TestSegmentContainsItsChanges(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
-	must(t, s.SegmentLog().MaybeRotate()) // a no-op before Start
+	must(t, s.BackupChangeLog().MaybeRotate()) // a no-op before Start
 	s.overwrite(t, testKey("old", ""), "0")
 	from := s.clock.Latest()
 	s.overwrite(t, testKey("before", ""), "1")
-	must(t, s.SegmentLog().Start(t.Context(), from))
+	must(t, s.BackupChangeLog().Start(t.Context(), from))
 	s.overwrite(t, testKey("a", ""), "1")
 	first := s.finishSegment(t)
 	s.overwrite(t, testKey("a", ""), "2")
@@ -100,12 +100,12 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 	}
 	must(t, second.Close())
 	must(t, second.Close())
-	if got := s.SegmentLog().FinishedSegments(); len(got) != 2 || got[1] != third {
+	if got := s.BackupChangeLog().FinishedSegments(); len(got) != 2 || got[1] != third {
 		t.Errorf("%d segments are left", len(got))
 	}
-	must(t, s.SegmentLog().Disable(t.Context()))
+	must(t, s.BackupChangeLog().Disable(t.Context()))
 	s.overwrite(t, testKey("a", ""), "4")
-	if got, entries, retainedBytes := s.SegmentLog().FinishedSegments(), s.segments.numEntries.Load(),
+	if got, entries, retainedBytes := s.BackupChangeLog().FinishedSegments(), s.segments.numEntries.Load(),
 		s.segments.retainedBytes.Load(); len(got) > 0 || entries != 0 || retainedBytes != 0 {
 		t.Errorf("%d segments, %d entries and %d bytes of records are left", len(got), entries, retainedBytes)
 	}
@@ -116,7 +116,7 @@ func TestSegmentContainsItsChanges(t *testing.T) {
 func TestSegmentKeepsRemovedItems(t *testing.T) {
 	for _, needsScan := range []bool{false, true} {
 		s := openTestStore(t, vfs.NewMem())
-		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+		must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 		if !needsScan {
 			s.finishSegment(t)
 		}
@@ -134,12 +134,12 @@ func TestSegmentKeepsRemovedItems(t *testing.T) {
 
 func TestSegmentGrowsWhenBacklogIsFull(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
-	must(t, s.SegmentLog().Start(t.Context(), 0))
+	must(t, s.BackupChangeLog().Start(t.Context(), 0))
 	for i := range maxFinishedSegments + 5 {
 		s.time.advance(time.Second)
 		s.overwrite(t, testKey(strconv.Itoa(i), ""), "x")
 	}
-	all := s.SegmentLog().FinishedSegments()
+	all := s.BackupChangeLog().FinishedSegments()
 	if len(all) != maxFinishedSegments {
 		t.Fatalf("%d segments", len(all))
 	}
@@ -156,7 +156,7 @@ func TestSegmentGrowsWhenBacklogIsFull(t *testing.T) {
 func TestSegmentEntryOverflow(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	s.segments.maxEntries = 20
-	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 	s.finishSegment(t)
 	want := map[string]string{}
 	for i := range 50 {
@@ -174,7 +174,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	for i := range 50 {
 		s.overwrite(t, testKey(fmt.Sprintf("old %d", i), ""), "0")
 	}
-	must(t, s.SegmentLog().Start(t.Context(), 0))
+	must(t, s.BackupChangeLog().Start(t.Context(), 0))
 	s.finishSegment(t)
 	s.overwrite(t, testKey("a", ""), "1")
 	archived := s.finishSegment(t).End
@@ -183,22 +183,22 @@ func TestSegmentsAfterCrash(t *testing.T) {
 	s.overwrite(t, testKey("c", ""), "1")
 	again := openTestStore(t, fs.CrashClone(vfs.CrashCloneCfg{}))
 	again.time.ms.Store(s.time.ms.Load())
-	must(t, again.SegmentLog().Start(t.Context(), archived))
+	must(t, again.BackupChangeLog().Start(t.Context(), archived))
 	again.overwrite(t, testKey("d", ""), "1")
 	second := again.finishSegment(t)
-	first := again.SegmentLog().FinishedSegments()[0]
+	first := again.BackupChangeLog().FinishedSegments()[0]
 	again.wantSegmentItems(t, first, map[string]string{"b": "1", "c": "1"})
 	again.wantSegmentItems(t, second, map[string]string{"d": "1"})
 	if leaves, err := first.changedLeaves(t.Context()); err != nil || len(leaves) != 2 {
 		t.Errorf("%d leaves were scanned, %v", len(leaves), err)
 	}
-	must(t, again.SegmentLog().Disable(t.Context()))
+	must(t, again.BackupChangeLog().Disable(t.Context()))
 	mustClose(t, again)
 	last := openTestStore(t, again.engine.opts.FS)
 	last.time.ms.Store(again.time.ms.Load())
-	must(t, last.SegmentLog().Start(t.Context(), archived))
+	must(t, last.BackupChangeLog().Start(t.Context(), archived))
 	last.finishSegment(t)
-	if leaves, err := last.SegmentLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil ||
+	if leaves, err := last.BackupChangeLog().FinishedSegments()[0].changedLeaves(t.Context()); err != nil ||
 		len(leaves) < 50 {
 		t.Errorf("stale leaf modification times were used after Disable: %d leaves, %v", len(leaves), err)
 	}
@@ -208,7 +208,7 @@ func TestSegmentsAfterCrash(t *testing.T) {
 // exactly the writes up to its boundary.
 func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.ItemCacheBytes = -1 })
-	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 	const writers, keys = 8, 4
 	var mu sync.Mutex
 	newest := map[string]map[causal.HLC]bool{} // the dots of each key
@@ -242,9 +242,9 @@ func TestSnapshotsMatchSegmentBoundaries(t *testing.T) {
 		time.Sleep(2 * time.Millisecond)
 		s.time.advance(time.Second)
 		if len(taken)%2 == 0 {
-			must(t, s.SegmentLog().MaybeRotate()) // else a write is the first to pass the boundary
+			must(t, s.BackupChangeLog().MaybeRotate()) // else a write is the first to pass the boundary
 		}
-		taken = s.SegmentLog().FinishedSegments()
+		taken = s.BackupChangeLog().FinishedSegments()
 	}
 	stop.Store(true)
 	writing.Wait()
@@ -276,11 +276,11 @@ func BenchmarkPutWithSegmentLog(b *testing.B) {
 			seconds := make(chan struct{}, 1000)
 			var reading sync.WaitGroup
 			if enabled {
-				must(b, s.SegmentLog().Start(b.Context(), s.clock.Latest()))
+				must(b, s.BackupChangeLog().Start(b.Context(), s.clock.Latest()))
 				reading.Go(func() {
 					for range seconds {
-						must(b, s.SegmentLog().MaybeRotate())
-						for _, l := range s.SegmentLog().FinishedSegments() {
+						must(b, s.BackupChangeLog().MaybeRotate())
+						for _, l := range s.BackupChangeLog().FinishedSegments() {
 							must(b, l.ForEachItem(context.Background(), func(uint64) bool { return true },
 								func(uint64, []byte, []byte) error { return nil }))
 							must(b, l.Close())
@@ -316,19 +316,19 @@ func BenchmarkPutWithSegmentLog(b *testing.B) {
 func TestFirstSegmentSpansDowntime(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	s.overwrite(t, testKey("a", ""), "1")
-	must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 	s.time.advance(time.Minute)
 	old := s.remoteState(t, "x")
 	s.time.advance(time.Minute)
 	must(t, s.clock.Observe(s.clock.Peek())) // the sender's HLC
 	s.merge(t, MergeRequest{Key: testKey("b", ""), State: old, SenderProcessID: 9})
-	if got, want := s.SegmentLog().FinishedSegments()[0].End, s.clock.Peek().Boundary(); got != want {
+	if got, want := s.BackupChangeLog().FinishedSegments()[0].End, s.clock.Peek().Boundary(); got != want {
 		t.Errorf("the first segment ends at %v, want %v", got, want)
 	}
 }
 
 func TestEmptyRecordIsNotEmitted(t *testing.T) {
-	log := &SegmentLog{engine: openTestStore(t, vfs.NewMem()).engine}
+	log := &BackupChangeLog{engine: openTestStore(t, vfs.NewMem()).engine}
 	must(t, log.emitRecord(bucketPrefix(itemPrefix, 1), nil, func(uint64, []byte, []byte) error {
 		t.Error("a corrupt record was emitted")
 		return nil

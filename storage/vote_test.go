@@ -358,7 +358,7 @@ func TestPromisesSurviveFailedCloseTimestamp(t *testing.T) {
 func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
 	ctx := context.Background()
-	must(t, s.SegmentLog().Start(ctx, s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(ctx, s.clock.Latest()))
 	k := testKey("a", "")
 	s.prepare(t, k, ballot(5, 1))
 	state := proposedState(ballot(4, 1), "x")
@@ -369,7 +369,7 @@ func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
 		t.Errorf("compared: %v, %t, %v", items, damaged, err)
 	}
 	copied := 0
-	_, err = s.SegmentLog().ForEachItemInLeaves(ctx, LeafRange{Bucket: k.Bucket, First: leaf, Last: leaf}, noDelay,
+	_, err = s.BackupChangeLog().ForEachItemInLeaves(ctx, LeafRange{Bucket: k.Bucket, First: leaf, Last: leaf}, noDelay,
 		func(_, encoded []byte) error {
 			copied++
 			if !bytes.Equal(encoded, causal.AppendState(nil, state)) {
@@ -401,7 +401,7 @@ func TestStoredWithoutVoteIsNotCorrupt(t *testing.T) {
 // of zero means the local process.
 func TestVotesAreArchived(t *testing.T) {
 	s := openLinearizable(t, vfs.NewMem())
-	must(t, s.SegmentLog().Start(context.Background(), s.clock.Latest()))
+	must(t, s.BackupChangeLog().Start(context.Background(), s.clock.Latest()))
 	s.finishSegment(t) // skip the first segment, which includes changes from all nodes
 	for name, from := range map[string]uint64{"own": 0, "theirs": 9} {
 		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
@@ -428,14 +428,14 @@ func TestProposalsAreArchived(t *testing.T) {
 		if needsScan {
 			s.segments.maxEntries = 0
 		}
-		must(t, s.SegmentLog().Start(t.Context(), s.clock.Latest()))
+		must(t, s.BackupChangeLog().Start(t.Context(), s.clock.Latest()))
 		s.finishSegment(t)
 		b := causal.Ballot{Number: uint64(s.clock.Peek()), Actor: 1}
 		s.finishSegment(t)
 		s.overwrite(t, testKey("other", ""), "y") // overflows the entry limit if that is zero
 		s.vote(t, testKey("late", ""), register.Message[causal.State]{Kind: register.Accept, Ballot: b,
 			Value: proposedState(b, "x")})
-		s.SegmentLog().RecordState(testKey("elsewhere", ""), proposedState(b, "z"))
+		s.BackupChangeLog().RecordState(testKey("elsewhere", ""), proposedState(b, "z"))
 		segment := s.finishSegment(t)
 		if segment.NeedsScan() != needsScan {
 			t.Fatalf("NeedsScan = %v", segment.NeedsScan())

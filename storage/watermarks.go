@@ -107,12 +107,12 @@ func (ws *WatermarkStore) AllForPartitionBits(bits int) []Watermarks {
 // watermark from the earlier sample, because s is certain to reflect every write up to that time.
 // It takes the GC threshold from the later sample, which covers any purge during the read. The
 // threshold is capped at the low watermark.
-func WithWatermarks(before, after Watermarks, s causal.State) causal.State {
-	if before.Rebuilding || after.Rebuilding {
+func WithWatermarks(beforeRead, afterRead Watermarks, s causal.State) causal.State {
+	if beforeRead.Rebuilding || afterRead.Rebuilding {
 		return s.WithoutWatermarks()
 	}
 	return s.WithWatermarksFrom(causal.State{
-		Floor: before.LowWatermark, PurgeLevel: min(after.GCThreshold, before.LowWatermark),
+		Floor: beforeRead.LowWatermark, PurgeLevel: min(afterRead.GCThreshold, beforeRead.LowWatermark),
 	})
 }
 

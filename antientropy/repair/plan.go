@@ -53,10 +53,10 @@ func (s *Sessions) SharedPlan(
 	}
 	epoch := snap.Epoch
 	plan := antientropy.SyncPlan{Epoch: epoch.Number, PartitionBits: bits.Len(uint(epoch.Partitions())) - 1}
-	byGroup := make(map[int]*antientropy.SharedGroup)
+	byGroup := make(map[int]*antientropy.SharedReplicationGroup)
 	for _, b := range snap.Buckets() {
 		if byGroup[b.ReplicationGroup] == nil {
-			byGroup[b.ReplicationGroup] = &antientropy.SharedGroup{Group: b.ReplicationGroup}
+			byGroup[b.ReplicationGroup] = &antientropy.SharedReplicationGroup{Group: b.ReplicationGroup}
 		}
 		byGroup[b.ReplicationGroup].Buckets = append(byGroup[b.ReplicationGroup].Buckets, b.ID)
 	}
@@ -75,7 +75,7 @@ func (s *Sessions) SharedPlan(
 			plan.Groups = append(plan.Groups, *shared)
 		}
 	}
-	slices.SortFunc(plan.Groups, func(a, b antientropy.SharedGroup) int { return a.Group - b.Group })
+	slices.SortFunc(plan.Groups, func(a, b antientropy.SharedReplicationGroup) int { return a.Group - b.Group })
 	return plan
 }
 

@@ -130,7 +130,7 @@ func (d *Detector) RecordLogPosition(id ring.NodeID, process, position uint64) {
 // PeerLogPosition returns this node's record of the write-ahead log positions that a member has
 // reported.
 func (d *Detector) PeerLogPosition(id ring.NodeID) *pb.RememberedLog {
-	return d.peerLogPositions.recordedPosition(id)
+	return d.peerLogPositions.lastKnownPeerWALPosition(id)
 }
 
 // OnClockReport is called when a member reports the clock bound (the persisted timestamp limit)

@@ -47,10 +47,10 @@ func (l *logPositions) markAllUnconfirmed(startPosition uint64, members []ring.N
 	l.markChangedLocked()
 }
 
-// recordedPosition returns this node's record of a member's log position. The connection handshake
+// lastKnownPeerWALPosition returns this node's record of a member's log position. The connection handshake
 // sends the record back to that member.
-func (l *logPositions) recordedPosition(id ring.NodeID) *pb.RememberedLog {
-	pos, _ := l.get(id)
+func (l *logPositions) lastKnownPeerWALPosition(peer ring.NodeID) *pb.RememberedLog {
+	pos, _ := l.get(peer)
 	return &pb.RememberedLog{Process: pos.processID, Acknowledged: pos.maxSinceRestart, Earlier: pos.maxBeforeRestart}
 }
 

@@ -52,7 +52,7 @@ func TestLogPositionsDetectRollback(t *testing.T) {
 			connected := rng.IntN(3) > 0
 			if connected {
 				peerView.record(self, process, 0, allMembers)
-				lost := own.confirmOrDetectRollback(peer, peerView.recordedPosition(self), process, startPosition)
+				lost := own.confirmOrDetectRollback(peer, peerView.lastKnownPeerWALPosition(self), process, startPosition)
 				if lost > 0 != current.lacks {
 					t.Fatalf("process %d opens its log at %d, and the peer has recorded %d: found %d, want %v",
 						process, startPosition, highest, lost, current.lacks)

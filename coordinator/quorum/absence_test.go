@@ -37,11 +37,11 @@ func TestIncompleteOwnerCannotConfirmAbsence(t *testing.T) {
 	requireGetState(t, g, ReadAgreed, Count{Required: 2, Received: 2, Live: 3})
 }
 
-// TestIncompleteOwnersExhaustive checks reads while some owners are incomplete (still streaming
+// TestReadFindsItemWhileOwnersStillStream checks reads while some owners are incomplete (still streaming
 // their ranges). It explores all orders of answers, failures and timeouts: with one owner set, with
 // fallbacks, during a rebalance, and with owners in another datacenter. Incomplete owners and
 // fallbacks are empty. The other owners hold the item if it exists.
-func TestIncompleteOwnersExhaustive(t *testing.T) {
+func TestReadFindsItemWhileOwnersStillStream(t *testing.T) {
 	plans := []GetPlan{
 		{N: 3, R: 1, NumCandidates: 4, NumOwners: 2},
 		{N: 3, R: 2, NumCandidates: 4, NumOwners: 2},

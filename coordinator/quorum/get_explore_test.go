@@ -400,7 +400,7 @@ func checkActions(t *testing.T, h getModel, before []replicaFacts, ev getEvent) 
 		default:
 			replaces := (ev.kind == "fail" || ev.kind == "slow") && !before[ev.replica].hasSubstitute
 			first := slices.IndexFunc(facts, func(f replicaFacts) bool { return !f.readSent })
-			if next := h.plan.specSubstitute(ev.replica, fresh, facts); replaces && next >= 0 {
+			if next := h.plan.expectedReplacementReplica(ev.replica, fresh, facts); replaces && next >= 0 {
 				first = next
 			}
 			ok = ok && a.Replica == first && (replaces || h.plan.specAbsenceUnconfirmed(h.facts()))
@@ -416,20 +416,20 @@ func checkActions(t *testing.T, h getModel, before []replicaFacts, ev getEvent) 
 	}
 	must := ev.kind == "fail" && !before[ev.replica].hasSubstitute ||
 		ev.kind == "slow" && !before[ev.replica].hasSubstitute && len(ev.actions) == 0
-	if must && h.state.verdict == ReadPending && h.plan.specSubstitute(ev.replica, fresh, before) >= 0 {
+	if must && h.state.verdict == ReadPending && h.plan.expectedReplacementReplica(ev.replica, fresh, before) >= 0 {
 		t.Fatalf("%v: no substitute for replica %d", h, ev.replica)
 	}
 }
 
-// specSubstitute returns the replica to read instead of the given one, or -1 if there is none. It
+// expectedReplacementReplica returns the replica to read instead of the given one, or -1 if there is none. It
 // skips owner sets that already have a member in fresh, the set of substitutes just chosen. It
 // prefers owners to fallbacks, then replicas in more of the remaining sets, then the lowest index.
-func (p GetPlan) specSubstitute(replica int, fresh ReplicaSet, facts []replicaFacts) int {
+func (p GetPlan) expectedReplacementReplica(replaced int, alreadyChosen ReplicaSet, facts []replicaFacts) int {
 	best, most := -1, 0
 	for i, f := range facts {
 		score := 0
 		for _, s := range p.specOwnerSets() {
-			if s.Replicas.Has(replica) && s.Replicas.Has(i) && s.Replicas&fresh == 0 {
+			if s.Replicas.Has(replaced) && s.Replicas.Has(i) && s.Replicas&alreadyChosen == 0 {
 				score++
 			}
 		}

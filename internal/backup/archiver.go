@@ -134,10 +134,10 @@ func (a *Archiver) startArchiving(ctx context.Context) error {
 		from = a.resumeFromSavedState(l, state, s)
 	}
 	// Observe fails if the wall clock was set far back. That is harmless: whatever the clock says,
-	// the first log segment ends no earlier than the time passed to SegmentLog.Start below.
+	// the first log segment ends no earlier than the time passed to BackupChangeLog.Start below.
 	_ = a.opts.Clock.Observe(from)
-	a.opts.Store.SegmentLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
-	if err := a.opts.Store.SegmentLog().Start(ctx, from); err != nil {
+	a.opts.Store.BackupChangeLog().SetArchivedUpTo(0, nil) // hold back tombstone GC until the peers' progress is known
+	if err := a.opts.Store.BackupChangeLog().Start(ctx, from); err != nil {
 		return err
 	}
 	s.SetMaxEndBeforeRestart(from)
@@ -266,9 +266,9 @@ func (a *Archiver) stopArchiving(ctx context.Context) error {
 	a.started, a.lastUploadTime = false, time.Time{}
 	clear(a.problems)
 	a.mu.Unlock()
-	a.opts.Store.SegmentLog().SetArchivedUpTo(storage.NoArchive, nil)
+	a.opts.Store.BackupChangeLog().SetArchivedUpTo(storage.NoArchive, nil)
 	a.opts.Purger.TriggerPurge()
-	return errors.Join(a.opts.Store.SegmentLog().Disable(ctx), a.opts.Store.SetMeta(archiverStateKey, nil),
+	return errors.Join(a.opts.Store.BackupChangeLog().Disable(ctx), a.opts.Store.SetMeta(archiverStateKey, nil),
 		a.opts.Store.SetMeta(fullBackupRecordsKey, nil),
 		a.opts.FS.RemoveAll(a.opts.FS.PathJoin(a.opts.Config.DataDir, "spool")))
 }
@@ -324,7 +324,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		// to all nodes. The node reports the clock problem elsewhere.
 		return nil
 	}
-	if err := a.opts.Store.SegmentLog().MaybeRotate(); err != nil {
+	if err := a.opts.Store.BackupChangeLog().MaybeRotate(); err != nil {
 		return err
 	}
 	if err := a.spoolPendingSegments(ctx); err != nil {
@@ -335,7 +335,7 @@ func (a *Archiver) tick(ctx context.Context) error {
 		a.uploadNow.Store(true)
 	}
 	workers.Notify(a.spooledCh)
-	a.opts.Store.SegmentLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
+	a.opts.Store.BackupChangeLog().SetArchivedUpTo(frontier, a.takenOverProcesses())
 	return errors.Join(a.releaseSegments(frontier), a.saveStateIfDirty())
 }
 
@@ -477,7 +477,7 @@ func (a *Archiver) Shutdown(ctx context.Context) {
 	if !a.started {
 		return
 	}
-	err := a.opts.Store.SegmentLog().FinishOpenSegment()
+	err := a.opts.Store.BackupChangeLog().FinishOpenSegment()
 	if err == nil {
 		err = a.spoolPendingSegments(ctx)
 	}
@@ -493,7 +493,7 @@ func (a *Archiver) Shutdown(ctx context.Context) {
 
 // unspooledSegments returns the finished segments that have yet to be spooled.
 func (a *Archiver) unspooledSegments() []*storage.Segment {
-	return slices.DeleteFunc(a.opts.Store.SegmentLog().FinishedSegments(),
+	return slices.DeleteFunc(a.opts.Store.BackupChangeLog().FinishedSegments(),
 		func(s *storage.Segment) bool { return s.End <= a.spooledUntil })
 }
 

@@ -342,7 +342,7 @@ func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, l
 	}
 	before := len(w.blockWriter.BlockSizes)
 	for _, r.Bucket = range w.header.Buckets {
-		until, err := w.store.SegmentLog().ForEachItemInLeaves(ctx, r, w.throttle(ctx), func(key, state []byte) error {
+		until, err := w.store.BackupChangeLog().ForEachItemInLeaves(ctx, r, w.throttle(ctx), func(key, state []byte) error {
 			return w.blockWriter.Add(archive.Item{Bucket: r.Bucket, Key: key, State: state})
 		})
 		if err != nil {

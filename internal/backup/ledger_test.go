@@ -11,17 +11,17 @@ import (
 
 func testNodeID(n byte) ring.NodeID { return ring.NodeID{n} }
 
-// ledgerCluster simulates members that exchange archive progress reports once a second. From them,
+// archiveProgressSim simulates members that exchange archive progress reports once a second. From them,
 // each member's ledger computes the frontier: the time up to which all writes are archived.
-type ledgerCluster struct {
+type archiveProgressSim struct {
 	t       *testing.T
 	now     time.Time
 	members []ring.NodeID
 	ledgers map[ring.NodeID]*progressLedger // live members only
 }
 
-func newLedgerCluster(t *testing.T, nodes int) *ledgerCluster {
-	k := &ledgerCluster{t: t, now: time.Unix(1000, 0), ledgers: map[ring.NodeID]*progressLedger{}}
+func newArchiveProgressSim(t *testing.T, nodes int) *archiveProgressSim {
+	k := &archiveProgressSim{t: t, now: time.Unix(1000, 0), ledgers: map[ring.NodeID]*progressLedger{}}
 	for n := range nodes {
 		k.members = append(k.members, testNodeID(byte(n+1)))
 		k.ledgers[testNodeID(byte(n+1))] = newProgressLedger(testNodeID(byte(n+1)), uint64(n+1))
@@ -29,7 +29,7 @@ func newLedgerCluster(t *testing.T, nodes int) *ledgerCluster {
 	return k
 }
 
-func (k *ledgerCluster) tick() {
+func (k *archiveProgressSim) tick() {
 	k.now = k.now.Add(time.Second)
 	for range 2 { // the second pass propagates updates from the first
 		for from, l := range k.ledgers {
@@ -45,12 +45,12 @@ func (k *ledgerCluster) tick() {
 	}
 }
 
-func (k *ledgerCluster) health(id ring.NodeID) peerHealth {
+func (k *archiveProgressSim) health(id ring.NodeID) peerHealth {
 	alive := k.ledgers[id] != nil
 	return peerHealth{responsive: alive, gossipDead: !alive}
 }
 
-func (k *ledgerCluster) checkFrontier(at byte, frontier causal.HLC, by byte) {
+func (k *archiveProgressSim) checkFrontier(at byte, frontier causal.HLC, by byte) {
 	k.t.Helper()
 	wantBlocker := ring.NodeID{}
 	if by != 0 {
@@ -62,7 +62,7 @@ func (k *ledgerCluster) checkFrontier(at byte, frontier causal.HLC, by byte) {
 }
 
 func TestFrontierFollowsSlowestMember(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	k.checkFrontier(1, 0, 0)
 	for n, archived := range map[byte]causal.HLC{1: 50, 2: 30, 3: 40} {
 		k.ledgers[testNodeID(n)].archivedUntil = archived
@@ -77,7 +77,7 @@ func TestFrontierFollowsSlowestMember(t *testing.T) {
 // TestDeadMemberChangesAreArchived checks that a dead member holds back the frontier until all
 // other members have archived the writes that they received from it.
 func TestDeadMemberChangesAreArchived(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
 	}
@@ -125,7 +125,7 @@ func TestDeadMemberChangesAreArchived(t *testing.T) {
 // A node that restarts after a crash reports no progress beyond its killed process until all
 // members have taken over (archived their copies of) that process's writes.
 func TestRestartRequestsTakeover(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	next := newProgressLedger(testNodeID(3), 33)
 	next.archivedUntil = 80
 	next.endedProcesses[3] = &endedProcess{node: testNodeID(3), archivedUntil: 30}
@@ -147,7 +147,7 @@ func TestRestartRequestsTakeover(t *testing.T) {
 // TestPartitionedMemberRejoinsFrontier checks that the frontier advances without a partitioned
 // member, and waits for that member again once the partition heals.
 func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	third := k.ledgers[testNodeID(3)]
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
@@ -186,7 +186,7 @@ func TestPartitionedMemberRejoinsFrontier(t *testing.T) {
 // A dead member that has not reported since backups were enabled has nothing to archive, so it
 // holds back the frontier only for a grace period.
 func TestDeadMemberThatNeverReported(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	delete(k.ledgers, testNodeID(3))
 	for _, l := range k.ledgers {
 		l.archivedUntil = 90
@@ -202,7 +202,7 @@ func TestDeadMemberThatNeverReported(t *testing.T) {
 // The frontier waits for an unresponsive member that gossip considers alive, because it may hold
 // unarchived writes of a dead member.
 func TestTakeoverWaitsForSlowMember(t *testing.T) {
-	k := newLedgerCluster(t, 5)
+	k := newArchiveProgressSim(t, 5)
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
 	}
@@ -233,7 +233,7 @@ func TestTakeoverWaitsForSlowMember(t *testing.T) {
 // TestStartingNodeWaitsForPeers checks that a node does not presume its peers dead before it has
 // had a chance to contact them.
 func TestStartingNodeWaitsForPeers(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
 	}
@@ -254,7 +254,7 @@ func TestStartingNodeWaitsForPeers(t *testing.T) {
 // TestSecondFailureRepeatsTakeover checks that if a member returns from a network partition and
 // fails again, all other members must repeat the takeover of its writes.
 func TestSecondFailureRepeatsTakeover(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	third := k.ledgers[testNodeID(3)]
 	for _, l := range k.ledgers {
 		l.archivedUntil = 30
@@ -301,7 +301,7 @@ func TestOldTakeoversAreEvicted(t *testing.T) {
 // A restarted peer lists a dead member in its log headers until its grace period ends. That must
 // not be mistaken for a partial network partition, in which only the peer can reach the member.
 func TestPeerRestartIsNotAPartialPartition(t *testing.T) {
-	k := newLedgerCluster(t, 3)
+	k := newArchiveProgressSim(t, 3)
 	partitioned := func() bool {
 		peer := k.ledgers[testNodeID(2)]
 		peer.lastHeader = peer.nextLogHeader(k.members, causal.NewHLC(k.now.UnixMilli(), 0))

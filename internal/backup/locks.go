@@ -27,7 +27,7 @@ const (
 )
 
 // LockResolver decides the outcome of the transaction locks in an archived snapshot of a bucket (a
-// history.Cut). It applies a lock's pending write only if the transaction's record shows a commit
+// history.ConsistentCut). It applies a lock's pending write only if the transaction's record shows a commit
 // as of the snapshot time.
 //
 // This yields whole transactions, because a snapshot respects causality. If the snapshot includes a
@@ -98,7 +98,7 @@ func (r *LockResolver) Add(key []byte, s causal.State) (err error) {
 // If transaction records are missing from the archive, Resolve fails with a
 // *history.IncompleteError. If cut came from PlanPartialCut, Resolve returns the gaps instead.
 func (r *LockResolver) Resolve(
-	ctx context.Context, cut *history.Cut, apply func(key []byte, s causal.State) error,
+	ctx context.Context, cut *history.ConsistentCut, apply func(key []byte, s causal.State) error,
 ) ([]history.Gap, error) {
 	if r.sorter == nil {
 		return nil, nil
@@ -112,7 +112,7 @@ func (r *LockResolver) Resolve(
 
 // readTxnRecords reads the archived transaction records that the added locks may refer to, and adds
 // them to the sorter.
-func (r *LockResolver) readTxnRecords(ctx context.Context, cut *history.Cut) ([]history.Gap, error) {
+func (r *LockResolver) readTxnRecords(ctx context.Context, cut *history.ConsistentCut) ([]history.Gap, error) {
 	b, found, err := findTxnRecordBucket(ctx, cut)
 	if err != nil {
 		return nil, err
@@ -129,7 +129,7 @@ func (r *LockResolver) readTxnRecords(ctx context.Context, cut *history.Cut) ([]
 	if err != nil {
 		return nil, err
 	}
-	records, err = records.ReadWithFallback(ctx, func(c *history.Cut) error {
+	records, err = records.ReadWithFallback(ctx, func(c *history.ConsistentCut) error {
 		r.numReadAttempts++
 		return c.ForEachItem(ctx, func(key []byte, s causal.State) error {
 			k, err := storage.DecodeRangeKey(b.ID, key)

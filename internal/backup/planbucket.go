@@ -307,7 +307,7 @@ func sourceBucketAt(
 
 // planSourceCut checks that the archive has the data that r needs, and returns the cut to read,
 // which is the source bucket's archived state at the restore time.
-func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.Cut, error) {
+func planSourceCut(ctx context.Context, h *history.History, r *pb.Restore, linear bool) (*history.ConsistentCut, error) {
 	b := history.Bucket{
 		ID: r.GetBucketId(), Created: causal.HLC(r.GetCreatedHlc()),
 		RestoreStartedAt: causal.HLC(r.GetSourceRestoredHlc()),

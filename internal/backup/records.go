@@ -31,7 +31,7 @@ func transactionRecordBucket(t *metadata.ArchivedDocument) (history.Bucket, bool
 // findTxnRecordBucket looks up the bucket of transaction records in the source cluster's archived
 // metadata, which it reads through cut.History(). The bucket is never dropped, so the newest
 // readable metadata normally lists it.
-func findTxnRecordBucket(ctx context.Context, cut *history.Cut) (b history.Bucket, found bool, err error) {
+func findTxnRecordBucket(ctx context.Context, cut *history.ConsistentCut) (b history.Bucket, found bool, err error) {
 	names, err := cut.History().MetadataNames(ctx, causal.MaxHLC)
 	if err != nil && !errors.Is(err, store.ErrNotFound) {
 		return b, false, err

@@ -177,7 +177,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 		return err
 	}
 	source := st.Sub(ClusterFolder([16]byte(b.Restore.GetClusterId())))
-	cut, err := history.RetryWithHiddenObjects(ctx, source, func(s *store.Store) (*history.Cut, error) {
+	cut, err := history.RetryWithHiddenObjects(ctx, source, func(s *store.Store) (*history.ConsistentCut, error) {
 		h, err := history.Read(ctx, s, key)
 		if err != nil {
 			return nil, err
@@ -188,7 +188,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 		return err
 	}
 	var missingRecords []string
-	cut, err = cut.ReadWithFallback(ctx, func(cut *history.Cut) (err error) {
+	cut, err = cut.ReadWithFallback(ctx, func(cut *history.ConsistentCut) (err error) {
 		missingRecords, err = rs.sortAndWriteCut(ctx, snap, b, cut)
 		return err
 	})
@@ -217,7 +217,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 // time), and then writes them. If the restore tolerates an incomplete archive, missing describes
 // the gaps in the archived transaction records.
 func (rs *restorer) sortAndWriteCut(
-	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.Cut,
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.ConsistentCut,
 ) (missing []string, err error) {
 	r := b.Restore
 	sorter, err := storage.NewSorter(rs.opts.FS, rs.opts.FS.PathJoin(rs.opts.Config.DataDir, "restore"))

@@ -23,7 +23,7 @@ const PartialTransactionNotice = "a transaction may be restored in part, because
 // transactions' writes to that sorter. If the restore tolerates an incomplete archive, the result
 // describes the gaps in the archived transaction records.
 func (rs *restorer) applyCommittedLocks(
-	ctx context.Context, cut *history.Cut, items *storage.Sorter,
+	ctx context.Context, cut *history.ConsistentCut, items *storage.Sorter,
 ) (missing []string, err error) {
 	locks := NewLockResolver(rs.opts.FS, rs.opts.FS.PathJoin(rs.opts.Config.DataDir, "restore", "locks"))
 	defer func() { err = errors.Join(err, locks.Close()) }()
@@ -45,7 +45,7 @@ func (rs *restorer) applyCommittedLocks(
 
 // partialTransactionNotices returns PartialTransactionNotice if the restored items may include part of a
 // transaction from after the restore time. It must be called after cut.ForEachItem.
-func partialTransactionNotices(ctx context.Context, cut *history.Cut) ([]string, error) {
+func partialTransactionNotices(ctx context.Context, cut *history.ConsistentCut) ([]string, error) {
 	if !cut.MayHaveLaterTransaction() {
 		return nil, nil
 	}

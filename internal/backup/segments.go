@@ -58,8 +58,8 @@ func (a *Archiver) handleOverflow(err error) error {
 		!errors.Is(err, syscall.ENOSPC) {
 		return err
 	}
-	segments := a.opts.Store.SegmentLog().FinishedSegments()
-	a.opts.Store.SegmentLog().ExtendBackTo(a.spooledUntil)
+	segments := a.opts.Store.BackupChangeLog().FinishedSegments()
+	a.opts.Store.BackupChangeLog().ExtendBackTo(a.spooledUntil)
 	for _, segment := range segments {
 		err = errors.Join(err, segment.Close())
 	}
@@ -207,9 +207,9 @@ func (a *Archiver) requestTakeover(process uint64, from causal.HLC) {
 // may not reach back to c.from. In that case, the function also extends the open segment back to
 // c.from to pick up the older writes, and returns widened = true.
 func (a *Archiver) takeOverProcess(ctx context.Context, c processTakeover) (widened bool, err error) {
-	segments := a.opts.Store.SegmentLog().FinishedSegments()
+	segments := a.opts.Store.BackupChangeLog().FinishedSegments()
 	if widened = c.from < a.spooledUntil && (len(segments) == 0 || segments[0].Start > c.from); widened {
-		a.opts.Store.SegmentLog().ExtendBackTo(c.from)
+		a.opts.Store.BackupChangeLog().ExtendBackTo(c.from)
 	}
 	for _, segment := range segments {
 		// Skip a segment that needs a database scan, because the scan already includes the changes
@@ -229,7 +229,7 @@ func (a *Archiver) takeOverProcess(ctx context.Context, c processTakeover) (wide
 // failed peer's writes. Those are the segments that end at or before the archive frontier. It also
 // closes the oldest spooled segments in excess of maxRetainedSegments.
 func (a *Archiver) releaseSegments(frontier causal.HLC) (err error) {
-	segments := a.opts.Store.SegmentLog().FinishedSegments()
+	segments := a.opts.Store.BackupChangeLog().FinishedSegments()
 	for i, segment := range segments {
 		if segment.End <= a.spooledUntil && (segment.End <= frontier || len(segments)-i > maxRetainedSegments) {
 			err = errors.Join(err, segment.Close())

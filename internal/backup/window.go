@@ -33,13 +33,13 @@ type UndoWindow struct {
 	From, To causal.HLC
 	// StateAtStart is the bucket at From. StateAtEnd is the bucket at the first segment boundary at
 	// or after To.
-	StateAtStart, StateAtEnd *history.Cut
+	StateAtStart, StateAtEnd *history.ConsistentCut
 	// WritesDuring holds the writes between StateAtStart and StateAtEnd, and WritesAfter has the
 	// archived writes after StateAtEnd.
-	WritesDuring, WritesAfter *history.Cut
+	WritesDuring, WritesAfter *history.ConsistentCut
 	// TxnRecords holds the transaction records written between StateAtStart and StateAtEnd. It is
 	// nil unless the bucket is linearizable and the cluster has used transactions.
-	TxnRecords *history.Cut
+	TxnRecords *history.ConsistentCut
 
 	cancel context.CancelFunc // aborts the archive reads of all the cuts above
 }
@@ -65,7 +65,7 @@ func (pl *Planner) OpenUndoWindow(ctx context.Context, b *metadata.Bucket, from,
 				"to recover a dropped bucket, use starling restore: %w",
 			b.Name, history.ErrNotRestorable)
 	}
-	// A history.Cut keeps using the context that opened it, so that context must outlive ctx.
+	// A history.ConsistentCut keeps using the context that opened it, so that context must outlive ctx.
 	readCtx, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(ctx, cancel)
 	w := &UndoWindow{From: from, To: to, cancel: cancel}
@@ -107,15 +107,15 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 	if w.StateAtEnd, err = planExactCut(ctx, h, bucket, end, archiveStart); err != nil {
 		return err
 	}
-	if w.WritesDuring, err = h.PlanLogOnlyCut(ctx, bucket, w.From, end); err != nil {
+	if w.WritesDuring, err = h.PlanChangesFromLog(ctx, bucket, w.From, end); err != nil {
 		return err
 	}
 	if records, ok := pl.opts.Metadata.Snapshot().TxnRecordBucket(); ok && bucket.Linearizable {
-		if w.TxnRecords, err = h.PlanLogOnlyCut(ctx, history.Bucket{ID: records.ID}, w.From, end); err != nil {
+		if w.TxnRecords, err = h.PlanChangesFromLog(ctx, history.Bucket{ID: records.ID}, w.From, end); err != nil {
 			return err
 		}
 	}
-	w.WritesAfter, err = h.PlanLogOnlyCut(ctx, bucket, end, h.Frontier)
+	w.WritesAfter, err = h.PlanChangesFromLog(ctx, bucket, end, h.Frontier)
 	return err
 }
 
@@ -123,7 +123,7 @@ func (pl *Planner) planWindowCuts(ctx context.Context, w *UndoWindow, b *metadat
 // archive can only approximate that state (see History.IsInexactAt).
 func planExactCut(
 	ctx context.Context, h *history.History, b history.Bucket, at, archiveStart causal.HLC,
-) (*history.Cut, error) {
+) (*history.ConsistentCut, error) {
 	until, inexact, err := h.IsInexactAt(ctx, at)
 	if err != nil {
 		return nil, err

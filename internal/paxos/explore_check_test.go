@@ -8,7 +8,7 @@ import (
 
 // prune removes the messages and votes that can no longer have an effect, so that equivalent states
 // compare equal.
-func (e *explorer) prune(w modelState) modelState {
+func (e *modelChecker) prune(w modelState) modelState {
 	promisesHold := e.rules.PromiseDurable && e.rules.AcceptanceDurable && e.rules.PromiseKept && e.rules.PersistFirst
 	sent := w.sent
 	sent.each(func(number int) {
@@ -45,7 +45,7 @@ func (e *explorer) prune(w modelState) modelState {
 }
 
 // isNoOpReply reports whether delivering a reply would have no effect.
-func (e *explorer) isNoOpReply(w modelState, number int) bool {
+func (e *modelChecker) isNoOpReply(w modelState, number int) bool {
 	m := e.messages.list[number]
 	if e.proposerStates.list[w.proposers[m.proposerIndex]].incarnation != m.incarnation {
 		return true
@@ -56,7 +56,7 @@ func (e *explorer) isNoOpReply(w modelState, number int) bool {
 
 // pruneVotes removes the votes for ballots that can no longer reach a majority, because too many
 // acceptors have promised a higher ballot.
-func (e *explorer) pruneVotes(w modelState) bitSet {
+func (e *modelChecker) pruneVotes(w modelState) bitSet {
 	votes := w.votes
 	w.votes.each(func(i int) {
 		b, first, possibleVotes := e.internedVotes[i].ballot, i-i%acceptorCount, 0
@@ -72,18 +72,18 @@ func (e *explorer) pruneVotes(w modelState) bitSet {
 	return votes
 }
 
-// tallyResult is the outcome of a set of votes.
-type tallyResult struct {
+// voteTallyResult is the outcome of a set of votes.
+type voteTallyResult struct {
 	chosen    *vote // the value chosen at the lowest ballot, or nil
 	violation string
 }
 
 // tallyVotes determines the chosen value from the votes actually cast, regardless of any node's view.
-func (e *explorer) tallyVotes(votes bitSet) tallyResult {
+func (e *modelChecker) tallyVotes(votes bitSet) voteTallyResult {
 	if known, ok := e.tallyCache[votes]; ok {
 		return known
 	}
-	var all tallyResult
+	var all voteTallyResult
 	counts := map[vote]int{}
 	votes.each(func(i int) {
 		v := e.internedVotes[i]
@@ -104,7 +104,7 @@ func (e *explorer) tallyVotes(votes bitSet) tallyResult {
 
 // check verifies the consensus invariants in a state. It returns a description of the violation, or
 // "".
-func (e *explorer) check(w modelState) string {
+func (e *modelChecker) check(w modelState) string {
 	all := e.tallyVotes(w.votes)
 	if all.violation != "" {
 		return all.violation
@@ -126,7 +126,7 @@ func (e *explorer) check(w modelState) string {
 
 // reportedValue returns the value that a proposer would report as chosen if it received every Accepted reply
 // for its ballot twice, or "" if there is none.
-func (e *explorer) reportedValue(w modelState, proposerIndex int) string {
+func (e *modelChecker) reportedValue(w modelState, proposerIndex int) string {
 	a := e.proposerStates.list[w.proposers[proposerIndex]]
 	if a.p.phase != phaseAccepting {
 		return ""
@@ -148,7 +148,7 @@ func (e *explorer) reportedValue(w modelState, proposerIndex int) string {
 
 // checkChosenIsDurable checks that the chosen value is still durable on a majority, and that no acceptor has
 // since accepted another value.
-func (e *explorer) checkChosenIsDurable(w modelState, chosen vote) string {
+func (e *modelChecker) checkChosenIsDurable(w modelState, chosen vote) string {
 	numDurable := 0
 	for i, number := range w.records {
 		r := e.records.list[number]
@@ -167,7 +167,7 @@ func (e *explorer) checkChosenIsDurable(w modelState, chosen vote) string {
 
 // checkProgress checks liveness: an uncontended proposer that reaches a majority must decide. If a
 // value was already chosen, it must decide on that value.
-func (e *explorer) checkProgress(w modelState, chosen *vote) string {
+func (e *modelChecker) checkProgress(w modelState, chosen *vote) string {
 	outcomes, ok := e.uncontendedOutcomes[w.records]
 	if !ok {
 		for proposerIndex := range acceptorCount {
@@ -189,7 +189,7 @@ func (e *explorer) checkProgress(w modelState, chosen *vote) string {
 
 // runUncontended runs a new proposer on one node against the acceptors in the bitmask alive. It returns the
 // chosen value, or "-" if the proposer does not finish.
-func (e *explorer) runUncontended(w modelState, proposerIndex, alive int) string {
+func (e *modelChecker) runUncontended(w modelState, proposerIndex, alive int) string {
 	var acceptors [acceptorCount]*Acceptor
 	for i, r := range w.records {
 		acceptors[i] = e.acceptor(i, int(r))
@@ -228,22 +228,22 @@ var exhaustive = flag.Bool("exhaustive", false, "explore more states (takes abou
 // proposer with one crash and no pruning, two ballots without crashes and, unless -short is set,
 // two ballots with one crash. With -exhaustive, both proposers may crash.
 func TestExhaustive(t *testing.T) {
-	searches := []exploration{
+	searches := []searchConfig{
 		{maxCounter: 1, incarnations: [2]int{2, 1}, noPruning: true},
 		{maxCounter: 2, incarnations: [2]int{1, 1}},
 	}
 	switch {
 	case *exhaustive:
-		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{1, 2}},
-			exploration{maxCounter: 2, incarnations: [2]int{2, 2}})
+		searches = append(searches, searchConfig{maxCounter: 2, incarnations: [2]int{1, 2}},
+			searchConfig{maxCounter: 2, incarnations: [2]int{2, 2}})
 	case !testing.Short():
-		searches = append(searches, exploration{maxCounter: 2, incarnations: [2]int{2, 1}})
+		searches = append(searches, searchConfig{maxCounter: 2, incarnations: [2]int{2, 1}})
 	}
 	for _, x := range searches {
 		t.Run(fmt.Sprintf("%d counters, incarnations %v, no pruning %v", x.maxCounter, x.incarnations, x.noPruning), func(t *testing.T) {
 			t.Parallel()
 			x.rules = allRules()
-			e := explore(t, x)
+			e := exploreStateSpace(t, x)
 			if e.violation != "" {
 				t.Fatal(e.violation)
 			}
@@ -261,11 +261,11 @@ func TestExhaustiveDetectsDisabledRules(t *testing.T) {
 	for _, name := range ruleNames() {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			x := exploration{rules: rulesWithout(name), maxCounter: 2, incarnations: [2]int{1, 1}}
+			x := searchConfig{rules: rulesWithout(name), maxCounter: 2, incarnations: [2]int{1, 1}}
 			if name == "OwnBallotOnce" || name == "SelfFirst" {
 				x.maxCounter, x.incarnations = 1, [2]int{2, 1}
 			}
-			e := explore(t, x)
+			e := exploreStateSpace(t, x)
 			if e.violation == "" {
 				t.Fatalf("no violation found in %d states", len(e.visited))
 			}

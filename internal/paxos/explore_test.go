@@ -16,11 +16,11 @@ import (
 // An acceptor handles a request, syncs and replies in one step. A crash before the sync is
 // equivalent to a lost request, and a crash after it to a lost reply. A restart recovers the synced
 // record, and every record is encoded and decoded. Accepted replies either finish a proposer or
-// have no effect, so explorer.check delivers them to a copy of the proposer in each state, and the
+// have no effect, so modelChecker.check delivers them to a copy of the proposer in each state, and the
 // search continues without them.
 
-// exploration configures and bounds a state space search.
-type exploration struct {
+// searchConfig configures and bounds a state space search.
+type searchConfig struct {
 	rules        safetyRules
 	maxCounter   uint64 // highest ballot counter that a proposer may use
 	incarnations [2]int // number of incarnations of each proposer
@@ -62,7 +62,7 @@ func (t *internTable[T]) intern(key string, value T) int {
 	return len(t.list) - 1
 }
 
-// modelState is one state of the model. Its fields hold indexes into the explorer's tables.
+// modelState is one state of the model. Its fields hold indexes into the model checker's tables.
 type modelState struct {
 	records   [acceptorCount]uint16 // on disk
 	proposers [2]uint16
@@ -91,9 +91,9 @@ type vote struct {
 	value    string
 }
 
-type explorer struct {
+type modelChecker struct {
 	t *testing.T
-	exploration
+	searchConfig
 	instance            Instance
 	records             internTable[Record] // as decoded from disk
 	proposerStates      internTable[proposerState]
@@ -104,7 +104,7 @@ type explorer struct {
 	initialStates       map[[2]int]int // initial state by proposer and incarnation
 	uncontendedOutcomes map[[acceptorCount]uint16]string
 	visited             map[modelState]bool
-	tallyCache          map[bitSet]tallyResult
+	tallyCache          map[bitSet]voteTallyResult
 	path                []edge
 	violation           string
 	numChosenStates     int // number of states with a chosen value
@@ -116,7 +116,7 @@ type edge struct {
 	nodeIndex, from, messageIndex int
 }
 
-func (e *explorer) describeEdge(s edge) string {
+func (e *modelChecker) describeEdge(s edge) string {
 	about := ""
 	if s.messageIndex >= 0 {
 		m := e.messages.list[s.messageIndex]
@@ -137,12 +137,12 @@ type proposerResult struct {
 	sends     []int
 }
 
-func explore(t *testing.T, x exploration) *explorer {
-	e := &explorer{
-		t: t, exploration: x, instance: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{},
+func exploreStateSpace(t *testing.T, cfg searchConfig) *modelChecker {
+	e := &modelChecker{
+		t: t, searchConfig: cfg, instance: testInstance(t, 1, acceptorCount), acceptorResults: map[[3]int]acceptorResult{},
 		proposerResults: map[[2]int]proposerResult{}, initialStates: map[[2]int]int{},
 		uncontendedOutcomes: map[[acceptorCount]uint16]string{},
-		visited:             map[modelState]bool{}, tallyCache: map[bitSet]tallyResult{},
+		visited:             map[modelState]bool{}, tallyCache: map[bitSet]voteTallyResult{},
 	}
 	e.records.intern("", Record{})
 	var w modelState
@@ -153,7 +153,7 @@ func explore(t *testing.T, x exploration) *explorer {
 	return e
 }
 
-func (e *explorer) newIncarnation(proposer, incarnation int) int {
+func (e *modelChecker) newIncarnation(proposer, incarnation int) int {
 	if n, ok := e.initialStates[[2]int{proposer, incarnation}]; ok {
 		return n
 	}
@@ -166,13 +166,13 @@ func (e *explorer) newIncarnation(proposer, incarnation int) int {
 	return n
 }
 
-func (e *explorer) internProposer(a proposerState) int {
+func (e *modelChecker) internProposer(a proposerState) int {
 	return e.proposerStates.intern(fmt.Sprintf("%d %d %v", a.proposerIndex, a.incarnation, *a.p), a)
 }
 
 // internVote returns the index of a vote. The votes of all acceptors for one ballot and value have
 // consecutive indexes.
-func (e *explorer) internVote(acceptor int, b Ballot, value string) int {
+func (e *modelChecker) internVote(acceptor int, b Ballot, value string) int {
 	for i := 0; i < len(e.internedVotes); i += acceptorCount {
 		if v := &e.internedVotes[i]; v.ballot == b && v.value == value {
 			return i + acceptor
@@ -184,7 +184,7 @@ func (e *explorer) internVote(acceptor int, b Ballot, value string) int {
 	return len(e.internedVotes) - acceptorCount + acceptor
 }
 
-func (e *explorer) internMessage(m message) int {
+func (e *modelChecker) internMessage(m message) int {
 	key := fmt.Sprintf("%v %d %d %d", m.request, m.from, m.proposerIndex, m.incarnation)
 	if m.reply != nil {
 		key += fmt.Sprintf(" %v", *m.reply)
@@ -193,7 +193,7 @@ func (e *explorer) internMessage(m message) int {
 }
 
 // visit searches the states reachable from w depth-first, and stops at the first violation.
-func (e *explorer) visit(w modelState) {
+func (e *modelChecker) visit(w modelState) {
 	if !e.noPruning {
 		w = e.prune(w)
 	}
@@ -222,13 +222,13 @@ func (e *explorer) visit(w modelState) {
 	}
 }
 
-func (e *explorer) followEdge(w modelState, s edge) {
+func (e *modelChecker) followEdge(w modelState, s edge) {
 	e.path = append(e.path, s)
 	e.visit(w)
 	e.path = e.path[:len(e.path)-1]
 }
 
-func (e *explorer) deliverRequest(w modelState, number int) {
+func (e *modelChecker) deliverRequest(w modelState, number int) {
 	m := e.messages.list[number]
 	a := e.stepAcceptor(m.to, int(w.records[m.to]), number)
 	if a.reply < 0 {
@@ -259,7 +259,7 @@ func (e *explorer) deliverRequest(w modelState, number int) {
 
 // stepAcceptor returns the result of delivering a request to an acceptor with the given record. It memoizes
 // the result.
-func (e *explorer) stepAcceptor(to, record, number int) acceptorResult {
+func (e *modelChecker) stepAcceptor(to, record, number int) acceptorResult {
 	key := [3]int{to, record, number}
 	if a, ok := e.acceptorResults[key]; ok {
 		return a
@@ -283,7 +283,7 @@ func (e *explorer) stepAcceptor(to, record, number int) acceptorResult {
 }
 
 // internRecord encodes and decodes a record, as a sync and a restart would, and returns its index.
-func (e *explorer) internRecord(r Record) int {
+func (e *modelChecker) internRecord(r Record) int {
 	if r.Promised.IsZero() {
 		return 0
 	}
@@ -295,7 +295,7 @@ func (e *explorer) internRecord(r Record) int {
 	return e.records.intern(string(disk), back)
 }
 
-func (e *explorer) acceptor(i, record int) *Acceptor {
+func (e *modelChecker) acceptor(i, record int) *Acceptor {
 	a, err := NewAcceptor(testNode(i), e.instance, nil, e.records.list[record])
 	if err != nil {
 		e.t.Fatal(err)
@@ -303,7 +303,7 @@ func (e *explorer) acceptor(i, record int) *Acceptor {
 	return a
 }
 
-func (e *explorer) deliverReply(w modelState, number int) {
+func (e *modelChecker) deliverReply(w modelState, number int) {
 	m := e.messages.list[number]
 	if e.proposerStates.list[w.proposers[m.proposerIndex]].incarnation != m.incarnation {
 		return
@@ -313,7 +313,7 @@ func (e *explorer) deliverReply(w modelState, number int) {
 }
 
 // stepProposer returns the result of delivering a reply to a proposer. It memoizes the result.
-func (e *explorer) stepProposer(stateIndex, number int) proposerResult {
+func (e *modelChecker) stepProposer(stateIndex, number int) proposerResult {
 	key := [2]int{stateIndex, number}
 	r, ok := e.proposerResults[key]
 	if !ok {
@@ -332,7 +332,7 @@ func (a proposerState) clone() proposerState {
 }
 
 // internStep interns the proposer's state after step s, and the messages that s sends.
-func (e *explorer) internStep(a proposerState, s Step) proposerResult {
+func (e *modelChecker) internStep(a proposerState, s Step) proposerResult {
 	var r proposerResult
 	if s.Action == Prepare || s.Action == Accept {
 		for _, id := range s.To {
@@ -347,7 +347,7 @@ func (e *explorer) internStep(a proposerState, s Step) proposerResult {
 	return r
 }
 
-func (e *explorer) applyProposerResult(w modelState, r proposerResult, s edge) {
+func (e *modelChecker) applyProposerResult(w modelState, r proposerResult, s edge) {
 	if a := e.proposerStates.list[r.nextState].p; a.ballot.Counter > e.maxCounter {
 		return
 	}
@@ -360,7 +360,7 @@ func (e *explorer) applyProposerResult(w modelState, r proposerResult, s edge) {
 
 // restartProposer explores two transitions: the proposer starts a new attempt, or it crashes and
 // restarts.
-func (e *explorer) restartProposer(w modelState, proposer int, a proposerState) {
+func (e *modelChecker) restartProposer(w modelState, proposer int, a proposerState) {
 	if max(a.p.ballot.Counter, a.p.highestSeen.Counter) < e.maxCounter && a.p.phase != phaseDone {
 		key := [2]int{int(w.proposers[proposer]), -1}
 		r, ok := e.proposerResults[key]
@@ -380,7 +380,7 @@ func (e *explorer) restartProposer(w modelState, proposer int, a proposerState) 
 
 // restartAcceptor explores an acceptor restart, which changes the state only if a durability rule
 // is disabled.
-func (e *explorer) restartAcceptor(w modelState, i, record int) {
+func (e *modelChecker) restartAcceptor(w modelState, i, record int) {
 	if e.rules.PromiseDurable && e.rules.AcceptanceDurable {
 		return
 	}

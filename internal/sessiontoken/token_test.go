@@ -104,7 +104,7 @@ func TestAcceptsWithEvictedRequestID(t *testing.T) {
 	}
 }
 
-func TestExpirationAdvancesClock(t *testing.T) {
+func TestReadOfExpiredItemAdvancesTokenHLC(t *testing.T) {
 	v := version(1, 5, 1)
 	v.ExpiresAt = 50
 	for asOf, want := range map[causal.HLC]causal.HLC{49: 5, 60: 50} {

@@ -84,17 +84,17 @@ func Parse(text string, now time.Time) (time.Time, error) {
 	return time.Time{}, ErrUnknownFormat
 }
 
-// captures maps the named capture groups of a timestamp pattern to the text that they matched. A
+// timestampFields maps the named capture groups of a timestamp pattern to the text that they matched. A
 // group that did not match is empty.
-type captures map[string]string
+type timestampFields map[string]string
 
 // matchCaptures returns the named capture groups of format in text, or nil if text does not match.
-func matchCaptures(format *regexp.Regexp, text string) captures {
+func matchCaptures(format *regexp.Regexp, text string) timestampFields {
 	groups := format.FindStringSubmatch(text)
 	if groups == nil {
 		return nil
 	}
-	f := make(captures)
+	f := make(timestampFields)
 	for i, name := range format.SubexpNames() {
 		f[name] = groups[i]
 	}
@@ -111,7 +111,7 @@ func fractionToNanos(fraction string) int { return parseDigits((fraction + "0000
 
 // parseUnixTime converts the matched Unix time. It infers the unit from the number of digits, which
 // is unambiguous from 2001 to 2286.
-func (f captures) parseUnixTime() (time.Time, error) {
+func (f timestampFields) parseUnixTime() (time.Time, error) {
 	const secondDigits = 10
 	digits := f["digits"]
 	switch n := len(digits); {
@@ -127,8 +127,8 @@ func (f captures) parseUnixTime() (time.Time, error) {
 		"microseconds (16) or nanoseconds (19), or have a unit, as in 5m")
 }
 
-func (f captures) toTime(now time.Time) (time.Time, error) {
-	wall, err := f.wallClock(now)
+func (f timestampFields) toTime(now time.Time) (time.Time, error) {
+	wall, err := f.toTimeIgnoringZone(now)
 	if err != nil {
 		return time.Time{}, err
 	}
@@ -145,8 +145,8 @@ func (f captures) toTime(now time.Time) (time.Time, error) {
 	return inLocation(wall, f["zone"], now.Location())
 }
 
-// wallClock returns the date and the time of day as if they were in UTC.
-func (f captures) wallClock(now time.Time) (time.Time, error) {
+// toTimeIgnoringZone returns the date and the time of day as if they were in UTC.
+func (f timestampFields) toTimeIgnoringZone(now time.Time) (time.Time, error) {
 	month, ok := parseMonth(f["month"])
 	if !ok {
 		return time.Time{}, ErrUnknownFormat

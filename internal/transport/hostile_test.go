@@ -224,7 +224,7 @@ func TestLengthsAreCheckedBeforeAllocating(t *testing.T) {
 	}
 	runtime.ReadMemStats(&before)
 	in := incomingFrame{maxBytes: 128 << 20}
-	if err := in.Receive(empty); err == nil {
+	if err := in.Decode(empty); err == nil {
 		t.Error("two million empty requests were accepted")
 	}
 	runtime.ReadMemStats(&after)

@@ -51,7 +51,7 @@ func (k *cache[T]) get(
 // The cache is shared by all users. That is safe because clusterStatus first makes an uncached
 // local Status call, which fails if the user lacks the permission.
 func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
-	s, err := c.sortedLocalStatus(ctx)
+	s, err := c.clusterStatusSeenByThisNode(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -83,15 +83,15 @@ func (c *console) clusterStatus(ctx context.Context) (*client.Status, error) {
 // display the status still store it in pageLayout.Status, which makes them refresh automatically.
 // Callers have already checked the user's permissions.
 func (c *console) localStatus(ctx context.Context) *client.Status {
-	s, err := c.sortedLocalStatus(ctx)
+	s, err := c.clusterStatusSeenByThisNode(ctx)
 	if err != nil {
 		return nil
 	}
 	return s
 }
 
-// sortedLocalStatus returns the local node's view of the cluster, with the nodes sorted by name.
-func (c *console) sortedLocalStatus(ctx context.Context) (*client.Status, error) {
+// clusterStatusSeenByThisNode returns the local node's view of the cluster, with the nodes sorted by name.
+func (c *console) clusterStatusSeenByThisNode(ctx context.Context) (*client.Status, error) {
 	s, err := c.Cluster.Status(ctx, client.LocalOnly())
 	if err != nil {
 		return nil, err
@@ -122,7 +122,7 @@ func boolToByte(b bool) byte {
 // serveStatusFingerprint serves the hash of the cluster state. Open pages poll it every second and
 // refresh when it changes.
 func (c *console) serveStatusFingerprint(w http.ResponseWriter, r *http.Request) {
-	s, err := c.sortedLocalStatus(r.Context())
+	s, err := c.clusterStatusSeenByThisNode(r.Context())
 	if err != nil {
 		http.Error(w, errorMessage(err), http.StatusForbidden)
 		return

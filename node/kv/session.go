@@ -184,7 +184,7 @@ func (s *session) readLoop() error {
 func (s *session) receiveFrame(
 	reader *frames.MessageReader,
 ) (requests []*pb.SessionRequest, reserved *admission.Call, err error) {
-	var in sessionFrame
+	var in incomingSessionFrame
 	if reader == nil {
 		err = s.stream.RecvMsg(&in)
 		return in.requests, nil, cmp.Or(err, in.err)

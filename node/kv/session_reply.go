@@ -129,17 +129,17 @@ func (s *session) nextFrame() (frame *pb.SessionReplies, size int, drained bool)
 	return frame, size, false
 }
 
-// sessionFrame is an incoming frame of calls. A decoding failure is stored in err instead of being
+// incomingSessionFrame is an incoming frame of calls. A decoding failure is stored in err instead of being
 // returned to gRPC, so that the session ends with a descriptive INVALID_ARGUMENT error instead of
 // gRPC's generic one.
-type sessionFrame struct {
+type incomingSessionFrame struct {
 	requests []*pb.SessionRequest
 	size     int // encoded size in bytes
 	err      error
 }
 
-// Receive implements frames.Receiver.
-func (f *sessionFrame) Receive(b []byte) error {
+// Decode implements frames.Receiver.
+func (f *incomingSessionFrame) Decode(b []byte) error {
 	var err error
 	f.size = len(b)
 	if f.requests, err = decodeCalls(b); err != nil {

@@ -33,7 +33,7 @@ func (r *replica) ClosedTimestamp() causal.HLC { return r.store.WatermarkStore()
 
 // RecordProposalOutcome implements coordinator.LocalReplica.
 func (r *replica) RecordProposalOutcome(item causal.ItemKey, b causal.Ballot, chosen bool) {
-	r.store.SegmentLog().ResolveProposal(StorageKey(item), b, chosen)
+	r.store.BackupChangeLog().ResolveProposal(StorageKey(item), b, chosen)
 }
 
 // Vote sends a Paxos request for an item in a linearizable bucket to the owner id, and
@@ -110,7 +110,7 @@ func (r *replica) runPaxosRequest(
 		Key: key, Group: req.Group, Message: req.Message, SenderProcessID: from,
 	}, req.Epoch)
 	if from == 0 && req.Kind == register.Accept && !answer.Granted {
-		r.store.SegmentLog().RecordState(key, req.Value)
+		r.store.BackupChangeLog().RecordState(key, req.Value)
 	}
 	if err != nil {
 		done(paxosReply{}, err)

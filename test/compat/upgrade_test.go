@@ -71,8 +71,8 @@ func rollingUpgrade(t *testing.T, r release.Release, enableTLS bool) {
 		if r == release.First {
 			earlierVia, currentVia = []int{i, next}, []int{i, next}
 		}
-		checkCommands(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
-		checkCommands(t, c, r, current, fmt.Sprintf("present-%d", i), currentVia...)
+		smokeTestCLI(t, c, r, earlier.starling, fmt.Sprintf("earlier-%d", i), earlierVia...)
+		smokeTestCLI(t, c, r, current, fmt.Sprintf("present-%d", i), currentVia...)
 		checkSetCommand(t, c, current, true)
 		checkBatches(t, c, fmt.Sprintf("batch-%d", i))
 		if last := i == c.Size()-1; !last && !r.HasBackups {
@@ -126,7 +126,7 @@ func TestNewClientsOnOldNodes(t *testing.T) {
 		}
 		c := proctest.New(t, proctest.Options{Name: "old", Nodes: 3, Binary: earlier.starling})
 		l := startLoads(t, c, current)
-		checkCommands(t, c, r, current.starling, "present", 0)
+		smokeTestCLI(t, c, r, current.starling, "present", 0)
 		checkBatches(t, c, "batch")
 		l.awaitProgress(t)
 		l.stopAndCheck(t)
@@ -196,18 +196,18 @@ func checkSetCommand(t *testing.T, c *proctest.Cluster, binary string, supported
 	}
 }
 
-// checkCommands runs commands that involve the whole cluster through each of the given nodes. They
+// smokeTestCLI runs commands that involve the whole cluster through each of the given nodes. They
 // create a bucket, write and read items on all their owners, and list all nodes. If release r has
 // linearizable buckets, their commands run too.
-func checkCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary, name string, nodes ...int) {
+func smokeTestCLI(t *testing.T, c *proctest.Cluster, r release.Release, cliPath, bucketPrefix string, viaNodes ...int) {
 	t.Helper()
 	const items = 30 // enough that any two of five nodes share an item
 	var rows strings.Builder
 	for i := range items {
 		fmt.Fprintf(&rows, "{\"id\": \"%d\"}\n", i)
 	}
-	for _, i := range nodes {
-		bucket := fmt.Sprintf("%s-%s", name, c.Node(i).Name)
+	for _, i := range viaNodes {
+		bucket := fmt.Sprintf("%s-%s", bucketPrefix, c.Node(i).Name)
 		file := filepath.Join(t.TempDir(), "items")
 		if err := os.WriteFile(file, []byte(rows.String()), 0o600); err != nil {
 			t.Fatal(err)
@@ -231,7 +231,7 @@ func checkCommands(t *testing.T, c *proctest.Cluster, r release.Release, binary,
 		for _, try := range attempts {
 			var got commandResult
 			c.Within(proctest.WaitTimeout, "starling "+try.line, func() bool {
-				got = runCommand(t, binary, c.Node(i).Client, strings.Fields(try.line)...)
+				got = runCommand(t, cliPath, c.Node(i).Client, strings.Fields(try.line)...)
 				return got.code == 0 && strings.Count(got.stdout, "\n") == try.want
 			}, func() string { return fmt.Sprintf("exit %d\n%s%s", got.code, got.stdout, got.stderr) })
 		}

@@ -172,7 +172,7 @@ func (r *run) restoreAll() {
 			if f.Key.Bucket != b.Name {
 				continue
 			}
-			read := matchVersions(f.Key, got)
+			read := mapRestoredVersionsToWrites(f.Key, got)
 			r.trace.add(clientHost, "restored %v: %v", f.Key, read)
 			h.Finals = append(h.Finals, history.FinalState{Key: f.Key, Read: read})
 		}
@@ -226,17 +226,17 @@ func historyUpTo(ops []history.Op, start time.Time, at causal.HLC) (out []histor
 	return out
 }
 
-// matchVersions maps the versions of a restored item to the original writes. A restore derives new
+// mapRestoredVersionsToWrites maps the versions of a restored item to the original writes. A restore derives new
 // request IDs from the original dots. The archive supplies those dots, because the client of a
 // retried or unanswered write may never have learned them.
-func matchVersions(key history.Key, got restoredBucket) (out []history.Version) {
-	k := storage.Key{Bucket: got.GetId(), Partition: []byte(key.Partition), Sort: []byte(key.Sort)}
+func mapRestoredVersionsToWrites(key history.Key, restored restoredBucket) (out []history.Version) {
+	k := storage.Key{Bucket: restored.GetId(), Partition: []byte(key.Partition), Sort: []byte(key.Sort)}
 	k.Token = uint64(ring.TokenOf(k.Bucket, k.Partition))
 	rangeKey := storage.AppendRangeKey(nil, k)
-	for _, v := range got.items[key] {
+	for _, v := range restored.items[key] {
 		found := history.Version{Write: "unknown", Value: string(v.GetValue()), Tombstone: v.GetTombstone()}
-		for dot, write := range got.writeByDot {
-			_, id := backup.RestoredVersionID(dot, rangeKey, k.Bucket, causal.HLC(got.GetCreatedHlc()))
+		for dot, write := range restored.writeByDot {
+			_, id := backup.RestoredVersionID(dot, rangeKey, k.Bucket, causal.HLC(restored.GetCreatedHlc()))
 			if bytes.Equal(id[:], v.GetRequestId()) {
 				found.Write, found.Dot = write, dot
 				break

@@ -65,14 +65,14 @@ func DescribeGaps(gaps []Gap) (lines []string) {
 }
 
 // PlanPartialCut plans a best-effort restore of a bucket to the given time. Unlike PlanCut, it
-// succeeds even if needed objects are missing or damaged. Cut.MissingParts lists those objects.
-func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
+// succeeds even if needed objects are missing or damaged. ConsistentCut.MissingParts lists those objects.
+func (h *History) PlanPartialCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*ConsistentCut, error) {
 	return h.planCut(ctx, b, at, logStart, true)
 }
 
 // planCut chooses the full backups from which to restore bucket b to the given time, and checks
 // that the log after them is complete. If partial is true, gaps in the archive are not an error.
-func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*Cut, error) {
+func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC, partial bool) (*ConsistentCut, error) {
 	if at > h.Frontier && (!partial || at > h.End()) {
 		text := fmt.Sprintf("%s has not been archived yet; the latest restorable time is %s",
 			archive.FormatBoundary(at), archive.FormatBoundary(h.Frontier))
@@ -85,7 +85,7 @@ func (h *History) planCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 	if !h.evidence.hasMetadata() {
 		b.successorCheckEnd = at
 	}
-	c := &Cut{history: h, bucket: b, at: at, logStart: logStart, allowGaps: partial}
+	c := &ConsistentCut{history: h, bucket: b, at: at, logStart: logStart, allowGaps: partial}
 	var err error
 	if c.backups, err = h.chooseFullBackups(ctx, b, at); err != nil {
 		return nil, err
@@ -110,7 +110,7 @@ func (h *History) End() causal.HLC {
 
 // checkComplete returns an *IncompleteError if the archive lacks parts that this snapshot needs. It
 // always returns nil for a best-effort restore (see PlanPartialCut).
-func (c *Cut) checkComplete() error {
+func (c *ConsistentCut) checkComplete() error {
 	if gaps := c.MissingParts(); !c.allowGaps && len(gaps) > 0 {
 		return &IncompleteError{c.at, gaps}
 	}
@@ -120,7 +120,7 @@ func (c *Cut) checkComplete() error {
 // ReportGap lets a caller report that data needed for this snapshot is missing. If c tolerates gaps
 // (see PlanPartialCut), ReportGap returns a Gap with the description. Otherwise it returns an
 // *IncompleteError.
-func (c *Cut) ReportGap(description string) ([]Gap, error) {
+func (c *ConsistentCut) ReportGap(description string) ([]Gap, error) {
 	gaps := []Gap{{Description: description, Span: archive.AllTime[0]}}
 	if !c.allowGaps {
 		return nil, &IncompleteError{c.at, gaps}
@@ -130,7 +130,7 @@ func (c *Cut) ReportGap(description string) ([]Gap, error) {
 
 // MissingParts returns the gaps in the archive that affect this snapshot. ForEachItem reads more
 // log headers, so it can reveal further gaps.
-func (c *Cut) MissingParts() (out []Gap) {
+func (c *ConsistentCut) MissingParts() (out []Gap) {
 	h, replayFrom := c.history, max(c.minBackupWatermark, c.logStart)
 	if c.lacksFullBackup {
 		out = append(out, Gap{Description: noFullBackupDescription, Span: archive.AllTime[0]})
@@ -157,7 +157,7 @@ func (c *Cut) MissingParts() (out []Gap) {
 	return out
 }
 
-// damageList collects the damaged objects that are found while a bucket's snapshot (a Cut) is read.
+// damageList collects the damaged objects that are found while a bucket's snapshot (a cut) is read.
 type damageList struct {
 	mu   sync.Mutex
 	errs []*archive.DamagedError
@@ -165,7 +165,7 @@ type damageList struct {
 
 // recordIfDamaged records err and returns nil if err is an *archive.DamagedError. It returns any
 // other error unchanged. Continuing after damage lets one pass find all damaged objects, so that
-// Cut.ReadWithFallback can avoid them all in a single retry.
+// ConsistentCut.ReadWithFallback can avoid them all in a single retry.
 func (d *damageList) recordIfDamaged(err error) error {
 	damaged, ok := errors.AsType[*archive.DamagedError](err)
 	if !ok {
@@ -180,7 +180,7 @@ func (d *damageList) recordIfDamaged(err error) error {
 // finishRead runs after all of c's objects have been read. It returns an error if the read found
 // damage that was unknown when c was planned. Otherwise it calls checkComplete again, because the
 // log headers that were just read can reveal new gaps.
-func (c *Cut) finishRead() error {
+func (c *ConsistentCut) finishRead() error {
 	for _, damaged := range c.damagedObjects.errs {
 		if n, _ := archive.ParseName(damaged.Name); c.history.damageByObject[n] == nil ||
 			!c.allowGaps && n.Kind == archive.KindFullBackup {
@@ -190,13 +190,13 @@ func (c *Cut) finishRead() error {
 	return c.checkComplete()
 }
 
-// ReadWithFallback passes c to the callback read, which should call Cut.ForEachItem. If the
-// callback fails because objects are damaged, ReadWithFallback plans a new Cut without those
+// ReadWithFallback passes c to the callback read, which should call ConsistentCut.ForEachItem. If the
+// callback fails because objects are damaged, ReadWithFallback plans a new cut without those
 // objects and retries. A damaged pack (merged log object) is replaced by the log objects that were
 // merged into it. A damaged full backup is replaced by an older one and a longer replay of the log.
 // read must discard the items of a failed call. ReadWithFallback returns the last cut that it
 // passed to read.
-func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut, error) {
+func (c *ConsistentCut) ReadWithFallback(ctx context.Context, read func(*ConsistentCut) error) (*ConsistentCut, error) {
 	for {
 		err := read(c)
 		if !isDamaged(err) {
@@ -210,9 +210,9 @@ func (c *Cut) ReadWithFallback(ctx context.Context, read func(*Cut) error) (*Cut
 		if err := h.sampleHeaders(ctx); err != nil {
 			return c, err
 		}
-		var next *Cut
+		var next *ConsistentCut
 		if c.logOnly {
-			next, err = h.PlanLogOnlyCut(ctx, c.bucket, c.minBackupWatermark, c.at)
+			next, err = h.PlanChangesFromLog(ctx, c.bucket, c.minBackupWatermark, c.at)
 		} else {
 			next, err = h.planCut(ctx, c.bucket, c.at, c.logStart, c.allowGaps)
 		}
@@ -244,7 +244,7 @@ func (h *History) DamagedObjects() (out []*archive.DamagedError) {
 }
 
 // DamageErrors returns the damaged objects that were found while c was planned and read.
-func (c *Cut) DamageErrors() (out []error) {
+func (c *ConsistentCut) DamageErrors() (out []error) {
 	out = slices.Clone(c.backups.damageErrs)
 	for _, damaged := range c.history.DamagedObjects() {
 		if !slices.Contains(out, error(damaged)) {

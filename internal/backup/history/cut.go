@@ -30,20 +30,20 @@ type Bucket struct {
 	// can be read only from full backups taken after RestoreStartedAt.
 	RestoreStartedAt causal.HLC
 	// SuccessorID, if not 0, is the ID that the bucket would get if it were dropped and created
-	// again under the same name. Reading the Cut fails if the log shows that such a bucket already
+	// again under the same name. Reading the cut fails if the log shows that such a bucket already
 	// existed at the restore time.
 	SuccessorID uint64
 	// successorCheckEnd is the restore time if the log must be checked for writes to SuccessorID,
 	// and 0 otherwise. See bucketItems.
 	successorCheckEnd causal.HLC
-	// Linearizable is set for a linearizable bucket. A Cut of such a bucket omits Paxos proposals
+	// Linearizable is set for a linearizable bucket. A cut of such a bucket omits Paxos proposals
 	// that were rejected later.
 	Linearizable bool
 }
 
-// Cut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
+// ConsistentCut is a consistent snapshot of one bucket at a segment boundary. It is a plan of the full
 // backups and log objects to read; ForEachItem reads them.
-type Cut struct {
+type ConsistentCut struct {
 	history *History
 	bucket  Bucket
 	// at is the time of the snapshot.
@@ -58,7 +58,7 @@ type Cut struct {
 	// items that are not in the log: those written before logStart or by an earlier restore.
 	lacksFullBackup bool
 	allowGaps       bool       // tolerate missing and damaged objects; see PlanPartialCut
-	logOnly         bool       // the cut reads no full backups; see PlanLogOnlyCut
+	logOnly         bool       // the cut reads no full backups; see PlanChangesFromLog
 	damagedObjects  damageList // damaged objects that ForEachItem has found
 	// hasLaterTransaction is set by ForEachItem if an item may include a transaction's write from
 	// after the snapshot time. See MayHaveLaterTransaction.
@@ -69,7 +69,7 @@ type Cut struct {
 // of a second). logStart is when backups were enabled. The error matches ErrNotRestorable if the
 // archive does not cover that time, and is an *IncompleteError if parts of the archive are missing
 // or damaged.
-func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*Cut, error) {
+func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC) (*ConsistentCut, error) {
 	c, err := h.planCut(ctx, b, at, logStart, false)
 	if err != nil {
 		return nil, err
@@ -78,21 +78,21 @@ func (h *History) PlanCut(ctx context.Context, b Bucket, at, logStart causal.HLC
 }
 
 // At returns the time of the snapshot.
-func (c *Cut) At() causal.HLC { return c.at }
+func (c *ConsistentCut) At() causal.HLC { return c.at }
 
 // History returns the view of the archive that c reads.
-func (c *Cut) History() *History { return c.history }
+func (c *ConsistentCut) History() *History { return c.history }
 
 // ForBucket plans a snapshot of another bucket at the same time as c. If c tolerates gaps (see
 // PlanPartialCut), the result does too.
-func (c *Cut) ForBucket(ctx context.Context, b Bucket) (*Cut, error) {
+func (c *ConsistentCut) ForBucket(ctx context.Context, b Bucket) (*ConsistentCut, error) {
 	return c.history.planCut(ctx, b, c.at, c.logStart, c.allowGaps)
 }
 
 // MayHaveLaterTransaction reports whether the items from ForEachItem may include a transaction's
 // write from after the snapshot time. This can happen when ForEachItem replaces a rejected Paxos
 // proposal by a later state of the item (see rejectionFilter.emitReplacements).
-func (c *Cut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
+func (c *ConsistentCut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
 
 // ForEachItem calls visit concurrently with the key (see archive.Item) and state of each archived
 // item. A key can occur several times, for example in a full backup and in the log, so the caller
@@ -101,7 +101,7 @@ func (c *Cut) MayHaveLaterTransaction() bool { return c.hasLaterTransaction }
 //
 // If ForEachItem returns an error, the items are incomplete. ReadWithFallback recovers from damaged
 // objects.
-func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
+func (c *ConsistentCut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
 	if !c.bucket.Linearizable {
 		return c.read(ctx, visit, visit)
 	}
@@ -117,7 +117,7 @@ func (c *Cut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.S
 }
 
 // read passes the states in the full backups to visitBackup, and the states in the log to visitLog.
-func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s causal.State) error) error {
+func (c *ConsistentCut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s causal.State) error) error {
 	h, b, at, backups := c.history, c.bucket, c.at, c.backups
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentReads)
@@ -146,7 +146,7 @@ func (c *Cut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s
 
 // readLogObject calls visit with the item versions in a log object. It skips changes made after the
 // snapshot time, and changes that the item's full backup already includes.
-func (c *Cut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
+func (c *ConsistentCut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
 	b, at, watermarks := c.bucket, c.at, c.backups.watermarkByLeaf
 	log, o, err := c.history.openLog(ctx, n)
 	if err != nil {
@@ -326,7 +326,7 @@ func (h *History) IsInexactAt(ctx context.Context, at causal.HLC) (until causal.
 		}
 		log, _, err := h.openLog(ctx, n)
 		if isDamaged(err) {
-			continue // reading the Cut later reports the damage or uses other objects
+			continue // reading the cut later reports the damage or uses other objects
 		} else if err != nil {
 			return 0, false, err
 		}

@@ -218,7 +218,7 @@ func TestPartialCutSalvagesAFullBackup(t *testing.T) {
 		Bucket{ID: 7, Created: withinSecond(-9)}, boundaryAt(9), boundaryAt(0))
 	must(t, err)
 	var readable, logged atomic.Bool
-	cut, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
+	cut, err = cut.ReadWithFallback(t.Context(), func(c *ConsistentCut) error {
 		readable.Store(false)
 		logged.Store(false)
 		return c.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {

@@ -14,7 +14,7 @@ import (
 const maxHeaderCacheBytes = 8 << 20
 
 // headerCache holds the raw bytes of the log headers that History.sampleHeaders has read, so that
-// reading a Cut does not download them again. Each entry is served once, so a retry reads from the
+// reading a cut does not download them again. Each entry is served once, so a retry reads from the
 // store. Open authenticates cached bytes like any others.
 type headerCache struct {
 	mu         sync.Mutex

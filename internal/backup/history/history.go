@@ -1,12 +1,12 @@
 // Package history reads a cluster's backup archive and reconstructs buckets at a point in time.
 //
 // A History is a listing of the archive plus a sample of its log headers. From these it derives the
-// frontier, up to which all writes were archived, and any Gaps of missing or damaged objects. A Cut
+// frontier, up to which all writes were archived, and any Gaps of missing or damaged objects. A cut
 // is a consistent snapshot of one bucket: for each token range, it reads the newest usable full
 // backup and replays the log after that backup's low watermark.
 //
 // The archive has no catalog, so completeness is inferred from object names, peers' log headers and
-// coverage notes (see archive.CoveragePrefix). Planning a Cut that needs a missing part fails,
+// coverage notes (see archive.CoveragePrefix). Planning a cut that needs a missing part fails,
 // unless the caller uses PlanPartialCut.
 package history
 

@@ -356,7 +356,7 @@ func TestLogsWithEqualEndsSortByNumber(t *testing.T) {
 			map[archive.Segment][]testWrite{segmentBetween(2, 3): {{1, "one", withinSecond(2)}}})
 	}
 	h := mustReadHistory(t, place)
-	if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, boundaryAt(2), boundaryAt(3)); err != nil {
+	if _, err := h.PlanChangesFromLog(t.Context(), Bucket{ID: 7}, boundaryAt(2), boundaryAt(3)); err != nil {
 		t.Error(err)
 	}
 	for i, n := range h.logs {

@@ -40,7 +40,7 @@ func TestRejectionsAreReadDespiteADamagedPack(t *testing.T) {
 	must(t, err)
 	var mu sync.Mutex
 	var item Merger
-	_, err = cut.ReadWithFallback(t.Context(), func(c *Cut) error {
+	_, err = cut.ReadWithFallback(t.Context(), func(c *ConsistentCut) error {
 		item = Merger{}
 		return c.ForEachItem(t.Context(), func(_ []byte, s causal.State) error {
 			mu.Lock()

@@ -6,7 +6,7 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Merger combines the partial states of one item that Cut.ForEachItem yields, in any order. The
+// Merger combines the partial states of one item that ConsistentCut.ForEachItem yields, in any order. The
 // zero value is ready to use.
 //
 // A touch changes a version's TTL without creating a new version (see causal.Version.Touched). The
@@ -21,7 +21,7 @@ type Merger struct {
 
 // Add merges a partial state. The Merger retains references to its values.
 func (j *Merger) Add(p causal.Policy, part causal.State) {
-	// Cut.ForEachItem sets Floor only on states that are TTL updates.
+	// ConsistentCut.ForEachItem sets Floor only on states that are TTL updates.
 	if part.Floor != 0 {
 		j.ttlUpdates = append(j.ttlUpdates, part.Versions...)
 		return

@@ -28,7 +28,7 @@ import (
 // offsets.
 const rejectionLookahead = causal.RetryWindow + 5*time.Second
 
-// rejectionFilter removes from a Cut the Paxos proposals that were rejected after the Cut's time.
+// rejectionFilter removes from a cut the Paxos proposals that were rejected after the cut's time.
 type rejectionFilter struct {
 	mu    sync.Mutex
 	items map[string]*itemRejections // items that have rejected writes, keyed by archive.Item.Key
@@ -67,7 +67,7 @@ func (h *History) LookaheadGaps(at causal.HLC) []Gap {
 // findRejections reads the log that follows the restore time to find the rejected proposals. It
 // skips objects that were pruned. It records damaged objects, so that ReadWithFallback replaces a
 // damaged merged log object by the log objects that were merged into it.
-func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
+func (c *ConsistentCut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 	r := &rejectionFilter{items: make(map[string]*itemRejections)}
 	horizon := rejectionLookaheadEnd(c.at)
 	group, ctx := errgroup.WithContext(ctx)
@@ -89,7 +89,7 @@ func (c *Cut) findRejections(ctx context.Context) (*rejectionFilter, error) {
 
 // readRejections adds to r the rejected writes that the log object n records. It reads only the
 // segments that overlap the time range (c.at, horizon].
-func (c *Cut) readRejections(ctx context.Context, n archive.Name, horizon causal.HLC, r *rejectionFilter) error {
+func (c *ConsistentCut) readRejections(ctx context.Context, n archive.Name, horizon causal.HLC, r *rejectionFilter) error {
 	log, o, err := c.history.openLog(ctx, n)
 	if err != nil {
 		return err

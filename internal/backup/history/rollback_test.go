@@ -107,13 +107,13 @@ func TestRollbackDoesNotHideAMissingTail(t *testing.T) {
 				// A nonzero start simulates a restore that reads the log from the low watermark of
 				// a later full backup.
 				for _, from := range []int{0, 19, 30} {
-					_, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, boundaryAt(from), boundaryAt(35))
+					_, err := h.PlanChangesFromLog(t.Context(), Bucket{ID: 7}, boundaryAt(from), boundaryAt(35))
 					if _, ok := errors.AsType[*IncompleteError](err); !ok || !strings.Contains(err.Error(), "log/02") {
 						t.Fatalf("%d objects kept, from second %d: %v, want a refusal that names node 2", kept, from, err)
 					}
 				}
 				for _, span := range [][2]int{{0, kept}, {33, 35}} {
-					if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, boundaryAt(span[0]),
+					if _, err := h.PlanChangesFromLog(t.Context(), Bucket{ID: 7}, boundaryAt(span[0]),
 						boundaryAt(span[1])); err != nil {
 						t.Fatalf("%d objects kept, seconds %v: %v", kept, span, err)
 					}
@@ -142,7 +142,7 @@ func TestIntactRestartsHaveNoGaps(t *testing.T) {
 					must(t, err)
 				}
 			}
-			if _, err := h.PlanLogOnlyCut(t.Context(), Bucket{ID: 7}, boundaryAt(0), boundaryAt(39)); err != nil {
+			if _, err := h.PlanChangesFromLog(t.Context(), Bucket{ID: 7}, boundaryAt(0), boundaryAt(39)); err != nil {
 				t.Error(err)
 			}
 		})

@@ -141,7 +141,7 @@ func (w *clusterSim) advanceTick() {
 	written := w.writes[from:]
 	for i, n := range w.nodes {
 		if w.rng.IntN(25) == 0 {
-			w.crash(n, w.nodes[(i+1)%numNodes])
+			w.crashAndRestart(n, w.nodes[(i+1)%numNodes])
 		}
 		var keys []recordedWrite
 		for _, o := range written {
@@ -221,11 +221,11 @@ func (w *clusterSim) statesAt(h causal.HLC) map[uint64]map[string]causal.State {
 	return out
 }
 
-// crash ends a node's process. Another node archives its unarchived writes, and its next process
+// crashAndRestart ends a node's process. Another node archives its unarchived writes, and its next process
 // archives the later changes.
-func (w *clusterSim) crash(n, other *simNode) {
-	other.pendingSegments = append(other.pendingSegments, n.pendingSegments...)
-	w.upload(other)
+func (w *clusterSim) crashAndRestart(n, takeoverNode *simNode) {
+	takeoverNode.pendingSegments = append(takeoverNode.pendingSegments, n.pendingSegments...)
+	w.upload(takeoverNode)
 	from := n.archivedUntil
 	*n = simNode{id: n.id, process: w.rng.Uint64(), archivedUntil: n.archivedUntil}
 	var keys []recordedWrite

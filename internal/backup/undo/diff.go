@@ -163,10 +163,10 @@ func (c *historyCollector) recordHeader(from recordSource) []byte {
 // readCut calls visit concurrently for the items of a cut (an archived view of the bucket) that
 // match the request's prefix.
 func (c *historyCollector) readCut(
-	ctx context.Context, from recordSource, cut *history.Cut,
+	ctx context.Context, from recordSource, cut *history.ConsistentCut,
 	visit func(key []byte, item causal.ItemKey, s causal.State) error,
 ) error {
-	cut, err := cut.ReadWithFallback(ctx, func(cut *history.Cut) error {
+	cut, err := cut.ReadWithFallback(ctx, func(cut *history.ConsistentCut) error {
 		c.readAttempts[from]++
 		return cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
 			if from != sourceInWindow && !c.writtenKeys.mayContain(key) {
@@ -192,7 +192,7 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 		func(key []byte, item causal.ItemKey, s causal.State) error {
 			// The window can end in the middle of a log segment, so Window.WritesDuring can also
 			// hold writes from after the window.
-			if err := c.addIfWrittenAfterWindow(key, item, s); err != nil {
+			if err := c.markIfWrittenAfterUndoRange(key, item, s); err != nil {
 				return err
 			}
 			if !c.rules.hasWriteInWindow(s) && !backup.HasPendingWrite(s) {
@@ -204,7 +204,7 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 	if err != nil || !c.writtenKeys.nonEmpty.Load() {
 		return err
 	}
-	for from, cut := range map[recordSource]*history.Cut{
+	for from, cut := range map[recordSource]*history.ConsistentCut{
 		sourceAtStart: c.Window.StateAtStart, sourceAtEnd: c.Window.StateAtEnd,
 	} {
 		err := c.readCut(ctx, from, cut, func(key []byte, _ causal.ItemKey, s causal.State) error {
@@ -216,7 +216,7 @@ func (c *historyCollector) readArchive(ctx context.Context) error {
 	}
 	// Also read the log after the window. A later write may since have been deleted or expired, and
 	// then purged, so that the live item shows no trace of it.
-	return c.readCut(ctx, sourceAfterWindow, c.Window.WritesAfter, c.addIfWrittenAfterWindow)
+	return c.readCut(ctx, sourceAfterWindow, c.Window.WritesAfter, c.markIfWrittenAfterUndoRange)
 }
 
 // addState adds an archived state of an item to c.sorter. The source must be sourceAtStart or
@@ -240,9 +240,9 @@ func (c *historyCollector) addIfWrittenInWindow(key []byte, s causal.State) erro
 	return c.sorter.Add(key, c.recordHeader(sourceInWindow))
 }
 
-// addIfWrittenAfterWindow adds a marker for the item to the sorter if s contains a client's write
+// markIfWrittenAfterUndoRange adds a marker for the item to the sorter if s contains a client's write
 // from after the undo's time window.
-func (c *historyCollector) addIfWrittenAfterWindow(key []byte, item causal.ItemKey, s causal.State) error {
+func (c *historyCollector) markIfWrittenAfterUndoRange(key []byte, item causal.ItemKey, s causal.State) error {
 	if !c.rules.hasLaterWrite(item, s) {
 		return nil
 	}

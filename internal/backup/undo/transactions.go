@@ -30,7 +30,7 @@ func (c *historyCollector) readCommittedTxns(ctx context.Context) error {
 		return nil
 	}
 	c.committedAttempts = newKeyFilter()
-	_, err := c.Window.TxnRecords.ReadWithFallback(ctx, func(cut *history.Cut) error {
+	_, err := c.Window.TxnRecords.ReadWithFallback(ctx, func(cut *history.ConsistentCut) error {
 		return cut.ForEachItem(ctx, func(_ []byte, s causal.State) error {
 			attempt, items, err := backup.CommittedAttempt(s)
 			if !attempt.IsZero() {
@@ -59,7 +59,7 @@ func (c *historyCollector) markPossiblyWritten(partition, sort []byte) {
 // checkNoPartialTransactions guards against reverting only part of a transaction. It returns an
 // error if the archived snapshot may include some writes of a transaction from after the snapshot
 // time. Call it only after cut.ForEachItem, which detects that case.
-func (c *historyCollector) checkNoPartialTransactions(cut *history.Cut) error {
+func (c *historyCollector) checkNoPartialTransactions(cut *history.ConsistentCut) error {
 	if c.Window.TxnRecords == nil || !cut.MayHaveLaterTransaction() {
 		return nil
 	}

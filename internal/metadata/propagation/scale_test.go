@@ -65,14 +65,14 @@ func (*memStore) BindToCluster([16]byte, string) error { return nil }
 // real implementations. The network and the disks are in memory, and time is simulated.
 type scaleCluster struct {
 	t     *testing.T
-	nodes []*member
-	byID  map[ring.NodeID]*member
+	nodes []*simNode
+	byID  map[ring.NodeID]*simNode
 	rand  *rand.ChaCha8
 	// fetchedBytes counts the bytes of cluster metadata fetched.
 	fetchedBytes atomic.Int64
 }
 
-type member struct {
+type simNode struct {
 	id              ring.NodeID
 	attrs           metadata.NodeAttributes
 	manager         *metadata.Manager
@@ -155,7 +155,7 @@ func (s *scaleCluster) start(i int, doc []byte, network *memnet.Network) {
 // memberSource lets a member fetch documents directly from the others, and counts the traffic.
 type memberSource struct {
 	s *scaleCluster
-	n *member
+	n *simNode
 }
 
 func (m memberSource) Fingerprint() uint64 { return m.n.manager.Fingerprint() }
@@ -200,10 +200,10 @@ func (s *scaleCluster) layouts(partitions int) (now, next *ring.Layout) {
 // TestAgreement gives a new layout to one node of a large cluster, and waits until gossip alone has
 // propagated it to all nodes.
 func TestAgreement(t *testing.T) {
-	s := &scaleCluster{t: t, byID: make(map[ring.NodeID]*member), rand: rand.NewChaCha8([32]byte{1})}
+	s := &scaleCluster{t: t, byID: make(map[ring.NodeID]*simNode), rand: rand.NewChaCha8([32]byte{1})}
 	for i := range *nodesFlag {
 		id := scaleID(i)
-		n := &member{id: id, attrs: metadata.NodeAttributes{
+		n := &simNode{id: id, attrs: metadata.NodeAttributes{
 			ID: id, Name: fmt.Sprint("n", i), Zone: fmt.Sprint("z", i%3), GossipAddr: scaleAddr(i), PeerAddr: scaleAddr(i), Generation: 1,
 		}}
 		s.nodes, s.byID[id] = append(s.nodes, n), n

@@ -172,7 +172,7 @@ func (m *Manager) Import(b *Backup, apply bool) (out ImportResult, err error) {
 					return nil, err
 				}
 			}
-			out.addGrant(&next, local, g, at)
+			out.importGrantInto(&next, local, g, at)
 		}
 		for _, user := range slices.Sorted(maps.Keys(b.passwords)) {
 			out.addPassword(&next, local, user, passwordState{b.passwords[user].hash, grantState{grantedAt: at}})
@@ -228,21 +228,21 @@ func collectExistingPrincipals(d *Document) existingPrincipals {
 	return l
 }
 
-// addGrant adds the archived grant g to d and records the outcome in i. It skips a grant that is
+// importGrantInto adds the archived grant g to d and records the outcome in i. It skips a grant that is
 // already active or that this cluster has revoked.
-func (i *ImportResult) addGrant(d *Document, local existingPrincipals, g grant, at causal.HLC) {
-	unbound := g
+func (i *ImportResult) importGrantInto(dst *Document, local existingPrincipals, archived grant, at causal.HLC) {
+	unbound := archived
 	unbound.bucketID = 0
 	switch {
-	case d.entries[g].active():
-	case local.revokedGrants[unbound] || local.removedUsers[g.grantee]:
-		i.KeptRevocations = append(i.KeptRevocations, g.grantee)
+	case dst.entries[archived].active():
+	case local.revokedGrants[unbound] || local.removedUsers[archived.grantee]:
+		i.KeptRevocations = append(i.KeptRevocations, archived.grantee)
 	default:
-		d.entries[g] = grantState{grantedAt: at}
+		dst.entries[archived] = grantState{grantedAt: at}
 		i.GrantsAdded++
-		i.recordNameCollision(local, g.grantee)
-		if g.role != "" {
-			i.recordNameCollision(local, rolePrefix+g.role)
+		i.recordNameCollision(local, archived.grantee)
+		if archived.role != "" {
+			i.recordNameCollision(local, rolePrefix+archived.role)
 		}
 	}
 }

@@ -42,11 +42,11 @@ const (
 // it. A byte limit alone does not bound memory, because an empty request takes two bytes on the
 // wire but about a hundred in memory.
 type Receiver interface {
-	// Receive decodes a frame. An error ends the stream.
+	// Decode decodes a frame. An error ends the stream.
 	//
 	// The caller may reuse b if len(b) <= wire.MaxCopiedBytes, so the result must not point into
 	// such a buffer. wire.Unmarshal follows this rule.
-	Receive(b []byte) error
+	Decode(b []byte) error
 }
 
 // SizedMessage wraps an outgoing message and records its encoded size.
@@ -168,7 +168,7 @@ func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
 	if isReplies {
 		return wire.Unmarshal(buf.ReadOnlyData(), replies)
 	}
-	return in.Receive(buf.ReadOnlyData())
+	return in.Decode(buf.ReadOnlyData())
 }
 
 // WalkFields iterates over the top-level fields of the encoded message b and fails if there are

@@ -74,7 +74,7 @@ type recordingReceiver struct {
 	err error
 }
 
-func (r *recordingReceiver) Receive(b []byte) error {
+func (r *recordingReceiver) Decode(b []byte) error {
 	r.b = bytes.Clone(b)
 	return r.err
 }

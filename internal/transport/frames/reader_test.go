@@ -95,4 +95,4 @@ func TestDecodedFrameSurvivesBufferReuse(t *testing.T) {
 
 type decodedFrame struct{ frame pb.Frame }
 
-func (d *decodedFrame) Receive(b []byte) error { return wire.Unmarshal(b, &d.frame) }
+func (d *decodedFrame) Decode(b []byte) error { return wire.Unmarshal(b, &d.frame) }

@@ -76,7 +76,7 @@ func versionsKey(vs []history.Version) string {
 // unexplainedByDeletes returns the wanted writes whose absence from an empty final read cannot be
 // explained by a tombstone.
 func unexplainedByDeletes(it *item.Item, wanted []int) (out []int) {
-	deletes := it.NewDeleteIndex()
+	deletes := it.NewEarliestDeleteByWrite()
 	for _, p := range wanted {
 		if !deletes.MayBeDeleted(p, nil) {
 			out = append(out, p)

@@ -255,17 +255,17 @@ func (m *PossibleCoverage) Add(p int) {
 	}
 }
 
-// DeleteIndex determines whether a delete can explain why a read returned nothing. Such a read does
+// EarliestDeleteByWrite determines whether a delete can explain why a read returned nothing. Such a read does
 // not reveal tombstones, so the delete has to be inferred. For each write, the index stores the
 // earliest delete that may have superseded it, or the write itself if it is a delete.
-type DeleteIndex struct {
+type EarliestDeleteByWrite struct {
 	it          *Item
 	firstDelete []*history.Op // nil if no delete may cover the write
 }
 
-// NewDeleteIndex builds a DeleteIndex from all deletes of the item.
-func (it *Item) NewDeleteIndex() *DeleteIndex {
-	h := &DeleteIndex{it: it, firstDelete: make([]*history.Op, len(it.Writes))}
+// NewEarliestDeleteByWrite builds a EarliestDeleteByWrite from all deletes of the item.
+func (it *Item) NewEarliestDeleteByWrite() *EarliestDeleteByWrite {
+	h := &EarliestDeleteByWrite{it: it, firstDelete: make([]*history.Op, len(it.Writes))}
 	next := 0 // writes before this index already have a firstDelete
 	for d := range it.Writes {
 		op := it.Writes[d].Op
@@ -284,7 +284,7 @@ func (it *Item) NewDeleteIndex() *DeleteIndex {
 // context transitively covers, unless they already have one. It follows only causal contexts: if
 // one of these writes is itself a delete without a context, the writes that it may have read are
 // already marked.
-func (h *DeleteIndex) markDeleted(p int, by *history.Op) {
+func (h *EarliestDeleteByWrite) markDeleted(p int, by *history.Op) {
 	stack := []int{p}
 	for len(stack) > 0 {
 		p := stack[len(stack)-1]
@@ -298,6 +298,6 @@ func (h *DeleteIndex) markDeleted(p int, by *history.Op) {
 
 // MayBeDeleted reports whether a delete may explain the absence of write p from an empty read. A
 // nil read denotes the final read.
-func (h *DeleteIndex) MayBeDeleted(p int, read *history.Op) bool {
+func (h *EarliestDeleteByWrite) MayBeDeleted(p int, read *history.Op) bool {
 	return h.firstDelete[p] != nil && (read == nil || h.firstDelete[p].Start <= read.End)
 }

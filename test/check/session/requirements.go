@@ -12,13 +12,13 @@ import (
 // writes, which are those that no other required write may have superseded.
 type siblingRequirements struct {
 	it       *item.Item
-	deletes  *item.DeleteIndex
+	deletes  *item.EarliestDeleteByWrite
 	coverage *item.PossibleCoverage
 	required []observation
 }
 
 func newSiblingRequirements(it *item.Item) *siblingRequirements {
-	return &siblingRequirements{it: it, deletes: it.NewDeleteIndex(), coverage: it.NewPossibleCoverage()}
+	return &siblingRequirements{it: it, deletes: it.NewEarliestDeleteByWrite(), coverage: it.NewPossibleCoverage()}
 }
 
 func (f *siblingRequirements) add(e observation) {

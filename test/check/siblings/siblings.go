@@ -104,31 +104,31 @@ func (c *checker) checkFinalState() {
 	}
 	// Keep only the maximal writes. A covered write is checked through the write that covers it.
 	wanted = slices.DeleteFunc(wanted, func(p int) bool { _, covered := m.CoveredBy(p); return covered })
-	c.checkFinalVersions("the final read", f.Read, m, wanted)
+	c.checkNoStaleOrLostVersions("the final read", f.Read, m, wanted)
 	for _, replica := range f.Copies {
 		if replica.Owner {
-			c.checkFinalVersions("owner "+replica.Node, replica.Versions, m, wanted)
+			c.checkNoStaleOrLostVersions("owner "+replica.Node, replica.Versions, m, wanted)
 		}
 	}
 }
 
-func (c *checker) checkFinalVersions(where string, versions []history.Version, m *item.CertainCoverage, wanted []int) {
+func (c *checker) checkNoStaleOrLostVersions(sourceName string, versions []history.Version, superseded *item.CertainCoverage, requiredWrites []int) {
 	present := c.it.WriteIndexes(versions)
 	for i, p := range present {
-		if by, covered := m.CoveredBy(p); covered {
-			c.report(-1, "%s still has %s, which was covered by %s", where, c.describe(p), c.describe(by))
+		if by, covered := superseded.CoveredBy(p); covered {
+			c.report(-1, "%s still has %s, which was covered by %s", sourceName, c.describe(p), c.describe(by))
 		}
 		if slices.Contains(present[:i], p) {
-			c.report(-1, "%s has %s twice", where, c.describe(p))
+			c.report(-1, "%s has %s twice", sourceName, c.describe(p))
 		}
 	}
 	if p, found := c.it.FindCovered(present); found {
-		c.report(-1, "%s has %s together with a version that covers it", where, c.describe(p))
+		c.report(-1, "%s has %s together with a version that covers it", sourceName, c.describe(p))
 	}
 	if len(versions) == 0 { // a read omits lone tombstones; package durable checks that case
 		return
 	}
-	for _, p := range c.it.Missing(present, wanted) {
-		c.report(-1, "%s lacks %s, which no write covers", where, c.describe(p))
+	for _, p := range c.it.Missing(present, requiredWrites) {
+		c.report(-1, "%s lacks %s, which no write covers", sourceName, c.describe(p))
 	}
 }
