@@ -99,7 +99,7 @@ func (r *Runner) Run(ctx context.Context) {
 // runScheduled syncs the partitions that have not been synced with the peer recently.
 func (r *Runner) runScheduled(ctx context.Context, id ring.NodeID) error {
 	// Skip partitions that an unscheduled sync has covered since the previous scheduled session.
-	// The interval has 5% jitter, so that session ran at least 95% (19/20) of an interval ago.
+	// The interval has 5% jitter, so the session ran at least 95% (19/20) of an interval ago.
 	// Looking back any further could count that session's own syncs as recent.
 	since := r.opts.Now().Add(-r.opts.Interval * 19 / 20)
 	for _, shared := range r.opts.Planner.Plan(id).Groups {

@@ -230,7 +230,7 @@ func TestLeaseRunSignals(t *testing.T) {
 			s.kill(wrapper, unix.SignalNum("SIG"+name))
 			s.expect(name)
 		}
-		// Stop the wrapper while its process group gets SIGINT. If the wrapper wrongly forwards
+		// Suspend the wrapper while its process group gets SIGINT. If the wrapper wrongly forwards
 		// that signal, the duplicate then arrives late and cannot coalesce with the original.
 		s.kill(wrapper, syscall.SIGSTOP)
 		s.kill(-wrapper, syscall.SIGINT)

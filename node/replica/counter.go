@@ -23,7 +23,7 @@ type WatermarkRounds interface {
 
 // hasManyCounterWriters reports whether the counter s has more than counterWritersSoftLimit
 // writers. Such a counter needs an early anti-entropy pass, after which it can be compacted. One
-// designated owner per partition schedules these passes. It may not be the write's coordinator, so
+// designated owner per partition schedules these passes. That owner might not coordinate the write, so
 // the check runs on every owner.
 func hasManyCounterWriters(s causal.State) bool {
 	return slices.ContainsFunc(s.Versions, func(v causal.Version) bool {

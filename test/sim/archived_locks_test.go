@@ -50,7 +50,7 @@ func TestUndoFailsAtUnrecoverableSecond(t *testing.T) {
 	withTxnBackupCluster(t, 1, func(b *txnBackupCluster) {
 		before := b.awaitNextSecond()
 		b.startStalledTxn(transaction.StepAllLocked, b.item("a", "y").Add(1))()
-		// Create a point in time (ambiguous) for which the backup archive lacks the value of item
+		// Create a point in time for which the backup archive lacks the value of item
 		// x. The true value is "1", but the archive holds only a Paxos proposal that overwrites it
 		// and is later rejected. An undo that starts or ends at that time needs the value, so it
 		// must fail.

@@ -347,7 +347,7 @@ var rulesByMethod = map[string]rule{
 	"GET /metrics":      clusterRule(pb.Right_RIGHT_VIEW),
 	"GET /debug/log":    clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/node":   clusterRule(pb.Right_RIGHT_OPERATE),
-	"GET /debug/pprof/": clusterRule(pb.Right_RIGHT_ADMIN), // profiles can expose keys in memory
+	"GET /debug/pprof/": clusterRule(pb.Right_RIGHT_ADMIN), // profiles can expose secrets in memory
 
 	UploadMethod: requestRule(uploadRule),
 

@@ -44,7 +44,7 @@ const (
 type Receiver interface {
 	// Decode decodes a frame. An error ends the stream.
 	//
-	// The caller may reuse b if len(b) <= wire.MaxCopiedBytes, so the result must not point into
+	// The caller may reuse b if len(b) <= wire.MaxCopiedBytes, so Decode must keep no pointer into
 	// such a buffer. wire.Unmarshal follows this rule.
 	Decode(b []byte) error
 }

@@ -41,7 +41,7 @@ type EpochPaxos struct {
 // options, a store error or paxos.ErrMalformedRecord.
 //
 // Call New before the node serves peers. A node that has accepted an epoch must not help create
-// buckets until the epoch is decided. That block is held only in memory, so New restores it after a
+// buckets until the epoch is decided. This state is held only in memory, so New restores it after a
 // restart (see Catalog.BlockBucketChanges).
 func New(o Options) (*EpochPaxos, error) {
 	o.EnsureDefaults()
