@@ -41,6 +41,13 @@ func (c *cluster) stageRingChanges(at int, changes ...*pb.RingChange) error {
 // applyRingChanges stages and applies ring changes, and waits for the rebalance to finish.
 func (c *cluster) applyRingChanges(at int, changes ...*pb.RingChange) *ring.Epoch {
 	c.t.Helper()
+	c.waitRebalanced(at, c.beginRingChanges(at, changes...)+1)
+	return c.Node(at).Ring()
+}
+
+// beginRingChanges stages and applies ring changes, and returns the rebalance's first epoch.
+func (c *cluster) beginRingChanges(at int, changes ...*pb.RingChange) uint64 {
+	c.t.Helper()
 	if err := c.stageRingChanges(at, changes...); err != nil {
 		c.t.Fatalf("stage %v: %v", changes, err)
 	}
@@ -55,8 +62,7 @@ func (c *cluster) applyRingChanges(at int, changes ...*pb.RingChange) *ring.Epoc
 	if err != nil {
 		c.t.Fatalf("apply %v: %v", changes, err)
 	}
-	c.waitRebalanced(at, resp.GetEpoch()+1)
-	return c.Node(at).Ring()
+	return resp.GetEpoch()
 }
 
 // waitRebalanced waits until all running nodes have reached at least the given epoch.
@@ -102,16 +108,10 @@ func (c *cluster) startAndAbortJoin(at int, nodes ...int) {
 	for _, i := range nodes {
 		changes = append(changes, c.ringChange(pb.RingChange_KIND_ADD, i))
 	}
+	c.beginRingChanges(at, changes...)
 	ctx, cancel := context.WithTimeout(context.Background(), callTimeout)
 	defer cancel()
-	err := c.stageRingChanges(at, changes...)
-	if err == nil {
-		_, err = c.Admin(at).ApplyChanges(ctx, &pb.ApplyChangesRequest{})
-	}
-	if err == nil {
-		_, err = c.Admin(at).AbortMove(ctx, &pb.AbortMoveRequest{})
-	}
-	if err != nil {
+	if _, err := c.Admin(at).AbortMove(ctx, &pb.AbortMoveRequest{}); err != nil {
 		c.t.Fatal(err)
 	}
 	members := func() int {

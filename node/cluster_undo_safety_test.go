@@ -160,15 +160,23 @@ func testConcurrentUndos(t *testing.T, nodes int) {
 		})
 	}
 	starting.Wait()
-	if ids = slices.Compact(slices.Sorted(slices.Values(ids))); len(ids) > nodes {
-		t.Errorf("%d nodes started the tasks %v", nodes, ids)
+	ids = slices.Compact(slices.Sorted(slices.Values(ids))) // by node, then by start time
+	if nodes == 1 && len(ids) > 1 {
+		t.Errorf("one node started the tasks %v", ids)
 	}
 	c.Eventually("an undo writes", func() bool { return writes.Load() > 0 })
 	sleepUntilNextSecond() // give the other tasks time to reach their writes
 	resume()
+	lastEndByNode := make(map[string]time.Time)
 	for _, id := range ids {
 		done, err := c.db.WaitTask(t.Context(), id, nil)
 		must(t, err)
+		// A node may start a second task, but only after its first has lost to another node's undo.
+		node, _, _ := strings.Cut(id, ":")
+		if done.Started.Before(lastEndByNode[node]) {
+			t.Errorf("task %s overlaps an earlier task on its node; all tasks: %v", id, ids)
+		}
+		lastEndByNode[node] = done.Ended
 		if done.State != client.TaskDone && !strings.Contains(done.Error, "another undo") {
 			t.Errorf("task %s ended as %+v", id, done)
 		}
