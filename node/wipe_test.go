@@ -13,7 +13,7 @@ func TestLeftPermanently(t *testing.T) {
 		snap metadata.Snapshot
 		want bool
 	}{
-		"nobody has left":            {metadata.Snapshot{}, false},
+		"no departed node":           {metadata.Snapshot{}, false},
 		"another has":                {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{other: {HandedOffOrDead: true}}}, false},
 		"it is still handing off":    {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {}}}, false},
 		"it has left":                {metadata.Snapshot{Departed: map[ring.NodeID]metadata.Departure{self: {HandedOffOrDead: true}}}, true},

@@ -296,7 +296,7 @@ func TestServerCloseGivesUpAtItsDeadline(t *testing.T) {
 		_, p, s := newPoolAndServer(t, h, nil)
 		errs := make(chan error, 1)
 		go func() {
-			_, err := p.Call(context.Background(), peerTwo, readRequest("for ever"))
+			_, err := p.Call(context.Background(), peerTwo, readRequest("unanswered"))
 			errs <- err
 		}()
 		synctest.Wait()
