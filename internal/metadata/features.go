@@ -68,8 +68,12 @@ const (
 	// "...".
 	FeatureSchemas uint32 = 10
 
+	// FeatureHandover means that a former owner hands its recent writes over to the current owners
+	// before it deletes its replica.
+	FeatureHandover uint32 = 11
+
 	// CurrentFeatureLevel is the feature level of this release.
-	CurrentFeatureLevel = FeatureSchemas
+	CurrentFeatureLevel = FeatureHandover
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
