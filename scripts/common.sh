@@ -11,6 +11,8 @@ GOFLAGS="$(go env GOFLAGS) -trimpath '-toolexec=env GOGC=400' '-gcflags=all=-dwa
 for pattern in std github.com/klauspost/... github.com/starling-db/starling/{causal,ring,client,internal/transport/wire}; do
   GOFLAGS+=" -gcflags=$pattern=-dwarf=false"
 done
+# The tag enables the checks of internal/invariants, also in the servers that tests build.
+GOFLAGS+=" -tags=starling_invariants"
 export GOFLAGS CGO_ENABLED=0
 
 # step NAME COMMAND... runs a command and prints its name and duration. It exits if the command fails.

@@ -16,6 +16,9 @@ type layer struct {
 	allowedImports []string
 }
 
+// invariantsDir is the only package that every layer may import.
+const invariantsDir = "internal/invariants"
+
 // layers is the layer map. A layer may allow imports only from layers with a lower level.
 var layers = []layer{
 	{"proto", 0, nil},
@@ -23,6 +26,7 @@ var layers = []layer{
 	{"internal/backoff", 0, nil},
 	{"internal/heap", 0, nil},
 	{"internal/index", 0, nil},
+	{invariantsDir, 0, nil},
 	{"internal/merkle", 0, nil},
 	{"internal/nodehttp", 0, nil},
 	{"internal/rows", 0, nil},
@@ -235,7 +239,7 @@ func checkLayers(s source) (problems []string) {
 	}
 	for _, name := range s.imports() {
 		dir, inModule := strings.CutPrefix(name, module+"/")
-		if !inModule {
+		if !inModule || dir == invariantsDir {
 			continue
 		}
 		to, known := findLayer(dir)

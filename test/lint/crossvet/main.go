@@ -24,6 +24,8 @@ import (
 	"golang.org/x/tools/go/analysis/checker"
 	"golang.org/x/tools/go/analysis/suite/vet"
 	"golang.org/x/tools/go/packages"
+
+	"github.com/starling-db/starling/internal/invariants"
 )
 
 // target is a module directory and the platform to check it for.
@@ -103,11 +105,16 @@ func check(root string, targets []target) error {
 // load type-checks the target's packages and their tests, and returns them without their dependencies.
 func load(root string, t target) ([]*packages.Package, error) {
 	dir := filepath.Join(root, t.dir)
+	tags := "" // a target without tests is checked as it is released
+	if t.tests {
+		tags = invariants.BuildTag
+	}
 	pkgs, err := packages.Load(&packages.Config{
-		Mode:  packages.LoadAllSyntax | packages.NeedModule,
-		Dir:   dir,
-		Env:   append(os.Environ(), "GOOS="+t.goos, "GOARCH="+t.goarch, "CGO_ENABLED=0"),
-		Tests: t.tests,
+		Mode:       packages.LoadAllSyntax | packages.NeedModule,
+		Dir:        dir,
+		Env:        append(os.Environ(), "GOOS="+t.goos, "GOARCH="+t.goarch, "CGO_ENABLED=0"),
+		Tests:      t.tests,
+		BuildFlags: []string{"-tags=" + tags},
 		ParseFile: func(files *token.FileSet, name string, text []byte) (*ast.File, error) {
 			if strings.HasPrefix(name, dir+string(filepath.Separator)) {
 				return parser.ParseFile(files, name, text, parser.ParseComments)

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/internal/invariants"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -151,7 +152,8 @@ func buildTests(t *testing.T, dir string) string {
 		t.Fatal(err)
 	}
 	binary := filepath.Join(tempDir, filepath.Base(dir)+".test")
-	cmd := exec.Command("go", "test", "-c", "-vet=off", "-overlay", overlayPath, "-o", binary, module+"/"+dir)
+	cmd := exec.Command("go", "test", "-c", "-vet=off", "-tags", invariants.BuildTag,
+		"-overlay", overlayPath, "-o", binary, module+"/"+dir)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0") // share the build cache with other tests
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("failed to build %s with the overlay: %v\n%s", dir, err, out)
