@@ -30,6 +30,7 @@ import (
 // Cluster is a set of in-memory nodes.
 type Cluster struct {
 	Nodes            []*Node
+	gossip           *memnet.Network
 	clockOffsetNanos atomic.Int64 // offset of all node clocks, in nanoseconds
 
 	mu                sync.Mutex
@@ -62,20 +63,13 @@ func StartWithOptions(t testing.TB, configure func(*node.Options), zones ...stri
 	t.Helper()
 	c := &Cluster{listeners: map[string]memListener{}, livenessOverrides: map[string]pb.Liveness{}}
 	t.Cleanup(c.stop)
-	gossip := memnet.New(memnet.Options{MaxLatency: time.Millisecond})
-	for i, zone := range zones {
-		cfg := config.Default()
-		name := fmt.Sprintf("n%d", i+1)
-		cfg.Name, cfg.Zone, cfg.Cluster, cfg.Dir = name, zone, defaultName, "/data"
-		cfg.ClientAddr, cfg.PeerAddr, cfg.HTTPAddr = name+":7400", name+":7401", name+":7403"
-		cfg.GossipAddr = fmt.Sprintf("10.0.0.%d:7402", i+1)
-		cfg.Join, cfg.BootstrapExpect, cfg.Partitions = []string{"10.0.0.1:7402"}, len(zones), 64
-		cfg.CacheBytes, cfg.MemTableBytes, cfg.ItemCacheBytes = 1<<20, 1<<20, 1<<20
-		o := node.Options{Config: cfg}
-		configure(&o)
-		if err := c.start(o, gossip); err != nil {
-			t.Fatal(err)
-		}
+	c.gossip = memnet.New(memnet.Options{MaxLatency: time.Millisecond})
+	for _, zone := range zones {
+		c.StartNode(t, func(o *node.Options) {
+			o.Config.Zone = zone
+			o.Config.BootstrapExpect = len(zones)
+			configure(o)
+		})
 	}
 	for _, n := range c.Nodes {
 		select {
@@ -87,9 +81,27 @@ func StartWithOptions(t testing.TB, configure func(*node.Options), zones ...stri
 	return c
 }
 
-func (c *Cluster) start(o node.Options, gossip *memnet.Network) error {
+// StartNode starts another node, which is not a member until it joins. It does not wait for the node.
+func (c *Cluster) StartNode(t testing.TB, configure func(*node.Options)) {
+	t.Helper()
+	number := len(c.Nodes) + 1
+	name := fmt.Sprintf("n%d", number)
+	cfg := config.Default()
+	cfg.Name, cfg.Zone, cfg.Cluster, cfg.Dir = name, "default", defaultName, "/data"
+	cfg.ClientAddr, cfg.PeerAddr, cfg.HTTPAddr = name+":7400", name+":7401", name+":7403"
+	cfg.GossipAddr = fmt.Sprintf("10.0.0.%d:7402", number)
+	cfg.Join, cfg.Partitions = []string{"10.0.0.1:7402"}, 64
+	cfg.CacheBytes, cfg.MemTableBytes, cfg.ItemCacheBytes = 1<<20, 1<<20, 1<<20
+	o := node.Options{Config: cfg}
+	configure(&o)
+	if err := c.start(o); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func (c *Cluster) start(o node.Options) error {
 	cfg := o.Config
-	transport, err := gossip.ListenGossip(cfg.GossipAddr)
+	transport, err := c.gossip.ListenGossip(cfg.GossipAddr)
 	if err != nil {
 		return err
 	}
