@@ -227,6 +227,8 @@ func bucketsToRestore(versions []*metadata.ArchivedDocument, at causal.HLC) (nam
 		case all[name].GetInternal():
 			// Skip the internal bucket of transaction records. Restored items hold no transaction
 			// locks, so nothing refers to those records.
+		case name == metadata.TableLeaseBucket:
+			// The lease belongs to a node of the source cluster, and this cluster may have its own.
 		case isDrillBucket(name):
 			warnings = append(warnings,
 				fmt.Sprintf("bucket %s is skipped because it was a drill's temporary bucket", name))

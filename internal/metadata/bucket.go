@@ -22,6 +22,9 @@ import (
 const (
 	// DefaultBucket is the bucket that is created at bootstrap. It cannot be dropped.
 	DefaultBucket = "default"
+	// TableLeaseBucket holds the lease of the node that deletes the expired items of DynamoDB tables.
+	// Each cluster creates it on demand. No table can have this name.
+	TableLeaseBucket = "dynamodb:leases"
 	// MaxBucketNameBytes is the maximum length of a bucket name in bytes.
 	MaxBucketNameBytes = 255
 	// MaxReplicas is the maximum replication factor (N).
@@ -100,7 +103,8 @@ func (b *Bucket) ProtoWithoutSchema() *pb.Bucket {
 
 // BucketID returns the ID of the given generation of a bucket name. The ID is deterministic and
 // never 0. It changes with the generation, so that a recreated bucket cannot see data left over
-// from its dropped predecessor.
+// from its dropped predecessor. IDs repeat between clusters, so equal IDs identify a bucket only
+// within one cluster.
 func BucketID(name string, generation uint64) uint64 {
 	b := make([]byte, 8, 8+len(name))
 	binary.BigEndian.PutUint64(b, generation)

@@ -82,6 +82,9 @@ func (c *Catalog) createBucket(
 		if restore != nil {
 			requested.Restore = proto.CloneOf(restore)
 			requested.Restore.BegunHlc = requested.GetBucket().GetCreatedHlc()
+			if len(want.GetSchema()) > 0 {
+				requested.Bucket.SchemaChangedHlc = requested.Restore.BegunHlc // see HasRestoredSchema
+			}
 		}
 		epoch := c.meta.Snapshot().Epoch
 		switch result, other, err := c.reserveBucketName(ctx, requested, epoch); {

@@ -184,7 +184,16 @@ func (c *Catalog) restoreSchema(ctx context.Context, e *pb.BucketEntry, archived
 		return err
 	}
 	acceptSchema(e, archived)
+	// HasRestoredSchema needs a change time even if the bucket already had this schema.
+	e.Bucket.SchemaChangedHlc = uint64(ballotTime(e.GetSchemaPromised()))
 	return nil
+}
+
+// HasRestoredSchema reports whether a restore copied the bucket's schema from an archive, and no
+// request has changed it since. It is false for a bucket that an older release created in a restore.
+func (b *Bucket) HasRestoredSchema() bool {
+	changed := causal.HLC(b.entry.GetBucket().GetSchemaChangedHlc())
+	return changed != 0 && changed <= b.RestoreStartedAt()
 }
 
 // discardSchema removes the schema from a dropped bucket's entry, and sets the schema's change time

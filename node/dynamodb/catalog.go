@@ -39,12 +39,12 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 		return nil
 	}
 	// A table restored from a backup has the original table's schema. As in DynamoDB, it must not
-	// inherit tags, deletion protection or TTL. The TTL check compares bucket IDs, so that TTL does
-	// not delete the restored items even if the copy has the original's name.
+	// inherit tags, deletion protection or TTL. TTL must not delete the restored items even if the
+	// copy has the original's name or, in another cluster, the original's bucket ID.
 	if s.Name != b.Name {
 		s.Name, s.Tags, s.DeletionProtection = b.Name, nil, false
 	}
-	if s.TTLBucketID != b.ID {
+	if b.HasRestoredSchema() || s.TTLBucketID != b.ID {
 		s.TTLAttribute = ""
 	}
 	// Ignore an index in the schema unless the bucket has the Starling index that implements it. An

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/lease"
 	"github.com/starling-db/starling/node"
@@ -19,8 +20,6 @@ import (
 )
 
 const (
-	// leaseBucket holds the lease of the node that deletes expired items. No table can have this name.
-	leaseBucket = "dynamodb:leases"
 	// ttlPollInterval is the interval at which a node looks for tables to sweep. A sweep scans a
 	// table and deletes its expired items.
 	ttlPollInterval = 2 * time.Second
@@ -99,9 +98,10 @@ func (a *api) Run(ctx context.Context) {
 		if a.node.NotReady() != "" || len(a.tablesWithTTL()) == 0 {
 			continue
 		}
-		held, err := lease.Acquire(ctx, a.client, "ttl", lease.Bucket(leaseBucket), lease.Label(a.node.Config.Name))
+		held, err := lease.Acquire(ctx, a.client, "ttl",
+			lease.Bucket(metadata.TableLeaseBucket), lease.Label(a.node.Config.Name))
 		if err != nil {
-			a.logSweepError(ctx, leaseBucket, err)
+			a.logSweepError(ctx, metadata.TableLeaseBucket, err)
 			workers.Sleep(ctx, sweepRetryDelay)
 			continue
 		}

@@ -27,8 +27,8 @@ type Schema struct {
 	Indexes  []Index `json:",omitempty"`
 	// TTLAttribute names the attribute that holds an item's expiry time. It is empty if TTL is disabled.
 	TTLAttribute string `json:",omitempty"`
-	// TTLBucketID is the ID of the bucket in which TTL was enabled. A table restored from a backup
-	// has a different bucket ID, which disables TTL for it.
+	// TTLBucketID is the ID of the bucket in which TTL was enabled. TTL is disabled in a bucket
+	// with another ID. A restored table can have the same ID; see metadata.Bucket.HasRestoredSchema.
 	TTLBucketID        uint64            `json:",omitempty"`
 	Tags               map[string]string `json:",omitempty"`
 	DeletionProtection bool              `json:",omitempty"`
