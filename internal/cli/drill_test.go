@@ -79,9 +79,24 @@ func wantBuckets(t *testing.T, c cli, want ...string) {
 func wantNoDrillLeftovers(t *testing.T, c cli) {
 	t.Helper()
 	wantBuckets(t, c, "carts", "default")
-	if items := c.mustRun(t, "scan", "carts"); strings.Contains(items, "starling-drill") {
+	if items := c.mustRun(t, "scan", "carts", "--prefix", "starling-drill/"); strings.Contains(items, "starling-drill") {
 		t.Errorf("marker items are left: %s", items)
 	}
+}
+
+// A scan returns a drill's marker only if its prefix asks for markers, and never omits a similar key.
+func TestScanOmitsDrillMarkers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.Start(t, 1)}
+		c.mustRun(t, "set", "starling-drill/drill-restore-20260504T120306Z-0123abcd", "marker")
+		c.mustRun(t, "set", "starling-drill/bits", "similar")
+		for flags, wantMarker := range map[string]bool{"": false, "--prefix s": false, "--prefix starling-drill/": true} {
+			items := c.mustRun(t, strings.Fields("scan default "+flags)...)
+			if strings.Contains(items, "marker") != wantMarker || !strings.Contains(items, "similar") {
+				t.Errorf("scan %s printed %s", flags, items)
+			}
+		}
+	})
 }
 
 // TestDrillRestore measures a restore and compares it with the recovery objectives.

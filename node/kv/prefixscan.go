@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
 	"github.com/starling-db/starling/node/admission"
@@ -47,6 +48,15 @@ func newPrefixFilter(req *pb.ScanRequest, start ring.Token) (*prefixFilter, erro
 	}
 	next := &pb.ScanResponse{ResumeToken: req.GetResumeToken(), Progress: float64(start) / (1 << 64)}
 	return &prefixFilter{prefix: req.GetPrefix(), pendingResponse: next, lastSent: time.Now()}, nil
+}
+
+// matches reports whether the scan returns the items with a partition key. It returns a drill's marker
+// items only if its prefix asks for them.
+func (f *prefixFilter) matches(partitionKey []byte) bool {
+	if len(f.prefix) < len(archive.DrillMarkerPrefix) && archive.IsDrillMarker(partitionKey) {
+		return false
+	}
+	return bytes.HasPrefix(partitionKey, f.prefix)
 }
 
 // takeResponse returns the assembled response, and starts an empty one with the same resume token
@@ -133,7 +143,7 @@ func (s *scan) filterPage(call *admission.Call, page coordinator.Page) (matched 
 // nil if its partition key lacks the scan's prefix.
 func (s *scan) matchItem(stored coordinator.RangeItem, page *coordinator.Page) (_ *pb.Item, size int, _ error) {
 	key, err := storage.ParseItemKey(s.bucket.ID, stored.Key)
-	if err != nil || !bytes.HasPrefix(key.Partition, s.filter.prefix) {
+	if err != nil || !s.filter.matches(key.Partition) {
 		return nil, 0, err
 	}
 	single := coordinator.Page{Items: []coordinator.RangeItem{stored}, AsOf: page.AsOf}

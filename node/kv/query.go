@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"math"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -352,6 +354,8 @@ func (s *scan) sendPage(
 	if err != nil {
 		return page, 0, err
 	}
+	// A drill's marker lacks the format of the bucket's values, so a reader that decodes them would fail.
+	items = slices.DeleteFunc(items, func(i *pb.Item) bool { return archive.IsDrillMarker(i.GetKey().GetPartitionKey()) })
 	position := page.LastKey
 	if page.Done {
 		position = partitionEndPosition(page)

@@ -1,6 +1,7 @@
 package archive
 
 import (
+	"bytes"
 	"regexp"
 	"time"
 )
@@ -29,6 +30,16 @@ func ParseDrillBucket(name string) (start time.Time, ok bool) {
 	}
 	start, err := time.Parse(DrillBucketTimeLayout, match[1])
 	return start, err == nil
+}
+
+// DrillMarkerPrefix starts the partition key of the marker items that a restore drill writes to a live
+// bucket. The name of the drill's temporary bucket follows it.
+const DrillMarkerPrefix = "starling-drill/"
+
+// IsDrillMarker reports whether a partition key is that of a restore drill's marker items.
+func IsDrillMarker(partitionKey []byte) bool {
+	bucket, ok := bytes.CutPrefix(partitionKey, []byte(DrillMarkerPrefix))
+	return ok && drillBucketPattern.Match(bucket)
 }
 
 // smallRestoreBytes is the size below which a restore's duration is dominated by coordination

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/backup/archive"
 )
 
 // compareWithOriginal checks each item of the original bucket against the restored copy. It skips
@@ -18,12 +19,26 @@ func (d *restoreDrill) compareWithOriginal(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if err := d.comparePage(ctx, page.Items); err != nil {
+		// Only older releases return marker items.
+		items := slices.DeleteFunc(page.Items, func(i client.Item) bool { return archive.IsDrillMarker(i.Key.Partition) })
+		if err := d.comparePage(ctx, items); err != nil {
 			return err
 		}
 		bar.SetRows(int64(100*page.Progress), int(d.report.Compared))
 	}
+	if err := d.compareMarker(ctx); err != nil {
+		return err
+	}
 	return d.checkRestoredMarkerItems(ctx)
+}
+
+// compareMarker compares the drill's live marker item, which scans omit, with its restored copy.
+func (d *restoreDrill) compareMarker(ctx context.Context) error {
+	marker, err := d.c.Get(ctx, d.report.Bucket, d.markerKeys[1])
+	if err != nil || !marker.Found() {
+		return err
+	}
+	return d.comparePage(ctx, []client.Item{{Key: d.markerKeys[1], Versions: marker.Versions}})
 }
 
 // comparePage compares items of the original bucket with their restored copies.

@@ -200,7 +200,7 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 // correct restore includes the remaining marker but not the deleted marker. writeMarkerItems returns
 // the cluster's timestamp of the last write.
 func (d *restoreDrill) writeMarkerItems(ctx context.Context) (time.Time, error) {
-	partition := "starling-drill/" + d.tempBucket
+	partition := archive.DrillMarkerPrefix + d.tempBucket
 	d.markerKeys = [2]client.Key{client.NewKey(partition, "deleted"), client.NewKey(partition, "written")}
 	value, ttl := []byte("written by starling drill restore"), client.TTL(markerTTL)
 	if d.conflictPolicy == client.ConflictCounter {
