@@ -50,3 +50,13 @@ func (s *staleItemStore) ReadState(
 	first, _ := s.firstReads.LoadOrStore(string(key.Partition), live)
 	return first.(causal.State), now, nil
 }
+
+// PrepareRevertOfPurgedItem looks up a bucket, and returns the write that an undo of that bucket would
+// make to an item without any stored state.
+func (n *Node) PrepareRevertOfPurgedItem(bucket, partition string) func(context.Context, causal.Write) error {
+	b, _ := n.view.Snapshot().Bucket(bucket)
+	return func(ctx context.Context, w causal.Write) error {
+		_, err := n.kv.Replace(ctx, b, causal.ItemKey{Bucket: b.ID, Partition: []byte(partition)}, causal.State{}, w, 0)
+		return err
+	}
+}

@@ -268,6 +268,9 @@ func (c *Catalog) tryDrop(ctx context.Context, name string) (*Bucket, error) {
 	if err := checkNotInternal(existing.GetBucket()); err != nil {
 		return nil, err
 	}
+	if err := PinBucket(ctx, newBucket(existing, nil)); err != nil {
+		return nil, err
+	}
 	return c.dropEntry(ctx, existing)
 }
 

@@ -107,6 +107,9 @@ func (c *Catalog) changeIndexes(ctx context.Context, name string, change func(*p
 	if err != nil {
 		return nil, err
 	}
+	if err := PinBucket(ctx, b); err != nil {
+		return nil, err
+	}
 	next := proto.CloneOf(b.entry)
 	if err := change(next); err != nil {
 		return nil, err

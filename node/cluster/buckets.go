@@ -49,7 +49,8 @@ func NewBucketResolver(view *View, peers MetadataPuller) *BucketResolver {
 
 // Bucket looks up the bucket of a request. An unknown bucket may have just been created, and a
 // restore may have just finished. Both changes are durable on a majority before they are
-// acknowledged, so Bucket consults a majority before it rejects the request.
+// acknowledged, so Bucket consults a majority before it rejects the request. It also rejects a
+// bucket that has replaced one that is pinned in ctx (see metadata.PinBucket).
 func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Bucket, error) {
 	if name == "" {
 		name = metadata.DefaultBucket
@@ -69,6 +70,9 @@ func (c *BucketResolver) Bucket(ctx context.Context, name string) (*metadata.Buc
 			"bucket %s is internal, and clients cannot access it", rpcerr.QuoteTruncated(name))
 	}
 	if ok {
+		if err := metadata.PinBucket(ctx, b); err != nil {
+			return nil, rpcerr.FromBucketError(err)
+		}
 		return b, nil
 	}
 	return nil, &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,

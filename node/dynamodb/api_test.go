@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -82,11 +83,12 @@ func testTables(c apiCaller) {
 		`%s,"DeletionProtectionEnabled":false,"GlobalSecondaryIndexUpdates":[{"Delete":{"IndexName":"byN"}}]`, t).
 		wantOK()
 	c.onNode(1).do("DescribeTable", "%s", t).wantOK("Table.GlobalSecondaryIndexes=", "Table.AttributeDefinitions.#=1")
-	stale := target{c.api.localTable("a-table"), client.NewKey("a", "")}
+	staleCtx := metadata.WithBucketPins(c.Context())
+	stale := target{must(c.api.findTable(staleCtx, "a-table")), client.NewKey("a", "")}
 	c.onNode(2).do("DeleteTable", "%s", t).wantOK()
 	c.do("DescribeTable", "%s", t).wantError(resourceNotFound)
 	c.createTable("a-table")
-	if err := c.api.putOrDelete(c.Context(), stale, nil); !hasErrorType(err, resourceNotFound) {
+	if err := c.api.putOrDelete(staleCtx, stale, nil); !hasErrorType(err, resourceNotFound) {
 		c.Errorf("a write to a table that has been replaced returned %v", err)
 	}
 }

@@ -134,14 +134,24 @@ func parseTableName(nameOrARN string) (string, error) {
 	return name, nil
 }
 
-// findTable looks up a table by name or ARN. It asks other nodes only if this node does not know it.
+// pin makes the request's later calls fail if t has been deleted and recreated. Those calls identify
+// the table only by name, and the new table may have different key attributes.
+func (t *tableInfo) pin(ctx context.Context) error {
+	if metadata.PinBucket(ctx, t.bucket) != nil {
+		return errorf(resourceNotFound, "table %s was deleted during the request", t.Name)
+	}
+	return nil
+}
+
+// findTable looks up a table by name or ARN, and pins it. It asks other nodes only if this node does
+// not know it.
 func (a *api) findTable(ctx context.Context, nameOrARN string) (*tableInfo, error) {
 	name, err := parseTableName(nameOrARN)
 	if err != nil {
 		return nil, err
 	}
 	if t := a.localTable(name); t != nil {
-		return t, nil
+		return t, t.pin(ctx)
 	}
 	return a.refreshAndFindTable(ctx, name)
 }
@@ -156,7 +166,7 @@ func (a *api) refreshAndFindTable(ctx context.Context, nameOrARN string) (*table
 		return nil, err
 	}
 	if t := a.localTable(name); t != nil {
-		return t, nil
+		return t, t.pin(ctx)
 	}
 	return nil, errorf(resourceNotFound, "Requested resource not found: Table: %s not found", name)
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/nodehttp"
 )
 
@@ -43,7 +44,7 @@ func (h typedHandler[Input]) run(r *request, ctx context.Context, body []byte) (
 	if err := r.decode(ctx, body, input); err != nil {
 		return nil, err
 	}
-	return h(r, ctx, input)
+	return h(r, metadata.WithBucketPins(ctx), input) // see tableInfo.pin
 }
 
 func newOperation[Input any](limits requestLimits, h typedHandler[Input]) operation {

@@ -92,14 +92,21 @@ func (r *request) newPage(
 }
 
 func (p *page) findTableAndIndex(ctx context.Context) (err error) {
-	if p.table, err = p.findTable(ctx, p.in.TableName); err != nil || p.in.IndexName == nil {
+	if p.in.IndexName == nil {
+		p.table, err = p.findTable(ctx, p.in.TableName)
+		return err
+	}
+	tableName, err := parseTableName(p.in.TableName)
+	if err != nil {
 		return err
 	}
 	name := *p.in.IndexName
-	if p.table.Index(name) == nil { // the index may have just been created through another node
-		if p.table, err = p.refreshAndFindTable(ctx, p.in.TableName); err != nil {
-			return err
-		}
+	find := p.findTable
+	if t := p.localTable(tableName); t != nil && t.Index(name) == nil {
+		find = p.refreshAndFindTable // the index may have just been created through another node
+	}
+	if p.table, err = find(ctx, tableName); err != nil {
+		return err
 	}
 	switch p.index = p.table.Index(name); {
 	case p.index == nil:

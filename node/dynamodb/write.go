@@ -142,11 +142,6 @@ func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
 
 // putOrDelete writes item, or deletes the target if item is nil.
 func (a *api) putOrDelete(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
-	// The calls below identify the bucket only by name. Check that the table has not been deleted
-	// and recreated, because the new table may have different key attributes.
-	if b, ok := a.node.Metadata().Bucket(t.table.Name); !ok || b.ID != t.table.bucket.ID {
-		return errorf(resourceNotFound, "table %s was deleted during the request", t.table.Name)
-	}
 	if item == nil {
 		_, err = a.client.Delete(ctx, t.table.Name, t.key, opts...)
 	} else {

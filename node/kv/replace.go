@@ -60,6 +60,7 @@ func (s *Service) ReadState(
 func (s *Service) Replace(
 	ctx context.Context, b *metadata.Bucket, key causal.ItemKey, read causal.State, w causal.Write, fence causal.HLC,
 ) (causal.Past, error) {
+	ctx = metadata.WithBucketPins(ctx, b)
 	put := &pb.PutRequest{
 		Bucket: b.Name, Key: &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort}, Value: w.Value,
 		Context: s.encodeContextToken(b.Policy, key, read), RequestId: w.RequestID[:],
