@@ -1220,7 +1220,10 @@ type RestoreBucketResponse struct {
 	// The value of `allow_partial` in the request.
 	AllowPartial bool `protobuf:"varint,7,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	// How the settings of the bucket differ from the archived settings, one sentence per difference.
-	Adjustments   []string `protobuf:"bytes,20,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
+	Adjustments []string `protobuf:"bytes,20,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
+	// In a dry run, the estimated size of the restored data on the node that gets the most, in bytes
+	// and before compression. The restore temporarily needs as much again. Zero if unknown.
+	NodeBytes     uint64 `protobuf:"varint,21,opt,name=node_bytes,json=nodeBytes,proto3" json:"node_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1309,6 +1312,13 @@ func (x *RestoreBucketResponse) GetAdjustments() []string {
 		return x.Adjustments
 	}
 	return nil
+}
+
+func (x *RestoreBucketResponse) GetNodeBytes() uint64 {
+	if x != nil {
+		return x.NodeBytes
+	}
+	return 0
 }
 
 // The request message for `Cluster.RestoreCluster`.
@@ -4976,7 +4986,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x05 \x01(\tR\acluster\x12\x14\n" +
 	"\x05apply\x18\x06 \x01(\bR\x05apply\x12\x16\n" +
 	"\x06cancel\x18\a \x01(\bR\x06cancel\x12#\n" +
-	"\rallow_partial\x18\b \x01(\bR\fallowPartial\"\x8b\x02\n" +
+	"\rallow_partial\x18\b \x01(\bR\fallowPartial\"\xaa\x02\n" +
 	"\x15RestoreBucketResponse\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x19\n" +
 	"\bexact_ms\x18\x02 \x01(\x03R\aexactMs\x12+\n" +
@@ -4985,7 +4995,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\amissing\x18\x05 \x03(\tR\amissing\x12\x1a\n" +
 	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12#\n" +
 	"\rallow_partial\x18\a \x01(\bR\fallowPartial\x12 \n" +
-	"\vadjustments\x18\x14 \x03(\tR\vadjustments\"\xa0\x01\n" +
+	"\vadjustments\x18\x14 \x03(\tR\vadjustments\x12\x1d\n" +
+	"\n" +
+	"node_bytes\x18\x15 \x01(\x04R\tnodeBytes\"\xa0\x01\n" +
 	"\x15RestoreClusterRequest\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
