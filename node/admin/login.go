@@ -52,7 +52,12 @@ func (s *securityHandler) CreateToken(
 			"(the current token expires at %s); request a shorter lifetime, or connect with a certificate",
 			until.UTC().Format(time.RFC3339))
 	}
-	token, err := s.access.Manager().NewChildToken(req.GetUser(), caller.Token.Reveal(), now, ttl)
+	var token auth.Token
+	if parent := caller.Token.Reveal(); parent != "" {
+		token, err = s.access.Manager().NewChildToken(req.GetUser(), parent, now, ttl)
+	} else {
+		token, err = s.access.Manager().NewToken(req.GetUser(), caller.Name, now, ttl)
+	}
 	if err != nil {
 		return nil, loginRPCError(err)
 	}
@@ -158,7 +163,7 @@ func errForbidden(format string, args ...any) error {
 func loginRPCError(err error) error {
 	_, throttled := errors.AsType[*auth.BackoffError](err)
 	switch {
-	case errors.Is(err, auth.ErrInvalidCredentials):
+	case errors.Is(err, auth.ErrInvalidCredentials), errors.Is(err, auth.ErrInvalidParentToken):
 		return &rpcerr.Fault{
 			Code: codes.Unauthenticated, Reason: pb.Reason_REASON_UNAUTHENTICATED, Message: err.Error(),
 		}

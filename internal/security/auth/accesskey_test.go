@@ -14,7 +14,7 @@ import (
 // mustAccessKey returns an access key that is valid for an hour from noon.
 func (m *Manager) mustAccessKey(t *testing.T, user, parent string) AccessKey {
 	t.Helper()
-	token, err := m.NewChildToken(user, parent, noon, time.Hour)
+	token, err := m.tryToken(user, parent)
 	key, keyErr := m.DeriveAccessKey(token, noon)
 	if err := errors.Join(err, keyErr); err != nil {
 		t.Fatal(err)

@@ -92,7 +92,7 @@ func TestImport(t *testing.T) {
 	buckets, now := map[string]uint64{}, time.Now()
 	m, peer := newManager(t, 2, &clock, buckets), newManager(t, 3, &clock, buckets)
 	noError(t, m.RotateKeys(now, rand.Reader))
-	token, err := m.NewToken(AdminUser, now, time.Hour)
+	token, err := m.NewToken(AdminUser, AdminUser, now, time.Hour)
 	noError(t, err)
 	noError(t, m.SetPassword("ann", "local"))
 	m.mustGrantOrRevoke(t, true, readGrant("fired", "carts"))

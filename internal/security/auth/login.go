@@ -153,8 +153,7 @@ func (l *Authenticator) Login(ctx context.Context, user, addr string, password s
 		}
 		return Token{}, fmt.Errorf("%w (user %s)", ErrInvalidCredentials, user)
 	}
-	now := l.now()
-	return current.issueToken(user, nil, now.Add(LoginTTL), now)
+	return current.issueToken(current.newClaims(user), l.now(), LoginTTL)
 }
 
 // SetPassword sets a user's password, or removes it if password is empty. Errors include

@@ -1,6 +1,8 @@
 package auth
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -54,6 +56,30 @@ func (p passwordState) lastChangeHLC() (last uint64) {
 
 // hasConflict reports whether the password was changed concurrently on different nodes.
 func (p passwordState) hasConflict() bool { return p.grantedAt != 0 && !p.active() }
+
+// importFingerprint identifies a password that was imported from a backup, and is 0 for any other.
+// Imported passwords have no change time that could distinguish them. The fingerprint may be public,
+// because it depends on the hash's secret salt.
+func (p passwordState) importFingerprint() uint64 {
+	if p.hash.Reveal() == "" || p.lastChangeHLC() != 0 {
+		return 0
+	}
+	sum := sha256.Sum256([]byte(p.hash.Reveal()))
+	return binary.BigEndian.Uint64(sum[:]) | 1
+}
+
+// invalidates reports whether p has replaced, or conflicts with, the password under which a token
+// was issued. The arguments are that password's lastChangeHLC and importFingerprint.
+func (p passwordState) invalidates(knownHLC, imported uint64) bool {
+	if knownHLC < p.lastChangeHLC() || p.hasConflict() {
+		return true
+	}
+	if imported == 0 {
+		return false
+	}
+	current := p.importFingerprint()
+	return current != 0 && current != imported
+}
 
 // merge returns the CRDT join of two states of the same user's password.
 func (p passwordState) merge(o passwordState) passwordState {

@@ -18,7 +18,7 @@ func TestRevokeToken(t *testing.T) {
 	var clock causal.HLC
 	m, peer := newManagerWithKey(t, 1, &clock), newManager(t, 2, &clock, nil)
 	issue := func(user string, parent Token) Token {
-		token, err := m.NewChildToken(user, parent.Text.Reveal(), noon, time.Hour)
+		token, err := m.tryToken(user, parent.Text.Reveal())
 		noError(t, err)
 		return token
 	}
@@ -70,12 +70,12 @@ func TestLongestTokenChain(t *testing.T) {
 	m, user, parent := newManagerWithKey(t, 1, &clock), strings.Repeat("u", 64), ""
 	noError(t, m.SetPassword(user, ""))
 	for range maxTokenAncestors + 1 {
-		token, err := m.NewChildToken(user, parent, noon, time.Hour)
+		token, err := m.tryToken(user, parent)
 		noError(t, err)
 		parent = token.Text.Reveal()
 		m.wantTokenUser(t, "a token in the chain", parent, noon, user)
 	}
-	if _, err := m.NewChildToken(user, parent, noon, time.Hour); !errors.Is(err, ErrTokenChainTooLong) {
+	if _, err := m.tryToken(user, parent); !errors.Is(err, ErrTokenChainTooLong) {
 		t.Errorf("got %v, want ErrTokenChain", err)
 	}
 }
@@ -134,7 +134,7 @@ func TestRevocationsExpire(t *testing.T) {
 	var clock causal.HLC
 	m, peer := newManagerWithKey(t, 1, &clock), newManager(t, 2, &clock, nil)
 	empty := m.Fingerprint()
-	token, err := m.NewToken("app", noon, time.Hour)
+	token, err := m.NewToken("app", AdminUser, noon, time.Hour)
 	noError(t, err)
 	if m.Fingerprint() != empty {
 		t.Error("issuing a token changed the document")

@@ -22,7 +22,7 @@ import (
 const (
 	// TokenPrefix starts every token, so that people and secret scanners can recognize tokens.
 	TokenPrefix = "slt1_"
-	// maxTokenLen exceeds the length of any valid token, in bytes.
+	// maxTokenLen is the maximum length of a token, in bytes.
 	maxTokenLen = 512
 	// tokenKeyGracePeriod is how long a token remains valid after a key rotation has replaced the
 	// shared key that signed it.
@@ -36,9 +36,10 @@ var (
 	ErrNoKeys          = errors.New("the nodes have not established the shared keys for tokens yet; try again in a moment")
 	ErrInvalidTokenTTL = fmt.Errorf("the token lifetime must be between 1 second and %d days",
 		MaxTokenTTL/(24*time.Hour))
-	ErrTokenChainTooLong = fmt.Errorf("the token used for this request is the last in a chain of %d tokens "+
-		"and cannot create another; log in again, or connect with a certificate", maxTokenAncestors+1)
-	errUnknownToken = errors.New(
+	ErrTokenChainTooLong = errors.New("the token used for this request descends from too many other tokens " +
+		"and cannot create another; log in again, or connect with a certificate")
+	ErrInvalidParentToken = errors.New("the token used for this request is no longer valid")
+	errUnknownToken       = errors.New(
 		"the token was not issued by this cluster, or the cluster's keys have since been rotated")
 	errTokenRevoked     = errors.New("the user's password or permissions have changed since the token was issued")
 	ErrPasswordConflict = errors.New(
@@ -86,44 +87,58 @@ func computeMAC(key, claims []byte) []byte {
 	return h.Sum(nil)
 }
 
-// NewToken issues a token for user that expires after ttl.
-func (m *Manager) NewToken(user string, now time.Time, ttl time.Duration) (Token, error) {
-	return m.NewChildToken(user, "", now, ttl)
+// NewToken issues a token for user that expires after ttl. issuer is the caller, who has
+// authenticated with a certificate. A token for another user is valid only while issuer has the
+// admin permission.
+func (m *Manager) NewToken(user, issuer string, now time.Time, ttl time.Duration) (Token, error) {
+	p := m.current.Load()
+	claims := p.newClaims(user)
+	if issuer != user && issuer != AdminUser {
+		claims.Issuers = []*pb.TokenIssuer{{User: issuer}}
+	}
+	return p.issueToken(claims, now, ttl)
 }
 
-// NewChildToken is like NewToken, but records parent, the token with which the user authenticated.
-// parent may be empty. Revoking parent also revokes the new token. The caller must ensure that the
-// new token does not outlive parent, because parent's revocation is dropped after parent expires.
+// NewChildToken is like NewToken for a caller who has authenticated with the token parent. Revoking
+// parent, or changing its user's password, also invalidates the new token. The caller must ensure
+// that the new token does not outlive parent, because parent's revocation is dropped after parent
+// expires.
 func (m *Manager) NewChildToken(user, parent string, now time.Time, ttl time.Duration) (Token, error) {
+	p := m.current.Load()
+	t, err := p.parseToken(parent, now)
+	if err == nil {
+		err = p.checkValid(t, now)
+	}
+	if err != nil {
+		return Token{}, fmt.Errorf("%w: %w", ErrInvalidParentToken, err)
+	}
+	if len(t.claims.GetAncestors()) >= maxTokenAncestors*tokenIDHashBytes {
+		return Token{}, ErrTokenChainTooLong
+	}
+	return p.issueToken(p.childClaims(user, t), now, ttl)
+}
+
+// newClaims returns claims that are bound to the current version of the user's password. Any later
+// password change invalidates them.
+func (p *accessListView) newClaims(user string) *pb.TokenClaims {
+	password := p.doc.passwords[user]
+	return &pb.TokenClaims{
+		User: user, KnownHlc: password.lastChangeHLC(), ImportedPassword: password.importFingerprint(),
+	}
+}
+
+// issueToken adds an expiration time and a nonce to claims, and signs them.
+func (p *accessListView) issueToken(claims *pb.TokenClaims, now time.Time, ttl time.Duration) (Token, error) {
+	user := claims.GetUser()
 	if err := validateUserName(user); err != nil {
 		return Token{}, err
 	}
-	if ttl < time.Second || ttl > MaxTokenTTL {
-		return Token{}, ErrInvalidTokenTTL
-	}
-	p := m.current.Load()
-	var ancestors []byte
-	if parent != "" {
-		t, err := p.parseToken(parent, now)
-		if err != nil {
-			return Token{}, err
-		}
-		ref := hashTokenID(t.id())
-		if ancestors = append(t.claims.GetAncestors(), ref[:]...); len(ancestors) > maxTokenAncestors*tokenIDHashBytes {
-			return Token{}, ErrTokenChainTooLong
-		}
-	}
-	return p.issueToken(user, ancestors, now.Add(ttl), now)
-}
-
-// issueToken returns a token that is bound to the current version of the user's password. Any later
-// password change invalidates it.
-func (p *accessListView) issueToken(user string, ancestors []byte, expires, now time.Time) (Token, error) {
-	stored := p.doc.passwords[user]
 	switch {
+	case ttl < time.Second || ttl > MaxTokenTTL:
+		return Token{}, ErrInvalidTokenTTL
 	case len(p.tokenKeys) == 0:
 		return Token{}, ErrNoKeys
-	case stored.hasConflict():
+	case p.doc.passwords[user].hasConflict():
 		return Token{}, fmt.Errorf("user %s: %w", user, ErrPasswordConflict)
 	}
 	keyIndex := 0 // a cluster's first key is used without waiting for propagation
@@ -132,14 +147,18 @@ func (p *accessListView) issueToken(user string, ancestors []byte, expires, now 
 	}
 	var nonce [8]byte
 	_, _ = rand.Read(nonce[:]) // never fails
-	claims := &pb.TokenClaims{User: user, KnownHlc: stored.lastChangeHLC(), ExpiresMs: expires.UnixMilli(),
-		Nonce: binary.BigEndian.Uint64(nonce[:]), Ancestors: ancestors}
+	claims.Nonce = binary.BigEndian.Uint64(nonce[:])
+	claims.ExpiresMs = now.Add(ttl).UnixMilli()
 	payload, err := proto.Marshal(claims)
 	if err != nil {
 		return Token{}, err
 	}
 	t := parsedToken{claims, payload, p.tokenKeys[keyIndex]}
-	return Token{t.keys.signToken(payload), time.UnixMilli(expires.UnixMilli()), t.id()}, nil
+	text := t.keys.signToken(payload)
+	if len(text.Reveal()) > maxTokenLen {
+		return Token{}, ErrTokenChainTooLong
+	}
+	return Token{text, time.UnixMilli(claims.GetExpiresMs()), t.id()}, nil
 }
 
 // TokenExpiry returns the expiration time of a token that VerifyToken has accepted.
@@ -222,8 +241,11 @@ func (p *accessListView) checkValid(t *parsedToken, now time.Time) error {
 	switch expires := time.UnixMilli(t.claims.GetExpiresMs()); {
 	case !now.Before(expires):
 		return fmt.Errorf("the token expired at %s", expires.UTC().Format(time.RFC3339))
-	case t.claims.GetKnownHlc() < password.lastChangeHLC() || password.hasConflict():
+	case password.invalidates(t.claims.GetKnownHlc(), t.claims.GetImportedPassword()):
 		return errTokenRevoked
+	}
+	if err := p.checkIssuers(t); err != nil {
+		return err
 	}
 	return p.checkNotRevoked(t)
 }

@@ -26,7 +26,7 @@ func newManagerWithKey(t *testing.T, self byte, clock *causal.HLC) *Manager {
 
 func (m *Manager) mustToken(t *testing.T, user string, now time.Time, ttl time.Duration) string {
 	t.Helper()
-	token, err := m.NewToken(user, now, ttl)
+	token, err := m.NewToken(user, AdminUser, now, ttl)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -71,16 +71,16 @@ func TestTokensExpire(t *testing.T) {
 	m.wantTokenUser(t, "a moment before", token, noon.Add(time.Minute-time.Millisecond), "app")
 	m.wantTokenUser(t, "then", token, noon.Add(time.Minute), "")
 	for _, ttl := range []time.Duration{-time.Hour, 0, time.Second - 1, MaxTokenTTL + 1} {
-		if _, err := m.NewToken("app", noon, ttl); err == nil {
+		if _, err := m.NewToken("app", AdminUser, noon, ttl); err == nil {
 			t.Errorf("the invalid TTL %v was accepted", ttl)
 		}
 	}
 	for _, user := range []string{"", "@reader", "my app", strings.Repeat("a", 65)} {
-		if _, err := m.NewToken(user, noon, time.Hour); err == nil {
+		if _, err := m.NewToken(user, AdminUser, noon, time.Hour); err == nil {
 			t.Errorf("user %q has a token", user)
 		}
 	}
-	if _, err := newManager(t, 3, &clock, nil).NewToken("app", noon, time.Hour); err == nil {
+	if _, err := newManager(t, 3, &clock, nil).NewToken("app", AdminUser, noon, time.Hour); err == nil {
 		t.Error("a token was issued without a signing key")
 	}
 }
@@ -166,7 +166,7 @@ func BenchmarkVerifyToken(b *testing.B) {
 	}
 	m := &Manager{}
 	m.current.Store(newAccessListView(d))
-	token, err := m.NewToken("app", noon, time.Hour)
+	token, err := m.NewToken("app", AdminUser, noon, time.Hour)
 	if err != nil {
 		b.Fatal(err)
 	}
