@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -269,18 +270,26 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 		}
 	}
 	var size int64
-	seal := func() (sealed io.Reader, err error) {
+	sealWith := func(random io.Reader) (sealed io.Reader, err error) {
 		total := o.blockBytes()
 		blocks := bufio.NewReaderSize(io.NewSectionReader(o.blocks, 0, total), int(min(total, readAheadBytes)))
-		sealed, size, err = key.Seal(o.name, u.opts.Rand, o.header, archive.Blocks{Sizes: o.blockSizes, Data: blocks})
+		sealed, size, err = key.Seal(o.name, random, o.header, archive.Blocks{Sizes: o.blockSizes, Data: blocks})
 		return sealed, err
 	}
+	// Each attempt gets a new salt, so that the store never sees two ciphertexts under one key. Only
+	// the two passes of an attempt, for the checksum and for the upload, share a salt.
+	var salt bytes.Buffer
+	seal := func() (io.Reader, error) {
+		salt.Reset()
+		return sealWith(io.TeeReader(u.opts.Rand, &salt))
+	}
+	reread := func() (io.Reader, error) { return sealWith(&salt) }
 	sealed, err := seal()
 	if err != nil {
 		return err
 	}
 	if err = st.Create(ctx, o.name,
-		store.ReopenableReader{Reader: sealed, Reopen: seal}, size); errors.Is(err, store.ErrExists) {
+		store.ReopenableReader{Reader: sealed, Reopen: seal, Reread: reread}, size); errors.Is(err, store.ErrExists) {
 		return history.CheckExistingMatches(ctx, st, key, o.name, o.header, o.blockSizes)
 	}
 	return err

@@ -78,15 +78,12 @@ func newCredentialSource(
 	return source, err
 }
 
-// credentialCache renews credentials before they expire. It implements credentials.Provider, but
-// the Provider methods only return cached values, because minio-go calls them under a mutex and
-// without the request's deadline. Loading happens in ensureValid and reloadRejected.
+// credentialCache renews credentials before they expire.
 type credentialCache struct {
-	source     credentialSource
-	opts       Options
-	loadLock   chan struct{} // mutex that a waiter can abandon when its context ends
-	current    atomic.Pointer[cachedCredentials]
-	lastServed atomic.Pointer[cachedCredentials] // the value last returned to minio-go
+	source   credentialSource
+	opts     Options
+	loadLock chan struct{} // mutex that a waiter can abandon when its context ends
+	current  atomic.Pointer[cachedCredentials]
 }
 
 // cachedCredentials is an immutable set of credentials with the time at which to renew them. If
@@ -188,14 +185,22 @@ func (c *credentialCache) wrapError(ctx context.Context, err error) error {
 	return classifiedError{err, kind}
 }
 
+// credentialProvider gives one minio-go client the cached credentials. It never loads them, because
+// minio-go calls it under a mutex and without the request's deadline. Loading happens in ensureValid
+// and reloadRejected.
+type credentialProvider struct {
+	cache      *credentialCache
+	lastServed atomic.Pointer[cachedCredentials]
+}
+
 // Retrieve implements credentials.Provider.
-func (c *credentialCache) Retrieve() (credentials.Value, error) {
+func (c *credentialProvider) Retrieve() (credentials.Value, error) {
 	return c.RetrieveWithCredContext(nil)
 }
 
 // RetrieveWithCredContext implements credentials.Provider.
-func (c *credentialCache) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
-	creds := c.current.Load()
+func (c *credentialProvider) RetrieveWithCredContext(*credentials.CredContext) (credentials.Value, error) {
+	creds := c.cache.current.Load()
 	if creds == nil {
 		return credentials.Value{}, errors.New("internal error: S3 request without a retrier")
 	}
@@ -204,7 +209,7 @@ func (c *credentialCache) RetrieveWithCredContext(*credentials.CredContext) (cre
 }
 
 // IsExpired implements credentials.Provider.
-func (c *credentialCache) IsExpired() bool { return c.lastServed.Load() != c.current.Load() }
+func (c *credentialProvider) IsExpired() bool { return c.lastServed.Load() != c.cache.current.Load() }
 
 // temporaryCredentials is the response format of credential_process, STS and the metadata services.
 // Some of them name the session token SessionToken, and others Token.

@@ -9,12 +9,9 @@ import (
 	"net/http"
 	"os"
 	"os/exec"
-	"regexp"
-	"strings"
 	"time"
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
-	"gopkg.in/ini.v1"
 )
 
 // fileSource loads credentials from a file in the format of ~/.aws/credentials.
@@ -46,7 +43,7 @@ func (s *fileSource) load(ctx context.Context) (credentials.Value, error) {
 	case keys["aws_access_key_id"] != "":
 		return temporaryCredentials{
 			AccessKeyID: keys["aws_access_key_id"], SecretAccessKey: keys["aws_secret_access_key"],
-			Token: keys["aws_session_token"],
+			Token: cmp.Or(keys["aws_session_token"], keys["aws_security_token"]),
 		}.value(nil)
 	case keys["sso_role_name"] != "":
 		sso := credentials.FileAWSCredentials{Filename: s.path, Profile: s.profile}
@@ -69,17 +66,22 @@ func fileVersion(file string) string {
 // parseProfile returns the settings of one profile in an AWS credentials file. It fails if the
 // profile specifies no credentials.
 func parseProfile(text []byte, profile string) (map[string]string, error) {
-	file, err := ini.Load(text)
-	if err != nil { // do not return err: it quotes the invalid line, which may hold a secret
-		return nil, errors.New("invalid syntax: expected [PROFILE] followed by KEY = VALUE lines")
-	}
-	section, err := file.GetSection(profile)
+	sections, err := parseSections(string(text))
 	if err != nil {
-		if section, err = file.GetSection("profile " + profile); err != nil {
-			return nil, fmt.Errorf("the profile %q does not exist", profile)
+		return nil, err
+	}
+	keys := sections[profile]
+	if keys == nil {
+		keys = sections["profile "+profile]
+	}
+	if keys == nil {
+		return nil, fmt.Errorf("the profile %q does not exist", profile)
+	}
+	for name, value := range keys {
+		if name != "credential_process" { // splitCommand interprets its quotes and comments
+			keys[name] = plainValue(value)
 		}
 	}
-	keys := section.KeysHash()
 	hasID, hasSecret := keys["aws_access_key_id"] != "", keys["aws_secret_access_key"] != ""
 	if hasID != hasSecret || !hasID && keys["credential_process"] == "" && keys["sso_role_name"] == "" {
 		return nil, fmt.Errorf(
@@ -88,18 +90,28 @@ func parseProfile(text []byte, profile string) (map[string]string, error) {
 	return keys, nil
 }
 
-// commandArgPattern matches one argument of a command line. Double quotes protect spaces.
-var commandArgPattern = regexp.MustCompile(`(?:"[^"]*"|[^\s"])+`)
+// commandArgs returns the program and arguments of a credential_process setting. Quotes around the
+// whole setting may enclose either a program's path or a command line; the AWS SDKs differ.
+func commandArgs(command string) ([]string, error) {
+	args, err := splitCommand(command)
+	if len(args) != 1 {
+		return args, err
+	}
+	if _, err := exec.LookPath(args[0]); err != nil {
+		return splitCommand(args[0])
+	}
+	return args, nil
+}
 
 // runCredentialProcess runs a credential_process command. Errors omit the command's arguments and
 // output, which may contain secrets.
 func runCredentialProcess(ctx context.Context, command string) (credentials.Value, error) {
-	args := commandArgPattern.FindAllString(command, -1)
+	args, err := commandArgs(command)
+	if err != nil {
+		return credentials.Value{}, err
+	}
 	if len(args) == 0 {
 		return credentials.Value{}, errors.New("credential_process is empty")
-	}
-	for i := range args {
-		args[i] = strings.ReplaceAll(args[i], `"`, "")
 	}
 	cmd := exec.CommandContext(ctx, args[0], args[1:]...)
 	// Limit the wait for output after the command exits. A child process may have inherited the

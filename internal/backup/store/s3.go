@@ -14,7 +14,6 @@ import (
 	"sync/atomic"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
@@ -22,7 +21,8 @@ import (
 // s3Backend.retry), which also loads the credentials.
 type s3Backend struct {
 	location       string
-	client         *minio.Client
+	endpoint       *url.URL
+	client         atomic.Pointer[regionalClient]
 	bucket, prefix string
 	opts           Options
 	credentials    *credentialCache
@@ -34,6 +34,8 @@ type s3Backend struct {
 	failFastTimeout atomic.Int64
 	// lacksConditionalPut is set if the server does not implement If-None-Match.
 	lacksConditionalPut atomic.Bool
+	// rejectsChecksum is set if the server does not accept Content-MD5.
+	rejectsChecksum atomic.Bool
 }
 
 // defaultEndpoint is Amazon S3. It applies if the address has no endpoint parameter.
@@ -99,13 +101,8 @@ func (b *s3Backend) connect(endpoint *url.URL, region string, o Options) error {
 	}
 	b.credentials, b.transport = newCredentialCache(source, o), &stallDetectingTransport{next: transport}
 	b.policy = cmp.Or(o.retry, defaultRetryPolicy)
-	b.client, err = minio.New(endpoint.Host, &minio.Options{
-		Creds: credentials.New(b.credentials), Secure: endpoint.Scheme == "https", Region: region,
-		Transport:       responseCheckingTransport{b.transport},
-		TrailingHeaders: true, // enables checksums, which Amazon requires for locked objects
-		MaxRetries:      1,    // one attempt, because s3Backend.retry does the retrying
-	})
-	return err
+	b.endpoint = endpoint
+	return b.useRegion(region)
 }
 
 // wrapError adds the location to an error, and makes it match ErrNotFound or ErrDenied if
@@ -137,7 +134,7 @@ func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[En
 		}
 		r := b.newRetrier(ctx)
 		err := r.run(func(ctx context.Context) error {
-			for object := range b.client.ListObjectsIter(ctx, b.bucket, o) {
+			for object := range b.client.Load().ListObjectsIter(ctx, b.bucket, o) {
 				if object.Err != nil {
 					return object.Err
 				}
@@ -159,6 +156,10 @@ func (b *s3Backend) List(ctx context.Context, prefix, after string) iter.Seq2[En
 
 func (b *s3Backend) Delete(ctx context.Context, name string) error {
 	return b.wrapError(b.retry(ctx, func(ctx context.Context) error {
-		return b.client.RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
+		err := b.client.Load().RemoveObject(ctx, b.bucket, b.prefix+name, minio.RemoveObjectOptions{})
+		if r := minio.ToErrorResponse(err); r.StatusCode == http.StatusNotFound && r.Code != minio.NoSuchBucket {
+			return nil // unlike Amazon S3, some stores report that the object was already gone
+		}
+		return err
 	}))
 }

@@ -52,7 +52,7 @@ func (r *resumingReader) openRemainingRange(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	body, info, header, err := minio.Core{Client: r.backend.client}.GetObject(ctx, r.backend.bucket, r.backend.prefix+r.name, o)
+	body, info, header, err := r.backend.client.Load().GetObject(ctx, r.backend.bucket, r.backend.prefix+r.name, o)
 	switch status := minio.ToErrorResponse(err).StatusCode; {
 	case status == http.StatusRequestedRangeNotSatisfiable && !r.endKnown:
 		r.end = r.offset // the object ends before the range

@@ -138,8 +138,10 @@ func (b *s3Backend) newRetrier(ctx context.Context) *retrier {
 }
 
 func (r *retrier) run(request func(context.Context) error) error {
+	redirected := false
 	for {
 		start := time.Now()
+		region := r.backend.client.Load().region
 		ctx := withStallTimeout(r.ctx, r.stallTimeout)
 		used, err := r.backend.credentials.ensureValid(ctx)
 		if err == nil {
@@ -150,6 +152,10 @@ func (r *retrier) run(request func(context.Context) error) error {
 				r.backend.failFastTimeout.Store(0)
 			}
 			return nil
+		}
+		if !redirected && r.backend.followRedirect(err, region) {
+			redirected = true
+			continue
 		}
 		if isCredentialsRejected(err) && !r.credentialsReloaded {
 			if r.credentialsReloaded = true; r.backend.credentials.reloadRejected(ctx, used) {

@@ -98,8 +98,8 @@ func TestUploadWhoseResponseIsLost(t *testing.T) {
 		s, server := newFaultyS3Store(t, policy)
 		object := randomObject(size)
 		reopen := func() (io.Reader, error) { return strings.NewReader(object), nil }
-		server.Inject(faultys3.Sequence(faultys3.Disconnect, faultys3.SlowDown, faultys3.LoseResponse))
-		if err := s.Create(t.Context(), "a", ReopenableReader{strings.NewReader(object), reopen},
+		server.Inject(onUploads(faultys3.Disconnect, faultys3.SlowDown, faultys3.LoseResponse))
+		if err := s.Create(t.Context(), "a", ReopenableReader{Reader: strings.NewReader(object), Reopen: reopen},
 			int64(size)); err != nil {
 			t.Fatal(err)
 		}
@@ -109,26 +109,49 @@ func TestUploadWhoseResponseIsLost(t *testing.T) {
 	}
 }
 
-func TestUploadIsNotRetriedWithoutItsData(t *testing.T) {
-	s, server := newFaultyS3Store(t, shortBudgetPolicy)
-	const size = maxBufferedBytes + 1
-	server.Inject(func(r *http.Request) faultys3.Fault {
-		if r.Method == http.MethodPut {
-			return faultys3.Disconnect
+// onUploads injects a sequence of faults into PUT requests.
+func onUploads(faults ...faultys3.Fault) func(*http.Request) faultys3.Fault {
+	next := faultys3.Sequence(faults...)
+	return func(r *http.Request) faultys3.Fault {
+		if r.Method != http.MethodPut {
+			return faultys3.None
 		}
-		return faultys3.None
-	})
-	if err := s.Create(t.Context(), "a", bytes.NewReader(make([]byte, size)), size); err == nil || server.Counts().Faults != 1 {
-		t.Errorf("a stream that cannot be reopened: %+v, %v", server.Counts(), err)
+		return next(r)
 	}
+}
+
+// Encryption gives an object different bytes in each attempt. The server verifies the checksum.
+func TestRetryHasItsOwnChecksum(t *testing.T) {
+	s, server := newFaultyS3Store(t, longTimeoutPolicy)
+	object := bytes.Repeat([]byte("a"), maxBufferedBytes+1)
+	reread := func() (io.Reader, error) { return bytes.NewReader(object), nil }
+	reopen := func() (io.Reader, error) {
+		object[0]++
+		return reread()
+	}
+	server.Inject(onUploads(faultys3.SlowDown))
+	mustSucceed(t, s.Create(t.Context(), "a", ReopenableReader{bytes.NewReader(object), reopen, reread}, int64(len(object))))
+	if got := mustRead(t, s, "a", 0, 2); got != string(object[:2]) {
+		t.Errorf("the object starts with %q, want %q", got, object[:2])
+	}
+}
+
+func TestUploadIsNotRetriedWithoutItsData(t *testing.T) {
+	s, _ := newFaultyS3Store(t, shortBudgetPolicy)
+	const size = maxBufferedBytes + 1
 	gone := errors.New("gone")
-	failing := ReopenableReader{io.MultiReader(strings.NewReader("a"), iotest.ErrReader(gone)),
-		func() (io.Reader, error) {
+	failing := ReopenableReader{Reader: io.MultiReader(strings.NewReader("a"), iotest.ErrReader(gone)),
+		Reopen: func() (io.Reader, error) {
 			t.Error("a failure of the source was retried")
 			return nil, gone
 		}}
 	if err := s.Create(t.Context(), "a", failing, size); !errors.Is(err, gone) {
 		t.Errorf("a failing source: %v", err)
+	}
+	failing.Reader = bytes.NewReader(make([]byte, size))
+	failing.Reread = func() (io.Reader, error) { return iotest.ErrReader(gone), nil }
+	if err := s.Create(t.Context(), "a", failing, size); !errors.Is(err, gone) {
+		t.Errorf("a source that fails after its checksum: %v", err)
 	}
 	if got := listNames(t, s, "", ""); len(got) > 0 {
 		t.Errorf("listed %q", got)

@@ -40,7 +40,7 @@ func (v bucketVersions) List(ctx context.Context, prefix string) iter.Seq2[Versi
 		}
 		err := r.run(func(ctx context.Context) error {
 			var group []Version
-			for object := range b.client.ListObjectsIter(ctx, b.bucket, o) {
+			for object := range b.client.Load().ListObjectsIter(ctx, b.bucket, o) {
 				name := strings.TrimPrefix(object.Key, b.prefix)
 				switch {
 				case object.Err != nil:
@@ -89,7 +89,7 @@ func (b *s3Backend) Lock(ctx context.Context, name string, until time.Time) erro
 		}
 		o := minio.PutObjectRetentionOptions{Mode: &mode, RetainUntilDate: &until}
 		err = b.retry(ctx, func(ctx context.Context) error {
-			return b.client.PutObjectRetention(ctx, b.bucket, b.prefix+name, o)
+			return b.client.Load().PutObjectRetention(ctx, b.bucket, b.prefix+name, o)
 		})
 	}
 	if err != nil {

@@ -3,9 +3,11 @@ package store
 import (
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -18,10 +20,8 @@ const (
 	uploadIDHeader = "X-Amz-Meta-Starling-Upload"
 )
 
-func (b *s3Backend) putOptions(size int64) minio.PutObjectOptions {
-	// Multipart uploads are avoided: parts need memory, and those left by a crash are billed
-	// forever.
-	o := minio.PutObjectOptions{ContentType: "application/octet-stream", DisableMultipart: size <= maxSinglePutSize}
+func (b *s3Backend) putOptions() minio.PutObjectOptions {
+	o := minio.PutObjectOptions{ContentType: "application/octet-stream"}
 	if b.opts.ObjectLockDuration > 0 {
 		o.Mode, o.RetainUntilDate = minio.Governance, b.opts.Now().Add(b.opts.ObjectLockDuration)
 	}
@@ -29,28 +29,24 @@ func (b *s3Backend) putOptions(size int64) minio.PutObjectOptions {
 }
 
 func (b *s3Backend) Replace(ctx context.Context, name string, object io.Reader, size int64) error {
-	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body io.Reader) error {
-		_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, b.putOptions(size))
-		return err
+	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
+		return b.put(ctx, name, body, b.putOptions())
 	}))
 }
 
 func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, size int64) error {
 	id, deleted := rand.Text(), false
-	_, reopenable := object.(ReopenableReader)
-	retryable := reopenable || size <= maxBufferedBytes
-	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body io.Reader) error {
-		o := b.putOptions(size)
+	return b.wrapError(b.upload(ctx, object, size, func(ctx context.Context, body *uploadBody) error {
+		o := b.putOptions()
 		o.UserMetadata = map[string]string{uploadIDHeader: id}
 		if deleted {
-			_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, o)
-			return err
+			return b.put(ctx, name, body, o)
 		}
-		err := b.putIfAbsent(ctx, name, body, size, o)
+		err := b.putIfAbsent(ctx, name, body, o)
 		// A server may reject a large upload and close the connection before its response is read.
-		// If the upload cannot be retried, only a lookup shows whether the object exists.
+		// Only a lookup then shows whether the object exists.
 		putStatus := minio.ToErrorResponse(err).StatusCode
-		disconnected := err != nil && putStatus == 0 && !retryable
+		disconnected := err != nil && putStatus == 0 && size > maxBufferedBytes
 		if putStatus != http.StatusPreconditionFailed && !disconnected {
 			return err
 		}
@@ -76,12 +72,12 @@ func (b *s3Backend) Create(ctx context.Context, name string, object io.Reader, s
 // comes from the store or from a proxy, so stat confirms it with a GET.
 func (b *s3Backend) stat(ctx context.Context, name string) (info minio.ObjectInfo, err error) {
 	err = b.retry(ctx, func(ctx context.Context) (err error) {
-		info, err = b.client.StatObject(ctx, b.bucket, b.prefix+name, minio.StatObjectOptions{})
+		info, err = b.client.Load().StatObject(ctx, b.bucket, b.prefix+name, minio.StatObjectOptions{})
 		if minio.ToErrorResponse(err).StatusCode != http.StatusNotFound {
 			return err
 		}
 		var body io.ReadCloser
-		body, info, _, err = minio.Core{Client: b.client}.GetObject(ctx, b.bucket, b.prefix+name,
+		body, info, _, err = b.client.Load().GetObject(ctx, b.bucket, b.prefix+name,
 			minio.GetObjectOptions{})
 		if err == nil {
 			_ = body.Close() // only the headers are needed
@@ -94,13 +90,13 @@ func (b *s3Backend) stat(ctx context.Context, name string) (info minio.ObjectInf
 // putIfAbsent makes one attempt to upload an object with If-None-Match. If the server does not
 // implement the header, later attempts omit it, so that backups continue without that protection.
 func (b *s3Backend) putIfAbsent(
-	ctx context.Context, name string, body io.Reader, size int64, o minio.PutObjectOptions,
+	ctx context.Context, name string, body *uploadBody, o minio.PutObjectOptions,
 ) error {
 	conditional := !b.lacksConditionalPut.Load()
 	if conditional {
 		o.SetMatchETagExcept("*")
 	}
-	_, err := b.client.PutObject(ctx, b.bucket, b.prefix+name, body, size, o)
+	err := b.put(ctx, name, body, o)
 	switch {
 	case conditional && isNotImplemented(err):
 		b.lacksConditionalPut.Store(true)
@@ -111,6 +107,42 @@ func (b *s3Backend) putIfAbsent(
 		b.lacksConditionalPut.Store(false)
 	}
 	return err
+}
+
+// put makes one attempt to upload an object. The checksum is sent as Content-MD5, which satisfies
+// Object Lock and is more widely supported than the x-amz-checksum headers and trailers. If the
+// server rejects that header, later attempts omit it until the server asks for it.
+func (b *s3Backend) put(ctx context.Context, name string, body *uploadBody, o minio.PutObjectOptions) (err error) {
+	checksum := body.contentMD5
+	if b.rejectsChecksum.Load() {
+		checksum = ""
+	}
+	client := b.client.Load()
+	// Multipart uploads are avoided: parts need memory, and those left by a crash are billed
+	// forever.
+	if body.size <= maxSinglePutSize {
+		_, err = client.PutObject(ctx, b.bucket, b.prefix+name, body, body.size, checksum, "", o)
+	} else {
+		o.SendContentMd5 = checksum != ""
+		_, err = client.Client.PutObject(ctx, b.bucket, b.prefix+name, body, body.size, o)
+	}
+	if isChecksumHeaderError(err) {
+		b.rejectsChecksum.Store(checksum != "")
+		// Drop the status, so that putIfAbsent does not attribute it to If-None-Match.
+		return classifiedError{errors.New(err.Error()), failureMaybeTransient}
+	}
+	return err
+}
+
+// isChecksumHeaderError reports whether the server objects to the presence or absence of
+// Content-MD5. A mismatch of its value has other error codes.
+func isChecksumHeaderError(err error) bool {
+	r := minio.ToErrorResponse(err)
+	switch r.Code {
+	case "NotImplemented", "InvalidArgument", "InvalidRequest", "MissingContentMD5":
+		return strings.Contains(strings.ToLower(r.Message), "content-md5")
+	}
+	return false
 }
 
 func isNotImplemented(err error) bool {
