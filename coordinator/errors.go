@@ -28,6 +28,11 @@ var (
 	ErrAbsenceUnconfirmed = errors.New(
 		"cannot confirm that the data does not exist, because no fully synchronized owner responded",
 	)
+	// ErrTotalUnconfirmed means that the replicas that answered may hold only a counter's latest
+	// increments, because each of them is a fallback or an owner that is still receiving its data.
+	ErrTotalUnconfirmed = errors.New(
+		"cannot confirm the counter's total, because no fully synchronized owner responded",
+	)
 	// ErrNotCoordinator means that this node may not coordinate writes to the item. Route returns
 	// the nodes that may.
 	ErrNotCoordinator = errors.New("this node is not an eligible coordinator for the item")
@@ -85,7 +90,7 @@ type NodeFailure struct {
 // QuorumError reports a failed quorum, with the counts and the replicas' errors.
 type QuorumError struct {
 	Op   string // "put", "delete", "change", "get", "range", "restore"
-	Kind error  // ErrTooFewLiveReplicas, ErrOutcomeUnknown, ErrWriteBackFailed, ErrAbsenceUnconfirmed or ErrTooFewResponses
+	Kind error  // one of the kinds of quorum failure, such as ErrOutcomeUnknown
 	quorum.Count
 	// Datacenter is the datacenter that Count refers to, if the consistency level is
 	// per-datacenter.

@@ -13,54 +13,74 @@ func (g *Get) MarkStillStreaming(replica int) {
 	}
 }
 
-// AbsenceUnconfirmed reports whether the get has no result because it cannot prove that the item
-// does not exist. R replicas answered without the item, but they may be fallbacks or owners that
-// are still receiving their data.
+// AbsenceUnconfirmed reports whether the get has no result because it cannot prove that the item,
+// or a further part of it (see GetPlan.Composite), does not exist. R replicas answered, but they
+// may be fallbacks or owners that are still receiving their data.
 func (g *Get) AbsenceUnconfirmed() bool {
-	return g.hasUnconfirmedEmptyQuorum() && g.verdict != ReadAgreed
+	return g.hasUnconfirmedQuorum() && g.verdict != ReadAgreed
 }
 
-// hasUnconfirmedEmptyQuorum reports whether at least R replicas have answered and none has the
-// item, but the owners have not confirmed that it does not exist (see absenceConfirmedBy).
-func (g *Get) hasUnconfirmedEmptyQuorum() bool {
-	if g.anyReplica(func(p *replicaRead) bool { return p.countsTowardQuorum() && p.digest != emptyDigest }) {
-		return false
-	}
-	return g.sets.satisfied(g.countPerSet((*replicaRead).countsTowardQuorum)) && !g.isResultConfirmed(emptyDigest)
+// hasUnconfirmedQuorum reports whether at least R replicas have answered, but their answers do not
+// confirm a result (see isConfirmedBy).
+func (g *Get) hasUnconfirmedQuorum() bool {
+	answered := (*replicaRead).countsTowardQuorum
+	return !g.isConfirmedBy(answered) && g.sets.satisfied(g.countPerSet(answered))
 }
 
-// isResultConfirmed reports whether digest d may be returned as the result. Any replica can confirm
-// a nonempty state, but absence must be confirmed by owners of each owner set. During a rebalance,
-// the old and the new owners must each confirm the absence: a future owner may not have received
-// the data yet, and a former owner may not know that the rebalance has ended.
-func (g *Get) isResultConfirmed(d causal.Digest) bool {
-	if d != emptyDigest {
+// isConfirmedBy reports whether the merged states of the selected replicas may be returned as the
+// result. Any replica can confirm a whole value, but absence and composite values must be confirmed
+// by owners of each owner set. During a rebalance, that means both the old and the new owners: a
+// future owner may not have received the data yet, and a former owner may not know that the
+// rebalance has ended.
+func (g *Get) isConfirmedBy(selected func(*replicaRead) bool) bool {
+	found := g.anyReplica(func(p *replicaRead) bool { return p.digest != emptyDigest && selected(p) })
+	if found && !g.plan.Composite {
 		return true
 	}
+	best := unconfirmed
 	for i := range g.sets {
-		if !g.absenceConfirmedBy(&g.sets[i]) {
+		c := g.confirmationBy(&g.sets[i], selected)
+		if c == unconfirmed {
 			return false
 		}
+		best = max(best, c)
 	}
-	return true
+	return best == confirmed || !g.plan.Composite
 }
 
-// absenceConfirmedBy reports whether the owners of a set confirm that the item is absent. One owner
-// that has all its data suffices. Owners that are still receiving their data suffice only if they
-// are a majority or if all other owners have failed. They are accepted in those cases because the
-// set may have no owner with all its data, and reads must still succeed.
-func (g *Get) absenceConfirmedBy(set *OwnerSet) bool {
+// confirmation is the strength of the evidence that a result lacks no old data.
+type confirmation uint8
+
+const (
+	unconfirmed confirmation = iota
+	// lastResort means that a minority of incomplete owners answered, and all other owners have
+	// failed. The result may be outdated, which is acceptable for a whole value. A composite result
+	// could be one that never existed.
+	lastResort
+	// confirmed means that an owner with all its data answered, or a majority of the owners. The
+	// set may have no owner with all its data, and reads must still succeed.
+	confirmed
+)
+
+// confirmationBy returns the evidence that the selected owners of a set provide.
+func (g *Get) confirmationBy(set *OwnerSet, selected func(*replicaRead) bool) confirmation {
 	incomplete, others := 0, 0
 	for i := range g.replicas[:min(g.plan.NumOwners, len(g.replicas))] {
 		switch p := &g.replicas[i]; {
 		case !set.Replicas.Has(i) || p.failed:
-		case !p.answered || p.digest != emptyDigest:
+		case !selected(p):
 			others++
 		case p.stillStreaming:
 			incomplete++
 		default:
-			return true
+			return confirmed
 		}
 	}
-	return incomplete > set.N/2 || incomplete > 0 && others == 0
+	switch {
+	case incomplete > set.N/2:
+		return confirmed
+	case incomplete > 0 && others == 0:
+		return lastResort
+	}
+	return unconfirmed
 }

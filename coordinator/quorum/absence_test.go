@@ -40,7 +40,8 @@ func TestIncompleteOwnerCannotConfirmAbsence(t *testing.T) {
 // TestReadFindsItemWhileOwnersStillStream checks reads while some owners are incomplete (still streaming
 // their ranges). It explores all orders of answers, failures and timeouts: with one owner set, with
 // fallbacks, during a rebalance, and with owners in another datacenter. Incomplete owners and
-// fallbacks are empty. The other owners hold the item if it exists.
+// fallbacks are empty, or hold a part of a composite item. The other owners hold the item if it
+// exists.
 func TestReadFindsItemWhileOwnersStillStream(t *testing.T) {
 	plans := []GetPlan{
 		{N: 3, R: 1, NumCandidates: 4, NumOwners: 2},
@@ -59,10 +60,12 @@ func TestReadFindsItemWhileOwnersStillStream(t *testing.T) {
 	for _, plan := range plans {
 		for incomplete := range ReplicaSet(1) << plan.NumOwners {
 			for _, held := range []causal.Digest{oldDigest, emptyDigest} {
-				g := NewGet(plan)
-				g.Start()
-				w := incompleteOwnerExplorer{t, incomplete, held, map[[4]replicaRead]bool{}}
-				w.visit(g, fmt.Sprintf("%+v, incomplete %b, held %v:", plan, incomplete, held))
+				for _, plan.Composite = range []bool{false, true} {
+					g := NewGet(plan)
+					g.Start()
+					w := incompleteOwnerExplorer{t, incomplete, held, map[[4]replicaRead]bool{}}
+					w.visit(g, fmt.Sprintf("%+v, incomplete %b, held %v:", plan, incomplete, held))
+				}
 			}
 		}
 	}
@@ -103,6 +106,9 @@ func (w incompleteOwnerExplorer) visit(g *Get, trace string) {
 			}
 			if w.incomplete.Has(replica) || replica >= g.plan.NumOwners {
 				held = emptyDigest
+				if g.plan.Composite && w.itemDigest != emptyDigest {
+					held = causal.Digest{0xff, byte(replica / 2)}
+				}
 			}
 			g.RecordReply(replica, p.lastReadKind == ReadFull, held)
 		})
@@ -111,9 +117,11 @@ func (w incompleteOwnerExplorer) visit(g *Get, trace string) {
 
 // violatedInvariant describes any violated invariant. A get may miss the item only if, in each set, a majority
 // of the owners lack it or all holders have failed. It may fail only if some set has too few
-// replicas left, or no owner.
+// replicas left, or no owner. A composite result must include a holder unless a majority of some set
+// lacks the item, and may fail if neither is available.
 func (w incompleteOwnerExplorer) violatedInvariant(g *Get) string {
 	mayMiss, mayFail := true, false
+	var anyHolder, holderInResult, majorityLacks bool
 	for _, ownerSet := range g.sets {
 		var left, owners, holders, lacking int
 		for replica, p := range g.replicas {
@@ -125,12 +133,22 @@ func (w incompleteOwnerExplorer) violatedInvariant(g *Get) string {
 			}
 			if owners++; !w.incomplete.Has(replica) {
 				holders++
+				anyHolder = true
+				holderInResult = holderInResult || (g.IsPartOfResult(replica) && g.hasStateForDigest(p.digest))
 			} else if p.answered {
 				lacking++
 			}
 		}
 		mayMiss = mayMiss && (lacking > ownerSet.N/2 || holders == 0)
 		mayFail = mayFail || left < ownerSet.QuorumSize || owners == 0
+		majorityLacks = majorityLacks || lacking > ownerSet.N/2
+	}
+	if g.plan.Composite && !majorityLacks {
+		mayFail = mayFail || !anyHolder
+		hasResult := g.Verdict() == ReadAgreed || g.Verdict() == ReadDigestMismatch
+		if hasResult && !holderInResult {
+			return "the result is partial"
+		}
 	}
 	switch verdict := g.Verdict(); {
 	case verdict == ReadAgreed && g.resultDigest != w.itemDigest && !mayMiss:

@@ -46,6 +46,10 @@ type GetPlan struct {
 	// owners during a rebalance, or the owners in each datacenter. Each set has its own candidates,
 	// N and R. If OwnerSets is empty, all candidates form one set.
 	OwnerSets []OwnerSet
+	// Composite is set if the result is built from the parts that many writes contributed, such as a
+	// counter's total. A fallback or an incomplete owner may hold only the latest parts, so owners
+	// must confirm every result, as they confirm absence.
+	Composite bool
 }
 
 // ShouldReject returns the quorum counts and reports whether the get must be rejected because there
@@ -170,7 +174,7 @@ func (g *Get) nextCandidate(wanted ownerSetMask, excluded ReplicaSet) int {
 // failure. An unsolicited answer from a replica that has not been contacted counts normally.
 //
 // Once R replicas have answered, RecordReply returns one full read for each digest whose state is
-// still unknown. If no replica that answered has the item and the absence is unconfirmed, it
+// still unknown. If the owners have yet to confirm the result (see isConfirmedBy), it
 // contacts another candidate. After the result is decided, RecordReply only records whether the
 // replica holds that result.
 func (g *Get) RecordReply(replica int, full bool, digest causal.Digest) []Action {
@@ -252,12 +256,12 @@ func (g *Get) contactSubstitute(replica int, kind ActionKind) []Action {
 	return actions
 }
 
-// requestAbsenceConfirmation handles the case that R replicas lack the item, but the owners have
-// not confirmed that it does not exist. It returns a full read for the next uncontacted replica,
+// requestAbsenceConfirmation handles the case that R replicas have answered, but the owners
+// have not confirmed the result. It returns a full read for the next uncontacted replica,
 // unless a read that is not yet overdue is in flight.
 func (g *Get) requestAbsenceConfirmation() []Action {
 	next := slices.IndexFunc(g.replicas, func(p replicaRead) bool { return !p.readSent })
-	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedEmptyQuorum() ||
+	if g.verdict != ReadPending || next < 0 || !g.hasUnconfirmedQuorum() ||
 		g.anyReplica(func(p *replicaRead) bool { return p.readInFlight && !p.slow }) {
 		return nil
 	}
@@ -315,26 +319,27 @@ func (g *Get) updateVerdict() {
 	}
 	var usable ownerSetCounts
 	found := false
+	isUsable := func(p *replicaRead) bool { return p.countsTowardQuorum() && g.hasStateForDigest(p.digest) }
 	for i := range g.replicas {
 		p := &g.replicas[i]
-		if !p.countsTowardQuorum() || !g.hasStateForDigest(p.digest) {
+		if !isUsable(p) {
 			continue
 		}
 		g.sets.countReplica(&usable, i)
 		found = found || p.digest != emptyDigest
-		matching := g.countPerSet(func(q *replicaRead) bool { return q.countsTowardQuorum() && q.digest == p.digest })
-		if g.sets.satisfied(matching) && g.isResultConfirmed(p.digest) {
+		matches := func(q *replicaRead) bool { return q.countsTowardQuorum() && q.digest == p.digest }
+		if g.sets.satisfied(g.countPerSet(matches)) && g.isConfirmedBy(matches) {
 			g.verdict, g.resultDigest = ReadAgreed, p.digest
 			g.markResultHolders()
 			return
 		}
 	}
 	switch {
-	case g.sets.satisfied(usable) && found:
+	case g.sets.satisfied(usable) && found && g.isConfirmedBy(isUsable):
 		g.verdict = ReadDigestMismatch
 	case !g.sets.satisfied(g.countPerSet(func(p *replicaRead) bool { return !p.failed })):
 		g.verdict = ReadFailed
-	case g.hasUnconfirmedEmptyQuorum() &&
+	case g.hasUnconfirmedQuorum() &&
 		!g.anyReplica(func(p *replicaRead) bool { return p.readInFlight || !p.readSent }):
 		g.verdict = ReadFailed
 	}
