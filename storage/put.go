@@ -163,8 +163,12 @@ func (s *Store) put(ctx context.Context, p PutRequest) (PutResult, Commit, error
 // requestLog), and attaches the replica's watermarks to the result. The argument before is the
 // item's previous state. The caller must still hold the item's latch.
 func (s *Store) afterPutApplied(p *PutRequest, before causal.State, result *PutResult) {
-	if !result.AlreadyApplied && (p.Policy == causal.Siblings || p.Policy == causal.AddWins) && !p.TTLUpdate.IsTouch() {
+	switch {
+	case result.AlreadyApplied || p.TTLUpdate.IsTouch():
+	case p.Policy == causal.Siblings:
 		s.requests.add(before, &result.Version)
+	case p.Policy == causal.AddWins:
+		s.requests.addElement(&p.Key, before, result.State)
 	}
 	result.State = result.State.WithWatermarksFrom(s.watermarks.For(p.Group, p.Key.Token).stateForSending())
 }
@@ -183,6 +187,10 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		return PutResult{State: state, AlreadyApplied: true}, nil
 	case known && v.Dot.HLC > p.TimestampAbove:
 		return PutResult{State: state, Version: *v, AlreadyApplied: true}, nil
+	case !known && p.Policy == causal.AddWins:
+		if s.requests.hasElementRequest(&p.Key, state, p.Write.RequestID) {
+			return PutResult{State: state, AlreadyApplied: true}, nil
+		}
 	case !known:
 		switch s.requests.lookup(state, it.new.actor, &p.Write) {
 		case causal.RequestApplied:
@@ -207,7 +215,12 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	next, v := causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
 	next = next.WithWatermarksFrom(state)
 	if err := s.CheckLimits(state, next); err != nil {
-		return PutResult{}, err
+		if p.Policy != causal.AddWins {
+			return PutResult{}, err
+		}
+		p.Write.Context = contextToShrinkElement(state, &p.Write)
+		next, v = causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
+		next = next.WithWatermarksFrom(state)
 	}
 	it.new.state, it.processID = next, s.engine.processID
 	return PutResult{State: next, Version: v, PredecessorHashes: s.predecessorHashes(it, &p)}, nil

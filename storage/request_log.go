@@ -16,7 +16,7 @@ const maxLoggedRequests = 1 << 18
 // delayed first attempt from a retry, and would have to reject it.
 //
 // An item is identified by its record's actor (writer ID), which is generated randomly for each
-// item. The zero value is ready, and safe for concurrent use.
+// item, or else by elementLogKey. The zero value is ready, and safe for concurrent use.
 type requestLog struct {
 	mu    sync.Mutex
 	items map[causal.Actor]*itemRequestIDs
@@ -46,15 +46,7 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 	defer l.mu.Unlock()
 	item := l.items[v.Dot.Actor]
 	if item == nil && v.Past.EvictionHorizon() != 0 {
-		item = &itemRequestIDs{actor: v.Dot.Actor, ids: map[causal.RequestID]struct{}{},
-			evictedUpToMillis: before.EvictionHorizon()}
-		if l.items == nil {
-			l.items = map[causal.Actor]*itemRequestIDs{}
-		}
-		l.items[item.actor] = item
-		for _, id := range before.Context().Replaced() {
-			l.push(item, id)
-		}
+		item = l.track(v.Dot.Actor, before)
 	}
 	if item != nil {
 		// Log the request IDs of the previous versions too, even those of other writers. The lookup
@@ -67,6 +59,23 @@ func (l *requestLog) add(before causal.State, v *causal.Version) {
 		l.push(item, v.RequestID)
 	}
 	l.trim(v.Dot.HLC.Millis() - causal.RetryWindow.Milliseconds())
+}
+
+// track adds an item to the log if necessary, and records all request IDs in its state.
+func (l *requestLog) track(actor causal.Actor, state causal.State) *itemRequestIDs {
+	item := l.items[actor]
+	if item == nil {
+		item = &itemRequestIDs{actor: actor, ids: map[causal.RequestID]struct{}{},
+			evictedUpToMillis: state.EvictionHorizon()}
+		if l.items == nil {
+			l.items = map[causal.Actor]*itemRequestIDs{}
+		}
+		l.items[actor] = item
+	}
+	for _, id := range state.Context().Replaced() {
+		l.push(item, id)
+	}
+	return item
 }
 
 func (l *requestLog) push(item *itemRequestIDs, id causal.RequestID) {
