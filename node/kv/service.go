@@ -14,6 +14,7 @@ import (
 	"io"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
@@ -87,6 +88,8 @@ type Cluster interface {
 	Epoch() *ring.Epoch
 	Name(ring.NodeID) string
 	Zone(ring.NodeID) string
+	// SinceOutage returns the time since this node may last have missed writes.
+	SinceOutage() time.Duration
 }
 
 // Buckets looks up buckets by name.

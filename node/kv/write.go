@@ -364,6 +364,8 @@ func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	}
 	if w.ttlUpdate != nil || w.Counter != nil && w.Counter.Reset {
 		req.PreRead = preReader{s, w}
+	} else if s.needsRetryLookup(w.bucket.Policy, &w.Write) {
+		req.PreRead = retryLookup{preReader{s, w}}
 	}
 	return req
 }
