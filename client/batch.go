@@ -73,8 +73,12 @@ type GetOutcome struct {
 
 // BatchPut writes any number of items, grouped into requests by owner, and returns their outcomes
 // in the same order as items. The batch is not atomic: each item succeeds or fails independently,
-// and only failed items are retried. Two entries with the same key are treated as concurrent
-// writes, so they can create siblings.
+// and only failed items are retried.
+//
+// In a [ConflictSiblings] bucket, entries with the same key are concurrent writes, so they can
+// create siblings. In all other buckets, they take effect in order, so the last one wins. An entry
+// that a later one replaces may be skipped, and then reports the outcome of that later entry. To
+// retry such entries, resend them together and in the same order.
 //
 // BatchPut supports the options of [Client.Put], except [InSession], [WithContext] and
 // [WithRequestID]. Set each item's context and request ID in its [PutItem] instead. A condition or
@@ -86,7 +90,7 @@ func (c *Client) BatchPut(ctx context.Context, bucket string, items []PutItem, o
 
 // BatchSet is like [Client.BatchPut], but each write replaces all existing versions of its item, as
 // [Client.Set] does. An item with a [PutItem.Context] replaces only the versions that the context
-// covers. Two entries with the same key are concurrent writes, so they can create siblings.
+// covers. Entries with the same key are treated as in BatchPut.
 //
 // BatchSet supports [R] and the options of BatchPut. An item fails with [ErrUnsupported] if the
 // server version does not support Set.
@@ -149,7 +153,11 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 		reply, err := e.kv.BatchPut(ctx, request, opts...)
 		return toBatchReplies(reply.GetResults(), (*pb.BatchPutResult).GetOk, (*pb.BatchPutResult).GetError), err
 	}
-	runWriteBatch(ctx, c, op, work, ids, outcomes, send, writtenFromPut)
+	callCtx, cancel := c.opts.callContext(ctx, op.timeout)
+	defer cancel()
+	runRounds(splitIntoRounds(work, items), ids, outcomes, func(round []batchItem) {
+		runWriteBatch(callCtx, c, op, round, ids, outcomes, send, writtenFromPut)
+	})
 	return outcomes
 }
 
@@ -242,6 +250,8 @@ type batchItem struct {
 	hasCallerRequestID bool
 	// overwritesAllVersions is true if the write replaces all existing versions, as Set does.
 	overwritesAllVersions bool
+	// repeatedKey numbers the keys that a batch puts several times, from 1. It is 0 for other keys.
+	repeatedKey int
 }
 
 // batchReply is the reply for one item. Exactly one field is set.
@@ -290,21 +300,28 @@ func runBatch[R any](ctx context.Context, c *Client, op callSpec, items []batchI
 
 // groupByNode groups items by their preferred node, the first node on each item's route. Each group
 // becomes one request. A node gets several groups if its items exceed the size limits of a request.
+// Adjacent items with the same repeatedKey stay in one group.
 func (d *discovery) groupByNode(op callSpec, items []batchItem) [][]batchItem {
 	var groups [][]batchItem
-	type open struct{ group, bytes int }
+	type open struct {
+		group int
+		size  requestSize
+	}
 	openByAddr := make(map[string]open)
-	for _, item := range items {
+	for len(items) > 0 {
+		sameKey := firstKeyItems(items)
+		items = items[len(sameKey):]
 		to := op.target
-		to.partitionKey = item.partitionKey
+		to.partitionKey = sameKey[0].partitionKey
 		addr := d.route(to)[0]
 		o, ok := openByAddr[addr]
-		if !ok || len(groups[o.group]) >= maxBatchItems || o.bytes+item.requestBytes > maxBatchBytes {
+		o.size.add(sameKey...)
+		if !ok || !o.size.fits() {
 			groups = append(groups, nil)
 			o = open{group: len(groups) - 1}
+			o.size.add(sameKey...)
 		}
-		groups[o.group] = append(groups[o.group], item)
-		o.bytes += item.requestBytes
+		groups[o.group] = append(groups[o.group], sameKey...)
 		openByAddr[addr] = o
 	}
 	return groups

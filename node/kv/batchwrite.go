@@ -19,23 +19,29 @@ import (
 // maxBatchItems is the maximum number of items in a batch request, as documented in kv.proto.
 const maxBatchItems = 1000
 
-// BatchPut writes many items. Each item succeeds or fails independently.
+// BatchPut writes many items. Each key succeeds or fails independently. For keys that occur several
+// times, see batchorder.go.
 func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.BatchPutResponse, error) {
 	items := req.GetItems()
 	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))
 	if err != nil {
 		return nil, err
 	}
-	for i, item := range items {
-		b.addPut(i, item)
-	}
-	b.run(ctx)
-	b.runRemaining(ctx, func(i int) *pb.Forward {
+	put := func(i int) *pb.Forward {
 		return &pb.Forward{Request: &pb.Forward_Put{Put: &pb.PutRequest{
 			Bucket: req.GetBucket(), Key: items[i].GetKey(), Value: items[i].GetValue(), Context: items[i].GetContext(),
 			RequestId: items[i].GetRequestId(), Options: req.GetOptions(), Ttl: items[i].GetTtl(),
 		}}}
-	})
+	}
+	order := b.orderPuts(ctx, items, put)
+	for i, item := range items {
+		if b.outcomes[i].isReady() {
+			b.addPut(i, item)
+		}
+	}
+	b.run(ctx)
+	b.runRemaining(ctx, put)
+	b.runDeferred(ctx, order, put)
 	resp := &pb.BatchPutResponse{Results: make([]*pb.BatchPutResult, len(items))}
 	for i, o := range b.outcomes {
 		if resp.Results[i] = new(pb.BatchPutResult); o.err != nil {
@@ -108,7 +114,12 @@ type writeOutcome struct {
 	// unfinishedWrite holds the write if PutBatch began it but did not complete it. The write may have
 	// taken effect, so its retry must reuse the request ID and causal context.
 	unfinishedWrite *coordinator.BatchWrite
+	// deferred is set while the item waits for another put of its key.
+	deferred bool
 }
+
+// isReady reports whether the item is incomplete and may be executed now.
+func (o *writeOutcome) isReady() bool { return o.response == nil && o.err == nil && !o.deferred }
 
 // newWriteBatch returns an empty batch for a request with n items.
 func (s *Service) newWriteBatch(ctx context.Context, bucket string, o *pb.WriteOptions, n int) (*writeBatch, error) {
@@ -160,7 +171,13 @@ func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, conten
 	if err != nil || b.s.parseContextAndRequestID(&w, token, requestID) != nil {
 		return
 	}
-	if wildcard {
+	// The read that resolves a wildcard also serves as the lookup of a retry: the write stays in the
+	// batch only if a quorum agrees with the local replica. That read would replace a given context.
+	needsLookup := b.s.needsRetryLookup(b.sharedSettings.bucket.Policy, &w.Write)
+	if needsLookup && len(token) > 0 {
+		return
+	}
+	if wildcard || needsLookup {
 		b.overwriteIndexes = append(b.overwriteIndexes, len(b.writes))
 	}
 	b.writes, b.requestIndexes =
@@ -241,7 +258,7 @@ func (b *writeBatch) resolveWildcards(ctx context.Context) {
 func (b *writeBatch) runRemaining(ctx context.Context, request func(i int) *pb.Forward) {
 	var remaining []int
 	for i := range b.outcomes {
-		if b.outcomes[i].response == nil {
+		if b.outcomes[i].isReady() {
 			remaining = append(remaining, i)
 		}
 	}

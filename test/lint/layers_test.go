@@ -35,6 +35,7 @@ var layers = []layer{
 	{"internal/strict", 0, nil},
 	{"internal/sysmem", 0, nil},
 	{"internal/task", 0, nil},
+	{"internal/batchkeys", 0, nil},
 	{"internal/threads", 0, nil},
 	{"internal/timespan", 0, nil},
 	{"internal/timestamp", 0, nil},
@@ -123,12 +124,12 @@ var layers = []layer{
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
 		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
-		"internal/index",
+		"internal/index", "internal/batchkeys",
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
 		"internal/security/secret", "internal/transport/frames", "internal/transport/wire", "internal/workers",
-		"internal/sessiontoken",
+		"internal/sessiontoken", "internal/batchkeys",
 	}},
 
 	{"lease", 9, []string{"client", "internal/workers"}},

@@ -1,0 +1,142 @@
+package kv
+
+import (
+	"bytes"
+	"context"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/batchkeys"
+	"github.com/starling-db/starling/internal/rpcerr"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// If a batch puts one key several times and the policy keeps one value, the last put must win.
+// Running all puts in sequence would not ensure that: an item remembers few request IDs, so a retry
+// of the batch could apply the first puts again and skip the last. Puts that a later put makes
+// redundant are therefore never executed. They report the outcome of that put.
+
+// repeatedPut is a valid put of a key that occurs several times in a batch.
+type repeatedPut struct {
+	index       int // position in the request
+	conditional bool
+	keepsTTL    bool
+}
+
+// putPair holds the positions in a request of two puts of one key.
+type putPair struct{ earlier, later int }
+
+// putOrder is the plan for the repeated keys of a batch.
+type putOrder struct {
+	// replaced lists the puts that are not executed, each with the later put that replaces it.
+	replaced []putPair
+	// rounds[n] lists the puts that wait for n+1 others, each with its immediate predecessor.
+	rounds [][]putPair
+}
+
+// addKey plans the puts of one key, which must be in request order.
+func (o *putOrder) addKey(puts []repeatedPut) {
+	var kept []repeatedPut
+	for _, put := range puts {
+		for put.replacesLast(kept) {
+			last := len(kept) - 1
+			o.replaced = append(o.replaced, putPair{kept[last].index, put.index})
+			kept = kept[:last]
+		}
+		kept = append(kept, put)
+	}
+	for n := range len(kept) - 1 {
+		if n == len(o.rounds) {
+			o.rounds = append(o.rounds, nil)
+		}
+		o.rounds[n] = append(o.rounds[n], putPair{kept[n].index, kept[n+1].index})
+	}
+}
+
+// replacesLast reports whether p makes the last of the earlier puts redundant.
+func (p repeatedPut) replacesLast(earlier []repeatedPut) bool {
+	last := len(earlier) - 1
+	if last < 0 || p.conditional || earlier[last].conditional {
+		return false
+	}
+	if !p.keepsTTL {
+		return true
+	}
+	// A put that keeps the TTL still sets it if the item is absent, so another put must precede it.
+	return earlier[last].keepsTTL && last > 0 && !earlier[last-1].conditional
+}
+
+// orderPuts plans the puts of repeated keys, and marks those that must not start yet as deferred.
+// put(i) builds the request for item i.
+func (b *writeBatch) orderPuts(ctx context.Context, items []*pb.BatchPutItem, put func(int) *pb.Forward) putOrder {
+	var order putOrder
+	if b.sharedSettings != nil && b.sharedSettings.bucket.Policy == causal.Siblings {
+		return order
+	}
+	repeated := batchkeys.Repeated(len(items), func(i int) (partition, sort []byte) {
+		return items[i].GetKey().GetPartitionKey(), items[i].GetKey().GetSortKey()
+	})
+	for _, group := range repeated {
+		order.addKey(b.validateRepeatedPuts(ctx, group, put))
+	}
+	for _, pair := range order.replaced {
+		b.outcomes[pair.earlier].deferred = true
+	}
+	for _, pair := range slices.Concat(order.rounds...) {
+		b.outcomes[pair.later].deferred = true
+	}
+	return order
+}
+
+// validateRepeatedPuts returns the puts that need ordering, and records the errors of invalid ones.
+func (b *writeBatch) validateRepeatedPuts(
+	ctx context.Context, indexes []int, put func(int) *pb.Forward,
+) (puts []repeatedPut) {
+	for _, i := range indexes {
+		req := put(i).GetPut()
+		if bytes.Equal(req.GetContext(), wildcardContext) {
+			req.Context = nil
+		}
+		var w *write
+		var err error
+		req.RequestId, err = b.s.ensureRequestID(req.GetRequestId())
+		if err == nil {
+			w, err = b.s.parsePut(ctx, req)
+		}
+		if err != nil {
+			b.outcomes[i].err = err
+		} else if w.bucket.Policy != causal.Siblings {
+			conditional := w.bucket.Policy == causal.Linear && len(req.GetContext()) > 0
+			puts = append(puts, repeatedPut{index: i, conditional: conditional, keepsTTL: w.ttlUpdate != nil})
+		}
+	}
+	return puts
+}
+
+// runDeferred completes the puts that orderPuts deferred. All other puts must be complete.
+func (b *writeBatch) runDeferred(ctx context.Context, order putOrder, put func(int) *pb.Forward) {
+	for _, round := range order.rounds {
+		for _, pair := range round {
+			b.outcomes[pair.later].deferred = false
+			if err := b.outcomes[pair.earlier].err; blocksLaterPuts(err) {
+				b.outcomes[pair.later].err = err
+			}
+		}
+		b.runRemaining(ctx, put)
+	}
+	for _, pair := range slices.Backward(order.replaced) {
+		b.outcomes[pair.earlier] = b.outcomes[pair.later]
+	}
+}
+
+// blocksLaterPuts reports whether a put that returned err may still take effect, by itself or
+// through a retry. Later puts of its key must then fail too, so that the client retries them all.
+func blocksLaterPuts(err error) bool {
+	if err == nil {
+		return false
+	}
+	f := rpcerr.From(err)
+	return f.Code != codes.InvalidArgument && f.Reason != pb.Reason_REASON_PRECONDITION_FAILED
+}
