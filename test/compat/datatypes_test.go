@@ -16,6 +16,9 @@ import (
 func TestDataTypesRequireUpgrade(t *testing.T) {
 	long.Test(t)
 	for _, r := range release.All {
+		if r.HasDataTypes {
+			continue
+		}
 		earlier := earlierRelease(t, r)
 		currentBinary, err := proctest.Binary()
 		if err != nil {

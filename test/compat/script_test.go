@@ -56,8 +56,7 @@ var indexPhases = []scriptPhase{
 	}},
 }
 
-// dataTypePhases runs commands that no earlier release has. Its golden file is the baseline for later
-// releases.
+// dataTypePhases runs the commands for counters, sets and maps, which the third release added.
 var dataTypePhases = []scriptPhase{
 	{"one node", func(*scriptCluster) {}, []string{
 		"counter add visits 3",

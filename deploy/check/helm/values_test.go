@@ -140,11 +140,17 @@ func TestUnknownValuesOnlyWarn(t *testing.T) {
 	}
 }
 
-// TestPreviousValuesFile checks that the previous release's values.yaml renders the same objects as
-// the current defaults.
+// TestPreviousValuesFile checks that the values.yaml of each release with a chart renders the same
+// objects as the current defaults.
 func TestPreviousValuesFile(t *testing.T) {
-	release.Second.RequireCommit(t, repoRoot)
-	cmd := exec.Command("git", "show", release.Second.Commit+":deploy/helm/values.yaml")
+	for _, r := range release.All[1:] {
+		t.Run(r.Name, func(t *testing.T) { checkValuesFileOf(t, r) })
+	}
+}
+
+func checkValuesFileOf(t *testing.T, r release.Release) {
+	r.RequireCommit(t, repoRoot)
+	cmd := exec.Command("git", "show", r.Commit+":deploy/helm/values.yaml")
 	cmd.Stderr = os.Stderr
 	values, err := cmd.Output()
 	if err != nil {

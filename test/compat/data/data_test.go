@@ -48,7 +48,7 @@ func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 func unpackGolden(t *testing.T, golden string) string {
 	t.Helper()
 	dir := t.TempDir()
-	if err := unpack(filepath.Join(golden, "nodes.tar.gz"), dir); err != nil {
+	if err := release.UnpackFile(filepath.Join(golden, "nodes.tar.gz"), dir); err != nil {
 		t.Fatal(err)
 	}
 	return dir
@@ -93,8 +93,11 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	if differs := compareGolden(filepath.Join(golden, "records.txt"), records); differs != nil {
 		t.Fatal(differs)
 	}
-	if r.HasLinearizable {
+	switch r {
+	case release.Second:
 		checkFormat(t, dir, 2)
+	case release.Third:
+		checkFormat(t, dir, 3)
 	}
 	c := newCluster(t, dir)
 	for i := range numNodes {

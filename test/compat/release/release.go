@@ -22,6 +22,10 @@ type Release struct {
 	// Whether the release supports linearizable buckets and leases, and whether it supports
 	// backups.
 	HasLinearizable, HasBackups bool
+	// HasDataTypes reports whether the release supports counters, sets, maps, transactions and indexes.
+	HasDataTypes bool
+	// HasAPIPort reports whether the release serves the HTTP and DynamoDB APIs.
+	HasAPIPort bool
 }
 
 var (
@@ -31,8 +35,13 @@ var (
 	Second = Release{
 		Name: "29c39ac", Commit: "29c39ac9d18765da5a5ff4195823bcf8d2fa64b5", HasLinearizable: true, HasBackups: true,
 	}
+	// Third adds data directory formats 3 and 4, and the indexes of archive objects.
+	Third = Release{
+		Name: "4c0d286", Commit: "4c0d286a979cfce1a7c0f11aa56374ec6f3d690d", HasLinearizable: true, HasBackups: true,
+		HasDataTypes: true, HasAPIPort: true,
+	}
 	// All lists the releases, oldest first.
-	All = []Release{First, Second}
+	All = []Release{First, Second, Third}
 )
 
 // Each runs test as a subtest for each release.

@@ -2,6 +2,7 @@ package release
 
 import (
 	"archive/tar"
+	"compress/gzip"
 	"errors"
 	"fmt"
 	"io"
@@ -31,11 +32,25 @@ func Unpack(archive io.Reader, dir string) error {
 	}
 }
 
+// UnpackFile extracts an archive that Pack wrote into dir.
+func UnpackFile(archive, dir string) error {
+	file, err := os.Open(archive)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = file.Close() }() // the file is read-only
+	files, err := gzip.NewReader(file)
+	if err != nil {
+		return err
+	}
+	return Unpack(files, dir)
+}
+
 func writeFile(path string, from io.Reader) error {
 	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
 		return err
 	}
-	file, err := os.Create(path)
+	file, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) // nodes reject keys that others can read
 	if err != nil {
 		return err
 	}

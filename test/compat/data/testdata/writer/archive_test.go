@@ -11,10 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/archive"
-	"github.com/starling-db/starling/archive/store"
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/node/backup"
 	"github.com/starling-db/starling/node/config"
 )
 
@@ -26,15 +23,15 @@ const (
 
 func initArchive(t *testing.T, dir string) {
 	t.Helper()
-	key, keyErr := archive.NewKey(rand.Reader)
+	key, keyErr := newArchiveKey(rand.Reader)
 	if err := errors.Join(keyErr, os.MkdirAll(filepath.Join(dir, archiveDir), 0o700)); err != nil {
 		t.Fatal(err)
 	}
-	place, err := store.Open(filepath.Join(dir, archiveDir), store.Options{})
+	place, err := openStore(filepath.Join(dir, archiveDir))
 	if err != nil {
 		t.Fatal(err)
 	}
-	_, err = backup.Init(t.Context(), place, key, rand.Reader)
+	_, err = initStore(t.Context(), place, key, rand.Reader)
 	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, keyFile), []byte(key.Text()), 0o600)); err != nil {
 		t.Fatal(err)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/compat/release"
 )
 
 var writeFlag = flag.String("write", "", "directory that TestWrite writes new data into; -rewrite passes it to each release")
@@ -38,15 +39,16 @@ func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 // to now.
 func start(t *testing.T, dir string, now time.Time) *testcluster.Cluster {
 	t.Helper()
-	c := testcluster.New(t, testcluster.Options{
-		Nodes: nodes, RealDisk: true, NoWait: true, Later: []int{0, 1, 2, 3}, Foreign: true,
-		Configure: func(i int, o *config.Config) {
-			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
-			configureArchive(dir, o)
-		},
-	})
+	opts := stoppedCluster
+	opts.Nodes = nodes
+	opts.RealDisk = true
+	opts.Configure = func(i int, o *config.Config) {
+		o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
+		configureArchive(dir, o)
+	}
+	c := testcluster.New(t, opts)
 	for i := range nodes {
-		c.SetClock(i, time.Until(now))
+		setClockOffset(c, i, time.Until(now))
 	}
 	return c
 }
@@ -68,6 +70,7 @@ func TestWrite(t *testing.T) {
 	for _, b := range buckets {
 		w.items(b.Name)
 	}
+	w.touch("grown")
 	w.resize("grown", 3)
 	linear := w.writeLinearAndArchive()
 	// Restart the nodes to flush the earlier writes to SSTables. Later writes stay in the WAL.
@@ -92,7 +95,7 @@ func TestWrite(t *testing.T) {
 // save writes the golden files: a tarball of the data directories, and the listings of their
 // buckets, items and records.
 func save(to, dir string, items []item, settings string) error {
-	if err := pack(dir, filepath.Join(to, "nodes.tar.gz")); err != nil {
+	if err := release.Pack(dir, filepath.Join(to, "nodes.tar.gz")); err != nil {
 		return err
 	}
 	lines, err := writeItems(items)

@@ -1,4 +1,4 @@
-package writer
+package release
 
 import (
 	"archive/tar"
@@ -7,8 +7,8 @@ import (
 	"os"
 )
 
-// pack writes the files of a directory into a compressed archive.
-func pack(dir, archive string) (err error) {
+// Pack writes the files of a directory into a compressed archive.
+func Pack(dir, archive string) (err error) {
 	file, err := os.Create(archive)
 	if err != nil {
 		return err

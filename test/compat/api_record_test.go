@@ -1,0 +1,92 @@
+//go:build unix
+
+package compat
+
+import (
+	"encoding/json"
+	"net/http"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/test/compat/release"
+	"github.com/starling-db/starling/test/proctest"
+)
+
+// snapshotFile holds the state of a stopped node after write.txt. Its keys protect nothing else.
+const snapshotFile = "node.tar.gz"
+
+// The contents of snapshotFile.
+const (
+	snapshotData       = "data"
+	snapshotArchive    = "archive"
+	snapshotArchiveKey = "archive.key"
+	snapshotCerts      = "certs"
+	// snapshotVars holds the script's variables, the user's credentials and the time of the snapshot.
+	snapshotVars = "vars.json"
+)
+
+// recordAPI runs the API scripts against the binary of r. It writes their transcripts and
+// snapshotFile to the release's testdata.
+func recordAPI(t *testing.T, r release.Release) {
+	dir := t.TempDir()
+	c, addr := startRecordedNode(t, earlierRelease(t, r).starling, dir)
+	s := &apiSession{t: t, client: &http.Client{}, url: "http://" + addr, vars: map[string]string{}}
+	record := func(script string) {
+		must(t, os.WriteFile(transcriptFile(r, script), []byte(s.runScript(script)), 0o644))
+	}
+	createUser(t, c.Node(0).Client, dir, s.vars)
+	record("write")
+	record("read")
+	awaitRestorable(t, c)
+
+	c.Terminate(proctest.WaitTimeout, 0)
+	s.vars["stopped"] = time.Now().Format(time.RFC3339)
+	vars, err := json.Marshal(s.vars)
+	must(t, err)
+	must(t, os.WriteFile(filepath.Join(dir, snapshotVars), vars, 0o600))
+	must(t, os.RemoveAll(filepath.Join(dir, snapshotData, "ballast")))
+	must(t, release.Pack(dir, r.Testdata(snapshotFile)))
+
+	c.Restart(0)
+	c.WaitReady()
+	record("update")
+}
+
+// startRecordedNode starts a node whose data, archive and certificates are in dir.
+func startRecordedNode(t *testing.T, binary, dir string) (_ *proctest.Cluster, apiAddr string) {
+	certs := filepath.Join(dir, snapshotCerts)
+	archive := filepath.Join(dir, snapshotArchive)
+	key := filepath.Join(dir, snapshotArchiveKey)
+	for _, args := range [][]string{
+		{"cert", "init", "--cluster", "test", "--dir", certs},
+		{"backup", "init", archive, "--key", key},
+	} {
+		if got := runCommand(t, binary, "", args...); got.code != 0 {
+			t.Fatal(got.stderr)
+		}
+	}
+	c, addrs := proctest.StartWithAPI(t, proctest.Options{Name: "test", Nodes: 1, Binary: binary, Args: []string{
+		"--dir", filepath.Join(dir, snapshotData), "--partitions", "16", "--certs", certs, "--client-tls", "accept",
+		"--archive", archive, "--archive-key", key,
+	}})
+	c.WaitReady()
+	enableBackups(t, c, binary)
+	return c, addrs[0]
+}
+
+// awaitRestorable waits until the whole cluster can be restored with all writes so far.
+func awaitRestorable(t *testing.T, c *proctest.Cluster) {
+	cl := c.Client()
+	now := time.Now()
+	c.Within(2*proctest.WaitTimeout, "the archive has all writes", func() bool {
+		time.Sleep(time.Second)
+		// An idle node advances the archive's restorable time only once a minute.
+		_, err := cl.Put(t.Context(), "last", client.NewKey("tick", ""), nil)
+		must(t, err)
+		plan, err := cl.RestoreBucket(t.Context(), client.RestoreRequest{Bucket: "default", To: "copy"})
+		return err == nil && plan.At.After(now)
+	})
+}

@@ -1,0 +1,145 @@
+//go:build unix
+
+package compat
+
+import (
+	"bufio"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/test/proctest"
+)
+
+// apiLinePattern matches a request in a script of testdata/api:
+//
+//	METHOD PATH [Header:value]... [BODY]
+//	DDB OPERATION [Header:value]... BODY
+//
+// A relative PATH starts at /v1/buckets/. Two headers instruct the test: Await:TEXT repeats the
+// request until the response contains TEXT, and Save:NAME stores a header or a JSON string of the
+// response as $NAME.
+var apiLinePattern = regexp.MustCompile(`^(\S+) (\S+)((?: [A-Z][\w-]+:\S+)*) ?(.*)$`)
+
+// apiSession sends requests to the API port of a node.
+type apiSession struct {
+	t      *testing.T
+	client *http.Client
+	url    string
+	vars   map[string]string
+}
+
+// runScript runs a script of testdata/api. It returns a transcript, in which each request is followed
+// by a line with its response as JSON.
+func (s *apiSession) runScript(name string) string {
+	var transcript strings.Builder
+	for line := range strings.Lines(readFile(s.t, filepath.Join("testdata", "api", name+".txt"))) {
+		line = strings.TrimSpace(line)
+		if line != "" && !strings.HasPrefix(line, "#") {
+			fmt.Fprintf(&transcript, "%s\n%s\n", line, s.runLine(line))
+		}
+	}
+	return transcript.String()
+}
+
+func (s *apiSession) runLine(line string) string {
+	deadline := time.Now().Add(2 * proctest.WaitTimeout)
+	for {
+		request := s.newRequest(line)
+		response, body := s.send(request)
+		if strings.Contains(body, request.Header.Get("Await")) {
+			s.save(request.Header.Get("Save"), response.Header, body)
+			return describeResponse(s.t, response, body)
+		}
+		if time.Now().After(deadline) {
+			s.t.Fatalf("%s: the response is still %s", line, body)
+		}
+		time.Sleep(250 * time.Millisecond)
+	}
+}
+
+func (s *apiSession) newRequest(line string) *http.Request {
+	parts := apiLinePattern.FindStringSubmatch(os.Expand(line, func(name string) string { return s.vars[name] }))
+	method, path, headers, body := parts[1], parts[2], parts[3], parts[4]
+	if method == "DDB" {
+		headers += " Content-Type:application/x-amz-json-1.0 X-Amz-Target:DynamoDB_20120810." + path
+		method = http.MethodPost
+		path = "/"
+	}
+	if !strings.HasPrefix(path, "/") {
+		path = "/v1/buckets/" + path
+	}
+	request, err := http.NewRequestWithContext(s.t.Context(), method, s.url+path, strings.NewReader(body))
+	must(s.t, err)
+	request.Close = true
+	for header := range strings.FieldsSeq(headers) {
+		name, value, _ := strings.Cut(header, ":")
+		request.Header.Set(name, value)
+	}
+	return request
+}
+
+func (s *apiSession) send(request *http.Request) (_ *http.Response, body string) {
+	response, err := s.client.Do(request)
+	must(s.t, err)
+	defer response.Body.Close()
+	if strings.HasPrefix(response.Header.Get("Content-Type"), "text/event-stream") {
+		return response, s.readUntilChange(response.Body)
+	}
+	text, err := io.ReadAll(response.Body)
+	must(s.t, err)
+	return response, string(text)
+}
+
+// readUntilChange returns the events of a watch up to the first change, as a JSON object that maps
+// the name of each event to its data.
+func (s *apiSession) readUntilChange(stream io.Reader) string {
+	events := map[string]any{}
+	var name string
+	for lines := bufio.NewScanner(stream); events["change"] == nil && lines.Scan(); {
+		field, value, _ := strings.Cut(lines.Text(), ": ")
+		switch field {
+		case "event":
+			name = value
+		case "data":
+			events[name] = parseIfJSON(value)
+		}
+	}
+	text, err := json.Marshal(events)
+	must(s.t, err)
+	return string(text)
+}
+
+func (s *apiSession) save(name string, header http.Header, body string) {
+	if name == "" {
+		return
+	}
+	s.vars[name] = header.Get(name)
+	if found := regexp.MustCompile(`"` + name + `":"([^"]*)"`).FindStringSubmatch(body); found != nil {
+		s.vars[name] = found[1]
+	}
+	if s.vars[name] == "" {
+		s.t.Fatalf("the response has no %s: %s", name, body)
+	}
+}
+
+func readFile(t *testing.T, path string) string {
+	t.Helper()
+	text, err := os.ReadFile(path)
+	must(t, err)
+	return string(text)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
