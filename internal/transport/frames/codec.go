@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/protolimit"
 	"github.com/starling-db/starling/internal/transport/wire"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 
@@ -64,6 +65,21 @@ func (a *RawMessage) Len() int { return a.data.Len() }
 
 // Decode unmarshals the message into v, which is a protobuf message or a Receiver.
 func (a *RawMessage) Decode(v any) error { return NewCodec().Unmarshal(a.data, v) }
+
+// DecodeWithin is like Decode, with a lower limit on the memory that the nested messages and list
+// elements of a protobuf message may take (see protolimit.CheckOverhead).
+func (a *RawMessage) DecodeWithin(v any, maxOverhead int64) error {
+	m, isMessage := v.(proto.Message)
+	if !isMessage {
+		return a.Decode(v)
+	}
+	buf := a.data.MaterializeToBuffer(mem.DefaultBufferPool())
+	defer buf.Free()
+	if err := protolimit.CheckOverhead(buf.ReadOnlyData(), m, maxOverhead); err != nil {
+		return err
+	}
+	return proto.Unmarshal(buf.ReadOnlyData(), m)
+}
 
 // Free releases the message's buffers.
 func (a *RawMessage) Free() {
@@ -151,24 +167,27 @@ func encodeWithoutCopying(m proto.Message) (data mem.BufferSlice, err error) {
 }
 
 // Unmarshal decodes a message, or delegates to v if it is a Receiver. gRPC has already limited the
-// length of data.
+// length of data, and package protolimit limits the decoded size.
 func (c Codec) Unmarshal(data mem.BufferSlice, v any) error {
-	if a, ok := v.(*RawMessage); ok {
+	switch in := v.(type) {
+	case *RawMessage:
 		data.Ref()
-		a.data = data
+		in.data = data
 		return nil
+	case Receiver:
+		buf := data.MaterializeToBuffer(&buffers)
+		defer buf.Free()
+		return in.Decode(buf.ReadOnlyData())
+	case *pb.SessionReplies:
+		buf := data.MaterializeToBuffer(&buffers)
+		defer buf.Free()
+		return wire.Unmarshal(buf.ReadOnlyData(), in)
+	case proto.Message:
+		buf := data.MaterializeToBuffer(mem.DefaultBufferPool())
+		defer buf.Free()
+		return protolimit.Unmarshal(buf.ReadOnlyData(), in)
 	}
-	in, isIncoming := v.(Receiver)
-	replies, isReplies := v.(*pb.SessionReplies)
-	if !isIncoming && !isReplies {
-		return c.CodecV2.Unmarshal(data, v)
-	}
-	buf := data.MaterializeToBuffer(&buffers)
-	defer buf.Free()
-	if isReplies {
-		return wire.Unmarshal(buf.ReadOnlyData(), replies)
-	}
-	return in.Decode(buf.ReadOnlyData())
+	return c.CodecV2.Unmarshal(data, v)
 }
 
 // WalkFields iterates over the top-level fields of the encoded message b and fails if there are

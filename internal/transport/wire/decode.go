@@ -3,14 +3,18 @@ package wire
 import (
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/protolimit"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// Unmarshal is equivalent to proto.Unmarshal. The fields of one request or reply share memory, but
+// Unmarshal is equivalent to protolimit.Unmarshal. The fields of one request or reply share memory, but
 // different requests and replies never do, so retaining a key or value keeps only that one request
 // or reply in memory. The exception is a request or reply above MaxCopiedBytes, which may alias b.
 // The caller must therefore not reuse b if it is longer than MaxCopiedBytes.
 func Unmarshal(b []byte, m proto.Message) error {
+	if err := protolimit.Check(b, m); err != nil {
+		return err
+	}
 	proto.Reset(m)
 	r := reader{unread: b}
 	switch m := m.(type) {
