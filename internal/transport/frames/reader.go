@@ -18,6 +18,7 @@ type transportStream interface {
 	ReadMessageHeader(header []byte) error
 	Read(n int) (mem.BufferSlice, error)
 	RecvCompress() string
+	WriteStatus(*status.Status) error
 }
 
 // MessageReader receives the messages of an incoming gRPC call in two steps: NextSize and then
@@ -29,7 +30,7 @@ type transportStream interface {
 // return gRPC status errors, or the error that broke the connection.
 type MessageReader struct {
 	stream transportStream
-	size   int
+	unread int     // bytes of the current message that have not been received
 	header [5]byte // a compression flag and a big-endian length
 }
 
@@ -58,16 +59,39 @@ func (r *MessageReader) NextSize(maxBytes int) (int, error) {
 	case r.header[0] != 0:
 		return 0, status.Error(codes.Internal, "the message is marked as compressed, but the call has no encoding")
 	}
-	r.size = int(size)
-	return r.size, nil
+	r.unread = int(size)
+	return r.unread, nil
 }
 
 // ReadBody receives the message whose size NextSize returned. The caller must free m.
-func (r *MessageReader) ReadBody(m *RawMessage) (err error) {
-	if m.data, err = r.stream.Read(r.size); errors.Is(err, io.EOF) {
+func (r *MessageReader) ReadBody(m *RawMessage) error {
+	_, err := r.ReadPart(m, r.unread)
+	return err
+}
+
+// ReadPart appends up to n more bytes of the message to m, and reports whether m is complete. The caller
+// must free m, even after an error.
+func (r *MessageReader) ReadPart(m *RawMessage, n int) (complete bool, _ error) {
+	n = min(n, r.unread)
+	part, err := r.stream.Read(n)
+	if errors.Is(err, io.EOF) {
 		err = io.ErrUnexpectedEOF
 	}
-	return truncatedToStatus(err)
+	if err != nil {
+		return false, truncatedToStatus(err)
+	}
+	if m.data == nil {
+		m.data = part
+	} else {
+		m.data = append(m.data, part...)
+	}
+	r.unread -= n
+	return r.unread == 0, nil
+}
+
+// Abort ends the call with the status of err. It may be called during a read, which then fails.
+func (r *MessageReader) Abort(err error) {
+	_ = r.stream.WriteStatus(status.Convert(err)) // fails only if the call has already ended
 }
 
 func truncatedToStatus(err error) error {
