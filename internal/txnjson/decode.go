@@ -6,9 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"regexp"
-	"strings"
 	"unicode/utf8"
+
+	"github.com/starling-db/starling/internal/jsonscan"
 )
 
 // decoder is a strict JSON decoder that reads token by token. json.Unmarshal is too lenient: it
@@ -29,7 +29,7 @@ func decode(data []byte, into fieldTargets) error {
 	if !utf8.Valid(data) {
 		return errors.New("must be UTF-8; use the _base64 fields for binary data")
 	}
-	d := decoder{json.NewDecoder(bytes.NewReader(bytes.TrimPrefix(data, []byte("\ufeff"))))}
+	d := decoder{json.NewDecoder(bytes.NewReader(jsonscan.TrimByteOrderMark(data)))}
 	if err := d.decodeObject(into); errors.Is(err, io.EOF) {
 		return errors.New("unexpected end of input")
 	} else if err != nil {
@@ -105,7 +105,7 @@ func (d decoder) decodeScalar(name string, target any) error {
 	ok, want := string(raw) != "null" && raw[0] != '[' && json.Unmarshal(raw, target) == nil, ""
 	switch v := target.(type) {
 	case **string:
-		if ok && strings.ContainsRune(**v, utf8.RuneError) && hasUnpairedSurrogate(raw) {
+		if ok && jsonscan.HasUnpairedSurrogate(raw) {
 			return fmt.Errorf("%s contains an unpaired surrogate", name)
 		}
 		want = "a string"
@@ -120,14 +120,6 @@ func (d decoder) decodeScalar(name string, target any) error {
 		return fmt.Errorf("%s must be %s", name, want)
 	}
 	return nil
-}
-
-// validEscape matches the start of any escape sequence other than an unpaired UTF-16 surrogate.
-var validEscape = regexp.MustCompile(`(?i)\\(?:[^u]|u[^d]|ud[0-7]|ud[89ab]..\\ud[c-f])`)
-
-// hasUnpairedSurrogate reports whether decoding a JSON string would replace part of it with U+FFFD.
-func hasUnpairedSurrogate(raw []byte) bool {
-	return bytes.ContainsRune(validEscape.ReplaceAll(raw, nil), '\\')
 }
 
 // byteField is a byte string that JSON input can supply in either of two fields: as text (such as
