@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/secret"
 )
 
@@ -27,6 +28,11 @@ func (b *APIBackend) RequiresCredentials(ctx context.Context) bool {
 func (b *APIBackend) LookUpAccessKey(ctx context.Context, id string) (AccessKey, error) {
 	key, err := b.node.admission.LookUpAccessKey(ctx, id)
 	return AccessKey{Secret: key.Secret, Token: key.Token}, err
+}
+
+// AccessKeyUser returns the user that a key belongs to, or "" if the key is no longer valid.
+func (b *APIBackend) AccessKeyUser(key AccessKey) string {
+	return b.node.admission.AccessKeyUser(auth.AccessKey{Token: key.Token})
 }
 
 // RecordBadSignature counts and logs the denial of a request whose signature is missing or invalid.

@@ -28,6 +28,12 @@ func (g *Gate) LookUpAccessKey(ctx context.Context, id string) (auth.AccessKey, 
 	return auth.AccessKey{}, err
 }
 
+// AccessKeyUser returns the user that a key belongs to, or "" if the key is no longer valid.
+func (g *Gate) AccessKeyUser(key auth.AccessKey) string {
+	user, _ := g.opts.Access.VerifyToken(key.Token.Reveal())
+	return user
+}
+
 // RecordBadSignature counts and logs the denial of a request whose signature is missing or invalid.
 func (g *Gate) RecordBadSignature(ctx context.Context, cause error) {
 	g.recordDenial(ctx, dynamoDBAuditTarget, cause)

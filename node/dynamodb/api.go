@@ -47,12 +47,14 @@ type api struct {
 	next   http.Handler // serves all paths other than "/"
 	tables tableCache
 	queues writeQueues
+
+	unverified *unverifiedMemory
 }
 
 // New returns a handler that serves the DynamoDB API at the path "/" and passes other paths to next.
 // The handler is also a node.APIJob, which deletes expired items.
 func New(backend *node.APIBackend, next http.Handler) http.Handler {
-	return &api{node: backend, client: client.Gateway(backend.Conn), next: next}
+	return &api{node: backend, client: client.Gateway(backend.Conn), next: next, unverified: newUnverifiedMemory(backend)}
 }
 
 // request holds the state of one HTTP request.

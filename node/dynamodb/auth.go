@@ -18,7 +18,10 @@ import (
 func (r *request) readSignedBody(op operation) (context.Context, []byte, error) {
 	ctx := r.http.Context()
 	if !r.node.RequiresCredentials(ctx) {
-		body, err := r.readBody(ctx, op.maxBodyBytes)
+		body, err := r.readBody(nodehttp.BodyOptions{
+			MaxBytes: op.maxBodyBytes, Copies: jsonMemoryFactor, Contended: r.node.Bodies.Contended,
+			Reserve: func(size int64) error { return r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size) },
+		})
 		return ctx, body, err
 	}
 	signature, err := sigv4.Parse(r.http, time.Now())
@@ -31,7 +34,12 @@ func (r *request) readSignedBody(op operation) (context.Context, []byte, error) 
 	if err != nil {
 		return nil, nil, err
 	}
-	body, err := r.readBody(ctx, op.maxBodyBytes)
+	quota := unverifiedQuota{api: r.api}
+	defer quota.release()
+	body, err := r.readBody(nodehttp.BodyOptions{
+		MaxBytes: op.maxBodyBytes, Copies: 1, Contended: quota.contended,
+		Reserve: func(size int64) error { return quota.reserve(ctx, r.node.AccessKeyUser(key), size) },
+	})
 	if err != nil {
 		return nil, nil, err
 	}
@@ -40,7 +48,10 @@ func (r *request) readSignedBody(op operation) (context.Context, []byte, error) 
 	}
 	r.accessKeyID = signature.KeyID
 	ctx = metadata.NewIncomingContext(ctx, metadata.MD{"authorization": {"Bearer " + key.Token.Reveal()}})
-	return ctx, body, r.node.CheckAccess(ctx, "POST /")
+	if err := r.node.CheckAccess(ctx, "POST /"); err != nil {
+		return nil, nil, err
+	}
+	return ctx, body, r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, jsonMemoryFactor*int64(len(body)))
 }
 
 func (r *request) rejectSignature(cause error) error {
@@ -54,17 +65,17 @@ func (r *request) rejectSignature(cause error) error {
 	return errorf(invalidSignature, "%v", cause)
 }
 
-func (r *request) readBody(ctx context.Context, limit int64) ([]byte, error) {
+func (r *request) readBody(o nodehttp.BodyOptions) ([]byte, error) {
 	if encoding := r.http.Header.Get("Content-Encoding"); encoding != "" && encoding != "amz-1.0" && encoding != "identity" {
 		return nil, invalidf("%s", unsupportedMessage("Content-Encoding", encoding))
 	}
-	body, err := nodehttp.ReadBody(r.w, r.http, time.Now().Add(bodyIOTimeout), limit, jsonMemoryFactor,
-		func(size int64) error { return r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size) })
+	o.Deadline = time.Now().Add(bodyIOTimeout)
+	body, err := r.node.ReadBody(r.w, r.http, o)
 	if _, fromNode := status.FromError(err); err == nil || fromNode {
 		return body, err
 	}
 	if _, tooLarge := errors.AsType[*http.MaxBytesError](err); tooLarge {
-		return nil, invalidf("the request exceeds the limit of %d bytes", limit).
+		return nil, invalidf("the request exceeds the limit of %d bytes", o.MaxBytes).
 			withStatus(http.StatusRequestEntityTooLarge)
 	}
 	return nil, unavailablef("failed to read the request body: %v", err)

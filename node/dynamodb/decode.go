@@ -9,6 +9,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"github.com/starling-db/starling/internal/jsonscan"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
@@ -27,6 +28,7 @@ const (
 // decode decodes a request body into the struct that input points to, and validates it. If the body
 // has a parameter that the struct lacks, the error names it as unsupported.
 func (r *request) decode(ctx context.Context, body []byte, input any) error {
+	body = jsonscan.TrimByteOrderMark(body)
 	values, depth := measureJSON(body)
 	switch {
 	case depth > maxJSONDepth:
@@ -39,6 +41,9 @@ func (r *request) decode(ctx context.Context, body []byte, input any) error {
 	size := int64(jsonMemoryFactor*len(body) + bytesPerJSONValue*values)
 	if err := r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size); err != nil {
 		return err
+	}
+	if err := jsonscan.Check(body, input); err != nil {
+		return decodeError(body, err)
 	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields()
@@ -54,6 +59,9 @@ func decodeError(body []byte, err error) error {
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
 		return errorf(serializationError, "unexpected %.100s at offset %d", wrong.Value, wrong.Offset)
+	}
+	if rejected, ok := errors.AsType[*jsonscan.Error](err); ok && !rejected.TooLong {
+		return errorf(serializationError, "%v", err)
 	}
 	if errors.Is(err, attr.ErrMalformed) {
 		return errorf(serializationError, "%.1000v", err)

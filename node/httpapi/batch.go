@@ -8,11 +8,12 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/jsonscan"
 	"github.com/starling-db/starling/internal/timespan"
 )
 
 const (
-	maxBatchItems = 1000
+	maxBatchItems = jsonscan.MaxObjects // enforced by readJSON
 	// maxBatchBytes limits the body of a batch request. It is small enough that the Go client
 	// passes the batch to the node in one call.
 	maxBatchBytes = 4 << 20
@@ -38,15 +39,13 @@ type batchResultJSON struct {
 
 // decodeBatchItems decodes the items of a batch request and converts them with parse.
 func decodeBatchItems[J, T any](ctx context.Context, r *request, parse func(*J) (T, error)) ([]T, error) {
-	// Decode into a fixed-size array. The decoder skips the elements that do not fit, so many tiny
-	// items cannot exhaust memory. The extra element detects a batch that is too long.
 	var body struct {
-		Items [maxBatchItems + 1]*J `json:"items"`
+		Items []*J `json:"items"`
 	}
 	if err := r.readJSON(ctx, maxBatchBytes, &body); err != nil {
 		return nil, err
 	}
-	count := slices.Index(body.Items[:], nil)
+	count := slices.Index(append(body.Items, nil), nil) // trailing nulls are ignored
 	if count < 1 || slices.ContainsFunc(body.Items[count:], func(item *J) bool { return item != nil }) {
 		return nil, invalidf("items must be a list of 1 to %d objects", maxBatchItems)
 	}
@@ -79,11 +78,39 @@ func (r *request) batchGet(ctx context.Context) error {
 }
 
 func (r *request) batchPut(ctx context.Context) error {
-	items, err := decodeBatchItems(ctx, r, r.parsePutItem)
+	var sawNothing []bool
+	items, err := decodeBatchItems(ctx, r, func(in *putItemJSON) (client.PutItem, error) {
+		sawNothing = append(sawNothing, in.Context != nil && *in.Context == emptyCausalContext)
+		return r.parsePutItem(in)
+	})
 	if err != nil {
 		return err
 	}
+	if slices.Contains(sawNothing, true) && r.contextIsCondition(ctx) {
+		return r.sendBatch(r.putSomeIfAbsent(ctx, items, sawNothing))
+	}
 	return r.sendBatch(mapSlice(r.client.BatchPut(ctx, r.bucket, items, r.opts...), r.batchWriteResult))
+}
+
+// putSomeIfAbsent writes items, of which those marked in ifAbsent must not replace a value. They run
+// first, so an unconditional write to the same key wins, as it would in either order.
+func (r *request) putSomeIfAbsent(ctx context.Context, items []client.PutItem, ifAbsent []bool) []batchResultJSON {
+	results := make([]batchResultJSON, len(items))
+	put := func(conditional bool, opts ...client.CallOption) {
+		var positions []int
+		for i := range items {
+			if ifAbsent[i] == conditional {
+				positions = append(positions, i)
+			}
+		}
+		selected := mapSlice(positions, func(i int) client.PutItem { return items[i] })
+		for i, outcome := range r.client.BatchPut(ctx, r.bucket, selected, slices.Concat(r.opts, opts)...) {
+			results[positions[i]] = r.batchWriteResult(outcome)
+		}
+	}
+	put(true, client.IfAbsent())
+	put(false)
+	return results
 }
 
 func (r *request) batchDelete(ctx context.Context) error {

@@ -2,16 +2,19 @@ package httpapi
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"io"
 	"net/http"
 	"os"
+	"strings"
 	"unicode/utf8"
 
 	"google.golang.org/grpc/status"
 
+	"github.com/starling-db/starling/internal/jsonscan"
 	"github.com/starling-db/starling/internal/nodehttp"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -28,17 +31,23 @@ func (r *request) readValue(ctx context.Context) ([]byte, error) {
 // readJSON decodes a body of at most limit bytes into v. An empty body leaves v unchanged.
 func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 	body, err := r.readBody(ctx, limit, jsonMemoryFactor)
+	body = jsonscan.TrimByteOrderMark(body)
 	if err != nil || len(body) == 0 {
 		return err
 	}
 	if !utf8.Valid(body) { // the decoder would silently replace the invalid bytes
 		return invalidf("invalid JSON body: must be UTF-8; use the _base64 fields for binary data")
 	}
+	if err := jsonscan.Check(body, v); err != nil {
+		return invalidf("invalid JSON body: %.300v", err)
+	}
 	decoder := json.NewDecoder(bytes.NewReader(body))
 	decoder.DisallowUnknownFields()
 	err = decoder.Decode(v)
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok {
-		return invalidf("invalid JSON body: unexpected %.100s at offset %d", wrong.Value, wrong.Offset)
+		field := wrong.Field[strings.LastIndexByte(wrong.Field, '.')+1:] // the path includes names of Go types
+		return invalidf("invalid JSON body: unexpected %.100s at offset %d in %s",
+			wrong.Value, wrong.Offset, cmp.Or(field, "the body"))
 	} else if err != nil {
 		return invalidf("invalid JSON body: %.300v", err)
 	}
@@ -53,8 +62,13 @@ func (r *request) readJSON(ctx context.Context, limit int64, v any) error {
 // ends.
 func (r *request) readBody(ctx context.Context, limit, copies int64) ([]byte, error) {
 	deadline, _ := ctx.Deadline()
-	body, err := nodehttp.ReadBody(r.w, r.http, deadline, limit, copies,
-		func(size int64) error { return r.reserveBodyMemory(ctx, size) })
+	body, err := r.node.ReadBody(r.w, r.http, nodehttp.BodyOptions{
+		Deadline: deadline, MaxBytes: limit, Copies: copies, Contended: r.node.Bodies.Contended,
+		Authorize: func() error { return r.authorizeUpload(ctx) },
+		Reserve: func(size int64) error {
+			return r.node.ReserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size, r.timeout/2)
+		},
+	})
 	return body, r.bodyError(err)
 }
 
@@ -67,9 +81,8 @@ func (r *request) hasEmptyChunkedBody() bool {
 	return errors.Is(err, io.EOF)
 }
 
-// reserveBodyMemory reserves memory for a large body. It first checks the caller's permission on
-// the bucket, so that an unauthorized user cannot tie up the memory pool by stalling an upload.
-func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
+// authorizeUpload checks the caller's permission on the bucket before a large body gets memory.
+func (r *request) authorizeUpload(ctx context.Context) error {
 	right := pb.Right_RIGHT_WRITE
 	switch r.route.pattern {
 	case "POST " + bucketPath + "/batch/get", "POST /v1/transactions/get":
@@ -79,10 +92,7 @@ func (r *request) reserveBodyMemory(ctx context.Context, size int64) error {
 	case "POST " + bucketPath + "/batch/delete":
 		right = pb.Right_RIGHT_DELETE
 	}
-	if err := r.node.CheckUpload(ctx, right, r.bucket); err != nil {
-		return err
-	}
-	return r.node.ReserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size, r.timeout/2)
+	return r.node.CheckUpload(ctx, right, r.bucket)
 }
 
 // bodyError converts an error from reading a request body to an HTTP error response (see

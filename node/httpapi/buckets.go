@@ -3,6 +3,7 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"encoding/json"
 	"net/http"
 
 	"github.com/starling-db/starling/client"
@@ -12,10 +13,20 @@ const maxBucketBodyBytes = 16 << 10
 
 // bucketSettingsJSON holds the settings that can change after a bucket is created.
 type bucketSettingsJSON struct {
-	R          string `json:"r"`
-	W          string `json:"w"`
-	Durability string `json:"durability"`
-	TTL        string `json:"ttl"`
+	R          levelJSON `json:"r"`
+	W          levelJSON `json:"w"`
+	Durability string    `json:"durability"`
+	TTL        string    `json:"ttl"`
+}
+
+// levelJSON is a consistency level. A request may give a number of replicas as a JSON number.
+type levelJSON string
+
+func (l *levelJSON) UnmarshalJSON(text []byte) error {
+	if json.Unmarshal(text, (*string)(l)) != nil {
+		*l = levelJSON(text) // client.ParseLevel rejects anything but a positive integer
+	}
+	return nil
 }
 
 type bucketJSON struct {
@@ -27,7 +38,7 @@ type bucketJSON struct {
 
 func newBucketJSON(b client.Bucket) bucketJSON {
 	out := bucketJSON{b.Name, b.N, b.Conflict.String(), bucketSettingsJSON{
-		R: b.R.String(), W: b.W.String(), Durability: b.Durability.String(), TTL: "none",
+		R: levelJSON(b.R.String()), W: levelJSON(b.W.String()), Durability: b.Durability.String(), TTL: "none",
 	}}
 	if b.Conflict == client.ConflictLinearizable {
 		out.Conflict = "linearizable"
@@ -51,8 +62,8 @@ func parseField[T any](dst *T, name, text string, parse func(string) (T, error))
 
 func (s bucketSettingsJSON) parse() (c client.BucketChange, err error) {
 	err = cmp.Or(
-		parseField(&c.R, "r", s.R, client.ParseLevel),
-		parseField(&c.W, "w", s.W, client.ParseLevel),
+		parseField(&c.R, "r", string(s.R), client.ParseLevel),
+		parseField(&c.W, "w", string(s.W), client.ParseLevel),
 		parseField(&c.Durability, "durability", s.Durability, client.ParseDurability),
 		parseField(&c.TTL, "ttl", s.TTL, parseTTL))
 	if c.TTL == noTTL {

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"context"
 	"fmt"
 	"math"
 	"net/http"
@@ -63,6 +64,14 @@ func (r *request) addWriteCondition() error {
 		return invalidf("invalid If-Match: must be * or one ETag, including its quotes")
 	}
 	return nil
+}
+
+// contextIsCondition reports whether a write must fail if its causal context is stale. The empty context
+// then needs the condition IfAbsent, because the node cannot distinguish it from a missing context.
+// An unknown bucket counts as linearizable, since the node may learn of it before the write.
+func (r *request) contextIsCondition(ctx context.Context) bool {
+	policy, known := r.node.ConflictPolicy(ctx, r.bucket)
+	return !known || client.Conflict(policy) == client.ConflictLinearizable
 }
 
 // checkReadConditions evaluates If-Match and If-None-Match against the version that a read found.

@@ -47,6 +47,9 @@ func (r *request) putItem(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.causalContext != nil && r.causalContext.IsZero() && r.contextIsCondition(ctx) {
+		r.opts = append(r.opts, client.IfAbsent())
+	}
 	write := r.client.Set
 	if r.keepSiblings || r.causalContext != nil {
 		write = r.client.Put

@@ -284,7 +284,11 @@ components:
       properties: {name: *string, name_base64: *base64, value: *string, value_base64: *base64}
     BucketSettings:
       type: object
-      properties: &bucket_settings {r: *string, w: *string, durability: *string, ttl: *string}
+      properties: &bucket_settings
+        r: &level {type: string, description: A consistency level. A request may also give a JSON number.}
+        w: *level
+        durability: *string
+        ttl: *string
     Bucket:
       type: object
       properties:
