@@ -93,7 +93,7 @@ func findLaterHeaderLine(w *lookaheadBuffer, candidates, keys []string) int {
 	if len(keys) == 0 {
 		return 0
 	}
-	for n, off := 1, 0; n <= maxTitleLines; n++ {
+	for n, off := 1, 0; n <= maxTitleLines && off <= formatDetectionBytes; n++ {
 		var err error
 		if _, off, err = w.peekLine(off); err != nil {
 			break
@@ -165,6 +165,9 @@ func (t *tableReader) readHeader() error {
 	}
 	if r.malformed {
 		return fmt.Errorf("failed to read the header: %w", errMalformedQuotes)
+	}
+	if r.tooWide {
+		return fmt.Errorf("failed to read the header: %w", errTooWide)
 	}
 	t.input.consume(r.end, r.numLines)
 	t.columns, err = newColumns(r.fields)

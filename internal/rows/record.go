@@ -78,9 +78,15 @@ type dialect struct {
 	trimLeadingSpaces bool
 }
 
+// maxColumns limits the fields of a record, because an empty field takes one byte in a file but many in
+// memory.
+const maxColumns = 1 << 17
+
 // record is one row of a table, split into fields.
 type record struct {
 	fields []string
+	// tooWide is set if more than maxColumns fields were found. The others are dropped.
+	tooWide bool
 	// end is the buffer offset just past the record. numLines is the number of lines that it spans.
 	end, numLines int
 	// malformed is set if a quoted field is not closed, or if text follows its closing quote. The
@@ -116,6 +122,10 @@ func (w *lookaheadBuffer) peekRecord(off int, d dialect, limit int) (record, err
 		} else {
 			field, rest, more = bytes.Cut(rest, delimiter)
 			r.hasBareQuote = r.hasBareQuote || bytes.IndexByte(field, '"') >= 0
+		}
+		if len(r.fields) == maxColumns {
+			r.tooWide = true
+			continue
 		}
 		r.fields = append(r.fields, string(field))
 	}

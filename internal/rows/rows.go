@@ -97,7 +97,7 @@ type Options struct {
 
 // Open detects the compression, encoding and format of a file, and reads its header.
 func Open(file io.Reader, o Options) (*Reader, error) {
-	text, changed, err := decodeText(bufio.NewReaderSize(file, formatDetectionBytes), 0)
+	text, changed, err := decodeText(bufio.NewReaderSize(file, formatDetectionBytes), 0, maxZstdWindow)
 	if err != nil {
 		return nil, err
 	}

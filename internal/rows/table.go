@@ -15,6 +15,8 @@ var errMalformedQuotes = errors.New("a quoted field must end with its closing qu
 	"and quotes inside it must be doubled; " +
 	"use --quotes none if quotation marks are part of the text")
 
+var errTooWide = fmt.Errorf("the row has more than %d fields", maxColumns)
+
 // tableReader reads the rows of a CSV or TSV file.
 type tableReader struct {
 	input     *lookaheadBuffer
@@ -125,6 +127,8 @@ func (t *tableReader) toJSONObject(r record) ([]byte, error) {
 	switch {
 	case r.malformed:
 		return nil, errMalformedQuotes
+	case r.tooWide:
+		return nil, errTooWide
 	case allBlank(r.fields):
 		return nil, nil
 	}

@@ -19,6 +19,10 @@ import (
 // maxZstdWindow limits the memory that decompressing a zstd file may require.
 const maxZstdWindow = 128 << 20
 
+// maxNestedZstdWindow applies to a zstd file inside another one. Each layer allocates the window that
+// it declares, however short it is. zstd exceeds this size only with --long or --ultra.
+const maxNestedZstdWindow = 8 << 20
+
 // maxCompressionLayers limits nested compression, because each layer needs its own decoder.
 const maxCompressionLayers = 3
 
@@ -41,14 +45,14 @@ var (
 
 // NewTextReader returns the content of a text file, decompressed and in UTF-8 without a byte order mark.
 func NewTextReader(file io.Reader) (io.Reader, error) {
-	text, _, err := decodeText(bufio.NewReader(file), 0)
+	text, _, err := decodeText(bufio.NewReader(file), 0, maxZstdWindow)
 	return text, err
 }
 
 // decodeText decompresses a file and converts it to UTF-8 without a byte order mark. changed
 // reports whether the text differs from the file's bytes. layers is the number of compression
 // layers that have already been removed.
-func decodeText(in *bufio.Reader, layers int) (text *bufio.Reader, changed bool, err error) {
+func decodeText(in *bufio.Reader, layers int, maxWindow uint64) (text *bufio.Reader, changed bool, err error) {
 	if layers > maxCompressionLayers {
 		return nil, false, fmt.Errorf("the file has more than %d layers of compression", maxCompressionLayers)
 	}
@@ -72,11 +76,12 @@ func decodeText(in *bufio.Reader, layers int) (text *bufio.Reader, changed bool,
 			return nil, false, fmt.Errorf("failed to decompress the file: %w", err)
 		}
 	case bytes.HasPrefix(head, []byte("\x28\xb5\x2f\xfd")):
-		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxZstdWindow))
+		z, err := zstd.NewReader(in, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(maxWindow))
 		if err != nil {
 			return nil, false, fmt.Errorf("failed to decompress the file: %w", err)
 		}
 		decompressed = z
+		maxWindow = maxNestedZstdWindow
 	case bytes.HasPrefix(head, []byte("\xef\xbb\xbf")):
 		if _, err := in.Discard(3); err != nil {
 			return nil, false, err
@@ -94,7 +99,7 @@ func decodeText(in *bufio.Reader, layers int) (text *bufio.Reader, changed bool,
 		}
 		return bufio.NewReaderSize(transform.NewReader(in, strictUTF16{order: order}), formatDetectionBytes), true, nil
 	}
-	text, _, err = decodeText(bufio.NewReaderSize(decompressed, formatDetectionBytes), layers+1)
+	text, _, err = decodeText(bufio.NewReaderSize(decompressed, formatDetectionBytes), layers+1, maxWindow)
 	return text, true, err
 }
 

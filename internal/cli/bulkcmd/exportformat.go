@@ -1,6 +1,7 @@
 package bulkcmd
 
 import (
+	"bytes"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/jsonscan"
 )
 
 // exportKeyFields names the JSON fields that hold an item's key in the output of "starling export
@@ -25,10 +27,15 @@ type exportedItem struct {
 	// ConflictPolicy is the bucket's conflict policy, omitted if the policy is siblings. It is repeated
 	// on every line instead of in a header, so that any subset of the lines can be imported.
 	ConflictPolicy string `json:"conflict,omitempty"`
+	// Explain hides Item.Explain, which would decode arbitrary JSON into much larger maps and lists.
+	Explain json.RawMessage `json:"explain,omitempty"`
 }
 
 // parseExportLine parses a line written by export -o json.
 func parseExportLine(line []byte) (*exportedItem, error) {
+	if hasTooManyVersions(line) {
+		return nil, errNotExportFormat
+	}
 	var item exportedItem
 	if err := json.Unmarshal(line, &item); err != nil || item.Bucket == "" || len(item.Versions) == 0 ||
 		(item.PartitionKey == nil) == (item.PartitionKeyBase64 == nil) {
@@ -40,6 +47,22 @@ func parseExportLine(line []byte) (*exportedItem, error) {
 		}
 	}
 	return &item, nil
+}
+
+// maxExportedVersions is the most versions that an item can have.
+const maxExportedVersions = 4096
+
+// hasTooManyVersions counts the versions in a line before they are allocated.
+func hasTooManyVersions(line jsonObject) bool {
+	count := 0
+	for name, value := range line.fields {
+		if bytes.EqualFold(name, []byte("versions")) {
+			for range jsonscan.Elements(value) {
+				count++
+			}
+		}
+	}
+	return count > maxExportedVersions
 }
 
 // toPutItems returns the writes that recreate the item: one for each value that has not expired by

@@ -2,7 +2,6 @@ package bulkcmd
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 
@@ -61,16 +60,15 @@ func (i *importer) parseDynamoDBRow(r *row, value []byte) error {
 	if itemErr == nil {
 		return nil
 	}
-	var object map[string]json.RawMessage
-	jsonErr := json.Unmarshal(value, &object)
-	if item := object["Item"]; item != nil && len(object) == 1 {
+	object, jsonErr := parseJSONObject(value)
+	if item := object.field("Item"); item != nil && len(object.firstNames(2)) == 1 {
 		return parseDynamoDBItem(&r.item, i.flags.tableSchema, item)
 	}
 	if reason := unsupportedExportReason(value, object); reason != "" {
 		return cmdenv.Usagef("import: %s: %s", r.position, reason)
 	}
 	if jsonErr != nil {
-		return fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(jsonErr))
+		return jsonErr
 	}
 	switch err := i.parseExportRow(r, value); {
 	case errors.Is(err, errNotExportFormat):
@@ -107,14 +105,14 @@ func parseDynamoDBItem(put *client.PutItem, schema *table.Schema, text []byte) e
 // unsupportedExportReason checks whether line comes from a kind of DynamoDB export file that cannot
 // be imported, such as a manifest. It returns a message for the user if so, and "" otherwise.
 // object holds the line's fields if the line is a JSON object.
-func unsupportedExportReason(line []byte, object map[string]json.RawMessage) string {
-	isString := func(field string) bool { return bytes.HasPrefix(object[field], []byte(`"`)) }
+func unsupportedExportReason(line []byte, object jsonObject) string {
+	isString := func(field string) bool { return bytes.HasPrefix(object.field(field), []byte(`"`)) }
 	switch {
 	case bytes.HasPrefix(line, []byte("$ion_")):
 		return "Amazon Ion is not supported; export the table as DynamoDB JSON"
 	case isString("exportArn") || isString("dataFileS3Key"):
 		return "the file is the manifest of a DynamoDB export; import the directory that contains it"
-	case object["Keys"] != nil && bytes.Contains(object["Metadata"], []byte("WriteTimestampMicros")):
+	case object.field("Keys") != nil && bytes.Contains(object.field("Metadata"), []byte("WriteTimestampMicros")):
 		return "incremental DynamoDB exports are not supported; use a full export"
 	}
 	return ""

@@ -3,7 +3,6 @@ package bulkcmd
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -235,13 +234,13 @@ func (i *importer) parse(r *row, value []byte) error {
 	}
 	fields := i.flags.keyFields
 	if !i.formatKnown {
-		var object map[string]json.RawMessage
-		if err := json.Unmarshal(value, &object); err != nil {
+		object, err := parseJSONObject(value)
+		if err != nil {
 			// formatKnown stays false, so the format is detected from a later row.
-			return fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(err))
+			return err
 		}
 		i.formatKnown = true
-		_, err := parseExportLine(value)
+		_, err = parseExportLine(value)
 		i.isExportFormat = err == nil &&
 			(fields == keyFields{} || fields == exportKeyFields ||
 				fields == keyFields{Partition: exportKeyFields.Partition})

@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
-	"slices"
 	"strconv"
 	"strings"
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/internal/rows"
+	"github.com/starling-db/starling/internal/jsonscan"
 )
 
 // keyFields names the fields of a JSON object that form an item's key.
@@ -25,9 +23,9 @@ type keyFields struct {
 // key extracts an item's key from a JSON object. Strings are decoded; numbers and booleans are used
 // verbatim.
 func (f keyFields) key(line []byte) (client.Key, error) {
-	var object map[string]json.RawMessage
-	if err := json.Unmarshal(line, &object); err != nil {
-		return client.Key{}, fmt.Errorf("not a JSON object: %w", rows.ExplainTrailingComma(err))
+	object, err := parseJSONObject(line)
+	if err != nil {
+		return client.Key{}, err
 	}
 	partition, err := extractKeyField(object, f.Partition)
 	if err != nil {
@@ -45,7 +43,7 @@ func (f keyFields) key(line []byte) (client.Key, error) {
 	return key, nil
 }
 
-func extractKeyField(object map[string]json.RawMessage, name string) ([]byte, error) {
+func extractKeyField(object jsonObject, name string) ([]byte, error) {
 	raw, ok := lookupField(object, name)
 	if !ok {
 		return nil, fmt.Errorf("field %q not found; available fields: %s", name, fieldNames(object))
@@ -65,25 +63,19 @@ func extractKeyField(object map[string]json.RawMessage, name string) ([]byte, er
 
 // lookupField looks up a field by name or, for nested objects, by a path such as user.id. Without
 // an exact match, it accepts a case-insensitive match if there is only one.
-func lookupField(object map[string]json.RawMessage, name string) (json.RawMessage, bool) {
-	if raw, ok := object[name]; ok {
+func lookupField(object jsonObject, name string) (json.RawMessage, bool) {
+	if raw := object.field(name); raw != nil {
 		return raw, true
 	}
-	var matches []json.RawMessage
-	for other, raw := range object {
-		if strings.EqualFold(other, name) {
-			matches = append(matches, raw)
-		}
-	}
-	if len(matches) == 1 {
-		return matches[0], true
+	if raw := object.fieldIgnoringCase(name); raw != nil {
+		return raw, true
 	}
 	for i := range len(name) {
 		if name[i] != '.' {
 			continue
 		}
-		var inner map[string]json.RawMessage
-		if json.Unmarshal(object[name[:i]], &inner) != nil {
+		inner := object.field(name[:i])
+		if inner == nil {
 			continue
 		}
 		if raw, ok := lookupField(inner, name[i+1:]); ok {
@@ -96,11 +88,11 @@ func lookupField(object map[string]json.RawMessage, name string) (json.RawMessag
 // maxListedFields is the maximum number of field names in an error message.
 const maxListedFields = 20
 
-func fieldNames(object map[string]json.RawMessage) string {
-	if len(object) == 0 {
+func fieldNames(object jsonObject) string {
+	names := object.firstNames(maxListedFields + 1)
+	if len(names) == 0 {
 		return "none"
 	}
-	names := slices.Sorted(maps.Keys(object))
 	more := ""
 	if len(names) > maxListedFields {
 		names, more = names[:maxListedFields], " and more"
@@ -122,10 +114,7 @@ func decodeKeyString(raw json.RawMessage) (string, error) {
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return "", err
 	}
-	replaced := strings.Count(s, string(utf8.RuneError))
-	written := strings.Count(string(raw), string(utf8.RuneError)) +
-		strings.Count(strings.ToLower(string(raw)), `\ufffd`)
-	if !utf8.Valid(raw) || replaced > written {
+	if !utf8.Valid(raw) || jsonscan.HasUnpairedSurrogate(raw) {
 		return "", errors.New("not valid Unicode")
 	}
 	return s, nil
