@@ -6,8 +6,8 @@ import (
 	"errors"
 
 	"github.com/spaolacci/murmur3"
-	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/internal/protolimit"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -58,7 +58,7 @@ func decodeWire(b []byte) (*pb.ClusterDocument, error) {
 		return nil, malformedErrorf("size is %d bytes (maximum %d)", len(b), MaxDocumentBytes)
 	}
 	wire := new(pb.ClusterDocument)
-	if err := proto.Unmarshal(b, wire); err != nil {
+	if err := protolimit.Unmarshal(b, wire); err != nil {
 		return nil, malformedErrorf("invalid protobuf message: %w", err)
 	}
 	return wire, nil

@@ -28,7 +28,8 @@ var layers = []layer{
 	{"internal/index", 0, nil},
 	{invariantsDir, 0, nil},
 	{"internal/merkle", 0, nil},
-	{"internal/nodehttp", 0, nil},
+	{"internal/jsonscan", 0, nil},
+	{"internal/protolimit", 0, nil},
 	{"internal/rows", 0, nil},
 	{"internal/shellquote", 0, nil},
 	{"internal/spawn", 0, nil},
@@ -48,18 +49,21 @@ var layers = []layer{
 
 	{"ring", 1, []string{"internal/strict"}},
 	{"coordinator/quorum", 1, []string{"causal"}},
+	{"internal/nodehttp", 1, []string{"internal/limit/inflight"}},
 	{"internal/register", 1, []string{"causal"}},
 	{"internal/bench", 1, []string{"internal/workers"}},
 	{"internal/backup/archive", 1, []string{"causal"}},
 	{"internal/limit/budget", 1, []string{"internal/workers"}},
 	{"internal/security/keyring", 1, []string{"proto"}},
 	{"internal/security/tlsconn", 1, []string{"internal/security/identity"}},
-	{"internal/transport/wire", 1, []string{"proto"}},
+	{"internal/transport/wire", 1, []string{"proto", "internal/protolimit"}},
 
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
 	}},
-	{"internal/metadata", 2, []string{"proto", "causal", "ring", "internal/backoff", "internal/index", "internal/workers"}},
+	{"internal/metadata", 2, []string{
+		"proto", "causal", "ring", "internal/backoff", "internal/index", "internal/workers", "internal/protolimit",
+	}},
 	{"internal/membership", 2, []string{
 		"proto", "ring", "internal/security/keyring", "internal/security/tlsconn", "internal/workers",
 	}},
@@ -70,7 +74,7 @@ var layers = []layer{
 	{"internal/security/certs", 2, []string{
 		"proto", "internal/security/identity", "internal/security/tlsconn", "internal/workers",
 	}},
-	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire"}},
+	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire", "internal/protolimit"}},
 
 	{"coordinator", 3, []string{
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
@@ -86,6 +90,7 @@ var layers = []layer{
 	{"internal/security/auth", 3, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/metadata", "internal/security/identity",
 		"internal/security/keyring", "internal/security/secret", "internal/shellquote", "internal/workers",
+		"internal/protolimit",
 	}},
 	{"internal/transport", 3, []string{
 		"proto", "internal/backoff", "internal/security/tlsconn", "internal/transport/frames",
@@ -137,7 +142,7 @@ var layers = []layer{
 	{"client/sortkey", 9, []string{}},
 	{"client/typed", 9, []string{"client"}},
 	{"internal/humanize", 9, []string{"client"}},
-	{"internal/txnjson", 9, []string{"client", "internal/timespan"}},
+	{"internal/txnjson", 9, []string{"client", "internal/timespan", "internal/jsonscan"}},
 
 	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
 
@@ -148,10 +153,12 @@ var layers = []layer{
 	{"node/httpapi", 11, []string{
 		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",
 		"internal/timespan", "internal/transport/inprocess", "internal/workers", "proto", "internal/txnjson",
+		"internal/jsonscan",
 	}},
 	{"node/dynamodb", 11, []string{
 		"proto", "causal", "ring", "client", "lease", "node", "internal/backoff", "internal/index",
 		"internal/limit/inflight", "internal/metadata", "internal/nodehttp", "internal/workers",
+		"internal/jsonscan",
 	}},
 	{"examples", 10, []string{"client", "lease"}},
 
@@ -173,7 +180,7 @@ var layers = []layer{
 		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
 		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
 		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
-		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson",
+		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson", "internal/jsonscan",
 	}},
 
 	{"cmd/starling", 15, []string{"internal/cli"}},

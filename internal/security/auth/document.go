@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/protolimit"
 	"github.com/starling-db/starling/internal/security/keyring"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
@@ -134,7 +135,7 @@ func (d Document) withEncoding() (*Document, error) {
 // decodeDocument parses a Document that was received from another node or read from disk.
 func decodeDocument(raw []byte) (*Document, error) {
 	var wire pb.AccessDocument
-	if err := proto.Unmarshal(raw, &wire); err != nil {
+	if err := protolimit.Unmarshal(raw, &wire); err != nil {
 		return nil, fmt.Errorf("the permission list is corrupt: %w", err)
 	}
 	entries := make(map[grant]grantState, len(wire.GetEntries()))
