@@ -236,6 +236,8 @@ func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []i
 			actions = append(actions, w.ref().Check())
 		case w.kind == kindDelete:
 			actions = append(actions, w.ref().Delete())
+		case c.after == nil: // the update leaves a missing item missing
+			actions = append(actions, w.ref().Check())
 		default:
 			value := c.after.Encode()
 			if size += len(value); size > transaction.MaxBytes { // a short expression can produce a large item

@@ -45,14 +45,14 @@ func (p *Parser) LegacyUpdate(m map[string]AttributeUpdate) *Update {
 		return nil
 	}
 	p.beginLegacyParam("AttributeUpdates")
-	update := &Update{legacyDeleteOnly: len(m) > 0}
+	update := &Update{onlyRemoves: len(m) > 0}
 	for _, name := range slices.Sorted(maps.Keys(m)) {
 		action, err := m[name].translate()
 		if !p.checkLegacyEntry(name, err) {
 			return nil
 		}
 		p.recordError(update.paths.insert(path{{name: name}}, action))
-		update.legacyDeleteOnly = update.legacyDeleteOnly && m[name].Action == "DELETE"
+		update.onlyRemoves = update.onlyRemoves && m[name].Action == "DELETE"
 	}
 	return nilIfFailed(p, update)
 }

@@ -9,9 +9,8 @@ import (
 // Update is a set of actions on disjoint parts of an item. A nil Update changes nothing.
 type Update struct {
 	paths pathTree
-	// legacyDeleteOnly is set if the update comes from the legacy AttributeUpdates parameter and
-	// all its actions are DELETE. Such an update does not create a missing item.
-	legacyDeleteOnly bool
+	// onlyRemoves is set if the update has actions, and all of them are REMOVE or DELETE.
+	onlyRemoves bool
 }
 
 // Update parses an UpdateExpression.
@@ -34,6 +33,7 @@ func (p *Parser) Update(text *string) *Update {
 			r.recordError(update.paths.insert(target, r.parseAction(clause)))
 		}
 	}
+	update.onlyRemoves = !slices.Contains(seen, opSet) && !slices.Contains(seen, opAdd)
 	return nilIfFailed(p, update)
 }
 
@@ -70,9 +70,9 @@ func (u *Update) Attributes() []string {
 	return u.paths.childNames()
 }
 
-// CreatesItem reports whether the update creates the item if it does not exist. It is false only
-// for a legacy AttributeUpdates parameter whose actions are all DELETE.
-func (u *Update) CreatesItem() bool { return u == nil || !u.legacyDeleteOnly }
+// CreatesItem reports whether the update creates the item if it does not exist. An update that only
+// removes attributes or set elements does not, but an update without actions does.
+func (u *Update) CreatesItem() bool { return u == nil || !u.onlyRemoves }
 
 // Apply returns the updated item, which passes [attr.Item.Validate] and shares values with old.
 // All operands and list indexes refer to old, which is not modified.
