@@ -45,23 +45,23 @@ type ConditionKind uint8
 
 const (
 	// Unconditional holds unconditionally.
-	Unconditional ConditionKind = iota
-	IfAbsent
-	IfPresent
+	Unconditional ConditionKind = 0
+	IfAbsent      ConditionKind = 1
+	IfPresent     ConditionKind = 2
 	// IfVersion holds if the item is present and its dot (version ID) equals Condition.Version.
-	IfVersion
+	IfVersion ConditionKind = 3
 	// IfValue holds if the item is present and its value equals Condition.Value.
-	IfValue
+	IfValue ConditionKind = 4
 	// IfLatestSeen holds if the write's causal context includes the item's latest version, even if
 	// that is a tombstone. If the item has no version at all, the condition holds only if the
 	// context comes from a read that found no value.
-	IfLatestSeen
+	IfLatestSeen ConditionKind = 5
 	// IfAtLeast holds if the current number, before any increment, is at least Condition.Min. An
 	// absent item counts as 0.
-	IfAtLeast
+	IfAtLeast ConditionKind = 6
 	// alwaysFalse never holds. Reads use it to force a Paxos round without writing a new value. The
-	// round commits the current state, or a tombstone if the value has expired.
-	alwaysFalse
+	// round commits the current state, or a tombstone if the value has expired. It is never sent.
+	alwaysFalse ConditionKind = math.MaxUint8
 )
 
 // Refusal is the reason why a change was refused. Its values are stored in transaction records.
@@ -69,23 +69,23 @@ type Refusal uint8
 
 const (
 	// NotRefused means that the change took effect.
-	NotRefused Refusal = iota
+	NotRefused Refusal = 0
 	// ConditionFalse means that the condition was not met.
-	ConditionFalse
+	ConditionFalse Refusal = 1
 	// StaleFencingToken means that the item was written with a higher fencing token.
-	StaleFencingToken
+	StaleFencingToken Refusal = 2
 	// NotANumber means that the current value is not a decimal 64-bit integer.
-	NotANumber
+	NotANumber Refusal = 3
 	// IncrementOverflow means that the sum overflows a 64-bit integer.
-	IncrementOverflow
+	IncrementOverflow Refusal = 4
 	// PreviouslyRefused means that an earlier attempt with the same request ID was refused.
-	PreviouslyRefused
+	PreviouslyRefused Refusal = 5
 	// LockedByOtherTxn means that another transaction holds the item's lock. Only a transaction's lock
 	// request gets this result; ordinary writes wait for the unlock.
-	LockedByOtherTxn
+	LockedByOtherTxn Refusal = 6
 	// StaleTxnAttempt means that a transaction's lock request was refused as a possible delayed
 	// duplicate: the transaction may already have committed and written the item.
-	StaleTxnAttempt
+	StaleTxnAttempt Refusal = 7
 )
 
 // evaluation is the result of checking a linearizable write against the item's current state.

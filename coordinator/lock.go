@@ -32,18 +32,18 @@ type TransactionStepKind uint8
 
 const (
 	// NoTransactionStep marks an ordinary write, which neither locks nor unlocks the item.
-	NoTransactionStep TransactionStepKind = iota
+	NoTransactionStep TransactionStepKind = 0
 	// LockForWrite locks the item if the change's condition holds, and stores the change's write in
 	// the lock. It is refused as LockedByOtherTxn, without waiting, if another attempt holds the
 	// lock.
-	LockForWrite
+	LockForWrite TransactionStepKind = 1
 	// LockForCheck is like LockForWrite, but stores no write. It is for an item on which the
 	// transaction only checks a condition.
-	LockForCheck
+	LockForCheck TransactionStepKind = 2
 	// ApplyLock unlocks the item and applies the pending write, if the attempt holds the lock.
-	ApplyLock
+	ApplyLock TransactionStepKind = 3
 	// ReleaseLock unlocks the item and discards the pending write, if the attempt holds the lock.
-	ReleaseLock
+	ReleaseLock TransactionStepKind = 4
 )
 
 // LockResolver resolves a lock by reading the transaction record, which stores whether the lock's
