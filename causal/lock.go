@@ -73,6 +73,14 @@ func AcquireLock(s State, d Dot, l *Lock) State {
 // pending write. The caller must set the result's Paxos ballot with [State.WithBallot].
 func ReleaseLock(s State, now HLC) State { return s.withTransaction(now, s.Transaction().Written, nil) }
 
+// WithoutLock returns s without its transaction lock, if any, so that its value can expire.
+func (s State) WithoutLock() State {
+	if s.Lock() == nil {
+		return s
+	}
+	return ReleaseLock(s, s.Transaction().Changed)
+}
+
 // ApplyLock unlocks the item s after its transaction has committed, and returns the new state. The
 // lock's pending write, if any, becomes a version with the dot d. That version's request ID is
 // Lock.Attempt, so that a delayed request for the same lock is recognized as a duplicate. The

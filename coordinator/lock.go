@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -167,12 +168,20 @@ func unresolvedLockError(cause error) error {
 	return fmt.Errorf("%w: %v", ErrLockUnresolved, cause)
 }
 
+// ignoreLocks lets the locked values of a page expire. It is for reads at the level one, which do not
+// resolve locks.
+func (p *mergedPage) ignoreLocks() {
+	p.Items = slices.DeleteFunc(p.Items, func(item RangeItem) bool { return !item.State.WithoutLock().LiveAt(p.AsOf) })
+}
+
 // GetLinearizable performs a linearizable read: the result includes every change and transaction
 // that took effect before the read began, and no later read returns an older state. It ignores the
 // request's quorum settings. Any node may call it.
 //
 // It never waits for a pending transaction. If the returned state has a lock, the lock's
-// transaction had not committed yet, so the returned value was still current.
+// transaction had not committed yet, so the returned value was still current. A locked value does
+// not expire, because the transaction may commit on the condition that it is present. A read of such
+// a value after its expiration time therefore aborts the transaction if that is overdue.
 //
 // The error is ErrLockUnresolved or any error that GetChosenState returns.
 func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetResult, error) {
@@ -181,7 +190,8 @@ func (c *Coordinator) GetLinearizable(ctx context.Context, req GetRequest) (GetR
 		if err != nil || result.State.Lock() == nil {
 			return result, err
 		}
-		switch pending, err := c.lockResolver.ResolveLock(ctx, req.Item, result.State.Lock(), false); {
+		keepsExpiredValue := hasExpiredValue(result.State.WithoutLock(), result.AsOf)
+		switch pending, err := c.lockResolver.ResolveLock(ctx, req.Item, result.State.Lock(), keepsExpiredValue); {
 		case err != nil:
 			return GetResult{}, unresolvedLockError(err)
 		case pending:

@@ -67,12 +67,7 @@ func HasPendingWrite(s causal.State) bool { return s.Lock() != nil && s.Lock().P
 
 // WithoutLock returns s without its transaction lock, if any. Archived locks must be dropped,
 // because a locked value never expires.
-func WithoutLock(s causal.State) causal.State {
-	if s.Lock() == nil {
-		return s
-	}
-	return causal.ReleaseLock(s, s.Transaction().Changed)
-}
+func WithoutLock(s causal.State) causal.State { return s.WithoutLock() }
 
 // Add registers an item for Resolve. s is the item's fully merged state in the snapshot. Add
 // ignores an item without a pending transactional write.

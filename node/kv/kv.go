@@ -37,6 +37,9 @@ func (s *Service) startGet(ctx context.Context, req *pb.GetRequest, done func(*p
 			done(nil, err)
 			return
 		}
+		if get.Policy == causal.Linear && get.R != ring.Majority {
+			res.State = res.State.WithoutLock() // this read does not resolve locks, so let the value expire
+		}
 		s.runInlineIfSmall(res.State.Size(), func() {
 			done(s.getResponse(get.Policy, get.Item, &res, explain))
 		})
