@@ -43,6 +43,7 @@ type Gate struct {
 	userLimits           *inflight.UserLimiter // per-user concurrency limits
 	undecodedRequestPool *inflight.MemoryPool  // memory for large requests that have not been decoded yet
 	forwardedWritePool   *inflight.MemoryPool  // memory for large writes that other nodes have forwarded
+	transactionStepPool  *inflight.MemoryPool  // memory for items that transactions are locking or unlocking
 	peerReadPool         *inflight.MemoryPool  // memory for large items that are read for other nodes
 	receiveWaitLimiter   *inflight.Gate        // limits the large requests that wait to be received
 	forwardedWaitLimiter *inflight.Gate        // limits the forwarded writes that wait for forwardedWritePool
@@ -143,6 +144,7 @@ func New(o Options) *Gate {
 		userLimits:           inflight.NewUserLimiter(),
 		undecodedRequestPool: inflight.NewMemoryPool(int64(o.Memory.Receiving)),
 		forwardedWritePool:   inflight.NewMemoryPool(int64(o.Memory.Forwarded)),
+		transactionStepPool:  inflight.NewMemoryPool(int64(o.Memory.Forwarded)),
 		peerReadPool:         inflight.NewMemoryPool(int64(o.Memory.PeerReplies)),
 		receiveWaitLimiter:   inflight.New(int64(o.Memory.WaitingRequests), 0),
 		forwardedWaitLimiter: inflight.New(int64(o.MaxInFlight), maxWaitingForwardedBytes(o)),

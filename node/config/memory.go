@@ -46,7 +46,9 @@ type MemoryBudget struct {
 	// SmallRequests bounds the total size of the values in client requests of up to 1 MiB, which
 	// LargeRequests does not cover.
 	SmallRequests Bytes
-	// Forwarded bounds the memory quotas of large writes that other nodes have forwarded.
+	// Forwarded bounds the memory quotas of large writes that other nodes have forwarded. A
+	// separate pool of this size, which is acquired next, bounds the items that transactions are
+	// locking or unlocking.
 	Forwarded Bytes
 	// RecordLoads bounds the large records that are being read from disk.
 	RecordLoads Bytes
@@ -77,8 +79,8 @@ const (
 //
 // The budget is an estimate that relies on the bounds not all being reached at once. It counts
 // PeerQueue and PeerReplies for only one connection. It does not count large items that are being
-// read for peers, writes that are buffered for relaying within a datacenter, or the HTTP API's
-// memory pools (which together are as large as Receiving).
+// read for peers or locked by transactions, writes that are buffered for relaying within a
+// datacenter, or the HTTP API's memory pools (which together are as large as Receiving).
 func (c Config) MemoryBudget(limit Bytes) MemoryBudget {
 	peers := transport.DefaultLimits
 	b := MemoryBudget{

@@ -72,6 +72,11 @@ func (r registers) Change(
 		forwarder: forwarder(r),
 		request:   coordinator.ChangeRequest{Item: item, Group: b.ReplicationGroup, Change: change},
 	}
+	release, err := r.reserveMemory(ctx, &f.request, 0)
+	if err != nil {
+		return none, err
+	}
+	defer release()
 	local, err := workers.Await(func(done func(coordinator.ChangeResult, error)) {
 		r.s.coordinator.DispatchChange(ctx, f.request, b.N, f, done)
 	})
@@ -79,12 +84,23 @@ func (r registers) Change(
 	case err != nil:
 		return none, err
 	case f.reply == nil:
-		return transaction.ChangeResult{Refusal: local.RefusalReason, BlockingLock: local.State.Lock()}, nil
+		f.reply = encodeTransactionStepReply(local) // unlike local, it does not keep the item in memory
 	}
 	blocker := new(causal.Lock)
 	copy(blocker.Record[:], f.reply.GetBlockingRecord())
 	copy(blocker.Attempt[:], f.reply.GetBlockingAttempt())
 	return transaction.ChangeResult{Refusal: coordinator.Refusal(f.reply.GetRefusal()), BlockingLock: blocker}, nil
+}
+
+// reserveMemory blocks until the node has memory for the local replica of the item that req locks or
+// unlocks. See admission.Gate.ReserveTransactionStep.
+func (r registers) reserveMemory(
+	ctx context.Context, req *coordinator.ChangeRequest, forwardedBytes int,
+) (release func(), _ error) {
+	if req.TxnStep.Kind == coordinator.NoTransactionStep { // a commit must not wait behind large items
+		return func() {}, nil
+	}
+	return r.s.gate.ReserveTransactionStep(ctx, r.s.storedBytes(req.Item, req.Group), forwardedBytes)
 }
 
 // transactionStepForwarder implements coordinator.Forwarder for one of a transaction's internal
@@ -124,12 +140,22 @@ func (r registers) coordinateForwarded(
 	if err != nil {
 		return nil, err
 	}
+	release, err := r.reserveMemory(ctx, &req, len(m.GetValue()))
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	result, err := r.s.coordinator.Change(ctx, req)
+	reply := encodeTransactionStepReply(result)
+	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
+}
+
+func encodeTransactionStepReply(result coordinator.ChangeResult) *pb.TransactionStepReply {
 	reply := &pb.TransactionStepReply{Refusal: uint32(result.RefusalReason)}
 	if l := result.State.Lock(); result.RefusalReason == coordinator.LockedByOtherTxn {
 		reply.BlockingRecord, reply.BlockingAttempt = l.Record[:], l.Attempt[:]
 	}
-	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
+	return reply
 }
 
 // encodeTransactionStep encodes a transaction's lock, unlock or record update for forwarding.

@@ -108,7 +108,7 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 		}
 		req.Actions = append(req.Actions, action)
 	}
-	return req, items.reserveMemory(ctx)
+	return req, nil
 }
 
 func checkTransactLimits(m *pb.TransactRequest) error {
@@ -206,10 +206,7 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 			return nil, wrapWithListIndex("items", i, err)
 		}
 	}
-	if err := items.reserveMemory(ctx); err != nil {
-		return nil, err
-	}
-	results, err := transaction.ReadSnapshot(ctx, t.s.coordinator, gets)
+	results, err := transaction.ReadSnapshot(ctx, newSnapshotReader(t.s, gets), gets)
 	resp := &pb.TransactGetResponse{Items: make([]*pb.GetResponse, len(gets))}
 	for i := 0; i < len(gets) && err == nil; i++ {
 		resp.Items[i], err = t.s.getResponse(causal.Linear, gets[i].Item, &results[i], nil)
@@ -219,9 +216,8 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 
 // itemSet validates the items of a transaction or snapshot.
 type itemSet struct {
-	s           *Service
-	addedItems  map[itemID]bool // items added so far, for detecting duplicates
-	storedBytes int             // total size of the items' local replicas, for the memory quota
+	s          *Service
+	addedItems map[itemID]bool // items added so far, for detecting duplicates
 }
 
 // itemID is an item key in a form that can be used as a map key.
@@ -247,17 +243,7 @@ func (set *itemSet) add(ctx context.Context, bucket string, key *pb.ItemKey) (co
 		set.addedItems = make(map[itemID]bool)
 	}
 	set.addedItems[id] = true
-	set.storedBytes += set.s.storedBytes(get.Item, get.Group)
 	return get, nil
-}
-
-// reserveMemory blocks until the request has a memory quota for the stored states of all items in
-// the set. It returns immediately if their total size is small.
-func (set *itemSet) reserveMemory(ctx context.Context) error {
-	if set.storedBytes <= admission.LargeMessageBytes {
-		return nil
-	}
-	return set.s.gate.ReserveMemory(ctx, set.storedBytes)
 }
 
 func invalidArgument(format string, args ...any) error {

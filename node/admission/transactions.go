@@ -1,0 +1,31 @@
+package admission
+
+import "context"
+
+// maxUnreservedStepBytes is the largest item that a transaction locks or unlocks without a memory
+// quota. The 100 items of a transaction then total at most LargeMessageBytes.
+const maxUnreservedStepBytes = LargeMessageBytes / 100
+
+// ReserveTransactionStep blocks until the node has memory to lock or unlock an item, which rewrites
+// all its storedBytes. forwardedBytes is the size of the new value if another node sent the step.
+// On success, the caller must call release when the step ends.
+//
+// Each step has its own quota, because a transaction's items can exceed any pool, and because
+// unlocking outlives the request. Steps also have their own pool, because a write keeps its quota
+// while it waits for an unlock.
+func (g *Gate) ReserveTransactionStep(ctx context.Context, storedBytes, forwardedBytes int) (release func(), _ error) {
+	size := storedBytes + forwardedBytes
+	if !g.HasMemoryLimit() || size <= maxUnreservedStepBytes {
+		return func() {}, nil
+	}
+	if forwardedBytes > 0 {
+		endWait, err := g.forwardedWaitLimiter.TryAcquire(min(int64(forwardedBytes), maxWaitingForwardedBytes(g.opts)))
+		if err != nil {
+			return nil, g.RejectOverloaded(err)
+		}
+		defer endWait()
+	}
+	call := &Call{Context: ctx, Forwarded: true}
+	err := g.waitForQuota(ctx, call, &call.MemoryQuota, g.transactionStepPool, memoryAmplification*int64(size))
+	return call.MemoryQuota.Release, err
+}

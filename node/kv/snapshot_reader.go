@@ -1,0 +1,45 @@
+package kv
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/node/admission"
+	"github.com/starling-db/starling/node/transaction"
+)
+
+// snapshotReader is a transaction.Reader that keeps a snapshot's reads within its memory quota.
+type snapshotReader struct {
+	s           *Service
+	storedBytes int // total size of the items' local replicas
+	// oneAtATime is a lock that serializes the reads of an oversized snapshot, whose items could
+	// exceed the whole memory pool. Such a snapshot cannot be rejected unread, because the local
+	// replicas may be stale or locked.
+	oneAtATime chan struct{}
+}
+
+func newSnapshotReader(s *Service, gets []coordinator.GetRequest) *snapshotReader {
+	r := &snapshotReader{s: s, oneAtATime: make(chan struct{}, 1)}
+	for _, get := range gets {
+		r.storedBytes += s.storedBytes(get.Item, get.Group)
+	}
+	return r
+}
+
+// GetLinearizable reserves memory for all items of the snapshot, and reads one of them.
+func (r *snapshotReader) GetLinearizable(ctx context.Context, get coordinator.GetRequest) (none coordinator.GetResult, _ error) {
+	if r.storedBytes > admission.LargeMessageBytes {
+		if err := r.s.gate.ReserveMemory(ctx, r.storedBytes); err != nil {
+			return none, err
+		}
+	}
+	if r.storedBytes > 2*transaction.MaxBytes { // a locked item stores two values
+		select {
+		case r.oneAtATime <- struct{}{}:
+			defer func() { <-r.oneAtATime }()
+		case <-ctx.Done():
+			return none, ctx.Err()
+		}
+	}
+	return r.s.coordinator.GetLinearizable(ctx, get)
+}
