@@ -39,6 +39,8 @@ type Transactions struct {
 	// idempotencyToken is set by WithToken. fingerprint is set by WithFingerprint, and identifies
 	// the transaction's content in case the token is reused.
 	idempotencyToken, fingerprint []byte
+	// ticket is set during an attempt of Update that has a turn among contending transactions.
+	ticket []byte
 }
 
 // Transactions returns a handle for transactions. It sends no request.
@@ -85,7 +87,9 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 	if len(actions) == 0 {
 		return nil, invalidOptionError(reasonInvalidArgument, "a transaction needs at least one action").withOp(transactOp)
 	}
-	request := &pb.TransactRequest{Token: t.idempotencyToken, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero()}
+	request := &pb.TransactRequest{
+		Token: t.idempotencyToken, Fingerprint: t.fingerprint, Again: !o.requestID.IsZero(), Ticket: t.ticket,
+	}
 	op := newWriteCall(transactOp, actions[0].item.Bucket, actions[0].item.Key, 0, &o)
 	// Do not use the short timeout of single-item attempts. A transaction can take longer, because
 	// the node retries it after conflicts.
@@ -158,7 +162,15 @@ func (t Transactions) Committed(ctx context.Context, opts ...CallOption) (bool, 
 //
 // Supported options: [Timeout].
 func (t Transactions) Get(ctx context.Context, items []ItemRef, opts ...CallOption) ([]*Result, error) {
-	o, request := optTimeout.parse(opts), new(pb.TransactGetRequest)
+	results, _, err := t.readSnapshot(ctx, new(pb.TransactGetRequest), items, opts...)
+	return results, err
+}
+
+// readSnapshot adds items to request and sends it.
+func (t Transactions) readSnapshot(
+	ctx context.Context, request *pb.TransactGetRequest, items []ItemRef, opts ...CallOption,
+) (_ []*Result, ticket []byte, _ error) {
+	o := optTimeout.parse(opts)
 	op := callSpec{opName: transactGetOp, timeout: o.timeout, optionErr: o.validateRead()}
 	for _, item := range items {
 		request.Items = append(request.Items, &pb.TransactItem{Bucket: item.Bucket, Key: item.Key.proto()})
@@ -169,14 +181,14 @@ func (t Transactions) Get(ctx context.Context, items []ItemRef, opts ...CallOpti
 			return e.transactions.TransactGet(ctx, request, opts...)
 		})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if len(reply.GetItems()) != len(items) {
-		return nil, &Error{Op: transactGetOp, Code: codes.Internal, Message: "the node returned the wrong number of items"}
+		return nil, nil, &Error{Op: transactGetOp, Code: codes.Internal, Message: "the node returned the wrong number of items"}
 	}
 	results := make([]*Result, len(items))
 	for i, item := range reply.GetItems() {
 		results[i] = resultFromProto(item)
 	}
-	return results, nil
+	return results, reply.GetTicket(), nil
 }

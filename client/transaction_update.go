@@ -3,22 +3,27 @@ package client
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"slices"
 
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// errSnapshotChanged means that an item was written between the read and the commit of an update.
-var errSnapshotChanged = errors.New("an item changed after it was read")
+// rejectedUpdate is an attempt of Update that failed on a condition. If the items have changed since,
+// its actions were computed from a stale snapshot, and Update retries. Otherwise the rejection is final.
+type rejectedUpdate struct {
+	contexts []Context // from the attempt's snapshot
+	err      error
+}
 
 // Update performs an atomic read-modify-write. It reads a snapshot of items and passes it to the
 // callback f, which returns the actions to commit. The commit succeeds only if none of the items
 // has changed since the snapshot. Otherwise Update starts again, so f must have no side effects. If
-// conflicts continue until the deadline, Update returns [ErrTransactionConflict].
+// conflicts continue until the deadline, Update returns [ErrTransactionConflict]. Contending
+// transactions take turns, and wait up to three seconds for f, so f should return quickly.
 //
 // Actions on the items that were read must not have conditions. f may also return actions on other
 // items. If f returns an error, Update returns it; if f returns no actions, Update writes nothing.
@@ -45,10 +50,13 @@ func (t Transactions) Update(
 		}
 		t.fingerprint = hash.Sum(nil)
 	}
+	var previous *rejectedUpdate
 	for pause := newBackoff(); ; {
-		if commit, err := t.tryUpdate(ctx, items, f); !errors.Is(err, errSnapshotChanged) {
+		commit, rejected, err := t.tryUpdate(ctx, items, f, previous)
+		if rejected == nil {
 			return commit, err
 		}
+		previous = rejected
 		if !workers.Sleep(ctx, pause.next()) {
 			return nil, &Error{
 				Op: transactOp, Reason: reasonTransactionConflict, Code: codes.Aborted, cause: ctx.Err(),
@@ -58,36 +66,51 @@ func (t Transactions) Update(
 	}
 }
 
-func (t Transactions) tryUpdate(ctx context.Context, items []ItemRef, f func([]*Result) ([]Action, error)) (*Commit, error) {
-	current, err := t.Get(ctx, items)
+// tryUpdate makes one attempt of Update. previous is nil for the first. If it returns a rejectedUpdate,
+// the caller must make another attempt.
+func (t Transactions) tryUpdate(
+	ctx context.Context, items []ItemRef, f func([]*Result) ([]Action, error), previous *rejectedUpdate,
+) (*Commit, *rejectedUpdate, error) {
+	request := &pb.TransactGetRequest{ForUpdate: true, AfterConflict: previous != nil}
+	current, ticket, err := t.readSnapshot(ctx, request, items)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
+	t.ticket = ticket
 	contexts := make([]Context, len(current)) // f may modify its argument
 	for i, r := range current {
 		contexts[i] = r.Context
 	}
+	if previous != nil && slices.Equal(previous.contexts, contexts) {
+		t.endTurn(ctx)
+		return nil, nil, previous.err
+	}
 	actions, err := f(current)
 	if err != nil || len(actions) == 0 {
-		return t.endWithoutWrite(ctx, err)
+		t.endTurn(ctx)
+		commit, err := t.endWithoutWrite(ctx, err)
+		return commit, nil, err
 	}
-	if actions, err = addUnchangedConditions(actions, items, contexts); err != nil {
-		return nil, err
+	var commit *Commit
+	actions, err = addUnchangedConditions(actions, items, contexts)
+	if err == nil {
+		commit, err = t.Write(ctx, actions)
 	}
-	commit, err := t.Write(ctx, actions)
-	if _, rejected := FailedAction(err); !rejected {
-		return commit, err
+	if _, rejected := FailedAction(err); rejected {
+		return nil, &rejectedUpdate{contexts, err}, nil
 	}
-	// A condition failed. Read the items again to find out why. If they have changed, the actions
-	// were computed from a stale snapshot, and Update retries. Otherwise the rejection is final.
-	latest, readErr := t.Get(ctx, items)
-	if readErr != nil {
-		return nil, readErr
+	if err != nil { // the transaction may not have started
+		t.endTurn(ctx)
 	}
-	if !slices.EqualFunc(latest, contexts, func(r *Result, c Context) bool { return r.Context == c }) {
-		return nil, errSnapshotChanged
+	return commit, nil, err
+}
+
+// endTurn lets the next contending transaction proceed.
+func (t Transactions) endTurn(ctx context.Context) {
+	if len(t.ticket) > 0 {
+		// If this fails, the turn expires.
+		_, _ = t.send(ctx, callSpec{opName: transactOp}, &pb.TransactRequest{Ticket: t.ticket})
 	}
-	return nil, err
 }
 
 // endWithoutWrite ends an Update whose callback returned err or no actions. An earlier Update with

@@ -60,6 +60,15 @@ func TestTransactionPermissions(t *testing.T) {
 			{Bucket: "ledger", Key: allowed.Key}, {Bucket: "ledger", Key: key},
 		}})
 		check("snapshot", read, err)
+
+		// Only a user who may write an item can make its other writers wait.
+		snapshot, err := ann.TransactGet(ctx, &pb.TransactGetRequest{
+			Items: []*pb.TransactItem{{Bucket: "ledger", Key: key}}, ForUpdate: true, AfterConflict: true,
+		})
+		check("snapshot for an update", read, err)
+		if hasTurn := len(snapshot.GetTicket()) > 0; err == nil && hasTurn != (granted&write != 0) {
+			t.Errorf("with permissions %03b, the snapshot has a turn: %t", granted, hasTurn)
+		}
 	}
 
 	// Each user has separate idempotency tokens.

@@ -1,6 +1,20 @@
 package admission
 
-import "context"
+import (
+	"context"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// MayWrite reports whether the caller of an admitted request has the permission to write an item. It
+// records no denial.
+func (g *Gate) MayWrite(ctx context.Context, bucket string, key *pb.ItemKey) bool {
+	if !g.opts.EnforcePermissions || !g.RequiresCredentials(ctx) || isInternal(ctx) {
+		return true
+	}
+	put := &pb.PutRequest{Bucket: bucket, Key: key}
+	return g.opts.Access.Authorize(ctx, CallerName(ctx), pb.KV_Put_FullMethodName, put) == nil
+}
 
 // maxUnreservedStepBytes is the largest item that a transaction locks or unlocks without a memory
 // quota. The 100 items of a transaction then total at most LargeMessageBytes.

@@ -43,6 +43,10 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 		return nil, err
 	}
 	if len(req.Actions) == 0 {
+		t.manager.EndTurn(ctx, req.Ticket)
+		if !req.HasIdempotencyToken {
+			return &pb.TransactResponse{}, nil
+		}
 		committed, err := t.hasCommitted(ctx, req.RecordKey, m.GetFingerprint())
 		return &pb.TransactResponse{Committed: committed, Repeated: committed, Hlc: uint64(t.s.clock.Peek())}, err
 	}
@@ -91,6 +95,10 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	if req.ID, err = causal.ParseRequestID(id); err != nil {
 		return nil, invalidArgument("%s", rpcerr.TrimPackagePrefix(err))
 	}
+	req.Ticket, err = transaction.ParseTicket(m.GetTicket())
+	if err != nil {
+		return nil, err
+	}
 	// Advance the clock to the request ID's timestamp, so that the transaction is ordered after the
 	// client's earlier writes. Observe fails if the timestamp is too far in the future.
 	if err := t.s.clock.Observe(causal.NewHLC(req.ID.Millis(), 0)); err != nil {
@@ -113,7 +121,7 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 
 func checkTransactLimits(m *pb.TransactRequest) error {
 	switch n := len(m.GetActions()); {
-	case n > transaction.MaxItems, n == 0 && len(m.GetToken()) == 0:
+	case n > transaction.MaxItems, n == 0 && len(m.GetToken()) == 0 && len(m.GetTicket()) == 0:
 		return invalidArgument("a transaction must have 1 to %d actions, got %d", transaction.MaxItems, n)
 	case len(m.GetToken()) > maxIdempotencyTokenBytes:
 		return invalidArgument("the idempotency token is too long: %d bytes (maximum %d)", len(m.GetToken()), maxIdempotencyTokenBytes)
@@ -206,12 +214,34 @@ func (t *Transactions) TransactGet(ctx context.Context, m *pb.TransactGetRequest
 			return nil, wrapWithListIndex("items", i, err)
 		}
 	}
-	results, err := transaction.ReadSnapshot(ctx, newSnapshotReader(t.s, gets), gets)
-	resp := &pb.TransactGetResponse{Items: make([]*pb.GetResponse, len(gets))}
+	results, ticket, err := t.readSnapshot(ctx, m, gets)
+	resp := &pb.TransactGetResponse{Items: make([]*pb.GetResponse, len(gets)), Ticket: ticket.Encode()}
 	for i := 0; i < len(gets) && err == nil; i++ {
 		resp.Items[i], err = t.s.getResponse(causal.Linear, gets[i].Item, &results[i], nil)
 	}
 	return resp, err
+}
+
+// readSnapshot reads the items of m. A turn covers only the items that the caller may write, so that a
+// reader cannot hold up writers.
+func (t *Transactions) readSnapshot(
+	ctx context.Context, m *pb.TransactGetRequest, gets []coordinator.GetRequest,
+) (_ []coordinator.GetResult, none transaction.Ticket, _ error) {
+	if m.GetAfterConflict() && !m.GetForUpdate() {
+		return nil, none, invalidArgument("after_conflict requires for_update")
+	}
+	reader := newSnapshotReader(t.s, gets)
+	if !m.GetForUpdate() {
+		results, err := transaction.ReadSnapshot(ctx, reader, gets)
+		return results, none, err
+	}
+	intent := transaction.UpdateIntent{HasConflicted: m.GetAfterConflict()}
+	for i, item := range m.GetItems() {
+		if t.s.gate.MayWrite(ctx, item.GetBucket(), item.GetKey()) {
+			intent.Items = append(intent.Items, gets[i].Item)
+		}
+	}
+	return t.manager.ReadForUpdate(ctx, reader, gets, intent)
 }
 
 // itemSet validates the items of a transaction or snapshot.

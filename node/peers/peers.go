@@ -109,7 +109,7 @@ func (p *Peers) recordOutcome(
 	// The latency of these requests depends on how much work they involve, not on the peer's
 	// health, so the failure detector is told only if the peer is unreachable.
 	longRunning := req.GetRelay() != nil || req.GetCompare() != nil || req.GetGetTask() != nil ||
-		req.GetDecide() != nil || req.GetProposeEpoch() != nil ||
+		req.GetDecide() != nil || req.GetProposeEpoch() != nil || req.GetTurn() != nil ||
 		req.GetReadChanges() != nil || req.GetUploadObject() != nil || req.GetReadObject() != nil
 	// The latency of a batch depends on its size, so a reply to a batch is not reported to the
 	// failure detector. A batch that times out is still reported.

@@ -99,6 +99,8 @@ type Observer interface{ AfterStep(ProtocolStep) }
 // Options holds the dependencies of a Manager. Only Observer is optional.
 type Options struct {
 	Registers Registers
+	Cluster   Cluster
+	Peers     Peers
 	Metadata  *metadata.Manager
 	Store     *storage.Store
 	Clock     *causal.Clock
@@ -109,7 +111,9 @@ type Options struct {
 
 // Manager coordinates transactions, resolves locks and recovers abandoned attempts.
 type Manager struct {
-	opts Options
+	opts      Options
+	contended contendedItems
+	turns     turnQueue // used while this node is the scheduler
 
 	mu sync.Mutex // prevents a cleanup from starting while cancelCleanups is called
 	// cleanupCtx is the parent context of the goroutines that unlock items after a commit or abort

@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/rpcerr"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -34,20 +35,57 @@ type Reader interface {
 func ReadSnapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
-	var first, second []coordinator.GetResult
+	var results []coordinator.GetResult
 	err := retryConflicts(ctx, func() (err error) {
-		if first, err = readEachOnce(ctx, r, gets); err != nil || len(gets) == 1 {
-			return err
-		}
-		if second, err = readEachOnce(ctx, r, gets); err != nil {
-			return err
-		}
-		if !slices.EqualFunc(first, second, sameVersion) || isPastDeadline(ctx) {
-			return errRetry
-		}
-		return nil
+		results, err = readTwice(ctx, r, gets)
+		return err
 	})
-	return first, err
+	return results, err
+}
+
+// UpdateIntent describes the transaction that will follow a snapshot.
+type UpdateIntent struct {
+	// Items are the items that the transaction may write.
+	Items []causal.ItemKey
+	// HasConflicted reports that the items changed between an earlier snapshot and its transaction.
+	HasConflicted bool
+}
+
+// ReadForUpdate is like ReadSnapshot, but first waits for a turn if the items are contended. The turn
+// lasts until the ticket is passed to Write or EndTurn on any node, or until it expires.
+func (m *Manager) ReadForUpdate(
+	ctx context.Context, r Reader, gets []coordinator.GetRequest, intent UpdateIntent,
+) (results []coordinator.GetResult, _ Ticket, err error) {
+	turns := turnTaker{m: m, hasConflicted: intent.HasConflicted, items: make([]uint64, len(intent.Items))}
+	for i, item := range intent.Items {
+		turns.items[i] = itemHash(item)
+	}
+	err = turns.run(ctx, func() (err error) {
+		ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
+		defer cancel()
+		results, err = readTwice(ctx, r, gets)
+		return err
+	})
+	if err != nil {
+		turns.end(ctx)
+	}
+	return results, turns.ticket, err
+}
+
+// readTwice makes one attempt to read a snapshot. ctx must end within snapshotTimeout.
+func readTwice(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
+	first, err := readEachOnce(ctx, r, gets)
+	if err != nil || len(gets) == 1 {
+		return first, err
+	}
+	second, err := readEachOnce(ctx, r, gets)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.EqualFunc(first, second, sameVersion) || isPastDeadline(ctx) {
+		return nil, errRetry
+	}
+	return first, nil
 }
 
 // sameVersion reports whether two reads returned the same version. It compares dots instead of

@@ -38,6 +38,8 @@ type Request struct {
 	// IDs may then share the record.
 	HasIdempotencyToken bool
 	Actions             []Action
+	// Ticket is the turn that ReadForUpdate began for this transaction, if any.
+	Ticket Ticket
 }
 
 // Action is a transaction's condition or write on one item. In Change.TxnStep, the caller sets only
@@ -66,13 +68,35 @@ var errRetry = errors.New("the attempt conflicts with another transaction")
 // Write runs a transaction, and retries it after conflicts until ctx ends. If Write returns an
 // error, the call had no effect, unless the error's reason is OUTCOME_UNKNOWN.
 func (m *Manager) Write(ctx context.Context, req *Request) (result Result, err error) {
-	err = retryConflicts(ctx, func() (err error) {
+	turns := turnTaker{m: m, ticket: req.Ticket, items: make([]uint64, len(req.Actions))}
+	for i := range req.Actions {
+		turns.items[i] = itemHash(req.Actions[i].Item)
+	}
+	err = turns.run(ctx, func() (err error) {
 		if result, err = m.runAttempt(ctx, req); errors.Is(err, errRetry) {
 			m.numConflicts.Add(1)
 		}
 		return err
 	})
+	if result.Refusal == coordinator.ConditionFalse && !req.Ticket.isZero() {
+		turns.recordConflict(ctx) // an item has probably changed since the snapshot
+	}
+	turns.end(ctx)
+	if errors.Is(err, coordinator.ErrTransactionConflict) && m.repeatsCommit(ctx, req) {
+		return Result{IsDuplicate: true}, nil
+	}
 	return result, err
+}
+
+// repeatsCommit reports whether an earlier copy of req is known to have committed. Such a request
+// must succeed even if it gets no turn.
+func (m *Manager) repeatsCommit(ctx context.Context, req *Request) bool {
+	mayBeRepeat := req.IsRetry || req.HasIdempotencyToken
+	if !mayBeRepeat || ctx.Err() != nil {
+		return false
+	}
+	committed, err := m.HasCommitted(ctx, req.RecordKey, req.Fingerprint)
+	return committed && err == nil
 }
 
 // HasCommitted reports whether a transaction with the given record key has committed. It waits for

@@ -80,6 +80,116 @@ func (TransactionRecord_Phase) EnumDescriptor() ([]byte, []int) {
 	return file_starling_v1_transactions_proto_rawDescGZIP(), []int{6, 0}
 }
 
+// Kind is the operation.
+type Turn_Kind int32
+
+const (
+	// Queues the ticket or renews it, and waits up to a second for its turn.
+	Turn_KIND_AWAIT Turn_Kind = 0
+	// Removes the ticket from the queue.
+	Turn_KIND_END Turn_Kind = 1
+	// Asks the receiver to take turns for its transactions on the items.
+	Turn_KIND_ANNOUNCE Turn_Kind = 2
+)
+
+// Enum value maps for Turn_Kind.
+var (
+	Turn_Kind_name = map[int32]string{
+		0: "KIND_AWAIT",
+		1: "KIND_END",
+		2: "KIND_ANNOUNCE",
+	}
+	Turn_Kind_value = map[string]int32{
+		"KIND_AWAIT":    0,
+		"KIND_END":      1,
+		"KIND_ANNOUNCE": 2,
+	}
+)
+
+func (x Turn_Kind) Enum() *Turn_Kind {
+	p := new(Turn_Kind)
+	*p = x
+	return p
+}
+
+func (x Turn_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Turn_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_starling_v1_transactions_proto_enumTypes[1].Descriptor()
+}
+
+func (Turn_Kind) Type() protoreflect.EnumType {
+	return &file_starling_v1_transactions_proto_enumTypes[1]
+}
+
+func (x Turn_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Turn_Kind.Descriptor instead.
+func (Turn_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_starling_v1_transactions_proto_rawDescGZIP(), []int{9, 0}
+}
+
+// State is the state of a ticket.
+type TurnReply_State int32
+
+const (
+	// The turn has begun, and no ticket was ahead.
+	TurnReply_STATE_GRANTED TurnReply_State = 0
+	// The turn has begun after those of other tickets.
+	TurnReply_STATE_GRANTED_AFTER_WAIT TurnReply_State = 1
+	// Other tickets are still ahead. The sender must ask again to keep its place.
+	TurnReply_STATE_QUEUED TurnReply_State = 2
+	// The queue has no room for the ticket.
+	TurnReply_STATE_FULL TurnReply_State = 3
+)
+
+// Enum value maps for TurnReply_State.
+var (
+	TurnReply_State_name = map[int32]string{
+		0: "STATE_GRANTED",
+		1: "STATE_GRANTED_AFTER_WAIT",
+		2: "STATE_QUEUED",
+		3: "STATE_FULL",
+	}
+	TurnReply_State_value = map[string]int32{
+		"STATE_GRANTED":            0,
+		"STATE_GRANTED_AFTER_WAIT": 1,
+		"STATE_QUEUED":             2,
+		"STATE_FULL":               3,
+	}
+)
+
+func (x TurnReply_State) Enum() *TurnReply_State {
+	p := new(TurnReply_State)
+	*p = x
+	return p
+}
+
+func (x TurnReply_State) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (TurnReply_State) Descriptor() protoreflect.EnumDescriptor {
+	return file_starling_v1_transactions_proto_enumTypes[2].Descriptor()
+}
+
+func (TurnReply_State) Type() protoreflect.EnumType {
+	return &file_starling_v1_transactions_proto_enumTypes[2]
+}
+
+func (x TurnReply_State) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use TurnReply_State.Descriptor instead.
+func (TurnReply_State) EnumDescriptor() ([]byte, []int) {
+	return file_starling_v1_transactions_proto_rawDescGZIP(), []int{10, 0}
+}
+
 // The request message for `Transactions.Transact`.
 type TransactRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -95,7 +205,10 @@ type TransactRequest struct {
 	Token []byte `protobuf:"bytes,4,opt,name=token,proto3" json:"token,omitempty"`
 	// Up to 64 bytes that identify the request's content. A token that is reused with another
 	// fingerprint fails with IDEMPOTENCY_MISMATCH. Defaults to a hash of `actions`.
-	Fingerprint   []byte `protobuf:"bytes,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Fingerprint []byte `protobuf:"bytes,5,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	// The `ticket` of the snapshot from which the actions were computed, if any. The request uses and
+	// ends that turn. To end it without a write, send only this field.
+	Ticket        []byte `protobuf:"bytes,6,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +274,13 @@ func (x *TransactRequest) GetToken() []byte {
 func (x *TransactRequest) GetFingerprint() []byte {
 	if x != nil {
 		return x.Fingerprint
+	}
+	return nil
+}
+
+func (x *TransactRequest) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
 	}
 	return nil
 }
@@ -425,7 +545,13 @@ func (x *TransactResponse) GetHlc() uint64 {
 type TransactGetRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The items to read. Their keys and values may total 4 MiB.
-	Items         []*TransactItem `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	Items []*TransactItem `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	// True if the caller will pass the response's `ticket` to `Transact`. If items that the caller may
+	// write are contended, the request then waits for a turn.
+	ForUpdate bool `protobuf:"varint,2,opt,name=for_update,json=forUpdate,proto3" json:"for_update,omitempty"`
+	// True if the items changed during the previous attempt of this update, so that they count as
+	// contended. Requires `for_update`.
+	AfterConflict bool `protobuf:"varint,3,opt,name=after_conflict,json=afterConflict,proto3" json:"after_conflict,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -465,6 +591,20 @@ func (x *TransactGetRequest) GetItems() []*TransactItem {
 		return x.Items
 	}
 	return nil
+}
+
+func (x *TransactGetRequest) GetForUpdate() bool {
+	if x != nil {
+		return x.ForUpdate
+	}
+	return false
+}
+
+func (x *TransactGetRequest) GetAfterConflict() bool {
+	if x != nil {
+		return x.AfterConflict
+	}
+	return false
 }
 
 // TransactItem identifies an item.
@@ -526,7 +666,10 @@ func (x *TransactItem) GetKey() *ItemKey {
 type TransactGetResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// One result for each item, in the order of the request.
-	Items         []*GetResponse `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	Items []*GetResponse `protobuf:"bytes,1,rep,name=items,proto3" json:"items,omitempty"`
+	// Set if the caller has a turn. Contending transactions wait until `Transact` ends the turn, or for
+	// three seconds. A turn is not a lock, so the actions still need conditions.
+	Ticket        []byte `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -564,6 +707,13 @@ func (*TransactGetResponse) Descriptor() ([]byte, []int) {
 func (x *TransactGetResponse) GetItems() []*GetResponse {
 	if x != nil {
 		return x.Items
+	}
+	return nil
+}
+
+func (x *TransactGetResponse) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
 	}
 	return nil
 }
@@ -897,6 +1047,116 @@ func (x *TransactionStepReply) GetBlockingAttempt() []byte {
 	return nil
 }
 
+// Turn orders contending transactions. It affects only liveness. Requires feature level 11.
+type Turn struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The operation.
+	Kind Turn_Kind `protobuf:"varint,1,opt,name=kind,proto3,enum=starling.v1.Turn_Kind" json:"kind,omitempty"`
+	// A random ID of 16 bytes.
+	Ticket []byte `protobuf:"bytes,2,opt,name=ticket,proto3" json:"ticket,omitempty"`
+	// The hashes of up to 100 item keys.
+	Items         []uint64 `protobuf:"fixed64,3,rep,packed,name=items,proto3" json:"items,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Turn) Reset() {
+	*x = Turn{}
+	mi := &file_starling_v1_transactions_proto_msgTypes[9]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Turn) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Turn) ProtoMessage() {}
+
+func (x *Turn) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_transactions_proto_msgTypes[9]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Turn.ProtoReflect.Descriptor instead.
+func (*Turn) Descriptor() ([]byte, []int) {
+	return file_starling_v1_transactions_proto_rawDescGZIP(), []int{9}
+}
+
+func (x *Turn) GetKind() Turn_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return Turn_KIND_AWAIT
+}
+
+func (x *Turn) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
+}
+
+func (x *Turn) GetItems() []uint64 {
+	if x != nil {
+		return x.Items
+	}
+	return nil
+}
+
+// TurnReply is the reply to a Turn request.
+type TurnReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The state of the ticket, for KIND_AWAIT.
+	State         TurnReply_State `protobuf:"varint,1,opt,name=state,proto3,enum=starling.v1.TurnReply_State" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TurnReply) Reset() {
+	*x = TurnReply{}
+	mi := &file_starling_v1_transactions_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TurnReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TurnReply) ProtoMessage() {}
+
+func (x *TurnReply) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_transactions_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TurnReply.ProtoReflect.Descriptor instead.
+func (*TurnReply) Descriptor() ([]byte, []int) {
+	return file_starling_v1_transactions_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *TurnReply) GetState() TurnReply_State {
+	if x != nil {
+		return x.State
+	}
+	return TurnReply_STATE_GRANTED
+}
+
 // Item is an item that the attempt locks.
 type TransactionRecord_Item struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -910,7 +1170,7 @@ type TransactionRecord_Item struct {
 
 func (x *TransactionRecord_Item) Reset() {
 	*x = TransactionRecord_Item{}
-	mi := &file_starling_v1_transactions_proto_msgTypes[9]
+	mi := &file_starling_v1_transactions_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -922,7 +1182,7 @@ func (x *TransactionRecord_Item) String() string {
 func (*TransactionRecord_Item) ProtoMessage() {}
 
 func (x *TransactionRecord_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_transactions_proto_msgTypes[9]
+	mi := &file_starling_v1_transactions_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -967,7 +1227,7 @@ type TransactionRecord_Rejection struct {
 
 func (x *TransactionRecord_Rejection) Reset() {
 	*x = TransactionRecord_Rejection{}
-	mi := &file_starling_v1_transactions_proto_msgTypes[10]
+	mi := &file_starling_v1_transactions_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -979,7 +1239,7 @@ func (x *TransactionRecord_Rejection) String() string {
 func (*TransactionRecord_Rejection) ProtoMessage() {}
 
 func (x *TransactionRecord_Rejection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_transactions_proto_msgTypes[10]
+	mi := &file_starling_v1_transactions_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1020,14 +1280,15 @@ var File_starling_v1_transactions_proto protoreflect.FileDescriptor
 
 const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\n" +
-	"\x1estarling/v1/transactions.proto\x12\vstarling.v1\x1a\x18starling/v1/errors.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\"\xb5\x01\n" +
+	"\x1estarling/v1/transactions.proto\x12\vstarling.v1\x1a\x18starling/v1/errors.proto\x1a\x16starling/v1/item.proto\x1a\x14starling/v1/kv.proto\"\xcd\x01\n" +
 	"\x0fTransactRequest\x125\n" +
 	"\aactions\x18\x01 \x03(\v2\x1b.starling.v1.TransactActionR\aactions\x12\x1d\n" +
 	"\n" +
 	"request_id\x18\x02 \x01(\fR\trequestId\x12\x14\n" +
 	"\x05again\x18\x03 \x01(\bR\x05again\x12\x14\n" +
 	"\x05token\x18\x04 \x01(\fR\x05token\x12 \n" +
-	"\vfingerprint\x18\x05 \x01(\fR\vfingerprint\"\xaa\x02\n" +
+	"\vfingerprint\x18\x05 \x01(\fR\vfingerprint\x12\x16\n" +
+	"\x06ticket\x18\x06 \x01(\fR\x06ticket\"\xaa\x02\n" +
 	"\x0eTransactAction\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12&\n" +
 	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\x124\n" +
@@ -1045,14 +1306,18 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\arefused\x18\x03 \x01(\x0e2\x13.starling.v1.ReasonR\arefused\x12%\n" +
 	"\x0erefused_action\x18\x04 \x01(\rR\rrefusedAction\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x10\n" +
-	"\x03hlc\x18\x06 \x01(\x06R\x03hlc\"E\n" +
+	"\x03hlc\x18\x06 \x01(\x06R\x03hlc\"\x8b\x01\n" +
 	"\x12TransactGetRequest\x12/\n" +
-	"\x05items\x18\x01 \x03(\v2\x19.starling.v1.TransactItemR\x05items\"N\n" +
+	"\x05items\x18\x01 \x03(\v2\x19.starling.v1.TransactItemR\x05items\x12\x1d\n" +
+	"\n" +
+	"for_update\x18\x02 \x01(\bR\tforUpdate\x12%\n" +
+	"\x0eafter_conflict\x18\x03 \x01(\bR\rafterConflict\"N\n" +
 	"\fTransactItem\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12&\n" +
-	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\"E\n" +
+	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\"]\n" +
 	"\x13TransactGetResponse\x12.\n" +
-	"\x05items\x18\x01 \x03(\v2\x18.starling.v1.GetResponseR\x05items\"\xac\x04\n" +
+	"\x05items\x18\x01 \x03(\v2\x18.starling.v1.GetResponseR\x05items\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\fR\x06ticket\"\xac\x04\n" +
 	"\x11TransactionRecord\x12:\n" +
 	"\x05phase\x18\x01 \x01(\x0e2$.starling.v1.TransactionRecord.PhaseR\x05phase\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\fR\aattempt\x12 \n" +
@@ -1100,7 +1365,24 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\x14TransactionStepReply\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\rR\arefusal\x12'\n" +
 	"\x0fblocking_record\x18\x02 \x01(\fR\x0eblockingRecord\x12)\n" +
-	"\x10blocking_attempt\x18\x03 \x01(\fR\x0fblockingAttempt2\xa9\x01\n" +
+	"\x10blocking_attempt\x18\x03 \x01(\fR\x0fblockingAttempt\"\x99\x01\n" +
+	"\x04Turn\x12*\n" +
+	"\x04kind\x18\x01 \x01(\x0e2\x16.starling.v1.Turn.KindR\x04kind\x12\x16\n" +
+	"\x06ticket\x18\x02 \x01(\fR\x06ticket\x12\x14\n" +
+	"\x05items\x18\x03 \x03(\x06R\x05items\"7\n" +
+	"\x04Kind\x12\x0e\n" +
+	"\n" +
+	"KIND_AWAIT\x10\x00\x12\f\n" +
+	"\bKIND_END\x10\x01\x12\x11\n" +
+	"\rKIND_ANNOUNCE\x10\x02\"\x9b\x01\n" +
+	"\tTurnReply\x122\n" +
+	"\x05state\x18\x01 \x01(\x0e2\x1c.starling.v1.TurnReply.StateR\x05state\"Z\n" +
+	"\x05State\x12\x11\n" +
+	"\rSTATE_GRANTED\x10\x00\x12\x1c\n" +
+	"\x18STATE_GRANTED_AFTER_WAIT\x10\x01\x12\x10\n" +
+	"\fSTATE_QUEUED\x10\x02\x12\x0e\n" +
+	"\n" +
+	"STATE_FULL\x10\x032\xa9\x01\n" +
 	"\fTransactions\x12G\n" +
 	"\bTransact\x12\x1c.starling.v1.TransactRequest\x1a\x1d.starling.v1.TransactResponse\x12P\n" +
 	"\vTransactGet\x12\x1f.starling.v1.TransactGetRequest\x1a .starling.v1.TransactGetResponseB\xa7\x01\n" +
@@ -1118,53 +1400,59 @@ func file_starling_v1_transactions_proto_rawDescGZIP() []byte {
 	return file_starling_v1_transactions_proto_rawDescData
 }
 
-var file_starling_v1_transactions_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_transactions_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_starling_v1_transactions_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_starling_v1_transactions_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_starling_v1_transactions_proto_goTypes = []any{
 	(TransactionRecord_Phase)(0),        // 0: starling.v1.TransactionRecord.Phase
-	(*TransactRequest)(nil),             // 1: starling.v1.TransactRequest
-	(*TransactAction)(nil),              // 2: starling.v1.TransactAction
-	(*TransactResponse)(nil),            // 3: starling.v1.TransactResponse
-	(*TransactGetRequest)(nil),          // 4: starling.v1.TransactGetRequest
-	(*TransactItem)(nil),                // 5: starling.v1.TransactItem
-	(*TransactGetResponse)(nil),         // 6: starling.v1.TransactGetResponse
-	(*TransactionRecord)(nil),           // 7: starling.v1.TransactionRecord
-	(*TransactionStep)(nil),             // 8: starling.v1.TransactionStep
-	(*TransactionStepReply)(nil),        // 9: starling.v1.TransactionStepReply
-	(*TransactionRecord_Item)(nil),      // 10: starling.v1.TransactionRecord.Item
-	(*TransactionRecord_Rejection)(nil), // 11: starling.v1.TransactionRecord.Rejection
-	(*ItemKey)(nil),                     // 12: starling.v1.ItemKey
-	(*Condition)(nil),                   // 13: starling.v1.Condition
-	(*TimeToLive)(nil),                  // 14: starling.v1.TimeToLive
-	(Reason)(0),                         // 15: starling.v1.Reason
-	(*GetResponse)(nil),                 // 16: starling.v1.GetResponse
-	(*ItemAddress)(nil),                 // 17: starling.v1.ItemAddress
-	(*Dot)(nil),                         // 18: starling.v1.Dot
+	(Turn_Kind)(0),                      // 1: starling.v1.Turn.Kind
+	(TurnReply_State)(0),                // 2: starling.v1.TurnReply.State
+	(*TransactRequest)(nil),             // 3: starling.v1.TransactRequest
+	(*TransactAction)(nil),              // 4: starling.v1.TransactAction
+	(*TransactResponse)(nil),            // 5: starling.v1.TransactResponse
+	(*TransactGetRequest)(nil),          // 6: starling.v1.TransactGetRequest
+	(*TransactItem)(nil),                // 7: starling.v1.TransactItem
+	(*TransactGetResponse)(nil),         // 8: starling.v1.TransactGetResponse
+	(*TransactionRecord)(nil),           // 9: starling.v1.TransactionRecord
+	(*TransactionStep)(nil),             // 10: starling.v1.TransactionStep
+	(*TransactionStepReply)(nil),        // 11: starling.v1.TransactionStepReply
+	(*Turn)(nil),                        // 12: starling.v1.Turn
+	(*TurnReply)(nil),                   // 13: starling.v1.TurnReply
+	(*TransactionRecord_Item)(nil),      // 14: starling.v1.TransactionRecord.Item
+	(*TransactionRecord_Rejection)(nil), // 15: starling.v1.TransactionRecord.Rejection
+	(*ItemKey)(nil),                     // 16: starling.v1.ItemKey
+	(*Condition)(nil),                   // 17: starling.v1.Condition
+	(*TimeToLive)(nil),                  // 18: starling.v1.TimeToLive
+	(Reason)(0),                         // 19: starling.v1.Reason
+	(*GetResponse)(nil),                 // 20: starling.v1.GetResponse
+	(*ItemAddress)(nil),                 // 21: starling.v1.ItemAddress
+	(*Dot)(nil),                         // 22: starling.v1.Dot
 }
 var file_starling_v1_transactions_proto_depIdxs = []int32{
-	2,  // 0: starling.v1.TransactRequest.actions:type_name -> starling.v1.TransactAction
-	12, // 1: starling.v1.TransactAction.key:type_name -> starling.v1.ItemKey
-	13, // 2: starling.v1.TransactAction.condition:type_name -> starling.v1.Condition
-	14, // 3: starling.v1.TransactAction.ttl:type_name -> starling.v1.TimeToLive
-	15, // 4: starling.v1.TransactResponse.refused:type_name -> starling.v1.Reason
-	5,  // 5: starling.v1.TransactGetRequest.items:type_name -> starling.v1.TransactItem
-	12, // 6: starling.v1.TransactItem.key:type_name -> starling.v1.ItemKey
-	16, // 7: starling.v1.TransactGetResponse.items:type_name -> starling.v1.GetResponse
+	4,  // 0: starling.v1.TransactRequest.actions:type_name -> starling.v1.TransactAction
+	16, // 1: starling.v1.TransactAction.key:type_name -> starling.v1.ItemKey
+	17, // 2: starling.v1.TransactAction.condition:type_name -> starling.v1.Condition
+	18, // 3: starling.v1.TransactAction.ttl:type_name -> starling.v1.TimeToLive
+	19, // 4: starling.v1.TransactResponse.refused:type_name -> starling.v1.Reason
+	7,  // 5: starling.v1.TransactGetRequest.items:type_name -> starling.v1.TransactItem
+	16, // 6: starling.v1.TransactItem.key:type_name -> starling.v1.ItemKey
+	20, // 7: starling.v1.TransactGetResponse.items:type_name -> starling.v1.GetResponse
 	0,  // 8: starling.v1.TransactionRecord.phase:type_name -> starling.v1.TransactionRecord.Phase
-	10, // 9: starling.v1.TransactionRecord.items:type_name -> starling.v1.TransactionRecord.Item
-	11, // 10: starling.v1.TransactionRecord.rejections:type_name -> starling.v1.TransactionRecord.Rejection
-	17, // 11: starling.v1.TransactionStep.item:type_name -> starling.v1.ItemAddress
-	18, // 12: starling.v1.TransactionStep.condition_version:type_name -> starling.v1.Dot
-	17, // 13: starling.v1.TransactionRecord.Item.address:type_name -> starling.v1.ItemAddress
-	1,  // 14: starling.v1.Transactions.Transact:input_type -> starling.v1.TransactRequest
-	4,  // 15: starling.v1.Transactions.TransactGet:input_type -> starling.v1.TransactGetRequest
-	3,  // 16: starling.v1.Transactions.Transact:output_type -> starling.v1.TransactResponse
-	6,  // 17: starling.v1.Transactions.TransactGet:output_type -> starling.v1.TransactGetResponse
-	16, // [16:18] is the sub-list for method output_type
-	14, // [14:16] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	14, // 9: starling.v1.TransactionRecord.items:type_name -> starling.v1.TransactionRecord.Item
+	15, // 10: starling.v1.TransactionRecord.rejections:type_name -> starling.v1.TransactionRecord.Rejection
+	21, // 11: starling.v1.TransactionStep.item:type_name -> starling.v1.ItemAddress
+	22, // 12: starling.v1.TransactionStep.condition_version:type_name -> starling.v1.Dot
+	1,  // 13: starling.v1.Turn.kind:type_name -> starling.v1.Turn.Kind
+	2,  // 14: starling.v1.TurnReply.state:type_name -> starling.v1.TurnReply.State
+	21, // 15: starling.v1.TransactionRecord.Item.address:type_name -> starling.v1.ItemAddress
+	3,  // 16: starling.v1.Transactions.Transact:input_type -> starling.v1.TransactRequest
+	6,  // 17: starling.v1.Transactions.TransactGet:input_type -> starling.v1.TransactGetRequest
+	5,  // 18: starling.v1.Transactions.Transact:output_type -> starling.v1.TransactResponse
+	8,  // 19: starling.v1.Transactions.TransactGet:output_type -> starling.v1.TransactGetResponse
+	18, // [18:20] is the sub-list for method output_type
+	16, // [16:18] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_transactions_proto_init() }
@@ -1187,8 +1475,8 @@ func file_starling_v1_transactions_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_transactions_proto_rawDesc), len(file_starling_v1_transactions_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   11,
+			NumEnums:      3,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
