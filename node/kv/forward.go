@@ -160,7 +160,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	}
 	defer func() { release(err) }()
 	if step := m.GetTransactionStep(); step != nil {
-		return registers{s}.coordinateForwarded(ctx, step, reserve)
+		return registers{s}.coordinateForwarded(ctx, step)
 	}
 	var w *write
 	defer func() {

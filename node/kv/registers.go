@@ -125,18 +125,13 @@ func (f *transactionStepForwarder) Forward(ctx context.Context, to ring.NodeID, 
 }
 
 // coordinateForwarded runs a transaction's lock, unlock or record update that another node
-// forwarded. reserve acquires the memory quota for the item.
-func (r registers) coordinateForwarded(
-	ctx context.Context, m *pb.TransactionStep, reserve func(item causal.ItemKey, group int) error,
-) (*pb.ForwardReply, error) {
+// forwarded.
+func (r registers) coordinateForwarded(ctx context.Context, m *pb.TransactionStep) (*pb.ForwardReply, error) {
 	b, err := r.bucket(ctx, m.GetItem().GetBucketId())
 	if err != nil {
 		return nil, err
 	}
 	req, err := decodeTransactionStep(b, m)
-	if err == nil {
-		err = reserve(req.Item, req.Group)
-	}
 	if err != nil {
 		return nil, err
 	}
