@@ -265,17 +265,18 @@ func (l lockOutcome) rejectsTransaction() bool {
 }
 
 // lock locks one item for the transaction whose record is r. If a finished transaction attempt
-// still holds the item's lock, lock removes that lock (see ResolveLock) and tries again.
+// still holds the item's lock, lock removes that lock (see ResolveLock) and tries once more. A
+// second lock is a conflict, because faster transactions could otherwise overtake this one forever.
 func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	change := a.Change
 	change.TxnStep.RecordKey, change.TxnStep.AttemptID = r.key, r.attemptID()
-	for {
+	for isSecondTry := false; ; isSecondTry = true {
 		result, err := m.opts.Registers.Change(ctx, a.Item, change)
 		outcome := lockOutcome{result.Refusal, err}
 		if !outcome.failed() {
 			m.notifyObserver(StepItemLocked)
 		}
-		if outcome.refusal != coordinator.LockedByOtherTxn {
+		if outcome.refusal != coordinator.LockedByOtherTxn || isSecondTry {
 			return outcome
 		}
 		if isPending, err := m.ResolveLock(ctx, a.Item, result.BlockingLock, true); isPending || err != nil {
