@@ -170,7 +170,10 @@ func unresolvedLockError(cause error) error {
 
 // ignoreLocks lets the locked values of a page expire. It is for reads at the level one, which do not
 // resolve locks.
-func (p *mergedPage) ignoreLocks() {
+func (p *mergedPage) ignoreLocks(policy causal.Policy) {
+	if policy != causal.Linear {
+		return
+	}
 	p.Items = slices.DeleteFunc(p.Items, func(item RangeItem) bool { return !item.State.WithoutLock().LiveAt(p.AsOf) })
 }
 
