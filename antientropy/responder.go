@@ -131,6 +131,7 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	if req.GetKeysOnly() {
 		maxItems = MaxHashesPerPage
 	}
+	ignored := 0
 	for after := req.After; ; {
 		items, more, skipped, err := a.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after,
 			MaxHashesPerPage)
@@ -148,6 +149,16 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 			if _, same := peerHashes[item.Hash]; same {
 				peerHashes[item.Hash] = true
 				continue
+			}
+			if req.GetKeysOnly() && ignored < maxIgnoredPerRequest {
+				same, err := a.matchesAfterPurge(ctx, shared, item, causal.HLC(req.GetFloor()), peerHashes)
+				if err != nil {
+					return nil, err
+				}
+				if same {
+					ignored++
+					continue
+				}
 			}
 			if size >= maxBatchBytes || len(reply.Items) >= maxItems {
 				reply.Lacks = missingHashes(req.GetHashes(), peerHashes)

@@ -249,8 +249,11 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGro
 		sess.Items += uint64(len(local))
 		differed = differed || len(items) > 0 || len(resp.GetLacks()) > 0
 		if sess.scope.DryRun {
-			sess.recordDifferences(local, resp, items)
-		} else if err := sess.reconcile(ctx, shared, watermarks, local, resp, items); err != nil {
+			resp, err = sess.reportPage(ctx, shared, page, local, resp, items)
+		} else {
+			err = sess.reconcile(ctx, shared, watermarks, local, resp, items)
+		}
+		if err != nil {
 			return err
 		}
 		switch {
@@ -272,30 +275,6 @@ func (sess *session) newItemsRequest(shared SharedReplicationGroup, first, last 
 	return &pb.CompareItems{
 		N: uint32(shared.Group), Partition: uint32(sess.currentPartition), FirstLeaf: uint32(first),
 		LastLeaf: uint32(last), BucketId: sess.scope.Bucket,
-	}
-}
-
-// recordDifferences counts a page's differing items for a dry run and records up to MaxDryRunKeys
-// keys.
-func (sess *session) recordDifferences(local []storage.LeafItem, resp *pb.CompareItemsReply, items []remoteItem) {
-	seen := make(map[string]bool, len(items))
-	record := func(key []byte) {
-		if seen[string(key)] {
-			return
-		}
-		seen[string(key)] = true
-		if sess.Unlike++; len(sess.Keys) < MaxDryRunKeys {
-			k, _ := decodeKey(key) // cannot fail: the key is local or was validated by fetchItems
-			sess.Keys = append(sess.Keys, &pb.ItemAddress{
-				BucketId: k.Bucket, PartitionKey: k.Partition, SortKey: k.Sort,
-			})
-		}
-	}
-	for _, item := range items {
-		record(item.key)
-	}
-	for _, key := range keysMissingOnPeer(local, resp) {
-		record(key)
 	}
 }
 
