@@ -170,7 +170,8 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestR
 		case rebuilding[i]:
 			p.failf("%s is rebuilding its replica", name)
 		case hinted[i]:
-			p.failf("%s still holds undelivered hints for writes made before the anti-entropy watermark round", name)
+			p.failf("%s still holds undelivered hints for writes made before the anti-entropy watermark round, "+
+				"or has not handed over its former replica", name)
 		case slices.Contains(p.Owners, id):
 			p.minOwnerLowWatermark = min(p.minOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
 		}

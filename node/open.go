@@ -154,8 +154,8 @@ func (n *Node) openLocalComponents(ctx context.Context, undo *cleanupStack) (*li
 	}
 	n.exposurePolicy = security.NewExposurePolicy(n.cfg, n.metadataManager, n.addrs.Client, n.addrs.API)
 	n.openPeers(undo)
-	n.openAntiEntropy()
 	n.openRangeStreamer()
+	n.openAntiEntropy()
 	n.buckets = cluster.NewBucketResolver(n.view, n.peers)
 	n.openProber()
 	if err := n.openAccessControl(); err != nil {

@@ -12,5 +12,6 @@ func (n *Node) openHints() {
 		Store: n.store.HintStore(), Members: n.view, Sender: sender,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
 	})
+	n.rangeStreamer.SetOwnerWriter(sender)
 	n.replicas.SetHintReplayer(n.hintReplayer)
 }

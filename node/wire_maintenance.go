@@ -68,7 +68,7 @@ func (n *Node) openAntiEntropy() {
 		Self: n.id, Store: n.store, Clock: n.clock, ClockBound: n.clockGuard, Metadata: n.metadataManager,
 		FailureDetector: n.failureDetector,
 		Members:         n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
-		Purger: n.tombstonePurger,
+		Purger: n.tombstonePurger, Handovers: n.rangeStreamer,
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stoppingCtx, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})

@@ -54,6 +54,13 @@ type ClockBound interface {
 	RaiseUpperBound(ctx context.Context, wanted causal.HLC) error
 }
 
+// Handovers tracks the partitions that this node has lost but not yet handed over.
+type Handovers interface {
+	// HandoverPending reports whether this node may hold writes that the partition's owners lack,
+	// apart from hints.
+	HandoverPending(e *ring.Epoch, partition, group int) bool
+}
+
 // Metrics counts the peer timestamps that the clock rejects.
 type Metrics interface {
 	RecordPeerClockRejection()
@@ -69,6 +76,7 @@ type Options struct {
 	FailureDetector  *membership.Detector // failure detector for the other nodes
 	Members          Members
 	Peers            Peers
+	Handovers        Handovers
 	Watermarks       *watermark.Table
 	RollbackDetector *rollback.Detector // detects a rollback of this node's disk
 	Purger           *gc.Purger         // purges tombstones after a watermark round

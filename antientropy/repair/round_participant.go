@@ -83,7 +83,9 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 		if c.Rebuilding {
 			out.Rebuilding = append(out.Rebuilding, uint32(i))
 		}
-		if hinted[p] {
+		// A pending handover counts as a hint. If the GC threshold passed its writes, the owners
+		// would discard them.
+		if hinted[p] || r.opts.Handovers.HandoverPending(current, p.Partition, p.Group) {
 			out.Hinted = append(out.Hinted, uint32(i))
 		}
 	}

@@ -26,10 +26,10 @@ func (mv *Mover) HasData(r Range) bool {
 	return mv.opts.Store.MerkleTrees().HasItems(mv.catalog.BucketsInGroup(r.Group), first, last)
 }
 
-// CleanUpRanges drops the ranges that epoch e assigns to other nodes, once the new owners have
-// finished streaming them. It starts after a random delay, because all nodes learn of an epoch at
-// about the same time. Without the delay, they would all query each other just when the epoch
-// change is already slowing client requests.
+// CleanUpRanges hands over the ranges that epoch e assigns to other nodes, and drops them once the
+// new owners have finished streaming. It starts after a random delay, because all nodes learn of an
+// epoch at about the same time. Without the delay, they would all query each other just when the
+// epoch change is already slowing client requests.
 func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []ring.Quorums) {
 	tracker := NewCompletionTracker(e, quorums)
 	maxPause := maxCleanupInterval
@@ -37,9 +37,11 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 		maxPause = departedCleanupInterval
 	}
 	pauses := backoff.Policy{Min: minCleanupInterval, Max: maxPause}.Start()
+	cursors := make(map[Range]handoverCursor)
 	droppedItems := 0 // items deleted since the last "finished deleting" log message
 	for workers.Sleep(ctx, backoff.CenteredJitter(pauses.Next(), mv.opts.Rand.Uint64())) {
 		leftovers := LeftoverRanges(e, mv.opts.Self, quorums, mv.HasData)
+		handedOver := mv.handOverRanges(ctx, e, leftovers, cursors)
 		if len(leftovers) > 0 {
 			mv.queryCompletion(ctx, tracker, leftovers)
 		} else if droppedItems > 0 {
@@ -48,7 +50,7 @@ func (mv *Mover) CleanUpRanges(ctx context.Context, e *ring.Epoch, quorums []rin
 			droppedItems = 0
 		}
 		throttle := mv.cleanupThrottle(ctx)
-		for _, r := range DroppableRanges(e, mv.opts.Self, leftovers, tracker.Facts()) {
+		for _, r := range DroppableRanges(e, mv.opts.Self, handedOver, tracker.Facts()) {
 			items, err := mv.DropRange(ctx, e, r)
 			if items > 0 && droppedItems == 0 {
 				mv.opts.Logger.Info("started deleting the token ranges that this node no longer owns",
@@ -83,7 +85,7 @@ func (mv *Mover) isServingStream() bool {
 	return mv.opts.Clock.WallTime().Sub(time.Unix(0, mv.lastServedNanos.Load())) < time.Second
 }
 
-// DropRange deletes a range that this node no longer owns. It deletes the range's watermarks first,
+// DropRange deletes a range that this node has handed over. It deletes the range's watermarks first,
 // then its streaming checkpoints and completion records, and finally the items. In this order, a
 // crash cannot leave records that claim the presence of deleted items. DropRange retains items that
 // have pending hints, and stops if the epoch changes. It returns the number of deleted items.

@@ -59,9 +59,10 @@ type MoverOptions struct {
 // stop StreamRanges and CleanUpRanges of one epoch before starting those of the next, because a
 // range must never be dropped and streamed at the same time.
 type Mover struct {
-	opts     MoverOptions
-	catalog  metadataCatalog
-	streamer *Streamer
+	opts        MoverOptions
+	catalog     metadataCatalog
+	streamer    *Streamer
+	ownerWriter OwnerWriter // set by SetOwnerWriter
 	// plannedEpoch is the last epoch for which streaming tasks were computed, and streamingEpoch is
 	// the epoch of the current or most recent stream.
 	plannedEpoch, streamingEpoch atomic.Uint64

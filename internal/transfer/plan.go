@@ -269,19 +269,24 @@ func DroppableRanges(e *ring.Epoch, self ring.NodeID, leftovers []Range, facts r
 // current nor a future owner. It skips partitions whose owners never changed, because a non-owner's
 // data there consists only of pending hints.
 func LeftoverRanges(e *ring.Epoch, self ring.NodeID, quorums []ring.Quorums, hasData func(Range) bool) []Range {
-	// Pretend that all streaming has finished, so that MayDrop checks only ownership.
-	all := ring.Facts{Complete: func(ring.NodeID, int, int, uint64) bool { return true }}
 	var out []Range
 	for _, group := range distinctGroups(quorums) {
 		for p := range e.Partitions() {
-			if e.Changed(p, group) == 0 || !e.MayDrop(self, p, group, all) {
-				continue
-			}
-			first, last := e.PartitionRange(p)
-			if r := (Range{p, group, uint64(first), uint64(last)}); hasData(r) {
+			if r := rangeOf(e, p, group); mayBeFormerOwner(e, self, p, group) && hasData(r) {
 				out = append(out, r)
 			}
 		}
 	}
 	return out
+}
+
+// mayBeFormerOwner reports whether the owners of partition p have ever changed, and self is neither
+// a current nor a future owner.
+func mayBeFormerOwner(e *ring.Epoch, self ring.NodeID, p, group int) bool {
+	return e.Changed(p, group) != 0 && !e.IsOwner(p, group, self)
+}
+
+func rangeOf(e *ring.Epoch, p, group int) Range {
+	first, last := e.PartitionRange(p)
+	return Range{p, group, uint64(first), uint64(last)}
 }

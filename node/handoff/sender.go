@@ -58,41 +58,66 @@ func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Ha
 // item; target rejects the request if its own epoch disagrees.
 //
 // If the item's owners have changed since the hinted write (see OwnersChanged), send ignores target
-// and writes the state to a write quorum of the current owners. If this node is leaving the
-// cluster, that write must reach all owners: the local copy is about to be deleted, and no node
-// would keep a hint for an owner that is down.
+// and calls WriteToOwners.
 func (s *Sender) send(ctx context.Context, target ring.NodeID, h hinted.Handoff) error {
 	snap := s.view.Snapshot()
-	b, ok := snap.BucketByID(h.Hint.Key.Bucket)
-	if snap.IsBucketDropped(h.Hint.Key.Bucket) {
-		return nil // the bucket was dropped, so the hint is obsolete
+	if s.OwnersChanged(h.Hint) {
+		return s.WriteToOwners(ctx, h.Hint.Key, h.State)
 	}
-	if !ok {
-		return fmt.Errorf("the hint belongs to unknown bucket %x", h.Hint.Key.Bucket)
+	b, err := liveBucket(snap, h.Hint.Key.Bucket)
+	if b == nil {
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	item := causal.ItemKey{Bucket: h.Hint.Key.Bucket, Partition: h.Hint.Key.Partition, Sort: h.Hint.Key.Sort}
-	if s.OwnersChanged(h.Hint) {
-		w := b.W
-		if !snap.IsNonLeavingMember(s.view.Self()) {
-			w = ring.All
-		}
-		return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
-			W: w,
-			WriteRequest: coordinator.WriteRequest{
-				Item: item, Group: b.ReplicationGroup, Policy: b.Policy, State: h.State,
-			},
-		})
-	}
-	_, err := s.peers.CallBulk(ctx, target, &pb.PeerRequest{
+	_, err = s.peers.CallBulk(ctx, target, &pb.PeerRequest{
 		Epoch: snap.Epoch.Number,
 		Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
-			Item: replica.ItemAddress(item), State: causal.AppendState(nil, h.State),
+			Item: replica.ItemAddress(itemKey(h.Hint.Key)), State: causal.AppendState(nil, h.State),
 			Conflict: metadata.PolicyToProto(b.Policy), N: uint32(b.ReplicationGroup),
 		}},
 	})
 	return err
+}
+
+// WriteToOwners writes an item's state to a write quorum of its current owners. If this node is
+// leaving the cluster, the write must reach all owners: the local copy is about to be deleted, and
+// no node would keep a hint for an owner that is down.
+func (s *Sender) WriteToOwners(ctx context.Context, k storage.Key, state causal.State) error {
+	snap := s.view.Snapshot()
+	b, err := liveBucket(snap, k.Bucket)
+	if b == nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	w := b.W
+	if !snap.IsNonLeavingMember(s.view.Self()) {
+		w = ring.All
+	}
+	return s.coordinator.WriteToOwners(ctx, coordinator.WriteToOwnersRequest{
+		W: w,
+		WriteRequest: coordinator.WriteRequest{
+			Item: itemKey(k), Group: b.ReplicationGroup, Policy: b.Policy, State: state,
+		},
+	})
+}
+
+// liveBucket returns a bucket by its ID. It returns nil and no error for a dropped bucket, whose
+// items need no delivery.
+func liveBucket(snap *metadata.Snapshot, id uint64) (*metadata.Bucket, error) {
+	if snap.IsBucketDropped(id) {
+		return nil, nil
+	}
+	b, ok := snap.BucketByID(id)
+	if !ok {
+		return nil, fmt.Errorf("the item belongs to unknown bucket %x", id)
+	}
+	return b, nil
+}
+
+func itemKey(k storage.Key) causal.ItemKey {
+	return causal.ItemKey{Bucket: k.Bucket, Partition: k.Partition, Sort: k.Sort}
 }
 
 // OwnersChanged reports whether a hint must go to the current owners instead of its target,

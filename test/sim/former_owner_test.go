@@ -21,16 +21,21 @@ type formerOwnerCluster struct {
 	items     []storage.Key
 }
 
+func newFormerOwnerCluster(t *testing.T, spare int) *formerOwnerCluster {
+	w := new(switchableTap)
+	p := &rebalanceScenario{
+		scriptedCluster: newScriptedCluster(t, spare, w.dispatch, func(*cluster) {}), switchableTap: w, newOwner: -1,
+	}
+	p.operator = newOperator(newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement))
+	return &formerOwnerCluster{rebalanceScenario: p, bucketIDs: map[string]uint64{"default": p.bucketID}}
+}
+
 // TestFormerOwnerReturns checks that no request sees a deleted item on a former owner. Each request
 // has its own item, and each quorum consists of the former owner and one other owner.
 func TestFormerOwnerReturns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		w := new(switchableTap)
-		p := &rebalanceScenario{
-			scriptedCluster: newScriptedCluster(t, 0, w.dispatch, func(*cluster) {}), switchableTap: w, newOwner: -1,
-		}
-		p.operator = newOperator(newInjector(p.scriptedCluster.c, p.plan, p.scriptedCluster.c.trace, p.itemPlacement))
-		r := &formerOwnerCluster{rebalanceScenario: p, bucketIDs: map[string]uint64{"default": p.bucketID}}
+		r := newFormerOwnerCluster(t, 0)
+		p := r.rebalanceScenario
 		r.bucketIDs[linearBucket] = createLinearizableBucket(p, p.scriptedCluster.c)
 		heavy := p.pickItemMovedByWeight()
 
@@ -112,8 +117,10 @@ func contextCondition(context []byte) *pb.Condition {
 }
 
 func (r *formerOwnerCluster) bucketOf(k storage.Key) string {
-	if k.Bucket == r.bucketIDs[linearBucket] {
-		return linearBucket
+	for name, id := range r.bucketIDs {
+		if id == k.Bucket {
+			return name
+		}
 	}
 	return "default"
 }

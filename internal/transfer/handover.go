@@ -1,0 +1,124 @@
+package transfer
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// Range streaming reads only enough old owners to find the writes made at a bucket's default W. A
+// former owner may therefore hold the only copy of an acknowledged write, and has no hint for it if
+// it crashed while replicating the write. In a handover, the former owner sends every item that
+// changed after its low watermark to the current owners. Older writes reached all old owners.
+
+// OwnerWriter sends items to their current owners.
+type OwnerWriter interface {
+	// WriteToOwners returns nil once enough owners have the state on disk that the local copy may
+	// be deleted.
+	WriteToOwners(ctx context.Context, k storage.Key, s causal.State) error
+}
+
+// SetOwnerWriter must be called before CleanUpRanges. It breaks a dependency cycle: the writer needs
+// the local replica, which needs the Mover.
+func (mv *Mover) SetOwnerWriter(w OwnerWriter) { mv.ownerWriter = w }
+
+// HandoverPending reports whether this node no longer owns a partition at epoch e, and may hold
+// writes that neither the owners nor its hints have.
+func (mv *Mover) HandoverPending(e *ring.Epoch, partition, group int) bool {
+	if !mayBeFormerOwner(e, mv.opts.Self, partition, group) {
+		return false
+	}
+	r := rangeOf(e, partition, group)
+	return mv.HasData(r) && !mv.opts.Store.TransferLog().IsHandedOver(handoverID(e, r))
+}
+
+// handoverID identifies the handover that follows the last change of a range's owners.
+func handoverID(e *ring.Epoch, r Range) storage.Transfer {
+	return partitionRange(e, r.Partition, r.Group, e.Changed(r.Partition, r.Group))
+}
+
+// handoverCursor is the position at which an interrupted handover resumes.
+type handoverCursor struct {
+	bucket uint64
+	start  []byte // nil at the beginning of the bucket
+}
+
+// handOverRanges hands over the leftover ranges that need it, and returns those that are now handed
+// over. It keeps the positions of the other ranges in cursors.
+func (mv *Mover) handOverRanges(
+	ctx context.Context, e *ring.Epoch, leftovers []Range, cursors map[Range]handoverCursor,
+) (handedOver []Range) {
+	var lastErr error
+	for _, r := range leftovers {
+		if mv.HandoverPending(e, r.Partition, r.Group) {
+			cursor := cursors[r]
+			if err := mv.handOver(ctx, e, r, &cursor); err != nil {
+				cursors[r] = cursor
+				lastErr = err
+				continue
+			}
+			delete(cursors, r)
+		}
+		handedOver = append(handedOver, r)
+	}
+	if lastErr != nil && ctx.Err() == nil {
+		mv.opts.Logger.Warn("failed to hand over token ranges to their current owners; will retry",
+			"ranges", len(leftovers)-len(handedOver), "error", lastErr)
+	}
+	return handedOver
+}
+
+// handOver sends a range's recent writes from the cursor onward, and records the completion. One
+// scan is enough: since this node installed e, it has acknowledged only writes that have hints.
+func (mv *Mover) handOver(ctx context.Context, e *ring.Epoch, r Range, cursor *handoverCursor) error {
+	since := mv.opts.Store.WatermarksFor(r.Group, r.FirstToken).LowWatermark
+	first, last := r.MerkleLeaves()
+	for _, bucket := range mv.catalog.BucketsInGroup(r.Group) {
+		if bucket < cursor.bucket {
+			continue
+		}
+		if bucket > cursor.bucket {
+			*cursor = handoverCursor{bucket: bucket}
+		}
+		leaves := storage.LeafRange{Bucket: bucket, First: first, Last: last}
+		for more := true; more; more = cursor.start != nil {
+			next, err := mv.handOverPage(ctx, leaves, since, cursor.start)
+			if err != nil {
+				return err
+			}
+			cursor.start = next
+		}
+	}
+	return mv.opts.Store.TransferLog().MarkHandedOver(handoverID(e, r))
+}
+
+// handOverPage sends one page of items concurrently, within the rate limit for hints. The states
+// carry no watermarks, so an owner discards the versions whose tombstones it has purged.
+func (mv *Mover) handOverPage(
+	ctx context.Context, leaves storage.LeafRange, since causal.HLC, start []byte,
+) (next []byte, err error) {
+	throttle := mv.cleanupThrottle(ctx)
+	items, next, err := mv.opts.Store.UnhintedChanges(ctx, leaves, since, start)
+	if err != nil {
+		return nil, err
+	}
+	size := 0
+	for _, item := range items {
+		size += len(item.Key.Partition) + len(item.Key.Sort) + item.State.Size()
+	}
+	if err := throttle(size); err != nil {
+		return nil, err
+	}
+	if err := mv.opts.Budget.Hints.WaitBytes(ctx, size); err != nil {
+		return nil, err
+	}
+	errs := make([]error, len(items))
+	workers.ParallelFor(len(items), func(i int) {
+		errs[i] = mv.ownerWriter.WriteToOwners(ctx, items[i].Key, items[i].State)
+	})
+	return next, cmp.Or(errs...)
+}

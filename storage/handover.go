@@ -1,0 +1,92 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// A page of UnhintedChanges ends after this many items, or once this many bytes have been read.
+const maxChangedItems, maxChangeScanBytes = 256, 1 << 20
+
+// ChangedItem is an item and its state, which has no watermarks.
+type ChangedItem struct {
+	Key   Key
+	State causal.State
+}
+
+// UnhintedChanges returns a page of the items in r that changed after since and have no hint. The
+// page may be empty. start is nil for the first page, and next is nil after the last one.
+// Undecodable records are skipped. The returned states are durable.
+func (s *Store) UnhintedChanges(
+	ctx context.Context, r LeafRange, since causal.HLC, start []byte,
+) (items []ChangedItem, next []byte, err error) {
+	if err := s.engine.enterOp(); err != nil {
+		return nil, nil, err
+	}
+	defer s.engine.ops.exit()
+	lower, upper := r.bounds(itemPrefix)
+	if start != nil {
+		lower = start
+	}
+	read := 0
+	err = s.engine.forEachRecord(lower, upper, func(key, value []byte) (bool, error) {
+		if len(items) == maxChangedItems || read >= maxChangeScanBytes {
+			next = slices.Clone(key)
+			return false, nil
+		}
+		read += len(key) + len(value)
+		if item, ok := decodeUnhintedChange(slices.Clone(key), slices.Clone(value), since); ok {
+			items = append(items, item)
+		}
+		return true, ctx.Err()
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, item := range items {
+		if err := s.engine.pendingCommit(item.Key).Wait(ctx); err != nil {
+			return nil, nil, err
+		}
+	}
+	return items, next, nil
+}
+
+// decodeUnhintedChange decodes a record if UnhintedChanges selects it. The result aliases key and
+// value. A quarantined record qualifies, because it holds the writes received since the corruption.
+func decodeUnhintedChange(key, value []byte, since causal.HLC) (ChangedItem, bool) {
+	r, err := decodeRecord(key, value)
+	if err != nil || len(r.hintTargets) > 0 {
+		return ChangedItem{}, false
+	}
+	state := r.state.WithoutWatermarks()
+	if max(state.MaxHLC(), causal.HLC(state.Ballot().Number)) <= since {
+		return ChangedItem{}, false
+	}
+	k, err := DecodeKey(key)
+	return ChangedItem{k, state}, err == nil
+}
+
+// MarkHandedOver durably records that this node has handed a range over to the owners of
+// m.OriginEpoch. The record replaces that of an earlier epoch.
+func (tl *TransferLog) MarkHandedOver(m Transfer) error {
+	name, value := handoverRecord(m)
+	return tl.engine.setMeta(name, value, true)
+}
+
+// IsHandedOver reports whether MarkHandedOver has recorded m. An unreadable record counts as
+// missing, because a handover can be repeated.
+func (tl *TransferLog) IsHandedOver(m Transfer) bool {
+	name, want := handoverRecord(m)
+	got, err := tl.engine.getMeta(name)
+	return err == nil && bytes.Equal(got, want)
+}
+
+func handoverRecord(m Transfer) (name string, value []byte) {
+	name = fmt.Sprintf("handover/%d/%016x-%016x", m.Group, m.FirstToken, m.LastToken)
+	return name, binary.BigEndian.AppendUint64([]byte{transferFormat}, m.OriginEpoch)
+}

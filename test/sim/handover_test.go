@@ -1,0 +1,157 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/storage"
+)
+
+// TestHandover checks that writes whose only copy is on a former owner reach the current owners. No
+// hint exists for these writes, and no node can stream them.
+func TestHandover(t *testing.T) {
+	for name, scenario := range map[string]func(*handoverScenario){
+		"OwnerIsDown": ownerIsDown, "OwnerLeaves": ownerLeaves, "FewerReplicas": fewerReplicas,
+		"AbortedJoin": abortedJoin, "OwnershipRegained": ownershipRegained, "OnlyRecentWrites": onlyRecentWrites,
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := &handoverScenario{formerOwnerCluster: newFormerOwnerCluster(t, 1)}
+				h.heavy = h.pickItemMovedByWeight()
+				for range 10 {
+					h.putNewItem("default")
+				}
+				written := h.state(h.oldOwner, h.items[9]).MaxHLC()
+				h.await("the watermarks advance", twoRoundsTimeout, func() error { return h.checkWatermarksAtLeast(written) })
+				scenario(h)
+				h.blockRequests()
+				h.await("the writes reach the owners", twoRoundsTimeout, h.checkHandedOver)
+			})
+		})
+	}
+}
+
+type handoverScenario struct {
+	*formerOwnerCluster
+	heavy int             // the node whose weight moves the items
+	want  []causal.Digest // the states that writeOnlyTo gave the first items
+}
+
+// writeOnlyTo stores a put, a delete and a touch on one node, as a coordinator does that crashes
+// before it replicates them. From then on, repair, streaming from that node and the given requests
+// fail.
+func (h *handoverScenario) writeOnlyTo(node int, blocked ...func(message) bool) {
+	h.dropRequests(append(blocked, matchRequests(-1, node, "PullRange"))...)
+	time.Sleep(time.Second) // running repairs end
+	now := causal.NewHLC(time.Now().UnixMilli(), 0)
+	overwrite := func(k storage.Key, w causal.Write) causal.State {
+		w.Context = h.state(node, k).Context()
+		state, _ := causal.Mint(causal.Siblings, h.state(node, k), causal.Actor(now), now, w)
+		return state
+	}
+	touched, _ := causal.Touch(h.state(node, h.items[2]), nil, now, time.Hour)
+	for i, state := range []causal.State{
+		overwrite(h.items[0], causal.Write{Value: []byte("only copy")}),
+		overwrite(h.items[1], causal.Write{Tombstone: true}),
+		touched,
+	} {
+		merge := storage.MergeRequest{Key: h.items[i], State: state, Group: 3, NewWriteTimestamp: now, Sync: true}
+		h.must(h.store(node).Merge(context.Background(), []storage.MergeRequest{merge})[0])
+		h.want = append(h.want, state.Digest())
+	}
+}
+
+// checkHandedOver returns an error unless the owners b and c have the writes of writeOnlyTo.
+func (h *handoverScenario) checkHandedOver() error {
+	for i, want := range h.want {
+		for _, node := range []int{h.b, h.c} {
+			if got := h.state(node, h.items[i]); got.Digest() != want {
+				return fmt.Errorf("%s lacks write %d: %v", nodeName(node), i, got.Versions)
+			}
+		}
+	}
+	return nil
+}
+
+func (h *handoverScenario) commitChange(change *pb.RingChange) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	h.must(h.operator.startRebalance(ctx, change))
+	if !h.awaitCommit() {
+		h.Fatal("the rebalance did not commit")
+	}
+}
+
+func ownerIsDown(h *handoverScenario) {
+	h.writeOnlyTo(h.oldOwner)
+	h.scriptedCluster.c.crash(h.oldOwner, 0)
+	h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(h.heavy), Weight: 3})
+	h.must(h.scriptedCluster.c.start(h.oldOwner))
+	h.await("the former owner drops its replica", time.Minute, func() error { return h.checkAbsentOn(h.oldOwner) })
+}
+
+func ownerLeaves(h *handoverScenario) {
+	h.writeOnlyTo(h.oldOwner)
+	h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(h.oldOwner)})
+}
+
+func fewerReplicas(h *handoverScenario) {
+	owners := h.owners(h.k)
+	h.b, h.c = owners[0], owners[1]
+	h.writeOnlyTo(owners[2])
+	h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "default", N: 2})
+}
+
+func abortedJoin(h *handoverScenario) {
+	const joiner = 4
+	h.newOwner = joiner
+	h.nonOwner = nodesExcept(4, h.owners(h.k))[0]
+	h.operator.in.activate(joiner)
+	h.startReplacement(matchRequests(-1, -1, "ReadMoves"))
+	h.await("the joining node has the items", time.Minute, func() error {
+		if slices.ContainsFunc(h.items, func(k storage.Key) bool { return !h.state(joiner, k).Live() }) {
+			return fmt.Errorf("%s is still streaming", nodeName(joiner))
+		}
+		return nil
+	})
+	h.writeOnlyTo(joiner, matchRequests(-1, -1, "ReadMoves"))
+	h.must(h.operator.abort(context.Background()))
+}
+
+// ownershipRegained blocks the handover until the partition moves back. If the GC threshold passed
+// the writes meanwhile, the returning owner would discard them.
+func ownershipRegained(h *handoverScenario) {
+	h.writeOnlyTo(h.oldOwner, matchRequests(h.oldOwner, -1, "Write"))
+	h.setWeight(h.heavy, 3)
+	h.blockRequests(matchRequests(h.oldOwner, -1, "Write"))
+	time.Sleep(twoRoundsTimeout)
+	h.setWeight(h.heavy, 1)
+}
+
+// onlyRecentWrites checks that the former owner sends no item below its low watermark, and sends
+// nothing again after a restart.
+func onlyRecentWrites(h *handoverScenario) {
+	var writes atomic.Int32
+	h.writeOnlyTo(h.oldOwner, matchRequests(h.oldOwner, -1, "ReadMoves"), func(m message) bool {
+		if matchRequests(h.oldOwner, h.b, "Write")(m) {
+			writes.Add(1)
+		}
+		return false
+	})
+	h.setWeight(h.heavy, 3)
+	h.await("the writes reach the owners", time.Minute, h.checkHandedOver)
+	time.Sleep(time.Second)
+	h.scriptedCluster.c.crash(h.oldOwner, 0)
+	h.must(h.scriptedCluster.c.start(h.oldOwner))
+	time.Sleep(20 * time.Second)
+	if got := int(writes.Load()); got != len(h.want) {
+		h.Errorf("the former owner sent %d items to an owner, want %d", got, len(h.want))
+	}
+}
