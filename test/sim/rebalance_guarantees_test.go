@@ -373,6 +373,12 @@ func ownershipABA(p *rebalanceScenario) {
 		acked <- p.writeOnce(ctx, "default", p.oldOwner, "on its way", 2)
 	}()
 	<-sent
+	// Skip the handover, which would deliver the write. Nodes below feature level 11 have none.
+	epoch := p.scriptedCluster.c.runningNode(p.oldOwner).Epoch()
+	first, last := epoch.PartitionRange(epoch.PartitionOf(ring.Token(p.k.Token)))
+	p.must(p.store(p.oldOwner).TransferLog().MarkHandedOver(storage.Transfer{
+		FirstToken: uint64(first), LastToken: uint64(last), Group: 3, OriginEpoch: epoch.Number + 2,
+	}))
 	p.setWeight(heavy, 3)
 	p.await("the former owner deletes its replica", 20*time.Second, func() error { return p.checkAbsent(p.oldOwner) })
 	p.setWeight(heavy, 1)
