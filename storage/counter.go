@@ -1,24 +1,12 @@
 package storage
 
-import (
-	"errors"
-
-	"github.com/starling-db/starling/causal"
-)
-
-// ErrCounterRebuilding means that another owner must coordinate a write to a counter. A rebuilding
-// replica may hold tallies (per-writer subtotals) that the other replicas have deleted and purged,
-// and a new version would resurrect them.
-var ErrCounterRebuilding = errors.New("storage: cannot write to a counter while its replica is being rebuilt")
+import "github.com/starling-db/starling/causal"
 
 // writeCounter applies an increment or a reset to a counter, and sets the item's new state. It
 // creates a version even for a retry of a request that was already applied. The caller must hold
 // the item's latch, and BackupChangeLog.mu for reading.
 func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) (PutResult, error) {
 	watermarks := s.watermarks.For(p.Group, p.Key.Token)
-	if watermarks.Rebuilding {
-		return PutResult{}, ErrCounterRebuilding
-	}
 	state := s.mergeWithBaseState(it, &p)
 	// A reset cancels the increments that the coordinator read from the replicas, which are in
 	// w.ReadState. Merge w.ReadState into the item instead of p.BaseState. Skipping p.BaseState is
@@ -26,6 +14,9 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	// too.
 	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
+	}
+	if err := s.checkDerivable(clock, it, &p, state); err != nil {
+		return PutResult{}, err
 	}
 	state = state.WithWatermarksFrom(watermarks.stateForSending())
 	after := max(state.MaxHLC(), s.watermarks.ClosedTimestamp(), p.TimestampAbove)

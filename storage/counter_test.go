@@ -32,7 +32,7 @@ func TestCounterGCWaitsForWatermarks(t *testing.T) {
 	threshold := s.advanceClock(t, time.Hour)
 	wantWriters(false, 2)
 	s.setWatermarks(t, k, 0, threshold, true)
-	if _, err := write(false); !errors.Is(err, ErrCounterRebuilding) {
+	if _, err := write(false); !errors.Is(err, ErrStaleReplica) {
 		t.Errorf("a rebuilding replica returned %v", err)
 	}
 	s.setWatermarks(t, k, threshold, threshold, false)

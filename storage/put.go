@@ -23,6 +23,9 @@ type PutRequest struct {
 	// such as the earlier writes that a client's session guarantees require. It must be nil for a
 	// touch and in a batch.
 	BaseState *causal.State
+	// ReplicaMayBeStale is set if this node may have missed deletes that the owners have purged. A
+	// write to a counter, or a put that keeps the expiration time, can then fail with ErrStaleReplica.
+	ReplicaMayBeStale bool
 	// Sync requests an fsync, for which the Commit waits. Without it, a process crash can lose the
 	// write.
 	Sync bool
@@ -210,7 +213,11 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 		return PutResult{}, err
 	}
 	if p.TTLUpdate != nil {
-		p.Write.TTL = s.mergeReadState(it, p).RemainingTTL(h, p.Write.TTL)
+		current := s.mergeReadState(it, p)
+		if err := s.checkDerivable(clock, it, &p, current); err != nil {
+			return PutResult{}, err
+		}
+		p.Write.TTL = current.RemainingTTL(h, p.Write.TTL)
 	}
 	next, v := causal.Mint(p.Policy, state.WithWatermarksFrom(watermarks), it.new.actor, h, p.Write)
 	next = next.WithWatermarksFrom(state)

@@ -165,7 +165,7 @@ func From(err error) *Fault {
 	case errors.Is(err, ErrClockJumped), errors.Is(err, causal.ErrClockBound),
 		errors.Is(err, coordinator.ErrClosed), errors.Is(err, coordinator.ErrNotCoordinator),
 		errors.Is(err, storage.ErrFailed), errors.Is(err, storage.ErrClosed),
-		errors.Is(err, storage.ErrCounterRebuilding):
+		errors.Is(err, storage.ErrStaleReplica):
 		f.Code, f.Reason = codes.Unavailable, pb.Reason_REASON_NOT_READY
 	case errors.Is(err, context.DeadlineExceeded):
 		f.Code = codes.DeadlineExceeded
@@ -365,7 +365,7 @@ func ClassifyCoordinatorError(err error) coordinator.FailureClass {
 	received, _ := strconv.Atoi(f.Metadata["received"])
 	return coordinator.FailureClass{
 		Retryable: retryable, MayHaveApplied: mayHaveStarted, TimedOut: late, NumAcks: received,
-		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull) || errors.Is(err, storage.ErrCounterRebuilding),
+		LocalReplicaFailed: corrupt || errors.Is(err, storage.ErrDiskFull) || errors.Is(err, storage.ErrStaleReplica),
 		DiskFull:           f.Reason == pb.Reason_REASON_DISK_FULL,
 		BlockedByLock:      f.Reason == pb.Reason_REASON_TRANSACTION_CONFLICT,
 		TooFewReplicas:     f.Reason == pb.Reason_REASON_QUORUM_UNAVAILABLE,

@@ -41,6 +41,24 @@ func (mv *Mover) MayBeIncomplete(e *ring.Epoch, partition, group int) bool {
 	return e.Origin(partition, group) != 0 && slices.Contains(e.Owners(partition, group), mv.opts.Self)
 }
 
+// MayBeStale reports whether this node may hold versions that the partition's owners have deleted
+// and purged. Purging waits for every current owner, so only a node that has not owned the partition
+// throughout can miss a delete. Streaming the partition removes such versions.
+func (mv *Mover) MayBeStale(e *ring.Epoch, partition, group int) bool {
+	if e.Changed(partition, group) == 0 {
+		return false
+	}
+	if !slices.Contains(e.Owners(partition, group), mv.opts.Self) {
+		return true
+	}
+	if !mv.MayBeIncomplete(e, partition, group) {
+		return false
+	}
+	// MayBeIncomplete can be true on all owners at once, which would leave no coordinator.
+	markers, err := mv.opts.Store.TransferLog().Completed()
+	return err != nil || !ownerHasData(e, partition, group, 1, indexCompletedRanges(markers))
+}
+
 // MissingRangeCounts counts the ranges for which a node lacks the data. A range does not count if
 // the node's replica is complete, even if a rebalance makes the node stream the range again.
 type MissingRangeCounts struct {

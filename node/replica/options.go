@@ -41,6 +41,9 @@ type StreamingTracker interface {
 	// items. Call it before reading the data, because streaming could finish between the read and a
 	// later call.
 	MayBeIncomplete(e *ring.Epoch, partition, group int) bool
+	// MayBeStale reports whether this node may hold versions that the partition's owners have
+	// deleted and purged. Call it before reading the data.
+	MayBeStale(e *ring.Epoch, partition, group int) bool
 }
 
 // ChangeWaiters holds the WaitChange calls, which wait for an item in a linearizable bucket to change.

@@ -62,6 +62,10 @@ func (r *replica) CreateVersion(
 		Group: req.Group, TimestampAbove: req.ReuseVersionAbove, Epoch: req.Epoch,
 	}
 	put.TTLUpdate, put.BaseState = req.TTLUpdate, req.SessionVersions
+	if put.DependsOnItem() {
+		partition := epoch.PartitionOf(ring.Token(put.Key.Token))
+		put.ReplicaMayBeStale = r.streamingTracker.MayBeStale(epoch, partition, req.Group)
+	}
 	if !req.HintFor.IsZero() {
 		put.FallbackFor = []storage.NodeID{storage.NodeID(req.HintFor)}
 	}
