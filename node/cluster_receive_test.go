@@ -60,11 +60,16 @@ func TestWatchReadsLargeItemsWithinOneQuota(t *testing.T) {
 	items := map[string]string{"a": strings.Repeat("a", 3<<20), "b": "small", "c": strings.Repeat("c", 4<<20)}
 	for _, bucket := range []string{"default", "linear"} {
 		w := c.startWatch(cl, bucket, client.WatchOptions{})
+		start := time.Now()
 		for k, value := range items {
 			_, err := cl.Set(t.Context(), bucket, client.NewKey(k, ""), []byte(value), client.Timeout(callTimeout))
 			must(t, err)
 		}
 		w.waitCheckpointAfter(time.Now())
+		page, err := c.Node(0).ReadFirstChanges(bucket, start, 1)
+		if len(page.GetItems()) > 0 || page.GetNextItemBytes() == 0 {
+			t.Errorf("a page with a size limit has %d items, and the error %v; want only a size", len(page.GetItems()), err)
+		}
 		for k, value := range items {
 			if w.values()[k] != value {
 				t.Errorf("the watch of bucket %s lacks item %s", bucket, k)

@@ -37,6 +37,7 @@ func (f *ChangeFeed) ReadChanges(ctx context.Context, req *pb.ReadChanges) (*pb.
 	next := req.GetNext()
 	r := &spoolReader{
 		spool: s, itemFilter: itemFilter{req.GetBucketId(), req.GetPrefix()}, reply: &pb.ReadChangesReply{},
+		maxItemBytes: req.GetMaxItemBytes(),
 	}
 	r.reply.End = s.NextFileNumber()
 	r.reply.Next = &pb.SpoolPosition{Process: f.opts.Store.ProcessID(), File: r.reply.End}
@@ -73,8 +74,9 @@ type spoolReader struct {
 	spool        *spool.Spool
 	blockDecoder archive.BlockDecoder
 	reply        *pb.ReadChangesReply
-	numBlocks    int // blocks read so far
-	numBytes     int // size of the items in the reply
+	maxItemBytes uint64 // 0 means no limit
+	numBlocks    int    // blocks read so far
+	numBytes     int    // size of the items in the reply
 }
 
 // read adds the matching items in files to the reply until the reply is full. If from is not nil,
@@ -125,6 +127,11 @@ func (r *spoolReader) readBlock(f spool.File) (full bool, err error) {
 		size := len(item.Key) + len(item.State)
 		if r.numBytes > 0 && r.numBytes+size > maxReplyBytes {
 			pos.Item = number - 1
+			return true, nil
+		}
+		if r.maxItemBytes > 0 && uint64(size) > r.maxItemBytes {
+			pos.Item = number - 1
+			r.reply.NextItemBytes = uint64(size)
 			return true, nil
 		}
 		r.numBytes += size

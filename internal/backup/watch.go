@@ -40,8 +40,8 @@ type ChangeFeed struct {
 type Watch struct {
 	feed *ChangeFeed
 	itemFilter
-	emit       func([]*pb.RangeItem) error  // delivers changed items to the client
-	emitSem    chan struct{}                // held while emit runs
+	consumer   Consumer
+	emitSem    chan struct{}                // held while consumer is in use
 	checkpoint causal.HLC                   // all changes up to this time have been emitted
 	sources    map[ring.NodeID]*watchSource // read position in each node's changes
 	// departureEpochs maps each departed node that addDepartedSources has handled to the epoch of
@@ -49,11 +49,21 @@ type Watch struct {
 	departureEpochs map[ring.NodeID]uint64
 }
 
+// Consumer delivers a change feed to its client. Calls are serialized.
+type Consumer interface {
+	// Reserve waits for the memory to read and send a large item of size bytes. The watch then reads
+	// the item, passes it to Send, and calls release.
+	Reserve(size int) (release func(), err error)
+	// Send delivers changed items, and takes ownership of them.
+	Send([]*pb.RangeItem) error
+}
+
 // Watch returns a change feed that starts after the given time, which must be the last HLC
-// timestamp of a second. Calls to emit are serialized, and emit takes ownership of the items.
-func (f *ChangeFeed) Watch(bucket uint64, prefix []byte, since causal.HLC, emit func([]*pb.RangeItem) error) *Watch {
+// timestamp of a second.
+func (f *ChangeFeed) Watch(bucket uint64, prefix []byte, since causal.HLC, consumer Consumer) *Watch {
 	return &Watch{
-		feed: f, itemFilter: itemFilter{bucket, prefix}, emit: emit, emitSem: make(chan struct{}, 1), checkpoint: since,
+		feed: f, itemFilter: itemFilter{bucket, prefix}, consumer: consumer, checkpoint: since,
+		emitSem: make(chan struct{}, 1),
 		sources: make(map[ring.NodeID]*watchSource), departureEpochs: make(map[ring.NodeID]uint64),
 	}
 }
@@ -93,7 +103,7 @@ func mayHaveWrittenAfter(history []metadata.EpochChange, d metadata.Departure, s
 func (w *Watch) Checkpoint() causal.HLC { return w.checkpoint }
 
 // Poll emits the changes since the previous call. Any error ends the feed; it is either suitable
-// for clients or was returned by emit.
+// for clients or was returned by the Consumer.
 func (w *Watch) Poll(ctx context.Context) error {
 	snap := w.feed.opts.Metadata.Snapshot()
 	if !snap.Archiving.Enabled {

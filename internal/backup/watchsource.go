@@ -21,6 +21,8 @@ import (
 const (
 	// pollTimeout is the deadline of one ReadChanges request.
 	pollTimeout = 2 * time.Second
+	// maxUnreservedItemBytes is the largest item that a watch fetches without reserving memory.
+	maxUnreservedItemBytes = 1 << 20
 	// archiveFallbackDelay is how long a member must be silent before its changes are read from the
 	// archive.
 	archiveFallbackDelay = 5 * time.Second
@@ -57,7 +59,7 @@ func (s *watchSource) recordFailure(now time.Time) (stalled bool) {
 	return now.Sub(s.failingSince) >= maxSourceFailureDuration
 }
 
-// emitError wraps an error from emit, to distinguish it from a read error.
+// emitError wraps an error from the Consumer, to distinguish it from a read error.
 type emitError struct{ error }
 
 // emitNodeChanges emits the new changes of one node. The member flag is false if the node has left
@@ -123,18 +125,17 @@ func (w *Watch) fallBackToArchive(ctx context.Context, id ring.NodeID, s *watchS
 // end position in the first reply, and leaves later changes for the next poll. Otherwise a poll
 // would never end if the client is slower than the writers.
 func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) error {
+	var nextItemBytes uint64
 	for end := uint64(0); ; {
-		reply, err := w.requestChanges(ctx, id, &pb.ReadChanges{
-			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.emittedUntil), Next: s.nextPosition,
-		})
+		reply, err := w.emitPage(ctx, id, s, nextItemBytes)
 		if err != nil {
 			return err
 		}
-		if err := w.emitItems(ctx, reply.GetItems()); err != nil {
-			return err
-		}
+		nextItemBytes = reply.GetNextItemBytes()
 		s.nextPosition, s.spoolHasGap = reply.GetNext(), s.spoolHasGap || reply.GetMissing()
-		s.failingSince = time.Time{}
+		if nextItemBytes == 0 { // learning the size of an item is no progress
+			s.failingSince = time.Time{}
+		}
 		if end == 0 {
 			end = reply.GetEnd()
 		}
@@ -142,6 +143,21 @@ func (w *Watch) readSpool(ctx context.Context, id ring.NodeID, s *watchSource) e
 			return nil
 		}
 	}
+}
+
+// emitPage reads the next page of a member's changes and emits it. nextItemBytes is the size of the
+// large item that the previous reply withheld, or 0.
+func (w *Watch) emitPage(
+	ctx context.Context, id ring.NodeID, s *watchSource, nextItemBytes uint64,
+) (reply *pb.ReadChangesReply, err error) {
+	err = w.emitItems(ctx, int(nextItemBytes), func() ([]*pb.RangeItem, error) {
+		reply, err = w.requestChanges(ctx, id, &pb.ReadChanges{
+			BucketId: w.bucket, Prefix: w.prefix, Since: uint64(s.emittedUntil), Next: s.nextPosition,
+			MaxItemBytes: max(nextItemBytes, maxUnreservedItemBytes),
+		})
+		return reply.GetItems(), err
+	})
+	return reply, err
 }
 
 // requestChanges fetches one page of changes from the spool of the given node, which may be this
@@ -161,17 +177,35 @@ func (w *Watch) requestChanges(ctx context.Context, id ring.NodeID, req *pb.Read
 	return reply.GetReadChanges(), err
 }
 
-// emitItems delivers items to the client, one call at a time. It wraps any error in an emitError.
-func (w *Watch) emitItems(ctx context.Context, items []*pb.RangeItem) error {
-	if len(items) == 0 {
-		return nil
+// emitItems calls read and delivers its items to the client. size is their size in bytes, or 0 if they
+// are small. Large items are read one at a time, and only when they have a memory quota. All errors
+// except those of read are wrapped in an emitError.
+func (w *Watch) emitItems(ctx context.Context, size int, read func() ([]*pb.RangeItem, error)) (err error) {
+	var items []*pb.RangeItem
+	large := size > maxUnreservedItemBytes
+	if !large {
+		items, err = read()
+		if err != nil || len(items) == 0 {
+			return err
+		}
 	}
-	release, err := workers.Acquire(ctx, w.emitSem)
+	unlock, err := workers.Acquire(ctx, w.emitSem)
 	if err != nil {
 		return emitError{err}
 	}
-	defer release()
-	if err := w.emit(items); err != nil {
+	defer unlock()
+	if large {
+		release, err := w.consumer.Reserve(size)
+		if err != nil {
+			return emitError{err}
+		}
+		defer release()
+		items, err = read()
+		if err != nil {
+			return err
+		}
+	}
+	if err := w.consumer.Send(items); err != nil {
 		return emitError{err}
 	}
 	return nil
@@ -190,7 +224,7 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 	var page []*pb.RangeItem
 	size := 0
 	flush := func() error {
-		err := w.emitItems(ctx, page)
+		err := w.emitItems(ctx, size, func() ([]*pb.RangeItem, error) { return page, nil })
 		page, size = nil, 0
 		return err
 	}
@@ -205,8 +239,12 @@ func (w *Watch) readArchive(ctx context.Context, id ring.NodeID, s *watchSource)
 					return err
 				}
 			}
+			clone := func() *pb.RangeItem { return &pb.RangeItem{Key: bytes.Clone(i.Key), State: bytes.Clone(i.State)} }
+			if itemSize > maxUnreservedItemBytes {
+				return w.emitItems(ctx, itemSize, func() ([]*pb.RangeItem, error) { return []*pb.RangeItem{clone()}, nil })
+			}
 			size += itemSize
-			page = append(page, &pb.RangeItem{Key: bytes.Clone(i.Key), State: bytes.Clone(i.State)})
+			page = append(page, clone())
 			return nil
 		})
 	if err == nil {

@@ -47,7 +47,8 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
-	w := &watcher{s, ctx, b, stream}
+	w := &watcher{s: s, ctx: ctx, bucket: b, stream: stream, call: &admission.Call{Context: ctx}}
+	defer w.releaseQuota()
 	since, err := w.startTimestamp(req)
 	if err != nil {
 		return err
@@ -56,7 +57,7 @@ func (s *Service) Watch(req *pb.WatchRequest, stream grpc.ServerStreamingServer[
 	if err != nil {
 		return err
 	}
-	watch := s.changeFeed.Watch(b.ID, req.GetPrefix(), since, w.sendEntries)
+	watch := s.changeFeed.Watch(b.ID, req.GetPrefix(), since, w)
 	for lastSent := causal.HLC(0); ; {
 		if now := max(watch.Checkpoint(), first); now != lastSent {
 			if err := stream.Send(&pb.WatchResponse{UntilMs: now.Next().Millis()}); err != nil {
@@ -178,11 +179,29 @@ type watcher struct {
 	ctx    context.Context
 	bucket *metadata.Bucket
 	stream grpc.ServerStream
+	// call holds the memory quota of the next response and of the reads that produce it. They share
+	// one quota, because a watch that held one while it waited for another could deadlock.
+	call *admission.Call
 }
 
-// sendEntries decodes entries of the backup log and sends them to the client as change events. The
+// Reserve implements backup.Consumer.
+func (w *watcher) Reserve(size int) (release func(), err error) {
+	return w.releaseQuota, w.s.gate.ReserveMemory(w.call, size)
+}
+
+// takeCall returns w.call, whose quota the caller must release, and replaces it with a new call.
+func (w *watcher) takeCall() *admission.Call {
+	call := w.call
+	w.call = &admission.Call{Context: w.ctx}
+	return call
+}
+
+func (w *watcher) releaseQuota() { w.takeCall().MemoryQuota.Release() }
+
+// Send decodes entries of the backup log and sends them to the client as change events. The
 // entries come from the archive, or from a node's local files that await upload.
-func (w *watcher) sendEntries(entries []*pb.RangeItem) error {
+func (w *watcher) Send(entries []*pb.RangeItem) error {
+	defer w.releaseQuota()
 	items, err := decodeItems(w.bucket.ID, entries)
 	switch {
 	case err != nil:
@@ -210,7 +229,7 @@ func (w *watcher) sendChanges(items []archivedItem) error {
 	if len(reply.Changes) == 0 {
 		return nil
 	}
-	call := &admission.Call{Context: w.ctx}
+	call := w.takeCall()
 	if size := proto.Size(reply); size > admission.LargeMessageBytes {
 		if err := w.s.gate.ReserveMemory(call, size); err != nil {
 			call.MemoryQuota.Release()

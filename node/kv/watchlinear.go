@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
 )
@@ -54,20 +55,48 @@ func (w *watcher) sendLinearizableChanges(items []archivedItem) error {
 		return err
 	}
 	for batch := range slices.Chunk(undecided, maxConcurrentQuorumReads) {
-		reads, ctx := errgroup.WithContext(w.ctx)
-		for i := range batch {
-			reads.Go(func() (err error) {
-				batch[i].state, err = w.readChosenState(ctx, batch[i])
-				return err
-			})
-		}
-		if err := reads.Wait(); err != nil {
-			return err
-		}
-		if err := w.sendChanges(batch); err != nil {
+		if err := w.sendChosenStates(batch); err != nil {
 			return err
 		}
 		clear(batch)
+	}
+	return nil
+}
+
+// sendChosenStates reads the items of proposals from a quorum and sends them. Large items are read
+// afterward, one at a time, because the memory quota covers only one.
+func (w *watcher) sendChosenStates(proposals []archivedItem) error {
+	chosen := make([]archivedItem, len(proposals))
+	large := make([]bool, len(proposals))
+	reads, ctx := errgroup.WithContext(admission.WithoutLargeReads(w.call))
+	for i, proposal := range proposals {
+		reads.Go(func() error {
+			state, err := w.readChosenState(ctx, proposal)
+			chosen[i] = archivedItem{proposal.key, state}
+			large[i] = admission.IsLargeReadRejection(err)
+			if large[i] {
+				return nil
+			}
+			return err
+		})
+	}
+	if err := reads.Wait(); err != nil {
+		return err
+	}
+	if err := w.sendChanges(chosen); err != nil { // skips the large items, whose states are empty
+		return err
+	}
+	for i, proposal := range proposals {
+		if !large[i] {
+			continue
+		}
+		state, err := w.readChosenState(w.call, proposal)
+		if err != nil {
+			return err
+		}
+		if err := w.sendChanges([]archivedItem{{proposal.key, state}}); err != nil {
+			return err
+		}
 	}
 	return nil
 }
@@ -113,6 +142,8 @@ func (w *watcher) readChosenState(ctx context.Context, proposal archivedItem) (c
 			return causal.State{Versions: []causal.Version{deleted}}, nil
 		case err == nil:
 			return result.State, nil
+		case admission.IsLargeReadRejection(err):
+			return causal.State{}, err
 		case time.Now().After(deadline) || !workers.Sleep(ctx, quorumReadRetryDelay):
 			return causal.State{}, err
 		}
