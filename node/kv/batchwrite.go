@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/admission"
@@ -23,6 +24,7 @@ const maxBatchItems = 1000
 // times, see batchorder.go.
 func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.BatchPutResponse, error) {
 	items := req.GetItems()
+	ctx = metadata.WithBucketPins(ctx) // runRemaining looks the bucket up again for each item
 	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))
 	if err != nil {
 		return nil, err
@@ -56,6 +58,7 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 // BatchDelete deletes many items. Each item succeeds or fails independently.
 func (s *Service) BatchDelete(ctx context.Context, req *pb.BatchDeleteRequest) (*pb.BatchDeleteResponse, error) {
 	items := req.GetItems()
+	ctx = metadata.WithBucketPins(ctx) // runRemaining looks the bucket up again for each item
 	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))
 	if err != nil {
 		return nil, err

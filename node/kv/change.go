@@ -60,7 +60,7 @@ func (s *Service) startConditionalWrite(
 		done(nil, err)
 		return
 	}
-	f := &conditionalWriteForwarder{forwarder: forwarder{s}, request: req}
+	f := &conditionalWriteForwarder{forwarder: forwarder{s}, request: req, bucketID: ch.bucket.ID}
 	change := ch.request(req.GetAgain())
 	change.PreferPrimary = ctx.Value(contentionCtxKey{}) != nil
 	s.coordinator.DispatchChange(ctx, change, ch.bucket.N, f,

@@ -40,7 +40,7 @@ type ringChangeNode struct {
 	coordinator.LocalReplica
 	epoch     atomic.Pointer[ring.Epoch]
 	nextEpoch *ring.Epoch
-	forwarded *pb.ChangeRequest
+	forwarded *pb.Forward
 }
 
 func (n *ringChangeNode) Self() ring.NodeID                                         { return ring.NodeID{1} }
@@ -73,7 +73,7 @@ func (n *ringChangeNode) Vote(
 }
 
 func (n *ringChangeNode) Call(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
-	n.forwarded = req.GetForward().GetChange()
+	n.forwarded = req.GetForward()
 	reply := &pb.ForwardReply{Response: &pb.ForwardReply_Change{Change: &pb.ChangeResponse{}}}
 	return &pb.PeerReply{Body: &pb.PeerReply_Forward{Forward: reply}}, nil
 }
@@ -105,7 +105,7 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 	_, err = s.Change(t.Context(), &pb.ChangeRequest{
 		Bucket: "line", Key: &pb.ItemKey{PartitionKey: []byte("k")}, Action: &pb.ChangeRequest_Put{}, RequestId: id[:],
 	})
-	if err != nil || !node.forwarded.GetAgain() {
+	if err != nil || !node.forwarded.GetChange().GetAgain() || node.forwarded.GetBucketId() != 7 {
 		t.Errorf("%v was forwarded, %v", node.forwarded, err)
 	}
 }

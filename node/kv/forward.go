@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/sessiontoken"
 	"github.com/starling-db/starling/internal/workers"
@@ -107,6 +108,7 @@ func withExplainIfTraced(ctx context.Context, m *pb.Forward) *pb.Forward {
 type conditionalWriteForwarder struct {
 	forwarder
 	request  *pb.ChangeRequest
+	bucketID uint64
 	response *pb.ChangeResponse // set when Forward succeeds
 }
 
@@ -115,7 +117,7 @@ func (f *conditionalWriteForwarder) Forward(
 ) error {
 	m := proto.CloneOf(f.request)
 	m.Again = isRetry
-	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Change{Change: m}}, timeout)
+	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Change{Change: m}, BucketId: f.bucketID}, timeout)
 	if err != nil {
 		return err
 	}
@@ -124,6 +126,28 @@ func (f *conditionalWriteForwarder) Forward(
 	}
 	if x := f.response.GetExplain(); x != nil {
 		x.ReceivedBy = f.s.cfg.Name
+	}
+	return nil
+}
+
+// learnForwardedBucket fetches the cluster metadata if m is for a bucket that this node has not heard
+// of. A lookup by name would not do so while the node still knows a predecessor with the same name.
+func (s *Service) learnForwardedBucket(ctx context.Context, m *pb.Forward) {
+	id := m.GetBucketId()
+	if id == 0 {
+		return
+	}
+	snap := s.clusterMetadata.Snapshot()
+	if _, known := snap.BucketByID(id); !known && !snap.IsBucketDropped(id) {
+		s.buckets.RefreshCoalesced(ctx)
+	}
+}
+
+// checkForwardedBucket returns an error unless b is the bucket for which the sender validated and
+// authorized m.
+func checkForwardedBucket(m *pb.Forward, b *metadata.Bucket) error {
+	if id := m.GetBucketId(); id != 0 && id != b.ID {
+		return rpcerr.FromBucketError(metadata.BucketReplacedError(b.Name))
 	}
 	return nil
 }
@@ -162,6 +186,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if step := m.GetTransactionStep(); step != nil {
 		return registers{s}.coordinateForwarded(ctx, step)
 	}
+	s.learnForwardedBucket(ctx, m)
 	var w *write
 	defer func() {
 		switch {
@@ -180,6 +205,9 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	switch req := m.GetRequest().(type) {
 	case *pb.Forward_Change:
 		ch, err := s.validateConditionalWrite(ctx, req.Change)
+		if err == nil {
+			err = checkForwardedBucket(m, ch.bucket)
+		}
 		if err == nil {
 			err = reserve(ch.key, ch.bucket.ReplicationGroup)
 		}
@@ -201,6 +229,9 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 		w, err = s.parseIncrement(ctx, req.Increment)
 	default:
 		err = errors.New("the forwarded request is empty")
+	}
+	if err == nil {
+		err = checkForwardedBucket(m, w.bucket)
 	}
 	if err == nil {
 		err = reserve(w.key, w.bucket.ReplicationGroup)

@@ -335,6 +335,7 @@ func (s *Service) dispatchWrite(
 	if w.idRetriesLeft > 0 {
 		done = s.withNewIDRetry(ctx, w, forwardReq, done)
 	}
+	forwardReq.BucketId = w.bucket.ID
 	f := &putForwarder{forwarder: forwarder{s}, request: forwardReq, explain: w.explain, sessionToken: w.sessionToken}
 	s.coordinator.DispatchPut(ctx, s.putRequest(w), f, func(res coordinator.PutResult, err error) {
 		if f.response != nil {
