@@ -176,7 +176,7 @@ func (b *writeBatch) add(i int, key *pb.ItemKey, token, requestID []byte, conten
 	}
 	// The read that resolves a wildcard also serves as the lookup of a retry: the write stays in the
 	// batch only if a quorum agrees with the local replica. That read would replace a given context.
-	needsLookup := b.s.needsRetryLookup(b.sharedSettings.bucket.Policy, &w.Write)
+	needsLookup := needsRetryLookup(b.s.cluster, b.s.clock, b.sharedSettings.bucket.Policy, &w.Write)
 	if needsLookup && len(token) > 0 {
 		return
 	}

@@ -16,11 +16,11 @@ const maxRetryLookupTime = time.Second
 
 // needsRetryLookup reports whether w may be the retry of a last-write-wins write that this node
 // has missed.
-func (s *Service) needsRetryLookup(policy causal.Policy, w *causal.Write) bool {
+func needsRetryLookup(cluster Cluster, clock *causal.Clock, policy causal.Policy, w *causal.Write) bool {
 	if policy != causal.LastWriteWins {
 		return false
 	}
-	outageEnd := s.clock.WallTime().Add(-s.cluster.SinceOutage())
+	outageEnd := clock.WallTime().Add(-cluster.SinceOutage())
 	return w.RequestID.Millis() < outageEnd.UnixMilli() || w.Context.HasRequestID(w.RequestID)
 }
 

@@ -11,7 +11,7 @@ func (*ringChangeNode) SinceOutage() time.Duration { return 10 * time.Second }
 
 func TestOnlyMissedRetriesNeedLookup(t *testing.T) {
 	now := time.Now()
-	s := &Service{cluster: new(ringChangeNode), clock: causal.NewClock(func() time.Time { return now }, time.Second, 0)}
+	clock := causal.NewClock(func() time.Time { return now }, time.Second, 0)
 	for _, tc := range []struct {
 		policy    causal.Policy
 		age       time.Duration
@@ -27,7 +27,7 @@ func TestOnlyMissedRetriesNeedLookup(t *testing.T) {
 		if tc.inContext {
 			w.Context = causal.NewPast(nil, []causal.RequestID{w.RequestID})
 		}
-		if got := s.needsRetryLookup(tc.policy, &w); got != tc.want {
+		if got := needsRetryLookup(new(ringChangeNode), clock, tc.policy, &w); got != tc.want {
 			t.Errorf("%+v: got %t", tc, got)
 		}
 	}

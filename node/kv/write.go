@@ -365,7 +365,7 @@ func (s *Service) putRequest(w *write) coordinator.PutRequest {
 	}
 	if w.ttlUpdate != nil || w.Counter != nil && w.Counter.Reset {
 		req.PreRead = preReader{s, w}
-	} else if s.needsRetryLookup(w.bucket.Policy, &w.Write) {
+	} else if needsRetryLookup(s.cluster, s.clock, w.bucket.Policy, &w.Write) {
 		req.PreRead = retryLookup{preReader{s, w}}
 	}
 	return req
