@@ -94,9 +94,10 @@ type Clock interface {
 	WallTime() time.Time
 	// Peek returns the time against which expiration is checked, without advancing the clock.
 	Peek() causal.HLC
-	// NowAfter advances the clock and returns a timestamp above h and above all earlier results.
-	// The timestamp identifies a write in a linearizable bucket.
-	NowAfter(h causal.HLC) (causal.HLC, error)
+	// NowAfterContext advances the clock and returns a timestamp above h and above all earlier
+	// results. The timestamp identifies a write in a linearizable bucket. The call may wait for the
+	// disk until ctx ends.
+	NowAfterContext(ctx context.Context, h causal.HLC) (causal.HLC, error)
 }
 
 // Admission is the coordinator's view of admission control. Each method describes the client

@@ -147,9 +147,12 @@ type fakeClock struct {
 	nowAfter func(causal.HLC) (causal.HLC, error)
 }
 
-func (c *fakeClock) WallTime() time.Time                       { return c.wallTime() }
-func (c *fakeClock) Peek() causal.HLC                          { return c.peek() }
-func (c *fakeClock) NowAfter(h causal.HLC) (causal.HLC, error) { return c.nowAfter(h) }
+func (c *fakeClock) WallTime() time.Time { return c.wallTime() }
+func (c *fakeClock) Peek() causal.HLC    { return c.peek() }
+
+func (c *fakeClock) NowAfterContext(_ context.Context, h causal.HLC) (causal.HLC, error) {
+	return c.nowAfter(h)
+}
 
 type noopAdmission struct{}
 

@@ -18,7 +18,7 @@ func (c *Coordinator) GetResolvingProposal(
 		return result, err
 	}
 	// Ballot numbers come from the clock, so advance it past the proposal.
-	if _, err := c.clock.NowAfter(causal.HLC(proposed.Number)); err != nil {
+	if _, err := c.clock.NowAfterContext(ctx, causal.HLC(proposed.Number)); err != nil {
 		return GetResult{}, err
 	}
 	change, err := c.Change(ctx, ChangeRequest{

@@ -22,7 +22,8 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 	for _, w := range r.waiters {
 		var now causal.HLC
 		after := max(state.MaxHLC(), causal.NewHLC(w.req.Write.RequestID.Millis(), 0))
-		if now, w.err = r.c.clock.NowAfter(after); w.err != nil {
+		now, w.err = r.c.clock.NowAfterContext(w.ctx, after)
+		if w.err != nil {
 			w.evaluation = evaluation{decision: register.AlreadyApplied, state: state}
 			continue
 		}

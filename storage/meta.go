@@ -95,7 +95,13 @@ func (s *Store) HLCBound() causal.HLC { return causal.HLC(s.engine.hlcBound.dura
 // clock issues. After a restart, the clock resumes from the bound, so it never goes backward. The
 // call has no effect if the stored bound is already higher.
 func (s *Store) SetHLCBound(h causal.HLC) error {
-	return s.engine.raiseMonotonic(context.Background(), &s.engine.hlcBound, uint64(h))
+	return s.SetHLCBoundContext(context.Background(), h)
+}
+
+// SetHLCBoundContext is like SetHLCBound, but stops waiting for the disk when ctx ends. The bound may
+// then still be stored.
+func (s *Store) SetHLCBoundContext(ctx context.Context, h causal.HLC) error {
+	return s.engine.raiseMonotonic(ctx, &s.engine.hlcBound, uint64(h))
 }
 
 // checkNodeID verifies that the database and the identity file have the same node ID, to detect a

@@ -17,7 +17,7 @@ import (
 
 // Guard keeps the hybrid logical clock from running backward after a crash. It persists an upper
 // bound, and the clock issues timestamps only up to that bound. A restarted node resumes its clock
-// at the bound, which must therefore be no further ahead than the clock offset that peers accept.
+// at the bound, and is not ready while that is further ahead than the clock offset that peers accept.
 //
 // Guard also checks whether the wall clock has jumped each time it raises the bound. After a
 // forward jump, the next timestamp would exceed the old bound, so the check runs before that
@@ -38,6 +38,8 @@ type Guard struct {
 	// 0 until the first one. Guarded by upperBoundSem.
 	verifiedWallMs    int64
 	verifiedMonotonic time.Duration
+	// saveDurations holds how long the last two updates of the bound took. Guarded by upperBoundSem.
+	saveDurations [2]time.Duration
 }
 
 // Metrics counts the peer timestamps that are rejected for being too far ahead.
@@ -89,16 +91,20 @@ func (g *Guard) Peek() causal.HLC { return g.clock.Peek() }
 // NowAfter returns a new hybrid clock timestamp greater than after. It blocks to raise the
 // persistent clock bound if necessary.
 func (g *Guard) NowAfter(after causal.HLC) (causal.HLC, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), g.raiseBoundTimeout)
+	defer cancel()
+	return g.NowAfterContext(ctx, after)
+}
+
+// NowAfterContext is like NowAfter, but waits for the disk only until ctx ends.
+func (g *Guard) NowAfterContext(ctx context.Context, after causal.HLC) (causal.HLC, error) {
 	for {
 		h, err := g.clock.NowAfter(after)
 		bound, ok := errors.AsType[*causal.BoundError](err)
 		if !ok {
 			return h, err
 		}
-		ctx, cancel := context.WithTimeout(context.Background(), g.raiseBoundTimeout)
-		err = g.RaiseUpperBound(ctx, bound.Wanted)
-		cancel()
-		if err != nil {
+		if err := g.RaiseUpperBound(ctx, bound.Wanted); err != nil {
 			return 0, err
 		}
 	}
@@ -155,6 +161,21 @@ const boundCheckInterval = 50 * time.Millisecond
 // bound.
 func (g *Guard) boundHeadroom() time.Duration { return g.clock.MaxOffset() * 4 / 5 }
 
+// maxSlowDiskAllowance limits slowDiskAllowance, and thus how long a restarted node waits for its wall
+// clock to approach the bound. A disk that is slower than this is reported as stalled.
+const maxSlowDiskAllowance = 2 * time.Second
+
+// slowDiskAllowance returns extra headroom if the disk is persistently slow. Without it, the wall clock
+// would pass each bound before the bound is durable, and the node could issue no timestamps at all.
+// The caller must hold upperBoundSem.
+func (g *Guard) slowDiskAllowance() time.Duration {
+	expected := min(g.saveDurations[0], g.saveDurations[1])
+	if expected < g.boundHeadroom()/2 {
+		return 0
+	}
+	return min(expected, maxSlowDiskAllowance)
+}
+
 // RaiseUpperBound persists a new upper bound for the hybrid clock, which issues no timestamps above
 // that bound (see Guard). wanted is the timestamp that the caller needs. The bound is ahead of the
 // current time and greater than wanted, unless wanted is further ahead than the maximum clock
@@ -178,11 +199,14 @@ func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 	// wanted push the bound at most the maximum clock offset past base. When the caller retries, it
 	// computes a new timestamp from the corrected clock.
 	ms := max(base+g.boundHeadroom().Milliseconds(), min(wanted.Millis(), base+g.clock.MaxOffset().Milliseconds())+1)
-	bound := causal.NewHLC(ms, 0)
+	bound := causal.NewHLC(ms+g.slowDiskAllowance().Milliseconds(), 0)
 	if bound <= before {
 		return nil
 	}
-	if err := g.store.SetHLCBound(bound); err != nil {
+	start := g.monotonicNow()
+	err = g.store.SetHLCBoundContext(ctx, bound)
+	g.saveDurations = [2]time.Duration{g.saveDurations[1], g.monotonicNow() - start}
+	if err != nil {
 		return fmt.Errorf("failed to save the clock's upper bound: %w", err)
 	}
 	g.clock.RaiseBound(bound)
