@@ -97,7 +97,7 @@ var layers = []layer{
 		"internal/transport/wire", "internal/workers",
 	}},
 
-	{"internal/transport/inprocess", 4, []string{"internal/transport/frames"}},
+	{"internal/transport/inprocess", 4, []string{"proto", "internal/workers", "internal/transport/frames"}},
 	{"internal/rpcerr", 4, []string{
 		"proto", "causal", "ring", "storage", "coordinator", "internal/metadata", "internal/transport",
 	}},

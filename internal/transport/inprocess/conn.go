@@ -14,6 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/transport/frames"
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // Service pairs a gRPC service descriptor with its implementation.
@@ -33,7 +35,8 @@ type Conn struct {
 	interceptor Interceptor
 	methods     map[string]handler
 	streams     map[string]streamHandler
-	handlerWG   sync.WaitGroup // the handlers of open streams
+	handlerWG   sync.WaitGroup // the handlers of open streams and detached calls
+	workers     *workers.Pool  // runs detached calls; nil if handlers run on the caller's goroutine
 }
 
 type handler struct {
@@ -58,6 +61,14 @@ func NewConn(interceptor Interceptor, services ...Service) *Conn {
 	return c
 }
 
+// NewDetachedConn is like NewConn, but runs handlers on pool, so that a call returns shortly after its
+// deadline even if the handler is blocked. The caller must call Wait before it closes pool.
+func NewDetachedConn(pool *workers.Pool, interceptor Interceptor, services ...Service) *Conn {
+	c := NewConn(interceptor, services...)
+	c.workers = pool
+	return c
+}
+
 // Invoke implements grpc.ClientConnInterface.
 func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, opts ...grpc.CallOption) error {
 	m, found := c.methods[method]
@@ -72,7 +83,14 @@ func (c *Conn) Invoke(ctx context.Context, method string, request, reply any, op
 	}
 	fillPeerCallOption(opts)
 	decode := func(dst any) error { return decodeRequest(dst, in) }
-	resp, err := m.Handler(m.impl, ctx, decode, c.interceptor.UnaryInterceptor)
+	var resp any
+	var err error
+	// A Get already leaves its disk operations to other goroutines.
+	if c.workers == nil || method == pb.KV_Get_FullMethodName {
+		resp, err = m.Handler(m.impl, ctx, decode, c.interceptor.UnaryInterceptor)
+	} else {
+		resp, err = c.callDetached(ctx, m, decode)
+	}
 	if err != nil {
 		return toStatus(err)
 	}

@@ -43,8 +43,8 @@ func (c *Conn) NewStream(
 	return clientStream{s}, nil
 }
 
-// Wait blocks until the handlers of all streams have returned. It must not run concurrently with
-// NewStream.
+// Wait blocks until the handlers of all streams and detached calls have returned. It must not run
+// concurrently with NewStream or Invoke.
 func (c *Conn) Wait() { c.handlerWG.Wait() }
 
 // stream is the state shared by both ends of a streaming call.
