@@ -31,6 +31,7 @@ type engine struct {
 	space           *spaceMonitor    // rejects writes when the disk is nearly full
 	valueSeparation *valueSeparation // policy for storing large values in blob files
 	throttle        writeThrottle    // delays writes while compactions are behind
+	stalls          stallDetector    // notices when the disk stops responding
 	summaries       summaryValidity  // validity of the value-less copies of large records
 	clock           atomic.Pointer[causal.Clock]
 	hlcBound        monotonicValue // persisted upper bound on the clock; see Store.SetHLCBound
@@ -50,6 +51,8 @@ type engine struct {
 	merkleLeaves *leafIndex
 	segments     *BackupChangeLog // change log for continuous backup
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
+
+	lastMetrics atomic.Pointer[Metrics] // the latest result of Store.Metrics
 
 	ops opTracker // in-flight operations, which Store.Close waits for
 	// syncQueue queues the applied batches for syncLoop, which waits for their fsyncs.
@@ -219,6 +222,8 @@ func (e *engine) upgradeFormat(format uint64) error {
 	if e.dir.identity.Load().Format >= format {
 		return nil
 	}
+	e.stalls.formatUpgrades.begin()
+	defer e.stalls.formatUpgrades.end()
 	return e.dir.updateIdentity(func(r *identityRecord) error {
 		r.Format = max(r.Format, format)
 		return nil

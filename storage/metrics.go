@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -44,8 +45,22 @@ type LatencyHistogram struct {
 	Buckets map[float64]uint64
 }
 
-// Metrics returns the current statistics, or the zero value if the store is closed.
+// Metrics returns the current statistics, or the zero value if the store is closed. While a
+// disk stall blocks another call, it returns the previous statistics, so that the node can still be
+// monitored.
 func (s *Store) Metrics() Metrics {
+	reads := &s.engine.stalls.metricReads
+	if s.StallDuration() > 0 && reads.isPending() {
+		return *cmp.Or(s.engine.lastMetrics.Load(), &Metrics{})
+	}
+	reads.begin()
+	defer reads.end()
+	m := s.readMetrics()
+	s.engine.lastMetrics.Store(&m)
+	return m
+}
+
+func (s *Store) readMetrics() Metrics {
 	if s.engine.ops.enter() != nil {
 		return Metrics{}
 	}
