@@ -31,6 +31,8 @@ func (n *Node) jobs() []job {
 			}
 		},
 		n.becomeReady,
+		n.store.MonitorStalls,
+		n.afterReady(n.monitorReadiness),
 		// Sample the load even if this node's web console is disabled, because the consoles of
 		// other nodes chart the samples.
 		func(ctx context.Context) { n.activity.Run(ctx, n.metrics, n.admin) },

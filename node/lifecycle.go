@@ -65,7 +65,7 @@ func (n *Node) closeWithCause(ctx context.Context, cause error) error {
 // connections, and finally closes the storage.
 func (n *Node) stopComponents(ctx context.Context) {
 	n.status.SetNotServing("stopping")
-	n.clientSrv.setServing(false)
+	n.clientSrv.health.Shutdown() // reports NOT_SERVING, and ignores later updates
 	if err := n.membership.Leave(ctx); err != nil {
 		n.log.Debug("failed to notify other nodes of the shutdown", "error", err)
 	}

@@ -107,6 +107,10 @@ func (b *APIBackend) ReserveMemory(
 // NotReady returns the reason why the node does not accept client requests, or "" if it does.
 func (b *APIBackend) NotReady() string { return b.node.NotReady() }
 
+// ReachesMajority reports whether a majority of the members answer this node's requests. It does not
+// block.
+func (b *APIBackend) ReachesMajority() bool { return b.node.view.ReachesMajority() }
+
 // Metadata returns the node's copy of the cluster metadata, which may be stale.
 func (b *APIBackend) Metadata() *metadata.Snapshot { return b.node.view.Snapshot() }
 
@@ -149,7 +153,7 @@ type apiServer struct {
 // serveAPI starts the HTTP API of n on l.
 func serveAPI(n *Node, l net.Listener) *apiServer {
 	ctx, cancel := context.WithCancel(context.Background())
-	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewConn(n.admission,
+	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewDetachedConn(n.workers, n.admission,
 		append(n.dataServices(), inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})...)}
 	s.http = &http.Server{
 		Handler: n.opts.API(&APIBackend{

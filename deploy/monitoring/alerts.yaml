@@ -120,6 +120,12 @@ groups:
         annotations:
           summary: 'Node {{ or $labels.member $labels.instance }} stopped after a disk error'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingstoragefailed
+      - alert: StarlingDiskStalled
+        expr: starling_disk_stall_seconds > 30
+        labels: {severity: page}
+        annotations:
+          summary: 'The disk of node {{ $labels.instance }} is stalled, so writes are not completing in time'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingdiskstalled
       - alert: StarlingDiskSlow
         expr: rate(starling_storage_fsync_seconds_total[5m]) / rate(starling_storage_fsyncs_total[5m]) > 0.05
         for: 10m

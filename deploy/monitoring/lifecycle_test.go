@@ -154,6 +154,8 @@ var lifeCycles = []lifeCycle{
 	{"StarlingStorageFailed", minute, 20, []signal{ // an older release is scraped while it drains
 		{"starling_storage_failed", withRestarts(0), concat(constant(0, 15), patternOf(1), constant(absent, 4)), nil},
 	}},
+	{"StarlingDiskStalled", minute, 20,
+		singleSignal("starling_disk_stall_seconds", patternOf(absent, 0, 2, 12, 0), patternOf(45))},
 	{"StarlingDiskSlow", minute, 30, []signal{ // the node is idle at times
 		{"starling_storage_fsync_seconds_total", concat(constant(0, 10), constant(6, 10)), patternOf(60), nil},
 		{"starling_storage_fsyncs_total", concat(constant(0, 10), constant(600, 10)), patternOf(600), nil},

@@ -25,6 +25,11 @@ var adviceByReason = []struct {
 		[]string{"in reserve"},
 		"free up space on the node's disk, enlarge the disk, or drop a bucket that you no longer need",
 	},
+	{
+		[]string{"disk is stalled"},
+		"check the kernel log and the storage service of the node's machine; " +
+			"the node recovers automatically when its disk responds",
+	},
 	{[]string{"its clock"}, "correct the clock on the node's machine; the node then recovers automatically"},
 	{[]string{"stopping"}, "wait for the node to stop, then start it again"},
 	{

@@ -138,9 +138,12 @@ func httpAddr(a metadata.NodeAttributes, stored string) string {
 
 // unavailableReason returns why this node rejects some or all requests, or "" if it accepts them.
 func (s *statusHandler) unavailableReason() string {
-	space := s.store.SpaceStats()
-	if reason := s.readiness.NotReadyReason(); reason != "" || !space.Full {
+	if reason := cmp.Or(s.readiness.NotReadyReason(), s.readiness.DiskProblem()); reason != "" {
 		return reason
+	}
+	space := s.store.SpaceStats()
+	if !space.Full {
+		return ""
 	}
 	return fmt.Sprintf("rejecting writes: the disk has %d MiB free, and %d MiB are kept in reserve",
 		space.FreeBytes>>20, space.ReserveBytes>>20)

@@ -83,6 +83,24 @@ func (v *View) Health(id ring.NodeID) coordinator.Health {
 	return coordinator.Down
 }
 
+// ReachesMajority reports whether the local node and the peers that are not down form a majority of
+// the members.
+func (v *View) ReachesMajority() bool {
+	return v.isMajority(func(id ring.NodeID) bool { return id == v.self || v.Health(id) != coordinator.Down })
+}
+
+// isMajority reports whether more than half of the members match.
+func (v *View) isMajority(match func(ring.NodeID) bool) bool {
+	members := v.meta.Snapshot().Members()
+	matches := 0
+	for _, m := range members {
+		if match(m.ID) {
+			matches++
+		}
+	}
+	return 2*matches > len(members)
+}
+
 // notReadyGracePeriod is how long a peer that reports not ready counts as slow rather than down.
 const notReadyGracePeriod = time.Second
 

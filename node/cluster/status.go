@@ -24,8 +24,8 @@ type ServingStatusOptions struct {
 }
 
 // ServingStatus tracks whether the local node serves requests. A node first serves peers and then
-// clients. It stops serving both while its clock is wrong, after a storage failure and during
-// shutdown.
+// clients. It stops serving both while its clock is wrong or its disk is stalled, after a storage
+// failure and during shutdown.
 type ServingStatus struct {
 	store      *storage.Store
 	meta       *metadata.Manager
@@ -44,6 +44,8 @@ type ServingStatus struct {
 	ready            chan struct{} // closed when acceptingClients is set
 	// gossipedReady is the readiness that the node last published through gossip.
 	gossipedReady atomic.Bool
+	// withdrawn is the latest decision of WithdrawIfStalled.
+	withdrawn atomic.Bool
 }
 
 // NewServingStatus returns the status of a node that is starting.
@@ -79,6 +81,9 @@ func (s *ServingStatus) NotServingPeersReason() string {
 			return reason
 		}
 		return *phase
+	}
+	if s.withdrawn.Load() {
+		return diskStalledReason
 	}
 	return s.skew.ClockProblem()
 }

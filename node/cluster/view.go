@@ -39,6 +39,7 @@ type View struct {
 	monotonicNow func() time.Duration
 
 	peerReadiness   peerReadiness
+	stalledPeers    sync.Map // the set of peers (ring.NodeID) that last reported a stalled disk
 	storageFailures storageFailures
 	// connectedJoiners is the set of joining nodes that have answered a ping from ProbeJoinersLoop,
 	// so that a connection for requests has been opened to them.

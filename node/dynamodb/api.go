@@ -97,6 +97,9 @@ func (r *request) serve() error {
 		if r.node.NotReady() != "" {
 			return unavailablef("the node is not ready")
 		}
+		if r.http.URL.Query().Has("connected") && !r.node.ReachesMajority() {
+			return unavailablef("the node cannot reach a majority of the cluster's members")
+		}
 		fmt.Fprintln(r.w, "ready")
 	case http.MethodOptions:
 		nodehttp.ServeOptions(r.w, r.http, methods)

@@ -118,6 +118,7 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
+		DiskStalled: p.store.StallDuration() > 0,
 	}
 }
 
@@ -139,6 +140,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	took := p.now().Sub(start)
 	if err == nil {
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
+		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took)
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())

@@ -220,6 +220,7 @@ type Storage struct {
 	DiskFree            uint64        `metric:"disk_free_bytes" help:"Free space on the disk that holds the data directory, or 0 if unknown."`
 	DiskFull            bool          `metric:"disk_full" help:"1 if the node is rejecting writes because free disk space is below the reserved minimum."`
 	DiskFullRejections  uint64        `metric:"disk_full_refusals_total" help:"Writes that this node rejected because its disk was full. Includes writes from both clients and other nodes."`
+	DiskStall           time.Duration `metric:"disk_stall_seconds" help:"How long the disk has been stalled, or 0. A stall begins when writes make no progress for a second, and ends when an fsync takes less than that."`
 	Failed              bool          `metric:"storage_failed" help:"1 if the storage engine has stopped after a fatal disk error."`
 }
 

@@ -1,0 +1,30 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"github.com/starling-db/starling/internal/workers"
+)
+
+const readinessInterval = time.Second
+
+// monitorReadiness takes the node out of service while its disk is stalled, and keeps the gRPC health
+// service in agreement with /readyz.
+func (n *Node) monitorReadiness(ctx context.Context) {
+	stalled := false
+	for workers.Sleep(ctx, readinessInterval) {
+		wasStalled := stalled
+		stalled = n.status.DiskProblem() != ""
+		if stalled && !wasStalled {
+			n.log.Error("the disk is stalled", "duration", n.store.StallDuration())
+			// In a large cluster, the last periodic ping to a peer can predate the stall.
+			n.prober.ProbeLivePeers(ctx)
+		}
+		if wasStalled && !stalled {
+			n.log.Info("the disk has recovered from a stall")
+		}
+		n.status.WithdrawIfStalled(n.view)
+		n.clientSrv.setServing(n.NotReady() == "")
+	}
+}
