@@ -48,3 +48,23 @@ func TestExistingItemsCountAgainstMemoryQuota(t *testing.T) {
 		}
 	}
 }
+
+func TestOversizedSnapshotStopsReadingEarly(t *testing.T) {
+	const itemBytes = 900 << 10
+	withCluster(t, lanRoundTrip, func(o *node.Options) { o.MemoryLimit = 1 << 30 }, func(c *cluster) {
+		cl := c.endpoints[0].Client
+		items := contention.Items(contention.Keys("large", 16)...)
+		for _, item := range items {
+			must(cl.Put(c.Context(), item.Bucket, item.Key, make([]byte, itemBytes)))
+		}
+		time.Sleep(time.Second)
+		before := c.network.BytesSent()
+		if _, err := cl.Transactions().Get(c.Context(), items); err == nil {
+			c.Error("the snapshot succeeded")
+		}
+		time.Sleep(time.Second)
+		if perPeer := (c.network.BytesSent() - before) / (numNodes - 1); perPeer > 2*transaction.MaxBytes {
+			c.Errorf("each peer sent %d bytes for a snapshot that may have %d", perPeer, transaction.MaxBytes)
+		}
+	})
+}
