@@ -1,6 +1,10 @@
 package causal
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/starling-db/starling/internal/invariants"
+)
 
 // Policy is a bucket's conflict resolution policy. It is fixed when the bucket is created.
 type Policy uint8
@@ -70,6 +74,9 @@ func Merge(p Policy, a, b State) State {
 		out.Versions = mergeKeepingHighest(a, b, compareBallots)
 	default:
 		out.Versions = mergeSiblings(a, b)
+	}
+	if invariants.Enabled {
+		assertCanonical(out.Versions)
 	}
 	return out
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/invariants"
 )
 
 // itemTable loads item records, and stages changes to them together with their hints, promises and
@@ -140,6 +141,10 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	}
 	if err != nil {
 		return err
+	}
+	if invariants.Enabled {
+		t.engine.stripes.assertLatched(ch.stripe)
+		it.assertStaged(encoded)
 	}
 	t.engine.addSummaryChange(b, it, len(encoded))
 	b.recordChanges = append(b.recordChanges, ch)

@@ -4,6 +4,8 @@ import (
 	"context"
 	"slices"
 	"sync/atomic"
+
+	"github.com/starling-db/starling/internal/invariants"
 )
 
 // stripeCount is the number of latches (striped locks) that guard the items, a power of two. With
@@ -52,6 +54,9 @@ func stripeIndex(token uint64) int { return LeafOf(token) % stripeCount }
 // lock acquires the latches of the given stripes. To prevent deadlock, indexes must be strictly
 // ascending.
 func (s *stripes) lock(ctx context.Context, indexes ...int) error {
+	if invariants.Enabled {
+		assertLockOrder(indexes)
+	}
 	for n, i := range indexes {
 		select {
 		case s[i].latch <- struct{}{}:

@@ -13,6 +13,8 @@ import (
 func TestWriteDuringPurge(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	k := testKey("a", "")
+	must(t, s.engine.lockStripes(t.Context(), stripeIndex(k.Token)))
+	defer s.engine.stripes.unlock(stripeIndex(k.Token))
 	it, err := s.items.load(k, s.engine.read)
 	must(t, err)
 	it.new.state = causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: 5}, Tombstone: true}}}

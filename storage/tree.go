@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/invariants"
 	"github.com/starling-db/starling/internal/merkle"
 )
 
@@ -241,6 +242,9 @@ func (e *engine) publishLeaves(b *batch) {
 		e.merkleLeaves.drop(*b.droppedBucket)
 	}
 	for i := range b.leafChanges {
+		if invariants.Enabled {
+			e.stripes.assertLatched(b.leafChanges[i].stripe())
+		}
 		e.merkleLeaves.set(b.leafChanges[i].leafID, b.leafChanges[i].result)
 	}
 	// Schedule tombstone GC for the leaves only after the batch is visible. Otherwise a concurrent

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/invariants"
 	"github.com/starling-db/starling/internal/register"
 )
 
@@ -110,6 +111,9 @@ func (acc *Acceptor) vote(v *VoteRequest, stripe int) (a register.Reply[causal.S
 	case register.Prepare:
 		a.Granted = a.Prepare(v.Ballot, cutoff)
 	case register.Accept:
+		if invariants.Enabled {
+			assertOneValuePerBallot(it.old.state, v.Value)
+		}
 		a.Granted = a.Accept(v.Ballot, v.Value.WithoutWatermarks(), cutoff)
 	default:
 		a.Granted = true

@@ -19,6 +19,7 @@ import (
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/invariants"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
@@ -150,6 +151,9 @@ func (t *Table) updateSelected(
 		c.Group, c.Partition = p.Group, p.Partition
 		before := c
 		if update(p, &c); c != before {
+			if invariants.Enabled {
+				assertTransition(before, c)
+			}
 			changed = append(changed, c)
 		}
 	}

@@ -1,6 +1,10 @@
 package quorum
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/starling-db/starling/internal/invariants"
+)
 
 // PutPlan is the input of a put. Replica indexes refer to the eligible coordinators in preference
 // list order: first the owners, then the fallbacks.
@@ -223,6 +227,9 @@ func PickFallback(remaining, datacenters []int, owner int) (at int) {
 // send marks a write to the replica as in flight, and returns the instruction to send it. The write
 // counts for owner, which differs from replica if the replica is a fallback.
 func (p *Put) send(replica, owner int) Send {
+	if invariants.Enabled && p.writes[replica].status != writeNotSent {
+		invariants.Failf("replica %d is written twice, for owners %d and %d", replica, p.writes[replica].owner, owner)
+	}
 	p.writes[replica] = replicaWrite{status: writeInFlight, owner: owner}
 	return Send{Replica: replica, Owner: owner}
 }
@@ -285,6 +292,9 @@ func (p *Put) ProgressForSet(set int) Count {
 		}
 	}
 	count.Live += count.Received
+	if invariants.Enabled {
+		p.assertCount(count)
+	}
 	return count
 }
 

@@ -1,6 +1,9 @@
 package register
 
-import "github.com/starling-db/starling/causal"
+import (
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/invariants"
+)
 
 // Ballot identifies one proposal of a coordinator.
 type Ballot = causal.Ballot
@@ -40,6 +43,9 @@ func (r *Register[V]) Accept(b Ballot, value V, closedTS uint64) bool {
 	}
 	if b.Number <= closedTS || b.Compare(r.Promised) < 0 {
 		return false
+	}
+	if invariants.Enabled && !r.StoredWithoutVote && b.Compare(r.Accepted) < 0 {
+		invariants.Failf("the vote for ballot %v is replaced by one for the lower ballot %v", r.Accepted, b)
 	}
 	*r = Register[V]{Promised: b.Next(), Accepted: b, Value: value}
 	return true

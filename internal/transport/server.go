@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/starling-db/starling/internal/invariants"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"google.golang.org/grpc"
@@ -143,6 +144,12 @@ func (s *Server) release(bytes int) {
 	defer s.mu.Unlock()
 	s.inFlight--
 	s.inFlightBytes -= bytes
+	if invariants.Enabled {
+		leaked := s.inFlight == 0 && s.inFlightBytes > 0
+		if leaked || s.inFlight < 0 || s.inFlightBytes < 0 {
+			invariants.Failf("%d peer requests hold %d bytes", s.inFlight, s.inFlightBytes)
+		}
+	}
 	if s.inFlight == 0 {
 		workers.Notify(s.idle)
 	}

@@ -6,6 +6,8 @@ import (
 	"sync"
 
 	"golang.org/x/sync/semaphore"
+
+	"github.com/starling-db/starling/internal/invariants"
 )
 
 // MemoryPool is a FIFO semaphore that limits the total memory of large requests. Small requests
@@ -82,6 +84,9 @@ func (s *Reservation) TryGrow(pool *MemoryPool, bytes int64) bool {
 		return true
 	case !pool.sem.TryAcquire(bytes - s.bytes):
 		return false
+	}
+	if invariants.Enabled && s.bytes > 0 && s.pool != pool {
+		invariants.Failf("a reservation of %d bytes grows in another pool", s.bytes)
 	}
 	s.pool, s.bytes = pool, bytes
 	return true
