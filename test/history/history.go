@@ -192,6 +192,9 @@ type Run struct {
 	// DisksLost is the number of nodes that lost synced data through a wipe or a disk rollback. A
 	// write with no more acknowledgements than that may be lost, and quorum reads may be stale.
 	DisksLost int `json:"disksLost,omitempty"`
+	// DiskLossTimes holds the times of the disk losses, as far as they are known. A loss does not
+	// excuse the absence of a write that began later.
+	DiskLossTimes []time.Duration `json:"diskLossTimes,omitempty"`
 	// Crashes is the number of crashes that lost unsynced data. If it is zero, even writes with
 	// memory durability must survive.
 	Crashes int `json:"crashes,omitempty"`
@@ -215,6 +218,17 @@ type Run struct {
 	Limits Limits `json:"caps,omitzero"`
 	// Layouts holds each node's view of partition ownership at the end of the run.
 	Layouts []LayoutView `json:"layouts,omitempty"`
+}
+
+// DisksLostSince returns the number of disks that may have been lost at or after the given time.
+func (r *Run) DisksLostSince(start time.Duration) int {
+	n := r.DisksLost
+	for _, at := range r.DiskLossTimes {
+		if at < start {
+			n--
+		}
+	}
+	return n
 }
 
 // Sample is a node's resource usage at one time. Unavailable values are zero. If all nodes share a

@@ -39,11 +39,11 @@ func Check(run *history.Run) (out []history.Violation) {
 	return out
 }
 
-// durableDeletes returns the indexes of the acknowledged deletes that no fault or tombstone GC may
-// have erased, ordered by end time.
+// durableDeletes returns the indexes of the acknowledged deletes that no fault may have undone,
+// ordered by end time.
 func durableDeletes(it *item.Item) (out []int) {
 	for p := range it.Writes {
-		if op := it.Writes[p].Op; op.Kind == history.Delete && op.Outcome == history.Done && it.MustSurvive(p) {
+		if op := it.Writes[p].Op; op.Kind == history.Delete && op.Outcome == history.Done && it.IsDurable(p) {
 			out = append(out, p)
 		}
 	}

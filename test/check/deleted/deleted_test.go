@@ -1,6 +1,7 @@
 package deleted_test
 
 import (
+	"math"
 	"testing"
 
 	"github.com/starling-db/starling/test/check/deleted"
@@ -72,6 +73,9 @@ func TestCheck(t *testing.T) {
 		{Name: "resurrected in a read", Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.Read("a") }, Want: "(operation 2): a strict read contains a"},
 		{Name: "resurrected in the final read",
 			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") }, Want: "the final read contains a"},
+		{Name: "resurrected after the tombstone was purged",
+			Build: func(s *historytest.Builder) { s.Put("a"); s.Delete("d", "a"); s.SetFinalState("a") },
+			Edit:  func(run *history.Run) { run.PurgedBefore = math.MaxInt64 }, Want: "the final read contains a"},
 		{Name: "resurrected on an owner", Build: func(s *historytest.Builder) {
 			s.Put("a")
 			s.Delete("d", "a")

@@ -2,8 +2,9 @@
 // each must be present or transitively covered by a version that is present.
 //
 // Two kinds of writes are exempt: writes that were acknowledged before fsync, if a crash lost
-// unsynced data, and writes whose number of acknowledgements does not exceed the number of lost
-// disks. Last-write-wins buckets drop acknowledged writes by design; package lww checks them.
+// unsynced data, and writes whose number of acknowledgements does not exceed the number of disks
+// lost since they began. Last-write-wins buckets drop acknowledged writes by design; package lww
+// checks them.
 package durable
 
 import (

@@ -2,6 +2,7 @@ package durable_test
 
 import (
 	"testing"
+	"time"
 
 	"github.com/starling-db/starling/test/check/durable"
 	"github.com/starling-db/starling/test/check/historytest"
@@ -80,5 +81,23 @@ func TestCheck(t *testing.T) {
 			s.Read("a")
 			s.SetFinalState()
 		}, Want: "was returned by a read but is lost"},
+	})
+}
+
+func TestDiskLossExcusesOnlyEarlierWrites(t *testing.T) {
+	lostPut := func(s *historytest.Builder) {
+		s.Put("a")
+		s.Put("b").Acks = 1
+		s.SetFinalState("a")
+	}
+	loseDiskAt := func(at time.Duration) func(*history.Run) {
+		return func(run *history.Run) {
+			run.DisksLost = 1
+			run.DiskLossTimes = []time.Duration{at}
+		}
+	}
+	historytest.RunCases(t, durable.Check, []historytest.Case{
+		{Name: "loss after the write", Build: lostPut, Edit: loseDiskAt(time.Hour)},
+		{Name: "loss before the write", Build: lostPut, Edit: loseDiskAt(0), Want: "was acknowledged but is lost"},
 	})
 }

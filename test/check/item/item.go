@@ -284,12 +284,17 @@ func (it *Item) belowGCThreshold(p int) bool {
 
 // MustSurvive reports whether write p or a successor must exist at the end: p was acknowledged or
 // observed, and no crash, disk loss or tombstone GC excuses its absence.
-func (it *Item) MustSurvive(p int) bool {
+func (it *Item) MustSurvive(p int) bool { return it.IsDurable(p) && !it.MayBePurged(p) }
+
+// IsDurable reports whether the effect of write p is permanent: p was acknowledged or observed, and
+// no crash or disk loss can have undone it. A delete stays durable after its tombstone is purged.
+func (it *Item) IsDurable(p int) bool {
 	w := &it.Writes[p]
-	if w.Op.MemoryDurability && it.Run.Crashes > 0 || it.MayBePurged(p) {
+	if w.Op.MemoryDurability && it.Run.Crashes > 0 {
 		return false
 	}
-	if w.Op.Outcome == history.Done && (it.Run.DisksLost == 0 || w.Op.Acks > it.Run.DisksLost) {
+	lost := it.Run.DisksLostSince(w.Op.Start)
+	if w.Op.Outcome == history.Done && (lost == 0 || w.Op.Acks > lost) {
 		return true
 	}
 	return w.Observed && it.ObservedIsDurable(p)
