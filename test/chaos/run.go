@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -260,7 +261,8 @@ func collectFinalState(
 		addViolation("readable", err)
 	}
 	logf("read %d items from all their owners within %v", len(run.Finals), time.Since(start).Round(time.Millisecond))
-	typeViolations, acknowledged := types.Check(ctx, run.DisksLost == 0)
+	diskLosses := slices.Repeat([]time.Time{time.Now()}, run.DisksLost) // their times are not recorded
+	typeViolations, acknowledged := types.Check(ctx, diskLosses)
 	violations = append(violations, typeViolations...)
 	logf("checked %d acknowledged writes to counters and sets", acknowledged)
 	violations = append(violations, txns.check(ctx, logf)...)

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -27,61 +28,122 @@ type write struct {
 type itemHistory struct {
 	key           history.Key
 	adds, deletes []*write
-	// observedCounts lists the values that reads of a counter returned. The last is from the final read.
-	observedCounts []int64
+	// reads lists the successful reads of a counter. The last is the final read.
+	reads []counterRead
 	// finalValue is the value of an element in the final read, or empty if it was absent.
 	finalValue string
 }
 
-// checkCounter verifies that no increment counts twice or after a rejection. If intact is set, no disk
-// lost synced data, and it also verifies the final value against all acknowledged writes.
-func checkCounter(it *itemHistory, intact bool) (problems []string) {
-	for _, count := range it.observedCounts {
-		if count>>(2*len(it.adds)) != 0 {
-			return []string{fmt.Sprintf("the value %d is not a sum of increments", count)}
+// counterRead is a successful read of a counter.
+type counterRead struct {
+	start, end time.Time
+	count      int64
+	strict     bool // the read required a strict majority, or all owners
+}
+
+// timesCounted returns how often the result includes increment i.
+func (r counterRead) timesCounted(i int) int64 { return r.count >> (2 * i) & 3 }
+
+// isDurable reports whether more replicas acknowledged w than have lost their disks since it began.
+func (w *write) isDurable(diskLosses []time.Time) bool {
+	copies := 1
+	if w.strict {
+		copies = 2
+	}
+	for _, at := range diskLosses {
+		if !at.Before(w.start) {
+			copies--
+		}
+	}
+	return w.outcome == history.Done && copies > 0
+}
+
+// checkCounter verifies that no increment counts twice or after a rejection, and that the final value
+// includes the durable increments. If no disk was lost, it also verifies each strict read.
+func checkCounter(it *itemHistory, diskLosses []time.Time) (problems []string) {
+	for _, read := range it.reads {
+		if read.count>>(2*len(it.adds)) != 0 {
+			return []string{fmt.Sprintf("the value %d is not a sum of increments", read.count)}
 		}
 		for i, add := range it.adds {
-			if times := count >> (2 * i) & 3; times > 1 || times == 1 && add.outcome == history.Refused {
+			if times := read.timesCounted(i); times > 1 || times == 1 && add.outcome == history.Refused {
 				return []string{fmt.Sprintf("increment %d (%s) counts %d times", i, add.outcome, times)}
 			}
 		}
 	}
+	final := it.reads[len(it.reads)-1]
 	for i, add := range it.adds {
-		if !intact || add.outcome != history.Done {
-			continue
-		}
-		counted := it.observedCounts[len(it.observedCounts)-1]>>(2*i)&3 == 1
-		if !counted && !slices.ContainsFunc(it.deletes, add.mayBeCanceledBy) {
+		if add.isDurable(diskLosses) && final.timesCounted(i) == 0 && !it.mayBeCanceled(add, final) {
 			problems = append(problems, fmt.Sprintf("acknowledged increment %d is lost", i))
-		}
-		if counted && slices.ContainsFunc(it.deletes, add.mustBeCanceledBy) {
-			problems = append(problems, fmt.Sprintf("increment %d survived a later delete", i))
+		} else if len(diskLosses) == 0 {
+			problems = append(problems, it.checkStrictReads(i)...)
 		}
 	}
 	return problems
 }
 
-// mayBeCanceledBy reports whether a delete may have observed the increment w. An abandoned attempt
-// of an acknowledged delete can keep running until its deadline.
-func (w *write) mayBeCanceledBy(d *write) bool {
-	return d.outcome == history.Unknown || d.outcome == history.Done && !w.start.After(d.end.Add(callTimeout))
+// checkStrictReads verifies that once increment i is on a majority, strict reads include it until it
+// is deleted, and never afterward.
+func (it *itemHistory) checkStrictReads(i int) []string {
+	since, ok := it.onMajoritySince(i)
+	if !ok {
+		return nil
+	}
+	for _, read := range it.reads {
+		if !read.strict || !read.start.After(since) {
+			continue
+		}
+		canceled := slices.ContainsFunc(it.deletes, func(d *write) bool {
+			return d.strict && d.outcome == history.Done && d.start.After(since) && d.end.Before(read.start)
+		})
+		counted := read.timesCounted(i) == 1
+		switch {
+		case counted && canceled:
+			return []string{fmt.Sprintf("increment %d survived a later delete, in the read at %v", i, read.start)}
+		case !counted && !it.mayBeCanceled(it.adds[i], read):
+			return []string{fmt.Sprintf("the strict read at %v misses increment %d", read.start, i)}
+		}
+	}
+	return nil
 }
 
-func (w *write) mustBeCanceledBy(d *write) bool {
-	return w.strict && d.strict && d.outcome == history.Done && w.end.Before(d.start)
+// onMajoritySince returns a time by which a majority of the owners had increment i.
+func (it *itemHistory) onMajoritySince(i int) (since time.Time, ok bool) {
+	if add := it.adds[i]; add.strict && add.outcome == history.Done {
+		return add.end, true
+	}
+	for _, read := range it.reads {
+		if read.strict && read.timesCounted(i) == 1 {
+			return read.end, true
+		}
+	}
+	return since, false
 }
 
-// checkElement verifies that an element's final value was added. If intact is set, it also verifies
-// that adds win over the removes that did not observe them, and that removed adds stay removed.
-func checkElement(it *itemHistory, intact bool) (problems []string) {
+// mayBeCanceled reports whether a delete may have observed an increment before a read ended. An
+// abandoned attempt of an acknowledged delete can keep running until its deadline. A delete with an
+// unknown outcome can run as long as its request ID is valid.
+func (it *itemHistory) mayBeCanceled(add *write, read counterRead) bool {
+	return slices.ContainsFunc(it.deletes, func(d *write) bool {
+		latest := d.end.Add(callTimeout)
+		if d.outcome == history.Unknown {
+			latest = d.start.Add(causal.RetryWindow + callTimeout)
+		}
+		return d.outcome != history.Refused && !add.start.After(latest) && !d.start.After(read.end)
+	})
+}
+
+// checkElement verifies that an element's final value was added, that durable adds win over the
+// removes that did not observe them, and that durable removes stay in effect.
+func checkElement(it *itemHistory, diskLosses []time.Time) (problems []string) {
 	if it.finalValue != "" {
 		if !slices.ContainsFunc(it.adds, func(a *write) bool {
 			return a.value == it.finalValue && a.outcome != history.Refused
 		}) {
 			problems = append(problems, fmt.Sprintf("add %s was rejected or never sent", it.finalValue))
 		}
-		if intact && slices.ContainsFunc(it.deletes, func(d *write) bool {
-			return d.value == it.finalValue && d.outcome == history.Done
+		if slices.ContainsFunc(it.deletes, func(d *write) bool {
+			return d.value == it.finalValue && d.isDurable(diskLosses)
 		}) {
 			problems = append(problems, fmt.Sprintf("add %s survived its remove", it.finalValue))
 		}
@@ -91,7 +153,7 @@ func checkElement(it *itemHistory, intact bool) (problems []string) {
 		// An absent element requires a remove that may have observed each acknowledged add. Reads
 		// return the newest value, so a remove cannot have observed adds newer than the value it
 		// read.
-		if intact && add.outcome == history.Done && !slices.ContainsFunc(it.deletes, func(d *write) bool {
+		if add.isDurable(diskLosses) && !slices.ContainsFunc(it.deletes, func(d *write) bool {
 			return d.outcome != history.Refused && d.millis >= add.millis
 		}) {
 			problems = append(problems, fmt.Sprintf("add %s is lost, but no remove observed it", add.value))

@@ -8,6 +8,15 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
+// strictReads returns reads with the given results, at seconds 200, 210 and so on.
+func strictReads(counts ...int64) (reads []counterRead) {
+	for i, count := range counts {
+		when := time.Unix(200+10*int64(i), 0)
+		reads = append(reads, counterRead{start: when, end: when, count: count, strict: true})
+	}
+	return reads
+}
+
 func TestCheckers(t *testing.T) {
 	at := func(second int64, outcome history.Outcome) []*write {
 		when := time.Unix(second, 0)
@@ -19,15 +28,22 @@ func TestCheckers(t *testing.T) {
 		itemHistory
 		want string
 	}{
-		{itemHistory{adds: done, observedCounts: []int64{0, 1}}, ""},
-		{itemHistory{adds: unknown, observedCounts: []int64{0}}, ""},
-		{itemHistory{adds: unknown, observedCounts: []int64{1}}, ""},
-		{itemHistory{adds: done, deletes: later, observedCounts: []int64{0}}, ""},
-		{itemHistory{adds: done, observedCounts: []int64{2, 1}}, "counts 2 times"},
-		{itemHistory{adds: refused, observedCounts: []int64{1}}, "counts 1 times"},
-		{itemHistory{adds: done, observedCounts: []int64{-1}}, "not a sum"},
-		{itemHistory{adds: done, deletes: earlier, observedCounts: []int64{0}}, "is lost"},
-		{itemHistory{adds: done, deletes: later, observedCounts: []int64{1}}, "survived"},
+		{itemHistory{adds: done, reads: strictReads(0, 1)}, "misses"},
+		{itemHistory{adds: done, reads: append([]counterRead{{start: time.Unix(20, 0)}}, strictReads(1)...)}, ""},
+		{itemHistory{adds: unknown, reads: strictReads(0, 1)}, ""},
+		{itemHistory{adds: unknown, reads: strictReads(1, 0)}, "misses"},
+		{itemHistory{adds: unknown, deletes: at(205, history.Done), reads: strictReads(1, 0)}, ""},
+		{itemHistory{adds: unknown, deletes: at(205, history.Done), reads: strictReads(1, 1, 0)}, "survived"},
+		{itemHistory{adds: later, deletes: unknown, reads: strictReads(0)}, ""},
+		{itemHistory{adds: at(100, history.Done), deletes: unknown, reads: strictReads(0)}, "is lost"},
+		{itemHistory{adds: unknown, reads: strictReads(0)}, ""},
+		{itemHistory{adds: unknown, reads: strictReads(1)}, ""},
+		{itemHistory{adds: done, deletes: later, reads: strictReads(0)}, ""},
+		{itemHistory{adds: done, reads: strictReads(2, 1)}, "counts 2 times"},
+		{itemHistory{adds: refused, reads: strictReads(1)}, "counts 1 times"},
+		{itemHistory{adds: done, reads: strictReads(-1)}, "not a sum"},
+		{itemHistory{adds: done, deletes: earlier, reads: strictReads(0)}, "is lost"},
+		{itemHistory{adds: done, deletes: later, reads: strictReads(1)}, "survived"},
 
 		{itemHistory{adds: done, finalValue: "a"}, ""},
 		{itemHistory{adds: unknown}, ""},
@@ -37,12 +53,34 @@ func TestCheckers(t *testing.T) {
 		{itemHistory{adds: done, deletes: later, finalValue: "a"}, "survived"},
 	} {
 		check := checkElement
-		if test.observedCounts != nil {
+		if test.reads != nil {
 			check = checkCounter
 		}
-		got := strings.Join(check(&test.itemHistory, true), "; ")
+		got := strings.Join(check(&test.itemHistory, nil), "; ")
 		if !strings.Contains(got, test.want) || test.want == "" && got != "" {
 			t.Errorf("case %d: got %q, want %q", i, got, test.want)
+		}
+	}
+}
+
+func TestDiskLossExcusesOnlyItsCopies(t *testing.T) {
+	before, start, after := time.Unix(5, 0), time.Unix(10, 0), time.Unix(15, 0)
+	for _, test := range []struct {
+		strict       bool
+		losses       []time.Time
+		wantProblems int
+	}{
+		{false, []time.Time{before}, 1},
+		{false, []time.Time{after}, 0},
+		{true, []time.Time{before, after}, 1},
+		{true, []time.Time{after, after}, 0},
+	} {
+		add := &write{start: start, end: start, outcome: history.Done, strict: test.strict}
+		it := &itemHistory{adds: []*write{add}, reads: strictReads(0)}
+		for _, got := range [][]string{checkCounter(it, test.losses), checkElement(it, test.losses)} {
+			if len(got) != test.wantProblems {
+				t.Errorf("%+v: got %q", test, got)
+			}
 		}
 	}
 }

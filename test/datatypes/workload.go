@@ -30,6 +30,10 @@ const (
 	// chosen half as often as the previous one, so the last counters live long enough for the
 	// server to fold (compact) their per-writer totals.
 	numSlots = 8
+	// numDeletedCounters is the number of counters in use with Options.FrequentDeletes.
+	numDeletedCounters = 40
+	// deletePeriod is the length of the alternating periods of Options.FrequentDeletes.
+	deletePeriod = 8 * time.Second
 	// addsPerElement limits the adds to one set element. It is small, because a later add would
 	// hide the loss of an earlier one.
 	addsPerElement = 3
@@ -41,6 +45,10 @@ type Options struct {
 	Dial      func(ctx context.Context, addr string) (net.Conn, error)
 	Seed      uint64
 	ThinkTime time.Duration // mean pause between two operations of a worker
+	// FrequentDeletes spreads the increments evenly over more counters. Periods in which the counters
+	// grow alternate with periods in which they are deleted. The workload then uses no long-lived
+	// writers, which would delay the purge of a deleted counter.
+	FrequentDeletes bool
 }
 
 // Workload holds the clients and the history of a run.
@@ -53,9 +61,10 @@ type Workload struct {
 	pinnedClients []*client.Client
 	conns         []*grpc.ClientConn
 
-	mu                 sync.Mutex // guards the fields below, and the slices of each item
-	items              []*itemHistory
-	counters, elements [numSlots]*itemHistory
+	mu       sync.Mutex // guards the fields below, and the slices of each item
+	items    []*itemHistory
+	counters [max(numSlots, numDeletedCounters)]*itemHistory
+	elements [numSlots]*itemHistory
 }
 
 // Open connects to a healthy cluster and creates the buckets. The caller must call Close.
@@ -96,7 +105,7 @@ func (l *Workload) Close() {
 func (l *Workload) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for i := range numWorkers {
-		w := &worker{Workload: l, rng: rand.New(rand.NewPCG(l.opts.Seed, uint64(i)))}
+		w := &worker{Workload: l, start: time.Now(), rng: rand.New(rand.NewPCG(l.opts.Seed, uint64(i)))}
 		running.Go(func() {
 			for workers.Sleep(ctx, time.Duration(w.rng.Int64N(2*int64(l.opts.ThinkTime)))) {
 				w.runRandomOp()
@@ -107,14 +116,15 @@ func (l *Workload) Run(ctx context.Context) {
 }
 
 // Check reads every item and returns the violations, and the number of acknowledged adds. It must be
-// called after Run, once hints are delivered. intact reports that no disk lost synced data.
-func (l *Workload) Check(ctx context.Context, intact bool) (violations []history.Violation, acknowledged int) {
-	level := client.Quorum
-	if intact {
-		level = client.All
-	}
+// called after Run, once hints are delivered. diskLosses holds, for each disk that lost synced data,
+// a time at or after the loss.
+func (l *Workload) Check(ctx context.Context, diskLosses []time.Time) (violations []history.Violation, acknowledged int) {
 	for _, it := range l.items {
+		level := client.All
 		err := l.readFinal(ctx, it, level)
+		if len(diskLosses) > 0 { // an owner may be gone for good
+			level = client.Quorum
+		}
 		for tries := 1; err != nil && tries < 10 && workers.Sleep(ctx, time.Second); tries++ {
 			err = l.readFinal(ctx, it, level)
 		}
@@ -125,7 +135,7 @@ func (l *Workload) Check(ctx context.Context, intact bool) (violations []history
 		if it.key.Bucket == counterBucket {
 			name, check = "counter", checkCounter
 		}
-		for _, problem := range check(it, intact) {
+		for _, problem := range check(it, diskLosses) {
 			violations = append(violations, history.Violation{Checker: name, Key: it.key, Op: -1, Message: problem})
 		}
 		for _, add := range it.adds {
@@ -139,7 +149,7 @@ func (l *Workload) Check(ctx context.Context, intact bool) (violations []history
 
 func (l *Workload) readFinal(ctx context.Context, it *itemHistory, level client.Level) error {
 	if it.key.Bucket == counterBucket {
-		return l.readCounter(ctx, l.routingClient, it, client.R(level), client.Strict())
+		return l.readCounter(ctx, l.routingClient, it, true, client.R(level))
 	}
 	value, err := l.routingClient.Collection(setBucket, it.key.Partition).Get(ctx, it.key.Sort,
 		client.R(level), client.Strict())
@@ -150,13 +160,17 @@ func (l *Workload) readFinal(ctx context.Context, it *itemHistory, level client.
 }
 
 func (l *Workload) readCounter(
-	ctx context.Context, c *client.Client, it *itemHistory, opts ...client.CallOption,
+	ctx context.Context, c *client.Client, it *itemHistory, strict bool, opts ...client.CallOption,
 ) error {
+	if strict {
+		opts = append(opts, client.Strict())
+	}
+	start := time.Now()
 	count, err := c.Counter(counterBucket, it.clientKey()).Value(ctx, opts...)
 	if err == nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		it.observedCounts = append(it.observedCounts, count)
+		it.reads = append(it.reads, counterRead{start: start, end: time.Now(), count: count, strict: strict})
 	}
 	return err
 }
@@ -181,7 +195,8 @@ func (l *Workload) recordAdd(slot **itemHistory, bucket string, limit int, add *
 // worker issues operations sequentially.
 type worker struct {
 	*Workload
-	rng *rand.Rand
+	start time.Time
+	rng   *rand.Rand
 	// resends holds recent adds, for sending delayed duplicates.
 	resends []func()
 }
@@ -189,6 +204,8 @@ type worker struct {
 func (w *worker) runRandomOp() {
 	slot := bits.TrailingZeros(w.rng.Uint() | 1<<(numSlots-1))
 	switch p := w.rng.IntN(10); {
+	case p < 7 && w.opts.FrequentDeletes:
+		w.increment(w.rng.IntN(numDeletedCounters))
 	case p < 5:
 		w.increment(slot)
 	case p < 8 || len(w.resends) == 0:
@@ -237,19 +254,24 @@ func (w *worker) increment(slot int) {
 	send := func(c *client.Client, opts ...client.CallOption) {
 		add.recordAttempt(c.Counter(counterBucket, it.clientKey()).Add(ctx, 1<<(2*index), add.options(opts...)...))
 	}
-	if w.rng.IntN(3) == 0 {
+	if w.rng.IntN(3) == 0 && !w.opts.FrequentDeletes {
 		send(w.routingClient)
 	} else {
 		w.sendAndSaveForResend(func() { send(w.randomPinnedClient(), client.WithRequestID(id)) })
 	}
-	switch p := w.rng.IntN(40); {
-	case p == 0:
+	p := w.rng.IntN(40)
+	if p >= 36 || w.opts.FrequentDeletes {
+		_ = w.readCounter(ctx, w.routingClient, it, true, client.Timeout(callTimeout)) // faults are expected
+	}
+	inDeletePeriod := w.opts.FrequentDeletes && time.Since(w.start)/deletePeriod%2 == 1
+	switch {
+	case p == 0 || inDeletePeriod:
 		d, _ := w.newWrite()
 		d.strict = true
 		w.delete(it, d)
 	case p < 8:
 		// faults are expected
-		_ = w.readCounter(ctx, w.randomPinnedClient(), it, client.R(client.One), client.Timeout(callTimeout))
+		_ = w.readCounter(ctx, w.randomPinnedClient(), it, false, client.R(client.One), client.Timeout(callTimeout))
 	}
 }
 

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -34,6 +35,8 @@ type cluster struct {
 	batches batchCounts
 	archive *memarchive.Backend
 	members []*member
+	// memoryLimit applies to each node. Zero means no limit.
+	memoryLimit config.Bytes
 	// stepFaults is nil until a transaction workload starts.
 	stepFaults atomic.Pointer[txnStepFaults]
 }
@@ -63,8 +66,8 @@ type member struct {
 }
 
 func newCluster(p *Plan, t *trace) (*cluster, error) {
-	c := &cluster{trace: t, archive: memarchive.New()}
-	if p.ClientPause > 0 || p.hasBatches() { // tap only if needed, because it decodes every message
+	c := &cluster{trace: t, archive: memarchive.New(), memoryLimit: p.MemoryLimit}
+	if p.hasFault(StalledRangeDrop) || p.hasFault(StalledTransfer) || p.hasBatches() { // a tap decodes every message
 		c.tap = func(m message) tapAction {
 			c.batches.count(m)
 			return c.stalls.tap(m)
@@ -100,6 +103,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 			m.cfg.ScrubInterval = scrubInterval
 		}
 		m.cfg.MaxSiblings = p.MaxSiblings
+		m.cfg.TransferRate = cmp.Or(p.TransferRate, m.cfg.TransferRate)
 		m.cfg.Archive, m.cfg.ArchiveKey = "memory", archiveKey
 		var err error
 		if m.conn, err = c.connect(m.cfg.ClientAddr); err != nil {
@@ -158,7 +162,7 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 		return nil, err
 	}
 	n, err := node.Start(context.Background(), node.Options{
-		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand,
+		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit,
 		TransactionObserver: stepObserver{c, m, m.crashes.Load()},
 		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
 		Dial:                c.dialer(m),

@@ -9,7 +9,10 @@ import (
 
 // openDataTypes prepares the workload on counters and sets.
 func (r *run) openDataTypes() (err error) {
-	o := datatypes.Options{Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: 200 * time.Millisecond}
+	o := datatypes.Options{
+		Dial: r.c.dialClient, Seed: r.plan.Seed, ThinkTime: 200 * time.Millisecond,
+		FrequentDeletes: r.plan.FrequentCounterDeletes,
+	}
 	for _, m := range r.c.members {
 		o.Addrs = append(o.Addrs, m.cfg.ClientAddr)
 	}
@@ -19,13 +22,25 @@ func (r *run) openDataTypes() (err error) {
 	return err
 }
 
+// runDataTypes runs the workload until ctx ends. A workload with frequent deletes pauses with the
+// other clients, so that its counters are purged.
+func (r *run) runDataTypes(ctx context.Context) {
+	if r.plan.ClientPause > 0 && r.plan.FrequentCounterDeletes {
+		active, cancel := context.WithTimeout(ctx, clientPauseStart)
+		defer cancel()
+		r.dataTypes.Run(active)
+		_ = sleep(ctx, time.Until(r.log.start.Add(clientPauseStart+r.plan.ClientPause))) // Run returns if ctx has ended
+	}
+	r.dataTypes.Run(ctx)
+}
+
 // checkDataTypes checks the counters and sets, if the plan has any, and closes their clients.
 func (r *run) checkDataTypes() {
 	if r.dataTypes == nil {
 		return
 	}
 	defer r.dataTypes.Close()
-	violations, acknowledged := r.dataTypes.Check(context.Background(), r.in.disksLost == 0)
+	violations, acknowledged := r.dataTypes.Check(context.Background(), r.diskLossTimes())
 	for _, v := range violations {
 		r.trace.add(clientHost, "VIOLATION %v", v)
 	}

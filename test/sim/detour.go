@@ -76,7 +76,7 @@ func (s *session) runWithPause(ctx context.Context, idle time.Duration) {
 		if s.UseSessionToken {
 			s.rereadItems(ctx)
 		}
-		if s.bucket.Policy != history.Linear {
+		if s.bucket.Policy != history.Linear && !s.Touches {
 			// Continue on new items: the session checker does not allow for a tombstone that is
 			// purged between two reads. The final reads still cover the old items.
 			s.keyRotationInterval = clientPauseStart + idle

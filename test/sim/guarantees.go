@@ -10,15 +10,10 @@ import (
 	"github.com/starling-db/starling/test/history"
 )
 
-// AddTokenSessions adds clients that use session tokens to three of every five plans, two for each
-// non-linearizable bucket. They contend with the bucket's other sessions, mostly at R = W = 1. The
-// second one also writes enough new items to reach its token's capacity.
-//
-// NewPlan does not call it, because package planted relies on the plans of specific seeds.
-func (p *Plan) AddTokenSessions() {
-	if p.Seed%5 >= 3 {
-		return
-	}
+// addTokenSessions adds two clients that use session tokens to each non-linearizable bucket. They
+// contend with the bucket's other sessions, mostly at R = W = 1. The second one also writes enough
+// new items to reach its token's capacity.
+func (p *Plan) addTokenSessions() {
 	rng := p.rng("session tokens")
 	for _, b := range p.Buckets {
 		if b.Policy == history.Linear {
@@ -41,7 +36,7 @@ func (p *Plan) AddTokenSessions() {
 
 // kv returns a client for the node of the session's next attempt.
 func (s *session) kv() pb.KVClient {
-	nodes := s.nodes
+	nodes := s.Nodes
 	if nodes == nil {
 		nodes = s.c.activeNodes()
 	}

@@ -48,7 +48,7 @@ func (s *sessionScenario) newSession(token bool) *session {
 
 // pinToNode directs the session's requests to one node.
 func (s *session) pinToNode(node int) *session {
-	s.nodes = []int{node}
+	s.Nodes = []int{node}
 	return s
 }
 

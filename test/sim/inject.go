@@ -31,6 +31,8 @@ type injector struct {
 	corrupted  map[string]bool // items corrupted on some node
 	placement  *placement
 
+	diskLossTimes []time.Time
+
 	crashes, disksLost         int
 	numSkippedFaults           int // faults that had no target
 	numSelfStops               int // nodes that stopped on their own
@@ -251,6 +253,7 @@ func (in *injector) recordDiskLoss(i int, gone bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	in.disksLost++
+	in.diskLossTimes = append(in.diskLossTimes, time.Now())
 	in.diskWiped[i] = in.diskWiped[i] || gone
 }
 

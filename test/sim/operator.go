@@ -73,6 +73,9 @@ func (o *operator) runChange(ctx context.Context, m TopologyChange, rng *rand.Ra
 			return err
 		}
 	}
+	if m.Kind == Leave && slices.Contains(memberIndexes(view), nodeIndex(m.Node)) {
+		change.Node = m.Node
+	}
 	err = o.startRebalance(ctx, change)
 	switch m.Kind {
 	case RemoveOffline:

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/test/history"
 )
 
@@ -24,6 +25,11 @@ type Plan struct {
 	// part of the run.
 	MemTableBytes int64
 	MaxSiblings   int
+	// MemoryLimit is each node's memory limit, and TransferRate limits its range streaming per
+	// second. Zero selects the server's default.
+	MemoryLimit, TransferRate config.Bytes
+	// NoBackups disables continuous backup, which otherwise runs whenever anti-entropy does.
+	NoBackups bool
 	// GossipLoss and GossipDuplicate are the fractions of gossip packets dropped and duplicated.
 	GossipLoss, GossipDuplicate float64
 	Clocks                      []ClockSkew
@@ -46,6 +52,8 @@ type Plan struct {
 	TopologyChanges []TopologyChange
 	// DataTypes adds a workload on counters and sets.
 	DataTypes bool
+	// FrequentCounterDeletes sets datatypes.Options.FrequentDeletes.
+	FrequentCounterDeletes bool
 	// Indexes adds a workload on secondary indexes.
 	Indexes bool
 	// Transactions adds a workload of transactions, and crashes their coordinators. If the run ends
@@ -80,6 +88,12 @@ type Session struct {
 	// Timeout applies to each attempt of an operation.
 	Timeout     time.Duration
 	MaxAttempts int
+	// Nodes lists the nodes that the session calls directly. Nil means all.
+	Nodes []int
+	// From and Until limit the session to a part of the workload, unless Until is zero.
+	From, Until time.Duration
+	// Touches makes the session update the TTL of contended items, and do nothing else.
+	Touches bool
 	// SingleWriter makes the session the only writer of one item, which the bucket's other sessions
 	// read.
 	SingleWriter bool
@@ -137,9 +151,40 @@ const (
 	maxDrift              = 45 * time.Millisecond
 )
 
-// NewPlan generates the plan for a seed. It uses swarm testing: each seed enables only some kinds
-// of faults and operations, which exposes interactions that the full mix would mask.
+// planScenario determines how items move between the nodes of a plan.
+type planScenario int
+
+const (
+	fixedRing         planScenario = iota
+	changingRing                   // see addTopologyChanges
+	ringDetour                     // see addMoveAwayAndBack
+	repeatedPartition              // see addRepeatedPartition
+)
+
+// planShape holds the choices on which the rest of a plan depends.
+type planShape struct {
+	scenario              planScenario
+	linearizable, batches bool
+}
+
+// NewPlan generates the basic plan for a seed, which tests extend with their own features. Each seed
+// enables only some kinds of faults and operations, which exposes interactions that the full mix
+// would mask. Package planted relies on the plans of specific seeds, so add new features to
+// NewSwarmPlan instead.
 func NewPlan(seed uint64) *Plan {
+	shape := planShape{linearizable: true, batches: seed%batchPlanOneIn == batchPlanOneIn-1}
+	switch {
+	case seed%repeatedPartitionOneIn == repeatedPartitionOneIn-1:
+		shape.scenario = repeatedPartition
+	case seed%topologyPlanOneIn == 0:
+		shape.scenario = changingRing
+	case seed%detourPlanOneIn == detourPlanOneIn-4:
+		shape.scenario = ringDetour
+	}
+	return newPlan(seed, shape)
+}
+
+func newPlan(seed uint64, shape planShape) *Plan {
 	p := &Plan{Seed: seed, Nodes: 5, Partitions: 16, NumPartitionKeys: 4, MaxSiblings: 100}
 	rng := p.rng("plan")
 	p.MemTableBytes = []int64{1 << 20, 4 << 20}[rng.IntN(2)]
@@ -159,7 +204,7 @@ func NewPlan(seed uint64) *Plan {
 	p.Duration = time.Duration(20+rng.IntN(20)) * time.Second
 	p.generateBuckets(rng)
 	p.generateSessions(rng)
-	if seed%topologyPlanOneIn == 0 && seed%repeatedPartitionOneIn != repeatedPartitionOneIn-1 {
+	if shape.scenario == changingRing {
 		p.addTopologyChanges(p.rng("moves"))
 	}
 	p.generateFaults(rng)
@@ -170,19 +215,32 @@ func NewPlan(seed uint64) *Plan {
 		p.Faults = slices.DeleteFunc(p.Faults,
 			func(f Fault) bool { return f.Kind == DiskWiped || f.Kind == DiskReverted && loses })
 	}
-	if seed%repeatedPartitionOneIn == repeatedPartitionOneIn-1 {
+	if shape.scenario == repeatedPartition {
 		p.addRepeatedPartition(p.rng("parted again"))
 	}
-	p.addLinearizableBucket(p.rng("linear"))
-	if seed%detourPlanOneIn == detourPlanOneIn-4 { // these seeds have no other topology changes
+	if shape.linearizable {
+		p.addLinearizableBucket(p.rng("linear"))
+	}
+	if shape.scenario == ringDetour {
 		p.addMoveAwayAndBack(p.rng("detour"))
 	}
 	p.maybeAddHotKeySession(p.rng("hot key"))
 	p.addCorruption(p.rng("at rest"))
-	if seed%batchPlanOneIn == batchPlanOneIn-1 {
+	if shape.batches {
 		p.addBatchSessions(p.rng("batches"))
 	}
 	return p
+}
+
+// bucket returns the plan's bucket with the given name, which must exist.
+func (p *Plan) bucket(name string) Bucket {
+	return p.Buckets[slices.IndexFunc(p.Buckets, func(b Bucket) bool { return b.Name == name })]
+}
+
+func (p *Plan) hasBackups() bool { return p.RepairInterval > 0 && !p.NoBackups }
+
+func (p *Plan) hasFault(kind FaultKind) bool {
+	return slices.ContainsFunc(p.Faults, func(f Fault) bool { return f.Kind == kind })
 }
 
 // maybeAddHotKeySession adds a session that repeatedly overwrites one item of the first bucket,

@@ -61,3 +61,7 @@ func (p *Plan) AddReplicationChanges() {
 		}
 	}
 }
+
+func (p *Plan) hasResizes() bool {
+	return slices.ContainsFunc(p.TopologyChanges, func(c TopologyChange) bool { return c.Kind == Resize })
+}

@@ -79,6 +79,7 @@ type run struct {
 	workloadEnd     time.Time // when the last session finished
 	handoffDuration time.Duration
 	samples         []history.Sample
+	touches         []touch
 }
 
 // Run executes a plan. It must be called in a testing/synctest bubble, and leaves no goroutines
@@ -116,7 +117,7 @@ func (r *run) execute() {
 		r.addViolation("%v", err)
 		return
 	}
-	if r.plan.RepairInterval > 0 {
+	if r.plan.hasBackups() {
 		if err := r.enableArchive(); err != nil {
 			r.addViolation("%v", err)
 			return
@@ -172,7 +173,7 @@ func (r *run) execute() {
 	r.checkDataTypes()
 	if r.plan.Transactions {
 		r.checkTransactions()
-	} else if r.plan.RepairInterval > 0 {
+	} else if r.plan.hasBackups() {
 		r.restoreAll()
 	}
 	r.sampleIdle()
@@ -182,6 +183,7 @@ func (r *run) execute() {
 		func(k history.Key) bool { return r.inMemoryBucket(k) || !handedOff && r.mustConverge(k) })
 	r.checkRestored()
 	r.checkIndexes()
+	r.checkTouches()
 }
 
 // mustConverge reports whether an item's replicas must be identical at the end. Without
@@ -198,7 +200,7 @@ func (r *run) inMemoryBucket(k history.Key) bool {
 // hintsSuffice reports whether hinted handoff alone must have made the replicas converge. Read
 // repair is also needed if a node crashed during a write or could not store a hint.
 func (r *run) hintsSuffice() bool {
-	full := slices.ContainsFunc(r.plan.Faults, func(f Fault) bool { return f.Kind == DiskFull })
+	full := r.plan.hasFault(DiskFull)
 	return len(r.plan.TopologyChanges) == 0 && r.in.crashes == 0 && r.in.disksLost == 0 && !full
 }
 
@@ -264,7 +266,7 @@ func (r *run) runWorkload() error {
 		working.Go(func() { r.runTransactions(ctx) })
 	}
 	if r.dataTypes != nil {
-		working.Go(func() { r.dataTypes.Run(ctx) })
+		working.Go(func() { r.runDataTypes(ctx) })
 	}
 	if len(r.plan.TopologyChanges) > 0 {
 		r.ringWatcher = newRingWatcher(r.c, start)
@@ -272,9 +274,8 @@ func (r *run) runWorkload() error {
 	}
 	numbers := new(lines.IncrementGenerator)
 	for i, s := range r.plan.Sessions {
-		at := slices.IndexFunc(r.plan.Buckets, func(b Bucket) bool { return b.Name == s.Bucket })
 		sess := &session{
-			Session: s, index: i, bucket: r.plan.Buckets[at],
+			Session: s, index: i, bucket: r.plan.bucket(s.Bucket), mayBeResized: r.plan.hasResizes(),
 			keyRotationInterval: r.plan.KeyRotationInterval, numPartitionKeys: r.plan.NumPartitionKeys,
 			c: r.c, log: r.log, rng: r.plan.rng("session", i),
 			requestIDSource:  newSeededReader(r.plan.rng("ids", i)),
@@ -296,6 +297,7 @@ func (r *run) runWorkload() error {
 	}
 	for _, sess := range sessions {
 		r.result.Stats.ClientCoordinatedReads += sess.clientCoordinatedReads
+		r.touches = append(r.touches, sess.touches...)
 	}
 	return nil
 }
@@ -350,6 +352,15 @@ func (r *run) lostNodes() []int {
 		return nil
 	}
 	return nodesExcept(r.plan.Nodes, r.in.survivingNodes())
+}
+
+// diskLossTimes returns the time of each disk loss. If a lost node is still in the ring, the losses
+// count as current, because a later write may exist only in a hint for that node.
+func (r *run) diskLossTimes() []time.Time {
+	if len(r.lostNodes()) > 0 {
+		return slices.Repeat([]time.Time{time.Now()}, r.in.disksLost)
+	}
+	return r.in.diskLossTimes
 }
 
 // keys returns all keys that were read or written, sorted.
@@ -599,6 +610,9 @@ func (r *run) checkAndSummarize() {
 		return
 	}
 	h.Ops, h.Crashes, h.DisksLost = mergeAttempts(r.log.Ops()), r.in.crashes, r.in.disksLost
+	for _, at := range r.diskLossTimes() {
+		h.DiskLossTimes = append(h.DiskLossTimes, at.Sub(r.log.start))
+	}
 	h.OwnerChanges = r.ownerChanges(h)
 	for _, v := range check.All(h) {
 		r.trace.add(clientHost, "VIOLATION %v", v)

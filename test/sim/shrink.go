@@ -79,12 +79,11 @@ func (p *Plan) KeepFaults(numbers []int) {
 	p.Faults = kept
 }
 
-// FaultIndexes returns the indexes of p's faults in the seed's original plan.
-func (p *Plan) FaultIndexes() []int {
+// FaultIndexes returns the indexes of p's faults in the plan that it was shrunk from.
+func (p *Plan) FaultIndexes(original *Plan) []int {
 	var out []int
-	whole := NewPlan(p.Seed).Faults
 	for _, f := range p.Faults {
-		out = append(out, slices.IndexFunc(whole, func(w Fault) bool { return w.String() == f.String() }))
+		out = append(out, slices.IndexFunc(original.Faults, func(w Fault) bool { return w.String() == f.String() }))
 	}
 	return out
 }

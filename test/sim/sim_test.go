@@ -15,9 +15,9 @@ import (
 var (
 	numSeedsFlag   = flag.Int("seeds", 200, "how many seeds TestSeeds runs; only one with -short")
 	firstSeedFlag  = flag.Uint64("first", 1, "the first seed")
-	seedStrideFlag = flag.Uint64("every", 1,
-		"take every so-many-th seed: those that 3 divides may have moves of the ring")
-	faultsFlag = flag.String("faults", "",
+	seedStrideFlag = flag.Uint64("every", 1, "the distance between two seeds")
+	swarmFlag      = flag.Bool("swarm", true, "let each seed of TestSeeds choose its features; false runs the basic plans")
+	faultsFlag     = flag.String("faults", "",
 		"comma-separated numbers of the only faults to keep of a seed's plan; \"none\" for none")
 	liveTraceFlag = flag.Bool("live", false, "write the trace to the standard error as it grows")
 	traceDirFlag  = flag.String("traces", "",
@@ -43,11 +43,11 @@ func TestSeeds(t *testing.T) {
 	if testing.Short() {
 		n = min(n, 1)
 	}
-	all := runSeeds(t, n, func(*Plan) bool { return true }, func(p *Plan) {
-		p.AddTokenSessions()
-		p.DataTypes = len(p.Buckets) > 1 // a lone memory bucket must not be persisted by other writes
-		p.Indexes = p.DataTypes
-	})
+	var plans []*Plan
+	for i := range uint64(n) {
+		plans = append(plans, planForSeed(*firstSeedFlag+i**seedStrideFlag))
+	}
+	all := runPlans(t, plans)
 	if all.BatchRuns > 0 {
 		checkBatchesSent(t, all)
 	}
@@ -58,19 +58,25 @@ func TestSeeds(t *testing.T) {
 
 // runSeeds simulates the first n seeds whose plans satisfy the predicate, after applying change to
 // each plan. It returns the combined statistics.
-func runSeeds(t *testing.T, n int, include func(*Plan) bool, change func(*Plan)) (all Stats) {
+func runSeeds(t *testing.T, n int, include func(*Plan) bool, change func(*Plan)) Stats {
+	var plans []*Plan
+	for seed := *firstSeedFlag; len(plans) < n; seed += *seedStrideFlag {
+		if p := NewPlan(seed); include(p) {
+			change(withRepairFlag(p))
+			plans = append(plans, p)
+		}
+	}
+	return runPlans(t, plans)
+}
+
+// runPlans simulates plans in parallel, and returns the combined statistics.
+func runPlans(t *testing.T, plans []*Plan) (all Stats) {
 	var mu sync.Mutex
 	t.Run("seed", func(t *testing.T) {
-		for seed := *firstSeedFlag; n > 0; seed += *seedStrideFlag {
-			if !include(NewPlan(seed)) {
-				continue
-			}
-			n--
-			t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		for _, p := range plans {
+			t.Run(fmt.Sprint(p.Seed), func(t *testing.T) {
 				t.Parallel()
-				p := planForSeed(t, seed)
-				change(p)
-				r := simulate(t, p)
+				r := simulate(t, withFaultsFlag(t, p))
 				mu.Lock()
 				all.Add(r.Stats)
 				mu.Unlock()
@@ -99,6 +105,9 @@ func checkCoverage(t *testing.T, s Stats) {
 	if s.TokenOpsDone <= s.TokenOps/2 {
 		t.Errorf("%d of %d operations with a session token succeeded, want most", s.TokenOpsDone, s.TokenOps)
 	}
+	if s.Touches < 1000 {
+		t.Errorf("%d touches succeeded, want at least 1000", s.Touches)
+	}
 	if s.BatchRuns == 0 {
 		t.Error("no run had batch sessions")
 	}
@@ -109,12 +118,22 @@ func checkCoverage(t *testing.T, s Stats) {
 	}
 }
 
-// planForSeed returns a seed's plan, adjusted for the -repair and -faults flags.
-func planForSeed(t *testing.T, seed uint64) *Plan {
-	p := NewPlan(seed)
+// planForSeed returns the plan that TestSeeds runs for a seed.
+func planForSeed(seed uint64) *Plan {
+	if *swarmFlag {
+		return withRepairFlag(NewSwarmPlan(seed))
+	}
+	return withRepairFlag(NewPlan(seed))
+}
+
+func withRepairFlag(p *Plan) *Plan {
 	if !*repairFlag {
 		p.DisableAntiEntropy()
 	}
+	return p
+}
+
+func withFaultsFlag(t *testing.T, p *Plan) *Plan {
 	switch *faultsFlag {
 	case "":
 	case "none":
@@ -166,6 +185,9 @@ func reportViolations(t *testing.T, r *Result) {
 	if !*repairFlag {
 		command += " -repair=false"
 	}
+	if !*swarmFlag {
+		command += " -swarm=false"
+	}
 	if *faultsFlag == "" && *shrinkRunsFlag > 0 {
 		t.Logf("seed %d fails in %v of its plan", seed, MeasureFailureRate(r.Plan, 5, again))
 		minimal := Shrink(r.Plan, 3, *shrinkRunsFlag, again)
@@ -173,7 +195,7 @@ func reportViolations(t *testing.T, r *Result) {
 		for _, f := range minimal.Faults {
 			t.Logf("  %v", f)
 		}
-		command += " -faults " + formatFaultIndexes(minimal.FaultIndexes())
+		command += " -faults " + formatFaultIndexes(minimal.FaultIndexes(r.Plan))
 	}
 	t.Logf("to repeat it: %s", command)
 }
@@ -215,7 +237,7 @@ func runUntilViolation(t *testing.T) {
 				if over {
 					return
 				}
-				r := simulate(t, planForSeed(t, seed))
+				r := simulate(t, withFaultsFlag(t, planForSeed(seed)))
 				mu.Lock()
 				if len(r.Violations) > 0 && (caught == nil || seed < caught.Plan.Seed) {
 					caught = r

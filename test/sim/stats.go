@@ -42,6 +42,8 @@ type Stats struct {
 	Transactions TransactionStats
 	// TokenOps counts the operations with a session token, and TokenOpsDone the successful ones.
 	TokenOps, TokenOpsDone int
+	// Touches counts the acknowledged touches.
+	Touches int
 	// BatchRuns counts the runs with batch sessions. WriteBatches and DigestBatches count their
 	// WriteBatch and ReadDigests peer requests.
 	BatchRuns, WriteBatches, DigestBatches int
@@ -66,6 +68,7 @@ func (s *Stats) Add(o Stats) {
 	s.Transactions.add(o.Transactions)
 	s.ClientCoordinatedReads += o.ClientCoordinatedReads
 	s.TokenOps += o.TokenOps
+	s.Touches += o.Touches
 	s.TokenOpsDone += o.TokenOpsDone
 	s.BatchRuns += o.BatchRuns
 	s.WriteBatches += o.WriteBatches
@@ -91,6 +94,7 @@ func (s Stats) String() string {
 		fmt.Fprintf(&b, ", %d %s", s.Outcomes[o], o)
 	}
 	fmt.Fprintf(&b, ", %d reads compared by clients", s.ClientCoordinatedReads)
+	fmt.Fprintf(&b, ", %d touches", s.Touches)
 	fmt.Fprintf(&b, "\nsession tokens: %d operations, %d done", s.TokenOps, s.TokenOpsDone)
 	fmt.Fprintf(&b, "\nbatches: %d runs, %d WriteBatch and %d ReadDigests requests",
 		s.BatchRuns, s.WriteBatches, s.DigestBatches)

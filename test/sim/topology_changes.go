@@ -33,7 +33,7 @@ type TopologyChange struct {
 	At   time.Duration
 	// AbortAfter, if nonzero, is the delay after which the operator aborts the change.
 	AbortAfter time.Duration
-	// Node and Weight, if set, are the member and the new weight of a Reweigh.
+	// Node, if set, is the target of a Leave or Reweigh. Weight is its new weight.
 	Node   string
 	Weight uint32
 	// Bucket, N and Datacenters are the arguments of a Resize. Datacenters holds the replica count

@@ -120,7 +120,7 @@ func (r *run) checkTransactions() {
 		r.result.Stats.Transactions.UncheckedRuns++
 		return
 	}
-	if r.plan.RepairInterval > 0 {
+	if r.plan.hasBackups() {
 		r.restoreTransactions() // first, so that its duration overlaps the wait for recovery
 	}
 	r.awaitTransactionRecovery()

@@ -5,7 +5,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
 	"github.com/starling-db/starling/test/transactions"
 )
@@ -15,15 +14,8 @@ const purgeSeedOneIn = 7
 
 // useTransactions replaces a plan's workload with transactions.
 func useTransactions(p *Plan) {
-	p.Transactions, p.Sessions, p.Buckets = true, nil, nil
-	for _, name := range transactions.Buckets {
-		p.Buckets = append(p.Buckets, Bucket{Name: name, Policy: history.Linear, N: transactions.Replicas})
-	}
-	for i, f := range p.Faults {
-		if f.Kind == ClockJump && f.Amount > maxIsolatedClockJump {
-			p.Faults[i].Amount = -f.Amount // a crash can isolate the node, so jump backward
-		}
-	}
+	p.Sessions, p.Buckets = nil, nil
+	p.addTransactions()
 	blocksPurge := func(f Fault) bool {
 		return f.Kind == DiskWiped || f.Kind == DiskReverted || f.Duration > clientPauseStart
 	}

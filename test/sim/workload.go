@@ -88,7 +88,8 @@ type session struct {
 	savedWrites            []oldWrite                    // writes that may be repeated
 	increments             *lines.IncrementGenerator     // shared by all sessions
 
-	nodes []int // the nodes that it calls directly; nil means all
+	touches      []touch
+	mayBeResized bool // the plan changes replication factors
 	// token and libraryToken hold the session token of direct calls and of the library.
 	token        string
 	libraryToken *client.Session
@@ -106,6 +107,12 @@ type oldWrite struct {
 const maxOldWrites = 20
 
 func (s *session) run(ctx context.Context) {
+	if s.Until > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, s.log.start.Add(s.Until))
+		defer cancel()
+		_ = sleep(ctx, time.Until(s.log.start.Add(s.From))) // the loop below ends if ctx has ended
+	}
 	total := 0
 	for _, w := range s.ActionWeights {
 		total += w
@@ -117,6 +124,10 @@ func (s *session) run(ctx context.Context) {
 		}
 		if s.UseBatches {
 			s.runBatchStep()
+			continue
+		}
+		if s.Touches {
+			s.touch(s.pickKey())
 			continue
 		}
 		if s.WritesHotKey {
@@ -328,7 +339,7 @@ func (s *session) finishWrite(op *history.Op, w *pb.PutResponse, err error) {
 	if err == nil {
 		op.Dot = dotOf(w.GetDot())
 		op.Acks, op.Fallbacks, op.Repeated = int(w.GetAcknowledged()), int(w.GetFallbacks()), w.GetRepeated()
-		if s.UseMajorityLevel { // a resized bucket may have more replicas than the checkers assume
+		if s.mayBeResized { // a resized bucket may have more replicas than the checkers assume
 			op.Acks, op.Fallbacks = min(op.Acks, minReplicas), min(op.Fallbacks, minReplicas)
 		}
 		op.AckedBy = ackedBy(w.GetExplain())

@@ -13,13 +13,18 @@ type Bug struct {
 	Name string
 	// Description states how the database misbehaves when the bug is enabled.
 	Description string
-	// DetectingSeed is a seed of TestSeeds that is known to detect the bug. It is tried first to save time.
+	// DetectingSeed is set if TestSeeds must detect the bug with its basic plans and without
+	// anti-entropy. This seed is known to detect it, and is tried first to save time.
 	DetectingSeed uint64
-	// DetectingTest names the simulation test that detects the bug. If it is empty, TestSeeds is used.
+	// SwarmSeed is like DetectingSeed, but for TestSeeds with its default flags.
+	SwarmSeed uint64
+	// ViolatesInvariant is set if an invariant check must also detect the bug in DetectingSeed.
+	ViolatesInvariant bool
+	// DetectingTest names a scripted test that must detect the bug, if any.
 	DetectingTest string
 }
 
-// These simulation tests detect bugs that the random schedules of TestSeeds do not trigger.
+// These simulation tests detect bugs that the random schedules of TestSeeds rarely trigger.
 const (
 	deletesTest      = "TestDeletedStaysDeleted"
 	watermarksTest   = "TestLowWatermarkInvariant"
@@ -34,6 +39,7 @@ const (
 	linearizableTest = "TestPaxosRules"
 	guaranteesTest   = "TestSessionGuarantees"
 	formerOwnerTest  = "TestFormerOwnerReturns"
+	handoverTest     = "TestHandover"
 	batchWriteTest   = "TestBatchWriteNeedsQuorum"
 	batchReadTest    = "TestBatchReadComparesDigests"
 )
@@ -131,7 +137,7 @@ var singleItemBugs = []Bug{
 		Description: "an item reuses its actor after hinted handoff deleted its record",
 	},
 	{
-		Name: "count-fallback-twice", DetectingSeed: 2,
+		Name: "count-fallback-twice", DetectingSeed: 2, ViolatesInvariant: true,
 		Description: "one fallback counts as two replicas",
 	},
 	{
@@ -281,6 +287,18 @@ var singleItemBugs = []Bug{
 	{
 		Name: "drop-early", DetectingTest: rebalanceTest,
 		Description: "old owners delete their replicas before all new replicas are complete",
+	},
+	{
+		Name: "drop-without-handover", SwarmSeed: 16,
+		Description: "a former owner deletes writes that it has not sent to the current owners",
+	},
+	{
+		Name: "derive-from-stale-replica", SwarmSeed: 19,
+		Description: "a former owner increments its copy of a counter that was deleted and purged",
+	},
+	{
+		Name: "round-ignores-handover", DetectingTest: handoverTest,
+		Description: "a watermark round passes writes that a former owner has yet to hand over",
 	},
 	{
 		Name: "keep-lead", DetectingSeed: 7,

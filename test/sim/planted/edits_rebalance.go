@@ -44,6 +44,14 @@ var rebalanceEdits = []edit{
 		`if pl.layoutOwnerSets != nil && !pl.layoutOwnerSets[1].Replicas.Has(i) && planted.Is("read-next-alone") { continue }`),
 	extendExpr("node/handoff/sender.go", "return ok && snap.Bootstrapped()", `&& !planted.Is("hint-to-old-owner")`),
 
+	// Former owners.
+	extendExpr("internal/transfer/handover.go", "if !mayBeFormerOwner(e, mv.opts.Self, partition, group)",
+		`|| planted.Is("drop-without-handover")`),
+	extendExpr("storage/stale.go", "if !p.ReplicaMayBeStale || len(state.Versions) == 0",
+		`|| planted.Is("derive-from-stale-replica")`),
+	extendExpr("antientropy/repair/round_participant.go", "r.opts.Handovers.HandoverPending(current, p.Partition, p.Group)",
+		`&& !planted.Is("round-ignores-handover")`),
+
 	// The conditions for completing a rebalance.
 	insertBefore("ring/conditions.go", "return pull, pull.Origin != 0",
 		`if planted.Is("one-source") ||

@@ -35,6 +35,11 @@ func insertAfter(file, anchor, code string) edit {
 // extendExpr returns an edit that continues the expression in anchor with code, on the same line.
 func extendExpr(file, anchor, code string) edit { return edit{file, anchor, anchor + " " + code} }
 
+// invariantEdits keep an invariant check from ending a run before the checkers have seen the bug.
+var invariantEdits = []edit{
+	insertBefore("internal/invariants/invariants.go", "panic(MessagePrefix", "if planted.IgnoresInvariants() { return }"),
+}
+
 // Overlay plants all bugs in copies of the source files under root and writes the copies to dir. It
 // returns the path to pass to go build -overlay. It fails if an edit's anchor does not occur exactly
 // once, which means that the source has changed and the edit must be updated.
@@ -46,6 +51,7 @@ func Overlay(root, dir string) (string, error) {
 		backupEdits,
 		commitEdits,
 		dynamoDBEdits,
+		invariantEdits,
 	) {
 		text, ok := sources[e.file]
 		if !ok {

@@ -1,6 +1,7 @@
 package planted
 
 import (
+	"cmp"
 	"context"
 	"flag"
 	"fmt"
@@ -25,7 +26,9 @@ var (
 
 const (
 	// maxSeeds is the number of seeds within which a bug must be detected.
-	maxSeeds = 300
+	maxSeeds = 200
+	// seedsPerRun is a number of seeds that fits into runTimeout.
+	seedsPerRun = 20
 	// maxAttempts limits the runs of the seed or test that is known to detect a bug. The Go scheduler
 	// is not seeded, so some bugs are detected in only two of five runs.
 	maxAttempts = 40
@@ -49,43 +52,82 @@ func TestPlanted(t *testing.T) {
 			continue
 		}
 		t.Run(b.Name, func(t *testing.T) {
-			start := time.Now()
 			if b.DetectingTest != "" {
-				failure := ""
-				for attempt := 0; failure == "" && attempt < maxAttempts; attempt++ {
-					failure = runTest(t, binary, b.DetectingTest, b.Name)
-				}
-				if failure == "" {
-					t.Fatalf("not caught: %s", b.Description)
-				}
-				t.Logf("caught after %v: %s", time.Since(start).Round(time.Millisecond), failure)
-				return
+				wantCaughtByTest(t, binary, b)
 			}
-			for attempt := 0; b.DetectingSeed > 0 && attempt < maxAttempts; attempt++ {
-				if d := runSeeds(t, binary, b.Name, b.DetectingSeed, 1); d.seed > 0 {
-					t.Logf("caught after %v: %v", time.Since(start).Round(time.Millisecond), d)
-					return
-				}
+			if b.DetectingSeed > 0 || b.SwarmSeed > 0 {
+				wantCaughtBySeeds(t, binary, b)
 			}
-			d := runSeeds(t, binary, b.Name, 1, maxSeeds)
-			if d.seed == 0 {
-				t.Fatalf("not caught in %d seeds: %s", maxSeeds, b.Description)
+			if b.ViolatesInvariant {
+				wantCaughtByInvariant(t, binary, b)
 			}
-			t.Logf("caught after %v: %v", time.Since(start).Round(time.Millisecond), d)
 		})
+	}
+}
+
+func wantCaughtByTest(t *testing.T, binary string, b Bug) {
+	for range maxAttempts {
+		if failure := runTest(t, binary, b.DetectingTest, b.Name); failure != "" {
+			t.Logf("caught by %s: %s", b.DetectingTest, failure)
+			return
+		}
+	}
+	t.Errorf("not caught by %s: %s", b.DetectingTest, b.Description)
+}
+
+func wantCaughtBySeeds(t *testing.T, binary string, b Bug) {
+	var d detection
+	for attempt := 0; d.seed == 0 && attempt < maxAttempts; attempt++ {
+		d = runSeeds(t, binary, b, cmp.Or(b.SwarmSeed, b.DetectingSeed), 1)
+	}
+	for first := uint64(1); d.seed == 0 && first <= maxSeeds; first += seedsPerRun {
+		d = runSeeds(t, binary, b, first, seedsPerRun)
+	}
+	if d.seed == 0 {
+		t.Fatalf("not caught in %d seeds: %s", maxSeeds, b.Description)
+	}
+	t.Logf("caught by %v", d)
+}
+
+func wantCaughtByInvariant(t *testing.T, binary string, b Bug) {
+	t.Setenv("STARLING_PLANTED_INVARIANTS", "1")
+	for range maxAttempts {
+		out, err := seedsOutput(binary, b, b.DetectingSeed, 1)
+		if err != nil && strings.Contains(string(out), "panic: "+invariants.MessagePrefix) {
+			return
+		}
+	}
+	t.Errorf("not caught by an invariant check: %s", b.Description)
+}
+
+func TestEachBugHasADetector(t *testing.T) {
+	for _, b := range Bugs {
+		if b.DetectingTest == "" && b.DetectingSeed == 0 && b.SwarmSeed == 0 {
+			t.Errorf("%s names neither a test nor a seed", b.Name)
+		}
 	}
 }
 
 // TestNothingPlanted verifies that the patched simulation passes when no bug is enabled.
 func TestNothingPlanted(t *testing.T) {
 	long.Test(t)
-	if d := runSeeds(t, buildSimBinary(t), "", 1, 3); d.seed > 0 {
+	if d := runSeeds(t, buildSimBinary(t), Bug{}, 1, 3); d.seed > 0 {
 		t.Errorf("violation with no bug enabled: %v", d)
+	}
+	checked := map[uint64]bool{0: true}
+	for _, b := range Bugs {
+		if checked[b.SwarmSeed] {
+			continue
+		}
+		checked[b.SwarmSeed] = true
+		if d := runSeeds(t, buildSimBinary(t), Bug{SwarmSeed: b.SwarmSeed}, b.SwarmSeed, 1); d.seed > 0 {
+			t.Errorf("violation with no bug enabled: %v", d)
+		}
 	}
 	for _, test := range []string{
 		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, lwwTiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
-		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest,
+		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest, handoverTest,
 	} {
 		if failure := runTest(t, buildSimBinary(t), test, ""); failure != "" {
 			t.Errorf("test failure with no bug enabled: %s", failure)
@@ -198,15 +240,24 @@ func (d detection) String() string {
 
 var detectionPattern = regexp.MustCompile(`(?m)^caught: seed (\d+): (\w+):(.*)$`)
 
-// runSeeds runs consecutive seeds until one detects bug. It returns the zero detection if none does.
-func runSeeds(t *testing.T, binary, bug string, first uint64, seeds int) detection {
-	t.Helper()
+// seedsOutput runs consecutive seeds until one detects the bug, and returns the simulation's output.
+func seedsOutput(binary string, b Bug, first uint64, seeds int) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), runTimeout+killDelay)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, "-test.run", "^TestSeeds$", "-test.timeout", runTimeout.String(),
-		"-until", "-repair=false", "-first", strconv.FormatUint(first, 10), "-seeds", strconv.Itoa(seeds))
-	cmd.Env = append(os.Environ(), "STARLING_PLANTED_BUG="+bug)
-	out, err := cmd.CombinedOutput()
+		"-until", "-first", strconv.FormatUint(first, 10), "-seeds", strconv.Itoa(seeds))
+	if b.SwarmSeed == 0 {
+		cmd.Args = append(cmd.Args, "-swarm=false", "-repair=false")
+	}
+	cmd.Dir = ".." // backups need the simulation's testdata
+	cmd.Env = append(os.Environ(), "STARLING_PLANTED_BUG="+b.Name)
+	return cmd.CombinedOutput()
+}
+
+// runSeeds returns the first detection in consecutive seeds, or the zero detection if there is none.
+func runSeeds(t *testing.T, binary string, b Bug, first uint64, seeds int) detection {
+	t.Helper()
+	out, err := seedsOutput(binary, b, first, seeds)
 	match := detectionPattern.FindStringSubmatch(string(out))
 	switch {
 	case match != nil:
@@ -215,7 +266,7 @@ func runSeeds(t *testing.T, binary, bug string, first uint64, seeds int) detecti
 	case strings.Contains(string(out), "not caught:"):
 		return detection{}
 	default:
-		t.Fatalf("simulation failed with bug %q: %v\n%.5000s", bug, err, out)
+		t.Fatalf("simulation failed with bug %q: %v\n%.5000s", b.Name, err, out)
 		return detection{}
 	}
 }
@@ -245,20 +296,20 @@ func runTest(t *testing.T, binary, test, bug string) string {
 	return match[1]
 }
 
-// printDetectionRates runs the same seeds for each bug that has no dedicated test, and prints a
+// printDetectionRates runs the same seeds for each bug that TestSeeds must detect, and prints a
 // Markdown table of the results.
 func printDetectionRates(t *testing.T, binary string) {
 	fmt.Printf("| Bug | Description | First seed | Detections in %d seeds | Caught by |\n", *detectionRateSeeds)
 	fmt.Println("| --- | --- | --- | --- | --- |")
 	for _, b := range Bugs {
-		if b.DetectingTest != "" || *onlyBug != "" && *onlyBug != b.Name {
+		if cmp.Or(b.SwarmSeed, b.DetectingSeed) == 0 || *onlyBug != "" && *onlyBug != b.Name {
 			continue
 		}
 		var first detection
 		n := 0
 		checkers := map[string]int{}
 		for next := uint64(1); next <= uint64(*detectionRateSeeds); {
-			d := runSeeds(t, binary, b.Name, next, int(uint64(*detectionRateSeeds)-next+1))
+			d := runSeeds(t, binary, b, next, int(uint64(*detectionRateSeeds)-next+1))
 			if d.seed == 0 {
 				break
 			}

@@ -18,6 +18,9 @@ var enabled = os.Getenv("STARLING_PLANTED_BUG")
 // Is reports whether the named bug is enabled.
 func Is(name string) bool { return enabled == name }
 
+// IgnoresInvariants reports whether a run continues after it violates an invariant.
+func IgnoresInvariants() bool { return enabled != "" && os.Getenv("STARLING_PLANTED_INVARIANTS") == "" }
+
 // Timer returns a channel that fires after 10 seconds if the named bug is enabled, and nil otherwise.
 func Timer(name string) <-chan time.Time {
 	if enabled != name {

@@ -1,0 +1,85 @@
+package sim
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/history"
+)
+
+// touchTTL outlasts every run and clock jump. A touch must therefore have no effect on the history,
+// and the checkers report one that revives, hides or duplicates a version.
+const touchTTL = 1000 * time.Hour
+
+// touch is an acknowledged TTL update of one version.
+type touch struct {
+	key         history.Key
+	dot         causal.Dot
+	expiresAtMs int64
+}
+
+// addTouchSessions adds a session that touches the contended items of each bucket. It omits
+// linearizable buckets, in which a touch is an ordinary write.
+func (p *Plan) addTouchSessions(rng *rand.Rand) {
+	for _, b := range p.Buckets {
+		if b.Policy == history.Linear {
+			continue
+		}
+		p.Sessions = append(p.Sessions, Session{
+			Bucket: b.Name, Touches: true, Strict: oneIn(rng, 2), W: 1 + rng.IntN(2),
+			ThinkTime: (p.Duration - p.ClientPause) / 100, Timeout: time.Second,
+		})
+	}
+}
+
+func (s *session) touch(key history.Key) {
+	ctx, cancel := context.WithTimeout(context.Background(), s.Timeout)
+	defer cancel()
+	id := s.requestID()
+	resp, err := s.kv().Touch(ctx, &pb.TouchRequest{
+		Bucket: s.Bucket, Key: keyOf(key), RequestId: id[:],
+		Ttl:     &pb.TimeToLive{Kind: &pb.TimeToLive_Ms{Ms: touchTTL.Milliseconds()}},
+		Options: &pb.WriteOptions{W: s.consistencyLevel(s.W), Mode: quorumMode(s.Strict)},
+	})
+	dot := dotOf(resp.GetDot())
+	s.log.trace.add(clientHost, "session %d: touch %v at W=%d, dot %v, error: %v", s.index, key, s.W, dot, err)
+	if err == nil {
+		s.touches = append(s.touches, touch{key, dot, resp.GetExpiresAtMs()})
+	}
+}
+
+// checkTouches checks that each owner that still has a touched version also has that touch or a
+// later one. All touches set the same TTL, so a later touch never shortens a version's life.
+func (r *run) checkTouches() {
+	r.result.Stats.Touches = len(r.touches)
+	if r.in.disksLost > 0 {
+		return
+	}
+	copies := map[history.Key][]history.ReplicaState{}
+	for _, final := range r.result.History.Finals {
+		copies[final.Key] = final.Copies
+	}
+	for _, t := range r.touches {
+		if r.inMemoryBucket(t.key) && r.in.crashes > 0 {
+			continue
+		}
+		for _, c := range copies[t.key] {
+			if c.Owner && t.isMissingFrom(c) {
+				r.addViolation("%s has version %v of %v without its acknowledged touch", c.Node, t.dot, t.key)
+			}
+		}
+	}
+}
+
+func (t touch) isMissingFrom(c history.ReplicaState) bool {
+	state, _ := causal.DecodeState(c.State) // fails only for a replica without versions
+	for _, v := range state.Versions {
+		if v.Dot == t.dot {
+			return v.ExpiresAt.Millis() < t.expiresAtMs
+		}
+	}
+	return false
+}
