@@ -15,7 +15,7 @@ func (s *Store) writeCounter(clock *causal.Clock, it *itemUpdate, p PutRequest) 
 	if w := p.Write.Counter; w.Reset {
 		state = s.mergeAndPurge(it, &MergeRequest{Key: p.Key, Policy: p.Policy, State: w.ReadState, Group: p.Group})
 	}
-	if err := s.checkDerivable(clock, it, &p, state); err != nil {
+	if err := s.watermarks.checkDerivable(clock, it, &p, state); err != nil {
 		return PutResult{}, err
 	}
 	state = state.WithWatermarksFrom(watermarks.stateForSending())

@@ -22,19 +22,19 @@ type ChangedItem struct {
 // UnhintedChanges returns a page of the items in r that changed after since and have no hint. The
 // page may be empty. start is nil for the first page, and next is nil after the last one.
 // Undecodable records are skipped. The returned states are durable.
-func (s *Store) UnhintedChanges(
+func (mt *MerkleTrees) UnhintedChanges(
 	ctx context.Context, r LeafRange, since causal.HLC, start []byte,
 ) (items []ChangedItem, next []byte, err error) {
-	if err := s.engine.enterOp(); err != nil {
+	if err := mt.engine.enterOp(); err != nil {
 		return nil, nil, err
 	}
-	defer s.engine.ops.exit()
+	defer mt.engine.ops.exit()
 	lower, upper := r.bounds(itemPrefix)
 	if start != nil {
 		lower = start
 	}
 	read := 0
-	err = s.engine.forEachRecord(lower, upper, func(key, value []byte) (bool, error) {
+	err = mt.engine.forEachRecord(lower, upper, func(key, value []byte) (bool, error) {
 		if len(items) == maxChangedItems || read >= maxChangeScanBytes {
 			next = slices.Clone(key)
 			return false, nil
@@ -49,7 +49,7 @@ func (s *Store) UnhintedChanges(
 		return nil, nil, err
 	}
 	for _, item := range items {
-		if err := s.engine.pendingCommit(item.Key).Wait(ctx); err != nil {
+		if err := mt.engine.pendingCommit(item.Key).Wait(ctx); err != nil {
 			return nil, nil, err
 		}
 	}

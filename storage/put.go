@@ -214,7 +214,7 @@ func (s *Store) createVersion(clock *causal.Clock, it *itemUpdate, p PutRequest)
 	}
 	if p.TTLUpdate != nil {
 		current := s.mergeReadState(it, p)
-		if err := s.checkDerivable(clock, it, &p, current); err != nil {
+		if err := s.watermarks.checkDerivable(clock, it, &p, current); err != nil {
 			return PutResult{}, err
 		}
 		p.Write.TTL = current.RemainingTTL(h, p.Write.TTL)

@@ -23,8 +23,8 @@ func (p *PutRequest) DependsOnItem() bool { return p.Policy == causal.Counter ||
 // Even on a stale replica, a recent version is safe, because the purge cutoff trails the clock. A
 // hint stops the GC threshold, so a hinted item's age counts only until the hint's creation. A
 // fallback can therefore keep writing an item during an outage of any length.
-func (s *Store) checkDerivable(clock *causal.Clock, it *itemUpdate, p *PutRequest, state causal.State) error {
-	if s.watermarks.For(p.Group, p.Key.Token).Rebuilding {
+func (ws *WatermarkStore) checkDerivable(clock *causal.Clock, it *itemUpdate, p *PutRequest, state causal.State) error {
+	if ws.For(p.Group, p.Key.Token).Rebuilding {
 		return ErrStaleReplica
 	}
 	if !p.ReplicaMayBeStale || len(state.Versions) == 0 {

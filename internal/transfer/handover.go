@@ -102,7 +102,7 @@ func (mv *Mover) handOverPage(
 	ctx context.Context, leaves storage.LeafRange, since causal.HLC, start []byte,
 ) (next []byte, err error) {
 	throttle := mv.cleanupThrottle(ctx)
-	items, next, err := mv.opts.Store.UnhintedChanges(ctx, leaves, since, start)
+	items, next, err := mv.opts.Store.MerkleTrees().UnhintedChanges(ctx, leaves, since, start)
 	if err != nil {
 		return nil, err
 	}

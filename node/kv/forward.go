@@ -132,7 +132,7 @@ func (f *conditionalWriteForwarder) Forward(
 
 // learnForwardedBucket fetches the cluster metadata if m is for a bucket that this node has not heard
 // of. A lookup by name would not do so while the node still knows a predecessor with the same name.
-func (s *Service) learnForwardedBucket(ctx context.Context, m *pb.Forward) {
+func learnForwardedBucket(ctx context.Context, s *Service, m *pb.Forward) {
 	id := m.GetBucketId()
 	if id == 0 {
 		return
@@ -186,7 +186,7 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	if step := m.GetTransactionStep(); step != nil {
 		return registers{s}.coordinateForwarded(ctx, step)
 	}
-	s.learnForwardedBucket(ctx, m)
+	learnForwardedBucket(ctx, s, m)
 	var w *write
 	defer func() {
 		switch {
