@@ -1,4 +1,4 @@
-package transaction_test
+package contention_test
 
 import (
 	"errors"
