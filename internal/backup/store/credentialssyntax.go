@@ -12,8 +12,9 @@ import (
 // The errors in this file never quote the input, which may hold a secret.
 
 var (
+	lineEndPattern = regexp.MustCompile(`\r\n?|\n`)
 	sectionPattern = regexp.MustCompile(`^\[([^\]]*)\]`)
-	settingPattern = regexp.MustCompile(`^([^=:]+?)\s*[=:]\s*(.*)$`)
+	settingPattern = regexp.MustCompile(`^([^=:]+)[=:](.*)$`)
 	// A comment must follow white space, so that a secret can contain '#' and ';'.
 	trailingCommentPattern = regexp.MustCompile(`\s+[#;].*`)
 	quotedValuePattern     = regexp.MustCompile(`^(?:"([^"]*)"|'([^']*)')\s*(?:[#;].*)?$`)
@@ -27,7 +28,7 @@ func parseSections(text string) (map[string]map[string]string, error) {
 	sections := make(map[string]map[string]string)
 	settings := make(map[string]string) // settings before the first section belong to no profile
 	name, nameIndent := "", 0           // the latest setting
-	for i, raw := range strings.Split(strings.TrimPrefix(text, "\ufeff"), "\n") {
+	for i, raw := range lineEndPattern.Split(strings.TrimPrefix(text, "\ufeff"), -1) {
 		line := strings.TrimSpace(raw)
 		if line == "" || line[0] == '#' || line[0] == ';' {
 			continue
@@ -51,9 +52,9 @@ func parseSections(text string) (map[string]map[string]string, error) {
 			name == "credential_process" && strings.HasSuffix(settings[name], ` \`):
 			settings[name] = strings.TrimSpace(strings.TrimSuffix(settings[name], `\`) + "\n" + line)
 		case match != nil:
-			name = strings.ToLower(match[1])
+			name = strings.ToLower(strings.TrimSpace(match[1]))
 			nameIndent = indent
-			settings[name] = match[2]
+			settings[name] = strings.TrimSpace(match[2])
 		default:
 			return nil, fmt.Errorf("invalid syntax in line %d: expected [PROFILE] or KEY = VALUE, in UTF-8", i+1)
 		}

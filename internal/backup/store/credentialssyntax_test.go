@@ -30,6 +30,7 @@ func TestCredentialsFileSyntax(t *testing.T) {
 		{static + "old\n[default]\naws_secret_access_key = secret", "secret"},
 		{static + "secret\n[profile default]\n" + keys + "other\n[Default]\n" + keys + "other", "secret"},
 		{"\ufeff; comment\r\n[ default ] # comment\r\n AWS_ACCESS_KEY_ID:id\r\n\r\n  Aws_Secret_Access_Key=secret\r\n", "secret"},
+		{"[default]\raws_access_key_id\u00a0=\u00a0id\raws_secret_access_key = secret", "secret"},
 		{"[profile\t default]\n" + keys + "secret", "secret"},
 		{process + `cat 'my keys'`, "secret"},
 		{process + `"cat" "my keys"`, "secret"},
