@@ -269,30 +269,34 @@ func (u *Uploader) putDirect(ctx context.Context, o plaintextObject) error {
 			return err
 		}
 	}
-	var size int64
-	sealWith := func(random io.Reader) (sealed io.Reader, err error) {
-		total := o.blockBytes()
-		blocks := bufio.NewReaderSize(io.NewSectionReader(o.blocks, 0, total), int(min(total, readAheadBytes)))
-		sealed, size, err = key.Seal(o.name, random, o.header, archive.Blocks{Sizes: o.blockSizes, Data: blocks})
-		return sealed, err
-	}
-	// Each attempt gets a new salt, so that the store never sees two ciphertexts under one key. Only
-	// the two passes of an attempt, for the checksum and for the upload, share a salt.
-	var salt bytes.Buffer
-	seal := func() (io.Reader, error) {
-		salt.Reset()
-		return sealWith(io.TeeReader(u.opts.Rand, &salt))
-	}
-	reread := func() (io.Reader, error) { return sealWith(&salt) }
-	sealed, err := seal()
+	sealed, size, err := o.seal(key, u.opts.Rand)
 	if err != nil {
 		return err
 	}
-	if err = st.Create(ctx, o.name,
-		store.ReopenableReader{Reader: sealed, Reopen: seal, Reread: reread}, size); errors.Is(err, store.ErrExists) {
+	if err = st.Create(ctx, o.name, sealed, size); errors.Is(err, store.ErrExists) {
 		return history.CheckExistingMatches(ctx, st, key, o.name, o.header, o.blockSizes)
 	}
 	return err
+}
+
+// seal returns the encrypted object and its size. Each upload attempt gets a new salt, so that the
+// store never sees two ciphertexts under one key. Only the two passes of an attempt, for the checksum
+// and for the upload, share a salt.
+func (o plaintextObject) seal(key archive.Key, random io.Reader) (r store.ReopenableReader, size int64, err error) {
+	sealWith := func(salt io.Reader) (sealed io.Reader, err error) {
+		total := o.blockBytes()
+		blocks := bufio.NewReaderSize(io.NewSectionReader(o.blocks, 0, total), int(min(total, readAheadBytes)))
+		sealed, size, err = key.Seal(o.name, salt, o.header, archive.Blocks{Sizes: o.blockSizes, Data: blocks})
+		return sealed, err
+	}
+	var salt bytes.Buffer
+	r.Reopen = func() (io.Reader, error) {
+		salt.Reset()
+		return sealWith(io.TeeReader(random, &salt))
+	}
+	r.Reread = func() (io.Reader, error) { return sealWith(&salt) }
+	r.Reader, err = r.Reopen()
+	return r, size, err
 }
 
 // progressReader signals progressCh after each read.
