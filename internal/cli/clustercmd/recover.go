@@ -51,18 +51,27 @@ func clusterRecoverCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Recover from the permanent loss of a majority of members",
 		Long: `Recover a cluster that has permanently lost a majority of its members, and therefore cannot change
 its topology or buckets. Specify all surviving members; each must be reachable. Data that was
-stored only on the missing members is lost. Pass --unsafe to acknowledge this data loss.
+stored only on the missing members is lost. The command first prints the share of each bucket that
+has no surviving replica. Without --unsafe, it then exits with code 2 and changes nothing.
 
 The command stages the removal of the missing members, so run starling cluster apply afterward. If
 a missing member reconnects, the cluster rejects it. If the command fails partway, run it again.`,
-		Example: `  starling cluster recover --unsafe n1 n2 --addr 10.0.0.1:7400`,
-		Args:    cobra.MinimumNArgs(1),
+		Example: `  starling cluster recover n1 n2 --addr 10.0.0.1:7400
+  starling cluster recover --unsafe n1 n2 --addr 10.0.0.1:7400`,
+		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			nodes, err := previewRecovery(cmd.Context(), env, args)
 			if !unsafe {
+				if err != nil {
+					env.Notef("Cannot determine how much data would be lost: %v.", err)
+				}
 				return cmdenv.Usagef("cluster recover: data stored only on the missing nodes will be lost; " +
 					"add --unsafe to confirm that those nodes have failed permanently")
 			}
-			return recoverCluster(cmd.Context(), env, args)
+			if err != nil {
+				return err
+			}
+			return recoverCluster(cmd.Context(), env, nodes, args)
 		},
 	}
 	cmd.Flags().BoolVar(&unsafe, "unsafe", false,
@@ -70,13 +79,11 @@ a missing member reconnects, the cluster rejects it. If the command fails partwa
 	return cmd
 }
 
-// recoverCluster recovers from the permanent loss of a majority of the members. It contacts the
-// surviving members one at a time: the first produces new cluster metadata, and the others adopt
-// it.
-func recoverCluster(ctx context.Context, env *cmdenv.Env, survivors []string) error {
+// previewRecovery prints what a recovery would lose, and returns the named survivors.
+func previewRecovery(ctx context.Context, env *cmdenv.Env, survivors []string) ([]client.NodeStatus, error) {
 	s, err := localStatus(ctx, env)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	nodes := make([]client.NodeStatus, len(survivors))
 	for i, name := range survivors {
@@ -84,10 +91,23 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, survivors []string) er
 			return n.Member && (n.Name == name || n.ID.String() == name)
 		})
 		if idx < 0 {
-			return fmt.Errorf("%s: %w: no member has this name", name, client.ErrUnknownNode)
+			return nil, fmt.Errorf("%s: %w: no member has this name", name, client.ErrUnknownNode)
 		}
 		nodes[i] = s.Nodes[idx]
 	}
+	return nodes, env.WithClient(ctx, func(c *client.Client) error {
+		r, err := c.Ring(ctx)
+		if err == nil && r.Epoch != nil {
+			printLoss(env, r, nodes)
+		}
+		return err
+	})
+}
+
+// recoverCluster recovers from the permanent loss of a majority of the members. It contacts the
+// surviving members one at a time: the first produces new cluster metadata, and the others adopt
+// it.
+func recoverCluster(ctx context.Context, env *cmdenv.Env, nodes []client.NodeStatus, survivors []string) error {
 	newest := &client.Recovery{}
 	// Repeat until all survivors return the same Incarnation, which identifies the recovery that
 	// their metadata comes from. They can differ if another recovery runs concurrently.
