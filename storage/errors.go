@@ -249,9 +249,17 @@ type DiskFullError struct {
 	// FreeBytes is the available space and ReserveBytes is the space that the store keeps free, in
 	// bytes.
 	FreeBytes, ReserveBytes uint64
+	// NeededBytes is set if background work was rejected (see Disk.WithSpareSpace), which happens
+	// before the reserve is reached. It is the free space that the rejected step needs.
+	NeededBytes uint64
 }
 
 func (e *DiskFullError) Error() string {
+	if e.NeededBytes > 0 {
+		return fmt.Sprintf("storage: the disk holding %s is down to %d MiB free, and background work needs more "+
+			"than %d MiB to stay clear of the reserve of %d MiB; free up space",
+			e.Dir, e.FreeBytes>>20, e.NeededBytes>>20, e.ReserveBytes>>20)
+	}
 	return fmt.Sprintf(
 		"storage: the disk holding %s has %d MiB free, and %d MiB are kept in reserve; writes will resume automatically after you free up space",
 		e.Dir, e.FreeBytes>>20, e.ReserveBytes>>20)

@@ -53,7 +53,7 @@ func (is *IndexStore) applyWithLatches(ctx context.Context, ix *localIndex, keys
 		if err := fill(b); err != nil || b.Empty() {
 			return nil, errors.Join(err, b.Close())
 		}
-		if err := is.engine.space.admit(b.Len()); err != nil {
+		if err := is.engine.space.admitBackground(b.Len()); err != nil {
 			return nil, errors.Join(err, b.Close())
 		}
 		return is.engine.apply(b, false, latches...)

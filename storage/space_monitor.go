@@ -33,6 +33,7 @@ type spaceMonitor struct {
 	pollThresholdBytes atomic.Uint64 // estimated free space that triggers a poll; 0 if unknown
 	effectiveReserve   atomic.Uint64 // bytes to keep free, as of the last poll
 	bytesSincePoll     atomic.Uint64 // bytes written since the last poll
+	heldBytes          atomic.Int64  // size of the background writes in progress
 	rejectedWrites     atomic.Uint64
 	becameFull         atomic.Bool // the disk became full and tick has not yet reported it
 
@@ -151,8 +152,12 @@ func (w *spaceMonitor) addWritten(n int) { w.bytesSincePoll.Add(uint64(n)) }
 
 // admit accounts for a write of n bytes, or rejects it with *DiskFullError. Call it before making
 // any change.
-func (w *spaceMonitor) admit(n int) error {
-	err := w.admitUpToLevel(spaceOK, n)
+func (w *spaceMonitor) admit(n int) error { return w.admitToBatch(n, 0) }
+
+// admitToBatch is like admit for a write that joins a batch of stagedBytes bytes. A poll cannot see
+// those bytes, because they are not on the disk yet.
+func (w *spaceMonitor) admitToBatch(n, stagedBytes int) error {
+	err := w.admitUpToLevel(spaceOK, n, stagedBytes)
 	if err != nil {
 		w.rejectedWrites.Add(1)
 	}
@@ -161,12 +166,12 @@ func (w *spaceMonitor) admit(n int) error {
 
 // admitUsingReserve is like admit, but lets the write use the disk reserve: it rejects the write
 // only at spaceCritical.
-func (w *spaceMonitor) admitUsingReserve(n int) error { return w.admitUpToLevel(spaceFull, n) }
+func (w *spaceMonitor) admitUsingReserve(n int) error { return w.admitUpToLevel(spaceFull, n, 0) }
 
 // admitUpToLevel accounts for a write of extraBytes bytes, or returns *DiskFullError if the disk is
 // fuller than maxLevel. If the write might make the disk full, it first measures free space again.
-func (w *spaceMonitor) admitUpToLevel(maxLevel spaceLevel, extraBytes int) error {
-	n := uint64(extraBytes)
+func (w *spaceMonitor) admitUpToLevel(maxLevel spaceLevel, extraBytes, stagedBytes int) error {
+	n := uint64(extraBytes + stagedBytes)
 	if spaceLevel(w.level.Load()) == spaceOK &&
 		w.freeBytes.Load() < w.bytesSincePoll.Load()+n+w.pollThresholdBytes.Load() &&
 		w.pollThresholdBytes.Load() > 0 {

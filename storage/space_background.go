@@ -1,0 +1,100 @@
+package storage
+
+import (
+	"math"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+)
+
+// Work that can wait, such as a restore, uses only spare space. It stops before the disk is full, so
+// that it does not make the store reject clients' writes.
+
+// backgroundThreshold returns the free space, in bytes, that background work must leave: half a
+// reserve more than clients' writes need.
+func (w *spaceMonitor) backgroundThreshold() uint64 {
+	return w.pollThresholdBytes.Load() + w.effectiveReserve.Load()/2
+}
+
+// spareBytes estimates the space that background work may still use. It can be negative.
+func (w *spaceMonitor) spareBytes() int64 {
+	if w.pollThresholdBytes.Load() == 0 {
+		return math.MaxInt64 // the free space is unknown
+	}
+	unavailable := int64(w.backgroundThreshold()+w.bytesSincePoll.Load()) + w.heldBytes.Load()
+	return int64(w.freeBytes.Load()) - unavailable
+}
+
+// withSpareSpace implements Disk.WithSpareSpace.
+func (w *spaceMonitor) withSpareSpace(n int, write func() error) error {
+	w.heldBytes.Add(int64(n))
+	defer w.heldBytes.Add(-int64(n))
+	if w.spareBytes() < 0 {
+		// The estimate counts some bytes several times, so only a measurement may reject the write.
+		w.poll(0)
+		free := w.freeBytes.Load()
+		needed := w.backgroundThreshold() + uint64(w.heldBytes.Load())
+		if free < needed {
+			return &DiskFullError{Dir: w.dir, FreeBytes: free, ReserveBytes: w.effectiveReserve.Load(), NeededBytes: needed}
+		}
+	}
+	defer w.addWritten(n)
+	return write()
+}
+
+// admitBackground is like admit for a small write of background work.
+func (w *spaceMonitor) admitBackground(n int) error {
+	return w.withSpareSpace(n, func() error { return nil })
+}
+
+// Disk gives background work access to the spare space on a store's disk.
+type Disk struct{ store *Store }
+
+// DiskOf returns the disk that holds s.
+func DiskOf(s *Store) Disk { return Disk{s} }
+
+// WithSpareSpace calls write, which adds about n bytes to the store's disk on behalf of background
+// work. If that would leave too little space for clients' writes, it returns *DiskFullError instead.
+func (d Disk) WithSpareSpace(n int, write func() error) error {
+	return d.store.engine.space.withSpareSpace(n, write)
+}
+
+// SpareBytes estimates the largest size that WithSpareSpace would accept. It does no I/O.
+func (d Disk) SpareBytes() int64 { return max(d.store.engine.space.spareBytes(), 0) }
+
+// MeasureSpace is like Store.SpaceStats, but polls the disk first.
+func (d Disk) MeasureSpace() SpaceStats {
+	if w := d.store.engine.space; w.pollThresholdBytes.Load() > 0 {
+		w.poll(0)
+	}
+	return d.store.SpaceStats()
+}
+
+// ScratchFS returns the file system for temporary files in the data directory. Appending to a file
+// from its Create method is subject to WithSpareSpace. Its errors do not fail the store.
+func (d Disk) ScratchFS() vfs.FS { return scratchFS{d.store.engine.space.fs, d.store.engine.space} }
+
+type scratchFS struct {
+	vfs.FS
+	space *spaceMonitor
+}
+
+func (fs scratchFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := fs.FS.Create(name, category)
+	if err != nil {
+		return nil, err
+	}
+	return scratchFile{file, fs.space}, nil
+}
+
+type scratchFile struct {
+	vfs.File
+	space *spaceMonitor
+}
+
+func (f scratchFile) Write(p []byte) (n int, err error) {
+	err = f.space.withSpareSpace(len(p), func() (err error) {
+		n, err = f.File.Write(p)
+		return err
+	})
+	return n, err
+}
