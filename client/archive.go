@@ -117,6 +117,8 @@ type RestoreRequest struct {
 	// AllowPartial restores the remaining data if parts of the archive are missing or damaged. See
 	// [Restoration.Missing]. By default, such a restore fails with [ErrArchive].
 	AllowPartial bool
+	// SkipEstimate makes a dry run faster by leaving [Restoration.NodeBytes] zero.
+	SkipEstimate bool
 }
 
 // Restoration describes a restore that was started or, in a dry run, would be started.
@@ -142,6 +144,10 @@ type Restoration struct {
 	// Adjustments lists how the settings of Bucket differ from the archived settings, such as a
 	// lower replication factor in a smaller cluster. Each entry is a sentence.
 	Adjustments []string
+	// NodeBytes is the estimated size, before compression, of the restored data on the node that gets
+	// the most. The restore temporarily needs as much disk space again. NodeBytes is set only in a dry
+	// run, and is zero if the node could not estimate it.
+	NodeBytes uint64
 }
 
 // SetArchiving enables or disables continuous archiving to the location configured on the nodes. It
@@ -217,13 +223,14 @@ func describeArchive(
 // so allow enough time.
 func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...CallOption) (*Restoration, error) {
 	request := &pb.RestoreBucketRequest{
-		Bucket: r.Bucket, To: r.To, Prefix: r.Prefix, Cluster: r.Cluster, Apply: r.Apply,
+		Bucket: r.Bucket, To: r.To, Prefix: r.Prefix, Cluster: r.Cluster, Apply: r.Apply, SkipEstimate: r.SkipEstimate,
 	}
 	if request.AllowPartial = r.AllowPartial; r.AllowPartial && r.Apply {
 		// An older node would silently ignore AllowPartial. Check with a dry run first, which
 		// succeeds only if all nodes support the option.
 		preview := r
 		preview.Apply = false
+		preview.SkipEstimate = true
 		if _, err := c.RestoreBucket(ctx, preview, opts...); err != nil {
 			return nil, err
 		}
@@ -255,7 +262,7 @@ func restorationFromProto(reply *pb.RestoreBucketResponse) *Restoration {
 	out := &Restoration{
 		At: timeFromProto(reply.AtMs), Exact: timeFromProto(reply.ExactMs), Cluster: reply.Cluster,
 		Bucket:      bucketFromProto(reply.Bucket),
-		Adjustments: reply.Adjustments, Missing: reply.Missing, Warnings: reply.Warnings,
+		Adjustments: reply.Adjustments, Missing: reply.Missing, Warnings: reply.Warnings, NodeBytes: reply.NodeBytes,
 	}
 	if out.Bucket.ID == 0 {
 		out.Bucket.Created, out.Bucket.Altered = time.Time{}, time.Time{}

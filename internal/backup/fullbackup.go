@@ -257,7 +257,7 @@ func (f *fullBackupRunner) upload(
 	}
 	// If the node crashes and leaves this temporary file behind, spool.Open deletes it.
 	path := f.opts.FS.PathJoin(f.opts.Config.DataDir, "spool", fmt.Sprintf("base-%d.new", number))
-	file, err := f.opts.FS.Create(path, vfs.WriteCategoryUnspecified)
+	file, err := storage.DiskOf(f.opts.Store).ScratchFS().Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
 		return 0, err
 	}
@@ -313,7 +313,8 @@ func (w *fullBackupWriter) isFull() bool {
 	for _, n := range w.blockWriter.BlockSizes {
 		size += n
 	}
-	return size >= maxObjectBytes
+	// On a nearly full disk, stop when the temporary file has taken half of the spare space.
+	return size >= maxObjectBytes || int64(size) > storage.DiskOf(w.store).SpareBytes()
 }
 
 // copyPartition copies the given partition of every bucket in w.header.Buckets. It splits the

@@ -42,7 +42,8 @@ type Plan struct {
 	// incomplete, or the reason for an earlier restore time.
 	Warnings []string
 
-	mayHaveTransactions bool // the bucket is linearizable, and its cluster had used transactions by At
+	dataBytes           *uint64 // estimated size of one copy of the data; nil if unknown
+	mayHaveTransactions bool    // the bucket is linearizable, and its cluster had used transactions by At
 }
 
 // Plan checks that the archive has the data that a request needs, and describes the restore.
@@ -53,6 +54,9 @@ func (pl *Planner) Plan(ctx context.Context, req *pb.RestoreBucketRequest) (*Pla
 			if err == nil {
 				p.warnOfPartialTransactions("unless the other buckets that they wrote are also restored to " +
 					archive.FormatBoundary(p.At))
+			}
+			if err == nil && !req.GetApply() && !req.GetSkipEstimate() {
+				pl.estimateSizes(ctx, h, p)
 			}
 			return p, err
 		})

@@ -45,6 +45,13 @@ func isDrillBucket(name string) bool {
 	return ok
 }
 
+func (p *ClusterPlan) bucketPlans() (plans []*Plan) {
+	for _, b := range p.Buckets {
+		plans = append(plans, b.Plan)
+	}
+	return plans
+}
+
 // PlanCluster checks that the archive has all buckets, users and grants of a cluster at one time.
 // It changes nothing.
 func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterRequest) (*ClusterPlan, error) {
@@ -63,6 +70,9 @@ func (pl *Planner) PlanCluster(ctx context.Context, req *pb.RestoreClusterReques
 	p, err := planWithHistory(ctx, pl, folder, atMs, func(h *history.History, _ string) (*ClusterPlan, error) {
 		p := &ClusterPlan{ClusterID: folder, Users: new(auth.Backup)}
 		versions, err := pl.planBuckets(ctx, h, p, atMs, req.GetAllowPartial())
+		if err == nil && !req.GetApply() {
+			pl.estimateSizes(ctx, h, p.bucketPlans()...)
+		}
 		if err != nil || req.GetSkipUsers() {
 			return p, err
 		}

@@ -203,7 +203,8 @@ func TestSpoolAllowance(t *testing.T) {
 		space         storage.SpaceStats
 		waiting, want int64
 	}{
-		{storage.SpaceStats{FreeBytes: 900, ReserveBytes: 800}, 5000, math.MaxInt64},
+		{storage.SpaceStats{FreeBytes: 900, ReserveBytes: 800}, 5000, 200},
+		{storage.SpaceStats{}, 5000, math.MaxInt64},
 		{storage.SpaceStats{FreeBytes: 799, ReserveBytes: 800, Full: true}, 0, 100},
 		{storage.SpaceStats{FreeBytes: 799, ReserveBytes: 800, Full: true}, 70, 30},
 		{storage.SpaceStats{FreeBytes: 210, ReserveBytes: 800, Full: true}, 0, 10},

@@ -53,10 +53,20 @@ const (
 	idleBatchSizeFactor = 8
 	// maxRestoreBackoff is the maximum delay before a failed phase of a restore is retried.
 	maxRestoreBackoff = time.Minute
+	// maxSpaceWait is how much longer a restore that did not fit waits for more free space.
+	maxSpaceWait = 15 * time.Minute
 )
+
+// scratchDir returns the directory for the temporary files of a restore.
+func (rs *restorer) scratchDir() string {
+	return rs.opts.FS.PathJoin(rs.opts.Config.DataDir, "restore")
+}
 
 // run advances the restores that the cluster metadata lists.
 func (rs *restorer) run(ctx context.Context) {
+	if err := rs.opts.FS.RemoveAll(rs.scratchDir()); err != nil {
+		rs.opts.Log.Warn("failed to remove the temporary files of an interrupted restore", "error", err)
+	}
 	for pause := restorePollInterval; workers.Sleep(ctx, pause); {
 		buckets := rs.opts.Metadata.Snapshot().RestoringBuckets()
 		if pause = restorePollInterval; len(buckets) > 0 {
@@ -66,20 +76,40 @@ func (rs *restorer) run(ctx context.Context) {
 		for _, b := range buckets {
 			snap := rs.opts.Metadata.Snapshot() // reload, because restoring the previous bucket may have taken hours
 			current, ok := snap.BucketByID(b.ID)
-			if !ok || current.Restore == nil || bucketRestoreID(current) != bucketRestoreID(b) ||
-				rs.restores.progress(b).retryAt.After(rs.opts.Now()) {
+			if !ok || current.Restore == nil || bucketRestoreID(current) != bucketRestoreID(b) {
 				continue
 			}
-			err := rs.runNextPhase(ctx, snap, current)
-			if errors.Is(err, errRestoreAborted) || errors.Is(err, metadata.ErrRestoreCanceling) {
-				continue
-			}
-			if err != nil && ctx.Err() == nil {
-				rs.opts.Log.Warn("bucket restore failed; will retry", "bucket", b.Name, "error", err)
-			}
-			rs.restores.updateProgress(b, func(r *restoreState) { r.recordResult(err, rs.opts.Now()) })
+			rs.attemptIfDue(ctx, snap, current)
 		}
 	}
+}
+
+// attemptIfDue runs the next phase of a restore and records the result, unless the restore is waiting
+// after a failure.
+func (rs *restorer) attemptIfDue(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) {
+	state := rs.restores.progress(b)
+	if state.retryAt.After(rs.opts.Now()) {
+		return
+	}
+	before := storage.DiskOf(rs.opts.Store).MeasureSpace()
+	if !b.Restore.GetCanceled() && state.waitsForSpace(before.FreeBytes, rs.opts.Now()) {
+		return
+	}
+	err := rs.runNextPhase(ctx, snap, b)
+	if errors.Is(err, errRestoreAborted) || errors.Is(err, metadata.ErrRestoreCanceling) {
+		return
+	}
+	if err != nil && ctx.Err() == nil {
+		rs.opts.Log.Warn("bucket restore failed; will retry", "bucket", b.Name, "error", err)
+	}
+	var awaited uint64
+	if errors.Is(err, storage.ErrDiskFull) {
+		awaited = min(before.FreeBytes, storage.DiskOf(rs.opts.Store).MeasureSpace().FreeBytes) + before.ReserveBytes/8
+	}
+	rs.restores.updateProgress(b, func(r *restoreState) {
+		r.recordResult(err, rs.opts.Now())
+		r.awaitedFreeBytes = awaited
+	})
 }
 
 // runNextPhase runs the next phase of a bucket's restore, if it is ready. The phases are: write
@@ -220,7 +250,7 @@ func (rs *restorer) sortAndWriteCut(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.ConsistentCut,
 ) (missing []string, err error) {
 	r := b.Restore
-	sorter, err := storage.NewSorter(rs.opts.FS, rs.opts.FS.PathJoin(rs.opts.Config.DataDir, "restore"))
+	sorter, err := storage.NewSorter(storage.DiskOf(rs.opts.Store).ScratchFS(), rs.scratchDir())
 	if err != nil {
 		return nil, err
 	}
@@ -299,8 +329,10 @@ func (w *bucketWriter) add(key []byte) error {
 	if !w.restorer.throttle.hasForegroundTraffic() {
 		factor = idleBatchSizeFactor
 	}
-	if w.batchBytes += len(key) + s.Size(); w.batchBytes < factor*maxMergeBytes &&
-		len(w.merges) < factor*maxMergeItems {
+	w.batchBytes += len(key) + s.Size()
+	// Batches shrink as the disk fills, because a batch can briefly take several times its size.
+	maxBytes := min(int64(factor*maxMergeBytes), storage.DiskOf(w.restorer.opts.Store).SpareBytes()/8)
+	if int64(w.batchBytes) < maxBytes && len(w.merges) < factor*maxMergeItems {
 		return nil
 	}
 	return w.flush()
@@ -320,8 +352,14 @@ func (w *bucketWriter) flush() error {
 	merges, size := w.merges, w.batchBytes
 	w.merges, w.batchBytes = nil, 0
 	w.writers.Go(func() error {
-		errs, commit := w.restorer.opts.Store.StartBulkMerge(w.ctx, merges)
-		if err := errors.Join(errors.Join(errs...), commit.Wait(w.ctx), w.restorer.throttle.wait(w.ctx, size)); err != nil {
+		err := storage.DiskOf(w.restorer.opts.Store).WithSpareSpace(size, func() error {
+			errs, commit := w.restorer.opts.Store.StartBulkMerge(w.ctx, merges)
+			return errors.Join(cmp.Or(errs...), commit.Wait(w.ctx))
+		})
+		if err != nil {
+			return err
+		}
+		if err := w.restorer.throttle.wait(w.ctx, size); err != nil {
 			return err
 		}
 		w.restorer.restores.updateProgress(w.bucket, func(r *restoreState) { r.numItemsWritten += uint64(len(merges)) })

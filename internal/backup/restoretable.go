@@ -37,6 +37,15 @@ type restoreState struct {
 	missingParts      []string      // the parts of the archive that the restored data lacks
 	retryAt           time.Time     // earliest time of the next attempt
 	backoff           time.Duration // current retry delay; doubles with each failure
+	// awaitedFreeBytes is set if the last attempt ran out of disk space. It is the free space at which
+	// another attempt is worthwhile.
+	awaitedFreeBytes uint64
+}
+
+// waitsForSpace reports whether another attempt would probably download the archive only to run out of
+// space again.
+func (r *restoreState) waitsForSpace(freeBytes uint64, now time.Time) bool {
+	return freeBytes < r.awaitedFreeBytes && now.Before(r.retryAt.Add(maxSpaceWait))
 }
 
 // recordResult records the result of an attempt to advance the restore, and schedules a retry after

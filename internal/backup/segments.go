@@ -123,7 +123,13 @@ func (a *Archiver) spoolSegment(
 	_, err = a.spool.Write(archive.Segment{From: segment.Start, End: segment.End, ProcessID: process},
 		func(add func(archive.Item) error) error {
 			return segment.ForEachItem(ctx, include, func(bucket uint64, key, state []byte) error {
-				if remaining -= int64(len(key) + len(state)); remaining < 0 {
+				size := int64(len(key) + len(state))
+				if remaining < size && !space.Full {
+					// The items so far may have taken less space, because they are compressed.
+					remaining = bytesAboveSpoolFloor(storage.DiskOf(a.opts.Store).MeasureSpace())
+				}
+				remaining -= size
+				if remaining < 0 {
 					return full
 				}
 				hasChanges = true
@@ -140,9 +146,17 @@ func (a *Archiver) spoolSegment(
 // of those segments in bytes.
 func availableSpoolBytes(space storage.SpaceStats, waiting int64) int64 {
 	if !space.Full {
-		return math.MaxInt64
+		return bytesAboveSpoolFloor(space)
 	}
 	return min(int64(space.ReserveBytes/8)-waiting, int64(space.FreeBytes)-int64(space.ReserveBytes/4))
+}
+
+// bytesAboveSpoolFloor returns how many bytes can be written before an eighth of the reserve is used.
+func bytesAboveSpoolFloor(space storage.SpaceStats) int64 {
+	if space.ReserveBytes == 0 {
+		return math.MaxInt64 // the free space is unknown
+	}
+	return int64(space.FreeBytes) - int64(space.ReserveBytes-space.ReserveBytes/8)
 }
 
 // takenOverProcesses returns the ended processes whose writes this node archives.

@@ -41,6 +41,21 @@ func (o *Object) BucketItems(bucket uint64, first, end int) iter.Seq2[Item, erro
 	}
 }
 
+// ForEachBucketBlock calls visit with the index and the stored size in bytes of each block that
+// BucketItems would read.
+func (o *Object) ForEachBucketBlock(bucket uint64, first, end int, visit func(index int, size int64)) error {
+	runs, err := o.bucketBlockRuns(bucket, first, end)
+	if err != nil {
+		return err
+	}
+	for _, r := range runs {
+		for i := r.first; i < r.end; i++ {
+			visit(i, o.offsets[i+1]-o.offsets[i])
+		}
+	}
+	return nil
+}
+
 // hasIndex reports whether the object starts with the empty block that marks the presence of a
 // bucket index.
 func (o *Object) hasIndex() bool {

@@ -118,7 +118,7 @@ func (c *ConsistentCut) ForEachItem(ctx context.Context, visit func(key []byte, 
 
 // read passes the states in the full backups to visitBackup, and the states in the log to visitLog.
 func (c *ConsistentCut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s causal.State) error) error {
-	h, b, at, backups := c.history, c.bucket, c.at, c.backups
+	h, b, backups := c.history, c.bucket, c.backups
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentReads)
 	for i, p := range backups.ranges {
@@ -133,7 +133,7 @@ func (c *ConsistentCut) read(ctx context.Context, visitBackup, visitLog func(key
 		})
 	}
 	for _, n := range h.logs {
-		if n.From >= at || n.End <= c.minBackupWatermark {
+		if !c.replays(n) {
 			continue
 		}
 		group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, visitLog)) })
@@ -142,6 +142,11 @@ func (c *ConsistentCut) read(ctx context.Context, visitBackup, visitLog func(key
 		return err
 	}
 	return c.finishRead()
+}
+
+// replays reports whether the cut needs a log object.
+func (c *ConsistentCut) replays(n archive.Name) bool {
+	return n.From < c.at && n.End > c.minBackupWatermark
 }
 
 // readLogObject calls visit with the item versions in a log object. It skips changes made after the

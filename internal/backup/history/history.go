@@ -51,6 +51,7 @@ type History struct {
 	// is damaged (see archive.CoveragePrefix), no part of the log can be trusted. coverageGaps then
 	// holds one gap that spans all time.
 	coverageGaps []Gap
+	logSizes     map[archive.Name]int64 // nil until loadLogSizes is called
 
 	// Frontier is the last segment boundary up to which the nodes had archived all acknowledged
 	// writes. Objects from before that time may have been lost since; see Gaps.

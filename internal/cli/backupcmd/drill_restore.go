@@ -271,7 +271,9 @@ func (d *restoreDrill) measureLossWindow(ctx context.Context, written, ackTime t
 // restoreRequest returns the request that restores the bucket into the drill's temporary bucket.
 // While d.report.At is zero, the request selects the latest restorable time.
 func (d *restoreDrill) restoreRequest(apply bool) client.RestoreRequest {
-	return client.RestoreRequest{Bucket: d.report.Bucket, At: d.report.At, To: d.tempBucket, Apply: apply}
+	return client.RestoreRequest{
+		Bucket: d.report.Bucket, At: d.report.At, To: d.tempBucket, Apply: apply, SkipEstimate: true,
+	}
 }
 
 // restore restores the bucket into the drill's temporary bucket and records the elapsed time.

@@ -132,6 +132,7 @@ func restoreBucket(ctx context.Context, env *cmdenv.Env, c *client.Client, r cli
 		warnAboutDamage(env, plan, r.AllowPartial)
 		warnIfInexact(env, plan)
 		printSettingChanges(env, plan)
+		printSpaceNeeded(env, *plan)
 		env.FlushNotef("This was a dry run. To restore the bucket, add --apply.")
 	}
 	return nil

@@ -63,6 +63,7 @@ func restoreAll(
 	}
 	if !r.Apply {
 		warnAboutClusterPlan(env, plan, r.AllowPartial)
+		printSpaceNeeded(env, plan.Buckets...)
 		env.FlushNotef("This was a dry run. To restore the cluster, add --apply.")
 		return nil
 	}

@@ -1106,7 +1106,9 @@ type RestoreBucketRequest struct {
 	// If true, missing or damaged parts of the archive are not an error. The bucket gets the data that
 	// remains, and the response says what is missing. Older releases ignore this field, so check
 	// `allow_partial` in the response to a dry run first.
-	AllowPartial  bool `protobuf:"varint,8,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
+	AllowPartial bool `protobuf:"varint,8,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
+	// If true, a dry run does not estimate `node_bytes`, and so reads less of the archive.
+	SkipEstimate  bool `protobuf:"varint,21,opt,name=skip_estimate,json=skipEstimate,proto3" json:"skip_estimate,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1193,6 +1195,13 @@ func (x *RestoreBucketRequest) GetCancel() bool {
 func (x *RestoreBucketRequest) GetAllowPartial() bool {
 	if x != nil {
 		return x.AllowPartial
+	}
+	return false
+}
+
+func (x *RestoreBucketRequest) GetSkipEstimate() bool {
+	if x != nil {
+		return x.SkipEstimate
 	}
 	return false
 }
@@ -4977,7 +4986,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x03R\auntilMs\x12#\n" +
 	"\rwaiting_bytes\x18\x03 \x01(\x04R\fwaitingBytes\x12\x18\n" +
-	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xd8\x01\n" +
+	"\aproblem\x18\x04 \x01(\tR\aproblem\"\xfd\x01\n" +
 	"\x14RestoreBucketRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x0e\n" +
@@ -4986,7 +4995,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\acluster\x18\x05 \x01(\tR\acluster\x12\x14\n" +
 	"\x05apply\x18\x06 \x01(\bR\x05apply\x12\x16\n" +
 	"\x06cancel\x18\a \x01(\bR\x06cancel\x12#\n" +
-	"\rallow_partial\x18\b \x01(\bR\fallowPartial\"\xaa\x02\n" +
+	"\rallow_partial\x18\b \x01(\bR\fallowPartial\x12#\n" +
+	"\rskip_estimate\x18\x15 \x01(\bR\fskipEstimate\"\xaa\x02\n" +
 	"\x15RestoreBucketResponse\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x19\n" +
 	"\bexact_ms\x18\x02 \x01(\x03R\aexactMs\x12+\n" +

@@ -1,0 +1,153 @@
+package history
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup/archive"
+)
+
+// sizeSamples bounds the cost of EstimateBytes, whatever the size of the archive. It is the number of
+// full backup ranges, of log headers and of blocks that are read.
+const sizeSamples = 32
+
+// weighted is a member of a population that is sampled by size.
+type weighted[T any] struct {
+	value  T
+	size   float64
+	factor float64 // how many members of its size this one represents
+}
+
+// sampleBySize returns at most n members that together represent the population. It uses systematic
+// sampling with probability proportional to size.
+func sampleBySize[T any](population []weighted[T], n int) (sample []weighted[T]) {
+	if len(population) <= n {
+		return population
+	}
+	step := 0.0
+	for _, m := range population {
+		step += m.size * m.factor / float64(n)
+	}
+	untilNext := step / 2
+	for _, m := range population {
+		untilNext -= m.size * m.factor
+		m.factor = 0
+		for ; untilNext < 0; untilNext += step {
+			m.factor += step / m.size
+		}
+		if m.factor > 0 {
+			sample = append(sample, m)
+		}
+	}
+	return sample
+}
+
+// cutBlock is a block that may hold items of a cut.
+type cutBlock struct {
+	object *archive.Object
+	index  int
+	// backupRange is a value of backupSet.rangeByLeaf, or 0 for a block of the log.
+	backupRange int
+}
+
+// EstimateBytes estimates the uncompressed size of the keys and states that ForEachItem would visit,
+// counting only the keys that include accepts. An item counts once for each time that it occurs.
+// Calls on cuts of the same History must not be concurrent.
+func (c *ConsistentCut) EstimateBytes(ctx context.Context, include func(key []byte) bool) (uint64, error) {
+	backupBlocks, err := c.sampleBackupRanges()
+	if err != nil {
+		return 0, err
+	}
+	logBlocks, err := c.sampleLogObjects(ctx)
+	if err != nil {
+		return 0, err
+	}
+	total := 0.0
+	for _, sampled := range sampleBySize(append(backupBlocks, logBlocks...), sizeSamples) {
+		b := sampled.value
+		err := forEachState(b.object, b.index, b.index+1, c.bucket, func(leaf int, key []byte, s causal.State) error {
+			if c.readsFrom(b, leaf, s) && include(key) {
+				total += sampled.factor * float64(len(key)+s.Size())
+			}
+			return nil
+		})
+		if err != nil {
+			return 0, err
+		}
+	}
+	return uint64(total), nil
+}
+
+// readsFrom reports whether the cut takes a state from block b, instead of from a newer full backup.
+func (c *ConsistentCut) readsFrom(b cutBlock, leaf int, s causal.State) bool {
+	if b.backupRange != 0 {
+		return c.backups.rangeByLeaf[leaf] == b.backupRange
+	}
+	return s.MaxHLC() > c.backups.watermarkByLeaf[leaf]
+}
+
+// sampleBackupRanges returns the bucket's blocks in a sample of the cut's full backup ranges.
+func (c *ConsistentCut) sampleBackupRanges() (blocks []weighted[cutBlock], err error) {
+	var ranges []weighted[int]
+	for i, r := range c.backups.ranges {
+		ranges = append(ranges, weighted[int]{i, float64(r.NumBlocks), 1})
+	}
+	for _, sampled := range sampleBySize(ranges, sizeSamples) {
+		r := c.backups.ranges[sampled.value]
+		add := func(index int, size int64) {
+			block := cutBlock{r.object, index, sampled.value + 1}
+			blocks = append(blocks, weighted[cutBlock]{block, float64(size), sampled.factor})
+		}
+		if err := r.object.ForEachBucketBlock(c.bucket.ID, r.firstBlock, r.firstBlock+r.NumBlocks, add); err != nil {
+			return nil, err
+		}
+	}
+	return blocks, nil
+}
+
+// sampleLogObjects returns the bucket's blocks in a sample of the cut's log objects.
+func (c *ConsistentCut) sampleLogObjects(ctx context.Context) (blocks []weighted[cutBlock], err error) {
+	if err := c.history.loadLogSizes(ctx); err != nil {
+		return nil, err
+	}
+	var logs []weighted[archive.Name]
+	for _, n := range c.history.logs {
+		if c.replays(n) {
+			logs = append(logs, weighted[archive.Name]{n, float64(c.history.logSizes[n]), 1})
+		}
+	}
+	for _, sampled := range sampleBySize(logs, sizeSamples) {
+		log, o, err := c.history.openLog(ctx, sampled.value)
+		if err != nil {
+			return nil, err
+		}
+		add := func(index int, size int64) {
+			blocks = append(blocks, weighted[cutBlock]{cutBlock{object: o, index: index}, float64(size), sampled.factor})
+		}
+		for _, r := range blockRanges(log.Segments, c.at) {
+			if err := o.ForEachBucketBlock(c.bucket.ID, r[0], r[1], add); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return blocks, nil
+}
+
+// loadLogSizes fills h.logSizes on first use. Read does not keep the sizes, because only estimates
+// need them.
+func (h *History) loadLogSizes(ctx context.Context) error {
+	if h.logSizes != nil {
+		return nil
+	}
+	sizes := make(map[archive.Name]int64)
+	for entry, err := range h.store.List(ctx, string(archive.KindLog)+"/", "") {
+		if err != nil {
+			return err
+		}
+		if n, ok := archive.ParseName(entry.Name); ok {
+			sizes[n] = entry.Size
+		}
+	}
+	h.logSizes = sizes
+	return nil
+}

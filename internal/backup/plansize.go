@@ -1,0 +1,63 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	"github.com/starling-db/starling/internal/backup/history"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// estimateSizes estimates the sizes of the planned buckets for a dry run. A plan is useful without
+// its size, so estimateSizes only logs failures, and uses at most half of the time until the deadline.
+func (pl *Planner) estimateSizes(ctx context.Context, h *history.History, plans ...*Plan) {
+	if deadline, ok := ctx.Deadline(); ok {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)/2)
+		defer cancel()
+	}
+	for _, p := range plans {
+		if err := p.estimateSize(ctx, h); err != nil {
+			pl.opts.Log.Warn("failed to estimate the size of a restore", "bucket", p.Bucket.GetName(), "error", err)
+		}
+		if ctx.Err() != nil {
+			return
+		}
+	}
+}
+
+func (p *Plan) estimateSize(ctx context.Context, h *history.History) error {
+	cut, err := planSourceCut(ctx, h, p.Restore, false)
+	if err != nil {
+		return err
+	}
+	size, err := cut.EstimateBytes(ctx, func(key []byte) bool {
+		k, err := storage.DecodeRangeKey(p.Restore.GetBucketId(), key)
+		return err == nil && bytes.HasPrefix(k.Partition, p.Restore.GetPrefix())
+	})
+	if err == nil {
+		p.dataBytes = &size
+	}
+	return err
+}
+
+// NodeBytes returns the estimated size of the restored data on the node that gets the most, if the
+// bucket has n replicas. The size is rounded up to the next MiB. It is 0 if there is no estimate.
+func (p *Plan) NodeBytes(layout *ring.Layout, n int) uint64 {
+	if p.dataBytes == nil {
+		return 0
+	}
+	partitionsByNode := make(map[ring.NodeID]uint64)
+	var most uint64
+	for partition := range layout.Partitions() {
+		for _, id := range layout.Owners(partition, n) {
+			partitionsByNode[id]++
+			most = max(most, partitionsByNode[id])
+		}
+	}
+	const mib = 1 << 20
+	size := *p.dataBytes / uint64(layout.Partitions()) * most
+	return (size/mib + 1) * mib
+}
