@@ -1,6 +1,7 @@
 package admission
 
 import (
+	"context"
 	"net"
 	"net/netip"
 	"sync"
@@ -133,6 +134,7 @@ type trackedConn struct {
 	publicAddr netip.Addr // the remote IP address if it is public, and zero otherwise
 	// lastActive is the monotonic time of the last read or write.
 	lastActive atomic.Int64
+	bytesRead  atomic.Int64
 	// established is set once the client has sent plaintext data or answered the server in the TLS
 	// handshake. Connections that are not established are evicted first.
 	established      atomic.Bool
@@ -163,6 +165,7 @@ func (c *trackedConn) evictsBefore(other *trackedConn) bool {
 // Read implements net.Conn.
 func (c *trackedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	c.bytesRead.Add(int64(n))
 	if n > 0 && !c.established.Load() {
 		c.updateEstablished(b[0])
 	}
@@ -185,4 +188,18 @@ func (c *trackedConn) Close() error {
 	c.listener.removeLocked(c)
 	c.listener.mu.Unlock()
 	return c.Conn.Close()
+}
+
+// connectionBytes returns a function that reports how many bytes have arrived on the connection of a
+// call. It returns nil if the connection did not come from a LimitListener.
+func connectionBytes(ctx context.Context) func() int64 {
+	conn := tlsconn.FromContext(ctx)
+	if conn == nil {
+		return nil
+	}
+	tracked, ok := conn.Accepted.(*trackedConn)
+	if !ok {
+		return nil
+	}
+	return tracked.bytesRead.Load
 }

@@ -114,7 +114,11 @@ func (m *incomingMessage) read() error {
 	if err := g.reserveReceiveMemory(m.call, &m.quota, size); err != nil {
 		return err
 	}
-	upload := inflight.Upload{Size: size, Contended: g.undecodedRequestPool.Contended, Interrupt: m.interrupt}
+	upload := inflight.Upload{
+		Size: size, Contended: g.undecodedRequestPool.Contended, Interrupt: m.interrupt,
+		// gRPC enlarges the stream's flow control window only by the size of the current read.
+		ConnectionBytes: connectionBytes(m.call),
+	}
 	err = upload.Receive(m.readPart)
 	return cmp.Or(m.stallErr, err)
 }

@@ -34,18 +34,28 @@ type Upload struct {
 	Contended func() bool
 	// Interrupt makes the current read and all later reads fail. It is called on another goroutine.
 	Interrupt func()
+	// ConnectionBytes optionally returns how many bytes have arrived on the request's connection. It
+	// reveals the progress of a single long read, for a transport on which each read can cost a round
+	// trip. It is called on another goroutine.
+	ConnectionBytes func() int64
 }
+
+func (u Upload) stepBytes() int { return max(minStepBytes, u.Size/maxSteps) }
 
 // Receive calls read until it reports that it is done, or fails. Each call must receive the next n
 // bytes, or the rest of the request if that is shorter. Receive returns ErrStalled if it has called
 // Interrupt, even if all reads have succeeded.
 func (u Upload) Receive(read func(n int) (done bool, err error)) (err error) {
+	readBytes := u.stepBytes()
+	if u.ConnectionBytes != nil {
+		readBytes = u.Size
+	}
 	progress := make(chan struct{}, 1)
 	var stalled bool
 	var monitor sync.WaitGroup
 	monitor.Go(func() { stalled = u.interruptIfStalled(progress) })
 	for done := false; !done && err == nil; {
-		done, err = read(max(minStepBytes, u.Size/maxSteps))
+		done, err = read(readBytes)
 		select {
 		case progress <- struct{}{}:
 		default:
@@ -64,7 +74,8 @@ func (u Upload) interruptIfStalled(progress <-chan struct{}) (interrupted bool) 
 	ticker := time.NewTicker(contentionPollInterval)
 	defer ticker.Stop()
 	// Counting ticks, unlike reading the clock, does not blame the sender for a pause of this process.
-	var waited time.Duration
+	var waited, total time.Duration
+	stepArrived := u.watchConnection()
 	for waited < stepTimeout || !u.Contended() {
 		select {
 		case _, receiving := <-progress:
@@ -74,8 +85,29 @@ func (u Upload) interruptIfStalled(progress <-chan struct{}) (interrupted bool) 
 			waited = 0
 		case <-ticker.C:
 			waited += contentionPollInterval
+			total += contentionPollInterval
+			// The bytes may belong to other requests, so they count only while this one could be on time.
+			if total <= maxSteps*stepTimeout && stepArrived() {
+				waited = 0
+			}
 		}
 	}
 	u.Interrupt()
 	return true
+}
+
+// watchConnection returns a function that reports whether the connection has delivered another step.
+func (u Upload) watchConnection() func() bool {
+	if u.ConnectionBytes == nil {
+		return func() bool { return false }
+	}
+	start := u.ConnectionBytes()
+	return func() bool {
+		now := u.ConnectionBytes()
+		if now-start < int64(u.stepBytes()) {
+			return false
+		}
+		start = now
+		return true
+	}
 }

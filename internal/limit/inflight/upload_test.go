@@ -37,3 +37,32 @@ func TestUploadIsInterruptedOnlyIfSlowAndInTheWay(t *testing.T) {
 		})
 	}
 }
+
+func TestSingleReadIsJudgedByItsConnection(t *testing.T) {
+	for name, test := range map[string]struct {
+		connectionBytesPerSecond float64
+		readTakes, wantEnd       time.Duration
+		want                     error
+	}{
+		"fast enough":                  {1 << 20, 16 * time.Second, 16 * time.Second, nil},
+		"too slow":                     {100 << 10, time.Hour, time.Second, ErrStalled},
+		"stalled on a busy connection": {1 << 30, time.Hour, 33 * time.Second, ErrStalled},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			conn, interrupt := context.WithTimeout(t.Context(), test.readTakes)
+			defer interrupt()
+			start := time.Now()
+			upload := Upload{
+				Size: 16 << 20, Contended: func() bool { return true }, Interrupt: interrupt,
+				ConnectionBytes: func() int64 { return int64(time.Since(start).Seconds() * test.connectionBytesPerSecond) },
+			}
+			err := upload.Receive(func(int) (bool, error) {
+				<-conn.Done()
+				return true, nil
+			})
+			if !errors.Is(err, test.want) || time.Since(start) != test.wantEnd {
+				t.Errorf("%s: got %v after %v, want %v after %v", name, err, time.Since(start), test.want, test.wantEnd)
+			}
+		})
+	}
+}

@@ -41,6 +41,8 @@ type Conn struct {
 	Expires  time.Time
 	// FromPublicAddr is true if the connection comes from another machine with a public address.
 	FromPublicAddr bool
+	// Accepted is the connection that the listener returned, or nil for an outbound connection.
+	Accepted net.Conn
 }
 
 // HandshakeRecordType is the first byte that a client sends in a TLS handshake.
@@ -54,6 +56,7 @@ func (l *Layer) Accept(raw net.Conn) (*Conn, error) {
 		return nil, err
 	}
 	c.FromPublicAddr = IsFromPublicAddr(raw)
+	c.Accepted = raw
 	if l != nil && !c.Identity.IsZero() {
 		tlsConn := c.Conn.(*tls.Conn)
 		c.Conn = l.track(c)
