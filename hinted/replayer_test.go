@@ -106,7 +106,7 @@ func (g *replayFixture) openStore() {
 	}
 	g.store = s
 	bound := causal.NewHLC(time.Now().Add(time.Hour).UnixMilli(), 0)
-	if err := s.SetHLCBound(bound); err != nil {
+	if err := s.SetHLCBound(context.Background(), bound); err != nil {
 		g.t.Fatal(err)
 	}
 	g.clock = causal.NewClock(time.Now, time.Second, 0)

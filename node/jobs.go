@@ -31,7 +31,7 @@ func (n *Node) jobs() []job {
 			}
 		},
 		n.becomeReady,
-		n.store.MonitorStalls,
+		n.store.Stalls.Run,
 		n.afterReady(n.monitorReadiness),
 		// Sample the load even if this node's web console is disabled, because the consoles of
 		// other nodes chart the samples.

@@ -97,7 +97,7 @@ func TestAcknowledgedIsDurable(t *testing.T) {
 		},
 		"meta": func(t *testing.T, s *testStore) func(t *testing.T, s *testStore) {
 			must(t, s.SetMeta("doc", []byte("one")))
-			must(t, s.SetHLCBound(99))
+			must(t, s.SetHLCBound(t.Context(), 99))
 			return func(t *testing.T, s *testStore) {
 				if b, err := s.Meta("doc"); string(b) != "one" || err != nil || s.HLCBound() != 99 {
 					t.Errorf("got %q, %v, bound %d", b, err, s.HLCBound())

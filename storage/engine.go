@@ -31,7 +31,7 @@ type engine struct {
 	space           *spaceMonitor    // rejects writes when the disk is nearly full
 	valueSeparation *valueSeparation // policy for storing large values in blob files
 	throttle        writeThrottle    // delays writes while compactions are behind
-	stalls          stallDetector    // notices when the disk stops responding
+	stalls          *StallDetector   // notices when the disk stops responding
 	summaries       summaryValidity  // validity of the value-less copies of large records
 	clock           atomic.Pointer[causal.Clock]
 	hlcBound        monotonicValue // persisted upper bound on the clock; see Store.SetHLCBound
@@ -77,6 +77,7 @@ func openEngine(o Options) (*engine, error) {
 		syncLoopDone: make(chan struct{}), watchSpaceDone: make(chan struct{}),
 	}
 	e.segments, e.logPosition = newBackupChangeLog(e), &LogPosition{engine: e}
+	e.stalls = &StallDetector{engine: e}
 	reportsDiskUsage := e.space.start()
 	err = e.openDatabase()
 	if err != nil && !dir.identity.Load().DatabaseCreated {

@@ -93,14 +93,9 @@ func (s *Store) HLCBound() causal.HLC { return causal.HLC(s.engine.hlcBound.dura
 
 // SetHLCBound durably records h as an upper bound on the timestamps that the node's hybrid logical
 // clock issues. After a restart, the clock resumes from the bound, so it never goes backward. The
-// call has no effect if the stored bound is already higher.
-func (s *Store) SetHLCBound(h causal.HLC) error {
-	return s.SetHLCBoundContext(context.Background(), h)
-}
-
-// SetHLCBoundContext is like SetHLCBound, but stops waiting for the disk when ctx ends. The bound may
-// then still be stored.
-func (s *Store) SetHLCBoundContext(ctx context.Context, h causal.HLC) error {
+// call has no effect if the stored bound is already higher. If ctx ends first, the bound may still be
+// stored.
+func (s *Store) SetHLCBound(ctx context.Context, h causal.HLC) error {
 	return s.engine.raiseMonotonic(ctx, &s.engine.hlcBound, uint64(h))
 }
 

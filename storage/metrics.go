@@ -50,22 +50,22 @@ type LatencyHistogram struct {
 // monitored.
 func (s *Store) Metrics() Metrics {
 	reads := &s.engine.stalls.metricReads
-	if s.StallDuration() > 0 && reads.isPending() {
+	if s.Stalls.Duration() > 0 && reads.isPending() {
 		return *cmp.Or(s.engine.lastMetrics.Load(), &Metrics{})
 	}
 	reads.begin()
 	defer reads.end()
-	m := s.readMetrics()
+	m := s.engine.readMetrics()
 	s.engine.lastMetrics.Store(&m)
 	return m
 }
 
-func (s *Store) readMetrics() Metrics {
-	if s.engine.ops.enter() != nil {
+func (e *engine) readMetrics() Metrics {
+	if e.ops.enter() != nil {
 		return Metrics{}
 	}
-	defer s.engine.ops.exit()
-	m := s.engine.db.Metrics()
+	defer e.ops.exit()
+	m := e.db.Metrics()
 	var flushed, compacted uint64
 	for _, l := range m.Levels {
 		flushed += l.TableBytesFlushed + l.BlobBytesFlushed
@@ -76,13 +76,13 @@ func (s *Store) readMetrics() Metrics {
 		DiskBytes: diskBytes(m), WALBytes: m.WAL.PhysicalSize,
 		MemTableBytes: m.MemTable.Size,
 		CacheBytes:    m.BlockCache.Size, CacheHits: m.BlockCache.Hits, CacheMisses: m.BlockCache.Misses,
-		ItemCacheBytes: s.engine.cache.bytes.Load(), ItemCacheHits: s.engine.cache.hits.Load(),
-		ItemCacheMisses: s.engine.cache.misses.Load(),
+		ItemCacheBytes: e.cache.bytes.Load(), ItemCacheHits: e.cache.hits.Load(),
+		ItemCacheMisses: e.cache.misses.Load(),
 		Flushes:         m.Flush.Count, Compactions: m.Compact.Count,
 		CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReadAmplification:   m.ReadAmp(), LevelZeroTables: m.Levels[0].TablesCount,
 		WALBytesWritten: m.WAL.BytesWritten, BytesFlushed: flushed, BytesCompacted: compacted,
-		WriteDelay: time.Duration(s.engine.throttle.totalDelay.Load()),
+		WriteDelay: time.Duration(e.throttle.totalDelay.Load()),
 		Fsync:      latencyFromHistogram(m.LogWriter.FsyncLatency),
 	}
 }

@@ -91,7 +91,7 @@ func TestFullDisk(t *testing.T) {
 		t.Errorf("hints %+v", stats)
 	}
 	// Small writes and operations that free space still succeed.
-	must(t, s.SetHLCBound(1<<60))
+	must(t, s.SetHLCBound(t.Context(), 1<<60))
 	must(t, s.SetMeta("doc", []byte("text")))
 	must(t, s.HintStore().Add(ctx, a, testNodeID(7), 5))
 	deleted, err := s.AckHint(ctx, hints[0], state.Digest(), false)
@@ -137,7 +137,7 @@ func TestCriticalDiskSpace(t *testing.T) {
 		left[0].Key.Token != hints[0].Key.Token {
 		t.Errorf("hints %+v, %v", left, err)
 	}
-	must(t, s.SetHLCBound(1<<60))
+	must(t, s.SetHLCBound(t.Context(), 1<<60))
 	must(t, s.DropBucket(ctx, 7))
 }
 

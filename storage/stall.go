@@ -18,7 +18,7 @@ const (
 type progressCounter struct {
 	started, finished atomic.Uint64
 
-	// Only MonitorStalls uses the following fields.
+	// Only StallDetector.Run uses the following fields.
 	lastFinished uint64
 	wasPending   bool
 	stuckFor     time.Duration
@@ -43,9 +43,11 @@ func (p *progressCounter) sample() time.Duration {
 	return p.stuckFor
 }
 
-// stallDetector watches the operations that requests wait for. It ignores slow compactions until
+// StallDetector watches the operations that requests wait for. It ignores slow compactions until
 // they block one of these.
-type stallDetector struct {
+type StallDetector struct {
+	engine *engine
+
 	applies        progressCounter // block during a log rotation and while the memtables are full
 	syncs          progressCounter // wait for the write-ahead log
 	formatUpgrades progressCounter // sync the identity file
@@ -55,25 +57,24 @@ type stallDetector struct {
 }
 
 // sample reports whether any kind of operation is stuck.
-func (d *stallDetector) sample() bool {
+func (d *StallDetector) sample() bool {
 	longest := max(d.applies.sample(), d.syncs.sample(), d.formatUpgrades.sample(), d.metricReads.sample())
 	return longest >= stallThreshold
 }
 
-// StallDuration returns how long the disk has been stalled, or 0 if it is not. It never blocks.
-// Stalls are detected only while MonitorStalls runs.
-func (s *Store) StallDuration() time.Duration {
-	since := s.engine.stalls.stalledSince.Load()
+// Duration returns how long the disk has been stalled, or 0 if it is not. It never blocks.
+// Stalls are detected only while Run is active.
+func (d *StallDetector) Duration() time.Duration {
+	since := d.stalledSince.Load()
 	if since == nil {
 		return 0
 	}
 	return time.Since(*since)
 }
 
-// MonitorStalls detects disk stalls until ctx is canceled. A stall begins when writes make no progress
+// Run detects disk stalls until ctx is canceled. A stall begins when writes make no progress
 // for a second, and ends when a synced write takes less than that. Only one call may run at a time.
-func (s *Store) MonitorStalls(ctx context.Context) {
-	d := &s.engine.stalls
+func (d *StallDetector) Run(ctx context.Context) {
 	for workers.Sleep(ctx, stallSampleInterval) {
 		stuck := d.sample()
 		stalled := d.stalledSince.Load() != nil
@@ -81,7 +82,7 @@ func (s *Store) MonitorStalls(ctx context.Context) {
 		case stuck && !stalled:
 			since := time.Now().Add(-stallThreshold)
 			d.stalledSince.Store(&since)
-		case !stuck && stalled && s.engine.syncsPromptly(ctx):
+		case !stuck && stalled && d.engine.syncsPromptly(ctx):
 			d.stalledSince.Store(nil)
 		}
 	}

@@ -128,7 +128,7 @@ func (s *testStore) allOpErrors(ctx context.Context) []error {
 		Message: register.Message[causal.State]{Kind: register.Query}})
 	return []error{
 		isolate, repair, vote,
-		get, put, rng, hints, state, ack, meta, s.SetMeta("a", nil), s.SetHLCBound(1 << 60),
+		get, put, rng, hints, state, ack, meta, s.SetMeta("a", nil), s.SetHLCBound(context.Background(), 1<<60),
 		s.Merge(ctx, []MergeRequest{{Key: k}})[0], s.HintStore().Add(ctx, k, testNodeID(1), 1), s.DropBucket(ctx,
 			7), s.BindToCluster(testNodeID(4), "birds"),
 	}
@@ -202,8 +202,8 @@ func TestHLCBound(t *testing.T) {
 	if s.HLCBound() != 0 {
 		t.Fatal("a new store has a bound")
 	}
-	must(t, s.SetHLCBound(1000))
-	must(t, s.SetHLCBound(500))
+	must(t, s.SetHLCBound(t.Context(), 1000))
+	must(t, s.SetHLCBound(t.Context(), 500))
 	if s.HLCBound() != 1000 {
 		t.Fatalf("got %d", s.HLCBound())
 	}

@@ -215,7 +215,8 @@ func (d *Detector) HandleRollback() {
 		err = errors.Join(d.opts.Store.ActorAllocator().RetireDurableActors(), d.markAllRebuilding())
 	}
 	if err == nil {
-		err = errors.Join(d.opts.Store.SetHLCBound(reported.clockBound), d.opts.Store.LogPosition().AdvanceTo(reported.walPosition))
+		err = errors.Join(d.opts.Store.SetHLCBound(context.Background(), reported.clockBound),
+			d.opts.Store.LogPosition().AdvanceTo(reported.walPosition))
 	}
 	if err != nil { // HandleRollback runs again when a peer next reports the rollback
 		d.opts.Logger.Error("failed to mark this node's replicas as needing a rebuild", "error", err)

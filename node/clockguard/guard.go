@@ -204,7 +204,7 @@ func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 		return nil
 	}
 	start := g.monotonicNow()
-	err = g.store.SetHLCBoundContext(ctx, bound)
+	err = g.store.SetHLCBound(ctx, bound)
 	g.saveDurations = [2]time.Duration{g.saveDurations[1], g.monotonicNow() - start}
 	if err != nil {
 		return fmt.Errorf("failed to save the clock's upper bound: %w", err)
