@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync/atomic"
@@ -20,6 +21,7 @@ func TestHandover(t *testing.T) {
 	for name, scenario := range map[string]func(*handoverScenario){
 		"OwnerIsDown": ownerIsDown, "OwnerLeaves": ownerLeaves, "FewerReplicas": fewerReplicas,
 		"AbortedJoin": abortedJoin, "OwnershipRegained": ownershipRegained, "OnlyRecentWrites": onlyRecentWrites,
+		"SlowLeave": slowLeave, "InterruptedPages": interruptedPages,
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -153,5 +155,46 @@ func onlyRecentWrites(h *handoverScenario) {
 	time.Sleep(20 * time.Second)
 	if got := int(writes.Load()); got != len(h.want) {
 		h.Errorf("the former owner sent %d items to an owner, want %d", got, len(h.want))
+	}
+}
+
+// slowLeave delays the handover of a node that is no longer a member. The watermarks must wait for it.
+func slowLeave(h *handoverScenario) {
+	h.writeOnlyTo(h.oldOwner, matchRequests(h.oldOwner, -1, "Write"))
+	h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(h.oldOwner)})
+	h.blockRequests(matchRequests(h.oldOwner, -1, "Write"), matchRequests(-1, h.oldOwner, "PullRange"))
+	time.Sleep(twoRoundsTimeout)
+}
+
+// interruptedPages fails a handover in its second page. It must resume at that page.
+func interruptedPages(h *handoverScenario) {
+	const numItems, pageSize = 600, 256
+	var writes atomic.Int32
+	var healed atomic.Bool
+	h.writeOnlyTo(h.oldOwner, func(m message) bool {
+		return matchRequests(h.oldOwner, -1, "Write")(m) && writes.Add(1) > 3*(pageSize+10) && !healed.Load()
+	})
+	h.items = h.items[:len(h.want)]
+	now := causal.NewHLC(time.Now().UnixMilli(), 0)
+	state, _ := causal.Mint(causal.Siblings, causal.State{}, causal.Actor(now), now, causal.Write{Value: []byte("only copy")})
+	var merges []storage.MergeRequest
+	for len(h.items) < numItems {
+		k := h.k
+		k.Sort = fmt.Append(nil, len(h.items))
+		merges = append(merges, storage.MergeRequest{Key: k, State: state, Group: 3, Sync: true})
+		h.items = append(h.items, k)
+		h.want = append(h.want, state.Digest())
+	}
+	h.must(errors.Join(h.store(h.oldOwner).Merge(context.Background(), merges)...))
+	h.setWeight(h.heavy, 3)
+	time.Sleep(10 * time.Second)
+	if h.checkHandedOver() == nil {
+		h.Fatal("the handover was not interrupted")
+	}
+	healed.Store(true)
+	writes.Store(0)
+	h.await("the former owner drops its replica", time.Minute, func() error { return h.checkAbsentOn(h.oldOwner) })
+	if got := writes.Load() / 3; got > numItems-pageSize {
+		h.Errorf("the resumed handover sent %d items, want at most %d", got, numItems-pageSize)
 	}
 }

@@ -76,3 +76,77 @@ func TestWritesThroughStaleReplica(t *testing.T) {
 		}
 	})
 }
+
+// TestCountersDuringRebalance checks that an idle counter stays readable and writable through every
+// node while a rebalance streams. An earlier rebalance has already changed the counter's owners.
+func TestCountersDuringRebalance(t *testing.T) {
+	for name, change := range map[string]*pb.RingChange{
+		"MoreReplicas":  {Kind: pb.RingChange_KIND_REPLICAS, Bucket: "sums", N: 4},
+		"FewerReplicas": {Kind: pb.RingChange_KIND_REPLICAS, Bucket: "sums", N: 1},
+		"Split":         {Kind: pb.RingChange_KIND_SPLIT, Partitions: 16},
+		"Leave":         {Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(0)},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { checkCountersDuring(newFormerOwnerCluster(t, 0), change) })
+		})
+	}
+}
+
+func (r *formerOwnerCluster) createCounterBucket() {
+	bucket := &pb.Bucket{Name: "sums", N: 3, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_COUNTER}
+	made, err := r.scriptedCluster.c.admin(0).CreateBucket(context.Background(), &pb.CreateBucketRequest{Bucket: bucket})
+	r.must(err)
+	r.bucketIDs["sums"] = made.GetBucket().GetId()
+	time.Sleep(2 * time.Second) // wait for gossip to propagate the bucket
+}
+
+func checkCountersDuring(r *formerOwnerCluster, change *pb.RingChange) {
+	ctx, c := context.Background(), r.scriptedCluster.c
+	r.createCounterBucket()
+	heavy := r.pickItemMovedByWeight()
+	for range 4 {
+		r.putNewItem("sums")
+	}
+	r.setWeight(heavy, 3)
+	time.Sleep(2 * causal.RetryWindow)
+
+	r.blockRequests(matchRequests(-1, -1, "PullRange", "CompareItems", "ReadMoves"))
+	r.must(r.operator.stageAndApply(ctx, r.c, true, change))
+	time.Sleep(5 * time.Second)
+	for node, k := range r.items {
+		if _, err := c.kv(node).Increment(ctx, &pb.IncrementRequest{Bucket: "sums", Key: itemKey(k), Total: 1}); err != nil {
+			r.Errorf("increment through %s: %v", nodeName(node), err)
+			continue
+		}
+		got, err := c.kv(node).Get(ctx, &pb.GetRequest{Bucket: "sums", Key: itemKey(k)})
+		if v := got.GetVersions(); len(v) != 1 || string(v[0].GetValue()) != "42" {
+			r.Errorf("get through %s: got %v (%v), want 42", nodeName(node), v, err)
+		}
+	}
+}
+
+// TestRemovedNodeReturns restarts a node that was removed as dead. Its handover must not bring back
+// an item that was deleted and purged meanwhile.
+func TestRemovedNodeReturns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &handoverScenario{formerOwnerCluster: newFormerOwnerCluster(t, 0)}
+		c := h.scriptedCluster.c
+		h.bucketIDs[linearBucket] = createLinearizableBucket(h.rebalanceScenario, c)
+		h.pickItemMovedByWeight()
+		h.putNewItem("default")
+		h.putNewItem(linearBucket)
+		c.crash(h.oldOwner, 0)
+		h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_REMOVE, Node: nodeName(h.oldOwner)})
+		for _, k := range h.items {
+			_, err := c.kv(h.b).Delete(t.Context(), &pb.DeleteRequest{Bucket: h.bucketOf(k), Key: itemKey(k)})
+			h.must(err)
+		}
+		h.advanceClocks(purgeableAge)
+		h.await("the deletes are purged", 2*twoRoundsTimeout, h.checkPurged)
+
+		h.dropRequests()
+		h.must(c.start(h.oldOwner))
+		time.Sleep(time.Minute)
+		h.must(h.checkPurged())
+	})
+}
