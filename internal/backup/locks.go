@@ -65,10 +65,6 @@ func (r *LockResolver) Close() error {
 // HasPendingWrite reports whether the value of s depends on the outcome of a transaction.
 func HasPendingWrite(s causal.State) bool { return s.Lock() != nil && s.Lock().Pending != nil }
 
-// WithoutLock returns s without its transaction lock, if any. Archived locks must be dropped,
-// because a locked value never expires.
-func WithoutLock(s causal.State) causal.State { return s.WithoutLock() }
-
 // Add registers an item for Resolve. s is the item's fully merged state in the snapshot. Add
 // ignores an item without a pending transactional write.
 func (r *LockResolver) Add(key []byte, s causal.State) (err error) {

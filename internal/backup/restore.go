@@ -308,7 +308,7 @@ func (w *bucketWriter) mergeState(b []byte) error {
 
 // add appends the current item to the write batch, and flushes the batch if it is full.
 func (w *bucketWriter) add(key []byte) error {
-	s := restoredState(WithoutLock(w.stateMerger.Take()), key, causal.HLC(w.bucket.Restore.GetAtHlc()), w.bucket)
+	s := restoredState(w.stateMerger.Take().WithoutLock(), key, causal.HLC(w.bucket.Restore.GetAtHlc()), w.bucket)
 	if len(s.Versions) == 0 {
 		return nil
 	}

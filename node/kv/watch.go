@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
@@ -218,7 +217,7 @@ func (w *watcher) sendChanges(items []archivedItem) error {
 	now := w.s.clock.Peek()
 	reply := &pb.WatchResponse{Changes: make([]*pb.Change, 0, len(items))}
 	for _, item := range items {
-		view, err := w.bucket.Policy.View(backup.WithoutLock(item.state), now)
+		view, err := w.bucket.Policy.View(item.state.WithoutLock(), now)
 		if err != nil {
 			return err
 		}

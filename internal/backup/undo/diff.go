@@ -114,7 +114,7 @@ func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*it
 		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
 		}
-		it.stateAtStart, it.stateAtEnd = backup.WithoutLock(it.stateAtStart), backup.WithoutLock(it.stateAtEnd)
+		it.stateAtStart, it.stateAtEnd = it.stateAtStart.WithoutLock(), it.stateAtEnd.WithoutLock()
 		return visit(it)
 	})
 }
