@@ -90,7 +90,7 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 	defer pool.Close()
 	gate := admission.New(admission.Options{Now: time.Now})
 	coord := coordinator.New(coordinator.Options{
-		Cluster: node, Peers: node, Replicas: node, Local: node, Clock: clock, Admission: gate, Workers: pool,
+		Cluster: node, Peers: node, Replicas: node, Local: node, Clock: unboundedClock{clock}, Admission: gate, Workers: pool,
 		Metrics: telemetry.NewMetrics("test"),
 	})
 	defer coord.Close()
@@ -111,3 +111,10 @@ func TestReforwardedChangeIsMarkedAsRetry(t *testing.T) {
 }
 
 func (n *ringChangeNode) RefreshCoalesced(context.Context) bool { return true }
+
+// unboundedClock is a coordinator.Clock whose upper bound never needs raising.
+type unboundedClock struct{ *causal.Clock }
+
+func (c unboundedClock) NowAfterContext(_ context.Context, h causal.HLC) (causal.HLC, error) {
+	return c.NowAfter(h)
+}
