@@ -49,7 +49,7 @@ var Bugs = slices.Concat(singleItemBugs, commitBugs)
 
 var singleItemBugs = []Bug{
 	{
-		Name: "ack-before-fsync", DetectingTest: fsyncTest,
+		Name: "ack-before-fsync", SwarmSeed: 23, DetectingTest: fsyncTest,
 		Description: "a write is acknowledged before it is durable",
 	},
 	{
@@ -57,23 +57,23 @@ var singleItemBugs = []Bug{
 		Description: "a failed fsync is treated as successful",
 	},
 	{
-		Name: "fold-before-threshold", DetectingTest: dataTypesTest,
+		Name: "fold-before-threshold", SwarmSeed: 25, DetectingTest: dataTypesTest,
 		Description: "a counter is folded before all owners have its tallies",
 	},
 	{
-		Name: "sum-equal-tallies", DetectingTest: dataTypesTest,
+		Name: "sum-equal-tallies", SwarmSeed: 7, DetectingTest: dataTypesTest,
 		Description: "two copies of an increment both count",
 	},
 	{
-		Name: "tally-without-total", DetectingTest: dataTypesTest,
+		Name: "tally-without-total", SwarmSeed: 25, DetectingTest: dataTypesTest,
 		Description: "a counter writer sends only its last increment",
 	},
 	{
-		Name: "remove-wins", DetectingTest: dataTypesTest,
+		Name: "remove-wins", SwarmSeed: 25, DetectingTest: dataTypesTest,
 		Description: "a newer tombstone hides a concurrent add",
 	},
 	{
-		Name: "remove-unobserved", DetectingTest: dataTypesTest,
+		Name: "remove-unobserved", SwarmSeed: 7, DetectingTest: dataTypesTest,
 		Description: "a remove covers adds that it has not read",
 	},
 	{
@@ -81,7 +81,7 @@ var singleItemBugs = []Bug{
 		Description: "index entries are written in a separate batch",
 	},
 	{
-		Name: "index-skips-repair", DetectingTest: indexEntriesTest,
+		Name: "index-skips-repair", SwarmSeed: 7, DetectingTest: indexEntriesTest,
 		Description: "repair does not update index entries",
 	},
 	{
@@ -189,11 +189,11 @@ var singleItemBugs = []Bug{
 		Description: "a batch read returns the local state although another replica's digest differs",
 	},
 	{
-		Name: "token-omits-writes", DetectingTest: guaranteesTest,
+		Name: "token-omits-writes", SwarmSeed: 23, DetectingTest: guaranteesTest,
 		Description: "a session token does not record writes, which breaks read-your-writes",
 	},
 	{
-		Name: "token-omits-reads", DetectingTest: guaranteesTest,
+		Name: "token-omits-reads", SwarmSeed: 7, DetectingTest: guaranteesTest,
 		Description: "a session token does not record reads, which breaks monotonic reads",
 	},
 	{
@@ -201,7 +201,7 @@ var singleItemBugs = []Bug{
 		Description: "a coordinator does not fetch the session's versions, which breaks monotonic writes",
 	},
 	{
-		Name: "clock-ignores-token", DetectingTest: guaranteesTest,
+		Name: "clock-ignores-token", SwarmSeed: 7, DetectingTest: guaranteesTest,
 		Description: "a write's timestamp may precede the session's reads, which breaks writes-follow-reads",
 	},
 	{
@@ -225,7 +225,7 @@ var singleItemBugs = []Bug{
 		Description: "a stale owner adopts its peers' GC threshold as its low watermark instead of rebuilding",
 	},
 	{
-		Name: "no-floors", DetectingTest: deletesTest,
+		Name: "no-floors", SwarmSeed: 19, DetectingTest: deletesTest,
 		Description: "merges ignore low watermarks and GC thresholds",
 	},
 	{
