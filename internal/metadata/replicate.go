@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -190,7 +191,12 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 	}
 	var newer *pb.BucketEntry
 	merged := e // accumulates the indexes and schema from the members' replies
-	err := c.broadcast(ctx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
+	waitCtx, stopWaiting := context.WithCancel(ctx)
+	defer stopWaiting()
+	err := c.broadcast(waitCtx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
+		if t.hasMajority() {
+			return false // a committed drop is waiting for the remaining members
+		}
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
 		}
@@ -208,6 +214,10 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		}
 		merged = withIndexesAndSchemaOf(merged, remote)
 		t.ReceivedAcks++
+		if t.hasMajority() && e.GetDropped() {
+			time.AfterFunc(dropGracePeriod(ctx), stopWaiting)
+			return false
+		}
 		return t.hasMajority()
 	})
 	if newer != nil {
@@ -222,6 +232,16 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		}
 	}
 	return newBucket(e, c.meta.Snapshot().Epoch), nil
+}
+
+// dropGracePeriod returns how long a committed drop waits for the other live members. A node
+// consults its peers about an unknown bucket but not about a known one, so until the drop arrives, it
+// mistakes a recreated bucket for the old one.
+func dropGracePeriod(ctx context.Context) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(time.Second, time.Until(deadline)/2)
+	}
+	return time.Second
 }
 
 // newEntryPusher returns a pushFunc that sends a changed bucket entry to a member. It sends only
