@@ -159,3 +159,21 @@ func TestRepeatSucceedsWithoutTurn(t *testing.T) {
 		}))
 	})
 }
+
+// A retry that is sent just before the deadline would turn a definite conflict into an unknown outcome.
+func TestConflictStaysDefiniteAtDeadline(t *testing.T) {
+	withCluster(t, 10*time.Millisecond, nil, func(c *cluster) {
+		tx := c.endpoints[0].Client.Transactions()
+		items := contention.Items("a")
+		contention.Run(4, time.Second, func(int) error { return c.endpoints[0].Write(c.Context(), []string{"a"}) })
+		must(tx.Update(c.Context(), items, func([]*client.Result) ([]client.Action, error) {
+			for timeout := 100 * time.Millisecond; timeout < 200*time.Millisecond; timeout += 7 * time.Millisecond {
+				_, err := tx.Write(c.Context(), []client.Action{items[0].Add(1)}, client.Timeout(timeout))
+				if !errors.Is(err, client.ErrTransactionConflict) || errors.Is(err, client.ErrOutcomeUnknown) {
+					c.Errorf("with a timeout of %v: got %v, want a conflict", timeout, err)
+				}
+			}
+			return nil, nil
+		}))
+	})
+}
