@@ -4,7 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"slices"
+	"maps"
 )
 
 // ParseItem decodes and validates an item in DynamoDB JSON. It stops as soon as the item exceeds
@@ -68,29 +68,56 @@ func (d *decoder) consumeBudget(size int) {
 	}
 }
 
+// smallMapEntries is the number of entries that a Go map holds before it first grows.
+const smallMapEntries = 8
+
 // readTopLevelItem reads an item that spans the whole input.
 func (d *decoder) readTopLevelItem() (Item, error) {
-	item := d.readItem(1)
+	item := Item{}
+	for more := d.beginElements("{", "}"); more; more = d.nextElement("}") {
+		if len(item) == smallMapEntries {
+			sized := make(Item, len(item)+d.countRemaining(mapSyntax))
+			maps.Copy(sized, item)
+			item = sized
+		}
+		name := d.readName()
+		if _, ok := item[name]; ok {
+			d.failDuplicate(name)
+		}
+		item[name] = d.readValue(1)
+	}
 	if err := d.finish(); err != nil {
 		return nil, err
 	}
 	return item, nil
 }
 
-// readItem reads an object whose values are at the given nesting level.
-func (d *decoder) readItem(level int) Item {
-	item := Item{}
-	for more := d.beginElements("{", "}"); more; more = d.nextElement("}") {
-		name := string(d.readString())
-		d.expect(":")
-		d.recordError(ValidateName(name))
-		d.consumeBudget(len(name))
-		if _, ok := item[name]; ok {
-			d.failMalformed(fmt.Sprintf("duplicate attribute name %.60q", name))
+// readMap reads an object whose values are at the given nesting level.
+func (d *decoder) readMap(level int) Value {
+	v := MapOf(readElements(d, mapSyntax, func() Entry {
+		name := d.readName()
+		return Entry{name, d.readValue(level)}
+	}))
+	entries := v.Map()
+	for i := 1; i < len(entries) && d.err == nil; i++ {
+		if entries[i].Name == entries[i-1].Name {
+			d.failDuplicate(entries[i].Name)
 		}
-		item[name] = d.readValue(level)
 	}
-	return item
+	return v
+}
+
+// readName reads an attribute name and the colon that follows it.
+func (d *decoder) readName() string {
+	name := string(d.readString())
+	d.expect(":")
+	d.recordError(ValidateName(name))
+	d.consumeBudget(len(name))
+	return name
+}
+
+func (d *decoder) failDuplicate(name string) {
+	d.failMalformed(fmt.Sprintf("duplicate attribute name %.60q", name))
 }
 
 // readValue reads an object such as {"S":"text"}.
@@ -148,31 +175,19 @@ func (d *decoder) readValueOfType(t Type, level int) Value {
 		d.consumeBudget(v.Size())
 	case Map:
 		d.consumeBudget(ContainerOverheadBytes)
-		v.Map = d.readItem(level + 1)
+		v = d.readMap(level + 1)
 	case List:
 		d.consumeBudget(ContainerOverheadBytes)
-		for more := d.beginElements("[", "]"); more; more = d.nextElement("]") {
-			v.List = append(doubleCapIfFull(v.List), d.readValue(level+1))
-		}
+		v = ListOf(readElements(d, listSyntax, func() Value { return d.readValue(level + 1) }))
 	default:
 		v = d.readSet(t)
 	}
 	return v
 }
 
-// doubleCapIfFull doubles the capacity of s if s is full. On its own, append grows large slices by
-// only a quarter, and allocates five times their final size in total.
-func doubleCapIfFull[E any](s []E) []E {
-	if len(s) < cap(s) {
-		return s
-	}
-	return slices.Grow(s, len(s))
-}
-
 func (d *decoder) readSet(t Type) Value {
-	var elements []string
 	hasEmpty := false
-	for more := d.beginElements("[", "]"); more; more = d.nextElement("]") {
+	elements := readElements(d, setSyntax, func() string {
 		text := d.readText(t.SetElementType())
 		// Reject a second empty string now instead of waiting for newSet. Empty strings have size
 		// zero, so the size limit would not stop them from filling memory.
@@ -180,8 +195,8 @@ func (d *decoder) readSet(t Type) Value {
 			d.recordError(errDuplicateElement)
 		}
 		hasEmpty = hasEmpty || text == ""
-		elements = append(doubleCapIfFull(elements), text)
-	}
+		return text
+	})
 	if d.err != nil {
 		return Value{}
 	}

@@ -52,16 +52,21 @@ func appendValue(out []byte, v Value) []byte {
 	case Null:
 		out = append(out, "true"...)
 	case Map:
-		out = appendItem(out, v.Map)
+		out = append(out, '{')
+		for i, entry := range v.Map() {
+			out = append(appendString(appendCommaUnlessFirst(out, i), entry.Name), ':')
+			out = appendValue(out, entry.Value)
+		}
+		out = append(out, '}')
 	case List:
 		out = append(out, '[')
-		for i, element := range v.List {
+		for i, element := range v.List() {
 			out = appendValue(appendCommaUnlessFirst(out, i), element)
 		}
 		out = append(out, ']')
 	default:
 		out = append(out, '[')
-		for i, text := range v.Set {
+		for i, text := range v.Set() {
 			out = appendText(appendCommaUnlessFirst(out, i), v.Type.SetElementType(), text)
 		}
 		out = append(out, ']')

@@ -45,6 +45,7 @@ func TestInvalidValues(t *testing.T) {
 		true: {
 			``, `"x"`, `[]`, `{"S":1}`, `{"N":1}`, `{"BOOL":"true"}`, `{"L":{}}`, `{"M":[]}`, `{"SS":"a"}`,
 			`{"SS":[null]}`, `{"SS":["a",]}`, `{"S":"a",}`, `{"S":"a"}}`, `{"S":"a"},"a":{"S":"b"}`,
+			`{"M":{"k":{"S":""},"a":{"S":""},"k":{"S":""}}}`,
 			`{"B":"AA"}`, `{"B":"AA\n=="}`, `{"B":"!!!!"}`, `{"S":"\x"}`, `{"S":"\u+123"}`,
 			`{"S":"\ud800"}`, `{"S":"\udc00\ud800"}`, `{"S":"\ud800\u0041"}`, `{"S":"\ud800\n"}`,
 			"{\"S\":\"\xff\"}", "{\"S\":\"\xed\xa0\x80\"}", "{\"S\":\"\n\"}",
@@ -111,7 +112,9 @@ func randomValue(t *testing.T, rng *rand.Rand, dataType Type) Value {
 	case Bool:
 		v.Bool = rng.IntN(2) == 0
 	case Map:
-		v.Map = Item{}
+		v = MapOf(nil)
+	case List:
+		v = ListOf(nil)
 	}
 	for range rng.IntN(5) {
 		switch dataType {
@@ -120,9 +123,11 @@ func randomValue(t *testing.T, rng *rand.Rand, dataType Type) Value {
 		case Binary:
 			v.Text += string([]byte{byte(rng.Uint32())})
 		case List:
-			v.List = append(v.List, child())
+			v = ListOf(append(v.List(), child()))
 		case Map:
-			v.Map["k"+randomValue(t, rng, String).Text] = child()
+			item := v.AsItem()
+			item["k"+randomValue(t, rng, String).Text] = child()
+			v = item.AsValue()
 		}
 	}
 	return v
@@ -146,7 +151,7 @@ func checkRoundTrip(t *testing.T, item Item) {
 func TestRoundTrip(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range long.Rounds(10000) {
-		checkRoundTrip(t, randomValue(t, rng, Map).Map)
+		checkRoundTrip(t, randomValue(t, rng, Map).AsItem())
 	}
 }
 

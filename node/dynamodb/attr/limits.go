@@ -51,14 +51,17 @@ func (v Value) Size() int {
 	case Bool, Null:
 		size = 1
 	case Map:
-		size = ContainerOverheadBytes + len(v.Map)*elementOverheadBytes + v.Map.Size()
+		size = ContainerOverheadBytes
+		for _, entry := range v.Map() {
+			size += elementOverheadBytes + len(entry.Name) + entry.Value.Size()
+		}
 	case List:
 		size = ContainerOverheadBytes
-		for _, element := range v.List {
+		for _, element := range v.List() {
 			size += elementOverheadBytes + element.Size()
 		}
 	default:
-		for _, text := range v.Set {
+		for _, text := range v.Set() {
 			size += textSize(v.Type.SetElementType(), text)
 		}
 	}
@@ -79,8 +82,10 @@ func textSize(t Type, text string) int {
 // Validate checks the item's size, nesting depth and attribute names. Items returned by
 // [ParseItem] are already valid.
 func (item Item) Validate() error {
-	if err := item.validate(1); err != nil {
-		return err
+	for name, v := range item {
+		if err := validateEntry(name, v, 1); err != nil {
+			return err
+		}
 	}
 	if item.Size() > MaxItemBytes {
 		return ErrTooLarge
@@ -99,16 +104,11 @@ func ValidateName(name string) error {
 	return nil
 }
 
-func (item Item) validate(level int) error {
-	for name, v := range item {
-		if err := ValidateName(name); err != nil {
-			return err
-		}
-		if err := v.validate(level); err != nil {
-			return err
-		}
+func validateEntry(name string, v Value, level int) error {
+	if err := ValidateName(name); err != nil {
+		return err
 	}
-	return nil
+	return v.validate(level)
 }
 
 func (v Value) validate(level int) error {
@@ -118,10 +118,15 @@ func (v Value) validate(level int) error {
 	if v.IsMissing() {
 		return errNotExactlyOneType
 	}
-	for _, element := range v.List {
+	for _, element := range v.List() {
 		if err := element.validate(level + 1); err != nil {
 			return err
 		}
 	}
-	return v.Map.validate(level + 1)
+	for _, entry := range v.Map() {
+		if err := validateEntry(entry.Name, entry.Value, level+1); err != nil {
+			return err
+		}
+	}
+	return nil
 }

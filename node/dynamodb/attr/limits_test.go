@@ -2,7 +2,6 @@ package attr
 
 import (
 	"errors"
-	"runtime"
 	"strings"
 	"testing"
 
@@ -13,8 +12,8 @@ func TestExactLimits(t *testing.T) {
 	for excess := range 2 {
 		list, object := Int(1), Int(1)
 		for range 31 + excess {
-			list = Value{Type: List, List: []Value{list}}
-			object = Value{Type: Map, Map: Item{"k": object}}
+			list = ListOf([]Value{list})
+			object = Item{"k": object}.AsValue()
 		}
 		text := strings.Repeat("x", 400<<10-1+excess)
 		for name, item := range map[string]Item{
@@ -61,11 +60,8 @@ func TestSubstitutionsLimit(t *testing.T) {
 func checkRejection(t *testing.T, prefix, repeated string, count int, want error, maxBytes uint64) {
 	t.Helper()
 	data := itemJSONWith(prefix + strings.Repeat(repeated, count))
-	var before, after runtime.MemStats
-	runtime.ReadMemStats(&before)
-	_, err := ParseItem(data)
-	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; !errors.Is(err, want) || allocated > maxBytes {
+	allocated, err := measureParse(data)
+	if !errors.Is(err, want) || allocated > maxBytes {
 		t.Errorf("%s%s...: got %v after allocating %d bytes", prefix, repeated, err, allocated)
 	}
 }
@@ -82,6 +78,6 @@ func TestOversizedInputAllocatesLittle(t *testing.T) {
 // One-byte elements are the worst case, because a valid item can have about 400,000 of them.
 func TestManySmallElementsAllocateBoundedMemory(t *testing.T) {
 	long.Test(t)
-	checkRejection(t, `{"L":[`, `{"S":""},`, 4<<20, ErrTooLarge, 256<<20)
-	checkRejection(t, `{"SS":[`, `"a",`, 4<<20, ErrTooLarge, 48<<20)
+	checkRejection(t, `{"L":[`, `{"S":""},`, 4<<20, ErrTooLarge, 24<<20)
+	checkRejection(t, `{"SS":[`, `"a",`, 4<<20, ErrTooLarge, 8<<20)
 }

@@ -29,6 +29,9 @@ var (
 	errUnderflow = errors.New("number underflow: the magnitude must be zero or at least 1E-130")
 )
 
+// zeros is long enough to pad any valid number.
+var zeros = strings.Repeat("0", -minExponent)
+
 // decimal is a number in scientific notation.
 type decimal struct {
 	negative bool
@@ -97,7 +100,10 @@ func splitDecimal(text string) decimal {
 
 // toValue checks the limits of d and returns its normalized form.
 func (d decimal) toValue() (Value, error) {
-	var text string
+	var sign, text string
+	if d.negative {
+		sign = "-"
+	}
 	switch point := d.exponent + 1; {
 	case d.digits == "":
 		return Int(0), nil
@@ -108,14 +114,11 @@ func (d decimal) toValue() (Value, error) {
 	case d.exponent < minExponent:
 		return Value{}, errUnderflow
 	case point <= 0:
-		text = "0." + strings.Repeat("0", -point) + d.digits
+		text = sign + "0." + zeros[:-point] + d.digits
 	case point < len(d.digits):
-		text = d.digits[:point] + "." + d.digits[point:]
+		text = sign + d.digits[:point] + "." + d.digits[point:]
 	default:
-		text = d.digits + strings.Repeat("0", point-len(d.digits))
-	}
-	if d.negative {
-		text = "-" + text
+		text = sign + d.digits + zeros[:point-len(d.digits)]
 	}
 	return Value{Type: Number, Text: text}, nil
 }

@@ -17,7 +17,7 @@ func newSet(t Type, elements []string) (Value, error) {
 	if len(slices.Compact(elements)) != len(elements) {
 		return Value{}, errDuplicateElement
 	}
-	return Value{Type: t, Set: elements}, nil
+	return Value{Type: t, elements: elements}, nil
 }
 
 // HasElement reports whether v is a set that contains element. It takes logarithmic time.
@@ -25,15 +25,15 @@ func (v Value) HasElement(element Value) bool {
 	if v.Type.SetElementType() != element.Type {
 		return false
 	}
-	_, found := slices.BinarySearchFunc(v.Set, element.Text, element.Type.compare)
+	_, found := slices.BinarySearchFunc(v.Set(), element.Text, element.Type.compare)
 	return found
 }
 
 // Union returns the elements that are in a or b, which must be sets of the same type.
 func Union(a, b Value) Value {
 	elementType := a.Type.SetElementType()
-	merged := make([]string, 0, len(a.Set)+len(b.Set))
-	left, right := a.Set, b.Set
+	merged := make([]string, 0, len(a.Set())+len(b.Set()))
+	left, right := a.Set(), b.Set()
 	for len(left) > 0 && len(right) > 0 {
 		switch order := elementType.compare(left[0], right[0]); {
 		case order < 0:
@@ -44,19 +44,19 @@ func Union(a, b Value) Value {
 			right = right[1:]
 		}
 	}
-	return Value{Type: a.Type, Set: append(append(merged, left...), right...)}
+	return Value{Type: a.Type, elements: append(append(merged, left...), right...)}
 }
 
 // Difference returns the elements of the set a that are not in the set b. Sets cannot be empty, so
 // the result is the zero Value (a missing attribute) if no element remains.
 func Difference(a, b Value) Value {
-	remaining := slices.DeleteFunc(slices.Clone(a.Set), func(text string) bool {
+	remaining := slices.DeleteFunc(slices.Clone(a.Set()), func(text string) bool {
 		return b.HasElement(Value{Type: a.Type.SetElementType(), Text: text})
 	})
 	if len(remaining) == 0 {
 		return Value{}
 	}
-	return Value{Type: a.Type, Set: remaining}
+	return Value{Type: a.Type, elements: remaining}
 }
 
 // SetOf returns the set of the distinct elements. There must be at least one element, and all must
@@ -68,5 +68,5 @@ func SetOf(elements []Value) Value {
 	}
 	elementType := elements[0].Type
 	slices.SortFunc(texts, elementType.compare)
-	return Value{Type: elementType + "S", Set: slices.Compact(texts)}
+	return Value{Type: elementType + "S", elements: slices.Compact(texts)}
 }

@@ -6,7 +6,6 @@
 package attr
 
 import (
-	"maps"
 	"slices"
 	"strings"
 )
@@ -58,20 +57,18 @@ func (t Type) compare(a, b string) int {
 	return strings.Compare(a, b)
 }
 
-// Value is an attribute value. Values share their slices and maps, so callers must not modify
+// Value is an attribute value. Values share their slices, so callers must not modify
 // them. The zero Value represents a missing attribute.
 type Value struct {
+	_ [0]func() // forbids ==, which would panic on elements
 	// Type determines which of the fields below holds the contents.
 	Type Type
 	// Text holds a String as UTF-8, a Number as normalized by [ParseNumber], or a Binary as raw
 	// bytes.
 	Text string
 	Bool bool
-	// Set holds the distinct elements of a StringSet, NumberSet or BinarySet, in ascending order.
-	// Each element has the same representation as Text.
-	Set  []string
-	List []Value
-	Map  Item
+	// elements holds the result of Set, List or Map. Sharing one field keeps every Value small.
+	elements any
 }
 
 // Item maps attribute names to values.
@@ -90,11 +87,13 @@ func Equal(a, b Value) bool {
 	case Bool:
 		return a.Bool == b.Bool
 	case Map:
-		return maps.EqualFunc(a.Map, b.Map, Equal)
+		return slices.EqualFunc(a.Map(), b.Map(), func(x, y Entry) bool {
+			return x.Name == y.Name && Equal(x.Value, y.Value)
+		})
 	case List:
-		return slices.EqualFunc(a.List, b.List, Equal)
+		return slices.EqualFunc(a.List(), b.List(), Equal)
 	}
-	return a.Text == b.Text && slices.Equal(a.Set, b.Set)
+	return a.Text == b.Text && slices.Equal(a.Set(), b.Set())
 }
 
 // Compare returns -1, 0 or +1 if a is less than, equal to or greater than b. It compares numbers by

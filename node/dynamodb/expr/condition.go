@@ -126,7 +126,7 @@ func contains(whole, part attr.Value) bool {
 	case sameTextType(whole, part):
 		return strings.Contains(whole.Text, part.Text)
 	case whole.Type == attr.List:
-		return slices.ContainsFunc(whole.List, func(v attr.Value) bool { return attr.Equal(v, part) })
+		return slices.ContainsFunc(whole.List(), func(v attr.Value) bool { return attr.Equal(v, part) })
 	}
 	return whole.HasElement(part)
 }
@@ -143,11 +143,11 @@ func sizeOf(v attr.Value) attr.Value {
 	case attr.Binary:
 		size = len(v.Text)
 	case attr.List:
-		size = len(v.List)
+		size = len(v.List())
 	case attr.Map:
-		size = len(v.Map)
+		size = len(v.Map())
 	case attr.StringSet, attr.NumberSet, attr.BinarySet:
-		size = len(v.Set)
+		size = len(v.Set())
 	default:
 		return attr.Value{}
 	}

@@ -2,7 +2,6 @@ package expr
 
 import (
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/starling-db/starling/node/dynamodb/attr"
@@ -22,7 +21,6 @@ type evaluator struct {
 // update applies the actions in subtree t to current, the existing value at t's path. It returns
 // the new value, or the zero Value if current must be removed.
 func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err error) {
-	v.Type = t.containerType
 	switch {
 	case t.isLeaf():
 		v, err = e.applyAction(t.action, current)
@@ -33,40 +31,43 @@ func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err e
 		err = fmt.Errorf("document path %s is invalid for update: a parent is missing or not of type %s",
 			t.path, t.containerType)
 	case t.containerType == attr.Map:
-		v.Map, err = e.updateMap(t, current.Map)
+		entries := current.AsItem()
+		err = e.updateMap(t, entries)
+		v = entries.AsValue()
 	default:
-		v.List, err = e.updateList(t, current)
+		var elements []attr.Value
+		elements, err = e.updateList(t, current)
+		v = attr.ListOf(elements)
 	}
 	return v, err
 }
 
-func (e *evaluator) updateMap(t *pathTree, current attr.Item) (attr.Item, error) {
-	updated := make(attr.Item, len(current))
-	maps.Copy(updated, current)
+// updateMap applies the actions in t to entries, in place.
+func (e *evaluator) updateMap(t *pathTree, entries attr.Item) error {
 	for _, child := range t.children {
 		name := child.step.name
-		switch v, err := e.update(child, current[name]); {
+		switch v, err := e.update(child, entries[name]); {
 		case err != nil:
-			return nil, err
+			return err
 		case v.IsMissing():
-			delete(updated, name)
+			delete(entries, name)
 		default:
-			updated[name] = v
+			entries[name] = v
 		}
 	}
-	return updated, nil
+	return nil
 }
 
 // updateList applies the actions in t to a copy of a list. Values assigned to indexes past the end
 // are appended, in index order. Removed elements leave gaps that are closed only at the end, so
 // that every index refers to the old list.
 func (e *evaluator) updateList(t *pathTree, current attr.Value) ([]attr.Value, error) {
-	updated := append(make([]attr.Value, 0, len(current.List)+len(t.children)), current.List...)
+	updated := append(make([]attr.Value, 0, len(current.List())+len(t.children)), current.List()...)
 	for _, child := range t.children {
 		switch v, err := e.update(child, child.step.lookup(current)); {
 		case err != nil:
 			return nil, err
-		case child.step.index < len(current.List):
+		case child.step.index < len(current.List()):
 			updated[child.step.index] = v
 		default:
 			updated = append(updated, v)
@@ -167,7 +168,7 @@ func (e *evaluator) concatenate(operands []*node) (attr.Value, error) {
 		if size += v.Size() - attr.ContainerOverheadBytes; size > e.remainingBytes {
 			return attr.Value{}, attr.ErrTooLarge
 		}
-		lists[i] = v.List
+		lists[i] = v.List()
 	}
-	return attr.Value{Type: attr.List, List: slices.Concat(lists...)}, nil
+	return attr.ListOf(slices.Concat(lists...)), nil
 }

@@ -19,7 +19,7 @@ func mustDecodeJSON[T any](text string) (v T) {
 
 // itemFromJSON converts an ordinary JSON object to an item. Nested objects such as {"NS":["1"]} and
 // {"B":""} keep their DynamoDB meaning.
-func itemFromJSON(text string) attr.Item { return valueFromJSON(mustDecodeJSON[any](text)).Map }
+func itemFromJSON(text string) attr.Item { return valueFromJSON(mustDecodeJSON[any](text)).AsItem() }
 
 func valueFromJSON(x any) (v attr.Value) {
 	switch x := x.(type) {
@@ -30,18 +30,19 @@ func valueFromJSON(x any) (v attr.Value) {
 	case bool:
 		return attr.Value{Type: attr.Bool, Bool: x}
 	case []any:
-		v.Type = attr.List
+		v = attr.ListOf(nil)
 		for _, element := range x {
-			v.List = append(v.List, valueFromJSON(element))
+			v = attr.ListOf(append(v.List(), valueFromJSON(element)))
 		}
 	case map[string]any:
 		if data, _ := json.Marshal(x); v.UnmarshalJSON(data) == nil {
 			return v
 		}
-		v = attr.Value{Type: attr.Map, Map: attr.Item{}}
+		item := attr.Item{}
 		for name, element := range x {
-			v.Map[name] = valueFromJSON(element)
+			item[name] = valueFromJSON(element)
 		}
+		v = item.AsValue()
 	default:
 		v.Type = attr.Null
 	}

@@ -27,10 +27,10 @@ func (s pathStep) containerType() attr.Type {
 // lookup returns the selected child of parent, or the zero Value if there is none.
 func (s pathStep) lookup(parent attr.Value) attr.Value {
 	if s.name != "" {
-		return parent.Map[s.name]
+		return parent.Lookup(s.name)
 	}
-	if s.index < len(parent.List) {
-		return parent.List[s.index]
+	if s.index < len(parent.List()) {
+		return parent.List()[s.index]
 	}
 	return attr.Value{}
 }

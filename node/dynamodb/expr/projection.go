@@ -44,16 +44,14 @@ func (t *pathTree) project(v attr.Value) attr.Value {
 	if t.isLeaf() {
 		return v
 	}
-	selected := attr.Value{Type: t.containerType}
 	if t.containerType == attr.Map {
-		selected.Map = t.projectMap(v.Map)
-	} else {
-		selected.List = t.projectList(v.List)
+		if selected := t.projectEntries(v); selected != nil {
+			return attr.MapOf(selected)
+		}
+	} else if selected := t.projectList(v.List()); selected != nil {
+		return attr.ListOf(selected)
 	}
-	if selected.Map == nil && selected.List == nil {
-		return attr.Value{}
-	}
-	return selected
+	return attr.Value{}
 }
 
 // projectMap returns the parts of item that t selects, or nil if there are none. It iterates over
@@ -70,6 +68,19 @@ func (t *pathTree) projectMap(item attr.Item) (selected attr.Item) {
 				selected = attr.Item{}
 			}
 			selected[name] = v
+		}
+	}
+	return selected
+}
+
+func (t *pathTree) projectEntries(parent attr.Value) (selected []attr.Entry) {
+	for _, entry := range parent.Map() {
+		i, found := t.find(pathStep{name: entry.Name})
+		if !found {
+			continue
+		}
+		if v := t.children[i].project(entry.Value); !v.IsMissing() {
+			selected = append(selected, attr.Entry{Name: entry.Name, Value: v})
 		}
 	}
 	return selected

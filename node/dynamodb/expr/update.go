@@ -1,6 +1,7 @@
 package expr
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/starling-db/starling/node/dynamodb/attr"
@@ -81,8 +82,9 @@ func (u *Update) Apply(old attr.Item) (attr.Item, error) {
 		return old, nil
 	}
 	e := evaluator{oldItem: old, remainingBytes: attr.MaxItemBytes}
-	updated, err := e.updateMap(&u.paths, old)
-	if err != nil {
+	updated := make(attr.Item, len(old))
+	maps.Copy(updated, old)
+	if err := e.updateMap(&u.paths, updated); err != nil {
 		return nil, err
 	}
 	if err := updated.Validate(); err != nil {

@@ -93,7 +93,7 @@ func TestReturnValues(t *testing.T) {
 func TestUpdateAllocationIsBounded(t *testing.T) {
 	element := attr.Value{Type: attr.String, Text: strings.Repeat("x", 100)}
 	old := attr.Item{
-		"l": {Type: attr.List, List: slices.Repeat([]attr.Value{element}, 3000)},
+		"l": attr.ListOf(slices.Repeat([]attr.Value{element}, 3000)),
 		"e": {Type: attr.List},
 	}
 	nested := "SET l=" + strings.Repeat("list_append(", 250) + "l"
