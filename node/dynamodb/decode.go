@@ -21,25 +21,28 @@ const (
 	// maxJSONValues limits the number of JSON values in a request, because a decoded value can be
 	// much larger than its text. The limit is high enough for any single valid item.
 	maxJSONValues = 1 << 20
-	// bytesPerJSONValue estimates the memory of a decoded value, excluding its text.
-	bytesPerJSONValue = 128
+	// bytesPerJSONValue bounds the memory of a decoded and parsed value, excluding its text. The
+	// worst case is a key in a batch, whose two values occupy a Go map with room for eight entries.
+	bytesPerJSONValue = 384
+	// expressionMemoryFactor bounds the size of a syntax tree, as a multiple of its text. The worst
+	// case has a node for every two bytes, as in "a,b,c".
+	expressionMemoryFactor = 100
 )
 
 // decode decodes a request body into the struct that input points to, and validates it. If the body
 // has a parameter that the struct lacks, the error names it as unsupported.
 func (r *request) decode(ctx context.Context, body []byte, input any) error {
 	body = jsonscan.TrimByteOrderMark(body)
-	values, depth := measureJSON(body)
+	shape := measureJSON(body)
 	switch {
-	case depth > maxJSONDepth:
+	case shape.depth > maxJSONDepth:
 		return invalidf("nesting levels have exceeded supported limits")
-	case values > maxJSONValues:
+	case shape.values > maxJSONValues:
 		return invalidf("the request has more than %d JSON values", maxJSONValues)
 	case !utf8.Valid(body): // encoding/json would silently replace the invalid bytes
 		return errorf(serializationError, "the request is not valid UTF-8")
 	}
-	size := int64(jsonMemoryFactor*len(body) + bytesPerJSONValue*values)
-	if err := r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, size); err != nil {
+	if err := r.reserveMemory(ctx, r.node.Bodies, &r.bodyQuota, shape.memoryBytes()); err != nil {
 		return err
 	}
 	if err := jsonscan.Check(body, input); err != nil {
@@ -73,25 +76,56 @@ func decodeError(body []byte, err error) error {
 	return asValidationError(err)
 }
 
-// measureJSON returns an upper bound on the number of nested values in text, and their maximum depth.
-// It neither validates nor allocates.
-func measureJSON(text []byte) (values, maxDepth int) {
+// jsonShape holds the properties of a request body that determine the cost of decoding it.
+type jsonShape struct {
+	bytes           int
+	depth           int
+	values          int // an upper bound on the number of nested values
+	wrappers        int // strings such as {"S":"a"}, which count as two values but decode to one
+	expressionBytes int // an upper bound on the total length of the expressions
+}
+
+// memoryBytes returns an upper bound on the memory that holds the body, the decoded request and its
+// parsed expressions.
+func (s jsonShape) memoryBytes() int64 {
+	return jsonMemoryFactor*int64(s.bytes) +
+		bytesPerJSONValue*int64(s.values-s.wrappers) +
+		expressionMemoryFactor*int64(s.expressionBytes)
+}
+
+// measureJSON returns the shape of text. It neither validates nor allocates.
+func measureJSON(text []byte) jsonShape {
+	// A name can be escaped or in any case, so expressions are recognized by its length alone.
+	const minExpressionNameBytes = len("FilterExpression")
+	shape := jsonShape{bytes: len(text)}
+	nameBytes := 0 // the length of the name whose value comes next
 	for i, depth := 0, 0; i < len(text); i++ {
 		switch text[i] {
 		case '"':
+			start := i + 1
 			for i++; i < len(text) && text[i] != '"'; i++ {
 				if text[i] == '\\' {
 					i++
 				}
 			}
+			if nameBytes >= minExpressionNameBytes {
+				shape.expressionBytes += i - start
+			}
+			nameBytes = i - start
 		case '{', '[':
-			values, depth = values+1, depth+1
-			maxDepth = max(maxDepth, depth)
+			if bytes.HasPrefix(text[i:], []byte(`{"S":"`)) {
+				shape.wrappers++
+			}
+			depth++
+			shape.depth = max(shape.depth, depth)
+			shape.values++
+			nameBytes = 0
 		case '}', ']':
 			depth--
 		case ',':
-			values++
+			shape.values++
+			nameBytes = 0
 		}
 	}
-	return values, maxDepth
+	return shape
 }
