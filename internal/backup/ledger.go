@@ -74,6 +74,8 @@ type memberProgress struct {
 type endedProcess struct {
 	node          ring.NodeID // the node that ran the process
 	archivedUntil causal.HLC  // the process had archived its writes up to this time
+	// uploadedUntil preserves memberProgress.uploadedUntil, in case the node is removed.
+	uploadedUntil causal.HLC
 	// takeoverDone is set once all live members have archived the writes that they received from
 	// this process.
 	takeoverDone   bool
@@ -198,6 +200,9 @@ func (l *progressLedger) updateLiveness(
 	// A minority must not advance the frontier, because the majority may be alive and writing.
 	hasMajority := serving && 2*(len(live)+1) > len(members)
 	for process, e := range l.endedProcesses {
+		if m := l.members[e.node]; m != nil {
+			e.uploadedUntil = max(e.uploadedUntil, m.uploadedUntil)
+		}
 		if !e.takeoverDone && hasMajority && l.takenOverByAll(process, e.node, live) {
 			e.takeoverDone, e.takeoverDoneAt = true, now
 		}

@@ -29,10 +29,23 @@ func (l *progressLedger) headerMembers(
 	}
 	for _, id := range ids {
 		archived := progress[id]
-		if m := l.members[id]; m != nil {
-			archived = min(archived, m.uploadedUntil)
+		if id != l.self {
+			archived = min(archived, l.uploadedUntil(id))
 		}
 		members = append(members, archive.MemberProgress{Node: id, ArchivedUntil: archived})
 	}
 	return members, partial
+}
+
+// uploadedUntil returns the known end of the uploaded log of a current or removed peer.
+func (l *progressLedger) uploadedUntil(id ring.NodeID) (end causal.HLC) {
+	if m := l.members[id]; m != nil {
+		return m.uploadedUntil
+	}
+	for _, e := range l.endedProcesses {
+		if e.node == id {
+			end = max(end, e.uploadedUntil)
+		}
+	}
+	return end
 }

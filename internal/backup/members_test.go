@@ -62,3 +62,20 @@ func TestNewProcessAdoptsAPeersMetadataName(t *testing.T) {
 		t.Errorf("the header names %v, want the metadata that this node archived", got)
 	}
 }
+
+// A removed member stays in the headers until its peers have archived its writes. Its idle progress
+// must not appear there, or a restore would look for log objects that never existed.
+func TestHeaderReportsOnlyUploadedObjectsOfRemovedMember(t *testing.T) {
+	ids := []ring.NodeID{{1}, {2}}
+	l, peer := newProgressLedger(ids[0], 11), newProgressLedger(ids[1], 21)
+	peer.archivedUntil = 10
+	peer.lastHeader = archive.LogHeader{ArchivedUntil: 10}
+	peer.idleUntil = 100
+	l.applyReport(ids[1], 21, peer.report(), time.Now())
+	dead := func(ring.NodeID) peerHealth { return peerHealth{gossipDead: true} }
+	l.updateLiveness(ids, dead, time.Now(), true)
+	l.updateLiveness(ids[:1], dead, time.Now(), true)
+	if got := l.nextLogHeader(ids[:1], 200).Members; len(got) != 2 || got[1].ArchivedUntil != 10 {
+		t.Errorf("the header lists %+v, want the removed member at 10", got)
+	}
+}
