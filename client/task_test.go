@@ -40,9 +40,11 @@ func TestRepairTaskLifecycle(t *testing.T) {
 	}
 	// The timeout applies to each poll, and is shorter than the task.
 	last := int64(0)
+	planned := false // the task counts its ranges after StartRepair has returned
 	done, err := c.WaitTask(t.Context(), started.ID, func(now *client.Task) {
 		ranges := now.Counter("ranges")
-		if ranges.Done < last || ranges.Total != 3*64 {
+		planned = planned || ranges.Total != 0 || ranges.Done != 0
+		if planned && (ranges.Done < last || ranges.Total != 3*64) {
 			t.Errorf("%+v after %d", ranges, last)
 		}
 		last = ranges.Done
