@@ -73,6 +73,9 @@ func TestReferencedMetricsExist(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, name := range metricNamePattern.FindAllString(string(text), -1) {
+			if name == "starling_invariants" { // a build tag
+				continue
+			}
 			if !strings.Contains(reference, "`"+name+"`") &&
 				!strings.Contains(reference, "`"+histogramSuffixPattern.ReplaceAllString(name, "")+"` | histogram") {
 				t.Errorf("%s mentions unknown metric %s", page, name)
