@@ -24,7 +24,7 @@ import (
 )
 
 // TestAPIsAreCompatible compares the responses of the HTTP and DynamoDB APIs with those of each
-// release, for data of every kind. The data is written anew, opened in the release's data directory,
+// release, for data of every kind. The data is newly written, opened in the release's data directory,
 // or restored from its archive.
 func TestAPIsAreCompatible(t *testing.T) {
 	release.Each(t, func(t *testing.T, r release.Release) {
