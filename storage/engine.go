@@ -136,7 +136,8 @@ func (e *engine) openDatabase() error {
 	// On ENOSPC, delete the ballast and retry the write once. A failed fsync is never retried.
 	fs = vfs.OnDiskFull(fs, e.space.releaseBallast)
 	sep := &valueSeparation{policy: e.opts.valueSeparation, space: e.space}
-	po := pebbleOptions(e.opts, newFailStopFS(fs, e.health, e.space, syncs, sep), e.health, cache)
+	failStop := newFailStopFS(fs, e.health, e.space, syncs, sep)
+	po := pebbleOptions(e.opts, failStop, e.health, cache)
 	// If the database was fully created before, its absence is data loss rather than a first start.
 	po.ErrorIfNotExists = e.dir.identity.Load().DatabaseCreated
 	db, err := pebble.Open(path, po)
@@ -148,6 +149,9 @@ func (e *engine) openDatabase() error {
 		err = cmp.Or(e.Err(), checkBlobs(e.opts.FS, path, db))
 	}
 	if err == nil {
+		for _, log := range failStop.recoveredLogs.release() {
+			_ = failStop.Remove(log) // the next start removes a leftover
+		}
 		e.summaries.previousMarker = previousMarker
 		e.summaries.currentMarker, err = e.summaryMarker(path)
 	}
