@@ -8,7 +8,7 @@ import (
 
 	_ "golang.org/x/crypto/x509roots/fallback" // nor does it have CA certificates
 
-	"github.com/starling-db/starling/internal/cli"
+	"github.com/starling-db/starling/cmd/starling/internal/cli"
 )
 
 func main() {

@@ -30,7 +30,7 @@ var layers = []layer{
 	{"internal/merkle", 0, nil},
 	{"internal/jsonscan", 0, nil},
 	{"internal/protolimit", 0, nil},
-	{"internal/rows", 0, nil},
+	{"cmd/starling/internal/rows", 0, nil},
 	{"internal/shellquote", 0, nil},
 	{"internal/spawn", 0, nil},
 	{"internal/strict", 0, nil},
@@ -39,7 +39,7 @@ var layers = []layer{
 	{"internal/batchkeys", 0, nil},
 	{"internal/threads", 0, nil},
 	{"internal/timespan", 0, nil},
-	{"internal/timestamp", 0, nil},
+	{"cmd/starling/internal/timestamp", 0, nil},
 	{"internal/workers", 0, nil},
 	{"internal/backup/store", 0, nil},
 	{"internal/limit/adaptive", 0, nil},
@@ -83,7 +83,7 @@ var layers = []layer{
 	{"hinted", 3, []string{
 		"causal", "ring", "storage", "internal/backoff", "internal/limit/budget", "internal/workers",
 	}},
-	{"internal/kube", 3, []string{"internal/security/certs", "internal/security/identity", "internal/workers"}},
+	{"cmd/starling/internal/kube", 3, []string{"internal/security/certs", "internal/security/identity", "internal/workers"}},
 	{"internal/backup/maintenance", 3, []string{
 		"causal", "internal/backup/archive", "internal/backup/history", "internal/backup/store",
 	}},
@@ -163,27 +163,29 @@ var layers = []layer{
 	{"examples", 10, []string{"client", "lease"}},
 
 	// The packages that all commands share must not depend on a command or on the server.
-	{"internal/cli/render", 11, []string{
+	{"cmd/starling/internal/cli/render", 11, []string{
 		"client", "lease", "internal/doctor", "internal/humanize", "internal/shellquote",
 	}},
-	{"internal/cli/cmdenv", 12, []string{
-		"client", "lease", "internal/cli/render", "internal/security/identity", "internal/security/secret",
-		"internal/shellquote", "internal/workers", "internal/nodehttp",
+	{"cmd/starling/internal/cli/cmdenv", 12, []string{
+		"client", "lease", "cmd/starling/internal/cli/render", "internal/security/identity",
+		"internal/security/secret", "internal/shellquote", "internal/workers", "internal/nodehttp",
 	}},
-	{"internal/cli/cmdflag", 13, []string{
-		"client", "internal/cli/cmdenv", "internal/cli/render", "internal/timespan", "internal/timestamp",
+	{"cmd/starling/internal/cli/cmdflag", 13, []string{
+		"client", "cmd/starling/internal/cli/cmdenv", "cmd/starling/internal/cli/render", "internal/timespan",
+		"cmd/starling/internal/timestamp",
 	}},
-	{"internal/cli", 14, []string{
-		"internal/backoff", "internal/cli/cmdenv", "internal/cli/cmdflag", "internal/cli/render", "client", "lease",
-		"node", "node/console", "internal/backup", "internal/backup/archive", "internal/backup/history",
-		"internal/backup/maintenance", "internal/backup/store", "internal/bench", "internal/doctor",
-		"internal/heap", "internal/humanize", "internal/rows", "internal/security/certs",
-		"internal/security/identity", "internal/security/secret", "internal/spawn", "internal/threads",
-		"internal/shellquote", "internal/timespan", "internal/workers", "internal/kube", "internal/nodehttp",
+	{"cmd/starling/internal/cli", 14, []string{
+		"internal/backoff", "cmd/starling/internal/cli/cmdenv", "cmd/starling/internal/cli/cmdflag",
+		"cmd/starling/internal/cli/render", "client", "lease", "node", "node/console", "internal/backup",
+		"internal/backup/archive", "internal/backup/history", "internal/backup/maintenance",
+		"internal/backup/store", "internal/bench", "internal/doctor", "internal/heap", "internal/humanize",
+		"cmd/starling/internal/rows", "internal/security/certs", "internal/security/identity",
+		"internal/security/secret", "internal/spawn", "internal/threads", "internal/shellquote",
+		"internal/timespan", "internal/workers", "cmd/starling/internal/kube", "internal/nodehttp",
 		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson", "internal/jsonscan",
 	}},
 
-	{"cmd/starling", 15, []string{"internal/cli"}},
+	{"cmd/starling", 15, []string{"cmd/starling/internal/cli"}},
 }
 
 // nodePackages lists the packages of the node layer in dependency order. Each package may import

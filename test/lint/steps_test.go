@@ -62,7 +62,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 	type script struct{ command, steps []string }
 	scripts := []script{
 		{[]string{".ci/run"}, []string{
-			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./internal/cli", "list ci",
+			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli", "list ci",
 			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{

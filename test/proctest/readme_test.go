@@ -34,7 +34,7 @@ func shellBlocks(t *testing.T, page string) (blocks []string) {
 
 // commandsTestedElsewhere lists the README commands that other tests cover, or that run the tests.
 var commandsTestedElsewhere = []string{
-	"go run ./cmd/starling tour\n",                             // internal/cli: TestTour
+	"go run ./cmd/starling tour\n",                             // cmd/starling/internal/cli: TestTour
 	"docker compose -f deploy/docker-compose.yml up --build\n", // test/chaos: TestShippedCluster
 	"./scripts/test\n",
 }

@@ -1,0 +1,235 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/workers"
+)
+
+const (
+	// warmUpTime is how long a drill generates traffic before it injects the fault.
+	warmUpTime = 2 * time.Second
+	// The drill polls the healthy nodes for the state of the failed node every statusPollInterval.
+	// Each request times out after statusTimeout.
+	statusPollInterval, statusTimeout = 100 * time.Millisecond, time.Second
+	// recoveryTimeout is how long the node may take to recover after the fault ends.
+	recoveryTimeout = 5 * time.Minute
+)
+
+func drillFailoverCommand(env *cmdenv.Env) *cobra.Command {
+	var fault string
+	length := 30 * time.Second
+	cmd := &cobra.Command{
+		Use:   "failover NODE",
+		Short: "Inject a fault into a node and measure the effect on clients",
+		Long: `Test failover by fault injection: make a node fail while the drill writes and reads items in a
+temporary bucket, and report the effect on those requests. --fault selects the failure:
+
+    pause     the node stops responding on all of its ports, then recovers automatically
+    isolate   the node is partitioned from the other nodes, then recovers automatically
+    kill      the process exits as if it had crashed, and you or a supervisor must restart it
+
+The node must be running with --drills=on or --drills=kill (required for the kill fault). The exit
+code is 7 if the cluster cannot tolerate losing the node. It is 9 if an acknowledged write is lost,
+requests stall, the other nodes do not detect the failure, or the node does not recover.`,
+		Example: `  starling drill failover n3 --fault pause
+  starling drill failover n3 --fault isolate --duration 1m -o json`,
+		Args: cobra.ExactArgs(1),
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			if fault == "" {
+				return cmdenv.Usagef("--fault is required: specify pause, isolate or kill")
+			}
+			i := slices.IndexFunc(faultKinds, func(d client.Disturbance) bool { return d.String() == fault })
+			if i < 0 {
+				return cmdenv.Usagef("invalid --fault %q: must be pause, isolate or kill", fault)
+			}
+			if length < time.Second || length > 5*time.Minute {
+				return cmdenv.Usagef("invalid --duration %v: must be 1s to 5m", length)
+			}
+			d := failoverDrill{
+				env: env, c: c, startTime: time.Now(),
+				report: client.FailoverDrill{Node: args[0], How: faultKinds[i], Length: length},
+			}
+			if err := d.run(ctx); err != nil {
+				return err
+			}
+			return saveAndShowDrill(ctx, env, c,
+				client.Drill{Began: d.startTime, Problems: d.problems, Failover: &d.report})
+		}),
+	}
+	cmd.Flags().StringVar(&fault, "fault", "", "fault to inject: pause, isolate or kill")
+	cmd.Flags().DurationVar(&length, "duration", length, "how long the fault lasts, 1s to 5m")
+	cmdflag.AddAlias(cmd, "fault", "how")
+	cmdflag.AddAlias(cmd, "duration", "for")
+	return cmd
+}
+
+// faultKinds lists the faults that --fault can select.
+var faultKinds = []client.Disturbance{client.Pause, client.Isolate, client.Kill}
+
+// failoverDrill is one run of "starling drill failover". It injects a fault into a node and
+// measures the effect on client requests.
+type failoverDrill struct {
+	env       *cmdenv.Env
+	c         *client.Client
+	startTime time.Time
+	// bucket is the name of the temporary bucket that receives the drill's test traffic.
+	bucket string
+	// problems describes each failed check. The drill passes if there are none.
+	problems []string
+	report   client.FailoverDrill
+}
+
+func (d *failoverDrill) run(ctx context.Context) (err error) {
+	status, err := d.c.Status(ctx, client.LocalOnly())
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(status.Nodes, func(n client.NodeStatus) bool { return n.Member && n.Name == d.report.Node })
+	if i < 0 {
+		return fmt.Errorf("%w %q: run starling status to list the members", client.ErrUnknownNode, d.report.Node)
+	}
+	node, others := status.Nodes[i], []string{}
+	for _, n := range status.Nodes {
+		if n.Member && n.ID != node.ID {
+			others = append(others, n.ClientAddr)
+		}
+	}
+	if len(others) == 0 {
+		return fmt.Errorf("%w: the node is the only member of the cluster", client.ErrDrill)
+	}
+	d.bucket = "drill-failover-" + d.startTime.UTC().Format("20060102T150405Z")
+	if _, _, err := d.c.CreateBucket(ctx, client.Bucket{Name: d.bucket}); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, dropTempBucket(ctx, d.c, d.bucket)) }()
+	traffic := startTraffic(ctx, d.c, d.bucket)
+	defer traffic.stop()
+	if !workers.Sleep(ctx, warmUpTime) {
+		return ctx.Err()
+	}
+	if err := d.injectFault(ctx, node); err != nil {
+		return err
+	}
+	if err := d.awaitRecovery(ctx, node, others); err != nil {
+		return err
+	}
+	traffic.stop()
+	return d.verify(ctx, traffic)
+}
+
+// injectFault sends the fault request directly to the node, which responds before the fault begins.
+func (d *failoverDrill) injectFault(ctx context.Context, node client.NodeStatus) error {
+	c, err := d.env.ConnectTo(ctx, node.ClientAddr)
+	if err != nil {
+		return err
+	}
+	return errors.Join(c.Disturb(ctx, node.Name, d.report.How, d.report.Length), c.Close())
+}
+
+// awaitRecovery polls the other nodes, whose addresses are in others, until they report that the
+// failed node has recovered. It also measures how long they took to detect the failure, and stores
+// that time in d.report.Avoided.
+func (d *failoverDrill) awaitRecovery(ctx context.Context, node client.NodeStatus, others []string) error {
+	c, err := d.env.ConnectTo(ctx, others...)
+	if err != nil {
+		return err
+	}
+	defer func() { _ = c.Close() }() // no requests are in flight
+	bar := d.env.NewProgress("waiting for node "+node.Name+" to recover", -1, false)
+	defer bar.Finish()
+	faultTime := time.Now()
+	for {
+		status, err := c.Status(ctx, client.LocalOnly(), client.Timeout(statusTimeout))
+		since := time.Since(faultTime)
+		if err == nil && status.Node != node.ID {
+			i := slices.IndexFunc(status.Nodes, func(n client.NodeStatus) bool { return n.ID == node.ID })
+			healthy := i >= 0 && status.Nodes[i].Liveness == client.Alive && status.Nodes[i].Ready
+			if !healthy && d.report.Avoided == 0 {
+				d.report.Avoided = since
+			}
+			if healthy && since > d.report.Length {
+				return nil
+			}
+		}
+		if since > d.report.Length+recoveryTimeout {
+			d.problems = append(d.problems,
+				fmt.Sprintf("node %s did not recover within %v", node.Name, since.Round(time.Second)))
+			return nil
+		}
+		if !workers.Sleep(ctx, statusPollInterval) {
+			return ctx.Err()
+		}
+	}
+}
+
+// verify checks that all acknowledged writes are readable, copies the traffic statistics to the
+// report, and records any lost writes, stalled requests or undetected fault in d.problems.
+func (d *failoverDrill) verify(ctx context.Context, t *trafficGenerator) error {
+	r := &d.report
+	r.Writes, r.Reads, r.Failed, r.Gap = int64(len(t.ackedKeys)), t.readStats.succeeded,
+		t.writeStats.failed+t.readStats.failed, max(t.writeStats.longestGap, t.readStats.longestGap)
+	deadline := time.Now().Add(readRetryTimeout)
+	for keys := range slices.Chunk(t.ackedKeys, 1000) {
+		for len(keys) > 0 {
+			unread, err := d.readAndCountMissing(ctx, keys)
+			if keys = unread; err != nil && (time.Now().After(deadline) || !workers.Sleep(ctx, statusPollInterval)) {
+				return err
+			}
+		}
+	}
+	if r.Missing > 0 {
+		d.problems = append(d.problems, fmt.Sprintf("%d of %d acknowledged writes are missing", r.Missing, r.Writes))
+	}
+	if r.Writes == 0 || r.Reads == 0 || r.Length > 0 && r.Gap > r.Length*9/10 {
+		d.problems = append(d.problems,
+			"requests stalled: the longest interval without a successful request was "+render.FormatDuration(r.Gap))
+	}
+	if r.Avoided == 0 {
+		d.problems = append(d.problems, "the other nodes did not detect the failure")
+	}
+	return nil
+}
+
+// readRetryTimeout is how long the final verification retries failed reads. Reads can fail while
+// the recovered node rediscovers its peers.
+const readRetryTimeout = 30 * time.Second
+
+// readAndCountMissing reads keys and adds the number of items that do not exist to
+// d.report.Missing. It returns the keys whose reads failed, and the last read error.
+func (d *failoverDrill) readAndCountMissing(ctx context.Context, keys []client.Key) (unread []client.Key, err error) {
+	for i, found := range d.c.BatchGet(ctx, d.bucket, keys) {
+		switch {
+		case found.Err != nil:
+			unread, err = append(unread, keys[i]), found.Err
+		case !found.Result.Found():
+			d.report.Missing++
+		}
+	}
+	return unread, err
+}
+
+func describeFault(f *client.FailoverDrill) string {
+	if f.How == client.Kill {
+		return "killed"
+	}
+	return fmt.Sprintf("%v for %s", f.How, render.FormatDuration(f.Length))
+}
+
+func describeDetectionTime(f *client.FailoverDrill) string {
+	if f.Avoided == 0 {
+		return "never"
+	}
+	return "by the other nodes after " + cmp.Or(formatMeasuredDuration(f.Avoided), "0s")
+}

@@ -1,0 +1,139 @@
+package backupcmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+)
+
+func undoCommand(env *cmdenv.Env) *cobra.Command {
+	var from, to, prefix, fence string
+	var r client.UndoRequest
+	cmd := &cobra.Command{
+		Use:   "undo BUCKET",
+		Short: "Revert the changes that a bucket received during a time window",
+		Long: `List the items that changed from --from until just before --to. With --apply, return them to their
+state at --from in the live bucket, including siblings. Values keep their original expiration time.
+An item is skipped if it was written at --to or later (written-since), has a higher fencing token
+than at --from (fenced), or is a lease. Backups must be enabled.
+
+A concurrent write wins in a linearizable bucket, and becomes a sibling in a bucket with siblings.
+In a last-write-wins bucket, a concurrent write, or one on unreachable replicas, can be lost.
+
+The undo runs as a task. To resume it, run the command again with the same absolute times. The table
+shows 50 items per outcome; -o json and -o raw list all. The exit code is 0 even if items are
+skipped, 1 if items failed, and 5 if the archive lacks an exact record of the window.`,
+		Example: `  starling undo carts --from 2026-05-04T12:03:00Z --to 2026-05-04T12:10:00Z
+  starling undo carts --from 15m --to 5m --prefix user:42 --apply`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if r.Bucket, r.Prefix = args[0], []byte(prefix); r.Bucket == "" {
+				return cmdenv.Usagef("the bucket name is empty")
+			}
+			if cmdflag.Changed(cmd, "prefix") && prefix == "" {
+				return cmdenv.Usagef("--prefix is empty; to undo the whole bucket, omit it")
+			}
+			if r.From, r.To, err = parseWindow(from, to, time.Now()); err != nil {
+				return err
+			}
+			if cmdflag.Changed(cmd, "fence") {
+				var invalid bool
+				if r.Fence, invalid = cmdflag.ParseHexID(fence); invalid || r.Fence == 0 {
+					return cmdenv.Usagef("invalid --fence %q: a fencing token must be 16 hex digits and not zero",
+						fence)
+				}
+			}
+			return env.WithClient(cmd.Context(), func(c *client.Client) error {
+				return runUndo(cmd.Context(), env, c, r)
+			})
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&from, "from", "",
+		"start of the window, rounded down to a second: 2026-05-04T12:03:00Z, or 15m for 15 minutes ago")
+	flags.StringVar(&to, "to", "", "end of the window, in the same form; a timestamp may have milliseconds")
+	flags.StringVar(&prefix, "prefix", "", "consider only items whose partition key has this prefix")
+	flags.StringVar(&fence, "fence", "", "fencing token with which to revert fenced items, from a lease that you hold")
+	flags.BoolVar(&r.Apply, "apply", false, "revert the items instead of only listing them")
+	return cmd
+}
+
+// parseWindow parses --from and --to, the time window whose writes the undo command reverts. It
+// truncates --from to a second and --to to a millisecond.
+func parseWindow(fromText, toText string, now time.Time) (from, to time.Time, err error) {
+	if fromText == "" || toText == "" {
+		return from, to, cmdenv.Usagef("--from and --to are required: specify when the unwanted writes began and ended")
+	}
+	if from, err = cmdflag.ParseTime(fromText, now); err != nil {
+		return from, to, cmdenv.Usagef("--from: %w", err)
+	}
+	if to, err = cmdflag.ParseTime(toText, now); err != nil {
+		return from, to, cmdenv.Usagef("--to: %w", err)
+	}
+	if from, to = from.Truncate(time.Second), to.Truncate(time.Millisecond); !from.Before(to) {
+		return from, to, cmdenv.Usagef("--from (%s) must be before --to (%s)",
+			render.FormatTimeSeconds(from), formatTimeMillis(to))
+	}
+	return from, to, nil
+}
+
+// formatTimeMillis formats t as an RFC 3339 time in UTC, with milliseconds if they are nonzero.
+func formatTimeMillis(t time.Time) string { return t.UTC().Format("2006-01-02T15:04:05.999Z") }
+
+func runUndo(ctx context.Context, env *cmdenv.Env, c *client.Client, r client.UndoRequest) error {
+	t, err := c.StartUndo(ctx, r, client.Timeout(cmp.Or(env.Timeout, restorePlanTimeout)))
+	if err != nil {
+		return err
+	}
+	t, err = env.AwaitTask(ctx, c, t.ID, func(t *client.Task) (int64, int64, string) {
+		return 0, 0, undoSummary(t)
+	})
+	if err == nil {
+		err = showUndo(ctx, env, c, r, t)
+	}
+	if err == nil {
+		if err = env.CheckTaskResult(t); t.ArchiveIncomplete {
+			env.Notef("No items were changed. Repair the archive, then run the command again with --from %s --to %s.",
+				render.FormatTimeSeconds(r.From), formatTimeMillis(r.To))
+			return &cmdenv.SilentError{Code: cmdenv.ExitNotFound}
+		}
+	}
+	if err != nil && r.Apply {
+		env.Notef("To finish the undo, run the command again with --from %s --to %s.",
+			render.FormatTimeSeconds(r.From), formatTimeMillis(r.To))
+	}
+	return err
+}
+
+// undoOutcomeOrder lists the per-item outcomes of an undo in display order, with the most important
+// ones last.
+var undoOutcomeOrder = []client.UndoOutcome{
+	client.UndoAlreadyReverted, client.UndoWouldRevert, client.UndoReverted,
+	client.UndoSkipped, client.UndoOverwrote, client.UndoFailed,
+}
+
+// undoSummary returns a one-line count of an undo task's items by outcome.
+func undoSummary(t *client.Task) string {
+	var counts []string
+	for _, outcome := range undoOutcomeOrder {
+		if n := t.Counter(string(outcome)).Done; n > 0 {
+			counts = append(counts, fmt.Sprintf("%d %s", n, outcome))
+		}
+	}
+	if len(counts) == 0 && t.State != client.TaskDone {
+		return "no items processed"
+	}
+	if len(counts) == 0 {
+		return "no changed items found"
+	}
+	return fmt.Sprintf("%d changed (%s)", t.Counter("changed").Done, strings.Join(counts, ", "))
+}

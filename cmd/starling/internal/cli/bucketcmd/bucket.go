@@ -1,0 +1,283 @@
+package bucketcmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/internal/shellquote"
+)
+
+// New returns the bucket command.
+func New(env *cmdenv.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "bucket",
+		Short: "Create, alter, list and drop buckets",
+		Long: `Create, alter, list and drop buckets. A bucket is a namespace of items with its own replication
+factor, conflict policy and default consistency levels. The bucket named "default" always exists.`,
+		Example: `  starling bucket create readings -n 3 --conflict lww
+  starling bucket list`,
+		Args: cobra.NoArgs,
+		RunE: func(*cobra.Command, []string) error {
+			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list or drop")
+		},
+	}
+	cmd.AddCommand(bucketCreateCommand(env), bucketAlterCommand(env), bucketListCommand(env), bucketDropCommand(env))
+	return cmd
+}
+
+type bucketFlags struct {
+	replicas string // replication factor
+	// r and w are the default consistency levels for reads and writes.
+	r, w, durability, conflictPolicy string
+	// ttl is the default time to live. rpo and rto are the recovery point and recovery time
+	// objectives, which have the same syntax as a TTL.
+	ttl, rpo, rto cmdflag.TTL
+}
+
+// addAlterableFlags adds the flags for the settings that can be altered after a bucket is created.
+func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.StringVarP(&f.r, "read", "r", "", "default consistency level (R) for reads (default quorum)")
+	flags.StringVarP(&f.w, "write", "w", "", "default consistency level (W) for writes (default quorum)")
+	flags.StringVar(&f.durability, "durability", "",
+		"acknowledge writes after fsync (sync) or before fsync (memory) (default sync)")
+	flags.Var(&f.ttl, "ttl", "default time to live for values, such as 90s or 24h, or none (default none)")
+	flags.Var(&f.rpo, "rpo",
+		"recovery point objective: acceptable data loss window, such as 5s, or none (default none)")
+	flags.Var(&f.rto, "rto", "recovery time objective: acceptable restore time, such as 15m, or none (default none)")
+}
+
+func (f *bucketFlags) parse() (change client.BucketChange, conflict client.Conflict, err error) {
+	change.TTL, change.NoTTL = f.ttl.Duration, f.ttl.None
+	change.RPO, change.NoRPO, change.RTO, change.NoRTO = f.rpo.Duration, f.rpo.None, f.rto.Duration, f.rto.None
+	err = cmp.Or(
+		cmdflag.ParseIfSet(&change.R, "-r", f.r, client.ParseLevel),
+		cmdflag.ParseIfSet(&change.W, "-w", f.w, client.ParseLevel),
+		cmdflag.ParseIfSet(&change.Durability, "--durability", f.durability, client.ParseDurability),
+		cmdflag.ParseIfSet(&conflict, "--conflict", f.conflictPolicy, client.ParseConflict),
+	)
+	return change, conflict, err
+}
+
+func bucketCreateCommand(env *cmdenv.Env) *cobra.Command {
+	var f bucketFlags
+	cmd := &cobra.Command{
+		Use:   "create BUCKET",
+		Short: "Create a bucket",
+		Long: `Create a bucket. The command succeeds if the bucket already exists with the same settings.
+
+The conflict policy cannot be changed later. The siblings policy keeps all concurrent writes until
+a client resolves them. The lww (last-write-wins) policy keeps the write with the latest timestamp.
+The linearizable policy (alias: linear) orders the writes to an item by consensus and supports
+conditional writes (compare-and-set). Consensus requires a majority of the replicas, so with -n 2,
+both replicas must be up. The merge policy is for sets and maps (starling element, starling map), and
+the counter policy for starling counter.
+
+To change the replication factor later, or to set it per datacenter, use starling cluster replicas.
+--rpo and --rto do not affect how backups run. They set the recovery objectives that are checked by
+restore drills, by the metrics and by starling backup status.`,
+		Example: `  starling bucket create carts
+  starling bucket create readings -n 5 -r two -w two --durability memory --conflict lww
+  starling bucket create sessions --conflict lww --ttl 24h
+  starling bucket create accounts --conflict linearizable`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			change, conflict, err := f.parse()
+			if err != nil {
+				return err
+			}
+			n := 0
+			if f.replicas != "" {
+				var datacenters client.Datacenters
+				if n, datacenters, err = cmdflag.ParseReplicas(f.replicas); err != nil {
+					return err
+				}
+				if datacenters != nil {
+					return cmdenv.Usagef("cannot set replicas per datacenter when creating a bucket: "+
+						"create it with -n %d, then run starling cluster replicas %s",
+						n, shellquote.Positional(args[0], f.replicas))
+				}
+			}
+			return env.WithClient(cmd.Context(), func(c *client.Client) error {
+				bucket, created, err := c.CreateBucket(cmd.Context(), client.Bucket{
+					Name: args[0], N: n, R: change.R, W: change.W, Durability: change.Durability, Conflict: conflict,
+					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO,
+				})
+				if errors.Is(err, client.ErrBucketExists) {
+					return fmt.Errorf("%w; run starling bucket list to see the existing bucket's settings", err)
+				}
+				if errors.Is(err, client.ErrInvalidArgument) && strings.Contains(err.Error(), "must be siblings") {
+					return fmt.Errorf("%w: the node's Starling version does not support %s buckets; "+
+						"upgrade all nodes first", err, render.ConflictPolicyName(conflict))
+				}
+				if err != nil {
+					return err
+				}
+				if !created {
+					env.Notef("The bucket already exists with these settings.")
+				}
+				return showBuckets(env, []client.Bucket{bucket}, true)
+			})
+		},
+	}
+	cmd.Flags().StringVarP(&f.replicas, "replicas", "n", "",
+		"replication factor (N) (default: 3 or the number of nodes, whichever is smaller)")
+	cmd.Flags().StringVar(&f.conflictPolicy, "conflict", "",
+		"conflict policy: siblings, lww, linearizable, merge or counter (default siblings)")
+	f.addAlterableFlags(cmd)
+	return cmd
+}
+
+func bucketAlterCommand(env *cmdenv.Env) *cobra.Command {
+	var f bucketFlags
+	cmd := &cobra.Command{
+		Use:   "alter BUCKET",
+		Short: "Change the default settings of a bucket",
+		Long: `Change a bucket's recovery objectives or its default request settings. Individual requests can
+override these defaults. Settings that you omit keep their current values. A new TTL applies only to
+values written after the change.
+
+The conflict policy cannot be changed. To change the replication factor, use starling cluster
+replicas.`,
+		Example: `  starling bucket alter readings -r one -w quorum
+  starling bucket alter readings --durability sync
+  starling bucket alter sessions --ttl none
+  starling bucket alter carts --rpo 5s --rto 15m`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			change, _, err := f.parse()
+			if err != nil {
+				return err
+			}
+			if change == (client.BucketChange{}) {
+				return cmdenv.Usagef("bucket alter: nothing to change; specify -r, -w, --durability, --ttl, " +
+					"--rpo or --rto")
+			}
+			return env.WithClient(cmd.Context(), func(c *client.Client) error {
+				b, err := c.AlterBucket(cmd.Context(), args[0], change)
+				if err != nil {
+					return err
+				}
+				return showBuckets(env, []client.Bucket{b}, true)
+			})
+		},
+	}
+	f.addAlterableFlags(cmd)
+	return cmd
+}
+
+func bucketListCommand(env *cmdenv.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "list",
+		Short: "List all buckets",
+		Long: `List all buckets with their settings, approximate item count and approximate size. The count and
+size include each item once, regardless of the replication factor. -o raw prints only the names.`,
+		Example: `  starling bucket list
+  starling bucket list -o raw`,
+		Args: cobra.NoArgs,
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
+			buckets, err := c.ListBuckets(ctx, client.WithUsage())
+			if err != nil {
+				return err
+			}
+			return showBuckets(env, buckets, false)
+		}),
+	}
+}
+
+func bucketDropCommand(env *cmdenv.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "drop BUCKET",
+		Short: "Permanently delete a bucket and all of its items",
+		Long: `Permanently delete a bucket and all of its items. The command does not ask for confirmation. Nodes
+that are down delete their replicas when they recover.`,
+		Example: `  starling bucket drop readings`,
+		Args:    cobra.ExactArgs(1),
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			if err := c.DropBucket(ctx, args[0]); err != nil {
+				return err
+			}
+			if env.Output == cmdenv.JSON {
+				return env.WriteJSON(map[string]string{"dropped": args[0]})
+			}
+			env.Notef("Dropped bucket %s.", args[0])
+			return nil
+		}),
+	}
+}
+
+// showBuckets prints buckets in the selected output format. By default, the JSON output is
+// {"buckets": [...]}. Commands that act on one bucket set single: the JSON output is then just that
+// bucket's object, and the table omits the ITEMS and BYTES columns.
+func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
+	switch env.Output {
+	case cmdenv.JSON:
+		if single {
+			return env.WriteJSON(buckets[0])
+		}
+		return env.WriteJSON(map[string]any{"buckets": buckets})
+	case cmdenv.Raw:
+		for _, b := range buckets {
+			fmt.Fprintln(env.Stdout, b.Name)
+		}
+		return nil
+	}
+	header := []string{"NAME", "N", "R", "W", "CONFLICT", "DURABILITY", "TTL", "CREATED"}
+	if !single {
+		header = append(header, "ITEMS", "BYTES")
+	}
+	hasObjectives := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.RPO != 0 || b.RTO != 0 })
+	if hasObjectives {
+		header = append(header, "RPO", "RTO")
+	}
+	t := render.NewTable(header...).AlignRight(1, 8, 9)
+	for _, b := range buckets {
+		replicas := humanize.Replicas(b.N, b.Datacenters)
+		if b.NextN != 0 {
+			replicas += " to " + humanize.Replicas(b.NextN, b.NextDatacenters)
+		}
+		row := []any{
+			humanize.Printable([]byte(b.Name)), replicas, b.R, b.W, render.ConflictPolicyName(b.Conflict),
+			b.Durability, formatTTL(b.TTL), humanize.Time(b.Created),
+		}
+		switch {
+		case single:
+		case b.Counted:
+			row = append(row, b.Items, humanize.Bytes(uint64(b.Bytes)))
+		default:
+			row = append(row, "-", "-")
+		}
+		if hasObjectives {
+			row = append(row, render.FormatRecoveryObjective(b.RPO), render.FormatRecoveryObjective(b.RTO))
+		}
+		t.Add(row...)
+	}
+	t.Write(env.Stdout, nil)
+	for _, b := range buckets {
+		if b.Restoring {
+			env.FlushNotef("Bucket %s is being restored and does not accept requests yet. "+
+				"Run starling backup status to see the progress.", humanize.Printable([]byte(b.Name)))
+		}
+	}
+	return nil
+}
+
+// formatTTL formats a bucket's default TTL for display.
+func formatTTL(d time.Duration) string {
+	if d == 0 {
+		return cmdflag.NoTTL
+	}
+	return d.String()
+}

@@ -1,0 +1,323 @@
+package bulkcmd
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/humanize"
+)
+
+// exportStateSuffix is appended to the output path to form the default state file path.
+const exportStateSuffix = ".starling-export"
+
+type exportFlags struct {
+	bucket       string
+	prefix       string
+	consistency  cmdflag.Consistency
+	outputPath   string
+	statePath    string
+	resume       bool
+	force        bool
+	siblingsMode string
+}
+
+func exportCommand(env *cmdenv.Env) *cobra.Command {
+	var f exportFlags
+	cmd := &cobra.Command{
+		Use:   "export BUCKET",
+		Short: "Export all items in a bucket to a file or stdout",
+		Long: `Export all items in a bucket to a file or stdout. With -o json, each line holds one item with its
+key, siblings and expiration time, plus the bucket's conflict policy, so that starling import can
+recreate the items. Without -o, each line holds the exact bytes of one value. If a value near the
+start of the export contains a newline, the export switches to the JSON format.
+
+When only values are exported, items with siblings are skipped and listed on stderr, and the exit
+code is 1. Use --siblings latest or --siblings all to include them.
+
+To continue an interrupted export to a file, run the same command with --resume.`,
+		Example: `  starling export carts -o json > carts.jsonl
+  starling export unicode --file unicode.jsonl --resume`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			f.bucket = args[0]
+			if err := f.validate(); err != nil {
+				return err
+			}
+			return env.WithClient(cmd.Context(), func(c *client.Client) error {
+				return runExport(cmd.Context(), env, c, &f)
+			})
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.outputPath, "file", "", "write to this file instead of stdout")
+	flags.StringVar(&f.prefix, "prefix", "", "export only items whose partition key has this prefix")
+	flags.StringVar(&f.statePath, "state", "",
+		"file that records the export's progress (default FILE"+exportStateSuffix+")")
+	flags.BoolVar(&f.resume, "resume", false, "resume an interrupted export if there is one (requires --file)")
+	flags.BoolVar(&f.force, "force", false, "overwrite the output file if it exists")
+	flags.StringVar(&f.siblingsMode, "siblings", "",
+		"how to handle siblings: error, latest or all (default: all with -o json, otherwise error)")
+	f.consistency.AddReadFlags(cmd)
+	return cmd
+}
+
+func (f *exportFlags) validate() error {
+	if err := cmdflag.ValidateSiblingsMode(f.siblingsMode); err != nil {
+		return err
+	}
+	if f.outputPath == "" && (f.resume || f.force || f.statePath != "") {
+		return cmdenv.Usagef("--resume, --force and --state require --file")
+	}
+	if f.resume && f.force {
+		return cmdenv.Usagef("--resume and --force are mutually exclusive")
+	}
+	if f.statePath == "" {
+		f.statePath = f.outputPath + exportStateSuffix
+	}
+	return nil
+}
+
+func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *exportFlags) error {
+	opts, err := f.consistency.Options()
+	if err != nil {
+		return err
+	}
+	cluster, err := clusterID(ctx, c)
+	if err != nil {
+		return err
+	}
+	// Check the bucket first, so that a mistyped name does not overwrite an existing file.
+	bucket, err := cmdenv.FindBucket(ctx, c, f.bucket)
+	if err == nil && bucket == nil {
+		err = fmt.Errorf("%w: %s", client.ErrUnknownBucket, f.bucket)
+	}
+	if err != nil {
+		return fmt.Errorf("export: %w", err)
+	}
+	var pages iter.Seq2[client.Page, error]
+	// With --force, openExport truncates an existing output file. Fetch the first page before that,
+	// so that a scan that fails at once does not destroy the file.
+	if f.force {
+		next, stop := iter.Pull2(c.Scan(ctx, f.bucket, client.ScanOptions{Prefix: []byte(f.prefix)}, opts...))
+		defer stop()
+		if pages, err = prefetchPage(next); err != nil {
+			return fmt.Errorf("failed to export bucket %s: %w", f.bucket, err)
+		}
+	}
+	out, err := openExport(env, f, cluster)
+	if err != nil {
+		return err
+	}
+	e := &exporter{
+		env: env, flags: f, out: out, startTime: time.Now(), lastSaveTime: time.Now(),
+		writeFullItems: env.Output == cmdenv.JSON || out.state.WriteFullItems,
+	}
+	if bucket.Conflict != client.ConflictSiblings {
+		e.conflictPolicy = bucket.Conflict.String()
+	}
+	e.bar = env.NewProgress("exporting", progressSteps, false)
+	if pages == nil {
+		pages = c.Scan(ctx, f.bucket,
+			client.ScanOptions{Resume: out.state.ResumeToken, Prefix: out.state.Prefix}, opts...)
+	}
+	err = e.run(pages)
+	e.bar.Finish()
+	err = errors.Join(err, out.finish(err == nil))
+	if !e.writeFullItems && env.Output == "" && out.state.NumRecords > 0 {
+		env.Notef("Only values were exported. Use -o json to include keys, " +
+			"TTLs and siblings in a format that starling import can read.")
+	}
+	env.Notef("Exported %s in %.1f s.", humanize.Plural(out.state.NumRecords, "record", "records"),
+		time.Since(e.startTime).Seconds())
+	switch {
+	case err != nil:
+		if f.outputPath != "" && out.state.ResumeToken != nil {
+			env.Notef("To continue the export, run the same command with --resume.")
+		}
+		return fmt.Errorf("failed to export bucket %s: %w", f.bucket, err)
+	case out.state.NumSkipped > 0:
+		env.Notef("Skipped %s with siblings. To export such items, use --siblings latest or --siblings all. "+
+			"To see how to resolve an item's siblings, run starling get on that item.",
+			humanize.Plural(out.state.NumSkipped, "item", "items"))
+		return &cmdenv.SilentError{Code: cmdenv.ExitFailed}
+	}
+	return nil
+}
+
+// prefetchPage waits for the first page of a scan, so that an early failure is returned right away.
+// The returned iterator yields all pages, including the first.
+func prefetchPage(next func() (client.Page, error, bool)) (iter.Seq2[client.Page, error], error) {
+	page, err, ok := next()
+	if err != nil {
+		return nil, err
+	}
+	return func(yield func(client.Page, error) bool) {
+		for ok && yield(page, err) {
+			page, err, ok = next()
+		}
+	}, nil
+}
+
+// exportState records the progress of an export.
+type exportState struct {
+	// Cluster is the cluster ID in hex. ResumeToken is valid only in the cluster that issued
+	// it.
+	Cluster string `json:"cluster_id"`
+	Bucket  string `json:"bucket"`
+	Prefix  []byte `json:"prefix,omitempty"`
+	// SiblingsMode and Format are the values of --siblings and --output.
+	SiblingsMode string `json:"siblings"`
+	Format       string `json:"format"`
+	// WriteFullItems is set if the export switched from bare values to whole items in JSON because
+	// a value contained a newline.
+	WriteFullItems bool `json:"full,omitempty"`
+	// ResumeToken is the token from which the bucket scan continues. OutputOffset is the length of
+	// the output, in bytes, when the scan returned that token.
+	ResumeToken  []byte `json:"resume"`
+	OutputOffset int64  `json:"offset"`
+	// NumRecords counts the lines written so far.
+	NumRecords int `json:"records"`
+	// NumSkipped counts the items that were left out because they have siblings.
+	NumSkipped int `json:"left_out"`
+}
+
+// exportOutput is the destination of an export: stdout, or a file with an accompanying state file.
+type exportOutput struct {
+	*bufio.Writer
+	file      *os.File
+	stateFile stateFile
+	state     exportState
+	// bytesWritten is the length of the output in bytes, including bytes that are still buffered.
+	bytesWritten int64
+}
+
+func openExport(env *cmdenv.Env, f *exportFlags, cluster string) (*exportOutput, error) {
+	o := &exportOutput{Writer: env.Stdout, stateFile: stateFile{path: f.statePath}}
+	o.state = exportState{
+		Cluster: cluster, Bucket: f.bucket, Prefix: []byte(f.prefix),
+		SiblingsMode: f.siblingsMode, Format: env.Output.String(),
+	}
+	if f.outputPath == "" {
+		return o, nil
+	}
+	if f.resume {
+		if found, err := o.reopenForResume(f); found || err != nil {
+			return o, err
+		}
+	}
+	mode := os.O_CREATE | os.O_WRONLY | os.O_EXCL
+	if f.force {
+		mode = os.O_CREATE | os.O_WRONLY | os.O_TRUNC
+	}
+	file, err := os.OpenFile(f.outputPath, mode, 0o644)
+	if errors.Is(err, fs.ErrExist) {
+		return nil, fmt.Errorf(
+			"export: %s already exists; use --force to overwrite it or --resume to continue an interrupted export",
+			f.outputPath)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("export: %w", err)
+	}
+	// Remove any state file of an earlier export. It describes output that no longer exists, so
+	// --resume must not use it.
+	if err := o.stateFile.remove(); err != nil {
+		return nil, errors.Join(fmt.Errorf("export: %w", err), file.Close())
+	}
+	o.file, o.Writer = file, bufio.NewWriterSize(file, 1<<20)
+	return o, nil
+}
+
+// reopenForResume opens the output of an interrupted export and truncates it to the offset in the
+// state file. found is false if there is no state file.
+func (o *exportOutput) reopenForResume(f *exportFlags) (found bool, err error) {
+	var old exportState
+	if found, err = o.stateFile.load(&old); err != nil || !found {
+		return found, err
+	}
+	if old.Cluster != o.state.Cluster || old.Bucket != o.state.Bucket ||
+		cmp.Or(old.SiblingsMode, cmdflag.SiblingsModeError) !=
+			cmp.Or(o.state.SiblingsMode, cmdflag.SiblingsModeError) ||
+		old.Format != o.state.Format {
+		return true, fmt.Errorf(
+			"export: state file %s belongs to a different export (cluster %s, bucket %s, --siblings %s, -o %s)",
+			o.stateFile.path, old.Cluster, old.Bucket, cmp.Or(old.SiblingsMode, "not set"), old.Format)
+	}
+	if string(old.Prefix) != f.prefix {
+		return true, fmt.Errorf("export: state file %s belongs to a different export (--prefix %s)",
+			o.stateFile.path, render.ShellQuote(old.Prefix))
+	}
+	file, err := os.OpenFile(f.outputPath, os.O_WRONLY, 0)
+	if err != nil {
+		return true, fmt.Errorf("export: failed to resume: %w", err)
+	}
+	info, err := file.Stat()
+	if err == nil && info.Size() < old.OutputOffset {
+		err = fmt.Errorf("%s has only %d bytes, but state file %s records that %d bytes were already exported",
+			f.outputPath, info.Size(), o.stateFile.path, old.OutputOffset)
+	}
+	if err == nil {
+		err = file.Truncate(old.OutputOffset)
+	}
+	if err == nil {
+		_, err = file.Seek(old.OutputOffset, io.SeekStart)
+	}
+	if err != nil {
+		return true, errors.Join(fmt.Errorf("export: failed to resume: %w", err), file.Close())
+	}
+	o.file, o.Writer, o.state, o.bytesWritten = file, bufio.NewWriterSize(file, 1<<20), old, old.OutputOffset
+	return true, nil
+}
+
+// Write writes b and counts the bytes.
+func (o *exportOutput) Write(b []byte) (int, error) {
+	n, err := o.Writer.Write(b)
+	o.bytesWritten += int64(n)
+	return n, err
+}
+
+// saveCheckpoint syncs the output file and then writes the state file, so that the saved position
+// never refers to unsynced output. It does nothing if the output is stdout.
+func (o *exportOutput) saveCheckpoint() error {
+	if o.file == nil {
+		return nil
+	}
+	if err := errors.Join(o.Flush(), o.file.Sync()); err != nil {
+		return err
+	}
+	return o.stateFile.save(o.state)
+}
+
+// finish closes the output. After a complete export, it removes the state file. After a failure, it
+// saves the state file for --resume. If the export failed before it had a position to resume from,
+// finish removes the output file instead.
+func (o *exportOutput) finish(complete bool) error {
+	if o.file == nil {
+		return o.Flush()
+	}
+	err := errors.Join(o.Flush(), o.file.Sync(), o.file.Close())
+	switch {
+	case complete && err == nil:
+		return o.stateFile.remove()
+	case o.state.ResumeToken == nil:
+		return errors.Join(err, os.Remove(o.file.Name()))
+	// Flushing, syncing or closing failed, so o.state may refer to output that is not on disk.
+	// Leave the previous checkpoint in the state file.
+	case err != nil:
+		return err
+	}
+	return o.stateFile.save(o.state)
+}

@@ -1,0 +1,349 @@
+package bulkcmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/cmd/starling/internal/rows"
+	"github.com/starling-db/starling/internal/humanize"
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+// importStateSuffix is appended to the input path to form the default state file path.
+const importStateSuffix = ".starling-import"
+
+// importTimeout is the timeout for one batch if --timeout is not given.
+const importTimeout = 30 * time.Second
+
+// defaultRetryTimeout is the default of --retry-timeout. It is well below one minute, because
+// servers deduplicate the retries of a request only for that long.
+const defaultRetryTimeout = 30 * time.Second
+
+type importFlags struct {
+	bucket       string
+	consistency  cmdflag.Consistency
+	clusterID    string // ID of the target cluster, in hex
+	keyFields    keyFields
+	format       rows.Format
+	quoteMode    rows.QuoteMode
+	skipRows     int
+	statePath    string
+	noCreate     bool
+	keepSiblings bool
+	workers      int
+	retryTimeout time.Duration
+	batchSize    int
+	batchSizeSet bool // --batch was given, so the size must not change
+
+	targetBucket *client.Bucket // nil if the bucket does not exist
+	tableSchema  *table.Schema  // nil unless the bucket is a DynamoDB table
+}
+
+func importCommand(env *cmdenv.Env) *cobra.Command {
+	var f importFlags
+	var format, quotes string
+	cmd := &cobra.Command{
+		Use:   "import BUCKET FILE [--partition-key FIELD] [--sort-key FIELD]",
+		Short: "Import items from JSON, CSV, TSV or an export",
+		Long: `Import items from FILE, or from stdin if FILE is -. Importing the output of starling export -o json
+recreates the exported items. For any other input, each row is stored as a JSON object, and
+--partition-key and --sort-key name the fields that form its key (use user.id for a nested field).
+A missing bucket is created; for an export, it gets the original bucket's conflict policy.
+A DynamoDB table accepts only DynamoDB JSON, and FILE may be the directory of a DynamoDB export.
+
+The format (JSON Lines, JSON array, or CSV or TSV with a header) and compression (gzip or zstd) are
+detected automatically. JSON Lines rows are stored byte for byte; CSV and TSV fields become strings.
+TSV quoting is also detected. If the quoting is ambiguous, the command suggests setting --quotes.
+
+Each row replaces the item's current value, so importing a file twice is safe. If rows share a key,
+the last one wins. The import may also overwrite concurrent writes by other clients. With
+--keep-siblings, the import keeps existing versions as siblings instead.
+
+To resume an interrupted import, run the same command again. Progress is saved in the --state file.
+Rows that cannot be stored are reported, and the exit code is 1. The import stops if an entire batch
+is still failing after --retry-timeout.`,
+		Example: `  starling import people people.csv --partition-key email
+  starling import unicode unicode.jsonl --partition-key block --sort-key code
+  starling export carts -o json | starling import copy -`,
+		Args: cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := cmp.Or(
+				cmdflag.ParseIfSet(&f.format, "--format", format, parseImportFormat),
+				cmdflag.ParseIfSet(&f.quoteMode, "--quotes", quotes, rows.ParseQuoteMode),
+				f.validate(args[1]),
+			); err != nil {
+				return err
+			}
+			f.bucket, f.batchSizeSet = args[0], cmd.Flags().Changed("batch")
+			return env.WithClient(cmd.Context(), func(c *client.Client) error {
+				return runImport(cmd.Context(), env, c, &f, args[1])
+			})
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.keyFields.Partition, "partition-key", "", "field to use as the partition key")
+	flags.StringVar(&f.keyFields.Sort, "sort-key", "", "field to use as the sort key")
+	flags.StringVar(&format, "format", "",
+		"input format: jsonl, json, csv, tsv or dynamodb (default: detected automatically)")
+	flags.StringVar(&quotes, "quotes", "",
+		"quoting style: csv (as in spreadsheets) or none (quotation marks are literal text) "+
+			"(default: csv for CSV files; for TSV files, the quoting style is detected from the data)")
+	flags.IntVar(&f.skipRows, "skip-rows", 0, "number of lines to skip at the start of the file, such as a title")
+	flags.StringVar(&f.statePath, "state", "",
+		"file that records the import's progress (default FILE"+importStateSuffix+")")
+	flags.BoolVar(&f.noCreate, "no-create", false, "fail if the bucket does not exist, instead of creating it")
+	flags.BoolVar(&f.keepSiblings, "keep-siblings", false,
+		"keep existing versions as siblings instead of replacing them")
+	flags.IntVar(&f.workers, "workers", 4, "number of batches to write concurrently")
+	flags.IntVar(&f.batchSize, "batch", 100,
+		"number of items per batch; unless this flag is given, batches grow to 1000 items while the cluster is fast")
+	flags.DurationVar(&f.retryTimeout, "retry-timeout", defaultRetryTimeout,
+		"how long to retry a batch that fails with a temporary error")
+	cmdflag.AddAlias(cmd, "retry-timeout", "patience")
+	f.consistency.AddWriteFlags(cmd)
+	return cmd
+}
+
+func (f *importFlags) validate(path string) error {
+	switch {
+	case f.keyFields.Sort != "" && f.keyFields.Partition == "":
+		return cmdenv.Usagef("import: --sort-key requires --partition-key")
+	case f.workers < 1 || f.workers > 256 || f.batchSize < 1 || f.batchSize > maxBatchRows:
+		return cmdenv.Usagef("import: --workers must be 1 to 256 and --batch must be 1 to 1000 (got %d and %d)",
+			f.workers, f.batchSize)
+	case f.skipRows < 0:
+		return cmdenv.Usagef("import: --skip-rows must not be negative")
+	case f.statePath != "" && path == "-":
+		return cmdenv.Usagef("import: --state requires a file: an import from stdin cannot be resumed")
+	}
+	return nil
+}
+
+// importCallOptions holds the call options for an import's writes, and for the reads that check the
+// written items for siblings.
+type importCallOptions struct {
+	write, read []client.CallOption
+	// alwaysReadBack makes the importer read every item after writing it, to check for siblings.
+	// Normally that read is skipped if the write's response confirms that the item has no other
+	// version (Written.OnlyVersion). If the flags request different consistency levels for reads
+	// and writes, that confirmation is not enough: a read may reach replicas that the write did not
+	// check.
+	alwaysReadBack bool
+}
+
+func (f *importFlags) callOptions(timeout time.Duration) (importCallOptions, error) {
+	writes, reads := f.consistency, f.consistency
+	writes.W, writes.Level = cmp.Or(f.consistency.W, f.consistency.Level), ""
+	reads.R, reads.W, reads.Level, reads.Durability = f.consistency.Level, "", "", ""
+	write, writeErr := writes.Options()
+	read, readErr := reads.Options()
+	if timeout == 0 {
+		write, read = append(write, client.Timeout(importTimeout)), append(read, client.Timeout(importTimeout))
+	}
+	return importCallOptions{
+		write: write, read: read, alwaysReadBack: reads.R != "" && reads.R != writes.W,
+	}, cmp.Or(writeErr, readErr)
+}
+
+func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *importFlags, path string) error {
+	opts, err := f.callOptions(env.Timeout)
+	if err != nil {
+		return err
+	}
+	if f.clusterID, err = clusterID(ctx, c); err != nil {
+		return err
+	}
+	if f.targetBucket, err = cmdenv.FindBucket(ctx, c, f.bucket); err != nil {
+		return err
+	}
+	if err := f.detectDynamoDBTable(); err != nil {
+		return err
+	}
+	in, err := openInput(env, path, f)
+	if err != nil {
+		return err
+	}
+	defer in.close()
+	if in.resumeLine > 0 {
+		env.Notef("Resuming the interrupted import after %s %d.", in.positionUnit(), in.resumeLine)
+	}
+	i := newImporter(env, c, f, opts, in)
+	began := time.Now()
+	err = i.run(ctx)
+	i.bar.Finish()
+	return finishImport(env, i, in, time.Since(began), err)
+}
+
+// clusterID returns the cluster's ID in hex. State files record the ID, so that an import or export
+// is never resumed against a different cluster.
+func clusterID(ctx context.Context, c *client.Client) (string, error) {
+	ring, err := c.Ring(ctx)
+	if err != nil {
+		return "", err
+	}
+	if len(ring.ClusterID) > 0 {
+		return hex.EncodeToString(ring.ClusterID), nil
+	}
+	// Older nodes report the ID only in their status, which requires the view permission.
+	status, err := c.Status(ctx, client.LocalOnly())
+	if err != nil {
+		return "", err
+	}
+	return hex.EncodeToString(status.ClusterID), nil
+}
+
+// importReport is the JSON summary of an import.
+type importReport struct {
+	// Rows counts the stored rows, and Replaced counts those that overwrote an existing value in a
+	// bucket that keeps siblings.
+	Rows     int `json:"rows"`
+	Replaced int `json:"replaced"`
+	Failed   int `json:"failed"`
+	// Expired counts the exported items that were skipped because their TTL had run out.
+	Expired int `json:"expired,omitempty"`
+	// SiblingsDropped counts the items with siblings for which only the latest value was imported.
+	SiblingsDropped int     `json:"collapsed,omitempty"`
+	Complete        bool    `json:"complete"`
+	Seconds         float64 `json:"seconds"`
+	RowsPerSecond   float64 `json:"rows_per_second"`
+	StateFile       string  `json:"state_file,omitempty"`
+}
+
+// finishImport prints the summary of an import. It removes the state file if the import is
+// complete, and otherwise saves it so that the next run can resume.
+func finishImport(env *cmdenv.Env, i *importer, in *importInput, took time.Duration, runErr error) error {
+	r := importReport{
+		Rows: i.numStored, Replaced: i.numReplaced, Failed: i.numFailed,
+		Complete: runErr == nil && i.checkpoint.firstRetryLine == 0,
+		Expired:  i.numExpired, SiblingsDropped: i.numSiblingsDropped,
+		Seconds: took.Seconds(), RowsPerSecond: float64(i.numStored) / max(took.Seconds(), 1e-9),
+	}
+	var stateErr error
+	if r.Complete {
+		stateErr = in.removeState()
+	} else if in.stateFile.path != "" && i.checkpoint.line > 0 {
+		if stateErr = in.saveState(i.checkpoint.position()); stateErr == nil {
+			r.StateFile = in.stateFile.path
+		}
+	}
+	if env.Output == cmdenv.JSON {
+		if err := env.WriteJSON(r); err != nil {
+			return err
+		}
+	}
+	if r.Rows+r.Failed == 0 && errors.As(runErr, new(*cmdenv.UsageError)) {
+		return runErr // the import never started
+	}
+	env.Notef("Imported %s in %.1f s (%.0f rows/s); %d replaced existing values, %d failed.",
+		humanize.Plural(r.Rows, "row", "rows"), r.Seconds, r.RowsPerSecond, r.Replaced, r.Failed)
+	if r.Expired > 0 {
+		env.Notef("Skipped %s that expired after being exported.", humanize.Plural(r.Expired, "item", "items"))
+	}
+	if r.SiblingsDropped > 0 {
+		env.Notef("Bucket %s does not keep siblings: for %s with siblings, only the latest value was imported.",
+			i.flags.bucket, humanize.Plural(r.SiblingsDropped, "item", "items"))
+	}
+	if stateErr != nil {
+		env.Notef("Failed to update the state file: %v", stateErr)
+	}
+	if r.StateFile != "" {
+		env.Notef("Run the same command again to resume after %s %d (progress is saved in %s).",
+			in.positionUnit(), i.checkpoint.line, r.StateFile)
+	}
+	switch {
+	case errors.Is(runErr, context.Canceled):
+		return fmt.Errorf("import interrupted: %w", runErr)
+	case runErr != nil:
+		return runErr
+	case r.Failed > 0:
+		return &cmdenv.SilentError{Code: cmdenv.ExitFailed}
+	}
+	return nil
+}
+
+// importInput is the file, directory or stream that an import reads, with its saved progress.
+type importInput struct {
+	rows      *rows.Reader
+	file      *os.File
+	stateFile stateFile
+	// baseState holds the state file fields that identify this import, such as the bucket and the
+	// input's size. Its progress fields (Line and Offset) stay zero; saveState sets them in a copy.
+	baseState importState
+	// resumeLine is the number of the last row that an earlier, interrupted import completed.
+	// resumeOffset is the byte position after that row, or 0 if the input must be reread from the
+	// start.
+	resumeLine   int
+	resumeOffset int64
+}
+
+func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, error) {
+	if path != "-" && isDirectory(path) {
+		in, err := openExportDirectory(env, path, f)
+		if err != nil {
+			return nil, fmt.Errorf("import: %w", err)
+		}
+		return in, nil
+	}
+	in := &importInput{}
+	from := env.In
+	if path != "-" {
+		file, err := os.Open(path)
+		if err != nil {
+			return nil, fmt.Errorf("import: %w", err)
+		}
+		from, in.file, in.stateFile.path = file, file, cmp.Or(f.statePath, path+importStateSuffix)
+		if err := in.seekToCheckpoint(env, f); err != nil {
+			return nil, errors.Join(fmt.Errorf("import: %w", err), file.Close())
+		}
+	}
+	if in.resumeOffset > 0 {
+		in.rows = rows.Resume(from, in.resumeLine, in.resumeOffset)
+		return in, nil
+	}
+	var err error
+	if in.rows, err = rows.Open(from, f.rowOptions()); err != nil {
+		in.close()
+		return nil, fmt.Errorf("import %s: %w", path, err)
+	}
+	return in, nil
+}
+
+func (f *importFlags) rowOptions() rows.Options {
+	opts := rows.Options{Format: f.format, Quotes: f.quoteMode, SkipLines: f.skipRows, JSONOnly: f.tableSchema != nil}
+	if f.format == formatDynamoDB {
+		opts.Format = rows.Auto
+	}
+	for _, field := range []string{f.keyFields.Partition, f.keyFields.Sort} {
+		if field != "" {
+			opts.KeyFields = append(opts.KeyFields, field)
+		}
+	}
+	return opts
+}
+
+// positionUnit returns the word for a position in the input: "line" or "row".
+func (in *importInput) positionUnit() string {
+	if in.rows.Format == rows.JSONLines && in.baseState.SkipRows == 0 {
+		return "line"
+	}
+	return "row"
+}
+
+func (in *importInput) close() {
+	if in.rows != nil {
+		in.rows.Close()
+	}
+	if in.file != nil {
+		_ = in.file.Close() // opened read-only
+	}
+}

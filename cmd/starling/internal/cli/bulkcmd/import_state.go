@@ -1,0 +1,124 @@
+package bulkcmd
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"time"
+
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+)
+
+// hashedPrefixBytes is the length of the input prefix that is hashed to identify the file.
+const hashedPrefixBytes = 64 << 10
+
+// importState identifies an import and records its progress.
+type importState struct {
+	// Cluster is the cluster ID in hex. Progress in one cluster does not apply to another.
+	Cluster string `json:"cluster_id"`
+	Bucket  string `json:"bucket"`
+	// BucketID distinguishes a recreated bucket from its predecessor. Earlier releases omit it.
+	BucketID  uint64    `json:"bucket_id,omitempty"`
+	KeyFields keyFields `json:"fields"`
+	Format    string    `json:"format,omitempty"` // the value of --format
+	// QuoteMode and SkipRows are the values of --quotes and --skip-rows. They affect how rows are
+	// numbered.
+	QuoteMode string `json:"quotes,omitempty"`
+	SkipRows  int    `json:"skip_rows,omitempty"`
+	// InputBytes, InputModTime and InputFingerprint identify the input file: its length, its
+	// modification time, and a hash of its first hashedPrefixBytes bytes. If the input is a
+	// directory, only InputFingerprint is set, to a hash of the file listing (see listDataFiles).
+	InputBytes       int64  `json:"input_bytes"`
+	InputModTime     string `json:"input_modified"`
+	InputFingerprint string `json:"input_head_sha256"`
+	// All rows up to and including Line are complete. Offset is the byte position after that row if
+	// the rows are plain lines of the file. For other inputs, such as compressed files, Offset is 0
+	// and a resumed import rereads the file from the start.
+	Line   int   `json:"line"`
+	Offset int64 `json:"offset"`
+}
+
+// seekToCheckpoint seeks to the saved position if the state file belongs to this import. Otherwise
+// the import starts from the beginning.
+func (in *importInput) seekToCheckpoint(env *cmdenv.Env, f *importFlags) error {
+	info, err := in.file.Stat()
+	if err != nil {
+		return err
+	}
+	if !info.Mode().IsRegular() {
+		if f.statePath != "" {
+			return cmdenv.Usagef("--state requires a regular file: an import from a pipe cannot be resumed")
+		}
+		in.stateFile.path = "" // a pipe is not seekable
+		return nil
+	}
+	head, err := io.ReadAll(io.NewSectionReader(in.file, 0, hashedPrefixBytes))
+	if err != nil {
+		return err
+	}
+	sum := sha256.Sum256(head)
+	in.baseState = f.newState()
+	in.baseState.InputBytes, in.baseState.InputFingerprint = info.Size(), hex.EncodeToString(sum[:])
+	in.baseState.InputModTime = info.ModTime().UTC().Format(time.RFC3339Nano)
+	if err := in.loadState(env); err != nil || in.resumeOffset == 0 {
+		return err
+	}
+	if _, err := in.file.Seek(in.resumeOffset, io.SeekStart); err != nil {
+		return fmt.Errorf("failed to resume after row %d: %w", in.resumeLine, err)
+	}
+	return nil
+}
+
+// newState returns an importState that holds the target cluster, the bucket and the flags. The
+// caller adds the fields that identify the input file.
+func (f *importFlags) newState() importState {
+	state := importState{
+		Cluster: f.clusterID, Bucket: f.bucket, KeyFields: f.keyFields, Format: string(f.format),
+		QuoteMode: string(f.quoteMode), SkipRows: f.skipRows,
+	}
+	if f.targetBucket != nil {
+		state.BucketID = f.targetBucket.ID
+	}
+	return state
+}
+
+// loadState reads the state file and sets in.resumeLine and in.resumeOffset from it. It ignores a
+// state file that was saved for a different input, target or flags.
+func (in *importInput) loadState(env *cmdenv.Env) error {
+	var old importState
+	found, err := in.stateFile.load(&old)
+	if err != nil || !found {
+		return err
+	}
+	same := old
+	same.Line, same.Offset = 0, 0
+	same.BucketID = cmp.Or(old.BucketID, in.baseState.BucketID)
+	bucketDropped := in.baseState.BucketID == 0
+	if bucketDropped || same != in.baseState || old.Line < 0 || old.Offset < 0 || old.Offset > old.InputBytes {
+		env.Notef("State file %s belongs to a different import, so this import starts from the beginning.",
+			in.stateFile.path)
+		return nil
+	}
+	in.resumeLine, in.resumeOffset = old.Line, old.Offset
+	return nil
+}
+
+// saveState records in the state file that all rows up to and including line are complete. offset
+// is the byte position after that row. It does nothing if the import has no state file.
+func (in *importInput) saveState(line int, offset int64) error {
+	if in.stateFile.path == "" {
+		return nil
+	}
+	state := in.baseState
+	state.Line, state.Offset = line, offset
+	return in.stateFile.save(state)
+}
+
+func (in *importInput) removeState() error {
+	if in.stateFile.path == "" {
+		return nil
+	}
+	return in.stateFile.remove()
+}

@@ -1,0 +1,119 @@
+package bulkcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/rows"
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/table"
+)
+
+// formatDynamoDB is the value of --format that requires the target bucket to be a DynamoDB table.
+const formatDynamoDB rows.Format = "dynamodb"
+
+func parseImportFormat(s string) (rows.Format, error) {
+	if _, err := rows.ParseFormat(s); err != nil && s != string(formatDynamoDB) {
+		return rows.Auto, fmt.Errorf("invalid format %q: must be jsonl, json, csv, tsv or dynamodb", s)
+	}
+	return rows.Format(s), nil
+}
+
+// detectDynamoDBTable sets f.tableSchema if the target bucket is a DynamoDB table. It returns an
+// error if a flag does not apply to the kind of bucket, such as --partition-key for a table.
+func (f *importFlags) detectDynamoDBTable() error {
+	err := client.ErrUnknownBucket
+	if f.targetBucket != nil {
+		f.tableSchema, err = table.ParseSchema(f.targetBucket.Schema)
+		if err != nil && !errors.Is(err, table.ErrNotTable) {
+			return fmt.Errorf("import: bucket %s: %w", f.bucket, err)
+		}
+	}
+	var flag string
+	switch {
+	case err != nil && f.format == formatDynamoDB:
+		return fmt.Errorf("import: bucket %s: %w; --format dynamodb requires a table created with the DynamoDB API",
+			f.bucket, err)
+	case err != nil:
+		return nil
+	case f.keyFields.Partition != "":
+		flag = "--partition-key"
+	case f.quoteMode != rows.QuotesAuto:
+		flag = "--quotes"
+	case f.format == rows.CSV || f.format == rows.TSV:
+		flag = "--format " + string(f.format)
+	default:
+		return nil
+	}
+	return cmdenv.Usagef("import: %s does not apply to DynamoDB table %s, which defines its own keys "+
+		"and accepts only DynamoDB JSON", flag, f.bucket)
+}
+
+// parseDynamoDBRow converts the input row in value to a write to a DynamoDB table, and stores the
+// write in r. It accepts three formats: a bare item in DynamoDB JSON (from "starling export"),
+// {"Item": ...} (from a DynamoDB export), and a line from "starling export -o json".
+func (i *importer) parseDynamoDBRow(r *row, value []byte) error {
+	itemErr := parseDynamoDBItem(&r.item, i.flags.tableSchema, value)
+	if itemErr == nil {
+		return nil
+	}
+	object, jsonErr := parseJSONObject(value)
+	if item := object.field("Item"); item != nil && len(object.firstNames(2)) == 1 {
+		return parseDynamoDBItem(&r.item, i.flags.tableSchema, item)
+	}
+	if reason := unsupportedExportReason(value, object); reason != "" {
+		return cmdenv.Usagef("import: %s: %s", r.position, reason)
+	}
+	if jsonErr != nil {
+		return jsonErr
+	}
+	switch err := i.parseExportRow(r, value); {
+	case errors.Is(err, errNotExportFormat):
+		return itemErr
+	// parseExportRow leaves the key empty if the item has expired.
+	case err != nil || len(r.item.Key.Partition) == 0:
+		return err
+	}
+	i.isExportFormat = true
+	r.dropSiblings()
+	exportedKey := r.key()
+	if err := parseDynamoDBItem(&r.item, i.flags.tableSchema, r.item.Value); err != nil {
+		return err
+	}
+	if r.key() != exportedKey {
+		return errors.New("the exported key does not match the item's key attributes in this table")
+	}
+	return nil
+}
+
+// parseDynamoDBItem sets the key and value of put from an item in DynamoDB JSON.
+func parseDynamoDBItem(put *client.PutItem, schema *table.Schema, text []byte) error {
+	item, err := attr.ParseItem(text)
+	if err == nil {
+		put.Key, err = schema.KeyForWrite(item)
+	}
+	if err != nil {
+		return fmt.Errorf("invalid DynamoDB item: %w", err)
+	}
+	put.Value = item.Encode()
+	return nil
+}
+
+// unsupportedExportReason checks whether line comes from a kind of DynamoDB export file that cannot
+// be imported, such as a manifest. It returns a message for the user if so, and "" otherwise.
+// object holds the line's fields if the line is a JSON object.
+func unsupportedExportReason(line []byte, object jsonObject) string {
+	isString := func(field string) bool { return bytes.HasPrefix(object.field(field), []byte(`"`)) }
+	switch {
+	case bytes.HasPrefix(line, []byte("$ion_")):
+		return "Amazon Ion is not supported; export the table as DynamoDB JSON"
+	case isString("exportArn") || isString("dataFileS3Key"):
+		return "the file is the manifest of a DynamoDB export; import the directory that contains it"
+	case object.field("Keys") != nil && bytes.Contains(object.field("Metadata"), []byte("WriteTimestampMicros")):
+		return "incremental DynamoDB exports are not supported; use a full export"
+	}
+	return ""
+}

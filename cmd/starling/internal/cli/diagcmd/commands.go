@@ -1,0 +1,18 @@
+package diagcmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+)
+
+// Commands returns the top-level commands of this package.
+func Commands(env *cmdenv.Env) []*cobra.Command {
+	return []*cobra.Command{
+		statusCommand(env),
+		doctorCommand(env),
+		debugCommand(env),
+		healthCommand(env),
+		hintsCommand(env),
+	}
+}

@@ -1,0 +1,130 @@
+package diagcmd
+
+import (
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/doctor"
+	"github.com/starling-db/starling/internal/humanize"
+)
+
+func statusCommand(env *cmdenv.Env) *cobra.Command {
+	var local, partitions bool
+	cmd := &cobra.Command{
+		Use:   "status",
+		Short: "Show the state of all nodes",
+		Long: `Show the state, repair lag, ring share and pending hints of every node, as seen by the connected
+node. Nodes with problems are listed first. If a node's repair lag exceeds the warning (yellow) or
+alarm (red) threshold, the reason appears below the table. The command also warns if a node lacks its
+data, a certificate is about to expire, or the nodes differ in their security settings.
+
+REPAIR LAG is the age of the last full repair, in which anti-entropy verified that all replicas of a
+partition hold the same data. Before the first repair, it counts from the node's start. It is not
+replication lag, because writes go to all replicas at once. The table shows the highest lag among
+each node's partitions. PENDING HINTS counts the writes that other nodes are storing for the node.
+
+With --partitions, the command lists the partitions of the connected node instead, highest repair
+lag first.`,
+		Example: `  starling status
+  starling status -o json
+  starling status --partitions --addr 10.0.0.2:7400
+  starling status --local --addr 10.0.0.2:7400`,
+		Args: cobra.NoArgs,
+		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, _ []string) error {
+			var opts []client.CallOption
+			if local {
+				opts = append(opts, client.LocalOnly())
+			}
+			if partitions {
+				opts = append(opts, client.PartitionLags())
+			}
+			s, err := c.Status(ctx, opts...)
+			if err != nil {
+				return err
+			}
+			if partitions && env.Output != cmdenv.JSON {
+				return showPartitionLags(env, s)
+			}
+			return showStatus(env, s)
+		}),
+	}
+	cmd.Flags().BoolVar(&local, "local", false,
+		"use only the connected node's local state, without querying other nodes")
+	cmd.Flags().BoolVar(&partitions, "partitions", false,
+		"list the partitions of the connected node, highest repair lag first")
+	return cmd
+}
+
+func showStatus(env *cmdenv.Env, s *client.Status) error {
+	env.CommandResponse = s
+	switch env.Output {
+	case cmdenv.JSON:
+		return env.WriteJSON(s)
+	case cmdenv.Raw:
+		for _, n := range s.Nodes {
+			fmt.Fprintln(env.Stdout, n.Name)
+		}
+		return nil
+	}
+	showClusterHeader(env, s)
+	nodes := humanize.LeastHealthyFirst(s.Nodes)
+	t := render.NewTable("NODE", "ZONE", "STATE", "REPAIR LAG", "ADDRESS", "SHARE", "PARTITIONS",
+		"PENDING HINTS").AlignRight(5, 6)
+	for _, n := range nodes {
+		var share, partitions any = humanize.Percent(n.Share), n.Partitions
+		if !n.Member {
+			share, partitions = "-", "not a member"
+		}
+		t.Add(n.Name, n.Zone, humanize.NodeState(n), humanize.Lag(n.Lag), n.ClientAddr, share,
+			partitions, humanize.PendingHints(n))
+	}
+	const stateColumn, lagColumn = 2, 3
+	t.Write(env.Stdout, func(row, column int, cell string) string {
+		switch column {
+		case stateColumn:
+			return colorizeNodeState(env, cell)
+		case lagColumn:
+			return env.ColorizeSeverity(humanize.LagSeverity(nodes[row]), cell)
+		}
+		return cell
+	})
+	showLagWarnings(env, nodes)
+	for i, f := range doctor.StatusWarnings(s) {
+		if i == 0 {
+			fmt.Fprintln(env.Stdout)
+		}
+		fmt.Fprintf(env.Stdout, "%s %s\n", env.Colorize(cmdenv.Yellow, "Warning:"), f.Message)
+	}
+	if s.OpenTo != "" {
+		env.FlushNotef("Warning: %s can read and modify all data without a certificate. To enable mTLS, "+
+			"see starling cert --help.", s.OpenTo)
+	}
+	return nil
+}
+
+// showClusterHeader prints the cluster's name, epoch and partition count, as a heading for a status
+// table.
+func showClusterHeader(env *cmdenv.Env, s *client.Status) {
+	if len(s.ClusterID) == 0 {
+		fmt.Fprintf(env.Stdout, "cluster %s, not bootstrapped yet\n\n", s.Cluster)
+		return
+	}
+	fmt.Fprintf(env.Stdout, "cluster %s, epoch %d, %d partitions\n\n", s.Cluster, s.Epoch, s.Partitions)
+}
+
+// colorizeNodeState colors a node state green, yellow or red.
+func colorizeNodeState(env *cmdenv.Env, state string) string {
+	switch {
+	case strings.TrimSpace(state) == "alive":
+		return env.Colorize(cmdenv.Green, state)
+	case strings.HasPrefix(state, "dead"):
+		return env.Colorize(cmdenv.Red, state)
+	}
+	return env.Colorize(cmdenv.Yellow, state)
+}

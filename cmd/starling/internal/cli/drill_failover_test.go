@@ -1,0 +1,93 @@
+package cli
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/memcluster"
+)
+
+type failoverReport struct {
+	Problems []string
+	Failover struct {
+		Node, How                      string
+		LengthMs                       int64 `json:"length_ms"`
+		AvoidedMs                      int64 `json:"avoided_ms"`
+		GapMs                          int64 `json:"gap_ms"`
+		Writes, Reads, Failed, Missing int64
+	}
+}
+
+// TestDrillFailover injects both kinds of fault from which a node recovers automatically.
+func TestDrillFailover(t *testing.T) {
+	long.Test(t)
+	for _, how := range []string{"pause", "isolate"} {
+		t.Run(how, func(t *testing.T) {
+			s := scenario{dir: t.TempDir()}
+			configureArchive := s.withArchive(t)
+			synctest.Test(t, func(t *testing.T) {
+				c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) {
+					configureArchive(cfg)
+					cfg.Drills = config.DrillsOn
+				}, slices.Repeat([]string{"default"}, 5)...)}
+				time.Sleep(time.Minute)
+				began := time.Now()
+				r := c.run(t, "drill", "failover", "n3", "--fault", how, "--duration", "20s", "-o", "json")
+				var d failoverReport
+				if err := json.Unmarshal([]byte(r.out), &d); err != nil {
+					t.Fatalf("exit %d: %v: %s%s", r.code, err, r.out, r.stderr)
+				}
+				f := d.Failover
+				if r.code != cmdenv.ExitOK || len(d.Problems) > 0 || f.Node != "n3" || f.How != how ||
+					f.LengthMs != 20_000 || f.Missing != 0 {
+					t.Errorf("exit %d: %+v", r.code, d)
+				}
+				if f.AvoidedMs < 200 || f.AvoidedMs > 10_000 || f.GapMs < 10 || f.GapMs > 12_000 ||
+					f.Writes < 500 || f.Reads < 500 {
+					t.Errorf("measured %+v", f)
+				}
+				if took := time.Since(began); took < 22*time.Second || took > time.Minute {
+					t.Errorf("the drill took %v", took)
+				}
+				if list := c.mustRun(t, "drill", "list"); !strings.Contains(list, how+" n3") {
+					t.Errorf("the archive has\n%s", list)
+				}
+				wantBuckets(t, c, "default")
+			})
+		})
+	}
+}
+
+// TestDrillFailoverRefused requests faults that nodes must reject.
+func TestDrillFailoverRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		drills := map[string]string{"n1": config.DrillsOn, "n2": config.DrillsOff, "n3": config.DrillsOff}
+		c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) { cfg.Drills = drills[cfg.Name] },
+			slices.Repeat([]string{"default"}, 3)...)}
+		wantFailure := func(code int, want string, args ...string) {
+			t.Helper()
+			if r := c.run(t, append([]string{"drill", "failover"}, args...)...); r.code != code ||
+				!strings.Contains(r.stderr, want) {
+				t.Errorf("%q: exit %d: %s", args, r.code, r.stderr)
+			}
+		}
+		wantFailure(cmdenv.ExitUsage, "--fault is required", "n1")
+		wantFailure(cmdenv.ExitUsage, "must be pause, isolate or kill", "n1", "--fault", "melt")
+		wantFailure(cmdenv.ExitUsage, "must be 1s to 5m", "n1", "--fault", "pause", "--duration", "6m")
+		wantFailure(cmdenv.ExitUsage, "invalid --duration 6m0s", "n1", "--how", "pause", "--for", "6m") // the aliases
+		wantFailure(cmdenv.ExitUsage, "conflicts with --fault pause", "n1", "--fault", "pause", "--how", "kill")
+		wantFailure(cmdenv.ExitNotFound, "n9", "n9", "--fault", "pause")
+		wantFailure(cmdenv.ExitPrecondition, "start it with --drills on", "n2", "--fault", "pause")
+		wantFailure(cmdenv.ExitPrecondition, "start it with --drills kill", "n1", "--fault", "kill")
+		c.mustRun(t, "bucket", "create", "pair", "-n", "2")
+		time.Sleep(5 * time.Second)
+		wantFailure(cmdenv.ExitPrecondition, `bucket "pair" has only 2 replicas`, "n1", "--fault", "pause")
+	})
+}

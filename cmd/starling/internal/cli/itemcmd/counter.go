@@ -1,0 +1,136 @@
+package itemcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+)
+
+// counterBucket is the default bucket of the counter commands.
+var counterBucket = client.Bucket{Name: "counters", Conflict: client.ConflictCounter}
+
+func counterCommand(env *cmdenv.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "counter",
+		Short: "Use counters that stay writable in a network partition",
+		Long: `Use counters that stay writable in a network partition. Each increment counts exactly once, even if
+its request is retried. The bucket must have the conflict policy counter; the default bucket,
+"counters", is created by the first write. To reset a counter, use starling set or starling delete.
+
+A counter sustains about 20 commands per second. For more, use the Go client or starling number.`,
+		Example: `  starling counter add visits 1
+  starling counter get visits`,
+	}
+	cmd.AddCommand(incrementCommand(env, "add", "Add N to a counter", 1),
+		incrementCommand(env, "subtract", "Subtract N from a counter", -1), counterGetCommand(env))
+	return cmd
+}
+
+func incrementCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Command {
+	f := requestFlags{env: env}
+	cmd := &cobra.Command{
+		Use:     name + " KEY N",
+		Short:   short,
+		Long:    short + ". A counter that does not exist starts at 0.",
+		Example: fmt.Sprintf("  starling counter %s visits 1 -w one", name),
+		Args:    cobra.ExactArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			key, err := f.key(args[0])
+			if err != nil {
+				return err
+			}
+			delta, err := parseDelta(args[1], sign)
+			if err != nil {
+				return err
+			}
+			add := func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+				// To deduplicate retries, a counter stores a record for each client that recently
+				// updated it. Every invocation of this command is a new client and adds a record.
+				// With an explicit request ID, the record can be dropped after one minute instead
+				// of ten.
+				id, err := c.NewRequestID()
+				if err != nil {
+					return err
+				}
+				written, err := c.Counter(f.bucket, key).Add(ctx, delta, append(opts, client.WithRequestID(id))...)
+				if err != nil {
+					return err
+				}
+				return showWriteResult(env, &f, key, "stored", written)
+			}
+			return f.withDefaultBucket(cmd, counterBucket, add)
+		},
+	}
+	f.addItemFlags(cmd)
+	f.setDefaultBucket(cmd, counterBucket.Name)
+	f.AddWriteFlags(cmd)
+	f.addSessionFlag(cmd)
+	f.addExplainFlag(cmd)
+	return cmd
+}
+
+func counterGetCommand(env *cmdenv.Env) *cobra.Command {
+	f := requestFlags{env: env}
+	cmd := &cobra.Command{
+		Use:     "get KEY",
+		Short:   "Print the value of a counter",
+		Long:    "Print the value of a counter, or 0 if the counter does not exist.",
+		Example: "  starling counter get visits -r all",
+		Args:    cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			key, err := f.key(args[0])
+			if err != nil {
+				return err
+			}
+			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+				value, err := c.Counter(f.bucket, key).Value(ctx, opts...)
+				if err != nil {
+					return err
+				}
+				env.CommandResponse = value
+				if env.Output == cmdenv.JSON {
+					return env.WriteJSON(map[string]int64{"number": value})
+				}
+				_, err = fmt.Fprintln(env.Stdout, value)
+				return err
+			})
+		},
+	}
+	f.addItemFlags(cmd)
+	f.setDefaultBucket(cmd, counterBucket.Name)
+	f.AddReadFlags(cmd)
+	f.addSessionFlag(cmd)
+	return cmd
+}
+
+// setDefaultBucket changes the default of --bucket.
+func (f *requestFlags) setDefaultBucket(cmd *cobra.Command, name string) {
+	f.bucket, cmd.Flag("bucket").DefValue = name, name
+}
+
+// withDefaultBucket is like withClient, but creates the command's default bucket on first use. If
+// write fails because that bucket does not exist, withDefaultBucket creates it and calls write
+// again.
+func (f *requestFlags) withDefaultBucket(
+	cmd *cobra.Command, bucket client.Bucket, write func(context.Context, *client.Client, ...client.CallOption) error,
+) error {
+	return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+		err := write(ctx, c, opts...)
+		if f.bucket != bucket.Name || !errors.Is(err, client.ErrUnknownBucket) {
+			return err
+		}
+		made, created, err := c.CreateBucket(ctx, bucket)
+		if err != nil {
+			return err
+		}
+		if created {
+			f.env.Notef("Created bucket %s (N=%d, %s).", made.Name, made.N, made.Conflict)
+		}
+		return write(ctx, c, opts...)
+	})
+}

@@ -1,0 +1,71 @@
+package itemcmd
+
+import (
+	"context"
+	"strings"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/shellquote"
+)
+
+// suggestedCommandLine builds a starling command line to suggest to the user. verb is the
+// subcommand, such as "put". Its arguments are the item's partition key and, unless it is empty,
+// value. suggestedCommandLine adds --addr, -b and --sort as needed to locate the item, followed by
+// flags.
+func (f *requestFlags) suggestedCommandLine(verb string, key client.Key, value string, flags ...string) string {
+	arguments := []string{render.ShellQuote(key.Partition)}
+	if value != "" {
+		arguments = append(arguments, value)
+	}
+	locator := connectionFlags(f.env)
+	if f.bucket != defaultBucket {
+		locator = append(locator, "-b", render.ShellQuote([]byte(f.bucket)))
+	}
+	if len(key.Sort) > 0 {
+		locator = append(locator, "--sort", render.ShellQuote(key.Sort))
+	}
+	flags = append(locator, flags...)
+	words := append([]string{"starling", verb}, arguments...)
+	words = append(words, flags...)
+	if strings.HasPrefix(string(key.Partition), "-") {
+		words = append([]string{"starling", verb}, flags...)
+		words = append(append(words, "--"), arguments...)
+	}
+	return strings.Join(words, " ")
+}
+
+// connectionFlags returns the flags that another command needs to reach the same cluster.
+func connectionFlags(env *cmdenv.Env) []string {
+	if env.Addr == cmdenv.DefaultAddr || env.Addr == env.Getenv("STARLING_ADDR") {
+		return nil
+	}
+	return []string{"--addr", render.ShellQuote([]byte(env.Addr))}
+}
+
+// resolveSiblingsCommand returns the command line that replaces an item's siblings with one value.
+func (f *requestFlags) resolveSiblingsCommand(key client.Key, context client.Context) string {
+	return f.suggestedCommandLine("put", key, "VALUE", "--context", context.String())
+}
+
+// sortKeyAdvice helps a user who may have forgotten --sort. If key has no sort key but other items
+// exist under its partition key, it returns advice on how to select them. Otherwise it returns "".
+// The check costs a read, so it is skipped in non-interactive use.
+func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucket string, key client.Key) string {
+	if len(key.Sort) > 0 || env.Output != "" || !env.IsTerminal(env.Err) {
+		return ""
+	}
+	for page, err := range c.Query(ctx, bucket, key.Partition, client.Range{Limit: 1}) {
+		if err != nil {
+			break // the advice is optional, so ignore the error
+		}
+		if len(page.Items) > 0 {
+			words := append([]string{"starling query"}, connectionFlags(env)...)
+			words = append(words, shellquote.Positional(bucket, string(key.Partition)))
+			return "The items with this partition key have sort keys. Use --sort to select an item. " +
+				"To list the items, run:\n  " + strings.Join(words, " ")
+		}
+	}
+	return ""
+}

@@ -1,0 +1,141 @@
+// Package kubecmd implements starling kubernetes, the commands that the Helm chart runs in its
+// pods. Package kube has their logic.
+package kubecmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/clustercmd"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/kube"
+)
+
+// New returns the kubernetes command.
+func New(env *cmdenv.Env) *cobra.Command {
+	cmd := &cobra.Command{
+		Use:   "kubernetes",
+		Short: "Commands that the Helm chart runs inside Kubernetes",
+		Long: `The Helm chart runs these commands in its pods to make upgrades and rollbacks safe. They use the
+pod's service account, so they do not work outside Kubernetes.`,
+		Example: `  starling kubernetes controller starling`,
+	}
+	cmd.AddCommand(controllerCommand(env), prepareCommand(env))
+	return cmd
+}
+
+func newClient(env *cmdenv.Env) (*kube.Client, error) {
+	return kube.NewClient(env.Getenv("KUBERNETES_SERVICE_HOST"), env.Getenv("KUBERNETES_SERVICE_PORT"),
+		kube.ServiceAccountDir)
+}
+
+func controllerCommand(env *cmdenv.Env) *cobra.Command {
+	var httpAddr string
+	var certificates kube.CertificateOptions
+	cmd := &cobra.Command{
+		Use:   "controller RELEASE",
+		Short: "Replace the outdated pods of a release, one at a time",
+		Long: `Watch the StatefulSets of a Helm release, and replace pods that were created from an older
+template. A node that is serving requests is stopped only while all other pods are ready, in all
+zones. The HTTP port returns status 200 while all pods are up to date and ready.
+
+With --issue-certs, the command also creates a CA in the Secret RELEASE-ca, and issues and renews
+the certificates in the Secrets RELEASE-node-tls and RELEASE-admin-tls. While that fails, the HTTP
+port returns status 503.`,
+		Example: `  starling kubernetes controller starling
+  starling kubernetes controller starling --issue-certs shop --host starling.default.svc`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			o := kube.ControllerOptions{HelmRelease: args[0], Log: slog.New(slog.NewTextHandler(env.Err, nil))}
+			if certificates.Cluster != "" {
+				o.Certificates = &certificates
+			} else if len(certificates.Hosts) > 0 {
+				return cmdenv.Usagef("--host requires --issue-certs")
+			}
+			if _, _, err := net.SplitHostPort(httpAddr); err != nil {
+				return cmdenv.Usagef("invalid --http-addr %q: must be host:port", httpAddr)
+			}
+			api, err := newClient(env)
+			if err != nil {
+				return err
+			}
+			return runController(cmd.Context(), kube.NewController(api, o), httpAddr)
+		},
+	}
+	cmd.Flags().StringVar(&httpAddr, "http-addr", ":7403", "listen address for the readiness probe")
+	cmd.Flags().StringVar(&certificates.Cluster, "issue-certs", "", "issue certificates for this cluster name")
+	cmd.Flags().StringSliceVar(&certificates.Hosts, "host", nil,
+		"host names and IP addresses to include in the nodes' certificate")
+	return cmd
+}
+
+// runController runs the controller and serves its readiness probe until ctx is done.
+func runController(ctx context.Context, controller *kube.Controller, httpAddr string) error {
+	listener, err := net.Listen("tcp", httpAddr)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	server := &http.Server{Handler: controller, ReadTimeout: 5 * time.Second, WriteTimeout: 5 * time.Second}
+	served := make(chan error, 1)
+	go func() {
+		served <- server.Serve(listener)
+		cancel()
+	}()
+	controller.Run(ctx)
+	closeErr := server.Close()
+	if err := <-served; !errors.Is(err, http.ErrServerClosed) {
+		return err
+	}
+	return closeErr
+}
+
+func prepareCommand(env *cmdenv.Env) *cobra.Command {
+	var replicas int
+	cmd := &cobra.Command{
+		Use:   "prepare RELEASE STATEFULSET...",
+		Short: "Remove the nodes whose pods a Helm upgrade or rollback is about to delete",
+		Long: `Prepare a Helm release for a revision that has the given StatefulSets. The command stops the Jobs
+that add the nodes of earlier revisions. If the revision has fewer pods than the release has now, the
+command then removes the departing nodes like starling cluster scale --leave-only. Otherwise, it does
+not connect to the cluster, so it succeeds even if no node is running.`,
+		Example: `  starling kubernetes prepare starling starling --replicas 3
+  starling kubernetes prepare starling starling-a starling-b starling-c --replicas 1`,
+		Args: cobra.MinimumNArgs(2),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if replicas < 1 {
+				return cmdenv.Usagef("--replicas is required and must be at least 1")
+			}
+			api, err := newClient(env)
+			if err != nil {
+				return err
+			}
+			target, err := kube.PrepareUpgrade(cmd.Context(), api, args[0], args[1:], replicas)
+			if err != nil {
+				return err
+			}
+			if target == nil {
+				env.Notef("No node needs to leave the cluster.")
+				return nil
+			}
+			err = env.WithClient(cmd.Context(), func(c *client.Client) error {
+				return clustercmd.ScaleDown(cmd.Context(), env, c, target)
+			})
+			if err != nil {
+				return fmt.Errorf("cannot delete pods before their nodes have left the cluster: %w", err)
+			}
+			return nil
+		},
+	}
+	cmd.Flags().IntVar(&replicas, "replicas", 0, "number of pods in each StatefulSet of the revision")
+	return cmd
+}

@@ -1,0 +1,172 @@
+package servercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/internal/heap"
+	"github.com/starling-db/starling/internal/sysmem"
+	"github.com/starling-db/starling/internal/threads"
+	"github.com/starling-db/starling/node"
+	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/telemetry"
+)
+
+// New returns the server command.
+func New(env *cmdenv.Env) *cobra.Command {
+	var file string
+	cmd := &cobra.Command{
+		Use:   "server",
+		Short: "Run a node",
+		Long: `Run a node until it receives SIGINT or SIGTERM. Each setting can be a flag (--client-addr), an
+environment variable (STARLING_CLIENT_ADDR) or a key in the --config file (client-addr), in that
+order of precedence. To bootstrap a cluster, start each initial node with --bootstrap-expect set to
+the number of initial nodes. The first --join address must be the same on all of them. To add a node
+later, start it with --join set to the gossip address of a member, then run starling cluster join.`,
+		Example: `  starling server --name a --dir /var/lib/starling --bootstrap-expect 1
+  starling server --name b --dir /var/lib/starling --gossip-addr 10.0.0.2:7402 \
+    --join 10.0.0.1:7402 --bootstrap-expect 3`,
+		Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := config.Load(cmd.Flags(), env.Environ, file)
+			if err != nil {
+				return &cmdenv.UsageError{Err: err}
+			}
+			return serve(cmd.Context(), env, c)
+		},
+	}
+	config.AddFlags(cmd.Flags())
+	cmd.Flags().StringVar(&file, "config", "", "YAML configuration file (env STARLING_CONFIG)")
+	return cmd
+}
+
+// serve runs one node until ctx is done or the node fails.
+func serve(ctx context.Context, env *cmdenv.Env, c config.Config) error {
+	// The node must keep running if its log pipe or its terminal is closed.
+	signal.Ignore(syscall.SIGPIPE)
+	hangup := make(chan os.Signal, 1)
+	signal.Notify(hangup, syscall.SIGHUP)
+	defer signal.Stop(hangup)
+	lines := telemetry.NewLineWriter(env.Err, func(w io.Writer) *slog.Logger { return telemetry.NewLogger(w, c) })
+	defer lines.Close()
+	log := telemetry.NewLogger(lines, c)
+	if err := abortOnCrash(env.Getenv("GOTRACEBACK")); err != nil {
+		log.Warn("failed to disable core dumps; a crash may write data and keys to a core file", "error", err)
+	}
+	c, err := c.SizeCaches(heap.ServerGCPercent(), log)
+	if err != nil {
+		return wrapStartupError(c, log, err)
+	}
+	memoryLimit, restoreSoftLimit := applyMemoryLimit(c, sysmem.Read().Cgroup, os.Getenv("GOMEMLIMIT") != "", log)
+	defer restoreSoftLimit()
+	var background sync.WaitGroup
+	defer background.Wait()
+	if !heap.ConfiguredByEnv() {
+		heapCtx, cancel := context.WithCancel(context.Background())
+		defer cancel()
+		background.Go(func() { heap.RunGCTuner(heapCtx, uint64(c.HeapTarget())) })
+	}
+	if err := threads.RaiseTimerSlack(); err != nil {
+		log.Debug("failed to increase timer slack; CPU usage may be slightly higher", "error", err)
+	}
+	systemd := newSystemdNotifier(env, log)
+	defer systemd.close()
+	for {
+		wiped, err := runNode(ctx, env, c, memoryLimit, log, systemd, hangup)
+		if !wiped || err != nil {
+			return err
+		}
+		log.Info("node was removed from the cluster and has wiped its data; restarting as a new node", "dir", c.Dir)
+		if ctx.Err() != nil {
+			return nil
+		}
+	}
+}
+
+// runNode runs a node until ctx is done or the node stops. wiped is true if the node had left the
+// cluster and its data directory was wiped so that it can rejoin.
+func runNode(
+	ctx context.Context, env *cmdenv.Env, c config.Config, memoryLimit config.Bytes, log *slog.Logger,
+	systemd *systemdNotifier, hangup <-chan os.Signal,
+) (wiped bool, err error) {
+	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
+	n, err := startWhenResolvable(ctx,
+		node.Options{Config: c, Logger: log, Console: NewConsole, API: NewAPI, MemoryLimit: memoryLimit})
+	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		log.Info("node stopped during startup", "reason", context.Cause(ctx))
+		return false, nil
+	}
+	if err != nil {
+		return false, wrapStartupError(c, log, err)
+	}
+	if err := recordCrashes(c.Dir, n.Logger()); err != nil {
+		log.Warn("failed to open the crash report file", "error", err)
+	}
+	for running := true; running; {
+		// Report readiness to systemd as soon as the ports are open. Otherwise systemd would kill a
+		// node that waits a long time for the other bootstrap nodes.
+		systemd.notify("READY=1\nSTATUS=" + cmp.Or(n.NotReady(), "ready"))
+		select {
+		case <-systemd.tick:
+			continue
+		case <-hangup:
+			n.Reload()
+			continue
+		case <-ctx.Done():
+			log.Info("stopping node", "reason", context.Cause(ctx))
+		case <-n.Done():
+		}
+		running = false
+	}
+	if ctx.Err() == nil {
+		// Renew implements --wipe-and-rejoin: it deletes the data of a node that was removed from
+		// the cluster.
+		if wiped, err := n.Renew(); wiped || err != nil {
+			return wiped, err
+		}
+	}
+	systemd.notify("STOPPING=1")
+	failure := n.Err()
+	err = errors.Join(failure, CloseNode(n, c.DrainTimeout))
+	if errors.Is(err, node.ErrDeparted) { // the node left the cluster, possibly during this shutdown
+		env.Notef("starling: %v. You can delete the node's data directory, %s.", node.ErrDeparted, c.Dir)
+		return false, nil
+	}
+	if err == nil {
+		log.Info("node stopped")
+	}
+	return false, err
+}
+
+// wrapStartupError wraps an error that prevented the node from starting.
+func wrapStartupError(c config.Config, log *slog.Logger, err error) error {
+	// The returned error is printed as plain text, which a collector of JSON logs may drop, so log
+	// it as JSON too.
+	if c.LogFormat == config.LogJSON {
+		log.Error("failed to start node", "error", err)
+	}
+	return fmt.Errorf("failed to start node %s: %w", c.Name, err)
+}
+
+// closeGracePeriod is how long a node may take to stop beyond its drain timeout.
+const closeGracePeriod = 10 * time.Second
+
+// CloseNode stops a node gracefully, allowing it the drain timeout plus closeGracePeriod. It
+// creates its own context, because the context that the node ran under is usually canceled by now.
+func CloseNode(n *node.Node, drain time.Duration) error {
+	ctx, cancel := context.WithTimeout(context.Background(), drain+closeGracePeriod)
+	defer cancel()
+	return n.Close(ctx)
+}
