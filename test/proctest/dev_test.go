@@ -9,12 +9,9 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
-	"strings"
 	"syscall"
 	"testing"
-	"time"
 
 	"github.com/starling-db/starling/internal/spawn"
 	"github.com/starling-db/starling/test/long"
@@ -50,11 +47,6 @@ func saturateCPUs(t *testing.T) {
 		t.Cleanup(p.Kill)
 	}
 }
-
-var (
-	devReadyPattern     = regexp.MustCompile(`Ready after ([0-9.]+ s)`)
-	devFirstAddrPattern = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
-)
 
 // TestDevOnBusyMachine repeatedly starts `starling dev` on a busy machine. Each cluster must accept a
 // put as soon as dev reports that it is ready.
@@ -92,19 +84,4 @@ func TestDevOnBusyMachine(t *testing.T) {
 			t.Fatalf("start %d: dev ended with exit code %d, %v: %s", i, code, err, dev.ReadLog())
 		}
 	}
-}
-
-// exitedOnPortConflict waits until dev is ready or has exited. It reports whether dev exited
-// because another process bound one of its ports first.
-func exitedOnPortConflict(t *testing.T, dev *spawn.Process) bool {
-	t.Helper()
-	for end := time.Now().Add(WaitTimeout); !devReadyPattern.MatchString(dev.ReadLog()); time.Sleep(5 * time.Millisecond) {
-		switch {
-		case !dev.Running() && strings.Contains(dev.ReadLog(), syscall.EADDRINUSE.Error()):
-			return true
-		case !dev.Running() || time.Now().After(end):
-			t.Fatalf("dev is not ready: %s", dev.ReadLog())
-		}
-	}
-	return false
 }
