@@ -54,7 +54,7 @@ func exitCode(err error) int {
 
 const help = `Benchmark a cluster of real processes on loopback. Runs are interleaved with those of other stores,
 and the last table compares the medians with their targets. Targets that are relative to a release
-are evaluated only with --release; they are meant for a build of commit 29c39ac. Rows marked as
+are evaluated only with --release; they are meant for a build of release 0.2. Rows marked as
 "reference" do not affect the exit code.
 
 --suite ycsb runs YCSB workloads A, B and C and the update-only workload W. The other stores are a

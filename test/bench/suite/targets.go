@@ -13,7 +13,7 @@ type target struct {
 }
 
 // upperBounds lists the targets that the median of all runs must not exceed. The limits here and in
-// lowerBounds assume that --release is a build of commit 29c39ac.
+// lowerBounds assume that --release is a build of release 0.2.
 var upperBounds = []target{
 	{"a", "server CPU relative to the release", 1, storeRelease, serverCPU},
 	{"b", "server CPU relative to the release", 1, storeRelease, serverCPU},
