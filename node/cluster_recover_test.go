@@ -209,11 +209,11 @@ func TestRecoverFromMajorityLoss(t *testing.T) {
 		Key: key("new", ""), Value: []byte("v"),
 		Options: &pb.WriteOptions{W: consistencyReplicas(2), Mode: pb.QuorumMode_QUORUM_MODE_STRICT},
 	})
+	// Count the rejections, because the survivors can reject each other until both have recovered.
+	rejections := func() int { return strings.Count(c.Log(0)+c.Log(1), "missed a recovery") }
+	before := rejections()
 	c.Start(2)
-	c.Eventually("the returning node is rejected", func() bool {
-		st, err := c.Status(2)
-		return err == nil && st.GetEpoch() == 0
-	})
+	c.Eventually("the returning node is rejected", func() bool { return rejections() > before })
 	check()
 	if c.Node(0).Ring().Number != 2 || c.Node(2).Ring().Number != 0 {
 		t.Error("the lost node rejoined the recovered cluster")
