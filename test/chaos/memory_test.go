@@ -78,12 +78,19 @@ func TestMemoryLimit(t *testing.T) {
 		t.Cleanup(func() { mustDocker(t, "rmi", image) })
 	}
 	for _, s := range memoryScenarios {
-		t.Run(s.name, func(t *testing.T) { s.run(t, image) })
+		t.Run(s.name, func(t *testing.T) {
+			nodes := startLimitedNodes(t, image, s.nodes, s.flags)
+			s.run(t, nodes, func() {
+				for _, n := range nodes {
+					n.checkAlive(t)
+				}
+			})
+		})
 	}
 }
 
-func (s memoryScenario) run(t *testing.T, image string) {
-	nodes := startLimitedNodes(t, image, s.nodes, s.flags)
+// run runs the workload. It calls checkNodes every second and at the end.
+func (s memoryScenario) run(t *testing.T, nodes []memoryLimitedNode, checkNodes func()) {
 	s.bucket.Name = largeValueBucket
 	createBucket(t, nodes, s.bucket)
 	ctx, cancel := context.WithTimeout(t.Context(), *memoryTestTimeout)
@@ -96,9 +103,7 @@ func (s memoryScenario) run(t *testing.T, image string) {
 	defer load.stop()
 	await := func(d time.Duration, until func() bool) {
 		for end := time.Now().Add(d); time.Now().Before(end) || !until(); time.Sleep(time.Second) {
-			for _, n := range nodes {
-				n.checkAlive(t)
-			}
+			checkNodes()
 			if ctx.Err() != nil {
 				t.Fatalf("the clients did not make enough progress: %s", load)
 			}
@@ -118,16 +123,14 @@ func (s memoryScenario) run(t *testing.T, image string) {
 	load.stop()
 	t.Log(load)
 	load.verify(ctx, t)
-	for _, n := range nodes {
-		n.checkAlive(t)
-	}
+	checkNodes()
 }
 
-// memoryLimitedNode is a node in a container that has a memory limit and listens on the host's loopback
-// interface.
+// memoryLimitedNode is a node that has a memory limit and listens on the host's loopback interface.
 type memoryLimitedNode struct {
-	name, id string
-	addrs    spawn.Addrs
+	name  string
+	id    string // of its container, if it has one
+	addrs spawn.Addrs
 }
 
 func startLimitedNodes(t *testing.T, image string, count int, flags []string) []memoryLimitedNode {
@@ -195,13 +198,22 @@ func (n memoryLimitedNode) checkAlive(t *testing.T) {
 
 // peakResident returns the node's peak resident memory, if the engine runs on this machine.
 func (n memoryLimitedNode) peakResident(t *testing.T) string {
-	status, _ := os.ReadFile("/proc/" + mustDocker(t, "inspect", "--format", "{{.State.Pid}}", n.id) + "/status")
-	m := regexp.MustCompile(`(?s)^Name:\s+starling\n.*VmHWM:\s+(\d+) kB`).FindSubmatch(status)
-	if m == nil {
+	mib, ok := peakResidentMiB(mustDocker(t, "inspect", "--format", "{{.State.Pid}}", n.id))
+	if !ok {
 		return "unknown"
 	}
+	return fmt.Sprintf("%d MiB", mib)
+}
+
+// peakResidentMiB returns the peak resident memory of a process, or false if it is not a running server.
+func peakResidentMiB(pid string) (int, bool) {
+	status, _ := os.ReadFile("/proc/" + pid + "/status")
+	m := regexp.MustCompile(`(?s)^Name:\s+starling\n.*VmHWM:\s+(\d+) kB`).FindSubmatch(status)
+	if m == nil {
+		return 0, false
+	}
 	kib, _ := strconv.Atoi(string(m[1]))
-	return fmt.Sprintf("%d MiB", kib>>10)
+	return kib >> 10, true
 }
 
 func mustDocker(t *testing.T, args ...string) string {
