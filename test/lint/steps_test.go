@@ -36,8 +36,9 @@ esac
 // runScript runs a script with fakeGo, and returns the go commands that it ran.
 func runScript(t *testing.T, fail, script string, args ...string) (commands []string, err error) {
 	t.Helper()
+	const noop = "#!/bin/sh\n"
 	bin := t.TempDir()
-	for name, text := range map[string]string{"go": fakeGo, "gofmt": "#!/bin/sh\n"} {
+	for name, text := range map[string]string{"go": fakeGo, "gofmt": noop, "apt-get": noop} {
 		if err := os.WriteFile(filepath.Join(bin, name), []byte(text), 0o700); err != nil {
 			t.Fatal(err)
 		}
@@ -64,10 +65,11 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 		{[]string{".ci/run"}, []string{
 			"vet ./...", "tool staticcheck ./...", "./test/lint/crossvet", "-short ./cmd/starling/internal/cli", "list ci",
 			"-run CI ./test/compat", "-run CI ./test/sim -seeds 12", "-cpu 1 -skip", "-cpu 1 -run ^$",
+			"-C test/dynamodb -run",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
-			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check", "-C test/dynamodb",
-			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes",
+			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check", "-C test/dynamodb -skip",
+			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes", "-strict-figures",
 		}},
 	}
 	for _, s := range scripts {
