@@ -77,7 +77,7 @@ func TestAliasPrecedence(t *testing.T) {
 
 func TestAliasConflict(t *testing.T) {
 	for source, want := range []string{
-		sourceFile: "starling.yaml: renew and wipe-and-rejoin are the same setting but have different values " +
+		sourceFile: "starling.yaml:1: renew and wipe-and-rejoin are the same setting but have different values " +
 			"(off and on): set only wipe-and-rejoin",
 		sourceEnv: "STARLING_RENEW and STARLING_WIPE_AND_REJOIN are the same setting but have different " +
 			"values (off and on): set only STARLING_WIPE_AND_REJOIN",

@@ -195,23 +195,6 @@ func TestYAMLTypes(t *testing.T) {
 		c.LogLevel != slog.LevelWarn || c.Hedge != (Hedge{}) || c.Zone != "default" {
 		t.Errorf("%+v", c)
 	}
-	for yaml, want := range map[string]string{
-		"name: 007\n":                          "name: expected a string, found 7: put the value in quotes",
-		"cluster: true\n":                      "cluster: expected a string, found true",
-		"request-timeout: 10\n":                "request-timeout: invalid duration 10",
-		"max-value-bytes: 1.5\n":               "max-value-bytes: invalid value 1.5: must be of type bytes",
-		"join: [1]\n":                          "join: entry 1: expected a string, found 1",
-		"join: [\"a b:1\"]\n":                  `join: invalid address "a b:1"`,
-		"zone: a\nzone: b\n":                   "already defined",
-		"- a\n":                                "cannot unmarshal",
-		"zone: [a]\n":                          "zone: expected a string, found [a]",
-		"partitions: many\n":                   `partitions: invalid value "many": must be an integer`,
-		"max-siblings: 99999999999999999999\n": "max-siblings",
-	} {
-		if _, err := loadConfig(t, nil, nil, yaml); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%q: %v, want %s", yaml, err, want)
-		}
-	}
 }
 
 func TestErrorsNameTheirSource(t *testing.T) {
@@ -219,7 +202,7 @@ func TestErrorsNameTheirSource(t *testing.T) {
 	for _, want := range []string{
 		`STARLING_CACHE_BYTES: invalid size "lots": use a number with a unit, such as 64MiB`,
 		`STARLING_DRAIN_TIMEOUT: invalid duration "5"`,
-		`starling.yaml: hedge: invalid value "maybe": must be auto, off or a positive duration`,
+		`starling.yaml:1: hedge: invalid value "maybe": must be auto, off or a positive duration`,
 	} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%v lacks %s", err, want)

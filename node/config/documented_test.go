@@ -50,6 +50,34 @@ cache-bytes: 1GiB
 log-format: json
 ~~~
 
+## File format
+
+The file is one YAML or JSON document with a top-level key for each setting. It can be UTF-8, or
+UTF-16 with a byte order mark, and at most 1 MiB. The node reads it only at startup. Errors give the
+file and line:
+
+~~~text
+starling.yaml:7: unknown setting log_level: did you mean log-level?
+~~~
+
+| Example | Meaning |
+| --- | --- |
+| ~repair-interval: 0~ | Zero is the only duration that needs no unit. |
+| ~cache-bytes: 1.048576e+06~ | A size without a unit is in bytes. Unquoted numbers follow YAML, so ~010~ is octal for 8. |
+| ~console: false~ | For a setting that can be ~off~, ~false~ and ~no~ mean ~off~, and ~true~ and ~yes~ mean ~on~. |
+| ~zone: 01~ | A node, zone or cluster name is read as written. Quote ~true~, ~false~ and ~null~. Also quote names such as ~01~ or ~no~ if Helm or another YAML tool reads them first. |
+| ~zone:~ or ~zone: null~ | The setting keeps its default. |
+| ~join: [a, b]~ or ~join: a,b~ | A list. Commas also separate values inside a list entry. |
+| ~client-addr: "[::]:7400"~ | An address that starts with a bracket needs quotes. |
+| ~dir: $HOME/data~ | The path is literal: variables and tildes are not expanded. |
+| ~<<: *defaults~ | Anchors, aliases and merge keys work. A mapping that is merged can be defined under a key that is not a setting. |
+
+The newline that ends a block scalar is removed, unless it is part of the name of an existing path.
+
+Duplicate keys, nested settings, a second nonempty document and tags such as ~!env~ are errors. So is
+a value of the wrong type, even if a flag or variable overrides it. Other checks, such as ranges,
+apply to the values that take effect.
+
 ## Settings
 
 | Flag | Environment variable | Default | Description |

@@ -1,12 +1,14 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"os"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -29,16 +31,18 @@ var kubeServiceEnvPattern = regexp.MustCompile(
 	`^STARLING(_[A-Z0-9_]+)?_(SERVICE_HOST|SERVICE_PORT(_[A-Z0-9_]+)?|PORT_\d+_(TCP|UDP)(_(PROTO|PORT|ADDR))?)=` +
 		`|^STARLING(_[A-Z0-9_]+)?_PORT=(tcp|udp)://`)
 
-// maxFileBytes limits the size of the configuration file, in case the wrong file is given.
-const maxFileBytes = 1 << 20
-
 // settingSource holds the settings from one source: the file, the environment or the flags.
 type settingSource struct {
-	values map[string]any // keyed by setting name, such as "client-addr"
+	values map[string]sourceValue // keyed by setting name, such as "client-addr"
 	// formatKey spells a key as the user writes it in this source, for error messages.
 	formatKey func(key string) string
-	// errPrefix is the prefix for errors from this source.
-	errPrefix string
+}
+
+// sourceValue is the value of one key in a source.
+type sourceValue struct {
+	text     string     // the value of a flag or variable
+	node     *yaml.Node // the value in the file
+	position string     // the file and line, as a prefix for errors; empty for other sources
 }
 
 // Load reads and validates the settings. In descending order of precedence, the sources are the
@@ -63,8 +67,9 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 	layers = append(layers, envSource(environ), flagSource(flags))
 
 	var errs []error
+	positions := make(map[string]string)
 	for _, l := range layers {
-		errs = append(errs, l.apply(&c)...)
+		errs = append(errs, l.apply(&c, positions)...)
 	}
 	if c.Name == "" {
 		if host, err := os.Hostname(); err == nil {
@@ -72,13 +77,32 @@ func Load(flags *pflag.FlagSet, environ []string, path string) (Config, error) {
 		}
 	}
 	if len(errs) == 0 {
-		return c, c.Validate()
+		return c, withPositions(c.Validate(), positions)
 	}
 	return Config{}, errors.Join(errs...)
 }
 
-// apply copies the source's values into c and returns an error for each invalid key.
-func (l settingSource) apply(c *Config) []error {
+// withPositions adds the file and line to the errors of Validate, each of which starts with the
+// standard name of a setting.
+func withPositions(err error, positions map[string]string) error {
+	if err == nil {
+		return nil
+	}
+	joined, ok := err.(interface{ Unwrap() []error })
+	if !ok {
+		name, _, _ := strings.Cut(err.Error(), " ")
+		return fmt.Errorf("%s%w", positions[strings.TrimSuffix(name, ":")], err)
+	}
+	var errs []error
+	for _, e := range joined.Unwrap() {
+		errs = append(errs, withPositions(e, positions))
+	}
+	return errors.Join(errs...)
+}
+
+// apply copies the source's values into c and returns an error for each invalid key. It records
+// the position of each value under the standard name of its setting.
+func (l settingSource) apply(c *Config, positions map[string]string) []error {
 	var errs []error
 	setBy := make(map[string]string) // for each setting, the name or alias that this source used
 	for _, key := range slices.Sorted(maps.Keys(l.values)) {
@@ -88,33 +112,39 @@ func (l settingSource) apply(c *Config) []error {
 			continue
 		}
 		v := l.values[key]
-		if v == nil {
-			continue // a YAML key without a value
+		text := v.text
+		var err error
+		if v.node != nil {
+			if isNull(v.node) {
+				continue
+			}
+			text, err = s.yamlValueToText(v.node)
 		}
 		target := s.bind(c)
 		previous := target.get()
-		text, err := s.yamlValueToText(v)
 		if err == nil {
 			err = target.set(text)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("%s%s: %w", l.errPrefix, l.formatKey(key), err))
+			errs = append(errs, fmt.Errorf("%s%s: %w", v.position, l.formatKey(key), err))
 			continue
 		}
 		if other, dup := setBy[s.key]; dup && target.get() != previous {
 			errs = append(errs,
 				fmt.Errorf("%s%s and %s are the same setting but have different values (%s and %s): set only %s",
-					l.errPrefix, l.formatKey(other), l.formatKey(key), previous, target.get(),
+					v.position, l.formatKey(other), l.formatKey(key), previous, target.get(),
 					l.formatKey(StandardName(s.key))))
 		}
 		setBy[s.key] = key
+		positions[StandardName(s.key)] = v.position
 	}
 	return errs
 }
 
 func (l settingSource) unknownKeyError(key string) error {
-	e := &UnknownKeyError{Source: l.errPrefix, Key: l.formatKey(key)}
-	if best := closestSetting(key); best != "" {
+	e := &UnknownKeyError{Source: l.values[key].position, Key: l.formatKey(key)}
+	innermost := key[strings.LastIndex(key, ".")+1:] // of nested keys, such as server.zone
+	if best := cmp.Or(closestSetting(key), closestSetting(innermost)); best != "" {
 		e.Nearest = l.formatKey(best)
 	}
 	return e
@@ -122,62 +152,31 @@ func (l settingSource) unknownKeyError(key string) error {
 
 // UnknownKeyError reports a key that does not match any setting.
 type UnknownKeyError struct {
-	// Source is the file name followed by a colon, or "" for the environment.
+	// Source is the file name and line followed by a colon, or "" for the environment.
 	Source string
 	// Key is the key as written. Nearest is the most similar known key, or "".
 	Key, Nearest string
 }
 
 func (e *UnknownKeyError) Error() string {
-	msg := fmt.Sprintf("%sunknown setting %s", e.Source, truncate(e.Key))
+	key := truncate(e.Key)
+	if quoted := strconv.Quote(key); key == "" || quoted != `"`+key+`"` {
+		key = quoted // show invisible characters
+	}
+	msg := fmt.Sprintf("%sunknown setting %s", e.Source, key)
 	if e.Nearest != "" {
 		msg += ": did you mean " + e.Nearest + "?"
 	}
 	return msg
 }
 
-func fileSource(path string) (settingSource, error) {
-	info, err := os.Stat(path)
-	if err != nil {
-		return settingSource{}, fmt.Errorf("failed to read configuration file: %w", err)
-	}
-	if info.Size() > maxFileBytes {
-		return settingSource{}, fmt.Errorf("configuration file %s is too large: %d bytes (maximum %d)", path,
-			info.Size(), maxFileBytes)
-	}
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return settingSource{}, fmt.Errorf("failed to read configuration file: %w", err)
-	}
-	var tree map[string]any
-	if err := yaml.Unmarshal(raw, &tree); err != nil {
-		return settingSource{}, fmt.Errorf("invalid configuration file %s: %w", path, err)
-	}
-	l := settingSource{values: make(map[string]any), errPrefix: path + ": ",
-		formatKey: func(key string) string { return key }}
-	l.flatten("", tree)
-	return l, nil
-}
-
-// flatten adds the values of a YAML tree to l. Settings are flat, so nested keys are joined with
-// dots and later reported as unknown.
-func (l settingSource) flatten(prefix string, tree map[string]any) {
-	for key, v := range tree {
-		if subtree, nested := v.(map[string]any); nested && len(subtree) > 0 {
-			l.flatten(prefix+key+".", subtree)
-		} else {
-			l.values[prefix+key] = v
-		}
-	}
-}
-
 func envSource(environ []string) settingSource {
-	l := settingSource{values: make(map[string]any), formatKey: envName}
+	l := settingSource{values: make(map[string]sourceValue), formatKey: envName}
 	for _, pair := range environ {
 		name, v, _ := strings.Cut(pair, "=")
 		if strings.HasPrefix(name, EnvPrefix) && name != EnvPrefix && v != "" &&
 			!slices.Contains(nonSettingEnvVars, name) && !kubeServiceEnvPattern.MatchString(pair) {
-			l.values[envKey(name)] = v
+			l.values[envKey(name)] = sourceValue{text: v}
 		}
 	}
 	return l
@@ -185,13 +184,13 @@ func envSource(environ []string) settingSource {
 
 // flagSource collects the flags that were set. They have been parsed, so their text forms are valid.
 func flagSource(flags *pflag.FlagSet) settingSource {
-	l := settingSource{values: make(map[string]any), formatKey: func(key string) string { return "--" + key }}
+	l := settingSource{values: make(map[string]sourceValue), formatKey: func(key string) string { return "--" + key }}
 	if flags == nil {
 		return l
 	}
 	flags.Visit(func(f *pflag.Flag) {
 		if _, isSetting := settingsByKey[f.Name]; isSetting { // skip the command's other flags
-			l.values[f.Name] = f.Value.String()
+			l.values[f.Name] = sourceValue{text: f.Value.String()}
 		}
 	})
 	return l
