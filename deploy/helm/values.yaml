@@ -52,6 +52,7 @@ resources:
   limits: {memory: 1Gi}
 
 # Additional server settings, such as {cache-bytes: 256MiB}. See docs/reference/configuration.md.
+# Quote names such as "01" or "no", which Helm would convert to a number or a boolean.
 settings: {}
 
 # Additions to the nodes' pods and to the Service for clients, in Kubernetes syntax.

@@ -121,6 +121,7 @@ func TestInvalidValues(t *testing.T) {
 		"{tls: {enabled: true}, controller: {enabled: false}}":                    "tls.enabled requires the controller",
 		"serviceAccount: {annotations: {a: b}}":                                   "requires serviceAccount.create",
 		"{settings: {pprof: on}, extraEnv: [{name: STARLING_PPROF, value: 'x'}]}": "set by both",
+		"settings: {log-level: warn, log_level: info}":                            "another spelling",
 	} {
 		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want %q", values, err, want)

@@ -60,7 +60,11 @@ numbers as floats, which the server would reject in their default formats.
 {{- $text = toJson $value }}
 {{- end }}
 {{- if not (kindIs "invalid" $value) }}
-{{- $_ := set $variables (print "STARLING_" ($key | upper | replace "-" "_")) $text }}
+{{- $name := print "STARLING_" ($key | upper | replace "-" "_") }}
+{{- if and (hasKey $variables $name) (ne (get $variables $name) $text) }}
+{{- fail (printf "settings.%s is also set with another spelling and a different value: remove one of them" $key) }}
+{{- end }}
+{{- $_ := set $variables $name $text }}
 {{- end }}
 {{- end }}
 {{- toJson $variables }}
