@@ -1104,7 +1104,7 @@ type RestoreBucketRequest struct {
 	// available with the data restored so far.
 	Cancel bool `protobuf:"varint,7,opt,name=cancel,proto3" json:"cancel,omitempty"`
 	// If true, missing or damaged parts of the archive are not an error. The bucket gets the data that
-	// remains, and the response says what is missing. Older releases ignore this field, so check
+	// remains, and the response says what is missing. Release 0.2 ignores this field, so check
 	// `allow_partial` in the response to a dry run first.
 	AllowPartial bool `protobuf:"varint,8,opt,name=allow_partial,json=allowPartial,proto3" json:"allow_partial,omitempty"`
 	// If true, a dry run does not estimate `node_bytes`, and so reads less of the archive.
@@ -3613,9 +3613,9 @@ type RingResponse struct {
 	Buckets []*Bucket `protobuf:"bytes,4,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	// The responding node's clock, in Unix milliseconds.
 	ServerTimeMs int64 `protobuf:"varint,5,opt,name=server_time_ms,json=serverTimeMs,proto3" json:"server_time_ms,omitempty"`
-	// The cluster ID (16 bytes). Older releases leave it empty. Clients should send it in hexadecimal
-	// as the `starling-cluster-id` metadata of later calls, so that nodes of other clusters reject
-	// those calls with WRONG_CLUSTER.
+	// The cluster ID (16 bytes). Releases 0.1 and 0.2 leave it empty. Clients should send it in
+	// hexadecimal as the `starling-cluster-id` metadata of later calls, so that nodes of other
+	// clusters reject those calls with WRONG_CLUSTER.
 	ClusterId     []byte `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -4262,13 +4262,13 @@ type Bucket struct {
 	// Output only. True for the bucket of transaction records, which `Cluster.ListBuckets` omits.
 	Internal bool `protobuf:"varint,20,opt,name=internal,proto3" json:"internal,omitempty"`
 	// The secondary indexes, sorted by name. `Cluster.CreateBucket` creates them with the bucket and
-	// assigns their IDs. Older releases ignore them in a request, so check the response. See also
+	// assigns their IDs. Releases 0.1 and 0.2 ignore them in a request, so check the response. See also
 	// `Indexes.CreateIndex`.
 	Indexes []*Index `protobuf:"bytes,21,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	// Output only. When an index was last created or dropped, or 0.
 	IndexesChangedHlc uint64 `protobuf:"fixed64,22,opt,name=indexes_changed_hlc,json=indexesChangedHlc,proto3" json:"indexes_changed_hlc,omitempty"`
 	// Up to 32 KiB of opaque data that describes the bucket's items. `Cluster.Ring` omits it. It
-	// requires feature level 10. Older releases ignore it in a request, so check the response.
+	// requires feature level 10. Releases 0.1 and 0.2 ignore it in a request, so check the response.
 	Schema []byte `protobuf:"bytes,23,opt,name=schema,proto3" json:"schema,omitempty"`
 	// Output only. When the schema last changed after the bucket's creation, or 0.
 	SchemaChangedHlc uint64 `protobuf:"fixed64,24,opt,name=schema_changed_hlc,json=schemaChangedHlc,proto3" json:"schema_changed_hlc,omitempty"`

@@ -96,7 +96,7 @@ type KVClient interface {
 	// and has its own result.
 	BatchPut(ctx context.Context, in *BatchPutRequest, opts ...grpc.CallOption) (*BatchPutResponse, error)
 	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
-	// independently and has its own result. Older releases return UNIMPLEMENTED.
+	// independently and has its own result. Releases 0.1 and 0.2 return UNIMPLEMENTED.
 	BatchDelete(ctx context.Context, in *BatchDeleteRequest, opts ...grpc.CallOption) (*BatchDeleteResponse, error)
 	// BatchGet reads up to 1,000 items and returns a result for each key. A response is limited to
 	// about 32 MiB, but always has space for at least one item, whatever its size. Keys that do not
@@ -358,7 +358,7 @@ type KVServer interface {
 	// and has its own result.
 	BatchPut(context.Context, *BatchPutRequest) (*BatchPutResponse, error)
 	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
-	// independently and has its own result. Older releases return UNIMPLEMENTED.
+	// independently and has its own result. Releases 0.1 and 0.2 return UNIMPLEMENTED.
 	BatchDelete(context.Context, *BatchDeleteRequest) (*BatchDeleteResponse, error)
 	// BatchGet reads up to 1,000 items and returns a result for each key. A response is limited to
 	// about 32 MiB, but always has space for at least one item, whatever its size. Keys that do not

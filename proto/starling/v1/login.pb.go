@@ -86,7 +86,7 @@ type LoginResponse struct {
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// The token's ID, which is not secret. Older releases leave it empty.
+	// The token's ID, which is not secret. Release 0.2 leaves it empty.
 	Id            string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -152,8 +152,8 @@ type CreateTokenRequest struct {
 	// The lifetime of the token in milliseconds, from one second to 366 days. If the caller
 	// authenticates with a token, the new token must not outlive it.
 	TtlMs int64 `protobuf:"varint,2,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
-	// If true, the call returns a Signature Version 4 access key instead of a bearer token. Older
-	// releases ignore this field, so check `access_key_id` in the response.
+	// If true, the call returns a Signature Version 4 access key instead of a bearer token. Release
+	// 0.2 ignores this field, so check `access_key_id` in the response.
 	AccessKey     bool `protobuf:"varint,3,opt,name=access_key,json=accessKey,proto3" json:"access_key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -217,7 +217,7 @@ type CreateTokenResponse struct {
 	Token string `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
 	// When the token expires, in Unix milliseconds.
 	ExpiresMs int64 `protobuf:"varint,2,opt,name=expires_ms,json=expiresMs,proto3" json:"expires_ms,omitempty"`
-	// The token's ID, which is not secret. Older releases leave it empty.
+	// The token's ID, which is not secret. Release 0.2 leaves it empty.
 	Id string `protobuf:"bytes,45,opt,name=id,proto3" json:"id,omitempty"`
 	// The ID of the access key, if `access_key` was set in the request.
 	AccessKeyId string `protobuf:"bytes,3,opt,name=access_key_id,json=accessKeyId,proto3" json:"access_key_id,omitempty"`

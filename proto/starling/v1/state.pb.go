@@ -747,7 +747,7 @@ type Restore struct {
 	SourceRestoredHlc uint64 `protobuf:"fixed64,10,opt,name=source_restored_hlc,json=sourceRestoredHlc,proto3" json:"source_restored_hlc,omitempty"`
 	// True if `Cluster.RestoreCluster` started the restore.
 	WholeCluster bool `protobuf:"varint,20,opt,name=whole_cluster,json=wholeCluster,proto3" json:"whole_cluster,omitempty"`
-	// When the restore ended. Zero while it runs, and if an older release was a member when it ended.
+	// When the restore ended. Zero while it runs, and if a member ran release 0.2 when it ended.
 	EndedHlc uint64 `protobuf:"fixed64,21,opt,name=ended_hlc,json=endedHlc,proto3" json:"ended_hlc,omitempty"`
 	// True if the restore was canceled, so that the bucket may lack data. If `done` is false, the
 	// bucket must stay closed until it is dropped.
