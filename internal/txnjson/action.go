@@ -3,6 +3,7 @@ package txnjson
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strconv"
 	"strings"
@@ -73,7 +74,7 @@ func (a *action) validate(hasValue bool, conditions int) error {
 }
 
 func (a *action) conditions() ([]client.CallOption, error) {
-	version, versionErr := parseOptionalField(a.ifVersion, parseVersion)
+	version, versionErr := parseOptionalField(a.ifVersion, parseIfVersion)
 	context, contextErr := parseOptionalField(a.causalContext, parseContext)
 	value, valueErr := a.ifValue.bytes()
 	all := slices.Concat(version, context)
@@ -122,16 +123,30 @@ func parseFencingToken(text string) (client.CallOption, error) {
 	return client.WithFence(token), nil
 }
 
-// parseVersion parses the if_version field into a write condition. It accepts both HLC-ACTOR and
-// HLC@ACTOR, because the HTTP API and the CLI print versions differently.
-func parseVersion(text string) (client.CallOption, error) {
+// parseIfVersion parses the if_version field into a write condition.
+func parseIfVersion(text string) (client.CallOption, error) {
+	version, err := ParseVersion(text)
+	if err != nil {
+		return nil, fmt.Errorf("if_version %w", err)
+	}
+	return client.IfVersion(version), nil
+}
+
+// ParseVersion parses a version as the CLI prints it (HLC@ACTOR) or as the HTTP API returns it
+// (HLC-ACTOR). It ignores the double quotes of an ETag, and surrounding white space, such as the
+// carriage return that ends a header line.
+func ParseVersion(text string) (client.Dot, error) {
+	text = strings.TrimSpace(text)
+	if len(text) >= 2 && text[0] == '"' && text[len(text)-1] == '"' {
+		text = text[1 : len(text)-1]
+	}
 	before, after, _ := strings.Cut(strings.Replace(text, "@", "-", 1), "-")
 	hlc, hlcOK := parseHex(before)
 	actor, actorOK := parseHex(after)
 	if !hlcOK || !actorOK {
-		return nil, errors.New("if_version must be HLC-ACTOR or HLC@ACTOR, where each part is 16 hex digits")
+		return client.Dot{}, errors.New("must be HLC@ACTOR or, as in an ETag, HLC-ACTOR, where each part is 16 hex digits")
 	}
-	return client.IfVersion(client.Dot{HLC: client.HLC(hlc), Actor: client.Actor(actor)}), nil
+	return client.Dot{HLC: client.HLC(hlc), Actor: client.Actor(actor)}, nil
 }
 
 func parseHex(text string) (uint64, bool) {

@@ -32,6 +32,7 @@ func TestParseWrite(t *testing.T) {
 		{`"op":"delete","context":"none"`, k.Delete(client.IfAbsent())},
 		{`"op":"check","if_value_base64":""`, k.Check(client.IfValue([]byte{}))},
 		{`"op":"check","if_version":"0000000000000002-0000000000000001"`, k.Check(client.IfVersion(version))},
+		{`"op":"check","if_version":"\"0000000000000002-0000000000000001\""`, k.Check(client.IfVersion(version))},
 		{`"op":"check","if_version":"0000000000000002@0000000000000001"`, k.Check(client.IfVersion(version))},
 	} {
 		got, err := ParseWrite([]byte("\ufeff" + singleActionJSON(test.text) + "\r\n"))
@@ -70,6 +71,9 @@ var invalidWrites = [][2]string{
 	{singleActionJSON(`"op":"delete","if_absent":false`), "must be true"},
 	{singleActionJSON(`"op":"delete","context":""`), "context must be"},
 	{singleActionJSON(`"op":"delete","if_version":"1"`), "if_version must be"},
+	{singleActionJSON(`"op":"delete","if_version":"\""`), "if_version must be"},
+	{singleActionJSON(`"op":"delete","if_version":"\"0000000000000002-0000000000000001"`), "if_version must be"},
+	{singleActionJSON(`"op":"delete","if_version":"W/\"0000000000000002-0000000000000001\""`), "if_version must be"},
 	{singleActionJSON(`"op":"delete","fence":"0000000000000000"`), "fence must be"},
 	{singleActionJSON(`"op":"delete","if_present":true,"if_value":"v"`), "only one condition"},
 }

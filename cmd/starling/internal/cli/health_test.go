@@ -13,6 +13,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/servercmd"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/httpapi"
 )
 
 // TestHealth checks a node that waits for bootstrap, a node that is ready, and an address without a
@@ -95,7 +96,7 @@ func checkHealthTargets(t *testing.T, client, web string) {
 // startNode starts a node, and returns its addresses and a function that stops it.
 func startNode(t *testing.T, c config.Config) (node.Addrs, func()) {
 	t.Helper()
-	n, err := node.Start(t.Context(), node.Options{Config: c})
+	n, err := node.Start(t.Context(), node.Options{Config: c, API: httpapi.New})
 	if err != nil {
 		t.Fatal(err)
 	}

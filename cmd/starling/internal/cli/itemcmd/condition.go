@@ -3,13 +3,13 @@ package itemcmd
 import (
 	"fmt"
 	"strconv"
-	"strings"
 
 	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
+	"github.com/starling-db/starling/internal/txnjson"
 )
 
 // conditionFlags holds the flags of a conditional write to a linearizable bucket: the --if-* flags,
@@ -27,7 +27,7 @@ func (f *requestFlags) addConditionFlags(cmd *cobra.Command) {
 	flags.BoolVar(&c.ifAbsent, "if-absent", false, "write only if the item does not exist (linearizable buckets only)")
 	flags.BoolVar(&c.ifPresent, "if-present", false, "write only if the item exists")
 	flags.StringVar(&c.ifVersion, "if-version", "",
-		"write only if the item has this version, given as HLC@ACTOR (starling get -o json shows both parts)")
+		"write only if the item has this version: HLC@ACTOR (see starling get -o json) or an HTTP ETag")
 	flags.StringVar(&c.ifValue, "if-value", "", "write only if the item has this value")
 	flags.StringVar(&c.fencingToken, "fence", "",
 		"fencing token of a lease; the write fails if a later lease holder has written the item")
@@ -46,14 +46,11 @@ func (c *conditionFlags) options(cmd *cobra.Command) (opts []client.CallOption, 
 		opts = append(opts, client.IfValue([]byte(c.ifValue)))
 	}
 	if cmdflag.Changed(cmd, "if-version") {
-		hlc, actor, ok := strings.Cut(c.ifVersion, "@")
-		hlcValue, badHLC := cmdflag.ParseHexID(hlc)
-		actorValue, badActor := cmdflag.ParseHexID(actor)
-		if !ok || badHLC || badActor {
-			return nil, cmdenv.Usagef("invalid --if-version %q: must be HLC@ACTOR, "+
-				"where each part is 16 hex digits, as shown by starling get -o json", c.ifVersion)
+		version, err := txnjson.ParseVersion(c.ifVersion)
+		if err != nil {
+			return nil, cmdenv.Usagef("invalid --if-version %q: %w; starling get -o json shows both parts", c.ifVersion, err)
 		}
-		opts = append(opts, client.IfVersion(client.Dot{HLC: client.HLC(hlcValue), Actor: client.Actor(actorValue)}))
+		opts = append(opts, client.IfVersion(version))
 	}
 	if cmdflag.Changed(cmd, "if-at-least") {
 		minValue, err := parseNumber(c.ifAtLeast)
