@@ -23,8 +23,12 @@ func requireConflictPolicy(want client.Conflict, next handler) handler {
 		// If the bucket does not exist or is being restored (!ok), run next anyway. Its call to the
 		// node returns the appropriate error.
 		if got, ok := r.node.ConflictPolicy(ctx, r.bucket); ok && client.Conflict(got) != want {
-			return invalidf("bucket %q has the conflict policy %s; this route requires the policy %s",
-				r.bucket, client.Conflict(got), want)
+			advice := ""
+			if want == client.ConflictCounter && client.Conflict(got) == client.ConflictLinearizable {
+				advice = "; for an atomic number in this bucket, use the /numbers route"
+			}
+			return invalidf("bucket %q has the conflict policy %s; this route requires the policy %s%s",
+				r.bucket, client.Conflict(got), want, advice)
 		}
 		return next(r, ctx)
 	}

@@ -23,6 +23,13 @@ func testCounters(c *apiCaller) {
 	c.do("POST"+counter+"?delta=1.5", "").want(400)
 	c.do("GET default/counters/k", "").want(400)
 	c.do("POST absent/counters/k", "").want(404, "reason=UNKNOWN_BUCKET")
+
+	c.do("PUT quotas", `{"conflict":"linearizable"}`).want(201)
+	for path, advice := range map[string]string{"quotas/counters/k": "/numbers route", "counts/numbers/k": "/counters route"} {
+		if got := c.do("POST "+path+"?delta=1", "").want(400).body; !strings.Contains(got, advice) {
+			c.Errorf("POST %s does not suggest the %s: %s", path, advice, got)
+		}
+	}
 }
 
 func testCollections(c *apiCaller) {

@@ -86,9 +86,7 @@ func (s *Service) validateConditionalWrite(
 		return nil, err
 	}
 	if ch.bucket.Policy != causal.Linear {
-		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"bucket %s is not linearizable; conditional writes, counters and leases require a bucket created with --conflict linearizable",
-			rpcerr.QuoteTruncated(ch.bucket.Name))
+		return nil, ch.notLinearizableError(req)
 	}
 	ch.FencingToken = causal.HLC(req.GetFence())
 	if ch.If, err = parseCondition(req.GetCondition()); err != nil {
@@ -208,6 +206,20 @@ func (s *Service) changeResponse(
 	return resp
 }
 
+// notLinearizableError returns the error for a request that the bucket's conflict policy rules out.
+func (w *write) notLinearizableError(req *pb.ChangeRequest) error {
+	feature := "conditional writes and leases"
+	advice := ""
+	if _, isAdd := req.GetAction().(*pb.ChangeRequest_Add); isAdd {
+		feature = "atomic numbers"
+		if w.bucket.Policy == causal.Counter {
+			advice = "; this bucket holds counters, so use starling counter, Client.Counter or the /counters route"
+		}
+	}
+	return invalidArgument("bucket %s is not linearizable; %s require a bucket created with --conflict linearizable%s",
+		rpcerr.QuoteTruncated(w.bucket.Name), feature, advice)
+}
+
 // conditionalWriteRejections maps each cause of a rejected conditional write to the reason and
 // message that the client receives.
 var conditionalWriteRejections = [...]struct {
@@ -219,7 +231,7 @@ var conditionalWriteRejections = [...]struct {
 		"stale fencing token: the item was written under a newer lease"},
 	coordinator.NotANumber: {pb.Reason_REASON_PRECONDITION_FAILED, "the item's value is not a 64-bit integer"},
 	coordinator.IncrementOverflow: {pb.Reason_REASON_PRECONDITION_FAILED,
-		"the new counter value overflows a 64-bit integer: the value must be between " +
+		"the new number overflows a 64-bit integer: the value must be between " +
 			strconv.FormatInt(math.MinInt64, 10) + " and " + strconv.FormatInt(math.MaxInt64, 10)},
 	coordinator.PreviouslyRefused: {pb.Reason_REASON_PRECONDITION_FAILED,
 		"write condition not met on an earlier attempt of this request"},

@@ -37,9 +37,12 @@ func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) 
 	switch {
 	case err != nil:
 		return nil, err
+	case w.bucket.Policy == causal.Linear:
+		return nil, invalidArgument("bucket %s is linearizable; counters require a bucket created with --conflict counter; "+
+			"for an atomic number in this bucket, use starling number or Client.Add", rpcerr.QuoteTruncated(w.bucket.Name))
 	case w.bucket.Policy != causal.Counter:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"bucket %s has the conflict policy %s; counters require a bucket with the policy counter",
+			"bucket %s has the conflict policy %s; counters require a bucket created with --conflict counter",
 			rpcerr.QuoteTruncated(w.bucket.Name), w.bucket.Policy)
 	case req.GetBucketId() != 0 && req.GetBucketId() != w.bucket.ID:
 		return nil, fmt.Errorf("%w because bucket %s was recreated", causal.ErrWriterClosed,

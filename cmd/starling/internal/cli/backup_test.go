@@ -138,6 +138,9 @@ func TestRestoreInterrupted(t *testing.T) {
 		if r := c.run(t, "bucket", "list"); !strings.Contains(r.stderr, "before is being restored") {
 			t.Errorf("bucket list does not mention the restore: %s%s", r.out, r.stderr)
 		}
+		if r := c.run(t, "bucket", "show", "before"); r.code != 0 || !strings.Contains(r.stderr, "is being restored") {
+			t.Errorf("bucket show during the restore: %+v", r)
+		}
 		time.Sleep(time.Minute)
 		if got := c.mustRun(t, "get", "tea", "-b", "before"); got != "green" {
 			t.Errorf("after it is done: %q", got)

@@ -104,6 +104,7 @@ func addCompletion(env *cmdenv.Env, root *cobra.Command) {
 		"starling txn write":        completeByPosition(completeFiles),
 		"starling txn get":          completeByPosition(completeFiles),
 		"starling bucket alter":     completeByPosition(remote.completeBuckets),
+		"starling bucket show":      completeByPosition(remote.completeBuckets),
 		"starling bucket drop":      completeByPosition(remote.completeBuckets),
 		"starling restore":          completeByPosition(remote.completeBuckets),
 		"starling drill restore":    completeByPosition(remote.completeBuckets),

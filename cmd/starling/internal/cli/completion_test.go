@@ -64,6 +64,7 @@ func TestCompletion(t *testing.T) {
 			{"query carts ", "", directiveNoFiles},
 			{"scan ", buckets, directiveNoFiles},
 			{"export ", buckets, directiveNoFiles},
+			{"bucket show ", buckets, directiveNoFiles},
 			{"bucket drop ", buckets, directiveNoFiles},
 			{"bucket alter ", buckets, directiveNoFiles},
 			{"bucket create ", "", directiveNoFiles},
@@ -76,7 +77,7 @@ func TestCompletion(t *testing.T) {
 			{"man ", "", directiveDirsOnly},
 			{"get ", "", directiveNoFiles},
 			{"put k v --context ", "", directiveNoFiles},
-			{"bucket ", "alter create drop list", directiveNoFiles},
+			{"bucket ", "alter create drop list show", directiveNoFiles},
 			{"completion ", "bash fish powershell zsh", directiveNoFiles},
 			{"sta", "status", directiveNoFiles},
 		} {

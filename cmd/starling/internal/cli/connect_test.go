@@ -17,7 +17,7 @@ func TestCannotConnect(t *testing.T) {
 	} else if flag := (cli{}).run(t, "--version"); flag != r {
 		t.Fatalf("--version: %+v", flag)
 	}
-	if r := (cli{}).run(t); r.code != cmdenv.ExitOK || !strings.Contains(r.out, "Available Commands") {
+	if r := (cli{}).run(t); r.code != cmdenv.ExitOK || !strings.Contains(r.out, "Item Commands") {
 		t.Fatalf("%+v", r)
 	}
 }

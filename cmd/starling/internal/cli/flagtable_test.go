@@ -191,6 +191,7 @@ var flagCases = map[string]flagCase{
 	"bucket alter": {args: "probe -r one", flags: mergeProbes(positionalBucketProbes, policyProbes)},
 	"bucket drop":  {args: "probe", flags: positionalBucketProbes},
 	"bucket list":  {},
+	"bucket show":  {args: "other", flags: positionalBucketProbes},
 
 	"index create": {args: "default probe /a", flags: positionalBucketProbes},
 	"index drop":   {args: "default probe", flags: positionalBucketProbes},

@@ -2,6 +2,7 @@ package cli
 
 import (
 	"cmp"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -16,12 +17,9 @@ import (
 const maxHelpWidth = 120
 
 // shortHelpEntries shortens help that would not fit on one screen. It maps a command to its most
-// used subcommands or flags. On a terminal, help describes only these and lists the rest by name.
-// Help written to a pipe or file describes everything, one command or flag per line.
+// used flags. On a terminal, help describes only these and lists the rest by name.
+// Help written to a pipe or file describes everything, one flag per line.
 var shortHelpEntries = map[string][]string{
-	"starling": {
-		"bucket", "cluster", "delete", "dev", "get", "server", "set", "status",
-	},
 	"starling bench":  {"bucket", "clients", "distribution", "duration", "help", "items", "rate", "workload"},
 	"starling import": {"format", "help", "keep-siblings", "no-create", "partition-key", "sort-key", "state"},
 	"starling server": {
@@ -64,29 +62,42 @@ func helpText(cmd *cobra.Command, terminal bool) string {
 	return b.String()
 }
 
-// isListedByNameOnly reports whether the help of cmd lists the given subcommand or flag by name
-// only, without a description. See shortHelpEntries.
+// isListedByNameOnly reports whether the help of cmd lists the given flag by name only, without a
+// description. See shortHelpEntries.
 func isListedByNameOnly(cmd *cobra.Command, terminal bool, name string) bool {
 	names, ok := shortHelpEntries[cmd.CommandPath()]
 	return terminal && ok && !slices.Contains(names, name)
 }
 
+// commandsHelp lists the subcommands of cmd. The top-level commands are grouped by topic. On a
+// terminal, each group takes one line, so that the help fits on one screen.
 func commandsHelp(cmd *cobra.Command, terminal bool) string {
-	text := "Available Commands:\n"
-	var others []string
-	for _, sub := range cmd.Commands() {
-		switch {
-		case !sub.IsAvailableCommand() && sub.Name() != "help":
-		case isListedByNameOnly(cmd, terminal, sub.Name()):
-			others = append(others, sub.Name())
-		default:
-			text += "  " + sub.Name() + strings.Repeat(" ", sub.NamePadding()-len(sub.Name())+1) + sub.Short + "\n"
+	if cmd.HasParent() {
+		return "Available Commands:\n" + describeCommands(cmd.Commands())
+	}
+	var sections []string
+	for _, group := range commandGroups {
+		if terminal {
+			sections = append(sections, fmt.Sprintf("%-23s %s", group.heading(), strings.Join(group.names, ", ")))
+		} else {
+			sections = append(sections, group.heading()+"\n"+describeCommands(group.commands(cmd)))
 		}
 	}
-	if len(others) > 0 {
-		text += wrapText("More commands: " + strings.Join(others, ", "))
+	if terminal {
+		sections = append(sections, "For descriptions, run starling COMMAND --help or starling --help | less.\n")
 	}
-	return text
+	return strings.Join(sections, "\n")
+}
+
+// describeCommands returns one line for each visible command, with its name and summary.
+func describeCommands(commands []*cobra.Command) string {
+	var b strings.Builder
+	for _, cmd := range commands {
+		if cmd.IsAvailableCommand() || cmd.Name() == "help" {
+			fmt.Fprintf(&b, "  %-*s %s\n", cmd.NamePadding(), cmd.Name(), cmd.Short)
+		}
+	}
+	return b.String()
 }
 
 func flagsHelp(cmd *cobra.Command, terminal bool) string {
@@ -95,7 +106,7 @@ func flagsHelp(cmd *cobra.Command, terminal bool) string {
 	}
 	described, others := pflag.NewFlagSet("", pflag.ContinueOnError), pflag.NewFlagSet("", pflag.ContinueOnError)
 	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
-		if cmd.HasParent() && isListedByNameOnly(cmd, terminal, f.Name) {
+		if isListedByNameOnly(cmd, terminal, f.Name) {
 			others.AddFlag(f)
 		} else {
 			described.AddFlag(f)

@@ -46,8 +46,8 @@ func TestHelp(t *testing.T) {
 	}
 }
 
-// Every command's help must begin with an example and fit on one screen. Commands in
-// shortHelpEntries have to fit only on a terminal, because piped help is not abridged.
+// Every command's help must begin with an example and fit on one screen. The root and the commands
+// in shortHelpEntries have to fit only on a terminal, because piped help is not abridged.
 func TestHelpFitsOnAScreen(t *testing.T) {
 	const lines = 40
 	for _, cmd := range defaultCommandTree() {
@@ -57,7 +57,8 @@ func TestHelpFitsOnAScreen(t *testing.T) {
 			if !strings.HasPrefix(text, "Examples:\n"+cmd.Example) {
 				t.Errorf("%s: the example does not come first:\n%s", cmd.CommandPath(), text)
 			}
-			if n := strings.Count(text, "\n"); n > lines && (terminal || shortHelpEntries[cmd.CommandPath()] == nil) {
+			abridged := !cmd.HasParent() || shortHelpEntries[cmd.CommandPath()] != nil
+			if n := strings.Count(text, "\n"); n > lines && (terminal || !abridged) {
 				t.Errorf("%s: %d lines, and a screen has %d:\n%s", cmd.CommandPath(), n, lines, text)
 			}
 			cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
@@ -89,6 +90,36 @@ func TestHelpOnATerminal(t *testing.T) {
 		if text := out.String(); !strings.HasPrefix(text, "Examples:\n") ||
 			strings.Contains(text, "More flags: ") != terminal {
 			t.Errorf("terminal %v:\n%s", terminal, text)
+		}
+	}
+}
+
+// Help lists every top-level command once, under a heading that ends in "Commands:".
+func TestEveryCommandIsInOneGroup(t *testing.T) {
+	root := rootCommand(cmdenv.New(cmdenv.Streams{}))
+	root.InitDefaultHelpCmd()
+	var want []string
+	for _, cmd := range root.Commands() {
+		if !cmd.Hidden {
+			want = append(want, cmd.Name())
+		}
+	}
+	var piped, terminal []string
+	for section := range strings.SplitSeq(cli{}.mustRun(t, "--help"), "\n\n") {
+		_, entries, _ := strings.Cut(section, " Commands:\n")
+		for entry := range strings.Lines(entries) {
+			piped = append(piped, strings.Fields(entry)[0])
+		}
+	}
+	for line := range strings.Lines(cli{isTerminal: true}.mustRun(t, "--help")) {
+		if _, names, ok := strings.Cut(line, " Commands:"); ok {
+			terminal = append(terminal, strings.Split(strings.TrimSpace(names), ", ")...)
+		}
+	}
+	for where, got := range map[string][]string{"in a pipe": piped, "on a terminal": terminal} {
+		slices.Sort(got)
+		if !slices.Equal(got, want) {
+			t.Errorf("update commandGroups: %s, help lists\n%v, want\n%v", where, got, want)
 		}
 	}
 }

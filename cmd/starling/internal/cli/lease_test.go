@@ -71,6 +71,9 @@ func TestLeaseCommands(t *testing.T) {
 		if err := json.Unmarshal(list.Leases[0], &one); err != nil || one != shown {
 			t.Errorf("the list has %+v, %v", one, err)
 		}
+		if out := c.mustRun(t, "lease", "list"); !strings.Contains(out, token) || out != c.mustRun(t, "lease", "show") {
+			t.Errorf("lease list printed %s", out)
+		}
 		if out := c.mustRun(t, "get", "job", "-b", "leases"); !strings.Contains(out, `"label":"ann"`) ||
 			!strings.Contains(out, token) {
 			t.Errorf("the record is %s", out)
@@ -80,7 +83,7 @@ func TestLeaseCommands(t *testing.T) {
 		c.mustRun(t, "lease", "release", "job", "--token", token)
 		expect(cmdenv.ExitPrecondition, "was lost", "lease", "release", "job", "--token", token)
 		expect(cmdenv.ExitPrecondition, "was lost", "lease", "renew", "job", "--token", token)
-		expect(cmdenv.ExitNotFound, `lease "job" is not held`, "lease", "show", "job")
+		expect(cmdenv.ExitNotFound, `lease "job" is not held in bucket leases`, "lease", "show", "job")
 		if next := strings.TrimSpace(c.mustRun(t, "lease", "acquire", "job")); next <= token {
 			t.Errorf("token %s came after %s", next, token)
 		}

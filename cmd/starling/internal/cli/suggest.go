@@ -63,9 +63,19 @@ func argCountError(cmd *cobra.Command, args []string, err error) error {
 	case len(args) < len(required):
 		return fmt.Errorf("%s is missing", required[len(args)])
 	case len(args) > maxArgs:
-		return fmt.Errorf("unexpected argument %q (quote arguments that contain spaces)", args[maxArgs])
+		return fmt.Errorf("unexpected argument %q (%s)", args[maxArgs], extraArgumentAdvice(cmd))
 	}
 	return err
+}
+
+// extraArgumentAdvice returns the likely fixes for a command line with too many arguments.
+func extraArgumentAdvice(cmd *cobra.Command) string {
+	const quote = "quote arguments that contain spaces"
+	bucket := cmd.Flags().Lookup("bucket")
+	if bucket == nil || bucket.Changed || strings.Contains(cmd.Use, "BUCKET") {
+		return quote
+	}
+	return "select a bucket with -b, and " + quote
 }
 
 // addSuggestions adds similarly spelled names to errors about unknown flags and subcommands. Cobra

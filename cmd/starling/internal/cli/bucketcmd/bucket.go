@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,17 +22,18 @@ import (
 func New(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bucket",
-		Short: "Create, alter, list and drop buckets",
-		Long: `Create, alter, list and drop buckets. A bucket is a namespace of items with its own replication
+		Short: "Create, alter, list, show and drop buckets",
+		Long: `Create, alter, list, show and drop buckets. A bucket is a namespace of items with its own replication
 factor, conflict policy and default consistency levels. The bucket named "default" always exists.`,
 		Example: `  starling bucket create readings -n 3 --conflict lww
   starling bucket list`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list or drop")
+			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list, show or drop")
 		},
 	}
-	cmd.AddCommand(bucketCreateCommand(env), bucketAlterCommand(env), bucketListCommand(env), bucketDropCommand(env))
+	cmd.AddCommand(bucketCreateCommand(env), bucketAlterCommand(env), bucketListCommand(env),
+		bucketShowCommand(env), bucketDropCommand(env))
 	return cmd
 }
 
@@ -81,9 +81,9 @@ func bucketCreateCommand(env *cmdenv.Env) *cobra.Command {
 The conflict policy cannot be changed later. The siblings policy keeps all concurrent writes until
 a client resolves them. The lww (last-write-wins) policy keeps the write with the latest timestamp.
 The linearizable policy (alias: linear) orders the writes to an item by consensus and supports
-conditional writes (compare-and-set). Consensus requires a majority of the replicas, so with -n 2,
-both replicas must be up. The merge policy is for sets and maps (starling element, starling map), and
-the counter policy for starling counter.
+conditional writes (compare-and-set) and starling number. Consensus requires a majority of the
+replicas, so with -n 2, both replicas must be up. The merge policy is for sets and maps (starling
+element, starling map), and the counter policy for starling counter.
 
 To change the replication factor later, or to set it per datacenter, use starling cluster replicas.
 --rpo and --rto do not affect how backups run. They set the recovery objectives that are checked by
@@ -116,11 +116,8 @@ restore drills, by the metrics and by starling backup status.`,
 					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO,
 				})
 				if errors.Is(err, client.ErrBucketExists) {
-					return fmt.Errorf("%w; run starling bucket list to see the existing bucket's settings", err)
-				}
-				if errors.Is(err, client.ErrInvalidArgument) && strings.Contains(err.Error(), "must be siblings") {
-					return fmt.Errorf("%w: the node's Starling version does not support %s buckets; "+
-						"upgrade all nodes first", err, render.ConflictPolicyName(conflict))
+					return fmt.Errorf("%w; to see its settings, run: starling bucket show %s",
+						err, shellquote.Positional(args[0]))
 				}
 				if err != nil {
 					return err
@@ -219,7 +216,7 @@ that are down delete their replicas when they recover.`,
 }
 
 // showBuckets prints buckets in the selected output format. By default, the JSON output is
-// {"buckets": [...]}. Commands that act on one bucket set single: the JSON output is then just that
+// {"buckets": [...]}. Commands that change one bucket set single: the JSON output is then just that
 // bucket's object, and the table omits the ITEMS and BYTES columns.
 func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	switch env.Output {

@@ -21,11 +21,12 @@ const (
 	bucketPollInterval        = 50 * time.Millisecond
 )
 
-// FindBucket returns the bucket with this name, or nil if there is none.
-func FindBucket(ctx context.Context, c *client.Client, name string) (*client.Bucket, error) {
+// FindBucket returns the bucket with this name, or nil if there is none. opts are the options of
+// Client.ListBuckets.
+func FindBucket(ctx context.Context, c *client.Client, name string, opts ...client.CallOption) (*client.Bucket, error) {
 	locateDenied := false // set if the user lacks the view permission, which Locate requires
 	for poll := range maxBucketPolls {
-		buckets, err := c.ListBuckets(ctx)
+		buckets, err := c.ListBuckets(ctx, opts...)
 		if err != nil {
 			return nil, err
 		}

@@ -105,7 +105,10 @@ func collectionWriteCommand(env *cmdenv.Env, kind collectionWriteKind, cmd *cobr
 			}
 			return nil
 		}
-		return f.withDefaultBucket(cmd, collectionBucket, write)
+		return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+			f.warnIfBucketName(cmd, c, key)
+			return f.withDefaultBucket(collectionBucket, write)(ctx, c, opts...)
+		})
 	}
 	f.addBucketFlag(cmd)
 	f.setDefaultBucket(cmd, collectionBucket.Name)
@@ -137,6 +140,9 @@ func collectionReadCommand(
 			return cmdenv.Usagef("--session requires FIELD")
 		}
 		return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+			if len(args) > 1 {
+				f.warnIfBucketName(cmd, c, key)
+			}
 			return read(ctx, collectionCall{&f, c, key, opts})
 		})
 	}

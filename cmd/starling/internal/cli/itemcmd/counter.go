@@ -22,6 +22,9 @@ func counterCommand(env *cmdenv.Env) *cobra.Command {
 its request is retried. The bucket must have the conflict policy counter; the default bucket,
 "counters", is created by the first write. To reset a counter, use starling set or starling delete.
 
+An increment does not return the new total and cannot have a condition. For stock levels, quotas and
+sequence numbers, use starling number, which needs a linearizable bucket.
+
 A counter sustains about 20 commands per second. For more, use the Go client or starling number.`,
 		Example: `  starling counter add visits 1
   starling counter get visits`,
@@ -34,9 +37,10 @@ A counter sustains about 20 commands per second. For more, use the Go client or 
 func incrementCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Command {
 	f := requestFlags{env: env}
 	cmd := &cobra.Command{
-		Use:     name + " KEY N",
-		Short:   short,
-		Long:    short + ". A counter that does not exist starts at 0.",
+		Use:   name + " KEY N",
+		Short: short,
+		Long: short + `. A counter that does not exist starts at 0. The bucket must have the
+conflict policy counter. In a linearizable bucket, use starling number.`,
 		Example: fmt.Sprintf("  starling counter %s visits 1 -w one", name),
 		Args:    cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -63,7 +67,7 @@ func incrementCommand(env *cmdenv.Env, name, short string, sign int64) *cobra.Co
 				}
 				return showWriteResult(env, &f, key, "stored", written)
 			}
-			return f.withDefaultBucket(cmd, counterBucket, add)
+			return f.withClient(cmd, f.withDefaultBucket(counterBucket, add))
 		},
 	}
 	f.addItemFlags(cmd)
@@ -113,13 +117,10 @@ func (f *requestFlags) setDefaultBucket(cmd *cobra.Command, name string) {
 	f.bucket, cmd.Flag("bucket").DefValue = name, name
 }
 
-// withDefaultBucket is like withClient, but creates the command's default bucket on first use. If
-// write fails because that bucket does not exist, withDefaultBucket creates it and calls write
-// again.
-func (f *requestFlags) withDefaultBucket(
-	cmd *cobra.Command, bucket client.Bucket, write func(context.Context, *client.Client, ...client.CallOption) error,
-) error {
-	return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+// withDefaultBucket wraps write so that it creates the command's default bucket on first use. If
+// write fails because that bucket does not exist, the wrapper creates it and calls write again.
+func (f *requestFlags) withDefaultBucket(bucket client.Bucket, write clientCall) clientCall {
+	return func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
 		err := write(ctx, c, opts...)
 		if f.bucket != bucket.Name || !errors.Is(err, client.ErrUnknownBucket) {
 			return err
@@ -132,5 +133,5 @@ func (f *requestFlags) withDefaultBucket(
 			f.env.Notef("Created bucket %s (N=%d, %s).", made.Name, made.N, made.Conflict)
 		}
 		return write(ctx, c, opts...)
-	})
+	}
 }

@@ -63,10 +63,11 @@ func (f *requestFlags) addExplainFlag(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&f.explain, "explain", false, "trace the request: show each replica contacted and its response")
 }
 
+// clientCall sends the requests of a command, with the given options.
+type clientCall = func(context.Context, *client.Client, ...client.CallOption) error
+
 // withClient opens a client and runs call with the options that the flags specify.
-func (f *requestFlags) withClient(
-	cmd *cobra.Command, call func(context.Context, *client.Client, ...client.CallOption) error,
-) error {
+func (f *requestFlags) withClient(cmd *cobra.Command, call clientCall) error {
 	opts, err := f.options()
 	if err != nil {
 		return err

@@ -54,6 +54,7 @@ The exit code is 5 if an item does not exist, was deleted or has expired.`,
 					return err
 				}
 				if len(keys) > 1 {
+					f.warnIfBucketName(cmd, c, keys...)
 					return showResults(env, &f, keys, c.BatchGet(ctx, f.bucket, stored, opts...))
 				}
 				result, err := c.Get(ctx, f.bucket, stored[0], opts...)
@@ -178,11 +179,11 @@ func printItemNotes(env *cmdenv.Env, f *getFlags, key client.Key, r *client.Resu
 func (f *getFlags) resultError(key client.Key, r *client.Result, tooMany bool) error {
 	switch {
 	case !r.Found():
-		return fmt.Errorf("get %s in bucket %s: %w", key, f.bucket, client.ErrNotFound)
+		return fmt.Errorf("get %s in bucket %s: %w", key, f.printableBucket(), client.ErrNotFound)
 	case tooMany:
 		return fmt.Errorf("get %s in bucket %s: %w; use --siblings latest or --siblings all to read the item. "+
 			"To replace the siblings with one value, run:\n  %s",
-			key, f.bucket, client.ErrSiblings, f.resolveSiblingsCommand(key, r.Context))
+			key, f.printableBucket(), client.ErrSiblings, f.resolveSiblingsCommand(key, r.Context))
 	}
 	return nil
 }

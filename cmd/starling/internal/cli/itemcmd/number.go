@@ -15,16 +15,20 @@ import (
 func numberCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "number",
-		Short: "Update atomic counters in a linearizable bucket",
-		Long: `Update atomic counters in a linearizable bucket. A counter is an item whose value is a 64-bit
-decimal integer, and a missing item counts as 0. Each update is applied exactly once, even if
-clients update the counter concurrently or a request is retried.`,
+		Short: "Update atomic numbers in a linearizable bucket",
+		Long: `Update atomic numbers in a linearizable bucket. A number is an item whose value is a 64-bit decimal
+integer, and a missing item counts as 0. Each update is applied exactly once, even if clients update
+the number concurrently or a request is retried. To read a number, use starling get.
+
+An update returns the new value and can have a condition, but needs a majority of the replicas. To
+count events on both sides of a network partition, use starling counter, which needs a bucket with
+the conflict policy counter.`,
 		Example: `  starling bucket create stock --conflict linearizable
   starling number add apples 10 -b stock
   starling number subtract apples 3 -b stock --if-at-least 3`,
 	}
-	cmd.AddCommand(numberUpdateCommand(env, "add", "Atomically add N to a counter", 1),
-		numberUpdateCommand(env, "subtract", "Atomically subtract N from a counter", -1))
+	cmd.AddCommand(numberUpdateCommand(env, "add", "Atomically add N to a number", 1),
+		numberUpdateCommand(env, "subtract", "Atomically subtract N from a number", -1))
 	return cmd
 }
 
@@ -34,9 +38,10 @@ func numberUpdateCommand(env *cmdenv.Env, name, short string, sign int64) *cobra
 		Use:   name + " KEY N",
 		Short: short,
 		Long: short + ` and print the new value. The bucket must be linearizable.
+In a bucket with the conflict policy counter, use starling counter.
 
 The exit code is 7 if the --if-at-least condition is not met or the item's value is not an integer.`,
-		Example: fmt.Sprintf(`  starling number %[1]s visits 1 -b counts
+		Example: fmt.Sprintf(`  starling number %[1]s apples 1 -b stock
   starling number %[1]s apples 3 -b stock --if-at-least 3
   starling number %[1]s requests:ann 1 -b limits --ttl 1m --keep-ttl`, name),
 		Args: cobra.ExactArgs(2),
@@ -61,7 +66,7 @@ The exit code is 7 if the --if-at-least condition is not met or the item's value
 	f.addItemFlags(cmd)
 	f.addTTLFlags(cmd)
 	cmd.Flags().StringVar(&f.condition.ifAtLeast, "if-at-least", "",
-		"update the counter only if its current value is at least this number")
+		"update the number only if its current value is at least this minimum")
 	return cmd
 }
 
@@ -83,7 +88,7 @@ func showCounterResult(env *cmdenv.Env, f *requestFlags, added *client.Added) er
 	// A zero Dot means that the update was applied, but its resulting value is no longer known.
 	if added.Dot == (client.Dot{}) {
 		sum = nil
-		env.Notef("The counter was updated, but another client has since changed it. " +
+		env.Notef("The number was updated, but another client has since changed it. " +
 			"Run starling get to read its current value.")
 	}
 	if env.Output == cmdenv.JSON {

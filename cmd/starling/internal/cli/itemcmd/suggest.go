@@ -2,11 +2,16 @@ package itemcmd
 
 import (
 	"context"
+	"slices"
 	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/humanize"
 	"github.com/starling-db/starling/internal/shellquote"
 )
 
@@ -69,3 +74,31 @@ func sortKeyAdvice(ctx context.Context, env *cmdenv.Env, c *client.Client, bucke
 	}
 	return ""
 }
+
+// bucketWarningTimeout limits how long warnIfBucketName can delay a command.
+const bucketWarningTimeout = 2 * time.Second
+
+// warnIfBucketName helps a user who passed a bucket as an argument, as query and scan expect, to a
+// command that takes it from --bucket. It prints a warning for each of keys that is the name of a
+// bucket. The check costs one request, and is skipped if --bucket is given or the output is for a
+// program.
+func (f *requestFlags) warnIfBucketName(cmd *cobra.Command, c *client.Client, keys ...client.Key) {
+	if cmd.Flags().Changed("bucket") || f.env.Output == cmdenv.JSON || f.env.Output == cmdenv.Raw {
+		return
+	}
+	ctx, cancel := context.WithTimeout(cmd.Context(), bucketWarningTimeout)
+	defer cancel()
+	buckets, err := c.ListBuckets(ctx)
+	if err != nil {
+		return // the warning is optional, so ignore the error
+	}
+	for _, b := range buckets {
+		if slices.ContainsFunc(keys, func(k client.Key) bool { return string(k.Partition) == b.Name }) {
+			f.env.Notef("Warning: %q is treated as a key in bucket %s. To use the bucket with that name, pass -b %s.",
+				b.Name, f.bucket, render.ShellQuote([]byte(b.Name)))
+		}
+	}
+}
+
+// printableBucket returns the name of the bucket in a form that is safe to print on a terminal.
+func (f *requestFlags) printableBucket() string { return humanize.Printable([]byte(f.bucket)) }

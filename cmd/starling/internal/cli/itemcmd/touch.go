@@ -39,6 +39,9 @@ siblings.`,
 				} else {
 					touched, err = c.Touch(ctx, f.bucket, key, ttl.Duration, opts...)
 				}
+				if errors.Is(err, client.ErrNotFound) && env.Output != cmdenv.JSON {
+					return fmt.Errorf("touch %s in bucket %s: %w", key, f.printableBucket(), client.ErrNotFound)
+				}
 				if errors.Is(err, client.ErrSiblings) {
 					return fmt.Errorf("%w; run starling get to see how to resolve the siblings", err)
 				}

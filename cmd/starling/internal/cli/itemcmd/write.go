@@ -89,6 +89,9 @@ func configureWriteCommand(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
 			return err
 		}
 		return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+			if len(args) > 1 {
+				f.warnIfBucketName(cmd, c, key)
+			}
 			written, err := store(c, ctx, f.bucket, key, value, opts...)
 			if err != nil {
 				return err
@@ -125,7 +128,7 @@ func deleteCommand(env *cmdenv.Env) *cobra.Command {
 		Short: "Delete one or more items",
 		Long: `Delete one or more items. By default, the command deletes all versions that a read would return now.
 With --context, it deletes only the versions that you read when you obtained that causal context.
-Deleting an item that does not exist is not an error.
+Deleting an item that does not exist is not an error. Every argument is a key; -b selects the bucket.
 
 To delete an item that has a sort key, pass --sort. Other items with the same partition key are not
 affected. In a linearizable bucket, the --if-* flags make the delete conditional (compare-and-set).`,
@@ -142,14 +145,15 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
 				return err
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+				f.warnIfBucketName(cmd, c, keys...)
 				for i, key := range keys {
 					written, err := c.Delete(ctx, f.bucket, key, opts...)
 					if err != nil {
 						return fmt.Errorf("%w%s", err, partialDeleteSuffix(keys, i))
 					}
-					verb := "deleted"
+					verb := "deleted from bucket " + f.printableBucket()
 					if len(keys) > 1 {
-						verb = key.String() + " deleted"
+						verb = key.String() + " " + verb
 					}
 					if err := showWriteResult(env, &f, key, verb, written); err != nil {
 						return err

@@ -30,11 +30,11 @@ Each holder receives a fencing token that is higher than those of all earlier ho
 that passes the token (starling set --fence) is rejected if a later holder has written the item. If
 the item is deleted or expires, this protection lasts only until its tombstone is purged.`,
 		Example: `  starling lease run nightly -- ./backup.sh
-  starling lease show`,
+  starling lease list`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
 			return cmdenv.Usagef(
-				"lease requires a subcommand: run, acquire, renew, release or show (see starling lease --help)")
+				"lease requires a subcommand: run, acquire, renew, release, show or list (see starling lease --help)")
 		},
 	}
 	cmd.AddCommand(leaseRunCommand(env), leaseAcquireCommand(env), leaseRenewCommand(env),
@@ -200,20 +200,22 @@ The exit code is 7 if you no longer hold the lease.`,
 func leaseShowCommand(env *cmdenv.Env) *cobra.Command {
 	var f leaseFlags
 	cmd := &cobra.Command{
-		Use:   "show [NAME]",
-		Short: "Show the holder of a lease, or list all held leases",
+		Use:     "show [NAME]",
+		Aliases: []string{"list"},
+		Short:   "Show the holder of a lease, or list all held leases (alias: list)",
 		Long: `Show the holder of a lease, or list all held leases. EXPIRES is the time at which the lease becomes
-available to other clients, unless the holder renews it first.
+available to other clients, unless the holder renews it first. starling lease list is an alias.
 
 The exit code is 5 if NAME is given and that lease is not held.`,
-		Example: `  starling lease show
+		Example: `  starling lease list
   starling lease show nightly -o json`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if len(args) == 1 {
 				i, err := lease.Get(ctx, c, args[0], lease.Bucket(f.bucket))
 				if err == nil && i == nil {
-					err = fmt.Errorf("lease %q is not held: %w", args[0], client.ErrNotFound)
+					err = fmt.Errorf("lease %q is not held in bucket %s: %w",
+						args[0], humanize.Printable([]byte(f.bucket)), client.ErrNotFound)
 				}
 				if err != nil {
 					return err

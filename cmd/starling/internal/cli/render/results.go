@@ -53,3 +53,9 @@ type Failure struct {
 	Present *Version
 	*client.Error
 }
+
+// BucketDetails returns the JSON output of starling bucket show: the bucket's entry in starling
+// bucket list, followed by its indexes.
+func BucketDetails(b client.Bucket, indexes []client.Index) Object {
+	return JSONValue(b).(Object).With("indexes", JSONValue(indexes))
+}
