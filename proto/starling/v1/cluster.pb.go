@@ -418,9 +418,9 @@ type DescribeArchiveResponse struct {
 	// The most recent restore drill known to the responding node, if any.
 	LastDrill *Drill `protobuf:"bytes,10,opt,name=last_drill,json=lastDrill,proto3" json:"last_drill,omitempty"`
 	// What the node found in the archive. Unset if no check was requested, if archiving is disabled,
-	// or if the node is too old. A check also narrows `from_ms` and `until_ms`.
+	// or if the node runs release 0.2. A check also narrows `from_ms` and `until_ms`.
 	Check *ArchiveCheck `protobuf:"bytes,15,opt,name=check,proto3" json:"check,omitempty"`
-	// The last requested full backup. Unset if archiving is disabled or a member is too old.
+	// The last requested full backup. Unset if archiving is disabled or a member runs release 0.2.
 	FullBackup    *FullBackupProgress `protobuf:"bytes,16,opt,name=full_backup,json=fullBackup,proto3" json:"full_backup,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
