@@ -99,6 +99,30 @@ func TestClockSkew(t *testing.T) {
 	}
 }
 
+// A node that restarts with its wall clock set back serves no request until the clock has caught up,
+// even if it has no peer to compare clocks with.
+func TestRestartWaitsForWallClock(t *testing.T) {
+	long.Test(t)
+	c := newParallelCluster(t, testcluster.Options{Nodes: 1})
+	put := func(value string) *pb.PutRequest { return &pb.PutRequest{Key: key("k", ""), Value: []byte(value)} }
+	before := c.put(0, put("before")).GetDot().GetHlc()
+	c.Crash(0)
+	c.SetClockOffset(0, -time.Hour)
+	c.Start(0)
+	c.Eventually("the node waits for its clock", func() bool {
+		return strings.Contains(c.Node(0).NotReady(), "waiting for its clock to catch up")
+	})
+	_, err := c.tryPut(0, put("rejected"))
+	wantReason(t, "a put while the clock is behind", err, pb.Reason_REASON_NOT_READY)
+
+	c.SetClockOffset(0, 0)
+	c.WaitReady()
+	if after := c.put(0, put("after")).GetDot().GetHlc(); after <= before {
+		t.Errorf("the timestamp after the restart is %d, want more than %d", after, before)
+	}
+	c.checkValues(0, "", key("k", ""), "after", "before")
+}
+
 // Clock skew that exceeds the network latency is detected, even on a high-latency link.
 func TestClockSkewWithHighLatency(t *testing.T) {
 	long.Test(t)
