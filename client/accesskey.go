@@ -3,8 +3,6 @@ package client
 import (
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/starling-db/starling/internal/security/secret"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -20,17 +18,10 @@ func (t Token) AccessKey() (accessKeyID, secretAccessKey string) {
 	return t.accessKeyID, t.secretAccessKey.Reveal()
 }
 
-// accessKeyFromProto converts the reply to a request for an access key. An older node replies with a
-// bearer token, which is discarded.
-func accessKeyFromProto(op string, reply *pb.CreateTokenResponse) (Token, error) {
-	if reply.AccessKeyId == "" {
-		return Token{}, &Error{
-			Op: op, Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},
-			Message: "the node's Starling version does not support access keys: upgrade all nodes",
-		}
-	}
+// accessKeyFromProto converts the reply to a request for an access key.
+func accessKeyFromProto(reply *pb.CreateTokenResponse) Token {
 	return Token{
 		Expires: time.UnixMilli(reply.ExpiresMs), ID: reply.Id,
 		accessKeyID: reply.AccessKeyId, secretAccessKey: secret.New(reply.SecretAccessKey),
-	}, nil
+	}
 }

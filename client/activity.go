@@ -2,9 +2,8 @@ package client
 
 import (
 	"context"
+	"errors"
 	"time"
-
-	"google.golang.org/grpc/codes"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -107,14 +106,19 @@ func (c *Client) Activity(ctx context.Context, scope ActivityScope, opts ...Call
 	if scope.Conflicts != nil {
 		req.Conflicts = &pb.ConflictQuery{SampleBucket: scope.Conflicts.SampleBucket}
 	}
-	reply, err := invokeCluster(ctx, c, newAdminCall("activity", kindRead, opts), pb.ClusterClient.GetActivity, req)
+	ignored := func(reply *pb.GetActivityResponse) string {
+		if req.Conflicts != nil && reply.Conflicts == nil {
+			return "conflict reporting"
+		}
+		return ""
+	}
+	op := newAdminCall("activity", kindRead, opts)
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.GetActivity, req, ignored)
+	if e, ok := errors.AsType[*Error](err); ok && reply != nil {
+		e.Op = "conflict reporting"
+	}
 	if err != nil {
 		return nil, err
-	}
-	if req.Conflicts != nil && reply.Conflicts == nil {
-		unsupported := &Error{Op: "conflict reporting", Code: codes.Unimplemented}
-		unsupported.markUnsupported()
-		return nil, unsupported
 	}
 	return &Activity{
 		Conflicts: conflictReportFromProto(reply.Conflicts),

@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -242,15 +240,15 @@ func (c *Client) RestoreBucket(ctx context.Context, r RestoreRequest, opts ...Ca
 	// archive takes long, and another node would have to start over.
 	op := newAdminCall("restore bucket", kindNonIdempotent, opts)
 	op.dryRun = !r.Apply
-	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreBucket, request)
+	ignored := func(reply *pb.RestoreBucketResponse) string {
+		if r.AllowPartial && !reply.AllowPartial {
+			return "partial restores"
+		}
+		return ""
+	}
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.RestoreBucket, request, ignored)
 	if err != nil {
 		return nil, err
-	}
-	if r.AllowPartial && !reply.AllowPartial {
-		return nil, &Error{
-			Op: "restore bucket", Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},
-			Message: "the node's Starling version does not support partial restores: upgrade all nodes",
-		}
 	}
 	if r.Apply {
 		c.discovery.requestRefresh()

@@ -2,11 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"time"
-
-	"google.golang.org/grpc/codes"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -67,18 +63,14 @@ func (c *Client) CheckArchive(ctx context.Context, opts ...CallOption) (*Archive
 // [FullBackupProgress.Done] is set and [FullBackupProgress.Requested] is not before the returned
 // time.
 //
-// The error matches [ErrUnsupported] if the responding node is too old to support the call. It
-// matches [ErrArchive] if another member is too old, or if archiving is disabled.
+// The error matches [ErrUnsupported] if a node is too old to support the call. It matches
+// [ErrArchive] if that node is not the responding one, or if archiving is disabled.
 //
 // Supported options: [Timeout].
 func (c *Client) StartFullBackup(ctx context.Context, opts ...CallOption) (time.Time, error) {
 	op := newAdminCall("start full backup", kindIdempotentWrite, opts)
+	op.feature = "full backups on request"
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.StartFullBackup, &pb.StartFullBackupRequest{})
-	if e, ok := errors.AsType[*Error](err); ok &&
-		(e.Code == codes.Unimplemented || strings.Contains(e.Message, unknownRPCErrorText)) {
-		e.Message = "the node's Starling version cannot start a full backup on request: upgrade all nodes"
-		e.sentinels = []error{ErrUnsupported}
-	}
 	return timeFromProto(reply.GetRequestedMs()), err
 }
 

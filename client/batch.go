@@ -396,10 +396,8 @@ func (g *nodeBatch[R]) handleReplies(replies []batchReply[R]) *failedAttempt {
 			g.onItemDone(item.index, r.response, nil)
 			continue
 		}
-		a := failedAttempt{err: newError(g.retry.call.opName, g.addr, grpcstatus.FromProto(r.err)), maybeSent: true}
-		if item.overwritesAllVersions && a.err.Reason == reasonInvalidContext {
-			a.err.markUnsupported()
-		}
+		itemErr := g.retry.attemptError(g.addr, grpcstatus.FromProto(r.err), item.overwritesAllVersions)
+		a := failedAttempt{err: itemErr, maybeSent: true}
 		if g.retry.mayHaveTakenEffect(a) {
 			g.maybeApplied[item.index] = true
 		}

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
@@ -101,8 +100,8 @@ type BucketChange struct {
 // CreateBucket creates a bucket, stores its settings on a majority of the members, and returns
 // them. If a bucket with the same name and settings already exists, CreateBucket succeeds and
 // created is false. If the settings or the schema differ, or the bucket lacks one of b.Indexes, it
-// returns [ErrBucketExists]. An older node creates the bucket without its schema and indexes, and
-// CreateBucket then returns [ErrUnsupported].
+// returns [ErrBucketExists]. An older node creates the bucket without its schema, indexes or
+// recovery objectives, and CreateBucket then returns [ErrUnsupported].
 //
 // Supported options: [Timeout].
 func (c *Client) CreateBucket(
@@ -110,26 +109,36 @@ func (c *Client) CreateBucket(
 ) (made Bucket, created bool, err error) {
 	op := newBucketCall("create bucket", kindIdempotentWrite, opts)
 	op.optionErr = cmp.Or(op.optionErr, validateIndexUTF8(b.Indexes))
-	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateBucket,
+	if b.Conflict >= ConflictLinearizable && b.Conflict <= ConflictCounter {
+		op.feature = "this conflict policy"
+	}
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.CreateBucket,
 		&pb.CreateBucketRequest{Bucket: &pb.Bucket{
 			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
 			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
 			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(),
 			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto),
-		}})
-	if err != nil {
-		return Bucket{}, false, err
-	}
+		}}, b.ignoredIn)
 	if reply.GetCreated() {
 		c.recentBuckets.add(b.Name)
 	}
-	c.discovery.requestRefresh()
-	made = bucketFromProto(reply.GetBucket())
-	if made.Schema != b.Schema || !made.hasIndexes(b.Indexes) {
-		return Bucket{}, false, ignoredFieldError(op.opName,
-			"creating a bucket with a schema or indexes, so the bucket exists without them")
+	if err != nil {
+		return Bucket{}, false, err
 	}
-	return made, reply.GetCreated(), nil
+	c.discovery.requestRefresh()
+	return bucketFromProto(reply.GetBucket()), reply.GetCreated(), nil
+}
+
+// ignoredIn describes the settings of b that the node ignored. It returns "" if there are none.
+func (b Bucket) ignoredIn(reply *pb.CreateBucketResponse) string {
+	made := bucketFromProto(reply.GetBucket())
+	switch {
+	case made.Schema != b.Schema || !made.hasIndexes(b.Indexes):
+		return "creating a bucket with a schema or indexes, so the bucket exists without them"
+	case reply.GetCreated() && max(b.RPO, b.RTO) > 0 && max(made.RPO, made.RTO) == 0:
+		return "recovery objectives, so the bucket exists without them"
+	}
+	return ""
 }
 
 // hasIndexes reports whether b has all the given indexes, with the same fields.
@@ -140,15 +149,6 @@ func (b Bucket) hasIndexes(indexes []Index) bool {
 		}
 	}
 	return true
-}
-
-// ignoredFieldError returns the ErrUnsupported error for a request that succeeded on an older node
-// which ignored some of its fields. feature describes those fields.
-func ignoredFieldError(op, feature string) error {
-	return &Error{
-		Op: op, Code: codes.Unimplemented, Tries: 1, sentinels: []error{ErrUnsupported},
-		Message: "the node's Starling version does not support " + feature + ": upgrade all nodes",
-	}
 }
 
 // AlterBucket changes a bucket's settings and returns the updated bucket.
@@ -169,13 +169,20 @@ func (c *Client) AlterBucket(
 	case change.TTL != 0:
 		request.Ttl = ttlProto(change.TTL)
 	}
-	reply, err := invokeCluster(ctx, c, newBucketCall("alter bucket", kindIdempotentWrite, opts),
-		pb.ClusterClient.AlterBucket, request)
+	ignored := func(reply *pb.AlterBucketResponse) string {
+		b := reply.GetBucket()
+		switch {
+		case (change.Schema != "" || change.IfSchema != "") && len(b.GetSchema()) == 0:
+			return "bucket schemas"
+		case max(request.GetRpoMs(), request.GetRtoMs()) > 0 && max(b.GetRpoMs(), b.GetRtoMs()) == 0:
+			return "recovery objectives"
+		}
+		return ""
+	}
+	reply, err := invokeClusterChecked(ctx, c, newBucketCall("alter bucket", kindIdempotentWrite, opts),
+		pb.ClusterClient.AlterBucket, request, ignored)
 	if err != nil {
 		return Bucket{}, err
-	}
-	if (change.Schema != "" || change.IfSchema != "") && len(reply.GetBucket().GetSchema()) == 0 {
-		return Bucket{}, ignoredFieldError("alter bucket", "bucket schemas")
 	}
 	return bucketFromProto(reply.GetBucket()), nil
 }

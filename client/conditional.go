@@ -3,8 +3,6 @@ package client
 import (
 	"cmp"
 	"context"
-	"errors"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -123,6 +121,7 @@ func (c *Client) conditionalWrite(
 	ctx context.Context, name, bucket string, key Key, o *callOptions, request *pb.ChangeRequest,
 ) (*pb.ChangeResponse, *Written, error) {
 	op := newWriteCall(name, bucket, key, len(request.GetPut()), o)
+	op.feature = "conditional writes"
 	condition, conditionErr := o.effectiveCondition()
 	op.optionErr = cmp.Or(conditionErr, op.optionErr, validateTTL(o.ttl))
 	id, err := c.requestIDs.forCall(o)
@@ -142,7 +141,7 @@ func (c *Client) conditionalWrite(
 			e.kv.Change, opts)
 	})
 	if err != nil {
-		return nil, nil, translateUnsupported(err)
+		return nil, nil, err
 	}
 	if reply.GetRefused() != 0 {
 		return nil, nil, conditionError(name, id, reply)
@@ -155,21 +154,6 @@ func (c *Client) conditionalWrite(
 		Explain:     explainFromProto(reply.GetExplain()),
 		clockOffset: durationFromMillis(int64(reply.GetClockOffsetMs())),
 	}, nil
-}
-
-// unknownRPCErrorText appears in the error with which older nodes reject an unknown call.
-const unknownRPCErrorText = "does not know this kind of call"
-
-// translateUnsupported makes err match ErrUnsupported if it came from an older node that does not
-// know conditional writes. It leaves other errors unchanged.
-func translateUnsupported(err error) error {
-	e, ok := errors.AsType[*Error](err)
-	if ok && (e.Code == codes.Unimplemented ||
-		e.Reason == reasonInvalidArgument && strings.Contains(e.Message, unknownRPCErrorText)) {
-		e.Message = "the node's Starling version does not support conditional writes: upgrade the node"
-		e.sentinels = []error{ErrUnsupported}
-	}
-	return err
 }
 
 // conditionError returns the error for a conditional write that was rejected and had no effect.

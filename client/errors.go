@@ -96,8 +96,10 @@ var (
 	// ErrWatchTooOld indicates that the requested changes are no longer retained. Set
 	// [WatchOptions.Beginning] to read the whole bucket again and then follow its changes.
 	ErrWatchTooOld = errors.New("the requested changes are no longer retained")
-	// ErrUnsupported indicates that the server version does not support the call. The call had no
-	// effect.
+	// ErrUnsupported indicates that a node is too old for the call; see [Error.NodesToUpgrade]. The
+	// error may also match [ErrRingChange], [ErrArchive] or [ErrInvalidArgument]. The call had no
+	// effect, except that [Client.CreateBucket] and [Client.AlterBucket] may have applied the
+	// settings that the node supports.
 	ErrUnsupported = errors.New("not supported by the node's Starling version")
 	// ErrPermission indicates that the caller is not authenticated or not authorized, or that the
 	// node belongs to another cluster.
@@ -127,6 +129,8 @@ const (
 	reasonValueTooLarge      = "VALUE_TOO_LARGE"
 	reasonWriterClosed       = "WRITER_CLOSED" // a counter rejected the writer ID; see counterWriter
 	reasonUnauthenticated    = "UNAUTHENTICATED"
+	reasonRingChange         = "RING_CHANGE"
+	reasonArchive            = "ARCHIVE"
 )
 
 // sentinelsByReason maps each error reason sent by a server to the sentinel errors that it matches.
@@ -143,9 +147,9 @@ var sentinelsByReason = map[string][]error{
 	"INDEX_BUILDING":          {ErrIndexBuilding, ErrUnavailable},
 	"UNKNOWN_TASK":            {ErrUnknownTask},
 	"UNKNOWN_NODE":            {ErrUnknownNode},
-	"RING_CHANGE":             {ErrRingChange},
+	reasonRingChange:          {ErrRingChange},
 	"RESTORING":               {ErrRestoring, ErrUnavailable},
-	"ARCHIVE":                 {ErrArchive},
+	reasonArchive:             {ErrArchive},
 	"DRILL":                   {ErrDrill},
 	reasonQuorumUnavailable:   {ErrQuorum, ErrUnavailable},
 	reasonQuorumNotReached:    {ErrQuorum},
@@ -218,6 +222,8 @@ type Error struct {
 	sentinels []error
 	// cause is the error of the context or caller-supplied function that ended the call.
 	cause error
+	// tryNextNode is true if the node is too old for the call, and the Client tries another one.
+	tryNextNode bool
 }
 
 // ReplicaFailure describes why a replica did not count toward a quorum.
@@ -294,8 +300,6 @@ func newError(op, addr string, st *status.Status) *Error {
 	if e.Reason == "" && (st.Code() == codes.PermissionDenied || st.Code() == codes.Unauthenticated) {
 		e.sentinels = []error{ErrPermission}
 	}
-	translateKeepTTLUnsupported(e)
-	translateUnimplemented(e)
 	return e
 }
 
@@ -389,32 +393,4 @@ func contextError(ctx context.Context, op string) *Error {
 		code, message = codes.DeadlineExceeded, "no response before the deadline"
 	}
 	return &Error{Op: op, Code: code, Message: message, cause: cause}
-}
-
-// markUnsupported turns e into an ErrUnsupported error, which states that the node is too old for
-// the operation.
-func (e *Error) markUnsupported() {
-	e.Message = "the node's Starling version does not support " + e.Op + ": upgrade the node"
-	e.sentinels = []error{ErrUnsupported}
-}
-
-// featuresByOp maps an operation name to the feature that it belongs to, for error messages. It
-// lists operations that older nodes do not implement.
-var featuresByOp = map[string]string{
-	incrementOp:   "counters",
-	transactOp:    "transactions",
-	transactGetOp: "transactions",
-	createIndexOp: "secondary indexes",
-	dropIndexOp:   "secondary indexes",
-	listIndexesOp: "secondary indexes",
-	queryIndexOp:  "secondary indexes",
-}
-
-// translateUnimplemented turns e into ErrUnsupported if an older node did not know the RPC. It also
-// sets e.Reason, so that the retry logic knows that the attempt had no effect.
-func translateUnimplemented(e *Error) {
-	if feature := featuresByOp[e.Op]; feature != "" && e.Code == codes.Unimplemented {
-		e.Message = "the node's Starling version does not support " + feature + ": upgrade all nodes"
-		e.Reason, e.sentinels = reasonInvalidArgument, []error{ErrUnsupported}
-	}
 }

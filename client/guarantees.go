@@ -102,7 +102,7 @@ func (s *Session) send(
 	}
 	reply, err := e.sessionGuarantees.Call(ctx, wrapper, opts...)
 	if status.Code(err) == codes.Unimplemented {
-		return nil, sessionsUnsupportedError()
+		return nil, sessionsUnsupportedError(status.Convert(err))
 	} else if err != nil {
 		return nil, err
 	}
@@ -122,13 +122,11 @@ func (s *Session) sendIncrement(request *pb.IncrementRequest) attemptFunc[*pb.In
 	}
 }
 
-// sessionsUnsupportedError returns the error for a node that does not support session guarantees.
-// The status includes an error reason, so that the retry logic knows that the attempt had no
-// effect.
-func sessionsUnsupportedError() error {
-	const message = "some nodes run a release without session guarantees: upgrade all nodes"
-	st, err := status.New(codes.Unimplemented, message).
-		WithDetails(&errdetails.ErrorInfo{Domain: errorDomain, Reason: reasonSessionsUnsupported})
+// sessionsUnsupportedError returns a node's UNIMPLEMENTED status with the reason SESSIONS_UNSUPPORTED.
+func sessionsUnsupportedError(cause *status.Status) error {
+	st, err := status.New(cause.Code(), cause.Message()).WithDetails(&errdetails.ErrorInfo{
+		Domain: errorDomain, Reason: reasonSessionsUnsupported, Metadata: newError("", "", cause).Metadata,
+	})
 	if err != nil {
 		return err
 	}

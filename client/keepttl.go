@@ -1,8 +1,6 @@
 package client
 
 import (
-	"strings"
-
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
@@ -48,15 +46,4 @@ func keepTTLProto(initial *pb.TimeToLive) *pb.TimeToLive {
 	// Older nodes do not know the Keep field. Also send None: false, which they reject as invalid,
 	// so that they fail the write instead of silently ignoring Keep.
 	return &pb.TimeToLive{Kind: &pb.TimeToLive_None{None: false}, Keep: keep}
-}
-
-// translateKeepTTLUnsupported turns e into ErrUnsupported if an older node rejected KeepTTL. This
-// package encodes KeepTTL with the TTL's None field set to false, which older nodes reject as
-// invalid. No other request uses that encoding, so the error message identifies the cause.
-func translateKeepTTLUnsupported(e *Error) {
-	if e.Reason == reasonInvalidArgument && (strings.Contains(e.Message, "must be a time or none") ||
-		strings.Contains(e.Message, "neither a time nor none")) {
-		e.Message = "the node's Starling version does not support preserving a TTL: upgrade all nodes"
-		e.sentinels = []error{ErrUnsupported}
-	}
 }

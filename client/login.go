@@ -53,13 +53,20 @@ func (c *Client) Login(ctx context.Context, user, password string, opts ...CallO
 func (c *Client) CreateToken(ctx context.Context, user string, ttl time.Duration, opts ...CallOption) (Token, error) {
 	op := c.opts.tlsOnlyCall("create a token", kindRead, opts, optAccessKey)
 	accessKey := newCallOptions(opts).asAccessKey
-	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.CreateToken,
-		&pb.CreateTokenRequest{User: user, TtlMs: ttl.Milliseconds(), AccessKey: accessKey})
+	// A node without access keys replies with a bearer token, which is discarded.
+	ignored := func(reply *pb.CreateTokenResponse) string {
+		if accessKey && reply.AccessKeyId == "" {
+			return "access keys"
+		}
+		return ""
+	}
+	reply, err := invokeClusterChecked(ctx, c, op, pb.ClusterClient.CreateToken,
+		&pb.CreateTokenRequest{User: user, TtlMs: ttl.Milliseconds(), AccessKey: accessKey}, ignored)
 	if err != nil {
 		return Token{}, err
 	}
 	if accessKey {
-		return accessKeyFromProto(op.opName, reply)
+		return accessKeyFromProto(reply), nil
 	}
 	return Token{text: secret.New(reply.Token), Expires: time.UnixMilli(reply.ExpiresMs), ID: reply.Id}, nil
 }

@@ -2,10 +2,7 @@ package client
 
 import (
 	"context"
-	"errors"
 	"time"
-
-	"google.golang.org/grpc/codes"
 
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
@@ -71,12 +68,9 @@ func (c *Client) RestoreCluster(
 		request.AtMs = max(r.At.UnixMilli(), 1) // 0 would select the latest second
 	}
 	op := newAdminCall("restore cluster", kindNonIdempotent, opts)
+	op.feature = "restoring a whole cluster"
 	op.dryRun = !r.Apply
 	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.RestoreCluster, request)
-	if e, ok := errors.AsType[*Error](err); ok && e.Code == codes.Unimplemented {
-		e.Message, e.sentinels = "the node's Starling version cannot restore a whole cluster: upgrade all nodes",
-			[]error{ErrUnsupported}
-	}
 	if err != nil {
 		return nil, err
 	}

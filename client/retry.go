@@ -49,7 +49,7 @@ type failedAttempt struct {
 func (a failedAttempt) hadNoEffect() bool {
 	switch a.err.Reason {
 	case "":
-		return !a.maybeSent
+		return !a.maybeSent || a.err.Is(ErrUnsupported)
 	case reasonOutcomeUnknown, reasonInternal:
 		return false
 	}

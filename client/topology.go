@@ -19,6 +19,7 @@ type topology struct {
 
 // nodeRoute holds the routing information for a node.
 type nodeRoute struct {
+	name       string
 	addr       string
 	datacenter string
 	liveness   livenessRank
@@ -77,7 +78,7 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 			continue
 		}
 		node := nodeRoute{
-			addr: n.GetClientAddr(), datacenter: ring.Datacenter(n.GetZone()),
+			name: n.GetName(), addr: n.GetClientAddr(), datacenter: ring.Datacenter(n.GetZone()),
 			liveness: rankLiveness(n.GetLiveness()),
 		}
 		known := len(n.GetId()) == len(ring.NodeID{})
@@ -98,6 +99,16 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 			defaultReadLevel: levelFromProto(b.GetR()), conflict: Conflict(b.GetConflict())}
 	}
 	return t, nil
+}
+
+// nodeName returns the name of the node at addr, or addr if the name is unknown.
+func (t *topology) nodeName(addr string) string {
+	for _, node := range t.nodes {
+		if node.addr == addr && node.liveness != rankDead { // a dead node's address may have been reused
+			return cmp.Or(node.name, addr)
+		}
+	}
+	return addr
 }
 
 // numAlive returns the number of nodes that the responding node considers alive.

@@ -93,7 +93,7 @@ func withAttemptTracing[T any](
 		reply, err := send(tryCtx, e, opts...)
 		a.Took = time.Since(a.Began)
 		if err != nil {
-			a.Err = newError(p.call.opName, e.addr, status.Convert(err))
+			a.Err = p.attemptError(e.addr, status.Convert(err), p.call.overwritesAllVersions)
 		}
 		onAttempt(ctx, a)
 		return reply, err

@@ -46,7 +46,7 @@ func (c *Client) WaitChange(
 	}
 	op := callSpec{
 		opName: "wait for a change", target: routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true},
-		timeout: longPollTimeout, optionErr: o.optionErr,
+		timeout: longPollTimeout, optionErr: o.optionErr, feature: "waiting for a change",
 	}
 	maxSilence := initialPingTimeout
 	for {
@@ -59,7 +59,7 @@ func (c *Client) WaitChange(
 		maxSilence = initialPingTimeout
 		switch {
 		case err != nil:
-			return nil, translateUnsupported(err)
+			return nil, err
 		case reply.GetPresent() != nil:
 			v := versionsFromProto([]*pb.Version{reply.GetPresent()})[0]
 			if v.Value == nil && !reply.GetPresentCut() {

@@ -322,7 +322,9 @@ func FromBucketError(err error) *Fault {
 	_, tooOld := errors.AsType[*metadata.UnsupportedFeatureError](err)
 	switch {
 	case tooOld: // some nodes must be upgraded first
-		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
+		rejected := Rejected(codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE, err)
+		rejected.Message = f.Message
+		return rejected
 	case errors.Is(err, metadata.ErrInvalidBucketSettings):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT
 	case errors.Is(err, metadata.ErrUnknownBucket):

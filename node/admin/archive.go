@@ -82,7 +82,7 @@ func archiveRPCError(err error) error {
 	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
 		return rpcerr.From(err)
 	}
-	f := &rpcerr.Fault{Code: codes.FailedPrecondition, Reason: pb.Reason_REASON_ARCHIVE, Message: err.Error()}
+	f := rpcerr.Rejected(codes.FailedPrecondition, pb.Reason_REASON_ARCHIVE, err)
 	if errors.Is(err, history.ErrNotRestorable) {
 		// Trim the sentinel's text, which adds nothing to the rest of the message.
 		f.Code, f.Message = codes.NotFound, strings.TrimSuffix(f.Message, ": "+history.ErrNotRestorable.Error())

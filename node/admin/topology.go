@@ -235,7 +235,7 @@ func topologyRPCError(err error) *rpcerr.Fault {
 		errors.Is(err, consensus.ErrProposalLost),
 		errors.Is(err, ring.ErrInvalidChange), errors.Is(err, ring.ErrInvalidPlanInput),
 		errors.Is(err, ring.ErrInvalidTransition):
-		f.Code, f.Reason = codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE
+		return rpcerr.Rejected(codes.FailedPrecondition, pb.Reason_REASON_RING_CHANGE, err)
 	case errors.Is(err, metadata.ErrMalformed):
 		f.Code, f.Reason = codes.InvalidArgument, pb.Reason_REASON_INVALID_ARGUMENT
 	case errors.Is(err, metadata.ErrNotBootstrapped):

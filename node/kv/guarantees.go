@@ -4,8 +4,6 @@ import (
 	"context"
 	"time"
 
-	"google.golang.org/grpc/codes"
-
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/metadata"
@@ -43,11 +41,8 @@ func sessionTokenOf(ctx context.Context) *sessiontoken.Token {
 // Call executes a get, put, delete or increment, and returns its result with the updated session
 // token.
 func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest) (*pb.GuaranteedResponse, error) {
-	if !g.s.clusterMetadata.Snapshot().MembersSupport(metadata.FeatureSessionTokens) {
-		return nil, &rpcerr.Fault{
-			Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT,
-			Message: "some nodes run a release without session guarantees: upgrade all nodes",
-		}
+	if snap := g.s.clusterMetadata.Snapshot(); !snap.MembersSupport(metadata.FeatureSessionTokens) {
+		return nil, rpcerr.Unimplemented(snap.CheckFeature(metadata.FeatureSessionTokens))
 	}
 	token, err := g.openSessionToken(req.GetSessionToken())
 	if err != nil {

@@ -25,11 +25,7 @@ func (s *Service) Touch(ctx context.Context, req *pb.TouchRequest) (resp *pb.Put
 	}
 	if err := s.clusterMetadata.EnableTouchFeature(ctx); err != nil {
 		if _, tooOld := errors.AsType[*metadata.UnsupportedFeatureError](err); tooOld {
-			// Return the code that an older node would return, so that clients see the same error
-			// whether this node or another member lacks support for Touch.
-			err = &rpcerr.Fault{
-				Code: codes.Unimplemented, Reason: pb.Reason_REASON_INVALID_ARGUMENT, Message: err.Error(),
-			}
+			return nil, rpcerr.Unimplemented(err)
 		}
 		return nil, err
 	}

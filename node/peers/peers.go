@@ -118,7 +118,8 @@ func (p *Peers) recordOutcome(
 		p.detector.Report(id, outcome, end.Sub(start))
 	}
 	if refused, ok := errors.AsType[*transport.PeerError](err); ok {
-		return nil, p.ConvertStaleEpochError(id, rpcerr.FromPeer(refused.Err))
+		fault := rpcerr.NameOldPeer(rpcerr.FromPeer(refused.Err), p.view.Name(id))
+		return nil, p.ConvertStaleEpochError(id, fault)
 	}
 	return reply, err
 }

@@ -27,6 +27,7 @@ func TestDataTypesRequireUpgrade(t *testing.T) {
 		c := proctest.New(t, proctest.Options{Name: "types", Nodes: 2, Binary: earlier.starling})
 		run := func(args ...string) commandResult { return runCommand(t, currentBinary, c.Node(0).Client, args...) }
 		for i := range 2 {
+			checkUnsupportedErrors(t, c, r, i)
 			for _, policy := range []string{"counter", "merge"} {
 				if got := run("bucket", "create", policy, "--conflict", policy); !strings.Contains(got.stderr, "upgrade") {
 					t.Errorf("%v: creating a %s bucket with %d upgraded nodes: %+v", r, policy, i, got)

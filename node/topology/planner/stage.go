@@ -2,6 +2,8 @@ package planner
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"math/bits"
 	"strings"
 
@@ -70,7 +72,7 @@ func (v *View) checkCanJoin(n Node) error {
 	case !n.Alive:
 		return refusef("node %s is unreachable; start it first", n.Name)
 	case n.JoinErr != nil:
-		return refusef("node %s cannot join: %v", n.Name, n.JoinErr)
+		return &Error{errors.Join(ErrRefused, n.JoinErr), fmt.Sprintf("node %s cannot join: %v", n.Name, n.JoinErr)}
 	}
 	return nil
 }

@@ -98,8 +98,9 @@ var exitCodesByError = []struct {
 	{client.ErrTooOld, ExitPrecondition},
 	{client.ErrWatchTooOld, ExitPrecondition},
 	{client.ErrClockOffset, ExitPrecondition},
-	{client.ErrUnsupported, ExitPrecondition},
 	{client.ErrInvalidArgument, ExitUsage},
+	// An error that matches ErrUnsupported and another sentinel has the code of the other one.
+	{client.ErrUnsupported, ExitPrecondition},
 }
 
 // ExitCode returns the exit code for an error, or ExitFailed if no more specific code applies.
@@ -116,6 +117,9 @@ func ExitCode(err error) int {
 	}
 	if e, ok := errors.AsType[*client.Error](err); ok && e.Code == codes.NotFound && e.Is(client.ErrArchive) {
 		return ExitNotFound // the archive does not cover the requested time
+	}
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Is(client.ErrUnsupported) && e.Metadata["unknown-call"] != "" {
+		return ExitFailed // as in releases 0.1 to 0.3
 	}
 	for _, row := range exitCodesByError {
 		if errors.Is(err, row.err) {

@@ -20,7 +20,8 @@ func TestExitCodes(t *testing.T) {
 		client.ErrConnect: ExitConnect, client.ErrPermission: ExitPermission, client.ErrNotFound: ExitNotFound,
 		client.ErrQuorum: ExitNoQuorum, client.ErrOutcomeUnknown: ExitOutcomeUnknown,
 		client.ErrTooOld: ExitPrecondition,
-		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown): ExitOutcomeUnknown,
+		errors.Join(client.ErrQuorum, client.ErrOutcomeUnknown):       ExitOutcomeUnknown,
+		errors.Join(client.ErrUnsupported, client.ErrInvalidArgument): ExitUsage,
 		Usagef("x"): ExitUsage, io.EOF: ExitFailed, &SilentError{Code: 5}: ExitNotFound,
 	} {
 		if got := ExitCode(err); got != want {
