@@ -56,6 +56,8 @@ var (
 const (
 	// unknownStreamCallText is the error for an unknown call on a KV.Session stream.
 	unknownStreamCallText = "this node's version does not know this kind of call"
+	// unknownStreamBodyText is the same error from release 0.1.
+	unknownStreamBodyText = "a call without a body that this node knows"
 	// sessionGateText is the error of a 0.3 node if another member lacks session guarantees.
 	sessionGateText = "some nodes run a release without session guarantees: upgrade all nodes"
 )
@@ -145,6 +147,8 @@ func (e *Error) translateOldResponse(callFeature string, overwrites bool) (featu
 	case unimplemented && unknownRPCText.MatchString(e.Message):
 		e.setMetadata(unknownCallKey, e.Message)
 		return "this call"
+	case e.Message == unknownStreamBodyText, e.Message == unknownStreamCallText:
+		return cmp.Or(callFeature, "this call")
 	case invalid && unknownPolicyText.MatchString(e.Message):
 		return callFeature // empty if no release has the policy
 	case invalid && unknownConditionText.MatchString(e.Message):

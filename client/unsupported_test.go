@@ -69,6 +69,7 @@ func TestErrorsFromOldNodes(t *testing.T) {
 			{watch, unimplemented("unknown method Watch for service starling.v1.KV"), "n1", nil},
 			{batch, invalid("the time to live must be a time or none"), "n1", nil},
 			{put(client.IfAbsent()), invalid("this node's version does not know this kind of call"), "n1", nil},
+			{put(client.IfAbsent()), invalid("a call without a body that this node knows"), "n1", client.ErrInvalidArgument},
 			{session, unimplemented("unknown service starling.v1.Guarantees"), "n1", nil},
 			{session, unimplemented("some nodes run a release without session guarantees: upgrade all nodes"), "", nil},
 			{create(client.ConflictCounter), invalid("conflict must be siblings, lww or linear"), "n1", client.ErrInvalidArgument},

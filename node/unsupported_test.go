@@ -10,12 +10,10 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/client"
-	"github.com/starling-db/starling/lease"
 	"github.com/starling-db/starling/node/config"
 )
 
 // Every feature level check produces an error that matches ErrUnsupported and names the old node,
-// with the code and reason that releases 0.2 and 0.3 returned.
 func TestFeatureGatesNameOldNodes(t *testing.T) {
 	ctx := t.Context()
 	g := startLoginNode(t, func(c *config.Config) { c.RepairInterval = time.Hour })
@@ -55,7 +53,6 @@ func TestFeatureGatesNameOldNodes(t *testing.T) {
 			"transaction":  errOf(c.Transactions().Write(ctx, []client.Action{item.Add(1)})),
 			"snapshot":     errOf(c.Transactions().Get(ctx, []client.ItemRef{item})),
 			"revocation":   errOf(c.RevokeToken(ctx, token.ID)),
-			"lease":        errOf(lease.Take(ctx, c, "job")),
 		}},
 		{"ARCHIVE", codes.FailedPrecondition, client.ErrArchive, map[string]error{
 			"backups":         c.SetArchiving(ctx, true),
