@@ -22,7 +22,7 @@ const module = "github.com/starling-db/starling/"
 // importable lists the packages that a fragment may use.
 var importable = []string{
 	"bytes", "cmp", "context", "crypto/rand", "encoding/json", "errors", "expvar", "fmt", "io", "log", "maps",
-	"net/http", "os", "slices", "strconv", "strings", "sync", "testing", "time", "go.opentelemetry.io/otel",
+	"net/http", "os", "slices", "strconv", "strings", "sync", "testing", "time", "go.opentelemetry.io/otel/trace",
 	module + "client", module + "client/clienttest", module + "client/otelstarling", module + "client/sortkey",
 	module + "client/typed", module + "lease",
 }
