@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -20,6 +21,9 @@ var (
 	devFirstAddrPattern = regexp.MustCompile(`(?m)^n1 +([0-9.:]+) `)
 	devAPIAddrPattern   = regexp.MustCompile(`HTTP API: http://([0-9.:]+)/`)
 )
+
+// devStart keeps parallel tests from competing for the same free ports.
+var devStart sync.Mutex
 
 // Dev describes a running `starling dev`.
 type Dev struct {
@@ -36,14 +40,16 @@ func StartDev(t *testing.T) Dev {
 	dir := t.TempDir()
 	dev := &spawn.Process{
 		Name: "dev", Binary: binary, Args: []string{"dev"}, Env: spawn.ServerEnviron(),
-		LogFile: filepath.Join(dir, "log"),
 		BeforeStart: func(cmd *exec.Cmd) error {
 			cmd.Dir = dir
 			return nil
 		},
 	}
 	t.Cleanup(dev.Kill)
+	devStart.Lock()
+	defer devStart.Unlock()
 	for taken := true; taken; taken = exitedOnPortConflict(t, dev) {
+		dev.LogFile = filepath.Join(t.TempDir(), "log") // without the previous attempt's error
 		if err := dev.Start(); err != nil {
 			t.Fatal(err)
 		}

@@ -119,6 +119,9 @@ func runDev(ctx context.Context, env *cmdenv.Env, f devFlags) (err error) {
 	if err != nil {
 		return err
 	}
+	if err := createNodeDirs(f.dir, indexes); err != nil {
+		return err
+	}
 	began := time.Now()
 	d := devCluster{
 		env: env, log: telemetry.NewLineWriter(env.Err, func(w io.Writer) *slog.Logger {
@@ -219,6 +222,17 @@ func nodeIndexesToStart(f devFlags) ([]int, error) {
 			"or choose another --dir", f.dir, len(found), len(found))
 	}
 	return found, nil
+}
+
+// createNodeDirs creates the directories of all nodes before any node starts. Otherwise, the run
+// after a failed start would find a smaller cluster.
+func createNodeDirs(dir string, indexes []int) error {
+	for _, i := range indexes {
+		if err := os.MkdirAll(filepath.Join(dir, devNodeName(i)), 0o700); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // devCluster is the cluster of "starling dev". All of its nodes run in this process.

@@ -3,6 +3,7 @@ package devcmd
 import (
 	"io"
 	"net"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -44,4 +45,17 @@ func listen(network, addr string) (io.Closer, error) {
 		return net.ListenPacket(network, addr)
 	}
 	return net.Listen(network, addr)
+}
+
+func TestFailedStartKeepsClusterSize(t *testing.T) {
+	f := devFlags{dir: t.TempDir(), nodes: 3, archive: "off", corsOrigins: []string{"not an origin"}}
+	env := &cmdenv.Env{}
+	env.Err = io.Discard
+	err := runDev(t.Context(), env, f)
+	if err == nil || !strings.Contains(err.Error(), "failed to start node n1") {
+		t.Fatalf("got %v, want the first node to fail", err)
+	}
+	if dirs, _ := filepath.Glob(filepath.Join(f.dir, "n*")); len(dirs) != f.nodes {
+		t.Errorf("the next run finds the nodes %q, want %d", dirs, f.nodes)
+	}
 }
