@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -14,13 +15,16 @@ import (
 // WatermarkStore.purgeCutoff reaches the given timestamp. A timestamp of 1 means as soon as
 // possible, and 0 schedules nothing. The schedule lets Purge skip all other leaves. It is not
 // persisted, so every leaf is scanned once after a restart.
-func (t *leafIndex) schedulePurge(k leafID, at causal.HLC) {
+func (t *purgeQueue) schedulePurge(k leafID, at causal.HLC) {
 	if at == 0 {
 		return
 	}
-	sh := t.shard(k)
+	sh := &t.shards[k.leaf%64]
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	if sh.purgeableAt == nil {
+		sh.purgeableAt = make(map[leafID]causal.HLC)
+	}
 	if old, ok := sh.purgeableAt[k]; !ok || at < old {
 		sh.purgeableAt[k] = at
 	}
@@ -29,7 +33,7 @@ func (t *leafIndex) schedulePurge(k leafID, at causal.HLC) {
 // takeDuePurges removes the leaves that satisfy isDue from the purge schedule and returns them in
 // order. It locks one shard at a time, and evaluates isDue on a copy so that writers block only
 // briefly.
-func (t *leafIndex) takeDuePurges(isDue func(leafID, causal.HLC) bool) []leafID {
+func (t *purgeQueue) takeDuePurges(isDue func(leafID, causal.HLC) bool) []leafID {
 	var out []leafID
 	for i := range t.shards {
 		sh := &t.shards[i]
@@ -95,11 +99,11 @@ func (p *Purger) Purge(
 		return group > 0 && at <= p.watermarks.purgeCutoff(p.watermarks.For(group, k.token()))
 	}
 	var stats PurgeStats
-	leaves := p.engine.merkleLeaves.takeDuePurges(due)
+	leaves := p.engine.purgeQueue.takeDuePurges(due)
 	for i, k := range leaves {
 		if err := p.purgeLeaf(ctx, k, buckets, &stats, throttle); err != nil {
 			for _, remaining := range leaves[i:] {
-				p.engine.merkleLeaves.schedulePurge(remaining, 1)
+				p.engine.purgeQueue.schedulePurge(remaining, 1)
 			}
 			return stats, err
 		}
@@ -119,7 +123,7 @@ func (p *Purger) purgeLeaf(
 	if err != nil {
 		return err
 	}
-	p.engine.merkleLeaves.schedulePurge(k, next)
+	p.engine.purgeQueue.schedulePurge(k, next)
 	for _, key := range keys {
 		if err := p.purgeItem(ctx, key, buckets, stats); err != nil {
 			return err
@@ -177,7 +181,7 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLook
 	watermarks := p.watermarks.For(group, key.Token)
 	remaining, changed := policy.Purge(it.old.state, watermarks.GCThreshold, p.watermarks.purgeCutoff(watermarks))
 	if watermarks.Rebuilding || len(it.old.hintTargets) > 0 {
-		p.engine.merkleLeaves.schedulePurge(leafIDForItem(dbKey), 1)
+		p.engine.purgeQueue.schedulePurge(leafIDForItem(dbKey), 1)
 		return nil
 	}
 	if !changed {
@@ -197,11 +201,29 @@ func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLook
 // NumScheduledLeaves returns the number of Merkle leaves that are scheduled for a purge, now or
 // later.
 func (p *Purger) NumScheduledLeaves() (n int) {
-	for i := range p.engine.merkleLeaves.shards {
-		sh := &p.engine.merkleLeaves.shards[i]
+	for i := range p.engine.purgeQueue.shards {
+		sh := &p.engine.purgeQueue.shards[i]
 		sh.mu.RLock()
 		n += len(sh.purgeableAt)
 		sh.mu.RUnlock()
 	}
 	return n
+}
+
+// purgeQueue holds the earliest time at which each Merkle leaf may have data to purge.
+type purgeQueue struct {
+	shards [64]struct {
+		mu          sync.RWMutex
+		purgeableAt map[leafID]causal.HLC
+	}
+}
+
+// publish updates the schedule after b has become visible.
+func (t *purgeQueue) publish(b *batch) {
+	if b.droppedBucket != nil {
+		t.takeDuePurges(func(k leafID, _ causal.HLC) bool { return k.bucket == *b.droppedBucket })
+	}
+	for i := range b.recordChanges {
+		t.schedulePurge(leafIDForItem(b.recordChanges[i].key()), b.recordChanges[i].purgeableAt)
+	}
 }

@@ -1,12 +1,9 @@
 package storage
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
-	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -96,14 +93,12 @@ type leafShard struct {
 	// a fast path for 32-bit keys. The inner maps contain no pointers, so the garbage collector
 	// does not scan them.
 	leaves map[uint64]map[uint32]Leaf
-	// purgeableAt is the earliest time at which each leaf may have data to purge.
-	purgeableAt map[leafID]causal.HLC
 }
 
 func newLeafIndex() *leafIndex {
 	t := new(leafIndex)
 	for i := range t.shards {
-		t.shards[i].leaves, t.shards[i].purgeableAt = make(map[uint64]map[uint32]Leaf), make(map[leafID]causal.HLC)
+		t.shards[i].leaves = make(map[uint64]map[uint32]Leaf)
 	}
 	return t
 }
@@ -157,7 +152,7 @@ func (t *leafIndex) set(k leafID, l Leaf) {
 	}
 }
 
-// drop removes a bucket's Merkle leaves and their scheduled tombstone purges from memory.
+// drop removes a bucket's Merkle leaves from memory.
 func (t *leafIndex) drop(bucket uint64) {
 	for i := range t.shards {
 		sh := &t.shards[i]
@@ -166,7 +161,6 @@ func (t *leafIndex) drop(bucket uint64) {
 			t.numItems.Add(-l.Items)
 		}
 		delete(sh.leaves, bucket)
-		maps.DeleteFunc(sh.purgeableAt, func(k leafID, _ causal.HLC) bool { return k.bucket == bucket })
 		sh.mu.Unlock()
 	}
 	t.occupancy.drop(bucket)
@@ -247,11 +241,7 @@ func (e *engine) publishLeaves(b *batch) {
 		}
 		e.merkleLeaves.set(b.leafChanges[i].leafID, b.leafChanges[i].result)
 	}
-	// Schedule tombstone GC for the leaves only after the batch is visible. Otherwise a concurrent
-	// Purge could take a leaf off the schedule and scan it without seeing the new tombstone.
-	for i := range b.recordChanges {
-		e.merkleLeaves.schedulePurge(leafIDForItem(b.recordChanges[i].key()), b.recordChanges[i].purgeableAt)
-	}
+	e.purgeQueue.publish(b)
 }
 
 // MerkleTrees serves the Merkle leaves to anti-entropy, and verifies them against the items by
@@ -260,42 +250,6 @@ type MerkleTrees struct {
 	engine *engine
 	// needsRecount is set if the leaves may disagree with their items.
 	needsRecount atomic.Bool
-}
-
-// load loads the Merkle leaves during Open. It skips an undecodable leaf, which then differs from
-// the other replicas' leaves and is recounted when anti-entropy examines it.
-func (mt *MerkleTrees) load() error {
-	err := mt.engine.forEachRecord([]byte{leafPrefix}, []byte{leafPrefix + 1}, func(key, value []byte) (bool, error) {
-		k, l, _, err := decodeLeaf(key, value)
-		if err != nil {
-			mt.engine.logger.Warn("corrupt Merkle tree leaf", "key", key, "error", err)
-			mt.needsRecount.Store(true)
-			return true, nil
-		}
-		mt.engine.merkleLeaves.set(k, l)
-		mt.engine.merkleLeaves.schedulePurge(k, 1)
-		return true, nil
-	})
-	if err != nil {
-		return err
-	}
-	clean, err := mt.engine.readMeta(cleanShutdownKey)
-	var damaged *CorruptRecordError
-	if errors.As(err, &damaged) {
-		err = nil
-	}
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(clean, []byte{LeafBits}) {
-		mt.needsRecount.Store(true)
-	}
-	if clean == nil && damaged == nil {
-		return nil
-	}
-	return mt.engine.commitMeta(context.Background(), true, func(b *batch) error {
-		return b.Delete(cleanShutdownKey, nil)
-	})
 }
 
 // decodeLeaf is the inverse of putLeaf. modifiedAt, the leaf's modification time, is 0 if the leaf
@@ -320,20 +274,6 @@ func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err
 		return k, l, 0, err
 	}
 	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, modifiedAt, nil
-}
-
-// markCleanShutdown records a clean shutdown, so that the next start need not recompute the Merkle
-// leaves from their items. No other operation may be in flight.
-func (mt *MerkleTrees) markCleanShutdown() error {
-	if mt.needsRecount.Load() {
-		return nil
-	}
-	b := mt.engine.newBatch()
-	if err := b.setMeta(cleanShutdownKey, []byte{LeafBits}); err != nil {
-		return err
-	}
-	_, err := mt.engine.apply(b, true, metaStripe)
-	return err
 }
 
 // NeedsRecount reports whether the Merkle leaves may disagree with their items, for example after
@@ -522,9 +462,7 @@ func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift Leaf) er
 		return err
 	}
 	defer mt.engine.stripes.unlock(k.stripe())
-	// Schedule tombstone GC for the leaf. Open schedules only nonempty leaves. If this leaf was
-	// wrongly empty at that time, its tombstones would otherwise be missed.
-	mt.engine.merkleLeaves.schedulePurge(k, 1)
+	mt.engine.purgeQueue.schedulePurge(k, 1) // Open skipped the leaf if it was wrongly empty
 	b := mt.engine.newBatch()
 	b.addLeafDelta(k, Leaf{}.minus(drift))
 	_, err := mt.engine.apply(b, false, k.stripe())
