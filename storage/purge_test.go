@@ -20,7 +20,7 @@ func TestWriteDuringPurge(t *testing.T) {
 	it.new.state = causal.State{Versions: []causal.Version{{Dot: causal.Dot{Actor: 1, HLC: 5}, Tombstone: true}}}
 	b := s.engine.newBatch()
 	must(t, s.items.stage(b, it, nil, false))
-	s.engine.merkleLeaves.takeDuePurges(func(leafID, causal.HLC) bool { return true })
+	s.engine.purgeQueue.takeDuePurges(func(leafID, causal.HLC) bool { return true })
 	_, err = s.engine.apply(b, false, stripeIndex(k.Token))
 	must(t, err)
 	if n := s.Purger().NumScheduledLeaves(); n != 1 {
