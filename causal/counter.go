@@ -23,6 +23,9 @@ const (
 	// which a counter stores a separate running total, or [Tally]. The totals of expired writers
 	// are eventually combined into one sum, and then no longer count toward the limit.
 	MaxCounterWriters = 4096
+	// reservedCounterWriters is the capacity beyond MaxCounterWriters that only long-lived writers
+	// and resets may use, so that single-use writers cannot lock them out.
+	reservedCounterWriters = 1024
 	// CounterWriterLifetime is how long a client may increment a counter under one writer ID (see
 	// [Tally]). The ID contains the writer's expiration time. In every request, that time must be
 	// at most CounterWriterLifetime after the request's timestamp.
@@ -57,10 +60,20 @@ type Tally struct {
 // CounterWrite is an increment, put or delete in a counter bucket.
 type CounterWrite struct {
 	Tally // the writer's running total, including this write
+	// LongLived is set if the writer serves more than one request.
+	LongLived bool
 	// Reset cancels all increments that the coordinator holds or has read, before Tally is added.
 	Reset bool
 	// ReadState is the state that the coordinator read from the replicas, if Reset is set.
 	ReadState State
+}
+
+// writerLimit returns the number of writers at which a counter rejects w, if w's writer is new.
+func (w *CounterWrite) writerLimit() int {
+	if w.LongLived || w.Reset {
+		return MaxCounterWriters + reservedCounterWriters
+	}
+	return MaxCounterWriters
 }
 
 // foldedTallies replaces the tallies (running totals) of expired writers with a single sum, which keeps a
@@ -203,7 +216,7 @@ func (c counterState) apply(w *CounterWrite, isDelete bool, foldMillis int64) (c
 		return c, ErrWriterClosed
 	}
 	c.increments = c.increments.foldUpTo(foldMillis)
-	if len(c.increments.tallies) >= MaxCounterWriters && c.increments.sequenceOf(w.Writer) == 0 {
+	if len(c.increments.tallies) >= w.writerLimit() && c.increments.sequenceOf(w.Writer) == 0 {
 		return c, ErrTooManyWriters
 	}
 	if w.Reset {

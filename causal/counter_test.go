@@ -175,3 +175,21 @@ func FuzzDecodeCounter(f *testing.F) {
 		}
 	})
 }
+
+func TestCounterReservesWriters(t *testing.T) {
+	longLived := incrementAt(9000, 1)
+	longLived.Counter.LongLived = true
+	const limit = MaxCounterWriters + reservedCounterWriters
+	for writers, want := range map[int64]error{MaxCounterWriters: nil, limit - 1: nil, limit: ErrTooManyWriters} {
+		var c counterState
+		for ms := range writers {
+			c.increments.tallies = append(c.increments.tallies, Tally{writerIDAt(ms + 1), 1, 1})
+		}
+		s := State{Versions: []Version{{Dot: Dot{1, 1}, Value: encodeCounter(c)}}}
+		for _, w := range []Write{longLived, counterDeleteAt(9000)} {
+			if _, _, err := WriteCounter(s, 1, 2, w, 0); !errors.Is(err, want) {
+				t.Errorf("%+v after %d writers: got %v, want %v", w.Counter, writers, err, want)
+			}
+		}
+	}
+}
