@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -3270,8 +3270,10 @@ type NodeLag struct {
 	Setback string `protobuf:"bytes,9,opt,name=setback,proto3" json:"setback,omitempty"`
 	// The number of partitions whose rounds fail for the reason in `setback`.
 	SetbackPartitions uint32 `protobuf:"varint,10,opt,name=setback_partitions,json=setbackPartitions,proto3" json:"setback_partitions,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The state of garbage collection. Unset if the node runs a release before 0.4.
+	Gc            *GarbageCollection `protobuf:"bytes,11,opt,name=gc,proto3" json:"gc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeLag) Reset() {
@@ -3374,6 +3376,142 @@ func (x *NodeLag) GetSetbackPartitions() uint32 {
 	return 0
 }
 
+func (x *NodeLag) GetGc() *GarbageCollection {
+	if x != nil {
+		return x.Gc
+	}
+	return nil
+}
+
+// GarbageCollection describes the deleted and expired data that a node has yet to purge.
+type GarbageCollection struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The number of Merkle leaves that hold such data.
+	BacklogLeaves uint64 `protobuf:"varint,1,opt,name=backlog_leaves,json=backlogLeaves,proto3" json:"backlog_leaves,omitempty"`
+	// The age of the oldest such data, in milliseconds.
+	OldestMs int64 `protobuf:"varint,2,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
+	// What garbage collection waits for, one entry per cause. Only the leader of a partition's
+	// watermark rounds reports their failures, which delay all owners of the partition.
+	Waits []*GarbageCollectionWait `protobuf:"bytes,3,rep,name=waits,proto3" json:"waits,omitempty"`
+	// True if the oldest data has waited longer than it should in a healthy cluster.
+	Overdue       bool `protobuf:"varint,4,opt,name=overdue,proto3" json:"overdue,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GarbageCollection) Reset() {
+	*x = GarbageCollection{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GarbageCollection) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GarbageCollection) ProtoMessage() {}
+
+func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GarbageCollection.ProtoReflect.Descriptor instead.
+func (*GarbageCollection) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *GarbageCollection) GetBacklogLeaves() uint64 {
+	if x != nil {
+		return x.BacklogLeaves
+	}
+	return 0
+}
+
+func (x *GarbageCollection) GetOldestMs() int64 {
+	if x != nil {
+		return x.OldestMs
+	}
+	return 0
+}
+
+func (x *GarbageCollection) GetWaits() []*GarbageCollectionWait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *GarbageCollection) GetOverdue() bool {
+	if x != nil {
+		return x.Overdue
+	}
+	return false
+}
+
+// GarbageCollectionWait is one reason why garbage collection waits.
+type GarbageCollectionWait struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The cause, as in the label of the metric `starling_gc_waiting`, such as "node_down" or "time".
+	Cause string `protobuf:"bytes,1,opt,name=cause,proto3" json:"cause,omitempty"`
+	// A human-readable explanation.
+	Detail        string `protobuf:"bytes,2,opt,name=detail,proto3" json:"detail,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GarbageCollectionWait) Reset() {
+	*x = GarbageCollectionWait{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GarbageCollectionWait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GarbageCollectionWait) ProtoMessage() {}
+
+func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GarbageCollectionWait.ProtoReflect.Descriptor instead.
+func (*GarbageCollectionWait) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *GarbageCollectionWait) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
+}
+
+func (x *GarbageCollectionWait) GetDetail() string {
+	if x != nil {
+		return x.Detail
+	}
+	return ""
+}
+
 // LagFinding describes a repair lag problem of yellow or red severity.
 type LagFinding struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3391,7 +3529,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3403,7 +3541,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3416,7 +3554,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -3476,7 +3614,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3488,7 +3626,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3501,7 +3639,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -3564,7 +3702,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3576,7 +3714,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3589,7 +3727,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -3623,7 +3761,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3635,7 +3773,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3648,7 +3786,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -3712,7 +3850,7 @@ type NodeAddress struct {
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3724,7 +3862,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3737,7 +3875,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -3788,7 +3926,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3800,7 +3938,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3813,7 +3951,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -3849,7 +3987,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3861,7 +3999,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3874,7 +4012,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -3934,7 +4072,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3946,7 +4084,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3959,7 +4097,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Placement) GetId() []byte {
@@ -4015,7 +4153,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4027,7 +4165,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4040,7 +4178,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -4063,7 +4201,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4075,7 +4213,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4088,7 +4226,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -4128,7 +4266,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4140,7 +4278,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4153,7 +4291,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -4278,7 +4416,7 @@ type Bucket struct {
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4290,7 +4428,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4303,7 +4441,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Bucket) GetName() string {
@@ -4485,7 +4623,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +4635,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +4648,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -4533,7 +4671,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4545,7 +4683,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4558,7 +4696,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -4603,7 +4741,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4615,7 +4753,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4628,7 +4766,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -4705,7 +4843,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4717,7 +4855,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4730,7 +4868,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -4752,7 +4890,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4764,7 +4902,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4777,7 +4915,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -4798,7 +4936,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4810,7 +4948,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4823,7 +4961,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -4844,7 +4982,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4856,7 +4994,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4869,7 +5007,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -4888,7 +5026,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +5038,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4913,7 +5051,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -5175,7 +5313,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0erejected_nodes\x18\x05 \x01(\x04R\rrejectedNodes\x12\x1f\n" +
 	"\vstuck_locks\x18\x06 \x01(\x04R\n" +
 	"stuckLocks\x12#\n" +
-	"\rstuck_records\x18\a \x01(\x04R\fstuckRecords\"\x95\x03\n" +
+	"\rstuck_records\x18\a \x01(\x04R\fstuckRecords\"\xc5\x03\n" +
 	"\aNodeLag\x121\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x15.starling.v1.SeverityR\bseverity\x123\n" +
 	"\bfindings\x18\x02 \x03(\v2\x17.starling.v1.LagFindingR\bfindings\x12/\n" +
@@ -5190,8 +5328,17 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06mended\x18\b \x01(\x04R\x06mended\x12\x18\n" +
 	"\asetback\x18\t \x01(\tR\asetback\x12-\n" +
 	"\x12setback_partitions\x18\n" +
-	" \x01(\rR\x11setbackPartitionsB\x0e\n" +
-	"\f_exchange_ms\"\xee\x01\n" +
+	" \x01(\rR\x11setbackPartitions\x12.\n" +
+	"\x02gc\x18\v \x01(\v2\x1e.starling.v1.GarbageCollectionR\x02gcB\x0e\n" +
+	"\f_exchange_ms\"\xab\x01\n" +
+	"\x11GarbageCollection\x12%\n" +
+	"\x0ebacklog_leaves\x18\x01 \x01(\x04R\rbacklogLeaves\x12\x1b\n" +
+	"\toldest_ms\x18\x02 \x01(\x03R\boldestMs\x128\n" +
+	"\x05waits\x18\x03 \x03(\v2\".starling.v1.GarbageCollectionWaitR\x05waits\x12\x18\n" +
+	"\aoverdue\x18\x04 \x01(\bR\aoverdue\"E\n" +
+	"\x15GarbageCollectionWait\x12\x14\n" +
+	"\x05cause\x18\x01 \x01(\tR\x05cause\x12\x16\n" +
+	"\x06detail\x18\x02 \x01(\tR\x06detail\"\xee\x01\n" +
 	"\n" +
 	"LagFinding\x121\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x15.starling.v1.SeverityR\bseverity\x120\n" +
@@ -5409,7 +5556,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 59)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                   // 0: starling.v1.TaskState
 	(Liveness)(0),                    // 1: starling.v1.Liveness
@@ -5452,88 +5599,90 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*NodeSecurity)(nil),             // 38: starling.v1.NodeSecurity
 	(*NodeTroubles)(nil),             // 39: starling.v1.NodeTroubles
 	(*NodeLag)(nil),                  // 40: starling.v1.NodeLag
-	(*LagFinding)(nil),               // 41: starling.v1.LagFinding
-	(*PartitionLag)(nil),             // 42: starling.v1.PartitionLag
-	(*RingRequest)(nil),              // 43: starling.v1.RingRequest
-	(*RingResponse)(nil),             // 44: starling.v1.RingResponse
-	(*NodeAddress)(nil),              // 45: starling.v1.NodeAddress
-	(*LocateRequest)(nil),            // 46: starling.v1.LocateRequest
-	(*LocateResponse)(nil),           // 47: starling.v1.LocateResponse
-	(*Placement)(nil),                // 48: starling.v1.Placement
-	(*HintsRequest)(nil),             // 49: starling.v1.HintsRequest
-	(*HintsResponse)(nil),            // 50: starling.v1.HintsResponse
-	(*HintStatus)(nil),               // 51: starling.v1.HintStatus
-	(*Bucket)(nil),                   // 52: starling.v1.Bucket
-	(*CreateBucketRequest)(nil),      // 53: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),     // 54: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),       // 55: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),      // 56: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),       // 57: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),      // 58: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),        // 59: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),       // 60: starling.v1.DropBucketResponse
-	nil,                              // 61: starling.v1.Bucket.DatacentersEntry
-	nil,                              // 62: starling.v1.Bucket.NextDatacentersEntry
-	(*Drill)(nil),                    // 63: starling.v1.Drill
-	(*ItemAddress)(nil),              // 64: starling.v1.ItemAddress
-	(*Consistency)(nil),              // 65: starling.v1.Consistency
-	(ConflictPolicy)(0),              // 66: starling.v1.ConflictPolicy
-	(Durability)(0),                  // 67: starling.v1.Durability
-	(*Index)(nil),                    // 68: starling.v1.Index
-	(*TimeToLive)(nil),               // 69: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),      // 70: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),       // 71: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),      // 72: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),         // 73: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),         // 74: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),           // 75: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),         // 76: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),     // 77: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),       // 78: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),           // 79: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),        // 80: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),      // 81: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),      // 82: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),        // 83: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),        // 84: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),             // 85: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),       // 86: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),       // 87: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),       // 88: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),              // 89: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),  // 90: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),       // 91: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),     // 92: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),      // 93: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),     // 94: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),        // 95: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),        // 96: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),          // 97: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),    // 98: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),      // 99: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),          // 100: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),       // 101: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),     // 102: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),     // 103: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),       // 104: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),       // 105: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),            // 106: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),      // 107: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),      // 108: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),      // 109: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),             // 110: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil), // 111: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),      // 112: starling.v1.GetActivityResponse
+	(*GarbageCollection)(nil),        // 41: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),    // 42: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),               // 43: starling.v1.LagFinding
+	(*PartitionLag)(nil),             // 44: starling.v1.PartitionLag
+	(*RingRequest)(nil),              // 45: starling.v1.RingRequest
+	(*RingResponse)(nil),             // 46: starling.v1.RingResponse
+	(*NodeAddress)(nil),              // 47: starling.v1.NodeAddress
+	(*LocateRequest)(nil),            // 48: starling.v1.LocateRequest
+	(*LocateResponse)(nil),           // 49: starling.v1.LocateResponse
+	(*Placement)(nil),                // 50: starling.v1.Placement
+	(*HintsRequest)(nil),             // 51: starling.v1.HintsRequest
+	(*HintsResponse)(nil),            // 52: starling.v1.HintsResponse
+	(*HintStatus)(nil),               // 53: starling.v1.HintStatus
+	(*Bucket)(nil),                   // 54: starling.v1.Bucket
+	(*CreateBucketRequest)(nil),      // 55: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),     // 56: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),       // 57: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),      // 58: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),       // 59: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),      // 60: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),        // 61: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),       // 62: starling.v1.DropBucketResponse
+	nil,                              // 63: starling.v1.Bucket.DatacentersEntry
+	nil,                              // 64: starling.v1.Bucket.NextDatacentersEntry
+	(*Drill)(nil),                    // 65: starling.v1.Drill
+	(*ItemAddress)(nil),              // 66: starling.v1.ItemAddress
+	(*Consistency)(nil),              // 67: starling.v1.Consistency
+	(ConflictPolicy)(0),              // 68: starling.v1.ConflictPolicy
+	(Durability)(0),                  // 69: starling.v1.Durability
+	(*Index)(nil),                    // 70: starling.v1.Index
+	(*TimeToLive)(nil),               // 71: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),      // 72: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),       // 73: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),      // 74: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),         // 75: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),         // 76: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),           // 77: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),         // 78: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),     // 79: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),       // 80: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),           // 81: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),        // 82: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),      // 83: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),      // 84: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),        // 85: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),        // 86: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),             // 87: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),       // 88: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),       // 89: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),       // 90: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),              // 91: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),  // 92: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),       // 93: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),     // 94: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),      // 95: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),     // 96: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),        // 97: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),        // 98: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),          // 99: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),    // 100: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),      // 101: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),          // 102: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),       // 103: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),     // 104: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),     // 105: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),       // 106: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),       // 107: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),            // 108: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),      // 109: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),      // 110: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),      // 111: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),             // 112: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil), // 113: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),      // 114: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	63,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	65,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	52,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	54,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
 	17,  // 8: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 9: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 10: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
@@ -5545,124 +5694,126 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 16: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 17: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 18: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	64,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	66,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	37,  // 20: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	42,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	44,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	1,   // 22: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
 	40,  // 23: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
 	39,  // 24: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
 	38,  // 25: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
 	2,   // 26: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	41,  // 27: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	42,  // 28: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	2,   // 29: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 30: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	45,  // 31: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	52,  // 32: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	1,   // 33: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	48,  // 34: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 35: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	51,  // 36: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	65,  // 37: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	65,  // 38: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	66,  // 39: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	67,  // 40: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	61,  // 41: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	62,  // 42: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	68,  // 43: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	52,  // 44: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	52,  // 45: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	65,  // 46: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	65,  // 47: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	67,  // 48: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	69,  // 49: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	52,  // 50: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	52,  // 51: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 52: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	43,  // 53: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	46,  // 54: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	49,  // 55: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	53,  // 56: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	55,  // 57: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	57,  // 58: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	59,  // 59: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 60: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 61: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 62: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 63: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 64: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	70,  // 65: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	71,  // 66: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	72,  // 67: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	73,  // 68: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	74,  // 69: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	75,  // 70: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 71: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 72: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 73: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 74: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 75: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	76,  // 76: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	77,  // 77: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	78,  // 78: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	79,  // 79: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	80,  // 80: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	81,  // 81: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	82,  // 82: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	83,  // 83: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	84,  // 84: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	85,  // 85: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	86,  // 86: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	87,  // 87: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	88,  // 88: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	89,  // 89: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	90,  // 90: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	91,  // 91: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 92: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	44,  // 93: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	47,  // 94: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	50,  // 95: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	54,  // 96: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	56,  // 97: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	58,  // 98: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	60,  // 99: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 100: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 101: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 102: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 103: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 104: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	92,  // 105: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	93,  // 106: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	94,  // 107: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	95,  // 108: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	96,  // 109: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	97,  // 110: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 111: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 112: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 113: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 114: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 115: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 116: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	98,  // 117: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	99,  // 118: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	100, // 119: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	101, // 120: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	102, // 121: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	103, // 122: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	104, // 123: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	105, // 124: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	106, // 125: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	107, // 126: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	108, // 127: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	109, // 128: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	110, // 129: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	111, // 130: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	112, // 131: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	92,  // [92:132] is the sub-list for method output_type
-	52,  // [52:92] is the sub-list for method input_type
-	52,  // [52:52] is the sub-list for extension type_name
-	52,  // [52:52] is the sub-list for extension extendee
-	0,   // [0:52] is the sub-list for field type_name
+	43,  // 27: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	44,  // 28: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	41,  // 29: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	42,  // 30: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 31: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 32: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	47,  // 33: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	54,  // 34: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	1,   // 35: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	50,  // 36: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 37: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	53,  // 38: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	67,  // 39: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	67,  // 40: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	68,  // 41: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	69,  // 42: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	63,  // 43: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	64,  // 44: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	70,  // 45: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	54,  // 46: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	54,  // 47: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	67,  // 48: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	67,  // 49: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	69,  // 50: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	71,  // 51: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	54,  // 52: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	54,  // 53: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 54: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	45,  // 55: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	48,  // 56: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	51,  // 57: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	55,  // 58: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	57,  // 59: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	59,  // 60: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	61,  // 61: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 62: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 63: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 64: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 65: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 66: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	72,  // 67: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	73,  // 68: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	74,  // 69: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	75,  // 70: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	76,  // 71: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	77,  // 72: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 73: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 74: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 75: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 76: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 77: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	78,  // 78: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	79,  // 79: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	80,  // 80: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	81,  // 81: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	82,  // 82: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	83,  // 83: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	84,  // 84: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	85,  // 85: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	86,  // 86: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	87,  // 87: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	88,  // 88: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	89,  // 89: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	90,  // 90: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	91,  // 91: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	92,  // 92: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	93,  // 93: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 94: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	46,  // 95: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	49,  // 96: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	52,  // 97: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	56,  // 98: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	58,  // 99: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	60,  // 100: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	62,  // 101: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 102: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 103: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 104: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 105: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 106: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	94,  // 107: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	95,  // 108: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	96,  // 109: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	97,  // 110: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	98,  // 111: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	99,  // 112: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 113: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 114: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 115: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 116: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 117: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 118: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	100, // 119: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	101, // 120: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	102, // 121: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	103, // 122: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	104, // 123: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	105, // 124: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	106, // 125: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	107, // 126: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	108, // 127: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	109, // 128: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	110, // 129: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	111, // 130: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	112, // 131: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	113, // 132: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	114, // 133: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	94,  // [94:134] is the sub-list for method output_type
+	54,  // [54:94] is the sub-list for method input_type
+	54,  // [54:54] is the sub-list for extension type_name
+	54,  // [54:54] is the sub-list for extension extendee
+	0,   // [0:54] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -5682,16 +5833,16 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_slow_proto_init()
 	file_starling_v1_undo_proto_init()
 	file_starling_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[39].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[48].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[41].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   59,
+			NumMessages:   61,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -83,9 +83,9 @@ type KVClient interface {
 	// listed in the request. It fails with the gRPC code UNIMPLEMENTED until all nodes run a release
 	// that supports it.
 	Touch(ctx context.Context, in *TouchRequest, opts ...grpc.CallOption) (*PutResponse, error)
-	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. The same request can be
-	// sent to any node for 60 seconds, and counts once. Increment fails with TOO_MANY_SIBLINGS if the
-	// counter has 4,096 recent writers.
+	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. A request with a
+	// `request_id` or a `writer` can be repeated on any node, and counts once. Increment fails with
+	// TOO_MANY_SIBLINGS if the counter has too many recent writers.
 	Increment(ctx context.Context, in *IncrementRequest, opts ...grpc.CallOption) (*IncrementResponse, error)
 	// WaitChange is a long poll on an item in a linearizable bucket. It returns when the item differs
 	// from the version given in the request, including when the value expires. If nothing changes
@@ -345,9 +345,9 @@ type KVServer interface {
 	// listed in the request. It fails with the gRPC code UNIMPLEMENTED until all nodes run a release
 	// that supports it.
 	Touch(context.Context, *TouchRequest) (*PutResponse, error)
-	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. The same request can be
-	// sent to any node for 60 seconds, and counts once. Increment fails with TOO_MANY_SIBLINGS if the
-	// counter has 4,096 recent writers.
+	// Increment adds to a counter in a bucket with CONFLICT_POLICY_COUNTER. A request with a
+	// `request_id` or a `writer` can be repeated on any node, and counts once. Increment fails with
+	// TOO_MANY_SIBLINGS if the counter has too many recent writers.
 	Increment(context.Context, *IncrementRequest) (*IncrementResponse, error)
 	// WaitChange is a long poll on an item in a linearizable bucket. It returns when the item differs
 	// from the version given in the request, including when the value expires. If nothing changes
