@@ -3386,9 +3386,9 @@ func (x *NodeLag) GetGc() *GarbageCollection {
 // GarbageCollection describes the deleted and expired data that a node has yet to purge.
 type GarbageCollection struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The number of Merkle leaves that hold such data.
-	BacklogLeaves uint64 `protobuf:"varint,1,opt,name=backlog_leaves,json=backlogLeaves,proto3" json:"backlog_leaves,omitempty"`
-	// The age of the oldest such data, in milliseconds.
+	// The estimated number of items in the purge queue, including those that have yet to expire.
+	QueuedItems uint64 `protobuf:"varint,1,opt,name=queued_items,json=queuedItems,proto3" json:"queued_items,omitempty"`
+	// How long the oldest deleted or expired item has waited, in milliseconds. 0 if there is none.
 	OldestMs int64 `protobuf:"varint,2,opt,name=oldest_ms,json=oldestMs,proto3" json:"oldest_ms,omitempty"`
 	// What garbage collection waits for, one entry per cause. Only the leader of a partition's
 	// watermark rounds reports their failures, which delay all owners of the partition.
@@ -3429,9 +3429,9 @@ func (*GarbageCollection) Descriptor() ([]byte, []int) {
 	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
-func (x *GarbageCollection) GetBacklogLeaves() uint64 {
+func (x *GarbageCollection) GetQueuedItems() uint64 {
 	if x != nil {
-		return x.BacklogLeaves
+		return x.QueuedItems
 	}
 	return 0
 }
@@ -5330,9 +5330,9 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x12setback_partitions\x18\n" +
 	" \x01(\rR\x11setbackPartitions\x12.\n" +
 	"\x02gc\x18\v \x01(\v2\x1e.starling.v1.GarbageCollectionR\x02gcB\x0e\n" +
-	"\f_exchange_ms\"\xab\x01\n" +
-	"\x11GarbageCollection\x12%\n" +
-	"\x0ebacklog_leaves\x18\x01 \x01(\x04R\rbacklogLeaves\x12\x1b\n" +
+	"\f_exchange_ms\"\xa7\x01\n" +
+	"\x11GarbageCollection\x12!\n" +
+	"\fqueued_items\x18\x01 \x01(\x04R\vqueuedItems\x12\x1b\n" +
 	"\toldest_ms\x18\x02 \x01(\x03R\boldestMs\x128\n" +
 	"\x05waits\x18\x03 \x03(\v2\".starling.v1.GarbageCollectionWaitR\x05waits\x12\x18\n" +
 	"\aoverdue\x18\x04 \x01(\bR\aoverdue\"E\n" +
