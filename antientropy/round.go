@@ -1,6 +1,7 @@
 package antientropy
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 
@@ -60,7 +61,8 @@ type Round struct {
 // partitionState is the progress of a watermark round for one partition.
 type partitionState struct {
 	RoundParticipants
-	failureReason string // why the round failed for this partition, or empty
+	failureReason string    // why the round failed for this partition, or empty
+	failureCause  WaitCause // classifies failureReason
 	// minOwnerLowWatermark is the lowest low watermark that the owners have reported in this round. If the
 	// round succeeds, it becomes the partition's tombstone GC threshold.
 	minOwnerLowWatermark causal.HLC
@@ -140,7 +142,13 @@ func (r *Round) partitionsCoordinatedBy(id ring.NodeID) []*partitionState {
 
 // failf marks the watermark round as failed for this partition. Only the first reason is kept.
 func (p *partitionState) failf(format string, args ...any) {
+	p.failWithCause(WaitRepair, format, args...)
+}
+
+// failWithCause is like failf, for a failure that has a more specific cause than WaitRepair.
+func (p *partitionState) failWithCause(cause WaitCause, format string, args ...any) {
 	if p.failureReason == "" {
+		p.failureCause = cause
 		p.failureReason = fmt.Sprintf(format, args...)
 	}
 }
@@ -158,20 +166,27 @@ func (r *Round) OnTimestampClosed(id ring.NodeID, name string, reply *pb.AttestR
 			ErrInvalidMessage, len(reply.GetFloors()), len(parts))
 	}
 	if err != nil {
+		cause := WaitRepair
+		if errors.Is(err, errNodeDown) {
+			cause = WaitNodeDown
+		}
 		for _, p := range parts {
-			p.failf("%s did not take part in the anti-entropy watermark round: %v", name, err)
+			p.failWithCause(cause, "%s did not take part in the anti-entropy watermark round: %v", name, err)
 		}
 		return
 	}
 	r.processIDs[id] = reply.GetProcess()
 	rebuilding, hinted := toSet(reply.GetRebuilding()), toSet(reply.GetHinted())
+	handingOver := toSet(reply.GetHandingOver())
 	for i, p := range parts {
 		switch {
 		case rebuilding[i]:
-			p.failf("%s is rebuilding its replica", name)
+			p.failWithCause(WaitRebuild, "%s is rebuilding its replica", name)
+		case handingOver[i]:
+			p.failWithCause(WaitHandover, "%s has not handed over its former replica", name)
 		case hinted[i]:
-			p.failf("%s still holds undelivered hints for writes made before the anti-entropy watermark round, "+
-				"or has not handed over its former replica", name)
+			p.failWithCause(WaitHints,
+				"%s still holds undelivered hints for writes made before the anti-entropy watermark round", name)
 		case slices.Contains(p.Owners, id):
 			p.minOwnerLowWatermark = min(p.minOwnerLowWatermark, causal.HLC(reply.GetFloors()[i]))
 		}
@@ -302,6 +317,17 @@ func (r *Round) Failures() map[GroupPartition]string {
 	for _, p := range r.partitions {
 		if p.failureReason != "" {
 			out[p.GroupPartition] = p.failureReason
+		}
+	}
+	return out
+}
+
+// failureCauses classifies the results of Failures.
+func (r *Round) failureCauses() map[GroupPartition]WaitCause {
+	out := make(map[GroupPartition]WaitCause)
+	for _, p := range r.partitions {
+		if p.failureReason != "" {
+			out[p.GroupPartition] = p.failureCause
 		}
 	}
 	return out

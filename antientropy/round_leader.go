@@ -95,8 +95,9 @@ type RoundLeader struct {
 
 // RoundFailure describes why a partition's watermark rounds are failing.
 type RoundFailure struct {
-	Count  int    // consecutive failures
-	Reason string // why the latest round failed
+	Count  int       // consecutive failures
+	Reason string    // why the latest round failed
+	Cause  WaitCause // classifies Reason
 }
 
 // RoundStats counts the watermark rounds that this node has led since startup. A round covers many
@@ -146,10 +147,17 @@ const earlyRoundDelay = 20 * time.Second
 // ScheduleEarly schedules a round for a partition within earlyRoundDelay, if this node leads the
 // partition. It does not block.
 func (r *RoundLeader) ScheduleEarly(group, partition int) {
+	r.scheduleWithin(GroupPartition{group, partition}, earlyRoundDelay)
+}
+
+// ScheduleUrgent is like ScheduleEarly with half the delay, for a partition that rejects writes until
+// its watermarks advance.
+func (r *RoundLeader) ScheduleUrgent(p GroupPartition) { r.scheduleWithin(p, earlyRoundDelay/2) }
+
+func (r *RoundLeader) scheduleWithin(p GroupPartition, delay time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := GroupPartition{group, partition}
-	if due := r.opts.Now().Add(earlyRoundDelay); r.nextDue[p].After(due) {
+	if due := r.opts.Now().Add(delay); r.nextDue[p].After(due) {
 		r.nextDue[p] = due
 	}
 }
@@ -257,7 +265,7 @@ func (r *RoundLeader) runRound(ctx context.Context, assignment RoundAssignment) 
 	if ctx.Err() != nil {
 		return
 	}
-	r.reschedule(assignment, start, round.Failures())
+	r.reschedule(assignment, start, round)
 }
 
 // fanOut invokes the given function once per node, with bounded concurrency. Each invocation
@@ -281,7 +289,9 @@ const maxFanOut = 16
 
 // reschedule records a round's results and sets each partition's next due time, with exponential
 // backoff after failures.
-func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, failed map[GroupPartition]string) {
+func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, round *Round) {
+	failed := round.Failures()
+	causes := round.failureCauses()
 	now := r.opts.Now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -301,7 +311,7 @@ func (r *RoundLeader) reschedule(assignment RoundAssignment, start time.Time, fa
 		}
 		r.stats.PartitionsFailed++
 		count := r.failures[s.GroupPartition].Count + 1
-		r.failures[s.GroupPartition] = RoundFailure{count, reason}
+		r.failures[s.GroupPartition] = RoundFailure{Count: count, Reason: reason, Cause: causes[s.GroupPartition]}
 		retry := backoff.Policy{Min: retryDelay, Max: min(max(interval, retryDelay), retryDelay<<10)}
 		r.nextDue[s.GroupPartition] = now.Add(retry.Delay(count - 1))
 	}

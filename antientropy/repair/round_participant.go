@@ -22,6 +22,9 @@ import (
 // detect restarts.
 func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest) (*pb.AttestReply, error) {
 	out := &pb.AttestReply{Process: r.opts.Store.ProcessID()}
+	if m.GetExpedite() {
+		return out, r.scheduleUrgent(epoch, m)
+	}
 	if m.GetThrough() == 0 {
 		return out, nil
 	}
@@ -85,7 +88,11 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 		}
 		// A pending handover counts as a hint. If the GC threshold passed its writes, the owners
 		// would discard them.
-		if hinted[p] || r.opts.Handovers.HandoverPending(current, p.Partition, p.Group) {
+		handingOver := r.opts.Handovers.HandoverPending(current, p.Partition, p.Group)
+		if handingOver {
+			out.HandingOver = append(out.HandingOver, uint32(i))
+		}
+		if hinted[p] || handingOver {
 			out.Hinted = append(out.Hinted, uint32(i))
 		}
 	}

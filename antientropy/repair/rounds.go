@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -21,13 +22,16 @@ type Rounds struct {
 	leader              *antientropy.RoundLeader      // schedules and drives the rounds that this node leads
 	noHintConfirmations noHintConfirmations           // members that reported having no old hints to deliver
 	lastEpoch           atomic.Pointer[observedEpoch] // newest ring epoch, and when this node learned of it
+
+	urgentPartitions sync.Map      // the set of GroupPartitions for sendUrgentRequests
+	urgentWake       chan struct{} // signals additions to the set; has capacity 1
 }
 
 // NewRounds returns a Rounds that uses s to run anti-entropy sessions, and has the same options as
 // s. It leads no rounds until Run is called.
 func NewRounds(s *Sessions) *Rounds {
 	o := s.opts
-	r := &Rounds{opts: o, sessions: s}
+	r := &Rounds{opts: o, sessions: s, urgentWake: make(chan struct{}, 1)}
 	r.ObserveEpoch()
 	r.leader = antientropy.NewRoundLeader(antientropy.RoundOptions{
 		Peer: roundPeer{r}, Cluster: r, MaxWriteDuration: r.maxWriteDuration(), Interval: o.Interval,
@@ -37,7 +41,12 @@ func NewRounds(s *Sessions) *Rounds {
 }
 
 // Run leads watermark rounds as they become due, until ctx is done.
-func (r *Rounds) Run(ctx context.Context) { r.leader.Run(ctx) }
+func (r *Rounds) Run(ctx context.Context) {
+	var sender sync.WaitGroup
+	sender.Go(func() { r.sendUrgentRequests(ctx) })
+	r.leader.Run(ctx)
+	sender.Wait()
+}
 
 // ShortenBackoff schedules an earlier retry for partitions whose watermark rounds keep failing. It
 // does not block.

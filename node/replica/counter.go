@@ -19,6 +19,8 @@ type WatermarkRounds interface {
 	// ScheduleEarly requests a watermark round soon, if this node is the owner that runs the
 	// partition's rounds. It must not block.
 	ScheduleEarly(group, partition int)
+	// RequestUrgent requests a round from whichever owner runs them. It must not block.
+	RequestUrgent(group, partition int)
 }
 
 // hasManyCounterWriters reports whether the counter s has more than counterWritersSoftLimit

@@ -81,8 +81,11 @@ func (r *replica) CreateVersion(
 	if errors.Is(err, causal.ErrClockOffset) {
 		r.metrics.RecordClientClockRejection()
 	}
-	if req.Policy == causal.Counter && (hasManyCounterWriters(res.State) || errors.Is(err, causal.ErrTooManyWriters)) {
+	if req.Policy == causal.Counter && hasManyCounterWriters(res.State) {
 		r.scheduleEarlyWatermarkRound(put.Key, req.Group)
+	}
+	if errors.Is(err, causal.ErrTooManyWriters) { // the other owners never see a rejected write
+		r.watermarkRounds.RequestUrgent(req.Group, epoch.PartitionOf(ring.Token(put.Key.Token)))
 	}
 	if errors.Is(err, storage.ErrNothingToTouch) {
 		err = NothingToTouchError()
