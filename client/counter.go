@@ -51,18 +51,17 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 			"the request ID is zero: an increment can be repeated safely only if its first call had a request ID")
 	}
 	op := newWriteCall(incrementOp, n.bucket, n.key, 0, &o)
-	if op.optionErr != nil || op.hasCallerRequestID || o.explain || o.session != nil || !c.increments.enabled {
+	if !c.increments.enabled && !op.hasCallerRequestID {
+		return n.addThroughNode(ctx, op, delta, &o)
+	}
+	if op.optionErr != nil || op.hasCallerRequestID || o.explain || o.session != nil {
 		reply, id, err := invokeWrite(ctx, c, op, &o, func(id RequestID) attemptFunc[*pb.IncrementResponse] {
-			if o.session != nil {
-				return o.session.sendIncrement(n.request(id, delta, &o))
-			}
-			return sendIncrement(n.request(id, delta, &o))
+			return o.incrementAttempt(n.request(id, delta, &o))
 		})
 		if err != nil {
 			return nil, err
 		}
-		c.clock.observeWrite(reply.GetWritten().GetDot())
-		return writtenFromPut(id, reply.GetWritten()), nil
+		return n.observeReply(id, reply), nil
 	}
 	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)
 	defer func() { w.end(ctx, err) }()
@@ -71,11 +70,41 @@ func (n Counter) Add(ctx context.Context, delta int64, opts ...CallOption) (_ *W
 	return c.increments.add(ctx, n, delta, &o)
 }
 
+// addThroughNode sends an increment without a request ID, which the node adds under one of its own
+// writers. The node cannot recognize a repeated request, so only rejections are retried.
+func (n Counter) addThroughNode(ctx context.Context, op callSpec, delta int64, o *callOptions) (*Written, error) {
+	op.retrySafety = kindNonIdempotent
+	reply, err := invoke(ctx, n.client, op, o.incrementAttempt(n.request(RequestID{}, delta, o)))
+	if err != nil {
+		return nil, err
+	}
+	return n.observeReply(RequestID{}, reply), nil
+}
+
+// observeReply advances the Client's clock past a successful increment, and returns its result.
+func (n Counter) observeReply(id RequestID, reply *pb.IncrementResponse) *Written {
+	n.client.clock.observeWrite(reply.GetWritten().GetDot())
+	return writtenFromPut(id, reply.GetWritten())
+}
+
+// request builds an increment, which has no request ID if id is zero.
 func (n Counter) request(id RequestID, total int64, o *callOptions) *pb.IncrementRequest {
-	return &pb.IncrementRequest{
-		Bucket: n.bucket, Key: n.key.proto(), Total: total, RequestId: id[:],
+	request := &pb.IncrementRequest{
+		Bucket: n.bucket, Key: n.key.proto(), Total: total,
 		Options: o.writeOptionsProto(n.client.opts.datacenter),
 	}
+	if !id.IsZero() {
+		request.RequestId = id[:]
+	}
+	return request
+}
+
+// incrementAttempt returns a function that sends request, within the call's session if it has one.
+func (o *callOptions) incrementAttempt(request *pb.IncrementRequest) attemptFunc[*pb.IncrementResponse] {
+	if o.session != nil {
+		return o.session.sendIncrement(request)
+	}
+	return sendIncrement(request)
 }
 
 func sendIncrement(request *pb.IncrementRequest) attemptFunc[*pb.IncrementResponse] {

@@ -19,7 +19,7 @@ const maxIncrementQueues = 1 << 16
 // arrive meanwhile into the next request.
 type incrementCoalescer struct {
 	// enabled is false for a Client that runs inside a node (see [Through] and [Gateway]). Such a
-	// Client serves many users, whose increments must not be combined into one request.
+	// Client serves many users, so the node must authorize each increment before it combines them.
 	enabled bool
 
 	mu      sync.Mutex // guards the fields below, and the batches and sending field of each queue

@@ -49,19 +49,6 @@ func (r *request) getCounter(ctx context.Context) error {
 	return r.sendJSON(http.StatusOK, jsonObject{"value": sum})
 }
 
-// addToCounter increments a counter. It always passes a request ID, which stops the shared Go
-// client from merging the increments of different HTTP callers into one call.
-func (r *request) addToCounter(ctx context.Context) error {
-	if r.requestID.IsZero() {
-		id, err := r.client.NewRequestID()
-		if err != nil {
-			return err
-		}
-		r.opts = append(r.opts, client.WithRequestID(id))
-	}
-	return r.sendWriteResult(r.client.Counter(r.bucket, r.key).Add(ctx, r.delta, r.opts...))
-}
-
 // putCollectionEntry writes an element of a set or a field of a map. Unlike putItem, it does not
 // need to read the item first. It avoids client.Collection, which would list the buckets to check
 // the conflict policy; requireMergeBucket has already checked it.

@@ -276,6 +276,7 @@ components:
         version_count: {type: integer, description: More than one means that the item has siblings.}
         expires: *time
         repeated: {type: boolean, description: An earlier attempt had already taken effect.}
+        bucket_id: {type: string, description: Present only in the response to a counter writer's total.}
     Element:
       type: object
       properties: {name: *string, name_base64: *base64}
@@ -582,8 +583,37 @@ paths:
     post:
       operationId: addToCounter
       summary: Add to a counter.
+      description: >-
+        A plain delta must not be repeated after an unknown outcome. With an Idempotency-Key it may be,
+        but a counter sustains only about 20 such requests per second. For fast increments that are
+        safe to repeat, send writer, sequence and total instead of both. Without an Idempotency-Key,
+        the response's request_id is the nil UUID.
       x-permissions: [write]
-      parameters: [*delta, *w, *durability, *id]
+      parameters:
+        - *delta
+        - *w
+        - *durability
+        - *id
+        - name: writer
+          in: query
+          schema: *uuid
+          description: >-
+            A UUIDv7 that identifies the source of a running total. Its timestamp is the writer's
+            expiration time, at most 10 minutes in the future. An expired writer fails with 400.
+        - name: sequence
+          in: query
+          schema: {type: integer, format: int64, minimum: 1}
+          description: Numbers the writer's totals. The total with the highest number counts.
+        - name: total
+          in: query
+          schema: {type: integer, format: int64}
+          description: The sum of the writer's increments, including those with an unknown outcome.
+        - name: bucket_id
+          in: query
+          schema: *string
+          description: >-
+            The bucket_id of the writer's previous response. If the bucket has since been recreated,
+            the request fails with WRITER_CLOSED.
       responses: *written
     delete:
       operationId: deleteCounter

@@ -181,6 +181,7 @@ func (p *params) parseParam(name, text string) (err error) {
 			err = fmt.Errorf("must be positive and at most %v", maxTimeout)
 		}
 	case "label", "equal", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
+	case "writer", "sequence", "total", "bucket_id": // parsed by parseTally
 	default:
 		var opt client.CallOption
 		if opt, err = p.parseCallOption(name, text); opt != nil {

@@ -49,11 +49,15 @@ func (r *request) sendWriteResult(w *client.Written, err error) error {
 	if err != nil {
 		return err
 	}
+	r.setWriteResultHeaders(w)
+	return r.sendJSON(http.StatusOK, newWriteResultJSON(w))
+}
+
+func (r *request) setWriteResultHeaders(w *client.Written) {
 	if !w.Context.IsZero() {
 		r.setCausalContextHeader(w.Context)
 	}
 	r.setExplainHeader(w.Explain)
-	return r.sendJSON(http.StatusOK, newWriteResultJSON(w))
 }
 
 func (r *request) setCausalContextHeader(c client.Context) {

@@ -73,7 +73,7 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
 		entryReadParams+"sort"),
 	newRoute("POST", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).addToCounter),
-		entryWriteParams+"sort delta"),
+		entryWriteParams+"sort delta writer sequence total bucket_id"),
 	newRoute("DELETE", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).deleteItem),
 		entryWriteParams+"sort r"),
 

@@ -15,6 +15,7 @@ import (
 
 // Increment adds to a counter in a counter bucket.
 func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *pb.IncrementResponse, err error) {
+	unkeyed := len(req.GetRequestId()) == 0 && len(req.GetWriter()) == 0
 	if req.RequestId, err = s.ensureRequestID(req.GetRequestId()); err != nil {
 		return nil, err
 	}
@@ -23,13 +24,23 @@ func (s *Service) Increment(ctx context.Context, req *pb.IncrementRequest) (_ *p
 		return nil, err
 	}
 	req.BucketId = w.bucket.ID // if the bucket is recreated, a forwarded write must not go to the new one
-	written, err := workers.Await(func(done func(*pb.PutResponse, error)) {
-		s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
-	})
+	var written *pb.PutResponse
+	if unkeyed {
+		written, err = unkeyedIncrement{s, req, w}.apply(ctx)
+	} else {
+		written, err = dispatchIncrement(ctx, s, w, req)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return &pb.IncrementResponse{Written: written, BucketId: w.bucket.ID}, nil
+}
+
+// dispatchIncrement coordinates w or forwards its wire form, req, and waits for the outcome.
+func dispatchIncrement(ctx context.Context, s *Service, w *write, req *pb.IncrementRequest) (*pb.PutResponse, error) {
+	return workers.Await(func(done func(*pb.PutResponse, error)) {
+		s.dispatchWrite(ctx, w, &pb.Forward{Request: &pb.Forward_Increment{Increment: req}}, done)
+	})
 }
 
 func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) (*write, error) {
@@ -53,7 +64,7 @@ func (s *Service) parseIncrement(ctx context.Context, req *pb.IncrementRequest) 
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"invalid counter writer: %s", rpcerr.TrimPackagePrefix(err))
 	}
-	w.Counter = &causal.CounterWrite{Tally: tally}
+	w.Counter = &causal.CounterWrite{Tally: tally, LongLived: len(req.GetWriter()) > 0}
 	return w, nil
 }
 
@@ -75,7 +86,7 @@ func parseTally(req *pb.IncrementRequest, id causal.RequestID) (causal.Tally, er
 		return causal.Tally{}, err
 	}
 	if left := writer.Millis() - id.Millis(); left < 0 || left > causal.CounterWriterLifetime.Milliseconds() {
-		return causal.Tally{}, fmt.Errorf("its timestamp must be 0 to %v after that of the request ID, got %d ms",
+		return causal.Tally{}, fmt.Errorf("it must expire 0 to %v after the time of the request, got %d ms",
 			causal.CounterWriterLifetime, left)
 	}
 	return causal.Tally{Writer: writer, Sequence: req.GetSequence(), Total: req.GetTotal()}, nil

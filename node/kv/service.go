@@ -52,6 +52,8 @@ type Service struct {
 	ready           <-chan struct{} // closed when the node first accepts requests
 	stopping        context.Context // canceled when shutdown begins
 
+	increments incrementCoalescer
+
 	queuedReplyBytes atomic.Int64 // total size of unsent replies on all Session streams
 	sessionCounts    sessionCounts
 	sessionWG        sync.WaitGroup // tracks the reader and writer goroutines of all Session streams

@@ -254,9 +254,13 @@ func (w *worker) increment(slot int) {
 	send := func(c *client.Client, opts ...client.CallOption) {
 		add.recordAttempt(c.Counter(counterBucket, it.clientKey()).Add(ctx, 1<<(2*index), add.options(opts...)...))
 	}
-	if w.rng.IntN(3) == 0 && !w.opts.FrequentDeletes {
+	longLivedWriter := w.rng.IntN(3) == 0 && !w.opts.FrequentDeletes
+	switch {
+	case longLivedWriter && index%2 == 0:
 		send(w.routingClient)
-	} else {
+	case longLivedWriter: // one node's writers serve each slot, so that their running totals grow
+		send(w.pinnedClients[slot%len(w.pinnedClients)])
+	default:
 		w.sendAndSaveForResend(func() { send(w.randomPinnedClient(), client.WithRequestID(id)) })
 	}
 	p := w.rng.IntN(40)

@@ -68,6 +68,7 @@ var supportedOptions = map[string]string{
 	"Persist":     getOptions + commonWriteOptions + "WithRequestID",
 
 	"Counter.Add":         inSession + "W Consistency Sloppy Strict WithDurability WithExplain WithRequestID",
+	"Counter.SendTally":   inSession + "W Consistency Sloppy Strict WithDurability WithExplain",
 	"Counter.Value":       inSession + commonReadOptions,
 	"Collection.Add":      inSession + singleWriteOptions + ttlOptions,
 	"Collection.Remove":   inSession + singleWriteOptions + "R",

@@ -1,0 +1,101 @@
+package httpapi
+
+import (
+	"fmt"
+	"net/http"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/google/uuid"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/testcluster"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/long"
+)
+
+func newCounterWriter(lifetime time.Duration) string {
+	id := causal.RequestID(must(uuid.NewV7()))
+	return uuid.UUID(id.WithMillis(id.Millis() + lifetime.Milliseconds())).String()
+}
+
+func TestCounterWriters(t *testing.T) {
+	c := newCaller(t, testcluster.New(t, testcluster.Options{Nodes: 1, API: New}), nil)
+	const counter = " counts/counters/k"
+	c.do("PUT counts", `{"conflict":"counter"}`).want(201)
+	add := "POST" + counter + "?writer=" + newCounterWriter(9*time.Minute)
+	bucketID := c.do(add+"&sequence=1&total=5", "").want(200).field("bucket_id")
+	c.do(add+"&sequence=3&total=12&bucket_id="+bucketID, "").want(200, "repeated=")
+	c.do(add+"&sequence=3&total=12", "").want(200, "repeated=true")
+	c.do(add+"&sequence=2&total=7", "").want(200, "repeated=true")
+	for _, invalid := range []string{
+		add, add + "&sequence=4", add + "&sequence=0&total=1", add + "&sequence=4&total=1.5",
+		add + "&sequence=4&total=1&delta=1", add + "&sequence=4&total=1&bucket_id=x", add + "0&sequence=4&total=1",
+		"POST" + counter + "?total=1", "POST" + counter + "?bucket_id=1",
+		"POST" + counter + "?sequence=1&total=1&writer=" + newCounterWriter(-time.Second),
+		"POST" + counter + "?sequence=1&total=1&writer=" + newCounterWriter(time.Hour),
+	} {
+		c.do(invalid, "").want(400, "outcome=rejected")
+	}
+	c.do(add+"&sequence=4&total=1", "", newIdempotencyKey()...).want(400)
+
+	// A caller must not get an ID with which a repeated increment would count twice.
+	id := c.do("POST"+counter+"?delta=100", "").want(200, "request_id="+uuid.Nil.String()).field("request_id")
+	c.do("POST"+counter+"?delta=100", "", "Idempotency-Key", id).want(400)
+	c.do("GET"+counter, "").want(200, "value=112")
+
+	// Neither the caller's running total nor the node's may reach a new bucket with the same name.
+	c.do("DELETE counts?confirm=counts", "").want(204)
+	c.do("PUT counts", `{"conflict":"counter"}`).want(201)
+	c.do(add+"&sequence=4&total=13&bucket_id="+bucketID, "").want(409, "reason=WRITER_CLOSED")
+	c.do("POST"+counter, "").want(200)
+	c.do("GET"+counter, "").want(200, "value=1")
+}
+
+// No writer expires while a node is down. Each kind of caller sends more increments than a counter
+// has room for single-use writers, and the entry node crashes halfway.
+func TestCounterIsExactThroughOutage(t *testing.T) {
+	long.Test(t)
+	const callers, perCaller = 8, causal.MaxCounterWriters/16 + 1
+	const counter = " counts/counters/k?timeout=1m"
+	cluster := testcluster.New(t, testcluster.Options{Nodes: 3, API: New})
+	newCaller(t, cluster, nil).do("PUT counts", `{"conflict":"counter"}`).want(201)
+	cluster.Stop(2)
+	for range 2 {
+		c := newCaller(t, cluster, nil)
+		c.transport.MaxIdleConnsPerHost = callers
+		cluster.Eventually("n1 reaches only n2", func() bool {
+			return c.do("POST counts/counters/probe?w=all&strict", "").field("reason") == "QUORUM_UNAVAILABLE" &&
+				c.do("POST counts/counters/probe", "").StatusCode == http.StatusOK
+		})
+		kv := cluster.KV(0)
+		var running sync.WaitGroup
+		for range callers {
+			running.Go(func() {
+				c.do("POST"+counter+"&delta=1000000&w=all&strict", "").want(503, "outcome=rejected")
+				for range perCaller {
+					c.do("POST"+counter, "").want(200)
+					inSession := c.do("POST"+counter+"&delta=10", "", "Starling-Session", newSessionMarker).want(200)
+					if inSession.Header.Get("Starling-Session") == newSessionMarker {
+						t.Error("an increment got no session token")
+					}
+					request := &pb.IncrementRequest{Bucket: "counts", Key: &pb.ItemKey{PartitionKey: []byte("k")}, Total: 100}
+					if _, err := kv.Increment(t.Context(), request); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		running.Wait()
+		cluster.Crash(0)
+		cluster.Start(0)
+		cluster.Eventually("n1 serves gRPC", func() bool {
+			_, err := cluster.Status(0)
+			return err == nil
+		})
+	}
+	cluster.Start(2)
+	cluster.WaitReady()
+	newCaller(t, cluster, nil).do("GET"+counter+"&strict", "").want(200, fmt.Sprint("value=", 2*callers*perCaller*111))
+}

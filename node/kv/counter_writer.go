@@ -1,0 +1,108 @@
+package kv
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/rpcerr"
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+const (
+	// firstWriterIDLifetime is the lifetime of a writer's first ID. It is short, because the ID
+	// occupies the counter until it expires, even if the node never uses it again.
+	firstWriterIDLifetime = 10 * time.Second
+	// writerIDLifetime is the lifetime of later IDs. The margin allows for a clock that steps back.
+	writerIDLifetime = causal.CounterWriterLifetime - time.Minute
+
+	// Clients cannot repeat an increment that has no request ID, so the node retries unknown outcomes.
+	maxIncrementAttempts = 3
+	incrementRetryDelay  = 20 * time.Millisecond
+)
+
+// counterWriter is the running total that this node has added to one counter under one writer ID. It
+// lives only in memory, so a restarted node never reuses an ID.
+type counterWriter struct {
+	// tally includes the increments that were acknowledged or have an unknown outcome. Replicas may
+	// already count the latter, and a total without them would take them back.
+	tally causal.Tally
+}
+
+// nextTally returns the tally that adds sum in the write with the given request ID. It starts a new
+// running total if the current one has expired or would overflow.
+func (w *counterWriter) nextTally(id causal.RequestID, sum int64) causal.Tally {
+	left := w.tally.Writer.Millis() - id.Millis()
+	switch {
+	case w.tally.Writer.IsZero():
+		w.tally.Writer = id.WithMillis(id.Millis() + firstWriterIDLifetime.Milliseconds())
+	case left < 0, left > causal.CounterWriterLifetime.Milliseconds(), addOverflows(w.tally.Total, sum):
+		w.tally = causal.Tally{Writer: id.WithMillis(id.Millis() + writerIDLifetime.Milliseconds())}
+	}
+	w.tally.Sequence++
+	next := w.tally
+	next.Total += sum
+	return next
+}
+
+// recordOutcome updates the running total after an attempt to write sent.
+func (w *counterWriter) recordOutcome(sent causal.Tally, err error) {
+	switch {
+	case err == nil, mayHaveApplied(err):
+		w.tally = sent
+	case rpcerr.From(err).Reason == pb.Reason_REASON_WRITER_CLOSED:
+		w.tally = causal.Tally{}
+	}
+}
+
+func mayHaveApplied(err error) bool { return rpcerr.ClassifyCoordinatorError(err).MayHaveApplied }
+
+func addOverflows(a, b int64) bool { return (a+b < a) != (b < 0) }
+
+// unkeyedIncrement is an authorized and validated increment that has no request ID and no writer.
+type unkeyedIncrement struct {
+	s     *Service
+	req   *pb.IncrementRequest
+	write *write
+}
+
+// apply adds the increment through one of this node's writers.
+func (u unkeyedIncrement) apply(ctx context.Context) (*pb.PutResponse, error) {
+	return u.s.increments.add(ctx, incrementQueueKeyOf(u.write), u.req.GetTotal(), u.sendSum)
+}
+
+func incrementQueueKeyOf(w *write) incrementQueueKey {
+	text := fmt.Appendf(nil, "%d %x %x %d %t %t %s", w.bucket.ID, w.key.Partition, w.key.Sort,
+		w.writeLevel, w.strictQuorum, w.sync, w.options.GetDatacenter())
+	return incrementQueueKey{digest: sha256.Sum256(text), exclusive: w.explain || w.sessionToken != nil}
+}
+
+// sendSum implements sendSumFunc. All its attempts carry the same tally, so sum counts at most once.
+func (u unkeyedIncrement) sendSum(ctx context.Context, writer *counterWriter, sum int64) (*pb.PutResponse, error) {
+	id, err := u.s.ensureRequestID(nil) // the ID from before the wait in the queue may be too old
+	if err != nil {
+		return nil, err
+	}
+	w := *u.write
+	w.RequestID = causal.RequestID(id)
+	tally := writer.nextTally(w.RequestID, sum)
+	w.Counter = &causal.CounterWrite{Tally: tally, LongLived: true}
+	req := &pb.IncrementRequest{
+		Bucket: u.req.GetBucket(), BucketId: w.bucket.ID, Key: u.req.GetKey(), Options: u.req.GetOptions(),
+		RequestId: id, Writer: tally.Writer[:], Sequence: tally.Sequence, Total: tally.Total,
+	}
+	for attempt := 1; ; attempt++ {
+		written, err := dispatchIncrement(ctx, u.s, &w, req)
+		writer.recordOutcome(tally, err)
+		if err == nil || !mayHaveApplied(err) {
+			return written, err
+		}
+		if attempt == maxIncrementAttempts || !workers.Sleep(ctx, incrementRetryDelay) {
+			return nil, err
+		}
+		w.mayHaveApplied = true
+	}
+}
