@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"fmt"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -72,99 +71,10 @@ func leafIDForItem(dbKey []byte) leafID {
 
 const (
 	leafFormat        = 1
-	numLeafShards     = 64
 	leafKeySize       = 1 + 8 + 2
 	leafBodySize      = merkle.HashSize + 8
 	leafTimestampSize = 8
 )
-
-// leafIndex holds all nonempty Merkle leaves in memory. Changing a leaf requires its stripe's
-// latch; the shard locks protect concurrent readers.
-type leafIndex struct {
-	shards    [numLeafShards]leafShard
-	occupancy leafOccupancy // counts nonempty leaves, so that queries can skip empty ranges
-	// numItems is the approximate number of items in all buckets.
-	numItems atomic.Int64
-}
-
-type leafShard struct {
-	mu sync.RWMutex
-	// leaves is indexed by bucket and leaf number. The leaf number is a uint32 because Go maps have
-	// a fast path for 32-bit keys. The inner maps contain no pointers, so the garbage collector
-	// does not scan them.
-	leaves map[uint64]map[uint32]Leaf
-}
-
-func newLeafIndex() *leafIndex {
-	t := new(leafIndex)
-	for i := range t.shards {
-		t.shards[i].leaves = make(map[uint64]map[uint32]Leaf)
-	}
-	return t
-}
-
-// shard returns the shard of k. Each block (leavesPerBlock consecutive leaves) is in one shard, so
-// that summing a range takes one lock per block rather than one per leaf.
-func (t *leafIndex) shard(k leafID) *leafShard { return &t.shards[k.leaf/leavesPerBlock%numLeafShards] }
-
-func (t *leafIndex) get(k leafID) Leaf {
-	sh := t.shard(k)
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
-	return sh.leaves[k.bucket][uint32(k.leaf)]
-}
-
-// sumLeavesInto adds len(dst) consecutive Merkle leaves of a bucket to the running sums in dst:
-// leaf number first+i is added to dst[i]. It locks only one shard, so the range must not cross a
-// multiple of leavesPerBlock.
-func (t *leafIndex) sumLeavesInto(dst []Leaf, bucket uint64, first int) {
-	sh := t.shard(leafID{bucket, uint16(first)})
-	sh.mu.RLock()
-	defer sh.mu.RUnlock()
-	leaves := sh.leaves[bucket]
-	for i := range dst {
-		if l, ok := leaves[uint32(first+i)]; ok {
-			dst[i] = dst[i].plus(l)
-		}
-	}
-}
-
-func (t *leafIndex) set(k leafID, l Leaf) {
-	sh := t.shard(k)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	leaves := sh.leaves[k.bucket]
-	if leaves == nil {
-		leaves = make(map[uint32]Leaf)
-		sh.leaves[k.bucket] = leaves
-	}
-	before, existed := leaves[uint32(k.leaf)]
-	t.numItems.Add(l.Items - before.Items)
-	switch {
-	case l != (Leaf{}):
-		leaves[uint32(k.leaf)] = l
-		if !existed {
-			t.occupancy.add(k, 1)
-		}
-	case existed:
-		delete(leaves, uint32(k.leaf))
-		t.occupancy.add(k, -1)
-	}
-}
-
-// drop removes a bucket's Merkle leaves from memory.
-func (t *leafIndex) drop(bucket uint64) {
-	for i := range t.shards {
-		sh := &t.shards[i]
-		sh.mu.Lock()
-		for _, l := range sh.leaves[bucket] {
-			t.numItems.Add(-l.Items)
-		}
-		delete(sh.leaves, bucket)
-		sh.mu.Unlock()
-	}
-	t.occupancy.drop(bucket)
-}
 
 // leafChange is a batch's change to one Merkle leaf.
 type leafChange struct {

@@ -35,9 +35,11 @@ func (s *testStore) recountedLeaves(t testing.TB) map[leafID]Leaf {
 func (s *testStore) inMemoryLeaves() map[leafID]Leaf {
 	leaves := make(map[leafID]Leaf)
 	for i := range s.engine.merkleLeaves.shards {
-		for bucket, bucketLeaves := range s.engine.merkleLeaves.shards[i].leaves {
-			for leaf, l := range bucketLeaves {
-				leaves[leafID{bucket, uint16(leaf)}] = l
+		for bucket, blocks := range s.engine.merkleLeaves.shards[i].blocks {
+			for j := range blocks {
+				for offset, l := range blocks[j].all {
+					leaves[leafID{bucket, uint16((j*numLeafShards+i)*leavesPerBlock + offset)}] = l
+				}
 			}
 		}
 	}

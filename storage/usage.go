@@ -52,19 +52,6 @@ func (s *Store) Usage(bucket uint64) (Usage, error) {
 	return u, nil
 }
 
-// countItems returns the number of items in a bucket, according to its Merkle leaves.
-func (t *leafIndex) countItems(bucket uint64) (n int64) {
-	for i := range t.shards {
-		sh := &t.shards[i]
-		sh.mu.RLock()
-		for _, l := range sh.leaves[bucket] {
-			n += l.Items
-		}
-		sh.mu.RUnlock()
-	}
-	return n
-}
-
 // Buckets returns the sorted IDs of the buckets that have an item or a nonempty Merkle leaf.
 func (s *Store) Buckets() ([]uint64, error) {
 	if err := s.engine.enterOp(); err != nil {
