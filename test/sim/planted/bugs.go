@@ -69,6 +69,14 @@ var singleItemBugs = []Bug{
 		Description: "a counter writer sends only its last increment",
 	},
 	{
+		Name: "node-tally-without-total", DetectingTest: dataTypesTest,
+		Description: "a node's counter writer sends only its last increment",
+	},
+	{
+		Name: "count-rejected-increment", DetectingTest: dataTypesTest,
+		Description: "a node's counter writer keeps a rejected increment in its total",
+	},
+	{
 		Name: "remove-wins", SwarmSeed: 25, DetectingTest: dataTypesTest,
 		Description: "a newer tombstone hides a concurrent add",
 	},
