@@ -19,7 +19,7 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),
 		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: int64(n.cfg.MaxStateBytes),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
-		MaxOpenFiles: min(n.opts.FileLimit/8, storage.DefaultMaxOpenFiles),
+		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit),
 	})
 	if err != nil {
 		return err
@@ -33,6 +33,24 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 	n.clock = causal.NewClock(n.opts.Now, n.cfg.MaxClockOffset, bound)
 	n.clockGuard = clockguard.New(n.clock, store, n.metrics, n.opts.Elapsed, n.cfg.RequestTimeout)
 	return nil
+}
+
+const (
+	// memoryLimitPerFile is the part of a memory limit that allows one open database file. A file's
+	// reader takes a few KiB; its index and filter are in the block cache.
+	memoryLimitPerFile = 256 << 10
+	// maxDatabaseFiles applies if the open-file limit is unknown or practically infinite.
+	maxDatabaseFiles = 1 << 17
+)
+
+// databaseFileLimit returns the number of files that the database may keep open. The listeners may
+// take 3/4 of fileLimit, and outgoing connections and other files need the remaining eighth.
+func databaseFileLimit(fileLimit int, memoryLimit config.Bytes) int {
+	files := min(fileLimit/8, maxDatabaseFiles)
+	if memoryLimit == 0 {
+		return files
+	}
+	return min(files, max(int(memoryLimit/memoryLimitPerFile), storage.DefaultMaxOpenFiles))
 }
 
 // toItemCacheSizeOption converts the cache size setting to the storage option. A setting of 0 disables the
