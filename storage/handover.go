@@ -40,7 +40,8 @@ func (mt *MerkleTrees) UnhintedChanges(
 			return false, nil
 		}
 		read += len(key) + len(value)
-		if item, ok := decodeUnhintedChange(slices.Clone(key), slices.Clone(value), since); ok {
+		if _, ok := decodeUnhintedChange(key, value, since); ok { // most records are old, and need no copy
+			item, _ := decodeUnhintedChange(slices.Clone(key), slices.Clone(value), since)
 			items = append(items, item)
 		}
 		return true, ctx.Err()

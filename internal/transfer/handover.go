@@ -3,9 +3,9 @@ package transfer
 import (
 	"cmp"
 	"context"
+	"sync"
 
 	"github.com/starling-db/starling/causal"
-	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -117,8 +117,10 @@ func (mv *Mover) handOverPage(
 		return nil, err
 	}
 	errs := make([]error, len(items))
-	workers.ParallelFor(len(items), func(i int) {
-		errs[i] = mv.ownerWriter.WriteToOwners(ctx, items[i].Key, items[i].State)
-	})
+	var writes sync.WaitGroup
+	for i, item := range items {
+		writes.Go(func() { errs[i] = mv.ownerWriter.WriteToOwners(ctx, item.Key, item.State) })
+	}
+	writes.Wait()
 	return next, cmp.Or(errs...)
 }
