@@ -98,6 +98,7 @@ func (m metricSource) storageStats() telemetry.Storage {
 		WALWritten: s.WALBytesWritten, FlushWritten: s.BytesFlushed, CompactionWritten: s.BytesCompacted,
 		Fsyncs: s.Fsync.Count, FsyncTime: s.Fsync.Sum,
 		CacheHits: s.CacheHits, CacheMisses: s.CacheMisses, Flushes: s.Flushes, Compactions: s.Compactions,
+		RecordsExamined: s.RecordsExamined, BytesRead: s.BytesRead,
 		ReadAmplification: s.ReadAmplification, L0Files: s.LevelZeroTables, CompactionDebtBytes: s.CompactionDebtBytes,
 		WriteDelay:     s.WriteDelay,
 		ItemCacheBytes: s.ItemCacheBytes, ItemCacheHits: s.ItemCacheHits, ItemCacheMisses: s.ItemCacheMisses,

@@ -37,7 +37,7 @@ func (e *engine) newBatchReader(n int, key func(int) *Key) (read readFunc, done 
 		return e.readForWrite, func() {} // fall back to point lookups, which report their own errors
 	}
 	r := &iteratorReader{engine: e, it: it}
-	return r.read, func() { _ = it.Close() } // read has already reported any iterator error
+	return r.read, func() { _ = e.closeIterator(it) } // read has already reported any iterator error
 }
 
 // iteratorReader looks up keys with a single iterator. It is fastest for ascending keys.

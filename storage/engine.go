@@ -53,6 +53,7 @@ type engine struct {
 	segments     *BackupChangeLog // change log for continuous backup
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
 
+	reads       readCounters
 	lastMetrics atomic.Pointer[Metrics] // the latest result of Store.Metrics
 
 	ops opTracker // in-flight operations, which Store.Close waits for

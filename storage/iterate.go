@@ -40,7 +40,7 @@ func (e *engine) walk(
 		return e.readError(lower, err)
 	}
 	defer func() {
-		if cerr := it.Close(); err == nil && cerr != nil {
+		if cerr := e.closeIterator(it); err == nil && cerr != nil {
 			err = e.readError(lower, cerr)
 		}
 	}()

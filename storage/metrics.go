@@ -22,6 +22,10 @@ type Metrics struct {
 	ItemCacheBytes                 int64
 	ItemCacheHits, ItemCacheMisses int64
 	Flushes, Compactions           int64
+	// RecordsExamined counts the records that lookups and finished scans have visited, including the
+	// deleted and overwritten ones that a scan skips inside Pebble. BytesRead is their uncompressed
+	// size. Neither includes compactions or hits in the item cache.
+	RecordsExamined, BytesRead uint64
 	// CompactionDebtBytes estimates the bytes that still need to be compacted.
 	CompactionDebtBytes uint64
 	// ReadAmplification is the number of SSTables that a read may have to search.
@@ -79,6 +83,7 @@ func (e *engine) readMetrics() Metrics {
 		ItemCacheBytes: e.cache.bytes.Load(), ItemCacheHits: e.cache.hits.Load(),
 		ItemCacheMisses: e.cache.misses.Load(),
 		Flushes:         m.Flush.Count, Compactions: m.Compact.Count,
+		RecordsExamined: e.reads.records.Load(), BytesRead: e.reads.bytes.Load(),
 		CompactionDebtBytes: m.Compact.EstimatedDebt,
 		ReadAmplification:   m.ReadAmp(), LevelZeroTables: m.Levels[0].TablesCount,
 		WALBytesWritten: m.WAL.BytesWritten, BytesFlushed: flushed, BytesCompacted: compacted,

@@ -93,7 +93,7 @@ func (r *pointReader) value(key []byte, found bool) (value []byte, err error) {
 
 func (r *pointReader) close() {
 	if r.it != nil {
-		_ = r.it.Close() // read has already reported any iterator error
+		_ = r.engine.closeIterator(r.it) // read has already reported any iterator error
 	}
 }
 

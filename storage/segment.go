@@ -491,6 +491,7 @@ func (l *Segment) emitItem(entries []*segmentEntry, emit func(uint64, []byte, []
 		return errors.Join(l.segmentLog.emitRecord(key, last.record, emit), emitExtraStates(entries, emit))
 	}
 	value, closer, err := l.snapshot.Get(key)
+	l.segmentLog.engine.reads.countLookup(key, value)
 	switch {
 	case errors.Is(err, pebble.ErrNotFound):
 	case err != nil:

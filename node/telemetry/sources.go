@@ -210,6 +210,8 @@ type Storage struct {
 	Compactions         int64         `metric:"storage_compactions_total" help:"Completed compactions."`
 	ReadAmplification   int           `metric:"storage_read_amplification" help:"Read amplification: the maximum number of sorted runs that a read must check."`
 	L0Files             int64         `metric:"storage_l0_files" help:"Files in level 0 of the LSM tree, waiting for compaction."`
+	RecordsExamined     uint64        `metric:"storage_records_examined_total" help:"Records that reads and scans visited in the storage engine, including deleted and overwritten records that a scan skipped."`
+	BytesRead           uint64        `metric:"storage_read_bytes_total" help:"Uncompressed size of the records that reads and scans visited, whether on disk or in the block cache. Excludes compactions."`
 	CompactionDebtBytes uint64        `metric:"storage_compaction_debt_bytes" help:"Estimated bytes of pending compaction work."`
 	WriteDelay          time.Duration `metric:"storage_write_delay_seconds_total" help:"Total time for which this node delayed client writes because compactions were behind."`
 	WALWritten          uint64        `metric:"storage_wal_written_bytes_total" help:"Bytes written to the write-ahead log."`
