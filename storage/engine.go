@@ -49,6 +49,7 @@ type engine struct {
 	cache        *itemCache
 	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
 	merkleLeaves *leafIndex
+	chunks       chunkCache // sums of key ranges within large leaves
 	purgeQueue   purgeQueue
 	segments     *BackupChangeLog // change log for continuous backup
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks

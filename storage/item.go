@@ -160,6 +160,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	}
 	if delta != (Leaf{}) {
 		b.addLeafDelta(leafIDForItem(it.dbKey), delta)
+		b.recordChanges[len(b.recordChanges)-1].leafDelta = delta
 	}
 	// A later change in the same batch starts from the staged record.
 	it.old, it.oldDigest, it.exists, it.oldRecordInferred = it.new, ch.digest, !remove, false

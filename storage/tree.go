@@ -142,6 +142,7 @@ func putLeaf(b *batch, k leafID, l Leaf, modifiedAt causal.HLC) error {
 
 // publishLeaves updates the in-memory Merkle leaves after b has been applied.
 func (e *engine) publishLeaves(b *batch) {
+	e.chunks.publish(b)
 	if b.droppedBucket != nil {
 		e.merkleLeaves.drop(*b.droppedBucket)
 	}

@@ -34,15 +34,26 @@ func DecodeLeafItemKey(b []byte) (Key, error) {
 func (mt *MerkleTrees) LeafItems(
 	ctx context.Context, buckets []uint64, first, last int, after []byte, limit int,
 ) (items []LeafItem, more, damaged bool, err error) {
+	return mt.LeafItemsThrough(ctx, buckets, first, last, after, nil, limit)
+}
+
+// LeafItemsThrough is like LeafItems, but reads no key above through, unless that is nil.
+func (mt *MerkleTrees) LeafItemsThrough(
+	ctx context.Context, buckets []uint64, first, last int, after, through []byte, limit int,
+) (items []LeafItem, more, damaged bool, err error) {
 	if err := mt.engine.enterOp(); err != nil {
 		return nil, false, false, err
 	}
 	defer mt.engine.ops.exit()
 	bytesLeft := maxLeafItemsBytes
+	end := slices.Concat([]byte{itemPrefix}, through, []byte{0})
 	for _, bucket := range buckets {
 		lower, upper := LeafRange{Bucket: bucket, First: first, Last: last}.bounds(itemPrefix)
 		if after != nil && bytes.Compare(lower[1:], after) <= 0 {
 			lower = append(append([]byte{itemPrefix}, after...), 0)
+		}
+		if through != nil && bytes.Compare(end, upper) < 0 {
+			upper = end
 		}
 		if bytes.Compare(lower, upper) >= 0 {
 			continue
