@@ -21,6 +21,9 @@ func (r *inflightRange) collectReplies(ctx context.Context) ([]rangeAnswer, erro
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r.sendCtx, r.answers = ctx, make(chan rangeAnswer, len(r.candidates))
+	r.tally = quorum.NewGet(r.plan)
+	r.replies = nil
+	r.awaitedReplicas = nil
 	r.send(r.tally.Start(), false)
 	hedge := time.NewTimer(r.hedgeDelay(r.awaitedReplicas[0]))
 	defer hedge.Stop()
@@ -66,13 +69,15 @@ func (r *inflightRange) hedgeDelay(replica int) time.Duration {
 // send sends the range request to the replica of each action. It always requests full states,
 // regardless of the action's kind.
 func (r *inflightRange) send(actions []quorum.Action, hedged bool) {
+	// A slow read can outlive collectReplies, whose next call replaces these values.
+	ctx, request, answers := r.sendCtx, r.request(), r.answers
 	for _, a := range actions {
 		to := r.candidates[a.Replica]
 		handle := r.recorder.recordSend(traceEntry{replicaIndex: uint8(a.Replica), action: actionRange, hedged: hedged})
 		r.awaitedReplicas = append(r.awaitedReplicas, a.Replica)
 		r.c.spawn(func() {
-			reply, err := r.c.replicas.Range(r.sendCtx, to.node, r.request())
-			r.answers <- rangeAnswer{a.Replica, handle, reply, err}
+			reply, err := r.c.replicas.Range(ctx, to.node, request)
+			answers <- rangeAnswer{a.Replica, handle, reply, err}
 		})
 	}
 }

@@ -47,6 +47,7 @@ type engine struct {
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
 	cache        *itemCache
+	deadCache    *deadCache
 	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
 	merkleLeaves *leafIndex
 	chunks       chunkCache // sums of key ranges within large leaves
@@ -73,7 +74,7 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(), deadCache: newDeadCache(),
 		largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
 		cache:           newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),

@@ -147,6 +147,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		it.assertStaged(encoded)
 	}
 	t.engine.addSummaryChange(b, it, len(encoded))
+	ch.dead = it.deadChange(ch.digest, remove)
 	b.recordChanges = append(b.recordChanges, ch)
 	b.hasHintsOrQuarantine = b.hasHintsOrQuarantine || len(it.new.hintTargets) > 0 || it.new.quarantined
 	// A quarantined record is excluded from its Merkle leaf, so that anti-entropy detects a

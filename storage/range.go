@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"bytes"
 	"context"
 	"encoding/binary"
 	"slices"
@@ -9,6 +8,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/deadspan"
 )
 
 // RangeRequest asks for the items of a bucket between two keys in the encoding of AppendRangeKey.
@@ -26,6 +26,8 @@ type RangeRequest struct {
 	// MaxItemBytes is the size limit for one item; 0 means no limit. The result ends before a
 	// larger item. If that item is the first, Range returns *TooLargeError.
 	MaxItemBytes int
+	// KeysOnly omits the values, which still count toward the limits. The states must not be stored.
+	KeysOnly bool
 }
 
 // RangeItem is one item in the result of Range. Results include tombstones.
@@ -42,57 +44,127 @@ type RangeItem struct {
 // reached the end of the range. Like Get, it waits until the results are durable. It never skips an
 // item: an undecodable record fails the call with *CorruptRecordError.
 func (s *Store) Range(ctx context.Context, r RangeRequest) (items []RangeItem, exhausted bool, err error) {
-	if err := s.engine.enterOp(); err != nil {
-		return nil, false, err
-	}
-	defer s.engine.ops.exit()
-	lower := append(bucketPrefix(itemPrefix, r.Bucket), r.Start...)
-	upper := prefixEnd(bucketPrefix(itemPrefix, r.Bucket))
-	if len(r.End) > 0 {
-		upper = append(bucketPrefix(itemPrefix, r.Bucket), r.End...)
-	}
-	if bytes.Compare(lower, upper) >= 0 {
-		return nil, true, nil
-	}
-	if items, exhausted, err = s.collectRange(ctx, lower, upper, r); err == nil {
-		err = s.awaitItemCommits(ctx, items)
-	}
-	if err != nil {
-		return nil, false, err
-	}
-	return items, exhausted, nil
+	page, err := s.ReadPage(ctx, r, nil)
+	return page.Items, page.Exhausted, err
 }
 
-func (s *Store) collectRange(
-	ctx context.Context, lower, upper []byte, r RangeRequest,
-) (items []RangeItem, exhausted bool, err error) {
-	exhausted = true
-	size := int64(0)
-	err = s.engine.walk(ctx, s.engine.db, lower, upper, r.Reverse, func(it *pebble.Iterator) (bool, error) {
-		// Check the limits before loading the value, which may be large.
-		key, lazy := it.Key(), it.LazyValue()
-		size += int64(len(key) + lazy.Len())
-		full := r.LimitItems > 0 && len(items) == r.LimitItems || r.LimitBytes > 0 && size > r.LimitBytes
-		large := r.MaxItemBytes > 0 && lazy.Len() > r.MaxItemBytes
-		switch {
-		case len(items) > 0 && (full || large):
-			exhausted = false
-			return false, nil
-		case large:
-			return false, &TooLargeError{Bytes: lazy.Len()}
+// RangePage is the result of ReadPage.
+type RangePage struct {
+	Items   []RangeItem
+	Skipped deadspan.Skipped
+	// Exhausted is set if the page reaches the end of the range. Otherwise it ends at its last item.
+	Exhausted bool
+	// Steps counts the records, obsolete records and Pebble tombstones that the read passed.
+	Steps int
+}
+
+// ReadPage is like Range. If skip is not nil, it replaces dead items by spans, which do not count
+// toward r.LimitItems. The page is then no snapshot: each key is read at some time during the call.
+// The caller must not modify the bounds of the spans.
+func (s *Store) ReadPage(ctx context.Context, r RangeRequest, skip *deadspan.Options) (_ RangePage, err error) {
+	if err := s.engine.enterOp(); err != nil {
+		return RangePage{}, err
+	}
+	defer s.engine.ops.exit()
+	p := &pageReader{engine: s.engine, req: r, page: RangePage{Exhausted: true}}
+	bounds := r.bounds()
+	if skip != nil {
+		bounds, err = p.skipDead(ctx, bounds, *skip)
+	}
+	if err == nil && p.page.Exhausted && !bounds.empty() {
+		err = p.readAll(ctx, bounds)
+	}
+	if err == nil {
+		err = p.awaitCommits(ctx)
+	}
+	if err != nil {
+		return RangePage{}, err
+	}
+	return p.page, nil
+}
+
+// rangeKeyOffset is the position of the range key in an item's database key.
+const rangeKeyOffset = 1 + 8
+
+func (r *RangeRequest) bounds() keyRange {
+	prefix := bucketPrefix(itemPrefix, r.Bucket)
+	if len(r.End) == 0 {
+		return keyRange{slices.Concat(prefix, r.Start), prefixEnd(prefix)}
+	}
+	return keyRange{slices.Concat(prefix, r.Start), slices.Concat(prefix, r.End)}
+}
+
+// pageReader assembles a page. It clears page.Exhausted when the page is full.
+type pageReader struct {
+	engine  *engine
+	req     RangeRequest
+	page    RangePage
+	size    int64
+	stripes []int // the lock stripes of the returned and skipped items
+
+	iteratorSteps int // the steps of the current iterator that countSteps has seen
+}
+
+// readAll adds the items in bounds to the page, including dead ones.
+func (p *pageReader) readAll(ctx context.Context, bounds keyRange) error {
+	e := p.engine
+	p.iteratorSteps = 0
+	return e.walk(ctx, e.db, bounds.lower, bounds.upper, p.req.Reverse, func(it *pebble.Iterator) (bool, error) {
+		p.countSteps(it)
+		item, size, err := p.load(it)
+		if err != nil || !p.page.Exhausted {
+			return false, err
 		}
-		value, err := it.ValueAndErr()
-		if err != nil {
-			return false, s.engine.readError(key, err)
-		}
-		item, err := rangeItem(key, value)
-		if err != nil {
-			return false, s.engine.trackCorruption(err)
-		}
-		items = append(items, item)
+		p.add(item, size)
 		return true, ctx.Err()
 	})
-	return items, exhausted, err
+}
+
+// load decodes the iterator's record, or ends the page if the record does not fit.
+func (p *pageReader) load(it *pebble.Iterator) (item RangeItem, size int, err error) {
+	// Check the limits before loading the value, which may be large.
+	key, lazy := it.Key(), it.LazyValue()
+	size = len(key) + lazy.Len()
+	tooMany := p.req.LimitItems > 0 && len(p.page.Items) == p.req.LimitItems
+	full := p.req.LimitBytes > 0 && p.size+int64(size) > p.req.LimitBytes
+	large := p.req.MaxItemBytes > 0 && lazy.Len() > p.req.MaxItemBytes
+	switch {
+	case len(p.page.Items) > 0 && (tooMany || full || large):
+		p.page.Exhausted = false
+		return item, 0, nil
+	case large:
+		return item, 0, &TooLargeError{Bytes: lazy.Len()}
+	}
+	value, err := it.ValueAndErr()
+	if err != nil {
+		return item, 0, p.engine.readError(key, err)
+	}
+	item, err = rangeItem(key, value)
+	if err != nil {
+		return item, 0, p.engine.trackCorruption(err)
+	}
+	p.noteStripe(key)
+	return item, size, nil
+}
+
+func (p *pageReader) add(item RangeItem, size int) {
+	if p.req.KeysOnly {
+		for i := range item.State.Versions {
+			item.State.Versions[i].Value = nil
+		}
+	}
+	p.page.Items = append(p.page.Items, item)
+	p.size += int64(size)
+}
+
+// countSteps returns the iterator's internal steps since the last call, and adds them to the page.
+func (p *pageReader) countSteps(it *pebble.Iterator) int {
+	stats := it.Stats()
+	total := stats.ForwardStepCount[pebble.InternalIterCall] + stats.ReverseStepCount[pebble.InternalIterCall]
+	steps := total - p.iteratorSteps
+	p.iteratorSteps = total
+	p.page.Steps += steps
+	return steps
 }
 
 // rangeItem decodes a record. It copies key and value, which the iterator will overwrite.
@@ -105,22 +177,25 @@ func rangeItem(key, value []byte) (RangeItem, error) {
 	if err != nil {
 		return RangeItem{}, err
 	}
-	return RangeItem{Key: key[9:], State: r.state, StoredWithoutVote: r.storedWithoutVote}, nil
+	return RangeItem{Key: key[rangeKeyOffset:], State: r.state, StoredWithoutVote: r.storedWithoutVote}, nil
 }
 
-// awaitItemCommits waits for the pending commits on the items' stripes. It covers only the returned
-// items, not items that were beyond the limit or have just been removed.
-func (s *Store) awaitItemCommits(ctx context.Context, items []RangeItem) error {
-	last := -1
-	for i := range items {
-		stripe := stripeIndex(binary.BigEndian.Uint64(items[i].Key))
-		if stripe == last {
-			continue
-		}
-		last = stripe
-		if err := s.engine.awaitCommit(ctx, s.engine.stripes[stripe].lastSyncCommit.Load()); err != nil {
+// noteStripe returns the lock stripe of a database key, and records it for awaitCommits.
+func (p *pageReader) noteStripe(key []byte) int {
+	stripe := stripeIndex(binary.BigEndian.Uint64(key[rangeKeyOffset:]))
+	if n := len(p.stripes); n == 0 || p.stripes[n-1] != stripe {
+		p.stripes = append(p.stripes, stripe)
+	}
+	return stripe
+}
+
+// awaitCommits waits until the returned and skipped items are durable. It does not cover items that
+// were beyond the limit or have just been removed.
+func (p *pageReader) awaitCommits(ctx context.Context) error {
+	for _, stripe := range p.stripes {
+		if err := p.engine.awaitCommit(ctx, p.engine.stripes[stripe].lastSyncCommit.Load()); err != nil {
 			return err
 		}
 	}
-	return s.Err()
+	return p.engine.Err()
 }

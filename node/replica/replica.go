@@ -361,10 +361,14 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 	if before.Rebuilding {
 		return coordinator.RangeReply{}, rebuildingError()
 	}
-	items, exhausted, err := r.store.Range(ctx, storage.RangeRequest{
+	skip := req.Skip
+	if epoch.PartitionOf(first) == epoch.PartitionOf(last) { // a GC threshold holds for one partition
+		skip = withLocalCutoff(skip, before)
+	}
+	page, err := r.store.ReadPage(ctx, storage.RangeRequest{
 		Bucket: req.Bucket, Start: req.Start, End: req.End, Reverse: req.Reverse,
-		LimitItems: req.LimitItems, LimitBytes: req.LimitBytes, MaxItemBytes: req.MaxItemBytes,
-	})
+		LimitItems: req.LimitItems, LimitBytes: req.LimitBytes, MaxItemBytes: req.MaxItemBytes, KeysOnly: req.KeysOnly,
+	}, skip)
 	if err == nil && r.cluster.Epoch() != epoch {
 		err = r.checkRangeEpoch(r.cluster.Epoch(), req, first, last)
 	}
@@ -372,10 +376,11 @@ func (r *replica) scan(ctx context.Context, req coordinator.RangeRequest) (coord
 		return coordinator.RangeReply{}, err
 	}
 	out := coordinator.RangeReply{
-		Exhausted: exhausted, StillStreaming: incomplete, Items: make([]coordinator.RangeItem, len(items)),
+		Exhausted: page.Exhausted, StillStreaming: incomplete, Items: make([]coordinator.RangeItem, len(page.Items)),
+		Skipped: page.Skipped,
 	}
 	out.Watermarks = storage.WithWatermarks(before, r.rangeWatermarks(epoch, req.Group, first, last), causal.State{})
-	for i, item := range items {
+	for i, item := range page.Items {
 		out.Items[i] = coordinator.RangeItem(item)
 	}
 	return out, nil

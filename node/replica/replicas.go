@@ -260,6 +260,7 @@ func (p *Replicas) scanReplica(
 			BucketId: req.Bucket, Partition: uint32(req.Partition), Start: req.Start, End: req.End,
 			Reverse: req.Reverse, LimitItems: uint32(req.LimitItems), LimitBytes: uint64(req.LimitBytes),
 			N: uint32(req.Group), MostItemBytes: uint64(req.MaxItemBytes),
+			Skip: encodeSkipOptions(req.Skip), KeysOnly: req.KeysOnly,
 		}}})
 	if err != nil {
 		return coordinator.RangeReply{}, err
@@ -272,6 +273,11 @@ func (p *Replicas) scanReplica(
 	if err := p.clock.Observe(lowWatermark); err != nil {
 		return out, err
 	}
+	skipped, ok := decodeSkipped(req, reply.GetRange())
+	if !ok {
+		return out, rpcerr.MalformedReply(p.cluster.Name(id), "an invalid span of deleted items")
+	}
+	out.Skipped = skipped
 	for _, item := range reply.GetRange().GetItems() {
 		if !isValidNextKey(req, out.Items, item.GetKey()) {
 			return out, rpcerr.MalformedReply(p.cluster.Name(id),

@@ -203,6 +203,7 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 		Reverse: m.GetReverse(), LimitItems: int(clampLimit(uint64(m.GetLimitItems()), maxRangeItems)),
 		LimitBytes: int64(clampLimit(m.GetLimitBytes(), maxRangeBytes)), Epoch: req.GetEpoch(),
 		MaxItemBytes: int(min(m.GetMostItemBytes(), math.MaxInt32)),
+		Skip:         decodeSkipOptions(m.GetSkip()), KeysOnly: m.GetKeysOnly(),
 	})
 	if err != nil {
 		return nil, err
@@ -210,6 +211,7 @@ func (s *Service) ServeRange(ctx context.Context, _ ring.NodeID, req *pb.PeerReq
 	reply := &pb.ReadRangeReply{
 		Exhausted: got.Exhausted, Incomplete: got.StillStreaming,
 		Items: make([]*pb.RangeItem, len(got.Items)),
+		Spans: encodeSpans(got.Skipped.Spans), DigestCutoff: uint64(got.Skipped.Cutoff),
 	}
 	reply.Floor, reply.PurgeLevel = uint64(got.Watermarks.Floor), uint64(got.Watermarks.PurgeLevel)
 	for i, item := range got.Items {

@@ -50,6 +50,7 @@ var layers = []layer{
 	{"ring", 1, []string{"internal/strict"}},
 	{"coordinator/quorum", 1, []string{"causal"}},
 	{"internal/nodehttp", 1, []string{"internal/limit/inflight"}},
+	{"internal/deadspan", 1, []string{"causal"}},
 	{"internal/register", 1, []string{"causal"}},
 	{"internal/bench", 1, []string{"internal/workers"}},
 	{"internal/backup/archive", 1, []string{"causal"}},
@@ -60,6 +61,7 @@ var layers = []layer{
 
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
+		"internal/deadspan",
 	}},
 	{"internal/metadata", 2, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/index", "internal/workers", "internal/protolimit",
@@ -78,7 +80,7 @@ var layers = []layer{
 
 	{"coordinator", 3, []string{
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
-		"internal/sessiontoken", "internal/index",
+		"internal/sessiontoken", "internal/index", "internal/deadspan",
 	}},
 	{"hinted", 3, []string{
 		"causal", "ring", "storage", "internal/backoff", "internal/limit/budget", "internal/workers",
