@@ -57,7 +57,7 @@ func (s *Store) applyDrop(
 	for _, start := range [][]byte{
 		bucketPrefix(itemPrefix, bucket), bucketPrefix(leafPrefix, bucket), bucketPrefix(quarantineIndexPrefix, bucket),
 		bucketPrefix(quarantinePrefix, bucket), bucketPrefix(summaryPrefix, bucket),
-		bucketPrefix(indexEntryPrefix, bucket),
+		bucketPrefix(indexEntryPrefix, bucket), bucketPrefix(purgeQueuePrefix, bucket),
 	} {
 		exists, err := s.engine.hasKeys(start, prefixEnd(start))
 		if err == nil && exists {

@@ -16,18 +16,15 @@ import (
 )
 
 // A large batch is much cheaper to ingest as SSTables than to pass through the write-ahead log, the
-// memtable and compactions. The store writes one SSTable each for the items, their Merkle leaves
-// and their summaries. Pebble ingests them atomically, and makes them durable before they become
-// visible.
+// memtable and compactions. The store writes one SSTable each for the items, their Merkle leaves,
+// their summaries and their purge queue entries. Pebble ingests them atomically, and makes them
+// durable before they become visible.
 //
-// Writes that are earlier in the write-ahead log may still be unsynced during an ingestion. A crash
-// can therefore keep the SSTables and lose those earlier writes. A Merkle leaf may then count a
-// lost item, which is harmless because leaves are recounted after a crash.
+// The store syncs the write-ahead log first. Otherwise a crash could keep the SSTables and lose
+// earlier writes, which the ingested Merkle leaves count.
 //
-// Data that depends on earlier writes always goes through the log instead. This applies to records
-// that have hints, are quarantined or belong to an indexed bucket, because a crash could
-// permanently separate them from their hints or index entries. It also applies to watermarks and
-// metadata.
+// Records that have hints, are quarantined or belong to an indexed bucket always go through the log,
+// as do watermarks and metadata.
 
 // minIngestBytes is the smallest batch that justifies the extra fsyncs and files of an ingestion.
 const minIngestBytes = 128 << 10
@@ -53,8 +50,12 @@ func (b *batch) canIngest() bool {
 }
 
 // ingest writes b as SSTables and adds them to the database, bypassing the write-ahead log. b must
-// satisfy canIngest. The batch is durable when ingest returns.
+// satisfy canIngest. The caller must hold the latches of its items. The batch is durable when ingest
+// returns.
 func (e *engine) ingest(b *batch) error {
+	if err := e.syncBeforeIngest(); err != nil {
+		return errors.Join(err, b.Close())
+	}
 	err := e.applyAndPublish(b, func() error {
 		paths, err := e.writeTables(b)
 		if err != nil {
@@ -67,6 +68,19 @@ func (e *engine) ingest(b *batch) error {
 	}
 	_ = b.Close()
 	return e.Err()
+}
+
+// syncBeforeIngest is like syncAll, but takes no latch.
+func (e *engine) syncBeforeIngest() error {
+	b := e.newBatch()
+	if err := b.LogData(nil, nil); err != nil {
+		return e.fail(err)
+	}
+	c, err := e.apply(b, true)
+	if err != nil {
+		return err
+	}
+	return e.awaitCommit(context.Background(), c)
 }
 
 // ingestWriter holds the configuration and the file counter for creating SSTables to ingest.

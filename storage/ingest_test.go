@@ -253,7 +253,7 @@ func TestCrashDuringIngest(t *testing.T) {
 			change()
 		}
 		merges := newBulkMergeRequests(t, s)
-		// An earlier unsynced write to the same leaf, which may be lost even if the ingested
+		// An earlier unsynced write to the same leaf, which must not be lost if the ingested
 		// SSTables survive.
 		before := merges[0].Key
 		before.Token, before.Partition = before.Token^1, []byte("before")
@@ -284,11 +284,6 @@ func TestCrashDuringIngest(t *testing.T) {
 					i, len(images), len(all),
 					len(merges), m.acknowledged, len(completed))
 			}
-			if !recovered.MerkleTrees().NeedsRecount() {
-				t.Fatal("NeedsRecount is false after a crash")
-			}
-			_, err = recovered.MerkleTrees().Recount(context.Background(), LeafRange{WholeStore: true}, noDelay)
-			must(t, err)
 			recovered.checkMerkleLeaves(t)
 			mustClose(t, recovered)
 		}

@@ -113,9 +113,9 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	}
 	ch := recordChange{
 		stripe: stripeIndex(it.key.Token), dbKey: it.dbKey, processID: it.processID,
-		skipCache:   remove || it.new.quarantined || it.skipCache,
-		cacheEntry:  cacheEntry{keyAndRecord: it.dbKey, keySize: len(it.dbKey)},
-		purgeableAt: it.new.state.PurgeableAt(), existed: it.exists,
+		skipCache:  remove || it.new.quarantined || it.skipCache,
+		cacheEntry: cacheEntry{keyAndRecord: it.dbKey, keySize: len(it.dbKey)},
+		existed:    it.exists,
 	}
 	if err := b.reserve(it.newSize()); err != nil {
 		return err
@@ -146,6 +146,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		t.engine.stripes.assertLatched(ch.stripe)
 		it.assertStaged(encoded)
 	}
+	b.movePurgeEntry(it.dbKey, it.old.purgeDue(), it.new.purgeDue())
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)
 	b.recordChanges = append(b.recordChanges, ch)

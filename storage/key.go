@@ -27,6 +27,8 @@ const (
 	leafPrefix      = 't'
 	summaryPrefix   = 'u' // copies of large records without their values
 	transferPrefix  = 'v'
+	// purgeQueuePrefix marks the index of the items that hold garbage.
+	purgeQueuePrefix = 'g'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'
 	// lockIndexPrefix marks the index of the items that transactions have locked.

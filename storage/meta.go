@@ -43,6 +43,14 @@ var (
 	// cleanShutdownKey exists only after a clean shutdown, and means that the Merkle leaves are
 	// correct.
 	cleanShutdownKey = []byte{systemPrefix, 't', 'r', 'e', 'e'}
+	// recountKey exists while the Merkle leaves may disagree with their items.
+	recountKey = append([]byte{systemPrefix}, "recount"...)
+	// lastRunKey holds the value with which Open detects a downgrade. See engine.recordRun.
+	lastRunKey = append([]byte{systemPrefix}, "run"...)
+	// purgeMigrationKey holds the item key at which Purger.Migrate resumes, until it is done.
+	purgeMigrationKey = append([]byte{systemPrefix}, "purge-from"...)
+	// purgeCountsKey holds the approximate length of each bucket's purge queue.
+	purgeCountsKey = append([]byte{systemPrefix}, "purge-counts"...)
 )
 
 // SetMeta durably stores a named metadata record. The name must have 1 to 255 bytes, and the value

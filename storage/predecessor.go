@@ -33,6 +33,9 @@ func (s *Store) predecessorHashes(it *itemUpdate, p *PutRequest) []byte {
 		it.old.isSummary || recordSize(&it.old) >= s.engine.opts.minSummarizedBytes {
 		return nil
 	}
+	if stored := (record{state: it.old.state}); stored.purgeDue() != 0 {
+		return nil // replicas need the old record to find its entry in the purge queue
+	}
 	leaf := s.engine.merkleLeaves.get(leafIDForItem(it.dbKey))
 	return append(merkle.AppendHashes(make([]byte, 0, predecessorHashesSize), leaf.Hash), it.oldDigest[:]...)
 }

@@ -41,6 +41,8 @@ type promiseTable struct {
 	// promises. It saves a database lookup for most items that have no stored promise. A count may
 	// be too high, but never too low.
 	filterCounts [1 << 14]atomic.Int32
+	// purgedUpTo is the closed timestamp of the last complete purge.
+	purgedUpTo uint64
 }
 
 // filterCounter returns the Bloom filter counter for a promise's database key. A count of zero
@@ -206,6 +208,9 @@ func (pt *promiseTable) dropBucket(b *batch, bucket uint64) error {
 // rejects all such ballots.
 func (pt *promiseTable) purge(ctx context.Context) error {
 	closed := pt.watermarks.durableClosedTimestamp.durable.Load()
+	if closed != 0 && closed == pt.purgedUpTo {
+		return nil // continuous backup starts passes far more often than the timestamp advances
+	}
 	for lower := []byte{promisePrefix}; lower != nil; {
 		var obsolete [][]byte
 		from := lower
@@ -228,6 +233,7 @@ func (pt *promiseTable) purge(ctx context.Context) error {
 			}
 		}
 	}
+	pt.purgedUpTo = closed
 	return nil
 }
 

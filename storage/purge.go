@@ -1,229 +1,178 @@
 package storage
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"slices"
-	"sync"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
 )
 
-// schedulePurge records that Merkle leaf k may have data to garbage-collect once
-// WatermarkStore.purgeCutoff reaches the given timestamp. A timestamp of 1 means as soon as
-// possible, and 0 schedules nothing. The schedule lets Purge skip all other leaves. It is not
-// persisted, so every leaf is scanned once after a restart.
-func (t *purgeQueue) schedulePurge(k leafID, at causal.HLC) {
-	if at == 0 {
-		return
-	}
-	sh := &t.shards[k.leaf%64]
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	if sh.purgeableAt == nil {
-		sh.purgeableAt = make(map[leafID]causal.HLC)
-	}
-	if old, ok := sh.purgeableAt[k]; !ok || at < old {
-		sh.purgeableAt[k] = at
-	}
-}
-
-// takeDuePurges removes the leaves that satisfy isDue from the purge schedule and returns them in
-// order. It locks one shard at a time, and evaluates isDue on a copy so that writers block only
-// briefly.
-func (t *purgeQueue) takeDuePurges(isDue func(leafID, causal.HLC) bool) []leafID {
-	var out []leafID
-	for i := range t.shards {
-		sh := &t.shards[i]
-		sh.mu.RLock()
-		all := maps.Clone(sh.purgeableAt)
-		sh.mu.RUnlock()
-		maps.DeleteFunc(all, func(k leafID, at causal.HLC) bool { return !isDue(k, at) })
-		sh.mu.Lock()
-		for k := range all {
-			out = append(out, k)
-			delete(sh.purgeableAt, k)
-		}
-		sh.mu.Unlock()
-	}
-	slices.SortFunc(out, func(a, b leafID) int {
-		return cmp.Or(cmp.Compare(a.bucket, b.bucket), cmp.Compare(a.leaf, b.leaf))
-	})
-	return out
-}
-
 // Purger garbage-collects tombstones, causal histories and expired values once the tombstone GC
-// threshold has passed them.
+// threshold has passed them. It finds them through the purge queue (see purge_queue.go).
 type Purger struct {
 	engine     *engine
 	items      *itemTable
 	promises   *promiseTable
 	watermarks *WatermarkStore
+	trees      *MerkleTrees
+
+	// buckets is the argument of the latest Purge. Scrubs purge nothing until it is set.
+	buckets   atomic.Pointer[BucketLookup]
+	migrating atomic.Bool
+	// numPurged and numRemoved count the items that no PurgeStats has reported yet.
+	numPurged, numRemoved atomic.Int64
+	savedCounts           []byte // the body of the record under purgeCountsKey
 }
 
 // BucketLookup returns a bucket's replication group and conflict policy. The group is zero if the
 // bucket is unknown or dropped.
 type BucketLookup func(bucket uint64) (group int, policy causal.Policy)
 
-// PurgeStats is the result of Purge.
+// PurgeStats is the result of Purge. The item counts include the work of scrubs since
+// the previous call.
 type PurgeStats struct {
-	LeavesScanned int // Merkle leaves whose items were scanned
-	PurgedItems   int // items rewritten or removed
-	RemovedItems  int // items removed entirely
+	DueEntries   int // queue entries whose items were examined
+	PurgedItems  int // items rewritten or removed
+	RemovedItems int // items removed entirely
 }
 
-// Purge removes tombstones, causal history and expired values that are older than their partition's
-// tombstone GC threshold. It latches and rewrites one item at a time. It also removes redundant
-// Paxos promises. Removals are not synced; data that reappears after a crash is purged again. Calls
-// must not overlap.
+// Purge removes the queued tombstones, causal histories and expired values that are older than their
+// partition's tombstone GC threshold. It also removes redundant Paxos promises. Removals are not
+// synced; data that reappears after a crash is purged again. Calls must not overlap.
 //
-// Purge skips unknown and dropped buckets.
-// Purge periodically passes the number of bytes read to throttle, which may block.
+// Purge skips unknown and dropped buckets. It retains buckets, which must be safe for concurrent use
+// and is called under item latches. After each batch, Purge passes the number of bytes read to
+// throttle, which may block.
 func (p *Purger) Purge(
 	ctx context.Context, buckets BucketLookup, throttle func(bytes int) error,
-) (PurgeStats, error) {
+) (stats PurgeStats, err error) {
 	if err := p.engine.enterOp(); err != nil {
-		return PurgeStats{}, err
+		return stats, err
 	}
 	defer p.engine.ops.exit()
+	p.buckets.Store(&buckets)
 	if err := p.promises.purge(ctx); err != nil {
-		return PurgeStats{}, err
+		return stats, err
 	}
-	if len(p.watermarks.table.Load().byPartition) == 0 {
-		return PurgeStats{}, nil
-	}
-	due := func(k leafID, at causal.HLC) bool {
-		group, _ := buckets(k.bucket)
-		return group > 0 && at <= p.watermarks.purgeCutoff(p.watermarks.For(group, k.token()))
-	}
-	var stats PurgeStats
-	leaves := p.engine.purgeQueue.takeDuePurges(due)
-	for i, k := range leaves {
-		if err := p.purgeLeaf(ctx, k, buckets, &stats, throttle); err != nil {
-			for _, remaining := range leaves[i:] {
-				p.engine.purgeQueue.schedulePurge(remaining, 1)
+	err = p.purgeDueShards(ctx, &stats, throttle)
+	stats.PurgedItems = int(p.numPurged.Swap(0))
+	stats.RemovedItems = int(p.numRemoved.Swap(0))
+	return stats, errors.Join(err, p.saveCounts())
+}
+
+func (p *Purger) purgeDueShards(ctx context.Context, stats *PurgeStats, throttle func(int) error) error {
+	for bucket, schedule := range p.engine.purgeQueue.all {
+		for _, index := range slices.Sorted(maps.Keys(schedule.heads)) {
+			shard := purgeShard{bucket, index}
+			limit := p.visitLimit(shard)
+			if schedule.heads[index] > limit {
+				continue
 			}
-			return stats, err
+			if err := p.purgeShard(ctx, shard, limit, stats, throttle); err != nil {
+				return err
+			}
 		}
-		stats.LeavesScanned++
 	}
-	return stats, nil
+	return nil
+}
+
+// visitLimit returns the due time up to which a pass reads a shard: the highest purge cutoff of its
+// partitions. A shard without items is read to its end, because the node may no longer own it and
+// would then never have a cutoff for it.
+func (p *Purger) visitLimit(shard purgeShard) (limit causal.HLC) {
+	if !p.trees.HasItems([]uint64{shard.bucket}, shard.firstLeaf(), shard.lastLeaf()) {
+		return causal.MaxHLC
+	}
+	leavesPerPartition := LeafCount >> p.watermarks.table.Load().partitionBits
+	for leaf := shard.firstLeaf(); leaf <= shard.lastLeaf(); leaf += leavesPerPartition {
+		limit = max(limit, p.ruleFor(leafID{shard.bucket, uint16(leaf)}).cutoff)
+	}
+	return limit
 }
 
 // token returns the first token in the leaf.
 func (k leafID) token() uint64 { return uint64(k.leaf) << (64 - LeafBits) }
 
-// purgeLeaf purges the items of one Merkle leaf and schedules its next purge.
-func (p *Purger) purgeLeaf(
-	ctx context.Context, k leafID, buckets BucketLookup, stats *PurgeStats, throttle func(int) error,
+// purgeShard purges the items of a shard's entries up to limit, and advances the shard's head.
+func (p *Purger) purgeShard(
+	ctx context.Context, shard purgeShard, limit causal.HLC, stats *PurgeStats, throttle func(int) error,
 ) error {
-	keys, next, err := p.findPurgeableKeys(ctx, k, buckets, throttle)
-	if err != nil {
-		return err
-	}
-	p.engine.purgeQueue.schedulePurge(k, next)
-	for _, key := range keys {
-		if err := p.purgeItem(ctx, key, buckets, stats); err != nil {
+	head := p.engine.purgeQueue.beginVisit(shard)
+	for from := shard.appendKey(nil, head); from != nil; {
+		entries, next, err := p.readDueEntries(from, shard.endKey(), limit)
+		if err != nil {
 			return err
 		}
+		stats.DueEntries += len(entries)
+		if err := p.processEntries(ctx, entries, p.stageQueued, throttle); err != nil {
+			return err
+		}
+		from = next
 	}
+	p.engine.purgeQueue.endVisit()
 	return nil
 }
 
-// findPurgeableKeys returns the keys of a leaf's items that can be purged now, and the earliest
-// time at which more data becomes purgeable.
-func (p *Purger) findPurgeableKeys(
-	ctx context.Context, k leafID, buckets BucketLookup, throttle func(int) error,
-) (keys [][]byte, next causal.HLC, err error) {
-	group, policy := buckets(k.bucket)
-	watermarks := p.watermarks.For(group, k.token())
-	before := p.watermarks.purgeCutoff(watermarks)
-	r := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}
-	err = p.engine.forEachItemInLeaves(ctx, p.engine.db, r, throttle, func(key, value []byte) {
-		r, err := decodeRecord(key, value)
-		if err != nil {
-			return // reads of the item report the corruption
+// readDueEntries returns one batch of the due entries in [lower, upper), and the key at which to
+// resume, or nil. It schedules the entries that it passes over, and the first one after limit.
+func (p *Purger) readDueEntries(lower, upper []byte, limit causal.HLC) (due []purgeEntry, next []byte, err error) {
+	err = p.engine.forEachValueSize(lower, upper, func(key []byte, _ int) (bool, error) {
+		if len(due) == purgeBatchItems {
+			next = slices.Clone(key)
+			return false, nil
 		}
-		remaining, changed := policy.Purge(r.state, watermarks.GCThreshold, before)
-		if changed {
-			keys = append(keys, slices.Clone(key))
+		e, ok := decodePurgeEntry(key)
+		if !ok {
+			return true, nil
 		}
-		if at := remaining.PurgeableAt(); at != 0 && (next == 0 || at < next) {
-			next = at
+		leaf := leafIDForItem(e.itemKey)
+		ready := e.due <= p.ruleFor(leaf).cutoff || p.engine.merkleLeaves.get(leaf) == Leaf{}
+		if ready && e.due <= limit {
+			due = append(due, e)
+		} else {
+			p.engine.purgeQueue.schedule(e)
 		}
+		return e.due <= limit, nil
 	})
-	return keys, next, err
+	return due, next, err
 }
 
-// purgeItem reloads one item under its latch and purges it. If the item has undelivered hints, the
-// purge is postponed.
-func (p *Purger) purgeItem(ctx context.Context, dbKey []byte, buckets BucketLookup, stats *PurgeStats) error {
-	key, err := DecodeKey(dbKey)
-	if err != nil {
+// stageQueued purges the item of a queue entry. It either removes the entry or schedules it again.
+func (p *Purger) stageQueued(b *batch, e purgeEntry, it *itemUpdate) error {
+	if e.due != it.old.purgeDue() {
+		// The entry is stale or a retry, unless a write has removed it since it was read.
+		key := e.dbKey()
+		exists, err := p.engine.hasKeys(key, slices.Concat(key, []byte{0}))
+		if err != nil || !exists {
+			return err
+		}
+		b.movePurgeEntry(e.itemKey, e.due, 0)
+		return p.stagePurge(b, it, p.ruleFor(leafIDForItem(e.itemKey)))
+	}
+	rule := p.ruleFor(leafIDForItem(e.itemKey))
+	if e.due > rule.cutoff { // for example, the partition has begun to rebuild
+		p.engine.purgeQueue.schedule(e)
 		return nil
 	}
-	// Look up the bucket again, because its replication group may have changed during the scan.
-	group, policy := buckets(key.Bucket)
-	stripe := stripeIndex(key.Token)
-	if err := p.engine.lockStripes(ctx, stripe); err != nil {
+	if err := p.stagePurge(b, it, rule); err != nil {
 		return err
 	}
-	defer p.engine.stripes.unlock(stripe)
-	it, err := p.items.load(key, p.engine.read)
-	if errors.As(err, new(*CorruptRecordError)) || err == nil && !it.exists {
-		return nil
-	}
-	if err != nil {
-		return err
-	}
-	watermarks := p.watermarks.For(group, key.Token)
-	remaining, changed := policy.Purge(it.old.state, watermarks.GCThreshold, p.watermarks.purgeCutoff(watermarks))
-	if watermarks.Rebuilding || len(it.old.hintTargets) > 0 {
-		p.engine.purgeQueue.schedulePurge(leafIDForItem(dbKey), 1)
-		return nil
-	}
-	if !changed {
-		return nil
-	}
-	it.new.state = remaining
-	if _, err := p.items.writeItem(it, nil, len(remaining.Versions) == 0, false); err != nil {
-		return err
-	}
-	stats.PurgedItems++
-	if len(remaining.Versions) == 0 {
-		stats.RemovedItems++
+	if due := it.new.purgeDue(); due != 0 && due <= rule.cutoff {
+		b.movePurgeEntry(e.itemKey, due, counterRetryTime(it.new.state, rule.cutoff))
 	}
 	return nil
 }
 
-// NumScheduledLeaves returns the number of Merkle leaves that are scheduled for a purge, now or
-// later.
-func (p *Purger) NumScheduledLeaves() (n int) {
-	for i := range p.engine.purgeQueue.shards {
-		sh := &p.engine.purgeQueue.shards[i]
-		sh.mu.RLock()
-		n += len(sh.purgeableAt)
-		sh.mu.RUnlock()
+// counterRetryTime handles the only state that outlives its due time, that of a deleted counter. It
+// returns the time by which all of the counter's writers expire. If they already have, a concurrent
+// increment keeps the counter alive, and the result is zero.
+func counterRetryTime(s causal.State, cutoff causal.HLC) causal.HLC {
+	const lifetime = causal.CounterWriterLifetime + causal.RetryWindow
+	if at := causal.NewHLC(s.MaxHLC().Millis()+lifetime.Milliseconds(), 0); at > cutoff {
+		return at
 	}
-	return n
-}
-
-// purgeQueue holds the earliest time at which each Merkle leaf may have data to purge.
-type purgeQueue struct {
-	shards [64]struct {
-		mu          sync.RWMutex
-		purgeableAt map[leafID]causal.HLC
-	}
-}
-
-// publish updates the schedule after b has become visible.
-func (t *purgeQueue) publish(b *batch) {
-	if b.droppedBucket != nil {
-		t.takeDuePurges(func(k leafID, _ causal.HLC) bool { return k.bucket == *b.droppedBucket })
-	}
-	for i := range b.recordChanges {
-		t.schedulePurge(leafIDForItem(b.recordChanges[i].key()), b.recordChanges[i].purgeableAt)
-	}
+	return 0
 }

@@ -5,7 +5,6 @@ import (
 	"strings"
 	"syscall"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -16,23 +15,21 @@ type noNewLogFS struct{ vfs.FS }
 
 func (f noNewLogFS) Create(name string, c vfs.DiskWriteCategory) (vfs.File, error) {
 	if strings.HasSuffix(name, ".log") {
-		time.Sleep(time.Millisecond)
+		time.Sleep(20 * time.Millisecond) // Pebble holds its mutex here, which can hang a synctest bubble
 		return nil, syscall.EIO
 	}
 	return f.FS.Create(name, c)
 }
 
 func TestOpenAfterFailureToCreateLog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		fs, k := vfs.NewCrashableMem(), testKey("a", "k")
-		s := openTestStore(t, fs)
-		s.overwrite(t, k, "kept")
-		fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
-		if _, err := tryOpenTestStore(noNewLogFS{fs}); err == nil {
-			t.Fatal("the store opened without a write-ahead log")
-		}
-		if !openTestStore(t, fs).get(t, k).Live() {
-			t.Error("the item is lost")
-		}
-	})
+	fs, k := vfs.NewCrashableMem(), testKey("a", "k")
+	s := openTestStore(t, fs)
+	s.overwrite(t, k, "kept")
+	fs = fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+	if _, err := tryOpenTestStore(noNewLogFS{fs}); err == nil {
+		t.Fatal("the store opened without a write-ahead log")
+	}
+	if !openTestStore(t, fs).get(t, k).Live() {
+		t.Error("the item is lost")
+	}
 }

@@ -30,7 +30,7 @@ func LeafOf(token uint64) int { return int(token >> (64 - LeafBits)) }
 type Leaf struct {
 	// Hash is the sum of ItemHash over the leaf's items.
 	Hash merkle.Hash
-	// Items is the number of items, including tombstones. After a crash or corruption, it may be
+	// Items is the number of items, including tombstones. After corruption, it may be
 	// wrong, even negative, until MerkleTrees.Recount corrects it.
 	Items int64
 }
@@ -159,6 +159,7 @@ func (e *engine) publishLeaves(b *batch) {
 // recounting and scrubbing. The engine updates the leaves, because they change with every batch.
 type MerkleTrees struct {
 	engine *engine
+	purger *Purger // purges the garbage that recounts come across
 	// needsRecount is set if the leaves may disagree with their items.
 	needsRecount atomic.Bool
 }
@@ -187,9 +188,8 @@ func decodeLeaf(key, value []byte) (k leafID, l Leaf, modifiedAt causal.HLC, err
 	return k, Leaf{sums[0], int64(binary.BigEndian.Uint64(body[merkle.HashSize:]))}, modifiedAt, nil
 }
 
-// NeedsRecount reports whether the Merkle leaves may disagree with their items, for example after
-// an unclean shutdown or in a database that predates Merkle trees. If so, call Recount for all
-// leaves.
+// NeedsRecount reports whether the Merkle leaves may disagree with their items, because a leaf is
+// corrupt, the database is new, or release 0.1, 0.2 or 0.3 crashed. If so, call Recount for all leaves.
 func (mt *MerkleTrees) NeedsRecount() bool { return mt.needsRecount.Load() }
 
 // Leaves appends the Merkle leaves first through last to dst, each summed over the given buckets.
@@ -280,7 +280,7 @@ func (mt *MerkleTrees) Recount(ctx context.Context, r LeafRange, throttle func(b
 		}
 	}
 	if all.CorruptItems == 0 {
-		mt.needsRecount.Store(false)
+		return all, mt.setNeedsRecount(ctx, false)
 	}
 	return all, nil
 }
@@ -349,7 +349,8 @@ func (mt *MerkleTrees) recount(ctx context.Context, r LeafRange, throttle func(i
 func (mt *MerkleTrees) computeLeafDrift(
 	ctx context.Context, from *pebble.Snapshot, r LeafRange, drift map[leafID]Leaf, throttle func(int) error,
 ) (found RecountStats, err error) {
-	err = mt.engine.forEachItemInLeaves(ctx, from, r, throttle, func(key, value []byte) {
+	sweep := garbageSweep{purger: mt.purger}
+	err = mt.engine.forEachItemInLeaves(ctx, from, r, sweep.flushBefore(ctx, throttle), func(key, value []byte) {
 		found.Items++
 		rec, err := decodeRecord(key, value)
 		switch {
@@ -361,6 +362,7 @@ func (mt *MerkleTrees) computeLeafDrift(
 			found.QuarantinedItems++
 		default:
 			k := leafIDForItem(key)
+			sweep.observe(key, &rec)
 			drift[k] = drift[k].minus(leafDeltaForItem(key, rec.state.Digest()))
 		}
 	})
@@ -373,7 +375,6 @@ func (mt *MerkleTrees) correctLeaf(ctx context.Context, k leafID, drift Leaf) er
 		return err
 	}
 	defer mt.engine.stripes.unlock(k.stripe())
-	mt.engine.purgeQueue.schedulePurge(k, 1) // Open skipped the leaf if it was wrongly empty
 	b := mt.engine.newBatch()
 	b.addLeafDelta(k, Leaf{}.minus(drift))
 	_, err := mt.engine.apply(b, false, k.stripe())

@@ -1,9 +1,7 @@
 package storage
 
 import (
-	"bytes"
 	"context"
-	"errors"
 )
 
 // load loads the Merkle leaves during Open. It skips an undecodable leaf, which then differs from
@@ -17,32 +15,34 @@ func (mt *MerkleTrees) load() error {
 			return true, nil
 		}
 		mt.engine.merkleLeaves.set(k, l)
-		mt.engine.purgeQueue.schedulePurge(k, 1)
 		return true, nil
 	})
 	if err != nil {
 		return err
 	}
-	clean, err := mt.engine.readMeta(cleanShutdownKey)
-	var damaged *CorruptRecordError
-	if errors.As(err, &damaged) {
-		err = nil
+	if mt.needsRecount.Load() {
+		return mt.setNeedsRecount(context.Background(), true) // the next write would hide the corruption
 	}
-	if err != nil {
-		return err
-	}
-	if !bytes.Equal(clean, []byte{LeafBits}) {
-		mt.needsRecount.Store(true)
-	}
-	if clean == nil && damaged == nil {
-		return nil
-	}
-	return mt.engine.commitMeta(context.Background(), true, func(b *batch) error {
-		return b.Delete(cleanShutdownKey, nil)
-	})
+	requested, err := mt.engine.read(recountKey)
+	mt.needsRecount.Store(requested != nil)
+	return err
 }
 
-// markCleanShutdown records a clean shutdown, so that the next start need not recompute the Merkle
+// setNeedsRecount durably records whether the leaves may disagree with their items.
+func (mt *MerkleTrees) setNeedsRecount(ctx context.Context, needed bool) error {
+	err := mt.engine.commitMeta(ctx, true, func(b *batch) error {
+		if needed {
+			return b.setMeta(recountKey, []byte{})
+		}
+		return b.Delete(recountKey, nil)
+	})
+	if err == nil {
+		mt.needsRecount.Store(needed)
+	}
+	return err
+}
+
+// markCleanShutdown records a clean shutdown, so that a downgrade need not recompute the Merkle
 // leaves from their items. No other operation may be in flight.
 func (mt *MerkleTrees) markCleanShutdown() error {
 	if mt.needsRecount.Load() {

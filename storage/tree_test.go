@@ -115,8 +115,7 @@ func TestMerkleLeavesMatchItems(t *testing.T) {
 	s.checkMerkleLeaves(t)
 }
 
-// After a power loss, the leaves are consistent with the items, and NeedsRecount reports the
-// unclean shutdown.
+// After a power loss, the leaves are consistent with the items and need no recount.
 func TestTreesAfterACrash(t *testing.T) { withAndWithoutIndex(t, testTreesAfterACrash) }
 
 func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB)) {
@@ -135,8 +134,8 @@ func testTreesAfterACrash(t *testing.T, setUp, check func(*testStore, testing.TB
 	checkAfterCrash(t, fs, func(t *testing.T, s *testStore) {
 		s.checkMerkleLeaves(t)
 		check(s, t)
-		if !s.MerkleTrees().NeedsRecount() {
-			t.Error("NeedsRecount is false after a crash")
+		if s.MerkleTrees().NeedsRecount() {
+			t.Error("NeedsRecount is true after a crash")
 		}
 	})
 	mustClose(t, s)

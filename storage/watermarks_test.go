@@ -225,11 +225,12 @@ func TestPurge(t *testing.T) {
 		t.Fatalf("purged while rebuilding: %+v", got)
 	}
 	s.setWatermarks(t, deleted, gcThreshold, gcThreshold, false)
-	if got := s.purge(t); got.PurgedItems != 3 || got.RemovedItems != 2 || got.LeavesScanned != 1 {
+	if got := s.purge(t); got != (PurgeStats{DueEntries: 2, PurgedItems: 2, RemovedItems: 2}) {
 		t.Fatalf("got %+v", got)
 	}
-	if got := s.purge(t); got.PurgedItems != 0 || got.LeavesScanned != 1 {
-		t.Fatalf("want the hinted item to be rescanned and kept: %+v", got)
+	s.wantCleanRecount(t, 0) // strips the small history
+	if got := s.purge(t); got != (PurgeStats{PurgedItems: 1}) {
+		t.Fatalf("want the hinted item to be kept: %+v", got)
 	}
 	wantValues(t, s.get(t, overwritten), "2")
 	wantValues(t, s.get(t, plain), "1")
@@ -242,7 +243,7 @@ func TestPurge(t *testing.T) {
 	must(t, err)
 	s.checkMerkleLeaves(t)
 	mustClose(t, s)
-	s = openTestStore(t, fs) // the first pass after a restart scans all leaves
+	s = openTestStore(t, fs)
 	s.time.advance(2 * time.Hour)
 	if got := s.purge(t); got.PurgedItems != 1 || got.RemovedItems != 1 {
 		t.Fatalf("got %+v", got)

@@ -6,6 +6,7 @@ import (
 	"context"
 	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
@@ -43,8 +44,11 @@ func (p *Purger) Stats() (purged, removed uint64) {
 }
 
 // Run makes a garbage collection pass over the store after each call to TriggerPurge, until ctx is
-// done.
+// done. After an upgrade, it also builds the store's purge queue.
 func (p *Purger) Run(ctx context.Context) {
+	var migration sync.WaitGroup
+	defer migration.Wait()
+	migration.Go(func() { p.migrate(ctx) })
 	buckets := func(bucket uint64) (int, causal.Policy) {
 		snap := p.metadataManager.Snapshot()
 		if b, ok := snap.BucketByID(bucket); ok && !snap.IsBucketDropped(bucket) {
@@ -58,7 +62,7 @@ func (p *Purger) Run(ctx context.Context) {
 			return
 		case <-p.wake:
 		}
-		result, err := p.store.Purger().Purge(ctx, buckets, budget.NewScanPacer(ctx))
+		result, err := p.store.Purger().Purge(ctx, buckets, newPassPacer(ctx))
 		p.mu.Lock()
 		p.totalStats.PurgedItems += result.PurgedItems
 		p.totalStats.RemovedItems += result.RemovedItems
@@ -70,7 +74,43 @@ func (p *Purger) Run(ctx context.Context) {
 			p.logger.Warn("tombstone garbage collection was interrupted", "error", err)
 		case result.PurgedItems > 0:
 			p.logger.Info("purged tombstones",
-				"items", result.PurgedItems, "removed", result.RemovedItems, "leaves", result.LeavesScanned)
+				"items", result.PurgedItems, "removed", result.RemovedItems)
+		}
+	}
+}
+
+// pacedPassDuration is how long a pass pauses between batches. A longer pass has a backlog and runs
+// without pauses, so that pacing cannot hold the purge rate below the rate of deletes.
+const pacedPassDuration = 20 * time.Second
+
+func newPassPacer(ctx context.Context) func(bytes int) error {
+	start := time.Now()
+	pause := budget.NewScanPacer(ctx)
+	return func(bytes int) error {
+		if time.Since(start) >= pacedPassDuration {
+			return ctx.Err()
+		}
+		return pause(bytes)
+	}
+}
+
+const migrationRetryDelay = time.Minute
+
+// migrate builds the purge queue if it is incomplete.
+func (p *Purger) migrate(ctx context.Context) {
+	if !p.store.Purger().Backlog().Migrating {
+		return
+	}
+	p.logger.Info("building the purge queue")
+	for ctx.Err() == nil {
+		err := p.store.Purger().Migrate(ctx, budget.NewScanPacer(ctx))
+		if err == nil {
+			p.logger.Info("built the purge queue")
+			return
+		}
+		if ctx.Err() == nil {
+			p.logger.Warn("failed to build the purge queue; will resume shortly", "error", err)
+			workers.Sleep(ctx, migrationRetryDelay)
 		}
 	}
 }

@@ -1,0 +1,151 @@
+package storage
+
+import (
+	"maps"
+	"slices"
+	"sync"
+
+	"github.com/starling-db/starling/causal"
+)
+
+// purgeQueue is the in-memory summary of the purge queue. It lets a pass skip the shards in which
+// nothing is due, and seek past the Pebble tombstones of the entries that earlier passes removed.
+type purgeQueue struct {
+	mu      sync.Mutex
+	buckets map[uint64]*bucketSchedule
+	// visiting is the shard that Purge is reading. nextHead is the earliest due time scheduled in
+	// that shard since the visit began. It covers the entries that the visit's iterators missed.
+	visiting purgeShard
+	nextHead causal.HLC
+}
+
+type bucketSchedule struct {
+	// heads has, for each shard that may have entries, a time at or before its first entry.
+	heads map[uint16]causal.HLC
+	// numEntries is an estimate, because a crash loses its changes since the last pass, and writers do
+	// not check whether an entry exists. The error disappears whenever the bucket's queue drains.
+	numEntries int64
+}
+
+// publish applies the queue changes of b. The batch must already be visible; otherwise a visit could
+// both miss an entry and discard its due time.
+func (q *purgeQueue) publish(b *batch) {
+	if len(b.purgeChanges) == 0 && b.droppedBucket == nil {
+		return
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if b.droppedBucket != nil {
+		delete(q.buckets, *b.droppedBucket)
+	}
+	for _, c := range b.purgeChanges {
+		shard := c.shard()
+		if !c.remove {
+			q.scheduleLocked(shard, c.due).numEntries++
+		} else if s := q.buckets[shard.bucket]; s != nil {
+			s.numEntries--
+		}
+	}
+}
+
+// schedule records that e is in the queue.
+func (q *purgeQueue) schedule(e purgeEntry) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.scheduleLocked(e.shard(), e.due)
+}
+
+func (q *purgeQueue) scheduleLocked(shard purgeShard, due causal.HLC) *bucketSchedule {
+	s := q.buckets[shard.bucket]
+	if s == nil {
+		s = &bucketSchedule{heads: make(map[uint16]causal.HLC)}
+		q.buckets[shard.bucket] = s
+	}
+	s.heads[shard.index] = earlierDue(s.heads[shard.index], due)
+	if shard == q.visiting {
+		q.nextHead = earlierDue(q.nextHead, due)
+	}
+	return s
+}
+
+// beginVisit returns the shard's head. Before it calls endVisit, the caller must schedule the first
+// entry that it leaves in the shard. A visit that fails needs no endVisit.
+func (q *purgeQueue) beginVisit(shard purgeShard) causal.HLC {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.visiting = shard
+	q.nextHead = 0
+	if s := q.buckets[shard.bucket]; s != nil {
+		return s.heads[shard.index]
+	}
+	return 0
+}
+
+// endVisit advances the head of the visited shard.
+func (q *purgeQueue) endVisit() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.buckets[q.visiting.bucket]
+	if s == nil {
+		return // the bucket was dropped
+	}
+	if q.nextHead != 0 {
+		s.heads[q.visiting.index] = q.nextHead
+		return
+	}
+	delete(s.heads, q.visiting.index)
+	if len(s.heads) == 0 {
+		delete(q.buckets, q.visiting.bucket)
+	}
+}
+
+// all yields a copy of each bucket's schedule, in order. It locks out writers for one copy at a time.
+func (q *purgeQueue) all(yield func(uint64, bucketSchedule) bool) {
+	q.mu.Lock()
+	buckets := slices.Collect(maps.Keys(q.buckets))
+	q.mu.Unlock()
+	slices.Sort(buckets)
+	for _, bucket := range buckets {
+		var clone bucketSchedule
+		q.mu.Lock()
+		if s := q.buckets[bucket]; s != nil {
+			clone = bucketSchedule{heads: maps.Clone(s.heads), numEntries: max(s.numEntries, 0)}
+		}
+		q.mu.Unlock()
+		if !yield(bucket, clone) {
+			return
+		}
+	}
+}
+
+// PurgeBacklog describes the garbage that a store has yet to purge. It omits items with undelivered
+// hints.
+type PurgeBacklog struct {
+	// Entries is the approximate number of queued items, including values that have not expired yet.
+	Entries int64
+	// OldestDue is at or before the time at which the oldest queued item became, or will become,
+	// garbage. It is zero if nothing is queued.
+	OldestDue causal.HLC
+	// Migrating is set while the queue is incomplete. See Purger.Migrate.
+	Migrating bool
+}
+
+// Backlog returns the state of the purge queue. It does not read the disk.
+func (p *Purger) Backlog() PurgeBacklog {
+	backlog := PurgeBacklog{Migrating: p.migrating.Load()}
+	for _, s := range p.engine.purgeQueue.all {
+		backlog.Entries += s.numEntries
+		for _, head := range s.heads {
+			backlog.OldestDue = earlierDue(backlog.OldestDue, head)
+		}
+	}
+	return backlog
+}
+
+// NumScheduledLeaves estimates the number of Merkle leaves that have items to purge, now or later.
+func (p *Purger) NumScheduledLeaves() (n int) {
+	for _, s := range p.engine.purgeQueue.all {
+		n += int(min(s.numEntries, int64(len(s.heads))*leavesPerPurgeShard))
+	}
+	return n
+}
