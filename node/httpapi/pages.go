@@ -39,8 +39,8 @@ func (r *request) queryPage(ctx context.Context) (page client.Page, err error) {
 	return page, err
 }
 
-// scan sends one page of a bucket scan. The node returns at least one page per ring partition, even
-// an empty one, so scan combines several of those pages into one response.
+// scan sends one page of a bucket scan. The node ends a page with each ring partition, and also sends
+// empty pages, so scan combines several of those pages into one response.
 func (r *request) scan(ctx context.Context) error {
 	options := client.ScanOptions{
 		Resume: r.page.Resume, Limit: r.page.Limit, Prefix: r.page.Prefix, KeysOnly: r.keysOnly,

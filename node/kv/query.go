@@ -238,7 +238,7 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 	}
 	scan := &scan{
 		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
-		stream: stream,
+		stream: stream, reader: scanReader{kv: s, hideGaps: len(req.GetPrefix()) > 0},
 	}
 	scan.pageTokenFingerprint = scanFingerprint(b.ID)
 	if len(req.GetResumeToken()) > 0 {
@@ -284,6 +284,7 @@ type scan struct {
 	startToken           ring.Token              // ring token at which the next partition starts or resumes
 	lastKey              []byte                  // key to resume after; nil to start at startToken
 	stream               grpc.ServerStream
+	reader               scanReader
 }
 
 // sendPartition sends the items from the current position to the end of its ring partition. more is
@@ -372,7 +373,7 @@ func (s *scan) readPage(call *admission.Call, read coordinator.PageRequest) (coo
 	ctx, cancel := context.WithTimeout(call, s.kv.cfg.RequestTimeout)
 	defer cancel()
 	start := time.Now()
-	page, err := s.kv.coordinator.Range(ctx, read)
+	page, err := s.reader.read(ctx, read)
 	if s.kv.clusterMetadata.Snapshot().IsBucketDropped(s.bucket.ID) { // its remaining pages would be empty
 		err = &rpcerr.Fault{Code: codes.NotFound, Reason: pb.Reason_REASON_UNKNOWN_BUCKET,
 			Message: "bucket " + rpcerr.QuoteTruncated(s.bucket.Name) + " was dropped during the scan"}

@@ -46,10 +46,15 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 	if err != nil {
 		return nil, err
 	}
-	reply.Entries, reply.Exhausted, err = s.store.Indexes().Entries(ctx,
-		storage.IndexID{Bucket: m.GetBucketId(), Index: m.GetIndexId()},
-		index.Range{Start: m.GetStart(), End: m.GetEnd(), Reverse: m.GetReverse()},
-		int(clampLimit(uint64(m.GetLimit()), maxRangeItems)))
+	id := storage.IndexID{Bucket: m.GetBucketId(), Index: m.GetIndexId()}
+	bounds := index.Range{Start: m.GetStart(), End: m.GetEnd(), Reverse: m.GetReverse()}
+	limit := int(clampLimit(uint64(m.GetLimit()), maxRangeItems))
+	switch {
+	case id.Index == coordinator.SurveyIndex:
+		reply.Entries, reply.Exhausted, err = s.replica.survey(ctx, epoch, id.Bucket, bounds.Start, limit)
+	default:
+		reply.Entries, reply.Exhausted, err = s.store.Indexes().Entries(ctx, id, bounds, limit)
+	}
 	if err == nil {
 		err = s.peers.RequireSameEpoch(s.cluster.Epoch(), req.GetEpoch())
 	}

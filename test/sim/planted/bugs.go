@@ -105,6 +105,10 @@ var singleItemBugs = []Bug{
 		Description: "a lock's pending value has no index entry",
 	},
 	{
+		Name: "survey-one-owner", DetectingTest: "TestSparseScan",
+		Description: "a scan skips the partitions that one owner reports as empty",
+	},
+	{
 		Name: "index-one-owner", DetectingTest: indexQueriesTest,
 		Description: "an index query accepts one owner per partition",
 	},

@@ -7,6 +7,7 @@ const (
 
 // indexEdits plant the bugs in secondary indexes.
 var indexEdits = []edit{
+	insertBefore("coordinator/survey.go", "page, err := c.IndexCandidates(", `if planted.Is("survey-one-owner") { req.R = 1 }`),
 	insertBefore("storage/item.go", "entries := it.hintUsageDeltas(quotaTargets)",
 		`if indexChanges != nil && planted.Is("index-second-batch") {
 			second := t.engine.newBatch()
