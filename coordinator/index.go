@@ -20,6 +20,7 @@ type IndexRequest struct {
 	Group         int    // the bucket's replication group
 	Range         index.Range
 	Limit         int
+	Token         *ring.Token // set only for LinearizableIndexCandidates
 }
 
 // IndexPage holds index entries in the order of the request. It is empty only if Exhausted is set.
@@ -36,6 +37,8 @@ type IndexReply struct {
 	// StreamingPartitions lists the partitions whose data the node is still receiving. Both are
 	// sorted.
 	ExcludedPartitions, StreamingPartitions []uint32
+	// LeafHistory and Unvoted describe the items with IndexRequest.Token; see storage.TokenPage.
+	LeafHistory, Unvoted [][]byte
 }
 
 // indexAnswer is one node's reply to a secondary index read, or its error.
@@ -63,13 +66,7 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	answers := make(chan indexAnswer, len(tally.setsByNode))
-	for node := range tally.setsByNode {
-		c.spawn(func() {
-			reply, err := c.indexReplicas.ReadIndex(ctx, node, epoch.Number, req)
-			answers <- indexAnswer{node, reply, err}
-		})
-	}
+	answers := c.sendIndexReads(ctx, epoch, req, tally)
 	for {
 		waiting := tally.worstSet()
 		if waiting == nil {
@@ -87,6 +84,20 @@ func (c *Coordinator) attemptIndexRead(ctx context.Context, req IndexRequest, r 
 			return IndexPage{}, ErrClosed
 		}
 	}
+}
+
+// sendIndexReads sends req to the nodes of tally. Each delivers one answer.
+func (c *Coordinator) sendIndexReads(
+	ctx context.Context, epoch *ring.Epoch, req IndexRequest, tally *indexTally,
+) <-chan indexAnswer {
+	answers := make(chan indexAnswer, len(tally.setsByNode))
+	for node := range tally.setsByNode {
+		c.spawn(func() {
+			reply, err := c.indexReplicas.ReadIndex(ctx, node, epoch.Number, req)
+			answers <- indexAnswer{node, reply, err}
+		})
+	}
+	return answers
 }
 
 // mergeIndexPages returns the sorted union of the pages. If a node stopped at its limit, its later

@@ -50,8 +50,12 @@ func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error)
 // planIndexRead determines the nodes and quorums that an index read needs. It returns
 // ErrTooFewLiveReplicas if any partition has too few live owners.
 func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level int) (*indexTally, error) {
-	t := &indexTally{sets: make([]indexOwnerSet, 0, epoch.Partitions()), setsByNode: map[ring.NodeID][]int{}}
-	for p := range epoch.Partitions() {
+	first, count := 0, epoch.Partitions()
+	if req.Token != nil {
+		first, count = epoch.PartitionOf(*req.Token), 1
+	}
+	t := &indexTally{sets: make([]indexOwnerSet, 0, count), setsByNode: map[ring.NodeID][]int{}}
+	for p := first; p < first+count; p++ {
 		token, _ := epoch.PartitionRange(p)
 		pl := newPlacement(epoch, req.Bucket, token, req.Group)
 		if err := pl.initDatacenterQuorums(indexQueryOpName, level, c.self); err != nil {

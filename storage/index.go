@@ -25,6 +25,8 @@ type IndexStore struct {
 	byBucket atomic.Pointer[map[uint64][]*localIndex]
 	// numRepaired counts the wrong index entries that Scrub has corrected.
 	numRepaired atomic.Uint64
+	// watches holds the watches under each latch, least recently used first.
+	watches [stripeCount][]*tokenWatch
 }
 
 // IndexID identifies a secondary index.
@@ -137,6 +139,9 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 		// Remove the old index from memory before deleting its entries. A concurrent call to
 		// Entries then notices that the index is gone, instead of returning an incomplete result.
 		is.setBucketIndexes(id.Bucket, indexes)
+		for i := range is.watches { // they miss the writes to a bucket without indexes
+			is.watches[i] = slices.DeleteFunc(is.watches[i], func(w *tokenWatch) bool { return w.bucket == id.Bucket })
+		}
 		return is.engine.apply(b, true, all...)
 	}, all...)
 }

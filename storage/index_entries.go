@@ -63,6 +63,7 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*indexEntryChanges, error) {
 	if len(indexes) == 0 {
 		return nil, nil
 	}
+	is.notifyWatches(it)
 	old := it.old
 	if old.isSummary || it.oldRecordInferred { // the old values have not been loaded yet
 		var err error
@@ -114,6 +115,12 @@ func (is *IndexStore) Entries(
 		return nil, false, err
 	}
 	defer is.engine.ops.exit()
+	return is.readEntries(ctx, id, r, limit, maxIndexPageBytes)
+}
+
+func (is *IndexStore) readEntries(
+	ctx context.Context, id IndexID, r index.Range, limit, maxBytes int,
+) (entries [][]byte, exhausted bool, err error) {
 	ix := is.find(id)
 	if ix == nil || !ix.isBuilt() {
 		return nil, false, ErrIndexNotBuilt
@@ -127,7 +134,7 @@ func (is *IndexStore) Entries(
 	}
 	size, exhausted := 0, true
 	err = is.engine.walk(ctx, is.engine.db, lower, upper, r.Reverse, func(it *pebble.Iterator) (bool, error) {
-		if exhausted = len(entries) < limit && size < maxIndexPageBytes; exhausted {
+		if exhausted = len(entries) < limit && size < maxBytes; exhausted {
 			entries, size = append(entries, slices.Clone(it.Key()[indexKeySize:])), size+len(it.Key())
 		}
 		return exhausted, nil

@@ -8,7 +8,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/index"
-	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/dynamodb/expr"
 	"github.com/starling-db/starling/node/kv"
 )
@@ -102,9 +102,7 @@ func (q *queryPage) queryTable(ctx context.Context) clientPageSeq {
 func (p *page) fillFromIndex(ctx context.Context, bounds client.IndexRange) (any, error) {
 	if bounds.Limit = p.limit; p.in.ExclusiveStartKey != nil {
 		native, _ := p.table.bucket.Index(p.index.Name) // newTableInfo has checked that it exists
-		entries, err := native.Definition.Range(index.Condition{
-			Equal: bounds.Equal, From: (*index.Bound)(bounds.From), To: (*index.Bound)(bounds.To), Prefix: bounds.Prefix,
-		})
+		entries, err := entryRange(native, bounds)
 		if err != nil {
 			return nil, asValidationError(err)
 		}
@@ -134,67 +132,9 @@ func (p *page) readIndex(ctx context.Context, bounds client.IndexRange) clientPa
 	}
 }
 
-// localIndexEntry is an item together with its sort key in a local secondary index.
-type localIndexEntry struct {
-	client.Item
-	indexKey []byte
-	size     int // the bytes that the item counts toward maxPageBytes
-}
-
-// compareEntries orders entries by index sort key and then by table sort key, as the bucket's index
-// does, in the direction of the query.
-func (q *queryPage) compareEntries(a, b localIndexEntry) int {
-	if q.reverse {
-		a, b = b, a
-	}
-	return cmp.Or(bytes.Compare(a.indexKey, b.indexKey), bytes.Compare(a.Key.Sort, b.Key.Sort))
-}
-
-// readLocalIndexConsistently implements ConsistentRead for a local secondary index. A query on the
-// bucket's index can miss an item that is being written, so this function instead reads all items
-// with the partition key and sorts them by index key. It keeps only the matches that fit on this
-// page.
-func (q *queryPage) readLocalIndexConsistently(ctx context.Context) (sorted client.Page, _ error) {
-	var entries []localIndexEntry
-	name, start := q.index.Key.Sort[0].Name, q.in.ExclusiveStartKey
-	collect := func(stored client.Item, item attr.Item) bool {
-		if !q.index.Contains(item) || !q.keyCondition.Matches(item) {
-			return true
-		}
-		// Keep only the projected attributes. The others do not count toward the page's size limit,
-		// so that limit would not bound their memory.
-		if item = q.fetchedAttributes(item); !q.fetchesWholeItems {
-			stored.Versions[0].Value = item.Encode()
-		}
-		e := localIndexEntry{stored, item[name].KeyBytes(), item.Size()}
-		if start == nil || q.compareEntries(e, localIndexEntry{client.Item{Key: q.startKey}, start[name].KeyBytes(), 0}) > 0 {
-			entries = append(entries, e)
-		}
-		return true
-	}
-	for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equalityValues[0].KeyBytes(), client.Range{}) {
-		if err == nil {
-			_, err = q.readItems(ctx, native, collect)
-		}
-		if err != nil {
-			return sorted, err
-		}
-		entries = q.firstPageOf(entries)
-	}
-	for _, e := range entries {
-		sorted.Items = append(sorted.Items, e.Item)
-	}
-	return sorted, nil
-}
-
-// firstPageOf sorts entries and drops those that do not fit on one page.
-func (q *queryPage) firstPageOf(entries []localIndexEntry) []localIndexEntry {
-	slices.SortFunc(entries, q.compareEntries)
-	size := 0
-	for i, e := range entries {
-		if size += e.size; q.reachesLimit(i+1, size) {
-			return slices.Delete(entries, i+1, len(entries))
-		}
-	}
-	return entries
+// entryRange returns the ascending range of the entries of ix within bounds.
+func entryRange(ix *metadata.Index, bounds client.IndexRange) (index.Range, error) {
+	return ix.Definition.Range(index.Condition{
+		Equal: bounds.Equal, From: (*index.Bound)(bounds.From), To: (*index.Bound)(bounds.To), Prefix: bounds.Prefix,
+	})
 }

@@ -22,7 +22,7 @@ func ScanTokenAt(bucketID uint64, start ring.Token) []byte {
 // ScanTokenAfter returns the resume token of a scan that continues after an item. The item need not
 // exist.
 func ScanTokenAfter(bucketID uint64, partitionKey, sortKey []byte) []byte {
-	return encodePageToken(scanFingerprint(bucketID), appendRangeKey(nil, bucketID, partitionKey, sortKey))
+	return encodePageToken(scanFingerprint(bucketID), AppendRangeKey(nil, bucketID, partitionKey, sortKey))
 }
 
 // IndexTokenAfter returns a page token for a query of the index range r. The token resumes the
@@ -32,15 +32,21 @@ func IndexTokenAfter(
 	bucketID uint64, ix *metadata.Index, r index.Range, partitionKey, sortKey, value []byte,
 ) (token []byte, ok bool) {
 	term, ok := ix.Definition.AppendTerm(nil, value)
-	entry := appendRangeKey(term, bucketID, partitionKey, sortKey)
+	entry := AppendRangeKey(term, bucketID, partitionKey, sortKey)
 	return encodePageToken(indexFingerprint(bucketID, ix.ID, r), entry), ok && r.Contains(entry)
 }
 
-// appendRangeKey appends an item's key as range reads encode it: ring token, partition key, sort
+// AppendRangeKey appends an item's key as range reads encode it: ring token, partition key, sort
 // key.
-func appendRangeKey(dst []byte, bucketID uint64, partitionKey, sortKey []byte) []byte {
+func AppendRangeKey(dst []byte, bucketID uint64, partitionKey, sortKey []byte) []byte {
 	token := uint64(ring.TokenOf(bucketID, partitionKey))
 	return storage.AppendRangeKey(dst, storage.Key{Token: token, Partition: partitionKey, Sort: sortKey})
+}
+
+// ParseRangeKey is the inverse of AppendRangeKey.
+func ParseRangeKey(bucketID uint64, rangeKey []byte) (partitionKey, sortKey []byte, err error) {
+	key, err := storage.ParseItemKey(bucketID, rangeKey)
+	return key.Partition, key.Sort, err
 }
 
 // indexFingerprint returns the hash that ties a page token to one index, range and direction.

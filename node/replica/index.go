@@ -17,7 +17,7 @@ func (r *Replicas) ReadIndex(
 	ctx context.Context, from ring.NodeID, epoch uint64, req coordinator.IndexRequest,
 ) (coordinator.IndexReply, error) {
 	m := &pb.ReadIndex{
-		BucketId: req.Bucket, IndexId: req.Index, Group: uint32(req.Group),
+		BucketId: req.Bucket, IndexId: req.Index, Group: uint32(req.Group), Token: (*uint64)(req.Token),
 		Start: req.Range.Start, End: req.Range.End, Reverse: req.Range.Reverse, Limit: uint32(req.Limit),
 	}
 	send := r.peers.Call
@@ -29,6 +29,7 @@ func (r *Replicas) ReadIndex(
 	return coordinator.IndexReply{
 		IndexPage:          coordinator.IndexPage{Entries: got.GetEntries(), Exhausted: got.GetExhausted()},
 		ExcludedPartitions: got.GetExcluded(), StreamingPartitions: got.GetIncomplete(),
+		LeafHistory: got.GetLeafHistory(), Unvoted: got.GetUnvoted(),
 	}, err
 }
 
@@ -52,6 +53,11 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 	switch {
 	case id.Index == coordinator.SurveyIndex:
 		reply.Entries, reply.Exhausted, err = s.replica.survey(ctx, epoch, id.Bucket, bounds.Start, limit)
+	case m.Token != nil && !s.store.MerkleTrees().NeedsRecount():
+		var page storage.TokenPage
+		page, err = s.store.Indexes().TokenEntries(ctx, id, m.GetToken(), bounds, limit)
+		reply.Entries, reply.Exhausted = page.Entries, page.Exhausted
+		reply.LeafHistory, reply.Unvoted = page.LeafHistory, page.Unvoted
 	default:
 		reply.Entries, reply.Exhausted, err = s.store.Indexes().Entries(ctx, id, bounds, limit)
 	}

@@ -808,7 +808,9 @@ func (x *QueryIndexResponse) GetNextPageToken() []byte {
 type ReadIndex struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	BucketId uint64                 `protobuf:"fixed64,1,opt,name=bucket_id,json=bucketId,proto3" json:"bucket_id,omitempty"`
-	IndexId  uint64                 `protobuf:"fixed64,2,opt,name=index_id,json=indexId,proto3" json:"index_id,omitempty"`
+	// The ID 0 selects the list of the partitions in which the node holds records of the bucket.
+	// Releases before 0.4 report that index as not built.
+	IndexId uint64 `protobuf:"fixed64,2,opt,name=index_id,json=indexId,proto3" json:"index_id,omitempty"`
 	// The bucket's replication group.
 	Group uint32 `protobuf:"varint,3,opt,name=group,proto3" json:"group,omitempty"`
 	// The inclusive lower bound.
@@ -817,7 +819,9 @@ type ReadIndex struct {
 	End     []byte `protobuf:"bytes,5,opt,name=end,proto3" json:"end,omitempty"`
 	Reverse bool   `protobuf:"varint,6,opt,name=reverse,proto3" json:"reverse,omitempty"`
 	// The maximum number of entries.
-	Limit         uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
+	// If set, requests `ReadIndexReply.leaf_history` for the items with this ring token.
+	Token         *uint64 `protobuf:"fixed64,8,opt,name=token,proto3,oneof" json:"token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -901,6 +905,13 @@ func (x *ReadIndex) GetLimit() uint32 {
 	return 0
 }
 
+func (x *ReadIndex) GetToken() uint64 {
+	if x != nil && x.Token != nil {
+		return *x.Token
+	}
+	return 0
+}
+
 // ReadIndexReply is the reply to ReadIndex.
 type ReadIndexReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -911,7 +922,13 @@ type ReadIndexReply struct {
 	// The partitions in which the node is excluded from quorums.
 	Excluded []uint32 `protobuf:"varint,3,rep,packed,name=excluded,proto3" json:"excluded,omitempty"`
 	// The partitions that the node is still streaming.
-	Incomplete    []uint32 `protobuf:"varint,4,rep,packed,name=incomplete,proto3" json:"incomplete,omitempty"`
+	Incomplete []uint32 `protobuf:"varint,4,rep,packed,name=incomplete,proto3" json:"incomplete,omitempty"`
+	// The recent states of the Merkle leaf of `ReadIndex.token`, oldest first, up to the state in which
+	// the entries were read. Each is a hash, followed by the range key of the item that changed next if
+	// it has that token. The list is empty if `unvoted` is unknown, and in releases before 0.4.
+	LeafHistory [][]byte `protobuf:"bytes,5,rep,name=leaf_history,json=leafHistory,proto3" json:"leaf_history,omitempty"`
+	// The range keys of the items with that token for whose version the node may not have voted.
+	Unvoted       [][]byte `protobuf:"bytes,6,rep,name=unvoted,proto3" json:"unvoted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -970,6 +987,20 @@ func (x *ReadIndexReply) GetExcluded() []uint32 {
 func (x *ReadIndexReply) GetIncomplete() []uint32 {
 	if x != nil {
 		return x.Incomplete
+	}
+	return nil
+}
+
+func (x *ReadIndexReply) GetLeafHistory() [][]byte {
+	if x != nil {
+		return x.LeafHistory
+	}
+	return nil
+}
+
+func (x *ReadIndexReply) GetUnvoted() [][]byte {
+	if x != nil {
+		return x.Unvoted
 	}
 	return nil
 }
@@ -1116,7 +1147,7 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\texclusive\x18\x02 \x01(\bR\texclusive\"e\n" +
 	"\x12QueryIndexResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.starling.v1.ItemR\x05items\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xb1\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xd6\x01\n" +
 	"\tReadIndex\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\x19\n" +
 	"\bindex_id\x18\x02 \x01(\x06R\aindexId\x12\x14\n" +
@@ -1124,14 +1155,18 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\x05start\x18\x04 \x01(\fR\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\fR\x03end\x12\x18\n" +
 	"\areverse\x18\x06 \x01(\bR\areverse\x12\x14\n" +
-	"\x05limit\x18\a \x01(\rR\x05limit\"\x84\x01\n" +
+	"\x05limit\x18\a \x01(\rR\x05limit\x12\x19\n" +
+	"\x05token\x18\b \x01(\x06H\x00R\x05token\x88\x01\x01B\b\n" +
+	"\x06_token\"\xc1\x01\n" +
 	"\x0eReadIndexReply\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\fR\aentries\x12\x1c\n" +
 	"\texhausted\x18\x02 \x01(\bR\texhausted\x12\x1a\n" +
 	"\bexcluded\x18\x03 \x03(\rR\bexcluded\x12\x1e\n" +
 	"\n" +
 	"incomplete\x18\x04 \x03(\rR\n" +
-	"incomplete\"0\n" +
+	"incomplete\x12!\n" +
+	"\fleaf_history\x18\x05 \x03(\fR\vleafHistory\x12\x18\n" +
+	"\aunvoted\x18\x06 \x03(\fR\aunvoted\"0\n" +
 	"\x11ReadIndexProgress\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xa4\x01\n" +
 	"\x16ReadIndexProgressReply\x12M\n" +
@@ -1220,6 +1255,7 @@ func file_starling_v1_indexes_proto_init() {
 		return
 	}
 	file_starling_v1_kv_proto_init()
+	file_starling_v1_indexes_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

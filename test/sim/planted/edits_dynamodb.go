@@ -3,6 +3,14 @@ package planted
 // dynamoDBBugs are detected by the tests of node/dynamodb, because the simulation has no HTTP clients.
 var dynamoDBBugs = []Bug{
 	{
+		Name: "ddb-index-any-state", DetectingTest: "TestConsistentLocalIndex/unfinished_write",
+		Description: "a consistent query trusts the indexes of replicas that differ",
+	},
+	{
+		Name: "ddb-index-no-doubt", DetectingTest: "TestConsistentLocalIndex/unfinished_write",
+		Description: "a consistent query skips the items that have just changed",
+	},
+	{
 		Name: "ddb-reevaluate", DetectingTest: "TestAPI/unknown_outcome",
 		Description: "an update is applied again after a lost reply",
 	},
@@ -37,6 +45,9 @@ var dynamoDBBugs = []Bug{
 }
 
 var dynamoDBEdits = []edit{
+	insertBefore("coordinator/index_linearizable.go", "if since < 0 {", `if planted.Is("ddb-index-any-state") { since = 0 }`),
+	insertBefore("node/dynamodb/query_local.go", "keys := found.InDoubt",
+		`if planted.Is("ddb-index-no-doubt") { found.InDoubt = nil }`),
 	extendExpr("node/dynamodb/write_queue.go", "if !errors.Is(err, client.ErrPrecondition)",
 		`&& !(planted.Is("ddb-reevaluate") && errors.Is(err, client.ErrOutcomeUnknown))`),
 	insertBefore("node/dynamodb/write_queue.go", "w.err = cmp.Or(err, w.err)",
