@@ -78,6 +78,8 @@ type Bucket struct {
 	Internal bool
 	// Indexes lists the secondary indexes, sorted by name.
 	Indexes []*Index
+	// ExpiryIndex orders the items of a DynamoDB table by their TTL attribute. It is nil without one.
+	ExpiryIndex *Index
 	// Schema is opaque data that describes the items, or empty.
 	Schema string
 
@@ -156,6 +158,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		b.wire.Schema = nil
 	}
 	b.Indexes, _ = compileIndexes(w) // checkEntry has validated them
+	b.ExpiryIndex = expiryIndexOf(b)
 	return b
 }
 

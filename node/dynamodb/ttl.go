@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/starling-db/starling/client"
@@ -20,9 +21,14 @@ import (
 )
 
 const (
-	// ttlPollInterval is the interval at which a node looks for tables to sweep. A sweep scans a
-	// table and deletes its expired items.
+	// ttlPollInterval is the interval at which a node looks for tables to sweep. A sweep finds and
+	// deletes a table's expired items.
 	ttlPollInterval = 2 * time.Second
+	// overdueAfter is how long the lease holder leaves an expired item to its first owner.
+	overdueAfter = 10 * time.Second
+	// maxIndexWait is how long the lease holder waits for builds of the expiry index before it scans. A
+	// build cannot finish on a full disk, where deletes matter most.
+	maxIndexWait = 10 * time.Minute
 	// sweepRetryDelay is the pause after a failure to acquire the lease or to sweep a table.
 	sweepRetryDelay = 10 * time.Second
 	// sweepBatchItems is the number of items that a sweep reads from one table before it moves to
@@ -33,7 +39,7 @@ const (
 	// sweepBatchDelayFactor throttles the sweep: after each batch, it sleeps this many times as long as
 	// the batch took.
 	sweepBatchDelayFactor = 4
-	// After a complete pass over a table, the next pass is delayed by sweepPassDelayFactor times the
+	// After a complete scan of a table, the next pass is delayed by sweepPassDelayFactor times the
 	// working time of the last one, but by at most maxSweepPassInterval.
 	sweepPassDelayFactor = 30
 	maxSweepPassInterval = 10 * time.Minute
@@ -88,12 +94,29 @@ func isExpired(v attr.Value, now time.Time) bool {
 		seconds < unixSeconds(now) && seconds > unixSeconds(now.AddDate(-5, 0, 0))
 }
 
+// expiredAt returns the range of the expiry index that holds the items that have expired at now.
+func expiredAt(now time.Time) client.IndexRange {
+	bound := func(t time.Time) *client.IndexBound {
+		return &client.IndexBound{Value: strconv.FormatInt(t.Unix(), 10)}
+	}
+	return client.IndexRange{From: bound(now.AddDate(-5, 0, 0)), To: bound(now)}
+}
+
 var _ node.APIJob = (*api)(nil)
 
-// Run deletes expired items until ctx is canceled. A lease ensures that normally only one node does
-// this work. Correctness does not depend on the lease, because every delete is conditional.
+// Run deletes expired items until ctx is canceled. Every delete is conditional, so it is harmless if
+// several nodes attempt the same one.
 func (a *api) Run(ctx context.Context) {
 	ctx = a.node.InternalContext(ctx)
+	var wg sync.WaitGroup
+	wg.Go(func() { a.sweepOwnItems(ctx) })
+	a.sweepOverdueItems(ctx)
+	wg.Wait()
+}
+
+// sweepOverdueItems deletes the items that their first owner has not deleted, for example because it is
+// down or has no API port. A lease ensures that normally only one node does this work.
+func (a *api) sweepOverdueItems(ctx context.Context) {
 	for workers.Sleep(ctx, ttlPollInterval) {
 		if a.node.NotReady() != "" || len(a.tablesWithTTL()) == 0 {
 			continue
@@ -107,7 +130,7 @@ func (a *api) Run(ctx context.Context) {
 		}
 		sweepCtx, cancel := context.WithCancel(ctx)
 		stop := context.AfterFunc(held.Context(), cancel)
-		a.sweepTables(sweepCtx)
+		a.sweepTables(sweepCtx, a.sweepOverdueBatch)
 		stop()
 		cancel()
 		_ = held.Release() // if this fails, the lease expires
@@ -127,10 +150,17 @@ func (a *api) logSweepError(ctx context.Context, bucket string, err error) {
 
 // sweepProgress tracks one pass over a table in search of expired items.
 type sweepProgress struct {
-	resumeToken []byte        // the scan's resume token
-	elapsed     time.Duration // the time spent on the pass, excluding pauses
-	notBefore   time.Time     // the earliest time at which to sweep the next batch
+	lastEntry     []byte            // the position in this node's expiry index
+	overdue       client.IndexRange // the lease holder's index query
+	resumeToken   []byte            // the position of the scan that replaces a failed index query
+	isScanning    bool              // the last batch was part of a scan
+	indexDeadline time.Time         // when to stop waiting for index builds
+	elapsed       time.Duration     // the time spent on the pass, excluding pauses
+	notBefore     time.Time         // the earliest time at which to sweep the next batch
 }
+
+// sweepBatch deletes the next expired items of a table, and reports whether the pass continues.
+type sweepBatch func(context.Context, *tableInfo, *sweepProgress) (more bool, err error)
 
 // randomScanStart returns a resume token for a random position in the table. The scan for expired
 // items starts there after this node acquires the TTL lease, and after a failure. With a fixed
@@ -142,7 +172,7 @@ func randomScanStart(t *tableInfo) []byte {
 
 // sweepTables deletes expired items, one batch per table in round-robin order, until ctx is
 // canceled or no table has TTL enabled.
-func (a *api) sweepTables(ctx context.Context) {
+func (a *api) sweepTables(ctx context.Context, batch sweepBatch) {
 	var progress map[uint64]*sweepProgress // by bucket ID
 	for tables := a.tablesWithTTL(); len(tables) > 0 && ctx.Err() == nil; tables = a.tablesWithTTL() {
 		previous, idle := progress, true
@@ -150,10 +180,10 @@ func (a *api) sweepTables(ctx context.Context) {
 		for _, t := range tables {
 			p := previous[t.bucket.ID]
 			if p == nil {
-				p = &sweepProgress{resumeToken: randomScanStart(t)}
+				p = &sweepProgress{resumeToken: randomScanStart(t), indexDeadline: time.Now().Add(maxIndexWait)}
 			}
 			if progress[t.bucket.ID] = p; !time.Now().Before(p.notBefore) {
-				a.advanceSweep(ctx, t, p)
+				a.advanceSweep(ctx, t, p, batch)
 				idle = false
 			}
 		}
@@ -163,10 +193,59 @@ func (a *api) sweepTables(ctx context.Context) {
 	}
 }
 
-// advanceSweep scans the next batch of a table's items and deletes the expired ones. It then sleeps
-// to limit the load.
-func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) {
-	start, numItems := time.Now(), 0
+// advanceSweep sweeps one batch of a table. It then sleeps to limit the load.
+func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress, batch sweepBatch) {
+	start := time.Now()
+	more, err := batch(ctx, t, p)
+	if err != nil {
+		a.logSweepError(ctx, t.Name, err)
+		p.notBefore = time.Now().Add(sweepRetryDelay)
+		return
+	}
+	elapsed := time.Since(start)
+	p.elapsed += elapsed
+	if !more {
+		// Only a scan, which repeats its work in each pass, needs a long pause.
+		interval := ttlPollInterval
+		if p.isScanning {
+			interval = min(max(sweepPassDelayFactor*p.elapsed, ttlPollInterval), maxSweepPassInterval)
+		}
+		p.elapsed = 0
+		p.notBefore = time.Now().Add(interval)
+	}
+	workers.Sleep(ctx, sweepBatchDelayFactor*elapsed)
+}
+
+// sweepOverdueBatch is the sweepBatch of the lease holder. It queries the expiry index of all nodes. Such
+// a query needs a quorum in every partition, so it scans the table if the query fails.
+func (a *api) sweepOverdueBatch(ctx context.Context, t *tableInfo, p *sweepProgress) (more bool, err error) {
+	p.isScanning = false
+	if !a.node.Metadata().MembersSupport(metadata.FeatureExpiryIndex) {
+		return a.scanBatch(ctx, t, p)
+	}
+	if len(p.overdue.Resume) == 0 {
+		p.overdue = expiredAt(time.Now().Add(-overdueAfter))
+		p.overdue.Limit = sweepBatchItems
+	}
+	for native, err := range a.client.Indexes(t.Name).Query(ctx, metadata.ExpiryIndexName, p.overdue) {
+		p.overdue.Resume = native.Resume
+		if errors.Is(err, client.ErrIndexBuilding) && time.Now().Before(p.indexDeadline) {
+			return false, nil
+		}
+		if err != nil {
+			return a.scanBatch(ctx, t, p)
+		}
+		if err := a.deleteExpired(ctx, t.Name, native.Items); err != nil {
+			return false, err
+		}
+	}
+	return len(p.overdue.Resume) > 0, nil
+}
+
+// scanBatch is the sweepBatch that needs no index.
+func (a *api) scanBatch(ctx context.Context, t *tableInfo, p *sweepProgress) (more bool, err error) {
+	p.isScanning = true
+	numItems := 0
 	for native, err := range a.client.Scan(ctx, t.Name,
 		client.ScanOptions{Resume: p.resumeToken, Limit: sweepBatchItems}) {
 		if err == nil {
@@ -174,20 +253,17 @@ func (a *api) advanceSweep(ctx context.Context, t *tableInfo, p *sweepProgress) 
 			err = a.deleteExpired(ctx, t.Name, native.Items)
 		}
 		if err != nil {
-			a.logSweepError(ctx, t.Name, err)
-			p.resumeToken, p.notBefore = randomScanStart(t), time.Now().Add(sweepRetryDelay)
-			return
+			p.resumeToken = randomScanStart(t)
+			return false, err
 		}
 	}
-	elapsed := time.Since(start)
-	if p.elapsed += elapsed; numItems < sweepBatchItems {
-		interval := min(max(sweepPassDelayFactor*p.elapsed, ttlPollInterval), maxSweepPassInterval)
-		*p = sweepProgress{notBefore: time.Now().Add(interval)}
+	if numItems < sweepBatchItems {
+		p.resumeToken = nil
 	}
-	workers.Sleep(ctx, sweepBatchDelayFactor*elapsed)
+	return p.resumeToken != nil, nil
 }
 
-// deleteExpired deletes the expired items among those that a scan returned, unless they have been
+// deleteExpired deletes the expired items among those that a sweep has read, unless they have been
 // written since.
 func (a *api) deleteExpired(ctx context.Context, tableName string, items []client.Item) error {
 	t, now := a.localTable(tableName), time.Now()

@@ -78,7 +78,7 @@ func (b *builder) reapTasks() {
 func (b *builder) reconcile(ctx context.Context) (err error) {
 	unlisted := b.Store.Progress()
 	for _, bucket := range b.Metadata.Snapshot().Buckets() {
-		for _, ix := range bucket.Indexes {
+		for _, ix := range bucket.StoredIndexes() {
 			id := storage.IndexID{Bucket: bucket.ID, Index: ix.ID}
 			progress, exists := unlisted[id]
 			delete(unlisted, id)

@@ -1,0 +1,47 @@
+package dynamodb
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/internal/workers"
+)
+
+// sweepOwnItems deletes the expired items whose first owner is this node, until ctx is canceled.
+func (a *api) sweepOwnItems(ctx context.Context) {
+	for workers.Sleep(ctx, ttlPollInterval) {
+		if a.node.NotReady() == "" {
+			a.sweepTables(ctx, a.sweepOwnBatch)
+		}
+	}
+}
+
+// sweepOwnBatch is the sweepBatch that reads this node's copy of the expiry index.
+func (a *api) sweepOwnBatch(ctx context.Context, t *tableInfo, p *sweepProgress) (more bool, err error) {
+	if t.bucket.ExpiryIndex == nil {
+		return false, nil
+	}
+	due, err := entryRange(t.bucket.ExpiryIndex, expiredAt(time.Now()))
+	if err != nil {
+		return false, err
+	}
+	if p.lastEntry != nil {
+		due = due.After(p.lastEntry)
+	}
+	keys, last, err := a.node.OwnExpiringKeys(ctx, t.bucket, due, sweepBatchItems)
+	if err != nil {
+		return false, err
+	}
+	p.lastEntry = last
+	for chunk := range slices.Chunk(keys, sweepConcurrency) {
+		items, err := a.readRangeKeys(ctx, t, chunk)
+		if err != nil {
+			return false, err
+		}
+		if err := a.deleteExpired(ctx, t.Name, items); err != nil {
+			return false, err
+		}
+	}
+	return last != nil, nil
+}
