@@ -219,6 +219,7 @@ func (e *engine) viewValueUpTo(key []byte, maxBytes int, visit func([]byte) erro
 		return e.viewWithinBudget(key, maxBytes, visit)
 	}
 	value, closer, err := e.db.Get(key)
+	e.reads.countLookup(key, value)
 	if errors.Is(err, pebble.ErrNotFound) {
 		return nil
 	}
