@@ -389,6 +389,7 @@ type hintSender struct {
 
 func (h hintSender) FullyHealthy(id ring.NodeID) bool { return !h.p.node.s.node(id).isDown() }
 func (h hintSender) Name(id ring.NodeID) string       { return id.String() }
+func (h hintSender) RingChangedSince(uint64) bool     { return false }
 func (h hintSender) OwnersChanged(storage.Hint) bool  { return false }
 
 func (h hintSender) IsLocalOwner(storage.Key) bool {

@@ -63,6 +63,8 @@ type Sender interface {
 	// write. Such hints are sent even if their target is down: the target may no longer be an owner
 	// or may never return, and the hint may have counted toward a quorum.
 	OwnersChanged(storage.Hint) bool
+	// RingChangedSince reports whether OwnersChanged can be true for a hint of this or a later epoch.
+	RingChangedSince(epoch uint64) bool
 }
 
 // Options holds the dependencies of a Replayer.

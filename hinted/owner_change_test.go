@@ -100,3 +100,29 @@ func TestRedirectedHintIsResentAfterItemChanges(t *testing.T) {
 		}
 	})
 }
+
+// listCounter counts the pages of hints that are read.
+type listCounter struct {
+	Store
+	pages atomic.Int64
+}
+
+func (c *listCounter) List(target storage.NodeID, after *storage.Hint, limit int) ([]storage.Hint, error) {
+	c.pages.Add(1)
+	return c.Store.List(target, after, limit)
+}
+
+func TestStartupDoesNotReadHintsForDownTarget(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newReplayFixture(t, nil)
+		counter := &listCounter{Store: g.opts.Store}
+		g.opts.Store = counter
+		g.setDown(peer, true)
+		g.addHint(peer, "a", 10)
+		g.startReplayer()
+		time.Sleep(time.Minute)
+		if n := counter.pages.Load(); n > 0 {
+			t.Errorf("read %d pages although the ring has not changed", n)
+		}
+	})
+}

@@ -110,6 +110,7 @@ func (r *Replayer) startDuePasses(
 		up := r.opts.Members.FullyHealthy(id)
 		switch wait := t.retryAt.Sub(now); {
 		case t.passRunning || s.Items == 0 || !up && t.scannedRingGen == ringGen:
+		case !up && !r.opts.Sender.RingChangedSince(s.OldestEpoch):
 		case wait > 0:
 			next = min(next, wait)
 		case r.counters.activeTargets.Load() < maxConcurrentTargets:

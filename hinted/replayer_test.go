@@ -63,6 +63,7 @@ func (g *replayFixture) FullyHealthy(id ring.NodeID) bool {
 
 func (g *replayFixture) Name(id ring.NodeID) string    { return id.String() }
 func (g *replayFixture) IsLocalOwner(storage.Key) bool { return g.localIsOwner }
+func (g *replayFixture) RingChangedSince(uint64) bool  { return g.ownersChangedFn != nil }
 func (g *replayFixture) OwnersChanged(h storage.Hint) bool {
 	return g.ownersChangedFn != nil && g.ownersChangedFn(h)
 }

@@ -108,7 +108,7 @@ func TestHintBudgetExhausted(t *testing.T) {
 			t.Errorf("%d acknowledged, %d of fallbacks; want the two owners", resp.GetAcknowledged(), resp.GetFallbacks())
 		}
 	}
-	c.Eventually("the hints are stored", func() bool { return c.pendingHints(owners[0]) >= 2 })
+	c.Eventually("the overflow hint is stored", func() bool { return c.pendingHints(owners[0]) == 1 })
 	c.startAndWaitReady(owners[2])
 	c.waitHintsDrained()
 	c.stopAndCheckReplicas(k("sloppy"), k("strict"))

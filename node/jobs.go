@@ -55,6 +55,7 @@ func (n *Node) jobs() []job {
 
 		// Maintenance that repairs, streams or scrubs data. It starts once the node is ready.
 		n.afterReady(n.repairSessions.Run),
+		n.afterReady(n.repairSessions.RunOverflowRepair),
 		n.afterReady(n.watermarkRounds.Run),
 		n.afterReady(n.rebuilder.Run),
 		n.afterReady(n.scrubber.RunRepairLoop),

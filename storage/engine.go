@@ -46,6 +46,7 @@ type engine struct {
 	largeReadMemory *semaphore.Weighted // enforces Options.LargeReadMemoryBytes
 
 	// The commit pipeline updates the following structures whenever it applies a batch.
+	hintTotals   *hintTotals
 	cache        *itemCache
 	deadCache    *deadCache
 	keyFilter    atomic.Pointer[keyFilter] // Bloom filter of item keys; nil until a large batch write
@@ -74,7 +75,7 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(), deadCache: newDeadCache(),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(), deadCache: newDeadCache(), hintTotals: newHintTotals(),
 		largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
 		cache:           newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),

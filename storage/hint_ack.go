@@ -85,8 +85,8 @@ func (hs *HintStore) ack(b *batch, seen map[string]*itemUpdate, ack *HintAck) (b
 	return true, nil
 }
 
-// deleteOrphan deletes a hint that no record refers to, if the hint exists. A crash during
-// DropBucket can leave such hints.
+// deleteOrphan deletes a hint that no record refers to, if the hint exists. DropBucket can leave
+// such hints.
 func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
 	key := appendHintKey(nil, h.Target, h.CreatedAt, h.Key)
 	value, err := hs.engine.read(key)
@@ -97,6 +97,7 @@ func (hs *HintStore) deleteOrphan(b *batch, h *Hint) error {
 	if err != nil {
 		return &CorruptRecordError{Key: key, RecordKind: "hint", Err: err}
 	}
-	hs.items.hintUsage.apply(hintUsageDelta{target: h.Target, numHints: -1, bytes: -stored.QuotaUsedBytes})
+	hs.items.hintUsage.apply(stored.usage(-1))
+	b.hintChanges = append(b.hintChanges, stored.usage(-1))
 	return b.Delete(key, nil)
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // hintUsage tracks, for each target node, the number of hints and the bytes of hint quota that they
-// use. It is not persisted; Open rebuilds it from the stored hints.
+// use. A batch reserves its share before it is applied. Open restores the usage from hintTotals.
 type hintUsage struct {
 	maxBytesPerTarget, maxTotalBytes int64
 
@@ -21,9 +21,18 @@ type hintUsage struct {
 // is set and the change would exceed a quota, tryApply rejects all the changes in the same call.
 type hintUsageDelta struct {
 	target       NodeID
-	numHints     int64 // change in the number of hints; negative for a deletion
-	bytes        int64 // change in the bytes charged to the hint quota
+	bucket       uint64
+	epoch        uint64 // Hint.Epoch
+	numHints     int64  // change in the number of hints; negative for a deletion
+	bytes        int64  // change in the bytes charged to the hint quota
 	enforceQuota bool
+}
+
+// usage returns the change that adding h makes if sign is 1, or deleting h if sign is -1.
+func (h *Hint) usage(sign int64) hintUsageDelta {
+	return hintUsageDelta{
+		target: h.Target, bucket: h.Key.Bucket, epoch: h.Epoch, numHints: sign, bytes: sign * h.QuotaUsedBytes,
+	}
 }
 
 func newHintUsage(perTarget, limit int64) *hintUsage {
@@ -54,6 +63,13 @@ func (l *hintUsage) tryApply(entries []hintUsageDelta) error {
 		l.applyLocked(e)
 	}
 	return nil
+}
+
+// fits reports whether both quotas have capacity for n more bytes.
+func (l *hintUsage) fits(target NodeID, n int64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.targets[target].Bytes+n <= l.maxBytesPerTarget && l.totalBytes+n <= l.maxTotalBytes
 }
 
 // apply applies one change to the hint totals without checking the quotas.

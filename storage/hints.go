@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"math"
 	"slices"
+	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
 )
@@ -12,18 +14,22 @@ import (
 // HintStore holds the hints that await handoff. Store.Put and Store.Merge also store hints, in the
 // same batch as the item.
 type HintStore struct {
-	engine *engine
-	items  *itemTable
+	engine           *engine
+	items            *itemTable
+	overflows        *overflowTable
+	recountRequested atomic.Bool
 }
 
 // HintStats summarizes the hints stored for one target.
 type HintStats struct {
 	Target NodeID // the node to which the hints must be delivered
-	Items  int64  // number of hints, one per item
+	Items  int64  // number of hints: one per item, and one for an OverflowHint
 	// Bytes is the total charge against the hint quota.
 	Bytes int64
 	// OldestCreatedAt is the creation time of the oldest hint.
 	OldestCreatedAt causal.HLC
+	// OldestEpoch is at most the Epoch of each hint that List returns.
+	OldestEpoch uint64
 }
 
 // Stats returns statistics for each target that has hints, sorted by node ID. It returns nil if
@@ -34,13 +40,38 @@ func (hs *HintStore) Stats() []HintStats {
 	}
 	defer hs.engine.ops.exit()
 	stats := hs.items.hintUsage.snapshot()
+	totals := hs.engine.hintTotals.snapshot()
 	for i := range stats {
+		stats[i].OldestEpoch = math.MaxUint64
+		for id, total := range totals {
+			if id.target == stats[i].Target {
+				stats[i].OldestEpoch = min(stats[i].OldestEpoch, total.oldestEpoch)
+			}
+		}
 		// Querying the database avoids keeping a sorted list of each target's hints in memory.
 		_ = hs.forEachHint(stats[i].Target, nil, func(key, _ []byte) (bool, error) {
 			h, err := decodeHintKey(key)
 			stats[i].OldestCreatedAt = h.CreatedAt
 			return err != nil, nil
 		})
+	}
+	for _, h := range hs.Overflows() {
+		stats = addOverflowStats(stats, h)
+	}
+	return stats
+}
+
+func addOverflowStats(stats []HintStats, h OverflowHint) []HintStats {
+	i, found := slices.BinarySearchFunc(stats, h.Target, func(s HintStats, target NodeID) int {
+		return bytes.Compare(s.Target[:], target[:])
+	})
+	if !found {
+		stats = slices.Insert(stats, i, HintStats{Target: h.Target})
+	}
+	s := &stats[i]
+	s.Items++
+	if s.OldestCreatedAt == 0 || h.CreatedAt < s.OldestCreatedAt {
+		s.OldestCreatedAt = h.CreatedAt
 	}
 	return stats
 }
@@ -67,6 +98,9 @@ func (hs *HintStore) List(target NodeID, after *Hint, limit int) ([]Hint, error)
 		hints = append(hints, h)
 		return len(hints) < max(limit, 1), nil
 	})
+	if err == nil && len(corrupt) > 0 {
+		err = hs.requestRecount()
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -123,6 +157,16 @@ func (hs *HintStore) ItemState(ctx context.Context, h Hint) (causal.State, bool,
 // cheap: the hint quota never rejects it, and it fails with *DiskFullError only when most of the
 // disk reserve is used.
 func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64) error {
+	return hs.add(ctx, k, target, epoch, false)
+}
+
+// AddWithinQuota is like Add, but records an OverflowHint if the hint quota is exhausted. This node
+// must own the item at the time of the call: only a hint protects another node's copy from deletion.
+func (hs *HintStore) AddWithinQuota(ctx context.Context, k Key, target NodeID, epoch uint64) error {
+	return hs.add(ctx, k, target, epoch, true)
+}
+
+func (hs *HintStore) add(ctx context.Context, k Key, target NodeID, epoch uint64, maySkip bool) error {
 	if err := k.Validate(); err != nil {
 		return err
 	}
@@ -136,7 +180,7 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 		if err != nil || !it.exists {
 			return nil, err
 		}
-		changed, err := it.addHintTarget(target, kindHintOnly, clock.Latest(), epoch)
+		changed, err := hs.addOrSkip(it, target, clock.Latest(), epoch, maySkip)
 		if err != nil {
 			return nil, err
 		}
@@ -153,14 +197,17 @@ func (hs *HintStore) Add(ctx context.Context, k Key, target NodeID, epoch uint64
 // ForEachUndeliveredUpTo finds the hints that may hold an undelivered write with a timestamp at or
 // below h. It calls the found callback for each hint whose item has such a version or is corrupt.
 // If the want callback returns false for a hint, the hint is skipped without reading its item.
+//
+// Targets with many hints are not scanned. Their hints are returned as backlogs, any of which may
+// hold such a write.
 func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
-) error {
+) ([]HintBacklog, error) {
 	if err := hs.engine.enterOp(); err != nil {
-		return err
+		return nil, err
 	}
 	defer hs.engine.ops.exit()
-	return hs.engine.forEachRecord([]byte{hintPrefix}, []byte{hintPrefix + 1}, func(key, _ []byte) (bool, error) {
+	return hs.forEachOutsideBacklogs(func(key, _ []byte) (bool, error) {
 		hint, err := decodeHintKey(key)
 		if err != nil {
 			return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "hint", Err: err}

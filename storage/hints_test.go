@@ -98,7 +98,7 @@ func TestStoreHint(t *testing.T) {
 	wantValues(t, s.get(t, k), "x,y")
 }
 
-// A strict-quorum write stores the hint for a down owner together with the item, even if that
+// Without MaySkipHints, a write stores the hint for a down owner together with the item, even if that
 // exceeds the hint quota.
 func TestPutStoresHintsBeyondBudget(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem(), func(o *Options) { o.HintBytesPerTarget = 1 })
@@ -193,6 +193,7 @@ func TestHintBudget(t *testing.T) {
 // checkHintUsage compares the in-memory hint usage with the hints in the database.
 func (s *testStore) checkHintUsage(t testing.TB) {
 	t.Helper()
+	s.checkHintTotals(t)
 	total := int64(0)
 	for _, stat := range s.HintStore().Stats() {
 		var items, bytes int64
@@ -303,9 +304,10 @@ func TestDropBucket(t *testing.T) {
 func TestDropBucketWithManyHints(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	b := s.engine.newBatch()
+	s.put(t, bucketKey(8, "live", ""), s.newWrite("x"))
 	const n = 2*dropHintBatchSize + 5
 	for i := range n {
-		k := appendHintKey(nil, testNodeID(1), causal.HLC(i), bucketKey(uint64(7+i%2), "p", ""))
+		k := appendHintKey(nil, testNodeID(1), causal.HLC(i), bucketKey(uint64(7+i%2), "p", fmt.Sprint(i)))
 		must(t, b.Set(k, appendHintValue(nil, k, kindHintOnly, 1, 10), nil))
 	}
 	_, err := s.engine.apply(b, false)
@@ -345,7 +347,7 @@ func TestCorruptHint(t *testing.T) {
 	s.checkHintUsage(t)
 	// An orphaned hint is deleted when it is acknowledged.
 	s.setRaw(t, orphanKey, appendHintValue(nil, orphanKey, kindFallbackCopy, 1, 500))
-	s.items.hintUsage.apply(hintUsageDelta{target: testNodeID(1), numHints: 1, bytes: 500})
+	s.HintStore().count(hintUsageDelta{target: testNodeID(1), bucket: 7, epoch: 1, numHints: 1, bytes: 500})
 	if !s.mustAckHint(t, s.hints(t, testNodeID(1))[0], causal.Digest{}, true) || len(s.hints(t, testNodeID(1))) != 3 {
 		t.Error("the orphaned hint was not deleted")
 	}

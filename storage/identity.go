@@ -11,7 +11,7 @@ import (
 
 // MaxDirFormat is the newest data directory format that this package supports. Open rejects a
 // directory with a higher format.
-const MaxDirFormat = indexAndLockDirFormat
+const MaxDirFormat = overflowHintDirFormat
 
 const (
 	// initialDirFormat is the format of a directory that has never held a linearizable bucket.
@@ -23,6 +23,8 @@ const (
 	ttlUpdateDirFormat = 3
 	// indexAndLockDirFormat adds secondary indexes and the locks of transactions.
 	indexAndLockDirFormat = 4
+	// overflowHintDirFormat adds overflow hints, whose writes need a handover if the owners change.
+	overflowHintDirFormat = 5
 )
 
 // Identity identifies the node that owns a data directory.

@@ -107,6 +107,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 	if err := t.hintUsage.tryApply(entries); err != nil {
 		return err
 	}
+	b.hintChanges = append(b.hintChanges, entries...)
 	if err := errors.Join(it.stageHints(b), it.stageQuarantineIndex(b), t.promises.stage(b, it),
 		t.engine.stageLockIndex(b, it), indexChanges.stage(b)); err != nil {
 		return err
@@ -190,7 +191,8 @@ func (it *itemUpdate) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	before, after := it.old.state.Size(), it.new.state.Size()
 	for _, t := range it.new.hintTargets {
 		e := hintUsageDelta{
-			target: t.node, numHints: 1, bytes: hintQuotaBytes(t.kind, it.dbKey, after),
+			target: t.node, bucket: it.key.Bucket, epoch: t.epoch,
+			numHints: 1, bytes: hintQuotaBytes(t.kind, it.dbKey, after),
 			enforceQuota: t.kind == kindFallbackCopy && slices.Contains(quotaTargets, t.node),
 		}
 		if i, found := it.old.findTarget(t.node); found {
@@ -202,7 +204,8 @@ func (it *itemUpdate) hintUsageDeltas(quotaTargets []NodeID) []hintUsageDelta {
 	for _, t := range it.old.hintTargets {
 		if _, found := it.new.findTarget(t.node); !found {
 			entries = append(entries, hintUsageDelta{
-				target: t.node, numHints: -1, bytes: -hintQuotaBytes(t.kind, it.dbKey, before),
+				target: t.node, bucket: it.key.Bucket, epoch: t.epoch,
+				numHints: -1, bytes: -hintQuotaBytes(t.kind, it.dbKey, before),
 			})
 		}
 	}

@@ -35,6 +35,8 @@ type PutRequest struct {
 	// HintTargets lists the owners that will not receive the write and have no fallback. Put stores
 	// their hints in the same batch, as HintStore.Add would.
 	HintTargets []NodeID
+	// MaySkipHints makes Put treat HintTargets as HintStore.AddWithinQuota would.
+	MaySkipHints bool
 	// Group is the bucket's replication group, which selects the watermarks attached to the result.
 	Group int
 	// TimestampAbove is an exclusive lower bound for the new version's timestamp. The coordinator
@@ -279,19 +281,19 @@ func (s *Store) CheckLimits(before, after causal.State) error {
 // applyPut adds hints for the owners in p.FallbackFor and p.HintTargets, and writes the item if its
 // state or its hints changed. The argument since is the creation time of new hints.
 func (s *Store) applyPut(it *itemUpdate, p PutRequest, changed bool, since causal.HLC) (*inFlightCommit, error) {
-	addTargets := func(nodes []NodeID, kind hintKind) error {
-		for _, node := range nodes {
-			added, err := it.addHintTarget(node, kind, since, p.Epoch)
-			if err != nil {
-				return err
-			}
-			changed = changed || added
+	for _, node := range p.FallbackFor {
+		added, err := it.addHintTarget(node, kindFallbackCopy, since, p.Epoch)
+		if err != nil {
+			return nil, err
 		}
-		return nil
+		changed = changed || added
 	}
-	if err := errors.Join(addTargets(p.FallbackFor, kindFallbackCopy), addTargets(p.HintTargets,
-		kindHintOnly)); err != nil {
-		return nil, err
+	for _, node := range p.HintTargets {
+		added, err := s.hints.addOrSkip(it, node, since, p.Epoch, p.MaySkipHints)
+		if err != nil {
+			return nil, err
+		}
+		changed = changed || added
 	}
 	stripe := stripeIndex(p.Key.Token)
 	if !changed {

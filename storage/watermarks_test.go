@@ -285,8 +285,9 @@ func TestForEachUndeliveredUpTo(t *testing.T) {
 	s.time.advance(time.Second)
 	s.put(t, late, s.newWrite("y"), testNodeID(9))
 	found := func(h causal.HLC, want func(uint64, uint64) bool) (tokens []uint64) {
-		must(t, s.HintStore().ForEachUndeliveredUpTo(context.Background(), h, want,
-			func(_, token uint64) { tokens = append(tokens, token) }))
+		_, err := s.HintStore().ForEachUndeliveredUpTo(context.Background(), h, want,
+			func(_, token uint64) { tokens = append(tokens, token) })
+		must(t, err)
 		return tokens
 	}
 	all := func(uint64, uint64) bool { return true }

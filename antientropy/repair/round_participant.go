@@ -123,7 +123,7 @@ func (r *Rounds) partitionsWithHints(
 		_, requested := parts[part]
 		return !known || requested && !hinted[part]
 	}
-	err := r.opts.Store.HintStore().ForEachUndeliveredUpTo(ctx, h, want, func(bucket, token uint64) {
+	backlogs, err := r.opts.Store.HintStore().ForEachUndeliveredUpTo(ctx, h, want, func(bucket, token uint64) {
 		part, known := partOf(bucket, token)
 		if known {
 			hinted[part] = true
@@ -133,7 +133,24 @@ func (r *Rounds) partitionsWithHints(
 			hinted[p] = true
 		}
 	})
+	for _, backlog := range backlogs {
+		if snap.IsBucketDropped(backlog.Bucket) {
+			continue
+		}
+		b, known := snap.BucketByID(backlog.Bucket)
+		for p := range parts {
+			if !known || (p.Group == b.ReplicationGroup && backlogMayCover(snap.Epoch, backlog, p)) {
+				hinted[p] = true
+			}
+		}
+	}
 	return hinted, err
+}
+
+// backlogMayCover reports whether a backlog may have hints in a partition of its bucket. A hint's
+// target owned the item at the hint's epoch, so either it still does or the owners have changed.
+func backlogMayCover(e *ring.Epoch, b storage.HintBacklog, p antientropy.GroupPartition) bool {
+	return e.IsOwner(p.Partition, p.Group, ring.NodeID(b.Target)) || e.Changed(p.Partition, p.Group) > b.OldestEpoch
 }
 
 // AdvanceWatermarks applies the result of a watermark round on an owner. It fails if the ring

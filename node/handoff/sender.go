@@ -122,12 +122,26 @@ func itemKey(k storage.Key) causal.ItemKey {
 
 // OwnersChanged reports whether a hint must go to the current owners instead of its target,
 // because the owners have changed or this node is no longer a member. A hint for a bucket that this
-// node does not know yet keeps waiting for its target.
+// node does not know, or that was dropped, waits for its target as long as both are members.
 func (s *Sender) OwnersChanged(h storage.Hint) bool {
 	snap := s.view.Snapshot()
+	if !snap.Bootstrapped() {
+		return false
+	}
+	if !snap.IsMember(s.view.Self()) {
+		return true
+	}
 	b, ok := snap.BucketByID(h.Key.Bucket)
-	return ok && snap.Bootstrapped() &&
-		(!snap.IsMember(s.view.Self()) || ownersChangedSinceHint(snap.Epoch, h, b.ReplicationGroup))
+	if !ok {
+		return !snap.IsMember(ring.NodeID(h.Target))
+	}
+	return ownersChangedSinceHint(snap.Epoch, h, b.ReplicationGroup)
+}
+
+// RingChangedSince reports whether OwnersChanged can be true for a hint of this or a later epoch.
+func (s *Sender) RingChangedSince(epoch uint64) bool {
+	snap := s.view.Snapshot()
+	return !snap.IsMember(s.view.Self()) || snap.Epoch.Number > epoch
 }
 
 // ownersChangedSinceHint reports whether the item's owners have changed since the oldest write that

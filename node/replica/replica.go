@@ -11,6 +11,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/clockguard"
@@ -72,6 +73,7 @@ func (r *replica) CreateVersion(
 	for _, id := range req.HintTargets {
 		put.HintTargets = append(put.HintTargets, storage.NodeID(id))
 	}
+	put.MaySkipHints = len(put.HintTargets) > 0 && r.maySkipHints(put.Key)
 	res, commit, err := r.store.Put(ctx, put)
 	for r.raiseClockBound(ctx, &err) {
 		res, commit, err = r.store.Put(ctx, put)
@@ -432,9 +434,27 @@ func tokenBounds(start, end []byte) (first, last ring.Token, ok bool) {
 // ring epoch with which the write was routed. If the ring has changed since then, StoreHint makes
 // the hint replayer recheck its targets, so that the hint is promptly redirected to the new owners.
 func (r *replica) StoreHint(ctx context.Context, item causal.ItemKey, owner ring.NodeID, epoch uint64) error {
-	err := r.store.HintStore().Add(ctx, StorageKey(item), storage.NodeID(owner), epoch)
+	key := StorageKey(item)
+	add := r.store.HintStore().Add
+	if r.maySkipHints(key) {
+		add = r.store.HintStore().AddWithinQuota
+	}
+	err := add(ctx, key, storage.NodeID(owner), epoch)
 	if now := r.cluster.Epoch(); now.Number > epoch {
 		r.hintReplayer.RingChanged()
 	}
 	return err
+}
+
+// maySkipHints reports whether hints for an item are subject to the quota. An owner keeps its copy
+// until anti-entropy or a handover has passed it on, so the copy is safe without a hint. Skipping
+// rules out a downgrade of this node, and therefore waits until an upgrade is complete. The levels
+// come from the cluster metadata, so a member that is down need not confirm anything.
+func (r *replica) maySkipHints(k storage.Key) bool {
+	snap := r.cluster.Snapshot()
+	b, known := snap.BucketByID(k.Bucket)
+	if !known || !snap.MembersSupport(metadata.FeatureHandover) {
+		return false
+	}
+	return snap.Epoch.IsOwner(snap.Epoch.PartitionOf(ring.Token(k.Token)), b.ReplicationGroup, r.cluster.Self())
 }

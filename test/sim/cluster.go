@@ -102,6 +102,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		if p.hasCorruption() {
 			m.cfg.ScrubInterval = scrubInterval
 		}
+		m.cfg.HintBytesPerTarget = cmp.Or(p.HintBytesPerTarget, m.cfg.HintBytesPerTarget)
 		m.cfg.MaxSiblings = p.MaxSiblings
 		m.cfg.TransferRate = cmp.Or(p.TransferRate, m.cfg.TransferRate)
 		m.cfg.Archive, m.cfg.ArchiveKey = "memory", archiveKey

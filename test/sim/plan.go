@@ -28,6 +28,8 @@ type Plan struct {
 	// MemoryLimit is each node's memory limit, and TransferRate limits its range streaming per
 	// second. Zero selects the server's default.
 	MemoryLimit, TransferRate config.Bytes
+	// HintBytesPerTarget, if nonzero, replaces the default hint quota.
+	HintBytesPerTarget config.Bytes
 	// NoBackups disables continuous backup, which otherwise runs whenever anti-entropy does.
 	NoBackups bool
 	// GossipLoss and GossipDuplicate are the fractions of gossip packets dropped and duplicated.

@@ -56,6 +56,9 @@ func (p *Plan) chooseFeatures(rng *rand.Rand) {
 	if p.Seed%2 == 0 {
 		p.MemoryLimit = chartMemoryLimit
 	}
+	if p.Seed%7 == 3 {
+		p.HintBytesPerTarget = 2 << 10
+	}
 	p.NoBackups = oneIn(rng, 3)
 	if oneIn(rng, 2) {
 		p.addTokenSessions()

@@ -42,7 +42,10 @@ var rebalanceEdits = []edit{
 		`if len(plan.OwnerSets) > 0 && planted.Is("read-next-alone") { plan.OwnerSets = plan.OwnerSets[1:] }`),
 	insertAfter("coordinator/read_plan.go", "for i, id := range pl.nodes[:pl.numOwners] {",
 		`if pl.layoutOwnerSets != nil && !pl.layoutOwnerSets[1].Replicas.Has(i) && planted.Is("read-next-alone") { continue }`),
-	extendExpr("node/handoff/sender.go", "return ok && snap.Bootstrapped()", `&& !planted.Is("hint-to-old-owner")`),
+	extendExpr("node/handoff/sender.go", "if !snap.Bootstrapped()", `|| planted.Is("hint-to-old-owner")`),
+	extendExpr("antientropy/repair/overflow.go", "h.Epoch == snap.Epoch.Number", `|| planted.Is("overflow-to-old-owner")`),
+	extendExpr("antientropy/repair/round_participant.go", "snap.IsBucketDropped(backlog.Bucket)",
+		`|| planted.Is("round-ignores-backlog")`),
 
 	// Former owners.
 	extendExpr("internal/transfer/handover.go", "if !mayBeFormerOwner(e, mv.opts.Self, partition, group)",
