@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 	"fmt"
+
+	"github.com/starling-db/starling/storage"
 )
 
 // A job is a background task. It runs in its own goroutine and returns promptly once ctx is done.
@@ -47,6 +49,7 @@ func (n *Node) jobs() []job {
 		// Maintenance that needs only local state.
 		n.backgroundBudget.RunThrottle,
 		n.tombstonePurger.Run,
+		storage.DiskOf(n.store).RunReclaimer,
 		n.indexes.Run,
 		func(ctx context.Context) { n.bucketReaper.RunDataDeletion(ctx, n.metadataManager) },
 		func(ctx context.Context) { n.bucketReaper.RunMetadataPurge(ctx, n.metadataManager, n.view) },

@@ -56,8 +56,9 @@ type engine struct {
 	segments     *BackupChangeLog // change log for continuous backup
 	logPosition  *LogPosition     // write-ahead log position, to detect disk rollbacks
 
-	reads       readCounters
-	lastMetrics atomic.Pointer[Metrics] // the latest result of Store.Metrics
+	reads        readCounters
+	deletedBytes atomic.Int64            // size of the records deleted since the reclaimer's last flush
+	lastMetrics  atomic.Pointer[Metrics] // the latest result of Store.Metrics
 
 	ops opTracker // in-flight operations, which Store.Close waits for
 	// syncQueue queues the applied batches for syncLoop, which waits for their fsyncs.

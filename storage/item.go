@@ -148,6 +148,7 @@ func (t *itemTable) stage(b *batch, it *itemUpdate, quotaTargets []NodeID, remov
 		it.assertStaged(encoded)
 	}
 	b.movePurgeEntry(it.dbKey, it.old.purgeDue(), it.new.purgeDue())
+	t.engine.countDeleted(it, remove)
 	t.engine.addSummaryChange(b, it, len(encoded))
 	ch.dead = it.deadChange(ch.digest, remove)
 	b.recordChanges = append(b.recordChanges, ch)

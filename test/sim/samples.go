@@ -22,7 +22,7 @@ const (
 	sampleEvery = 10 * time.Second
 	// goroutinesPerNode and goroutinesPerLink bound the goroutines of an idle cluster after any
 	// faults, including the test's own. Each node has a link to every other node.
-	goroutinesPerNode, goroutinesPerLink = 80, 30
+	goroutinesPerNode, goroutinesPerLink = 83, 30
 	// maxMetricsBytes limits the size of a metrics response in bytes.
 	maxMetricsBytes = 1 << 20
 )

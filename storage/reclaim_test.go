@@ -1,0 +1,112 @@
+package storage
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"github.com/starling-db/starling/test/long"
+)
+
+// fillCompacted stores n incompressible values in the last level.
+func (s *testStore) fillCompacted(t *testing.T, bucket uint64, n, size int, fallbackFor NodeID) {
+	random := seededReader(bucket)
+	value := make([]byte, size)
+	var merges []MergeRequest
+	for i := range n {
+		_, _ = random.Read(value)
+		key := bucketKey(bucket, fmt.Sprint(i/100), fmt.Sprint(i))
+		merges = append(merges, MergeRequest{Key: key, State: s.remoteState(t, string(value)), FallbackFor: fallbackFor})
+		if len(merges) == 500 || i == n-1 {
+			must(t, errors.Join(s.Merge(t.Context(), merges)...))
+			merges = nil
+		}
+	}
+	must(t, s.engine.db.Compact(t.Context(), []byte{0}, []byte{255}, false))
+}
+
+func (s *testStore) dataFileBytes() uint64 {
+	m := s.engine.db.Metrics()
+	return uint64(m.Total().TablesSize) + m.BlobFiles.LiveSize
+}
+
+func (s *testStore) reclaimFor(t *testing.T, d time.Duration) {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	defer cancel()
+	DiskOf(s.Store).RunReclaimer(ctx)
+}
+
+func (s *testStore) dropAllLeaves(t *testing.T, bucket uint64) {
+	_, err := s.DropRange(t.Context(), []uint64{bucket}, 0, 1<<16-1, func() bool { return true }, noThrottle)
+	must(t, err)
+}
+
+func withDefaultSeparation(o *Options) { o.valueSeparation = defaultValueSeparation }
+
+func TestIdleStoreReclaimsSpace(t *testing.T) {
+	for _, size := range []int{400, 20_000} {
+		for _, removed := range []string{"range", "hints", "bucket"} {
+			t.Run(fmt.Sprint(removed, "/", size), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					s := openTestStore(t, vfs.NewMem(), withDefaultSeparation)
+					var target NodeID
+					if removed == "hints" {
+						target = testNodeID(1)
+					}
+					s.fillCompacted(t, 7, 200_000/size, size, target)
+					before := s.dataFileBytes()
+					switch removed {
+					case "range":
+						s.dropAllLeaves(t, 7)
+					case "bucket":
+						must(t, s.DropBucket(t.Context(), 7))
+					case "hints":
+						for _, h := range s.hints(t, target) {
+							s.mustAckHint(t, h, s.get(t, h.Key).Digest(), true)
+						}
+					}
+					s.reclaimFor(t, 4*reclaimInterval)
+					if after := s.dataFileBytes(); after > before/10 {
+						t.Errorf("%d of %d bytes remain", after, before)
+					}
+				})
+			})
+		}
+	}
+}
+
+// In a store with several levels, a flush alone leaves the deletions above the records.
+func TestReclaimAcrossLevels(t *testing.T) {
+	long.Test(t)
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem(), withDefaultSeparation, func(o *Options) { o.MemTableBytes = 32 << 20 })
+		s.fillCompacted(t, 7, 250_000, 400, NodeID{})
+		s.fillCompacted(t, 8, 100, 400, NodeID{})
+		s.fillCompacted(t, 9, 600, 100_000, NodeID{})
+		written := func() uint64 { return s.engine.db.Metrics().Total().TableBytesCompacted }
+		before := written()
+		s.dropAllLeaves(t, 8)
+		s.reclaimFor(t, 2*maxDeletionDelay)
+		if n := written() - before; n > s.dataFileBytes()/20 { // the flush may cause one compaction
+			t.Errorf("deleting 100 small items rewrote %d bytes", n)
+		}
+
+		size := s.dataFileBytes()
+		s.dropAllLeaves(t, 9)
+		must(t, s.engine.db.Flush())
+		time.Sleep(time.Minute)
+		if s.dataFileBytes() < size-1<<20 {
+			t.Fatal("Pebble reclaimed the space by itself, so this test is obsolete")
+		}
+		s.reclaimFor(t, 4*reclaimInterval)
+		t.Logf("%d bytes of %d remain; %d rewritten", s.dataFileBytes(), size, written()-before)
+		if s.dataFileBytes() > size-55_000_000 {
+			t.Error("the space of the large values did not return")
+		}
+	})
+}
