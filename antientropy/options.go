@@ -2,8 +2,10 @@
 // handoff missed. See DeCandia et al., "Dynamo" (SOSP 2007), section 4.7.
 //
 // In a session, two owners compare their Merkle trees from the root down. For the leaves that
-// differ they exchange item hashes, and then each sends the states that the other lacks. Merging
-// states is lossless and idempotent, so an interrupted session is simply restarted. Runner
+// differ, or for key ranges within large leaves, they exchange item hashes. Each then sends the
+// states that the other lacks.
+//
+// Merging states is lossless and idempotent, so an interrupted session is simply restarted. Runner
 // schedules and initiates sessions, and Responder serves the other side.
 //
 // A watermark round (Round, driven by RoundLeader) proves that all owners of a partition have every
@@ -35,10 +37,11 @@ import (
 )
 
 // These constants limit the size of one message. A Responder rejects a request that exceeds any of
-// the three exported limits.
+// the exported limits.
 const (
 	MaxRootsPerRequest     = 4096 // partitions per request
 	MaxTreeNodesPerRequest = 1024 // Merkle tree nodes per request
+	MaxRangesPerRequest    = 1024 // key ranges per request
 	MaxHashesPerPage       = 1024 // item hashes per request
 	// maxBatchBytes and maxBatchItems keep batches of item states small, so that the batches do not
 	// noticeably delay client requests.

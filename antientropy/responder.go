@@ -70,6 +70,9 @@ func (a Responder) CompareRoots(req *pb.CompareRoots) (*pb.CompareRootsReply, er
 			reply.Differ = append(reply.Differ, p)
 		}
 	}
+	if len(reply.Differ) > 0 {
+		reply.BucketsHash = shared.bucketsHash()
+	}
 	return reply, nil
 }
 
@@ -133,8 +136,8 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 	}
 	ignored := 0
 	for after := req.After; ; {
-		items, more, skipped, err := a.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after,
-			MaxHashesPerPage)
+		items, more, skipped, err := a.Store.MerkleTrees().LeafItemsThrough(ctx, shared.Buckets, first, last,
+			after, req.Through, MaxHashesPerPage)
 		if err != nil {
 			return nil, err
 		}
@@ -142,10 +145,6 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 		// absent.
 		reply.Damaged = reply.Damaged || skipped
 		for _, item := range items {
-			if req.Through != nil && bytes.Compare(item.Key, req.Through) > 0 {
-				more = false
-				break
-			}
 			if _, same := peerHashes[item.Hash]; same {
 				peerHashes[item.Hash] = true
 				continue

@@ -76,6 +76,8 @@ type session struct {
 	// several nodes repair the same replica, they therefore start at different partitions.
 	partitionStartOffset uint64
 	currentPartition     int // the partition being compared
+	// canCompareRanges is true if the peer supports CompareRanges and knows the same buckets.
+	canCompareRanges bool
 	// isScheduled is true if the Runner's schedule started the session, rather than a caller.
 	isScheduled bool
 	// bytesChargedToBudget is how many of the transferred bytes (CompareResponse.Bytes) have already been
@@ -125,6 +127,7 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicatio
 	if reply.GetCompareRoots() == nil {
 		return errReplyMismatch
 	}
+	sess.canCompareRanges = reply.GetCompareRoots().GetBucketsHash() == shared.bucketsHash()
 	sess.Partitions += uint64(len(partitions))
 	requested := make(map[int]bool, len(partitions))
 	for _, p := range partitions {
@@ -182,8 +185,16 @@ func (sess *session) syncPartition(ctx context.Context, shared SharedReplication
 	first, numLeaves := leafRange(sess.plan, sess.currentPartition)
 	local := sess.opts.Store.MerkleTrees().Leaves(make([]storage.Leaf, 0, numLeaves), shared.Buckets, first,
 		first+numLeaves-1)
+	leaves := walk.DifferingLeaves()
+	if sess.canCompareRanges {
+		var err error
+		leaves, err = sess.syncLargeLeaves(ctx, shared, leaves, local)
+		if err != nil {
+			return fmt.Errorf("failed to repair key ranges: %w", err)
+		}
+	}
 	isEmpty := func(leaf int) bool { return local[leaf] == storage.Leaf{} }
-	for _, run := range coalesceLeaves(walk.DifferingLeaves(), isEmpty) {
+	for _, run := range coalesceLeaves(leaves, isEmpty) {
 		sess.Leaves += uint64(run.numDiffering)
 		if err := sess.syncLeaves(ctx, shared, first+run.first, first+run.last); err != nil {
 			return fmt.Errorf("failed to repair Merkle tree leaves %d to %d: %w", run.first, run.last, err)
@@ -218,19 +229,29 @@ func coalesceLeaves(leaves []int, isEmpty func(int) bool) (runs []leafSpan) {
 	return runs
 }
 
-// syncLeaves compares and repairs the items in the Merkle tree leaves first through last, one page
-// at a time.
+// syncLeaves compares and repairs all items in the Merkle tree leaves first through last.
 func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGroup, first, last int) error {
-	differed := false
-	for after := []byte(nil); ; {
+	differed, err := sess.syncItems(ctx, shared, first, last, nil, nil)
+	if err != nil || differed || sess.scope.DryRun {
+		return err
+	}
+	return sess.correctLeafHashes(ctx, shared, first, last)
+}
+
+// syncItems compares and repairs the items with keys in (after, through] in the Merkle tree leaves
+// first through last, one page at a time. Either bound may be nil.
+func (sess *session) syncItems(
+	ctx context.Context, shared SharedReplicationGroup, first, last int, after, through []byte,
+) (differed bool, err error) {
+	for {
 		watermarks := sess.opts.Store.WatermarksFor(shared.Group, firstToken(sess.plan, sess.currentPartition))
 		if err := sess.yieldToForeground(ctx); err != nil {
-			return err
+			return false, err
 		}
-		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItems(ctx, shared.Buckets, first, last, after,
-			MaxHashesPerPage)
+		local, more, _, err := sess.opts.Store.MerkleTrees().LeafItemsThrough(ctx, shared.Buckets, first, last,
+			after, through, MaxHashesPerPage)
 		if err != nil {
-			return err
+			return false, err
 		}
 		page := sess.newItemsRequest(shared, first, last)
 		page.After, page.KeysOnly = after, sess.scope.DryRun
@@ -239,12 +260,13 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGro
 		for _, item := range local {
 			page.Hashes = append(page.Hashes, item.Hash)
 		}
+		page.Through = through
 		if more {
 			page.Through = local[len(local)-1].Key
 		}
 		resp, items, err := sess.fetchItems(ctx, shared, page)
 		if err != nil {
-			return err
+			return false, err
 		}
 		sess.Items += uint64(len(local))
 		differed = differed || len(items) > 0 || len(resp.GetLacks()) > 0
@@ -254,17 +276,18 @@ func (sess *session) syncLeaves(ctx context.Context, shared SharedReplicationGro
 			err = sess.reconcile(ctx, shared, watermarks, local, resp, items)
 		}
 		if err != nil {
-			return err
+			return false, err
 		}
 		switch {
 		case resp.Through != nil:
 			after = resp.Through
 		case more:
 			after = page.Through
-		case !differed && !sess.scope.DryRun:
-			return sess.correctLeafHashes(ctx, shared, first, last)
 		default:
-			return nil
+			return differed, nil
+		}
+		if bytes.Equal(after, through) {
+			return differed, nil
 		}
 	}
 }

@@ -140,6 +140,9 @@ func respond(ctx context.Context, a Responder, req *pb.PeerRequest) (*pb.PeerRep
 	case *pb.PeerRequest_CompareNodes:
 		reply, err := a.DescendantHashes(body.CompareNodes)
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareNodes{CompareNodes: reply}}, err
+	case *pb.PeerRequest_CompareRanges:
+		reply, err := a.CompareRanges(ctx, body.CompareRanges)
+		return &pb.PeerReply{Body: &pb.PeerReply_CompareRanges{CompareRanges: reply}}, err
 	default:
 		reply, err := a.CompareItems(ctx, req.GetCompareItems())
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareItems{CompareItems: reply}}, err

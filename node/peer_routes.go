@@ -27,6 +27,7 @@ func peerRoutes(n *Node, replicas *replica.Service) []peerRoute {
 		unaryRoute[pb.PeerRequest_Compare](serveWhenReady, h.runAntiEntropy),
 		unaryRoute[pb.PeerRequest_CompareRoots](serveWhenReady, n.repairSessions.HandleSessionRequest),
 		unaryRoute[pb.PeerRequest_CompareNodes](serveWhenReady, n.repairSessions.HandleSessionRequest),
+		unaryRoute[pb.PeerRequest_CompareRanges](serveWhenReady, n.repairSessions.HandleSessionRequest),
 		unaryRoute[pb.PeerRequest_CompareItems](serveWhenReady, n.repairSessions.HandleSessionRequest),
 		unaryRoute[pb.PeerRequest_Attest](serveWhenReady, h.closeTimestamp),
 		unaryRoute[pb.PeerRequest_RaiseFloors](serveWhenReady, h.advanceWatermarks),

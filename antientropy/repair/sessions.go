@@ -184,7 +184,7 @@ func (s *Sessions) HandleSessionRequest(
 	return reply, err
 }
 
-// respond answers a peer's request to compare Merkle roots, inner tree nodes or items.
+// respond answers a peer's request to compare Merkle roots, inner tree nodes, key ranges or items.
 func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
 	responder := antientropy.Responder{Store: s.opts.Store, Plan: s.responderPlan(from),
 		StaleHandler: s.opts.Watermarks}
@@ -195,6 +195,12 @@ func (s *Sessions) respond(ctx context.Context, from ring.NodeID, m *pb.PeerRequ
 	case *pb.PeerRequest_CompareNodes:
 		reply, err := responder.DescendantHashes(body.CompareNodes)
 		return &pb.PeerReply{Body: &pb.PeerReply_CompareNodes{CompareNodes: reply}}, err
+	case *pb.PeerRequest_CompareRanges:
+		reply, err := responder.CompareRanges(ctx, body.CompareRanges)
+		if err == nil {
+			_, reply.Slow = s.opts.Budget.RecordPeerRepairRead()
+		}
+		return &pb.PeerReply{Body: &pb.PeerReply_CompareRanges{CompareRanges: reply}}, err
 	default:
 		reply, err := responder.CompareItems(ctx, m.GetCompareItems())
 		if err == nil {
