@@ -17,7 +17,6 @@ import (
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/archive"
-	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -33,9 +32,6 @@ const (
 	// fullBackupRetryDelay is the delay before retrying a partition that could not be copied, for
 	// example because an item is corrupt.
 	fullBackupRetryDelay = 10 * time.Minute
-	// leavesPerRange is the maximum number of Merkle tree leaves in one range of a full backup.
-	// Ranges are split at multiples of this number.
-	leavesPerRange = storage.LeafCount / archive.NumSections
 )
 
 // fullBackupRunner writes full backups. It backs up the partitions whose watermark rounds this node
@@ -49,6 +45,16 @@ type fullBackupRunner struct {
 	// numPostRestoreBackups counts the full backup objects of restored buckets, to give each a unique
 	// name.
 	numPostRestoreBackups atomic.Uint64
+	// unfinished holds the partitions of which only a part has been uploaded. Only run uses it.
+	unfinished map[antientropy.GroupPartition]partitionBackup
+}
+
+// partitionBackup is the progress of one partition's full backup, which can span several objects.
+type partitionBackup struct {
+	cursor    partitionCursor
+	record    backupRecord // the lowest low watermark and the latest end of the uploaded parts
+	done      bool
+	updatedAt time.Time
 }
 
 // run writes full backups as they become due.
@@ -71,12 +77,14 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 		if latest := f.opts.Metadata.Snapshot().Archiving.FullBackupRequestedAt; latest != requested {
 			requested, minWatermark, failure = latest, causal.MaxHLC, nil
 			clear(failed)
+			clear(f.unfinished)
 		}
 		if minWatermark == causal.MaxHLC {
 			minWatermark = f.requiredLowWatermark(requested)
 		}
 		err := error(nil)
 		if records == nil {
+			f.unfinished = make(map[antientropy.GroupPartition]partitionBackup)
 			records, err = f.loadRecords()
 		}
 		for err == nil {
@@ -149,8 +157,8 @@ func (f *fullBackupRunner) watermarks(p antientropy.GroupPartition) storage.Wate
 	return f.opts.Store.WatermarksFor(p.Group, uint64(first))
 }
 
-// backUpPartitions uploads one full backup object with as many of the due partitions as fit, and
-// updates their entries in the records map. number is the sequence number in the object's name.
+// backUpPartitions uploads one full backup object with as much of the due partitions as fits, and
+// updates the records of those that it completes. number is the sequence number in the object's name.
 func (f *fullBackupRunner) backUpPartitions(
 	ctx context.Context, number uint64, due []antientropy.GroupPartition, records backupRecords,
 ) error {
@@ -161,34 +169,57 @@ func (f *fullBackupRunner) backUpPartitions(
 			buckets = append(buckets, b.ID)
 		}
 	}
-	var lowWatermarks []causal.HLC // one per copied partition
+	var backups []partitionBackup // one for each of the first due partitions
 	end, err := f.upload(ctx, number, buckets, func(w *fullBackupWriter) error {
 		for i := 0; i < len(due) && !w.isFull(); i++ {
-			marks := f.watermarks(due[i])
-			if err := f.copyPartition(ctx, w, snap, due[i], marks); err != nil {
+			backup := f.resume(due[i], snap.Archiving)
+			if i > 0 && backup.cursor.rangeSize == 0 {
+				backup.cursor.rangeSize = backups[i-1].cursor.rangeSize // partitions have similar sizes
+			}
+			if err := f.copyPartition(ctx, w, snap, due[i], &backup); err != nil {
 				return &partitionError{due[i], err}
 			}
-			lowWatermarks = append(lowWatermarks, marks.LowWatermark)
+			backups = append(backups, backup)
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	for i, lowWatermark := range lowWatermarks {
-		records[due[i]] = backupRecord{lowWatermark, end}
+	for i, backup := range backups {
+		backup.record.end = max(backup.record.end, end)
+		backup.updatedAt = f.opts.Now()
+		if backup.done {
+			records[due[i]] = backup.record
+			delete(f.unfinished, due[i])
+		} else {
+			f.unfinished[due[i]] = backup
+		}
 	}
 	return f.saveRecords(records)
 }
 
-// copyPartition adds the local replica of partition p to a full backup. marks holds the replica's
-// watermarks from before the copy. The backup must contain every write up to marks.LowWatermark, so
-// the copy fails if the replica may have lost data meanwhile or the ring has changed.
+// resume returns the unfinished backup of p, or a new one if there is none or its parts are outdated.
+func (f *fullBackupRunner) resume(p antientropy.GroupPartition, archiving metadata.ArchivingState) partitionBackup {
+	backup := f.unfinished[p]
+	isRecent := f.opts.Now().Sub(backup.updatedAt) < max(f.opts.Config.FullBackupInterval, fullBackupRetryDelay)
+	if isRecent && backup.record.lowWatermark > archiving.LogStart {
+		return backup
+	}
+	return partitionBackup{record: backupRecord{lowWatermark: causal.MaxHLC}}
+}
+
+// copyPartition adds the next part of the local replica of partition p to a full backup. The part must
+// contain every write up to the replica's low watermark from before the copy, so the copy fails if the
+// replica may have lost data meanwhile or the ring has changed.
 func (f *fullBackupRunner) copyPartition(
 	ctx context.Context, w *fullBackupWriter, snap *metadata.Snapshot, p antientropy.GroupPartition,
-	marks storage.Watermarks,
-) error {
-	if err := w.copyPartition(ctx, snap.Epoch, p.Partition, marks.LowWatermark); err != nil {
+	backup *partitionBackup,
+) (err error) {
+	marks := f.watermarks(p)
+	backup.record.lowWatermark = min(backup.record.lowWatermark, marks.LowWatermark)
+	backup.done, err = w.copyPartition(ctx, snap.Epoch, p.Partition, marks.LowWatermark, &backup.cursor)
+	if err != nil {
 		return err
 	}
 	if current := f.watermarks(p); current.Rebuilding || current.LowWatermark < marks.LowWatermark ||
@@ -227,14 +258,19 @@ func (f *fullBackupRunner) backUpRestoredBucket(
 func (f *fullBackupRunner) backUpRestoredPartitions(
 	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, partitions []int,
 ) error {
+	var cursor partitionCursor
 	for len(partitions) > 0 {
 		_, err := f.upload(ctx, 1<<32+f.numPostRestoreBackups.Add(1), []uint64{b.ID},
 			func(w *fullBackupWriter) error {
 				w.restoreThrottle = f.restoreThrottle
-				for ; len(partitions) > 0 && !w.isFull(); partitions = partitions[1:] {
-					if err := w.copyPartition(ctx, snap.Epoch, partitions[0],
-						causal.HLC(b.Restore.GetBegunHlc())); err != nil {
+				for len(partitions) > 0 && !w.isFull() {
+					done, err := w.copyPartition(ctx, snap.Epoch, partitions[0], b.RestoreStartedAt(), &cursor)
+					if err != nil {
 						return fmt.Errorf("partition %d: %w", partitions[0], err)
+					}
+					if done {
+						partitions = partitions[1:]
+						cursor.numCopied = 0
 					}
 				}
 				return nil
@@ -262,8 +298,8 @@ func (f *fullBackupRunner) upload(
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, f.opts.FS.Remove(path)) }()
-	w := &fullBackupWriter{store: f.opts.Store, header: archive.FullBackupHeader{Buckets: buckets}}
-	if err = w.blockWriter.Begin(file); err == nil {
+	w, err := newFullBackupWriter(f.opts.Store, file, buckets)
+	if err == nil {
 		err = fill(w)
 	}
 	if err = errors.Join(err, file.Close()); err != nil || len(w.header.Ranges) == 0 {
@@ -286,75 +322,6 @@ func (f *fullBackupRunner) upload(
 	}
 	f.archiver.advanceLastWrite(name.End)
 	return name.End, nil
-}
-
-// fullBackupWriter packs copies of partitions into a full backup object.
-type fullBackupWriter struct {
-	store       *storage.Store
-	blockWriter archive.BlockWriter      // compresses items into blocks
-	header      archive.FullBackupHeader // lists the buckets, and the ranges copied so far
-	// restoreThrottle is set only when backing up a newly restored bucket. Clients cannot use the
-	// bucket until that backup ends, so the backup uses the restore's rate limit instead of the
-	// limit for background scans.
-	restoreThrottle *restoreThrottle
-}
-
-// throttle returns the function that rate-limits the reads of one range.
-func (w *fullBackupWriter) throttle(ctx context.Context) func(read int) error {
-	if w.restoreThrottle == nil {
-		return budget.NewScanPacer(ctx)
-	}
-	return func(read int) error { return w.restoreThrottle.wait(ctx, read) }
-}
-
-// isFull reports whether the object has reached its size limit and should take no more partitions.
-func (w *fullBackupWriter) isFull() bool {
-	size := 0
-	for _, n := range w.blockWriter.BlockSizes {
-		size += n
-	}
-	// On a nearly full disk, stop when the temporary file has taken half of the spare space.
-	return size >= maxObjectBytes || int64(size) > storage.DiskOf(w.store).SpareBytes()
-}
-
-// copyPartition copies the given partition of every bucket in w.header.Buckets. It splits the
-// partition into ranges of at most leavesPerRange Merkle tree leaves.
-func (w *fullBackupWriter) copyPartition(
-	ctx context.Context, epoch *ring.Epoch, partition int, lowWatermark causal.HLC,
-) error {
-	start, end := epoch.PartitionRange(partition)
-	last := storage.LeafOf(uint64(end))
-	for first := storage.LeafOf(uint64(start)); first <= last; first = (first/leavesPerRange + 1) * leavesPerRange {
-		if err := w.copyRange(ctx, storage.LeafRange{
-			First: first, Last: min(last, (first/leavesPerRange+1)*leavesPerRange-1),
-		}, lowWatermark); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// copyRange copies a range of Merkle tree leaves. The end time that it records for the range is a
-// segment boundary at or after every copied write.
-func (w *fullBackupWriter) copyRange(ctx context.Context, r storage.LeafRange, lowWatermark causal.HLC) error {
-	out := archive.Range{
-		FirstLeaf: uint16(r.First), LastLeaf: uint16(r.Last), LowWatermark: lowWatermark,
-		End: lowWatermark.Next().Boundary(),
-	}
-	before := len(w.blockWriter.BlockSizes)
-	for _, r.Bucket = range w.header.Buckets {
-		until, err := w.store.BackupChangeLog().ForEachItemInLeaves(ctx, r, w.throttle(ctx), func(key, state []byte) error {
-			return w.blockWriter.Add(archive.Item{Bucket: r.Bucket, Key: key, State: state})
-		})
-		if err != nil {
-			return err
-		}
-		out.End = max(out.End, segmentBoundaryAfter(until.Millis()))
-	}
-	err := w.blockWriter.End()
-	out.NumBlocks = len(w.blockWriter.BlockSizes) - before
-	w.header.Ranges = append(w.header.Ranges, out)
-	return err
 }
 
 // partitionError reports that the full backup of one partition failed.
