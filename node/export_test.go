@@ -207,6 +207,12 @@ func (n *Node) StartVote(
 	return n.store.Acceptor().StartVote(ctx, v)
 }
 
+// RestoreStartedAt returns the start time of the last restore into a bucket.
+func (n *Node) RestoreStartedAt(bucket string) causal.HLC {
+	b, _ := n.metadataManager.Snapshot().Bucket(bucket)
+	return b.RestoreStartedAt()
+}
+
 // PeerRequestsSent returns the number of requests that the node has sent to other nodes.
 func (n *Node) PeerRequestsSent() int { return int(metricSource{n}.transportStats().Requests) }
 

@@ -2,17 +2,15 @@ package backup
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backup/history"
@@ -24,12 +22,11 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// All owners restore a bucket in parallel. Each reads the archive and writes the partitions that it
-// owns. The result depends only on the archive and on the bucket's entry in the cluster metadata,
-// so a restore needs no coordination, is idempotent, and yields identical replicas. The owners then
-// run anti-entropy, and one member opens the bucket to clients.
+// All members restore a bucket in parallel (see restoreshares.go). A restored item depends only on
+// the archive and on the bucket's entry in the cluster metadata, so any node can restore it, any number
+// of times. The owners then run anti-entropy, and one member opens the bucket to clients.
 
-// restorer performs this node's share of all running restores.
+// restorer performs this node's part of all running restores.
 type restorer struct {
 	opts        *Options
 	conn        *archiveConn
@@ -37,6 +34,7 @@ type restorer struct {
 	restores    *restoreTable
 	fullBackups *fullBackupRunner
 	throttle    *restoreThrottle
+	startedAt   time.Time // when run began
 }
 
 const (
@@ -64,6 +62,7 @@ func (rs *restorer) scratchDir() string {
 
 // run advances the restores that the cluster metadata lists.
 func (rs *restorer) run(ctx context.Context) {
+	rs.startedAt = rs.opts.Now()
 	if err := rs.opts.FS.RemoveAll(rs.scratchDir()); err != nil {
 		rs.opts.Log.Warn("failed to remove the temporary files of an interrupted restore", "error", err)
 	}
@@ -127,15 +126,16 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 		}
 		return rs.opts.Metadata.Catalog().DropIfRestoring(ctx, b)
 	}
+	rs.restores.updateInEpoch(b, snap.Epoch.Number, func(*restoreState) {})
+	if err := rs.distributeShare(ctx, snap, b); err != nil {
+		return err
+	}
 	state := rs.restores.progress(b)
-	if !state.restored || state.epoch != snap.Epoch.Number {
-		if err := rs.restore(ctx, snap, b); err != nil {
-			return err
-		}
-		rs.restores.updateProgress(b, func(r *restoreState) {
-			r.epoch, r.restored, r.verifiedAndBackedUp = snap.Epoch.Number, true, false
-		})
-		return nil
+	if state.epoch != snap.Epoch.Number {
+		return errRestoreAborted
+	}
+	if !state.restored {
+		return rs.collectShares(ctx, snap, b)
 	}
 	isRestored := func(r *pb.RestoreReport) bool { return r.Epoch != nil && r.GetEpoch() == snap.Epoch.Number }
 	switch {
@@ -144,7 +144,7 @@ func (rs *restorer) runNextPhase(ctx context.Context, snap *metadata.Snapshot, b
 		if err := rs.verifyAndBackUp(ctx, snap, b); err != nil {
 			return err
 		}
-		rs.restores.updateProgress(b, func(r *restoreState) { r.verifiedAndBackedUp = true })
+		rs.restores.updateInEpoch(b, snap.Epoch.Number, func(r *restoreState) { r.verifiedAndBackedUp = true })
 	case rs.opts.Members.IsFirstLiveMember() &&
 		rs.phaseComplete(snap, b, func(r *pb.RestoreReport) bool { return isRestored(r) && r.GetCompared() }):
 		if err := rs.opts.Metadata.Catalog().FinishRestore(ctx, b, rs.missingParts(b)...); err != nil {
@@ -179,8 +179,7 @@ func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, d
 	for _, m := range snap.Members() {
 		matches := func(r *pb.RestoreReport) bool { return reportRestoreID(r) == bucketRestoreID(b) && done(r) }
 		finished[m.ID] = finished[m.ID] || slices.ContainsFunc(rs.peers.report(m.ID).GetRestores(), matches)
-		if !finished[m.ID] &&
-			(rs.opts.Members.Responsive(m.ID) || rs.opts.Now().Sub(rs.peers.lastContact(m.ID)) < failureGracePeriod) {
+		if !finished[m.ID] && rs.mayBeAlive(m.ID) {
 			return false
 		}
 	}
@@ -198,10 +197,24 @@ func (rs *restorer) phaseComplete(snap *metadata.Snapshot, b *metadata.Bucket, d
 	return true
 }
 
-// restore writes this node's part of a bucket. It checks the archive again, because objects can be
-// lost after the restore was planned. Unless the restore allows partial data, it writes nothing
-// until it has read everything that the bucket needs.
-func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket) error {
+// restorePass describes one read of the archive.
+type restorePass struct {
+	readers []ring.NodeID  // identify the shares to read
+	local   bool           // whether this node stores the items that it owns
+	streams []*shareStream // the other owners that get their items
+}
+
+// restore reads shares of a bucket and delivers their items. It checks the archive again, because
+// objects can be lost after the restore was planned. Unless the restore allows partial data, it
+// delivers nothing until it has read everything that the shares need.
+func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass) error {
+	hasRecipient := pass.local || len(pass.streams) > 0
+	if len(pass.readers) == 0 || !hasRecipient {
+		return nil
+	}
+	for _, s := range pass.streams {
+		defer s.wait()
+	}
 	st, key, err := rs.conn.open(ctx)
 	if err != nil {
 		return err
@@ -219,7 +232,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	}
 	var missingRecords []string
 	cut, err = cut.ReadWithFallback(ctx, func(cut *history.ConsistentCut) (err error) {
-		missingRecords, err = rs.sortAndWriteCut(ctx, snap, b, cut)
+		missingRecords, err = rs.sortAndWriteCut(ctx, snap, b, pass, cut)
 		return err
 	})
 	if err != nil {
@@ -233,7 +246,7 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 		rs.opts.Log.Warn("the restore found a damaged archive object", "bucket", b.Name, "error", damaged)
 	}
 	missing := slices.Concat(history.DescribeGaps(cut.MissingParts()), missingRecords)
-	rs.restores.updateProgress(b, func(r *restoreState) { r.missingParts = slices.Concat(laterWrites, missing) })
+	rs.finishPass(ctx, snap, b, pass, slices.Concat(laterWrites, missing))
 	if len(laterWrites) > 0 {
 		rs.opts.Log.Warn(PartialTransactionNotice, "bucket", b.Name)
 	}
@@ -243,11 +256,26 @@ func (rs *restorer) restore(ctx context.Context, snap *metadata.Snapshot, b *met
 	return nil
 }
 
-// sortAndWriteCut sorts the items that this node owns in a cut (a bucket's archived state at one
-// time), and then writes them. If the restore tolerates an incomplete archive, missing describes
+// finishPass records on each recipient that it has the shares. The recipients also record the missing
+// parts of the archive, so that those are reported even if this node fails.
+func (rs *restorer) finishPass(
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, missing []string,
+) {
+	var finishing sync.WaitGroup
+	for _, s := range pass.streams {
+		finishing.Go(func() { s.finish(ctx, missing) })
+	}
+	finishing.Wait()
+	if pass.local {
+		rs.restores.updateInEpoch(b, snap.Epoch.Number, func(r *restoreState) { r.addShares(missing, pass.readers...) })
+	}
+}
+
+// sortAndWriteCut sorts the items that a pass needs from a cut (a bucket's archived state at one
+// time), and then delivers them. If the restore tolerates an incomplete archive, missing describes
 // the gaps in the archived transaction records.
 func (rs *restorer) sortAndWriteCut(
-	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, cut *history.ConsistentCut,
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, cut *history.ConsistentCut,
 ) (missing []string, err error) {
 	r := b.Restore
 	sorter, err := storage.NewSorter(storage.DiskOf(rs.opts.Store).ScratchFS(), rs.scratchDir())
@@ -255,14 +283,18 @@ func (rs *restorer) sortAndWriteCut(
 		return nil, err
 	}
 	defer func() { err = errors.Join(err, sorter.Close()) }()
+	needed := rs.neededPartitions(snap, b, pass)
 	var sawLock atomic.Bool
-	err = cut.ForEachItem(ctx, func(key []byte, s causal.State) error {
+	err = cut.ForEachItemInLeaves(ctx, leavesOfShares(snap, pass.readers), func(key []byte, s causal.State) error {
+		if err := rs.checkRunning(snap, b); err != nil {
+			return err
+		}
 		k, err := storage.DecodeRangeKey(r.GetBucketId(), key)
 		if err != nil || !bytes.HasPrefix(k.Partition, r.GetPrefix()) {
 			return err
 		}
 		token := ring.TokenOf(b.ID, k.Partition)
-		if !snap.Epoch.IsOwner(snap.Epoch.PartitionOf(token), b.ReplicationGroup, rs.opts.Self) {
+		if !needed[snap.Epoch.PartitionOf(token)] {
 			return nil
 		}
 		if HasPendingWrite(s) {
@@ -277,95 +309,75 @@ func (rs *restorer) sortAndWriteCut(
 	if err != nil {
 		return nil, err
 	}
-	w := &bucketWriter{restorer: rs, snap: snap, bucket: b}
-	w.writers, w.ctx = errgroup.WithContext(ctx)
-	w.writers.SetLimit(numRestoreWriters)
-	err = sorter.ForEachSorted(w.ctx, w.mergeState, w.add)
-	if err == nil {
-		err = w.flush()
+	return missing, rs.deliverSorted(ctx, snap, b, pass, sorter)
+}
+
+// neededPartitions reports for each partition of b whether a recipient of the pass owns it.
+func (rs *restorer) neededPartitions(snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass) []bool {
+	recipients := map[ring.NodeID]bool{rs.opts.Self: pass.local}
+	for _, s := range pass.streams {
+		recipients[s.owner] = true
 	}
-	// Prefer a writer's error. A failed writer cancels w.ctx, so err may be only that cancellation.
-	return missing, cmp.Or(w.writers.Wait(), err)
+	needed := make([]bool, snap.Epoch.Partitions())
+	for p := range needed {
+		owners := snap.Epoch.Owners(p, b.ReplicationGroup)
+		needed[p] = slices.ContainsFunc(owners, func(id ring.NodeID) bool { return recipients[id] })
+	}
+	return needed
 }
 
-// bucketWriter writes restored items in key order.
-type bucketWriter struct {
-	restorer *restorer
-	ctx      context.Context
-	snap     *metadata.Snapshot // cluster metadata whose ring determines which items this node owns
-	bucket   *metadata.Bucket   // the destination bucket
-	// writers commits batches while the next items are read.
-	writers     *errgroup.Group
-	stateMerger history.Merger         // merges the archived states of the current item
-	merges      []storage.MergeRequest // the current write batch, one request per item
-	batchBytes  int                    // size of the keys and states in the current batch
-}
-
-// mergeState merges one encoded archived state into the current item.
-func (w *bucketWriter) mergeState(b []byte) error {
-	return w.stateMerger.AddEncoded(w.bucket.Policy, b)
-}
-
-// add appends the current item to the write batch, and flushes the batch if it is full.
-func (w *bucketWriter) add(key []byte) error {
-	s := restoredState(w.stateMerger.Take().WithoutLock(), key, causal.HLC(w.bucket.Restore.GetAtHlc()), w.bucket)
-	if len(s.Versions) == 0 {
+// deliverSorted merges the archived states of each item, and passes the result to the item's owners.
+func (rs *restorer) deliverSorted(
+	ctx context.Context, snap *metadata.Snapshot, b *metadata.Bucket, pass restorePass, sorter *storage.Sorter,
+) error {
+	w := rs.newBucketWriter(ctx, snap, b)
+	w.bulk = len(pass.readers) == len(snap.Members())
+	var merger history.Merger
+	merge := func(state []byte) error { return merger.AddEncoded(b.Policy, state) }
+	return w.close(sorter.ForEachSorted(w.ctx, merge, func(key []byte) error {
+		if err := rs.checkRunning(snap, b); err != nil {
+			return err
+		}
+		s := restoredState(merger.Take().WithoutLock(), key, causal.HLC(b.Restore.GetAtHlc()), b)
+		if len(s.Versions) == 0 {
+			return nil
+		}
+		key = bytes.Clone(key)
+		k, err := storage.DecodeRangeKey(b.ID, key)
+		if err != nil {
+			return err
+		}
+		owners := snap.Epoch.Owners(snap.Epoch.PartitionOf(ring.Token(k.Token)), b.ReplicationGroup)
+		for _, stream := range pass.streams {
+			if slices.Contains(owners, stream.owner) {
+				stream.add(ctx, key, s)
+			}
+		}
+		if pass.local && slices.Contains(owners, rs.opts.Self) {
+			return w.add(k, s)
+		}
 		return nil
-	}
-	k, err := storage.DecodeRangeKey(w.bucket.ID, bytes.Clone(key))
-	if err != nil {
-		return err
-	}
-	// A restored version may be older than the replica's watermarks. The merge would then assume
-	// that the replica had seen and deleted the version, and would drop it. Raising the incoming
-	// state's low watermark (Floor) to the replica's watermarks prevents that.
-	claim := w.restorer.opts.Store.WatermarksFor(w.bucket.ReplicationGroup, k.Token)
-	s.Floor = max(claim.LowWatermark, claim.GCThreshold)
-	w.merges = append(w.merges, storage.MergeRequest{
-		Key: k, Policy: w.bucket.Policy, State: s, Group: w.bucket.ReplicationGroup, Background: true, Sync: true,
-		Epoch: w.snap.Epoch.Number,
-	})
-	factor := 1
-	if !w.restorer.throttle.hasForegroundTraffic() {
-		factor = idleBatchSizeFactor
-	}
-	w.batchBytes += len(key) + s.Size()
-	// Batches shrink as the disk fills, because a batch can briefly take several times its size.
-	maxBytes := min(int64(factor*maxMergeBytes), storage.DiskOf(w.restorer.opts.Store).SpareBytes()/8)
-	if int64(w.batchBytes) < maxBytes && len(w.merges) < factor*maxMergeItems {
-		return nil
-	}
-	return w.flush()
+	}))
 }
 
 // errRestoreAborted means that the bucket is no longer being restored, or the ring has changed.
 var errRestoreAborted = errors.New("the restore was canceled, or the ring has changed")
 
-// flush starts committing the current batch in the background. It returns errRestoreAborted if the
-// bucket is no longer being restored or the ring has changed.
-func (w *bucketWriter) flush() error {
-	if current, ok := w.restorer.opts.Metadata.Snapshot().BucketByID(w.bucket.ID); !ok || current.Restore == nil ||
-		bucketRestoreID(current) != bucketRestoreID(w.bucket) ||
-		w.restorer.opts.Metadata.Snapshot().Epoch != w.snap.Epoch {
+// checkRunning returns errRestoreAborted unless b is still being restored in the epoch of snap.
+func (rs *restorer) checkRunning(snap *metadata.Snapshot, b *metadata.Bucket) error {
+	if _, ok := runningRestore(rs.opts.Metadata.Snapshot(), bucketRestoreID(b), snap.Epoch.Number); !ok {
 		return errRestoreAborted
 	}
-	merges, size := w.merges, w.batchBytes
-	w.merges, w.batchBytes = nil, 0
-	w.writers.Go(func() error {
-		err := storage.DiskOf(w.restorer.opts.Store).WithSpareSpace(size, func() error {
-			errs, commit := w.restorer.opts.Store.StartBulkMerge(w.ctx, merges)
-			return errors.Join(cmp.Or(errs...), commit.Wait(w.ctx))
-		})
-		if err != nil {
-			return err
-		}
-		if err := w.restorer.throttle.wait(w.ctx, size); err != nil {
-			return err
-		}
-		w.restorer.restores.updateProgress(w.bucket, func(r *restoreState) { r.numItemsWritten += uint64(len(merges)) })
-		return nil
-	})
 	return nil
+}
+
+// runningRestore returns the destination of a restore, if snap shows it running in the given epoch.
+func runningRestore(snap *metadata.Snapshot, id restoreID, epoch uint64) (*metadata.Bucket, bool) {
+	b, ok := snap.BucketByID(id.bucket)
+	if !ok || b.Restore == nil || b.Restore.GetCanceled() || bucketRestoreID(b) != id {
+		return nil, false
+	}
+	return b, snap.Epoch.Number == epoch && !snap.Epoch.Joint()
 }
 
 // restoredState returns the versions of s that were visible at the restore time, rewritten for the

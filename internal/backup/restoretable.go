@@ -11,35 +11,62 @@ import (
 	"github.com/starling-db/starling/internal/backup/history"
 	"github.com/starling-db/starling/internal/metadata"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 // restoreTable holds this node's progress in all running restores. It is safe for concurrent use.
 type restoreTable struct {
+	process uint64 // this node's process ID
+
 	mu     sync.Mutex
 	states map[restoreID]*restoreState
 }
 
-func newRestoreTable() *restoreTable { return &restoreTable{states: make(map[restoreID]*restoreState)} }
+func newRestoreTable(process uint64) *restoreTable {
+	return &restoreTable{process: process, states: make(map[restoreID]*restoreState)}
+}
 
 // restoreState is this node's progress in restoring one bucket.
 type restoreState struct {
-	epoch    uint64 // ring epoch that determined which partitions this node restored
-	restored bool   // this node has written all items that it owns in that epoch
-	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have
-	// finished.
-	verifiedAndBackedUp bool
+	epochProgress
 	// numItemsWritten counts the items written so far.
 	numItemsWritten uint64
 	// problem is the error message of the last attempt to advance the restore, or "" on success.
 	problem string
 	// archiveIncomplete is set if the problem is that parts of the archive are missing or damaged.
 	archiveIncomplete bool
-	missingParts      []string      // the parts of the archive that the restored data lacks
 	retryAt           time.Time     // earliest time of the next attempt
 	backoff           time.Duration // current retry delay; doubles with each failure
 	// awaitedFreeBytes is set if the last attempt ran out of disk space. It is the free space at which
 	// another attempt is worthwhile.
 	awaitedFreeBytes uint64
+}
+
+// epochProgress is the part of a restore's progress that a new epoch invalidates. Copies share the
+// slices, whose elements therefore never change.
+type epochProgress struct {
+	epoch        uint64        // ring epoch that determines the shares and the owners
+	shares       []ring.NodeID // readers of the shares whose items this node has durably stored
+	missingParts []string      // the parts of the archive that those shares lack
+	served       []uint64      // processes to which this node will send no more of its share
+	restored     bool          // this node has written all items that it owns
+	// verifiedAndBackedUp is set once anti-entropy and the full backup of the restored bucket have
+	// finished.
+	verifiedAndBackedUp bool
+}
+
+// addShares records that this node has the readers' shares, which lack the given parts of the archive.
+func (p *epochProgress) addShares(missing []string, readers ...ring.NodeID) {
+	p.shares = append(p.shares, readers...)
+	for _, part := range missing {
+		switch {
+		case slices.Contains(p.missingParts, part):
+		case part == PartialTransactionNotice: // comes first, because long lists are truncated
+			p.missingParts = append([]string{part}, p.missingParts...)
+		case len(p.missingParts) <= maxMissingParts:
+			p.missingParts = append(p.missingParts, part)
+		}
+	}
 }
 
 // waitsForSpace reports whether another attempt would probably download the archive only to run out of
@@ -97,7 +124,7 @@ func (t *restoreTable) reports() (out []*pb.RestoreReport) {
 	for id, r := range t.states {
 		report := &pb.RestoreReport{
 			BucketId: id.bucket, BegunHlc: id.startHLC, Compared: r.verifiedAndBackedUp, Items: r.numItemsWritten,
-			Problem: r.problem,
+			Problem: r.problem, Process: t.process, Served: r.served, ServedEpoch: r.epoch,
 		}
 		report.Incomplete, report.Missing = r.archiveIncomplete, r.missingParts
 		if r.restored {
@@ -124,6 +151,24 @@ func (t *restoreTable) updateProgress(b *metadata.Bucket, change func(*restoreSt
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r := t.states[bucketRestoreID(b)]; r != nil {
+		change(r)
+	}
+}
+
+// updateInEpoch calls change, under t.mu, on this node's progress in restoring b in an epoch. It first
+// discards the progress of an earlier epoch, and does nothing if the node has reached a later one.
+func (t *restoreTable) updateInEpoch(b *metadata.Bucket, epoch uint64, change func(*restoreState)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := t.states[bucketRestoreID(b)]
+	if r == nil { // a reader can be ahead of this node's call to reconcile
+		r = new(restoreState)
+		t.states[bucketRestoreID(b)] = r
+	}
+	if r.epoch < epoch {
+		r.epochProgress = epochProgress{epoch: epoch}
+	}
+	if r.epoch == epoch {
 		change(r)
 	}
 }

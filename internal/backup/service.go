@@ -25,7 +25,7 @@ type Service struct {
 // New returns an idle Service. The caller must call Archiver.Start and then Run.
 func New(options Options) *Service {
 	o := &options
-	conn, peers, restores := &archiveConn{opts: o}, newPeerReports(), newRestoreTable()
+	conn, peers, restores := &archiveConn{opts: o}, newPeerReports(), newRestoreTable(o.Store.ProcessID())
 	uploader := &Uploader{opts: o, conn: conn, peers: peers, proxySem: make(chan struct{}, maxProxiedUploads)}
 	archiver := newArchiver(o, conn, uploader, peers, restores)
 	throttle := &restoreThrottle{budget: o.Budget, replicas: o.Replicas}

@@ -17,7 +17,7 @@ import (
 )
 
 func TestRestoreResolvesLocks(t *testing.T) {
-	withTxnBackupCluster(t, 3, func(b *txnBackupCluster) {
+	withTxnBackupCluster(t, 4, func(b *txnBackupCluster) {
 		b.add("a", "x", 100)
 		b.add("b", "old", 1)
 		b.add("b", "checked", 1)

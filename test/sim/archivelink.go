@@ -11,7 +11,10 @@ import (
 )
 
 // archiveLink is one node's connection to the archive.
-type archiveLink struct{ outage atomic.Pointer[linkOutage] }
+type archiveLink struct {
+	outage         atomic.Pointer[linkOutage]
+	bytesRequested atomic.Int64 // by all reads
+}
 
 // linkOutage makes all uploads from a given time on fail or hang.
 type linkOutage struct {
@@ -31,6 +34,10 @@ func (l *archiveLink) open(direct *store.Store) *store.Store {
 			return ctx.Err()
 		}
 		return store.ErrDenied
+	}
+	s.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
+		l.bytesRequested.Add(size)
+		return direct.Read(ctx, name, from, size)
 	}
 	return s.Apply(direct)
 }

@@ -102,14 +102,22 @@ func (c *ConsistentCut) MayHaveLaterTransaction() bool { return c.hasLaterTransa
 // If ForEachItem returns an error, the items are incomplete. ReadWithFallback recovers from damaged
 // objects.
 func (c *ConsistentCut) ForEachItem(ctx context.Context, visit func(key []byte, s causal.State) error) error {
+	return c.ForEachItemInLeaves(ctx, func(int) bool { return true }, visit)
+}
+
+// ForEachItemInLeaves is like ForEachItem for the items in the selected leaves (see archive.NumLeaves).
+// It skips the ranges of full backups that contain no such leaf, but reads as much of the log.
+func (c *ConsistentCut) ForEachItemInLeaves(
+	ctx context.Context, selected func(leaf int) bool, visit func(key []byte, s causal.State) error,
+) error {
 	if !c.bucket.Linearizable {
-		return c.read(ctx, visit, visit)
+		return c.read(ctx, selected, visit, visit)
 	}
 	r, err := c.findRejections(ctx)
 	if err != nil {
 		return err
 	}
-	if err := c.read(ctx, r.filter(true, visit), r.filter(false, visit)); err != nil {
+	if err := c.read(ctx, selected, r.filter(true, visit), r.filter(false, visit)); err != nil {
 		return err
 	}
 	c.hasLaterTransaction = r.mayEmitLaterTransaction(c.at)
@@ -117,16 +125,24 @@ func (c *ConsistentCut) ForEachItem(ctx context.Context, visit func(key []byte, 
 }
 
 // read passes the states in the full backups to visitBackup, and the states in the log to visitLog.
-func (c *ConsistentCut) read(ctx context.Context, visitBackup, visitLog func(key []byte, s causal.State) error) error {
+func (c *ConsistentCut) read(
+	ctx context.Context, selected func(leaf int) bool, visitBackup, visitLog func(key []byte, s causal.State) error,
+) error {
 	h, b, backups := c.history, c.bucket, c.backups
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(maxConcurrentReads)
 	for i, p := range backups.ranges {
+		if !p.containsAny(selected) {
+			continue
+		}
 		group.Go(func() error {
 			return c.damagedObjects.recordIfDamaged(forEachState(p.object, p.firstBlock, p.firstBlock+p.NumBlocks, b,
 				func(leaf int, key []byte, s causal.State) error {
 					if backups.rangeByLeaf[leaf] != i+1 {
 						return nil // a newer full backup covers this item's token range
+					}
+					if !selected(leaf) {
+						return nil
 					}
 					return visitBackup(key, s)
 				}))
@@ -136,7 +152,7 @@ func (c *ConsistentCut) read(ctx context.Context, visitBackup, visitLog func(key
 		if !c.replays(n) {
 			continue
 		}
-		group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, visitLog)) })
+		group.Go(func() error { return c.damagedObjects.recordIfDamaged(c.readLogObject(ctx, n, selected, visitLog)) })
 	}
 	if err := group.Wait(); err != nil {
 		return err
@@ -151,7 +167,9 @@ func (c *ConsistentCut) replays(n archive.Name) bool {
 
 // readLogObject calls visit with the item versions in a log object. It skips changes made after the
 // snapshot time, and changes that the item's full backup already includes.
-func (c *ConsistentCut) readLogObject(ctx context.Context, n archive.Name, visit func([]byte, causal.State) error) error {
+func (c *ConsistentCut) readLogObject(
+	ctx context.Context, n archive.Name, selected func(leaf int) bool, visit func([]byte, causal.State) error,
+) error {
 	b, at, watermarks := c.bucket, c.at, c.backups.watermarkByLeaf
 	log, o, err := c.history.openLog(ctx, n)
 	if err != nil {
@@ -159,6 +177,9 @@ func (c *ConsistentCut) readLogObject(ctx context.Context, n archive.Name, visit
 	}
 	for _, p := range blockRanges(log.Segments, at) {
 		err := forEachState(o, p[0], p[1], b, func(leaf int, key []byte, s causal.State) error {
+			if !selected(leaf) {
+				return nil
+			}
 			var versions, touched []causal.Version
 			for _, v := range s.Versions {
 				// A transaction that locks or unlocks the item does not change the version's dot,
@@ -220,6 +241,16 @@ type backupRange struct {
 	archive.Range
 	object     *archive.Object
 	firstBlock int // index of the range's first block in object
+}
+
+// containsAny reports whether the range contains a selected leaf.
+func (r backupRange) containsAny(selected func(leaf int) bool) bool {
+	for leaf := int(r.FirstLeaf); leaf <= int(r.LastLeaf); leaf++ {
+		if selected(leaf) {
+			return true
+		}
+	}
+	return false
 }
 
 // backupSet holds the full backup ranges from which a restore starts before it replays the log.
