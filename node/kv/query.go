@@ -236,6 +236,7 @@ func (s *Service) Scan(req *pb.ScanRequest, stream grpc.ServerStreamingServer[pb
 	if err != nil {
 		return err
 	}
+	read.KeysOnly = req.GetKeysOnly()
 	scan := &scan{
 		kv: s, bucket: b, pageRequest: read, keysOnly: req.GetKeysOnly(), remainingItems: req.GetLimit(),
 		stream: stream, reader: scanReader{kv: s, hideGaps: len(req.GetPrefix()) > 0},

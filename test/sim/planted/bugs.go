@@ -45,7 +45,7 @@ const (
 )
 
 // Bugs lists all planted bugs.
-var Bugs = slices.Concat(singleItemBugs, commitBugs)
+var Bugs = slices.Concat(singleItemBugs, spanBugs, commitBugs)
 
 var singleItemBugs = []Bug{
 	{
