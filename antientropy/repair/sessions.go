@@ -69,7 +69,7 @@ func (s *Sessions) Run(ctx context.Context) {
 // starts at minVerifyBackoff and doubles up to maxVerifyBackoff.
 const minVerifyBackoff, maxVerifyBackoff = 5 * time.Second, 10 * time.Minute
 
-// verifyTrees recomputes the Merkle leaf hashes from the stored items after an unclean shutdown.
+// verifyTrees recomputes the Merkle leaf hashes from the stored items if they may be wrong.
 func (s *Sessions) verifyTrees(ctx context.Context) {
 	if !s.opts.Store.MerkleTrees().NeedsRecount() {
 		return
