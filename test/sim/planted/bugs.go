@@ -241,6 +241,10 @@ var singleItemBugs = []Bug{
 		Description: "merges ignore low watermarks and GC thresholds",
 	},
 	{
+		Name: "stale-chunk-sums", DetectingTest: "TestWidePartitionKeyIsRepaired",
+		Description: "writes do not update the sums of key ranges within a Merkle leaf",
+	},
+	{
 		Name: "skip-tree-update", DetectingSeed: 1,
 		Description: "one write batch in 50 does not update its Merkle leaves",
 	},

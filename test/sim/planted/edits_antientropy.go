@@ -4,6 +4,8 @@ package planted
 var antiEntropyEdits = []edit{
 	insertBefore("storage/tree.go", "for i := range b.leafChanges {\n\t\tc := &b.leafChanges[i]\n",
 		`if planted.OneIn("skip-tree-update", 50) { b.leafChanges = nil }`),
+	replace("storage/chunks.go", "ch.sum = ch.sum.plus(change.leafDelta)",
+		`if !planted.Is("stale-chunk-sums") { ch.sum = ch.sum.plus(change.leafDelta) }`),
 
 	// Watermarks and tombstone GC.
 	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",
