@@ -357,6 +357,14 @@ var singleItemBugs = []Bug{
 		Description: "an add returns the sum from its own failed proposal although its retry took effect",
 	},
 	{
+		Name: "overflow-to-old-owner", DetectingTest: "TestHintOverflow",
+		Description: "an overflow hint repairs only its target although the owners have changed",
+	},
+	{
+		Name: "round-ignores-backlog", DetectingTest: "TestHintBacklogStopsWatermarks",
+		Description: "a watermark round passes the hints of a target that has too many to scan",
+	},
+	{
 		Name: "hint-to-old-owner", DetectingTest: rebalanceTest,
 		Description: "a hint is delivered to its original target although the owners have changed",
 	},
