@@ -131,6 +131,7 @@ var layers = []layer{
 		"internal/timespan", "internal/transfer", "internal/transport", "internal/transport/frames",
 		"internal/transport/wire", "internal/transport/inprocess", "internal/membership", "internal/workers",
 		"internal/heap", "internal/shellquote", "internal/sysmem", "internal/nodehttp", "internal/sessiontoken",
+		"internal/deadspan",
 		"internal/index", "internal/batchkeys",
 	}},
 	{"client", 8, []string{

@@ -41,11 +41,27 @@ const (
 	formerOwnerTest  = "TestFormerOwnerReturns"
 	handoverTest     = "TestHandover"
 	batchWriteTest   = "TestBatchWriteNeedsQuorum"
+	deadSpansTest    = "TestDeadSpans"
 	batchReadTest    = "TestBatchReadComparesDigests"
 )
 
 // Bugs lists all planted bugs.
 var Bugs = slices.Concat(singleItemBugs, spanBugs, commitBugs)
+
+var spanBugs = []Bug{
+	{
+		Name: "span-survives-write", DetectingTest: deadSpansTest,
+		Description: "a cached dead span hides an item that was written into it",
+	},
+	{
+		Name: "span-digests-ignored", DetectingTest: deadSpansTest,
+		Description: "a query skips a tombstone that only one replica has, without repairing it",
+	},
+	{
+		Name: "repair-without-values", DetectingTest: deadSpansTest,
+		Description: "a keys-only scan writes back a state that lacks its values",
+	},
+}
 
 var singleItemBugs = []Bug{
 	{
