@@ -369,6 +369,10 @@ var singleItemBugs = []Bug{
 		Description: "a restore drops the locks of committed transactions",
 	},
 	{
+		Name: "restore-ignores-lost-batch", DetectingTest: "TestRestoreShares/LostBatch",
+		Description: "a restore reports a share as complete although one of its batches was lost",
+	},
+	{
 		Name: "sum-of-lost-proposal", DetectingTest: linearizableTest,
 		Description: "an add returns the sum from its own failed proposal although its retry took effect",
 	},
