@@ -22,7 +22,7 @@ func (r *request) addToCounter(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		return r.sendIncrementResult(written, "")
+		return sendIncrementResult(r, written, "")
 	}
 	tally, err := r.parseTally()
 	if err != nil {
@@ -32,7 +32,7 @@ func (r *request) addToCounter(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendIncrementResult(written, strconv.FormatUint(bucketID, 16))
+	return sendIncrementResult(r, written, strconv.FormatUint(bucketID, 16))
 }
 
 type incrementResultJSON struct {
@@ -43,8 +43,8 @@ type incrementResultJSON struct {
 	BucketID  string    `json:"bucket_id,omitempty"`
 }
 
-func (r *request) sendIncrementResult(w *client.Written, bucketID string) error {
-	r.setWriteResultHeaders(w)
+func sendIncrementResult(r *request, w *client.Written, bucketID string) error {
+	setWriteResultHeaders(r, w)
 	return r.sendJSON(http.StatusOK, incrementResultJSON{newWriteResultJSON(w), uuid.UUID(w.RequestID), bucketID})
 }
 

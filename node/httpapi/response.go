@@ -49,11 +49,11 @@ func (r *request) sendWriteResult(w *client.Written, err error) error {
 	if err != nil {
 		return err
 	}
-	r.setWriteResultHeaders(w)
+	setWriteResultHeaders(r, w)
 	return r.sendJSON(http.StatusOK, newWriteResultJSON(w))
 }
 
-func (r *request) setWriteResultHeaders(w *client.Written) {
+func setWriteResultHeaders(r *request, w *client.Written) {
 	if !w.Context.IsZero() {
 		r.setCausalContextHeader(w.Context)
 	}
