@@ -58,6 +58,8 @@ type Lag struct {
 	// SetbackPartitions is the number of partitions whose verification fails for the reason in
 	// Setback.
 	SetbackPartitions int
+	// GC is the state of garbage collection. It is nil if the node runs a release before 0.4.
+	GC *GCStatus
 }
 
 // LagFinding is a warning or alarm about a node's repair lag.
@@ -105,7 +107,7 @@ func lagFromProto(l *pb.NodeLag) *Lag {
 		Severity: Severity(l.Severity), Rebuilding: int(l.Rebuilding), Hints: l.Hints,
 		OldestHint: durationFromMillis(l.OldestHintMs),
 		Exchange:   durationFromMillis(l.GetExchangeMs()), HasExchange: l.ExchangeMs != nil,
-		Mended: l.Mended, Setback: l.Setback, SetbackPartitions: int(l.SetbackPartitions),
+		Mended: l.Mended, Setback: l.Setback, SetbackPartitions: int(l.SetbackPartitions), GC: gcStatusFromProto(l.Gc),
 		Findings: mapSlice(l.Findings,
 			func(f *pb.LagFinding) LagFinding { return LagFinding{Severity(f.Severity), f.What, f.Why} }),
 	}

@@ -39,6 +39,7 @@ func (m metricSource) Sample() telemetry.Sample {
 		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
 			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}
+	m.addGCStats(&s)
 	for name, age := range n.view.StorageFailures() {
 		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})
 	}

@@ -24,6 +24,9 @@ func (sl *BackupChangeLog) SetArchivedUpTo(h causal.HLC, exited []uint64) {
 	sl.exitedProcesses.Store(&exited)
 }
 
+// ArchivedUpTo returns the timestamp last passed to SetArchivedUpTo, or NoArchive.
+func (sl *BackupChangeLog) ArchivedUpTo() causal.HLC { return causal.HLC(sl.archivedUpTo.Load()) }
+
 // archiveCutoff returns the timestamp at or below which a new write from the given node process
 // (see Store.ProcessID) is too late to be included in the backup archive. The cutoff is zero unless
 // that process has exited, because a live process archives its own writes.

@@ -91,7 +91,7 @@ func TestCommandsInAllAdvice(t *testing.T) {
 		"cluster abort", "cluster apply", "cluster join NAME", "cluster join X", "cluster plan",
 		"cluster replace NAME", "cluster replace X", "cluster replicas X", "cluster skip X", "cluster status",
 		"doctor node", "drill list", "drill restore", "health", "health --http-addr HOST:7403", "hints", "ring KEY",
-		"status --partitions --addr X", "task list",
+		"status --partitions", "status --partitions --addr X", "task list",
 	}
 	if got := slices.Sorted(maps.Keys(found)); !slices.Equal(got, want) {
 		t.Errorf("got  %q\nwant %q", got, want)

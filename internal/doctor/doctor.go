@@ -93,6 +93,7 @@ var checks = []struct {
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},
 	{"ring", checkRing, "no topology change is staged or in progress"},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
+	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},
 	{"backups", checkBackups, "backups are up to date, and the last drill passed"},
 }
 

@@ -56,7 +56,7 @@ func (s *statusHandler) partitionLags(reasons repairFailureReasons) []*pb.Partit
 func (s *statusHandler) nodeLag() *pb.NodeLag {
 	reasons := s.localRepairFailures()
 	totals := s.repairSessions.Stats()
-	out := &pb.NodeLag{Mended: totals.FetchedItems + totals.PushedItems}
+	out := &pb.NodeLag{Mended: totals.FetchedItems + totals.PushedItems, Gc: gcStatusProto(s.GCStatus())}
 	parts := s.partitionLags(reasons)
 	if len(parts) > 0 {
 		out.Worst = parts[0]

@@ -25,6 +25,8 @@ type Sample struct {
 	Watermarks          []WatermarkAge
 	Lag                 RepairLag // repair lag and tombstone garbage collection
 	Archive             Archive   // backups
+	GC                  GCBacklog
+	GCWaits             []GCWait // one entry per cause
 	Rebalance           Rebalance
 	Scrubs              Scrubs
 	Gossip              Gossip
@@ -141,6 +143,18 @@ type RepairLag struct {
 	ItemsPurged          uint64        `metric:"purged_items_total" help:"Items from which garbage collection purged a tombstone, old causal history or an expired value."`
 	ItemsRemoved         uint64        `metric:"purged_items_removed_total" help:"Items that garbage collection removed entirely."`
 	LeavesAwaitingGC     uint64        `metric:"purge_leaves" help:"Merkle tree leaves that contain data awaiting garbage collection, including data that cannot be removed yet."`
+}
+
+// GCBacklog describes the data that garbage collection has yet to purge.
+type GCBacklog struct {
+	QueuedItems uint64        `metric:"gc_queued_items" help:"Estimated number of items in this node's purge queue, including values that have yet to expire."`
+	Oldest      time.Duration `metric:"gc_oldest_seconds" help:"How long the oldest deleted or expired item on this node has waited for garbage collection, or 0 if there is none."`
+}
+
+// GCWait reports whether garbage collection waits for one cause.
+type GCWait struct {
+	Cause   string `label:"cause"`
+	Waiting bool   `metric:"gc_waiting" help:"1 if garbage collection waits for this cause, on this node or in a partition whose watermark rounds this node leads."`
 }
 
 // Archive holds the backup metrics. All gauges are 0 while backups are disabled.

@@ -95,6 +95,13 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 		return cell
 	})
 	showLagWarnings(env, nodes)
+	for _, f := range doctor.GCFindings(s) {
+		label := "Note:"
+		if f.State != doctor.StateOK {
+			label = env.Colorize(cmdenv.Yellow, "Warning:")
+		}
+		fmt.Fprintf(env.Stdout, "\n%s %s\n", label, f.Message)
+	}
 	for i, f := range doctor.StatusWarnings(s) {
 		if i == 0 {
 			fmt.Fprintln(env.Stdout)

@@ -43,7 +43,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.NodeTroubles](): "shed shed_ago_ms? stalls foreign_gossip rejected_nodes " +
 		"stuck_locks? stuck_records? index_builds?",
 	reflect.TypeFor[client.Lag](): "severity findings worst? rebuilding hints oldest_hint_ms " +
-		"exchange_ms?HasExchange mended setback? setback_partitions",
+		"exchange_ms?HasExchange mended setback? setback_partitions gc?",
+	reflect.TypeFor[client.GCStatus]():     "queued_items oldest_ms overdue waits",
+	reflect.TypeFor[client.GCWait]():       "cause detail",
 	reflect.TypeFor[client.LagFinding]():   "severity what why?",
 	reflect.TypeFor[client.PartitionLag](): "n bucket? partition age_ms rebuilding reason?",
 
