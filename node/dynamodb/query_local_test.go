@@ -120,7 +120,7 @@ func testLocalIndexUnfinishedWrite(c apiCaller) {
 		name        string
 		proposals   int
 		wantQueries bool
-	}{{"unwatched", 1, true}, {"watched", 1, false}, {"overflow", 60, true}} {
+	}{{"unwatched", 1, true}, {"watched", 1, false}, {"overflow", 100, true}} {
 		t := newRankedTable(c, tc.name)
 		if tc.name != "unwatched" {
 			t.firstThree().wantOK("Count=0")
