@@ -16,6 +16,8 @@ type leafIndex struct {
 	occupancy leafOccupancy // counts nonempty leaves, so that queries can skip empty ranges
 	// numItems is the approximate number of items in all buckets.
 	numItems atomic.Int64
+	// sizeSamples maps a bucket to its latest sizeSample.
+	sizeSamples sync.Map
 }
 
 type leafShard struct {
@@ -141,32 +143,33 @@ func (t *leafIndex) drop(bucket uint64) {
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.mu.Lock()
-		t.numItems.Add(-sh.blocks[bucket].countItems())
+		t.numItems.Add(-sh.blocks[bucket].sum().Items)
 		delete(sh.blocks, bucket)
 		sh.mu.Unlock()
 	}
 	t.occupancy.drop(bucket)
+	t.sizeSamples.Delete(bucket)
 }
 
-// countItems returns the number of items in a bucket, according to its Merkle leaves.
-func (t *leafIndex) countItems(bucket uint64) (n int64) {
+// sum returns the sum of a bucket's Merkle leaves.
+func (t *leafIndex) sum(bucket uint64) (total Leaf) {
 	for i := range t.shards {
 		sh := &t.shards[i]
 		sh.mu.RLock()
-		n += sh.blocks[bucket].countItems()
+		total = total.plus(sh.blocks[bucket].sum())
 		sh.mu.RUnlock()
 	}
-	return n
+	return total
 }
 
-func (s *shardBlocks) countItems() (n int64) {
+func (s *shardBlocks) sum() (total Leaf) {
 	if s == nil {
-		return 0
+		return Leaf{}
 	}
 	for i := range s {
 		for _, l := range s[i].leaves {
-			n += l.Items
+			total = total.plus(l)
 		}
 	}
-	return n
+	return total
 }

@@ -27,7 +27,7 @@ func TestLeafIndex(t *testing.T) {
 			items += l.Items
 			nonempty += min(l.Items, 1)
 		}
-		if got := index.countItems(1); got != items {
+		if got := index.sum(1).Items; got != items {
 			t.Errorf("%d items, want %d", got, items)
 		}
 		size := unsafe.Sizeof(occupiedLeafCounts{})

@@ -3,6 +3,7 @@ package storage
 import (
 	"encoding/binary"
 	"math"
+	"time"
 )
 
 // Usage is an estimate of a bucket's size on this node.
@@ -19,7 +20,27 @@ const (
 	usageSamplePoints = 8
 	maxItemsPerSample = 128
 	maxBytesPerSample = 512 << 10
+	// maxSampleAge is how long the sample of a large bucket is used while the bucket changes.
+	maxSampleAge = time.Minute
 )
+
+// sizeSample is the mean size of a bucket's items at one time. Samples are reused, because a request
+// for the usage of one bucket, such as DynamoDB's DescribeTable, collects that of all buckets.
+type sizeSample struct {
+	meanBytes float64
+	leaves    Leaf // the sum of the bucket's Merkle leaves
+	taken     time.Time
+}
+
+// describes reports whether the sample is still valid for a bucket whose leaves have the given sum.
+func (s sizeSample) describes(leaves Leaf, now time.Time) bool {
+	if leaves == s.leaves {
+		return true
+	}
+	isLarge := leaves.Items > usageSamplePoints*maxItemsPerSample
+	change := max(leaves.Items-s.leaves.Items, s.leaves.Items-leaves.Items)
+	return isLarge && change < leaves.Items/10 && now.Sub(s.taken) < maxSampleAge
+}
 
 // Usage counts a bucket's items and estimates their total size from a sample.
 func (s *Store) Usage(bucket uint64) (Usage, error) {
@@ -27,29 +48,40 @@ func (s *Store) Usage(bucket uint64) (Usage, error) {
 		return Usage{}, err
 	}
 	defer s.engine.ops.exit()
-	u := Usage{Items: s.engine.merkleLeaves.countItems(bucket)}
-	if u.Items <= 0 {
+	leaves := s.engine.merkleLeaves.sum(bucket)
+	if leaves.Items <= 0 {
 		return Usage{}, nil // the count can be negative until Recount corrects the Merkle leaves
 	}
+	cached, _ := s.engine.merkleLeaves.sizeSamples.Load(bucket)
+	sample, _ := cached.(sizeSample)
+	if !sample.describes(leaves, time.Now()) {
+		mean, err := sampleMeanItemSize(s.engine, bucket)
+		if err != nil {
+			return Usage{}, err
+		}
+		sample = sizeSample{meanBytes: mean, leaves: leaves, taken: time.Now()}
+		s.engine.merkleLeaves.sizeSamples.Store(bucket, sample)
+	}
+	return Usage{Items: leaves.Items, Bytes: int64(sample.meanBytes * float64(leaves.Items))}, nil
+}
+
+func sampleMeanItemSize(e *engine, bucket uint64) (float64, error) {
 	items, size := 0, 0
 	end := prefixEnd(bucketPrefix(itemPrefix, bucket))
 	for point := range uint64(usageSamplePoints) {
 		from := binary.BigEndian.AppendUint64(bucketPrefix(itemPrefix, bucket),
 			point*(math.MaxUint64/usageSamplePoints))
 		seen, seenBytes := 0, 0
-		err := s.engine.forEachValueSize(from, end, func(key []byte, size int) (bool, error) {
+		err := e.forEachValueSize(from, end, func(key []byte, size int) (bool, error) {
 			seen, seenBytes = seen+1, seenBytes+len(key)+size
 			return seen < maxItemsPerSample && seenBytes < maxBytesPerSample, nil
 		})
 		if err != nil {
-			return Usage{}, err
+			return 0, err
 		}
 		items, size = items+seen, size+seenBytes
 	}
-	if items > 0 {
-		u.Bytes = int64(float64(size) / float64(items) * float64(u.Items))
-	}
-	return u, nil
+	return float64(size) / float64(max(items, 1)), nil
 }
 
 // Buckets returns the sorted IDs of the buckets that have an item or a nonempty Merkle leaf.

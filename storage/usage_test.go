@@ -52,3 +52,35 @@ func TestDropBucketReclaimsSpace(t *testing.T) {
 	}
 	t.Errorf("%d bytes of tables and blob files before, %d after", before, after)
 }
+
+func TestUsageSamplesOnlyChangedBuckets(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("k", "")
+	for _, size := range []int{10, 1000} {
+		s.overwrite(t, k, string(make([]byte, size)))
+		first, err := s.Usage(k.Bucket)
+		must(t, err)
+		before := s.Metrics().RecordsExamined
+		second, err := s.Usage(k.Bucket)
+		must(t, err)
+		if first.Bytes < int64(size) || second != first {
+			t.Errorf("a value of %d bytes: got %+v, then %+v", size, first, second)
+		}
+		if examined := s.Metrics().RecordsExamined - before; examined > 0 {
+			t.Errorf("examined %d records of an unchanged bucket", examined)
+		}
+	}
+}
+
+func TestSampleOfLargeBucketExpires(t *testing.T) {
+	sample := sizeSample{leaves: Leaf{Items: 5000}}
+	for _, c := range []struct {
+		items int64
+		age   time.Duration
+		want  bool
+	}{{5000, time.Hour, true}, {5100, time.Second, true}, {5100, time.Hour, false}, {6000, 0, false}, {4000, 0, false}} {
+		if got := sample.describes(Leaf{Items: c.items}, sample.taken.Add(c.age)); got != c.want {
+			t.Errorf("%+v: got %v", c, got)
+		}
+	}
+}
