@@ -68,6 +68,15 @@ Three bare Pebble stores, and pipelined Redis if it is installed, run the two Ba
 and updates. Finally, it overwrites all rows of the current build and measures disk use. Only one
 cluster runs at a time. The other is suspended, so each store pays for its own compactions.
 
+--suite growth runs each request type and background job with one and ten times the items, the deleted
+items and the buckets. Its target is that no count more than doubles without a known reason.
+
+--suite queue fills and consumes a queue in an lww bucket and in a DynamoDB table. Its targets for each
+interval are 90% of the rate, and at most twice the CPU time per item of the first interval.
+
+--suite endurance changes the items of a large bucket during a crash, an outage and a join. It then
+waits for garbage collection and verifies every item.
+
 Exit codes: 0 all targets met, 1 the benchmark failed, 2 invalid usage, 9 a target was missed.`
 
 func rootCommand() *cobra.Command {
@@ -105,6 +114,9 @@ func run(ctx context.Context, o options, out *os.File) (err error) {
 		return err
 	}
 	defer func() { err = errors.Join(err, s.stop()) }()
+	if scalingSuites[o.suite] != nil {
+		return s.runScalingSuite(ctx)
+	}
 	if err := s.measure(ctx); err != nil {
 		return err
 	}

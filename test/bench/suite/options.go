@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/test/bench/growth"
 )
 
 // Names of the suites.
@@ -18,6 +20,10 @@ const (
 	ycsbSuite = "ycsb"
 	bulkSuite = "bulk"
 	sizeSuite = "size"
+
+	growthSuite    = "growth"
+	queueSuite     = "queue"
+	enduranceSuite = "endurance"
 )
 
 var (
@@ -32,10 +38,19 @@ var suitesByFlag = map[string][]string{
 	"floor": {ycsbSuite}, "nats": {ycsbSuite}, "etcd": {ycsbSuite}, "redis": {ycsbSuite, bulkSuite},
 	"workloads": {ycsbSuite}, "items": {ycsbSuite}, "value-bytes": {ycsbSuite},
 	"duration": {ycsbSuite, sizeSuite}, "warmup": {ycsbSuite, sizeSuite}, "clients": {ycsbSuite, sizeSuite},
-	"measure":    {bulkSuite, sizeSuite},
+	"measure":    {bulkSuite, sizeSuite, queueSuite},
 	"small-rows": {bulkSuite}, "large-rows": {bulkSuite}, "import-rows": {bulkSuite},
 	"rows": {sizeSuite}, "scan-rows": {sizeSuite}, "overwrites": {sizeSuite},
+
+	"release": comparingSuites, "release-setting": comparingSuites, "only": comparingSuites,
+	"nodes": comparingSuites, "runs": comparingSuites, "profile": comparingSuites,
+	"base-items": {growthSuite}, "base-deleted": {growthSuite}, "base-buckets": {growthSuite}, "repeats": {growthSuite},
+	"queue-rate": {queueSuite}, "queue-batch": {queueSuite}, "queue-duration": {queueSuite}, "queue-interval": {queueSuite},
+	"node-items": {enduranceSuite}, "change-rate": {enduranceSuite}, "steady": {enduranceSuite}, "outage": {enduranceSuite},
 }
+
+// comparingSuites lists the suites that compare several stores.
+var comparingSuites = []string{ycsbSuite, bulkSuite, sizeSuite}
 
 // options holds the command-line flags.
 type options struct {
@@ -49,6 +64,7 @@ type options struct {
 	items, clients, valueBytes                    int
 	smallRows, largeRows, importRows              int
 	rows, scanRows, overwritePasses               int
+	scaling                                       scalingOptions
 	keepData                                      bool
 	jsonPath, profileDir, dir                     string
 
@@ -59,7 +75,7 @@ type options struct {
 
 func (o *options) addCommonFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk or size")
+	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, growth, queue or endurance")
 	f.StringVar(&o.starlingBinary, "starling", "", "path of the starling binary (default: built by the script)")
 	f.StringVar(&o.releaseBinary, "release", "", `path of another starling binary to measure as the store "release"`)
 	f.StringSliceVar(&o.settings, "setting", nil,
@@ -91,13 +107,15 @@ func (o *options) addSuiteFlags(cmd *cobra.Command) {
 	f.DurationVar(&o.warmup, "warmup", 2*time.Second, "warm-up time before each run")
 	f.IntVar(&o.clients, "clients", 64, "number of concurrent clients")
 	f.StringSliceVar(&o.measurements, "measure", nil, "measurements, in the order in which they run: "+
-		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(sizeMeasurements, ", ")+" (default: all)")
+		strings.Join(bulkMeasurements, ", ")+"; or "+strings.Join(sizeMeasurements, ", ")+"; or "+
+		strings.Join(growth.QueueKinds, ", ")+" (default: all)")
 	f.IntVar(&o.smallRows, "small-rows", 300_000, "number of 16-byte rows to load and to read")
 	f.IntVar(&o.largeRows, "large-rows", 100_000, "number of 1 KiB rows to load")
 	f.IntVar(&o.importRows, "import-rows", 1_000_000, "number of JSON rows to import")
 	f.IntVar(&o.rows, "rows", 3_000_000, "number of 1 KiB rows to load first")
 	f.IntVar(&o.scanRows, "scan-rows", 200_000, "maximum number of rows that each scan reads")
 	f.IntVar(&o.overwritePasses, "overwrites", 3, "number of final passes that overwrite every row; 0 skips them")
+	o.scaling.addFlags(cmd)
 	for name, suites := range suitesByFlag {
 		flag := f.Lookup(name)
 		flag.Usage = strings.Join(suites, ", ") + ": " + flag.Usage
@@ -109,7 +127,7 @@ func usagef(format string, args ...any) error { return usageError{fmt.Errorf(for
 // validateAndResolve validates the flags and fills in the values that derive from them.
 func (o *options) validateAndResolve(cmd *cobra.Command) error {
 	if suiteStores[o.suite] == nil {
-		return usagef("--suite %s: want ycsb, bulk or size", o.suite)
+		return usagef("--suite %s: want ycsb, bulk, size, growth, queue or endurance", o.suite)
 	}
 	for _, name := range slices.Sorted(maps.Keys(suitesByFlag)) {
 		if cmd.Flags().Changed(name) && !slices.Contains(suitesByFlag[name], o.suite) {
@@ -127,6 +145,8 @@ func (o *options) validateAndResolve(cmd *cobra.Command) error {
 		return err
 	}
 	switch o.suite {
+	case queueSuite:
+		return o.resolveMeasurements(growth.QueueKinds)
 	case bulkSuite:
 		return o.resolveMeasurements(bulkMeasurements)
 	case sizeSuite:
@@ -159,10 +179,10 @@ func (o *options) checkValues() error {
 	case o.duration < time.Second || o.warmup < 0:
 		return usagef("--duration must be at least 1s, --warmup not negative")
 	}
-	return nil
+	return o.scaling.validate()
 }
 
-// resolveMeasurements validates --measure and --profile for the bulk and size suites.
+// resolveMeasurements validates --measure and --profile for the bulk, size and queue suites.
 func (o *options) resolveMeasurements(all []string) error {
 	if len(o.measurements) == 0 {
 		o.measurements = all

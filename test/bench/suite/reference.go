@@ -138,6 +138,8 @@ var suiteStores = map[string][]string{
 	},
 	bulkSuite: {storeStarling, storeRelease, storePebble, storeRedis},
 	sizeSuite: {storeStarling, storeRelease},
+
+	growthSuite: {storeStarling}, queueSuite: {storeStarling}, enduranceSuite: {storeStarling},
 }
 
 // resolveStores selects the stores to measure and locates their binaries.

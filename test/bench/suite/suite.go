@@ -60,6 +60,8 @@ type suite struct {
 	loads []sustainedLoad
 	// numSizeRuns counts the size suite's runs, to give each a seed of its own.
 	numSizeRuns int
+	// abort ends one of the scalingSuites when a node exits unexpectedly.
+	abort context.CancelCauseFunc
 }
 
 // measure runs the selected suite.
@@ -174,15 +176,19 @@ func runAndDecodeJSON(ctx context.Context, into any, program string, args ...str
 
 // writeJSON writes all results to the --json file.
 func (s *suite) writeJSON(rows []targetResult) error {
-	if s.opts.jsonPath == "" {
-		return nil
-	}
 	all := map[string]any{
 		"suite": s.opts.suite, "targets": rows, "figures": allMedians(s.rounds),
 		"per_operation": meanCosts(s.rounds), "runs": s.rounds,
 	}
 	if len(s.loads) > 0 {
 		all["loads"] = s.loads
+	}
+	return s.saveJSON(all)
+}
+
+func (s *suite) saveJSON(all map[string]any) error {
+	if s.opts.jsonPath == "" {
+		return nil
 	}
 	text, err := json.MarshalIndent(all, "", "  ")
 	if err != nil {
