@@ -28,8 +28,7 @@ func (hs *HintStore) dropBucket(ctx context.Context, bucket uint64) error {
 			if id.target != s.Target {
 				continue
 			}
-			start := bucketPrefix(itemPrefix, id.bucket)
-			hasItems, err := hs.engine.hasKeys(start, prefixEnd(start))
+			hasItems, err := hs.bucketHasItems(id.bucket)
 			if err != nil {
 				return err
 			}
@@ -46,6 +45,11 @@ func (hs *HintStore) dropBucket(ctx context.Context, bucket uint64) error {
 		}
 	}
 	return nil
+}
+
+func (hs *HintStore) bucketHasItems(bucket uint64) (bool, error) {
+	start := bucketPrefix(itemPrefix, bucket)
+	return hs.engine.hasKeys(start, prefixEnd(start))
 }
 
 // dropOrphans deletes a target's hints in the given buckets, unless an item refers to them.

@@ -146,7 +146,14 @@ func (hs *HintStore) forEachOutsideBacklogs(visit visitor) (backlogs []HintBackl
 			continue
 		}
 		for id, total := range totals {
-			if id.target == s.Target {
+			if id.target != s.Target {
+				continue
+			}
+			hasItems, err := hs.bucketHasItems(id.bucket)
+			if err != nil {
+				return nil, err
+			}
+			if hasItems { // the hints that DropBucket leaves hold no writes
 				backlogs = append(backlogs, HintBacklog{id.target, id.bucket, total.oldestEpoch})
 			}
 		}

@@ -86,6 +86,18 @@ func TestHintBacklogIsNotScanned(t *testing.T) {
 	}
 }
 
+// Once the cluster metadata forgets a dropped bucket, a backlog in it would stop all watermark rounds.
+func TestOrphanHintsAreNoBacklog(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	s.addFallbackCopies(t, 7, testNodeID(1), maxScannedHints+1)
+	s.addFallbackCopies(t, 8, testNodeID(1), 1)
+	must(t, s.DropBucket(t.Context(), 8))
+	backlogs, err := s.HintStore().ForEachUndeliveredUpTo(t.Context(), causal.MaxHLC, nil, nil)
+	if err != nil || len(backlogs) != 1 || backlogs[0].Bucket != 7 {
+		t.Errorf("got %+v (%v), want only bucket 7", backlogs, err)
+	}
+}
+
 func TestHintTotalsSurviveCrashes(t *testing.T) {
 	fs := vfs.NewCrashableMem()
 	s := openTestStore(t, fs)
