@@ -48,15 +48,13 @@ func (d Disk) RunReclaimer(ctx context.Context) {
 
 type reclaimer struct {
 	engine   *engine
-	logBytes uint64        // bytes written to the write-ahead log as of the last call to isBusy
+	logBytes uint64        // bytes written to the write-ahead log before the latest run
 	waited   time.Duration // how long deletions have waited for a flush
 }
 
-// isBusy reports whether a memtable's worth of data was written since the last call.
+// isBusy reports whether a memtable's worth of data was written since the latest run began.
 func (r *reclaimer) isBusy() bool {
-	before := r.logBytes
-	r.logBytes = r.engine.db.Metrics().WAL.BytesIn
-	return r.logBytes-before >= uint64(r.engine.opts.MemTableBytes)
+	return r.engine.db.Metrics().WAL.BytesIn-r.logBytes >= uint64(r.engine.opts.MemTableBytes)
 }
 
 func (r *reclaimer) runOnce(ctx context.Context) error {
@@ -65,7 +63,9 @@ func (r *reclaimer) runOnce(ctx context.Context) error {
 		return err
 	}
 	defer e.ops.exit()
-	if r.isBusy() || e.space.isCritical() {
+	busy := r.isBusy()
+	r.logBytes = e.db.Metrics().WAL.BytesIn
+	if busy || e.space.isCritical() {
 		return nil
 	}
 	if err := r.flushDeletions(); err != nil {

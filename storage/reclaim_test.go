@@ -110,3 +110,18 @@ func TestReclaimAcrossLevels(t *testing.T) {
 		}
 	})
 }
+
+// The reclaimer checks the load after each compaction, long before writes can fill a memtable.
+func TestReclaimerSumsWritesAcrossSteps(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	r := reclaimer{engine: s.engine}
+	for range 2 {
+		must(t, r.runOnce(t.Context()))
+		for step := range 3 {
+			must(t, s.engine.db.Set([]byte{255}, make([]byte, s.engine.opts.MemTableBytes*2/5), nil))
+			if busy := r.isBusy(); busy != (step == 2) {
+				t.Errorf("step %d: busy is %t", step, busy)
+			}
+		}
+	}
+}
