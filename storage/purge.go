@@ -142,6 +142,7 @@ func (p *Purger) readDueEntries(lower, upper []byte, limit causal.HLC) (due []pu
 
 // stageQueued purges the item of a queue entry. It either removes the entry or schedules it again.
 func (p *Purger) stageQueued(b *batch, e purgeEntry, it *itemUpdate) error {
+	rule := p.ruleFor(leafIDForItem(e.itemKey))
 	if e.due != it.old.purgeDue() {
 		// The entry is stale or a retry, unless a write has removed it since it was read.
 		key := e.dbKey()
@@ -150,10 +151,7 @@ func (p *Purger) stageQueued(b *batch, e purgeEntry, it *itemUpdate) error {
 			return err
 		}
 		b.movePurgeEntry(e.itemKey, e.due, 0)
-		return p.stagePurge(b, it, p.ruleFor(leafIDForItem(e.itemKey)))
-	}
-	rule := p.ruleFor(leafIDForItem(e.itemKey))
-	if e.due > rule.cutoff { // for example, the partition has begun to rebuild
+	} else if e.due > rule.cutoff { // for example, the partition has begun to rebuild
 		p.engine.purgeQueue.schedule(e)
 		return nil
 	}

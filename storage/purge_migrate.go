@@ -28,8 +28,8 @@ func (e *engine) stagePurgeMigration(b *batch) error {
 // every item once. It returns at once if the queue is complete. Writes and Purge may run meanwhile,
 // but calls must not overlap. After an error or a restart, the next call resumes the scan.
 //
-// Migrate periodically passes the number of bytes read to throttle, which may block. It returns
-// *DiskFullError if the disk has no spare space for entries.
+// Migrate periodically passes the number of bytes read to throttle, which may block. If the disk has
+// no spare space for entries, it purges the garbage that is already due and returns *DiskFullError.
 func (p *Purger) Migrate(ctx context.Context, throttle func(bytes int) error) error {
 	if !p.migrating.Load() {
 		return nil
@@ -41,6 +41,10 @@ func (p *Purger) Migrate(ctx context.Context, throttle func(bytes int) error) er
 	from, err := p.migrationPosition()
 	for err == nil && from != nil {
 		from, err = p.migratePage(ctx, from, throttle)
+	}
+	if errors.Is(err, ErrDiskFull) && p.buckets.Load() != nil {
+		_, sweepErr := p.trees.Recount(ctx, LeafRange{WholeStore: true}, throttle) // see garbageSweep
+		return errors.Join(err, sweepErr)
 	}
 	if err == nil {
 		err = p.engine.syncAll(ctx)

@@ -257,6 +257,62 @@ func TestDeletedCounterWaitsForItsWriters(t *testing.T) {
 	s.checkPurgeQueue(t)
 }
 
+// A concurrent delete leaves a counter's due time unchanged, but postpones its purge beyond the retry.
+func TestCounterDeletedTwiceIsPurged(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	k := testKey("a", "")
+	for i := range 8 {
+		if i < 2 {
+			peer := openTestStore(t, vfs.NewMem())
+			now := s.time.ms.Load()
+			peer.time.ms.Store(now)
+			writer, err := causal.NewRequestID(now+causal.CounterWriterLifetime.Milliseconds(), seededReader(uint64(i)))
+			must(t, err)
+			w := peer.newWrite("")
+			w.Tombstone = true
+			w.Counter = &causal.CounterWrite{Tally: causal.Tally{Writer: writer, Sequence: 1}, Reset: true}
+			res, _, err := peer.Put(t.Context(), PutRequest{Key: k, Policy: causal.Counter, Group: 3, Write: w})
+			must(t, err)
+			s.merge(t, MergeRequest{Key: k, Policy: causal.Counter, Group: 3, State: res.State})
+		}
+		s.advanceThreshold(t, 7*time.Minute)
+		_, err := s.Purger().Purge(t.Context(), func(uint64) (int, causal.Policy) { return 3, causal.Counter }, noDelay)
+		must(t, err)
+		s.time.advance(time.Second)
+	}
+	if got := s.get(t, k).Versions; len(got) > 0 {
+		t.Fatalf("%d versions remain", len(got))
+	}
+	s.checkPurgeQueue(t)
+}
+
+// Garbage may be the reason why the disk has no space for the queue.
+func TestPurgeMigrationOnFullDisk(t *testing.T) {
+	mem := vfs.NewMem()
+	s := openWithDiskReserve(t, mem)
+	for i := range 10 {
+		s.putWithTTL(t, testKey(fmt.Sprint(i), "expired"), "v", time.Minute)
+		s.putWithTTL(t, testKey(fmt.Sprint(i), "live"), "v", 24*time.Hour)
+	}
+	must(t, s.engine.db.Delete(lastRunKey, nil))
+	mustClose(t, s)
+	s = openWithDiskReserve(t, mem)
+	s.advanceThreshold(t, time.Hour)
+	setFreeDiskBytes(mem, testDiskReserve-1)
+	s.engine.space.tick()
+	s.purge(t)
+	wantDiskFull(t, s.Purger().Migrate(t.Context(), noDelay))
+	if got := s.purge(t); got.RemovedItems != 10 || !s.Purger().Backlog().Migrating {
+		t.Errorf("got %+v and backlog %+v", got, s.Purger().Backlog())
+	}
+	setFreeDiskBytes(mem, 1<<30)
+	s.engine.space.tick()
+	must(t, s.Purger().Migrate(t.Context(), noDelay))
+	if n := s.checkPurgeQueue(t); n != 10 {
+		t.Errorf("got %d entries, want 10", n)
+	}
+}
+
 func TestIngestionQueuesItems(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())
 	merges := newBulkMergeRequests(t, s)

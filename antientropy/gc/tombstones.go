@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backoff"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
@@ -94,7 +95,8 @@ func newPassPacer(ctx context.Context) func(bytes int) error {
 	}
 }
 
-const migrationRetryDelay = time.Minute
+// migrationBackoff spaces out the attempts, because each one scans the store if the disk is full.
+var migrationBackoff = backoff.Policy{Min: time.Minute, Max: 15 * time.Minute}
 
 // migrate builds the purge queue if it is incomplete.
 func (p *Purger) migrate(ctx context.Context) {
@@ -102,15 +104,15 @@ func (p *Purger) migrate(ctx context.Context) {
 		return
 	}
 	p.logger.Info("building the purge queue")
-	for ctx.Err() == nil {
+	for attempt := 0; ctx.Err() == nil; attempt++ {
 		err := p.store.Purger().Migrate(ctx, budget.NewScanPacer(ctx))
 		if err == nil {
 			p.logger.Info("built the purge queue")
 			return
 		}
 		if ctx.Err() == nil {
-			p.logger.Warn("failed to build the purge queue; will resume shortly", "error", err)
-			workers.Sleep(ctx, migrationRetryDelay)
+			p.logger.Warn("failed to build the purge queue; will retry", "error", err)
+			workers.Sleep(ctx, migrationBackoff.Delay(attempt))
 		}
 	}
 }
