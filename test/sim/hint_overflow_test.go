@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/storage"
+	"github.com/starling-db/starling/test/long"
 )
 
 // newHintQuotaScenario starts a cluster in which one hint of a fallback is a backlog, and an owner
@@ -35,12 +36,40 @@ func newHintQuotaScenario(t *testing.T, repairInterval time.Duration) *handoverS
 func TestHintOverflow(t *testing.T) {
 	for _, ringChanges := range []bool{false, true} {
 		t.Run(fmt.Sprint("ringChanges=", ringChanges), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) { testHintOverflow(newHintQuotaScenario(t, 0), ringChanges) })
+			synctest.Test(t, func(t *testing.T) {
+				h := newHintQuotaScenario(t, 0)
+				var change *pb.RingChange
+				if ringChanges {
+					change = &pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(h.heavy), Weight: 3}
+				}
+				testHintOverflow(h, change)
+			})
 		})
 	}
 }
 
-func testHintOverflow(h *handoverScenario, ringChanges bool) {
+// TestOverflowWithLostOwnership takes the items away from an overflow hint's holder or target.
+func TestOverflowWithLostOwnership(t *testing.T) {
+	long.Test(t)
+	for _, name := range []string{"HolderLeaves", "TargetLeaves", "FewerReplicas"} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				h := newHintQuotaScenario(t, 0)
+				change := &pb.RingChange{Kind: pb.RingChange_KIND_LEAVE, Node: nodeName(h.b)}
+				switch name {
+				case "TargetLeaves":
+					change.Node = nodeName(h.c)
+				case "FewerReplicas":
+					h.b = h.owners(h.k)[2]
+					change = &pb.RingChange{Kind: pb.RingChange_KIND_REPLICAS, Bucket: "default", N: 2}
+				}
+				testHintOverflow(h, change)
+			})
+		})
+	}
+}
+
+func testHintOverflow(h *handoverScenario, change *pb.RingChange) {
 	c := h.scriptedCluster.c
 	h.blockRequests(matchRequests(h.b, -1, "Write", "Handoff", "CompareRoots"), matchRequests(-1, h.b, "PullRange"))
 	var keys []storage.Key
@@ -62,8 +91,8 @@ func testHintOverflow(h *handoverScenario, ringChanges bool) {
 	if stats := hints.Stats(); len(hints.Overflows()) != 2 || stats[0].Items > 3 {
 		h.Fatalf("got the hints %+v, of which %+v are overflow hints", stats, hints.Overflows())
 	}
-	if ringChanges {
-		h.commitChange(&pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(h.heavy), Weight: 3})
+	if change != nil {
+		h.commitChange(change)
 		h.reloadPlacement()
 	}
 	h.blockRequests(matchRequests(-1, h.b, "PullRange"))
@@ -73,8 +102,12 @@ func testHintOverflow(h *handoverScenario, ringChanges bool) {
 		}
 		return nil
 	})
+	owners := h.owners(h.k)
+	if n := change.GetN(); n != 0 {
+		owners = owners[:n]
+	}
 	for _, k := range keys {
-		for _, owner := range h.owners(h.k) {
+		for _, owner := range owners {
 			if !h.state(owner, k).Live() {
 				h.Errorf("%s lacks item %x", nodeName(owner), k.Sort)
 			}
