@@ -21,6 +21,7 @@ type IndexRequest struct {
 	Range         index.Range
 	Limit         int
 	Token         *ring.Token // set only for LinearizableIndexCandidates
+	Composite     bool        // a minority of incomplete owners is no quorum; see quorum.GetPlan.Composite
 }
 
 // IndexPage holds index entries in the order of the request. It is empty only if Exhausted is set.

@@ -31,17 +31,24 @@ type indexOwnerSet struct {
 	numOwners         int  // number of owners in the set
 	numPendingOwners  int  // owners that have not answered yet
 	hasCompleteAnswer bool // an owner that has all its data has answered
+	isComposite       bool // see IndexRequest.Composite
 }
 
 // isSatisfied reports whether the set has its quorum. An owner that is still receiving its data may
 // lack entries. If only such owners have answered, they must be a majority, unless no other owner
 // can answer. Get uses the same rule to confirm that an item is absent.
 func (s *indexOwnerSet) isSatisfied() bool {
-	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || s.numPendingOwners == 0)
+	isLastResort := s.numPendingOwners == 0 && !s.isComposite
+	return s.Received >= s.Required && (s.hasCompleteAnswer || s.Received > s.numOwners/2 || isLastResort)
 }
 
 // hasFailed reports whether the quorum is out of reach even if all pending owners answer.
-func (s *indexOwnerSet) hasFailed() bool { return s.Received+s.numPendingOwners < s.Required }
+func (s *indexOwnerSet) hasFailed() bool {
+	if s.numPendingOwners == 0 {
+		return !s.isSatisfied()
+	}
+	return s.Received+s.numPendingOwners < s.Required
+}
 
 func (s *indexOwnerSet) quorumError(kind error, causes []NodeFailure, err error) error {
 	return &QuorumError{Op: indexQueryOpName, Kind: kind, Count: s.Count, Datacenter: s.datacenter, Causes: causes, Err: err}
@@ -66,7 +73,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 			sets = []quorum.OwnerSet{{N: pl.n, QuorumSize: pl.requiredResponses(level), Replicas: ^quorum.ReplicaSet(0)}}
 		}
 		for i, set := range sets {
-			t.addSet(pl, set, pl.datacenter(i))
+			t.addSet(pl, set, pl.datacenter(i), req.Composite)
 		}
 	}
 	for node, sets := range t.setsByNode {
@@ -86,7 +93,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 }
 
 // addSet adds a group of one partition's owners in which the read needs a quorum.
-func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter string) {
+func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter string, isComposite bool) {
 	for replica, node := range pl.nodes[:pl.numOwners] {
 		if set.Replicas.Has(replica) {
 			t.setsByNode[node] = append(t.setsByNode[node], len(t.sets))
@@ -94,6 +101,7 @@ func (t *indexTally) addSet(pl *placement, set quorum.OwnerSet, datacenter strin
 	}
 	t.sets = append(t.sets, indexOwnerSet{
 		Count: quorum.Count{Required: set.QuorumSize}, partition: uint32(pl.partition), datacenter: datacenter, numOwners: set.N,
+		isComposite: isComposite,
 	})
 }
 
