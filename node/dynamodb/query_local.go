@@ -3,6 +3,7 @@ package dynamodb
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -21,12 +22,13 @@ const (
 	// maxCandidateWait limits the wait for index entries, to leave time for reading the partition key.
 	maxCandidateWait = 2 * time.Second
 	// Candidates are read in batches. The first is small, because the items' sizes are still unknown.
-	firstCandidateBatch = 16
-	maxCandidateBatch   = 256
+	firstCandidateBatch    = 16
+	maxCandidateBatch      = 256
+	maxCandidateBatchBytes = 3 * maxPageBytes
 )
 
-// localQuery implements ConsistentRead for a local secondary index. It reads each item at most once,
-// linearizably, and sorts it by the index key that it has then. An item whose index key changes during
+// localQuery implements ConsistentRead for a local secondary index. It uses one linearizable read of each
+// item, and sorts it by the index key that it has then. An item whose index key changes during
 // the query is thus neither missed nor repeated.
 type localQuery struct {
 	*queryPage
@@ -103,16 +105,30 @@ func (l *localQuery) readCandidates(ctx context.Context) (complete bool, err err
 		keys = append(keys, key)
 	}
 	seen := map[string]bool{}
+	smallBatchesUntil := 0
 	for next := 0; next < len(keys); {
+		first := next
+		size := l.batchSize(len(found.InDoubt) - next)
+		if next < smallBatchesUntil {
+			size = min(size, firstCandidateBatch)
+		}
 		var batch [][]byte
-		for size := l.batchSize(len(found.InDoubt) - next); next < len(keys) && len(batch) < size; next++ {
+		for ; next < len(keys) && len(batch) < size; next++ {
 			key := keys[next]
 			if !seen[string(key)] && !l.hasOtherPartitionKey(key) {
 				batch = append(batch, key)
 			}
 			seen[string(key)] = true
 		}
-		items, err := l.readRangeKeys(ctx, l.table, batch)
+		items, err := l.readBatch(ctx, batch)
+		if errors.Is(err, errIncompleteBatch) {
+			for _, key := range batch {
+				delete(seen, string(key))
+			}
+			smallBatchesUntil = next
+			next = first
+			continue
+		}
 		if err != nil {
 			return false, err
 		}
@@ -124,6 +140,39 @@ func (l *localQuery) readCandidates(ctx context.Context) (complete bool, err err
 		}
 	}
 	return found.Exhausted, nil
+}
+
+var errIncompleteBatch = errors.New("the batch must be read in smaller parts")
+
+// readBatch is like readRangeKeys, but bounds the memory of a large batch, whose items may be far larger
+// than the earlier ones. It bypasses the client, which would fetch the items that exceed the bound.
+func (l *localQuery) readBatch(ctx context.Context, rangeKeys [][]byte) ([]client.Item, error) {
+	if len(rangeKeys) <= firstCandidateBatch {
+		return l.readRangeKeys(ctx, l.table, rangeKeys)
+	}
+	request := &pb.BatchGetRequest{Bucket: l.table.Name}
+	items := make([]client.Item, len(rangeKeys))
+	for i, rangeKey := range rangeKeys {
+		partitionKey, sortKey, err := kv.ParseRangeKey(l.table.bucket.ID, rangeKey)
+		if err != nil {
+			return nil, err
+		}
+		items[i].Key = client.Key{Partition: partitionKey, Sort: sortKey}
+		request.Keys = append(request.Keys, &pb.ItemKey{PartitionKey: partitionKey, SortKey: sortKey})
+	}
+	reply, err := pb.NewKVClient(l.node.Conn).BatchGet(kv.WithBatchReadLimit(ctx, maxCandidateBatchBytes), request)
+	if err != nil {
+		return nil, errIncompleteBatch // a small batch reports an error that persists
+	}
+	for i, result := range reply.GetResults() {
+		if result.GetOk() == nil {
+			return nil, errIncompleteBatch
+		}
+		for _, v := range result.GetOk().GetVersions() {
+			items[i].Versions = append(items[i].Versions, client.Version{Value: v.GetValue()})
+		}
+	}
+	return items, nil
 }
 
 // hasOtherPartitionKey detects a candidate that only shares the ring token, or whose value a native

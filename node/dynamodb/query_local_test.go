@@ -3,6 +3,7 @@ package dynamodb
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,7 +19,8 @@ import (
 // rankedTable has one partition key, whose items a local index orders by the number r.
 type rankedTable struct {
 	apiCaller
-	name string
+	name    string
+	padding string // an attribute of the items that accept stores
 }
 
 func newRankedTable(c apiCaller, name string) rankedTable {
@@ -30,7 +32,7 @@ func newRankedTable(c apiCaller, name string) rankedTable {
 	for i := range c.cluster.Size() {
 		c.cluster.Eventually("the leaves are verified", func() bool { return !c.cluster.Node(i).Store().MerkleTrees().NeedsRecount() })
 	}
-	return rankedTable{c, name}
+	return rankedTable{apiCaller: c, name: name}
 }
 
 func rankedItem(id, rank int) string {
@@ -65,7 +67,8 @@ func (t rankedTable) accept(id, rank, count int, at time.Time, nodes ...int) {
 	var writes []storage.MergeRequest
 	for i := range count {
 		key := client.NewKey("a", fmt.Sprint(id+i))
-		state, _ := causal.Mint(causal.LastWriteWins, causal.State{}, 1, ballot, causal.Write{Value: []byte(rankedItem(id+i, rank+i))})
+		value := strings.Replace(rankedItem(id+i, rank+i), `"r":`, `"p":{"S":"`+t.padding+`"},"r":`, 1)
+		state, _ := causal.Mint(causal.LastWriteWins, causal.State{}, 1, ballot, causal.Write{Value: []byte(value)})
 		state.Versions[0].Paxos = &causal.PaxosMeta{Ballot: causal.Ballot{Number: uint64(ballot), Actor: 1}}
 		writes = append(writes, storage.MergeRequest{
 			Policy: causal.Linear, Group: bucket.ReplicationGroup, State: state,
@@ -82,7 +85,7 @@ func (t rankedTable) accept(id, rank, count int, at time.Time, nodes ...int) {
 func TestConsistentLocalIndex(t *testing.T) {
 	startCluster(t, 2, "").runSubtests(map[string]func(apiCaller){
 		"cost": testLocalIndexCost, "moved item": testLocalIndexMovedItem, "unfinished write": testLocalIndexUnfinishedWrite,
-		"concurrent writes": testLocalIndexConcurrentWrites,
+		"concurrent writes": testLocalIndexConcurrentWrites, "large items": testLocalIndexLargeItems,
 	})
 }
 
@@ -95,6 +98,12 @@ func testLocalIndexCost(c apiCaller) {
 		if items.Load() != 3 || queries.Load() != 0 {
 			c.Errorf("3 of %d items took %d item reads and %d queries", size, items.Load(), queries.Load())
 		}
+	}
+	items, _ := t.countReads()
+	c.do("Query", `"TableName":"cost","IndexName":"byR","ConsistentRead":true,`+
+		`"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`).wantOK("Count=500", "Items.499.s.S=499")
+	if items.Load() != 500 {
+		c.Errorf("500 items took %d item reads", items.Load())
 	}
 }
 
@@ -162,4 +171,28 @@ func testLocalIndexConcurrentWrites(c apiCaller) {
 		}
 	}
 	c.Logf("%d of 30 queries read the whole partition key", queries.Load())
+}
+
+// Small items make a query read large batches. It must not load such a batch if larger items follow.
+func testLocalIndexLargeItems(c apiCaller) {
+	const small, large = 20, 40
+	t := newRankedTable(c, "growing")
+	t.accept(0, 0, small, time.Now().Add(-time.Millisecond), 0, 1)
+	t.padding = strings.Repeat("x", 100<<10)
+	t.accept(small, small, large, time.Now().Add(-time.Millisecond), 0, 1)
+	t.firstThree().wantOK("Count=3")
+	c.do("DeleteItem", `"TableName":"growing","Key":{"k":{"S":"a"},"s":{"S":"1"}}`).wantOK()
+	var lastBatch atomic.Int64
+	c.intercept(func(request any, send func() error) error {
+		if r, ok := request.(*pb.BatchGetRequest); ok {
+			lastBatch.Store(int64(len(r.GetKeys())))
+		}
+		return send()
+	})
+	c.do("Query", `"TableName":"growing","IndexName":"byR","ConsistentRead":true,"Select":"COUNT",`+
+		`"KeyConditionExpression":"k = :k","ExpressionAttributeValues":{":k":{"S":"a"}}`).
+		wantOK("Count=30", "LastEvaluatedKey.s.S=30")
+	if got := lastBatch.Load(); got > firstCandidateBatch {
+		c.Errorf("the large items were loaded in a batch of %d", got)
+	}
 }

@@ -33,7 +33,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 			"too many keys in the batch: %d (maximum %d)", len(req.GetKeys()), maxBatchItems)
 	}
 	resp := &pb.BatchGetResponse{Results: make([]*pb.BatchGetResult, len(req.GetKeys()))}
-	budget := newBatchBudget(maxBatchReadBytes)
+	budget := newBatchBudget(batchReadLimit(ctx))
 	read := func(i int, get func() (*pb.GetResponse, error)) {
 		item, err := budget.readIfFits(get)
 		if used := budget.responseSize(); used > admission.LargeMessageBytes &&
@@ -210,4 +210,18 @@ func (r *batchBudget) overflowError() error {
 			"the response reached its size limit of %d MiB; read this key again in another request",
 			r.limitBytes>>20),
 	}
+}
+
+type batchReadLimitKey struct{}
+
+// WithBatchReadLimit lowers the size limit of the BatchGet responses of an in-process caller.
+func WithBatchReadLimit(ctx context.Context, bytes int) context.Context {
+	return context.WithValue(ctx, batchReadLimitKey{}, bytes)
+}
+
+func batchReadLimit(ctx context.Context) int {
+	if limit, ok := ctx.Value(batchReadLimitKey{}).(int); ok {
+		return min(limit, maxBatchReadBytes)
+	}
+	return maxBatchReadBytes
 }
