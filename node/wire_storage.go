@@ -17,8 +17,8 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		CacheBytes: int64(n.cfg.CacheBytes), MemTableBytes: int64(n.cfg.MemTableBytes),
 		ItemCacheBytes:     toItemCacheSizeOption(n.cfg.ItemCacheBytes),
 		HintBytesPerTarget: int64(n.cfg.HintBytesPerTarget), HintBytesTotal: int64(n.cfg.HintBytes),
-		MaxChunkItems: n.opts.MaxChunkItems,
-		MaxSiblings:   n.cfg.MaxSiblings, MaxStateBytes: int64(n.cfg.MaxStateBytes),
+		MaxChunkItems: n.opts.MaxChunkItems, MinCachedDeadItems: n.opts.MinCachedDeadItems,
+		MaxSiblings: n.cfg.MaxSiblings, MaxStateBytes: int64(n.cfg.MaxStateBytes),
 		DiskReserve: int64(n.cfg.DiskReserve), LargeReadMemoryBytes: int64(n.memory.RecordLoads),
 		MaxOpenFiles: databaseFileLimit(n.opts.FileLimit, n.memory.Limit),
 	})

@@ -11,9 +11,8 @@ import (
 )
 
 const (
-	deadCacheBytes = 8 << 20
-	// minCachedDeadCost is the cost from which a key range is worth caching.
-	minCachedDeadCost = 16
+	deadCacheBytes            = 8 << 20
+	defaultMinCachedDeadItems = 16
 	// maxWatchedWrites bounds deadWatch.written. Further writes widen its last range.
 	maxWatchedWrites = 256
 )
@@ -26,7 +25,7 @@ const (
 //     stripe's latch, so that no write is in flight, and leaves out the keys that were written.
 type deadCache struct {
 	capacity int64 // bytes
-	minCost  int   // see minCachedDeadCost
+	minCost  int   // the cost from which a key range is worth caching
 	bytes    atomic.Int64
 	hand     atomic.Uint32 // position of the CLOCK eviction
 	shards   [stripeCount]deadShard
@@ -69,8 +68,8 @@ func (it *itemUpdate) deadChange(digest causal.Digest, remove bool) deadChange {
 	return deadChange{sameVersions: digest == it.oldDigest && it.old.storedWithoutVote == it.new.storedWithoutVote}
 }
 
-func newDeadCache() *deadCache {
-	return &deadCache{capacity: deadCacheBytes, minCost: minCachedDeadCost}
+func newDeadCache(minCost int) *deadCache {
+	return &deadCache{capacity: deadCacheBytes, minCost: minCost}
 }
 
 func (s *deadShard) unlock() {
@@ -91,6 +90,9 @@ func (c *deadCache) beginWrite(b *batch) {
 			c.replace(s, singleKeyRange(ch.key()), nil)
 		}
 	})
+	if b.droppedBucket != nil {
+		c.dropBucket(*b.droppedBucket)
+	}
 }
 
 // endWrite reports the changes of b, which are now visible, to the running queries.

@@ -76,7 +76,8 @@ func openEngine(o Options) (*engine, error) {
 	}
 	e := &engine{
 		health: newHealth(o.Logger), opts: o, dir: dir, space: newSpaceMonitor(o),
-		stripes: newStripes(), corruptKeys: newCorruptKeySet(), deadCache: newDeadCache(), hintTotals: newHintTotals(),
+		stripes: newStripes(), corruptKeys: newCorruptKeySet(), hintTotals: newHintTotals(),
+		deadCache:       newDeadCache(o.MinCachedDeadItems),
 		largeReadMemory: semaphore.NewWeighted(o.LargeReadMemoryBytes),
 		cache:           newCache(o.ItemCacheBytes), merkleLeaves: newLeafIndex(),
 		ops: newOpTracker(), syncQueue: make(chan *inFlightCommit, commitQueueSize),

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/invariants"
 )
 
 const (
@@ -89,6 +90,9 @@ func (r *skipReader) readCached(ctx context.Context, bounds keyRange) error {
 	// would make the chunks unusable.
 	for _, c := range cached {
 		r.opts.Cutoff = max(r.opts.Cutoff, c.cutoff)
+	}
+	if invariants.Enabled && len(cached) > 0 {
+		watch.shard.assertMatchesRecords(r.engine.db, bounds, r.opts)
 	}
 	if r.dir.Reverse {
 		slices.Reverse(cached)

@@ -165,6 +165,7 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 	n, err := node.Start(context.Background(), node.Options{
 		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit,
 		MaxChunkItems:       4, // so that anti-entropy divides the simulation's small leaves
+		MinCachedDeadItems:  1, // so that queries cache its short runs of tombstones
 		TransactionObserver: stepObserver{c, m, m.crashes.Load()},
 		Listen:              func(_, addr string) (net.Listener, error) { return c.network.ListenTCP(addr) },
 		Dial:                c.dialer(m),

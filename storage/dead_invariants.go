@@ -1,0 +1,49 @@
+package storage
+
+import (
+	"slices"
+
+	"github.com/cockroachdb/pebble/v2"
+
+	"github.com/starling-db/starling/internal/deadspan"
+	"github.com/starling-db/starling/internal/invariants"
+)
+
+// assertMatchesRecords checks the small chunks that a read of r would use. Checking the large ones too
+// would make every query as slow as an uncached one.
+func (s *deadShard) assertMatchesRecords(db *pebble.DB, r keyRange, opts deadspan.Options) {
+	// A write invalidates its chunk first, so the chunks hold for an iterator that is opened under mu.
+	s.mu.Lock()
+	i, j := s.chunks.overlapping(r)
+	chunks := slices.Clone(s.chunks[i:j])
+	it, err := db.NewIter(nil)
+	s.mu.Unlock()
+	if err != nil {
+		return
+	}
+	defer func() { _ = it.Close() }() // a disk error violates no invariant
+	for _, c := range chunks {
+		if usable := c.forRead(r, opts); usable != nil && c.cost < defaultMinCachedDeadItems {
+			usable.assertMatchesRecords(it, opts)
+		}
+	}
+}
+
+func (c *deadChunk) assertMatchesRecords(it *pebble.Iterator, opts deadspan.Options) {
+	var sum deadspan.Summary
+	it.SetBounds(c.lower, c.upper)
+	for ok := it.First(); ok; ok = it.Next() {
+		item, err := rangeItem(it.Key(), it.Value())
+		if err != nil {
+			return // the disk has damaged the record since it was cached
+		}
+		summary, dead := deadspan.Summarize(item.Key, item.State, item.StoredWithoutVote, opts.AsOf, opts.Cutoff)
+		if !dead {
+			invariants.Failf("a cached dead span hides the item %x", item.Key)
+		}
+		sum.Add(summary)
+	}
+	if it.Error() == nil && sum.Digest != c.summary.Digest {
+		invariants.Failf("the cached digest of [%x, %x) differs from that of its records", c.lower, c.upper)
+	}
+}
