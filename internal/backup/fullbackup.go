@@ -55,6 +55,9 @@ type partitionBackup struct {
 	record    backupRecord // the lowest low watermark and the latest end of the uploaded parts
 	done      bool
 	updatedAt time.Time
+	// numPartitions is the ring's partition count when the backup began. A split renumbers the
+	// partitions, which invalidates the cursor.
+	numPartitions int
 }
 
 // run writes full backups as they become due.
@@ -172,7 +175,7 @@ func (f *fullBackupRunner) backUpPartitions(
 	var backups []partitionBackup // one for each of the first due partitions
 	end, err := f.upload(ctx, number, buckets, func(w *fullBackupWriter) error {
 		for i := 0; i < len(due) && !w.isFull(); i++ {
-			backup := f.resume(due[i], snap.Archiving)
+			backup := f.resume(due[i], snap)
 			if i > 0 && backup.cursor.rangeSize == 0 {
 				backup.cursor.rangeSize = backups[i-1].cursor.rangeSize // partitions have similar sizes
 			}
@@ -200,13 +203,14 @@ func (f *fullBackupRunner) backUpPartitions(
 }
 
 // resume returns the unfinished backup of p, or a new one if there is none or its parts are outdated.
-func (f *fullBackupRunner) resume(p antientropy.GroupPartition, archiving metadata.ArchivingState) partitionBackup {
+func (f *fullBackupRunner) resume(p antientropy.GroupPartition, snap *metadata.Snapshot) partitionBackup {
 	backup := f.unfinished[p]
 	isRecent := f.opts.Now().Sub(backup.updatedAt) < max(f.opts.Config.FullBackupInterval, fullBackupRetryDelay)
-	if isRecent && backup.record.lowWatermark > archiving.LogStart {
+	isSameRange := backup.numPartitions == snap.Epoch.Partitions()
+	if isRecent && isSameRange && backup.record.lowWatermark > snap.Archiving.LogStart {
 		return backup
 	}
-	return partitionBackup{record: backupRecord{lowWatermark: causal.MaxHLC}}
+	return partitionBackup{record: backupRecord{lowWatermark: causal.MaxHLC}, numPartitions: snap.Epoch.Partitions()}
 }
 
 // copyPartition adds the next part of the local replica of partition p to a full backup. The part must
