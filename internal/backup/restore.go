@@ -285,7 +285,8 @@ func (rs *restorer) sortAndWriteCut(
 	defer func() { err = errors.Join(err, sorter.Close()) }()
 	needed := rs.neededPartitions(snap, b, pass)
 	var sawLock atomic.Bool
-	err = cut.ForEachItemInLeaves(ctx, leavesOfShares(snap, pass.readers), func(key []byte, s causal.State) error {
+	leaves := leavesOfShares(snap.Epoch, b.ReplicationGroup, pass.readers)
+	err = cut.ForEachItemInLeaves(ctx, leaves, func(key []byte, s causal.State) error {
 		if err := rs.checkRunning(snap, b); err != nil {
 			return err
 		}

@@ -27,11 +27,21 @@ func isDivided(snap *metadata.Snapshot, b *metadata.Bucket) bool {
 // leavesOfShares returns a function that reports whether a leaf of the archived bucket belongs to the
 // given readers' shares. Shares consist of whole partitions, so that two readers rarely need the same
 // range of a full backup.
-func leavesOfShares(snap *metadata.Snapshot, readers []ring.NodeID) func(leaf int) bool {
-	members := snap.Members()
-	selected := make([]bool, snap.Epoch.Partitions())
+//
+// A share is proportional to its reader's replicas in the destination's replication group. A node
+// therefore needs no more temporary space for it than for the items that it owns.
+//
+// This division is part of the peer protocol. If two members disagreed on it, items would be lost.
+func leavesOfShares(epoch *ring.Epoch, group int, readers []ring.NodeID) func(leaf int) bool {
+	var owners []ring.NodeID // one for each replica
+	for p := range epoch.Partitions() {
+		owners = append(owners, epoch.Owners(p, group)...)
+	}
+	slices.SortFunc(owners, ring.NodeID.Compare)
+	replicasPerPartition := len(owners) / epoch.Partitions()
+	selected := make([]bool, epoch.Partitions())
 	for p := range selected {
-		selected[p] = slices.Contains(readers, members[p*len(members)/len(selected)].ID)
+		selected[p] = slices.Contains(readers, owners[p*replicasPerPartition])
 	}
 	return func(leaf int) bool { return selected[leaf*len(selected)/archive.NumLeaves] }
 }

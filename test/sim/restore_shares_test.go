@@ -176,6 +176,24 @@ func TestRestoreShares(t *testing.T) {
 		s.startAndBlock(1, 2)
 		s.c.crash(2, 0)
 		s.check(1.3)
+		// The owner returns without a share. Its incomplete replica must not hide or delete items.
+		s.must(s.c.start(2))
+		time.Sleep(time.Minute)
+		s.db = client.Through(s.c.members[2].conn)
+		s.check(2.4)
+	})
+	// A node needs temporary space for all that it reads, and its weight reflects the size of its disk.
+	withShareScenario(t, "UnequalWeights", 1, 200, func(s *shareScenario) {
+		operator := newOperator(newInjector(s.c, s.plan, s.c.trace, s.itemPlacement))
+		s.must(operator.startRebalance(s.Context(),
+			&pb.RingChange{Kind: pb.RingChange_KIND_WEIGHT, Node: nodeName(3), Weight: 13}))
+		_, err := operator.awaitStable(s.Context())
+		s.must(err)
+		s.startRestore(false)
+		s.check(1.3)
+		if read := s.c.members[3].archiveConn.bytesRequested.Load(); read < 100*shareValueBytes {
+			s.Errorf("the node that owns most items read only %d bytes, and left the rest to the small nodes", read)
+		}
 	})
 	for name, node := range map[string]int{"ReaderRestarts": 1, "OwnerRestarts": 2} {
 		withShareScenario(t, name, 1, 200, func(s *shareScenario) {
