@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/testcluster"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
@@ -51,6 +52,37 @@ func TestCounterWriters(t *testing.T) {
 	c.do(add+"&sequence=4&total=13&bucket_id="+bucketID, "").want(409, "reason=WRITER_CLOSED")
 	c.do("POST"+counter, "").want(200)
 	c.do("GET"+counter, "").want(200, "value=1")
+}
+
+// Users share the node's writers, so a denied increment must never enter a running total.
+func TestCombinedIncrementsAreAuthorizedSeparately(t *testing.T) {
+	long.Test(t)
+	cluster, tlsConfigFor := startSecureNode(t)
+	admin := newCaller(t, cluster, tlsConfigFor("admin"))
+	admin.do("PUT counts", `{"conflict":"counter"}`).want(201)
+	err := cluster.Client(client.WithTLS(tlsConfigFor("admin"))).GrantRights(t.Context(), []client.Grant{
+		{To: "writer", Right: client.PermissionWrite, Bucket: "counts", Prefix: []byte("k")},
+		{To: "neighbor", Right: client.PermissionWrite, Bucket: "counts", Prefix: []byte("other")},
+		{To: "reader", Right: client.PermissionRead, Bucket: "counts"},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const add = "POST counts/counters/k"
+	var running sync.WaitGroup
+	for user, status := range map[string]int{"admin": 200, "writer": 200, "neighbor": 403, "reader": 403} {
+		c := newCaller(t, cluster, tlsConfigFor(user))
+		running.Go(func() {
+			for range 10 {
+				c.do(add, "").want(status)
+				c.do(add, "", "Starling-Session", newSessionMarker).want(status)
+				c.do(add+"?sequence=1&total=1&writer="+newCounterWriter(9*time.Minute), "").want(status)
+			}
+		})
+	}
+	running.Wait()
+	admin.do(add, "").want(200) // sends the running total after the last denial
+	admin.do("GET counts/counters/k", "").want(200, "value=61")
 }
 
 // No writer expires while a node is down. Each kind of caller sends more increments than a counter
