@@ -249,6 +249,10 @@ var singleItemBugs = []Bug{
 		Description: "tombstones are purged by age, even if an owner has not received them",
 	},
 	{
+		Name: "purge-queue-not-loaded", DetectingTest: deletesTest,
+		Description: "tombstones that were queued before a restart are never purged",
+	},
+	{
 		Name: "floor-from-gossip", DetectingTest: deletesTest,
 		Description: "a stale owner adopts its peers' GC threshold as its low watermark instead of rebuilding",
 	},

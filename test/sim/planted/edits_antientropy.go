@@ -8,6 +8,10 @@ var antiEntropyEdits = []edit{
 		`if !planted.Is("stale-chunk-sums") { ch.sum = ch.sum.plus(change.leafDelta) }`),
 
 	// Watermarks and tombstone GC.
+	insertBefore("storage/purge_load.go", "return p.loadCounts()",
+		`if planted.Is("purge-queue-not-loaded") { clear(q.buckets) }`),
+	insertBefore("storage/purge_sweep.go", "remaining, changed := ", // a scrub would hide the bug
+		`if planted.Is("purge-queue-not-loaded") { return }`),
 	insertBefore("storage/watermarks.go", "return min(causal.PurgeBefore(",
 		`if planted.Is("purge-by-wall-clock") { c.GCThreshold = clock.Peek() }`),
 	insertAfter("antientropy/gc/tombstones.go", "case <-p.wake:", `case <-planted.Timer("purge-by-wall-clock"):`),
