@@ -43,7 +43,7 @@ func (r *Rounds) CloseTimestamp(ctx context.Context, epoch uint64, m *pb.Attest)
 	}
 	at, lowWatermark := causal.HLC(m.GetAt()), causal.HLC(m.GetThrough())
 	if r.opts.Store.MerkleTrees().NeedsRecount() {
-		return nil, rpcerr.NotReady("this node is still verifying its Merkle trees after an unclean shutdown")
+		return nil, rpcerr.NotReady("this node is still verifying its Merkle trees")
 	}
 	if lowWatermark >= at {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,

@@ -43,7 +43,7 @@ func splitRange(rng storage.Transfer) (subranges []storage.Transfer) {
 }
 
 // rangeHashes returns the hash of each subrange and the range's item count. It returns no hashes if
-// the store's Merkle trees may disagree with its items, as after a crash.
+// the store's Merkle trees may disagree with its items.
 func rangeHashes(s Store, buckets []uint64, rng storage.Transfer) (hashes []merkle.Hash, items int64) {
 	if s.MerkleTrees().NeedsRecount() {
 		return nil, 0

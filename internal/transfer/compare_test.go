@@ -121,11 +121,19 @@ func TestMatchingSubrangesAreSkipped(t *testing.T) {
 		r.requireItemsFrom(3)
 		r.crashAndReopen()
 		r.streamTask.OriginEpoch, r.requests = 8, nil
-		if r.streamToEnd(); countItemPages(r.requests) != 1 || len(r.requests) != 1 || !r.isFullRange(r.requests[0]) {
+		if r.streamToEnd(); len(r.requests) != 1 || !r.requests[0].Compare {
 			t.Errorf("requests after a crash: %+v", r.requests)
 		}
+		r.store = openStore(t, r.fs, "/unverified")
+		r.streamTask.OriginEpoch = 7
+		r.streamToEnd()
+		r.requireItemsFrom(3)
+		r.streamTask.OriginEpoch, r.requests = 8, nil
+		if r.streamToEnd(); countItemPages(r.requests) != 1 || len(r.requests) != 1 || !r.isFullRange(r.requests[0]) {
+			t.Errorf("requests with unverified hashes: %+v", r.requests)
+		}
 		verifyTrees(t, r.store)
-		// Simulate a source whose hashes are unverified after a crash.
+		// Simulate a source whose hashes are unverified.
 		r.interceptReply = func(_ ring.NodeID, p *pb.PullRangeReply, _ *error) { p.Sums = nil }
 		r.streamTask.OriginEpoch, r.requests = 9, nil
 		if r.streamToEnd(); countItemPages(r.requests) != 1 || !r.isFullRange(r.requests[1]) {

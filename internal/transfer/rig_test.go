@@ -279,8 +279,7 @@ func (r *streamFixture) isRangeComplete() bool {
 		NumSources: r.streamTask.NumRequiredSources}})) == 1
 }
 
-// crashAndReopen simulates a power failure and reopens the new owner's store, leaving its Merkle hashes
-// unverified.
+// crashAndReopen simulates a power failure and reopens the new owner's store.
 func (r *streamFixture) crashAndReopen() {
 	r.t.Helper()
 	r.fs = r.fs.CrashClone(vfs.CrashCloneCfg{})

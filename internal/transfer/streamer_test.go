@@ -153,8 +153,10 @@ func testCrashAtPage(t *testing.T, at int, saveBytes int64) (crashed bool) {
 		r.interceptReply, r.requests = nil, nil
 		r.streamToEnd()
 		r.requireItemsFrom(1, 2, 3)
-		if resumed := r.requests[0].After != nil || !r.isFullRange(r.requests[0]); saveBytes == 1 && at > 1 && at%6 != 0 && !resumed && len(r.requests) > 12-at+1 {
-			t.Errorf("after a crash at page %d, streaming started over: %d more pages", at, len(r.requests))
+		pages := slices.DeleteFunc(r.requests, func(req *pb.PullRange) bool { return req.Compare })
+		resumed := len(pages) == 0 || pages[0].After != nil || !r.isFullRange(pages[0])
+		if saveBytes == 1 && at > 1 && at%6 != 0 && !resumed && len(pages) > 12-at+1 {
+			t.Errorf("after a crash at page %d, streaming started over: %d more pages", at, len(pages))
 		}
 	})
 	return crashed
