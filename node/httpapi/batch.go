@@ -169,7 +169,7 @@ func (r *request) sendBatch(results []batchResultJSON) error {
 		}
 	}
 	if failed == len(results) && sameReason && first.Status < http.StatusInternalServerError {
-		first.RequestID = client.RequestID{}
+		first.RequestID = ""
 		return first
 	}
 	return r.sendJSON(http.StatusOK, jsonObject{"failed": failed, "results": results})

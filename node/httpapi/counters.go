@@ -20,7 +20,7 @@ func (r *request) addToCounter(ctx context.Context) error {
 	if !slices.ContainsFunc(tallyParams, r.queryValues.Has) {
 		written, err := counter.Add(ctx, r.delta, r.opts...)
 		if err != nil {
-			return err
+			return withRetryKey(r.problemFor(err), r.client)
 		}
 		return sendIncrementResult(r, written, "")
 	}
@@ -33,6 +33,23 @@ func (r *request) addToCounter(ctx context.Context) error {
 		return err
 	}
 	return sendIncrementResult(r, written, strconv.FormatUint(bucketID, 16))
+}
+
+// withRetryKey gives a failed increment a request ID if it had none, because callers may retry with that
+// ID as their Idempotency-Key. Any new ID is safe after a rejection. After an unknown outcome none is, so
+// the caller gets the nil UUID, and its retry fails instead of counting twice.
+func withRetryKey(p *problem, c *client.Client) *problem {
+	if p.RequestID != "" {
+		return p
+	}
+	p.RequestID = uuid.Nil.String()
+	if p.Outcome != "rejected" {
+		return p
+	}
+	if id, err := c.NewRequestID(); err == nil {
+		p.RequestID = id.String()
+	}
+	return p
 }
 
 type incrementResultJSON struct {

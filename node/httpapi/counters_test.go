@@ -131,3 +131,16 @@ func TestCounterIsExactThroughOutage(t *testing.T) {
 	cluster.WaitReady()
 	newCaller(t, cluster, nil).do("GET"+counter+"&strict", "").want(200, fmt.Sprint("value=", 2*callers*perCaller*111))
 }
+
+func TestFailedIncrementHasSafeRetryKey(t *testing.T) {
+	cluster := testcluster.New(t, testcluster.Options{Nodes: 1, API: New})
+	c := newCaller(t, cluster, nil)
+	const add = "POST counts/counters/k"
+	id := c.do(add, "").want(404, "outcome=rejected").field("request_id")
+	c.do("PUT counts", `{"conflict":"counter"}`).want(201)
+	c.do(add, "", "Idempotency-Key", id).want(200)
+	c.do(add, "", "Idempotency-Key", id).want(200)
+	id = withRetryKey(&problem{Outcome: "unknown"}, cluster.Client()).RequestID
+	c.do(add, "", "Idempotency-Key", id).want(400)
+	c.do("GET counts/counters/k", "").want(200, "value=1")
+}

@@ -587,7 +587,7 @@ paths:
         A plain delta must not be repeated after an unknown outcome. With an Idempotency-Key it may be,
         but a counter sustains only about 20 such requests per second. For fast increments that are
         safe to repeat, send writer, sequence and total instead of both. Without an Idempotency-Key,
-        the response's request_id is the nil UUID.
+        the response's request_id is the nil UUID, unless the increment was rejected.
       x-permissions: [write]
       parameters:
         - *delta

@@ -42,7 +42,7 @@ type problem struct {
 	Reason string `json:"reason"`
 	// Outcome is "rejected" or "unknown" for a write, and empty for a read.
 	Outcome   string            `json:"outcome,omitempty"`
-	RequestID client.RequestID  `json:"request_id,omitzero"`
+	RequestID string            `json:"request_id,omitempty"`
 	Metadata  map[string]string `json:"metadata,omitempty"`
 	// Current is the item's version when a write condition was not met.
 	Current *versionJSON `json:"current,omitempty"`
@@ -115,7 +115,10 @@ func toProblem(err error) *problem {
 	reason := cmp.Or(e.Reason, defaults.reason, reasonInternal)
 	p := newProblem(cmp.Or(statusByReason[reason], defaults.status, http.StatusInternalServerError),
 		reason, "%s", e.Message)
-	p.RequestID, p.Metadata = e.RequestID, e.Metadata
+	p.Metadata = e.Metadata
+	if !e.RequestID.IsZero() {
+		p.RequestID = e.RequestID.String()
+	}
 	if e.Present != nil {
 		p.Current = new(newVersionJSON(*e.Present, e.Present.Value != nil))
 	}
