@@ -115,6 +115,9 @@ func (d *deleteScenario) runScenario() {
 	if tombstones == 0 {
 		d.Error("tombstones were purged while an owner that had not seen them was down")
 	}
+	d.c.crash(0, 50) // the retained tombstones must stay in its purge queue
+	time.Sleep(2 * time.Second)
+	d.must(d.c.start(0))
 
 	d.must(d.c.start(downNode))
 	d.must(d.c.awaitReady(healTimeout, all))
