@@ -32,10 +32,13 @@ func (h peerHandlers) ping(_ context.Context, from ring.NodeID, m *pb.PeerReques
 	return &pb.PeerReply{Body: &pb.PeerReply_Ping{Ping: h.n.prober.HandlePing(from, m.GetPing())}}, nil
 }
 
-func (h peerHandlers) pullMetadata(context.Context, ring.NodeID, *pb.PeerRequest) (*pb.PeerReply, error) {
-	return &pb.PeerReply{
-		Body: &pb.PeerReply_PullState{PullState: &pb.PullStateReply{Document: h.n.metadataManager.EncodedDocument()}},
-	}, nil
+func (h peerHandlers) pullMetadata(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	theirs := m.GetPullState().GetFingerprint()
+	reply := &pb.PullStateReply{Identical: theirs != 0 && theirs == h.n.metadataManager.Fingerprint()}
+	if !reply.Identical {
+		reply.Document = h.n.metadataManager.EncodedDocument()
+	}
+	return &pb.PeerReply{Body: &pb.PeerReply_PullState{PullState: reply}}, nil
 }
 
 func (h peerHandlers) pushMetadata(ctx context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {

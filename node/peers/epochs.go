@@ -73,9 +73,9 @@ func (p *Peers) PullMetadataBulk(ctx context.Context, from ring.NodeID) error {
 func (p *Peers) pullMetadata(ctx context.Context, send callFunc, from ring.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, p.requestTimeout)
 	defer cancel()
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: &pb.PullState{}}}
-	reply, err := p.callVia(ctx, send, from, req)
-	if err == nil {
+	pull := &pb.PullState{Fingerprint: p.metadataManager.Fingerprint()}
+	reply, err := p.callVia(ctx, send, from, &pb.PeerRequest{Body: &pb.PeerRequest_PullState{PullState: pull}})
+	if err == nil && !reply.GetPullState().GetIdentical() {
 		_, err = p.metadataManager.MergeRemote(ctx, reply.GetPullState().GetDocument())
 	}
 	return err

@@ -821,7 +821,9 @@ type ReadIndex struct {
 	// The maximum number of entries.
 	Limit uint32 `protobuf:"varint,7,opt,name=limit,proto3" json:"limit,omitempty"`
 	// If set, requests `ReadIndexReply.leaf_history` for the items with this ring token.
-	Token         *uint64 `protobuf:"fixed64,8,opt,name=token,proto3,oneof" json:"token,omitempty"`
+	Token *uint64 `protobuf:"fixed64,8,opt,name=token,proto3,oneof" json:"token,omitempty"`
+	// If set, the receiver may omit the entries of items that have expired by this timestamp.
+	AsOf          uint64 `protobuf:"fixed64,9,opt,name=as_of,json=asOf,proto3" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -908,6 +910,13 @@ func (x *ReadIndex) GetLimit() uint32 {
 func (x *ReadIndex) GetToken() uint64 {
 	if x != nil && x.Token != nil {
 		return *x.Token
+	}
+	return 0
+}
+
+func (x *ReadIndex) GetAsOf() uint64 {
+	if x != nil {
+		return x.AsOf
 	}
 	return 0
 }
@@ -1147,7 +1156,7 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\texclusive\x18\x02 \x01(\bR\texclusive\"e\n" +
 	"\x12QueryIndexResponse\x12'\n" +
 	"\x05items\x18\x01 \x03(\v2\x11.starling.v1.ItemR\x05items\x12&\n" +
-	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xd6\x01\n" +
+	"\x0fnext_page_token\x18\x02 \x01(\fR\rnextPageToken\"\xeb\x01\n" +
 	"\tReadIndex\x12\x1b\n" +
 	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\x12\x19\n" +
 	"\bindex_id\x18\x02 \x01(\x06R\aindexId\x12\x14\n" +
@@ -1156,7 +1165,8 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\x03end\x18\x05 \x01(\fR\x03end\x12\x18\n" +
 	"\areverse\x18\x06 \x01(\bR\areverse\x12\x14\n" +
 	"\x05limit\x18\a \x01(\rR\x05limit\x12\x19\n" +
-	"\x05token\x18\b \x01(\x06H\x00R\x05token\x88\x01\x01B\b\n" +
+	"\x05token\x18\b \x01(\x06H\x00R\x05token\x88\x01\x01\x12\x13\n" +
+	"\x05as_of\x18\t \x01(\x06R\x04asOfB\b\n" +
 	"\x06_token\"\xc1\x01\n" +
 	"\x0eReadIndexReply\x12\x18\n" +
 	"\aentries\x18\x01 \x03(\fR\aentries\x12\x1c\n" +

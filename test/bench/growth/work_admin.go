@@ -32,7 +32,7 @@ func adminRequests() []work {
 		{name: "Cluster.GetActivity", run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.Activity(ctx, client.ActivityScope{Range: time.Second}))
 		}},
-		{name: "Indexes.ListIndexes", growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
+		{name: "Indexes.ListIndexes", run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.Indexes("lww").List(ctx))
 		}},
 		{name: "Cluster.AlterBucket", once: true, growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
