@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/ring"
 )
@@ -22,6 +23,10 @@ type IndexRequest struct {
 	Limit         int
 	Token         *ring.Token // set only for LinearizableIndexCandidates
 	Composite     bool        // a minority of incomplete owners is no quorum; see quorum.GetPlan.Composite
+	// OmitExpired lets the nodes omit the entries of expired items, at the cost of a local read per entry.
+	// IndexCandidates then sets AsOf to the timestamp against which they check expiration.
+	OmitExpired bool
+	AsOf        causal.HLC
 }
 
 // IndexPage holds index entries in the order of the request. It is empty only if Exhausted is set.
@@ -53,6 +58,9 @@ type indexAnswer struct {
 // enough nodes to give every partition a strict read quorum at consistency level r. An entry may be
 // stale, so the caller must read the item and check that it still has the indexed value.
 func (c *Coordinator) IndexCandidates(ctx context.Context, req IndexRequest, r int) (IndexPage, error) {
+	if req.OmitExpired {
+		req.AsOf = c.clock.Peek()
+	}
 	return runWithReplanSync(ctx, c, func() (IndexPage, error) { return c.attemptIndexRead(ctx, req, r) })
 }
 

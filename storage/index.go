@@ -51,6 +51,7 @@ type localIndex struct {
 	// buildResumeKey is the key of the next item to index (see AppendRangeKey), or nil once the build has
 	// finished.
 	buildResumeKey atomic.Pointer[[]byte]
+	gaps           gapCache
 }
 
 func newLocalIndex(id IndexID, d *index.Definition) *localIndex {

@@ -7,9 +7,8 @@ import (
 	"errors"
 	"slices"
 
-	"github.com/cockroachdb/pebble/v2"
-
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/deadspan"
 	"github.com/starling-db/starling/internal/index"
 )
 
@@ -54,7 +53,12 @@ func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys indexEntr
 
 // indexEntryChanges holds the keys of the index entries to delete and to add when an item is
 // written.
-type indexEntryChanges struct{ deleted, added [][]byte }
+type indexEntryChanges struct {
+	deleted, added [][]byte
+	// current[i] holds all of the item's entries in indexes[i] after the write.
+	indexes []*localIndex
+	current []indexEntryKeys
+}
 
 // changesFor returns the index entries to delete and to add when an item's new record replaces its
 // old one. It returns nil if the bucket has no index. The caller must hold the item's latch.
@@ -71,10 +75,11 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*indexEntryChanges, error) {
 			return nil, err
 		}
 	}
-	c := new(indexEntryChanges)
+	c := &indexEntryChanges{indexes: indexes}
 	for _, ix := range indexes {
 		before, after := ix.entryKeysFor(it.dbKey, old.state), ix.entryKeysFor(it.dbKey, it.new.state)
 		c.deleted, c.added = appendDifference(c.deleted, before, after), appendDifference(c.added, after, before)
+		c.current = append(c.current, after)
 	}
 	return c, nil
 }
@@ -96,6 +101,11 @@ func (c *indexEntryChanges) stage(b *batch) (err error) {
 		return nil
 	}
 	b.hasIndexedItems = true
+	for i, keys := range c.current {
+		for _, key := range keys {
+			b.noteIndexWrite(c.indexes[i], key)
+		}
+	}
 	for _, key := range c.deleted {
 		err = errors.Join(err, b.Delete(key, nil))
 	}
@@ -111,15 +121,11 @@ func (c *indexEntryChanges) stage(b *batch) (err error) {
 func (is *IndexStore) Entries(
 	ctx context.Context, id IndexID, r index.Range, limit int,
 ) (entries [][]byte, exhausted bool, err error) {
-	if err := is.engine.enterOp(); err != nil {
-		return nil, false, err
-	}
-	defer is.engine.ops.exit()
-	return is.readEntries(ctx, id, r, limit, maxIndexPageBytes)
+	return is.UnexpiredEntries(ctx, id, r, limit, 0)
 }
 
 func (is *IndexStore) readEntries(
-	ctx context.Context, id IndexID, r index.Range, limit, maxBytes int,
+	ctx context.Context, id IndexID, r index.Range, limit, maxBytes int, asOf causal.HLC,
 ) (entries [][]byte, exhausted bool, err error) {
 	ix := is.find(id)
 	if ix == nil || !ix.isBuilt() {
@@ -132,17 +138,14 @@ func (is *IndexStore) readEntries(
 	if bytes.Compare(lower, upper) >= 0 {
 		return nil, true, nil
 	}
-	size, exhausted := 0, true
-	err = is.engine.walk(ctx, is.engine.db, lower, upper, r.Reverse, func(it *pebble.Iterator) (bool, error) {
-		if exhausted = len(entries) < limit && size < maxBytes; exhausted {
-			entries, size = append(entries, slices.Clone(it.Key()[indexKeySize:])), size+len(it.Key())
-		}
-		return exhausted, nil
-	})
+	reader := indexReader{
+		store: is, ix: ix, dir: deadspan.Direction{Reverse: r.Reverse}, limit: limit, maxBytes: maxBytes, asOf: asOf,
+	}
+	exhausted, err = reader.read(ctx, keyRange{lower, upper})
 	if is.find(id) != ix { // the index was dropped meanwhile
 		return nil, false, ErrIndexNotBuilt
 	}
-	return entries, exhausted, err
+	return reader.entries, exhausted, err
 }
 
 // ForEachToken calls visit with the token of each quarantined item in a bucket.

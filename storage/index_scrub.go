@@ -128,6 +128,7 @@ func (is *IndexStore) stageMissingEntries(b *batch, ix *localIndex, k Key) error
 		}
 		if _, err := verifyHeader(key, value, indexEntryFormat); err != nil {
 			changes.added = append(changes.added, key)
+			b.noteIndexWrite(ix, key)
 		}
 	}
 	return changes.stage(b)

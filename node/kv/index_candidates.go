@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/node/admission"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -44,6 +45,8 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	for {
 		start := time.Now()
 		req.Limit = q.limit - len(q.items) + min(minOverfetch+3*q.numStaleEntries, maxOverfetch)
+		// A linearizable item has not expired until a read has committed its tombstone.
+		req.OmitExpired = q.numStaleEntries > minOverfetch && q.bucket.Policy != causal.Linear
 		page, err := q.kv.coordinator.IndexCandidates(ctx, req, q.readLevel)
 		if err != nil {
 			return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/rpcerr"
@@ -19,6 +20,7 @@ func (r *Replicas) ReadIndex(
 	m := &pb.ReadIndex{
 		BucketId: req.Bucket, IndexId: req.Index, Group: uint32(req.Group), Token: (*uint64)(req.Token),
 		Start: req.Range.Start, End: req.Range.End, Reverse: req.Range.Reverse, Limit: uint32(req.Limit),
+		AsOf: uint64(req.AsOf),
 	}
 	send := r.peers.Call
 	if from == r.self {
@@ -59,7 +61,7 @@ func (s *Service) ServeReadIndex(ctx context.Context, _ ring.NodeID, req *pb.Pee
 		reply.Entries, reply.Exhausted = page.Entries, page.Exhausted
 		reply.LeafHistory, reply.Unvoted = page.LeafHistory, page.Unvoted
 	default:
-		reply.Entries, reply.Exhausted, err = s.store.Indexes().Entries(ctx, id, bounds, limit)
+		reply.Entries, reply.Exhausted, err = s.store.Indexes().UnexpiredEntries(ctx, id, bounds, limit, causal.HLC(m.GetAsOf()))
 	}
 	if err == nil {
 		err = s.peers.RequireSameEpoch(s.cluster.Epoch(), req.GetEpoch())

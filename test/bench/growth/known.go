@@ -1,7 +1,5 @@
 package growth
 
-const untilCompacted = "skips the deletions in Pebble until they are compacted"
-
 // Known reasons for growth. docs/reference/benchmarks.md lists those that are limits of the design.
 var (
 	copiesAllData = reasons{Items: "copies all data", Deleted: "copies all data", Buckets: "copies all data"}
@@ -12,8 +10,5 @@ var (
 	firstRead       = reasons{Deleted: "the first read verifies the tombstones that later reads skip"}
 	scansTombstones = reasons{Deleted: "reads the tombstones between the items of its page"}
 	listsBuckets    = reasons{Buckets: "reports every bucket"}
-	readsExpired    = reasons{Deleted: "reads each expired item until it is purged"}
-	// Any write can trigger the compaction that ends this cost, so it varies along every axis.
-	skipsDeletions = reasons{Items: untilCompacted, Deleted: untilCompacted, Buckets: untilCompacted}
-	loadsLeaves    = reasons{Buckets: "loads the Merkle leaves of every bucket"}
+	loadsLeaves     = reasons{Buckets: "loads the Merkle leaves of every bucket"}
 )

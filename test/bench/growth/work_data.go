@@ -47,7 +47,7 @@ func dataRequests() []work {
 		}},
 		{name: "KV.Scan, small bucket", run: scan("small")},
 		{name: "KV.Query, expired items", run: queryHead("expiring")},
-		{name: "Indexes.QueryIndex, expired items", run: queryIndex("expiring", ""), growsWith: readsExpired},
+		{name: "Indexes.QueryIndex, expired items", run: queryIndex("expiring", "")},
 	}
 	return slices.Concat(all, itemRequests("lww"), itemRequests("linear"))
 }
@@ -78,7 +78,7 @@ func itemRequests(bucket string) []work {
 		{name: "KV.Query, " + bucket, run: queryHead(bucket)},
 		{name: "KV.Scan, " + bucket, run: scan(bucket), growsWith: scansTombstones},
 		{name: "Indexes.QueryIndex, " + bucket, run: queryIndex(bucket, "live")},
-		{name: "Indexes.QueryIndex, deleted items, " + bucket, run: queryIndex(bucket, ""), growsWith: skipsDeletions},
+		{name: "Indexes.QueryIndex, deleted items, " + bucket, run: queryIndex(bucket, "")},
 	}
 }
 

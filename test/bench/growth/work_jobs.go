@@ -42,7 +42,7 @@ func maintenanceJobs() []work {
 		{name: "anti-entropy and watermark rounds", run: wait(3 * repairInterval), once: true},
 		{name: "purge, 100 items", before: remove("lww", hundred), run: purge, once: true},
 		{name: "KV.Query, purged items", run: queryHead("lww")},
-		{name: "Indexes.QueryIndex, purged items", run: queryIndex("expiring", ""), growsWith: skipsDeletions},
+		{name: "Indexes.QueryIndex, purged items", run: queryIndex("expiring", "")},
 		{name: "Cluster.StartRepair, no differences", run: repair, once: true},
 		{name: "Cluster.GetTask", run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.Task(ctx, f.task))

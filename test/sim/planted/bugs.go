@@ -121,6 +121,10 @@ var singleItemBugs = []Bug{
 		Description: "a lock's pending value has no index entry",
 	},
 	{
+		Name: "index-gap-hides-touch", DetectingTest: "TestIndexQueryFindsLateTouch",
+		Description: "a touch leaves its item in a cached range of expired index entries",
+	},
+	{
 		Name: "survey-one-owner", DetectingTest: "TestSparseScan",
 		Description: "a scan skips the partitions that one owner reports as empty",
 	},

@@ -25,6 +25,8 @@ var indexEdits = []edit{
 		`if pause := planted.Timer("index-without-latch"); pause != nil { <-pause }`),
 	extendExpr("storage/index_entries.go", "!ix.isBuilt()", `&& !planted.Is("index-answers-early")`),
 	extendExpr("storage/index_entries.go", "lock.Pending != nil", `&& !planted.Is("index-skips-pending")`),
+	insertBefore("storage/index_entries.go", "b.noteIndexWrite(",
+		`if len(c.added) == 0 && planted.Is("index-gap-hides-touch") { continue }`),
 	insertBefore("coordinator/index_tally.go", "t.addSet(pl, set,",
 		`if planted.Is("index-one-owner") { set.QuorumSize = 1 }
 		if i > 0 && planted.Is("index-one-layout") { break }`),
