@@ -28,13 +28,13 @@ func TestIncrementCoalescer(t *testing.T) {
 	}
 	for name, test := range map[string]struct {
 		exclusive   bool
-		writeTime time.Duration
+		writeTime   time.Duration
 		calls       []call
 		wantSums    []int64
 		wantWriters int
 	}{
 		"each call keeps its deadline": {
-			writeTime: 100, wantSums: []int64{1, 1100}, wantWriters: 1,
+			writeTime: 100 * time.Millisecond, wantSums: []int64{1, 1100}, wantWriters: 1,
 			calls: []call{
 				{delta: 1},
 				{at: 1, delta: 10, timeout: 50, want: pb.Reason_REASON_OVERLOADED},
@@ -43,19 +43,19 @@ func TestIncrementCoalescer(t *testing.T) {
 			},
 		},
 		"the sender disconnects": {
-			writeTime: 100, wantSums: []int64{1, 110}, wantWriters: 1,
+			writeTime: 100 * time.Millisecond, wantSums: []int64{1, 110}, wantWriters: 1,
 			calls: []call{{delta: 1}, {at: 1, delta: 10}, {at: 2, delta: 100, cancelAfter: 150}},
 		},
 		"overflow": {
-			writeTime: 100, wantSums: []int64{1, math.MaxInt64, 2}, wantWriters: 1,
+			writeTime: 100 * time.Millisecond, wantSums: []int64{1, math.MaxInt64, 2}, wantWriters: 1,
 			calls: []call{{delta: 1}, {at: 1, delta: math.MaxInt64}, {at: 2, delta: 2}},
 		},
 		"a stalled write is overtaken": {
-			writeTime: 5000, wantSums: []int64{1, 110}, wantWriters: 2,
+			writeTime: 5000 * time.Millisecond, wantSums: []int64{1, 110}, wantWriters: 2,
 			calls: []call{{delta: 1}, {at: 1, delta: 10}, {at: 600, delta: 100}},
 		},
 		"exclusive": {
-			exclusive: true, writeTime: 100, wantSums: slices.Repeat([]int64{1}, 20), wantWriters: maxWritersPerQueue,
+			exclusive: true, writeTime: 100 * time.Millisecond, wantSums: slices.Repeat([]int64{1}, 20), wantWriters: maxWritersPerQueue,
 			calls: slices.Repeat([]call{{delta: 1}}, 20),
 		},
 	} {
@@ -68,10 +68,10 @@ func TestIncrementCoalescer(t *testing.T) {
 				if busyUntil[w].After(time.Now()) {
 					t.Errorf("%s: two writes share a writer", name)
 				}
-				busyUntil[w] = time.Now().Add(test.writeTime * time.Millisecond)
+				busyUntil[w] = time.Now().Add(test.writeTime)
 				sums = append(sums, sum)
 				mu.Unlock()
-				workers.Sleep(ctx, test.writeTime*time.Millisecond)
+				workers.Sleep(ctx, test.writeTime)
 				return &pb.PutResponse{}, ctx.Err()
 			}
 			var c incrementCoalescer
