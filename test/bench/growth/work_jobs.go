@@ -40,7 +40,8 @@ func maintenanceJobs() []work {
 		{name: "restart, with 100 hints", before: sequence(stop, put("lww", hundred)), run: restart, once: true, growsWith: loadsLeaves},
 		{name: "purge, all deleted items", before: enableRepair, run: purge, once: true, growsWith: purgesAll},
 		{name: "anti-entropy and watermark rounds", run: wait(3 * repairInterval), once: true},
-		{name: "purge, 100 items", before: remove("lww", hundred), run: purge, once: true},
+		// The pause keeps the deletes on the slowest replica out of the measurement.
+		{name: "purge, 100 items", before: sequence(remove("lww", hundred), idle), run: purge, once: true},
 		{name: "KV.Query, purged items", run: queryHead("lww")},
 		{name: "Indexes.QueryIndex, purged items", run: queryIndex("expiring", "")},
 		{name: "Cluster.StartRepair, no differences", run: repair, once: true},
