@@ -32,6 +32,7 @@ const stagingFreeBytes = 16 << 20
 // exceeded them.
 type stagingDisk struct {
 	vfs.FS
+	failLargeWrites       atomic.Bool // applies to the temporary files of full backups
 	numFiles, numTooLarge atomic.Int64
 }
 
@@ -47,6 +48,24 @@ func (d *stagingDisk) Remove(path string) error {
 		}
 	}
 	return d.FS.Remove(path)
+}
+
+func (d *stagingDisk) Create(path string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	file, err := d.FS.Create(path, category)
+	if err == nil && d.failLargeWrites.Load() && strings.HasPrefix(d.PathBase(path), "base-") {
+		return smallWritesFile{file}, nil
+	}
+	return file, err
+}
+
+// smallWritesFile fails every write that is large enough to hold an item of fillBucket.
+type smallWritesFile struct{ vfs.File }
+
+func (f smallWritesFile) Write(b []byte) (int, error) {
+	if len(b) >= 32<<10 {
+		return 0, errors.New("injected write error")
+	}
+	return f.File.Write(b)
 }
 
 // stagingNode is a single node with 16 partitions and little free space.
@@ -163,5 +182,40 @@ func TestFullBackupAcrossPartitionSplit(t *testing.T) {
 			_, err = object.FullBackupHeader()
 			must(t, err)
 		}
+	})
+}
+
+// A split gives the range of a failed partition the numbers of two partitions that were backed up.
+func TestFailedFullBackupAcrossPartitionSplit(t *testing.T) {
+	long.Test(t)
+	synctest.Test(t, func(t *testing.T) {
+		w := newProxyFixture(t)
+		n := startStagingNode(w, w.archiveBackend.Store())
+		checkDone := func(want bool) {
+			t.Helper()
+			status, err := n.db.DescribeArchive(t.Context())
+			must(t, err)
+			if status.FullBackup.Done != want {
+				t.Errorf("full backup: got %+v, want Done = %t", status.FullBackup, want)
+			}
+		}
+		items := n.fillBucket("a", 3)
+		n.disk.failLargeWrites.Store(true)
+		must(t, n.db.SetArchiving(t.Context(), true))
+		time.Sleep(3 * time.Minute)
+		checkDone(false)
+
+		split := client.RingChange{Kind: client.SplitPartitions, Partitions: 32}
+		_, err := n.db.StageChanges(t.Context(), client.Staging{Changes: []client.RingChange{split}})
+		must(t, err)
+		_, _, err = n.db.ApplyChanges(t.Context(), "")
+		must(t, err)
+		time.Sleep(11 * time.Minute) // longer than the retry delay
+		checkDone(false)
+
+		n.disk.failLargeWrites.Store(false)
+		time.Sleep(11 * time.Minute)
+		checkDone(true)
+		n.checkRestore("a", "copy", items)
 	})
 }

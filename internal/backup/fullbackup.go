@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -27,6 +28,8 @@ import (
 const (
 	// fullBackupRecordsKey is the storage metadata key of this node's backupRecords.
 	fullBackupRecordsKey = "node/bases"
+	// fullBackupPartitionsKey is the storage metadata key of those records' partition count.
+	fullBackupPartitionsKey = "node/bases-partitions"
 	// fullBackupPollInterval is how often a node checks which full backups are due.
 	fullBackupPollInterval = 10 * time.Second
 	// fullBackupRetryDelay is the delay before retrying a partition that could not be copied, for
@@ -55,9 +58,6 @@ type partitionBackup struct {
 	record    backupRecord // the lowest low watermark and the latest end of the uploaded parts
 	done      bool
 	updatedAt time.Time
-	// numPartitions is the ring's partition count when the backup began. A split renumbers the
-	// partitions, which invalidates the cursor.
-	numPartitions int
 }
 
 // run writes full backups as they become due.
@@ -89,6 +89,9 @@ func (f *fullBackupRunner) run(ctx context.Context) {
 		if records == nil {
 			f.unfinished = make(map[antientropy.GroupPartition]partitionBackup)
 			records, err = f.loadRecords()
+			if len(records) > 0 {
+				err = f.saveRecords(records) // adds the partition count if it is missing
+			}
 		}
 		for err == nil {
 			due := slices.DeleteFunc(f.duePartitions(records, minWatermark), func(p antientropy.GroupPartition) bool {
@@ -128,7 +131,7 @@ func (f *fullBackupRunner) duePartitions(
 	from := max(archiving.LogStart, overflowEnd)
 	before := max(causal.NewHLC(f.opts.Clock.WallTime().Add(-f.opts.Config.FullBackupInterval).UnixMilli(), 0), from)
 	for _, p := range f.opts.Rounds.LedPartitions() {
-		last := records[p]
+		last := f.lastBackup(records, p)
 		if last.end > before && last.lowWatermark >= overflowEnd && last.isUpToDate(archiving) {
 			continue
 		}
@@ -147,7 +150,7 @@ func (f *fullBackupRunner) duePartitions(
 		return nil
 	}
 	first := slices.MinFunc(due, func(x, y antientropy.GroupPartition) int {
-		return cmp.Compare(records[x].end, records[y].end)
+		return cmp.Compare(f.lastBackup(records, x).end, f.lastBackup(records, y).end)
 	})
 	due = slices.DeleteFunc(due, func(p antientropy.GroupPartition) bool { return p.Group != first.Group })
 	slices.SortFunc(due, func(x, y antientropy.GroupPartition) int { return cmp.Compare(x.Partition, y.Partition) })
@@ -206,11 +209,11 @@ func (f *fullBackupRunner) backUpPartitions(
 func (f *fullBackupRunner) resume(p antientropy.GroupPartition, snap *metadata.Snapshot) partitionBackup {
 	backup := f.unfinished[p]
 	isRecent := f.opts.Now().Sub(backup.updatedAt) < max(f.opts.Config.FullBackupInterval, fullBackupRetryDelay)
-	isSameRange := backup.numPartitions == snap.Epoch.Partitions()
+	isSameRange := backup.record.numPartitions == snap.Epoch.Partitions()
 	if isRecent && isSameRange && backup.record.lowWatermark > snap.Archiving.LogStart {
 		return backup
 	}
-	return partitionBackup{record: backupRecord{lowWatermark: causal.MaxHLC}, numPartitions: snap.Epoch.Partitions()}
+	return partitionBackup{record: backupRecord{lowWatermark: causal.MaxHLC, numPartitions: snap.Epoch.Partitions()}}
 }
 
 // copyPartition adds the next part of the local replica of partition p to a full backup. The part must
@@ -339,6 +342,14 @@ func (e *partitionError) Unwrap() error { return e.err }
 
 // loadRecords reads from local storage when this node last backed up each partition.
 func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
+	count, err := f.opts.Store.Meta(fullBackupPartitionsKey)
+	if err != nil {
+		return nil, err
+	}
+	numPartitions := f.opts.Metadata.Snapshot().Epoch.Partitions() // releases before 0.4 store no count
+	if len(count) == 4 {
+		numPartitions = int(binary.BigEndian.Uint32(count))
+	}
 	records := make(backupRecords)
 	b, err := f.opts.Store.Meta(fullBackupRecordsKey)
 	if err != nil {
@@ -350,7 +361,7 @@ func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 	}
 	for _, base := range m.GetBases() {
 		p := antientropy.GroupPartition{Group: int(base.GetN()), Partition: int(base.GetPartition())}
-		records[p] = backupRecord{causal.HLC(base.GetFloor()), causal.HLC(base.GetEnd())}
+		records[p] = backupRecord{causal.HLC(base.GetFloor()), causal.HLC(base.GetEnd()), numPartitions}
 	}
 	return records, nil
 }
@@ -359,7 +370,11 @@ func (f *fullBackupRunner) loadRecords() (backupRecords, error) {
 // update only causes an extra full backup.
 func (f *fullBackupRunner) saveRecords(records backupRecords) error {
 	var m pb.ArchiveBases
+	numPartitions := f.opts.Metadata.Snapshot().Epoch.Partitions()
 	for p, r := range records {
+		if r.numPartitions != numPartitions {
+			continue
+		}
 		m.Bases = append(m.Bases, &pb.ArchiveBase{
 			N: uint32(p.Group), Partition: uint32(p.Partition), End: uint64(r.end), Floor: uint64(r.lowWatermark),
 		})
@@ -368,5 +383,9 @@ func (f *fullBackupRunner) saveRecords(records backupRecords) error {
 	if err != nil {
 		return err
 	}
-	return f.opts.Store.SetMetaNoSync(fullBackupRecordsKey, b)
+	if err := f.opts.Store.SetMetaNoSync(fullBackupRecordsKey, b); err != nil {
+		return err
+	}
+	// The count is written last, so that a crash cannot leave old records with a new count.
+	return f.opts.Store.SetMetaNoSync(fullBackupPartitionsKey, binary.BigEndian.AppendUint32(nil, uint32(numPartitions)))
 }

@@ -18,11 +18,23 @@ import (
 
 // backupRecord describes the last full backup that this node wrote of a partition. The backup
 // reflects every write up to lowWatermark, and no write after end.
-type backupRecord struct{ lowWatermark, end causal.HLC }
+type backupRecord struct {
+	lowWatermark, end causal.HLC
+	numPartitions     int // the ring's partition count when the backup began
+}
 
 // backupRecords maps each partition to this node's last full backup of it. Looking up a partition
 // that this node has never backed up yields the zero record.
 type backupRecords map[antientropy.GroupPartition]backupRecord
+
+// lastBackup returns the record of p, or the zero record if there is none. A split renumbers the
+// partitions, so a record from before it describes another range of the ring and does not count.
+func (f *fullBackupRunner) lastBackup(records backupRecords, p antientropy.GroupPartition) backupRecord {
+	if records[p].numPartitions != f.opts.Metadata.Snapshot().Epoch.Partitions() {
+		return backupRecord{}
+	}
+	return records[p]
+}
 
 // isUpToDate reports whether the full backup ended after backups were enabled, and also
 // fulfills the latest request for a full backup, if any. A requested backup must not depend on the
@@ -76,7 +88,7 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 	archiving := f.opts.Metadata.Snapshot().Archiving
 	r := &pb.FullBackupReport{RequiredHlc: uint64(fullBackupRequiredAt(archiving))}
 	for _, p := range f.opts.Rounds.LedPartitions() {
-		if record := records[p]; record.isUpToDate(archiving) {
+		if record := f.lastBackup(records, p); record.isUpToDate(archiving) {
 			r.Written++
 			r.EndHlc = max(r.EndHlc, uint64(record.end))
 		} else {
@@ -165,7 +177,7 @@ func (f *fullBackupRunner) oldestBackupAge(snap *metadata.Snapshot) time.Duratio
 	}
 	oldest := causal.MaxHLC
 	for _, p := range parts {
-		oldest = min(oldest, max(records[p].end, snap.Archiving.LogStart))
+		oldest = min(oldest, max(f.lastBackup(records, p).end, snap.Archiving.LogStart))
 	}
 	return boundaryAge(f.opts.Clock, oldest)
 }
