@@ -35,6 +35,10 @@ func (e *engine) countDeleted(it *itemUpdate, remove bool) {
 	}
 }
 
+// countRangeDeletion makes the reclaimer flush a deletion of unknown size within maxDeletionDelay.
+// Pebble's own delayed flush would start a goroutine for every range deletion in the same clock tick.
+func (e *engine) countRangeDeletion() { e.deletedBytes.Add(1) }
+
 // RunReclaimer returns the space of deleted records to the file system while the store receives few
 // writes. It runs until ctx is done, which must happen before the store is closed.
 func (d Disk) RunReclaimer(ctx context.Context) {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime/pprof"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -124,4 +126,23 @@ func TestReclaimerSumsWritesAcrossSteps(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestRangeDeletionsShareOneFlush(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := openTestStore(t, vfs.NewMem())
+		for range 10 {
+			must(t, s.Indexes().Drop(t.Context(), IndexID{Bucket: 7}))
+		}
+		var stacks strings.Builder
+		must(t, pprof.Lookup("goroutine").WriteTo(&stacks, 2))
+		if strings.Contains(stacks.String(), "DelayedFlush") {
+			t.Error("range deletions started goroutines")
+		}
+		before := s.engine.db.Metrics().Flush.Count
+		s.reclaimFor(t, maxDeletionDelay+2*reclaimInterval)
+		if flushes := s.engine.db.Metrics().Flush.Count - before; flushes != 1 {
+			t.Errorf("got %d flushes, want 1", flushes)
+		}
+	})
 }
