@@ -129,7 +129,7 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 	all := LeafRange{Last: LeafCount - 1}.stripes()
 	return is.engine.commitSync(ctx, func() (*inFlightCommit, error) {
 		b, prefix := is.engine.newBatch(), id.key(indexEntryPrefix)
-		is.engine.countRangeDeletion()
+		is.engine.deletedBytes.Add(rangeDeletionBytes)
 		err := errors.Join(b.DeleteRange(prefix, prefixEnd(prefix), nil), b.Delete(id.key(indexStatePrefix), nil))
 		indexes := slices.DeleteFunc(slices.Clone(is.all()[id.Bucket]), func(ix *localIndex) bool { return ix.id == id })
 		if next != nil {

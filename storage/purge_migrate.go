@@ -12,7 +12,7 @@ func (e *engine) stagePurgeMigration(b *batch) error {
 	start, end := []byte{purgeQueuePrefix}, []byte{purgeQueuePrefix + 1}
 	hasEntries, err := e.hasKeys(start, end)
 	if err == nil && hasEntries {
-		e.countRangeDeletion()
+		e.deletedBytes.Add(rangeDeletionBytes)
 		err = errors.Join(b.DeleteRange(start, end, nil), b.Delete(purgeCountsKey, nil))
 	}
 	if err != nil {

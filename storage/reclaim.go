@@ -35,9 +35,9 @@ func (e *engine) countDeleted(it *itemUpdate, remove bool) {
 	}
 }
 
-// countRangeDeletion makes the reclaimer flush a deletion of unknown size within maxDeletionDelay.
+// rangeDeletionBytes is the nominal size of a range deletion, which gets it flushed within maxDeletionDelay.
 // Pebble's own delayed flush would start a goroutine for every range deletion in the same clock tick.
-func (e *engine) countRangeDeletion() { e.deletedBytes.Add(1) }
+const rangeDeletionBytes = 1
 
 // RunReclaimer returns the space of deleted records to the file system while the store receives few
 // writes. It runs until ctx is done, which must happen before the store is closed.

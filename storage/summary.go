@@ -84,7 +84,7 @@ func (e *engine) loadSummaries() error {
 	e.summaries.inUse.Store(current)
 	return e.commitMeta(context.Background(), true, func(b *batch) error {
 		if !current {
-			e.countRangeDeletion()
+			e.deletedBytes.Add(rangeDeletionBytes)
 			return b.DeleteRange(start, end, nil)
 		}
 		return b.setMeta(summaryMarkerKey, e.summaries.currentMarker)
