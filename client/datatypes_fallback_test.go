@@ -10,6 +10,7 @@ import (
 
 // stopOwners kills all owners of a partition key, and waits until the other nodes have noticed.
 func (d dataTypeFixture) stopOwners(bucket string, partition []byte) {
+	time.Sleep(time.Second) // an earlier write must reach its last owner, or a fallback would receive it
 	location, err := d.c.Locate(d.Context(), bucket, partition)
 	d.must(nil, err)
 	for _, p := range location.Preference {
