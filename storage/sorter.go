@@ -51,13 +51,20 @@ func NewSorter(fs vfs.FS, dir string) (*Sorter, error) {
 }
 
 // Add adds a copy of a key-value pair. A key may have several values.
-func (s *Sorter) Add(key, value []byte) error {
+func (s *Sorter) Add(key, value []byte) error { return s.AddRanked(key, 0, value) }
+
+// sorterSuffixBytes is the size of the rank and the sequence number that follow each stored key.
+const sorterSuffixBytes = 8 + 8
+
+// AddRanked is like Add, and orders the values of one key by rank.
+func (s *Sorter) AddRanked(key []byte, rank uint64, value []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.numAdded++ // appended to the key to keep duplicate keys distinct
-	block := make([]byte, 0, len(key)+8+len(value))
-	block = append(binary.BigEndian.AppendUint64(append(block, key...), s.numAdded), value...)
-	s.buffer = append(s.buffer, keyValue{block[:len(key)+8], block[len(key)+8:]})
+	keyEnd := len(key) + sorterSuffixBytes
+	block := binary.BigEndian.AppendUint64(append(make([]byte, 0, keyEnd+len(value)), key...), rank)
+	block = append(binary.BigEndian.AppendUint64(block, s.numAdded), value...)
+	s.buffer = append(s.buffer, keyValue{block[:keyEnd], block[keyEnd:]})
 	if s.bufferedBytes += len(block) + 48; s.bufferedBytes < s.maxBytes {
 		return nil
 	}
@@ -123,7 +130,7 @@ func (s *Sorter) ForEachSorted(
 	defer func() { err = errors.Join(err, it.Close()) }()
 	var key []byte
 	for ok := it.First(); ok; ok = it.Next() {
-		next := it.Key()[:len(it.Key())-8]
+		next := it.Key()[:len(it.Key())-sorterSuffixBytes]
 		if key != nil && !bytes.Equal(next, key) {
 			if err := errors.Join(ctx.Err(), end(key)); err != nil {
 				return err

@@ -302,7 +302,7 @@ func (rs *restorer) sortAndWriteCut(
 			sawLock.Store(true)
 		}
 		k.Bucket, k.Token = b.ID, uint64(token)
-		return sorter.Add(storage.AppendRangeKey(nil, k), causal.AppendState(nil, s))
+		return history.SortVersions(sorter, storage.AppendRangeKey(nil, k), nil, s)
 	})
 	if err == nil && sawLock.Load() {
 		missing, err = rs.applyCommittedLocks(ctx, cut, sorter)

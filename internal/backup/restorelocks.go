@@ -35,7 +35,7 @@ func (rs *restorer) applyCommittedLocks(
 		return nil, err
 	}
 	gaps, err := locks.Resolve(ctx, cut, func(key []byte, s causal.State) error {
-		return items.Add(key, causal.AppendState(nil, s))
+		return history.SortVersions(items, key, nil, s)
 	})
 	for _, gap := range history.DescribeGaps(gaps) {
 		missing = append(missing, "transactions may be restored in part, because their records are incomplete: "+gap)

@@ -3,9 +3,11 @@ package sim
 import (
 	"context"
 	"io"
+	"strings"
 	"sync/atomic"
 	"time"
 
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/backup/store"
 	"github.com/starling-db/starling/test/memarchive"
 )
@@ -37,6 +39,10 @@ func (l *archiveLink) open(direct *store.Store) *store.Store {
 	}
 	s.Read = func(ctx context.Context, name string, from, size int64) (io.ReadCloser, error) {
 		l.bytesRequested.Add(size)
+		if strings.Contains(name, "/"+string(archive.KindFullBackup)+"/") {
+			// As in a real archive, the small log objects overtake parts of a full backup.
+			time.Sleep(time.Duration(1+(from+size)%997) * time.Microsecond)
+		}
 		return direct.Read(ctx, name, from, size)
 	}
 	return s.Apply(direct)

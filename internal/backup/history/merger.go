@@ -6,8 +6,12 @@ import (
 	"github.com/starling-db/starling/causal"
 )
 
-// Merger combines the partial states of one item that ConsistentCut.ForEachItem yields, in any order. The
-// zero value is ready to use.
+// Merger combines the partial states of one item that ConsistentCut.ForEachItem yields. The zero
+// value is ready to use.
+//
+// If the bucket uses version vectors, the versions must be added oldest first (see SortVersions).
+// Suppose that B replaces A, B's causal history is purged, and C replaces B. Only B's log entry then
+// shows that A was replaced, so A would survive if it were added after C had displaced B.
 //
 // A touch changes a version's TTL without creating a new version (see causal.Version.Touched). The
 // log can hold a touch of a version that is older than the full backup. If the backup lacks that
@@ -17,6 +21,24 @@ import (
 type Merger struct {
 	state      causal.State     // merge of the states added so far, except TTL updates
 	ttlUpdates []causal.Version // TTL updates, which Take applies to state
+	lastAdded  []byte           // the latest argument of AddEncoded
+}
+
+// Sorter groups values by key, and orders each group by rank.
+type Sorter interface {
+	AddRanked(key []byte, rank uint64, value []byte) error
+}
+
+// SortVersions adds a partial state to a sorter, which then yields the item's versions in the order
+// that a Merger needs. Each value consists of header and an argument for AddEncoded.
+func SortVersions(sorter Sorter, key, header []byte, s causal.State) error {
+	for i := range s.Versions {
+		part := causal.State{Versions: s.Versions[i : i+1]}.WithWatermarksFrom(s)
+		if err := sorter.AddRanked(key, uint64(s.Versions[i].Dot.HLC), causal.AppendState(header, part)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Add merges a partial state. The Merger retains references to its values.
@@ -31,7 +53,11 @@ func (j *Merger) Add(p causal.Policy, part causal.State) {
 
 // AddEncoded is like Add for an encoded state, which it does not retain.
 func (j *Merger) AddEncoded(p causal.Policy, encoded []byte) error {
-	part, err := causal.DecodeState(bytes.Clone(encoded))
+	if j.lastAdded != nil && bytes.Equal(encoded, j.lastAdded) {
+		return nil // the log repeats a version whenever one of its siblings changes
+	}
+	j.lastAdded = bytes.Clone(encoded)
+	part, err := causal.DecodeState(j.lastAdded)
 	if err == nil {
 		j.Add(p, part)
 	}

@@ -225,7 +225,7 @@ func (c *historyCollector) addState(from recordSource, key []byte, s causal.Stat
 	if backup.HasPendingWrite(s) {
 		c.sawWriteLock.Store(true)
 	}
-	return c.sorter.Add(key, causal.AppendState(c.recordHeader(from), s))
+	return history.SortVersions(c.sorter, key, c.recordHeader(from), s)
 }
 
 // addIfWrittenInWindow adds a marker for the item to the sorter if s contains a write from within
