@@ -17,8 +17,8 @@ import (
 
 // A large batch is much cheaper to ingest as SSTables than to pass through the write-ahead log, the
 // memtable and compactions. The store writes one SSTable each for the items, their Merkle leaves,
-// their summaries and their purge queue entries. Pebble ingests them atomically, and makes them
-// durable before they become visible.
+// their summaries, their purge queue entries and their backup journal record. Pebble ingests them
+// atomically, and makes them durable before they become visible.
 //
 // The store syncs the write-ahead log first. Otherwise a crash could keep the SSTables and lose
 // earlier writes, which the ingested Merkle leaves count.

@@ -29,6 +29,8 @@ const (
 	transferPrefix  = 'v'
 	// purgeQueuePrefix marks the index of the items that hold garbage.
 	purgeQueuePrefix = 'g'
+	// journalPrefix marks the lists of recently written keys that continuous backup keeps.
+	journalPrefix = 'c'
 	// promisePrefix marks the Paxos promises of linearizable items.
 	promisePrefix = 'p'
 	// lockIndexPrefix marks the index of the items that transactions have locked.

@@ -6,9 +6,10 @@ import (
 	"errors"
 )
 
-// Releases 0.1 to 0.3 can open the directory. They do not maintain the purge queue, and their crashes
-// can leave wrong Merkle leaves. The store detects that one of them has run as it does for summaries:
-// it records the number of Pebble's OPTIONS file, which changes whenever the database is opened.
+// Releases 0.1 to 0.3 can open the directory. They do not maintain the purge queue or the backup
+// journal, and their crashes can leave wrong Merkle leaves. The store detects that one of them has run
+// as it does for summaries: it records the number of Pebble's OPTIONS file, which changes
+// whenever the database is opened.
 
 // optionsNumberSize is the length of the prefix of a summary marker that holds the file number.
 const optionsNumberSize = 8
@@ -24,6 +25,10 @@ func (e *engine) recordRun() error {
 	if err != nil {
 		return err
 	}
+	journalStart, err := e.readOptionalMeta(journalStartKey)
+	if err != nil {
+		return err
+	}
 	return e.commitMeta(context.Background(), true, func(b *batch) error {
 		err := b.setMeta(lastRunKey, e.summaries.currentMarker[:optionsNumberSize])
 		if clean != nil {
@@ -31,6 +36,9 @@ func (e *engine) recordRun() error {
 		}
 		if bytes.Equal(lastRun, e.summaries.previousMarker[:optionsNumberSize]) {
 			return err
+		}
+		if journalStart != nil {
+			err = errors.Join(err, b.discardJournal())
 		}
 		if !bytes.Equal(clean, []byte{LeafBits}) {
 			err = errors.Join(err, b.setMeta(recountKey, []byte{}))

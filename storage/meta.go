@@ -37,6 +37,8 @@ var (
 	// defaultLeafModTimeKey holds the modification time that continuous backup assumes for Merkle
 	// leaves that were stored without one. See BackupChangeLog.defaultLeafModTime.
 	defaultLeafModTimeKey = []byte{systemPrefix, 's', 'l', 'i', 'c', 'e'}
+	// journalStartKey holds the time after which the backup journal lists every written key.
+	journalStartKey = append([]byte{systemPrefix}, "journal"...)
 	// summaryMarkerKey holds the value with which Open detects stale summaries, which are copies of
 	// large records without their values. See engine.summaryMarker.
 	summaryMarkerKey = []byte{systemPrefix, 'o', 'p', 't', 's'}

@@ -58,6 +58,9 @@ type BackupChangeLog struct {
 	// written before they were enabled. The value is an upper bound on the time at which segments
 	// were enabled, or 0 if they are disabled.
 	defaultLeafModTime atomic.Uint64
+	// journalStart is the value of journalStartKey, and numJournaled the number of journal records
+	// that this process has written.
+	journalStart, numJournaled atomic.Uint64
 	// archivedUpTo is the timestamp up to which the backup archive is complete, or NoArchive.
 	// exitedProcesses lists the IDs of the processes that exited before archiving all of their
 	// changes. See SetArchivedUpTo.
@@ -140,6 +143,9 @@ func (sl *BackupChangeLog) Start(ctx context.Context, from causal.HLC) error {
 			return err
 		}
 	}
+	if err := sl.startJournal(ctx, addMaxOffset(clock.Peek())); err != nil {
+		return err
+	}
 	sl.mu.Lock()
 	defer sl.mu.Unlock()
 	if sl.openSegment == nil {
@@ -188,7 +194,10 @@ func (sl *BackupChangeLog) FinishOpenSegment() error {
 
 // Disable durably turns off log segments and change tracking, and closes all segments.
 func (sl *BackupChangeLog) Disable(ctx context.Context) error {
-	err := sl.engine.commitMeta(ctx, true, func(b *batch) error { return b.setMeta(defaultLeafModTimeKey, nil) })
+	sl.journalStart.Store(0)
+	err := sl.engine.commitMeta(ctx, true, func(b *batch) error {
+		return errors.Join(b.setMeta(defaultLeafModTimeKey, nil), b.discardJournal())
+	})
 	if err != nil {
 		return err
 	}
@@ -396,7 +405,7 @@ func (l *Segment) Close() error {
 	if at < 0 {
 		return nil
 	}
-	return l.close()
+	return errors.Join(l.close(), c.trimJournal(l.End))
 }
 
 func (l *Segment) close() error {
@@ -537,72 +546,6 @@ func (sl *BackupChangeLog) emitRecord(key, value []byte, emit func(uint64, []byt
 		return nil
 	}
 	return emit(binary.BigEndian.Uint64(key[1:]), key[9:], b)
-}
-
-// emitByScan emits the items that have a version newer than the start of the segment, and the
-// states that the snapshot may lack (segmentEntry.extraState).
-func (l *Segment) emitByScan(
-	ctx context.Context, entries []*segmentEntry, emit func(uint64, []byte, []byte) error,
-) error {
-	leaves, err := l.changedLeaves(ctx)
-	if err != nil {
-		return err
-	}
-	for _, k := range leaves {
-		n := 0
-		for n < len(entries) && LeafOf(entries[n].token) < int(k.leaf) {
-			n++
-		}
-		if err := emitExtraStates(entries[:n], emit); err != nil {
-			return err
-		}
-		entries = entries[n:]
-		lower, upper := LeafRange{Bucket: k.bucket, First: int(k.leaf), Last: int(k.leaf)}.bounds(itemPrefix)
-		err := l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, lower, upper, false,
-			func(key, value []byte) (bool, error) {
-				r, err := decodeRecord(key, value)
-				if err == nil && storedAtUpperBound(r.state) <= l.Start {
-					return true, nil
-				}
-				return true, l.segmentLog.emitRecord(key, value, emit)
-			})
-		if err != nil {
-			return err
-		}
-	}
-	return emitExtraStates(entries, emit)
-}
-
-// storedAtUpperBound returns an upper bound on the time at which s was stored. A linearizable version
-// gets its timestamp before the owners accept it, possibly in a later Paxos round. For such a
-// version, the bound is the later of its timestamp and its ballot's time, plus causal.RetryWindow.
-func storedAtUpperBound(s causal.State) causal.HLC {
-	b := stateBallot(s)
-	if b.IsZero() {
-		return s.MaxHLC()
-	}
-	newest := max(s.MaxHLC(), causal.HLC(b.Number))
-	return causal.NewHLC(newest.Millis()+causal.RetryWindow.Milliseconds(), 0)
-}
-
-// changedLeaves returns the Merkle leaves written after the start of the segment, sorted by leaf
-// number. A leaf has no modification time if it was last written before backups were enabled. Such
-// a leaf counts as written when they were enabled (defaultLeafModTime). A corrupt leaf is always
-// included.
-func (l *Segment) changedLeaves(ctx context.Context) (out []leafID, err error) {
-	untimed := causal.HLC(l.segmentLog.defaultLeafModTime.Load())
-	err = l.segmentLog.engine.forEachRecordIn(ctx, l.snapshot, []byte{leafPrefix}, []byte{leafPrefix + 1}, false,
-		func(key, value []byte) (bool, error) {
-			k, _, written, err := decodeLeaf(key, value)
-			if len(key) == leafKeySize && (err != nil || cmp.Or(written, untimed) > l.Start) {
-				out = append(out, k)
-			}
-			return true, nil
-		})
-	slices.SortFunc(out, func(a, b leafID) int {
-		return cmp.Or(cmp.Compare(a.leaf, b.leaf), cmp.Compare(a.bucket, b.bucket))
-	})
-	return out, err
 }
 
 // sortedEntries returns the entries sorted by token and key. The entries of one item stay in

@@ -99,12 +99,15 @@ func (b *batch) addLeafDelta(k leafID, delta Leaf) {
 	b.leafChanges = append(b.leafChanges, leafChange{leafID: k, delta: delta})
 }
 
-// stageLeaves adds the updated Merkle leaves to the batch. The caller must hold the batch's
-// latches.
+// stageLeaves adds the updated Merkle leaves to the batch, and with continuous backup its journal
+// record. The caller must hold the batch's latches.
 func (e *engine) stageLeaves(b *batch) error {
 	modifiedAt := causal.HLC(0)
 	if clock := e.clock.Load(); clock != nil && e.segments.defaultLeafModTime.Load() != 0 {
 		modifiedAt = clock.Latest() // at least as high as every timestamp in the batch
+		if err := e.segments.stageJournal(b, modifiedAt); err != nil {
+			return err
+		}
 	}
 	for i := range b.leafChanges {
 		c := &b.leafChanges[i]
