@@ -128,6 +128,9 @@ type Options struct {
 	Planner      Planner
 	Members      Members
 	StaleHandler StaleReplicaHandler
+	// Hints, if not nil, lets scheduled sessions wait for hinted handoff to the peer or to Self.
+	Hints HintCounter
+	Self  ring.NodeID
 	// Interval is the time between scheduled anti-entropy sessions with a peer, with 5% jitter.
 	// Zero disables scheduled sessions.
 	Interval time.Duration

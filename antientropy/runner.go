@@ -38,6 +38,8 @@ type peerSchedule struct {
 	// nextDue is when the next session is due.
 	nextDue time.Time
 	lastErr error // nil if the last session succeeded
+	// handoff is set from when either node comes up until the next scheduled session may start.
+	handoff *handoffWait
 }
 
 // Stats holds cumulative counters since startup. Most are sums of the per-session results in
@@ -62,11 +64,14 @@ func New(o Options) *Runner {
 }
 
 // ScheduleNow makes a session with a peer due immediately. Call it when the peer comes back up. It
-// does not block.
+// does not block. The session may first wait for hinted handoff.
 func (r *Runner) ScheduleNow(id ring.NodeID) {
 	r.mu.Lock()
 	if p := r.peers[id]; p != nil {
 		p.nextDue = time.Time{}
+		if p.handoff == nil { // a peer that flaps must not extend the wait
+			p.handoff = new(handoffWait)
+		}
 	}
 	delete(r.lastSynced, id) // the peer may have missed writes to any partition
 	r.mu.Unlock()
@@ -83,7 +88,7 @@ func (r *Runner) Stats() Stats {
 // Run syncs with each peer periodically until ctx is done.
 func (r *Runner) Run(ctx context.Context) {
 	for r.opts.Interval > 0 && workers.SleepOrWake(ctx, pollInterval, r.wake) {
-		for _, id := range r.duePeers() {
+		for _, id := range r.postponeForHandoff(ctx, r.duePeers()) {
 			if ctx.Err() != nil || !r.opts.Budget.InRepairWindow() {
 				break
 			}
@@ -170,6 +175,7 @@ func (r *Runner) duePeers() []ring.NodeID {
 		if r.peers[id] == nil {
 			r.peers[id] = &peerSchedule{
 				lastSuccess: now, nextDue: now.Add(r.jitter(min(maxStartDelay, r.opts.Interval))),
+				handoff: new(handoffWait),
 			}
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/limit/budget"
 	"github.com/starling-db/starling/internal/transfer"
+	"github.com/starling-db/starling/node/handoff"
 	"github.com/starling-db/starling/node/topology"
 )
 
@@ -69,6 +70,7 @@ func (n *Node) openAntiEntropy() {
 		FailureDetector: n.failureDetector,
 		Members:         n.view, Peers: n.peers, Watermarks: n.watermarks, RollbackDetector: n.rollbackDetector,
 		Purger: n.tombstonePurger, Handovers: n.rangeStreamer,
+		Hints:  handoff.NewHintCounter(n.view, n.peers, n.store.HintStore()),
 		Budget: n.backgroundBudget, Interval: n.cfg.RepairInterval, RequestTimeout: n.cfg.RequestTimeout,
 		Stopping: n.stoppingCtx, Rand: n.jitterRand, Metrics: n.metrics, Logger: n.log,
 	})

@@ -13,6 +13,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/antientropy/gc"
 	"github.com/starling-db/starling/antientropy/rollback"
 	"github.com/starling-db/starling/antientropy/watermark"
@@ -77,6 +78,7 @@ type Options struct {
 	Members          Members
 	Peers            Peers
 	Handovers        Handovers
+	Hints            antientropy.HintCounter
 	Watermarks       *watermark.Table
 	RollbackDetector *rollback.Detector // detects a rollback of this node's disk
 	Purger           *gc.Purger         // purges tombstones after a watermark round

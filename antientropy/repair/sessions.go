@@ -32,7 +32,7 @@ func NewSessions(o Options) *Sessions {
 	s := &Sessions{opts: &o, peer: sessionPeer{&o}}
 	s.runner = antientropy.New(antientropy.Options{
 		Store: o.Store, Peer: s.peer, Planner: s, Members: o.Members, StaleHandler: o.Watermarks, Interval: o.Interval,
-		Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
+		Hints: o.Hints, Self: o.Self, Budget: o.Budget, Now: o.Clock.WallTime, Rand: o.Rand, Logger: o.Logger,
 	})
 	return s
 }

@@ -1,0 +1,47 @@
+package handoff
+
+import (
+	"context"
+
+	"github.com/starling-db/starling/node/cluster"
+	"github.com/starling-db/starling/node/peers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+// HintCounter counts the hints that this node and all others hold.
+type HintCounter struct {
+	view  *cluster.View
+	peers *peers.Peers
+	local *storage.HintStore
+}
+
+// NewHintCounter returns a HintCounter.
+func NewHintCounter(view *cluster.View, p *peers.Peers, local *storage.HintStore) *HintCounter {
+	return &HintCounter{view: view, peers: p, local: local}
+}
+
+// CountHints returns the number of hints per target, and whether every live node has answered.
+func (c *HintCounter) CountHints(ctx context.Context) (byTarget map[ring.NodeID]uint64, complete bool) {
+	byTarget = make(map[ring.NodeID]uint64)
+	for _, s := range c.local.Stats() {
+		byTarget[ring.NodeID(s.Target)] = uint64(s.Items)
+	}
+	answered := map[ring.NodeID]bool{c.view.Self(): true}
+	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{}}}
+	c.peers.Broadcast(ctx, c.view, req, func(id ring.NodeID, reply *pb.PeerReply) {
+		answered[id] = true
+		for _, h := range reply.GetListHints().GetHints() {
+			var target ring.NodeID
+			copy(target[:], h.GetTargetId())
+			byTarget[target] += h.GetItems()
+		}
+	})
+	for _, id := range c.view.Snapshot().DataHolders() {
+		if !answered[id] && c.view.Alive(id) {
+			return byTarget, false
+		}
+	}
+	return byTarget, true
+}
