@@ -6,6 +6,7 @@ import (
 	"errors"
 	"math"
 	"slices"
+	"sync"
 	"sync/atomic"
 
 	"github.com/starling-db/starling/causal"
@@ -18,6 +19,7 @@ type HintStore struct {
 	items            *itemTable
 	overflows        *overflowTable
 	recountRequested atomic.Bool
+	lastOldest       sync.Map // the previous result of oldestCreatedAt, by NodeID
 }
 
 // HintStats summarizes the hints stored for one target.
@@ -48,17 +50,31 @@ func (hs *HintStore) Stats() []HintStats {
 				stats[i].OldestEpoch = min(stats[i].OldestEpoch, total.oldestEpoch)
 			}
 		}
-		// Querying the database avoids keeping a sorted list of each target's hints in memory.
-		_ = hs.forEachHint(stats[i].Target, nil, func(key, _ []byte) (bool, error) {
-			h, err := decodeHintKey(key)
-			stats[i].OldestCreatedAt = h.CreatedAt
-			return err != nil, nil
-		})
+		stats[i].OldestCreatedAt = hs.oldestCreatedAt(stats[i])
 	}
 	for _, h := range hs.Overflows() {
 		stats = addOverflowStats(stats, h)
 	}
 	return stats
+}
+
+// oldestCreatedAt returns the creation time of a target's oldest hint, or 0 if it finds none.
+//
+// Handoff leaves a deleted record for each hint that it delivers. To skip those records only once,
+// the search in a backlog resumes at its previous result. It can then overlook a hint that was
+// stored out of order, which affects only the reported age.
+func (hs *HintStore) oldestCreatedAt(s HintStats) (oldest causal.HLC) {
+	var after *Hint
+	if previous, ok := hs.lastOldest.Load(s.Target); ok && s.Items > maxScannedHints {
+		after = &Hint{Target: s.Target, CreatedAt: previous.(causal.HLC)}
+	}
+	_ = hs.forEachHint(s.Target, after, func(key, _ []byte) (bool, error) {
+		h, err := decodeHintKey(key)
+		oldest = h.CreatedAt
+		return err != nil, nil
+	})
+	hs.lastOldest.Store(s.Target, oldest)
+	return oldest
 }
 
 func addOverflowStats(stats []HintStats, h OverflowHint) []HintStats {
