@@ -17,6 +17,9 @@ import (
 // of a request.
 const pageOverheadBytes = 4 << 10
 
+// maxBufferedItems bounds a bulk merge of small items, which take many times their wire size in memory.
+const maxBufferedItems = 4096
+
 // sourceReader reads one token range from one of its current owners, the source.
 type sourceReader struct {
 	streamer   *Streamer
@@ -163,7 +166,8 @@ func (sr *sourceReader) readPage(ctx context.Context, started bool) (size int64,
 	sr.pendingMerges, sr.pendingMergeBytes =
 		append(append(sr.pendingMerges, merges...), purges...), sr.pendingMergeBytes+size
 	idle := opts.Budget.Stream.ClientsIdle()
-	if !idle || !page.GetMore() || len(purges) > 0 || sr.pendingMergeBytes >= sr.streamer.checkpointBytes {
+	full := sr.pendingMergeBytes >= sr.streamer.checkpointBytes || len(sr.pendingMerges) >= maxBufferedItems
+	if !idle || !page.GetMore() || len(purges) > 0 || full {
 		if err := sr.flush(ctx, idle); err != nil {
 			return 0, false, fmt.Errorf("%w: %w", errLocalFailure, err)
 		}

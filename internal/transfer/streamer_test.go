@@ -216,6 +216,23 @@ func TestPagesAreBufferedOnlyWhenIdle(t *testing.T) {
 	}
 }
 
+func TestBufferOfSmallItemsIsBounded(t *testing.T) {
+	runWithFixture(t, func(t *testing.T, r *streamFixture) {
+		r.fillSourcesWith(2*maxBufferedItems, 1)
+		r.checkpointThreshold = 4 << 20
+		store := &mergeRecorder{Store: r.store}
+		p := r.newStreamer()
+		p.opts.Store = store
+		if err := p.Stream(t.Context(), 6, []Task{r.streamTask}); err != nil {
+			t.Fatal(err)
+		}
+		r.requireItemsFrom(1, 2, 3)
+		if slices.Max(store.bulkSizes) >= maxBufferedItems+MaxPageItems {
+			t.Errorf("bulk merge sizes %v", store.bulkSizes)
+		}
+	})
+}
+
 // If a source fails mid-stream, the streamer switches to another. If the source recovers, the
 // streamer resumes from its cursor.
 func TestSourceFailure(t *testing.T) {
