@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -164,7 +165,8 @@ func (c *Conn) restartNode(ctx context.Context, node int) error {
 	})
 }
 
-// join adds a node to the ring and waits for the rebalance.
+// join adds a node to the ring and waits until all data has moved. The rebalance commits earlier, as
+// soon as the two remaining owners of each partition agree.
 func (c *Conn) join(ctx context.Context) error {
 	if err := c.cluster.Start(numNodes); err != nil {
 		return err
@@ -186,11 +188,15 @@ func (c *Conn) join(ctx context.Context) error {
 	}
 	return c.await(ctx, func() error {
 		ring, err := c.client.DescribeRing(ctx)
-		if err == nil && (ring.Moving || ring.Epoch < epoch) {
+		if err == nil && (ring.Moving || ring.Epoch < epoch || slices.ContainsFunc(ring.Members, movesData)) {
 			return errors.New("the rebalance has not finished")
 		}
 		return err
 	})
+}
+
+func movesData(m client.RingMember) bool {
+	return m.Progress == nil || m.Progress.RangesDone < m.Progress.Ranges || m.Progress.Leftovers > 0
 }
 
 func (c *Conn) createBucket(ctx context.Context, name string, policy client.Conflict) error {
