@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -202,15 +203,21 @@ func recoveryObjectiveProto(objective time.Duration, none bool) *int64 {
 
 // ListBuckets returns all buckets.
 //
-// Supported options: [Timeout] and [WithUsage].
+// Supported options: [Timeout], [OnlyBucket] and [WithUsage].
 func (c *Client) ListBuckets(ctx context.Context, opts ...CallOption) ([]Bucket, error) {
-	req := &pb.ListBucketsRequest{Usage: newCallOptions(opts).includeUsage}
-	reply, err := invokeCluster(ctx, c, newBucketCall("list buckets", kindRead, opts, optUsage),
+	o := newCallOptions(opts)
+	// A name with invalid UTF-8 cannot be encoded. Like any other invalid name, it matches no bucket.
+	req := &pb.ListBucketsRequest{Usage: o.includeUsage, Name: strings.ToValidUTF8(o.onlyBucket, "?")}
+	reply, err := invokeCluster(ctx, c, newBucketCall("list buckets", kindRead, opts, optUsage|optOnlyBucket),
 		pb.ClusterClient.ListBuckets, req)
 	if err != nil {
 		return nil, err
 	}
-	return mapSlice(reply.Buckets, bucketFromProto), nil
+	buckets := mapSlice(reply.Buckets, bucketFromProto)
+	if req.Name != "" { // releases up to 0.3 ignore the name
+		buckets = slices.DeleteFunc(buckets, func(b Bucket) bool { return b.Name != req.Name })
+	}
+	return buckets, nil
 }
 
 // DropBucket deletes a bucket. Its data is removed asynchronously. The client retries only if the

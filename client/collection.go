@@ -66,12 +66,12 @@ func (s Collection) write(
 	}
 	ctx, cancel := s.client.opts.callContext(ctx, o.timeout)
 	defer cancel()
-	buckets, err := s.client.ListBuckets(ctx)
+	buckets, err := s.client.ListBuckets(ctx, OnlyBucket(cmp.Or(s.bucket, defaultBucket)))
 	if err != nil {
 		return nil, err
 	}
 	for _, b := range buckets {
-		if b.Name == cmp.Or(s.bucket, defaultBucket) && b.Conflict != ConflictMerge {
+		if b.Conflict != ConflictMerge {
 			return nil, invalidOptionError(reasonInvalidArgument,
 				"bucket %q has the conflict policy %s; sets and maps require a bucket with the policy merge",
 				b.Name, b.Conflict).withOp(op)

@@ -29,6 +29,7 @@ const (
 	optPartitionLags
 	optSession
 	optAccessKey
+	optOnlyBucket
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -87,6 +88,7 @@ var optionKinds = []struct {
 	{optUsage, "WithUsage", func(o *callOptions) bool { return o.includeUsage }},
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
 	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.asAccessKey }},
+	{optOnlyBucket, "OnlyBucket", func(o *callOptions) bool { return o.onlyBucket != "" }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

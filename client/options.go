@@ -137,6 +137,7 @@ type callOptions struct {
 	explain              bool
 	localOnly            bool
 	includeUsage         bool
+	onlyBucket           string
 	includePartitionLags bool
 	asAccessKey          bool // set by AsAccessKey
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.
@@ -236,6 +237,11 @@ func LocalOnly() CallOption { return func(o *callOptions) { o.localOnly = true }
 
 // WithUsage makes [Client.ListBuckets] include the estimated item count and size of each bucket.
 func WithUsage() CallOption { return func(o *callOptions) { o.includeUsage = true } }
+
+// OnlyBucket restricts [Client.ListBuckets] to the bucket with this name, so that the cost of the
+// call does not depend on the number of buckets. The list is empty if there is no such bucket. An
+// empty name has no effect.
+func OnlyBucket(name string) CallOption { return func(o *callOptions) { o.onlyBucket = name } }
 
 // PartitionLags makes [Client.Status] include the repair lag of each partition that the
 // responding node owns.

@@ -49,7 +49,7 @@ func (s *leaseStore) get(ctx context.Context) (*Info, error) {
 // a hedged request and can stall on a paused node, so callers run the check only after finding a
 // value that is not a lease.
 func (s *leaseStore) checkBucketLinearizable(ctx context.Context) error {
-	buckets, _ := s.client.ListBuckets(ctx)
+	buckets, _ := s.client.ListBuckets(ctx, client.OnlyBucket(s.bucket))
 	for _, b := range buckets {
 		if b.Name == s.bucket && b.Conflict != client.ConflictLinearizable {
 			return &invalidArgumentError{fmt.Sprintf(

@@ -24,8 +24,8 @@ const (
 	maxSampleAge = time.Minute
 )
 
-// sizeSample is the mean size of a bucket's items at one time. Samples are reused, because a request
-// for the usage of one bucket, such as DynamoDB's DescribeTable, collects that of all buckets.
+// sizeSample is the mean size of a bucket's items at one time. Samples are reused, because clients
+// poll for usage, for example with DynamoDB's DescribeTable.
 type sizeSample struct {
 	meanBytes float64
 	leaves    Leaf // the sum of the bucket's Merkle leaves

@@ -44,14 +44,20 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 	return &pb.AlterBucketResponse{Bucket: b.Proto()}, nil
 }
 
-// ListBuckets lists all buckets except internal ones, sorted by name.
+// ListBuckets lists the named bucket, or all buckets sorted by name. It omits internal buckets.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
 	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, rpcerr.NotReady("%s", s.readiness.NotReadyReason())
 	}
+	var buckets []*metadata.Bucket
+	if req.GetName() == "" {
+		buckets = snap.Buckets()
+	} else if b, ok := snap.Bucket(req.GetName()); ok {
+		buckets = append(buckets, b)
+	}
 	resp := &pb.ListBucketsResponse{}
-	for _, b := range snap.Buckets() {
+	for _, b := range buckets {
 		if !b.Internal {
 			resp.Buckets = append(resp.Buckets, b.Proto())
 		}

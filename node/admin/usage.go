@@ -12,11 +12,21 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// localUsage returns each bucket's usage on this node. It skips buckets that cannot be read, since
-// the other replicas give a similar estimate.
-func (s *bucketHandler) localUsage() []*pb.BucketUsage {
+// allBuckets takes the place of a bucket ID to request the usage of every bucket.
+const allBuckets uint64 = 0
+
+// localUsage returns the usage of one bucket, or of allBuckets, on this node. It skips buckets that
+// cannot be read, since the other replicas give a similar estimate.
+func (s *bucketHandler) localUsage(bucketID uint64) []*pb.BucketUsage {
+	snap := s.metadataManager.Snapshot()
+	var buckets []*metadata.Bucket
+	if bucketID == allBuckets {
+		buckets = snap.Buckets()
+	} else if b, ok := snap.BucketByID(bucketID); ok {
+		buckets = append(buckets, b)
+	}
 	var out []*pb.BucketUsage
-	for _, b := range s.metadataManager.Snapshot().Buckets() {
+	for _, b := range buckets {
 		u, err := s.store.Usage(b.ID)
 		if err != nil {
 			s.log.Warn("failed to determine the disk usage of a bucket", "bucket", b.Name, "error", err)
@@ -33,9 +43,10 @@ type bucketUsage struct {
 	reportingNodes []ring.NodeID
 }
 
-// collectUsage asks all nodes for their usage, and returns the sums by bucket ID. Earlier releases
-// report nothing.
-func (s *bucketHandler) collectUsage(ctx context.Context) map[uint64]bucketUsage {
+// collectUsage asks all nodes for the usage of one bucket, or of allBuckets, and returns the sums by
+// bucket ID. Release 0.1 reports nothing. Releases 0.2 and 0.3 always report every bucket, so only
+// the requested sums are complete.
+func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64) map[uint64]bucketUsage {
 	totals := map[uint64]bucketUsage{}
 	add := func(id ring.NodeID, usage []*pb.BucketUsage) {
 		for _, u := range usage {
@@ -45,8 +56,9 @@ func (s *bucketHandler) collectUsage(ctx context.Context) map[uint64]bucketUsage
 			}
 		}
 	}
-	add(s.self, s.localUsage())
-	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Usage: true}}}
+	add(s.self, s.localUsage(bucketID))
+	list := &pb.ListHints{Usage: true, UsageBucketId: bucketID}
+	req := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: list}}
 	s.peers.Broadcast(ctx, s.view, req, func(id ring.NodeID, reply *pb.PeerReply) {
 		add(id, reply.GetListHints().GetUsage())
 	})
@@ -56,7 +68,7 @@ func (s *bucketHandler) collectUsage(ctx context.Context) map[uint64]bucketUsage
 // checkEmpty returns a *backup.DestinationOccupiedError unless a bucket is known to have no items.
 // At least half of each partition's owners must respond, so that no quorum write is overlooked.
 func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) error {
-	usage := s.collectUsage(ctx)[b.ID]
+	usage := s.collectUsage(ctx, b.ID)[b.ID]
 	if usage.items > 0 {
 		return &backup.DestinationOccupiedError{Bucket: b.Name, Reason: "is not empty"}
 	}
@@ -78,7 +90,14 @@ func (s *bucketHandler) checkEmpty(ctx context.Context, b *metadata.Bucket) erro
 // fillUsageEstimates estimates the size of each bucket from the usage that all nodes report.
 // Replicas on nodes that do not respond are assumed to be of average size.
 func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bucket) {
-	totals := s.collectUsage(ctx)
+	if len(buckets) == 0 {
+		return
+	}
+	bucketID := allBuckets
+	if len(buckets) == 1 {
+		bucketID = buckets[0].GetId()
+	}
+	totals := s.collectUsage(ctx, bucketID)
 	layout := s.metadataManager.Snapshot().Epoch.Base
 	for _, b := range buckets {
 		u := totals[b.GetId()]

@@ -118,7 +118,7 @@ func (t *tableInfo) clientBucket() client.Bucket {
 // fetchTableDescription asks the nodes for the size of a table and the state of its indexes.
 func (r *request) fetchTableDescription(ctx context.Context, t *tableInfo) (tableDescription, error) {
 	bucket := t.clientBucket()
-	buckets, err := r.client.ListBuckets(ctx, client.WithUsage())
+	buckets, err := r.client.ListBuckets(ctx, client.OnlyBucket(t.Name), client.WithUsage())
 	if i := slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.ID == bucket.ID }); i >= 0 {
 		bucket = buckets[i]
 	}

@@ -81,7 +81,7 @@ func (r *request) listBuckets(ctx context.Context) error {
 }
 
 func (r *request) getBucket(ctx context.Context) error {
-	buckets, err := r.client.ListBuckets(ctx)
+	buckets, err := r.client.ListBuckets(ctx, client.OnlyBucket(r.bucket))
 	if err != nil {
 		return err
 	}

@@ -96,7 +96,7 @@ var supportedOptions = map[string]string{
 	"Hints":        "LocalOnly",
 	"Tasks":        "LocalOnly",
 	"SlowRequests": "LocalOnly",
-	"ListBuckets":  "WithUsage",
+	"ListBuckets":  "WithUsage OnlyBucket",
 	"CreateToken":  "AsAccessKey",
 
 	"AbortMove": "", "AlterBucket": "", "ApplyChanges": "", "CancelTask": "", "ChangeKeys": "",
@@ -156,6 +156,7 @@ func (m *matrix) samples() map[string]optionSample {
 		"InSession":      {client.InSession(session), `"sessionToken":`},
 		"LocalOnly":      {client.LocalOnly(), `"local":true`},
 		"WithUsage":      {client.WithUsage(), `"usage":true`},
+		"OnlyBucket":     {client.OnlyBucket("b"), `"name":"b"`},
 		"AsAccessKey":    {client.AsAccessKey(), `"accessKey":true`},
 		"PartitionLags":  {client.PartitionLags(), `"partitions":true`},
 		"WithResolver":   {option: client.WithResolver(resolver)}, // observed through m.resolverCalled

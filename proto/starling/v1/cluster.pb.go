@@ -4883,7 +4883,10 @@ type ListBucketsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// If true, the responding node queries the other nodes and reports each bucket's item count and
 	// size.
-	Usage         bool `protobuf:"varint,1,opt,name=usage,proto3" json:"usage,omitempty"`
+	Usage bool `protobuf:"varint,1,opt,name=usage,proto3" json:"usage,omitempty"`
+	// If not empty, the response lists only the bucket with this name, or no bucket if there is none.
+	// Releases up to 0.3 ignore this field and list all buckets.
+	Name          string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4925,10 +4928,17 @@ func (x *ListBucketsRequest) GetUsage() bool {
 	return false
 }
 
+func (x *ListBucketsRequest) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
 // The response message for `Cluster.ListBuckets`.
 type ListBucketsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// All buckets of the cluster.
+	// The requested buckets, sorted by name.
 	Buckets       []*Bucket `protobuf:"bytes,1,rep,name=buckets,proto3" json:"buckets,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5470,9 +5480,10 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\a_rpo_msB\t\n" +
 	"\a_rto_ms\"B\n" +
 	"\x13AlterBucketResponse\x12+\n" +
-	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\"*\n" +
+	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\">\n" +
 	"\x12ListBucketsRequest\x12\x14\n" +
-	"\x05usage\x18\x01 \x01(\bR\x05usage\"D\n" +
+	"\x05usage\x18\x01 \x01(\bR\x05usage\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\"D\n" +
 	"\x13ListBucketsResponse\x12-\n" +
 	"\abuckets\x18\x01 \x03(\v2\x13.starling.v1.BucketR\abuckets\"'\n" +
 	"\x11DropBucketRequest\x12\x12\n" +

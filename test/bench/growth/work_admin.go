@@ -26,6 +26,9 @@ func adminRequests() []work {
 		{name: "Cluster.ListBuckets, with usage", growsWith: listsBuckets, run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.ListBuckets(ctx, client.WithUsage()))
 		}},
+		{name: "Cluster.ListBuckets, one with usage", run: func(ctx context.Context, f *fixture) error {
+			return errorOf(f.client.ListBuckets(ctx, client.OnlyBucket("small"), client.WithUsage()))
+		}},
 		{name: "Cluster.Locate", run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.Locate(ctx, "lww", []byte(wide)))
 		}},

@@ -75,8 +75,8 @@ func dynamoDBRequests() []work {
 		operation("Scan", page+`}`, fullPage).growing(scansTombstones),
 
 		operation("ListTables", `{}`, "table"),
-		operation("DescribeTable", table+`}`, "").growing(listsBuckets),
-		operation("DescribeTable, empty table", `{"TableName":"scratch"}`, "").between(create.run, drop.run).growing(listsBuckets),
+		operation("DescribeTable", table+`}`, ""),
+		operation("DescribeTable, empty table", `{"TableName":"scratch"}`, "").between(create.run, drop.run),
 		operation("DescribeEndpoints", `{}`, ""),
 		operation("DescribeTimeToLive", table+`}`, ""),
 		operation("DescribeContinuousBackups", table+`}`, ""),

@@ -15,7 +15,7 @@ var bucketCommands = map[string]struct{ args, evidence string }{
 	"query":            {"k", `"bucket":"probe"`},
 	"scan":             {"", `"bucket":"probe"`},
 	"watch":            {"", `"bucket":"probe"`},
-	"import":           {"$DIR/rows.csv --partition-key id --state $NEW", `"name":"probe"`},
+	"import":           {"$DIR/rows.csv --partition-key id --state $NEW", `"bucket":{"name":"probe"`},
 	"export":           {"", `"bucket":"probe"`},
 	"repair":           {"", `"bucket":"probe"`},
 	"verify":           {"", `"bucket":"probe"`},

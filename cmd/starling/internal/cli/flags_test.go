@@ -282,7 +282,8 @@ func (r *commandRecorder) intercept(ctx context.Context, method string, request 
 	if err := r.record(ctx, "request", method+text); err != nil {
 		return err
 	}
-	if slices.Contains(blockedMethods, method) || strings.Contains(text, `"name":"probe"`) {
+	changesProbe := method != "ListBuckets" && strings.Contains(text, `"name":"probe"`)
+	if slices.Contains(blockedMethods, method) || changesProbe {
 		return status.Error(codes.InvalidArgument, "recorded")
 	}
 	return nil

@@ -24,6 +24,7 @@ const (
 // FindBucket returns the bucket with this name, or nil if there is none. opts are the options of
 // Client.ListBuckets.
 func FindBucket(ctx context.Context, c *client.Client, name string, opts ...client.CallOption) (*client.Bucket, error) {
+	opts = append(slices.Clip(opts), client.OnlyBucket(name))
 	locateDenied := false // set if the user lacks the view permission, which Locate requires
 	for poll := range maxBucketPolls {
 		buckets, err := c.ListBuckets(ctx, opts...)

@@ -19,7 +19,7 @@ func toStoredKeys(ctx context.Context, c *client.Client, bucket string, keys []c
 	if !slices.ContainsFunc(keys, hasNumber) {
 		return keys, nil
 	}
-	buckets, err := c.ListBuckets(ctx)
+	buckets, err := c.ListBuckets(ctx, client.OnlyBucket(bucket))
 	i := slices.IndexFunc(buckets, func(b client.Bucket) bool { return b.Name == bucket })
 	if i < 0 {
 		return keys, err
