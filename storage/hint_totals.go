@@ -6,6 +6,8 @@ import (
 	"maps"
 	"slices"
 	"sync"
+
+	"github.com/starling-db/starling/causal"
 )
 
 // maxScannedHints is the number of hints per target above which the store uses their totals instead
@@ -136,13 +138,13 @@ type HintBacklog struct {
 	OldestEpoch uint64
 }
 
-// forEachOutsideBacklogs visits the hints of the targets that have few, and returns the backlogs of
-// the other targets.
-func (hs *HintStore) forEachOutsideBacklogs(visit visitor) (backlogs []HintBacklog, err error) {
+// forEachOutsideBacklogs visits the hints of the targets that have few, or only hints that were
+// created after the given time. It returns the backlogs of the other targets.
+func (hs *HintStore) forEachOutsideBacklogs(since causal.HLC, visit visitor) (backlogs []HintBacklog, err error) {
 	totals := hs.engine.hintTotals.snapshot()
 	lower := []byte{hintPrefix}
 	for _, s := range hs.items.hintUsage.snapshot() {
-		if !hs.isBacklog(s) {
+		if !hs.isBacklog(s) || hs.oldestCreatedAt(s) > since {
 			continue
 		}
 		for id, total := range totals {

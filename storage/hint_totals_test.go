@@ -86,6 +86,22 @@ func TestHintBacklogIsNotScanned(t *testing.T) {
 	}
 }
 
+// Handoff to a slow target can keep up without ever emptying the queue. Only the hints of old writes may
+// then hold back a watermark round.
+func TestRecentBacklogIsScanned(t *testing.T) {
+	s := openTestStore(t, vfs.NewMem())
+	old := s.remoteState(t, "old")
+	s.addFallbackCopies(t, 7, testNodeID(1), maxScannedHints+1)
+	must(t, errors.Join(s.Merge(t.Context(),
+		[]MergeRequest{{Key: bucketKey(8, "p", ""), State: old, FallbackFor: testNodeID(1), Epoch: 3}})...))
+	var found []uint64
+	backlogs, err := s.HintStore().ForEachUndeliveredUpTo(t.Context(), old.MaxHLC(),
+		func(_, _ uint64) bool { return true }, func(bucket, _ uint64) { found = append(found, bucket) })
+	if err != nil || len(backlogs) != 0 || len(found) != 1 || found[0] != 8 {
+		t.Errorf("found hints in %v and the backlogs %+v (%v), want one hint in bucket 8", found, backlogs, err)
+	}
+}
+
 // Once the cluster metadata forgets a dropped bucket, a backlog in it would stop all watermark rounds.
 func TestOrphanHintsAreNoBacklog(t *testing.T) {
 	s := openTestStore(t, vfs.NewMem())

@@ -62,7 +62,7 @@ func (hs *HintStore) Stats() []HintStats {
 //
 // Handoff leaves a deleted record for each hint that it delivers. To skip those records only once,
 // the search in a backlog resumes at its previous result. It can then overlook a hint that was
-// stored out of order, which affects only the reported age.
+// stored out of order, so the result is only an estimate.
 func (hs *HintStore) oldestCreatedAt(s HintStats) (oldest causal.HLC) {
 	var after *Hint
 	if previous, ok := hs.lastOldest.Load(s.Target); ok && s.Items > maxScannedHints {
@@ -214,8 +214,8 @@ func (hs *HintStore) add(ctx context.Context, k Key, target NodeID, epoch uint64
 // below h. It calls the found callback for each hint whose item has such a version or is corrupt.
 // If the want callback returns false for a hint, the hint is skipped without reading its item.
 //
-// Targets with many hints are not scanned. Their hints are returned as backlogs, any of which may
-// hold such a write.
+// Targets with many hints are not scanned, unless all were created after h. Their hints are returned
+// as backlogs, any of which may hold such a write.
 func (hs *HintStore) ForEachUndeliveredUpTo(
 	ctx context.Context, h causal.HLC, want func(bucket, token uint64) bool, found func(bucket, token uint64),
 ) ([]HintBacklog, error) {
@@ -223,7 +223,7 @@ func (hs *HintStore) ForEachUndeliveredUpTo(
 		return nil, err
 	}
 	defer hs.engine.ops.exit()
-	return hs.forEachOutsideBacklogs(func(key, _ []byte) (bool, error) {
+	return hs.forEachOutsideBacklogs(h, func(key, _ []byte) (bool, error) {
 		hint, err := decodeHintKey(key)
 		if err != nil {
 			return false, &CorruptRecordError{Key: slices.Clone(key), RecordKind: "hint", Err: err}
