@@ -38,7 +38,12 @@ func (c *cluster) repairMetric(i int, name string) int {
 // hints, anti-entropy restores all items and then finds nothing more to repair.
 func TestReplicasAreRepairedWithoutReads(t *testing.T) {
 	long.Test(t)
-	c := newParallelCluster(t, testcluster.Options{Configure: func(_ int, cfg *config.Config) { cfg.RepairInterval = time.Second }})
+	c := newParallelCluster(t, testcluster.Options{Configure: func(i int, cfg *config.Config) {
+		cfg.RepairInterval = time.Second
+		if i == 3 { // this node loses items that its Merkle leaves still count, which only a scrub reveals
+			cfg.ScrubInterval = time.Second
+		}
+	}})
 	const items = 200
 	keys := make([]*pb.ItemKey, items)
 	for i := range keys {
