@@ -54,6 +54,9 @@ func (n *Node) becomeReady(ctx context.Context) {
 	}
 	n.watermarks.MarkServing()
 	n.membership.ScheduleMetaUpdate()
+	if !n.metadataManager.Snapshot().IsMember(n.id) {
+		n.membership.AnnounceReadyDirectly() // the join cannot be planned until every member knows
+	}
 	n.prober.AwaitPeersReady(ctx, peerWaitTimeout)
 	n.accessControl.SyncFromPeer(ctx)
 	// Activate the shared keys before serving clients. A client may present a causal context that

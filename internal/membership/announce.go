@@ -9,12 +9,32 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // ScheduleMetaUpdate asks a background goroutine to fetch this node's metadata from
 // LocalNode.GossipMeta and broadcast it. It never blocks and may be called from any goroutine.
 func (m *Membership) ScheduleMetaUpdate() {
 	workers.Notify(m.metaUpdateCh) // coalesces with a pending update
+}
+
+// AnnounceReadyDirectly makes this node sync its state with every live peer, once its gossip
+// metadata says that it is ready. A broadcast reaches each peer only with high probability, and a
+// peer that misses it would wait for up to pushPullInterval. The call does not block.
+func (m *Membership) AnnounceReadyDirectly() {
+	m.readyAnnouncePending.Store(true)
+	m.TriggerRejoin()
+}
+
+// publishedReady reports whether memberlist is gossiping that this node is ready.
+func (m *Membership) publishedReady() bool {
+	published := m.publishedMeta.Load()
+	if published == nil {
+		return false
+	}
+	var meta pb.GossipMeta
+	err := proto.Unmarshal(*published, &meta)
+	return err == nil && meta.GetReady()
 }
 
 // encodeMeta encodes this node's gossip metadata for memberlist, with the Leaving flag if leaving

@@ -41,6 +41,8 @@ type Membership struct {
 	// live peers, to announce this node's current address. It is set when a peer reports a
 	// different address for this node's ID.
 	addrAnnounceRoundsLeft atomic.Int32
+	// readyAnnouncePending is set by AnnounceReadyDirectly, and cleared by rejoinLoop.
+	readyAnnouncePending atomic.Bool
 
 	numRefusedNodes, numAddressConflicts, numRejoins atomic.Uint64
 

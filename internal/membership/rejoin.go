@@ -95,6 +95,10 @@ func (m *Membership) rejoinOnce(ctx context.Context) {
 		targets = append(alive[:min(addrAnnounceFanout, len(alive))], targets...)
 	}
 	targets = targets[:min(maxRejoinTargets, len(targets))]
+	if m.readyAnnouncePending.Load() && m.publishedReady() {
+		m.readyAnnouncePending.Store(false)
+		targets = append(m.aliveAddrs(), targets...)
+	}
 	slots := make(chan struct{}, rejoinConcurrency)
 	var wg sync.WaitGroup
 	defer wg.Wait()

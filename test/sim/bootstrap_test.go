@@ -58,3 +58,39 @@ func bootstrapAndPut(t *testing.T, seed uint64, loss float64) {
 		t.Error(err)
 	}
 }
+
+// A join can be planned as soon as it is staged, even if members miss the joining node's broadcasts.
+func TestJoinIsPlannedWithoutGossipPackets(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const nodes = 5
+		c, err := newCluster(&Plan{
+			Nodes: nodes, SpareNodes: 1, Partitions: 64, MemTableBytes: 1 << 20,
+			MaxSiblings: 100, Clocks: make([]ClockSkew, nodes+1), GossipLoss: 1,
+		}, newTrace())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer time.Sleep(time.Minute) // wait for in-flight memberlist probes to time out
+		defer c.close()
+		for i := range nodes {
+			if err := c.start(i); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := c.awaitReady(time.Minute, nodesExcept(nodes, nil)); err != nil {
+			t.Fatal(err)
+		}
+		c.members[nodes].inactive = false
+		if err := c.start(nodes); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second) // the node contacts its seeds
+		join := &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: nodeName(nodes)}
+		if _, err := c.admin(0).StageChanges(t.Context(), &pb.StageChangesRequest{Changes: []*pb.RingChange{join}}); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := c.admin(0).PlanChanges(t.Context(), &pb.PlanChangesRequest{}); err != nil {
+			t.Error(err)
+		}
+	})
+}
