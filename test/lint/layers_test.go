@@ -70,6 +70,7 @@ var layers = []layer{
 		"proto", "ring", "internal/security/keyring", "internal/security/tlsconn", "internal/workers",
 	}},
 	{"internal/sessiontoken", 2, []string{"causal", "ring"}},
+	{"internal/survival", 2, []string{"ring"}},
 	{"internal/paxos", 2, []string{"ring", "internal/strict"}},
 	{"internal/backup/history", 2, []string{"causal", "internal/backup/archive", "internal/backup/store"}},
 	{"internal/backup/spool", 2, []string{"causal", "internal/backup/archive"}},
@@ -125,6 +126,7 @@ var layers = []layer{
 		"proto", "causal", "ring", "storage", "coordinator", "coordinator/quorum", "hinted", "antientropy",
 		"internal/backoff", "internal/backup", "internal/backup/archive", "internal/backup/history",
 		"internal/backup/store", "internal/limit/adaptive", "internal/limit/budget", "internal/limit/inflight",
+		"internal/survival",
 		"internal/merkle", "internal/metadata", "internal/paxos", "internal/register", "internal/rpcerr",
 		"internal/security/auth", "internal/security/certs", "internal/security/identity",
 		"internal/security/keyring", "internal/security/secret", "internal/security/tlsconn", "internal/task",
@@ -147,7 +149,7 @@ var layers = []layer{
 	{"internal/humanize", 9, []string{"client"}},
 	{"internal/txnjson", 9, []string{"client", "internal/timespan", "internal/jsonscan"}},
 
-	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
+	{"internal/doctor", 10, []string{"client", "ring", "internal/survival", "internal/humanize", "internal/shellquote"}},
 
 	// The console and both HTTP APIs are clients of their node. The binary passes them in through node.Options.
 	{"node/console", 11, []string{

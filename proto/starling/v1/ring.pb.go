@@ -503,9 +503,12 @@ type PlanChangesResponse struct {
 	// whose replication factor has been or will be changed.
 	ByN []*PlannedN `protobuf:"bytes,5,rep,name=by_n,json=byN,proto3" json:"by_n,omitempty"`
 	// Human-readable warnings about possibly unintended effects, one line each.
-	Warnings      []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The losses of nodes and datacenters that each placement survives after the change, one
+	// human-readable line each.
+	FaultTolerance []string `protobuf:"bytes,7,rep,name=fault_tolerance,json=faultTolerance,proto3" json:"fault_tolerance,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PlanChangesResponse) Reset() {
@@ -576,6 +579,13 @@ func (x *PlanChangesResponse) GetByN() []*PlannedN {
 func (x *PlanChangesResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *PlanChangesResponse) GetFaultTolerance() []string {
+	if x != nil {
+		return x.FaultTolerance
 	}
 	return nil
 }
@@ -1876,7 +1886,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05force\x18\x04 \x01(\bR\x05force\"G\n" +
 	"\x14StageChangesResponse\x12/\n" +
 	"\x06staged\x18\x01 \x03(\v2\x17.starling.v1.RingChangeR\x06staged\"\x14\n" +
-	"\x12PlanChangesRequest\"\xef\x01\n" +
+	"\x12PlanChangesRequest\"\x98\x02\n" +
 	"\x13PlanChangesResponse\x12\x12\n" +
 	"\x04plan\x18\x01 \x01(\tR\x04plan\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.starling.v1.RingChangeR\achanges\x12+\n" +
@@ -1885,7 +1895,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x18\x04 \x01(\rR\n" +
 	"partitions\x12(\n" +
 	"\x04by_n\x18\x05 \x03(\v2\x15.starling.v1.PlannedNR\x03byN\x12\x1a\n" +
-	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"\xbe\x03\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12'\n" +
+	"\x0ffault_tolerance\x18\a \x03(\tR\x0efaultTolerance\"\xbe\x03\n" +
 	"\bPlannedN\x12\f\n" +
 	"\x01n\x18\x01 \x01(\rR\x01n\x12\x14\n" +
 	"\x05moves\x18\x02 \x01(\rR\x05moves\x12.\n" +
