@@ -143,7 +143,7 @@ func (r *paxosRound) nextBallot() register.Ballot {
 			break
 		}
 	}
-	return r.c.ballots.next(max(r.c.clock.Peek(), causal.HLC(ballotNum).Next()))
+	return r.c.ballots.next(max(r.c.clock.PeekVerified(), causal.HLC(ballotNum).Next()))
 }
 
 // beginAttempt looks up the item's current owners, fails the writes that cannot proceed, and

@@ -79,6 +79,9 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 	for _, id := range s.view.KnownNodes(snap) {
 		node := s.nodeStatus(snap, id, reports.hints)
 		node.Lag = reports.lags[id]
+		if !s.view.GossipDead(id) {
+			node.Reason = s.readiness.PeerClockProblem(id)
+		}
 		if reply := reports.replies[id]; reply != nil {
 			node.Reason, node.Troubles = reply.GetReason(), reply.GetTroubles()
 			node.MissingRanges, node.Security = reply.GetMissingRanges(), reply.GetSecurity()
