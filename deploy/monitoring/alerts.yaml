@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: 'Clock skew detected on a node or client'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingclocksdiffer
+      - alert: StarlingPeersRejected
+        expr: sum by (job) (rate(starling_peer_hellos_refused_total[5m])) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Nodes keep rejecting connections from other nodes; the cluster may be split'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingpeersrejected
       - alert: StarlingVersionsDiffer
         expr: count by (job) (count by (job, version) (starling_build_info)) > 1
         for: 1d

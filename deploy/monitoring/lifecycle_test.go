@@ -116,6 +116,9 @@ var lifeCycles = []lifeCycle{
 	}},
 	{"StarlingClocksDiffer", minute, 20,
 		singleSignal("starling_clock_ahead_seconds", patternOf(0, 0.1, 0.3), patternOf(0.4))},
+	{"StarlingPeersRejected", minute, 20, []signal{
+		{"starling_peer_hellos_refused_total", patternOf(0), patternOf(1), patternOf(0)},
+	}},
 	{"StarlingVersionsDiffer", hour, 30, []signal{ // the first upgrade takes eight hours
 		{`starling_build_info{instance="a",version="1"}`,
 			concat(constant(1, 10), constant(absent, 20)), patternOf(absent), patternOf(absent)},

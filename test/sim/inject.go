@@ -326,7 +326,7 @@ func (in *injector) superviseLoop(ctx context.Context) {
 
 func (in *injector) restartStoppedNodes() {
 	for i := range in.c.members {
-		if why := in.c.reapIfStopped(i); errors.Is(why, node.ErrDeparted) {
+		if why := in.c.reapIfStopped(i); errors.Is(why, node.ErrDeparted) || errors.Is(why, node.ErrRemoved) {
 			in.markDeparted(i)
 		} else if why != nil {
 			in.trace.add(hostID(i), "stopped by itself: %v", why)
