@@ -204,7 +204,7 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 	var observer voteObserver
 	if r.hints = nil; m.Kind == register.Accept {
 		r.hints = &proposalHints{c: r.c, item: item, ballot: m.Ballot, epoch: r.pl.epoch.Number}
-		observer = r.hints
+		observer = r.acceptObserver(item, m)
 	}
 	r.numBroadcasts++
 	r.recorder.recordBroadcast(r.pl, m.Kind)

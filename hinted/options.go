@@ -72,6 +72,9 @@ type Options struct {
 	Store   Store
 	Members Members
 	Sender  Sender
+	// BeginPass, if set, is called before each pass over a target's hints. Its result is called if the
+	// pass delivers all hints that existed then, including those that it has to keep.
+	BeginPass func(target ring.NodeID) (deliveredAll func())
 	// Budget limits the combined send rate to all targets.
 	Budget *budget.Budget
 	Now    func() time.Time

@@ -40,6 +40,7 @@ func (m metricSource) Sample() telemetry.Sample {
 			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}
 	m.addGCStats(&s)
+	m.addReplicationStats(&s)
 	for name, age := range n.view.StorageFailures() {
 		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})
 	}

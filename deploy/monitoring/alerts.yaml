@@ -236,6 +236,15 @@ groups:
           summary: 'Node {{ $labels.instance }} cannot write its audit log and is dropping events'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingauditdropped
 
+      # Datacenters
+      - alert: StarlingReplicationLagHigh
+        expr: max by (job, source, bucket) (starling_bucket_replication_lag_seconds > starling_bucket_replication_rpo_seconds)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: 'Losing {{ $labels.source }} could lose {{ $value | humanizeDuration }} of writes to {{ $labels.bucket }}, which exceeds its RPO'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingreplicationlaghigh
+
       # Backups
       - alert: StarlingRPOMissed
         expr: min_over_time(starling_buckets_rpo_missed[1m]) > 0

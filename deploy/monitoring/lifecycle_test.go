@@ -203,6 +203,10 @@ var lifeCycles = []lifeCycle{
 	certificateCycle("StarlingCertificateExpiresSoon"), caCycle("StarlingCertificateExpiresSoon"),
 	certificateCycle("StarlingCertificateExpires"), caCycle("StarlingCertificateExpires"),
 	{"StarlingAuditDropped", minute, 20, singleSignal("starling_audit_dropped_total", withRestarts(0), patternOf(1))},
+	{"StarlingReplicationLagHigh", minute, 20, []signal{ // a restart raises the lag briefly
+		{`starling_bucket_replication_lag_seconds{source="eu",bucket="b"}`, patternOf(2, 62, 122, 2), ramp(2, 60, 20), nil},
+		{`starling_bucket_replication_rpo_seconds{source="eu",bucket="b"}`, patternOf(30), patternOf(30), nil},
+	}},
 	{"StarlingRPOMissed", minute, 20, singleSignal("starling_buckets_rpo_missed", patternOf(0, 1, 1, 0), patternOf(1))},
 	{"StarlingArchiveLate", minute, 20,
 		singleSignal("starling_archive_loss_seconds", patternOf(0, 2, 45, 4), ramp(2, 60, 20))},

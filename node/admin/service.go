@@ -29,6 +29,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/fault"
 	"github.com/starling-db/starling/node/peers"
+	"github.com/starling-db/starling/node/replag"
 	"github.com/starling-db/starling/node/security"
 	"github.com/starling-db/starling/node/telemetry/slowlog"
 	"github.com/starling-db/starling/node/topology"
@@ -92,6 +93,7 @@ type Options struct {
 	RepairSessions  *repair.Sessions
 	WatermarkRounds *repair.Rounds
 	Watermarks      *watermark.Table
+	ReplicationLag  *replag.Monitor
 	Backup          *backup.Service
 	Undo            *undo.Runner // runs the tasks that revert a bucket's writes in a time window
 
@@ -113,7 +115,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		transactions:   o.Transactions,
+		transactions: o.Transactions, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler,

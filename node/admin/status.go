@@ -22,6 +22,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/peers"
+	"github.com/starling-db/starling/node/replag"
 	"github.com/starling-db/starling/node/security"
 	"github.com/starling-db/starling/node/telemetry/slowlog"
 	"github.com/starling-db/starling/node/transaction"
@@ -51,6 +52,7 @@ type statusHandler struct {
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
 	watermarks      *watermark.Table
+	replicationLag  *replag.Monitor
 	exposurePolicy  *security.ExposurePolicy
 	rangeStreamer   *transfer.Mover
 	certs           *certs.Manager // nil if the node has no certificates
@@ -68,7 +70,7 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 	snap := s.metadataManager.Snapshot()
 	resp := &pb.StatusResponse{
 		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.WallTime().UnixMilli(),
-		OpenTo: s.exposurePolicy.DescribeOpenAccess(),
+		OpenTo: s.exposurePolicy.DescribeOpenAccess(), Replication: s.replicationLag.Lags(),
 	}
 	if snap.Bootstrapped() {
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,

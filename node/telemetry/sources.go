@@ -20,6 +20,8 @@ type Sample struct {
 	Peers               []PeerStateCount // one entry per liveness state
 	Hints               []Hints          // one entry per target node
 	HintedHandoff       HintedHandoff
+	Replication         []Replication
+	BucketReplication   []BucketReplication
 	Conflicts           []Conflicts // one entry per last-write-wins bucket
 	Repairs             Repairs     // anti-entropy
 	Watermarks          []WatermarkAge
@@ -289,4 +291,18 @@ type Transactions struct {
 	TimedOut     uint64 `metric:"transaction_timeouts_total" help:"Overdue attempts that this node aborted in order to proceed."`
 	StuckLocks   int64  `metric:"transaction_stuck_locks" help:"Overdue locks on this node that the last recovery pass failed to resolve."`
 	StuckRecords int64  `metric:"transaction_stuck_records" help:"Overdue transaction records on this node that the last recovery pass failed to finish."`
+}
+
+// Replication holds the replication lag for the loss of one datacenter.
+type Replication struct {
+	Datacenter string        `label:"source"`
+	Lag        time.Duration `metric:"replication_lag_seconds" help:"Upper bound on the age of the acknowledged writes that would be lost with the source datacenter. Covers the buckets that have replicas in other datacenters."`
+}
+
+// BucketReplication is like Replication, for one bucket that has an RPO.
+type BucketReplication struct {
+	Datacenter string        `label:"source"`
+	Bucket     string        `label:"bucket"`
+	Lag        time.Duration `metric:"bucket_replication_lag_seconds" help:"Replication lag of a bucket that has a recovery point objective (RPO) and replicas outside the source datacenter."`
+	RPO        time.Duration `metric:"bucket_replication_rpo_seconds" help:"The bucket's RPO, for comparison with its replication lag."`
 }

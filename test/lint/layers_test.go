@@ -44,6 +44,7 @@ var layers = []layer{
 	{"internal/backup/store", 0, nil},
 	{"internal/limit/adaptive", 0, nil},
 	{"internal/limit/inflight", 0, nil},
+	{"internal/delivery", 0, nil},
 	{"internal/security/identity", 0, nil},
 	{"internal/security/secret", 0, nil},
 
@@ -80,6 +81,7 @@ var layers = []layer{
 	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire", "internal/protolimit"}},
 
 	{"coordinator", 3, []string{
+		"internal/delivery",
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
 		"internal/sessiontoken", "internal/index", "internal/deadspan",
 	}},
@@ -123,6 +125,7 @@ var layers = []layer{
 	}},
 
 	{"node", 8, []string{
+		"internal/delivery",
 		"proto", "causal", "ring", "storage", "coordinator", "coordinator/quorum", "hinted", "antientropy",
 		"internal/backoff", "internal/backup", "internal/backup/archive", "internal/backup/history",
 		"internal/backup/store", "internal/limit/adaptive", "internal/limit/budget", "internal/limit/inflight",
@@ -199,7 +202,7 @@ var nodePackages = []string{
 	"node/config", "node/fault", "node/clockguard", "node/cluster",
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
-	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing",
+	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
 	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb",
 }

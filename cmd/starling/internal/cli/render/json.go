@@ -34,7 +34,9 @@ import (
 // panics at run time, so when a Go field is renamed, keep its JSON name with the name=Field syntax.
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
-		"partition_lags=Lags? open_to?",
+		"partition_lags=Lags? open_to? replication?",
+	reflect.TypeFor[client.ReplicationLag](): "datacenter bucket safe_before? lag_ms?SafeBefore unreplicated " +
+		"reason? rpo_ms?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
 		"gossip_addr http_addr version partitions share hints_waiting hint_bytes_waiting oldest_hint_ms silent_ms " +
 		"latency_us lag? troubles? missing_ranges? security?",
