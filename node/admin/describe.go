@@ -168,7 +168,7 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 		Epoch: c.Number, Kind: pb.RingEvent_Kind(c.Kind), FromLayout: c.FromLayoutVersion, ToLayout: c.ToLayoutVersion,
 		TimeMs: causal.HLC(c.InstalledAt).Millis(),
 		Added:  names(c.Added), Removed: names(c.Removed), Changed: names(c.Changed),
-		Partitions: uint32(c.NewPartitionCount), Buckets: buckets,
+		Partitions: uint32(c.NewPartitionCount), Buckets: buckets, RemovedDatacenters: c.RemovedDatacenters,
 	}
 }
 

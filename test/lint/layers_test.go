@@ -190,7 +190,7 @@ var layers = []layer{
 		"cmd/starling/internal/rows", "internal/security/certs", "internal/security/identity",
 		"internal/security/secret", "internal/spawn", "internal/threads", "internal/shellquote",
 		"internal/timespan", "internal/workers", "cmd/starling/internal/kube", "internal/nodehttp",
-		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson", "internal/jsonscan",
+		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson", "internal/jsonscan", "ring",
 	}},
 
 	{"cmd/starling", 15, []string{"cmd/starling/internal/cli"}},

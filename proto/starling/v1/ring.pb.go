@@ -1644,9 +1644,11 @@ type RingEvent struct {
 	// The new number of partitions, if the number changes.
 	Partitions uint32 `protobuf:"varint,9,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	// The buckets whose replication factor changes.
-	Buckets       []*ResizedBucket `protobuf:"bytes,10,rep,name=buckets,proto3" json:"buckets,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Buckets []*ResizedBucket `protobuf:"bytes,10,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	// For KIND_BEGUN, the datacenters that have no members after the rebalance.
+	RemovedDatacenters []string `protobuf:"bytes,11,rep,name=removed_datacenters,json=removedDatacenters,proto3" json:"removed_datacenters,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *RingEvent) Reset() {
@@ -1745,6 +1747,13 @@ func (x *RingEvent) GetPartitions() uint32 {
 func (x *RingEvent) GetBuckets() []*ResizedBucket {
 	if x != nil {
 		return x.Buckets
+	}
+	return nil
+}
+
+func (x *RingEvent) GetRemovedDatacenters() []string {
+	if x != nil {
+		return x.RemovedDatacenters
 	}
 	return nil
 }
@@ -1986,7 +1995,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05hints\x18\t \x01(\x04R\x05hints\x12\x1d\n" +
 	"\n" +
 	"data_bytes\x18\n" +
-	" \x01(\x04R\tdataBytes\"\x9d\x03\n" +
+	" \x01(\x04R\tdataBytes\"\xce\x03\n" +
 	"\tRingEvent\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.starling.v1.RingEvent.KindR\x04kind\x12\x1f\n" +
@@ -2001,7 +2010,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x18\t \x01(\rR\n" +
 	"partitions\x124\n" +
 	"\abuckets\x18\n" +
-	" \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\"R\n" +
+	" \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\x12/\n" +
+	"\x13removed_datacenters\x18\v \x03(\tR\x12removedDatacenters\"R\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

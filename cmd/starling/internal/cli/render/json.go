@@ -57,7 +57,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.MoveProgress](): "ranges ranges_done bytes bytes_left time_left_ms " +
 		"error? leftovers hints",
 	reflect.TypeFor[client.RingEvent](): "epoch kind from_layout to_layout time added? removed? changed? " +
-		"partitions? buckets=Resized?",
+		"partitions? buckets=Resized? removed_datacenters?",
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
 		"datacenters=ToDatacenters?",
 	reflect.TypeFor[client.RingChange](): "kind node? with? zone? weight? partitions? bucket? n? datacenters?",
@@ -88,8 +88,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Restoration]():        "at exact? cluster bucket missing? warnings? adjustments? node_bytes?",
 	reflect.TypeFor[client.ClusterRestoration](): "at cluster cluster_id buckets resumed? users? grants " +
 		"passwords warnings?",
-	reflect.TypeFor[client.Drill]():         "began? problems restore? failover?",
-	reflect.TypeFor[client.FailoverDrill](): "node how length_ms avoided_ms gap_ms writes reads failed missing",
+	reflect.TypeFor[client.Drill](): "began? problems restore? failover?",
+	reflect.TypeFor[client.FailoverDrill](): "node how length_ms avoided_ms gap_ms writes reads failed missing " +
+		"datacenter? level? unavailable_buckets?",
 	reflect.TypeFor[client.RestoreDrill](): "bucket at loss_ms took_ms items bytes compared changed different " +
 		"cluster_bytes cluster_took_ms rpo_ms? rto_ms?",
 
