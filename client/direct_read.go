@@ -116,7 +116,7 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 	if !known || t.epoch == nil || o.explain || !d.breaker.allow(now) {
 		return nil
 	}
-	group, p := t.epoch.Column(b.id, b.replicationFactor), t.epoch.PartitionOf(ring.TokenOf(b.id, key.Partition))
+	group, p := t.epoch.Column(b.id, b.group), t.epoch.PartitionOf(ring.TokenOf(b.id, key.Partition))
 	ids := t.epoch.Owners(p, group)
 	need := o.r.requiredOwners(b.defaultReadLevel, len(ids))
 	if need == 0 || t.epoch.Moves(p, group) {

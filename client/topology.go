@@ -27,10 +27,10 @@ type nodeRoute struct {
 
 // bucketRoute holds the routing information for a bucket.
 type bucketRoute struct {
-	id                uint64
-	replicationFactor int
-	defaultReadLevel  Level
-	conflict          Conflict
+	id               uint64
+	group            int
+	defaultReadLevel Level
+	conflict         Conflict
 }
 
 // livenessRank ranks nodes for routing; lower is better.
@@ -95,7 +95,7 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 		}
 	}
 	for _, b := range reply.GetBuckets() {
-		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), replicationFactor: int(b.GetN()),
+		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), group: int(cmp.Or(b.GetSharedGroup(), b.GetN())),
 			defaultReadLevel: levelFromProto(b.GetR()), conflict: Conflict(b.GetConflict())}
 	}
 	return t, nil
@@ -148,7 +148,7 @@ func (t *topology) preferenceList(bucket string, partition []byte) (nodes []node
 		return nil, 0
 	}
 	p := t.epoch.PartitionOf(ring.TokenOf(b.id, partition))
-	group := t.epoch.Column(b.id, b.replicationFactor)
+	group := t.epoch.Column(b.id, b.group)
 	active := len(t.epoch.ActiveOwners(p, group))
 	ids := t.epoch.Preference(p, group)
 	nodes = make([]nodeRoute, 0, len(ids))

@@ -107,9 +107,14 @@ type Options struct {
 // New returns a Service with one handler for each area.
 func New(o Options) *Service {
 	s := &Service{}
+	s.topologyHandler = &topologyHandler{
+		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, metadataManager: o.Metadata, view: o.View,
+		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,
+		rangeStreamer: o.RangeStreamer,
+	}
 	s.bucketHandler = &bucketHandler{
 		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, metadataManager: o.Metadata, view: o.View,
-		peers: o.Peers,
+		peers: o.Peers, topologyHandler: s.topologyHandler,
 	}
 	s.statusHandler = &statusHandler{
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
@@ -119,11 +124,6 @@ func New(o Options) *Service {
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler,
-	}
-	s.topologyHandler = &topologyHandler{
-		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, metadataManager: o.Metadata, view: o.View,
-		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,
-		rangeStreamer: o.RangeStreamer,
 	}
 	s.securityHandler = &securityHandler{
 		clock: o.Clock, admission: o.Admission, metadataManager: o.Metadata, view: o.View, access: o.Access, keys: o.Keys,

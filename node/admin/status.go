@@ -177,7 +177,7 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 		Number: snap.Epoch.Number, ServerTimeMs: s.clock.WallTime().UnixMilli(), ClusterId: snap.ClusterID[:],
 	}
 	if req.KnownEpoch == nil || req.GetKnownEpoch() != snap.Epoch.Number {
-		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch)
+		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch.ForClients())
 	}
 	for _, m := range snap.Members() {
 		a := s.view.Attributes(m.ID)

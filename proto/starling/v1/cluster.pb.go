@@ -4474,8 +4474,8 @@ type Bucket struct {
 	// Output only. The replication factor after the current rebalance, or 0 if the rebalance does not
 	// change this bucket's replication.
 	NextN uint32 `protobuf:"varint,11,opt,name=next_n,json=nextN,proto3" json:"next_n,omitempty"`
-	// Output only. The number of replicas in each datacenter. If empty, replicas are spread evenly
-	// across datacenters, which is the case for every new bucket. Changing it requires a topology
+	// The number of replicas in each datacenter. If empty, replicas are spread evenly across
+	// datacenters. Setting it at creation needs feature level 11. Changing it requires a topology
 	// change.
 	Datacenters map[string]uint32 `protobuf:"bytes,12,rep,name=datacenters,proto3" json:"datacenters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Output only. The value of `datacenters` after the current rebalance, if `next_n` is set.
@@ -4512,8 +4512,11 @@ type Bucket struct {
 	Schema []byte `protobuf:"bytes,23,opt,name=schema,proto3" json:"schema,omitempty"`
 	// Output only. When the schema last changed after the bucket's creation, or 0.
 	SchemaChangedHlc uint64 `protobuf:"fixed64,24,opt,name=schema_changed_hlc,json=schemaChangedHlc,proto3" json:"schema_changed_hlc,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Output only. The replication group in which the bucket was created, if it was created with
+	// `datacenters`. Otherwise 0.
+	SharedGroup   uint32 `protobuf:"varint,25,opt,name=shared_group,json=sharedGroup,proto3" json:"shared_group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
@@ -4710,6 +4713,13 @@ func (x *Bucket) GetSchema() []byte {
 func (x *Bucket) GetSchemaChangedHlc() uint64 {
 	if x != nil {
 		return x.SchemaChangedHlc
+	}
+	return 0
+}
+
+func (x *Bucket) GetSharedGroup() uint32 {
+	if x != nil {
+		return x.SharedGroup
 	}
 	return 0
 }
@@ -5533,7 +5543,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\x8c\b\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xaf\b\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5563,7 +5573,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\aindexes\x18\x15 \x03(\v2\x12.starling.v1.IndexR\aindexes\x12.\n" +
 	"\x13indexes_changed_hlc\x18\x16 \x01(\x06R\x11indexesChangedHlc\x12\x16\n" +
 	"\x06schema\x18\x17 \x01(\fR\x06schema\x12,\n" +
-	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x1a>\n" +
+	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x12!\n" +
+	"\fshared_group\x18\x19 \x01(\rR\vsharedGroup\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
