@@ -55,8 +55,7 @@ func TestEvacuateRestoresEveryKindOfBucket(t *testing.T) {
 		w := newRegionWorkload(t, c, "n1", "6")
 		c.mustRunLines(t, "bucket create counts -n 6 -r 3 -w 4", "bucket create local -n 6 -r local_quorum -w local_quorum",
 			"bucket create home --conflict linearizable", "cluster replicas home eu=2,us=3",
-			"bucket create eu-only", "cluster replicas eu-only eu=3", "bucket create us-only", "cluster replicas us-only us=3",
-			"cluster apply")
+			"cluster apply", "bucket create eu-only -n eu=3", "bucket create us-only -n us=3", "bucket create us-too -n us=3")
 		w.plain = append(w.plain, "counts", "local", "home", "eu-only")
 		w.round(t)
 		before := c.bucketSettings(t)

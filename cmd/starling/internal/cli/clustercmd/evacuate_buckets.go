@@ -62,7 +62,7 @@ func (p *evacuation) planBuckets(s evacuationState) {
 	spareGroups := epoch.SpareGroups()
 	byUrgency := func(a, b client.Bucket) int { return cmp.Or(resizeRank(a)-resizeRank(b), cmp.Compare(a.Name, b.Name)) }
 	for _, bucket := range slices.SortedFunc(slices.Values(s.routing.Buckets), byUrgency) {
-		q := ring.Quorums{N: epoch.Column(bucket.ID, bucket.N), W: ringLevel(bucket.W)}
+		q := ring.Quorums{N: epoch.Column(bucket.ID, cmp.Or(bucket.SharedGroup, bucket.N)), W: ringLevel(bucket.W)}
 		b := p.fitBucket(bucket)
 		if b.resized() && q.N <= ring.MaxReplicas {
 			spareGroups--
@@ -81,6 +81,23 @@ func (p *evacuation) planBuckets(s evacuationState) {
 		p.buckets = append(p.buckets, b)
 	}
 	slices.SortFunc(p.buckets, func(a, b evacuatedBucket) int { return cmp.Compare(a.Name, b.Name) })
+}
+
+// resizes returns the buckets to resize, under the names that a topology change accepts. The buckets
+// that share a placement have one entry, so that they need no new replication groups.
+func (p *evacuation) resizes() (out []evacuatedBucket) {
+	seen := make(map[int]bool)
+	for _, b := range p.buckets {
+		if !b.resized() || seen[b.SharedGroup] {
+			continue
+		}
+		if b.SharedGroup != 0 {
+			seen[b.SharedGroup] = true
+			b.Name = "group-of:" + b.Name
+		}
+		out = append(out, b)
+	}
+	return out
 }
 
 // resizeRank orders buckets by how much they suffer from an N above the number of nodes. Most lose

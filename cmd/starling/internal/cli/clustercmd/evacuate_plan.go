@@ -140,11 +140,9 @@ func (p *evacuation) awaitsDetection() bool {
 // changes returns the topology changes of the evacuation.
 func (p *evacuation) changes() []client.RingChange {
 	changes := changePerNode(client.RingChange{Kind: client.RemoveNode}, nodeNames(p.lost))
-	for _, b := range p.buckets {
-		if b.resized() {
-			changes = append(changes,
-				client.RingChange{Kind: client.ResizeBucket, Bucket: b.Name, N: b.nextN, Datacenters: b.nextDatacenters})
-		}
+	for _, b := range p.resizes() {
+		changes = append(changes,
+			client.RingChange{Kind: client.ResizeBucket, Bucket: b.Name, N: b.nextN, Datacenters: b.nextDatacenters})
 	}
 	return changes
 }

@@ -125,10 +125,10 @@ func (p *evacuation) failback() (commands []string) {
 			commands = append(commands, alterLevelsCommand(b.Name, client.Quorum, client.Quorum))
 			afterward = append(afterward, alterLevelsCommand(b.Name, b.R, b.W))
 		}
-		if b.resized() {
-			commands = append(commands,
-				shellquote.Command("starling cluster replicas", []string{b.Name, replicasArgument(b.N, b.Datacenters)}))
-		}
+	}
+	for _, b := range p.resizes() {
+		commands = append(commands,
+			shellquote.Command("starling cluster replicas", []string{b.Name, replicasArgument(b.N, b.Datacenters)}))
 	}
 	return slices.Concat(commands, []string{"starling cluster apply"}, afterward)
 }
