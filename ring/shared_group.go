@@ -32,7 +32,7 @@ func (e *Epoch) NewSharedGroup(centers Centers) Resize {
 // admitsNewBuckets reports whether buckets can be created in the group.
 func (e *Epoch) admitsNewBuckets(group int) bool {
 	if r, ok := e.Resized(group); ok {
-		return r.Shared()
+		return r.Bucket == uint64(group)
 	}
 	return group >= 1 && group <= MaxReplicas
 }
