@@ -81,10 +81,11 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 		return nil
 	}
 	deadline := c.opts.callDeadline(ctx, op.timeout, start)
-	slot, err := c.limiter.TryAcquire()
+	limiter := c.limiterFor(c.discovery.allowance(op.target))
+	slot, err := limiter.TryAcquire()
 	if err != nil { // at the concurrency limit: wait for a slot
 		waitCtx, cancel := context.WithDeadline(ctx, deadline)
-		slot, err = c.limiter.Acquire(waitCtx)
+		slot, err = limiter.Acquire(waitCtx)
 		cancel()
 		start = time.Now()
 	}

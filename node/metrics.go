@@ -57,6 +57,7 @@ func (m metricSource) nodeStats() telemetry.Node {
 	out := telemetry.Node{
 		Ready: m.n.status.NotReadyReason() == "", ClockAhead: m.n.clock.AheadOfWallTime(),
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
+		RemoteLimit:      m.n.admission.Remote.Limit(),
 	}
 	out.AuditDropped = m.n.audit.NumDropped()
 	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()

@@ -183,6 +183,7 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 		a := s.view.Attributes(m.ID)
 		resp.Nodes = append(resp.Nodes, &pb.NodeAddress{
 			Id: a.ID[:], Name: a.Name, Zone: a.Zone, ClientAddr: a.ClientAddr, Liveness: s.liveness(m.ID),
+			RoundTripUs: s.view.RoundTrip(m.ID).Microseconds(),
 		})
 	}
 	for _, b := range snap.Buckets() {

@@ -141,6 +141,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	took := p.now().Sub(start)
 	if err == nil {
 		p.detector.RecordPing(id, took)
+		p.view.UpdateRemoteAllowance()
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
 		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
 		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())

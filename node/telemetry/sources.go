@@ -75,6 +75,7 @@ type Node struct {
 	RequestsInFlight     int64         `metric:"requests_in_flight" help:"Client requests in flight."`
 	RequestBytesInFlight int64         `metric:"request_bytes_in_flight" help:"Total size of the client requests in flight, in bytes."`
 	ConcurrencyLimit     int           `metric:"requests_pace" help:"Adaptive concurrency limit for single-item client requests. The limit falls when request latency rises."`
+	RemoteLimit          int           `metric:"requests_pace_remote" help:"Adaptive concurrency limit for single-item client requests that wait for another datacenter."`
 	AuditDropped         uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
 	CertExpiresIn        time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
 	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the earliest-expiring CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`

@@ -60,6 +60,7 @@ var layers = []layer{
 	{"internal/security/tlsconn", 1, []string{"internal/security/identity"}},
 	{"internal/transport/wire", 1, []string{"proto", "internal/protolimit"}},
 
+	{"internal/wan", 2, []string{"ring"}},
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
 		"internal/deadspan",
@@ -128,6 +129,7 @@ var layers = []layer{
 		"internal/delivery",
 		"proto", "causal", "ring", "storage", "coordinator", "coordinator/quorum", "hinted", "antientropy",
 		"internal/backoff", "internal/backup", "internal/backup/archive", "internal/backup/history",
+		"internal/wan",
 		"internal/backup/store", "internal/limit/adaptive", "internal/limit/budget", "internal/limit/inflight",
 		"internal/survival",
 		"internal/merkle", "internal/metadata", "internal/paxos", "internal/register", "internal/rpcerr",
@@ -141,6 +143,7 @@ var layers = []layer{
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
+		"internal/wan",
 		"internal/security/secret", "internal/transport/frames", "internal/transport/wire", "internal/workers",
 		"internal/sessiontoken", "internal/batchkeys",
 	}},

@@ -3945,7 +3945,9 @@ type NodeAddress struct {
 	// The address of the node's client port.
 	ClientAddr string `protobuf:"bytes,4,opt,name=client_addr,json=clientAddr,proto3" json:"client_addr,omitempty"`
 	// The node's liveness.
-	Liveness      Liveness `protobuf:"varint,5,opt,name=liveness,proto3,enum=starling.v1.Liveness" json:"liveness,omitempty"`
+	Liveness Liveness `protobuf:"varint,5,opt,name=liveness,proto3,enum=starling.v1.Liveness" json:"liveness,omitempty"`
+	// The shortest recent round trip from the responding node, in microseconds, or 0 if unknown.
+	RoundTripUs   int64 `protobuf:"varint,6,opt,name=round_trip_us,json=roundTripUs,proto3" json:"round_trip_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4013,6 +4015,13 @@ func (x *NodeAddress) GetLiveness() Liveness {
 		return x.Liveness
 	}
 	return Liveness_LIVENESS_UNSPECIFIED
+}
+
+func (x *NodeAddress) GetRoundTripUs() int64 {
+	if x != nil {
+		return x.RoundTripUs
+	}
+	return 0
 }
 
 // The request message for `Cluster.Locate`.
@@ -5504,14 +5513,15 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\abuckets\x18\x04 \x03(\v2\x13.starling.v1.BucketR\abuckets\x12$\n" +
 	"\x0eserver_time_ms\x18\x05 \x01(\x03R\fserverTimeMs\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x06 \x01(\fR\tclusterId\"\x99\x01\n" +
+	"cluster_id\x18\x06 \x01(\fR\tclusterId\"\xbd\x01\n" +
 	"\vNodeAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04zone\x18\x03 \x01(\tR\x04zone\x12\x1f\n" +
 	"\vclient_addr\x18\x04 \x01(\tR\n" +
 	"clientAddr\x121\n" +
-	"\bliveness\x18\x05 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\"L\n" +
+	"\bliveness\x18\x05 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\"\n" +
+	"\rround_trip_us\x18\x06 \x01(\x03R\vroundTripUs\"L\n" +
 	"\rLocateRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12#\n" +
 	"\rpartition_key\x18\x02 \x01(\fR\fpartitionKey\"\xa0\x01\n" +
