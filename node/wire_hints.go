@@ -11,7 +11,7 @@ import (
 func (n *Node) openHints() {
 	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.cfg.RequestTimeout)
 	n.hintReplayer = hinted.New(hinted.Options{
-		Store: n.store.HintStore(), Members: n.view, Sender: sender,
+		Store: n.store.HintStore(), Members: n.view, Sender: sender, BatchItems: sender.BatchItems,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
 		BeginPass: n.replicationLag.BeginPass,
 	})
