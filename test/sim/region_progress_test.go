@@ -2,6 +2,7 @@ package sim
 
 import (
 	"fmt"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,5 +72,33 @@ func TestRegionRoundTrips(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// TestRegionWritersProgress checks that no writer starves when all regions write one linearizable
+// item. The safety checkers would accept a livelock.
+func TestRegionWritersProgress(t *testing.T) {
+	long.Test(t)
+	runInRegions(t, twoRegions, func(t *testing.T, _ *cluster, clients []*client.Client) {
+		const numRoundTrips, minWrites = 200, 20
+		end := time.Now().Add(numRoundTrips * twoRegions.RoundTrip)
+		var writers sync.WaitGroup
+		for region, cl := range clients {
+			writers.Go(func() {
+				written := 0
+				for time.Now().Before(end) {
+					if _, err := cl.Put(t.Context(), linearBucket, client.NewKey("hot", ""), []byte("v")); err != nil {
+						t.Errorf("%s: %v", regionName(region), err)
+						return
+					}
+					written++
+				}
+				t.Logf("%s made %d writes in %d round trips", regionName(region), written, numRoundTrips)
+				if written < minWrites {
+					t.Errorf("%s made fewer than %d writes", regionName(region), minWrites)
+				}
+			})
+		}
+		writers.Wait()
 	})
 }
