@@ -19,9 +19,7 @@ var ErrInvalidMessage = errors.New("antientropy: invalid message")
 
 // Responder handles the requests of an anti-entropy session that another owner initiated.
 type Responder struct {
-	// Distant allows more items per reply, because the initiator is far away.
-	Distant bool
-	Store   Store
+	Store Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
 	Plan         SyncPlan
 	StaleHandler StaleReplicaHandler // notified if a local replica may have missed a delete
@@ -133,9 +131,6 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 		return nil, err
 	}
 	size, maxItems := 0, maxBatchItems
-	if a.Distant {
-		maxItems = maxDistantBatchItems
-	}
 	if req.GetKeysOnly() {
 		maxItems = MaxHashesPerPage
 	}

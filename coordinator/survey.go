@@ -46,8 +46,7 @@ type Survey struct {
 func (c *Coordinator) Survey(ctx context.Context, req PageRequest, limit int) (Survey, error) {
 	page, err := c.IndexCandidates(ctx, IndexRequest{
 		Bucket: req.Bucket, Index: SurveyIndex, Group: req.Group, Limit: limit, Composite: req.Policy.HidesSiblings(),
-		Range:        index.Range{Start: binary.BigEndian.AppendUint64(nil, uint64(req.Token))},
-		Linearizable: req.linearizable(),
+		Range: index.Range{Start: binary.BigEndian.AppendUint64(nil, uint64(req.Token))},
 	}, req.R)
 	if err != nil {
 		return Survey{}, err

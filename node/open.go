@@ -111,7 +111,6 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	}
 	n.openCoordinator(undo)
 	n.openKV()
-	n.openReplicationLag()
 	n.openHints()
 	n.openScrubber()
 	n.openTopology()

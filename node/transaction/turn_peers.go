@@ -22,7 +22,6 @@ type Cluster interface {
 	Epoch() *ring.Epoch
 	Health(ring.NodeID) coordinator.Health
 	LivePeers() iter.Seq[ring.NodeID]
-	RoundTrip(ring.NodeID) time.Duration
 }
 
 // Peers sends requests to other nodes.

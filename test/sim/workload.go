@@ -597,8 +597,7 @@ func (s *session) open() error {
 	for _, m := range s.c.members {
 		addrs = append(addrs, m.cfg.ClientAddr)
 	}
-	opts := append(s.c.clientOptions(s.Region), client.RandomFrom(s.requestIDSource))
-	cl, err := client.Open(ctx, addrs, opts...)
+	cl, err := client.Open(ctx, addrs, client.RandomFrom(s.requestIDSource), client.DialWith(s.c.dialClient))
 	s.libraryClient = cl
 	if err == nil && s.UseSessionToken {
 		s.libraryToken = cl.NewSession()

@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 
@@ -17,7 +18,7 @@ func (v *View) findBucket(c *pb.RingChange) (Bucket, error) {
 			return b, nil
 		}
 	}
-	return v.findSharedGroup(c)
+	return Bucket{}, &Error{ErrUnknownBucket, fmt.Sprintf("bucket %q does not exist", c.GetBucket())}
 }
 
 // validateReplicasChange validates a replication factor change and fills in its derived fields.
@@ -41,7 +42,7 @@ func (v *View) validateReplicasChange(req *pb.RingChange) (*pb.RingChange, error
 		return nil, refusef("bucket %s already has N=%d", b.Name, n)
 	}
 	return &pb.RingChange{Kind: req.GetKind(), Bucket: b.Name, BucketId: b.ID, N: uint32(n),
-		Datacenters: perDatacenter}, v.checkAffectedQuorums(b, n)
+		Datacenters: perDatacenter}, b.checkQuorums(n)
 }
 
 // datacenterReplicas returns the requested replica count for each datacenter, or nil if the change
@@ -92,8 +93,8 @@ func (v *View) toResize(c *pb.RingChange, next *ring.Layout) (ring.Resize, error
 				b.Name, n, name, nodes, next.Datacenters())
 		}
 	}
-	if resized, ok := v.Epoch.Resized(b.Group); ok && resized.Bucket == b.ID {
+	if resized, ok := v.Epoch.Resized(b.Group); ok {
 		out.Made = resized.Made
 	}
-	return out, v.checkAffectedQuorums(b, out.To)
+	return out, b.checkQuorums(out.To)
 }
