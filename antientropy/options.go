@@ -110,6 +110,8 @@ type Members interface {
 	Name(ring.NodeID) string
 	// FullyHealthy reports whether a node is reachable.
 	FullyHealthy(ring.NodeID) bool
+	// IsDistant reports whether the round trip to a node is long enough to limit throughput.
+	IsDistant(ring.NodeID) bool
 }
 
 // StaleReplicaHandler is notified when a local replica is stale: the replica may have missed a delete, and

@@ -19,7 +19,9 @@ var ErrInvalidMessage = errors.New("antientropy: invalid message")
 
 // Responder handles the requests of an anti-entropy session that another owner initiated.
 type Responder struct {
-	Store Store
+	// Distant allows more items per reply, because the initiator is far away.
+	Distant bool
+	Store   Store
 	// Plan lists the buckets and partitions that both nodes own at the request's epoch.
 	Plan         SyncPlan
 	StaleHandler StaleReplicaHandler // notified if a local replica may have missed a delete
@@ -131,6 +133,9 @@ func (a Responder) CompareItems(ctx context.Context, req *pb.CompareItems) (*pb.
 		return nil, err
 	}
 	size, maxItems := 0, maxBatchItems
+	if a.Distant {
+		maxItems = maxDistantBatchItems
+	}
 	if req.GetKeysOnly() {
 		maxItems = MaxHashesPerPage
 	}

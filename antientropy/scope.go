@@ -58,6 +58,10 @@ func (sess *session) yieldToForeground(ctx context.Context) error {
 	if sess.scope.Group == 0 {
 		return nil
 	}
+	if sess.parallel != nil {
+		sess.parallel.slotLock <- struct{}{} // the holder returns once ctx is done
+		defer func() { <-sess.parallel.slotLock }()
+	}
 	cost := requestOverheadBytes + int(sess.Bytes-sess.bytesChargedToBudget)
 	sess.bytesChargedToBudget = sess.Bytes
 	if err := sess.concurrencySlot.Yield(ctx, cost); err != nil {

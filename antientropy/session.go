@@ -78,6 +78,8 @@ type session struct {
 	currentPartition     int // the partition being compared
 	// canCompareRanges is true if the peer supports CompareRanges and knows the same buckets.
 	canCompareRanges bool
+	// parallel is set if this value is one of several workers of a session.
+	parallel *parallelSync
 	// isScheduled is true if the Runner's schedule started the session, rather than a caller.
 	isScheduled bool
 	// bytesChargedToBudget is how many of the transferred bytes (CompareResponse.Bytes) have already been
@@ -140,8 +142,15 @@ func (sess *session) syncPartitions(ctx context.Context, shared SharedReplicatio
 		}
 		delete(requested, p)
 	}
-	for i := range differ {
-		p := differ[(uint64(i)+sess.partitionStartOffset)%uint64(len(differ))]
+	if len(differ) == 0 {
+		return nil
+	}
+	start := sess.partitionStartOffset % uint64(len(differ))
+	differ = slices.Concat(differ[start:], differ[:start])
+	if !sess.scope.DryRun && sess.opts.Members.IsDistant(sess.peer) {
+		differ = sess.syncInParallel(ctx, shared, differ)
+	}
+	for _, p := range differ {
 		sess.PartitionsDiffered++
 		sess.currentPartition = p
 		if err := sess.syncPartition(ctx, shared); err != nil {
@@ -471,7 +480,7 @@ func (sess *session) reconcile(
 		if d, sent := remote[string(key)]; sent && d == state.Digest() || !sent && len(state.Versions) == 0 {
 			continue // the item is gone or now equals the peer's state
 		}
-		if len(push) == maxBatchItems || size > 0 && size+state.Size() > maxBatchBytes {
+		if len(push) == sess.pushBatchItems() || size > 0 && size+state.Size() > maxBatchBytes {
 			if err := sess.push(ctx, push, size); err != nil {
 				return err
 			}

@@ -85,6 +85,7 @@ func (p *replicaPair) Plan(ring.NodeID) SyncPlan                 { return p.plan
 func (p *replicaPair) ScheduledPeers() []ring.NodeID             { return []ring.NodeID{responderID} }
 func (p *replicaPair) Name(id ring.NodeID) string                { return id.String() }
 func (p *replicaPair) FullyHealthy(ring.NodeID) bool             { return !p.responderDown.Load() }
+func (p *replicaPair) IsDistant(ring.NodeID) bool                { return false }
 func (p *replicaPair) OnStaleReplica(GroupPartition, causal.HLC) {}
 
 func (p *replicaPair) ObserveTimestamp(h causal.HLC) error {

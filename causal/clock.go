@@ -53,6 +53,7 @@ func (e *OffsetError) Is(target error) bool { return target == ErrClockOffset }
 type Clock struct {
 	now       func() time.Time // reads the wall clock
 	maxOffset time.Duration    // how far an observed timestamp may be ahead of the wall clock
+	jumps     JumpDetector     // nil if the wall clock is always trusted
 
 	mu              sync.Mutex // guards latestTimestamp and upperBound; never held while calling now or blocking
 	latestTimestamp HLC        // highest timestamp issued or observed
@@ -65,6 +66,32 @@ type Clock struct {
 // until [Clock.RaiseBound] sets a higher bound.
 func NewClock(now func() time.Time, maxOffset time.Duration, bound HLC) *Clock {
 	return &Clock{now: now, maxOffset: maxOffset, latestTimestamp: bound, upperBound: bound}
+}
+
+// JumpDetector detects steps of a wall clock.
+type JumpDetector interface {
+	// UnconfirmedJump returns how far the current reading wallTime is ahead of the trusted time. The
+	// result is negative after a backward step, and zero if the reading is trusted. It must not block.
+	UnconfirmedJump(wallTime time.Time) time.Duration
+}
+
+// SetJumpDetector makes [Clock.Observe] and [Clock.PeekVerified] disregard the forward jumps that d
+// reports. It must be called before the clock is shared between goroutines.
+func (c *Clock) SetJumpDetector(d JumpDetector) { c.jumps = d }
+
+// verifiedWallTime returns the wall time without an unconfirmed forward jump. If another node has
+// confirmed the jump and advanced this clock, the time up to that timestamp is trusted too.
+func (c *Clock) verifiedWallTime() time.Time {
+	wallTime := c.now()
+	if c.jumps == nil {
+		return wallTime
+	}
+	jump := c.jumps.UnconfirmedJump(wallTime)
+	if jump <= 0 {
+		return wallTime
+	}
+	sinceLatest := max(0, wallTime.Sub(c.Latest().Time()))
+	return wallTime.Add(-min(jump, sinceLatest))
 }
 
 // Now returns a timestamp greater than all earlier ones. If that timestamp would exceed the
@@ -105,7 +132,19 @@ func (c *Clock) next(wallTime time.Time, after HLC) (HLC, error) {
 // The upper bound does not limit Observe. The bound applies only to timestamps that this clock
 // issues, and other nodes persist their own bounds.
 func (c *Clock) Observe(h HLC) error {
-	if err := c.checkOffset(h, c.now()); err != nil {
+	if h <= c.Latest() {
+		return nil
+	}
+	return c.observe(h, c.verifiedWallTime())
+}
+
+// ObserveLatest is like [Clock.Observe] for the [Clock.Latest] of another node. That node has
+// already checked h against jumps, so h is compared with the unverified wall time. Otherwise, after
+// all clocks have jumped, a node could not receive the messages that confirm its jump.
+func (c *Clock) ObserveLatest(h HLC) error { return c.observe(h, c.now()) }
+
+func (c *Clock) observe(h HLC, wallTime time.Time) error {
+	if err := c.checkOffset(h, wallTime); err != nil {
 		return err
 	}
 	c.mu.Lock()
@@ -135,6 +174,12 @@ func (c *Clock) Latest() HLC {
 // requests. If the wall clock is set back, the result can decrease, but never below Latest.
 func (c *Clock) Peek() HLC {
 	return max(NewHLC(c.now().UnixMilli(), 0), c.Latest())
+}
+
+// PeekVerified is like [Clock.Peek], but disregards an unconfirmed forward jump of the wall clock.
+// It suits values that can never be lowered, such as Paxos ballots.
+func (c *Clock) PeekVerified() HLC {
+	return max(NewHLC(c.verifiedWallTime().UnixMilli(), 0), c.Latest())
 }
 
 // WallTime returns the wall time.

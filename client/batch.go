@@ -107,7 +107,8 @@ func putBatch(ctx context.Context, c *Client, name, bucket string, items []PutIt
 		return putEachConditionally(ctx, c, name, bucket, items, o)
 	}
 	op := callSpec{
-		opName: "batch " + name, retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
+		opName: "batch " + name, retrySafety: kindIdempotentWrite, timeout: o.timeout,
+		target:    routeTarget{bucket: bucket, level: o.writeLevel()},
 		batchSize: len(items),
 		optionErr: o.validateWrite(),
 	}
@@ -196,7 +197,8 @@ func runWriteBatch[R writeReply](
 func (c *Client) BatchGet(ctx context.Context, bucket string, keys []Key, opts ...CallOption) []GetOutcome {
 	o := getOptions.parse(opts)
 	op := callSpec{
-		opName: "batch get", target: routeTarget{bucket: bucket}, timeout: o.timeout, batchSize: len(keys),
+		opName: "batch get", target: routeTarget{bucket: bucket, level: o.readLevel()},
+		timeout: o.timeout, batchSize: len(keys),
 		optionErr: o.validateRead(),
 	}
 	ctx, w := c.metrics.observeCall(ctx, &op, &c.opts.tracer)

@@ -51,7 +51,8 @@ func (c *Client) BatchDelete(ctx context.Context, bucket string, keys []Key, opt
 // deleteChunk deletes keys with batch requests. Statistics and traces show one delete per key.
 func deleteChunk(ctx context.Context, c *Client, bucket string, keys []Key, o *callOptions, outcomes []PutOutcome) {
 	op := callSpec{
-		opName: "delete", retrySafety: kindIdempotentWrite, target: routeTarget{bucket: bucket}, timeout: o.timeout,
+		opName: "delete", retrySafety: kindIdempotentWrite, timeout: o.timeout,
+		target: routeTarget{bucket: bucket, level: o.writeLevel()},
 	}
 	ids, work := make([]RequestID, len(keys)), make([]batchItem, 0, len(keys))
 	for i, key := range keys {

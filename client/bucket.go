@@ -27,9 +27,12 @@ type Bucket struct {
 	// It is set only in responses.
 	NextN int
 	// Datacenters holds the number of replicas in each datacenter. If NextN is set, NextDatacenters
-	// holds the numbers that will apply after the rebalance. Both fields are set only in responses;
-	// use [Client.StageChanges] to change them.
+	// holds the numbers that will apply after the rebalance. When creating a bucket with Datacenters,
+	// N may be 0. Use [Client.StageChanges] to change them later.
 	Datacenters, NextDatacenters Datacenters
+	// SharedGroup is the replication group that the bucket shares with others that were created
+	// with the same Datacenters, or 0. It is set only in responses.
+	SharedGroup int
 	// R and W are the default consistency levels for reads and writes. Both default to [Quorum].
 	R, W Level
 	// Conflict is the conflict policy, which cannot be changed after creation. It defaults to
@@ -118,7 +121,7 @@ func (c *Client) CreateBucket(
 			Name: b.Name, N: saturateUint32(b.N), R: b.R.proto(), W: b.W.proto(),
 			Conflict: b.Conflict.proto(), Durability: b.Durability.proto(), TtlMs: ttlProto(b.TTL).GetMs(),
 			RpoMs: ttlProto(b.RPO).GetMs(), RtoMs: ttlProto(b.RTO).GetMs(),
-			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto),
+			Schema: []byte(b.Schema), Indexes: mapSlice(b.Indexes, Index.proto), Datacenters: b.Datacenters.proto(),
 		}}, b.ignoredIn)
 	if reply.GetCreated() {
 		c.recentBuckets.add(b.Name)
@@ -243,6 +246,7 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 	return Bucket{
 		Name: b.GetName(), ID: b.GetId(), N: int(b.GetN()), NextN: int(b.GetNextN()),
 		Datacenters:     datacentersFromProto(b.GetDatacenters()),
+		SharedGroup:     int(b.GetSharedGroup()),
 		NextDatacenters: datacentersFromProto(b.GetNextDatacenters()),
 		R:               levelFromProto(b.GetR()), W: levelFromProto(b.GetW()),
 		Conflict: Conflict(b.GetConflict()), Durability: Durability(b.GetDurability()),

@@ -69,6 +69,9 @@ type Status struct {
 	// OpenTo is a security warning. It describes, in words, which clients can read and modify all
 	// data through the responding node without authenticating. It is empty if no remote client can.
 	OpenTo string
+	// Replication holds the replication lag for each datacenter and bucket, sorted in that order. It
+	// is empty if the cluster has one datacenter or the node runs a release before 0.4.
+	Replication []ReplicationLag
 }
 
 // NodeStatus describes one node in a [Status].
@@ -259,6 +262,7 @@ func (c *Client) Status(ctx context.Context, opts ...CallOption) (*Status, error
 		Cluster: reply.Cluster, ClusterID: reply.ClusterId, Epoch: reply.Epoch, Partitions: int(reply.Partitions),
 		Node: nodeIDFromBytes(reply.NodeId), Version: reply.Version, Time: time.UnixMilli(reply.ServerTimeMs),
 		Nodes: mapSlice(reply.Nodes, nodeStatusFromProto), OpenTo: reply.OpenTo,
+		Replication: replicationLagsFromProto(reply),
 	}
 	if o.includePartitionLags {
 		s.Lags = mapSlice(reply.Lags, partitionLagFromProto)

@@ -78,3 +78,19 @@ func TestRequestsCarryDatacenter(t *testing.T) {
 		}
 	})
 }
+
+// A call at a local level spends no attempt on another datacenter, which would reject it.
+func TestLocalLevelRetriesOnlyLocalNodes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := memcluster.StartInZones(t, "eu/1", "eu/2", "us/1")
+		c := openClient(t, cluster, client.InDatacenter("eu"))
+		cluster.Intercept(hangExceptRing)
+		defer cluster.Intercept(nil)
+		if _, err := c.Put(t.Context(), bucket, client.NewKey("k", ""), nil, client.W(client.LocalQuorum)); err == nil {
+			t.Error("a call that hangs succeeded")
+		}
+		if puts := callCounts(cluster.Nodes, "Put"); puts[0]+puts[1] < 3 || puts[2] > 0 {
+			t.Errorf("attempts per node: %v, want at least 3, all in eu", puts)
+		}
+	})
+}

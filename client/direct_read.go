@@ -81,10 +81,11 @@ func (d *directReader) get(ctx context.Context, bucket string, key Key, o *callO
 		return nil
 	}
 	deadline := c.opts.callDeadline(ctx, op.timeout, start)
-	slot, err := c.limiter.TryAcquire()
+	limiter := c.limiterFor(c.discovery.allowance(op.target))
+	slot, err := limiter.TryAcquire()
 	if err != nil { // at the concurrency limit: wait for a slot
 		waitCtx, cancel := context.WithDeadline(ctx, deadline)
-		slot, err = c.limiter.Acquire(waitCtx)
+		slot, err = limiter.Acquire(waitCtx)
 		cancel()
 		start = time.Now()
 	}
@@ -116,7 +117,7 @@ func (d *directReader) prepareRead(bucket string, key Key, o *callOptions, now t
 	if !known || t.epoch == nil || o.explain || !d.breaker.allow(now) {
 		return nil
 	}
-	group, p := t.epoch.Column(b.id, b.replicationFactor), t.epoch.PartitionOf(ring.TokenOf(b.id, key.Partition))
+	group, p := t.epoch.Column(b.id, b.group), t.epoch.PartitionOf(ring.TokenOf(b.id, key.Partition))
 	ids := t.epoch.Owners(p, group)
 	need := o.r.requiredOwners(b.defaultReadLevel, len(ids))
 	if need == 0 || t.epoch.Moves(p, group) {

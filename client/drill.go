@@ -40,7 +40,8 @@ func (d Disturbance) String() string {
 
 // FailoverDrill describes how an injected node failure affected clients.
 type FailoverDrill struct {
-	// Node is the name of the node that failed.
+	// Node is the name of the node that failed. If a datacenter failed, it holds the names of its
+	// nodes, separated by commas.
 	Node string
 	// How is the type of fault.
 	How Disturbance
@@ -56,6 +57,11 @@ type FailoverDrill struct {
 	Writes, Reads, Failed int64
 	// Missing is the number of acknowledged writes that could not be read afterward.
 	Missing int64
+	// Datacenter is set if all nodes of a datacenter failed. Level is then the consistency level of
+	// the drill's requests, "quorum" or "local_quorum".
+	Datacenter, Level string `json:",omitempty"`
+	// UnavailableBuckets is the number of buckets that had no quorum without Datacenter.
+	UnavailableBuckets int `json:",omitempty"`
 }
 
 // Disturb injects a fault into a node. For [Pause] and [Isolate], length must be between 1 second
@@ -70,6 +76,40 @@ func (c *Client) Disturb(
 	_, err := invokeCluster(ctx, c, newAdminCall("disturb", kindNonIdempotent, opts), pb.ClusterClient.Disturb,
 		&pb.DisturbRequest{Node: node, How: pb.Disturbance(how), Ms: length.Milliseconds()})
 	return err
+}
+
+// DatacenterFault describes a fault of all nodes of a datacenter.
+type DatacenterFault struct {
+	// Datacenter is the name of the datacenter.
+	Datacenter string
+	// How is the type of fault.
+	How Disturbance
+	// Length is the duration of the fault, with the limits of [Client.Disturb].
+	Length time.Duration
+	// DryRun only checks that the node allows the fault and that the cluster is healthy.
+	DryRun bool
+	// AcceptOutage injects the fault even if buckets lose their quorum. A dry run does not need it.
+	AcceptOutage bool
+}
+
+// DisturbDatacenter is like [Client.Disturb] for a node that fails together with the rest of its
+// datacenter. Open a Client for each node of the datacenter, make a dry run on all of them, and then
+// inject the fault into all of them at once. It returns the names of the buckets that have no quorum
+// at their default consistency levels during the fault.
+//
+// Supported options: [Timeout].
+func (c *Client) DisturbDatacenter(
+	ctx context.Context, f DatacenterFault, opts ...CallOption,
+) (unavailable []string, err error) {
+	// The request names no node, so releases 0.1 to 0.3 reject it instead of ignoring DryRun.
+	request := &pb.DisturbRequest{
+		How: pb.Disturbance(f.How), Ms: f.Length.Milliseconds(),
+		Datacenter: &pb.DatacenterFault{Name: f.Datacenter, DryRun: f.DryRun, AcceptOutage: f.AcceptOutage},
+	}
+	op := newAdminCall("disturb", kindNonIdempotent, opts)
+	op.dryRun = f.DryRun
+	reply, err := invokeCluster(ctx, c, op, pb.ClusterClient.Disturb, request)
+	return reply.GetUnavailableBuckets(), err
 }
 
 // RestoreDrill holds the results of a test restore of a bucket.
@@ -117,6 +157,7 @@ func (c *Client) RecordDrill(ctx context.Context, d Drill, opts ...CallOption) e
 			Node: f.Node, How: pb.Disturbance(f.How), LengthMs: f.Length.Milliseconds(),
 			AvoidedMs: f.Avoided.Milliseconds(), GapMs: f.Gap.Milliseconds(),
 			Writes: uint64(f.Writes), Reads: uint64(f.Reads), Failed: uint64(f.Failed), Missing: uint64(f.Missing),
+			Datacenter: f.Datacenter, Level: f.Level, UnavailableBuckets: saturateUint32(f.UnavailableBuckets),
 		}
 	}
 	_, err := invokeCluster(ctx, c, newAdminCall("record drill", kindIdempotentWrite, opts),
@@ -160,8 +201,9 @@ func drillFromProto(d *pb.Drill) Drill {
 			Node: f.GetNode(), How: Disturbance(f.GetHow()), Length: durationFromMillis(f.GetLengthMs()),
 			Avoided: durationFromMillis(f.GetAvoidedMs()),
 			Gap:     durationFromMillis(f.GetGapMs()), Writes: int64(f.GetWrites()), Reads: int64(f.GetReads()),
-			Failed:  int64(f.GetFailed()),
-			Missing: int64(f.GetMissing()),
+			Failed:     int64(f.GetFailed()),
+			Missing:    int64(f.GetMissing()),
+			Datacenter: f.GetDatacenter(), Level: f.GetLevel(), UnavailableBuckets: int(f.GetUnavailableBuckets()),
 		}
 	}
 	return out

@@ -54,6 +54,7 @@ func (b *IndexBound) proto() *pb.IndexBound {
 func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...CallOption) iter.Seq2[Page, error] {
 	o := (optR | optConsistency | optTimeout).parse(opts)
 	op := callSpec{opName: queryIndexOp, timeout: o.timeout, optionErr: o.validateRead()}
+	op.target = routeTarget{bucket: x.bucket, level: o.readLevel()}
 	from, to := r.From.proto(), r.To.proto()
 	return func(yield func(Page, error) bool) {
 		texts := append([]string{name, r.Prefix, from.GetValue(), to.GetValue()}, r.Equal...)

@@ -118,7 +118,7 @@ func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...Cal
 // [InSession] and [WithExplain].
 func (c *Client) Get(ctx context.Context, bucket string, key Key, opts ...CallOption) (res *Result, err error) {
 	o := (getOptions | optSession).parse(opts)
-	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true}
+	to := routeTarget{bucket: bucket, partitionKey: key.Partition, roundRobin: true, level: o.readLevel()}
 	op := callSpec{
 		opName: "get", target: to, timeout: o.timeout, attemptTimeout: attemptTimeout(0), allowHedge: true,
 		optionErr: o.validateRead(),
@@ -153,7 +153,7 @@ func newWriteCall(op, bucket string, key Key, bytes int, o *callOptions) callSpe
 	return callSpec{
 		opName: op, retrySafety: kindIdempotentWrite, timeout: o.timeout, attemptTimeout: attemptTimeout(bytes),
 		hasCallerRequestID: !o.requestID.IsZero(),
-		target:             routeTarget{bucket: bucket, partitionKey: key.Partition},
+		target:             routeTarget{bucket: bucket, partitionKey: key.Partition, level: o.writeLevel()},
 		optionErr:          cmp.Or(o.validateWrite(), validateRequestID(o.requestID)),
 	}
 }

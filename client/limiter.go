@@ -26,7 +26,7 @@ func (p *retryState) acquireConcurrencySlot(ctx context.Context, e *endpoint) (*
 		p.call.retrySafety == kindRead && e.mux.hasLargeValues(p.call.target.bucket) {
 		return nil, nil
 	}
-	return p.client.limiter.Acquire(ctx)
+	return p.client.limiterFor(p.allowance).Acquire(ctx)
 }
 
 // throttledError returns the error for an attempt that did not get a concurrency slot.

@@ -14,7 +14,7 @@ import (
 func TestRoutesDuringRebalance(t *testing.T) {
 	var members []ring.Member
 	topo := &topology{nodesByID: map[ring.NodeID]nodeRoute{},
-		buckets: map[string]bucketRoute{"b": {id: 7, replicationFactor: 3}}}
+		buckets: map[string]bucketRoute{"b": {id: 7, group: 3}}}
 	for i := range 7 {
 		id := ring.NodeID{byte(i + 1)}
 		members = append(members, ring.Member{ID: id, Weight: 1})

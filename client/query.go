@@ -110,6 +110,7 @@ func queryPage(
 	ctx context.Context, c *Client, request *pb.QueryRequest, prefix []byte, o *callOptions,
 ) (page Page, numMatched int, err error) {
 	to := routeTarget{bucket: request.GetBucket(), partitionKey: request.GetPartitionKey(), roundRobin: true}
+	to.level = o.readLevel()
 	reply, err := invoke(ctx, c, callSpec{opName: "query", target: to, timeout: o.timeout, optionErr: o.validateRead()},
 		func(ctx context.Context, e *endpoint, opts ...grpc.CallOption) (*pb.QueryResponse, error) {
 			return e.kv.Query(ctx, request, opts...)

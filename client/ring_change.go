@@ -121,6 +121,9 @@ type RingPlan struct {
 	ByN []PlannedN
 	// Warnings lists possibly unwanted effects of the plan, one line each.
 	Warnings []string
+	// FaultTolerance describes the losses of nodes and datacenters that each placement survives after
+	// the rebalance, one line each. Nodes before release 0.4 do not report it.
+	FaultTolerance []string `json:",omitempty"`
 }
 
 // PlannedN describes how a rebalance affects the buckets with a given replication factor.
@@ -171,6 +174,7 @@ func (c *Client) PlanChanges(ctx context.Context, opts ...CallOption) (*RingPlan
 		ID: reply.Plan, Changes: mapSlice(reply.Changes, ringChangeFromProto),
 		PartitionsBefore: int(reply.PartitionsBefore),
 		Partitions:       int(reply.Partitions), Warnings: reply.Warnings, ByN: mapSlice(reply.ByN, replicationPlanFromProto),
+		FaultTolerance: reply.FaultTolerance,
 	}, nil
 }
 

@@ -104,6 +104,9 @@ type RingEvent struct {
 	Partitions int
 	// Resized lists the buckets whose replication factor changes.
 	Resized []ResizedBucket
+	// RemovedDatacenters lists the datacenters that have no members after the rebalance. It is set
+	// only for [MoveBegun].
+	RemovedDatacenters []string `json:",omitempty"`
 }
 
 // ResizedBucket describes a change to a bucket's replication factor.
@@ -156,6 +159,7 @@ func ringEventFromProto(e *pb.RingEvent) RingEvent {
 		Epoch: e.Epoch, Kind: RingEventKind(e.Kind), FromLayout: e.FromLayout, ToLayout: e.ToLayout,
 		Time:  time.UnixMilli(e.TimeMs),
 		Added: e.Added, Removed: e.Removed, Changed: e.Changed, Partitions: int(e.Partitions),
+		RemovedDatacenters: e.RemovedDatacenters,
 		Resized: mapSlice(e.Buckets, func(b *pb.ResizedBucket) ResizedBucket {
 			return ResizedBucket{
 				ID: b.BucketId, Name: b.Bucket, From: int(b.From), To: int(b.To),

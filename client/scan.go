@@ -93,8 +93,8 @@ func (r *scanStream) next(ctx context.Context) (Page, error) {
 	if r.finished {
 		return Page{}, io.EOF
 	}
-	op := callSpec{opName: "scan", target: routeTarget{bucket: r.bucket}, timeout: r.callOpts.timeout,
-		optionErr: r.callOpts.validateRead()}
+	op := callSpec{opName: "scan", target: routeTarget{bucket: r.bucket, level: r.callOpts.readLevel()},
+		timeout: r.callOpts.timeout, optionErr: r.callOpts.validateRead()}
 	reply, err := invoke(ctx, r.client, op,
 		func(tryCtx context.Context, e *endpoint, _ ...grpc.CallOption) (*pb.ScanResponse, error) {
 			return r.receive(valuesContext{ctx, tryCtx}, tryCtx, e)

@@ -54,5 +54,6 @@ func Gateway(conn grpc.ClientConnInterface) *Client {
 	c.limiter = adaptive.NewLimiter(adaptive.Options{
 		Min: maxConcurrency, Initial: maxConcurrency, Max: maxConcurrency,
 	}, time.Now)
+	c.remoteLimiter = c.limiter
 	return c
 }

@@ -15,6 +15,8 @@ type topology struct {
 	nodes     []nodeRoute
 	nodesByID map[ring.NodeID]nodeRoute
 	buckets   map[string]bucketRoute
+	// remoteAllowance is the extra time for calls that wait for another datacenter.
+	remoteAllowance time.Duration
 }
 
 // nodeRoute holds the routing information for a node.
@@ -28,8 +30,9 @@ type nodeRoute struct {
 // bucketRoute holds the routing information for a bucket.
 type bucketRoute struct {
 	id                uint64
-	replicationFactor int
+	group             int
 	defaultReadLevel  Level
+	defaultWriteLevel Level
 	conflict          Conflict
 }
 
@@ -63,6 +66,7 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 		nodesByID: make(map[ring.NodeID]nodeRoute, len(reply.GetNodes())),
 		buckets:   make(map[string]bucketRoute, len(reply.GetBuckets())),
 	}
+	t.remoteAllowance = remoteAllowanceOf(reply.GetNodes())
 	switch {
 	case len(reply.GetEpoch()) > 0:
 		epoch, err := ring.DecodeEpoch(reply.GetEpoch())
@@ -95,8 +99,9 @@ func newTopology(reply *pb.RingResponse, previous *topology) (*topology, error) 
 		}
 	}
 	for _, b := range reply.GetBuckets() {
-		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), replicationFactor: int(b.GetN()),
-			defaultReadLevel: levelFromProto(b.GetR()), conflict: Conflict(b.GetConflict())}
+		t.buckets[b.GetName()] = bucketRoute{id: b.GetId(), group: int(cmp.Or(b.GetSharedGroup(), b.GetN())),
+			defaultReadLevel: levelFromProto(b.GetR()), defaultWriteLevel: levelFromProto(b.GetW()),
+			conflict: Conflict(b.GetConflict())}
 	}
 	return t, nil
 }
@@ -148,7 +153,7 @@ func (t *topology) preferenceList(bucket string, partition []byte) (nodes []node
 		return nil, 0
 	}
 	p := t.epoch.PartitionOf(ring.TokenOf(b.id, partition))
-	group := t.epoch.Column(b.id, b.replicationFactor)
+	group := t.epoch.Column(b.id, b.group)
 	active := len(t.epoch.ActiveOwners(p, group))
 	ids := t.epoch.Preference(p, group)
 	nodes = make([]nodeRoute, 0, len(ids))
@@ -170,6 +175,7 @@ func (t *topology) preferenceList(bucket string, partition []byte) (nodes []node
 type routeTarget struct {
 	bucket       string
 	partitionKey []byte
+	level        callLevel
 	// roundRobin selects round-robin among the owners. Otherwise the first live owner is used, so
 	// that all writes to an item have the same coordinator.
 	roundRobin bool
@@ -215,7 +221,7 @@ func (d *discovery) route(to routeTarget) []string {
 		}
 		r.addNodes(nodes, owners, offset, func(row *nodeRoute) bool { return row.liveness == g })
 	}
-	return append(r.preferredAddrs, r.avoidedAddrs...)
+	return t.keepLocal(append(r.preferredAddrs, r.avoidedAddrs...), to, d.datacenter)
 }
 
 // routeBuilder builds a route, the ordered list of distinct node addresses that a call tries.

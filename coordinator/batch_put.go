@@ -9,6 +9,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator/quorum"
+	"github.com/starling-db/starling/internal/delivery"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/ring"
 )
@@ -77,8 +78,11 @@ func (c *Coordinator) PutBatch(ctx context.Context, req PutBatchRequest) []PutBa
 	for pending := placer.placeWrites(req.Writes); len(pending) > 0; {
 		chunk := newPutChunk(c, placer, &req)
 		pending = chunk.fill(pending)
+		chunk.delivery = beginDelivery(&c.deliveries, placer.epoch)
 		if chunk.start(ctx, results) {
 			chunks = append(chunks, chunk)
+		} else {
+			chunk.delivery.Settle()
 		}
 	}
 	timer := time.NewTimer(batchTimeout(ctx))
@@ -142,6 +146,7 @@ type putChunk struct {
 	messages    []*chunkMessage  // one message per owner
 	answers     chan chunkAnswer // the owners' answers; buffered so that no sender blocks
 	numInFlight int              // number of unanswered messages
+	delivery    delivery.Write
 }
 
 // chunkItem tracks the owners' answers for one write of a putChunk.
@@ -366,6 +371,7 @@ func (k *putChunk) fillResults(results []PutBatchResult) {
 
 // finish waits for the remaining answers, and stores a hint for each write that an owner missed.
 func (k *putChunk) finish() {
+	defer k.delivery.Settle()
 	deadline, _ := k.msgCtx.Deadline()
 	timer := time.NewTimer(time.Until(deadline)) // the local disk may stall
 	defer timer.Stop()

@@ -94,6 +94,8 @@ type Clock interface {
 	WallTime() time.Time
 	// Peek returns the time against which expiration is checked, without advancing the clock.
 	Peek() causal.HLC
+	// PeekVerified is like Peek, but disregards an unconfirmed jump of the wall clock.
+	PeekVerified() causal.HLC
 	// NowAfterContext advances the clock and returns a timestamp above h and above all earlier
 	// results. The timestamp identifies a write in a linearizable bucket. The call may wait for the
 	// disk until ctx ends.

@@ -147,8 +147,9 @@ type fakeClock struct {
 	nowAfter func(causal.HLC) (causal.HLC, error)
 }
 
-func (c *fakeClock) WallTime() time.Time { return c.wallTime() }
-func (c *fakeClock) Peek() causal.HLC    { return c.peek() }
+func (c *fakeClock) WallTime() time.Time      { return c.wallTime() }
+func (c *fakeClock) PeekVerified() causal.HLC { return c.peek() }
+func (c *fakeClock) Peek() causal.HLC         { return c.peek() }
 
 func (c *fakeClock) NowAfterContext(_ context.Context, h causal.HLC) (causal.HLC, error) {
 	return c.nowAfter(h)

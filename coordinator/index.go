@@ -23,6 +23,8 @@ type IndexRequest struct {
 	Limit         int
 	Token         *ring.Token // set only for LinearizableIndexCandidates
 	Composite     bool        // a minority of incomplete owners is no quorum; see quorum.GetPlan.Composite
+	// Linearizable is set if the bucket is linearizable. It is not sent to other nodes.
+	Linearizable bool
 	// OmitExpired lets the nodes omit the entries of expired items, at the cost of a local read per entry.
 	// IndexCandidates then sets AsOf to the timestamp against which they check expiration.
 	OmitExpired bool

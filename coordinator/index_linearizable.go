@@ -31,6 +31,7 @@ type LinearizableCandidates struct {
 func (c *Coordinator) LinearizableIndexCandidates(ctx context.Context, req IndexRequest) (LinearizableCandidates, error) {
 	epoch := c.cluster.Epoch()
 	req.Group = epoch.Column(req.Bucket, req.Group)
+	req.Linearizable = true
 	tally, err := c.planIndexRead(epoch, req, ring.Majority)
 	if err != nil {
 		return LinearizableCandidates{}, err

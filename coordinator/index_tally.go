@@ -65,6 +65,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 	for p := first; p < first+count; p++ {
 		token, _ := epoch.PartitionRange(p)
 		pl := newPlacement(epoch, req.Bucket, token, req.Group)
+		pl.linearizable = req.Linearizable
 		if err := pl.initDatacenterQuorums(indexQueryOpName, level, c.self); err != nil {
 			return nil, err
 		}
@@ -73,6 +74,7 @@ func (c *Coordinator) planIndexRead(epoch *ring.Epoch, req IndexRequest, level i
 			sets = []quorum.OwnerSet{{N: pl.n, QuorumSize: pl.requiredResponses(level), Replicas: ^quorum.ReplicaSet(0)}}
 		}
 		for i, set := range sets {
+			set.QuorumSize = pl.readQuorumSize(set.QuorumSize, set.N)
 			t.addSet(pl, set, pl.datacenter(i), req.Composite)
 		}
 	}

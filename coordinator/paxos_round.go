@@ -74,10 +74,11 @@ func (r *paxosRound) run() {
 	if prepared != nil && causal.HLC(prepared.Ballot.Number) <= r.c.localReplica.ClosedTimestamp() {
 		prepared = nil // the ballot is too old for this replica, and so probably for all owners
 	}
-	for len(r.waiters) > 0 {
+	for failures := 0; len(r.waiters) > 0; failures++ {
 		newEpoch := r.attempt(prepared)
 		if prepared = nil; !newEpoch && len(r.waiters) > 0 {
-			pause := backoff.FullJitter(r.backoff.Next(), rand.Uint64())
+			limit := max(r.backoff.Next(), measureOwners(r.c, r.pl).backoff(failures))
+			pause := backoff.FullJitter(limit, rand.Uint64())
 			r.awaitVote(nil, time.Now().Add(pause))
 		}
 	}
@@ -89,7 +90,7 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 	if !r.beginAttempt() {
 		return false
 	}
-	deadline := time.Now().Add(r.attemptTimeouts.Next())
+	deadline := time.Now().Add(r.attemptTimeouts.Next() + 2*measureOwners(r.c, r.pl).majority)
 	step := r.proposer.Begin(r.pl.epoch.Number, r.pl.isMajority, prepared, r.nextBallot)
 	for {
 		switch {
@@ -97,6 +98,7 @@ func (r *paxosRound) attempt(prepared *preparedBallot) (newEpoch bool) {
 			r.completeWaiters(step)
 			return false
 		case step.Retry:
+			r.yieldToPrimary()
 			return false
 		case step.Send.Kind != register.NoMessage:
 			r.send(step.Send)
@@ -141,7 +143,7 @@ func (r *paxosRound) nextBallot() register.Ballot {
 			break
 		}
 	}
-	return r.c.ballots.next(max(r.c.clock.Peek(), causal.HLC(ballotNum).Next()))
+	return r.c.ballots.next(max(r.c.clock.PeekVerified(), causal.HLC(ballotNum).Next()))
 }
 
 // beginAttempt looks up the item's current owners, fails the writes that cannot proceed, and
@@ -202,7 +204,7 @@ func (r *paxosRound) send(m register.Message[causal.State]) {
 	var observer voteObserver
 	if r.hints = nil; m.Kind == register.Accept {
 		r.hints = &proposalHints{c: r.c, item: item, ballot: m.Ballot, epoch: r.pl.epoch.Number}
-		observer = r.hints
+		observer = r.acceptObserver(item, m)
 	}
 	r.numBroadcasts++
 	r.recorder.recordBroadcast(r.pl, m.Kind)

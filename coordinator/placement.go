@@ -30,6 +30,8 @@ type placement struct {
 	// health[i] is the health of nodes[i].
 	health    []Health
 	selfIndex int // index of this node in nodes, or -1
+	// linearizable is set for a range or index read that must use the same quorums as Paxos.
+	linearizable bool
 }
 
 // itemPlacement computes an item's placement. Nodes in avoid are treated as down.

@@ -126,6 +126,7 @@ func (pl *placement) appendFallbacks(candidates []readCandidate, usable []bool) 
 // candidates that are owners rather than fallbacks.
 func (pl *placement) readQuorumPlan(candidates []readCandidate, owners, r int) quorum.GetPlan {
 	plan := quorum.GetPlan{N: pl.n, R: pl.requiredResponses(r), NumCandidates: len(candidates), NumOwners: owners}
+	plan.R = pl.readQuorumSize(plan.R, plan.N)
 	for _, set := range pl.ownerSets(r) {
 		var members quorum.ReplicaSet
 		for i, t := range candidates {
@@ -134,7 +135,18 @@ func (pl *placement) readQuorumPlan(candidates []readCandidate, owners, r int) q
 			}
 		}
 		set.Replicas = members
+		set.QuorumSize = pl.readQuorumSize(set.QuorumSize, set.N)
 		plan.OwnerSets = append(plan.OwnerSets, set)
 	}
 	return plan
+}
+
+// readQuorumSize caps the quorum of a linearizable read at the number of owners, as quorumShortfalls
+// does for Paxos. A bucket has fewer owners than N after the removal of too many members, and a read of
+// all owners intersects every Paxos quorum. Other reads keep the level that the caller asked for.
+func (pl *placement) readQuorumSize(required, owners int) int {
+	if !pl.linearizable {
+		return required
+	}
+	return max(1, min(required, owners))
 }

@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"context"
+	"math/bits"
 	"sync"
 	"time"
 
@@ -48,6 +49,7 @@ type relayedWrite struct {
 	ctx   context.Context
 	to    ring.NodeID
 	req   WriteRequest
+	size  int64       // the share of Coordinator.relayBacklog
 	timer *time.Timer // triggers the direct write if the relay is slow
 
 	mu         sync.Mutex
@@ -63,8 +65,10 @@ func (c *Coordinator) relay(
 	ctx context.Context, to ring.NodeID, req WriteRequest, timeout time.Duration, done func(error),
 ) {
 	w := &relayedWrite{c: c, ctx: ctx, to: to, req: req, done: done}
+	w.size = int64(req.State.Size())
+	c.relayBacklog.Add(w.size)
 	w.mu.Lock()
-	w.timer = time.AfterFunc(timeout, w.sendDirect)
+	w.timer = time.AfterFunc(timeout, func() { w.onTimeout(timeout) })
 	w.mu.Unlock()
 	c.replicas.Write(ctx, to, req, func(err error) {
 		if err == nil {
@@ -73,6 +77,28 @@ func (c *Coordinator) relay(
 		}
 		w.sendDirect()
 	})
+}
+
+// A congestion window doubles with each round trip. A relay therefore gets one more timeout for each
+// doubling of the backlog from minRelayBacklog bytes, up to maxExtraRelayTimeouts.
+const (
+	minRelayBacklog       = 32 << 10
+	maxExtraRelayTimeouts = 4
+)
+
+// onTimeout sends the write directly, but first waits longer if a backlog explains the delay. Direct
+// copies would only add to that backlog.
+func (w *relayedWrite) onTimeout(timeout time.Duration) {
+	doublings := bits.Len64(uint64(w.c.relayBacklog.Load() / minRelayBacklog))
+	extra := timeout * time.Duration(min(doublings, maxExtraRelayTimeouts))
+	if deadline, ok := w.ctx.Deadline(); ok {
+		extra = min(extra, time.Until(deadline)/2) // leave time for the direct write
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.done != nil {
+		w.timer = time.AfterFunc(extra, w.sendDirect)
+	}
 }
 
 // sendDirect sends the state directly to the receiver, at most once.
@@ -101,6 +127,7 @@ func (w *relayedWrite) finish(err error) {
 	w.timer.Stop()
 	w.mu.Unlock()
 	if done != nil {
+		w.c.relayBacklog.Add(-w.size)
 		done(err)
 	}
 }

@@ -5,10 +5,12 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -101,6 +103,31 @@ func TestRelayFailure(t *testing.T) {
 					t.Errorf("hints for %v, want the relay's alone", hintedOwners)
 				}
 			})
+		})
+	}
+}
+
+// A burst that delays a relay causes no direct copies, but a relay that stays silent does.
+func TestRelayBurst(t *testing.T) {
+	const timeout = 200 * time.Millisecond
+	state, _ := causal.Mint(causal.Siblings, causal.State{}, 1, 1, causal.Write{Value: make([]byte, 4096)})
+	for delay, want := range map[time.Duration]int64{3 * timeout: 0, 6 * timeout: 100} {
+		synctest.Test(t, func(t *testing.T) {
+			var direct atomic.Int64
+			write := func(_ context.Context, _ ring.NodeID, req WriteRequest, done func(error)) {
+				if req.RelayVia.IsZero() {
+					direct.Add(1)
+				}
+				time.AfterFunc(delay, func() { done(nil) })
+			}
+			c := &Coordinator{replicas: &fakeReplicas{write: write}}
+			for range 100 {
+				c.relay(t.Context(), ring.NodeID{1}, WriteRequest{State: state, RelayVia: ring.NodeID{2}}, timeout, func(error) {})
+			}
+			time.Sleep(time.Minute)
+			if direct.Load() != want || c.relayBacklog.Load() != 0 {
+				t.Errorf("delay %v: %d direct copies, want %d; backlog %d", delay, direct.Load(), want, c.relayBacklog.Load())
+			}
 		})
 	}
 }

@@ -3,6 +3,7 @@ package coordinator
 import (
 	"context"
 	"errors"
+	"slices"
 
 	"github.com/starling-db/starling/ring"
 )
@@ -160,6 +161,9 @@ func (c *Coordinator) writeToOwnersOnce(ctx context.Context, req WriteToOwnersRe
 	if shortfalls := pl.quorumShortfalls(acked, req.W); len(shortfalls) > 0 {
 		failed.Required, failed.Received, failed.Err = shortfalls[0][0], shortfalls[0][1], ctx.Err()
 		return failed
+	}
+	if slices.Contains(acked, false) {
+		c.deliveries.RecordGap() // the caller will delete its hint
 	}
 	return nil
 }

@@ -46,7 +46,8 @@ type Survey struct {
 func (c *Coordinator) Survey(ctx context.Context, req PageRequest, limit int) (Survey, error) {
 	page, err := c.IndexCandidates(ctx, IndexRequest{
 		Bucket: req.Bucket, Index: SurveyIndex, Group: req.Group, Limit: limit, Composite: req.Policy.HidesSiblings(),
-		Range: index.Range{Start: binary.BigEndian.AppendUint64(nil, uint64(req.Token))},
+		Range:        index.Range{Start: binary.BigEndian.AppendUint64(nil, uint64(req.Token))},
+		Linearizable: req.linearizable(),
 	}, req.R)
 	if err != nil {
 		return Survey{}, err

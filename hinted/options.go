@@ -72,6 +72,12 @@ type Options struct {
 	Store   Store
 	Members Members
 	Sender  Sender
+	// BeginPass, if set, is called before each pass over a target's hints. Its result is called if the
+	// pass delivers all hints that existed then, including those that it has to keep.
+	BeginPass func(target ring.NodeID) (deliveredAll func())
+	// BatchItems, if not nil, raises the number of hints per batch for a target. Results below the
+	// default have no effect.
+	BatchItems func(target ring.NodeID) int
 	// Budget limits the combined send rate to all targets.
 	Budget *budget.Budget
 	Now    func() time.Time
@@ -82,9 +88,11 @@ type Options struct {
 
 const (
 	// maxBatchItems and maxBatchBytes limit a batch. An item larger than maxBatchBytes is sent in a
-	// batch of its own.
+	// batch of its own. See also Options.BatchItems.
 	maxBatchItems = 64
 	maxBatchBytes = 1 << 20
+	// maxAckItems limits the items that are locked together to delete their hints.
+	maxAckItems = 512
 	// maxConcurrentTargets limits the number of targets that receive hints concurrently.
 	maxConcurrentTargets = 4
 	// pollInterval is how often the store is checked for hints to replay.

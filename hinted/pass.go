@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -59,7 +60,7 @@ func (p *replayPass) run(ctx context.Context) {
 	after := p.resumeAfter
 	p.resumeAfter = nil
 	for fromStart := after == nil; ; {
-		hints, err := p.opts.Store.List(storage.NodeID(p.target), after, maxBatchItems)
+		hints, err := p.opts.Store.List(storage.NodeID(p.target), after, p.batchItems())
 		if p.err = p.skipCorrupt(err); p.err != nil {
 			return
 		}
@@ -98,7 +99,20 @@ func (p *replayPass) deliver(ctx context.Context, batch []Handoff, last *storage
 		return err
 	}
 	p.numBatchFailures = 0
-	return p.deleteDelivered(ctx, acked)
+	for chunk := range slices.Chunk(acked, maxAckItems) {
+		if err := p.deleteDelivered(ctx, chunk); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// batchItems returns the maximum number of hints in the next batch.
+func (p *replayPass) batchItems() int {
+	if p.opts.BatchItems == nil || p.changedOwnersOnly {
+		return maxBatchItems
+	}
+	return max(maxBatchItems, p.opts.BatchItems(p.target))
 }
 
 // skipCorrupt counts and ignores corruption errors, and returns any other error.
@@ -160,8 +174,13 @@ func (p *replayPass) loadBatch(
 // deleteObsolete deletes hints that became unnecessary after the pass listed them, because they
 // were delivered in the meantime or their bucket was dropped.
 func (p *replayPass) deleteObsolete(ctx context.Context, obsolete []storage.HintAck) error {
-	_, errs := p.opts.Store.Ack(ctx, obsolete)
-	return p.skipCorrupt(errors.Join(errs...))
+	for chunk := range slices.Chunk(obsolete, maxAckItems) {
+		_, errs := p.opts.Store.Ack(ctx, chunk)
+		if err := p.skipCorrupt(errors.Join(errs...)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // throttle waits until the rate limit admits the batch. It returns errTargetDown if the target goes

@@ -118,7 +118,7 @@ func (r *Replayer) startDuePasses(
 			r.counters.activeTargets.Add(1)
 			p := &replayPass{Replayer: r, target: id, replayCursor: t.cursor, ringGen: ringGen, changedOwnersOnly: !up}
 			passes.Go(func() {
-				p.run(ctx)
+				p.runAndReport(ctx)
 				r.counters.activeTargets.Add(-1)
 				select {
 				case results <- p:
@@ -184,4 +184,17 @@ func (r *Replayer) resetBackoffs(targets map[ring.NodeID]*targetState) {
 		}
 	}
 	clear(r.pendingWakes.targets)
+}
+
+// runAndReport runs the pass and reports it to Options.BeginPass.
+func (p *replayPass) runAndReport(ctx context.Context) {
+	if p.opts.BeginPass == nil || p.changedOwnersOnly {
+		p.run(ctx)
+		return
+	}
+	deliveredAll := p.opts.BeginPass(p.target)
+	p.run(ctx)
+	if p.scannedAllHints && p.err == nil && p.numCorrupt == 0 {
+		deliveredAll()
+	}
 }

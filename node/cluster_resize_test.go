@@ -40,7 +40,7 @@ func (c *cluster) waitBucketOnlyOnOwners(bucket *pb.Bucket, n int, keys []*pb.It
 					holders = append(holders, c.ID(i))
 				}
 			}
-			owners := slices.Clone(e.Owners(e.PartitionOf(ring.Token(k.Token)), e.Column(bucket.GetId(), int(bucket.GetN()))))
+			owners := slices.Clone(e.Owners(e.PartitionOf(ring.Token(k.Token)), e.Column(bucket.GetId(), int(max(bucket.GetSharedGroup(), bucket.GetN())))))
 			slices.SortFunc(owners, ring.NodeID.Compare)
 			if slices.SortFunc(holders, ring.NodeID.Compare); !slices.Equal(owners, holders) || len(owners) != n {
 				why = fmt.Sprintf("%s is on %v, its owners are %v", k.Partition, holders, owners)

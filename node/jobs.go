@@ -20,6 +20,7 @@ func (n *Node) jobs() []job {
 		func(ctx context.Context) { n.prober.Run(ctx, n.membership) },
 		func(ctx context.Context) { n.view.VerifyReadinessLoop(ctx, n.prober) },
 		n.hintReplayer.Run,
+		n.replicationLag.Run,
 		n.backup.Run,
 		func(ctx context.Context) { n.transactions.Run(ctx, n.status.Ready()) },
 		func(ctx context.Context) { n.exposurePolicy.WarnLoop(ctx, n.status.Ready(), n.log) },

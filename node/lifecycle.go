@@ -23,6 +23,9 @@ func (n *Node) startJobs() {
 func (n *Node) shutDownOnFatalError() {
 	select {
 	case err := <-n.fatalErrCh:
+		if errors.Is(err, ErrRemoved) {
+			fence{n}.persist()
+		}
 		level := slog.LevelError
 		if errors.Is(err, ErrDeparted) {
 			level = slog.LevelInfo

@@ -40,6 +40,7 @@ func (m metricSource) Sample() telemetry.Sample {
 			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}
 	m.addGCStats(&s)
+	m.addReplicationStats(&s)
 	for name, age := range n.view.StorageFailures() {
 		s.StorageFailures = append(s.StorageFailures, telemetry.StorageFailure{Member: name, Age: age})
 	}
@@ -56,6 +57,7 @@ func (m metricSource) nodeStats() telemetry.Node {
 	out := telemetry.Node{
 		Ready: m.n.status.NotReadyReason() == "", ClockAhead: m.n.clock.AheadOfWallTime(),
 		ConcurrencyLimit: m.n.admission.AdaptiveLimit(),
+		RemoteLimit:      m.n.admission.Remote.Limit(),
 	}
 	out.AuditDropped = m.n.audit.NumDropped()
 	out.RequestsInFlight, out.RequestBytesInFlight = m.n.admission.InFlight()

@@ -111,6 +111,7 @@ func (n *Node) open(ctx context.Context, undo *cleanupStack) error {
 	}
 	n.openCoordinator(undo)
 	n.openKV()
+	n.openReplicationLag()
 	n.openHints()
 	n.openScrubber()
 	n.openTopology()

@@ -128,8 +128,12 @@ func (h peerHandlers) pullAccessList(context.Context, ring.NodeID, *pb.PeerReque
 }
 
 // reportNodeStatus serves a ListHints request. Besides hint statistics, that request can ask for
-// this node's repair lag, health and bucket usage.
-func (h peerHandlers) reportNodeStatus(_ context.Context, _ ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+// this node's repair lag, health, bucket usage or delivery report.
+func (h peerHandlers) reportNodeStatus(_ context.Context, from ring.NodeID, m *pb.PeerRequest) (*pb.PeerReply, error) {
+	if m.GetListHints().GetDelivery() {
+		reply := &pb.ListHintsReply{Delivery: h.n.replicationLag.Report(from)}
+		return &pb.PeerReply{Body: &pb.PeerReply_ListHints{ListHints: reply}}, nil
+	}
 	return &pb.PeerReply{Body: &pb.PeerReply_ListHints{ListHints: h.n.admin.LocalNodeReport(m.GetListHints())}}, nil
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/starling-db/starling/internal/membership"
 	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/ring"
 )
 
 // startupPollInterval is how often a starting node rechecks a condition that it waits for.
@@ -82,9 +83,9 @@ func (n *Node) catchUpMetadata(ctx context.Context) {
 			case m.ID == n.id:
 			case n.failureDetector.State(m.ID) != membership.Alive:
 				missing++
-			case !exchanged:
+			case !exchanged || n.gossipsNewerEpoch(m.ID):
 				_, err := n.metadataManager.SyncWith(ctx, m.ID)
-				exchanged = err == nil
+				exchanged = exchanged || err == nil
 			}
 		}
 		took := n.opts.Now().Sub(start)
@@ -94,4 +95,11 @@ func (n *Node) catchUpMetadata(ctx context.Context) {
 			return
 		}
 	}
+}
+
+// gossipsNewerEpoch reports whether a peer announces an epoch that this node lacks. When a whole
+// datacenter returns, the first member that a node asks may be as outdated as the node itself.
+func (n *Node) gossipsNewerEpoch(id ring.NodeID) bool {
+	peer, _ := n.view.Node(id)
+	return peer.Meta.GetEpoch() > n.metadataManager.Epoch().Number
 }

@@ -27,7 +27,7 @@ func (n *Node) openAdmin() {
 		Detector: n.failureDetector,
 		Peers:    n.peers, EpochConsensus: n.epochConsensus, Topology: n.topology, RangeStreamer: n.rangeStreamer,
 		RepairSessions: n.repairSessions, WatermarkRounds: n.watermarkRounds, Watermarks: n.watermarks,
-		Backup: n.backup,
+		Backup: n.backup, ReplicationLag: n.replicationLag,
 		Undo:   undoRunner,
 		Access: n.accessControl, Keys: n.sharedKeys, ExposurePolicy: n.exposurePolicy, Certs: n.tls.certs,
 	})

@@ -14,6 +14,7 @@ func (n *Node) openAdmission() {
 		MemoryPool: inflight.NewMemoryPool(int64(n.memory.LargeRequests)), Now: n.opts.Now, Metrics: n.metrics,
 		Log: n.log, AuditLog: n.audit.Logger,
 		Cluster: n.view, Status: n.status, Access: n.accessControl, ExposurePolicy: n.exposurePolicy,
+		Distances:          n.view,
 		Latency:            n.backgroundBudget,
 		RequireAuth:        n.cfg.PortTLS() == config.TLSRequire,
 		EnforcePermissions: n.cfg.Rights(), DryRunPermissions: n.cfg.RightsLater(),

@@ -1,17 +1,28 @@
 package node
 
 import (
+	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/hinted"
 	"github.com/starling-db/starling/node/handoff"
+	"github.com/starling-db/starling/node/replag"
 )
 
 // openHints creates the hint replayer.
 func (n *Node) openHints() {
 	sender := handoff.NewSender(n.view, n.peers, n.coordinator, n.cfg.RequestTimeout)
 	n.hintReplayer = hinted.New(hinted.Options{
-		Store: n.store.HintStore(), Members: n.view, Sender: sender,
+		Store: n.store.HintStore(), Members: n.view, Sender: sender, BatchItems: sender.BatchItems,
 		Budget: n.backgroundBudget, Now: n.opts.Now, Rand: n.jitterRand, Logger: n.log,
+		BeginPass: n.replicationLag.BeginPass,
 	})
 	n.rangeStreamer.SetOwnerWriter(sender)
 	n.replicas.SetHintReplayer(n.hintReplayer)
+}
+
+// openReplicationLag creates the monitor of the replication lag between datacenters.
+func (n *Node) openReplicationLag() {
+	n.replicationLag = replag.New(replag.Options{
+		Store: n.store, Clock: n.clock, View: n.view, Status: n.status, Peers: n.peers, Rounds: n.watermarkRounds,
+		Writes: coordinator.DeliveriesOf(n.coordinator), Log: n.log,
+	})
 }

@@ -8,7 +8,7 @@ import (
 
 // openStatus creates the components that determine whether the node is ready.
 func (n *Node) openStatus() {
-	n.clockSkew = clockguard.NewSkewTracker(n.clock, n.view)
+	n.clockSkew = clockguard.NewSkewTracker(n.clock, n.clockGuard, n.view)
 	n.status = cluster.NewServingStatus(cluster.ServingStatusOptions{
 		Store: n.store, Metadata: n.metadataManager, ClockGuard: n.clockGuard,
 		Skew: n.clockSkew, Stopping: n.stoppingCtx,

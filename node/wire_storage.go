@@ -26,6 +26,9 @@ func (n *Node) openStorage(undo *cleanupStack) error {
 		return err
 	}
 	undo.add(store.Close)
+	if err := (fence{n}).checkStart(); err != nil {
+		return err
+	}
 	if err := checkDataDirCluster(n.cfg, store.Identity()); err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ func (n *Node) transportOptions() transport.Options {
 			metadataManager: n.metadataManager},
 		Clock:        peerClock{clock: n.clock, guard: n.clockGuard, skew: n.clockSkew},
 		LogPositions: logPositions{store: n.store, rollback: n.rollbackDetector},
+		Removals:     fence{n},
 		ProcessID:    n.store.ProcessID(),
 		Now:          n.opts.Now, Dial: n.opts.Dial, TLS: n.tls.peers, TLSPolicy: n.exposurePolicy,
 		Rand: n.opts.Rand, Logger: n.log, Limits: limits,

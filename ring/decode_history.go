@@ -37,7 +37,10 @@ func (d *decoder) dedicatedGroups(e *Epoch, format byte) {
 		if id := d.Bytes("bucket id", 8); id != nil {
 			c.Bucket = binary.BigEndian.Uint64(id)
 		}
-		c.Made = d.replicaCount("initial replication factor")
+		c.Made = int(d.Byte("initial replication factor"))
+		if !e.admitsNewBuckets(c.Made) {
+			d.Fail("invalid initial replication factor %d: must be 1 to %d, or a shared group", c.Made, MaxReplicas)
+		}
 		c.Since = d.Uvarint("epoch of the first replication factor change", 0, e.Number)
 		c.N, c.Centers = d.replicaCount("replication factor"), d.datacenterReplicas(format)
 		if c.Next, c.NextCenters = c.N, c.Centers; e.Joint() {

@@ -14,7 +14,8 @@ type Resized struct {
 	Bucket uint64
 	// Made is the replication factor with which the bucket was created. It is also the number of
 	// the bucket's original replication group, because all buckets created with replication factor
-	// N start in group N.
+	// N start in group N. For a bucket that was created in a shared group (see Shared), Made is the
+	// number of that group.
 	Made int
 	// Since is the epoch in which the bucket got its own replication group.
 	Since uint64
@@ -176,15 +177,16 @@ func (e *Epoch) beginDedicatedGroups(prev *Epoch, resizes []Resize) error {
 			return err
 		}
 		c := e.dedicatedGroup(e.Column(r.Bucket, r.Made))
-		if c == nil {
+		if c == nil || c.Bucket != r.Bucket {
+			parent, _ := prev.Resized(r.Made)
 			origin := make(epochTable, cells)
 			for p := range cells {
 				origin[p] = e.Origin(p, r.Made)
 			}
 			e.dedicatedGroups = append(e.dedicatedGroups, dedicatedGroup{
-				Resized{Bucket: r.Bucket, Made: r.Made, Since: e.Number, N: r.Made},
+				Resized{Bucket: r.Bucket, Made: r.Made, Since: e.Number, N: prev.Replicas(r.Made), Centers: parent.Centers},
 				ownerHistory{make(epochTable, cells), origin, make(epochTable, cells)},
-				placement{layout: e.Base, n: r.Made}, placement{},
+				prev.basePlacement(r.Made), placement{},
 			})
 			c = &e.dedicatedGroups[len(e.dedicatedGroups)-1]
 		}
@@ -210,9 +212,11 @@ func (e *Epoch) validateResize(r Resize, duplicate bool) error {
 	current, dedicated := e.Resized(e.Column(r.Bucket, r.Made))
 	if !dedicated {
 		current = Resized{Made: r.Made, N: r.Made}
+	} else if current.Bucket != r.Bucket {
+		current.Made = r.Made // the bucket is leaving a shared group
 	}
 	switch {
-	case r.Bucket == 0, current.Made != r.Made, r.Made < 1, r.Made > MaxReplicas:
+	case r.Bucket == 0, current.Made != r.Made, !e.admitsNewBuckets(r.Made):
 		return e.transitionErrorf("bucket %016x does not exist or was not created with N=%d", r.Bucket, r.Made)
 	case duplicate:
 		return e.transitionErrorf("the replication factor of bucket %016x would be changed twice; keep only one of the changes",

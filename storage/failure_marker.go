@@ -16,9 +16,14 @@ const failureMarkerFile = "FAILED"
 // WriteFailureMarker durably creates the failure marker in dir. File operations cannot be canceled,
 // so after the timeout WriteFailureMarker returns an error and leaves the write running.
 func WriteFailureMarker(fsys vfs.FS, dir string, timeout time.Duration) error {
+	return writeMarker(fsys, dir, failureMarkerFile, timeout)
+}
+
+// writeMarker durably creates an empty file, or gives up waiting after the timeout.
+func writeMarker(fsys vfs.FS, dir, name string, timeout time.Duration) error {
 	done := make(chan error, 1)
 	go func() {
-		f, err := fsys.Create(fsys.PathJoin(dir, failureMarkerFile), vfs.WriteCategoryUnspecified)
+		f, err := fsys.Create(fsys.PathJoin(dir, name), vfs.WriteCategoryUnspecified)
 		if err == nil {
 			err = errors.Join(f.Sync(), f.Close(), syncDir(fsys, dir))
 		}

@@ -103,3 +103,11 @@ func (l *hintUsage) snapshot() []HintStats {
 		return bytes.Compare(a.Target[:], b.Target[:])
 	})
 }
+
+// HasHints reports whether a target has hints other than an OverflowHint. It does not read the disk.
+func (hs *HintStore) HasHints(target NodeID) bool {
+	usage := hs.items.hintUsage
+	usage.mu.Lock()
+	defer usage.mu.Unlock()
+	return usage.targets[target].Items != 0
+}

@@ -34,6 +34,8 @@ type Members interface {
 	Health(ring.NodeID) coordinator.Health
 	// FullyHealthy reports whether the node's health is coordinator.Up.
 	FullyHealthy(ring.NodeID) bool
+	// IsDistant reports whether the round trip to a node is long enough to limit throughput.
+	IsDistant(ring.NodeID) bool
 }
 
 // Peers sends requests to other nodes and keeps the ring epochs of both sides consistent.

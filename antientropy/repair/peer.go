@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/starling-db/starling/antientropy"
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/transport"
-	"github.com/starling-db/starling/internal/workers"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
@@ -34,15 +34,18 @@ func (p sessionPeer) Call(
 // item.
 func (p sessionPeer) Push(ctx context.Context, id ring.NodeID, items []storage.MergeRequest) []error {
 	errs := make([]error, len(items))
-	workers.ParallelFor(len(items), func(i int) {
-		m := items[i]
-		address := &pb.ItemAddress{BucketId: m.Key.Bucket, PartitionKey: m.Key.Partition, SortKey: m.Key.Sort}
-		_, err := p.Call(ctx, id, m.Epoch, &pb.PeerRequest{Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
-			Item: address, State: causal.AppendState(nil, m.State),
-			Conflict: metadata.PolicyToProto(m.Policy), N: uint32(m.Group),
-		}}})
-		errs[i] = wrapItemRejection(err)
-	})
+	var pushes sync.WaitGroup
+	for i, m := range items { // the session limits the size of a batch
+		pushes.Go(func() {
+			address := &pb.ItemAddress{BucketId: m.Key.Bucket, PartitionKey: m.Key.Partition, SortKey: m.Key.Sort}
+			_, err := p.Call(ctx, id, m.Epoch, &pb.PeerRequest{Body: &pb.PeerRequest_Handoff{Handoff: &pb.Handoff{
+				Item: address, State: causal.AppendState(nil, m.State),
+				Conflict: metadata.PolicyToProto(m.Policy), N: uint32(m.Group),
+			}}})
+			errs[i] = wrapItemRejection(err)
+		})
+	}
+	pushes.Wait()
 	return errs
 }
 

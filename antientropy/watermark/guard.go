@@ -44,6 +44,9 @@ func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error
 	newGroups := make(map[int][]int)
 	for c := from.Columns() + 1; c <= to.Columns(); c++ {
 		resized, _ := to.Resized(c)
+		if resized.Made > from.Columns() { // this node also missed the creation of the shared group
+			resized, _ = to.Resized(resized.Made)
+		}
 		newGroups[resized.Made] = append(newGroups[resized.Made], c)
 	}
 	if len(newGroups) == 0 {

@@ -79,6 +79,13 @@ groups:
         annotations:
           summary: 'Clock skew detected on a node or client'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingclocksdiffer
+      - alert: StarlingPeersRejected
+        expr: sum by (job) (rate(starling_peer_hellos_refused_total[5m])) > 0
+        for: 10m
+        labels: {severity: ticket}
+        annotations:
+          summary: 'Nodes keep rejecting connections from other nodes; the cluster may be split'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingpeersrejected
       - alert: StarlingVersionsDiffer
         expr: count by (job) (count by (job, version) (starling_build_info)) > 1
         for: 1d
@@ -228,6 +235,15 @@ groups:
         annotations:
           summary: 'Node {{ $labels.instance }} cannot write its audit log and is dropping events'
           runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingauditdropped
+
+      # Datacenters
+      - alert: StarlingReplicationLagHigh
+        expr: max by (job, source, bucket) (starling_bucket_replication_lag_seconds > starling_bucket_replication_rpo_seconds)
+        for: 5m
+        labels: {severity: page}
+        annotations:
+          summary: 'Losing {{ $labels.source }} could lose {{ $value | humanizeDuration }} of writes to {{ $labels.bucket }}, which exceeds its RPO'
+          runbook_url: https://github.com/starling-db/starling/blob/main/docs/operate/alerts.md#starlingreplicationlaghigh
 
       # Backups
       - alert: StarlingRPOMissed

@@ -116,6 +116,9 @@ var lifeCycles = []lifeCycle{
 	}},
 	{"StarlingClocksDiffer", minute, 20,
 		singleSignal("starling_clock_ahead_seconds", patternOf(0, 0.1, 0.3), patternOf(0.4))},
+	{"StarlingPeersRejected", minute, 20, []signal{
+		{"starling_peer_hellos_refused_total", patternOf(0), patternOf(1), patternOf(0)},
+	}},
 	{"StarlingVersionsDiffer", hour, 30, []signal{ // the first upgrade takes eight hours
 		{`starling_build_info{instance="a",version="1"}`,
 			concat(constant(1, 10), constant(absent, 20)), patternOf(absent), patternOf(absent)},
@@ -200,6 +203,10 @@ var lifeCycles = []lifeCycle{
 	certificateCycle("StarlingCertificateExpiresSoon"), caCycle("StarlingCertificateExpiresSoon"),
 	certificateCycle("StarlingCertificateExpires"), caCycle("StarlingCertificateExpires"),
 	{"StarlingAuditDropped", minute, 20, singleSignal("starling_audit_dropped_total", withRestarts(0), patternOf(1))},
+	{"StarlingReplicationLagHigh", minute, 20, []signal{ // a restart raises the lag briefly
+		{`starling_bucket_replication_lag_seconds{source="eu",bucket="b"}`, patternOf(2, 62, 122, 2), ramp(2, 60, 20), nil},
+		{`starling_bucket_replication_rpo_seconds{source="eu",bucket="b"}`, patternOf(30), patternOf(30), nil},
+	}},
 	{"StarlingRPOMissed", minute, 20, singleSignal("starling_buckets_rpo_missed", patternOf(0, 1, 1, 0), patternOf(1))},
 	{"StarlingArchiveLate", minute, 20,
 		singleSignal("starling_archive_loss_seconds", patternOf(0, 2, 45, 4), ramp(2, 60, 20))},

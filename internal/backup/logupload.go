@@ -128,7 +128,7 @@ func (a *Archiver) nextBatch(skipIdle bool) *logBatch {
 		idle = directRetryInterval
 	}
 	if len(b.files) == 0 && len(b.takeovers) == 0 && !advancesFrontier &&
-		(skipIdle || a.opts.Now().Sub(a.lastUploadTime) < idle) {
+		(skipIdle || time.Since(a.lastUploadTime) < idle) {
 		return nil
 	}
 	b.name = archive.Name{
@@ -173,7 +173,7 @@ func (a *Archiver) uploadDueBatches(ctx context.Context, stopping bool) error {
 		pack := a.packs.Add(b.name, b.header, b.files)
 		a.mu.Lock()
 		a.lastObjectNumber, a.lastObjectEnd, a.lastUploadTime, a.inFlightBatch = b.name.SeqNum, b.name.End,
-			a.opts.Now(), nil
+			time.Now(), nil
 		a.ledger.archivedUntil = max(a.ledger.archivedUntil, b.archivedUntil)
 		a.ledger.lastHeader = b.header
 		for _, c := range b.takeovers {
@@ -270,11 +270,11 @@ func (a *Archiver) uploadMetadata(ctx context.Context) error {
 	document := a.opts.Metadata.EncodedDocument()
 	name := archive.MetadataName{At: a.opts.Clock.Peek().Boundary(), Fingerprint: a.opts.Metadata.Fingerprint()}
 	if name.Fingerprint != a.metadataUpload.fingerprint {
-		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.opts.Now()}
+		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: time.Now()}
 	}
-	first, age := a.opts.Members.IsFirstLiveMember(), a.opts.Now().Sub(a.metadataUpload.seenAt)
+	first, age := a.opts.Members.IsFirstLiveMember(), time.Since(a.metadataUpload.seenAt)
 	if a.metadataUpload.archived && first && age >= metadataRecheckInterval {
-		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: a.opts.Now()}
+		a.metadataUpload = metadataUpload{fingerprint: name.Fingerprint, seenAt: time.Now()}
 	}
 	if a.metadataUpload.archived || !first && age < metadataStandbyDelay {
 		return nil
@@ -312,8 +312,8 @@ func hasMetadata(ctx context.Context, st *store.Store, key archive.Key, fingerpr
 // ends the wait just after a new log segment is written to the spool, so that the upload includes
 // that segment. An urgent upload ends the wait early. It returns false if ctx is done.
 func (a *Archiver) awaitSegment(ctx context.Context, pause time.Duration) bool {
-	for from := a.opts.Now(); workers.SleepOrWake(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
-		if a.uploadNow.Swap(false) || a.opts.Now().Sub(from) >= pause-segmentDuration/2 {
+	for from := time.Now(); workers.SleepOrWake(ctx, min(pause+segmentDuration, 2*segmentDuration), a.spooledCh); {
+		if a.uploadNow.Swap(false) || time.Since(from) >= pause-segmentDuration/2 {
 			return true
 		}
 	}

@@ -26,16 +26,21 @@ func (e *DestinationOccupiedError) Error() string {
 
 // AdaptSettings returns the settings of a restored bucket, and one sentence for each way in which
 // they differ from the archived settings. existing is the empty destination bucket, or nil if the
-// restore creates it. members is the size of the cluster.
+// restore creates it. members is the size of the cluster. canPlace is true if the cluster can give a
+// new bucket the archived replicas per datacenter.
 //
 // An existing bucket takes the archived settings, except for its conflict policy and replication
 // factor, which a restore cannot change. The error is a *DestinationOccupiedError if the policy
 // differs, or if the bucket has fewer replicas than a new bucket would have. The default bucket is
 // exempt from the second rule because it cannot be dropped.
-func AdaptSettings(archived, existing *pb.Bucket, members int) (*pb.Bucket, []string, error) {
+func AdaptSettings(archived, existing *pb.Bucket, members int, canPlace bool) (*pb.Bucket, []string, error) {
 	b := proto.CloneOf(archived)
 	b.Id, b.CreatedHlc, b.AlteredHlc, b.NextN, b.Datacenters, b.NextDatacenters = 0, 0, 0, 0, nil, nil
 	b.N = min(archived.GetN(), uint32(members))
+	b.SharedGroup = 0
+	if canPlace {
+		b.Datacenters = maps.Clone(archived.GetDatacenters())
+	}
 	if existing != nil {
 		if err := checkDestinationSettings(b, existing); err != nil {
 			return nil, nil, err

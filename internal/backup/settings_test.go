@@ -11,6 +11,13 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
+func TestAdaptSettingsKeepsPlacement(t *testing.T) {
+	b, notes, err := AdaptSettings(&pb.Bucket{N: 2, Datacenters: ring.Centers{"eu": 2}}, nil, 3, true)
+	if err != nil || len(notes) > 0 || b.GetDatacenters()["eu"] != 2 {
+		t.Errorf("got %v, %q, %v; want eu=2 without notes", b, notes, err)
+	}
+}
+
 func TestAdaptSettings(t *testing.T) {
 	count := func(n uint32) *pb.Consistency { return &pb.Consistency{Kind: &pb.Consistency_Replicas{Replicas: n}} }
 	level := func(l pb.Level) *pb.Consistency { return &pb.Consistency{Kind: &pb.Consistency_Level{Level: l}} }
@@ -41,7 +48,7 @@ func TestAdaptSettings(t *testing.T) {
 			wantErr:  `bucket "b" already exists and has a different conflict policy (siblings instead of lww) and fewer replicas (N=1 instead of 3)`},
 	} {
 		t.Run(name, func(t *testing.T) {
-			b, notes, err := AdaptSettings(c.archived, c.existing, c.members)
+			b, notes, err := AdaptSettings(c.archived, c.existing, c.members, false)
 			if c.wantErr != "" || err != nil {
 				if !errors.As(err, new(*DestinationOccupiedError)) || fmt.Sprint(err) != c.wantErr {
 					t.Fatalf("got error %v, want %q", err, c.wantErr)

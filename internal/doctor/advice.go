@@ -30,6 +30,11 @@ var adviceByReason = []struct {
 		"check the kernel log and the storage service of the node's machine; " +
 			"the node recovers automatically when its disk responds",
 	},
+	{
+		[]string{"remaining wait", "its clock to catch up"},
+		"correct any wrong clock; if all are correct, wait, because a restart does not help, " +
+			"or replace the node and lose the writes that it has not replicated",
+	},
 	{[]string{"its clock"}, "correct the clock on the node's machine; the node then recovers automatically"},
 	{[]string{"stopping"}, "wait for the node to stop, then start it again"},
 	{

@@ -66,6 +66,11 @@ func checkNodes(s *clusterState) (findings []Finding) {
 				Help:    downNodeAdvice(n.Name),
 				Nodes:   []string{n.Name},
 			})
+		case n.Liveness == client.Suspect && n.Reason != "":
+			findings = append(findings, Finding{
+				State: StateFail, Message: n.Name + " is suspect: " + n.Reason, Help: adviceFor(n.Reason),
+				Nodes: []string{n.Name},
+			})
 		case n.Liveness != client.Alive:
 			findings = append(findings, Finding{
 				State: StateWarn, Message: n.Name + " is " + humanize.NodeState(n),

@@ -72,6 +72,10 @@ func TestDiagnose(t *testing.T) {
 		{func(s *clusterState) {
 			s.status.Nodes[0].Ready, s.status.Nodes[0].Reason = false, "its clock differs by 3s"
 		}, "nodes", StateFail, "not ready correct the clock"},
+		{func(s *clusterState) {
+			s.status.Nodes[0].Liveness = client.Suspect
+			s.status.Nodes[0].Reason = "its clock has issued timestamps in the future (remaining wait: about 59m0s)"
+		}, "nodes", StateFail, "59m0s replace the node"},
 		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckLocks = 2 }, "data", StateFail, "2 stuck locks"},
 		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckRecords = 1 }, "data", StateWarn, "1 stuck record"},
 		{func(s *clusterState) {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/ring"
 )
 
 // Finding is one result of a check.
@@ -32,6 +33,7 @@ type clusterState struct {
 	status  *client.Status
 	buckets []client.Bucket
 	ring    *client.RingDescription
+	layout  *ring.Layout
 	archive *client.Archive
 }
 
@@ -71,6 +73,9 @@ func fetchClusterState(ctx context.Context, c Cluster) (s clusterState, err erro
 		return s, err
 	}
 	s.buckets = routing.Buckets
+	if routing.Epoch != nil {
+		s.layout = routing.Epoch.Base
+	}
 	if s.ring, err = c.DescribeRing(ctx); err != nil {
 		return s, err
 	}
@@ -91,6 +96,7 @@ var checks = []struct {
 	{"gossip", checkGossip, "no node has received gossip from another cluster"},
 	{"versions", checkVersions, "all nodes run the same Starling version"},
 	{"replicas", checkReplicas, "replicas are on separate nodes, and in separate zones if zones are configured"},
+	{"failures", checkPlacements, "there are no buckets"},
 	{"ring", checkRing, "no topology change is staged or in progress"},
 	{"data", checkReplicaSync, "no responding node reports missing data or overdue repair"},
 	{"gc", checkGC, "no responding node reports deleted or expired data to purge"},

@@ -59,6 +59,7 @@ type nodeHealth struct {
 	probing                    bool
 
 	latency latencyTracker
+	pings   recentPings
 }
 
 // NewDetector returns a Detector in which every node except Self is initially Dead.

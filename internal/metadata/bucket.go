@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -122,7 +123,7 @@ func BucketID(name string, generation uint64) uint64 {
 func effectiveBucket(w *pb.Bucket, epoch *ring.Epoch) (effective *pb.Bucket, group int) {
 	group = int(w.GetN())
 	if epoch != nil {
-		group = epoch.Column(w.GetId(), group)
+		group = epoch.Column(w.GetId(), cmp.Or(int(w.GetSharedGroup()), group))
 	}
 	if group == int(w.GetN()) {
 		return w, group
@@ -130,6 +131,9 @@ func effectiveBucket(w *pb.Bucket, epoch *ring.Epoch) (effective *pb.Bucket, gro
 	effective = proto.CloneOf(w)
 	resized, _ := epoch.Resized(group)
 	effective.N, effective.Datacenters = uint32(resized.N), resized.Centers
+	if !resized.Shared() {
+		effective.SharedGroup = 0
+	}
 	if resized.Changes() {
 		effective.NextN, effective.NextDatacenters = uint32(resized.Next), resized.NextCenters
 	}
@@ -255,6 +259,13 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 		RpoMs: in.GetRpoMs(), RtoMs: in.GetRtoMs(), Internal: in.GetInternal(),
 		Schema: bytes.Clone(in.GetSchema()),
 	}
+	if centers := ring.Centers(in.GetDatacenters()); len(centers) > 0 {
+		out.Datacenters = maps.Clone(centers)
+		out.N = cmp.Or(out.N, uint32(centers.Replicas()))
+		if problem := centers.Fault(int(out.N)); problem != "" {
+			return nil, &InvalidSettingError{out.Name, "datacenters", "is invalid: " + problem}
+		}
+	}
 	if out.N == 0 {
 		out.N = uint32(min(defaultReplicas, members))
 	}
@@ -263,10 +274,6 @@ func normalizeBucket(in *pb.Bucket, members int) (*pb.Bucket, error) {
 	}
 	if out.Durability == pb.Durability_DURABILITY_UNSPECIFIED {
 		out.Durability = pb.Durability_DURABILITY_SYNC
-	}
-	if len(in.GetDatacenters()) > 0 {
-		return nil, &InvalidSettingError{out.Name, "datacenters",
-			"cannot be set on a new bucket; create the bucket first, then set its replicas per datacenter (starling cluster replicas)"}
 	}
 	if int64(out.N) > int64(members) {
 		return nil, &InvalidSettingError{out.Name, "n",

@@ -75,6 +75,9 @@ func (c *Catalog) createBucket(
 			}
 			return b, false, err
 		}
+		if err := assignSharedGroup(want, state.snap.Epoch); err != nil {
+			return nil, false, err
+		}
 		requested, err := c.newReservation(state, want, max(minGeneration, existing.GetGeneration()+1))
 		if err != nil {
 			return nil, false, err
@@ -362,6 +365,7 @@ func (c *Catalog) recommitExisting(
 	ctx context.Context, existing *pb.BucketEntry, want *pb.Bucket, restore *pb.Restore,
 ) (*Bucket, error) {
 	if effective, _ := effectiveBucket(existing.GetBucket(), c.meta.Snapshot().Epoch); !sameSettings(effective, want) ||
+		!hasPlacementOf(effective, want) ||
 		restore == nil && !hasIndexesOf(effective, want) ||
 		restore != nil && !sameRestore(existing.GetRestore(), restore) {
 		return nil, fmt.Errorf("bucket %q: %w", want.GetName(), ErrBucketExists)

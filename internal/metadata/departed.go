@@ -136,6 +136,21 @@ func (m *Manager) MarkHandoffComplete(ctx context.Context) error {
 	})
 }
 
+// checkRemoval calls Options.CheckRemoval if a merge is the first to say that the cluster no longer
+// waits for this node. A node that completes its handoff records that itself, before any peer knows.
+func (m *Manager) checkRemoval(cur, merged *Document) error {
+	if m.opts.CheckRemoval == nil || !cur.Bootstrapped() {
+		return nil
+	}
+	key := hex.EncodeToString(m.opts.ID[:])
+	isFinal := func(d *pb.Departure) bool { return d.GetGone() && !d.GetCandidate() }
+	departure := merged.wire.GetDeparted()[key]
+	if !isFinal(departure) || isFinal(cur.wire.GetDeparted()[key]) {
+		return nil
+	}
+	return m.opts.CheckRemoval(departure.GetLost())
+}
+
 // awaitsHandoff reports whether the node's join was aborted and the node has not yet reported that
 // its handoff is complete.
 func (d *Document) awaitsHandoff(id ring.NodeID) bool {

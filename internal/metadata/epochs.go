@@ -33,6 +33,9 @@ type EpochChange struct {
 	// ResizedBuckets lists the buckets whose replication changes, identified by ID only. It is
 	// read-only.
 	ResizedBuckets []*pb.ResizedBucket
+	// RemovedDatacenters lists the datacenters that have no members after the rebalance. It is
+	// read-only.
+	RemovedDatacenters []string
 }
 
 // InstallEpoch adds a committed epoch to the cluster metadata. It persists the epoch, publishes it
@@ -166,6 +169,11 @@ func fillRebalanceDiff(c *pb.EpochChange, e *ring.Epoch) {
 			c.Removed = append(c.Removed, m.ID[:])
 		}
 	}
+	for _, name := range e.Base.Datacenters() {
+		if e.Next.NodesIn(name) == 0 {
+			c.RemovedDatacenters = append(c.RemovedDatacenters, name)
+		}
+	}
 	if n := e.Next.Partitions(); n != e.Base.Partitions() {
 		c.Partitions = uint32(n)
 	}
@@ -203,7 +211,7 @@ func checkHistory(d *pb.ClusterDocument) error {
 		known := kind == pb.EpochChange_KIND_BEGUN || kind == pb.EpochChange_KIND_COMMITTED ||
 			kind == pb.EpochChange_KIND_ABORTED
 		tooLarge := len(c.GetAdded())+len(c.GetRemoved())+len(c.GetChanged()) > 2*maxNodes ||
-			len(c.GetBuckets()) > MaxBuckets
+			len(c.GetBuckets()) > MaxBuckets || len(c.GetRemovedDatacenters()) > maxNodes
 		if n == 0 || !known || tooLarge || c.GetToVersion() <= c.GetFromVersion() || c.GetAtHlc() == 0 {
 			return malformedErrorf("invalid ring history entry for epoch %d", n)
 		}
@@ -226,6 +234,7 @@ func (d *Document) history() []EpochChange {
 			ToLayoutVersion: c.GetToVersion(), InstalledAt: c.GetAtHlc(),
 			Added: nodeIDs(c.GetAdded()), Removed: nodeIDs(c.GetRemoved()),
 			Changed: nodeIDs(c.GetChanged()), NewPartitionCount: int(c.GetPartitions()), ResizedBuckets: c.GetBuckets(),
+			RemovedDatacenters: c.GetRemovedDatacenters(),
 		})
 	}
 	return out

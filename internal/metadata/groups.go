@@ -36,11 +36,15 @@ func (s *Snapshot) DistinctQuorums() []ring.Quorums {
 
 // DedicatedGroupBucketName returns the name of the only bucket in a dedicated replication group. A
 // bucket gets a dedicated group when its replication factor is changed. If the bucket has been
-// dropped, the result is its ID in hex. For a shared group, the result is "".
+// dropped, the result is its ID in hex. For the group of a placement, it is "group" and the number.
+// For the group of a replication factor, it is "".
 func (s *Snapshot) DedicatedGroupBucketName(group int) string {
 	resized, ok := s.Epoch.Resized(group)
 	if !ok {
 		return ""
+	}
+	if resized.Shared() {
+		return fmt.Sprintf("group %d", group)
 	}
 	if b, exists := s.BucketByID(resized.Bucket); exists {
 		return b.Name

@@ -55,6 +55,7 @@ func winningEntry(committed, granted, requested *pb.BucketEntry, droppedGen uint
 // two must have the same generation, settings, indexes and restore, and e must not be dropped.
 func matchesReservation(e, requested *pb.BucketEntry) bool {
 	return e.GetGeneration() == requested.GetGeneration() && !e.GetDropped() &&
+		e.GetBucket().GetSharedGroup() == requested.GetBucket().GetSharedGroup() &&
 		sameSettings(e.GetBucket(), requested.GetBucket()) &&
 		hasIndexesOf(e.GetBucket(), requested.GetBucket()) && hasIndexesOf(requested.GetBucket(), e.GetBucket()) &&
 		sameRestore(e.GetRestore(), requested.GetRestore())

@@ -45,6 +45,9 @@ func (m *Manager) mergeDocument(ctx context.Context, d *Document) (changed bool,
 			!d.hasStagedJoin(m.opts.ID, m.self.Name):
 			return nil, ErrNotMember
 		}
+		if err := m.checkRemoval(cur, merged); err != nil {
+			return nil, err
+		}
 		return merged, errors.Join(m.checkClusterID(merged), m.checkFeatureLevel(merged))
 	})
 }

@@ -47,7 +47,7 @@ const (
 
 // ErrClockJumped reports that the wall clock jumped relative to the monotonic clock, and that other
 // nodes do not confirm the new time.
-var ErrClockJumped = errors.New("this node's clock has jumped and disagrees with most other nodes")
+var ErrClockJumped = errors.New("this node's clock has jumped, and no majority of the live nodes confirms the new time")
 
 // Fault is an error for a client or peer. It has a gRPC code, a documented reason, a human-readable
 // message and machine-readable metadata.

@@ -62,6 +62,8 @@ type Members interface {
 	Name(ring.NodeID) string
 	// FullyHealthy reports whether a node is alive, ready and not suspected of having failed.
 	FullyHealthy(ring.NodeID) bool
+	// IsDistant reports whether the round trip to a node is long enough to limit throughput.
+	IsDistant(ring.NodeID) bool
 }
 
 // Catalog describes the buckets that this node knows.

@@ -228,11 +228,15 @@ func TestPickNextRead(t *testing.T) {
 		busy     map[ring.NodeID]int
 		backoffs map[ring.NodeID]sourceBackoff
 		down     int
+		distant  bool
 		from     int
 		wait     time.Duration
 	}{
 		"the first":         {from: 1, change: func(*job) {}},
 		"the first is busy": {from: 2, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(*job) {}},
+		"it is busy, but distant": {
+			from: 1, distant: true, busy: map[ring.NodeID]int{nodeID(1): maxReadsPerSource}, change: func(*job) {},
+		},
 		"it is busy, and leaving": {
 			busy:   map[ring.NodeID]int{nodeID(1): maxReadsPerSource},
 			change: func(j *job) { j.NumLeavingSources, j.SelfIsSource = 1, true },
@@ -261,7 +265,7 @@ func TestPickNextRead(t *testing.T) {
 		"it waits":      {wait: time.Second, change: func(j *job) { j.retryAt = at(1) }},
 	} {
 		j, from, wait := pickNextRead([]*job{makeJob(c.change)}, c.busy, c.backoffs,
-			func(n ring.NodeID) bool { return n != nodeID(c.down) }, now)
+			func(n ring.NodeID) bool { return n != nodeID(c.down) }, func(ring.NodeID) bool { return c.distant }, now)
 		if (j != nil) != (c.from > 0) || c.from > 0 && from != nodeID(c.from) || wait != c.wait {
 			t.Errorf("%s: from %v after %v, want %d after %v", name, from, wait, c.from, c.wait)
 		}

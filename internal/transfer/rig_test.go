@@ -107,6 +107,7 @@ func newStreamFixture(t testing.TB) *streamFixture {
 
 func (r *streamFixture) Name(id ring.NodeID) string       { return id.String() }
 func (r *streamFixture) FullyHealthy(id ring.NodeID) bool { return !r.down[id] }
+func (r *streamFixture) IsDistant(ring.NodeID) bool       { return false }
 func (r *streamFixture) BucketsInGroup(int) []uint64      { return []uint64{bucket} }
 func (r *streamFixture) IsKnownBucket(b uint64) bool      { return b == bucket }
 

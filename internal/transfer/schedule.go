@@ -80,7 +80,7 @@ type sourceBackoff struct {
 }
 
 // maxReadsPerSource is the number of ranges read concurrently from one source, so that fetching one
-// page overlaps with merging and syncing another.
+// page overlaps with merging and syncing another. Only maxConcurrentReads limits a distant source.
 const maxReadsPerSource = 3
 
 // pickNextRead returns the first job that can run, and the node (source) to read its range from. A
@@ -91,8 +91,8 @@ const maxReadsPerSource = 3
 // If no job can run, j is nil and wait is the time until the next backoff expires. wait is zero if
 // nothing is backing off.
 func pickNextRead(
-	jobs []*job, activeReads map[ring.NodeID]int, backoffs map[ring.NodeID]sourceBackoff, isUp func(ring.NodeID) bool,
-	now time.Time,
+	jobs []*job, activeReads map[ring.NodeID]int, backoffs map[ring.NodeID]sourceBackoff,
+	isUp, isDistant func(ring.NodeID) bool, now time.Time,
 ) (j *job, source ring.NodeID, wait time.Duration) {
 	wakeAt := func(t time.Time) {
 		if d := t.Sub(now); d > 0 && (wait == 0 || d < wait) {
@@ -111,7 +111,7 @@ func pickNextRead(
 		for i, id := range j.Sources {
 			switch {
 			case j.sourcesRead[id]:
-			case activeReads[id] >= maxReadsPerSource:
+			case activeReads[id] >= maxReadsPerSource && !isDistant(id):
 				if i < j.NumLeavingSources && isUp(id) {
 					numBusyLeaving++
 				}

@@ -118,7 +118,7 @@ func (r *streamRun) loop(ctx context.Context) error {
 		wait := pollInterval
 		for r.numActiveReads < maxConcurrentReads {
 			j, source, until := pickNextRead(r.jobs, r.activeReads, r.sourceBackoffs,
-				r.streamer.opts.Members.FullyHealthy,
+				r.streamer.opts.Members.FullyHealthy, r.streamer.opts.Members.IsDistant,
 				r.streamer.opts.Clock.WallTime())
 			if j == nil {
 				if until > 0 {

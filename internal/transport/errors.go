@@ -14,6 +14,9 @@ import (
 // errorDomain is the domain of Starling's google.rpc.ErrorInfo details.
 const errorDomain = "starling"
 
+// removedKey is the ErrorInfo metadata key by which a rejection tells a node that it was removed.
+const removedKey = "removed"
+
 // Reasons for rejecting a handshake message (Hello), in addition to WRONG_CLUSTER. They are used
 // only between nodes, so they are not in the public Reason enum.
 const (
@@ -95,6 +98,12 @@ type HelloRefusedError struct {
 	// Reason is WRONG_CLUSTER, WRONG_NODE, WRONG_PROTOCOL or BAD_HELLO.
 	Reason  string
 	Message string
+
+	// senderIsOutdated is set if the sender of the Hello belongs to an earlier incarnation of the same
+	// cluster. That alone does not exclude it, because survivors adopt a recovery one by one.
+	senderIsOutdated bool
+	// senderWasRemoved is set if that sender is not a survivor. It is sent as removedKey.
+	senderWasRemoved bool
 }
 
 func (e *HelloRefusedError) Error() string {
@@ -133,7 +142,11 @@ func reasonName(r pb.Reason) string { return strings.TrimPrefix(r.String(), "REA
 // toStatus converts e to the gRPC status with which the stream is ended.
 func (e *HelloRefusedError) toStatus() error {
 	st := status.New(codes.PermissionDenied, e.Message)
-	if full, err := st.WithDetails(&errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain}); err == nil {
+	info := &errdetails.ErrorInfo{Reason: e.Reason, Domain: errorDomain}
+	if e.senderWasRemoved {
+		info.Metadata = map[string]string{removedKey: "true"}
+	}
+	if full, err := st.WithDetails(info); err == nil {
 		st = full
 	}
 	return st.Err()
@@ -148,7 +161,10 @@ func parseHelloRefusedError(err error, peer Peer) *HelloRefusedError {
 	}
 	for _, d := range st.Details() {
 		if info, ok := d.(*errdetails.ErrorInfo); ok && info.GetDomain() == errorDomain {
-			return &HelloRefusedError{Peer: peer, Reason: info.GetReason(), Message: st.Message()}
+			return &HelloRefusedError{
+				Peer: peer, Reason: info.GetReason(), Message: st.Message(),
+				senderWasRemoved: info.GetMetadata()[removedKey] == "true",
+			}
 		}
 	}
 	return nil

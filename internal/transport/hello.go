@@ -94,9 +94,11 @@ func (id Identity) validateHello(h *pb.Hello) (bootstrapping bool, refused *Hell
 			"two different clusters are named %q: a node with cluster id %x cannot connect to a node with cluster id %x",
 			h.Cluster, h.ClusterId, id.ClusterID)
 	case h.Incarnation != id.Incarnation:
-		return refuse(wrongCluster,
+		_, refused = refuse(wrongCluster,
 			"one of the two nodes missed a recovery of cluster %q: the connecting node has cluster incarnation %d, but the receiving node has %d",
 			h.Cluster, h.Incarnation, id.Incarnation)
+		refused.senderIsOutdated = h.Incarnation < id.Incarnation
+		return false, refused
 	}
 	return false, nil
 }

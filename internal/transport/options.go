@@ -74,6 +74,16 @@ type LogPositions interface {
 	OnHello(node NodeID, process uint64, remembered *pb.RememberedLog)
 }
 
+// Removals tells the nodes that a recovery has excluded about their removal. They cannot learn of it
+// from the cluster metadata, because their handshakes are rejected.
+type Removals interface {
+	// WasRemoved reports whether the cluster has permanently removed a node.
+	WasRemoved(NodeID) bool
+	// OnRemovedBy is called when a peer with the same cluster ID and a higher incarnation reports
+	// that this node was removed. It must not block.
+	OnRemovedBy(NodeID)
+}
+
 // TLSPolicy reports whether peers with public addresses must use TLS.
 type TLSPolicy interface{ RequiresTLS() bool }
 
@@ -83,6 +93,8 @@ type Options struct {
 	Self         LocalNode
 	Clock        Clock
 	LogPositions LogPositions
+	// Removals may be nil, in which case removals are neither reported nor acted on.
+	Removals Removals
 	// ProcessID identifies this process to peers, so that they can tell when the node has
 	// restarted.
 	ProcessID uint64

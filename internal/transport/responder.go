@@ -139,6 +139,9 @@ func (rs *responder) handshake() error {
 		refused = rs.opts.verifyCertificate(rs.stream.Context(), h)
 	}
 	if refused != nil {
+		if refused.senderIsOutdated && rs.opts.Removals != nil {
+			refused.senderWasRemoved = rs.opts.Removals.WasRemoved(NodeID(h.NodeId))
+		}
 		return rs.refuseHello(refused)
 	}
 	rs.hello = h

@@ -152,6 +152,9 @@ func (s *stream) open(conn *grpc.ClientConn) (clientStream, error) {
 		return st, nil
 	}
 	if refused := parseHelloRefusedError(err, s.peer); refused != nil {
+		if refused.senderWasRemoved && s.opts.Removals != nil {
+			s.opts.Removals.OnRemovedBy(s.peer.ID)
+		}
 		return nil, refused
 	}
 	if cause := context.Cause(s.ctx); cause != nil {

@@ -22,12 +22,16 @@ type bucketHandler struct {
 	metadataManager *metadata.Manager
 	view            *cluster.View
 	peers           *peers.Peers
+	topologyHandler *topologyHandler
 }
 
 // CreateBucket creates a bucket.
 func (s *bucketHandler) CreateBucket(
 	ctx context.Context, req *pb.CreateBucketRequest,
 ) (*pb.CreateBucketResponse, error) {
+	if err := s.topologyHandler.ensureSharedGroup(ctx, req.GetBucket()); err != nil {
+		return nil, err
+	}
 	b, created, err := s.metadataManager.Catalog().Create(ctx, req.GetBucket())
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)

@@ -40,6 +40,9 @@ func (s *topologyHandler) previewRebalance(ctx context.Context, joint *ring.Epoc
 	}
 	out.Warnings = append(out.Warnings, s.downNodeAdviceForPlan(snap, joint)...)
 	out.Warnings = append(out.Warnings, transactionBucketWarnings(snap, joint)...)
+	tolerance, regressions := plannedSurvival(snap, joint)
+	out.FaultTolerance = tolerance
+	out.Warnings = append(out.Warnings, regressions...)
 	replicaBytes := s.estimateReplicaBytes(ctx, snap.Epoch)
 	for _, group := range v.ByN {
 		planned := &pb.PlannedN{N: uint32(group.N), Moves: uint32(len(group.Moves)), NBefore: uint32(group.Bucket.N),
@@ -165,7 +168,7 @@ func (s *topologyHandler) ringEventProto(snap *metadata.Snapshot, c metadata.Epo
 		Epoch: c.Number, Kind: pb.RingEvent_Kind(c.Kind), FromLayout: c.FromLayoutVersion, ToLayout: c.ToLayoutVersion,
 		TimeMs: causal.HLC(c.InstalledAt).Millis(),
 		Added:  names(c.Added), Removed: names(c.Removed), Changed: names(c.Changed),
-		Partitions: uint32(c.NewPartitionCount), Buckets: buckets,
+		Partitions: uint32(c.NewPartitionCount), Buckets: buckets, RemovedDatacenters: c.RemovedDatacenters,
 	}
 }
 

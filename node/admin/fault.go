@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -12,6 +13,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/fault"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 )
 
 // faultHandler injects faults into this node for drills, which are failure tests that operators run
@@ -30,7 +32,10 @@ func (s *faultHandler) Disturb(ctx context.Context, req *pb.DisturbRequest) (*pb
 	duration := time.Duration(req.GetMs()) * time.Millisecond
 	kill := req.GetHow() == pb.Disturbance_DISTURBANCE_KILL
 	switch {
-	case req.GetNode() != s.cfg.Name:
+	case req.GetDatacenter() != nil && req.GetNode() != "":
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
+			"the fault injection request must name either a node or a datacenter")
+	case req.GetDatacenter() == nil && req.GetNode() != s.cfg.Name:
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"the fault injection request is for node %s, but this is node %s",
 			rpcerr.QuoteTruncated(req.GetNode()), s.cfg.Name)
@@ -44,13 +49,18 @@ func (s *faultHandler) Disturb(ctx context.Context, req *pb.DisturbRequest) (*pb
 		return nil, errDrillRefused("node %s does not allow this type of drill; start it with --drills %s",
 			s.cfg.Name, requiredDrillMode(kill))
 	}
-	if err := s.checkFaultTolerance(ctx); err != nil {
+	unavailable, err := s.checkFaultTolerance(ctx, req.GetDatacenter())
+	if err != nil {
 		return nil, err
+	}
+	resp := &pb.DisturbResponse{UnavailableBuckets: unavailable}
+	if req.GetDatacenter().GetDryRun() {
+		return resp, nil
 	}
 	if err := s.faults.Inject(req.GetHow(), duration); err != nil {
 		return nil, errDrillRefused("%v", err)
 	}
-	return &pb.DisturbResponse{}, nil
+	return resp, nil
 }
 
 func requiredDrillMode(kill bool) string {
@@ -60,15 +70,19 @@ func requiredDrillMode(kill bool) string {
 	return config.DrillsOn
 }
 
-// checkFaultTolerance returns an error if the cluster cannot safely lose this node right now.
-func (s *faultHandler) checkFaultTolerance(ctx context.Context) error {
+// checkFaultTolerance returns an error if the cluster cannot safely lose this node right now. If dc
+// is set, it checks the loss of the node's datacenter, and returns the buckets that would have no quorum.
+func (s *faultHandler) checkFaultTolerance(ctx context.Context, dc *pb.DatacenterFault) ([]string, error) {
 	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() || snap.Epoch.Joint() {
-		return errDrillRefused("a rebalance is in progress; wait for it to finish (starling cluster status)")
+		return nil, errDrillRefused("a rebalance is in progress; wait for it to finish (starling cluster status)")
+	}
+	if dc != nil {
+		return s.checkDatacenterFault(ctx, snap, dc)
 	}
 	for _, b := range snap.Buckets() {
 		if b.N < 3 {
-			return errDrillRefused(
+			return nil, errDrillRefused(
 				"bucket %s has only %d replicas, so its partitions would lose quorum if one node failed; "+
 					"raise its replication factor first (starling cluster replicas)",
 				rpcerr.QuoteTruncated(b.Name), b.N)
@@ -76,9 +90,61 @@ func (s *faultHandler) checkFaultTolerance(ctx context.Context) error {
 	}
 	status, err := s.statusHandler.Status(ctx, &pb.StatusRequest{})
 	if err != nil {
-		return err
+		return nil, err
 	}
-	for _, n := range status.GetNodes() {
+	return nil, checkHealthyForDrill(status.GetNodes())
+}
+
+func (s *faultHandler) checkDatacenterFault(
+	ctx context.Context, snap *metadata.Snapshot, dc *pb.DatacenterFault,
+) (unavailable []string, err error) {
+	// After the dry run, the datacenter's other nodes may already have failed. This node must
+	// neither wait for their status nor refuse because of them.
+	status, err := s.statusHandler.Status(ctx, &pb.StatusRequest{Local: !dc.GetDryRun()})
+	if err != nil {
+		return nil, err
+	}
+	fails := func(id []byte) bool {
+		name, member := snap.Epoch.DatacenterOf(ring.NodeID(id))
+		return member && name == dc.GetName()
+	}
+	if !fails(status.GetNodeId()) {
+		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "node %s is not in datacenter %s",
+			s.cfg.Name, rpcerr.QuoteTruncated(dc.GetName()))
+	}
+	if len(snap.Epoch.Base.Datacenters()) == 1 {
+		return nil, errDrillRefused("the cluster has only one datacenter")
+	}
+	unavailable = bucketsNeedingDatacenter(snap, dc.GetName())
+	if dc.GetDryRun() {
+		return unavailable, checkHealthyForDrill(status.GetNodes())
+	}
+	if len(unavailable) > 0 && !dc.GetAcceptOutage() {
+		return nil, errDrillRefused("bucket %s would have no quorum, and the request does not accept an outage",
+			rpcerr.QuoteTruncated(unavailable[0]))
+	}
+	others := slices.DeleteFunc(status.GetNodes(), func(n *pb.NodeStatus) bool { return fails(n.GetId()) })
+	return unavailable, checkHealthyForDrill(others)
+}
+
+// bucketsNeedingDatacenter returns the sorted names of the buckets whose default consistency levels
+// cannot be met without the datacenter.
+func bucketsNeedingDatacenter(snap *metadata.Snapshot, datacenter string) (names []string) {
+	available := make(map[ring.Quorums]bool)
+	for _, q := range snap.DistinctQuorums() {
+		available[q] = snap.Epoch.HasQuorumWithout(datacenter, q.N, q.R) && snap.Epoch.HasQuorumWithout(datacenter, q.N, q.W)
+	}
+	for _, b := range snap.Buckets() {
+		if !available[ring.Quorums{N: b.ReplicationGroup, R: b.R, W: b.W}] {
+			names = append(names, b.Name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
+func checkHealthyForDrill(nodes []*pb.NodeStatus) error {
+	for _, n := range nodes {
 		switch {
 		case n.GetMember() && (n.GetLiveness() != pb.Liveness_LIVENESS_ALIVE || !n.GetReady()):
 			return errDrillRefused("node %s is down or not ready", n.GetName())

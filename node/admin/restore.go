@@ -71,7 +71,9 @@ func (s *backupHandler) previewRestore(
 	if target != nil {
 		existing = target.Proto()
 	}
-	settings, adjustments, err := backup.AdaptSettings(p.Bucket, existing, len(s.metadataManager.Snapshot().Epoch.Base.Members()))
+	snap := s.metadataManager.Snapshot()
+	settings, adjustments, err := backup.AdaptSettings(
+		p.Bucket, existing, len(snap.Epoch.Base.Members()), snap.CanPlace(p.Bucket))
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +105,9 @@ func (s *backupHandler) startRestore(
 		backup.RestoreSatisfies(target.Restore, p.Restore):
 		b, err = s.metadataManager.Catalog().AllowPartialRestore(ctx, target)
 	case target == nil || target.Restore != nil:
+		if err := s.topologyHandler.ensureSharedGroup(ctx, settings); err != nil {
+			return nil, err
+		}
 		b, err = s.metadataManager.Catalog().CreateForRestore(ctx, settings, p.Restore)
 	default:
 		// Check again, because planning may have taken minutes.

@@ -29,6 +29,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/fault"
 	"github.com/starling-db/starling/node/peers"
+	"github.com/starling-db/starling/node/replag"
 	"github.com/starling-db/starling/node/security"
 	"github.com/starling-db/starling/node/telemetry/slowlog"
 	"github.com/starling-db/starling/node/topology"
@@ -92,6 +93,7 @@ type Options struct {
 	RepairSessions  *repair.Sessions
 	WatermarkRounds *repair.Rounds
 	Watermarks      *watermark.Table
+	ReplicationLag  *replag.Monitor
 	Backup          *backup.Service
 	Undo            *undo.Runner // runs the tasks that revert a bucket's writes in a time window
 
@@ -105,23 +107,23 @@ type Options struct {
 // New returns a Service with one handler for each area.
 func New(o Options) *Service {
 	s := &Service{}
+	s.topologyHandler = &topologyHandler{
+		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, metadataManager: o.Metadata, view: o.View,
+		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,
+		rangeStreamer: o.RangeStreamer,
+	}
 	s.bucketHandler = &bucketHandler{
 		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, metadataManager: o.Metadata, view: o.View,
-		peers: o.Peers,
+		peers: o.Peers, topologyHandler: s.topologyHandler,
 	}
 	s.statusHandler = &statusHandler{
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		transactions:   o.Transactions,
+		transactions: o.Transactions, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler,
-	}
-	s.topologyHandler = &topologyHandler{
-		clock: o.Clock, self: o.View.Self(), log: o.Log, tasks: o.Tasks, metadataManager: o.Metadata, view: o.View,
-		buckets: o.Buckets, detector: o.Detector, epochConsensus: o.EpochConsensus, topology: o.Topology,
-		rangeStreamer: o.RangeStreamer,
 	}
 	s.securityHandler = &securityHandler{
 		clock: o.Clock, admission: o.Admission, metadataManager: o.Metadata, view: o.View, access: o.Access, keys: o.Keys,

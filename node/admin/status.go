@@ -22,6 +22,7 @@ import (
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/peers"
+	"github.com/starling-db/starling/node/replag"
 	"github.com/starling-db/starling/node/security"
 	"github.com/starling-db/starling/node/telemetry/slowlog"
 	"github.com/starling-db/starling/node/transaction"
@@ -51,6 +52,7 @@ type statusHandler struct {
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
 	watermarks      *watermark.Table
+	replicationLag  *replag.Monitor
 	exposurePolicy  *security.ExposurePolicy
 	rangeStreamer   *transfer.Mover
 	certs           *certs.Manager // nil if the node has no certificates
@@ -68,7 +70,7 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 	snap := s.metadataManager.Snapshot()
 	resp := &pb.StatusResponse{
 		Cluster: snap.Cluster, NodeId: s.self[:], Version: s.version, ServerTimeMs: s.clock.WallTime().UnixMilli(),
-		OpenTo: s.exposurePolicy.DescribeOpenAccess(),
+		OpenTo: s.exposurePolicy.DescribeOpenAccess(), Replication: s.replicationLag.Lags(),
 	}
 	if snap.Bootstrapped() {
 		resp.ClusterId, resp.Epoch, resp.Partitions = snap.ClusterID[:], snap.Epoch.Number,
@@ -79,6 +81,9 @@ func (s *statusHandler) Status(ctx context.Context, req *pb.StatusRequest) (*pb.
 	for _, id := range s.view.KnownNodes(snap) {
 		node := s.nodeStatus(snap, id, reports.hints)
 		node.Lag = reports.lags[id]
+		if !s.view.GossipDead(id) {
+			node.Reason = s.readiness.PeerClockProblem(id)
+		}
 		if reply := reports.replies[id]; reply != nil {
 			node.Reason, node.Troubles = reply.GetReason(), reply.GetTroubles()
 			node.MissingRanges, node.Security = reply.GetMissingRanges(), reply.GetSecurity()
@@ -172,12 +177,13 @@ func (s *statusHandler) Ring(_ context.Context, req *pb.RingRequest) (*pb.RingRe
 		Number: snap.Epoch.Number, ServerTimeMs: s.clock.WallTime().UnixMilli(), ClusterId: snap.ClusterID[:],
 	}
 	if req.KnownEpoch == nil || req.GetKnownEpoch() != snap.Epoch.Number {
-		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch)
+		resp.Epoch = ring.AppendEpoch(nil, snap.Epoch.ForClients())
 	}
 	for _, m := range snap.Members() {
 		a := s.view.Attributes(m.ID)
 		resp.Nodes = append(resp.Nodes, &pb.NodeAddress{
 			Id: a.ID[:], Name: a.Name, Zone: a.Zone, ClientAddr: a.ClientAddr, Liveness: s.liveness(m.ID),
+			RoundTripUs: s.view.RoundTrip(m.ID).Microseconds(),
 		})
 	}
 	for _, b := range snap.Buckets() {

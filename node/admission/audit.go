@@ -41,7 +41,7 @@ var auditTargetByMethod = map[string]func(req any) string{
 	pb.Cluster_SetArchiving_FullMethodName:    noAuditTarget,
 	pb.Cluster_StartFullBackup_FullMethodName: noAuditTarget,
 	pb.Cluster_Disturb_FullMethodName: auditTargetFunc(wholeRequest[*pb.DisturbRequest],
-		(*pb.DisturbRequest).GetNode),
+		formatFaultTarget),
 	pb.Cluster_StageChanges_FullMethodName: noAuditTarget,
 	pb.Cluster_ApplyChanges_FullMethodName: noAuditTarget,
 	pb.Cluster_AbortMove_FullMethodName:    noAuditTarget,
@@ -255,5 +255,16 @@ func (g *Gate) auditDryRunDenial(ctx context.Context, method string, req any) {
 	if cause != nil {
 		g.opts.Metrics.RecordDryRunDenial()
 		g.logDenial(ctx, &g.dryRunDenials, "refused_later", method, cause)
+	}
+}
+
+func formatFaultTarget(req *pb.DisturbRequest) string {
+	switch dc := req.GetDatacenter(); {
+	case dc == nil:
+		return req.GetNode()
+	case dc.GetDryRun():
+		return "datacenter " + dc.GetName() + " (dry run)"
+	default:
+		return "datacenter " + dc.GetName()
 	}
 }

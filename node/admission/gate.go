@@ -38,6 +38,9 @@ import (
 // Gate performs admission control for gRPC calls (including those multiplexed on Session streams),
 // HTTP requests and writes forwarded by other nodes. It is safe for concurrent use.
 type Gate struct {
+	// Remote limits the requests that wait for another datacenter.
+	Remote *RemoteLimits
+
 	opts                 Options
 	inFlightLimiter      *inflight.Gate        // enforces --max-in-flight and --max-in-flight-bytes
 	userLimits           *inflight.UserLimiter // per-user concurrency limits
@@ -78,6 +81,7 @@ type Options struct {
 	Log            *slog.Logger
 	AuditLog       *slog.Logger // audit log; defaults to Log
 	Cluster        Cluster
+	Distances      Distances       // if nil, all requests are local
 	Status         Status          // reports whether the node is ready to serve
 	Access         Access          // verifies credentials and permissions
 	ExposurePolicy ExposurePolicy  // decides whether callers at public IP addresses must authenticate
@@ -139,6 +143,7 @@ func New(o Options) *Gate {
 		o.AuditLog = o.Log
 	}
 	return &Gate{
+		Remote:               newRemoteLimits(o),
 		opts:                 o,
 		inFlightLimiter:      inflight.New(int64(o.MaxInFlight), o.MaxInFlightBytes),
 		userLimits:           inflight.NewUserLimiter(),
@@ -319,13 +324,18 @@ func (g *Gate) enterDataRequest(
 	if err := g.CheckServing(); err != nil {
 		return nil, nil, finish(err)
 	}
-	userSlot, err := g.acquireUserSlot(ctx, op, size, now)
+	allowance := g.Remote.Allowance(req)
+	kind := requestKind(op, size)
+	if kind == inflight.ShortRequest && allowance > 0 {
+		kind = inflight.RemoteRequest
+	}
+	userSlot, err := g.acquireUserSlot(ctx, kind, now)
 	if err != nil {
 		return nil, nil, finish(err)
 	}
-	release, err := g.ReserveCapacity(call, size, isSmallPointRequest(op, size))
+	release, err := g.ReserveCapacity(call, size, isSmallPointRequest(op, size), allowance)
 	if err != nil {
-		userSlot.ReleaseRejected(g.concurrencyLimitFunc(requestKind(op, size)), now)
+		userSlot.ReleaseRejected(g.concurrencyLimitFunc(kind), now)
 		return nil, nil, finish(err)
 	}
 	ctx, cancel := g.WithRequestDeadline(ctx)
@@ -333,7 +343,7 @@ func (g *Gate) enterDataRequest(
 		cancel()
 		release(err)
 		userSlot.Release()
-		if isSmallPointRequest(op, size) && (call == nil || !call.requestedMemoryQuota.Load()) {
+		if kind == inflight.ShortRequest && (call == nil || !call.requestedMemoryQuota.Load()) {
 			// Only admitted requests are sampled: an immediate rejection says nothing about
 			// latency.
 			g.opts.Latency.ObserveLatency(g.opts.Now().Sub(start))
@@ -386,15 +396,33 @@ func (g *Gate) WithRequestDeadline(ctx context.Context) (context.Context, contex
 // ReserveCapacity reserves capacity for a request of size bytes, or rejects it immediately. If
 // short is set (see isSmallPointRequest), the request also counts against the adaptive concurrency
 // limit. On success, the caller must call release with the request's result. call may be nil.
-func (g *Gate) ReserveCapacity(call *Call, size int, short bool) (release func(error), err error) {
+// A positive allowance (see RemoteLimits.Allowance) selects the limits for remote requests.
+func (g *Gate) ReserveCapacity(
+	call *Call, size int, short bool, allowance time.Duration,
+) (release func(error), err error) {
 	free, err := g.tryAcquireInFlight(size)
 	if err != nil {
 		return nil, g.RejectOverloaded(err)
 	}
+	limiter := g.adaptiveLimit
+	if allowance > 0 {
+		freeShare, err := g.Remote.share.TryAcquire(0)
+		if err != nil {
+			free()
+			return nil, g.RejectOverloaded(err)
+		}
+		freeTotal := free
+		free = func() {
+			freeShare()
+			freeTotal()
+		}
+		limiter = g.Remote.adaptive
+		limiter.SetAllowance(allowance)
+	}
 	if !short {
 		return func(error) { free() }, nil
 	}
-	slot, err := g.adaptiveLimit.TryAcquire()
+	slot, err := limiter.TryAcquire()
 	if err != nil {
 		free()
 		return nil, g.RejectOverloaded(err)

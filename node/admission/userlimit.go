@@ -9,11 +9,10 @@ import (
 
 // acquireUserSlot counts a request against its user's concurrency limit. If permissions are not
 // enforced, any caller can act as any user, so the limit is skipped.
-func (g *Gate) acquireUserSlot(ctx context.Context, op string, size int, now time.Time) (inflight.UserSlot, error) {
+func (g *Gate) acquireUserSlot(ctx context.Context, kind inflight.RequestKind, now time.Time) (inflight.UserSlot, error) {
 	if !g.opts.EnforcePermissions {
 		return inflight.UserSlot{}, nil
 	}
-	kind := requestKind(op, size)
 	slot, err := g.userLimits.Acquire(CallerName(ctx), kind, g.concurrencyLimitFunc(kind), now)
 	if err != nil {
 		return slot, g.RejectOverloaded(err)
@@ -45,6 +44,8 @@ func (g *Gate) concurrencyLimitFunc(kind inflight.RequestKind) func() int {
 	switch kind {
 	case inflight.ShortRequest:
 		return g.adaptiveLimit.Limit
+	case inflight.RemoteRequest:
+		return g.Remote.Limit
 	case inflight.ChangeFeed:
 		return func() int { return min(g.opts.MaxInFlight, MaxWatchers) }
 	case inflight.WaitChange:

@@ -31,7 +31,7 @@ func (g *Gate) enterWaitChange(ctx context.Context) (_ context.Context, done fun
 	if err := g.CheckServing(); err != nil {
 		return nil, nil, finish(err)
 	}
-	userSlot, err := g.acquireUserSlot(ctx, op, 0, start)
+	userSlot, err := g.acquireUserSlot(ctx, requestKind(op, 0), start)
 	if err != nil {
 		return nil, nil, finish(err)
 	}

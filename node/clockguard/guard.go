@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -34,10 +35,9 @@ type Guard struct {
 	raiseBoundTimeout time.Duration
 	confirmer         WallClockConfirmer // asks peers whether a clock jump is correct; guarded by upperBoundSem
 
-	// The wall and monotonic clock readings at the last successful verification. verifiedWallMs is
-	// 0 until the first one. Guarded by upperBoundSem.
-	verifiedWallMs    int64
-	verifiedMonotonic time.Duration
+	// verifiedOriginMs is the result of originMs at the last successful verification, or 0 before the
+	// first one. Writers hold upperBoundSem.
+	verifiedOriginMs atomic.Int64
 	// saveDurations holds how long the last two updates of the bound took. Guarded by upperBoundSem.
 	saveDurations [2]time.Duration
 }
@@ -52,15 +52,17 @@ type WallClockConfirmer interface {
 }
 
 // New returns a Guard that persists the upper bound of clock in store. elapsed is a monotonic
-// clock.
+// clock. The Guard registers itself as the jump detector of clock.
 func New(
 	clock *causal.Clock, store *storage.Store, metrics Metrics, elapsed func() time.Duration,
 	raiseTimeout time.Duration,
 ) *Guard {
-	return &Guard{
+	g := &Guard{
 		clock: clock, store: store, upperBoundSem: make(chan struct{}, 1), metrics: metrics, monotonicNow: elapsed,
 		raiseBoundTimeout: raiseTimeout,
 	}
+	clock.SetJumpDetector(g)
+	return g
 }
 
 // SetConfirmer registers the component that asks peers to confirm a wall clock jump. It cannot be
@@ -88,6 +90,9 @@ func (g *Guard) WallTime() time.Time { return g.clock.WallTime() }
 // Peek returns the clock's reading without advancing it.
 func (g *Guard) Peek() causal.HLC { return g.clock.Peek() }
 
+// PeekVerified is like Peek, but disregards an unconfirmed forward jump.
+func (g *Guard) PeekVerified() causal.HLC { return g.clock.PeekVerified() }
+
 // NowAfter returns a new hybrid clock timestamp greater than after. It blocks to raise the
 // persistent clock bound if necessary.
 func (g *Guard) NowAfter(after causal.HLC) (causal.HLC, error) {
@@ -110,27 +115,53 @@ func (g *Guard) NowAfterContext(ctx context.Context, after causal.HLC) (causal.H
 	}
 }
 
-// Observe advances the hybrid clock to a peer's timestamp. It returns an error if the timestamp is
+// Observe advances the hybrid clock to that of a peer. It returns an error if the timestamp is
 // too far ahead.
 func (g *Guard) Observe(h uint64) error {
-	err := g.clock.Observe(causal.HLC(h))
+	err := g.clock.ObserveLatest(causal.HLC(h))
 	if err != nil {
 		g.metrics.RecordPeerClockRejection()
 	}
 	return err
 }
 
+// originMs returns the wall time at which the monotonic clock read zero, given the current wall time.
+// The result changes only if the wall clock drifts or jumps.
+func (g *Guard) originMs(wallTime time.Time) int64 {
+	return wallTime.Add(-g.monotonicNow()).UnixMilli()
+}
+
+// jumpBetween returns the difference between two results of originMs, or 0 if it is within the
+// maximum clock offset or fromMs is unknown.
+func (g *Guard) jumpBetween(fromMs, toMs int64) time.Duration {
+	jump := time.Duration(toMs-fromMs) * time.Millisecond
+	if fromMs == 0 || jump.Abs() <= g.clock.MaxOffset() {
+		return 0
+	}
+	return jump
+}
+
+// UnconfirmedJump implements causal.JumpDetector.
+func (g *Guard) UnconfirmedJump(wallTime time.Time) time.Duration {
+	return g.jumpBetween(g.verifiedOriginMs.Load(), g.originMs(wallTime))
+}
+
 // checkWallClockLocked checks the wall clock against the monotonic clock and, if it has jumped, against
 // peers. It returns the verified time, which the caller must use because the clock could jump
 // before it is read again. The caller must hold upperBoundSem.
 func (g *Guard) checkWallClockLocked(ctx context.Context) (nowMs int64, err error) {
-	now, at := g.clock.WallTime().UnixMilli(), g.monotonicNow()
-	jump := time.Duration(now-g.verifiedWallMs)*time.Millisecond - (at - g.verifiedMonotonic)
-	if g.verifiedWallMs != 0 && jump.Abs() > g.clock.MaxOffset() && !g.confirmClockJump(ctx) {
-		return 0, fmt.Errorf("%w (by %v)", rpcerr.ErrClockJumped, jump.Round(time.Millisecond))
+	now := g.clock.WallTime()
+	origin := g.originMs(now)
+	if jump := g.jumpBetween(g.verifiedOriginMs.Load(), origin); jump != 0 {
+		confirmed := g.confirmClockJump(ctx)
+		// If the clock was corrected meanwhile, the peers have confirmed a time other than now.
+		jumpedAgain := g.jumpBetween(origin, g.originMs(g.clock.WallTime())) != 0
+		if !confirmed || jumpedAgain {
+			return 0, fmt.Errorf("%w (by %v)", rpcerr.ErrClockJumped, jump)
+		}
 	}
-	g.verifiedWallMs, g.verifiedMonotonic = now, at
-	return now, nil
+	g.verifiedOriginMs.Store(origin)
+	return now.UnixMilli(), nil
 }
 
 // CheckWallClock returns an error if the wall clock has jumped and peers do not confirm the new
@@ -150,7 +181,7 @@ func (g *Guard) CheckWallClock(ctx context.Context) error {
 func (g *Guard) MarkWallClockVerified() {
 	g.upperBoundSem <- struct{}{}
 	defer func() { <-g.upperBoundSem }()
-	g.verifiedWallMs, g.verifiedMonotonic = g.clock.WallTime().UnixMilli(), g.monotonicNow()
+	g.verifiedOriginMs.Store(g.originMs(g.clock.WallTime()))
 }
 
 // boundCheckInterval is how often Run checks whether the clock's persisted upper bound must be
@@ -213,10 +244,20 @@ func (g *Guard) RaiseUpperBound(ctx context.Context, wanted causal.HLC) error {
 	return nil
 }
 
+// confirmRetryInterval is the pause after peers have failed to confirm a jump.
+const confirmRetryInterval = time.Second
+
 // Run raises the clock's persisted upper bound in the background while timestamps are being issued.
-// An idle node writes nothing to disk.
+// An idle node writes nothing to disk. Run also asks the peers to confirm a jump, because a node that
+// only observes timestamps would never ask otherwise.
 func (g *Guard) Run(ctx context.Context) {
 	for workers.Sleep(ctx, boundCheckInterval) {
+		if g.UnconfirmedJump(g.clock.WallTime()) != 0 {
+			if err := g.CheckWallClock(ctx); err != nil {
+				workers.Sleep(ctx, confirmRetryInterval)
+			}
+			continue
+		}
 		latest := g.clock.Latest().Millis()
 		active := g.clock.WallTime().UnixMilli()-latest < 10*boundCheckInterval.Milliseconds()
 		if active && g.clock.Bound().Millis()-latest < g.boundHeadroom().Milliseconds()/2 {

@@ -52,3 +52,37 @@ func TestWrongClockDoesNotRaiseUpperBound(t *testing.T) {
 type disagreeingPeers struct{}
 
 func (disagreeingPeers) ConfirmClock(context.Context) bool { return false }
+
+type confirmerFunc func() bool
+
+func (f confirmerFunc) ConfirmClock(context.Context) bool { return f() }
+
+func TestUnconfirmedJumpDoesNotAdvanceClock(t *testing.T) {
+	begun := time.UnixMilli(1e12)
+	jumped := begun.Add(time.Hour)
+	now := begun
+	clock := causal.NewClock(func() time.Time { return now }, time.Second, 0)
+	g := New(clock, nil, nil, func() time.Duration { return 0 }, time.Second)
+	g.MarkWallClockVerified()
+
+	now = jumped
+	if err := clock.Observe(clock.Peek()); !errors.Is(err, causal.ErrClockOffset) {
+		t.Errorf("observing the time after the jump: %v", err)
+	}
+	if got := g.PeekVerified().Time(); !got.Equal(begun) {
+		t.Errorf("the verified time is %v, want %v", got, begun)
+	}
+
+	g.SetConfirmer(confirmerFunc(func() bool { now = begun; return true }))
+	if err := g.CheckWallClock(t.Context()); !errors.Is(err, rpcerr.ErrClockJumped) {
+		t.Errorf("the clock was corrected during the confirmation: %v", err)
+	}
+
+	now = jumped
+	if err := g.Observe(uint64(clock.Peek())); err != nil {
+		t.Errorf("observing a peer that has confirmed the same jump: %v", err)
+	}
+	if err := clock.Observe(clock.Peek().Next()); err != nil {
+		t.Errorf("observing a ballot of that peer: %v", err)
+	}
+}

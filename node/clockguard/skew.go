@@ -2,6 +2,7 @@ package clockguard
 
 import (
 	"fmt"
+	"maps"
 	"sync"
 	"time"
 
@@ -21,35 +22,51 @@ type Members interface {
 // the future.
 type SkewTracker struct {
 	clock   *causal.Clock
+	jumps   causal.JumpDetector
 	members Members
 
 	mu      sync.Mutex
-	offsets map[ring.NodeID]time.Duration // how far each member's clock is ahead of the local one
+	offsets map[ring.NodeID]reading
+	round   uint64 // the number of calls to Confirm
 }
 
 // NewSkewTracker returns a SkewTracker without recorded offsets.
-func NewSkewTracker(clock *causal.Clock, members Members) *SkewTracker {
-	return &SkewTracker{clock: clock, members: members, offsets: make(map[ring.NodeID]time.Duration)}
+func NewSkewTracker(clock *causal.Clock, jumps causal.JumpDetector, members Members) *SkewTracker {
+	return &SkewTracker{clock: clock, jumps: jumps, members: members, offsets: make(map[ring.NodeID]reading)}
 }
 
 // RecordOffset records the clock offset of a member. It ignores non-members.
 func (s *SkewTracker) RecordOffset(id ring.NodeID, ahead time.Duration) {
+	s.mu.Lock()
+	suspect := s.offsets[id].suspect // only a ping reply updates this flag
+	s.mu.Unlock()
+	s.record(id, reading{ahead: ahead, suspect: suspect})
+}
+
+// RecordRejection records that a member's reply was discarded because its hybrid clock is ahead.
+func (s *SkewTracker) RecordRejection(id ring.NodeID, ahead time.Duration) {
+	s.record(id, reading{ahead: ahead, rejected: true})
+}
+
+func (s *SkewTracker) record(id ring.NodeID, r reading) {
 	if !s.members.Snapshot().IsMember(id) {
 		return
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.offsets[id] = ahead
+	r.round = s.round
+	s.offsets[id] = r
 }
 
 // RecordPeerWallTime estimates and records a member's clock offset, given the wall time in its ping
 // reply. The estimate can be off by half the round-trip time. A slow reply is therefore ignored if
-// that error could change whether the offset exceeds the allowed maximum.
-func (s *SkewTracker) RecordPeerWallTime(id ring.NodeID, wall time.Time, roundTrip time.Duration) {
+// that error could change whether the offset exceeds the allowed maximum. suspect is the member's
+// result of Suspect.
+func (s *SkewTracker) RecordPeerWallTime(id ring.NodeID, wall time.Time, roundTrip time.Duration, suspect bool) {
 	limit, uncertainty := s.clock.MaxOffset(), roundTrip/2
 	ahead := wall.Sub(s.clock.WallTime().Add(-uncertainty))
 	if roundTrip < limit/2 || ahead.Abs()+uncertainty <= limit || ahead.Abs()-uncertainty > limit {
-		s.RecordOffset(id, ahead)
+		s.record(id, reading{ahead: ahead, suspect: suspect})
 	}
 }
 
@@ -60,44 +77,52 @@ func (s *SkewTracker) NumOffsets() int {
 	return len(s.offsets)
 }
 
-// Reset discards all recorded offsets.
-func (s *SkewTracker) Reset() {
+// Confirm calls measure, which must record new offsets and return the number of live peers. It
+// reports whether those offsets confirm the local clock. The earlier offsets apply until measure
+// returns, so that a node with a wrong clock does not appear ready in between.
+func (s *SkewTracker) Confirm(measure func() (livePeers int)) bool {
 	s.mu.Lock()
-	defer s.mu.Unlock()
-	clear(s.offsets)
+	s.round++
+	round := s.round
+	s.mu.Unlock()
+
+	livePeers := measure()
+
+	s.mu.Lock()
+	maps.DeleteFunc(s.offsets, func(_ ring.NodeID, r reading) bool { return r.round < round })
+	s.mu.Unlock()
+	votes := s.compareClocks()
+	return votes.confirms(livePeers) && localClockProblem(s.clock) == ""
 }
 
-// ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. The
-// clock is considered wrong if a majority of the compared nodes differ from it by more than the
-// maximum offset. This node counts as one of those nodes, and agrees with itself.
+// Suspect reports whether this node has local evidence that its wall clock is wrong.
+func (s *SkewTracker) Suspect() bool { return s.jumped() || localClockProblem(s.clock) != "" }
+
+func (s *SkewTracker) jumped() bool { return s.jumps.UnconfirmedJump(s.clock.WallTime()) != 0 }
+
+// ClockProblem returns the reason why this node's clock cannot be trusted, or "" if it can. See
+// tally.mustStop for the rule.
 func (s *SkewTracker) ClockProblem() string {
-	ahead, disagree, votes := s.compareClocks()
-	if 2*disagree <= votes+1 {
+	votes := s.compareClocks()
+	if votes.differing() == 0 || !votes.mustStop(s.jumped()) {
 		return localClockProblem(s.clock)
 	}
 	return fmt.Sprintf("its clock differs by %v from the clocks of %d of %d nodes "+
 		"(the maximum allowed offset is %v); correct the clock on this machine",
-		ahead.Round(time.Millisecond), disagree, votes, s.clock.MaxOffset())
+		-votes.example.Round(time.Millisecond), votes.differing(), votes.differing()+votes.agree, s.clock.MaxOffset())
 }
 
-// compareClocks compares this node's clock with those of the live members. votes is the number of
-// members compared, and disagree is the number whose clocks differ by more than the maximum offset.
-// ahead is how far this node is ahead of one disagreeing member (negative if it is behind).
-func (s *SkewTracker) compareClocks() (ahead time.Duration, disagree, votes int) {
-	limit := s.clock.MaxOffset()
+// compareClocks compares this node's clock with those of the live members.
+func (s *SkewTracker) compareClocks() tally {
+	votes := tally{maxOffset: s.clock.MaxOffset()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for id, d := range s.offsets {
-		if !s.members.Alive(id) {
-			continue
-		}
-		votes++
-		if d > limit || d < -limit {
-			disagree++
-			ahead = -d
+	for id, r := range s.offsets {
+		if s.members.Alive(id) {
+			votes.add(r)
 		}
 	}
-	return ahead, disagree, votes
+	return votes
 }
 
 // StartupClockProblem is like ClockProblem, but has a stricter limit on how far the hybrid clock
@@ -122,6 +147,21 @@ func localClockProblem(clock *causal.Clock) string {
 }
 
 func clockBehindReason(behind time.Duration) string {
-	return fmt.Sprintf(
-		"the node is waiting for its clock to catch up: the system clock is %v behind the hybrid logical clock", behind)
+	return fmt.Sprintf("the node is waiting for its clock to catch up: "+
+		"the system clock is %v behind the hybrid logical clock (remaining wait: about %v)",
+		behind, behind.Round(time.Second))
+}
+
+// PeerProblem describes a member whose replies are discarded because its hybrid clock is ahead,
+// and which therefore cannot report the problem itself. It returns "" for other nodes, and if the local
+// clock is the wrong one.
+func (s *SkewTracker) PeerProblem(id ring.NodeID) string {
+	s.mu.Lock()
+	r := s.offsets[id]
+	s.mu.Unlock()
+	if !r.rejected || s.ClockProblem() != "" {
+		return ""
+	}
+	return fmt.Sprintf("its clock has issued timestamps in the future "+
+		"(remaining wait: about %v once the clock is correct)", r.ahead.Round(time.Second))
 }

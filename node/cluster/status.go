@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/node/clockguard"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
 
@@ -143,6 +144,9 @@ func (s *ServingStatus) CheckClock(ctx context.Context) error {
 	}
 	return s.clockGuard.CheckWallClock(ctx)
 }
+
+// PeerClockProblem returns why this node discards the replies of a peer, or "" if it does not.
+func (s *ServingStatus) PeerClockProblem(id ring.NodeID) string { return s.skew.PeerProblem(id) }
 
 // GossipMeta returns the metadata that this node publishes through gossip.
 func (s *ServingStatus) GossipMeta() *pb.GossipMeta {

@@ -9,6 +9,7 @@ package cluster
 import (
 	"cmp"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/starling-db/starling/internal/membership"
@@ -37,6 +38,8 @@ type View struct {
 	detector     *membership.Detector
 	hedge        config.Hedge
 	monotonicNow func() time.Duration
+
+	remoteAllowanceNanos atomic.Int64 // see RemoteAllowance
 
 	peerReadiness   peerReadiness
 	stalledPeers    sync.Map // the set of peers (ring.NodeID) that last reported a stalled disk

@@ -2,6 +2,7 @@ package console
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/base64"
 	"encoding/hex"
 	"fmt"
@@ -180,7 +181,7 @@ func (p *keyPage) fillOwners(shown *client.Ring, partition []byte) {
 	}
 	b, e := shown.Buckets[at], shown.Epoch
 	p.Located, p.Partition = true, e.PartitionOf(ring.TokenOf(b.ID, partition))
-	for _, id := range e.ActiveOwners(p.Partition, e.Column(b.ID, b.N)) {
+	for _, id := range e.ActiveOwners(p.Partition, e.Column(b.ID, cmp.Or(b.SharedGroup, b.N))) {
 		for _, n := range shown.Nodes {
 			if n.ID != id {
 				continue

@@ -53,7 +53,7 @@ func (c *console) loadOverviewPage(r *http.Request) (pageLayout, string, error) 
 		Events: c.clusterEvents(r.Context(), s, a, maxListedEvents),
 	}
 	if len(s.ClusterID) > 0 { // there are no statistics before bootstrap
-		body.Tiles = statTiles(s, a)
+		body.Tiles = append(statTiles(s, a), replicationTiles(s)...)
 	}
 	found, err := c.findings(r.Context(), s)
 	if err != nil {

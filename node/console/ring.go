@@ -1,6 +1,7 @@
 package console
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -97,7 +98,7 @@ func selectBucketGroup(ringInfo *client.Ring, body *ringPage) int {
 		body.Buckets = append(body.Buckets, b.Name)
 		if b.Name == body.Bucket || body.Bucket == "" && !b.Internal {
 			body.Bucket = b.Name
-			group = ringInfo.Epoch.Column(b.ID, b.N)
+			group = ringInfo.Epoch.Column(b.ID, cmp.Or(b.SharedGroup, b.N))
 		}
 	}
 	body.N = ringInfo.Epoch.Replicas(group)

@@ -18,7 +18,7 @@ const (
 	maxBatchGetBytes = 16 << 20
 	// batchGetConcurrency is the number of items that BatchGetItem reads in parallel. Memory is
 	// reserved only after an item is read, so this also limits the memory used without a
-	// reservation.
+	// reservation. See also wideReads.
 	batchGetConcurrency = 8
 )
 
@@ -161,12 +161,14 @@ var errBatchFull = errorf(throttled, "the response has reached its size limit")
 // read. If the response becomes too large, the remaining reads get errBatchFull.
 func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []error {
 	errs, size := slices.Repeat([]error{errBatchFull}, len(reads)), 0
-	for start := 0; start < len(reads); start += batchGetConcurrency {
-		chunk := reads[start:min(start+batchGetConcurrency, len(reads))]
+	for start := 0; start < len(reads); {
+		width, release := r.wideReads.acquire(start, size)
+		chunk := reads[start:min(start+width, len(reads))]
 		stored, readErrs := make([]*client.Result, len(chunk)), make([]error, len(chunk))
 		workers.ParallelFor(len(chunk), func(i int) {
 			stored[i], readErrs[i] = r.client.Get(ctx, chunk[i].table.Name, chunk[i].key)
 		})
+		release()
 		for i, read := range chunk {
 			if readErrs[i] == nil {
 				size += storedBytes(stored[i].Versions)
@@ -177,6 +179,7 @@ func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []e
 			}
 			errs[start+i] = readErrs[i]
 		}
+		start += len(chunk)
 	}
 	return errs
 }

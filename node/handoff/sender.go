@@ -5,6 +5,8 @@ package handoff
 import (
 	"context"
 	"fmt"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -49,8 +51,37 @@ func (s *Sender) IsLocalOwner(k storage.Key) bool {
 // Send delivers a batch of hints concurrently and returns one result for each.
 func (s *Sender) Send(ctx context.Context, target ring.NodeID, batch []hinted.Handoff) []error {
 	errs := make([]error, len(batch))
-	workers.ParallelFor(len(batch), func(i int) { errs[i] = s.send(ctx, target, batch[i]) })
+	send := func(i int) { errs[i] = s.send(ctx, target, batch[i]) }
+	if slices.ContainsFunc(batch, func(h hinted.Handoff) bool { return s.OwnersChanged(h.Hint) }) {
+		// Writes to the current owners compete with client requests, so fewer run at once.
+		workers.ParallelFor(len(batch), send)
+		return errs
+	}
+	var sends sync.WaitGroup
+	for i := range batch {
+		sends.Go(func() { send(i) })
+	}
+	sends.Wait()
 	return errs
+}
+
+const (
+	// maxDistantBatchItems leaves room for anti-entropy among a stream's 4,096 requests.
+	maxDistantBatchItems = 1536
+	// maxHintsPerTarget limits the large batches of all senders together to half of the peer
+	// requests that a node serves at once.
+	maxHintsPerTarget = 8192
+)
+
+// BatchItems returns the number of hints to send to a distant target per round trip, or 0 if the
+// target is near.
+func (s *Sender) BatchItems(target ring.NodeID) int {
+	snap := s.view.Snapshot()
+	if !s.view.IsDistant(target) || !snap.Bootstrapped() {
+		return 0
+	}
+	numSenders := max(len(snap.Members())-1, 1)
+	return min(maxDistantBatchItems, maxHintsPerTarget/numSenders)
 }
 
 // send delivers one hint. Normally it sends the item's versions to target, on the stream for

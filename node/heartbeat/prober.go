@@ -118,7 +118,8 @@ func (p *Prober) HandlePing(from ring.NodeID, ping *pb.Ping) *pb.PingReply {
 		HlcBound: uint64(p.store.HLCBound()), Process: p.store.ProcessID(),
 		Remembered: uint64(p.rollback.RecordClockBound(from, ping.GetProcess(), ping.GetHlcBound())),
 		Archive:    p.backupProgress.Report(), Access: p.access.Fingerprint(),
-		DiskStalled: p.store.Stalls.Duration() > 0,
+		DiskStalled:  p.store.Stalls.Duration() > 0,
+		ClockSuspect: p.skew.Suspect(),
 	}
 }
 
@@ -139,9 +140,11 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	}}})
 	took := p.now().Sub(start)
 	if err == nil {
+		p.detector.RecordPing(id, took)
+		p.view.UpdateRemoteAllowance()
 		p.view.RecordReadiness(id, reply.GetPing().GetReady(), sentAt)
 		p.view.RecordDiskStall(id, reply.GetPing().GetDiskStalled())
-		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took)
+		p.skew.RecordPeerWallTime(id, time.UnixMilli(reply.GetPing().GetWallMs()), took, reply.GetPing().GetClockSuspect())
 		p.rollback.RecordClockBound(id, reply.GetPing().GetProcess(), reply.GetPing().GetHlcBound())
 		p.access.RecordFingerprint(id, reply.GetPing().GetAccess())
 		p.backupProgress.OnPeerReport(id, reply.GetPing().GetProcess(), reply.GetPing().GetArchive())
@@ -151,7 +154,7 @@ func (p *Prober) Ping(ctx context.Context, id ring.NodeID) (membership.Outcome, 
 	// OffsetError, so there is no wall clock reading. Use the offset in the error instead, but only
 	// if it is large: a hybrid clock can run somewhat ahead of a correct wall clock.
 	if offsetErr, ok := errors.AsType[*causal.OffsetError](err); ok && offsetErr.Offset > 2*offsetErr.Max {
-		p.skew.RecordOffset(id, offsetErr.Offset)
+		p.skew.RecordRejection(id, offsetErr.Offset)
 	}
 	outcome := p.peers.ClassifyOutcome(err, nil, took)
 	if outcome == membership.Ignored {
@@ -221,21 +224,21 @@ func (p *Prober) HasMajorityOfClockReadings() bool {
 	return alive == 0 || 2*p.skew.NumOffsets() > alive
 }
 
-// ConfirmClock pings all live peers and reports whether at least half of them respond and the newly
-// measured clock offsets show no problem. Without live peers, it only compares the local wall clock
-// with the hybrid clock.
+// ConfirmClock pings all live peers and reports whether a strict majority of the live members,
+// including this node, agrees with the local wall clock. Without live peers, it only compares the
+// wall clock with the hybrid clock.
 func (p *Prober) ConfirmClock(ctx context.Context) bool {
 	ctx, cancel := context.WithTimeout(ctx, cluster.PeerQueryTimeout)
 	defer cancel()
-	p.skew.Reset()
-	var wg sync.WaitGroup // one goroutine per member
-	asked := 0
-	for id := range p.view.LivePeers() {
-		asked++
-		wg.Go(func() { p.Ping(ctx, id) })
-	}
-	wg.Wait()
-	return 2*p.skew.NumOffsets() >= asked && p.skew.ClockProblem() == ""
+	return p.skew.Confirm(func() (livePeers int) {
+		var wg sync.WaitGroup // one goroutine per member
+		for id := range p.view.LivePeers() {
+			livePeers++
+			wg.Go(func() { p.Ping(ctx, id) })
+		}
+		wg.Wait()
+		return livePeers
+	})
 }
 
 // Gossip publishes the metadata of the local node.

@@ -30,14 +30,15 @@ func (l *levelJSON) UnmarshalJSON(text []byte) error {
 }
 
 type bucketJSON struct {
-	Name     string `json:"name"`
-	N        int    `json:"n"`
-	Conflict string `json:"conflict"`
+	Name        string             `json:"name"`
+	N           int                `json:"n"`
+	Conflict    string             `json:"conflict"`
+	Datacenters client.Datacenters `json:"datacenters,omitempty"`
 	bucketSettingsJSON
 }
 
 func newBucketJSON(b client.Bucket) bucketJSON {
-	out := bucketJSON{b.Name, b.N, b.Conflict.String(), bucketSettingsJSON{
+	out := bucketJSON{b.Name, b.N, b.Conflict.String(), b.Datacenters, bucketSettingsJSON{
 		R: levelJSON(b.R.String()), W: levelJSON(b.W.String()), Durability: b.Durability.String(), TTL: "none",
 	}}
 	if b.Conflict == client.ConflictLinearizable {
@@ -106,6 +107,7 @@ func (r *request) createBucket(ctx context.Context) error {
 	}
 	s, err := in.parse()
 	b := client.Bucket{Name: r.bucket, N: in.N, R: s.R, W: s.W, Durability: s.Durability, TTL: s.TTL}
+	b.Datacenters = in.Datacenters
 	if err := cmp.Or(err, parseField(&b.Conflict, "conflict", in.Conflict, client.ParseConflict)); err != nil {
 		return err
 	}

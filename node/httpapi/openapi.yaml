@@ -296,6 +296,7 @@ components:
         <<: *bucket_settings
         name: *string
         "n": {type: integer, description: The replication factor.}
+        datacenters: {type: object, additionalProperties: {type: integer}, description: The replicas per datacenter.}
         conflict: {type: string, enum: [siblings, lww, linearizable, merge, counter]}
     Lease:
       type: object

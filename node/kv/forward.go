@@ -26,7 +26,7 @@ func (s *Service) forward(
 ) (*pb.ForwardReply, error) {
 	if timeout > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, timeout)
+		ctx, cancel = context.WithTimeout(ctx, timeout+s.gate.Remote.Allowance(req))
 		defer cancel()
 	}
 	start := time.Now()
@@ -178,7 +178,11 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	// Exempt a transaction's internal writes from the adaptive concurrency limit. Writes that wait
 	// for a lock could otherwise fill the limit and block the write that releases the lock.
 	short := size <= admission.MaxSmallValueBytes && m.GetTransactionStep() == nil
-	release, err := s.gate.ReserveCapacity(nil, size, short)
+	var allowance time.Duration
+	if m.GetTransactionStep() == nil {
+		allowance = s.gate.Remote.Allowance(m)
+	}
+	release, err := s.gate.ReserveCapacity(nil, size, short, allowance)
 	if err != nil {
 		return nil, err
 	}

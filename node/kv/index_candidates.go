@@ -40,6 +40,7 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	q.batchSize = firstCandidateBatchSize
 	req := coordinator.IndexRequest{
 		Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.ReplicationGroup, Range: q.entryRange,
+		Linearizable: q.bucket.Policy == causal.Linear,
 	}
 	var last []byte // the last entry examined
 	for {

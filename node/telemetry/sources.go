@@ -20,6 +20,8 @@ type Sample struct {
 	Peers               []PeerStateCount // one entry per liveness state
 	Hints               []Hints          // one entry per target node
 	HintedHandoff       HintedHandoff
+	Replication         []Replication
+	BucketReplication   []BucketReplication
 	Conflicts           []Conflicts // one entry per last-write-wins bucket
 	Repairs             Repairs     // anti-entropy
 	Watermarks          []WatermarkAge
@@ -73,6 +75,7 @@ type Node struct {
 	RequestsInFlight     int64         `metric:"requests_in_flight" help:"Client requests in flight."`
 	RequestBytesInFlight int64         `metric:"request_bytes_in_flight" help:"Total size of the client requests in flight, in bytes."`
 	ConcurrencyLimit     int           `metric:"requests_pace" help:"Adaptive concurrency limit for single-item client requests. The limit falls when request latency rises."`
+	RemoteLimit          int           `metric:"requests_pace_remote" help:"Adaptive concurrency limit for single-item client requests that wait for another datacenter."`
 	AuditDropped         uint64        `metric:"audit_dropped_total" help:"Audit events that were dropped because they could not be written to the audit log file."`
 	CertExpiresIn        time.Duration `metric:"certificate_expires_seconds" help:"Time until the node's certificate expires, or 0 if TLS is disabled."`
 	CAExpiresIn          time.Duration `metric:"ca_expires_seconds" help:"Time until the earliest-expiring CA certificate in the chain of the node's certificate expires, or 0 if TLS is disabled."`
@@ -289,4 +292,18 @@ type Transactions struct {
 	TimedOut     uint64 `metric:"transaction_timeouts_total" help:"Overdue attempts that this node aborted in order to proceed."`
 	StuckLocks   int64  `metric:"transaction_stuck_locks" help:"Overdue locks on this node that the last recovery pass failed to resolve."`
 	StuckRecords int64  `metric:"transaction_stuck_records" help:"Overdue transaction records on this node that the last recovery pass failed to finish."`
+}
+
+// Replication holds the replication lag for the loss of one datacenter.
+type Replication struct {
+	Datacenter string        `label:"source"`
+	Lag        time.Duration `metric:"replication_lag_seconds" help:"Upper bound on the age of the acknowledged writes that would be lost with the source datacenter. Covers the buckets that have replicas in other datacenters."`
+}
+
+// BucketReplication is like Replication, for one bucket that has an RPO.
+type BucketReplication struct {
+	Datacenter string        `label:"source"`
+	Bucket     string        `label:"bucket"`
+	Lag        time.Duration `metric:"bucket_replication_lag_seconds" help:"Replication lag of a bucket that has a recovery point objective (RPO) and replicas outside the source datacenter."`
+	RPO        time.Duration `metric:"bucket_replication_rpo_seconds" help:"The bucket's RPO, for comparison with its replication lag."`
 }

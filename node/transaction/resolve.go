@@ -38,7 +38,7 @@ func (m *Manager) ResolveLock(
 // abortIfOverdue aborts r if it is pending past its deadline. It returns the record's latest known
 // state, which is committed if the attempt's coordinator committed before the abort.
 func (m *Manager) abortIfOverdue(ctx context.Context, r record) (record, error) {
-	if r.GetPhase() != phasePending || attemptAge(r.attemptID(), m.opts.Clock.Peek()) < attemptOverdueAfter {
+	if r.GetPhase() != phasePending || attemptAge(r.attemptID(), m.opts.Clock.Peek()) < m.overdueAfter() {
 		return r, nil
 	}
 	next, swapped, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseAborted))

@@ -36,7 +36,7 @@ func ReadSnapshot(ctx context.Context, r Reader, gets []coordinator.GetRequest) 
 	ctx, cancel := context.WithTimeout(ctx, snapshotTimeout)
 	defer cancel()
 	var results []coordinator.GetResult
-	err := retryConflicts(ctx, func() (err error) {
+	err := retryConflicts(ctx, 0, func() (err error) {
 		results, err = readTwice(ctx, r, gets)
 		return err
 	})

@@ -63,7 +63,7 @@ type turnTaker struct {
 // run is like retryConflicts, but each call of attempt waits for a turn if the items are contended.
 // The caller must end the last turn.
 func (t *turnTaker) run(ctx context.Context, attempt func() error) error {
-	return retryConflicts(ctx, func() error {
+	return retryConflicts(ctx, t.m.minConflictBackoff(), func() error {
 		if err := t.await(ctx); err != nil {
 			return err
 		}

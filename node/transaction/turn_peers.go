@@ -22,6 +22,7 @@ type Cluster interface {
 	Epoch() *ring.Epoch
 	Health(ring.NodeID) coordinator.Health
 	LivePeers() iter.Seq[ring.NodeID]
+	RoundTrip(ring.NodeID) time.Duration
 }
 
 // Peers sends requests to other nodes.

@@ -102,7 +102,7 @@ func (m *Manager) repeatsCommit(ctx context.Context, req *Request) bool {
 // HasCommitted reports whether a transaction with the given record key has committed. It waits for
 // a pending attempt. If fingerprint is not empty, the transaction must have that fingerprint.
 func (m *Manager) HasCommitted(ctx context.Context, key [16]byte, fingerprint []byte) (ok bool, err error) {
-	err = retryConflicts(ctx, func() error {
+	err = retryConflicts(ctx, m.minConflictBackoff(), func() error {
 		r, err := m.readDecidedRecord(ctx, key)
 		if ok = r.hasCommitted(); ok && len(fingerprint) > 0 {
 			return checkFingerprint(r, fingerprint)
@@ -113,7 +113,7 @@ func (m *Manager) HasCommitted(ctx context.Context, key [16]byte, fingerprint []
 }
 
 // retryConflicts calls f until it returns anything but errRetry, or until ctx ends.
-func retryConflicts(ctx context.Context, f func() error) error {
+func retryConflicts(ctx context.Context, minBackoff time.Duration, f func() error) error {
 	for pause, retried := conflictBackoff.Start(), false; ; retried = true {
 		switch err := f(); {
 		case errors.Is(err, errRetry):
@@ -122,7 +122,7 @@ func retryConflicts(ctx context.Context, f func() error) error {
 		default:
 			return err
 		}
-		if !workers.Sleep(ctx, backoff.FullJitter(pause.Next(), rand.Uint64())) {
+		if !workers.Sleep(ctx, backoff.FullJitter(max(pause.Next(), minBackoff), rand.Uint64())) {
 			return coordinator.ErrTransactionConflict
 		}
 	}

@@ -44,6 +44,7 @@ var layers = []layer{
 	{"internal/backup/store", 0, nil},
 	{"internal/limit/adaptive", 0, nil},
 	{"internal/limit/inflight", 0, nil},
+	{"internal/delivery", 0, nil},
 	{"internal/security/identity", 0, nil},
 	{"internal/security/secret", 0, nil},
 
@@ -59,6 +60,7 @@ var layers = []layer{
 	{"internal/security/tlsconn", 1, []string{"internal/security/identity"}},
 	{"internal/transport/wire", 1, []string{"proto", "internal/protolimit"}},
 
+	{"internal/wan", 2, []string{"ring"}},
 	{"storage", 2, []string{
 		"causal", "internal/index", "internal/merkle", "internal/register", "internal/threads", "internal/workers",
 		"internal/deadspan",
@@ -70,6 +72,7 @@ var layers = []layer{
 		"proto", "ring", "internal/security/keyring", "internal/security/tlsconn", "internal/workers",
 	}},
 	{"internal/sessiontoken", 2, []string{"causal", "ring"}},
+	{"internal/survival", 2, []string{"ring"}},
 	{"internal/paxos", 2, []string{"ring", "internal/strict"}},
 	{"internal/backup/history", 2, []string{"causal", "internal/backup/archive", "internal/backup/store"}},
 	{"internal/backup/spool", 2, []string{"causal", "internal/backup/archive"}},
@@ -79,6 +82,7 @@ var layers = []layer{
 	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire", "internal/protolimit"}},
 
 	{"coordinator", 3, []string{
+		"internal/delivery",
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
 		"internal/sessiontoken", "internal/index", "internal/deadspan",
 	}},
@@ -122,9 +126,12 @@ var layers = []layer{
 	}},
 
 	{"node", 8, []string{
+		"internal/delivery",
 		"proto", "causal", "ring", "storage", "coordinator", "coordinator/quorum", "hinted", "antientropy",
 		"internal/backoff", "internal/backup", "internal/backup/archive", "internal/backup/history",
+		"internal/wan",
 		"internal/backup/store", "internal/limit/adaptive", "internal/limit/budget", "internal/limit/inflight",
+		"internal/survival",
 		"internal/merkle", "internal/metadata", "internal/paxos", "internal/register", "internal/rpcerr",
 		"internal/security/auth", "internal/security/certs", "internal/security/identity",
 		"internal/security/keyring", "internal/security/secret", "internal/security/tlsconn", "internal/task",
@@ -136,6 +143,7 @@ var layers = []layer{
 	}},
 	{"client", 8, []string{
 		"proto", "causal", "ring", "internal/backoff", "internal/limit/adaptive", "internal/security/identity",
+		"internal/wan",
 		"internal/security/secret", "internal/transport/frames", "internal/transport/wire", "internal/workers",
 		"internal/sessiontoken", "internal/batchkeys",
 	}},
@@ -147,7 +155,7 @@ var layers = []layer{
 	{"internal/humanize", 9, []string{"client"}},
 	{"internal/txnjson", 9, []string{"client", "internal/timespan", "internal/jsonscan"}},
 
-	{"internal/doctor", 10, []string{"client", "internal/humanize", "internal/shellquote"}},
+	{"internal/doctor", 10, []string{"client", "ring", "internal/survival", "internal/humanize", "internal/shellquote"}},
 
 	// The console and both HTTP APIs are clients of their node. The binary passes them in through node.Options.
 	{"node/console", 11, []string{
@@ -185,7 +193,7 @@ var layers = []layer{
 		"cmd/starling/internal/rows", "internal/security/certs", "internal/security/identity",
 		"internal/security/secret", "internal/spawn", "internal/threads", "internal/shellquote",
 		"internal/timespan", "internal/workers", "cmd/starling/internal/kube", "internal/nodehttp",
-		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson", "internal/jsonscan",
+		"internal/sysmem", "node/httpapi", "node/dynamodb", "internal/txnjson", "internal/jsonscan", "ring",
 	}},
 
 	{"cmd/starling", 15, []string{"cmd/starling/internal/cli"}},
@@ -197,7 +205,7 @@ var nodePackages = []string{
 	"node/config", "node/fault", "node/clockguard", "node/cluster",
 	"node/topology/planner", "node/telemetry", "node/telemetry/slowlog", "node/telemetry/tracing",
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
-	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing",
+	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
 	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
 	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb",
 }

@@ -35,6 +35,7 @@ type cluster struct {
 	batches batchCounts
 	archive *memarchive.Backend
 	members []*member
+	regions Regions
 	// memoryLimit applies to each node. Zero means no limit.
 	memoryLimit config.Bytes
 	// stepFaults is nil until a transaction workload starts.
@@ -78,6 +79,7 @@ func newCluster(p *Plan, t *trace) (*cluster, error) {
 		DuplicateProbability: p.GossipDuplicate,
 		Rand:                 p.rng("network"), Intercept: c.tapFilters,
 	})
+	c.setRegions(p.Regions)
 	for i := range p.maxNodes() {
 		m := &member{
 			inactive: i >= p.Nodes,

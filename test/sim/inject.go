@@ -142,6 +142,8 @@ func (in *injector) startFault(ctx context.Context, f Fault) (heal func()) {
 		return in.cutLinks(linksBetween(f.Nodes[:1], nodesExcept(n, f.Nodes[:1])))
 	case MinorityPartition:
 		return in.cutLinks(linksBetween(f.Nodes, nodesExcept(n, f.Nodes)))
+	case RegionCut:
+		return in.cutLinks(in.plan.Regions.borderLinks(f.Nodes[0]))
 	case RingPartition:
 		var links []link
 		for i, a := range f.Nodes {
@@ -326,7 +328,7 @@ func (in *injector) superviseLoop(ctx context.Context) {
 
 func (in *injector) restartStoppedNodes() {
 	for i := range in.c.members {
-		if why := in.c.reapIfStopped(i); errors.Is(why, node.ErrDeparted) {
+		if why := in.c.reapIfStopped(i); errors.Is(why, node.ErrDeparted) || errors.Is(why, node.ErrRemoved) {
 			in.markDeparted(i)
 		} else if why != nil {
 			in.trace.add(hostID(i), "stopped by itself: %v", why)

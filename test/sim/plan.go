@@ -21,6 +21,8 @@ type Plan struct {
 	Partitions        int
 	// Zones holds the zone of each node. If it is nil, all nodes share one zone.
 	Zones []string
+	// Regions places the nodes in distant regions. If it is empty, all hosts are close together.
+	Regions Regions
 	// MemTableBytes is the size of a memtable in bytes. A small one makes flushes and compactions
 	// part of the run.
 	MemTableBytes int64
@@ -108,6 +110,8 @@ type Session struct {
 	UseSessionToken bool
 	// UseClientLibrary makes the session use the client library instead of calling random nodes directly.
 	UseClientLibrary bool
+	// Region is the index of the region in which the client library runs, if the plan has regions.
+	Region int
 	// UseDatacenterLevels selects datacenter-aware consistency levels. R and W are then the minimum quorum
 	// sizes of those levels.
 	UseDatacenterLevels bool

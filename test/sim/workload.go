@@ -597,7 +597,8 @@ func (s *session) open() error {
 	for _, m := range s.c.members {
 		addrs = append(addrs, m.cfg.ClientAddr)
 	}
-	cl, err := client.Open(ctx, addrs, client.RandomFrom(s.requestIDSource), client.DialWith(s.c.dialClient))
+	opts := append(s.c.clientOptions(s.Region), client.RandomFrom(s.requestIDSource))
+	cl, err := client.Open(ctx, addrs, opts...)
 	s.libraryClient = cl
 	if err == nil && s.UseSessionToken {
 		s.libraryToken = cl.NewSession()

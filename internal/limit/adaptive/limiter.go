@@ -38,6 +38,7 @@ type Limiter struct {
 
 	mu         sync.Mutex
 	controller *Controller
+	allowance  time.Duration // see SetAllowance
 	// waiters is the queue of blocked Acquire calls, in arrival order.
 	waiters []*waiter
 	// numGrants counts the permits that were given to waiters.
@@ -74,6 +75,14 @@ type Permit struct {
 // NewLimiter returns a Limiter that measures latency with the clock now.
 func NewLimiter(o Options, now func() time.Time) *Limiter {
 	return &Limiter{now: now, controller: NewController(o, now())}
+}
+
+// SetAllowance adds d to the latency thresholds and to the lifetime of permits. It is the time that
+// a request may take because of distance rather than load.
+func (l *Limiter) SetAllowance(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.allowance = d
 }
 
 // Limit returns the current concurrency limit.
@@ -142,7 +151,8 @@ func (l *Limiter) tryAcquireLocked() *Permit {
 	if inFlightAtStart == 0 {
 		return nil
 	}
-	p := &Permit{limiter: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(permitTTL),
+	ttl := permitTTL + l.allowance
+	p := &Permit{limiter: l, inFlightAtStart: inFlightAtStart, start: now, expiresAt: time.Now().Add(ttl),
 		prev: l.newest}
 	if l.newest == nil {
 		l.oldest = p
@@ -151,7 +161,7 @@ func (l *Limiter) tryAcquireLocked() *Permit {
 	}
 	l.newest = p
 	if l.expiryTimer == nil {
-		l.expiryTimer = time.AfterFunc(permitTTL, l.expirePermits)
+		l.expiryTimer = time.AfterFunc(ttl, l.expirePermits)
 	}
 	return p
 }
@@ -212,7 +222,7 @@ func (p *Permit) releaseLocked(outcome Outcome) {
 	l := p.limiter
 	l.remove(p)
 	now := l.now()
-	l.controller.Release(now, now.Sub(p.start), p.inFlightAtStart, outcome)
+	l.controller.Release(now, max(now.Sub(p.start)-l.allowance, 0), p.inFlightAtStart, outcome)
 	for len(l.waiters) > 0 {
 		next := l.tryAcquireLocked()
 		if next == nil {

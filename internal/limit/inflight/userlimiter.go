@@ -43,8 +43,9 @@ const (
 	ShortRequest RequestKind = iota
 	LongRequest
 	Streaming
-	ChangeFeed // a stream of a bucket's changes
-	WaitChange // a long poll that waits for one item to change
+	ChangeFeed    // a stream of a bucket's changes
+	WaitChange    // a long poll that waits for one item to change
+	RemoteRequest // a small single-item request that waits for another datacenter
 	numKinds
 )
 

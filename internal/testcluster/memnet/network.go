@@ -48,6 +48,7 @@ type Network struct {
 	mu          sync.Mutex
 	opts        Options
 	links       map[link]LinkState
+	distances   map[link]time.Duration
 	linkChanged chan struct{} // closed and replaced when a link changes
 	transports  map[netip.AddrPort]*Transport
 	listeners   map[netip.AddrPort]*listener
@@ -70,6 +71,7 @@ func New(o Options) *Network {
 	}
 	return &Network{
 		opts: o, links: map[link]LinkState{}, linkChanged: make(chan struct{}),
+		distances:  map[link]time.Duration{},
 		transports: map[netip.AddrPort]*Transport{},
 		listeners:  map[netip.AddrPort]*listener{}, conns: map[*conn]struct{}{},
 	}
@@ -94,6 +96,16 @@ func (n *Network) UpdateLink(from, to string, change func(*LinkState)) {
 	change(&w)
 	n.links[l] = w
 	n.notifyLinkChanged()
+}
+
+// SetDistance adds a delay to all traffic between two IP addresses, half of roundTrip in each
+// direction. Unlike LinkState.Delay, it also applies to packets, and Heal does not remove it.
+func (n *Network) SetDistance(a, b string, roundTrip time.Duration) {
+	l := newLink(a, b)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.distances[l] = roundTrip / 2
+	n.distances[l.reverse()] = roundTrip / 2
 }
 
 // notifyLinkChanged wakes all goroutines waiting for a link. The caller must hold n.mu.
@@ -160,7 +172,7 @@ func (n *Network) WaitToDeliver(from, to string, done <-chan struct{}) error {
 		return err
 	}
 	n.mu.Lock()
-	delay := n.links[l].Delay
+	delay := n.distances[l] + n.links[l].Delay
 	n.mu.Unlock()
 	return sleep(delay, done)
 }
@@ -205,7 +217,7 @@ func sleep(d time.Duration, done <-chan struct{}) error {
 func (n *Network) latency(l link) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.latencyLocked(n.links[l])
+	return n.distances[l] + n.latencyLocked(n.links[l])
 }
 
 // latencyLocked returns a random latency. The caller must hold n.mu.

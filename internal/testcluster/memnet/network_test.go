@@ -45,6 +45,30 @@ func TestPacketLatency(t *testing.T) {
 	})
 }
 
+func TestDistanceOutlastsHeal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 80 * time.Millisecond
+		n, from, to := newTransportPair(t, Options{})
+		n.SetDistance("10.0.0.2", "10.0.0.1", roundTrip)
+		n.Heal()
+		start := time.Now()
+		if _, err := from.WriteTo([]byte("x"), addrB); err != nil {
+			t.Fatal(err)
+		}
+		<-to.PacketCh()
+		if took := time.Since(start); took != roundTrip/2 {
+			t.Errorf("a packet took %v, want %v", took, roundTrip/2)
+		}
+		start = time.Now()
+		if _, err := from.DialTimeout(addrB, time.Second); err != nil {
+			t.Fatal(err)
+		}
+		if took := time.Since(start); took != roundTrip {
+			t.Errorf("a dial took %v, want %v", took, roundTrip)
+		}
+	})
+}
+
 func TestPacketLoss(t *testing.T) {
 	n, from, to := newTransportPair(t, Options{Rand: rand.New(rand.NewPCG(1, 1)), LossProbability: 0.3})
 	for range 1000 {

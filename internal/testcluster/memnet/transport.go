@@ -71,12 +71,13 @@ func (t *Transport) WriteTo(b []byte, addr string) (time.Time, error) {
 
 // send makes one delivery attempt. The caller must hold n.mu.
 func (n *Network) send(from, to netip.AddrPort, b []byte) {
-	if n.links[link{from.Addr(), to.Addr()}].Cut ||
+	l := link{from.Addr(), to.Addr()}
+	if n.links[l].Cut ||
 		n.opts.LossProbability > 0 && n.opts.Rand.Float64() < n.opts.LossProbability {
 		return
 	}
 	b = slices.Clone(b) // the sender may reuse its buffer
-	if d := n.latencyLocked(LinkState{}); d > 0 {
+	if d := n.distances[l] + n.latencyLocked(LinkState{}); d > 0 {
 		time.AfterFunc(d, func() {
 			n.mu.Lock()
 			defer n.mu.Unlock()

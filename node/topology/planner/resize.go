@@ -1,7 +1,6 @@
 package planner
 
 import (
-	"fmt"
 	"maps"
 	"slices"
 
@@ -18,7 +17,7 @@ func (v *View) findBucket(c *pb.RingChange) (Bucket, error) {
 			return b, nil
 		}
 	}
-	return Bucket{}, &Error{ErrUnknownBucket, fmt.Sprintf("bucket %q does not exist", c.GetBucket())}
+	return v.findSharedGroup(c)
 }
 
 // validateReplicasChange validates a replication factor change and fills in its derived fields.
@@ -42,7 +41,7 @@ func (v *View) validateReplicasChange(req *pb.RingChange) (*pb.RingChange, error
 		return nil, refusef("bucket %s already has N=%d", b.Name, n)
 	}
 	return &pb.RingChange{Kind: req.GetKind(), Bucket: b.Name, BucketId: b.ID, N: uint32(n),
-		Datacenters: perDatacenter}, b.checkQuorums(n)
+		Datacenters: perDatacenter}, v.checkAffectedQuorums(b, n)
 }
 
 // datacenterReplicas returns the requested replica count for each datacenter, or nil if the change
@@ -93,8 +92,8 @@ func (v *View) toResize(c *pb.RingChange, next *ring.Layout) (ring.Resize, error
 				b.Name, n, name, nodes, next.Datacenters())
 		}
 	}
-	if resized, ok := v.Epoch.Resized(b.Group); ok {
+	if resized, ok := v.Epoch.Resized(b.Group); ok && resized.Bucket == b.ID {
 		out.Made = resized.Made
 	}
-	return out, b.checkQuorums(out.To)
+	return out, v.checkAffectedQuorums(b, out.To)
 }

@@ -258,7 +258,7 @@ func (x LagFinding_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use LagFinding_Kind.Descriptor instead.
 func (LagFinding_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39, 0}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40, 0}
 }
 
 // The request message for `Cluster.SetArchiving`.
@@ -2653,7 +2653,10 @@ type StatusResponse struct {
 	Lags []*PartitionLag `protobuf:"bytes,9,rep,name=lags,proto3" json:"lags,omitempty"`
 	// A description of the clients that can read and write all data through the responding node
 	// without authentication. Empty if unauthenticated access from other machines is not possible.
-	OpenTo        string `protobuf:"bytes,10,opt,name=open_to,json=openTo,proto3" json:"open_to,omitempty"`
+	OpenTo string `protobuf:"bytes,10,opt,name=open_to,json=openTo,proto3" json:"open_to,omitempty"`
+	// The replication lag for each datacenter and bucket, sorted in that order. Empty if the cluster
+	// has one datacenter or the responding node runs a release before 0.4.
+	Replication   []*ReplicationLag `protobuf:"bytes,11,rep,name=replication,proto3" json:"replication,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2758,6 +2761,105 @@ func (x *StatusResponse) GetOpenTo() string {
 	return ""
 }
 
+func (x *StatusResponse) GetReplication() []*ReplicationLag {
+	if x != nil {
+		return x.Replication
+	}
+	return nil
+}
+
+// ReplicationLag bounds the writes that a bucket loses if a datacenter is lost.
+type ReplicationLag struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The datacenter that is assumed to be lost.
+	Datacenter string `protobuf:"bytes,1,opt,name=datacenter,proto3" json:"datacenter,omitempty"`
+	// The name of the bucket.
+	Bucket string `protobuf:"bytes,2,opt,name=bucket,proto3" json:"bucket,omitempty"`
+	// Every write that was acknowledged before this time, in Unix milliseconds, is on the disk of an
+	// owner in another datacenter. Zero if no bound is known.
+	SafeBeforeMs int64 `protobuf:"varint,3,opt,name=safe_before_ms,json=safeBeforeMs,proto3" json:"safe_before_ms,omitempty"`
+	// True if some or all of the bucket's items have no owner in another datacenter.
+	Unreplicated bool `protobuf:"varint,4,opt,name=unreplicated,proto3" json:"unreplicated,omitempty"`
+	// The reason why the bound is unknown or does not advance, if there is one.
+	Reason string `protobuf:"bytes,5,opt,name=reason,proto3" json:"reason,omitempty"`
+	// The bucket's recovery point objective. See `Bucket.rpo_ms`.
+	RpoMs         int64 `protobuf:"varint,6,opt,name=rpo_ms,json=rpoMs,proto3" json:"rpo_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReplicationLag) Reset() {
+	*x = ReplicationLag{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReplicationLag) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReplicationLag) ProtoMessage() {}
+
+func (x *ReplicationLag) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReplicationLag.ProtoReflect.Descriptor instead.
+func (*ReplicationLag) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *ReplicationLag) GetDatacenter() string {
+	if x != nil {
+		return x.Datacenter
+	}
+	return ""
+}
+
+func (x *ReplicationLag) GetBucket() string {
+	if x != nil {
+		return x.Bucket
+	}
+	return ""
+}
+
+func (x *ReplicationLag) GetSafeBeforeMs() int64 {
+	if x != nil {
+		return x.SafeBeforeMs
+	}
+	return 0
+}
+
+func (x *ReplicationLag) GetUnreplicated() bool {
+	if x != nil {
+		return x.Unreplicated
+	}
+	return false
+}
+
+func (x *ReplicationLag) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *ReplicationLag) GetRpoMs() int64 {
+	if x != nil {
+		return x.RpoMs
+	}
+	return 0
+}
+
 // NodeStatus describes one node as seen by the responding node.
 type NodeStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2822,7 +2924,7 @@ type NodeStatus struct {
 
 func (x *NodeStatus) Reset() {
 	*x = NodeStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2834,7 +2936,7 @@ func (x *NodeStatus) String() string {
 func (*NodeStatus) ProtoMessage() {}
 
 func (x *NodeStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[33]
+	mi := &file_starling_v1_cluster_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2847,7 +2949,7 @@ func (x *NodeStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeStatus.ProtoReflect.Descriptor instead.
 func (*NodeStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{33}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *NodeStatus) GetId() []byte {
@@ -3041,7 +3143,7 @@ type NodeSecurity struct {
 
 func (x *NodeSecurity) Reset() {
 	*x = NodeSecurity{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3053,7 +3155,7 @@ func (x *NodeSecurity) String() string {
 func (*NodeSecurity) ProtoMessage() {}
 
 func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[34]
+	mi := &file_starling_v1_cluster_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3066,7 +3168,7 @@ func (x *NodeSecurity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeSecurity.ProtoReflect.Descriptor instead.
 func (*NodeSecurity) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{34}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *NodeSecurity) GetTls() string {
@@ -3158,7 +3260,7 @@ type NodeTroubles struct {
 
 func (x *NodeTroubles) Reset() {
 	*x = NodeTroubles{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3170,7 +3272,7 @@ func (x *NodeTroubles) String() string {
 func (*NodeTroubles) ProtoMessage() {}
 
 func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[35]
+	mi := &file_starling_v1_cluster_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3183,7 +3285,7 @@ func (x *NodeTroubles) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeTroubles.ProtoReflect.Descriptor instead.
 func (*NodeTroubles) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{35}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *NodeTroubles) GetIndexBuilds() uint32 {
@@ -3278,7 +3380,7 @@ type NodeLag struct {
 
 func (x *NodeLag) Reset() {
 	*x = NodeLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3290,7 +3392,7 @@ func (x *NodeLag) String() string {
 func (*NodeLag) ProtoMessage() {}
 
 func (x *NodeLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[36]
+	mi := &file_starling_v1_cluster_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3303,7 +3405,7 @@ func (x *NodeLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeLag.ProtoReflect.Descriptor instead.
 func (*NodeLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{36}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *NodeLag) GetSeverity() Severity {
@@ -3401,7 +3503,7 @@ type GarbageCollection struct {
 
 func (x *GarbageCollection) Reset() {
 	*x = GarbageCollection{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3413,7 +3515,7 @@ func (x *GarbageCollection) String() string {
 func (*GarbageCollection) ProtoMessage() {}
 
 func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[37]
+	mi := &file_starling_v1_cluster_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3426,7 +3528,7 @@ func (x *GarbageCollection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollection.ProtoReflect.Descriptor instead.
 func (*GarbageCollection) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{37}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *GarbageCollection) GetQueuedItems() uint64 {
@@ -3470,7 +3572,7 @@ type GarbageCollectionWait struct {
 
 func (x *GarbageCollectionWait) Reset() {
 	*x = GarbageCollectionWait{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3482,7 +3584,7 @@ func (x *GarbageCollectionWait) String() string {
 func (*GarbageCollectionWait) ProtoMessage() {}
 
 func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[38]
+	mi := &file_starling_v1_cluster_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3495,7 +3597,7 @@ func (x *GarbageCollectionWait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GarbageCollectionWait.ProtoReflect.Descriptor instead.
 func (*GarbageCollectionWait) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{38}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *GarbageCollectionWait) GetCause() string {
@@ -3529,7 +3631,7 @@ type LagFinding struct {
 
 func (x *LagFinding) Reset() {
 	*x = LagFinding{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3541,7 +3643,7 @@ func (x *LagFinding) String() string {
 func (*LagFinding) ProtoMessage() {}
 
 func (x *LagFinding) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[39]
+	mi := &file_starling_v1_cluster_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3554,7 +3656,7 @@ func (x *LagFinding) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LagFinding.ProtoReflect.Descriptor instead.
 func (*LagFinding) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{39}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *LagFinding) GetSeverity() Severity {
@@ -3614,7 +3716,7 @@ type PartitionLag struct {
 
 func (x *PartitionLag) Reset() {
 	*x = PartitionLag{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3626,7 +3728,7 @@ func (x *PartitionLag) String() string {
 func (*PartitionLag) ProtoMessage() {}
 
 func (x *PartitionLag) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[40]
+	mi := &file_starling_v1_cluster_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3639,7 +3741,7 @@ func (x *PartitionLag) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PartitionLag.ProtoReflect.Descriptor instead.
 func (*PartitionLag) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{40}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PartitionLag) GetN() uint32 {
@@ -3702,7 +3804,7 @@ type RingRequest struct {
 
 func (x *RingRequest) Reset() {
 	*x = RingRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3714,7 +3816,7 @@ func (x *RingRequest) String() string {
 func (*RingRequest) ProtoMessage() {}
 
 func (x *RingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[41]
+	mi := &file_starling_v1_cluster_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3727,7 +3829,7 @@ func (x *RingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingRequest.ProtoReflect.Descriptor instead.
 func (*RingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{41}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *RingRequest) GetKnownEpoch() uint64 {
@@ -3761,7 +3863,7 @@ type RingResponse struct {
 
 func (x *RingResponse) Reset() {
 	*x = RingResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3773,7 +3875,7 @@ func (x *RingResponse) String() string {
 func (*RingResponse) ProtoMessage() {}
 
 func (x *RingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[42]
+	mi := &file_starling_v1_cluster_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3786,7 +3888,7 @@ func (x *RingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingResponse.ProtoReflect.Descriptor instead.
 func (*RingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{42}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *RingResponse) GetNumber() uint64 {
@@ -3843,14 +3945,16 @@ type NodeAddress struct {
 	// The address of the node's client port.
 	ClientAddr string `protobuf:"bytes,4,opt,name=client_addr,json=clientAddr,proto3" json:"client_addr,omitempty"`
 	// The node's liveness.
-	Liveness      Liveness `protobuf:"varint,5,opt,name=liveness,proto3,enum=starling.v1.Liveness" json:"liveness,omitempty"`
+	Liveness Liveness `protobuf:"varint,5,opt,name=liveness,proto3,enum=starling.v1.Liveness" json:"liveness,omitempty"`
+	// The shortest recent round trip from the responding node, in microseconds, or 0 if unknown.
+	RoundTripUs   int64 `protobuf:"varint,6,opt,name=round_trip_us,json=roundTripUs,proto3" json:"round_trip_us,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeAddress) Reset() {
 	*x = NodeAddress{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3862,7 +3966,7 @@ func (x *NodeAddress) String() string {
 func (*NodeAddress) ProtoMessage() {}
 
 func (x *NodeAddress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[43]
+	mi := &file_starling_v1_cluster_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3875,7 +3979,7 @@ func (x *NodeAddress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeAddress.ProtoReflect.Descriptor instead.
 func (*NodeAddress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{43}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *NodeAddress) GetId() []byte {
@@ -3913,6 +4017,13 @@ func (x *NodeAddress) GetLiveness() Liveness {
 	return Liveness_LIVENESS_UNSPECIFIED
 }
 
+func (x *NodeAddress) GetRoundTripUs() int64 {
+	if x != nil {
+		return x.RoundTripUs
+	}
+	return 0
+}
+
 // The request message for `Cluster.Locate`.
 type LocateRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -3926,7 +4037,7 @@ type LocateRequest struct {
 
 func (x *LocateRequest) Reset() {
 	*x = LocateRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3938,7 +4049,7 @@ func (x *LocateRequest) String() string {
 func (*LocateRequest) ProtoMessage() {}
 
 func (x *LocateRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[44]
+	mi := &file_starling_v1_cluster_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3951,7 +4062,7 @@ func (x *LocateRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateRequest.ProtoReflect.Descriptor instead.
 func (*LocateRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{44}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *LocateRequest) GetBucket() string {
@@ -3987,7 +4098,7 @@ type LocateResponse struct {
 
 func (x *LocateResponse) Reset() {
 	*x = LocateResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3999,7 +4110,7 @@ func (x *LocateResponse) String() string {
 func (*LocateResponse) ProtoMessage() {}
 
 func (x *LocateResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[45]
+	mi := &file_starling_v1_cluster_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4012,7 +4123,7 @@ func (x *LocateResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateResponse.ProtoReflect.Descriptor instead.
 func (*LocateResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{45}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *LocateResponse) GetToken() uint64 {
@@ -4072,7 +4183,7 @@ type Placement struct {
 
 func (x *Placement) Reset() {
 	*x = Placement{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4084,7 +4195,7 @@ func (x *Placement) String() string {
 func (*Placement) ProtoMessage() {}
 
 func (x *Placement) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[46]
+	mi := &file_starling_v1_cluster_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4097,7 +4208,7 @@ func (x *Placement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Placement.ProtoReflect.Descriptor instead.
 func (*Placement) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{46}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Placement) GetId() []byte {
@@ -4153,7 +4264,7 @@ type HintsRequest struct {
 
 func (x *HintsRequest) Reset() {
 	*x = HintsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4165,7 +4276,7 @@ func (x *HintsRequest) String() string {
 func (*HintsRequest) ProtoMessage() {}
 
 func (x *HintsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[47]
+	mi := &file_starling_v1_cluster_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4178,7 +4289,7 @@ func (x *HintsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsRequest.ProtoReflect.Descriptor instead.
 func (*HintsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{47}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HintsRequest) GetLocal() bool {
@@ -4201,7 +4312,7 @@ type HintsResponse struct {
 
 func (x *HintsResponse) Reset() {
 	*x = HintsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4213,7 +4324,7 @@ func (x *HintsResponse) String() string {
 func (*HintsResponse) ProtoMessage() {}
 
 func (x *HintsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[48]
+	mi := &file_starling_v1_cluster_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4226,7 +4337,7 @@ func (x *HintsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintsResponse.ProtoReflect.Descriptor instead.
 func (*HintsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{48}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *HintsResponse) GetHints() []*HintStatus {
@@ -4266,7 +4377,7 @@ type HintStatus struct {
 
 func (x *HintStatus) Reset() {
 	*x = HintStatus{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4278,7 +4389,7 @@ func (x *HintStatus) String() string {
 func (*HintStatus) ProtoMessage() {}
 
 func (x *HintStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[49]
+	mi := &file_starling_v1_cluster_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4291,7 +4402,7 @@ func (x *HintStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HintStatus.ProtoReflect.Descriptor instead.
 func (*HintStatus) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{49}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *HintStatus) GetHolderId() []byte {
@@ -4372,8 +4483,8 @@ type Bucket struct {
 	// Output only. The replication factor after the current rebalance, or 0 if the rebalance does not
 	// change this bucket's replication.
 	NextN uint32 `protobuf:"varint,11,opt,name=next_n,json=nextN,proto3" json:"next_n,omitempty"`
-	// Output only. The number of replicas in each datacenter. If empty, replicas are spread evenly
-	// across datacenters, which is the case for every new bucket. Changing it requires a topology
+	// The number of replicas in each datacenter. If empty, replicas are spread evenly across
+	// datacenters. Setting it at creation needs feature level 11. Changing it requires a topology
 	// change.
 	Datacenters map[string]uint32 `protobuf:"bytes,12,rep,name=datacenters,proto3" json:"datacenters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
 	// Output only. The value of `datacenters` after the current rebalance, if `next_n` is set.
@@ -4410,13 +4521,16 @@ type Bucket struct {
 	Schema []byte `protobuf:"bytes,23,opt,name=schema,proto3" json:"schema,omitempty"`
 	// Output only. When the schema last changed after the bucket's creation, or 0.
 	SchemaChangedHlc uint64 `protobuf:"fixed64,24,opt,name=schema_changed_hlc,json=schemaChangedHlc,proto3" json:"schema_changed_hlc,omitempty"`
-	unknownFields    protoimpl.UnknownFields
-	sizeCache        protoimpl.SizeCache
+	// Output only. The replication group in which the bucket was created, if it was created with
+	// `datacenters`. Otherwise 0.
+	SharedGroup   uint32 `protobuf:"varint,25,opt,name=shared_group,json=sharedGroup,proto3" json:"shared_group,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Bucket) Reset() {
 	*x = Bucket{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4542,7 @@ func (x *Bucket) String() string {
 func (*Bucket) ProtoMessage() {}
 
 func (x *Bucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[50]
+	mi := &file_starling_v1_cluster_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4555,7 @@ func (x *Bucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Bucket.ProtoReflect.Descriptor instead.
 func (*Bucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{50}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Bucket) GetName() string {
@@ -4612,6 +4726,13 @@ func (x *Bucket) GetSchemaChangedHlc() uint64 {
 	return 0
 }
 
+func (x *Bucket) GetSharedGroup() uint32 {
+	if x != nil {
+		return x.SharedGroup
+	}
+	return 0
+}
+
 // The request message for `Cluster.CreateBucket`.
 type CreateBucketRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4623,7 +4744,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4635,7 +4756,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[51]
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4648,7 +4769,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{51}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -4671,7 +4792,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4683,7 +4804,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4696,7 +4817,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -4741,7 +4862,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4753,7 +4874,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4766,7 +4887,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -4843,7 +4964,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4855,7 +4976,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4868,7 +4989,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -4893,7 +5014,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4905,7 +5026,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4918,7 +5039,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -4946,7 +5067,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4958,7 +5079,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4971,7 +5092,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -4992,7 +5113,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5004,7 +5125,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5017,7 +5138,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -5036,7 +5157,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5048,7 +5169,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5061,7 +5182,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -5255,7 +5376,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05local\x18\x01 \x01(\bR\x05local\x12\x1e\n" +
 	"\n" +
 	"partitions\x18\x02 \x01(\bR\n" +
-	"partitions\"\xcf\x02\n" +
+	"partitions\"\x8e\x03\n" +
 	"\x0eStatusResponse\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\x12\x1d\n" +
 	"\n" +
@@ -5270,7 +5391,17 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05nodes\x18\b \x03(\v2\x17.starling.v1.NodeStatusR\x05nodes\x12-\n" +
 	"\x04lags\x18\t \x03(\v2\x19.starling.v1.PartitionLagR\x04lags\x12\x17\n" +
 	"\aopen_to\x18\n" +
-	" \x01(\tR\x06openTo\"\xfb\x05\n" +
+	" \x01(\tR\x06openTo\x12=\n" +
+	"\vreplication\x18\v \x03(\v2\x1b.starling.v1.ReplicationLagR\vreplication\"\xc1\x01\n" +
+	"\x0eReplicationLag\x12\x1e\n" +
+	"\n" +
+	"datacenter\x18\x01 \x01(\tR\n" +
+	"datacenter\x12\x16\n" +
+	"\x06bucket\x18\x02 \x01(\tR\x06bucket\x12$\n" +
+	"\x0esafe_before_ms\x18\x03 \x01(\x03R\fsafeBeforeMs\x12\"\n" +
+	"\funreplicated\x18\x04 \x01(\bR\funreplicated\x12\x16\n" +
+	"\x06reason\x18\x05 \x01(\tR\x06reason\x12\x15\n" +
+	"\x06rpo_ms\x18\x06 \x01(\x03R\x05rpoMs\"\xfb\x05\n" +
 	"\n" +
 	"NodeStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -5382,14 +5513,15 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\abuckets\x18\x04 \x03(\v2\x13.starling.v1.BucketR\abuckets\x12$\n" +
 	"\x0eserver_time_ms\x18\x05 \x01(\x03R\fserverTimeMs\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x06 \x01(\fR\tclusterId\"\x99\x01\n" +
+	"cluster_id\x18\x06 \x01(\fR\tclusterId\"\xbd\x01\n" +
 	"\vNodeAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
 	"\x04zone\x18\x03 \x01(\tR\x04zone\x12\x1f\n" +
 	"\vclient_addr\x18\x04 \x01(\tR\n" +
 	"clientAddr\x121\n" +
-	"\bliveness\x18\x05 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\"L\n" +
+	"\bliveness\x18\x05 \x01(\x0e2\x15.starling.v1.LivenessR\bliveness\x12\"\n" +
+	"\rround_trip_us\x18\x06 \x01(\x03R\vroundTripUs\"L\n" +
 	"\rLocateRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12#\n" +
 	"\rpartition_key\x18\x02 \x01(\fR\fpartitionKey\"\xa0\x01\n" +
@@ -5421,7 +5553,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\x8c\b\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xaf\b\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5451,7 +5583,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\aindexes\x18\x15 \x03(\v2\x12.starling.v1.IndexR\aindexes\x12.\n" +
 	"\x13indexes_changed_hlc\x18\x16 \x01(\x06R\x11indexesChangedHlc\x12\x16\n" +
 	"\x06schema\x18\x17 \x01(\fR\x06schema\x12,\n" +
-	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x1a>\n" +
+	"\x12schema_changed_hlc\x18\x18 \x01(\x06R\x10schemaChangedHlc\x12!\n" +
+	"\fshared_group\x18\x19 \x01(\rR\vsharedGroup\x1a>\n" +
 	"\x10DatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1aB\n" +
@@ -5567,7 +5700,7 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 61)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
 var file_starling_v1_cluster_proto_goTypes = []any{
 	(TaskState)(0),                   // 0: starling.v1.TaskState
 	(Liveness)(0),                    // 1: starling.v1.Liveness
@@ -5606,94 +5739,95 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	(*CompareResponse)(nil),          // 34: starling.v1.CompareResponse
 	(*StatusRequest)(nil),            // 35: starling.v1.StatusRequest
 	(*StatusResponse)(nil),           // 36: starling.v1.StatusResponse
-	(*NodeStatus)(nil),               // 37: starling.v1.NodeStatus
-	(*NodeSecurity)(nil),             // 38: starling.v1.NodeSecurity
-	(*NodeTroubles)(nil),             // 39: starling.v1.NodeTroubles
-	(*NodeLag)(nil),                  // 40: starling.v1.NodeLag
-	(*GarbageCollection)(nil),        // 41: starling.v1.GarbageCollection
-	(*GarbageCollectionWait)(nil),    // 42: starling.v1.GarbageCollectionWait
-	(*LagFinding)(nil),               // 43: starling.v1.LagFinding
-	(*PartitionLag)(nil),             // 44: starling.v1.PartitionLag
-	(*RingRequest)(nil),              // 45: starling.v1.RingRequest
-	(*RingResponse)(nil),             // 46: starling.v1.RingResponse
-	(*NodeAddress)(nil),              // 47: starling.v1.NodeAddress
-	(*LocateRequest)(nil),            // 48: starling.v1.LocateRequest
-	(*LocateResponse)(nil),           // 49: starling.v1.LocateResponse
-	(*Placement)(nil),                // 50: starling.v1.Placement
-	(*HintsRequest)(nil),             // 51: starling.v1.HintsRequest
-	(*HintsResponse)(nil),            // 52: starling.v1.HintsResponse
-	(*HintStatus)(nil),               // 53: starling.v1.HintStatus
-	(*Bucket)(nil),                   // 54: starling.v1.Bucket
-	(*CreateBucketRequest)(nil),      // 55: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),     // 56: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),       // 57: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),      // 58: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),       // 59: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),      // 60: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),        // 61: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),       // 62: starling.v1.DropBucketResponse
-	nil,                              // 63: starling.v1.Bucket.DatacentersEntry
-	nil,                              // 64: starling.v1.Bucket.NextDatacentersEntry
-	(*Drill)(nil),                    // 65: starling.v1.Drill
-	(*ItemAddress)(nil),              // 66: starling.v1.ItemAddress
-	(*Consistency)(nil),              // 67: starling.v1.Consistency
-	(ConflictPolicy)(0),              // 68: starling.v1.ConflictPolicy
-	(Durability)(0),                  // 69: starling.v1.Durability
-	(*Index)(nil),                    // 70: starling.v1.Index
-	(*TimeToLive)(nil),               // 71: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),      // 72: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),       // 73: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),      // 74: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),         // 75: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),         // 76: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),           // 77: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),         // 78: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),     // 79: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),       // 80: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),           // 81: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),        // 82: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),      // 83: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),      // 84: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),        // 85: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),        // 86: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),             // 87: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),       // 88: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),       // 89: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),       // 90: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),              // 91: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),  // 92: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),       // 93: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),     // 94: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),      // 95: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),     // 96: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),        // 97: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),        // 98: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),          // 99: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),    // 100: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),      // 101: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),          // 102: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),       // 103: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),     // 104: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),     // 105: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),       // 106: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),       // 107: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),            // 108: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),      // 109: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),      // 110: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),      // 111: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),             // 112: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil), // 113: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),      // 114: starling.v1.GetActivityResponse
+	(*ReplicationLag)(nil),           // 37: starling.v1.ReplicationLag
+	(*NodeStatus)(nil),               // 38: starling.v1.NodeStatus
+	(*NodeSecurity)(nil),             // 39: starling.v1.NodeSecurity
+	(*NodeTroubles)(nil),             // 40: starling.v1.NodeTroubles
+	(*NodeLag)(nil),                  // 41: starling.v1.NodeLag
+	(*GarbageCollection)(nil),        // 42: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),    // 43: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),               // 44: starling.v1.LagFinding
+	(*PartitionLag)(nil),             // 45: starling.v1.PartitionLag
+	(*RingRequest)(nil),              // 46: starling.v1.RingRequest
+	(*RingResponse)(nil),             // 47: starling.v1.RingResponse
+	(*NodeAddress)(nil),              // 48: starling.v1.NodeAddress
+	(*LocateRequest)(nil),            // 49: starling.v1.LocateRequest
+	(*LocateResponse)(nil),           // 50: starling.v1.LocateResponse
+	(*Placement)(nil),                // 51: starling.v1.Placement
+	(*HintsRequest)(nil),             // 52: starling.v1.HintsRequest
+	(*HintsResponse)(nil),            // 53: starling.v1.HintsResponse
+	(*HintStatus)(nil),               // 54: starling.v1.HintStatus
+	(*Bucket)(nil),                   // 55: starling.v1.Bucket
+	(*CreateBucketRequest)(nil),      // 56: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),     // 57: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),       // 58: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),      // 59: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),       // 60: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),      // 61: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),        // 62: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),       // 63: starling.v1.DropBucketResponse
+	nil,                              // 64: starling.v1.Bucket.DatacentersEntry
+	nil,                              // 65: starling.v1.Bucket.NextDatacentersEntry
+	(*Drill)(nil),                    // 66: starling.v1.Drill
+	(*ItemAddress)(nil),              // 67: starling.v1.ItemAddress
+	(*Consistency)(nil),              // 68: starling.v1.Consistency
+	(ConflictPolicy)(0),              // 69: starling.v1.ConflictPolicy
+	(Durability)(0),                  // 70: starling.v1.Durability
+	(*Index)(nil),                    // 71: starling.v1.Index
+	(*TimeToLive)(nil),               // 72: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),      // 73: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),       // 74: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),      // 75: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),         // 76: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),         // 77: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),           // 78: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),         // 79: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),     // 80: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),       // 81: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),           // 82: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),        // 83: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),      // 84: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),      // 85: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),        // 86: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),        // 87: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),             // 88: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),       // 89: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),       // 90: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),       // 91: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),              // 92: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),  // 93: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),       // 94: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),     // 95: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),      // 96: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),     // 97: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),        // 98: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),        // 99: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),          // 100: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),    // 101: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),      // 102: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),          // 103: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),       // 104: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),     // 105: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),     // 106: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),       // 107: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),       // 108: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),            // 109: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),      // 110: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),      // 111: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),      // 112: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),             // 113: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil), // 114: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),      // 115: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	65,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	66,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
-	54,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
+	55,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
 	17,  // 8: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
 	29,  // 9: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
 	29,  // 10: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
@@ -5705,126 +5839,127 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 16: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 17: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 18: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	66,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
-	37,  // 20: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	44,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
-	1,   // 22: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	40,  // 23: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	39,  // 24: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	38,  // 25: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	2,   // 26: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	43,  // 27: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	44,  // 28: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	41,  // 29: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	42,  // 30: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 31: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 32: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	47,  // 33: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	54,  // 34: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	1,   // 35: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	50,  // 36: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 37: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	53,  // 38: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	67,  // 39: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	67,  // 40: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	68,  // 41: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	69,  // 42: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	63,  // 43: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	64,  // 44: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	70,  // 45: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	54,  // 46: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	54,  // 47: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	67,  // 48: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	67,  // 49: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	69,  // 50: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	71,  // 51: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	54,  // 52: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	54,  // 53: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 54: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	45,  // 55: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	48,  // 56: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	51,  // 57: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	55,  // 58: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	57,  // 59: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	59,  // 60: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	61,  // 61: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 62: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 63: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 64: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 65: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 66: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	72,  // 67: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	73,  // 68: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	74,  // 69: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	75,  // 70: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	76,  // 71: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	77,  // 72: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 73: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 74: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 75: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 76: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 77: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	78,  // 78: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	79,  // 79: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	80,  // 80: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	81,  // 81: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	82,  // 82: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	83,  // 83: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	84,  // 84: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	85,  // 85: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	86,  // 86: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	87,  // 87: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	88,  // 88: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	89,  // 89: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	90,  // 90: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	91,  // 91: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	92,  // 92: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	93,  // 93: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 94: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	46,  // 95: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	49,  // 96: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	52,  // 97: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	56,  // 98: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	58,  // 99: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	60,  // 100: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	62,  // 101: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 102: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 103: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 104: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 105: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 106: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	94,  // 107: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	95,  // 108: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	96,  // 109: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	97,  // 110: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	98,  // 111: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	99,  // 112: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 113: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 114: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 115: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 116: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 117: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 118: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	100, // 119: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	101, // 120: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	102, // 121: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	103, // 122: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	104, // 123: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	105, // 124: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	106, // 125: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	107, // 126: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	108, // 127: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	109, // 128: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	110, // 129: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	111, // 130: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	112, // 131: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	113, // 132: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	114, // 133: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	94,  // [94:134] is the sub-list for method output_type
-	54,  // [54:94] is the sub-list for method input_type
-	54,  // [54:54] is the sub-list for extension type_name
-	54,  // [54:54] is the sub-list for extension extendee
-	0,   // [0:54] is the sub-list for field type_name
+	67,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	38,  // 20: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
+	45,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	37,  // 22: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
+	1,   // 23: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	41,  // 24: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	40,  // 25: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	39,  // 26: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	2,   // 27: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	44,  // 28: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	45,  // 29: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	42,  // 30: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	43,  // 31: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 32: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 33: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	48,  // 34: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	55,  // 35: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	1,   // 36: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	51,  // 37: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 38: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	54,  // 39: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	68,  // 40: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	68,  // 41: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	69,  // 42: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	70,  // 43: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	64,  // 44: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	65,  // 45: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	71,  // 46: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	55,  // 47: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	55,  // 48: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	68,  // 49: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	68,  // 50: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	70,  // 51: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	72,  // 52: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	55,  // 53: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	55,  // 54: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 55: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	46,  // 56: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	49,  // 57: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	52,  // 58: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	56,  // 59: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	58,  // 60: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	60,  // 61: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	62,  // 62: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 63: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 64: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 65: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 66: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 67: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	73,  // 68: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	74,  // 69: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	75,  // 70: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	76,  // 71: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	77,  // 72: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	78,  // 73: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 74: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 75: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 76: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 77: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 78: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	79,  // 79: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	80,  // 80: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	81,  // 81: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	82,  // 82: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	83,  // 83: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	84,  // 84: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	85,  // 85: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	86,  // 86: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	87,  // 87: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	88,  // 88: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	89,  // 89: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	90,  // 90: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	91,  // 91: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	92,  // 92: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	93,  // 93: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	94,  // 94: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 95: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	47,  // 96: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	50,  // 97: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	53,  // 98: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	57,  // 99: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	59,  // 100: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	61,  // 101: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	63,  // 102: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 103: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 104: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 105: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 106: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 107: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	95,  // 108: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	96,  // 109: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	97,  // 110: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	98,  // 111: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	99,  // 112: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	100, // 113: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 114: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 115: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 116: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 117: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 118: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 119: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	101, // 120: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	102, // 121: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	103, // 122: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	104, // 123: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	105, // 124: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	106, // 125: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	107, // 126: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	108, // 127: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	109, // 128: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	110, // 129: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	111, // 130: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	112, // 131: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	113, // 132: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	114, // 133: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	115, // 134: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	95,  // [95:135] is the sub-list for method output_type
+	55,  // [55:95] is the sub-list for method input_type
+	55,  // [55:55] is the sub-list for extension type_name
+	55,  // [55:55] is the sub-list for extension extendee
+	0,   // [0:55] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -5843,17 +5978,17 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_sign_proto_init()
 	file_starling_v1_slow_proto_init()
 	file_starling_v1_undo_proto_init()
-	file_starling_v1_cluster_proto_msgTypes[36].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[41].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[50].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[53].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[42].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[54].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   61,
+			NumMessages:   62,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

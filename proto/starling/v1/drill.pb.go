@@ -156,7 +156,8 @@ func (x *Drill) GetFailover() *FailoverDrill {
 // FailoverDrill describes how a node failure affected clients.
 type FailoverDrill struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The name of the node that failed.
+	// The name of the node that failed. If a datacenter failed, the names of its nodes, separated by
+	// commas.
 	Node string `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
 	// The injected fault.
 	How Disturbance `protobuf:"varint,2,opt,name=how,proto3,enum=starling.v1.Disturbance" json:"how,omitempty"`
@@ -174,9 +175,15 @@ type FailoverDrill struct {
 	// The number of reads and writes that failed.
 	Failed uint64 `protobuf:"varint,8,opt,name=failed,proto3" json:"failed,omitempty"`
 	// The number of acknowledged writes that were missing after the drill.
-	Missing       uint64 `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Missing uint64 `protobuf:"varint,9,opt,name=missing,proto3" json:"missing,omitempty"`
+	// The datacenter, if all of its nodes failed.
+	Datacenter string `protobuf:"bytes,10,opt,name=datacenter,proto3" json:"datacenter,omitempty"`
+	// With `datacenter`, the consistency level of the drill's requests: "quorum" or "local_quorum".
+	Level string `protobuf:"bytes,11,opt,name=level,proto3" json:"level,omitempty"`
+	// With `datacenter`, the number of buckets that had no quorum during the fault.
+	UnavailableBuckets uint32 `protobuf:"varint,12,opt,name=unavailable_buckets,json=unavailableBuckets,proto3" json:"unavailable_buckets,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *FailoverDrill) Reset() {
@@ -272,6 +279,27 @@ func (x *FailoverDrill) GetMissing() uint64 {
 	return 0
 }
 
+func (x *FailoverDrill) GetDatacenter() string {
+	if x != nil {
+		return x.Datacenter
+	}
+	return ""
+}
+
+func (x *FailoverDrill) GetLevel() string {
+	if x != nil {
+		return x.Level
+	}
+	return ""
+}
+
+func (x *FailoverDrill) GetUnavailableBuckets() uint32 {
+	if x != nil {
+		return x.UnavailableBuckets
+	}
+	return 0
+}
+
 // The request message for `Cluster.Disturb`.
 type DisturbRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -281,7 +309,9 @@ type DisturbRequest struct {
 	How Disturbance `protobuf:"varint,2,opt,name=how,proto3,enum=starling.v1.Disturbance" json:"how,omitempty"`
 	// The duration of the fault in milliseconds, from one second to five minutes. A paused or
 	// isolated node recovers automatically after this time.
-	Ms            int64 `protobuf:"varint,3,opt,name=ms,proto3" json:"ms,omitempty"`
+	Ms int64 `protobuf:"varint,3,opt,name=ms,proto3" json:"ms,omitempty"`
+	// Set instead of `node` if the fault is injected into all nodes of a datacenter.
+	Datacenter    *DatacenterFault `protobuf:"bytes,4,opt,name=datacenter,proto3" json:"datacenter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -337,16 +367,91 @@ func (x *DisturbRequest) GetMs() int64 {
 	return 0
 }
 
-// The response message for `Cluster.Disturb`.
-type DisturbResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+func (x *DisturbRequest) GetDatacenter() *DatacenterFault {
+	if x != nil {
+		return x.Datacenter
+	}
+	return nil
+}
+
+// DatacenterFault is one node's part in the failure of its whole datacenter. Send it to every node
+// of the datacenter with `dry_run`, and then to all of them at once without it.
+type DatacenterFault struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The datacenter of the node that receives the request.
+	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	// Only check that the node allows the fault and that the cluster is healthy.
+	DryRun bool `protobuf:"varint,2,opt,name=dry_run,json=dryRun,proto3" json:"dry_run,omitempty"`
+	// Inject the fault even if buckets lose their quorum. A dry run does not need it.
+	AcceptOutage  bool `protobuf:"varint,3,opt,name=accept_outage,json=acceptOutage,proto3" json:"accept_outage,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
+func (x *DatacenterFault) Reset() {
+	*x = DatacenterFault{}
+	mi := &file_starling_v1_drill_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DatacenterFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DatacenterFault) ProtoMessage() {}
+
+func (x *DatacenterFault) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_drill_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DatacenterFault.ProtoReflect.Descriptor instead.
+func (*DatacenterFault) Descriptor() ([]byte, []int) {
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *DatacenterFault) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *DatacenterFault) GetDryRun() bool {
+	if x != nil {
+		return x.DryRun
+	}
+	return false
+}
+
+func (x *DatacenterFault) GetAcceptOutage() bool {
+	if x != nil {
+		return x.AcceptOutage
+	}
+	return false
+}
+
+// The response message for `Cluster.Disturb`.
+type DisturbResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// For a datacenter, the buckets in which some items have too few owners in other datacenters for
+	// the default consistency levels.
+	UnavailableBuckets []string `protobuf:"bytes,1,rep,name=unavailable_buckets,json=unavailableBuckets,proto3" json:"unavailable_buckets,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
+}
+
 func (x *DisturbResponse) Reset() {
 	*x = DisturbResponse{}
-	mi := &file_starling_v1_drill_proto_msgTypes[3]
+	mi := &file_starling_v1_drill_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +463,7 @@ func (x *DisturbResponse) String() string {
 func (*DisturbResponse) ProtoMessage() {}
 
 func (x *DisturbResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_drill_proto_msgTypes[3]
+	mi := &file_starling_v1_drill_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +476,14 @@ func (x *DisturbResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DisturbResponse.ProtoReflect.Descriptor instead.
 func (*DisturbResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_drill_proto_rawDescGZIP(), []int{3}
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *DisturbResponse) GetUnavailableBuckets() []string {
+	if x != nil {
+		return x.UnavailableBuckets
+	}
+	return nil
 }
 
 // RestoreDrill holds the results of a test restore of a bucket.
@@ -411,7 +523,7 @@ type RestoreDrill struct {
 
 func (x *RestoreDrill) Reset() {
 	*x = RestoreDrill{}
-	mi := &file_starling_v1_drill_proto_msgTypes[4]
+	mi := &file_starling_v1_drill_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -423,7 +535,7 @@ func (x *RestoreDrill) String() string {
 func (*RestoreDrill) ProtoMessage() {}
 
 func (x *RestoreDrill) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_drill_proto_msgTypes[4]
+	mi := &file_starling_v1_drill_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -436,7 +548,7 @@ func (x *RestoreDrill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestoreDrill.ProtoReflect.Descriptor instead.
 func (*RestoreDrill) Descriptor() ([]byte, []int) {
-	return file_starling_v1_drill_proto_rawDescGZIP(), []int{4}
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *RestoreDrill) GetBucket() string {
@@ -541,7 +653,7 @@ type RecordDrillRequest struct {
 
 func (x *RecordDrillRequest) Reset() {
 	*x = RecordDrillRequest{}
-	mi := &file_starling_v1_drill_proto_msgTypes[5]
+	mi := &file_starling_v1_drill_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -553,7 +665,7 @@ func (x *RecordDrillRequest) String() string {
 func (*RecordDrillRequest) ProtoMessage() {}
 
 func (x *RecordDrillRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_drill_proto_msgTypes[5]
+	mi := &file_starling_v1_drill_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -566,7 +678,7 @@ func (x *RecordDrillRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordDrillRequest.ProtoReflect.Descriptor instead.
 func (*RecordDrillRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_drill_proto_rawDescGZIP(), []int{5}
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *RecordDrillRequest) GetDrill() *Drill {
@@ -585,7 +697,7 @@ type RecordDrillResponse struct {
 
 func (x *RecordDrillResponse) Reset() {
 	*x = RecordDrillResponse{}
-	mi := &file_starling_v1_drill_proto_msgTypes[6]
+	mi := &file_starling_v1_drill_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -597,7 +709,7 @@ func (x *RecordDrillResponse) String() string {
 func (*RecordDrillResponse) ProtoMessage() {}
 
 func (x *RecordDrillResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_drill_proto_msgTypes[6]
+	mi := &file_starling_v1_drill_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -610,7 +722,7 @@ func (x *RecordDrillResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordDrillResponse.ProtoReflect.Descriptor instead.
 func (*RecordDrillResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_drill_proto_rawDescGZIP(), []int{6}
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{7}
 }
 
 // The request message for `Cluster.ListDrills`.
@@ -627,7 +739,7 @@ type ListDrillsRequest struct {
 
 func (x *ListDrillsRequest) Reset() {
 	*x = ListDrillsRequest{}
-	mi := &file_starling_v1_drill_proto_msgTypes[7]
+	mi := &file_starling_v1_drill_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -639,7 +751,7 @@ func (x *ListDrillsRequest) String() string {
 func (*ListDrillsRequest) ProtoMessage() {}
 
 func (x *ListDrillsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_drill_proto_msgTypes[7]
+	mi := &file_starling_v1_drill_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -652,7 +764,7 @@ func (x *ListDrillsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDrillsRequest.ProtoReflect.Descriptor instead.
 func (*ListDrillsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_drill_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListDrillsRequest) GetCluster() string {
@@ -680,7 +792,7 @@ type ListDrillsResponse struct {
 
 func (x *ListDrillsResponse) Reset() {
 	*x = ListDrillsResponse{}
-	mi := &file_starling_v1_drill_proto_msgTypes[8]
+	mi := &file_starling_v1_drill_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -692,7 +804,7 @@ func (x *ListDrillsResponse) String() string {
 func (*ListDrillsResponse) ProtoMessage() {}
 
 func (x *ListDrillsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_drill_proto_msgTypes[8]
+	mi := &file_starling_v1_drill_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -705,7 +817,7 @@ func (x *ListDrillsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListDrillsResponse.ProtoReflect.Descriptor instead.
 func (*ListDrillsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_drill_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_drill_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ListDrillsResponse) GetDrills() []*Drill {
@@ -724,7 +836,7 @@ const file_starling_v1_drill_proto_rawDesc = "" +
 	"\bbegun_ms\x18\x01 \x01(\x03R\abegunMs\x12\x1a\n" +
 	"\bproblems\x18\x02 \x03(\tR\bproblems\x123\n" +
 	"\arestore\x18\x03 \x01(\v2\x19.starling.v1.RestoreDrillR\arestore\x126\n" +
-	"\bfailover\x18\x04 \x01(\v2\x1a.starling.v1.FailoverDrillR\bfailover\"\x82\x02\n" +
+	"\bfailover\x18\x04 \x01(\v2\x1a.starling.v1.FailoverDrillR\bfailover\"\xe9\x02\n" +
 	"\rFailoverDrill\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12*\n" +
 	"\x03how\x18\x02 \x01(\x0e2\x18.starling.v1.DisturbanceR\x03how\x12\x1b\n" +
@@ -735,12 +847,26 @@ const file_starling_v1_drill_proto_rawDesc = "" +
 	"\x06writes\x18\x06 \x01(\x04R\x06writes\x12\x14\n" +
 	"\x05reads\x18\a \x01(\x04R\x05reads\x12\x16\n" +
 	"\x06failed\x18\b \x01(\x04R\x06failed\x12\x18\n" +
-	"\amissing\x18\t \x01(\x04R\amissing\"`\n" +
+	"\amissing\x18\t \x01(\x04R\amissing\x12\x1e\n" +
+	"\n" +
+	"datacenter\x18\n" +
+	" \x01(\tR\n" +
+	"datacenter\x12\x14\n" +
+	"\x05level\x18\v \x01(\tR\x05level\x12/\n" +
+	"\x13unavailable_buckets\x18\f \x01(\rR\x12unavailableBuckets\"\x9e\x01\n" +
 	"\x0eDisturbRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12*\n" +
 	"\x03how\x18\x02 \x01(\x0e2\x18.starling.v1.DisturbanceR\x03how\x12\x0e\n" +
-	"\x02ms\x18\x03 \x01(\x03R\x02ms\"\x11\n" +
-	"\x0fDisturbResponse\"\xe8\x02\n" +
+	"\x02ms\x18\x03 \x01(\x03R\x02ms\x12<\n" +
+	"\n" +
+	"datacenter\x18\x04 \x01(\v2\x1c.starling.v1.DatacenterFaultR\n" +
+	"datacenter\"c\n" +
+	"\x0fDatacenterFault\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\tR\x04name\x12\x17\n" +
+	"\adry_run\x18\x02 \x01(\bR\x06dryRun\x12#\n" +
+	"\raccept_outage\x18\x03 \x01(\bR\facceptOutage\"B\n" +
+	"\x0fDisturbResponse\x12/\n" +
+	"\x13unavailable_buckets\x18\x01 \x03(\tR\x12unavailableBuckets\"\xe8\x02\n" +
 	"\fRestoreDrill\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x13\n" +
 	"\x05at_ms\x18\x02 \x01(\x03R\x04atMs\x12\x17\n" +
@@ -785,31 +911,33 @@ func file_starling_v1_drill_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_drill_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_drill_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_starling_v1_drill_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_starling_v1_drill_proto_goTypes = []any{
 	(Disturbance)(0),            // 0: starling.v1.Disturbance
 	(*Drill)(nil),               // 1: starling.v1.Drill
 	(*FailoverDrill)(nil),       // 2: starling.v1.FailoverDrill
 	(*DisturbRequest)(nil),      // 3: starling.v1.DisturbRequest
-	(*DisturbResponse)(nil),     // 4: starling.v1.DisturbResponse
-	(*RestoreDrill)(nil),        // 5: starling.v1.RestoreDrill
-	(*RecordDrillRequest)(nil),  // 6: starling.v1.RecordDrillRequest
-	(*RecordDrillResponse)(nil), // 7: starling.v1.RecordDrillResponse
-	(*ListDrillsRequest)(nil),   // 8: starling.v1.ListDrillsRequest
-	(*ListDrillsResponse)(nil),  // 9: starling.v1.ListDrillsResponse
+	(*DatacenterFault)(nil),     // 4: starling.v1.DatacenterFault
+	(*DisturbResponse)(nil),     // 5: starling.v1.DisturbResponse
+	(*RestoreDrill)(nil),        // 6: starling.v1.RestoreDrill
+	(*RecordDrillRequest)(nil),  // 7: starling.v1.RecordDrillRequest
+	(*RecordDrillResponse)(nil), // 8: starling.v1.RecordDrillResponse
+	(*ListDrillsRequest)(nil),   // 9: starling.v1.ListDrillsRequest
+	(*ListDrillsResponse)(nil),  // 10: starling.v1.ListDrillsResponse
 }
 var file_starling_v1_drill_proto_depIdxs = []int32{
-	5, // 0: starling.v1.Drill.restore:type_name -> starling.v1.RestoreDrill
+	6, // 0: starling.v1.Drill.restore:type_name -> starling.v1.RestoreDrill
 	2, // 1: starling.v1.Drill.failover:type_name -> starling.v1.FailoverDrill
 	0, // 2: starling.v1.FailoverDrill.how:type_name -> starling.v1.Disturbance
 	0, // 3: starling.v1.DisturbRequest.how:type_name -> starling.v1.Disturbance
-	1, // 4: starling.v1.RecordDrillRequest.drill:type_name -> starling.v1.Drill
-	1, // 5: starling.v1.ListDrillsResponse.drills:type_name -> starling.v1.Drill
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	4, // 4: starling.v1.DisturbRequest.datacenter:type_name -> starling.v1.DatacenterFault
+	1, // 5: starling.v1.RecordDrillRequest.drill:type_name -> starling.v1.Drill
+	1, // 6: starling.v1.ListDrillsResponse.drills:type_name -> starling.v1.Drill
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_drill_proto_init() }
@@ -823,7 +951,7 @@ func file_starling_v1_drill_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_drill_proto_rawDesc), len(file_starling_v1_drill_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

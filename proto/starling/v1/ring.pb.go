@@ -503,9 +503,12 @@ type PlanChangesResponse struct {
 	// whose replication factor has been or will be changed.
 	ByN []*PlannedN `protobuf:"bytes,5,rep,name=by_n,json=byN,proto3" json:"by_n,omitempty"`
 	// Human-readable warnings about possibly unintended effects, one line each.
-	Warnings      []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Warnings []string `protobuf:"bytes,6,rep,name=warnings,proto3" json:"warnings,omitempty"`
+	// The losses of nodes and datacenters that each placement survives after the change, one
+	// human-readable line each.
+	FaultTolerance []string `protobuf:"bytes,7,rep,name=fault_tolerance,json=faultTolerance,proto3" json:"fault_tolerance,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *PlanChangesResponse) Reset() {
@@ -576,6 +579,13 @@ func (x *PlanChangesResponse) GetByN() []*PlannedN {
 func (x *PlanChangesResponse) GetWarnings() []string {
 	if x != nil {
 		return x.Warnings
+	}
+	return nil
+}
+
+func (x *PlanChangesResponse) GetFaultTolerance() []string {
+	if x != nil {
+		return x.FaultTolerance
 	}
 	return nil
 }
@@ -1634,9 +1644,11 @@ type RingEvent struct {
 	// The new number of partitions, if the number changes.
 	Partitions uint32 `protobuf:"varint,9,opt,name=partitions,proto3" json:"partitions,omitempty"`
 	// The buckets whose replication factor changes.
-	Buckets       []*ResizedBucket `protobuf:"bytes,10,rep,name=buckets,proto3" json:"buckets,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Buckets []*ResizedBucket `protobuf:"bytes,10,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	// For KIND_BEGUN, the datacenters that have no members after the rebalance.
+	RemovedDatacenters []string `protobuf:"bytes,11,rep,name=removed_datacenters,json=removedDatacenters,proto3" json:"removed_datacenters,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *RingEvent) Reset() {
@@ -1735,6 +1747,13 @@ func (x *RingEvent) GetPartitions() uint32 {
 func (x *RingEvent) GetBuckets() []*ResizedBucket {
 	if x != nil {
 		return x.Buckets
+	}
+	return nil
+}
+
+func (x *RingEvent) GetRemovedDatacenters() []string {
+	if x != nil {
+		return x.RemovedDatacenters
 	}
 	return nil
 }
@@ -1876,7 +1895,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05force\x18\x04 \x01(\bR\x05force\"G\n" +
 	"\x14StageChangesResponse\x12/\n" +
 	"\x06staged\x18\x01 \x03(\v2\x17.starling.v1.RingChangeR\x06staged\"\x14\n" +
-	"\x12PlanChangesRequest\"\xef\x01\n" +
+	"\x12PlanChangesRequest\"\x98\x02\n" +
 	"\x13PlanChangesResponse\x12\x12\n" +
 	"\x04plan\x18\x01 \x01(\tR\x04plan\x121\n" +
 	"\achanges\x18\x02 \x03(\v2\x17.starling.v1.RingChangeR\achanges\x12+\n" +
@@ -1885,7 +1904,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x18\x04 \x01(\rR\n" +
 	"partitions\x12(\n" +
 	"\x04by_n\x18\x05 \x03(\v2\x15.starling.v1.PlannedNR\x03byN\x12\x1a\n" +
-	"\bwarnings\x18\x06 \x03(\tR\bwarnings\"\xbe\x03\n" +
+	"\bwarnings\x18\x06 \x03(\tR\bwarnings\x12'\n" +
+	"\x0ffault_tolerance\x18\a \x03(\tR\x0efaultTolerance\"\xbe\x03\n" +
 	"\bPlannedN\x12\f\n" +
 	"\x01n\x18\x01 \x01(\rR\x01n\x12\x14\n" +
 	"\x05moves\x18\x02 \x01(\rR\x05moves\x12.\n" +
@@ -1975,7 +1995,7 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05hints\x18\t \x01(\x04R\x05hints\x12\x1d\n" +
 	"\n" +
 	"data_bytes\x18\n" +
-	" \x01(\x04R\tdataBytes\"\x9d\x03\n" +
+	" \x01(\x04R\tdataBytes\"\xce\x03\n" +
 	"\tRingEvent\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\x1b.starling.v1.RingEvent.KindR\x04kind\x12\x1f\n" +
@@ -1990,7 +2010,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"partitions\x18\t \x01(\rR\n" +
 	"partitions\x124\n" +
 	"\abuckets\x18\n" +
-	" \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\"R\n" +
+	" \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\x12/\n" +
+	"\x13removed_datacenters\x18\v \x03(\tR\x12removedDatacenters\"R\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

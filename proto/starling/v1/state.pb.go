@@ -504,10 +504,12 @@ type EpochChange struct {
 	// For KIND_BEGUN, the IDs of the nodes being changed in other ways, in ascending order.
 	Changed [][]byte `protobuf:"bytes,7,rep,name=changed,proto3" json:"changed,omitempty"`
 	// The new number of partitions, if the number changes.
-	Partitions    uint32           `protobuf:"varint,8,opt,name=partitions,proto3" json:"partitions,omitempty"`
-	Buckets       []*ResizedBucket `protobuf:"bytes,9,rep,name=buckets,proto3" json:"buckets,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Partitions uint32           `protobuf:"varint,8,opt,name=partitions,proto3" json:"partitions,omitempty"`
+	Buckets    []*ResizedBucket `protobuf:"bytes,9,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	// For KIND_BEGUN, the datacenters that have no members after the rebalance.
+	RemovedDatacenters []string `protobuf:"bytes,10,rep,name=removed_datacenters,json=removedDatacenters,proto3" json:"removed_datacenters,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *EpochChange) Reset() {
@@ -599,6 +601,13 @@ func (x *EpochChange) GetPartitions() uint32 {
 func (x *EpochChange) GetBuckets() []*ResizedBucket {
 	if x != nil {
 		return x.Buckets
+	}
+	return nil
+}
+
+func (x *EpochChange) GetRemovedDatacenters() []string {
+	if x != nil {
+		return x.RemovedDatacenters
 	}
 	return nil
 }
@@ -1241,7 +1250,7 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x04gone\x18\x03 \x01(\bR\x04gone\x12\x12\n" +
 	"\x04lost\x18\x04 \x01(\bR\x04lost\x12\x1a\n" +
 	"\bvoteless\x18\x05 \x01(\bR\bvoteless\x12\x1c\n" +
-	"\tcandidate\x18\x06 \x01(\bR\tcandidate\"\x8d\x03\n" +
+	"\tcandidate\x18\x06 \x01(\bR\tcandidate\"\xbe\x03\n" +
 	"\vEpochChange\x121\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x1d.starling.v1.EpochChange.KindR\x04kind\x12!\n" +
 	"\ffrom_version\x18\x02 \x01(\x04R\vfromVersion\x12\x1d\n" +
@@ -1254,7 +1263,9 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
 	"partitions\x18\b \x01(\rR\n" +
 	"partitions\x124\n" +
-	"\abuckets\x18\t \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\"R\n" +
+	"\abuckets\x18\t \x03(\v2\x1a.starling.v1.ResizedBucketR\abuckets\x12/\n" +
+	"\x13removed_datacenters\x18\n" +
+	" \x03(\tR\x12removedDatacenters\"R\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\x0e\n" +
 	"\n" +

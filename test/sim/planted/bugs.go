@@ -46,7 +46,7 @@ const (
 )
 
 // Bugs lists all planted bugs.
-var Bugs = slices.Concat(singleItemBugs, spanBugs, commitBugs)
+var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, commitBugs)
 
 var spanBugs = []Bug{
 	{

@@ -191,8 +191,8 @@ func TestClusterReplicasByDatacenter(t *testing.T) {
 		},
 	})
 	c := cli{environ: []string{"STARLING_ADDR=" + cluster.ClientAddr(0)}}
-	if r := c.run(t, "bucket", "create", "carts", "-n", "eu=2,us=1"); r.code != cmdenv.ExitUsage ||
-		!strings.Contains(r.stderr, "starling cluster replicas carts eu=2,us=1") {
+	if r := c.run(t, "bucket", "create", "carts", "-n", "moon=2"); r.code == 0 ||
+		!strings.Contains(r.stderr, `datacenter "moon", which has 0 nodes`) {
 		t.Errorf("exit %d: %s", r.code, r.stderr)
 	}
 	c.mustRun(t, "cluster", "replicas", "default", "eu=3")

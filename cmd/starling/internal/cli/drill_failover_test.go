@@ -17,7 +17,7 @@ import (
 type failoverReport struct {
 	Problems []string
 	Failover struct {
-		Node, How                      string
+		Node, How, Datacenter, Level   string
 		LengthMs                       int64 `json:"length_ms"`
 		AvoidedMs                      int64 `json:"avoided_ms"`
 		GapMs                          int64 `json:"gap_ms"`
@@ -89,5 +89,59 @@ func TestDrillFailoverRefused(t *testing.T) {
 		c.mustRun(t, "bucket", "create", "pair", "-n", "2")
 		time.Sleep(5 * time.Second)
 		wantFailure(cmdenv.ExitPrecondition, `bucket "pair" has only 2 replicas`, "n1", "--fault", "pause")
+	})
+}
+
+func TestDrillFailoverOfRegion(t *testing.T) {
+	long.Test(t)
+	for _, tc := range []struct{ zones, flags, level, announced string }{
+		{"us/a us/b eu/a eu/b", "--fault pause --accept-outage", "local_quorum", "during the fault:\n  default\nBuckets and"},
+		{"us/a us/b eu/a eu/b ap/a", "--fault isolate", "quorum", "Every bucket keeps its quorum"},
+	} {
+		t.Run(tc.level, func(t *testing.T) {
+			s := scenario{dir: t.TempDir()}
+			configureArchive := s.withArchive(t)
+			synctest.Test(t, func(t *testing.T) {
+				c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) {
+					configureArchive(cfg)
+					cfg.Drills = config.DrillsOn
+				}, strings.Fields(tc.zones)...)}
+				c.mustRunLines(t, "bucket create local -n 4 -r local_quorum -w local_quorum")
+				time.Sleep(10 * time.Second)
+				r := c.run(t, strings.Fields("drill failover --region us --duration 10s -o json "+tc.flags)...)
+				var d failoverReport
+				if err := json.Unmarshal([]byte(r.out), &d); err != nil || r.code != cmdenv.ExitOK {
+					t.Fatalf("%v: %+v", err, r)
+				}
+				f := d.Failover
+				if f.Node != "n1,n2" || f.Datacenter != "us" || f.Level != tc.level || !strings.Contains(r.stderr, tc.announced) {
+					t.Errorf("%+v", r)
+				}
+				c.wantLine(t, "drill list", cmdenv.ExitOK, f.How+" us")
+				c.wantLine(t, "cluster history", cmdenv.ExitOK, "has not changed")
+			})
+		})
+	}
+}
+
+func TestDrillFailoverOfRegionRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := cli{cluster: memcluster.StartWith(t, func(cfg *config.Config) {
+			if cfg.Name != "n2" {
+				cfg.Drills = config.DrillsOn
+			}
+		}, "eu/a", "eu/b", "us/a", "us/b")}
+		time.Sleep(5 * time.Second)
+		const drill = "drill failover --fault pause "
+		c.wantLine(t, drill+"n1 --region eu", cmdenv.ExitUsage, "mutually exclusive")
+		c.wantLine(t, drill+"n1 --accept-outage", cmdenv.ExitUsage, "requires --region")
+		c.wantLine(t, drill+"--region mars", cmdenv.ExitNotFound, "unknown datacenter")
+		c.wantLine(t, drill+"--region us", cmdenv.ExitPrecondition, "  default\n", "add --accept-outage")
+		c.wantLine(t, drill+"--region eu --accept-outage", cmdenv.ExitPrecondition, "n2 does not allow")
+		time.Sleep(time.Second)
+		c.mustRunLines(t, "scan default -r all --strict") // no node has paused
+		c.stopNodes(2)
+		time.Sleep(10 * time.Second)
+		c.wantLine(t, drill+"--region us --accept-outage", cmdenv.ExitPrecondition, "n2 is down")
 	})
 }

@@ -236,6 +236,8 @@ var flagCases = map[string]flagCase{
 		args: "n1", flags: flagProbes{"--force": `"force":true`, "--accept-loss": `"acceptLoss":true`},
 	},
 	"cluster recover": {args: "n1 --unsafe", flags: flagProbes{"--unsafe=false": "add --unsafe"}},
+	"cluster evacuate": {args: "eu", rejectedFlags: "raw",
+		flags: testedIn("evacuate_test.go", "--apply", "--accept-loss", "--unsafe", "--to")},
 	"cluster scale": {args: "s=1 --wait 0s", flags: mergeProbes(flagProbes{
 		"--leave-only":    noVisibleEffect,
 		"--timeout 300ms": noVisibleEffect, // the command retries calls that time out
@@ -290,7 +292,7 @@ var flagCases = map[string]flagCase{
 	"drill restore": {args: "missing", rejectedFlags: "raw",
 		flags: mergeProbes(positionalBucketProbes, testedIn("drill_test.go", "--rpo", "--rto"))},
 	"drill failover": {args: "n9 --fault pause", rejectedFlags: "raw",
-		flags: testedIn("drill_failover_test.go", "--fault", "--duration", "--how", "--for")},
+		flags: testedIn("drill_failover_test.go", "--fault", "--duration", "--how", "--for", "--region", "--accept-outage")},
 
 	"cert init": {args: "--dir $NEW", rejectedFlags: connectionFlagNames,
 		flags: flagProbes{"--dir $NEW-probe": "-probe", "--cluster shop": "--cluster shop"}},

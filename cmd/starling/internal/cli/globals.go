@@ -69,7 +69,8 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"txn get":   {cmdenv.Raw},
 	"verify":    {cmdenv.Raw},
 
-	"kubernetes": {cmdenv.JSON, cmdenv.Raw},
+	"cluster evacuate": {cmdenv.Raw},
+	"kubernetes":       {cmdenv.JSON, cmdenv.Raw},
 }
 
 // similarFlags maps a global flag to the command-specific flags that a user may have meant instead,

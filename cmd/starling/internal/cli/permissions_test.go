@@ -126,8 +126,9 @@ func TestUntrustedNamesAreEscaped(t *testing.T) {
 			t.Errorf("lease %q printed %q", args, out)
 		}
 	}
-	r := c.run(t, "bucket", "create", "a; id", "-n", "east=1,west=1")
-	if !strings.Contains(r.stderr, "starling cluster replicas 'a; id' ") {
+	c.mustRun(t, "bucket", "create", "a; id")
+	r := c.run(t, "bucket", "create", "a; id", "--conflict", "lww")
+	if !strings.Contains(r.stderr, "starling bucket show 'a; id'") {
 		t.Errorf("the suggested command does not quote the bucket: %s", r.stderr)
 	}
 }

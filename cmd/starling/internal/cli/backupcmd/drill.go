@@ -97,7 +97,8 @@ func drillTableRow(d client.Drill) []any {
 		}
 	}
 	if f := d.Failover; f != nil {
-		return []any{began, fmt.Sprintf("%v %s", f.How, f.Node), "-", "-", "-", formatMeasuredDuration(f.Gap), result}
+		name := fmt.Sprintf("%v %s", f.How, cmp.Or(f.Datacenter, f.Node))
+		return []any{began, name, "-", "-", "-", formatMeasuredDuration(f.Gap), result}
 	}
 	return []any{began, "-", "-", "-", "-", "-", result}
 }
@@ -133,6 +134,10 @@ func showDrillReport(env *cmdenv.Env, d client.Drill) error {
 			formatMeasuredDuration(r.ClusterTook), humanize.Bytes(uint64(r.ClusterBytes)))
 	}
 	if f := d.Failover; f != nil {
+		if f.Datacenter != "" {
+			line("region", "%s; %s had no quorum", f.Datacenter, humanize.Plural(f.UnavailableBuckets, "bucket", "buckets"))
+			line("level", "%s", f.Level)
+		}
 		line("node", "%s, %s", f.Node, describeFault(f))
 		line("detected", "%s", describeDetectionTime(f))
 		line("gap", "%s (longest time between two successful requests of the same type)", formatMeasuredDuration(f.Gap))
@@ -153,8 +158,8 @@ func drillSummary(d client.Drill) string {
 		text += " at " + render.FormatTimeSeconds(d.Began)
 	}
 	if f := d.Failover; f != nil {
-		text += fmt.Sprintf(": %s of node %s, at most %s between successful requests",
-			f.How, f.Node, formatMeasuredDuration(f.Gap))
+		text += fmt.Sprintf(": %s of %s, at most %s between successful requests",
+			f.How, faultTarget(f), formatMeasuredDuration(f.Gap))
 	}
 	if r := d.Restore; r != nil {
 		text += fmt.Sprintf(": %s of %s restored in %s",

@@ -28,11 +28,12 @@ const (
 )
 
 func drillFailoverCommand(env *cmdenv.Env) *cobra.Command {
-	var fault string
+	var fault, region string
+	var acceptOutage bool
 	length := 30 * time.Second
 	cmd := &cobra.Command{
-		Use:   "failover NODE",
-		Short: "Inject a fault into a node and measure the effect on clients",
+		Use:   "failover [NODE]",
+		Short: "Inject a fault into a node or a region and measure the effect on clients",
 		Long: `Test failover by fault injection: make a node fail while the drill writes and reads items in a
 temporary bucket, and report the effect on those requests. --fault selects the failure:
 
@@ -42,10 +43,25 @@ temporary bucket, and report the effect on those requests. --fault selects the f
 
 The node must be running with --drills=on or --drills=kill (required for the kill fault). The exit
 code is 7 if the cluster cannot tolerate losing the node. It is 9 if an acknowledged write is lost,
-requests stall, the other nodes do not detect the failure, or the node does not recover.`,
+requests stall, the other nodes do not detect the failure, or the node does not recover.
+
+With --region instead of NODE, all nodes of a datacenter fail together. The drill first lists the
+buckets that would have no quorum, and requires --accept-outage if there are any. It sends its
+requests to a surviving datacenter (--datacenter), and never removes nodes.`,
 		Example: `  starling drill failover n3 --fault pause
-  starling drill failover n3 --fault isolate --duration 1m -o json`,
-		Args: cobra.ExactArgs(1),
+  starling drill failover n3 --fault isolate --duration 1m -o json
+  starling drill failover --region us --fault pause`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			switch {
+			case region != "" && len(args) > 0:
+				return cmdenv.Usagef("--region and NODE are mutually exclusive")
+			case region != "":
+				return nil
+			case acceptOutage:
+				return cmdenv.Usagef("--accept-outage requires --region")
+			}
+			return cobra.ExactArgs(1)(cmd, args)
+		},
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			if fault == "" {
 				return cmdenv.Usagef("--fault is required: specify pause, isolate or kill")
@@ -59,9 +75,15 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 			}
 			d := failoverDrill{
 				env: env, c: c, startTime: time.Now(),
-				report: client.FailoverDrill{Node: args[0], How: faultKinds[i], Length: length},
+				report: client.FailoverDrill{How: faultKinds[i], Length: length},
 			}
-			if err := d.run(ctx); err != nil {
+			var err error
+			if region != "" {
+				err = d.failDatacenter(ctx, region, acceptOutage)
+			} else {
+				err = d.failNode(ctx, args[0])
+			}
+			if err != nil {
 				return err
 			}
 			return saveAndShowDrill(ctx, env, c,
@@ -70,6 +92,8 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 	}
 	cmd.Flags().StringVar(&fault, "fault", "", "fault to inject: pause, isolate or kill")
 	cmd.Flags().DurationVar(&length, "duration", length, "how long the fault lasts, 1s to 5m")
+	cmd.Flags().StringVar(&region, "region", "", "inject the fault into all nodes of this `DATACENTER`")
+	cmd.Flags().BoolVar(&acceptOutage, "accept-outage", false, "with --region, proceed even if buckets lose their quorum")
 	cmdflag.AddAlias(cmd, "fault", "how")
 	cmdflag.AddAlias(cmd, "duration", "for")
 	return cmd
@@ -78,7 +102,7 @@ requests stall, the other nodes do not detect the failure, or the node does not 
 // faultKinds lists the faults that --fault can select.
 var faultKinds = []client.Disturbance{client.Pause, client.Isolate, client.Kill}
 
-// failoverDrill is one run of "starling drill failover". It injects a fault into a node and
+// failoverDrill is one run of "starling drill failover". It injects a fault into nodes and
 // measures the effect on client requests.
 type failoverDrill struct {
 	env       *cmdenv.Env
@@ -91,7 +115,8 @@ type failoverDrill struct {
 	report   client.FailoverDrill
 }
 
-func (d *failoverDrill) run(ctx context.Context) (err error) {
+func (d *failoverDrill) failNode(ctx context.Context, name string) error {
+	d.report.Node = name
 	status, err := d.c.Status(ctx, client.LocalOnly())
 	if err != nil {
 		return err
@@ -109,8 +134,20 @@ func (d *failoverDrill) run(ctx context.Context) (err error) {
 	if len(others) == 0 {
 		return fmt.Errorf("%w: the node is the only member of the cluster", client.ErrDrill)
 	}
+	return d.measure(ctx, client.Bucket{}, func() error {
+		if err := d.injectFault(ctx, node); err != nil {
+			return err
+		}
+		return d.awaitRecovery(ctx, []client.NodeID{node.ID}, others)
+	})
+}
+
+// measure sends requests to a temporary bucket with the given settings while outage runs, and then
+// verifies them.
+func (d *failoverDrill) measure(ctx context.Context, settings client.Bucket, outage func() error) (err error) {
 	d.bucket = "drill-failover-" + d.startTime.UTC().Format("20060102T150405Z")
-	if _, _, err := d.c.CreateBucket(ctx, client.Bucket{Name: d.bucket}); err != nil {
+	settings.Name = d.bucket
+	if _, _, err := d.c.CreateBucket(ctx, settings); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, dropTempBucket(ctx, d.c, d.bucket)) }()
@@ -119,10 +156,7 @@ func (d *failoverDrill) run(ctx context.Context) (err error) {
 	if !workers.Sleep(ctx, warmUpTime) {
 		return ctx.Err()
 	}
-	if err := d.injectFault(ctx, node); err != nil {
-		return err
-	}
-	if err := d.awaitRecovery(ctx, node, others); err != nil {
+	if err := outage(); err != nil {
 		return err
 	}
 	traffic.stop()
@@ -139,39 +173,47 @@ func (d *failoverDrill) injectFault(ctx context.Context, node client.NodeStatus)
 }
 
 // awaitRecovery polls the other nodes, whose addresses are in others, until they report that the
-// failed node has recovered. It also measures how long they took to detect the failure, and stores
+// failed nodes have recovered. It also measures how long they took to detect all failures, and stores
 // that time in d.report.Avoided.
-func (d *failoverDrill) awaitRecovery(ctx context.Context, node client.NodeStatus, others []string) error {
+func (d *failoverDrill) awaitRecovery(ctx context.Context, failed []client.NodeID, others []string) error {
 	c, err := d.env.ConnectTo(ctx, others...)
 	if err != nil {
 		return err
 	}
 	defer func() { _ = c.Close() }() // no requests are in flight
-	bar := d.env.NewProgress("waiting for node "+node.Name+" to recover", -1, false)
+	bar := d.env.NewProgress("waiting for "+faultTarget(&d.report)+" to recover", -1, false)
 	defer bar.Finish()
 	faultTime := time.Now()
 	for {
 		status, err := c.Status(ctx, client.LocalOnly(), client.Timeout(statusTimeout))
 		since := time.Since(faultTime)
-		if err == nil && status.Node != node.ID {
-			i := slices.IndexFunc(status.Nodes, func(n client.NodeStatus) bool { return n.ID == node.ID })
-			healthy := i >= 0 && status.Nodes[i].Liveness == client.Alive && status.Nodes[i].Ready
-			if !healthy && d.report.Avoided == 0 {
+		if err == nil && !slices.Contains(failed, status.Node) {
+			healthy := countHealthy(status, failed)
+			if healthy == 0 && d.report.Avoided == 0 {
 				d.report.Avoided = since
 			}
-			if healthy && since > d.report.Length {
+			if healthy == len(failed) && since > d.report.Length {
 				return nil
 			}
 		}
 		if since > d.report.Length+recoveryTimeout {
 			d.problems = append(d.problems,
-				fmt.Sprintf("node %s did not recover within %v", node.Name, since.Round(time.Second)))
+				fmt.Sprintf("%s did not recover within %v", faultTarget(&d.report), since.Round(time.Second)))
 			return nil
 		}
 		if !workers.Sleep(ctx, statusPollInterval) {
 			return ctx.Err()
 		}
 	}
+}
+
+func countHealthy(status *client.Status, ids []client.NodeID) (healthy int) {
+	for _, n := range status.Nodes {
+		if slices.Contains(ids, n.ID) && n.Liveness == client.Alive && n.Ready {
+			healthy++
+		}
+	}
+	return healthy
 }
 
 // verify checks that all acknowledged writes are readable, copies the traffic statistics to the
@@ -218,6 +260,13 @@ func (d *failoverDrill) readAndCountMissing(ctx context.Context, keys []client.K
 		}
 	}
 	return unread, err
+}
+
+func faultTarget(f *client.FailoverDrill) string {
+	if f.Datacenter != "" {
+		return "datacenter " + f.Datacenter
+	}
+	return "node " + f.Node
 }
 
 func describeFault(f *client.FailoverDrill) string {

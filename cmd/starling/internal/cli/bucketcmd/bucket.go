@@ -99,21 +99,16 @@ restore drills, by the metrics and by starling backup status.`,
 				return err
 			}
 			n := 0
+			var datacenters client.Datacenters
 			if f.replicas != "" {
-				var datacenters client.Datacenters
 				if n, datacenters, err = cmdflag.ParseReplicas(f.replicas); err != nil {
 					return err
-				}
-				if datacenters != nil {
-					return cmdenv.Usagef("cannot set replicas per datacenter when creating a bucket: "+
-						"create it with -n %d, then run starling cluster replicas %s",
-						n, shellquote.Positional(args[0], f.replicas))
 				}
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				bucket, created, err := c.CreateBucket(cmd.Context(), client.Bucket{
 					Name: args[0], N: n, R: change.R, W: change.W, Durability: change.Durability, Conflict: conflict,
-					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO,
+					TTL: change.TTL, RPO: change.RPO, RTO: change.RTO, Datacenters: datacenters,
 				})
 				if errors.Is(err, client.ErrBucketExists) {
 					return fmt.Errorf("%w; to see its settings, run: starling bucket show %s",
@@ -130,7 +125,7 @@ restore drills, by the metrics and by starling backup status.`,
 		},
 	}
 	cmd.Flags().StringVarP(&f.replicas, "replicas", "n", "",
-		"replication factor (N) (default: 3 or the number of nodes, whichever is smaller)")
+		"replication factor (N), or counts such as eu=3,us=3 (default: 3, or all nodes if fewer)")
 	cmd.Flags().StringVar(&f.conflictPolicy, "conflict", "",
 		"conflict policy: siblings, lww, linearizable, merge or counter (default siblings)")
 	f.addAlterableFlags(cmd)

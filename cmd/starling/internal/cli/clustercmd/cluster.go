@@ -23,8 +23,7 @@ func New(env *cmdenv.Env) *cobra.Command {
 changes with the join, leave, remove, replace, weight, zone, partitions or replicas subcommand. A
 node can have only one staged change; a new change replaces the old one. Next, review the changes
 with "plan". Finally, run "apply" to start the rebalance, which streams partitions to their new
-owners while clients continue to read and write. The cluster commits the topology change
-automatically as soon as it can do so safely. Until then, you can abort the rebalance.`,
+owners while clients read and write. You can abort the rebalance until it commits automatically.`,
 		Example: `  starling cluster join n6 n7
   starling cluster plan
   starling cluster apply
@@ -42,6 +41,7 @@ automatically as soon as it can do so safely. Until then, you can abort the reba
 		clusterWeightCommand(env), clusterZoneCommand(env), clusterPartitionsCommand(env),
 		clusterReplicasCommand(env), clusterUnstageCommand(env),
 		clusterScaleCommand(env), clusterSkipCommand(env), clusterRecoverCommand(env), clusterRotateKeysCommand(env),
+		clusterEvacuateCommand(env),
 	)
 	return cmd
 }

@@ -19,8 +19,9 @@ func clusterPlanCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "plan",
 		Short: "Preview the staged topology change",
 		Long: `Preview the staged topology change without applying it. The plan shows each node's share of the ring
-before and after the rebalance, how much data the node would receive, and any warnings. -o raw
-prints only the plan ID, which you can pass to starling cluster apply.`,
+before and after the rebalance, how much data the node would receive, which failures each placement
+would survive, and any warnings. -o raw prints only the plan ID, which you can pass to starling
+cluster apply.`,
 		Example: `  starling cluster plan
   starling cluster apply "$(starling cluster plan -o raw)"`,
 		Args: cobra.NoArgs,
@@ -132,6 +133,12 @@ func printPartitionMoves(env *cmdenv.Env, p *client.RingPlan) {
 				humanize.Percent(n.ShareAfter), toReceive)
 		}
 		t.Write(env.Stdout, nil)
+	}
+	if len(p.FaultTolerance) > 0 {
+		fmt.Fprintln(env.Stdout, "\nFault tolerance after the change:")
+	}
+	for _, line := range p.FaultTolerance {
+		fmt.Fprintf(env.Stdout, "  %s\n", humanize.Printable([]byte(line)))
 	}
 	for _, w := range p.Warnings {
 		env.FlushNotef("Warning: %s", w)

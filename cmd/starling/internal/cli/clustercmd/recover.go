@@ -71,7 +71,15 @@ a missing member reconnects, the cluster rejects it. If the command fails partwa
 			if err != nil {
 				return err
 			}
-			return recoverCluster(cmd.Context(), env, nodes, args)
+			if err := recoverCluster(cmd.Context(), env, nodes, args); err != nil {
+				return err
+			}
+			for _, n := range nodes {
+				env.Notef("%s now operates without the missing nodes.", n.Name)
+			}
+			env.Notef("The removal of the missing nodes is staged. Next, run starling cluster plan, " +
+				"then starling cluster apply.")
+			return nil
 		},
 	}
 	cmd.Flags().BoolVar(&unsafe, "unsafe", false,
@@ -124,11 +132,6 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, nodes []client.NodeSta
 			}
 		}
 	}
-	for _, n := range nodes {
-		env.Notef("%s now operates without the missing nodes.", n.Name)
-	}
-	env.Notef("The removal of the missing nodes is staged. Next, run starling cluster plan, " +
-		"then starling cluster apply.")
 	return nil
 }
 

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/starling-db/starling/client"
@@ -13,7 +14,7 @@ func printLoss(env *cmdenv.Env, r *client.Ring, survivors []client.NodeStatus) {
 	env.Notef("Share of each bucket that has no surviving replica:")
 	total := r.Epoch.Partitions()
 	for _, b := range r.Buckets {
-		lost := lostPartitions(r, r.Epoch.Column(b.ID, b.N), survivors)
+		lost := lostPartitions(r, r.Epoch.Column(b.ID, cmp.Or(b.SharedGroup, b.N)), survivors)
 		env.Notef("  %s: %s (%d of %d partitions)",
 			humanize.Printable([]byte(b.Name)), humanize.Percent(float64(lost)/float64(total)), lost, total)
 	}

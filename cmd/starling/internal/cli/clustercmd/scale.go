@@ -161,10 +161,7 @@ func isTransient(err error) bool {
 // a topology change, or prints why it must wait. done is true if the target has been reached.
 func (s *scaler) runNextStep(ctx context.Context, v scaleState) (done bool, err error) {
 	if s.rebalanceEpoch > 0 && v.ring.Epoch > s.rebalanceEpoch {
-		aborted := func(e client.RingEvent) bool {
-			return e.Epoch == s.rebalanceEpoch+1 && e.Kind == client.MoveAborted
-		}
-		if slices.ContainsFunc(v.ring.History, aborted) {
+		if wasAborted(v.ring, s.rebalanceEpoch) {
 			return false, errors.New("the rebalance was aborted and the ring is unchanged; " +
 				"run this command again to retry")
 		}
@@ -188,6 +185,13 @@ func (s *scaler) runNextStep(ctx context.Context, v scaleState) (done bool, err 
 		return false, nil
 	}
 	return false, s.startRebalance(ctx, next)
+}
+
+// wasAborted reports whether the rebalance that began at the given epoch was aborted.
+func wasAborted(r *client.RingDescription, epoch uint64) bool {
+	return slices.ContainsFunc(r.History, func(e client.RingEvent) bool {
+		return e.Epoch == epoch+1 && e.Kind == client.MoveAborted
+	})
 }
 
 // startRebalance stages and applies the topology changes in next. The cluster may reject a join

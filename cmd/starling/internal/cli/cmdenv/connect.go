@@ -26,6 +26,14 @@ func (env *Env) Connect(ctx context.Context) (*client.Client, error) {
 
 // ConnectTo opens a client for the given nodes. --timeout applies to each of its calls.
 func (env *Env) ConnectTo(ctx context.Context, addrs ...string) (*client.Client, error) {
+	return env.ConnectFrom(ctx, env.datacenter, addrs...)
+}
+
+// Datacenter returns the value of --datacenter.
+func (env *Env) Datacenter() string { return env.datacenter }
+
+// ConnectFrom is like ConnectTo for a client in the given datacenter.
+func (env *Env) ConnectFrom(ctx context.Context, datacenter string, addrs ...string) (*client.Client, error) {
 	opts := []client.Option{client.DialWith(env.Dial)}
 	if env.Timeout < 0 {
 		return nil, Usagef("invalid --timeout %v: must not be negative", env.Timeout)
@@ -33,8 +41,8 @@ func (env *Env) ConnectTo(ctx context.Context, addrs ...string) (*client.Client,
 	if env.Timeout > 0 {
 		opts = append(opts, client.DefaultCallTimeout(env.Timeout))
 	}
-	if env.datacenter != "" {
-		opts = append(opts, client.InDatacenter(env.datacenter))
+	if datacenter != "" {
+		opts = append(opts, client.InDatacenter(datacenter))
 	}
 	var tlsConfig *tls.Config
 	if env.CertDir != "" {

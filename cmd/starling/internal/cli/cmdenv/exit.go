@@ -160,3 +160,9 @@ func (env *Env) ReportError(err error) int {
 	}
 	return code
 }
+
+// UnknownDatacenter returns the error for a name that is not among the cluster's datacenters.
+func UnknownDatacenter(name string, known []string) error {
+	return WithExitCode(fmt.Errorf("unknown datacenter %q: the cluster's datacenters are %q "+
+		"(the part of each zone name before the /)", name, known), ExitNotFound)
+}

@@ -29,6 +29,9 @@ partition hold the same data. Before the first repair, it counts from the node's
 replication lag, because writes go to all replicas at once. The table shows the highest lag among
 each node's partitions. PENDING HINTS counts the writes that other nodes are storing for the node.
 
+With several datacenters, REPLICATION LAG is an upper bound on the age of the acknowledged writes
+that would be lost with each datacenter. The JSON output has the bound for each bucket.
+
 With --partitions, the command lists the partitions of the connected node instead, highest repair
 lag first.`,
 		Example: `  starling status
@@ -95,6 +98,7 @@ func showStatus(env *cmdenv.Env, s *client.Status) error {
 		return cell
 	})
 	showLagWarnings(env, nodes)
+	showReplicationLag(env, s)
 	for _, f := range doctor.GCFindings(s) {
 		label := "Note:"
 		if f.State != doctor.StateOK {

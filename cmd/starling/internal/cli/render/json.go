@@ -34,7 +34,9 @@ import (
 // panics at run time, so when a Go field is renamed, keep its JSON name with the name=Field syntax.
 var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Status](): "cluster cluster_id epoch partitions answered_by=Node version time nodes " +
-		"partition_lags=Lags? open_to?",
+		"partition_lags=Lags? open_to? replication?",
+	reflect.TypeFor[client.ReplicationLag](): "datacenter bucket safe_before? lag_ms?SafeBefore unreplicated " +
+		"reason? rpo_ms?",
 	reflect.TypeFor[client.NodeStatus](): "id name zone liveness ready reason? member client_addr peer_addr " +
 		"gossip_addr http_addr version partitions share hints_waiting hint_bytes_waiting oldest_hint_ms silent_ms " +
 		"latency_us lag? troubles? missing_ranges? security?",
@@ -55,7 +57,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.MoveProgress](): "ranges ranges_done bytes bytes_left time_left_ms " +
 		"error? leftovers hints",
 	reflect.TypeFor[client.RingEvent](): "epoch kind from_layout to_layout time added? removed? changed? " +
-		"partitions? buckets=Resized?",
+		"partitions? buckets=Resized? removed_datacenters?",
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
 		"datacenters=ToDatacenters?",
 	reflect.TypeFor[client.RingChange](): "kind node? with? zone? weight? partitions? bucket? n? datacenters?",
@@ -71,7 +73,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Placement](): "id name zone liveness owner guardian",
 	reflect.TypeFor[client.Bucket](): "name id? n next_n? datacenters? next_datacenters? r w conflict durability " +
 		"ttl_ms rpo_ms? rto_ms? created? altered? items?Counted bytes?Counted restoring? restore_missing? internal? " +
-		"schema?",
+		"schema? shared_group?",
 	reflect.TypeFor[client.Hints]():      "hints missing",
 	reflect.TypeFor[client.HintStatus](): "holder holder_id target target_id items bytes oldest_ms",
 
@@ -86,8 +88,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Restoration]():        "at exact? cluster bucket missing? warnings? adjustments? node_bytes?",
 	reflect.TypeFor[client.ClusterRestoration](): "at cluster cluster_id buckets resumed? users? grants " +
 		"passwords warnings?",
-	reflect.TypeFor[client.Drill]():         "began? problems restore? failover?",
-	reflect.TypeFor[client.FailoverDrill](): "node how length_ms avoided_ms gap_ms writes reads failed missing",
+	reflect.TypeFor[client.Drill](): "began? problems restore? failover?",
+	reflect.TypeFor[client.FailoverDrill](): "node how length_ms avoided_ms gap_ms writes reads failed missing " +
+		"datacenter? level? unavailable_buckets?",
 	reflect.TypeFor[client.RestoreDrill](): "bucket at loss_ms took_ms items bytes compared changed different " +
 		"cluster_bytes cluster_took_ms rpo_ms? rto_ms?",
 

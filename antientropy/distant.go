@@ -1,0 +1,93 @@
+package antientropy
+
+import (
+	"context"
+	"sync/atomic"
+
+	"github.com/starling-db/starling/internal/workers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// These limits apply to a session with a distant peer. maxBatchBytes still limits each batch.
+const (
+	maxParallelPartitions = 16
+	maxDistantBatchItems  = 512
+	maxPushesInFlight     = 2048 // items, for all partitions together
+)
+
+// parallelSync is the state that the workers of a session share.
+type parallelSync struct {
+	numWorkers int
+	slotLock   chan struct{} // guards session.concurrencySlot
+}
+
+// pushBatchItems returns the maximum number of items to push at once.
+func (sess *session) pushBatchItems() int {
+	if sess.parallel == nil {
+		return maxBatchItems
+	}
+	return min(maxDistantBatchItems, maxPushesInFlight/sess.parallel.numWorkers)
+}
+
+// syncInParallel syncs several partitions at once. After a failure it starts no more, and returns
+// the unfinished ones. The caller must sync those one by one, which succeeds if the load caused the
+// failure and otherwise reports the error.
+func (sess *session) syncInParallel(
+	ctx context.Context, shared SharedReplicationGroup, partitions []int,
+) (unfinished []int) {
+	parallel := &parallelSync{numWorkers: min(len(partitions), maxParallelPartitions), slotLock: make(chan struct{}, 1)}
+	forks := make([]session, parallel.numWorkers)
+	synced := make([]bool, len(partitions))
+	var next atomic.Int64
+	var failed atomic.Bool
+	workers.ParallelFor(len(forks), func(w int) {
+		forks[w] = sess.fork(parallel)
+		for !failed.Load() {
+			i := int(next.Add(1) - 1)
+			if i >= len(partitions) {
+				return
+			}
+			forks[w].currentPartition = partitions[i]
+			if err := forks[w].syncPartition(ctx, shared); err != nil {
+				sess.opts.Logger.Debug("anti-entropy continues with one partition at a time", "error", err)
+				failed.Store(true)
+				return
+			}
+			synced[i] = true
+		}
+	})
+	for w := range forks {
+		sess.addResults(&forks[w])
+	}
+	for i, p := range partitions {
+		if synced[i] {
+			sess.PartitionsDiffered++
+		} else {
+			unfinished = append(unfinished, p)
+		}
+	}
+	return unfinished
+}
+
+// fork returns a copy of the session with empty results, for one worker.
+func (sess *session) fork(parallel *parallelSync) session {
+	fork := *sess
+	fork.parallel = parallel
+	fork.CompareResponse = new(pb.CompareResponse)
+	fork.bytesChargedToBudget = 0
+	fork.numCorrectedLeaves = 0
+	return fork
+}
+
+// addResults adds the results of a worker that has finished.
+func (sess *session) addResults(fork *session) {
+	sess.Leaves += fork.Leaves
+	sess.Items += fork.Items
+	sess.Fetched += fork.Fetched
+	sess.Pushed += fork.Pushed
+	sess.Refused += fork.Refused
+	sess.Bytes += fork.Bytes
+	sess.bytesChargedToBudget += fork.bytesChargedToBudget
+	sess.numCorrectedLeaves += fork.numCorrectedLeaves
+	sess.Doubtful = append(sess.Doubtful, fork.Doubtful...)
+}

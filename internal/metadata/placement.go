@@ -1,0 +1,67 @@
+package metadata
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+// FeatureSharedGroups means that a bucket can be created with replicas per datacenter.
+const FeatureSharedGroups = FeatureHandover
+
+// CanPlace reports whether the members are numerous and recent enough for a new bucket with b's
+// replicas per datacenter.
+func (s *Snapshot) CanPlace(b *pb.Bucket) bool {
+	return s.minMemberFeatureLevel >= FeatureSharedGroups && checkPlacementFits(b, s.Epoch.Base) == nil
+}
+
+// PreparePlacement validates a request to create a bucket with replicas per datacenter, and raises
+// the cluster's feature level. The caller must then add the placement's shared group to the ring,
+// unless it exists, before it creates the bucket.
+func (c *Catalog) PreparePlacement(ctx context.Context, in *pb.Bucket) error {
+	epoch := c.meta.Snapshot().Epoch
+	if epoch == nil {
+		return ErrNotBootstrapped
+	}
+	if err := checkPlacementFits(in, epoch.Base); err != nil {
+		return err
+	}
+	if _, err := normalizeBucket(in, len(epoch.Base.Members())); err != nil {
+		return err
+	}
+	return c.meta.enableFeature(ctx, FeatureSharedGroups)
+}
+
+// checkPlacementFits checks that each datacenter has a node for each of b's replicas there.
+func checkPlacementFits(b *pb.Bucket, l *ring.Layout) error {
+	for _, name := range slices.Sorted(maps.Keys(b.GetDatacenters())) {
+		if n := b.GetDatacenters()[name]; int64(n) > int64(l.NodesIn(name)) {
+			return &InvalidSettingError{b.GetName(), "datacenters", fmt.Sprintf(
+				"puts %d replicas in datacenter %.64q, which has %d nodes; the cluster's datacenters are %q",
+				n, name, l.NodesIn(name), l.Datacenters())}
+		}
+	}
+	return nil
+}
+
+// assignSharedGroup sets the replication group of a new bucket that has replicas per datacenter.
+func assignSharedGroup(b *pb.Bucket, epoch *ring.Epoch) error {
+	if len(b.GetDatacenters()) == 0 {
+		return nil
+	}
+	group, ok := epoch.SharedGroup(b.GetDatacenters())
+	if !ok {
+		return &InvalidSettingError{b.GetName(), "datacenters", "is not a placement of the current ring; try again"}
+	}
+	b.SharedGroup = uint32(group)
+	return nil
+}
+
+// hasPlacementOf reports whether b has the replicas per datacenter that want specifies, if any.
+func hasPlacementOf(b, want *pb.Bucket) bool {
+	return len(want.GetDatacenters()) == 0 || maps.Equal(b.GetDatacenters(), want.GetDatacenters())
+}

@@ -1,0 +1,45 @@
+// Package wan decides which requests wait for another datacenter, and how much extra time they
+// get. Clients and nodes share these rules, so that neither mistakes distance for overload.
+package wan
+
+import (
+	"time"
+
+	"github.com/starling-db/starling/ring"
+)
+
+const (
+	// minRoundTrip is the round trip below which the limits for one datacenter suffice.
+	minRoundTrip = 5 * time.Millisecond
+	// maxRoundTrip caps the measurement, because a longer round trip is not caused by distance.
+	maxRoundTrip = time.Second
+	// tripsPerRequest covers forwarding, a read and both phases of Paxos.
+	tripsPerRequest = 4
+)
+
+// Allowance returns the time to add to the latency thresholds and attempt timeouts of a request
+// that waits for a datacenter at the given round trip. It is 0 for a nearby datacenter.
+func Allowance(roundTrip time.Duration) time.Duration {
+	if roundTrip < minRoundTrip {
+		return 0
+	}
+	return tripsPerRequest * min(roundTrip, maxRoundTrip)
+}
+
+// Crosses reports whether a request at a consistency level of package ring must wait for another
+// datacenter. isLocal reports whether an owner is alive and in the caller's datacenter.
+func Crosses(level int, owners []ring.NodeID, isLocal func(ring.NodeID) bool) bool {
+	if ring.IsLocal(level) {
+		return false
+	}
+	numLocal := 0
+	for _, id := range owners {
+		if isLocal(id) {
+			numLocal++
+		}
+	}
+	if level == ring.EachQuorum {
+		return numLocal < len(owners)
+	}
+	return numLocal < ring.RequiredResponses(level, len(owners))
+}

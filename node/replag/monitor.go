@@ -1,0 +1,161 @@
+// Package replag bounds the replication lag: the age of the oldest acknowledged write that the loss
+// of a datacenter could destroy. docs/internals/replication-lag.md explains why the bound holds.
+package replag
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/starling-db/starling/antientropy/repair"
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/delivery"
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/workers"
+	"github.com/starling-db/starling/node/cluster"
+	"github.com/starling-db/starling/node/peers"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/storage"
+)
+
+const pollInterval = time.Second
+
+// Options holds the dependencies of a Monitor.
+type Options struct {
+	Store  *storage.Store
+	Clock  *causal.Clock
+	View   *cluster.View
+	Status *cluster.ServingStatus
+	Peers  *peers.Peers
+	Rounds *repair.Rounds
+	Writes *delivery.Tracker
+	Log    *slog.Logger
+}
+
+// Monitor exchanges delivery reports with the other nodes. It is safe for concurrent use.
+type Monitor struct {
+	*sender
+	opts   Options
+	latest atomic.Pointer[pollResult]
+}
+
+// pollResult is the immutable outcome of a poll.
+type pollResult struct {
+	local   completeness
+	reason  string                             // why local does not advance, or ""
+	reports map[ring.NodeID]*pb.DeliveryReport // of the peers that answered
+}
+
+// New returns a Monitor that starts from the stored bounds. The node must not have contacted a peer.
+func New(o Options) *Monitor {
+	m := &Monitor{sender: newSender(o), opts: o}
+	stored, err := loadCompleteness(o.Store)
+	if err != nil {
+		o.Log.Warn("failed to read the stored replication lag; using the low watermarks instead", "error", err)
+	}
+	m.latest.Store(&pollResult{local: stored})
+	return m
+}
+
+// Run polls the other nodes until ctx is done. It is idle while the ring has one datacenter.
+func (m *Monitor) Run(ctx context.Context) {
+	for workers.Sleep(ctx, pollInterval) {
+		if snap := m.opts.View.Snapshot(); hasSeveralDatacenters(snap) {
+			m.poll(ctx, snap)
+		}
+	}
+}
+
+func hasSeveralDatacenters(snap *metadata.Snapshot) bool {
+	return snap.Bootstrapped() && len(snap.Epoch.Base.Datacenters()) > 1
+}
+
+// Report returns the answer to a node's poll, or nil if the ring has one datacenter.
+func (m *Monitor) Report(to ring.NodeID) *pb.DeliveryReport {
+	delivered := m.deliveredBefore(to) // precedes the gap, which a write records before it settles
+	snap := m.opts.View.Snapshot()
+	if !hasSeveralDatacenters(snap) {
+		return nil
+	}
+	latest := m.latest.Load()
+	return &pb.DeliveryReport{
+		Epoch: snap.Epoch.Number, Gap: uint64(m.latestGap(snap)),
+		WallMs: m.opts.Clock.WallTime().UnixMilli(), PendingMs: time.Since(delivered).Milliseconds() + 1,
+		CompleteBeforeMs: latest.local.at(snap.Epoch), Reason: latest.reason,
+	}
+}
+
+// poll collects a report from each node and advances the local bounds.
+func (m *Monitor) poll(ctx context.Context, snap *metadata.Snapshot) {
+	view := m.opts.View
+	result := &pollResult{reports: make(map[ring.NodeID]*pb.DeliveryReport)}
+	start := time.Now()
+	own := m.Report(view.Self())
+	answers := []answer{{view.Name(view.Self()), own, time.Since(start)}}
+	request := &pb.PeerRequest{Body: &pb.PeerRequest_ListHints{ListHints: &pb.ListHints{Delivery: true}}}
+	silent := m.opts.Peers.Broadcast(ctx, view, request, func(id ring.NodeID, reply *pb.PeerReply) {
+		report := reply.GetListHints().GetDelivery()
+		result.reports[id] = report
+		answers = append(answers, answer{view.Name(id), report, time.Since(start)})
+	})
+	result.local, result.reason = m.advance(snap, combine(snap.Epoch, answers, silent))
+	if view.Epoch().Number != snap.Epoch.Number {
+		return // Broadcast may have asked the members of another ring
+	}
+	if encoded := result.local.encode(); !slices.Equal(encoded, m.latest.Load().local.encode()) {
+		// This fsync also covers the writes that this node acknowledged without one.
+		if err := m.opts.Store.SetMeta(recordName, encoded); err != nil {
+			result.local = completeness{}
+			result.reason = "failed to store the bound: " + err.Error()
+		}
+	}
+	m.latest.Store(result)
+}
+
+// advance returns the new local bounds, and the reason if any of them is held back.
+func (m *Monitor) advance(snap *metadata.Snapshot, c coverage) (completeness, string) {
+	next := completeness{epoch: snap.Epoch.Number, beforeMs: make([]int64, snap.Epoch.Columns()+1)}
+	previous := m.latest.Load().local.at(snap.Epoch)
+	reason := c.reason
+	quarantined, err := m.opts.Store.Quarantine().List(nil, 1)
+	damaged := err != nil || len(quarantined) > 0
+	repairing := false
+	for _, group := range snap.Groups() {
+		lowest, rebuilding := m.checkWatermarks(snap.Epoch, group, c)
+		if damaged || rebuilding {
+			repairing = true
+			continue
+		}
+		bound := max(groupBound(previous, group), watermarkBound(lowest, m.opts.Clock.WallTime(), m.opts.Clock.MaxOffset()))
+		if lowest >= c.gap {
+			bound = max(bound, c.beforeMs)
+		} else if reason == "" {
+			reason = "waiting for a watermark round"
+		}
+		next.beforeMs[group] = bound
+	}
+	m.setRepairing(repairing)
+	return next, reason
+}
+
+// checkWatermarks returns the lowest low watermark of this node's replicas in a group, or
+// endOfTime if it has none. It schedules early rounds where only a gap holds the bound back.
+func (m *Monitor) checkWatermarks(e *ring.Epoch, group int, c coverage) (lowest causal.HLC, rebuilding bool) {
+	lowest = endOfTime
+	for p := range e.Partitions() {
+		if !slices.Contains(e.Owners(p, group), m.opts.View.Self()) {
+			continue
+		}
+		first, _ := e.PartitionRange(p)
+		w := m.opts.Store.WatermarksFor(group, uint64(first))
+		lowest = min(lowest, w.LowWatermark)
+		rebuilding = rebuilding || w.Rebuilding
+		if w.LowWatermark < c.gap && c.reason == "" {
+			m.opts.Rounds.ScheduleEarly(group, p)
+		}
+	}
+	return lowest, rebuilding
+}

@@ -1,0 +1,77 @@
+package replag
+
+import (
+	"bytes"
+	"testing"
+	"time"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/metadata"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/ring"
+)
+
+func TestCombine(t *testing.T) {
+	own := answer{name: "a", report: &pb.DeliveryReport{WallMs: 100_001, PendingMs: 10}}
+	for name, tc := range map[string]struct {
+		peer *pb.DeliveryReport
+		want int64
+	}{
+		"pending writes":  {&pb.DeliveryReport{WallMs: 100_201, PendingMs: 3000}, 97_000},
+		"peer is ahead":   {&pb.DeliveryReport{WallMs: 900_000, PendingMs: 3000}, 97_000},
+		"poller is ahead": {&pb.DeliveryReport{WallMs: 50_201, PendingMs: 1}, 49_990},
+		"other epoch":     {&pb.DeliveryReport{WallMs: 100_201, Epoch: 1}, 0},
+		"undated gap":     {&pb.DeliveryReport{WallMs: 100_201, Gap: uint64(endOfTime)}, 0},
+		"release 0.3":     {nil, 0},
+	} {
+		got := combine(&ring.Epoch{}, []answer{own, {"b", tc.peer, 200 * time.Millisecond}}, nil)
+		if got.beforeMs != tc.want || (got.reason != "") != (tc.want == 0) {
+			t.Errorf("%s: got %+v, want the bound %d", name, got, tc.want)
+		}
+	}
+}
+
+func TestBoundsEndWithTheirOwnership(t *testing.T) {
+	c := completeness{epoch: 4, beforeMs: []int64{7}}
+	next := &ring.Layout{}
+	for e, want := range map[*ring.Epoch]int64{
+		{Number: 4}: 7, {Number: 5, Next: next}: 7, {Number: 6}: 0, {Number: 7, Next: next}: 0,
+	} {
+		if got := groupBound(c.at(e), 0); got != want {
+			t.Errorf("epoch %d: got %d, want %d", e.Number, got, want)
+		}
+	}
+}
+
+func TestBucketSurvival(t *testing.T) {
+	linear := &metadata.Bucket{Policy: causal.Linear}
+	for name, tc := range map[string]struct {
+		bucket  *metadata.Bucket
+		records survival
+		want    int64
+	}{
+		"no transactions":      {&metadata.Bucket{Policy: causal.Siblings}, survival{unreplicated: true}, 5},
+		"records are ahead":    {linear, survival{beforeMs: 9}, 5},
+		"records are behind":   {linear, survival{beforeMs: 3}, 3},
+		"records will be lost": {linear, survival{unreplicated: true}, 0},
+		"restoring":            {&metadata.Bucket{Restore: &pb.Restore{}}, survival{beforeMs: 9}, 0},
+	} {
+		got := bucketSurvival(tc.bucket, survival{beforeMs: 5}, tc.records)
+		if got.beforeMs != tc.want || got.unreplicated {
+			t.Errorf("%s: got %+v, want the bound %d", name, got, tc.want)
+		}
+	}
+}
+
+func FuzzCompleteness(f *testing.F) {
+	valid := completeness{epoch: 3, beforeMs: []int64{0, 1e12}}.encode()
+	f.Add(valid)
+	f.Add(valid[:len(valid)-1])
+	f.Add(append([]byte{2}, valid[1:]...))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c, err := decodeCompleteness(b)
+		if err == nil && !bytes.Equal(c.encode(), b) {
+			t.Errorf("%x is encoded as %x", b, c.encode())
+		}
+	})
+}
