@@ -312,7 +312,7 @@ func TestDepartingNodeHandsOffHints(t *testing.T) {
 	case <-time.After(time.Minute):
 		t.Fatal("n5 is still running after its removal")
 	}
-	if err := c.Node(4).Err(); !errors.Is(err, node.ErrRemoved) {
+	if err := c.Node(4).Err(); !errors.Is(err, node.ErrDeparted) {
 		t.Errorf("n5 has stopped with %v", err)
 	}
 	back := &pb.RingChange{Kind: pb.RingChange_KIND_ADD, Node: c.ID(4).String()}

@@ -8,8 +8,8 @@ import (
 	"github.com/starling-db/starling/storage"
 )
 
-// ErrRemoved is returned by Node.Err if the node learns that the cluster has removed it as permanently
-// lost, and from then on by Start. The node keeps its data, which may include the only copy of a write.
+// ErrRemoved is returned by Node.Err if the node learns that an operator has accepted the loss of its
+// data, and from then on by Start. The node keeps its data, which may include the only copy of a write.
 var ErrRemoved = errors.New("an operator removed this node from the cluster as permanently lost; " +
 	"its data was kept, but to join again, the node needs a new, empty data directory")
 
@@ -29,17 +29,9 @@ func (f fence) OnRemovedBy(peer transport.NodeID) {
 	}
 }
 
-// checkRemoval stops the node before it adopts a ring without itself, under which it would hand off
-// and delete its data. Unless the data was declared lost, two kinds of node do hand it off: one that is
-// configured to wipe and rejoin, and one that took part in the rebalance that removed it, and so may
-// have acknowledged writes since the operator's decision.
-func (f fence) checkRemoval(dataLost bool) error {
-	snap := f.n.metadataManager.Snapshot()
-	tookPart := snap.DeclaredDead(snap.Epoch)[f.n.id]
-	handsOff := f.n.cfg.Renew || tookPart
-	if handsOff && !dataLost {
-		return nil
-	}
+// onDeclaredLost stops the node before it adopts a ring without itself, under which it would hand off
+// and delete its data. The survivors may since have decided other values for its items.
+func (f fence) onDeclaredLost() error {
 	f.stop()
 	return ErrRemoved
 }

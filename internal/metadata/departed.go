@@ -136,19 +136,16 @@ func (m *Manager) MarkHandoffComplete(ctx context.Context) error {
 	})
 }
 
-// checkRemoval calls Options.CheckRemoval if a merge is the first to say that the cluster no longer
-// waits for this node. A node that completes its handoff records that itself, before any peer knows.
+// checkRemoval calls Options.OnDeclaredLost if a merge is the first to declare this node's data lost.
 func (m *Manager) checkRemoval(cur, merged *Document) error {
-	if m.opts.CheckRemoval == nil || !cur.Bootstrapped() {
+	if m.opts.OnDeclaredLost == nil || !cur.Bootstrapped() {
 		return nil
 	}
 	key := hex.EncodeToString(m.opts.ID[:])
-	isFinal := func(d *pb.Departure) bool { return d.GetGone() && !d.GetCandidate() }
-	departure := merged.wire.GetDeparted()[key]
-	if !isFinal(departure) || isFinal(cur.wire.GetDeparted()[key]) {
+	if !merged.wire.GetDeparted()[key].GetLost() || cur.wire.GetDeparted()[key].GetLost() {
 		return nil
 	}
-	return m.opts.CheckRemoval(departure.GetLost())
+	return m.opts.OnDeclaredLost()
 }
 
 // awaitsHandoff reports whether the node's join was aborted and the node has not yet reported that

@@ -95,9 +95,9 @@ type Options struct {
 	Rand io.Reader
 	// CheckBootstrap, if not nil, returns an error to prevent bootstrapping with the given members.
 	CheckBootstrap func(members []Candidate) error
-	// CheckRemoval, if not nil, is called when a peer's metadata reveals that the cluster has declared
-	// this node dead. An error prevents the merge. It runs under the state lock and must not block.
-	CheckRemoval func(dataLost bool) error
+	// OnDeclaredLost, if not nil, is called when a peer's metadata declares this node's data lost. An
+	// error prevents the merge. It runs under the state lock and must not block.
+	OnDeclaredLost func() error
 	// Logger receives log messages. The default discards them.
 	Logger *slog.Logger
 }

@@ -44,6 +44,8 @@ func (s *lossScenario) removeUS() {
 		return
 	}
 	s.rebalance(append(changes, s.changesOfUS(client.RemoveNode)...)...)
+	_, err := s.c.admin(0).SkipNodes(s.Context(), &pb.SkipNodesRequest{Nodes: s.usIDs, AcceptLoss: true})
+	s.must(err)
 }
 
 // awaitFenced waits until the nodes of us have stopped, and checks that they do not start again.

@@ -240,7 +240,6 @@ func (o *operator) prepareChange(
 		change = &pb.RingChange{Kind: pb.RingChange_KIND_SPLIT, Partitions: 2 * view.GetPartitions()}
 	case RemoveOffline:
 		o.in.deactivate(node)
-		o.c.members[node].cfg.Renew = true // the node hands off its data, so no write may be lost
 		change.Kind = pb.RingChange_KIND_REMOVE
 	case RemoveDead:
 		o.in.destroy(node)

@@ -17,6 +17,7 @@ import (
 type lossScenario struct {
 	*scriptedCluster
 	eu, us []int
+	usIDs  []string
 }
 
 func newLossScenario(t *testing.T, euNodes int) *lossScenario {
@@ -30,6 +31,9 @@ func newLossScenario(t *testing.T, euNodes int) *lossScenario {
 			}
 		}
 	})
+	for _, i := range s.us {
+		s.usIDs = append(s.usIDs, s.c.runningNode(i).ID().String())
+	}
 	createLinearizableBucket(s, s.c)
 	// With no write quorum in us, its removal does not need --accept-loss.
 	homeInEU := client.RingChange{Kind: client.ResizeBucket, Bucket: "default", Datacenters: client.Datacenters{"eu": 2}}

@@ -145,7 +145,6 @@ func TestRemovedNodeReturns(t *testing.T) {
 		h.await("the deletes are purged", 2*twoRoundsTimeout, h.checkPurged)
 
 		h.dropRequests()
-		c.members[h.oldOwner].cfg.Renew = true // otherwise the node stops without a handover
 		h.must(c.start(h.oldOwner))
 		time.Sleep(time.Minute)
 		h.must(h.checkPurged())

@@ -8,8 +8,8 @@ import (
 
 // ValidateSkip validates a request to stop waiting for the named failed node (starling cluster
 // skip), and returns the node's ID. The node must be a member that the current rebalance removes,
-// or have a pending handoff. Unless force is true, no member may consider it alive. All errors have
-// type *Error.
+// have a pending handoff, or be a former member that is named by its ID. Unless force is true, no member
+// may consider it alive. All errors have type *Error.
 func (v *View) ValidateSkip(name string, force bool) (ring.NodeID, error) {
 	n, err := v.findSkippableNode(name)
 	if err != nil {
@@ -27,6 +27,11 @@ func (v *View) findSkippableNode(name string) (Node, error) {
 	for _, n := range v.Nodes {
 		if n.matches(nil, name) && v.HandoffPending[n.ID] {
 			return n, nil
+		}
+	}
+	for id := range v.Departed {
+		if _, member := v.Epoch.Base.Member(id); !member && id.String() == name {
+			return Node{ID: id, Name: name}, nil
 		}
 	}
 	n, err := v.findNode(nil, name, true)

@@ -162,7 +162,7 @@ func (e *evacuator) apply(ctx context.Context, first *evacuation) error {
 		done, err := e.poll(ctx)
 		switch {
 		case done:
-			return nil
+			return e.declareLost(ctx, first)
 		case ctx.Err() != nil:
 			return errors.New("the evacuation was interrupted; to resume it, run the same command again")
 		case err == nil:
@@ -174,6 +174,15 @@ func (e *evacuator) apply(ctx context.Context, first *evacuation) error {
 		}
 		workers.Sleep(ctx, evacuatePollInterval)
 	}
+}
+
+// declareLost makes the removed nodes keep their data if they return. Otherwise, a rebalance that
+// commits before the nodes are skipped would let them hand it off.
+func (e *evacuator) declareLost(ctx context.Context, p *evacuation) error {
+	if !e.request.acceptLoss || len(p.lost) == 0 {
+		return nil
+	}
+	return e.c.SkipNodes(ctx, nodeIDs(p.lost), true, false)
 }
 
 // errNotYetDead means that a lost node does not respond, but the survivors have not given up on it.
