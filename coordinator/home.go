@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/wan"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -15,8 +16,6 @@ import (
 // choice affects only speed: any owner can propose safely.
 
 const (
-	// minDistantRoundTrip is the round trip from which another datacenter counts as distant.
-	minDistantRoundTrip = 5 * time.Millisecond
 	// contentionPeriod is how long a preempted node forwards an item's writes to the primary.
 	contentionPeriod  = 10 * time.Second
 	maxContendedItems = 1 << 14
@@ -43,7 +42,7 @@ func measureOwners(c *Coordinator, pl *placement) ownerDistances {
 			farthest = max(farthest, trips[i])
 		}
 	}
-	if farthest < minDistantRoundTrip {
+	if !wan.IsDistant(farthest) {
 		return ownerDistances{}
 	}
 	majority := farthest

@@ -17,10 +17,13 @@ const (
 	tripsPerRequest = 4
 )
 
+// IsDistant reports whether a round trip is too long for the limits that suit one datacenter.
+func IsDistant(roundTrip time.Duration) bool { return roundTrip >= minRoundTrip }
+
 // Allowance returns the time to add to the latency thresholds and attempt timeouts of a request
 // that waits for a datacenter at the given round trip. It is 0 for a nearby datacenter.
 func Allowance(roundTrip time.Duration) time.Duration {
-	if roundTrip < minRoundTrip {
+	if !IsDistant(roundTrip) {
 		return 0
 	}
 	return tripsPerRequest * min(roundTrip, maxRoundTrip)

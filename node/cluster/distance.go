@@ -9,6 +9,21 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
+// RoundTrip returns a peer's shortest recent ping time, or 0 if none has been measured.
+func (v *View) RoundTrip(id ring.NodeID) time.Duration { return v.detector.RoundTrip(id) }
+
+// IsDistant reports whether a node is so far away that bulk work needs more requests in flight. A
+// node in the same datacenter never is, because its slow pings indicate overload.
+func (v *View) IsDistant(id ring.NodeID) bool {
+	epoch := v.Epoch()
+	if epoch == nil || !wan.IsDistant(v.RoundTrip(id)) {
+		return false
+	}
+	home, _ := epoch.DatacenterOf(v.self)
+	other, _ := epoch.DatacenterOf(id)
+	return other != home
+}
+
 // UpdateRemoteAllowance recomputes RemoteAllowance from the measured round trips.
 func (v *View) UpdateRemoteAllowance() {
 	epoch := v.Epoch()
