@@ -32,7 +32,7 @@ type Bucket struct {
 	Datacenters, NextDatacenters Datacenters
 	// SharedGroup is the replication group that the bucket shares with others that were created
 	// with the same Datacenters, or 0. It is set only in responses.
-	SharedGroup int
+	SharedGroup int `json:",omitempty"`
 	// R and W are the default consistency levels for reads and writes. Both default to [Quorum].
 	R, W Level
 	// Conflict is the conflict policy, which cannot be changed after creation. It defaults to

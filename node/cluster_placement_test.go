@@ -8,10 +8,12 @@ import (
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
+	"github.com/starling-db/starling/test/long"
 )
 
 // Buckets that are created with one placement share a group, and move alone or together.
 func TestSharedPlacement(t *testing.T) {
+	long.Test(t)
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3, Configure: func(i int, c *config.Config) {
 		c.Zone = []string{"eu/1", "us/1", "ap/1"}[i]
 	}})

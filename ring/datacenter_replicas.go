@@ -49,3 +49,16 @@ func (c Centers) Fault(n int) string {
 	}
 	return ""
 }
+
+// MostPartitions returns the highest number of partitions that one node owns for a bucket with n
+// replicas, placed as in centers.
+func (l *Layout) MostPartitions(n int, centers Centers) int {
+	placed := newPlacement(l, n, centers)
+	counts := make([]int, len(l.Members()))
+	for p := range l.Partitions() {
+		for _, member := range placed.ownerIndexes(p) {
+			counts[member]++
+		}
+	}
+	return slices.Max(counts)
+}

@@ -29,6 +29,24 @@ func (e *Epoch) NewSharedGroup(centers Centers) Resize {
 	return Resize{Bucket: uint64(e.Columns() + 1), Made: n, To: n, Centers: centers}
 }
 
+// AddsSharedGroup reports whether e begins the rebalance that adds a shared group.
+func (e *Epoch) AddsSharedGroup() bool {
+	last, _ := e.Resized(e.Columns())
+	return last.Shared() && last.Since == e.Number
+}
+
+// HasRoomForSharedGroup reports whether another shared group may be added. They can take half of
+// the replication groups, so that the creators of buckets cannot use up those that operators need.
+func (e *Epoch) HasRoomForSharedGroup() bool {
+	numShared := 0
+	for i := range e.dedicatedGroups {
+		if e.dedicatedGroups[i].Shared() {
+			numShared++
+		}
+	}
+	return e.SpareGroups() > 0 && numShared < dedicatedGroupLimit(e.Partitions())/2
+}
+
 // admitsNewBuckets reports whether buckets can be created in the group.
 func (e *Epoch) admitsNewBuckets(group int) bool {
 	if r, ok := e.Resized(group); ok {

@@ -44,8 +44,8 @@ func (g *Guard) PrepareEpochChange(from, to *ring.Epoch) (done func(), err error
 	newGroups := make(map[int][]int)
 	for c := from.Columns() + 1; c <= to.Columns(); c++ {
 		resized, _ := to.Resized(c)
-		if resized.Made > from.Columns() { // this node also missed the creation of the shared group
-			resized, _ = to.Resized(resized.Made)
+		if resized.Shared() || resized.Made > from.Columns() {
+			continue // this node has never stored data of the group's buckets
 		}
 		newGroups[resized.Made] = append(newGroups[resized.Made], c)
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/backup/history"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 	"github.com/starling-db/starling/storage"
 )
@@ -44,19 +45,12 @@ func (p *Plan) estimateSize(ctx context.Context, h *history.History) error {
 }
 
 // NodeBytes returns the estimated size of the restored data on the node that gets the most, if the
-// bucket has n replicas. The size is rounded up to the next MiB. It is 0 if there is no estimate.
-func (p *Plan) NodeBytes(layout *ring.Layout, n int) uint64 {
+// bucket is placed like b. The size is rounded up to the next MiB. It is 0 if there is no estimate.
+func (p *Plan) NodeBytes(layout *ring.Layout, b *pb.Bucket) uint64 {
 	if p.dataBytes == nil {
 		return 0
 	}
-	partitionsByNode := make(map[ring.NodeID]uint64)
-	var most uint64
-	for partition := range layout.Partitions() {
-		for _, id := range layout.Owners(partition, n) {
-			partitionsByNode[id]++
-			most = max(most, partitionsByNode[id])
-		}
-	}
+	most := uint64(layout.MostPartitions(int(b.GetN()), b.GetDatacenters()))
 	const mib = 1 << 20
 	size := *p.dataBytes / uint64(layout.Partitions()) * most
 	return (size/mib + 1) * mib

@@ -13,10 +13,27 @@ import (
 // FeatureSharedGroups means that a bucket can be created with replicas per datacenter.
 const FeatureSharedGroups = FeatureHandover
 
-// CanPlace reports whether the members are numerous and recent enough for a new bucket with b's
-// replicas per datacenter.
+// CanPlace reports whether a new bucket can have b's replicas per datacenter now.
 func (s *Snapshot) CanPlace(b *pb.Bucket) bool {
-	return s.minMemberFeatureLevel >= FeatureSharedGroups && checkPlacementFits(b, s.Epoch.Base) == nil
+	if s.CheckFeature(FeatureSharedGroups) != nil || checkPlacementFits(b, s.Epoch.Base) != nil {
+		return false
+	}
+	_, exists := s.Epoch.SharedGroup(b.GetDatacenters())
+	return exists || s.Epoch.AddsSharedGroup() || s.NewPlacementObstacle() == ""
+}
+
+// NewPlacementObstacle returns the reason why no shared group can be added now, or "". The rebalance
+// that adds one would discard staged changes.
+func (s *Snapshot) NewPlacementObstacle() string {
+	switch {
+	case s.Epoch.Joint():
+		return "a rebalance is in progress; try again when it ends"
+	case len(s.StagedChanges) > 0:
+		return "topology changes are staged; apply or unstage them first"
+	case !s.Epoch.HasRoomForSharedGroup():
+		return "the ring has reached its limit of placements; use one that a bucket already has"
+	}
+	return ""
 }
 
 // PreparePlacement validates a request to create a bucket with replicas per datacenter, and raises

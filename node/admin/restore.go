@@ -82,7 +82,7 @@ func (s *backupHandler) previewRestore(
 		AtMs: p.At.Next().Millis(), Bucket: settings, Cluster: p.Cluster, Adjustments: adjustments,
 	}
 	out.Missing, out.Warnings, out.AllowPartial = p.MissingParts, p.Warnings, p.Restore.GetAllowPartial()
-	out.NodeBytes = p.NodeBytes(s.metadataManager.Snapshot().Epoch.Base, int(settings.GetN()))
+	out.NodeBytes = p.NodeBytes(snap.Epoch.Base, settings)
 	if p.NextExactTime > 0 {
 		out.ExactMs = p.NextExactTime.Next().Millis()
 	}

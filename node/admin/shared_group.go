@@ -20,11 +20,19 @@ const (
 	sharedGroupTimeout      = time.Minute
 )
 
-// ensureSharedGroup returns once the ring has a replication group for the new bucket b. The first
-// bucket of a placement adds the group with a rebalance that moves no data. It returns RPC errors.
+// ensureSharedGroup calls addPlacement unless the bucket b exists.
 func (s *topologyHandler) ensureSharedGroup(ctx context.Context, b *pb.Bucket) error {
+	if _, exists := s.metadataManager.Snapshot().Bucket(b.GetName()); exists {
+		return nil
+	}
+	return s.addPlacement(ctx, b)
+}
+
+// addPlacement returns once the ring has a replication group for b's replicas per datacenter, if it
+// has any. It adds a missing group with a rebalance that moves no data. It returns RPC errors.
+func (s *topologyHandler) addPlacement(ctx context.Context, b *pb.Bucket) error {
 	centers := ring.Centers(b.GetDatacenters())
-	if _, exists := s.metadataManager.Snapshot().Bucket(b.GetName()); exists || len(centers) == 0 {
+	if len(centers) == 0 {
 		return nil
 	}
 	if err := s.metadataManager.Catalog().PreparePlacement(ctx, b); err != nil {
@@ -38,7 +46,7 @@ func (s *topologyHandler) ensureSharedGroup(ctx context.Context, b *pb.Bucket) e
 		if _, ok := snap.Epoch.SharedGroup(centers); ok {
 			return nil
 		}
-		if !addsSharedGroup(snap.Epoch) {
+		if !snap.Epoch.AddsSharedGroup() {
 			if proposed {
 				return topologyRPCError(refusePlacement(centers, "its rebalance was aborted"))
 			}
@@ -54,27 +62,13 @@ func (s *topologyHandler) ensureSharedGroup(ctx context.Context, b *pb.Bucket) e
 	}
 }
 
-// addsSharedGroup reports whether e begins the rebalance that adds a shared group.
-func addsSharedGroup(e *ring.Epoch) bool {
-	last, _ := e.Resized(e.Columns())
-	return last.Shared() && last.Since == e.Number
-}
-
-// proposeSharedGroup begins the rebalance that adds a shared group, unless that rebalance would
-// stall or discard an operator's staged changes.
+// proposeSharedGroup begins the rebalance that adds a shared group. The group has no buckets yet, so
+// the rebalance needs only a majority of the members.
 func (s *topologyHandler) proposeSharedGroup(ctx context.Context, snap *metadata.Snapshot, centers ring.Centers) error {
+	if obstacle := snap.NewPlacementObstacle(); obstacle != "" {
+		return refusePlacement(centers, obstacle)
+	}
 	e := snap.Epoch
-	if e.Joint() {
-		return refusePlacement(centers, "a rebalance is in progress; try again when it ends")
-	}
-	if len(snap.StagedChanges) > 0 {
-		return refusePlacement(centers, "topology changes are staged; apply or unstage them first")
-	}
-	for _, m := range snap.Members() {
-		if !s.view.Alive(m.ID) {
-			return refusePlacement(centers, "node "+snap.NodeName(m.ID)+" is down; start or remove it first")
-		}
-	}
 	joint, err := e.Begin(e.Base.Renumber(e.Base.Version()+1), e.NewSharedGroup(centers))
 	if err != nil {
 		return err

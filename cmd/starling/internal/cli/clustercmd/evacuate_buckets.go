@@ -83,6 +83,9 @@ func (p *evacuation) planBuckets(s evacuationState) {
 	slices.SortFunc(p.buckets, func(a, b evacuatedBucket) int { return cmp.Compare(a.Name, b.Name) })
 }
 
+// maxBucketNameBytes also limits the name of a group in a topology change.
+const maxBucketNameBytes = 255
+
 // resizes returns the buckets to resize, under the names that a topology change accepts. The buckets
 // that share a placement have one entry, so that they need no new replication groups.
 func (p *evacuation) resizes() (out []evacuatedBucket) {
@@ -91,9 +94,11 @@ func (p *evacuation) resizes() (out []evacuatedBucket) {
 		if !b.resized() || seen[b.SharedGroup] {
 			continue
 		}
-		if b.SharedGroup != 0 {
+		group := "group-of:" + b.Name
+		isTaken := slices.ContainsFunc(p.buckets, func(other evacuatedBucket) bool { return other.Name == group })
+		if b.SharedGroup != 0 && !isTaken && len(group) <= maxBucketNameBytes {
 			seen[b.SharedGroup] = true
-			b.Name = "group-of:" + b.Name
+			b.Name = group
 		}
 		out = append(out, b)
 	}

@@ -61,7 +61,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
 		"datacenters=ToDatacenters?",
 	reflect.TypeFor[client.RingChange](): "kind node? with? zone? weight? partitions? bucket? n? datacenters?",
-	reflect.TypeFor[client.RingPlan]():   "plan=ID changes partitions_before partitions by_n warnings",
+	reflect.TypeFor[client.RingPlan]():   "plan=ID changes partitions_before partitions by_n warnings fault_tolerance?",
 	reflect.TypeFor[client.PlannedN](): "n bucket? n_before? datacenters? datacenters_before? " +
 		"partitions_moved=Moves nodes",
 	reflect.TypeFor[client.PlannedNode](): "name zone partitions_before=Before partitions_after=After " +
