@@ -20,8 +20,9 @@ type Bucket struct {
 	Name string
 	// ID is assigned by the cluster.
 	ID uint64
-	// N is the replication factor, from 1 to 7. When creating a bucket, 0 selects 3, or the number
-	// of members if there are fewer. Use [Client.StageChanges] to change it later.
+	// N is the replication factor, from 1 to 7. When creating a bucket, 0 selects the cluster's
+	// [BucketDefaults] or else 3, or the number of members if there are fewer. Use
+	// [Client.StageChanges] to change it later.
 	N int
 	// NextN is the replication factor after the rebalance in progress, or 0 if it is not changing.
 	// It is set only in responses.
@@ -33,7 +34,8 @@ type Bucket struct {
 	// SharedGroup is the replication group that the bucket shares with others that were created
 	// with the same Datacenters, or 0. It is set only in responses.
 	SharedGroup int `json:",omitempty"`
-	// R and W are the default consistency levels for reads and writes. Both default to [Quorum].
+	// R and W are the default consistency levels for reads and writes. Both default to the cluster's
+	// [BucketDefaults] or else [Quorum].
 	R, W Level
 	// Conflict is the conflict policy, which cannot be changed after creation. It defaults to
 	// [ConflictSiblings].

@@ -182,6 +182,8 @@ type Ring struct {
 	// ClusterID is the 16-byte cluster ID. It is empty if the responding node is too old to report
 	// it.
 	ClusterID []byte
+	// BucketDefaults holds the cluster's defaults for new buckets.
+	BucketDefaults BucketDefaults `json:",omitzero"`
 }
 
 // RingNode holds the information that clients need to route requests to a node.
@@ -327,7 +329,7 @@ func (c *Client) Ring(ctx context.Context, opts ...CallOption) (*Ring, error) {
 	}
 	return &Ring{
 		Number: reply.Number, Epoch: t.epoch, Time: time.UnixMilli(reply.ServerTimeMs), ClusterID: reply.ClusterId,
-		Buckets: mapSlice(reply.Buckets, bucketFromProto),
+		Buckets: mapSlice(reply.Buckets, bucketFromProto), BucketDefaults: bucketDefaultsFromProto(reply.BucketDefaults),
 		Nodes: mapSlice(reply.Nodes, func(n *pb.NodeAddress) RingNode {
 			return RingNode{
 				ID: nodeIDFromBytes(n.Id), Name: n.Name, Zone: n.Zone, ClientAddr: n.ClientAddr,

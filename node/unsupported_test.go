@@ -55,6 +55,7 @@ func TestFeatureGatesNameOldNodes(t *testing.T) {
 			"revocation":   errOf(c.RevokeToken(ctx, token.ID)),
 		}},
 		{"ARCHIVE", codes.FailedPrecondition, client.ErrArchive, map[string]error{
+			"bucket defaults": c.SetBucketDefaults(ctx, client.BucketDefaults{R: client.One}),
 			"backups":         c.SetArchiving(ctx, true),
 			"cluster restore": errOf(c.RestoreCluster(ctx, client.ClusterRestoreRequest{})),
 		}},

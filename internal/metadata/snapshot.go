@@ -78,7 +78,8 @@ type Snapshot struct {
 	// Departed holds the former members, which can never rejoin. AbortedJoins holds the nodes that
 	// were joining when a rebalance was aborted. Those nodes may try to join again.
 	Departed, AbortedJoins map[ring.NodeID]Departure
-	Archiving              ArchivingState // the continuous backup setting
+	Archiving              ArchivingState     // the continuous backup setting
+	BucketDefaults         *pb.BucketDefaults // read-only; nil if they were never set
 
 	bucketsByName        map[string]*Bucket
 	bucketsByID          map[uint64]*Bucket
@@ -111,6 +112,7 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		voters:               d.voters(d.epoch),
 		requiredFeatureLevel: d.wire.GetNeeds(),
 		Archiving:            archivingFromProto(d.wire.GetArchiving()),
+		BucketDefaults:       d.wire.GetBucketDefaults(),
 	}
 	copy(s.ClusterID[:], d.wire.GetClusterId())
 	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredClusterIDSuffix))

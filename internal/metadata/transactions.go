@@ -19,8 +19,7 @@ func (s *Snapshot) TxnRecordBucket() (b *Bucket, ok bool) {
 	return b, ok && b.Internal
 }
 
-// EnableTransactions creates the bucket of transaction records if it does not exist. The new bucket
-// gets at least as many replicas as any linearizable bucket. The call returns an
+// EnableTransactions creates the bucket of transaction records if it does not exist. It returns an
 // *UnsupportedFeatureError unless all nodes support transactions.
 func (c *Catalog) EnableTransactions(ctx context.Context) error {
 	snap := c.meta.Snapshot()
@@ -34,20 +33,30 @@ func (c *Catalog) EnableTransactions(ctx context.Context) error {
 	if err := c.meta.enableFeature(ctx, FeatureTransactions); err != nil {
 		return err
 	}
-	n := defaultReplicas
-	for _, b := range snap.Buckets() {
-		if b.Policy == causal.Linear {
-			n = max(n, b.N)
-		}
-	}
-	_, _, err := c.createBucket(ctx, &pb.Bucket{
-		Name: TransactionBucket, N: uint32(min(n, len(snap.Epoch.Base.Members()))),
-		Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR, Internal: true,
-	}, nil)
+	_, _, err := c.createBucket(ctx, snap.newTxnRecordBucket(), nil)
 	if _, ok := c.meta.Snapshot().TxnRecordBucket(); ok && errors.Is(err, ErrBucketExists) {
 		return nil // another node may have created the bucket with other settings
 	}
 	return err
+}
+
+// newTxnRecordBucket returns the settings for the bucket of transaction records. It gets the default
+// replicas per datacenter or, without them, at least as many replicas as any linearizable bucket.
+func (s *Snapshot) newTxnRecordBucket() *pb.Bucket {
+	out := &pb.Bucket{Name: TransactionBucket, Conflict: pb.ConflictPolicy_CONFLICT_POLICY_LINEAR, Internal: true}
+	if placed, err := s.WithDefaults(out); err == nil && len(placed.GetDatacenters()) > 0 {
+		if _, ok := s.Epoch.SharedGroup(placed.GetDatacenters()); ok {
+			return placed
+		}
+	}
+	n := max(defaultReplicas, int(s.BucketDefaults.GetN()))
+	for _, b := range s.Buckets() {
+		if b.Policy == causal.Linear {
+			n = max(n, b.N)
+		}
+	}
+	out.N = uint32(min(n, len(s.Epoch.Base.Members())))
+	return out
 }
 
 // IsBucketGone reports whether the bucket with the given ID and creation time was dropped, even if

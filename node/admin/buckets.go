@@ -29,14 +29,33 @@ type bucketHandler struct {
 func (s *bucketHandler) CreateBucket(
 	ctx context.Context, req *pb.CreateBucketRequest,
 ) (*pb.CreateBucketResponse, error) {
-	if err := s.topologyHandler.ensureSharedGroup(ctx, req.GetBucket()); err != nil {
+	settings, err := s.metadataManager.Snapshot().WithDefaults(req.GetBucket())
+	if err != nil {
+		return nil, rpcerr.FromBucketError(err)
+	}
+	if err := s.topologyHandler.ensureSharedGroup(ctx, settings); err != nil {
 		return nil, err
 	}
-	b, created, err := s.metadataManager.Catalog().Create(ctx, req.GetBucket())
+	b, created, err := s.metadataManager.Catalog().Create(ctx, settings)
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}
 	return &pb.CreateBucketResponse{Bucket: b.Proto(), Created: created}, nil
+}
+
+// SetBucketDefaults replaces the defaults for new buckets. It adds their placement to the ring now, so
+// that creating a bucket needs no rebalance later.
+func (s *bucketHandler) SetBucketDefaults(
+	ctx context.Context, req *pb.SetBucketDefaultsRequest,
+) (*pb.SetBucketDefaultsResponse, error) {
+	if err := s.topologyHandler.addPlacement(ctx, metadata.DefaultsTemplate(req.GetDefaults())); err != nil {
+		return nil, err
+	}
+	if err := s.metadataManager.SetBucketDefaults(ctx, req.GetDefaults()); err != nil {
+		return nil, rpcerr.FromBucketError(err)
+	}
+	s.topologyHandler.pushMetadata(ctx)
+	return &pb.SetBucketDefaultsResponse{}, nil
 }
 
 // AlterBucket updates the mutable settings of a bucket.

@@ -82,6 +82,7 @@ var layers = []layer{
 	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire", "internal/protolimit"}},
 
 	{"coordinator", 3, []string{
+		"internal/wan",
 		"internal/delivery",
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
 		"internal/sessiontoken", "internal/index", "internal/deadspan",

@@ -104,7 +104,7 @@ var supportedOptions = map[string]string{
 	"DescribeRing": "", "Disturb": "", "DropBucket": "", "GrantRights": "", "ListDrills": "",
 	"ListRights": "", "Locate": "", "Login": "", "PlanChanges": "", "RecordDrill": "", "Recover": "",
 	"RestoreBucket": "", "RestoreCluster": "", "RevokeRights": "", "Ring": "", "SetArchiving": "", "SetPassword": "",
-	"RevokeToken":  "",
+	"RevokeToken": "", "SetBucketDefaults": "", "DisturbDatacenter": "",
 	"CheckArchive": "", "StartFullBackup": "",
 	"SkipNodes": "", "StageChanges": "", "StartRepair": "", "Task": "", "WaitTask": "",
 	"StartUndo": "", "UndoItems": "", "Activity": "",

@@ -308,16 +308,17 @@ var rulesByMethod = map[string]rule{
 
 	// A restore requires admin. Permission on a bucket is not enough, because the archive may hold
 	// another user's data under the same bucket name.
-	pb.Cluster_RestoreBucket_FullMethodName:  clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_RestoreCluster_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_StageChanges_FullMethodName:   clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_ApplyChanges_FullMethodName:   clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_AbortMove_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_SkipNodes_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_Recover_FullMethodName:        clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_ChangeRights_FullMethodName:   clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_ListRights_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
-	pb.Cluster_ChangeKeys_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_RestoreBucket_FullMethodName:     clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_RestoreCluster_FullMethodName:    clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_StageChanges_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_SetBucketDefaults_FullMethodName: clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_ApplyChanges_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_AbortMove_FullMethodName:         clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_SkipNodes_FullMethodName:         clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_Recover_FullMethodName:           clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_ChangeRights_FullMethodName:      clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_ListRights_FullMethodName:        clusterRule(pb.Right_RIGHT_ADMIN),
+	pb.Cluster_ChangeKeys_FullMethodName:        clusterRule(pb.Right_RIGHT_ADMIN),
 
 	// An undo reverts items to their state in a backup. It requires admin because it reveals item
 	// keys and brings back deleted data.

@@ -3856,9 +3856,11 @@ type RingResponse struct {
 	// The cluster ID (16 bytes). Releases 0.1 and 0.2 leave it empty. Clients should send it in
 	// hexadecimal as the `starling-cluster-id` metadata of later calls, so that nodes of other
 	// clusters reject those calls with WRONG_CLUSTER.
-	ClusterId     []byte `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ClusterId []byte `protobuf:"bytes,6,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	// The defaults for new buckets, if they were ever set.
+	BucketDefaults *BucketDefaults `protobuf:"bytes,7,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *RingResponse) Reset() {
@@ -3929,6 +3931,13 @@ func (x *RingResponse) GetServerTimeMs() int64 {
 func (x *RingResponse) GetClusterId() []byte {
 	if x != nil {
 		return x.ClusterId
+	}
+	return nil
+}
+
+func (x *RingResponse) GetBucketDefaults() *BucketDefaults {
+	if x != nil {
+		return x.BucketDefaults
 	}
 	return nil
 }
@@ -4733,6 +4742,172 @@ func (x *Bucket) GetSharedGroup() uint32 {
 	return 0
 }
 
+// BucketDefaults holds the settings that a new bucket gets if its creator omits them. Unset fields
+// select the built-in defaults.
+type BucketDefaults struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The replication factor. It may be 0 if `datacenters` is set.
+	N uint32 `protobuf:"varint,1,opt,name=n,proto3" json:"n,omitempty"`
+	// The number of replicas in each datacenter.
+	Datacenters map[string]uint32 `protobuf:"bytes,2,rep,name=datacenters,proto3" json:"datacenters,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`
+	// The consistency level for reads, except in linearizable buckets.
+	R *Consistency `protobuf:"bytes,3,opt,name=r,proto3" json:"r,omitempty"`
+	// The consistency level for writes, except in linearizable buckets.
+	W *Consistency `protobuf:"bytes,4,opt,name=w,proto3" json:"w,omitempty"`
+	// Output only. When the defaults last changed, as an HLC timestamp.
+	ChangedHlc    uint64 `protobuf:"fixed64,5,opt,name=changed_hlc,json=changedHlc,proto3" json:"changed_hlc,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BucketDefaults) Reset() {
+	*x = BucketDefaults{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BucketDefaults) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BucketDefaults) ProtoMessage() {}
+
+func (x *BucketDefaults) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BucketDefaults.ProtoReflect.Descriptor instead.
+func (*BucketDefaults) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *BucketDefaults) GetN() uint32 {
+	if x != nil {
+		return x.N
+	}
+	return 0
+}
+
+func (x *BucketDefaults) GetDatacenters() map[string]uint32 {
+	if x != nil {
+		return x.Datacenters
+	}
+	return nil
+}
+
+func (x *BucketDefaults) GetR() *Consistency {
+	if x != nil {
+		return x.R
+	}
+	return nil
+}
+
+func (x *BucketDefaults) GetW() *Consistency {
+	if x != nil {
+		return x.W
+	}
+	return nil
+}
+
+func (x *BucketDefaults) GetChangedHlc() uint64 {
+	if x != nil {
+		return x.ChangedHlc
+	}
+	return 0
+}
+
+// The request message for `Cluster.SetBucketDefaults`.
+type SetBucketDefaultsRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The new defaults.
+	Defaults      *BucketDefaults `protobuf:"bytes,1,opt,name=defaults,proto3" json:"defaults,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketDefaultsRequest) Reset() {
+	*x = SetBucketDefaultsRequest{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketDefaultsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketDefaultsRequest) ProtoMessage() {}
+
+func (x *SetBucketDefaultsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketDefaultsRequest.ProtoReflect.Descriptor instead.
+func (*SetBucketDefaultsRequest) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *SetBucketDefaultsRequest) GetDefaults() *BucketDefaults {
+	if x != nil {
+		return x.Defaults
+	}
+	return nil
+}
+
+// The response message for `Cluster.SetBucketDefaults`.
+type SetBucketDefaultsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SetBucketDefaultsResponse) Reset() {
+	*x = SetBucketDefaultsResponse{}
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SetBucketDefaultsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SetBucketDefaultsResponse) ProtoMessage() {}
+
+func (x *SetBucketDefaultsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SetBucketDefaultsResponse.ProtoReflect.Descriptor instead.
+func (*SetBucketDefaultsResponse) Descriptor() ([]byte, []int) {
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+}
+
 // The request message for `Cluster.CreateBucket`.
 type CreateBucketRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -4744,7 +4919,7 @@ type CreateBucketRequest struct {
 
 func (x *CreateBucketRequest) Reset() {
 	*x = CreateBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4756,7 +4931,7 @@ func (x *CreateBucketRequest) String() string {
 func (*CreateBucketRequest) ProtoMessage() {}
 
 func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[52]
+	mi := &file_starling_v1_cluster_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4769,7 +4944,7 @@ func (x *CreateBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketRequest.ProtoReflect.Descriptor instead.
 func (*CreateBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{52}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *CreateBucketRequest) GetBucket() *Bucket {
@@ -4792,7 +4967,7 @@ type CreateBucketResponse struct {
 
 func (x *CreateBucketResponse) Reset() {
 	*x = CreateBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4804,7 +4979,7 @@ func (x *CreateBucketResponse) String() string {
 func (*CreateBucketResponse) ProtoMessage() {}
 
 func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[53]
+	mi := &file_starling_v1_cluster_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4817,7 +4992,7 @@ func (x *CreateBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CreateBucketResponse.ProtoReflect.Descriptor instead.
 func (*CreateBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{53}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *CreateBucketResponse) GetBucket() *Bucket {
@@ -4862,7 +5037,7 @@ type AlterBucketRequest struct {
 
 func (x *AlterBucketRequest) Reset() {
 	*x = AlterBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4874,7 +5049,7 @@ func (x *AlterBucketRequest) String() string {
 func (*AlterBucketRequest) ProtoMessage() {}
 
 func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[54]
+	mi := &file_starling_v1_cluster_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4887,7 +5062,7 @@ func (x *AlterBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketRequest.ProtoReflect.Descriptor instead.
 func (*AlterBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{54}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AlterBucketRequest) GetName() string {
@@ -4964,7 +5139,7 @@ type AlterBucketResponse struct {
 
 func (x *AlterBucketResponse) Reset() {
 	*x = AlterBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4976,7 +5151,7 @@ func (x *AlterBucketResponse) String() string {
 func (*AlterBucketResponse) ProtoMessage() {}
 
 func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[55]
+	mi := &file_starling_v1_cluster_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4989,7 +5164,7 @@ func (x *AlterBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AlterBucketResponse.ProtoReflect.Descriptor instead.
 func (*AlterBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{55}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AlterBucketResponse) GetBucket() *Bucket {
@@ -5014,7 +5189,7 @@ type ListBucketsRequest struct {
 
 func (x *ListBucketsRequest) Reset() {
 	*x = ListBucketsRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5026,7 +5201,7 @@ func (x *ListBucketsRequest) String() string {
 func (*ListBucketsRequest) ProtoMessage() {}
 
 func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[56]
+	mi := &file_starling_v1_cluster_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5039,7 +5214,7 @@ func (x *ListBucketsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsRequest.ProtoReflect.Descriptor instead.
 func (*ListBucketsRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{56}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ListBucketsRequest) GetUsage() bool {
@@ -5067,7 +5242,7 @@ type ListBucketsResponse struct {
 
 func (x *ListBucketsResponse) Reset() {
 	*x = ListBucketsResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5079,7 +5254,7 @@ func (x *ListBucketsResponse) String() string {
 func (*ListBucketsResponse) ProtoMessage() {}
 
 func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[57]
+	mi := &file_starling_v1_cluster_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5092,7 +5267,7 @@ func (x *ListBucketsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListBucketsResponse.ProtoReflect.Descriptor instead.
 func (*ListBucketsResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{57}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ListBucketsResponse) GetBuckets() []*Bucket {
@@ -5113,7 +5288,7 @@ type DropBucketRequest struct {
 
 func (x *DropBucketRequest) Reset() {
 	*x = DropBucketRequest{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5125,7 +5300,7 @@ func (x *DropBucketRequest) String() string {
 func (*DropBucketRequest) ProtoMessage() {}
 
 func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[58]
+	mi := &file_starling_v1_cluster_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5138,7 +5313,7 @@ func (x *DropBucketRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketRequest.ProtoReflect.Descriptor instead.
 func (*DropBucketRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{58}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *DropBucketRequest) GetName() string {
@@ -5157,7 +5332,7 @@ type DropBucketResponse struct {
 
 func (x *DropBucketResponse) Reset() {
 	*x = DropBucketResponse{}
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5169,7 +5344,7 @@ func (x *DropBucketResponse) String() string {
 func (*DropBucketResponse) ProtoMessage() {}
 
 func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_cluster_proto_msgTypes[59]
+	mi := &file_starling_v1_cluster_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5182,7 +5357,7 @@ func (x *DropBucketResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropBucketResponse.ProtoReflect.Descriptor instead.
 func (*DropBucketResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{59}
+	return file_starling_v1_cluster_proto_rawDescGZIP(), []int{62}
 }
 
 var File_starling_v1_cluster_proto protoreflect.FileDescriptor
@@ -5505,7 +5680,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vRingRequest\x12$\n" +
 	"\vknown_epoch\x18\x01 \x01(\x04H\x00R\n" +
 	"knownEpoch\x88\x01\x01B\x0e\n" +
-	"\f_known_epoch\"\xe0\x01\n" +
+	"\f_known_epoch\"\xa6\x02\n" +
 	"\fRingResponse\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\fR\x05epoch\x12.\n" +
@@ -5513,7 +5688,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\abuckets\x18\x04 \x03(\v2\x13.starling.v1.BucketR\abuckets\x12$\n" +
 	"\x0eserver_time_ms\x18\x05 \x01(\x03R\fserverTimeMs\x12\x1d\n" +
 	"\n" +
-	"cluster_id\x18\x06 \x01(\fR\tclusterId\"\xbd\x01\n" +
+	"cluster_id\x18\x06 \x01(\fR\tclusterId\x12D\n" +
+	"\x0fbucket_defaults\x18\a \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\"\xbd\x01\n" +
 	"\vNodeAddress\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x12\n" +
@@ -5592,7 +5768,20 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\b\n" +
 	"\x06_itemsB\b\n" +
-	"\x06_bytes\"B\n" +
+	"\x06_bytes\"\x9f\x02\n" +
+	"\x0eBucketDefaults\x12\f\n" +
+	"\x01n\x18\x01 \x01(\rR\x01n\x12N\n" +
+	"\vdatacenters\x18\x02 \x03(\v2,.starling.v1.BucketDefaults.DatacentersEntryR\vdatacenters\x12&\n" +
+	"\x01r\x18\x03 \x01(\v2\x18.starling.v1.ConsistencyR\x01r\x12&\n" +
+	"\x01w\x18\x04 \x01(\v2\x18.starling.v1.ConsistencyR\x01w\x12\x1f\n" +
+	"\vchanged_hlc\x18\x05 \x01(\x06R\n" +
+	"changedHlc\x1a>\n" +
+	"\x10DatacentersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\"S\n" +
+	"\x18SetBucketDefaultsRequest\x127\n" +
+	"\bdefaults\x18\x01 \x01(\v2\x1b.starling.v1.BucketDefaultsR\bdefaults\"\x1b\n" +
+	"\x19SetBucketDefaultsResponse\"B\n" +
 	"\x13CreateBucketRequest\x12+\n" +
 	"\x06bucket\x18\x01 \x01(\v2\x13.starling.v1.BucketR\x06bucket\"]\n" +
 	"\x14CreateBucketResponse\x12+\n" +
@@ -5638,14 +5827,15 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x14SEVERITY_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eSEVERITY_GREEN\x10\x01\x12\x13\n" +
 	"\x0fSEVERITY_YELLOW\x10\x02\x12\x10\n" +
-	"\fSEVERITY_RED\x10\x032\xe4\x18\n" +
+	"\fSEVERITY_RED\x10\x032\xc8\x19\n" +
 	"\aCluster\x12A\n" +
 	"\x06Status\x12\x1a.starling.v1.StatusRequest\x1a\x1b.starling.v1.StatusResponse\x12;\n" +
 	"\x04Ring\x12\x18.starling.v1.RingRequest\x1a\x19.starling.v1.RingResponse\x12A\n" +
 	"\x06Locate\x12\x1a.starling.v1.LocateRequest\x1a\x1b.starling.v1.LocateResponse\x12>\n" +
 	"\x05Hints\x12\x19.starling.v1.HintsRequest\x1a\x1a.starling.v1.HintsResponse\x12S\n" +
 	"\fCreateBucket\x12 .starling.v1.CreateBucketRequest\x1a!.starling.v1.CreateBucketResponse\x12P\n" +
-	"\vAlterBucket\x12\x1f.starling.v1.AlterBucketRequest\x1a .starling.v1.AlterBucketResponse\x12P\n" +
+	"\vAlterBucket\x12\x1f.starling.v1.AlterBucketRequest\x1a .starling.v1.AlterBucketResponse\x12b\n" +
+	"\x11SetBucketDefaults\x12%.starling.v1.SetBucketDefaultsRequest\x1a&.starling.v1.SetBucketDefaultsResponse\x12P\n" +
 	"\vListBuckets\x12\x1f.starling.v1.ListBucketsRequest\x1a .starling.v1.ListBucketsResponse\x12M\n" +
 	"\n" +
 	"DropBucket\x12\x1e.starling.v1.DropBucketRequest\x1a\x1f.starling.v1.DropBucketResponse\x12D\n" +
@@ -5700,130 +5890,134 @@ func file_starling_v1_cluster_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_cluster_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
-var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 62)
+var file_starling_v1_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 66)
 var file_starling_v1_cluster_proto_goTypes = []any{
-	(TaskState)(0),                   // 0: starling.v1.TaskState
-	(Liveness)(0),                    // 1: starling.v1.Liveness
-	(Severity)(0),                    // 2: starling.v1.Severity
-	(LagFinding_Kind)(0),             // 3: starling.v1.LagFinding.Kind
-	(*SetArchivingRequest)(nil),      // 4: starling.v1.SetArchivingRequest
-	(*SetArchivingResponse)(nil),     // 5: starling.v1.SetArchivingResponse
-	(*DescribeArchiveRequest)(nil),   // 6: starling.v1.DescribeArchiveRequest
-	(*DescribeArchiveResponse)(nil),  // 7: starling.v1.DescribeArchiveResponse
-	(*ArchiveCheck)(nil),             // 8: starling.v1.ArchiveCheck
-	(*TimeRange)(nil),                // 9: starling.v1.TimeRange
-	(*FullBackupProgress)(nil),       // 10: starling.v1.FullBackupProgress
-	(*StartFullBackupRequest)(nil),   // 11: starling.v1.StartFullBackupRequest
-	(*StartFullBackupResponse)(nil),  // 12: starling.v1.StartFullBackupResponse
-	(*RecoveryWish)(nil),             // 13: starling.v1.RecoveryWish
-	(*RestoreProgress)(nil),          // 14: starling.v1.RestoreProgress
-	(*NodeArchive)(nil),              // 15: starling.v1.NodeArchive
-	(*RestoreBucketRequest)(nil),     // 16: starling.v1.RestoreBucketRequest
-	(*RestoreBucketResponse)(nil),    // 17: starling.v1.RestoreBucketResponse
-	(*RestoreClusterRequest)(nil),    // 18: starling.v1.RestoreClusterRequest
-	(*RestoreClusterResponse)(nil),   // 19: starling.v1.RestoreClusterResponse
-	(*StartRepairRequest)(nil),       // 20: starling.v1.StartRepairRequest
-	(*StartRepairResponse)(nil),      // 21: starling.v1.StartRepairResponse
-	(*StartUndoResponse)(nil),        // 22: starling.v1.StartUndoResponse
-	(*ListTasksRequest)(nil),         // 23: starling.v1.ListTasksRequest
-	(*ListTasksResponse)(nil),        // 24: starling.v1.ListTasksResponse
-	(*GetTaskRequest)(nil),           // 25: starling.v1.GetTaskRequest
-	(*GetTaskResponse)(nil),          // 26: starling.v1.GetTaskResponse
-	(*CancelTaskRequest)(nil),        // 27: starling.v1.CancelTaskRequest
-	(*CancelTaskResponse)(nil),       // 28: starling.v1.CancelTaskResponse
-	(*Task)(nil),                     // 29: starling.v1.Task
-	(*TaskArgument)(nil),             // 30: starling.v1.TaskArgument
-	(*TaskCounter)(nil),              // 31: starling.v1.TaskCounter
-	(*TaskPart)(nil),                 // 32: starling.v1.TaskPart
-	(*CompareRequest)(nil),           // 33: starling.v1.CompareRequest
-	(*CompareResponse)(nil),          // 34: starling.v1.CompareResponse
-	(*StatusRequest)(nil),            // 35: starling.v1.StatusRequest
-	(*StatusResponse)(nil),           // 36: starling.v1.StatusResponse
-	(*ReplicationLag)(nil),           // 37: starling.v1.ReplicationLag
-	(*NodeStatus)(nil),               // 38: starling.v1.NodeStatus
-	(*NodeSecurity)(nil),             // 39: starling.v1.NodeSecurity
-	(*NodeTroubles)(nil),             // 40: starling.v1.NodeTroubles
-	(*NodeLag)(nil),                  // 41: starling.v1.NodeLag
-	(*GarbageCollection)(nil),        // 42: starling.v1.GarbageCollection
-	(*GarbageCollectionWait)(nil),    // 43: starling.v1.GarbageCollectionWait
-	(*LagFinding)(nil),               // 44: starling.v1.LagFinding
-	(*PartitionLag)(nil),             // 45: starling.v1.PartitionLag
-	(*RingRequest)(nil),              // 46: starling.v1.RingRequest
-	(*RingResponse)(nil),             // 47: starling.v1.RingResponse
-	(*NodeAddress)(nil),              // 48: starling.v1.NodeAddress
-	(*LocateRequest)(nil),            // 49: starling.v1.LocateRequest
-	(*LocateResponse)(nil),           // 50: starling.v1.LocateResponse
-	(*Placement)(nil),                // 51: starling.v1.Placement
-	(*HintsRequest)(nil),             // 52: starling.v1.HintsRequest
-	(*HintsResponse)(nil),            // 53: starling.v1.HintsResponse
-	(*HintStatus)(nil),               // 54: starling.v1.HintStatus
-	(*Bucket)(nil),                   // 55: starling.v1.Bucket
-	(*CreateBucketRequest)(nil),      // 56: starling.v1.CreateBucketRequest
-	(*CreateBucketResponse)(nil),     // 57: starling.v1.CreateBucketResponse
-	(*AlterBucketRequest)(nil),       // 58: starling.v1.AlterBucketRequest
-	(*AlterBucketResponse)(nil),      // 59: starling.v1.AlterBucketResponse
-	(*ListBucketsRequest)(nil),       // 60: starling.v1.ListBucketsRequest
-	(*ListBucketsResponse)(nil),      // 61: starling.v1.ListBucketsResponse
-	(*DropBucketRequest)(nil),        // 62: starling.v1.DropBucketRequest
-	(*DropBucketResponse)(nil),       // 63: starling.v1.DropBucketResponse
-	nil,                              // 64: starling.v1.Bucket.DatacentersEntry
-	nil,                              // 65: starling.v1.Bucket.NextDatacentersEntry
-	(*Drill)(nil),                    // 66: starling.v1.Drill
-	(*ItemAddress)(nil),              // 67: starling.v1.ItemAddress
-	(*Consistency)(nil),              // 68: starling.v1.Consistency
-	(ConflictPolicy)(0),              // 69: starling.v1.ConflictPolicy
-	(Durability)(0),                  // 70: starling.v1.Durability
-	(*Index)(nil),                    // 71: starling.v1.Index
-	(*TimeToLive)(nil),               // 72: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),      // 73: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),       // 74: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),      // 75: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),         // 76: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),         // 77: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),           // 78: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),         // 79: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),     // 80: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),       // 81: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),           // 82: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),        // 83: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),      // 84: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),      // 85: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),        // 86: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),        // 87: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),             // 88: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),       // 89: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),       // 90: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),       // 91: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),              // 92: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),  // 93: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),       // 94: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),     // 95: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),      // 96: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),     // 97: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),        // 98: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),        // 99: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),          // 100: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),    // 101: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),      // 102: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),          // 103: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),       // 104: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),     // 105: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),     // 106: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),       // 107: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),       // 108: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),            // 109: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),      // 110: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),      // 111: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),      // 112: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),             // 113: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil), // 114: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),      // 115: starling.v1.GetActivityResponse
+	(TaskState)(0),                    // 0: starling.v1.TaskState
+	(Liveness)(0),                     // 1: starling.v1.Liveness
+	(Severity)(0),                     // 2: starling.v1.Severity
+	(LagFinding_Kind)(0),              // 3: starling.v1.LagFinding.Kind
+	(*SetArchivingRequest)(nil),       // 4: starling.v1.SetArchivingRequest
+	(*SetArchivingResponse)(nil),      // 5: starling.v1.SetArchivingResponse
+	(*DescribeArchiveRequest)(nil),    // 6: starling.v1.DescribeArchiveRequest
+	(*DescribeArchiveResponse)(nil),   // 7: starling.v1.DescribeArchiveResponse
+	(*ArchiveCheck)(nil),              // 8: starling.v1.ArchiveCheck
+	(*TimeRange)(nil),                 // 9: starling.v1.TimeRange
+	(*FullBackupProgress)(nil),        // 10: starling.v1.FullBackupProgress
+	(*StartFullBackupRequest)(nil),    // 11: starling.v1.StartFullBackupRequest
+	(*StartFullBackupResponse)(nil),   // 12: starling.v1.StartFullBackupResponse
+	(*RecoveryWish)(nil),              // 13: starling.v1.RecoveryWish
+	(*RestoreProgress)(nil),           // 14: starling.v1.RestoreProgress
+	(*NodeArchive)(nil),               // 15: starling.v1.NodeArchive
+	(*RestoreBucketRequest)(nil),      // 16: starling.v1.RestoreBucketRequest
+	(*RestoreBucketResponse)(nil),     // 17: starling.v1.RestoreBucketResponse
+	(*RestoreClusterRequest)(nil),     // 18: starling.v1.RestoreClusterRequest
+	(*RestoreClusterResponse)(nil),    // 19: starling.v1.RestoreClusterResponse
+	(*StartRepairRequest)(nil),        // 20: starling.v1.StartRepairRequest
+	(*StartRepairResponse)(nil),       // 21: starling.v1.StartRepairResponse
+	(*StartUndoResponse)(nil),         // 22: starling.v1.StartUndoResponse
+	(*ListTasksRequest)(nil),          // 23: starling.v1.ListTasksRequest
+	(*ListTasksResponse)(nil),         // 24: starling.v1.ListTasksResponse
+	(*GetTaskRequest)(nil),            // 25: starling.v1.GetTaskRequest
+	(*GetTaskResponse)(nil),           // 26: starling.v1.GetTaskResponse
+	(*CancelTaskRequest)(nil),         // 27: starling.v1.CancelTaskRequest
+	(*CancelTaskResponse)(nil),        // 28: starling.v1.CancelTaskResponse
+	(*Task)(nil),                      // 29: starling.v1.Task
+	(*TaskArgument)(nil),              // 30: starling.v1.TaskArgument
+	(*TaskCounter)(nil),               // 31: starling.v1.TaskCounter
+	(*TaskPart)(nil),                  // 32: starling.v1.TaskPart
+	(*CompareRequest)(nil),            // 33: starling.v1.CompareRequest
+	(*CompareResponse)(nil),           // 34: starling.v1.CompareResponse
+	(*StatusRequest)(nil),             // 35: starling.v1.StatusRequest
+	(*StatusResponse)(nil),            // 36: starling.v1.StatusResponse
+	(*ReplicationLag)(nil),            // 37: starling.v1.ReplicationLag
+	(*NodeStatus)(nil),                // 38: starling.v1.NodeStatus
+	(*NodeSecurity)(nil),              // 39: starling.v1.NodeSecurity
+	(*NodeTroubles)(nil),              // 40: starling.v1.NodeTroubles
+	(*NodeLag)(nil),                   // 41: starling.v1.NodeLag
+	(*GarbageCollection)(nil),         // 42: starling.v1.GarbageCollection
+	(*GarbageCollectionWait)(nil),     // 43: starling.v1.GarbageCollectionWait
+	(*LagFinding)(nil),                // 44: starling.v1.LagFinding
+	(*PartitionLag)(nil),              // 45: starling.v1.PartitionLag
+	(*RingRequest)(nil),               // 46: starling.v1.RingRequest
+	(*RingResponse)(nil),              // 47: starling.v1.RingResponse
+	(*NodeAddress)(nil),               // 48: starling.v1.NodeAddress
+	(*LocateRequest)(nil),             // 49: starling.v1.LocateRequest
+	(*LocateResponse)(nil),            // 50: starling.v1.LocateResponse
+	(*Placement)(nil),                 // 51: starling.v1.Placement
+	(*HintsRequest)(nil),              // 52: starling.v1.HintsRequest
+	(*HintsResponse)(nil),             // 53: starling.v1.HintsResponse
+	(*HintStatus)(nil),                // 54: starling.v1.HintStatus
+	(*Bucket)(nil),                    // 55: starling.v1.Bucket
+	(*BucketDefaults)(nil),            // 56: starling.v1.BucketDefaults
+	(*SetBucketDefaultsRequest)(nil),  // 57: starling.v1.SetBucketDefaultsRequest
+	(*SetBucketDefaultsResponse)(nil), // 58: starling.v1.SetBucketDefaultsResponse
+	(*CreateBucketRequest)(nil),       // 59: starling.v1.CreateBucketRequest
+	(*CreateBucketResponse)(nil),      // 60: starling.v1.CreateBucketResponse
+	(*AlterBucketRequest)(nil),        // 61: starling.v1.AlterBucketRequest
+	(*AlterBucketResponse)(nil),       // 62: starling.v1.AlterBucketResponse
+	(*ListBucketsRequest)(nil),        // 63: starling.v1.ListBucketsRequest
+	(*ListBucketsResponse)(nil),       // 64: starling.v1.ListBucketsResponse
+	(*DropBucketRequest)(nil),         // 65: starling.v1.DropBucketRequest
+	(*DropBucketResponse)(nil),        // 66: starling.v1.DropBucketResponse
+	nil,                               // 67: starling.v1.Bucket.DatacentersEntry
+	nil,                               // 68: starling.v1.Bucket.NextDatacentersEntry
+	nil,                               // 69: starling.v1.BucketDefaults.DatacentersEntry
+	(*Drill)(nil),                     // 70: starling.v1.Drill
+	(*ItemAddress)(nil),               // 71: starling.v1.ItemAddress
+	(*Consistency)(nil),               // 72: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 73: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 74: starling.v1.Durability
+	(*Index)(nil),                     // 75: starling.v1.Index
+	(*TimeToLive)(nil),                // 76: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 77: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 78: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 79: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 80: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 81: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 82: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),          // 83: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 84: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 85: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 86: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 87: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 88: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 89: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 90: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 91: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 92: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 93: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 94: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 95: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 96: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 97: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 98: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),      // 99: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 100: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 101: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 102: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 103: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 104: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),     // 105: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 106: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 107: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 108: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 109: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 110: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 111: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 112: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 113: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 114: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 115: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 116: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 117: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 118: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 119: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
 	14,  // 1: starling.v1.DescribeArchiveResponse.restores:type_name -> starling.v1.RestoreProgress
 	13,  // 2: starling.v1.DescribeArchiveResponse.wishes:type_name -> starling.v1.RecoveryWish
-	66,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
+	70,  // 3: starling.v1.DescribeArchiveResponse.last_drill:type_name -> starling.v1.Drill
 	8,   // 4: starling.v1.DescribeArchiveResponse.check:type_name -> starling.v1.ArchiveCheck
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
@@ -5839,7 +6033,7 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	31,  // 16: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
 	32,  // 17: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
 	31,  // 18: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	67,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	71,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
 	38,  // 20: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
 	45,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
 	37,  // 22: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
@@ -5856,110 +6050,117 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	3,   // 33: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
 	48,  // 34: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
 	55,  // 35: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	1,   // 36: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	51,  // 37: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 38: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	54,  // 39: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	68,  // 40: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	68,  // 41: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	69,  // 42: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	70,  // 43: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	64,  // 44: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	65,  // 45: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	71,  // 46: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	55,  // 47: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	55,  // 48: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	68,  // 49: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	68,  // 50: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	70,  // 51: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	72,  // 52: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	55,  // 53: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	55,  // 54: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 55: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	46,  // 56: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	49,  // 57: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	52,  // 58: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	56,  // 59: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	58,  // 60: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	60,  // 61: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	62,  // 62: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 63: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 64: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 65: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 66: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 67: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	73,  // 68: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	74,  // 69: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	75,  // 70: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	76,  // 71: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	77,  // 72: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	78,  // 73: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 74: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 75: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 76: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 77: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 78: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	79,  // 79: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	80,  // 80: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	81,  // 81: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	82,  // 82: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	83,  // 83: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	84,  // 84: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	85,  // 85: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	86,  // 86: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	87,  // 87: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	88,  // 88: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	89,  // 89: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	90,  // 90: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	91,  // 91: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	92,  // 92: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	93,  // 93: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	94,  // 94: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 95: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	47,  // 96: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	50,  // 97: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	53,  // 98: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	57,  // 99: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	59,  // 100: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	61,  // 101: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	63,  // 102: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 103: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 104: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 105: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 106: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 107: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	95,  // 108: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	96,  // 109: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	97,  // 110: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	98,  // 111: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	99,  // 112: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	100, // 113: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 114: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 115: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 116: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 117: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 118: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 119: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	101, // 120: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	102, // 121: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	103, // 122: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	104, // 123: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	105, // 124: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	106, // 125: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	107, // 126: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	108, // 127: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	109, // 128: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	110, // 129: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	111, // 130: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	112, // 131: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	113, // 132: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	114, // 133: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	115, // 134: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	95,  // [95:135] is the sub-list for method output_type
-	55,  // [55:95] is the sub-list for method input_type
-	55,  // [55:55] is the sub-list for extension type_name
-	55,  // [55:55] is the sub-list for extension extendee
-	0,   // [0:55] is the sub-list for field type_name
+	56,  // 36: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	1,   // 37: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	51,  // 38: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 39: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	54,  // 40: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	72,  // 41: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	72,  // 42: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	73,  // 43: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	74,  // 44: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	67,  // 45: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	68,  // 46: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	75,  // 47: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	69,  // 48: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	72,  // 49: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	72,  // 50: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	56,  // 51: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	55,  // 52: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	55,  // 53: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	72,  // 54: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	72,  // 55: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	74,  // 56: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	76,  // 57: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	55,  // 58: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	55,  // 59: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 60: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	46,  // 61: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	49,  // 62: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	52,  // 63: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	59,  // 64: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	61,  // 65: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	57,  // 66: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	63,  // 67: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	65,  // 68: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 69: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 70: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 71: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 72: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 73: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	77,  // 74: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	78,  // 75: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	79,  // 76: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	80,  // 77: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	81,  // 78: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	82,  // 79: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 80: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 81: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 82: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 83: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 84: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	83,  // 85: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	84,  // 86: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	85,  // 87: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	86,  // 88: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	87,  // 89: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	88,  // 90: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	89,  // 91: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	90,  // 92: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	91,  // 93: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	92,  // 94: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	93,  // 95: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	94,  // 96: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	95,  // 97: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	96,  // 98: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	97,  // 99: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	98,  // 100: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 101: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	47,  // 102: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	50,  // 103: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	53,  // 104: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	60,  // 105: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	62,  // 106: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	58,  // 107: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	64,  // 108: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	66,  // 109: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 110: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 111: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 112: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 113: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 114: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	99,  // 115: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	100, // 116: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	101, // 117: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	102, // 118: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	103, // 119: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	104, // 120: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 121: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 122: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 123: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 124: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 125: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 126: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	105, // 127: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	106, // 128: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	107, // 129: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	108, // 130: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	109, // 131: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	110, // 132: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	111, // 133: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	112, // 134: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	113, // 135: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	114, // 136: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	115, // 137: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	116, // 138: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	117, // 139: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	118, // 140: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	119, // 141: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	101, // [101:142] is the sub-list for method output_type
+	60,  // [60:101] is the sub-list for method input_type
+	60,  // [60:60] is the sub-list for extension type_name
+	60,  // [60:60] is the sub-list for extension extendee
+	0,   // [0:60] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }
@@ -5981,14 +6182,14 @@ func file_starling_v1_cluster_proto_init() {
 	file_starling_v1_cluster_proto_msgTypes[37].OneofWrappers = []any{}
 	file_starling_v1_cluster_proto_msgTypes[42].OneofWrappers = []any{}
 	file_starling_v1_cluster_proto_msgTypes[51].OneofWrappers = []any{}
-	file_starling_v1_cluster_proto_msgTypes[54].OneofWrappers = []any{}
+	file_starling_v1_cluster_proto_msgTypes[57].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_cluster_proto_rawDesc), len(file_starling_v1_cluster_proto_rawDesc)),
 			NumEnums:      4,
-			NumMessages:   62,
+			NumMessages:   66,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -21,46 +21,47 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Cluster_Status_FullMethodName           = "/starling.v1.Cluster/Status"
-	Cluster_Ring_FullMethodName             = "/starling.v1.Cluster/Ring"
-	Cluster_Locate_FullMethodName           = "/starling.v1.Cluster/Locate"
-	Cluster_Hints_FullMethodName            = "/starling.v1.Cluster/Hints"
-	Cluster_CreateBucket_FullMethodName     = "/starling.v1.Cluster/CreateBucket"
-	Cluster_AlterBucket_FullMethodName      = "/starling.v1.Cluster/AlterBucket"
-	Cluster_ListBuckets_FullMethodName      = "/starling.v1.Cluster/ListBuckets"
-	Cluster_DropBucket_FullMethodName       = "/starling.v1.Cluster/DropBucket"
-	Cluster_Compare_FullMethodName          = "/starling.v1.Cluster/Compare"
-	Cluster_StartRepair_FullMethodName      = "/starling.v1.Cluster/StartRepair"
-	Cluster_ListTasks_FullMethodName        = "/starling.v1.Cluster/ListTasks"
-	Cluster_GetTask_FullMethodName          = "/starling.v1.Cluster/GetTask"
-	Cluster_CancelTask_FullMethodName       = "/starling.v1.Cluster/CancelTask"
-	Cluster_StageChanges_FullMethodName     = "/starling.v1.Cluster/StageChanges"
-	Cluster_PlanChanges_FullMethodName      = "/starling.v1.Cluster/PlanChanges"
-	Cluster_ApplyChanges_FullMethodName     = "/starling.v1.Cluster/ApplyChanges"
-	Cluster_AbortMove_FullMethodName        = "/starling.v1.Cluster/AbortMove"
-	Cluster_SkipNodes_FullMethodName        = "/starling.v1.Cluster/SkipNodes"
-	Cluster_Recover_FullMethodName          = "/starling.v1.Cluster/Recover"
-	Cluster_SetArchiving_FullMethodName     = "/starling.v1.Cluster/SetArchiving"
-	Cluster_DescribeArchive_FullMethodName  = "/starling.v1.Cluster/DescribeArchive"
-	Cluster_StartFullBackup_FullMethodName  = "/starling.v1.Cluster/StartFullBackup"
-	Cluster_RestoreBucket_FullMethodName    = "/starling.v1.Cluster/RestoreBucket"
-	Cluster_RestoreCluster_FullMethodName   = "/starling.v1.Cluster/RestoreCluster"
-	Cluster_StartUndo_FullMethodName        = "/starling.v1.Cluster/StartUndo"
-	Cluster_ListUndoItems_FullMethodName    = "/starling.v1.Cluster/ListUndoItems"
-	Cluster_RecordDrill_FullMethodName      = "/starling.v1.Cluster/RecordDrill"
-	Cluster_Disturb_FullMethodName          = "/starling.v1.Cluster/Disturb"
-	Cluster_ListDrills_FullMethodName       = "/starling.v1.Cluster/ListDrills"
-	Cluster_DescribeRing_FullMethodName     = "/starling.v1.Cluster/DescribeRing"
-	Cluster_ChangeRights_FullMethodName     = "/starling.v1.Cluster/ChangeRights"
-	Cluster_ListRights_FullMethodName       = "/starling.v1.Cluster/ListRights"
-	Cluster_ChangeKeys_FullMethodName       = "/starling.v1.Cluster/ChangeKeys"
-	Cluster_Login_FullMethodName            = "/starling.v1.Cluster/Login"
-	Cluster_CreateToken_FullMethodName      = "/starling.v1.Cluster/CreateToken"
-	Cluster_RevokeToken_FullMethodName      = "/starling.v1.Cluster/RevokeToken"
-	Cluster_SetPassword_FullMethodName      = "/starling.v1.Cluster/SetPassword"
-	Cluster_Sign_FullMethodName             = "/starling.v1.Cluster/Sign"
-	Cluster_ListSlowRequests_FullMethodName = "/starling.v1.Cluster/ListSlowRequests"
-	Cluster_GetActivity_FullMethodName      = "/starling.v1.Cluster/GetActivity"
+	Cluster_Status_FullMethodName            = "/starling.v1.Cluster/Status"
+	Cluster_Ring_FullMethodName              = "/starling.v1.Cluster/Ring"
+	Cluster_Locate_FullMethodName            = "/starling.v1.Cluster/Locate"
+	Cluster_Hints_FullMethodName             = "/starling.v1.Cluster/Hints"
+	Cluster_CreateBucket_FullMethodName      = "/starling.v1.Cluster/CreateBucket"
+	Cluster_AlterBucket_FullMethodName       = "/starling.v1.Cluster/AlterBucket"
+	Cluster_SetBucketDefaults_FullMethodName = "/starling.v1.Cluster/SetBucketDefaults"
+	Cluster_ListBuckets_FullMethodName       = "/starling.v1.Cluster/ListBuckets"
+	Cluster_DropBucket_FullMethodName        = "/starling.v1.Cluster/DropBucket"
+	Cluster_Compare_FullMethodName           = "/starling.v1.Cluster/Compare"
+	Cluster_StartRepair_FullMethodName       = "/starling.v1.Cluster/StartRepair"
+	Cluster_ListTasks_FullMethodName         = "/starling.v1.Cluster/ListTasks"
+	Cluster_GetTask_FullMethodName           = "/starling.v1.Cluster/GetTask"
+	Cluster_CancelTask_FullMethodName        = "/starling.v1.Cluster/CancelTask"
+	Cluster_StageChanges_FullMethodName      = "/starling.v1.Cluster/StageChanges"
+	Cluster_PlanChanges_FullMethodName       = "/starling.v1.Cluster/PlanChanges"
+	Cluster_ApplyChanges_FullMethodName      = "/starling.v1.Cluster/ApplyChanges"
+	Cluster_AbortMove_FullMethodName         = "/starling.v1.Cluster/AbortMove"
+	Cluster_SkipNodes_FullMethodName         = "/starling.v1.Cluster/SkipNodes"
+	Cluster_Recover_FullMethodName           = "/starling.v1.Cluster/Recover"
+	Cluster_SetArchiving_FullMethodName      = "/starling.v1.Cluster/SetArchiving"
+	Cluster_DescribeArchive_FullMethodName   = "/starling.v1.Cluster/DescribeArchive"
+	Cluster_StartFullBackup_FullMethodName   = "/starling.v1.Cluster/StartFullBackup"
+	Cluster_RestoreBucket_FullMethodName     = "/starling.v1.Cluster/RestoreBucket"
+	Cluster_RestoreCluster_FullMethodName    = "/starling.v1.Cluster/RestoreCluster"
+	Cluster_StartUndo_FullMethodName         = "/starling.v1.Cluster/StartUndo"
+	Cluster_ListUndoItems_FullMethodName     = "/starling.v1.Cluster/ListUndoItems"
+	Cluster_RecordDrill_FullMethodName       = "/starling.v1.Cluster/RecordDrill"
+	Cluster_Disturb_FullMethodName           = "/starling.v1.Cluster/Disturb"
+	Cluster_ListDrills_FullMethodName        = "/starling.v1.Cluster/ListDrills"
+	Cluster_DescribeRing_FullMethodName      = "/starling.v1.Cluster/DescribeRing"
+	Cluster_ChangeRights_FullMethodName      = "/starling.v1.Cluster/ChangeRights"
+	Cluster_ListRights_FullMethodName        = "/starling.v1.Cluster/ListRights"
+	Cluster_ChangeKeys_FullMethodName        = "/starling.v1.Cluster/ChangeKeys"
+	Cluster_Login_FullMethodName             = "/starling.v1.Cluster/Login"
+	Cluster_CreateToken_FullMethodName       = "/starling.v1.Cluster/CreateToken"
+	Cluster_RevokeToken_FullMethodName       = "/starling.v1.Cluster/RevokeToken"
+	Cluster_SetPassword_FullMethodName       = "/starling.v1.Cluster/SetPassword"
+	Cluster_Sign_FullMethodName              = "/starling.v1.Cluster/Sign"
+	Cluster_ListSlowRequests_FullMethodName  = "/starling.v1.Cluster/ListSlowRequests"
+	Cluster_GetActivity_FullMethodName       = "/starling.v1.Cluster/GetActivity"
 )
 
 // ClusterClient is the client API for Cluster service.
@@ -83,6 +84,9 @@ type ClusterClient interface {
 	CreateBucket(ctx context.Context, in *CreateBucketRequest, opts ...grpc.CallOption) (*CreateBucketResponse, error)
 	// AlterBucket changes a bucket's default R and W, durability, TTL or recovery objectives.
 	AlterBucket(ctx context.Context, in *AlterBucketRequest, opts ...grpc.CallOption) (*AlterBucketResponse, error)
+	// SetBucketDefaults replaces the settings that new buckets get if their creators omit them. `Ring`
+	// reports the current ones. It needs feature level 11.
+	SetBucketDefaults(ctx context.Context, in *SetBucketDefaultsRequest, opts ...grpc.CallOption) (*SetBucketDefaultsResponse, error)
 	// ListBuckets lists the buckets and their settings.
 	ListBuckets(ctx context.Context, in *ListBucketsRequest, opts ...grpc.CallOption) (*ListBucketsResponse, error)
 	// DropBucket removes a bucket. Its data is deleted in the background. The bucket "default" cannot
@@ -246,6 +250,16 @@ func (c *clusterClient) AlterBucket(ctx context.Context, in *AlterBucketRequest,
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(AlterBucketResponse)
 	err := c.cc.Invoke(ctx, Cluster_AlterBucket_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *clusterClient) SetBucketDefaults(ctx context.Context, in *SetBucketDefaultsRequest, opts ...grpc.CallOption) (*SetBucketDefaultsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SetBucketDefaultsResponse)
+	err := c.cc.Invoke(ctx, Cluster_SetBucketDefaults_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -612,6 +626,9 @@ type ClusterServer interface {
 	CreateBucket(context.Context, *CreateBucketRequest) (*CreateBucketResponse, error)
 	// AlterBucket changes a bucket's default R and W, durability, TTL or recovery objectives.
 	AlterBucket(context.Context, *AlterBucketRequest) (*AlterBucketResponse, error)
+	// SetBucketDefaults replaces the settings that new buckets get if their creators omit them. `Ring`
+	// reports the current ones. It needs feature level 11.
+	SetBucketDefaults(context.Context, *SetBucketDefaultsRequest) (*SetBucketDefaultsResponse, error)
 	// ListBuckets lists the buckets and their settings.
 	ListBuckets(context.Context, *ListBucketsRequest) (*ListBucketsResponse, error)
 	// DropBucket removes a bucket. Its data is deleted in the background. The bucket "default" cannot
@@ -738,6 +755,9 @@ func (UnimplementedClusterServer) CreateBucket(context.Context, *CreateBucketReq
 }
 func (UnimplementedClusterServer) AlterBucket(context.Context, *AlterBucketRequest) (*AlterBucketResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method AlterBucket not implemented")
+}
+func (UnimplementedClusterServer) SetBucketDefaults(context.Context, *SetBucketDefaultsRequest) (*SetBucketDefaultsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SetBucketDefaults not implemented")
 }
 func (UnimplementedClusterServer) ListBuckets(context.Context, *ListBucketsRequest) (*ListBucketsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListBuckets not implemented")
@@ -966,6 +986,24 @@ func _Cluster_AlterBucket_Handler(srv interface{}, ctx context.Context, dec func
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
 		return srv.(ClusterServer).AlterBucket(ctx, req.(*AlterBucketRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Cluster_SetBucketDefaults_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SetBucketDefaultsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(ClusterServer).SetBucketDefaults(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Cluster_SetBucketDefaults_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(ClusterServer).SetBucketDefaults(ctx, req.(*SetBucketDefaultsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -1612,6 +1650,10 @@ var Cluster_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "AlterBucket",
 			Handler:    _Cluster_AlterBucket_Handler,
+		},
+		{
+			MethodName: "SetBucketDefaults",
+			Handler:    _Cluster_SetBucketDefaults_Handler,
 		},
 		{
 			MethodName: "ListBuckets",

@@ -115,9 +115,11 @@ type ClusterDocument struct {
 	Archiving *Archiving `protobuf:"bytes,13,opt,name=archiving,proto3" json:"archiving,omitempty"`
 	// The name of the newest archived copy of the users and permissions, which lets a restore detect
 	// that the copy is missing. In a merge, the greater name wins.
-	AccessCopy    string `protobuf:"bytes,20,opt,name=access_copy,json=accessCopy,proto3" json:"access_copy,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	AccessCopy string `protobuf:"bytes,20,opt,name=access_copy,json=accessCopy,proto3" json:"access_copy,omitempty"`
+	// The defaults for new buckets. In a merge, the later `changed_hlc` wins.
+	BucketDefaults *BucketDefaults `protobuf:"bytes,21,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClusterDocument) Reset() {
@@ -246,6 +248,13 @@ func (x *ClusterDocument) GetAccessCopy() string {
 		return x.AccessCopy
 	}
 	return ""
+}
+
+func (x *ClusterDocument) GetBucketDefaults() *BucketDefaults {
+	if x != nil {
+		return x.BucketDefaults
+	}
+	return nil
 }
 
 // Archiving records whether archiving is enabled. The archive location is part of each node's
@@ -1194,7 +1203,7 @@ var File_starling_v1_state_proto protoreflect.FileDescriptor
 
 const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\xa9\t\n" +
+	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\xef\t\n" +
 	"\x0fClusterDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1212,7 +1221,8 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x14forgotten_generation\x18\f \x01(\x04R\x13forgottenGeneration\x124\n" +
 	"\tarchiving\x18\r \x01(\v2\x16.starling.v1.ArchivingR\tarchiving\x12\x1f\n" +
 	"\vaccess_copy\x18\x14 \x01(\tR\n" +
-	"accessCopy\x1a9\n" +
+	"accessCopy\x12D\n" +
+	"\x0fbucket_defaults\x18\x15 \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aT\n" +
@@ -1373,9 +1383,10 @@ var file_starling_v1_state_proto_goTypes = []any{
 	nil,                     // 14: starling.v1.ClusterDocument.HistoryEntry
 	nil,                     // 15: starling.v1.ClusterDocument.StagedEntry
 	nil,                     // 16: starling.v1.ClusterDocument.DepartedEntry
-	(*RingChange)(nil),      // 17: starling.v1.RingChange
-	(*ResizedBucket)(nil),   // 18: starling.v1.ResizedBucket
-	(*Bucket)(nil),          // 19: starling.v1.Bucket
+	(*BucketDefaults)(nil),  // 17: starling.v1.BucketDefaults
+	(*RingChange)(nil),      // 18: starling.v1.RingChange
+	(*ResizedBucket)(nil),   // 19: starling.v1.ResizedBucket
+	(*Bucket)(nil),          // 20: starling.v1.Bucket
 }
 var file_starling_v1_state_proto_depIdxs = []int32{
 	11, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
@@ -1385,22 +1396,23 @@ var file_starling_v1_state_proto_depIdxs = []int32{
 	15, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
 	16, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
 	2,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
-	17, // 7: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
-	0,  // 8: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
-	18, // 9: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
-	19, // 10: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
-	7,  // 11: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
-	8,  // 12: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
-	6,  // 13: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
-	8,  // 14: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
-	5,  // 15: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
-	3,  // 16: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
-	4,  // 17: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	17, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	18, // 8: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
+	0,  // 9: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
+	19, // 10: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
+	20, // 11: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
+	7,  // 12: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
+	8,  // 13: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
+	6,  // 14: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
+	8,  // 15: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
+	5,  // 16: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
+	3,  // 17: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
+	4,  // 18: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_state_proto_init() }

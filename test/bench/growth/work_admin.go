@@ -41,6 +41,9 @@ func adminRequests() []work {
 		{name: "Cluster.AlterBucket", once: true, growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
 			return errorOf(f.client.AlterBucket(ctx, "lww", client.BucketChange{R: client.Two}))
 		}},
+		{name: "Cluster.SetBucketDefaults", once: true, growsWith: sendsMetadata, run: func(ctx context.Context, f *fixture) error {
+			return f.client.SetBucketDefaults(ctx, client.BucketDefaults{})
+		}},
 		{name: "Cluster.CreateBucket", run: create, after: drop, growsWith: sendsMetadata},
 		{name: "Cluster.DropBucket", before: create, run: sequence(drop, wait(2*time.Second)), growsWith: sendsMetadata},
 		{name: "Indexes.CreateIndex", run: createIndex("small"), after: dropIndex("small"), growsWith: sendsMetadata},

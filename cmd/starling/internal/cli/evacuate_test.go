@@ -24,6 +24,7 @@ type evacuationReport struct {
 	Nodes, Reachable, Requires, Failback []string
 	Buckets                              []struct {
 		Name, Loss string
+		SafeBefore time.Time `json:"safe_before"`
 		N          int
 	}
 }
@@ -59,13 +60,17 @@ func TestEvacuateRestoresEveryKindOfBucket(t *testing.T) {
 		w.plain = append(w.plain, "counts", "local", "home", "eu-only")
 		w.round(t)
 		before := c.bucketSettings(t)
-		time.Sleep(10 * time.Second)
+		time.Sleep(time.Minute) // the lag is known after a watermark round
 		c.stopNodes(4, 5, 6)
+		lostAt := time.Now()
 
 		r := c.evacuationReport(t, evacuateUS)
 		var got []string
 		for _, b := range r.Buckets {
 			got = append(got, fmt.Sprint(b.Name, " ", b.N, " ", b.Loss))
+			if lag := lostAt.Sub(b.SafeBefore); b.Loss == "recent_writes" && (lag < 0 || lag > 5*time.Second) {
+				t.Errorf("%s may lose the writes of the last %v", b.Name, lag)
+			}
 		}
 		for _, want := range []string{
 			"_transactions 3 none", "linear 3 none", "lww 3 weak_writes", "default 3 recent_writes", "local 3 recent_writes",

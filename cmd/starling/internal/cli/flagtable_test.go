@@ -191,7 +191,11 @@ var flagCases = map[string]flagCase{
 	"bucket alter": {args: "probe -r one", flags: mergeProbes(positionalBucketProbes, policyProbes)},
 	"bucket drop":  {args: "probe", flags: positionalBucketProbes},
 	"bucket list":  {},
-	"bucket show":  {args: "other", flags: positionalBucketProbes},
+	"bucket defaults": {rejectedFlags: "raw", flags: flagProbes{
+		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON,
+		"--replicas 2": `"n":2`, "--reset": "SetBucketDefaults",
+	}},
+	"bucket show": {args: "other", flags: positionalBucketProbes},
 
 	"index create": {args: "default probe /a", flags: positionalBucketProbes},
 	"index drop":   {args: "default probe", flags: positionalBucketProbes},

@@ -69,6 +69,7 @@ var unsupportedFormats = map[string][]cmdenv.Format{
 	"txn get":   {cmdenv.Raw},
 	"verify":    {cmdenv.Raw},
 
+	"bucket defaults":  {cmdenv.Raw},
 	"cluster evacuate": {cmdenv.Raw},
 	"kubernetes":       {cmdenv.JSON, cmdenv.Raw},
 }

@@ -134,7 +134,8 @@ func (d *failoverDrill) failNode(ctx context.Context, name string) error {
 	if len(others) == 0 {
 		return fmt.Errorf("%w: the node is the only member of the cluster", client.ErrDrill)
 	}
-	return d.measure(ctx, client.Bucket{}, func() error {
+	settings := client.Bucket{N: min(3, len(others)+1), R: client.Quorum, W: client.Quorum} // not the cluster's defaults
+	return d.measure(ctx, settings, func() error {
 		if err := d.injectFault(ctx, node); err != nil {
 			return err
 		}

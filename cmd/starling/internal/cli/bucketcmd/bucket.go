@@ -29,11 +29,11 @@ factor, conflict policy and default consistency levels. The bucket named "defaul
   starling bucket list`,
 		Args: cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list, show or drop")
+			return cmdenv.Usagef("bucket requires a subcommand: create, alter, list, show, drop or defaults")
 		},
 	}
 	cmd.AddCommand(bucketCreateCommand(env), bucketAlterCommand(env), bucketListCommand(env),
-		bucketShowCommand(env), bucketDropCommand(env))
+		bucketShowCommand(env), bucketDropCommand(env), bucketDefaultsCommand(env))
 	return cmd
 }
 
@@ -46,11 +46,15 @@ type bucketFlags struct {
 	ttl, rpo, rto cmdflag.TTL
 }
 
+func (f *bucketFlags) addLevelFlags(cmd *cobra.Command) {
+	cmd.Flags().StringVarP(&f.r, "read", "r", "", "default consistency level (R) for reads (default quorum)")
+	cmd.Flags().StringVarP(&f.w, "write", "w", "", "default consistency level (W) for writes (default quorum)")
+}
+
 // addAlterableFlags adds the flags for the settings that can be altered after a bucket is created.
 func (f *bucketFlags) addAlterableFlags(cmd *cobra.Command) {
+	f.addLevelFlags(cmd)
 	flags := cmd.Flags()
-	flags.StringVarP(&f.r, "read", "r", "", "default consistency level (R) for reads (default quorum)")
-	flags.StringVarP(&f.w, "write", "w", "", "default consistency level (W) for writes (default quorum)")
 	flags.StringVar(&f.durability, "durability", "",
 		"acknowledge writes after fsync (sync) or before fsync (memory) (default sync)")
 	flags.Var(&f.ttl, "ttl", "default time to live for values, such as 90s or 24h, or none (default none)")
@@ -85,7 +89,7 @@ conditional writes (compare-and-set) and starling number. Consensus requires a m
 replicas, so with -n 2, both replicas must be up. The merge policy is for sets and maps (starling
 element, starling map), and the counter policy for starling counter.
 
-To change the replication factor later, or to set it per datacenter, use starling cluster replicas.
+starling bucket defaults overrides the defaults below, and starling cluster replicas changes N later.
 --rpo and --rto do not affect how backups run. They set the recovery objectives that are checked by
 restore drills, by the metrics and by starling backup status.`,
 		Example: `  starling bucket create carts

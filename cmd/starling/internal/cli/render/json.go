@@ -74,8 +74,9 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Bucket](): "name id? n next_n? datacenters? next_datacenters? r w conflict durability " +
 		"ttl_ms rpo_ms? rto_ms? created? altered? items?Counted bytes?Counted restoring? restore_missing? internal? " +
 		"schema? shared_group?",
-	reflect.TypeFor[client.Hints]():      "hints missing",
-	reflect.TypeFor[client.HintStatus](): "holder holder_id target target_id items bytes oldest_ms",
+	reflect.TypeFor[client.BucketDefaults](): "n datacenters? r w",
+	reflect.TypeFor[client.Hints]():          "hints missing",
+	reflect.TypeFor[client.HintStatus]():     "holder holder_id target target_id items bytes oldest_ms",
 
 	reflect.TypeFor[client.Archive](): "archiving=On archive=Place? from? until? loss_ms held_back_by? " +
 		"nodes restores wishes? last_drill? check? full_backup?",
