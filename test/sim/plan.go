@@ -76,6 +76,8 @@ type Bucket struct {
 	Name   string
 	Policy history.Policy
 	N      int
+	// Datacenters, if set, places the N replicas.
+	Datacenters map[string]uint32
 	// MemoryDurability selects memory durability: writes are acknowledged before they are on disk.
 	MemoryDurability bool
 	// NumContendedItems is how many items clients of this bucket contend for.

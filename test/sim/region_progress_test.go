@@ -2,7 +2,9 @@ package sim
 
 import (
 	"fmt"
+	"math"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,10 +14,10 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-var twoRegions = Regions{Sizes: []int{2, 2}, RoundTrip: 80 * time.Millisecond}
+var twoRegions = Regions{Sizes: []int{3, 3}, RoundTrip: 150 * time.Millisecond}
 
 // runInRegions runs a script in fake time, with one Go client per region. The buckets "wide" and
-// linearBucket have a replica on every node.
+// linearBucket have a replica on every node. The linearizable bucket "home" has its majority in region 0.
 func runInRegions(t *testing.T, regions Regions, script func(*testing.T, *cluster, []*client.Client)) {
 	synctest.Test(t, func(t *testing.T) {
 		must := func(err error) {
@@ -28,6 +30,7 @@ func runInRegions(t *testing.T, regions Regions, script func(*testing.T, *cluste
 		p.Buckets = []Bucket{
 			{Name: "wide", Policy: history.Siblings, N: p.Nodes},
 			{Name: linearBucket, Policy: history.Linear, N: p.Nodes},
+			{Name: "home", Policy: history.Linear, N: 5, Datacenters: map[string]uint32{"dc1": 3, "dc2": 2}},
 		}
 		c, err := newCluster(p, newTrace())
 		must(err)
@@ -52,25 +55,74 @@ func runInRegions(t *testing.T, regions Regions, script func(*testing.T, *cluste
 	})
 }
 
-// TestRegionRoundTrips counts the round trips between regions that an uncontended write takes.
+// TestRegionRoundTrips counts the round trips between regions that uncontended requests take.
 func TestRegionRoundTrips(t *testing.T) {
 	long.Test(t)
 	runInRegions(t, twoRegions, func(t *testing.T, _ *cluster, clients []*client.Client) {
-		const numWrites = 20
-		for region, cl := range clients {
-			for want, level := range []client.Level{0: client.LocalQuorum, 1: client.EachQuorum} {
-				start := time.Now()
-				for i := range numWrites {
-					key := client.NewKey(fmt.Sprint(region, want, i), "")
-					if _, err := cl.Put(t.Context(), "wide", key, []byte("v"), client.W(level)); err != nil {
-						t.Fatal(err)
-					}
-				}
-				mean := time.Since(start) / numWrites
-				if got := int(mean.Round(twoRegions.RoundTrip) / twoRegions.RoundTrip); got != want {
-					t.Errorf("a write at %v in %s takes %v, want %d round trips", level, regionName(region), mean, want)
-				}
+		for i, tc := range []struct {
+			bucket              string
+			level               client.Level
+			region, write, read int
+		}{
+			{"wide", client.LocalQuorum, 0, 0, 0},
+			{"wide", client.LocalQuorum, 1, 0, 0},
+			{"wide", client.EachQuorum, 0, 1, 1},
+			{"wide", client.Quorum, 1, 1, 1},
+			{linearBucket, client.Quorum, 0, 2, 1},
+			{"home", client.Quorum, 0, 0, 0},
+			{"home", client.Quorum, 1, 1, 1},
+		} {
+			cl := clients[tc.region]
+			write := meanRoundTrips(t, i, func(key client.Key) error {
+				_, err := cl.Put(t.Context(), tc.bucket, key, []byte("v"), client.W(tc.level))
+				return err
+			})
+			read := meanRoundTrips(t, i, func(key client.Key) error {
+				_, err := cl.Get(t.Context(), tc.bucket, key, client.R(tc.level))
+				return err
+			})
+			if math.Abs(write-float64(tc.write)) > 0.2 || math.Abs(read-float64(tc.read)) > 0.2 {
+				t.Errorf("%+v: a write takes %.1f round trips, and a read %.1f", tc, write, read)
 			}
+		}
+	})
+}
+
+// meanRoundTrips makes a request for each key of a numbered set.
+func meanRoundTrips(t *testing.T, keySet int, request func(client.Key) error) float64 {
+	const numKeys = 20
+	time.Sleep(time.Second) // lets earlier writes reach all replicas
+	start := time.Now()
+	for i := range numKeys {
+		if err := request(client.NewKey(fmt.Sprint(keySet, "-", i), "")); err != nil {
+			t.Fatal(err)
+		}
+	}
+	return float64(time.Since(start)) / float64(numKeys*twoRegions.RoundTrip)
+}
+
+// TestRegionsShedNoLoad offers a steady load of remote and local writes. Nodes have unlimited
+// capacity in fake time, so a request that fails or queues shows that a limiter took distance for overload.
+func TestRegionsShedNoLoad(t *testing.T) {
+	long.Test(t)
+	runInRegions(t, twoRegions, func(t *testing.T, _ *cluster, clients []*client.Client) {
+		var requests sync.WaitGroup
+		var numShed atomic.Int64
+		put := func(i int, bucket string, level client.Level, trips time.Duration) {
+			start := time.Now()
+			_, err := clients[0].Put(t.Context(), bucket, client.NewKey(fmt.Sprint(i), ""), []byte("v"), client.W(level))
+			if err != nil || time.Since(start) > trips*twoRegions.RoundTrip {
+				numShed.Add(1)
+			}
+		}
+		for i := range 600 {
+			requests.Go(func() { put(i, linearBucket, client.Quorum, 3) })
+			requests.Go(func() { put(i, "wide", client.LocalQuorum, 1) })
+			time.Sleep(time.Second / 60)
+		}
+		requests.Wait()
+		if n := numShed.Load(); n > 0 {
+			t.Errorf("%d writes failed or were delayed", n)
 		}
 	})
 }
@@ -80,7 +132,7 @@ func TestRegionRoundTrips(t *testing.T) {
 func TestRegionWritersProgress(t *testing.T) {
 	long.Test(t)
 	runInRegions(t, twoRegions, func(t *testing.T, _ *cluster, clients []*client.Client) {
-		const numRoundTrips, minWrites = 200, 20
+		const numRoundTrips, minWrites = 200, 25
 		end := time.Now().Add(numRoundTrips * twoRegions.RoundTrip)
 		var writers sync.WaitGroup
 		for region, cl := range clients {

@@ -121,6 +121,11 @@ func NewRegionPlan(seed uint64) *Plan {
 		p.Sessions[i].Timeout += 4 * p.Regions.RoundTrip
 	}
 	p.addRegionFaults(rng)
+	for i, b := range p.Buckets {
+		if b.N == 3 && b.Name != "default" && rng.IntN(2) == 0 {
+			p.Buckets[i].Datacenters = map[string]uint32{regionName(0): 2, regionName(1): 1}
+		}
+	}
 	return p
 }
 

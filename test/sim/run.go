@@ -212,7 +212,7 @@ func (r *run) makeBuckets() error {
 		}
 		req := &pb.Bucket{
 			Name: b.Name, N: uint32(b.N), Conflict: pb.ConflictPolicy_CONFLICT_POLICY_SIBLINGS,
-			Durability: pb.Durability_DURABILITY_SYNC,
+			Durability: pb.Durability_DURABILITY_SYNC, Datacenters: b.Datacenters,
 		}
 		switch b.Policy {
 		case history.LWW:
