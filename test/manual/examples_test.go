@@ -51,6 +51,13 @@ func TestExamples(t *testing.T) {
 	}
 }
 
+func TestMultiDatacenterGuide(t *testing.T) {
+	long.Test(t)
+	const page = "docs/operate/multi-datacenter.md"
+	s, addresses := startDevShell(t, "--datacenters", "2")
+	runExamples(t, s, page, readExamples(t, page), addresses)
+}
+
 func readExamples(t *testing.T, page string) []example {
 	text, err := os.ReadFile(filepath.Join(root, page))
 	if err != nil {
@@ -65,8 +72,8 @@ func readExamples(t *testing.T, page string) []example {
 
 // startDevShell starts a dev cluster and a shell in which starling uses it. The replacer turns the
 // default addresses into those of the cluster.
-func startDevShell(t *testing.T) (*shell, *strings.Replacer) {
-	dev := proctest.StartDev(t)
+func startDevShell(t *testing.T, flags ...string) (*shell, *strings.Replacer) {
+	dev := proctest.StartDev(t, flags...)
 	s := startShell(t, "STARLING_ADDR="+dev.ClientAddr, "PATH="+filepath.Dir(dev.Binary)+":"+os.Getenv("PATH"),
 		"AWS_EC2_METADATA_DISABLED=true", "TZ=UTC")
 	return s, strings.NewReplacer("127.0.0.1:7400", dev.ClientAddr, "127.0.0.1:7404", dev.APIAddr)

@@ -31,7 +31,7 @@ type Dev struct {
 }
 
 // StartDev starts `starling dev` in a new directory. When the test ends, it must shut down cleanly.
-func StartDev(t *testing.T) Dev {
+func StartDev(t *testing.T, flags ...string) Dev {
 	t.Helper()
 	binary, err := Binary()
 	if err != nil {
@@ -39,7 +39,7 @@ func StartDev(t *testing.T) Dev {
 	}
 	dir := t.TempDir()
 	dev := &spawn.Process{
-		Name: "dev", Binary: binary, Args: []string{"dev"}, Env: spawn.ServerEnviron(),
+		Name: "dev", Binary: binary, Args: append([]string{"dev"}, flags...), Env: spawn.ServerEnviron(),
 		BeforeStart: func(cmd *exec.Cmd) error {
 			cmd.Dir = dir
 			return nil
