@@ -52,10 +52,10 @@ func TestFeatureGatesNameOldNodes(t *testing.T) {
 			"index":        errOf(c.Indexes("default").Create(ctx, "by-value", []client.IndexField{{}})),
 			"transaction":  errOf(c.Transactions().Write(ctx, []client.Action{item.Add(1)})),
 			"snapshot":     errOf(c.Transactions().Get(ctx, []client.ItemRef{item})),
+			"defaults":     c.SetBucketDefaults(ctx, client.BucketDefaults{R: client.One}),
 			"revocation":   errOf(c.RevokeToken(ctx, token.ID)),
 		}},
 		{"ARCHIVE", codes.FailedPrecondition, client.ErrArchive, map[string]error{
-			"bucket defaults": c.SetBucketDefaults(ctx, client.BucketDefaults{R: client.One}),
 			"backups":         c.SetArchiving(ctx, true),
 			"cluster restore": errOf(c.RestoreCluster(ctx, client.ClusterRestoreRequest{})),
 		}},
