@@ -52,6 +52,7 @@ func (s *SkewTracker) record(id ring.NodeID, r reading) {
 	if !s.members.Snapshot().IsMember(id) {
 		return
 	}
+	r.refutesJump = r.ahead.Abs() > s.clock.MaxOffset() && s.jumped()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	r.round = s.round
@@ -89,7 +90,7 @@ func (s *SkewTracker) Confirm(measure func() (livePeers int)) bool {
 	livePeers := measure()
 
 	s.mu.Lock()
-	maps.DeleteFunc(s.offsets, func(_ ring.NodeID, r reading) bool { return r.round < round })
+	maps.DeleteFunc(s.offsets, func(_ ring.NodeID, r reading) bool { return r.round < round && !r.refutesJump })
 	s.mu.Unlock()
 	votes := s.compareClocks()
 	return votes.confirms(livePeers) && localClockProblem(s.clock) == ""
@@ -112,13 +113,15 @@ func (s *SkewTracker) ClockProblem() string {
 		-votes.example.Round(time.Millisecond), votes.differing(), votes.differing()+votes.agree, s.clock.MaxOffset())
 }
 
-// compareClocks compares this node's clock with those of the live members.
+// compareClocks compares this node's clock with those of the live members. A member that has
+// refuted a jump counts even if it is no longer reachable, or a network partition would confirm the jump.
 func (s *SkewTracker) compareClocks() tally {
 	votes := tally{maxOffset: s.clock.MaxOffset()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for id, r := range s.offsets {
-		if s.members.Alive(id) {
+		stillRefutes := r.refutesJump && s.jumped() && s.members.Snapshot().IsMember(id)
+		if stillRefutes || s.members.Alive(id) {
 			votes.add(r)
 		}
 	}

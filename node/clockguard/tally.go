@@ -8,6 +8,8 @@ type reading struct {
 	suspect  bool          // the peer has evidence that its own clock is wrong
 	rejected bool          // ahead refers to the peer's hybrid clock, which is too far ahead to accept
 	round    uint64        // see SkewTracker.Confirm
+	// refutesJump is set if the clocks differed while the local one had an unconfirmed jump.
+	refutesJump bool
 }
 
 // tally counts the peers whose clocks agree and disagree with the local clock.
@@ -50,7 +52,9 @@ func (t *tally) differing() int { return t.disagree + t.abstain }
 
 // confirms reports whether a strict majority of the live members agrees with the local clock. The
 // local node agrees with itself.
-func (t *tally) confirms(livePeers int) bool { return 2*(t.agree+1) > livePeers+1 }
+func (t *tally) confirms(livePeers int) bool {
+	return 2*(t.agree+1) > max(livePeers, t.agree+t.differing())+1
+}
 
 // mustStop reports whether the local node must stop serving. jumped is true if its clock has made an
 // unconfirmed jump, in which case it loses a tie. In any other tie between two sides, the side that is

@@ -139,12 +139,16 @@ func (p *Plan) addRegionFaults(rng *rand.Rand) {
 			Nodes:    p.Regions.nodes(rng.IntN(len(p.Regions.Sizes))),
 		}
 	}
-	p.Faults = append(p.Faults, newFault(RegionCut))
+	cut := newFault(RegionCut)
+	p.Faults = append(p.Faults, cut)
 	jump := newFault(ClockJump)
 	jump.Amount = pick(rng, -time.Hour, -5*time.Second, 5*time.Second, time.Hour)
 	for _, node := range jump.Nodes {
 		f := jump
 		f.Nodes = []int{node}
 		p.Faults = append(p.Faults, f)
+	}
+	if jump.At >= cut.At { // a region that is already cut off confirms its own jump
+		p.reverseLargeClockJumps()
 	}
 }
