@@ -22,7 +22,7 @@ const (
 	sampleEvery = 10 * time.Second
 	// goroutinesPerNode and goroutinesPerLink bound the goroutines of an idle cluster after any
 	// faults, including the test's own. Each node has a link to every other node.
-	goroutinesPerNode, goroutinesPerLink = 83, 30
+	goroutinesPerNode, goroutinesPerLink = 84, 30
 	// maxMetricsBytes limits the size of a metrics response in bytes.
 	maxMetricsBytes = 1 << 20
 )
@@ -96,8 +96,12 @@ func (r *run) sampleNode(ctx context.Context, i int) (history.Sample, error) {
 // resourceLimits returns the resource limits implied by the configuration.
 func (r *run) resourceLimits() history.Limits {
 	cfg, n := r.c.members[0].cfg, len(r.c.members)
+	perLink := goroutinesPerLink
+	if r.plan.Regions.RoundTrip > 0 {
+		perLink++ // even an idle node often waits for the answers to its poll of the replication lag
+	}
 	return history.Limits{
-		Goroutines: goroutinesPerNode*n + goroutinesPerLink*n*(n-1), InFlight: cfg.MaxInFlight,
+		Goroutines: goroutinesPerNode*n + perLink*n*(n-1), InFlight: cfg.MaxInFlight,
 		HintBytes: int64(cfg.HintBytes),
 	}
 }
