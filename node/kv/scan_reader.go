@@ -27,17 +27,25 @@ const (
 
 // scanReader reads the pages of one Scan call. After a partition with few items, it surveys the ring. It
 // then skips the empty partitions and reads the small ones concurrently. If either shortcut fails, the
-// rest of the call reads partition by partition.
+// scan reads some partitions one by one before it tries again.
 type scanReader struct {
 	kv *Service
 	// hideGaps requests a page for each empty partition. The responses of a prefix scan must not reveal
 	// which partitions hold other keys.
 	hideGaps bool
 
-	survey     *coordinator.Survey             // Occupied omits the partitions that the scan has passed
-	readAhead  map[ring.Token]coordinator.Page // first pages of partitions, by their first token
-	isSparse   bool                            // the previous page was a whole partition with few items
-	hasFailure bool
+	survey    *coordinator.Survey             // Occupied omits the partitions that the scan has passed
+	readAhead map[ring.Token]coordinator.Page // first pages of partitions, by their first token
+	isSparse  bool                            // the previous page was a whole partition with few items
+	// penalty is the number of partitions to read without shortcuts, and lastPenalty its previous start.
+	penalty, lastPenalty int
+}
+
+// recordFailure suspends the shortcuts, for four times as long after each failure.
+func (r *scanReader) recordFailure() {
+	r.lastPenalty = min(4*max(r.lastPenalty, 1), ring.MaxPartitions)
+	r.penalty = r.lastPenalty
+	r.survey = nil
 }
 
 // read returns the next page. An empty page may cover several partitions.
@@ -45,7 +53,9 @@ func (r *scanReader) read(ctx context.Context, req coordinator.PageRequest) (pag
 	start, _ := storage.TokenRangeBounds(uint64(req.Token), math.MaxUint64)
 	atBoundary := bytes.Equal(req.Start, start)
 	found := false
-	if atBoundary && !r.hasFailure {
+	if atBoundary && r.penalty > 0 {
+		r.penalty--
+	} else if atBoundary {
 		page, found = r.shortcut(ctx, req)
 	}
 	if !found {
@@ -90,10 +100,11 @@ func (r *scanReader) advanceSurvey(ctx context.Context, req coordinator.PageRequ
 		defer cancel()
 		survey, err := r.kv.coordinator.Survey(ctx, req, maxSurveyPartitions)
 		if err != nil {
-			r.hasFailure = true
+			r.recordFailure()
 			return false
 		}
 		r.survey = &survey
+		r.readAhead = nil
 	}
 	for len(r.survey.Occupied) > 0 && r.survey.Occupied[0].Last < req.Token {
 		r.survey.Occupied = r.survey.Occupied[1:]
@@ -140,7 +151,7 @@ func (r *scanReader) readSmallPartitions(ctx context.Context, req coordinator.Pa
 	r.readAhead = map[ring.Token]coordinator.Page{}
 	for i, p := range next {
 		if errs[i] != nil {
-			r.hasFailure = true
+			r.recordFailure()
 			return
 		}
 		r.readAhead[p.First] = pages[i]

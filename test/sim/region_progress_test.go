@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/test/history"
 	"github.com/starling-db/starling/test/long"
 )
@@ -152,5 +153,30 @@ func TestRegionWritersProgress(t *testing.T) {
 			})
 		}
 		writers.Wait()
+	})
+}
+
+// A scan whose survey times out during a short outage must not take a round trip per partition afterward.
+func TestRegionScanRecoversFromFailedSurvey(t *testing.T) {
+	long.Test(t)
+	runInRegions(t, twoRegions, func(t *testing.T, c *cluster, clients []*client.Client) {
+		setDelay := func(delay time.Duration) {
+			for _, l := range twoRegions.borderLinks(0) {
+				c.setLinkState(l, memnet.LinkState{Delay: delay})
+			}
+		}
+		// The survey follows the first page.
+		time.AfterFunc(twoRegions.RoundTrip*5/4, func() { setDelay(1100 * time.Millisecond) })
+		time.AfterFunc(twoRegions.RoundTrip*2, func() { setDelay(0) })
+		numPages := 0
+		for _, err := range clients[0].Scan(t.Context(), "wide", client.ScanOptions{}) {
+			if err != nil {
+				t.Fatal(err)
+			}
+			numPages++
+		}
+		if numPages <= 2 || numPages > 8 {
+			t.Errorf("16 empty partitions took %d pages, want a few between the failed survey and the next", numPages)
+		}
 	})
 }
