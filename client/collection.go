@@ -56,6 +56,21 @@ func (s Collection) Remove(ctx context.Context, element string, opts ...CallOpti
 	})
 }
 
+// Clear removes all elements or fields. It works like [Client.DeleteRange], and has the same options.
+func (s Collection) Clear(ctx context.Context, opts ...CallOption) (deleted Deleted, err error) {
+	// The timeout applies to each page, so the delete does not use the context of the policy check.
+	_, err = s.write(ctx, "delete range", rangeDeleteOptions.parse(opts), func(context.Context) (_ *Written, err error) {
+		deleted, err = s.client.DeleteRange(ctx, s.bucket, []byte(s.name), RangeDelete{}, opts...)
+		return nil, err
+	})
+	return deleted, err
+}
+
+// Count returns the number of elements or fields. It supports the options of [Client.Count].
+func (s Collection) Count(ctx context.Context, opts ...CallOption) (int64, error) {
+	return s.client.Count(ctx, s.bucket, []byte(s.name), Range{}, opts...)
+}
+
 // write checks that the bucket's conflict policy is ConflictMerge, and then calls send. Under any
 // other policy, the node would accept the write, but without the guarantees of a collection.
 func (s Collection) write(

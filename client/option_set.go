@@ -46,7 +46,8 @@ const (
 	updateOptions   = getOptions | writeOptions | optTTL | optRequestID
 	touchOptions    = updateOptions &^ optTTL
 
-	incrementOptions = writeOptions&^optFencingToken | optRequestID | optSession
+	rangeDeleteOptions = readOptions | optW | optDurability
+	incrementOptions   = writeOptions&^optFencingToken | optRequestID | optSession
 )
 
 // adminOptions returns the options that an administrative call supports: Timeout and the options in

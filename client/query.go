@@ -2,6 +2,7 @@ package client
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"iter"
 	"slices"
@@ -25,6 +26,10 @@ type Range struct {
 	// Resume continues an earlier query after the page that returned this token ([Page.Resume]).
 	// The partition key, From, To, Prefix and Reverse must be the same as in that query.
 	Resume []byte
+	// KeysOnly omits the values and causal contexts. No [Resolver] runs.
+	KeysOnly bool `json:",omitempty"`
+	// CountOnly sets [Page.Count] instead of returning the items. See also [Client.Count].
+	CountOnly bool `json:",omitempty"`
 }
 
 // Page is one page of results from a query or scan. It may be empty.
@@ -40,6 +45,8 @@ type Page struct {
 	Progress float64
 	// Explain is nil unless the call used [WithExplain].
 	Explain *Explain
+	// Count is the number of items on the page of a query with [Range.CountOnly], and otherwise 0.
+	Count int `json:",omitempty"`
 }
 
 // maxPageItems is the maximum number of items that a server returns per page.
@@ -53,7 +60,11 @@ const maxPageItems = 10_000
 func (c *Client) Query(
 	ctx context.Context, bucket string, partition []byte, r Range, opts ...CallOption,
 ) iter.Seq2[Page, error] {
-	o := getOptions.parse(opts)
+	supported := getOptions
+	if r.KeysOnly || r.CountOnly {
+		supported &^= optResolver
+	}
+	o := supported.parse(opts)
 	return func(yield func(Page, error) bool) {
 		limited, left := r.Limit > 0, max(r.Limit, 0)
 		r.narrowToPrefix()
@@ -62,7 +73,11 @@ func (c *Client) Query(
 			request := &pb.QueryRequest{
 				Bucket: bucket, PartitionKey: partition, From: r.From, To: r.To, Reverse: r.Reverse,
 				Limit: uint32(min(left, maxPageItems)), PageToken: token,
-				Options: o.readOptionsProto(c.opts.datacenter),
+				Options: o.readOptionsProto(c.opts.datacenter), KeysOnly: r.KeysOnly, CountOnly: r.CountOnly,
+			}
+			if r.CountOnly {
+				request.Prefix = r.Prefix // queryPage cannot filter a count
+				request.Limit = cmp.Or(request.Limit, maxPageItems)
 			}
 			page, sent, err := queryPage(ctx, c, request, r.Prefix, &o)
 			if err != nil {
@@ -121,11 +136,47 @@ func queryPage(
 	items := slices.DeleteFunc(reply.GetItems(), func(item *pb.Item) bool {
 		return !bytes.HasPrefix(item.GetKey().GetSortKey(), prefix)
 	})
-	return Page{
-		Items:   c.opts.resolverFor(request.GetBucket(), o).resolveItems("query", itemsFromProto(items)),
-		Resume:  reply.GetNextPageToken(),
-		Explain: explainFromProto(reply.GetExplain()),
-	}, len(items), nil
+	page = Page{Resume: reply.GetNextPageToken(), Explain: explainFromProto(reply.GetExplain())}
+	switch { // releases before 0.4 send whole items in all cases
+	case request.GetCountOnly():
+		page.Count = int(reply.GetCount()) + len(items)
+		return page, page.Count, nil
+	case request.GetKeysOnly():
+		page.Items = itemsFromProto(withoutValues(items))
+	default:
+		page.Items = c.opts.resolverFor(request.GetBucket(), o).resolveItems("query", itemsFromProto(items))
+	}
+	return page, len(items), nil
+}
+
+// withoutValues removes the values and causal contexts from items.
+func withoutValues(items []*pb.Item) []*pb.Item {
+	for _, item := range items {
+		item.Context = nil
+		for _, v := range item.GetVersions() {
+			v.Value = nil
+		}
+	}
+	return items
+}
+
+// Count returns the number of items that [Client.Query] would return. It transfers no values, but the
+// replicas read every item.
+//
+// Supported options: [R], [Consistency], [Sloppy], [Strict] and [Timeout] (per page).
+func (c *Client) Count(ctx context.Context, bucket string, partition []byte, r Range, opts ...CallOption) (int64, error) {
+	if o := readOptions.parse(opts); o.optionErr != nil {
+		return 0, o.optionErr.withOp("query")
+	}
+	r.CountOnly = true
+	var count int64
+	for page, err := range c.Query(ctx, bucket, partition, r, opts...) {
+		if err != nil {
+			return 0, err
+		}
+		count += int64(page.Count)
+	}
+	return count, nil
 }
 
 // Items flattens the pages of a query or scan into an iterator over their items. If an error

@@ -71,6 +71,18 @@ type Commit struct {
 	RequestID RequestID `json:"request_id"`
 	// Repeated is true if an earlier request with the same ID or token had committed the transaction.
 	Repeated bool `json:"repeated"`
+
+	// numbers is nil without add actions. It is a pointer, so that Commit is comparable.
+	numbers *map[uint32]int64
+}
+
+// Number returns the value that the [ItemRef.Add] action at the given position produced, also if the
+// commit is repeated. ok is false for other actions, and until all nodes run release 0.4.
+func (c *Commit) Number(action int) (n int64, ok bool) {
+	if c.numbers != nil {
+		n, ok = (*c.numbers)[uint32(action)]
+	}
+	return n, ok
 }
 
 // Write applies all actions or none. If a condition is not met, the error matches [ErrPrecondition],
@@ -116,7 +128,11 @@ func (t Transactions) Write(ctx context.Context, actions []Action, opts ...CallO
 		return nil, e
 	}
 	t.client.clock.observeWrite(&pb.Dot{Hlc: reply.GetHlc()})
-	return &Commit{RequestID: id, Repeated: reply.GetRepeated()}, nil
+	commit := &Commit{RequestID: id, Repeated: reply.GetRepeated()}
+	if len(reply.GetNumbers()) > 0 {
+		commit.numbers = &reply.Numbers
+	}
+	return commit, nil
 }
 
 func (t Transactions) send(

@@ -12,6 +12,9 @@ import (
 // releases let users create a bucket with this name, so check Bucket.Internal rather than the name.
 const TransactionBucket = "_transactions"
 
+// FeatureTransactionResults means that transaction records keep the results of increments.
+const FeatureTransactionResults = FeatureHandover
+
 // TxnRecordBucket returns the bucket of transaction records. ok is false until the cluster's
 // first transaction.
 func (s *Snapshot) TxnRecordBucket() (b *Bucket, ok bool) {

@@ -280,6 +280,8 @@ func classifyRequest(req any) (op string, level *pb.Consistency, size int) {
 		return "batch_put", r.GetOptions().GetW(), size
 	case *pb.BatchDeleteRequest:
 		return "batch_delete", r.GetOptions().GetW(), 0
+	case *pb.DeleteRangeRequest:
+		return "delete_range", r.GetOptions().GetW(), 0
 	case *pb.QueryRequest:
 		return "query", r.GetOptions().GetR(), 0
 	case *pb.QueryIndexRequest:

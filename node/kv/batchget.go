@@ -41,7 +41,7 @@ func (s *Service) BatchGet(ctx context.Context, req *pb.BatchGetRequest) (*pb.Ba
 			budget.markFull() // the memory quota is exhausted; the client requests the remaining keys again
 		}
 		if err != nil {
-			resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Error{Error: s.itemStatus(err)}}
+			resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Error{Error: itemStatus(err, s.cluster.Name)}}
 		} else {
 			resp.Results[i] = &pb.BatchGetResult{Result: &pb.BatchGetResult_Ok{Ok: item}}
 		}

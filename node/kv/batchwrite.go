@@ -47,7 +47,7 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 	resp := &pb.BatchPutResponse{Results: make([]*pb.BatchPutResult, len(items))}
 	for i, o := range b.outcomes {
 		if resp.Results[i] = new(pb.BatchPutResult); o.err != nil {
-			resp.Results[i].Result = &pb.BatchPutResult_Error{Error: s.itemStatus(o.err)}
+			resp.Results[i].Result = &pb.BatchPutResult_Error{Error: itemStatus(o.err, s.cluster.Name)}
 		} else {
 			resp.Results[i].Result = &pb.BatchPutResult_Ok{Ok: o.response}
 		}
@@ -57,6 +57,23 @@ func (s *Service) BatchPut(ctx context.Context, req *pb.BatchPutRequest) (*pb.Ba
 
 // BatchDelete deletes many items. Each item succeeds or fails independently.
 func (s *Service) BatchDelete(ctx context.Context, req *pb.BatchDeleteRequest) (*pb.BatchDeleteResponse, error) {
+	outcomes, err := deleteBatch(ctx, s, req)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.BatchDeleteResponse{Results: make([]*pb.BatchDeleteResult, len(outcomes))}
+	for i, o := range outcomes {
+		if resp.Results[i] = new(pb.BatchDeleteResult); o.err != nil {
+			resp.Results[i].Result = &pb.BatchDeleteResult_Error{Error: itemStatus(o.err, s.cluster.Name)}
+		} else {
+			resp.Results[i].Result = &pb.BatchDeleteResult_Ok{Ok: putToDeleteResponse(o.response)}
+		}
+	}
+	return resp, nil
+}
+
+// deleteBatch executes a BatchDelete and returns the outcome of each item.
+func deleteBatch(ctx context.Context, s *Service, req *pb.BatchDeleteRequest) ([]writeOutcome, error) {
 	items := req.GetItems()
 	ctx = metadata.WithBucketPins(ctx) // runRemaining looks the bucket up again for each item
 	b, err := s.newWriteBatch(ctx, req.GetBucket(), req.GetOptions(), len(items))
@@ -77,20 +94,12 @@ func (s *Service) BatchDelete(ctx context.Context, req *pb.BatchDeleteRequest) (
 			RequestId: items[i].GetRequestId(), Options: req.GetOptions(),
 		}}}
 	})
-	resp := &pb.BatchDeleteResponse{Results: make([]*pb.BatchDeleteResult, len(items))}
-	for i, o := range b.outcomes {
-		if resp.Results[i] = new(pb.BatchDeleteResult); o.err != nil {
-			resp.Results[i].Result = &pb.BatchDeleteResult_Error{Error: s.itemStatus(o.err)}
-		} else {
-			resp.Results[i].Result = &pb.BatchDeleteResult_Ok{Ok: putToDeleteResponse(o.response)}
-		}
-	}
-	return resp, nil
+	return b.outcomes, nil
 }
 
 // itemStatus converts the error of one item in a batch.
-func (s *Service) itemStatus(err error) *spb.Status {
-	return status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), s.cluster.Name)).Proto()
+func itemStatus(err error, nodeName func(ring.NodeID) string) *spb.Status {
+	return status.Convert(rpcerr.WithNodeNames(rpcerr.From(err), nodeName)).Proto()
 }
 
 // writeBatch executes the items of a BatchPut or BatchDelete. It passes the valid, ordinary writes

@@ -51,10 +51,6 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	if err != nil {
 		return nil, err
 	}
-	item, err := ParseItemKey(b, &pb.ItemKey{PartitionKey: req.GetPartitionKey()})
-	if err != nil {
-		return nil, err
-	}
 	limit, err := queryLimit(req)
 	if err != nil {
 		return nil, err
@@ -63,20 +59,30 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	if err != nil {
 		return nil, err
 	}
-	if len(req.GetFrom()) > storage.MaxSortKeyBytes || len(req.GetTo()) > storage.MaxSortKeyBytes {
-		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
-			"a sort key bound in the query is too long: %d bytes (maximum %d)",
-			max(len(req.GetFrom()), len(req.GetTo())), storage.MaxSortKeyBytes)
+	if err := setQueryBounds(&read, b, req); err != nil {
+		return nil, err
 	}
-	read.Token, read.Reverse, read.Explain = ring.TokenOf(item.Bucket, item.Partition),
-		req.GetReverse(), req.GetOptions().GetExplain()
-	read.Start, read.End = storage.QueryBounds(uint64(read.Token), item.Partition, ptrOrNil(req.From), ptrOrNil(req.To))
+	read.Reverse = req.GetReverse()
+	read.Explain = req.GetOptions().GetExplain()
+	read.KeysOnly = req.GetKeysOnly() || req.GetCountOnly()
 	fingerprint := queryFingerprint(b.ID, req)
 	if len(req.GetPageToken()) > 0 {
 		if err := resumeFromToken(&read, fingerprint, req.GetPageToken()); err != nil {
 			return nil, err
 		}
 	}
+	resp, err := readQueryPages(ctx, s, b, read, limit, fingerprint)
+	if err == nil && req.GetCountOnly() {
+		resp.Count = uint32(len(resp.Items))
+		resp.Items = nil
+	}
+	return resp, err
+}
+
+// readQueryPages reads pages from the replicas until they fill a response of up to limit items.
+func readQueryPages(
+	ctx context.Context, s *Service, b *metadata.Bucket, read coordinator.PageRequest, limit int, fingerprint []byte,
+) (*pb.QueryResponse, error) {
 	resp := &pb.QueryResponse{}
 	var last []byte               // last storage key read for the response
 	var maxPageTime time.Duration // duration of the slowest page read so far
@@ -94,7 +100,7 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 		if err != nil {
 			return nil, err
 		}
-		items, truncated, err := s.pageToResponseItems(b, &page, false, &size)
+		items, truncated, err := s.pageToResponseItems(b, &page, read.KeysOnly, &size)
 		if err != nil {
 			return nil, err
 		}
@@ -125,14 +131,6 @@ func deadlineWithin(ctx context.Context, need time.Duration) bool {
 	return ok && time.Until(deadline) < need
 }
 
-// ptrOrNil returns a pointer to b, or nil if b is nil.
-func ptrOrNil(b []byte) *[]byte {
-	if b == nil {
-		return nil
-	}
-	return &b
-}
-
 // queryLimit returns the maximum number of items in the response to req.
 func queryLimit(req *pb.QueryRequest) (int, error) {
 	switch limit := req.GetLimit(); {
@@ -159,12 +157,17 @@ func (s *Service) newRangeRead(b *metadata.Bucket, o *pb.ReadOptions) (coordinat
 }
 
 // resumeFromToken narrows the key range of a page request, so that it continues after the key in a
-// page token. Clients can forge tokens, so the key is checked against the query's bounds.
+// page token.
 func resumeFromToken(read *coordinator.PageRequest, fingerprint, token []byte) error {
 	last, err := decodePageToken(fingerprint, token)
 	if err != nil {
 		return err
 	}
+	return resumeWithinBounds(read, last)
+}
+
+// resumeWithinBounds is like resumeAfter for a key from a token, which a client may have forged.
+func resumeWithinBounds(read *coordinator.PageRequest, last []byte) error {
 	if bytes.Compare(last, read.Start) < 0 || bytes.Compare(last, read.End) >= 0 {
 		return errInvalidPageToken
 	}

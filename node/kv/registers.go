@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"strconv"
 	"time"
 
 	"github.com/starling-db/starling/causal"
@@ -84,12 +85,14 @@ func (r registers) Change(
 	case err != nil:
 		return none, err
 	case f.reply == nil:
-		f.reply = encodeTransactionStepReply(local) // unlike local, it does not keep the item in memory
+		f.reply = encodeTransactionStepReply(&change, local) // unlike local, it does not keep the item in memory
 	}
 	blocker := new(causal.Lock)
 	copy(blocker.Record[:], f.reply.GetBlockingRecord())
 	copy(blocker.Attempt[:], f.reply.GetBlockingAttempt())
-	return transaction.ChangeResult{Refusal: coordinator.Refusal(f.reply.GetRefusal()), BlockingLock: blocker}, nil
+	return transaction.ChangeResult{
+		Refusal: coordinator.Refusal(f.reply.GetRefusal()), BlockingLock: blocker, Number: f.reply.Number,
+	}, nil
 }
 
 // reserveMemory blocks until the node has memory for the local replica of the item that req locks or
@@ -141,14 +144,21 @@ func (r registers) coordinateForwarded(ctx context.Context, m *pb.TransactionSte
 	}
 	defer release()
 	result, err := r.s.coordinator.Change(ctx, req)
-	reply := encodeTransactionStepReply(result)
+	reply := encodeTransactionStepReply(&req.Change, result)
 	return &pb.ForwardReply{Response: &pb.ForwardReply_TransactionStep{TransactionStep: reply}}, err
 }
 
-func encodeTransactionStepReply(result coordinator.ChangeResult) *pb.TransactionStepReply {
+func encodeTransactionStepReply(change *coordinator.Change, result coordinator.ChangeResult) *pb.TransactionStepReply {
 	reply := &pb.TransactionStepReply{Refusal: uint32(result.RefusalReason)}
-	if l := result.State.Lock(); result.RefusalReason == coordinator.LockedByOtherTxn {
+	l := result.State.Lock()
+	if result.RefusalReason == coordinator.LockedByOtherTxn {
 		reply.BlockingRecord, reply.BlockingAttempt = l.Record[:], l.Attempt[:]
+	}
+	holdsLock := l != nil && l.Attempt == change.TxnStep.AttemptID
+	if change.IsIncrement && holdsLock && l.Pending != nil {
+		if number, err := strconv.ParseInt(string(l.Pending.Value), 10, 64); err == nil {
+			reply.Number = &number
+		}
 	}
 	return reply
 }

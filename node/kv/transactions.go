@@ -59,7 +59,7 @@ func (t *Transactions) Transact(ctx context.Context, m *pb.TransactRequest) (*pb
 	}
 	resp := &pb.TransactResponse{
 		Committed: result.Refusal == coordinator.NotRefused,
-		Repeated:  result.IsDuplicate, Hlc: uint64(t.s.clock.Peek()),
+		Repeated:  result.IsDuplicate, Hlc: uint64(t.s.clock.Peek()), Numbers: result.Numbers,
 	}
 	if !resp.GetCommitted() {
 		rejection := conditionalWriteRejections[min(result.Refusal, coordinator.PreviouslyRefused)]

@@ -74,6 +74,8 @@ type ChangeResult struct {
 	Refusal coordinator.Refusal
 	// BlockingLock is the other transaction's lock on the item, if Refusal is coordinator.LockedByOtherTxn.
 	BlockingLock *causal.Lock
+	// Number is the result of an increment whose item was locked, if the coordinator reports it.
+	Number *int64
 }
 
 // ProtocolStep is a point in two-phase commit at which tests can pause or kill the coordinator (see

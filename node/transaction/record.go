@@ -67,7 +67,7 @@ func attemptAge(attempt causal.RequestID, now causal.HLC) time.Duration {
 func (r record) withPhase(phase pb.TransactionRecord_Phase, add ...*pb.TransactionRecord_Rejection) *pb.TransactionRecord {
 	next := &pb.TransactionRecord{
 		Phase: phase, Attempt: r.GetAttempt(), Fingerprint: r.GetFingerprint(),
-		Rejections: slices.Concat(r.GetRejections(), add),
+		Rejections: slices.Concat(r.GetRejections(), add), Numbers: r.GetNumbers(),
 	}
 	switch {
 	case phase == phaseCommitted:
@@ -114,7 +114,7 @@ func (m *Manager) compareAndSwapRecord(
 	ctx context.Context, old record, value *pb.TransactionRecord,
 ) (next record, swapped bool, err error) {
 	next = record{TransactionRecord: value, key: old.key}
-	if next.encoded, err = proto.Marshal(value); err != nil {
+	if next.encoded, err = (proto.MarshalOptions{Deterministic: true}).Marshal(value); err != nil {
 		return next, false, err
 	}
 	change := coordinator.Change{

@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
 	"github.com/starling-db/starling/internal/backoff"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/replica"
@@ -60,6 +61,8 @@ type Result struct {
 	// IsDuplicate reports that this is the stored outcome of an earlier request with the same ID or
 	// idempotency token.
 	IsDuplicate bool
+	// Numbers holds the results of the increments, keyed by their index in Request.Actions.
+	Numbers map[uint32]int64
 }
 
 // errRetry ends an attempt that had no effect because of a conflict.
@@ -82,34 +85,33 @@ func (m *Manager) Write(ctx context.Context, req *Request) (result Result, err e
 		turns.recordConflict(ctx) // an item has probably changed since the snapshot
 	}
 	turns.end(ctx)
-	if errors.Is(err, coordinator.ErrTransactionConflict) && m.repeatsCommit(ctx, req) {
-		return Result{IsDuplicate: true}, nil
+	// A request that has already committed must succeed even if it gets no turn.
+	mayBeRepeat := req.IsRetry || req.HasIdempotencyToken
+	if errors.Is(err, coordinator.ErrTransactionConflict) && mayBeRepeat && ctx.Err() == nil {
+		if r, err := m.awaitDecision(ctx, req.RecordKey, req.Fingerprint); err == nil && r.hasCommitted() {
+			return Result{IsDuplicate: true, Numbers: r.GetNumbers()}, nil
+		}
 	}
 	return result, err
 }
 
-// repeatsCommit reports whether an earlier copy of req is known to have committed. Such a request
-// must succeed even if it gets no turn.
-func (m *Manager) repeatsCommit(ctx context.Context, req *Request) bool {
-	mayBeRepeat := req.IsRetry || req.HasIdempotencyToken
-	if !mayBeRepeat || ctx.Err() != nil {
-		return false
-	}
-	committed, err := m.HasCommitted(ctx, req.RecordKey, req.Fingerprint)
-	return committed && err == nil
-}
-
 // HasCommitted reports whether a transaction with the given record key has committed. It waits for
 // a pending attempt. If fingerprint is not empty, the transaction must have that fingerprint.
-func (m *Manager) HasCommitted(ctx context.Context, key [16]byte, fingerprint []byte) (ok bool, err error) {
-	err = retryConflicts(ctx, m.minConflictBackoff(), func() error {
-		r, err := m.readDecidedRecord(ctx, key)
-		if ok = r.hasCommitted(); ok && len(fingerprint) > 0 {
+func (m *Manager) HasCommitted(ctx context.Context, key [16]byte, fingerprint []byte) (bool, error) {
+	r, err := m.awaitDecision(ctx, key, fingerprint)
+	return r.hasCommitted(), err
+}
+
+// awaitDecision is like HasCommitted, but returns the record.
+func (m *Manager) awaitDecision(ctx context.Context, key [16]byte, fingerprint []byte) (r record, err error) {
+	err = retryConflicts(ctx, m.minConflictBackoff(), func() (err error) {
+		r, err = m.readDecidedRecord(ctx, key)
+		if r.hasCommitted() && len(fingerprint) > 0 {
 			return checkFingerprint(r, fingerprint)
 		}
 		return err
 	})
-	return ok, err
+	return r, err
 }
 
 // retryConflicts calls f until it returns anything but errRetry, or until ctx ends.
@@ -159,7 +161,22 @@ func (m *Manager) runAttempt(ctx context.Context, req *Request) (Result, error) 
 		return m.abort(ctx, req, r, locks)
 	}
 	m.notifyObserver(StepAllLocked)
-	return m.commit(ctx, r)
+	return m.commit(ctx, r, m.incrementResults(locks))
+}
+
+// incrementResults returns the numbers to store with a commit. Releases before 0.4 neither report nor
+// keep them.
+func (m *Manager) incrementResults(locks []lockOutcome) map[uint32]int64 {
+	if !m.opts.Metadata.Snapshot().MembersSupport(metadata.FeatureTransactionResults) {
+		return nil
+	}
+	numbers := make(map[uint32]int64)
+	for i, l := range locks {
+		if l.number != nil {
+			numbers[uint32(i)] = *l.number
+		}
+	}
+	return numbers
 }
 
 // begin creates a pending transaction record for a new attempt. If the request was already
@@ -179,11 +196,13 @@ func (m *Manager) begin(ctx context.Context, req *Request) (r record, earlier Re
 		}
 		for _, x := range old.GetRejections() {
 			if bytes.Equal(x.GetRequestId(), req.ID[:]) {
-				return r, Result{coordinator.Refusal(x.GetRefusal()), int(x.GetAction()), true}, nil
+				return r, Result{
+					Refusal: coordinator.Refusal(x.GetRefusal()), RefusedActionIndex: int(x.GetAction()), IsDuplicate: true,
+				}, nil
 			}
 		}
 		if old.hasCommitted() {
-			return r, Result{IsDuplicate: true}, checkFingerprint(old, req.Fingerprint)
+			return r, Result{IsDuplicate: true, Numbers: old.GetNumbers()}, checkFingerprint(old, req.Fingerprint)
 		} else if tooOld {
 			return r, earlier, coordinator.ErrRequestIDExpired
 		}
@@ -253,6 +272,7 @@ func checkFingerprint(r record, fingerprint []byte) error {
 type lockOutcome struct {
 	refusal coordinator.Refusal
 	err     error
+	number  *int64 // see ChangeResult.Number
 }
 
 func (l lockOutcome) failed() bool { return l.err != nil || l.refusal != coordinator.NotRefused }
@@ -272,7 +292,7 @@ func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 	change.TxnStep.RecordKey, change.TxnStep.AttemptID = r.key, r.attemptID()
 	for isSecondTry := false; ; isSecondTry = true {
 		result, err := m.opts.Registers.Change(ctx, a.Item, change)
-		outcome := lockOutcome{result.Refusal, err}
+		outcome := lockOutcome{refusal: result.Refusal, err: err, number: result.Number}
 		if !outcome.failed() {
 			m.notifyObserver(StepItemLocked)
 		}
@@ -280,15 +300,17 @@ func (m *Manager) lock(ctx context.Context, r record, a *Action) lockOutcome {
 			return outcome
 		}
 		if isPending, err := m.ResolveLock(ctx, a.Item, result.BlockingLock, true); isPending || err != nil {
-			return lockOutcome{coordinator.LockedByOtherTxn, err}
+			return lockOutcome{refusal: coordinator.LockedByOtherTxn, err: err}
 		}
 	}
 }
 
 // commit commits an attempt that holds all its locks. The transaction takes effect at the instant
 // when its record changes from pending to committed.
-func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
-	next, swapped, err := m.compareAndSwapRecord(ctx, r, r.withPhase(phaseCommitted))
+func (m *Manager) commit(ctx context.Context, r record, numbers map[uint32]int64) (Result, error) {
+	committed := r.withPhase(phaseCommitted)
+	committed.Numbers = numbers
+	next, swapped, err := m.compareAndSwapRecord(ctx, r, committed)
 	switch {
 	case err != nil:
 		// No lock may be released until the record shows whether the commit took effect.
@@ -307,7 +329,7 @@ func (m *Manager) commit(ctx context.Context, r record) (Result, error) {
 	m.numCommitted.Add(1)
 	m.notifyObserver(StepCommitted)
 	m.cleanUp(ctx, func(ctx context.Context, proceed func()) error { return m.finishCommit(ctx, next, proceed) })
-	return Result{}, nil
+	return Result{Numbers: numbers}, nil
 }
 
 // abort ends an attempt that did not get all its locks.

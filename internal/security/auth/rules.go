@@ -243,6 +243,11 @@ var rulesByMethod = map[string]rule{
 	pb.KV_BatchDelete_FullMethodName: requestRule(func(r *pb.BatchDeleteRequest, check *permissionCheck) {
 		requireBatch(check, pb.Right_RIGHT_DELETE, r.GetBucket(), itemKeys(r.GetItems()))
 	}),
+	pb.KV_DeleteRange_FullMethodName: requestRule(func(r *pb.DeleteRangeRequest, check *permissionCheck) {
+		check.requirePartition(pb.Right_RIGHT_DELETE, r.GetBucket(), r.GetPartitionKey())
+		// The reply reveals the number of items, and its token a sort key.
+		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPartitionKey())
+	}),
 	pb.KV_Query_FullMethodName: requestRule(func(r *pb.QueryRequest, check *permissionCheck) {
 		check.requirePartition(pb.Right_RIGHT_READ, r.GetBucket(), r.GetPartitionKey())
 	}),
@@ -360,6 +365,12 @@ var rulesByMethod = map[string]rule{
 	"POST /v1/buckets/{bucket}/numbers/{key}":          allowAnyUser,
 	"GET /v1/buckets/{bucket}/items":                   allowAnyUser,
 	"GET /v1/buckets/{bucket}/query/{key}":             allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/query/{key}":          allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/sets/{key}":           allowAnyUser,
+	"DELETE /v1/buckets/{bucket}/maps/{key}":           allowAnyUser,
+	"GET /v1/buckets/{bucket}/count/{key}":             allowAnyUser,
+	"GET /v1/buckets/{bucket}/numbers/{key}":           allowAnyUser,
+	"PATCH /v1/buckets/{bucket}/items/{key}":           allowAnyUser,
 	"GET /v1/buckets/{bucket}/watch":                   allowAnyUser,
 	"POST /v1/buckets/{bucket}/batch/get":              allowAnyUser,
 	"POST /v1/buckets/{bucket}/batch/put":              allowAnyUser,

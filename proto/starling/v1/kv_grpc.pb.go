@@ -30,6 +30,7 @@ const (
 	KV_WaitChange_FullMethodName  = "/starling.v1.KV/WaitChange"
 	KV_BatchPut_FullMethodName    = "/starling.v1.KV/BatchPut"
 	KV_BatchDelete_FullMethodName = "/starling.v1.KV/BatchDelete"
+	KV_DeleteRange_FullMethodName = "/starling.v1.KV/DeleteRange"
 	KV_BatchGet_FullMethodName    = "/starling.v1.KV/BatchGet"
 	KV_Query_FullMethodName       = "/starling.v1.KV/Query"
 	KV_Scan_FullMethodName        = "/starling.v1.KV/Scan"
@@ -98,6 +99,11 @@ type KVClient interface {
 	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
 	// independently and has its own result. Releases 0.1 and 0.2 return UNIMPLEMENTED.
 	BatchDelete(ctx context.Context, in *BatchDeleteRequest, opts ...grpc.CallOption) (*BatchDeleteResponse, error)
+	// DeleteRange deletes one page of the items of a partition key. Repeat the request with each
+	// response's `resume_token`, on any node, until a response has none. The first call deletes nothing.
+	// Every call is safe to retry. The delete is not atomic, and spares writes that are made after the
+	// first deletion, except for races in last-write-wins and counter buckets.
+	DeleteRange(ctx context.Context, in *DeleteRangeRequest, opts ...grpc.CallOption) (*DeleteRangeResponse, error)
 	// BatchGet reads up to 1,000 items and returns a result for each key. A response is limited to
 	// about 32 MiB, but always has space for at least one item, whatever its size. Keys that do not
 	// fit fail with OVERLOADED (RESOURCE_EXHAUSTED) and should be requested again.
@@ -222,6 +228,16 @@ func (c *kVClient) BatchDelete(ctx context.Context, in *BatchDeleteRequest, opts
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(BatchDeleteResponse)
 	err := c.cc.Invoke(ctx, KV_BatchDelete_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *kVClient) DeleteRange(ctx context.Context, in *DeleteRangeRequest, opts ...grpc.CallOption) (*DeleteRangeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DeleteRangeResponse)
+	err := c.cc.Invoke(ctx, KV_DeleteRange_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -360,6 +376,11 @@ type KVServer interface {
 	// BatchDelete deletes up to 1,000 items. The batch is not atomic: each item is deleted
 	// independently and has its own result. Releases 0.1 and 0.2 return UNIMPLEMENTED.
 	BatchDelete(context.Context, *BatchDeleteRequest) (*BatchDeleteResponse, error)
+	// DeleteRange deletes one page of the items of a partition key. Repeat the request with each
+	// response's `resume_token`, on any node, until a response has none. The first call deletes nothing.
+	// Every call is safe to retry. The delete is not atomic, and spares writes that are made after the
+	// first deletion, except for races in last-write-wins and counter buckets.
+	DeleteRange(context.Context, *DeleteRangeRequest) (*DeleteRangeResponse, error)
 	// BatchGet reads up to 1,000 items and returns a result for each key. A response is limited to
 	// about 32 MiB, but always has space for at least one item, whatever its size. Keys that do not
 	// fit fail with OVERLOADED (RESOURCE_EXHAUSTED) and should be requested again.
@@ -426,6 +447,9 @@ func (UnimplementedKVServer) BatchPut(context.Context, *BatchPutRequest) (*Batch
 }
 func (UnimplementedKVServer) BatchDelete(context.Context, *BatchDeleteRequest) (*BatchDeleteResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchDelete not implemented")
+}
+func (UnimplementedKVServer) DeleteRange(context.Context, *DeleteRangeRequest) (*DeleteRangeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DeleteRange not implemented")
 }
 func (UnimplementedKVServer) BatchGet(context.Context, *BatchGetRequest) (*BatchGetResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BatchGet not implemented")
@@ -625,6 +649,24 @@ func _KV_BatchDelete_Handler(srv interface{}, ctx context.Context, dec func(inte
 	return interceptor(ctx, in, info, handler)
 }
 
+func _KV_DeleteRange_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DeleteRangeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(KVServer).DeleteRange(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: KV_DeleteRange_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(KVServer).DeleteRange(ctx, req.(*DeleteRangeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _KV_BatchGet_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(BatchGetRequest)
 	if err := dec(in); err != nil {
@@ -732,6 +774,10 @@ var KV_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BatchDelete",
 			Handler:    _KV_BatchDelete_Handler,
+		},
+		{
+			MethodName: "DeleteRange",
+			Handler:    _KV_DeleteRange_Handler,
 		},
 		{
 			MethodName: "BatchGet",

@@ -464,7 +464,10 @@ type TransactResponse struct {
 	// A human-readable explanation of `refused`.
 	Message string `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`
 	// An HLC timestamp at or after the commit.
-	Hlc           uint64 `protobuf:"fixed64,6,opt,name=hlc,proto3" json:"hlc,omitempty"`
+	Hlc uint64 `protobuf:"fixed64,6,opt,name=hlc,proto3" json:"hlc,omitempty"`
+	// The result of each `add` action, keyed by the action's position, also in a repeated response. It
+	// is empty until all nodes run release 0.4.
+	Numbers       map[uint32]int64 `protobuf:"bytes,7,rep,name=numbers,proto3" json:"numbers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"zigzag64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -539,6 +542,13 @@ func (x *TransactResponse) GetHlc() uint64 {
 		return x.Hlc
 	}
 	return 0
+}
+
+func (x *TransactResponse) GetNumbers() map[uint32]int64 {
+	if x != nil {
+		return x.Numbers
+	}
+	return nil
 }
 
 // The request message for `Transactions.TransactGet`.
@@ -731,7 +741,9 @@ type TransactionRecord struct {
 	// The items, while the phase is pending or committed.
 	Items []*TransactionRecord_Item `protobuf:"bytes,4,rep,name=items,proto3" json:"items,omitempty"`
 	// The rejected requests that may still be retried.
-	Rejections    []*TransactionRecord_Rejection `protobuf:"bytes,5,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	Rejections []*TransactionRecord_Rejection `protobuf:"bytes,5,rep,name=rejections,proto3" json:"rejections,omitempty"`
+	// After the commit, the result of each `add` action, keyed by its position. It needs feature level 11.
+	Numbers       map[uint32]int64 `protobuf:"bytes,6,rep,name=numbers,proto3" json:"numbers,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"zigzag64,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -797,6 +809,13 @@ func (x *TransactionRecord) GetItems() []*TransactionRecord_Item {
 func (x *TransactionRecord) GetRejections() []*TransactionRecord_Rejection {
 	if x != nil {
 		return x.Rejections
+	}
+	return nil
+}
+
+func (x *TransactionRecord) GetNumbers() map[uint32]int64 {
+	if x != nil {
+		return x.Numbers
 	}
 	return nil
 }
@@ -992,8 +1011,10 @@ type TransactionStepReply struct {
 	BlockingRecord []byte `protobuf:"bytes,2,opt,name=blocking_record,json=blockingRecord,proto3" json:"blocking_record,omitempty"`
 	// The attempt ID of that lock.
 	BlockingAttempt []byte `protobuf:"bytes,3,opt,name=blocking_attempt,json=blockingAttempt,proto3" json:"blocking_attempt,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The result of an `add` action, if the step locked its item. Releases before 0.4 do not set it.
+	Number        *int64 `protobuf:"zigzag64,4,opt,name=number,proto3,oneof" json:"number,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *TransactionStepReply) Reset() {
@@ -1045,6 +1066,13 @@ func (x *TransactionStepReply) GetBlockingAttempt() []byte {
 		return x.BlockingAttempt
 	}
 	return nil
+}
+
+func (x *TransactionStepReply) GetNumber() int64 {
+	if x != nil && x.Number != nil {
+		return *x.Number
+	}
+	return 0
 }
 
 // Turn orders contending transactions. It affects only liveness. Requires feature level 11.
@@ -1170,7 +1198,7 @@ type TransactionRecord_Item struct {
 
 func (x *TransactionRecord_Item) Reset() {
 	*x = TransactionRecord_Item{}
-	mi := &file_starling_v1_transactions_proto_msgTypes[11]
+	mi := &file_starling_v1_transactions_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1182,7 +1210,7 @@ func (x *TransactionRecord_Item) String() string {
 func (*TransactionRecord_Item) ProtoMessage() {}
 
 func (x *TransactionRecord_Item) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_transactions_proto_msgTypes[11]
+	mi := &file_starling_v1_transactions_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1227,7 +1255,7 @@ type TransactionRecord_Rejection struct {
 
 func (x *TransactionRecord_Rejection) Reset() {
 	*x = TransactionRecord_Rejection{}
-	mi := &file_starling_v1_transactions_proto_msgTypes[12]
+	mi := &file_starling_v1_transactions_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1267,7 @@ func (x *TransactionRecord_Rejection) String() string {
 func (*TransactionRecord_Rejection) ProtoMessage() {}
 
 func (x *TransactionRecord_Rejection) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_transactions_proto_msgTypes[12]
+	mi := &file_starling_v1_transactions_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1299,14 +1327,18 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\x05touch\x18\t \x01(\bH\x00R\x05touch\x12)\n" +
 	"\x03ttl\x18\a \x01(\v2\x17.starling.v1.TimeToLiveR\x03ttl\x12\x14\n" +
 	"\x05fence\x18\b \x01(\x06R\x05fenceB\a\n" +
-	"\x05write\"\xce\x01\n" +
+	"\x05write\"\xd0\x02\n" +
 	"\x10TransactResponse\x12\x1c\n" +
 	"\tcommitted\x18\x01 \x01(\bR\tcommitted\x12\x1a\n" +
 	"\brepeated\x18\x02 \x01(\bR\brepeated\x12-\n" +
 	"\arefused\x18\x03 \x01(\x0e2\x13.starling.v1.ReasonR\arefused\x12%\n" +
 	"\x0erefused_action\x18\x04 \x01(\rR\rrefusedAction\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\tR\amessage\x12\x10\n" +
-	"\x03hlc\x18\x06 \x01(\x06R\x03hlc\"\x8b\x01\n" +
+	"\x03hlc\x18\x06 \x01(\x06R\x03hlc\x12D\n" +
+	"\anumbers\x18\a \x03(\v2*.starling.v1.TransactResponse.NumbersEntryR\anumbers\x1a:\n" +
+	"\fNumbersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x12R\x05value:\x028\x01\"\x8b\x01\n" +
 	"\x12TransactGetRequest\x12/\n" +
 	"\x05items\x18\x01 \x03(\v2\x19.starling.v1.TransactItemR\x05items\x12\x1d\n" +
 	"\n" +
@@ -1317,7 +1349,7 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\x03key\x18\x02 \x01(\v2\x14.starling.v1.ItemKeyR\x03key\"]\n" +
 	"\x13TransactGetResponse\x12.\n" +
 	"\x05items\x18\x01 \x03(\v2\x18.starling.v1.GetResponseR\x05items\x12\x16\n" +
-	"\x06ticket\x18\x02 \x01(\fR\x06ticket\"\xac\x04\n" +
+	"\x06ticket\x18\x02 \x01(\fR\x06ticket\"\xaf\x05\n" +
 	"\x11TransactionRecord\x12:\n" +
 	"\x05phase\x18\x01 \x01(\x0e2$.starling.v1.TransactionRecord.PhaseR\x05phase\x12\x18\n" +
 	"\aattempt\x18\x02 \x01(\fR\aattempt\x12 \n" +
@@ -1325,7 +1357,8 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\x05items\x18\x04 \x03(\v2#.starling.v1.TransactionRecord.ItemR\x05items\x12H\n" +
 	"\n" +
 	"rejections\x18\x05 \x03(\v2(.starling.v1.TransactionRecord.RejectionR\n" +
-	"rejections\x1ah\n" +
+	"rejections\x12E\n" +
+	"\anumbers\x18\x06 \x03(\v2+.starling.v1.TransactionRecord.NumbersEntryR\anumbers\x1ah\n" +
 	"\x04Item\x122\n" +
 	"\aaddress\x18\x01 \x01(\v2\x18.starling.v1.ItemAddressR\aaddress\x12,\n" +
 	"\x12bucket_created_hlc\x18\x02 \x01(\x06R\x10bucketCreatedHlc\x1a\\\n" +
@@ -1333,7 +1366,10 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\n" +
 	"request_id\x18\x01 \x01(\fR\trequestId\x12\x16\n" +
 	"\x06action\x18\x02 \x01(\rR\x06action\x12\x18\n" +
-	"\arefusal\x18\x03 \x01(\rR\arefusal\"R\n" +
+	"\arefusal\x18\x03 \x01(\rR\arefusal\x1a:\n" +
+	"\fNumbersEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\rR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x12R\x05value:\x028\x01\"R\n" +
 	"\x05Phase\x12\x11\n" +
 	"\rPHASE_ABORTED\x10\x00\x12\x11\n" +
 	"\rPHASE_PENDING\x10\x01\x12\x13\n" +
@@ -1361,11 +1397,13 @@ const file_starling_v1_transactions_proto_rawDesc = "" +
 	"\x0fcondition_value\x18\x10 \x01(\fR\x0econditionValue\x12#\n" +
 	"\rcondition_min\x18\x11 \x01(\x12R\fconditionMin\x12+\n" +
 	"\x11condition_history\x18\x12 \x01(\fR\x10conditionHistoryB\b\n" +
-	"\x06_delta\"\x84\x01\n" +
+	"\x06_delta\"\xac\x01\n" +
 	"\x14TransactionStepReply\x12\x18\n" +
 	"\arefusal\x18\x01 \x01(\rR\arefusal\x12'\n" +
 	"\x0fblocking_record\x18\x02 \x01(\fR\x0eblockingRecord\x12)\n" +
-	"\x10blocking_attempt\x18\x03 \x01(\fR\x0fblockingAttempt\"\x99\x01\n" +
+	"\x10blocking_attempt\x18\x03 \x01(\fR\x0fblockingAttempt\x12\x1b\n" +
+	"\x06number\x18\x04 \x01(\x12H\x00R\x06number\x88\x01\x01B\t\n" +
+	"\a_number\"\x99\x01\n" +
 	"\x04Turn\x12*\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x16.starling.v1.Turn.KindR\x04kind\x12\x16\n" +
 	"\x06ticket\x18\x02 \x01(\fR\x06ticket\x12\x14\n" +
@@ -1401,7 +1439,7 @@ func file_starling_v1_transactions_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_transactions_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_starling_v1_transactions_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_starling_v1_transactions_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_starling_v1_transactions_proto_goTypes = []any{
 	(TransactionRecord_Phase)(0),        // 0: starling.v1.TransactionRecord.Phase
 	(Turn_Kind)(0),                      // 1: starling.v1.Turn.Kind
@@ -1417,42 +1455,46 @@ var file_starling_v1_transactions_proto_goTypes = []any{
 	(*TransactionStepReply)(nil),        // 11: starling.v1.TransactionStepReply
 	(*Turn)(nil),                        // 12: starling.v1.Turn
 	(*TurnReply)(nil),                   // 13: starling.v1.TurnReply
-	(*TransactionRecord_Item)(nil),      // 14: starling.v1.TransactionRecord.Item
-	(*TransactionRecord_Rejection)(nil), // 15: starling.v1.TransactionRecord.Rejection
-	(*ItemKey)(nil),                     // 16: starling.v1.ItemKey
-	(*Condition)(nil),                   // 17: starling.v1.Condition
-	(*TimeToLive)(nil),                  // 18: starling.v1.TimeToLive
-	(Reason)(0),                         // 19: starling.v1.Reason
-	(*GetResponse)(nil),                 // 20: starling.v1.GetResponse
-	(*ItemAddress)(nil),                 // 21: starling.v1.ItemAddress
-	(*Dot)(nil),                         // 22: starling.v1.Dot
+	nil,                                 // 14: starling.v1.TransactResponse.NumbersEntry
+	(*TransactionRecord_Item)(nil),      // 15: starling.v1.TransactionRecord.Item
+	(*TransactionRecord_Rejection)(nil), // 16: starling.v1.TransactionRecord.Rejection
+	nil,                                 // 17: starling.v1.TransactionRecord.NumbersEntry
+	(*ItemKey)(nil),                     // 18: starling.v1.ItemKey
+	(*Condition)(nil),                   // 19: starling.v1.Condition
+	(*TimeToLive)(nil),                  // 20: starling.v1.TimeToLive
+	(Reason)(0),                         // 21: starling.v1.Reason
+	(*GetResponse)(nil),                 // 22: starling.v1.GetResponse
+	(*ItemAddress)(nil),                 // 23: starling.v1.ItemAddress
+	(*Dot)(nil),                         // 24: starling.v1.Dot
 }
 var file_starling_v1_transactions_proto_depIdxs = []int32{
 	4,  // 0: starling.v1.TransactRequest.actions:type_name -> starling.v1.TransactAction
-	16, // 1: starling.v1.TransactAction.key:type_name -> starling.v1.ItemKey
-	17, // 2: starling.v1.TransactAction.condition:type_name -> starling.v1.Condition
-	18, // 3: starling.v1.TransactAction.ttl:type_name -> starling.v1.TimeToLive
-	19, // 4: starling.v1.TransactResponse.refused:type_name -> starling.v1.Reason
-	7,  // 5: starling.v1.TransactGetRequest.items:type_name -> starling.v1.TransactItem
-	16, // 6: starling.v1.TransactItem.key:type_name -> starling.v1.ItemKey
-	20, // 7: starling.v1.TransactGetResponse.items:type_name -> starling.v1.GetResponse
-	0,  // 8: starling.v1.TransactionRecord.phase:type_name -> starling.v1.TransactionRecord.Phase
-	14, // 9: starling.v1.TransactionRecord.items:type_name -> starling.v1.TransactionRecord.Item
-	15, // 10: starling.v1.TransactionRecord.rejections:type_name -> starling.v1.TransactionRecord.Rejection
-	21, // 11: starling.v1.TransactionStep.item:type_name -> starling.v1.ItemAddress
-	22, // 12: starling.v1.TransactionStep.condition_version:type_name -> starling.v1.Dot
-	1,  // 13: starling.v1.Turn.kind:type_name -> starling.v1.Turn.Kind
-	2,  // 14: starling.v1.TurnReply.state:type_name -> starling.v1.TurnReply.State
-	21, // 15: starling.v1.TransactionRecord.Item.address:type_name -> starling.v1.ItemAddress
-	3,  // 16: starling.v1.Transactions.Transact:input_type -> starling.v1.TransactRequest
-	6,  // 17: starling.v1.Transactions.TransactGet:input_type -> starling.v1.TransactGetRequest
-	5,  // 18: starling.v1.Transactions.Transact:output_type -> starling.v1.TransactResponse
-	8,  // 19: starling.v1.Transactions.TransactGet:output_type -> starling.v1.TransactGetResponse
-	18, // [18:20] is the sub-list for method output_type
-	16, // [16:18] is the sub-list for method input_type
-	16, // [16:16] is the sub-list for extension type_name
-	16, // [16:16] is the sub-list for extension extendee
-	0,  // [0:16] is the sub-list for field type_name
+	18, // 1: starling.v1.TransactAction.key:type_name -> starling.v1.ItemKey
+	19, // 2: starling.v1.TransactAction.condition:type_name -> starling.v1.Condition
+	20, // 3: starling.v1.TransactAction.ttl:type_name -> starling.v1.TimeToLive
+	21, // 4: starling.v1.TransactResponse.refused:type_name -> starling.v1.Reason
+	14, // 5: starling.v1.TransactResponse.numbers:type_name -> starling.v1.TransactResponse.NumbersEntry
+	7,  // 6: starling.v1.TransactGetRequest.items:type_name -> starling.v1.TransactItem
+	18, // 7: starling.v1.TransactItem.key:type_name -> starling.v1.ItemKey
+	22, // 8: starling.v1.TransactGetResponse.items:type_name -> starling.v1.GetResponse
+	0,  // 9: starling.v1.TransactionRecord.phase:type_name -> starling.v1.TransactionRecord.Phase
+	15, // 10: starling.v1.TransactionRecord.items:type_name -> starling.v1.TransactionRecord.Item
+	16, // 11: starling.v1.TransactionRecord.rejections:type_name -> starling.v1.TransactionRecord.Rejection
+	17, // 12: starling.v1.TransactionRecord.numbers:type_name -> starling.v1.TransactionRecord.NumbersEntry
+	23, // 13: starling.v1.TransactionStep.item:type_name -> starling.v1.ItemAddress
+	24, // 14: starling.v1.TransactionStep.condition_version:type_name -> starling.v1.Dot
+	1,  // 15: starling.v1.Turn.kind:type_name -> starling.v1.Turn.Kind
+	2,  // 16: starling.v1.TurnReply.state:type_name -> starling.v1.TurnReply.State
+	23, // 17: starling.v1.TransactionRecord.Item.address:type_name -> starling.v1.ItemAddress
+	3,  // 18: starling.v1.Transactions.Transact:input_type -> starling.v1.TransactRequest
+	6,  // 19: starling.v1.Transactions.TransactGet:input_type -> starling.v1.TransactGetRequest
+	5,  // 20: starling.v1.Transactions.Transact:output_type -> starling.v1.TransactResponse
+	8,  // 21: starling.v1.Transactions.TransactGet:output_type -> starling.v1.TransactGetResponse
+	20, // [20:22] is the sub-list for method output_type
+	18, // [18:20] is the sub-list for method input_type
+	18, // [18:18] is the sub-list for extension type_name
+	18, // [18:18] is the sub-list for extension extendee
+	0,  // [0:18] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_transactions_proto_init() }
@@ -1470,13 +1512,14 @@ func file_starling_v1_transactions_proto_init() {
 		(*TransactAction_Touch)(nil),
 	}
 	file_starling_v1_transactions_proto_msgTypes[7].OneofWrappers = []any{}
+	file_starling_v1_transactions_proto_msgTypes[8].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_transactions_proto_rawDesc), len(file_starling_v1_transactions_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   13,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

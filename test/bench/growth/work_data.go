@@ -74,6 +74,9 @@ func itemRequests(bucket string) []work {
 		}},
 		{name: "KV.BatchPut, " + bucket, run: put(bucket, batch)},
 		{name: "KV.BatchDelete, " + bucket, before: put(bucket, batch), run: remove(bucket, batch)},
+		{name: "KV.DeleteRange, " + bucket, before: put(bucket, batch), run: func(ctx context.Context, f *fixture) error {
+			return errorOf(f.client.DeleteRange(ctx, bucket, batch[0].Partition, client.RangeDelete{From: batch[0].Sort, To: batch[0].Sort}))
+		}},
 		{name: "KV.Query, first read, " + bucket, run: queryHead(bucket), once: true, growsWith: firstRead},
 		{name: "KV.Query, " + bucket, run: queryHead(bucket)},
 		{name: "KV.Scan, " + bucket, run: scan(bucket), growsWith: scansTombstones},

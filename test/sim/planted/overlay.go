@@ -48,7 +48,7 @@ func Overlay(root, dir string) (string, error) {
 	for _, e := range slices.Concat(
 		replicationEdits, dataTypeEdits, antiEntropyEdits, rebalanceEdits, paxosEdits, historyEdits, guaranteeEdits,
 		indexEdits,
-		spanEdits, lagEdits, regionEdits,
+		spanEdits, lagEdits, regionEdits, rangeDeleteEdits,
 		backupEdits,
 		commitEdits,
 		dynamoDBEdits,
