@@ -19,6 +19,7 @@ type action struct {
 	value, ifValue           byteField
 	delta, ifAtLeast         *int64
 	ifAbsent, ifPresent      *bool
+	keepTTL                  *bool
 }
 
 func decodeAction(d decoder) (none client.Action, _ error) {
@@ -26,6 +27,7 @@ func decodeAction(d decoder) (none client.Action, _ error) {
 	all := fieldTargets{
 		"op": &a.op, "delta": &a.delta, "ttl": &a.ttl, "fence": &a.fencingToken, "context": &a.causalContext,
 		"if_absent": &a.ifAbsent, "if_present": &a.ifPresent, "if_version": &a.ifVersion, "if_at_least": &a.ifAtLeast,
+		"keep_ttl": &a.keepTTL,
 	}
 	a.value.addTo(all, "value")
 	a.ifValue.addTo(all, "if_value")
@@ -39,6 +41,9 @@ func decodeAction(d decoder) (none client.Action, _ error) {
 	fence, fenceErr := parseOptionalField(a.fencingToken, parseFencingToken)
 	if err := cmp.Or(valueErr, conditionErr, ttlErr, fenceErr, a.validate(value != nil, len(conditions))); err != nil {
 		return none, err
+	}
+	if a.keepTTL != nil {
+		ttl = append(ttl, client.KeepTTL())
 	}
 	switch opts := slices.Concat(conditions, ttl, fence); *a.op {
 	case "put":
@@ -65,6 +70,8 @@ func (a *action) validate(hasValue bool, conditions int) error {
 		return errors.New("delta is required for add, and not allowed otherwise")
 	case a.ttl != nil && (*a.op == "delete" || *a.op == "check"):
 		return errors.New("ttl is allowed only for put, add and touch")
+	case a.keepTTL != nil && *a.op != "put" && *a.op != "add":
+		return errors.New("keep_ttl is allowed only for put and add")
 	case conditions > 1:
 		return errors.New("an action can have only one condition")
 	case conditions == 0 && *a.op == "check":

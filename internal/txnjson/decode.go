@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"regexp"
 	"unicode/utf8"
 
 	"github.com/starling-db/starling/internal/jsonscan"
@@ -97,10 +98,16 @@ func listSizeError(name string) error {
 	return fmt.Errorf("%s must be a list of 1 to %d objects", name, maxItems)
 }
 
+// quotedInteger matches the form in which JavaScript can send all 64-bit integers.
+var quotedInteger = regexp.MustCompile(`^"-?[0-9]+"$`)
+
 func (d decoder) decodeScalar(name string, target any) error {
 	var raw json.RawMessage
 	if err := d.Decode(&raw); err != nil {
 		return fmt.Errorf("%s: %w", name, err)
+	}
+	if _, isInteger := target.(**int64); isInteger && quotedInteger.Match(raw) {
+		raw = raw[1 : len(raw)-1]
 	}
 	ok, want := string(raw) != "null" && raw[0] != '[' && json.Unmarshal(raw, target) == nil, ""
 	switch v := target.(type) {

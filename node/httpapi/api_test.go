@@ -34,7 +34,8 @@ func TestAPI(t *testing.T) {
 		"invalid": testInvalidRequests, "browsers": testHostAndOriginChecks,
 		"bodies": testBodyLimits, "examples": testExamples,
 		"indexes": testIndexes, "counters": testCounters, "collections": testCollections, "sessions": testSessions,
-		"transactions": testTransactions,
+		"transactions": testTransactions, "ranges": testRanges, "ttl": testTTLChanges, "numbers": testNumbers,
+		"wait": testWait,
 	} {
 		t.Run(name, func(t *testing.T) { test(newCaller(t, cluster, nil)) })
 	}
@@ -268,7 +269,7 @@ func testHostAndOriginChecks(c *apiCaller) {
 	c.do("GET linear/items/visits", "").wantValue("4")
 	c.do("OPTIONS default/items/k", "", "Origin", "https://other.example").want(403)
 	h := c.do("OPTIONS default/items/k", "", "Origin", "https://app.example").want(204).Header
-	if h.Get("Access-Control-Allow-Methods") != "GET, HEAD, PUT, DELETE" {
+	if h.Get("Access-Control-Allow-Methods") != "GET, HEAD, PUT, DELETE, PATCH" {
 		c.Errorf("unexpected preflight headers: %v", h)
 	}
 }

@@ -86,6 +86,9 @@ func (r *request) batchPut(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	if r.queryValues.Has("r") {
+		return r.sendBatch(mapSlice(r.client.BatchSet(ctx, r.bucket, items, r.opts...), r.batchWriteResult))
+	}
 	if slices.Contains(sawNothing, true) && r.contextIsCondition(ctx) {
 		return r.sendBatch(r.putSomeIfAbsent(ctx, items, sawNothing))
 	}
@@ -130,7 +133,11 @@ func (r *request) parsePutItem(in *putItemJSON) (item client.PutItem, err error)
 	} else if item.Value == nil {
 		return item, errors.New("value is required")
 	}
-	if in.Context != nil {
+	if r.queryValues.Has("r") {
+		if in.Context != nil || r.keepSiblings {
+			return item, errors.New("r applies only to puts that replace all versions")
+		}
+	} else if in.Context != nil {
 		if item.Context, err = parseContext(*in.Context); err != nil {
 			return item, fmt.Errorf("invalid context: %w", err)
 		}

@@ -2,7 +2,6 @@ package httpapi
 
 import (
 	"context"
-	"encoding/json"
 	"net/http"
 
 	"github.com/starling-db/starling/client"
@@ -42,11 +41,11 @@ func (r *request) getCounter(ctx context.Context) error {
 		return err
 	}
 	r.setExplainHeader(result.Explain)
-	sum := json.Number("0")
+	sum := "0"
 	if value, err := result.Value(); err == nil {
-		sum = json.Number(value)
+		sum = string(value)
 	}
-	return r.sendJSON(http.StatusOK, jsonObject{"value": sum})
+	return r.sendJSON(http.StatusOK, jsonObject{"value": r.integer(sum)})
 }
 
 // putCollectionEntry writes an element of a set or a field of a map. Unlike putItem, it does not
@@ -71,7 +70,7 @@ func (r *request) listSetElements(ctx context.Context) error {
 	return r.listCollectionEntries(ctx, "elements", false)
 }
 func (r *request) listMapFields(ctx context.Context) error {
-	return r.listCollectionEntries(ctx, "fields", true)
+	return r.listCollectionEntries(ctx, "fields", !r.keysOnly)
 }
 
 func (r *request) listCollectionEntries(ctx context.Context, listName string, withValues bool) error {

@@ -48,10 +48,12 @@ func (r *request) setETag(d client.Dot) {
 // the bucket is linearizable.
 func (r *request) addWriteCondition() error {
 	match, noneMatch := r.http.Header["If-Match"], r.http.Header["If-None-Match"]
+	numConditions := len(match) + len(noneMatch) + len(r.http.Header["Starling-Context"]) +
+		len(r.queryValues["if_value"]) + len(r.queryValues["if_at_least"])
 	switch {
+	case numConditions > 1:
+		return invalidf("a write can have only one of If-Match, If-None-Match, Starling-Context, if_value and if_at_least")
 	case match == nil && noneMatch == nil:
-	case match != nil && noneMatch != nil || r.causalContext != nil:
-		return invalidf("a write can have only one of If-Match, If-None-Match and Starling-Context")
 	case noneMatch != nil && noneMatch[0] != "*":
 		return invalidf("invalid If-None-Match: must be * for a write")
 	case noneMatch != nil:

@@ -2,14 +2,21 @@ package httpapi
 
 import (
 	"context"
+	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/starling-db/starling/client"
 )
 
 func (r *request) getItem(ctx context.Context) error {
+	if r.wait {
+		if err := awaitChange(r, ctx); err != nil {
+			return err
+		}
+	}
 	result, err := r.client.Get(ctx, r.bucket, r.key, r.opts...)
 	if err != nil {
 		return err
@@ -73,18 +80,43 @@ func (r *request) deleteItem(ctx context.Context) error {
 	return r.sendWriteResult(r.client.Delete(ctx, r.bucket, r.key, r.opts...))
 }
 
-// addToNumber atomically adds the delta parameter to an integer item in a linearizable bucket.
-func (r *request) addToNumber(ctx context.Context) error {
-	added, err := r.client.Add(ctx, r.bucket, r.key, r.delta, r.opts...)
-	if err != nil {
+// touchItem changes an item's TTL without rewriting its value.
+func touchItem(r *request, ctx context.Context) (err error) {
+	var touched *client.Updated
+	switch r.ttl {
+	case 0:
+		return invalidf("ttl is required: a duration, such as 30m, or none")
+	case noTTL:
+		touched, err = r.client.Persist(ctx, r.bucket, r.key, r.opts...)
+	default:
+		touched, err = r.client.Touch(ctx, r.bucket, r.key, r.ttl, r.opts...)
+	}
+	switch {
+	case errors.Is(err, client.ErrNotFound):
+		return newProblem(http.StatusNotFound, reasonNotFound, "the item has no value")
+	case errors.Is(err, client.ErrSiblings):
+		return newProblem(http.StatusConflict, "PRECONDITION_FAILED", "the item has siblings; resolve them first")
+	case err != nil:
 		return err
 	}
-	r.setExplainHeader(added.Explain)
-	body := jsonObject{"written": newWriteResultJSON(added.Written)}
-	// A zero Dot means that the sum is unknown: the write was retried, and the item was overwritten
-	// or expired in between.
-	if added.Dot != (client.Dot{}) {
-		body["value"] = added.Number
+	r.setETag(touched.Written.Dot)
+	return r.sendWriteResult(touched.Written, nil)
+}
+
+// awaitChange waits until the item differs from the version in If-None-Match or, without that header,
+// until it has a value. It leaves a quarter of the timeout for the read that follows.
+func awaitChange(r *request, ctx context.Context) error {
+	var known client.Dot
+	if tag := r.http.Header.Get("If-None-Match"); tag != "" {
+		if !etagSyntax.MatchString(tag) {
+			return invalidf("with wait, If-None-Match must be a single entity tag")
+		}
+		known = parseETag(strings.TrimPrefix(tag, "W/"))
 	}
-	return r.sendJSON(http.StatusOK, body)
+	ctx, cancel := context.WithTimeout(ctx, r.timeout*3/4)
+	defer cancel()
+	if _, err := r.client.WaitChange(ctx, r.bucket, r.key, known); ctx.Err() == nil {
+		return err
+	}
+	return nil
 }

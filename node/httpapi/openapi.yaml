@@ -76,6 +76,38 @@ components:
       in: query
       schema: {type: string}
       description: The time to live, such as 90s or 7d, or none to override the bucket's default.
+    keep_ttl: &keep_ttl
+      name: keep_ttl
+      in: query
+      schema: {type: boolean}
+      description: Whether to keep the current value's expiration time. The TTL then applies only to a new item.
+    if_value: &if_value
+      name: if_value
+      in: query
+      schema: {type: string}
+      description: The value that the item must have, encoded like a key. It needs a linearizable bucket.
+    if_at_least: &if_at_least
+      name: if_at_least
+      in: query
+      schema: {type: integer, format: int64}
+      description: The minimum of the item's current number. An absent item counts as 0.
+    int64: &int64_format
+      name: int64
+      in: query
+      schema: {type: string, enum: [string]}
+      description: Returns the values of numbers and counters as strings, which JavaScript does not round.
+    all: &all
+      name: all
+      in: query
+      schema: {type: boolean}
+      description: Whether to delete all items of the partition key. It is required without prefix, from and to.
+    wait: &wait
+      name: wait
+      in: query
+      schema: {type: boolean}
+      description: >-
+        Whether to wait until an item of a linearizable bucket differs from If-None-Match or, without
+        that header, has a value. The wait ends after three quarters of the timeout.
     timeout: &timeout
       name: timeout
       in: query
@@ -247,7 +279,8 @@ components:
         op: {type: string, enum: [put, add, touch, delete, check]}
         value: *string
         value_base64: *base64
-        delta: {type: integer, format: int64}
+        delta: &wide_integer {oneOf: [{type: integer, format: int64}, {type: string}]}
+        keep_ttl: {type: boolean, enum: [true]}
         ttl: {type: string, description: "A duration, none or keep."}
         fence: *string
         context: *string
@@ -255,7 +288,7 @@ components:
         if_present: {type: boolean, enum: [true]}
         if_value: *string
         if_value_base64: *base64
-        if_at_least: {type: integer, format: int64}
+        if_at_least: *wide_integer
         if_version: *string
     SnapshotItem:
       type: object
@@ -391,11 +424,12 @@ components:
 
 paths:
   /v1/buckets/{bucket}/items/{key}:
-    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *timeout, *explain, *if_match, *if_none_match, *session]
+    parameters: [*bucket, *key, *sort, *encoding, *r, *strict, *timeout, *explain]
     get:
       operationId: getItem
       summary: Read an item. Responses 200, 300 and 404 carry a causal context.
       x-permissions: [read]
+      parameters: [*if_match, *if_none_match, *session, *wait]
       responses:
         "200": &value {$ref: "#/components/responses/Value"}
         "300":
@@ -408,22 +442,46 @@ paths:
       operationId: putItem
       summary: Write an item. Without a context, the value replaces all existing versions.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *siblings, *fence, *context, *id]
+      parameters:
+        [*w, *durability, *ttl, *keep_ttl, *siblings, *fence, *context, *id, *session,
+        *if_match, *if_none_match, *if_value, *if_at_least]
       requestBody: *value_body
       responses: &written {"200": {$ref: "#/components/responses/Written"}, default: *problem}
     delete:
       operationId: deleteItem
       summary: Delete an item.
       x-permissions: [delete]
-      parameters: [*w, *durability, *fence, *context, *id]
+      parameters:
+        [*w, *durability, *fence, *context, *id, *session, *if_match, *if_none_match, *if_value, *if_at_least]
+      responses: *written
+    patch:
+      operationId: touchItem
+      summary: Set an item's TTL, which is required. The status is 404 without a value, and 409 with siblings.
+      x-permissions: [read, write]
+      parameters: [*w, *durability, *ttl, *fence, *id]
       responses: *written
 
   /v1/buckets/{bucket}/numbers/{key}:
+    get:
+      operationId: getNumber
+      summary: Read a decimal integer in a linearizable bucket.
+      x-permissions: [read]
+      parameters: [*bucket, *key, *sort, *encoding, *r, *int64_format, *explain, *timeout]
+      responses:
+        "200":
+          description: The value, which is 0 if the item does not exist.
+          headers: *headers
+          content:
+            application/json:
+              schema: {type: object, required: [value], properties: {value: *wide_integer}}
+        default: *problem
     post:
       operationId: addToNumber
       summary: Atomically add to a decimal integer in a linearizable bucket.
       x-permissions: [read, write]
-      parameters: [*bucket, *key, *sort, *encoding, *delta, *ttl, *fence, *explain, *timeout, *id]
+      parameters:
+        [*bucket, *key, *sort, *encoding, *delta, *ttl, *keep_ttl, *fence, *explain, *timeout, *id,
+        *int64_format, *context, *if_match, *if_none_match, *if_value, *if_at_least]
       responses:
         "200":
           description: The sum. It is absent if the write was repeated and has since been overwritten.
@@ -433,7 +491,7 @@ paths:
               schema:
                 type: object
                 properties:
-                  value: {type: integer, format: int64}
+                  value: *wide_integer
                   written: {$ref: "#/components/schemas/Written"}
         default: *problem
 
@@ -452,8 +510,42 @@ paths:
       x-permissions: [read]
       parameters: &query
         [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict,
-        *timeout, *explain]
+        *timeout, *explain, *keys_only]
       responses: *page
+    delete: &delete_range
+      operationId: deleteRange
+      summary: Delete the items of a partition key, or a range of them.
+      description: The delete is not atomic, takes at least a second, and spares later writes.
+      x-permissions: [read, delete]
+      parameters:
+        [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *durability, *timeout]
+      responses:
+        "200":
+          description: The delete has finished. The counts cover only this request.
+          content: &deleted
+            application/json:
+              schema:
+                type: object
+                required: [deleted, spared]
+                properties: {deleted: {type: integer}, spared: {type: integer}, next_page_token: *string}
+        "202":
+          description: Items may remain. The delete continues only if you repeat it with the page token.
+          content: *deleted
+        default: *problem
+
+  /v1/buckets/{bucket}/count/{key}:
+    get:
+      operationId: count
+      summary: Count the items of a partition key, the elements of a set or the fields of a map.
+      x-permissions: [read]
+      parameters: [*bucket, *key, *prefix, *from, *to, *encoding, *page_token, *r, *strict, *timeout]
+      responses:
+        "200":
+          description: The count. If there is a next page, add its count.
+          content:
+            application/json:
+              schema: {type: object, required: [count], properties: {count: {type: integer}, next_page_token: *string}}
+        default: *problem
 
   /v1/buckets/{bucket}/indexes:
     get:
@@ -545,7 +637,7 @@ paths:
       operationId: batchPut
       summary: Write many items.
       x-permissions: [write]
-      parameters: [*bucket, *w, *strict, *durability, *ttl, *siblings, *timeout]
+      parameters: [*bucket, *r, *w, *strict, *durability, *ttl, *keep_ttl, *siblings, *timeout]
       requestBody:
         required: true
         content:
@@ -572,14 +664,14 @@ paths:
       operationId: getCounter
       summary: Read a counter in a counter bucket.
       x-permissions: [read]
-      parameters: [*r]
+      parameters: [*r, *int64_format]
       responses:
         "200":
           description: The value, which is 0 if the counter does not exist. It can exceed 64 bits.
           headers: *headers
           content:
             application/json:
-              schema: {type: object, required: [value], properties: {value: {type: integer}}}
+              schema: {type: object, required: [value], properties: {value: {oneOf: [{type: integer}, {type: string}]}}}
         default: *problem
     post:
       operationId: addToCounter
@@ -624,11 +716,13 @@ paths:
       responses: *written
 
   /v1/buckets/{bucket}/sets/{key}:
+    delete: {<<: *delete_range, operationId: clearSet, summary: Remove all or a range of the elements of a set.}
     get:
       operationId: listElements
       summary: List the elements of a set in a merge bucket, in order.
       x-permissions: [read]
-      parameters: *query
+      parameters:
+        [*bucket, *key, *prefix, *from, *to, *reverse, *encoding, *limit, *page_token, *r, *strict, *timeout, *explain]
       responses:
         "200":
           description: A page of elements.
@@ -655,7 +749,7 @@ paths:
       operationId: putElement
       summary: Add an element.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *id]
+      parameters: [*w, *durability, *ttl, *keep_ttl, *id]
       responses: *written
     delete:
       operationId: removeElement
@@ -665,6 +759,7 @@ paths:
       responses: *written
 
   /v1/buckets/{bucket}/maps/{key}:
+    delete: {<<: *delete_range, operationId: clearMap, summary: Remove all or a range of the fields of a map.}
     get:
       operationId: listFields
       summary: List the fields of a map in a merge bucket, in order.
@@ -696,7 +791,7 @@ paths:
       operationId: putField
       summary: Write a field.
       x-permissions: [write]
-      parameters: [*w, *durability, *ttl, *id]
+      parameters: [*w, *durability, *ttl, *keep_ttl, *id]
       requestBody: *value_body
       responses: *written
     delete:
@@ -742,7 +837,7 @@ paths:
         is not met, the status is 412 and metadata.action is the zero-based position of the action.
         TRANSACTION_CONFLICT has the status 409, and IDEMPOTENCY_MISMATCH has 422.
       x-permissions: [read, write, delete]
-      parameters: [*timeout, *id]
+      parameters: [*timeout, *id, *int64_format]
       requestBody:
         required: true
         content:
@@ -763,7 +858,13 @@ paths:
               schema:
                 type: object
                 required: [request_id, repeated]
-                properties: {request_id: *uuid, repeated: {type: boolean}}
+                properties:
+                  request_id: *uuid
+                  repeated: {type: boolean}
+                  numbers:
+                    type: array
+                    description: The results of the add actions, with their zero-based positions.
+                    items: {type: object, properties: {action: {type: integer}, value: *wide_integer}}
         default: *problem
 
   /v1/transactions/get:

@@ -120,6 +120,10 @@ func checkJSON(schema any, text string) error {
 
 // checkSchema is stricter than JSON Schema, in that it rejects undocumented fields.
 func checkSchema(schema, v any, where string) (err error) {
+	if forms := jsonListAt(schema, "oneOf"); forms != nil {
+		matches := slices.ContainsFunc(forms, func(form any) bool { return checkSchema(form, v, where) == nil })
+		return require(matches, fmt.Sprint(where, " has the unexpected value ", v))
+	}
 	if schema == nil {
 		return fmt.Errorf("%s is undocumented", where)
 	} else if jsonAt(schema, "type") == nil {

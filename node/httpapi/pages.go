@@ -33,6 +33,7 @@ func (r *request) query(ctx context.Context) error {
 
 // queryPage reads one page of the items that have the request's partition key.
 func (r *request) queryPage(ctx context.Context) (page client.Page, err error) {
+	r.page.KeysOnly = r.keysOnly
 	for page, err = range r.client.Query(ctx, r.bucket, r.key.Partition, r.page, r.opts...) {
 		break
 	}

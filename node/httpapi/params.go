@@ -4,6 +4,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -58,6 +59,8 @@ type params struct {
 	keepSiblings  bool             // a put adds a version instead of replacing the existing ones
 	page          client.Range     // bounds, limit and resume token of a query or scan
 	keysOnly      bool
+	all           bool   // a range delete covers the whole partition key
+	wait          bool   // a read waits for the item to change
 	delta         int64  // the amount to add to a counter or number
 	leaseToken    uint64 // the fencing token of the lease to renew or release
 
@@ -87,6 +90,13 @@ func (r *request) parseParams(segments []string) (err error) {
 				return err
 			}
 		}
+	}
+	switch {
+	case r.ttl == 0 || r.route.method == http.MethodPatch: // a touch takes its TTL as an argument
+	case r.ttl == noTTL:
+		r.opts = append(r.opts, client.NoTTL())
+	default:
+		r.opts = append(r.opts, client.TTL(r.ttl))
 	}
 	for i, name := range r.route.segments {
 		if !strings.HasPrefix(name, "{") {
@@ -169,6 +179,14 @@ func (p *params) parseParam(name, text string) (err error) {
 		p.page.Reverse, err = parseBool(text)
 	case "keys_only":
 		p.keysOnly, err = parseBool(text)
+	case "all":
+		p.all, err = parseBool(text)
+	case "wait":
+		p.wait, err = parseBool(text)
+	case "int64":
+		err = require(text == "string", "must be string")
+	case "ttl":
+		p.ttl, err = parseTTL(text)
 	case "siblings":
 		p.keepSiblings, err = true, require(text == "keep", "must be keep")
 	case "delta":
@@ -208,11 +226,14 @@ func (p *params) parseCallOption(name, text string) (_ client.CallOption, err er
 	case "durability":
 		durability, err := client.ParseDurability(text)
 		return client.WithDurability(durability), err
-	case "ttl":
-		if p.ttl, err = parseTTL(text); p.ttl == noTTL {
-			return client.NoTTL(), err
-		}
-		return client.TTL(p.ttl), err
+	case "keep_ttl":
+		return optionIfTrue(text, client.KeepTTL())
+	case "if_value":
+		value, err := p.decodeKey(text)
+		return client.IfValue(value), err
+	case "if_at_least":
+		minimum, err := strconv.ParseInt(text, 10, 64)
+		return client.IfAtLeast(minimum), require(err == nil, "must be a 64-bit integer")
 	case "fence":
 		token, err := parseFencingToken(text)
 		return client.WithFence(token), err

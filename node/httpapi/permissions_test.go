@@ -73,6 +73,11 @@ func validRequest(admin *apiCaller, rt *route, bucket string) (line, body string
 		line += "?token=" + admin.do("POST "+path+"?ttl=1h", "").want(200).field("token")
 	case slices.Contains(rt.allowedParams, "confirm"):
 		line += "?confirm=" + bucket
+	case slices.Contains(rt.allowedParams, "all"):
+		line += "?all"
+	case rt.method == "PATCH" && slices.Contains(rt.segments, "items"):
+		admin.do("PUT "+path, "1").want(200)
+		line += "?ttl=1h"
 	case rt.method == "PATCH":
 		body = `{"ttl":"1h"}`
 	case slices.Contains(rt.allowedParams, "body"):

@@ -6,6 +6,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+
+	"github.com/starling-db/starling/client"
 )
 
 type routeKind int
@@ -39,8 +41,12 @@ const (
 	pageParams      = " prefix limit page_token encoding "
 	rangeParams     = pageParams + " from to reverse "
 	etagHeaders     = " If-Match If-None-Match "
-	itemWriteParams = keyParams + writeParams + etagHeaders +
-		" r fence explain Starling-Context Starling-Session Idempotency-Key "
+	conditionParams = etagHeaders + " if_value if_at_least fence Starling-Context "
+	ttlParams       = " ttl keep_ttl "
+	itemWriteParams = keyParams + writeParams + conditionParams + " r explain Starling-Session Idempotency-Key "
+
+	selectionParams   = " prefix from to page_token encoding "
+	rangeDeleteParams = selectionParams + writeParams + " r all "
 
 	entryReadParams  = readParams + " encoding explain Starling-Session "
 	entryWriteParams = writeParams + " encoding explain Starling-Session Idempotency-Key "
@@ -50,14 +56,20 @@ const bucketPath = "/v1/buckets/{bucket}"
 
 var routes = []*route{
 	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
-		keyParams+readParams+etagHeaders+"explain Starling-Session"),
-	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+"ttl siblings body"),
+		keyParams+readParams+etagHeaders+"wait explain Starling-Session"),
+	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+ttlParams+"siblings body"),
 	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, itemWriteParams),
-	newRoute("POST", bucketPath+"/numbers/{key}", writeRoute, (*request).addToNumber,
-		keyParams+"delta ttl fence explain timeout Idempotency-Key"),
+	newRoute("PATCH", bucketPath+"/items/{key}", writeRoute, touchItem,
+		keyParams+writeParams+"r ttl fence explain Idempotency-Key"),
+	newRoute("GET", bucketPath+"/numbers/{key}", readRoute, requireConflictPolicy(client.ConflictLinearizable, getNumber),
+		keyParams+"r int64 explain timeout"),
+	newRoute("POST", bucketPath+"/numbers/{key}", writeRoute, addToNumber,
+		keyParams+conditionParams+ttlParams+"delta int64 explain timeout Idempotency-Key"),
 
 	newRoute("GET", bucketPath+"/items", readRoute, (*request).scan, pageParams+readParams+"keys_only"),
-	newRoute("GET", bucketPath+"/query/{key}", readRoute, (*request).query, rangeParams+readParams+"explain"),
+	newRoute("GET", bucketPath+"/query/{key}", readRoute, (*request).query, rangeParams+readParams+"explain keys_only"),
+	newRoute("DELETE", bucketPath+"/query/{key}", writeRoute, deleteRange, rangeDeleteParams),
+	newRoute("GET", bucketPath+"/count/{key}", readRoute, countRange, selectionParams+readParams),
 	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since Last-Event-Id"),
 
 	newRoute("GET", bucketPath+"/indexes", readRoute, (*request).listIndexes, "timeout"),
@@ -67,11 +79,11 @@ var routes = []*route{
 		"equal prefix from to reverse limit page_token r timeout"),
 
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
-	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+"ttl siblings body"),
+	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+"r siblings body"),
 	newRoute("POST", bucketPath+"/batch/delete", writeRoute, (*request).batchDelete, writeParams+"r body"),
 
 	newRoute("GET", bucketPath+"/counters/{key}", readRoute, requireCounterBucket((*request).getCounter),
-		entryReadParams+"sort"),
+		entryReadParams+"sort int64"),
 	newRoute("POST", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).addToCounter),
 		entryWriteParams+"sort delta writer sequence total bucket_id"),
 	newRoute("DELETE", bucketPath+"/counters/{key}", writeRoute, requireCounterBucket((*request).deleteItem),
@@ -79,19 +91,21 @@ var routes = []*route{
 
 	newRoute("GET", bucketPath+"/sets/{key}", readRoute, requireMergeBucket((*request).listSetElements),
 		rangeParams+readParams+"explain"),
+	newRoute("DELETE", bucketPath+"/sets/{key}", writeRoute, requireMergeBucket(deleteRange), rangeDeleteParams),
 	newRoute("GET", bucketPath+"/sets/{key}/{element}", readRoute, requireMergeBucket((*request).getItem),
 		entryReadParams),
 	newRoute("PUT", bucketPath+"/sets/{key}/{element}", writeRoute, requireMergeBucket((*request).putCollectionEntry),
-		entryWriteParams+"ttl"),
+		entryWriteParams+ttlParams),
 	newRoute("DELETE", bucketPath+"/sets/{key}/{element}", writeRoute, requireMergeBucket((*request).deleteItem),
 		entryWriteParams+"r"),
 
 	newRoute("GET", bucketPath+"/maps/{key}", readRoute, requireMergeBucket((*request).listMapFields),
-		rangeParams+readParams+"explain"),
+		rangeParams+readParams+"explain keys_only"),
+	newRoute("DELETE", bucketPath+"/maps/{key}", writeRoute, requireMergeBucket(deleteRange), rangeDeleteParams),
 	newRoute("GET", bucketPath+"/maps/{key}/{field}", readRoute, requireMergeBucket((*request).getItem),
 		entryReadParams),
 	newRoute("PUT", bucketPath+"/maps/{key}/{field}", writeRoute, requireMergeBucket((*request).putCollectionEntry),
-		entryWriteParams+"ttl body"),
+		entryWriteParams+ttlParams+"body"),
 	newRoute("DELETE", bucketPath+"/maps/{key}/{field}", writeRoute, requireMergeBucket((*request).deleteItem),
 		entryWriteParams+"r"),
 
@@ -100,7 +114,7 @@ var routes = []*route{
 	newRoute("PUT", bucketPath+"/leases/{key}", writeRoute, (*request).renewLease, "encoding timeout ttl label token"),
 	newRoute("DELETE", bucketPath+"/leases/{key}", writeRoute, (*request).releaseLease, "encoding timeout token"),
 
-	newRoute("POST", "/v1/transactions/write", writeRoute, (*request).writeTransaction, "timeout Idempotency-Key body"),
+	newRoute("POST", "/v1/transactions/write", writeRoute, (*request).writeTransaction, "timeout int64 Idempotency-Key body"),
 	newRoute("POST", "/v1/transactions/get", readRoute, (*request).getSnapshot, "timeout body"),
 	newRoute("GET", "/v1/transactions/tokens/{token}", readRoute, (*request).getTransactionStatus, "timeout encoding"),
 

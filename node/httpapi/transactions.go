@@ -29,7 +29,7 @@ func (r *request) writeTransaction(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return r.sendJSON(http.StatusOK, commit)
+	return r.sendJSON(http.StatusOK, txnjson.NewResult(commit, len(w.Actions), r.queryValues.Has("int64")))
 }
 
 // getSnapshot reads several items as of one instant.

@@ -1,0 +1,21 @@
+package httpapi
+
+import "strings"
+
+func testRanges(c *apiCaller) {
+	c.do("PUT teams", `{"conflict":"merge"}`).want(201)
+	for _, field := range strings.Fields("a ab abc ac b") {
+		c.do("PUT teams/maps/k/"+field, "v").want(200)
+	}
+	c.do("GET teams/count/k", "").want(200, "count=5", "next_page_token=")
+	c.do("GET teams/count/k?prefix=ab", "").want(200, "count=2")
+	c.do("GET teams/query/k?keys_only", "").want(200, "items.0.sort_key=a", "items.0.versions.0.value=", "items.0.context=")
+	c.do("GET teams/maps/k?keys_only", "").want(200, "fields.0.name=a", "fields.0.value=")
+	for _, query := range []string{"", "all=false", "prefix=", "from=", "all&prefix=a", "all&limit=1", "all&page_token=AAAA"} {
+		c.do("DELETE teams/query/k?"+query, "").want(400)
+	}
+	c.do("DELETE default/sets/k?all", "").want(400)
+	c.do("DELETE teams/query/k?prefix=ab", "").want(200, "deleted=2", "spared=0", "next_page_token=")
+	c.do("DELETE teams/maps/k?all", "").want(200, "deleted=3")
+	c.do("GET teams/count/k", "").want(200, "count=0")
+}
