@@ -194,7 +194,7 @@ var commandsWithoutJSON = []string{
 
 // exemptCommands lists the commands whose output no script compares.
 var exemptCommands = []string{
-	"bucket defaults", "bucket show", "cluster evacuate", // new in 0.4, so no earlier output exists
+	"bucket defaults", "bucket show", "cluster evacuate", "element count", // new in 0.4, so no earlier output exists
 	"backup list", "backup now", "undo",
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",

@@ -49,10 +49,19 @@ const (
 // supportedOptions lists the options that each method supports besides Timeout. The method must reject all
 // others. A "~" marks an option that is accepted but changes nothing, because the call already
 // behaves that way. A method without a Type.Method entry uses the entry for its unqualified name.
-var supportedOptions = map[string]string{
+var supportedOptions = func() map[string]string {
+	all := maps.Clone(dataMethodOptions)
+	maps.Copy(all, adminMethodOptions)
+	return all
+}()
+
+var dataMethodOptions = map[string]string{
 	"Get":         inSession + getOptions,
 	"BatchGet":    getOptions,
 	"Query":       getOptions,
+	"Count":       commonReadOptions,
+	"DeleteRange": commonReadOptions + "W WithDurability",
+	"Clear":       commonReadOptions + "W WithDurability",
 	"Scan":        commonReadOptions + "WithResolver",
 	"Watch":       commonReadOptions, // with WatchOptions.Beginning
 	"WaitChange":  "~Sloppy ~Strict",
@@ -91,7 +100,9 @@ var supportedOptions = map[string]string{
 	"Indexes.Create": "",
 	"Indexes.List":   "",
 	"Indexes.Drop":   "",
+}
 
+var adminMethodOptions = map[string]string{
 	"Status":       "LocalOnly PartitionLags",
 	"Hints":        "LocalOnly",
 	"Tasks":        "LocalOnly",

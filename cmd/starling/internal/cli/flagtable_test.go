@@ -74,6 +74,7 @@ var (
 	contextProbes   = flagProbes{"--context $CONTEXT": `"context":`}
 	conditionProbes = flagProbes{
 		"--if-absent":              `"absent":true`,
+		"--if-at-least 3":          `"atLeast":"3"`,
 		"--if-present":             `"present":true`,
 		"--if-value v":             `"condition":{"value":"dg=="}`,
 		"--fence 0000000000000005": `"fence":"5"`,
@@ -85,7 +86,7 @@ var (
 	conditionalWriteProbes = mergeProbes(itemProbes, writeProbes, explainProbes, conditionProbes)
 	valueWriteProbes       = mergeProbes(conditionalWriteProbes, ttlProbes,
 		flagProbes{"--file $DIR/rows.csv": "--file and VALUE are mutually exclusive"})
-	numberProbes      = mergeProbes(itemProbes, ttlProbes, flagProbes{"--if-at-least 3": `"atLeast":"3"`})
+	numberProbes      = mergeProbes(itemProbes, ttlProbes, conditionProbes, contextProbes, explainProbes)
 	localProbes       = flagProbes{"--local": `"local":true`}
 	repairScopeProbes = flagProbes{"--node nobody": "nobody", "--partition 99999": "99999"}
 	policyProbes      = flagProbes{
@@ -117,12 +118,15 @@ var (
 // flagCases has an entry for every command. Commands that would start servers or processes have
 // arguments that make them fail early.
 var flagCases = map[string]flagCase{
-	"set":    {args: "k v", flags: mergeProbes(sessionProbes, valueWriteProbes, readProbes)},
-	"put":    {args: "k v", flags: mergeProbes(sessionProbes, valueWriteProbes, contextProbes)},
-	"delete": {args: "k", flags: mergeProbes(sessionProbes, conditionalWriteProbes, contextProbes, readProbes)},
+	"set": {args: "k v", flags: mergeProbes(sessionProbes, valueWriteProbes, readProbes)},
+	"put": {args: "k v", flags: mergeProbes(sessionProbes, valueWriteProbes, contextProbes)},
+	"delete": {args: "k", flags: mergeProbes(sessionProbes, conditionalWriteProbes, contextProbes, readProbes, flagProbes{
+		"--all -b counts": "DeleteRange", "--prefix p": `"prefix":"cA=="`, "--from a": `"from":"YQ=="`, "--to z": `"to":"eg=="`,
+		"--resume AAAA --all": `"resumeToken":"AAAA"`,
+	})},
 	"touch": {args: "n -b counts --ttl 1d",
 		flags: mergeProbes(itemProbes, readProbes, writeProbes, explainProbes, flagProbes{
-			"--ttl 7h": `"ms":"25200000"`,
+			"--ttl 7h": `"ms":"25200000"`, "--fence 0000000000000005": `"fence":"5"`,
 		})},
 	"get": {args: "twins", flags: mergeProbes(sessionProbes, itemProbes, readProbes, explainProbes, flagProbes{
 		"--siblings latest --file $DIR/missing/value": "/missing", "--file $NEW -o raw": "cannot be combined with -o",
@@ -135,13 +139,14 @@ var flagCases = map[string]flagCase{
 	"element add":      {args: "k e", flags: mergeProbes(sessionProbes, collectionWriteProbes, ttlProbes)},
 	"element remove":   {args: "k e", flags: mergeProbes(sessionProbes, collectionWriteProbes, readProbes)},
 	"element list":     {args: "twins -b default", flags: mergeProbes(bucketProbes, readProbes)},
+	"element count":    {args: "twins -b default", flags: mergeProbes(bucketProbes, readProbes)},
 	"element has":      {args: "k e", flags: mergeProbes(sessionProbes, bucketProbes, readProbes)},
 	"map set":          {args: "k f v", flags: mergeProbes(sessionProbes, collectionWriteProbes, ttlProbes)},
 	"map remove":       {args: "k f", flags: mergeProbes(sessionProbes, collectionWriteProbes, readProbes)},
 	"map get":          {args: "twins -b default", flags: mergeProbes(sessionProbes, bucketProbes, readProbes)},
 	"query": {args: "default twins", flags: mergeProbes(positionalBucketProbes, readProbes, explainProbes, flagProbes{
-		"--index i": `"index":"i"`,
-		"--from a":  `"from":"YQ=="`, "--to z": `"to":"eg=="`, "--prefix p": `"from":"cA=="`,
+		"--index i": `"index":"i"`, "--keys-only": `"keysOnly":true`, "--count": `"countOnly":true`,
+		"--from a": `"from":"YQ=="`, "--to z": `"to":"eg=="`, "--prefix p": `"from":"cA=="`,
 		"--limit 7": `"limit":7`, "--reverse": `"reverse":true`, "--explain -o json": "coordinated by",
 	})},
 	"scan": {flags: mergeProbes(positionalBucketProbes, readProbes, flagProbes{
@@ -149,6 +154,8 @@ var flagCases = map[string]flagCase{
 	}, testedIn("testdata/scenarios/listing.txt", "--prefix"))},
 	"watch": {args: "default", flags: mergeProbes(positionalBucketProbes, flagProbes{
 		"--from 1s": `"fromMs":`, "--prefix p": `"prefix":"cA=="`,
+		// The client rejects these without --from beginning, which shows that they reach it.
+		"--read all": "option (R)", "--consistency all": "option (Consistency)", "--strict": "Strict)", "--sloppy": "(Sloppy",
 	})},
 	"ring": {args: "k", flags: bucketProbes},
 	"import": {args: "rows $DIR/rows.csv --partition-key id --state $NEW", flags: mergeProbes(writeProbes, flagProbes{

@@ -17,7 +17,7 @@ var collectionBucket = client.Bucket{Name: "collections", Conflict: client.Confl
 const collectionBucketHelp = `
 
 The bucket must have the conflict policy merge; the default bucket, "collections", is created by the
-first write.`
+first write. To remove everything, run: starling delete KEY --all -b collections`
 
 func elementCommand(env *cmdenv.Env) *cobra.Command {
 	cmd := &cobra.Command{
@@ -40,6 +40,10 @@ elements. An add wins over a concurrent remove.` + collectionBucketHelp,
 		Use: "list KEY", Short: "List the elements of a set", Args: cobra.ExactArgs(1),
 		Long:    "List the elements of a set in byte order, one per line.",
 		Example: "  starling element list team:7",
+	}), collectionReadCommand(env, countElements, &cobra.Command{
+		Use: "count KEY", Short: "Count the elements of a set", Args: cobra.ExactArgs(1),
+		Long:    "Print the number of elements of a set.",
+		Example: "  starling element count team:7",
 	}), collectionReadCommand(env, hasElement, &cobra.Command{
 		Use: "has KEY ELEMENT", Short: "Check whether a set has an element", Args: cobra.ExactArgs(2),
 		Long:    "Print true if the set has the element. Otherwise, print false and exit with code 5.",
@@ -149,7 +153,7 @@ func collectionReadCommand(
 	f.addBucketFlag(cmd)
 	f.setDefaultBucket(cmd, collectionBucket.Name)
 	f.AddReadFlags(cmd)
-	if cmd.Name() != "list" {
+	if cmd.Name() != "list" && cmd.Name() != "count" {
 		f.addSessionFlag(cmd)
 	}
 	return cmd
@@ -200,6 +204,11 @@ func listElements(ctx context.Context, c collectionCall) error {
 		}
 	}
 	return nil
+}
+
+func countElements(ctx context.Context, c collectionCall) error {
+	count, err := c.collection().Count(ctx, c.opts...)
+	return showCount(c.env, count, err)
 }
 
 func hasElement(ctx context.Context, c collectionCall) error {

@@ -29,9 +29,14 @@ func (f *requestFlags) addConditionFlags(cmd *cobra.Command) {
 	flags.StringVar(&c.ifVersion, "if-version", "",
 		"write only if the item has this version: HLC@ACTOR (see starling get -o json) or an HTTP ETag")
 	flags.StringVar(&c.ifValue, "if-value", "", "write only if the item has this value")
-	flags.StringVar(&c.fencingToken, "fence", "",
+	flags.StringVar(&c.ifAtLeast, "if-at-least", "", "write only if the item is a number of at least this minimum")
+	f.addFenceFlag(cmd)
+	cmd.MarkFlagsMutuallyExclusive("if-absent", "if-present", "if-version", "if-value", "if-at-least")
+}
+
+func (f *requestFlags) addFenceFlag(cmd *cobra.Command) {
+	cmd.Flags().StringVar(&f.condition.fencingToken, "fence", "",
 		"fencing token of a lease; the write fails if a later lease holder has written the item")
-	cmd.MarkFlagsMutuallyExclusive("if-absent", "if-present", "if-version", "if-value")
 }
 
 // options converts the flags to call options.

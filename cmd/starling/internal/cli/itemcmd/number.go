@@ -65,8 +65,9 @@ The exit code is 7 if the --if-at-least condition is not met or the item's value
 	}
 	f.addItemFlags(cmd)
 	f.addTTLFlags(cmd)
-	cmd.Flags().StringVar(&f.condition.ifAtLeast, "if-at-least", "",
-		"update the number only if its current value is at least this minimum")
+	f.addConditionFlags(cmd)
+	f.addContextFlag(cmd)
+	f.addExplainFlag(cmd)
 	return cmd
 }
 
@@ -96,9 +97,8 @@ func showCounterResult(env *cmdenv.Env, f *requestFlags, added *client.Added) er
 			Number: sum, WriteResult: render.NewWriteResult(f.bucket, added.Written),
 		})
 	}
-	if sum == nil {
-		return nil
+	if sum != nil {
+		fmt.Fprintln(env.Stdout, *sum)
 	}
-	_, err := fmt.Fprintln(env.Stdout, *sum)
-	return err
+	return explainOnStderr(env, added.Explain)
 }

@@ -3,6 +3,7 @@ package itemcmd
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"iter"
 	"slices"
 
@@ -18,7 +19,7 @@ func queryCommand(env *cmdenv.Env) *cobra.Command {
 	f := requestFlags{env: env}
 	var from, to, prefix, index string
 	var limit int
-	var reverse bool
+	var reverse, keysOnly, count bool
 	cmd := &cobra.Command{
 		Use:   "query BUCKET PARTITION_KEY",
 		Short: "Read a range of items that share a partition key",
@@ -36,7 +37,7 @@ A query does not read from a snapshot: items written while it runs may or may no
 			if limit < 0 {
 				return cmdenv.Usagef("invalid --limit %d: must not be negative", limit)
 			}
-			r := client.Range{Prefix: []byte(prefix), Limit: limit, Reverse: reverse}
+			r := client.Range{Prefix: []byte(prefix), Limit: limit, Reverse: reverse, KeysOnly: keysOnly}
 			if cmd.Flags().Changed("from") {
 				r.From = []byte(from)
 			}
@@ -52,7 +53,11 @@ A query does not read from a snapshot: items written while it runs may or may no
 			}
 			f.bucket = args[0]
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-				l := pagePrinter{env: env, bucket: f.bucket, showValues: true}
+				if count {
+					n, err := c.Count(ctx, f.bucket, partition, r, opts...)
+					return showCount(env, n, err)
+				}
+				l := pagePrinter{env: env, bucket: f.bucket, showValues: !keysOnly}
 				return l.show(c.Query(ctx, f.bucket, partition, r, opts...))
 			})
 		},
@@ -64,9 +69,26 @@ A query does not read from a snapshot: items written while it runs may or may no
 	flags.StringVar(&prefix, "prefix", "", "return only items whose sort key has this prefix")
 	flags.IntVar(&limit, "limit", 0, "maximum number of items to return (0 means no limit)")
 	flags.BoolVar(&reverse, "reverse", false, "return items in descending order of sort key")
+	flags.BoolVar(&keysOnly, "keys-only", false, "return keys without values")
+	flags.BoolVar(&count, "count", false, "print only the number of items")
 	f.AddReadFlags(cmd)
 	f.addExplainFlag(cmd)
+	for _, other := range []string{"index", "keys-only", "explain"} {
+		cmd.MarkFlagsMutuallyExclusive("count", other)
+	}
 	return cmd
+}
+
+// showCount prints the result of a count, or returns its error.
+func showCount(env *cmdenv.Env, count int64, err error) error {
+	if err != nil {
+		return err
+	}
+	if env.Output == cmdenv.JSON {
+		return env.WriteJSON(map[string]int64{"count": count})
+	}
+	_, err = fmt.Fprintln(env.Stdout, count)
+	return err
 }
 
 func scanCommand(env *cmdenv.Env) *cobra.Command {

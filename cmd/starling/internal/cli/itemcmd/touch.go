@@ -56,6 +56,7 @@ siblings.`,
 	f.AddReadFlags(cmd)
 	f.AddWriteFlags(cmd)
 	f.addExplainFlag(cmd)
+	f.addFenceFlag(cmd)
 	cmd.Flags().Var(&ttl, "ttl", "new time to live, such as 90s or 7d (\"none\" disables expiration)")
 	return cmd
 }

@@ -67,16 +67,27 @@ func transactionWriteCommand(env *cmdenv.Env) *cobra.Command {
 				if err != nil {
 					return err
 				}
-				if commit.Repeated {
-					return showTransactionOutcome(env, commit, "already committed")
-				}
-				return showTransactionOutcome(env, commit, "committed")
+				return showCommit(env, txnjson.NewResult(commit, len(w.Actions), false))
 			})
 		},
 	}
 	cmd.Flags().StringVar(&token, "token", "",
 		"idempotency token; for ten minutes after the commit, repeating the command has no effect")
 	return cmd
+}
+
+func showCommit(env *cmdenv.Env, result txnjson.Result) error {
+	if env.Output == cmdenv.JSON {
+		return render.EncodeJSON(env.Stdout, result)
+	}
+	if result.Repeated {
+		fmt.Fprint(env.Stdout, "already ")
+	}
+	fmt.Fprintln(env.Stdout, "committed")
+	for _, n := range result.Numbers {
+		env.FlushNotef("actions[%d] = %v", n.Action, n.Value)
+	}
+	return nil
 }
 
 func transactionGetCommand(env *cmdenv.Env) *cobra.Command {

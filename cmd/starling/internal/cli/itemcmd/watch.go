@@ -21,6 +21,7 @@ const (
 
 func watchCommand(env *cmdenv.Env) *cobra.Command {
 	var from, prefix string
+	f := requestFlags{env: env}
 	cmd := &cobra.Command{
 		Use:   "watch BUCKET",
 		Short: "Stream the change feed of a bucket",
@@ -33,7 +34,7 @@ checkpoint lines with an "until" timestamp, which means that all changes before 
 delivered. To resume the feed, pass that time to --from within 24 hours. The exit code is 7 if the
 requested changes are no longer retained.
 
---from beginning prints all existing items first, and then continues with new changes.`,
+--from beginning prints all existing items first. The consistency flags apply only to that scan.`,
 		Example: `  starling watch carts
   starling watch carts --prefix user:42 -o json
   starling watch carts --from 2026-05-04T12:03:06Z -o json
@@ -44,17 +45,18 @@ requested changes are no longer retained.
 			if err != nil {
 				return err
 			}
-			return env.WithClient(cmd.Context(), func(c *client.Client) error {
+			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
 				s := &changePrinter{
 					env: env, bucket: args[0], table: render.NewTable("TIME", "PARTITION KEY", "SORT KEY", "VALUE"),
 				}
-				return s.show(cmd.Context(), c, o)
+				return s.show(ctx, c, o, opts)
 			})
 		},
 	}
 	cmd.Flags().StringVar(&from, "from", fromNow,
 		"where to start: now, beginning, a time such as 2026-05-04T12:03:06Z, or an age such as 5m")
 	cmd.Flags().StringVar(&prefix, "prefix", "", "show only items whose partition key has this prefix")
+	f.AddReadFlags(cmd)
 	return cmd
 }
 
@@ -81,8 +83,8 @@ type changePrinter struct {
 	checkpoint time.Time
 }
 
-func (s *changePrinter) show(ctx context.Context, c *client.Client, o client.WatchOptions) error {
-	for changes, err := range c.Watch(ctx, s.bucket, o) {
+func (s *changePrinter) show(ctx context.Context, c *client.Client, o client.WatchOptions, opts []client.CallOption) error {
+	for changes, err := range c.Watch(ctx, s.bucket, o, opts...) {
 		if err != nil && ctx.Err() != nil { // interrupted by the user
 			if !s.checkpoint.IsZero() {
 				s.env.FlushNotef("To resume the change feed, use --from %s", s.checkpoint.UTC().Format(time.RFC3339))

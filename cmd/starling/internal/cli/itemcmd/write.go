@@ -123,18 +123,16 @@ func readFile(path string) ([]byte, error) {
 
 func deleteCommand(env *cmdenv.Env) *cobra.Command {
 	f := requestFlags{env: env}
+	var ranged rangeDeleteFlags
 	cmd := &cobra.Command{
 		Use:   "delete KEY...",
 		Short: "Delete one or more items",
-		Long: `Delete one or more items. By default, the command deletes all versions that a read would return now.
-With --context, it deletes only the versions that you read when you obtained that causal context.
-Deleting an item that does not exist is not an error. Every argument is a key; -b selects the bucket.
-
-To delete an item that has a sort key, pass --sort. Other items with the same partition key are not
-affected. In a linearizable bucket, the --if-* flags make the delete conditional (compare-and-set).`,
-		Example: `  starling delete greeting
-  starling delete cart:42 cart:43
-  starling delete -b readings sensor-7 --sort 2026-01-31T12:00:00Z -w all`,
+		Long: `Delete one or more items, with all versions that a read would return now. Deleting an item that does
+not exist is not an error. Every argument is a key; -b selects the bucket, and --sort a sort key.
+--all, --prefix, --from and --to delete many items of one partition key, which also clears a set or
+map. Such a delete is not atomic, takes at least a second, and spares later writes.`,
+		Example: `  starling delete cart:42 cart:43
+  starling delete -b messages ann --all`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 && f.causalContext != "" {
@@ -143,6 +141,9 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
 			keys, err := f.keys(args)
 			if err != nil {
 				return err
+			}
+			if ranged.isSet(cmd) {
+				return ranged.run(cmd, &f, keys)
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
 				f.warnIfBucketName(cmd, c, keys...)
@@ -159,7 +160,7 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
 						return err
 					}
 					if hint := sortKeyAdvice(ctx, env, c, f.bucket, key); hint != "" {
-						env.FlushNotef("%s", hint)
+						env.FlushNotef("%s\nThese items remain. To delete them too, add --all.", hint)
 					}
 				}
 				return nil
@@ -173,6 +174,7 @@ affected. In a linearizable bucket, the --if-* flags make the delete conditional
 	f.addExplainFlag(cmd)
 	f.addSessionFlag(cmd)
 	f.addConditionFlags(cmd)
+	ranged.add(cmd)
 	return cmd
 }
 

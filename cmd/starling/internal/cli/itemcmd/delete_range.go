@@ -1,0 +1,114 @@
+package itemcmd
+
+import (
+	"context"
+	"encoding/base64"
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/internal/humanize"
+)
+
+// rangeDeleteFlags holds the flags that make "starling delete" delete a range of sort keys.
+type rangeDeleteFlags struct {
+	all                      bool
+	from, to, prefix, resume string
+}
+
+// singleDeleteFlags lists the flags of "starling delete" that a range delete rejects.
+var singleDeleteFlags = []string{
+	"sort", "context", "explain", "session", "fence", "if-absent", "if-present", "if-version", "if-value", "if-at-least",
+}
+
+func (d *rangeDeleteFlags) add(cmd *cobra.Command) {
+	flags := cmd.Flags()
+	flags.BoolVar(&d.all, "all", false, "delete all items of the partition key")
+	flags.StringVar(&d.prefix, "prefix", "", "delete the items whose sort key has this prefix")
+	flags.StringVar(&d.from, "from", "", "delete the items from this sort key (inclusive)")
+	flags.StringVar(&d.to, "to", "", "delete the items up to this sort key (inclusive)")
+	flags.StringVar(&d.resume, "resume", "", "continue the interrupted range delete that printed this `TOKEN`")
+}
+
+func (d *rangeDeleteFlags) isSet(cmd *cobra.Command) bool {
+	return d.all || slices.ContainsFunc([]string{"prefix", "from", "to", "resume"}, cmd.Flags().Changed)
+}
+
+func (d *rangeDeleteFlags) parse(cmd *cobra.Command) (r client.RangeDelete, err error) {
+	if i := slices.IndexFunc(singleDeleteFlags, cmd.Flags().Changed); i >= 0 {
+		return r, cmdenv.Usagef("--%s applies to a single item, not to a range", singleDeleteFlags[i])
+	}
+	for name, bound := range map[string]*[]byte{"prefix": &r.Prefix, "from": &r.From, "to": &r.To} {
+		flag := cmd.Flags().Lookup(name)
+		if !flag.Changed {
+			continue
+		}
+		*bound = []byte(flag.Value.String())
+		if len(*bound) == 0 { // probably an unset shell variable
+			return r, cmdenv.Usagef("--%s must not be empty; to delete all items, use --all", name)
+		}
+	}
+	if isBounded := d.prefix+d.from+d.to != ""; isBounded == d.all {
+		return r, cmdenv.Usagef("specify either --all, or a range with --prefix, --from or --to")
+	}
+	if r.Resume, err = base64.RawURLEncoding.DecodeString(d.resume); err != nil {
+		return r, cmdenv.Usagef("invalid --resume: must be the token that an interrupted delete printed")
+	}
+	return r, nil
+}
+
+func (d *rangeDeleteFlags) run(cmd *cobra.Command, f *requestFlags, keys []client.Key) error {
+	if len(keys) > 1 {
+		return cmdenv.Usagef("a range delete takes one KEY; -b selects the bucket")
+	}
+	r, err := d.parse(cmd)
+	if err != nil {
+		return err
+	}
+	return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+		// The keys of a DynamoDB table may be numbers.
+		partition := keys[0].Partition
+		bounds, err := toStoredKeys(ctx, c, f.bucket,
+			[]client.Key{{Partition: partition, Sort: r.From}, {Partition: partition, Sort: r.To}})
+		if err != nil {
+			return err
+		}
+		r.From = bounds[0].Sort
+		r.To = bounds[1].Sort
+		return deleteRange(ctx, f, c, bounds[0].Partition, r, opts)
+	})
+}
+
+func deleteRange(
+	ctx context.Context, f *requestFlags, c *client.Client, partition []byte, r client.RangeDelete, opts []client.CallOption,
+) error {
+	items := func(n int64) string { return humanize.Plural(int(n), "item", "items") }
+	bar := f.env.NewProgress("deleting", -1, false)
+	r.Progress = func(d client.Deleted) error {
+		bar.Update(d.Items, 0, items(d.Items))
+		return nil
+	}
+	d, err := c.DeleteRange(ctx, f.bucket, partition, r, opts...)
+	bar.Finish()
+	if err != nil {
+		if len(d.Resume) > 0 {
+			f.env.FlushNotef("Stopped after deleting %s. To continue, repeat the command with --resume=%s",
+				items(d.Items), base64.RawURLEncoding.EncodeToString(d.Resume))
+		}
+		return err
+	}
+	switch f.env.Output {
+	case cmdenv.JSON:
+		return f.env.WriteJSON(map[string]any{"bucket": f.bucket, "deleted": d.Items, "spared": d.Spared})
+	case cmdenv.Raw:
+	default:
+		fmt.Fprintf(f.env.Stdout, "deleted %s from bucket %s\n", items(d.Items), f.printableBucket())
+	}
+	if d.Spared > 0 {
+		f.env.FlushNotef("Kept %s written after the delete began.", items(d.Spared))
+	}
+	return nil
+}
