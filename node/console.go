@@ -12,14 +12,13 @@ import (
 	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
-	"github.com/starling-db/starling/node/kv"
 	"github.com/starling-db/starling/node/telemetry"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 // Inside gives the web console in-process access to a node's services and settings.
 type Inside struct {
-	// Conn calls the Cluster and KV services in-process, with the same admission checks as the
+	// Conn calls the Cluster and data services in-process, with the same admission checks as the
 	// client port. A call's context must derive from an HTTP request, which identifies the caller.
 	Conn grpc.ClientConnInterface
 	// Private reports whether the HTTP request that the context belongs to arrived over TLS.
@@ -43,11 +42,9 @@ func (n *Node) newConsole() http.Handler {
 	if n.opts.Console == nil || !n.cfg.Console {
 		return nil
 	}
-	return n.opts.Console(Inside{
-		Conn: inprocess.NewConn(n.admission,
-			inprocess.Service{ServiceDesc: n.admission.KVServiceDesc(), Impl: n.kv},
-			inprocess.Service{ServiceDesc: n.admission.GuaranteesServiceDesc(), Impl: kv.NewSessionGuarantees(n.kv)},
-			inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin}),
+	services := append(n.dataServices(), inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})
+	console := n.opts.Console(Inside{
+		Conn: inprocess.NewConn(n.admission, services...),
 		Private: func(ctx context.Context) bool {
 			c := tlsconn.FromContext(ctx)
 			return c != nil && c.UsesTLS
@@ -61,6 +58,15 @@ func (n *Node) newConsole() http.Handler {
 		},
 		History: n.activity.LastHourLoad,
 		Rights:  n.cfg.Rights(), Hosts: localHostnames(n.cfg), Cluster: n.cfg.Cluster, Node: n.cfg.Name,
+	})
+	if console == nil {
+		return nil
+	}
+	// Shutdown waits for HTTP requests before it closes the store, so a scan must end with its request.
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		ctx, closeStreams := inprocess.WithStreams(r.Context())
+		defer closeStreams()
+		console.ServeHTTP(w, r.WithContext(ctx))
 	})
 }
 

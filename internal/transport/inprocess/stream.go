@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"io"
+	"sync"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -35,12 +36,29 @@ func (c *Conn) NewStream(
 		ctx: ctx, request: make(chan proto.Message, 1), replies: make(chan proto.Message),
 		replyConsumed: make(chan struct{}),
 	}
-	c.handlerWG.Go(func() {
+	handlers, ok := ctx.Value(streamHandlersKey{}).(*sync.WaitGroup)
+	if !ok {
+		handlers = &c.handlerWG
+	}
+	handlers.Go(func() {
 		defer close(s.replies)
 		info := &grpc.StreamServerInfo{FullMethod: method, IsServerStream: true}
 		s.err = cmp.Or(toStatus(c.interceptor.StreamInterceptor(h.impl, serverStream{s}, info, h.Handler)), io.EOF)
 	})
 	return clientStream{s}, nil
+}
+
+type streamHandlersKey struct{}
+
+// WithStreams returns a context that owns the streams opened with it, so Conn.Wait does not wait for
+// them. closeStreams cancels the context and waits until their handlers have returned.
+func WithStreams(ctx context.Context) (_ context.Context, closeStreams func()) {
+	handlers := new(sync.WaitGroup)
+	ctx, cancel := context.WithCancel(context.WithValue(ctx, streamHandlersKey{}, handlers))
+	return ctx, func() {
+		cancel()
+		handlers.Wait()
+	}
 }
 
 // Wait blocks until the handlers of all streams and detached calls have returned. It must not run
