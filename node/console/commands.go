@@ -32,11 +32,31 @@ func itemCommand(verb, bucket string, key client.Key, args []string, flags ...st
 	return shellquote.Command("starling "+verb, args, append(itemFlags, flags...)...)
 }
 
-// keyArgument returns key, or placeholder if key contains a NUL byte. A shell would truncate such a
-// key, and the command would then address another item.
+// maxArgumentBytes is the size of the longest key that a suggested command contains.
+const maxArgumentBytes = 2 << 10
+
+// keyArgument returns key, or placeholder if key is too long to show or contains a NUL byte. A shell
+// would truncate the key at that byte, and the command would then address another item.
 func keyArgument(key []byte, placeholder string) string {
-	if bytes.IndexByte(key, 0) >= 0 {
+	if len(key) > maxArgumentBytes || bytes.IndexByte(key, 0) >= 0 {
 		return placeholder
 	}
 	return string(key)
+}
+
+// keyFlag returns a flag with key as its value, or nil if key is empty.
+func keyFlag(name string, key []byte) []string {
+	if len(key) == 0 {
+		return nil
+	}
+	return []string{name, keyArgument(key, "KEY")}
+}
+
+// rangeFlags returns the flags of "starling query" that select r.
+func rangeFlags(r client.Range) []string {
+	flags := slices.Concat(keyFlag("--from", r.From), keyFlag("--to", r.To), keyFlag("--prefix", r.Prefix))
+	if r.Reverse {
+		flags = append(flags, "--reverse")
+	}
+	return flags
 }

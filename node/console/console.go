@@ -1,6 +1,7 @@
 // Package console implements the web console that each node serves on its HTTP port. The console
 // shows the node's view of the cluster, the results of health checks, and suggested commands. It
-// can stage and apply topology changes and start or cancel tasks, but it cannot delete data.
+// can browse items, stage and apply topology changes, and start or cancel tasks, but it cannot
+// write or delete items.
 //
 // The console accesses the cluster only through the client API, as the logged-in user, so the usual
 // permissions apply. Pages are rendered on the server. JavaScript adds automatic refresh and a few
@@ -34,6 +35,7 @@ type Cluster interface {
 	Get(ctx context.Context, bucket string, key client.Key, opts ...client.CallOption) (*client.Result, error)
 	Query(ctx context.Context, bucket string, partition []byte, r client.Range,
 		opts ...client.CallOption) iter.Seq2[client.Page, error]
+	Scan(ctx context.Context, bucket string, s client.ScanOptions, opts ...client.CallOption) iter.Seq2[client.Page, error]
 	StageChanges(context.Context, client.Staging, ...client.CallOption) ([]client.RingChange, error)
 	ApplyChanges(ctx context.Context, plan string, opts ...client.CallOption) (epoch uint64, task string, err error)
 	AbortMove(context.Context, ...client.CallOption) (epoch uint64, err error)
@@ -42,9 +44,23 @@ type Cluster interface {
 	Login(ctx context.Context, user, password string, opts ...client.CallOption) (client.Token, error)
 }
 
+// Indexes is the part of client.Indexes that the console uses.
+type Indexes interface {
+	List(context.Context, ...client.CallOption) ([]client.Index, error)
+	Query(ctx context.Context, name string, r client.IndexRange, opts ...client.CallOption) iter.Seq2[client.Page, error]
+}
+
+// SchemaFact is one line in the summary of a bucket's schema, as plain text.
+type SchemaFact struct{ Name, Value string }
+
 // Options holds the console's configuration and dependencies.
 type Options struct {
 	Cluster Cluster
+	// Indexes returns the indexes of a bucket.
+	Indexes func(bucket string) Indexes
+	// DescribeSchema, if set, summarizes a bucket's schema, which is opaque to the console. It
+	// returns nil if it does not know the format.
+	DescribeSchema func(client.Bucket) []SchemaFact
 	// IsEncrypted reports whether the connection of a request is encrypted.
 	IsEncrypted func(context.Context) bool
 	// User returns the authenticated user of a request, or "" if there is none.
@@ -70,6 +86,8 @@ type console struct {
 	// downloadSem is a semaphore that limits concurrent downloads. Each value stays in memory until
 	// the browser, which may be slow, has received it.
 	downloadSem chan struct{}
+	// dataPageSem is a semaphore that limits the pages that read items.
+	dataPageSem chan struct{}
 }
 
 // maxConcurrentDownloads is the maximum number of concurrent value downloads.
@@ -84,6 +102,7 @@ func New(o Options) http.Handler {
 		Options: o, statusCache: newCache[*client.Status](), findingsCache: newCache[[]doctor.Finding](),
 		eventsCache: newCache[[]event](), activityCaches: make(map[string]*cache[*client.Activity]),
 		downloadSem: make(chan struct{}, maxConcurrentDownloads),
+		dataPageSem: make(chan struct{}, maxConcurrentDataPages),
 	}
 	for _, r := range chartRanges {
 		c.activityCaches[r.Name] = new(newCache[*client.Activity]())
@@ -92,7 +111,7 @@ func New(o Options) http.Handler {
 	for pattern, p := range map[string]pageLoader{
 		"GET /{$}": c.loadOverviewPage, "GET /nodes": c.loadNodesPage, "GET /nodes/{name}": c.loadNodePage,
 		"GET /ring": c.loadRingPage, "GET /events": c.loadEventsPage, "GET /conflicts": c.loadConflictsPage,
-		"GET /buckets": c.loadBucketsPage, "GET /key": c.loadKeyPage,
+		"GET /buckets": c.loadBucketsPage, "GET /bucket": c.loadBucketPage,
 		"GET /changes": c.loadChangesPage, "GET /tasks": c.loadTasksPage, "GET /tasks/{id}": c.loadTaskPage,
 		"GET /backups": c.loadBackupsPage,
 		"GET /access":  c.loadAccessPage, "GET /": c.notFound,
@@ -106,11 +125,23 @@ func New(o Options) http.Handler {
 	} {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) { c.handleAction(w, r, change) })
 	}
-	mux.HandleFunc("GET /value", c.serveValue)
+	c.addDataRoutes(mux)
 	mux.HandleFunc("GET /number", c.serveStatusFingerprint)
 	mux.HandleFunc("GET /login", c.loginPage)
 	mux.HandleFunc("POST /login", c.login)
 	mux.HandleFunc("POST /logout", c.logout)
 	mux.Handle("GET /static/", staticHandler())
 	return c.securityMiddleware(http.NewCrossOriginProtection().Handler(mux))
+}
+
+// addDataRoutes adds the routes that read items. They also accept POST; see maxLinkBytes.
+func (c *console) addDataRoutes(mux *http.ServeMux) {
+	for _, method := range []string{"GET ", "POST "} {
+		for path, p := range map[string]pageLoader{
+			"/items": c.loadItemsPage, "/partition": c.loadPartitionPage, "/index": c.loadIndexPage, "/key": c.loadKeyPage,
+		} {
+			mux.HandleFunc(method+path, func(w http.ResponseWriter, r *http.Request) { c.servePage(w, r, c.dataPage(p)) })
+		}
+		mux.HandleFunc(method+"/value", c.serveValue)
+	}
 }

@@ -28,6 +28,9 @@ const (
 	maxPageTime  = 50 * time.Millisecond
 )
 
+// fakeBucket is the parameter that selects a bucket of the fake cluster.
+const fakeBucket = "bucket=team-001-shopping-carts"
+
 // pagePaths covers every page of the console.
 var pagePaths = []string{
 	"/", "/nodes", "/nodes?page=3&state=alive", "/nodes/starling-eu-central-001",
@@ -36,6 +39,8 @@ var pagePaths = []string{
 	"/key?bucket=team-001-shopping-carts&key=cart:42", "/changes", "/tasks", "/tasks/n1-1", "/backups",
 	"/access", "/login", "/events", "/?range=24h", "/nodes/starling-eu-central-002?range=6h",
 	"/conflicts", "/conflicts?bucket=sessions",
+	"/bucket?" + fakeBucket, "/items?" + fakeBucket, "/partition?" + fakeBucket, "/partition?key=a&" + fakeBucket,
+	"/index?index=by-price&" + fakeBucket,
 }
 
 func newFakeCluster(t testing.TB, nodes, partitions int) *manynodes.Cluster {

@@ -29,6 +29,32 @@ func TestFormatValue(t *testing.T) {
 	}
 }
 
+func TestDeepJSONIsNotIndented(t *testing.T) {
+	nested := func(depth int) string { return strings.Repeat("[", depth) + strings.Repeat("]", depth) }
+	for value, want := range map[string]string{
+		nested(maxIndentedDepth):                                   "JSON",
+		nested(maxIndentedDepth + 1):                               "text",
+		`["\"` + nested(100) + `"]`:                                "JSON",
+		`["` + strings.Repeat("]", 100) + `",` + nested(100) + "]": "text",
+	} {
+		if got := formatValue([]byte(value), maxShownBytes).Form; got != want {
+			t.Errorf("%s is shown as %s, want %s", value, got, want)
+		}
+	}
+}
+
+func TestKeyPreview(t *testing.T) {
+	for key, want := range map[string]string{
+		"": "(empty)", "a b": "a b", " ": "0x20", "a\n": "0x610a", "\u202e": "0xe280ae",
+		"x" + strings.Repeat("ü", 60): "x" + strings.Repeat("ü", 49) + "…",
+		strings.Repeat("\xff", 33):    "0x" + strings.Repeat("ff", 32) + "…",
+	} {
+		if got := keyPreview([]byte(key)); got != want {
+			t.Errorf("keyPreview(%q) = %q, want %q", key, got, want)
+		}
+	}
+}
+
 func TestItemCommand(t *testing.T) {
 	for want, of := range map[string]struct {
 		bucket string

@@ -1,9 +1,7 @@
 package console
 
 import (
-	"bytes"
 	"cmp"
-	"encoding/base64"
 	"encoding/hex"
 	"fmt"
 	"mime"
@@ -34,31 +32,26 @@ type keyPage struct {
 	Partition               int
 	Located                 bool // true if Owners and Partition are set
 	Trace                   *traceView
-	Items                   []itemRow
-	Next                    string // link to the next page of Items
-	ItemsProblem            string // the error from listing Items
+	Linearizable            bool
+	ReadAll                 *link // repeats the read with R=all; nil if that is impossible or was done
+	// LongKey holds the item's parameters if they do not fit in a URL. The versions then share one
+	// download form, so that the page does not repeat the key for each.
+	LongKey url.Values
+	Items   itemList // the items with the same partition key
+	Query   *link    // leads to the page of the partition key
 }
 
-// versionView is one version of an item, formatted for display. Download is the URL of its value.
+// versionView is one version of an item, formatted for display. Download is the URL of its value,
+// or empty if keyPage.LongKey is set. ID identifies the version in a download.
 type versionView struct {
 	Time, Dot, Expires, Size string
 	Deleted                  bool
 	formattedValue
-	Download string
+	ID, Download string
 }
-
-// itemRow is one row of the item table. Sort is the item's sort key.
-type itemRow struct {
-	Sort, Value, Link string
-	Versions          int
-	Shown             bool // true for the item that the page shows in detail
-}
-
-// itemsPerPage is the number of items per page.
-const itemsPerPage = 50
 
 func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
-	q := r.URL.Query()
+	q := r.Form
 	body := keyPage{Bucket: q.Get("bucket"), Key: q.Get("key"), Sort: q.Get("sort"), Form: q.Get("form")}
 	f := pageLayout{
 		Title: "Key lookup", MenuPath: "/key",
@@ -73,13 +66,20 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 		if body.Bucket == "" {
 			body.Bucket = b.Name
 		}
+		if b.Name == body.Bucket {
+			body.Linearizable = b.Conflict == client.ConflictLinearizable
+		}
 	}
 	if body.Key != "" {
 		body.Asked = true
 		key, err := parseKey(body.Key, body.Sort, body.Form)
 		if err == nil {
+			flags := []string{"--explain"}
+			if readsAllReplicas(r) {
+				flags = append(flags, "--read", "all", "--strict")
+			}
 			f.Commands = []string{
-				itemCommand("get", body.Bucket, key, nil, "--explain"),
+				itemCommand("get", body.Bucket, key, nil, flags...),
 				itemCommand("query", body.Bucket, client.Key{Partition: key.Partition}, nil),
 			}
 			err = c.readItem(r, &body, key)
@@ -97,17 +97,28 @@ func (c *console) loadKeyPage(r *http.Request) (pageLayout, string, error) {
 
 // parseKey parses a key from form input, which is either text or hexadecimal.
 func parseKey(partition, sort, form string) (key client.Key, err error) {
-	key = client.NewKey(partition, sort)
+	key.Partition, err = parseKeyPart(partition, form)
+	if err != nil {
+		return key, err
+	}
+	key.Sort, err = parseKeyPart(sort, form)
+	return key, err
+}
+
+// parseKeyPart parses a partition key, a sort key or a prefix. It returns nil for empty input.
+func parseKeyPart(text, form string) ([]byte, error) {
+	if text == "" {
+		return nil, nil
+	}
 	if form != "hex" {
-		return key, nil
+		return []byte(text), nil
 	}
-	for _, part := range []*[]byte{&key.Partition, &key.Sort} {
-		text := strings.TrimPrefix(strings.Join(strings.Fields(string(*part)), ""), "0x")
-		if *part, err = hex.DecodeString(text); err != nil {
-			return key, fmt.Errorf("invalid hexadecimal key %q: must have two hex digits per byte", text)
-		}
+	text = strings.TrimPrefix(strings.Join(strings.Fields(text), ""), "0x")
+	part, err := hex.DecodeString(text)
+	if err != nil {
+		return nil, formError(fmt.Sprintf("invalid hexadecimal key %.100q: must have two hex digits per byte", text))
 	}
-	return key, nil
+	return part, nil
 }
 
 // keyQueryParams returns the URL query parameters that identify an item.
@@ -137,40 +148,58 @@ func keyEncoding(key client.Key) string {
 	return "hex"
 }
 
+func readsAllReplicas(r *http.Request) bool { return r.Form.Get("replicas") == "all" }
+
 func (c *console) readItem(r *http.Request, body *keyPage, key client.Key) error {
 	ctx := r.Context()
-	result, err := c.Cluster.Get(ctx, body.Bucket, key, client.WithExplain())
+	opts := []client.CallOption{client.WithExplain()}
+	if readsAllReplicas(r) {
+		opts = append(opts, client.R(client.All), client.Strict())
+	} else if !body.Linearizable {
+		params := keyQueryParams(body.Bucket, key, keyEncoding(key))
+		params.Set("replicas", "all")
+		body.ReadAll = newLink("Read from all replicas", "/key", params)
+	}
+	result, err := c.Cluster.Get(ctx, body.Bucket, key, opts...)
 	if err != nil {
 		return err
 	}
-	body.Siblings, body.Answered = result.Siblings(), result.Answered
-	shown := result.Versions[max(len(result.Versions)-maxShownVersions, 0):] // keep the newest versions
-	body.Older = len(result.Versions) - len(shown)
-	for _, v := range shown {
-		view := versionView{
-			Time: humanize.Time(v.Time()), Dot: humanize.Dots([]client.Dot{v.Dot}), Deleted: v.Tombstone,
-			Size:           humanize.Bytes(uint64(len(v.Value))),
-			formattedValue: formatValue(v.Value, maxValueBytesPerPage/len(shown)),
-		}
-		if !v.Expires.IsZero() {
-			view.Expires = humanize.Time(v.Expires)
-		}
-		values := keyQueryParams(body.Bucket, key, keyEncoding(key))
-		values.Set("version", formatDot(v.Dot))
-		view.Download = "/value?" + values.Encode()
-		body.Versions = append(body.Versions, view)
-	}
-	if body.Siblings {
-		body.Resolve = itemCommand("put", body.Bucket, key, []string{"VALUE"}, "--context", result.Context.String())
-	}
+	body.fillVersions(key, result)
 	if result.Explain != nil {
 		body.Trace = newTraceView(result.Explain)
 	}
 	if shown, err := c.Cluster.Ring(ctx); err == nil && shown.Epoch != nil { // requires no permission
 		body.fillOwners(shown, key.Partition)
 	}
-	c.listItems(r, body, key)
+	c.listPartition(r, body, key)
 	return nil
+}
+
+// fillVersions fills in the fields that describe the item's versions.
+func (p *keyPage) fillVersions(key client.Key, result *client.Result) {
+	p.Siblings = result.Siblings()
+	p.Answered = result.Answered
+	shown := result.Versions[max(len(result.Versions)-maxShownVersions, 0):] // keep the newest versions
+	p.Older = len(result.Versions) - len(shown)
+	download := newLink("", "/value", keyQueryParams(p.Bucket, key, keyEncoding(key)))
+	p.LongKey = download.Fields
+	for _, v := range shown {
+		view := versionView{
+			Time: humanize.Time(v.Time()), Dot: humanize.Dots([]client.Dot{v.Dot}), Deleted: v.Tombstone,
+			Size: humanize.Bytes(uint64(len(v.Value))), ID: formatDot(v.Dot),
+			formattedValue: formatValue(v.Value, maxValueBytesPerPage/len(shown)),
+		}
+		if !v.Expires.IsZero() {
+			view.Expires = humanize.Time(v.Expires)
+		}
+		if p.LongKey == nil {
+			view.Download = download.URL + "&version=" + view.ID
+		}
+		p.Versions = append(p.Versions, view)
+	}
+	if p.Siblings {
+		p.Resolve = itemCommand("put", p.Bucket, key, []string{"VALUE"}, "--context", result.Context.String())
+	}
 }
 
 // fillOwners fills in the page's Partition and Owners for a partition key.
@@ -195,43 +224,25 @@ func (p *keyPage) fillOwners(shown *client.Ring, partition []byte) {
 	}
 }
 
-// listItems loads one page of the items that share the partition key.
-func (c *console) listItems(r *http.Request, body *keyPage, key client.Key) {
-	resume, err := base64.RawURLEncoding.DecodeString(r.URL.Query().Get("after"))
+// listPartition loads one page of the items that share the partition key.
+func (c *console) listPartition(r *http.Request, body *keyPage, key client.Key) {
+	params := keyQueryParams(body.Bucket, client.Key{Partition: key.Partition}, keyEncoding(key))
+	params.Set("after", r.Form.Get("after"))
+	source := c.partitionSource(r.Context(), params, key.Partition, client.Range{})
+	source.current = key
+	list, err := c.listItems(source)
 	if err != nil {
-		resume = nil
+		list.Problem = errorMessage(err)
 	}
-	for page, err := range c.Cluster.Query(r.Context(), body.Bucket, key.Partition, client.Range{
-		Limit: itemsPerPage, Resume: resume,
-	}) {
-		if err != nil {
-			body.ItemsProblem = errorMessage(err)
-			return
-		}
-		for _, item := range page.Items {
-			row := itemRow{
-				Sort: humanize.Printable(item.Key.Sort), Versions: len(item.Versions),
-				Shown: bytes.Equal(item.Key.Sort, key.Sort),
-			}
-			row.Link = "/key?" + keyQueryParams(body.Bucket, item.Key, keyEncoding(item.Key)).Encode()
-			if len(item.Versions) > 0 {
-				row.Value = valuePreview(item.Versions[len(item.Versions)-1].Value)
-			}
-			body.Items = append(body.Items, row)
-		}
-		if len(page.Resume) > 0 {
-			values := keyQueryParams(body.Bucket, key, keyEncoding(key))
-			values.Set("after", base64.RawURLEncoding.EncodeToString(page.Resume))
-			body.Next = "/key?" + values.Encode()
-		}
-		return // only one page is shown
-	}
+	body.Items = list
+	body.Query = source.pageLink("Filter by sort key", nil)
 }
 
 func formatDot(d client.Dot) string { return fmt.Sprintf("%x-%x", uint64(d.Actor), uint64(d.HLC)) }
 
 // serveValue serves one version of an item as a file download.
 func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
+	_ = r.ParseForm() // a slow upload must not hold the semaphore
 	select {
 	case c.downloadSem <- struct{}{}:
 		defer func() { <-c.downloadSem }()
@@ -239,7 +250,7 @@ func (c *console) serveValue(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, "Too many concurrent downloads from this node. Try again shortly.", http.StatusServiceUnavailable)
 		return
 	}
-	q := r.URL.Query()
+	q := r.Form
 	key, err := parseKey(q.Get("key"), q.Get("sort"), q.Get("form"))
 	var result *client.Result
 	if err == nil {

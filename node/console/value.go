@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/hex"
 	"encoding/json"
+	"fmt"
 	"strings"
 	"time"
 	"unicode"
@@ -23,8 +24,16 @@ const (
 	// maxHexDumpBytes is the maximum number of bytes shown of a binary value, whose hex dump is
 	// five times as large.
 	maxHexDumpBytes = 8 << 10
-	// maxPreviewBytes is the length in bytes of a value preview in a list.
-	maxPreviewBytes = 80
+	// maxPreviewBytes and maxKeyPreviewBytes are the number of bytes that a list shows of a text value
+	// and of a text key. maxHexPreviewBytes applies to binary keys and values.
+	maxPreviewBytes    = 140
+	maxKeyPreviewBytes = 100
+	maxHexPreviewBytes = 32
+	// maxIndentedDepth is the deepest nesting of JSON that is indented. Indentation multiplies the
+	// size of a value by its depth.
+	maxIndentedDepth = 32
+	// maxTracedVersions is the number of versions that a trace names for each replica.
+	maxTracedVersions = 3
 )
 
 // formattedValue is a value formatted for display. Form is "JSON", "text" or "bytes" (a hex dump).
@@ -42,8 +51,7 @@ func formatValue(value []byte, budget int) formattedValue {
 	shown := formattedValue{Form: "text", Text: string(part)}
 	var out bytes.Buffer
 	switch {
-	case len(part) == len(value) && len(part) > 0 &&
-		(part[0] == '{' || part[0] == '[') && json.Indent(&out, part, "", "  ") == nil:
+	case len(part) == len(value) && isIndentable(part) && json.Indent(&out, part, "", "  ") == nil:
 		shown = formattedValue{Form: "JSON", Text: out.String()}
 	case !isReadableText(part):
 		part = value[:min(len(value), maxHexDumpBytes, budget/6)] // a hex dump uses five characters per byte
@@ -53,6 +61,29 @@ func formatValue(value []byte, budget int) formattedValue {
 	shown.Text = truncateEscaped(shown.Text, budget)
 	shown.Cut = len(part) < len(value) || len(shown.Text) < whole
 	return shown
+}
+
+// isIndentable reports whether text starts like a JSON object or array and respects maxIndentedDepth.
+func isIndentable(text []byte) bool {
+	depth := 0
+	inString := false
+	for i := 0; i < len(text); i++ {
+		switch c := text[i]; {
+		case c == '\\':
+			i++
+		case c == '"':
+			inString = !inString
+		case inString:
+		case c == '{', c == '[':
+			depth++
+		case c == '}', c == ']':
+			depth--
+		}
+		if depth > maxIndentedDepth {
+			return false
+		}
+	}
+	return bytes.IndexAny(text, "{[") == 0
 }
 
 // trimPartialRune removes an incomplete UTF-8 sequence from the end of b.
@@ -94,9 +125,31 @@ func isPrintableKey(b []byte) bool {
 }
 
 // valuePreview returns a one-line preview of a value.
-func valuePreview(value []byte) string {
-	text := humanize.Printable(value[:min(len(value), maxPreviewBytes)])
-	if len(value) > maxPreviewBytes {
+func valuePreview(value []byte) string { return preview(value, maxPreviewBytes, isReadableText) }
+
+// keyPreview returns a short form of a partition key or sort key. It is never blank, so it can be
+// the text of a link.
+func keyPreview(key []byte) string {
+	if len(key) == 0 {
+		return "(empty)"
+	}
+	return preview(key, maxKeyPreviewBytes, func(b []byte) bool {
+		return isPrintableKey(b) && len(bytes.TrimSpace(b)) > 0
+	})
+}
+
+// preview returns a copy of the start of b: up to limit bytes of text, or else hexadecimal digits.
+func preview(b []byte, limit int, isText func([]byte) bool) string {
+	part := b
+	if len(b) > limit {
+		part = trimPartialRune(b[:limit])
+	}
+	text := string(part)
+	if !isText(part) {
+		part = b[:min(len(b), maxHexPreviewBytes)]
+		text = "0x" + hex.EncodeToString(part)
+	}
+	if len(part) < len(b) {
 		text += "…"
 	}
 	return text
@@ -116,6 +169,7 @@ type traceView struct {
 // response was still pending when the read completed.
 type timelineBar struct {
 	Node, Zone, Role, Action, Outcome, Answered string
+	Versions                                    []string
 	From, Length                                int
 	Late                                        bool
 	Class                                       string
@@ -134,7 +188,7 @@ func newTraceView(x *client.Explain) *traceView {
 		b := timelineBar{
 			Node: r.Node, Zone: r.Zone, Role: humanize.ReplicaRole(r), Action: r.Action,
 			Outcome:  humanize.ReplicaOutcome(r),
-			Answered: r.Answered.String(), Class: classOK,
+			Answered: r.Answered.String(), Class: classOK, Versions: tracedVersions(r),
 		}
 		end := r.Answered
 		if end == 0 {
@@ -148,4 +202,19 @@ func newTraceView(x *client.Explain) *traceView {
 		t.Bars = append(t.Bars, b)
 	}
 	return t
+}
+
+// tracedVersions names the newest versions that a replica returned or was sent.
+func tracedVersions(r client.ReplicaTrace) (lines []string) {
+	if len(r.Versions) == 0 && r.Action == "read" && r.Outcome == "ok" {
+		return []string{"none"}
+	}
+	older := max(len(r.Versions)-maxTracedVersions, 0)
+	for _, dot := range r.Versions[older:] {
+		lines = append(lines, humanize.Dots([]client.Dot{dot}))
+	}
+	if older > 0 {
+		lines = append(lines, fmt.Sprintf("and %d older", older))
+	}
+	return lines
 }

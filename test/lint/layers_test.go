@@ -161,6 +161,7 @@ var layers = []layer{
 	// The console and both HTTP APIs are clients of their node. The binary passes them in through node.Options.
 	{"node/console", 11, []string{
 		"internal/doctor", "client", "ring", "internal/humanize", "internal/nodehttp", "internal/shellquote",
+		"internal/workers",
 	}},
 	{"node/httpapi", 11, []string{
 		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",

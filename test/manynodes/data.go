@@ -19,6 +19,7 @@ func (c *Cluster) ListBuckets(context.Context, ...client.CallOption) (all []clie
 			W: client.Quorum, Conflict: client.ConflictSiblings,
 			Durability: client.DurabilitySync, TTL: time.Duration(i%3) * 24 * time.Hour,
 			RPO: time.Duration(i%2) * time.Minute, Created: c.now, Items: 123_456_789, Bytes: 1 << 41, Counted: true,
+			Indexes: []client.Index{priceIndex},
 		})
 	}
 	return all, nil
@@ -159,6 +160,13 @@ func (c *Cluster) Query(
 		}
 		yield(page, nil)
 	}
+}
+
+// Scan returns one page of fake items and a resume token.
+func (c *Cluster) Scan(
+	ctx context.Context, bucket string, s client.ScanOptions, _ ...client.CallOption,
+) iter.Seq2[client.Page, error] {
+	return c.Query(ctx, bucket, []byte("cart:42"), client.Range{Limit: s.Limit})
 }
 
 // Login always fails with client.ErrPermission.

@@ -82,9 +82,13 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 		environ: []string{"STARLING_ADDR=" + addrs.Client, "STARLING_CERT_DIR=" + certs}, stdin: password + "\n",
 	}
 	admin.mustRun(t, "set", "greeting", "hello")
-	for _, user := range []string{"ann", "bob"} {
+	for _, user := range []string{"ann", "bob", "eve"} {
 		admin.mustRun(t, "user", "password", user)
 	}
+	admin.mustRun(t, "set", "eve/cart", `{"fruit":"pears"}`)
+	admin.mustRun(t, "set", "bob/cart", `{"fruit":"hello"}`)
+	admin.mustRun(t, "index", "create", "default", "by-fruit", "/fruit")
+	admin.mustRun(t, "user", "grant", "eve", "read", "--bucket", "default", "--prefix", "eve/")
 	admin.mustRun(t, "user", "grant", "ann", "view")
 	admin.mustRun(t, "user", "grant", "bob", "read", "--bucket", "default")
 	for deadline := time.Now().Add(20 * time.Second); admin.run(t, "user", "token", "ann").code != cmdenv.ExitOK; time.Sleep(20 * time.Millisecond) {
@@ -98,11 +102,21 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 			"/": "Nodes ready", "/events": "started, version", "/nodes": `expires"><span class="amount ">in `,
 			"/nodes/n1": addrs.Gossip, "/ring": "Partitions by state",
 			"/key?key=greeting": "lacks the read permission on bucket", "/access": "lacks the admin permission",
+			"/items": "lack the read permission", "/partition?key=greeting": "lacks the read permission",
+			"/index?index=by-fruit": "requires the read permission",
+		},
+		"eve": {
+			"/bucket": "/fruit (string)", "/items": "enter that prefix", "/items?prefix=eve/": "pears",
+			"/partition?key=eve/cart": "pears", "/key?key=eve/cart&replicas=all": "pears",
+			"/items?prefix=e": "lacks the read permission", "/partition?key=greeting": "lacks the read permission",
+			"/key?key=greeting": "lacks the read permission", "/value?key=greeting": "lacks the read permission",
+			"/index?index=by-fruit": "requires the read permission",
 		},
 		"bob": {
 			"/": "lacks the view permission", "/nodes/n1": "lacks the view permission",
 			"/ring": "lacks the view permission", "/key?key=greeting": "<pre tabindex=\"0\" aria-label=\"Value",
 			"/buckets": "default", "/events": "lacks the view permission",
+			"/items": "bob/cart", "/partition?key=greeting": "hello", "/index?index=by-fruit": "hello",
 		},
 	} {
 		b := newBrowser(t, certs)
@@ -121,7 +135,12 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 		}
 		for path, text := range want {
 			reply, err := b.Get(base + path)
-			if _, _, page := readResponse(t, reply, err); !strings.Contains(page, text) {
+			_, _, page := readResponse(t, reply, err)
+			showsOthersData := strings.Contains(page, "hello") || strings.Contains(page, "bob/cart")
+			if user != "bob" && showsOthersData {
+				t.Errorf("%s, %s shows an item without permission:\n%s", user, path, page)
+			}
+			if !strings.Contains(page, text) {
 				t.Errorf("%s, %s lacks %q:\n%s", user, path, text, page)
 			}
 		}
@@ -129,9 +148,11 @@ func TestConsoleEnforcesPermissions(t *testing.T) {
 		if _, path, _ := readResponse(t, reply, err); path != "/login" {
 			t.Errorf("a logout ends at %s", path)
 		}
-		reply, err = b.Get(base + "/buckets")
-		if _, path, _ := readResponse(t, reply, err); path != "/login" {
-			t.Errorf("%s is still logged in: %s", user, path)
+		for _, page := range []string{"/buckets", "/bucket", "/items", "/partition?key=a", "/index?index=by-fruit"} {
+			reply, err = b.Get(base + page)
+			if _, path, _ := readResponse(t, reply, err); path != "/login" {
+				t.Errorf("%s is still logged in: %s", user, path)
+			}
 		}
 	}
 }
