@@ -102,9 +102,15 @@ func (p Past) LatestExcept(a Actor) (h HLC) {
 // BoundedContext returns the causal context that covers all versions of s. Unlike [State.Context],
 // it drops the oldest request IDs if the context exceeds the size limit of a causal history.
 func (s State) BoundedContext() Past {
-	return s.Context().evictRequestIDs(func(id RequestID) bool {
+	return s.Context().evictRequestIDs(maxHistoryEntries, func(id RequestID) bool {
 		return slices.ContainsFunc(s.Versions, func(v Version) bool { return v.RequestID == id })
 	})
+}
+
+// Shortened returns p with only the newest request IDs, which every history keeps. The result covers
+// the same dots, and its [Past.EvictionHorizon] accounts for the removed IDs.
+func (p Past) Shortened() Past {
+	return p.evictRequestIDs(0, func(RequestID) bool { return false })
 }
 
 // compact limits the size of p, the causal history of a new version. s is the item's state before
@@ -114,7 +120,7 @@ func (p Past) compact(s State, h HLC) Past {
 	// p may replace a stored version by request ID alone, without covering its dot. This happens
 	// for expired versions and for duplicates of a retried write. The ID is then the only evidence
 	// that the version was replaced, so it is never evicted.
-	p = p.evictRequestIDs(func(id RequestID) bool {
+	p = p.evictRequestIDs(maxHistoryEntries, func(id RequestID) bool {
 		return slices.ContainsFunc(s.Versions, func(v Version) bool { return v.RequestID == id && !p.Covers(v.Dot) })
 	})
 	if p.EvictionHorizon() < retryWindowStart(h) {
@@ -123,15 +129,15 @@ func (p Past) compact(s State, h HLC) Past {
 	return p
 }
 
-// evictRequestIDs removes the oldest request IDs that exceed the history size limit, except those
+// evictRequestIDs removes the oldest request IDs that exceed maxEntries history entries, except those
 // for which the callback returns true. It raises [Past.EvictionHorizon] to the timestamp of the
 // newest removed ID.
-func (p Past) evictRequestIDs(pinned func(RequestID) bool) Past {
+func (p Past) evictRequestIDs(maxEntries int, pinned func(RequestID) bool) Past {
 	numEntries := len(p.vector)
 	if p.vectorEntry(evictionHorizonActor) == 0 {
 		numEntries++
 	}
-	excess := len(p.requestIDs) - max(maxHistoryEntries-numEntries, minHistoryRequestIDs)
+	excess := len(p.requestIDs) - max(maxEntries-numEntries, minHistoryRequestIDs)
 	if excess <= 0 {
 		return p
 	}

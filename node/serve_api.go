@@ -136,6 +136,12 @@ func (b *APIBackend) ConflictPolicy(ctx context.Context, bucket string) (_ pb.Co
 	return metadata.PolicyToProto(found.Policy), true
 }
 
+// ShortenContext returns a causal context that replaces the same versions of an item as token does,
+// and is shorter if possible. The result may be token itself.
+func (b *APIBackend) ShortenContext(bucket string, partitionKey, sortKey, token []byte) []byte {
+	return b.node.kv.ShortenContext(bucket, partitionKey, sortKey, token)
+}
+
 // APIJob is implemented by a handler of the API port that also does background work.
 type APIJob interface {
 	// Run does the work until ctx is canceled. The node calls it once, and waits for it at shutdown.

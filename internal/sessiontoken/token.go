@@ -41,6 +41,8 @@ type Token struct {
 	// timestamp above evictionHorizon.
 	evictionHorizon causal.HLC
 	entries         []entry // sorted by compareEntries
+	// capacity is set by SetCapacity. It applies to one call, and is not encoded.
+	capacity int
 }
 
 // itemID identifies an item by its bucket and a hash of its key. The top 16 bits of hash are copied
@@ -196,9 +198,16 @@ func (t *Token) normalize() {
 			unique = append(unique, e)
 		}
 	}
-	excess := len(unique) - SoftMaxEntries
-	t.entries = unique[:0]
-	for _, e := range unique {
+	t.entries = unique
+	t.evictTo(SoftMaxEntries)
+}
+
+// evictTo evicts the oldest evictable entries in place, until at most n entries remain.
+func (t *Token) evictTo(n int) {
+	all := t.entries
+	excess := len(all) - n
+	t.entries = all[:0]
+	for _, e := range all {
 		if e.storedOnMajority && (excess > 0 || e.dot.HLC <= t.evictionHorizon) {
 			t.evictionHorizon, excess = max(t.evictionHorizon, e.dot.HLC), excess-1
 		} else {
@@ -208,7 +217,7 @@ func (t *Token) normalize() {
 }
 
 // HasCapacityFor reports whether the token has space for n versions of the item that have not yet reached
-// a majority of the owners. Entries for such versions cannot be evicted, so at most SoftMaxEntries
+// a majority of the owners. Entries for such versions cannot be evicted, so at most Capacity
 // of them fit.
 func (t *Token) HasCapacityFor(key causal.ItemKey, n int) bool {
 	item, pinned := newItemID(key), 0
@@ -217,7 +226,7 @@ func (t *Token) HasCapacityFor(key causal.ItemKey, n int) bool {
 			pinned++
 		}
 	}
-	return n == 0 || pinned+n <= SoftMaxEntries
+	return n == 0 || pinned+n <= t.Capacity()
 }
 
 // Watermarks provides the low watermarks of one node.
@@ -230,7 +239,7 @@ type Watermarks interface {
 // ApplyWatermarks frees space in a full token. A version at or below the low watermark has reached
 // all owners, so ApplyWatermarks marks its entry as evictable.
 func (t *Token) ApplyWatermarks(w Watermarks) {
-	if len(t.entries) < SoftMaxEntries {
+	if len(t.entries) < t.Capacity() {
 		return
 	}
 	t.entries = slices.Clone(t.entries)

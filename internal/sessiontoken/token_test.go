@@ -186,3 +186,26 @@ func FuzzParse(f *testing.F) {
 		}
 	})
 }
+
+func TestShrinkKeepsGuarantees(t *testing.T) {
+	const pinned = 10
+	pinnedText := tokenWithReads(1, pinned, false).String()
+	full, err := Parse(pinnedText + tokenWithReads(pinned+1, SoftMaxEntries, true).String())
+	if err != nil {
+		t.Fatal(err)
+	}
+	for size := -100; size < 4000; size += 7 {
+		token := full
+		token.Shrink(size)
+		if n := len(token.String()); n > max(size, len(pinnedText)) {
+			t.Fatalf("Shrink(%d) left %d bytes", size, n)
+		}
+		for item := 1; item <= SoftMaxEntries; item++ {
+			stale := observedStateOf(item)
+			stale.ReadFromMajority = item <= pinned
+			if token.IsSatisfiedBy(stale) {
+				t.Fatalf("after Shrink(%d), the token accepts a stale state of item %d", size, item)
+			}
+		}
+	}
+}

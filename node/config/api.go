@@ -7,12 +7,21 @@ import (
 	"strings"
 )
 
+const (
+	// minAPIHeaderBytes is the most that nginx accepts by default.
+	minAPIHeaderBytes Bytes = 4 << 10
+	maxAPIHeaderBytes Bytes = 1 << 20
+)
+
 // checkAPI validates the settings of the HTTP API, other than its address.
 func (c Config) checkAPI() error {
 	errs := []error{
 		require(c.APIAddr != "" || len(c.APIHosts) == 0, "api-hosts: requires --api-addr"),
 		require(c.APIAddr != "" || len(c.APICORSOrigins) == 0, "api-cors-origins: requires --api-addr"),
 		settingError("api-cors-origins", CheckOrigins(c.APICORSOrigins)),
+	}
+	if c.APIHeaderBytes != 0 {
+		errs = append(errs, checkRange("api-header-bytes", c.APIHeaderBytes, minAPIHeaderBytes, maxAPIHeaderBytes))
 	}
 	for _, host := range c.APIHosts {
 		errs = append(errs, settingError("api-hosts", checkHostName(host)))

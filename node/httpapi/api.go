@@ -70,6 +70,9 @@ func (r *request) serve() (err error) {
 	if err := r.node.CheckAccess(ctx, r.route.pattern); err != nil {
 		return err
 	}
+	if err := rejectTooLargeMarkers(r.http.Header); err != nil {
+		return err
+	}
 	if err := r.parseParams(segments); err != nil {
 		return err
 	}
@@ -78,7 +81,7 @@ func (r *request) serve() (err error) {
 	}
 	deadline := time.Now().Add(r.timeout)
 	r.setWriteDeadline(deadline.Add(responseGracePeriod))
-	ctx, cancel := context.WithDeadline(ctx, deadline)
+	ctx, cancel := context.WithDeadline(r.withSessionLimit(ctx), deadline)
 	defer cancel()
 	ctx, replies := inprocess.WithQuotaScope(ctx)
 	defer replies.Release()

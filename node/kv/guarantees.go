@@ -44,7 +44,7 @@ func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest)
 	if snap := g.s.clusterMetadata.Snapshot(); !snap.MembersSupport(metadata.FeatureSessionTokens) {
 		return nil, rpcerr.Unimplemented(snap.CheckFeature(metadata.FeatureSessionTokens))
 	}
-	token, err := g.openSessionToken(req.GetSessionToken())
+	token, err := g.openSessionToken(req.GetSessionToken(), sessiontoken.CapacityFromContext(ctx))
 	if err != nil {
 		return nil, rpcerr.From(err)
 	}
@@ -79,7 +79,7 @@ func (g *SessionGuarantees) Call(ctx context.Context, req *pb.GuaranteedRequest)
 // openSessionToken validates a session token and advances the clock to the token's latest
 // timestamp. This node's writes are then newer than every version that the session has observed.
 // Also, a value stays expired once the session has seen it expire.
-func (g *SessionGuarantees) openSessionToken(text string) (*sessiontoken.Token, error) {
+func (g *SessionGuarantees) openSessionToken(text string, capacity int) (*sessiontoken.Token, error) {
 	token, err := sessiontoken.Parse(text)
 	if err == nil {
 		err = token.BindToCluster(g.s.clusterMetadata.Snapshot().ClusterID)
@@ -87,6 +87,7 @@ func (g *SessionGuarantees) openSessionToken(text string) (*sessiontoken.Token, 
 	if err != nil {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_SESSION, "%v; start a new session", err)
 	}
+	token.SetCapacity(capacity)
 	token.ApplyWatermarks(g)
 	return &token, g.s.clock.Observe(token.MaxObservedHLC())
 }
@@ -136,7 +137,9 @@ func (f forwarder) forwardWithToken(
 		return f.s.forward(ctx, to, req, timeout)
 	}
 	reply, err := f.s.forward(ctx, to, &pb.Forward{Request: &pb.Forward_Guaranteed{
-		Guaranteed: &pb.GuaranteedForward{SessionToken: token.String(), Write: req},
+		Guaranteed: &pb.GuaranteedForward{
+			SessionToken: token.String(), SessionCapacity: uint32(token.Capacity()), Write: req,
+		},
 	}}, timeout)
 	if err != nil {
 		return nil, err
@@ -145,6 +148,7 @@ func (f forwarder) forwardWithToken(
 	if err != nil || reply.GetSessionToken() == "" {
 		return nil, rpcerr.MalformedReply(f.s.cluster.Name(to), "no valid session token")
 	}
+	next.SetCapacity(token.Capacity())
 	*token = next
 	return reply, nil
 }
@@ -157,7 +161,7 @@ func (g *SessionGuarantees) coordinateForwarded(
 	if err := g.s.gate.CheckServing(); err != nil {
 		return nil, err
 	}
-	token, err := g.openSessionToken(m.GetSessionToken())
+	token, err := g.openSessionToken(m.GetSessionToken(), int(m.GetSessionCapacity()))
 	if err != nil {
 		return nil, err
 	}

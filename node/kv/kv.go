@@ -105,6 +105,22 @@ func visibleVersionsAt(s causal.State, now causal.HLC) []*pb.Version {
 	return out
 }
 
+// ShortenContext returns a context token that replaces the same versions as token, but has fewer
+// request IDs (see [causal.Past.Shortened]). It returns token itself if that is not possible.
+func (s *Service) ShortenContext(bucket string, partitionKey, sortKey, token []byte) []byte {
+	b, known := s.clusterMetadata.Snapshot().Bucket(bucket)
+	if !known || !b.Policy.UsesVersionVectors() || !s.canEvictRequestIDs() {
+		return token
+	}
+	item := causal.ItemKey{Bucket: b.ID, Partition: partitionKey, Sort: sortKey}
+	sealer := s.sealerProvider.Sealer()
+	past, err := sealer.Open(item, token)
+	if err != nil { // the bucket was recreated after the read
+		return token
+	}
+	return sealer.Seal(item, past.Shortened())
+}
+
 // encodeContextToken returns the causal context of state as an authenticated token for the client.
 // A write with that token replaces every version of state, so the caller must return all unexpired
 // versions to the client. The token also covers expired versions: as with tombstones, the client

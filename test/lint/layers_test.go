@@ -164,6 +164,7 @@ var layers = []layer{
 		"internal/workers",
 	}},
 	{"node/httpapi", 11, []string{
+		"internal/sessiontoken", "internal/metadata",
 		"client", "lease", "node", "internal/limit/inflight", "internal/nodehttp", "internal/security/tlsconn",
 		"internal/timespan", "internal/transport/inprocess", "internal/workers", "proto", "internal/txnjson",
 		"internal/jsonscan",
