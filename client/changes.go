@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"io"
 	"iter"
@@ -26,6 +27,9 @@ type WatchOptions struct {
 	Beginning bool
 	// Prefix restricts the feed to partition keys with this prefix.
 	Prefix []byte
+	// Resume continues the scan of existing items after the batch that returned this token
+	// ([Changes.Resume]). It requires Beginning, and the Prefix of the interrupted feed.
+	Resume []byte `json:",omitempty"`
 }
 
 // Event reports a write to an item. It holds the item's state at the end of the second in which the
@@ -64,6 +68,8 @@ type Changes struct {
 	// Until is a checkpoint: all changes before this time have been delivered. Pass it as
 	// [WatchOptions.From] to resume the feed. It is zero if the batch carries no checkpoint.
 	Until time.Time
+	// Resume is a token for [WatchOptions.Resume]. Only batches of existing items have one.
+	Resume []byte `json:",omitempty"`
 }
 
 // Watch returns an iterator over a bucket's change feed. Events arrive about one second after each
@@ -125,7 +131,7 @@ const maxQuorumFailures = 3
 
 // run yields changes until the caller stops iterating or an error ends the feed.
 func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool) error {
-	if s.options.Beginning {
+	if s.options.Beginning || len(s.options.Resume) > 0 {
 		if proceed, err := s.yieldExistingItems(ctx, yield); !proceed || err != nil {
 			return err
 		}
@@ -153,19 +159,20 @@ func (s *changeStream) run(ctx context.Context, yield func(Changes, error) bool)
 func (s *changeStream) yieldExistingItems(
 	ctx context.Context, yield func(Changes, error) bool,
 ) (proceed bool, err error) {
-	first, err := s.open(ctx, s.callOpts.timeout)
-	s.close()
+	position, err := s.startScan(ctx)
 	if err != nil {
 		return false, err
 	}
 	// Scan at Quorum, whatever the bucket's default level, so that the scan sees all writes made
 	// before the feed starts.
 	opts := append(append([]CallOption{R(Quorum)}, s.rawCallOpts...), WithResolver(nil))
-	for page, err := range s.client.Scan(ctx, s.bucket, ScanOptions{Prefix: s.options.Prefix}, opts...) {
+	scan := ScanOptions{Prefix: s.options.Prefix, Resume: position.scanToken}
+	for page, err := range s.client.Scan(ctx, s.bucket, scan, opts...) {
 		if err != nil {
 			return false, err
 		}
-		var changes Changes
+		position.scanToken = page.Resume
+		changes := Changes{Resume: position.encode()}
 		for _, item := range page.Items {
 			changes.Events = append(changes.Events, Event{Key: item.Key, Versions: item.Versions})
 		}
@@ -173,8 +180,55 @@ func (s *changeStream) yieldExistingItems(
 			return false, nil
 		}
 	}
-	s.options.Beginning, s.options.From = false, time.UnixMilli(first.GetUntilMs())
+	s.options.Beginning, s.options.From = false, time.UnixMilli(position.feedStartMs)
 	return true, nil
+}
+
+// startScan returns the position at which the scan of existing items starts. It opens the feed to
+// learn its start time or, for a resumed scan, to check that the feed can still start at that time.
+func (s *changeStream) startScan(ctx context.Context) (feedScanPosition, error) {
+	defer s.close()
+	if len(s.options.Resume) == 0 {
+		first, err := s.open(ctx, s.callOpts.timeout)
+		return feedScanPosition{feedStartMs: first.GetUntilMs()}, err
+	}
+	position, ok := decodeFeedScanPosition(s.options.Resume)
+	if !ok || !s.options.Beginning || !s.options.From.IsZero() {
+		return position, invalidOptionError("INVALID_PAGE_TOKEN",
+			"the resume token must come from an earlier feed, and both feeds must start at the beginning").withOp("watch")
+	}
+	s.options.Beginning = false
+	s.options.From = time.UnixMilli(position.feedStartMs)
+	_, err := s.open(ctx, s.callOpts.timeout)
+	return position, err
+}
+
+// feedScanPosition is the content of [Changes.Resume], which is encoded as:
+//
+//	format(1) feedStartMs(8) scanToken
+type feedScanPosition struct {
+	feedStartMs int64 // the Unix time from which changes follow the scan
+	scanToken   []byte
+}
+
+const feedScanPositionFormat = 1
+
+func (p feedScanPosition) encode() []byte {
+	if len(p.scanToken) == 0 {
+		return nil
+	}
+	b := binary.BigEndian.AppendUint64([]byte{feedScanPositionFormat}, uint64(p.feedStartMs))
+	return append(b, p.scanToken...)
+}
+
+func decodeFeedScanPosition(b []byte) (p feedScanPosition, ok bool) {
+	const headerSize = 9
+	if len(b) <= headerSize || b[0] != feedScanPositionFormat {
+		return p, false
+	}
+	p.feedStartMs = int64(binary.BigEndian.Uint64(b[1:]))
+	p.scanToken = b[headerSize:]
+	return p, p.feedStartMs > 0
 }
 
 // next returns the next reply. If the stream breaks, it resumes on another node.

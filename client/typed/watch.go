@@ -16,6 +16,8 @@ type Changes[T any] struct {
 	Events []Event[T]
 	// Until is a checkpoint, or zero; see [client.Changes.Until].
 	Until time.Time
+	// Resume continues the scan of existing items; see [client.Changes.Resume].
+	Resume []byte `json:",omitempty"`
 }
 
 // Event reports a write to an item of a [Table].
@@ -58,7 +60,7 @@ func (t *Table[T]) Watch(
 			for i, event := range changes.Events {
 				events[i] = Event[T]{Event: event, table: t}
 			}
-			if !yield(Changes[T]{Events: events, Until: changes.Until}, err) {
+			if !yield(Changes[T]{Events: events, Until: changes.Until, Resume: changes.Resume}, err) {
 				return
 			}
 		}
