@@ -26,13 +26,10 @@ type listeners struct {
 }
 
 // enableFaultInjection wraps the listeners and the gossip transport so that faults can be injected
-// into them.
+// into them. listen wraps the API listener.
 func (l *listeners) enableFaultInjection(faults *fault.Injector) {
 	l.client, l.http = faults.WrapClientListener(l.client), faults.WrapClientListener(l.http)
 	l.peer, l.gossip = faults.WrapPeerListener(l.peer), faults.WrapGossip(l.gossip)
-	if l.api != nil {
-		l.api = faults.WrapClientListener(l.api)
-	}
 }
 
 // listen binds the ports and applies their connection limits.
@@ -70,8 +67,15 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 				port.name, err, port.name)
 		}
 		undo.add(func() error { return ignoreClosed(listener.Close()) })
-		*port.listener = admission.NewLimitListener(
-			listener, port.maxConns, port.perAddress, n.opts.Elapsed, *port.rejected)
+		limit := admission.NewLimitListener
+		if port.listener == &l.api {
+			limit = admission.NewAPIListener
+			// The limit must be the outer layer, because requests look up their connection's state in it.
+			if n.cfg.Drills != config.DrillsOff {
+				listener = n.faults.WrapClientListener(listener)
+			}
+		}
+		*port.listener = limit(listener, port.maxConns, port.perAddress, n.opts.Elapsed, *port.rejected)
 		*port.bound = listener.Addr().String()
 	}
 	n.addrs.Gossip = n.cfg.GossipAddr

@@ -16,7 +16,6 @@ import (
 	"github.com/starling-db/starling/internal/limit/inflight"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/security/auth"
-	"github.com/starling-db/starling/internal/security/tlsconn"
 	"github.com/starling-db/starling/internal/transport/inprocess"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
@@ -151,6 +150,7 @@ type APIJob interface {
 // apiServer is the HTTP server of the API port.
 type apiServer struct {
 	http           *http.Server
+	handler        http.Handler
 	conn           *inprocess.Conn
 	cancelRequests context.CancelFunc
 	wg             sync.WaitGroup // tracks the accept loop, open connections and APIJob.Run
@@ -161,15 +161,16 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewDetachedConn(n.workers, n.admission,
 		append(n.dataServices(), inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})...)}
+	s.handler = n.opts.API(&APIBackend{
+		Conn: s.conn, Config: n.cfg, Memory: n.memory, Log: n.log, node: n,
+		Hosts:  append(localHostnames(n.cfg), n.cfg.APIHosts...),
+		Bodies: inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
+		Pages:  inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
+	})
 	s.http = &http.Server{
-		Handler: n.opts.API(&APIBackend{
-			Conn: s.conn, Config: n.cfg, Memory: n.memory, Log: n.log, node: n,
-			Hosts:  append(localHostnames(n.cfg), n.cfg.APIHosts...),
-			Bodies: inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
-			Pages:  inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
-		}),
+		Handler:           s,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ConnContext:       tlsconn.ConnContext,
+		ConnContext:       apiConnContext,
 		ConnState:         s.trackConn,
 		ReadHeaderTimeout: apiHeaderTimeout,
 		ReadTimeout:       apiIOTimeout,
@@ -178,19 +179,22 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 		MaxHeaderBytes:    maxAPIHeaderBytes,
 		ErrorLog:          slog.NewLogLogger(n.log.Handler(), slog.LevelWarn),
 	}
-	if job, ok := s.http.Handler.(APIJob); ok {
+	if job, ok := s.handler.(APIJob); ok {
 		s.wg.Go(func() { job.Run(ctx) })
 	}
 	s.wg.Go(func() {
-		if err := s.http.Serve(n.tls.api.Listener(l)); !errors.Is(err, http.ErrServerClosed) {
+		if err := s.http.Serve(apiListener{n.tls.api.Listener(l), ctx}); !errors.Is(err, http.ErrServerClosed) {
 			n.reportFatalError(fmt.Errorf("API port: %w", err))
 		}
 	})
 	return s
 }
 
-func (s *apiServer) trackConn(_ net.Conn, state http.ConnState) {
+func (s *apiServer) trackConn(conn net.Conn, state http.ConnState) {
+	c := conn.(*apiConn)
 	switch state {
+	case http.StateIdle:
+		c.unreadBody.Store(false) // net/http has discarded it
 	case http.StateNew:
 		s.wg.Add(1)
 	case http.StateClosed, http.StateHijacked:
@@ -202,6 +206,7 @@ func (s *apiServer) trackConn(_ net.Conn, state http.ConnState) {
 // returns.
 func (s *apiServer) drain(ctx context.Context) {
 	if s.http.Shutdown(ctx) != nil {
+		s.cancelRequests() // keeps Close from lingering
 		_ = s.http.Close() // reports only errors of the listener, which is already closed
 	}
 	s.cancelRequests()

@@ -16,8 +16,9 @@ func TestAPIConnectionLimit(t *testing.T) {
 		API: func(*APIBackend) http.Handler { return http.NotFoundHandler() },
 	}
 	n := startSingleNode(t, o, func(c *config.Config) { c.APIAddr = "127.0.0.1:0" })
+	const overflow = minAPIConns / 2 // these connections stay open to receive a status
 	var conns []net.Conn
-	for range minAPIConns + 1 {
+	for range minAPIConns + overflow + 1 {
 		conn, err := net.Dial("tcp", n.Addrs().API)
 		if err != nil {
 			t.Fatal(err)
@@ -29,7 +30,7 @@ func TestAPIConnectionLimit(t *testing.T) {
 	for _, s := range n.connRejections.api.Stats() {
 		evicted += s.Connections
 	}
-	if !closed || evicted != 1 {
-		t.Errorf("oldest connection closed: %v; %d connections evicted, want 1", closed, evicted)
+	if !closed || evicted != overflow+1 {
+		t.Errorf("oldest connection closed: %v; %d connections evicted, want %d", closed, evicted, overflow+1)
 	}
 }

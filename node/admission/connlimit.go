@@ -34,6 +34,8 @@ type LimitListener struct {
 	mu          sync.Mutex
 	conns       map[*trackedConn]struct{}
 	connsByAddr map[netip.Addr]int // number of open connections per public address
+	// overflow is nil unless NewAPIListener created the listener.
+	overflow *overflowQueue
 }
 
 // NewLimitListener wraps l. elapsed is a monotonic clock, and r counts the connections that are
@@ -59,6 +61,10 @@ func (l *LimitListener) Accept() (net.Conn, error) {
 		victim, reason := l.admit(c)
 		if victim != nil {
 			l.rejections.record(reason, victim.RemoteAddr())
+			if l.overflow != nil && !victim.hasRequested.Load() {
+				l.overflow.add(victim)
+				return c, nil
+			}
 			_ = victim.Conn.Close() // the connection is discarded either way
 		}
 		if victim != c {
@@ -96,6 +102,9 @@ func (l *LimitListener) admit(c *trackedConn) (victim *trackedConn, reason rejec
 			reason = rejectAddressLimit
 		}
 		for other := range l.conns {
+			if other.waitsForNode() {
+				continue
+			}
 			if (!addrFull || other.publicAddr == c.publicAddr) && (victim == nil || other.evictsBefore(victim)) {
 				victim = other
 			}
@@ -141,6 +150,12 @@ type trackedConn struct {
 	serverHasWritten atomic.Bool // the server has written to the connection
 	// readStarted is set after the first read. Only the reading goroutine accesses it.
 	readStarted bool
+
+	// The remaining fields matter only on the API port.
+	hasRequested atomic.Bool // a request has reached a handler
+	serving      atomic.Bool // a handler has received its whole request, and has not returned
+	writing      atomic.Bool // a write is in progress
+	overLimit    atomic.Bool // the connection is in the overflowQueue
 }
 
 // updateEstablished updates c.established. It is called with the first byte of each read until that
@@ -179,6 +194,8 @@ func (c *trackedConn) Write(b []byte) (int, error) {
 	if !c.serverHasWritten.Load() {
 		c.serverHasWritten.Store(true)
 	}
+	c.writing.Store(true)
+	defer c.writing.Store(false)
 	return c.Conn.Write(b)
 }
 
@@ -187,19 +204,28 @@ func (c *trackedConn) Close() error {
 	c.listener.mu.Lock()
 	c.listener.removeLocked(c)
 	c.listener.mu.Unlock()
+	if c.overLimit.Load() {
+		c.listener.overflow.remove(c)
+	}
 	return c.Conn.Close()
 }
 
 // connectionBytes returns a function that reports how many bytes have arrived on the connection of a
 // call. It returns nil if the connection did not come from a LimitListener.
 func connectionBytes(ctx context.Context) func() int64 {
+	tracked := trackedConnOf(ctx)
+	if tracked == nil {
+		return nil
+	}
+	return tracked.bytesRead.Load
+}
+
+// trackedConnOf returns the connection of a call, or nil if it did not come from a LimitListener.
+func trackedConnOf(ctx context.Context) *trackedConn {
 	conn := tlsconn.FromContext(ctx)
 	if conn == nil {
 		return nil
 	}
-	tracked, ok := conn.Accepted.(*trackedConn)
-	if !ok {
-		return nil
-	}
-	return tracked.bytesRead.Load
+	tracked, _ := conn.Accepted.(*trackedConn)
+	return tracked
 }

@@ -112,6 +112,9 @@ func (r *request) serve() error {
 }
 
 func (r *request) serveOperation() error {
+	if err := r.node.CheckConnection(r.http); err != nil {
+		return err
+	}
 	op, err := findOperation(r.http.Header.Get("X-Amz-Target"))
 	if err != nil {
 		return err

@@ -65,6 +65,9 @@ func (r *request) serve() (err error) {
 	if r.route = findRoute(r.http.Method, segments); r.route == nil {
 		return r.serveUnrouted(segments)
 	}
+	if err := r.node.CheckConnection(r.http); err != nil {
+		return err
+	}
 	ctx := callerContext(r.http)
 	// Authenticate before reading the body, so that unauthenticated callers cannot reserve memory.
 	if err := r.node.CheckAccess(ctx, r.route.pattern); err != nil {
