@@ -34,7 +34,10 @@ func startAPIProbe(t *testing.T, clientTLS string) *apiProbe {
 	p.secureNode = startSecureNodeWith(t, Options{
 		Logger: slog.New(slog.NewTextHandler(&p.log, nil)),
 		API:    func(b *APIBackend) http.Handler { p.backend = b; return p },
-	}, func(c *config.Config) { c.APIAddr, c.ClientTLS = "127.0.0.1:0", clientTLS })
+	}, func(c *config.Config) {
+		c.APIAddr, c.ClientTLS = "127.0.0.1:0", clientTLS
+		c.APIShutdownDelay = 0
+	})
 	return p
 }
 

@@ -42,6 +42,7 @@ type apiConn struct {
 	// unreadBody is set if the last handler returned before the end of the request body.
 	unreadBody atomic.Bool
 	overLimit  bool // the connection limit refuses the current request
+	busy       bool // the connection counts toward apiServer.busyConns
 }
 
 type apiConnKey struct{}
@@ -94,7 +95,8 @@ func (s *apiServer) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	ctx := r.Context()
 	conn := ctx.Value(apiConnKey{}).(*apiConn)
 	conn.overLimit = admission.BeginAPIRequest(ctx)
-	if conn.overLimit {
+	// If the node closed an idle connection at shutdown, a proxy could be sending a request on it.
+	if conn.overLimit || s.lameDuck.Load() {
 		w.Header().Set("Connection", "close")
 	}
 	defer admission.SetServing(ctx, false)

@@ -48,12 +48,18 @@ func (n *Node) reportFatalError(err error) {
 
 // Close drains and stops the node. It rejects new requests, notifies peers, waits for in-flight
 // requests until ctx is canceled, and closes storage last. It returns when the node has stopped.
+//
+// A node with an API port first fails its health checks for Config.APIShutdownDelay, or for half of
+// the time that ctx allows if that is shorter.
 func (n *Node) Close(ctx context.Context) error { return n.closeWithCause(ctx, nil) }
 
 // closeWithCause shuts the node down once and waits for it. cause is the fatal error, or nil for Close.
 func (n *Node) closeWithCause(ctx context.Context, cause error) error {
 	n.closeOnce.Do(func() {
 		n.err = cause
+		if cause == nil {
+			n.leaveLoadBalancers(ctx)
+		}
 		n.beginStopping()
 		go func() {
 			defer close(n.done)

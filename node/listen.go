@@ -20,6 +20,7 @@ import (
 type listeners struct {
 	client, peer, http net.Listener
 	api                net.Listener // nil if the HTTP API is off
+	apiSocket          net.Listener // api without its wrappers
 	gossip             memberlist.Transport
 	// The addresses that clients and peers are told to dial.
 	clientAdvertise, peerAdvertise, gossipAdvertise, httpAdvertise string
@@ -69,6 +70,7 @@ func (n *Node) listen(undo *cleanupStack) (*listeners, error) {
 		undo.add(func() error { return ignoreClosed(listener.Close()) })
 		limit := admission.NewLimitListener
 		if port.listener == &l.api {
+			l.apiSocket = listener
 			limit = admission.NewAPIListener
 			// The limit must be the outer layer, because requests look up their connection's state in it.
 			if n.cfg.Drills != config.DrillsOff {

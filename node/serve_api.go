@@ -2,12 +2,12 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
@@ -70,7 +70,8 @@ type APIBackend struct {
 	// Log is the node's logger.
 	Log *slog.Logger
 
-	node *Node
+	node     *Node
+	draining context.Context
 }
 
 // CheckAccess authenticates the caller and applies the permission rule of an HTTP route.
@@ -154,15 +155,24 @@ type apiServer struct {
 	conn           *inprocess.Conn
 	cancelRequests context.CancelFunc
 	wg             sync.WaitGroup // tracks the accept loop, open connections and APIJob.Run
+
+	socket        net.Listener
+	lameDuck      *atomic.Bool       // see Node.lameDuck
+	beginDraining context.CancelFunc // see APIBackend.Draining
+	busyConns     atomic.Int64       // the connections that are new or have a request in progress
 }
 
-// serveAPI starts the HTTP API of n on l.
-func serveAPI(n *Node, l net.Listener) *apiServer {
+// serveAPI starts the HTTP API of n on l, which wraps socket.
+func serveAPI(n *Node, l, socket net.Listener) *apiServer {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewDetachedConn(n.workers, n.admission,
 		append(n.dataServices(), inprocess.Service{ServiceDesc: &pb.Cluster_ServiceDesc, Impl: n.admin})...)}
+	draining, beginDraining := context.WithCancel(ctx)
+	s.beginDraining = beginDraining
+	s.socket = socket
+	s.lameDuck = &n.lameDuck
 	s.handler = n.opts.API(&APIBackend{
-		Conn: s.conn, Config: n.cfg, Memory: n.memory, Log: n.log, node: n,
+		Conn: s.conn, Config: n.cfg, Memory: n.memory, Log: n.log, node: n, draining: draining,
 		Hosts:  append(localHostnames(n.cfg), n.cfg.APIHosts...),
 		Bodies: inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
 		Pages:  inflight.NewMemoryPool(int64(n.memory.Receiving / 2)),
@@ -183,7 +193,8 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 		s.wg.Go(func() { job.Run(ctx) })
 	}
 	s.wg.Go(func() {
-		if err := s.http.Serve(apiListener{n.tls.api.Listener(l), ctx}); !errors.Is(err, http.ErrServerClosed) {
+		err := s.http.Serve(apiListener{n.tls.api.Listener(l), ctx})
+		if draining.Err() == nil {
 			n.reportFatalError(fmt.Errorf("API port: %w", err))
 		}
 	})
@@ -192,6 +203,13 @@ func serveAPI(n *Node, l net.Listener) *apiServer {
 
 func (s *apiServer) trackConn(conn net.Conn, state http.ConnState) {
 	c := conn.(*apiConn)
+	wasBusy := c.busy
+	c.busy = state == http.StateNew || state == http.StateActive
+	if c.busy && !wasBusy {
+		s.busyConns.Add(1)
+	} else if wasBusy && !c.busy {
+		s.busyConns.Add(-1)
+	}
 	switch state {
 	case http.StateIdle:
 		c.unreadBody.Store(false) // net/http has discarded it
@@ -205,7 +223,8 @@ func (s *apiServer) trackConn(conn net.Conn, state http.ConnState) {
 // drain waits for in-flight requests, and aborts them when ctx is canceled. No handler runs after it
 // returns.
 func (s *apiServer) drain(ctx context.Context) {
-	if s.http.Shutdown(ctx) != nil {
+	s.beginDraining()
+	if ignoreClosed(s.http.Shutdown(ctx)) != nil {
 		s.cancelRequests() // keeps Close from lingering
 		_ = s.http.Close() // reports only errors of the listener, which is already closed
 	}

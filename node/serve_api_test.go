@@ -15,7 +15,10 @@ func TestAPIConnectionLimit(t *testing.T) {
 		FileLimit: 1 << 20, MemoryLimit: 256 << 20,
 		API: func(*APIBackend) http.Handler { return http.NotFoundHandler() },
 	}
-	n := startSingleNode(t, o, func(c *config.Config) { c.APIAddr = "127.0.0.1:0" })
+	n := startSingleNode(t, o, func(c *config.Config) {
+		c.APIAddr = "127.0.0.1:0"
+		c.APIShutdownDelay = 0
+	})
 	const overflow = minAPIConns / 2 // these connections stay open to receive a status
 	var conns []net.Conn
 	for range minAPIConns + overflow + 1 {

@@ -149,6 +149,7 @@ func (c *Cluster) addMember(i int) error {
 	}
 	m.cfg.Partitions = 64
 	m.cfg.CacheBytes, m.cfg.MemTableBytes, m.cfg.ItemCacheBytes = 4<<20, 4<<20, 1<<20
+	m.cfg.APIShutdownDelay = 0
 	m.cfg.DrainTimeout = 5 * time.Second
 	m.cfg.GossipAddr = gossipHost(i) + ":7402"
 	if c.opts.RealGossip {

@@ -5,12 +5,15 @@ import (
 	"fmt"
 	"net/url"
 	"strings"
+	"time"
 )
 
 const (
 	// minAPIHeaderBytes is the most that nginx accepts by default.
 	minAPIHeaderBytes Bytes = 4 << 10
 	maxAPIHeaderBytes Bytes = 1 << 20
+
+	defaultAPIShutdownDelay = 5 * time.Second
 )
 
 // checkAPI validates the settings of the HTTP API, other than its address.
@@ -19,6 +22,10 @@ func (c Config) checkAPI() error {
 		require(c.APIAddr != "" || len(c.APIHosts) == 0, "api-hosts: requires --api-addr"),
 		require(c.APIAddr != "" || len(c.APICORSOrigins) == 0, "api-cors-origins: requires --api-addr"),
 		settingError("api-cors-origins", CheckOrigins(c.APICORSOrigins)),
+		checkRange("api-shutdown-delay", c.APIShutdownDelay, 0, time.Hour),
+		require(c.APIShutdownDelay <= max(defaultAPIShutdownDelay, c.DrainTimeout/2),
+			"api-shutdown-delay: invalid value %s: must be at most half of drain-timeout (%s)",
+			c.APIShutdownDelay, c.DrainTimeout),
 	}
 	if c.APIHeaderBytes != 0 {
 		errs = append(errs, checkRange("api-header-bytes", c.APIHeaderBytes, minAPIHeaderBytes, maxAPIHeaderBytes))

@@ -95,7 +95,7 @@ func (r *request) serve() error {
 	case http.MethodPost:
 		return r.serveOperation()
 	case http.MethodGet, http.MethodHead: // the health check of a load balancer
-		if r.node.NotReady() != "" {
+		if r.node.NotReady() != "" || r.node.IsStopping() {
 			return unavailablef("the node is not ready")
 		}
 		if r.http.URL.Query().Has("connected") && !r.node.ReachesMajority() {

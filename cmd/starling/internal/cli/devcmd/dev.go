@@ -182,6 +182,7 @@ func devConfig(f devFlags, ports devPorts, i int) config.Config {
 	c.ClientAddr, c.PeerAddr = ports.addr(i, clientPortOffset), ports.addr(i, peerPortOffset)
 	c.GossipAddr, c.HTTPAddr = ports.addr(i, gossipPortOffset), ports.addr(i, httpPortOffset)
 	c.APIAddr, c.APICORSOrigins = ports.addr(i, apiPortOffset), f.corsOrigins
+	c.APIShutdownDelay = 0 // all nodes stop together
 	// Use small caches, because all nodes share one process, typically on a laptop.
 	c.CacheBytes, c.MemTableBytes, c.ItemCacheBytes = 32*mib, 16*mib, 8*mib
 	c.LogLevel = slog.LevelWarn
