@@ -3,56 +3,58 @@ package httpapi
 import (
 	"cmp"
 	"context"
+	"encoding/base64"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/limit/inflight"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
 )
 
-// keepaliveInterval is the time between keepalive lines on an event stream. These lines keep
-// proxies from closing an idle stream, and detect clients that are gone.
-const keepaliveInterval = 15 * time.Second
+const (
+	// keepaliveInterval is the time between keepalive lines on an event stream. These lines keep
+	// proxies from closing an idle stream, and detect clients that are gone.
+	keepaliveInterval = 15 * time.Second
+	// consumerTimeout limits the time to send one batch of events. Socket buffers hold megabytes, so a
+	// write to a slow but steady consumer can block for minutes.
+	consumerTimeout = time.Hour
+	// blockedPollInterval is how often a blocked write checks whether it must give up.
+	blockedPollInterval = 250 * time.Millisecond
 
-// watch sends a bucket's change feed as server-sent events. An error before the feed starts becomes
+	// scanIDPrefix starts an event ID that resumes the scan of existing items.
+	scanIDPrefix = "scan."
+	// maxScanTokenBytes keeps an event ID, which contains a key, within a proxy's limit on request headers.
+	maxScanTokenBytes = 4 << 10
+	// featureScanIDs means that all nodes accept such event IDs.
+	featureScanIDs = metadata.FeatureHandover
+)
+
+// watch sends a bucket's change feed as server-sent events. An error before the stream starts becomes
 // an ordinary error response. A later error is sent as the final event.
 func (r *request) watch(ctx context.Context) error {
 	options, err := r.watchOptions()
 	if err != nil {
 		return err
 	}
-	var keepalive sync.WaitGroup
-	defer keepalive.Wait()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var stream *eventStream
-	for changes, err := range r.client.Watch(ctx, r.bucket, options) {
-		if stream == nil {
-			r.setWriteDeadline(time.Now().Add(r.timeout))
-			if err != nil {
-				return err
-			}
-			r.writeHeader(http.StatusOK, "text/event-stream")
-			stream = &eventStream{request: r, lock: make(chan struct{}, 1)}
-			if options.Beginning {
-				// The feed starts with a scan of the bucket, which does not report deletions. If an
-				// earlier scan was interrupted, the consumer may hold items that have been deleted
-				// since. The reset event instructs it to discard all its items.
-				writeEvent(r.w, "reset", jsonObject{})
-			}
-			keepalive.Go(func() {
-				defer cancel()
-				stream.keepAlive(ctx)
-			})
-		}
-		if !stream.sendChanges(ctx, changes, err) {
-			break
-		}
+	r.setWriteDeadline(time.Time{}) // eventStream.send enforces its own limits
+	stream := &eventStream{
+		request: r, lock: make(chan struct{}, 1), startsScan: options.Beginning && len(options.Resume) == 0,
 	}
+	err = stream.follow(ctx, options)
+	if r.node.Draining().Err() != nil {
+		err = newProblem(http.StatusServiceUnavailable, "NOT_READY", "node %s is stopping", r.node.Config.Name)
+	}
+	r.setWriteDeadline(time.Now().Add(r.timeout))
+	if err == nil || !stream.started {
+		return err
+	}
+	stream.send(false, func(w io.Writer) { writeEvent(w, "problem", toProblem(err)) })
 	return nil
 }
 
@@ -60,7 +62,16 @@ func (r *request) watch(ctx context.Context) error {
 // the since parameter, because a browser's EventSource reconnects with its original URL.
 func (r *request) watchOptions() (o client.WatchOptions, err error) {
 	o.Prefix = r.page.Prefix
-	switch since := cmp.Or(r.http.Header.Get("Last-Event-Id"), r.queryValues.Get("since")); since {
+	since := cmp.Or(r.http.Header.Get("Last-Event-Id"), r.queryValues.Get("since"))
+	if token, ok := strings.CutPrefix(since, scanIDPrefix); ok {
+		o.Beginning = true
+		o.Resume, err = base64.RawURLEncoding.DecodeString(token)
+		if err != nil || len(o.Resume) == 0 {
+			return o, invalidf("invalid since or Last-Event-ID %.100q: must be the ID of an earlier event", since)
+		}
+		return o, nil
+	}
+	switch since {
 	case "":
 	case "beginning":
 		o.Beginning = true
@@ -75,49 +86,114 @@ func (r *request) watchOptions() (o client.WatchOptions, err error) {
 
 // eventStream serializes the writes to an event stream.
 type eventStream struct {
-	request *request
-	lock    chan struct{}
+	request    *request
+	lock       chan struct{}
+	startsScan bool // the feed begins with a new scan of the bucket
+	started    bool // the response headers have been written
 }
 
-// send calls write and flushes its output. It returns false if the client is gone or too slow. The
-// write callback can ignore errors, because Flush also reports any earlier write error.
-func (s *eventStream) send(write func(io.Writer)) bool {
+// follow sends the feed until it fails, the client is gone or the node stops.
+func (s *eventStream) follow(ctx context.Context, options client.WatchOptions) error {
+	r := s.request
+	var keepalive sync.WaitGroup
+	defer keepalive.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(r.node.Draining(), cancel)()
+	// Keepalives start now, because a scan with a prefix can take long to find its first item.
+	keepalive.Go(func() {
+		defer cancel()
+		s.keepAlive(ctx)
+	})
+	for changes, err := range r.client.Watch(ctx, r.bucket, options) {
+		if err != nil {
+			return err
+		}
+		if sent, err := s.sendChanges(ctx, changes); !sent {
+			return err
+		}
+	}
+	return nil
+}
+
+func (s *eventStream) start() {
+	s.started = true
+	r := s.request
+	r.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold events back until a buffer is full
+	r.writeHeader(http.StatusOK, "text/event-stream")
+	if s.startsScan {
+		// A scan does not report deletions. If an earlier scan was interrupted, the consumer may hold
+		// items that have been deleted since. The reset event instructs it to discard all its items.
+		writeEvent(r.w, "reset", jsonObject{})
+	}
+}
+
+// send calls write, under the stream's lock, and flushes its output. It returns false if the client is
+// gone or too slow. write can ignore errors, because Flush also reports any earlier write error.
+func (s *eventStream) send(holdsQuota bool, write func(io.Writer)) bool {
 	s.lock <- struct{}{}
 	defer func() { <-s.lock }()
+	var monitor sync.WaitGroup
+	defer monitor.Wait()
+	sending, done := context.WithCancel(context.Background())
+	defer done()
+	monitor.Go(func() { s.interruptIfBlocking(sending, holdsQuota) })
+	if !s.started {
+		s.start()
+	}
+	write(s.request.w)
+	return http.NewResponseController(s.request.w).Flush() == nil
+}
+
+// interruptIfBlocking fails the write in progress if it delays a shutdown, holds memory that other
+// requests need, or exceeds consumerTimeout. It returns when sending is canceled.
+func (s *eventStream) interruptIfBlocking(sending context.Context, holdsQuota bool) {
 	r := s.request
-	r.setWriteDeadline(time.Now().Add(r.timeout))
-	write(r.w)
-	return http.NewResponseController(r.w).Flush() == nil
+	start := time.Now()
+	for workers.Sleep(sending, blockedPollInterval) {
+		blocked := time.Since(start)
+		starvesOthers := holdsQuota && blocked > r.timeout && r.node.Pages.Contended()
+		delaysShutdown := blocked > time.Second && r.node.Draining().Err() != nil
+		if starvesOthers || delaysShutdown || blocked > consumerTimeout {
+			r.setWriteDeadline(time.Now())
+			return
+		}
+	}
 }
 
 // keepAlive periodically sends a comment line, which clients of server-sent events ignore, until
 // ctx is canceled or a write fails.
 func (s *eventStream) keepAlive(ctx context.Context) {
 	for workers.Sleep(ctx, keepaliveInterval) {
-		if !s.send(func(w io.Writer) { fmt.Fprint(w, ": keepalive\n\n") }) {
+		if !s.send(false, func(w io.Writer) { fmt.Fprint(w, ": keepalive\n\n") }) {
 			return
 		}
 	}
 }
 
-// sendChanges sends one result of Client.Watch, and reports whether the stream continues.
-func (s *eventStream) sendChanges(ctx context.Context, changes client.Changes, err error) bool {
+// sendChanges sends one result of Client.Watch. The stream must end unless sent is true.
+func (s *eventStream) sendChanges(ctx context.Context, changes client.Changes) (sent bool, _ error) {
+	if !s.request.node.Metadata().MembersSupport(featureScanIDs) {
+		changes.Resume = nil
+	}
 	size := 0
 	for _, e := range changes.Events {
 		size += itemBytes(e.Key, e.Versions)
 	}
 	var quota inflight.Reservation
 	defer quota.Release()
-	if err := cmp.Or(err, s.request.reservePageMemory(ctx, &quota, size)); err != nil {
-		s.send(func(w io.Writer) { writeEvent(w, "problem", toProblem(err)) })
-		return false
+	if err := s.request.reservePageMemory(ctx, &quota, size); err != nil {
+		return false, err
 	}
-	return s.send(func(w io.Writer) { writeChanges(w, changes) })
+	return s.send(size > largePageBytes, func(w io.Writer) { writeChanges(w, changes) }), nil
 }
 
 func writeChanges(w io.Writer, changes client.Changes) {
 	for _, e := range changes.Events {
 		writeEvent(w, "change", itemJSON{keyJSON: newKeyJSON(e.Key), Versions: newVersionsJSON(e.Versions, true)})
+	}
+	if n := len(changes.Resume); n > 0 && n <= maxScanTokenBytes {
+		fmt.Fprintf(w, "id: %s%s\n\n", scanIDPrefix, base64.RawURLEncoding.EncodeToString(changes.Resume))
 	}
 	if !changes.Until.IsZero() {
 		until := changes.Until.UTC().Format(time.RFC3339Nano)
