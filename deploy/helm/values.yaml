@@ -50,6 +50,15 @@ tls:
 resources:
   requests: {cpu: "1", memory: 1Gi}
   limits: {memory: 1Gi}
+# Resources of the scaling Jobs and the backup CronJobs, such as {requests: {cpu: 100m, memory: 256Mi}}.
+jobResources: {}
+
+api:
+  # Serve the HTTP and DynamoDB APIs on port 7404 of the Service for clients.
+  enabled: false
+  # Host names, besides the Service's, under which the nodes accept requests without TLS, such as an
+  # Ingress's.
+  hosts: []
 
 # Additional server settings, such as {cache-bytes: 256MiB}. See docs/reference/configuration.md.
 # Quote names such as "01" or "no", which Helm would convert to a number or a boolean.

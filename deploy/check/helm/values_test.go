@@ -12,6 +12,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	batchv1 "k8s.io/api/batch/v1"
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 
 	"github.com/starling-db/starling/test/compat/release"
 )
@@ -97,6 +98,32 @@ func TestPodsMountOnlyTheirCertificates(t *testing.T) {
 	}
 }
 
+func TestAPIPort(t *testing.T) {
+	objects := renderObjects(t, `api: {enabled: true, hosts: [db.example]}`)
+	c := checkedServerConfig(t, nodeStatefulSet(objects))
+	if c.APIAddr != ":7404" || len(c.APIHosts) != 4 || c.APIHosts[3] != "db.example" {
+		t.Errorf("the API listens on %q for %q", c.APIAddr, c.APIHosts)
+	}
+	exposed := objects["Service starling"].(*corev1.Service).Spec.Ports
+	if exposed[len(exposed)-1].Port != 7404 {
+		t.Errorf("the Service has the ports %v", exposed)
+	}
+	allowed := objects["NetworkPolicy starling"].(*networkingv1.NetworkPolicy).Spec.Ingress[0].Ports
+	if allowed[len(allowed)-1].Port.IntValue() != 7404 {
+		t.Errorf("the NetworkPolicy allows the ports %v", allowed)
+	}
+}
+
+func TestJobResources(t *testing.T) {
+	objects := renderObjects(t, `{jobResources: {limits: {memory: 300Mi}}, backup: {archive: "s3://backup", secret: s}}`)
+	for name, spec := range podSpecs(objects) {
+		limit := spec.Containers[0].Resources.Limits.Memory().String()
+		if isJob := strings.Contains(name, "Job "); isJob != (limit == "300Mi") {
+			t.Errorf("%s has the memory limit %s", name, limit)
+		}
+	}
+}
+
 func TestServiceMonitor(t *testing.T) {
 	objects := renderObjects(t, "{tls: {enabled: true}, serviceMonitor: {enabled: true, tokenSecret: scraper}}")
 	got := fmt.Sprint((*objects["ServiceMonitor starling"].(*map[string]any))["spec"].(map[string]any)["endpoints"])
@@ -121,7 +148,9 @@ func TestInvalidValues(t *testing.T) {
 		"{tls: {enabled: true}, controller: {enabled: false}}":                    "tls.enabled requires the controller",
 		"serviceAccount: {annotations: {a: b}}":                                   "requires serviceAccount.create",
 		"{settings: {pprof: on}, extraEnv: [{name: STARLING_PPROF, value: 'x'}]}": "set by both",
-		"settings: {log-level: warn, log_level: info}":                            "another spelling",
+		"api: {hosts: [a]}": "api.hosts requires api.enabled",
+		"{api: {enabled: true}, settings: {api-addr: ':80'}}": "cannot be combined",
+		"settings: {log-level: warn, log_level: info}":        "another spelling",
 	} {
 		if _, err := renderFiles(t, values); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got error %v, want %q", values, err, want)

@@ -33,6 +33,14 @@
 - name: STARLING_CERTS
   value: /certs
 {{- end }}
+{{- if (default dict $values.api).enabled }}
+{{- $service := print .root.Release.Name "." .root.Release.Namespace }}
+{{- $hosts := list $service (print $service ".svc") (print $service ".svc.cluster.local") }}
+- name: STARLING_API_ADDR
+  value: ":7404"
+- name: STARLING_API_HOSTS
+  value: {{ concat $hosts (default list $values.api.hosts) | join "," | quote }}
+{{- end }}
 {{- if $backup.archive }}
 - name: STARLING_ARCHIVE
   value: {{ $backup.archive | quote }}

@@ -23,7 +23,7 @@ A pod that runs the CLI. It has its own label, so Services do not route to it. T
   archiveSecret   optional Secret to mount at /backup
   gracePeriod     optional, in seconds
   annotations     optional
-  container       optional further fields of the container
+  container       optional further fields of the container; defaults to the resources of a Job
 */}}
 {{- define "starling.commandPod" -}}
 {{- $root := .root }}
@@ -69,6 +69,10 @@ spec:
       {{- end }}
       {{- with .container }}
       {{- toYaml . | nindent 6 }}
+      {{- else }}
+      {{- with $root.Values.jobResources }}
+      resources: {{ toJson . }}
+      {{- end }}
       {{- end }}
       securityContext:
         allowPrivilegeEscalation: false

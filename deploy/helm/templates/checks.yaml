@@ -14,6 +14,13 @@
 {{- if and .Values.tls.adminSecret (not .Values.tls.secret) }}
 {{- fail "tls.adminSecret requires tls.secret" }}
 {{- end }}
+{{- $api := default dict .Values.api }}
+{{- if and $api.hosts (not $api.enabled) }}
+{{- fail "api.hosts requires api.enabled" }}
+{{- end }}
+{{- if and $api.enabled (pick (include "starling.settings" . | fromJson) "STARLING_API_ADDR" "STARLING_API_HOSTS") }}
+{{- fail "api.enabled cannot be combined with settings.api-addr or settings.api-hosts: remove them, and list host names in api.hosts" }}
+{{- end }}
 {{- $account := default dict .Values.serviceAccount }}
 {{- if and $account.annotations (not $account.create) }}
 {{- fail "serviceAccount.annotations requires serviceAccount.create" }}

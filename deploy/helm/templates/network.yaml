@@ -23,6 +23,9 @@ spec:
   ports:
     - {name: client, port: 7400}
     - {name: http, port: 7403}
+    {{- if (default dict $.Values.api).enabled }}
+    - {name: api, port: 7404}
+    {{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -46,6 +49,9 @@ spec:
     - ports: # clients and monitoring
         - {port: 7400}
         - {port: 7403}
+        {{- if (default dict $.Values.api).enabled }}
+        - {port: 7404}
+        {{- end }}
     - from: # other nodes
         - podSelector:
             matchLabels: {app.kubernetes.io/name: {{ .Release.Name }}}

@@ -101,6 +101,9 @@ spec:
             - {name: gossip, containerPort: 7402}
             - {name: gossip-udp, containerPort: 7402, protocol: UDP}
             - {name: http, containerPort: 7403}
+            {{- if (default dict $.Values.api).enabled }}
+            - {name: api, containerPort: 7404}
+            {{- end }}
           {{- $scheme := ternary ", scheme: HTTPS" "" (ne (include "starling.clientTLS" $) "off") }}
           startupProbe:
             httpGet: {path: /healthz, port: http{{ $scheme }}}
