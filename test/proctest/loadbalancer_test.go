@@ -36,7 +36,11 @@ func TestRollingRestartBehindProxies(t *testing.T) {
 		load := &proxyLoad{t: t, bucket: name, proxy: startProxy(c, name, addrs)}
 		load.setUp()
 		// A real node can start too fast for a request to find it unready.
-		load.incrementThrough(startProxy(c, name, []string{starting.Listener.Addr().String(), addrs[1], addrs[2]}))
+		degraded := startProxy(c, name, []string{starting.Listener.Addr().String(), addrs[1], addrs[2]})
+		load.incrementThrough(degraded)
+		for range c.Size() {
+			load.do("POST", degraded+"/v1/buckets/default/batch/put", `{"items":[{"partition_key":"k","value":"v"}]}`, nil)
+		}
 		load.start(c)
 		loads = append(loads, load)
 	}
