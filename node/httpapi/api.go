@@ -84,7 +84,7 @@ func (r *request) serve() (err error) {
 	}
 	deadline := time.Now().Add(r.timeout)
 	r.setWriteDeadline(deadline.Add(responseGracePeriod))
-	ctx, cancel := context.WithDeadline(r.withSessionLimit(ctx), deadline)
+	ctx, cancel := context.WithDeadline(withSessionLimit(ctx, r), deadline)
 	defer cancel()
 	ctx, replies := inprocess.WithQuotaScope(ctx)
 	defer replies.Release()

@@ -29,13 +29,13 @@ var headerReductions = []struct {
 	name   string
 	reduce func(r *request, value string, size int) string
 }{
-	{"Starling-Context", (*request).shortenContext},
-	{"Starling-Session", (*request).shrinkSession},
-	{"Starling-Explain", (*request).truncateExplain},
+	{"Starling-Context", shortenContext},
+	{"Starling-Session", shrinkSession},
+	{"Starling-Explain", truncateExplain},
 }
 
 // withSessionLimit keeps the request's session from listing more versions than fitHeaders can send.
-func (r *request) withSessionLimit(ctx context.Context) context.Context {
+func withSessionLimit(ctx context.Context, r *request) context.Context {
 	limit := int(r.node.Config.APIHeaderBytes)
 	if r.session == nil || limit == 0 {
 		return ctx
@@ -44,7 +44,7 @@ func (r *request) withSessionLimit(ctx context.Context) context.Context {
 }
 
 // fitHeaders reduces the response headers to --api-header-bytes.
-func (r *request) fitHeaders() {
+func fitHeaders(r *request) {
 	h := r.w.Header()
 	limit := int(r.node.Config.APIHeaderBytes)
 	if limit == 0 || headerBytes(h) <= limit {
@@ -75,7 +75,7 @@ func headerBytes(h http.Header) int {
 	return size
 }
 
-func (r *request) shortenContext(value string, _ int) string {
+func shortenContext(r *request, value string, _ int) string {
 	seen, err := parseContext(value)
 	if err != nil || seen.IsZero() {
 		return value
@@ -84,7 +84,7 @@ func (r *request) shortenContext(value string, _ int) string {
 	return base64.RawURLEncoding.EncodeToString(token)
 }
 
-func (*request) shrinkSession(value string, size int) string {
+func shrinkSession(_ *request, value string, size int) string {
 	token, err := sessiontoken.Parse(value)
 	if err != nil { // the session is new
 		return value
@@ -94,7 +94,7 @@ func (*request) shrinkSession(value string, size int) string {
 }
 
 // truncateExplain drops the last replicas of a trace, and then all other fields.
-func (*request) truncateExplain(value string, size int) string {
+func truncateExplain(_ *request, value string, size int) string {
 	var trace jsonObject
 	_ = json.Unmarshal([]byte(value), &trace) // setExplainHeader has encoded it
 	replicas, _ := trace["replicas"].([]any)

@@ -22,7 +22,7 @@ func (r *request) writeHeader(status int, contentType string) {
 	if r.session != nil {
 		r.w.Header().Set("Starling-Session", cmp.Or(r.session.Token(), newSessionMarker))
 	}
-	r.fitHeaders()
+	fitHeaders(r)
 	r.w.WriteHeader(status)
 }
 
