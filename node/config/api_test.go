@@ -17,6 +17,8 @@ func TestAPISettings(t *testing.T) {
 		"--api-addr=7404":                             "must be host:port",
 		"--api-addr=127.0.0.1:7403":                   "already used",
 		"--api-addr=:7404 --api-hosts=a.example:7404": "invalid host",
+		"--api-header-bytes=1KiB":                     "api-header-bytes",
+		"--api-shutdown-delay=8s":                     "at most half of drain-timeout",
 		"--api-hosts=a.example":                       "requires --api-addr",
 		"--api-cors-origins=https://a.example":        "requires --api-addr",
 	} {

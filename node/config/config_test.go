@@ -85,6 +85,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"connections-per-address": "12",
 		"archive-spool":           "12MiB", "archive-lock": "7h0m0s", "base-interval": "8h0m0s", "drills": "kill",
 		"log-level": "debug", "log-format": "json", "audit-log": "/audit", "drain-timeout": "4s",
+		"api-header-bytes": "8KiB", "api-shutdown-delay": "2s",
 	}
 	var args, environ []string
 	var yaml strings.Builder

@@ -17,6 +17,7 @@ func TestIfVersionAcceptsETag(t *testing.T) {
 	cfg.Dir = t.TempDir()
 	cfg.BootstrapExpect = 1
 	cfg.Partitions = 8
+	cfg.APIShutdownDelay = 0
 	for _, addr := range []*string{&cfg.ClientAddr, &cfg.PeerAddr, &cfg.GossipAddr, &cfg.HTTPAddr, &cfg.APIAddr} {
 		*addr = "127.0.0.1:0"
 	}
