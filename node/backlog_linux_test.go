@@ -8,13 +8,15 @@ import (
 
 func TestIgnoreNewConnections(t *testing.T) {
 	t.Parallel()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	var o Options
+	o.ensureDefaults()
+	l, err := o.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer l.Close()
 	if !ignoreNewConnections(l) {
-		t.Skip("the kernel has no socket filters")
+		t.Fatal("the listener does not support socket filters")
 	}
 	if conn, err := net.DialTimeout("tcp", l.Addr().String(), 100*time.Millisecond); err == nil {
 		_ = conn.Close()

@@ -119,6 +119,14 @@ func (l *listeners) chooseAdvertised(bound Addrs, cfg config.Config) (err error)
 	return err
 }
 
+// listenWithoutMultipath is like net.Listen, which defaults to Multipath TCP. Such sockets do not
+// support ignoreNewConnections.
+func listenWithoutMultipath(network, addr string) (net.Listener, error) {
+	var c net.ListenConfig
+	c.SetMultipathTCP(false)
+	return c.Listen(context.Background(), network, addr)
+}
+
 func ignoreClosed(err error) error {
 	if errors.Is(err, net.ErrClosed) {
 		return nil

@@ -47,11 +47,13 @@ func (r *request) watch(ctx context.Context) error {
 		request: r, lock: make(chan struct{}, 1), startsScan: options.Beginning && len(options.Resume) == 0,
 	}
 	err = stream.follow(ctx, options)
-	if r.node.Draining().Err() != nil {
+	// A shutdown is always reported as an event, because an EventSource gives up after an error status.
+	stopping := r.node.Draining().Err() != nil
+	if stopping {
 		err = newProblem(http.StatusServiceUnavailable, "NOT_READY", "node %s is stopping", r.node.Config.Name)
 	}
 	r.setWriteDeadline(time.Now().Add(r.timeout))
-	if err == nil || !stream.started {
+	if err == nil || (!stream.started && !stopping) {
 		return err
 	}
 	stream.send(false, func(w io.Writer) { writeEvent(w, "problem", toProblem(err)) })
