@@ -104,6 +104,9 @@ func TestSlowConsumerFinishesScan(t *testing.T) {
 	}
 	const watch = "GET default/watch?since=beginning"
 	slow := c.do(watch, "").want(200)
+	if !slow.Close || slow.Header.Get("X-Accel-Buffering") != "no" {
+		t.Errorf("a proxy may buffer the stream or reuse its connection: %v", slow.Header)
+	}
 	time.Sleep(timeout + time.Second)
 	if events, _ := slow.countEventsUntil("event: checkpoint"); events["change"] != items {
 		t.Errorf("the slow consumer received %v", events)

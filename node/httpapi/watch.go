@@ -122,6 +122,8 @@ func (s *eventStream) start() {
 	s.started = true
 	r := s.request
 	r.w.Header().Set("X-Accel-Buffering", "no") // nginx would hold events back until a buffer is full
+	// A stream usually ends because the node is stopping, so a proxy must not reuse the connection.
+	r.w.Header().Set("Connection", "close")
 	r.writeHeader(http.StatusOK, "text/event-stream")
 	if s.startsScan {
 		// A scan does not report deletions. If an earlier scan was interrupted, the consumer may hold
