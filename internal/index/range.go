@@ -74,7 +74,7 @@ func (d *Definition) Range(c Condition) (r Range, err error) {
 	// text. If successor is true, it instead returns the first key after all keys with that prefix.
 	// extend stores its first error in err.
 	extend := func(field int, text string, successor bool) []byte {
-		out, fieldErr := d.fields[field].appendValue(slices.Clip(base), text)
+		out, fieldErr := d.fields[field].appendValue(slices.Clip(base), d.version, text)
 		if err = cmp.Or(err, fieldErr); successor {
 			return prefixEnd(out)
 		}
@@ -91,7 +91,10 @@ func (d *Definition) Range(c Condition) (r Range, err error) {
 		r = r.intersect(nil, extend(next, c.To.Value, !c.To.Exclusive))
 	}
 	if c.Prefix != "" {
-		if f := d.fields[next]; f.Type == Number {
+		switch f := d.fields[next]; f.Type {
+		case Boolean:
+			return r, fmt.Errorf("field %q is a boolean, so it cannot be queried by prefix", f.Pointer)
+		case Number:
 			return r, fmt.Errorf("field %q is a number, so it cannot be queried by prefix", f.Pointer)
 		}
 		prefix := bytes.TrimSuffix(extend(next, c.Prefix, false), []byte(terminator))
@@ -102,11 +105,13 @@ func (d *Definition) Range(c Condition) (r Range, err error) {
 
 // appendValue appends the encoding of text, a value that a query supplies for field f. It returns
 // an error for the user if text has the wrong type or is too long.
-func (f Field) appendValue(dst []byte, text string) ([]byte, error) {
+func (f Field) appendValue(dst []byte, v Version, text string) ([]byte, error) {
 	if len(text) <= maxRawFieldBytes {
-		switch out, ok := appendField(dst, f.Type, []byte(text)); {
+		switch out, ok := v.appendField(dst, f.Type, []byte(text)); {
 		case !ok && f.Type == Number:
 			return nil, fmt.Errorf("field %q requires a number, such as 42 or -1.5e3, got %.100q", f.Pointer, text)
+		case !ok && f.Type == Boolean:
+			return nil, fmt.Errorf("field %q requires true or false, got %.100q", f.Pointer, text)
 		case !ok:
 			return nil, fmt.Errorf("field %q requires padded standard base64, got %.100q", f.Pointer, text)
 		case len(out) <= MaxTermBytes:

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"math"
+	"regexp"
 	"strconv"
 )
 
@@ -21,30 +22,64 @@ const (
 // character can be written as a 6-byte \uXXXX escape.
 const maxRawFieldBytes = 8 * MaxTermBytes
 
-// AppendTerm appends the index term of value (the encoding of its indexed fields) to dst. It
-// returns dst and false if the value cannot be indexed: the value is not JSON, a field is missing
-// or has the wrong type, or the term is too long.
+// Terms returns the sorted, distinct terms of value, or the reason why it has none. keyBytes is the size
+// of the key that follows each term in the item's entries.
+func (d *Definition) Terms(value []byte, keyBytes int) ([][]byte, Outcome) {
+	if d.hasWildcard {
+		return d.wildcardTerms(value, keyBytes)
+	}
+	var buf [128]byte
+	term, outcome := d.appendTerm(buf[:0], value)
+	if outcome != Indexed {
+		return nil, outcome
+	}
+	return [][]byte{append([]byte(nil), term...)}, Indexed
+}
+
+// AppendTerm appends the only term of value to dst. It does not expand wildcards. It returns dst and
+// false if the value cannot be indexed.
 func (d *Definition) AppendTerm(dst, value []byte) (_ []byte, ok bool) {
+	out, outcome := d.appendTerm(dst, value)
+	return out, outcome == Indexed
+}
+
+func (d *Definition) appendTerm(dst, value []byte) (out []byte, outcome Outcome) {
 	s := scanner{paths: d.paths}
 	if !s.scan(value) {
-		return dst, false
+		return dst, NotJSON
 	}
-	out := dst
+	out = dst
 	for i, f := range d.fields {
-		text := s.fieldTexts[i]
-		switch {
-		case len(text) == 0 || len(text) > maxRawFieldBytes:
-			return dst, false
-		case text[0] == '"':
-			text = unquote(text)
-		case f.Type != Number:
-			return dst, false
-		}
-		if out, ok = appendField(out, f.Type, text); !ok || len(out)-len(dst) > MaxTermBytes {
-			return dst, false
+		out, outcome = d.appendJSONField(out, f.Type, s.fieldTexts[i], len(dst)+MaxTermBytes)
+		if outcome != Indexed {
+			return dst, outcome
 		}
 	}
-	return out, true
+	return out, Indexed
+}
+
+func isAbsent(text []byte) bool { return len(text) == 0 || string(text) == "null" }
+
+// appendJSONField encodes the JSON text of a field and appends it to dst, which may grow to maxBytes.
+func (d *Definition) appendJSONField(dst []byte, t Type, text []byte, maxBytes int) ([]byte, Outcome) {
+	switch {
+	case isAbsent(text):
+		return nil, MissingField
+	case len(text) > maxRawFieldBytes:
+		return nil, TooLarge
+	case text[0] == '"':
+		text = unquote(text)
+	case t != Number && t != Boolean:
+		return nil, WrongType
+	}
+	out, ok := d.version.appendField(dst, t, text)
+	switch {
+	case !ok:
+		return nil, WrongType
+	case len(out) > maxBytes:
+		return nil, TooLarge
+	}
+	return out, Indexed
 }
 
 // SplitEntry splits an index entry into the term (the encoded fields) and the item key. Both
@@ -61,11 +96,15 @@ func (d *Definition) SplitEntry(entry []byte) (term, key []byte, ok bool) {
 
 // appendField encodes text, the unquoted value of a field, and appends the result to dst. ok is
 // false if text is not a valid value of type t.
-func appendField(dst []byte, t Type, text []byte) (_ []byte, ok bool) {
+func (v Version) appendField(dst []byte, t Type, text []byte) (_ []byte, ok bool) {
 	var buf [64]byte
 	switch t {
+	case Boolean:
+		if text, ok = appendBoolean(buf[:0], text); !ok {
+			return nil, false
+		}
 	case Number:
-		if text, ok = appendNumber(buf[:0], text); !ok {
+		if text, ok = v.appendNumber(buf[:0], text); !ok {
 			return nil, false
 		}
 	case Base64:
@@ -83,6 +122,22 @@ func appendField(dst []byte, t Type, text []byte) (_ []byte, ok bool) {
 	}
 }
 
+// padding is the space that CSV files put around a number or boolean.
+const padding = " \t"
+
+func appendBoolean(dst, text []byte) (_ []byte, ok bool) {
+	switch string(bytes.Trim(text, padding)) {
+	case "false", "False", "FALSE":
+		return append(dst, 1), true
+	case "true", "True", "TRUE":
+		return append(dst, 2), true
+	}
+	return nil, false
+}
+
+// decimalSyntax matches the numbers of the Extended version.
+var decimalSyntax = regexp.MustCompile(`^[+-]?(\d+\.?\d*|\.\d+)([eE][+-]?\d+)?$`)
+
 // The first byte of an encoded number.
 const (
 	signNegative = 1
@@ -90,13 +145,17 @@ const (
 	signPositive = 3
 )
 
-// appendNumber encodes a JSON number so that byte order equals numeric order. The encoding has four
+// appendNumber encodes a number so that byte order equals numeric order. The encoding has four
 // parts: a sign byte, the biased decimal exponent of the first significant digit, the significant
 // digits, and an end byte that sorts before every digit. For a negative number, the bytes after the
 // sign are inverted, so that larger magnitudes sort first.
-func appendNumber(dst, text []byte) (_ []byte, ok bool) {
+func (v Version) appendNumber(dst, text []byte) (_ []byte, ok bool) {
 	if numberEnd(text, 0) != len(text) {
-		return nil, false
+		text = bytes.Trim(text, padding)
+		if v == Original || !decimalSyntax.MatchString(string(text)) {
+			return nil, false
+		}
+		text = bytes.TrimPrefix(text, []byte("+"))
 	}
 	text, isNegative := bytes.CutPrefix(text, []byte("-"))
 	var exponent int64

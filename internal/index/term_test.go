@@ -22,7 +22,7 @@ func FuzzTerm(f *testing.F) {
 		var want []byte
 		if json.Unmarshal(bytes.TrimPrefix(value, []byte("\ufeff")), &outer) == nil &&
 			json.Unmarshal(outer["a"], &inner) == nil && json.Unmarshal(inner["b"], &text) == nil && text != nil {
-			want, _ = appendField(nil, String, []byte(*text))
+			want, _ = Original.appendField(nil, String, []byte(*text))
 		}
 		if got, _ := d.AppendTerm(nil, value); !bytes.Equal(got, want) {
 			t.Errorf("got %q, want %q", got, want)
@@ -40,8 +40,8 @@ func TestNumberOrder(t *testing.T) {
 		for _, b := range numbers {
 			x, _ := new(big.Rat).SetString(a)
 			y, _ := new(big.Rat).SetString(b)
-			p, _ := appendField(nil, Number, []byte(a))
-			q, _ := appendField(nil, Number, []byte(b))
+			p, _ := Original.appendField(nil, Number, []byte(a))
+			q, _ := Original.appendField(nil, Number, []byte(b))
 			if bytes.Compare(p, q) != x.Cmp(y) {
 				t.Errorf("%s and %s are misordered", a, b)
 			}
