@@ -63,6 +63,7 @@ func (s *Store) applyDrop(bucket uint64, indexes []int) (c *inFlightCommit, hadI
 		return nil, false, errors.Join(err, b.Close())
 	}
 	s.quarantine.savedRecords.drop(bucket)
+	s.Indexes().zeroCounts(b, bucket)
 	// Sync even if the batch is empty, because earlier removals may not be durable yet.
 	if b.Empty() {
 		err = b.LogData(nil, nil)

@@ -25,6 +25,8 @@ const (
 	indexAndLockDirFormat = 4
 	// overflowHintDirFormat adds overflow hints, whose writes need a handover if the owners change.
 	overflowHintDirFormat = 5
+	// extendedIndexDirFormat adds indexes with the version index.Extended.
+	extendedIndexDirFormat = overflowHintDirFormat
 )
 
 // Identity identifies the node that owns a data directory.

@@ -52,18 +52,20 @@ type localIndex struct {
 	// finished.
 	buildResumeKey atomic.Pointer[[]byte]
 	gaps           gapCache
+	counter        indexCounter
 }
 
 func newLocalIndex(id IndexID, d *index.Definition) *localIndex {
-	return &localIndex{id: id, definition: d, prefix: id.key(indexEntryPrefix)}
+	ix := &localIndex{id: id, definition: d, prefix: id.key(indexEntryPrefix)}
+	ix.counter.reset()
+	return ix
 }
 
 func (ix *localIndex) isBuilt() bool { return ix.buildResumeKey.Load() == nil }
 
-// progress estimates the completed fraction of the build from the token of the next item. The build
+// progressAt estimates the completed fraction of the build from the token of the next item. The build
 // visits items in token order, and tokens are evenly distributed.
-func (ix *localIndex) progress() float64 {
-	at := ix.buildResumeKey.Load()
+func progressAt(at *[]byte) float64 {
 	if at == nil {
 		return 1
 	}
@@ -92,13 +94,21 @@ func (is *IndexStore) find(id IndexID) *localIndex {
 	return nil
 }
 
+// Definition returns the definition of an index, or nil if the store lacks the index.
+func (is *IndexStore) Definition(id IndexID) *index.Definition {
+	if ix := is.find(id); ix != nil {
+		return ix.definition
+	}
+	return nil
+}
+
 // Progress returns the build progress of every index, from 0 to 1. The value is 1 only if the build
 // has finished.
 func (is *IndexStore) Progress() map[IndexID]float64 {
 	out := map[IndexID]float64{}
 	for _, indexes := range is.all() {
 		for _, ix := range indexes {
-			out[ix.id] = ix.progress()
+			out[ix.id] = progressAt(ix.buildResumeKey.Load())
 		}
 	}
 	return out
@@ -131,6 +141,7 @@ func (is *IndexStore) replace(ctx context.Context, id IndexID, next *localIndex)
 		b, prefix := is.engine.newBatch(), id.key(indexEntryPrefix)
 		is.engine.deletedBytes.Add(rangeDeletionBytes)
 		err := errors.Join(b.DeleteRange(prefix, prefixEnd(prefix), nil), b.Delete(id.key(indexStatePrefix), nil))
+		err = errors.Join(err, discardIndexCounts(is.engine, b, id.key(indexCountPrefix)))
 		indexes := slices.DeleteFunc(slices.Clone(is.all()[id.Bucket]), func(ix *localIndex) bool { return ix.id == id })
 		if next != nil {
 			indexes, err = append(indexes, next), errors.Join(err, is.stageNewIndex(b, next))
@@ -156,7 +167,13 @@ func (is *IndexStore) stageNewIndex(b *batch, ix *localIndex) error {
 	if hasItems {
 		ix.buildResumeKey.Store(new([]byte))
 	}
-	return errors.Join(err, is.engine.upgradeFormat(indexAndLockDirFormat), ix.stageState(b, ix.buildResumeKey.Load()))
+	position := ix.buildResumeKey.Load()
+	ix.counter.resumeKey.Store(position)
+	format := uint64(indexAndLockDirFormat)
+	if ix.definition.Version() == index.Extended {
+		format = extendedIndexDirFormat
+	}
+	return errors.Join(err, is.engine.upgradeFormat(format), ix.stageState(b, position), ix.stageCountPosition(b, position))
 }
 
 // setBucketIndexes replaces the in-memory list of a bucket's indexes.

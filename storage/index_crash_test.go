@@ -43,9 +43,11 @@ func (s *testStore) checkIndex(t testing.TB) {
 			break
 		}
 	}
+	var wantCounts index.Counts
 	for dbKey := range s.itemRecords(t) {
 		k, err := DecodeKey([]byte(dbKey))
 		must(t, err)
+		wantCounts[index.Indexed]++
 		for _, v := range s.get(t, k).Versions {
 			term, ok := s.Indexes().find(stringIndex).definition.AppendTerm(nil, v.Value)
 			if !ok {
@@ -54,6 +56,7 @@ func (s *testStore) checkIndex(t testing.TB) {
 			want = append(want, append(term, dbKey[bucketPrefixSize:]...))
 		}
 	}
+	s.wantIndexCounts(t, wantCounts)
 	slices.SortFunc(want, bytes.Compare)
 	if want = slices.CompactFunc(want, bytes.Equal); !slices.EqualFunc(got, want, bytes.Equal) {
 		t.Fatalf("the %d index entries differ from the %d recomputed ones", len(got), len(want))

@@ -30,25 +30,40 @@ func (keys indexEntryKeys) has(key []byte) bool {
 	return found
 }
 
-// entryKeysFor returns the database keys of the index entries for the item with the key dbKey and
+// indexItem returns the database keys of the index entries for the item with the key dbKey and
 // the state s. Every sibling's value is indexed, even if it has expired. If a transaction has
 // locked the item, the value that the transaction plans to write is indexed too. That value becomes
 // current as soon as the transaction commits, before this record is updated.
-func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) (keys indexEntryKeys) {
-	add := func(value []byte) {
-		var buf [128]byte
-		if term, ok := ix.definition.AppendTerm(buf[:0], value); ok {
-			keys = append(keys, slices.Concat(ix.prefix, term, dbKey[bucketPrefixSize:]))
+//
+// count is the item's contribution to the counts of the index. The item is indexed if any sibling is, and
+// is not counted if it is deleted.
+func (ix *localIndex) indexItem(dbKey []byte, s causal.State) (keys indexEntryKeys, count index.Counts) {
+	rangeKey := dbKey[bucketPrefixSize:]
+	add := func(value []byte) index.Outcome {
+		terms, outcome := ix.definition.Terms(value, len(rangeKey))
+		for _, term := range terms {
+			keys = append(keys, slices.Concat(ix.prefix, term, rangeKey))
 		}
+		return outcome
 	}
 	for i := range s.Versions {
-		add(s.Versions[i].Value)
+		outcome := add(s.Versions[i].Value)
+		if !s.Versions[i].Tombstone && count[index.Indexed] == 0 {
+			count = index.Counts{}
+			count[outcome] = 1
+		}
 	}
 	if lock := s.Lock(); lock != nil && lock.Pending != nil {
 		add(lock.Pending.Value)
 	}
 	slices.SortFunc(keys, bytes.Compare)
-	return slices.CompactFunc(keys, bytes.Equal)
+	return slices.CompactFunc(keys, bytes.Equal), count
+}
+
+// entryKeysFor is like indexItem, but returns only the keys.
+func (ix *localIndex) entryKeysFor(dbKey []byte, s causal.State) indexEntryKeys {
+	keys, _ := ix.indexItem(dbKey, s)
+	return keys
 }
 
 // indexEntryChanges holds the keys of the index entries to delete and to add when an item is
@@ -58,6 +73,7 @@ type indexEntryChanges struct {
 	// current[i] holds all of the item's entries in indexes[i] after the write.
 	indexes []*localIndex
 	current []indexEntryKeys
+	counts  []indexCountChange
 }
 
 // changesFor returns the index entries to delete and to add when an item's new record replaces its
@@ -77,7 +93,11 @@ func (is *IndexStore) changesFor(it *itemUpdate) (*indexEntryChanges, error) {
 	}
 	c := &indexEntryChanges{indexes: indexes}
 	for _, ix := range indexes {
-		before, after := ix.entryKeysFor(it.dbKey, old.state), ix.entryKeysFor(it.dbKey, it.new.state)
+		before, oldCount := ix.indexItem(it.dbKey, old.state)
+		after, newCount := ix.indexItem(it.dbKey, it.new.state)
+		if newCount != oldCount && ix.counter.covers(it.dbKey[bucketPrefixSize:]) {
+			c.counts = append(c.counts, indexCountChange{ix, stripeIndex(it.key.Token), newCount.Minus(oldCount)})
+		}
 		c.deleted, c.added = appendDifference(c.deleted, before, after), appendDifference(c.added, after, before)
 		c.current = append(c.current, after)
 	}
@@ -101,6 +121,9 @@ func (c *indexEntryChanges) stage(b *batch) (err error) {
 		return nil
 	}
 	b.hasIndexedItems = true
+	for _, change := range c.counts {
+		b.addIndexCount(change)
+	}
 	for i, keys := range c.current {
 		for _, key := range keys {
 			b.noteIndexWrite(c.indexes[i], key)

@@ -86,10 +86,13 @@ func (is *IndexStore) NumRepaired() uint64 { return is.numRepaired.Load() }
 // corrections to a batch, applies the batch, and counts the corrections in numRepaired.
 func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fill func(*batch) error) error {
 	var changes uint32
-	err := is.applyWithLatches(ctx, ix, keys, func(b *batch) error {
-		err := fill(b)
-		changes = b.Count()
-		return err
+	latches := sortedStripes(len(keys), func(i int) uint64 { return keys[i].Token })
+	err := is.withLatches(ctx, ix, latches, func() error {
+		return is.applyInBackground(latches, func(b *batch) error {
+			err := fill(b)
+			changes = b.Count()
+			return err
+		})
 	})
 	if err == nil {
 		is.numRepaired.Add(uint64(changes))
@@ -102,7 +105,7 @@ func (is *IndexStore) repair(ctx context.Context, ix *localIndex, keys []Key, fi
 func (is *IndexStore) addMissingEntries(
 	ctx context.Context, ix *localIndex, from []byte, throttle func(int) error,
 ) (next *[]byte, err error) {
-	chunk, err := is.nextChunk(ix.id.Bucket, from)
+	chunk, err := is.nextChunk(ix.id.Bucket, from, nil) // the write that creates an item adds its entries
 	if err != nil {
 		return nil, err
 	}

@@ -14,12 +14,15 @@ import (
 // ends with the key of the next item to index (see AppendRangeKey). Sizes are in bytes:
 //
 //	count(1) (type(1) pointer(escaped))* building(1) [range key]
+//
+// The version of the index is added to the format byte.
 const indexStateFormat = 1
 
 // stageState adds a record with the index's definition and build progress to b. resumeAt is the key
 // of the next item to index, or nil if the index is built.
 func (ix *localIndex) stageState(b *batch, resumeAt *[]byte) error {
-	return b.set(ix.id.key(indexStatePrefix), indexStateFormat, ix.encodeState(resumeAt))
+	format := indexStateFormat + byte(ix.definition.Version())
+	return b.set(ix.id.key(indexStatePrefix), format, ix.encodeState(resumeAt))
 }
 
 func (ix *localIndex) encodeState(resumeAt *[]byte) []byte {
@@ -27,13 +30,28 @@ func (ix *localIndex) encodeState(resumeAt *[]byte) []byte {
 	for _, f := range ix.definition.Fields() {
 		body = appendEscaped(append(body, byte(f.Type)), []byte(f.Pointer))
 	}
+	return appendIndexPosition(body, resumeAt)
+}
+
+// appendIndexPosition encodes the key at which a scan of the bucket resumes, or nil if it has finished.
+func appendIndexPosition(body []byte, resumeAt *[]byte) []byte {
 	if resumeAt == nil {
 		return append(body, 0)
 	}
 	return append(append(body, 1), *resumeAt...)
 }
 
-func decodeIndexState(id IndexID, body []byte) (*localIndex, error) {
+func decodeIndexPosition(body []byte) (resumeAt *[]byte, err error) {
+	switch {
+	case len(body) > 0 && body[0] == 1:
+		return new(slices.Clone(body[1:])), nil
+	case len(body) != 1 || body[0] != 0:
+		return nil, errors.New("invalid build position")
+	}
+	return nil, nil
+}
+
+func decodeIndexState(id IndexID, version index.Version, body []byte) (*localIndex, error) {
 	if len(body) == 0 {
 		return nil, errTruncated
 	}
@@ -48,17 +66,16 @@ func decodeIndexState(id IndexID, body []byte) (*localIndex, error) {
 		}
 		fields[i], body = index.Field{Pointer: string(pointer), Type: index.Type(body[0])}, rest
 	}
-	d, err := index.Compile(fields...)
+	d, err := index.CompileVersion(version, fields...)
+	if err != nil {
+		return nil, err
+	}
+	position, err := decodeIndexPosition(body)
 	if err != nil {
 		return nil, err
 	}
 	ix := newLocalIndex(id, d)
-	switch {
-	case len(body) > 0 && body[0] == 1:
-		ix.buildResumeKey.Store(new(slices.Clone(body[1:])))
-	case len(body) != 1 || body[0] != 0:
-		return nil, errors.New("invalid build position")
-	}
+	ix.buildResumeKey.Store(position)
 	return ix, nil
 }
 
@@ -73,8 +90,12 @@ func (is *IndexStore) load() error {
 			return true, nil
 		}
 		id := IndexID{binary.BigEndian.Uint64(key[1:]), binary.BigEndian.Uint64(key[9:])}
-		body, headerErr := verifyHeader(key, value, indexStateFormat)
-		if ix, err := decodeIndexState(id, body); headerErr == nil && err == nil {
+		var version byte
+		if len(value) > 0 {
+			version = value[0] - indexStateFormat
+		}
+		body, headerErr := verifyHeader(key, value, indexStateFormat+version)
+		if ix, err := decodeIndexState(id, index.Version(version), body); headerErr == nil && err == nil {
 			loaded[id.Bucket] = append(loaded[id.Bucket], ix)
 		} else {
 			corrupt = append(corrupt, id)
@@ -82,6 +103,11 @@ func (is *IndexStore) load() error {
 		return true, nil
 	})
 	is.byBucket.Store(&loaded)
+	for _, indexes := range loaded {
+		for _, ix := range indexes {
+			err = errors.Join(err, is.loadCounts(ix))
+		}
+	}
 	for _, id := range corrupt {
 		is.engine.logger.Warn("corrupt index definition; rebuilding the index", "bucket", id.Bucket, "index", id.Index)
 		err = errors.Join(err, is.Drop(context.Background(), id))

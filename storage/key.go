@@ -38,6 +38,8 @@ const (
 	// indexEntryPrefix marks the entries of secondary indexes, and indexStatePrefix their definitions.
 	indexEntryPrefix = 'i'
 	indexStatePrefix = 'j'
+	// indexCountPrefix marks the numbers of items that each index contains and skips.
+	indexCountPrefix = 'n'
 	// quarantinePrefix marks the saved bytes of corrupt records, and quarantineIndexPrefix marks
 	// the index of quarantined items.
 	quarantinePrefix      = 'q'

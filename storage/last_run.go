@@ -6,9 +6,9 @@ import (
 	"errors"
 )
 
-// Releases 0.1 to 0.3 can open the directory. They do not maintain the purge queue or the backup
-// journal, and their crashes can leave wrong Merkle leaves. The store detects that one of them has run
-// as it does for summaries: it records the number of Pebble's OPTIONS file, which changes
+// Releases 0.1 to 0.3 can open the directory. They do not maintain the purge queue, the backup journal
+// or the counts of indexes, and their crashes can leave wrong Merkle leaves. The store detects that one
+// of them has run as it does for summaries: it records the number of Pebble's OPTIONS file, which changes
 // whenever the database is opened.
 
 // optionsNumberSize is the length of the prefix of a summary marker that holds the file number.
@@ -43,7 +43,7 @@ func (e *engine) recordRun() error {
 		if !bytes.Equal(clean, []byte{LeafBits}) {
 			err = errors.Join(err, b.setMeta(recountKey, []byte{}))
 		}
-		return errors.Join(err, e.stagePurgeMigration(b))
+		return errors.Join(err, e.stagePurgeMigration(b), discardIndexCounts(e, b, []byte{indexCountPrefix}))
 	})
 }
 

@@ -21,7 +21,7 @@ var indexEdits = []edit{
 		`it.skipIndexes = m.Background && planted.Is("index-skips-repair")`),
 	insertBefore("storage/index_build.go", "return is.engine.commitSync(",
 		`if planted.Is("index-without-latch") { latches = nil }`),
-	insertBefore("storage/index_build.go", "return is.engine.apply(",
+	insertBefore("storage/index_build.go", "_, err := is.engine.apply(",
 		`if pause := planted.Timer("index-without-latch"); pause != nil { <-pause }`),
 	extendExpr("storage/index_entries.go", "!ix.isBuilt()", `&& !planted.Is("index-answers-early")`),
 	extendExpr("storage/index_entries.go", "lock.Pending != nil", `&& !planted.Is("index-skips-pending")`),

@@ -1,0 +1,170 @@
+package storage
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"sync"
+	"sync/atomic"
+
+	"github.com/starling-db/starling/internal/index"
+)
+
+// indexCountFormat is the format of the records that store an indexCounter. Sizes are in bytes:
+//
+//	'n' bucket(8) index(8)            counting(1) [range key]
+//	'n' bucket(8) index(8) stripe(2)  6 * count(8)
+const indexCountFormat = 1
+
+// indexCounter counts the items that an index contains and skips. It is a sharded counter, so that
+// concurrent batches need no common lock: each adds its change to the shard of one stripe whose latch it
+// holds. Only the sum of the shards has a meaning.
+//
+// Invariant: the sum describes the records before resumeKey. The only exception is a corrupt record, which
+// cannot be subtracted.
+type indexCounter struct {
+	// resumeKey is the range key of the next item to count, or nil if all are counted. It never exceeds
+	// localIndex.buildResumeKey. Moving it past a key requires the key's latch.
+	resumeKey atomic.Pointer[[]byte]
+
+	mu     sync.Mutex
+	shards map[int]index.Counts // by stripe
+	sum    index.Counts
+}
+
+// reset must not overlap other calls.
+func (c *indexCounter) reset() {
+	c.resumeKey.Store(new([]byte))
+	c.shards = map[int]index.Counts{}
+	c.sum = index.Counts{}
+}
+
+// covers reports whether the item is counted. The caller must hold its latch.
+func (c *indexCounter) covers(rangeKey []byte) bool {
+	next := c.resumeKey.Load()
+	return next == nil || bytes.Compare(rangeKey, *next) < 0
+}
+
+func (c *indexCounter) add(stripe int, delta index.Counts) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.shards[stripe] = c.shards[stripe].Plus(delta)
+	c.sum = c.sum.Plus(delta)
+}
+
+func (c *indexCounter) shard(stripe int) index.Counts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.shards[stripe]
+}
+
+func (c *indexCounter) total() index.Counts {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.sum
+}
+
+// Counts returns the numbers of this node's items that an index contains and skips, without I/O. They
+// include expired items until those are purged. ok is false until BuildStep has reported the progress 1.
+func (is *IndexStore) Counts(id IndexID) (_ index.Counts, ok bool) {
+	ix := is.find(id)
+	if ix == nil || ix.counter.resumeKey.Load() != nil {
+		return index.Counts{}, false
+	}
+	return ix.counter.total(), true
+}
+
+// indexCountChange is a batch's change to the counts of one index.
+type indexCountChange struct {
+	ix     *localIndex
+	stripe int // its latch is held until the batch is applied
+	delta  index.Counts
+}
+
+func (b *batch) addIndexCount(change indexCountChange) {
+	for i, c := range b.indexCounts {
+		if c.ix == change.ix {
+			b.indexCounts[i].delta = c.delta.Plus(change.delta)
+			return
+		}
+	}
+	b.indexCounts = append(b.indexCounts, change)
+}
+
+func (b *batch) stageIndexCounts() (err error) {
+	for _, c := range b.indexCounts {
+		key := binary.BigEndian.AppendUint16(c.ix.id.key(indexCountPrefix), uint16(c.stripe))
+		body := make([]byte, 0, 8*len(c.delta))
+		for _, n := range c.ix.counter.shard(c.stripe).Plus(c.delta) {
+			body = binary.BigEndian.AppendUint64(body, uint64(n))
+		}
+		err = errors.Join(err, b.set(key, indexCountFormat, body))
+	}
+	return err
+}
+
+func (b *batch) publishIndexCounts() {
+	for _, c := range b.indexCounts {
+		c.ix.counter.add(c.stripe, c.delta)
+	}
+}
+
+func (ix *localIndex) stageCountPosition(b *batch, resumeAt *[]byte) error {
+	return b.set(ix.id.key(indexCountPrefix), indexCountFormat, appendIndexPosition(nil, resumeAt))
+}
+
+// zeroCounts records that b removes all items of a bucket. The caller must hold all item latches.
+func (is *IndexStore) zeroCounts(b *batch, bucket uint64) {
+	for _, ix := range is.all()[bucket] {
+		b.addIndexCount(indexCountChange{ix: ix, delta: index.Counts{}.Minus(ix.counter.total())})
+	}
+}
+
+// discardIndexCounts deletes the stored counters whose keys start with prefix.
+func discardIndexCounts(e *engine, b *batch, prefix []byte) error {
+	exist, err := e.hasKeys(prefix, prefixEnd(prefix))
+	if err != nil || !exist {
+		return err
+	}
+	return b.DeleteRange(prefix, prefixEnd(prefix), nil)
+}
+
+// loadCounts reads the counter of ix during Open. If it is missing or corrupt, the count starts over.
+func (is *IndexStore) loadCounts(ix *localIndex) error {
+	prefix := ix.id.key(indexCountPrefix)
+	var corruption error
+	err := is.engine.forEachRecord(prefix, prefixEnd(prefix), func(key, value []byte) (bool, error) {
+		corruption = ix.counter.loadRecord(key, value)
+		return corruption == nil, nil
+	})
+	if err != nil || corruption == nil {
+		return err
+	}
+	is.engine.logger.Warn("corrupt index counts; counting again", "bucket", ix.id.Bucket, "index", ix.id.Index)
+	ix.counter.reset()
+	return is.engine.commitMeta(context.Background(), true, func(b *batch) error {
+		return discardIndexCounts(is.engine, b, prefix)
+	})
+}
+
+func (c *indexCounter) loadRecord(key, value []byte) error {
+	body, err := verifyHeader(key, value, indexCountFormat)
+	if err != nil {
+		return err
+	}
+	if len(key) == indexKeySize {
+		position, err := decodeIndexPosition(body)
+		c.resumeKey.Store(position)
+		return err
+	}
+	var shard index.Counts
+	if len(key) != indexKeySize+2 || len(body) != 8*len(shard) {
+		return errTruncated
+	}
+	for i := range shard {
+		shard[i] = int64(binary.BigEndian.Uint64(body[8*i:]))
+	}
+	c.add(int(binary.BigEndian.Uint16(key[indexKeySize:])), shard)
+	return nil
+}
