@@ -141,6 +141,8 @@ func (b Bucket) ignoredIn(reply *pb.CreateBucketResponse) string {
 	switch {
 	case made.Schema != b.Schema || !made.hasIndexes(b.Indexes):
 		return "creating a bucket with a schema or indexes, so the bucket exists without them"
+	case reply.GetCreated() && ignoresArrays(reply.GetBucket()):
+		return "indexes on array elements, so the bucket exists with an index that skips arrays and must be dropped"
 	case reply.GetCreated() && max(b.RPO, b.RTO) > 0 && max(made.RPO, made.RTO) == 0:
 		return "recovery objectives, so the bucket exists without them"
 	}

@@ -44,14 +44,17 @@ const (
 	IndexNumber IndexType = "number"
 	// IndexBase64 accepts strings in padded standard base64, and orders them by the decoded bytes.
 	IndexBase64 IndexType = "base64"
+	// IndexBoolean accepts true and false, also as strings, and orders false first.
+	IndexBoolean IndexType = "boolean"
 )
 
 // indexTypes maps each pb.IndexFieldType value to its IndexType.
-var indexTypes = []IndexType{"unknown", IndexString, IndexNumber, IndexBase64}
+var indexTypes = []IndexType{"unknown", IndexString, IndexNumber, IndexBase64, IndexBoolean}
 
 // IndexField selects one field of a JSON value.
 type IndexField struct {
-	// Pointer is a JSON Pointer (RFC 6901), such as "/address/city".
+	// Pointer is a JSON Pointer (RFC 6901), such as "/address/city". The segment "*", as in "/tags/*",
+	// selects each element of an array. A value with more than 256 selected elements is not indexed.
 	Pointer string `json:"pointer"`
 	// Type defaults to [IndexString].
 	Type IndexType `json:"type"`
@@ -72,6 +75,41 @@ type Index struct {
 	Building []string `json:"building"`
 	// Missing names the nodes that did not respond.
 	Missing []string `json:"missing"`
+	// Counts is nil until a node of release 0.4 or later has counted its items.
+	Counts *IndexCounts `json:"counts,omitempty"`
+	// Legacy is true if the index keeps the rules of release 0.3, and a new one on the same fields could
+	// accept more values: array elements, or numbers such as ".5".
+	Legacy bool `json:"legacy,omitempty"`
+}
+
+// IndexCounts holds the numbers of items that an index contains and skips. They are estimates while
+// replicas differ, nodes are down or data is moving, and include expired items until those are purged.
+type IndexCounts struct {
+	// Indexed counts the items that have at least one entry.
+	Indexed int64 `json:"indexed"`
+	// Skipped counts the other items. It is the sum of the following fields.
+	Skipped int64 `json:"skipped"`
+	// NotJSON counts the items whose value is not JSON.
+	NotJSON int64 `json:"not_json"`
+	// MissingField counts the items in which a field is absent or null, or its array is empty.
+	MissingField int64 `json:"missing_field"`
+	// WrongType counts the items in which a field has another type.
+	WrongType int64 `json:"wrong_type"`
+	// TooLarge counts the items whose indexed fields exceed a size limit.
+	TooLarge int64 `json:"too_large"`
+	// TooManyElements counts the items in which the index selects more than 256 array elements.
+	TooManyElements int64 `json:"too_many_elements"`
+}
+
+func indexCountsFromProto(c *pb.IndexCounts) *IndexCounts {
+	if c == nil {
+		return nil
+	}
+	return &IndexCounts{
+		Indexed: c.Indexed, Skipped: c.NotJson + c.MissingField + c.WrongType + c.TooLarge + c.TooManyElements,
+		NotJSON: c.NotJson, MissingField: c.MissingField, WrongType: c.WrongType,
+		TooLarge: c.TooLarge, TooManyElements: c.TooManyElements,
+	}
 }
 
 // Indexes manages and queries the secondary indexes of one bucket. It is safe for concurrent use.
@@ -86,7 +124,8 @@ func (c *Client) Indexes(bucket string) Indexes { return Indexes{c, bucket} }
 // Create defines an index on one to eight fields. A value is indexed only if it is JSON and has all
 // of those fields. The nodes build the index in the background; see [Indexes.Wait]. If the index
 // exists with the same fields, created is false. If the fields differ, Create returns
-// [ErrIndexExists].
+// [ErrIndexExists]. A new index on booleans or array elements fails with [ErrUnsupported] until all
+// nodes run release 0.4.
 //
 // Supported options: [Timeout].
 func (x Indexes) Create(
@@ -98,7 +137,12 @@ func (x Indexes) Create(
 		texts = append(texts, f.Pointer)
 	}
 	op := newBucketCall(createIndexOp, kindIdempotentWrite, opts)
-	reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.CreateIndex, request, texts...)
+	method := pb.IndexesClient.CreateIndex
+	if slices.ContainsFunc(request.Fields, isExtendedField) {
+		method = createExtendedIndex
+		op.feature = "indexes on booleans or array elements"
+	}
+	reply, err := invokeIndexes(ctx, x, op, method, request, texts...)
 	return reply.GetCreated(), err
 }
 
@@ -126,6 +170,7 @@ func (x Indexes) List(ctx context.Context, opts ...CallOption) ([]Index, error) 
 			Name: s.GetIndex().GetName(), Fields: mapSlice(s.GetIndex().GetFields(), indexFieldFromProto),
 			Ready: len(s.GetBuilding()) == 0, Progress: s.GetProgress(),
 			Building: append([]string{}, s.GetBuilding()...), Missing: append([]string{}, reply.GetMissing()...),
+			Counts: indexCountsFromProto(s.GetCounts()), Legacy: s.GetLegacy(),
 		}
 	}
 	return out, nil

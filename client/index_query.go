@@ -16,7 +16,7 @@ type IndexRange struct {
 	// (city, age) with a city in Equal, they bound the age. A nil bound leaves that end open.
 	From, To *IndexBound
 	// Prefix is a required prefix of the field that follows the fields in Equal. That field must
-	// not have the type [IndexNumber].
+	// not have the type [IndexNumber] or [IndexBoolean].
 	Prefix string
 	// Limit is the maximum number of items to return. Zero means no limit.
 	Limit int
@@ -24,6 +24,8 @@ type IndexRange struct {
 	Reverse bool
 	// Resume continues the same query after the page that returned this token ([Page.Resume]).
 	Resume []byte
+	// KeysOnly omits values and contexts from the results.
+	KeysOnly bool `json:",omitempty"`
 }
 
 // IndexBound is one end of a range of field values.
@@ -48,7 +50,7 @@ func (b *IndexBound) proto() *pb.IndexBound {
 // A query is not a snapshot: an item whose indexed fields change meanwhile may appear twice or not
 // at all. If several siblings of an item match with different field values, the item appears once
 // per value, each time with all its siblings. No [Resolver] is applied, because the resolved value
-// might not match.
+// might not match. An index on array elements returns each item once, at its first matching element.
 //
 // Supported options: [R], [Consistency] and [Timeout] (per page).
 func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...CallOption) iter.Seq2[Page, error] {
@@ -61,7 +63,7 @@ func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...C
 		for left, token := max(r.Limit, 0), r.Resume; ; {
 			reply, err := invokeIndexes(ctx, x, op, pb.IndexesClient.QueryIndex, &pb.QueryIndexRequest{
 				Bucket: x.bucket, Index: name, Equal: r.Equal, From: from, To: to, Prefix: r.Prefix, Reverse: r.Reverse,
-				Limit: uint32(min(left, maxPageItems)), PageToken: token,
+				Limit: uint32(min(left, maxPageItems)), PageToken: token, KeysOnly: r.KeysOnly,
 				Options: o.readOptionsProto(x.client.opts.datacenter),
 			}, texts...)
 			if err != nil {
@@ -69,10 +71,23 @@ func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...C
 				return
 			}
 			left, token = max(left-len(reply.GetItems()), 0), reply.GetNextPageToken()
+			if r.KeysOnly {
+				omitIndexedValues(reply)
+			}
 			page := Page{Items: itemsFromProto(reply.GetItems()), Resume: token}
 			if !yield(page, nil) || len(token) == 0 || r.Limit > 0 && left == 0 {
 				return
 			}
+		}
+	}
+}
+
+// omitIndexedValues removes the values and contexts that release 0.3 returns to a keys-only query.
+func omitIndexedValues(reply *pb.QueryIndexResponse) {
+	for _, item := range reply.GetItems() {
+		item.Context = nil
+		for _, v := range item.GetVersions() {
+			v.Value = nil
 		}
 	}
 }

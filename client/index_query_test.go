@@ -2,6 +2,7 @@ package client_test
 
 import (
 	"cmp"
+	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/client"
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
 )
 
@@ -270,6 +272,75 @@ func TestIndexFollowsMergedValue(t *testing.T) {
 		_, err = d.c.Indexes("counters").Create(ctx, "n", []client.IndexField{rootNumberField})
 		if !errors.Is(err, client.ErrInvalidArgument) {
 			d.Errorf("indexing a counter bucket returned %v", err)
+		}
+	})
+}
+
+// firstMatches returns, for each item, the first of its elements that r matches in the direction of r.
+func (o indexOracle) firstMatches(elements map[string][]indexRow, r client.IndexRange) map[string]indexRow {
+	rows := map[string]indexRow{}
+	for key, all := range elements {
+		matches := slices.DeleteFunc(slices.Clone(all), func(row indexRow) bool { return !o.matches(row, r) })
+		switch {
+		case len(matches) == 0:
+		case r.Reverse:
+			rows[key] = slices.MaxFunc(matches, o.compare)
+		default:
+			rows[key] = slices.MinFunc(matches, o.compare)
+		}
+	}
+	return rows
+}
+
+func TestArrayIndexReturnsEachItemOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := openClient(t, startCluster(t, 3))
+		rng := rand.New(rand.NewPCG(1, 2))
+		elements := map[string][]indexRow{}
+		for i := range 40 {
+			key := fmt.Sprint(i % 30) // ten items get siblings
+			price := randomField(rng, client.IndexNumber)
+			tags := make([]string, rng.IntN(7))
+			for j := range tags {
+				tags[j] = randomField(rng, client.IndexString)
+				elements[key] = append(elements[key], indexRow{client.IndexString: tags[j], client.IndexNumber: price})
+			}
+			value, err := json.Marshal(map[string]any{"tags": tags, "price": price})
+			noError(t, err)
+			mustPut(t, c, client.NewKey(key, ""), string(value))
+		}
+		x := c.Indexes(bucket)
+		buildIndex(t, x, "n", client.IndexField{Pointer: "/tags/*"}, client.IndexField{Pointer: "/price", Type: client.IndexNumber})
+		o := indexOracle{client.IndexString, client.IndexNumber}
+		for range long.Rounds(600) {
+			r := o.randomRange(rng)
+			items, err := queryIndex(t, x, "n", r)
+			noError(t, err)
+			o.check(t, o.firstMatches(elements, r), r, items)
+		}
+	})
+}
+
+func TestIndexQueryKeysOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		x := c.Indexes(bucket)
+		mustPut(t, c, client.NewKey("a", ""), "1")
+		buildIndex(t, x, "n", rootNumberField)
+		// Invert the option on its way, to observe the node and the client separately.
+		cluster.Intercept(func(_ context.Context, _ string, req any) error {
+			if query, ok := req.(*pb.QueryIndexRequest); ok {
+				query.KeysOnly = !query.KeysOnly
+			}
+			return nil
+		})
+		for _, keysOnly := range []bool{false, true} {
+			items, err := queryIndex(t, x, "n", client.IndexRange{KeysOnly: keysOnly})
+			noError(t, err)
+			if len(items) != 1 || len(items[0].Versions[0].Value) > 0 || !items[0].Context.IsZero() {
+				t.Errorf("KeysOnly=%t: got %+v, want one item without a value or context", keysOnly, items)
+			}
 		}
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -46,7 +47,7 @@ func TestIndexesAreRestored(t *testing.T) {
 		_, c := startArchivingCluster(t, configure, 1)
 		ctx, x := t.Context(), c.Indexes(bucket)
 		mustPut(t, c, client.NewKey("a", ""), "10")
-		mustPut(t, c, client.NewKey("b", ""), "9")
+		mustPut(t, c, client.NewKey("b", ""), `"+9"`) // indexed only if the restore keeps the version
 		buildIndex(t, x, "n", rootNumberField)
 		buildIndex(t, x, "dropped", rootNumberField)
 		noError(t, x.Drop(ctx, "dropped"))
@@ -78,7 +79,7 @@ func TestIndexesAreRestored(t *testing.T) {
 			if list, err := x.List(ctx); err != nil || len(list) != 1 || !list[0].Ready {
 				t.Errorf("%s: the indexes are %+v, %v", target, list, err)
 			}
-			checkIndexMatches(t, x, "b=9 a=10")
+			checkIndexMatches(t, x, `b="+9" a=10`)
 		}
 	})
 }
@@ -86,10 +87,9 @@ func TestIndexesAreRestored(t *testing.T) {
 // rewindIndexBuild resets a store's only index to the end of its first build step, and returns the number
 // of indexed items. A test cannot interrupt the node's own build, which takes no simulated time.
 func rewindIndexBuild(t *testing.T, s *storage.IndexStore) (items int) {
-	d, err := index.Compile(index.Field{Type: index.Number})
-	noError(t, err)
+	var err error
 	for id := range s.Progress() {
-		noError(t, s.Add(t.Context(), id, d))
+		noError(t, s.Add(t.Context(), id, s.Definition(id)))
 		items, _, err = s.BuildStep(t.Context(), id)
 		noError(t, err)
 	}
@@ -149,6 +149,66 @@ func TestIndexBuildResumesAfterRestart(t *testing.T) {
 		noError(t, err)
 		if len(list.Tasks) != 1 || list.Tasks[0].Counter("items").Done != int64(total-indexed) {
 			t.Errorf("got the tasks %+v, want one build of the remaining %d items", list.Tasks, total-indexed)
+		}
+	})
+}
+
+func TestIndexOfAnotherVersionIsRebuilt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		c := openClient(t, cluster)
+		x := c.Indexes(bucket)
+		buildIndex(t, x, "n", rootNumberField)
+		time.Sleep(2 * time.Minute) // the pause between builds of one index
+		original, err := index.Compile(index.Field{Type: index.Number})
+		noError(t, err)
+		store := cluster.Nodes[0].Real().Store().Indexes()
+		for id := range store.Progress() {
+			noError(t, store.Add(t.Context(), id, original))
+		}
+		mustPut(t, c, client.NewKey("a", ""), `".5"`)
+		checkIndexMatches(t, x, "")
+		buildIndex(t, x, "other", rootNumberField) // wakes the builder
+		time.Sleep(2 * time.Minute)
+		checkIndexMatches(t, x, `a=".5"`)
+	})
+}
+
+// With five nodes, each stores a different part of the bucket.
+func TestIndexCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 5)
+		c := openClient(t, cluster)
+		x := c.Indexes(bucket)
+		values := []string{
+			`["a","b"]`, `{`, `[]`, `[1]`, `["` + strings.Repeat("x", 5000) + `"]`, `[` + strings.Repeat(`"a",`, 256) + `"a"]`,
+		}
+		for i, value := range values {
+			if i == 3 {
+				buildIndex(t, x, "n", client.IndexField{Pointer: "/*"})
+			}
+			for j := range 10 * (i + 1) {
+				mustPut(t, c, client.NewKey(fmt.Sprint(i, j), ""), value)
+			}
+		}
+		_, err := c.Delete(t.Context(), bucket, client.NewKey("0 0", ""))
+		noError(t, err)
+		mustPut(t, c, client.NewKey("0 1", ""), "a sibling that is not JSON")
+		counts := func() client.IndexCounts {
+			time.Sleep(time.Second)
+			list, err := x.List(t.Context())
+			noError(t, err)
+			return *list[0].Counts
+		}
+		want := client.IndexCounts{
+			Indexed: 9, Skipped: 200, NotJSON: 20, MissingField: 30, WrongType: 40, TooLarge: 50, TooManyElements: 60,
+		}
+		if got := counts(); got != want {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+		cluster.Nodes[4].Stop()
+		if got := counts(); got.Skipped < 180 || got.Skipped > 220 {
+			t.Errorf("with a node down, got %+v, want about %+v", got, want)
 		}
 	})
 }

@@ -133,7 +133,7 @@ func (c *Catalog) prepareNewBucket(ctx context.Context, in *pb.Bucket, restored 
 	if restored {
 		want.Indexes = in.GetIndexes()
 	} else {
-		err = addInitialIndexes(want, in.GetIndexes())
+		err = c.addInitialIndexes(want, in.GetIndexes())
 	}
 	if err == nil {
 		err = c.checkAndEnableIndexes(ctx, want)

@@ -64,12 +64,21 @@ func compileIndex(w *pb.Index) (*Index, error) {
 	if len(name) > maxIndexNameBytes || !indexNameSyntax.MatchString(name) || name == "." || name == ".." {
 		return nil, errors.New("the name must have 1 to 255 ASCII letters, digits, '_', '-' or '.', and not be '.' or '..'")
 	}
-	var fields []index.Field
+	d, err := index.CompileVersion(index.Version(w.GetVersion()), indexFields(w)...)
+	return &Index{ID: w.GetId(), Name: name, Definition: d}, err
+}
+
+func indexFields(w *pb.Index) (fields []index.Field) {
 	for _, f := range w.GetFields() {
 		fields = append(fields, index.Field{Pointer: f.GetPointer(), Type: index.Type(f.GetType())})
 	}
-	d, err := index.Compile(fields...)
-	return &Index{ID: w.GetId(), Name: name, Definition: d}, err
+	return fields
+}
+
+// IsLegacyIndex reports whether a new index on the fields of w could accept more values than w does.
+func (b *Bucket) IsLegacyIndex(w *pb.Index) bool {
+	_, preferred := index.VersionsFor(b.Schema, indexFields(w)...)
+	return index.Version(w.GetVersion()) < preferred
 }
 
 // compileIndexes validates and returns the indexes of a bucket.

@@ -10,8 +10,12 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/index"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
+
+// FeatureExtendedIndexes allows indexes with the version index.Extended.
+const FeatureExtendedIndexes = FeatureHandover
 
 // Limits on indexes. Each node checks them against its own state, so concurrent requests can exceed
 // them by one index per node.
@@ -29,8 +33,8 @@ const (
 func (c *Catalog) CreateIndex(
 	ctx context.Context, bucket, name string, fields []*pb.IndexField,
 ) (created bool, err error) {
-	want := indexFromRequest(name, fields)
 	b, err := c.changeIndexes(ctx, bucket, func(e *pb.BucketEntry) (err error) {
+		want := c.indexFromRequest(e.GetBucket(), name, fields)
 		if created, err = addIndex(e, want); err != nil || !created {
 			return err
 		}
@@ -44,19 +48,36 @@ func (c *Catalog) CreateIndex(
 	return created && err == nil, err
 }
 
-// indexFromRequest copies an index definition from a request, without unknown protobuf fields.
-func indexFromRequest(name string, fields []*pb.IndexField) *pb.Index {
+// indexFromRequest copies an index definition from a request, without unknown protobuf fields, and chooses
+// its version in bucket b.
+func (c *Catalog) indexFromRequest(b *pb.Bucket, name string, fields []*pb.IndexField) *pb.Index {
 	ix := &pb.Index{Name: name}
 	for _, f := range fields {
 		ix.Fields = append(ix.Fields, &pb.IndexField{Pointer: f.GetPointer(), Type: f.GetType()})
 	}
+	version, preferred := index.VersionsFor(string(b.GetSchema()), indexFields(ix)...)
+	if c.meta.Snapshot().CheckFeature(FeatureExtendedIndexes) == nil {
+		version = preferred
+	}
+	ix.Version = uint32(version)
 	return ix
 }
 
-// addInitialIndexes adds the indexes of a create request to b.
-func addInitialIndexes(b *pb.Bucket, indexes []*pb.Index) error {
+// addInitialIndexes adds the indexes of a create request to b. If the bucket exists, its indexes keep their
+// versions, so that repeating the request neither needs nor raises a feature level.
+func (c *Catalog) addInitialIndexes(b *pb.Bucket, indexes []*pb.Index) error {
+	var existing []*pb.Index
+	if current, ok := c.meta.Snapshot().Bucket(b.GetName()); ok {
+		existing = current.entry.GetBucket().GetIndexes()
+	}
 	for _, ix := range indexes {
-		added, err := addIndex(&pb.BucketEntry{Bucket: b}, indexFromRequest(ix.GetName(), ix.GetFields()))
+		want := c.indexFromRequest(b, ix.GetName(), ix.GetFields())
+		for _, other := range existing {
+			if indexSignature(other) == indexSignature(want) {
+				want.Version = other.GetVersion()
+			}
+		}
+		added, err := addIndex(&pb.BucketEntry{Bucket: b}, want)
 		if err != nil && !errors.Is(err, ErrIndexExists) {
 			return err
 		}
@@ -148,7 +169,7 @@ func (c *Catalog) syncEntry(ctx context.Context, name string) (*Bucket, error) {
 }
 
 // addIndex adds the requested index to bucket entry e and assigns its ID. added is false if e
-// already has an index with the same name and fields.
+// already has an index with the same name and fields, whatever its version.
 func addIndex(e *pb.BucketEntry, want *pb.Index) (added bool, err error) {
 	b := e.GetBucket()
 	reject := func(format string, args ...any) (bool, error) {
@@ -168,9 +189,13 @@ func addIndex(e *pb.BucketEntry, want *pb.Index) (added bool, err error) {
 		return reject("the bucket has reached its limit of %d dropped indexes", maxDroppedIndexes)
 	}
 	// The ID is deterministic, so that concurrent identical requests create one index.
-	ix := &pb.Index{Name: want.GetName(), Fields: want.GetFields()}
+	ix := &pb.Index{Name: want.GetName(), Fields: want.GetFields(), Version: want.GetVersion()}
+	identity := indexSignature(ix)
+	if ix.Version != 0 { // one ID must never stand for different entries
+		identity += fmt.Sprintf(" v%d", ix.Version)
+	}
 	for generation := uint64(1); ix.Id == 0 || isIndexDropped(e, ix.Id); generation++ {
-		ix.Id = BucketID(indexSignature(ix), generation)
+		ix.Id = BucketID(identity, generation)
 	}
 	b.Indexes = append(b.Indexes, ix)
 	normalizeIndexes(e)
@@ -187,7 +212,7 @@ func indexSignature(ix *pb.Index) string {
 }
 
 // checkAndEnableIndexes checks that the indexes of b are valid and fit in the cluster metadata. If
-// b has any indexes, it also enables FeatureIndexes.
+// b has any indexes, it also enables the feature level that they need.
 func (c *Catalog) checkAndEnableIndexes(ctx context.Context, b *pb.Bucket) error {
 	if indexes, err := compileIndexes(b); err != nil || len(indexes) == 0 {
 		return err
@@ -196,6 +221,9 @@ func (c *Catalog) checkAndEnableIndexes(ctx context.Context, b *pb.Bucket) error
 		return &InvalidSettingError{b.GetName(), "indexes", fmt.Sprintf(
 			"do not fit in the cluster metadata, which holds %d MiB of bucket settings; drop unused indexes or buckets",
 			maxBucketEntriesBytes>>20)}
+	}
+	if slices.ContainsFunc(b.GetIndexes(), func(ix *pb.Index) bool { return ix.GetVersion() != 0 }) {
+		return c.meta.enableFeature(ctx, FeatureExtendedIndexes)
 	}
 	if slices.ContainsFunc(b.GetIndexes(), func(ix *pb.Index) bool { return strings.Trim(ix.GetName(), ".") == "" }) {
 		return c.meta.enableFeature(ctx, FeatureSchemas) // older releases reject such names

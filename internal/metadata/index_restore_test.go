@@ -31,3 +31,18 @@ func TestRestoreSkipsAmbiguousAndExcessIndexes(t *testing.T) {
 		t.Errorf("conflict with an index of the target: got %v", err)
 	}
 }
+
+func TestRestoreKeepsIndexVersions(t *testing.T) {
+	m := bootstrapCluster(t, 1).node(0)
+	target, _ := m.Snapshot().Bucket(DefaultBucket)
+	tags := []*pb.IndexField{{Pointer: "/tags/*", Type: pb.IndexFieldType_INDEX_FIELD_TYPE_STRING}}
+	archived := proto.CloneOf(target.Proto())
+	archived.Indexes = []*pb.Index{{Name: "a", Fields: tags}, {Name: "b", Fields: tags, Version: 1}}
+	into, err := m.Catalog().BeginRestoreInto(t.Context(), target, archived, &pb.Restore{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if into.Indexes[0].Definition.HasWildcard() || !into.Indexes[1].Definition.HasWildcard() {
+		t.Errorf("restored %v from %v", into.Proto().Indexes, archived.Indexes)
+	}
+}

@@ -46,7 +46,7 @@ func (m *Manager) Run(ctx context.Context) {
 		if err := b.reconcile(ctx); err != nil && ctx.Err() == nil {
 			b.Log.Warn("failed to update the local indexes; will retry", "error", err)
 			retry = time.After(retryDelay)
-		} else if b.Store.NumBuilding() > 0 {
+		} else if b.hasUnfinishedIndex() {
 			retry = time.After(pollInterval)
 		}
 		select {
@@ -55,6 +55,16 @@ func (m *Manager) Run(ctx context.Context) {
 		case <-ctx.Done():
 		}
 	}
+}
+
+// hasUnfinishedIndex reports whether an index has yet to be built or counted.
+func (b *builder) hasUnfinishedIndex() bool {
+	for id := range b.Store.Progress() {
+		if _, counted := b.Store.Counts(id); !counted {
+			return true
+		}
+	}
+	return false
 }
 
 // reapTasks forgets the build tasks that have ended, and blocks a new build of their indexes for
@@ -82,12 +92,17 @@ func (b *builder) reconcile(ctx context.Context) (err error) {
 			id := storage.IndexID{Bucket: bucket.ID, Index: ix.ID}
 			progress, exists := unlisted[id]
 			delete(unlisted, id)
-			if !exists {
+			// The versions differ if release 0.3 has restored the index from the backup of a later release.
+			if !exists || b.Store.Definition(id).Version() != ix.Definition.Version() {
 				if err := b.Store.Add(ctx, id, ix.Definition); err != nil {
 					return err
 				}
+				progress = 0
 			}
-			if progress < 1 {
+			// No query waits for the counts of a built index, so counting leaves room for builds.
+			_, counted := b.Store.Counts(id)
+			mayCount := !counted && len(b.runningTaskIDs) == 0
+			if progress < 1 || mayCount {
 				b.startTask(id, bucket, ix)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/task"
@@ -73,16 +74,16 @@ func (m *Manager) DropIndex(ctx context.Context, req *pb.DropIndexRequest) (*pb.
 func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (*pb.ListIndexesResponse, error) {
 	m.opts.Buckets.RefreshCoalesced(ctx) // an index may have just been created or dropped on another node
 	b, err := m.opts.Buckets.Bucket(ctx, req.GetBucket())
-	resp := new(pb.ListIndexesResponse)
+	resp := &pb.ListIndexesResponse{MaxVersion: uint32(index.Extended)}
 	if err != nil || len(b.Indexes) == 0 {
 		return resp, err
 	}
 	for _, ix := range b.ProtoWithoutSchema().GetIndexes() {
-		resp.Indexes = append(resp.Indexes, &pb.IndexStatus{Index: ix, Progress: 1})
+		resp.Indexes = append(resp.Indexes, &pb.IndexStatus{Index: ix, Progress: 1, Legacy: b.IsLegacyIndex(ix)})
 	}
-	responded := map[ring.NodeID]bool{}
+	replies := map[ring.NodeID]*pb.ReadIndexProgressReply{}
 	addReply := func(node ring.NodeID, reply *pb.PeerReply) {
-		responded[node] = true
+		replies[node] = reply.GetIndexProgress()
 		for _, s := range resp.Indexes {
 			if progress := reply.GetIndexProgress().GetProgress()[s.Index.GetId()]; progress < 1 {
 				s.Building, s.Progress = append(s.Building, m.opts.View.Name(node)), min(s.Progress, progress)
@@ -95,9 +96,13 @@ func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (
 	}, addReply)
 	addReply(m.opts.View.Self(), m.localProgress(b.ID))
 	for _, node := range m.opts.View.Snapshot().DataHolders() {
-		if !responded[node] && m.opts.View.Health(node) != coordinator.Down {
+		if replies[node] == nil && m.opts.View.Health(node) != coordinator.Down {
 			addReply(node, nil)
 		}
+	}
+	shares := ownedShares(m.opts.View.Snapshot().Epoch, b)
+	for _, s := range resp.Indexes {
+		s.Counts = estimateCounts(s.Index.GetId(), replies, shares)
 	}
 	return resp, nil
 }
@@ -108,10 +113,14 @@ func (m *Manager) ServeProgress(_ context.Context, _ ring.NodeID, req *pb.PeerRe
 }
 
 func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
-	reply := &pb.ReadIndexProgressReply{Progress: map[uint64]float64{}}
+	reply := &pb.ReadIndexProgressReply{Progress: map[uint64]float64{}, Counts: map[uint64]*pb.IndexCounts{}}
 	for id, progress := range m.opts.Store.Progress() {
-		if id.Bucket == bucket {
-			reply.Progress[id.Index] = progress
+		if id.Bucket != bucket {
+			continue
+		}
+		reply.Progress[id.Index] = progress
+		if counts, ok := m.opts.Store.Counts(id); ok {
+			reply.Counts[id.Index] = countsToProto(counts)
 		}
 	}
 	return &pb.PeerReply{Body: &pb.PeerReply_IndexProgress{IndexProgress: reply}}

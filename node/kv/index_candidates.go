@@ -3,6 +3,7 @@ package kv
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"slices"
 	"time"
@@ -29,8 +30,8 @@ const (
 	// with the number of stale candidates, within these bounds.
 	minOverfetch = 4
 	maxOverfetch = 2048
-	// maxStaleCandidates bounds the work of one call. Once this many candidates have failed to
-	// match, the page ends after the current batch.
+	// maxStaleCandidates bounds the work of one call. Once this many candidates have been stale or
+	// repeated, the page ends after the current batch.
 	maxStaleCandidates = 10_000
 )
 
@@ -38,6 +39,7 @@ const (
 // complete. It returns the page token for the next page, or nil if there is none.
 func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	q.batchSize = firstCandidateBatchSize
+	q.returned = map[[sha256.Size]byte]bool{}
 	req := coordinator.IndexRequest{
 		Bucket: q.bucket.ID, Index: q.index.ID, Group: q.bucket.ReplicationGroup, Range: q.entryRange,
 		Linearizable: q.bucket.Policy == causal.Linear,
@@ -45,7 +47,7 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	var last []byte // the last entry examined
 	for {
 		start := time.Now()
-		req.Limit = q.limit - len(q.items) + min(minOverfetch+3*q.numStaleEntries, maxOverfetch)
+		req.Limit = q.limit - len(q.items) + min(minOverfetch+3*q.numSkipped(), maxOverfetch)
 		// A linearizable item has not expired until a read has committed its tombstone.
 		req.OmitExpired = q.numStaleEntries > minOverfetch && q.bucket.Policy != causal.Linear
 		page, err := q.kv.coordinator.IndexCandidates(ctx, req, q.readLevel)
@@ -66,10 +68,13 @@ func (q *indexQuery) fillPage(ctx context.Context) (token []byte, err error) {
 	}
 }
 
+// numSkipped returns the number of examined entries that added no item to the page.
+func (q *indexQuery) numSkipped() int { return q.numStaleEntries + q.numRepeats }
+
 // reachedLimit reports whether the response page must end, because it has enough items or too many
-// index entries were stale.
+// index entries were skipped.
 func (q *indexQuery) reachedLimit() bool {
-	return len(q.items) >= q.limit || q.numStaleEntries >= maxStaleCandidates
+	return len(q.items) >= q.limit || q.numSkipped() >= maxStaleCandidates
 }
 
 // readCandidates reads the items that the index entries point to, and adds those that still match
@@ -77,7 +82,7 @@ func (q *indexQuery) reachedLimit() bool {
 // examined.
 func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (examined int, err error) {
 	for examined < len(entries) && !q.reachedLimit() {
-		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numStaleEntries)
+		batch := min(q.batchSize, len(entries)-examined, q.limit-len(q.items)+q.numSkipped())
 		start := time.Now()
 		n, err := q.readBatch(ctx, entries[examined:examined+batch])
 		if examined += n; err != nil || n < batch || deadlineWithin(ctx, 8*time.Since(start)) {
@@ -92,55 +97,93 @@ func (q *indexQuery) readCandidates(ctx context.Context, entries [][]byte) (exam
 // when the page is full, and returns the number of entries examined.
 func (q *indexQuery) readBatch(ctx context.Context, entries [][]byte) (examined int, err error) {
 	req := &pb.BatchGetRequest{Bucket: q.bucket.Name, Options: q.readOptions}
-	var terms [][]byte
-	for _, entry := range entries {
-		term, rangeKey, _ := q.index.Definition.SplitEntry(entry)
+	var positions []int // in entries, for each key of req
+	for i, entry := range entries {
+		_, rangeKey, _ := q.index.Definition.SplitEntry(entry)
+		if q.wasReturned(rangeKey) {
+			q.numRepeats++
+			continue
+		}
 		key, err := storage.ParseItemKey(q.bucket.ID, rangeKey)
 		if err != nil {
 			return 0, fmt.Errorf("index %q has a corrupt entry: %w", q.index.Name, err)
 		}
-		terms = append(terms, term)
+		positions = append(positions, i)
 		req.Keys = append(req.Keys, &pb.ItemKey{PartitionKey: key.Partition, SortKey: key.Sort})
+	}
+	if len(req.Keys) == 0 {
+		return len(entries), nil
 	}
 	batch, err := q.kv.BatchGet(ctx, req)
 	if err != nil {
 		return 0, err
 	}
 	for i, result := range batch.GetResults() {
+		at := positions[i]
 		if len(q.items) == q.limit {
-			return i, nil
+			return at, nil
 		}
 		got := result.GetOk()
 		if got == nil { // the read failed, or the item exceeded the batch's memory budget
 			got, err = q.kv.Get(ctx, &pb.GetRequest{Bucket: req.Bucket, Key: req.Keys[i], Options: req.Options})
 			if err != nil {
-				return i, err
+				return at, err
 			}
 		}
-		if !q.addIfMatches(ctx, terms[i], &pb.Item{Key: req.Keys[i], Versions: got.Versions, Context: got.Context}) {
-			return i, nil
+		item := &pb.Item{Key: req.Keys[i], Versions: got.Versions, Context: got.Context}
+		q.maxItemBytes = max(q.maxItemBytes, proto.Size(item))
+		if q.acceptCandidate(entries[at], item) && !q.addItem(ctx, item) {
+			return at, nil
 		}
 	}
 	return len(entries), nil
 }
 
-// addIfMatches checks an item against the index entry that pointed to it. term is that entry's encoding
-// of the indexed fields. If a version of the item still has exactly that term, the item is added to
-// the response. Any other term has its own index entry, so it does not count here even if it is
-// within the query's bounds. addIfMatches returns false if the item matches but does not fit in the
-// response.
-func (q *indexQuery) addIfMatches(ctx context.Context, term []byte, item *pb.Item) bool {
-	size := proto.Size(item)
-	q.maxItemBytes = max(q.maxItemBytes, size)
-	matched := slices.ContainsFunc(item.GetVersions(), func(v *pb.Version) bool {
-		actual, ok := q.index.Definition.AppendTerm(nil, v.GetValue())
-		return ok && bytes.Equal(actual, term)
-	})
-	if q.RecordQueryCandidate(matched); !matched {
+func (q *indexQuery) wasReturned(rangeKey []byte) bool {
+	return len(q.returned) > 0 && q.returned[sha256.Sum256(rangeKey)]
+}
+
+// acceptCandidate reports whether item belongs in the results at the position of entry, and counts the
+// entry otherwise. A version of the item must still have exactly the entry's term. Any other term has its
+// own entry, so it does not count here even if it is within the query's bounds.
+//
+// In an index with a wildcard, the entry must also be the item's first in the whole query. That rule
+// returns the item once, although a page token does not list the items of earlier pages.
+func (q *indexQuery) acceptCandidate(entry []byte, item *pb.Item) bool {
+	d := q.index.Definition
+	term, rangeKey, _ := d.SplitEntry(entry)
+	var terms [][]byte
+	for _, v := range item.GetVersions() {
+		more, _ := d.Terms(v.GetValue(), len(rangeKey))
+		terms = append(terms, more...)
+	}
+	matched := slices.ContainsFunc(terms, func(actual []byte) bool { return bytes.Equal(actual, term) })
+	q.RecordQueryCandidate(matched)
+	if !matched {
 		q.numStaleEntries++
+		return false
+	}
+	if !d.HasWildcard() {
 		return true
 	}
-	size += q.responseBytes
+	isEarlier := func(other []byte) bool { return q.queryRange.Compare(other, term) < 0 && q.queryRange.Contains(other) }
+	isRepeat := q.wasReturned(rangeKey) || slices.ContainsFunc(terms, isEarlier)
+	q.returned[sha256.Sum256(rangeKey)] = true
+	if isRepeat {
+		q.numRepeats++
+	}
+	return !isRepeat
+}
+
+// addItem adds an item to the response. It returns false if the item does not fit.
+func (q *indexQuery) addItem(ctx context.Context, item *pb.Item) bool {
+	if q.keysOnly {
+		item.Context = nil // a context must cover only values that the client has seen
+		for _, v := range item.Versions {
+			v.Value = nil
+		}
+	}
+	size := q.responseBytes + proto.Size(item)
 	if len(q.items) > 0 && size > admission.LargeMessageBytes &&
 		(size > targetResponseBytes || !q.kv.gate.TryReserveMemory(ctx, size)) {
 		return false

@@ -2,6 +2,7 @@ package kv
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"slices"
@@ -57,19 +58,24 @@ type indexQuery struct {
 	*Indexes
 	bucket *metadata.Bucket
 	index  *metadata.Index
-	// entryRange is the range of index entries that remains to be read.
-	entryRange index.Range
+	// queryRange holds the index entries of all pages, and entryRange those that remain to be read.
+	queryRange, entryRange index.Range
 	// fingerprint is a hash of the query's parameters, used to reject page tokens of other queries.
 	fingerprint []byte
 	// limit is the maximum number of items in the page. readLevel is the read consistency level.
 	limit, readLevel int
 	readOptions      *pb.ReadOptions
+	keysOnly         bool
 
 	items           []*pb.Item // matching items for the response
 	responseBytes   int        // encoded size of items
 	maxItemBytes    int        // size of the largest item read so far, matching or not
 	batchSize       int        // maximum number of items to read in the next batch
 	numStaleEntries int        // number of index entries whose item no longer matched
+	numRepeats      int        // number of index entries whose item belongs at an earlier entry
+	// returned holds hashes of the keys of items that this or an earlier page has returned, so that their
+	// other array elements cost no read. It is empty unless the index has a wildcard.
+	returned map[[sha256.Size]byte]bool
 }
 
 // run executes the query and returns one page. resolveIndex must have been called.
@@ -119,6 +125,7 @@ func (q *indexQuery) parseOptions(req *pb.QueryIndexRequest) error {
 		return err
 	}
 	q.readLevel = read.R
+	q.keysOnly = req.GetKeysOnly()
 	q.readOptions = &pb.ReadOptions{R: o.GetR(), Datacenter: o.GetDatacenter(), Mode: pb.QuorumMode_QUORUM_MODE_STRICT}
 	q.limit, err = queryLimit(&pb.QueryRequest{Limit: req.GetLimit()})
 	return err
@@ -133,6 +140,7 @@ func (q *indexQuery) parseRange(req *pb.QueryIndexRequest) error {
 		return rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "index %q: %v", q.index.Name, err)
 	}
 	r.Reverse = req.GetReverse()
+	q.queryRange = r
 	q.entryRange, q.fingerprint = r, indexFingerprint(q.bucket.ID, q.index.ID, r)
 	if len(req.GetPageToken()) == 0 {
 		return nil

@@ -35,6 +35,8 @@ const (
 	IndexFieldType_INDEX_FIELD_TYPE_NUMBER IndexFieldType = 2
 	// A JSON string in padded standard base64, ordered by the decoded bytes.
 	IndexFieldType_INDEX_FIELD_TYPE_BASE64 IndexFieldType = 3
+	// A JSON boolean, or a string that contains one. False sorts before true.
+	IndexFieldType_INDEX_FIELD_TYPE_BOOLEAN IndexFieldType = 4
 )
 
 // Enum value maps for IndexFieldType.
@@ -44,12 +46,14 @@ var (
 		1: "INDEX_FIELD_TYPE_STRING",
 		2: "INDEX_FIELD_TYPE_NUMBER",
 		3: "INDEX_FIELD_TYPE_BASE64",
+		4: "INDEX_FIELD_TYPE_BOOLEAN",
 	}
 	IndexFieldType_value = map[string]int32{
 		"INDEX_FIELD_TYPE_UNSPECIFIED": 0,
 		"INDEX_FIELD_TYPE_STRING":      1,
 		"INDEX_FIELD_TYPE_NUMBER":      2,
 		"INDEX_FIELD_TYPE_BASE64":      3,
+		"INDEX_FIELD_TYPE_BOOLEAN":     4,
 	}
 )
 
@@ -88,7 +92,10 @@ type Index struct {
 	// The name of the index.
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// The indexed fields, most significant first.
-	Fields        []*IndexField `protobuf:"bytes,3,rep,name=fields,proto3" json:"fields,omitempty"`
+	Fields []*IndexField `protobuf:"bytes,3,rep,name=fields,proto3" json:"fields,omitempty"`
+	// Output only. The rules by which values are indexed. Version 1 adds booleans, array elements, and
+	// quoted numbers outside the JSON syntax. An index that needs none of them has version 0.
+	Version       uint32 `protobuf:"varint,4,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -144,10 +151,18 @@ func (x *Index) GetFields() []*IndexField {
 	return nil
 }
 
+func (x *Index) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // IndexField selects one field of a JSON value.
 type IndexField struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A JSON Pointer (RFC 6901) of at most 1,024 bytes, such as `/address/city`.
+	// A JSON Pointer (RFC 6901) of at most 1,024 bytes, such as `/address/city`. The segment `*`, as in
+	// `/tags/*`, selects each element of an array; see `ListIndexesResponse.max_version`.
 	Pointer string `protobuf:"bytes,1,opt,name=pointer,proto3" json:"pointer,omitempty"`
 	// The type of the field. Values with another type are not indexed.
 	Type          IndexFieldType `protobuf:"varint,2,opt,name=type,proto3,enum=starling.v1.IndexFieldType" json:"type,omitempty"`
@@ -361,7 +376,10 @@ type ListIndexesResponse struct {
 	// The indexes, sorted by name.
 	Indexes []*IndexStatus `protobuf:"bytes,1,rep,name=indexes,proto3" json:"indexes,omitempty"`
 	// The names of the nodes that did not report their progress.
-	Missing       []string `protobuf:"bytes,2,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,2,rep,name=missing,proto3" json:"missing,omitempty"`
+	// The highest `Index.version` that this node knows. If it is 0, the node treats `*` in a new index
+	// only as the key of an object.
+	MaxVersion    uint32 `protobuf:"varint,3,opt,name=max_version,json=maxVersion,proto3" json:"max_version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -410,6 +428,13 @@ func (x *ListIndexesResponse) GetMissing() []string {
 	return nil
 }
 
+func (x *ListIndexesResponse) GetMaxVersion() uint32 {
+	if x != nil {
+		return x.MaxVersion
+	}
+	return 0
+}
+
 // IndexStatus describes an index on the live nodes.
 type IndexStatus struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -418,7 +443,11 @@ type IndexStatus struct {
 	// The names of the nodes that have not finished the build.
 	Building []string `protobuf:"bytes,2,rep,name=building,proto3" json:"building,omitempty"`
 	// The progress of the slowest node, from 0 to 1.
-	Progress      float64 `protobuf:"fixed64,3,opt,name=progress,proto3" json:"progress,omitempty"`
+	Progress float64 `protobuf:"fixed64,3,opt,name=progress,proto3" json:"progress,omitempty"`
+	// The numbers of indexed and skipped items. Unset until an owner has counted its items.
+	Counts *IndexCounts `protobuf:"bytes,4,opt,name=counts,proto3" json:"counts,omitempty"`
+	// True if a new index on the same fields could accept more values; see `Index.version`.
+	Legacy        bool `protobuf:"varint,5,opt,name=legacy,proto3" json:"legacy,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -474,6 +503,113 @@ func (x *IndexStatus) GetProgress() float64 {
 	return 0
 }
 
+func (x *IndexStatus) GetCounts() *IndexCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
+func (x *IndexStatus) GetLegacy() bool {
+	if x != nil {
+		return x.Legacy
+	}
+	return false
+}
+
+// IndexCounts holds the number of items in an index, and of those skipped for each reason. The numbers
+// are estimates while replicas differ, nodes are down or data is moving. They include expired items
+// until those are purged.
+type IndexCounts struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The items that have at least one entry.
+	Indexed int64 `protobuf:"varint,1,opt,name=indexed,proto3" json:"indexed,omitempty"`
+	// The value is not JSON.
+	NotJson int64 `protobuf:"varint,2,opt,name=not_json,json=notJson,proto3" json:"not_json,omitempty"`
+	// A field is absent or null, or its array is empty.
+	MissingField int64 `protobuf:"varint,3,opt,name=missing_field,json=missingField,proto3" json:"missing_field,omitempty"`
+	// A field has another type.
+	WrongType int64 `protobuf:"varint,4,opt,name=wrong_type,json=wrongType,proto3" json:"wrong_type,omitempty"`
+	// The indexed fields exceed a size limit.
+	TooLarge int64 `protobuf:"varint,5,opt,name=too_large,json=tooLarge,proto3" json:"too_large,omitempty"`
+	// The index selects more than 256 array elements.
+	TooManyElements int64 `protobuf:"varint,6,opt,name=too_many_elements,json=tooManyElements,proto3" json:"too_many_elements,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
+}
+
+func (x *IndexCounts) Reset() {
+	*x = IndexCounts{}
+	mi := &file_starling_v1_indexes_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *IndexCounts) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*IndexCounts) ProtoMessage() {}
+
+func (x *IndexCounts) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_indexes_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use IndexCounts.ProtoReflect.Descriptor instead.
+func (*IndexCounts) Descriptor() ([]byte, []int) {
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *IndexCounts) GetIndexed() int64 {
+	if x != nil {
+		return x.Indexed
+	}
+	return 0
+}
+
+func (x *IndexCounts) GetNotJson() int64 {
+	if x != nil {
+		return x.NotJson
+	}
+	return 0
+}
+
+func (x *IndexCounts) GetMissingField() int64 {
+	if x != nil {
+		return x.MissingField
+	}
+	return 0
+}
+
+func (x *IndexCounts) GetWrongType() int64 {
+	if x != nil {
+		return x.WrongType
+	}
+	return 0
+}
+
+func (x *IndexCounts) GetTooLarge() int64 {
+	if x != nil {
+		return x.TooLarge
+	}
+	return 0
+}
+
+func (x *IndexCounts) GetTooManyElements() int64 {
+	if x != nil {
+		return x.TooManyElements
+	}
+	return 0
+}
+
 // The request message for `Indexes.DropIndex`.
 type DropIndexRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -487,7 +623,7 @@ type DropIndexRequest struct {
 
 func (x *DropIndexRequest) Reset() {
 	*x = DropIndexRequest{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[7]
+	mi := &file_starling_v1_indexes_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -499,7 +635,7 @@ func (x *DropIndexRequest) String() string {
 func (*DropIndexRequest) ProtoMessage() {}
 
 func (x *DropIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[7]
+	mi := &file_starling_v1_indexes_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -512,7 +648,7 @@ func (x *DropIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropIndexRequest.ProtoReflect.Descriptor instead.
 func (*DropIndexRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{7}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *DropIndexRequest) GetBucket() string {
@@ -538,7 +674,7 @@ type DropIndexResponse struct {
 
 func (x *DropIndexResponse) Reset() {
 	*x = DropIndexResponse{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[8]
+	mi := &file_starling_v1_indexes_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -550,7 +686,7 @@ func (x *DropIndexResponse) String() string {
 func (*DropIndexResponse) ProtoMessage() {}
 
 func (x *DropIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[8]
+	mi := &file_starling_v1_indexes_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -563,7 +699,7 @@ func (x *DropIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DropIndexResponse.ProtoReflect.Descriptor instead.
 func (*DropIndexResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{8}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{9}
 }
 
 // The request message for `Indexes.QueryIndex`. Field values are text without JSON quoting. `from`,
@@ -589,14 +725,16 @@ type QueryIndexRequest struct {
 	// The `next_page_token` of the previous page of the same query.
 	PageToken []byte `protobuf:"bytes,9,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Options for the read. A sloppy quorum and `explain` are rejected.
-	Options       *ReadOptions `protobuf:"bytes,10,opt,name=options,proto3" json:"options,omitempty"`
+	Options *ReadOptions `protobuf:"bytes,10,opt,name=options,proto3" json:"options,omitempty"`
+	// If true, values and causal contexts are omitted. Release 0.3 returns them anyway.
+	KeysOnly      bool `protobuf:"varint,11,opt,name=keys_only,json=keysOnly,proto3" json:"keys_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *QueryIndexRequest) Reset() {
 	*x = QueryIndexRequest{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[9]
+	mi := &file_starling_v1_indexes_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -608,7 +746,7 @@ func (x *QueryIndexRequest) String() string {
 func (*QueryIndexRequest) ProtoMessage() {}
 
 func (x *QueryIndexRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[9]
+	mi := &file_starling_v1_indexes_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -621,7 +759,7 @@ func (x *QueryIndexRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryIndexRequest.ProtoReflect.Descriptor instead.
 func (*QueryIndexRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{9}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *QueryIndexRequest) GetBucket() string {
@@ -694,6 +832,13 @@ func (x *QueryIndexRequest) GetOptions() *ReadOptions {
 	return nil
 }
 
+func (x *QueryIndexRequest) GetKeysOnly() bool {
+	if x != nil {
+		return x.KeysOnly
+	}
+	return false
+}
+
 // IndexBound is one end of a range of field values.
 type IndexBound struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -707,7 +852,7 @@ type IndexBound struct {
 
 func (x *IndexBound) Reset() {
 	*x = IndexBound{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[10]
+	mi := &file_starling_v1_indexes_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -719,7 +864,7 @@ func (x *IndexBound) String() string {
 func (*IndexBound) ProtoMessage() {}
 
 func (x *IndexBound) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[10]
+	mi := &file_starling_v1_indexes_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -732,7 +877,7 @@ func (x *IndexBound) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use IndexBound.ProtoReflect.Descriptor instead.
 func (*IndexBound) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{10}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *IndexBound) GetValue() string {
@@ -762,7 +907,7 @@ type QueryIndexResponse struct {
 
 func (x *QueryIndexResponse) Reset() {
 	*x = QueryIndexResponse{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[11]
+	mi := &file_starling_v1_indexes_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -774,7 +919,7 @@ func (x *QueryIndexResponse) String() string {
 func (*QueryIndexResponse) ProtoMessage() {}
 
 func (x *QueryIndexResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[11]
+	mi := &file_starling_v1_indexes_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -787,7 +932,7 @@ func (x *QueryIndexResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use QueryIndexResponse.ProtoReflect.Descriptor instead.
 func (*QueryIndexResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{11}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *QueryIndexResponse) GetItems() []*Item {
@@ -830,7 +975,7 @@ type ReadIndex struct {
 
 func (x *ReadIndex) Reset() {
 	*x = ReadIndex{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[12]
+	mi := &file_starling_v1_indexes_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -842,7 +987,7 @@ func (x *ReadIndex) String() string {
 func (*ReadIndex) ProtoMessage() {}
 
 func (x *ReadIndex) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[12]
+	mi := &file_starling_v1_indexes_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -855,7 +1000,7 @@ func (x *ReadIndex) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndex.ProtoReflect.Descriptor instead.
 func (*ReadIndex) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{12}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ReadIndex) GetBucketId() uint64 {
@@ -944,7 +1089,7 @@ type ReadIndexReply struct {
 
 func (x *ReadIndexReply) Reset() {
 	*x = ReadIndexReply{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[13]
+	mi := &file_starling_v1_indexes_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -956,7 +1101,7 @@ func (x *ReadIndexReply) String() string {
 func (*ReadIndexReply) ProtoMessage() {}
 
 func (x *ReadIndexReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[13]
+	mi := &file_starling_v1_indexes_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -969,7 +1114,7 @@ func (x *ReadIndexReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexReply.ProtoReflect.Descriptor instead.
 func (*ReadIndexReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{13}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReadIndexReply) GetEntries() [][]byte {
@@ -1024,7 +1169,7 @@ type ReadIndexProgress struct {
 
 func (x *ReadIndexProgress) Reset() {
 	*x = ReadIndexProgress{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[14]
+	mi := &file_starling_v1_indexes_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1181,7 @@ func (x *ReadIndexProgress) String() string {
 func (*ReadIndexProgress) ProtoMessage() {}
 
 func (x *ReadIndexProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[14]
+	mi := &file_starling_v1_indexes_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1194,7 @@ func (x *ReadIndexProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexProgress.ProtoReflect.Descriptor instead.
 func (*ReadIndexProgress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{14}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReadIndexProgress) GetBucketId() uint64 {
@@ -1063,14 +1208,16 @@ func (x *ReadIndexProgress) GetBucketId() uint64 {
 type ReadIndexProgressReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The progress by index ID. Only a finished build has the value 1.
-	Progress      map[uint64]float64 `protobuf:"bytes,1,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	Progress map[uint64]float64 `protobuf:"bytes,1,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	// The counts of the node's own records by index ID, for the indexes that it has finished counting.
+	Counts        map[uint64]*IndexCounts `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReadIndexProgressReply) Reset() {
 	*x = ReadIndexProgressReply{}
-	mi := &file_starling_v1_indexes_proto_msgTypes[15]
+	mi := &file_starling_v1_indexes_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1082,7 +1229,7 @@ func (x *ReadIndexProgressReply) String() string {
 func (*ReadIndexProgressReply) ProtoMessage() {}
 
 func (x *ReadIndexProgressReply) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_indexes_proto_msgTypes[15]
+	mi := &file_starling_v1_indexes_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1095,7 +1242,7 @@ func (x *ReadIndexProgressReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadIndexProgressReply.ProtoReflect.Descriptor instead.
 func (*ReadIndexProgressReply) Descriptor() ([]byte, []int) {
-	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{15}
+	return file_starling_v1_indexes_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReadIndexProgressReply) GetProgress() map[uint64]float64 {
@@ -1105,15 +1252,23 @@ func (x *ReadIndexProgressReply) GetProgress() map[uint64]float64 {
 	return nil
 }
 
+func (x *ReadIndexProgressReply) GetCounts() map[uint64]*IndexCounts {
+	if x != nil {
+		return x.Counts
+	}
+	return nil
+}
+
 var File_starling_v1_indexes_proto protoreflect.FileDescriptor
 
 const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\n" +
-	"\x19starling/v1/indexes.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"\\\n" +
+	"\x19starling/v1/indexes.proto\x12\vstarling.v1\x1a\x14starling/v1/kv.proto\"v\n" +
 	"\x05Index\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12/\n" +
-	"\x06fields\x18\x03 \x03(\v2\x17.starling.v1.IndexFieldR\x06fields\"W\n" +
+	"\x06fields\x18\x03 \x03(\v2\x17.starling.v1.IndexFieldR\x06fields\x12\x18\n" +
+	"\aversion\x18\x04 \x01(\rR\aversion\"W\n" +
 	"\n" +
 	"IndexField\x12\x18\n" +
 	"\apointer\x18\x01 \x01(\tR\apointer\x12/\n" +
@@ -1125,18 +1280,30 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\x13CreateIndexResponse\x12\x18\n" +
 	"\acreated\x18\x01 \x01(\bR\acreated\",\n" +
 	"\x12ListIndexesRequest\x12\x16\n" +
-	"\x06bucket\x18\x01 \x01(\tR\x06bucket\"c\n" +
+	"\x06bucket\x18\x01 \x01(\tR\x06bucket\"\x84\x01\n" +
 	"\x13ListIndexesResponse\x122\n" +
 	"\aindexes\x18\x01 \x03(\v2\x18.starling.v1.IndexStatusR\aindexes\x12\x18\n" +
-	"\amissing\x18\x02 \x03(\tR\amissing\"o\n" +
+	"\amissing\x18\x02 \x03(\tR\amissing\x12\x1f\n" +
+	"\vmax_version\x18\x03 \x01(\rR\n" +
+	"maxVersion\"\xb9\x01\n" +
 	"\vIndexStatus\x12(\n" +
 	"\x05index\x18\x01 \x01(\v2\x12.starling.v1.IndexR\x05index\x12\x1a\n" +
 	"\bbuilding\x18\x02 \x03(\tR\bbuilding\x12\x1a\n" +
-	"\bprogress\x18\x03 \x01(\x01R\bprogress\"@\n" +
+	"\bprogress\x18\x03 \x01(\x01R\bprogress\x120\n" +
+	"\x06counts\x18\x04 \x01(\v2\x18.starling.v1.IndexCountsR\x06counts\x12\x16\n" +
+	"\x06legacy\x18\x05 \x01(\bR\x06legacy\"\xcf\x01\n" +
+	"\vIndexCounts\x12\x18\n" +
+	"\aindexed\x18\x01 \x01(\x03R\aindexed\x12\x19\n" +
+	"\bnot_json\x18\x02 \x01(\x03R\anotJson\x12#\n" +
+	"\rmissing_field\x18\x03 \x01(\x03R\fmissingField\x12\x1d\n" +
+	"\n" +
+	"wrong_type\x18\x04 \x01(\x03R\twrongType\x12\x1b\n" +
+	"\ttoo_large\x18\x05 \x01(\x03R\btooLarge\x12*\n" +
+	"\x11too_many_elements\x18\x06 \x01(\x03R\x0ftooManyElements\"@\n" +
 	"\x10DropIndexRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\tR\x05index\"\x13\n" +
-	"\x11DropIndexResponse\"\xc8\x02\n" +
+	"\x11DropIndexResponse\"\xe5\x02\n" +
 	"\x11QueryIndexRequest\x12\x16\n" +
 	"\x06bucket\x18\x01 \x01(\tR\x06bucket\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\tR\x05index\x12\x14\n" +
@@ -1149,7 +1316,8 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\n" +
 	"page_token\x18\t \x01(\fR\tpageToken\x122\n" +
 	"\aoptions\x18\n" +
-	" \x01(\v2\x18.starling.v1.ReadOptionsR\aoptions\"@\n" +
+	" \x01(\v2\x18.starling.v1.ReadOptionsR\aoptions\x12\x1b\n" +
+	"\tkeys_only\x18\v \x01(\bR\bkeysOnly\"@\n" +
 	"\n" +
 	"IndexBound\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\tR\x05value\x12\x1c\n" +
@@ -1178,17 +1346,22 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\fleaf_history\x18\x05 \x03(\fR\vleafHistory\x12\x18\n" +
 	"\aunvoted\x18\x06 \x03(\fR\aunvoted\"0\n" +
 	"\x11ReadIndexProgress\x12\x1b\n" +
-	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xa4\x01\n" +
+	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xc2\x02\n" +
 	"\x16ReadIndexProgressReply\x12M\n" +
-	"\bprogress\x18\x01 \x03(\v21.starling.v1.ReadIndexProgressReply.ProgressEntryR\bprogress\x1a;\n" +
+	"\bprogress\x18\x01 \x03(\v21.starling.v1.ReadIndexProgressReply.ProgressEntryR\bprogress\x12G\n" +
+	"\x06counts\x18\x02 \x03(\v2/.starling.v1.ReadIndexProgressReply.CountsEntryR\x06counts\x1a;\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01*\x89\x01\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1aS\n" +
+	"\vCountsEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12.\n" +
+	"\x05value\x18\x02 \x01(\v2\x18.starling.v1.IndexCountsR\x05value:\x028\x01*\xa7\x01\n" +
 	"\x0eIndexFieldType\x12 \n" +
 	"\x1cINDEX_FIELD_TYPE_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17INDEX_FIELD_TYPE_STRING\x10\x01\x12\x1b\n" +
 	"\x17INDEX_FIELD_TYPE_NUMBER\x10\x02\x12\x1b\n" +
-	"\x17INDEX_FIELD_TYPE_BASE64\x10\x032\xc8\x02\n" +
+	"\x17INDEX_FIELD_TYPE_BASE64\x10\x03\x12\x1c\n" +
+	"\x18INDEX_FIELD_TYPE_BOOLEAN\x10\x042\xc8\x02\n" +
 	"\aIndexes\x12P\n" +
 	"\vCreateIndex\x12\x1f.starling.v1.CreateIndexRequest\x1a .starling.v1.CreateIndexResponse\x12P\n" +
 	"\vListIndexes\x12\x1f.starling.v1.ListIndexesRequest\x1a .starling.v1.ListIndexesResponse\x12J\n" +
@@ -1210,7 +1383,7 @@ func file_starling_v1_indexes_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_indexes_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_indexes_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
+var file_starling_v1_indexes_proto_msgTypes = make([]protoimpl.MessageInfo, 19)
 var file_starling_v1_indexes_proto_goTypes = []any{
 	(IndexFieldType)(0),            // 0: starling.v1.IndexFieldType
 	(*Index)(nil),                  // 1: starling.v1.Index
@@ -1220,18 +1393,20 @@ var file_starling_v1_indexes_proto_goTypes = []any{
 	(*ListIndexesRequest)(nil),     // 5: starling.v1.ListIndexesRequest
 	(*ListIndexesResponse)(nil),    // 6: starling.v1.ListIndexesResponse
 	(*IndexStatus)(nil),            // 7: starling.v1.IndexStatus
-	(*DropIndexRequest)(nil),       // 8: starling.v1.DropIndexRequest
-	(*DropIndexResponse)(nil),      // 9: starling.v1.DropIndexResponse
-	(*QueryIndexRequest)(nil),      // 10: starling.v1.QueryIndexRequest
-	(*IndexBound)(nil),             // 11: starling.v1.IndexBound
-	(*QueryIndexResponse)(nil),     // 12: starling.v1.QueryIndexResponse
-	(*ReadIndex)(nil),              // 13: starling.v1.ReadIndex
-	(*ReadIndexReply)(nil),         // 14: starling.v1.ReadIndexReply
-	(*ReadIndexProgress)(nil),      // 15: starling.v1.ReadIndexProgress
-	(*ReadIndexProgressReply)(nil), // 16: starling.v1.ReadIndexProgressReply
-	nil,                            // 17: starling.v1.ReadIndexProgressReply.ProgressEntry
-	(*ReadOptions)(nil),            // 18: starling.v1.ReadOptions
-	(*Item)(nil),                   // 19: starling.v1.Item
+	(*IndexCounts)(nil),            // 8: starling.v1.IndexCounts
+	(*DropIndexRequest)(nil),       // 9: starling.v1.DropIndexRequest
+	(*DropIndexResponse)(nil),      // 10: starling.v1.DropIndexResponse
+	(*QueryIndexRequest)(nil),      // 11: starling.v1.QueryIndexRequest
+	(*IndexBound)(nil),             // 12: starling.v1.IndexBound
+	(*QueryIndexResponse)(nil),     // 13: starling.v1.QueryIndexResponse
+	(*ReadIndex)(nil),              // 14: starling.v1.ReadIndex
+	(*ReadIndexReply)(nil),         // 15: starling.v1.ReadIndexReply
+	(*ReadIndexProgress)(nil),      // 16: starling.v1.ReadIndexProgress
+	(*ReadIndexProgressReply)(nil), // 17: starling.v1.ReadIndexProgressReply
+	nil,                            // 18: starling.v1.ReadIndexProgressReply.ProgressEntry
+	nil,                            // 19: starling.v1.ReadIndexProgressReply.CountsEntry
+	(*ReadOptions)(nil),            // 20: starling.v1.ReadOptions
+	(*Item)(nil),                   // 21: starling.v1.Item
 }
 var file_starling_v1_indexes_proto_depIdxs = []int32{
 	2,  // 0: starling.v1.Index.fields:type_name -> starling.v1.IndexField
@@ -1239,24 +1414,27 @@ var file_starling_v1_indexes_proto_depIdxs = []int32{
 	2,  // 2: starling.v1.CreateIndexRequest.fields:type_name -> starling.v1.IndexField
 	7,  // 3: starling.v1.ListIndexesResponse.indexes:type_name -> starling.v1.IndexStatus
 	1,  // 4: starling.v1.IndexStatus.index:type_name -> starling.v1.Index
-	11, // 5: starling.v1.QueryIndexRequest.from:type_name -> starling.v1.IndexBound
-	11, // 6: starling.v1.QueryIndexRequest.to:type_name -> starling.v1.IndexBound
-	18, // 7: starling.v1.QueryIndexRequest.options:type_name -> starling.v1.ReadOptions
-	19, // 8: starling.v1.QueryIndexResponse.items:type_name -> starling.v1.Item
-	17, // 9: starling.v1.ReadIndexProgressReply.progress:type_name -> starling.v1.ReadIndexProgressReply.ProgressEntry
-	3,  // 10: starling.v1.Indexes.CreateIndex:input_type -> starling.v1.CreateIndexRequest
-	5,  // 11: starling.v1.Indexes.ListIndexes:input_type -> starling.v1.ListIndexesRequest
-	8,  // 12: starling.v1.Indexes.DropIndex:input_type -> starling.v1.DropIndexRequest
-	10, // 13: starling.v1.Indexes.QueryIndex:input_type -> starling.v1.QueryIndexRequest
-	4,  // 14: starling.v1.Indexes.CreateIndex:output_type -> starling.v1.CreateIndexResponse
-	6,  // 15: starling.v1.Indexes.ListIndexes:output_type -> starling.v1.ListIndexesResponse
-	9,  // 16: starling.v1.Indexes.DropIndex:output_type -> starling.v1.DropIndexResponse
-	12, // 17: starling.v1.Indexes.QueryIndex:output_type -> starling.v1.QueryIndexResponse
-	14, // [14:18] is the sub-list for method output_type
-	10, // [10:14] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	8,  // 5: starling.v1.IndexStatus.counts:type_name -> starling.v1.IndexCounts
+	12, // 6: starling.v1.QueryIndexRequest.from:type_name -> starling.v1.IndexBound
+	12, // 7: starling.v1.QueryIndexRequest.to:type_name -> starling.v1.IndexBound
+	20, // 8: starling.v1.QueryIndexRequest.options:type_name -> starling.v1.ReadOptions
+	21, // 9: starling.v1.QueryIndexResponse.items:type_name -> starling.v1.Item
+	18, // 10: starling.v1.ReadIndexProgressReply.progress:type_name -> starling.v1.ReadIndexProgressReply.ProgressEntry
+	19, // 11: starling.v1.ReadIndexProgressReply.counts:type_name -> starling.v1.ReadIndexProgressReply.CountsEntry
+	8,  // 12: starling.v1.ReadIndexProgressReply.CountsEntry.value:type_name -> starling.v1.IndexCounts
+	3,  // 13: starling.v1.Indexes.CreateIndex:input_type -> starling.v1.CreateIndexRequest
+	5,  // 14: starling.v1.Indexes.ListIndexes:input_type -> starling.v1.ListIndexesRequest
+	9,  // 15: starling.v1.Indexes.DropIndex:input_type -> starling.v1.DropIndexRequest
+	11, // 16: starling.v1.Indexes.QueryIndex:input_type -> starling.v1.QueryIndexRequest
+	4,  // 17: starling.v1.Indexes.CreateIndex:output_type -> starling.v1.CreateIndexResponse
+	6,  // 18: starling.v1.Indexes.ListIndexes:output_type -> starling.v1.ListIndexesResponse
+	10, // 19: starling.v1.Indexes.DropIndex:output_type -> starling.v1.DropIndexResponse
+	13, // 20: starling.v1.Indexes.QueryIndex:output_type -> starling.v1.QueryIndexResponse
+	17, // [17:21] is the sub-list for method output_type
+	13, // [13:17] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_indexes_proto_init() }
@@ -1265,14 +1443,14 @@ func file_starling_v1_indexes_proto_init() {
 		return
 	}
 	file_starling_v1_kv_proto_init()
-	file_starling_v1_indexes_proto_msgTypes[12].OneofWrappers = []any{}
+	file_starling_v1_indexes_proto_msgTypes[13].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_indexes_proto_rawDesc), len(file_starling_v1_indexes_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   17,
+			NumMessages:   19,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
