@@ -33,10 +33,12 @@ func indexCreateCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "create BUCKET INDEX FIELD...",
 		Short: "Create an index and wait until it is built",
-		Long: `Create an index. Each FIELD is a JSON pointer, optionally followed by :string (the default), :number
-or :base64. The build continues if you interrupt the command.`,
-		Example: "  starling index create products by-price /category /price:number",
-		Args:    cobra.MinimumNArgs(3),
+		Long: `Create an index, and report how many items it contains and skips. Each FIELD is a JSON pointer,
+optionally followed by :string (the default), :number, :boolean or :base64. In a pointer, * selects
+each element of an array, up to 256 per item. The build continues if you interrupt the command.`,
+		Example: "  starling index create products by-price /category /price:number\n" +
+			"  starling index create products by-tag '/tags/*'",
+		Args: cobra.MinimumNArgs(3),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
 			indexes := c.Indexes(args[0])
 			if _, err := indexes.Create(ctx, args[1], parseIndexFields(args[2:])); err != nil {
@@ -69,9 +71,10 @@ func parseIndexFields(args []string) (fields []client.IndexField) {
 
 func indexListCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
-		Use:     "list BUCKET",
-		Short:   "List the indexes of a bucket",
-		Long:    "List a bucket's indexes and the progress of their builds. -o raw prints only the names.",
+		Use:   "list BUCKET",
+		Short: "List the indexes of a bucket",
+		Long: `List a bucket's indexes, the progress of their builds, and how many items they contain and skip.
+-o raw prints only the names.`,
 		Example: "  starling index list users",
 		Args:    cobra.ExactArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
@@ -116,7 +119,7 @@ func showIndexes(env *cmdenv.Env, asJSON any, indexes ...client.Index) error {
 		}
 		return nil
 	}
-	t := render.NewTable("NAME", "FIELDS", "STATE")
+	t := render.NewTable("NAME", "FIELDS", "STATE", "INDEXED", "SKIPPED")
 	for _, ix := range indexes {
 		var fields []string
 		for _, f := range ix.Fields {
@@ -129,8 +132,37 @@ func showIndexes(env *cmdenv.Env, asJSON any, indexes ...client.Index) error {
 		if len(ix.Missing) > 0 {
 			state += "; no response from " + strings.Join(ix.Missing, ", ")
 		}
-		t.Add(ix.Name, strings.Join(fields, " "), state)
+		indexed, skipped := describeIndexCounts(ix.Counts)
+		t.Add(ix.Name, strings.Join(fields, " "), state, indexed, skipped)
 	}
 	t.Write(env.Stdout, nil)
+	for _, ix := range indexes {
+		if ix.Legacy && ix.Counts != nil && ix.Counts.Skipped > 0 {
+			env.Notef("Index %s keeps the rules of release 0.3, which skip array elements and numbers such as .5. "+
+				"To include them, create a new index after all nodes are upgraded.", ix.Name)
+		}
+	}
 	return nil
+}
+
+func describeIndexCounts(c *client.IndexCounts) (indexed, skipped string) {
+	if c == nil {
+		return "-", "-"
+	}
+	var reasons []string
+	add := func(n int64, reason string) {
+		if n > 0 {
+			reasons = append(reasons, reason+": "+fmt.Sprint(n))
+		}
+	}
+	add(c.NotJSON, "not JSON")
+	add(c.MissingField, "missing field")
+	add(c.WrongType, "wrong type")
+	add(c.TooLarge, "too large")
+	add(c.TooManyElements, "too many elements")
+	skipped = fmt.Sprint(c.Skipped)
+	if len(reasons) > 0 {
+		skipped += " (" + strings.Join(reasons, ", ") + ")"
+	}
+	return fmt.Sprint(c.Indexed), skipped
 }
