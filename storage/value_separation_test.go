@@ -205,6 +205,9 @@ func TestCrashWithValueSeparation(t *testing.T) {
 		for i := range items {
 			wantValues(t, s.get(t, testKey("new "+fmt.Sprint(i), "")), largeValue(i))
 		}
+		if i >= compacted && s.Indexes().NumBuilding() == 0 {
+			s.buildIndexStep(t) // only counts: a crash during Open looks like a run of release 0.3
+		}
 		s.checkIndex(t)
 		mustClose(t, s)
 	}
