@@ -14,6 +14,7 @@ import (
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/storage"
 	"github.com/starling-db/starling/test/indexcheck"
+	"github.com/starling-db/starling/test/long"
 )
 
 // TestIndexQueryRules runs index queries on diverged replicas while some owners do not answer. A
@@ -108,4 +109,16 @@ func TestIndexEntryRules(t *testing.T) {
 			t.Errorf("got %d entries for one value and one pending value: %v", len(got), err)
 		}
 	})
+}
+
+// TestArrayIndexSeeds runs the first seeds of TestSeeds that have an array index.
+func TestArrayIndexSeeds(t *testing.T) {
+	long.Test(t)
+	var plans []*Plan
+	for seed := *firstSeedFlag; len(plans) < 6; seed++ {
+		if p := withRepairFlag(NewSwarmPlan(seed)); indexesArrays(p) {
+			plans = append(plans, p)
+		}
+	}
+	runPlans(t, plans)
 }

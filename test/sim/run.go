@@ -554,6 +554,9 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if err != nil {
 		return err
 	}
+	if err := indexcheck.VerifyCounts(s); err != nil {
+		return err
+	}
 	if r.indexes != nil {
 		r.indexes.numEntries += numEntries
 	}
