@@ -72,22 +72,12 @@ func (x Indexes) Query(ctx context.Context, name string, r IndexRange, opts ...C
 			}
 			left, token = max(left-len(reply.GetItems()), 0), reply.GetNextPageToken()
 			if r.KeysOnly {
-				omitIndexedValues(reply)
+				reply.Items = withoutValues(reply.GetItems()) // release 0.3 sends them
 			}
 			page := Page{Items: itemsFromProto(reply.GetItems()), Resume: token}
 			if !yield(page, nil) || len(token) == 0 || r.Limit > 0 && left == 0 {
 				return
 			}
-		}
-	}
-}
-
-// omitIndexedValues removes the values and contexts that release 0.3 returns to a keys-only query.
-func omitIndexedValues(reply *pb.QueryIndexResponse) {
-	for _, item := range reply.GetItems() {
-		item.Context = nil
-		for _, v := range item.GetVersions() {
-			v.Value = nil
 		}
 	}
 }

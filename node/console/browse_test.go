@@ -313,7 +313,8 @@ func TestItemShowsVersionsOfEachReplica(t *testing.T) {
 
 func TestBucketPageShowsIndexBuild(t *testing.T) {
 	checkPageText(t, unhealthyConsole(t, 5, 16), "/bucket?"+fakeBucket,
-		"/price (number)", "building, 40.0%", "no data from starling-eu-central-004", "!Schema")
+		"/price (number)", "building, 40.0%", "no data from starling-eu-central-004", "!Schema",
+		"3,218 indexed, 7 skipped")
 }
 
 func TestBrowsingSuggestsCommands(t *testing.T) {

@@ -120,6 +120,9 @@ func newIndexRow(bucket string, ix client.Index) indexRow {
 		row.State = badge{classWarning, "building, " + humanize.Percent(ix.Progress)}
 		row.Notes = append(row.Notes, "waiting for "+joinTruncated(ix.Building))
 	}
+	if ix.Counts != nil {
+		row.Notes = append(row.Notes, formatInt(ix.Counts.Indexed)+" indexed, "+formatInt(ix.Counts.Skipped)+" skipped")
+	}
 	if len(ix.Missing) > 0 {
 		row.Notes = append(row.Notes, "no data from "+joinTruncated(ix.Missing))
 	}

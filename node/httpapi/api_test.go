@@ -35,7 +35,7 @@ func TestAPI(t *testing.T) {
 		"bodies": testBodyLimits, "examples": testExamples,
 		"indexes": testIndexes, "counters": testCounters, "collections": testCollections, "sessions": testSessions,
 		"transactions": testTransactions, "ranges": testRanges, "ttl": testTTLChanges, "numbers": testNumbers,
-		"wait": testWait,
+		"wait": testWait, "index bounds": testIndexBounds,
 	} {
 		t.Run(name, func(t *testing.T) { test(newCaller(t, cluster, nil)) })
 	}

@@ -1,6 +1,7 @@
 package httpapi
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 
@@ -39,9 +40,14 @@ func (r *request) dropIndex(ctx context.Context) error {
 }
 
 func (r *request) queryIndex(ctx context.Context) (err error) {
+	from, fromErr := r.indexBound("from", "after")
+	to, toErr := r.indexBound("to", "before")
+	if err := cmp.Or(fromErr, toErr); err != nil {
+		return err
+	}
 	q := client.IndexRange{
-		Equal: r.queryValues["equal"], From: r.indexBound("from"), To: r.indexBound("to"), Prefix: string(r.page.Prefix),
-		Limit: r.page.Limit, Reverse: r.page.Reverse, Resume: r.page.Resume,
+		Equal: r.queryValues["equal"], From: from, To: to, Prefix: string(r.page.Prefix),
+		Limit: r.page.Limit, Reverse: r.page.Reverse, Resume: r.page.Resume, KeysOnly: r.keysOnly,
 	}
 	var page client.Page
 	for page, err = range r.client.Indexes(r.bucket).Query(ctx, r.index, q, r.opts...) {
@@ -53,9 +59,15 @@ func (r *request) queryIndex(ctx context.Context) (err error) {
 	return r.sendItems(page.Items, page.Resume)
 }
 
-func (r *request) indexBound(name string) *client.IndexBound {
-	if !r.queryValues.Has(name) {
-		return nil
+// indexBound returns the bound that one of two query parameters sets, or nil.
+func (p *params) indexBound(inclusive, exclusive string) (*client.IndexBound, error) {
+	switch query := p.queryValues; {
+	case query.Has(inclusive) && query.Has(exclusive):
+		return nil, invalidf("%s cannot be combined with %s", inclusive, exclusive)
+	case query.Has(inclusive):
+		return &client.IndexBound{Value: query.Get(inclusive)}, nil
+	case query.Has(exclusive):
+		return &client.IndexBound{Value: query.Get(exclusive), Exclusive: true}, nil
 	}
-	return &client.IndexBound{Value: r.queryValues.Get(name)}
+	return nil, nil
 }

@@ -173,7 +173,7 @@ components:
       name: since
       in: query
       schema: {type: string}
-      description: An RFC 3339 time, or beginning to receive all items first. The default is now.
+      description: An RFC 3339 time, an event ID, or beginning to receive all items first. The default is now.
     lease_ttl: &lease_ttl
       name: ttl
       in: query
@@ -227,7 +227,7 @@ components:
       name: Last-Event-Id
       in: header
       schema: {type: string}
-      description: The ID of the last checkpoint received. It overrides since.
+      description: The last event ID received. It overrides since.
 
   schemas:
     Key:
@@ -571,11 +571,23 @@ paths:
                           type: array
                           items:
                             type: object
-                            properties: {pointer: *string, type: {type: string, enum: [string, number, base64]}}
+                            properties: {pointer: *string, type: {type: string, enum: [string, number, boolean, base64]}}
                         ready: {type: boolean}
                         progress: {type: number}
                         building: {type: array, items: *string}
                         missing: {type: array, items: *string}
+                        legacy: {type: boolean, description: The index keeps the rules of release 0.3.}
+                        counts:
+                          type: object
+                          description: The numbers of indexed and skipped items, and of those skipped for each reason.
+                          properties:
+                            indexed: {type: integer}
+                            skipped: {type: integer}
+                            not_json: {type: integer}
+                            missing_field: {type: integer}
+                            wrong_type: {type: integer}
+                            too_large: {type: integer}
+                            too_many_elements: {type: integer}
         default: *problem
 
   /v1/buckets/{bucket}/indexes/{index}:
@@ -604,7 +616,9 @@ paths:
       summary: List items in index order. The prefix and bounds apply to the field after those in equal.
       x-permissions: [read]
       parameters:
-        [*bucket, *index, *prefix, *from, *to, *reverse, *limit, *page_token, *r, *timeout,
+        [*bucket, *index, *prefix, *from, *to, *reverse, *limit, *page_token, *r, *timeout, *keys_only,
+        {name: after, in: query, schema: *string, description: An exclusive lower bound.},
+        {name: before, in: query, schema: *string, description: An exclusive upper bound.},
         {name: equal, in: query, schema: {type: array, items: *string}, description: The leading field values.}]
       responses: *page
 
@@ -613,7 +627,8 @@ paths:
       operationId: watch
       summary: Follow the change feed of a bucket.
       x-permissions: [read]
-      parameters: [*bucket, *prefix, *encoding, *since, *last_event]
+      description: r and strict apply to the first scan, and require since=beginning or one of its event IDs.
+      parameters: [*bucket, *prefix, *encoding, *since, *last_event, *r, *strict]
       responses:
         "200":
           description: >-

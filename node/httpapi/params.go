@@ -198,7 +198,8 @@ func (p *params) parseParam(name, text string) (err error) {
 		if p.timeout, err = timespan.Parse(text); err == nil && (p.timeout <= 0 || p.timeout > maxTimeout) {
 			err = fmt.Errorf("must be positive and at most %v", maxTimeout)
 		}
-	case "label", "equal", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
+	case "equal", "after", "before": // parsed by queryIndex
+	case "label", "since", "confirm", "If-Match", "If-None-Match", "Last-Event-Id": // parsed by their handlers
 	case "writer", "sequence", "total", "bucket_id": // parsed by parseTally
 	default:
 		var opt client.CallOption

@@ -70,13 +70,13 @@ var routes = []*route{
 	newRoute("GET", bucketPath+"/query/{key}", readRoute, (*request).query, rangeParams+readParams+"explain keys_only"),
 	newRoute("DELETE", bucketPath+"/query/{key}", writeRoute, deleteRange, rangeDeleteParams),
 	newRoute("GET", bucketPath+"/count/{key}", readRoute, countRange, selectionParams+readParams),
-	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since Last-Event-Id"),
+	newRoute("GET", bucketPath+"/watch", streamRoute, (*request).watch, "prefix encoding since r strict Last-Event-Id"),
 
 	newRoute("GET", bucketPath+"/indexes", readRoute, (*request).listIndexes, "timeout"),
 	newRoute("PUT", bucketPath+"/indexes/{index}", writeRoute, (*request).createIndex, "timeout body"),
 	newRoute("DELETE", bucketPath+"/indexes/{index}", writeRoute, (*request).dropIndex, "timeout"),
 	newRoute("GET", bucketPath+"/indexes/{index}/items", readRoute, (*request).queryIndex,
-		"equal prefix from to reverse limit page_token r timeout"),
+		"equal prefix from after to before keys_only reverse limit page_token r timeout"),
 
 	newRoute("POST", bucketPath+"/batch/get", readRoute, (*request).batchGet, readParams+"body"),
 	newRoute("POST", bucketPath+"/batch/put", writeRoute, (*request).batchPut, writeParams+ttlParams+"r siblings body"),

@@ -107,7 +107,11 @@ func (s *eventStream) follow(ctx context.Context, options client.WatchOptions) e
 		defer cancel()
 		s.keepAlive(ctx)
 	})
-	for changes, err := range r.client.Watch(ctx, r.bucket, options) {
+	opts := r.opts
+	if !options.Beginning && r.queryValues.Get("since") == "beginning" {
+		opts = nil // an EventSource has reconnected after the scan to which they applied
+	}
+	for changes, err := range r.client.Watch(ctx, r.bucket, options, opts...) {
 		if err != nil {
 			return err
 		}

@@ -31,6 +31,7 @@ var priceIndex = client.Index{Name: "by-price", Fields: []client.IndexField{
 func (x indexes) List(context.Context, ...client.CallOption) ([]client.Index, error) {
 	ix := priceIndex
 	ix.Progress = 0.4
+	ix.Counts = &client.IndexCounts{Indexed: 3218, Skipped: 7, NotJSON: 7}
 	ix.Building = x.cluster.NodeNames()
 	ix.Missing = ix.Building[3:4]
 	return []client.Index{ix}, nil

@@ -98,7 +98,9 @@ var operations = map[string]operation{
 	"Query": {cells{"query", "query"}, client.Range{}, map[string]cells{"CountOnly": {"count", "no: see Count"}}},
 	"Count": {cells: cells{"query", "count"}},
 	"Scan":  {cells{"scan", "scan"}, client.ScanOptions{}, nil},
-	"Watch": {cells{"watch", "watch"}, client.WatchOptions{}, map[string]cells{"From Beginning": {"from", "since"}}},
+	"Watch": {cells{"watch", "watch"}, client.WatchOptions{}, map[string]cells{
+		"From Beginning": {"from", "since"}, "Resume": {http: "since"},
+	}},
 	"DeleteRange": {cells{"delete", "deleteRange"}, client.RangeDelete{}, map[string]cells{
 		"Resume": {cli: "resume"}, "Progress": neither("progress is always reported"),
 	}},

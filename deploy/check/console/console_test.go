@@ -31,11 +31,15 @@ var pages = map[string]string{
 
 // checkPages checks every page in both color schemes, at desktop and phone widths.
 func checkPages(t *testing.T, base, node string, more map[string]string) {
-	b := openBrowser(t)
+	openBrowser(t).checkPages(base, node, pages, more)
+}
+
+// checkPages is like the function checkPages, but checks only the given pages.
+func (b *browser) checkPages(base, node string, groups ...map[string]string) {
 	for scheme, widths := range map[string][]int64{"light": {1280, 390}, "dark": {1280, 360}} {
 		for _, width := range widths {
 			b.emulateDisplay(scheme, width)
-			for _, some := range []map[string]string{pages, more} {
+			for _, some := range groups {
 				for name, path := range some {
 					name = fmt.Sprintf("%s-%s-%d", name, scheme, width)
 					faults := b.loadAndCheck(base + strings.ReplaceAll(path, "NODE", node))
@@ -44,7 +48,7 @@ func checkPages(t *testing.T, base, node string, more map[string]string) {
 						faults = append(faults, b.checkAccessibility()...)
 					}
 					for _, fault := range faults {
-						t.Errorf("%s: %s", name, fault)
+						b.Errorf("%s: %s", name, fault)
 					}
 				}
 			}
@@ -247,42 +251,44 @@ func TestKeyboardNavigation(t *testing.T) {
 	t.Cleanup(sixth.Kill)
 	b := openBrowser(t)
 	b.emulateDisplay("light", 1280)
-	waitForText := func(selector, text string) {
-		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !strings.Contains(evalJS[string](b,
-			`document.querySelector('`+selector+`')?.textContent ?? ''`), text); time.Sleep(50 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("%s does not say %q:\n%s",
-					selector, text, evalJS[string](b, `document.querySelector('main').innerText`))
-			}
-		}
-	}
 	b.do(chromedp.Navigate("http://" + cluster.Servers[0].HTTP + "/"))
-	waitForText("main", "n6 is running but is not a member of the cluster")
+	b.waitForText("main", "n6 is running but is not a member of the cluster")
 
 	b.tabTo(`a[href="/key"]`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	waitForText("h1", "Key")
+	b.waitForText("h1", "Key")
 	b.tabTo(`input[name="key"]`)
 	b.do(chromedp.KeyEvent("cart:42\r"))
-	waitForText("h2", "2 siblings")
+	b.waitForText("h2", "2 siblings")
 
 	b.tabTo(`a[href="/changes"]`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	waitForText("h1", "Topology changes")
+	b.waitForText("h1", "Topology changes")
 	b.tabTo(`input[name="node"]`)
 	b.do(chromedp.KeyEvent("n6"))
 	b.tabTo(`button`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	waitForText("main", "n6 joins")
+	b.waitForText("main", "n6 joins")
 	b.saveScreenshot("plan")
-	waitForText("button.main", "Apply this plan") // appears once the sixth node can be added
+	b.waitForText("button.main", "Apply this plan") // appears once the sixth node can be added
 	b.tabTo(`button.main`)
 	b.do(chromedp.KeyEvent(kb.Enter))
-	waitForText("main", "committed")
-	waitForText("main .lead", "stable")
+	b.waitForText("main", "committed")
+	b.waitForText("main .lead", "stable")
 	b.saveScreenshot("moved")
 	if faults := b.takeLoggedErrors(); len(faults) > 0 {
 		t.Error(faults)
+	}
+}
+
+// waitForText waits until the first element that matches selector contains text.
+func (b *browser) waitForText(selector, text string) {
+	b.Helper()
+	deadline := time.Now().Add(time.Minute)
+	for !strings.Contains(evalJS[string](b, `document.querySelector('`+selector+`')?.textContent ?? ''`), text) {
+		if time.Now().After(deadline) {
+			b.Fatalf("%s does not say %q:\n%s", selector, text, evalJS[string](b, `document.querySelector('main').innerText`))
+		}
+		time.Sleep(50 * time.Millisecond)
 	}
 }

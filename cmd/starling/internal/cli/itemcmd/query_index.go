@@ -18,7 +18,7 @@ func validateQueryArgs(cmd *cobra.Command, args []string) error {
 }
 
 func (f *requestFlags) queryIndex(cmd *cobra.Command, index string, args []string, r client.Range) error {
-	q := client.IndexRange{Equal: args[1:], Prefix: string(r.Prefix), Limit: r.Limit, Reverse: r.Reverse}
+	q := client.IndexRange{Equal: args[1:], Prefix: string(r.Prefix), Limit: r.Limit, Reverse: r.Reverse, KeysOnly: r.KeysOnly}
 	if r.From != nil {
 		q.From = &client.IndexBound{Value: string(r.From)}
 	}
@@ -26,7 +26,7 @@ func (f *requestFlags) queryIndex(cmd *cobra.Command, index string, args []strin
 		q.To = &client.IndexBound{Value: string(r.To)}
 	}
 	return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-		l := pagePrinter{env: f.env, bucket: args[0], showPartitionKeys: true, showValues: true}
+		l := pagePrinter{env: f.env, bucket: args[0], showPartitionKeys: true, showValues: !r.KeysOnly}
 		return l.show(c.Indexes(args[0]).Query(ctx, index, q, opts...))
 	})
 }
