@@ -27,7 +27,7 @@ func (f *requestFlags) addConditionFlags(cmd *cobra.Command) {
 	flags.BoolVar(&c.ifAbsent, "if-absent", false, "write only if the item does not exist (linearizable buckets only)")
 	flags.BoolVar(&c.ifPresent, "if-present", false, "write only if the item exists")
 	flags.StringVar(&c.ifVersion, "if-version", "",
-		"write only if the item has this version: HLC@ACTOR (see starling get -o json) or an HTTP ETag")
+		"write only if the item has this version: HLC@ACTOR from get -o json, or an ETag")
 	flags.StringVar(&c.ifValue, "if-value", "", "write only if the item has this value")
 	flags.StringVar(&c.ifAtLeast, "if-at-least", "", "write only if the item is a number of at least this minimum")
 	f.addFenceFlag(cmd)
