@@ -269,7 +269,7 @@ func testHostAndOriginChecks(c *apiCaller) {
 	c.do("GET linear/items/visits", "").wantValue("4")
 	c.do("OPTIONS default/items/k", "", "Origin", "https://other.example").want(403)
 	h := c.do("OPTIONS default/items/k", "", "Origin", "https://app.example").want(204).Header
-	if h.Get("Access-Control-Allow-Methods") != "GET, HEAD, PUT, DELETE, PATCH" {
+	if h.Get("Access-Control-Allow-Methods") != "GET, HEAD, PUT, DELETE" {
 		c.Errorf("unexpected preflight headers: %v", h)
 	}
 }

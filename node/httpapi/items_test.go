@@ -4,18 +4,19 @@ import "strings"
 
 func testTTLChanges(c *apiCaller) {
 	for _, item := range []string{" default/items/login", " linear/items/login"} {
-		c.do("PATCH"+item+"?ttl=1h", "").want(404, "reason=NOT_FOUND", "outcome=rejected")
+		touch := "POST" + strings.Replace(item, "items", "touch", 1)
+		c.do(touch+"?ttl=1h", "").want(404, "reason=NOT_FOUND", "outcome=rejected")
 		created := c.do("PUT"+item+"?ttl=1h&keep_ttl", "a").want(200).field("expires")
 		c.do("PUT"+item+"?ttl=9h&keep_ttl", "b").want(200, "expires="+created)
-		c.do("PATCH"+item, "").want(400)
-		if touched := c.do("PATCH"+item+"?ttl=2d", "").want(200).field("expires"); created == "" || touched <= created {
+		c.do(touch, "").want(400)
+		if touched := c.do(touch+"?ttl=2d", "").want(200).field("expires"); created == "" || touched <= created {
 			c.Errorf("%s expires at %q, and after the touch at %q", item, created, touched)
 		}
-		c.do("PATCH"+item+"?ttl=none", "").want(200, "expires=")
+		c.do(touch+"?ttl=none", "").want(200, "expires=")
 		c.do("GET"+item, "").wantValue("b")
 	}
 	c.do("PUT default/items/login?siblings=keep", "c").want(200)
-	c.do("PATCH default/items/login?ttl=1h", "").want(409)
+	c.do("POST default/touch/login?ttl=1h", "").want(409)
 	const batch = `{"items":[{"partition_key":"login","value":"d"}]}`
 	c.do("POST default/batch/put?r=all&siblings=keep", batch).want(400)
 	c.do("POST default/batch/put?r=all&keep_ttl&ttl=1h", batch).

@@ -454,11 +454,14 @@ paths:
       parameters:
         [*w, *durability, *fence, *context, *id, *session, *if_match, *if_none_match, *if_value, *if_at_least]
       responses: *written
-    patch:
+
+  /v1/buckets/{bucket}/touch/{key}:
+    post:
       operationId: touchItem
       summary: Set an item's TTL, which is required. The status is 404 without a value, and 409 with siblings.
       x-permissions: [read, write]
-      parameters: [*w, *durability, *ttl, *fence, *id]
+      parameters:
+        [*bucket, *key, *sort, *encoding, *r, *w, *strict, *durability, *ttl, *fence, *explain, *timeout, *id]
       responses: *written
 
   /v1/buckets/{bucket}/numbers/{key}:

@@ -4,7 +4,6 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
-	"net/http"
 	"net/url"
 	"slices"
 	"strconv"
@@ -92,7 +91,7 @@ func (r *request) parseParams(segments []string) (err error) {
 		}
 	}
 	switch {
-	case r.ttl == 0 || r.route.method == http.MethodPatch: // a touch takes its TTL as an argument
+	case r.ttl == 0 || r.route.pattern == "POST "+touchPath: // a touch takes its TTL as an argument
 	case r.ttl == noTTL:
 		r.opts = append(r.opts, client.NoTTL())
 	default:

@@ -75,8 +75,8 @@ func validRequest(admin *apiCaller, rt *route, bucket string) (line, body string
 		line += "?confirm=" + bucket
 	case slices.Contains(rt.allowedParams, "all"):
 		line += "?all"
-	case rt.method == "PATCH" && slices.Contains(rt.segments, "items"):
-		admin.do("PUT "+path, "1").want(200)
+	case slices.Contains(rt.segments, "touch"):
+		admin.do("PUT "+bucket+"/items/k", "1").want(200)
 		line += "?ttl=1h"
 	case rt.method == "PATCH":
 		body = `{"ttl":"1h"}`

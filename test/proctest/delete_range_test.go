@@ -38,7 +38,7 @@ func TestDeleteRangeSurvivesKilledCoordinator(t *testing.T) {
 	fillPartition(t, db, "ann")
 	location, err := db.Locate(t.Context(), "default", []byte("ann"))
 	must(t, err)
-	coordinator := slices.IndexFunc(c.Servers, func(n *Node) bool { return n.Name == location.Nodes[0].Name })
+	coordinator := slices.IndexFunc(c.Servers, func(n *Node) bool { return n.Name == location.Preference[0].Name })
 	var kill sync.Once
 	var killed sync.WaitGroup
 	logMemory := func(items int64) {

@@ -370,7 +370,7 @@ var rulesByMethod = map[string]rule{
 	"DELETE /v1/buckets/{bucket}/maps/{key}":           allowAnyUser,
 	"GET /v1/buckets/{bucket}/count/{key}":             allowAnyUser,
 	"GET /v1/buckets/{bucket}/numbers/{key}":           allowAnyUser,
-	"PATCH /v1/buckets/{bucket}/items/{key}":           allowAnyUser,
+	"POST /v1/buckets/{bucket}/touch/{key}":            allowAnyUser,
 	"GET /v1/buckets/{bucket}/watch":                   allowAnyUser,
 	"POST /v1/buckets/{bucket}/batch/get":              allowAnyUser,
 	"POST /v1/buckets/{bucket}/batch/put":              allowAnyUser,
