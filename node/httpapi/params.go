@@ -91,7 +91,7 @@ func (r *request) parseParams(segments []string) (err error) {
 		}
 	}
 	switch {
-	case r.ttl == 0 || r.route.pattern == "POST "+touchPath: // a touch takes its TTL as an argument
+	case r.ttl == 0 || slices.Contains(r.route.segments, "touch"): // a touch takes its TTL as an argument
 	case r.ttl == noTTL:
 		r.opts = append(r.opts, client.NoTTL())
 	default:

@@ -52,17 +52,14 @@ const (
 	entryWriteParams = writeParams + " encoding explain Starling-Session Idempotency-Key "
 )
 
-const (
-	bucketPath = "/v1/buckets/{bucket}"
-	touchPath  = bucketPath + "/touch/{key}"
-)
+const bucketPath = "/v1/buckets/{bucket}"
 
 var routes = []*route{
 	newRoute("GET", bucketPath+"/items/{key}", readRoute, (*request).getItem,
 		keyParams+readParams+etagHeaders+"wait explain Starling-Session"),
 	newRoute("PUT", bucketPath+"/items/{key}", writeRoute, (*request).putItem, itemWriteParams+ttlParams+"siblings body"),
 	newRoute("DELETE", bucketPath+"/items/{key}", writeRoute, (*request).deleteItem, itemWriteParams),
-	newRoute("POST", touchPath, writeRoute, touchItem,
+	newRoute("POST", bucketPath+"/touch/{key}", writeRoute, touchItem,
 		keyParams+writeParams+"r ttl fence explain Idempotency-Key"),
 	newRoute("GET", bucketPath+"/numbers/{key}", readRoute, requireConflictPolicy(client.ConflictLinearizable, getNumber),
 		keyParams+"r int64 explain timeout"),
