@@ -81,6 +81,10 @@ type Bucket struct {
 	Indexes []*Index
 	// ExpiryIndex orders the items of a DynamoDB table by their TTL attribute. It is nil without one.
 	ExpiryIndex *Index
+	// StreamIndex finds the items of a table that have unpublished stream records. It may be nil.
+	StreamIndex *Index
+	// IsTable is true for a DynamoDB table, and HasStream if that table has a stream that is not disabled.
+	IsTable, HasStream bool
 	// Schema is opaque data that describes the items, or empty.
 	Schema string
 
@@ -162,7 +166,7 @@ func newBucket(e *pb.BucketEntry, epoch *ring.Epoch) *Bucket {
 		b.wire.Schema = nil
 	}
 	b.Indexes, _ = compileIndexes(w) // checkEntry has validated them
-	b.ExpiryIndex = expiryIndexOf(b)
+	b.deriveTableFields()
 	return b
 }
 

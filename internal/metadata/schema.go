@@ -97,6 +97,9 @@ func (c *Catalog) checkAndEnableSchema(ctx context.Context, bucket string, old, 
 			"does not fit in the cluster metadata, which holds %d MiB of bucket settings; drop unused buckets",
 			maxBucketEntriesBytes>>20)}
 	}
+	if hasNewTableSettings(next) {
+		return c.meta.enableFeature(ctx, FeatureTableSettings)
+	}
 	return c.meta.enableFeature(ctx, FeatureSchemas)
 }
 

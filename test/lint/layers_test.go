@@ -29,6 +29,7 @@ var layers = []layer{
 	{invariantsDir, 0, nil},
 	{"internal/merkle", 0, nil},
 	{"internal/jsonscan", 0, nil},
+	{"internal/tableitem", 0, nil},
 	{"internal/protolimit", 0, nil},
 	{"cmd/starling/internal/rows", 0, nil},
 	{"internal/shellquote", 0, nil},
