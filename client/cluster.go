@@ -164,6 +164,10 @@ type NodeTroubles struct {
 	StuckLocks, StuckRecords uint64
 	// IndexBuilds is the number of secondary indexes that the node has not finished building.
 	IndexBuilds uint32
+	// StreamLag is the largest publication lag among the DynamoDB stream shards that the node publishes,
+	// and StreamLagTable is the table that has it.
+	StreamLag      time.Duration `json:",omitempty"`
+	StreamLagTable string        `json:",omitempty"`
 }
 
 // Ring is one node's view of the consistent hashing ring.
@@ -311,7 +315,7 @@ func healthCountersFromProto(t *pb.NodeTroubles) *NodeTroubles {
 	return &NodeTroubles{
 		Shed: t.Shed, ShedAgo: durationFromMillis(t.ShedAgoMs), Stalls: t.Stalls, ForeignGossip: t.ForeignGossip,
 		RejectedNodes: t.RejectedNodes, StuckLocks: t.StuckLocks, StuckRecords: t.StuckRecords,
-		IndexBuilds: t.IndexBuilds,
+		IndexBuilds: t.IndexBuilds, StreamLag: durationFromMillis(t.StreamLagMs), StreamLagTable: t.StreamLagTable,
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/register"
+	"github.com/starling-db/starling/internal/tableitem"
 )
 
 // Change describes a write to an item in a linearizable bucket.
@@ -30,6 +31,9 @@ type Change struct {
 	FencingToken causal.HLC
 	// TxnStep is set if the change locks or unlocks the item for a transaction.
 	TxnStep TransactionStep
+
+	// stream is the bucket's DynamoDB stream, as the proposer knows it when it evaluates the change.
+	stream tableitem.Stream
 }
 
 // Condition is the precondition of a change. A deleted or expired value counts as absent.
@@ -133,6 +137,9 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 	if reason == NotRefused && ch.IsTouch {
 		write.Value = last.Value
 	}
+	if reason == NotRefused && ch.bypassesStream(last, present, write) {
+		reason = ConditionFalse
+	}
 	if ch.KeepsTTL {
 		write.TTL = base.RemainingTTL(dot.HLC, write.TTL)
 	}
@@ -149,6 +156,16 @@ func (ch *Change) evaluate(base causal.State, dot causal.Dot, isRetry bool) eval
 		}
 	}
 	return evaluation{decision: register.Refuse, reason: reason, state: base}
+}
+
+// bypassesStream reports whether write would change a table without a record for its stream. Its sender
+// did not know of the stream, or sent it before the stream existed.
+func (ch *Change) bypassesStream(last *causal.Version, present bool, write causal.Write) bool {
+	var stored []byte
+	if present {
+		stored = last.Value
+	}
+	return !ch.stream.Allows(stored, write.Value, ch.If.Kind == IfVersion)
 }
 
 // lastVersion returns the item's latest version, or nil, and whether it is a live value at now.

@@ -28,6 +28,9 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 			continue
 		}
 		w.dot = causal.Dot{Actor: causal.Actor(r.c.ballots.proposerID), HLC: now}
+		if r.c.streamOf != nil && w.req.TxnStep.Kind != LockForCheck {
+			w.req.stream = r.c.streamOf(w.req.Item.Bucket)
+		}
 		w.evaluation = w.req.evaluate(state, w.dot, w.req.IsRetry || w.numProposals > 0)
 		if w.decision == register.Apply {
 			if w.err = r.c.localReplica.CheckSize(state, w.state); w.err != nil {

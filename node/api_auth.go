@@ -5,6 +5,7 @@ import (
 
 	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/internal/security/secret"
+	"github.com/starling-db/starling/node/admission"
 )
 
 // AccessKey holds the secrets that belong to an access key ID.
@@ -45,4 +46,10 @@ func (b *APIBackend) RecordBadSignature(ctx context.Context, cause error) {
 // credentials or permissions, so it must never be used on behalf of a client.
 func (b *APIBackend) InternalContext(ctx context.Context) context.Context {
 	return b.node.admission.InternalContext(ctx)
+}
+
+// PreauthorizedContext returns a context whose calls on Conn act as the same user, but need no
+// permissions. The caller must have used CheckRequest for what the user asked to do.
+func (b *APIBackend) PreauthorizedContext(ctx context.Context) context.Context {
+	return admission.PreauthorizedContext(ctx)
 }

@@ -28,7 +28,7 @@ func (n *Node) leaveLoadBalancers(ctx context.Context) {
 	if deadline, ok := ctx.Deadline(); ok {
 		delay = min(delay, time.Until(deadline)/2)
 	}
-	if n.apiSrv == nil || delay <= 0 || n.NotReady() != "" {
+	if n.apiSrv == nil || n.apiSrv.socket == nil || delay <= 0 || n.NotReady() != "" {
 		return
 	}
 	n.log.Info("failing health checks before the shutdown", "duration", delay)

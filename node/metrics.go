@@ -36,6 +36,7 @@ func (m metricSource) Sample() telemetry.Sample {
 		},
 		Storage: m.storageStats(), Transport: m.transportStats(), Streams: m.streamStats(),
 		Sessions: n.kv.SessionStats(), Transactions: n.transactions.Stats(), Indexes: n.indexes.Stats(),
+		DynamoDBStreams: n.streamStats(),
 		RejectedConnections: slices.Concat(n.connRejections.client.Stats(), n.connRejections.http.Stats(),
 			n.connRejections.peer.Stats(), n.connRejections.api.Stats()),
 	}

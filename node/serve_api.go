@@ -163,7 +163,7 @@ type apiServer struct {
 	busyConns     atomic.Int64       // the connections that are new or have a request in progress
 }
 
-// serveAPI starts the HTTP API of n on l, which wraps socket.
+// serveAPI starts the HTTP API of n on l, which wraps socket. If l is nil, it runs only the APIJob.
 func serveAPI(n *Node, l, socket net.Listener) *apiServer {
 	ctx, cancel := context.WithCancel(context.Background())
 	s := &apiServer{cancelRequests: cancel, conn: inprocess.NewDetachedConn(n.workers, n.admission,
@@ -192,6 +192,9 @@ func serveAPI(n *Node, l, socket net.Listener) *apiServer {
 	}
 	if job, ok := s.handler.(APIJob); ok {
 		s.wg.Go(func() { job.Run(ctx) })
+	}
+	if l == nil {
+		return s
 	}
 	s.wg.Go(func() {
 		err := s.http.Serve(apiListener{n.tls.api.Listener(l), ctx})

@@ -2,6 +2,7 @@ package node
 
 import (
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/tableitem"
 )
 
 // openCoordinator creates the coordinator of quorum reads and writes.
@@ -10,6 +11,12 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 		Cluster: n.view, Peers: n.peers, Replicas: n.replicas, Local: n.replicas, Clock: n.clockGuard,
 		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log,
 		Batches: n.replicas, Indexes: n.replicas, SlowWriteThreshold: n.cfg.SlowReplica,
+		StreamOf: func(bucket uint64) tableitem.Stream {
+			if b, ok := n.view.Snapshot().BucketByID(bucket); ok {
+				return b.Stream
+			}
+			return tableitem.Stream{}
+		},
 	})
 	undo.add(func() error { n.coordinator.Close(); return nil })
 }

@@ -283,6 +283,7 @@ func missingDataFindings(s *client.Status) (findings []Finding) {
 // hints and repair lag.
 func checkReplicaSync(s *clusterState) (findings []Finding) {
 	findings = append(missingDataFindings(s.status), stuckTransactionFindings(s.status)...)
+	findings = append(findings, streamLagFindings(s.status)...)
 	findings = append(findings, indexBuildFindings(s.status)...)
 	for _, n := range humanize.LeastHealthyFirst(s.status.Nodes) {
 		if n.Liveness == client.Alive && n.OldestHint > maxHintAge {

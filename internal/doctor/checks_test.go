@@ -78,6 +78,7 @@ func TestDiagnose(t *testing.T) {
 		}, "nodes", StateFail, "59m0s replace the node"},
 		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckLocks = 2 }, "data", StateFail, "2 stuck locks"},
 		{func(s *clusterState) { s.status.Nodes[0].Troubles.StuckRecords = 1 }, "data", StateWarn, "1 stuck record"},
+		{func(s *clusterState) { s.status.Nodes[0].Troubles.StreamLag = time.Minute }, "data", StateWarn, "publishing the stream"},
 		{func(s *clusterState) {
 			s.buckets[0].Conflict = client.ConflictLinear
 			s.buckets = append(s.buckets, client.Bucket{Name: "_transactions", N: 2, Internal: true})

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/tableitem"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
@@ -85,6 +86,8 @@ type Bucket struct {
 	StreamIndex *Index
 	// IsTable is true for a DynamoDB table, and HasStream if that table has a stream that is not disabled.
 	IsTable, HasStream bool
+	// Stream is the table's latest stream.
+	Stream tableitem.Stream
 	// Schema is opaque data that describes the items, or empty.
 	Schema string
 

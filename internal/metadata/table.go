@@ -7,6 +7,7 @@ import (
 
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/internal/index"
+	"github.com/starling-db/starling/internal/tableitem"
 )
 
 const (
@@ -26,12 +27,9 @@ const (
 // tableSchema is the part of a DynamoDB table's schema that concerns every node, even one that does not
 // serve the DynamoDB API.
 type tableSchema struct {
-	Format, TTLAttribute string
-	TTLBucketID          uint64
-	Stream               *struct {
-		BucketID uint64
-		State    string
-	}
+	Format, TTLAttribute            string
+	TTLBucketID                     uint64
+	Stream                          *tableitem.Stream
 	PointInTimeRecovery, Encryption any
 }
 
@@ -62,8 +60,9 @@ func (b *Bucket) deriveTableFields() {
 		pointer := "/" + strings.NewReplacer("~", "~0", "/", "~1").Replace(s.TTLAttribute) + "/N"
 		b.ExpiryIndex = derivedNumberIndex(ExpiryIndexName, pointer)
 	}
-	if s.Stream != nil && s.Stream.BucketID == b.ID {
-		b.HasStream = s.Stream.State != "DISABLED"
+	if s.Stream != nil {
+		b.Stream = *s.Stream
+		b.HasStream = s.Stream.State != tableitem.Disabled
 		b.StreamIndex = derivedNumberIndex(StreamIndexName, "//shard")
 	}
 }

@@ -12,6 +12,7 @@ package admin
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"github.com/starling-db/starling/antientropy/repair"
 	"github.com/starling-db/starling/antientropy/watermark"
@@ -77,6 +78,8 @@ type Options struct {
 	// Transactions supplies, for status reports, the number of item locks and transaction records
 	// that transaction recovery has failed to clean up.
 	Transactions *transaction.Manager
+	// StreamLag returns the largest publication lag of a DynamoDB stream on this node.
+	StreamLag func() (table string, lag time.Duration)
 
 	// Membership and topology.
 	Metadata       *metadata.Manager
@@ -120,7 +123,7 @@ func New(o Options) *Service {
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
 		store: o.Store, clock: o.Clock, admission: o.Admission, slowLog: o.SlowLog, metadataManager: o.Metadata,
 		view: o.View, buckets: o.Buckets, gossip: o.Gossip, detector: o.Detector, peers: o.Peers,
-		transactions: o.Transactions, replicationLag: o.ReplicationLag,
+		transactions: o.Transactions, streamLag: o.StreamLag, replicationLag: o.ReplicationLag,
 		repairSessions: o.RepairSessions, watermarkRounds: o.WatermarkRounds, watermarks: o.Watermarks,
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler,

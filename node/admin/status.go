@@ -48,6 +48,7 @@ type statusHandler struct {
 	gossip          *membership.Membership
 	detector        *membership.Detector
 	transactions    *transaction.Manager
+	streamLag       func() (table string, lag time.Duration)
 	peers           *peers.Peers
 	repairSessions  *repair.Sessions
 	watermarkRounds *repair.Rounds
@@ -275,7 +276,9 @@ func (s *statusHandler) collectReports(ctx context.Context, lag, local bool) nod
 // because of overload.
 func (s *statusHandler) healthCounters() *pb.NodeTroubles {
 	gossip, transactions := s.gossip.Stats(), s.transactions.Stats()
+	table, lag := s.streamLag()
 	out := &pb.NodeTroubles{
+		StreamLagMs: lag.Milliseconds(), StreamLagTable: table,
 		IndexBuilds: uint32(s.store.Indexes().NumBuilding()),
 		Stalls:      s.detector.NumStalls(), ForeignGossip: gossip.ForeignClusterTraffic,
 		RejectedNodes: gossip.RefusedNodes,

@@ -242,7 +242,8 @@ func (g *Gate) logDenial(ctx context.Context, r *denialLog, event, method string
 // auditDryRunDenial counts and logs calls that are allowed now but would be denied if TLS were
 // required. It lets operators find the affected clients before they require TLS.
 func (g *Gate) auditDryRunDenial(ctx context.Context, method string, req any) {
-	if !g.opts.DryRunPermissions || isInternal(ctx) || slices.Contains(unauthenticatedMethods, method) {
+	if !g.opts.DryRunPermissions || isInternal(ctx) || isPreauthorized(ctx) ||
+		slices.Contains(unauthenticatedMethods, method) {
 		return
 	}
 	var cause error

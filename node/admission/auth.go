@@ -63,6 +63,17 @@ func (g *Gate) InternalContext(ctx context.Context) context.Context {
 	return context.WithValue(context.WithValue(ctx, internalCallKey{}, true), callerKey{}, "node:"+g.opts.NodeName)
 }
 
+// preauthorizedKey is the context key that marks calls whose permissions the caller has checked.
+type preauthorizedKey struct{}
+
+// PreauthorizedContext returns a context whose in-process calls skip authorization. They are still
+// authenticated, attributed to the user and subject to the user's limits.
+func PreauthorizedContext(ctx context.Context) context.Context {
+	return context.WithValue(ctx, preauthorizedKey{}, true)
+}
+
+func isPreauthorized(ctx context.Context) bool { return ctx.Value(preauthorizedKey{}) != nil }
+
 // isInternal reports whether the node itself made the call (see Gate.InternalContext).
 func isInternal(ctx context.Context) bool { return ctx.Value(internalCallKey{}) != nil }
 
@@ -186,7 +197,7 @@ func (g *Gate) authorize(ctx context.Context, method string, req any) (context.C
 	if c := tlsconn.FromContext(ctx); c.Identity.Name != user {
 		ctx = context.WithValue(ctx, callerKey{}, user)
 	}
-	if !g.opts.EnforcePermissions {
+	if !g.opts.EnforcePermissions || isPreauthorized(ctx) {
 		return ctx, nil
 	}
 	if err := g.opts.Access.Authorize(ctx, user, method, req); err != nil {

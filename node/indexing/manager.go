@@ -3,7 +3,9 @@
 package indexing
 
 import (
+	"bytes"
 	"context"
+	"crypto/sha256"
 	"log/slog"
 	"slices"
 	"sync/atomic"
@@ -107,6 +109,23 @@ func (m *Manager) ListIndexes(ctx context.Context, req *pb.ListIndexesRequest) (
 	return resp, nil
 }
 
+// MembersWithout returns the names of the members that do not confirm that they have built an index of a
+// table with a stream, and that the table has the given schema.
+func (m *Manager) MembersWithout(ctx context.Context, bucket, indexID uint64, schema string) (names []string) {
+	replies := map[ring.NodeID]*pb.PeerReply{m.opts.View.Self(): m.localProgress(bucket)}
+	m.opts.Peers.Broadcast(ctx, m.opts.View, &pb.PeerRequest{
+		Body: &pb.PeerRequest_IndexProgress{IndexProgress: &pb.ReadIndexProgress{BucketId: bucket}},
+	}, func(node ring.NodeID, reply *pb.PeerReply) { replies[node] = reply })
+	hash := sha256.Sum256([]byte(schema))
+	for _, member := range m.opts.View.Snapshot().Members() {
+		reply := replies[member.ID].GetIndexProgress()
+		if reply.GetProgress()[indexID] < 1 || !bytes.Equal(reply.GetSchemaHash(), hash[:]) {
+			names = append(names, m.opts.View.Name(member.ID))
+		}
+	}
+	return names
+}
+
 // ServeProgress answers a peer's ReadIndexProgress request.
 func (m *Manager) ServeProgress(_ context.Context, _ ring.NodeID, req *pb.PeerRequest) (*pb.PeerReply, error) {
 	return m.localProgress(req.GetIndexProgress().GetBucketId()), nil
@@ -114,6 +133,10 @@ func (m *Manager) ServeProgress(_ context.Context, _ ring.NodeID, req *pb.PeerRe
 
 func (m *Manager) localProgress(bucket uint64) *pb.PeerReply {
 	reply := &pb.ReadIndexProgressReply{Progress: map[uint64]float64{}, Counts: map[uint64]*pb.IndexCounts{}}
+	if b, ok := m.opts.View.Snapshot().BucketByID(bucket); ok && b.HasStream {
+		hash := sha256.Sum256([]byte(b.Schema))
+		reply.SchemaHash = hash[:]
+	}
 	for id, progress := range m.opts.Store.Progress() {
 		if id.Bucket != bucket {
 			continue

@@ -100,9 +100,11 @@ func (q *indexQuery) resolveIndex(ctx context.Context, req *pb.QueryIndexRequest
 		if q.bucket, err = q.kv.buckets.Bucket(ctx, req.GetBucket()); err != nil {
 			return err
 		}
-		if ix := q.bucket.ExpiryIndex; ix != nil && ix.Name == req.GetIndex() {
-			q.index = ix
-			return nil
+		for _, ix := range []*metadata.Index{q.bucket.ExpiryIndex, q.bucket.StreamIndex} {
+			if ix != nil && ix.Name == req.GetIndex() {
+				q.index = ix
+				return nil
+			}
 		}
 		if q.index, err = q.bucket.Index(req.GetIndex()); err == nil {
 			return nil

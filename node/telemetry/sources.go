@@ -38,6 +38,7 @@ type Sample struct {
 	Streams             []StreamTraffic // one entry per kind of node-to-node stream
 	Sessions            Sessions        // clients' KV.Session streams
 	Transactions        Transactions
+	DynamoDBStreams     Streams
 	Indexes             Indexes
 	RejectedConnections []RejectedConnections
 	Traces              Traces
@@ -292,6 +293,11 @@ type Transactions struct {
 	TimedOut     uint64 `metric:"transaction_timeouts_total" help:"Overdue attempts that this node aborted in order to proceed."`
 	StuckLocks   int64  `metric:"transaction_stuck_locks" help:"Overdue locks on this node that the last recovery pass failed to resolve."`
 	StuckRecords int64  `metric:"transaction_stuck_records" help:"Overdue transaction records on this node that the last recovery pass failed to finish."`
+}
+
+// Streams describes the DynamoDB streams that a node publishes.
+type Streams struct {
+	Lag time.Duration `metric:"dynamodb_stream_lag_seconds" help:"Time since the start of the last complete publication pass, for the slowest DynamoDB stream shard that this node publishes."`
 }
 
 // Replication holds the replication lag for the loss of one datacenter.

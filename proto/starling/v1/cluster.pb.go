@@ -3253,9 +3253,13 @@ type NodeTroubles struct {
 	// The number of overdue transaction locks that the last recovery pass failed to resolve.
 	StuckLocks uint64 `protobuf:"varint,6,opt,name=stuck_locks,json=stuckLocks,proto3" json:"stuck_locks,omitempty"`
 	// The number of overdue transaction records that the last recovery pass failed to finish.
-	StuckRecords  uint64 `protobuf:"varint,7,opt,name=stuck_records,json=stuckRecords,proto3" json:"stuck_records,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StuckRecords uint64 `protobuf:"varint,7,opt,name=stuck_records,json=stuckRecords,proto3" json:"stuck_records,omitempty"`
+	// The largest publication lag among the DynamoDB stream shards that the node publishes.
+	StreamLagMs int64 `protobuf:"varint,9,opt,name=stream_lag_ms,json=streamLagMs,proto3" json:"stream_lag_ms,omitempty"`
+	// The table that has this lag.
+	StreamLagTable string `protobuf:"bytes,10,opt,name=stream_lag_table,json=streamLagTable,proto3" json:"stream_lag_table,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *NodeTroubles) Reset() {
@@ -3342,6 +3346,20 @@ func (x *NodeTroubles) GetStuckRecords() uint64 {
 		return x.StuckRecords
 	}
 	return 0
+}
+
+func (x *NodeTroubles) GetStreamLagMs() int64 {
+	if x != nil {
+		return x.StreamLagMs
+	}
+	return 0
+}
+
+func (x *NodeTroubles) GetStreamLagTable() string {
+	if x != nil {
+		return x.StreamLagTable
+	}
+	return ""
 }
 
 // NodeLag describes a node's repair lag and its known causes.
@@ -5619,7 +5637,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"trustedCas\x124\n" +
 	"\x16certificate_expires_ms\x18\a \x01(\x03R\x14certificateExpiresMs\x122\n" +
 	"\x15certificate_renews_ms\x18\b \x01(\x03R\x13certificateRenewsMs\x12\"\n" +
-	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\x91\x02\n" +
+	"\rca_expires_ms\x18\t \x01(\x03R\vcaExpiresMs\"\xdf\x02\n" +
 	"\fNodeTroubles\x12!\n" +
 	"\findex_builds\x18( \x01(\rR\vindexBuilds\x12\x12\n" +
 	"\x04shed\x18\x01 \x01(\x04R\x04shed\x12\x1e\n" +
@@ -5629,7 +5647,10 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x0erejected_nodes\x18\x05 \x01(\x04R\rrejectedNodes\x12\x1f\n" +
 	"\vstuck_locks\x18\x06 \x01(\x04R\n" +
 	"stuckLocks\x12#\n" +
-	"\rstuck_records\x18\a \x01(\x04R\fstuckRecords\"\xc5\x03\n" +
+	"\rstuck_records\x18\a \x01(\x04R\fstuckRecords\x12\"\n" +
+	"\rstream_lag_ms\x18\t \x01(\x03R\vstreamLagMs\x12(\n" +
+	"\x10stream_lag_table\x18\n" +
+	" \x01(\tR\x0estreamLagTable\"\xc5\x03\n" +
 	"\aNodeLag\x121\n" +
 	"\bseverity\x18\x01 \x01(\x0e2\x15.starling.v1.SeverityR\bseverity\x123\n" +
 	"\bfindings\x18\x02 \x03(\v2\x17.starling.v1.LagFindingR\bfindings\x12/\n" +

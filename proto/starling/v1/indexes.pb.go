@@ -1210,7 +1210,9 @@ type ReadIndexProgressReply struct {
 	// The progress by index ID. Only a finished build has the value 1.
 	Progress map[uint64]float64 `protobuf:"bytes,1,rep,name=progress,proto3" json:"progress,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
 	// The counts of the node's own records by index ID, for the indexes that it has finished counting.
-	Counts        map[uint64]*IndexCounts `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	Counts map[uint64]*IndexCounts `protobuf:"bytes,2,rep,name=counts,proto3" json:"counts,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The SHA-256 hash of the bucket's schema on this node, if the bucket has a DynamoDB stream.
+	SchemaHash    []byte `protobuf:"bytes,3,opt,name=schema_hash,json=schemaHash,proto3" json:"schema_hash,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1255,6 +1257,13 @@ func (x *ReadIndexProgressReply) GetProgress() map[uint64]float64 {
 func (x *ReadIndexProgressReply) GetCounts() map[uint64]*IndexCounts {
 	if x != nil {
 		return x.Counts
+	}
+	return nil
+}
+
+func (x *ReadIndexProgressReply) GetSchemaHash() []byte {
+	if x != nil {
+		return x.SchemaHash
 	}
 	return nil
 }
@@ -1346,10 +1355,12 @@ const file_starling_v1_indexes_proto_rawDesc = "" +
 	"\fleaf_history\x18\x05 \x03(\fR\vleafHistory\x12\x18\n" +
 	"\aunvoted\x18\x06 \x03(\fR\aunvoted\"0\n" +
 	"\x11ReadIndexProgress\x12\x1b\n" +
-	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xc2\x02\n" +
+	"\tbucket_id\x18\x01 \x01(\x06R\bbucketId\"\xe3\x02\n" +
 	"\x16ReadIndexProgressReply\x12M\n" +
 	"\bprogress\x18\x01 \x03(\v21.starling.v1.ReadIndexProgressReply.ProgressEntryR\bprogress\x12G\n" +
-	"\x06counts\x18\x02 \x03(\v2/.starling.v1.ReadIndexProgressReply.CountsEntryR\x06counts\x1a;\n" +
+	"\x06counts\x18\x02 \x03(\v2/.starling.v1.ReadIndexProgressReply.CountsEntryR\x06counts\x12\x1f\n" +
+	"\vschema_hash\x18\x03 \x01(\fR\n" +
+	"schemaHash\x1a;\n" +
 	"\rProgressEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1aS\n" +

@@ -1,0 +1,55 @@
+package node
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/node/telemetry"
+	"github.com/starling-db/starling/ring"
+)
+
+// IsFirstLiveOwner reports whether this node is the first live node in a key's preference list. For an
+// unknown bucket, it reports whether this node is the first live member.
+func (b *APIBackend) IsFirstLiveOwner(bucketName string, partitionKey []byte) bool {
+	view := b.node.view
+	snapshot := view.Snapshot()
+	bucket, ok := snapshot.Bucket(bucketName)
+	if !ok {
+		return view.IsFirstLiveMember()
+	}
+	partition := snapshot.Epoch.PartitionOf(ring.TokenOf(bucket.ID, partitionKey))
+	nodes := snapshot.Epoch.Preference(partition, bucket.ReplicationGroup)
+	position := slices.Index(nodes, b.node.id)
+	return position >= 0 && !slices.ContainsFunc(nodes[:position], view.FullyHealthy)
+}
+
+// MembersWithoutStream returns the names of the members that do not confirm that they have built
+// bucket.StreamIndex, and that the bucket has the given schema.
+func (b *APIBackend) MembersWithoutStream(ctx context.Context, bucket *metadata.Bucket, schema string) []string {
+	return b.node.indexes.MembersWithout(ctx, bucket.ID, bucket.StreamIndex.ID, schema)
+}
+
+// streamLag is the largest publication lag among the DynamoDB stream shards that a node publishes.
+type streamLag struct {
+	table string
+	lag   time.Duration
+}
+
+// SetStreamLag sets the publication lag in the node's metrics and status.
+func (b *APIBackend) SetStreamLag(table string, lag time.Duration) {
+	b.node.streamLag.Store(&streamLag{table, lag})
+}
+
+func (n *Node) largestStreamLag() (table string, lag time.Duration) {
+	if l := n.streamLag.Load(); l != nil {
+		return l.table, l.lag
+	}
+	return "", 0
+}
+
+func (n *Node) streamStats() telemetry.Streams {
+	_, lag := n.largestStreamLag()
+	return telemetry.Streams{Lag: lag}
+}
