@@ -53,7 +53,7 @@ type api struct {
 }
 
 // New returns a handler that serves the DynamoDB API at the path "/" and passes other paths to next.
-// The handler is also a node.APIJob, which deletes expired items.
+// The handler is also a node.APIJob, which deletes expired items and publishes streams.
 func New(backend *node.APIBackend, next http.Handler) http.Handler {
 	return &api{node: backend, client: client.Gateway(backend.Conn), next: next, unverified: newUnverifiedMemory(backend)}
 }

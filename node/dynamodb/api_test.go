@@ -170,7 +170,7 @@ func testInvalidRequests(c apiCaller) {
 	}{
 		{"ExecuteStatement", ``, unknownOperation, "PartiQL"},
 		{"UpdateTable", `"ReplicaUpdates":[]`, validationError, "global tables"},
-		{"CreateTable", `"TableName":"abc","StreamSpecification":{"StreamEnabled":true},` + simpleSchema, validationError, "Streams"},
+		{"CreateTable", `"TableName":"abc","StreamSpecification":{"StreamEnabled":true},` + simpleSchema, validationError, "StreamViewType"},
 		{"GetItem", `"TableName":"abc"`, validationError, "Key is required"},
 		{"GetItem", `"TableName":"a b",` + keyA, validationError, "TableName"},
 		{"Scan", `"TableName":"abc","Limit":0`, validationError, "Limit has the value 0 (minimum 1)"},

@@ -50,6 +50,7 @@ type apiCaller struct {
 	api         *api                         // the first node's adapter
 	interceptor *atomic.Pointer[interceptor] // applies to the first node only
 	node        int
+	addr        string // if set, replaces the address of the node
 	transport   *http.Transport
 	sign        func(r *http.Request, body string) // nil unless the cluster uses TLS
 }
@@ -107,7 +108,10 @@ func (c apiCaller) do(operation, members string, args ...any) response {
 }
 
 func (c apiCaller) send(method, body string, headers ...string) response {
-	r := must(http.NewRequest(method, "http://"+c.cluster.Node(c.node).Addrs().API, strings.NewReader(body)))
+	if c.addr == "" {
+		c.addr = c.cluster.Node(c.node).Addrs().API
+	}
+	r := must(http.NewRequest(method, "http://"+c.addr, strings.NewReader(body)))
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}

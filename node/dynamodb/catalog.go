@@ -17,6 +17,7 @@ import (
 	"github.com/starling-db/starling/internal/backoff"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/tableitem"
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/table"
@@ -47,6 +48,9 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 	if b.HasRestoredSchema() || s.TTLBucketID != b.ID {
 		s.TTLAttribute = ""
 	}
+	if b.HasRestoredSchema() {
+		s.Stream = nil
+	}
 	// Ignore an index in the schema unless the bucket has the Starling index that implements it. An
 	// UpdateTable request that adds or deletes an index thus takes effect at the moment when the
 	// Starling index is created or dropped.
@@ -58,12 +62,16 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 	return &tableInfo{s, b}
 }
 
-// decodeItem decodes the versions that a read of key returned. It returns nil if there are none.
+// decodeItem decodes the versions that a read of key returned. It returns nil for a missing item.
 func (t *tableInfo) decodeItem(key client.Key, versions []client.Version) (attr.Item, error) {
 	if len(versions) == 0 {
 		return nil, nil
 	}
-	item, err := attr.ParseItem(versions[0].Value)
+	pending, text := tableitem.Split(versions[0].Value)
+	if pending != nil && text == nil {
+		return nil, nil
+	}
+	item, err := attr.ParseItem(text)
 	if err == nil {
 		itemKey, _ := t.KeyOf(item) // on error, itemKey is empty and the comparison fails
 		if bytes.Equal(itemKey.Partition, key.Partition) && bytes.Equal(itemKey.Sort, key.Sort) {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/expr"
 )
@@ -92,17 +93,20 @@ func (read itemRead) project(stored *client.Result) (_ json.RawMessage, size int
 	case item == nil:
 		return nil, 0, err
 	case read.projection == nil:
-		return stored.Versions[0].Value, item.Size(), nil
+		_, text := tableitem.Split(stored.Versions[0].Value)
+		return text, item.Size(), nil
 	}
 	return read.projection.Apply(item).Encode(), item.Size(), nil
 }
 
 // storedBytes returns the length of an item's JSON, or 0 if it does not exist.
-func storedBytes(versions []client.Version) int {
+func storedBytes(versions []client.Version) int { return len(storedValue(versions)) }
+
+func storedValue(versions []client.Version) []byte {
 	if len(versions) == 0 {
-		return 0
+		return nil
 	}
-	return len(versions[0].Value)
+	return versions[0].Value
 }
 
 type getItemInput struct {

@@ -89,7 +89,6 @@ var operations = map[string]operation{
 // belongs to. The first match applies.
 var unsupportedFeatures = []struct{ namePart, feature string }{
 	{"Kinesis", "Kinesis streaming"},
-	{"Stream", "DynamoDB Streams; use starling watch"},
 	{"Execute", "PartiQL"},
 	{"GlobalTable", "global tables"},
 	{"Replica", "global tables"},
@@ -118,6 +117,10 @@ func unsupportedMessage(kind, name string) string {
 func findOperation(target string) (operation, error) {
 	name, hasPrefix := strings.CutPrefix(target, targetPrefix)
 	op, found := operations[name]
+	if !hasPrefix {
+		name, hasPrefix = strings.CutPrefix(target, streamsTargetPrefix)
+		op, found = streamOperations[name]
+	}
 	switch {
 	case target == "":
 		return op, errorf(unknownOperation, "a DynamoDB request needs an X-Amz-Target header; the HTTP API is under /v1")

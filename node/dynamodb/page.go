@@ -163,6 +163,25 @@ func (p *page) paginationKey(item attr.Item) attr.Item {
 // clientPageSeq iterates over the result pages of a query or scan in Starling's own (native) API.
 type clientPageSeq = iter.Seq2[client.Page, error]
 
+// beyondLimit returns the pages of a native read whose limit is only an estimate, because the delete markers
+// of a stream count toward it. If the caller wants more, it resumes the read with twice the limit.
+func beyondLimit(limit int, resume []byte, read func(limit int, resume []byte) clientPageSeq) clientPageSeq {
+	return func(yield func(client.Page, error) bool) {
+		for ; ; limit *= 2 {
+			numItems := 0
+			for native, err := range read(limit, resume) {
+				numItems += len(native.Items)
+				if resume = native.Resume; !yield(native, err) {
+					return
+				}
+			}
+			if limit == 0 || numItems < limit || len(resume) == 0 {
+				return
+			}
+		}
+	}
+}
+
 // readItems reserves memory for one page of results from the Starling client, and calls visit with
 // each decoded item. If visit returns false, readItems stops and returns false.
 func (p *page) readItems(ctx context.Context, native client.Page, visit func(client.Item, attr.Item) bool) (more bool, _ error) {

@@ -89,8 +89,13 @@ func (q *queryPage) queryTable(ctx context.Context) clientPageSeq {
 		bounds.Limit = min(q.limit, maxPageBytes) + 1
 	}
 	isStartKey := func(item client.Item) bool { return resumes && bytes.Equal(item.Key.Sort, q.startKey.Sort) }
+	pages := beyondLimit(bounds.Limit, nil, func(limit int, resume []byte) clientPageSeq {
+		bounds.Limit = limit
+		bounds.Resume = resume
+		return q.client.Query(ctx, q.table.Name, q.keys.equalityValues[0].KeyBytes(), bounds)
+	})
 	return func(yield func(client.Page, error) bool) {
-		for native, err := range q.client.Query(ctx, q.table.Name, q.keys.equalityValues[0].KeyBytes(), bounds) {
+		for native, err := range pages {
 			if native.Items = slices.DeleteFunc(native.Items, isStartKey); !yield(native, err) {
 				return
 			}

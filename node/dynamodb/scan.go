@@ -85,8 +85,11 @@ func (p *page) scanSegment(ctx context.Context, seg segment) clientPageSeq {
 		options.Limit = p.limit
 	}
 	isOutside := func(item client.Item) bool { return !seg.contains(ring.TokenOf(bucketID, item.Key.Partition)) }
+	pages := beyondLimit(options.Limit, options.Resume, func(limit int, resume []byte) clientPageSeq {
+		return p.client.Scan(ctx, p.table.Name, client.ScanOptions{Limit: limit, Resume: resume})
+	})
 	return func(yield func(client.Page, error) bool) {
-		for native, err := range p.client.Scan(ctx, p.table.Name, options) {
+		for native, err := range pages {
 			native.Items = slices.DeleteFunc(native.Items, isOutside)
 			if !yield(native, err) || seg.endsBefore(native.Progress) {
 				return

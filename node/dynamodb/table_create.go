@@ -10,6 +10,7 @@ import (
 	"github.com/google/uuid"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/tableitem"
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
@@ -67,11 +68,8 @@ type tableSettings struct {
 	table.Capacity
 	// Streams and server-side encryption (SSE) are not supported. The parameters are accepted if
 	// they leave those features disabled, because provisioning tools send them even then.
-	StreamSpecification *struct {
-		StreamEnabled  bool
-		StreamViewType string
-	}
-	SSESpecification *sseSpecification
+	StreamSpecification *streamSpecification
+	SSESpecification    *sseSpecification
 }
 
 type sseSpecification struct {
@@ -82,8 +80,6 @@ type sseSpecification struct {
 // applyTo changes the settings of s that the request specifies, and validates the resulting schema.
 func (in *tableSettings) applyTo(s *table.Schema) error {
 	switch {
-	case in.StreamSpecification != nil && in.StreamSpecification.StreamEnabled:
-		return invalidf("%s", unsupportedMessage("parameter", "StreamSpecification"))
 	case in.SSESpecification != nil && *in.SSESpecification != sseSpecification{}:
 		return invalidf("%s", unsupportedMessage("parameter", "SSESpecification"))
 	case in.DeletionProtectionEnabled != nil:
@@ -142,7 +138,7 @@ func (in *createTableInput) schema() (s *table.Schema, err error) {
 	for _, d := range in.LocalSecondaryIndexes {
 		err = cmp.Or(err, in.AttributeDefinitions.addIndex(s, d, true))
 	}
-	if err := cmp.Or(err, in.applyTo(s), addTags(s, in.Tags)); err != nil {
+	if err := cmp.Or(err, in.applyTo(s), addTags(s, in.Tags), in.StreamSpecification.applyTo(s, tableitem.Enabled)); err != nil {
 		return nil, err
 	}
 	if len(in.AttributeDefinitions) != len(s.KeyAttributes()) {
@@ -168,6 +164,11 @@ func (r *request) createTable(ctx context.Context, in *createTableInput) (any, e
 		return nil, errorf(resourceInUse, "Table already exists: %s", s.Name)
 	} else if err != nil {
 		return nil, err
+	}
+	if s.Stream != nil {
+		if err := r.openNewStream(ctx, s.Name); err != nil {
+			return nil, err
+		}
 	}
 	waitCtx, cancel := context.WithTimeout(ctx, newTableIndexTimeout)
 	defer cancel()

@@ -25,6 +25,7 @@ type tableDescription struct {
 	BillingModeSummary                        jsonObject
 	TableClassSummary, RestoreSummary         jsonObject `json:",omitempty"`
 	capacityDescription
+	streamSummary
 }
 
 type indexDescription struct {
@@ -103,6 +104,10 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 			index.IndexStatus, index.Backfilling = "CREATING", true
 		}
 		d.GlobalSecondaryIndexes = append(d.GlobalSecondaryIndexes, index)
+	}
+	d.streamSummary = summarizeStream(b.Name, s.Stream)
+	if s.Stream.IsChanging() {
+		d.TableStatus = "UPDATING"
 	}
 	return d
 }

@@ -104,7 +104,12 @@ func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, e
 	if err != nil {
 		return nil, err
 	}
-	t, err := r.alterSchema(ctx, in.TableName, in.changeSchema)
+	t, err := r.alterSchema(ctx, in.TableName, func(t *tableInfo) error {
+		if err := in.changeSchema(t); err != nil {
+			return err
+		}
+		return r.updateStream(ctx, in.StreamSpecification, t)
+	})
 	switch {
 	case err != nil:
 	case change.createdName != "":
@@ -114,6 +119,9 @@ func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, e
 	}
 	if err != nil {
 		return nil, err
+	}
+	if in.StreamSpecification != nil {
+		r.awaitStream(ctx, t)
 	}
 	d, err := r.fetchTableDescription(ctx, t)
 	for i, ix := range d.GlobalSecondaryIndexes {
@@ -155,6 +163,9 @@ func (r *request) deleteTable(ctx context.Context, in *tableNameInput) (any, err
 	}
 	if t.DeletionProtection {
 		return nil, invalidf("table %s is protected against deletion; disable its deletion protection first", t.Name)
+	}
+	if err := r.drainStream(ctx, t); err != nil {
+		return nil, err
 	}
 	d := newTableDescription(t.Schema, t.clientBucket(), nil)
 	d.TableStatus = "DELETING"

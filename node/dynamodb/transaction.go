@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/json"
+	"errors"
 	"slices"
 	"strings"
 
@@ -21,6 +22,7 @@ type cancellationReason struct {
 
 var cancellationCodes = map[errorType]string{
 	conditionFailed: "ConditionalCheckFailed", validationError: "ValidationError", transactionConflict: "TransactionConflict",
+	throttled: "ThrottlingError",
 }
 
 // cancellationError returns a TransactionCanceledException, given the error, if any, of each action.
@@ -168,6 +170,9 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	if err != nil {
 		return nil, err
 	}
+	if ctx, err = r.authorizeStreamedTransaction(ctx, writes); err != nil {
+		return nil, err
+	}
 	tx := r.client.Transactions()
 	if in.ClientRequestToken != nil {
 		// Hash a canonical encoding instead of the body, because SDKs encode maps in random order.
@@ -182,8 +187,11 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 		if err := r.reserveSnapshotMemory(ctx, snapshot); err != nil {
 			return nil, err
 		}
-		return planTransaction(writes, snapshot, changes)
+		return r.planTransaction(ctx, writes, snapshot, changes)
 	})
+	if errors.Is(err, client.ErrPrecondition) { // no item has changed, so a coordinator knows of a stream
+		err = errorf(transactionConflict, "a table's stream is being enabled or disabled")
+	}
 	if in.ClientRequestToken != nil && hasErrorType(err, transactionConflict) {
 		commit, err = r.findEarlierCommit(ctx, tx, err)
 	}
@@ -222,7 +230,9 @@ func (r *request) findEarlierCommit(ctx context.Context, tx client.Transactions,
 
 // planTransaction applies each write to its item in the snapshot, records the result in changes,
 // and returns the Starling transaction actions that store the results.
-func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []itemChange) ([]client.Action, error) {
+func (r *request) planTransaction(
+	ctx context.Context, writes []*itemWrite, snapshot []*client.Result, changes []itemChange,
+) ([]client.Action, error) {
 	var actions []client.Action
 	errs, size := make([]error, len(writes)), 0
 	for i, w := range writes {
@@ -230,16 +240,18 @@ func planTransaction(writes []*itemWrite, snapshot []*client.Result, changes []i
 		if c.before, errs[i] = w.table.decodeItem(w.key, snapshot[i].Versions); errs[i] == nil {
 			c.after, errs[i] = w.apply(c.before)
 		}
+		var value []byte
+		var needed bool
+		if errs[i] == nil && w.kind != kindConditionCheck {
+			value, needed, errs[i] = r.valueAfter(ctx, w.target, snapshot[i].Versions, *c)
+		}
 		switch {
 		case errs[i] != nil:
-		case w.kind == kindConditionCheck:
+		case !needed:
 			actions = append(actions, w.ref().Check())
-		case w.kind == kindDelete:
+		case value == nil:
 			actions = append(actions, w.ref().Delete())
-		case c.after == nil: // the update leaves a missing item missing
-			actions = append(actions, w.ref().Check())
 		default:
-			value := c.after.Encode()
 			if size += len(value); size > transaction.MaxBytes { // a short expression can produce a large item
 				return nil, invalidf("the items of the transaction exceed %d bytes of JSON", transaction.MaxBytes)
 			}

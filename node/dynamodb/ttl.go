@@ -104,18 +104,19 @@ func expiredAt(now time.Time) client.IndexRange {
 
 var _ node.APIJob = (*api)(nil)
 
-// Run deletes expired items until ctx is canceled. Every delete is conditional, so it is harmless if
-// several nodes attempt the same one.
+// Run publishes streams and deletes expired items until ctx is canceled. Every write is conditional, so it
+// is harmless if several nodes attempt the same one.
 func (a *api) Run(ctx context.Context) {
 	ctx = a.node.InternalContext(ctx)
 	var wg sync.WaitGroup
 	wg.Go(func() { a.sweepOwnItems(ctx) })
+	wg.Go(func() { a.runStreams(ctx) })
 	a.sweepOverdueItems(ctx)
 	wg.Wait()
 }
 
 // sweepOverdueItems deletes the items that their first owner has not deleted, for example because it is
-// down or has no API port. A lease ensures that normally only one node does this work.
+// down. A lease ensures that normally only one node does this work.
 func (a *api) sweepOverdueItems(ctx context.Context) {
 	for workers.Sleep(ctx, ttlPollInterval) {
 		if a.node.NotReady() != "" || len(a.tablesWithTTL()) == 0 {
@@ -277,7 +278,8 @@ func (a *api) deleteExpired(ctx context.Context, tableName string, items []clien
 	for chunk := range slices.Chunk(expired, sweepConcurrency) {
 		errs := make([]error, len(chunk))
 		workers.ParallelFor(len(chunk), func(i int) {
-			_, err := a.client.Delete(ctx, tableName, chunk[i].Key, client.IfVersion(chunk[i].Versions[0].Dot))
+			item, _ := t.decodeItem(chunk[i].Key, chunk[i].Versions)
+			err := a.storeChanges(ctx, target{t, chunk[i].Key}, chunk[i].Versions, itemChange{before: item, isExpiry: true})
 			if !errors.Is(err, client.ErrPrecondition) && !errors.Is(err, client.ErrTransactionConflict) {
 				errs[i] = err
 			}

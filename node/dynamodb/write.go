@@ -3,6 +3,7 @@ package dynamodb
 import (
 	"cmp"
 	"context"
+	"errors"
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/dynamodb/attr"
@@ -29,10 +30,15 @@ type itemWrite struct {
 	update    *expr.Update
 	// returnItemOnFailure includes the existing item in the error if the condition is not met.
 	returnItemOnFailure bool
+	// isBlind is true if neither the result nor the response depends on the existing item.
+	isBlind bool
 }
 
 // itemChange holds an item before and after a write. An item is nil if it does not exist.
-type itemChange struct{ before, after attr.Item }
+type itemChange struct {
+	before, after attr.Item
+	isExpiry      bool // the TTL sweep deletes the item
+}
 
 // apply returns the item that results from applying w to old, without I/O. It does not modify old.
 func (w *itemWrite) apply(old attr.Item) (attr.Item, error) {
@@ -140,22 +146,33 @@ func (r *request) authorizeWrite(ctx context.Context, w *itemWrite) error {
 	return r.node.CheckRequest(ctx, pb.KV_Put_FullMethodName, &pb.PutRequest{Bucket: w.table.Name, Key: key})
 }
 
-// putOrDelete writes item, or deletes the target if item is nil.
-func (a *api) putOrDelete(ctx context.Context, t target, item attr.Item, opts ...client.CallOption) (err error) {
-	if item == nil {
+// putOrDelete stores value, or deletes the target if value is nil.
+func (a *api) putOrDelete(ctx context.Context, t target, value []byte, opts ...client.CallOption) (err error) {
+	if value == nil {
 		_, err = a.client.Delete(ctx, t.table.Name, t.key, opts...)
 	} else {
-		_, err = a.client.Put(ctx, t.table.Name, t.key, item.Encode(), opts...)
+		_, err = a.client.Put(ctx, t.table.Name, t.key, value, opts...)
 	}
 	return err
 }
 
-// blindWrite executes an unconditional put or delete without reading the item.
-func (a *api) blindWrite(ctx context.Context, w *itemWrite) (c itemChange, err error) {
-	if w.kind == kindPut {
-		c.after = w.item
+// blindWrite executes an unconditional put or delete. It reads the item only if the table has a stream.
+func (r *request) blindWrite(ctx context.Context, w *itemWrite) (c itemChange, err error) {
+	if !w.table.bucket.HasStream {
+		var value []byte
+		if w.kind == kindPut {
+			c.after = w.item
+			value = w.item.Encode()
+		}
+		// The condition that can fail is the coordinator's: it knows of a stream.
+		if err := r.putOrDelete(ctx, w.target, value); !errors.Is(err, client.ErrPrecondition) {
+			return c, err
+		}
 	}
-	return c, a.putOrDelete(ctx, w.target, c.after)
+	w.isBlind = true
+	own := &request{api: r.api, accessKeyID: r.accessKeyID} // the writes of a batch cannot share a reservation
+	defer own.responseQuota.Release()
+	return own.readModifyWrite(ctx, w)
 }
 
 // singleWriteParams holds the parameters that PutItem, UpdateItem and DeleteItem share.

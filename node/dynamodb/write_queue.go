@@ -44,7 +44,8 @@ type writeQueues struct {
 // queueKey includes the access key, because the leader reads and writes with its own permissions.
 type queueKey struct {
 	itemID
-	accessKeyID string
+	accessKeyID     string
+	isPreauthorized bool
 }
 
 type queuedWrite struct {
@@ -117,7 +118,13 @@ func (q *writeQueues) isContended(item itemID, now time.Time) bool {
 
 // readModifyWrite executes w atomically. It can outlast ctx by the timeout of one group commit.
 func (r *request) readModifyWrite(ctx context.Context, w *itemWrite) (itemChange, error) {
-	key := queueKey{w.id(), r.accessKeyID}
+	key := queueKey{w.id(), r.accessKeyID, w.isBlind || w.table.bucket.HasStream}
+	if key.isPreauthorized {
+		if err := r.authorizeStreamedWrite(ctx, w); err != nil {
+			return itemChange{}, err
+		}
+		ctx = r.node.PreauthorizedContext(ctx)
+	}
 	queued := &queuedWrite{itemWrite: w, ctx: ctx, wake: make(chan struct{})}
 	if !r.queues.push(key, queued) {
 		return itemChange{}, errContended
@@ -145,9 +152,14 @@ func (r *request) leadGroupCommit(ctx context.Context, key queueKey) {
 	// The other writes must not fail because the leader's client disconnects.
 	commitCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.node.Config.RequestTimeout)
 	defer cancel()
+	start := time.Now()
 	for attempt := 0; ; attempt++ {
 		// The group is chosen before the read, so that no write is evaluated on a read that precedes it.
 		attempted, err := r.tryCommit(commitCtx, r.queues.queuedWrites(key))
+		if errors.Is(err, errBacklogFull) && time.Since(start) < r.node.Config.RequestTimeout/2 {
+			workers.Sleep(commitCtx, hotPublishInterval)
+			continue
+		}
 		// Only a rejection permits a new evaluation. After an unknown outcome, the client has already
 		// resent the write with its request ID, and evaluating again could apply an update twice.
 		if !errors.Is(err, client.ErrPrecondition) {
@@ -178,25 +190,28 @@ func (r *request) tryCommit(ctx context.Context, writes []*queuedWrite) ([]*queu
 	}
 	before, err := t.table.decodeItem(t.key, stored.Versions)
 	if err != nil {
-		return writes, err
+		if writes = writes[:1]; !writes[0].isBlind {
+			return writes, err
+		}
+		// A stream shows the repair of an invalid value as an insert, or as the removal of its key.
+		if writes[0].kind == kindDelete {
+			before = writes[0].item
+		}
 	}
-	after, group := applyInOrder(before, writes)
-	switch {
-	case before == nil && after == nil, !slices.ContainsFunc(group, func(w *queuedWrite) bool { return w.err == nil }):
+	changes, group := applyInOrder(before, writes)
+	if len(changes) == 0 {
 		return group, nil // the item is unchanged, so the read is the group's linearization point
-	case before == nil:
-		return group, r.putOrDelete(ctx, t, after, client.IfAbsent())
 	}
-	return group, r.putOrDelete(ctx, t, after, client.IfVersion(stored.Versions[0].Dot))
+	return group, r.storeChanges(ctx, t, stored.Versions, changes...)
 }
 
 // applyInOrder applies writes to item until it reaches maxGroupCommitBytes, and records the result of each.
-// It returns the final item and the writes that it processed.
-func applyInOrder(item attr.Item, writes []*queuedWrite) (attr.Item, []*queuedWrite) {
+// It returns the successful changes and the writes that it processed.
+func applyInOrder(item attr.Item, writes []*queuedWrite) (changes []itemChange, _ []*queuedWrite) {
 	size := 0
 	for i, w := range writes {
 		if size >= maxGroupCommitBytes {
-			return item, writes[:i]
+			return changes, writes[:i]
 		}
 		if w.ctx.Err() != nil {
 			w.err = errContended
@@ -205,8 +220,9 @@ func applyInOrder(item attr.Item, writes []*queuedWrite) (attr.Item, []*queuedWr
 		w.change.before = item
 		if w.change.after, w.err = w.apply(item); w.err == nil {
 			item = w.change.after
+			changes = append(changes, w.change)
 		}
 		size += item.Size()
 	}
-	return item, writes
+	return changes, writes
 }

@@ -33,6 +33,7 @@ func TestClients(t *testing.T) {
 	t.Run("guregu", c.testGuregu)
 	t.Run("boto3", func(t *testing.T) { c.testBoto3(t, dummyKey) })
 	t.Run("AWS CLI", func(t *testing.T) { c.testAWSCLI(t, dummyKey) })
+	t.Run("streams", c.testStreams)
 	t.Run("starling CLI", c.testStarlingCLI)
 }
 

@@ -25,6 +25,7 @@ type Schema struct {
 	Revision string
 	Key      Key
 	Indexes  []Index `json:",omitempty"`
+	Stream   *Stream `json:",omitempty"`
 	// TTLAttribute names the attribute that holds an item's expiry time. It is empty if TTL is disabled.
 	TTLAttribute string `json:",omitempty"`
 	// TTLBucketID is the ID of the bucket in which TTL was enabled. TTL is disabled in a bucket

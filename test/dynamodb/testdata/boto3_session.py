@@ -18,6 +18,7 @@ table = resource.create_table(
     KeySchema=[{"AttributeName": "pk", "KeyType": "HASH"}, {"AttributeName": "sk", "KeyType": "RANGE"}],
     AttributeDefinitions=[{"AttributeName": "pk", "AttributeType": "S"}, {"AttributeName": "sk", "AttributeType": "N"}],
     BillingMode="PAY_PER_REQUEST",
+    StreamSpecification={"StreamEnabled": True, "StreamViewType": "NEW_AND_OLD_IMAGES"},
 )
 table.wait_until_exists()
 check.assertAlmostEqual(table.creation_date_time.timestamp(), time.time(), delta=3600)
@@ -60,7 +61,23 @@ reasons = caught.exception.response["CancellationReasons"]
 check.assertEqual([reason["Code"] for reason in reasons], ["None", "ConditionalCheckFailed"])
 check.assertEqual(client.transact_get_items(TransactItems=[{"Get": first}])["Responses"], [{}])
 
+arn = table.latest_stream_arn
+final = client.scan(TableName="boto")["Items"]
 table.delete()
 table.wait_until_not_exists()
 with check.assertRaises(client.exceptions.ResourceNotFoundException):
     client.get_item(**first)
+
+# The stream of a deleted table stays readable, and reproduces the table.
+streams = boto3.client("dynamodbstreams", endpoint_url=sys.argv[1])
+replayed = {}
+for shard in streams.describe_stream(StreamArn=arn)["StreamDescription"]["Shards"]:
+    iterator = streams.get_shard_iterator(StreamArn=arn, ShardId=shard["ShardId"], ShardIteratorType="TRIM_HORIZON")["ShardIterator"]
+    while iterator:
+        page = streams.get_records(ShardIterator=iterator)
+        iterator = page.get("NextShardIterator")
+        for change in (record["dynamodb"] for record in page["Records"]):
+            check.assertEqual(change.get("OldImage"), replayed.get(str(change["Keys"])))
+            replayed[str(change["Keys"])] = change.get("NewImage")
+check.assertTrue(final)
+check.assertCountEqual([item for item in replayed.values() if item], final)

@@ -42,9 +42,53 @@ var dynamoDBBugs = []Bug{
 		Name: "ddb-trust-body-hash", DetectingTest: "TestPermissions",
 		Description: "a signature is accepted for another body",
 	},
+	{
+		Name: "stream-late-write", DetectingTest: "TestStreams/late_write",
+		Description: "a write from before the stream is applied without a record",
+	},
+	{
+		Name: "stream-marker-limit", DetectingTest: "TestStreams/hidden_records",
+		Description: "delete markers use up the limit of a page",
+	},
+	{
+		Name: "stream-last-change", DetectingTest: "TestCompetingPublishers",
+		Description: "a group commit records only its last change",
+	},
+	{
+		Name: "stream-forget-mark", DetectingTest: "TestCompetingPublishers",
+		Description: "a mark is dropped although its item was not cleared",
+	},
+	{
+		Name: "stream-blind-clear", DetectingTest: "TestCompetingPublishers",
+		Description: "clearing an item overwrites a concurrent write",
+	},
+	{
+		Name: "stream-own-batch", DetectingTest: "TestCompetingPublishers",
+		Description: "a publisher takes another's batch for its own",
+	},
+	{
+		Name: "stream-late-head", DetectingTest: "TestCompetingPublishers",
+		Description: "a publisher reads the head after the items",
+	},
+	{
+		Name: "stream-trim-all", DetectingTest: "TestCompetingPublishers",
+		Description: "the writer of a hot item removes unpublished records",
+	},
 }
 
 var dynamoDBEdits = []edit{
+	extendExpr("coordinator/evaluate.go", "ch.bypassesStream(last, present, write)", `&& !planted.Is("stream-late-write")`),
+	extendExpr("node/dynamodb/page.go", "numItems < limit", `|| planted.Is("stream-marker-limit")`),
+	insertBefore("node/dynamodb/stream_write.go", "earlierBytes := ",
+		`if planted.Is("stream-last-change") { changes = changes[len(changes)-1:] }`),
+	insertBefore("node/dynamodb/stream_write.go", "return backlog.After(", `if planted.Is("stream-trim-all") { backlog.Records = nil }`),
+	extendExpr("node/dynamodb/stream_publish.go", "p.cleared[chunk[i].mark] = err == nil", `|| planted.Is("stream-forget-mark")`),
+	insertBefore("node/dynamodb/stream_publish.go", "return p.putOrDelete(", `if planted.Is("stream-blind-clear") {
+		if latest, err := p.client.Get(ctx, t.Name, item.key); err == nil { item.stored = latest.Versions } }`),
+	insertBefore("node/dynamodb/stream_publish.go", "head.Publish(stored)", `if planted.Is("stream-own-batch") { stored = batch }`),
+	insertBefore("node/dynamodb/stream_publish.go", "taken := items", `if planted.Is("stream-late-head") {
+		time.Sleep(publishInterval / 2)
+		if head, err = p.readHead(ctx, p.log, p.shard); err != nil { return err } }`),
 	insertBefore("coordinator/index_linearizable.go", "if since < 0 {", `if planted.Is("ddb-index-any-state") { since = 0 }`),
 	insertBefore("node/dynamodb/query_local.go", "keys := found.InDoubt",
 		`if planted.Is("ddb-index-no-doubt") { found.InDoubt = nil }`),
@@ -61,7 +105,7 @@ var dynamoDBEdits = []edit{
 	insertBefore("node/dynamodb/attr/number.go", "key[i] = ^key[i]", `if planted.Is("ddb-negative-keys") { break }`),
 	insertBefore("node/dynamodb/page.go", "return !p.reachesLimit(",
 		`if planted.Is("ddb-limit-after-filter") { return p.out.Count != p.limit }`),
-	insertBefore("node/dynamodb/ttl.go", "_, err := a.client.Delete(",
+	insertBefore("node/dynamodb/ttl.go", "err := a.storeChanges(",
 		`if planted.Is("ddb-blind-expiry") { a.client.Delete(ctx, tableName, chunk[i].Key) }`),
 	insertAfter("node/dynamodb/sigv4/sigv4.go", "type Signature struct {", "ClaimedHash string"),
 	insertAfter("node/dynamodb/sigv4/sigv4.go", "bodyHash := sha256.Sum256(body)",

@@ -1,0 +1,70 @@
+package stream
+
+import (
+	"fmt"
+	"strconv"
+
+	"github.com/starling-db/starling/client"
+)
+
+// Batch is one entry of a shard's log. It is published once the shard's head has passed it.
+type Batch struct {
+	// Time is when the batch was stored, in Unix seconds.
+	Time  int64     `json:"time"`
+	Items []Backlog `json:"items"`
+}
+
+// Head is the state of a shard. Each change is a compare-and-set.
+type Head struct {
+	// Next is the number of the first batch that is not published.
+	Next int64 `json:"next"`
+	// Marks has an entry for each item that may still hold published records. It maps the item's
+	// Backlog.Keys to the ID of the last such record.
+	Marks map[string]string `json:"marks,omitempty"`
+	// ClosedAt is when the shard stopped accepting batches, in Unix seconds, or 0.
+	ClosedAt int64 `json:"closed,omitempty"`
+}
+
+// Publish advances h past a batch.
+func (h *Head) Publish(batch Batch) {
+	h.Next++
+	if h.Marks == nil {
+		h.Marks = map[string]string{}
+	}
+	for _, b := range batch.Items {
+		h.Marks[string(b.Keys)] = b.Records[len(b.Records)-1].ID
+	}
+}
+
+// HeadKey returns the key of a shard's head in the stream's bucket.
+func HeadKey(shard int) client.Key { return client.Key{Partition: fmt.Appendf(nil, "%d", shard)} }
+
+// BatchKey returns the key of a batch. Each has its own partition key, so a log spreads over the ring.
+func BatchKey(shard int, number int64) client.Key {
+	return client.Key{Partition: fmt.Appendf(nil, "%d/%d", shard, number)}
+}
+
+// Position identifies a record within a stream.
+type Position struct {
+	Shard  int
+	Batch  int64
+	Offset int // records count from 1, so that no record is at the bounds of a shard
+}
+
+// SequenceNumber returns 21 digits that increase within a shard. There is no leading zero, because some
+// consumers convert sequence numbers to integers and back.
+func (p Position) SequenceNumber() string {
+	return fmt.Sprintf("1%013d%06d%d", p.Batch, p.Offset, p.Shard)
+}
+
+// ParseSequenceNumber is the inverse of Position.SequenceNumber.
+func ParseSequenceNumber(text string) (p Position, ok bool) {
+	if len(text) != 21 {
+		return p, false
+	}
+	// The final comparison detects invalid digits.
+	batch, _ := strconv.ParseUint(text[1:14], 10, 64)
+	offset, _ := strconv.ParseUint(text[14:20], 10, 64)
+	p = Position{Shard: int(text[20] - '0'), Batch: int64(batch), Offset: int(offset)}
+	return p, p.Shard < NumShards && p.SequenceNumber() == text
+}

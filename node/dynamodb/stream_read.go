@@ -1,0 +1,252 @@
+package dynamodb
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"sort"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
+	"github.com/starling-db/starling/node/dynamodb/stream"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+const (
+	maxRecordsPerPage = 1000
+	// maxRecordsPageTime ends a page of many small batches, each of which takes a round trip.
+	maxRecordsPageTime = time.Second
+
+	expiredIterator = dynamoDBNamespace + "ExpiredIteratorException"
+	trimmedData     = dynamoDBNamespace + "TrimmedDataAccessException"
+)
+
+// shardReader is a position in a shard that the user may read.
+type shardReader struct {
+	*request
+	log *streamLog
+	at  stream.Position
+	// head is read before any batch. A batch below it that is missing has therefore been trimmed.
+	head storedHead
+}
+
+// openShard checks the permission to read a stream, which is that of scanning its table.
+func (r *request) openShard(ctx context.Context, l *streamLog, at stream.Position) (*shardReader, error) {
+	if err := r.node.CheckRequest(ctx, pb.KV_Scan_FullMethodName, &pb.ScanRequest{Bucket: l.Table}); err != nil {
+		return nil, err
+	}
+	head, err := r.readHead(r.node.PreauthorizedContext(ctx), l, at.Shard)
+	if err == nil && (at.Batch > head.Next || at.Batch == head.Next && at.Offset > 0) {
+		err = invalidf("the sequence number is beyond the end of the shard")
+	}
+	return &shardReader{r, l, at, head}, err
+}
+
+// readBatch returns a published batch and its encoded size.
+func (s *shardReader) readBatch(ctx context.Context, number int64) (batch stream.Batch, size int, _ error) {
+	versions, err := s.readLog(s.node.PreauthorizedContext(ctx), s.log, stream.BatchKey(s.at.Shard, number), &batch)
+	if err == nil && len(versions) == 0 {
+		err = errorf(trimmedData, "the requested records have passed the stream's retention period")
+	}
+	return batch, storedBytes(versions), err
+}
+
+// iterator encodes the position. An iterator grants nothing, so it needs no signature.
+func (s *shardReader) iterator() string {
+	return fmt.Sprintf("%s|%s|%d", s.log.bucket(), s.at.SequenceNumber(), time.Now().Unix())
+}
+
+func (r *request) openIterator(ctx context.Context, iterator string) (*shardReader, error) {
+	name, rest, _ := strings.Cut(iterator, "|")
+	sequenceNumber, rest, _ := strings.Cut(rest, "|")
+	at, ok := stream.ParseSequenceNumber(sequenceNumber)
+	issued, err := strconv.ParseInt(rest, 10, 64)
+	if !ok || err != nil {
+		return nil, invalidf("Invalid ShardIterator")
+	}
+	if time.Since(time.Unix(issued, 0)) > iteratorLifetime {
+		return nil, errorf(expiredIterator, "Iterator expired: it is more than %v old", iteratorLifetime)
+	}
+	if _, known := r.node.Metadata().Bucket(name); !known {
+		if err := r.refreshTables(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if b, known := r.node.Metadata().Bucket(name); known {
+		if l := parseLog(b); l != nil {
+			return r.openShard(ctx, l, at)
+		}
+	}
+	return nil, errorf(resourceNotFound, "Requested resource not found: the iterator's stream does not exist")
+}
+
+type getShardIteratorInput struct {
+	StreamArn, ShardId string `check:"required"`
+	ShardIteratorType  string `check:"required,enum=TRIM_HORIZON|LATEST|AT_SEQUENCE_NUMBER|AFTER_SEQUENCE_NUMBER"`
+	SequenceNumber     string
+}
+
+// position returns the requested position, or the start of the shard if there is no sequence number.
+func (in *getShardIteratorInput) position(l *streamLog) (stream.Position, error) {
+	shard := 0
+	for shard < stream.NumShards && l.shardID(shard) != in.ShardId {
+		shard++
+	}
+	at, ok := stream.ParseSequenceNumber(in.SequenceNumber)
+	switch {
+	case shard == stream.NumShards:
+		return at, errorf(resourceNotFound, "Requested resource not found: Shard does not exist")
+	case strings.HasSuffix(in.ShardIteratorType, "_NUMBER") != (in.SequenceNumber != ""):
+		return at, invalidf("SequenceNumber is required with AT_SEQUENCE_NUMBER and AFTER_SEQUENCE_NUMBER, " +
+			"and not allowed with other iterator types")
+	case in.SequenceNumber == "":
+		return stream.Position{Shard: shard}, nil
+	case !ok || at.Shard != shard:
+		return at, invalidf("Invalid SequenceNumber for the shard: %.100q", in.SequenceNumber)
+	}
+	return at, nil
+}
+
+func (r *request) getShardIterator(ctx context.Context, in *getShardIteratorInput) (any, error) {
+	l, err := r.findStream(ctx, in.StreamArn)
+	if err != nil {
+		return nil, err
+	}
+	at, err := in.position(l)
+	if err != nil {
+		return nil, err
+	}
+	s, err := r.openShard(ctx, l, at)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case in.ShardIteratorType == "LATEST":
+		s.at.Batch = s.head.Next
+	case at == stream.Position{Shard: at.Shard}: // TRIM_HORIZON, or the shard's StartingSequenceNumber
+		s.at.Batch, err = s.trimHorizon(ctx)
+	case at.Batch < s.head.Next:
+		_, _, err = s.readBatch(ctx, at.Batch)
+		if in.ShardIteratorType == "AFTER_SEQUENCE_NUMBER" {
+			s.at.Offset++
+		}
+	}
+	return jsonObject{"ShardIterator": s.iterator()}, err
+}
+
+// trimHorizon finds the first batch within the retention period by bisection.
+func (s *shardReader) trimHorizon(ctx context.Context) (first int64, failure error) {
+	first = int64(sort.Search(int(s.head.Next), func(number int) bool {
+		batch, _, err := s.readBatch(ctx, int64(number))
+		if !hasErrorType(err, trimmedData) {
+			failure = cmp.Or(failure, err)
+		}
+		return time.Since(time.Unix(batch.Time, 0)) <= streamRetention+2*publishTimeout
+	}))
+	return first, failure
+}
+
+type getRecordsInput struct {
+	ShardIterator string `check:"required,max=2048"`
+	Limit         *int   `check:"min=1,max=1000"`
+}
+
+type getRecordsOutput struct {
+	Records           []streamEvent
+	NextShardIterator string `json:",omitempty"`
+
+	limit, size int
+}
+
+func (r *request) getRecords(ctx context.Context, in *getRecordsInput) (any, error) {
+	s, err := r.openIterator(ctx, in.ShardIterator)
+	if err != nil {
+		return nil, err
+	}
+	out := getRecordsOutput{Records: []streamEvent{}, limit: *cmp.Or(in.Limit, new(maxRecordsPerPage))}
+	readBytes := 0
+	for start := time.Now(); s.at.Batch < s.head.Next && len(out.Records) < out.limit; {
+		batch, size, err := s.readBatch(ctx, s.at.Batch)
+		if err != nil {
+			return nil, err
+		}
+		readBytes += size
+		if err := r.reserveResponseMemory(ctx, readBytes); err != nil {
+			return nil, err
+		}
+		if !s.addRecords(&out, batch) || time.Since(start) > maxRecordsPageTime {
+			break
+		}
+	}
+	if s.at.Batch < s.head.Next || s.head.ClosedAt == 0 {
+		out.NextShardIterator = s.iterator()
+	}
+	return out, nil
+}
+
+// addRecords adds the rest of the current batch to out, and advances the position. It returns false if not
+// all records fit.
+func (s *shardReader) addRecords(out *getRecordsOutput, batch stream.Batch) bool {
+	offset := 0
+	for _, item := range batch.Items {
+		for i := range item.Records {
+			if offset++; offset < s.at.Offset {
+				continue
+			}
+			s.at.Offset = offset
+			event := s.event(item, i)
+			out.size += event.Change.SizeBytes
+			if len(out.Records) == out.limit || len(out.Records) > 0 && out.size > maxPageBytes {
+				return false
+			}
+			out.Records = append(out.Records, event)
+		}
+	}
+	s.at = stream.Position{Shard: s.at.Shard, Batch: s.at.Batch + 1}
+	return true
+}
+
+// streamEvent is a record in the form of the API.
+type streamEvent struct {
+	ID       string       `json:"eventID"`
+	Name     string       `json:"eventName"`
+	Version  string       `json:"eventVersion"`
+	Source   string       `json:"eventSource"`
+	Region   string       `json:"awsRegion"`
+	Change   streamChange `json:"dynamodb"`
+	Identity jsonObject   `json:"userIdentity,omitempty"`
+}
+
+type streamChange struct {
+	ApproximateCreationDateTime    int64
+	Keys, OldImage, NewImage       json.RawMessage `json:",omitempty"`
+	SequenceNumber, StreamViewType string
+	SizeBytes                      int
+}
+
+// event converts item.Records[i], which is at the current position.
+func (s *shardReader) event(item stream.Backlog, i int) streamEvent {
+	record := item.Records[i]
+	c := streamChange{
+		ApproximateCreationDateTime: record.Time, Keys: item.Keys,
+		SequenceNumber: s.at.SequenceNumber(), StreamViewType: s.log.Stream.ViewType,
+	}
+	if s.log.Stream.HasOldImages() {
+		c.OldImage = record.Old
+	}
+	if s.log.Stream.HasNewImages() {
+		c.NewImage = item.NewImage(i)
+	}
+	for _, text := range [][]byte{c.Keys, c.OldImage, c.NewImage} {
+		attributes, _ := attr.ParseItem(text) // a missing image has no attributes
+		c.SizeBytes += attributes.Size()
+	}
+	e := streamEvent{ID: record.ID, Name: record.Event, Version: "1.1", Source: "aws:dynamodb", Region: "us-east-1", Change: c}
+	if record.Expired {
+		e.Identity = jsonObject{"Type": "Service", "PrincipalId": "dynamodb.amazonaws.com"}
+	}
+	return e
+}

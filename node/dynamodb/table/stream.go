@@ -1,0 +1,39 @@
+package table
+
+import (
+	"time"
+
+	"github.com/starling-db/starling/internal/tableitem"
+)
+
+// Stream holds the settings of a table's latest stream.
+type Stream struct {
+	tableitem.Stream
+	ViewType string
+}
+
+// Created returns the time at which the stream was requested.
+func (s *Stream) Created() time.Time { return time.UnixMicro(s.ID) }
+
+// Label returns the last part of the stream's Amazon Resource Name.
+func (s *Stream) Label() string { return s.Created().UTC().Format("2006-01-02T15:04:05.000") }
+
+// IsWanted reports whether the table has a stream that no request has disabled. s may be nil.
+func (s *Stream) IsWanted() bool {
+	return s != nil && s.State != tableitem.Disabling && s.State != tableitem.Disabled
+}
+
+// IsChanging reports whether the stream is being enabled or disabled. s may be nil.
+func (s *Stream) IsChanging() bool {
+	return s != nil && s.State != tableitem.Enabled && s.State != tableitem.Disabled
+}
+
+// HasOldImages reports whether records show the item before the change.
+func (s *Stream) HasOldImages() bool {
+	return s.ViewType == "OLD_IMAGE" || s.ViewType == "NEW_AND_OLD_IMAGES"
+}
+
+// HasNewImages reports whether records show the item after the change.
+func (s *Stream) HasNewImages() bool {
+	return s.ViewType == "NEW_IMAGE" || s.ViewType == "NEW_AND_OLD_IMAGES"
+}
