@@ -74,7 +74,13 @@ func (c *cluster) describeArchive(at int) *pb.DescribeArchiveResponse {
 func (c *cluster) waitArchived(at int) time.Time {
 	c.t.Helper()
 	now := time.Now()
-	c.eventuallyWithWrites("the archive has everything", func() bool { return c.describeArchive(at).GetUntilMs() > now.UnixMilli() })
+	latest := now.UnixMilli()
+	for i := range c.Size() {
+		if n := c.Node(i); n != nil { // after a restart, a node's timestamps lead the wall clock
+			latest = max(latest, n.LatestHLC().Millis())
+		}
+	}
+	c.eventuallyWithWrites("the archive has everything", func() bool { return c.describeArchive(at).GetUntilMs() > latest })
 	return now.Truncate(time.Second)
 }
 

@@ -221,3 +221,6 @@ func (n *Node) CallPeer(ctx context.Context, to ring.NodeID, req *pb.PeerRequest
 	req.Epoch = n.peers.EpochNumber()
 	return n.peers.Call(ctx, to, req)
 }
+
+// LatestHLC returns the highest timestamp that the node has issued or observed.
+func (n *Node) LatestHLC() causal.HLC { return n.clock.Latest() }
