@@ -157,7 +157,10 @@ var groupingClauseRE = regexp.MustCompile(`\b(?:by|on) \(([a-z_, ]+)\)`)
 // ignores missing ones.
 func (w *prometheusServer) checkLabelsExist() {
 	// A healthy cluster has no hints (label target) and no storage failures (label member).
-	known := map[string]bool{"job": true, "instance": true, "name": true, "target": true, "member": true}
+	// One datacenter has no replication lag, whose labels (source, bucket) the simulation checks.
+	known := map[string]bool{
+		"job": true, "instance": true, "name": true, "target": true, "member": true, "source": true, "bucket": true,
+	}
 	for _, label := range []string{"le", "verb", "state", "version"} {
 		values, err := w.instantQuery(fmt.Sprintf(`count({job="starling",%s!=""})`, label))
 		known[label] = err == nil && len(values) == 1
