@@ -21,7 +21,8 @@ const (
 )
 
 // storeBatch writes a batch of rows and records the outcome of each. It returns an error only if
-// ctx is canceled, or if no row was stored and a temporary error outlasted the retries.
+// ctx is canceled, if a table refuses writes, or if no row was stored and a temporary error outlasted
+// the retries.
 func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 	items := make([]client.PutItem, len(batch))
 	for n := range batch {
@@ -30,13 +31,13 @@ func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 		}
 		items[n] = batch[n].item
 	}
-	outcomes := i.putWithRetry(ctx, items)
+	outcomes := i.putWithRetry(ctx, items, !i.keepLatestOnly)
 	replaced := 0
 	if i.replacesSiblings {
 		replaced = i.replaceSiblings(ctx, items, outcomes)
 	}
 	i.storeSiblings(ctx, batch, outcomes)
-	var lastErr error
+	var lastErr, refusal error
 	stored, collapsed := 0, 0
 	for n, o := range outcomes {
 		switch {
@@ -46,6 +47,9 @@ func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 				collapsed++
 			}
 			i.finishRow(batch[n], nil, false)
+		case i.isRefusedByTable(items[n], o.Err):
+			refusal = o.Err
+			i.finishRow(batch[n], nil, true)
 		case isPermanent(o.Err):
 			i.finishRow(batch[n], o.Err, false)
 		case ctx.Err() != nil:
@@ -58,6 +62,9 @@ func (i *importer) storeBatch(ctx context.Context, batch []row) error {
 	i.recordBatch(stored, replaced, collapsed)
 	if ctx.Err() != nil {
 		return ctx.Err()
+	}
+	if refusal != nil {
+		return fmt.Errorf("import stopped: %w", refusal)
 	}
 	if lastErr != nil && stored == 0 {
 		return fmt.Errorf("import stopped: %w", lastErr)
@@ -79,7 +86,7 @@ func (i *importer) storeSiblings(ctx context.Context, batch []row, outcomes []cl
 		if len(items) == 0 {
 			return
 		}
-		for j, o := range i.putWithRetry(ctx, items) {
+		for j, o := range i.putWithRetry(ctx, items, false) {
 			outcomes[indexes[j]] = o
 		}
 	}
@@ -88,11 +95,25 @@ func (i *importer) storeSiblings(ctx context.Context, batch []row, outcomes []cl
 // isPermanent reports whether a request that failed with err would fail again if retried.
 func isPermanent(err error) bool { return errors.Is(err, client.ErrInvalidArgument) }
 
+// isRefusedByTable reports whether err means that a table accepts no native writes, as when it has a
+// stream. The item has been checked against the schema, so only its size or TTL could be at fault.
+func (i *importer) isRefusedByTable(item client.PutItem, err error) bool {
+	if i.flags.tableSchema == nil || item.TTL != 0 {
+		return false
+	}
+	return isPermanent(err) && !errors.Is(err, client.ErrValueTooLarge)
+}
+
 // putWithRetry retries writes until each item is stored or permanently rejected, or --retry-timeout
 // expires. The client's own retries give up sooner, because an interactive caller wants to learn
 // quickly that a quorum is unavailable. A bulk import should instead wait for busy or restarting
 // nodes.
-func (i *importer) putWithRetry(ctx context.Context, items []client.PutItem) []client.PutOutcome {
+//
+// If stopAtSiblingLimit is false, it also retries that error. After an item has been replaced, the error
+// only means that a replica is lagging.
+func (i *importer) putWithRetry(
+	ctx context.Context, items []client.PutItem, stopAtSiblingLimit bool,
+) []client.PutOutcome {
 	outcomes := make([]client.PutOutcome, len(items))
 	for n := range items {
 		if err := i.assignRequestID(&items[n]); err != nil {
@@ -110,7 +131,12 @@ func (i *importer) putWithRetry(ctx context.Context, items []client.PutItem) []c
 				_ = i.assignRequestID(&items[indexes[k]]) // retrying with the expired ID would fail
 			}
 		}
-	}, func(n int) error { return outcomes[n].Err })
+	}, func(n int) error {
+		if stopAtSiblingLimit && errors.Is(outcomes[n].Err, client.ErrTooManySiblings) {
+			return nil
+		}
+		return outcomes[n].Err
+	})
 	return outcomes
 }
 
@@ -170,7 +196,8 @@ func (i *importer) assignRequestID(item *client.PutItem) (err error) {
 
 // replaceSiblings makes the imported value the only version of each stored item, and returns the
 // number of items in which it replaced other versions. It reads each item back. If the item has
-// siblings, it writes the value again with the causal context of that read.
+// siblings, it writes the value again with the causal context of that read. The same rewrite stores
+// an item whose first write failed at the sibling limit.
 //
 // The read is normally skipped if the put's response has OnlyVersion set, which means that a read
 // quorum saw no other version. A Versions count of 1 in the response is not enough: it comes from
@@ -180,7 +207,8 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 	var indexes []int
 	var keys []client.Key
 	for n, o := range outcomes {
-		if o.Err == nil && (!o.Written.OnlyVersion || i.opts.alwaysReadBack) {
+		mayHaveSiblings := o.Err == nil && (!o.Written.OnlyVersion || i.opts.alwaysReadBack)
+		if mayHaveSiblings || errors.Is(o.Err, client.ErrTooManySiblings) {
 			indexes, keys = append(indexes, n), append(keys, items[n].Key)
 		}
 	}
@@ -193,7 +221,7 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 		case o.Err != nil:
 			outcomes[indexes[k]] = client.PutOutcome{Err: o.Err}
 		// A read omits expired siblings, so also check the version count that the put reported.
-		case o.Result.Siblings() || outcomes[indexes[k]].Written.Versions > 1:
+		case o.Result.Siblings() || foundSiblings(outcomes[indexes[k]]):
 			rewrites = append(rewrites, client.PutItem{
 				Key: keys[k], Value: items[indexes[k]].Value, TTL: items[indexes[k]].TTL, Context: o.Result.Context,
 			})
@@ -201,13 +229,18 @@ func (i *importer) replaceSiblings(ctx context.Context, items []client.PutItem, 
 		}
 	}
 	replaced := i.overwriteWithoutReading(ctx, items, unreadable, outcomes)
-	for k, o := range i.putWithRetry(ctx, rewrites) {
+	for k, o := range i.putWithRetry(ctx, rewrites, false) {
 		outcomes[origins[k]] = o
 		if o.Err == nil {
 			replaced++
 		}
 	}
 	return replaced
+}
+
+// foundSiblings reports whether a put found other versions of its item.
+func foundSiblings(o client.PutOutcome) bool {
+	return o.Written.Versions > 1 || errors.Is(o.Err, client.ErrTooManySiblings)
 }
 
 // maxConcurrentOverwrites limits the concurrent Set requests of one overwriteWithoutReading call.
@@ -236,11 +269,10 @@ func (i *importer) overwriteWithoutReading(
 		_ = group.Wait() // errs holds the errors
 	}, func(k int) error { return errs[k] })
 	for k, n := range indexes {
-		if errs[k] != nil {
-			outcomes[n] = client.PutOutcome{Err: errs[k]}
-		} else if outcomes[n].Written.Versions > 1 {
+		if errs[k] == nil && foundSiblings(outcomes[n]) {
 			replaced++
 		}
+		outcomes[n].Err = errs[k]
 	}
 	return replaced
 }
