@@ -41,9 +41,9 @@ func exportCommand(env *cmdenv.Env) *cobra.Command {
 		Use:   "export BUCKET",
 		Short: "Export all items in a bucket to a file or stdout",
 		Long: `Export all items in a bucket to a file or stdout. With -o json, each line holds one item with its
-key, siblings and expiration time, plus the bucket's conflict policy, so that starling import can
-recreate the items. Without -o, each line holds the exact bytes of one value. If a value near the
-start of the export contains a newline, the export switches to the JSON format.
+key, siblings and expiration time, plus the bucket's conflict policy, schema and indexes, so that
+starling import can recreate it. Without -o, each line holds the exact bytes of one value. If a value
+near the start of the export contains a newline, the export switches to the JSON format.
 
 When only values are exported, items with siblings are skipped and listed on stderr, and the exit
 code is 1. Use --siblings latest or --siblings all to include them.
@@ -129,6 +129,8 @@ func runExport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *export
 	if bucket.Conflict != client.ConflictSiblings {
 		e.conflictPolicy = bucket.Conflict.String()
 	}
+	e.isTable = isTable(bucket)
+	e.definition = encodeDefinition(bucket)
 	e.bar = env.NewProgress("exporting", progressSteps, false)
 	if pages == nil {
 		pages = c.Scan(ctx, f.bucket,

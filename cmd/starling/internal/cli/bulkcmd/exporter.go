@@ -11,6 +11,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
+	"github.com/starling-db/starling/internal/tableitem"
 )
 
 // progressSteps is the number of steps in the export's progress bar. A scan reports its progress as
@@ -30,6 +31,9 @@ type exporter struct {
 	// conflictPolicy is the bucket's conflict policy, which is written to each JSON line. It is
 	// empty for the siblings policy.
 	conflictPolicy string
+	// definition is the encoded bucketDefinition, or nil if the bucket needs none.
+	definition []byte
+	isTable    bool
 }
 
 // The exporter buffers up to formatDetectionItems items or formatDetectionBytes bytes of values before it
@@ -49,6 +53,9 @@ func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 		if err != nil {
 			return errors.Join(e.writeBufferedPages(sample), err)
 		}
+		if e.isTable {
+			page.Items = stripStreamRecords(page.Items)
+		}
 		// Pages are buffered only in order to choose the output format. Write the page directly if
 		// the format is already fixed, or if there are no items to choose it from yet.
 		if e.out.bytesWritten > 0 || e.writeFullItems || e.env.Output != "" ||
@@ -67,6 +74,22 @@ func (e *exporter) run(pages iter.Seq2[client.Page, error]) error {
 		}
 	}
 	return e.writeBufferedPages(sample)
+}
+
+// stripStreamRecords removes pending stream records and delete markers from a table's items, in place.
+func stripStreamRecords(items []client.Item) []client.Item {
+	kept := items[:0]
+	for _, item := range items {
+		if len(item.Versions) == 1 { // a table has no siblings
+			pending, value := tableitem.Split(item.Versions[0].Value)
+			if pending != nil && value == nil {
+				continue
+			}
+			item.Versions[0].Value = value
+		}
+		kept = append(kept, item)
+	}
+	return kept
 }
 
 func valueBytes(page client.Page) (size int) {
@@ -135,9 +158,13 @@ func (e *exporter) writeItem(item *client.Item) error {
 		return nil
 	}
 	if e.writeFullItems {
+		definition := e.definition
+		if e.out.state.NumRecords > 0 && len(definition) > maxRepeatedDefinitionBytes {
+			definition = []byte(omittedDefinition)
+		}
 		e.out.state.NumRecords++
 		line := render.NewItem(e.flags.bucket, item.Key, versions, item.Context, true)
-		return render.EncodeJSON(e.out, exportedItem{Item: line, ConflictPolicy: e.conflictPolicy})
+		return render.EncodeJSON(e.out, exportedItem{Item: line, ConflictPolicy: e.conflictPolicy, Definition: definition})
 	}
 	for _, v := range versions {
 		if !v.Tombstone && bytes.IndexByte(v.Value, '\n') >= 0 {

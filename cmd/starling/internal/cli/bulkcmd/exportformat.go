@@ -27,6 +27,8 @@ type exportedItem struct {
 	// ConflictPolicy is the bucket's conflict policy, omitted if the policy is siblings. It is repeated
 	// on every line instead of in a header, so that any subset of the lines can be imported.
 	ConflictPolicy string `json:"conflict,omitempty"`
+	// Definition is a bucketDefinition, omitted if the bucket has neither a schema nor indexes.
+	Definition json.RawMessage `json:"definition,omitempty"`
 	// Explain hides Item.Explain, which would decode arbitrary JSON into much larger maps and lists.
 	Explain json.RawMessage `json:"explain,omitempty"`
 }
