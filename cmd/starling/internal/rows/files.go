@@ -11,14 +11,7 @@ import (
 // files, whereas Row.Line restarts in each file. The caller must call Close.
 func OpenFiles(paths []string, o Options) *Reader {
 	s := &fileSequence{paths: paths, options: o}
-	return &Reader{next: s.nextRow, files: s}
-}
-
-// Close closes the file that a Reader from OpenFiles is reading. It has no effect on other Readers.
-func (r *Reader) Close() {
-	if r.files != nil {
-		r.files.closeFile()
-	}
+	return &Reader{next: s.nextRow, close: s.closeFile}
 }
 
 // fileSequence reads a list of files, and keeps at most one of them open.
@@ -36,8 +29,12 @@ func (s *fileSequence) nextRow() (Row, error) {
 			return Row{}, err
 		}
 		row, err := s.reader.Next()
+		if err == nil && row.Number == 0 {
+			return row, nil // only a warning
+		}
 		if err == nil {
 			s.numRows++
+			row.RowsBeforeFile = s.numRows - row.Number
 			row.Number, row.File = s.numRows, s.paths[0]
 			return row, nil
 		}
@@ -66,6 +63,9 @@ func (s *fileSequence) openFile() (err error) {
 }
 
 func (s *fileSequence) closeFile() {
+	if s.reader != nil {
+		s.reader.Close()
+	}
 	if s.file != nil {
 		_ = s.file.Close() // opened read-only
 		s.file = nil

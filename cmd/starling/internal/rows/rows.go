@@ -47,6 +47,8 @@ type Row struct {
 	Line int
 	// File is the path of the row's file. Only a Reader from OpenFiles sets it.
 	File string
+	// RowsBeforeFile is the number of rows in the files that precede File.
+	RowsBeforeFile int
 	// EndOffset is the byte offset of the end of the row, or 0 if the Reader is not Seekable.
 	EndOffset int64
 	// Value is the row as JSON, and is empty for an empty row. A JSON Lines row is returned
@@ -54,8 +56,8 @@ type Row struct {
 	Value []byte
 	// Err is set if this row is invalid. Later rows can still be read.
 	Err error
-	// Warning describes how ambiguous quotation marks were interpreted at this row, and names the
-	// flag that overrides that choice.
+	// Warning describes how ambiguous input, such as quotation marks, was interpreted. A warning
+	// that concerns no particular row has the Number 0.
 	Warning string
 }
 
@@ -67,7 +69,14 @@ type Reader struct {
 	// conversion. Row.EndOffset is then a file offset from which Resume can continue.
 	Seekable bool
 	next     func() (Row, error)
-	files    *fileSequence // set by OpenFiles
+	close    func() // may be nil
+}
+
+// Close releases the Reader's resources. It does not close a file that was passed to Open or Resume.
+func (r *Reader) Close() {
+	if r.close != nil {
+		r.close()
+	}
 }
 
 // Next returns the next row, or io.EOF after the last row. Any other error is fatal.
@@ -83,9 +92,10 @@ func (r *Reader) Next() (Row, error) {
 // content.
 type Options struct {
 	Format Format
-	// JSONOnly excludes CSV and TSV from format detection. Text that does not look like JSON is
-	// then read as JSON Lines.
-	JSONOnly bool
+	// DynamoDBTable names the table that the rows are for, if any. Each item in the output of a scan
+	// and each request in a batch-write-item file is then a row. Text that does not look like JSON is
+	// read as JSON Lines instead of CSV or TSV.
+	DynamoDBTable string
 	// Quotes applies to CSV and TSV. Open rejects it for JSON.
 	Quotes QuoteMode
 	// SkipLines is the number of lines to ignore at the start of the file.
@@ -95,7 +105,8 @@ type Options struct {
 	KeyFields []string
 }
 
-// Open detects the compression, encoding and format of a file, and reads its header.
+// Open detects the compression, encoding and format of a file, and reads its header. The caller must
+// call Close.
 func Open(file io.Reader, o Options) (*Reader, error) {
 	text, changed, err := decodeText(bufio.NewReaderSize(file, formatDetectionBytes), 0, maxZstdWindow)
 	if err != nil {
@@ -105,11 +116,17 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	if err := skipLines(text, o.SkipLines, bareCR); err != nil {
 		return nil, err
 	}
+	if len(o.KeyFields) == 0 && startsWithEnvelope(text, o.DynamoDBTable) {
+		if o.DynamoDBTable == "" {
+			return nil, ErrNeedsTable
+		}
+		return openEnvelopes(text, o.DynamoDBTable), nil
+	}
 	format := o.Format
 	if format == Auto {
 		format = detectJSON(text)
 	}
-	if format == Auto && o.JSONOnly {
+	if format == Auto && o.DynamoDBTable != "" {
 		format = JSONLines
 	}
 	switch {
@@ -236,6 +253,10 @@ func (v *jsonReader) nextRow() (Row, error) {
 		}
 		return Row{}, fmt.Errorf("value %d: %w", v.rowNumber+1, ExplainTrailingComma(err))
 	}
+	return v.newRow(raw)
+}
+
+func (v *jsonReader) newRow(raw json.RawMessage) (Row, error) {
 	v.rowNumber++
 	if !utf8.Valid(raw) {
 		return Row{Number: v.rowNumber, Err: errNotUTF8}, nil

@@ -58,8 +58,8 @@ func importCommand(env *cmdenv.Env) *cobra.Command {
 		Long: `Import items from FILE, or from stdin if FILE is -. Importing the output of starling export -o json
 recreates the exported items. For any other input, each row is stored as a JSON object, and
 --partition-key and --sort-key name the fields that form its key (use user.id for a nested field).
-A missing bucket is created; for an export, it gets the original bucket's conflict policy.
-A DynamoDB table accepts only DynamoDB JSON, and FILE may be the directory of a DynamoDB export.
+A missing bucket is created; for an export, with the original's conflict policy, schema and indexes.
+A DynamoDB table accepts DynamoDB JSON: a scan, a batch-write-item file or an export's directory.
 
 The format (JSON Lines, JSON array, or CSV or TSV with a header) and compression (gzip or zstd) are
 detected automatically. JSON Lines rows are stored byte for byte; CSV and TSV fields become strings.
@@ -169,7 +169,7 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 	if err := f.detectDynamoDBTable(); err != nil {
 		return err
 	}
-	in, err := openInput(env, path, f)
+	in, err := openInput(ctx, env, path, f)
 	if err != nil {
 		return err
 	}
@@ -286,9 +286,9 @@ type importInput struct {
 	resumeOffset int64
 }
 
-func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, error) {
+func openInput(ctx context.Context, env *cmdenv.Env, path string, f *importFlags) (*importInput, error) {
 	if path != "-" && isDirectory(path) {
-		in, err := openExportDirectory(env, path, f)
+		in, err := openExportDirectory(ctx, env, path, f)
 		if err != nil {
 			return nil, fmt.Errorf("import: %w", err)
 		}
@@ -313,13 +313,19 @@ func openInput(env *cmdenv.Env, path string, f *importFlags) (*importInput, erro
 	var err error
 	if in.rows, err = rows.Open(from, f.rowOptions()); err != nil {
 		in.close()
+		if errors.Is(err, rows.ErrNeedsTable) {
+			return nil, cmdenv.Usagef("import: --partition-key is required, but %v%s", err, createTableHint)
+		}
 		return nil, fmt.Errorf("import %s: %w", path, err)
 	}
 	return in, nil
 }
 
 func (f *importFlags) rowOptions() rows.Options {
-	opts := rows.Options{Format: f.format, Quotes: f.quoteMode, SkipLines: f.skipRows, JSONOnly: f.tableSchema != nil}
+	opts := rows.Options{Format: f.format, Quotes: f.quoteMode, SkipLines: f.skipRows}
+	if f.tableSchema != nil {
+		opts.DynamoDBTable = f.bucket
+	}
 	if f.format == formatDynamoDB {
 		opts.Format = rows.Auto
 	}

@@ -2,6 +2,7 @@ package bulkcmd
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/hex"
 	"fmt"
@@ -20,7 +21,7 @@ func isDirectory(path string) bool {
 
 // openExportDirectory opens the data files of a DynamoDB export as one input. dir is the export's
 // directory or its data subdirectory.
-func openExportDirectory(env *cmdenv.Env, dir string, f *importFlags) (*importInput, error) {
+func openExportDirectory(ctx context.Context, env *cmdenv.Env, dir string, f *importFlags) (*importInput, error) {
 	if f.tableSchema == nil {
 		return nil, fmt.Errorf("%s is a directory, which can be imported only into an existing DynamoDB table", dir)
 	}
@@ -33,12 +34,29 @@ func openExportDirectory(env *cmdenv.Env, dir string, f *importFlags) (*importIn
 	if err != nil {
 		return nil, err
 	}
+	manifest, err := readManifest(dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := manifest.checkNames(paths); err != nil {
+		return nil, err
+	}
 	if len(paths) == 0 {
 		return nil, fmt.Errorf(
 			"%s has no data files of a full DynamoDB export; incremental exports are not supported", dir)
 	}
 	in.baseState.InputFingerprint, in.rows = fingerprint, rows.OpenFiles(paths, f.rowOptions())
-	return in, in.loadState(env)
+	if err := in.loadState(env); err != nil {
+		return nil, err
+	}
+	switch {
+	case manifest.files == nil && manifest.ItemCount == nil:
+		env.Notef("Found no manifest, so the import cannot check that %s is complete.", dir)
+	case in.resumeLine == 0: // otherwise, the interrupted import has checked the same files
+		env.Notef("Checking the data files against the export's manifest.")
+		err = manifest.checkContents(ctx, paths, f.rowOptions())
+	}
+	return in, err
 }
 
 // listDataFiles returns the files in dir except hidden files, state files and an export's own

@@ -1,7 +1,6 @@
 package bulkcmd
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 
@@ -53,29 +52,50 @@ func (f *importFlags) detectDynamoDBTable() error {
 }
 
 // parseDynamoDBRow converts the input row in value to a write to a DynamoDB table, and stores the
-// write in r. It accepts three formats: a bare item in DynamoDB JSON (from "starling export"),
-// {"Item": ...} (from a DynamoDB export), and a line from "starling export -o json".
+// write in r. It accepts an item in DynamoDB JSON, bare or wrapped (see unwrapItem), and a line from
+// "starling export -o json".
 func (i *importer) parseDynamoDBRow(r *row, value []byte) error {
 	itemErr := parseDynamoDBItem(&r.item, i.flags.tableSchema, value)
 	if itemErr == nil {
 		return nil
 	}
 	object, jsonErr := parseJSONObject(value)
-	if item := object.field("Item"); item != nil && len(object.firstNames(2)) == 1 {
-		return parseDynamoDBItem(&r.item, i.flags.tableSchema, item)
+	if item := unwrapItem(object); item != nil {
+		return explainJSONRow(parseDynamoDBItem(&r.item, i.flags.tableSchema, item), item)
 	}
 	if reason := unsupportedExportReason(value, object); reason != "" {
 		return cmdenv.Usagef("import: %s: %s", r.position, reason)
 	}
 	if jsonErr != nil {
-		return jsonErr
+		return explainTextRow(jsonErr, value)
 	}
 	switch err := i.parseExportRow(r, value); {
 	case errors.Is(err, errNotExportFormat):
-		return itemErr
-	// parseExportRow leaves the key empty if the item has expired.
-	case err != nil || len(r.item.Key.Partition) == 0:
+		return explainJSONRow(itemErr, object)
+	case err != nil:
 		return err
+	}
+	return i.convertExportedTableItem(r)
+}
+
+// unwrapItem returns the item in {"Item":...}, as in a DynamoDB export or the output of get-item, or in
+// {"PutRequest":{"Item":...}}. It returns nil for other objects.
+func unwrapItem(object jsonObject) []byte {
+	if request := object.field("PutRequest"); request != nil && len(object.firstNames(2)) == 1 {
+		object = request
+	}
+	for name := range object.fields {
+		if string(name) != "Item" && string(name) != "ConsumedCapacity" {
+			return nil
+		}
+	}
+	return object.field("Item")
+}
+
+// convertExportedTableItem checks the result of parseExportRow against the table's schema.
+func (i *importer) convertExportedTableItem(r *row) error {
+	if len(r.item.Key.Partition) == 0 {
+		return nil // the item has expired
 	}
 	i.isExportFormat = true
 	r.dropSiblings()
@@ -100,20 +120,4 @@ func parseDynamoDBItem(put *client.PutItem, schema *table.Schema, text []byte) e
 	}
 	put.Value = item.Encode()
 	return nil
-}
-
-// unsupportedExportReason checks whether line comes from a kind of DynamoDB export file that cannot
-// be imported, such as a manifest. It returns a message for the user if so, and "" otherwise.
-// object holds the line's fields if the line is a JSON object.
-func unsupportedExportReason(line []byte, object jsonObject) string {
-	isString := func(field string) bool { return bytes.HasPrefix(object.field(field), []byte(`"`)) }
-	switch {
-	case bytes.HasPrefix(line, []byte("$ion_")):
-		return "Amazon Ion is not supported; export the table as DynamoDB JSON"
-	case isString("exportArn") || isString("dataFileS3Key"):
-		return "the file is the manifest of a DynamoDB export; import the directory that contains it"
-	case object.field("Keys") != nil && bytes.Contains(object.field("Metadata"), []byte("WriteTimestampMicros")):
-		return "incremental DynamoDB exports are not supported; use a full export"
-	}
-	return ""
 }

@@ -72,6 +72,11 @@ type importer struct {
 	// exportedPolicy is the conflict policy of the bucket that the input was exported from. It is
 	// ConflictDefault if the input does not record a policy.
 	exportedPolicy client.Conflict
+	// definition is the definition of that bucket, or nil if the input does not record one.
+	definition *bucketDefinition
+	// bucketPrepared is set once the target bucket exists. Later rows cannot change its definition.
+	bucketPrepared bool
+	lastWarning    string
 
 	mu          sync.Mutex
 	checkpoint  *checkpointTracker
@@ -103,6 +108,9 @@ func newImporter(env *cmdenv.Env, c *client.Client, f *importFlags, opts importC
 func (i *importer) run(ctx context.Context) error {
 	first, err := i.nextRow()
 	if errors.Is(err, io.EOF) {
+		if i.flags.targetBucket == nil {
+			i.env.Notef("Bucket %s was not created, because the input has no rows to store.", i.flags.bucket)
+		}
 		return nil
 	}
 	if err != nil {
@@ -111,6 +119,7 @@ func (i *importer) run(ctx context.Context) error {
 	if err := i.prepareBucket(ctx); err != nil {
 		return err
 	}
+	i.bucketPrepared = true
 	if i.isExportFormat {
 		// A value that was exported without an expiry must not get the bucket's default TTL.
 		i.opts.write = append(i.opts.write, client.NoTTL())
@@ -211,7 +220,7 @@ func (i *importer) nextRow() (row, error) {
 func rowPosition(r rows.Row) string {
 	position := fmt.Sprintf("line %d", r.Line)
 	if r.Line == 0 {
-		position = fmt.Sprintf("value %d", r.Number)
+		position = fmt.Sprintf("value %d", r.Number-r.RowsBeforeFile)
 	}
 	if r.File != "" {
 		return r.File + ": " + position
@@ -222,7 +231,10 @@ func rowPosition(r rows.Row) string {
 func (i *importer) warn(message string) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	i.bar.Notef("%s", message)
+	if message != i.lastWarning {
+		i.bar.Notef("%s", message)
+	}
+	i.lastWarning = message
 }
 
 // parse converts the input row in value to writes, and stores them in r. The first row that is a
@@ -245,7 +257,8 @@ func (i *importer) parse(r *row, value []byte) error {
 			(fields == keyFields{} || fields == exportKeyFields ||
 				fields == keyFields{Partition: exportKeyFields.Partition})
 		if !i.isExportFormat && fields.Partition == "" {
-			return cmdenv.Usagef("import: --partition-key is required; available fields: %s", fieldNames(object))
+			return cmdenv.Usagef("import: --partition-key is required; available fields: %s%s",
+				fieldNames(object), missingTableHint(object))
 		}
 	}
 	if !i.isExportFormat {
@@ -254,7 +267,11 @@ func (i *importer) parse(r *row, value []byte) error {
 		r.item.Key, err = fields.key(value)
 		return err
 	}
-	return i.parseExportRow(r, value)
+	err := i.parseExportRow(r, value)
+	if err == nil && i.flags.tableSchema != nil { // this row defined the target as a table
+		return i.convertExportedTableItem(r)
+	}
+	return err
 }
 
 // parseExportRow converts a row of "starling export -o json". It leaves r unchanged if the item has
@@ -267,6 +284,11 @@ func (i *importer) parseExportRow(r *row, value []byte) error {
 	if item.ConflictPolicy != "" && i.exportedPolicy == client.ConflictDefault {
 		if i.exportedPolicy, err = client.ParseConflict(item.ConflictPolicy); err != nil {
 			return err
+		}
+	}
+	if item.Definition != nil && !i.bucketPrepared {
+		if err := i.adoptDefinition(item.Definition); err != nil {
+			return cmdenv.Usagef("import: %s: cannot copy the bucket: %v", r.position, err)
 		}
 	}
 	puts, err := item.toPutItems(time.Now())
