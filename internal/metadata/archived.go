@@ -50,7 +50,7 @@ type ArchivedBucket struct {
 	// until that restore ends.
 	RestoreStartedAt causal.HLC
 	Restoring        bool
-	// Internal is set for the bucket of transaction records.
+	// Internal is set for the bucket of transaction records and for stream logs.
 	Internal bool
 }
 
@@ -61,7 +61,8 @@ func (a *ArchivedDocument) Buckets() (out []ArchivedBucket) {
 			ID: b.entry.GetBucket().GetId(), CreatedAt: causal.HLC(b.entry.GetBucket().GetCreatedHlc()),
 			DroppedAt: causal.MaxHLC,
 			Name:      b.name, RestoreStartedAt: causal.HLC(b.entry.GetRestore().GetBegunHlc()),
-			Restoring: activeRestore(b.entry) != nil, Internal: b.entry.GetBucket().GetInternal(),
+			Restoring: activeRestore(b.entry) != nil,
+			Internal:  b.entry.GetBucket().GetInternal() || IsStreamLogName(b.entry.GetBucket().GetName()),
 		}
 		if b.entry.GetDropped() {
 			bucket.DroppedAt = causal.HLC(b.entry.GetDroppedHlc())

@@ -40,6 +40,9 @@ func (c *Catalog) Create(ctx context.Context, in *pb.Bucket) (b *Bucket, created
 	if err := checkNotInternal(in); err != nil {
 		return nil, false, err
 	}
+	if err := guardCreate(ctx, c.meta.opts.Tables, in); err != nil {
+		return nil, false, err
+	}
 	if err := c.enableObjectivesFeature(ctx, in.GetRpoMs(), in.GetRtoMs()); err != nil {
 		return nil, false, err
 	}
@@ -202,6 +205,9 @@ func (c *Catalog) tryAlter(ctx context.Context, req *pb.AlterBucketRequest) (*Bu
 	if err := checkNotInternal(existing.GetBucket()); err != nil {
 		return nil, err
 	}
+	if err := guardTTLChange(ctx, existing.GetBucket(), req.GetTtl()); err != nil {
+		return nil, err
+	}
 	next := proto.CloneOf(existing)
 	if !isConsistencyUnset(req.GetR()) {
 		next.Bucket.R = levelOrQuorum(req.GetR())
@@ -269,6 +275,9 @@ func (c *Catalog) tryDrop(ctx context.Context, name string) (*Bucket, error) {
 		return nil, fmt.Errorf("bucket %q: %w", name, ErrUnknownBucket)
 	}
 	if err := checkNotInternal(existing.GetBucket()); err != nil {
+		return nil, err
+	}
+	if err := CheckStreamLogAccess(ctx, name); err != nil {
 		return nil, err
 	}
 	if err := PinBucket(ctx, newBucket(existing, nil)); err != nil {

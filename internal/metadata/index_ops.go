@@ -38,6 +38,9 @@ func (c *Catalog) CreateIndex(
 		if created, err = addIndex(e, want); err != nil || !created {
 			return err
 		}
+		if err := guardIndex(ctx, c.meta.opts.Tables, e.GetBucket(), want, TableValidator.CheckCreateIndex); err != nil {
+			return err
+		}
 		return c.checkAndEnableIndexes(ctx, e.GetBucket())
 	})
 	if err == nil {
@@ -106,6 +109,9 @@ func (c *Catalog) DropIndex(ctx context.Context, bucket, name string) error {
 		err := indexError(bucket, name, ErrUnknownIndex)
 		for _, ix := range e.GetBucket().GetIndexes() {
 			if ix.GetName() == name {
+				if err := guardIndex(ctx, c.meta.opts.Tables, e.GetBucket(), ix, TableValidator.CheckDropIndex); err != nil {
+					return err
+				}
 				e.DroppedIndexes, err = append(e.DroppedIndexes, ix.GetId()), nil
 			}
 		}

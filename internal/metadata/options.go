@@ -100,6 +100,8 @@ type Options struct {
 	OnDeclaredLost func() error
 	// Logger receives log messages. The default discards them.
 	Logger *slog.Logger
+	// Tables checks the schemas and indexes of DynamoDB tables. It may be nil.
+	Tables TableValidator
 }
 
 // FirstSeedChecker checks whether this node has the first address in --join, which makes it the

@@ -52,6 +52,9 @@ func (c *Catalog) alterSchema(ctx context.Context, req *pb.AlterBucketRequest) (
 	if err := checkNotInternal(b.wire); err != nil {
 		return nil, err
 	}
+	if err := guardSchemaChange(ctx, b, req); err != nil {
+		return nil, err
+	}
 	if err := c.checkAndEnableSchema(ctx, b.Name, []byte(b.Schema), req.GetSchema()); err != nil {
 		return nil, err
 	}
