@@ -28,7 +28,7 @@ func (n *Node) openMetadata(ctx context.Context, l *listeners, undo *cleanupStac
 	}
 	manager, err := metadata.New(metadata.Options{
 		ID: n.id, Cluster: n.cfg.Cluster, ClusterID: n.store.Identity().ClusterID,
-		ExpectedMembers: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin,
+		ExpectedMembers: n.cfg.BootstrapExpect, AutoJoin: n.cfg.AutoJoin, Tables: n.opts.Tables,
 		HasSeeds: len(n.cfg.Join) > 0, IsBootstrapNode: seed.IsSelfAtStartup(ctx), FirstSeed: seed,
 		Partitions: n.cfg.Partitions, Store: n.store, Clock: n.clockGuard, Rand: n.opts.Rand, Logger: n.log,
 		Peers: metadataPeers{n}, Data: localData{n.watermarkGuard, n.bucketReaper},

@@ -105,6 +105,9 @@ func (b *writeBatch) validateRepeatedPuts(
 		if err == nil {
 			w, err = b.s.parsePut(ctx, req)
 		}
+		if err == nil {
+			err = b.s.tables.checkPut(ctx, w)
+		}
 		if err != nil {
 			b.outcomes[i].err = err
 		} else if w.bucket.Policy != causal.Siblings {

@@ -54,6 +54,9 @@ func (s *Service) startConditionalWrite(
 	}
 	ch, err := s.validateConditionalWrite(ctx, req)
 	if err == nil {
+		err = s.tables.admitWrite(ctx, ch, req)
+	}
+	if err == nil {
 		err = s.reserveForStoredItem(ctx, ch.key, ch.bucket.ReplicationGroup)
 	}
 	if err != nil {

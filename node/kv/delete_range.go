@@ -89,6 +89,9 @@ func newRangeDelete(ctx context.Context, s *Service, req *pb.DeleteRangeRequest)
 		d.read.LimitItems = unbatchedDeletePageItems
 	}
 	query := &pb.QueryRequest{PartitionKey: req.GetPartitionKey(), From: req.From, To: req.To, Prefix: req.GetPrefix()}
+	if err := s.tables.checkRangeDelete(ctx, b, query); err != nil {
+		return nil, err
+	}
 	d.fingerprint = slices.Concat(queryFingerprint(b.ID, query), []byte("delete"), req.GetPrefix())
 	return d, setQueryBounds(&d.read, b, query)
 }

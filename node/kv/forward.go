@@ -208,7 +208,8 @@ func (s *Service) CoordinateForwarded(ctx context.Context, m *pb.Forward) (_ *pb
 	}()
 	switch req := m.GetRequest().(type) {
 	case *pb.Forward_Change:
-		ch, err := s.validateConditionalWrite(ctx, req.Change)
+		// The sender has checked the access to a stream log.
+		ch, err := s.validateConditionalWrite(metadata.WithTableAccess(ctx), req.Change)
 		if err == nil {
 			err = checkForwardedBucket(m, ch.bucket)
 		}

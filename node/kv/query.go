@@ -51,6 +51,9 @@ func (s *Service) Query(ctx context.Context, req *pb.QueryRequest) (*pb.QueryRes
 	if err != nil {
 		return nil, err
 	}
+	if err := s.tables.checkRange(ctx, b, req); err != nil {
+		return nil, err
+	}
 	limit, err := queryLimit(req)
 	if err != nil {
 		return nil, err

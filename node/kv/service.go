@@ -46,6 +46,7 @@ type Service struct {
 	replicas        *replica.Replicas // access to this node's replicas
 	peers           Peers
 	explainer       explainer
+	tables          tableGuard
 	changeFeed      *backup.ChangeFeed
 	workers         *workers.Pool
 	changeWaiters   *WaitRegistry   // pending WaitChange calls
@@ -82,6 +83,8 @@ type Options struct {
 	Stopping context.Context
 	// Memory holds the bounds on the memory of requests.
 	Memory config.MemoryBudget
+	// Tables checks the keys and values of DynamoDB tables. It may be nil.
+	Tables metadata.TableValidator
 }
 
 // Cluster is the node's view of the cluster.
@@ -116,13 +119,15 @@ type Peers interface {
 
 // New returns a Service with the given dependencies.
 func New(o Options) *Service {
-	return &Service{
+	s := &Service{
 		cfg: o.Config, self: o.Cluster.Self(), rand: o.Rand, clock: o.Clock, clusterMetadata: o.Metadata, cluster: o.Cluster,
-		buckets: o.Buckets, sealerProvider: o.SealerProvider, gate: o.Gate,
+		buckets: guardedBuckets{o.Buckets}, sealerProvider: o.SealerProvider, gate: o.Gate,
 		coordinator: o.Coordinator, replicas: o.Replicas,
 		peers: o.Peers, changeFeed: o.ChangeFeed, workers: o.Workers, changeWaiters: o.ChangeWaiters, ready: o.Ready,
 		stopping: o.Stopping, memory: o.Memory, explainer: explainer{o.Cluster, o.Gate},
 	}
+	s.tables = tableGuard{s, o.Tables}
+	return s
 }
 
 // canEvictRequestIDs reports whether an item's causal history may evict old request ids to limit

@@ -193,6 +193,14 @@ func (t *Transactions) parseAction(
 	if err != nil {
 		return none, err
 	}
+	if kind == coordinator.LockForCheck {
+		err = t.s.tables.checkKey(ctx, w.write)
+	} else {
+		err = t.s.tables.admitWrite(ctx, w, change)
+	}
+	if err != nil {
+		return none, err
+	}
 	w.TxnStep.Kind, w.Change.Write.RequestID = kind, causal.RequestID{}
 	return transaction.Action{Item: w.key, BucketCreatedAt: w.bucket.CreatedAt, Change: w.Change}, nil
 }

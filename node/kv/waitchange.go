@@ -71,7 +71,7 @@ func (s *Service) pollItem(bucket string, item causal.ItemKey) (result pollResul
 	ctx, cancel := context.WithTimeout(s.stopping, s.cfg.RequestTimeout)
 	defer cancel()
 	result.nextPollDelay = nonOwnerPollInterval
-	b, err := s.buckets.Bucket(ctx, bucket)
+	b, err := s.buckets.Bucket(metadata.WithTableAccess(ctx), bucket) // WaitChange has checked each caller
 	if err == nil && b.ID != item.Bucket {
 		err = rpcerr.NotReady("bucket %s was dropped and recreated; retry the request", rpcerr.QuoteTruncated(bucket))
 	}

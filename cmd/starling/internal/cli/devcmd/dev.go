@@ -25,6 +25,7 @@ import (
 	"github.com/starling-db/starling/internal/workers"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/telemetry"
 )
 
@@ -253,6 +254,7 @@ func (n devNode) close() error { return servercmd.CloseNode(n.Node, n.config.Dra
 func (d *devCluster) startNode(ctx context.Context, c config.Config) error {
 	n, err := node.Start(ctx, node.Options{
 		Config: c, Logger: telemetry.NewLogger(d.log, c), Console: servercmd.NewConsole, API: servercmd.NewAPI,
+		Tables: dynamodb.NewValidator(),
 	})
 	if err != nil {
 		return fmt.Errorf("failed to start node %s: %w", c.Name, err)

@@ -21,6 +21,7 @@ import (
 	"github.com/starling-db/starling/internal/threads"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
+	"github.com/starling-db/starling/node/dynamodb"
 	"github.com/starling-db/starling/node/telemetry"
 )
 
@@ -102,8 +103,9 @@ func runNode(
 	systemd *systemdNotifier, hangup <-chan os.Signal,
 ) (wiped bool, err error) {
 	log.Info("starting node", "version", node.Version, "commit", cmdenv.Revision(), "dir", c.Dir)
-	n, err := startWhenResolvable(ctx,
-		node.Options{Config: c, Logger: log, Console: NewConsole, API: NewAPI, MemoryLimit: memoryLimit})
+	n, err := startWhenResolvable(ctx, node.Options{
+		Config: c, Logger: log, Console: NewConsole, API: NewAPI, Tables: dynamodb.NewValidator(), MemoryLimit: memoryLimit,
+	})
 	if ctx.Err() != nil && errors.Is(err, context.Canceled) {
 		log.Info("node stopped during startup", "reason", context.Cause(ctx))
 		return false, nil
