@@ -292,7 +292,7 @@ func sourceBucketAt(
 	case bucket == nil:
 		return nil, nil, fmt.Errorf("bucket %q did not exist at %s: %w",
 			name, archive.FormatBoundary(at), metadata.ErrUnknownBucket)
-	case bucket.GetInternal():
+	case bucket.GetInternal(), metadata.IsStreamLogName(name):
 		return nil, nil, fmt.Errorf("bucket %q is internal and cannot be restored: %w", name, metadata.ErrUnknownBucket)
 	}
 	r = &pb.Restore{

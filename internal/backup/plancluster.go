@@ -239,6 +239,8 @@ func bucketsToRestore(versions []*metadata.ArchivedDocument, at causal.HLC) (nam
 			// locks, so nothing refers to those records.
 		case name == metadata.TableLeaseBucket:
 			// The lease belongs to a node of the source cluster, and this cluster may have its own.
+		case metadata.IsStreamLogName(name):
+			// A restored table has no stream.
 		case isDrillBucket(name):
 			warnings = append(warnings,
 				fmt.Sprintf("bucket %s is skipped because it was a drill's temporary bucket", name))

@@ -385,6 +385,7 @@ func runningRestore(snap *metadata.Snapshot, id restoreID, epoch uint64) (*metad
 // new bucket. They get the restore's start time as their timestamp, keep their remaining TTL, and
 // lose their causal history, which refers to the old bucket. The result is the same on all nodes.
 func restoredState(s causal.State, key []byte, at causal.HLC, b *metadata.Bucket) causal.State {
+	s = WithoutPendingRecords(b, s)
 	if !s.LiveAt(at.Next()) {
 		return causal.State{}
 	}

@@ -25,6 +25,9 @@ func (s *backupHandler) RestoreBucket(
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT,
 			"bucket %s is internal; restore to a different name", rpcerr.QuoteTruncated(target.Name))
 	}
+	if err := metadata.CheckStreamLogAccess(ctx, req.GetTo()); err != nil {
+		return nil, rpcerr.FromBucketError(err)
+	}
 	if req.GetCancel() {
 		if !exists {
 			return nil, rpcerr.FromBucketError(fmt.Errorf("bucket %q: %w", req.GetTo(), metadata.ErrUnknownBucket))
@@ -51,6 +54,9 @@ func (s *backupHandler) RestoreBucket(
 		return nil, archiveRPCError(err)
 	}
 	out, err := s.previewRestore(p, req.GetTo(), target)
+	if err == nil && exists {
+		err = checkTableDestination(target, p.Bucket)
+	}
 	if err != nil {
 		return nil, bucketOccupiedRPCError(err)
 	}
@@ -89,6 +95,18 @@ func (s *backupHandler) previewRestore(
 	return out, nil
 }
 
+// checkTableDestination returns a *backup.DestinationOccupiedError if a restore into target would bypass
+// its stream, or turn a table into an ordinary bucket.
+func checkTableDestination(target *metadata.Bucket, archived *pb.Bucket) error {
+	switch {
+	case target.HasStream:
+		return &backup.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table with a stream"}
+	case target.IsTable && !metadata.IsTableSchema(string(archived.GetSchema())):
+		return &backup.DestinationOccupiedError{Bucket: target.Name, Reason: "is a DynamoDB table, unlike the archived bucket"}
+	}
+	return nil
+}
+
 // startRestore marks the destination bucket as being restored and returns it. The mark blocks
 // client access and makes the nodes fill the bucket from the archive. target is the existing
 // destination bucket, which must be empty, or nil to create one.
@@ -113,6 +131,11 @@ func (s *backupHandler) startRestore(
 		// Check again, because planning may have taken minutes.
 		if err := s.bucketHandler.checkEmpty(ctx, target); err != nil {
 			return nil, bucketOccupiedRPCError(err)
+		}
+		if current, ok := s.metadataManager.Snapshot().BucketByID(target.ID); ok {
+			if err := checkTableDestination(current, p.Bucket); err != nil {
+				return nil, bucketOccupiedRPCError(err)
+			}
 		}
 		b, err = s.metadataManager.Catalog().BeginRestoreInto(ctx, target, settings, p.Restore)
 	}

@@ -93,6 +93,9 @@ func (s *backupHandler) previewBucketRestores(
 			err = &backup.DestinationOccupiedError{Bucket: name, Reason: "is being restored from another backup"}
 		default:
 			err = s.bucketHandler.checkEmpty(ctx, target)
+			if err == nil {
+				err = checkTableDestination(target, b.Bucket)
+			}
 		}
 		if err != nil {
 			obstacles = append(obstacles, err.Error())

@@ -76,6 +76,11 @@ func (s *taskHandler) validateUndo(b *metadata.Bucket, req *pb.StartUndoRequest,
 	case to.After(now.Add(s.clock.MaxOffset())):
 		return rpcerr.Invalid(invalid, "the end of the window (%s) is in the future; the time is %s",
 			formatUTC(to), formatUTC(now))
+	case b.IsStreamLog():
+		return rpcerr.Invalid(invalid, "bucket %s is the log of a stream, whose records cannot be undone",
+			rpcerr.QuoteTruncated(b.Name))
+	case b.HasStream && req.GetApply():
+		return rpcerr.Invalid(invalid, "bucket %s: %v", rpcerr.QuoteTruncated(b.Name), undo.ErrTableHasStream)
 	case b.Policy == causal.Counter:
 		return rpcerr.Invalid(invalid, "bucket %s holds counters, whose increments cannot be undone; "+
 			"restore it under another name to read the earlier values", rpcerr.QuoteTruncated(b.Name))

@@ -67,7 +67,7 @@ type Bucket struct {
 	// until that restore ends.
 	RestoreStartedAt causal.HLC
 	Restoring        bool
-	// Internal is set for the bucket of transaction records.
+	// Internal is set for the bucket of transaction records and for stream logs.
 	Internal bool
 }
 

@@ -114,7 +114,8 @@ func (j *job) forEachWrittenItem(ctx context.Context, dir string, visit func(*it
 		if it.key, err = storage.ParseItemKey(j.Bucket.ID, bytes.Clone(key)); err != nil {
 			return err
 		}
-		it.stateAtStart, it.stateAtEnd = it.stateAtStart.WithoutLock(), it.stateAtEnd.WithoutLock()
+		it.stateAtStart = backup.WithoutPendingRecords(j.Bucket, it.stateAtStart.WithoutLock())
+		it.stateAtEnd = backup.WithoutPendingRecords(j.Bucket, it.stateAtEnd.WithoutLock())
 		return visit(it)
 	})
 }

@@ -32,6 +32,14 @@ const (
 
 var errBucketReplaced = errors.New("the bucket was dropped or restored while the undo was running")
 
+// ErrTableHasStream means that an undo cannot write to a DynamoDB table.
+var ErrTableHasStream = errors.New("the table's stream would miss the writes of an undo; disable the stream first")
+
+// stopsJob reports whether err would recur for every item.
+func stopsJob(err error) bool {
+	return errors.Is(err, errBucketReplaced) || errors.Is(err, ErrTableHasStream)
+}
+
 // job is one run of an undo.
 type job struct {
 	*Options
@@ -89,7 +97,7 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 	d, err := j.revert(ctx, it)
 	switch {
 	case err == nil:
-	case errors.Is(err, errBucketReplaced):
+	case stopsJob(err):
 		return err
 	case ctx.Err() != nil:
 		return ctx.Err()
@@ -114,12 +122,15 @@ func (j *job) revertAndRecord(ctx context.Context, it *itemHistory, change strin
 	return nil
 }
 
-// checkBucketNotReplaced returns errBucketReplaced if the bucket was dropped or restored after the job
+// checkBucket returns an error if the bucket was dropped, restored or given a stream after the job
 // started.
-func (j *job) checkBucketNotReplaced() error {
-	if b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID); !ok ||
-		b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {
+func (j *job) checkBucket() error {
+	b, ok := j.Metadata.Snapshot().BucketByID(j.Bucket.ID)
+	if !ok || b.RestoreStartedAt() != j.Bucket.RestoreStartedAt() {
 		return errBucketReplaced
+	}
+	if b.HasStream && j.Apply {
+		return ErrTableHasStream
 	}
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/backup"
 	"github.com/starling-db/starling/internal/rpcerr"
 	"github.com/starling-db/starling/internal/workers"
 )
@@ -33,7 +34,7 @@ func retry(ctx context.Context, try func() error) error {
 
 // isPermanent reports whether a request that failed with err must not be retried.
 func isPermanent(err error) bool {
-	return errors.Is(err, errBucketReplaced) || errors.As(err, new(*retriesExhaustedError)) ||
+	return stopsJob(err) || errors.As(err, new(*retriesExhaustedError)) ||
 		rpcerr.From(err).Code == codes.InvalidArgument
 }
 
@@ -49,7 +50,7 @@ func (e *retriesExhaustedError) Unwrap() error { return e.error }
 func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err error) {
 	wrote := false
 	err = retry(ctx, func() error {
-		if err := j.checkBucketNotReplaced(); err != nil {
+		if err := j.checkBucket(); err != nil {
 			return err
 		}
 		readCtx, cancel := context.WithTimeout(ctx, requestTimeout)
@@ -58,7 +59,8 @@ func (j *job) revert(ctx context.Context, it *itemHistory) (d decision, err erro
 		if err != nil {
 			return err
 		}
-		if d = j.rules.decide(it, live, now); d.outcome == outcomeAlreadyReverted && wrote {
+		d = j.rules.decide(it, backup.WithoutPendingRecords(j.Bucket, live), now)
+		if d.outcome == outcomeAlreadyReverted && wrote {
 			// An earlier attempt returned an error, but its write took effect.
 			d.outcome = outcomeReverted
 		}

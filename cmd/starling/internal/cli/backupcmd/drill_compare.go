@@ -8,6 +8,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/tableitem"
 )
 
 // compareWithOriginal checks each item of the original bucket against the restored copy. It skips
@@ -51,13 +52,27 @@ func (d *restoreDrill) comparePage(ctx context.Context, items []client.Item) err
 		switch {
 		case restored.Err != nil:
 			return restored.Err
-		case sameVersions(items[i].Versions, restored.Result.Versions):
+		case sameVersions(d.restorableVersions(items[i].Versions), restored.Result.Versions):
 			d.report.Compared++
 		default:
 			mismatched = append(mismatched, items[i])
 		}
 	}
 	return d.recheckMismatches(ctx, mismatched)
+}
+
+// restorableVersions returns an item's versions without pending stream records, which a restore omits.
+func (d *restoreDrill) restorableVersions(versions []client.Version) []client.Version {
+	if !d.isTable || len(versions) != 1 {
+		return versions
+	}
+	v := versions[0]
+	pending, item := tableitem.Split(v.Value)
+	if pending != nil && item == nil {
+		return nil
+	}
+	v.Value = item
+	return []client.Version{v}
 }
 
 // recheckMismatches rereads the original items that did not match their restored copies. It counts

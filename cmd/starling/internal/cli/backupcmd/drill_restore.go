@@ -15,6 +15,7 @@ import (
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/backup/archive"
+	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/workers"
 )
 
@@ -122,6 +123,7 @@ type restoreDrill struct {
 	firstMismatchKey client.Key
 	report           client.RestoreDrill
 	conflictPolicy   client.Conflict // the bucket's conflict policy
+	isTable          bool            // the bucket is a DynamoDB table
 }
 
 func (d *restoreDrill) run(ctx context.Context) (err error) {
@@ -188,6 +190,7 @@ func (d *restoreDrill) checkPreconditions(ctx context.Context) error {
 		return err
 	}
 	d.conflictPolicy = b.Conflict
+	d.isTable = b.Conflict == client.ConflictLinearizable && metadata.IsTableSchema(b.Schema)
 	d.report.RPO, d.report.RTO = cmp.Or(d.report.RPO, b.RPO), cmp.Or(d.report.RTO, b.RTO)
 	backups, err := d.c.DescribeArchive(ctx)
 	if err == nil && !backups.On {
