@@ -69,16 +69,11 @@ func (d *rangeDeleteFlags) run(cmd *cobra.Command, f *requestFlags, keys []clien
 		return err
 	}
 	return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
-		// The keys of a DynamoDB table may be numbers.
-		partition := keys[0].Partition
-		bounds, err := toStoredKeys(ctx, c, f.bucket,
-			[]client.Key{{Partition: partition, Sort: r.From}, {Partition: partition, Sort: r.To}})
+		partition, err := toStoredRange(ctx, c, f.bucket, keys[0].Partition, &r.From, &r.To)
 		if err != nil {
 			return err
 		}
-		r.From = bounds[0].Sort
-		r.To = bounds[1].Sort
-		return deleteRange(ctx, f, c, bounds[0].Partition, r, opts)
+		return deleteRange(ctx, f, c, partition, r, opts)
 	})
 }
 

@@ -53,6 +53,10 @@ A query does not read from a snapshot: items written while it runs may or may no
 			}
 			f.bucket = args[0]
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+				partition, err := toStoredRange(ctx, c, f.bucket, partition, &r.From, &r.To)
+				if err != nil {
+					return err
+				}
 				if count {
 					n, err := c.Count(ctx, f.bucket, partition, r, opts...)
 					return showCount(env, n, err)

@@ -29,7 +29,11 @@ unreachable owners (sloppy quorum).`,
 				return err
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
-				l, err := c.Locate(cmd.Context(), f.bucket, key.Partition)
+				stored, err := toStoredKey(cmd.Context(), c, f.bucket, key)
+				if err != nil {
+					return err
+				}
+				l, err := c.Locate(cmd.Context(), f.bucket, stored.Partition)
 				if err != nil {
 					return err
 				}

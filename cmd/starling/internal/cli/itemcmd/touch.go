@@ -33,11 +33,15 @@ siblings.`,
 				return err
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
+				stored, err := toStoredKey(ctx, c, f.bucket, key)
+				if err != nil {
+					return err
+				}
 				var touched *client.Updated
 				if ttl.None {
-					touched, err = c.Persist(ctx, f.bucket, key, opts...)
+					touched, err = c.Persist(ctx, f.bucket, stored, opts...)
 				} else {
-					touched, err = c.Touch(ctx, f.bucket, key, ttl.Duration, opts...)
+					touched, err = c.Touch(ctx, f.bucket, stored, ttl.Duration, opts...)
 				}
 				if errors.Is(err, client.ErrNotFound) && env.Output != cmdenv.JSON {
 					return fmt.Errorf("touch %s in bucket %s: %w", key, f.printableBucket(), client.ErrNotFound)

@@ -110,7 +110,11 @@ An absent item is not an error. With -o json, each item has a context for starli
 				return err
 			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
-				results, err := c.Transactions().Get(cmd.Context(), refs)
+				stored, err := toStoredRefs(cmd.Context(), c, refs)
+				if err != nil {
+					return err
+				}
+				results, err := c.Transactions().Get(cmd.Context(), stored)
 				if err != nil {
 					return err
 				}

@@ -92,7 +92,11 @@ func configureWriteCommand(env *cmdenv.Env, cmd *cobra.Command, f *requestFlags,
 			if len(args) > 1 {
 				f.warnIfBucketName(cmd, c, key)
 			}
-			written, err := store(c, ctx, f.bucket, key, value, opts...)
+			stored, err := toStoredKey(ctx, c, f.bucket, key)
+			if err != nil {
+				return err
+			}
+			written, err := store(c, ctx, f.bucket, stored, value, opts...)
 			if err != nil {
 				return err
 			}
@@ -147,8 +151,12 @@ map. Such a delete is not atomic, takes at least a second, and spares later writ
 			}
 			return f.withClient(cmd, func(ctx context.Context, c *client.Client, opts ...client.CallOption) error {
 				f.warnIfBucketName(cmd, c, keys...)
+				stored, err := f.keysToDelete(ctx, c, keys)
+				if err != nil {
+					return err
+				}
 				for i, key := range keys {
-					written, err := c.Delete(ctx, f.bucket, key, opts...)
+					written, err := c.Delete(ctx, f.bucket, stored[i], opts...)
 					if err != nil {
 						return fmt.Errorf("%w%s", err, partialDeleteSuffix(keys, i))
 					}
