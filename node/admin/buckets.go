@@ -68,6 +68,7 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 }
 
 // ListBuckets lists the named bucket, or all buckets sorted by name. It omits internal buckets.
+// It lists a stream log only if the request names it.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
 	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
@@ -81,7 +82,8 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 	}
 	resp := &pb.ListBucketsResponse{}
 	for _, b := range buckets {
-		if !b.Internal {
+		isHidden := b.IsStreamLog() && req.GetName() == ""
+		if !b.Internal && !isHidden {
 			resp.Buckets = append(resp.Buckets, b.Proto())
 		}
 	}

@@ -13,7 +13,7 @@ import (
 // the recovery objectives (RPO and RTO).
 type bucketRow struct {
 	Name, Replicas, R, W, Conflict, Durability, TTL, Items, Bytes, Objectives, Created string
-	Restoring                                                                          bool
+	Restoring, IsTable                                                                 bool
 }
 
 // bucketList is the data of the Buckets page.
@@ -32,7 +32,9 @@ func (c *console) loadBucketsPage(r *http.Request) (pageLayout, string, error) {
 	from, to, previous, next := paginate(r.URL, len(buckets))
 	body := bucketList{First: from + 1, Last: to, All: len(buckets), Previous: previous, Next: next}
 	for _, b := range buckets[from:to] {
-		body.Rows = append(body.Rows, newBucketRow(b))
+		row := newBucketRow(b)
+		row.IsTable = c.DescribeSchema != nil && len(c.DescribeSchema(b)) > 0
+		body.Rows = append(body.Rows, row)
 	}
 	return pageLayout{
 		Title: "Buckets", MenuPath: "/buckets", Commands: []string{"starling bucket list"}, Body: body,

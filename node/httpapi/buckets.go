@@ -7,6 +7,7 @@ import (
 	"net/http"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
 )
 
 const maxBucketBodyBytes = 16 << 10
@@ -34,15 +35,19 @@ type bucketJSON struct {
 	N           int                `json:"n"`
 	Conflict    string             `json:"conflict"`
 	Datacenters client.Datacenters `json:"datacenters,omitempty"`
+	Kind        string             `json:"kind,omitempty"`
 	bucketSettingsJSON
 }
 
 func newBucketJSON(b client.Bucket) bucketJSON {
-	out := bucketJSON{b.Name, b.N, b.Conflict.String(), b.Datacenters, bucketSettingsJSON{
+	out := bucketJSON{b.Name, b.N, b.Conflict.String(), b.Datacenters, "", bucketSettingsJSON{
 		R: levelJSON(b.R.String()), W: levelJSON(b.W.String()), Durability: b.Durability.String(), TTL: "none",
 	}}
 	if b.Conflict == client.ConflictLinearizable {
 		out.Conflict = "linearizable"
+		if metadata.IsTableSchema(b.Schema) {
+			out.Kind = "table"
+		}
 	}
 	if b.TTL != 0 {
 		out.TTL = b.TTL.String()
@@ -98,6 +103,9 @@ func (r *request) createBucket(ctx context.Context) error {
 	in := bucketJSON{Name: r.bucket}
 	if err := r.readJSON(ctx, maxBucketBodyBytes, &in); err != nil {
 		return err
+	}
+	if in.Kind != "" {
+		return invalidf("kind cannot be set; create a table with the DynamoDB API")
 	}
 	switch {
 	case in.Name != r.bucket:

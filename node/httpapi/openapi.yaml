@@ -331,6 +331,7 @@ components:
         "n": {type: integer, description: The replication factor.}
         datacenters: {type: object, additionalProperties: {type: integer}, description: The replicas per datacenter.}
         conflict: {type: string, enum: [siblings, lww, linearizable, merge, counter]}
+        kind: {type: string, enum: [table], readOnly: true, description: Present for a DynamoDB table.}
     Lease:
       type: object
       required: [token, ttl, since]

@@ -197,7 +197,7 @@ var flagCases = map[string]flagCase{
 	})},
 	"bucket alter": {args: "probe -r one", flags: mergeProbes(positionalBucketProbes, policyProbes)},
 	"bucket drop":  {args: "probe", flags: positionalBucketProbes},
-	"bucket list":  {},
+	"bucket list":  {flags: flagProbes{"--stream-logs": noVisibleEffect}}, // see TestTableGuard
 	"bucket defaults": {rejectedFlags: "raw", flags: flagProbes{
 		"--read all": `"r":` + levelAllJSON, "--write all": `"w":` + levelAllJSON,
 		"--replicas 2": `"n":2`, "--reset": "SetBucketDefaults",

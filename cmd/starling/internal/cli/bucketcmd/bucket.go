@@ -175,11 +175,13 @@ replicas.`,
 }
 
 func bucketListCommand(env *cmdenv.Env) *cobra.Command {
-	return &cobra.Command{
+	var withLogs bool
+	cmd := &cobra.Command{
 		Use:   "list",
 		Short: "List all buckets",
 		Long: `List all buckets with their settings, approximate item count and approximate size. The count and
-size include each item once, regardless of the replication factor. -o raw prints only the names.`,
+size include each item once, regardless of the replication factor. -o raw prints only the names.
+If there are DynamoDB tables, the KIND column marks them.`,
 		Example: `  starling bucket list
   starling bucket list -o raw`,
 		Args: cobra.NoArgs,
@@ -188,9 +190,18 @@ size include each item once, regardless of the replication factor. -o raw prints
 			if err != nil {
 				return err
 			}
+			if withLogs {
+				logs, err := listStreamLogs(ctx, c)
+				if err != nil {
+					return err
+				}
+				buckets = append(buckets, logs...)
+			}
 			return showBuckets(env, buckets, false)
 		}),
 	}
+	cmd.Flags().BoolVar(&withLogs, "stream-logs", false, "also list the buckets that hold the records of DynamoDB streams")
+	return cmd
 }
 
 func bucketDropCommand(env *cmdenv.Env) *cobra.Command {
@@ -220,10 +231,14 @@ that are down delete their replicas when they recover.`,
 func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	switch env.Output {
 	case cmdenv.JSON:
-		if single {
-			return env.WriteJSON(buckets[0])
+		objects := make([]render.Object, len(buckets))
+		for i, b := range buckets {
+			objects[i] = withKind(render.JSONValue(b).(render.Object), b)
 		}
-		return env.WriteJSON(map[string]any{"buckets": buckets})
+		if single {
+			return render.EncodeJSON(env.Stdout, objects[0])
+		}
+		return render.EncodeJSON(env.Stdout, map[string]any{"buckets": objects})
 	case cmdenv.Raw:
 		for _, b := range buckets {
 			fmt.Fprintln(env.Stdout, b.Name)
@@ -237,6 +252,10 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 	hasObjectives := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return b.RPO != 0 || b.RTO != 0 })
 	if hasObjectives {
 		header = append(header, "RPO", "RTO")
+	}
+	hasKinds := slices.ContainsFunc(buckets, func(b client.Bucket) bool { return kindOf(b) != "" })
+	if hasKinds {
+		header = append(header, "KIND")
 	}
 	t := render.NewTable(header...).AlignRight(1, 8, 9)
 	for _, b := range buckets {
@@ -257,6 +276,9 @@ func showBuckets(env *cmdenv.Env, buckets []client.Bucket, single bool) error {
 		}
 		if hasObjectives {
 			row = append(row, render.FormatRecoveryObjective(b.RPO), render.FormatRecoveryObjective(b.RTO))
+		}
+		if hasKinds {
+			row = append(row, cmp.Or(kindOf(b), "bucket"))
 		}
 		t.Add(row...)
 	}

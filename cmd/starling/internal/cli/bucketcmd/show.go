@@ -27,7 +27,7 @@ the name. The exit code is 5 if the bucket does not exist.`,
 				return err
 			}
 			if env.Output == cmdenv.JSON {
-				return render.EncodeJSON(env.Stdout, render.BucketDetails(bucket, indexes))
+				return render.EncodeJSON(env.Stdout, withKind(render.BucketDetails(bucket, indexes), bucket))
 			}
 			if err := showBuckets(env, []client.Bucket{bucket}, false); err != nil {
 				return err
