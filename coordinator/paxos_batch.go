@@ -29,7 +29,7 @@ func (r *paxosRound) evaluateBatch(base causal.State, _, _ bool) (register.Decis
 		}
 		w.dot = causal.Dot{Actor: causal.Actor(r.c.ballots.proposerID), HLC: now}
 		if r.c.streamOf != nil && w.req.TxnStep.Kind != LockForCheck {
-			w.req.stream = r.c.streamOf(w.req.Item.Bucket)
+			w.req.stream = r.c.streamOf(w.req.Item)
 		}
 		w.evaluation = w.req.evaluate(state, w.dot, w.req.IsRetry || w.numProposals > 0)
 		if w.decision == register.Apply {

@@ -1,7 +1,9 @@
 package node
 
 import (
+	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/coordinator"
+	"github.com/starling-db/starling/internal/backup/archive"
 	"github.com/starling-db/starling/internal/tableitem"
 )
 
@@ -11,8 +13,8 @@ func (n *Node) openCoordinator(undo *cleanupStack) {
 		Cluster: n.view, Peers: n.peers, Replicas: n.replicas, Local: n.replicas, Clock: n.clockGuard,
 		Admission: n.admission, Workers: n.workers, Metrics: n.metrics, Log: n.log,
 		Batches: n.replicas, Indexes: n.replicas, SlowWriteThreshold: n.cfg.SlowReplica,
-		StreamOf: func(bucket uint64) tableitem.Stream {
-			if b, ok := n.view.Snapshot().BucketByID(bucket); ok {
+		StreamOf: func(item causal.ItemKey) tableitem.Stream {
+			if b, ok := n.view.Snapshot().BucketByID(item.Bucket); ok && !archive.IsDrillMarker(item.Partition) {
 				return b.Stream
 			}
 			return tableitem.Stream{}

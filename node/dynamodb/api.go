@@ -55,7 +55,7 @@ type api struct {
 // New returns a handler that serves the DynamoDB API at the path "/" and passes other paths to next.
 // The handler is also a node.APIJob, which deletes expired items and publishes streams.
 func New(backend *node.APIBackend, next http.Handler) http.Handler {
-	return &api{node: backend, client: client.Gateway(backend.Conn), next: next, unverified: newUnverifiedMemory(backend)}
+	return &api{node: backend, client: client.Gateway(adapterConn{backend.Conn}), next: next, unverified: newUnverifiedMemory(backend)}
 }
 
 // request holds the state of one HTTP request.

@@ -67,6 +67,7 @@ var layers = []layer{
 		"internal/deadspan",
 	}},
 	{"internal/metadata", 2, []string{
+		"internal/tableitem",
 		"proto", "causal", "ring", "internal/backoff", "internal/index", "internal/workers", "internal/protolimit",
 	}},
 	{"internal/membership", 2, []string{
@@ -83,6 +84,7 @@ var layers = []layer{
 	{"internal/transport/frames", 2, []string{"proto", "internal/transport/wire", "internal/protolimit"}},
 
 	{"coordinator", 3, []string{
+		"internal/tableitem",
 		"internal/wan",
 		"internal/delivery",
 		"causal", "ring", "coordinator/quorum", "internal/backoff", "internal/register", "internal/workers",
@@ -125,9 +127,11 @@ var layers = []layer{
 		"proto", "causal", "ring", "storage", "antientropy", "internal/backup/archive", "internal/backup/history",
 		"internal/backup/maintenance", "internal/backup/spool", "internal/backup/store", "internal/limit/budget",
 		"internal/metadata", "internal/rpcerr", "internal/security/auth", "internal/task", "internal/workers",
+		"internal/tableitem",
 	}},
 
 	{"node", 8, []string{
+		"internal/tableitem",
 		"internal/delivery",
 		"proto", "causal", "ring", "storage", "coordinator", "coordinator/quorum", "hinted", "antientropy",
 		"internal/backoff", "internal/backup", "internal/backup/archive", "internal/backup/history",
@@ -171,6 +175,7 @@ var layers = []layer{
 		"internal/jsonscan",
 	}},
 	{"node/dynamodb", 11, []string{
+		"internal/tableitem",
 		"proto", "causal", "ring", "client", "lease", "node", "internal/backoff", "internal/index",
 		"internal/limit/inflight", "internal/metadata", "internal/nodehttp", "internal/workers",
 		"internal/jsonscan",
@@ -190,6 +195,7 @@ var layers = []layer{
 		"cmd/starling/internal/timestamp",
 	}},
 	{"cmd/starling/internal/cli", 14, []string{
+		"internal/tableitem", "internal/metadata",
 		"internal/backoff", "cmd/starling/internal/cli/cmdenv", "cmd/starling/internal/cli/cmdflag",
 		"cmd/starling/internal/cli/render", "client", "lease", "node", "node/console", "internal/backup",
 		"internal/backup/archive", "internal/backup/history", "internal/backup/maintenance",

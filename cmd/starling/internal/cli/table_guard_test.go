@@ -150,7 +150,7 @@ func (g *guardedTable) wantValues(bucket string, want ...string) {
 }
 
 func (g *guardedTable) streamSchema() string {
-	return fmt.Sprintf(`{"Stream":{"BucketID":%d,"State":"ENABLED"},%s`, g.bucket.ID, g.bucket.Schema[1:])
+	return `{"Stream":{"ID":1,"State":"ENABLED"},` + g.bucket.Schema[1:]
 }
 
 func (g *guardedTable) setStream(enabled bool) {
@@ -164,7 +164,7 @@ func (g *guardedTable) setStream(enabled bool) {
 // putPending stores an item, or a delete marker for nil, with pending records.
 func (g *guardedTable) putPending(p int, item []byte) {
 	g.Helper()
-	g.ok(g.adapter.Put(g.adapterCtx, "tab", guardedKey(p), tableitem.Join([]byte(`{"shard":1}`), item)))
+	g.ok(g.adapter.Put(g.adapterCtx, "tab", guardedKey(p), tableitem.Join([]byte(`{"stream":1,"shard":1}`), item)))
 }
 
 func (g *guardedTable) transact(actions ...client.Action) (any, error) {
