@@ -154,8 +154,8 @@ var flagCases = map[string]flagCase{
 	}, testedIn("testdata/scenarios/listing.txt", "--prefix"))},
 	"watch": {args: "default", flags: mergeProbes(positionalBucketProbes, flagProbes{
 		"--from 1s": `"fromMs":`, "--prefix p": `"prefix":"cA=="`,
-		// The client rejects these without --from beginning, which shows that they reach it.
-		"--read all": "option (R)", "--consistency all": "option (Consistency)", "--strict": "Strict)", "--sloppy": "(Sloppy",
+		"--read all --from beginning": levelAllJSON, "--consistency all --from beginning": levelAllJSON,
+		"--strict --from beginning": "QUORUM_MODE_STRICT", "--sloppy --from beginning": "QUORUM_MODE_SLOPPY",
 	})},
 	"ring": {args: "k", flags: bucketProbes},
 	"import": {args: "rows $DIR/rows.csv --partition-key id --state $NEW", flags: mergeProbes(writeProbes, flagProbes{

@@ -72,7 +72,7 @@ func withSmallDisk(t *testing.T, free int64, test func(*testing.T, cli, *client.
 		c := cli{cluster: memcluster.StartWithOptions(t, func(o *node.Options) {
 			configure(&o.Config)
 			o.Config.DiskReserve = smallDiskReserve
-			o.Config.MemTableBytes = 16 << 20 // no flush or compaction changes the free space
+			o.Config.MemTableBytes = 64 << 20 // Pebble flushes at half of this, which would change the free space
 			o.FS = disk
 		}, "default")}
 		c.mustRun(t, "backup", "enable")
@@ -131,7 +131,9 @@ func TestRestoreWaitsForDiskSpace(t *testing.T) {
 				}
 				disk.setFree(12 << 20) // the stated space, beyond 1.5 times the reserve
 				time.Sleep(20 * time.Second)
-				c.mustRun(t, "get", "39", "-b", "copy")
+				if got := c.run(t, "get", "39", "-b", "copy"); got.stderr != "" {
+					t.Errorf("%s\n%+v", got.stderr, c.run(t, "backup", "status"))
+				}
 				disk.wantReserveIntact(t, 2)
 			})
 		})
