@@ -10,60 +10,6 @@ import (
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
 
-const noArchiveMessage = "point-in-time recovery requires a backup archive for the cluster (see starling backup --help)"
-
-func (r *request) describeContinuousBackups(ctx context.Context, in *tableNameInput) (any, error) {
-	response, _, err := r.continuousBackupsStatus(ctx, in.TableName)
-	return response, err
-}
-
-// continuousBackupsStatus builds the response to DescribeContinuousBackups. Point-in-time recovery
-// counts as enabled if the cluster is writing to a backup archive.
-func (r *request) continuousBackupsStatus(
-	ctx context.Context, tableName string,
-) (response jsonObject, enabled bool, _ error) {
-	t, err := r.refreshAndFindTable(ctx, tableName)
-	if err != nil {
-		return nil, false, replaceErrorType(err, resourceNotFound, tableNotFound)
-	}
-	archive, err := r.client.DescribeArchive(ctx)
-	if err != nil {
-		return nil, false, err
-	}
-	recovery := jsonObject{"PointInTimeRecoveryStatus": "DISABLED"}
-	if archive.On {
-		recovery["PointInTimeRecoveryStatus"] = "ENABLED"
-		// Restore times are whole seconds. The earliest is the first whole second that the archive
-		// covers and at which the table already existed.
-		earliest := max(archive.From.Add(time.Second-1).Unix(), t.bucket.CreatedAt.Time().Unix()+1)
-		if latest := archive.Until.Unix(); latest >= earliest {
-			recovery["EarliestRestorableDateTime"], recovery["LatestRestorableDateTime"] = earliest, latest
-		}
-	}
-	description := jsonObject{"ContinuousBackupsStatus": "ENABLED", "PointInTimeRecoveryDescription": recovery}
-	return jsonObject{"ContinuousBackupsDescription": description}, archive.On, nil
-}
-
-type updateContinuousBackupsInput struct {
-	TableName                        string `check:"required"`
-	PointInTimeRecoverySpecification struct {
-		PointInTimeRecoveryEnabled *bool `check:"required"`
-	} `check:"required"`
-}
-
-// updateContinuousBackups succeeds only if the cluster is already in the requested state, because
-// archiving cannot be configured per table.
-func (r *request) updateContinuousBackups(ctx context.Context, in *updateContinuousBackupsInput) (any, error) {
-	response, enabled, err := r.continuousBackupsStatus(ctx, in.TableName)
-	switch {
-	case err != nil || enabled == *in.PointInTimeRecoverySpecification.PointInTimeRecoveryEnabled:
-		return response, err
-	case enabled:
-		return nil, invalidf("point-in-time recovery cannot be disabled for one table, because the cluster archives all")
-	}
-	return nil, errorf(backupsUnavailable, noArchiveMessage)
-}
-
 type restoreTableInput struct {
 	SourceTableName         string `check:"name"`
 	SourceTableArn          string `check:"arn"`
@@ -100,14 +46,22 @@ func (r *request) restoreTableToPointInTime(ctx context.Context, in *restoreTabl
 	if _, exists := r.node.Metadata().Bucket(restore.To); exists {
 		return nil, errorf(tableAlreadyExists, "Table already exists: %s", restore.To)
 	}
+	source := r.localTable(restore.Bucket)
+	if source != nil && isRecoveryTurnedOff(source.Schema) {
+		return nil, recoveryTurnedOffError(restore.Bucket)
+	}
 	// The source table may have been deleted, so its schema may exist only in the archive. Use a
 	// dry run (restore.Apply is false) to check that the archived bucket is a table.
 	plan, err := r.client.RestoreBucket(ctx, restore)
 	if err != nil {
 		return nil, r.restoreError(ctx, restore.Bucket, err)
 	}
-	if _, err := table.ParseSchema(plan.Bucket.Schema); err != nil {
+	archived, err := table.ParseSchema(plan.Bucket.Schema)
+	if err != nil {
 		return nil, errorf(tableNotFound, "cannot restore %s: %v", restore.Bucket, err)
+	}
+	if source == nil && isRecoveryTurnedOff(archived) {
+		return nil, recoveryTurnedOffError(restore.Bucket)
 	}
 	restore.At, restore.Apply = plan.At, true
 	if _, err := r.client.RestoreBucket(ctx, restore); err != nil {
@@ -133,10 +87,11 @@ func (r *request) restoreError(ctx context.Context, source string, err error) er
 		return replaceErrorType(err, resourceInUse, tableAlreadyExists)
 	}
 	message := toAPIError(err).Message
-	switch _, enabled, statusErr := r.continuousBackupsStatus(ctx, source); {
+	status, statusErr := r.fetchRecoveryStatus(ctx, source)
+	switch {
 	case hasErrorType(statusErr, tableNotFound):
 		return errorf(tableNotFound, "table %s does not exist and cannot be restored: %s", source, message)
-	case !enabled:
+	case !status.archive.On:
 		return errorf(recoveryUnavailable, "%s", message)
 	}
 	return errorf(invalidRestoreTime, "%s", message)

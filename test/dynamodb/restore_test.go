@@ -56,6 +56,32 @@ Scan TableName: latest -> Items: [{pk: a, g: 2}]
 DescribeTimeToLive -> TimeToLiveDescription: {TimeToLiveStatus: DISABLED}
 ListTagsOfResource -> Tags: []
 DeleteTable -> ok`, "BEFORE", before.Format(time.RFC3339Nano)))
+	c.checkRecoverySetting(t)
+}
+
+// checkRecoverySetting needs an archive, and disables it.
+func (c *cluster) checkRecoverySetting(t *testing.T) {
+	const prelude = `use setting
+{{$set := "UpdateContinuousBackups PointInTimeRecoverySpecification: {PointInTimeRecoveryEnabled:"}}
+{{$status := "ContinuousBackupsDescription: {PointInTimeRecoveryDescription: {PointInTimeRecoveryStatus:"}}
+{{$restore := "RestoreTableToPointInTime SourceTableName: setting, TargetTableName: copy, UseLatestRestorableTime: true"}}
+`
+	createTable(t, c.db, "setting")
+	createTable(t, c.db, "unset")
+	runScript(t, c.db, prelude+`DescribeContinuousBackups -> {{$status}} ENABLED}}
+{{$set}} false} -> {{$status}} DISABLED}}
+DescribeContinuousBackups -> {{$status}} DISABLED, LatestRestorableDateTime: ~}}
+PutItem Item: {pk: a} -> ok`)
+	c.awaitRestorable(t, "unset")
+	runScript(t, c.db, prelude+`{{$restore}} -> PointInTimeRecoveryUnavailableException
+{{$set}} true} -> {{$status}} ENABLED}}
+{{$restore}} -> ok
+await Scan TableName: copy -> Items: [{pk: a}]`)
+	c.cli(t, "backup disable --yes")
+	runScript(t, c.db, prelude+`await DescribeContinuousBackups TableName: unset -> {{$status}} DISABLED}}
+DescribeContinuousBackups -> {{$status}} ENABLED, LatestRestorableDateTime: ~}, ContinuousBackupsStatus: DISABLED}
+{{$set}} true} -> ContinuousBackupsUnavailableException
+{{$set}} false} -> {{$status}} DISABLED}}`)
 }
 
 // awaitRestorable waits until every node reports a restorable time after all previous writes, and

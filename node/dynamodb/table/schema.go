@@ -33,6 +33,8 @@ type Schema struct {
 	TTLBucketID        uint64            `json:",omitempty"`
 	Tags               map[string]string `json:",omitempty"`
 	DeletionProtection bool              `json:",omitempty"`
+	// PointInTimeRecovery allows or forbids restores through the DynamoDB API. It is nil until it is set.
+	PointInTimeRecovery *bool `json:",omitempty"`
 
 	// The billing settings are stored for DescribeTable, and have no other effect.
 	BillingMode string

@@ -17,7 +17,7 @@ var exemptions = map[string][]string{
 	"measured as part of the join":               {"Cluster.StageChanges", "Cluster.PlanChanges"},
 	"one exchange of Cluster.StartRepair":        {"Cluster.Compare"},
 	"an adapter for KV.Watch":                    {"GET /v1/buckets/{bucket}/watch"},
-	"an adapter for the backup RPCs":             {"DynamoDB.UpdateContinuousBackups", "DynamoDB.RestoreTableToPointInTime"},
+	"an adapter for the backup RPCs":             {"DynamoDB.RestoreTableToPointInTime"},
 	"concerns the whole of a damaged cluster or an unfinished rebalance": {
 		"Cluster.AbortMove", "Cluster.SkipNodes", "Cluster.Recover", "Cluster.RestoreCluster",
 	},

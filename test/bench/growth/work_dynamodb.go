@@ -85,6 +85,9 @@ func dynamoDBRequests() []work {
 		drop.between(create.run, nil).growing(sendsMetadata),
 		operation("UpdateTable", `{"TableName":"scratch","DeletionProtectionEnabled":false}`, "").
 			between(create.run, drop.run).growing(sendsMetadata),
+		operation("UpdateContinuousBackups",
+			`{"TableName":"scratch","PointInTimeRecoverySpecification":{"PointInTimeRecoveryEnabled":false}}`, "DISABLED").
+			between(create.run, drop.run).growing(sendsMetadata),
 		tag.between(nil, untag.run).growing(sendsMetadata),
 		untag.between(tag.run, nil).growing(sendsMetadata),
 	}
