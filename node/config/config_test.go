@@ -65,7 +65,7 @@ func TestEverySettingInEverySource(t *testing.T) {
 		"name": "n9", "dir": "/data", "zone": "z", "client-addr": "0.0.0.0:1", "peer-addr": "[::]:2",
 		"gossip-addr": ":3",
 		"http-addr":   "localhost:4", "pprof": "on", "console": "off", "client-advertise": "h1:5",
-		"peer-advertise": "h2", "gossip-advertise": "10.0.0.1:7", "http-advertise": "h5:8",
+		"peer-advertise": "h2", "gossip-advertise": "10.0.0.1:7", "http-advertise": "h5:8", "encrypted-volumes": "on",
 		"api-addr": "localhost:9", "api-hosts": "a.example,b.example", "api-cors-origins": "https://a.example",
 		"join": "a:1,b:7402", "bootstrap-expect": "3", "cluster": "c", "partitions": "64", "max-value-bytes": "1MiB",
 		"max-siblings": "7", "max-state-bytes": "2MiB", "max-clock-offset": "1s", "request-timeout": "3s",

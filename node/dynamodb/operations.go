@@ -99,7 +99,7 @@ var unsupportedFeatures = []struct{ namePart, feature string }{
 	{"Import", "imports from S3; use starling import"},
 	{"RecoveryPeriodInDays", "the cluster's archive has one retention period"},
 	{"DescribeLimits", "there are no capacity quotas"},
-	{"SSE", "KMS encryption"},
+	{"Override", "change the restored table with UpdateTable"},
 }
 
 // unsupportedMessage returns the error message for an unknown operation or parameter.

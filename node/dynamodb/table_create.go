@@ -66,27 +66,19 @@ type tableSettings struct {
 	TableClass                string `check:"enum=STANDARD|STANDARD_INFREQUENT_ACCESS"`
 	DeletionProtectionEnabled *bool
 	table.Capacity
-	// Streams and server-side encryption (SSE) are not supported. The parameters are accepted if
-	// they leave those features disabled, because provisioning tools send them even then.
 	StreamSpecification *streamSpecification
 	SSESpecification    *sseSpecification
-}
-
-type sseSpecification struct {
-	Enabled                 bool
-	SSEType, KMSMasterKeyId string
 }
 
 // applyTo changes the settings of s that the request specifies, and validates the resulting schema.
 func (in *tableSettings) applyTo(s *table.Schema) error {
 	switch {
-	case in.SSESpecification != nil && *in.SSESpecification != sseSpecification{}:
-		return invalidf("%s", unsupportedMessage("parameter", "SSESpecification"))
 	case in.DeletionProtectionEnabled != nil:
 		s.DeletionProtection = *in.DeletionProtectionEnabled
 	}
 	s.BillingMode = cmp.Or(in.BillingMode, s.BillingMode, billingProvisioned)
 	s.TableClass = cmp.Or(in.TableClass, s.TableClass)
+	in.SSESpecification.applyTo(s)
 	updateCapacity(&s.Capacity, in.Capacity)
 	err := cmp.Or(asValidationError(s.Validate()), checkCapacity(s.BillingMode, s.Name, s.Capacity))
 	for _, ix := range s.Indexes {
@@ -148,6 +140,9 @@ func (in *createTableInput) schema() (s *table.Schema, err error) {
 }
 
 func (r *request) createTable(ctx context.Context, in *createTableInput) (any, error) {
+	if err := in.SSESpecification.check(r.node.Config.EncryptedVolumes); err != nil {
+		return nil, err
+	}
 	s, err := in.schema()
 	if err != nil {
 		return nil, err

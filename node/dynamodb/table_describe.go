@@ -23,7 +23,8 @@ type tableDescription struct {
 	GlobalSecondaryIndexes                    []indexDescription `json:",omitempty"`
 	LocalSecondaryIndexes                     []indexDescription `json:",omitempty"`
 	BillingModeSummary                        jsonObject
-	TableClassSummary, RestoreSummary         jsonObject `json:",omitempty"`
+	TableClassSummary, RestoreSummary         jsonObject      `json:",omitempty"`
+	SSEDescription                            *sseDescription `json:",omitempty"`
 	capacityDescription
 	streamSummary
 }
@@ -82,6 +83,7 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 		AttributeDefinitions: s.KeyAttributes(), KeySchema: describeKey(s.Key),
 		DeletionProtectionEnabled: s.DeletionProtection,
 		BillingModeSummary:        jsonObject{"BillingMode": s.BillingMode},
+		SSEDescription:            describeEncryption(s.Encryption),
 		capacityDescription:       describeCapacity(s.Capacity),
 	}
 	if b.Restoring {

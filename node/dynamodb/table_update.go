@@ -100,6 +100,9 @@ func (t *tableInfo) globalIndex(name string) (*table.Index, error) {
 }
 
 func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, error) {
+	if err := in.SSESpecification.check(r.node.Config.EncryptedVolumes); err != nil {
+		return nil, err
+	}
 	change, err := in.indexChange()
 	if err != nil {
 		return nil, err

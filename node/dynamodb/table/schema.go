@@ -35,11 +35,19 @@ type Schema struct {
 	DeletionProtection bool              `json:",omitempty"`
 	// PointInTimeRecovery allows or forbids restores through the DynamoDB API. It is nil until it is set.
 	PointInTimeRecovery *bool `json:",omitempty"`
+	// Encryption is nil unless a request has enabled server-side encryption.
+	Encryption *Encryption `json:",omitempty"`
 
 	// The billing settings are stored for DescribeTable, and have no other effect.
 	BillingMode string
 	TableClass  string `json:",omitempty"`
 	Capacity
+}
+
+// Encryption is stored for DescribeTable. The operator, not Starling, encrypts the data volumes.
+type Encryption struct {
+	// KeyID is the KMS key that the request named, if any.
+	KeyID string `json:",omitempty"`
 }
 
 // Capacity holds the throughput settings of a table or global index, as they appear in requests.
