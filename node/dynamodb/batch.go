@@ -104,14 +104,16 @@ func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (
 		return nil, err
 	}
 	meter, unprocessed := in.newMeter(), map[string][]batchWriteRequest{}
+	var processed []*itemWrite
 	for i, w := range writes {
 		if errs[i] != nil {
 			unprocessed[w.tableName] = append(unprocessed[w.tableName], w.original)
 		} else {
 			meter.addWrite(w.table, changes[i])
+			processed = append(processed, w.itemWrite)
 		}
 	}
-	return meter.addTo(jsonObject{"UnprocessedItems": unprocessed}), nil
+	return meter.addTo(addCollectionMetrics(jsonObject{"UnprocessedItems": unprocessed}, processed)), nil
 }
 
 type batchGetItemInput struct {

@@ -1,6 +1,7 @@
 package dynamodb
 
 import (
+	"context"
 	"maps"
 	"slices"
 
@@ -13,6 +14,14 @@ const (
 	readUnitBytes  = 4 << 10
 	writeUnitBytes = 1 << 10
 )
+
+// describeLimits reports DynamoDB's default quotas, which Starling does not enforce.
+func (r *request) describeLimits(context.Context, *struct{}) (any, error) {
+	return jsonObject{
+		"AccountMaxReadCapacityUnits": 80_000, "AccountMaxWriteCapacityUnits": 80_000,
+		"TableMaxReadCapacityUnits": 40_000, "TableMaxWriteCapacityUnits": 40_000,
+	}, nil
+}
 
 type capacityParams struct {
 	ReturnConsumedCapacity string `check:"enum=INDEXES|TOTAL|NONE"`

@@ -73,6 +73,7 @@ var operations = map[string]operation{
 	"DeleteTable":       newOperation(tableOpLimits, (*request).deleteTable),
 	"ListTables":        newOperation(tableOpLimits, (*request).listTables),
 	"DescribeEndpoints": newOperation(tableOpLimits, (*request).describeEndpoints),
+	"DescribeLimits":    newOperation(tableOpLimits, (*request).describeLimits),
 
 	"DescribeTimeToLive": newOperation(tableOpLimits, (*request).describeTimeToLive),
 	"UpdateTimeToLive":   newOperation(tableOpLimits, (*request).updateTimeToLive),
@@ -98,7 +99,6 @@ var unsupportedFeatures = []struct{ namePart, feature string }{
 	{"Export", "exports to S3; use starling export"},
 	{"Import", "imports from S3; use starling import"},
 	{"RecoveryPeriodInDays", "the cluster's archive has one retention period"},
-	{"DescribeLimits", "there are no capacity quotas"},
 	{"Override", "change the restored table with UpdateTable"},
 }
 

@@ -207,7 +207,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 			meter.addWrite(w.table, changes[i])
 		}
 	}
-	return meter.addTo(jsonObject{}), nil
+	return meter.addTo(addCollectionMetrics(jsonObject{}, writes)), nil
 }
 
 // findEarlierCommit checks, after a conflict, whether an earlier request with the same idempotency

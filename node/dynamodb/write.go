@@ -32,6 +32,8 @@ type itemWrite struct {
 	returnItemOnFailure bool
 	// isBlind is true if neither the result nor the response depends on the existing item.
 	isBlind bool
+	// returnCollectionMetrics includes ItemCollectionMetrics in the response.
+	returnCollectionMetrics bool
 }
 
 // itemChange holds an item before and after a write. An item is nil if it does not exist.
@@ -125,9 +127,7 @@ func (r *request) parseWrite(ctx context.Context, in writeSpec, stats writeStats
 		}
 	}
 	// DynamoDB returns these metrics only for tables with a local index.
-	if stats.ReturnItemCollectionMetrics == "SIZE" && w.table.NumLocalIndexes() > 0 {
-		return nil, invalidf("Starling does not support ReturnItemCollectionMetrics: item collections have no size limit")
-	}
+	w.returnCollectionMetrics = stats.ReturnItemCollectionMetrics == "SIZE" && w.table.NumLocalIndexes() > 0
 	return w, r.authorizeWrite(ctx, w)
 }
 
@@ -217,8 +217,9 @@ func (r *request) updateItem(ctx context.Context, in *updateItemInput) (any, err
 }
 
 type writeItemOutput struct {
-	Attributes       attr.Item         `json:",omitempty"`
-	ConsumedCapacity *consumedCapacity `json:",omitempty"`
+	Attributes            attr.Item          `json:",omitempty"`
+	ConsumedCapacity      *consumedCapacity  `json:",omitempty"`
+	ItemCollectionMetrics *collectionMetrics `json:",omitempty"`
 }
 
 func (r *request) writeItem(ctx context.Context, in *singleWriteParams, spec writeSpec, returnValues string) (any, error) {
@@ -237,7 +238,7 @@ func (r *request) writeItem(ctx context.Context, in *singleWriteParams, spec wri
 	}
 	meter := in.newMeter()
 	meter.addWrite(w.table, change)
-	out := writeItemOutput{ConsumedCapacity: meter.singleTableCapacity()}
+	out := writeItemOutput{ConsumedCapacity: meter.singleTableCapacity(), ItemCollectionMetrics: w.collectionMetrics()}
 	switch returnValues {
 	case "ALL_OLD":
 		out.Attributes = change.before

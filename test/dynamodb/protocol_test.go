@@ -91,7 +91,7 @@ func (c *cluster) testUnsupportedOperations(t *testing.T) {
 	supported := strings.Fields(`CreateTable DescribeTable UpdateTable DeleteTable ListTables
 		GetItem PutItem UpdateItem DeleteItem Query Scan BatchGetItem BatchWriteItem
 		TransactGetItems TransactWriteItems DescribeTimeToLive UpdateTimeToLive
-		TagResource UntagResource ListTagsOfResource DescribeEndpoints
+		TagResource UntagResource ListTagsOfResource DescribeEndpoints DescribeLimits
 		DescribeContinuousBackups UpdateContinuousBackups RestoreTableToPointInTime`)
 	for method := range reflect.TypeOf(c.db).Methods() {
 		if op := method.Name; op != "Options" && !slices.Contains(supported, op) {

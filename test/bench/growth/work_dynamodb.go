@@ -78,6 +78,7 @@ func dynamoDBRequests() []work {
 		operation("DescribeTable", table+`}`, ""),
 		operation("DescribeTable, empty table", `{"TableName":"scratch"}`, "").between(create.run, drop.run),
 		operation("DescribeEndpoints", `{}`, ""),
+		operation("DescribeLimits", `{}`, "TableMaxReadCapacityUnits"),
 		operation("DescribeTimeToLive", table+`}`, ""),
 		operation("DescribeContinuousBackups", table+`}`, ""),
 		operation("ListTagsOfResource", resource+`}`, ""),
