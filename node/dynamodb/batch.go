@@ -14,8 +14,10 @@ import (
 const (
 	maxBatchWrites = 25
 	maxBatchReads  = 100
-	// maxBatchGetBytes is the response size above which BatchGetItem leaves keys unprocessed.
+	// maxBatchGetBytes is the total item size above which BatchGetItem leaves keys unprocessed.
 	maxBatchGetBytes = 16 << 20
+	// maxBatchGetJSONBytes does the same for their JSON, to bound the memory of the response.
+	maxBatchGetJSONBytes = 2 * maxBatchGetBytes
 	// batchGetConcurrency is the number of items that BatchGetItem reads in parallel. Memory is
 	// reserved only after an item is read, so this also limits the memory used without a
 	// reservation. See also wideReads.
@@ -163,6 +165,7 @@ var errBatchFull = errorf(throttled, "the response has reached its size limit")
 // read. If the response becomes too large, the remaining reads get errBatchFull.
 func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []error {
 	errs, size := slices.Repeat([]error{errBatchFull}, len(reads)), 0
+	itemBytes := 0
 	for start := 0; start < len(reads); {
 		width, release := r.wideReads.acquire(start, size)
 		chunk := reads[start:min(start+width, len(reads))]
@@ -174,10 +177,14 @@ func (r *request) executeBatchReads(ctx context.Context, reads []*batchRead) []e
 		for i, read := range chunk {
 			if readErrs[i] == nil {
 				size += storedBytes(stored[i].Versions)
-				if size > maxBatchGetBytes || r.reserveResponseMemory(ctx, size) != nil {
+				if size > maxBatchGetJSONBytes || r.reserveResponseMemory(ctx, size) != nil {
 					return errs
 				}
 				read.item, read.itemSize, readErrs[i] = read.project(stored[i])
+			}
+			itemBytes += read.itemSize
+			if itemBytes > maxBatchGetBytes {
+				return errs
 			}
 			errs[start+i] = readErrs[i]
 		}

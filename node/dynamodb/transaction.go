@@ -85,7 +85,7 @@ func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInpu
 	if err := checkDistinct(reads); err != nil {
 		return nil, err
 	}
-	snapshot, err := r.client.Transactions().Get(ctx, itemRefs(reads))
+	snapshot, err := r.client.Transactions().Get(transaction.WithExtendedLimit(ctx), itemRefs(reads))
 	if err != nil {
 		return nil, transactionError(err, len(reads))
 	}
@@ -94,10 +94,15 @@ func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInpu
 	}
 	meter, responses := in.newMeter(), make([]getItemOutput, len(reads))
 	meter.transactional = true
+	total := 0
 	for i, read := range reads {
 		var size int
 		if responses[i].Item, size, err = read.project(snapshot[i]); err != nil {
 			return nil, err
+		}
+		total += size
+		if total > maxTransactionBytes {
+			return nil, errTransactionTooLarge
 		}
 		meter.addRead(read.table, nil, size, true)
 	}
@@ -173,6 +178,7 @@ func (r *request) transactWriteItems(ctx context.Context, in *transactWriteItems
 	if ctx, err = r.authorizeStreamedTransaction(ctx, writes); err != nil {
 		return nil, err
 	}
+	ctx = transaction.WithExtendedLimit(ctx)
 	tx := r.client.Transactions()
 	if in.ClientRequestToken != nil {
 		// Hash a canonical encoding instead of the body, because SDKs encode maps in random order.
@@ -234,11 +240,15 @@ func (r *request) planTransaction(
 	ctx context.Context, writes []*itemWrite, snapshot []*client.Result, changes []itemChange,
 ) ([]client.Action, error) {
 	var actions []client.Action
+	var total transactionSize
 	errs, size := make([]error, len(writes)), 0
 	for i, w := range writes {
 		c := &changes[i]
 		if c.before, errs[i] = w.table.decodeItem(w.key, snapshot[i].Versions); errs[i] == nil {
 			c.after, errs[i] = w.apply(c.before)
+		}
+		if err := total.add(w.kind, *c); err != nil {
+			return nil, err
 		}
 		var value []byte
 		var needed bool
@@ -252,8 +262,9 @@ func (r *request) planTransaction(
 		case value == nil:
 			actions = append(actions, w.ref().Delete())
 		default:
-			if size += len(value); size > transaction.MaxBytes { // a short expression can produce a large item
-				return nil, invalidf("the items of the transaction exceed %d bytes of JSON", transaction.MaxBytes)
+			size += len(value)
+			if size > transaction.MaxExtendedBytes { // a short expression can produce a large item
+				return nil, invalidf("the items of the transaction exceed %d bytes of JSON", transaction.MaxExtendedBytes)
 			}
 			actions = append(actions, w.ref().Put(value))
 		}

@@ -96,9 +96,10 @@ func sameVersion(a, b coordinator.GetResult) bool {
 	return len(x) == len(y) && (len(x) == 0 || x[0].Dot == y[0].Dot && x[0].Tombstone == y[0].Tombstone)
 }
 
-// readEachOnce reads the items concurrently. It fails if their total size exceeds MaxBytes.
+// readEachOnce reads the items concurrently. It fails if their total size exceeds ByteLimit.
 func readEachOnce(ctx context.Context, r Reader, gets []coordinator.GetRequest) ([]coordinator.GetResult, error) {
 	results := make([]coordinator.GetResult, len(gets))
+	limit := ByteLimit(ctx)
 	var total atomic.Int64
 	reads, ctx := errgroup.WithContext(ctx)
 	reads.SetLimit(maxConcurrentReads)
@@ -114,9 +115,9 @@ func readEachOnce(ctx context.Context, r Reader, gets []coordinator.GetRequest) 
 			for _, v := range results[i].State.Versions {
 				size += len(v.Value)
 			}
-			if total.Add(int64(size)) > MaxBytes {
+			if total.Add(int64(size)) > int64(limit) {
 				return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
-					"the snapshot's keys and values exceed %d bytes; read fewer items", MaxBytes)
+					"the snapshot's keys and values exceed %d bytes; read fewer items", limit)
 			}
 			return nil
 		})
