@@ -87,7 +87,7 @@ func (r *request) parseBatchWrites(ctx context.Context, in *batchWriteItemInput)
 			writes = append(writes, batchWrite{w, name, original})
 		}
 	}
-	return writes, checkDistinct(writes)
+	return writes, checkDistinct(writes, attr.DuplicateKeys)
 }
 
 func (r *request) batchWriteItem(ctx context.Context, in *batchWriteItemInput) (any, error) {
@@ -143,7 +143,7 @@ func (r *request) parseBatchReads(ctx context.Context, in *batchGetItemInput) (r
 	for _, name := range slices.Sorted(maps.Keys(in.RequestItems)) {
 		params := in.RequestItems[name]
 		if len(reads)+len(params.Keys) > maxBatchReads {
-			return nil, invalidf("too many items requested for the BatchGetItem call (maximum %d)", maxBatchReads)
+			return nil, invalidf("Too many items requested for the BatchGetItem call (maximum %d)", maxBatchReads)
 		}
 		read, err := r.parseGet(ctx, &getParams{name, params.Keys[0], params.projectionParams})
 		if err != nil {
@@ -156,7 +156,7 @@ func (r *request) parseBatchReads(ctx context.Context, in *batchGetItemInput) (r
 			reads = append(reads, &batchRead{itemRead: read, tableName: name, originalKey: key})
 		}
 	}
-	return reads, checkDistinct(reads)
+	return reads, checkDistinct(reads, attr.DuplicateKeys)
 }
 
 var errBatchFull = errorf(throttled, "the response has reached its size limit")

@@ -36,7 +36,7 @@ func (r *request) decode(ctx context.Context, body []byte, input any) error {
 	shape := measureJSON(body)
 	switch {
 	case shape.depth > maxJSONDepth:
-		return invalidf("nesting levels have exceeded supported limits")
+		return invalidf("%s: the nesting limit is %d levels", attr.TooDeep, attr.MaxDepth)
 	case shape.values > maxJSONValues:
 		return invalidf("the request has more than %d JSON values", maxJSONValues)
 	case !utf8.Valid(body): // encoding/json would silently replace the invalid bytes

@@ -140,6 +140,8 @@ func toAPIError(err error) *apiError {
 	switch {
 	case !known || e.Is(client.ErrOutcomeUnknown):
 		return internalf("%s", e.Message)
+	case e.Reason == "INDEX_BUILDING":
+		return errorf(t, "%s: %s", attr.IndexBackfilling, e.Message)
 	case t == serviceUnavailable:
 		return unavailablef("%s", e.Message)
 	}

@@ -52,11 +52,11 @@ func (r *request) resolveItemTarget(ctx context.Context, tableName string, key a
 }
 
 // checkDistinct returns an error if two elements refer to the same item.
-func checkDistinct[T interface{ id() itemID }](targets []T) error {
+func checkDistinct[T interface{ id() itemID }](targets []T, phrase attr.Phrase) error {
 	seen := map[itemID]bool{}
 	for _, t := range targets {
 		if seen[t.id()] {
-			return invalidf("the request contains duplicates: it cannot include multiple operations on one item")
+			return invalidf("%s: list each item once", phrase)
 		}
 		seen[t.id()] = true
 	}

@@ -3,7 +3,6 @@ package dynamodb
 import (
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/starling-db/starling/client"
@@ -31,14 +30,14 @@ func parseKeyCondition(condition *expr.Condition, key table.Key) (r keyRange, _ 
 	for position, a := range key.Attributes() {
 		i := slices.IndexFunc(terms, func(t expr.KeyTerm) bool { return t.Name == a.Name })
 		if position < len(key.Partition) && (i < 0 || terms[i].Op != expr.Equal) {
-			return r, fmt.Errorf("the key condition must test partition key attribute %q for equality", a.Name)
+			return r, attr.MissingKeyTerm.Errorf("%s is in the partition key, and must be tested for equality", a.Name)
 		}
 		if i < 0 || position > len(r.equalityValues) {
 			break
 		}
 		for _, v := range terms[i].Values {
 			if err := key.CheckValues(attr.Item{a.Name: v}); err != nil {
-				return r, err
+				return r, attr.InvalidParameter.Wrap(err)
 			}
 		}
 		r.add(terms[i])

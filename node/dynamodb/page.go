@@ -142,10 +142,10 @@ func (p *page) parseStartKey() (err error) {
 		return nil
 	}
 	if p.startKey, err = p.table.KeyOf(p.in.ExclusiveStartKey); err != nil {
-		return invalidf("ExclusiveStartKey is invalid: %v", err)
+		return invalidf("%s: ExclusiveStartKey: %v", attr.InvalidStartKey, err)
 	}
 	if len(p.paginationKey(p.in.ExclusiveStartKey)) != len(p.in.ExclusiveStartKey) {
-		return invalidf("ExclusiveStartKey does not match the key schema")
+		return invalidf("%s: ExclusiveStartKey does not match the key schema", attr.InvalidStartKey)
 	}
 	return nil
 }

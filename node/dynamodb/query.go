@@ -9,6 +9,7 @@ import (
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/expr"
 	"github.com/starling-db/starling/node/kv"
 )
@@ -73,7 +74,8 @@ func (r *request) parseQuery(ctx context.Context, in *queryInput) (q *queryPage,
 	return q, nil
 }
 
-var errStartKeyOutOfRange = invalidf("ExclusiveStartKey is incomplete, or lies outside the requested range or segment")
+var errStartKeyOutOfRange = invalidf(
+	"%s: ExclusiveStartKey is incomplete, or lies outside the requested range or segment", attr.InvalidStartKey)
 
 // queryTable reads the items of one partition key that follow ExclusiveStartKey.
 func (q *queryPage) queryTable(ctx context.Context) clientPageSeq {

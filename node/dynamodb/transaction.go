@@ -82,7 +82,7 @@ func (r *request) transactGetItems(ctx context.Context, in *transactGetItemsInpu
 			return nil, err
 		}
 	}
-	if err := checkDistinct(reads); err != nil {
+	if err := checkDistinct(reads, attr.DuplicateActions); err != nil {
 		return nil, err
 	}
 	snapshot, err := r.client.Transactions().Get(transaction.WithExtendedLimit(ctx), itemRefs(reads))
@@ -165,7 +165,7 @@ func (r *request) parseTransaction(ctx context.Context, in *transactWriteItemsIn
 			return nil, err
 		}
 	}
-	return writes, checkDistinct(writes)
+	return writes, checkDistinct(writes, attr.DuplicateActions)
 }
 
 // transactWriteItems evaluates the actions on a snapshot, and commits the results on the condition that

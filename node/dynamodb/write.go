@@ -123,7 +123,7 @@ func (r *request) parseWrite(ctx context.Context, in writeSpec, stats writeStats
 	}
 	for _, name := range w.update.Attributes() {
 		if w.table.Key.HasAttribute(name) {
-			return nil, invalidf("cannot update attribute %q, because it is part of the key", name)
+			return nil, invalidf("%s: Cannot update attribute %s. This attribute is part of the key", attr.InvalidParameter, name)
 		}
 	}
 	// DynamoDB returns these metrics only for tables with a local index.

@@ -24,11 +24,11 @@ const (
 
 var (
 	// ErrTooLarge reports an item or a value that exceeds MaxItemBytes.
-	ErrTooLarge = errors.New("item size exceeds the limit of 400 KB")
+	ErrTooLarge = ItemTooLarge.Errorf("the limit is 400 KB")
 	// ErrSubstitutionsTooLarge reports placeholders that exceed MaxSubstitutionBytes.
 	ErrSubstitutionsTooLarge = errors.New("expression attribute names and values exceed the limit of 2 MB")
 
-	errTooDeep           = fmt.Errorf("attribute nesting exceeds the limit of %d levels", MaxDepth)
+	errTooDeep           = TooDeep.Errorf("the nesting limit is %d levels", MaxDepth)
 	errNotExactlyOneType = errors.New("an attribute value must have exactly one data type")
 )
 

@@ -2,7 +2,6 @@ package attr
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
 	"math/big"
 	"strconv"
@@ -25,8 +24,8 @@ const (
 
 var (
 	errPrecision = fmt.Errorf("a number must not have more than %d significant digits", maxDigits)
-	errOverflow  = errors.New("number overflow: the magnitude must be less than 1E+126")
-	errUnderflow = errors.New("number underflow: the magnitude must be zero or at least 1E-130")
+	errOverflow  = NumberOverflow.Errorf("the magnitude must be less than 1E+126")
+	errUnderflow = NumberUnderflow.Errorf("the magnitude must be zero or at least 1E-130")
 )
 
 // zeros is long enough to pad any valid number.

@@ -1,17 +1,15 @@
 package attr
 
 import (
-	"errors"
-	"fmt"
 	"slices"
 )
 
-var errDuplicateElement = errors.New("a set must not contain duplicates")
+var errDuplicateElement = InvalidParameter.Errorf("a set must not contain duplicates")
 
 // newSet validates and sorts elements, and takes ownership of the slice.
 func newSet(t Type, elements []string) (Value, error) {
 	if len(elements) == 0 {
-		return Value{}, fmt.Errorf("a set of type %s must not be empty", t)
+		return Value{}, InvalidParameter.Errorf("a set of type %s must not be empty", t)
 	}
 	slices.SortFunc(elements, t.SetElementType().compare)
 	if len(slices.Compact(elements)) != len(elements) {

@@ -1,11 +1,12 @@
 package expr
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/starling-db/starling/node/dynamodb/attr"
 )
+
+var errUpdateTooLarge = attr.UpdateTooLarge.Errorf("the limit is 400 KB")
 
 // evaluator applies an update in one pass over the attribute paths that it changes (see
 // [pathTree]). It copies each list and map on the updated paths once, and shares all other values
@@ -25,11 +26,10 @@ func (e *evaluator) update(t *pathTree, current attr.Value) (v attr.Value, err e
 	case t.isLeaf():
 		v, err = e.applyAction(t.action, current)
 		if e.remainingBytes -= v.Size(); e.remainingBytes < 0 {
-			err = attr.ErrTooLarge
+			err = errUpdateTooLarge
 		}
 	case current.Type != t.containerType:
-		err = fmt.Errorf("document path %s is invalid for update: a parent is missing or not of type %s",
-			t.path, t.containerType)
+		err = attr.InvalidPath.Errorf("a parent of %s is missing or not of type %s", t.path, t.containerType)
 	case t.containerType == attr.Map:
 		entries := current.AsItem()
 		err = e.updateMap(t, entries)
@@ -86,8 +86,9 @@ func (e *evaluator) applyAction(action *node, current attr.Value) (attr.Value, e
 	}
 	switch operand := action.args[0].value; {
 	case !current.IsMissing() && current.Type != operand.Type:
-		return attr.Value{}, fmt.Errorf("incorrect operand type for %s: got %s, but the attribute is %s",
-			action.op, operand.Type, current.Type)
+		// The API reference has two phrases that fit, so the message contains both.
+		return attr.Value{}, attr.OperandType.Errorf("%s: the operand type for %s is %s, but the attribute is %s",
+			attr.UpdateType, action.op, operand.Type, current.Type)
 	case action.op == opDelete:
 		return attr.Difference(current, operand), nil
 	case current.IsMissing():
@@ -111,13 +112,13 @@ func (e *evaluator) evaluate(n *node, parent Operator) (v attr.Value, err error)
 		v, err = e.concatenate(e.flattenAppends(nil, n))
 	default:
 		if v = n.evaluateOperand(e.oldItem); v.IsMissing() {
-			err = fmt.Errorf("the update refers to %s, which does not exist in the item", n.path)
+			err = attr.MissingOperand.Errorf("%s", n.path)
 		}
 	}
 	if err != nil {
 		return attr.Value{}, err
 	}
-	return v, signatures[parent].operandTypes.check(parent, v.Type)
+	return v, attr.OperandType.Wrap(signatures[parent].operandTypes.check(parent, v.Type))
 }
 
 // resolveIfNotExists reduces if_not_exists(path, fallback) to path if that attribute exists in the
@@ -166,7 +167,7 @@ func (e *evaluator) concatenate(operands []*node) (attr.Value, error) {
 			return attr.Value{}, err
 		}
 		if size += v.Size() - attr.ContainerOverheadBytes; size > e.remainingBytes {
-			return attr.Value{}, attr.ErrTooLarge
+			return attr.Value{}, errUpdateTooLarge
 		}
 		lists[i] = v.List()
 	}

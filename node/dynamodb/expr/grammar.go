@@ -201,8 +201,7 @@ func (r *textParser) parseAttributeName() string {
 	case !r.atIdentifier():
 		r.syntaxError("an attribute name or a placeholder")
 	case isReserved(r.token):
-		r.failf("attribute name %q is a reserved keyword; define a placeholder for it in %s",
-			r.token, namesParam)
+		r.failf("%s; define a placeholder for %q in %s", attr.ReservedKeyword, r.token, namesParam)
 	}
 	return r.nextToken()
 }

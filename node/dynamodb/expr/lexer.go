@@ -5,6 +5,8 @@ import (
 	"strconv"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/starling-db/starling/node/dynamodb/attr"
 )
 
 var errEmpty = errors.New("the parameter must not be empty")
@@ -25,7 +27,7 @@ func (p *Parser) newTextParser(param, text string) *textParser {
 	p.currentParam = param
 	p.expressionParams = append(p.expressionParams, param)
 	if len(text) > maxExpressionBytes {
-		p.failf("the expression has %d bytes, the limit is %d", len(text), maxExpressionBytes)
+		p.failf("%s: it has %d bytes, the limit is %d", attr.LongExpression, len(text), maxExpressionBytes)
 		text = ""
 	}
 	r := &textParser{Parser: p, rest: text}

@@ -70,7 +70,7 @@ func (p *Parser) Finish() error {
 // failf records an error in the current parameter, unless there already is one.
 func (p *Parser) failf(format string, args ...any) {
 	if p.err == nil {
-		p.err = fmt.Errorf("invalid %s: %w", p.currentParam, fmt.Errorf(format, args...))
+		p.err = attr.Phrase("Invalid "+p.currentParam).Errorf(format, args...)
 	}
 }
 

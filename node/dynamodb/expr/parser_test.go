@@ -46,7 +46,7 @@ func TestExpressionsSharePlaceholdersAndFirstError(t *testing.T) {
 	checkError(t, "valid", p.Finish(), "")
 	p.Update(new("?"))
 	p.Projection(new("?"))
-	checkError(t, "invalid", p.Finish(), "invalid UpdateExpression")
+	checkError(t, "invalid", p.Finish(), "Invalid UpdateExpression")
 }
 
 func TestAbsentParameters(t *testing.T) {

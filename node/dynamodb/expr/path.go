@@ -93,7 +93,7 @@ func (t *pathTree) insert(p path, action *node) error {
 		}
 		t = t.children[i]
 		if found && (t.isLeaf() || level == len(p)-1) {
-			return fmt.Errorf("document paths %s and %s overlap", t.path, p)
+			return attr.OverlappingPaths.Errorf("%s and %s", t.path, p)
 		}
 	}
 	t.action = action

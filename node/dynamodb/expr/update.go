@@ -1,6 +1,7 @@
 package expr
 
 import (
+	"errors"
 	"maps"
 	"slices"
 
@@ -87,7 +88,11 @@ func (u *Update) Apply(old attr.Item) (attr.Item, error) {
 	if err := e.updateMap(&u.paths, updated); err != nil {
 		return nil, err
 	}
-	if err := updated.Validate(); err != nil {
+	err := updated.Validate()
+	if errors.Is(err, attr.ErrTooLarge) {
+		return nil, errUpdateTooLarge
+	}
+	if err != nil {
 		return nil, err
 	}
 	return updated, nil

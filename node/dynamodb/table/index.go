@@ -84,7 +84,7 @@ func (ix *Index) checkValues(item attr.Item) error {
 	if err := ix.Key.CheckValues(item); err != nil || ix.fitsNativeIndex(item) {
 		return err
 	}
-	return fmt.Errorf("the key exceeds %d bytes when zero bytes are counted twice", index.MaxTermBytes)
+	return fmt.Errorf("the key is %w: it exceeds %d bytes when zero bytes are counted twice", errKeyTooLong, index.MaxTermBytes)
 }
 
 // fitsNativeIndex reports whether the item's index key is short enough to be indexed. A key within

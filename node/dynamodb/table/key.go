@@ -15,6 +15,11 @@ const (
 	maxSortKeyBytes      = 1024
 )
 
+var (
+	errKeyType    = errors.New("type mismatch")
+	errKeyTooLong = errors.New("too long")
+)
+
 // Attribute is the name and type of a key attribute.
 type Attribute struct {
 	Name string    `json:"AttributeName" check:"required,max=255"`
@@ -69,11 +74,11 @@ func checkKeyValues(attributes []Attribute, item attr.Item, maxBytes int) error 
 		switch size += len(v.Text); {
 		case !ok:
 		case v.Type != a.Type:
-			return fmt.Errorf("type mismatch for key attribute %q: expected %s, got %s", a.Name, a.Type, v.Type)
+			return fmt.Errorf("%w for key attribute %q: expected %s, got %s", errKeyType, a.Name, a.Type, v.Type)
 		case v.Text == "":
 			return fmt.Errorf("key attribute %q cannot be empty", a.Name)
 		case size > maxBytes:
-			return fmt.Errorf("key attribute %q is too long: the key has %d bytes (maximum %d)", a.Name, size, maxBytes)
+			return fmt.Errorf("key attribute %q is %w: the key has %d bytes (maximum %d)", a.Name, errKeyTooLong, size, maxBytes)
 		}
 	}
 	return nil
@@ -120,24 +125,45 @@ func (s *Schema) KeyOf(item attr.Item) (key client.Key, err error) {
 // ParseKey is like KeyOf for the Key parameter of a request, which must have no other attributes.
 func (s *Schema) ParseKey(key attr.Item) (client.Key, error) {
 	if len(key) > len(s.Key.Partition)+len(s.Key.Sort) {
-		return client.Key{}, errors.New("the provided key has attributes that are not in the table's key schema")
+		return client.Key{}, attr.KeyMismatch.Errorf("the key has attributes that are not in the table's key schema")
 	}
-	return s.KeyOf(key)
+	parsed, err := s.KeyOf(key)
+	if err != nil && !s.Key.IsPresentIn(key) {
+		return parsed, attr.KeyMismatch.Wrap(err)
+	}
+	return parsed, attr.InvalidParameter.Wrap(err)
 }
 
 // KeyForWrite is like KeyOf for an item that is about to be written. It also checks the item's size and
 // its index keys.
 func (s *Schema) KeyForWrite(item attr.Item) (client.Key, error) {
-	if err := s.CheckUpdate(nil, item); err != nil {
+	if err := s.checkChangedIndexKeys(nil, item); err != nil {
+		return client.Key{}, attr.InvalidParameter.Wrap(err)
+	}
+	if err := item.Validate(); err != nil {
 		return client.Key{}, err
 	}
-	return s.KeyOf(item)
+	key, err := s.KeyOf(item)
+	return key, attr.InvalidParameter.Wrap(err)
 }
 
 // CheckUpdate checks the size and the changed index keys of an item that replaces old. It accepts
 // an invalid index key that has not changed, because the item may have been written before the
 // index was created.
 func (s *Schema) CheckUpdate(old, updated attr.Item) error {
+	err := s.checkChangedIndexKeys(old, updated)
+	switch {
+	case err == nil:
+		return updated.Validate()
+	case errors.Is(err, errKeyType):
+		err = attr.IndexKeyType.Wrap(err)
+	case errors.Is(err, errKeyTooLong):
+		err = attr.IndexKeyTooLarge.Wrap(err)
+	}
+	return attr.InvalidParameter.Wrap(err)
+}
+
+func (s *Schema) checkChangedIndexKeys(old, updated attr.Item) error {
 	isChanged := func(a Attribute) bool { return !attr.Equal(old[a.Name], updated[a.Name]) }
 	for i := range s.Indexes {
 		ix := &s.Indexes[i]
@@ -145,5 +171,5 @@ func (s *Schema) CheckUpdate(old, updated attr.Item) error {
 			return fmt.Errorf("index %s: %w", ix.Name, err)
 		}
 	}
-	return updated.Validate()
+	return nil
 }
