@@ -56,6 +56,8 @@ type Bucket struct {
 	// Each item is counted once, not once per replica. Deleted and expired items are included until
 	// they are purged. Both fields are set only with [WithUsage].
 	Items, Bytes int64
+	// DeletedItems estimates the part of Items that is deleted. It is set only for DynamoDB tables.
+	DeletedItems int64 `json:",omitempty"`
 	// Counted is true if Items and Bytes are set. Older servers do not report them.
 	Counted bool
 	// Restoring is true while the bucket is being restored from the archive, during which it
@@ -257,7 +259,8 @@ func bucketFromProto(b *pb.Bucket) Bucket {
 		TTL: durationFromMillis(b.GetTtlMs()), RPO: durationFromMillis(b.GetRpoMs()),
 		RTO:     durationFromMillis(b.GetRtoMs()),
 		Created: causal.HLC(b.GetCreatedHlc()).Time(), Altered: causal.HLC(b.GetAlteredHlc()).Time(),
-		Items: int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
+		DeletedItems: int64(b.GetDeletedItems()),
+		Items:        int64(b.GetItems()), Bytes: int64(b.GetBytes()), Counted: b.Items != nil, Restoring: b.GetRestoring(),
 		RestoreMissing: b.GetRestoreMissing(), Internal: b.GetInternal(),
 		Schema: string(b.GetSchema()), Indexes: indexesFromProto(b.GetIndexes()),
 	}

@@ -25,6 +25,8 @@ type bucketSchedule struct {
 	// numEntries is an estimate, because a crash loses its changes since the last pass, and writers do
 	// not check whether an entry exists. The error disappears whenever the bucket's queue drains.
 	numEntries int64
+	// sample is the latest sample that Store.DeletedItems took of the entries.
+	sample purgeSample
 }
 
 // publish applies the queue changes of b. The batch must already be visible; otherwise a visit could
@@ -99,6 +101,17 @@ func (q *purgeQueue) endVisit() {
 	}
 }
 
+// copySchedule returns a copy of a bucket's schedule, which is empty if the bucket has no entries.
+func (q *purgeQueue) copySchedule(bucket uint64) bucketSchedule {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	s := q.buckets[bucket]
+	if s == nil {
+		return bucketSchedule{}
+	}
+	return bucketSchedule{heads: maps.Clone(s.heads), numEntries: max(s.numEntries, 0), sample: s.sample}
+}
+
 // all yields a copy of each bucket's schedule, in order. It locks out writers for one copy at a time.
 func (q *purgeQueue) all(yield func(uint64, bucketSchedule) bool) {
 	q.mu.Lock()
@@ -106,13 +119,7 @@ func (q *purgeQueue) all(yield func(uint64, bucketSchedule) bool) {
 	q.mu.Unlock()
 	slices.Sort(buckets)
 	for _, bucket := range buckets {
-		var clone bucketSchedule
-		q.mu.Lock()
-		if s := q.buckets[bucket]; s != nil {
-			clone = bucketSchedule{heads: maps.Clone(s.heads), numEntries: max(s.numEntries, 0)}
-		}
-		q.mu.Unlock()
-		if !yield(bucket, clone) {
+		if !yield(bucket, q.copySchedule(bucket)) {
 			return
 		}
 	}

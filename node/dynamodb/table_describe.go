@@ -79,12 +79,15 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 	d := tableDescription{
 		TableName: b.Name, TableArn: arnPrefix + b.Name, TableStatus: "ACTIVE",
 		TableId:          uuid.NewSHA1(uuid.Nil, binary.BigEndian.AppendUint64(nil, b.ID)).String(),
-		CreationDateTime: unixSeconds(b.Created), ItemCount: b.Items, TableSizeBytes: b.Bytes,
+		CreationDateTime: unixSeconds(b.Created), ItemCount: b.Items - b.DeletedItems, TableSizeBytes: b.Bytes,
 		AttributeDefinitions: s.KeyAttributes(), KeySchema: describeKey(s.Key),
 		DeletionProtectionEnabled: s.DeletionProtection,
 		BillingModeSummary:        jsonObject{"BillingMode": s.BillingMode},
 		SSEDescription:            describeEncryption(s.Encryption),
 		capacityDescription:       describeCapacity(s.Capacity),
+	}
+	if d.ItemCount == 0 {
+		d.TableSizeBytes = 0 // only tombstones remain
 	}
 	if b.Restoring {
 		d.TableStatus = "CREATING"

@@ -4523,6 +4523,8 @@ type Bucket struct {
 	// Output only. The approximate size of the keys and values in bytes, counted in the same way as
 	// `items`.
 	Bytes *uint64 `protobuf:"varint,15,opt,name=bytes,proto3,oneof" json:"bytes,omitempty"`
+	// Output only. The approximate part of `items` that is deleted. Set only for DynamoDB tables.
+	DeletedItems uint64 `protobuf:"varint,26,opt,name=deleted_items,json=deletedItems,proto3" json:"deleted_items,omitempty"`
 	// Output only. True if the bucket is being restored from an archive. It rejects requests until
 	// the restore completes.
 	Restoring bool `protobuf:"varint,16,opt,name=restoring,proto3" json:"restoring,omitempty"`
@@ -4686,6 +4688,13 @@ func (x *Bucket) GetItems() uint64 {
 func (x *Bucket) GetBytes() uint64 {
 	if x != nil && x.Bytes != nil {
 		return *x.Bytes
+	}
+	return 0
+}
+
+func (x *Bucket) GetDeletedItems() uint64 {
+	if x != nil {
+		return x.DeletedItems
 	}
 	return 0
 }
@@ -5750,7 +5759,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x06target\x18\x04 \x01(\tR\x06target\x12\x14\n" +
 	"\x05items\x18\x05 \x01(\x04R\x05items\x12\x14\n" +
 	"\x05bytes\x18\x06 \x01(\x04R\x05bytes\x12\x1b\n" +
-	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xaf\b\n" +
+	"\toldest_ms\x18\a \x01(\x03R\boldestMs\"\xd4\b\n" +
 	"\x06Bucket\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\x06R\x02id\x12\f\n" +
@@ -5771,7 +5780,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\vdatacenters\x18\f \x03(\v2$.starling.v1.Bucket.DatacentersEntryR\vdatacenters\x12S\n" +
 	"\x10next_datacenters\x18\r \x03(\v2(.starling.v1.Bucket.NextDatacentersEntryR\x0fnextDatacenters\x12\x19\n" +
 	"\x05items\x18\x0e \x01(\x04H\x00R\x05items\x88\x01\x01\x12\x19\n" +
-	"\x05bytes\x18\x0f \x01(\x04H\x01R\x05bytes\x88\x01\x01\x12\x1c\n" +
+	"\x05bytes\x18\x0f \x01(\x04H\x01R\x05bytes\x88\x01\x01\x12#\n" +
+	"\rdeleted_items\x18\x1a \x01(\x04R\fdeletedItems\x12\x1c\n" +
 	"\trestoring\x18\x10 \x01(\bR\trestoring\x12\x15\n" +
 	"\x06rpo_ms\x18\x11 \x01(\x03R\x05rpoMs\x12\x15\n" +
 	"\x06rto_ms\x18\x12 \x01(\x03R\x05rtoMs\x12'\n" +
