@@ -53,6 +53,17 @@ func (defs attributeDefinitions) parseKey(elements []keySchemaElement) (key tabl
 	return key, nil
 }
 
+// checkTypes returns an error if defs gives one of the attributes another type.
+func (defs attributeDefinitions) checkTypes(attributes []table.Attribute) error {
+	for _, existing := range attributes {
+		hasOtherType := func(a table.Attribute) bool { return a.Name == existing.Name && a.Type != existing.Type }
+		if slices.ContainsFunc(defs, hasOtherType) {
+			return invalidf("key attribute %q has type %s, which cannot be changed", existing.Name, existing.Type)
+		}
+	}
+	return nil
+}
+
 func (defs attributeDefinitions) addIndex(s *table.Schema, d indexDefinition, local bool) error {
 	key, err := defs.parseKey(d.KeySchema)
 	s.Indexes = append(s.Indexes,
@@ -91,8 +102,20 @@ func (in *tableSettings) applyTo(s *table.Schema) error {
 
 func updateCapacity(c *table.Capacity, update table.Capacity) {
 	c.ProvisionedThroughput = cmp.Or(update.ProvisionedThroughput, c.ProvisionedThroughput)
-	c.OnDemandThroughput = cmp.Or(update.OnDemandThroughput, c.OnDemandThroughput)
-	c.WarmThroughput = cmp.Or(update.WarmThroughput, c.WarmThroughput)
+	if u := update.OnDemandThroughput; u != nil {
+		old := cmp.Or(c.OnDemandThroughput, u)
+		c.OnDemandThroughput = &table.OnDemandThroughput{
+			MaxReadRequestUnits:  cmp.Or(u.MaxReadRequestUnits, old.MaxReadRequestUnits),
+			MaxWriteRequestUnits: cmp.Or(u.MaxWriteRequestUnits, old.MaxWriteRequestUnits),
+		}
+	}
+	if u := update.WarmThroughput; u != nil {
+		old := cmp.Or(c.WarmThroughput, u)
+		c.WarmThroughput = &table.WarmThroughput{
+			ReadUnitsPerSecond:  cmp.Or(u.ReadUnitsPerSecond, old.ReadUnitsPerSecond),
+			WriteUnitsPerSecond: cmp.Or(u.WriteUnitsPerSecond, old.WriteUnitsPerSecond),
+		}
+	}
 }
 
 // checkCapacity checks that the throughput settings of a table or index fit the billing mode.

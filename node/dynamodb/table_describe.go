@@ -30,10 +30,9 @@ type tableDescription struct {
 }
 
 type indexDescription struct {
-	IndexName, IndexArn string
-	KeySchema           []keySchemaElement
-	Projection          table.Projection
-	// The size of an index is not measured, but some libraries require these fields.
+	IndexName, IndexArn       string
+	KeySchema                 []keySchemaElement
+	Projection                table.Projection
 	ItemCount, IndexSizeBytes int64
 	IndexStatus               string `json:",omitempty"`
 	Backfilling               bool   `json:",omitempty"`
@@ -92,6 +91,9 @@ func newTableDescription(s *table.Schema, b client.Bucket, building []string) ta
 	if b.Restoring {
 		d.TableStatus = "CREATING"
 	}
+	if s.BillingMode == billingOnDemand { // release 0.3 could not read a schema with the time of a later switch
+		d.BillingModeSummary["LastUpdateToPayPerRequestDateTime"] = d.CreationDateTime
+	}
 	if s.TableClass != "" {
 		d.TableClassSummary = jsonObject{"TableClass": s.TableClass}
 	}
@@ -142,7 +144,10 @@ func (r *request) fetchTableDescription(ctx context.Context, t *tableInfo) (tabl
 			building = append(building, ix.Name)
 		}
 	}
-	return newTableDescription(t.Schema, bucket, building), err
+	d := newTableDescription(t.Schema, bucket, building)
+	d.addIndexSizes(indexes)
+	d.RestoreSummary = describeRestore(r.node.Metadata(), t.bucket.Restore)
+	return d, err
 }
 
 func (r *request) describeTable(ctx context.Context, in *tableNameInput) (any, error) {

@@ -2,7 +2,6 @@ package dynamodb
 
 import (
 	"context"
-	"slices"
 
 	"github.com/starling-db/starling/node/dynamodb/table"
 )
@@ -52,12 +51,6 @@ func (in *updateTableInput) indexChange() (c indexChange, _ error) {
 // caller drops the bucket's underlying index instead, and newTableInfo then ignores the schema's
 // entry.
 func (in *updateTableInput) changeSchema(t *tableInfo) error {
-	for _, existing := range t.KeyAttributes() {
-		hasOtherType := func(a table.Attribute) bool { return a.Name == existing.Name && a.Type != existing.Type }
-		if slices.ContainsFunc(in.AttributeDefinitions, hasOtherType) {
-			return invalidf("key attribute %q has type %s, which cannot be changed", existing.Name, existing.Type)
-		}
-	}
 	if in.BillingMode != "" && in.BillingMode != t.BillingMode {
 		t.ProvisionedThroughput, t.OnDemandThroughput = nil, nil
 		for i := range t.Indexes {
@@ -68,6 +61,9 @@ func (in *updateTableInput) changeSchema(t *tableInfo) error {
 		if err := u.applyTo(t, in.AttributeDefinitions); err != nil {
 			return err
 		}
+	}
+	if err := in.AttributeDefinitions.checkTypes(t.KeyAttributes()); err != nil {
+		return err
 	}
 	return in.applyTo(t.Schema)
 }

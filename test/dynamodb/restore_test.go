@@ -46,6 +46,8 @@ RestoreTableToPointInTime SourceTableName: source, TargetTableName: earlier, Res
 | -> TableDescription: {TableName: earlier, RestoreSummary: {SourceTableArn: !contains table/source}}
 | TargetTableName: latest, RestoreDateTime: ~, UseLatestRestorableTime: true -> ok
 await DescribeTable -> Table: {TableStatus: ACTIVE, GlobalSecondaryIndexes: [{IndexStatus: ACTIVE}]}
+DescribeTable -> Table: {RestoreSummary: {SourceTableArn: !contains table/source, RestoreInProgress: false,
+  RestoreDateTime: present}}
 Scan -> Items: !unordered [{pk: a, g: 1}, {pk: b}]
 Scan IndexName: global -> Items: [{pk: a, g: 1}]
 UpdateItem Key: {pk: a}, UpdateExpression: "SET g = g + g", ReturnValues: ALL_NEW -> Attributes: {pk: a, g: 2}

@@ -1,0 +1,42 @@
+package dynamodb
+
+import (
+	"slices"
+
+	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/internal/metadata"
+	pb "github.com/starling-db/starling/proto/starling/v1"
+)
+
+// addIndexSizes sets the item count of each index, and its size as that share of the table's size.
+func (d *tableDescription) addIndexSizes(native []client.Index) {
+	meanBytes := d.TableSizeBytes / max(d.ItemCount, 1)
+	for _, indexes := range [][]indexDescription{d.GlobalSecondaryIndexes, d.LocalSecondaryIndexes} {
+		for i := range indexes {
+			ix := &indexes[i]
+			k := slices.IndexFunc(native, func(n client.Index) bool { return n.Name == ix.IndexName })
+			if k >= 0 && native[k].Counts != nil {
+				ix.ItemCount = native[k].Counts.Indexed
+				ix.IndexSizeBytes = ix.ItemCount * meanBytes
+			}
+		}
+	}
+}
+
+// describeRestore returns a RestoreSummary, or nil if restore is nil. The summary names the source
+// table only while that table exists.
+func describeRestore(meta *metadata.Snapshot, restore *pb.Restore) jsonObject {
+	if restore == nil {
+		return nil
+	}
+	summary := jsonObject{
+		"RestoreDateTime":   unixSeconds(causal.HLC(restore.GetAtHlc()).Time()),
+		"RestoreInProgress": !restore.GetDone(),
+	}
+	source, exists := meta.BucketByID(restore.GetBucketId())
+	if exists && source.CreatedAt == causal.HLC(restore.GetCreatedHlc()) {
+		summary["SourceTableArn"] = arnPrefix + source.Name
+	}
+	return summary
+}
