@@ -30,9 +30,10 @@ type tableDescription struct {
 }
 
 type indexDescription struct {
-	IndexName, IndexArn       string
-	KeySchema                 []keySchemaElement
-	Projection                table.Projection
+	IndexName, IndexArn string
+	KeySchema           []keySchemaElement
+	Projection          table.Projection
+	// The size of an index is not measured, but some libraries require the field.
 	ItemCount, IndexSizeBytes int64
 	IndexStatus               string `json:",omitempty"`
 	Backfilling               bool   `json:",omitempty"`
@@ -145,7 +146,7 @@ func (r *request) fetchTableDescription(ctx context.Context, t *tableInfo) (tabl
 		}
 	}
 	d := newTableDescription(t.Schema, bucket, building)
-	d.addIndexSizes(indexes)
+	d.addIndexCounts(indexes)
 	d.RestoreSummary = describeRestore(r.node.Metadata(), t.bucket.Restore)
 	return d, err
 }

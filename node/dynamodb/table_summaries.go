@@ -9,16 +9,14 @@ import (
 	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
-// addIndexSizes sets the item count of each index, and its size as that share of the table's size.
-func (d *tableDescription) addIndexSizes(native []client.Index) {
-	meanBytes := d.TableSizeBytes / max(d.ItemCount, 1)
+// addIndexCounts sets the item count of each index that the nodes have counted.
+func (d *tableDescription) addIndexCounts(native []client.Index) {
 	for _, indexes := range [][]indexDescription{d.GlobalSecondaryIndexes, d.LocalSecondaryIndexes} {
 		for i := range indexes {
 			ix := &indexes[i]
 			k := slices.IndexFunc(native, func(n client.Index) bool { return n.Name == ix.IndexName })
 			if k >= 0 && native[k].Counts != nil {
 				ix.ItemCount = native[k].Counts.Indexed
-				ix.IndexSizeBytes = ix.ItemCount * meanBytes
 			}
 		}
 	}
