@@ -79,7 +79,7 @@ PutItem Item: {pk: a} -> ok`)
 {{$set}} true} -> {{$status}} ENABLED}}
 {{$restore}} -> ok
 await Scan TableName: copy -> Items: [{pk: a}]`)
-	c.cli(t, "backup disable --yes")
+	c.cli(t, "backup disable")
 	runScript(t, c.db, prelude+`await DescribeContinuousBackups TableName: unset -> {{$status}} DISABLED}}
 DescribeContinuousBackups -> {{$status}} ENABLED, LatestRestorableDateTime: ~}, ContinuousBackupsStatus: DISABLED}
 {{$set}} true} -> ContinuousBackupsUnavailableException
