@@ -70,6 +70,8 @@ func (in *updateTableInput) changeSchema(t *tableInfo) error {
 
 func (u indexUpdate) applyTo(t *tableInfo, defs attributeDefinitions) error {
 	switch {
+	case u.Delete != nil && t.hasOrphanedIndex(u.Delete.IndexName):
+		return nil
 	case u.Delete != nil:
 		_, err := t.globalIndex(u.Delete.IndexName)
 		return err
@@ -82,10 +84,13 @@ func (u indexUpdate) applyTo(t *tableInfo, defs attributeDefinitions) error {
 	case len(t.Indexes)-t.NumLocalIndexes() >= table.MaxGlobalIndexes:
 		return errorf(limitExceeded, "a table can have at most %d global secondary indexes", table.MaxGlobalIndexes)
 	}
-	if _, err := t.bucket.Index(u.Create.IndexName); err == nil {
-		return invalidf("table %s already has an index named %s", t.Name, u.Create.IndexName)
+	if t.Index(u.Create.IndexName) != nil {
+		return indexExistsError(u.Create.IndexName)
 	}
-	return defs.addIndex(t.Schema, *u.Create, false)
+	if err := defs.addIndex(t.Schema, *u.Create, false); err != nil {
+		return err
+	}
+	return t.checkCanAdopt(t.Index(u.Create.IndexName))
 }
 
 func (t *tableInfo) globalIndex(name string) (*table.Index, error) {
@@ -129,25 +134,6 @@ func (r *request) updateTable(ctx context.Context, in *updateTableInput) (any, e
 		}
 	}
 	return jsonObject{"TableDescription": d}, err
-}
-
-// createIndex creates the Starling index that implements ix, which must already be in the table's
-// schema.
-func (r *request) createIndex(ctx context.Context, tableName string, ix table.Index) error {
-	if _, err := r.client.Indexes(tableName).Create(ctx, ix.Name, ix.Fields()); err != nil {
-		return err
-	}
-	// A concurrent request may have read the schema before the Starling index existed. Its copy
-	// then lacks ix (see newTableInfo), so write the schema once more. If that request has already
-	// stored its copy, this write adds ix back. If not, this write makes that request's
-	// compare-and-set fail, and it retries with the current schema.
-	_, err := r.alterSchema(ctx, tableName, func(t *tableInfo) error {
-		if t.Index(ix.Name) == nil {
-			t.Indexes = append(t.Indexes, ix)
-		}
-		return asValidationError(t.Validate())
-	})
-	return err
 }
 
 // tableNameInput is the input of an operation whose only parameter is the table.
