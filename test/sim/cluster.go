@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -38,6 +39,8 @@ type cluster struct {
 	regions Regions
 	// memoryLimit applies to each node. Zero means no limit.
 	memoryLimit config.Bytes
+	// api serves the API port of the members that have one. It may be nil.
+	api func(*node.APIBackend) http.Handler
 	// stepFaults is nil until a transaction workload starts.
 	stepFaults atomic.Pointer[txnStepFaults]
 }
@@ -165,7 +168,7 @@ func (c *cluster) startNode(m *member) (*node.Node, error) {
 		return nil, err
 	}
 	n, err := node.Start(context.Background(), node.Options{
-		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit,
+		Config: m.cfg, FS: m.disk.open(), Now: m.clock.now, Rand: m.rand, MemoryLimit: c.memoryLimit, API: c.api,
 		MaxChunkItems:       4, // so that anti-entropy divides the simulation's small leaves
 		MinCachedDeadItems:  1, // so that queries cache its short runs of tombstones
 		TransactionObserver: stepObserver{c, m, m.crashes.Load()},

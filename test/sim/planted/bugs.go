@@ -46,7 +46,7 @@ const (
 )
 
 // Bugs lists all planted bugs.
-var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs)
+var Bugs = slices.Concat(singleItemBugs, spanBugs, lagBugs, regionBugs, rangeDeleteBugs, commitBugs, schemaBugs)
 
 var spanBugs = []Bug{
 	{

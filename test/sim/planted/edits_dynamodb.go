@@ -1,6 +1,6 @@
 package planted
 
-// dynamoDBBugs are detected by the tests of node/dynamodb, because the simulation has no HTTP clients.
+// dynamoDBBugs are detected by the tests of node/dynamodb.
 var dynamoDBBugs = []Bug{
 	{
 		Name: "ddb-index-any-state", DetectingTest: "TestConsistentLocalIndex/unfinished_write",

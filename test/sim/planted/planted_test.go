@@ -127,7 +127,7 @@ func TestNothingPlanted(t *testing.T) {
 	for _, test := range []string{
 		restoreTest, deletesTest, watermarksTest, rebalanceTest, fsyncTest, lwwTiesTest, changedHintTest, fullStateTest,
 		dataTypesTest, linearizableTest, formerOwnerTest, batchWriteTest, batchReadTest, guaranteesTest,
-		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest, handoverTest,
+		indexEntriesTest, indexQueriesTest, transactionRulesTest, hotKeysTest, handoverTest, tableSchemaTest,
 	} {
 		if failure := runTest(t, buildSimBinary(t), test, ""); failure != "" {
 			t.Errorf("test failure with no bug enabled: %s", failure)
