@@ -32,13 +32,16 @@ type Index struct {
 }
 
 // Index returns the index with the given name, or ErrUnknownIndex. It returns ErrIndexExists if
-// concurrent requests have given the name different definitions.
+// concurrent requests have given the name different definitions, unless a table's schema selects one.
 func (b *Bucket) Index(name string) (found *Index, err error) {
 	for _, ix := range b.Indexes {
 		if ix.Name != name {
 			continue
 		}
 		if found != nil {
+			if selected := b.indexSelectedByTable(name); selected != nil {
+				return selected, nil
+			}
 			return nil, indexError(b.Name, name,
 				fmt.Errorf("%w, because concurrent requests created it; drop it and create it again", ErrIndexExists))
 		}

@@ -268,3 +268,6 @@ func copyAlterableSettings(to, from *pb.Bucket) {
 // RestoreStartedAt returns the start time of the last restore into the bucket, or 0 if there was
 // none. Restored items carry this timestamp.
 func (b *Bucket) RestoreStartedAt() causal.HLC { return causal.HLC(b.entry.GetRestore().GetBegunHlc()) }
+
+// LastRestore returns the running or finished restore into the bucket, or nil. It must not be modified.
+func (b *Bucket) LastRestore() *pb.Restore { return b.entry.GetRestore() }

@@ -28,11 +28,17 @@ func (s *bucketHandler) localUsage(bucketID uint64) []*pb.BucketUsage {
 	var out []*pb.BucketUsage
 	for _, b := range buckets {
 		u, err := s.store.Usage(b.ID)
+		var deleted int64
+		if err == nil && b.IsTable {
+			deleted, err = s.store.DeletedItems(b.ID)
+		}
 		if err != nil {
 			s.log.Warn("failed to determine the disk usage of a bucket", "bucket", b.Name, "error", err)
 			continue
 		}
-		out = append(out, &pb.BucketUsage{Id: b.ID, Items: uint64(u.Items), Bytes: uint64(u.Bytes)})
+		out = append(out, &pb.BucketUsage{
+			Id: b.ID, Items: uint64(u.Items), Bytes: uint64(u.Bytes), DeletedItems: uint64(min(deleted, u.Items)),
+		})
 	}
 	return out
 }
@@ -40,6 +46,7 @@ func (s *bucketHandler) localUsage(bucketID uint64) []*pb.BucketUsage {
 // bucketUsage is the usage of a bucket, summed over the nodes that reported it.
 type bucketUsage struct {
 	items, bytes   uint64
+	deletedItems   uint64
 	reportingNodes []ring.NodeID
 }
 
@@ -52,7 +59,8 @@ func (s *bucketHandler) collectUsage(ctx context.Context, bucketID uint64) map[u
 		for _, u := range usage {
 			sum := totals[u.GetId()]
 			totals[u.GetId()] = bucketUsage{
-				sum.items + u.GetItems(), sum.bytes + u.GetBytes(), append(sum.reportingNodes, id),
+				sum.items + u.GetItems(), sum.bytes + u.GetBytes(), sum.deletedItems + u.GetDeletedItems(),
+				append(sum.reportingNodes, id),
 			}
 		}
 	}
@@ -109,6 +117,7 @@ func (s *bucketHandler) fillUsageEstimates(ctx context.Context, buckets []*pb.Bu
 			copies += float64(partitions) / float64(layout.Partitions())
 		}
 		if copies > 0 {
+			b.DeletedItems = uint64(float64(u.deletedItems)/copies + 0.5)
 			b.Items, b.Bytes = proto.Uint64(uint64(float64(u.items)/copies+0.5)),
 				proto.Uint64(uint64(float64(u.bytes)/copies+0.5))
 		}

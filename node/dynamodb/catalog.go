@@ -15,7 +15,6 @@ import (
 	"github.com/starling-db/starling/causal"
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/internal/backoff"
-	"github.com/starling-db/starling/internal/index"
 	"github.com/starling-db/starling/internal/metadata"
 	"github.com/starling-db/starling/internal/tableitem"
 	"github.com/starling-db/starling/internal/workers"
@@ -56,8 +55,7 @@ func newTableInfo(b *metadata.Bucket) *tableInfo {
 	// Starling index is created or dropped.
 	s.Indexes = slices.DeleteFunc(s.Indexes, func(ix table.Index) bool {
 		native, err := b.Index(ix.Name)
-		return err != nil || !slices.EqualFunc(native.Definition.Fields(), ix.Fields(),
-			func(a index.Field, b client.IndexField) bool { return a.Pointer == b.Pointer })
+		return err != nil || !hasFieldsOf(native, &ix)
 	})
 	return &tableInfo{s, b}
 }

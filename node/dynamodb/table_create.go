@@ -83,8 +83,7 @@ type tableSettings struct {
 
 // applyTo changes the settings of s that the request specifies, and validates the resulting schema.
 func (in *tableSettings) applyTo(s *table.Schema) error {
-	switch {
-	case in.DeletionProtectionEnabled != nil:
+	if in.DeletionProtectionEnabled != nil {
 		s.DeletionProtection = *in.DeletionProtectionEnabled
 	}
 	s.BillingMode = cmp.Or(in.BillingMode, s.BillingMode, billingProvisioned)

@@ -147,7 +147,7 @@ func (r *request) fetchTableDescription(ctx context.Context, t *tableInfo) (tabl
 	}
 	d := newTableDescription(t.Schema, bucket, building)
 	d.addIndexCounts(indexes)
-	d.RestoreSummary = describeRestore(r.node.Metadata(), t.bucket.Restore)
+	d.RestoreSummary = describeRestore(r.node.Metadata(), t.bucket.LastRestore())
 	return d, err
 }
 

@@ -58,13 +58,16 @@ var nativeIndexTypes = map[client.IndexType]index.Type{
 	client.IndexString: index.String, client.IndexNumber: index.Number, client.IndexBase64: index.Base64,
 }
 
+func hasFieldsOf(native *metadata.Index, ix *table.Index) bool {
+	return slices.EqualFunc(native.Definition.Fields(), ix.Fields(), func(a index.Field, b client.IndexField) bool {
+		return a.Pointer == b.Pointer && a.Type == nativeIndexTypes[b.Type]
+	})
+}
+
 // checkCanAdopt returns an error if the bucket has an index with the name of ix and other fields.
 func (t *tableInfo) checkCanAdopt(ix *table.Index) error {
-	isSame := func(a index.Field, b client.IndexField) bool {
-		return a.Pointer == b.Pointer && a.Type == nativeIndexTypes[b.Type]
-	}
 	for _, native := range t.bucket.Indexes {
-		if native.Name == ix.Name && !slices.EqualFunc(native.Definition.Fields(), ix.Fields(), isSame) {
+		if native.Name == ix.Name && !hasFieldsOf(native, ix) {
 			return indexExistsError(ix.Name)
 		}
 	}

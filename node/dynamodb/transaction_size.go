@@ -1,13 +1,7 @@
 package dynamodb
 
-import "github.com/starling-db/starling/node/transaction"
-
-const (
-	// maxTransactionBytes is DynamoDB's limit on the total attr.Item.Size of a transaction's items.
-	maxTransactionBytes = 4 << 20
-	// maxTransactionJSONBytes leaves half of the native limit for stream records.
-	maxTransactionJSONBytes = transaction.MaxExtendedBytes / 2
-)
+// maxTransactionBytes is DynamoDB's limit on the total attr.Item.Size of a transaction's items.
+const maxTransactionBytes = 4 << 20
 
 var errTransactionTooLarge = invalidf("Transaction request cannot be larger than 4 MB: use fewer or smaller items")
 

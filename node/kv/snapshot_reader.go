@@ -33,7 +33,7 @@ func (r *snapshotReader) GetLinearizable(ctx context.Context, get coordinator.Ge
 			return none, err
 		}
 	}
-	if r.storedBytes > 2*transaction.MaxBytes { // a locked item stores two values
+	if r.storedBytes > 2*transaction.ByteLimit(ctx) { // a locked item stores two values
 		select {
 		case r.oneAtATime <- struct{}{}:
 			defer func() { <-r.oneAtATime }()

@@ -82,7 +82,7 @@ func (t *Transactions) hasCommitted(ctx context.Context, record [16]byte, finger
 }
 
 func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) (*transaction.Request, error) {
-	if err := checkTransactLimits(m); err != nil {
+	if err := checkTransactLimits(m, transaction.ByteLimit(ctx)); err != nil {
 		return nil, err
 	}
 	id, err := t.s.ensureRequestID(m.GetRequestId())
@@ -119,7 +119,7 @@ func (t *Transactions) parseRequest(ctx context.Context, m *pb.TransactRequest) 
 	return req, nil
 }
 
-func checkTransactLimits(m *pb.TransactRequest) error {
+func checkTransactLimits(m *pb.TransactRequest, maxBytes int) error {
 	switch n := len(m.GetActions()); {
 	case n > transaction.MaxItems, n == 0 && len(m.GetToken()) == 0 && len(m.GetTicket()) == 0:
 		return invalidArgument("a transaction must have 1 to %d actions, got %d", transaction.MaxItems, n)
@@ -134,9 +134,9 @@ func checkTransactLimits(m *pb.TransactRequest) error {
 		size += len(a.GetKey().GetPartitionKey()) + len(a.GetKey().GetSortKey()) + len(a.GetPut()) +
 			len(a.GetCondition().GetValue())
 	}
-	if size > transaction.MaxBytes {
+	if size > maxBytes {
 		return rpcerr.Invalid(pb.Reason_REASON_VALUE_TOO_LARGE,
-			"the transaction's keys and values are too large: %d bytes (maximum %d)", size, transaction.MaxBytes)
+			"the transaction's keys and values are too large: %d bytes (maximum %d)", size, maxBytes)
 	}
 	return nil
 }
