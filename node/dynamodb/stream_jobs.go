@@ -23,6 +23,8 @@ const (
 	standbyInterval = 30 * time.Second
 	// closedShardInterval is the pause between the passes that discard late records of a disabled stream.
 	closedShardInterval = 30 * time.Second
+	// orphanInterval is the pause between the checks whether a closed stream without a table has expired.
+	orphanInterval = time.Hour
 	// maxPublishingShards limits the pages that a node's publishers hold in memory.
 	maxPublishingShards = 16
 )
@@ -86,6 +88,10 @@ func (p *publisher) run(ctx context.Context, slots chan struct{}) {
 	lastRound := time.Now()
 	for pause := time.Duration(0); workers.Sleep(ctx, pause); {
 		pause = publishInterval
+		if time.Since(p.retiredAt) < orphanInterval && p.tableOf(p.log) == nil {
+			pause = closedShardInterval
+			continue
+		}
 		standby := standbyInterval * time.Duration(len(p.node.Metadata().Members()))
 		if !p.updateResponsibility() && time.Since(lastRound) < standby || p.node.NotReady() != "" {
 			continue
@@ -136,8 +142,14 @@ func (p *publisher) round(ctx context.Context) error {
 	if t == nil {
 		p.passState = tableitem.Disabled
 		p.resume = nil
-		return p.retireOrphan(ctx)
+		p.completeUntil.Store(0)
+		err := p.retireOrphan(ctx)
+		if err == nil {
+			p.retiredAt = time.Now()
+		}
+		return err
 	}
+	p.retiredAt = time.Time{}
 	if len(p.resume) == 0 {
 		p.passStart = time.Now()
 		p.passState = t.Stream.State

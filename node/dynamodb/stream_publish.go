@@ -47,6 +47,8 @@ type publisher struct {
 	passStart  time.Time
 	passState  tableitem.State
 	sawHotItem bool
+	// retiredAt is when retireOrphan last succeeded.
+	retiredAt time.Time
 	// cleared holds the marks that are known to be gone from their items, but may still be in the head.
 	cleared map[string]bool
 	// completeUntil is the start of the last complete pass, in Unix nanoseconds, or 0 if this node is not
@@ -194,7 +196,9 @@ func (p *publisher) shrinkHead(ctx context.Context, head storedHead) error {
 func (p *publisher) clearItems(ctx context.Context, t *tableInfo, items []markedItem) {
 	ctx, cancel := context.WithTimeout(ctx, publishTimeout/3) // unavailable items must not use up the round
 	defer cancel()
-	for chunk := range slices.Chunk(items, min(max(len(items)/clearRoundTrips, minClearConcurrency), maxClearConcurrency)) {
+	wanted := max(len(items)/clearRoundTrips, minClearConcurrency)
+	share := max(1, p.node.Config.MaxInFlight/2/maxPublishingShards) // clients keep half of the node's limit
+	for chunk := range slices.Chunk(items, min(wanted, share, maxClearConcurrency)) {
 		errs := make([]error, len(chunk))
 		workers.ParallelFor(len(chunk), func(i int) { errs[i] = p.clearItem(ctx, t, chunk[i]) })
 		for i, err := range errs {
