@@ -41,6 +41,7 @@ type fixture struct {
 	removed    float64   // items that the nodes had removed after the last purge
 	task       string    // ID of the last task
 	leaseToken string    // of the last lease
+	iterators  []string  // at the start of each shard of the table's stream
 	changedAt  time.Time // start of the last changes for the change feed and undo
 }
 

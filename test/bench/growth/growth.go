@@ -65,7 +65,7 @@ type reasons map[Axis]string
 // allWork returns the table of work in the order in which it runs. Requests come first, while no
 // deleted item has been purged.
 func allWork() []work {
-	return slices.Concat(dataRequests(), httpRequests(), dynamoDBRequests(), adminRequests(), jobs())
+	return slices.Concat(dataRequests(), httpRequests(), dynamoDBRequests(), adminRequests(), jobs(), streamWork())
 }
 
 // Measure fills a new cluster with data, and returns the cost of one run of each piece of work, by
