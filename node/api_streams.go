@@ -10,8 +10,9 @@ import (
 	"github.com/starling-db/starling/ring"
 )
 
-// IsFirstLiveOwner reports whether this node is the first live node in a key's preference list. For an
-// unknown bucket, it reports whether this node is the first live member.
+// IsFirstLiveOwner reports whether this node is the first live node in a key's preference list, within the
+// key's home datacenter if it has one. For an unknown bucket, it reports whether this node is the first
+// live member.
 func (b *APIBackend) IsFirstLiveOwner(bucketName string, partitionKey []byte) bool {
 	view := b.node.view
 	snapshot := view.Snapshot()
@@ -21,8 +22,27 @@ func (b *APIBackend) IsFirstLiveOwner(bucketName string, partitionKey []byte) bo
 	}
 	partition := snapshot.Epoch.PartitionOf(ring.TokenOf(bucket.ID, partitionKey))
 	nodes := snapshot.Epoch.Preference(partition, bucket.ReplicationGroup)
+	if home := b.homeOwners(snapshot.Epoch, snapshot.Epoch.ActiveOwners(partition, bucket.ReplicationGroup)); home != nil {
+		nodes = home
+	}
 	position := slices.Index(nodes, b.node.id)
 	return position >= 0 && !slices.ContainsFunc(nodes[:position], view.FullyHealthy)
+}
+
+// homeOwners returns a majority of owners that are live and in one datacenter, or nil if there is none.
+func (b *APIBackend) homeOwners(epoch *ring.Epoch, owners []ring.NodeID) []ring.NodeID {
+	live := map[string][]ring.NodeID{}
+	for _, id := range owners {
+		if id != b.node.id && !b.node.view.FullyHealthy(id) {
+			continue
+		}
+		datacenter, _ := epoch.DatacenterOf(id)
+		live[datacenter] = append(live[datacenter], id)
+		if len(live[datacenter]) > len(owners)/2 {
+			return live[datacenter]
+		}
+	}
+	return nil
 }
 
 // MembersWithoutStream returns the names of the members that do not confirm that they have built

@@ -277,7 +277,7 @@ func (c *Catalog) tryDrop(ctx context.Context, name string) (*Bucket, error) {
 	if err := checkNotInternal(existing.GetBucket()); err != nil {
 		return nil, err
 	}
-	if err := CheckStreamLogAccess(ctx, name); err != nil {
+	if err := CheckStreamLogAccess(ctx, name); err != nil && !c.meta.Snapshot().isLogOfDeletedTable(name) {
 		return nil, err
 	}
 	if err := PinBucket(ctx, newBucket(existing, nil)); err != nil {

@@ -51,6 +51,16 @@ func CheckStreamLogAccess(ctx context.Context, name string) error {
 	return nil
 }
 
+// isLogOfDeletedTable reports whether name is that of a stream log whose table no longer exists.
+func (s *Snapshot) isLogOfDeletedTable(name string) bool {
+	var tableID uint64
+	if _, err := fmt.Sscanf(name, StreamLogPrefix+"%x-", &tableID); err != nil {
+		return false
+	}
+	_, exists := s.BucketByID(tableID)
+	return !exists
+}
+
 // isGuardedTable reports whether a request for b is a native request for a table.
 func isGuardedTable(ctx context.Context, b *pb.Bucket) bool {
 	isLinearizable := b.GetConflict() == pb.ConflictPolicy_CONFLICT_POLICY_LINEAR

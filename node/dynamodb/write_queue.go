@@ -153,10 +153,13 @@ func (r *request) leadGroupCommit(ctx context.Context, key queueKey) {
 	commitCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), r.node.Config.RequestTimeout)
 	defer cancel()
 	start := time.Now()
+	maxWrites := maxQueuedWrites
 	for attempt := 0; ; attempt++ {
 		// The group is chosen before the read, so that no write is evaluated on a read that precedes it.
-		attempted, err := r.tryCommit(commitCtx, r.queues.queuedWrites(key))
+		waiting := r.queues.queuedWrites(key)
+		attempted, err := r.tryCommit(commitCtx, waiting[:min(len(waiting), maxWrites)])
 		if errors.Is(err, errBacklogFull) && time.Since(start) < r.node.Config.RequestTimeout/2 {
+			maxWrites = max(1, len(attempted)/2) // the group's own records may exceed the limit on a value
 			workers.Sleep(commitCtx, hotPublishInterval)
 			continue
 		}
