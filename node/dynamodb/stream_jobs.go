@@ -18,15 +18,17 @@ import (
 const (
 	// streamPollInterval is the interval at which a node looks for new streams and updates the lag.
 	streamPollInterval = 500 * time.Millisecond
-	// standbyInterval is the average time between the passes of all nodes that are not responsible for a
-	// shard. They keep the stream moving if the responsible node is embedded without this adapter.
+	// A node that is not responsible for a shard makes a pass after standbyInterval times the number of
+	// members. This keeps the stream moving if the responsible node is embedded without this adapter.
 	standbyInterval = 30 * time.Second
 	// closedShardInterval is the pause between the passes that discard late records of a disabled stream.
 	closedShardInterval = 30 * time.Second
 	// orphanInterval is the pause between the checks whether a closed stream without a table has expired.
 	orphanInterval = time.Hour
-	// maxPublishingShards limits the pages that a node's publishers hold in memory.
+	// maxPublishingShards limits the pages that a node's publishers hold in memory. Under a memory limit, a
+	// node allows one page for each memoryPerPublisher bytes of its budget for receiving.
 	maxPublishingShards = 16
+	memoryPerPublisher  = 16 << 20
 )
 
 // streamJob is the set of a stream's publishers on this node.
@@ -39,7 +41,11 @@ type streamJob struct {
 func (a *api) runStreams(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	slots := make(chan struct{}, maxPublishingShards)
+	numSlots := maxPublishingShards
+	if budget := a.node.Memory.Receiving; budget > 0 {
+		numSlots = int(min(max(budget/memoryPerPublisher, 2), maxPublishingShards))
+	}
+	slots := make(chan struct{}, numSlots)
 	jobs := map[string]*streamJob{}
 	var seen *metadata.Snapshot
 	for workers.Sleep(ctx, streamPollInterval) {

@@ -27,7 +27,7 @@ func TestTransactionStepEncoding(t *testing.T) {
 		},
 	}
 	for field, value := range reflect.ValueOf(want.Change).Fields() {
-		if value.IsZero() {
+		if value.IsZero() && field.IsExported() { // the proposer sets the other fields
 			t.Errorf("the test does not cover Change.%s", field.Name)
 		}
 	}

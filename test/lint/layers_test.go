@@ -217,7 +217,8 @@ var nodePackages = []string{
 	"node/telemetry/diagnostics", "node/topology/consensus", "node/admission", "node/peers", "node/replica",
 	"node/heartbeat", "node/security", "node/handoff", "node/activity", "node/indexing", "node/replag",
 	"node/topology", "node/transaction", "node/kv", "node/admin", "node", "node/console", "node/httpapi",
-	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb",
+	"node/dynamodb/attr", "node/dynamodb/expr", "node/dynamodb/sigv4", "node/dynamodb/table", "node/dynamodb/stream",
+	"node/dynamodb",
 }
 
 // testHelpers lists the package trees that support tests. They may import any layer, and only tests

@@ -73,7 +73,7 @@ var jsonFieldsByType = map[reflect.Type]string{
 	reflect.TypeFor[client.Placement](): "id name zone liveness owner guardian",
 	reflect.TypeFor[client.Bucket](): "name id? n next_n? datacenters? next_datacenters? r w conflict durability " +
 		"ttl_ms rpo_ms? rto_ms? created? altered? items?Counted bytes?Counted restoring? restore_missing? internal? " +
-		"schema? shared_group?",
+		"schema? shared_group? deleted_items?",
 	reflect.TypeFor[client.BucketDefaults](): "n datacenters? r w",
 	reflect.TypeFor[client.Hints]():          "hints missing",
 	reflect.TypeFor[client.HintStatus]():     "holder holder_id target target_id items bytes oldest_ms",
