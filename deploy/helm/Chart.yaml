@@ -2,5 +2,6 @@ apiVersion: v2
 name: starling
 description: Starling, a Dynamo-style quorum-replicated key-value database
 type: application
-version: 0.2.0
+version: 0.4.0
+appVersion: "0.4.0"
 kubeVersion: ">=1.28.0-0"

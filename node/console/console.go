@@ -73,6 +73,8 @@ type Options struct {
 	// ClusterName is the cluster name, and Node is the name of the local node.
 	ClusterName, Node string
 	Now               func() time.Time // defaults to time.Now
+	// Build is the version and commit of the local node, for the footer.
+	Build string
 }
 
 // console holds the state that the HTTP handlers share.

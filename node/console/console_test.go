@@ -480,3 +480,12 @@ func TestForms(t *testing.T) {
 		t.Error("the page shows forms that this client may not submit")
 	}
 }
+
+func TestFooterShowsBuild(t *testing.T) {
+	o := newFakeCluster(t, 3, 64).ConsoleOptions()
+	o.Build = "1.2.0 (0123456789ab)"
+	page := serveRequest(console.New(o), http.MethodGet, "/nodes").Body.String()
+	if !strings.Contains(page, "Starling "+o.Build) {
+		t.Errorf("the page lacks the version and commit:\n%s", page)
+	}
+}

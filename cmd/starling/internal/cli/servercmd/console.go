@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/console"
 	"github.com/starling-db/starling/node/dynamodb/table"
@@ -19,6 +20,7 @@ func NewConsole(inside node.Inside) http.Handler {
 		Cluster: c, Indexes: func(bucket string) console.Indexes { return c.Indexes(bucket) },
 		DescribeSchema: describeTable, IsEncrypted: inside.Private, User: inside.User,
 		EnforcePermissions: inside.Rights, Hosts: inside.Hosts, ClusterName: inside.Cluster, Node: inside.Node,
+		Build: node.Version + " (" + cmdenv.Revision() + ")",
 	})
 }
 
