@@ -3,16 +3,25 @@
 #   docker build -f deploy/Dockerfile -t starling:dev .     builds the binary in a container
 #   ./scripts/image                                         uses the local Go toolchain; pulls nothing
 #
-# Both methods use the final stage below, which scripts/image extracts from this file.
+# Both methods use the final stage below, which scripts/image extracts from this file. That script
+# also sets the build arguments VERSION and COMMIT, which scripts/version prints.
 
 FROM golang:1.26 AS build
 WORKDIR /src
 COPY go.mod go.sum ./
 RUN go mod download
 COPY . .
-RUN CGO_ENABLED=0 go build -trimpath -o /out/starling ./cmd/starling && mkdir /out/data
+ARG COMMIT
+RUN CGO_ENABLED=0 go build -trimpath -o /out/starling \
+    -ldflags "-X github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv.linkedRevision=$COMMIT" ./cmd/starling
+RUN mkdir /out/data /out/licenses && install -m 644 LICENSE /out/licenses && \
+    ./scripts/notices >/out/licenses/THIRD_PARTY_NOTICES
 
 FROM scratch
+ARG VERSION
+ARG COMMIT
+LABEL org.opencontainers.image.version=$VERSION org.opencontainers.image.revision=$COMMIT
+COPY --from=build /out/licenses /licenses
 COPY --from=build /out/starling /starling
 COPY --from=build --chown=65532:65532 /out/data /data
 USER 65532:65532

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"runtime"
 	"slices"
 	"strconv"
@@ -23,9 +22,16 @@ func (p platform) String() string { return p.os + "-" + p.arch }
 
 var platforms = []platform{{"linux", "amd64"}, {"linux", "arm64"}, {"darwin", "arm64"}, {"darwin", "amd64"}}
 
+// The variables that the linker sets.
+const (
+	versionSymbol = "github.com/starling-db/starling/node.Version"
+	commitSymbol  = "github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv.linkedRevision"
+)
+
 // release describes the version and commit being packaged.
 type release struct {
 	version    string
+	commit     string    // as `starling version` prints it
 	root       string    // repository root
 	commitTime time.Time // commit time, used as the timestamp of every file
 	scratchDir string    // temporary build directory
@@ -37,6 +43,11 @@ func newRelease(ctx context.Context, version string) (*release, error) {
 		return nil, fmt.Errorf("failed to read the commit time; packages must be built in a Git clone: %w", err)
 	}
 	r := &release{version: version, root: strings.TrimSpace(string(root))}
+	commit, err := commandOutput(ctx, r.root, nil, "./scripts/version", "--commit")
+	if err != nil {
+		return nil, err
+	}
+	r.commit = strings.TrimSpace(string(commit))
 	committed, err := commandOutput(ctx, r.root, nil, "git", "log", "-1", "--format=%ct")
 	if err != nil {
 		return nil, err
@@ -66,6 +77,11 @@ func (r *release) binaryPath(p platform) string {
 	return filepath.Join(r.scratchDir, p.String(), "starling")
 }
 
+// noticesPath returns the path of the third-party license notices for a platform.
+func (r *release) noticesPath(p platform) string {
+	return filepath.Join(r.scratchDir, p.String(), "notices")
+}
+
 // build compiles the binaries and runs the native one to generate manual pages and completions.
 func (r *release) build(ctx context.Context, targets []platform) error {
 	host := platform{runtime.GOOS, runtime.GOARCH}
@@ -74,17 +90,11 @@ func (r *release) build(ctx context.Context, targets []platform) error {
 	}
 	for _, p := range targets {
 		fmt.Fprintln(os.Stderr, "building for", p)
-		// Override the caller's Go environment so that the build is reproducible. Omitting debug
-		// information lets it share the build cache with scripts/test.
-		env := []string{"GOOS=" + p.os, "GOARCH=" + p.arch, "CGO_ENABLED=0", "GOFLAGS=", "GOWORK=off", "GOEXPERIMENT=", "GOAMD64=v1", "GOARM64=v8.0"}
-		if _, err := commandOutput(ctx, r.root, env, "go", "build", "-buildvcs=true",
-			"-trimpath", "-gcflags=all=-dwarf=false",
-			"-ldflags=-X github.com/starling-db/starling/node.Version="+r.version,
-			"-o", r.binaryPath(p), "./cmd/starling"); err != nil {
+		if err := r.compile(ctx, p); err != nil {
 			return err
 		}
 	}
-	env := []string{"SOURCE_DATE_EPOCH=" + strconv.FormatInt(r.commitTime.Unix(), 10)}
+	env := []string{"TZ=UTC", "SOURCE_DATE_EPOCH=" + strconv.FormatInt(r.commitTime.Unix(), 10)}
 	if _, err := commandOutput(ctx, r.scratchDir, env, r.binaryPath(host), "man", "man"); err != nil {
 		return err
 	}
@@ -97,53 +107,26 @@ func (r *release) build(ctx context.Context, targets []platform) error {
 			return err
 		}
 	}
-	if err := r.writeLicenses(ctx); err != nil {
-		return err
-	}
 	return os.WriteFile(filepath.Join(r.scratchDir, "starling.yaml"), generateConfigFile(), 0o644)
 }
 
-// licenseFileRE matches the license and notice files of a module.
-var licenseFileRE = regexp.MustCompile(`(?i)^(licen[cs]e|copying|notice)`)
-
-// writeLicenses collects the licenses of all linked modules. Most must be distributed with the
-// binary.
-func (r *release) writeLicenses(ctx context.Context) error {
-	modules, err := commandOutput(ctx, r.root, nil, "go", "list", "-deps", "-f",
-		"{{with .Module}}{{if .Version}}{{.Path}}\t{{.Dir}}{{end}}{{end}}", "./cmd/starling")
+// compile writes a platform's binary and the license notices of the code in it.
+func (r *release) compile(ctx context.Context, p platform) error {
+	// Override the caller's Go environment so that the build is reproducible. An empty GOFLAGS would
+	// not override a value set with `go env -w`.
+	env := []string{
+		"GOOS=" + p.os, "GOARCH=" + p.arch, "CGO_ENABLED=0", "GOFLAGS=-mod=readonly", "GOWORK=off",
+		"GOEXPERIMENT=", "GOFIPS140=off", "GOAMD64=v1", "GOARM64=v8.0",
+	}
+	// With -buildvcs, the binary would change when the commit or one of its ancestors gets a tag.
+	ldflags := fmt.Sprintf("-ldflags=-X %s=%s -X %s=%s", versionSymbol, r.version, commitSymbol, r.commit)
+	if _, err := commandOutput(ctx, r.root, env, "go", "build", "-buildvcs=false", "-trimpath",
+		"-gcflags=all=-dwarf=false", ldflags, "-o", r.binaryPath(p), "./cmd/starling"); err != nil {
+		return err
+	}
+	notices, err := commandOutput(ctx, r.root, env, "./scripts/notices")
 	if err != nil {
 		return err
 	}
-	goroot, err := commandOutput(ctx, r.root, nil, "go", "env", "GOROOT")
-	if err != nil {
-		return err
-	}
-	lines := strings.Fields("Go\t" + string(goroot) + string(modules)) // module paths and cache paths contain no spaces
-	var all bytes.Buffer
-	written := map[string]bool{}
-	for i := 0; i+1 < len(lines); i += 2 {
-		module, dir := lines[i], lines[i+1]
-		if written[module] {
-			continue
-		}
-		entries, err := os.ReadDir(dir)
-		if err != nil {
-			return err
-		}
-		for _, e := range entries {
-			if e.IsDir() || !licenseFileRE.MatchString(e.Name()) {
-				continue
-			}
-			text, err := os.ReadFile(filepath.Join(dir, e.Name()))
-			if err != nil {
-				return err
-			}
-			fmt.Fprintf(&all, "==== %s: %s\n\n%s\n\n", module, e.Name(), bytes.TrimSpace(text))
-			written[module] = true
-		}
-		if !written[module] {
-			return fmt.Errorf("cannot distribute module %s: no license file in %s", module, dir)
-		}
-	}
-	return os.WriteFile(filepath.Join(r.scratchDir, "licences"), all.Bytes(), 0o644)
+	return os.WriteFile(r.noticesPath(p), notices, 0o644)
 }

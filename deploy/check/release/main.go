@@ -1,6 +1,6 @@
-// Command release builds the release packages: .deb, .rpm and a tarball for Linux, and a tarball
-// for macOS. The output is reproducible for a given commit and Go version. scripts/packages runs
-// it.
+// Command release builds the release packages: .deb, .rpm and a tarball for Linux, a tarball for
+// macOS, and the Helm chart. The output is reproducible for a given commit and Go version.
+// scripts/packages runs it.
 package main
 
 import (
@@ -11,6 +11,7 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"syscall"
 )
 
@@ -18,12 +19,17 @@ import (
 var versionRE = regexp.MustCompile(`^(0|[1-9]\d*)\.(0|[1-9]\d*)\.(0|[1-9]\d*)(-[0-9A-Za-z]+(\.[0-9A-Za-z]+)*)?$`)
 
 func main() {
-	if len(os.Args) != 2 || !versionRE.MatchString(os.Args[1]) {
-		fmt.Fprintln(os.Stderr, "usage: ./scripts/packages VERSION, such as 1.2.0 or 1.2.0-rc1")
+	if len(os.Args) < 2 || !versionRE.MatchString(os.Args[1]) {
+		fmt.Fprintln(os.Stderr, "usage: ./scripts/packages VERSION [PLATFORM...], with a version such as 1.2.0 or 1.2.0-rc1")
+		os.Exit(2)
+	}
+	targets, err := selectPlatforms(os.Args[2:])
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "packages:", err)
 		os.Exit(2)
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	dir, err := run(ctx, os.Args[1])
+	dir, err := run(ctx, os.Args[1], targets)
 	stop()
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "packages:", err)
@@ -32,14 +38,30 @@ func main() {
 	fmt.Println("Wrote the packages to", dir)
 }
 
-// run builds the packages for all platforms in dist/VERSION.
-func run(ctx context.Context, version string) (dir string, err error) {
+// selectPlatforms returns the named platforms, or all of them if names is empty.
+func selectPlatforms(names []string) ([]platform, error) {
+	if len(names) == 0 {
+		return platforms, nil
+	}
+	var selected []platform
+	for _, name := range names {
+		i := slices.IndexFunc(platforms, func(p platform) bool { return p.String() == name })
+		if i < 0 {
+			return nil, fmt.Errorf("unknown platform %q: want one of %v", name, platforms)
+		}
+		selected = append(selected, platforms[i])
+	}
+	return selected, nil
+}
+
+// run builds the packages in dist/VERSION.
+func run(ctx context.Context, version string, targets []platform) (dir string, err error) {
 	r, err := newRelease(ctx, version)
 	if err != nil {
 		return "", err
 	}
 	dir = filepath.Join(r.root, "dist", version)
-	return dir, r.writeTo(ctx, dir, platforms)
+	return dir, r.writeTo(ctx, dir, targets)
 }
 
 // writeTo builds the packages in a new directory, which appears only when they are all complete.
@@ -65,6 +87,9 @@ func (r *release) writeTo(ctx context.Context, dir string, targets []platform) (
 		if err := r.buildPackages(ctx, p, staging); err != nil {
 			return fmt.Errorf("%s: %w", p, err)
 		}
+	}
+	if err := r.writeChart(staging); err != nil {
+		return err
 	}
 	if err := writeChecksums(staging); err != nil {
 		return err

@@ -67,9 +67,15 @@ func (r *release) files(p platform) ([]file, error) {
 		},
 		{srcPath: inRepo("LICENSE"), installPath: "/usr/share/doc/starling/copyright", tarballPath: "LICENSE"},
 		{
-			srcPath: generated("licences"), installPath: "/usr/share/doc/starling/licenses-of-parts",
-			tarballPath: "licenses-of-parts",
+			srcPath: r.noticesPath(p), installPath: "/usr/share/doc/starling/THIRD_PARTY_NOTICES",
+			tarballPath: "THIRD_PARTY_NOTICES",
 		},
+	}
+	changelog := inRepo("CHANGELOG.md")
+	if _, err := os.Stat(changelog); !errors.Is(err, os.ErrNotExist) {
+		all = append(all, file{
+			srcPath: changelog, installPath: "/usr/share/doc/starling/CHANGELOG.md", tarballPath: "CHANGELOG.md",
+		})
 	}
 	if p.os == "linux" {
 		all = append(all,
@@ -116,7 +122,8 @@ func (r *release) buildPackages(ctx context.Context, p platform, dir string) err
 	if err := context.Cause(ctx); err != nil {
 		return err
 	}
-	if err := r.writeTarball(p, shipped, dir); err != nil || p.os != "linux" {
+	name := fmt.Sprintf("starling-%s-%s", r.version, p)
+	if err := r.writeTarball(filepath.Join(dir, name+".tar.gz"), name, shipped); err != nil || p.os != "linux" {
 		return err
 	}
 	for _, format := range []string{"deb", "rpm"} {
@@ -130,10 +137,9 @@ func (r *release) buildPackages(ctx context.Context, p platform, dir string) err
 	return nil
 }
 
-// writeTarball writes a platform's .tar.gz, with all files under one top-level directory.
-func (r *release) writeTarball(p platform, shipped []file, dir string) error {
-	name := fmt.Sprintf("starling-%s-%s", r.version, p)
-	return createFile(filepath.Join(dir, name+".tar.gz"), func(w io.Writer) error {
+// writeTarball writes a compressed tar file, with all files under one top-level directory.
+func (r *release) writeTarball(path, topDir string, shipped []file) error {
+	return createFile(path, func(w io.Writer) error {
 		gz := gzip.NewWriter(w)
 		archive := tar.NewWriter(gz)
 		for _, f := range shipped {
@@ -145,7 +151,7 @@ func (r *release) writeTarball(p platform, shipped []file, dir string) error {
 				return err
 			}
 			if err := archive.WriteHeader(&tar.Header{
-				Name: name + "/" + f.tarballPath, Mode: int64(f.mode), Size: int64(len(content)),
+				Name: topDir + "/" + f.tarballPath, Mode: int64(f.mode), Size: int64(len(content)),
 				ModTime: r.commitTime, Uname: "root", Gname: "root",
 			}); err != nil {
 				return err
@@ -162,7 +168,8 @@ func (r *release) writeTarball(p platform, shipped []file, dir string) error {
 func (r *release) buildPackage(format string, p platform, shipped []file, dir string) error {
 	info := &nfpm.Info{
 		Name: "starling", Version: r.version, Platform: p.os, Arch: p.arch, MTime: r.commitTime,
-		Description: "Leaderless, quorum-replicated key-value database", Section: "database", Priority: "optional",
+		Description: "Leaderless, quorum-replicated key-value database\nBuilt from commit " + r.commit + ".",
+		Section:     "database", Priority: "optional",
 		License: "Apache-2.0", Homepage: "https://github.com/starling-db/starling", Maintainer: "The Starling authors",
 	}
 	info.Scripts = nfpm.Scripts{

@@ -5,6 +5,7 @@ import (
 	"compress/gzip"
 	"context"
 	"crypto/sha256"
+	"debug/buildinfo"
 	"errors"
 	"fmt"
 	"io"
@@ -13,6 +14,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -83,7 +85,7 @@ func TestReproducibleBuild(t *testing.T) {
 		}
 		return string(b)
 	}
-	if first, second := sums(packagesDir), sums(again); first != second || strings.Count(first, "\n") != 3 {
+	if first, second := sums(packagesDir), sums(again); first != second || strings.Count(first, "\n") != 4 {
 		t.Errorf("first\n%s\nthen\n%s", first, second)
 	}
 	cmd := exec.CommandContext(t.Context(), "sha256sum", "--check", "--strict", "SHA256SUMS")
@@ -223,6 +225,58 @@ func TestVersionSyntax(t *testing.T) {
 	} {
 		if versionRE.MatchString(text) != valid {
 			t.Errorf("%q: want %v", text, valid)
+		}
+	}
+}
+
+func TestSelectPlatforms(t *testing.T) {
+	for names, want := range map[string]string{
+		"":            "[linux-amd64 linux-arm64 darwin-arm64 darwin-amd64]",
+		"linux-arm64": "[linux-arm64]",
+	} {
+		got, err := selectPlatforms(strings.Fields(names))
+		if err != nil || fmt.Sprint(got) != want {
+			t.Errorf("%q: got %v, %v; want %s", names, got, err, want)
+		}
+	}
+	if _, err := selectPlatforms([]string{"linux-amd64", "linux"}); err == nil {
+		t.Error("an unknown platform was accepted")
+	}
+}
+
+// TestLinkedModules checks that every dependency in the binary has a notice, and that the main
+// module has no version, which Go would derive from Git tags.
+func TestLinkedModules(t *testing.T) {
+	info, err := buildinfo.ReadFile(filepath.Join(unpackedDebDir, "usr/bin/starling"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if info.Main.Version != "(devel)" || len(info.Deps) == 0 {
+		t.Errorf("got version %s with %d dependencies", info.Main.Version, len(info.Deps))
+	}
+	notices, err := os.ReadFile(filepath.Join(unpackedDebDir, "usr/share/doc/starling/THIRD_PARTY_NOTICES"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	titles := []string{"==== Go: LICENSE", ": zstd/internal/xxhash/LICENSE.txt"}
+	for _, module := range info.Deps {
+		titles = append(titles, "==== "+module.Path+"@"+module.Version+": ")
+	}
+	for _, title := range titles {
+		if !strings.Contains(string(notices), title) {
+			t.Errorf("the notices lack %q", title)
+		}
+	}
+}
+
+func TestMetadataNamesVersionAndCommit(t *testing.T) {
+	for pattern, text := range map[string]string{
+		`(?s)Version: 1\.2\.0~rc1\n.*commit [0-9a-f]{12}`: mustRun(t, nil, "dpkg-deb", "--field", packagePath("deb")),
+		`(?s)version: "1\.2\.0-rc1"\nappVersion: "1\.2\.0-rc1".*revision: "[0-9a-f]{12}`: mustRun(t, nil,
+			"tar", "-xzOf", packagePath("tgz"), "starling/Chart.yaml"),
+	} {
+		if !regexp.MustCompile(pattern).MatchString(text) {
+			t.Errorf("no match for %s in:\n%s", pattern, text)
 		}
 	}
 }
