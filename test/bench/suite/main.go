@@ -53,9 +53,12 @@ func exitCode(err error) int {
 }
 
 const help = `Benchmark a cluster of real processes on loopback. Runs are interleaved with those of other stores,
-and the last table compares the medians with their targets. Targets that are relative to a release
-are evaluated only with --release; they are meant for a build of release 0.2. Rows marked as
-"reference" do not affect the exit code.
+and the last table compares the medians with their targets. Rows marked as "reference" do not affect
+the exit code.
+
+--release checks for regressions against another starling binary. In the ycsb, bulk and size suites,
+each measurement may use at most 1.1 times that binary's server CPU time per operation, and must
+reach 0.85 times its throughput.
 
 --suite ycsb runs YCSB workloads A, B and C and the update-only workload W. The other stores are a
 minimal baseline ("floor"), and Redis, NATS and etcd if they are installed.

@@ -38,6 +38,7 @@ func TestUsageErrors(t *testing.T) {
 		{"--starling", "s", "--suite", "bulk", "--small-rows", "0"},
 		{"--starling", "s", "--suite", "bulk", "--only", "pebble", "--measure", "import"},
 		{"--starling", "s", "--suite", "bulk", "--only", "pebble", "--profile", "p"},
+		{"--starling", "s", "--suite", "size", "--release", "r", "--only", "starling"},
 		{"--starling", "s", "--suite", "size", "--items", "10"},
 		{"--starling", "s", "--suite", "size", "--overwrites", "-1"},
 	} {

@@ -77,7 +77,7 @@ func (o *options) addCommonFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&o.suite, "suite", ycsbSuite, "suite to run: ycsb, bulk, size, growth, queue or endurance")
 	f.StringVar(&o.starlingBinary, "starling", "", "path of the starling binary (default: built by the script)")
-	f.StringVar(&o.releaseBinary, "release", "", `path of another starling binary to measure as the store "release"`)
+	f.StringVar(&o.releaseBinary, "release", "", `starling binary to check for regressions against (the store "release")`)
 	f.StringSliceVar(&o.settings, "setting", nil,
 		"extra server setting for the current build, such as --item-cache-bytes=200MiB (repeatable)")
 	f.StringSliceVar(&o.releaseSettings, "release-setting", nil, "extra server setting for the release (repeatable)")

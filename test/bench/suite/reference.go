@@ -167,6 +167,9 @@ func (o *options) resolveStores() error {
 			o.stores = append(o.stores, name)
 		}
 	}
+	if o.releaseBinary != "" && !slices.Contains(o.stores, storeRelease) {
+		return usagef("--release requires the store %s, which --only excludes", storeRelease)
+	}
 	return nil
 }
 

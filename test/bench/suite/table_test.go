@@ -3,6 +3,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -79,26 +80,23 @@ func TestEvaluateAllTargets(t *testing.T) {
 func TestTargetsRelativeToRelease(t *testing.T) {
 	// The release runs 1,000 operations per second and uses 100 CPU-seconds per million.
 	for _, c := range []struct {
-		name, relation string
-		met, missed    float64
+		cpu, perSecond float64
+		regressed      bool
 	}{
-		{"a", "<=", 100, 101}, {"b", "<=", 100, 101}, {"c", "<=", 100, 101}, {"w", "<=", 80, 81},
-		{batchGet, "<=", 60, 61}, {uniformRead, "<=", 60, 61}, {uniformUpdate, "<=", 60, 61},
-		{smallLoad, ">=", 2500, 2499}, {largeLoad, ">=", 2500, 2499}, {fileImport, ">=", 3000, 2999},
+		{100, 1000, false}, {50, 2000, false}, {110, 850, false}, {111, 1000, true}, {100, 849, true},
 	} {
-		for value, wantMissed := range map[float64]bool{c.met: false, c.missed: true} {
-			own := makeStep(storeStarling, c.name, 1, value)
-			if c.relation == ">=" {
-				own = makeStep(storeStarling, c.name, 1, 100)
-				own.Report.Result.Total.PerSecond = value
-			}
-			r := round{Measurements: []measurement{own, makeStep(storeRelease, c.name, 1, 100)}}
+		for _, name := range slices.Concat(allWorkloads, bulkMeasurements, sizeMeasurements) {
+			own := makeStep(storeStarling, name, 1, c.cpu)
+			own.Report.Result.Total.PerSecond = c.perSecond
+			r := round{Measurements: []measurement{own, makeStep(storeRelease, name, 1, 100)}}
 			rows := evaluateAllTargets([]round{r})
-			if anyTargetMissed(rows) != wantMissed || !strings.Contains(renderTargets(rows[:1]), c.relation) {
-				t.Errorf("%s at %g: want missed = %t:%s", c.name, value, wantMissed, renderTargets(rows))
+			table := renderTargets(rows)
+			showsLimits := strings.Contains(table, "<= 1.1") && strings.Contains(table, ">= 0.85")
+			if anyTargetMissed(rows) != c.regressed || !showsLimits {
+				t.Errorf("%s with %+v:%s", name, c, table)
 			}
 			if rows := evaluateAllTargets([]round{withoutStore(storeRelease, r)}); anyTargetMissed(rows) {
-				t.Errorf("%s is missed without a release:%s", c.name, renderTargets(rows))
+				t.Errorf("%s is missed without a release:%s", name, renderTargets(rows))
 			}
 		}
 	}

@@ -12,23 +12,25 @@ type target struct {
 	metric     func(report) float64
 }
 
-// upperBounds lists the targets that the median of all runs must not exceed. The limits here and in
-// lowerBounds assume that --release is a build of release 0.2.
-var upperBounds = []target{
-	{"a", "server CPU relative to the release", 1, storeRelease, serverCPU},
-	{"b", "server CPU relative to the release", 1, storeRelease, serverCPU},
-	{"c", "server CPU relative to the release", 1, storeRelease, serverCPU},
-	{"w", "server CPU relative to the release", 0.8, storeRelease, serverCPU},
-	{batchGet, "server CPU relative to the release", 0.6, storeRelease, serverCPU},
-	{uniformRead, "server CPU relative to the release", 0.6, storeRelease, serverCPU},
-	{uniformUpdate, "server CPU relative to the release", 0.6, storeRelease, serverCPU},
-}
+// A measurement has regressed if its median ratio to the binary given by --release is beyond one of
+// these limits. Throughput gets more room, because it also varies with the disk and with other load.
+const (
+	maxCPURatio        = 1.1
+	minThroughputRatio = 0.85
+)
 
-// lowerBounds lists the targets that the median of all runs must reach.
-var lowerBounds = []target{
-	{smallLoad, "rows/s relative to the release", 2.5, storeRelease, opsPerSecond},
-	{largeLoad, "rows/s relative to the release", 2.5, storeRelease, opsPerSecond},
-	{fileImport, "rows/s relative to the release", 3, storeRelease, opsPerSecond},
+// The median of all runs must not exceed upperBounds, and must reach lowerBounds.
+var (
+	upperBounds = regressionTargets("server CPU relative to the release", maxCPURatio, serverCPU)
+	lowerBounds = regressionTargets("throughput relative to the release", minThroughputRatio, opsPerSecond)
+)
+
+// regressionTargets returns a target relative to the release for every measurement.
+func regressionTargets(label string, limit float64, metric func(report) float64) (targets []target) {
+	for _, name := range allMeasurements {
+		targets = append(targets, target{name, label, limit, storeRelease, metric})
+	}
+	return targets
 }
 
 // Absolute targets of the size suite. Each is evaluated once, rather than once per run.
