@@ -15,7 +15,9 @@ done
 GOFLAGS+=" -tags=starling_invariants"
 export GOFLAGS CGO_ENABLED=0
 
-# step NAME COMMAND... runs a command and prints its name and duration. It exits if the command fails.
+# step NAME COMMAND... runs a command and prints its name and duration. It exits if the command fails,
+# unless $failed_steps names a file in which to record the failure.
+failed_steps=
 step() {
   local name=$1 started=$SECONDS status=0
   shift
@@ -23,7 +25,9 @@ step() {
   "$@" </dev/null 2>&1 | tee -a "$scratch/log" || status=$?
   if [ "$status" -ne 0 ]; then
     echo "--- FAILED: $name ($((SECONDS - started)) s, status $status)" >&2
-    exit 1
+    [ -n "$failed_steps" ] || exit 1
+    echo "$name" >>"$failed_steps"
+    return
   fi
   echo "--- ok: $name ($((SECONDS - started)) s)"
 }

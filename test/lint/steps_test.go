@@ -13,7 +13,7 @@ import (
 	"github.com/starling-db/starling/test/long"
 )
 
-// fakeGo stands in for the go and chaos commands. It logs its arguments, and fails if they
+// fakeGo stands in for the go, chaos and soak commands. It logs its arguments, and fails if they
 // contain $FAIL.
 const fakeGo = `#!/bin/sh
 echo "$*" >>"$LOG"
@@ -21,20 +21,24 @@ case $* in
 *"$FAIL"*) exit 1 ;;
 'env CC') echo sh ;;
 'run ./test/long/list ci') printf '%s\n' './test/compat CI' './test/sim CI' ;;
-'run ./test/long/list rest') echo './node Rest' ;;
+'run ./test/long/list rest') printf '%s Rest\n' ./node ./node/kv ./cmd/c ./test/proctest ./test/chaos ./test/sim ./new ;;
+'run ./test/long/list fuzz'*) echo "./ring Fuzz$4" ;;
+*'Rest ./test/chaos') echo 'skipped: TestContainers: no Docker' ;;
+'list -C deploy/check ./...') printf '%s\n' check/helm check/kubernetes ;;
 'list ./...') printf '%s\n' ./node ./ring ;;
 list*) shift && printf '%s\n' "$@" ;;
 build* | 'test -c'*)
 	while [ "$1" != -o ]; do shift; done
 	case $2 in
-	*/chaos) cp "$0" "$2" ;;
+	*/chaos | */soak) cp "$0" "$2" ;;
+	*/report) printf '#!/bin/sh\ncat\n' >"$2" && chmod +x "$2" ;;
 	*) echo '#!/bin/sh' >"$2" && chmod +x "$2" ;;
 	esac ;;
 esac
 `
 
-// runScript runs a script with fakeGo, and returns the go commands that it ran.
-func runScript(t *testing.T, fail, script string, args ...string) (commands []string, err error) {
+// runScript runs a script with fakeGo, and returns the go commands that it ran and its output.
+func runScript(t *testing.T, fail, script string, args ...string) (commands []string, output string, err error) {
 	t.Helper()
 	const noop = "#!/bin/sh\n"
 	bin := t.TempDir()
@@ -49,10 +53,10 @@ func runScript(t *testing.T, fail, script string, args ...string) (commands []st
 	out, err := cmd.CombinedOutput()
 	t.Logf("%s:\n%s", script, out)
 	text, readErr := os.ReadFile(log)
-	if readErr != nil {
+	if readErr != nil && !os.IsNotExist(readErr) {
 		t.Fatal(readErr)
 	}
-	return strings.Split(string(text), "\n"), err
+	return strings.Split(string(text), "\n"), string(out), err
 }
 
 // TestScriptsRunEachStepOnce checks that .ci/run and `scripts/test --rest` each run their own steps
@@ -68,12 +72,13 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 			"-C test/dynamodb -run",
 		}},
 		{[]string{"scripts/test", "--rest"}, []string{
-			"list rest", "-run Rest ./node", "./test/sim -first 13", "-C deploy/check", "-C test/dynamodb -skip",
+			"list rest", "-run Rest ./node/kv", "./test/sim -first 13", "test -C deploy/check check/helm",
+			"test -C deploy/check ./kubernetes", "list fuzz 2/4", "-fuzz ^Fuzz3/4$", "-C test/dynamodb -skip",
 			"-cpu 1 -run ^Test", "-cpu 1 ./ring", "--duration 2m --purge --target processes", "-strict-figures",
 		}},
 	}
 	for _, s := range scripts {
-		commands, err := runScript(t, "no command", s.command[0], s.command[1:]...)
+		commands, _, err := runScript(t, "no command", s.command[0], s.command[1:]...)
 		if err != nil {
 			t.Fatalf("%s: %v", s.command, err)
 		}
@@ -87,7 +92,7 @@ func TestScriptsRunEachStepOnce(t *testing.T) {
 			}
 		}
 		for _, step := range s.steps {
-			if _, err := runScript(t, step, s.command[0], s.command[1:]...); err == nil {
+			if _, _, err := runScript(t, step, s.command[0], s.command[1:]...); err == nil {
 				t.Errorf("%s passed although %q failed", s.command, step)
 			}
 		}

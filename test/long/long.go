@@ -4,11 +4,14 @@ package long
 
 import "testing"
 
+// SkipReason is the message of a test that -short skips.
+const SkipReason = "long test: run it without -short"
+
 // Test skips a slow or timing-dependent test under -short.
 func Test(t testing.TB) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("long test: run it without -short")
+		t.Skip(SkipReason)
 	}
 }
 

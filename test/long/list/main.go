@@ -4,6 +4,11 @@
 //	go run ./test/long/list ci|rest
 //
 // Each line of the output has a package and a pattern for go test -run.
+//
+//	go run ./test/long/list fuzz K/N|PACKAGE|TARGET
+//
+// This form prints the Kth of N equal shares of the fuzz targets, or those with the given package or
+// name. Each line has a package and a target.
 package main
 
 import (
@@ -25,8 +30,16 @@ const ciFile = "test/long/ci.txt"
 
 func main() {
 	log.SetFlags(0)
+	if len(os.Args) == 3 && os.Args[1] == "fuzz" {
+		targets, err := selectFuzzTargets(os.DirFS("."), os.Args[2])
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println(strings.Join(targets, "\n"))
+		return
+	}
 	if len(os.Args) != 2 || os.Args[1] != "ci" && os.Args[1] != "rest" {
-		log.Fatal("usage: list ci|rest")
+		log.Fatal("usage: list ci|rest, or list fuzz K/N|PACKAGE|TARGET")
 	}
 	tests, rest, err := splitLongTests(os.DirFS("."))
 	if err != nil {
@@ -89,23 +102,7 @@ var testName = regexp.MustCompile(`^(Test|Fuzz|Example)`)
 // listLongTests returns the sorted long tests of the module in fsys, each as "./PACKAGE TEST".
 func listLongTests(fsys fs.FS) ([]string, error) {
 	packages := make(map[string]referenceGraph)
-	err := fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
-		switch {
-		case err != nil || name == ".":
-			return err
-		case entry.IsDir() && outsideModule(fsys, name):
-			return fs.SkipDir
-		case entry.IsDir() || path.Ext(name) != ".go" || path.Dir(name) == "test/long":
-			return nil
-		}
-		text, err := fs.ReadFile(fsys, name)
-		if err != nil {
-			return err
-		}
-		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
-		if err != nil {
-			return err
-		}
+	err := walkSources(fsys, func(name string, file *ast.File) error {
 		if !strings.HasSuffix(name, "_test.go") {
 			// Reject uses of -short in non-test files: other packages could call them, and the
 			// graph does not track references across packages.
@@ -133,6 +130,29 @@ func listLongTests(fsys fs.FS) ([]string, error) {
 	}
 	slices.Sort(tests)
 	return tests, err
+}
+
+// walkSources parses the Go files of the module in fsys, except for package long.
+func walkSources(fsys fs.FS, visit func(name string, file *ast.File) error) error {
+	return fs.WalkDir(fsys, ".", func(name string, entry fs.DirEntry, err error) error {
+		switch {
+		case err != nil || name == ".":
+			return err
+		case entry.IsDir() && outsideModule(fsys, name):
+			return fs.SkipDir
+		case entry.IsDir() || path.Ext(name) != ".go" || path.Dir(name) == "test/long":
+			return nil
+		}
+		text, err := fs.ReadFile(fsys, name)
+		if err != nil {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, text, parser.SkipObjectResolution)
+		if err != nil {
+			return err
+		}
+		return visit(name, file)
+	})
 }
 
 // outsideModule reports whether the pattern ./... skips a directory.
