@@ -1,0 +1,28 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          fetch-depth: 0 # the compatibility tests build earlier releases
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+          check-latest: true
+      - name: Install test dependencies and allow user namespaces
+        run: |
+          sudo apt-get update -q
+          sudo apt-get install -q -y --no-install-recommends nginx haproxy
+          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: .ci/run
