@@ -3,6 +3,7 @@ package node_test
 import (
 	"context"
 	"testing"
+	"time"
 
 	"google.golang.org/protobuf/proto"
 
@@ -125,4 +126,26 @@ func bucketIsEmpty(s *storage.Store, bucket uint64) bool {
 	start, end := storage.TokenRangeBounds(0, 1<<64-1)
 	items, _, err := s.Range(context.Background(), storage.RangeRequest{Bucket: bucket, Start: start, End: end, LimitItems: 10, LimitBytes: 1 << 20})
 	return err == nil && len(items) == 0
+}
+
+// A bucket's creation is acknowledged by a majority, so another node may not have heard of it.
+func TestNewBucketThroughNodeThatMissedIt(t *testing.T) {
+	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
+	c.SetLinkDelay(0, 2, 200*time.Millisecond)
+	ctx := t.Context()
+	create := func(name string) string {
+		if _, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}}); err != nil {
+			t.Fatal(err)
+		}
+		return name
+	}
+	if list, err := c.Admin(2).ListBuckets(ctx, &pb.ListBucketsRequest{Name: create("listed")}); len(list.GetBuckets()) != 1 {
+		t.Errorf("list: %v, %v", list, err)
+	}
+	if _, err := c.Admin(2).AlterBucket(ctx, &pb.AlterBucketRequest{Name: create("altered"), W: levelAll}); err != nil {
+		t.Errorf("alter: %v", err)
+	}
+	if _, err := c.Admin(2).DropBucket(ctx, &pb.DropBucketRequest{Name: create("dropped")}); err != nil {
+		t.Errorf("drop: %v", err)
+	}
 }

@@ -117,7 +117,7 @@ func New(o Options) *Service {
 	}
 	s.bucketHandler = &bucketHandler{
 		self: o.View.Self(), readiness: o.Status, log: o.Log, store: o.Store, metadataManager: o.Metadata, view: o.View,
-		peers: o.Peers, topologyHandler: s.topologyHandler,
+		buckets: o.Buckets, peers: o.Peers, topologyHandler: s.topologyHandler,
 	}
 	s.statusHandler = &statusHandler{
 		cfg: o.Config, self: o.View.Self(), readiness: o.Status, version: o.Version,
