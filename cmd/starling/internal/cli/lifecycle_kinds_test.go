@@ -29,7 +29,10 @@ type dataKind struct {
 	touchError    error
 }
 
-var tableKind = dataKind{bucket: "table", create: createIndexedTable, advance: advanceTable, check: checkTable}
+var tableKind = dataKind{
+	bucket: "table", create: createIndexedTable, advance: advanceTable, check: checkTable,
+	touchError: client.ErrInvalidArgument,
+}
 
 var dataKinds = []dataKind{
 	{bucket: "siblings", create: createWithPolicy("siblings"), advance: advanceSiblings, check: checkSiblings},

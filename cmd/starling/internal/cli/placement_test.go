@@ -57,6 +57,6 @@ func TestNewPlacementWhileNodeIsDown(t *testing.T) {
 
 		c.mustRunLines(t, "cluster remove n3", "bucket create same -n eu=3,us=2")
 		c.wantLine(t, "bucket create other -n us=2", cmdenv.ExitPrecondition, "changes are staged")
-		c.wantLine(t, "cluster plan", cmdenv.ExitOK, "remove n3")
+		c.wantLine(t, "cluster plan", cmdenv.ExitOK, "staged: n3")
 	})
 }
