@@ -129,7 +129,12 @@ func TestRestoreWaitsForDiskSpace(t *testing.T) {
 				if status := c.run(t, "backup", "status"); !strings.Contains(status.out+status.stderr, "MiB free") {
 					t.Errorf("the status does not name the cause: %+v", status)
 				}
-				disk.setFree(12 << 20) // the stated space, beyond 1.5 times the reserve
+				enough := int64(12 << 20) // the stated space, beyond 1.5 times the reserve
+				if name == "no space to write" {
+					// Ingesting over the first attempt's items can flush the memtable, which also holds the source.
+					enough += 7 << 20
+				}
+				disk.setFree(enough)
 				time.Sleep(20 * time.Second)
 				if got := c.run(t, "get", "39", "-b", "copy"); got.stderr != "" {
 					t.Errorf("%s\n%+v", got.stderr, c.run(t, "backup", "status"))
