@@ -61,7 +61,13 @@ func (d *smallDisk) setFree(free int64) {
 	d.lowestFree = free
 }
 
-const smallDiskReserve = 2 << 20
+const (
+	// As in production, the half reserve that background work leaves must exceed the memtable's contents,
+	// because ingesting a table can force a flush.
+	smallDiskReserve = 12 << 20
+	// backgroundFloor is the free space at which background work stops.
+	backgroundFloor = smallDiskReserve * 3 / 2
+)
 
 // withSmallDisk runs a test on one node whose bucket carts holds 4 MB.
 func withSmallDisk(t *testing.T, free int64, test func(*testing.T, cli, *client.Client, *smallDisk)) {
@@ -107,7 +113,7 @@ func (d *smallDisk) wantReserveIntact(t *testing.T, wantSorts int) {
 }
 
 func TestRestoreWaitsForDiskSpace(t *testing.T) {
-	for name, free := range map[string]int64{"no space to sort": 4 << 20, "no space to write": 8 << 20} {
+	for name, free := range map[string]int64{"no space to sort": backgroundFloor + 1<<20, "no space to write": backgroundFloor + 5<<20} {
 		t.Run(name, func(t *testing.T) {
 			withSmallDisk(t, free, func(t *testing.T, c cli, db *client.Client, disk *smallDisk) {
 				plan := c.run(t, "restore", "carts", "--at", "latest", "--to", "copy")
@@ -129,10 +135,9 @@ func TestRestoreWaitsForDiskSpace(t *testing.T) {
 				if status := c.run(t, "backup", "status"); !strings.Contains(status.out+status.stderr, "MiB free") {
 					t.Errorf("the status does not name the cause: %+v", status)
 				}
-				enough := int64(12 << 20) // the stated space, beyond 1.5 times the reserve
+				enough := int64(backgroundFloor + 9<<20) // the stated space
 				if name == "no space to write" {
-					// Ingesting over the first attempt's items can flush the memtable, which also holds the source.
-					enough += 7 << 20
+					enough += 7 << 20 // ingesting over the first attempt's items can flush the source's too
 				}
 				disk.setFree(enough)
 				time.Sleep(20 * time.Second)
@@ -146,7 +151,7 @@ func TestRestoreWaitsForDiskSpace(t *testing.T) {
 }
 
 func TestUndoLeavesDiskReserve(t *testing.T) {
-	withSmallDisk(t, 4<<20, func(t *testing.T, c cli, _ *client.Client, disk *smallDisk) {
+	withSmallDisk(t, backgroundFloor+1<<20, func(t *testing.T, c cli, _ *client.Client, disk *smallDisk) {
 		if r := c.run(t, "undo", "carts", "--from", "30s", "--to", "20s"); r.code == 0 || !strings.Contains(r.stderr, "MiB free") {
 			t.Errorf("exit %d: %s", r.code, r.stderr)
 		}
