@@ -55,7 +55,7 @@ func TestMonitoringPage(t *testing.T) {
 			script += "starling health --wait 1m --http-addr " + n.HTTP + "\n"
 		}
 		c.Restart(c.AllIndexes()...)
-		script += strings.Join(shellBlocks(t, monitoringPage), "")
+		script += "starling bucket create carts\n" + strings.Join(shellBlocks(t, monitoringPage), "")
 		c.runScript(dir, script+strings.ReplaceAll(inline, "NODE", c.Node(1).Client))
 		c.scrapeWithPrometheus(dir, configs[0]+configs[1])
 	})

@@ -136,6 +136,9 @@ func startRealCluster(t *testing.T) (*spawn.Cluster, *client.Client) {
 			t.Fatal(err)
 		}
 	}
+	if _, _, err := c.CreateBucket(ctx, client.Bucket{Name: "sessions", Conflict: client.ConflictLWW}); err != nil {
+		t.Fatal(err)
+	}
 	return cluster, c
 }
 
