@@ -137,3 +137,22 @@ func TestSchemasCountAgainstMetadataSize(t *testing.T) {
 		t.Errorf("after a drop: %v", err)
 	}
 }
+
+// Release 0.3 rejects a table's schema that has any of these settings.
+func TestNewTableSettingsNeedAllNodes(t *testing.T) {
+	c := bootstrapCluster(t, 3)
+	old := c.attributes(nodeID(1))
+	old.FeatureLevel = FeatureTableSettings - 1
+	if err := c.node(1).SetSelf(t.Context(), old); err != nil {
+		t.Fatal(err)
+	}
+	c.converge(t)
+	for setting, isNew := range map[string]bool{
+		`"Stream":{"ID":1}`: true, `"PointInTimeRecovery":false`: true, `"Encryption":{}`: true, `"Tags":{}`: false,
+	} {
+		err := swapSchema(t, c.node(0), "", `{"Format":"dynamodb/1",`+setting+`}`)
+		if errors.As(err, new(*UnsupportedFeatureError)) != isNew || !isNew && err != nil {
+			t.Errorf("%s: %v", setting, err)
+		}
+	}
+}
