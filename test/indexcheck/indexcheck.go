@@ -79,23 +79,35 @@ func Verify(s *storage.Store) (n int, _ error) {
 	return n, nil
 }
 
-// VerifyCounts is like Verify, but checks the numbers of indexed and skipped items. No record of an indexed
-// bucket may have been corrupt.
-func VerifyCounts(s *storage.Store) error {
+// VerifyCounts is like Verify, but checks the numbers of indexed and skipped items. corrupted lists the
+// records of s that have been corrupt. Each of them may be counted once more.
+func VerifyCounts(s *storage.Store, corrupted []storage.Key) error {
 	for id := range s.Indexes().Progress() {
 		want, err := recompute(s, id)
 		if err != nil {
 			return err
 		}
 		got, complete := s.Indexes().Counts(id)
-		var total int64
-		for _, n := range got {
-			total += n
+		var numCorrupted int64
+		for _, k := range corrupted {
+			if k.Bucket == id.Bucket {
+				numCorrupted++
+			}
 		}
-		if !complete || got[index.Indexed] != want.indexedItems || total != want.liveItems {
-			return fmt.Errorf("an index has the counts %v (complete: %t), but contains %d of %d items",
-				got, complete, want.indexedItems, want.liveItems)
+		if !complete || !want.allows(got, numCorrupted) {
+			return fmt.Errorf("an index has the counts %v (complete: %t), but contains %d of %d items; %d were corrupt",
+				got, complete, want.indexedItems, want.liveItems, numCorrupted)
 		}
 	}
 	return nil
+}
+
+// allows reports whether got misses no item and counts at most maxExtra others.
+func (want expectation) allows(got index.Counts, maxExtra int64) bool {
+	extra := -want.liveItems
+	for _, n := range got {
+		extra += n
+	}
+	extraIndexed := got[index.Indexed] - want.indexedItems
+	return 0 <= extraIndexed && extraIndexed <= extra && extra <= maxExtra
 }

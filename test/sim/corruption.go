@@ -164,7 +164,7 @@ func (in *injector) flipBits(ctx context.Context, s *storage.Store, f Fault, rng
 		}
 		k := keys[i]
 		digest, elsewhere := in.hasRedundantReplica(ctx, s, k, f.Nodes[0])
-		if !elsewhere || !in.markCorrupted(k) {
+		if !elsewhere || !in.markCorrupted(k, f.Nodes[0]) {
 			continue
 		}
 		if done, err := s.FaultInjector().InjectCorruptionIf(ctx, k, digest); err == nil && done {
@@ -175,16 +175,35 @@ func (in *injector) flipBits(ctx context.Context, s *storage.Store, f Fault, rng
 	return hit > 0
 }
 
-// markCorrupted records that an item is corrupted. It returns false if the item already was.
-func (in *injector) markCorrupted(k storage.Key) bool {
+// corruptRecord is the replica of an item that a fault has chosen to corrupt.
+type corruptRecord struct {
+	key  storage.Key
+	node int
+}
+
+// markCorrupted records that an item is corrupted on a node. It returns false if the item already was,
+// on any node.
+func (in *injector) markCorrupted(k storage.Key, node int) bool {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	name := string(storage.AppendKey(nil, k))
-	if in.corrupted[name] {
+	if _, ok := in.corrupted[name]; ok {
 		return false
 	}
-	in.corrupted[name] = true
+	in.corrupted[name] = corruptRecord{key: k, node: node}
 	return true
+}
+
+// corruptedKeys returns the items that markCorrupted has recorded for a node.
+func (in *injector) corruptedKeys(node int) (keys []storage.Key) {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	for _, record := range in.corrupted {
+		if record.node == node {
+			keys = append(keys, record.key)
+		}
+	}
+	return keys
 }
 
 // listKeys returns the keys in a node's store in order, regardless of ownership.

@@ -28,7 +28,7 @@ type injector struct {
 	diskWiped  map[int]bool // disk permanently lost
 	faultSpans []faultSpan  // when each fault was active
 	snapshots  map[int]diskSnapshot
-	corrupted  map[string]bool // items corrupted on some node
+	corrupted  map[string]corruptRecord // by encoded key
 	placement  *placement
 
 	diskLossTimes []time.Time
@@ -51,7 +51,7 @@ type faultSpan struct {
 
 func newInjector(c *cluster, p *Plan, t *trace, itemPlacement *placement) *injector {
 	return &injector{
-		c: c, plan: p, trace: t, corrupted: map[string]bool{}, placement: itemPlacement,
+		c: c, plan: p, trace: t, corrupted: map[string]corruptRecord{}, placement: itemPlacement,
 		everMembers: map[ring.NodeID]bool{},
 		cuts:        map[link]int{}, delays: map[link]time.Duration{},
 		heldDown: map[int]bool{}, diskWiped: map[int]bool{},

@@ -554,7 +554,7 @@ func (r *run) readDisk(i int, fs vfs.FS, owners map[history.Key][]string, includ
 	if err != nil {
 		return err
 	}
-	if err := indexcheck.VerifyCounts(s); err != nil {
+	if err := indexcheck.VerifyCounts(s, r.in.corruptedKeys(i)); err != nil {
 		return err
 	}
 	if r.indexes != nil {
