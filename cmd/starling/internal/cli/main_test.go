@@ -7,10 +7,12 @@ import (
 	"io"
 	"net"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
 	"testing"
+	"weak"
 
 	"go.uber.org/goleak"
 
@@ -56,17 +58,24 @@ func (c cli) run(t testing.TB, args ...string) runResult {
 	environ := append([]string{"HOME=/nowhere"}, c.environ...)
 	var dial func(context.Context, string) (net.Conn, error)
 	if c.cluster != nil {
-		dial = c.dial
+		// Cobra keeps completion functions, and thus the streams, in a global map. A strong reference
+		// would keep the memory of every test's cluster.
+		cluster := weak.Make(c.cluster)
+		dial = func(ctx context.Context, addr string) (net.Conn, error) {
+			return cli{cluster: cluster.Value()}.dial(ctx, addr)
+		}
 		environ = append(environ, "STARLING_ADDR="+strings.Join(c.cluster.Addrs(), ","))
 	}
 	ctx := c.ctx
 	if ctx == nil {
 		ctx = t.Context()
 	}
+	isTerminal := c.isTerminal
 	code := run(ctx, args, cmdenv.Streams{
 		In: strings.NewReader(c.stdin), Out: &out, Err: &errs, Environ: environ,
-		IsTerminal: func(io.Writer) bool { return c.isTerminal }, HumanReadable: c.humanReadable, Dial: dial,
+		IsTerminal: func(io.Writer) bool { return isTerminal }, HumanReadable: c.humanReadable, Dial: dial,
 	})
+	runtime.KeepAlive(c.cluster)
 	return runResult{code: code, out: out.String(), stderr: errs.String()}
 }
 
