@@ -18,7 +18,12 @@ import (
 // dialFirstNode connects to the first node of a cluster, which then receives all requests.
 func dialFirstNode(t *testing.T, c *memcluster.Cluster) *grpc.ClientConn {
 	t.Helper()
-	conn, err := grpc.NewClient("passthrough:///"+c.Nodes[0].Addr, grpc.WithContextDialer(c.DialDirect),
+	return dialMemoryNode(t, c, c.Nodes[0])
+}
+
+func dialMemoryNode(t *testing.T, c *memcluster.Cluster, n *memcluster.Node) *grpc.ClientConn {
+	t.Helper()
+	conn, err := grpc.NewClient("passthrough:///"+n.Addr, grpc.WithContextDialer(c.DialDirect),
 		grpc.WithTransportCredentials(insecure.NewCredentials()))
 	if err != nil {
 		t.Fatal(err)

@@ -6,47 +6,51 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/starling-db/starling/internal/testcluster"
 	"github.com/starling-db/starling/node/config"
 	pb "github.com/starling-db/starling/proto/starling/v1"
+	"github.com/starling-db/starling/test/memcluster"
 )
 
 // Large writes, reads and scans wait for memory quota, on owners and on other nodes. A request that
 // is not admitted in time fails as overloaded. Small requests never wait behind large ones.
 func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
+	synctest.Test(t, testLargeRequestsWaitForMemoryQuota)
+}
+
+func testLargeRequestsWaitForMemoryQuota(t *testing.T) {
 	const size = 2 << 20
-	c := newParallelCluster(t, testcluster.Options{Nodes: 4, Configure: func(_ int, cfg *config.Config) {
-		// Half of the request timeout is reserved for the reply.
-		cfg.MaxInFlightBytes, cfg.RequestTimeout = 16<<20, 4*time.Second
-	}})
+	c := memcluster.StartWith(t, func(cfg *config.Config) { cfg.MaxInFlightBytes = 16 << 20 }, "a", "a", "a", "a")
 	large, small := key("large", ""), key("small", "")
 	value := bytes.Repeat([]byte("v"), size)
-	calls := map[string]func(ctx context.Context, i int) error{
-		"put": func(ctx context.Context, i int) error {
-			_, err := c.KV(i).Put(ctx, &pb.PutRequest{Key: large, Value: value, Context: []byte("*")})
+	calls := map[string]func(ctx context.Context, kv pb.KVClient) error{
+		"put": func(ctx context.Context, kv pb.KVClient) error {
+			_, err := kv.Put(ctx, &pb.PutRequest{Key: large, Value: value, Context: []byte("*")})
 			return err
 		},
-		"batch put": func(ctx context.Context, i int) error {
-			_, err := c.KV(i).BatchPut(ctx, &pb.BatchPutRequest{Items: []*pb.BatchPutItem{{Key: key("other", ""), Value: value, Context: []byte("*")}}})
+		"batch put": func(ctx context.Context, kv pb.KVClient) error {
+			_, err := kv.BatchPut(ctx, &pb.BatchPutRequest{Items: []*pb.BatchPutItem{{Key: key("other", ""), Value: value, Context: []byte("*")}}})
 			return err
 		},
-		"get": func(ctx context.Context, i int) error {
-			got, err := c.KV(i).Get(ctx, &pb.GetRequest{Key: large})
+		"get": func(ctx context.Context, kv pb.KVClient) error {
+			got, err := kv.Get(ctx, &pb.GetRequest{Key: large})
 			if err == nil && len(got.GetVersions()[0].GetValue()) != size {
 				t.Error("get returns another value")
 			}
 			return err
 		},
-		"query": func(ctx context.Context, i int) error {
-			_, err := c.KV(i).Query(ctx, &pb.QueryRequest{PartitionKey: large.GetPartitionKey()})
+		"query": func(ctx context.Context, kv pb.KVClient) error {
+			_, err := kv.Query(ctx, &pb.QueryRequest{PartitionKey: large.GetPartitionKey()})
 			return err
 		},
-		"scan": func(ctx context.Context, i int) error {
-			stream, err := c.KV(i).Scan(ctx, &pb.ScanRequest{})
+		"scan": func(ctx context.Context, kv pb.KVClient) error {
+			stream, err := kv.Scan(ctx, &pb.ScanRequest{})
 			for err == nil {
 				_, err = stream.Recv()
 			}
@@ -56,28 +60,33 @@ func TestLargeRequestsWaitForMemoryQuota(t *testing.T) {
 			return err
 		},
 	}
-	c.put(0, &pb.PutRequest{Key: large, Value: value})
-	owners, others := c.Owners("", large.GetPartitionKey())
-	for _, i := range []int{owners[0], others[0]} {
-		release := c.Node(i).ExhaustMemoryQuota(t)
+	must(t, calls["put"](t.Context(), pb.NewKVClient(dialFirstNode(t, c))))
+	owners := c.Owners(t, large.GetPartitionKey())
+	other := slices.IndexFunc(c.Nodes, func(n *memcluster.Node) bool { return !slices.Contains(owners, n) })
+	for _, n := range []*memcluster.Node{owners[0], c.Nodes[other]} {
+		kv := pb.NewKVClient(dialMemoryNode(t, c, n))
+		synctest.Wait() // all owners have the last write
+		release := n.Real().ExhaustMemoryQuota(t)
 		var wait sync.WaitGroup
 		for what, call := range calls {
-			wait.Go(func() { wantReason(t, what, call(t.Context(), i), pb.Reason_REASON_OVERLOADED) })
+			wait.Go(func() { wantReason(t, what, call(t.Context(), kv), pb.Reason_REASON_OVERLOADED) })
 		}
 		wait.Wait()
-		c.put(i, &pb.PutRequest{Key: small, Value: []byte("v"), Context: []byte("*")})
-		if _, err := c.KV(i).Query(t.Context(), &pb.QueryRequest{PartitionKey: small.GetPartitionKey()}); err != nil {
+		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: small, Value: []byte("v"), Context: []byte("*")}); err != nil {
+			t.Errorf("a put of a small value: %v", err)
+		}
+		if _, err := kv.Query(t.Context(), &pb.QueryRequest{PartitionKey: small.GetPartitionKey()}); err != nil {
 			t.Errorf("a query of small values: %v", err)
 		}
 		release()
 		for what, call := range calls {
 			ctx, cancel := context.WithTimeout(t.Context(), callTimeout)
-			if err := call(ctx, i); err != nil {
+			if err := call(ctx, kv); err != nil {
 				t.Errorf("%s after the quota was released: %v", what, err)
 			}
 			cancel()
 		}
-		c.Node(i).ExhaustMemoryQuota(t)() // fails if a request leaked its quota
+		n.Real().ExhaustMemoryQuota(t)() // fails if a request leaked its quota
 	}
 }
 

@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"context"
 	"crypto/rand"
 	"net/http"
 	"os"
@@ -39,7 +40,9 @@ func newFaultyArchive(t testing.TB) (*faultys3.Server, func(int, *config.Config)
 // restoreWithoutRestart restores "carts" into "restored", and fails if any step has to be repeated.
 func (c *cluster) restoreWithoutRestart() {
 	c.t.Helper()
-	_, err := c.Admin(0).RestoreBucket(c.t.Context(), &pb.RestoreBucketRequest{Bucket: "carts", To: "restored", Apply: true})
+	ctx, cancel := context.WithTimeout(c.t.Context(), callTimeout) // the deadline limits the retries of S3 requests
+	defer cancel()
+	_, err := c.Admin(0).RestoreBucket(ctx, &pb.RestoreBucketRequest{Bucket: "carts", To: "restored", Apply: true})
 	must(c.t, err)
 	c.EventuallyWithin(10*testcluster.DefaultTimeout, "the bucket is restored", func() bool {
 		for _, r := range c.describeArchive(0).GetRestores() {
