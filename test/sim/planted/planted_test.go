@@ -139,17 +139,19 @@ func TestNothingPlanted(t *testing.T) {
 func TestPlantedInDynamoDB(t *testing.T) {
 	long.Test(t)
 	binary := buildTests(t, "node/dynamodb")
+	passes := map[string]bool{}
 	for _, b := range dynamoDBBugs {
 		if *onlyBug != "" && *onlyBug != b.Name {
 			continue
 		}
-		if failure := runTest(t, binary, b.DetectingTest, ""); failure != "" {
-			t.Errorf("%s fails with no bug enabled: %s", b.DetectingTest, failure)
-		} else if failure = runTest(t, binary, b.DetectingTest, b.Name); failure == "" {
-			t.Errorf("not caught: %s", b.Description)
-		} else {
-			t.Logf("%s: %s", b.Name, failure)
+		if !passes[b.DetectingTest] {
+			if failure := runTest(t, binary, b.DetectingTest, ""); failure != "" {
+				t.Errorf("%s fails with no bug enabled: %s", b.DetectingTest, failure)
+				continue
+			}
+			passes[b.DetectingTest] = true
 		}
+		t.Run(b.Name, func(t *testing.T) { wantCaughtByTest(t, binary, b) })
 	}
 }
 
