@@ -38,7 +38,7 @@ func TestWith32BitInt(t *testing.T) {
 	cmd.Env = append(cmd.Environ(), "GOARCH=386", "CGO_ENABLED=0")
 	out, err := cmd.CombinedOutput()
 	if bytes.Contains(out, []byte("exec format error")) {
-		t.Skip("this kernel does not run 386 binaries; add -exec=qemu-i386 to GOFLAGS")
+		t.Skip("this kernel does not run 386 binaries")
 	}
 	if err != nil {
 		t.Errorf("%v\n%s", err, out)
