@@ -3,6 +3,7 @@ package storage
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -28,6 +29,9 @@ type RangeRequest struct {
 	MaxItemBytes int
 	// KeysOnly omits the values, which still count toward the limits. The states must not be stored.
 	KeysOnly bool
+	// SkipCorrupt makes Range omit corrupt items, which are still queued for quarantine. The result
+	// then does not prove that an item is absent. It must not be combined with skipping dead items.
+	SkipCorrupt bool
 }
 
 // RangeItem is one item in the result of Range. Results include tombstones.
@@ -41,8 +45,8 @@ type RangeItem struct {
 }
 
 // Range returns the requested items in order from a consistent snapshot, and reports whether it
-// reached the end of the range. Like Get, it waits until the results are durable. It never skips an
-// item: an undecodable record fails the call with *CorruptRecordError.
+// reached the end of the range. Like Get, it waits until the results are durable. An undecodable
+// record fails the call with *CorruptRecordError, unless r.SkipCorrupt is set.
 func (s *Store) Range(ctx context.Context, r RangeRequest) (items []RangeItem, exhausted bool, err error) {
 	page, err := s.ReadPage(ctx, r, nil)
 	return page.Items, page.Exhausted, err
@@ -112,6 +116,9 @@ func (p *pageReader) readAll(ctx context.Context, bounds keyRange) error {
 	return e.walk(ctx, e.db, bounds.lower, bounds.upper, p.req.Reverse, func(it *pebble.Iterator) (bool, error) {
 		p.countSteps(it)
 		item, size, err := p.load(it)
+		if p.req.SkipCorrupt && errors.As(err, new(*CorruptRecordError)) {
+			return true, ctx.Err()
+		}
 		if err != nil || !p.page.Exhausted {
 			return false, err
 		}

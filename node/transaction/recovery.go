@@ -110,10 +110,11 @@ func (m *Manager) recoverOverdueLocks(ctx context.Context, s *recoverySweep) err
 }
 
 // recoverAbandonedRecords starts a recovery for each abandoned transaction record on this node.
+// It leaves a corrupt record to its other owners, or to a sweep after its repair.
 func (m *Manager) recoverAbandonedRecords(ctx context.Context, s *recoverySweep) error {
 	b, _ := m.opts.Metadata.Snapshot().TxnRecordBucket()
 	pause := budget.NewScanPacer(ctx)
-	for req := (storage.RangeRequest{Bucket: b.ID, LimitBytes: recordPageBytes}); ; {
+	for req := (storage.RangeRequest{Bucket: b.ID, LimitBytes: recordPageBytes, SkipCorrupt: true}); ; {
 		items, exhausted, err := m.opts.Store.Range(ctx, req)
 		for _, item := range items {
 			if r, ok := abandonedRecord(item, m.opts.Clock.Peek()); ok {
