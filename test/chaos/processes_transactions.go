@@ -5,6 +5,7 @@ package chaos
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"os"
 	"syscall"
 
@@ -51,6 +52,9 @@ func (p *processCluster) Inspect(ctx context.Context, i int) (in transactions.In
 		encoded, err := os.ReadFile(path)
 		if err == nil {
 			err = json.Unmarshal(encoded, &in) // fails until the file is complete
+		}
+		if in.Error != "" {
+			return in, errors.New(in.Error)
 		}
 		if err == nil || !workers.Sleep(ctx, pollInterval) {
 			return in, err

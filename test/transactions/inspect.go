@@ -40,6 +40,8 @@ type Inspection struct {
 	// IndexEntries and IndexError are the results of indexcheck.Verify. Only chaos tests set them.
 	IndexEntries int
 	IndexError   string
+	// Error is the error of Inspect in another process.
+	Error string
 }
 
 // Inspect scans the store of a member. It resolves no locks, and does not rely on the lock index.

@@ -16,9 +16,8 @@ import (
 func writeInspection(ctx context.Context, n *node.Node, path string) error {
 	in, err := transactions.Inspect(ctx, n.Store())
 	if err != nil {
-		return err
-	}
-	if in.IndexEntries, err = indexcheck.Verify(n.Store()); err != nil {
+		in.Error = err.Error()
+	} else if in.IndexEntries, err = indexcheck.Verify(n.Store()); err != nil {
 		in.IndexError = err.Error()
 	}
 	encoded, err := json.Marshal(in)
