@@ -16,6 +16,7 @@ import (
 	"github.com/starling-db/starling/node"
 	"github.com/starling-db/starling/node/config"
 	"github.com/starling-db/starling/node/console"
+	"github.com/starling-db/starling/test/long"
 )
 
 // browser follows links and forms on the HTTP port of a real node.
@@ -252,6 +253,7 @@ func TestEveryKeyCanBeOpened(t *testing.T) {
 }
 
 func TestLargeValuesEndAPage(t *testing.T) {
+	long.Test(t) // each page must read megabytes within the console's timeout
 	b := newBrowser(t, indexedBucket)
 	for i := range 4 {
 		b.put("b", "ann", fmt.Sprint(i), `{"s":"","n":1,"text":"`+strings.Repeat("x", 3<<20)+`"}`)
