@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -30,7 +31,7 @@ type RangeRequest struct {
 	// KeysOnly omits the values, which still count toward the limits. The states must not be stored.
 	KeysOnly bool
 	// SkipCorrupt makes Range omit corrupt items, which are still queued for quarantine. The result
-	// then does not prove that an item is absent. It must not be combined with skipping dead items.
+	// then does not prove that an item is absent. It cannot be combined with skipping dead items.
 	SkipCorrupt bool
 }
 
@@ -66,6 +67,9 @@ type RangePage struct {
 // toward r.LimitItems. The page is then no snapshot: each key is read at some time during the call.
 // The caller must not modify the bounds of the spans.
 func (s *Store) ReadPage(ctx context.Context, r RangeRequest, skip *deadspan.Options) (_ RangePage, err error) {
+	if r.SkipCorrupt && skip != nil {
+		return RangePage{}, fmt.Errorf("storage: skipping both corrupt and dead items: %w", errors.ErrUnsupported)
+	}
 	if err := s.engine.enterOp(); err != nil {
 		return RangePage{}, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"github.com/starling-db/starling/causal"
+	"github.com/starling-db/starling/internal/deadspan"
 )
 
 // TestRangeOracle compares Range with a map, using random buckets, bounds, limits and directions.
@@ -154,5 +155,17 @@ func TestReadsReportOversizedRecords(t *testing.T) {
 		}
 		_, _, err = s.Range(t.Context(), r)
 		wantTooLarge("range", err)
+	}
+}
+
+// A span proves that its keys are dead, so it must never cover a corrupt item.
+func TestSkipCorruptExcludesDeadSpans(t *testing.T) {
+	s, corrupt, _ := openWithQuarantinedItem(t, vfs.NewMem())
+	req := RangeRequest{Bucket: corrupt.Bucket, SkipCorrupt: true}
+	if items, exhausted, err := s.Range(t.Context(), req); err != nil || !exhausted || len(items) != 2 {
+		t.Errorf("Range = %d items, %t, %v; want the 2 intact items", len(items), exhausted, err)
+	}
+	if _, err := s.ReadPage(t.Context(), req, &deadspan.Options{}); !errors.Is(err, errors.ErrUnsupported) {
+		t.Errorf("ReadPage with spans returned %v, want ErrUnsupported", err)
 	}
 }
