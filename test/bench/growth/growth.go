@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 )
 
 // Axis is a dimension along which the data grows.
@@ -69,7 +70,7 @@ func allWork() []work {
 }
 
 // Measure fills a new cluster with data, and returns the cost of one run of each piece of work, by
-// name. Requests are averaged over repeats runs. After an error, it returns the costs measured so far.
+// name. Requests are averaged over up to repeats runs. After an error, it returns the costs so far.
 func Measure(ctx context.Context, cluster Cluster, size Size, repeats int) (map[string]Cost, error) {
 	conn, err := Connect(ctx, cluster)
 	if err != nil {
@@ -115,13 +116,28 @@ func (f *fixture) trial(ctx context.Context, w work, repeats int) (Cost, error) 
 	if err := sequence(w.before)(ctx, f); err != nil {
 		return Cost{}, err
 	}
-	cost, err := f.costOf(ctx, func() error {
-		return sequence(slices.Repeat([]step{w.run}, repeats)...)(ctx, f)
+	var runs int
+	cost, err := f.costOf(ctx, func() (err error) {
+		runs, err = f.repeat(ctx, w.run, repeats)
+		return err
 	})
 	if err != nil {
 		return Cost{}, err
 	}
-	return cost.per(repeats), sequence(w.after)(ctx, f)
+	return cost.per(runs), sequence(w.after)(ctx, f)
+}
+
+// repeat runs a step up to limit times, and returns the number of runs. It starts no run after a
+// second, because some requests, such as range deletes, wait for that long by design.
+func (f *fixture) repeat(ctx context.Context, run step, limit int) (runs int, err error) {
+	start := time.Now()
+	for {
+		err = run(ctx, f)
+		runs++
+		if err != nil || runs >= limit || time.Since(start) >= time.Second {
+			return runs, err
+		}
+	}
 }
 
 // sequence returns a step that runs the non-nil steps in order.

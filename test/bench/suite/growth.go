@@ -33,7 +33,7 @@ func (o *scalingOptions) addFlags(cmd *cobra.Command) {
 	f.IntVar(&o.size.Items, "base-items", 5000, "live items per bucket before growth")
 	f.IntVar(&o.size.Deleted, "base-deleted", 5000, "deleted items per bucket before growth")
 	f.IntVar(&o.size.Buckets, "base-buckets", 20, "other buckets before growth")
-	f.IntVar(&o.repeats, "repeats", 100, "requests per trial")
+	f.IntVar(&o.repeats, "repeats", 100, "maximum number of requests per trial, which ends after a second")
 	f.IntVar(&o.queue.Rate, "queue-rate", 200, "items per second")
 	f.IntVar(&o.queue.Batch, "queue-batch", 1, "items per request")
 	f.DurationVar(&o.queue.Duration, "queue-duration", 20*time.Minute, "duration of each queue's run")
