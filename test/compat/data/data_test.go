@@ -35,6 +35,7 @@ func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 		UnstartedNodes: []int{0, 1, 2, 3}, IgnoreUnrelatedGoroutines: true,
 		Configure: func(i int, o *config.Config) {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
+			o.ScrubRate = 0 // see checkScrub
 			configureArchive(dir, o)
 		},
 	})
@@ -121,6 +122,20 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	}
 	for _, i := range items {
 		checkItem(t, cl, i)
+	}
+	checkScrub(t, c)
+}
+
+// checkScrub checks that a scrub finds no corrupt record. It replaces the overdue background passes,
+// which would compete with the test's requests for the race detector's single thread.
+func checkScrub(t *testing.T, c *testcluster.Cluster) {
+	t.Helper()
+	for i := range numNodes {
+		found, err := c.Node(i).Store().MerkleTrees().Recount(t.Context(), storage.LeafRange{WholeStore: true},
+			func(int) error { return nil })
+		if err != nil || found.Items == 0 || found != (storage.RecountStats{Items: found.Items}) {
+			t.Errorf("scrub of %s: %+v, %v; want only intact items", nodeName(i), found, err)
+		}
 	}
 }
 
