@@ -57,6 +57,9 @@ type work struct {
 	before, run, after step
 	// once is set for work that cannot be repeated, or whose first run is of interest.
 	once bool
+	// swept is set for transactions. Periodic sweeps read their records and deleted locks, which adds to
+	// the cost of later work, so a trial has only one run.
+	swept bool
 	// growsWith holds the axes along which the cost is known to grow, each with its reason.
 	growsWith reasons
 }
@@ -95,7 +98,7 @@ func Measure(ctx context.Context, cluster Cluster, size Size, repeats int) (map[
 // measure returns the lowest cost of three trials, because cold caches and unrelated background work
 // can only add to a trial. Two quorum reads can each reach a replica whose caches are cold.
 func (f *fixture) measure(ctx context.Context, w work, repeats int) (Cost, error) {
-	if w.once || w.before != nil || w.after != nil {
+	if w.once || w.swept || w.before != nil || w.after != nil {
 		repeats = 1
 	}
 	lowest, err := f.trial(ctx, w, repeats)

@@ -37,7 +37,7 @@ func dataRequests() []work {
 			_, err := f.client.Put(ctx, "lww", key, nil, session)
 			return errors.Join(err, checkFound(f.client.Get(ctx, "lww", key, session)))
 		}},
-		{name: "Transactions.Transact", run: func(ctx context.Context, f *fixture) error {
+		{name: "Transactions.Transact", swept: true, run: func(ctx context.Context, f *fixture) error {
 			first := client.ItemRef{Bucket: "linear", Key: f.newKey()}
 			second := client.ItemRef{Bucket: "linear", Key: f.newKey()}
 			return errorOf(f.client.Transactions().Write(ctx, []client.Action{first.Add(1), second.Add(-1)}))

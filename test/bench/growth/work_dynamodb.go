@@ -61,7 +61,7 @@ func dynamoDBRequests() []work {
 		operation("UpdateItem", item+`,"UpdateExpression":"ADD n :n","ExpressionAttributeValues":{":n":{"N":"1"}}}`, ""),
 		operation("BatchGetItem", `{"RequestItems":{"table":{"Keys":[`+key+`]}}}`, wide),
 		operation("TransactGetItems", `{"TransactItems":[{"Get":`+item+`}}]}`, wide),
-		operation("TransactWriteItems", `{"TransactItems":[{"Put":`+table+`,"Item":`+key+`}}]}`, ""),
+		operation("TransactWriteItems", `{"TransactItems":[{"Put":`+table+`,"Item":`+key+`}}]}`, "").sweptLater(),
 		operation("DeleteItem", item+`}`, "").between(putItem.run, nil),
 		{name: "DynamoDB.BatchWriteItem", run: writeTable(putRequest, keys("new", pageItems))},
 

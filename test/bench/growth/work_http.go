@@ -39,6 +39,11 @@ func (w work) growing(r reasons) work {
 	return w
 }
 
+func (w work) sweptLater() work {
+	w.swept = true
+	return w
+}
+
 func httpRequests() []work {
 	const item = `"partition_key":"wide","sort_key":"x"`
 	acquire := route("POST", "leases/{key}", "linear", "?ttl=10m", "")
@@ -78,7 +83,8 @@ func httpRequests() []work {
 		route("GET", "leases/{key}", "linear", "", "").between(acquire.run, release.run),
 		route("PUT", "leases/{key}", "linear", "?token=TOKEN", "").between(acquire.run, release.run),
 
-		route("POST", "/v1/transactions/write", "", "", `{"actions":[{"op":"add","bucket":"linear",`+item+`,"delta":1}]}`),
+		route("POST", "/v1/transactions/write", "", "", `{"actions":[{"op":"add","bucket":"linear",`+item+`,"delta":1}]}`).
+			sweptLater(),
 		route("POST", "/v1/transactions/get", "", "", `{"items":[{"bucket":"linear",`+item+`}]}`),
 		route("GET", "/v1/transactions/tokens/{token}", "", "", ""),
 

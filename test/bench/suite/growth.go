@@ -75,7 +75,10 @@ func (s *suite) measureGrowth(ctx context.Context) (any, error) {
 		if err := runAndDecodeJSON(ctx, nil, s.opts.starlingBinary, "backup", "init", archive, "--key", key); err != nil {
 			return results, err
 		}
-		args := []string{"--repair-interval", "0", "--scrub-rate", "0", "--archive", archive, "--archive-key", key}
+		args := []string{
+			"--repair-interval", "0", "--scrub-rate", "0", "--archive", archive, "--archive-key", key,
+			"--slow-request", "1m", // otherwise the machine's load decides how many requests are listed
+		}
 		err := s.withProcessCluster(ctx, string(axis), args, func(c growth.Cluster) (err error) {
 			results[axis], err = growth.Measure(ctx, c, size, s.opts.scaling.repeats)
 			return err
