@@ -105,6 +105,7 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 		c.Start(i)
 	}
 	c.WaitReady()
+	checkScrub(t, c)
 	cl := c.Client()
 	c.Eventually("no hints are left", func() bool {
 		h, err := cl.Hints(t.Context())
@@ -123,7 +124,6 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	for _, i := range items {
 		checkItem(t, cl, i)
 	}
-	checkScrub(t, c)
 }
 
 // checkScrub checks that a scrub finds no corrupt record. It replaces the overdue background passes,
