@@ -96,13 +96,17 @@ func (f *fixture) load(ctx context.Context, size Size) error {
 		createBucket("siblings", client.ConflictSiblings),
 		createBucket("counter", client.ConflictCounter),
 		createBucket("small", client.ConflictLWW), put("small", liveKeys(pageItems)),
-		put("expiring", live), put("expiring", dead, client.TTL(time.Second)),
 		dynamoDB("CreateTable", indexedTable, ""),
-		writeTable(putRequest, live), writeTable(putRequest, dead), writeTable(deleteRequest, dead),
 	}
+	// Until Pebble compacts a deleted item, reads also step over its old value. The dead items come
+	// first, so that the number of live items does not decide where among them a flush falls.
 	for _, bucket := range []string{"lww", "linear", "merge"} {
-		steps = append(steps, put(bucket, live), put(bucket, dead), remove(bucket, dead))
+		steps = append(steps, put(bucket, dead), remove(bucket, dead))
 	}
+	steps = append(steps,
+		writeTable(putRequest, dead), writeTable(deleteRequest, dead), put("expiring", dead, client.TTL(time.Second)),
+		writeTable(putRequest, live), put("expiring", live), put("lww", live), put("linear", live), put("merge", live),
+	)
 	for i := range size.Buckets {
 		name := fmt.Sprint("other", i)
 		steps = append(steps, createBucket(name, client.ConflictLWW), put(name, liveKeys(pageItems)))
