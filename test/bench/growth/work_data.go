@@ -14,6 +14,10 @@ import (
 // firstKey is the first live key in the wide partition.
 var firstKey = liveKeys(1)[0]
 
+// rangeKeys holds the item that counts and range deletes find. Other requests overwrite their items
+// hundreds of times, and a range read steps over those versions until the memtable is flushed.
+var rangeKeys = keys("range", 1)
+
 func dataRequests() []work {
 	all := []work{
 		{name: "KV.Put, siblings", run: func(ctx context.Context, f *fixture) error {
@@ -74,8 +78,9 @@ func itemRequests(bucket string) []work {
 		}},
 		{name: "KV.BatchPut, " + bucket, run: put(bucket, batch)},
 		{name: "KV.BatchDelete, " + bucket, before: put(bucket, batch), run: remove(bucket, batch)},
-		{name: "KV.DeleteRange, " + bucket, before: put(bucket, batch), run: func(ctx context.Context, f *fixture) error {
-			return errorOf(f.client.DeleteRange(ctx, bucket, batch[0].Partition, client.RangeDelete{From: batch[0].Sort, To: batch[0].Sort}))
+		{name: "KV.DeleteRange, " + bucket, before: put(bucket, rangeKeys), run: func(ctx context.Context, f *fixture) error {
+			key := rangeKeys[0]
+			return errorOf(f.client.DeleteRange(ctx, bucket, key.Partition, client.RangeDelete{From: key.Sort, To: key.Sort}))
 		}},
 		{name: "KV.Query, first read, " + bucket, run: queryHead(bucket), once: true, growsWith: firstRead},
 		{name: "KV.Query, " + bucket, run: queryHead(bucket)},

@@ -29,6 +29,11 @@ func route(method, path, bucket, query, body string) work {
 	}}
 }
 
+// rangeRoute returns the work for a route that acts on the range of rangeKeys.
+func rangeRoute(method, path, bucket string) work {
+	return route(method, path, bucket, "?prefix=range", "").between(put(bucket, rangeKeys), nil)
+}
+
 func (w work) between(before, after step) work {
 	w.before, w.after = before, after
 	return w
@@ -58,8 +63,8 @@ func httpRequests() []work {
 		route("GET", "numbers/{key}", "linear", "?sort=x", ""),
 		route("GET", "items", "small", "?limit=10", ""),
 		route("GET", "query/{key}", "lww", "?limit=10", ""),
-		route("GET", "count/{key}", "lww", "?prefix=x", ""),
-		route("DELETE", "query/{key}", "lww", "?prefix=x", ""),
+		rangeRoute("GET", "count/{key}", "lww"),
+		rangeRoute("DELETE", "query/{key}", "lww"),
 		route("POST", "batch/put", "lww", "", `{"items":[{`+item+`,"value":"v"}]}`),
 		route("POST", "batch/get", "lww", "", `{"items":[{`+item+`}]}`),
 		route("POST", "batch/delete", "lww", "", `{"items":[{`+item+`}]}`),
@@ -70,12 +75,12 @@ func httpRequests() []work {
 		route("PUT", "sets/{key}/{element}", "merge", "", ""),
 		route("GET", "sets/{key}/{element}", "merge", "", ""),
 		route("DELETE", "sets/{key}/{element}", "merge", "", ""),
-		route("DELETE", "sets/{key}", "merge", "?prefix=x", ""),
+		rangeRoute("DELETE", "sets/{key}", "merge"),
 		route("GET", "sets/{key}", "merge", "?limit=10", ""),
 		route("PUT", "maps/{key}/{field}", "merge", "", "value"),
 		route("GET", "maps/{key}/{field}", "merge", "", ""),
 		route("DELETE", "maps/{key}/{field}", "merge", "", ""),
-		route("DELETE", "maps/{key}", "merge", "?prefix=x", ""),
+		rangeRoute("DELETE", "maps/{key}", "merge"),
 		route("GET", "maps/{key}", "merge", "?limit=10", ""),
 
 		acquire.between(nil, release.run),

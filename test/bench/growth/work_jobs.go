@@ -18,15 +18,15 @@ const itemsRemoved = "starling_purged_items_removed_total"
 
 // jobs returns the background jobs, and the requests that start them or depend on them.
 func jobs() []work {
+	join := func(ctx context.Context, f *fixture) error { return f.join(ctx) }
 	return slices.Concat(maintenanceJobs(), backupJobs(), []work{
-		{name: "Cluster.ApplyChanges, join", once: true, growsWith: copiesAllData, run: func(ctx context.Context, f *fixture) error {
-			return f.join(ctx)
-		}},
+		// The new node backs up its partitions soon after it joins, which must not count toward later work.
+		{name: "Cluster.ApplyChanges, join", run: join, after: fullBackup, once: true, growsWith: copiesAllData},
 	})
 }
 
 func maintenanceJobs() []work {
-	hundred := keys("new", 100)
+	hundred := keys("missed", 100)
 	// Startup work can continue after the node is ready.
 	restart := sequence(func(ctx context.Context, f *fixture) error { return f.restart(ctx) }, idle)
 	stop := func(_ context.Context, f *fixture) error { return f.cluster.Stop(lastNode) }
