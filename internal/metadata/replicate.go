@@ -182,6 +182,8 @@ func (c *Catalog) commit(ctx context.Context, op string, e *pb.BucketEntry) (*Bu
 // For a new bucket, this is the epoch in which its name was reserved. The call returns
 // errSuperseded if a member has a newer entry.
 func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntry, epoch *ring.Epoch) (*Bucket, error) {
+	// An entry that this node already has is committed as a quorum read, which needs only a majority.
+	waitForAll := e.GetDropped() || compareEntries(e, c.entry(e.GetBucket().GetName())) > 0
 	if err := c.mergeEntry(ctx, e); err != nil {
 		return nil, err
 	}
@@ -195,7 +197,7 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 	defer stopWaiting()
 	err := c.broadcast(waitCtx, t.liveOtherVoters, c.newEntryPusher(e, epoch.Number), func(a pushResult) bool {
 		if t.hasMajority() {
-			return false // a committed drop is waiting for the remaining members
+			return false // a committed change is waiting for the remaining members
 		}
 		if a.err == nil && (a.reply.GetRingChanges() || a.reply.GetEpoch() != epoch.Number) {
 			a.err = ErrEpochPending
@@ -214,8 +216,8 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 		}
 		merged = withIndexesAndSchemaOf(merged, remote)
 		t.ReceivedAcks++
-		if t.hasMajority() && e.GetDropped() {
-			time.AfterFunc(dropGracePeriod(ctx), stopWaiting)
+		if t.hasMajority() && waitForAll {
+			time.AfterFunc(commitGracePeriod(ctx), stopWaiting)
 			return false
 		}
 		return t.hasMajority()
@@ -234,10 +236,11 @@ func (c *Catalog) commitAtEpoch(ctx context.Context, op string, e *pb.BucketEntr
 	return newBucket(e, c.meta.Snapshot().Epoch), nil
 }
 
-// dropGracePeriod returns how long a committed drop waits for the other live members. A node
-// consults its peers about an unknown bucket but not about a known one, so until the drop arrives, it
-// mistakes a recreated bucket for the old one.
-func dropGracePeriod(ctx context.Context) time.Duration {
+// commitGracePeriod returns how long a committed change waits for the other live members, so that the
+// client's next request sees it through any of them. A node consults its peers only about an unknown
+// name. Until the change arrives, it omits a new bucket from lists, applies the old settings, and
+// mistakes a recreated bucket for the dropped one.
+func commitGracePeriod(ctx context.Context) time.Duration {
 	if deadline, ok := ctx.Deadline(); ok {
 		return min(time.Second, time.Until(deadline)/2)
 	}
