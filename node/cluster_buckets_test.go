@@ -2,6 +2,8 @@ package node_test
 
 import (
 	"context"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -128,15 +130,25 @@ func bucketIsEmpty(s *storage.Store, bucket uint64) bool {
 	return err == nil && len(items) == 0
 }
 
-// A bucket's creation is acknowledged by a majority, so another node may not have heard of it.
+// A bucket's creation needs only a majority, so another node may not have heard of it.
 func TestNewBucketThroughNodeThatMissedIt(t *testing.T) {
 	c := newParallelCluster(t, testcluster.Options{Nodes: 3})
 	c.SetLinkDelay(0, 2, 200*time.Millisecond)
 	ctx := t.Context()
+	var requests sync.WaitGroup
+	defer requests.Wait()
+	// create returns when a majority has the bucket, while the request still waits for node 2.
 	create := func(name string) string {
-		if _, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}}); err != nil {
-			t.Fatal(err)
-		}
+		requests.Wait()
+		requests.Go(func() {
+			if _, err := c.Admin(0).CreateBucket(ctx, &pb.CreateBucketRequest{Bucket: &pb.Bucket{Name: name}}); err != nil {
+				t.Error(err)
+			}
+		})
+		c.Eventually("a majority has "+name, func() bool {
+			list, _ := c.Admin(1).ListBuckets(ctx, &pb.ListBucketsRequest{})
+			return slices.ContainsFunc(list.GetBuckets(), func(b *pb.Bucket) bool { return b.GetName() == name })
+		})
 		return name
 	}
 	if list, err := c.Admin(2).ListBuckets(ctx, &pb.ListBucketsRequest{Name: create("listed")}); len(list.GetBuckets()) != 1 {
@@ -147,5 +159,9 @@ func TestNewBucketThroughNodeThatMissedIt(t *testing.T) {
 	}
 	if _, err := c.Admin(2).DropBucket(ctx, &pb.DropBucketRequest{Name: create("dropped")}); err != nil {
 		t.Errorf("drop: %v", err)
+	}
+	resize := replicationChange(create("resized"), 2)
+	if _, err := c.Admin(2).StageChanges(ctx, &pb.StageChangesRequest{Changes: []*pb.RingChange{resize}}); err != nil {
+		t.Errorf("stage: %v", err)
 	}
 }

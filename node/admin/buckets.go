@@ -59,17 +59,9 @@ func (s *bucketHandler) SetBucketDefaults(
 	return &pb.SetBucketDefaultsResponse{}, nil
 }
 
-// refreshIfUnknown asks other nodes about a bucket that may have just been created through one of them.
-func (s *bucketHandler) refreshIfUnknown(ctx context.Context, name string) {
-	snap := s.metadataManager.Snapshot()
-	if _, known := snap.Bucket(name); !known && name != "" && snap.Bootstrapped() {
-		s.buckets.RefreshCoalesced(ctx)
-	}
-}
-
 // AlterBucket updates the mutable settings of a bucket.
 func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequest) (*pb.AlterBucketResponse, error) {
-	s.refreshIfUnknown(ctx, req.GetName())
+	s.buckets.RefreshIfUnknown(ctx, req.GetName())
 	b, err := s.metadataManager.Catalog().Alter(ctx, req)
 	if err != nil {
 		return nil, rpcerr.FromBucketError(err)
@@ -80,7 +72,7 @@ func (s *bucketHandler) AlterBucket(ctx context.Context, req *pb.AlterBucketRequ
 // ListBuckets lists the named bucket, or all buckets sorted by name. It omits internal buckets.
 // It lists a stream log only if the request names it.
 func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequest) (*pb.ListBucketsResponse, error) {
-	s.refreshIfUnknown(ctx, req.GetName())
+	s.buckets.RefreshIfUnknown(ctx, req.GetName())
 	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, rpcerr.NotReady("%s", s.readiness.NotReadyReason())
@@ -106,7 +98,7 @@ func (s *bucketHandler) ListBuckets(ctx context.Context, req *pb.ListBucketsRequ
 
 // DropBucket removes a bucket. Each node deletes the data when it learns of the drop.
 func (s *bucketHandler) DropBucket(ctx context.Context, req *pb.DropBucketRequest) (*pb.DropBucketResponse, error) {
-	s.refreshIfUnknown(ctx, req.GetName())
+	s.buckets.RefreshIfUnknown(ctx, req.GetName())
 	if err := s.metadataManager.Catalog().Drop(ctx, req.GetName()); err != nil {
 		return nil, rpcerr.FromBucketError(err)
 	}

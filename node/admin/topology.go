@@ -49,11 +49,16 @@ type topologyHandler struct {
 func (s *topologyHandler) StageChanges(
 	ctx context.Context, req *pb.StageChangesRequest,
 ) (*pb.StageChangesResponse, error) {
-	snap := s.metadataManager.Snapshot()
 	if len(req.GetChanges())+len(req.GetWithdraw()) > ring.MaxMembers+metadata.MaxBuckets {
 		return nil, rpcerr.Invalid(pb.Reason_REASON_INVALID_ARGUMENT, "too many topology changes (maximum %d)",
 			ring.MaxMembers+metadata.MaxBuckets)
 	}
+	var buckets []string
+	for _, change := range req.GetChanges() {
+		buckets = append(buckets, change.GetBucket())
+	}
+	s.buckets.RefreshIfUnknown(ctx, buckets...)
+	snap := s.metadataManager.Snapshot()
 	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
 	changes := make([]*pb.RingChange, len(req.GetChanges()))
 	for i, requested := range req.GetChanges() {

@@ -89,6 +89,18 @@ func (c *BucketResolver) HasBucket(name string) bool {
 	return ok && b.Restore == nil
 }
 
+// RefreshIfUnknown asks other nodes about buckets that may have just been created through one of
+// them. It ignores empty names, and refreshes at most once.
+func (c *BucketResolver) RefreshIfUnknown(ctx context.Context, names ...string) {
+	snap := c.view.Snapshot()
+	for _, name := range names {
+		if _, known := snap.Bucket(name); !known && name != "" && snap.Bootstrapped() {
+			c.RefreshCoalesced(ctx)
+			return
+		}
+	}
+}
+
 // RefreshCoalesced blocks until a metadata refresh that started after the call has finished, or
 // until ctx is canceled. It reports whether that refresh reached a majority.
 func (c *BucketResolver) RefreshCoalesced(ctx context.Context) bool {
