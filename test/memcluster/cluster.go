@@ -12,14 +12,12 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
-	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/starling-db/starling/internal/testcluster/memnet"
 	"github.com/starling-db/starling/node"
@@ -116,8 +114,11 @@ func (c *Cluster) start(o node.Options) error {
 	}
 	o.Now = func() time.Time { return time.Now().Add(time.Duration(c.clockOffsetNanos.Load())) }
 	o.Listen = func(_, addr string) (net.Listener, error) {
-		if addr == cfg.ClientAddr {
+		switch addr {
+		case cfg.ClientAddr:
 			return c.listen(directPrefix+addr, addr), nil
+		case cfg.HTTPAddr, cfg.APIAddr:
+			return c.listenHTTP(addr)
 		}
 		return c.listen(addr, addr), nil
 	}
@@ -155,47 +156,6 @@ func (s *seededReader) Read(b []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.rng.Read(b)
-}
-
-// directPrefix is prepended to a client address to reach the node instead of its proxy.
-const directPrefix = "behind "
-
-// memListener is an in-memory listener that reports a configured address.
-type memListener struct {
-	*bufconn.Listener
-	addr
-}
-
-func (p memListener) Addr() net.Addr { return p.addr }
-
-type addr string
-
-func (addr) Network() string  { return "tcp" }
-func (a addr) String() string { return string(a) }
-
-func (c *Cluster) listen(name, at string) net.Listener {
-	p := memListener{bufconn.Listen(64 << 10), addr(at)}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.listeners[name] = p
-	return p
-}
-
-// Dial connects to a node, for client.DialWith.
-func (c *Cluster) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	c.mu.Lock()
-	p, ok := c.listeners[addr]
-	c.mu.Unlock()
-	if !ok {
-		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
-	}
-	return p.DialContext(ctx)
-}
-
-// DialDirect is like Dial but bypasses the node's proxy, which drops gRPC metadata. Intercept,
-// InterceptReplies and Calls do not see such connections.
-func (c *Cluster) DialDirect(ctx context.Context, addr string) (net.Conn, error) {
-	return c.Dial(ctx, directPrefix+addr)
 }
 
 // maxProbeDuration is the maximum duration of a memberlist probe, which can outlive shutdown.
