@@ -31,7 +31,7 @@ type Cluster interface {
 	Crash(node int) error
 	// Start restarts a node or, given the next unused number, starts a new one. It does not wait.
 	Start(node int) error
-	// SetRepairInterval changes --repair-interval for later restarts.
+	// SetRepairInterval changes --repair-interval for later restarts and new nodes.
 	SetRepairInterval(time.Duration)
 }
 

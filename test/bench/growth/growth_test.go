@@ -100,6 +100,8 @@ type memoryCluster struct {
 	archive *memarchive.Backend
 	options []node.Options           // by node number
 	running map[int]*memcluster.Node // by node number
+
+	repairInterval time.Duration
 }
 
 func startInMemory(t *testing.T) *memoryCluster {
@@ -125,7 +127,7 @@ func (c *memoryCluster) configureNewNode(o *node.Options) {
 	o.Config.Archive, o.Config.ArchiveKey = "memory", c.keyFile
 	o.Config.APIAddr = fmt.Sprintf("127.0.0.%d:7404", len(c.options)+1)
 	o.Config.Partitions = 8
-	o.Config.RepairInterval = 0
+	o.Config.RepairInterval = c.repairInterval
 	o.Config.ScrubRate = 0
 	c.options = append(c.options, *o)
 }
@@ -147,6 +149,7 @@ func (c *memoryCluster) Dial(ctx context.Context, addr string) (net.Conn, error)
 }
 
 func (c *memoryCluster) SetRepairInterval(d time.Duration) {
+	c.repairInterval = d
 	for i := range c.options {
 		c.options[i].Config.RepairInterval = d
 	}

@@ -2,7 +2,6 @@ package growth
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -137,7 +136,7 @@ func fullBackup(ctx context.Context, f *fixture) error {
 	return f.await(ctx, func() error {
 		archive, err := f.client.DescribeArchive(ctx)
 		if err == nil && (archive.FullBackup == nil || !archive.FullBackup.Done) {
-			return errors.New("the full backup has not finished")
+			return fmt.Errorf("the full backup has not finished: %+v", archive.FullBackup)
 		}
 		return err
 	})
