@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"net"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -138,5 +140,31 @@ func TestUnrestorableArchiveRaisesMetric(t *testing.T) {
 		must(t, err)
 		time.Sleep(2 * time.Minute)
 		want("new full backup", 0)
+	})
+}
+
+func TestFullBackupNamesNodeWithoutAntiEntropy(t *testing.T) {
+	configure := newArchiveConfigurer(t)
+	synctest.Test(t, func(t *testing.T) {
+		c := memcluster.StartWithOptions(t, func(o *node.Options) {
+			configure(0, &o.Config)
+			if o.Config.Name == "n2" {
+				o.Config.RepairInterval = 0
+			}
+		}, "default", "default")
+		// Only n1 accepts the request to enable backups.
+		cl, err := client.Open(t.Context(), c.Addrs(), client.DialWith(func(ctx context.Context, _ string) (net.Conn, error) {
+			return c.Dial(ctx, c.Nodes[0].Addr)
+		}))
+		must(t, err)
+		defer func() { must(t, cl.Close()) }()
+		must(t, cl.SetArchiving(t.Context(), true))
+		time.Sleep(2 * time.Minute)
+		got, err := cl.DescribeArchive(t.Context())
+		must(t, err)
+		p := got.FullBackup
+		if p.Done || !strings.HasPrefix(p.Problem, "node n2: ") || !strings.Contains(p.Problem, "--repair-interval 0") {
+			t.Errorf("want a full backup that waits for n2's anti-entropy, got %+v", p)
+		}
 	})
 }

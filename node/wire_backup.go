@@ -25,6 +25,6 @@ func backupConfig(c config.Config) backup.Config {
 		ArchiveKeyFile: c.ArchiveKey, ArchiveCAFile: c.ArchiveCA,
 		ArchiveCredentialsFile: c.ArchiveCredentials, ArchiveCredentialsSource: c.ArchiveCredentialsSource,
 		ArchiveInterval: c.ArchiveInterval, ObjectLockDuration: c.ArchiveLock, MaxSpoolBytes: int64(c.ArchiveSpool),
-		FullBackupInterval: c.BaseInterval, RepairWindow: c.RepairWindow,
+		FullBackupInterval: c.BaseInterval, RepairWindow: c.RepairWindow, RepairInterval: c.RepairInterval,
 	}
 }

@@ -18,6 +18,7 @@ type Config struct {
 	MaxSpoolBytes            int64         // maximum bytes on disk that await upload
 	FullBackupInterval       time.Duration // interval between full backups
 	RepairWindow             Schedule      // time of day during which anti-entropy may run
+	RepairInterval           time.Duration // 0 if automatic anti-entropy is disabled
 }
 
 // Schedule is a time window that recurs daily.

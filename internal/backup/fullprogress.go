@@ -99,6 +99,8 @@ func (f *fullBackupRunner) publishProgress(records backupRecords, failure error)
 	case r.Pending == 0:
 	case failure != nil:
 		r.Problem = failure.Error()
+	case f.opts.Config.RepairInterval == 0:
+		r.Problem = "anti-entropy must verify the replicas first, but is disabled (--repair-interval 0)"
 	case !window.Contains(f.opts.Now()):
 		r.Problem = fmt.Sprintf(
 			"anti-entropy must verify the replicas first, and runs only during --repair-window %s", window)
