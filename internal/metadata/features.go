@@ -72,8 +72,11 @@ const (
 	// before it deletes its replica.
 	FeatureHandover uint32 = 11
 
+	// FeatureLossRecords means that the cluster metadata records each accepted loss of data.
+	FeatureLossRecords uint32 = 12
+
 	// CurrentFeatureLevel is the feature level of this release.
-	CurrentFeatureLevel = FeatureHandover
+	CurrentFeatureLevel = FeatureLossRecords
 )
 
 // UnsupportedFeatureError lists the nodes whose release does not support a required feature.
