@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/starling-db/starling/internal/metadata"
+	"github.com/starling-db/starling/internal/security/auth"
 	"github.com/starling-db/starling/node/telemetry"
 	"github.com/starling-db/starling/ring"
 )
@@ -49,6 +50,12 @@ func (b *APIBackend) homeOwners(epoch *ring.Epoch, owners []ring.NodeID) []ring.
 // bucket.StreamIndex, and that the bucket has the given schema.
 func (b *APIBackend) MembersWithoutStream(ctx context.Context, bucket *metadata.Bucket, schema string) []string {
 	return b.node.indexes.MembersWithout(ctx, bucket.ID, bucket.StreamIndex.ID, schema)
+}
+
+// CheckStreamRead returns an error unless the caller may read all items of a table, which may have been
+// deleted. tableID is the ID of its bucket.
+func (b *APIBackend) CheckStreamRead(ctx context.Context, table string, tableID uint64) error {
+	return b.CheckRequest(ctx, auth.StreamReadMethod, auth.StreamReadRequest{Table: table, TableID: tableID})
 }
 
 // streamLag is the largest publication lag among the DynamoDB stream shards that a node publishes.

@@ -49,7 +49,7 @@ func (b *auditRateLimiter) allow(user string, now time.Time) bool {
 func (g *Gate) auditRefusal(ctx context.Context, method string, req any, cause error) {
 	if strings.HasPrefix(method, "/"+pb.KV_ServiceDesc.ServiceName+"/") ||
 		strings.HasPrefix(method, "/"+pb.Transactions_ServiceDesc.ServiceName+"/") ||
-		method == pb.Indexes_QueryIndex_FullMethodName ||
+		method == pb.Indexes_QueryIndex_FullMethodName || method == auth.StreamReadMethod ||
 		!g.refusalLogLimiter.allow(CallerName(ctx), g.opts.Now()) {
 		return
 	}

@@ -12,7 +12,6 @@ import (
 
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/stream"
-	pb "github.com/starling-db/starling/proto/starling/v1"
 )
 
 const (
@@ -35,7 +34,7 @@ type shardReader struct {
 
 // openShard checks the permission to read a stream, which is that of scanning its table.
 func (r *request) openShard(ctx context.Context, l *streamLog, at stream.Position) (*shardReader, error) {
-	if err := r.node.CheckRequest(ctx, pb.KV_Scan_FullMethodName, &pb.ScanRequest{Bucket: l.Table}); err != nil {
+	if err := r.node.CheckStreamRead(ctx, l.Table, l.TableID); err != nil {
 		return nil, err
 	}
 	head, err := r.readHead(r.node.PreauthorizedContext(ctx), l, at.Shard)

@@ -59,6 +59,8 @@ func (e *DeniedError) advice() string {
 		return "an administrator can grant it on the buckets that the request uses"
 	case m.Bucket == "":
 		return "to grant it, run: " + grant()
+	case m.IsDropped:
+		return "the data belongs to a dropped bucket, which only its own grants and name patterns cover"
 	case m.BucketID == 0:
 		return "the bucket does not exist, so ask an administrator to create it"
 	case strings.Contains(m.Bucket, "*"):

@@ -19,6 +19,8 @@ type Requirement struct {
 	// Bucket is empty for cluster-wide permissions. BucketID is 0 if the bucket does not exist.
 	Bucket   string
 	BucketID uint64
+	// IsDropped is true if BucketID is that of a dropped bucket, which no new grant can name.
+	IsDropped bool
 	// Partition is the partition key that the call accesses. WholeBucket is true if the call may
 	// access any partition.
 	Partition   []byte

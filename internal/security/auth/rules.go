@@ -197,6 +197,24 @@ func uploadRule(u UploadRequest, check *permissionCheck) {
 	})
 }
 
+// StreamReadMethod is the method name under which reads of a DynamoDB stream are authorized. It is not
+// a real gRPC method. Its request type is StreamReadRequest.
+const StreamReadMethod = "ReadStream"
+
+// StreamReadRequest identifies the table whose items a stream holds. A stream outlives its table, so
+// the name alone could refer to another table.
+type StreamReadRequest struct {
+	Table   string
+	TableID uint64 // the ID of the table's bucket
+}
+
+func streamReadRule(r StreamReadRequest, check *permissionCheck) {
+	check.require(Requirement{
+		Permission: pb.Right_RIGHT_READ, Bucket: r.Table, BucketID: r.TableID, WholeBucket: true,
+		IsDropped: check.bucketID(r.Table) != r.TableID,
+	})
+}
+
 // rulesByMethod holds the permission rule for each gRPC method of the client port, for each call
 // that exists only inside a KV.Session stream, and for each protected HTTP route. Calls without an
 // entry are denied.
@@ -355,7 +373,8 @@ var rulesByMethod = map[string]rule{
 	"GET /debug/node":   clusterRule(pb.Right_RIGHT_OPERATE),
 	"GET /debug/pprof/": clusterRule(pb.Right_RIGHT_ADMIN), // profiles can expose secrets in memory
 
-	UploadMethod: requestRule(uploadRule),
+	UploadMethod:     requestRule(uploadRule),
+	StreamReadMethod: requestRule(streamReadRule),
 
 	// Any user may reach the routes of the HTTP API. Their handlers make RPCs, and each RPC is
 	// checked against its own rule above.
