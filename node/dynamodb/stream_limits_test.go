@@ -75,6 +75,38 @@ func (c *fakeTimeCluster) startNode(i int, configure func(int, *config.Config)) 
 	c.Cleanup(func() { _ = n.Close(c.Context()) }) // reports that it did not drain
 }
 
+// isolate cuts a node's links to the other nodes.
+func (c *fakeTimeCluster) isolate(i int) {
+	for other := range c.nodes {
+		if other != i {
+			c.network.CutLink(hostOf(i), hostOf(other))
+			c.network.CutLink(hostOf(other), hostOf(i))
+		}
+	}
+}
+
+// eventually waits for a condition, for up to five minutes of fake time.
+func (c *fakeTimeCluster) eventually(what string, holds func() bool) {
+	c.Helper()
+	for deadline := time.Now().Add(5 * time.Minute); !holds(); time.Sleep(100 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			c.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// awaitIterator returns the first iterator that a shard issues.
+func (c *fakeTimeCluster) awaitIterator(arn string, shard int) (iterator string) {
+	c.Helper()
+	c.eventually("the shard issues an iterator", func() bool {
+		if c.doStreams("DescribeStream", "%s", arn).status == http.StatusOK {
+			iterator = c.getIterator(arn, shard, "TRIM_HORIZON", "").field("ShardIterator")
+		}
+		return iterator != ""
+	})
+	return iterator
+}
+
 // wantRecords checks the number of records that a stream has after a delay.
 func (c *fakeTimeCluster) wantRecords(arn string, delay time.Duration, want int) {
 	c.Helper()

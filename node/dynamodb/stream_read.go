@@ -4,12 +4,14 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"sort"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/node/dynamodb/attr"
 	"github.com/starling-db/starling/node/dynamodb/stream"
 )
@@ -38,10 +40,17 @@ func (r *request) openShard(ctx context.Context, l *streamLog, at stream.Positio
 		return nil, err
 	}
 	head, err := r.readHead(r.node.PreauthorizedContext(ctx), l, at.Shard)
-	if err == nil && (at.Batch > head.Next || at.Batch == head.Next && at.Offset > 0) {
-		err = invalidf("the sequence number is beyond the end of the shard")
+	switch {
+	case errors.Is(err, client.ErrUnknownBucket) && r.tableOf(l) != nil, err == nil && !head.exists():
+		// The shard may omit writes until it has a head. Some consumers would take
+		// ResourceNotFoundException for the end of the shard, and never read it.
+		return nil, unavailablef("the stream of table %s is still being enabled, which needs all nodes; try again", l.Table)
+	case err != nil:
+		return nil, err
+	case at.Batch > head.Next, at.Batch == head.Next && at.Offset > 0:
+		return nil, invalidf("the sequence number is beyond the end of the shard")
 	}
-	return &shardReader{r, l, at, head}, err
+	return &shardReader{r, l, at, head}, nil
 }
 
 // readBatch returns a published batch and its encoded size.

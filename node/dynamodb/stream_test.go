@@ -268,3 +268,58 @@ func TestStreamPermissions(t *testing.T) {
 	partial.doStreams("GetRecords", `"ShardIterator":%q`, s.iterators[0]).wantError(accessDenied)
 	user("manager", "", client.PermissionManage).do("DeleteTable", "%s", table).wantOK()
 }
+
+// A stream outlives its table, whose name another table can take.
+func TestStreamPermissionFollowsTable(t *testing.T) {
+	c, native := startSecureNode(t)
+	user := func(name string) apiCaller {
+		return c.withAccessKey(must(native.CreateToken(t.Context(), name, time.Hour, client.AsAccessKey())).AccessKey())
+	}
+	reader := func(name, bucket string) apiCaller {
+		must(0, native.GrantRights(t.Context(), []client.Grant{{To: name, Right: client.PermissionRead, Bucket: bucket}}))
+		return user(name)
+	}
+	admin := user("admin")
+	table, arn := admin.createStreamedTable("orders", bothImages)
+	admin.putValue(table, "a", "1").wantOK()
+	former := reader("former", "orders")
+	iterator := former.newConsumer(arn).iterators[shardOfA]
+	admin.do("DeleteTable", "%s", table).wantOK()
+	former.newConsumer(arn).want(former, "INSERT >1")
+
+	_, newARN := admin.createStreamedTable("orders", bothImages)
+	later := reader("later", "orders")
+	later.getIterator(newARN, 0, "LATEST", "").wantOK()
+	later.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantError(accessDenied)
+	denial := later.getIterator(arn, shardOfA, "TRIM_HORIZON", "").wantError(accessDenied).field("message")
+	if strings.Contains(denial, "user grant") {
+		t.Errorf("the denial suggests a grant, which would apply to the new table: %s", denial)
+	}
+	former.getIterator(newARN, 0, "LATEST", "").wantError(accessDenied)
+	former.newConsumer(arn).want(former, "INSERT >1")
+	byPattern := reader("pattern", "ord*")
+	byPattern.newConsumer(arn).want(byPattern, "INSERT >1")
+
+	must(0, native.RevokeRights(t.Context(), []client.Grant{{To: "former", Right: client.PermissionRead, Bucket: "orders"}}))
+	former.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantError(accessDenied)
+}
+
+// Consumers do not wait for the status ENABLED, and some take ResourceNotFoundException for the end of a shard.
+func TestEnablingStreamIssuesNoIterators(t *testing.T) {
+	withFakeTime(t, nil, func(c *fakeTimeCluster) {
+		table := c.createTable("cache")
+		c.isolate(2)
+		arn := c.do("UpdateTable", "%s,%s", table, enableStream(bothImages)).wantOK().streamParam()
+		time.Sleep(2 * standbyInterval)
+		c.doStreams("DescribeStream", "%s", arn).wantOK("StreamDescription.StreamStatus=ENABLING")
+		for shard := range stream.NumShards {
+			c.getIterator(arn, shard, "LATEST", "").wantError(serviceUnavailable)
+			c.getIterator(arn, shard, "TRIM_HORIZON", "").wantError(serviceUnavailable)
+		}
+		c.network.Heal()
+		iterator := c.awaitIterator(arn, shardOfA)
+		c.putValue(table, "a", "1").wantOK()
+		time.Sleep(2 * time.Second)
+		c.doStreams("GetRecords", `"ShardIterator":%q`, iterator).wantOK("Records.#=1")
+	})
+}
