@@ -30,6 +30,7 @@ const (
 	optSession
 	optAccessKey
 	optOnlyBucket
+	optEvacuating
 )
 
 // The options that each call supports. Administrative calls use adminOptions.
@@ -90,6 +91,7 @@ var optionKinds = []struct {
 	{optPartitionLags, "PartitionLags", func(o *callOptions) bool { return o.includePartitionLags }},
 	{optAccessKey, "AsAccessKey", func(o *callOptions) bool { return o.asAccessKey }},
 	{optOnlyBucket, "OnlyBucket", func(o *callOptions) bool { return o.onlyBucket != "" }},
+	{optEvacuating, "Evacuating", func(o *callOptions) bool { return o.evacuatedDatacenter != "" }},
 }
 
 // parse applies opts for a call that supports only the options in s. If opts includes an

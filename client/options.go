@@ -138,6 +138,7 @@ type callOptions struct {
 	localOnly            bool
 	includeUsage         bool
 	onlyBucket           string
+	evacuatedDatacenter  string
 	includePartitionLags bool
 	asAccessKey          bool // set by AsAccessKey
 	// requestIDSet is true if the call uses WithRequestID, even with the zero ID.

@@ -13,7 +13,7 @@ import (
 // If too few other replicas remain, proceeding without the skipped nodes' data can lose
 // acknowledged writes. Set acceptLoss to let the new owners proceed anyway. If force is true, nodes
 // are skipped even if some members still see them as alive. Possible errors include
-// [ErrUnknownNode] and [ErrRingChange].
+// [ErrUnknownNode] and [ErrRingChange]. See also [Client.AcceptLoss].
 //
 // Supported options: [Timeout].
 func (c *Client) SkipNodes(ctx context.Context, nodes []string, acceptLoss, force bool, opts ...CallOption) error {
@@ -31,6 +31,8 @@ type Recovery struct {
 	// Incarnation is a number that identifies this recovery of the cluster. The recovery is
 	// complete when all survivors report the same number.
 	Incarnation uint64
+	// Loss is the record of the loss. It is nil if a surviving node runs a release before 0.5.
+	Loss *AcceptedLoss
 }
 
 // Recover restores a cluster that has permanently lost a majority of its members, by letting the
@@ -43,14 +45,18 @@ type Recovery struct {
 //
 // Possible errors include [ErrUnknownNode] and [ErrRingChange].
 //
-// Supported options: [Timeout].
+// Supported options: [Timeout], [Evacuating].
 func (c *Client) Recover(
 	ctx context.Context, survivors []string, document []byte, opts ...CallOption,
 ) (*Recovery, error) {
-	reply, err := invokeCluster(ctx, c, newAdminCall("recover", kindNonIdempotent, opts), pb.ClusterClient.Recover,
-		&pb.RecoverRequest{Survivors: survivors, Document: document})
+	reply, err := invokeCluster(ctx, c, newAdminCall("recover", kindNonIdempotent, opts, optEvacuating),
+		pb.ClusterClient.Recover,
+		&pb.RecoverRequest{Survivors: survivors, Document: document, EvacuatedDatacenter: evacuatedDatacenter(opts)})
 	if err != nil {
 		return nil, err
 	}
-	return &Recovery{Node: nodeIDFromBytes(reply.NodeId), Document: reply.Document, Incarnation: reply.Incarnation}, nil
+	return &Recovery{
+		Node: nodeIDFromBytes(reply.NodeId), Document: reply.Document, Incarnation: reply.Incarnation,
+		Loss: optionalLossFromProto(reply.Loss),
+	}, nil
 }

@@ -26,6 +26,8 @@ type RingDescription struct {
 	Waiting []string
 	// History lists the most recent ring events, oldest first.
 	History []RingEvent
+	// Losses lists the last 16 accepted losses of data, oldest first.
+	Losses []AcceptedLoss
 	// Missing lists the names of the members that did not respond.
 	Missing []string
 }
@@ -137,6 +139,7 @@ func (c *Client) DescribeRing(ctx context.Context, opts ...CallOption) (*RingDes
 		Members:    mapSlice(reply.Members, ringMemberFromProto),
 		Staged:     mapSlice(reply.Staged, ringChangeFromProto), Waiting: reply.Waiting,
 		History: mapSlice(reply.History, ringEventFromProto), Missing: reply.Missing,
+		Losses: mapSlice(reply.Losses, acceptedLossFromProto),
 	}, nil
 }
 

@@ -112,7 +112,7 @@ func (n *Node) NextHLC() (causal.HLC, error) { return n.clockGuard.NowAfter(0) }
 
 // DeclarePeerDead declares another node permanently dead.
 func (n *Node) DeclarePeerDead(ctx context.Context, id ring.NodeID) error {
-	return n.metadataManager.DeclareDead(ctx, false, id)
+	return n.metadataManager.DeclareDead(ctx, id)
 }
 
 // LockWatermarks blocks changes to the node's replica watermarks until release is called.

@@ -114,11 +114,10 @@ func compareDepartures(x, y *pb.Departure) int {
 }
 
 // DeclareDead marks members or departed nodes as permanently dead, so that the cluster stops
-// waiting for them. If lost is true, the cluster also stops waiting for their data. A node that
-// returns after being declared dead is rejected.
-func (m *Manager) DeclareDead(ctx context.Context, lost bool, nodes ...ring.NodeID) error {
+// waiting for them. A node that returns after being declared dead is rejected. See also AcceptLoss.
+func (m *Manager) DeclareDead(ctx context.Context, nodes ...ring.NodeID) error {
 	return m.recordDepartures(ctx, func(cur *Document) map[string]*pb.Departure {
-		return cur.deadNodeDepartures(lost, false, nodes)
+		return cur.deadNodeDepartures(false, false, nodes)
 	})
 }
 

@@ -88,8 +88,8 @@ func TestAbortedJoinOfUnawareNode(t *testing.T) {
 func TestConcurrentRecoveries(t *testing.T) {
 	c := bootstrapCluster(t, 5)
 	ctx, survivors := t.Context(), []ring.NodeID{nodeID(0), nodeID(1)}
-	one, err := c.node(0).UnsafeRecover(ctx, survivors)
-	two, err2 := c.node(1).UnsafeRecover(ctx, survivors)
+	one, err := c.node(0).UnsafeRecover(ctx, survivors, LossContext{})
+	two, err2 := c.node(1).UnsafeRecover(ctx, survivors, LossContext{})
 	if err = errors.Join(err, err2); err != nil {
 		t.Fatal(err)
 	}
@@ -112,7 +112,7 @@ func TestConcurrentRecoveries(t *testing.T) {
 		!slices.Equal(a.Voters(), survivors) || !slices.Equal(b.Voters(), survivors) {
 		t.Errorf("incarnations %x and %x, voters %v and %v", a.Incarnation, b.Incarnation, a.Voters(), b.Voters())
 	}
-	if again, err := c.node(0).UnsafeRecover(ctx, survivors); err != nil ||
+	if again, err := c.node(0).UnsafeRecover(ctx, survivors, LossContext{}); err != nil ||
 		c.node(0).Snapshot().Incarnation != a.Incarnation || len(again) == 0 {
 		t.Errorf("recovered again: %v", err)
 	}

@@ -38,6 +38,7 @@ func Merge(a, b *Document) (*Document, error) {
 	}
 	out.wire.History = mergeHistory(a.wire.GetHistory(), b.wire.GetHistory())
 	mergeBuckets(out.wire, a.wire, b.wire)
+	mergeLosses(out.wire, a.wire, b.wire)
 	out.wire.Archiving = mergeArchiving(a.wire.GetArchiving(), b.wire.GetArchiving())
 	out.wire.BucketDefaults = mergeBucketDefaults(a.wire.GetBucketDefaults(), b.wire.GetBucketDefaults())
 	out.wire.AccessCopy = max(a.wire.GetAccessCopy(), b.wire.GetAccessCopy())

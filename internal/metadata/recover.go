@@ -45,10 +45,11 @@ func (d *Document) voters(e *ring.Epoch) (out []ring.NodeID) {
 }
 
 // UnsafeRecover forces the cluster to continue with only the given survivors, which must include
-// this node. It declares the other members' data lost and stages their removal. It returns the new
-// document, which the other survivors must pass to AdoptRecovery. Repeating the call with the same
-// survivors has no effect. Errors include ErrNotBootstrapped, ErrRecoveryRejected and store errors.
-func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID) ([]byte, error) {
+// this node. It declares the other members' data lost, records the loss and stages their removal. It
+// returns the new document, which the other survivors must pass to AdoptRecovery. Repeating the call
+// with the same survivors has no effect. Errors include ErrNotBootstrapped, ErrRecoveryRejected and
+// store errors.
+func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID, facts LossContext) ([]byte, error) {
 	if !slices.Contains(survivors, m.opts.ID) {
 		return nil, fmt.Errorf(
 			"%w: this node is not one of the surviving nodes named in the request; send the request to one of them",
@@ -72,7 +73,7 @@ func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID) ([
 		if len(lost) == 0 {
 			return cur, nil
 		}
-		return m.newIncarnation(cur, lost)
+		return m.newIncarnation(cur, lost, facts)
 	})
 	if err != nil {
 		return nil, err
@@ -83,7 +84,7 @@ func (m *Manager) UnsafeRecover(ctx context.Context, survivors []ring.NodeID) ([
 // newIncarnation returns the cluster metadata after a forced recovery. It is a copy of cur in which
 // the lost members no longer vote, are declared dead and are staged for removal. Its new
 // incarnation number makes the survivors reject nodes that did not take part in the recovery.
-func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, error) {
+func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID, facts LossContext) (*Document, error) {
 	var incarnation [4]byte
 	if _, err := io.ReadFull(m.opts.Rand, incarnation[:]); err != nil {
 		return nil, fmt.Errorf("failed to generate an incarnation number: %w", err)
@@ -92,7 +93,11 @@ func (m *Manager) newIncarnation(cur *Document, lost []ring.NodeID) (*Document, 
 	if err != nil {
 		return nil, err
 	}
+	loss := m.newLoss(pb.AcceptedLoss_KIND_RECOVER, at, lost, facts)
 	return cur.withChange(func(w *pb.ClusterDocument) {
+		if loss != nil {
+			addLoss(w, loss)
+		}
 		w.Incarnation = (w.GetIncarnation()>>32+1)<<32 | uint64(binary.BigEndian.Uint32(incarnation[:]))
 		w.Departed = mergeDepartures(w.GetDeparted(), cur.deadNodeDepartures(true, true, lost))
 		w.Staged = cloneMap(w.GetStaged())

@@ -90,6 +90,8 @@ type Snapshot struct {
 	requiredFeatureLevel uint32        // lowest feature level that a node needs to join
 	// minMemberFeatureLevel is the lowest feature level of any member.
 	minMemberFeatureLevel uint32
+	losses                []*pb.AcceptedLoss // oldest first
+	latestLoss            map[uint64]uint64  // by bucket ID
 }
 
 // newSnapshot builds the snapshot of d. It reuses unchanged buckets from prev, which may be nil.
@@ -113,6 +115,8 @@ func newSnapshot(d *Document, prev *Snapshot, orphans []uint64) *Snapshot {
 		requiredFeatureLevel: d.wire.GetNeeds(),
 		Archiving:            archivingFromProto(d.wire.GetArchiving()),
 		BucketDefaults:       d.wire.GetBucketDefaults(),
+		losses:               sortedLosses(d.wire),
+		latestLoss:           d.wire.GetLatestLoss(),
 	}
 	copy(s.ClusterID[:], d.wire.GetClusterId())
 	s.RequiresTLS = bytes.HasSuffix(s.ClusterID[:], []byte(tlsRequiredClusterIDSuffix))

@@ -78,7 +78,7 @@ func TestStagedChangeLifecycle(t *testing.T) {
 			t.Errorf("node %d knows as departed: %+v", i, got)
 		}
 	}
-	if err := errors.Join(c.node(0).DeclareDead(ctx, false, nodeID(3)), c.node(0).DeclareDead(ctx, false)); err != nil {
+	if err := errors.Join(c.node(0).DeclareDead(ctx, nodeID(3)), c.node(0).DeclareDead(ctx)); err != nil {
 		t.Fatal(err)
 	}
 	c.converge(t)

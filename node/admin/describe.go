@@ -120,6 +120,9 @@ func (s *topologyHandler) DescribeRing(
 	for _, c := range snap.History {
 		out.History = append(out.History, s.ringEventProto(snap, c))
 	}
+	for _, loss := range snap.Losses() {
+		out.Losses = append(out.Losses, lossProto(snap, loss))
+	}
 	return out, nil
 }
 

@@ -17,25 +17,42 @@ import (
 
 // SkipNodes marks nodes as permanently lost, so that the cluster stops waiting for them. The nodes
 // must be members that the running rebalance removes, or former members that are still handing off
-// data.
+// data. An evacuation accepts its loss before the rebalance begins, because a rebalance that loses only
+// weak writes commits without waiting for the operator.
 func (s *topologyHandler) SkipNodes(ctx context.Context, req *pb.SkipNodesRequest) (*pb.SkipNodesResponse, error) {
+	var facts metadata.LossContext
+	if req.GetAcceptLoss() {
+		s.buckets.RefreshMetadata(ctx) // the record must cover every bucket
+		facts = s.lossContext(ctx, req.GetEvacuatedDatacenter())
+	}
 	snap := s.metadataManager.Snapshot()
 	view := s.topology.PlannerView(snap, s.topology.CollectLiveness(ctx))
+	validate := view.ValidateSkip
+	if facts.EvacuatedDatacenter != "" {
+		validate = view.ValidateEvacuation
+	}
 	var skipped []ring.NodeID
 	for _, name := range req.GetNodes() {
-		id, err := view.ValidateSkip(name, req.GetForce())
+		id, err := validate(name, req.GetForce())
 		if err != nil {
 			return nil, topologyRPCError(err)
 		}
 		skipped = append(skipped, id)
 	}
-	if err := s.metadataManager.DeclareDead(ctx, req.GetAcceptLoss(), skipped...); err != nil {
+	var err error
+	if req.GetAcceptLoss() {
+		err = s.metadataManager.AcceptLoss(ctx, facts, skipped...)
+	} else {
+		err = s.metadataManager.DeclareDead(ctx, skipped...)
+	}
+	if err != nil {
 		return nil, topologyRPCError(err)
 	}
 	s.log.Warn("nodes were marked as permanently lost; the cluster no longer waits for them",
 		"nodes", strings.Join(req.GetNodes(), ", "), "accept_loss", req.GetAcceptLoss())
 	s.pushMetadata(ctx)
-	return &pb.SkipNodesResponse{}, nil
+	snap = s.metadataManager.Snapshot()
+	return &pb.SkipNodesResponse{Loss: lossProto(snap, snap.LossOf(skipped))}, nil
 }
 
 // Recover forces the cluster to continue after it has permanently lost its quorum. It also works on
@@ -46,7 +63,7 @@ func (s *topologyHandler) Recover(ctx context.Context, req *pb.RecoverRequest) (
 	if len(doc) > 0 {
 		doc, err = s.metadataManager.AdoptRecovery(ctx, doc)
 	} else {
-		doc, err = s.startRecovery(ctx, req.GetSurvivors())
+		doc, err = s.startRecovery(ctx, req)
 	}
 	if err != nil {
 		if errors.Is(err, metadata.ErrRecoveryRejected) || errors.Is(err, metadata.ErrConflict) {
@@ -54,21 +71,29 @@ func (s *topologyHandler) Recover(ctx context.Context, req *pb.RecoverRequest) (
 		}
 		return nil, topologyRPCError(err)
 	}
-	incarnation := s.metadataManager.Snapshot().Incarnation
-	s.log.Warn("recovered the cluster without its permanently lost members", "incarnation", incarnation)
-	return &pb.RecoverResponse{Document: doc, NodeId: s.self[:], Incarnation: incarnation}, nil
+	snap := s.metadataManager.Snapshot()
+	var lost []ring.NodeID
+	for _, m := range snap.Epoch.Base.Members() {
+		if !slices.Contains(snap.Voters(), m.ID) {
+			lost = append(lost, m.ID)
+		}
+	}
+	s.log.Warn("recovered the cluster without its permanently lost members", "incarnation", snap.Incarnation)
+	return &pb.RecoverResponse{
+		Document: doc, NodeId: s.self[:], Incarnation: snap.Incarnation, Loss: lossProto(snap, snap.LossOf(lost)),
+	}, nil
 }
 
 // startRecovery recovers the cluster with the named survivors and returns the new metadata. It
 // first merges the metadata of all survivors, since one of them may know a newer bucket or epoch.
-func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]byte, error) {
+func (s *topologyHandler) startRecovery(ctx context.Context, req *pb.RecoverRequest) ([]byte, error) {
 	snap := s.metadataManager.Snapshot()
 	if !snap.Bootstrapped() {
 		return nil, metadata.ErrNotBootstrapped
 	}
 	view := s.topology.PlannerView(snap, topology.LivenessReports{})
 	var survivors []ring.NodeID
-	for _, name := range names {
+	for _, name := range req.GetSurvivors() {
 		id, err := view.FindSurvivor(name)
 		if err != nil {
 			return nil, err
@@ -77,7 +102,8 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	}
 	isSurvivor := func(id ring.NodeID) bool { return slices.Contains(survivors, id) }
 	if !slices.ContainsFunc(snap.Voters(), func(id ring.NodeID) bool { return !isSurvivor(id) }) {
-		return s.metadataManager.UnsafeRecover(ctx, survivors) // every voter is a survivor, so recovery has already run
+		// Every voter is a survivor, so recovery has already run.
+		return s.metadataManager.UnsafeRecover(ctx, survivors, metadata.LossContext{})
 	}
 	for _, id := range survivors {
 		if id == s.self {
@@ -92,7 +118,12 @@ func (s *topologyHandler) startRecovery(ctx context.Context, names []string) ([]
 	if err := s.validateRecovery(s.metadataManager.Snapshot().Voters(), isSurvivor, s.topology.CollectLiveness(ctx)); err != nil {
 		return nil, err
 	}
-	return s.metadataManager.UnsafeRecover(ctx, survivors)
+	facts := s.lossContext(ctx, req.GetEvacuatedDatacenter())
+	for _, id := range snap.DataHolders() {
+		// Joining and departing nodes that are down will have the wrong incarnation.
+		facts.Abandoned[id] = !isSurvivor(id) && s.detector.State(id) != membership.Alive
+	}
+	return s.metadataManager.UnsafeRecover(ctx, survivors, facts)
 }
 
 // validateRecovery returns an error if a voter that is not listed as a survivor may be alive, or if

@@ -128,6 +128,7 @@ func New(o Options) *Service {
 		exposurePolicy: o.ExposurePolicy, rangeStreamer: o.RangeStreamer, certs: o.Certs,
 		bucketHandler: s.bucketHandler,
 	}
+	s.topologyHandler.lossContext = s.statusHandler.lossContext
 	s.securityHandler = &securityHandler{
 		clock: o.Clock, admission: o.Admission, metadataManager: o.Metadata, view: o.View, access: o.Access, keys: o.Keys,
 		certs: o.Certs,

@@ -42,6 +42,8 @@ type topologyHandler struct {
 	epochConsensus  *consensus.EpochPaxos
 	topology        *topology.Manager
 	rangeStreamer   *transfer.Mover
+	// lossContext is statusHandler.lossContext. That handler depends on this one.
+	lossContext func(ctx context.Context, evacuated string) metadata.LossContext
 }
 
 // StageChanges validates topology changes and records them in the cluster metadata as pending

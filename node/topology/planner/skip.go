@@ -1,8 +1,11 @@
 package planner
 
 import (
+	"bytes"
+	"slices"
 	"strings"
 
+	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/ring"
 )
 
@@ -15,11 +18,26 @@ func (v *View) ValidateSkip(name string, force bool) (ring.NodeID, error) {
 	if err != nil {
 		return n.ID, err
 	}
+	return n.ID, checkDead(n, force)
+}
+
+// ValidateEvacuation is like ValidateSkip, but also accepts a dead member whose removal is staged.
+func (v *View) ValidateEvacuation(name string, force bool) (ring.NodeID, error) {
+	n, err := v.findNode(nil, name, true)
+	removes := func(c *pb.RingChange) bool { return c.GetGone() && bytes.Equal(c.GetNodeId(), n.ID[:]) }
+	if err != nil || v.Epoch.Joint() || !slices.ContainsFunc(v.StagedChanges, removes) {
+		return v.ValidateSkip(name, force)
+	}
+	return n.ID, checkDead(n, force)
+}
+
+// checkDead returns an error if a member considers n alive, unless force is true.
+func checkDead(n Node, force bool) error {
 	if observers := n.aliveReporterNames(); len(observers) > 0 && !force {
-		return n.ID, refusef("node %s is alive (seen by %s); skip is meant for permanently failed nodes (use --force to skip this node anyway)",
+		return refusef("node %s is alive (seen by %s); skip is meant for permanently failed nodes (use --force to skip this node anyway)",
 			n.Name, strings.Join(observers, ", "))
 	}
-	return n.ID, nil
+	return nil
 }
 
 // findSkippableNode returns the named node if the cluster may stop waiting for it; see ValidateSkip.

@@ -1232,7 +1232,9 @@ type RestoreBucketResponse struct {
 	Adjustments []string `protobuf:"bytes,20,rep,name=adjustments,proto3" json:"adjustments,omitempty"`
 	// In a dry run, the estimated size of the restored data on the node that gets the most, in bytes
 	// and before compression. The restore temporarily needs as much again. Zero if unknown.
-	NodeBytes     uint64 `protobuf:"varint,21,opt,name=node_bytes,json=nodeBytes,proto3" json:"node_bytes,omitempty"`
+	NodeBytes uint64 `protobuf:"varint,21,opt,name=node_bytes,json=nodeBytes,proto3" json:"node_bytes,omitempty"`
+	// The accepted losses that affect the result, oldest first. Each also has an entry in `warnings`.
+	Losses        []*CrossedLoss `protobuf:"bytes,22,rep,name=losses,proto3" json:"losses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1328,6 +1330,13 @@ func (x *RestoreBucketResponse) GetNodeBytes() uint64 {
 		return x.NodeBytes
 	}
 	return 0
+}
+
+func (x *RestoreBucketResponse) GetLosses() []*CrossedLoss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
 }
 
 // The request message for `Cluster.RestoreCluster`.
@@ -1645,7 +1654,11 @@ func (x *StartRepairResponse) GetTask() *Task {
 type StartUndoResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The task. Its counters are "changed" and the outcomes of `UndoItem`.
-	Task          *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	Task *Task `protobuf:"bytes,1,opt,name=task,proto3" json:"task,omitempty"`
+	// The accepted losses that affect the result, oldest first.
+	Losses []*CrossedLoss `protobuf:"bytes,2,rep,name=losses,proto3" json:"losses,omitempty"`
+	// One sentence for each entry of `losses`.
+	Warnings      []string `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1683,6 +1696,20 @@ func (*StartUndoResponse) Descriptor() ([]byte, []int) {
 func (x *StartUndoResponse) GetTask() *Task {
 	if x != nil {
 		return x.Task
+	}
+	return nil
+}
+
+func (x *StartUndoResponse) GetLosses() []*CrossedLoss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *StartUndoResponse) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
 	}
 	return nil
 }
@@ -5467,7 +5494,7 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\x05apply\x18\x06 \x01(\bR\x05apply\x12\x16\n" +
 	"\x06cancel\x18\a \x01(\bR\x06cancel\x12#\n" +
 	"\rallow_partial\x18\b \x01(\bR\fallowPartial\x12#\n" +
-	"\rskip_estimate\x18\x15 \x01(\bR\fskipEstimate\"\xaa\x02\n" +
+	"\rskip_estimate\x18\x15 \x01(\bR\fskipEstimate\"\xdc\x02\n" +
 	"\x15RestoreBucketResponse\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x19\n" +
 	"\bexact_ms\x18\x02 \x01(\x03R\aexactMs\x12+\n" +
@@ -5478,7 +5505,8 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"\rallow_partial\x18\a \x01(\bR\fallowPartial\x12 \n" +
 	"\vadjustments\x18\x14 \x03(\tR\vadjustments\x12\x1d\n" +
 	"\n" +
-	"node_bytes\x18\x15 \x01(\x04R\tnodeBytes\"\xa0\x01\n" +
+	"node_bytes\x18\x15 \x01(\x04R\tnodeBytes\x120\n" +
+	"\x06losses\x18\x16 \x03(\v2\x18.starling.v1.CrossedLossR\x06losses\"\xa0\x01\n" +
 	"\x15RestoreClusterRequest\x12\x13\n" +
 	"\x05at_ms\x18\x01 \x01(\x03R\x04atMs\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x14\n" +
@@ -5504,9 +5532,11 @@ const file_starling_v1_cluster_proto_rawDesc = "" +
 	"partitions\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\fR\x06nodeId\"<\n" +
 	"\x13StartRepairResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.starling.v1.TaskR\x04task\":\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.starling.v1.TaskR\x04task\"\x88\x01\n" +
 	"\x11StartUndoResponse\x12%\n" +
-	"\x04task\x18\x01 \x01(\v2\x11.starling.v1.TaskR\x04task\"(\n" +
+	"\x04task\x18\x01 \x01(\v2\x11.starling.v1.TaskR\x04task\x120\n" +
+	"\x06losses\x18\x02 \x03(\v2\x18.starling.v1.CrossedLossR\x06losses\x12\x1a\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"(\n" +
 	"\x10ListTasksRequest\x12\x14\n" +
 	"\x05local\x18\x01 \x01(\bR\x05local\"V\n" +
 	"\x11ListTasksResponse\x12'\n" +
@@ -5994,55 +6024,56 @@ var file_starling_v1_cluster_proto_goTypes = []any{
 	nil,                               // 68: starling.v1.Bucket.NextDatacentersEntry
 	nil,                               // 69: starling.v1.BucketDefaults.DatacentersEntry
 	(*Drill)(nil),                     // 70: starling.v1.Drill
-	(*ItemAddress)(nil),               // 71: starling.v1.ItemAddress
-	(*Consistency)(nil),               // 72: starling.v1.Consistency
-	(ConflictPolicy)(0),               // 73: starling.v1.ConflictPolicy
-	(Durability)(0),                   // 74: starling.v1.Durability
-	(*Index)(nil),                     // 75: starling.v1.Index
-	(*TimeToLive)(nil),                // 76: starling.v1.TimeToLive
-	(*StageChangesRequest)(nil),       // 77: starling.v1.StageChangesRequest
-	(*PlanChangesRequest)(nil),        // 78: starling.v1.PlanChangesRequest
-	(*ApplyChangesRequest)(nil),       // 79: starling.v1.ApplyChangesRequest
-	(*AbortMoveRequest)(nil),          // 80: starling.v1.AbortMoveRequest
-	(*SkipNodesRequest)(nil),          // 81: starling.v1.SkipNodesRequest
-	(*RecoverRequest)(nil),            // 82: starling.v1.RecoverRequest
-	(*StartUndoRequest)(nil),          // 83: starling.v1.StartUndoRequest
-	(*ListUndoItemsRequest)(nil),      // 84: starling.v1.ListUndoItemsRequest
-	(*RecordDrillRequest)(nil),        // 85: starling.v1.RecordDrillRequest
-	(*DisturbRequest)(nil),            // 86: starling.v1.DisturbRequest
-	(*ListDrillsRequest)(nil),         // 87: starling.v1.ListDrillsRequest
-	(*DescribeRingRequest)(nil),       // 88: starling.v1.DescribeRingRequest
-	(*ChangeRightsRequest)(nil),       // 89: starling.v1.ChangeRightsRequest
-	(*ListRightsRequest)(nil),         // 90: starling.v1.ListRightsRequest
-	(*ChangeKeysRequest)(nil),         // 91: starling.v1.ChangeKeysRequest
-	(*LoginRequest)(nil),              // 92: starling.v1.LoginRequest
-	(*CreateTokenRequest)(nil),        // 93: starling.v1.CreateTokenRequest
-	(*RevokeTokenRequest)(nil),        // 94: starling.v1.RevokeTokenRequest
-	(*SetPasswordRequest)(nil),        // 95: starling.v1.SetPasswordRequest
-	(*SignRequest)(nil),               // 96: starling.v1.SignRequest
-	(*ListSlowRequestsRequest)(nil),   // 97: starling.v1.ListSlowRequestsRequest
-	(*GetActivityRequest)(nil),        // 98: starling.v1.GetActivityRequest
-	(*StageChangesResponse)(nil),      // 99: starling.v1.StageChangesResponse
-	(*PlanChangesResponse)(nil),       // 100: starling.v1.PlanChangesResponse
-	(*ApplyChangesResponse)(nil),      // 101: starling.v1.ApplyChangesResponse
-	(*AbortMoveResponse)(nil),         // 102: starling.v1.AbortMoveResponse
-	(*SkipNodesResponse)(nil),         // 103: starling.v1.SkipNodesResponse
-	(*RecoverResponse)(nil),           // 104: starling.v1.RecoverResponse
-	(*ListUndoItemsResponse)(nil),     // 105: starling.v1.ListUndoItemsResponse
-	(*RecordDrillResponse)(nil),       // 106: starling.v1.RecordDrillResponse
-	(*DisturbResponse)(nil),           // 107: starling.v1.DisturbResponse
-	(*ListDrillsResponse)(nil),        // 108: starling.v1.ListDrillsResponse
-	(*DescribeRingResponse)(nil),      // 109: starling.v1.DescribeRingResponse
-	(*ChangeRightsResponse)(nil),      // 110: starling.v1.ChangeRightsResponse
-	(*ListRightsResponse)(nil),        // 111: starling.v1.ListRightsResponse
-	(*ChangeKeysResponse)(nil),        // 112: starling.v1.ChangeKeysResponse
-	(*LoginResponse)(nil),             // 113: starling.v1.LoginResponse
-	(*CreateTokenResponse)(nil),       // 114: starling.v1.CreateTokenResponse
-	(*RevokeTokenResponse)(nil),       // 115: starling.v1.RevokeTokenResponse
-	(*SetPasswordResponse)(nil),       // 116: starling.v1.SetPasswordResponse
-	(*SignResponse)(nil),              // 117: starling.v1.SignResponse
-	(*ListSlowRequestsResponse)(nil),  // 118: starling.v1.ListSlowRequestsResponse
-	(*GetActivityResponse)(nil),       // 119: starling.v1.GetActivityResponse
+	(*CrossedLoss)(nil),               // 71: starling.v1.CrossedLoss
+	(*ItemAddress)(nil),               // 72: starling.v1.ItemAddress
+	(*Consistency)(nil),               // 73: starling.v1.Consistency
+	(ConflictPolicy)(0),               // 74: starling.v1.ConflictPolicy
+	(Durability)(0),                   // 75: starling.v1.Durability
+	(*Index)(nil),                     // 76: starling.v1.Index
+	(*TimeToLive)(nil),                // 77: starling.v1.TimeToLive
+	(*StageChangesRequest)(nil),       // 78: starling.v1.StageChangesRequest
+	(*PlanChangesRequest)(nil),        // 79: starling.v1.PlanChangesRequest
+	(*ApplyChangesRequest)(nil),       // 80: starling.v1.ApplyChangesRequest
+	(*AbortMoveRequest)(nil),          // 81: starling.v1.AbortMoveRequest
+	(*SkipNodesRequest)(nil),          // 82: starling.v1.SkipNodesRequest
+	(*RecoverRequest)(nil),            // 83: starling.v1.RecoverRequest
+	(*StartUndoRequest)(nil),          // 84: starling.v1.StartUndoRequest
+	(*ListUndoItemsRequest)(nil),      // 85: starling.v1.ListUndoItemsRequest
+	(*RecordDrillRequest)(nil),        // 86: starling.v1.RecordDrillRequest
+	(*DisturbRequest)(nil),            // 87: starling.v1.DisturbRequest
+	(*ListDrillsRequest)(nil),         // 88: starling.v1.ListDrillsRequest
+	(*DescribeRingRequest)(nil),       // 89: starling.v1.DescribeRingRequest
+	(*ChangeRightsRequest)(nil),       // 90: starling.v1.ChangeRightsRequest
+	(*ListRightsRequest)(nil),         // 91: starling.v1.ListRightsRequest
+	(*ChangeKeysRequest)(nil),         // 92: starling.v1.ChangeKeysRequest
+	(*LoginRequest)(nil),              // 93: starling.v1.LoginRequest
+	(*CreateTokenRequest)(nil),        // 94: starling.v1.CreateTokenRequest
+	(*RevokeTokenRequest)(nil),        // 95: starling.v1.RevokeTokenRequest
+	(*SetPasswordRequest)(nil),        // 96: starling.v1.SetPasswordRequest
+	(*SignRequest)(nil),               // 97: starling.v1.SignRequest
+	(*ListSlowRequestsRequest)(nil),   // 98: starling.v1.ListSlowRequestsRequest
+	(*GetActivityRequest)(nil),        // 99: starling.v1.GetActivityRequest
+	(*StageChangesResponse)(nil),      // 100: starling.v1.StageChangesResponse
+	(*PlanChangesResponse)(nil),       // 101: starling.v1.PlanChangesResponse
+	(*ApplyChangesResponse)(nil),      // 102: starling.v1.ApplyChangesResponse
+	(*AbortMoveResponse)(nil),         // 103: starling.v1.AbortMoveResponse
+	(*SkipNodesResponse)(nil),         // 104: starling.v1.SkipNodesResponse
+	(*RecoverResponse)(nil),           // 105: starling.v1.RecoverResponse
+	(*ListUndoItemsResponse)(nil),     // 106: starling.v1.ListUndoItemsResponse
+	(*RecordDrillResponse)(nil),       // 107: starling.v1.RecordDrillResponse
+	(*DisturbResponse)(nil),           // 108: starling.v1.DisturbResponse
+	(*ListDrillsResponse)(nil),        // 109: starling.v1.ListDrillsResponse
+	(*DescribeRingResponse)(nil),      // 110: starling.v1.DescribeRingResponse
+	(*ChangeRightsResponse)(nil),      // 111: starling.v1.ChangeRightsResponse
+	(*ListRightsResponse)(nil),        // 112: starling.v1.ListRightsResponse
+	(*ChangeKeysResponse)(nil),        // 113: starling.v1.ChangeKeysResponse
+	(*LoginResponse)(nil),             // 114: starling.v1.LoginResponse
+	(*CreateTokenResponse)(nil),       // 115: starling.v1.CreateTokenResponse
+	(*RevokeTokenResponse)(nil),       // 116: starling.v1.RevokeTokenResponse
+	(*SetPasswordResponse)(nil),       // 117: starling.v1.SetPasswordResponse
+	(*SignResponse)(nil),              // 118: starling.v1.SignResponse
+	(*ListSlowRequestsResponse)(nil),  // 119: starling.v1.ListSlowRequestsResponse
+	(*GetActivityResponse)(nil),       // 120: starling.v1.GetActivityResponse
 }
 var file_starling_v1_cluster_proto_depIdxs = []int32{
 	15,  // 0: starling.v1.DescribeArchiveResponse.nodes:type_name -> starling.v1.NodeArchive
@@ -6053,145 +6084,147 @@ var file_starling_v1_cluster_proto_depIdxs = []int32{
 	10,  // 5: starling.v1.DescribeArchiveResponse.full_backup:type_name -> starling.v1.FullBackupProgress
 	9,   // 6: starling.v1.ArchiveCheck.restorable:type_name -> starling.v1.TimeRange
 	55,  // 7: starling.v1.RestoreBucketResponse.bucket:type_name -> starling.v1.Bucket
-	17,  // 8: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
-	29,  // 9: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
-	29,  // 10: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
-	29,  // 11: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
-	29,  // 12: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
-	29,  // 13: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
-	30,  // 14: starling.v1.Task.arguments:type_name -> starling.v1.TaskArgument
-	0,   // 15: starling.v1.Task.state:type_name -> starling.v1.TaskState
-	31,  // 16: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
-	32,  // 17: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
-	31,  // 18: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
-	71,  // 19: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
-	38,  // 20: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
-	45,  // 21: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
-	37,  // 22: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
-	1,   // 23: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
-	41,  // 24: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
-	40,  // 25: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
-	39,  // 26: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
-	2,   // 27: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
-	44,  // 28: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
-	45,  // 29: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
-	42,  // 30: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
-	43,  // 31: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
-	2,   // 32: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
-	3,   // 33: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
-	48,  // 34: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
-	55,  // 35: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
-	56,  // 36: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	1,   // 37: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
-	51,  // 38: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
-	1,   // 39: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
-	54,  // 40: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
-	72,  // 41: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
-	72,  // 42: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
-	73,  // 43: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
-	74,  // 44: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
-	67,  // 45: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
-	68,  // 46: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
-	75,  // 47: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
-	69,  // 48: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
-	72,  // 49: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
-	72,  // 50: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
-	56,  // 51: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
-	55,  // 52: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
-	55,  // 53: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
-	72,  // 54: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
-	72,  // 55: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
-	74,  // 56: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
-	76,  // 57: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
-	55,  // 58: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
-	55,  // 59: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
-	35,  // 60: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
-	46,  // 61: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
-	49,  // 62: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
-	52,  // 63: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
-	59,  // 64: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
-	61,  // 65: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
-	57,  // 66: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
-	63,  // 67: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
-	65,  // 68: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
-	33,  // 69: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
-	20,  // 70: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
-	23,  // 71: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
-	25,  // 72: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
-	27,  // 73: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
-	77,  // 74: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
-	78,  // 75: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
-	79,  // 76: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
-	80,  // 77: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
-	81,  // 78: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
-	82,  // 79: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
-	4,   // 80: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
-	6,   // 81: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
-	11,  // 82: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
-	16,  // 83: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
-	18,  // 84: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
-	83,  // 85: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
-	84,  // 86: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
-	85,  // 87: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
-	86,  // 88: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
-	87,  // 89: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
-	88,  // 90: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
-	89,  // 91: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
-	90,  // 92: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
-	91,  // 93: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
-	92,  // 94: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
-	93,  // 95: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
-	94,  // 96: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
-	95,  // 97: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
-	96,  // 98: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
-	97,  // 99: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
-	98,  // 100: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
-	36,  // 101: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
-	47,  // 102: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
-	50,  // 103: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
-	53,  // 104: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
-	60,  // 105: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
-	62,  // 106: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
-	58,  // 107: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
-	64,  // 108: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
-	66,  // 109: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
-	34,  // 110: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
-	21,  // 111: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
-	24,  // 112: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
-	26,  // 113: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
-	28,  // 114: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
-	99,  // 115: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
-	100, // 116: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
-	101, // 117: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
-	102, // 118: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
-	103, // 119: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
-	104, // 120: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
-	5,   // 121: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
-	7,   // 122: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
-	12,  // 123: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
-	17,  // 124: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
-	19,  // 125: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
-	22,  // 126: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
-	105, // 127: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
-	106, // 128: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
-	107, // 129: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
-	108, // 130: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
-	109, // 131: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
-	110, // 132: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
-	111, // 133: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
-	112, // 134: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
-	113, // 135: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
-	114, // 136: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
-	115, // 137: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
-	116, // 138: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
-	117, // 139: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
-	118, // 140: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
-	119, // 141: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
-	101, // [101:142] is the sub-list for method output_type
-	60,  // [60:101] is the sub-list for method input_type
-	60,  // [60:60] is the sub-list for extension type_name
-	60,  // [60:60] is the sub-list for extension extendee
-	0,   // [0:60] is the sub-list for field type_name
+	71,  // 8: starling.v1.RestoreBucketResponse.losses:type_name -> starling.v1.CrossedLoss
+	17,  // 9: starling.v1.RestoreClusterResponse.buckets:type_name -> starling.v1.RestoreBucketResponse
+	29,  // 10: starling.v1.StartRepairResponse.task:type_name -> starling.v1.Task
+	29,  // 11: starling.v1.StartUndoResponse.task:type_name -> starling.v1.Task
+	71,  // 12: starling.v1.StartUndoResponse.losses:type_name -> starling.v1.CrossedLoss
+	29,  // 13: starling.v1.ListTasksResponse.tasks:type_name -> starling.v1.Task
+	29,  // 14: starling.v1.GetTaskResponse.task:type_name -> starling.v1.Task
+	29,  // 15: starling.v1.CancelTaskResponse.task:type_name -> starling.v1.Task
+	30,  // 16: starling.v1.Task.arguments:type_name -> starling.v1.TaskArgument
+	0,   // 17: starling.v1.Task.state:type_name -> starling.v1.TaskState
+	31,  // 18: starling.v1.Task.counters:type_name -> starling.v1.TaskCounter
+	32,  // 19: starling.v1.Task.parts:type_name -> starling.v1.TaskPart
+	31,  // 20: starling.v1.TaskPart.counters:type_name -> starling.v1.TaskCounter
+	72,  // 21: starling.v1.CompareResponse.keys:type_name -> starling.v1.ItemAddress
+	38,  // 22: starling.v1.StatusResponse.nodes:type_name -> starling.v1.NodeStatus
+	45,  // 23: starling.v1.StatusResponse.lags:type_name -> starling.v1.PartitionLag
+	37,  // 24: starling.v1.StatusResponse.replication:type_name -> starling.v1.ReplicationLag
+	1,   // 25: starling.v1.NodeStatus.liveness:type_name -> starling.v1.Liveness
+	41,  // 26: starling.v1.NodeStatus.lag:type_name -> starling.v1.NodeLag
+	40,  // 27: starling.v1.NodeStatus.troubles:type_name -> starling.v1.NodeTroubles
+	39,  // 28: starling.v1.NodeStatus.security:type_name -> starling.v1.NodeSecurity
+	2,   // 29: starling.v1.NodeLag.severity:type_name -> starling.v1.Severity
+	44,  // 30: starling.v1.NodeLag.findings:type_name -> starling.v1.LagFinding
+	45,  // 31: starling.v1.NodeLag.worst:type_name -> starling.v1.PartitionLag
+	42,  // 32: starling.v1.NodeLag.gc:type_name -> starling.v1.GarbageCollection
+	43,  // 33: starling.v1.GarbageCollection.waits:type_name -> starling.v1.GarbageCollectionWait
+	2,   // 34: starling.v1.LagFinding.severity:type_name -> starling.v1.Severity
+	3,   // 35: starling.v1.LagFinding.kind:type_name -> starling.v1.LagFinding.Kind
+	48,  // 36: starling.v1.RingResponse.nodes:type_name -> starling.v1.NodeAddress
+	55,  // 37: starling.v1.RingResponse.buckets:type_name -> starling.v1.Bucket
+	56,  // 38: starling.v1.RingResponse.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	1,   // 39: starling.v1.NodeAddress.liveness:type_name -> starling.v1.Liveness
+	51,  // 40: starling.v1.LocateResponse.preference:type_name -> starling.v1.Placement
+	1,   // 41: starling.v1.Placement.liveness:type_name -> starling.v1.Liveness
+	54,  // 42: starling.v1.HintsResponse.hints:type_name -> starling.v1.HintStatus
+	73,  // 43: starling.v1.Bucket.r:type_name -> starling.v1.Consistency
+	73,  // 44: starling.v1.Bucket.w:type_name -> starling.v1.Consistency
+	74,  // 45: starling.v1.Bucket.conflict:type_name -> starling.v1.ConflictPolicy
+	75,  // 46: starling.v1.Bucket.durability:type_name -> starling.v1.Durability
+	67,  // 47: starling.v1.Bucket.datacenters:type_name -> starling.v1.Bucket.DatacentersEntry
+	68,  // 48: starling.v1.Bucket.next_datacenters:type_name -> starling.v1.Bucket.NextDatacentersEntry
+	76,  // 49: starling.v1.Bucket.indexes:type_name -> starling.v1.Index
+	69,  // 50: starling.v1.BucketDefaults.datacenters:type_name -> starling.v1.BucketDefaults.DatacentersEntry
+	73,  // 51: starling.v1.BucketDefaults.r:type_name -> starling.v1.Consistency
+	73,  // 52: starling.v1.BucketDefaults.w:type_name -> starling.v1.Consistency
+	56,  // 53: starling.v1.SetBucketDefaultsRequest.defaults:type_name -> starling.v1.BucketDefaults
+	55,  // 54: starling.v1.CreateBucketRequest.bucket:type_name -> starling.v1.Bucket
+	55,  // 55: starling.v1.CreateBucketResponse.bucket:type_name -> starling.v1.Bucket
+	73,  // 56: starling.v1.AlterBucketRequest.r:type_name -> starling.v1.Consistency
+	73,  // 57: starling.v1.AlterBucketRequest.w:type_name -> starling.v1.Consistency
+	75,  // 58: starling.v1.AlterBucketRequest.durability:type_name -> starling.v1.Durability
+	77,  // 59: starling.v1.AlterBucketRequest.ttl:type_name -> starling.v1.TimeToLive
+	55,  // 60: starling.v1.AlterBucketResponse.bucket:type_name -> starling.v1.Bucket
+	55,  // 61: starling.v1.ListBucketsResponse.buckets:type_name -> starling.v1.Bucket
+	35,  // 62: starling.v1.Cluster.Status:input_type -> starling.v1.StatusRequest
+	46,  // 63: starling.v1.Cluster.Ring:input_type -> starling.v1.RingRequest
+	49,  // 64: starling.v1.Cluster.Locate:input_type -> starling.v1.LocateRequest
+	52,  // 65: starling.v1.Cluster.Hints:input_type -> starling.v1.HintsRequest
+	59,  // 66: starling.v1.Cluster.CreateBucket:input_type -> starling.v1.CreateBucketRequest
+	61,  // 67: starling.v1.Cluster.AlterBucket:input_type -> starling.v1.AlterBucketRequest
+	57,  // 68: starling.v1.Cluster.SetBucketDefaults:input_type -> starling.v1.SetBucketDefaultsRequest
+	63,  // 69: starling.v1.Cluster.ListBuckets:input_type -> starling.v1.ListBucketsRequest
+	65,  // 70: starling.v1.Cluster.DropBucket:input_type -> starling.v1.DropBucketRequest
+	33,  // 71: starling.v1.Cluster.Compare:input_type -> starling.v1.CompareRequest
+	20,  // 72: starling.v1.Cluster.StartRepair:input_type -> starling.v1.StartRepairRequest
+	23,  // 73: starling.v1.Cluster.ListTasks:input_type -> starling.v1.ListTasksRequest
+	25,  // 74: starling.v1.Cluster.GetTask:input_type -> starling.v1.GetTaskRequest
+	27,  // 75: starling.v1.Cluster.CancelTask:input_type -> starling.v1.CancelTaskRequest
+	78,  // 76: starling.v1.Cluster.StageChanges:input_type -> starling.v1.StageChangesRequest
+	79,  // 77: starling.v1.Cluster.PlanChanges:input_type -> starling.v1.PlanChangesRequest
+	80,  // 78: starling.v1.Cluster.ApplyChanges:input_type -> starling.v1.ApplyChangesRequest
+	81,  // 79: starling.v1.Cluster.AbortMove:input_type -> starling.v1.AbortMoveRequest
+	82,  // 80: starling.v1.Cluster.SkipNodes:input_type -> starling.v1.SkipNodesRequest
+	83,  // 81: starling.v1.Cluster.Recover:input_type -> starling.v1.RecoverRequest
+	4,   // 82: starling.v1.Cluster.SetArchiving:input_type -> starling.v1.SetArchivingRequest
+	6,   // 83: starling.v1.Cluster.DescribeArchive:input_type -> starling.v1.DescribeArchiveRequest
+	11,  // 84: starling.v1.Cluster.StartFullBackup:input_type -> starling.v1.StartFullBackupRequest
+	16,  // 85: starling.v1.Cluster.RestoreBucket:input_type -> starling.v1.RestoreBucketRequest
+	18,  // 86: starling.v1.Cluster.RestoreCluster:input_type -> starling.v1.RestoreClusterRequest
+	84,  // 87: starling.v1.Cluster.StartUndo:input_type -> starling.v1.StartUndoRequest
+	85,  // 88: starling.v1.Cluster.ListUndoItems:input_type -> starling.v1.ListUndoItemsRequest
+	86,  // 89: starling.v1.Cluster.RecordDrill:input_type -> starling.v1.RecordDrillRequest
+	87,  // 90: starling.v1.Cluster.Disturb:input_type -> starling.v1.DisturbRequest
+	88,  // 91: starling.v1.Cluster.ListDrills:input_type -> starling.v1.ListDrillsRequest
+	89,  // 92: starling.v1.Cluster.DescribeRing:input_type -> starling.v1.DescribeRingRequest
+	90,  // 93: starling.v1.Cluster.ChangeRights:input_type -> starling.v1.ChangeRightsRequest
+	91,  // 94: starling.v1.Cluster.ListRights:input_type -> starling.v1.ListRightsRequest
+	92,  // 95: starling.v1.Cluster.ChangeKeys:input_type -> starling.v1.ChangeKeysRequest
+	93,  // 96: starling.v1.Cluster.Login:input_type -> starling.v1.LoginRequest
+	94,  // 97: starling.v1.Cluster.CreateToken:input_type -> starling.v1.CreateTokenRequest
+	95,  // 98: starling.v1.Cluster.RevokeToken:input_type -> starling.v1.RevokeTokenRequest
+	96,  // 99: starling.v1.Cluster.SetPassword:input_type -> starling.v1.SetPasswordRequest
+	97,  // 100: starling.v1.Cluster.Sign:input_type -> starling.v1.SignRequest
+	98,  // 101: starling.v1.Cluster.ListSlowRequests:input_type -> starling.v1.ListSlowRequestsRequest
+	99,  // 102: starling.v1.Cluster.GetActivity:input_type -> starling.v1.GetActivityRequest
+	36,  // 103: starling.v1.Cluster.Status:output_type -> starling.v1.StatusResponse
+	47,  // 104: starling.v1.Cluster.Ring:output_type -> starling.v1.RingResponse
+	50,  // 105: starling.v1.Cluster.Locate:output_type -> starling.v1.LocateResponse
+	53,  // 106: starling.v1.Cluster.Hints:output_type -> starling.v1.HintsResponse
+	60,  // 107: starling.v1.Cluster.CreateBucket:output_type -> starling.v1.CreateBucketResponse
+	62,  // 108: starling.v1.Cluster.AlterBucket:output_type -> starling.v1.AlterBucketResponse
+	58,  // 109: starling.v1.Cluster.SetBucketDefaults:output_type -> starling.v1.SetBucketDefaultsResponse
+	64,  // 110: starling.v1.Cluster.ListBuckets:output_type -> starling.v1.ListBucketsResponse
+	66,  // 111: starling.v1.Cluster.DropBucket:output_type -> starling.v1.DropBucketResponse
+	34,  // 112: starling.v1.Cluster.Compare:output_type -> starling.v1.CompareResponse
+	21,  // 113: starling.v1.Cluster.StartRepair:output_type -> starling.v1.StartRepairResponse
+	24,  // 114: starling.v1.Cluster.ListTasks:output_type -> starling.v1.ListTasksResponse
+	26,  // 115: starling.v1.Cluster.GetTask:output_type -> starling.v1.GetTaskResponse
+	28,  // 116: starling.v1.Cluster.CancelTask:output_type -> starling.v1.CancelTaskResponse
+	100, // 117: starling.v1.Cluster.StageChanges:output_type -> starling.v1.StageChangesResponse
+	101, // 118: starling.v1.Cluster.PlanChanges:output_type -> starling.v1.PlanChangesResponse
+	102, // 119: starling.v1.Cluster.ApplyChanges:output_type -> starling.v1.ApplyChangesResponse
+	103, // 120: starling.v1.Cluster.AbortMove:output_type -> starling.v1.AbortMoveResponse
+	104, // 121: starling.v1.Cluster.SkipNodes:output_type -> starling.v1.SkipNodesResponse
+	105, // 122: starling.v1.Cluster.Recover:output_type -> starling.v1.RecoverResponse
+	5,   // 123: starling.v1.Cluster.SetArchiving:output_type -> starling.v1.SetArchivingResponse
+	7,   // 124: starling.v1.Cluster.DescribeArchive:output_type -> starling.v1.DescribeArchiveResponse
+	12,  // 125: starling.v1.Cluster.StartFullBackup:output_type -> starling.v1.StartFullBackupResponse
+	17,  // 126: starling.v1.Cluster.RestoreBucket:output_type -> starling.v1.RestoreBucketResponse
+	19,  // 127: starling.v1.Cluster.RestoreCluster:output_type -> starling.v1.RestoreClusterResponse
+	22,  // 128: starling.v1.Cluster.StartUndo:output_type -> starling.v1.StartUndoResponse
+	106, // 129: starling.v1.Cluster.ListUndoItems:output_type -> starling.v1.ListUndoItemsResponse
+	107, // 130: starling.v1.Cluster.RecordDrill:output_type -> starling.v1.RecordDrillResponse
+	108, // 131: starling.v1.Cluster.Disturb:output_type -> starling.v1.DisturbResponse
+	109, // 132: starling.v1.Cluster.ListDrills:output_type -> starling.v1.ListDrillsResponse
+	110, // 133: starling.v1.Cluster.DescribeRing:output_type -> starling.v1.DescribeRingResponse
+	111, // 134: starling.v1.Cluster.ChangeRights:output_type -> starling.v1.ChangeRightsResponse
+	112, // 135: starling.v1.Cluster.ListRights:output_type -> starling.v1.ListRightsResponse
+	113, // 136: starling.v1.Cluster.ChangeKeys:output_type -> starling.v1.ChangeKeysResponse
+	114, // 137: starling.v1.Cluster.Login:output_type -> starling.v1.LoginResponse
+	115, // 138: starling.v1.Cluster.CreateToken:output_type -> starling.v1.CreateTokenResponse
+	116, // 139: starling.v1.Cluster.RevokeToken:output_type -> starling.v1.RevokeTokenResponse
+	117, // 140: starling.v1.Cluster.SetPassword:output_type -> starling.v1.SetPasswordResponse
+	118, // 141: starling.v1.Cluster.Sign:output_type -> starling.v1.SignResponse
+	119, // 142: starling.v1.Cluster.ListSlowRequests:output_type -> starling.v1.ListSlowRequestsResponse
+	120, // 143: starling.v1.Cluster.GetActivity:output_type -> starling.v1.GetActivityResponse
+	103, // [103:144] is the sub-list for method output_type
+	62,  // [62:103] is the sub-list for method input_type
+	62,  // [62:62] is the sub-list for extension type_name
+	62,  // [62:62] is the sub-list for extension extendee
+	0,   // [0:62] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_cluster_proto_init() }

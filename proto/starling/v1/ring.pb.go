@@ -23,6 +23,71 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+// LossExtent classifies the acknowledged writes that a bucket may have lost.
+type LossExtent int32
+
+const (
+	// Not specified.
+	LossExtent_LOSS_EXTENT_UNSPECIFIED LossExtent = 0
+	// Only writes that counted a fallback or used a level below the bucket's W.
+	LossExtent_LOSS_EXTENT_WEAK_WRITES LossExtent = 1
+	// Only writes of transactions whose records were lost before their items were unlocked.
+	LossExtent_LOSS_EXTENT_TRANSACTIONS LossExtent = 2
+	// Writes that had not yet reached a survivor.
+	LossExtent_LOSS_EXTENT_RECENT_WRITES LossExtent = 3
+	// All items of some partitions, and recent writes to the others.
+	LossExtent_LOSS_EXTENT_PARTITIONS LossExtent = 4
+	// All items.
+	LossExtent_LOSS_EXTENT_ALL_ITEMS LossExtent = 5
+)
+
+// Enum value maps for LossExtent.
+var (
+	LossExtent_name = map[int32]string{
+		0: "LOSS_EXTENT_UNSPECIFIED",
+		1: "LOSS_EXTENT_WEAK_WRITES",
+		2: "LOSS_EXTENT_TRANSACTIONS",
+		3: "LOSS_EXTENT_RECENT_WRITES",
+		4: "LOSS_EXTENT_PARTITIONS",
+		5: "LOSS_EXTENT_ALL_ITEMS",
+	}
+	LossExtent_value = map[string]int32{
+		"LOSS_EXTENT_UNSPECIFIED":   0,
+		"LOSS_EXTENT_WEAK_WRITES":   1,
+		"LOSS_EXTENT_TRANSACTIONS":  2,
+		"LOSS_EXTENT_RECENT_WRITES": 3,
+		"LOSS_EXTENT_PARTITIONS":    4,
+		"LOSS_EXTENT_ALL_ITEMS":     5,
+	}
+)
+
+func (x LossExtent) Enum() *LossExtent {
+	p := new(LossExtent)
+	*p = x
+	return p
+}
+
+func (x LossExtent) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (LossExtent) Descriptor() protoreflect.EnumDescriptor {
+	return file_starling_v1_ring_proto_enumTypes[0].Descriptor()
+}
+
+func (LossExtent) Type() protoreflect.EnumType {
+	return &file_starling_v1_ring_proto_enumTypes[0]
+}
+
+func (x LossExtent) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use LossExtent.Descriptor instead.
+func (LossExtent) EnumDescriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{0}
+}
+
 // Kind is the type of a topology change.
 type RingChange_Kind int32
 
@@ -87,11 +152,11 @@ func (x RingChange_Kind) String() string {
 }
 
 func (RingChange_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_ring_proto_enumTypes[0].Descriptor()
+	return file_starling_v1_ring_proto_enumTypes[1].Descriptor()
 }
 
 func (RingChange_Kind) Type() protoreflect.EnumType {
-	return &file_starling_v1_ring_proto_enumTypes[0]
+	return &file_starling_v1_ring_proto_enumTypes[1]
 }
 
 func (x RingChange_Kind) Number() protoreflect.EnumNumber {
@@ -101,6 +166,63 @@ func (x RingChange_Kind) Number() protoreflect.EnumNumber {
 // Deprecated: Use RingChange_Kind.Descriptor instead.
 func (RingChange_Kind) EnumDescriptor() ([]byte, []int) {
 	return file_starling_v1_ring_proto_rawDescGZIP(), []int{0, 0}
+}
+
+// Kind is the operation that accepted a loss.
+type AcceptedLoss_Kind int32
+
+const (
+	// Not specified.
+	AcceptedLoss_KIND_UNSPECIFIED AcceptedLoss_Kind = 0
+	// `Cluster.SkipNodes` with `accept_loss`.
+	AcceptedLoss_KIND_SKIP AcceptedLoss_Kind = 1
+	// `Cluster.Recover`.
+	AcceptedLoss_KIND_RECOVER AcceptedLoss_Kind = 2
+	// Either call as part of an evacuation.
+	AcceptedLoss_KIND_EVACUATE AcceptedLoss_Kind = 3
+)
+
+// Enum value maps for AcceptedLoss_Kind.
+var (
+	AcceptedLoss_Kind_name = map[int32]string{
+		0: "KIND_UNSPECIFIED",
+		1: "KIND_SKIP",
+		2: "KIND_RECOVER",
+		3: "KIND_EVACUATE",
+	}
+	AcceptedLoss_Kind_value = map[string]int32{
+		"KIND_UNSPECIFIED": 0,
+		"KIND_SKIP":        1,
+		"KIND_RECOVER":     2,
+		"KIND_EVACUATE":    3,
+	}
+)
+
+func (x AcceptedLoss_Kind) Enum() *AcceptedLoss_Kind {
+	p := new(AcceptedLoss_Kind)
+	*p = x
+	return p
+}
+
+func (x AcceptedLoss_Kind) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AcceptedLoss_Kind) Descriptor() protoreflect.EnumDescriptor {
+	return file_starling_v1_ring_proto_enumTypes[2].Descriptor()
+}
+
+func (AcceptedLoss_Kind) Type() protoreflect.EnumType {
+	return &file_starling_v1_ring_proto_enumTypes[2]
+}
+
+func (x AcceptedLoss_Kind) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AcceptedLoss_Kind.Descriptor instead.
+func (AcceptedLoss_Kind) EnumDescriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{15, 0}
 }
 
 // Kind is the type of a ring event.
@@ -144,11 +266,11 @@ func (x RingEvent_Kind) String() string {
 }
 
 func (RingEvent_Kind) Descriptor() protoreflect.EnumDescriptor {
-	return file_starling_v1_ring_proto_enumTypes[1].Descriptor()
+	return file_starling_v1_ring_proto_enumTypes[3].Descriptor()
 }
 
 func (RingEvent_Kind) Type() protoreflect.EnumType {
-	return &file_starling_v1_ring_proto_enumTypes[1]
+	return &file_starling_v1_ring_proto_enumTypes[3]
 }
 
 func (x RingEvent_Kind) Number() protoreflect.EnumNumber {
@@ -157,7 +279,7 @@ func (x RingEvent_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RingEvent_Kind.Descriptor instead.
 func (RingEvent_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{19, 0}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{22, 0}
 }
 
 // RingChange is one topology change requested by an operator.
@@ -1005,9 +1127,12 @@ type SkipNodesRequest struct {
 	// acknowledged write is lost.
 	AcceptLoss bool `protobuf:"varint,2,opt,name=accept_loss,json=acceptLoss,proto3" json:"accept_loss,omitempty"`
 	// If true, the nodes are skipped even though some members see them as alive.
-	Force         bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Force bool `protobuf:"varint,3,opt,name=force,proto3" json:"force,omitempty"`
+	// The datacenter that is being evacuated, if the call is part of an evacuation. With
+	// `accept_loss`, a node can then be skipped as soon as its removal is staged.
+	EvacuatedDatacenter string `protobuf:"bytes,4,opt,name=evacuated_datacenter,json=evacuatedDatacenter,proto3" json:"evacuated_datacenter,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *SkipNodesRequest) Reset() {
@@ -1061,9 +1186,19 @@ func (x *SkipNodesRequest) GetForce() bool {
 	return false
 }
 
+func (x *SkipNodesRequest) GetEvacuatedDatacenter() string {
+	if x != nil {
+		return x.EvacuatedDatacenter
+	}
+	return ""
+}
+
 // The response message for `Cluster.SkipNodes`.
 type SkipNodesResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// With `accept_loss`, the record of the loss. Unset if a surviving node runs a release before 0.5,
+	// in which case the loss is accepted but not recorded.
+	Loss          *AcceptedLoss `protobuf:"bytes,1,opt,name=loss,proto3" json:"loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1098,15 +1233,24 @@ func (*SkipNodesResponse) Descriptor() ([]byte, []int) {
 	return file_starling_v1_ring_proto_rawDescGZIP(), []int{12}
 }
 
+func (x *SkipNodesResponse) GetLoss() *AcceptedLoss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
 // The request message for `Cluster.Recover`.
 type RecoverRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The names or IDs of all surviving members, including the responding node.
 	Survivors []string `protobuf:"bytes,1,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	// The cluster metadata that another survivor returned. Empty in the first call.
-	Document      []byte `protobuf:"bytes,2,opt,name=document,proto3" json:"document,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Document []byte `protobuf:"bytes,2,opt,name=document,proto3" json:"document,omitempty"`
+	// The datacenter that is being evacuated, if the call is part of an evacuation.
+	EvacuatedDatacenter string `protobuf:"bytes,3,opt,name=evacuated_datacenter,json=evacuatedDatacenter,proto3" json:"evacuated_datacenter,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *RecoverRequest) Reset() {
@@ -1153,6 +1297,13 @@ func (x *RecoverRequest) GetDocument() []byte {
 	return nil
 }
 
+func (x *RecoverRequest) GetEvacuatedDatacenter() string {
+	if x != nil {
+		return x.EvacuatedDatacenter
+	}
+	return ""
+}
+
 // The response message for `Cluster.Recover`.
 type RecoverResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1162,7 +1313,10 @@ type RecoverResponse struct {
 	NodeId []byte `protobuf:"bytes,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	// The cluster incarnation. Recovery is complete when all survivors report the same value. If the
 	// values differ, send the metadata with the highest incarnation to every survivor.
-	Incarnation   uint64 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	Incarnation uint64 `protobuf:"varint,3,opt,name=incarnation,proto3" json:"incarnation,omitempty"`
+	// The record of the loss. Unset if a surviving node runs a release before 0.5, in which case the
+	// loss is accepted but not recorded.
+	Loss          *AcceptedLoss `protobuf:"bytes,4,opt,name=loss,proto3" json:"loss,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1218,6 +1372,261 @@ func (x *RecoverResponse) GetIncarnation() uint64 {
 	return 0
 }
 
+func (x *RecoverResponse) GetLoss() *AcceptedLoss {
+	if x != nil {
+		return x.Loss
+	}
+	return nil
+}
+
+// AcceptedLoss records that an operator gave up the data of some nodes.
+type AcceptedLoss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the loss was accepted, as a hybrid logical clock timestamp. It identifies the record.
+	AcceptedHlc uint64 `protobuf:"fixed64,1,opt,name=accepted_hlc,json=acceptedHlc,proto3" json:"accepted_hlc,omitempty"`
+	// The operation that accepted the loss.
+	Kind AcceptedLoss_Kind `protobuf:"varint,2,opt,name=kind,proto3,enum=starling.v1.AcceptedLoss_Kind" json:"kind,omitempty"`
+	// For KIND_EVACUATE, the datacenter.
+	Datacenter string `protobuf:"bytes,3,opt,name=datacenter,proto3" json:"datacenter,omitempty"`
+	// The IDs of the lost nodes (16 bytes each).
+	NodeIds [][]byte `protobuf:"bytes,4,rep,name=node_ids,json=nodeIds,proto3" json:"node_ids,omitempty"`
+	// The names of the lost nodes, set only in responses to clients.
+	Nodes []string `protobuf:"bytes,5,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	// The buckets that may have lost acknowledged writes. All other buckets lost nothing.
+	Affected      []*AffectedBuckets `protobuf:"bytes,6,rep,name=affected,proto3" json:"affected,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AcceptedLoss) Reset() {
+	*x = AcceptedLoss{}
+	mi := &file_starling_v1_ring_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AcceptedLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AcceptedLoss) ProtoMessage() {}
+
+func (x *AcceptedLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_ring_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AcceptedLoss.ProtoReflect.Descriptor instead.
+func (*AcceptedLoss) Descriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *AcceptedLoss) GetAcceptedHlc() uint64 {
+	if x != nil {
+		return x.AcceptedHlc
+	}
+	return 0
+}
+
+func (x *AcceptedLoss) GetKind() AcceptedLoss_Kind {
+	if x != nil {
+		return x.Kind
+	}
+	return AcceptedLoss_KIND_UNSPECIFIED
+}
+
+func (x *AcceptedLoss) GetDatacenter() string {
+	if x != nil {
+		return x.Datacenter
+	}
+	return ""
+}
+
+func (x *AcceptedLoss) GetNodeIds() [][]byte {
+	if x != nil {
+		return x.NodeIds
+	}
+	return nil
+}
+
+func (x *AcceptedLoss) GetNodes() []string {
+	if x != nil {
+		return x.Nodes
+	}
+	return nil
+}
+
+func (x *AcceptedLoss) GetAffected() []*AffectedBuckets {
+	if x != nil {
+		return x.Affected
+	}
+	return nil
+}
+
+// AffectedBuckets lists the buckets that an accepted loss affects in the same way.
+type AffectedBuckets struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The writes that the buckets may have lost.
+	Extent LossExtent `protobuf:"varint,1,opt,name=extent,proto3,enum=starling.v1.LossExtent" json:"extent,omitempty"`
+	// Every write that was acknowledged before this time, in Unix milliseconds, survived. Zero if no
+	// such time is known.
+	SafeBeforeMs int64 `protobuf:"varint,2,opt,name=safe_before_ms,json=safeBeforeMs,proto3" json:"safe_before_ms,omitempty"`
+	// The bucket IDs.
+	BucketIds []uint64 `protobuf:"fixed64,3,rep,packed,name=bucket_ids,json=bucketIds,proto3" json:"bucket_ids,omitempty"`
+	// The name for each ID, set only in responses to clients. Empty if the bucket has been dropped.
+	Buckets       []string `protobuf:"bytes,4,rep,name=buckets,proto3" json:"buckets,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AffectedBuckets) Reset() {
+	*x = AffectedBuckets{}
+	mi := &file_starling_v1_ring_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AffectedBuckets) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AffectedBuckets) ProtoMessage() {}
+
+func (x *AffectedBuckets) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_ring_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AffectedBuckets.ProtoReflect.Descriptor instead.
+func (*AffectedBuckets) Descriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{16}
+}
+
+func (x *AffectedBuckets) GetExtent() LossExtent {
+	if x != nil {
+		return x.Extent
+	}
+	return LossExtent_LOSS_EXTENT_UNSPECIFIED
+}
+
+func (x *AffectedBuckets) GetSafeBeforeMs() int64 {
+	if x != nil {
+		return x.SafeBeforeMs
+	}
+	return 0
+}
+
+func (x *AffectedBuckets) GetBucketIds() []uint64 {
+	if x != nil {
+		return x.BucketIds
+	}
+	return nil
+}
+
+func (x *AffectedBuckets) GetBuckets() []string {
+	if x != nil {
+		return x.Buckets
+	}
+	return nil
+}
+
+// CrossedLoss describes how an accepted loss affects a restore or an undo.
+type CrossedLoss struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// When the loss was accepted, in Unix milliseconds.
+	AcceptedMs int64 `protobuf:"varint,1,opt,name=accepted_ms,json=acceptedMs,proto3" json:"accepted_ms,omitempty"`
+	// The writes that the bucket may have lost.
+	Extent LossExtent `protobuf:"varint,2,opt,name=extent,proto3,enum=starling.v1.LossExtent" json:"extent,omitempty"`
+	// True if the result may lack writes that were archived before the loss.
+	OmitsLostWrites bool `protobuf:"varint,3,opt,name=omits_lost_writes,json=omitsLostWrites,proto3" json:"omits_lost_writes,omitempty"`
+	// True if the result may contain writes that the cluster gave up.
+	IncludesLostWrites bool `protobuf:"varint,4,opt,name=includes_lost_writes,json=includesLostWrites,proto3" json:"includes_lost_writes,omitempty"`
+	// The restore time that yields all archived writes from before the loss, in Unix milliseconds.
+	// Zero if the archive does not cover that time.
+	RestoreAtMs   int64 `protobuf:"varint,5,opt,name=restore_at_ms,json=restoreAtMs,proto3" json:"restore_at_ms,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CrossedLoss) Reset() {
+	*x = CrossedLoss{}
+	mi := &file_starling_v1_ring_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CrossedLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CrossedLoss) ProtoMessage() {}
+
+func (x *CrossedLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_starling_v1_ring_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CrossedLoss.ProtoReflect.Descriptor instead.
+func (*CrossedLoss) Descriptor() ([]byte, []int) {
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *CrossedLoss) GetAcceptedMs() int64 {
+	if x != nil {
+		return x.AcceptedMs
+	}
+	return 0
+}
+
+func (x *CrossedLoss) GetExtent() LossExtent {
+	if x != nil {
+		return x.Extent
+	}
+	return LossExtent_LOSS_EXTENT_UNSPECIFIED
+}
+
+func (x *CrossedLoss) GetOmitsLostWrites() bool {
+	if x != nil {
+		return x.OmitsLostWrites
+	}
+	return false
+}
+
+func (x *CrossedLoss) GetIncludesLostWrites() bool {
+	if x != nil {
+		return x.IncludesLostWrites
+	}
+	return false
+}
+
+func (x *CrossedLoss) GetRestoreAtMs() int64 {
+	if x != nil {
+		return x.RestoreAtMs
+	}
+	return 0
+}
+
 // The request message for `Cluster.DescribeRing`.
 type DescribeRingRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1227,7 +1636,7 @@ type DescribeRingRequest struct {
 
 func (x *DescribeRingRequest) Reset() {
 	*x = DescribeRingRequest{}
-	mi := &file_starling_v1_ring_proto_msgTypes[15]
+	mi := &file_starling_v1_ring_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1648,7 @@ func (x *DescribeRingRequest) String() string {
 func (*DescribeRingRequest) ProtoMessage() {}
 
 func (x *DescribeRingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[15]
+	mi := &file_starling_v1_ring_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1252,7 +1661,7 @@ func (x *DescribeRingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRingRequest.ProtoReflect.Descriptor instead.
 func (*DescribeRingRequest) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{15}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{18}
 }
 
 // The response message for `Cluster.DescribeRing`.
@@ -1278,14 +1687,16 @@ type DescribeRingResponse struct {
 	// The recent epoch changes, oldest first.
 	History []*RingEvent `protobuf:"bytes,9,rep,name=history,proto3" json:"history,omitempty"`
 	// The names of the members that did not respond. Their progress is unknown.
-	Missing       []string `protobuf:"bytes,10,rep,name=missing,proto3" json:"missing,omitempty"`
+	Missing []string `protobuf:"bytes,10,rep,name=missing,proto3" json:"missing,omitempty"`
+	// The last 16 accepted losses, oldest first.
+	Losses        []*AcceptedLoss `protobuf:"bytes,11,rep,name=losses,proto3" json:"losses,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DescribeRingResponse) Reset() {
 	*x = DescribeRingResponse{}
-	mi := &file_starling_v1_ring_proto_msgTypes[16]
+	mi := &file_starling_v1_ring_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1297,7 +1708,7 @@ func (x *DescribeRingResponse) String() string {
 func (*DescribeRingResponse) ProtoMessage() {}
 
 func (x *DescribeRingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[16]
+	mi := &file_starling_v1_ring_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1310,7 +1721,7 @@ func (x *DescribeRingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DescribeRingResponse.ProtoReflect.Descriptor instead.
 func (*DescribeRingResponse) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{16}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DescribeRingResponse) GetEpoch() uint64 {
@@ -1383,6 +1794,13 @@ func (x *DescribeRingResponse) GetMissing() []string {
 	return nil
 }
 
+func (x *DescribeRingResponse) GetLosses() []*AcceptedLoss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
 // RingMember describes one member of the ring.
 type RingMember struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1411,7 +1829,7 @@ type RingMember struct {
 
 func (x *RingMember) Reset() {
 	*x = RingMember{}
-	mi := &file_starling_v1_ring_proto_msgTypes[17]
+	mi := &file_starling_v1_ring_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1423,7 +1841,7 @@ func (x *RingMember) String() string {
 func (*RingMember) ProtoMessage() {}
 
 func (x *RingMember) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[17]
+	mi := &file_starling_v1_ring_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1436,7 +1854,7 @@ func (x *RingMember) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingMember.ProtoReflect.Descriptor instead.
 func (*RingMember) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{17}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RingMember) GetId() []byte {
@@ -1524,7 +1942,7 @@ type MoveProgress struct {
 
 func (x *MoveProgress) Reset() {
 	*x = MoveProgress{}
-	mi := &file_starling_v1_ring_proto_msgTypes[18]
+	mi := &file_starling_v1_ring_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1536,7 +1954,7 @@ func (x *MoveProgress) String() string {
 func (*MoveProgress) ProtoMessage() {}
 
 func (x *MoveProgress) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[18]
+	mi := &file_starling_v1_ring_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1549,7 +1967,7 @@ func (x *MoveProgress) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveProgress.ProtoReflect.Descriptor instead.
 func (*MoveProgress) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{18}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *MoveProgress) GetEpoch() uint64 {
@@ -1653,7 +2071,7 @@ type RingEvent struct {
 
 func (x *RingEvent) Reset() {
 	*x = RingEvent{}
-	mi := &file_starling_v1_ring_proto_msgTypes[19]
+	mi := &file_starling_v1_ring_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1665,7 +2083,7 @@ func (x *RingEvent) String() string {
 func (*RingEvent) ProtoMessage() {}
 
 func (x *RingEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[19]
+	mi := &file_starling_v1_ring_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1678,7 +2096,7 @@ func (x *RingEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RingEvent.ProtoReflect.Descriptor instead.
 func (*RingEvent) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{19}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *RingEvent) GetEpoch() uint64 {
@@ -1779,7 +2197,7 @@ type ResizedBucket struct {
 
 func (x *ResizedBucket) Reset() {
 	*x = ResizedBucket{}
-	mi := &file_starling_v1_ring_proto_msgTypes[20]
+	mi := &file_starling_v1_ring_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1791,7 +2209,7 @@ func (x *ResizedBucket) String() string {
 func (*ResizedBucket) ProtoMessage() {}
 
 func (x *ResizedBucket) ProtoReflect() protoreflect.Message {
-	mi := &file_starling_v1_ring_proto_msgTypes[20]
+	mi := &file_starling_v1_ring_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1804,7 +2222,7 @@ func (x *ResizedBucket) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ResizedBucket.ProtoReflect.Descriptor instead.
 func (*ResizedBucket) Descriptor() ([]byte, []int) {
-	return file_starling_v1_ring_proto_rawDescGZIP(), []int{20}
+	return file_starling_v1_ring_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *ResizedBucket) GetBucketId() uint64 {
@@ -1938,21 +2356,52 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x04task\x18\x02 \x01(\tR\x04task\"\x12\n" +
 	"\x10AbortMoveRequest\")\n" +
 	"\x11AbortMoveResponse\x12\x14\n" +
-	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"_\n" +
+	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\"\x92\x01\n" +
 	"\x10SkipNodesRequest\x12\x14\n" +
 	"\x05nodes\x18\x01 \x03(\tR\x05nodes\x12\x1f\n" +
 	"\vaccept_loss\x18\x02 \x01(\bR\n" +
 	"acceptLoss\x12\x14\n" +
-	"\x05force\x18\x03 \x01(\bR\x05force\"\x13\n" +
-	"\x11SkipNodesResponse\"J\n" +
+	"\x05force\x18\x03 \x01(\bR\x05force\x121\n" +
+	"\x14evacuated_datacenter\x18\x04 \x01(\tR\x13evacuatedDatacenter\"B\n" +
+	"\x11SkipNodesResponse\x12-\n" +
+	"\x04loss\x18\x01 \x01(\v2\x19.starling.v1.AcceptedLossR\x04loss\"}\n" +
 	"\x0eRecoverRequest\x12\x1c\n" +
 	"\tsurvivors\x18\x01 \x03(\tR\tsurvivors\x12\x1a\n" +
-	"\bdocument\x18\x02 \x01(\fR\bdocument\"h\n" +
+	"\bdocument\x18\x02 \x01(\fR\bdocument\x121\n" +
+	"\x14evacuated_datacenter\x18\x03 \x01(\tR\x13evacuatedDatacenter\"\x97\x01\n" +
 	"\x0fRecoverResponse\x12\x1a\n" +
 	"\bdocument\x18\x01 \x01(\fR\bdocument\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\fR\x06nodeId\x12 \n" +
-	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\"\x15\n" +
-	"\x13DescribeRingRequest\"\xe7\x02\n" +
+	"\vincarnation\x18\x03 \x01(\x04R\vincarnation\x12-\n" +
+	"\x04loss\x18\x04 \x01(\v2\x19.starling.v1.AcceptedLossR\x04loss\"\xc2\x02\n" +
+	"\fAcceptedLoss\x12!\n" +
+	"\faccepted_hlc\x18\x01 \x01(\x06R\vacceptedHlc\x122\n" +
+	"\x04kind\x18\x02 \x01(\x0e2\x1e.starling.v1.AcceptedLoss.KindR\x04kind\x12\x1e\n" +
+	"\n" +
+	"datacenter\x18\x03 \x01(\tR\n" +
+	"datacenter\x12\x19\n" +
+	"\bnode_ids\x18\x04 \x03(\fR\anodeIds\x12\x14\n" +
+	"\x05nodes\x18\x05 \x03(\tR\x05nodes\x128\n" +
+	"\baffected\x18\x06 \x03(\v2\x1c.starling.v1.AffectedBucketsR\baffected\"P\n" +
+	"\x04Kind\x12\x14\n" +
+	"\x10KIND_UNSPECIFIED\x10\x00\x12\r\n" +
+	"\tKIND_SKIP\x10\x01\x12\x10\n" +
+	"\fKIND_RECOVER\x10\x02\x12\x11\n" +
+	"\rKIND_EVACUATE\x10\x03\"\xa1\x01\n" +
+	"\x0fAffectedBuckets\x12/\n" +
+	"\x06extent\x18\x01 \x01(\x0e2\x17.starling.v1.LossExtentR\x06extent\x12$\n" +
+	"\x0esafe_before_ms\x18\x02 \x01(\x03R\fsafeBeforeMs\x12\x1d\n" +
+	"\n" +
+	"bucket_ids\x18\x03 \x03(\x06R\tbucketIds\x12\x18\n" +
+	"\abuckets\x18\x04 \x03(\tR\abuckets\"\xe1\x01\n" +
+	"\vCrossedLoss\x12\x1f\n" +
+	"\vaccepted_ms\x18\x01 \x01(\x03R\n" +
+	"acceptedMs\x12/\n" +
+	"\x06extent\x18\x02 \x01(\x0e2\x17.starling.v1.LossExtentR\x06extent\x12*\n" +
+	"\x11omits_lost_writes\x18\x03 \x01(\bR\x0fomitsLostWrites\x120\n" +
+	"\x14includes_lost_writes\x18\x04 \x01(\bR\x12includesLostWrites\x12\"\n" +
+	"\rrestore_at_ms\x18\x05 \x01(\x03R\vrestoreAtMs\"\x15\n" +
+	"\x13DescribeRingRequest\"\x9a\x03\n" +
 	"\x14DescribeRingResponse\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06layout\x18\x02 \x01(\x04R\x06layout\x12\x1f\n" +
@@ -1967,7 +2416,8 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\awaiting\x18\b \x03(\tR\awaiting\x120\n" +
 	"\ahistory\x18\t \x03(\v2\x16.starling.v1.RingEventR\ahistory\x12\x18\n" +
 	"\amissing\x18\n" +
-	" \x03(\tR\amissing\"\xfa\x01\n" +
+	" \x03(\tR\amissing\x121\n" +
+	"\x06losses\x18\v \x03(\v2\x19.starling.v1.AcceptedLossR\x06losses\"\xfa\x01\n" +
 	"\n" +
 	"RingMember\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
@@ -2030,7 +2480,15 @@ const file_starling_v1_ring_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01\x1a@\n" +
 	"\x12ToDatacentersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01B\x9f\x01\n" +
+	"\x05value\x18\x02 \x01(\rR\x05value:\x028\x01*\xba\x01\n" +
+	"\n" +
+	"LossExtent\x12\x1b\n" +
+	"\x17LOSS_EXTENT_UNSPECIFIED\x10\x00\x12\x1b\n" +
+	"\x17LOSS_EXTENT_WEAK_WRITES\x10\x01\x12\x1c\n" +
+	"\x18LOSS_EXTENT_TRANSACTIONS\x10\x02\x12\x1d\n" +
+	"\x19LOSS_EXTENT_RECENT_WRITES\x10\x03\x12\x1a\n" +
+	"\x16LOSS_EXTENT_PARTITIONS\x10\x04\x12\x19\n" +
+	"\x15LOSS_EXTENT_ALL_ITEMS\x10\x05B\x9f\x01\n" +
 	"!io.github.starling_db.starling.v1B\tRingProtoP\x01Z<github.com/starling-db/starling/proto/starling/v1;starlingv1\xa2\x02\x03SDB\xaa\x02\vStarling.V1\xca\x02\vStarling\\V1\xea\x02\fStarling::V1b\x06proto3"
 
 var (
@@ -2045,61 +2503,73 @@ func file_starling_v1_ring_proto_rawDescGZIP() []byte {
 	return file_starling_v1_ring_proto_rawDescData
 }
 
-var file_starling_v1_ring_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_starling_v1_ring_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_starling_v1_ring_proto_enumTypes = make([]protoimpl.EnumInfo, 4)
+var file_starling_v1_ring_proto_msgTypes = make([]protoimpl.MessageInfo, 29)
 var file_starling_v1_ring_proto_goTypes = []any{
-	(RingChange_Kind)(0),         // 0: starling.v1.RingChange.Kind
-	(RingEvent_Kind)(0),          // 1: starling.v1.RingEvent.Kind
-	(*RingChange)(nil),           // 2: starling.v1.RingChange
-	(*StageChangesRequest)(nil),  // 3: starling.v1.StageChangesRequest
-	(*StageChangesResponse)(nil), // 4: starling.v1.StageChangesResponse
-	(*PlanChangesRequest)(nil),   // 5: starling.v1.PlanChangesRequest
-	(*PlanChangesResponse)(nil),  // 6: starling.v1.PlanChangesResponse
-	(*PlannedN)(nil),             // 7: starling.v1.PlannedN
-	(*PlannedNode)(nil),          // 8: starling.v1.PlannedNode
-	(*ApplyChangesRequest)(nil),  // 9: starling.v1.ApplyChangesRequest
-	(*ApplyChangesResponse)(nil), // 10: starling.v1.ApplyChangesResponse
-	(*AbortMoveRequest)(nil),     // 11: starling.v1.AbortMoveRequest
-	(*AbortMoveResponse)(nil),    // 12: starling.v1.AbortMoveResponse
-	(*SkipNodesRequest)(nil),     // 13: starling.v1.SkipNodesRequest
-	(*SkipNodesResponse)(nil),    // 14: starling.v1.SkipNodesResponse
-	(*RecoverRequest)(nil),       // 15: starling.v1.RecoverRequest
-	(*RecoverResponse)(nil),      // 16: starling.v1.RecoverResponse
-	(*DescribeRingRequest)(nil),  // 17: starling.v1.DescribeRingRequest
-	(*DescribeRingResponse)(nil), // 18: starling.v1.DescribeRingResponse
-	(*RingMember)(nil),           // 19: starling.v1.RingMember
-	(*MoveProgress)(nil),         // 20: starling.v1.MoveProgress
-	(*RingEvent)(nil),            // 21: starling.v1.RingEvent
-	(*ResizedBucket)(nil),        // 22: starling.v1.ResizedBucket
-	nil,                          // 23: starling.v1.RingChange.DatacentersEntry
-	nil,                          // 24: starling.v1.PlannedN.DatacentersEntry
-	nil,                          // 25: starling.v1.PlannedN.DatacentersBeforeEntry
-	nil,                          // 26: starling.v1.ResizedBucket.FromDatacentersEntry
-	nil,                          // 27: starling.v1.ResizedBucket.ToDatacentersEntry
+	(LossExtent)(0),              // 0: starling.v1.LossExtent
+	(RingChange_Kind)(0),         // 1: starling.v1.RingChange.Kind
+	(AcceptedLoss_Kind)(0),       // 2: starling.v1.AcceptedLoss.Kind
+	(RingEvent_Kind)(0),          // 3: starling.v1.RingEvent.Kind
+	(*RingChange)(nil),           // 4: starling.v1.RingChange
+	(*StageChangesRequest)(nil),  // 5: starling.v1.StageChangesRequest
+	(*StageChangesResponse)(nil), // 6: starling.v1.StageChangesResponse
+	(*PlanChangesRequest)(nil),   // 7: starling.v1.PlanChangesRequest
+	(*PlanChangesResponse)(nil),  // 8: starling.v1.PlanChangesResponse
+	(*PlannedN)(nil),             // 9: starling.v1.PlannedN
+	(*PlannedNode)(nil),          // 10: starling.v1.PlannedNode
+	(*ApplyChangesRequest)(nil),  // 11: starling.v1.ApplyChangesRequest
+	(*ApplyChangesResponse)(nil), // 12: starling.v1.ApplyChangesResponse
+	(*AbortMoveRequest)(nil),     // 13: starling.v1.AbortMoveRequest
+	(*AbortMoveResponse)(nil),    // 14: starling.v1.AbortMoveResponse
+	(*SkipNodesRequest)(nil),     // 15: starling.v1.SkipNodesRequest
+	(*SkipNodesResponse)(nil),    // 16: starling.v1.SkipNodesResponse
+	(*RecoverRequest)(nil),       // 17: starling.v1.RecoverRequest
+	(*RecoverResponse)(nil),      // 18: starling.v1.RecoverResponse
+	(*AcceptedLoss)(nil),         // 19: starling.v1.AcceptedLoss
+	(*AffectedBuckets)(nil),      // 20: starling.v1.AffectedBuckets
+	(*CrossedLoss)(nil),          // 21: starling.v1.CrossedLoss
+	(*DescribeRingRequest)(nil),  // 22: starling.v1.DescribeRingRequest
+	(*DescribeRingResponse)(nil), // 23: starling.v1.DescribeRingResponse
+	(*RingMember)(nil),           // 24: starling.v1.RingMember
+	(*MoveProgress)(nil),         // 25: starling.v1.MoveProgress
+	(*RingEvent)(nil),            // 26: starling.v1.RingEvent
+	(*ResizedBucket)(nil),        // 27: starling.v1.ResizedBucket
+	nil,                          // 28: starling.v1.RingChange.DatacentersEntry
+	nil,                          // 29: starling.v1.PlannedN.DatacentersEntry
+	nil,                          // 30: starling.v1.PlannedN.DatacentersBeforeEntry
+	nil,                          // 31: starling.v1.ResizedBucket.FromDatacentersEntry
+	nil,                          // 32: starling.v1.ResizedBucket.ToDatacentersEntry
 }
 var file_starling_v1_ring_proto_depIdxs = []int32{
-	0,  // 0: starling.v1.RingChange.kind:type_name -> starling.v1.RingChange.Kind
-	23, // 1: starling.v1.RingChange.datacenters:type_name -> starling.v1.RingChange.DatacentersEntry
-	2,  // 2: starling.v1.StageChangesRequest.changes:type_name -> starling.v1.RingChange
-	2,  // 3: starling.v1.StageChangesResponse.staged:type_name -> starling.v1.RingChange
-	2,  // 4: starling.v1.PlanChangesResponse.changes:type_name -> starling.v1.RingChange
-	7,  // 5: starling.v1.PlanChangesResponse.by_n:type_name -> starling.v1.PlannedN
-	8,  // 6: starling.v1.PlannedN.nodes:type_name -> starling.v1.PlannedNode
-	24, // 7: starling.v1.PlannedN.datacenters:type_name -> starling.v1.PlannedN.DatacentersEntry
-	25, // 8: starling.v1.PlannedN.datacenters_before:type_name -> starling.v1.PlannedN.DatacentersBeforeEntry
-	19, // 9: starling.v1.DescribeRingResponse.members:type_name -> starling.v1.RingMember
-	2,  // 10: starling.v1.DescribeRingResponse.staged:type_name -> starling.v1.RingChange
-	21, // 11: starling.v1.DescribeRingResponse.history:type_name -> starling.v1.RingEvent
-	20, // 12: starling.v1.RingMember.progress:type_name -> starling.v1.MoveProgress
-	1,  // 13: starling.v1.RingEvent.kind:type_name -> starling.v1.RingEvent.Kind
-	22, // 14: starling.v1.RingEvent.buckets:type_name -> starling.v1.ResizedBucket
-	26, // 15: starling.v1.ResizedBucket.from_datacenters:type_name -> starling.v1.ResizedBucket.FromDatacentersEntry
-	27, // 16: starling.v1.ResizedBucket.to_datacenters:type_name -> starling.v1.ResizedBucket.ToDatacentersEntry
-	17, // [17:17] is the sub-list for method output_type
-	17, // [17:17] is the sub-list for method input_type
-	17, // [17:17] is the sub-list for extension type_name
-	17, // [17:17] is the sub-list for extension extendee
-	0,  // [0:17] is the sub-list for field type_name
+	1,  // 0: starling.v1.RingChange.kind:type_name -> starling.v1.RingChange.Kind
+	28, // 1: starling.v1.RingChange.datacenters:type_name -> starling.v1.RingChange.DatacentersEntry
+	4,  // 2: starling.v1.StageChangesRequest.changes:type_name -> starling.v1.RingChange
+	4,  // 3: starling.v1.StageChangesResponse.staged:type_name -> starling.v1.RingChange
+	4,  // 4: starling.v1.PlanChangesResponse.changes:type_name -> starling.v1.RingChange
+	9,  // 5: starling.v1.PlanChangesResponse.by_n:type_name -> starling.v1.PlannedN
+	10, // 6: starling.v1.PlannedN.nodes:type_name -> starling.v1.PlannedNode
+	29, // 7: starling.v1.PlannedN.datacenters:type_name -> starling.v1.PlannedN.DatacentersEntry
+	30, // 8: starling.v1.PlannedN.datacenters_before:type_name -> starling.v1.PlannedN.DatacentersBeforeEntry
+	19, // 9: starling.v1.SkipNodesResponse.loss:type_name -> starling.v1.AcceptedLoss
+	19, // 10: starling.v1.RecoverResponse.loss:type_name -> starling.v1.AcceptedLoss
+	2,  // 11: starling.v1.AcceptedLoss.kind:type_name -> starling.v1.AcceptedLoss.Kind
+	20, // 12: starling.v1.AcceptedLoss.affected:type_name -> starling.v1.AffectedBuckets
+	0,  // 13: starling.v1.AffectedBuckets.extent:type_name -> starling.v1.LossExtent
+	0,  // 14: starling.v1.CrossedLoss.extent:type_name -> starling.v1.LossExtent
+	24, // 15: starling.v1.DescribeRingResponse.members:type_name -> starling.v1.RingMember
+	4,  // 16: starling.v1.DescribeRingResponse.staged:type_name -> starling.v1.RingChange
+	26, // 17: starling.v1.DescribeRingResponse.history:type_name -> starling.v1.RingEvent
+	19, // 18: starling.v1.DescribeRingResponse.losses:type_name -> starling.v1.AcceptedLoss
+	25, // 19: starling.v1.RingMember.progress:type_name -> starling.v1.MoveProgress
+	3,  // 20: starling.v1.RingEvent.kind:type_name -> starling.v1.RingEvent.Kind
+	27, // 21: starling.v1.RingEvent.buckets:type_name -> starling.v1.ResizedBucket
+	31, // 22: starling.v1.ResizedBucket.from_datacenters:type_name -> starling.v1.ResizedBucket.FromDatacentersEntry
+	32, // 23: starling.v1.ResizedBucket.to_datacenters:type_name -> starling.v1.ResizedBucket.ToDatacentersEntry
+	24, // [24:24] is the sub-list for method output_type
+	24, // [24:24] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_ring_proto_init() }
@@ -2112,8 +2582,8 @@ func file_starling_v1_ring_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_ring_proto_rawDesc), len(file_starling_v1_ring_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   26,
+			NumEnums:      4,
+			NumMessages:   29,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

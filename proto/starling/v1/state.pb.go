@@ -118,8 +118,13 @@ type ClusterDocument struct {
 	AccessCopy string `protobuf:"bytes,20,opt,name=access_copy,json=accessCopy,proto3" json:"access_copy,omitempty"`
 	// The defaults for new buckets. In a merge, the later `changed_hlc` wins.
 	BucketDefaults *BucketDefaults `protobuf:"bytes,21,opt,name=bucket_defaults,json=bucketDefaults,proto3" json:"bucket_defaults,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// The last 16 accepted losses, keyed by `accepted_hlc`.
+	Losses map[uint64]*AcceptedLoss `protobuf:"bytes,22,rep,name=losses,proto3" json:"losses,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
+	// The `accepted_hlc` of the latest loss that affected each bucket, keyed by bucket ID. An entry
+	// outlives the record in `losses`, until the bucket is dropped. In a merge, the later time wins.
+	LatestLoss    map[uint64]uint64 `protobuf:"bytes,23,rep,name=latest_loss,json=latestLoss,proto3" json:"latest_loss,omitempty" protobuf_key:"fixed64,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClusterDocument) Reset() {
@@ -253,6 +258,20 @@ func (x *ClusterDocument) GetAccessCopy() string {
 func (x *ClusterDocument) GetBucketDefaults() *BucketDefaults {
 	if x != nil {
 		return x.BucketDefaults
+	}
+	return nil
+}
+
+func (x *ClusterDocument) GetLosses() map[uint64]*AcceptedLoss {
+	if x != nil {
+		return x.Losses
+	}
+	return nil
+}
+
+func (x *ClusterDocument) GetLatestLoss() map[uint64]uint64 {
+	if x != nil {
+		return x.LatestLoss
 	}
 	return nil
 }
@@ -1203,7 +1222,7 @@ var File_starling_v1_state_proto protoreflect.FileDescriptor
 
 const file_starling_v1_state_proto_rawDesc = "" +
 	"\n" +
-	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\xef\t\n" +
+	"\x17starling/v1/state.proto\x12\vstarling.v1\x1a\x19starling/v1/cluster.proto\x1a\x16starling/v1/ring.proto\"\x95\f\n" +
 	"\x0fClusterDocument\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x1d\n" +
 	"\n" +
@@ -1222,7 +1241,10 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\tarchiving\x18\r \x01(\v2\x16.starling.v1.ArchivingR\tarchiving\x12\x1f\n" +
 	"\vaccess_copy\x18\x14 \x01(\tR\n" +
 	"accessCopy\x12D\n" +
-	"\x0fbucket_defaults\x18\x15 \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\x1a9\n" +
+	"\x0fbucket_defaults\x18\x15 \x01(\v2\x1b.starling.v1.BucketDefaultsR\x0ebucketDefaults\x12@\n" +
+	"\x06losses\x18\x16 \x03(\v2(.starling.v1.ClusterDocument.LossesEntryR\x06losses\x12M\n" +
+	"\vlatest_loss\x18\x17 \x03(\v2,.starling.v1.ClusterDocument.LatestLossEntryR\n" +
+	"latestLoss\x1a9\n" +
 	"\vEpochsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value:\x028\x01\x1aT\n" +
@@ -1241,7 +1263,13 @@ const file_starling_v1_state_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\v2\x19.starling.v1.StagedChangeR\x05value:\x028\x01\x1aS\n" +
 	"\rDepartedEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12,\n" +
-	"\x05value\x18\x02 \x01(\v2\x16.starling.v1.DepartureR\x05value:\x028\x01\"\x7f\n" +
+	"\x05value\x18\x02 \x01(\v2\x16.starling.v1.DepartureR\x05value:\x028\x01\x1aT\n" +
+	"\vLossesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12/\n" +
+	"\x05value\x18\x02 \x01(\v2\x19.starling.v1.AcceptedLossR\x05value:\x028\x01\x1a=\n" +
+	"\x0fLatestLossEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x06R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\x7f\n" +
 	"\tArchiving\x12\x0e\n" +
 	"\x02on\x18\x01 \x01(\bR\x02on\x12\x1f\n" +
 	"\vchanged_hlc\x18\x02 \x01(\x06R\n" +
@@ -1364,7 +1392,7 @@ func file_starling_v1_state_proto_rawDescGZIP() []byte {
 }
 
 var file_starling_v1_state_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_starling_v1_state_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_starling_v1_state_proto_goTypes = []any{
 	(EpochChange_Kind)(0),   // 0: starling.v1.EpochChange.Kind
 	(*ClusterDocument)(nil), // 1: starling.v1.ClusterDocument
@@ -1383,10 +1411,13 @@ var file_starling_v1_state_proto_goTypes = []any{
 	nil,                     // 14: starling.v1.ClusterDocument.HistoryEntry
 	nil,                     // 15: starling.v1.ClusterDocument.StagedEntry
 	nil,                     // 16: starling.v1.ClusterDocument.DepartedEntry
-	(*BucketDefaults)(nil),  // 17: starling.v1.BucketDefaults
-	(*RingChange)(nil),      // 18: starling.v1.RingChange
-	(*ResizedBucket)(nil),   // 19: starling.v1.ResizedBucket
-	(*Bucket)(nil),          // 20: starling.v1.Bucket
+	nil,                     // 17: starling.v1.ClusterDocument.LossesEntry
+	nil,                     // 18: starling.v1.ClusterDocument.LatestLossEntry
+	(*BucketDefaults)(nil),  // 19: starling.v1.BucketDefaults
+	(*RingChange)(nil),      // 20: starling.v1.RingChange
+	(*ResizedBucket)(nil),   // 21: starling.v1.ResizedBucket
+	(*Bucket)(nil),          // 22: starling.v1.Bucket
+	(*AcceptedLoss)(nil),    // 23: starling.v1.AcceptedLoss
 }
 var file_starling_v1_state_proto_depIdxs = []int32{
 	11, // 0: starling.v1.ClusterDocument.epochs:type_name -> starling.v1.ClusterDocument.EpochsEntry
@@ -1396,23 +1427,26 @@ var file_starling_v1_state_proto_depIdxs = []int32{
 	15, // 4: starling.v1.ClusterDocument.staged:type_name -> starling.v1.ClusterDocument.StagedEntry
 	16, // 5: starling.v1.ClusterDocument.departed:type_name -> starling.v1.ClusterDocument.DepartedEntry
 	2,  // 6: starling.v1.ClusterDocument.archiving:type_name -> starling.v1.Archiving
-	17, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
-	18, // 8: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
-	0,  // 9: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
-	19, // 10: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
-	20, // 11: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
-	7,  // 12: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
-	8,  // 13: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
-	6,  // 14: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
-	8,  // 15: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
-	5,  // 16: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
-	3,  // 17: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
-	4,  // 18: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	19, // 7: starling.v1.ClusterDocument.bucket_defaults:type_name -> starling.v1.BucketDefaults
+	17, // 8: starling.v1.ClusterDocument.losses:type_name -> starling.v1.ClusterDocument.LossesEntry
+	18, // 9: starling.v1.ClusterDocument.latest_loss:type_name -> starling.v1.ClusterDocument.LatestLossEntry
+	20, // 10: starling.v1.StagedChange.change:type_name -> starling.v1.RingChange
+	0,  // 11: starling.v1.EpochChange.kind:type_name -> starling.v1.EpochChange.Kind
+	21, // 12: starling.v1.EpochChange.buckets:type_name -> starling.v1.ResizedBucket
+	22, // 13: starling.v1.BucketEntry.bucket:type_name -> starling.v1.Bucket
+	7,  // 14: starling.v1.BucketEntry.restore:type_name -> starling.v1.Restore
+	8,  // 15: starling.v1.GossipMeta.attributes:type_name -> starling.v1.NodeAttributes
+	6,  // 16: starling.v1.ClusterDocument.BucketsEntry.value:type_name -> starling.v1.BucketEntry
+	8,  // 17: starling.v1.ClusterDocument.NodesEntry.value:type_name -> starling.v1.NodeAttributes
+	5,  // 18: starling.v1.ClusterDocument.HistoryEntry.value:type_name -> starling.v1.EpochChange
+	3,  // 19: starling.v1.ClusterDocument.StagedEntry.value:type_name -> starling.v1.StagedChange
+	4,  // 20: starling.v1.ClusterDocument.DepartedEntry.value:type_name -> starling.v1.Departure
+	23, // 21: starling.v1.ClusterDocument.LossesEntry.value:type_name -> starling.v1.AcceptedLoss
+	22, // [22:22] is the sub-list for method output_type
+	22, // [22:22] is the sub-list for method input_type
+	22, // [22:22] is the sub-list for extension type_name
+	22, // [22:22] is the sub-list for extension extendee
+	0,  // [0:22] is the sub-list for field type_name
 }
 
 func init() { file_starling_v1_state_proto_init() }
@@ -1428,7 +1462,7 @@ func file_starling_v1_state_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_starling_v1_state_proto_rawDesc), len(file_starling_v1_state_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -182,7 +182,32 @@ func (e *evacuator) declareLost(ctx context.Context, p *evacuation) error {
 	if !e.request.acceptLoss || len(p.lost) == 0 {
 		return nil
 	}
-	return e.c.SkipNodes(ctx, nodeIDs(p.lost), true, false)
+	return e.skip(ctx, p.lost)
+}
+
+// skip makes the cluster stop waiting for nodes, and for their data if the operator accepts the loss.
+func (e *evacuator) skip(ctx context.Context, nodes []client.NodeStatus) error {
+	if !e.request.acceptLoss {
+		return e.c.SkipNodes(ctx, nodeIDs(nodes), false, false)
+	}
+	_, err := e.c.AcceptLoss(ctx, nodeIDs(nodes), false, client.Evacuating(e.request.datacenter))
+	return err
+}
+
+// acceptLossFirst has the cluster record the loss before any change lets it do without the lost nodes.
+func (e *evacuator) acceptLossFirst(ctx context.Context, p *evacuation) error {
+	if !e.request.acceptLoss || len(p.lost) == 0 {
+		return nil
+	}
+	removals := changePerNode(client.RingChange{Kind: client.RemoveNode}, nodeNames(p.lost))
+	if _, err := e.c.StageChanges(ctx, client.Staging{Changes: removals, WithdrawAll: true}); err != nil {
+		return err
+	}
+	err := e.skip(ctx, p.lost)
+	if errors.Is(err, client.ErrRingChange) {
+		return nil // a node of release 0.4 skips nodes only during the rebalance
+	}
+	return err
 }
 
 // errNotYetDead means that a lost node does not respond, but the survivors have not given up on it.
@@ -224,7 +249,8 @@ func (e *evacuator) step(ctx context.Context, r *client.RingDescription, p *evac
 		return errNotYetDead
 	case p.needsRecovery && !e.recovered:
 		e.progressf("Recovering the cluster with %s.", strings.Join(nodeNames(p.survivors), ", "))
-		err := recoverCluster(ctx, e.env, slices.Concat(p.survivors, p.joining), nodeIDs(p.survivors))
+		_, err := recoverCluster(ctx, e.env, slices.Concat(p.survivors, p.joining), nodeIDs(p.survivors),
+			client.Evacuating(p.datacenter))
 		e.recovered = err == nil
 		return err
 	case p.abortsRebalance:
@@ -232,11 +258,11 @@ func (e *evacuator) step(ctx context.Context, r *client.RingDescription, p *evac
 		_, err := e.c.AbortMove(ctx)
 		return err
 	case len(p.departing) > 0:
-		return e.c.SkipNodes(ctx, nodeIDs(p.departing), e.request.acceptLoss, false)
+		return e.skip(ctx, p.departing)
 	case !r.Moving:
 		return e.startRebalance(ctx, p)
 	case e.rebalanceEpoch != r.Epoch && len(p.lost) > 0:
-		if err := e.c.SkipNodes(ctx, nodeIDs(p.lost), e.request.acceptLoss, false); err != nil {
+		if err := e.skip(ctx, p.lost); err != nil {
 			return err
 		}
 	}
@@ -247,6 +273,9 @@ func (e *evacuator) step(ctx context.Context, r *client.RingDescription, p *evac
 
 // startRebalance removes the lost nodes and resizes the buckets in one topology change.
 func (e *evacuator) startRebalance(ctx context.Context, p *evacuation) error {
+	if err := e.acceptLossFirst(ctx, p); err != nil {
+		return err
+	}
 	for _, b := range p.buckets {
 		if b.levels == (client.BucketChange{}) {
 			continue

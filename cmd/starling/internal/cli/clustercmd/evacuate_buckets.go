@@ -156,31 +156,22 @@ func (p *evacuation) fitReplicas(n int, placed client.Datacenters) (nextN int, n
 
 func (p *evacuation) assessLoss(s evacuationState, q ring.Quorums) exposure {
 	epoch := s.routing.Epoch
-	lost := make(map[client.NodeID]bool)
+	lost, rebuilding := make(map[client.NodeID]bool), make(map[client.NodeID]bool)
 	for _, n := range p.lost {
 		lost[n.ID] = true
 	}
 	for _, n := range p.survivors {
-		// A survivor that is rebuilding may lack writes that it acknowledged.
-		lost[n.ID] = len(p.lost) > 0 && n.Lag != nil && n.Lag.Rebuilding > 0
+		rebuilding[n.ID] = len(p.lost) > 0 && n.Lag != nil && n.Lag.Rebuilding > 0
 	}
-	isLost := func(id client.NodeID) bool { return lost[id] }
-	x := exposure{loss: lossNone, partitions: epoch.Partitions(), lostPartitions: lostPartitions(s.routing, q.N, p.survivors)}
-	if x.lostPartitions > 0 {
+	at := epoch.ExposureTo(q, lost, rebuilding)
+	x := exposure{loss: lossNone, partitions: epoch.Partitions(), lostPartitions: at.LostPartitions}
+	switch {
+	case at.LostPartitions > 0:
 		x.loss = lossPartitions
-		return x
-	}
-	if len(p.departing) > 0 || p.abortsRebalance {
-		x.loss = lossWeak // nodes that were leaving or joining may hold hints
-	}
-	for partition := range x.partitions {
-		if epoch.HoldsWriteQuorum(partition, q, isLost) {
-			x.loss = lossRecent
-			break
-		}
-		if slices.ContainsFunc(epoch.Guardians(partition, q.N), isLost) {
-			x.loss = lossWeak
-		}
+	case at.QuorumWrites:
+		x.loss = lossRecent
+	case at.WeakWrites, len(p.departing) > 0, p.abortsRebalance: // leaving and joining nodes may hold hints
+		x.loss = lossWeak
 	}
 	return x
 }

@@ -31,7 +31,13 @@ few other replicas remain. Data that was stored only on the skipped nodes is the
   starling cluster skip n3 n4 --accept-loss`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
-			if err := c.SkipNodes(ctx, args, acceptLoss, force); err != nil {
+			if acceptLoss {
+				loss, err := c.AcceptLoss(ctx, args, force)
+				if err != nil {
+					return err
+				}
+				noteLoss(env, loss)
+			} else if err := c.SkipNodes(ctx, args, false, force); err != nil {
 				return err
 			}
 			env.Notef("The cluster no longer waits for %s.", strings.Join(args, ", "))
@@ -71,9 +77,11 @@ a missing member reconnects, the cluster rejects it. If the command fails partwa
 			if err != nil {
 				return err
 			}
-			if err := recoverCluster(cmd.Context(), env, nodes, args); err != nil {
+			loss, err := recoverCluster(cmd.Context(), env, nodes, args)
+			if err != nil {
 				return err
 			}
+			noteLoss(env, loss)
 			for _, n := range nodes {
 				env.Notef("%s now operates without the missing nodes.", n.Name)
 			}
@@ -114,17 +122,19 @@ func previewRecovery(ctx context.Context, env *cmdenv.Env, survivors []string) (
 
 // recoverCluster recovers from the permanent loss of a majority of the members. It contacts the
 // surviving members one at a time: the first produces new cluster metadata, and the others adopt
-// it.
-func recoverCluster(ctx context.Context, env *cmdenv.Env, nodes []client.NodeStatus, survivors []string) error {
+// it. The result is the record of the loss, or nil if it was not recorded.
+func recoverCluster(
+	ctx context.Context, env *cmdenv.Env, nodes []client.NodeStatus, survivors []string, opts ...client.CallOption,
+) (*client.AcceptedLoss, error) {
 	newest := &client.Recovery{}
 	// Repeat until all survivors return the same Incarnation, which identifies the recovery that
 	// their metadata comes from. They can differ if another recovery runs concurrently.
 	for agree := false; !agree; {
 		agree = true
 		for i, n := range nodes {
-			got, err := recoverNode(ctx, env, n, survivors, newest.Document)
+			got, err := recoverNode(ctx, env, n, survivors, newest.Document, opts)
 			if err != nil {
-				return fmt.Errorf("%s: %w", n.Name, err)
+				return nil, fmt.Errorf("%s: %w", n.Name, err)
 			}
 			agree = agree && (i == 0 || got.Incarnation == newest.Incarnation)
 			if got.Incarnation >= newest.Incarnation {
@@ -132,20 +142,21 @@ func recoverCluster(ctx context.Context, env *cmdenv.Env, nodes []client.NodeSta
 			}
 		}
 	}
-	return nil
+	return newest.Loss, nil
 }
 
 // recoverNode sends the recovery request to the survivor n. metadata is the newest cluster metadata
 // that a survivor has returned so far, or nil for the first request.
 func recoverNode(
 	ctx context.Context, env *cmdenv.Env, n client.NodeStatus, survivors []string, metadata []byte,
+	opts []client.CallOption,
 ) (*client.Recovery, error) {
 	c, err := env.ConnectTo(ctx, n.ClientAddr)
 	if err != nil {
 		return nil, err
 	}
 	defer func() { _ = c.Close() }() // Close never fails
-	got, err := c.Recover(ctx, survivors, metadata)
+	got, err := c.Recover(ctx, survivors, metadata, opts...)
 	if err == nil && got.Node != n.ID {
 		err = fmt.Errorf("the node listening on %s does not have the expected node ID", n.ClientAddr)
 	}

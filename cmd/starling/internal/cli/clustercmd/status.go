@@ -29,9 +29,10 @@ for. To check the health of the nodes, use starling status.`,
 
 func clusterHistoryCommand(env *cmdenv.Env) *cobra.Command {
 	return &cobra.Command{
-		Use:     "history",
-		Short:   "Show recent topology changes",
-		Long:    `Show the last 64 topology events (the start, commit or abort of a rebalance), newest first.`,
+		Use:   "history",
+		Short: "Show recent topology changes and accepted losses",
+		Long: `Show the last 64 topology events (the start, commit or abort of a rebalance), newest first. Then show
+the last 16 accepted losses of data, with the writes that each bucket may have lost.`,
 		Example: `  starling cluster history`,
 		Args:    cobra.NoArgs,
 		RunE:    cmdenv.SingleRequestRunE(env, (*client.Client).DescribeRing, showHistory),
@@ -86,11 +87,17 @@ func showRing(env *cmdenv.Env, r *client.RingDescription) error {
 
 func showHistory(env *cmdenv.Env, r *client.RingDescription) error {
 	slices.Reverse(r.History)
+	slices.Reverse(r.Losses)
 	if env.Output == cmdenv.JSON {
-		return env.WriteJSON(map[string]any{"history": r.History})
+		out := map[string]any{"history": r.History}
+		if len(r.Losses) > 0 {
+			out["losses"] = r.Losses
+		}
+		return env.WriteJSON(out)
 	}
 	if len(r.History) == 0 {
 		fmt.Fprintln(env.Stdout, "The topology has not changed since the cluster was bootstrapped.")
+		printLosses(env, r.Losses)
 		return nil
 	}
 	t := render.NewTable("EPOCH", "TIME", "EVENT", "LAYOUTS", "CHANGES").AlignRight(0)
@@ -99,5 +106,6 @@ func showHistory(env *cmdenv.Env, r *client.RingDescription) error {
 			humanize.RingEvent(e))
 	}
 	t.Write(env.Stdout, nil)
+	printLosses(env, r.Losses)
 	return nil
 }

@@ -60,8 +60,11 @@ var jsonFieldsByType = map[reflect.Type]string{
 		"partitions? buckets=Resized? removed_datacenters?",
 	reflect.TypeFor[client.ResizedBucket](): "id name? n_before=From n=To datacenters_before=FromDatacenters? " +
 		"datacenters=ToDatacenters?",
-	reflect.TypeFor[client.RingChange](): "kind node? with? zone? weight? partitions? bucket? n? datacenters?",
-	reflect.TypeFor[client.RingPlan]():   "plan=ID changes partitions_before partitions by_n warnings fault_tolerance?",
+	reflect.TypeFor[client.AcceptedLoss]():   "time kind datacenter? nodes buckets",
+	reflect.TypeFor[client.AffectedBucket](): "id name? loss=Extent safe_before?",
+	reflect.TypeFor[client.CrossedLoss]():    "time loss=Extent omits_lost_writes includes_lost_writes restore_at?",
+	reflect.TypeFor[client.RingChange]():     "kind node? with? zone? weight? partitions? bucket? n? datacenters?",
+	reflect.TypeFor[client.RingPlan]():       "plan=ID changes partitions_before partitions by_n warnings fault_tolerance?",
 	reflect.TypeFor[client.PlannedN](): "n bucket? n_before? datacenters? datacenters_before? " +
 		"partitions_moved=Moves nodes",
 	reflect.TypeFor[client.PlannedNode](): "name zone partitions_before=Before partitions_after=After " +
