@@ -56,7 +56,8 @@ func StartWith(t testing.TB, configure func(*config.Config), zones ...string) *C
 }
 
 // StartWithOptions is like StartWith, but configure may also set node options such as OpenArchive.
-// The cluster overrides the options for the disk, network, clock and randomness.
+// The cluster overrides the options for the disk, network, clock and randomness. A node that has
+// certificates cannot be intercepted.
 func StartWithOptions(t testing.TB, configure func(*node.Options), zones ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{listeners: map[string]memListener{}, livenessOverrides: map[string]pb.Liveness{}}
@@ -113,10 +114,14 @@ func (c *Cluster) start(o node.Options) error {
 		o.FS, o.Rand = vfs.NewMem(), &seededReader{rng: rand.NewChaCha8(seed)}
 	}
 	o.Now = func() time.Time { return time.Now().Add(time.Duration(c.clockOffsetNanos.Load())) }
+	nodeListener, proxyListener := directPrefix+n.Addr, n.Addr
+	if cfg.Certs != "" { // the proxy does not speak TLS, so clients must reach the node itself
+		nodeListener, proxyListener = proxyListener, nodeListener
+	}
 	o.Listen = func(_, addr string) (net.Listener, error) {
 		switch addr {
 		case cfg.ClientAddr:
-			return c.listen(directPrefix+addr, addr), nil
+			return c.listen(nodeListener, addr), nil
 		case cfg.HTTPAddr, cfg.APIAddr:
 			return c.listenHTTP(addr)
 		}
@@ -133,7 +138,7 @@ func (c *Cluster) start(o node.Options) error {
 		panic(err) // the options are constant
 	}
 	n.proxy = grpc.NewServer(grpc.MaxRecvMsgSize(maxMessageBytes), grpc.UnknownServiceHandler(n.serve))
-	listener := c.listen(n.Addr, n.Addr)
+	listener := c.listen(proxyListener, n.Addr)
 	n.serving.Go(func() { _ = n.proxy.Serve(listener) }) // returns when the proxy stops
 	c.Nodes = append(c.Nodes, n)
 	return nil

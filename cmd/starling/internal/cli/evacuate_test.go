@@ -11,10 +11,13 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/grpc/codes"
+
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/node"
 	pb "github.com/starling-db/starling/proto/starling/v1"
 	"github.com/starling-db/starling/test/long"
+	"github.com/starling-db/starling/test/memcluster"
 )
 
 const evacuateUS = "cluster evacuate us --apply --accept-loss --unsafe --to eu"
@@ -189,6 +192,54 @@ func TestEvacuateWithoutLossNeedsNoConfirmation(t *testing.T) {
 		c.mustRunLines(t, "cluster evacuate us --apply")
 		c.wantLine(t, "get k -b linear", cmdenv.ExitOK, "kept")
 		c.wantLine(t, "cluster evacuate eu", cmdenv.ExitPrecondition, "no members outside")
+	})
+}
+
+func TestEvacuateChecksPermissionsFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		admin := startSecureRegions(t, "eu eu us")
+		admin.mustRunLines(t, "bucket create wide -n 3 -r 1 -w 3", "user grant ann operate", "user grant ann manage -b wide")
+		ann := admin.asUser(t, "ann")
+		before := admin.bucketSettings(t)
+		time.Sleep(10 * time.Second)
+		admin.stopNodes(3)
+
+		ann.wantLine(t, "cluster evacuate us", cmdenv.ExitOK, "Nothing has changed")
+		ann.wantLine(t, evacuateUS, cmdenv.ExitPermission, "admin", "nothing has changed")
+		if after := admin.bucketSettings(t); after != before {
+			t.Fatalf("a denied evacuation changed the buckets to\n%s\nfrom\n%s", after, before)
+		}
+		admin.mustRunLines(t, "user grant ann admin")
+		time.Sleep(10 * time.Second)
+		ann.wantLine(t, evacuateUS, cmdenv.ExitOK, "is evacuated")
+	})
+}
+
+// A node behind a network partition does not know a grant that the survivors have made since.
+func TestEvacuateCountsDenialAsSignOfLife(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startRegions(t, "eu eu us")
+		c.cluster.SetLiveness("n3", pb.Liveness_LIVENESS_DEAD)
+		c.cluster.Nodes[2].Intercept(func(context.Context, string, any) error {
+			return memcluster.ServerError(codes.PermissionDenied, pb.Reason_REASON_FORBIDDEN, "no view permission")
+		})
+		c.wantLine(t, evacuateUS+" --addr n1:7400", cmdenv.ExitPrecondition, "still reachable (n3)")
+	})
+}
+
+func TestEvacuateWarnsIfNoFurtherFailureIsTolerated(t *testing.T) {
+	const buckets, members = "one more node failure will stop reads or writes of ", "will leave no majority"
+	synctest.Test(t, func(t *testing.T) {
+		c := startRegions(t, "eu eu eu us us")
+		if r := c.run(t, "cluster", "evacuate", "us"); r.code != cmdenv.ExitOK || strings.Contains(r.stderr, "one more") {
+			t.Errorf("three survivors with three replicas tolerate a failure: %+v", r)
+		}
+		c.wantLine(t, "cluster evacuate eu", cmdenv.ExitOK, buckets+`bucket "default"`, members)
+		c.mustRunLines(t, "bucket create counted -n 5 -r 2 -w 4",
+			"bucket create local -n eu=2,us=2 -r local_quorum -w local_quorum",
+			"bucket create relaxed -n eu=2,us=2 -r local_one -w local_one")
+		c.wantLine(t, "cluster evacuate us", cmdenv.ExitOK, buckets+`2 buckets, such as "counted"`)
+		c.wantLine(t, "cluster evacuate us -o json", cmdenv.ExitOK, buckets)
 	})
 }
 

@@ -6,6 +6,8 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -18,15 +20,41 @@ import (
 // startRegions starts one node for each word, in the datacenter of that name.
 func startRegions(t *testing.T, datacenters string) cli {
 	t.Helper()
-	var zones []string
-	for i, name := range strings.Fields(datacenters) {
-		zones = append(zones, fmt.Sprintf("%s/r%d", name, i+1))
-	}
 	return cli{cluster: memcluster.StartWithOptions(t, func(o *node.Options) {
 		o.Config.Partitions = 16
 		o.Config.APIAddr = o.Config.Name + ":7404"
 		o.API = servercmd.NewAPI
-	}, zones...)}
+	}, regionZones(datacenters)...)}
+}
+
+func regionZones(datacenters string) (zones []string) {
+	for i, name := range strings.Fields(datacenters) {
+		zones = append(zones, fmt.Sprintf("%s/r%d", name, i+1))
+	}
+	return zones
+}
+
+// startSecureRegions is like startRegions with TLS and permissions. It returns the admin user's CLI.
+func startSecureRegions(t *testing.T, datacenters string) cli {
+	t.Helper()
+	certs := filepath.Join(t.TempDir(), "certs")
+	cli{}.mustRun(t, "cert", "init", "--cluster", "test", "--dir", certs)
+	cluster := memcluster.StartWithOptions(t, func(o *node.Options) {
+		o.Config.Partitions = 16
+		o.Config.Certs = certs
+	}, regionZones(datacenters)...)
+	return cli{cluster: cluster, environ: []string{"STARLING_CERT_DIR=" + certs}}
+}
+
+// asUser returns a CLI that authenticates with a new token of the user.
+func (c cli) asUser(t *testing.T, user string) cli {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "token")
+	if err := os.WriteFile(file, []byte(c.mustRun(t, "user", "token", user)), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	c.environ = append([]string{"STARLING_TOKEN_FILE=" + file}, c.environ...)
+	return c
 }
 
 // mustRunLines runs commands whose arguments contain no spaces.

@@ -137,25 +137,63 @@ func probeNodes(ctx context.Context, env *cmdenv.Env, nodes []client.NodeStatus)
 	var wg sync.WaitGroup
 	for _, n := range nodes {
 		wg.Go(func() {
-			c, err := env.ConnectTo(ctx, n.ClientAddr)
-			if err != nil {
-				return
-			}
-			defer func() { _ = c.Close() }() // Close never fails
-			s, err := c.Status(ctx, client.LocalOnly())
+			responds := nodeResponds(ctx, env, n)
 			mu.Lock()
 			defer mu.Unlock()
-			responding[n.ID] = err == nil && s.Node == n.ID
+			responding[n.ID] = responds
 		})
 	}
 	wg.Wait()
 	return responding
 }
 
+// nodeResponds counts a denial as a response, because a node behind a network partition does not know
+// the permissions that were granted since.
+func nodeResponds(ctx context.Context, env *cmdenv.Env, n client.NodeStatus) bool {
+	c, err := env.ConnectTo(ctx, n.ClientAddr)
+	if err != nil {
+		return isDenial(err)
+	}
+	defer func() { _ = c.Close() }() // Close never fails
+	s, err := c.Status(ctx, client.LocalOnly())
+	if err != nil {
+		return isDenial(err)
+	}
+	return s.Node == n.ID
+}
+
+// isDenial reports whether a node of this cluster has rejected the user.
+func isDenial(err error) bool {
+	e, ok := errors.AsType[*client.Error](err)
+	return errors.Is(err, client.ErrPermission) && ok && e.Reason != "WRONG_CLUSTER"
+}
+
+// checkPermissions verifies the admin permission, which covers every step, with a request that needs
+// it and changes nothing. A recovery contacts each survivor, and their grants can differ.
+func (e *evacuator) checkPermissions(ctx context.Context, p *evacuation) error {
+	if _, err := e.c.ListRights(ctx); err != nil || !p.needsRecovery {
+		return err
+	}
+	for _, n := range slices.Concat(p.survivors, p.joining) {
+		c, err := e.env.ConnectTo(ctx, n.ClientAddr)
+		if err == nil {
+			_, err = c.ListRights(ctx)
+			_ = c.Close() // Close never fails
+		}
+		if isDenial(err) { // a survivor that is not ready checks permissions first, and can be recovered
+			return err
+		}
+	}
+	return nil
+}
+
 // apply takes steps until the evacuation is complete.
 func (e *evacuator) apply(ctx context.Context, first *evacuation) error {
 	if err := first.check(); err != nil {
 		return err
+	}
+	if err := e.checkPermissions(ctx, first); err != nil {
+		return fmt.Errorf("failed to confirm the admin permission, so nothing has changed: %w", err)
 	}
 	lastSuccess := time.Now()
 	for {

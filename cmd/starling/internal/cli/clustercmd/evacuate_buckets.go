@@ -47,6 +47,27 @@ func (b evacuatedBucket) resized() bool {
 	return b.N != b.nextN || !maps.Equal(b.Datacenters, b.nextDatacenters)
 }
 
+// toleratesFailure reports whether the bucket's R and W can be met after the evacuation if one more
+// owner fails. It counts only owners, as strict quorums do.
+func (b evacuatedBucket) toleratesFailure(survivors int) bool {
+	owners := min(b.nextN, survivors)
+	hasSpare := func(level int) bool {
+		if !ring.IsPerDatacenter(level) {
+			return owners > ring.RequiredResponses(level, b.nextN)
+		}
+		for _, local := range b.nextDatacenters {
+			if local <= ring.RequiredResponses(level, local) {
+				return false
+			}
+		}
+		return owners > ring.RequiredResponses(level, owners)
+	}
+	if b.Conflict == client.ConflictLinear {
+		return hasSpare(ring.Majority)
+	}
+	return hasSpare(ringLevel(b.R)) && hasSpare(ringLevel(b.W))
+}
+
 func (p *evacuation) planBuckets(s evacuationState) {
 	epoch := s.routing.Epoch
 	bounds := make(map[string]client.ReplicationLag)

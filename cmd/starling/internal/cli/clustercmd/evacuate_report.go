@@ -105,6 +105,29 @@ func (p *evacuation) warnings() (out []string) {
 				"if it then has no quorum, set its R and W to each_quorum (starling bucket alter)", b.Name, b.N))
 		}
 	}
+	return append(out, p.toleranceWarnings()...)
+}
+
+// toleranceWarnings describes what the next node failure would stop.
+func (p *evacuation) toleranceWarnings() (out []string) {
+	var fragile []string
+	for _, b := range p.buckets {
+		if b.nextN > 0 && !b.toleratesFailure(len(p.survivors)) {
+			fragile = append(fragile, b.Name)
+		}
+	}
+	if len(fragile) > 0 {
+		buckets := fmt.Sprintf("bucket %q", fragile[0])
+		if len(fragile) > 1 {
+			buckets = fmt.Sprintf("%d buckets, such as %q", len(fragile), fragile[0])
+		}
+		out = append(out, "after the evacuation, one more node failure will stop reads or writes of "+buckets+
+			"; add nodes and replicas, or lower R and W")
+	}
+	if len(p.survivors) <= 2 {
+		out = append(out, "after the evacuation, one more node failure will leave no majority of the members, "+
+			"which bucket creation and topology changes require")
+	}
 	return out
 }
 
