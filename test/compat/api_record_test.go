@@ -28,16 +28,33 @@ const (
 	snapshotVars = "vars.json"
 )
 
+// snapshotZone returns the zone of the node in the release's snapshotFile.
+func snapshotZone(r release.Release) string {
+	if r.HasPlacements {
+		return "eu/a"
+	}
+	return "default"
+}
+
+// setBucketDefaults sets the defaults that the scripts expect. The API port has no route for them.
+func setBucketDefaults(t *testing.T, r release.Release, c *client.Client) {
+	if r.HasPlacements {
+		defaults := client.BucketDefaults{Datacenters: client.Datacenters{"eu": 1}, R: client.LocalQuorum}
+		must(t, c.SetBucketDefaults(t.Context(), defaults))
+	}
+}
+
 // recordAPI runs the API scripts against the binary of r. It writes their transcripts and
 // snapshotFile to the release's testdata.
 func recordAPI(t *testing.T, r release.Release) {
 	dir := t.TempDir()
-	c, addr := startRecordedNode(t, earlierRelease(t, r).starling, dir)
+	c, addr := startRecordedNode(t, r, dir)
 	s := &apiSession{t: t, client: &http.Client{}, url: "http://" + addr, vars: map[string]string{}}
 	record := func(script string) {
-		must(t, os.WriteFile(transcriptFile(r, script), []byte(s.runScript(script)), 0o644))
+		must(t, os.WriteFile(transcriptFile(r, script), []byte(s.runScript(r, script)), 0o644))
 	}
 	createUser(t, c.Node(0).Client, dir, s.vars)
+	setBucketDefaults(t, r, c.Client())
 	record("write")
 	record("read")
 	awaitRestorable(t, c)
@@ -56,7 +73,8 @@ func recordAPI(t *testing.T, r release.Release) {
 }
 
 // startRecordedNode starts a node whose data, archive and certificates are in dir.
-func startRecordedNode(t *testing.T, binary, dir string) (_ *proctest.Cluster, apiAddr string) {
+func startRecordedNode(t *testing.T, r release.Release, dir string) (_ *proctest.Cluster, apiAddr string) {
+	binary := earlierRelease(t, r).starling
 	certs := filepath.Join(dir, snapshotCerts)
 	archive := filepath.Join(dir, snapshotArchive)
 	key := filepath.Join(dir, snapshotArchiveKey)
@@ -70,7 +88,7 @@ func startRecordedNode(t *testing.T, binary, dir string) (_ *proctest.Cluster, a
 	}
 	c, addrs := proctest.StartWithAPI(t, proctest.Options{Name: "test", Nodes: 1, Binary: binary, Args: []string{
 		"--dir", filepath.Join(dir, snapshotData), "--partitions", "16", "--certs", certs, "--client-tls", "accept",
-		"--archive", archive, "--archive-key", key,
+		"--archive", archive, "--archive-key", key, "--zone", snapshotZone(r),
 	}})
 	c.WaitReady()
 	enableBackups(t, c, binary)

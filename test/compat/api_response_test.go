@@ -20,7 +20,9 @@ var recordedHeaders = strings.Fields(`Allow Content-Type Etag Starling-Context S
 var volatileNames = strings.Fields(`Etag Starling-Context Starling-Expires Starling-Explain Starling-Session
 	X-Amz-Crc32 X-Amzn-Requestid context detail expires next_page_token request_id since time title token
 	valid_for_ms version message Message Address CreationDateTime EarliestRestorableDateTime ItemCount
-	LatestRestorableDateTime TableId TableSizeBytes`)
+	LatestRestorableDateTime TableId TableSizeBytes ApproximateCreationDateTime CreationRequestDateTime
+	EndingSequenceNumber eventID LatestStreamArn LatestStreamLabel NextShardIterator SequenceNumber ShardId
+	ShardIterator StreamArn StreamLabel LastUpdateToPayPerRequestDateTime`)
 
 // describeResponse returns the stable parts of a response as one line of JSON.
 func describeResponse(t *testing.T, response *http.Response, body string) string {

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/starling-db/starling/test/compat/release"
 	"github.com/starling-db/starling/test/proctest"
 )
 
@@ -22,11 +23,18 @@ import (
 //
 //	METHOD PATH [Header:value]... [BODY]
 //	DDB OPERATION [Header:value]... BODY
+//	STREAMS OPERATION [Header:value]... BODY
 //
 // A relative PATH starts at /v1/buckets/. Two headers instruct the test: Await:TEXT repeats the
 // request until the response contains TEXT, and Save:NAME stores a header or a JSON string of the
 // response as $NAME.
 var apiLinePattern = regexp.MustCompile(`^(\S+) (\S+)((?: [A-Z][\w-]+:\S+)*) ?(.*)$`)
+
+// fourthReleaseHeading starts the part of a script that releases before 0.4 skip.
+const fourthReleaseHeading = "# From release 0.4."
+
+// targetPrefixes maps the methods of a script to the prefixes of their X-Amz-Target headers.
+var targetPrefixes = map[string]string{"DDB": "DynamoDB_20120810.", "STREAMS": "DynamoDBStreams_20120810."}
 
 // apiSession sends requests to the API port of a node.
 type apiSession struct {
@@ -36,12 +44,15 @@ type apiSession struct {
 	vars   map[string]string
 }
 
-// runScript runs a script of testdata/api. It returns a transcript, in which each request is followed
-// by a line with its response as JSON.
-func (s *apiSession) runScript(name string) string {
+// runScript runs the part of a script of testdata/api that r supports. It returns a transcript, in which
+// each request is followed by a line with its response as JSON.
+func (s *apiSession) runScript(r release.Release, name string) string {
 	var transcript strings.Builder
 	for line := range strings.Lines(readFile(s.t, filepath.Join("testdata", "api", name+".txt"))) {
 		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, fourthReleaseHeading) && !r.HasPlacements {
+			break
+		}
 		if line != "" && !strings.HasPrefix(line, "#") {
 			fmt.Fprintf(&transcript, "%s\n%s\n", line, s.runLine(line))
 		}
@@ -68,8 +79,8 @@ func (s *apiSession) runLine(line string) string {
 func (s *apiSession) newRequest(line string) *http.Request {
 	parts := apiLinePattern.FindStringSubmatch(os.Expand(line, func(name string) string { return s.vars[name] }))
 	method, path, headers, body := parts[1], parts[2], parts[3], parts[4]
-	if method == "DDB" {
-		headers += " Content-Type:application/x-amz-json-1.0 X-Amz-Target:DynamoDB_20120810." + path
+	if prefix, ok := targetPrefixes[method]; ok {
+		headers += " Content-Type:application/x-amz-json-1.0 X-Amz-Target:" + prefix + path
 		method = http.MethodPost
 		path = "/"
 	}

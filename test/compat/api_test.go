@@ -41,13 +41,14 @@ func TestAPIsAreCompatible(t *testing.T) {
 		}
 		run("new data", apiNodeOptions{}, func(t *testing.T, n *apiNode) {
 			must(t, n.admin.SetArchiving(t.Context(), true))
+			setBucketDefaults(t, r, n.admin)
 			n.compare(r, "write", "read")
 			time.Sleep(time.Minute)
 			n.compare(r, "update")
 		})
 		run("data directory", apiNodeOptions{oldData: true}, func(t *testing.T, n *apiNode) {
-			if n.format != 4 {
-				t.Errorf("the directory has format %d, want 4", n.format)
+			if want := snapshotFormats[r]; n.format != want {
+				t.Errorf("the directory has format %d, want %d", n.format, want)
 			}
 			n.compare(r, "read", "update")
 		})
@@ -62,6 +63,9 @@ func TestAPIsAreCompatible(t *testing.T) {
 		})
 	})
 }
+
+// snapshotFormats holds the format of the data directory in each release's snapshotFile.
+var snapshotFormats = map[release.Release]uint64{release.Third: 4, release.Fourth: 5}
 
 func transcriptFile(r release.Release, script string) string {
 	return r.Testdata("api-" + script + ".txt")
@@ -113,7 +117,7 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 			_, err := vfs.Clone(vfs.Default, o.FS, filepath.Join(dir, snapshotData), o.Config.Dir)
 			must(t, err)
 		}
-	}, "default")
+	}, snapshotZone(r))
 	n.format = c.Nodes[0].Real().Store().Identity().Format
 	tlsConfig, err := client.LoadTLS(filepath.Join(dir, snapshotCerts))
 	must(t, err)
@@ -131,6 +135,6 @@ func startAPINode(t *testing.T, r release.Release, opts apiNodeOptions) *apiNode
 
 func (n *apiNode) compare(r release.Release, scripts ...string) {
 	for _, script := range scripts {
-		compareTranscript(n.t, transcriptFile(r, script), n.runScript(script))
+		compareTranscript(n.t, transcriptFile(r, script), n.runScript(r, script))
 	}
 }

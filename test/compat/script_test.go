@@ -42,6 +42,24 @@ var scripts = []script{
 	{name: "datatypes", releases: release.All[1:], nodes: 1, phases: dataTypePhases},
 	{name: "transactions", releases: release.All[1:], nodes: 1, phases: transactionPhases},
 	{name: "indexes", releases: release.All[1:], nodes: 1, phases: indexPhases},
+	{name: "ranges", releases: release.All[3:], nodes: 1, phases: rangePhases},
+}
+
+// rangePhases runs the commands and flags that the fourth release added.
+var rangePhases = []scriptPhase{
+	{"one node", func(*scriptCluster) {}, []string{
+		"bucket defaults -n 1 -r one",
+		"bucket defaults",
+		"bucket create posts",
+		"index create posts by-tag /tags/*",
+		`set ann {"tags":["go"]} --sort 1 -b posts`,
+		"bucket show posts",
+		"query posts ann --keys-only",
+		"query posts ann --count",
+		"delete ann --prefix 1 -b posts",
+		"element add team ann",
+		"element count team",
+	}},
 }
 
 var indexPhases = []scriptPhase{
@@ -194,8 +212,7 @@ var commandsWithoutJSON = []string{
 
 // exemptCommands lists the commands whose output no script compares.
 var exemptCommands = []string{
-	"bucket defaults", "bucket show", "cluster evacuate", "element count", // new in 0.4, so no earlier output exists
-	"backup list", "backup now", "undo",
+	"backup list", "backup now", "cluster evacuate", "undo",
 	"backup copy", "cert token", "cluster rotate-keys", "cluster scale", "debug bundle", "doctor node",
 	"drill failover", "lease run", "login", "logout", "touch", "user grant", "user key", "user password",
 	"user revoke", "user revoke-token", "user token", "watch",

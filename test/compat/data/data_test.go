@@ -28,7 +28,7 @@ var openTime = time.Date(2028, 1, 1, 0, 0, 0, 0, time.UTC)
 func nodeName(i int) string { return fmt.Sprint("n", i+1) }
 
 // newCluster returns a cluster of stopped nodes whose data directories are in dir.
-func newCluster(t *testing.T, dir string) *testcluster.Cluster {
+func newCluster(t *testing.T, r release.Release, dir string) *testcluster.Cluster {
 	t.Helper()
 	c := testcluster.New(t, testcluster.Options{
 		Nodes: numNodes, RealDisk: true, SkipWaitReady: true,
@@ -37,6 +37,7 @@ func newCluster(t *testing.T, dir string) *testcluster.Cluster {
 			o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
 			o.ScrubRate = 0 // see checkScrub
 			configureArchive(dir, o)
+			configureZone(r, i, o)
 		},
 	})
 	for i := range numNodes {
@@ -80,7 +81,7 @@ func TestRegeneratedData(t *testing.T) {
 		generateGolden(t, r, golden)
 		checkGoldenData(t, r, golden)
 		if r.HasBackups {
-			restoreArchive(t, golden)
+			restoreArchive(t, r, golden)
 		}
 	})
 }
@@ -99,8 +100,11 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 		checkFormat(t, dir, 2)
 	case release.Third:
 		checkFormat(t, dir, 3)
+	case release.Fourth:
+		checkFormat(t, dir, 5)
+		checkQueues(t, dir)
 	}
-	c := newCluster(t, dir)
+	c := newCluster(t, r, dir)
 	for i := range numNodes {
 		c.Start(i)
 	}
@@ -120,6 +124,10 @@ func checkGoldenData(t *testing.T, r release.Release, golden string) {
 	}
 	if r.HasLinearizable {
 		checkLinearizableItems(t, cl, linearBucket)
+	}
+	if r.HasPlacements {
+		checkPlacedBucket(t, cl)
+		checkBucketDefaults(t, cl)
 	}
 	for _, i := range items {
 		checkItem(t, cl, i)

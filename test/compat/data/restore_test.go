@@ -31,24 +31,30 @@ func configureArchive(dir string, o *config.Config) {
 func TestRestoresEarlierArchives(t *testing.T) {
 	for _, r := range release.All {
 		if r.HasBackups {
-			t.Run(r.Name, func(t *testing.T) { restoreArchive(t, r.Testdata("")) })
+			t.Run(r.Name, func(t *testing.T) { restoreArchive(t, r, r.Testdata("")) })
 		}
 	}
 }
 
-func restoreArchive(t *testing.T, golden string) {
+func restoreArchive(t *testing.T, r release.Release, golden string) {
 	dir := unpackGolden(t, golden)
 	items, err := loadGoldenItems(filepath.Join(golden, "items.json"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := testcluster.New(t, testcluster.Options{
-		Nodes: 3, IgnoreUnrelatedGoroutines: true,
-		Configure: func(_ int, o *config.Config) { configureArchive(dir, o) },
+		Nodes: numNodes, IgnoreUnrelatedGoroutines: true,
+		Configure: func(i int, o *config.Config) {
+			configureArchive(dir, o)
+			configureZone(r, i, o)
+		},
 	})
 	cl := c.Client()
 	policies := map[string]client.Conflict{
 		"grown": client.ConflictSiblings, "last": client.ConflictLWW, linearBucket: client.ConflictLinear,
+	}
+	if r.HasPlacements {
+		policies[placedBucket] = client.ConflictSiblings
 	}
 	for name, policy := range policies {
 		request := client.RestoreRequest{Bucket: name, To: name, Apply: true}
@@ -79,6 +85,9 @@ func restoreArchive(t *testing.T, golden string) {
 		}
 	}
 	checkLinearizableItems(t, cl, linearBucket)
+	if r.HasPlacements {
+		checkPlacedBucket(t, cl)
+	}
 }
 
 // liveValues describes the values of an item. It omits their order and the time of expiry, because a

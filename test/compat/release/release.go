@@ -26,6 +26,9 @@ type Release struct {
 	HasDataTypes bool
 	// HasAPIPort reports whether the release serves the HTTP and DynamoDB APIs.
 	HasAPIPort bool
+	// HasPlacements reports whether the release supports placement at bucket creation, bucket defaults,
+	// array indexes, range deletes and DynamoDB Streams.
+	HasPlacements bool
 }
 
 var (
@@ -40,8 +43,13 @@ var (
 		Name: "4c0d286", Commit: "4c0d286a979cfce1a7c0f11aa56374ec6f3d690d", HasLinearizable: true, HasBackups: true,
 		HasDataTypes: true, HasAPIPort: true,
 	}
+	// Fourth adds data directory format 5 and the purge queue.
+	Fourth = Release{
+		Name: "dbc9d3c5", Commit: "dbc9d3c58f7bfeca69ac806e89f18e3b96c6adaf", HasLinearizable: true, HasBackups: true,
+		HasDataTypes: true, HasAPIPort: true, HasPlacements: true,
+	}
 	// All lists the releases, oldest first.
-	All = []Release{First, Second, Third}
+	All = []Release{First, Second, Third, Fourth}
 )
 
 // Each runs test as a subtest for each release.

@@ -5,6 +5,7 @@ package writer
 import (
 	"crypto/rand"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -59,8 +60,8 @@ func (w *writer) awaitArchive() {
 		if since.IsZero() {
 			since = tick.Dot.HLC.Time()
 		}
-		return !slices.ContainsFunc(append(slices.Clone(buckets), client.Bucket{Name: linearBucket}), func(b client.Bucket) bool {
-			plan, err := w.cl.RestoreBucket(w.t.Context(), client.RestoreRequest{Bucket: b.Name, To: "restored"})
+		return !slices.ContainsFunc(slices.Collect(maps.Keys(w.keys)), func(bucket string) bool {
+			plan, err := w.cl.RestoreBucket(w.t.Context(), client.RestoreRequest{Bucket: bucket, To: "restored"})
 			return err != nil || plan.At.Before(since)
 		})
 	})

@@ -45,6 +45,7 @@ func start(t *testing.T, dir string, now time.Time) *testcluster.Cluster {
 	opts.Configure = func(i int, o *config.Config) {
 		o.Dir, o.Partitions = filepath.Join(dir, nodeName(i)), 16
 		configureArchive(dir, o)
+		configureRegions(i, o)
 	}
 	c := testcluster.New(t, opts)
 	for i := range nodes {
@@ -72,6 +73,7 @@ func TestWrite(t *testing.T) {
 	}
 	w.touch("grown")
 	w.resize("grown", 3)
+	placed := w.writePlaced()
 	linear := w.writeLinearAndArchive()
 	// Restart the nodes to flush the earlier writes to SSTables. Later writes stay in the WAL.
 	for i := range nodes {
@@ -79,7 +81,7 @@ func TestWrite(t *testing.T) {
 		c.Start(i)
 	}
 	c.WaitReady()
-	items := w.read(slices.Concat(buckets[1:], linear)...)
+	items := w.read(slices.Concat(buckets[1:], linear, placed)...)
 	c.Stop(away)
 	w.miss()
 	items = append(items, w.read(buckets[0])...)

@@ -1,0 +1,13 @@
+//go:build !release_dbc9d3c5
+
+package writer
+
+import (
+	"github.com/starling-db/starling/client"
+	"github.com/starling-db/starling/node/config"
+)
+
+// This file replaces fourth_test.go in the first three releases.
+
+func configureRegions(int, *config.Config)   {}
+func (*writer) writePlaced() []client.Bucket { return nil }
