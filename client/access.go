@@ -77,7 +77,8 @@ type Grant struct {
 	// Bucket is a bucket name, or a pattern that ends in '*'. A name refers to the existing bucket
 	// only, not to one that is later created with the same name.
 	Bucket string
-	// Prefix restricts the permission to partition keys with this prefix.
+	// Prefix restricts the permission to partition keys with this prefix. To grant a permission,
+	// it must be nil or nonempty.
 	Prefix []byte
 }
 
@@ -87,6 +88,11 @@ type Grant struct {
 //
 // Supported options: [Timeout].
 func (c *Client) GrantRights(ctx context.Context, grants []Grant, opts ...CallOption) error {
+	for _, g := range grants {
+		if invalid := validateFilter("prefix", g.Prefix); invalid != nil {
+			return invalid.withOp("grant rights")
+		}
+	}
 	return changePermissions(ctx, c, "grant rights", grants, false, opts)
 }
 
@@ -146,6 +152,7 @@ func (c *Client) ListRights(ctx context.Context, opts ...CallOption) ([]Grant, e
 		return nil, err
 	}
 	return mapSlice(reply.Grants, func(g *pb.Grant) Grant {
-		return Grant{To: g.To, Right: Right(g.Right), Role: g.Role, Bucket: g.Bucket, Prefix: g.Prefix}
+		prefix := append([]byte(nil), g.Prefix...) // nil if empty, so that GrantRights accepts the grant
+		return Grant{To: g.To, Right: Right(g.Right), Role: g.Role, Bucket: g.Bucket, Prefix: prefix}
 	}), nil
 }

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -11,7 +12,8 @@ import (
 )
 
 // RangeDelete selects the items that [Client.DeleteRange] deletes. The zero value selects all items of
-// the partition key.
+// the partition key. A From, To or Prefix that is empty but not nil, such as []byte(""), is probably an
+// unset variable, and causes [ErrInvalidArgument].
 type RangeDelete struct {
 	// From and To are the inclusive bounds on the sort key. A nil bound is unbounded.
 	From, To []byte
@@ -47,6 +49,10 @@ type Deleted struct {
 func (c *Client) DeleteRange(
 	ctx context.Context, bucket string, partition []byte, r RangeDelete, opts ...CallOption,
 ) (Deleted, error) {
+	invalid := cmp.Or(validateFilter("prefix", r.Prefix), validateFilter("from", r.From), validateFilter("to", r.To))
+	if invalid != nil {
+		return Deleted{Resume: r.Resume}, invalid.withOp("delete range")
+	}
 	o := rangeDeleteOptions.parse(opts)
 	op := newWriteCall("delete range", bucket, Key{Partition: partition}, 0, &o)
 	op.attemptTimeout = 0 // a page takes longer than a single write

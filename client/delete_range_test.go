@@ -76,12 +76,59 @@ func TestDeleteRangeBounds(t *testing.T) {
 				}
 				f.put("1", keys...)
 				f.want(client.Range{Prefix: r.Prefix, From: r.From, To: r.To, KeysOnly: true}, selected...)
+				if prefix == "" {
+					r.Prefix = nil
+				}
+				if r.From != nil && len(r.From) == 0 || r.To != nil && len(r.To) == 0 {
+					continue // see TestEmptyFilterIsRefused
+				}
 				if d, err := f.delete(r); err != nil || d.Items != int64(len(selected)) {
 					t.Errorf("%+v: deleted %d items, %v; want %q", r, d.Items, err, selected)
 				}
 				f.want(client.Range{}, others...)
 			}
 		}
+	})
+}
+
+// An unset variable must not widen a delete, an undo or a grant.
+func TestEmptyFilterIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cluster := startCluster(t, 1)
+		f := newPartitionFixture(t, openClient(t, cluster), client.ConflictLWW)
+		f.put("1", "", "a", "b")
+		wantRefusal := func(name string, err error) {
+			t.Helper()
+			if !errors.Is(err, client.ErrInvalidArgument) || !strings.Contains(err.Error(), "is empty") {
+				t.Errorf("%s: got %v", name, err)
+			}
+		}
+		empty, a := []byte(""), []byte("a")
+		for _, r := range []client.RangeDelete{{Prefix: empty}, {Prefix: empty, To: a}, {From: empty, To: a}, {To: empty}} {
+			_, err := f.delete(r)
+			wantRefusal(fmt.Sprintf("%+v", r), err)
+		}
+		_, err := f.c.StartUndo(t.Context(), client.UndoRequest{
+			Bucket: f.bucket, From: time.Now().Add(-time.Minute), To: time.Now(), Prefix: empty, Apply: true,
+		})
+		wantRefusal("undo", err)
+		wantRefusal("grant", f.c.GrantRights(t.Context(), []client.Grant{{To: "app", Right: 1, Bucket: f.bucket, Prefix: empty}}))
+
+		// The node checks the requests of other gRPC clients.
+		for name, change := range map[string]func(*pb.DeleteRangeRequest){
+			"from": func(r *pb.DeleteRangeRequest) { r.From = empty },
+			"to":   func(r *pb.DeleteRangeRequest) { r.To = empty },
+		} {
+			cluster.Intercept(func(_ context.Context, _ string, m any) error {
+				if r, ok := m.(*pb.DeleteRangeRequest); ok {
+					change(r)
+				}
+				return nil
+			})
+			_, err := f.delete(client.RangeDelete{})
+			wantRefusal(name, err)
+		}
+		f.want(client.Range{}, "=1", "a=1", "b=1")
 	})
 }
 

@@ -77,8 +77,8 @@ func (c *Client) put(
 }
 
 // Delete deletes an item. With [WithContext], it deletes the versions that the context covers.
-// Without a context, it reads the item and deletes all versions that it finds, as [Client.Set]
-// does. Deleting an item that does not exist is not an error.
+// Without a context, or with the zero Context, it reads the item and deletes all versions that it
+// finds, as [Client.Set] does. Deleting an item that does not exist is not an error.
 //
 // Delete supports the options of [Client.Set] except [TTL], [NoTTL] and [KeepTTL].
 func (c *Client) Delete(ctx context.Context, bucket string, key Key, opts ...CallOption) (*Written, error) {

@@ -16,7 +16,7 @@ type UndoRequest struct {
 	// later, and before To. From is rounded down to a second, and To is rounded down to a
 	// millisecond.
 	From, To time.Time
-	// Prefix restricts the undo to partition keys with this prefix.
+	// Prefix restricts the undo to partition keys with this prefix. It must be nil or nonempty.
 	Prefix []byte
 	// Fence is the fencing token to send when reverting items that were written with [WithFence].
 	// If Fence is 0, the undo sends the token that each item had at time From, and therefore skips
@@ -85,6 +85,9 @@ type UndoItem struct {
 // Supported options: [Timeout]. The node checks the archive before it responds, and waits up to 30
 // seconds for [UndoRequest.To] to be archived, so allow enough time.
 func (c *Client) StartUndo(ctx context.Context, r UndoRequest, opts ...CallOption) (*Task, error) {
+	if invalid := validateFilter("prefix", r.Prefix); invalid != nil {
+		return nil, invalid.withOp("start undo")
+	}
 	req := &pb.StartUndoRequest{
 		Bucket: r.Bucket, FromMs: r.From.UnixMilli(), ToMs: r.To.UnixMilli(), Prefix: r.Prefix, Fence: r.Fence,
 		Apply: r.Apply,

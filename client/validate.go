@@ -12,7 +12,7 @@ import (
 )
 
 // This file validates the values passed to options. The client rejects a value only if every node
-// would reject it too. option_set.go decides which options a call supports.
+// would reject it too, or cannot see the mistake. option_set.go decides which options a call supports.
 
 // invalidOptionError returns the error for an invalid option. reason must be the error reason that
 // a node would return for the same mistake.
@@ -95,4 +95,13 @@ func validateRequestID(id RequestID) *Error {
 			"WithRequestID: %v is not a UUIDv7: use an ID from NewRequestID", id)
 	}
 	return nil
+}
+
+// validateFilter rejects a prefix or bound that is present but empty, which would silently widen a
+// destructive call or a grant. Only the client can tell an empty prefix from an absent one.
+func validateFilter(name string, filter []byte) *Error {
+	if filter == nil || len(filter) > 0 {
+		return nil
+	}
+	return invalidOptionError(reasonInvalidArgument, "%q is empty: give it a value, or omit it for no restriction", name)
 }

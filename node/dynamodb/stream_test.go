@@ -246,7 +246,8 @@ func TestStreamPermissions(t *testing.T) {
 	c, native := startSecureNode(t)
 	user := func(name, prefix string, rights ...client.Permission) apiCaller {
 		for _, right := range rights {
-			must(0, native.GrantRights(t.Context(), []client.Grant{{To: name, Right: right, Bucket: "secure", Prefix: []byte(prefix)}}))
+			grant := client.Grant{To: name, Right: right, Bucket: "secure", Prefix: append([]byte(nil), prefix...)}
+			must(0, native.GrantRights(t.Context(), []client.Grant{grant}))
 		}
 		return c.withAccessKey(must(native.CreateToken(t.Context(), name, time.Hour, client.AsAccessKey())).AccessKey())
 	}

@@ -519,7 +519,9 @@ paths:
     delete: &delete_range
       operationId: deleteRange
       summary: Delete the items of a partition key, or a range of them.
-      description: The delete is not atomic, takes at least a second, and spares later writes.
+      description: >-
+        The delete is not atomic, takes at least a second, and spares later writes. An empty prefix,
+        from or to is rejected.
       x-permissions: [read, delete]
       parameters:
         [*bucket, *key, *all, *prefix, *from, *to, *encoding, *page_token, *r, *w, *strict, *durability, *timeout]

@@ -16,7 +16,8 @@ var errResponseDue = errors.New("the response is due")
 // deleteRange deletes items of a partition key for up to half of the timeout. If items may remain, the
 // status is 202 and the response has a token with which to continue.
 func deleteRange(r *request, ctx context.Context) error {
-	isBounded := len(r.page.Prefix) > 0 || len(r.page.From) > 0 || r.page.To != nil
+	// The client refuses a bound that is present but empty.
+	isBounded := r.page.Prefix != nil || r.page.From != nil || r.page.To != nil
 	if r.all == isBounded {
 		return invalidf("specify either all=true, or a range with a nonempty prefix, from or to")
 	}

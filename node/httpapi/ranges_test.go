@@ -11,7 +11,10 @@ func testRanges(c *apiCaller) {
 	c.do("GET teams/count/k?prefix=ab", "").want(200, "count=2")
 	c.do("GET teams/query/k?keys_only", "").want(200, "items.0.sort_key=a", "items.0.versions.0.value=", "items.0.context=")
 	c.do("GET teams/maps/k?keys_only", "").want(200, "fields.0.name=a", "fields.0.value=")
-	for _, query := range []string{"", "all=false", "prefix=", "from=", "all&prefix=a", "all&limit=1", "all&page_token=AAAA"} {
+	for _, query := range []string{
+		"", "all=false", "prefix=", "from=", "all&prefix=a", "all&limit=1", "all&page_token=AAAA",
+		"to=", "prefix=&to=ab", "from=&to=ab", "prefix=&from=ab", "prefix=a&prefix=ab", "encoding=base64url&from==&to=YWI",
+	} {
 		c.do("DELETE teams/query/k?"+query, "").want(400)
 	}
 	c.do("GET teams/watch?r=all", "").want(400)

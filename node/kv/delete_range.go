@@ -66,6 +66,9 @@ func newRangeDelete(ctx context.Context, s *Service, req *pb.DeleteRangeRequest)
 	if req.GetOptions().GetExplain() {
 		return nil, invalidArgument("a range delete does not support explain")
 	}
+	if isEmptyBound(req.From) || isEmptyBound(req.To) {
+		return nil, invalidArgument("a bound of the range delete is empty: give it a value, or leave it unset")
+	}
 	w, err := s.newWriteFromOptions(b, req.GetOptions())
 	if err != nil {
 		return nil, err
@@ -95,6 +98,9 @@ func newRangeDelete(ctx context.Context, s *Service, req *pb.DeleteRangeRequest)
 	d.fingerprint = slices.Concat(queryFingerprint(b.ID, query), []byte("delete"), req.GetPrefix())
 	return d, setQueryBounds(&d.read, b, query)
 }
+
+// isEmptyBound reports whether a bound is present but empty, which usually means an unset variable.
+func isEmptyBound(bound []byte) bool { return bound != nil && len(bound) == 0 }
 
 func (d *rangeDelete) token() []byte {
 	return encodePageToken(d.fingerprint, append(binary.BigEndian.AppendUint64(nil, uint64(d.cutoff)), d.position...))

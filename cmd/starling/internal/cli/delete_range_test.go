@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"regexp"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -53,5 +54,30 @@ func TestDeleteRangeOfNumberKeys(t *testing.T) {
 			w.dynamoDB(t, "PutItem", `{"TableName":"table","Item":{"p":{"N":"42"},"s":{"N":"`+sort+`"}}}`)
 		}
 		w.wantLine(t, "delete 42 --from 9 -b table", cmdenv.ExitOK, "deleted 2 items")
+	})
+}
+
+func TestEmptyOrRepeatedFilterIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := startRegions(t, "eu")
+		c.mustRunLines(t, "set ann v", "set ann v --sort a", "set ann v --sort b")
+		for line, want := range map[string]string{
+			"delete ann --prefix= --to a":                           "--prefix is empty",
+			"delete ann --from b --from a":                          "--from is given twice",
+			"delete ann --all --bucket=":                            "--bucket is empty",
+			"delete ann --context=":                                 "--context is empty",
+			"undo default --from 2m --to 1m --prefix ab --prefix a": "--prefix is given twice",
+			"user grant app read -b default --prefix=":              "--prefix is empty",
+			"user grant app read -b default --prefix ab --prefix a": "--prefix is given twice",
+		} {
+			if r := c.run(t, strings.Fields(line)...); r.code != cmdenv.ExitUsage || !strings.Contains(r.stderr, want) {
+				t.Errorf("%s: got %+v, want %q", line, r, want)
+			}
+		}
+		c.wantLine(t, "query default ann --count -o json", cmdenv.ExitOK, `{"count":3}`)
+		c.wantLine(t, "delete ann --from b --from b", cmdenv.ExitOK, "deleted 1 item ")
+		if r := c.run(t, "restore", "default", "--at=latest", "--to=copy", "--prefix="); !strings.Contains(r.stderr, "--prefix is empty") {
+			t.Errorf("restore does not warn: %+v", r)
+		}
 	})
 }

@@ -78,6 +78,9 @@ gets the remaining data: items can be missing or outdated, and deleted items can
 				return cmdenv.Usagef("--to is required: specify a name for the new bucket, such as %s-restored",
 					r.Bucket)
 			}
+			if cmd.Flags().Changed("prefix") && prefix == "" { // no refusal, because a restore overwrites nothing
+				env.Notef("Warning: --prefix is empty, so the restore covers the whole bucket.")
+			}
 			return env.WithClient(cmd.Context(), func(c *client.Client) error {
 				return restoreBucket(cmd.Context(), env, c, r)
 			})

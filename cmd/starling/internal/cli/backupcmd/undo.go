@@ -16,7 +16,8 @@ import (
 )
 
 func undoCommand(env *cmdenv.Env) *cobra.Command {
-	var from, to, prefix, fence string
+	var from, to, fence string
+	var prefix cmdflag.Filter
 	var r client.UndoRequest
 	cmd := &cobra.Command{
 		Use:   "undo BUCKET",
@@ -36,11 +37,11 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
   starling undo carts --from 15m --to 5m --prefix user:42 --apply`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			if r.Bucket, r.Prefix = args[0], []byte(prefix); r.Bucket == "" {
+			if r.Bucket = args[0]; r.Bucket == "" {
 				return cmdenv.Usagef("the bucket name is empty")
 			}
-			if cmdflag.Changed(cmd, "prefix") && prefix == "" {
-				return cmdenv.Usagef("--prefix is empty; to undo the whole bucket, omit it")
+			if r.Prefix, err = prefix.Bytes("--prefix", "to undo the whole bucket, omit it"); err != nil {
+				return err
 			}
 			if r.From, r.To, err = parseWindow(from, to, time.Now()); err != nil {
 				return err
@@ -61,7 +62,7 @@ skipped, 1 if items failed, and 5 if the archive lacks an exact record of the wi
 	flags.StringVar(&from, "from", "",
 		"start of the window, rounded down to a second: 2026-05-04T12:03:00Z, or 15m for 15 minutes ago")
 	flags.StringVar(&to, "to", "", "end of the window, in the same form; a timestamp may have milliseconds")
-	flags.StringVar(&prefix, "prefix", "", "consider only items whose partition key has this prefix")
+	flags.Var(&prefix, "prefix", "consider only items whose partition key has this prefix")
 	flags.StringVar(&fence, "fence", "", "fencing token with which to revert fenced items, from a lease that you hold")
 	flags.BoolVar(&r.Apply, "apply", false, "revert the items instead of only listing them")
 	return cmd

@@ -1,6 +1,7 @@
 package itemcmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"fmt"
@@ -10,13 +11,15 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/internal/humanize"
 )
 
 // rangeDeleteFlags holds the flags that make "starling delete" delete a range of sort keys.
 type rangeDeleteFlags struct {
-	all                      bool
-	from, to, prefix, resume string
+	all              bool
+	from, to, prefix cmdflag.Filter
+	resume           string
 }
 
 // singleDeleteFlags lists the flags of "starling delete" that a range delete rejects.
@@ -27,9 +30,9 @@ var singleDeleteFlags = []string{
 func (d *rangeDeleteFlags) add(cmd *cobra.Command) {
 	flags := cmd.Flags()
 	flags.BoolVar(&d.all, "all", false, "delete all items of the partition key")
-	flags.StringVar(&d.prefix, "prefix", "", "delete the items whose sort key has this prefix")
-	flags.StringVar(&d.from, "from", "", "delete the items from this sort key (inclusive)")
-	flags.StringVar(&d.to, "to", "", "delete the items up to this sort key (inclusive)")
+	flags.Var(&d.prefix, "prefix", "delete the items whose sort key has this prefix")
+	flags.Var(&d.from, "from", "delete the items from this sort key (inclusive)")
+	flags.Var(&d.to, "to", "delete the items up to this sort key (inclusive)")
 	flags.StringVar(&d.resume, "resume", "", "continue the interrupted range delete that printed this `TOKEN`")
 }
 
@@ -41,17 +44,18 @@ func (d *rangeDeleteFlags) parse(cmd *cobra.Command) (r client.RangeDelete, err 
 	if i := slices.IndexFunc(singleDeleteFlags, cmd.Flags().Changed); i >= 0 {
 		return r, cmdenv.Usagef("--%s applies to a single item, not to a range", singleDeleteFlags[i])
 	}
-	for name, bound := range map[string]*[]byte{"prefix": &r.Prefix, "from": &r.From, "to": &r.To} {
-		flag := cmd.Flags().Lookup(name)
-		if !flag.Changed {
-			continue
-		}
-		*bound = []byte(flag.Value.String())
-		if len(*bound) == 0 { // probably an unset shell variable
-			return r, cmdenv.Usagef("--%s must not be empty; to delete all items, use --all", name)
-		}
+	bound := func(name string, filter *cmdflag.Filter) []byte {
+		value, filterErr := filter.Bytes(name, "to delete all items, use --all")
+		err = cmp.Or(err, filterErr)
+		return value
 	}
-	if isBounded := d.prefix+d.from+d.to != ""; isBounded == d.all {
+	r.Prefix = bound("--prefix", &d.prefix)
+	r.From = bound("--from", &d.from)
+	r.To = bound("--to", &d.to)
+	if err != nil {
+		return r, err
+	}
+	if isBounded := r.Prefix != nil || r.From != nil || r.To != nil; isBounded == d.all {
 		return r, cmdenv.Usagef("specify either --all, or a range with --prefix, --from or --to")
 	}
 	if r.Resume, err = base64.RawURLEncoding.DecodeString(d.resume); err != nil {
@@ -63,6 +67,9 @@ func (d *rangeDeleteFlags) parse(cmd *cobra.Command) (r client.RangeDelete, err 
 func (d *rangeDeleteFlags) run(cmd *cobra.Command, f *requestFlags, keys []client.Key) error {
 	if len(keys) > 1 {
 		return cmdenv.Usagef("a range delete takes one KEY; -b selects the bucket")
+	}
+	if f.bucket == "" {
+		return cmdenv.Usagef("--bucket is empty; to delete from the default bucket, omit it")
 	}
 	r, err := d.parse(cmd)
 	if err != nil {

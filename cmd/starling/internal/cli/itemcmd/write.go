@@ -139,6 +139,9 @@ map. Such a delete is not atomic, takes at least a second, and spares later writ
   starling delete -b messages ann --all`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if cmd.Flags().Changed("context") && f.causalContext == "" {
+				return cmdenv.Usagef("--context is empty; to delete all versions, omit it")
+			}
 			if len(args) > 1 && f.causalContext != "" {
 				return cmdenv.Usagef("--context applies to a single item: delete the items one at a time")
 			}

@@ -10,6 +10,7 @@ import (
 
 	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
+	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdflag"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/render"
 	"github.com/starling-db/starling/internal/humanize"
 )
@@ -35,11 +36,14 @@ A name that starts with '@' is a role. Grant permissions to the role, then grant
 }
 
 // permissionScopeFlags holds the flags that set the scope of a permission.
-type permissionScopeFlags struct{ bucket, prefix string }
+type permissionScopeFlags struct {
+	bucket string
+	prefix cmdflag.Filter
+}
 
 func (f *permissionScopeFlags) register(cmd *cobra.Command) {
 	cmd.Flags().StringVarP(&f.bucket, "bucket", "b", "", "bucket name, or a pattern that ends with '*'")
-	cmd.Flags().StringVar(&f.prefix, "prefix", "", "limit the permission to partition keys with this prefix")
+	cmd.Flags().Var(&f.prefix, "prefix", "limit the permission to partition keys with this prefix")
 }
 
 // parseGrants returns one grant for each entry of names. An entry is a permission, or a role if it
@@ -52,12 +56,12 @@ func (f *permissionScopeFlags) parseGrants(to string, names []string) (out []cli
 		} else if g.Right, err = client.ParseRight(name); err != nil {
 			return nil, &cmdenv.UsageError{Err: err}
 		} else {
-			g.Bucket, g.Prefix = f.bucket, []byte(f.prefix)
+			g.Bucket, g.Prefix = f.bucket, append([]byte(nil), f.prefix.String()...)
 		}
 		out = append(out, g)
 	}
 	hasPermission := slices.ContainsFunc(out, func(g client.Grant) bool { return g.Role == "" })
-	if (f.bucket != "" || f.prefix != "") && !hasPermission {
+	if (f.bucket != "" || f.prefix.String() != "") && !hasPermission {
 		return nil, cmdenv.Usagef("--bucket and --prefix apply to permissions, not to roles: specify a permission, " +
 			"such as read")
 	}
@@ -79,6 +83,9 @@ the bucket. A permission on a name pattern applies to all matching buckets, incl
   starling user grant app @reader`,
 		Args: cobra.MinimumNArgs(2),
 		RunE: env.ClientRunE(func(ctx context.Context, c *client.Client, args []string) error {
+			if _, err := f.prefix.Bytes("--prefix", "to grant the permission on the whole bucket, omit it"); err != nil {
+				return err
+			}
 			grants, err := f.parseGrants(args[0], args[1:])
 			if err != nil {
 				return err
