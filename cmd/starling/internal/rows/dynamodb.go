@@ -9,7 +9,6 @@ import (
 	"io"
 	"iter"
 	"slices"
-	"strings"
 )
 
 // An envelope is a JSON object that holds lists of DynamoDB items. It is either the response to a Scan
@@ -22,7 +21,7 @@ var envelopeMetadata = []string{
 	"ReturnConsumedCapacity", "ReturnItemCollectionMetrics",
 }
 
-// maxHeldBytes limits envelope.held. It is DynamoDB's limit on a BatchWriteItem request.
+// maxHeldBytes limits envelopeReader.held. It is DynamoDB's limit on a BatchWriteItem request.
 const maxHeldBytes = 16 << 20
 
 // ErrNeedsTable means that a file has lists of DynamoDB items, but Options has neither a table nor keys.
@@ -101,26 +100,18 @@ func startsWithWriteRequest(d *json.Decoder) bool {
 // envelopeReader yields the elements of the lists in a sequence of envelopes.
 type envelopeReader struct {
 	*jsonReader
-	yield func(Row, error) bool
-	// target is Options.DynamoDBTable, and source is the table whose write requests have been yielded.
-	target, source string
-	current        envelope
-}
-
-// envelope describes the part of an envelope that has been read.
-type envelope struct {
+	yield  func(Row, error) bool
+	choice *tableChoice
+	// hasNextPage is set if the last envelope points to another page of a scan.
 	hasNextPage bool
-	// otherTable is the last table besides the target that has write requests.
-	otherTable    string
-	numOtherLists int
-	// held has the requests for otherTable, which are imported if it turns out to be the only table.
+	// held has the requests for choice.other, which are imported if it turns out to be the only table.
 	held         bytes.Buffer
 	heldOverflow bool
 }
 
-func openEnvelopes(text *bufio.Reader, table string) *Reader {
+func openEnvelopes(text *bufio.Reader, choice *tableChoice) *Reader {
 	next, stop := iter.Pull2(func(yield func(Row, error) bool) {
-		r := &envelopeReader{jsonReader: newJSONReader(text), yield: yield, target: table}
+		r := &envelopeReader{jsonReader: newJSONReader(text), yield: yield, choice: choice}
 		switch err := r.readAll(); {
 		case err == nil, errors.Is(err, errReaderClosed):
 		case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
@@ -171,11 +162,7 @@ func (r *envelopeReader) readAll() error {
 		token, err := r.token()
 		switch {
 		case errors.Is(err, io.EOF) && !r.inArray:
-			if r.current.hasNextPage {
-				return r.send(Row{Warning: "The scan continues beyond the end of the file, which has a NextToken " +
-					"or LastEvaluatedKey. Make sure that you also import its later pages."})
-			}
-			return nil
+			return r.finish()
 		case err != nil:
 			return err
 		case token == json.Delim('[') && !r.inArray:
@@ -183,7 +170,8 @@ func (r *envelopeReader) readAll() error {
 		case token == json.Delim(']'):
 			r.inArray = false
 		case token == json.Delim('{'):
-			if err := r.readEnvelope(); err != nil {
+			r.hasNextPage = false
+			if err := r.readMembers(false); err != nil {
 				return err
 			}
 		default:
@@ -192,27 +180,30 @@ func (r *envelopeReader) readAll() error {
 	}
 }
 
-// readEnvelope reads an envelope after its opening brace.
-func (r *envelopeReader) readEnvelope() error {
-	r.current = envelope{}
-	if err := r.readMembers(false); err != nil {
-		return err
+// finish sends the warnings and held requests that follow the last envelope.
+func (r *envelopeReader) finish() error {
+	if r.hasNextPage {
+		err := r.send(Row{Warning: "The scan continues beyond the end of the file, which has a NextToken " +
+			"or LastEvaluatedKey. Make sure that you also import its later pages."})
+		if err != nil {
+			return err
+		}
 	}
-	e := &r.current
-	switch {
-	case e.numOtherLists == 0:
+	if r.choice.spansFiles {
 		return nil
-	case r.source == r.target:
-		return r.send(Row{Warning: fmt.Sprintf("Skipped the requests for other tables, such as %.255q.", e.otherTable)})
-	case e.numOtherLists > 1 || e.heldOverflow:
-		return fmt.Errorf("the file has no requests for table %s; to import those for another table, "+
-			"select them with jq '.[%.255q]'", r.target, e.otherTable)
 	}
-	if err := r.setSource(e.otherTable); err != nil {
+	if r.choice.choosesOther() && r.heldOverflow {
+		return r.choice.noRequestsError()
+	}
+	warning, err := r.choice.conclude()
+	if warning == "" {
 		return err
 	}
-	err := r.send(Row{Warning: fmt.Sprintf("Importing the requests for table %.255q into %s.", e.otherTable, r.target)})
-	for held := json.NewDecoder(&e.held); err == nil && held.More(); {
+	err = r.send(Row{Warning: warning})
+	if !r.choice.choosesOther() {
+		return err
+	}
+	for held := json.NewDecoder(&r.held); err == nil && held.More(); {
 		var raw json.RawMessage
 		if err := held.Decode(&raw); err != nil {
 			return err
@@ -220,16 +211,6 @@ func (r *envelopeReader) readEnvelope() error {
 		err = r.sendValue(raw)
 	}
 	return err
-}
-
-// setSource prevents concatenated files from mixing the items of several tables.
-func (r *envelopeReader) setSource(table string) error {
-	if r.source != "" && r.source != table {
-		return fmt.Errorf("the requests for table %.255q are followed by requests for %.255q; "+
-			"import each table from its own file", r.source, table)
-	}
-	r.source = table
-	return nil
 }
 
 // readMembers reads up to and including the closing brace of an envelope or of its RequestItems.
@@ -247,11 +228,11 @@ func (r *envelopeReader) readMembers(nested bool) error {
 }
 
 func (r *envelopeReader) readMember(name string, nested bool) error {
-	if isEnvelopeMetadata(name, r.target) {
+	if isEnvelopeMetadata(name, r.choice.target) {
 		raw, err := r.value()
 		isPageToken := name == "NextToken" || name == "LastEvaluatedKey"
 		if isPageToken && string(raw) != "null" {
-			r.current.hasNextPage = true
+			r.hasNextPage = true
 		}
 		return err
 	}
@@ -274,7 +255,7 @@ func (r *envelopeReader) readList(name string) error {
 	for r.decoder.More() {
 		raw, err := r.value()
 		if err == nil && handle == nil {
-			handle, err = r.beginList(name, raw)
+			handle = r.beginList(name, raw)
 		}
 		if err == nil {
 			err = handle(raw)
@@ -283,31 +264,34 @@ func (r *envelopeReader) readList(name string) error {
 			return err
 		}
 	}
-	_, err := r.token()
-	if err == nil && name == r.target {
-		return r.setSource(name) // even an empty list rules out those of other tables
+	if tableName(name) == r.choice.target {
+		r.choice.hasTarget = true // even an empty list rules out those of other tables
 	}
+	_, err := r.token()
 	return err
 }
 
 // beginList returns the function that handles the elements of a list. It needs the first element,
 // because a table can be named Items.
-func (r *envelopeReader) beginList(name string, first []byte) (func(json.RawMessage) error, error) {
+func (r *envelopeReader) beginList(name string, first []byte) func(json.RawMessage) error {
 	isScan := name == "Items" && !startsWithWriteRequest(json.NewDecoder(bytes.NewReader(first)))
-	if isScan || name == r.target || strings.HasSuffix(name, ":table/"+r.target) {
-		return r.sendValue, r.setSource(r.target)
+	if isScan || tableName(name) == r.choice.target {
+		r.choice.hasTarget = true
+		return r.sendValue
 	}
-	r.current.otherTable = name
-	r.current.numOtherLists++
-	return r.current.hold, nil
+	r.choice.addOther(tableName(name))
+	return r.hold
 }
 
-func (e *envelope) hold(request json.RawMessage) error {
-	if e.held.Len() > maxHeldBytes {
-		e.heldOverflow = true
+func (r *envelopeReader) hold(request json.RawMessage) error {
+	if r.choice.spansFiles || !r.choice.choosesOther() {
 		return nil
 	}
-	err := json.Compact(&e.held, request)
-	e.held.WriteByte('\n')
+	if r.held.Len() > maxHeldBytes {
+		r.heldOverflow = true
+		return nil
+	}
+	err := json.Compact(&r.held, request)
+	r.held.WriteByte('\n')
 	return err
 }

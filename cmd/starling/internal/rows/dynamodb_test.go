@@ -55,7 +55,9 @@ var envelopeTests = []struct{ file, values, message string }{
 	{`{"Items":[+a],"orders":[+b],"users":[+a]}`, "+b", "Skipped"},
 	{`{"users":[+a],"orders":[]}`, "", "Skipped"},
 	{`{"users":[+a],"carts":[+b]}`, "", "no requests for table orders"},
-	{`{"users":[+a]} {"carts":[+b]}`, "+a", "its own file"},
+	{`{"users":[+a]} {"carts":[+b]}`, "", "no requests for table orders"},
+	{`{"users":[+a]} {"orders":[+b]}`, "+b", "Skipped"},
+	{`{"old":[+a]} {"old":[+b]}`, "+a+b", `table "old" into orders`},
 	// These items merely have attributes with special names.
 	{`{"Count":{"N":"1"},"Items":{"L":[]}}`, `{"Count":{"N":"1"},"Items":{"L":[]}}`, ""},
 	{`{"RequestItems":{"L":[{"S":"a"}]}}`, `{"RequestItems":{"L":[{"S":"a"}]}}`, ""},

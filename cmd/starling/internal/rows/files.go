@@ -1,6 +1,8 @@
 package rows
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -10,17 +12,21 @@ import (
 // OpenFiles returns a Reader for the rows of several files in turn. Row.Number continues across
 // files, whereas Row.Line restarts in each file. The caller must call Close.
 func OpenFiles(paths []string, o Options) *Reader {
-	s := &fileSequence{paths: paths, options: o}
+	s := &fileSequence{
+		allPaths: paths, paths: paths, options: o, choice: tableChoice{target: o.DynamoDBTable, spansFiles: true},
+	}
 	return &Reader{next: s.nextRow, close: s.closeFile}
 }
 
 // fileSequence reads a list of files, and keeps at most one of them open.
 type fileSequence struct {
-	paths   []string // the current file, followed by the unread ones
-	options Options
-	file    *os.File // nil until paths[0] is opened
-	reader  *Reader
-	numRows int
+	allPaths []string
+	paths    []string // the current file, followed by the unread ones
+	options  Options
+	file     *os.File // nil until paths[0] is opened
+	reader   *Reader
+	numRows  int
+	choice   tableChoice
 }
 
 func (s *fileSequence) nextRow() (Row, error) {
@@ -33,6 +39,9 @@ func (s *fileSequence) nextRow() (Row, error) {
 			return row, nil // only a warning
 		}
 		if err == nil {
+			if bytes.HasPrefix(bytes.TrimSpace(row.Value), []byte("{")) {
+				s.choice.hasTarget = true // bare items name no table
+			}
 			s.numRows++
 			row.RowsBeforeFile = s.numRows - row.Number
 			row.Number, row.File = s.numRows, s.paths[0]
@@ -43,7 +52,21 @@ func (s *fileSequence) nextRow() (Row, error) {
 		}
 		s.closeFile()
 	}
-	return Row{}, io.EOF
+	return s.concludeChoice()
+}
+
+// concludeChoice follows the last file. If another table takes the target's place, it starts over.
+func (s *fileSequence) concludeChoice() (Row, error) {
+	warning, err := s.choice.conclude()
+	if warning == "" {
+		return Row{}, cmp.Or(err, io.EOF)
+	}
+	if s.choice.choosesOther() {
+		s.choice.target = s.choice.other
+		s.paths = s.allPaths
+	}
+	s.choice.other = ""
+	return Row{Warning: warning}, nil
 }
 
 // openFile opens the current file unless it is already open.
@@ -54,7 +77,7 @@ func (s *fileSequence) openFile() (err error) {
 	if s.file, err = os.Open(s.paths[0]); err != nil {
 		return err
 	}
-	if s.reader, err = Open(s.file, s.options); err != nil {
+	if s.reader, err = open(s.file, s.options, &s.choice); err != nil {
 		// Use %v rather than %w. If err matched io.EOF, callers would take it as the end of the
 		// last file.
 		return fmt.Errorf("%s: %v", s.paths[0], err)

@@ -108,6 +108,10 @@ type Options struct {
 // Open detects the compression, encoding and format of a file, and reads its header. The caller must
 // call Close.
 func Open(file io.Reader, o Options) (*Reader, error) {
+	return open(file, o, &tableChoice{target: o.DynamoDBTable})
+}
+
+func open(file io.Reader, o Options, choice *tableChoice) (*Reader, error) {
 	text, changed, err := decodeText(bufio.NewReaderSize(file, formatDetectionBytes), 0, maxZstdWindow)
 	if err != nil {
 		return nil, err
@@ -116,11 +120,11 @@ func Open(file io.Reader, o Options) (*Reader, error) {
 	if err := skipLines(text, o.SkipLines, bareCR); err != nil {
 		return nil, err
 	}
-	if len(o.KeyFields) == 0 && startsWithEnvelope(text, o.DynamoDBTable) {
+	if len(o.KeyFields) == 0 && startsWithEnvelope(text, choice.target) {
 		if o.DynamoDBTable == "" {
 			return nil, ErrNeedsTable
 		}
-		return openEnvelopes(text, o.DynamoDBTable), nil
+		return openEnvelopes(text, choice), nil
 	}
 	format := o.Format
 	if format == Auto {

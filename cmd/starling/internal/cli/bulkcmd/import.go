@@ -169,7 +169,7 @@ func runImport(ctx context.Context, env *cmdenv.Env, c *client.Client, f *import
 	if err := f.detectDynamoDBTable(); err != nil {
 		return err
 	}
-	in, err := openInput(ctx, env, path, f)
+	in, err := openInput(ctx, env, c, path, f)
 	if err != nil {
 		return err
 	}
@@ -286,9 +286,9 @@ type importInput struct {
 	resumeOffset int64
 }
 
-func openInput(ctx context.Context, env *cmdenv.Env, path string, f *importFlags) (*importInput, error) {
+func openInput(ctx context.Context, env *cmdenv.Env, c *client.Client, path string, f *importFlags) (*importInput, error) {
 	if path != "-" && isDirectory(path) {
-		in, err := openExportDirectory(ctx, env, path, f)
+		in, err := openExportDirectory(ctx, env, c, path, f)
 		if err != nil {
 			return nil, fmt.Errorf("import: %w", err)
 		}

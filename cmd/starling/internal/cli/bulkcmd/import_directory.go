@@ -8,8 +8,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
+	"github.com/starling-db/starling/client"
 	"github.com/starling-db/starling/cmd/starling/internal/cli/cmdenv"
 	"github.com/starling-db/starling/cmd/starling/internal/rows"
 )
@@ -21,7 +23,9 @@ func isDirectory(path string) bool {
 
 // openExportDirectory opens the data files of a DynamoDB export as one input. dir is the export's
 // directory or its data subdirectory.
-func openExportDirectory(ctx context.Context, env *cmdenv.Env, dir string, f *importFlags) (*importInput, error) {
+func openExportDirectory(
+	ctx context.Context, env *cmdenv.Env, c *client.Client, dir string, f *importFlags,
+) (*importInput, error) {
 	if f.tableSchema == nil {
 		return nil, fmt.Errorf("%s is a directory, which can be imported only into an existing DynamoDB table", dir)
 	}
@@ -30,10 +34,14 @@ func openExportDirectory(ctx context.Context, env *cmdenv.Env, dir string, f *im
 	}
 	in := &importInput{baseState: f.newState()}
 	in.stateFile.path = cmp.Or(f.statePath, filepath.Join(dir, importStateSuffix))
-	paths, fingerprint, err := listDataFiles(dir, in.stateFile.path)
+	files, err := listDataFiles(dir, in.stateFile.path)
 	if err != nil {
 		return nil, err
 	}
+	if files, err = skipOtherTables(ctx, env, c, files, f.bucket); err != nil {
+		return nil, err
+	}
+	paths, fingerprint := pathsAndFingerprint(files)
 	manifest, err := readManifest(dir)
 	if err != nil {
 		return nil, err
@@ -59,15 +67,61 @@ func openExportDirectory(ctx context.Context, env *cmdenv.Env, dir string, f *im
 	return in, err
 }
 
-// listDataFiles returns the files in dir except hidden files, state files and an export's own
-// metadata. fingerprint is a hash of their names, sizes and modification times.
-func listDataFiles(dir, statePath string) (paths []string, fingerprint string, err error) {
+// dataFile is one file of a directory that is imported.
+type dataFile struct {
+	path string
+	info os.FileInfo
+}
+
+// isNamedAfter reports whether the file has the name of a table, apart from case and extensions.
+func (f dataFile) isNamedAfter(table string) bool {
+	name := f.info.Name()
+	for _, extension := range []string{".gz", ".zst", ".json", ".jsonl", ".ndjson"} {
+		name = strings.TrimSuffix(name, extension)
+	}
+	return strings.EqualFold(name, table)
+}
+
+// skipOtherTables handles a directory with one file per table, because scans and bare items do not
+// name their table. If a file is named after the target, it drops those named after other tables.
+func skipOtherTables(
+	ctx context.Context, env *cmdenv.Env, c *client.Client, files []dataFile, target string,
+) ([]dataFile, error) {
+	if !slices.ContainsFunc(files, func(f dataFile) bool { return f.isNamedAfter(target) }) {
+		return files, nil
+	}
+	buckets, err := c.ListBuckets(ctx)
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(files, func(f dataFile) bool {
+		at := slices.IndexFunc(buckets, func(b client.Bucket) bool { return f.isNamedAfter(b.Name) && isTable(&b) })
+		if at < 0 || f.isNamedAfter(target) {
+			return false
+		}
+		env.Notef("Skipped %s, which is named after table %s. To import it anyway, name the file instead of "+
+			"its directory.", f.path, buckets[at].Name)
+		return true
+	}), nil
+}
+
+// pathsAndFingerprint also returns a hash of the files' names, sizes and modification times.
+func pathsAndFingerprint(files []dataFile) (paths []string, fingerprint string) {
+	hash := sha256.New()
+	for _, f := range files {
+		fmt.Fprintf(hash, "%q %d %d\n", f.info.Name(), f.info.Size(), f.info.ModTime().UnixNano())
+		paths = append(paths, f.path)
+	}
+	return paths, hex.EncodeToString(hash.Sum(nil))
+}
+
+// listDataFiles returns the files in dir except hidden files, state files and an export's own metadata.
+func listDataFiles(dir, statePath string) (files []dataFile, err error) {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
-		return nil, "", err
+		return nil, err
 	}
 	state, _ := os.Stat(statePath) // nil if there is no state file
-	hash := sha256.New()
 	for _, e := range entries {
 		name, path := e.Name(), filepath.Join(dir, e.Name())
 		if strings.HasPrefix(name, ".") || strings.HasPrefix(name, "manifest-") || name == "_started" ||
@@ -76,16 +130,15 @@ func listDataFiles(dir, statePath string) (paths []string, fingerprint string, e
 		}
 		switch info, err := os.Stat(path); {
 		case err != nil:
-			return nil, "", err
+			return nil, err
 		case !info.Mode().IsRegular():
-			return nil, "", fmt.Errorf(
+			return nil, fmt.Errorf(
 				"%s is not a data file; specify the directory of one export (AWSDynamoDB/ID)", path)
 		case info.Size() == 0 && strings.HasSuffix(name, ".gz"):
-			return nil, "", fmt.Errorf("%s is empty, so it is not a valid gzip file; download it again", path)
+			return nil, fmt.Errorf("%s is empty, so it is not a valid gzip file; download it again", path)
 		case !os.SameFile(info, state):
-			fmt.Fprintf(hash, "%q %d %d\n", name, info.Size(), info.ModTime().UnixNano())
-			paths = append(paths, path)
+			files = append(files, dataFile{path, info})
 		}
 	}
-	return paths, hex.EncodeToString(hash.Sum(nil)), nil
+	return files, nil
 }

@@ -29,7 +29,7 @@ type importState struct {
 	SkipRows  int    `json:"skip_rows,omitempty"`
 	// InputBytes, InputModTime and InputFingerprint identify the input file: its length, its
 	// modification time, and a hash of its first hashedPrefixBytes bytes. If the input is a
-	// directory, only InputFingerprint is set, to a hash of the file listing (see listDataFiles).
+	// directory, only InputFingerprint is set, to a hash of the file listing (see pathsAndFingerprint).
 	InputBytes       int64  `json:"input_bytes"`
 	InputModTime     string `json:"input_modified"`
 	InputFingerprint string `json:"input_head_sha256"`

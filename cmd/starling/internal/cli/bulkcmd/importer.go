@@ -72,6 +72,9 @@ type importer struct {
 	// exportedPolicy is the conflict policy of the bucket that the input was exported from. It is
 	// ConflictDefault if the input does not record a policy.
 	exportedPolicy client.Conflict
+	// exportedBucket is the name of that bucket. mixesBuckets is set once a row has named another one.
+	exportedBucket string
+	mixesBuckets   bool
 	// definition is the definition of that bucket, or nil if the input does not record one.
 	definition *bucketDefinition
 	// bucketPrepared is set once the target bucket exists. Later rows cannot change its definition.
@@ -281,6 +284,7 @@ func (i *importer) parseExportRow(r *row, value []byte) error {
 	if err != nil {
 		return err
 	}
+	i.checkExportedBucket(item.Bucket)
 	if item.ConflictPolicy != "" && i.exportedPolicy == client.ConflictDefault {
 		if i.exportedPolicy, err = client.ParseConflict(item.ConflictPolicy); err != nil {
 			return err
@@ -296,6 +300,16 @@ func (i *importer) parseExportRow(r *row, value []byte) error {
 		r.item, r.siblings = puts[0], puts[1:]
 	}
 	return err
+}
+
+// checkExportedBucket warns once if the input merges several exports, which may be intended.
+func (i *importer) checkExportedBucket(name string) {
+	i.exportedBucket = cmp.Or(i.exportedBucket, name)
+	if name != i.exportedBucket && !i.mixesBuckets {
+		i.mixesBuckets = true
+		i.warn(fmt.Sprintf("The input has exports of several buckets, such as %.255q and %.255q. "+
+			"All their items are imported into %s.", i.exportedBucket, name, i.flags.bucket))
+	}
 }
 
 // rowKey is an item key in a form that can be used as a map key.
