@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/tls"
 	"io"
+	"log/slog"
 	"net"
 	"time"
 
@@ -43,6 +44,7 @@ type options struct {
 	// resolvers is keyed by bucket name.
 	resolvers map[string]Resolver
 	tracer    Tracer
+	warn      func(message string)
 }
 
 func defaultOptions() options {
@@ -55,6 +57,7 @@ func defaultOptions() options {
 		hedgeShare: DefaultHedgeShare,
 
 		rand: rand.Reader,
+		warn: func(message string) { slog.Warn("starling client: " + message) },
 		dial: func(ctx context.Context, addr string) (net.Conn, error) {
 			return dialer.DialContext(ctx, "tcp", addr)
 		},
@@ -96,9 +99,15 @@ func MaxTries(n int) Option {
 // InDatacenter sets the client's datacenter. The Client prefers nodes in that datacenter, and
 // [LocalOne] and [LocalQuorum] refer to it. A node in another datacenter rejects the client's
 // LocalOne and LocalQuorum calls. Without this option, the levels refer to the datacenter of the
-// node that receives the call.
+// node that receives the call. If the cluster has no such datacenter, Open warns; see [OnWarning].
 func InDatacenter(name string) Option {
 	return func(o *options) { o.datacenter = name }
+}
+
+// OnWarning sets the function to which [Open] reports an option that is valid but probably a mistake.
+// By default, Open logs the message with [slog.Warn]. If warn is nil, Open discards it.
+func OnWarning(warn func(message string)) Option {
+	return func(o *options) { o.warn = warn }
 }
 
 // RandomFrom sets the source of randomness for request IDs. The default is [crypto/rand.Reader].

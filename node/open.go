@@ -54,6 +54,9 @@ func newNode(o Options, undo *cleanupStack) (*Node, error) {
 	undo.add(audit.Close)
 	log, lines := telemetry.WithLogBuffer(o.Logger, o.Config)
 	o.Logger = log
+	for _, warning := range o.Config.Warnings() {
+		log.Warn("a setting is probably wrong", "problem", warning)
+	}
 	if o.Config, err = o.Config.SizeCaches(heap.CurrentGCPercent(), log); err != nil {
 		return nil, err
 	}

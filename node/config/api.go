@@ -28,7 +28,7 @@ func (c Config) checkAPI() error {
 			c.APIShutdownDelay, c.DrainTimeout),
 	}
 	if c.APIHeaderBytes != 0 {
-		errs = append(errs, checkRange("api-header-bytes", c.APIHeaderBytes, minAPIHeaderBytes, maxAPIHeaderBytes))
+		errs = append(errs, checkSize("api-header-bytes", c.APIHeaderBytes, minAPIHeaderBytes, maxAPIHeaderBytes))
 	}
 	for _, host := range c.APIHosts {
 		errs = append(errs, settingError("api-hosts", checkHostName(host)))

@@ -26,6 +26,8 @@ environment variable or a key in a YAML file, in that order of precedence. Speci
 
 Sizes and durations have units, such as ~64MiB~, ~10MB~ or ~500ms~. Any duration, including those in
 the flags of other commands, can start with a number of 24-hour days: ~7d~, ~1.5d~ or ~1d12h~.
+If a size or rate is too small to be meant, the node and ~starling doctor node~ warn:
+~disk-reserve is only 10B: did you mean 10GiB?~
 
 An alias is an older name for a setting and follows the same precedence rules. Giving a setting and
 its alias different values in the same source is an error. JSON output, such as the debug bundle,

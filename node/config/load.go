@@ -13,6 +13,8 @@ import (
 
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/starling-db/starling/internal/spelling"
 )
 
 // EnvPrefix is the prefix of every environment variable that Load reads.
@@ -232,30 +234,9 @@ func closestSetting(key string) string {
 	best, minDistance := "", len(key)/3+1
 	for _, s := range settings {
 		name := StandardName(s.key)
-		if d := min(editDistance(key, name), editDistance(key, s.key)); d < minDistance {
+		if d := min(spelling.EditDistance(key, name), spelling.EditDistance(key, s.key)); d < minDistance {
 			best, minDistance = name, d
 		}
 	}
 	return best
-}
-
-// editDistance returns the Levenshtein distance between a and b.
-func editDistance(a, b string) int {
-	row := make([]int, len(b)+1)
-	for j := range row {
-		row[j] = j
-	}
-	for i := range len(a) {
-		diagonal := row[0]
-		row[0] = i + 1
-		for j := range len(b) {
-			cost := diagonal
-			if a[i] != b[j] {
-				cost++
-			}
-			diagonal = row[j+1]
-			row[j+1] = min(cost, row[j+1]+1, row[j]+1)
-		}
-	}
-	return row[len(b)]
 }

@@ -59,7 +59,7 @@ func checkCacheSize(key string, size, lo, hi Bytes) error {
 	if size == AutoSize {
 		return nil
 	}
-	return checkRange(key, size, lo, hi)
+	return checkSize(key, size, lo, hi)
 }
 
 func (c Config) checkNames() error {
@@ -205,24 +205,24 @@ func (c Config) checkBootstrap() error {
 func (c Config) checkLimits() error {
 	const maxBytes = Bytes(1) << 50
 	return errors.Join(
-		checkRange("max-value-bytes", c.MaxValueBytes, 1, LargestValueBytes),
-		checkRange("max-state-bytes", c.MaxStateBytes, c.MaxValueBytes, LargestStateBytes),
-		checkRange("max-in-flight-bytes", c.MaxInFlightBytes, c.MaxValueBytes, maxBytes),
+		checkSize("max-value-bytes", c.MaxValueBytes, 1, LargestValueBytes),
+		checkSize("max-state-bytes", c.MaxStateBytes, c.MaxValueBytes, LargestStateBytes),
+		checkSize("max-in-flight-bytes", c.MaxInFlightBytes, c.MaxValueBytes, maxBytes),
 		checkCacheSize("cache-bytes", c.CacheBytes, 1<<20, maxBytes),
 		checkCacheSize("item-cache-bytes", c.ItemCacheBytes, 0, maxBytes),
-		checkRange("memtable-bytes", c.MemTableBytes, 1<<20, 2<<30),
-		checkRange("disk-reserve", c.DiskReserve, 0, maxBytes),
-		checkRange("hint-bytes", c.HintBytes, 0, maxBytes),
-		checkRange("hint-bytes-per-target", c.HintBytesPerTarget, 0, maxBytes),
-		checkRange("hint-rate", c.HintRate, 1<<10, maxBytes),
-		checkRange("archive-spool", c.ArchiveSpool, 1<<20, maxBytes),
-		checkRange("repair-rate", c.RepairRate, 1<<10, maxBytes),
+		checkSize("memtable-bytes", c.MemTableBytes, 1<<20, 2<<30),
+		checkSize("disk-reserve", c.DiskReserve, 0, maxBytes),
+		checkSize("hint-bytes", c.HintBytes, 0, maxBytes),
+		checkSize("hint-bytes-per-target", c.HintBytesPerTarget, 0, maxBytes),
+		checkSize("hint-rate", c.HintRate, 1<<10, maxBytes),
+		checkSize("archive-spool", c.ArchiveSpool, 1<<20, maxBytes),
+		checkSize("repair-rate", c.RepairRate, 1<<10, maxBytes),
 		require(c.TraceSample >= 0 && c.TraceSample <= 1,
 			"trace-sample: invalid value %g: must be between 0 and 1", c.TraceSample),
 		require(c.RepairMaxSlowdown == 0 || c.RepairMaxSlowdown >= 1 && c.RepairMaxSlowdown <= 1000,
 			"repair-max-slowdown: invalid value %g: must be 0 or between 1 and 1000", c.RepairMaxSlowdown),
-		require(c.ScrubRate == 0 || c.ScrubRate >= 1<<10 && c.ScrubRate <= maxBytes,
-			"scrub-rate: invalid value %s: must be 0 or between 1KiB and %s", c.ScrubRate, maxBytes),
+		withIntendedSize(require(c.ScrubRate == 0 || c.ScrubRate >= 1<<10 && c.ScrubRate <= maxBytes,
+			"scrub-rate: invalid value %s: must be 0 or between 1KiB and %s", c.ScrubRate, maxBytes), "scrub-rate", c.ScrubRate),
 		checkRange("max-siblings", c.MaxSiblings, 1, 1024),
 		checkRange("connections-per-address", c.ConnectionsPerAddress, 0, 1<<20),
 		checkRange("max-in-flight", c.MaxInFlight, 1, 1<<20),

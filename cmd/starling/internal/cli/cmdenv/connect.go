@@ -42,7 +42,7 @@ func (env *Env) ConnectFrom(ctx context.Context, datacenter string, addrs ...str
 		opts = append(opts, client.DefaultCallTimeout(env.Timeout))
 	}
 	if datacenter != "" {
-		opts = append(opts, client.InDatacenter(datacenter))
+		opts = append(opts, client.InDatacenter(datacenter), client.OnWarning(env.warnOnce))
 	}
 	var tlsConfig *tls.Config
 	if env.CertDir != "" {
@@ -60,6 +60,11 @@ func (env *Env) ConnectFrom(ctx context.Context, datacenter string, addrs ...str
 		opts = append(opts, credential)
 	}
 	return client.Open(ctx, addrs, opts...)
+}
+
+// warnOnce prints only the first warning, because a command may open several clients.
+func (env *Env) warnOnce(message string) {
+	env.clientWarning.Do(func() { env.Notef("Warning: %s", message) })
 }
 
 // Addrs returns the addresses in --addr.

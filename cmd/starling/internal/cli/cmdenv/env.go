@@ -7,6 +7,7 @@ import (
 	"io"
 	"net"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/spf13/pflag"
@@ -50,6 +51,8 @@ type Env struct {
 	passwordReader *bufio.Reader
 	// token is the access token loaded from --token-file or from a saved login.
 	token secret.Text
+	// clientWarning guards the warning of client.Open.
+	clientWarning sync.Once
 
 	// Global flags.
 	Addr       string

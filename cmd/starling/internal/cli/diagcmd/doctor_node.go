@@ -33,6 +33,9 @@ start.`,
 					"because files created by another user would prevent the node from starting", c.Dir, owner)
 			}
 			if err == nil {
+				for _, warning := range c.Warnings() {
+					env.Notef("Warning: %s", warning)
+				}
 				c, err = c.SizeCaches(heap.ServerGCPercent(), slog.New(slog.DiscardHandler))
 			}
 			if err == nil {
